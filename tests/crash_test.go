@@ -7,7 +7,6 @@ import (
 	"path/filepath"
 	"reflect"
 	"strconv"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -75,9 +74,7 @@ func TestLongRottenTablesLoseNothing(t *testing.T) {
 		rotten.Launch(rotten.Port)
 		if err := rotten.WaitReady(20 * time.Second); err != nil {
 			must(t, rotten.WaitExit(20*time.Second))
-			if !strings.Contains(rotten.Log(), "start the node under its name") {
-				t.Errorf("the node does not say what to do")
-			}
+			rotten.AwaitLog("start the node under its name")
 			must(t, os.RemoveAll(rotten.DataDir))
 			rotten.Restart()
 			must(t, rotten.Join(nodes[1].Contact()))

@@ -100,7 +100,5 @@ func TestCurlAsksInHTTP10ByTLS(t *testing.T) {
 		t.Errorf("got %+v, want v", r)
 	}
 	harness.Shell(t, `curl -sS "https://$1/db/k"`, n.Address())
-	if !strings.Contains(n.Log(), "does not trust this node's certificate") {
-		t.Errorf("the log does not say why a client without the authority has gone: %s", n.Log())
-	}
+	n.AwaitLog("does not trust this node's certificate")
 }

@@ -55,9 +55,7 @@ func checkReady(t *testing.T, n *harness.Node) {
 		_, err := n.Do("GET", path, nil)
 		must(t, err)
 	}
-	if log := n.Log(); !strings.Contains(strings.ToLower(log), "memory") {
-		t.Errorf("the log does not say that data is kept in memory:\n%s", log)
-	}
+	n.AwaitLog("in memory: all data is lost when it stops")
 }
 
 func checkMissing(t *testing.T, n *harness.Node) {

@@ -40,9 +40,7 @@ func TestSlowUploadsWithoutALengthLeaveRoom(t *testing.T) {
 func TestALowMemoryLimitIsHeeded(t *testing.T) {
 	t.Parallel()
 	n := harness.StartSpec(t, harness.Spec{Name: "peer1", Env: []string{"GOMEMLIMIT=64MiB"}})
-	if !strings.Contains(n.Log(), "the memory limit is too low") {
-		t.Error("the node does not say that 64 MiB are too few for values of 16 MiB")
-	}
+	n.AwaitLog("the memory limit is too low")
 	value := strings.Repeat("v", 16<<20)
 	must(t, n.Put("k", value))
 	slow := slowClient(t, n, "GET /db/k HTTP/1.1\r\nHost: x\r\n\r\n")

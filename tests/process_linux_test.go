@@ -3,7 +3,6 @@ package tests
 import (
 	"fmt"
 	"os"
-	"strings"
 	"syscall"
 	"testing"
 	"time"
@@ -81,12 +80,7 @@ func TestASecondSignalDoesNotCutTheOrderlyStopShort(t *testing.T) {
 		nodes := harness.Cluster(t, 2)
 		pid := nodes[0].PID()
 		must(t, syscall.Kill(pid, s))
-		harness.Await(t, 10*time.Second, "it stops", func() error {
-			if !strings.Contains(nodes[0].Log(), "peer1 stops") {
-				return fmt.Errorf("not yet")
-			}
-			return nil
-		})
+		nodes[0].AwaitLog("peer1 stops")
 		_ = syscall.Kill(pid, s) // an error means that it has stopped already
 		if err := nodes[0].WaitStopped(); err != nil {
 			t.Errorf("%v twice: %v", s, err)

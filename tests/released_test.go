@@ -64,10 +64,7 @@ func TestANodeOfTheFirstReleaseStartsWithItsOldSettings(t *testing.T) {
 	n := harness.StartSpec(t, harness.Spec{
 		Name: "alone", Dir: unpack(t, "e3f02f1"), Durable: true, Args: []string{"--partitions", "16", "--replicas", "2"},
 	})
-	const told = "the cluster has 8 partitions, not 16"
-	if !strings.Contains(n.Log(), told) {
-		t.Errorf("the log does not say %q", told)
-	}
+	n.AwaitLog("the cluster has 8 partitions, not 16")
 }
 
 // The first release took keys of up to 64 KiB.

@@ -2,7 +2,6 @@ package tests
 
 import (
 	"os"
-	"strings"
 	"testing"
 
 	"pipelinedht/tests/harness"
@@ -58,7 +57,5 @@ func TestADirectoryIsPutBack(t *testing.T) {
 	harness.AwaitSettled(t, nodes)
 	harness.Verify(t, pairs, nodes...)
 	harness.VerifyMissing(t, gone, nodes...)
-	if !strings.Contains(last.Log(), "went back") {
-		t.Error("the log does not say what happened")
-	}
+	last.AwaitLog("went back")
 }

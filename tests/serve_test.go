@@ -60,9 +60,7 @@ func TestANodeKeepsItsFilesToItself(t *testing.T) {
 	must(t, os.WriteFile(secret, []byte("a secret of the tests"), 0o644))
 	must(t, os.Chmod(secret, 0o644))
 	n := harness.StartSpec(t, harness.Spec{Name: "peer1", Dir: dir, Durable: true, Args: []string{"--secret-file", secret}})
-	if !strings.Contains(n.Log(), "chmod o-r") {
-		t.Error("the node does not say that others can read its secret")
-	}
+	n.AwaitLog("chmod o-r")
 	inside, err := os.ReadDir(n.DataDir)
 	must(t, err)
 	for _, one := range inside {

@@ -110,9 +110,7 @@ func TestLongARollingUpgradeFailsNoRequest(t *testing.T) {
 	old.SetProgram("")
 	old.Launch(old.Port)
 	must(t, old.WaitExit(time.Minute))
-	if !strings.Contains(old.Log(), refusal) {
-		t.Errorf("a peer starts with the old release: its log does not say %q", refusal)
-	}
+	old.AwaitLog(refusal)
 	old.SetProgram(next)
 	old.Restart()
 	harness.CheckPeers(t, nodes...)

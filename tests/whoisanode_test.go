@@ -53,9 +53,7 @@ func TestPlainIsForClientsWhereTheyHaveTLS(t *testing.T) {
 
 	n := harness.Start(t, "peer1", append(append(secured, secret...), "--plain")...)
 	expectNoNode(t, "a node without the secret", n, nil, "does not let this node in", "--plain-nodes")
-	if log := n.Log(); !strings.Contains(log, "--plain-nodes") {
-		t.Errorf("the log of the node that refused does not say what to do: %s", log)
-	}
+	n.AwaitLog("--plain-nodes")
 	expectStatus(t, "a client without TLS", n.Client, "/db/k", 200)
 
 	for _, args := range [][]string{append(append(secured, secret...), "--plain-nodes"), append(secret, "--plain")} {
@@ -71,15 +69,13 @@ func TestANodeTellsOfDoorsThatSeemShut(t *testing.T) {
 		Name: "peer1", Advertise: "node.example:9876", Env: []string{"DHT_SECRET=", "DHT_TOKENS="},
 	})
 	for _, words := range [][]string{{"empty", "DHT_SECRET"}, {"empty", "DHT_TOKENS"}, {"from elsewhere", "node.example", "openssl rand"}} {
-		if !containsAll(n.Log(), words) {
-			t.Errorf("the log does not say %q: %s", words, n.Log())
+		for _, word := range words {
+			n.AwaitLog(word)
 		}
 	}
 	all := newTokens(t)
 	n = harness.StartSpec(t, harness.Spec{Name: "peer1", Token: all.of["admin"], Args: []string{"--insecure", "--tokens", all.file}})
-	if !strings.Contains(n.Log(), "rights of clients keep nobody out") {
-		t.Errorf("the log does not say that everybody can be a node: %s", n.Log())
-	}
+	n.AwaitLog("rights of clients keep nobody out")
 }
 
 // TestTheAuthorityOfNodesLetsNoClientIn adds the authority of the nodes to --tls-ca while the node runs. The

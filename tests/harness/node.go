@@ -233,6 +233,22 @@ func (n *Node) WaitExit(within time.Duration) error {
 	return nil
 }
 
+// AwaitLog waits until the node has printed text. A node often writes a line only after it has answered or
+// closed the connection, so a test that reads the log once may come too early.
+func (n *Node) AwaitLog(text string) {
+	n.t.Helper()
+	Await(n.t, readyWithin, fmt.Sprintf("the log of %s says %q", n.Name, text), func() error {
+		ended := !n.process.running()
+		switch {
+		case strings.Contains(n.Log(), text):
+			return nil
+		case ended:
+			return Stop(errors.New("the node has ended without that line"))
+		}
+		return errors.New("the line is missing")
+	})
+}
+
 // Log returns everything that the node has printed, over all its starts.
 func (n *Node) Log() string {
 	text, err := os.ReadFile(n.log.Name())
