@@ -3,6 +3,7 @@ package replica
 import (
 	"flag"
 	"runtime"
+	"runtime/debug"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -64,6 +65,8 @@ func TestEveryHistoryKeepsTheInvariants(t *testing.T) {
 		}
 	}
 	t.Logf("%d histories from seed %d", histories, first)
+	// A history needs little memory, so the garbage collector would run all the time.
+	defer debug.SetGCPercent(debug.SetGCPercent(1000))
 	var next, reads, writes, commits, adds, refused, transfers, damaged, expired atomic.Int64
 	var wg sync.WaitGroup
 	for range runtime.GOMAXPROCS(0) {

@@ -1,7 +1,6 @@
 package replica
 
 import (
-	"container/heap"
 	"fmt"
 	"math/rand/v2"
 	"runtime/debug"
@@ -65,19 +64,37 @@ type event struct {
 	fn  func()
 }
 
+func (e *event) before(other *event) bool {
+	return e.at < other.at || e.at == other.at && e.seq < other.seq
+}
+
+// eventQueue is a heap. With container/heap it would take a sixth of the time of a history.
 type eventQueue []event
 
-func (q eventQueue) Len() int { return len(q) }
-func (q eventQueue) Less(i, j int) bool {
-	return q[i].at < q[j].at || q[i].at == q[j].at && q[i].seq < q[j].seq
+func (q *eventQueue) push(e event) {
+	*q = append(*q, e)
+	all, i := *q, len(*q)-1
+	for ; i > 0 && e.before(&all[(i-1)/2]); i = (i - 1) / 2 {
+		all[i] = all[(i-1)/2]
+	}
+	all[i] = e
 }
-func (q eventQueue) Swap(i, j int) { q[i], q[j] = q[j], q[i] }
-func (q *eventQueue) Push(x any)   { *q = append(*q, x.(event)) }
-func (q *eventQueue) Pop() any {
-	old := *q
-	e := old[len(old)-1]
-	*q = old[:len(old)-1]
-	return e
+
+// pop removes the next event.
+func (q *eventQueue) pop() event {
+	all, n := *q, len(*q)-1
+	next, last, i := all[0], all[n], 0
+	for child := 1; child < n; i, child = child, 2*child+1 {
+		if child+1 < n && all[child+1].before(&all[child]) {
+			child++
+		}
+		if !all[child].before(&last) {
+			break
+		}
+		all[i] = all[child]
+	}
+	all[i], *q = last, all[:n]
+	return next
 }
 
 const (
@@ -133,10 +150,13 @@ func newWorld(seed uint64) *world {
 
 func (w *world) after(d time.Duration, fn func()) {
 	w.seq++
-	heap.Push(&w.events, event{at: w.now + d, seq: w.seq, fn: fn})
+	w.events.push(event{at: w.now + d, seq: w.seq, fn: fn})
 }
 
 func (w *world) logf(format string, args ...any) {
+	if !*simTrace {
+		return
+	}
 	if len(w.trace) > 4000 {
 		w.trace = w.trace[2000:]
 	}
@@ -177,7 +197,7 @@ func (w *world) run(faultTime, calmTime time.Duration) error {
 
 func (w *world) runUntil(t time.Duration) error {
 	for len(w.events) > 0 && w.events[0].at <= t {
-		e := heap.Pop(&w.events).(event)
+		e := w.events.pop()
 		w.now = e.at
 		w.step(e.fn)
 		w.steps++
