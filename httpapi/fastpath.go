@@ -5,6 +5,7 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"maps"
 	"net/http"
 	"net/url"
 	"os"
@@ -39,6 +40,7 @@ type fastPath struct {
 	// Its answer. If requests came together, their answers are sent together.
 	out    *bufio.Writer
 	header http.Header
+	order  []string // the names in the header of an earlier answer, sorted
 	status int
 	date   time.Time // when its head was written; zero after the next bytes were sent
 	begun  bool      // the head is written
@@ -377,10 +379,10 @@ func (f *fastPath) begin(p []byte) {
 	out.WriteString("HTTP/1.1 ")
 	out.Write(strconv.AppendInt(out.AvailableBuffer(), int64(f.status), 10))
 	out.WriteString(" " + http.StatusText(f.status) + "\r\n")
-	_ = f.header.Write(out)
+	f.writeHeader()
 	out.WriteString("Date: ")
 	f.date = time.Now()
-	out.Write(f.date.UTC().AppendFormat(out.AvailableBuffer(), http.TimeFormat))
+	out.Write(appendDate(out.AvailableBuffer(), f.date))
 	head := f.request.Method == http.MethodHead
 	if length := f.header["Content-Length"]; length != nil {
 		f.left, _ = strconv.Atoi(length[0])
@@ -392,6 +394,30 @@ func (f *fastPath) begin(p []byte) {
 	if head {
 		f.left = 0
 	}
+}
+
+// writeHeader writes the same bytes as http.Header.Write, which sorts and checks the names each time. Most
+// answers have the same names as the last one on their connection, so writeHeader keeps their order.
+func (f *fastPath) writeHeader() {
+	lines, written := f.out.AvailableBuffer(), 0
+	for _, name := range f.order {
+		if values := f.header[name]; len(values) == 1 && isPlainValue(values[0]) {
+			lines = append(append(lines, name...), ": "...)
+			lines = append(append(lines, values[0]...), "\r\n"...)
+			written++
+		}
+	}
+	if written == len(f.header) {
+		f.out.Write(lines)
+		return
+	}
+	f.order = slices.Sorted(maps.Keys(f.header))
+	_ = f.header.Write(f.out)
+}
+
+// isPlainValue reports whether net/http would write the value of a header unchanged.
+func isPlainValue(v string) bool {
+	return v != "" && v[0] > ' ' && v[len(v)-1] > ' ' && strings.IndexByte(v, '\n') < 0 && strings.IndexByte(v, '\r') < 0
 }
 
 // watch runs when a request takes long. It sends the answers to earlier requests, and then waits for the

@@ -269,7 +269,7 @@ func (k *keys) readOnce(ctx context.Context, key string, most int) (partition.Re
 
 // writeValue answers with a value. The answer to HEAD has only its length.
 func writeValue(w http.ResponseWriter, r *http.Request, value []byte) {
-	w.Header().Set("Content-Length", strconv.Itoa(len(value)))
+	setHeader(w, "Content-Length", strconv.Itoa(len(value)))
 	switch {
 	case r.Method == http.MethodHead:
 	case len(value) > smallValue:
