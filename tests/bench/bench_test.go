@@ -23,7 +23,7 @@ func TestEveryPartFillsItsTables(t *testing.T) {
 	rows := map[string][]string{
 		"requests": {`GET through another node +\d+ .* GET at the primary  \d.* bare`, `PUT, three copies, fsynced +\d+ .* bare PUT, fsynced`},
 		"secured":  {`GET with a token, by TLS +[1-9]\d+ .* GET\n`, `PUT with a secret +[1-9]\d+ .* PUT\n`},
-		"client":   {`GET with all addresses +[1-9].* GET at the primary  \d.* GET with one address`, `PUT with all addresses +[1-9]`},
+		"client":   {`GET with all addresses +[1-9].* GET at the primary  \d.* GET with one address`, `PUT at all primaries +[1-9]`},
 		"add":      {`GET and PUT with If-Match +[1-9]`, `POST \?add=1 +[1-9]\d* /s +[1-9].* times`},
 		"list":     {`the first page of 1,000 keys +\d`, `all keys with values +\d`},
 		"backup":   {`saved in \d`, `during the backup +[1-9]`, `while it is restored +[1-9]`},
@@ -33,10 +33,11 @@ func TestEveryPartFillsItsTables(t *testing.T) {
 		"feed":     {`until the client is told of them +[1-9]`, `events meanwhile +[1-9]`, `client that comes back +[1-9]`},
 		"quiet":    {`PUT beside 2 feeds without news +[1-9].* PUT without feeds`, `2 feeds without news, 4 nodes +-?\d`},
 		"expiry":   {`while the keys end +[1-9]`, `[1-9]\d* keys were read after their time: 0 were there`, `memory: \d+ MB`},
+		"builds":   {`GET at the primary +[1-9].*  \d\.\d\d, \d`, `a join, for each key +[1-9]`},
 		"idle":     {`peer5 +\d+\.\d\d % of a core`},
 		"growth":   {`\| 3 \| \d+\.\d % \| .* MB \| [1-9]`},
 	}
-	only := []string{"idle", "growth", "wait", "requests", "secured", "client", "add", "list", "backup", "join", "failover", "feed", "quiet", "expiry"}
+	only := []string{"idle", "growth", "wait", "requests", "secured", "client", "add", "list", "backup", "join", "failover", "feed", "quiet", "expiry", "builds"}
 	if testing.Short() {
 		only = only[:1]
 	}
@@ -45,7 +46,7 @@ func TestEveryPartFillsItsTables(t *testing.T) {
 			if p.name == name {
 				t.Run(name, func(t *testing.T) {
 					s, err := parse([]string{"-rounds", "1", "-time", "200ms", "-keys", "1000", "-list-keys", "1000", "-join-keys", "1000", "-failovers", "1", "-idle", "100ms", "-connections", "8", "-waiting", "100", "-feeds", "2", "-feed-nodes", "4", "-nodes", "3",
-						"-expire-keys", "1000", "-expire-within", "3s"})
+						"-expire-keys", "1000", "-expire-within", "3s", "-pairs", "1"})
 					harness.Must(t, err)
 					var out bytes.Buffer
 					p.run(&bench{T: t, settings: s, ctx: t.Context(), out: &out})

@@ -69,9 +69,17 @@ func (b *bench) printGrown(nodes []*harness.Node, joins []spent) {
 	stop := b.openQuietFeeds(nodes)
 	watched := watch()
 	stop()
-	b.printf("| %d | %.1f %% | %.1f %% | %.0f MB | %.0f | %.1f s | %.1f s | %.0f ms | %.3f %% |\n", len(nodes),
+	b.printf("| %d | %.1f %% | %.1f %% | %.0f MB | %.0f | %.1f s | %.1f s | %.0f ms | %s |\n", len(nodes),
 		100*(idle.total()-leads)/idle.seconds/others, 100*leads/idle.seconds, median(memory), median(files), median(seconds), median(cpu),
-		1000*status.beyond(idle)/float64(b.rounds*len(nodes)), 100*watched.beyond(idle)/watched.seconds/float64(b.feeds))
+		1000*status.beyond(idle)/float64(b.rounds*len(nodes)), feedCost(100*watched.beyond(idle)/watched.seconds/float64(b.feeds)))
+}
+
+// feedCost formats a percentage. Below a hundredth it is less than the noise of idle nodes, and may be negative.
+func feedCost(percent float64) string {
+	if percent < 0.01 {
+		return "below 0.01 %"
+	}
+	return fmt.Sprintf("%.2f %%", percent)
 }
 
 func (b *bench) openFiles(s server) float64 {

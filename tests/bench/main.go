@@ -1,15 +1,15 @@
 // Command bench measures the built binary on this machine and prints tables. It asserts nothing: whether a
 // figure is good is for its reader to say.
 //
-//	go run ./tests/bench [-only requests,large,secured,client,add,batch,list,backup,join,failover,idle,growth,wait,feed,quiet,expiry,peers] [-rounds 3] [-time 1s] [-connections 64] [-value 100]
+//	go run ./tests/bench [-only requests,join] [-rounds 3] [-time 1s] [-connections 64] [-value 100]
 //
 // It starts real clusters on loopback. Clients send one request after another on each connection, for random
 // keys. Clients and servers share the cores, whose speed drifts; so the lines of a table take turns in short
 // rounds, and the ratio of two lines is the median of their ratios within each round. Ratios hold from one
 // machine to the next much better than figures.
 //
-// Without -only all parts run but peers. That one does the same with etcd, NATS and Redis, where they are
-// installed: make bench-peers does that.
+// Without -only all parts run, except builds and peers. The part builds compares this build with another one.
+// The part peers compares it with etcd, NATS and Redis, which make bench-peers installs.
 //
 // Data directories are in TMPDIR: it must be on a real disk for fsync to mean something.
 package main
@@ -52,6 +52,8 @@ type settings struct {
 	partitions   int // there
 	expireKeys   int
 	expireWithin time.Duration
+	other        string // program that builds compares with
+	pairs        int    // of runs there
 }
 
 // bench is one part under way. Nodes and directories that it makes are gone when the part ends.
@@ -66,8 +68,11 @@ var parts = []struct {
 	name string
 	run  func(*bench)
 }{
-	{"requests", measureRequests}, {"large", measureLarge}, {"secured", measureSecured}, {"client", measureClient}, {"add", measureAdd}, {"batch", measureBatch}, {"list", measureList}, {"backup", measureBackup},
-	{"join", measureJoin}, {"failover", measureFailover}, {"idle", measureIdle}, {"growth", measureGrowth}, {"wait", measureWait}, {"feed", measureFeed}, {"quiet", measureQuietFeeds}, {"expiry", measureExpiry}, {"peers", measurePeers},
+	{"requests", measureRequests}, {"large", measureLarge}, {"secured", measureSecured}, {"client", measureClient},
+	{"add", measureAdd}, {"batch", measureBatch}, {"list", measureList}, {"backup", measureBackup},
+	{"join", measureJoin}, {"failover", measureFailover}, {"idle", measureIdle}, {"growth", measureGrowth},
+	{"wait", measureWait}, {"feed", measureFeed}, {"quiet", measureQuietFeeds}, {"expiry", measureExpiry},
+	{"builds", measureBuilds}, {"peers", measurePeers}, // these two run only if -only names them
 }
 
 func main() {
@@ -110,7 +115,7 @@ func parse(args []string) (settings, error) {
 		names = append(names, p.name)
 	}
 	flags := flag.NewFlagSet("bench", flag.ContinueOnError)
-	only := flags.String("only", strings.Join(names[:len(names)-1], ","), "parts to run, separated by commas; peers is one, too")
+	only := flags.String("only", strings.Join(names[:len(names)-2], ","), "parts to run, separated by commas; there are also builds and peers")
 	flags.IntVar(&s.rounds, "rounds", 3, "rounds of each line; its figures are their medians")
 	flags.DurationVar(&s.time, "time", time.Second, "length of one round of one line")
 	flags.IntVar(&s.connections, "connections", 64, "connections, each with one request under way")
@@ -127,6 +132,8 @@ func parse(args []string) (settings, error) {
 	flags.IntVar(&s.partitions, "partitions", 1024, "partitions of that cluster")
 	flags.IntVar(&s.expireKeys, "expire-keys", 300_000, "keys with a time to live")
 	flags.DurationVar(&s.expireWithin, "expire-within", 20*time.Second, "time in which all of them end")
+	flags.StringVar(&s.other, "other", "", "program that builds compares this one with; none: with itself")
+	flags.IntVar(&s.pairs, "pairs", 20, "pairs of runs in builds")
 	if err := flags.Parse(args); err != nil {
 		return s, err
 	}
@@ -136,7 +143,7 @@ func parse(args []string) (settings, error) {
 			return s, fmt.Errorf("-only %s: choose from %s", name, strings.Join(names, ","))
 		}
 	}
-	if flags.NArg() > 0 || min(s.rounds, s.connections, s.failovers, s.waiting, s.partitions) < 1 || min(s.time, s.idle, s.expireWithin) <= 0 ||
+	if flags.NArg() > 0 || min(s.rounds, s.connections, s.failovers, s.waiting, s.partitions, s.pairs) < 1 || min(s.time, s.idle, s.expireWithin) <= 0 ||
 		s.largest < growthSizes[0] || min(s.keys, s.listKeys, s.joinKeys, s.expireKeys) < 1000 || s.valueBytes < load.StampBytes {
 		return s, fmt.Errorf("there are flags only; numbers and times are positive, with at least 1000 keys and %d bytes in a value", load.StampBytes)
 	}

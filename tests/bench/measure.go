@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"golang.org/x/sync/errgroup"
+	"golang.org/x/sys/unix"
 
 	"pipelinedht/httpapi/load"
 	"pipelinedht/tests/harness"
@@ -193,15 +194,10 @@ func median(values []float64) float64 {
 func (b *bench) cpuTime(all []server) (total time.Duration) {
 	b.Helper()
 	for _, s := range all {
-		// The second field is the name in parentheses, which may contain spaces. User and system time are
-		// fields 14 and 15, in hundredths of a second.
-		stat := b.proc(s, "stat")
-		fields := strings.Fields(stat[strings.LastIndexByte(stat, ')')+1:])
-		for _, field := range fields[11:13] {
-			ticks, err := strconv.Atoi(field)
-			b.must(err)
-			total += time.Duration(ticks) * 10 * time.Millisecond
-		}
+		// This is the clock of clock_getcpuclockid(3). /proc has only hundredths of a second.
+		var used unix.Timespec
+		b.must(unix.ClockGettime(^int32(s.pid)<<3|2, &used))
+		total += time.Duration(used.Nano())
 	}
 	return total
 }
