@@ -425,6 +425,11 @@ func TestLongTheConsoleShowsWhatEachNodeHas(t *testing.T) {
 	}
 	awaitFit()
 
+	// In a large cluster two answers may have the same counters of a node. Its load must not vanish then.
+	p.awaitTrue(`[[0, 0], [6, 600], [6, 600], [12, 900]].map(([second, requests]) => countLoad({latencies: [1], nodes: [{
+		id: "x", started: "once", at: new Date(1000 * second).toISOString(), requests: {read: {requests, failed: 0, buckets: [requests, 0]}},
+	}]}).get("x")?.rate).join() === ",100,100,50"`)
+
 	// The pointer is on the right side of the ring, where the second of four nodes begins.
 	p.run(`{
 		const box = byID("ring").getBoundingClientRect(), clientX = box.left + .8 * box.width, clientY = box.top + .55 * box.height

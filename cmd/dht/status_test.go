@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"pipelinedht/cmd/internal/node"
+	"pipelinedht/httpapi"
 )
 
 func TestStatusForPeopleAndPrograms(t *testing.T) {
@@ -137,6 +138,25 @@ func TestTopShowsTheLoadSinceTheLastPicture(t *testing.T) {
 	a := strings.Fields(strings.Split(shown, "\n")[1])
 	if got := strings.Join(a[2:], " "); got != "200 <10ms 7 longer 7 2.0M/1.0G" {
 		t.Errorf("got %s in\n%s, want 200 reads a second, 7 writes, and how long they took", got, shown)
+	}
+}
+
+// A node of a large cluster uses the reports of the others for some seconds. Their load must not vanish meanwhile.
+func TestTopKeepsTheLoadOfANodeWhoseReportIsNotNew(t *testing.T) {
+	status := func(second int64, requests uint64) *node.Status {
+		report := &node.NodeReport{At: time.Unix(second, 0), Requests: map[string]*httpapi.Load{"read": {Requests: requests}}}
+		return &node.Status{Nodes: []node.NodeStatus{{ID: 1, NodeReport: report}}}
+	}
+	last := status(0, 0)
+	before := last
+	for i, c := range []struct {
+		s    *node.Status
+		rate float64
+	}{{status(6, 600), 100}, {status(6, 600), 100}, {status(6, 600), 100}, {status(12, 900), 50}} {
+		before, last = earlierReports(c.s, last, before), c.s
+		if got := loadSince(before, &c.s.Nodes[0]).reads.rate; got != c.rate {
+			t.Errorf("picture %d: got %v reads a second, want %v", i+1, got, c.rate)
+		}
 	}
 }
 

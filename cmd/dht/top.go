@@ -12,6 +12,7 @@ import (
 	"pipelinedht/cmd/internal/node"
 	"pipelinedht/httpapi"
 	"pipelinedht/httpapi/client"
+	"pipelinedht/partition"
 )
 
 const (
@@ -29,12 +30,12 @@ func topCommand(p *program) *cobra.Command {
 requests, and the clients with the most connections.`,
 		Args: operands(0, 0),
 	}, 0, func(ctx context.Context, c *client.Client, _ []string) error {
-		_, last, err := fetchStatus(ctx, c)
+		_, s, err := fetchStatus(ctx, c)
 		if err != nil {
 			return err
 		}
-		for s := last; ; {
-			if err := p.showTop(s, last, err); err != nil {
+		for before := s; ; {
+			if err := p.showTop(s, before, err); err != nil {
 				return err
 			}
 			select {
@@ -42,12 +43,38 @@ requests, and the clients with the most connections.`,
 			case <-ctx.Done():
 				return nil
 			}
-			last = s
+			last := s
 			if s, err = anyStatus(ctx, c, last); err != nil {
-				s = last
+				s, before = last, last
+			} else {
+				before = earlierReports(s, last, before)
 			}
 		}
 	})
+}
+
+// earlierReports returns the reports to compare s with. These are the ones in last. But in a large cluster
+// several statuses have the same report of a node. Then its report in before stays, and so does its load.
+func earlierReports(s, last, before *node.Status) *node.Status {
+	earlier := new(node.Status)
+	for _, n := range s.Nodes {
+		was := reportIn(last, n.ID)
+		if was != nil && n.NodeReport != nil && was.At.Equal(n.At) {
+			was = reportIn(before, n.ID)
+		}
+		earlier.Nodes = append(earlier.Nodes, node.NodeStatus{ID: n.ID, NodeReport: was})
+	}
+	return earlier
+}
+
+// reportIn returns what a node has said of itself in a status, or nil.
+func reportIn(s *node.Status, id partition.NodeID) *node.NodeReport {
+	for _, n := range s.Nodes {
+		if n.ID == id {
+			return n.NodeReport
+		}
+	}
+	return nil
 }
 
 // anyStatus asks a node for the status of its cluster. If the node does not answer, anyStatus asks the nodes
@@ -70,15 +97,15 @@ func anyStatus(ctx context.Context, c *client.Client, last *node.Status) (s *nod
 	return nil, err
 }
 
-// showTop shows one picture, with the load since last. On a terminal it takes the place of the picture
+// showTop shows one picture, with the load since before. On a terminal it takes the place of the picture
 // before. fault is why s is not news; nil if it is.
-func (p *program) showTop(s, last *node.Status, fault error) error {
+func (p *program) showTop(s, before *node.Status, fault error) error {
 	d := p.newPicture()
 	if fault != nil {
 		d.paint(red, fmt.Sprintf("no node answers, and this is the last status: %s\n", describe(fault, false)))
 	}
 	d.addSummary(s)
-	d.addNodes(s, last)
+	d.addNodes(s, before)
 	d.addUsage(&s.Usage)
 	d.drawn.WriteByte('\n')
 	if _, isTerminal := p.stdout.(*screen); isTerminal {
@@ -131,12 +158,7 @@ type requestLoad struct {
 
 // loadSince returns what a node has done since an earlier status.
 func loadSince(before *node.Status, n *node.NodeStatus) workload {
-	var was *node.NodeReport
-	for _, old := range before.Nodes {
-		if old.ID == n.ID {
-			was = old.NodeReport
-		}
-	}
+	was := reportIn(before, n.ID)
 	if n.NodeReport == nil || was == nil || !was.Started.Equal(n.Started) || !n.At.After(was.At) {
 		return workload{}
 	}

@@ -7,7 +7,7 @@ const samples = [] // of the whole cluster: {at, rate, failed, p50, p99}
 let counted = new Map() // the last counters of each node, by its id
 
 // countLoad takes the counters in an answer of /dht/status. It returns the load of each node since the last
-// answer, by its id.
+// answer, by its id. In a large cluster several answers have the same counters of a node. Then its load stays.
 function countLoad(status) {
 	const loads = new Map(), now = new Map()
 	for (const node of status.nodes) {
@@ -20,12 +20,14 @@ function countLoad(status) {
 		}
 		now.set(node.id, sum)
 		const before = counted.get(node.id), seconds = sum.at - before?.at
-		if (before?.started !== node.started || seconds <= 0) continue // the node counts from 0 again
-		const buckets = sum.buckets.map((count, i) => count - before.buckets[i])
-		loads.set(node.id, {
+		if (before?.started !== node.started || seconds < 0) continue // the node counts from 0 again
+		// Buckets are counts for one second, because the nodes have counted for different times.
+		const buckets = sum.buckets.map((count, i) => (count - before.buckets[i]) / seconds)
+		sum.load = seconds === 0 ? before.load : {
 			rate: (sum.requests - before.requests) / seconds, failed: (sum.failed - before.failed) / seconds,
 			buckets, p99: quantile(.99, buckets, status.latencies),
-		})
+		}
+		if (sum.load) loads.set(node.id, sum.load)
 	}
 	counted = now
 	if (loads.size === 0) return loads

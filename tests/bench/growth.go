@@ -17,7 +17,7 @@ var growthSizes = []int{3, 10, 20, 40}
 // nodes have no keys. They are more than the machine has cores, so CPU time says more than time.
 func measureGrowth(b *bench) {
 	b.printf("\n%d partitions, three copies, no keys; CPU is in %% of a core, or the time of all nodes\n\n", b.partitions)
-	b.printf("| nodes | CPU of an idle node | of Raft's leader | memory | open files | a join | its CPU time | `/dht/status` | a feed without news |\n")
+	b.printf("| nodes | CPU of an idle node | of Raft's leader | memory | open files | a join | its CPU time | a status for a console | a feed without news |\n")
 	b.printf("| --- | --- | --- | --- | --- | --- | --- | --- | --- |\n")
 	var nodes []*harness.Node
 	for _, size := range growthSizes {
@@ -57,21 +57,25 @@ func (b *bench) printGrown(nodes []*harness.Node, joins []spent) {
 		seconds, cpu = append(seconds, j.seconds), append(cpu, j.beyond(idle))
 	}
 
+	// Each node has an open console. A single one would cost less than the noise of idle nodes.
+	const consolePause = 2 * time.Second
+	asked := 0
 	status := b.spend(nodes, func() {
-		for range b.rounds {
+		for begun := time.Now(); asked == 0 || time.Since(begun) < b.idle; asked += len(nodes) {
+			next := time.After(min(consolePause, b.idle))
 			for _, n := range nodes {
 				_, err := n.Do("GET", "/dht/status", nil)
 				b.must(err)
 			}
-			<-time.After(1100 * time.Millisecond) // a node uses for a second what the others have said
+			<-next
 		}
 	})
 	stop := b.openQuietFeeds(nodes)
 	watched := watch()
 	stop()
-	b.printf("| %d | %.1f %% | %.1f %% | %.0f MB | %.0f | %.1f s | %.1f s | %.0f ms | %s |\n", len(nodes),
+	b.printf("| %d | %.1f %% | %.1f %% | %.0f MB | %.0f | %.1f s | %.1f s | %.1f ms | %s |\n", len(nodes),
 		100*(idle.total()-leads)/idle.seconds/others, 100*leads/idle.seconds, median(memory), median(files), median(seconds), median(cpu),
-		1000*status.beyond(idle)/float64(b.rounds*len(nodes)), feedCost(100*watched.beyond(idle)/watched.seconds/float64(b.feeds)))
+		1000*status.beyond(idle)/float64(asked), feedCost(100*watched.beyond(idle)/watched.seconds/float64(b.feeds)))
 }
 
 // feedCost formats a percentage. Below a hundredth it is less than the noise of idle nodes, and may be negative.

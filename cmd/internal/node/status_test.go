@@ -77,6 +77,29 @@ func TestManyWhoAskForTheStatusShareTheAnswers(t *testing.T) {
 	})
 }
 
+// A console asks every two seconds. In a large cluster it must not cause a report of every node each time.
+func TestLongALargeClusterUsesItsReportsForLonger(t *testing.T) {
+	t.Parallel()
+	inBubble(t, func(c *cluster) {
+		names := numbered("n", 18)
+		c.startAll(names...)
+		for _, name := range names[1:] {
+			c.join(name, names[0])
+		}
+		time.Sleep(3 * time.Second)
+		reportedAt := func() time.Time { return c.status(names[0]).Nodes[1].At }
+		first := reportedAt()
+		time.Sleep(2 * time.Second)
+		if at := reportedAt(); !at.Equal(first) {
+			t.Errorf("a node was asked again after %v", at.Sub(first))
+		}
+		time.Sleep(2 * time.Second)
+		if at := reportedAt(); at.Equal(first) {
+			t.Errorf("a report is still used after %v", time.Since(first))
+		}
+	})
+}
+
 // A node that joins has yet to get its copies, but no key has fewer of them than before.
 func TestAClusterStaysHealthyWhileANodeJoins(t *testing.T) {
 	inBubble(t, func(c *cluster) {

@@ -197,8 +197,12 @@ func (v *Visitor) All(ctx context.Context, addresses []string, q Question) map[s
 	return heard
 }
 
-// reuseTime is for how long the reports of nodes that are ready count.
-const reuseTime = time.Second
+// reuseTime returns how long the reports of so many peers are used again. The time grows with their number. So
+// up to 40 peers, an open console causes about 8 reports a second at most. Beyond that the time stays at 5 s,
+// because the status must be true within seconds.
+func reuseTime(peers int) time.Duration {
+	return min(max(time.Duration(peers)*time.Second/8, time.Second), 5*time.Second)
+}
 
 // reports is what the peers of one map have said of themselves.
 type reports struct {
@@ -218,7 +222,7 @@ type reports struct {
 func (v *Visitor) Reports(ctx context.Context, m *partition.Map, peers []partition.Peer) []*Info {
 	v.mu.Lock()
 	r := v.reports
-	if r != nil && r.count(m.Version) {
+	if r != nil && r.areFresh(m.Version) {
 		v.mu.Unlock()
 		<-r.done
 		return r.infos
@@ -233,14 +237,14 @@ func (v *Visitor) Reports(ctx context.Context, m *partition.Map, peers []partiti
 	return r.infos
 }
 
-// count reports whether the answers are good enough for a caller that comes only now.
-func (r *reports) count(version partition.Version) bool {
+// areFresh reports whether the answers are good enough for a caller that comes only now.
+func (r *reports) areFresh(version partition.Version) bool {
 	if r.version != version {
 		return false
 	}
 	select {
 	case <-r.done:
-		return r.ready && time.Since(r.began) < reuseTime
+		return r.ready && time.Since(r.began) < reuseTime(len(r.infos))
 	default:
 		return true
 	}
