@@ -48,7 +48,7 @@ type step struct {
 //
 //   - Exactly the peers are servers. A voter is demoted before it is removed, and a leader hands over before
 //     that.
-//   - Up to maxVoters peers vote, an odd number of them. See want.
+//   - Up to maxVoters peers vote. Their number is odd, except that of two peers both vote. See want.
 //   - No step leaves fewer live voters than a majority. A new voter counts at once.
 //   - A voter's successor is promoted before the voter is demoted, so there may be one voter more meanwhile. In
 //     the other order, three voters would first become two. If one of them has just died, unnoticed, the group
@@ -84,8 +84,8 @@ func (g *group) next() step {
 
 // want returns the servers that should vote.
 //
-// A server that stops or falls silent loses its vote only if another server can take it. Suppose that the
-// nodes that run last had all votes. Then after a stop of all nodes no other node could go on without these.
+// A server that stops or falls silent loses its vote only if another server can take it. Otherwise the nodes
+// that stop last would have all votes. After a stop of all nodes, the others could not go on without them.
 // Example: 1, 2 and 3 vote, and are stopped in this order. Any two of them can go on.
 //
 // Neither of two voters can go on without the other. So there the one that stops gives up its vote.

@@ -13,8 +13,8 @@ import (
 //  2. Each partition gets its zones (planZones).
 //  3. Each partition gets nodes in these zones (placement.plan, once for each zone).
 //
-// Steps 2 and 3 use the same flow: once a place goes to a zone, and once to a node. If zones do not count,
-// all nodes are in one zone. Then only step 3 has a choice.
+// Steps 2 and 3 use the same algorithm (type flow). Step 2 gives each copy a zone. Step 3 gives it a node. If
+// zones do not count, all nodes are in one zone. Then only step 3 has a choice.
 //
 // # Quotas
 //
@@ -28,9 +28,9 @@ import (
 // With one copy of each partition, the node in z would have 900 copies. But its even share is 270, and no
 // node gets more than twice its even share. So 360 partitions have no copy in z.
 //
-// A zone with a quota of 1,200 has one copy of each partition, and a second copy of 300 partitions. In
-// general, a partition has floor(quota/Q) or ceil(quota/Q) copies in a zone. No other table with these quotas
-// has fewer copies that share a zone.
+// A zone with a quota of 1,200 has one copy of each partition, and a second copy of 300 partitions. With Q
+// partitions, each partition has floor(quota/Q) or ceil(quota/Q) copies in a zone. No other table with these
+// quotas has fewer copies that share a zone.
 
 // zone has the nodes that can fail together, and the copies on them.
 type zone struct {
@@ -119,12 +119,13 @@ func (p *planner) planZones() [][]int {
 		return slices.Repeat([][]int{everywhere}, size)
 	}
 
-	// The other copies are places for which the zones stand in as nodes.
+	// The remaining copies are placed by the same flow as in step 3. Here each zone counts as one node.
 	others := placement{nodes: make([]NodeID, len(quotas)), share: make([]int, len(quotas))}
 	for z, quota := range quotas {
 		others.nodes[z], others.share[z] = NodeID(z), quota%size
 	}
-	// more returns the zones that have more of the nodes than every partition has there.
+	// more returns the zones in which these nodes have an extra copy: one more than every partition has
+	// there.
 	more := func(nodes []int) []int {
 		var zones []int
 		for c, n := range nodes {
@@ -151,9 +152,9 @@ func (p *planner) planZones() [][]int {
 	return zones
 }
 
-// relieve moves places from zone to zone where this takes a copy from a node that has too many. If another
-// node of the zone lost its copy, it would have to get one from that node afterwards, and one copy more would
-// move.
+// relieve chooses which copies leave a zone. It takes them from nodes that have too many. Suppose that it
+// took a copy from another node of the zone. That node would then need a copy from the node with too many. So
+// two copies would move instead of one.
 func (p *planner) relieve(f *flow, inSync [][]int, quotas []int) {
 	load := make([]int, len(p.nodes)) // by node: how many copies it has
 	for _, nodes := range p.target {
@@ -161,7 +162,7 @@ func (p *planner) relieve(f *flow, inSync [][]int, quotas []int) {
 			load[n]++
 		}
 	}
-	// move takes copies from the nodes that have more than the even share in their zone and this number.
+	// move takes copies from each node that has more than its even share in its zone, plus above.
 	move := func(above int, mayGive func(i, n int) bool, to [][]int) {
 		var giver int
 		hasGiver := func(i, z int) bool {
@@ -192,10 +193,12 @@ func (p *planner) relieve(f *flow, inSync [][]int, quotas []int) {
 
 // quotas returns how many copies each zone will have.
 //
-// The quotas grow in steps. In each step, every node gets one copy more, with two exceptions. No zone gets
-// another copy of a partition before all other zones have as many, or are full. And a zone is full if each of
-// its nodes has twice its even share. The last step is one too many. Only some of its copies are left, and
-// they go to zones that have them now.
+// The quotas grow in steps. In each step, every node gets one copy more, with two exceptions:
+//
+//   - A zone gets one more copy of a partition only when each other zone has as many copies of it, or is full.
+//   - A full zone gets nothing. A zone is full if each of its nodes has twice its even share.
+//
+// The copies that are left are too few for a whole last step. They go first to the zones that have them now.
 func (p *planner) quotas() []int {
 	size, nodes, total := len(p.table), len(p.nodes)-1, len(p.table)*p.copies[0]
 	most := min(size, max(2*total/nodes, (total+nodes-1)/nodes)) // that one node may have

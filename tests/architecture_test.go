@@ -168,3 +168,28 @@ func TestEveryKindOfRequestIsKnown(t *testing.T) {
 		}
 	}
 }
+
+// goFile matches the name of a Go file in a document, with or without its directory.
+var goFile = regexp.MustCompile("`([\\w/*]+\\.go)`")
+
+// TestTheGuidesNameFilesThatExist keeps a newcomer from looking for a file that was merged or renamed.
+func TestTheGuidesNameFilesThatExist(t *testing.T) {
+	t.Parallel()
+	root := os.DirFS(moduleRoot)
+	for _, guide := range []string{"CONTRIBUTING.md", "ARCHITECTURE.md", "docs/chaos.md"} {
+		text, err := fs.ReadFile(root, guide)
+		must(t, err)
+		named := goFile.FindAllSubmatch(text, -1)
+		if len(named) == 0 {
+			t.Errorf("%s names no file", guide)
+		}
+		for _, name := range named {
+			if !slices.ContainsFunc([]string{"", "*/", "*/*/", "*/*/*/"}, func(above string) bool {
+				found, _ := fs.Glob(root, above+string(name[1]))
+				return found != nil
+			}) {
+				t.Errorf("%s names %s, which does not exist", guide, name[1])
+			}
+		}
+	}
+}

@@ -169,9 +169,9 @@ func (c *Client) inOneCluster(ctx context.Context) (*Client, error) {
 	return &own, nil
 }
 
-// findCluster asks the nodes in which cluster they are. A node that has left its cluster is not ready, so the
-// first ready one tells it. If the Client has known a cluster before, only all nodes together can lead it to
-// another one.
+// findCluster asks the nodes in which cluster they are. The Client takes the cluster of the first ready node,
+// because a node that has left is not ready. If the Client knows a cluster already, it changes to another one
+// only if all nodes name that one.
 func (c *Client) findCluster(ctx context.Context) (err error) {
 	known := c.cluster.Load()
 	var ids []string

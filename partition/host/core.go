@@ -14,8 +14,8 @@ import (
 	"pipelinedht/partition/storage"
 )
 
-// lockedCore is the protocol core (replica.Node) with its lock. All inputs of the core go through do, and all
-// questions to it through look.
+// lockedCore is the protocol core (replica.Node) with its lock. Every use of the core holds mu. Most inputs
+// go through do, and most questions through look. Others, such as propose and checkRead, take mu themselves.
 type lockedCore struct {
 	cfg    *Config
 	clock  func() time.Duration // of leases
@@ -27,7 +27,8 @@ type lockedCore struct {
 	deliver func(replica.Ready)
 
 	// mu guards the fields below, and all that the core tells of its commits (watcher). It is held for
-	// microseconds: never over I/O, a callback or a wait.
+	// microseconds, and never during I/O or a wait. So the callbacks that run under it must not block:
+	// deliver, waiter.then and the watchers.
 	mu    sync.Mutex
 	core  *replica.Node
 	ended error // the reason why the Host accepts nothing any more; nil while it runs
@@ -153,8 +154,8 @@ func (c *lockedCore) jobDone(job replica.Job, result replica.JobResult) {
 // checkRead returns nil if a value that was read after at was loaded may be answered. It returns
 // replica.ErrPending if the key has an open write.
 func (c *lockedCore) checkRead(at *router.Routes, p partition.ID, key []byte) error {
-	// The clock is read outside the lock, because that is a system call. If a lease is valid now, an earlier
-	// reading may be answered.
+	// The clock is read outside the lock, because that is a system call. That is safe: the value was read
+	// before the clock, so a lease that is valid at this time covers the value.
 	now := c.clock()
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -283,8 +284,8 @@ func (w *waiter) end(a replica.Answer) {
 // waiters are the operations that wait for the core's answer. lockedCore.mu guards them.
 type waiters struct {
 	open        map[replica.Ticket]*waiter
-	bytes       int64   // sum of all in open; at most maxWaitingBytes
-	inPartition []int64 // the same for each partition; at most maxPartitionBytes
+	bytes       int64   // sum of all in open; above maxWaitingBytes only with a single operation
+	inPartition []int64 // the same for each partition, with maxPartitionBytes
 	lastTicket  replica.Ticket
 }
 

@@ -12,9 +12,11 @@ import (
 
 // Write carries out an operation exactly once, whichever node is its key's primary. It tries until the
 // outcome is known or the time is up (Config.Timeout, or ctx). It sets the operation's ID, Attempt, MadeAfter
-// and Term itself. Key and Value belong to the Router from then on. Errors: partition.ErrUnavailable, nothing
-// took effect and nothing will; partition.ErrNoSpace, the same, and it makes no sense to try again soon;
-// partition.ErrUnknown, the operation may have taken effect, or may do so later.
+// and Term itself. Key and Value belong to the Router from then on. Errors:
+//
+//   - partition.ErrUnavailable: nothing took effect, and nothing will.
+//   - partition.ErrNoSpace: the same, and it makes no sense to try again soon.
+//   - partition.ErrUnknown: the operation may have taken effect, or may do so later.
 func (r *Router) Write(ctx context.Context, op partition.Op) (partition.Outcome, partition.Info, error) {
 	r.cfg.Noted()
 	return r.WriteOwn(ctx, op)
@@ -32,7 +34,7 @@ func (r *Router) write(t *retrier, op partition.Op) (partition.Outcome, partitio
 }
 
 // WriteNow is WriteOwn, but fails at once if no primary can carry the operation out now. The router must have
-// a map: its callers are copies, which the first map has brought.
+// a map. That is always so, because only copies call WriteNow, and they exist only after the first map.
 func (r *Router) WriteNow(ctx context.Context, op partition.Op) error {
 	at, w, by := r.routes.Load(), writeAttempts{r: r, Write: ask.Write{Op: op}}, ask.NewCaller(ctx)
 	for {

@@ -64,7 +64,7 @@ func (s *Status) judge(m *partition.Map, problem string, isLost bool, replaceAft
 }
 
 // judgeZones says what a healthy cluster would lose with a whole zone. This is no fault, because often the
-// operator cannot do better. Example: of two zones, one always has most of the voters.
+// operator cannot do better. Example: of two zones, one always has at least half of the voters.
 func (s *Status) judgeZones(m *partition.Map) {
 	note := func(format string, args ...any) { s.Notes = append(s.Notes, fmt.Sprintf(format, args...)) }
 	nodes, voters, all := make(map[string][]NodeStatus), make(map[string]int), 0
@@ -107,10 +107,13 @@ func (s *Status) judgeZones(m *partition.Map) {
 	for _, count := range m.UnservedWithout() {
 		inOne += count
 	}
-	if lacking := m.LackingZones(); inOne > 0 && m.WantedCopies() > 1 {
+	switch lacking := m.LackingZones(); {
+	case m.WantedCopies() == 1:
+		note("if any zone fails, some keys cannot be read or written, because each key has only one copy")
+	case inOne > 0:
 		note("%s all copies in one zone: if it fails, they cannot be read or written; %s", s.partOf(inOne, "has", "have"), remedy)
-	} else if lacking > 0 {
-		note("%s copies in fewer zones than there are, because the zones are too unequal; %s", s.partOf(lacking, "has", "have"), remedy)
+	case lacking > 0:
+		note("%s copies in fewer zones than possible, because the zones differ too much in size; %s", s.partOf(lacking, "has", "have"), remedy)
 	}
 }
 

@@ -176,10 +176,17 @@ func TestHealthSaysWhatAZoneWouldTakeAlong(t *testing.T) {
 			inZones("aabbcc", 5)(m, s)
 			s.Settled = false
 		}), "600 of 1,200 partitions have all copies in one zone: if it fails, they cannot be read or written; the nodes are moving copies"},
+		{"one copy", healthOf(nodes, "", func(m *partition.Map, s *Status) {
+			m.Settings.Replicas, s.Replicas = 1, 1
+			for i := range m.Table {
+				m.Table[i].InSync, m.Table[i].MinInSync = m.Table[i].InSync[:1], 1
+			}
+			inZones("abcabc", 3)(m, s)
+		}), "if any zone fails, some keys cannot be read or written, because each key has only one copy"},
 		{"not everywhere as many zones as possible", healthOf(nodes, "", func(m *partition.Map, s *Status) {
 			inZones("abcabc", 3)(m, s)
 			m.Table[0].Target = []partition.NodeID{1, 4}
-		}), "1 of 1,200 partitions has copies in fewer zones than there are, because the zones are too unequal; start more nodes in zone a"},
+		}), "1 of 1,200 partitions has copies in fewer zones than possible, because the zones differ too much in size; start more nodes in zone a"},
 	} {
 		if notes := strings.Join(c.got.Notes, "\n"); c.got.Health != Healthy || notes != c.notes {
 			t.Errorf("%s: got %s\n%s\nwant it healthy, and\n%s", c.what, c.got.Health, notes, c.notes)

@@ -107,15 +107,15 @@ type Info struct {
 	Unreached string `json:"unreached,omitempty"`
 	// Recovered are clusters that were given up by a recovery with this node's data.
 	Recovered []partition.ClusterID `json:"recovered,omitempty"`
-	// Stamp is host.Host.NextStamp, or about the same while the copies are not open yet. What the visitor
-	// brings is later than what the cluster has.
+	// Stamp is host.Host.NextStamp, or an estimate of it while the copies are not open yet. A joiner imports
+	// its records with this version at most. Members compare their clocks with it.
 	Stamp partition.Stamp `json:"stamp"`
 	// ClockWaits is true if the node waits for its machine's clock. Then Stamp may be old.
 	ClockWaits bool `json:"clock_waits,omitempty"`
 
 	// If Question.Report, the answer has only Node and these fields.
 	Report  json.RawMessage                    `json:"report,omitempty"` // how the node is
-	Ready   bool                               `json:"ready,omitempty"`  // it has nothing to tell that will soon change
+	Ready   bool                               `json:"ready,omitempty"`  // it is ready and has no damaged copy
 	DownFor map[partition.NodeID]time.Duration `json:"down_for,omitempty"`
 }
 
@@ -216,9 +216,11 @@ type reports struct {
 // Reports asks some peers how they are. m is the map that has them.
 //
 // Many consoles and programs may ask one node for the status, and each answer costs all nodes some work. So
-// callers share the answers while they are on their way, and for reuseTime after that. Two kinds of answers
-// are not used again. With a new map the operator wants to see the change, as after a join. And a node that
-// is not ready may be ready a moment later.
+// callers share the answers that are on their way. Later callers get them until reuseTime after the question.
+// Before that time, the peers are asked again in two cases:
+//
+//   - The map has changed. The operator wants to see that, for example after a join.
+//   - A peer did not answer, or was not ready. It may be ready a moment later.
 func (v *Visitor) Reports(ctx context.Context, m *partition.Map, peers []partition.Peer) []*Info {
 	v.mu.Lock()
 	r := v.reports
@@ -264,8 +266,9 @@ func (v *Visitor) askPeers(ctx context.Context, peers []partition.Peer, q Questi
 }
 
 // askPeer asks one peer by the connection that the two nodes have for large data. A visit costs much more,
-// because it needs a connection of its own. So there is one only if large data are in front of the question,
-// or if the peer has a release before partition.ZoneLevel, which knows no such question.
+// because it needs a connection of its own. So askPeer makes a visit in two cases only. The call fails, for
+// example because it waits behind large data. Or the peer has a release before partition.ZoneLevel, which
+// does not know this call.
 //
 // The answer is too large for the connections of beacons and small operations. A path with a wrong MTU would
 // lose it, and all that is sent behind it would wait.
