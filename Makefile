@@ -101,11 +101,12 @@ fuzz:
 	done
 
 # First the copy protocol alone; then whole nodes with six clients and all faults; then joins, leaves, take-overs and stops
-# with a crash at each of their steps, of which the tests try some.
+# with a crash at each of their steps, of which the tests try some. At last, more rounds of nodes that change clusters.
 sim:
 	$(GO) test -run EveryHistory -timeout 0 -v ./partition/replica -seed $(SEED) -histories $(HISTORIES)
 	$(GO) test -count=1 -run AtRandom -timeout 0 -v ./cmd/internal/node -seed $(SEED) -sim $(SIM) -pause 4s
 	$(GO) test -count=1 -run AnyStep -timeout 0 ./cmd/internal/node -every-step
+	$(GO) test -count=8 -run 'WhereverNodesGo|BegunWhileCutOff' -timeout 0 ./cmd/internal/node
 
 chaos: build
 	$(GO) test -count=1 -run TestChaos -timeout 0 -v ./tests/chaos -seed $(SEED) -chaos.time $(TIME) -chaos.report $(CHAOS_REPORT)

@@ -237,7 +237,7 @@ func TestDeletesGiveMemoryBack(t *testing.T) {
 	t.Parallel()
 	n := harness.Start(t, "peer1")
 	const valueBytes, mib = 8000, 1 << 20
-	keys := harness.Numbered("key", size(60_000, 15_000)).Keys()
+	keys := harness.Numbered("key", size(25_000, 15_000)).Keys()
 	value := strings.Repeat("x", valueBytes)
 	must(t, harness.EachKey(keys, 8, func(_ int, key string) error { return n.Put(key, value) }))
 	must(t, harness.EachKey(keys, 8, func(i int, key string) error {

@@ -49,6 +49,8 @@ func newElsewhere(t *testing.T) *elsewhere {
 	root, err := filepath.Abs(moduleRoot)
 	must(t, err)
 	e := &elsewhere{t: t, dir: harness.Dir(t, "install")}
+	// go get reads more modules than a build does. This fetches them, unless make lint has done so.
+	e.run("go", "-C", root, "mod", "tidy", "-diff")
 	modules := strings.TrimSpace(e.run("go", "env", "GOMODCACHE"))
 	e.env = []string{
 		"HOME=" + e.dir, "GIT_CONFIG_GLOBAL=" + filepath.Join(e.dir, "gitconfig"), "GIT_CONFIG_NOSYSTEM=1",

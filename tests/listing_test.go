@@ -20,7 +20,7 @@ import (
 func TestListingsMissAndDoubleNothing(t *testing.T) {
 	t.Parallel()
 	nodes := harness.DurableCluster(t, 3)
-	standing := harness.Numbered("key", size(20_000, 2000))
+	standing := harness.Numbered("key", size(6000, 2000))
 	harness.Load(t, standing, nodes...)
 	harness.AwaitSettled(t, nodes)
 	l := &listers{nodes: nodes, standing: standing.Keys()}

@@ -164,7 +164,7 @@ func TestANodeDoesNotJoinOneThatGivesAWrongAddress(t *testing.T) {
 func TestClustersThatWereBegunWhileCutOffBecomeOneWithAllKeys(t *testing.T) {
 	t.Parallel()
 	s := harness.Seed(t)
-	for round := range uint64(rounds(2, 8)) {
+	for round := range uint64(rounds(2, 4)) {
 		r := rand.New(rand.NewPCG(s, round))
 		lists := joinLists[r.IntN(len(joinLists))]
 		t.Run(fmt.Sprintf("%d %s", round, lists.name), func(t *testing.T) {
