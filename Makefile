@@ -22,7 +22,8 @@ NFPM = github.com/goreleaser/nfpm/v2/cmd/nfpm@v2.46.3
 CHAOS_REPORT ?= $(CURDIR)/bin/chaos.jsonl
 
 # All is built in one way, so that it is compiled once: the program, its tests, and what make dist makes.
-# Without C all memory of the store on disk is Go's, which heeds the limit of the process. C's allocator keeps hundreds of MiB.
+# Without C, all memory of the store on disk belongs to Go, which keeps to the limit of the process.
+# C's allocator keeps hundreds of MiB.
 # The tag has Pebble take zstd, which we do not use, in Go. Without paths in it, the same commit gives the same bytes anywhere.
 export CGO_ENABLED = 0
 export GOFLAGS := $(shell $(GO) env GOFLAGS) -tags=pebblegozstd -trimpath

@@ -242,8 +242,8 @@ func onlyFor(methods []string, h handler) handler {
 	}
 }
 
-// withoutQuery returns a handler that refuses all parameters. Requests that only show the state of the node or its
-// cluster pass over them, because monitoring adds some of its own.
+// withoutQuery returns a handler that refuses all parameters. Requests that only show the state of the node
+// or its cluster pass over them, because monitoring adds some of its own.
 func withoutQuery(h handler) handler {
 	return func(w http.ResponseWriter, r *http.Request) error {
 		if _, err := parametersOf(r); err != nil {

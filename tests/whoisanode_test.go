@@ -75,7 +75,7 @@ func TestANodeTellsOfDoorsThatSeemShut(t *testing.T) {
 	}
 	all := newTokens(t)
 	n = harness.StartSpec(t, harness.Spec{Name: "peer1", Token: all.of["admin"], Args: []string{"--insecure", "--tokens", all.file}})
-	n.AwaitLog("rights of clients keep nobody out")
+	n.AwaitLog("tokens do not protect this node")
 }
 
 // TestTheAuthorityOfNodesLetsNoClientIn adds the authority of the nodes to --tls-ca while the node runs. The

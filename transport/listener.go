@@ -111,7 +111,8 @@ func (a *Accepted) begin() error {
 	a.listener.turn.Unlock()
 	if err != nil {
 		if strings.HasSuffix(err.Error(), "tls: bad record MAC") {
-			// OpenSSL refuses a certificate before it encrypts what it sends. To Go this looks like a damaged record.
+			// OpenSSL refuses a certificate before it encrypts what it sends. To Go this looks like a damaged
+			// record.
 			err = errors.New("the client has broken off, and probably does not trust this node's certificate")
 		}
 		a.listener.Logger.Warn("TLS connection refused", "from", a.RemoteAddr(), "error", err)

@@ -48,8 +48,8 @@ dht keys | wc -l`,
 	}, f)
 }
 
-// list prints the keys of the cluster that begin with the argument, if there is one. command is for messages. Only
-// dht keys lists no values.
+// list prints the keys of the cluster that begin with the argument, if there is one. command is for messages.
+// Only dht keys lists no values.
 func (p *program) list(ctx context.Context, c *client.Client, command string, args []string, encoded encodedFlag, as outputForm) (err error) {
 	l := client.Listing{Values: command != "keys"}
 	if len(args) > 0 {

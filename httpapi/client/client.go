@@ -279,8 +279,8 @@ func (c *Client) fetch(ctx context.Context, call call) (body []byte, header http
 		defer resp.Body.Close()
 		body, err = io.ReadAll(audible{resp.Body, silence, limit})
 		header = resp.Header
-		// After a status of success, a change has taken effect. Most of these answers have no body. Only an Add has
-		// one, and a part of a sum is another number.
+		// After a status of success, a change has taken effect. Most of these answers have no body. Only an
+		// Add has one, and a part of a sum is another number.
 		if err != nil && (!call.changes() || len(body) > 0) {
 			return call.fail(fmt.Errorf("read the answer: %w", err), true)
 		}

@@ -477,8 +477,8 @@ func (f *follower) follow(ctx context.Context, prefix string, yield func(record.
 		case e.Kind == record.EventEnd:
 			return true, request.fail(errors.New(e.Detail), false)
 		case e.Kind == record.EventReset:
-			// The caller will forget the keys that do not come again. If the feed breaks before all have come, only
-			// one from the beginning brings the others.
+			// The caller will forget the keys that do not come again. If the feed breaks before all have
+			// come, only one from the beginning brings the others.
 			f.since = ""
 		case e.Kind == record.EventSynced:
 			f.since = e.ID

@@ -17,8 +17,8 @@ import (
 //	other peers            the peer    at the peer, which is told (Late)
 //	no peer                            here: this node drops no copy, and says of itself that it is slow
 //
-// If only the path between two nodes is bad, each blames the other one, and both count as slow. Then neither leads
-// a partition, so no request needs the path.
+// If only the path between two nodes is bad, each blames the other one, and both count as slow. Then neither
+// leads a partition, so no request needs the path.
 type reach struct {
 	replies timings // how long beacons took until their grants came
 	// lost is since when large messages have no answer, although beacons have; 0: the last one was answered.
@@ -124,7 +124,8 @@ func (p *peer) noteReply(sent time.Duration) {
 	}
 }
 
-// noteArrival notes that the peer has acknowledged data as large as a probe. A probe may wait behind such messages.
+// noteArrival notes that the peer has acknowledged data as large as a probe. A probe may wait behind such
+// messages.
 func (p *peer) noteArrival() {
 	p.node.speed.arrived = p.node.now
 	if p.lost != 0 {

@@ -177,7 +177,8 @@ const maxTimes = 3
 func (s *speed) note(n *Node, trouble Trouble) {
 	wasSlow := s.isSlow()
 	if trouble == 0 {
-		// A node that hears no other one does not know whether its network is good. Only a large message shows that.
+		// A node that hears no other one does not know whether its network is good. Only a large message
+		// shows that.
 		unknown := s.trouble == BadNetwork && n.now-s.arrived > 2*n.cfg.Probe && len(n.m.Peers) > 1
 		if wasSlow && n.now >= s.until && !unknown {
 			s.trouble = 0
@@ -233,8 +234,9 @@ type storing struct {
 	writes int           // handed out by Node.Writes and not stored yet
 	since  time.Duration // when the last ones were stored, or when the first of these were handed out
 	took   timings       // of batches
-	// lastSlow is when a batch last took as long as on a slow disk. A node without writes measures its disk every 5 s
-	// only. If lastSlow did not count, three slow batches after a start would make the node slow for a minute.
+	// lastSlow is when a batch last took as long as on a slow disk. A node without writes measures its disk
+	// every 5 s only. If lastSlow did not count, three slow batches after a start would make the node slow
+	// for a minute.
 	lastSlow time.Duration
 	copied   time.Duration // when a piece of a transfer was last stored
 }

@@ -50,8 +50,8 @@ func openDoors(c *Config, log *slog.Logger) (d doors, err error) {
 		return d, err
 	}
 	if d.credentials != nil && c.takesPlainNodes() {
-		log.Warn("whoever reaches this node can be a node of the cluster, since nodes may connect without the secret: start this one without " +
-			"--plain-nodes once all have it")
+		log.Warn("any program that reaches this node can act as a node of the cluster, because nodes may connect without the secret: " +
+			"start this one without --plain-nodes once all have it")
 	}
 	c.warnOfOpenDoors(log)
 	d.warnOfReaders()
@@ -90,7 +90,7 @@ func (c *Config) takesPlainNodes() bool { return c.PlainNodes || c.Plain && c.TL
 // warnOfOpenDoors warns of settings that an operator may want, but that let in more than it seems.
 func (c *Config) warnOfOpenDoors(log *slog.Logger) {
 	if c.secretSources() == 0 && c.Insecure && (c.Tokens != "" || c.TLSCA != "") {
-		log.Warn("rights of clients keep nobody out: without a secret, whoever reaches this node can be a node of the cluster, and do everything")
+		log.Warn("tokens do not protect this node: without a secret, any program that reaches it can act as a node, with all rights")
 	}
 	host, _, _ := net.SplitHostPort(c.Advertise)
 	if lacks := c.lacks(); lacks != nil && !c.Insecure && isThisMachine(c.Host) && host != "" && !isThisMachine(host) {
@@ -186,11 +186,11 @@ func (d *doors) collect(s sender) {
 		kinds = append(kinds, "certificate")
 	}
 	for _, kind := range kinds {
-		s.flag("dht_file_unusable", "1 if a file, or a part of it, is of no use since it has changed. The log says why.",
+		s.flag("dht_file_unusable", "1 if a file, or a part of it, was changed and is now invalid. The log says why.",
 			slices.ContainsFunc(faults, func(f fileFault) bool { return f.Kind == kind }), prometheus.Labels{"file": kind})
 	}
 	for _, f := range faults {
-		s.send(prometheus.GaugeValue, "dht_file_fault_line", "The line of a file that is of no use; 0: the whole file. Absent where all is well.",
+		s.send(prometheus.GaugeValue, "dht_file_fault_line", "The invalid line of a file; 0: the whole file. Absent where all is well.",
 			float64(f.Line), prometheus.Labels{"file": f.Kind, "path": f.Path})
 	}
 	expires := func(of string, end time.Time) {
