@@ -273,7 +273,10 @@ func (b *bench) introduce() {
 	b.say("%d keys of %v bytes, %s, %d %% GET, %d connections to %d of %d nodes, %d copies, for %v",
 		b.keys, int(b.value), spread, b.reads, b.connections, len(b.addresses), len(b.ring.Peers),
 		min(b.ring.Settings.Replicas, len(b.ring.Peers)), b.time)
-	b.say("the keys begin with %s-; to delete them later: %s", b.prefix, b.removal())
+	if !b.allNodes && len(b.ring.Peers) > 1 {
+		b.say("the node passes most requests on to other nodes; --all-nodes asks the primary of each key itself")
+	}
+	b.say("the keys begin with %s-, and are deleted at the end; if some are left: %s", b.prefix, b.removal())
 }
 
 // print prints the final table.

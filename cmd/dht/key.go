@@ -256,7 +256,11 @@ func whereCommand(p *program) *cobra.Command {
 		if zone != "" {
 			zone += ", "
 		}
-		return p.print(*as, place, "partition %d: primary %s (%s%s), backups%s\n", place.Partition,
-			place.Primary.Name, zone, place.Primary.Address, cmp.Or(backups, " none"))
+		down := ""
+		if place.Primary.Away() {
+			down = "; " + place.Primary.Name + " is down"
+		}
+		return p.print(*as, place, "partition %d: primary %s (%s%s), backups%s%s\n", place.Partition,
+			place.Primary.Name, zone, place.Primary.Address, cmp.Or(backups, " none"), down)
 	})
 }

@@ -199,7 +199,7 @@ func (d *picture) addNodes(s, before *node.Status) {
 		columns = "READS/S\tP99\tWRITES/S\tP99\tFAILED/S\tMEMORY" // all together would not fit into a terminal
 	}
 	fmt.Fprintf(table, "%s\tSTATE\t%s\n", title, columns)
-	var all workload
+	all := workload{known: true}
 	for i := range nodes {
 		n := &nodes[i]
 		data, free, memory := usageOf(n)
@@ -210,7 +210,9 @@ func (d *picture) addNodes(s, before *node.Status) {
 		fmt.Fprintf(table, "%s\t%s\t", name, stateOf(n))
 		if before != nil {
 			own := loadSince(before, n)
-			all.add(&own)
+			if n.NodeReport != nil {
+				all.add(&own)
+			}
 			fmt.Fprintf(table, "%s\t%s\n", own.columns(s.Latencies), memory)
 		} else {
 			fmt.Fprintf(table, "%d\t%s\t%s\t%s\t%s\t%s\n", n.Primaries, copiesOf(n), data, free, memory, n.Address)

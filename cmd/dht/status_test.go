@@ -49,6 +49,15 @@ func TestWhereNamesTheZones(t *testing.T) {
 		"partition 7: primary p (a, h:1), backups q (b) r\n")
 }
 
+func TestWhereSaysThatThePrimaryIsDown(t *testing.T) {
+	peer := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		io.WriteString(w, `{"partition":7,"primary":{"id":"1","name":"p","address":"h:1","state":"down"},"in_sync":[{"id":"1"}]}`)
+	}))
+	defer peer.Close()
+	command(t, "", nil, "where", "k", "--addr", peer.Listener.Addr().String()).expect(t, "dht where", exitOK,
+		"partition 7: primary p (h:1), backups none; p is down\n")
+}
+
 // oneDown is a status as a node answers it, a second after another one.
 const oneDown = `{"cluster":"0000000000000001","name":"prod\u001b[0m","health":"degraded","summary":"all keys can be read","reasons":["b is down"],"partitions":8,"replicas":2,"lacking":{"1":8},
 	"copying":{"copies":4,"seconds_left":90},"latencies":[0.001,0.01],
@@ -157,6 +166,21 @@ func TestTopKeepsTheLoadOfANodeWhoseReportIsNotNew(t *testing.T) {
 		if got := loadSince(before, &c.s.Nodes[0]).reads.rate; got != c.rate {
 			t.Errorf("picture %d: got %v reads a second, want %v", i+1, got, c.rate)
 		}
+	}
+}
+
+// The first pictures of a large cluster have the load of the asked node alone. That is not the load of all.
+func TestTopShowsNoSumOfSomeNodes(t *testing.T) {
+	status := func(second int64) *node.Status {
+		return &node.Status{Nodes: []node.NodeStatus{
+			{Name: "a", ID: 1, NodeReport: &node.NodeReport{At: time.Unix(second, 0)}},
+			{Name: "b", ID: 2, NodeReport: &node.NodeReport{At: time.Unix(0, 0)}},
+		}}
+	}
+	d := (&program{lookup: lookupIn(nil)}).newPicture()
+	d.addNodes(status(2), status(0))
+	if got := strings.Join(strings.Fields(strings.Split(d.drawn.String(), "\n")[3]), " "); got != "all - - - - -" {
+		t.Errorf("got %q, want no sum", got)
 	}
 }
 

@@ -180,8 +180,9 @@ func loadSince(before *node.Status, n *node.NodeStatus) workload {
 	return workload{known: true, reads: since("read"), writes: since("write")}
 }
 
+// add adds the load of another node. The sum is known only if both are, or it would look too small.
 func (l *workload) add(other *workload) {
-	l.known = l.known || other.known
+	l.known = l.known && other.known
 	l.reads.add(&other.reads)
 	l.writes.add(&other.writes)
 }

@@ -206,7 +206,9 @@ func (d *diskEngine) view(Slot) (source, io.Closer) {
 
 func (d *diskEngine) sizes() (disk, memory uint64) {
 	m := d.db.Metrics()
-	return m.DiskSpaceUsage(), m.MemTable.Size + uint64(max(m.BlockCache.Size, 0))
+	// Pebble counts its present log file with the size that the file had when it was opened.
+	grown := max(m.WAL.Size, m.WAL.PhysicalSize) - m.WAL.PhysicalSize
+	return m.DiskSpaceUsage() + grown, m.MemTable.Size + uint64(max(m.BlockCache.Size, 0))
 }
 
 func (d *diskEngine) space() (free, total uint64, err error) {

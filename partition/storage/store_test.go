@@ -385,6 +385,18 @@ func TestFreeSpaceAndSizes(t *testing.T) {
 	}
 }
 
+// An operator who has written keys looks at the size, to see that they have arrived.
+func TestTheSizeOnDiskHasTheLatestWrites(t *testing.T) {
+	s := open(t, vfs.NewMem())
+	slot := create(t, s, 1, 3)
+	before, _ := s.Sizes()
+	const size = 10_000
+	commit(t, s, func(b *storage.Batch) { b.Append(slot, put(1, 1, "k", strings.Repeat("v", size)), 0) })
+	if after, _ := s.Sizes(); after < before+size || after > before+2*size {
+		t.Errorf("the store had %d bytes, and has %d after a value of %d", before, after, size)
+	}
+}
+
 // The bytes on disk, as doc.go lays them out. A change here is a change of the
 // format version.
 func TestLayoutOnDisk(t *testing.T) {
