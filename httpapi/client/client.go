@@ -1,10 +1,10 @@
 // Package client talks to a node of the hash table over HTTP.
 //
 // One address is enough, because any node serves every key. With several, a Client goes on at the next node
-// when one fails, and soon asks the primary of each key itself, which is faster. It repeats a write only if
-// the write surely had no effect. Otherwise its caller learns that this is unknown, and decides what to do.
-// With one address, a Client repeats a request only in Wait and Lock. Any number of goroutines may use a
-// Client.
+// when one fails, and soon asks the primary of each key itself, which saves the nodes work. It repeats a
+// write only if the write surely had no effect. Otherwise its caller learns that this is unknown, and decides
+// what to do. With one address, a Client repeats a request only in Wait and Lock. Any number of goroutines
+// may use a Client.
 package client
 
 import (
