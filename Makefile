@@ -31,7 +31,7 @@ export GOFLAGS := $(shell $(GO) env GOFLAGS) -tags=pebblegozstd -trimpath
 # The tests of whole nodes run this binary. They build their own without it.
 export DHTTEST_BINARY = $(CURDIR)/bin/dht
 
-.PHONY: build run dist lint test test-all fuzz sim chaos bench bench-peers
+.PHONY: build run dist lint test test-all race-parts race-nodes fuzz sim chaos bench bench-peers
 build: bin/dht
 
 bin/dht: go.mod go.sum $(shell find cmd fsm httpapi partition transport -type f -not -name '*_test.go')
@@ -87,11 +87,15 @@ test-all: build
 	@echo "run all tests in full"
 	@$(GO) test -vet=off -p 3 -parallel 4 -timeout 20m ./tests/... ./...
 	@$(GO) test $(BREAKAGE) ./partition/replica ./cmd/internal/node
-	@echo "run the short tests under the race detector"
+	@echo "run the short tests under the race detector, and fuzz beside them"
+	@$(MAKE) --no-print-directory -j 2 race-nodes race-parts fuzz FUZZ=2000x
+
+race-parts:
 	@CGO_ENABLED=1 $(GO) test $(RACE) -skip '^TestLong' ./partition/host ./partition/router ./transport ./cmd/dht ./httpapi ./httpapi/client \
 		./partition/storage/memory ./fsm/...
+
+race-nodes:
 	@CGO_ENABLED=1 $(GO) test $(RACE) -run 'AtRandom|ASecretComes|Recovered|SecondCluster|Disk' ./cmd/internal/node
-	@$(MAKE) --no-print-directory fuzz FUZZ=2000x
 
 # FUZZ is a number of inputs: Go 1.26 sometimes calls it a failure when a time is over (golang/go#75804). By default Go also takes
 # up to a minute to make an input shorter that has found something new.
