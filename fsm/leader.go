@@ -367,7 +367,7 @@ func (h *health) see(p partition.Peer, now time.Time) sighting {
 	if !at.After(first.at) {
 		return sighting{quiet: now.Sub(first.at), starting: h.starting}
 	}
-	if now.Sub(first.moved) > stuckAfter {
+	if now.Sub(first.moved) > stuckAfter && first.moved.Before(at) {
 		at = first.moved
 	}
 	return sighting{heard: true, quiet: now.Sub(at)}

@@ -573,3 +573,22 @@ func TestAPeerWhoseLogStandsStillIsDown(t *testing.T) {
 	its++
 	expect(2*time.Minute, true)
 }
+
+// The log of a silent peer begins to lack entries when the leader says that the peer is down. The silence must
+// still count from the last reply, or the peer would be replaced late.
+func TestSilenceCountsFromTheLastReply(t *testing.T) {
+	began, last := time.Unix(1000, 0), uint64(7)
+	replied := began.Add(time.Second)
+	h := &health{
+		first:     make(map[partition.NodeID]look),
+		lastReply: func(partition.NodeID) (time.Time, uint64) { return replied, 7 },
+		lastLog:   func() uint64 { return last },
+	}
+	peer := partition.Peer{ID: 1}
+	h.see(peer, began)
+	h.see(peer, replied.Add(downAfter))
+	last++
+	if got := h.see(peer, replied.Add(time.Minute)).quiet; got != time.Minute {
+		t.Errorf("silent for %v, want a minute", got)
+	}
+}
