@@ -274,7 +274,7 @@ func (b *bench) introduce() {
 		b.keys, int(b.value), spread, b.reads, b.connections, len(b.addresses), len(b.ring.Peers),
 		min(b.ring.Settings.Replicas, len(b.ring.Peers)), b.time)
 	if !b.allNodes && len(b.ring.Peers) > 1 {
-		b.say("the node passes most requests on to other nodes; --all-nodes asks the primary of each key itself")
+		b.say("the node passes on the requests for keys of other nodes; --all-nodes asks the primary of each key itself")
 	}
 	b.say("the keys begin with %s-, and are deleted at the end; if some are left: %s", b.prefix, b.removal())
 }

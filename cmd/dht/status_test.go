@@ -169,7 +169,7 @@ func TestTopKeepsTheLoadOfANodeWhoseReportIsNotNew(t *testing.T) {
 	}
 }
 
-// The first pictures of a large cluster have the load of the asked node alone. That is not the load of all.
+// The first pictures of a large cluster have the load of the asked node alone. It must not count as the sum.
 func TestTopShowsNoSumOfSomeNodes(t *testing.T) {
 	status := func(second int64) *node.Status {
 		return &node.Status{Nodes: []node.NodeStatus{

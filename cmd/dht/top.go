@@ -54,7 +54,7 @@ requests, and the clients with the most connections.`,
 }
 
 // earlierReports returns the reports to compare s with. These are the ones in last. But in a large cluster
-// several statuses have the same report of a node. Then its report in before stays, and so does its load.
+// a node may have sent no new report. Then it is compared with before again, so its load stays the same.
 func earlierReports(s, last, before *node.Status) *node.Status {
 	earlier := new(node.Status)
 	for _, n := range s.Nodes {
