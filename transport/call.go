@@ -64,7 +64,7 @@ func (t *Transport) Send(to partition.NodeID, lane partition.Lane, body ...[]byt
 		return false
 	}
 	c, err := t.connection(to, lane)
-	return err == nil && c.send(frame{kind: frameMessage, parts: body}, maxQueued[lane])
+	return err == nil && c.send(frame{kind: frameMessage, parts: body}, 2*maxQueued[lane])
 }
 
 // Call sends a request to the peer and waits for the reply. If there is no connection, it waits until one is

@@ -170,6 +170,37 @@ func TestAnEndThatReadsNothingIsCutOff(t *testing.T) {
 	})
 }
 
+// Calls fill a connection when a node passes on the writes of many clients. A caller hears that its call was
+// not sent, and repeats it. A message has no such caller, so it must still find room.
+func TestCallsLeaveRoomForMessages(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		network, b := newPipeNet(), newBook()
+		goOn := make(chan struct{})
+		defer close(goOn)
+		startPiped(t, network, b, 1, 1, &handler{
+			message: func(partition.NodeID, partition.Incarnation, partition.Lane, []byte) { <-goOn }})
+		two := startPiped(t, network, b, 2, 1, &handler{})
+		two.Send(1, partition.Small, nil)
+		body := make([]byte, 200<<10)
+		var refused atomic.Int32
+		for range 512 {
+			go func() {
+				if _, err := two.Call(t.Context(), 1, partition.Small, body); errors.Is(err, wire.ErrNotSent) {
+					refused.Add(1)
+				}
+			}()
+		}
+		if synctest.Wait(); refused.Load() == 0 {
+			t.Fatal("the calls have not filled the connection")
+		}
+		for sent := 0; sent < 16<<20; sent += len(body) {
+			if !two.Send(1, partition.Small, body) {
+				t.Fatalf("a message was refused after %d bytes of messages", sent)
+			}
+		}
+	})
+}
+
 // TestLargeFramesThatStallAreCutOff begins as many large frames as there is memory for. They stall, and are
 // cut off. Then another frame must arrive.
 func TestLargeFramesThatStallAreCutOff(t *testing.T) {

@@ -130,6 +130,23 @@ func TestARefusedDialIsReportedAndRepeatedOnDemand(t *testing.T) {
 	})
 }
 
+// Messages that wait for a connection are lost if the dial fails.
+func TestAFailedDialIsReportedWhenThePeerIsBack(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		network, b := newPipeNet(), newBook()
+		var lost atomic.Int32
+		two := startPiped(t, network, b, 2, 1, &handler{lost: func(partition.NodeID) { lost.Add(1) }})
+		two.Send(1, partition.Bulk, []byte("x"))
+		synctest.Wait()
+		startPiped(t, network, b, 1, 1, &handler{})
+		for _, lane := range []partition.Lane{partition.Control, partition.Small} {
+			if _, err := two.Call(t.Context(), 1, lane, nil); err != nil || lost.Load() != 1 {
+				t.Errorf("after a call on the lane %v: error %v and %d losses, want 1 loss", lane, err, lost.Load())
+			}
+		}
+	})
+}
+
 func TestTheFirstMessagesToANewPeerArriveInOrder(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network, b := newPipeNet(), newBook()

@@ -29,6 +29,7 @@ type Config struct {
 	Stagger     time.Duration // between the copies that may take over; 200 ms
 	WindowBytes int           // of committed entries for learners, a partition; more in a transfer; 256 KiB
 	PeerBytes   int           // of entries sent to a node and not acknowledged, and one message more; 8 MiB
+	LargeEntry  int           // bytes from which an entry travels alone, on the Bulk lane; 128 KiB
 	LogRecords  int           // kept in each copy's log; 256
 	LogTime     time.Duration // records that are younger are kept as well; 2 s
 	FeedTime    time.Duration // while there are feeds, records that are younger are kept as well; 3 min
@@ -63,6 +64,7 @@ func Normal(self partition.NodeID, inc partition.Incarnation) Config {
 		Stagger:     200 * time.Millisecond,
 		WindowBytes: 256 << 10,
 		PeerBytes:   8 << 20,
+		LargeEntry:  largeEntry,
 		LogRecords:  256,
 		LogTime:     2 * time.Second,
 		FeedTime:    3 * time.Minute,
@@ -276,7 +278,7 @@ func (n *Node) Refused(peer partition.NodeID, now time.Duration) {
 	}
 }
 
-// Lost says that a connection to a peer broke, so that messages may be lost.
+// Lost says that messages to a peer or from it may be lost, as when a connection has broken.
 func (n *Node) Lost(peer partition.NodeID, now time.Duration) {
 	n.setTime(now)
 	if n.m.HasPeer(peer) {

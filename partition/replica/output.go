@@ -106,7 +106,7 @@ type JobResult struct {
 }
 
 const (
-	// largeEntry is the size in bytes from which an entry travels on the Bulk lane, in a message of its own.
+	// largeEntry is the normal and the highest Config.LargeEntry.
 	largeEntry = 128 << 10
 	// appendBytes is the size of the entries in an AppendBatch above which it accepts no more. The last one
 	// may be almost as large as largeEntry. So the message fits the Small lane, which takes 1 MiB.

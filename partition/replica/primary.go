@@ -466,8 +466,9 @@ func (w *window) push(e partition.Entry) []partition.Entry {
 }
 
 // next returns entries after seq that travel in one message, with their size and the ID of the entry before
-// them. A large entry travels alone. Of smaller entries it returns as many as an AppendBatch takes.
-func (w *window) next(after partition.Seq) (prev partition.EntryID, entries []partition.Entry, bytes int) {
+// them. An entry of large bytes or more travels alone. Of smaller entries it returns as many as an
+// AppendBatch takes.
+func (w *window) next(after partition.Seq, large int) (prev partition.EntryID, entries []partition.Entry, bytes int) {
 	prev = w.base
 	if after > w.base.Seq {
 		prev = w.at(after).ID
@@ -476,11 +477,11 @@ func (w *window) next(after partition.Seq) (prev partition.EntryID, entries []pa
 	n := 0
 	for n < len(rest) && bytes < appendBytes {
 		size := rest[n].Size()
-		if size >= largeEntry && n > 0 {
+		if size >= large && n > 0 {
 			break
 		}
 		bytes += size
-		if n++; size >= largeEntry {
+		if n++; size >= large {
 			break
 		}
 	}

@@ -31,7 +31,7 @@ func TestAWindowKeepsItsOrderAndFreesMemory(t *testing.T) {
 			w.drop(w.base.Seq + partition.Seq(rng.IntN(4)))
 		}
 		if after := w.base.Seq + partition.Seq(rng.IntN(len(w.entries)+1)); after < w.last() {
-			prev, entries, _ := w.next(after)
+			prev, entries, _ := w.next(after, largeEntry)
 			if prev.Seq != after {
 				t.Fatalf("entries after %d follow %v", after, prev)
 			}
@@ -58,7 +58,7 @@ func TestALargeEntryTravelsAlone(t *testing.T) {
 	}
 	var got []int
 	for after := partition.Seq(0); after < w.last(); {
-		_, entries, _ := w.next(after)
+		_, entries, _ := w.next(after, largeEntry)
 		got = append(got, len(entries))
 		after += partition.Seq(len(entries))
 	}

@@ -34,9 +34,11 @@ type progress struct {
 
 	acked partition.Seq // entries up to here are durable at the copy
 	sent  partition.Seq // live: entries up to here were sent to it
-	bulk  partition.Seq // up to here on the Bulk lane, behind a large one, so that they keep their order
+	large partition.Seq // the last large entry that was sent
 	// flights are the messages with entries that the copy has not acknowledged.
+	// Invariant: all of them travel on lane, so none overtakes another one.
 	flights   []flight
+	lane      partition.Lane
 	isBlocked bool // it is in peer.blocked
 
 	asked   time.Duration // when the last message was sent that needs an answer
@@ -46,6 +48,9 @@ type progress struct {
 	// none. It goes on when a connection breaks, because a copy that answers every question may still get no
 	// entry.
 	owed time.Duration
+	// ahead is the most bytes that were under way to the node since the time owed. The copy's entries may be
+	// the last of them.
+	ahead int
 }
 
 type progressState uint8
@@ -79,7 +84,7 @@ func (pr *progress) pause() {
 	n := pr.primary.node
 	pr.stop()
 	n.transfers.last++
-	pr.number, pr.bulk, pr.asked, pr.waiting = n.transfers.last, 0, n.now, 0
+	pr.number, pr.large, pr.asked, pr.waiting = n.transfers.last, 0, n.now, 0
 }
 
 // probe asks the copy for its state.
@@ -210,6 +215,9 @@ func (pr *progress) isIdle() bool { return pr.full && !slices.Contains(pr.primar
 // memory would be encoded twice a second for no receiver.
 func (pr *progress) tick() {
 	p, n, resend := pr.primary, pr.primary.node, pr.primary.node.cfg.Resend
+	if pr.ahead = max(pr.ahead, pr.inFlight); pr.owed == 0 {
+		pr.ahead = 0
+	}
 	if pr.isIdle() {
 		pr.pause()
 		return
@@ -247,9 +255,10 @@ func (pr *progress) isOverdue(since, patience, most time.Duration) bool {
 }
 
 // transit returns how long a slow network may need for what the copy has to acknowledge next. Large values of
-// other partitions may be in front.
+// other partitions may be in front. They still count when they have arrived, because they have taken their
+// time.
 func (pr *progress) transit() time.Duration {
-	bytes, w := pr.inFlight, &pr.primary.window
+	bytes, w := max(pr.inFlight, pr.ahead), &pr.primary.window
 	if pr.acked >= w.base.Seq && pr.acked < w.last() {
 		bytes = max(bytes, w.at(pr.acked+1).Size())
 	}
@@ -279,7 +288,11 @@ func (pr *progress) sendEntries(large **AppendBatch) {
 		return
 	}
 	for pr.sent < p.window.last() && pr.mayBeSent() {
-		prev, entries, bytes := p.window.next(pr.sent)
+		isLarge := p.window.at(pr.sent+1).Size() >= p.node.cfg.LargeEntry
+		if !pr.chooseLane(isLarge) {
+			return // onAck continues
+		}
+		prev, entries, bytes := p.window.next(pr.sent, p.node.cfg.LargeEntry)
 		m := Append{Partition: p.id, Term: p.row.Term, Prev: prev, Commit: p.log.Commit, Entries: entries}
 		pr.sent += partition.Seq(len(entries))
 		pr.flights = append(pr.flights, flight{pr.sent, bytes})
@@ -288,20 +301,31 @@ func (pr *progress) sendEntries(large **AppendBatch) {
 		if pr.owed == 0 {
 			pr.owed = pr.asked
 		}
-		if bytes >= largeEntry && len(entries) == 1 {
-			pr.bulk = pr.sent
-			if *large == nil || (*large).Appends[0].Prev != prev {
-				*large = &AppendBatch{Appends: []Append{m}}
-			}
-			out.sendLarge(pr.id, *large)
+		if !isLarge {
+			out.sendAppend(pr.id, pr.lane, m, bytes)
 			continue
 		}
-		lane := partition.Small
-		if pr.acked < pr.bulk {
-			lane = partition.Bulk
+		pr.large = pr.sent
+		if *large == nil || (*large).Appends[0].Prev != prev {
+			*large = &AppendBatch{Appends: []Append{m}}
 		}
-		out.sendAppend(pr.id, lane, m, bytes)
+		out.sendLarge(pr.id, *large)
 	}
+}
+
+// chooseLane sets the lane for the copy's next entry. A large entry takes the Bulk lane, and small ones follow
+// it there until it is acknowledged. False means that the entry must wait, because earlier entries are still
+// on the other lane. It could overtake them, and then the copy would refuse it.
+func (pr *progress) chooseLane(isLarge bool) bool {
+	lane := partition.Small
+	if isLarge || pr.acked < pr.large {
+		lane = partition.Bulk
+	}
+	if lane != pr.lane && len(pr.flights) > 0 {
+		return false
+	}
+	pr.lane = lane
+	return true
 }
 
 // mayBeSent reports whether the copy's node can be sent more entries now. If not, it can be when it has
@@ -346,13 +370,13 @@ func (pr *progress) onAck(m *Ack) {
 		pr.probe()
 		return
 	case m.Gap:
-		if n.now-pr.asked >= n.cfg.Beacon { // otherwise several messages say the same
+		if n.now-pr.resent >= n.cfg.Beacon { // each message behind a lost one gets this answer
 			pr.resend(max(pr.acked, m.Seq))
 		}
 		return
 	}
 	if acked := min(m.Seq, pr.sent); acked > pr.acked {
-		pr.acked, pr.owed = acked, n.now
+		pr.acked, pr.owed, pr.ahead = acked, n.now, 0
 	}
 	pr.ackedAt = n.now
 	if pr.landed(pr.acked) >= n.cfg.ProbeBytes {
@@ -360,6 +384,9 @@ func (pr *progress) onAck(m *Ack) {
 	}
 	if pr.waiting = n.now; pr.acked >= pr.sent {
 		pr.waiting, pr.owed = 0, 0
+	}
+	if len(pr.flights) == 0 && pr.sent < p.window.last() {
+		p.hasEntries() // they may have waited for another lane
 	}
 	p.advanceCommit()
 	p.shrinkWindow()

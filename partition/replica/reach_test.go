@@ -54,6 +54,9 @@ func TestAValueThatTakesLongIsNoFault(t *testing.T) {
 func TestAnotherNodesLargeRequestsAreNoFault(t *testing.T) {
 	for seed := range uint64(6) {
 		w := withSpareCopies(t, 6001+2*seed)
+		for _, n := range w.nodes {
+			n.core.cfg.LargeEntry = largeEntry // so that no write waits behind the request
+		}
 		row := w.authority.latest().Table[0]
 		version := w.authority.latest().Version
 		w.lines[simLine{row.Primary, row.Target[1], partition.Bulk}] = w.now + 14*time.Second // 16 MiB at 10 Mbit/s

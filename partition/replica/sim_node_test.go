@@ -61,6 +61,9 @@ func (n *simNode) config() Config {
 	cfg.LogTime = time.Duration(n.w.seed%3) * 200 * time.Millisecond
 	cfg.FeedTime, cfg.FeedRecords = time.Second, int(n.w.seed%2)*40
 	cfg.ProbeBytes, cfg.SlowPause = 2*simLarge, 3*time.Second
+	if n.w.seed%4 < 2 { // entries take both lanes
+		cfg.LargeEntry = simLarge
+	}
 	if n.w.rate > 0 {
 		cfg.Rate = n.w.rate / 2
 	}

@@ -1,0 +1,166 @@
+package replica
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"testing"
+	"time"
+
+	"pipelinedht/partition"
+)
+
+// pair is a primary and its backup with the normal settings, and a network whose speed the test chooses.
+// Each lane keeps its order, and the disks take no time.
+type pair struct {
+	*testing.T
+	primary, backup *Node
+	now             time.Duration
+	// rates are the bytes a second that the lanes to the backup carry; 0: any number.
+	rates   [partition.Lanes]int
+	queues  [partition.Lanes][]travelling
+	lose    func(*Append) bool // nil: the network loses nothing
+	written int
+	open    int // writes without an answer
+	sent    int // entries that the primary has sent, repeated ones included
+}
+
+type travelling struct {
+	message Message
+	arrives time.Duration
+}
+
+func newPair(t *testing.T, partitions int) *pair {
+	m := inSync(1, 2)
+	for m.Settings.Partitions = partitions; len(m.Table) < partitions; {
+		m.Table = append(m.Table, m.Table[0])
+	}
+	p := &pair{T: t, primary: New(Normal(1, 1), nil, start), backup: New(Normal(2, 1), nil, start), now: start}
+	p.primary.SetMap(m, start)
+	p.backup.SetMap(m, start)
+	p.let(time.Second)
+	return p
+}
+
+// put begins a write of so many bytes.
+func (p *pair) put(bytes int) {
+	p.Helper()
+	p.written++
+	op := putOp(uint64(p.written))
+	op.Key, op.Value = fmt.Append(nil, p.written), make([]byte, bytes)
+	if accepted, _, err := p.primary.Propose(Ticket(p.written), op, Seen{}, p.now, 1000); !accepted {
+		p.Fatal(err)
+	}
+	p.open++
+	p.work(p.primary, p.carry)
+}
+
+// let lets time pass, in steps of a millisecond.
+func (p *pair) let(d time.Duration) {
+	p.Helper()
+	for end := p.now + d; p.now < end; p.now += time.Millisecond {
+		if p.now%(100*time.Millisecond) == 0 {
+			p.primary.Tick(p.now)
+			p.backup.Tick(p.now)
+		}
+		for lane, queue := range p.queues {
+			for ; len(queue) > 0 && queue[0].arrives <= p.now; queue = queue[1:] {
+				p.backup.Receive(1, 1, queue[0].message, p.now)
+			}
+			p.queues[lane] = queue
+		}
+		p.work(p.backup, func(out Outbound) { p.primary.Receive(2, 1, out.Message, p.now) })
+		p.work(p.primary, p.carry)
+	}
+}
+
+// work does what a node has to do. The map must not change.
+func (p *pair) work(n *Node, send func(Outbound)) {
+	p.Helper()
+	n.Stored(n.Writes(p.now), p.now)
+	ready := n.Ready()
+	if len(ready.Changes) > 0 {
+		p.Fatalf("after %v node %d proposes %+v", p.now-start, n.cfg.Self, ready.Changes[0])
+	}
+	p.open -= len(ready.Answers)
+	for _, out := range append(ready.Control, n.Messages()...) {
+		send(out)
+	}
+}
+
+// carry puts a message of the primary on its lane.
+func (p *pair) carry(out Outbound) {
+	arrives, queue := p.now, p.queues[out.Lane]
+	if len(queue) > 0 {
+		arrives = max(arrives, queue[len(queue)-1].arrives)
+	}
+	if batch, ok := out.Message.(*AppendBatch); ok {
+		for _, a := range batch.Appends {
+			p.sent += len(a.Entries)
+			if p.lose != nil && p.lose(&a) {
+				return
+			}
+			for _, e := range a.Entries {
+				if rate := p.rates[out.Lane]; rate > 0 {
+					arrives += time.Duration(e.Size()) * time.Second / time.Duration(rate)
+				}
+			}
+		}
+	}
+	p.queues[out.Lane] = append(queue, travelling{out.Message, arrives})
+}
+
+// A backup refuses an entry that has overtaken the one before it. The primary counted such entries as under
+// way. With 8 MiB of them it sent the node nothing for 16 s, and then dropped its copies.
+func TestEntriesOfAllSizesKeepTheirOrder(t *testing.T) {
+	for _, slow := range []partition.Lane{partition.Small, partition.Bulk} {
+		t.Run(slow.String(), func(t *testing.T) {
+			p, rng := newPair(t, 4), rand.New(rand.NewPCG(1, 2))
+			p.rates[slow] = 50 << 20
+			for range 400 {
+				p.put([]int{100, 100, 100_000, 512 << 10}[rng.IntN(4)])
+				p.let(time.Duration(rng.IntN(7)) * time.Millisecond)
+			}
+			p.let(time.Second)
+			if p.open != 0 || p.sent != p.written {
+				t.Errorf("%d of %d writes have no answer, and %d entries were sent", p.open, p.written, p.sent)
+			}
+		})
+	}
+}
+
+// The last entry of a queue is not late because the queue before it has become short.
+func TestAQueueOnASlowLineIsNoFault(t *testing.T) {
+	p := newPair(t, 64)
+	p.rates[partition.Bulk] = 2 * p.primary.cfg.Rate
+	for range 16 {
+		p.put(512 << 10)
+	}
+	p.let(9 * time.Second)
+	if p.open != 0 || p.sent != p.written {
+		t.Errorf("%d of %d writes have no answer, and %d entries were sent", p.open, p.written, p.sent)
+	}
+}
+
+// The backup says that it lacks an entry as soon as the next one arrives.
+func TestAnEntryThatTheBackupLacksIsSentAgainAtOnce(t *testing.T) {
+	p := newPair(t, 1)
+	p.lose = func(*Append) bool { return p.sent == 1 }
+	p.put(100)
+	p.put(100)
+	if p.let(10 * time.Millisecond); p.open != 0 {
+		t.Errorf("%d writes have no answer", p.open)
+	}
+}
+
+// A copy is not dropped for lost entries before they were sent again.
+func TestLostEntriesGetASecondChance(t *testing.T) {
+	p := newPair(t, 64)
+	p.lose = func(*Append) bool { return true }
+	for range 16 {
+		p.put(512 << 10)
+	}
+	p.lose = nil
+	if p.let(20 * time.Second); p.open != 0 {
+		t.Errorf("%d writes have no answer", p.open)
+	}
+}
