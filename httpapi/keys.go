@@ -237,22 +237,23 @@ func sendRecord(w http.ResponseWriter, r *http.Request, rec *partition.Record) e
 // does not, a large value is left out of the result. The caller calls release when it has sent the value.
 //
 // The size of a large value is known only when its record is read. So the first read leaves the value out.
-// Then read takes memory of that size, and reads again.
+// Then read takes memory of that size, and reads again. If the value has grown meanwhile, read takes at least
+// twice as much. So a writer that always adds to the value cannot keep a reader from it.
 func (k *keys) read(ctx context.Context, key string, wanted func(partition.Stamp) bool) (result partition.Result, release func(), err error) {
+	release = nothing
 	result, err = k.readOnce(ctx, key, smallValue)
-	size := result.Record.LeftOut
-	if err != nil || size == 0 || !wanted(result.Record.Stamp) {
-		return result, nothing, err
+	for least := 0; err == nil && result.Record.LeftOut != 0 && wanted(result.Record.Stamp); {
+		size := max(result.Record.LeftOut, least)
+		result.Close()
+		release()
+		if err := acquire(ctx, k.room.memory, size); err != nil {
+			return partition.Result{Info: result.Info}, nothing, err
+		}
+		release = func() { k.room.memory.Release(int64(size)) }
+		result, err = k.readOnce(ctx, key, size)
+		least = min(2*size, k.room.limits.ValueBytes+partition.MaxFields)
 	}
-	result.Close()
-	if err := acquire(ctx, k.room.memory, size); err != nil {
-		return partition.Result{Info: result.Info}, nothing, err
-	}
-	result, err = k.readOnce(ctx, key, size)
-	if err == nil && result.Record.LeftOut != 0 {
-		err = errBusy // a larger value was written meanwhile
-	}
-	return result, func() { k.room.memory.Release(int64(size)) }, err
+	return result, release, err
 }
 
 // anyVersion is for reads that want the value of any version.

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"pipelinedht/httpapi"
+	"pipelinedht/partition"
 )
 
 const large = 1 << 20 // bytes of a large value, for servers that have memory for one
@@ -122,6 +123,25 @@ func TestALargeValueTravelsOnceThereIsMemoryForIt(t *testing.T) {
 		}
 		time.Sleep(7 * time.Second)
 		f.ask(t, "GET", "/db/k", "").expect(t, 200, value)
+	})
+}
+
+// A node reads a large value twice: first its size, then its bytes. Here it has grown before each read.
+func TestAValueThatGrowsAllTheTimeCanBeRead(t *testing.T) {
+	simulated(t, httpapi.Limits{ValueBytes: large, LargeBytes: large}, func(t *testing.T, f *fixture) {
+		entered, goOn := make(chan struct{}), make(chan struct{})
+		f.table.hold(entered, goOn)
+		defer close(entered)
+		go func() {
+			value := strings.Repeat("v", large-10)
+			for range entered {
+				value += "v"
+				f.table.set("k", value, partition.Stamp(len(value)))
+				goOn <- struct{}{}
+			}
+		}()
+		f.ask(t, "GET", "/db/k", "").expect(t, 200, strings.Repeat("v", large-7))
+		f.ask(t, "GET", "/db/k", "").expect(t, 200, strings.Repeat("v", large-4)) // the memory has come back
 	})
 }
 
