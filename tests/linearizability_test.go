@@ -274,7 +274,7 @@ func TestPausesAboutAsLongAsALeaseFailNoRequest(t *testing.T) {
 				must(t, nodes[i%3].Thaw())
 			}
 			after := m.judge()
-			stall, err := harness.LongestStall(nodes)
+			stall, err := harness.Longest("dht_longest_stall_seconds", nodes)
 			must(t, err)
 			if after.Version != before.Version && stall < noticed {
 				t.Errorf("ring version: got %d, want %d as before: no node stood still for more than %v", after.Version, before.Version, stall)

@@ -53,13 +53,16 @@ func TestACrowdChangesNoMap(t *testing.T) {
 	running.Wait()
 	t.Logf("%d done, %d refused, %d unknown", done.Load(), refused.Load(), unknown.Load())
 	after := harness.AwaitSettled(t, nodes)
-	stall, err := harness.LongestStall(nodes)
+	stall, err := harness.Longest("dht_longest_stall_seconds", nodes)
 	must(t, err)
+	batch, err := harness.Longest("dht_longest_batch_seconds", nodes)
+	must(t, err)
+	t.Logf("%d changes of the map; the longest stall took %v, the longest batch %v", after.Version-before.Version, stall, batch)
 	// A beacon every quarter of a second, and one second of silence until a node is suspected, leave 750 ms.
 	// On its way a beacon meets four goroutines that may all be kept from running for that long: two of the
-	// sender, two of the receiver.
-	if after.Version != before.Version && stall < 750*time.Millisecond/4 {
-		t.Errorf("ring version: got %d, want %d as before; no node was kept from running for more than %v", after.Version, before.Version, stall)
+	// sender, two of the receiver. And a copy is rightly dropped if its disk takes a second for one batch.
+	if after.Version != before.Version && stall < 750*time.Millisecond/4 && batch < time.Second {
+		t.Errorf("ring version: got %d, want %d as before, because no node or disk has stood still", after.Version, before.Version)
 	}
 	var keys []string
 	acked.Range(func(key, _ any) bool { keys = append(keys, key.(string)); return true })

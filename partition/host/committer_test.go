@@ -149,6 +149,23 @@ func TestADiskThatHangsIsFatal(t *testing.T) {
 	})
 }
 
+func TestTheStatusHasTheLongestBatch(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		d := newDisk(0)
+		h, closeAll := openOn(t, d, nil)
+		defer closeAll()
+		for _, delay := range []time.Duration{0, 1500 * time.Millisecond, 0} {
+			d.delay.Store(int64(delay))
+			if err := write(h, "key"); err != nil {
+				t.Fatal(err)
+			}
+		}
+		if got := h.Status().LongestBatch; got != 1500*time.Millisecond {
+			t.Errorf("got %v, want 1.5s", got)
+		}
+	})
+}
+
 func TestCloseTellsThoseWhoWait(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		d := newDisk(0)

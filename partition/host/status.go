@@ -19,6 +19,7 @@ type Status struct {
 	Transfers    []TransferStatus // to other nodes, under way
 	Waiting      int              // operations that wait for other copies
 	WaitingBytes int64            // their bytes
+	LongestBatch time.Duration    // that the store has taken for one batch of writes
 	// Slow are the nodes that take writes badly, as far as this one knows, and why.
 	Slow   map[partition.NodeID]replica.Trouble
 	Totals Totals // since the process joined its cluster or was started
@@ -42,7 +43,7 @@ func (h *Host) Status() Status {
 	h.core.mu.Lock()
 	defer h.core.mu.Unlock()
 	copies := h.core.core.Status()
-	s.Serving, s.Damaged, s.Slow = copies.Serving, copies.Damaged, copies.Slow
+	s.Serving, s.Damaged, s.Slow, s.LongestBatch = copies.Serving, copies.Damaged, copies.Slow, copies.LongestBatch
 	if h.core.oftenStops() {
 		s.Slow[h.cfg.Self] = replica.BadClock
 	}

@@ -574,11 +574,13 @@ type Status struct {
 	Damaged int // copies that are damaged and not being replaced yet
 	// Slow are the nodes that take writes badly, this one included, as far as this one knows.
 	Slow map[partition.NodeID]Trouble
+	// LongestBatch is the longest time that its store has taken for one batch of writes.
+	LongestBatch time.Duration
 }
 
 // Status returns the present state.
 func (n *Node) Status() (s Status) {
-	s.Slow = n.speed.slowNodes(n)
+	s.Slow, s.LongestBatch = n.speed.slowNodes(n), n.storing.longest
 	for _, c := range n.copies {
 		if c != nil && c.damaged {
 			s.Damaged++

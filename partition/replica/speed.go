@@ -234,6 +234,8 @@ type storing struct {
 	writes int           // handed out by Node.Writes and not stored yet
 	since  time.Duration // when the last ones were stored, or when the first of these were handed out
 	took   timings       // of batches
+	// longest is the longest time for a batch, of any size. Above Config.Silence the store was stuck.
+	longest time.Duration
 	// lastSlow is when a batch last took as long as on a slow disk. A node without writes measures its disk
 	// every 5 s only. If lastSlow did not count, three slow batches after a start would make the node slow
 	// for a minute.
@@ -258,8 +260,11 @@ func (s *storing) stored(n *Node, writes []Write) {
 			bytes += writes[i].Entries[j].Size()
 		}
 	}
-	if s.since >= n.resumed && bytes < largeBatch {
-		s.note(n, n.now-s.since)
+	if took := n.now - s.since; s.since >= n.resumed {
+		s.longest = max(s.longest, took)
+		if bytes < largeBatch {
+			s.note(n, took)
+		}
 	}
 	s.writes, s.since = s.writes-len(writes), n.now
 }

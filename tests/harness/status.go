@@ -48,10 +48,10 @@ func (c *Client) Metric(name string) (sum float64, err error) {
 	return sum, nil
 }
 
-// LongestStall returns the longest time for which one of the nodes was kept from running.
-func LongestStall(nodes []*Node) (longest time.Duration, err error) {
+// Longest returns the highest value among the nodes of a metric in seconds.
+func Longest(metric string, nodes []*Node) (longest time.Duration, err error) {
 	for _, n := range nodes {
-		seconds, err := n.Metric("dht_longest_stall_seconds")
+		seconds, err := n.Metric(metric)
 		if err != nil {
 			return 0, err
 		}
