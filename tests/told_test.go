@@ -50,13 +50,13 @@ func fields(into map[string]bool, path string, value any) {
 	}
 }
 
-// told returns the lines for a running node.
-func told(t *testing.T, n *harness.Node) map[string]bool {
+// told returns the lines for a running node. key is the one about which it is asked.
+func told(t *testing.T, n *harness.Node, key string) map[string]bool {
 	t.Helper()
 	lines := make(map[string]bool)
 	for _, path := range []string{"/dht/status", "/dht/ring", "/dht/ring?key=k", "/dht/raft"} {
 		var answer any
-		must(t, n.JSON(path, &answer))
+		must(t, n.JSON(strings.Replace(path, "=k", "="+key, 1), &answer))
 		top := make(map[string]bool)
 		fields(top, "", answer)
 		for line := range top {
@@ -79,11 +79,16 @@ func told(t *testing.T, n *harness.Node) map[string]bool {
 func TestWhatWasReleasedIsTold(t *testing.T) {
 	t.Parallel()
 	n := harness.StartDurable(t, "peer1", "--cluster", "tests")
-	must(t, n.Join(harness.Start(t, "peer2", "--cluster", "tests").Contact()))
-	must(t, n.Put("k", "v"))
-	command(t, n, done, "get", "k")
+	first := harness.Start(t, "peer2", "--cluster", "tests")
+	must(t, n.Join(first.Contact()))
+	// Some fields depend on the moment, or on the node that leads the key. Each run must see the same ones.
+	harness.AwaitSettled(t, []*harness.Node{n, first})
+	harness.Load(t, harness.Numbered("key", 100), n)
+	led, err := n.Keys()
+	must(t, err)
+	command(t, n, done, "get", led[0])
 	command(t, n, done, "keys")
-	now := told(t, n)
+	now := told(t, n, led[0])
 	text, err := os.ReadFile(toldLines)
 	must(t, err)
 	released := make(map[string]bool)
