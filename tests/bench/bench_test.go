@@ -22,6 +22,7 @@ func TestMain(m *testing.M) {
 func TestEveryPartFillsItsTables(t *testing.T) {
 	rows := map[string][]string{
 		"requests": {`GET through another node +\d+ .* GET at the primary  \d.* bare`, `PUT, three copies, fsynced +\d+ .* bare PUT, fsynced`},
+		"mixed":    {`PUT of 256 KiB beside small ones +[1-9]`, `small PUT beside ones of 256 KiB +[1-9]`},
 		"secured":  {`GET with a token, by TLS +[1-9]\d+ .* GET\n`, `PUT with a secret +[1-9]\d+ .* PUT\n`},
 		"client":   {`GET with all addresses +[1-9].* GET at the primary  \d.* GET with one address`, `PUT at all primaries +[1-9]`},
 		"add":      {`GET and PUT with If-Match +[1-9]`, `POST \?add=1 +[1-9]\d* /s +[1-9].* times`},
@@ -37,7 +38,7 @@ func TestEveryPartFillsItsTables(t *testing.T) {
 		"idle":     {`peer5 +\d+\.\d\d % of a core`},
 		"growth":   {`\| 3 \| \d+\.\d % \| .* MB \| [1-9]`},
 	}
-	only := []string{"idle", "growth", "wait", "requests", "secured", "client", "add", "list", "backup", "join", "failover", "feed", "quiet", "expiry", "builds"}
+	only := []string{"idle", "growth", "wait", "requests", "mixed", "secured", "client", "add", "list", "backup", "join", "failover", "feed", "quiet", "expiry", "builds"}
 	if testing.Short() {
 		only = only[:1]
 	}

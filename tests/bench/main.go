@@ -68,8 +68,8 @@ var parts = []struct {
 	name string
 	run  func(*bench)
 }{
-	{"requests", measureRequests}, {"large", measureLarge}, {"secured", measureSecured}, {"client", measureClient},
-	{"add", measureAdd}, {"batch", measureBatch}, {"list", measureList}, {"backup", measureBackup},
+	{"requests", measureRequests}, {"large", measureLarge}, {"mixed", measureMixed}, {"secured", measureSecured},
+	{"client", measureClient}, {"add", measureAdd}, {"batch", measureBatch}, {"list", measureList}, {"backup", measureBackup},
 	{"join", measureJoin}, {"failover", measureFailover}, {"idle", measureIdle}, {"growth", measureGrowth},
 	{"wait", measureWait}, {"feed", measureFeed}, {"quiet", measureQuietFeeds}, {"expiry", measureExpiry},
 	{"builds", measureBuilds}, {"peers", measurePeers}, // these two run only if -only names them

@@ -1,9 +1,13 @@
 package main
 
 import (
+	"context"
+	"errors"
 	"os"
 	"strings"
 	"time"
+
+	"golang.org/x/sync/errgroup"
 
 	"pipelinedht/httpapi/load"
 	"pipelinedht/tests/harness"
@@ -63,6 +67,27 @@ func measureLarge(b *bench) {
 	b.valueBytes, b.keys, b.connections = 1<<20, 64, min(b.connections, 16)
 	b.printf("\n%d connections, values of 1 MiB\n", b.connections)
 	measureRequests(b)
+}
+
+// measureMixed puts small and large values into the same keys at the same time. The two sizes travel between
+// the nodes on different connections, and each partition has to keep their order.
+func measureMixed(b *bench) {
+	b.keys, b.connections = 64, min(b.connections, 32)
+	nodes := servers(b.startFull(false)...)
+	small, large := b.load(b.numbered(), 0, nodes...), b.load(b.numbered(), 0, nodes...)
+	large.ValueBytes = 256 << 10
+	beside := func(measured, other load.Load) func(context.Context, time.Duration) (*load.Result, error) {
+		return func(ctx context.Context, d time.Duration) (*load.Result, error) {
+			var others errgroup.Group
+			others.Go(func() error { _, err := other.Run(ctx, d); return err })
+			result, err := measured.Run(ctx, d)
+			return result, errors.Join(err, others.Wait())
+		}
+	}
+	alone := &line{name: "PUT of 256 KiB", load: large, servers: nodes}
+	b.report("64 keys, three copies, in memory", alone,
+		&line{name: "PUT of 256 KiB beside small ones", run: beside(large, small), servers: nodes, against: []*line{alone}},
+		&line{name: "small PUT beside ones of 256 KiB", run: beside(small, large), servers: nodes, against: []*line{alone}})
 }
 
 // measureIdle prints what nodes cost that get no requests.
