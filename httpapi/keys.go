@@ -237,8 +237,8 @@ func sendRecord(w http.ResponseWriter, r *http.Request, rec *partition.Record) e
 // does not, a large value is left out of the result. The caller calls release when it has sent the value.
 //
 // The size of a large value is known only when its record is read. So the first read leaves the value out.
-// Then read takes memory of that size, and reads again. If the value has grown meanwhile, read takes at least
-// twice as much. So a writer that always adds to the value cannot keep a reader from it.
+// Then read takes memory of that size, and reads again. If the value has grown meanwhile, read doubles the
+// memory, up to the size of the largest value. So it ends even if the value grows all the time.
 func (k *keys) read(ctx context.Context, key string, wanted func(partition.Stamp) bool) (result partition.Result, release func(), err error) {
 	release = nothing
 	result, err = k.readOnce(ctx, key, smallValue)

@@ -238,8 +238,11 @@ type LogRecord struct {
 	Key     []byte
 }
 
+// EntryOverhead is what an entry counts for in addition to its key and value. In a message it takes less.
+const EntryOverhead = 96
+
 // Size returns about how many bytes the entry takes in memory or in a message.
-func (e *Entry) Size() int { return len(e.Key) + len(e.Value) + 96 }
+func (e *Entry) Size() int { return len(e.Key) + len(e.Value) + EntryOverhead }
 
 // Origin says which cluster a node's own copies came from when it joined another one, and the highest stamp
 // that they had there. Records with later stamps were written by the node alone.

@@ -44,12 +44,27 @@ func (t *Transport) connection(to partition.NodeID, lane partition.Lane) (*conn,
 	}
 	c := newConn(t, lane.String(), to, true)
 	pause := time.Until(p.redial[lane])
-	if !t.startLocked(c, func() error { return t.dialPeer(c, pause) }) {
+	if !t.startLocked(c, func() error { return t.dialLane(c, pause) }) {
 		return nil, ErrClosed
 	}
 	p.dialled[lane] = c
 	p.redial[lane] = time.Now().Add(max(pause, 0) + redialPause)
 	return c, nil
+}
+
+// dialLane is dialPeer for the connection of a lane. If it fails, the handler is told after the next dial that
+// succeeds. Only then can the handler repeat the lost messages.
+func (t *Transport) dialLane(c *conn, pause time.Duration) error {
+	err := t.dialPeer(c, pause)
+	t.mu.Lock()
+	p := t.peerLocked(c.peer)
+	isBack := p.unsent && err == nil
+	p.unsent = err != nil
+	t.mu.Unlock()
+	if isBack {
+		t.cfg.Handler.Lost(c.peer)
+	}
+	return err
 }
 
 // Send sends a message to the peer and never waits. If there is no connection yet, one is dialled and the

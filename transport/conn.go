@@ -129,8 +129,8 @@ const (
 )
 
 // maxQueued is how many bytes may wait to be written on a connection of each lane. A call that finds no room
-// fails, and its caller repeats it. Messages may fill twice as much, so that calls never take their room. The
-// messages that a node has under way stay below that, unless the peer has stopped reading.
+// fails, and its caller repeats it. The limit for messages is twice as high, so they still fit when calls have
+// filled the queue. Messages reach their limit only if the peer has stopped reading.
 var maxQueued = [partition.Lanes]int{partition.Control: 8 << 20, partition.Small: 32 << 20, partition.Bulk: 256 << 20}
 
 // These are the reasons why a connection was closed, for logs and for the errors of Call.

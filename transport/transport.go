@@ -102,8 +102,8 @@ type Handler interface {
 	// process is gone. Neither Refused nor Lost may block.
 	Refused(peer partition.NodeID)
 	// Lost is called when a connection with the peer that carried messages or calls, to it or from it, is
-	// closed, and before anything is delivered from the one that follows. It is also called when a dial
-	// succeeds after a failed one, because the messages that waited for the failed dial are lost.
+	// closed, and before anything is delivered from the one that follows. It is also called when a dial for
+	// a lane succeeds after a failed one, because the messages that waited for the failed dial are lost.
 	Lost(peer partition.NodeID)
 }
 
@@ -305,6 +305,7 @@ type peer struct {
 	accepted [partition.Lanes]*conn
 	redial   [partition.Lanes]time.Time
 	failure  string // how the last dial failed, which is logged once; empty if it succeeded
+	unsent   bool   // the last dial for a lane has failed, so the messages that waited for it are lost
 }
 
 // peerLocked returns the peer with that id, and adds it if it is new.
@@ -332,16 +333,13 @@ func (t *Transport) dialPeer(c *conn, pause time.Duration) error {
 	if address, ok := t.address(c.peer); ok {
 		err = t.dial(c, address)
 	}
-	if failedBefore := t.noteDial(c.peer, err); failedBefore && err == nil {
-		t.cfg.Handler.Lost(c.peer)
-	}
+	t.logFailure(c.peer, err)
 	return err
 }
 
-// noteDial notes the outcome of a dial, and reports whether the dial before it has failed. It logs why a dial
-// has failed, unless the one before failed in the same way. While a peer is cut off, many dials fail each
-// second. Network errors cannot be compared by their texts, which have a port.
-func (t *Transport) noteDial(id partition.NodeID, err error) (failedBefore bool) {
+// logFailure says why a dial has failed, unless the one before failed in the same way. While a peer is cut
+// off, many dials fail each second. Network errors cannot be compared by their texts, which have a port.
+func (t *Transport) logFailure(id partition.NodeID, err error) {
 	failure, level := "", slog.LevelWarn
 	var network net.Error
 	switch {
@@ -356,12 +354,11 @@ func (t *Transport) noteDial(id partition.NodeID, err error) (failedBefore bool)
 	t.mu.Lock()
 	p := t.peerLocked(id)
 	isNew := failure != "" && failure != p.failure && !t.closed
-	failedBefore, p.failure = p.failure != "", failure
+	p.failure = failure
 	t.mu.Unlock()
 	if isNew {
 		t.cfg.Logger.Log(context.Background(), level, "cannot connect", "peer", id, "error", err)
 	}
-	return failedBefore
 }
 
 // Heard returns the address that a peer gave in its latest handshake, and the incarnation that gave it.

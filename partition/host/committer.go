@@ -304,7 +304,7 @@ func (s *sender) send(messages []replica.Outbound) {
 		}
 		lane := m.Lane
 		if wire.Length(body) > lane.MaxBody() {
-			lane = partition.Bulk // it may overtake others, or be overtaken, which the protocol allows
+			lane = partition.Bulk // never entries: they must keep their order, and the core makes them fit
 		}
 		s.net.Send(m.To, lane, body...)
 	}

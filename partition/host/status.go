@@ -19,7 +19,7 @@ type Status struct {
 	Transfers    []TransferStatus // to other nodes, under way
 	Waiting      int              // operations that wait for other copies
 	WaitingBytes int64            // their bytes
-	LongestBatch time.Duration    // that the store has taken for one batch of writes
+	LongestBatch time.Duration    // the longest time that the store needed for one batch of writes
 	// Slow are the nodes that take writes badly, as far as this one knows, and why.
 	Slow   map[partition.NodeID]replica.Trouble
 	Totals Totals // since the process joined its cluster or was started

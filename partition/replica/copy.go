@@ -198,7 +198,17 @@ func (c *localCopy) stored(w *Write) {
 // acknowledge tells the primary what is durable here.
 func (c *localCopy) acknowledge() {
 	if c.row.Primary != c.node.cfg.Self && c.log.Missing == nil {
+		c.acked = c.durable
 		c.sendAck(c.durable, false)
+	}
+}
+
+// acknowledgeAgain repeats the last acknowledgement of each copy that the peer leads, because it may be lost.
+func (p *peer) acknowledgeAgain() {
+	for _, c := range p.node.copies {
+		if c != nil && c.row.Primary == p.id && c.acked > 0 {
+			c.sendAck(c.acked, false)
+		}
 	}
 }
 

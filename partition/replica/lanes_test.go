@@ -19,6 +19,7 @@ type pair struct {
 	rates   [partition.Lanes]int
 	queues  [partition.Lanes][]travelling
 	lose    func(*Append) bool // nil: the network loses nothing
+	muted   bool               // the messages of the backup are lost
 	written int
 	open    int // writes without an answer
 	sent    int // entries that the primary has sent, repeated ones included
@@ -68,7 +69,11 @@ func (p *pair) let(d time.Duration) {
 			}
 			p.queues[lane] = queue
 		}
-		p.work(p.backup, func(out Outbound) { p.primary.Receive(2, 1, out.Message, p.now) })
+		p.work(p.backup, func(out Outbound) {
+			if !p.muted {
+				p.primary.Receive(2, 1, out.Message, p.now)
+			}
+		})
 		p.work(p.primary, p.carry)
 	}
 }
@@ -162,5 +167,50 @@ func TestLostEntriesGetASecondChance(t *testing.T) {
 	p.lose = nil
 	if p.let(20 * time.Second); p.open != 0 {
 		t.Errorf("%d writes have no answer", p.open)
+	}
+}
+
+// Large values that were sent after an entry are no reason to wait longer for it.
+func TestLaterValuesDoNotDelayALostEntry(t *testing.T) {
+	p := newPair(t, 1024)
+	p.rates[partition.Bulk] = 50 << 20
+	p.lose = func(*Append) bool { return p.sent == 1 }
+	p.put(100)
+	p.put(16 << 20)
+	if p.let(time.Second); p.open != 0 {
+		t.Errorf("%d writes have no answer", p.open)
+	}
+}
+
+// On a slow line the messages behind a lost one arrive over many seconds, and the backup refuses each.
+func TestOneLossRepeatsEntriesOnce(t *testing.T) {
+	for _, isReported := range []bool{false, true} {
+		p := newPair(t, 1)
+		p.rates[partition.Bulk] = 1 << 20
+		p.lose = func(*Append) bool { return p.sent == 1 }
+		for range 8 {
+			p.put(512 << 10)
+		}
+		if isReported {
+			p.primary.Lost(2, p.now)
+		}
+		if p.let(10 * time.Second); p.open != 0 || p.sent != 2*p.written {
+			t.Errorf("Lost is called: %t; %d of %d writes have no answer, and %d entries were sent", isReported, p.open, p.written, p.sent)
+		}
+	}
+}
+
+// If a dial of the backup fails, only the backup knows that its acknowledgements are lost.
+func TestLostAcknowledgementsAreSentAgain(t *testing.T) {
+	p := newPair(t, 64)
+	p.muted = true
+	for range 16 {
+		p.put(512 << 10)
+	}
+	p.let(200 * time.Millisecond)
+	p.muted = false
+	p.backup.Lost(1, p.now)
+	if p.let(10 * time.Millisecond); p.open != 0 || p.sent != p.written {
+		t.Errorf("%d of %d writes have no answer, and %d entries were sent", p.open, p.written, p.sent)
 	}
 }

@@ -29,7 +29,7 @@ type Config struct {
 	Stagger     time.Duration // between the copies that may take over; 200 ms
 	WindowBytes int           // of committed entries for learners, a partition; more in a transfer; 256 KiB
 	PeerBytes   int           // of entries sent to a node and not acknowledged, and one message more; 8 MiB
-	LargeEntry  int           // bytes from which an entry travels alone, on the Bulk lane; 128 KiB
+	LargeEntry  int           // an entry of at least this size travels alone, on the Bulk lane; 128 KiB
 	LogRecords  int           // kept in each copy's log; 256
 	LogTime     time.Duration // records that are younger are kept as well; 2 s
 	FeedTime    time.Duration // while there are feeds, records that are younger are kept as well; 3 min
@@ -284,6 +284,7 @@ func (n *Node) Lost(peer partition.NodeID, now time.Duration) {
 	if n.m.HasPeer(peer) {
 		n.tellAll = true
 		n.peer(peer).probeCopies(false)
+		n.peer(peer).acknowledgeAgain()
 	}
 }
 

@@ -106,7 +106,7 @@ type JobResult struct {
 }
 
 const (
-	// largeEntry is the normal and the highest Config.LargeEntry.
+	// largeEntry is the default of Config.LargeEntry, and also its upper limit.
 	largeEntry = 128 << 10
 	// appendBytes is the size of the entries in an AppendBatch above which it accepts no more. The last one
 	// may be almost as large as largeEntry. So the message fits the Small lane, which takes 1 MiB.

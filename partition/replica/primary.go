@@ -466,9 +466,9 @@ func (w *window) push(e partition.Entry) []partition.Entry {
 }
 
 // next returns entries after seq that travel in one message, with their size and the ID of the entry before
-// them. An entry of large bytes or more travels alone. Of smaller entries it returns as many as an
+// them. An entry of at least largeBytes travels alone. Of smaller entries it returns as many as an
 // AppendBatch takes.
-func (w *window) next(after partition.Seq, large int) (prev partition.EntryID, entries []partition.Entry, bytes int) {
+func (w *window) next(after partition.Seq, largeBytes int) (prev partition.EntryID, entries []partition.Entry, bytes int) {
 	prev = w.base
 	if after > w.base.Seq {
 		prev = w.at(after).ID
@@ -477,11 +477,11 @@ func (w *window) next(after partition.Seq, large int) (prev partition.EntryID, e
 	n := 0
 	for n < len(rest) && bytes < appendBytes {
 		size := rest[n].Size()
-		if size >= large && n > 0 {
+		if size >= largeBytes && n > 0 {
 			break
 		}
 		bytes += size
-		if n++; size >= large {
+		if n++; size >= largeBytes {
 			break
 		}
 	}

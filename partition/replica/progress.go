@@ -35,6 +35,9 @@ type progress struct {
 	acked partition.Seq // entries up to here are durable at the copy
 	sent  partition.Seq // live: entries up to here were sent to it
 	large partition.Seq // the last large entry that was sent
+	// again is the last entry that counted as lost. Until it is acknowledged, old messages may still arrive
+	// at the copy, which reports a gap for each of them.
+	again partition.Seq
 	// flights are the messages with entries that the copy has not acknowledged.
 	// Invariant: all of them travel on lane, so none overtakes another one.
 	flights   []flight
@@ -48,8 +51,8 @@ type progress struct {
 	// none. It goes on when a connection breaks, because a copy that answers every question may still get no
 	// entry.
 	owed time.Duration
-	// ahead is the most bytes that were under way to the node since the time owed. The copy's entries may be
-	// the last of them.
+	// ahead is peer.inFlight at the moment when the wait for the next acknowledgement began. The copy's
+	// entries may wait behind that many bytes. For entries that are sent again it never shrinks.
 	ahead int
 }
 
@@ -65,7 +68,8 @@ const (
 // flight is one message with entries.
 type flight struct {
 	last  partition.Seq
-	bytes int
+	bytes int // as Entry.Size counts them
+	data  int // bytes of keys and values; the message is surely that large
 }
 
 // inSync reports whether the map has the copy in sync.
@@ -74,8 +78,15 @@ func (pr *progress) inSync() bool { return slices.Contains(pr.primary.row.InSync
 // stop ends all work for the copy.
 func (pr *progress) stop() {
 	pr.stopTransfer()
-	pr.landed(^partition.Seq(0))
+	pr.loseFlights()
 	pr.state = probing
+}
+
+// loseFlights counts all entries as lost that the copy has not acknowledged. Their bytes may still be on the
+// line, in front of what is sent next.
+func (pr *progress) loseFlights() {
+	pr.again, pr.ahead = max(pr.again, pr.sent), max(pr.ahead, pr.inFlight)
+	pr.landed(pr.sent)
 }
 
 // pause asks the copy for its state after Config.Resend. Messages that are on their way to it do not count
@@ -215,9 +226,6 @@ func (pr *progress) isIdle() bool { return pr.full && !slices.Contains(pr.primar
 // memory would be encoded twice a second for no receiver.
 func (pr *progress) tick() {
 	p, n, resend := pr.primary, pr.primary.node, pr.primary.node.cfg.Resend
-	if pr.ahead = max(pr.ahead, pr.inFlight); pr.owed == 0 {
-		pr.ahead = 0
-	}
 	if pr.isIdle() {
 		pr.pause()
 		return
@@ -255,10 +263,13 @@ func (pr *progress) isOverdue(since, patience, most time.Duration) bool {
 }
 
 // transit returns how long a slow network may need for what the copy has to acknowledge next. Large values of
-// other partitions may be in front. They still count when they have arrived, because they have taken their
-// time.
+// other partitions may be in front. They count even after they have arrived, because the copy's entries had to
+// wait for them.
 func (pr *progress) transit() time.Duration {
-	bytes, w := max(pr.inFlight, pr.ahead), &pr.primary.window
+	bytes, w := pr.inFlight, &pr.primary.window
+	if pr.state == live {
+		bytes = pr.ahead
+	}
 	if pr.acked >= w.base.Seq && pr.acked < w.last() {
 		bytes = max(bytes, w.at(pr.acked+1).Size())
 	}
@@ -272,7 +283,7 @@ func (pr *progress) transit() time.Duration {
 
 // resend sends the entries after seq again.
 func (pr *progress) resend(seq partition.Seq) {
-	pr.landed(^partition.Seq(0))
+	pr.loseFlights()
 	pr.sent, pr.resent = seq, pr.primary.node.now
 	pr.primary.hasEntries()
 }
@@ -295,11 +306,14 @@ func (pr *progress) sendEntries(large **AppendBatch) {
 		prev, entries, bytes := p.window.next(pr.sent, p.node.cfg.LargeEntry)
 		m := Append{Partition: p.id, Term: p.row.Term, Prev: prev, Commit: p.log.Commit, Entries: entries}
 		pr.sent += partition.Seq(len(entries))
-		pr.flights = append(pr.flights, flight{pr.sent, bytes})
+		pr.flights = append(pr.flights, flight{pr.sent, bytes, bytes - len(entries)*partition.EntryOverhead})
 		pr.inFlight += bytes
 		pr.expectAnswer()
 		if pr.owed == 0 {
-			pr.owed = pr.asked
+			pr.owed, pr.ahead = pr.asked, 0
+		}
+		if len(pr.flights) == 1 {
+			pr.ahead = max(pr.ahead, pr.inFlight)
 		}
 		if !isLarge {
 			out.sendAppend(pr.id, pr.lane, m, bytes)
@@ -341,11 +355,11 @@ func (pr *progress) mayBeSent() bool {
 	return false
 }
 
-// landed notes that the messages with entries up to seq were acknowledged, or are lost. It returns the size
-// of the largest one.
+// landed notes that the messages with entries up to seq were acknowledged, or are lost. It returns the most
+// data that one of them had.
 func (pr *progress) landed(seq partition.Seq) (largest int) {
 	for len(pr.flights) > 0 && pr.flights[0].last <= seq {
-		largest = max(largest, pr.flights[0].bytes)
+		largest = max(largest, pr.flights[0].data)
 		pr.inFlight -= pr.flights[0].bytes
 		pr.flights = pr.flights[1:]
 	}
@@ -370,23 +384,24 @@ func (pr *progress) onAck(m *Ack) {
 		pr.probe()
 		return
 	case m.Gap:
-		if n.now-pr.resent >= n.cfg.Beacon { // each message behind a lost one gets this answer
+		if pr.acked >= pr.again {
 			pr.resend(max(pr.acked, m.Seq))
 		}
 		return
 	}
-	if acked := min(m.Seq, pr.sent); acked > pr.acked {
-		pr.acked, pr.owed, pr.ahead = acked, n.now, 0
-	}
-	pr.ackedAt = n.now
-	if pr.landed(pr.acked) >= n.cfg.ProbeBytes {
+	acked := max(pr.acked, min(m.Seq, pr.sent))
+	if pr.landed(acked) >= n.cfg.ProbeBytes {
 		pr.noteArrival()
 	}
+	if acked > pr.acked {
+		pr.acked, pr.owed, pr.ahead = acked, n.now, pr.inFlight
+	}
+	pr.ackedAt = n.now
 	if pr.waiting = n.now; pr.acked >= pr.sent {
 		pr.waiting, pr.owed = 0, 0
 	}
 	if len(pr.flights) == 0 && pr.sent < p.window.last() {
-		p.hasEntries() // they may have waited for another lane
+		p.hasEntries() // entries may wait to switch lanes
 	}
 	p.advanceCommit()
 	p.shrinkWindow()

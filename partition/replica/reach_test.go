@@ -55,7 +55,7 @@ func TestAnotherNodesLargeRequestsAreNoFault(t *testing.T) {
 	for seed := range uint64(6) {
 		w := withSpareCopies(t, 6001+2*seed)
 		for _, n := range w.nodes {
-			n.core.cfg.LargeEntry = largeEntry // so that no write waits behind the request
+			n.core.cfg.LargeEntry = largeEntry // a large write would wait behind the request, and lose a copy
 		}
 		row := w.authority.latest().Table[0]
 		version := w.authority.latest().Version

@@ -109,7 +109,7 @@ func (c metrics) collectCopies(s sender) {
 	}
 	s.gauge("dht_longest_stall_seconds", "The longest that the process was kept from running, or was too busy.",
 		float64(copies.Totals.LongestStall)/1000)
-	s.gauge("dht_longest_batch_seconds", "The longest that the store has taken for one batch of writes.",
+	s.gauge("dht_longest_batch_seconds", "The longest time that the store needed for one batch of writes.",
 		copies.LongestBatch.Seconds())
 	for _, why := range []replica.Trouble{replica.SlowDisk, replica.BadNetwork, replica.BadClock} {
 		s.flag("dht_slow", "1 if this node takes writes badly, because of its disk, network or clock.",
