@@ -238,7 +238,7 @@ type LogRecord struct {
 	Key     []byte
 }
 
-// EntryOverhead is what an entry counts for in addition to its key and value. In a message it takes less.
+// EntryOverhead is what Size adds to the key and the value. The real overhead in a message is smaller.
 const EntryOverhead = 96
 
 // Size returns about how many bytes the entry takes in memory or in a message.

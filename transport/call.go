@@ -52,8 +52,8 @@ func (t *Transport) connection(to partition.NodeID, lane partition.Lane) (*conn,
 	return c, nil
 }
 
-// dialLane is dialPeer for the connection of a lane. If it fails, the handler is told after the next dial that
-// succeeds. Only then can the handler repeat the lost messages.
+// dialLane is dialPeer for the connection of a lane. A failed dial loses the messages that waited for it.
+// Handler.Lost is called after the next successful dial, when they can be sent again.
 func (t *Transport) dialLane(c *conn, pause time.Duration) error {
 	err := t.dialPeer(c, pause)
 	t.mu.Lock()

@@ -304,7 +304,7 @@ func (s *sender) send(messages []replica.Outbound) {
 		}
 		lane := m.Lane
 		if wire.Length(body) > lane.MaxBody() {
-			lane = partition.Bulk // never entries: they must keep their order, and the core makes them fit
+			lane = partition.Bulk // entries never get here: the core keeps them small enough for their lane
 		}
 		s.net.Send(m.To, lane, body...)
 	}

@@ -195,19 +195,21 @@ func (c *localCopy) stored(w *Write) {
 	c.writeDone()
 }
 
-// acknowledge tells the primary what is durable here.
+// acknowledge tells the primary what is durable here. It may be called at any time, because it acknowledges
+// only an entry of the present term. The primary has made that entry, so both logs are equal up to it. In
+// place of an older entry the primary may have another one.
 func (c *localCopy) acknowledge() {
-	if c.row.Primary != c.node.cfg.Self && c.log.Missing == nil {
-		c.acked = c.durable
+	if c.row.Primary != c.node.cfg.Self && c.log.Missing == nil && c.log.TermAt(c.durable).Term == c.row.Term {
 		c.sendAck(c.durable, false)
 	}
 }
 
-// acknowledgeAgain repeats the last acknowledgement of each copy that the peer leads, because it may be lost.
+// acknowledgeAgain acknowledges for each copy that the peer leads, because the last message may be lost. A
+// damaged copy is left out, because it will soon lose its entries.
 func (p *peer) acknowledgeAgain() {
 	for _, c := range p.node.copies {
-		if c != nil && c.row.Primary == p.id && c.acked > 0 {
-			c.sendAck(c.acked, false)
+		if c != nil && c.row.Primary == p.id && c.detached == 0 && !c.damaged {
+			c.acknowledge()
 		}
 	}
 }

@@ -214,3 +214,16 @@ func TestLostAcknowledgementsAreSentAgain(t *testing.T) {
 		t.Errorf("%d of %d writes have no answer, and %d entries were sent", p.open, p.written, p.sent)
 	}
 }
+
+// Both lanes share one slow line. So a value that is sent later still takes time from earlier entries.
+func TestLanesThatShareASlowLineAreNoFault(t *testing.T) {
+	p := newPair(t, 256)
+	p.rates[partition.Small], p.rates[partition.Bulk] = 300<<10, 300<<10
+	for range 60 {
+		p.put(100_000)
+	}
+	p.put(16 << 20)
+	if p.let(25 * time.Second); p.sent != p.written {
+		t.Errorf("%d entries were sent for %d writes", p.sent, p.written)
+	}
+}

@@ -35,8 +35,8 @@ type progress struct {
 	acked partition.Seq // entries up to here are durable at the copy
 	sent  partition.Seq // live: entries up to here were sent to it
 	large partition.Seq // the last large entry that was sent
-	// again is the last entry that counted as lost. Until it is acknowledged, old messages may still arrive
-	// at the copy, which reports a gap for each of them.
+	// again is the last entry that must be sent again. Until it is acknowledged, the primary ignores gaps,
+	// because older messages cause them.
 	again partition.Seq
 	// flights are the messages with entries that the copy has not acknowledged.
 	// Invariant: all of them travel on lane, so none overtakes another one.
@@ -51,8 +51,8 @@ type progress struct {
 	// none. It goes on when a connection breaks, because a copy that answers every question may still get no
 	// entry.
 	owed time.Duration
-	// ahead is peer.inFlight at the moment when the wait for the next acknowledgement began. The copy's
-	// entries may wait behind that many bytes. For entries that are sent again it never shrinks.
+	// ahead is how many bytes may delay the next acknowledgement. At first these are the bytes that were under
+	// way to the node when the wait began. It does not fall during the wait, although peer.inFlight does.
 	ahead int
 }
 
@@ -69,7 +69,7 @@ const (
 type flight struct {
 	last  partition.Seq
 	bytes int // as Entry.Size counts them
-	data  int // bytes of keys and values; the message is surely that large
+	data  int // bytes of keys and values; the message has at least this size
 }
 
 // inSync reports whether the map has the copy in sync.
@@ -231,6 +231,9 @@ func (pr *progress) tick() {
 		return
 	}
 	if pr.state == live {
+		if pr.owed != 0 && n.now-max(pr.owed, pr.ackedAt) >= resend {
+			pr.ahead = max(pr.ahead, pr.inFlight) // nothing arrives, so later bytes may delay the entries, too
+		}
 		if pr.acked < pr.sent && pr.isOverdue(max(pr.waiting, pr.resent), resend, 4*resend) && !pr.isLost() {
 			pr.resend(pr.acked)
 		}
@@ -267,8 +270,8 @@ func (pr *progress) isOverdue(since, patience, most time.Duration) bool {
 // wait for them.
 func (pr *progress) transit() time.Duration {
 	bytes, w := pr.inFlight, &pr.primary.window
-	if pr.state == live {
-		bytes = pr.ahead
+	if pr.owed != 0 {
+		bytes = max(bytes, pr.ahead)
 	}
 	if pr.acked >= w.base.Seq && pr.acked < w.last() {
 		bytes = max(bytes, w.at(pr.acked+1).Size())
@@ -355,8 +358,8 @@ func (pr *progress) mayBeSent() bool {
 	return false
 }
 
-// landed notes that the messages with entries up to seq were acknowledged, or are lost. It returns the most
-// data that one of them had.
+// landed notes that the messages with entries up to seq were acknowledged, or are lost. It returns the
+// largest flight.data of these messages.
 func (pr *progress) landed(seq partition.Seq) (largest int) {
 	for len(pr.flights) > 0 && pr.flights[0].last <= seq {
 		largest = max(largest, pr.flights[0].data)

@@ -197,9 +197,6 @@ type receiver struct {
 	// lastTransfer is the highest number of a transfer or Query. A chunk with a lower number is late and is
 	// ignored.
 	lastTransfer uint64
-	// acked is the last acknowledgement. It can be repeated at any time, which is not true of durable: before
-	// the copy has caught up, its log may differ from the primary's log.
-	acked partition.Seq
 }
 
 // onQuery notes that the primary wants to know the state of this copy.
