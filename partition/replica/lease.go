@@ -95,7 +95,8 @@ type peer struct {
 func (n *Node) peer(id partition.NodeID) *peer {
 	p := n.peers[id]
 	if p == nil {
-		p = &peer{node: n, id: id, granted: n.now}
+		// A grant for an earlier beacon does not count, because that beacon was not sent by this process.
+		p = &peer{node: n, id: id, granted: n.now, leaseSent: n.now}
 		n.peers[id] = p
 	}
 	return p

@@ -1,6 +1,9 @@
 package replica
 
-import "testing"
+import (
+	"testing"
+	"time"
+)
 
 // Another copy may be primary by then.
 func TestNobodyReadsAfterALeaseIsOver(t *testing.T) {
@@ -32,5 +35,18 @@ func TestAPrimarysBeaconTellsOfItsLatestMap(t *testing.T) {
 	}
 	if told != n.m.Version {
 		t.Errorf("the last beacon tells of version %d, want %d", told, n.m.Version)
+	}
+}
+
+// A grant may answer a beacon of the process before this one. The clock may have stood still since then, or
+// have begun again with the machine. So the time in the grant says nothing about the promise.
+func TestAGrantForAnEarlierProcessIsNoLease(t *testing.T) {
+	n := New(Normal(1, 1), nil, start)
+	n.LoseLeases(0, start)
+	n.SetMap(inSync(1, 2), start)
+	n.Receive(2, 1, &Report{Term: 10}, start)
+	n.Receive(2, 1, &Grant{Version: 10, Sent: start - time.Second, Taken: 9}, start)
+	if err := n.CheckRead(0, 10, []byte("k"), start); err != errNoLease {
+		t.Errorf("got %v, want %v", err, errNoLease)
 	}
 }
