@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"maps"
 	"net/http"
 	"net/url"
 	"slices"
@@ -315,8 +316,8 @@ func parametersOf(r *http.Request, known ...string) (url.Values, error) {
 		return nil, faultf(http.StatusBadRequest, "the query cannot be read: %w; a '?' in a path is %%3F", err)
 	}
 	reads := r.Method == http.MethodGet || r.Method == http.MethodHead
-	for name, values := range query {
-		switch {
+	for _, name := range slices.Sorted(maps.Keys(query)) { // so that the same request always gets the same error
+		switch values := query[name]; {
 		case reads && name == "_":
 		case !slices.Contains(known, name):
 			takes := cmp.Or(strings.Join(known, ", "), "none")
