@@ -2,6 +2,8 @@
 // project's promises. It works around them from outside, in what it passes to Raft: a Store, and a transport
 // that alters calls on their way out (transport.go) and in (raft.go).
 //
+// This package is implementation: it is not offered to other programs, and any release may change it.
+//
 // This is the table of the faults. When upstream fixes one, delete its row, the function that it names and
 // the test. A number is an issue or pull request of hashicorp/raft. We know of none for the other faults.
 //

@@ -1,6 +1,8 @@
 // Package load drives servers in a closed loop over raw connections. Each connection sends its next request
 // when it has the answer to the last one.
 //
+// This package is implementation: it is not offered to other programs, and any release may change it.
+//
 // The generator runs on the same machine as the server that it measures, so it must be cheap. A connection
 // prepares its requests once, and then overwrites only key and value. A request allocates nothing. The
 // generator reads only the status and the length of an answer.

@@ -1,6 +1,8 @@
 // Package ui has the console, which is the page that a node shows at /ui. The page has no data. It asks the
 // node for data, as any other client does.
 //
+// This package is implementation: it is not offered to other programs, and any release may change it.
+//
 // The page is one answer, so no part of it can be missing or from another release. index.html names the other
 // files as if they were separate, and build puts their content in place of the names.
 package ui

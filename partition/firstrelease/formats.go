@@ -3,6 +3,8 @@
 // bytes and returns values of this release. Its callers open the files: storage.ConvertFirst,
 // fsm.ConvertFirst, and node.convertDirectory, which calls both.
 //
+// This package is implementation: it is not offered to other programs, and any release may change it.
+//
 // The first release had the same keys in its store, the same commands in Raft's log and the same rules. It
 // wrote other bytes: fixed numbers instead of varints, and binary commands instead of JSON. Two things were
 // missing:

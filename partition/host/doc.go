@@ -1,6 +1,8 @@
 // Package host runs the copies of one node around the protocol core (package replica). It answers the
 // requests of clients and other nodes to the primaries on this node.
 //
+// This package is implementation: it is not offered to other programs, and any release may change it.
+//
 // It knows goroutines, time and the store, and does what the core asks for in the right order. It knows no
 // sockets, Raft or HTTP. Connections are behind Net, the map and its changes behind Cluster. Package router
 // finds the primary for a request. If that is this node, the router calls Host.Answer.

@@ -1,6 +1,8 @@
 // Package merge makes one page of keys from several lists. It is used twice. A primary merges its partitions,
 // and the node that the client asked merges the answers of the primaries.
 //
+// This package is implementation: it is not offered to other programs, and any release may change it.
+//
 // It does not know where keys come from.
 package merge
 

@@ -1,6 +1,8 @@
 // Package reload reads files again when they change. These are secrets, tokens and certificates, which are
 // replaced while a node runs.
 //
+// This package is implementation: it is not offered to other programs, and any release may change it.
+//
 // What was taken out of a file must be gone, whatever else is wrong with it. Suppose that a user takes out a
 // token that others know, and mistypes the next line. Then the token must not go on working. So a file with a
 // fault is not ignored completely. The Parser, which knows the content, says what counts from then on, and

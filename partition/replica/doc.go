@@ -3,6 +3,8 @@
 // agree elsewhere on who has a copy (the map, by Raft). A write is done when all in-sync copies have stored
 // it.
 //
+// This package is implementation: it is not offered to other programs, and any release may change it.
+//
 // A Node is the protocol state of all copies of one node. It is a pure state machine without goroutine, lock,
 // clock or I/O. Inputs are maps, messages, ticks, client operations and finished work, each with the time.
 // Outputs are Ready, Messages and Writes. So a scheduler with a seed can play any history of a whole cluster:

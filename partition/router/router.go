@@ -2,6 +2,8 @@
 // repeats failed attempts until there is an answer or the time is up, and combines the answers of many
 // primaries into one.
 //
+// This package is implementation: it is not offered to other programs, and any release may change it.
+//
 // It knows the map. It has no store, and does not know how a primary answers. That is behind Config.Here.
 //
 //	router.go    one key is read

@@ -1,6 +1,8 @@
 // Package storage keeps all copies of one node, and what the node must remember of itself. It uses one Pebble
 // database, or, without a directory, memory (package storage/memory).
 //
+// This package is implementation: it is not offered to other programs, and any release may change it.
+//
 // Store has the copies, each under a slot. A slot is a number that begins the copy's keys and is never used
 // for another copy. A copy is its data, the log of its entries (without their values), a base record that
 // says where the log begins, and, as long as it is incomplete, what it lacks. The directory maps a generation

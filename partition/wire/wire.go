@@ -1,6 +1,8 @@
 // Package wire encodes values as bytes. Copies and routers of different nodes send them to each other. It
 // also has what they must know of the connections between nodes.
 //
+// This package is implementation: it is not offered to other programs, and any release may change it.
+//
 // A number is an unsigned varint (encoding/binary), so small numbers take one byte. Bytes have their length
 // in front. Several booleans share one byte (Flags). There are no field numbers, so a message is read in the
 // order in which it was written. A Coder reads and writes, so one function says how a message looks.

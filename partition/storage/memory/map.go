@@ -1,5 +1,7 @@
 // Package memory keeps ordered maps of byte strings outside Go's heap.
 //
+// This package is implementation: it is not offered to other programs, and any release may change it.
+//
 // On the heap, a node with ten million records would make the garbage collector walk ten million objects, and
 // the runtime would hold as much memory again in reserve.
 //
