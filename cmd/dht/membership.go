@@ -206,7 +206,7 @@ func raftCommand(p *program) *cobra.Command {
 }
 
 const recoverHelp = `Use this if more than half of a cluster's voters are lost for ever. Each node that is left then begins a cluster of
-its own, with the data that it surely has.
+its own, with all its complete replicas. Those that were out of sync may be old.
 
   1. Run dht raft recover --addr HOST:PORT for each node that is left. It first says what it would keep, and asks.
      (With --yes it does not ask.)
@@ -214,9 +214,9 @@ its own, with the data that it surely has.
      If two nodes have the same key, the later write counts.
 
 This is lost:
-  - keys of partitions of which no recovered node had an up-to-date copy
-  - writes that only lost nodes had; a key that was deleted there may come back
-  - writes with an unknown outcome, and copies that were not complete yet
+  - keys of partitions of which no recovered node had a complete replica
+  - writes that only lost nodes had, and writes with an unknown outcome
+  - deletes that a recovered replica has missed: these keys come back, also if another node has the delete
 
 Which node knows more? The one with the higher Raft term, or with the same term and the higher index. If a node
 of the old cluster comes back later, it serves nothing, and says that the cluster was recovered. Recover it in
@@ -243,7 +243,7 @@ func recoverCommand(p *program) *cobra.Command {
 		if dir != "" {
 			kept, err := node.RecoverDirectory(dir, slog.New(slog.NewTextHandler(p.stderr, nil)))
 			if err == nil {
-				_, err = fmt.Fprintf(p.stdout, "done: the data of %s are kept. Start the node: it stands alone with them.\n",
+				_, err = fmt.Fprintf(p.stdout, "done: the data of %s are kept, and may be old. Start the node: it stands alone with them.\n",
 					node.Counted(kept, "partition", "partitions"))
 			}
 			return err
@@ -285,8 +285,11 @@ func printRecovery(w io.Writer, r *node.Recovery) {
 	}
 	fmt.Fprintf(w, "%s of cluster %s, with %s\n", r.Name, r.Cluster, strings.Join(others, ", "))
 	fmt.Fprintf(w, "last known: ring version %d, Raft term %d, index %d\n", r.Version, r.RaftTerm, r.RaftIndex)
-	fmt.Fprintf(w, "kept: %d of %d partitions, whose copies here were in sync\n",
-		r.Partitions-len(r.Missing), r.Partitions)
+	fmt.Fprintf(w, "kept: %d of %d partitions\n", r.Partitions-len(r.Missing), r.Partitions)
+	if len(r.Stale) > 0 {
+		fmt.Fprintf(w, "kept but out of sync, so values may be old and deleted keys may come back: %s: %s\n",
+			node.Counted(len(r.Stale), "partition", "partitions"), strings.Trim(fmt.Sprint(r.Stale), "[]"))
+	}
 	if len(r.Missing) > 0 {
 		fmt.Fprintf(w, "not kept, so they come from other nodes or are lost: %d partitions: %s\n",
 			len(r.Missing), strings.Trim(fmt.Sprint(r.Missing), "[]"))

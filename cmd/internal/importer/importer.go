@@ -75,7 +75,20 @@ type Intent struct {
 	// Deletes is true if an earlier import into that cluster was not finished. Keys that this node has
 	// deleted since may be there, so its deletes are imported, too.
 	Deletes bool `json:"deletes,omitempty"`
+	// Version is the cluster's ring version at the join; 0 if an earlier release has begun the import.
+	Version partition.Version `json:"version,omitempty"`
 }
+
+// Fate is what has become of a partition's data in the cluster since the join. It decides about the records
+// that once came from that cluster. Importing them would bring deleted keys back, so they are skipped. But if
+// the cluster loses the partition, they are all that is left of it.
+type Fate uint8
+
+const (
+	Intact    Fate = iota // an in-sync replica is up: skip the records
+	Undecided             // all in-sync replicas are down: keep the records, and wait
+	GivenUp               // the partition has begun again, empty: import the records
+)
 
 // Counts is the progress of an import, in keys. After a crash it begins again.
 type Counts struct {
@@ -90,12 +103,13 @@ type record struct {
 	value  partition.Record
 }
 
-// Config is what an importer needs. It knows the node by two functions only.
+// Config is what an importer needs. It knows the node by three functions only.
 type Config struct {
 	Store  *storage.Store
 	Intent Intent
 	Write  func(context.Context, partition.Op) (partition.Outcome, partition.Info, error) // into the cluster
 	Now    func() time.Time                                                               // the time of day
+	Fate   func(p partition.ID, since partition.Version) Fate
 	// timeout is how long a request may wait for the import of its key, or of all keys.
 	Timeout time.Duration
 	Log     *slog.Logger
@@ -134,11 +148,44 @@ func (im *Importer) Run(ctx context.Context) error {
 			im.wg.Wait()
 			return nil
 		}
+		if err := im.awaitFates(ctx, records); err != nil {
+			return err
+		}
 		if err := im.writeAll(ctx, records); err != nil {
 			return err
 		}
 		im.pass(records)
 	}
+}
+
+// awaitFates waits until it is decided for each record whether the cluster needs it.
+func (im *Importer) awaitFates(ctx context.Context, records []record) error {
+	for i := range records {
+		for logged := false; !im.applyFate(&records[i]); logged = true {
+			if !logged {
+				im.Log.Warn("the join waits: this node has old data of a partition whose in-sync replicas are all down; "+
+					"start those nodes, or run dht forget --lose-data for them to use the old data", "partition", records[i].at.Partition)
+			}
+			if err := clock.Pause(ctx, retryPause); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// applyFate makes a record count as new if the cluster has given its partition up. It returns false while
+// that is undecided.
+func (im *Importer) applyFate(r *record) bool {
+	isOld := r.origin.Cluster == im.Intent.Cluster && r.value.Stamp <= r.origin.Stamp
+	if !isOld || !im.Intent.Announced || im.Intent.Version == 0 {
+		return true
+	}
+	fate := im.Fate(r.at.Partition, im.Intent.Version)
+	if fate == GivenUp {
+		r.origin.Stamp = 0
+	}
+	return fate != Undecided
 }
 
 // read returns the next records, none at the end. If a copy is damaged, read passes over the rest of this
@@ -250,8 +297,9 @@ func (im *Importer) writeKey(c storage.Copy, key []byte) error {
 	if err := closer.Close(); err != nil || !found {
 		return err
 	}
-	at := storage.Cursor{Partition: c.Partition, Key: key}
-	return im.writeOnce(im.ctx, record{at: at, origin: c.Origin, value: value})
+	r := record{at: storage.Cursor{Partition: c.Partition, Key: key}, origin: c.Origin, value: value}
+	im.applyFate(&r) // if it is undecided, the request fails by itself, and says which nodes are down
+	return im.writeOnce(im.ctx, r)
 }
 
 // writeOnce writes a record, unless the cluster has it already. It waits for others that write the same key.

@@ -232,7 +232,7 @@ func (ms *Member) AdmitRestores(requests []*partition.Request) error {
 //   - A partition was given up since this node left (dht forget --lose-data).
 //   - A partition waits for the peer that this node was there, because this node was recovered while it was
 //     cut off. It can bring the data once the partition is served again, or given up. Where a partition waits
-//     for others alone, they may have later deletes.
+//     for others alone, they may have later deletes, so the import waits for the outcome: see importer.Fate.
 func (ms *Member) AdmitLost(m *partition.Map) error {
 	b := ms.Record.Bootstrap
 	if b == nil || !b.Left {

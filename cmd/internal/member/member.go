@@ -285,11 +285,13 @@ func (ms *Member) IsCaughtUp() bool {
 // KeepsCopy tells the host whether a copy stays in the store when the map has no place for it here any more.
 // A leaving node keeps what KeepOnly says. A node that is removed without asking for it keeps
 // everything, because it may be the only one with the data, and its operator is told that the data is kept.
+// For the same reason a leaving node keeps a stale replica while all in-sync replicas are down.
 func (ms *Member) KeepsCopy(p partition.ID) bool {
+	m := ms.Raft.Map()
 	if keep := ms.keep.Load(); keep != nil {
-		return (*keep)[p]
+		return (*keep)[p] || m != nil && countLive(m, &m.Table[p]) == 0
 	}
-	return !IsStaying(ms.Raft.Map(), ms.Record.Node)
+	return !IsStaying(m, ms.Record.Node)
 }
 
 // KeepOnly says what a node keeps that leaves: the copies of these partitions.

@@ -79,7 +79,8 @@ func admitJoiners(ctx context.Context, ms *member.Member) error {
 
 // switchOver takes steps 7 and 8.
 func (m *move) switchOver(ctx context.Context) error {
-	if err := m.old.AdmitLost(m.next.Raft.Map()); err != nil {
+	joined := m.next.Raft.Map()
+	if err := m.old.AdmitLost(joined); err != nil {
 		m.node.fail(err)
 		return err
 	}
@@ -90,6 +91,7 @@ func (m *move) switchOver(ctx context.Context) error {
 		TimeAhead:  m.old.Host().TimeAhead(),
 		Cluster:    m.Membership.Cluster,
 		Announced:  true,
+		Version:    joined.Version,
 		Deletes:    m.old.Record.Bootstrap != nil && m.old.Record.Bootstrap.HalfImported == m.Membership.Cluster,
 	}
 	err := m.node.saveState(func(s *state) {
@@ -274,6 +276,7 @@ func (n *Node) loadImport(s state) error {
 	}
 	im, err := importer.New(n.ctx, importer.Config{
 		Store: n.store, Intent: *s.Import, Write: n.writeImport, Now: n.clock.Now, Timeout: keyTimeout, Log: n.log,
+		Fate: n.fateOf,
 	})
 	if err == nil {
 		n.imports.Store(im)
@@ -293,6 +296,20 @@ func (m *memberships) writeImport(ctx context.Context, op partition.Op) (partiti
 		op.Since = self.UpAt
 	}
 	return h.Write(ctx, op)
+}
+
+// fateOf tells an import whether the current cluster still has what a partition held at a ring version.
+func (m *memberships) fateOf(p partition.ID, since partition.Version) importer.Fate {
+	agreed := m.membership().Raft.Map()
+	switch {
+	case agreed == nil:
+		return importer.Undecided
+	case agreed.Table[p].ResetAt > since:
+		return importer.GivenUp
+	case slices.ContainsFunc(agreed.Table[p].InSync, func(id partition.NodeID) bool { return !agreed.IsSilent(id) }):
+		return importer.Intact
+	}
+	return importer.Undecided
 }
 
 // endImportIfDone is for a node that has crashed just after the cluster had heard that the import is done.

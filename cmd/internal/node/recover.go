@@ -21,12 +21,14 @@ import (
 var ErrNothingLost = errors.New("nothing to recover")
 
 // Recovery is for a cluster that has lost more than half of its voters for ever, so that nothing can be
-// decided there any more. It makes a node that is left stand alone, with the copies that were in sync. The
+// decided there any more. It makes a node that is left stand alone, with all its complete replicas. The
 // nodes that are left join each other afterwards, and the import brings their data together.
 //
-// The newest map that the node knows says which copies were in sync. It includes Raft's last entries, though
-// they may never have been committed. A copy is only added to an in-sync set when it has everything, so this
-// errs towards less. But the node cannot know whether the others have dropped it from a set after that.
+// A replica that was out of sync is kept too, because it may be the last one. In a join the later write of
+// each key wins, so it overwrites nothing newer. But it brings back keys that were deleted while it was away.
+//
+// The newest map that the node knows says which replicas were in sync. It includes Raft's last entries, though
+// they may never have been committed. The node cannot know whether the others have dropped it after that.
 type Recovery struct {
 	Name    string              `json:"name"`
 	Cluster partition.ClusterID `json:"cluster"` // the one that is given up
@@ -38,8 +40,10 @@ type Recovery struct {
 	RaftIndex uint64            `json:"raft_index"`
 
 	Partitions int `json:"partitions"`
-	// Missing are the partitions of which no copy is kept, because this one was not in sync, or is damaged.
+	// Missing are the partitions of which nothing is kept: the node has no data, or an incomplete replica.
 	Missing []partition.ID `json:"missing"`
+	// Stale are the partitions whose replica is kept but was out of sync, so it may lack writes and deletes.
+	Stale []partition.ID `json:"stale"`
 
 	kept    map[partition.ID]partition.Origin
 	stamp   partition.Stamp // the highest version that was seen
@@ -81,25 +85,22 @@ func planRecovery(store *storage.Store, ms *member.Member) (*Recovery, error) {
 	return r, nil
 }
 
-// choose picks the copies that are kept. These were in sync by map m, and are whole. A node that was removed
-// keeps all that it has. A leave would do the same, if another node was left to confirm the removal.
+// choose keeps all complete replicas, and finds by map m which partitions are stale or missing.
 func (r *Recovery) choose(m *partition.Map, self partition.NodeID, copies []storage.Copy) {
 	r.stamp = highestStamp(m.Stamp, copies)
-	r.kept = takeAlong(r.Cluster, m, r.stamp, copies, func(c *storage.Copy) bool {
-		row := &m.Table[c.Partition]
-		return r.removed || slices.Contains(row.InSync, self) && !isVoid(row, &c.Position)
-	})
-	isMissing := make([]bool, len(m.Table))
-	for i := range m.Table { // where the node is in sync and has no copy, nothing was ever written
-		isMissing[i] = !slices.Contains(m.Table[i].InSync, self)
-	}
+	r.kept = takeAlong(r.Cluster, m, r.stamp, copies, func(*storage.Copy) bool { return true })
+	stored := make([]partition.Position, len(m.Table)) // zero where nothing was ever written
 	for _, c := range copies {
-		_, isKept := r.kept[c.Partition]
-		isMissing[c.Partition] = !isKept
+		stored[c.Partition] = c.Position
 	}
-	for i, is := range isMissing {
-		if is {
+	for i := range m.Table {
+		row, position := &m.Table[i], &stored[i]
+		inSync := slices.Contains(row.InSync, self) && !isVoid(row, position)
+		switch {
+		case position.Missing != nil, !inSync && position.Last.Seq == 0:
 			r.Missing = append(r.Missing, partition.ID(i))
+		case !inSync:
+			r.Stale = append(r.Stale, partition.ID(i))
 		}
 	}
 }
@@ -138,7 +139,7 @@ func isVoid(row *partition.Row, copy *partition.Position) bool {
 }
 
 // Recover makes this node give up its cluster, which has lost its majority for ever. It returns when the node
-// stands alone, with the copies that it can vouch for.
+// stands alone, with its complete replicas.
 func (n *Node) Recover(client context.Context) error {
 	old := n.membership()
 	if _, err := planRecovery(n.store, old); err != nil {

@@ -16,7 +16,7 @@ import (
 	"pipelinedht/partition"
 )
 
-func TestARecoveredNodeKeepsOnlyWhatItCanVouchFor(t *testing.T) {
+func TestARecoveredNodeSaysWhichPartitionsItLacks(t *testing.T) {
 	inBubble(t, func(c *cluster) {
 		names := numbered("n", 3)
 		for _, name := range names {
