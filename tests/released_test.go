@@ -3,8 +3,10 @@ package tests
 import (
 	"crypto/sha256"
 	"fmt"
+	"maps"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
@@ -13,7 +15,10 @@ import (
 
 // released are the releases whose stored data is in testdata. Each release's own program has written it, by
 // testdata/store.sh. Every later release must be able to open it.
-var released = []string{"e3f02f1", "5222bae", "43ef908"}
+var released = []string{"e3f02f1", "5222bae", "43ef908", "329308d"}
+
+// firstWithZones is the first of them whose stored cluster has zones.
+const firstWithZones = "329308d"
 
 // unpack returns a directory with the data that a release has stored.
 func unpack(t *testing.T, release string) string {
@@ -88,10 +93,10 @@ func TestOldKeysThatAreTooLongNowCanBeReadAndDeleted(t *testing.T) {
 }
 
 // One of the cluster's three nodes was down while keys were deleted and overwritten. It is started first, and
-// all nodes have other ports now.
+// all nodes have other ports now. None is started with --zone, so each keeps the zone that it has stored.
 func TestAClusterOpensWhatEachReleaseHasStored(t *testing.T) {
 	t.Parallel()
-	for _, release := range released {
+	for i, release := range released {
 		dir := unpack(t, release)
 		var nodes []*harness.Node
 		var contacts []string
@@ -109,5 +114,21 @@ func TestAClusterOpensWhatEachReleaseHasStored(t *testing.T) {
 		}
 		harness.CheckPeers(t, nodes...)
 		checkReleased(t, filepath.Join(dir, "cluster.txt"), nodes...)
+
+		var ring struct{ Peers []struct{ Name, Zone string } }
+		must(t, nodes[0].JSON("/dht/ring", &ring))
+		zones, want := make(map[string]string), map[string]string{"peer1": "", "peer2": "", "peer3": ""}
+		for _, p := range ring.Peers {
+			zones[p.Name] = p.Zone
+		}
+		if i >= slices.Index(released, firstWithZones) {
+			want = map[string]string{"peer1": "zone1", "peer2": "zone2", "peer3": "zone3"}
+		}
+		if !maps.Equal(zones, want) {
+			t.Errorf("%s: zones: got %v, want %v", release, zones, want)
+		}
+		for _, n := range nodes {
+			n.Kill()
+		}
 	}
 }

@@ -78,8 +78,8 @@ func told(t *testing.T, n *harness.Node, key string) map[string]bool {
 // Alerts, dashboards and scripts of users read these fields and metrics.
 func TestWhatWasReleasedIsTold(t *testing.T) {
 	t.Parallel()
-	n := harness.StartDurable(t, "peer1", "--cluster", "tests")
-	first := harness.Start(t, "peer2", "--cluster", "tests")
+	n := harness.StartDurable(t, "peer1", "--cluster", "tests", "--zone", "a")
+	first := harness.Start(t, "peer2", "--cluster", "tests", "--zone", "b")
 	must(t, n.Join(first.Contact()))
 	// Some fields depend on the moment, or on the node that leads the key. Each run must see the same ones.
 	harness.AwaitSettled(t, []*harness.Node{n, first})

@@ -15,7 +15,7 @@ import (
 	"pipelinedht/httpapi/record"
 )
 
-// Programs were written for the API of the first release. This file uses the whole API in the same way. If it
+// Programs were written for the API of earlier releases. This file uses the whole API in the same way. If it
 // does not compile any more, these programs do not either. Then correct the package, and not this file.
 
 // A program may have an interface of its own, which the type implements. So the signatures of methods stay as
@@ -23,6 +23,8 @@ import (
 type (
 	releasedClient interface {
 		Add(ctx context.Context, key string, by int64, options client.AddOptions) (sum int64, version client.Version, err error)
+		Address() string
+		At(address string) *client.Client
 		Backup(ctx context.Context, w io.Writer, progress func(partitions, of, keys int)) (keys int, err error)
 		Batch(ctx context.Context, operations iter.Seq[record.Operation]) iter.Seq2[record.Answer, error]
 		Close()
@@ -91,6 +93,7 @@ func callReleased(text []byte, file io.ReadSeeker, w *bufio.Writer) {
 	record.WriteString(w, text)
 	var _ bool = record.HasC1(text) || record.HasC1(host)
 	var _ int64 = record.Seconds(time.Minute)
+	var _, _ = record.VersionOf(host)
 	var _, _ = record.Parse(text)
 	var _, _ = record.ParseAnswer(text)
 	var _, _ = record.ParseEvent(text)
@@ -114,7 +117,7 @@ var _ = []any{
 	client.JoinReport{AlreadyMember: yes, Imported: number, Replaced: number, Lost: number, Waiting: number},
 	client.Listing{Prefix: text, After: text, Delimiter: text, Values: yes},
 	client.OpenedBackup{Cluster: text, Time: time.Time{}, Keys: number},
-	client.Peer{ID: text, Name: text, Address: text, State: text, Silent: yes, Importing: yes},
+	client.Peer{ID: text, Name: text, Address: text, Zone: text, State: text, Silent: yes, Importing: yes},
 	client.Place{Version: large, Partition: number, Epoch: large, Term: large, Primary: client.Peer{}, InSync: []client.Peer{},
 		Target: []client.Peer{}},
 	client.PutOptions{Condition: client.Condition{}, MediaType: text, TTL: time.Second, KeepTTL: yes},
@@ -134,9 +137,12 @@ var _ = []any{
 
 // Programs compare with these.
 func TestWhatWasReleasedStaysAsItWas(t *testing.T) {
-	for _, err := range []error{client.ErrNotDone, client.ErrUnknown, client.ErrCondition, client.ErrDamaged, client.ErrLockLost} {
-		if !errors.Is(err, err) || err.Error() == "" {
-			t.Errorf("%v is no error", err)
+	all := []error{client.ErrNotDone, client.ErrUnknown, client.ErrCondition, client.ErrDamaged, client.ErrLockLost, record.ErrNotLines}
+	for i, err := range all {
+		for _, other := range all[:i] {
+			if errors.Is(err, other) || errors.Is(other, err) {
+				t.Errorf("a program cannot tell %q from %q", err, other)
+			}
 		}
 	}
 	kinds := []record.EventKind{record.EventPut, record.EventDelete, record.EventReset, record.EventSynced, record.EventEnd}

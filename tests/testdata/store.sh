@@ -8,9 +8,10 @@
 #     sh tests/testdata/store.sh dht-e3f02f1 e3f02f1 --max-key 64KiB
 #     sh tests/testdata/store.sh dht-5222bae 5222bae
 #     sh tests/testdata/store.sh dht-43ef908 43ef908
+#     sh tests/testdata/store.sh dht-329308d 329308d
 #
 # alone.txt and cluster.txt have a line for each key: its path, its ETag and the SHA-256 of its value. A key that was deleted
-# has neither.
+# has neither. If the program knows zones, the node peerN is in the zone zoneN.
 set -eu
 program=$1 release=$2
 shift 2
@@ -66,9 +67,10 @@ note 19871 alone.txt $all ${long:-}
 kill "$(cat alone.pid)"
 wait "$(cat alone.pid)" || true
 
-start peer1 19872 "$@"
+zone() { if "$program" serve --help | grep -q -e --zone; then echo "--zone=zone$1"; fi; }
+start peer1 19872 $(zone 1) "$@"
 for i in 2 3; do
-    start "peer$i" "1987$((i + 1))" "$@"
+    start "peer$i" "1987$((i + 1))" $(zone "$i") "$@"
     curl -sf --data peer1:localhost:19872 "http://localhost:1987$((i + 1))/dht/join" >join.txt
 done
 write 19873
