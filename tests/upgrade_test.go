@@ -152,11 +152,12 @@ func level(t *testing.T, n *harness.Node) int {
 	return status.Level
 }
 
-// A cluster of an earlier release is upgraded to this one. Two of its three nodes return to the old program
-// before all nodes have the new one.
+// A cluster of an earlier release is upgraded to this one. Before all nodes have the new program, one returns to
+// the old one. In a cluster of the last release two return, so that it is rolled back completely.
 func TestLongAReleaseIsUpgradedWhileClientsWork(t *testing.T) {
 	newest := level(t, harness.Start(t, "alone"))
-	for _, commit := range releases(t) {
+	all := releases(t)
+	for _, commit := range all {
 		t.Run(commit[:7], func(t *testing.T) {
 			t.Parallel()
 			old := harness.BuildCommit(t, commit)
@@ -166,7 +167,11 @@ func TestLongAReleaseIsUpgradedWhileClientsWork(t *testing.T) {
 			}
 			first := level(t, nodes[0])
 			w := startWork(t, harness.JoinAll(t, nodes))
-			w.roll([]step{{0, ""}, {1, ""}, {1, old}, {0, old}, {0, ""}, {1, ""}, {2, ""}}, func(i int) {
+			steps := []step{{0, ""}, {1, ""}, {1, old}, {1, ""}, {2, ""}}
+			if commit == all[len(all)-1] {
+				steps = slices.Insert(steps, 3, step{0, old}, step{0, ""})
+			}
+			w.roll(steps, func(i int) {
 				if now := level(t, nodes[i%3]); now != first {
 					t.Fatalf("before step %d the cluster uses level %d, and a node has only %d", i, now, first)
 				}

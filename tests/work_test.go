@@ -67,6 +67,7 @@ func (w *work) list(rng *rand.Rand) {
 			}
 			return err
 		})
+		time.Sleep(20 * time.Millisecond) // A list asks every partition, and other tests need the CPU too.
 	}
 }
 
