@@ -2,6 +2,7 @@
 // line, by signal and over HTTP.
 //
 //	program.go  builds and runs the binary
+//	need.go     skips a test that lacks a program or a permission
 //	node.go     one node: start, stop, kill, freeze, its log
 //	client.go   requests to one node
 //	proxy.go    a proxy between clients and nodes
@@ -21,6 +22,7 @@
 //
 // Environment:
 //
+//	CI              if not empty, a test that lacks a program fails, and is not skipped
 //	DHTTEST_BINARY  a dht binary to test, instead of building one
 //	DHTTEST_RACE    if not empty, the binary is built with the race detector
 //	DHTTEST_SEED    the seed of random tests, like the flag -seed

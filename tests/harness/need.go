@@ -1,0 +1,40 @@
+package harness
+
+import (
+	"os"
+	"os/exec"
+	"strings"
+)
+
+// Skipper is a test that can be skipped.
+type Skipper interface {
+	T
+	Skipf(format string, args ...any)
+}
+
+// Need skips the test unless all these programs are installed. In CI it fails the test instead: .ci/run installs
+// every program that a test needs, so a skip there would hide that the test never runs.
+func Need(t Skipper, programs ...string) {
+	t.Helper()
+	for _, program := range programs {
+		_, err := exec.LookPath(program)
+		switch {
+		case err == nil:
+		case os.Getenv("CI") != "":
+			t.Fatalf("%v: CI must install it, see .ci/run", err)
+		default:
+			t.Skipf("%v: install it to run this test", err)
+		}
+	}
+}
+
+// NeedPermission skips the test, also in CI, if the probe fails. The probe is a command line that does what
+// the machine may forbid; to completes the sentence "not permitted to …". Name the programs that the probe
+// starts in turn in a call of Need before, or a missing one passes for a missing permission.
+func NeedPermission(t Skipper, to string, probe ...string) {
+	t.Helper()
+	Need(t, probe[0])
+	if out, err := exec.Command(probe[0], probe[1:]...).CombinedOutput(); err != nil {
+		t.Skipf("not permitted to %s: %s: %v: %s", to, strings.Join(probe, " "), err, out)
+	}
+}
