@@ -1,7 +1,7 @@
 # make            builds bin/dht
 # make run        starts a cluster of three on this machine and prints curl lines to try
 # make dist       binaries, packages and their checksums in dist/, for a release: PLATFORMS=…
-# make lint       gofmt, vet, staticcheck, go mod tidy; mypy, flake8 and tsc if they are installed
+# make lint       gofmt, vet, staticcheck, go mod tidy, apidiff; mypy, flake8 and tsc if they are installed
 # make test       all tests in their short form; what a change needs to pass first
 # make test-all   all tests in full, and the race detector
 # make fuzz       feeds anything to each parser of what comes from outside: FUZZ=…, how many inputs for each
@@ -19,6 +19,7 @@ TIME ?= 10m
 FUZZ ?= 2000000x
 PLATFORMS ?= linux/amd64 linux/arm64 darwin/amd64 darwin/arm64
 NFPM = github.com/goreleaser/nfpm/v2/cmd/nfpm@v2.46.3
+LAST_RELEASE = $(shell tail -n 1 tests/testdata/releases.txt | cut -d " " -f 1)
 CHAOS_REPORT ?= $(CURDIR)/bin/chaos.jsonl
 
 # All is built in one way, so that it is compiled once: the program, its tests, and what make dist makes.
@@ -61,6 +62,8 @@ lint:
 	$(GO) vet ./...
 	$(GO) tool staticcheck ./...
 	$(GO) mod tidy -diff
+	cd tests/apidiff && $(GO) mod tidy -diff && $(GO) vet . && $(GO) test .
+	$(GO) -C tests/apidiff run . $(LAST_RELEASE)
 	@$(call check,mypy,--strict --python-version 3.9 httpapi/files/dht.py)
 	@$(call check,flake8,--max-line-length 110 httpapi/files docs/examples tests/testdata/clients)
 	@$(call check,tsc,--strict --noUnusedLocals --checkJs --noEmit --target es2022 --lib es2022$(comma)dom httpapi/files/dht.js)

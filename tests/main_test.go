@@ -26,6 +26,7 @@
 //	settings_test.go                                             addresses and wrong settings
 //	upgrade_test.go                                              other releases, one node after the other
 //	released_test.go                                             what earlier releases have stored
+//	compat_clients_test.go                                       what the clients for Python and JavaScript have offered
 //	told_test.go                                                 what programs read: fields of answers, and metrics
 //	work_test.go                                                 clients that do everything meanwhile
 //	install_test.go                                              the program and the Go client from a git address

@@ -62,11 +62,7 @@ func Build(t T, tags ...string) string {
 // BuildCommit builds the program of an earlier commit. The files of this checkout do not change.
 func BuildCommit(t T, commit string) string {
 	t.Helper()
-	root, err := ModuleRoot()
-	Must(t, err)
-	if out, err := exec.Command("git", "-C", root, "cat-file", "-e", commit+"^{commit}").CombinedOutput(); err != nil {
-		t.Fatalf("this clone lacks the commit of a release: git fetch --depth=1 origin %s\n%s", commit, out)
-	}
+	root := cloneWith(t, commit)
 	dir := Dir(t, "commit")
 	archive := filepath.Join(dir, "source.tar")
 	for _, line := range [][]string{{"git", "-C", root, "archive", "-o", archive, commit}, {"tar", "-xf", archive, "-C", dir}} {
@@ -77,6 +73,27 @@ func BuildCommit(t T, commit string) string {
 	to := filepath.Join(dir, "dht")
 	Must(t, build(to, dir, ""))
 	return to
+}
+
+// FileOfCommit returns a file as it was in an earlier commit. Its path begins at the root of the module.
+func FileOfCommit(t T, commit, path string) string {
+	t.Helper()
+	out, err := exec.Command("git", "-C", cloneWith(t, commit), "show", commit+":"+path).CombinedOutput()
+	if err != nil {
+		t.Fatalf("git show %s:%s: %v\n%s", commit, path, err, out)
+	}
+	return string(out)
+}
+
+// cloneWith returns the root of the module. It ends the test if the clone lacks the commit.
+func cloneWith(t T, commit string) string {
+	t.Helper()
+	root, err := ModuleRoot()
+	Must(t, err)
+	if out, err := exec.Command("git", "-C", root, "cat-file", "-e", commit+"^{commit}").CombinedOutput(); err != nil {
+		t.Fatalf("this clone lacks the commit of a release: git fetch --depth=1 origin %s\n%s", commit, out)
+	}
+	return root
 }
 
 // BuildOverlay is Build with other files in place of some; see "go help build". It is given the file that
@@ -94,7 +111,8 @@ func build(to, dir, overlay string, tags ...string) error {
 		return err
 	}
 	tags = append(tags, "pebblegozstd") // as in the Makefile
-	args := []string{"build", "-o", to, "-tags", strings.Join(tags, ","), "-overlay", overlay}
+	// Without DWARF the program links faster. Its stack traces are the same.
+	args := []string{"build", "-ldflags=-w", "-o", to, "-tags", strings.Join(tags, ","), "-overlay", overlay}
 	if os.Getenv("DHTTEST_RACE") != "" {
 		args = append(args, "-race")
 	}

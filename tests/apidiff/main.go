@@ -1,0 +1,122 @@
+// Apidiff fails if the Go packages that are offered to other programs have changed incompatibly since a
+// release. make lint runs it:
+//
+//	go -C tests/apidiff run . COMMIT
+//
+// The rules are those of golang.org/x/exp/apidiff. By them an interface that others can implement, such as
+// httpapi.Table, may gain no method. There are two exceptions: partition.NewestLevel may have another value,
+// and a type may move to another package if it leaves an alias behind.
+package main
+
+import (
+	"errors"
+	"fmt"
+	"go/types"
+	"maps"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"golang.org/x/exp/apidiff"
+	"golang.org/x/tools/go/packages"
+)
+
+const (
+	module     = "pipelinedht"
+	moduleRoot = "../.." // seen from this directory
+)
+
+// offered are the packages that other programs may import.
+var offered = []string{"./fsm", "./httpapi", "./httpapi/client", "./httpapi/record", "./partition", "./transport"}
+
+func main() {
+	if len(os.Args) != 2 {
+		fmt.Fprintln(os.Stderr, "usage: go -C tests/apidiff run . COMMIT")
+		os.Exit(2)
+	}
+	if err := check(os.Args[1]); err != nil {
+		fmt.Fprintln(os.Stderr, err)
+		os.Exit(1)
+	}
+}
+
+// check compares the working tree with a commit.
+func check(commit string) error {
+	released, err := os.MkdirTemp("", "dht-release-")
+	if err != nil {
+		return err
+	}
+	defer os.RemoveAll(released)
+	archive := filepath.Join(released, "source.tar")
+	if out, err := exec.Command("git", "-C", moduleRoot, "archive", "-o", archive, commit).CombinedOutput(); err != nil {
+		return fmt.Errorf("git archive: %w: %sin a shallow clone, first run: git fetch --depth=1 origin %s", err, out, commit)
+	}
+	if out, err := exec.Command("tar", "-xf", archive, "-C", released).CombinedOutput(); err != nil {
+		return fmt.Errorf("tar: %w: %s", err, out)
+	}
+	before, err := load(released, offered...)
+	if err != nil {
+		return err
+	}
+	after, err := load(moduleRoot, offered...)
+	if err != nil {
+		return err
+	}
+	if found := breaks(before, after); len(found) > 0 {
+		return fmt.Errorf("these changes break programs that were written for %.7s:\n\t%s", commit, strings.Join(found, "\n\t"))
+	}
+	return nil
+}
+
+// load returns packages of the module in dir, by import path.
+func load(dir string, patterns ...string) (map[string]*types.Package, error) {
+	loaded, err := packages.Load(&packages.Config{Dir: dir, Mode: packages.NeedName | packages.NeedTypes}, patterns...)
+	if err != nil {
+		return nil, fmt.Errorf("load the packages in %s: %w", dir, err)
+	}
+	byPath := make(map[string]*types.Package)
+	for _, p := range loaded {
+		for _, problem := range p.Errors {
+			err = errors.Join(err, problem)
+		}
+		byPath[p.PkgPath] = p.Types
+	}
+	if len(byPath) != len(patterns) {
+		err = errors.Join(err, fmt.Errorf("found %d packages in %s for %v", len(byPath), dir, patterns))
+	}
+	return byPath, err
+}
+
+// breaks returns a line for each incompatible change. Both maps have the same packages.
+func breaks(before, after map[string]*types.Package) (found []string) {
+	paths := slices.Sorted(maps.Keys(before))
+	for _, path := range paths {
+		undoMoves(before[path], after[path])
+	}
+	for _, path := range paths {
+		for _, change := range apidiff.Changes(before[path], after[path]).Changes {
+			line := strings.TrimPrefix(path, module+"/") + ": " + change.Message
+			if !change.Compatible && !strings.HasPrefix(line, "partition: NewestLevel: value changed") {
+				found = append(found, line)
+			}
+		}
+	}
+	return found
+}
+
+// undoMoves gives each type that has moved behind an alias its former package and name again. Otherwise apidiff
+// would report the move, and each use of the type, but would not compare its fields and methods.
+func undoMoves(before, after *types.Package) {
+	for _, name := range before.Scope().Names() {
+		was, wasType := before.Scope().Lookup(name).(*types.TypeName)
+		is, isType := after.Scope().Lookup(name).(*types.TypeName)
+		if !wasType || !isType || !was.Exported() || was.IsAlias() || !is.IsAlias() {
+			continue
+		}
+		if moved, ok := types.Unalias(is.Type()).(*types.Named); ok && moved.Obj().Pkg() != nil && moved.Obj().Pkg() != after {
+			*moved.Obj() = *types.NewTypeName(moved.Obj().Pos(), after, name, moved)
+		}
+	}
+}

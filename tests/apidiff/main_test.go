@@ -1,0 +1,71 @@
+package main
+
+import (
+	"go/types"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+)
+
+// source is a small module. The tests change it by replacing text.
+var source = map[string]string{
+	"go.mod": "module pipelinedht\ngo 1.26",
+	"partition/p.go": `package partition
+		// import
+		const NewestLevel, ZoneLevel = 3, 3
+		type Op struct{ Key string }; func (Op) Size() int { return 0 }
+		func Of(Op) int { return 0 }`,
+	"partition/below/b.go": `package below
+		type Operation struct{ Key string }; func (Operation) Size() int { return 1 }`,
+	"httpapi/h.go": `package httpapi
+		import "pipelinedht/partition"
+		type Table interface{ Write(partition.Op) }`,
+}
+
+func loadChanged(t *testing.T, replacements ...string) map[string]*types.Package {
+	t.Helper()
+	dir := t.TempDir()
+	for name, text := range source {
+		file := filepath.Join(dir, name)
+		if err := os.MkdirAll(filepath.Dir(file), 0o755); err != nil {
+			t.Fatal(err)
+		}
+		if err := os.WriteFile(file, []byte(strings.NewReplacer(replacements...).Replace(text)), 0o644); err != nil {
+			t.Fatal(err)
+		}
+	}
+	loaded, err := load(dir, "./partition", "./httpapi")
+	if err != nil {
+		t.Fatal(err)
+	}
+	return loaded
+}
+
+func TestOnlyIncompatibleChangesAreReported(t *testing.T) {
+	move := func(more ...string) []string {
+		return append(more, "// import", `import "pipelinedht/partition/below"`,
+			"type Op struct{ Key string }; func (Op) Size() int { return 0 }", "type Op = below.Operation")
+	}
+	before := loadChanged(t)
+	for _, c := range []struct {
+		name   string
+		change []string
+		want   string // the beginning of the one line; "": none
+	}{
+		{"a new field", []string{"Op struct{", "Op struct{ Value string;"}, ""},
+		{"the next level", []string{"= 3, 3", "= 4, 3"}, ""},
+		{"a move behind an alias", move(), ""},
+		{"another constant", []string{"= 3, 3", "= 3, 4"}, "partition: ZoneLevel: value changed"},
+		{"no newest level", []string{"NewestLevel", "Newest"}, "partition: NewestLevel: removed"},
+		{"a new parameter", []string{"Of(Op)", "Of(Op, int)"}, "partition: Of: changed"},
+		{"a new method of an interface", []string{"interface{", "interface{ Read();"}, "httpapi: Table.Read: added"},
+		{"a move that loses a field", move("Operation struct{ Key", "Operation struct{ Name"), "partition: Op.Key: removed"},
+		{"a move that loses a method", move("(Operation) Size", "(Operation) Len"), "partition: Op.Size: removed"},
+	} {
+		found := breaks(before, loadChanged(t, c.change...))
+		if got := strings.Join(found, "\n"); len(found) > 1 || !strings.HasPrefix(got, c.want) || c.want == "" && got != "" {
+			t.Errorf("%s: got %q, want %q", c.name, found, c.want)
+		}
+	}
+}
