@@ -15,6 +15,7 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
+	"pipelinedht/cmd/internal/shell"
 	"pipelinedht/httpapi/client"
 	"pipelinedht/httpapi/load"
 	"pipelinedht/partition"
@@ -174,7 +175,7 @@ func (b *bench) run(ctx context.Context) error {
 	clearing, cancel := context.WithTimeout(context.WithoutCancel(ctx), removeWithin)
 	defer cancel()
 	if removed := b.removeKeys(clearing); removed != nil {
-		err = errors.Join(err, fmt.Errorf("remove the keys: %w; %q does it again", removed, b.removal()))
+		err = errors.Join(err, fmt.Errorf("remove the keys: %w; to try again: %s", removed, b.removal()))
 	} else if result != nil && result.Failed[load.NoAnswer]+result.Failed[http.StatusGatewayTimeout] > 0 {
 		b.say("a PUT of unknown outcome may still arrive and leave a key: %s", b.removal())
 	}
@@ -256,7 +257,7 @@ func (b *bench) each(ctx context.Context, op load.Op, done string) error {
 
 // removal is the command line that removes the keys.
 func (b *bench) removal() string {
-	return fmt.Sprintf("dht bench --addr %s --remove %s --keys %d", b.node.address, b.prefix, b.keys)
+	return fmt.Sprintf("dht bench --addr %s --remove %s --keys %d", shell.Quote(b.node.address), b.prefix, b.keys)
 }
 
 // say prints a line for people, not for scripts.

@@ -2,12 +2,15 @@ package main
 
 import (
 	"context"
+	"net/url"
+	"os"
 	"slices"
 	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
 
+	"pipelinedht/cmd/internal/shell"
 	"pipelinedht/httpapi"
 	"pipelinedht/httpapi/client"
 )
@@ -34,6 +37,7 @@ func describeCompletion(root *cobra.Command) {
 	all.Example = shells["bash"]
 	for _, cmd := range all.Commands() {
 		cmd.Short, cmd.Long, cmd.Example = "Print what "+cmd.Name()+" needs to complete commands", "", shells[cmd.Name()]
+		useOwnScript(cmd)
 	}
 }
 
@@ -56,6 +60,10 @@ func (p *program) complete(cmd *cobra.Command, node *remote) {
 			return nil, then
 		}
 		node.timeout = completionTime
+		node.address = os.Expand(node.address, func(name string) string { // the scripts expand nothing
+			value, _ := p.lookup(name)
+			return value
+		})
 		_ = node.with(cmd.Context(), func(ctx context.Context, c *client.Client) error {
 			found = words(ctx, c, typed)
 			return nil
@@ -63,8 +71,23 @@ func (p *program) complete(cmd *cobra.Command, node *remote) {
 		if slices.ContainsFunc(found, func(word string) bool { return strings.HasSuffix(word, keyDelimiter) }) {
 			then |= cobra.ShellCompDirectiveNoSpace
 		}
-		return found, then
+		return p.candidates(found), then
 	}
+}
+
+// candidates returns the words that are safe to offer to a shell. Other people have chosen them.
+func (p *program) candidates(words []string) (safe []string) {
+	for _, word := range words {
+		switch {
+		case strings.HasPrefix(word, "-"): // it would be a flag, such as --all or --addr=HOST
+		case !isShownAsItIs(word): // the shell would pass it on to the terminal
+		case p.quotesCandidates:
+			safe = append(safe, url.PathEscape(word)) // for suggest, because cobra trims spaces
+		case shell.IsPlain(word): // for cobra's scripts: PowerShell's, and those saved from earlier releases
+			safe = append(safe, word)
+		}
+	}
+	return safe
 }
 
 // keyDelimiter ends what keys have in common, as in the paths of files.

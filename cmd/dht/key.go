@@ -11,6 +11,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"pipelinedht/cmd/internal/shell"
 	"pipelinedht/httpapi/client"
 	"pipelinedht/httpapi/record"
 )
@@ -106,12 +107,15 @@ func (p *program) explainStar(typed, command string) {
 	if !hasStar {
 		return
 	}
-	if prefix != "" {
-		command += fmt.Sprintf(" %q", prefix)
-	} else {
+	switch {
+	case prefix == "":
 		command = cmp.Or(commandsForAll[command], command)
+	case strings.HasSuffix(command, "--prefix"): // the value of a flag
+		command += " " + shell.Quote(prefix)
+	default:
+		command += " " + shell.Operand(prefix)
 	}
-	fmt.Fprintf(p.stderr, "dht: a star is an ordinary character here. Type: dht %s\n", command)
+	fmt.Fprintf(&screen{to: p.stderr}, "dht: a star is an ordinary character here. Type: dht %s\n", command)
 }
 
 // get is a run of dht get.

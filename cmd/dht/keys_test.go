@@ -215,8 +215,8 @@ func TestAStarIsExplained(t *testing.T) {
 	n := serve(t, nil, "--name", "peer1")
 	n.at(t, "", "put", "users:7", "Ada").expect(t, "put", exitOK, "")
 	for line, want := range map[string]string{
-		"keys users:*": `dht keys "users:"`, "keys *": "dht keys\n", "export users:*": `dht export "users:"`, "get users:*": `dht get -r "users:"`,
-		"get -r users:*": `dht get -r "users:"`, "del users:*": `dht del -r "users:"`, "rm *": "dht del --all\n",
+		"keys users:*": `dht keys users:`, "keys *": "dht keys\n", "export users:*": `dht export users:`, "get users:*": `dht get -r users:`,
+		"get -r users:*": `dht get -r users:`, "del users:*": `dht del -r users:`, "rm *": "dht del --all\n",
 	} {
 		if got := n.at(t, "", words(line)...); got.stdout != "" || !strings.Contains(got.stderr, "Type: "+want) {
 			t.Errorf("dht %s: got %+v, want %s", line, got, want)

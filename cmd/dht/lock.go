@@ -171,12 +171,9 @@ func (q *lockQueue) look(ctx context.Context) error {
 // runLocked runs a command until it ends or the lock is lost, and gives the lock back.
 func (p *program) runLocked(lock *client.Lock, line []string) error {
 	cmd := exec.CommandContext(lock.Context(), line[0], line[1:]...)
-	cmd.Stdin, cmd.Stdout, cmd.Stderr = p.stdin, p.stdout, p.stderr
+	cmd.Stdin, cmd.Stdout, cmd.Stderr = p.stdin, unfiltered(p.stdout), unfiltered(p.stderr)
 	if terminal, ok := p.stdin.(*keyboard); ok {
 		cmd.Stdin = terminal.Reader
-	}
-	if terminal, ok := p.stdout.(*screen); ok {
-		cmd.Stdout = terminal.to
 	}
 	cmd.Env = append(os.Environ(), fmt.Sprintf("DHT_LOCK_TOKEN=%d", lock.Token()))
 	cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGTERM) }
@@ -194,7 +191,7 @@ func (p *program) runLocked(lock *client.Lock, line []string) error {
 		fmt.Fprintln(p.stderr, "dht:", err)
 		return exitStatus(exitNotStarted)
 	case unlocked != nil:
-		fmt.Fprintln(p.stderr, "dht: the lock is free only when its time is over:", unlocked)
+		fmt.Fprintln(&screen{to: p.stderr}, "dht: the lock is free only when its time is over:", unlocked)
 	}
 	status := cmd.ProcessState.ExitCode()
 	if how, ok := cmd.ProcessState.Sys().(syscall.WaitStatus); ok && how.Signaled() {

@@ -3,7 +3,8 @@
 //
 //	main, remote                            a command line, and the node that it is about
 //	flags, retired                          flags, their types and variables
-//	errors, help, completion                what is said about a command line, or about an error
+//	errors, help                            what is said about a command line, or about an error
+//	completion, suggest, shells/            shell completion
 //	terminal                                input and output of people
 //	key, put, list, lock, import, backup    commands for keys
 //	membership, status, top, ring           commands for the cluster
@@ -46,7 +47,8 @@ type program struct {
 	lookup func(name string) (value string, ok bool) // in the environment
 	output *output                                   // of a node; nil: of a command that waits for its readers
 
-	parsed bool // the command line was understood: errors after that are no usage errors
+	parsed           bool // the command line was understood: errors after that are no usage errors
+	quotesCandidates bool // completions go to one of our scripts, which quote any word
 }
 
 func main() {
@@ -58,6 +60,9 @@ func main() {
 	}
 	if isTerminal(os.Stdout) {
 		p.stdout = &screen{to: os.Stdout}
+	}
+	if isTerminal(os.Stderr) {
+		p.stderr = &screen{to: os.Stderr}
 	}
 	os.Exit(p.run(context.Background(), os.Args[1:]))
 }
@@ -166,7 +171,7 @@ Start with: dht serve --data-dir data`,
 		{"Cluster", []*cobra.Command{serve, statusCommand(p), topCommand(p), joinCommand(p), leaveCommand(p), forgetCommand(p),
 			peersCommand(p), whereCommand(p), readyCommand(p), tokenCommand(p), backupCommand(p), restoreCommand(p), raftCommand(p),
 			ringCommand(p)}},
-		{"Tools", []*cobra.Command{benchCommand(p), verifyCommand(p), versionCommand(p), manualCommand(p), pauseCommand(p)}},
+		{"Tools", []*cobra.Command{benchCommand(p), verifyCommand(p), versionCommand(p), manualCommand(p), pauseCommand(p), suggestCommand(p)}},
 	} {
 		root.AddGroup(&cobra.Group{ID: group.title, Title: group.title})
 		for _, cmd := range group.commands {

@@ -215,8 +215,8 @@ func words(line string) []string {
 
 // A value, or the answer of a node, may contain commands for terminals.
 func TestATerminalGetsNoCommands(t *testing.T) {
-	evil := "\x1b]0;title\a\x1b[2J\rcaf\u00e9 \u00a3 \u009b31m\x7f\tb\n"
-	want := "%1B]0;title%07%1B[2J%0Dcaf\u00e9 \u00a3 \xc2%9B31m%7F\tb\n"
+	evil := "\x1b]0;title\a\x1b[2J\rcaf\u00e9 \u00a3 \u009b31m\x7f\tb \x9b2J \u202egnp.exe \u2066\u2028 \xe2\x80 \u05d0\n"
+	want := "%1B]0;title%07%1B[2J%0Dcaf\u00e9 \u00a3 %C2%9B31m%7F\tb %9B2J %E2%80%AEgnp.exe %E2%81%A6%E2%80%A8 %E2%80 \u05d0\n"
 	n := serve(t, nil, "--name", "peer1")
 	n.at(t, evil, "put", "k").expect(t, "put", exitOK, "")
 	n.at(t, "", "get", "k").expect(t, "get into a file", exitOK, evil)

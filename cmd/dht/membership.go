@@ -14,6 +14,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"pipelinedht/cmd/internal/node"
+	"pipelinedht/cmd/internal/shell"
 	"pipelinedht/httpapi"
 	"pipelinedht/httpapi/client"
 )
@@ -101,9 +102,10 @@ func nodeCalled(ctx context.Context, c *client.Client, name string) (*client.Cli
 	other := c.At(peer.Address)
 	switch {
 	case peer.Away():
-		return nil, fmt.Errorf("%s does not answer. Start it again, or remove it for good: dht forget %[1]s", name)
+		return nil, fmt.Errorf("%s does not answer. Start it again, or remove it for good: dht forget %s", name, shell.Operand(name))
 	case other == nil:
-		return nil, fmt.Errorf("without TLS, others could read your token on the way to %s. If the network is safe: dht leave --addr %s", name, peer.Address)
+		return nil, fmt.Errorf("without TLS, others could read your token on the way to %s. If the network is safe: dht leave --addr %s",
+			name, shell.Quote(peer.Address))
 	}
 	return other, nil
 }

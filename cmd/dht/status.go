@@ -101,10 +101,7 @@ func (p *program) newPicture() *picture {
 
 // printOn prints the picture. A screen would make its colours harmless, so they go past it.
 func (d *picture) printOn(to io.Writer) error {
-	if terminal, ok := to.(*screen); ok {
-		to = terminal.to
-	}
-	_, err := d.drawn.WriteTo(to)
+	_, err := d.drawn.WriteTo(unfiltered(to))
 	return err
 }
 

@@ -2,6 +2,7 @@ package main
 
 import (
 	"bufio"
+	"bytes"
 	"cmp"
 	"errors"
 	"fmt"
@@ -9,6 +10,8 @@ import (
 	"os"
 	"strings"
 	"time"
+	"unicode"
+	"unicode/utf8"
 
 	"golang.org/x/sys/unix"
 
@@ -18,29 +21,55 @@ import (
 )
 
 // screen is a terminal that shows text. Others may have written this text, as a value or as a node's answer.
-// Terminals take control characters for commands. So a screen shows them as %XX. Scripts and files get every
-// byte as it is.
+// Terminals take control characters for commands, and bidirectional controls reorder a line. So a screen shows
+// them as %XX, and also bytes that are not UTF-8. Scripts and files get every byte as it is.
 type screen struct {
-	to   io.Writer
-	last byte // of the last Write
+	to      io.Writer
+	last    byte   // of the last Write
+	partial []byte // the start of a character that the next Write completes
 }
 
 // Write implements io.Writer.
 func (s *screen) Write(text []byte) (int, error) {
 	var shown []byte
-	for _, c := range text {
-		isC1 := s.last == 0xC2 && c >= 0x80 && c < 0xA0 // U+0080 to U+009F
-		if c < ' ' && c != '\n' && c != '\t' || c == 0x7F || isC1 {
-			shown = fmt.Appendf(shown, "%%%02X", c)
+	rest := append(s.partial, text...)
+	for len(rest) > 0 && utf8.FullRune(rest) {
+		r, size := utf8.DecodeRune(rest)
+		if isUnsafe(r) || r == utf8.RuneError && size == 1 {
+			for _, c := range rest[:size] {
+				shown = fmt.Appendf(shown, "%%%02X", c)
+			}
 		} else {
-			shown = append(shown, c)
+			shown = append(shown, rest[:size]...)
 		}
-		s.last = c
+		rest = rest[size:]
+	}
+	s.partial = bytes.Clone(rest)
+	if len(text) > 0 {
+		s.last = text[len(text)-1]
 	}
 	if _, err := s.to.Write(shown); err != nil {
 		return 0, err
 	}
 	return len(text), nil
+}
+
+// isUnsafe reports whether a character can change what a terminal does, or how it shows other text.
+func isUnsafe(r rune) bool {
+	return unicode.IsControl(r) && r != '\n' && r != '\t' || r > unicode.MaxLatin1 && unicode.In(r, unicode.Bidi_Control, unicode.Zl, unicode.Zp)
+}
+
+// isShownAsItIs reports whether a screen leaves a word unchanged, and on one line.
+func isShownAsItIs(word string) bool {
+	return utf8.ValidString(word) && !strings.ContainsFunc(word, isUnsafe) && !strings.ContainsAny(word, "\n\t")
+}
+
+// unfiltered returns the terminal behind a screen, for our own control sequences. Other streams stay.
+func unfiltered(stream io.Writer) io.Writer {
+	if terminal, ok := stream.(*screen); ok {
+		return terminal.to
+	}
+	return stream
 }
 
 // keyboard is a terminal whose user types the input.
@@ -91,7 +120,7 @@ func (p *program) print(as outputForm, v any, format string, args ...any) error 
 // sayOnTerminal prints a line for people. Scripts do not get it.
 func (p *program) sayOnTerminal(format string, args ...any) {
 	if isTerminal(p.stderr) {
-		fmt.Fprintf(&screen{to: p.stderr}, "dht: "+format+"\n", args...)
+		fmt.Fprintf(p.stderr, "dht: "+format+"\n", args...)
 	}
 }
 
@@ -136,7 +165,7 @@ func newProgress(to io.Writer) *progress { return &progress{to: to, terminal: is
 func (p *progress) show(text string) {
 	p.shown = true
 	if p.terminal {
-		fmt.Fprintf(p.to, "\r%s\x1b[K", text)
+		fmt.Fprintf(unfiltered(p.to), "\r%s\x1b[K", text)
 		return
 	}
 	fmt.Fprintln(p.to, text)
@@ -145,7 +174,7 @@ func (p *progress) show(text string) {
 // end clears the line.
 func (p *progress) end() {
 	if p.terminal && p.shown {
-		fmt.Fprint(p.to, "\r\x1b[K")
+		fmt.Fprint(unfiltered(p.to), "\r\x1b[K")
 	}
 }
 
@@ -188,7 +217,7 @@ func (c *counter) show(text string) {
 func (c *counter) fail(what, detail string) {
 	const most = 10
 	if c.failed++; c.failed <= most {
-		fmt.Fprintf(c.progress.to, "dht: %s: %s\n", what, detail)
+		fmt.Fprintf(&screen{to: c.progress.to}, "dht: %s: %s\n", what, detail)
 	} else if c.failed == most+1 {
 		fmt.Fprintln(c.progress.to, "dht: others failed, too")
 	}

@@ -1,0 +1,112 @@
+// Package shell quotes text for a shell, and splits a command line that is being typed. Keys and node names
+// are chosen by other people, so a shell must never take any part of them for syntax.
+//
+// The package never expands or runs anything.
+package shell
+
+import (
+	"strings"
+	"unicode"
+)
+
+// IsPlain reports whether every shell reads word literally without quotes.
+func IsPlain(word string) bool { return word != "" && !strings.ContainsFunc(word, isSpecial) }
+
+func isSpecial(r rune) bool {
+	return !unicode.IsLetter(r) && !unicode.IsDigit(r) && !strings.ContainsRune("._-/:@+", r)
+}
+
+// Quote returns text as one word for sh, bash, zsh and fish.
+func Quote(text string) string {
+	if IsPlain(text) {
+		return text
+	}
+	// A backslash goes outside the quotes, because fish takes it for an escape inside them.
+	return "'" + strings.NewReplacer(`'`, `'\''`, `\`, `'\\'`).Replace(text) + "'"
+}
+
+// Operand is Quote for the last operand of a command. It puts "--" before text that would look like a flag.
+func Operand(text string) string {
+	if strings.HasPrefix(text, "-") {
+		return "-- " + Quote(text)
+	}
+	return Quote(text)
+}
+
+// Line is the start of a command line of bash or zsh, up to the cursor.
+type Line struct {
+	Words []string // without their quotes; the last one is being typed, and may be empty
+	// Expands means that the shell would expand a part of the last word, so its value is not known.
+	Expands bool
+
+	quote byte // that is open at the cursor; 0 if none is
+}
+
+// Split reads a command line up to the cursor.
+func Split(text string) Line {
+	var l Line
+	var word []byte
+	inWord := false
+	for i := 0; i < len(text); i++ {
+		switch c := text[i]; {
+		case l.quote == 0 && strings.IndexByte(" \t\n", c) >= 0:
+			if inWord {
+				l.Words = append(l.Words, string(word))
+			}
+			word, inWord, l.Expands = nil, false, false
+			continue
+		case l.quote != 0 && c == l.quote:
+			l.quote = 0
+		case l.quote == '\'':
+			word = append(word, c)
+		case l.quote == 0 && (c == '\'' || c == '"'):
+			l.quote = c
+		case c == '\\' && i+1 == len(text): // an escape that is not finished yet
+		case c == '\\' && text[i+1] == '\n': // the line goes on
+			i++
+			continue
+		case c == '\\' && (l.quote == 0 || strings.IndexByte("$`\"\\", text[i+1]) >= 0):
+			i++
+			word = append(word, text[i])
+		default:
+			l.Expands = l.Expands || c == '$' || c == '`'
+			word = append(word, c)
+		}
+		inWord = true
+	}
+	l.Words = append(l.Words, string(word))
+	return l
+}
+
+// Last returns the word that is being typed.
+func (l Line) Last() string { return l.Words[len(l.Words)-1] }
+
+// Continue returns what bash's readline has to insert after l, so that the last word goes on with text.
+//
+// Among several candidates readline inserts their common prefix. So each character is quoted by itself, and
+// every prefix of the result is as harmless as the whole.
+func (l Line) Continue(text string) string {
+	if l.quote == 0 {
+		var quoted strings.Builder
+		for _, r := range text {
+			if r <= unicode.MaxASCII && isSpecial(r) {
+				quoted.WriteByte('\\')
+			}
+			quoted.WriteRune(r)
+		}
+		return quoted.String()
+	}
+	escapes := []string{`'`, `'\''`}
+	if l.quote == '"' {
+		escapes = []string{`"`, `\"`, `\`, `\\`, "$", `\$`, "`", "\\`", "!", `"\!"`}
+	}
+	quoted, quote := strings.NewReplacer(escapes...).Replace(text), string(l.quote)
+	// Readline takes a leading quote for the one that is open, and a trailing one for the closing quote.
+	if strings.HasSuffix(quoted, quote) {
+		quoted += quote
+	}
+	if strings.HasPrefix(quoted, quote) {
+		quoted = quote + quoted
+	}
+	return quoted
+}
