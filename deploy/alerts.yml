@@ -5,7 +5,7 @@
 #       authorization: {credentials_file: /etc/prometheus/dht-token}  # dht token prometheus metrics
 #       static_configs: [{targets: ["10.0.0.1:9876", "10.0.0.2:9876", "10.0.0.3:9876"]}]
 #
-# "dht status" says more about each, and docs/operations.md what to do.
+# "dht status" says more about each, and docs/operations/troubleshooting.md what to do.
 #
 # A node that is cut off from the others takes them for dead. So rules about the whole cluster use only the
 # metrics of nodes that are ready.

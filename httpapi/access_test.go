@@ -189,7 +189,7 @@ func TestEveryRouteNeedsItsRight(t *testing.T) {
 			f.table.mu.Unlock()
 		}
 	}
-	reference, err := os.ReadFile("../docs/http.md")
+	reference, err := os.ReadFile("../docs/reference/http.md")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -198,7 +198,7 @@ func TestEveryRouteNeedsItsRight(t *testing.T) {
 			t.Errorf("%s: the list above does not say who may use it", route)
 		}
 		if route != httpapi.PeerPath && !strings.Contains(string(reference), "`"+route+"`") {
-			t.Errorf("%s is not in docs/http.md", route)
+			t.Errorf("%s is not in docs/reference/http.md", route)
 		}
 	}
 }

@@ -1,5 +1,5 @@
 // Package httpapi is the HTTP side of a node. It parses requests, calls a Table or a Cluster, and writes
-// their answers. docs/http.md describes what clients see.
+// their answers. docs/reference/http.md describes what clients see.
 //
 // The package does not know copies, Raft or connections between nodes. Its only state is counters and limits.
 // net/http runs one goroutine for each connection. Any goroutine may call any exported method.
@@ -155,7 +155,7 @@ const (
 )
 
 // routes returns the router for all paths except those of keys. A new route also needs a row in the table
-// needs, a row in both tables of docs/http.md, and a cell in TestEveryRouteNeedsItsRight, which checks all
+// needs, a row in both tables of docs/reference/http.md, and a cell in TestEveryRouteNeedsItsRight, which checks all
 // three.
 func (s *Server) routes(registry *prometheus.Registry, peer http.Handler) *mux.Router {
 	const get, head, put, post = http.MethodGet, http.MethodHead, http.MethodPut, http.MethodPost

@@ -176,7 +176,7 @@ var goFile = regexp.MustCompile("`([\\w/*]+\\.go)`")
 func TestTheGuidesNameFilesThatExist(t *testing.T) {
 	t.Parallel()
 	root := os.DirFS(moduleRoot)
-	for _, guide := range []string{"CONTRIBUTING.md", "ARCHITECTURE.md", "docs/chaos.md"} {
+	for _, guide := range []string{"CONTRIBUTING.md", "ARCHITECTURE.md", "docs/testing.md"} {
 		text, err := fs.ReadFile(root, guide)
 		must(t, err)
 		named := goFile.FindAllSubmatch(text, -1)

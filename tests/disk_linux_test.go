@@ -220,7 +220,7 @@ func TestLongDeletedValuesLeaveTheDisk(t *testing.T) {
 	must(t, err)
 	left := deleteValues(t, n, pairs)
 	// After each search for garbage the store pauses 50 times as long as the search took. On a busy machine
-	// one search takes seconds, so this can take minutes, as docs/operations.md says.
+	// one search takes seconds, so this can take minutes, as docs/operations/troubleshooting.md says.
 	harness.Await(t, 5*time.Minute, "the files are small", func() error {
 		bytes, err := sizeOf(n.DataDir)
 		if err == nil && bytes > 200*mib { // 50 MiB of values, and logs that are used again

@@ -106,11 +106,11 @@ func (e *elsewhere) run(name string, args ...string) string {
 }
 
 // Users need only the address of the repository to install the program and to use the Go client. The test
-// runs the lines of README.md.
+// runs the lines of docs/operations/install.md.
 func TestLongInstalledFromAGitAddress(t *testing.T) {
 	t.Parallel()
 	e := newElsewhere(t)
-	lines := matchIn(t, "README.md", `(?s)\n    (mkdir x && .*?)\n\n`)
+	lines := matchIn(t, "docs/operations/install.md", "(?s)\n(mkdir x && .*?)\n```")
 	e.run("sh", "-ec", strings.ReplaceAll(lines, "HOST/REPO", gitAddress))
 	program := filepath.Join(e.dir, "bin", "dht")
 	if got := e.run(program, "version"); !regexp.MustCompile(`^dht v\S+-([0-9a-f]{12}) \(commit [0-9a-f]{12}, `).MatchString(got) {

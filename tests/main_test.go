@@ -30,6 +30,7 @@
 //	told_test.go                                                 what programs read: fields of answers, and metrics
 //	work_test.go                                                 clients that do everything meanwhile
 //	install_test.go                                              the program and the Go client from a git address
+//	docs_*_test.go                                               the manual: its examples, links and tables
 //	architecture_test.go, layering_test.go                       ARCHITECTURE.md is true; which package may import which
 //
 // tests/chaos does all of it at random.

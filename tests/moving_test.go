@@ -12,7 +12,7 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// TestLongDataComesOverFromEtcdAndConsul runs the lines of docs/moving.md. etcdctl and consul are scripts that print
+// TestLongDataComesOverFromEtcdAndConsul runs the lines of docs/guides/migration.md. etcdctl and consul are scripts that print
 // what the real programs printed. The lines also need jq.
 func TestLongDataComesOverFromEtcdAndConsul(t *testing.T) {
 	t.Parallel()
@@ -25,10 +25,10 @@ func TestLongDataComesOverFromEtcdAndConsul(t *testing.T) {
 	} {
 		must(t, os.WriteFile(filepath.Join(programs, name), fmt.Appendf(nil, "#!/bin/sh\ncat <<'END'\n%s\nEND\n", text), 0o755))
 	}
-	page, err := os.ReadFile("../docs/moving.md")
+	page, err := os.ReadFile("../docs/guides/migration.md")
 	must(t, err)
 	for line := range strings.Lines(string(page)) {
-		if line, indented := strings.CutPrefix(line, "    "); indented && strings.Contains(line, "jq") {
+		if strings.HasPrefix(line, "etcdctl ") || strings.HasPrefix(line, "consul ") {
 			comesOver(t, n, "PATH="+programs+":$PATH; "+line)
 		}
 	}

@@ -20,12 +20,12 @@ import (
 
 // proxy is a program that passes requests on to nodes.
 type proxy struct {
-	name    string // in docs/operations.md
+	name    string // in docs/operations/proxies.md
 	command string // DIR, FILE and PORT stand for its directory, its configuration, and the port where it listens
 	frame   string // the configuration around SETTINGS
 	plain   string // settings as on the first pages of its manual
 	path    string // where the plain settings serve the nodes
-	// These uses do not work with the plain settings. With the settings in docs/operations.md all uses work,
+	// These uses do not work with the plain settings. With the settings in docs/operations/proxies.md all uses work,
 	// except the ones in never.
 	lacks, never []string
 }
@@ -115,10 +115,10 @@ func (p *proxy) start(t *testing.T, settings, node string) string {
 	return address
 }
 
-// documented returns the settings in docs/operations.md.
+// documented returns the settings in docs/operations/proxies.md.
 func (p *proxy) documented(t *testing.T) string {
 	t.Helper()
-	return matchIn(t, "docs/operations.md", `\n\*\*`+regexp.QuoteMeta(p.name)+`\*\*[^\n]*\n\n((?:    .*\n|\n)+)`)
+	return matchIn(t, "docs/operations/proxies.md", "(?s)\n## "+regexp.QuoteMeta(p.name)+"\n.*?```\\w+\n(.*?)```")
 }
 
 // line passes bytes on between a proxy and a node. A request for /db/cut reaches no node: line closes its
@@ -172,7 +172,7 @@ func (l *line) pass(c net.Conn) {
 }
 
 // TestLongClientsReachNodesThroughProxies does everything that clients do through each proxy, with its plain
-// settings and with the ones in docs/operations.md.
+// settings and with the ones in docs/operations/proxies.md.
 func TestLongClientsReachNodesThroughProxies(t *testing.T) {
 	t.Parallel()
 	for _, p := range proxies {

@@ -289,7 +289,7 @@ func TestClientsUseEachMethod(t *testing.T) {
 }
 
 // TestClientsOfAClusterThatLosesNodes kills the node that a client uses, and then the next one. Meanwhile the client
-// counts under a lock, follows its counter, lists keys, and reads and writes registers. All promises of docs/clients.md
+// counts under a lock, follows its counter, lists keys, and reads and writes registers. All promises of docs/reference/clients.md
 // must hold.
 func TestClientsOfAClusterThatLosesNodes(t *testing.T) {
 	t.Parallel()

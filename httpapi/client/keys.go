@@ -411,7 +411,7 @@ type Watching struct {
 // watchSilence is how long a feed may be silent. A node sends at least one line every 15 s.
 const watchSilence = 45 * time.Second
 
-// Watch yields the changes in the cluster, as docs/http.md describes, until ctx ends. If the feed breaks,
+// Watch yields the changes in the cluster, as docs/guides/watch.md describes, until ctx ends. If the feed breaks,
 // because the node has stopped or failed, Watch goes on through another node of the cluster. An error is the
 // last item. It means that the request is wrong, or that no node has answered for a minute.
 func (c *Client) Watch(ctx context.Context, w Watching) iter.Seq2[record.Event, error] {

@@ -502,7 +502,7 @@ export class Lock {
 	}
 }
 
-/** All keys with a prefix, as the events of feeds tell them. docs/http.md has the rules. */
+/** All keys with a prefix, as the events of feeds tell them. docs/guides/watch.md has the rules. */
 class View {
 	/** @type {Map<string, Record>} */
 	records = new Map()

@@ -401,7 +401,7 @@ class Lock:
 
 
 class _View:
-    """All keys with a prefix, as the events of feeds tell them. docs/http.md has the rules."""
+    """All keys with a prefix, as the events of feeds tell them. docs/guides/watch.md has the rules."""
 
     def __init__(self) -> None:
         self.values: dict[str, bytes] = {}

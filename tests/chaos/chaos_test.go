@@ -12,7 +12,7 @@
 //	kubernetes_linux_test.go   the pods of deploy/kubernetes.yaml
 //
 // A run is one cluster from its start to its end. The seed decides everything in it, except the scheduling of
-// the processes. docs/chaos.md says how to use this package.
+// the processes. docs/testing.md says how to use this package.
 package chaos
 
 import (

@@ -14,7 +14,7 @@ import (
 const mostTries = 10
 
 // TestLongPlantedFaultsAreCaught runs nodes that ignore one rule of the copy protocol. The answers that
-// clients get during a fault must show it. docs/chaos.md says why the other rules are not here.
+// clients get during a fault must show it. docs/testing.md says why the other rules are not here.
 func TestLongPlantedFaultsAreCaught(t *testing.T) {
 	seed := harness.Seed(t)
 	program := harness.Build(t, "breakage")

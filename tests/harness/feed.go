@@ -16,7 +16,7 @@ import (
 // silence is how long a feed may say nothing. A node tells something every 15 seconds.
 const silence = 25 * time.Second
 
-// Copy is a copy of all keys with a prefix, which is kept by feeds alone: by the rules in docs/http.md. One
+// Copy is a copy of all keys with a prefix, which is kept by feeds alone: by the rules in docs/guides/watch.md. One
 // goroutine follows the feeds; others may look at the copy meanwhile.
 type Copy struct {
 	// Brought: nodes that join may bring older versions of keys that were deleted, so any order is right. Set
