@@ -1,0 +1,108 @@
+package tests
+
+import (
+	"fmt"
+	"net"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+
+	"pipelinedht/tests/harness"
+)
+
+// runnable reports whether the tests run a block. Commands that need a reader's own machines are "sh".
+func (b codeBlock) runnable() bool {
+	return slices.Contains([]string{"console", "python", "js", "go"}, b.language)
+}
+
+// TestTheExamplesOfTheManualRun follows each page from top to bottom, with only the ports changed.
+func TestTheExamplesOfTheManualRun(t *testing.T) {
+	t.Parallel()
+	for _, name := range markdownFiles(t) {
+		blocks := slices.DeleteFunc(readPage(t, name).blocks, func(b codeBlock) bool { return !b.runnable() })
+		if len(blocks) == 0 {
+			if strings.HasPrefix(name, "docs/guides/") {
+				t.Errorf("%s has no example that runs", name)
+			}
+			continue
+		}
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			s := shellFor(t, name)
+			for _, block := range blocks {
+				runBlock(t, s, block)
+			}
+		})
+	}
+}
+
+// shellFor returns a shell with the nodes that a page expects.
+func shellFor(t *testing.T, name string) *readerShell {
+	t.Helper()
+	switch name {
+	case "docs/quickstart.md": // starts its own
+		return newReaderShell(t, consecutivePorts(t))
+	case "README.md":
+		s := newReaderShell(t, consecutivePorts(t))
+		script, err := filepath.Abs("local/cluster.sh") // of make run
+		must(t, err)
+		must(t, os.Symlink(script, filepath.Join(s.dir, "cluster.sh")))
+		printed := s.run("sh cluster.sh bin/dht 9876 &")
+		harness.Await(t, commandTimeout, "make run has started its nodes", func() error {
+			if !strings.Contains(printed(), "curl") {
+				return fmt.Errorf("it has printed %q", printed())
+			}
+			return nil
+		})
+		return s
+	}
+	port := harness.Start(t, "peer1").Port
+	return newReaderShell(t, [3]int{port, port, port})
+}
+
+// consecutivePorts returns three free ports in a row, as make run needs them.
+func consecutivePorts(t *testing.T) [3]int {
+	t.Helper()
+	isFree := func(port int) bool {
+		l, err := net.Listen("tcp", fmt.Sprintf("localhost:%d", port))
+		return err == nil && l.Close() == nil
+	}
+	for range 100 {
+		if port := harness.FreePort(t); isFree(port+1) && isFree(port+2) {
+			return [3]int{port, port + 1, port + 2}
+		}
+	}
+	t.Fatal("no three free ports in a row")
+	return [3]int{}
+}
+
+func runBlock(t *testing.T, s *readerShell, block codeBlock) {
+	t.Helper()
+	switch block.language {
+	case "console":
+		for _, program := range []string{"jq", "python3"} {
+			if strings.Contains(block.text, "$ "+program+" ") {
+				harness.Need(t, program)
+			}
+		}
+		s.replay(block.text)
+	case "python":
+		harness.Need(t, "python3")
+		s.write("example.py", block.text)
+		s.run("curl -fO localhost:9876/client/dht.py && python3 example.py")
+	case "js":
+		harness.Need(t, "node")
+		s.write("example.mjs", block.text)
+		s.run("curl -fo dht.mjs localhost:9876/client/dht.js && node example.mjs")
+	case "go":
+		s.write("example.go", block.text)
+		build := exec.Command("go", "build", "-o", filepath.Join(s.dir, "example"), filepath.Join(s.dir, "example.go"))
+		if out, err := build.CombinedOutput(); err != nil {
+			t.Fatalf("%v: %s", err, out)
+		}
+		s.run("./example")
+	}
+}
