@@ -295,13 +295,13 @@ func setTTL(w http.ResponseWriter, ttl time.Duration) {
 	}
 }
 
-// keyParameters has the parameters that requests for one key may have. ID has no effect: Terraform and
-// OpenTofu add it, with the ID of their lock.
+// keyParameters has the parameters that requests for one key may have.
 var keyParameters = map[string][]string{
-	http.MethodPut:   {ttlQuery, "ID", addQuery, minQuery, maxQuery},
-	http.MethodPost:  {ttlQuery, "ID", addQuery, minQuery, maxQuery},
-	http.MethodPatch: {ttlQuery},
-	methodLock:       {ttlQuery},
+	http.MethodPut:    {ttlQuery, lockIDQuery, addQuery, minQuery, maxQuery},
+	http.MethodPost:   {ttlQuery, lockIDQuery, addQuery, minQuery, maxQuery},
+	http.MethodPatch:  {ttlQuery},
+	http.MethodDelete: {lockIDQuery},
+	methodLock:        {ttlQuery},
 }
 
 // parametersOf returns the parameters of a request. It refuses a parameter that is not known, because its

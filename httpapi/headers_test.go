@@ -402,7 +402,7 @@ func TestUnknownQueryParametersAreNamed(t *testing.T) {
 	for range 20 { // of several it is always the same one
 		f.ask(t, "GET", "/db/k?d&b&a&c", "").expectLine(t, 400, "unknown parameter \"a\"")
 	}
-	f.ask(t, "DELETE", "/db/k?ID=1f", "").expectLine(t, 400, "unknown parameter \"ID\"")
+	f.ask(t, "GET", "/db/k?ID=1f", "").expectLine(t, 400, "unknown parameter \"ID\"")
 	f.ask(t, "PUT", "/db/k?_=5", "v").expectLine(t, 400, "unknown parameter \"_\"")
 	for _, method := range []string{"POST", "PUT"} { // update_method of Terraform
 		f.ask(t, method, "/db/k?ID=1f", "v").expect(t, 200, "")

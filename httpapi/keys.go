@@ -420,7 +420,11 @@ func (k *keys) carryOut(
 		}
 	}
 	begun := time.Now()
-	outcome, info, err = k.writeOnce(r.Context(), op)
+	if id := lockIDOf(r); id != "" {
+		outcome, info, err = k.writeAsHolder(r.Context(), op, id)
+	} else {
+		outcome, info, err = k.writeOnce(r.Context(), op)
+	}
 	if err == nil && !outcome.Failed && op.TTL > 0 && op.Kind != partition.OpAdd { // an add may have left the end as it was
 		// Less, because it may have been carried out at once, and answered late.
 		setTTL(w, max(op.TTL-time.Since(begun), 1))

@@ -20,9 +20,11 @@ import (
 //	UNLOCK /db/K without a body  deletes K.lock, whatever its value is
 //
 // The body names the client that has the lock if both are equal, or have the same "ID" in JSON. Terraform and
-// OpenTofu make a new ID for each lock. When a user removes a lock by force, they send the ID alone.
+// OpenTofu make a new ID for each lock. To remove a lock by force, OpenTofu sends the ID alone, and Terraform
+// sends no body.
 //
-// The lock keeps no client from writing K, so all clients that write K have to ask for it.
+// The lock is advisory: it stops only writes of K that name a lock with ?ID=, as those of Terraform and
+// OpenTofu do. See writeAsHolder.
 //
 // Both methods need the right to write K. This right always includes K.lock, because rights are for prefixes,
 // and every prefix of K is also a prefix of K.lock.
@@ -31,11 +33,15 @@ const (
 	methodLock   = "LOCK"
 	methodUnlock = "UNLOCK"
 	lockSuffix   = ".lock"
+	lockIDQuery  = "ID"
 )
 
 var (
 	errLocked = errors.New("another client has the lock: nothing was changed")
 	errOwner  = faultf(http.StatusConflict, "the body does not name the client that has the lock: nothing was changed; UNLOCK without a body removes any lock")
+	// errLockLost does not name the holder, because the client may lack the permission to read the lock.
+	errLockLost = faultf(http.StatusConflict, "another client holds the lock of this key now: nothing was changed; "+
+		"acquire the lock again, and read the key before you write")
 )
 
 // heldLock is a lock as it was read.
@@ -44,11 +50,24 @@ type heldLock struct {
 	owner            partition.Content
 }
 
+// lockIDIn returns the "ID" in the body of a LOCK or UNLOCK, or "" if it has none.
+func lockIDIn(body []byte) string {
+	var info struct{ ID string }
+	if json.Unmarshal(body, &info) != nil {
+		return ""
+	}
+	return info.ID
+}
+
 // hasID reports whether the lock and the body of a request have the same ID.
 func (l *heldLock) hasID(body []byte) bool {
-	var holder, client struct{ ID string }
-	return json.Unmarshal(l.owner.Bytes, &holder) == nil && json.Unmarshal(body, &client) == nil &&
-		client.ID != "" && client.ID == holder.ID
+	id := lockIDIn(body)
+	return id != "" && id == lockIDIn(l.owner.Bytes)
+}
+
+// isHeldBy reports whether id is the ID of the lock, or its whole value.
+func (l *heldLock) isHeldBy(id string) bool {
+	return id == lockIDIn(l.owner.Bytes) || id == string(l.owner.Bytes)
 }
 
 // unchanged is the condition that the lock is still the one that was read.
@@ -160,6 +179,52 @@ func (k *keys) removeLock(ctx context.Context, key, owner []byte) (existed bool,
 		outcome, info, err := k.writeOnce(ctx, op)
 		if err != nil || !outcome.Failed { // otherwise the lock was written since it was read
 			return outcome.Existed, info, err
+		}
+	}
+}
+
+// lockIDOf returns the ID of the lock that a write names, or "" if it names none.
+func lockIDOf(r *http.Request) string {
+	if r.URL.RawQuery == "" {
+		return ""
+	}
+	return r.URL.Query().Get(lockIDQuery)
+}
+
+// writeAsHolder executes a write unless the key's lock is held under another ID.
+//
+// The key and its lock may be in different partitions, so no single operation can check one and write the
+// other. Instead the write is a compare-and-swap on the version that the key had before the lock was checked.
+// So however late it arrives, it never replaces what a later holder has written. It can still arrive after
+// the next holder has taken the lock, and before that holder's first write.
+func (k *keys) writeAsHolder(ctx context.Context, op partition.Op, id string) (partition.Outcome, partition.Info, error) {
+	asked := op.Condition
+	for {
+		before, err := k.readOnce(ctx, string(op.Key), 0)
+		found, stamp := before.Found, before.Record.Stamp
+		before.Close()
+		if err != nil {
+			return partition.Outcome{}, before.Info, err
+		}
+		held, err := k.readLock(ctx, []byte(string(op.Key)+lockSuffix))
+		if err == nil && held.Found && !held.isHeldBy(id) {
+			err = errLockLost
+		}
+		if err != nil {
+			return partition.Outcome{}, before.Info, err
+		}
+		switch {
+		case !asked.Holds(found, stamp):
+			// This matches nothing. The primary is still asked, because a refused add returns the number.
+			op.Condition = partition.Condition{IfStamp: []partition.Stamp{}}
+		case found:
+			op.Condition = partition.Condition{IfStamp: []partition.Stamp{stamp}}
+		default:
+			op.Condition = partition.Condition{IfAbsent: true}
+		}
+		outcome, info, err := k.writeOnce(ctx, op)
+		if err != nil || !outcome.Failed || outcome.Stamp == stamp { // otherwise the key was written since it was read
+			return outcome, info, err
 		}
 	}
 }

@@ -1,0 +1,94 @@
+package httpapi_test
+
+import (
+	"testing"
+
+	"pipelinedht/httpapi"
+	"pipelinedht/partition"
+)
+
+const annsLock, bertsLock = `{"ID":"ann","Who":"ann@host"}`, `{"ID":"bert","Who":"bert@host"}`
+
+func (f *fixture) expectValue(t *testing.T, key, want string) {
+	t.Helper()
+	if got, _ := f.table.get(key); got != want {
+		t.Errorf("%s: got %q, want %q", key, got, want)
+	}
+}
+
+func TestAWriteWithALostLockIsRefused(t *testing.T) {
+	f := start(t, httpapi.Limits{})
+	f.ask(t, "LOCK", "/db/k", annsLock).expect(t, 200, "")
+	f.ask(t, "POST", "/db/k?ID=ann", "2").expect(t, 200, "")
+	f.ask(t, "UNLOCK", "/db/k", "").expect(t, 200, "")
+	f.ask(t, "LOCK", "/db/k", bertsLock).expect(t, 200, "")
+	f.ask(t, "POST", "/db/k?ID=bert", "3").expect(t, 200, "")
+
+	f.ask(t, "POST", "/db/k?ID=ann", "2").expectLine(t, 409, "another client", "nothing was changed")
+	f.raw(t, "POST /db/k?ID=ann HTTP/1.1\r\nHost: node\r\nContent-Length: 1\r\n\r\n2", false).expectLine(t, 409, "another client")
+	f.ask(t, "PUT", "/db/k?ID=ann", "2").expectLine(t, 409, "another client")
+	f.ask(t, "PUT", "/db/k?ID=ann", "2", "If-Match: *", "Prefer: wait=60").expectLine(t, 409, "another client")
+	f.ask(t, "POST", "/db/k?ID=ann&add=1", "").expectLine(t, 409, "another client")
+	f.ask(t, "DELETE", "/db/k?ID=ann", "").expectLine(t, 409, "another client")
+	f.ask(t, "UNLOCK", "/db/k", annsLock).expectLine(t, 409, "nothing was changed")
+	f.expectValue(t, "k", "3")
+	f.expectLock(t, bertsLock)
+
+	f.ask(t, "DELETE", "/db/k?ID=bert", "").expect(t, 200, "")
+	f.expectValue(t, "k", "")
+	f.ask(t, "POST", "/db/k", "without an ID").expect(t, 200, "")
+	f.ask(t, "POST", "/db/k?ID=", "with an empty one").expect(t, 200, "")
+	f.ask(t, "UNLOCK", "/db/k", bertsLock).expect(t, 200, "")
+	f.ask(t, "POST", "/db/k?ID=ann", "without a lock").expect(t, 200, "")
+	f.expectValue(t, "k", "without a lock")
+
+	f.ask(t, "LOCK", "/db/k", "carl").expect(t, 200, "")
+	f.ask(t, "POST", "/db/k?ID=ann", "4").expectLine(t, 409, "another client")
+	f.ask(t, "POST", "/db/k?ID=carl", "4").expect(t, 200, "")
+}
+
+func TestAWriteWithALockKeepsItsOwnConditions(t *testing.T) {
+	f := start(t, httpapi.Limits{})
+	f.table.set("k.lock", annsLock, 4)
+	f.ask(t, "PUT", "/db/k?ID=ann", "1", "If-Match: *").expectLine(t, 412, "no value")
+	f.table.set("k", "1", 5)
+	f.ask(t, "PUT", "/db/k?ID=ann", "2", "If-None-Match: *").expectLine(t, 412, `"5"`)
+	f.ask(t, "DELETE", "/db/k?ID=ann", "", `If-Match: "6"`).expectLine(t, 412, `"5"`)
+	f.ask(t, "POST", "/db/k?ID=ann&add=1&max=1", "").expect(t, 412, "1")
+	f.ask(t, "PUT", "/db/k?ID=ann", "2", `If-Match: "5"`).expect(t, 200, "")
+	f.expectValue(t, "k", "2")
+}
+
+// The lock changes hands after it was checked, and before the write arrives.
+func TestADelayedWriteDoesNotReplaceThatOfTheNextHolder(t *testing.T) {
+	nothing := func() {}
+	for _, exists := range []bool{false, true} {
+		f := start(t, httpapi.Limits{})
+		f.table.set("k.lock", annsLock, 4)
+		if exists {
+			f.table.set("k", "1", 5)
+		}
+		bertSaves := func() {
+			f.table.set("k.lock", bertsLock, 6)
+			f.table.set("k", "3", 7)
+		}
+		// The calls are: read the key, read the lock, write, and both reads again.
+		f.whileAsking(t, "POST", "/db/k?ID=ann", "2", nothing, nothing, bertSaves, nothing, nothing).expectLine(t, 409, "another client")
+		f.expectValue(t, "k", "3")
+	}
+}
+
+func TestAWriteWithALockOutlastsOtherWrites(t *testing.T) {
+	f := start(t, httpapi.Limits{})
+	f.table.set("k.lock", annsLock, 4)
+	nothing, otherWrite := func() {}, func() { f.table.set("k", "1", 5) }
+	f.whileAsking(t, "POST", "/db/k?ID=ann", "2", nothing, nothing, otherWrite, nothing, nothing, nothing).expect(t, 200, "")
+	f.expectValue(t, "k", "2")
+}
+
+func TestNothingIsWrittenIfTheLockCannotBeRead(t *testing.T) {
+	f := start(t, httpapi.Limits{})
+	f.table.failures = map[string]error{"k.lock": partition.ErrUnavailable}
+	f.ask(t, "POST", "/db/k?ID=ann", "2").expectLine(t, 503, "try again")
+	f.expectValue(t, "k", "")
+}
