@@ -1,6 +1,7 @@
 package httpapi
 
 import (
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"crypto/subtle"
@@ -79,7 +80,12 @@ func OpenAccess(cfg AccessConfig) (a *Access, err error) {
 	everything := &token{rights: map[right][]string{readKeys: {""}, writeKeys: {""}, manageMembers: {""}, seeMetrics: {""}}}
 	switch {
 	case cfg.Tokens != "":
-		a.file, err = reload.Open(cfg.Logger, parseGrants, cfg.Tokens)
+		logger := cmp.Or(cfg.Logger, slog.Default())
+		a.file, err = reload.Open(logger, func(files []reload.File, before **grants) (*grants, error) {
+			g, err := parseGrants(files, before)
+			g.warnOfEmptyToken(logger, cfg.Tokens)
+			return g, err
+		}, cfg.Tokens)
 	case cfg.Certificate != nil:
 		a.fixed.certified = everything
 	case cfg.TLSOnly:
@@ -273,7 +279,10 @@ func (a *Access) find(g *grants, r *http.Request) (*token, error) {
 	if !strings.EqualFold(scheme, "Bearer") {
 		_, text, _ = r.BasicAuth()
 	}
-	hash := sha256.Sum256([]byte(strings.TrimSpace(text)))
+	if text = strings.TrimSpace(text); text == "" { // even if the file has its hash
+		return nil, errUnknownToken
+	}
+	hash := sha256.Sum256([]byte(text))
 	t := g.tokens[[8]byte(hash[:])]
 	if t == nil || subtle.ConstantTimeCompare(t.hash[:], hash[:]) == 0 {
 		return nil, errUnknownToken

@@ -2,11 +2,13 @@ package httpapi
 
 import (
 	"bytes"
+	"cmp"
 	"crypto/rand"
 	"crypto/sha256"
 	"encoding/hex"
 	"errors"
 	"fmt"
+	"log/slog"
 	"maps"
 	"net/url"
 	"reflect"
@@ -99,21 +101,27 @@ func parseRight(text string) (r right, prefix string, err error) {
 		"read: is for all keys", text)
 }
 
-// parseGrants reads a file of tokens. Its valid lines are used even if others have mistakes.
-func parseGrants(files []reload.File, _ **grants) (*grants, error) {
+// parseGrants reads a file of tokens. Its valid lines are used even if others have mistakes. before has
+// the grants in use, and is nil at the start.
+func parseGrants(files []reload.File, before **grants) (*grants, error) {
 	g := &grants{tokens: make(map[[8]byte]*token), names: make(map[string]*token)}
 	file, number := &files[0], 0
 	var faults []error
-	// Some editors write this mark at the start of a file.
-	for line := range bytes.Lines(bytes.TrimPrefix(file.Text, []byte("\uFEFF"))) {
+	for line := range bytes.Lines(file.Text) {
 		number++
-		line, _, _ = bytes.Cut(line, []byte("#"))
+		mayBeCut := before != nil && !bytes.HasSuffix(line, []byte("\n"))
+		// Files that were joined by cat may have a byte-order mark on any line.
+		line, _, _ = bytes.Cut(bytes.TrimPrefix(line, []byte("\uFEFF")), []byte("#"))
 		fields := strings.Fields(string(line))
 		if len(fields) == 0 {
 			continue
 		}
 		t, err := parseToken(fields)
-		if err == nil {
+		switch {
+		case err != nil:
+		case mayBeCut:
+			err = g.addUnterminated(t, fields[1], *before)
+		default:
 			err = g.add(t, fields[1])
 		}
 		if err != nil && len(faults) < maxFaults {
@@ -147,29 +155,80 @@ const (
 // lines are about the same clients, neither is used, unless both give the same rights. The reason is that one
 // of them may be there to take a right away.
 func (g *grants) add(t *token, shown string) error {
-	first := [8]byte(t.hash[:])
-	var other *token
+	if other := g.sameClients(t, shown); other != nil {
+		if !maps.EqualFunc(other.rights, t.rights, slices.Equal) {
+			other.rights = nil
+		}
+		return errors.New("another line is about the same clients")
+	}
 	switch shown {
 	case forAll:
-		if other = g.all; other == nil {
-			g.all = t
-		}
+		g.all = t
 	case forCertificate:
-		if other = g.names[t.name]; other == nil {
-			g.names[t.name] = t
-		}
+		g.names[t.name] = t
 	default:
-		if other = g.tokens[first]; other == nil {
-			g.tokens[first] = t
+		g.tokens[[8]byte(t.hash[:])] = t
+	}
+	return nil
+}
+
+// sameClients returns the line that is about the same clients as t, or nil.
+func (g *grants) sameClients(t *token, shown string) *token {
+	switch shown {
+	case forAll:
+		return g.all
+	case forCertificate:
+		return g.names[t.name]
+	}
+	return g.tokens[[8]byte(t.hash[:])]
+}
+
+var errUnterminated = errors.New("the line may be cut off, so it adds no permissions: end it with a newline")
+
+// addUnterminated adds a last line that has no newline. Its writer may have stopped in the middle, and the
+// beginning of "write:users/" is a permission for all keys. So the line grants only what its clients had
+// before.
+func (g *grants) addUnterminated(t *token, shown string, before *grants) error {
+	old := before.sameClients(t, shown)
+	if old == nil {
+		return errUnterminated
+	}
+	var fault error
+	if t.limitTo(old) {
+		fault = errUnterminated
+	}
+	return cmp.Or(g.add(t, shown), fault)
+}
+
+// limitTo removes from t what limit does not grant, and reports whether there was any such thing.
+func (t *token) limitTo(limit *token) (narrowed bool) {
+	both := make(map[right][]string)
+	for r, prefixes := range t.rights {
+		for _, prefix := range prefixes {
+			if limit.has(r, prefix) {
+				both[r] = append(both[r], prefix)
+				continue
+			}
+			narrowed = true
+			for _, longer := range limit.rights[r] {
+				if strings.HasPrefix(longer, prefix) {
+					both[r] = append(both[r], longer)
+				}
+			}
 		}
 	}
-	if other == nil {
-		return nil
+	t.rights = both
+	return narrowed
+}
+
+// warnOfEmptyToken logs a line with the hash of the empty string, which a script writes if its variable is
+// not set. Access.find never accepts that token. The line is no error, because earlier releases start with it.
+func (g *grants) warnOfEmptyToken(logger *slog.Logger, path string) {
+	empty := sha256.Sum256(nil)
+	if t := g.tokens[[8]byte(empty[:])]; t != nil {
+		logger.Warn(`a line of the tokens file has the hash of an empty token, and lets no client in: replace it with "dht token NAME"`,
+			"file", path, "name", t.name)
 	}
-	if !maps.EqualFunc(other.rights, t.rights, slices.Equal) {
-		other.rights = nil
-	}
-	return errors.New("another line is about the same clients")
 }
 
 func parseToken(fields []string) (*token, error) {
