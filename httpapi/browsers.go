@@ -49,12 +49,27 @@ func (s *Server) checkBrowser(r *http.Request, isAllowed bool) error {
 }
 
 // checkLeaveByGet refuses GET /dht/leave to programs that load URLs without a user's request. These are
-// browsers, and robots that show a preview of a link in a chat.
+// browsers, prefetching proxies, crawlers, and robots that show a preview of a link in a chat.
 func checkLeaveByGet(r *http.Request) error {
-	if r.Method == http.MethodGet && (fromBrowser(r.Header) || strings.Contains(strings.ToLower(r.UserAgent()), "bot")) {
-		return faultf(http.StatusForbidden, "a browser may load this address by itself, so the node stays: use curl or dht leave")
+	if r.Method == http.MethodGet && (fromBrowser(r.Header) || isSpeculative(r)) {
+		return faultf(http.StatusForbidden, "a browser, prefetcher or link preview may send this GET by itself, so the node stays: "+
+			"use dht leave, or curl -X POST")
 	}
 	return nil
+}
+
+var (
+	// purposeHeaders mark a prefetch, prerender or preview. Only the first is standard.
+	purposeHeaders = []string{"Sec-Purpose", "Purpose", "X-Purpose", "X-Moz"}
+	// robotAgents are parts of the User-Agent of crawlers and link previews that do not pose as browsers.
+	robotAgents = []string{"bot", "crawler", "spider", "preview", "facebookexternalhit", "whatsapp"}
+)
+
+// isSpeculative reports whether a request says that no user has asked for it.
+func isSpeculative(r *http.Request) bool {
+	agent := strings.ToLower(r.UserAgent())
+	return slices.ContainsFunc(purposeHeaders, func(name string) bool { return r.Header[name] != nil }) ||
+		slices.ContainsFunc(robotAgents, func(part string) bool { return strings.Contains(agent, part) })
 }
 
 // sameOrigin reports whether a browser's request comes from a page of this node, or from no page at all.

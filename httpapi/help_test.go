@@ -80,7 +80,8 @@ func TestTheHelpIsComplete(t *testing.T) {
 				}
 				continue
 			}
-			if !operations[route][method] && method != "HEAD" && method != "OPTIONS" {
+			unsafeGet := method == "GET" && route == "/dht/leave" // tools must not call it
+			if !operations[route][method] && method != "HEAD" && method != "OPTIONS" && !unsafeGet {
 				t.Errorf("/openapi.json lacks %s %s", method, route)
 			}
 		}
