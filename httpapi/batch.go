@@ -121,7 +121,7 @@ func batchOp(r *http.Request) (string, error) {
 		// Browsers let a page of another site send some other types without asking this node first.
 		return "", faultf(http.StatusUnsupportedMediaType, "a batch has the Content-Type %s: one record in JSON a line", ndjson)
 	}
-	if r.Header["Content-Encoding"] != nil {
+	if isEncoded(r.Header) {
 		return "", faultf(http.StatusUnsupportedMediaType, "Content-Encoding: send the lines as they are")
 	}
 	query, err := parametersOf(r, "op")
@@ -216,7 +216,7 @@ func (b *batch) request(o *record.Operation) (q partition.Request, err error) {
 			return q, errors.New(`a restore needs the "etag" that the value had`)
 		}
 	}
-	c := partition.Content{Bytes: o.Value, MediaType: o.Type}
+	c := partition.Content{Bytes: o.Value, MediaType: withoutC1(o.Type)}
 	switch {
 	case o.Value == nil:
 		return q, errors.New(`the line has no "value": list with &values, or delete with "op":"delete"`)

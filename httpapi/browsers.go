@@ -53,7 +53,7 @@ func (s *Server) checkBrowser(r *http.Request, isAllowed bool) error {
 func checkLeaveByGet(r *http.Request) error {
 	if r.Method == http.MethodGet && (fromBrowser(r.Header) || isSpeculative(r)) {
 		return faultf(http.StatusForbidden, "a browser, prefetcher or link preview may send this GET by itself, so the node stays: "+
-			"use dht leave, or curl -X POST")
+			"use curl or dht leave, or send a POST")
 	}
 	return nil
 }

@@ -11,7 +11,6 @@ import (
 	"strconv"
 	"strings"
 	"time"
-	"unicode"
 	"unicode/utf8"
 
 	"pipelinedht/httpapi/record"
@@ -104,7 +103,7 @@ func conditions(h http.Header) (match, noneMatch tags, err error) {
 
 // writeCondition reads the condition of a PUT or DELETE.
 func writeCondition(h http.Header) (partition.Condition, error) {
-	if h["If-Unmodified-Since"] != nil {
+	if h["If-Unmodified-Since"] != nil && h["If-Match"] == nil { // next to If-Match it is ignored (RFC 9110, section 13.1.4)
 		return partition.Condition{}, faultf(http.StatusBadRequest,
 			"If-Unmodified-Since: a second is too coarse for a condition: name the value's ETag with If-Match instead")
 	}
@@ -304,9 +303,12 @@ var keyParameters = map[string][]string{
 	methodLock:        {ttlQuery},
 }
 
+// cacheBuster is a parameter that every route ignores. Some libraries add it with a timestamp, so that no
+// cache answers.
+const cacheBuster = "_"
+
 // parametersOf returns the parameters of a request. It refuses a parameter that is not known, because its
-// sender expected an effect. "_" has none: some libraries for browsers add it to a GET, with the time of day,
-// so that no cache answers.
+// sender expected an effect.
 func parametersOf(r *http.Request, known ...string) (url.Values, error) {
 	if r.URL.RawQuery == "" {
 		return nil, nil
@@ -315,13 +317,13 @@ func parametersOf(r *http.Request, known ...string) (url.Values, error) {
 	if err != nil {
 		return nil, faultf(http.StatusBadRequest, "the query cannot be read: %w; a '?' in a path is %%3F", err)
 	}
-	reads := r.Method == http.MethodGet || r.Method == http.MethodHead
+	delete(query, cacheBuster)
 	for _, name := range slices.Sorted(maps.Keys(query)) { // so that the same request always gets the same error
 		switch values := query[name]; {
-		case reads && name == "_":
 		case !slices.Contains(known, name):
 			takes := cmp.Or(strings.Join(known, ", "), "none")
 			return nil, faultf(http.StatusBadRequest, "unknown parameter %q: this request takes %s; a '?' in a path is %%3F", shorten(name), takes)
+		case name == "op" && slices.Min(values) == slices.Max(values): // batches have always allowed the repetition
 		case len(values) > 1:
 			return nil, faultf(http.StatusBadRequest, "the parameter %s is there %d times", name, len(values))
 		}
@@ -340,10 +342,22 @@ func switchIn(r *http.Request, name string) (on bool, err error) {
 	return on, err
 }
 
+// isEncoded reports whether a request's body has a content coding, such as gzip. "identity" means none.
+func isEncoded(h http.Header) bool {
+	for _, line := range h["Content-Encoding"] {
+		for coding := range strings.SplitSeq(line, ",") {
+			if coding = strings.TrimSpace(coding); coding != "" && !strings.EqualFold(coding, "identity") {
+				return true
+			}
+		}
+	}
+	return false
+}
+
 // mediaTypeOf returns the media type of a request's body. curl sends a default type with every --data, and
 // this type counts as none.
 func mediaTypeOf(h http.Header) (string, error) {
-	if h["Content-Encoding"] != nil {
+	if isEncoded(h) {
 		return "", faultf(http.StatusUnsupportedMediaType,
 			"Content-Encoding: a value is stored as it comes: send it without, and say in Content-Type what it is")
 	}
@@ -354,13 +368,24 @@ func mediaTypeOf(h http.Header) (string, error) {
 	case strings.HasPrefix(mediaType, "multipart/form-data"): // a value with lines of the form
 		return "", faultf(http.StatusUnsupportedMediaType, "a form is no value: send the value alone, with curl -T FILE or --data-binary @FILE")
 	}
-	return mediaType, checkMediaType(mediaType)
+	return withoutC1(mediaType), checkMediaType(mediaType)
+}
+
+// withoutC1 replaces the control characters U+0080 to U+009F, which some terminals execute. HTTP allows them
+// in a header, and file names that were encoded twice have them, so they are no reason to refuse a value.
+func withoutC1(mediaType string) string {
+	return strings.Map(func(r rune) rune {
+		if r >= 0x80 && r <= 0x9f {
+			return '?'
+		}
+		return r
+	}, mediaType)
 }
 
 // checkMediaType refuses a Content-Type that is too long, or that an answer could not have.
 func checkMediaType(mediaType string) error {
 	switch {
-	case !utf8.ValidString(mediaType) || strings.ContainsFunc(mediaType, func(r rune) bool { return r != '\t' && unicode.IsControl(r) }):
+	case !utf8.ValidString(mediaType) || strings.ContainsFunc(mediaType, func(r rune) bool { return r < ' ' && r != '\t' || r == 0x7f }):
 		return faultf(http.StatusBadRequest, "Content-Type: it is not UTF-8, or has control characters")
 	case len(mediaType) > partition.MaxMediaType:
 		return faultf(http.StatusBadRequest, "Content-Type of %d bytes: at most %d are allowed", len(mediaType), partition.MaxMediaType)

@@ -31,7 +31,8 @@ func parseListQuery(query string, ring *partition.Map) (l listQuery, err error) 
 	if err != nil {
 		return l, faultf(http.StatusBadRequest, "the query cannot be read: %w; percent-encode what is in it", err)
 	}
-	l.Own = query == ""
+	l.Own = query == "" || len(given) == 1 && given.Has(cacheBuster)
+	delete(given, cacheBuster)
 	for _, name := range slices.Sorted(maps.Keys(given)) {
 		text := given[name][0]
 		if len(given[name]) > 1 {
@@ -80,6 +81,26 @@ func parseListQuery(query string, ring *partition.Map) (l listQuery, err error) 
 	}
 	l.Values = l.Values || l.watch && given["values"] == nil
 	return l, nil
+}
+
+// listParameters are the parameters that parseListQuery knows.
+var listParameters = []string{"prefix", "after", "delimiter", "values", "limit", "partition", "snapshot", watchQuery, "since"}
+
+// isListingAtRoot reports whether a request for "/" means a listing. An earlier release sent Link as
+// </db?after=...>, so its pagers put only the host in front of it. With the present <?after=...> they ask for
+// "/". Health checks may add parameters of their own, so all parameters must be those of a listing.
+func isListingAtRoot(r *http.Request) bool {
+	if r.URL.Path != "/" || r.Method != http.MethodGet && r.Method != http.MethodHead {
+		return false
+	}
+	given := r.URL.Query()
+	delete(given, cacheBuster)
+	for name := range given {
+		if !slices.Contains(listParameters, name) {
+			return false
+		}
+	}
+	return len(given) > 0
 }
 
 // listingHelp says which values a parameter may have.

@@ -188,6 +188,9 @@ func (s *members) recover(w http.ResponseWriter, r *http.Request) error {
 		}
 		return s.room.writeJSON(w, r, plan)
 	}
+	if _, err := parametersOf(r); err != nil {
+		return err
+	}
 	waitWithoutEnd(w)
 	return s.cluster.Recover(r.Context())
 }

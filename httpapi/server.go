@@ -182,7 +182,7 @@ func (s *Server) routes(registry *prometheus.Registry, peer http.Handler) *mux.R
 	route("/dht/join", withoutQuery(s.members.join), post, put)
 	route("/dht/leave", s.members.leave, get, post)
 	route("/dht/forget", s.members.forget, post)
-	route("/dht/recover", withoutQuery(s.members.recover), get, head, post)
+	route("/dht/recover", s.members.recover, get, head, post)
 	route("/healthz", func(http.ResponseWriter, *http.Request) error { return nil }, get, head)
 	route("/readyz", func(w http.ResponseWriter, r *http.Request) error {
 		tellCluster(w, s.cluster.Ring())
@@ -307,6 +307,10 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	// The router's pattern for "/db/{key}" would take 6 us, and a whole GET takes 42 us.
 	key, ok := keyIn(r.URL)
 	if !ok {
+		if isListingAtRoot(r) { // before the router, so that the permissions and browser checks of /db apply
+			r = r.Clone(r.Context())
+			r.URL.Path = "/db"
+		}
 		s.router.ServeHTTP(w, r)
 		return
 	}

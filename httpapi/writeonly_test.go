@@ -1,0 +1,69 @@
+package httpapi_test
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+
+	"pipelinedht/httpapi"
+)
+
+// The manual lists what a token with write permission alone can learn. Released clients depend on each item.
+func TestWhatAWriteOnlyTokenLearns(t *testing.T) {
+	file := newTokenFile(t, map[string]string{"writer": "write:"})
+	f := startWith(t, httpapi.Config{Access: file.open()})
+	writer := file.of("writer")
+	f.table.set("pin", "4711", 5)
+	f.table.set("text", "secret", 6)
+	f.table.set("k.lock", `{"ID":"secret"}`, 7)
+
+	f.ask(t, "POST", "/db/pin?add=1&max=0", "", writer).expect(t, 412, "4711")
+	f.ask(t, "POST", "/db/text?add=0", "", writer).expectLine(t, 409, "number")
+	f.ask(t, "PUT", "/db/text", "", writer, "If-None-Match: *").expectHeader(t, "ETag", `"6"`)
+	f.ask(t, "DELETE", "/db/none", "", writer).expectHeader(t, "DHT-Found", "false")
+	f.ask(t, "LOCK", "/db/k", "me", writer).expectLine(t, 423)
+	a := f.ask(t, "POST", "/db", `{"op":"add","key":"pin","by":1,"max":0}`, writer, "Content-Type: application/x-ndjson")
+	if !strings.Contains(a.body, `"value":"4711","etag":"5"`) {
+		t.Errorf("an add in a batch: got %q, want the number and its version", a.body)
+	}
+	f.expectValue(t, "pin", "4711")
+}
+
+func TestAWriteOnlyTokenLearnsNoOtherValue(t *testing.T) {
+	file := newTokenFile(t, map[string]string{"writer": "write:"})
+	f := startWith(t, httpapi.Config{Access: file.open()})
+	const lines = `{"op":"get","key":"k"}
+{"op":"add","key":"k","by":0}
+{"key":"k","value":"","if-none-match":"*"}
+{"op":"restore","key":"k","value":"","etag":"1"}
+{"op":"delete","key":"k"}`
+	for _, c := range []struct {
+		method, target, body, header string
+		status                       int
+	}{
+		{"GET", "/db/k", "", "", 403},
+		{"GET", "/db?prefix=k&values", "", "", 403},
+		{"GET", "/?prefix=k&values", "", "", 403},
+		{"PUT", "/db/k", "", "If-None-Match: *", 412},
+		{"PUT", "/db/k", "", "Prefer: return=representation", 200},
+		{"POST", "/db/k?add=0", "", "", 409},
+		{"POST", "/db/k?ID=me", "", "", 409},
+		{"PATCH", "/db/k?ttl=5", "", "Prefer: return=representation", 403},
+		{"DELETE", "/db/k", "", "Prefer: return=representation", 200},
+		{"LOCK", "/db/k", "me", "", 423},
+		{"UNLOCK", "/db/k", "me", "", 409},
+		{"POST", "/db", lines, "Content-Type: application/x-ndjson", 200},
+	} {
+		for _, accept := range []string{"text/plain", "application/json"} {
+			f.table.set("k", "secret", 5)
+			f.table.set("k.lock", `{"ID":"secret"}`, 6)
+			headers := []string{file.of("writer"), "Accept: " + accept}
+			if c.header != "" {
+				headers = append(headers, c.header)
+			}
+			if a := f.ask(t, c.method, c.target, c.body, headers...); a.status != c.status || strings.Contains(fmt.Sprint(a), "secret") {
+				t.Errorf("%s %s: got %v, want %d without the value", c.method, c.target, a, c.status)
+			}
+		}
+	}
+}
