@@ -100,12 +100,15 @@ type Stamp uint64
 // follow the time of day of any machine: see replica.clusterClock. 0 is no moment.
 type Time uint64
 
-// After returns the moment that comes d later, rounded up by at most a thousandth of d. The store lists all
-// ends of a value. Because of the rounding, a value that is renewed all the time has about two thousand
-// different ends at most.
+// After returns the moment that comes d later, rounded up by at most a thousandth of d, and by 131 ms at most.
+//
+// The store indexes values by expiry, and a write removes the entry of the value that it has read before
+// (Entry.Ended). If writes of a key overlap, that may be an older value. The rounding gives such writes the
+// same entry, so none is left behind. It stays far below half a second, so that a TTL in whole seconds never
+// reads back longer than it was set.
 func (t Time) After(d time.Duration) Time {
 	end := uint64(t) + uint64((d+time.Microsecond-1)/time.Microsecond)
-	step := uint64(1) << max(0, bits.Len64(uint64(d/time.Microsecond))-11)
+	step := uint64(1) << min(max(0, bits.Len64(uint64(d/time.Microsecond))-11), 17)
 	return Time((end + step - 1) / step * step)
 }
 

@@ -186,7 +186,6 @@ func needLanguage(t *testing.T, program string) {
 func (s *speaker) expect(t *testing.T, where at, name string, with args, want string) {
 	t.Helper()
 	result, end := s.do(t, where, name, with)
-	result = strings.Replace(result, `"ttl":901`, `"ttl":900`, 1) // a value may end a thousandth of its time late
 	if kind, _, _ := strings.Cut(end, ":"); result+kind != want {
 		t.Errorf("%s %v: got %s %s, want %s", name, with, result, end, want)
 	}

@@ -101,7 +101,7 @@ func (pr *primary) writeTogether(by ask.Caller, at *router.Routes, writes []*par
 	seen := make([]replica.Seen, len(writes))
 	for i, q := range writes {
 		p := at.Of(q.Op.Key)
-		if q.Err = pr.checkServed(p); q.Err == nil && (q.Op.NeedsRecord() || q.Op.TTL != 0 && pr.cfg.Store.InMemory()) {
+		if q.Err = pr.checkServed(p); q.Err == nil && (q.Op.NeedsRecord() || q.Op.TTL != 0) { // with a TTL for Entry.Ended
 			seen[i], q.Err = pr.readForWrite(p, &q.Op)
 		}
 	}

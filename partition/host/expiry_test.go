@@ -252,3 +252,19 @@ func TestANodeThatJoinsDoesNotSetTheTime(t *testing.T) {
 		w.expect(2, "lock", "mine")
 	})
 }
+
+func TestAValueThatBatchesRewriteIsListedOnce(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := threeNodes(t)
+		defer w.close()
+		for range 5 {
+			w.together(2, &partition.Request{Op: partition.Op{Kind: partition.OpPut, Key: []byte("k"), Value: []byte("v"), TTL: time.Minute}})
+			time.Sleep(time.Second)
+		}
+		for n := id(1); n <= 3; n++ {
+			if got := w.ends(n); got != 1 {
+				t.Errorf("node %d lists %d expiries, want 1", n, got)
+			}
+		}
+	})
+}

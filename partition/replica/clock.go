@@ -28,7 +28,7 @@ type clusterClock struct {
 	ahead time.Duration // how far it is ahead of the node's own clock
 	// doubt is by how much the cluster's time may have been later when this node first heard it, because the
 	// answer needed some time to arrive. Values that are written here live longer by doubt, since the time
-	// may still jump ahead by as much.
+	// may still jump ahead by as much. It is the largest doubt about any peer, and shrinks with faster answers.
 	doubt time.Duration
 	// own: this node started with its machine's time of day, although it has values that other nodes may have
 	// written. If that time turns out to be behind, the cluster's time jumps ahead, once: see TimeOfDaySet.
@@ -137,11 +137,23 @@ func (p *peer) hearTime(t partition.Time, asked time.Duration) {
 		c.set(t, now)
 	case !c.known && t != 0 && asked != 0:
 		c.set(t, now)
-		c.doubt = now - asked
+		p.setDoubt(now - asked)
 	}
-	if c.stood != 0 && asked > c.stood {
-		c.doubt = max(c.doubt, now-asked)
+	switch roundTrip := now - asked; {
+	case c.stood != 0 && asked > c.stood:
+		p.setDoubt(max(p.doubt, roundTrip))
 		p.node.endStood()
+	case t != 0 && asked >= p.leaseSent && roundTrip >= 0 && roundTrip < p.doubt:
+		p.setDoubt(roundTrip)
+	}
+}
+
+// setDoubt records how much later the peer's time may be than this node's.
+func (p *peer) setDoubt(doubt time.Duration) {
+	c := &p.node.clock
+	p.doubt, c.doubt = doubt, 0
+	for _, other := range p.node.peers {
+		c.doubt = max(c.doubt, other.doubt)
 	}
 }
 

@@ -66,3 +66,24 @@ func TestAClockThatHasStoodStillIsNotTrusted(t *testing.T) {
 		t.Errorf("got the time %d, want %d, which the other node has told", got, right(now))
 	}
 }
+
+// The first reply with the time took long, so the time may still jump ahead by as much. A prompt reply from
+// the same peer settles that. Otherwise all values would live longer for as long as the node runs.
+func TestASlowReplyLengthensTTLsOnlyUntilAPromptOne(t *testing.T) {
+	const delay, ttl = 3 * time.Second, 10 * time.Second
+	right := func(now time.Duration) partition.Time { return partition.Time((now + time.Hour) / time.Microsecond) }
+	n := New(Normal(1, 1), nil, start)
+	n.SetMap(inSync(1, 2, 3), start)
+	now := start + delay
+	late := func() time.Duration { return right(now).Until(n.clock.end(ttl, now)) - ttl }
+	n.Receive(2, 1, &Grant{Version: 10, Sent: start, Time: right(start)}, now)
+	n.Receive(3, 1, &Grant{Version: 10, Sent: now, Time: right(start)}, now)             // it is behind, too
+	n.Receive(2, 1, &Grant{Version: 10, Sent: now + time.Hour, Time: right(start)}, now) // for an earlier process
+	if late() < 0 {
+		t.Errorf("a value would expire %v early", -late())
+	}
+	n.Receive(2, 1, &Grant{Version: 10, Sent: now, Time: right(now)}, now)
+	if late() < 0 || late() > ttl/1000 {
+		t.Errorf("a value would expire %v late", late())
+	}
+}
