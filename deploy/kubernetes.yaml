@@ -6,6 +6,11 @@
 #   kubectl apply -f deploy/kubernetes.yaml
 #
 # Inside the cluster clients use http://dht:9876.
+#
+# A later change of the pods, such as a new image, takes effect only with the second command:
+#
+#   kubectl apply -f deploy/kubernetes.yaml
+#   deploy/kubernetes-rollout.sh
 apiVersion: v1
 kind: Service
 metadata:
@@ -41,9 +46,14 @@ metadata:
 spec:
   serviceName: dht-nodes
   replicas: 3
-  # All start at once. After an outage of all, one alone would never be ready, so with OrderedReady the next one would not
-  # start. Updates go one by one all the same.
+  # All pods start at once. With OrderedReady a cold start would hang, because one node alone has no quorum and
+  # never becomes ready.
   podManagementPolicy: Parallel
+  # With Parallel, a RollingUpdate stops dht-2 even while dht-0 is down, and ignores the PodDisruptionBudget.
+  # That loses the quorum. So Kubernetes replaces no pod by itself: deploy/kubernetes-rollout.sh does.
+  updateStrategy:
+    type: OnDelete
+    rollingUpdate: null # removes the default from an existing StatefulSet, which would make the apply fail
   selector: {matchLabels: {app: dht}}
   template:
     metadata:
