@@ -25,6 +25,16 @@ func (f *fixture) batch(t *testing.T, query, lines string, headers ...string) []
 	return answersIn(t, a.body)
 }
 
+// answeredBatch is batch for lines that must each get an answer.
+func (f *fixture) answeredBatch(t *testing.T, query, lines string) []record.Answer {
+	t.Helper()
+	answers := f.batch(t, query, lines)
+	if want := strings.Count(lines, "\n"); len(answers) != want || want == 0 {
+		t.Fatalf("%d answers to %d lines", len(answers), want)
+	}
+	return answers
+}
+
 func answersIn(t *testing.T, body string) (answers []record.Answer) {
 	t.Helper()
 	for line := range strings.Lines(body) {
@@ -176,7 +186,7 @@ func TestAListingIsWhatABatchTakes(t *testing.T) {
 		f.table.set(key, value, 7)
 	}
 	export := f.ask(t, "GET", "/db?prefix=&values", "").body
-	for _, a := range f.batch(t, "?op=get", export) {
+	for _, a := range f.answeredBatch(t, "?op=get", export) {
 		if want, _ := f.table.get(a.Key); string(a.Value) != want || a.Version != 7 {
 			t.Errorf("get: got %+v, want %q", a, want)
 		}
@@ -214,7 +224,7 @@ func TestLinesOfAKeyTakeEffectInTheirOrder(t *testing.T) {
 	for i := range 100 {
 		fmt.Fprintf(&lines, "{\"key\":\"k%d\",\"value\":\"%d\"}\n{\"op\":\"get\",\"key\":\"k%[1]d\"}\n", i%7, i)
 	}
-	for i, a := range f.batch(t, "", lines.String()) {
+	for i, a := range f.answeredBatch(t, "", lines.String()) {
 		if i%2 == 1 && string(a.Value) != fmt.Sprint(i/2) {
 			t.Errorf("line %d read %q, want %d", i+1, a.Value, i/2)
 		}
@@ -228,7 +238,7 @@ func TestAfterAnUnknownOutcomeAKeyIsNotTriedAgain(t *testing.T) {
 	for _, key := range []string{"k", "busy", "k", "other", "busy", "k"} {
 		lines += fmt.Sprintf("{\"key\":%q,\"value\":\"v\"}\n", key)
 	}
-	for i, a := range f.batch(t, "", lines) {
+	for i, a := range f.answeredBatch(t, "", lines) {
 		want := []int{504, 503, 424, 200, 503, 424}[i]
 		if a.Status != want || a.Unknown != (want == 504) || want != 200 && (a.Line != i+1 || a.Key == "") {
 			t.Errorf("line %d: got %+v, want status %d", i+1, a, want)

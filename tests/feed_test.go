@@ -52,7 +52,15 @@ func TestAFeedGoesOnAtAnotherNode(t *testing.T) {
 	awaitEvents("changes are told", 100)
 	nodes[2].Kill()
 	awaitEvents("changes are told through another node", 200)
-	if !testing.Short() {
+	checkNoResets := func() {
+		if _, resets, _ := f.Told(); resets > 0 {
+			t.Errorf("%d partitions were sent again after a moment", resets)
+		}
+	}
+	if testing.Short() {
+		defer checkNoResets()
+	} else {
+		checkNoResets() // Partitions that move may be sent again.
 		fourth := harness.Start(t, "peer4")
 		must(t, fourth.Join(nodes[0].Contact()))
 		nodes[2].Restart()
@@ -62,10 +70,7 @@ func TestAFeedGoesOnAtAnotherNode(t *testing.T) {
 	stopped.Store(true)
 	writers.Wait()
 	harness.Await(t, time.Minute, "the copy is what a reader sees", func() error { return f.Compare(nodes[0].Client) })
-	_, resets, wrong := f.Told()
-	if resets > 0 && testing.Short() {
-		t.Errorf("%d partitions were sent again after a moment", resets)
-	}
+	_, _, wrong := f.Told()
 	for _, text := range wrong {
 		t.Error(text)
 	}

@@ -54,6 +54,9 @@ func TestLongGoSourceTree(t *testing.T) {
 	stopped.Store(true)
 	running.Wait()
 	t.Logf("%d files; %d reads during joins and leaves, %d wrong", len(files), reads.Load(), wrong.Load())
+	if reads.Load() == 0 {
+		t.Error("no file was read meanwhile")
+	}
 	checkMembers(t, files, stayers...)
 }
 

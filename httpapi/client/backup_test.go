@@ -129,10 +129,14 @@ func TestLongABackupIsTakenAndRestoredThroughAnotherNodeWhenOneHangs(t *testing.
 	if err != nil {
 		t.Fatal(err)
 	}
+	restored := 0
 	for a, err := range hangs.Restore(t.Context(), b, client.Restoring{}) {
-		if err != nil || a.Status != http.StatusOK {
+		if restored++; err != nil || a.Status != http.StatusOK {
 			t.Errorf("restore: got %+v, %v", a, err)
 		}
+	}
+	if restored == 0 || restored != b.Keys {
+		t.Errorf("%d of %d keys were restored", restored, b.Keys)
 	}
 }
 

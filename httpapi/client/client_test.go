@@ -126,10 +126,14 @@ func TestAPageOfSomethingElseIsNoAnswer(t *testing.T) {
 	if _, err := c.Delete(t.Context(), "k", client.Condition{}); !errors.Is(err, client.ErrUnknown) {
 		t.Errorf("delete: got %v", err)
 	}
+	var refusal error
 	for key, err := range c.Keys(t.Context()) {
-		if err == nil {
+		if refusal = err; err == nil {
 			t.Errorf("keys: got %q", key)
 		}
+	}
+	if refusal == nil {
+		t.Error("keys: the list ends without an error")
 	}
 	if err := c.Ready(t.Context()); err == nil {
 		t.Error("it is ready")

@@ -95,10 +95,12 @@ func TestWatchEndsWithARequestThatIsWrong(t *testing.T) {
 		http.Error(w, "since=x: give now", http.StatusBadRequest)
 	}))
 	defer s.Close()
+	var got []error
 	for _, err := range client.New(strings.TrimPrefix(s.URL, "http://")).Watch(t.Context(), client.Watching{Since: "x"}) {
-		if err == nil || !strings.Contains(err.Error(), "give now") {
-			t.Errorf("got %v, want the node's word", err)
-		}
+		got = append(got, err)
+	}
+	if len(got) != 1 || got[0] == nil || !strings.Contains(got[0].Error(), "give now") {
+		t.Errorf("got %v, want one error with the node's word", got)
 	}
 }
 

@@ -34,7 +34,7 @@ func TestAValueThatTakesLongIsNoFault(t *testing.T) {
 				w.let(t, 500*time.Millisecond)
 				for _, n := range w.nodes {
 					if s := n.core.speed.trouble; s != 0 {
-						t.Logf("%v: node %d says of itself that it is slow: %v", w.now-began, n.id, s)
+						t.Fatalf("%v: node %d says of itself that it is slow: %v", w.now-began, n.id, s)
 					}
 				}
 				if now := w.authority.latest(); now.Version != version {
@@ -45,7 +45,9 @@ func TestAValueThatTakesLongIsNoFault(t *testing.T) {
 					break
 				}
 			}
-			t.Logf("over %v after %v, %d nodes", call.over, w.now-began, len(w.nodes))
+			if !call.over {
+				t.Errorf("the write is not over after %v", w.now-began)
+			}
 		})
 	}
 }
@@ -158,6 +160,7 @@ func TestAnOperationBetweenTicksDoesNotMakeTheDiskSlow(t *testing.T) {
 
 // A partition with a value of 16 MiB moves over a line of 10 Mbit/s.
 func TestALargeValueMovesOverASlowLine(t *testing.T) {
+	var longest time.Duration // of the moves
 	for seed := range uint64(12) {
 		w := withSpareCopies(t, 6001+2*seed)
 		if len(w.nodes) < 4 {
@@ -190,6 +193,10 @@ func TestALargeValueMovesOverASlowLine(t *testing.T) {
 		if !w.settled() {
 			t.Error("not settled")
 		}
+		longest = max(longest, w.now-began)
+	}
+	if longest < 10*time.Second {
+		t.Errorf("no seed has moved the large value: the longest move took %v", longest)
 	}
 }
 
@@ -216,11 +223,13 @@ func TestABackupThatWaitsForRaftIsNotSlow(t *testing.T) {
 
 // One of three nodes leaves, and another one is slow. The third one must not be the only one with the data.
 func TestALeaveBesideASlowNodeLeavesTwoCopies(t *testing.T) {
+	judged := 0
 	for seed := range uint64(20) {
 		w := withSpareCopies(t, 3001+2*seed)
 		if len(w.nodes) > 3 {
 			continue
 		}
+		judged++
 		slow, leaver := w.node(w.authority.latest().Table[0].Target[1]), w.node(w.authority.latest().Table[0].Target[2])
 		slow.lag = 700 * time.Millisecond
 		w.until(t, "left out", func() bool { leads, inSync := rolesOf(w, slow.id); return leads+inSync == 0 })
@@ -248,6 +257,9 @@ func TestALeaveBesideASlowNodeLeavesTwoCopies(t *testing.T) {
 		if alone > 0 {
 			t.Errorf("seed %d: only one copy was in sync for %d ms", w.seed, alone*10)
 		}
+	}
+	if judged == 0 {
+		t.Error("no seed has made a cluster of three")
 	}
 }
 

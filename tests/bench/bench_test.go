@@ -42,9 +42,16 @@ func TestEveryPartFillsItsTables(t *testing.T) {
 	if testing.Short() {
 		only = only[:1]
 	}
+	ran := 0
+	defer func() {
+		if ran != len(only) {
+			t.Errorf("only %d of the parts %q exist", ran, only)
+		}
+	}()
 	for _, p := range parts {
 		for _, name := range only {
 			if p.name == name {
+				ran++
 				t.Run(name, func(t *testing.T) {
 					s, err := parse([]string{"-rounds", "1", "-time", "200ms", "-keys", "1000", "-list-keys", "1000", "-join-keys", "1000", "-failovers", "1", "-idle", "100ms", "-connections", "8", "-waiting", "100", "-feeds", "2", "-feed-nodes", "4", "-nodes", "3",
 						"-expire-keys", "1000", "-expire-within", "3s", "-pairs", "1"})
