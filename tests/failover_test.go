@@ -34,6 +34,7 @@ func TestOneNodeIsLost(t *testing.T) {
 			}
 			m := startMembers(t, nodes, nil)
 			m.awaitTraffic()
+			m.stopsNodes.Store(true)
 			m.withdraw(victim)
 			if loss.freeze {
 				must(t, victim.Freeze())

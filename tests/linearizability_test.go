@@ -36,6 +36,9 @@ type members struct {
 	all []*stay
 	out []*harness.Node // not in the cluster; belongs to the test's goroutine
 
+	written    atomic.Int64 // writes that were acknowledged
+	stopsNodes atomic.Bool  // the test has stopped a node
+
 	faultsMu sync.Mutex
 	faults   []string // requests that failed
 }
@@ -81,7 +84,12 @@ func (m *members) client(id int, rng *rand.Rand) {
 		called := m.history.Now()
 		reply, verdict, err := to.Ask(in)
 		out := reply.Output
-		if verdict != harness.Done && (in.Wait == 0 || verdict != harness.Failed) { // a node that stops sends away who waits
+		if verdict == harness.Done && in.Kind == register.Write {
+			m.written.Add(1)
+		}
+		// A node that stops or leaves sends away who waits.
+		sentAway := in.Wait > 0 && verdict == harness.Failed && (m.stopsNodes.Load() || to.floor.Load() > 0)
+		if verdict != harness.Done && !sentAway {
 			m.faultsMu.Lock()
 			m.faults = append(m.faults, fmt.Sprintf("%v: through %s (leaving: %t): %+v: %v", m.history.Now(), to.Name, to.floor.Load() > 0, in, err))
 			m.faultsMu.Unlock()
@@ -100,14 +108,17 @@ func (m *members) client(id int, rng *rand.Rand) {
 
 const registerKeys = 12
 
-// awaitTraffic waits until the clients have got enough answers since now.
+// awaitTraffic waits until the clients have got enough answers since now, with acknowledged writes among them.
 func (m *members) awaitTraffic() {
 	m.t.Helper()
 	before, _ := m.history.Size()
-	want := before + size(1000, 300)
+	want, written := before+size(1000, 300), m.written.Load()
 	harness.Await(m.t, 40*time.Second, "clients go on", func() error {
 		if n, _ := m.history.Size(); n < want {
 			return fmt.Errorf("%d operations of %d", n, want)
+		}
+		if m.written.Load() == written {
+			return errors.New("no write is acknowledged")
 		}
 		return nil
 	})
@@ -218,6 +229,7 @@ func (m *members) restart(n *harness.Node, args ...string) {
 	t := m.t
 	t.Helper()
 	m.awaitTraffic()
+	m.stopsNodes.Store(true)
 	stopped := make(chan error, 1)
 	go func() { stopped <- n.Stop() }()
 	harness.Await(t, 10*time.Second, n.Name+" says that it stops", func() error {
@@ -249,36 +261,42 @@ func (m *members) admit(n *harness.Node) {
 	m.all = append(m.all, &stay{Node: n})
 }
 
-// TestPausesAboutAsLongAsALeaseFailNoRequest freezes one node after another. Requests have to wait for it.
-// After a short pause the node goes on as what it was.
+// pauseInTurn freezes one node of a new cluster after another. Requests have to wait for it, and none may fail.
+// It reports whether the map has changed.
+func pauseInTurn(t *testing.T, pause time.Duration, count int) (nodes []*harness.Node, changed bool) {
+	t.Helper()
+	nodes = harness.Cluster(t, 3)
+	before := harness.AwaitSettled(t, nodes)
+	m := startMembers(t, nodes, nil)
+	for i := range count {
+		m.awaitTraffic()
+		must(t, nodes[i%3].Freeze())
+		<-time.After(pause)
+		must(t, nodes[i%3].Thaw())
+	}
+	return nodes, m.judge().Version != before.Version
+}
+
 func TestPausesAboutAsLongAsALeaseFailNoRequest(t *testing.T) {
+	t.Parallel()
+	pauseInTurn(t, 1200*time.Millisecond, size(6, 2))
+}
+
+func TestShortPausesChangeNoMap(t *testing.T) {
+	t.Parallel()
 	// noticed is how long a node must have stood still for the others to act: they suspect it after one
 	// second of silence, and hear of it four times a second.
 	const noticed = 700 * time.Millisecond
-	for _, c := range []struct {
-		pause time.Duration
-		count int
-	}{
-		{500 * time.Millisecond, size(12, 3)},
-		{1200 * time.Millisecond, size(6, 2)},
-	} {
-		t.Run(c.pause.String(), func(t *testing.T) {
-			t.Parallel()
-			nodes := harness.Cluster(t, 3)
-			before := harness.AwaitSettled(t, nodes)
-			m := startMembers(t, nodes, nil)
-			for i := range c.count {
-				m.awaitTraffic()
-				must(t, nodes[i%3].Freeze())
-				<-time.After(c.pause)
-				must(t, nodes[i%3].Thaw())
-			}
-			after := m.judge()
-			stall, err := harness.Longest("dht_longest_stall_seconds", nodes)
-			must(t, err)
-			if after.Version != before.Version && stall < noticed {
-				t.Errorf("ring version: got %d, want %d as before: no node stood still for more than %v", after.Version, before.Version, stall)
-			}
-		})
-	}
+	untilJudged(t, func(t *testing.T) {
+		nodes, changed := pauseInTurn(t, 500*time.Millisecond, size(12, 3))
+		if !changed {
+			return
+		}
+		stall, err := harness.Longest("dht_longest_stall_seconds", nodes)
+		must(t, err)
+		if stall >= noticed {
+			t.Skipf("the map has changed, but the machine has stretched a pause to %v", stall)
+		}
+		t.Errorf("the map has changed, although no node stood still for more than %v", stall)
+	})
 }

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
+	"syscall"
 	"testing"
 	"time"
 
@@ -16,19 +17,26 @@ import (
 )
 
 // TestACrowdChangesNoMap has far more clients than the nodes can serve, each on a connection of its own and
-// without pauses, with values of up to half a MiB. Requests may be refused; but no answer is wrong, nothing
-// acknowledged is lost, and the nodes hear from each other in time, so that the map does not change.
+// without pauses, with values of up to half a MiB. Requests may be refused; but each node goes on taking
+// writes, no answer is wrong, nothing acknowledged is lost, and the nodes hear from each other in time, so that
+// the map does not change.
 func TestACrowdChangesNoMap(t *testing.T) {
 	t.Parallel()
+	untilJudged(t, crowd)
+}
+
+func crowd(t *testing.T) {
 	seed := harness.Seed(t)
 	nodes := harness.DurableCluster(t, 3)
 	before := harness.AwaitSettled(t, nodes)
 	padding := strings.Repeat("v", 512<<10)
-	var acked sync.Map // by key: how the last value that was acknowledged begins
-	var done, refused, unknown atomic.Int64
+	var acked sync.Map       // by key: how the last value that was acknowledged begins
+	var done [3]atomic.Int64 // by node
+	var refused, unknown atomic.Int64
 	var running sync.WaitGroup
 	end := time.Now().Add(time.Duration(size(12, 3)) * time.Second)
-	for i := range size(600, 150) {
+	clients := size(600, 150)
+	for i := range clients {
 		running.Go(func() {
 			rng, client := harness.Rand(seed, uint64(i)), harness.NewClient(nodes[i%3].Address())
 			defer client.Close()
@@ -38,7 +46,7 @@ func TestACrowdChangesNoMap(t *testing.T) {
 				_, verdict, err := client.Ask(register.Input{Kind: register.Write, Key: key, Value: begins + padding[:length]})
 				switch verdict {
 				case harness.Done:
-					done.Add(1)
+					done[i%3].Add(1)
 					acked.Store(key, begins)
 				case harness.Failed:
 					refused.Add(1)
@@ -51,19 +59,18 @@ func TestACrowdChangesNoMap(t *testing.T) {
 		})
 	}
 	running.Wait()
-	t.Logf("%d done, %d refused, %d unknown", done.Load(), refused.Load(), unknown.Load())
+	t.Logf("%d done, %d refused, %d unknown", done[0].Load()+done[1].Load()+done[2].Load(), refused.Load(), unknown.Load())
+	for i, n := range nodes {
+		if got, own := done[i].Load(), int64(clients/3); got < own/2 {
+			t.Errorf("%s has acknowledged only %d writes of its %d clients", n.Name, got, own)
+		}
+	}
 	after := harness.AwaitSettled(t, nodes)
 	stall, err := harness.Longest("dht_longest_stall_seconds", nodes)
 	must(t, err)
 	batch, err := harness.Longest("dht_longest_batch_seconds", nodes)
 	must(t, err)
 	t.Logf("%d changes of the map; the longest stall took %v, the longest batch %v", after.Version-before.Version, stall, batch)
-	// A beacon every quarter of a second, and one second of silence until a node is suspected, leave 750 ms.
-	// On its way a beacon meets four goroutines that may all be kept from running for that long: two of the
-	// sender, two of the receiver. And a copy is rightly dropped if its disk takes a second for one batch.
-	if after.Version != before.Version && stall < 750*time.Millisecond/4 && batch < time.Second {
-		t.Errorf("ring version: got %d, want %d as before, because no node or disk has stood still", after.Version, before.Version)
-	}
 	var keys []string
 	acked.Range(func(key, _ any) bool { keys = append(keys, key.(string)); return true })
 	slices.Sort(keys)
@@ -75,6 +82,16 @@ func TestACrowdChangesNoMap(t *testing.T) {
 		}
 		return err
 	}))
+	if after.Version == before.Version {
+		return
+	}
+	// A beacon every quarter of a second, and one second of silence until a node is suspected, leave 750 ms.
+	// On its way a beacon meets four goroutines that may all be kept from running for that long: two of the
+	// sender, two of the receiver. And a copy is rightly dropped if its disk takes a second for one batch.
+	if stall >= 750*time.Millisecond/4 || batch >= time.Second {
+		t.Skip("the map has changed, but a node or a disk has stalled for long enough to be the cause")
+	}
+	t.Errorf("ring version: got %d, want %d as before, because no node or disk has stood still", after.Version, before.Version)
 }
 
 // TestLongSilentClientsMakeRoom opens more connections than a node keeps. Those that have been silent for
@@ -84,10 +101,10 @@ func TestLongSilentClientsMakeRoom(t *testing.T) {
 	n := harness.Start(t, "peer1")
 	for i := range 2 * most {
 		c, err := net.Dial("tcp", n.Address())
-		if err != nil {
-			t.Logf("the test may have no more than %d connections open: %v", i, err)
-			break
+		if errors.Is(err, syscall.EMFILE) {
+			t.Skipf("the test may have only %d connections open, and needs %d", i, 2*most)
 		}
+		must(t, err)
 		defer c.Close()
 	}
 	pairs := harness.Numbered("key", 100)

@@ -76,6 +76,24 @@ func size(long, short int) int {
 	return long
 }
 
+// untilJudged is for a test whose premise a busy machine can spoil. An attempt that finds it spoiled skips
+// itself, after it has checked all that holds regardless. If all attempts do, the test is skipped.
+func untilJudged(t *testing.T, attempt func(t *testing.T)) {
+	t.Helper()
+	attempts := size(3, 2)
+	for i := range attempts {
+		skipped := false
+		t.Run(fmt.Sprint("attempt ", i+1), func(t *testing.T) {
+			defer func() { skipped = t.Skipped() && !t.Failed() }()
+			attempt(t)
+		})
+		if !skipped {
+			return
+		}
+	}
+	t.Skipf("none of %d attempts could judge", attempts)
+}
+
 // statusOf returns the status of an answer. An error of the contract is an answer, too.
 func statusOf(t *testing.T, a harness.Answer, err error) int {
 	t.Helper()
