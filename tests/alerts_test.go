@@ -143,6 +143,7 @@ type alertCase struct {
 
 func TestLongAlertsFireWhenTheyShouldAndOnlyThen(t *testing.T) {
 	t.Parallel()
+	harness.Need(t, "promtool")
 	seen := makeTroubles(t)
 	rules, err := filepath.Abs(filepath.Join(moduleRoot, "deploy/alerts.yml"))
 	must(t, err)
@@ -160,7 +161,7 @@ func TestLongAlertsFireWhenTheyShouldAndOnlyThen(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "alerts.yml")
 	must(t, os.WriteFile(path, text, 0o600))
 	if out, err := exec.Command("promtool", "test", "rules", path).CombinedOutput(); err != nil {
-		t.Errorf("promtool, of Debian's package prometheus: %v\n%s", err, out)
+		t.Errorf("promtool: %v\n%s", err, out)
 	}
 }
 

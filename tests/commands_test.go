@@ -216,6 +216,7 @@ func TestANodeBelowAPathIsAsked(t *testing.T) {
 // TestOwnDataIsImportedByTheLinesOfTheHelp runs these lines as people would.
 func TestOwnDataIsImportedByTheLinesOfTheHelp(t *testing.T) {
 	t.Parallel()
+	harness.Need(t, "jq", "python3")
 	n := harness.Start(t, "peer1")
 	file := filepath.Join(harness.Dir(t, "own"), "file")
 	for program, c := range map[string]struct{ data, want string }{

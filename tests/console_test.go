@@ -30,6 +30,7 @@ type page struct {
 // openBrowser opens an empty page in a browser, until the test ends.
 func openBrowser(t *testing.T) *page {
 	t.Helper()
+	harness.Need(t, "chromium")
 	options := append(chromedp.DefaultExecAllocatorOptions[:], chromedp.NoSandbox, // as root it does not start without this
 		chromedp.ExecPath("chromium"), chromedp.UserDataDir(harness.Dir(t, "browser")))
 	program, stop := chromedp.NewExecAllocator(t.Context(), options...)
@@ -37,7 +38,7 @@ func openBrowser(t *testing.T) *page {
 	browser, closePage := chromedp.NewContext(program)
 	t.Cleanup(closePage)
 	if err := chromedp.Do(browser, chromedp.Navigate("about:blank")); err != nil {
-		t.Fatalf("%v: this test needs Chromium: install Debian's package chromium", err)
+		t.Fatalf("start Chromium: %v", err)
 	}
 	return &page{t, browser}
 }

@@ -194,6 +194,7 @@ func unitFile(t *testing.T) string {
 // systemd-analyze knows the words of a unit, and whether its program is there.
 func TestLongTheUnitIsOneThatSystemdUnderstands(t *testing.T) {
 	t.Parallel()
+	harness.Need(t, "systemd-analyze")
 	if out, err := exec.Command("systemd-analyze", "verify", "--man=no", unitFile(t)).CombinedOutput(); err != nil || len(out) > 0 {
 		t.Errorf("systemd-analyze verify: %v\n%s", err, out)
 	}
@@ -202,6 +203,7 @@ func TestLongTheUnitIsOneThatSystemdUnderstands(t *testing.T) {
 // A node may wait for other nodes for ever. The machine must finish its boot without it.
 func TestLongAMachineBootsWhileItsNodeWaits(t *testing.T) {
 	t.Parallel()
+	harness.Need(t, "/lib/systemd/systemd")
 	file := unitFile(t)
 	wants := filepath.Join(filepath.Dir(file), "multi-user.target.wants") // as "systemctl enable" makes it
 	must(t, os.Mkdir(wants, 0o755))
@@ -249,6 +251,7 @@ func TestAlertsAndDashboardNameMetricsThatExist(t *testing.T) {
 // What make dist makes of these files, for this kind of machine.
 func TestLongARelease(t *testing.T) {
 	t.Parallel()
+	harness.Need(t, "git", "make", "dpkg-deb")
 	run := func(dir, name string, args ...string) string {
 		t.Helper()
 		cmd := exec.Command(name, args...)

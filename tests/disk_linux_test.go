@@ -39,6 +39,16 @@ func newSmallDisk(t *testing.T) *smallDisk {
 	return d
 }
 
+// mountSmallDisk is newSmallDisk for tests of free space, for which a limit on files is no substitute.
+func mountSmallDisk(t *testing.T) *smallDisk {
+	t.Helper()
+	d := newSmallDisk(t)
+	if !d.mounted {
+		t.Skip("this test needs a file system of its own")
+	}
+	return d
+}
+
 // node starts a durable node on the disk.
 func (d *smallDisk) node(name string, args ...string) *harness.Node {
 	d.t.Helper()
@@ -76,7 +86,7 @@ func (d *smallDisk) fill(free int64) {
 // and no client notices.
 func TestLongANodeBelowItsReserveTakesNoValues(t *testing.T) {
 	t.Parallel()
-	d := newSmallDisk(t)
+	d := mountSmallDisk(t)
 	full := d.node("peer1", "--log-level", "debug")
 	nodes := []*harness.Node{full, harness.StartDurable(t, "peer2"), harness.StartDurable(t, "peer3")}
 	harness.JoinAll(t, nodes)
@@ -85,24 +95,22 @@ func TestLongANodeBelowItsReserveTakesNoValues(t *testing.T) {
 	harness.AwaitSettled(t, nodes)
 	w := startWriters(nodes, 0)
 	w.awaitAcknowledged(t, 100)
-	if d.mounted { // else nothing fills up: see the tests of cmd/internal/node
-		d.fill(8 << 20)
-		harness.Await(t, 30*time.Second, "peer1 is read-only and in no in-sync set", func() error {
-			if readOnly, err := full.Metric("dht_disk_read_only"); err != nil || readOnly != 1 {
-				return fmt.Errorf("read-only: %v, %w", readOnly, err)
-			}
-			ring, err := nodes[1].Ring()
-			if err == nil && ring.Copies()["peer1"] > 0 {
-				err = fmt.Errorf("it has %d copies", ring.Copies()["peer1"])
-			}
-			return err
-		})
-		if err := full.CheckReady(); err == nil {
-			t.Error("peer1 says that it is ready")
+	d.fill(8 << 20)
+	harness.Await(t, 30*time.Second, "peer1 is read-only and in no in-sync set", func() error {
+		if readOnly, err := full.Metric("dht_disk_read_only"); err != nil || readOnly != 1 {
+			return fmt.Errorf("read-only: %v, %w", readOnly, err)
 		}
-		w.awaitAcknowledged(t, 200)
-		must(t, os.Remove(d.filler()))
+		ring, err := nodes[1].Ring()
+		if err == nil && ring.Copies()["peer1"] > 0 {
+			err = fmt.Errorf("it has %d copies", ring.Copies()["peer1"])
+		}
+		return err
+	})
+	if err := full.CheckReady(); err == nil {
+		t.Error("peer1 says that it is ready")
 	}
+	w.awaitAcknowledged(t, 200)
+	must(t, os.Remove(d.filler()))
 	w.awaitAcknowledged(t, 200)
 	w.stop()
 	harness.AwaitSettled(t, nodes)
@@ -122,7 +130,9 @@ func TestLongANodeWhoseDiskIsFullEndsAndComesBack(t *testing.T) {
 	harness.Load(t, pairs, nodes...)
 	harness.AwaitSettled(t, nodes)
 	d.fill(0)
+	reason := unix.ENOSPC.Error()
 	if !d.mounted {
+		reason = unix.EFBIG.Error()
 		full.Kill() // the limit holds from the next start
 		full.Launch(full.Port)
 	}
@@ -136,7 +146,7 @@ func TestLongANodeWhoseDiskIsFullEndsAndComesBack(t *testing.T) {
 			pairs[key] = large
 		}
 	}
-	if log := full.Log(); d.mounted && !strings.Contains(log, "no space left on device") {
+	if log := full.Log(); !strings.Contains(log, reason) {
 		t.Errorf("peer1 does not say why it ended:\n%s", log)
 	}
 	w.awaitAcknowledged(t, 200) // by the others
@@ -196,10 +206,9 @@ func deleteValues(t *testing.T, n *harness.Node, pairs harness.Pairs) (left harn
 // to make it take some again, without a restart and without anything else that is written.
 func TestDeletesMakeSpaceOnAFullDisk(t *testing.T) {
 	t.Parallel()
-	d := newSmallDisk(t)
-	n := d.node("peer1")
+	n := mountSmallDisk(t).node("peer1")
 	pairs, refused := putValues(t, n, size(400, 250))
-	if d.mounted && (refused == nil || !strings.Contains(refused.Error(), "no disk space")) {
+	if refused == nil || !strings.Contains(refused.Error(), "no disk space") {
 		t.Errorf("after %d MiB on a disk of 192: %v, want that there is no space", len(pairs), refused)
 	}
 	left := deleteValues(t, n, pairs)

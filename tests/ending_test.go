@@ -91,6 +91,7 @@ func TestABackupThroughAnOldProxyIsWhole(t *testing.T) {
 
 func TestCurlAsksInHTTP10ByTLS(t *testing.T) {
 	t.Parallel()
+	harness.Need(t, "curl")
 	a := harness.NewAuthority(t)
 	a.Issue("node", time.Hour)
 	n := harness.Start(t, "peer1", "--tls-cert", a.File("node.crt"), "--tls-key", a.File("node.key"))

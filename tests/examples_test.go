@@ -50,6 +50,7 @@ type example struct {
 // startExample starts one with the nodes of a cluster. setting is one more variable for its environment.
 func startExample(t *testing.T, c cluster, setting string, line ...string) *example {
 	t.Helper()
+	harness.Need(t, "curl", "python3")
 	output, err := os.CreateTemp(harness.Dir(t, "example"), "output-")
 	must(t, err)
 	defer output.Close()
@@ -58,9 +59,7 @@ func startExample(t *testing.T, c cluster, setting string, line ...string) *exam
 	must(t, err)
 	e.Env = append(os.Environ(), "PYTHONPATH="+client, "DHT_ADDR="+strings.Join(addresses(c.nodes), ","), "DHT_TOKEN="+c.token, setting)
 	e.Stdout, e.Stderr = output, os.Stderr
-	if err := e.Start(); err != nil {
-		t.Fatalf("%v: the examples need curl and Python 3: install them", err)
-	}
+	must(t, e.Start())
 	t.Cleanup(func() { e.Process.Kill() })
 	return e
 }
@@ -85,6 +84,7 @@ func runExample(t *testing.T, c cluster, setting string, line ...string) (string
 // TestExamplesSayHowToUseThem to people who call them without arguments, or with wrong ones.
 func TestExamplesSayHowToUseThem(t *testing.T) {
 	t.Parallel()
+	harness.Need(t, "curl", "python3")
 	for _, line := range []string{"cache.py", "cache.py key", "jobs.py", "jobs.py add", "jobs.py wrk", "cron-lock.sh", "cron-lock.sh name", "sessions.sh", "sessions.sh x y"} {
 		words := strings.Fields(line)
 		cmd := exec.Command("../docs/examples/"+words[0], words[1:]...)
@@ -99,6 +99,7 @@ func TestExamplesSayHowToUseThem(t *testing.T) {
 // TestTheCronLockEndsForThoseWhoReadItsOutput has a pipe, as of cron or of $(...). The pause before the next renewal is 20 s.
 func TestTheCronLockEndsForThoseWhoReadItsOutput(t *testing.T) {
 	t.Parallel()
+	harness.Need(t, "curl")
 	node := newScript(t, "200").nodes[0]
 	cmd := exec.Command("../docs/examples/cron-lock.sh", "backup", "echo", "done")
 	cmd.Env = append(os.Environ(), "DHT_ADDR="+node)

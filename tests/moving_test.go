@@ -13,9 +13,10 @@ import (
 )
 
 // TestLongDataComesOverFromEtcdAndConsul runs the lines of docs/guides/migration.md. etcdctl and consul are scripts that print
-// what the real programs printed. The lines also need jq.
+// what the real programs printed.
 func TestLongDataComesOverFromEtcdAndConsul(t *testing.T) {
 	t.Parallel()
+	harness.Need(t, "jq")
 	n := harness.Start(t, "peer1")
 	programs := harness.Dir(t, "programs")
 	for name, text := range map[string]string{
@@ -47,12 +48,11 @@ func comesOver(t *testing.T, n *harness.Node, line string) {
 
 func TestLongDataComesOverFromRedis(t *testing.T) {
 	t.Parallel()
+	harness.Need(t, "redis-server", "redis-cli", "python3", "curl")
 	n := harness.Start(t, "peer1")
 	port := fmt.Sprint(harness.FreePort(t))
 	server := exec.Command("redis-server", "--bind", "127.0.0.1", "--port", port, "--save", "")
-	if err := server.Start(); err != nil {
-		t.Fatalf("%v: install redis-server", err)
-	}
+	must(t, server.Start())
 	t.Cleanup(func() { server.Process.Kill(); server.Wait() })
 	harness.Await(t, 10*time.Second, "Redis answers", func() error { return exec.Command("redis-cli", "-p", port, "ping").Run() })
 	fill := exec.Command("redis-cli", "-p", port)

@@ -22,10 +22,8 @@ trap 'kill -9 $!' EXIT
 
 func TestANodeStartsWhereNoNameCanBeLookedUp(t *testing.T) {
 	t.Parallel()
-	if err := exec.Command("unshare", "--net", "--mount", "ip", "link").Run(); err != nil {
-		t.Logf("not on this machine, where no network can be made: %v", err)
-		return
-	}
+	harness.Need(t, "ip", "mount")
+	harness.NeedPermission(t, "make a network and mounts of its own", "unshare", "--net", "--mount", "ip", "link")
 	out, err := exec.Command("timeout", "60", "unshare", "--net", "--mount", "sh", "-c", withoutNames, harness.Program()).CombinedOutput()
 	if err != nil {
 		t.Errorf("%v:\n%s", err, out)

@@ -490,7 +490,7 @@ func TestClientsRenewALockThatTheyHaveWaitedFor(t *testing.T) {
 // TestAPythonLockCanBeTakenAgain has a renewal that is answered after its block. It must not count for the next block.
 func TestAPythonLockCanBeTakenAgain(t *testing.T) {
 	t.Parallel()
-	needLanguage(t, "python3")
+	harness.Need(t, "python3")
 	cmd := exec.Command("python3", "-B", "testdata/clients/lockagain.py")
 	cmd.Env = append(os.Environ(), "PYTHONPATH=../httpapi/files")
 	if out, err := cmd.CombinedOutput(); err != nil || string(out) != "False 2\n" {
@@ -510,7 +510,7 @@ func TestClientsTakeTimesOfAnyLength(t *testing.T) {
 
 // JavaScript makes a text of everything, such as "[object Object]", and ignores options that do not exist.
 func TestTheJavaScriptClientRefusesWhatItDoesNotKnow(t *testing.T) {
-	needLanguage(t, "node")
+	harness.Need(t, "node")
 	client := filepath.Join(t.TempDir(), "dht.mjs")
 	text, err := os.ReadFile(filepath.Join(moduleRoot, "httpapi/files/dht.js"))
 	must(t, err)

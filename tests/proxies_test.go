@@ -96,6 +96,7 @@ var proxies = []proxy{
 // the node.
 func (p *proxy) start(t *testing.T, settings, node string) string {
 	t.Helper()
+	harness.Need(t, strings.Fields(p.command)[0])
 	_, nodePort, err := net.SplitHostPort(node)
 	must(t, err)
 	dir, port := harness.Dir(t, "proxy"), strconv.Itoa(harness.FreePort(t))
@@ -108,9 +109,7 @@ func (p *proxy) start(t *testing.T, settings, node string) string {
 	must(t, err)
 	defer log.Close()
 	program, err := harness.StartProcess(strings.Fields(fill.Replace(p.command)), nil, log)
-	if err != nil {
-		t.Fatalf("%v: this test needs %s: install Debian's package, as .ci/run does", err, p.name)
-	}
+	must(t, err)
 	t.Cleanup(program.Kill)
 	return address
 }

@@ -58,15 +58,15 @@ func TestLocalhostLeadsToTheNodeByBothAddresses(t *testing.T) {
 	t.Parallel()
 	n := harness.Start(t, "peer1")
 	for _, host := range []string{"127.0.0.1", "::1"} {
-		own, err := net.Listen("tcp", net.JoinHostPort(host, "0"))
-		if err != nil {
-			continue // this machine does not have the address
-		}
-		own.Close()
-		c := harness.NewClient(net.JoinHostPort(host, strconv.Itoa(n.Port)))
-		defer c.Close()
-		if err := c.Put("k", host); err != nil {
-			t.Error(err)
-		}
+		t.Run(host, func(t *testing.T) {
+			own, err := net.Listen("tcp", net.JoinHostPort(host, "0"))
+			if err != nil {
+				t.Skipf("this machine does not have the address: %v", err)
+			}
+			own.Close()
+			c := harness.NewClient(net.JoinHostPort(host, strconv.Itoa(n.Port)))
+			defer c.Close()
+			must(t, c.Put("k", host))
+		})
 	}
 }

@@ -31,10 +31,8 @@ for i in $(seq 20); do curl -s -T value -w '%{http_code}\n' 127.0.0.1:9876/db/$i
 // Beacons pass a path with a wrong MTU, and data do not.
 func TestOneNodeBehindAWrongMTUStopsNoWrites(t *testing.T) {
 	t.Parallel()
-	if err := exec.Command("unshare", "--net", "nft", "list", "ruleset").Run(); err != nil {
-		t.Logf("not on this machine, where no network can be made, or nft is missing: %v", err)
-		return
-	}
+	harness.Need(t, "ip", "nft", "curl")
+	harness.NeedPermission(t, "filter packets in a network of its own", "unshare", "--net", "nft", "list", "ruleset")
 	dir := harness.Dir(t, "wrong-mtu")
 	script := exec.Command("timeout", "120", "unshare", "--net", "bash", "-c", wrongMTU, "bash", dir, harness.Program())
 	script.Stderr = os.Stderr

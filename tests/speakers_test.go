@@ -73,7 +73,7 @@ func inEachLanguage(t *testing.T, languages string, env []string, test func(t *t
 	for language := range strings.FieldsSeq(languages) {
 		t.Run(language, func(t *testing.T) {
 			t.Parallel()
-			needLanguage(t, language)
+			harness.Need(t, language)
 			if language == "go" {
 				must(t, compiled())
 			}
@@ -172,14 +172,6 @@ func (s *speaker) do(t *testing.T, where at, name string, with args) (result, en
 		_, end = c.next(t)
 	}
 	return result, end
-}
-
-// needLanguage skips the test if the program that runs the language is not installed. CI must have it.
-func needLanguage(t *testing.T, program string) {
-	t.Helper()
-	if _, err := exec.LookPath(program); err != nil && os.Getenv("CI") == "" {
-		t.Skipf("%v: install it to test this client", err)
-	}
 }
 
 // expect fails the test unless a call has this result, or this kind of error.

@@ -218,5 +218,5 @@ func TestOnlyThisMachineMayDoWithoutTLS(t *testing.T) {
 		expectStatus(t, "with --plain", n.Client, "/db/k", 200)
 		return
 	}
-	t.Log("this machine has no address on a network")
+	t.Skip("this machine has no address on a network")
 }

@@ -7,7 +7,6 @@ import (
 	"net"
 	"net/netip"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -213,10 +212,8 @@ func (k *kubernetes) nodes() (all []*harness.Node) {
 // The test starts the pods in both ways that a StatefulSet has. Then all of them fail, and are updated one
 // after the other.
 func TestLongPodsFindEachOtherByTheNameOfTheirService(t *testing.T) {
-	if err := exec.Command("unshare", "--mount", "true").Run(); err != nil {
-		t.Logf("not on this machine, where files cannot be mounted: %v", err)
-		return
-	}
+	harness.Need(t, "mount")
+	harness.NeedPermission(t, "make mounts of its own", "unshare", "--mount", "true")
 	for i, policy := range []string{"Parallel", "OrderedReady"} {
 		t.Run(policy, func(t *testing.T) {
 			t.Parallel()
