@@ -35,7 +35,7 @@ var shellSetups = map[string]struct{ command, setup string }{
 
 func startSession(t *testing.T, name string, n *harness.Node) *session {
 	t.Helper()
-	needLanguage(t, name)
+	harness.Need(t, name)
 	bin := harness.Dir(t, "bin")
 	must(t, os.Symlink(harness.Program(), filepath.Join(bin, "dht")))
 	must(t, os.WriteFile(filepath.Join(bin, "show"), []byte("#!/bin/sh\nprintf '<%s>' \"$@\" >words.new; mv words.new words\n"), 0o700))
