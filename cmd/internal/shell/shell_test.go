@@ -4,6 +4,8 @@ import (
 	"os/exec"
 	"slices"
 	"testing"
+
+	"pipelinedht/tests/harness"
 )
 
 var awkward = []string{"", "café", "it's", "$(echo x)", "a;b", "`id`", `"`, "#1", "~", "*", "[::1]:9876", `\`, `\';echo x;'`, "a  b", "!!", "=ls"}
@@ -11,9 +13,7 @@ var awkward = []string{"", "café", "it's", "$(echo x)", "a;b", "`id`", `"`, "#1
 func TestShellsReadAQuotedWordLiterally(t *testing.T) {
 	for _, name := range []string{"sh", "bash", "zsh", "fish"} {
 		t.Run(name, func(t *testing.T) {
-			if _, err := exec.LookPath(name); err != nil {
-				t.Skip(err)
-			}
+			harness.Need(t, name)
 			line, want := `printf '<%s>'`, ""
 			for _, text := range awkward {
 				line, want = line+" "+Quote(text), want+"<"+text+">"
