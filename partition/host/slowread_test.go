@@ -1,0 +1,138 @@
+package host
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"pipelinedht/partition"
+)
+
+// slowReads is a file system on which a test can hold up one read of the store.
+type slowReads struct {
+	*disk
+	hold    atomic.Bool // the next read waits for release
+	release chan struct{}
+}
+
+func (d *slowReads) Open(name string, options ...vfs.OpenOption) (vfs.File, error) {
+	f, err := d.disk.Open(name, options...)
+	if err != nil || !strings.HasSuffix(name, ".sst") {
+		return f, err
+	}
+	return slowReadFile{f, d}, nil
+}
+
+type slowReadFile struct {
+	vfs.File
+	disk *slowReads
+}
+
+func (f slowReadFile) ReadAt(p []byte, offset int64) (int, error) {
+	if f.disk.hold.CompareAndSwap(true, false) {
+		<-f.disk.release
+	}
+	return f.File.ReadAt(p, offset)
+}
+
+// coldKey has the value "v" in a host of openCold.
+const coldKey = "key20"
+
+// openCold opens a host that has coldKey on disk, and not in its cache; close it.
+func openCold(t *testing.T) (h *Host, d *slowReads, closeAll func()) {
+	t.Helper()
+	d = &slowReads{disk: newDisk(0), release: make(chan struct{})}
+	h, closeAll = openOn(t, d, nil)
+	random := rand.NewChaCha8([32]byte{})
+	for i := range 40 {
+		op := partition.Op{Kind: partition.OpPut, Key: fmt.Appendf(nil, "key%02d", i), Value: []byte("v")}
+		if string(op.Key) != coldKey { // The others keep it from the blocks that a start reads.
+			op.Value = make([]byte, 8<<10)
+			_, _ = random.Read(op.Value) // It never fails.
+		}
+		if _, _, err := h.Write(t.Context(), op); err != nil {
+			t.Fatal(err)
+		}
+	}
+	closeAll()
+	h, closeAll = openOn(t, d, nil)
+	synctest.Wait()
+	return h, d, closeAll
+}
+
+// overtake calls first, and calls second while first waits for the disk. It returns when first has.
+func (d *slowReads) overtake(t *testing.T, first, second func()) {
+	t.Helper()
+	d.hold.Store(true)
+	done := make(chan struct{})
+	go func() {
+		defer close(done)
+		first()
+	}()
+	synctest.Wait()
+	if d.hold.Swap(false) {
+		t.Error("the key was not read from the disk")
+	}
+	second()
+	close(d.release)
+	<-done
+}
+
+// The store returns the record as it was when the read began. The core must learn that the record may be old.
+func TestARenewalKeepsAWriteThatOvertookItsRead(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		h, d, closeAll := openCold(t)
+		defer closeAll()
+		d.overtake(t, func() {
+			op := partition.Op{Kind: partition.OpRenew, Key: []byte(coldKey), TTL: time.Hour}
+			if _, _, err := h.Write(t.Context(), op); err != nil {
+				t.Error(err)
+			}
+		}, func() {
+			if _, _, err := h.Write(t.Context(), partition.Op{Kind: partition.OpPut, Key: []byte(coldKey), Value: []byte("new")}); err != nil {
+				t.Error(err)
+			}
+		})
+		res, err := h.Get(t.Context(), []byte(coldKey), 100)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer res.Close()
+		if got := string(res.Record.Value); got != "new" {
+			t.Errorf("got %q: the renewal has undone an acknowledged write", got)
+		}
+	})
+}
+
+// The primary cannot tell whether a read has seen a write that began meanwhile. Such a write may still vanish. So
+// it must look for open writes after the read, and not before.
+func TestAReadWaitsForAWriteThatBeganMeanwhile(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		h, d, closeAll := openCold(t)
+		defer closeAll()
+		written := make(chan error, 1)
+		d.overtake(t, func() {
+			res, err := h.Get(t.Context(), []byte(coldKey), 100)
+			if got := string(res.Record.Value); err != nil || got != "new" {
+				t.Errorf("got %q, %v, want the result of the open write", got, err)
+			}
+			res.Close()
+		}, func() {
+			d.delay.Store(int64(10 * time.Millisecond))
+			go func() {
+				_, _, err := h.Write(t.Context(), partition.Op{Kind: partition.OpPut, Key: []byte(coldKey), Value: []byte("new")})
+				written <- err
+			}()
+			synctest.Wait()
+		})
+		if err := <-written; err != nil {
+			t.Error(err)
+		}
+	})
+}

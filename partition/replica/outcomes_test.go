@@ -1,0 +1,108 @@
+package replica
+
+import (
+	"errors"
+	"slices"
+	"testing"
+	"time"
+
+	"pipelinedht/partition"
+)
+
+// nextMap returns the map after n's, in which the partition has a new epoch and is changed by edit.
+func nextMap(n *Node, edit func(row *partition.Row)) *partition.Map {
+	m := *n.m
+	m.Version++
+	m.Table = slices.Clone(m.Table)
+	m.Table[0].Epoch = partition.Epoch(m.Version)
+	edit(&m.Table[0])
+	return &m
+}
+
+// storeUncommitted has the primary accept and store a put with ticket 1, which no follower acknowledges.
+func storeUncommitted(t *testing.T, n *Node) {
+	t.Helper()
+	if accepted, _, err := n.Propose(1, putOp(1), Seen{}, start, 1000); !accepted {
+		t.Fatal(err)
+	}
+	n.Stored(n.Writes(start), start)
+	n.Messages()
+	if answers := n.Ready().Answers; len(answers) > 0 {
+		t.Fatalf("answered without the follower: %+v", answers)
+	}
+}
+
+// answerFor returns the answer that is ready for a ticket.
+func answerFor(t *testing.T, n *Node, ticket Ticket) Answer {
+	t.Helper()
+	answers := n.Ready().Answers
+	i := slices.IndexFunc(answers, func(a Answer) bool { return a.Ticket == ticket })
+	if i < 0 {
+		t.Fatalf("no answer for ticket %d in %+v", ticket, answers)
+	}
+	return answers[i]
+}
+
+func putIfAbsent(counter uint64) *partition.Op {
+	op := putOp(counter)
+	op.Condition.IfAbsent = true
+	return op
+}
+
+// A condition that fails writes nothing, so it is a read. Without a lease, a new primary may have deleted the key.
+func TestAFailedConditionNeedsALease(t *testing.T) {
+	n := served(inSync(1, 2))
+	seen, end := Seen{Read: true, Found: true, Record: partition.Record{Stamp: 5}}, start+n.cfg.Lease
+	if _, out, err := n.Propose(1, putIfAbsent(1), seen, end-1, 1000); err != nil || !out.Failed {
+		t.Errorf("while the lease runs: got %+v, %v, want that the condition fails", out, err)
+	}
+	if _, out, err := n.Propose(2, putIfAbsent(2), seen, end, 1000); err != errNoLease {
+		t.Errorf("after the lease: got %+v, %v, want %v", out, err, errNoLease)
+	}
+}
+
+// The acknowledgement that commits an entry may have been sent before the follower took over, so it is no lease.
+func TestWhatHasWaitedForAnEntryNeedsALease(t *testing.T) {
+	for name, wait := range map[string]func(n *Node) bool{
+		"a failed condition": func(n *Node) bool {
+			accepted, _, _ := n.Propose(2, putIfAbsent(2), Seen{}, start, 1000)
+			return accepted
+		},
+		"a read": func(n *Node) bool { return n.AwaitRead(2, 0, 10, []byte("k"), start) == nil },
+	} {
+		lease := Normal(1, 1).Lease
+		for after, want := range map[time.Duration]error{lease - 1: nil, lease: ErrRetry} {
+			n := served(inSync(1, 2))
+			storeUncommitted(t, n)
+			if !wait(n) {
+				t.Fatalf("%s does not wait for the entry", name)
+			}
+			n.Receive(2, 1, &AckBatch{Acks: []Ack{{Term: 10, Seq: 1}}}, start+after)
+			if a := answerFor(t, n, 2); a.Err != want || want == nil && !a.Outcome.Failed && !a.Record.Found {
+				t.Errorf("%s, committed after %v: got %+v, want error %v", name, after, a, want)
+			}
+		}
+	}
+}
+
+// The entry is on one disk, so it is not safe. But it is committed, so it has not failed either.
+func TestAWriteThatCommitsBelowTheMinimumIsUnknown(t *testing.T) {
+	m := inSync(1, 2)
+	m.Table[0].MinInSync = 2
+	n := served(m)
+	storeUncommitted(t, n)
+	n.SetMap(nextMap(n, func(row *partition.Row) { row.InSync = row.InSync[:1] }), start)
+	if a := answerFor(t, n, 1); !errors.Is(a.Err, partition.ErrUnknown) {
+		t.Errorf("got %+v, want %v", a, partition.ErrUnknown)
+	}
+}
+
+// The next primary commits the entry if it has got it.
+func TestAWriteThatWaitsAtTheEndOfATermIsUnknown(t *testing.T) {
+	n := served(inSync(1, 2))
+	storeUncommitted(t, n)
+	n.SetMap(nextMap(n, func(row *partition.Row) { row.Primary, row.Term = 2, 11 }), start)
+	if a := answerFor(t, n, 1); !errors.Is(a.Err, partition.ErrUnknown) {
+		t.Errorf("got %+v, want %v", a, partition.ErrUnknown)
+	}
+}
