@@ -97,9 +97,7 @@ var plainRequests = []string{
 	"POST /db/n?add=1 HTTP/1.1\r\nHost: x\r\n\r\n",
 	"POST /db/%6e?add=-2&min=0&ttl=60 HTTP/1.1\r\nHost: x\r\nContent-Length: 0\r\nDHT-Cluster: *\r\n\r\n",
 	"POST /db/k?add=1 HTTP/1.1\r\nHost: x\r\n\r\n",
-	"POST /db/n?add=1&ttl=60.000000 HTTP/1.1\r\nHost: x\r\n\r\n", // as the Python client writes a time
-	"POST /db/n?add=1&_=17 HTTP/1.1\r\nHost: x\r\n\r\n",
-	"PUT /db/k HTTP/1.1\r\nHost: x\r\nContent-Encoding: identity\r\nContent-Length: 1\r\n\r\nv",
+	"POST /db/n?add=1&ttl=60.000000 HTTP/1.1\r\nHost: x\r\n\r\n",                              // as the Python client writes a time
 	"PUT /db/k HTTP/1.1\r\nHost: x\r\nContent-Length: 101\r\n\r\n" + strings.Repeat("v", 101), // too large, so the connection ends
 }
 
@@ -117,6 +115,8 @@ var strangeRequests = []string{
 	"UNLOCK /db/k HTTP/1.1\r\nHost: x\r\n\r\n",
 	"GET /db/k?_=1700000000000 HTTP/1.1\r\nHost: x\r\n\r\n",
 	"POST /db/k?ID=1f HTTP/1.1\r\nHost: x\r\nContent-Length: 1\r\n\r\nv",
+	"POST /db/n?add=1&_=17 HTTP/1.1\r\nHost: x\r\n\r\n",
+	"PUT /db/k HTTP/1.1\r\nHost: x\r\nContent-Encoding: identity\r\nContent-Length: 1\r\n\r\nv",
 	"GET http://x/db/k HTTP/1.1\r\nHost: x\r\n\r\n",
 	"GET /db%2Fk HTTP/1.1\r\nHost: x\r\n\r\n",
 	"GET /db/k?ttl=5 HTTP/1.1\r\nHost: x\r\n\r\n",
