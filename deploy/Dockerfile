@@ -11,7 +11,7 @@ VOLUME /data
 ENV DHT_DATA_DIR=/data
 EXPOSE 9876
 # The health check asks localhost at the port in DHT_PORT, or else at 9876. So set another port with DHT_PORT,
-# not with --port. A node may need more than 10 s to hand over before it stops. By default Docker kills it
+# not with --port. A node may need more than 10 s for a graceful shutdown. By default Docker kills it
 # then. To prevent this, use "docker run --stop-timeout 45".
 HEALTHCHECK --interval=10s --timeout=5s --start-period=60s CMD ["/usr/bin/dht", "ready"]
 ENTRYPOINT ["/usr/bin/dht"]

@@ -7,7 +7,7 @@
 #
 # "dht status" says more about each, and docs/operations/troubleshooting.md what to do.
 #
-# A node that is cut off from the others takes them for dead. So rules about the whole cluster use only the
+# A node that is partitioned from the others reports them as down. So rules about the whole cluster use only the
 # metrics of nodes that are ready.
 groups:
   - name: dht
@@ -24,7 +24,7 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "Some keys cannot be served: {{ $value }} partitions wait for nodes that are down. Start these nodes."
+          summary: "Some keys are unavailable: {{ $value }} partitions wait for nodes that are down. Start these nodes."
       - alert: DHTRequestsFail
         # In a quiet hour one failed request is a large share of all requests. So more than five must fail.
         expr: |
@@ -40,7 +40,7 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }} takes no new values: give it more space, or delete keys."
+          summary: "{{ $labels.instance }} is out of space and refuses new values. Add space, or delete keys."
       - alert: DHTRequestsSlow
         expr: |
           1 - sum by (job, method) (rate(dht_http_request_seconds_bucket{route="/db/{key}", le="0.5"}[10m]))
@@ -49,37 +49,37 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $value | humanizePercentage }} of all {{ $labels.method }} requests take longer than half a second. One slow node is enough: look at the disks, processors and network of all."
+          summary: "{{ $value | humanizePercentage }} of all {{ $labels.method }} requests take longer than half a second. One slow node can cause this: check disk, CPU and network on all nodes."
       - alert: DHTNodeSlow
         expr: dht_slow == 1
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} takes writes badly because of its {{ $labels.why }}. The others write without it as far as they can. 'dht status' says what to do."
+          summary: "{{ $labels.instance }} replicates slowly because of its {{ $labels.why }}. The other nodes write without it where they can. 'dht status' says what to do."
       - alert: DHTNodeDown
         expr: up{job="dht"} == 0
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} does not answer. Start it again, or remove it: dht forget NAME."
+          summary: "{{ $labels.instance }} is down. Restart it, or remove it: dht forget NAME."
       - alert: DHTCopiesMissing
-        # While copies are made, for example at a new node, the number falls. Then there is no alert.
+        # While replicas are being created, for example on a new node, the number falls. Then there is no alert.
         expr: |
           max by (job) (dht_partitions_lacking_copies and delta(dht_partitions_lacking_copies[15m]) >= 0 and dht_ready == 1) > 0
         for: 30m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $value }} partitions have had too few copies for half an hour: one more lost node may lose data."
+          summary: "{{ $value }} partitions have been under-replicated for half an hour. Another node failure may lose data."
       - alert: DHTNodeNotReady
-        # A node that has just joined, or was away for long, is not ready before it has all its copies.
+        # A node that has just joined, or was away for long, is not ready until all its replicas are in sync.
         expr: dht_ready == 0 unless delta(dht_copies_to_get[15m]) < 0
         for: 15m
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} runs, but is not ready. Its /readyz says why."
       - alert: DHTDiskFillsUp
-        # Six hours show the trend, and the last hour shows that it continues. A node that gets copies is left
-        # out, because the space for these copies says nothing about the next day.
+        # Six hours show the trend, and the last hour shows that it continues. A node that receives replicas is
+        # left out, because their space says nothing about the next day.
         expr: |
           predict_linear(dht_disk_free_bytes[6h], 24 * 3600) < dht_disk_reserve_bytes
             and predict_linear(dht_disk_free_bytes[1h], 24 * 3600) < dht_disk_reserve_bytes
@@ -87,20 +87,20 @@ groups:
         for: 1h
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} will be full within a day, if it goes on like this."
+          summary: "{{ $labels.instance }} will run out of disk space within a day at the current rate."
       - alert: DHTDiskDamages
         expr: increase(dht_copies_found_damaged_total[1d]) > 0
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} has found damaged data, and fetched it again from other nodes. Look at its disk."
+          summary: "{{ $labels.instance }} found corrupt data and repaired it from other replicas. Check its disk."
       - alert: DHTCertificateEnds
         expr: dht_certificate_days_left < 14
         labels: {severity: warning}
         annotations:
-          summary: "The certificate of {{ $labels.instance }} for {{ $labels.for }} ends in {{ $value | humanize }} days."
+          summary: "The certificate of {{ $labels.instance }} for {{ $labels.for }} expires in {{ $value | humanize }} days."
       - alert: DHTFileUnusable
         expr: dht_file_unusable == 1
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} cannot use its file of {{ $labels.file }}, or a line of it. 'dht status' names it, and its log says why."
+          summary: "{{ $labels.instance }} cannot use its {{ $labels.file }} file, or a line of it. 'dht status' names it, and its log says why."

@@ -2,14 +2,14 @@
 #
 #   docker compose -f deploy/compose.yml up
 #
-# They find each other by their names, also when a restart gives them new addresses. Only this machine reaches them, so they
-# need no secret and no tokens.
+# The nodes discover each other by DNS, also when a restart gives them new addresses. Only this machine can reach them,
+# so they need no cluster secret and no tokens.
 name: pipelinedht
 
 x-node: &node
   image: pipelinedht
   restart: unless-stopped
-  stop_grace_period: 45s # a node first hands over to the others, for up to 30 s
+  stop_grace_period: 45s # a node first hands its primaries over, for up to 30 s
   environment: &environment
     DHT_HOST: 0.0.0.0
     DHT_JOIN: peer1:9876,peer2:9876,peer3:9876

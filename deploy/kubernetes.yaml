@@ -1,4 +1,4 @@
-# Three nodes for Kubernetes. First make what they need to know each other and their clients:
+# Three nodes for Kubernetes. First create the cluster secret and the tokens file:
 #
 #   openssl rand -hex 16 > secret
 #   dht token admin > tokens
@@ -19,14 +19,14 @@ spec:
   selector: {app: dht}
   ports: [{name: http, port: 9876}]
 ---
-# The nodes find each other by this name.
+# The nodes discover each other through this headless service.
 apiVersion: v1
 kind: Service
 metadata:
   name: dht-nodes
 spec:
   clusterIP: None
-  # A node is ready only when it has found the others. So they must find it before.
+  # A node is ready only when it has a quorum, so discovery must include pods that are not ready.
   publishNotReadyAddresses: true
   selector: {app: dht}
   ports: [{name: http, port: 9876}]
@@ -59,7 +59,7 @@ spec:
     metadata:
       labels: {app: dht}
     spec:
-      terminationGracePeriodSeconds: 50 # the pause below, and up to 30 s in which a node hands over to the others
+      terminationGracePeriodSeconds: 50 # the pause below, and up to 30 s in which a node hands its primaries over
       securityContext:
         runAsNonRoot: true
         runAsUser: 65532
@@ -110,7 +110,7 @@ spec:
             preStop: {exec: {command: [/usr/bin/dht, pause, 5s]}} # until no new requests are sent here
           resources:
             requests: {cpu: 500m, memory: 512Mi}
-            limits: {memory: 1Gi} # the node heeds it
+            limits: {memory: 1Gi} # the node detects this limit
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true

@@ -4,10 +4,9 @@ version: ${VERSION}
 arch: ${ARCH}
 maintainer: ${MAINTAINER}
 description: |
-  distributed hash table behind plain HTTP
-  Many processes form one table. You can ask any of them for any key, with
-  curl. Every key is linearizable, and a write is answered once all in-sync
-  copies have it.
+  sharded, replicated key-value store with an HTTP API
+  Any node serves any key. Reads and writes are linearizable per key, and a
+  write is acknowledged once all in-sync replicas have it.
 section: database
 license: MIT
 contents:

@@ -219,7 +219,7 @@ func (a *Access) allow(r *http.Request, need right, about string) error {
 	if t.has(need, about) {
 		return nil
 	}
-	return faultf(http.StatusForbidden, "%s may not do this: it needs %s%s", t.name, need.of(about), t.instead(need, about))
+	return faultf(http.StatusForbidden, "%s lacks the permission: it needs %s%s", t.name, need.of(about), t.instead(need, about))
 }
 
 // granted returns the rights that are valid now.
@@ -247,10 +247,10 @@ var (
 	errNoToken = errors.New("send a token with \"curl -u :TOKEN\" or \"Authorization: Bearer TOKEN\", " +
 		"or set DHT_TOKEN for dht")
 	errUnknownToken = errors.New("this node does not know the token that was sent")
-	errNoTokens     = errors.New("no client has any rights at this node now, because something is wrong with its file of tokens: the log of the node says what")
+	errNoTokens     = errors.New("this node refuses all clients, because its tokens file is empty or invalid: see the node's log")
 	errTwoTokens    = errors.New("send one token, in one header")
-	errNoCert       = errors.New("show a certificate with \"curl --cert FILE --key FILE\", or set DHT_CERT and DHT_KEY for dht")
-	errPlain        = faultf(http.StatusForbidden, "this node wants TLS: use https://, or start it with --plain")
+	errNoCert       = errors.New("send a client certificate with \"curl --cert FILE --key FILE\", or set DHT_CERT and DHT_KEY for dht")
+	errPlain        = faultf(http.StatusForbidden, "this node requires TLS: use https://, or start it with --plain")
 )
 
 // isEncrypted reports whether a request is safe from readers on the network, because it came by TLS or from
@@ -305,7 +305,7 @@ func (a *Access) findCertificate(g *grants, r *http.Request) (*token, error) {
 	case g.names[name] != nil:
 		return g.names[name], nil
 	case name != "":
-		return nil, fmt.Errorf("the certificate is good, but no line of the node's file of tokens is for its common name %q", shorten(name))
+		return nil, fmt.Errorf("the certificate is valid, but the node's tokens file has no line for its common name %q", shorten(name))
 	}
 	return nil, errNoToken
 }

@@ -239,12 +239,12 @@ func TestARefusalSaysWhichRightIsMissing(t *testing.T) {
 	f.ask(t, "GET", "/db/k", "").expectLine(t, 401, "send a token", "curl -u :TOKEN", "DHT_TOKEN", ": this needs read:k")
 	f.ask(t, "GET", "/db/k", "", "Authorization: Bearer x").expectLine(t, 401, "this node does not know the token that was sent: this needs read:k")
 	f.ask(t, "GET", "/db/users/7", "", file.of("web"), file.of("ops")).expectLine(t, 401, "send one token")
-	f.ask(t, "GET", "/db/k", "", file.of("ops")).expectLine(t, 403, "ops may not do this: it needs read:k")
-	f.ask(t, "PUT", "/db/users/7", "v", file.of("web")).expectLine(t, 403, "web may not do this: it needs write:users/7")
+	f.ask(t, "GET", "/db/k", "", file.of("ops")).expectLine(t, 403, "ops lacks the permission: it needs read:k")
+	f.ask(t, "PUT", "/db/users/7", "v", file.of("web")).expectLine(t, 403, "web lacks the permission: it needs write:users/7")
 	f.ask(t, "GET", "/db?prefix=u", "", file.of("web")).expectLine(t, 403, "it needs read:u, and has only read:users/ read:caf%C3%A9%20")
 	f.ask(t, "GET", "/db?prefix=caf%C3%A9%20", "", file.of("web")).expect(t, 200, "")
-	f.ask(t, "GET", "/dht/leave", "", file.of("web")).expectLine(t, 403, "web may not do this: it needs membership")
-	f.ask(t, "GET", "/metrics", "", file.of("ops")).expectLine(t, 403, "ops may not do this: it needs metrics")
+	f.ask(t, "GET", "/dht/leave", "", file.of("web")).expectLine(t, 403, "web lacks the permission: it needs membership")
+	f.ask(t, "GET", "/metrics", "", file.of("ops")).expectLine(t, 403, "ops lacks the permission: it needs metrics")
 }
 
 // A client without a token learns nothing of the cluster, not even names.
@@ -338,7 +338,7 @@ func TestAChangedFileOfTokensCountsWithinASecond(t *testing.T) {
 			fault      string
 		}{
 			{"it is gone", good, 200, ""},
-			{"it is gone, and another line is mistyped", good + "ops " + hash + " read\n", 200, "line 4: there is no right"},
+			{"it is gone, and another line is mistyped", good + "ops " + hash + " read\n", 200, "line 4: unknown permission"},
 			{"it is gone, and so is half a line", good + "ops " + hash[:10], 200, "line 4: write the name"},
 			{"two lines contradict each other", good + strings.Replace(good, "read:a", "read:b", 1), 403, "line 6: another line"},
 			{"two lines say the same", good + good, 200, "line 6: another line"},
@@ -473,15 +473,15 @@ func TestFilesOfTokensThatAreWrong(t *testing.T) {
 	for text, want := range map[string]string{
 		"":                           "has no tokens",
 		"# only this":                "has no tokens",
-		"web":                        "line 1: write the name, the token's hash and its rights",
+		"web":                        "line 1: write the name, the token's hash and its permissions",
 		"\nweb " + hash:              "line 2: write the name",
-		"web abc read:":              "line 1: behind the name there is no SHA-256",
-		"web " + hash + "00 read:":   "line 1: behind the name there is no SHA-256",
-		"web " + hash + " read":      `line 1: there is no right "read": write read:PREFIX`,
-		"web " + hash + " metrics:a": `there is no right "metrics:a"`,
+		"web abc read:":              "line 1: the second field is not a SHA-256",
+		"web " + hash + "00 read:":   "line 1: the second field is not a SHA-256",
+		"web " + hash + " read":      `line 1: unknown permission "read": write read:PREFIX`,
+		"web " + hash + " metrics:a": `unknown permission "metrics:a"`,
 		"web " + hash + " read:%zz":  "read:%zz: the prefix is not percent-encoded",
 		"a:b " + hash + " read:":     "has a ':'",
-		"a " + hash + " read:\nb " + hash + " write:": "line 2: another line is about the same clients",
+		"a " + hash + " read:\nb " + hash + " write:": "line 2: another line is for the same clients",
 	} {
 		file.write(text)
 		if _, err := httpapi.OpenAccess(httpapi.AccessConfig{Tokens: file.path}); err == nil || !strings.Contains(err.Error(), want) {
@@ -505,7 +505,7 @@ func TestTheLogSaysWhoWantedToChangeTheMembership(t *testing.T) {
 			words                  string
 		}{
 			{"POST", "/dht/join", "peer1:a:1", file.of("ops"), 200, `request="POST /dht/join" body=peer1:a:1 client=ops from=pipe outcome=done`},
-			{"POST", "/dht/forget", "peer7", file.of("web"), 403, `client=web from=pipe outcome="web may not`},
+			{"POST", "/dht/forget", "peer7", file.of("web"), 403, `client=web from=pipe outcome="web lacks the permission`},
 			{"GET", "/dht/leave", "", "X: y", 401, `request="GET /dht/leave" body="" client="" from=pipe outcome="send a token with`},
 			{"POST", "/dht/forget?lose-data=perhaps", "peer7", file.of("ops"), 400, `request="POST /dht/forget?lose-data=perhaps"`},
 		} {

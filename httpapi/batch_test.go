@@ -52,7 +52,7 @@ func TestEachLineOfABatchIsAnsweredInItsPlace(t *testing.T) {
 	f.table.set("old", "v", 5)
 	f.table.set("other", "v", 6)
 	f.table.set("gone", "v", 7)
-	condition := `the condition does not hold, nothing was changed`
+	condition := `the precondition failed, nothing was changed`
 	var lines, want strings.Builder
 	for _, c := range []struct{ line, answer string }{
 		{`{"key":"new","value":"a","type":"text/plain","ttl":9,"etag":"not read","modified":7,"partition":3,"status":[{"a":1}],"ended":true}`, `{"status":200,"etag":"1001"}`},
@@ -172,7 +172,7 @@ func TestWhatIsNoBatchIsRefused(t *testing.T) {
 	f.ask(t, "POST", "/db?ttl=5", line, asBatch).expectLine(t, 400, `"ttl"`)
 	f.ask(t, "POST", "/db?op=drop", line, asBatch).expectLine(t, 400, `"drop"`)
 	f.ask(t, "PUT", "/db", line, asBatch).expectLine(t, 405, "POST")
-	f.ask(t, "POST", "/db", line, asBatch, evil).expectLine(t, 403, "another site")
+	f.ask(t, "POST", "/db", line, asBatch, evil).expectLine(t, 403, "cross-origin")
 	if _, ok := f.table.get("k"); ok {
 		t.Error("a request that was refused took effect")
 	}

@@ -31,15 +31,15 @@ import (
 const securityPolicy = "Content-Security-Policy"
 
 // passHost says what a proxy in front of the node needs, in nginx and in Apache.
-const passHost = "a proxy in front of it must pass Host on: proxy_set_header Host $http_host, or ProxyPreserveHost On"
+const passHost = "a proxy in front of it must forward Host: proxy_set_header Host $http_host, or ProxyPreserveHost On"
 
 // checkBrowser refuses a browser's request if a page of another site may have caused it. isAllowed means that
 // the page is from an allowed origin.
 func (s *Server) checkBrowser(r *http.Request, isAllowed bool) error {
 	changes := r.Method != http.MethodGet && r.Method != http.MethodHead
 	if changes && !sameOrigin(r) && !(isAllowed && hasOwnRights(r)) {
-		return faultf(http.StatusForbidden, "a page of another site may not change this node "+
-			"(if the page is yours: start the node with --allow-origin, and "+passHost+")")
+		return faultf(http.StatusForbidden, "a cross-origin request may not change this node "+
+			"(to allow your page by CORS, start the node with --allow-origin; "+passHost+")")
 	}
 	if name := hostOf(r.Host); !s.isOwnName(name) && !isHealthPath(r.URL.Path) {
 		return faultf(http.StatusForbidden, "browsers may not use this node as %s: use its address, "+
@@ -165,12 +165,12 @@ func parseOrigin(text string) (string, error) {
 	u, err := url.Parse(strings.ToLower(strings.TrimSuffix(text, "/")))
 	switch {
 	case err == nil && strings.Contains(u.Host, allOrigins):
-		return "", fmt.Errorf("%q has a * in its name, and * stands only alone, for all pages: give each origin by itself, in full", shorten(text))
+		return "", fmt.Errorf("%q has a wildcard in its host name: list each origin in full, or give * alone for all origins", shorten(text))
 	case err == nil && strings.ContainsFunc(u.Host, func(c rune) bool { return c > '~' }):
-		return "", fmt.Errorf("%q has a letter that no address has: write the name as browsers send it, with xn--", shorten(text))
+		return "", fmt.Errorf("%q is not ASCII: write the host name in Punycode (xn--), as browsers send it", shorten(text))
 	case err != nil || u.Scheme+"://"+u.Host != u.String() || CheckAddress(net.JoinHostPort(u.Hostname(), cmp.Or(u.Port(), "80"))) != nil ||
 		strings.HasSuffix(u.Host, ":"):
-		return "", fmt.Errorf("%q is not the beginning of a page's address: give one such as https://app.example.com, or * for all pages", shorten(text))
+		return "", fmt.Errorf("%q is not an origin: give one such as https://app.example.com, or * for all origins", shorten(text))
 	}
 	usual := map[string]string{"http": ":80", "https": ":443"}[u.Scheme]
 	return u.Scheme + "://" + strings.TrimSuffix(u.Host, usual), nil

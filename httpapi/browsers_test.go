@@ -42,7 +42,7 @@ func TestPagesOfOtherSitesChangeNothing(t *testing.T) {
 		// Browsers ask first whether they may send these.
 		for _, method := range []string{"OPTIONS", "PUT", "DELETE"} {
 			a := f.ask(t, method, "/db/k", "", headers...)
-			a.expectLine(t, 403, "another site")
+			a.expectLine(t, 403, "cross-origin")
 			a.expectHeader(t, "Access-Control-Allow-Origin", "")
 		}
 	}

@@ -36,8 +36,8 @@ func forCluster(w http.ResponseWriter, r *http.Request, c Cluster) (*http.Reques
 		present = m.Cluster
 	}
 	if len(given) != 1 || given[0] != anyCluster && wanted.UnmarshalText([]byte(given[0])) != nil {
-		return nil, faultf(http.StatusBadRequest, "%s: give the ID of a cluster once, as this node's /readyz tells it in the same header, "+
-			"or * to be told", clusterHeader)
+		return nil, faultf(http.StatusBadRequest, "%s: send one cluster ID, as /readyz returns it in this header, "+
+			"or * to get the ID in the response", clusterHeader)
 	}
 	if given[0] == anyCluster {
 		wanted = present
@@ -69,7 +69,7 @@ type misdirected struct{ wanted, present partition.ClusterID }
 
 func (m *misdirected) Error() string {
 	return fmt.Sprintf("%v: the request is for the cluster %s, and this node is in the cluster %s. It may have left the first one. "+
-		"Send the request to another node of that cluster, or begin again in this one", partition.ErrUnavailable, m.wanted, m.present)
+		"Send the request to another node of that cluster, or start over in this one", partition.ErrUnavailable, m.wanted, m.present)
 }
 
 func (*misdirected) Unwrap() error { return partition.ErrUnavailable }

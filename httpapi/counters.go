@@ -26,7 +26,7 @@ const (
 // add carries out POST with ?add=N. A Content-Type is ignored, because some clients send one with each POST.
 func (k *keys) add(w http.ResponseWriter, r *http.Request, key string, query url.Values) error {
 	if r.Method == http.MethodPut {
-		return faultf(http.StatusBadRequest, "%s is for POST, because proxies may repeat a PUT", addQuery)
+		return faultf(http.StatusBadRequest, "%s needs POST, because proxies may retry a PUT", addQuery)
 	}
 	if r.ContentLength != 0 {
 		return faultf(http.StatusBadRequest, "an add takes no body: leave the body out, or the parameter %s", addQuery)
@@ -75,7 +75,7 @@ func numberIn(query url.Values, name string) (*int64, error) {
 	text := query.Get(name)
 	n, err := strconv.ParseInt(strings.TrimSpace(text), 10, 64) // a '+' in a query is a blank
 	if err != nil {
-		return nil, faultf(http.StatusBadRequest, "%s=%s: give a whole number of 64 bits, such as %[1]s=1 or %[1]s=-1", name, shorten(text))
+		return nil, faultf(http.StatusBadRequest, "%s=%s: give a 64-bit integer, such as %[1]s=1 or %[1]s=-1", name, shorten(text))
 	}
 	return &n, nil
 }
@@ -99,4 +99,4 @@ func addFault(out *partition.Outcome) error {
 	return &fault{status: http.StatusPreconditionFailed, number: &out.Sum, err: errAdd}
 }
 
-var errAdd = errors.New("the sum would be out of bounds, or a condition does not hold: nothing was changed")
+var errAdd = errors.New("the sum would be out of bounds, or a precondition failed: nothing was changed")

@@ -43,7 +43,7 @@ func TestAddsInABatch(t *testing.T) {
 	for _, c := range []struct{ line, answer string }{
 		{`{"op":"add","key":"hits","by":5,"ttl":60}`, `{"status":200,"value":"5","etag":"1001"}`},
 		{`{"op":"add","key":"hits","by":-3,"min":0,"max":9}`, `{"status":200,"value":"2","etag":"1002"}`},
-		{`{"op":"add","key":"hits","by":-3,"min":0}`, `{"status":412,"line":3,"detail":"the sum would be out of bounds, or a condition does not hold: ` +
+		{`{"op":"add","key":"hits","by":-3,"min":0}`, `{"status":412,"line":3,"detail":"the sum would be out of bounds, or a precondition failed: ` +
 			`nothing was changed","key":"hits","value":"2","etag":"1002"}`},
 		{`{"op":"add","key":"text","by":1}`, `{"status":409,"line":4,"detail":"the key's value is not a whole number of 64 bits: nothing was changed; ` +
 			`a PUT writes a number","key":"text","etag":"5"}`},
@@ -60,14 +60,14 @@ func TestAddsInABatch(t *testing.T) {
 func TestAddsThatAreNone(t *testing.T) {
 	f := start(t, httpapi.Limits{})
 	for query, words := range map[string]string{
-		"add=": "add=1", "add=x": "whole number", "add=1.5": "whole number", "add=9223372036854775808": "64 bits", "add=1&add=1": "2 times",
+		"add=": "add=1", "add=x": "integer", "add=1.5": "integer", "add=9223372036854775808": "64-bit", "add=1&add=1": "2 times",
 		"add=1&min=x": "min=x", "add=1&min=3&max=2": "no number is between", "max=2": "for an add", "add=1&ttl=0": "seconds",
 		"add=1&maximum=2": "unknown parameter",
 	} {
 		f.ask(t, "POST", "/db/n?"+query, "").expectLine(t, 400, words)
 	}
 	f.ask(t, "POST", "/db/n?add=1", "1").expectLine(t, 400, "takes no body")
-	f.ask(t, "PUT", "/db/n?add=1", "").expectLine(t, 400, "POST", "repeat a PUT")
+	f.ask(t, "PUT", "/db/n?add=1", "").expectLine(t, 400, "POST", "retry a PUT")
 	f.ask(t, "POST", "/db?add=1", "", "Content-Type: application/x-ndjson").expectLine(t, 400, "unknown parameter")
 	for _, method := range []string{"GET", "DELETE", "PATCH"} {
 		f.ask(t, method, "/db/n?add=1", "").expectLine(t, 400, "unknown parameter")

@@ -66,8 +66,8 @@ var statuses = []struct {
 	{ErrJoin, http.StatusBadRequest, ""},
 	{ErrConflict, http.StatusConflict, ""},
 	{ErrNoPeer, http.StatusNotFound, ""},
-	{context.DeadlineExceeded, http.StatusServiceUnavailable, ": the time was up; try again"},
-	{context.Canceled, http.StatusServiceUnavailable, ": the client has gone"},
+	{context.DeadlineExceeded, http.StatusServiceUnavailable, ": timed out; try again"},
+	{context.Canceled, http.StatusServiceUnavailable, ": the client disconnected"},
 }
 
 // explain returns the status for err, and the text for the user.

@@ -30,8 +30,8 @@ const watchQuery = "watch"
 const feedBytes, feedPartBytes = 128 << 10, 128
 
 var (
-	errDraining   = fmt.Errorf("%w: the node stops", partition.ErrUnavailable)
-	errSlowReader = faultf(http.StatusRequestTimeout, "the client has not read for too long: ask again from the last id")
+	errDraining   = fmt.Errorf("%w: the node is shutting down", partition.ErrUnavailable)
+	errSlowReader = faultf(http.StatusRequestTimeout, "the client reads too slowly: resume the watch from the last id")
 	errMoved      = fmt.Errorf("%w: the node has joined or left a cluster", partition.ErrUnavailable)
 )
 
@@ -68,7 +68,7 @@ func newFeeds(cfg *Config, lists *lists, drained context.Context, count promethe
 // serve answers GET /db?watch.
 func (s *feeds) serve(w http.ResponseWriter, r *http.Request, q *listQuery) error {
 	if len(q.After) > 0 || len(q.Delimiter) > 0 || q.Limit > 0 {
-		return faultf(http.StatusBadRequest, "a feed takes prefix, partition, values and since: leave after, delimiter and limit out")
+		return faultf(http.StatusBadRequest, "a watch takes prefix, partition, values and since: leave after, delimiter and limit out")
 	}
 	if id := r.Header.Get("Last-Event-ID"); id != "" {
 		q.since = id // a browser connects again, to the same URL as before
@@ -77,7 +77,7 @@ func (s *feeds) serve(w http.ResponseWriter, r *http.Request, q *listQuery) erro
 	if q.since != "" && !of.FromNow {
 		var err error
 		if of.Since, err = partition.ParseCheckpoint(q.since); err != nil {
-			return faultf(http.StatusBadRequest, `since=%s: give now, or the last "id" of a feed`, shorten(q.since))
+			return faultf(http.StatusBadRequest, `since=%s: give now, or the last "id" of a watch`, shorten(q.since))
 		}
 	}
 	partitions := 0
@@ -86,7 +86,7 @@ func (s *feeds) serve(w http.ResponseWriter, r *http.Request, q *listQuery) erro
 	}
 	cost := int64(min(feedBytes+feedPartBytes*partitions, s.limits.LargeBytes))
 	if !s.memory.TryAcquire(cost) {
-		return fmt.Errorf("%w: this node serves as many feeds as it can", partition.ErrUnavailable)
+		return fmt.Errorf("%w: this node has reached its limit of watches", partition.ErrUnavailable)
 	}
 	defer s.memory.Release(cost)
 	s.count.Inc()

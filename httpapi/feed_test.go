@@ -70,7 +70,7 @@ func TestFeedsTakeAsMuchMemoryAsLargeValues(t *testing.T) {
 			f.dial(t).get("/db?watch&since=now")
 		}
 		synctest.Wait()
-		f.ask(t, "GET", "/db?watch&since=now", "").expectLine(t, 503, "as many feeds as it can")
+		f.ask(t, "GET", "/db?watch&since=now", "").expectLine(t, 503, "limit of watches")
 	})
 }
 
@@ -115,7 +115,7 @@ func TestAFeedBeginsWithWhatIsThere(t *testing.T) {
 	}
 
 	f.server.Drain()
-	expectLines(t, lines, `{"status":503,"detail":"unavailable, nothing took effect: the node stops; try again"}`)
+	expectLines(t, lines, `{"status":503,"detail":"unavailable, nothing took effect: the node is shutting down; try again"}`)
 	if rest, err := io.ReadAll(lines); err != nil || len(rest) > 0 {
 		t.Errorf("then %q, %v", rest, err)
 	}
@@ -174,7 +174,7 @@ func TestASlowReaderOfAFeedIsCutOffWithAWord(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		if last.Kind != record.EventEnd || last.Status != 408 || !strings.Contains(last.Detail, "not read") {
+		if last.Kind != record.EventEnd || last.Status != 408 || !strings.Contains(last.Detail, "too slowly") {
 			t.Errorf("the last line is %+v", last)
 		}
 	})

@@ -41,7 +41,7 @@ type tags struct {
 // here and at the primary, for as long as the request waits.
 const maxTags = 100
 
-var errTags = errors.New(`give * or a list of entity tags, each in double quotes, such as "1700000000000000"`)
+var errTags = errors.New(`give * or a list of ETags, each in double quotes, such as "1700000000000000"`)
 
 // parseTags reads all lines of a header.
 //
@@ -75,7 +75,7 @@ func parseTags(lines []string) (tags, error) {
 			found.list = append(found.list, number)
 		}
 		if len(found.list) > maxTags {
-			return tags{}, fmt.Errorf("more than %d entity tags", maxTags)
+			return tags{}, fmt.Errorf("more than %d ETags", maxTags)
 		}
 	}
 	if empty {
@@ -105,7 +105,7 @@ func conditions(h http.Header) (match, noneMatch tags, err error) {
 func writeCondition(h http.Header) (partition.Condition, error) {
 	if h["If-Unmodified-Since"] != nil && h["If-Match"] == nil { // next to If-Match it is ignored (RFC 9110, section 13.1.4)
 		return partition.Condition{}, faultf(http.StatusBadRequest,
-			"If-Unmodified-Since: a second is too coarse for a condition: name the value's ETag with If-Match instead")
+			"If-Unmodified-Since: a second is too coarse for a precondition: send the value's ETag in If-Match instead")
 	}
 	match, noneMatch, err := conditions(h)
 	if err != nil {
@@ -113,7 +113,7 @@ func writeCondition(h http.Header) (partition.Condition, error) {
 	}
 	if noneMatch.given && !noneMatch.any {
 		return partition.Condition{}, faultf(http.StatusBadRequest,
-			"If-None-Match on a write takes * only: name the version that you want to replace with If-Match instead")
+			"If-None-Match on a write takes * only: for compare-and-swap, send the ETag in If-Match instead")
 	}
 	c := partition.Condition{IfPresent: match.any, IfAbsent: noneMatch.any}
 	if match.given && !match.any {
@@ -129,9 +129,9 @@ func writeCondition(h http.Header) (partition.Condition, error) {
 // it has no value.
 func conditionFailed(stamp partition.Stamp) error {
 	if stamp == 0 {
-		return faultf(http.StatusPreconditionFailed, "the key has no value: the condition does not hold, nothing was changed")
+		return faultf(http.StatusPreconditionFailed, "the key has no value: the precondition failed, nothing was changed")
 	}
-	return faultf(http.StatusPreconditionFailed, "the key's value has the version %s: the condition does not hold, nothing was changed",
+	return faultf(http.StatusPreconditionFailed, "the key's value has the version %s: the precondition failed, nothing was changed",
 		tagOf(uint64(stamp)))
 }
 
@@ -258,7 +258,7 @@ func ttlOf(r *http.Request, word string) (ttl time.Duration, says bool, err erro
 	case len(all) == 0:
 		return 0, false, nil
 	case len(all) > 1:
-		return 0, false, faultf(http.StatusBadRequest, "%s is given %d times, as header or as ?%s=: say it once", ttlHeader, len(all), ttlQuery)
+		return 0, false, faultf(http.StatusBadRequest, "%s is given %d times, as header or as ?%s=: give it once", ttlHeader, len(all), ttlQuery)
 	}
 	text := strings.TrimSpace(all[0])
 	if word != "" && text == word {
@@ -281,8 +281,8 @@ func ParseTTL(text string) (time.Duration, error) {
 		ttl, err = time.ParseDuration(number + unit)
 	}
 	if err != nil || ttl < time.Millisecond || ttl > maxTTL/times {
-		return 0, errors.New("give the time that the value is to live, in seconds or as in 30s, 15m, 24h and 7d, up to 100 years; " +
-			"leave it out for ever")
+		return 0, errors.New("give the TTL in seconds or as in 30s, 15m, 24h and 7d, up to 100 years; " +
+			"leave it out for no expiry")
 	}
 	return ttl * times, nil
 }
@@ -315,7 +315,7 @@ func parametersOf(r *http.Request, known ...string) (url.Values, error) {
 	}
 	query, err := url.ParseQuery(r.URL.RawQuery)
 	if err != nil {
-		return nil, faultf(http.StatusBadRequest, "the query cannot be read: %w; a '?' in a path is %%3F", err)
+		return nil, faultf(http.StatusBadRequest, "the query cannot be parsed: %w; a '?' in a path is %%3F", err)
 	}
 	delete(query, cacheBuster)
 	for _, name := range slices.Sorted(maps.Keys(query)) { // so that the same request always gets the same error
@@ -325,7 +325,7 @@ func parametersOf(r *http.Request, known ...string) (url.Values, error) {
 			return nil, faultf(http.StatusBadRequest, "unknown parameter %q: this request takes %s; a '?' in a path is %%3F", shorten(name), takes)
 		case name == "op" && slices.Min(values) == slices.Max(values): // batches have always allowed the repetition
 		case len(values) > 1:
-			return nil, faultf(http.StatusBadRequest, "the parameter %s is there %d times", name, len(values))
+			return nil, faultf(http.StatusBadRequest, "the parameter %s is given %d times", name, len(values))
 		}
 	}
 	return query, nil
@@ -359,14 +359,14 @@ func isEncoded(h http.Header) bool {
 func mediaTypeOf(h http.Header) (string, error) {
 	if isEncoded(h) {
 		return "", faultf(http.StatusUnsupportedMediaType,
-			"Content-Encoding: a value is stored as it comes: send it without, and say in Content-Type what it is")
+			"Content-Encoding is not supported, because values are stored as sent: leave it out, and name the format in Content-Type")
 	}
 	mediaType := h.Get("Content-Type")
 	switch {
 	case strings.HasPrefix(mediaType, "application/x-www-form-urlencoded"):
 		return "", nil
 	case strings.HasPrefix(mediaType, "multipart/form-data"): // a value with lines of the form
-		return "", faultf(http.StatusUnsupportedMediaType, "a form is no value: send the value alone, with curl -T FILE or --data-binary @FILE")
+		return "", faultf(http.StatusUnsupportedMediaType, "multipart forms are not supported: send the value as the body, with curl -T FILE or --data-binary @FILE")
 	}
 	return withoutC1(mediaType), checkMediaType(mediaType)
 }

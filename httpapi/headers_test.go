@@ -139,7 +139,7 @@ func TestValuesKeepTheirType(t *testing.T) {
 	f.ask(t, "PUT", "/db/k", "new", "Content-Type: text/\xff").expectLine(t, 400, "not UTF-8")
 	f.ask(t, "PUT", "/db/k", "new", "Content-Type: text/\xff").expectLine(t, 400, "control characters")
 	f.ask(t, "PUT", "/db/k", "new", "Content-Encoding: gzip").expectLine(t, 415, "Content-Encoding")
-	f.ask(t, "POST", "/db/k", "new", "Content-Type: multipart/form-data; boundary=x").expectLine(t, 415, "a form is no value")
+	f.ask(t, "POST", "/db/k", "new", "Content-Type: multipart/form-data; boundary=x").expectLine(t, 415, "multipart forms")
 	if value, _ := f.table.get("k"); strings.HasPrefix(value, "new") {
 		t.Error("a refused value was stored")
 	}
@@ -332,7 +332,7 @@ func TestPatchRenews(t *testing.T) {
 	a.expect(t, 200, "")
 	a.expectHeader(t, "ETag", version)
 	f.ask(t, "GET", "/db/k", "").expectHeader(t, "DHT-TTL", "60")
-	f.ask(t, "PATCH", "/db/k", "", "DHT-TTL: 70", `If-Match: "1"`).expectLine(t, 412, "condition does not hold")
+	f.ask(t, "PATCH", "/db/k", "", "DHT-TTL: 70", `If-Match: "1"`).expectLine(t, 412, "precondition failed")
 	f.ask(t, "PATCH", "/db/missing", "", "DHT-TTL: 70", "If-Match: *").expectLine(t, 412, "no value")
 	f.ask(t, "PATCH", "/db/missing", "", "DHT-TTL: 70").expectLine(t, 404, "nothing to renew")
 	f.ask(t, "PATCH", "/db/k", "", "").expectLine(t, 400, "DHT-TTL")
@@ -370,7 +370,7 @@ func TestPatchRenewsAndReads(t *testing.T) {
 			a.expectHeader(t, name, want)
 		}
 	}
-	f.ask(t, "PATCH", "/db/k?ttl=60", "", both, representation, `If-Match: "1"`).expectLine(t, 412, "condition does not hold")
+	f.ask(t, "PATCH", "/db/k?ttl=60", "", both, representation, `If-Match: "1"`).expectLine(t, 412, "precondition failed")
 	f.ask(t, "PATCH", "/db/missing?ttl=60", "", both, representation).expectLine(t, 404, "nothing to renew")
 }
 
@@ -408,7 +408,7 @@ func TestUnknownQueryParametersAreNamed(t *testing.T) {
 	}
 	f.ask(t, "GET", "/db/k?_=1700000000000", "").expect(t, 200, "v")
 	f.ask(t, "HEAD", "/db/k?_=1700000000000", "").expect(t, 200, "")
-	f.ask(t, "GET", "/db/k?%zz", "").expectLine(t, 400, "cannot be read")
+	f.ask(t, "GET", "/db/k?%zz", "").expectLine(t, 400, "cannot be parsed")
 	f.ask(t, "PUT", "/db/is%3Fttl=5", "v").expect(t, 200, "")
 	if value, _ := f.table.get("is?ttl=5"); value != "v" {
 		t.Errorf("the key with a question mark has %q", value)

@@ -21,10 +21,10 @@ var helpPage string
 var openAPI string
 
 const (
-	greeting = "This node of PipelineDHT, a distributed hash table, serves keys.\n"
+	greeting = "This is a node of PipelineDHT, a sharded, replicated key-value store.\n"
 	// hints come behind the greeting, or behind the reason why the node does not serve.
 	hints = "Write a key and read it, with this address as NODE: curl -d hello NODE/db/k; curl NODE/db/k\n" +
-		"All that a node can do: curl NODE/help\n"
+		"The whole API: curl NODE/help\n"
 )
 
 // home answers 200 if the node serves requests. People are sent on to the console in any case. Monitoring

@@ -343,7 +343,7 @@ func (k *keys) renew(w http.ResponseWriter, r *http.Request, key string) error {
 		return err
 	}
 	if ttl == 0 && !forEver || r.ContentLength != 0 {
-		return faultf(http.StatusBadRequest, "PATCH gives a value another %s, which it needs, and takes no body; PUT sets a value", ttlHeader)
+		return faultf(http.StatusBadRequest, "PATCH changes the TTL: it needs %s and takes no body; PUT sets a value", ttlHeader)
 	}
 	condition, err := writeCondition(r.Header)
 	if err != nil {

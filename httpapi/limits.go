@@ -273,7 +273,7 @@ func bodyFault(err error, what string, n int) error {
 	case err == nil:
 		return nil
 	case errors.Is(err, os.ErrDeadlineExceeded):
-		return faultf(http.StatusRequestTimeout, "the %s came too slowly: %d bytes in time; nothing was changed", what, n)
+		return faultf(http.StatusRequestTimeout, "the %s arrived too slowly: timed out after %d bytes; nothing was changed", what, n)
 	}
 	return faultf(http.StatusBadRequest, "the %s stopped after %d bytes; nothing was changed", what, n)
 }
@@ -315,7 +315,7 @@ func (c *capacity) writeJSON(w http.ResponseWriter, r *http.Request, v any) erro
 	return c.writeWhole(w, r, func() ([]byte, error) {
 		body, err := json.Marshal(v)
 		if err != nil {
-			return nil, fmt.Errorf("encode the answer: %w", err)
+			return nil, fmt.Errorf("encode the response: %w", err)
 		}
 		w.Header().Set("Content-Type", "application/json")
 		return append(body, '\n'), nil

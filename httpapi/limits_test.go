@@ -67,7 +67,7 @@ func TestASlowSenderHoldsMemoryForTenSeconds(t *testing.T) {
 		f.ask(t, "PUT", "/db/small", "v").expect(t, 200, "")
 		time.Sleep(7 * time.Second)
 		f.raw(t, put, false).expect(t, 200, "")
-		slow.receive("PUT").expectLine(t, 408, "came too slowly: 524289 bytes in time; nothing was changed")
+		slow.receive("PUT").expectLine(t, 408, "arrived too slowly: timed out after 524289 bytes; nothing was changed")
 		slow.expectEnd()
 		if _, ok := f.table.get("slow"); ok {
 			t.Error("half of a value was stored")
@@ -457,7 +457,7 @@ func TestNothingGrowsManyTimesWhenItIsRead(t *testing.T) {
 	tags := strings.Repeat(`"1",`, 99) + `"5"`
 	f.ask(t, "GET", "/db/k", "", "If-None-Match: "+tags).expect(t, 304, "")
 	for _, header := range []string{"If-None-Match: ", "If-Match: "} {
-		f.ask(t, "GET", "/db/k", "", waitTenMinutes, header+`"2",`+tags).expectLine(t, 400, "more than 100 entity tags")
+		f.ask(t, "GET", "/db/k", "", waitTenMinutes, header+`"2",`+tags).expectLine(t, 400, "more than 100 ETags")
 	}
 }
 
@@ -501,7 +501,7 @@ func TestTheHeadsOfWaitingRequestsCount(t *testing.T) {
 		for range 2 {
 			f.begin(t, "GET", "/db/k", waitTenMinutes, long)
 		}
-		f.begin(t, "GET", "/db/k", waitTenMinutes, long).receive("GET").expectLine(t, 503, "too many requests wait")
+		f.begin(t, "GET", "/db/k", waitTenMinutes, long).receive("GET").expectLine(t, 503, "limit of long polls")
 	})
 }
 

@@ -182,7 +182,7 @@ func (s *lists) serveWhole(w http.ResponseWriter, r *http.Request, l partition.L
 // partition and the time.
 func (s *lists) serveSnapshot(w http.ResponseWriter, r *http.Request, l *partition.Listing) error {
 	if !s.largePages.TryAcquire(1) {
-		return fmt.Errorf("%w: this node sends as many large lists as it can", partition.ErrUnavailable)
+		return fmt.Errorf("%w: this node has reached its limit of large listings", partition.ErrUnavailable)
 	}
 	defer s.largePages.Release(1)
 	waitWithoutEnd(w)

@@ -82,7 +82,7 @@ func TestWrongListingsAreRefusedAndNameTheMistake(t *testing.T) {
 		"ttl=5":                         {`unknown parameter "ttl"`, "prefix, after"},
 		"prefix=a&Prefix=b":             {`unknown parameter "Prefix"`},
 		"prefix=a&prefix=b":             {"prefix", "2 times"},
-		"limit=0":                       {"limit=0", "from 1 on"},
+		"limit=0":                       {"limit=0", "at least 1"},
 		"limit=-1":                      {"limit=-1"},
 		"limit=1e3":                     {"limit=1e3"},
 		"limit":                         {"limit="},
@@ -96,7 +96,7 @@ func TestWrongListingsAreRefusedAndNameTheMistake(t *testing.T) {
 		"since=now":                     {"since=now", "&watch"},
 		"watch&since":                   {"since=", "now"},
 		"watch&since=yesterday":         {"since=yesterday", `"id"`},
-		"watch&limit=5":                 {"feed", "limit"},
+		"watch&limit=5":                 {"a watch takes", "limit"},
 		"prefix=%zz":                    {"query", "%zz"},
 		"a;b":                           {"query"},
 	} {

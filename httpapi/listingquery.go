@@ -29,14 +29,14 @@ type listQuery struct {
 func parseListQuery(query string, ring *partition.Map) (l listQuery, err error) {
 	given, err := url.ParseQuery(query)
 	if err != nil {
-		return l, faultf(http.StatusBadRequest, "the query cannot be read: %w; percent-encode what is in it", err)
+		return l, faultf(http.StatusBadRequest, "the query cannot be parsed: %w; percent-encode its values", err)
 	}
 	l.Own = query == "" || len(given) == 1 && given.Has(cacheBuster)
 	delete(given, cacheBuster)
 	for _, name := range slices.Sorted(maps.Keys(given)) {
 		text := given[name][0]
 		if len(given[name]) > 1 {
-			return l, faultf(http.StatusBadRequest, "the parameter %s is there %d times", shorten(name), len(given[name]))
+			return l, faultf(http.StatusBadRequest, "the parameter %s is given %d times", shorten(name), len(given[name]))
 		}
 		ok := true
 		switch name {
@@ -73,7 +73,7 @@ func parseListQuery(query string, ring *partition.Map) (l listQuery, err error) 
 			ok = err == nil && (ring == nil || int(p) < len(ring.Table))
 		default:
 			return l, faultf(http.StatusBadRequest, "unknown parameter %q: a listing takes prefix, after, limit, delimiter, values, "+
-				"partition and snapshot, a feed watch and since", shorten(name))
+				"partition and snapshot; a watch also takes watch and since", shorten(name))
 		}
 		if !ok {
 			return l, faultf(http.StatusBadRequest, "%s=%s: %s", name, shorten(text), listingHelp[name])
@@ -105,12 +105,12 @@ func isListingAtRoot(r *http.Request) bool {
 
 // listingHelp says which values a parameter may have.
 var listingHelp = map[string]string{
-	"values":    "write &values to have them, or leave it out",
-	"limit":     "give a whole number from 1 on",
+	"values":    "write &values to include values, or leave it out",
+	"limit":     "give an integer of at least 1",
 	"partition": "give the number of a partition; /dht/ring lists them, from 0",
 	"snapshot":  "write partition=N&snapshot, and nothing else",
-	watchQuery:  "write &watch to have a feed, or leave it out",
-	"since":     `give now, or the last "id" of a feed, together with &watch`,
+	watchQuery:  "write &watch to stream changes, or leave it out",
+	"since":     `give now, or the last "id" of a watch, together with &watch`,
 }
 
 // listFormOf returns the form that the client accepts.
@@ -124,7 +124,7 @@ func listFormOf(h http.Header, values bool) (listForm, error) {
 	case !values:
 		return formText, nil
 	case text > 0:
-		return formText, faultf(http.StatusNotAcceptable, "text/plain has no place for values: accept application/x-ndjson or application/json")
+		return formText, faultf(http.StatusNotAcceptable, "text/plain cannot carry values: accept application/x-ndjson or application/json")
 	}
 	return formLines, nil
 }

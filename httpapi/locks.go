@@ -37,8 +37,8 @@ const (
 )
 
 var (
-	errLocked = errors.New("another client has the lock: nothing was changed")
-	errOwner  = faultf(http.StatusConflict, "the body does not name the client that has the lock: nothing was changed; UNLOCK without a body removes any lock")
+	errLocked = errors.New("another client holds the lock: nothing was changed")
+	errOwner  = faultf(http.StatusConflict, "the body does not name the lock's holder: nothing was changed; UNLOCK without a body removes any lock")
 	// errLockLost does not name the holder, because the client may lack the permission to read the lock.
 	errLockLost = faultf(http.StatusConflict, "another client holds the lock of this key now: nothing was changed; "+
 		"acquire the lock again, and read the key before you write")
@@ -232,7 +232,7 @@ func (k *keys) writeAsHolder(ctx context.Context, op partition.Op, id string) (p
 // ownerIn reads the body of a LOCK or UNLOCK, which says who the client is.
 func (k *keys) ownerIn(w http.ResponseWriter, r *http.Request) ([]byte, error) {
 	if r.Header["If-Match"] != nil || r.Header["If-None-Match"] != nil {
-		return nil, faultf(http.StatusBadRequest, "%s has a condition of its own, and takes no other one", r.Method)
+		return nil, faultf(http.StatusBadRequest, "%s has its own precondition: leave out If-Match and If-None-Match", r.Method)
 	}
 	owner, release, err := k.room.readBody(w, r, smallValue, "lock")
 	release()

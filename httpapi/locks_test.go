@@ -78,8 +78,8 @@ func TestALockIsGivenAgainToTheClientThatHasIt(t *testing.T) {
 func TestLocksThatAreRefused(t *testing.T) {
 	f := start(t, httpapi.Limits{})
 	f.ask(t, "LOCK", "/db/", "anna").expectLine(t, 400, "empty key")
-	f.ask(t, "LOCK", "/db/k", "anna", "If-None-Match: *").expectLine(t, 400, "LOCK has a condition of its own")
-	f.ask(t, "UNLOCK", "/db/k", "anna", `If-Match: "5"`).expectLine(t, 400, "UNLOCK has a condition of its own")
+	f.ask(t, "LOCK", "/db/k", "anna", "If-None-Match: *").expectLine(t, 400, "LOCK has its own precondition")
+	f.ask(t, "UNLOCK", "/db/k", "anna", `If-Match: "5"`).expectLine(t, 400, "UNLOCK has its own precondition")
 	f.ask(t, "UNLOCK", "/db/k?ttl=5", "anna").expectLine(t, 400, "unknown parameter")
 	f.ask(t, "LOCK", "/db/k?ttl=0", "anna").expectLine(t, 400, "DHT-TTL")
 	f.ask(t, "LOCK", "/db/"+strings.Repeat("k", 4092), "anna").expectLine(t, 414, "4097 bytes")

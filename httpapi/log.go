@@ -125,7 +125,7 @@ func (h sparseHandler) end(key string, level slog.Level, message string) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if leftOut := *h.quiet[key]; leftOut > 0 {
-		r := slog.NewRecord(time.Now(), level, "more of the same was not logged", 0)
+		r := slog.NewRecord(time.Now(), level, "similar log lines were suppressed", 0)
 		r.Add("after", message, "lines", leftOut)
 		_ = h.Handler.Handle(context.Background(), r) // as slog.Logger does
 	}

@@ -288,7 +288,7 @@ func CheckName(name string) error {
 	}
 	for _, r := range name {
 		if r == ':' || r == ',' || unicode.IsSpace(r) || unicode.IsControl(r) {
-			return fmt.Errorf("name %q has a %q: a name has no colon, comma, blank or control character", name, r)
+			return fmt.Errorf("name %q has a %q: a name has no colon, comma, space or control character", name, r)
 		}
 	}
 	return nil
@@ -339,10 +339,10 @@ func ParseContacts(list string) ([]Contact, error) {
 		contacts = append(contacts, contact)
 	}
 	if len(contacts) > maxContacts {
-		return nil, fmt.Errorf("%w: the list has %d entries: name up to %d, one that answers is enough", ErrJoin, len(contacts), maxContacts)
+		return nil, fmt.Errorf("%w: the list has %d entries: name up to %d; one reachable node is enough", ErrJoin, len(contacts), maxContacts)
 	}
 	if len(contacts) == 0 {
-		return nil, fmt.Errorf("%w: the list is empty: name peers of the cluster to join as name:host:port, one a line", ErrJoin)
+		return nil, fmt.Errorf("%w: the list is empty: name peers of the cluster to join as name:host:port, one per line", ErrJoin)
 	}
 	return contacts, nil
 }

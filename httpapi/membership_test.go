@@ -242,7 +242,7 @@ func TestJoinListsOfEveryWrongShape(t *testing.T) {
 		{"a URL", "http://a:1", `a '/' in its host: give host:port, no URL`},
 		{"a bad entry after a good one", "p:a:1,garbage", `entry 2: "garbage"`},
 		{"a name with NUL", "p\x00:a:1", "control"},
-		{"a name with a blank that is no ASCII", "p\u00a0:a:1", "blank"},
+		{"a name with a blank that is no ASCII", "p\u00a0:a:1", "space"},
 		{"a name that is not UTF-8", "\xff:a:1", "not UTF-8"},
 		{"a host that is not UTF-8", "p:\xff:1", "in its host"},
 		{"a name too long", strings.Repeat("n", 65) + ":a:1", "65 bytes: at most 64"},

@@ -103,16 +103,16 @@ func newMetrics(registry *prometheus.Registry, clients *connections) *metrics {
 		ofRequests: prometheus.NewRegistry(),
 		requests: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "dht_http_requests_total",
-			Help: "HTTP requests answered. The code 499 is for clients that had enough, and hung up.",
+			Help: "HTTP requests completed. Code 499 means that the client disconnected first.",
 		}, []string{"route", "method", "code"}),
 		seconds: prometheus.NewHistogramVec(prometheus.HistogramOpts{
 			Name:    "dht_http_request_seconds",
-			Help:    "Time from a request's headers to the end of its answer. Feeds, and requests that may wait for a key, are not in it.",
+			Help:    "Request latency, from the request's headers to the end of the response. Excludes watches and long polls.",
 			Buckets: LatencyBuckets,
 		}, []string{"route", "method"}),
 		feeds: prometheus.NewGauge(prometheus.GaugeOpts{
 			Name: "dht_http_feeds",
-			Help: "Clients that follow a feed.",
+			Help: "Open watches.",
 		}),
 	}
 	m.ofRequests.MustRegister(m.requests, m.seconds)
@@ -120,11 +120,11 @@ func newMetrics(registry *prometheus.Registry, clients *connections) *metrics {
 		m.requests, m.seconds, m.feeds,
 		prometheus.NewGaugeFunc(prometheus.GaugeOpts{
 			Name: "dht_http_connections",
-			Help: "Open connections of clients.",
+			Help: "Open client connections.",
 		}, func() float64 { return float64(clients.count()) }),
 		prometheus.NewGaugeFunc(prometheus.GaugeOpts{
 			Name: "dht_http_waiting",
-			Help: "Clients that wait for a key.",
+			Help: "Long polls: requests that wait for a key or a lock.",
 		}, func() float64 { return float64(clients.countWaiting()) }),
 		// 25 figures that process_* sums up
 		collectors.NewGoCollector(collectors.WithGoCollectorMemStatsMetricsDisabled()),

@@ -31,19 +31,19 @@ func TestPagesOfAllowedOriginsUseKeys(t *testing.T) {
 	// A cache must not keep the answer to a program for pages.
 	f.ask(t, "GET", "/db/k", "").expectHeader(t, "Vary", "Origin")
 	a := f.ask(t, "PUT", "/db/k", "w", chromium, friend, `If-Match: "1"`)
-	a.expectLine(t, 412, "condition does not hold") // the page gets to read why
+	a.expectLine(t, 412, "precondition failed") // the page gets to read why
 	a.expectHeader(t, "Access-Control-Allow-Origin", "https://app.example.com")
 
 	for _, from := range []string{"Origin: http://app.example.com", "Origin: https://app.example.com.evil.example", unnamed, evil} {
 		a := f.ask(t, "GET", "/db/k", "", chromium, from)
 		a.expectHeader(t, "Access-Control-Allow-Origin", "")
-		f.ask(t, "PUT", "/db/k", "w", chromium, from).expectLine(t, 403, "another site")
-		f.ask(t, "OPTIONS", "/db/k", "", chromium, from, "Access-Control-Request-Method: PUT").expectLine(t, 403, "another site")
+		f.ask(t, "PUT", "/db/k", "w", chromium, from).expectLine(t, 403, "cross-origin")
+		f.ask(t, "OPTIONS", "/db/k", "", chromium, from, "Access-Control-Request-Method: PUT").expectLine(t, 403, "cross-origin")
 	}
 	for _, path := range []string{"/dht/leave", "/dht/join", "/dht/forget", "/dht/recover"} {
 		for _, method := range []string{"POST", "OPTIONS"} {
 			a := f.ask(t, method, path, "p:a:1", chromium, friend, "Access-Control-Request-Method: POST")
-			a.expectLine(t, 403, "another site")
+			a.expectLine(t, 403, "cross-origin")
 			a.expectHeader(t, "Access-Control-Allow-Origin", "")
 		}
 	}
@@ -57,7 +57,7 @@ func TestAPageOfAnotherOriginNeedsATokenOfItsOwn(t *testing.T) {
 	f := startWith(t, httpapi.Config{Access: file.open(), AllowOrigins: []string{"*"}})
 	f.table.set("k", "v", 5)
 	typedIn := "Authorization: Basic " + basic("", file.tokens["web"])
-	f.ask(t, "POST", "/db/k", "w", chromium, evil, typedIn, "Content-Type: text/plain").expectLine(t, 403, "another site")
+	f.ask(t, "POST", "/db/k", "w", chromium, evil, typedIn, "Content-Type: text/plain").expectLine(t, 403, "cross-origin")
 	f.ask(t, "POST", "/db/k", "w", chromium, evil).expectLine(t, 401, "send a token")
 	f.expectUnchanged(t)
 

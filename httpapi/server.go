@@ -255,7 +255,7 @@ func withoutQuery(h handler) handler {
 
 func wrongMethod(w http.ResponseWriter, r *http.Request, allowed string) error {
 	w.Header().Set("Allow", allowed)
-	return faultf(http.StatusMethodNotAllowed, "%s is not possible here: use %s", shorten(r.Method), allowed)
+	return faultf(http.StatusMethodNotAllowed, "%s is not allowed here: use %s", shorten(r.Method), allowed)
 }
 
 func notFound(_ http.ResponseWriter, r *http.Request) error {

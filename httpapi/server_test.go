@@ -275,7 +275,7 @@ func TestMethodsThatRoutesDoNotHave(t *testing.T) {
 	} {
 		for _, method := range []string{"TRACE", "OPTIONS", "BREW"} {
 			a := f.ask(t, method, path, "")
-			a.expectLine(t, 405, method+" is not possible here: use "+allow)
+			a.expectLine(t, 405, method+" is not allowed here: use "+allow)
 			a.expectHeader(t, "Allow", allow)
 		}
 	}

@@ -75,7 +75,7 @@ func (r right) of(prefix string) string {
 	case anyToken:
 		return "a token"
 	case noRight:
-		return "a right that no client has"
+		return "a permission that no client has"
 	}
 	return rightNames[r]
 }
@@ -97,7 +97,7 @@ func parseRight(text string) (r right, prefix string, err error) {
 		}
 		return r, prefix, err
 	}
-	return noRight, "", fmt.Errorf("there is no right %q: write read:PREFIX, write:PREFIX, membership or metrics; "+
+	return noRight, "", fmt.Errorf("unknown permission %q: write read:PREFIX, write:PREFIX, membership or metrics; "+
 		"read: is for all keys", text)
 }
 
@@ -159,7 +159,7 @@ func (g *grants) add(t *token, shown string) error {
 		if !maps.EqualFunc(other.rights, t.rights, slices.Equal) {
 			other.rights = nil
 		}
-		return errors.New("another line is about the same clients")
+		return errors.New("another line is for the same clients")
 	}
 	switch shown {
 	case forAll:
@@ -237,12 +237,12 @@ func parseToken(fields []string) (*token, error) {
 		return nil, err
 	}
 	if len(fields) < 3 {
-		return nil, errors.New(`write the name, the token's hash and its rights, as "dht token NAME RIGHT..." prints them`)
+		return nil, errors.New(`write the name, the token's hash and its permissions, as "dht token" prints them`)
 	}
 	if fields[1] != forAll && fields[1] != forCertificate {
 		hash, err := hex.DecodeString(fields[1])
 		if err != nil || len(hash) != len(t.hash) {
-			return nil, errors.New("behind the name there is no SHA-256 in hexadecimal digits")
+			return nil, errors.New("the second field is not a SHA-256 hash in hexadecimal")
 		}
 		copy(t.hash[:], hash)
 	}

@@ -30,7 +30,7 @@ const (
 	wokenAtOnce = 64
 )
 
-var errWaitingStops = fmt.Errorf("%w: this node stops: wait at another one", partition.ErrUnavailable)
+var errWaitingStops = fmt.Errorf("%w: this node is shutting down: wait at another one", partition.ErrUnavailable)
 
 // readWait returns the state of the key that a GET waits for.
 func readWait(key string, noneMatch *tags) *partition.Wait {
@@ -86,12 +86,12 @@ func (s *waits) carryOut(
 	try func() (found partition.Stamp, done bool, err error),
 ) error {
 	if size > smallValue+partition.MaxFields {
-		return faultf(http.StatusRequestEntityTooLarge, "a write that waits may have a value of %d bytes: "+
+		return faultf(http.StatusRequestEntityTooLarge, "a write that waits may have a value of at most %d bytes: "+
 			"wait with a small one, or for the key with GET", smallValue)
 	}
 	cost := int64(max(waitingCost, size+headBytes(r)))
 	if !s.memory.TryAcquire(cost) {
-		return fmt.Errorf("%w: too many requests wait at this node", partition.ErrUnavailable)
+		return fmt.Errorf("%w: this node has reached its limit of long polls", partition.ErrUnavailable)
 	}
 	defer s.memory.Release(cost)
 	w.Header().Set("Preference-Applied", fmt.Sprintf("wait=%d", preferredWait(r.Header)/time.Second))

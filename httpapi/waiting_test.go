@@ -93,8 +93,8 @@ func TestWhatCannotBeWaitedForIsAnsweredAtOnce(t *testing.T) {
 	simulated(t, httpapi.Limits{}, func(t *testing.T, f *fixture) {
 		f.table.set("k", "v", 5)
 		begun := time.Now()
-		f.ask(t, "PUT", "/db/k", "x", "Prefer: wait=60", `If-Match: "4"`).expectLine(t, 412, "does not hold")
-		f.ask(t, "PUT", "/db/k", "x", "Prefer: wait=60", "If-Match: *", "If-None-Match: *").expectLine(t, 412, "does not hold")
+		f.ask(t, "PUT", "/db/k", "x", "Prefer: wait=60", `If-Match: "4"`).expectLine(t, 412, "precondition failed")
+		f.ask(t, "PUT", "/db/k", "x", "Prefer: wait=60", "If-Match: *", "If-None-Match: *").expectLine(t, 412, "precondition failed")
 		f.ask(t, "PUT", "/db/k", "x", "Prefer: wait=60").expect(t, 200, "")
 		f.ask(t, "GET", "/db/none", "", "Prefer: wait=soon").expect(t, 200, "")
 		f.ask(t, "PUT", "/db/none", strings.Repeat("v", 100<<10), "Prefer: wait=60", "If-Match: *").expectLine(t, 413, "a write that waits")
@@ -112,7 +112,7 @@ func TestWaitingTakesNoPlaceOfOthers(t *testing.T) {
 		for range 10 {
 			all = append(all, f.begin(t, "GET", "/db/k", waitTenMinutes))
 		}
-		f.begin(t, "GET", "/db/k", waitTenMinutes).receive("GET").expectLine(t, 503, "too many requests wait at this node")
+		f.begin(t, "GET", "/db/k", waitTenMinutes).receive("GET").expectLine(t, 503, "limit of long polls")
 		time.Sleep(5 * time.Minute)
 		f.ask(t, "PUT", "/db/other", "v").expect(t, 200, "")
 		f.ask(t, "PUT", "/db/k", "v").expect(t, 200, "")

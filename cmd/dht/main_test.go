@@ -141,7 +141,7 @@ func TestCommandLinesThatAreWrong(t *testing.T) {
 		{"a version that no value has", "put k v --if-version 0", "--if-version 0", nil},
 		{"a version that is no number", "put k v --if-version x", `--if-version "x": give a whole number`, nil},
 		{"a file from a variable that is not set", "put k --file ''", "--file is empty", nil},
-		{"no time to live", "put k v --ttl 0s", "give the time that the value is to live", nil},
+		{"no time to live", "put k v --ttl 0s", "give the TTL", nil},
 		{"a key that is not percent-encoded", "get %zz --encoded", "percent-encoded", nil},
 		{"a node that is no address", "get k --addr a:b", `has the port "b"`, nil},
 		{"a negative time", "get k --timeout -1s", "--timeout", nil},
@@ -183,7 +183,7 @@ func TestCommandLinesThatAreWrong(t *testing.T) {
 		{"a prefix of others' keys", "bench --remove user- --keys 3", `--remove "user-": give the prefix`, nil},
 		{"a prefix without a number of keys", "bench --remove bench-0123456789ab", "--keys", nil},
 		{"a token for nobody", "token", "NAME is missing", nil},
-		{"a right that is none", "token web read", `there is no right "read": write read:PREFIX`, nil},
+		{"a right that is none", "token web read", `unknown permission "read": write read:PREFIX`, nil},
 		{"arguments for bench", "bench now", `"now" is too much`, nil},
 		{"arguments for serve", "serve a", `"a" is too much`, nil},
 	} {

@@ -85,7 +85,7 @@ let waiting = [] // functions to call when the user has entered a token
 // newToken returns when there is a new token in place of the refused one.
 function newToken(refused) {
 	if (sessionStorage.getItem("token") !== refused) return
-	setText(byID("why-token"), refused ? "This node does not know that token." : "This node wants a token.")
+	setText(byID("why-token"), refused ? "This node does not know that token." : "This node requires a token.")
 	byID("token").hidden = false
 	if (!tokenDialog.open) tokenDialog.showModal()
 	return new Promise(resolve => waiting.push(resolve))
@@ -95,7 +95,7 @@ tokenDialog.querySelector("form").onsubmit = event => {
 	const {token} = event.target
 	if (/[^!-~]/.test(token.value.trim())) { // the browser could not send it
 		event.preventDefault()
-		setText(byID("why-token"), "This is no token: a token has only letters and digits.")
+		setText(byID("why-token"), "Invalid token: a token has only letters and digits.")
 		return
 	}
 	sessionStorage.setItem("token", token.value.trim())

@@ -42,7 +42,7 @@ function describeHealth() {
 	const here = status?.answered_by ?? "the node"
 	if (silentSince) {
 		const others = ring?.peers.filter(peer => peer.name !== here && !isAway(peer)) ?? []
-		return ["failing", `No answer from ${here} since ${clock(silentSince)}. This page goes on when it is back`,
+		return ["failing", `No answer from ${here} since ${clock(silentSince)}. This page resumes when the node is back`,
 			others.map(peer => element("li", {}, element("a", {href: consoleOf(peer)}, `Go to ${peer.name}: ${consoleOf(peer)}`)))]
 	}
 	const nodes = count(ring?.peers.length ?? 1, "node")
@@ -51,7 +51,7 @@ function describeHealth() {
 	const [first, ...more] = [summary, ...reasons].filter(Boolean).flatMap(inLines) // older releases have no summary
 	if (copying && health !== "failing") {
 		const time = copying.seconds_left ? `, for about ${inWords(copying.seconds_left)}` : ""
-		more.push(element("li", {}, `${count(copying.copies, "copy", "copies")} of partitions still to be made${time}`))
+		more.push(element("li", {}, `${count(copying.copies, "replica")} still to be created${time}`))
 	}
 	return [health, [health[0].toUpperCase() + health.slice(1), first?.textContent].filter(Boolean).join(": "), more]
 }
@@ -110,7 +110,7 @@ function drawPeers() {
 }
 
 function newRow(peer) {
-	const cells = Object.entries({copies: "Copies", rate: "Requests/s", p99: "p99", data: "Data", memory: "Memory", disk: "Free"})
+	const cells = Object.entries({copies: "Replicas", rate: "Requests/s", p99: "p99", data: "Data", memory: "Memory", disk: "Free"})
 	return element("tr", {id: peer.id},
 		element("th", {scope: "row"}, element("a", {href: consoleOf(peer)}, peer.name), " ", element("small", {className: "state"})),
 		...cells.map(([name, title]) => {

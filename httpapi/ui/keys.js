@@ -39,7 +39,7 @@ async function showView() {
 		link.ariaCurrent = link.hash.startsWith("#" + (view || "nodes")) ? "page" : null
 	}
 	if (view !== "keys") return followKeys()
-	if (key !== opened && isEdited() && !confirm("Leave without saving what you have typed?")) return history.back()
+	if (key !== opened && isEdited() && !confirm("Discard your unsaved changes?")) return history.back()
 	byID("to-keys").href = location.hash // so that a look at the nodes loses nothing
 	document.body.ariaBusy = "true"
 	try {
@@ -167,7 +167,7 @@ function drawList(refused = "") {
 	replaceRows([...rows].map(([name, row]) => ({name, end: row.isWhole ? "" : browse.delimiter.value, ...row})))
 	markOpened(opened)
 	byID("more").hidden = !nextPage
-	const empty = listed ? "No key begins with this." : "There are no keys yet."
+	const empty = listed ? "No key has this prefix." : "There are no keys yet."
 	setText(byID("listed"), refused || (lines.length > 0 ? "" : empty))
 }
 
@@ -219,7 +219,7 @@ function markOpened(key) {
 function filter() {
 	clearTimeout(typing)
 	const text = browse.prefix.value
-	if (!isWhole(text)) return setText(byID("listed"), "The text has half of a character: type it again.")
+	if (!isWhole(text)) return setText(byID("listed"), "The text is not valid Unicode: type it again.")
 	const hash = linkTo(text === readable(listed ?? "") ? listed ?? "" : encodeURIComponent(text), opened)
 	listed = null // the delimiter may be another one
 	if (location.hash === hash) showView()
@@ -262,7 +262,7 @@ byID("delete-all").onclick = async event => {
 		}
 		if (prefix !== listed) return // the user has gone on
 		say("")
-		if (!confirm(`Delete ${count(keys, "key")} that begin${keys === 1 ? "s" : ""} with ${readable(prefix)}? There is no way back.`)) return
+		if (!confirm(`Delete ${count(keys, "key")} that begin${keys === 1 ? "s" : ""} with ${readable(prefix)}? This cannot be undone.`)) return
 		const failed = []
 		for (const body of pages) failed.push(...await deleteKeys(body))
 		if (failed.length === 0) return reload(linkTo(parentOf(prefix, encodeURIComponent(browse.delimiter.value))))

@@ -5,9 +5,9 @@
 
 // The kinds of squares, from the middle to the rim, and their text in the legend.
 const legend = {
-	"primary": "primaries", "backup": "backups", "short primary": "primaries that lack another copy",
-	"short backup": "backups that lack another copy", "lost": "only at nodes that are down",
-	"extra": "no longer needed here", "away": "at nodes that are down", "awaited": "still to be made",
+	"primary": "primaries", "backup": "followers", "short primary": "under-replicated primaries",
+	"short backup": "under-replicated followers", "lost": "only on nodes that are down",
+	"extra": "no longer needed here", "away": "on nodes that are down", "awaited": "still to be created",
 }
 const kinds = Object.keys(legend)
 const inner = 120, outer = 190 // radius
@@ -156,11 +156,11 @@ function commonStart([first, ...others]) {
 // describeMarked shows in the middle of the ring which nodes have the marked partition. Without one it shows
 // the number of partitions.
 function describeMarked() {
-	const row = ring.table[marked], name = id => ring.peers.find(peer => peer.id === id)?.name ?? "a node that is gone"
+	const row = ring.table[marked], name = id => ring.peers.find(peer => peer.id === id)?.name ?? "a removed node"
 	const backups = row?.in_sync.filter(id => id !== row.primary).map(name)
 	setText(byID("marked"), row ? `Partition ${marked}` : `${count(ring.table.length, "partition")}`)
-	setText(byID("holders"), !row ? `in ${count(ring.table[0].target.length, "copy", "copies")}` :
-		`primary ${name(row.primary)}, ${backups.length ? "backup " + backups.join(", ") : "no backup"}`)
+	setText(byID("holders"), !row ? `${count(ring.table[0].target.length, "replica")} each` :
+		`primary ${name(row.primary)}, ${backups.length ? (backups.length > 1 ? "followers " : "follower ") + backups.join(", ") : "no follower"}`)
 	const {data, requests} = pointed ? amountOf(pointed) : {}
 	setText(byID("pointed"), pointed ? [pointed.name, data !== undefined && inBytes(data),
 		requests !== undefined && `${inFigures(requests)} requests/s`].filter(Boolean).join(" · ") : "")

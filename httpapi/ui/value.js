@@ -16,7 +16,7 @@ async function openKey(key) {
 	setText(byID("copied"), "")
 	if (key === "") return edit()
 	byID("key").focus()
-	if (key === "." || key === "..") tell("Browsers cannot ask for this key. Use curl with --path-as-is.")
+	if (key === "." || key === "..") tell("Browsers cannot request this key. Use curl with --path-as-is.")
 	else if (key !== null) await showValue()
 }
 
@@ -36,7 +36,7 @@ async function showValue() {
 	if (!value) return
 	const {size, type, modified, ends, primary} = value
 	setText(byID("facts"), [
-		inBytes(size), type || "no type", `written ${modified.toLocaleString()}`,
+		inBytes(size), type || "no content type", `written ${modified.toLocaleString()}`,
 		ends && `expires in ${inWords(secondsUntil(ends))}`, primary.replace(/(.*); partition=(\d+).*/, "partition $2, primary $1"),
 	].filter(Boolean).join(" · "))
 	const text = textOf(value), isPicture = type.startsWith("image/") && value.whole
@@ -138,7 +138,7 @@ function edit() {
 	const changeable = !value || value.whole && typedText() === text
 	editor.text.disabled = !changeable
 	editor.file.required = !changeable
-	editor.text.placeholder = changeable ? "" : "This is no text that can be changed here. Choose a file to replace it."
+	editor.text.placeholder = changeable ? "" : "This value cannot be edited as text. Choose a file to replace it."
 	editor.type.value = value?.type ?? ""
 	editor.ends = value?.ends
 	editor.ttl.value = editor.ttl.defaultValue = editor.ends ? secondsUntil(editor.ends) + "s" : ""
@@ -176,11 +176,11 @@ const secondsUntil = time => Math.max(1, Math.ceil((time - Date.now()) / 1000))
 
 editor.onsubmit = async event => {
 	event.preventDefault()
-	if (!isWhole(editor.key.value + editor.text.value)) return tell("The text has half of a character, which cannot be kept. Nothing was changed.")
-	if (/[^ -~]/.test(editor.type.value)) return tell("A type has only letters, digits and signs, as in text/plain. Nothing was changed.")
+	if (!isWhole(editor.key.value + editor.text.value)) return tell("The text is not valid Unicode. Nothing was changed.")
+	if (/[^ -~]/.test(editor.type.value)) return tell("A content type must be ASCII, such as text/plain. Nothing was changed.")
 	const key = opened || encodeURIComponent(editor.key.value), {file, type, ttl} = editor
 	const fault = file.files.length === 0 && isMeantAsJSON(editor.text.value) && jsonFault(editor.text.value)
-	if (fault && !confirm(`This is not valid JSON: ${fault}. Save it all the same?`)) return editor.text.focus()
+	if (fault && !confirm(`This is not valid JSON: ${fault}. Save it anyway?`)) return editor.text.focus()
 	const headers = type.value ? {"Content-Type": type.value} : {}
 	if (ttl.value) headers["DHT-TTL"] = ttl.value === ttl.defaultValue ? secondsUntil(editor.ends) : ttl.value
 	editor.save.disabled = editor.replace.disabled = true // so that a double click sends one request
@@ -192,7 +192,7 @@ editor.onsubmit = async event => {
 // Ctrl+Enter saves, and Escape cancels.
 editor.onkeydown = event => {
 	if (event.key === "Enter" && (event.ctrlKey || event.metaKey) && !editor.save.disabled) editor.requestSubmit(editor.save)
-	if (event.key === "Escape" && (!isEdited() || confirm("Leave without saving what you have typed?"))) editor.cancel.click()
+	if (event.key === "Escape" && (!isEdited() || confirm("Discard your unsaved changes?"))) editor.cancel.click()
 }
 addEventListener("beforeunload", event => { if (isEdited()) event.preventDefault() })
 
@@ -211,12 +211,12 @@ async function change(key, request) {
 		isOutdated = response.status === 412 && opened !== ""
 		if (isOutdated) {
 			await showValue()
-			const now = value ? "This key was written since you opened it. Below is what it has now." : byID("told").textContent
+			const now = value ? "This key was written since you opened it. Its current value is below." : byID("told").textContent
 			tell(now + " Your change was not made.")
 		} else tell(response.status === 412 ? "This key has a value already. Nothing was changed." : await refusal(response))
 	} catch (error) {
 		if (!(error instanceof NoAnswer)) throw error
-		tell("No answer came. The change was perhaps made. You can safely try again.")
+		tell("No response. The change may have been saved. You can safely try again.")
 	}
 	editor.save.disabled = isOutdated // the user now needs the button beside it
 	editor.replace.disabled = false
