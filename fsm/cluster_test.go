@@ -28,9 +28,11 @@ type cluster struct {
 	stores map[partition.NodeID]*raftfix.Store
 	up     map[partition.NodeID]*Raft
 
-	mu sync.Mutex // guards faulty, and changes of up
+	mu sync.Mutex // guards faulty, callsCut, and changes of up
 	// faulty, if set, has calls delivered again later, and replies lost.
 	faulty *rand.Rand
+	// callsCut is a node whose calls fail, both ways, while Raft's streams work; 0: none.
+	callsCut partition.NodeID
 }
 
 var testSettings = partition.Settings{Partitions: 64, Replicas: 3, Hash: "xxhash64"}
@@ -120,11 +122,12 @@ func (a caller) Call(ctx context.Context, to partition.NodeID, _ partition.Lane,
 	if f := a.c.faulty; f != nil {
 		again, lost = time.Duration(f.Int64N(int64(4*time.Second))), f.IntN(4) == 0
 	}
+	isCut := a.c.callsCut == a.from || a.c.callsCut == to
 	a.c.mu.Unlock()
 	if r == nil {
 		return nil, errors.New("connection refused")
 	}
-	if a.c.net.IsCut(address(a.from), address(to)) {
+	if isCut || a.c.net.IsCut(address(a.from), address(to)) {
 		<-ctx.Done()
 		return nil, ctx.Err()
 	}

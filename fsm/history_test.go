@@ -53,7 +53,7 @@ func (h *history) zone() string { return rapid.SampledFrom([]string{"", "a", "b"
 
 // level draws the level of a node's release. Few nodes have an old one, because it is refused later.
 func (h *history) level() partition.Level {
-	return partition.ZoneLevel - partition.Level(rapid.IntRange(0, 5).Draw(h.T, "age")/5)
+	return partition.SpreadLevel - partition.Level(max(0, rapid.IntRange(-7, 2).Draw(h.T, "age")))
 }
 
 // step draws one command and applies it, sometimes under a number out of order.
@@ -110,7 +110,7 @@ func (h *history) drawChanges(by *partition.NodeID) command {
 	for range rapid.IntRange(1, 4).Draw(h.T, "changes") {
 		p := partition.ID(rapid.IntRange(0, len(h.a.Map.Table)-1).Draw(h.T, "partition"))
 		row := &h.a.Map.Table[p]
-		ch := partition.Change{Partition: p, Epoch: row.Epoch, Primary: row.Primary}
+		ch := partition.Change{Partition: p, Epoch: row.Epoch, Primary: row.Primary, Decline: rapid.Bool().Draw(h.T, "declines")}
 		switch rapid.IntRange(0, 9).Draw(h.T, "change") {
 		case 0, 1, 2, 3: // the primary moves to the target
 			*by = row.Primary
@@ -192,6 +192,10 @@ func checkState(t rapid.TB, s *State) {
 			p, peer := m.Peer(id)
 			fit = fit && peer && p.State != partition.Leaving
 		}
+		for _, id := range row.Former {
+			p, peer := m.Peer(id)
+			fit = fit && peer && p.State != partition.Leaving && !slices.Contains(row.InSync, id) && m.Level >= partition.SpreadLevel
+		}
 		if !fit {
 			t.Fatalf("partition %d: %+v\npeers %+v", i, row, m.Peers)
 		}
@@ -222,22 +226,28 @@ func checkStep(h *history, was, is *State, by header, c command, result Refusal)
 		}
 	}
 	for i := range is.Map.Table {
-		if was, is := &was.Map.Table[i], &is.Map.Table[i]; was.ResetAt != is.ResetAt {
-			checkBirth(h, partition.ID(i), c)
+		if was, is := &was.Map.Table[i], &is.Map.Table[i]; was.LostAt() != is.LostAt() {
+			checkBirth(h, partition.ID(i), was, c)
 		} else {
 			checkRowStep(h, was, is, h.a.Map, by, c)
 		}
 	}
 }
 
-// checkBirth checks a partition that has begun anew.
-func checkBirth(h *history, id partition.ID, c command) {
+// checkBirth checks a partition that has begun anew: on an operator's word, and empty only without a former replica.
+func checkBirth(h *history, id partition.ID, was *partition.Row, c command) {
 	m, row := h.a.Map, &h.a.Map.Table[id]
 	v := uint64(m.Version)
 	at, _ := m.Peer(row.Primary)
 	f, ok := c.(*ForgetPeer)
-	if !ok || !f.GiveUp || at.State != partition.Active || len(row.InSync) != 1 || row.MinInSync != 1 ||
-		uint64(row.Epoch) != v || uint64(row.Term) != v || uint64(row.ResetAt) != v {
+	_, declined := c.(*changeCopies)
+	fit := ok && f.GiveUp || declined && was.Unclean
+	if row.Unclean {
+		fit = fit && uint64(row.RolledBackAt) == v && (len(was.Former) == 0 || row.Primary == was.Former[0])
+	} else {
+		fit = fit && uint64(row.ResetAt) == v && len(was.Former) == 0 && (at.State == partition.Active || declined)
+	}
+	if !fit || len(row.InSync) != 1 || row.MinInSync != 1 || uint64(row.Epoch) != v || uint64(row.Term) != v {
 		h.Fatalf("%+v at version %d: partition %d was born as %+v, at %+v", c, v, id, *row, at)
 	}
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"pipelinedht/partition"
+	"pipelinedht/partition/spread"
 )
 
 const (
@@ -35,9 +36,9 @@ var ErrNoSuccessor = errors.New("no other voter to hand the leadership to")
 // map follow the health of the peers. On any other node it waits. It runs until Close.
 func (r *Raft) lead() {
 	started := time.Now()
-	slept := started   // since when the loop pauses
-	hadLeader := false // the cluster ran, under another leader
-	var h *health      // nil while this node does not lead
+	slept := started          // since when the loop pauses
+	var last partition.NodeID // the last leader other than this node; 0: none, the cluster may be starting
+	var h *health             // nil while this node does not lead
 	timer := time.NewTimer(0)
 	defer timer.Stop()
 	for {
@@ -45,13 +46,17 @@ func (r *Raft) lead() {
 		var due <-chan time.Time // a nil channel never fires
 		if now := time.Now(); !r.isLeader() {
 			h = nil
-			leader, ok := r.Leader()
-			hadLeader = hadLeader || ok && leader != r.cfg.Self
+			if leader, ok := r.Leader(); ok && leader != r.cfg.Self {
+				last = leader
+			}
 		} else {
 			if h == nil || now.Sub(slept) > stoppedAfter {
 				h = &health{first: make(map[partition.NodeID]look), lastReply: r.lastReply, lastLog: r.raft.LastIndex}
-				if !hadLeader {
+				if silent := now.Sub(r.raft.LastContact()); last == 0 {
 					h.starting = startGrace - now.Sub(started)
+				} else if silent < downAfter {
+					// Its silence has caused the election, and a failover may wait for the word on it.
+					h.first[last] = look{at: now.Add(-min(silent, heartbeatTimeout)), moved: now}
 				}
 			}
 			pause := dutyEvery
@@ -123,12 +128,21 @@ func (r *Raft) followMap(m *partition.Map, h *health) bool {
 // reportHealth proposes what the map should say about one peer, and reports whether there was anything.
 func (r *Raft) reportHealth(m *partition.Map, h *health) bool {
 	now := time.Now()
-	for _, p := range m.Peers {
-		seen := h.see(p, now)
-		if p.ID == r.cfg.Self {
-			seen = sighting{heard: true} // an earlier leader may have said otherwise, just before it stepped down
+	seen := make([]sighting, len(m.Peers))
+	var quiet []partition.NodeID
+	for i, p := range m.Peers {
+		if seen[i] = h.see(p, now); p.ID == r.cfg.Self {
+			seen[i] = sighting{heard: true} // an earlier leader may have said otherwise, just before it stepped down
 		}
-		c := diagnose(m, p, seen, r.cfg.ReplaceAfter)
+		if seen[i].silentFor(missedAfter) {
+			quiet = append(quiet, p.ID)
+		}
+	}
+	if !hearsQuorum(m, r.servers(), seen) {
+		return false
+	}
+	for i, p := range m.Peers {
+		c := diagnose(m, p, seen[i], quiet, r.cfg.ReplaceAfter)
 		if c == nil {
 			continue
 		}
@@ -142,6 +156,22 @@ func (r *Raft) reportHealth(m *partition.Map, h *health) bool {
 		r.log.Debug("word on a peer refused", "peer", p.ID, "error", err)
 	}
 	return false
+}
+
+// hearsQuorum reports whether the leader has just heard most voters. If not, it was paused or cut off itself, and
+// has yet to step down. Its successor would commit its word that all others are down. seen is by peer.
+func hearsQuorum(m *partition.Map, servers []server, seen []sighting) bool {
+	balance := 0
+	for _, s := range servers {
+		switch i, isPeer := peerIndex(m.Peers, s.id); {
+		case !s.voter:
+		case isPeer && seen[i].heard && seen[i].quiet < leaderLease:
+			balance++
+		default:
+			balance--
+		}
+	}
+	return balance > 0
 }
 
 // announce tells the followers at once what is committed, until Close. Raft itself tells them with its next
@@ -306,8 +336,8 @@ func (r *Raft) wait(ctx context.Context, leaders <-chan struct{}, d time.Duratio
 const (
 	// downAfter is the silence after which a peer that was heard is down.
 	downAfter = 3 * time.Second
-	// missedAfter is the same for a peer whose missing copy keeps a partition below its minimum. Writes then
-	// wait for a copy on another node, and that copy is only begun once the map says that the peer is down.
+	// missedAfter is the same for a peer that holds a partition up until the map says that it is down: see
+	// isMissed and isAwaited.
 	missedAfter = time.Second
 	// backWithin is how fresh a sign of life must be for a peer to be back.
 	backWithin = time.Second
@@ -384,20 +414,24 @@ func (h *health) ready(p partition.Peer, last uint64, now time.Time) bool {
 	return s.heard && s.quiet < backWithin && lastLog > 0 && lastLog+readySlack >= last
 }
 
-// diagnose returns the command that corrects what the map says of a peer, or nil if that is right.
-func diagnose(m *partition.Map, p partition.Peer, s sighting, replaceAfter time.Duration) command {
+// diagnose returns the command that corrects what the map says of a peer, or nil if that is right. quiet
+// are all peers that have been silent for missedAfter.
+func diagnose(m *partition.Map, p partition.Peer, s sighting, quiet []partition.NodeID, replaceAfter time.Duration) command {
+	isDown := func() bool {
+		return s.silentFor(downAfter) || s.silentFor(missedAfter) && (isMissed(m, p.ID) || isAwaited(m, p.ID, quiet))
+	}
 	say := func(c peerChange) command { return &peerState{p.ID, p.Incarnation, c} }
 	back := s.heard && s.quiet < backWithin
 	switch p.State {
 	case partition.Active:
-		if s.silentFor(downAfter) || s.silentFor(missedAfter) && isMissed(m, p.ID) {
+		if isDown() {
 			return say(peerDown)
 		}
 	case partition.Leaving:
 		switch {
 		case p.Silent && back:
 			return say(peerBack)
-		case !p.Silent && s.silentFor(downAfter):
+		case !p.Silent && isDown():
 			return say(peerDown)
 		}
 	case partition.Down, partition.Replaced:
@@ -416,9 +450,22 @@ func diagnose(m *partition.Map, p partition.Peer, s sighting, replaceAfter time.
 }
 
 // isMissed reports whether a partition is below its minimum in-sync and the peer should have a copy that
-// would count. That means that the primaries have found it silent, too.
+// would count. That means that the primaries have found it silent, too. Writes then wait for a copy on another
+// node, which is only begun once the peer is down.
 func isMissed(m *partition.Map, id partition.NodeID) bool {
 	return slices.ContainsFunc(m.Table, func(r partition.Row) bool {
 		return r.IsShort() && slices.Contains(r.Target, id) && !slices.Contains(r.InSync, id)
+	})
+}
+
+// isAwaited reports whether the peer is in an in-sync set that would shrink to one failure domain without the
+// quiet peers. The other replicas may not decide that alone, so they wait.
+func isAwaited(m *partition.Map, id partition.NodeID, quiet []partition.NodeID) bool {
+	return slices.ContainsFunc(m.Table, func(r partition.Row) bool {
+		if !slices.Contains(r.InSync, id) {
+			return false
+		}
+		rest := slices.DeleteFunc(spread.Up(m, r.InSync, 0), func(id partition.NodeID) bool { return slices.Contains(quiet, id) })
+		return spread.Of(m, rest) < spread.Required(m, &r, 0)
 	})
 }

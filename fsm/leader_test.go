@@ -501,7 +501,7 @@ func TestDiagnose(t *testing.T) {
 		{"added, with a copy in sync", newcomer, unheard(replaceAfter), settled, &peerState{2, 1, peerReplaced}},
 	} {
 		m := &partition.Map{Table: []partition.Row{c.row}}
-		if got := diagnose(m, c.p, c.s, replaceAfter); !reflect.DeepEqual(got, c.want) {
+		if got := diagnose(m, c.p, c.s, nil, replaceAfter); !reflect.DeepEqual(got, c.want) {
 			t.Errorf("%s: got %+v, want %+v", c.name, got, c.want)
 		}
 	}
@@ -590,5 +590,38 @@ func TestSilenceCountsFromTheLastReply(t *testing.T) {
 	last++
 	if got := h.see(peer, replied.Add(time.Minute)).quiet; got != time.Minute {
 		t.Errorf("silent for %v, want a minute", got)
+	}
+}
+
+// Three nodes in three zones. A silent one is down after a second only if the others wait for that word.
+func TestAPeerIsDownSoonerIfAPartitionWaitsForIt(t *testing.T) {
+	for _, c := range []struct {
+		inSync, quiet []partition.NodeID
+		want          bool
+	}{
+		{[]partition.NodeID{1, 2, 3}, []partition.NodeID{3}, false},
+		{[]partition.NodeID{1, 2, 3}, []partition.NodeID{2, 3}, true},
+		{[]partition.NodeID{1, 3}, []partition.NodeID{3}, true},
+		{[]partition.NodeID{1, 2}, []partition.NodeID{2, 3}, false},
+	} {
+		m := &partition.Map{
+			Level: partition.SpreadLevel, Peers: []partition.Peer{{ID: 1, Zone: "a"}, {ID: 2, Zone: "b"}, {ID: 3, Zone: "c"}},
+			Table: []partition.Row{{Primary: 1, InSync: c.inSync, Target: []partition.NodeID{1, 2, 3}, MinInSync: 2}},
+		}
+		if got := diagnose(m, m.Peers[2], sighting{heard: true, quiet: missedAfter}, c.quiet, time.Hour); (got != nil) != c.want {
+			t.Errorf("in sync %v, silent %v: the word on node 3 is %+v, want one: %v", c.inSync, c.quiet, got, c.want)
+		}
+	}
+}
+
+func TestALeaderThatHearsNoQuorumCallsNobodyDown(t *testing.T) {
+	m := &partition.Map{Peers: []partition.Peer{{ID: 1}, {ID: 2}, {ID: 3}, {ID: 4}}}
+	servers := []server{{1, true}, {2, true}, {3, true}, {4, false}}
+	now, old := sighting{heard: true}, sighting{heard: true, quiet: missedAfter}
+	if hearsQuorum(m, servers, []sighting{now, old, old, now}) {
+		t.Error("one voter of three and a server without a vote count as a quorum")
+	}
+	if !hearsQuorum(m, servers, []sighting{now, old, now, old}) {
+		t.Error("two voters of three do not count as a quorum")
 	}
 }

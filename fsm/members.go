@@ -232,8 +232,8 @@ func (c *RemovePeer) apply(e *edit) Refusal {
 // partition, the operator must say that the partition is given up, or else the command is refused. A peer
 // that was removed before and then fell silent can be forgotten too, to give up such partitions.
 //
-// A partition that is given up begins again, empty, on a live peer (see restartLost). The forgotten peer must
-// not run any more. If it is alone in an in-sync set it needs no lease from another node. So a peer that is
+// A partition that is given up continues from an older replica, or empty (see restartLost). The forgotten peer
+// must not run any more. If it is alone in an in-sync set it needs no lease from another node. So a peer that is
 // only cut off continues to serve until it hears of this command.
 type ForgetPeer struct {
 	ID     partition.NodeID
@@ -257,7 +257,7 @@ func (c *ForgetPeer) apply(e *edit) Refusal {
 	if peer.State != partition.Leaving {
 		e.remove(c.ID)
 	}
-	e.lost, e.changed = only, e.changed || len(only) > 0
+	e.giveUp(only)
 	return 0
 }
 
@@ -285,6 +285,10 @@ func (e *edit) remove(id partition.NodeID) {
 	p.Silent = p.State == partition.Down || p.State == partition.Replaced
 	p.State = partition.Leaving
 	e.replan = true
+	for i := range e.Map.Table {
+		row := &e.Map.Table[i]
+		e.setFormer(row, row.Former)
+	}
 }
 
 // peerUp says that its proposer has started in the header's incarnation, and where it is. In rows where it is

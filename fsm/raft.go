@@ -29,10 +29,11 @@
 //
 // Open starts these goroutines, and Close ends them and waits:
 //
-//	observe   passes on that Raft has another leader, or this node another role
-//	lead      does the leader's duties while this node leads
-//	announce  tells the followers at once what is committed
-//	compact   keeps the log short
+//	observe         passes on that Raft has another leader, or this node another role
+//	lead            does the leader's duties while this node leads
+//	checkReachable  gives the leadership up if the others cannot send it proposals
+//	announce        tells the followers at once what is committed
+//	compact         keeps the log short
 //
 // hashicorp/raft has its own goroutines. Package raftfix adds one that receives Raft's requests, and one for
 // each snapshot that is being taken or installed.
@@ -204,6 +205,7 @@ func open(cfg Config, store *raftfix.Store) (*Raft, error) {
 	r.raft.RegisterObserver(r.observer)
 	r.running.Go(r.observe)
 	r.running.Go(r.lead)
+	r.running.Go(r.checkReachable)
 	r.running.Go(r.announce)
 	r.running.Go(r.compact)
 	return r, nil

@@ -6,6 +6,7 @@ import (
 
 	"pipelinedht/partition"
 	"pipelinedht/partition/firstrelease"
+	"pipelinedht/partition/spread"
 )
 
 // State is everything that the log has decided. Every node applies the same commands to it in the same order,
@@ -79,7 +80,7 @@ type edit struct {
 
 	replan  bool           // the peers that can have copies have changed
 	thinned bool           // a row may have fallen below its minimum, or a live copy been lost
-	lost    []partition.ID // partitions that were given up, to begin again empty
+	lost    []partition.ID // partitions whose in-sync replicas were given up: see restartLost
 }
 
 // touch returns the map for editing.
@@ -173,28 +174,62 @@ func (e *edit) replaceAtOnce() {
 	}
 }
 
-// restartLost begins each given-up partition again, under a new term, with one empty copy on a live peer, if
-// possible of its target. ResetAt tells all old copies that their content is void.
+// restartLost begins each given-up partition again, under a new term. It continues from its latest former
+// replica. If that node is down, the partition waits until it returns or is forgotten, too. Only a partition
+// without any gets one empty copy on a live peer, if possible of its target. ResetAt tells all old copies that
+// their content is void.
 func (e *edit) restartLost() {
 	if len(e.lost) == 0 {
 		return
 	}
-	var active []partition.NodeID // there is one, by anotherStays
+	var active []partition.NodeID
 	for _, p := range e.Map.Peers {
 		if p.State == partition.Active && e.hasComeUp(p) {
 			active = append(active, p.ID)
 		}
 	}
+	if len(active) == 0 { // ForgetPeer sees to one, but a node that is down may decline
+		active = append(active, e.by.Proposer)
+	}
 	for i, p := range e.lost {
 		row := e.row(p)
-		row.Primary = active[i%len(active)]
-		for _, id := range slices.Backward(row.Target) {
-			if slices.Contains(active, id) {
-				row.Primary = id
+		if row.Unclean = len(row.Former) > 0; row.Unclean {
+			row.Primary, row.RolledBackAt = row.Former[0], e.version
+		} else {
+			row.Primary, row.ResetAt = active[i%len(active)], e.version
+			for _, id := range slices.Backward(row.Target) {
+				if slices.Contains(active, id) {
+					row.Primary = id
+				}
 			}
 		}
-		row.InSync, row.MinInSync, row.ResetAt = []partition.NodeID{row.Primary}, 1, e.version
+		row.InSync, row.MinInSync = []partition.NodeID{row.Primary}, 1
+		e.setFormer(row, row.Former)
 		e.beginTerm(row)
+	}
+}
+
+// giveUp gives the in-sync replicas of these partitions up. Learners that are up are asked after the former
+// replicas, because they may have caught up without being in sync yet.
+func (e *edit) giveUp(lost []partition.ID) {
+	e.lost = lost
+	for _, p := range lost {
+		row := e.row(p)
+		e.setFormer(row, slices.Concat(row.Former, spread.Up(e.Map, row.Target, 0)))
+	}
+}
+
+// setFormer sets Row.Former to those nodes that stay in the cluster and are not in sync, each once.
+func (e *edit) setFormer(row *partition.Row, nodes []partition.NodeID) {
+	if e.Map.Level < partition.SpreadLevel {
+		return
+	}
+	row.Former = nil
+	for _, id := range nodes {
+		p, ok := e.Map.Peer(id)
+		if ok && p.State != partition.Leaving && !slices.Contains(row.InSync, id) && !slices.Contains(row.Former, id) {
+			row.Former = append(row.Former, id)
+		}
 	}
 }
 
@@ -295,11 +330,20 @@ func (e *edit) change(ch *partition.Change, wanted int) {
 	}
 	row := e.row(ch.Partition)
 	row.Primary, row.InSync, row.Epoch = ch.Primary, ch.InSync, partition.Epoch(e.version)
+	if row.Unclean && ch.Decline {
+		e.lost = append(e.lost, ch.Partition)
+		return
+	}
+	row.Unclean = false
 	if newTerm {
 		e.beginTerm(row)
 	}
 	if len(row.InSync) >= wanted {
-		row.MinInSync = max(row.MinInSync, minInSync(wanted))
+		row.MinInSync, row.Former = max(row.MinInSync, minInSync(wanted)), nil
+	} else {
+		// A replica that has only moved away is deleted, and must not keep its space.
+		moved := func(id partition.NodeID) bool { return !slices.Contains(row.Target, id) && !e.Map.IsSilent(id) }
+		e.setFormer(row, slices.Concat(slices.DeleteFunc(slices.Clone(was.InSync), moved), was.Former))
 	}
 	e.thinned = e.thinned || len(row.InSync) < len(was.InSync)
 }

@@ -83,6 +83,8 @@ type ForgetReport struct {
 	Peer partition.Peer // as it was
 	Lost int            // partitions whose data is lost
 	Gone bool           // it is removed; otherwise it is removed when its copies are on other nodes
+	// RolledBack counts the partitions that continue from an older replica, and may lack the latest writes.
+	RolledBack int
 }
 
 // members answers the requests about the cluster and its nodes.
@@ -174,6 +176,7 @@ func (s *members) forget(w http.ResponseWriter, r *http.Request) error {
 		return err
 	}
 	setHeader(w, "DHT-Partitions-Lost", strconv.Itoa(report.Lost))
+	setHeader(w, "DHT-Partitions-Rolled-Back", strconv.Itoa(report.RolledBack))
 	setHeader(w, "DHT-Peer-Gone", strconv.FormatBool(report.Gone))
 	return nil
 }

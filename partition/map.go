@@ -49,13 +49,17 @@ func (s *PeerState) UnmarshalText(text []byte) error {
 type Level int
 
 // NewestLevel is the level of this release.
-const NewestLevel Level = 3
+const NewestLevel Level = 4
 
 // AddLevel is the level from which on there are OpAdd and Op.KeepEnd. Log records have sums from then on.
 const AddLevel Level = 2
 
 // ZoneLevel is the level from which on the map knows the zones of its peers.
 const ZoneLevel Level = 3
+
+// SpreadLevel is the level from which on an in-sync set keeps two failure domains, and a partition whose
+// in-sync replicas are given up continues from an older replica (Row.Former).
+const SpreadLevel Level = 4
 
 // Peer is a node in the map.
 type Peer struct {
@@ -104,7 +108,19 @@ type Row struct {
 	// ResetAt is the ring version at which the partition's data were given up. It started again without data
 	// then, and older copies are deleted. 0: never.
 	ResetAt Version `json:"reset_at,omitempty"`
+	// Former are the replicas that have failed since the in-sync set was last complete, the latest first. They
+	// may lack the newest writes. If an operator gives the in-sync replicas up, they are asked in this order.
+	Former []NodeID `json:"former,omitempty"`
+	// RolledBackAt is the ring version at which the partition last continued from a former replica. 0: never.
+	RolledBackAt Version `json:"rolled_back_at,omitempty"`
+	// Unclean: the primary is a former replica (an unclean election), and has yet to confirm that its data are
+	// complete. It serves nothing before that.
+	Unclean bool `json:"unclean,omitempty"`
 }
+
+// LostAt returns the ring version at which the partition last lost acknowledged writes by an operator's
+// command. Sequences from before that version have no meaning any more. 0: never.
+func (r *Row) LostAt() Version { return max(r.ResetAt, r.RolledBackAt) }
 
 // HasCopy reports whether node is in the in-sync set or the target.
 func (r *Row) HasCopy(node NodeID) bool {
@@ -318,4 +334,6 @@ type Change struct {
 	Primary   NodeID
 	InSync    []NodeID // ascending
 	NewTerm   bool     // begin a new term even if the primary stays
+	// Decline: the primary of a Row.Unclean has no complete replica, so the next former one is asked.
+	Decline bool `json:",omitempty"`
 }

@@ -121,9 +121,10 @@ func forgetCommand(p *program) *cobra.Command {
 remove a node that runs, use dht leave. (Instead of the name you can give the id that dht status -o json shows.)
 
 If only this node has the data of some partitions, it is not removed. Start it again. If you cannot, add
---lose-data: these partitions then begin again without keys, and their old data is lost, even if the node comes
-back. First make sure that the node does not run somewhere, cut off from the others. Its clients would still
-read the old data there.`,
+--lose-data. Each of these partitions then continues from its newest older replica, without the writes since. If
+that replica's node is down, the partition waits until you start or forget it. A partition without another
+replica begins again without keys. First make sure that the node does not run somewhere, cut off from the
+others. Its clients would still read the old data there.`,
 		Example: `dht forget peer3`,
 		Args:    operands(1, 1),
 	}, answerTimeout, func(ctx context.Context, c *client.Client, args []string) error {
@@ -140,6 +141,10 @@ read the old data there.`,
 		}
 		if report.Lost > 0 {
 			state += fmt.Sprintf(". The data of %s is lost", node.Counted(report.Lost, "partition", "partitions"))
+		}
+		if report.RolledBack > 0 {
+			state += fmt.Sprintf(". %s from an older replica, and may lack the latest writes",
+				node.Counted(report.RolledBack, "partition continues", "partitions continue"))
 		}
 		return p.print(*as, report, "%s\n", args[0]+state)
 	}, flags)

@@ -61,6 +61,8 @@ func (c *Client) StandAlone(ctx context.Context) error {
 type ForgetReport struct {
 	Lost int  `json:"lost"` // partitions whose data is lost
 	Gone bool `json:"gone"` // it is removed; otherwise it is removed when its copies are on other nodes
+	// RolledBack counts the partitions that continue from an older replica, and may lack the latest writes.
+	RolledBack int `json:"rolled_back"`
 }
 
 // Forget removes a peer that is gone for good from the node's cluster, by name or id. With loseData it does
@@ -74,7 +76,9 @@ func (c *Client) Forget(ctx context.Context, name string, loseData bool) (Forget
 	if err != nil {
 		return ForgetReport{}, err
 	}
-	return ForgetReport{Lost: count(h, "DHT-Partitions-Lost"), Gone: h.Get("DHT-Peer-Gone") == "true"}, nil
+	return ForgetReport{
+		Lost: count(h, "DHT-Partitions-Lost"), RolledBack: count(h, "DHT-Partitions-Rolled-Back"), Gone: h.Get("DHT-Peer-Gone") == "true",
+	}, nil
 }
 
 // Recovery returns, as JSON, what the node would keep of a cluster that has lost its majority for ever.

@@ -224,6 +224,7 @@ func TestLocksEndInTimeWhileOtherPartitionsCannotBeWritten(t *testing.T) {
 		}
 		w.kill(2)
 		w.kill(3)
+		w.shared.down(2, 3)
 		time.Sleep(10 * time.Second)
 		for _, key := range locks {
 			w.putFor(1, key, "mine", time.Second)

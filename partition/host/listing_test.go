@@ -275,6 +275,7 @@ func TestListingsThatHaveToWaitHoldUpNoOthers(t *testing.T) {
 		w.put(1, "user", "v")
 		w.kill(2)
 		w.kill(3)
+		w.shared.down(2, 3)
 		time.Sleep(10 * time.Second)
 		var waiting sync.WaitGroup
 		for range runtime.GOMAXPROCS(0) {

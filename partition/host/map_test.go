@@ -241,3 +241,14 @@ func (c *sharedMap) place(target func(p int) []partition.NodeID) {
 		}
 	})
 }
+
+// down says what Raft's leader would say of nodes that were killed. The last replica of a partition waits for that.
+func (c *sharedMap) down(ids ...partition.NodeID) {
+	c.change(func(m *partition.Map) {
+		for i := range m.Peers {
+			if slices.Contains(ids, m.Peers[i].ID) {
+				m.Peers[i].State = partition.Down
+			}
+		}
+	})
+}

@@ -214,7 +214,7 @@ func (ps *polls) changedKeys(
 	} else {
 		// A log that still has its first entry has all entries, unless the partition's data were given up
 		// before it.
-		reaches = log.LogStart == 1 && at.Table[part.Partition].ResetAt == 0
+		reaches = log.LogStart == 1 && at.Table[part.Partition].LostAt() == 0
 	}
 	if log.Commit <= after { // there may be no copy in the store yet
 		return nil, reaches || part.At.Kind == ask.AfterEntry, nil
@@ -230,7 +230,8 @@ func (ps *polls) changedKeys(
 		next++
 		switch {
 		case part.At.Kind == ask.AfterStamp && !rec.Import && rec.Stamp <= part.At.Stamp: // sent up to here
-			records, reaches = records[:0], true
+			// After a rollback the client may have been sent later entries, which the log no longer has.
+			records, reaches = records[:0], rec.ID.Term >= partition.Term(at.Table[part.Partition].LostAt())
 		case !bytes.HasPrefix(rec.Key, prefix):
 		case rec.Kind != partition.EntryPut && !rec.Existed: // no change, for example a swept tombstone
 		default:

@@ -30,3 +30,18 @@ func TestBrokenRulesAreCaught(t *testing.T) {
 		})
 	}
 }
+
+// A node that drops its peers on its own word loses no write, but takes partitions with it when it dies.
+func TestBrokenRulesAreCaughtByAMinority(t *testing.T) {
+	broken = dropAnyone
+	defer func() { broken = "" }()
+	const most = 2000 // it is caught within 10
+	first := firstSeed()
+	for i := range uint64(most) {
+		if _, err := newMinority(first + i).play(); err != nil {
+			t.Logf("caught by history %d (seed %d): %v", i, first+i, err)
+			return
+		}
+	}
+	t.Errorf("not caught in %d histories, from seed %d", most, first)
+}

@@ -17,6 +17,7 @@ type localCopy struct {
 	log      partition.Position // log.Commit: every in-sync copy has the entries up to it
 	durable  partition.Seq      // the log is stored up to here
 	unstored int                // writes handed out and not stored yet
+	resets   int                // how often a transfer has emptied it; see stored
 
 	// What the log must not lose yet: see trim.
 	forDedupe retention
@@ -37,6 +38,7 @@ type localCopy struct {
 	givenUp    partition.Term    // a term that its primary gave up
 	takingOver bool              // this node's proposal to become primary is under way
 
+	opinions
 	receiver          // while it is not the primary
 	primary  *primary // nil unless the copy is primary
 }
@@ -61,7 +63,7 @@ func (c *localCopy) setRow(row *partition.Row) {
 	newTerm := old == nil || old.Term != row.Term
 	if newTerm {
 		c.endPrimary()
-		c.receiver = receiver{}
+		c.receiver, c.opinions = receiver{}, opinions{}
 		c.termSeen = n.now
 		c.beginRetention()
 	}
@@ -109,6 +111,8 @@ func (c *localCopy) receive(from partition.NodeID, m copyMessage) {
 		if from == c.row.Primary {
 			c.givenUp = m.Term
 		}
+	case *Suspect:
+		c.onSuspect(from)
 	default:
 		if c.primary != nil {
 			c.primary.receive(from, m)
@@ -174,13 +178,17 @@ func (c *localCopy) append(entries []partition.Entry) {
 
 // write starts to store a change. After it the log ends as it does now.
 func (c *localCopy) write(w Write) {
-	w.Partition, w.copy, w.last, w.Commit = c.id, c, c.log.Last.Seq, c.log.Commit
+	w.Partition, w.copy, w.resets, w.last, w.Commit = c.id, c, c.resets, c.log.Last.Seq, c.log.Commit
 	c.unstored++
 	c.node.out.write(w)
 }
 
 // stored continues work that has waited for a write.
 func (c *localCopy) stored(w *Write) {
+	if w.resets != c.resets { // the deletion behind it undoes it
+		c.writeDone()
+		return
+	}
 	c.durable = w.last // writes are stored in their order
 	if c.primary != nil {
 		c.primary.advanceCommit()
@@ -188,7 +196,7 @@ func (c *localCopy) stored(w *Write) {
 		c.acknowledge()
 	}
 	if w.from != 0 && w.Chunk.Term == c.row.Term {
-		c.node.out.send(w.from, partition.Control, &ChunkAck{
+		c.node.out.sendChunkAck(w.from, &ChunkAck{
 			Partition: c.id, Term: w.Chunk.Term, Transfer: w.Chunk.Transfer, Index: w.Chunk.Index,
 		})
 	}
@@ -357,6 +365,9 @@ func (c *localCopy) tellDamage() {
 // askToDrop asks the primary whether the copy can be deleted.
 func (c *localCopy) askToDrop() {
 	n := c.node
+	if slices.Contains(c.row.Former, n.cfg.Self) {
+		return // the partition lacks replicas, and may have to continue from this one
+	}
 	if c.askedToDrop == 0 || n.now-c.askedToDrop >= n.cfg.Resend {
 		c.askedToDrop = n.now
 		n.out.send(c.row.Primary, partition.Small, &Detached{Partition: c.id, Term: c.row.Term, Since: c.detached})

@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"slices"
 	"testing"
 	"time"
 
@@ -219,12 +220,77 @@ func TestADamagedCopyIsDeletedBeforeItIsReplaced(t *testing.T) {
 	if n.Status().Damaged != 0 {
 		t.Error("the new copy counts as damaged")
 	}
-	for _, out := range n.Ready().Control {
+	for _, out := range n.Messages() {
 		if _, ok := out.Message.(*ChunkAck); ok {
 			return
 		}
 	}
 	t.Error("the chunk is not acknowledged")
+}
+
+// Entry 2 waits for a follower's disk when a transfer puts the follower back to entry 1. The primary sends entry 2
+// again once it has the ChunkAck. It would take an older Ack of that entry for the answer.
+func TestNoAckOfAReplacedCopyFollowsTheTransfer(t *testing.T) {
+	entry := func(seq partition.Seq) partition.Entry {
+		return partition.Entry{LogRecord: partition.LogRecord{ID: partition.EntryID{Term: 10, Seq: seq}, Kind: partition.EntryPut, Key: []byte("k")}}
+	}
+	first := entry(1)
+	for _, storedBefore := range []bool{false, true} {
+		n := New(Normal(2, 1), nil, start)
+		n.SetMap(onePartition(1, 2), start)
+		n.Receive(1, 1, &AppendBatch{[]Append{{Term: 10, Entries: []partition.Entry{first, entry(2)}}}}, start)
+		old := n.Writes(start)
+		if storedBefore { // its Ack waits for the loop that sends
+			n.Stored(old, start)
+		}
+		n.Damaged(0)
+		head := &partition.TransferHead{Reset: true, Records: []partition.LogRecord{first.LogRecord}, Position: partition.Position{Last: first.ID}}
+		n.Receive(1, 1, &Chunk{Term: 10, Transfer: 1, Last: true, Head: head}, start)
+		if !storedBefore {
+			n.Stored(old, start)
+			if durable := n.Applied(0); durable != 0 {
+				t.Errorf("a write from before the transfer has made entry %d durable", durable)
+			}
+		}
+		n.Stored(n.Writes(start), start)
+		var last Message
+		for _, out := range append(n.Ready().Control, n.Messages()...) { // in the order in which they leave
+			switch out.Message.(type) {
+			case *AckBatch, *ChunkAck:
+				last = out.Message
+			}
+		}
+		if _, ok := last.(*ChunkAck); !ok {
+			t.Errorf("stored before the transfer: %v; the last acknowledgement is %+v, want that of the chunk", storedBefore, last)
+		}
+	}
+}
+
+// An Ack may also come late by a connection that has broken. So the transfer must have all that it may be about.
+func TestADamagedCopyIsReplacedWithAllThatItWasSent(t *testing.T) {
+	n := served(inSync(1, 2))
+	if accepted, _, err := n.Propose(1, putOp(1), Seen{}, start, 1000); !accepted {
+		t.Fatal(err)
+	}
+	n.Messages()
+	lagging := n.Writes(start)
+	n.Receive(2, 1, &Report{Term: 10, NeedsAll: true}, start)
+	n.Ready()
+	dropped := onePartition(1, 2)
+	dropped.Version, dropped.Table[0].Epoch = 11, 11
+	n.SetMap(dropped, start)
+	n.Resolved(start)
+	transfers := func(now time.Duration) bool {
+		n.Tick(now)
+		return slices.ContainsFunc(n.Ready().Jobs, func(j Job) bool { return j.Kind == JobTransfer })
+	}
+	if transfers(start + time.Second) {
+		t.Error("a transfer begins without the entry that the primary has yet to store")
+	}
+	n.Stored(lagging, start+time.Second)
+	if !transfers(start + time.Second + tick) {
+		t.Error("no transfer begins when the entry is stored")
+	}
 }
 
 func TestADamagedLastCopyIsNotServedAsAnEmptyOne(t *testing.T) {

@@ -26,6 +26,7 @@
 //	failover.go     how a backup takes over; how writes are rescued that an old disk image lacks
 //	clock.go        the time by which values expire, which the nodes share
 //	reconfigure.go  the changes that a primary proposes: grow, hand over, drop
+//	spread.go       when the in-sync set may shrink to one node or zone, and what happens if it may not
 //	messages.go     what nodes say to each other, and how it is encoded
 //	breakage.go     rules that tests can leave out, to show that they notice
 //

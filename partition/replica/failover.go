@@ -18,26 +18,32 @@ import (
 //	1.6    the promise is over: the first copy of the target proposes itself, the second one 0.2 s later
 //	1.61   the map is changed; the new primary asks where the others stand (progress.go) and serves
 //
-// If there are two proposals, one wins, since each names the epoch that it is based on.
+// If there are two proposals, one wins, since each names the epoch that it is based on. A follower that would
+// be left alone needs a second opinion (spread.go).
 
 // considerTakeOver proposes this node as primary if its promise to the present one has run out and it is its
-// turn.
+// turn. A learner cannot take over, but supports the followers.
 func (c *localCopy) considerTakeOver() {
 	n := c.node
-	if n.stopping || c.isUnusable() || !slices.Contains(c.row.InSync, n.cfg.Self) {
-		return
-	}
 	old := n.peer(c.row.Primary)
 	due := c.promisedUntil(old)
 	if c.givenUp == c.row.Term {
 		due = 0
+	}
+	if n.now < due {
+		c.blockedSince = 0
+	} else if !c.inSync() {
+		c.suspectPrimary()
+	}
+	if n.stopping || c.isUnusable() || !c.inSync() {
+		return
 	}
 	// By then this node must know which others have failed together with the primary.
 	if n.now >= due-n.cfg.Silence-n.cfg.Beacon/2 {
 		c.probeInSync()
 		n.busy = n.now // to take over in time
 	}
-	if c.takingOver || n.now < due || n.now < due+time.Duration(c.turn())*n.cfg.Stagger {
+	if c.takingOver || n.now < due || n.now < due+time.Duration(c.turn())*n.cfg.Stagger || !c.mayTakeOver() {
 		return
 	}
 	c.takingOver = true

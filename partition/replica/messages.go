@@ -32,7 +32,8 @@ const (
 	kindDetached
 	kindDrop
 	kindCommits
-	kinds // the number of kinds plus one
+	kindSuspect // from partition.SpreadLevel on
+	kinds       // the number of kinds plus one
 )
 
 // copyMessage is a message about one partition. It has the term that its sender uses. A receiver whose row
@@ -253,6 +254,15 @@ type StepDown struct {
 
 func (m *StepDown) code(c *wire.Coder) { codeRow(c, &m.Partition, &m.Term) }
 
+// Suspect tells a follower that the primary of Term has failed: see mayTakeOver. A learner sends it if it does
+// not hear the primary, or the primary does not hear it. A damaged primary sends it about itself.
+type Suspect struct {
+	Partition partition.ID
+	Term      partition.Term
+}
+
+func (m *Suspect) code(c *wire.Coder) { codeRow(c, &m.Partition, &m.Term) }
+
 // Detached says that the sender holds a copy that has had no place in its map since that ring version. It
 // keeps the copy until the primary answers with Drop, because a change that takes the copy in might have been
 // proposed.
@@ -284,7 +294,7 @@ func (m *Drop) code(c *wire.Coder) {
 // Commits says how far the partitions are committed of which the sender is primary. Nodes that route writes
 // need it for partition.Op.MadeAfter: see dedupe.
 type Commits struct {
-	// Version is the version of the sender's map. If a partition's Row.ResetAt is above it, the partition was
+	// Version is the version of the sender's map. If a partition's Row.LostAt is above it, the partition was
 	// reset since then.
 	Version    partition.Version
 	Partitions []Committed
@@ -318,6 +328,7 @@ func (*StepDown) kind() kind    { return kindStepDown }
 func (*Detached) kind() kind    { return kindDetached }
 func (*Drop) kind() kind        { return kindDrop }
 func (*Commits) kind() kind     { return kindCommits }
+func (*Suspect) kind() kind     { return kindSuspect }
 
 func (m *Query) about() (partition.ID, partition.Term)    { return m.Partition, m.Term }
 func (m *Report) about() (partition.ID, partition.Term)   { return m.Partition, m.Term }
@@ -327,6 +338,7 @@ func (m *ChunkAck) about() (partition.ID, partition.Term) { return m.Partition, 
 func (m *Append) about() (partition.ID, partition.Term)   { return m.Partition, m.Term }
 func (m *Ack) about() (partition.ID, partition.Term)      { return m.Partition, m.Term }
 func (m *StepDown) about() (partition.ID, partition.Term) { return m.Partition, m.Term }
+func (m *Suspect) about() (partition.ID, partition.Term)  { return m.Partition, m.Term }
 func (m *Detached) about() (partition.ID, partition.Term) { return m.Partition, m.Term }
 func (m *Drop) about() (partition.ID, partition.Term)     { return m.Partition, m.Term }
 
@@ -399,6 +411,8 @@ func newMessage(k kind) Message {
 		return new(Drop)
 	case kindCommits:
 		return new(Commits)
+	case kindSuspect:
+		return new(Suspect)
 	}
 	return nil
 }

@@ -25,6 +25,7 @@ func messages() []Message {
 		&Beacon{Version: 1, Sent: time.Hour, Late: true, Pace: 2},
 		&Grant{Version: 1, Sent: time.Hour, Taken: 3, Stuck: true, Slow: true, Pace: 7},
 		&Grant{Version: 1, Sent: time.Hour, Taken: 3, Late: true},
+		&Suspect{Partition: 1, Term: 2},
 	)
 }
 

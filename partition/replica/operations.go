@@ -182,14 +182,20 @@ func (p *primary) checkCopies(op *partition.Op, seen *Seen) error {
 		}
 		return fmt.Errorf("%w at the primary: delete keys there, or give it more space or another node", partition.ErrNoSpace)
 	}
+	var full []partition.NodeID
 	for _, pr := range p.others {
 		if pr.full && pr.inSync() {
-			inSync--
+			full = append(full, pr.id)
 		}
 	}
-	if inSync < least {
+	switch {
+	case len(full) == 0:
+	case inSync-len(full) < least:
 		return fmt.Errorf("%w: %d copies of partition %d have space, a write needs %d; give their nodes more space",
-			partition.ErrNoSpace, inSync, p.id, least)
+			partition.ErrNoSpace, inSync-len(full), p.id, least)
+	case !p.keepsZones(without(p.row.InSync, full...)):
+		return fmt.Errorf("%w: the replicas of partition %d have space in one zone, a write needs two; give their nodes more space",
+			partition.ErrNoSpace, p.id)
 	}
 	return nil
 }

@@ -46,9 +46,10 @@ type Write struct {
 	// Trim, if above 0, cuts log records up to and including it.
 	Trim partition.Seq
 
-	copy *localCopy       // the copy that it changes; nil for a Drop
-	last partition.Seq    // where the copy's log ends after it
-	from partition.NodeID // the node that gets the acknowledgement of the chunk; 0: none
+	copy   *localCopy       // the copy that it changes; nil for a Drop
+	resets int              // of that copy, when the write was made
+	last   partition.Seq    // where the copy's log ends after it
+	from   partition.NodeID // the node that gets the acknowledgement of the chunk; 0: none
 }
 
 // Ticket names a client's call that waits for an Answer.
@@ -196,4 +197,11 @@ func (o *output) sendAck(to partition.NodeID, a Ack) {
 		o.messages = append(o.messages, Outbound{to, partition.Control, open})
 	}
 	open.Acks = append(open.Acks, a)
+}
+
+// sendChunkAck queues the acknowledgement of a chunk behind the Acks that wait. Those are about the replica as it
+// was before the transfer. Behind the ChunkAck the primary would count them for entries that the transfer removed.
+func (o *output) sendChunkAck(to partition.NodeID, m *ChunkAck) {
+	delete(o.acks, to)
+	o.messages = append(o.messages, Outbound{to, partition.Control, m})
 }

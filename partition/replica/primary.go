@@ -191,9 +191,10 @@ func (p *primary) tick() {
 	}
 	// Service cannot continue without a silent copy, and no node agrees to drop it. Perhaps another copy has
 	// better connections.
-	blocked := p.phase == serving && p.proposed != nil && p.proposed.forced &&
+	unheard := p.phase == serving && p.proposed != nil && p.proposed.forced &&
 		n.now-p.proposed.made > n.cfg.Promise
-	if blocked || p.phase == steppedDown && n.now-p.stepDownSent >= n.cfg.Resend {
+	stranded := p.phase != steppedDown && p.isStranded() && n.now-p.blockedSince > n.cfg.Promise
+	if unheard || stranded || p.phase == steppedDown && n.now-p.stepDownSent >= n.cfg.Resend {
 		p.stepDown()
 	}
 	p.reconfigure()
@@ -201,7 +202,7 @@ func (p *primary) tick() {
 
 // recover continues recovery as far as possible now.
 func (p *primary) recover() {
-	if p.phase != recovering || p.unstored > 0 || p.proposed != nil {
+	if p.phase != recovering || p.unstored > 0 || p.proposed != nil || p.row.Unclean {
 		return
 	}
 	if p.isUnfit() {
@@ -248,7 +249,7 @@ func (p *primary) fetch(pr *progress) {
 
 // serve ends recovery.
 func (p *primary) serve() {
-	p.phase = serving
+	p.phase, p.blockedSince = serving, 0
 	if p.log.Commit < p.log.Last.Seq {
 		p.log.Commit, p.unnoted = p.log.Last.Seq, p.node.now
 	}
@@ -270,8 +271,14 @@ func (p *primary) stepDown() {
 		p.failWaiting()
 	}
 	p.phase, p.stepDownSent = steppedDown, p.node.now
-	for _, pr := range p.required {
-		p.node.out.send(pr.id, partition.Control, &StepDown{Partition: p.id, Term: p.row.Term})
+	for _, pr := range p.others {
+		// A learner that hears of it supports a take-over. One that this node hears has no reason to.
+		if pr.inSync() || !pr.isGranting() {
+			p.node.out.send(pr.id, partition.Control, &StepDown{Partition: p.id, Term: p.row.Term})
+		}
+	}
+	if p.isUnfit() {
+		p.suspectPrimary()
 	}
 }
 

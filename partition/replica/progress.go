@@ -119,10 +119,10 @@ func (p *peer) probeCopies(restarted bool) {
 }
 
 // sendQuery asks the copy for its state. A learner is asked only when the primary has everything that was
-// ever committed: see mustStay.
+// ever committed (see mustStay), or cannot finish its recovery without the learner.
 func (pr *progress) sendQuery() {
 	p := pr.primary
-	if p.phase == recovering && !pr.inSync() {
+	if p.phase == recovering && !pr.inSync() && !p.isBlocked() {
 		return
 	}
 	pr.expectAnswer()
@@ -171,12 +171,22 @@ func (pr *progress) onReport(m *Report) {
 func (pr *progress) continueFrom(at *Report) {
 	pr.state, pr.waiting = known, 0
 	pr.last, pr.needsAll, pr.common, pr.keys = at.Last, at.NeedsAll, at.Common, at.Keys
-	switch pr.primary.phase {
-	case recovering:
-		pr.primary.recover()
-	case serving:
+	if pr.primary.phase == serving || pr.isSpare() {
 		pr.catchUp()
 	}
+	pr.primary.recover()
+}
+
+// isSpare reports whether the replica is a learner that catches up during the recovery of a blocked primary. It
+// gets the primary's log, which has every acknowledged write. Once a proposal names it, it must stay complete.
+func (pr *progress) isSpare() bool {
+	p := pr.primary
+	return p.phase == recovering && p.isBlocked() && !pr.inSync() && !p.proposed.names(pr.id)
+}
+
+// isEqual reports whether the replica has reported the same log and data as the primary has.
+func (pr *progress) isEqual() bool {
+	return pr.state == known && !pr.needsAll && len(pr.keys) == 0 && pr.common == pr.last && pr.last == pr.primary.log.Last
 }
 
 // foundDamaged proposes to drop a damaged in-sync copy from the set. Then the copy gets everything again.
@@ -196,12 +206,16 @@ func (pr *progress) catchUp() {
 	switch {
 	case pr.isIdle(): // nothing, for now
 	case pr.needsAll && p.proposed.names(pr.id): // if it gets into the set, it is dropped first
+	case pr.needsAll && p.durable < pr.again:
+		// Its Acks from before the damage may still arrive. They are true again only if the transfer has those entries.
 	case pr.needsAll || pr.common.Seq+1 < p.log.LogStart:
 		pr.startTransfer(transfer{reset: true})
 	case pr.common != pr.last && len(pr.keys) == 0:
 		// The copy thought it was in sync, or does not know what it changed.
 		pr.pause()
-	case pr.common == pr.last && len(pr.keys) == 0 && pr.common.Seq >= p.window.base.Seq:
+	case p.phase == recovering && pr.isEqual():
+		p.reconfigure()
+	case p.phase == serving && pr.common == pr.last && len(pr.keys) == 0 && pr.common.Seq >= p.window.base.Seq:
 		pr.goLive(pr.common.Seq)
 		p.hasEntries()
 		p.advanceCommit() // which may have waited for the copy
@@ -246,7 +260,7 @@ func (pr *progress) tick() {
 	case probing:
 		pr.sendQuery()
 	case known:
-		if p.phase == serving && !pr.inSync() {
+		if p.phase == serving && !pr.inSync() || pr.isSpare() {
 			pr.catchUp()
 		}
 	case transferring:

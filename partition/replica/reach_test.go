@@ -294,7 +294,7 @@ func TestANodeThatIsDownLeadsNothing(t *testing.T) {
 			w := withSpareCopies(t, 3001+2*seed)
 			down := w.authority.latest().Table[0].Primary
 			w.authority.setState(down, partition.Down)
-			w.node(down).hearsNoMaps = !knows
+			w.node(down).calledDown, w.node(down).hearsNoMaps = true, !knows
 			w.until(t, "taken over", func() bool { leads, _ := rolesOf(w, down); return leads == 0 })
 			for _, row := range w.authority.latest().Table {
 				if row.IsShort() {

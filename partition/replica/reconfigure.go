@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"pipelinedht/partition"
+	"pipelinedht/partition/spread"
 )
 
 // Changes of the in-sync set
@@ -96,7 +97,7 @@ func (p *proposal) resolved(n *Node) {
 func (p *primary) proposeChange(to partition.NodeID, inSync []partition.NodeID, pr proposal) {
 	pr.change.Partition, pr.change.Epoch, pr.change.Primary, pr.change.InSync = p.id, p.row.Epoch, to, inSync
 	pr.copy, pr.made = p.localCopy, p.node.now
-	pr.urgent = pr.urgent || pr.forced || p.node.stopping || p.node.full || p.row.IsShort()
+	pr.urgent = pr.urgent || pr.forced || p.node.stopping || p.node.full || p.needsReplica()
 	p.proposed = &pr
 	p.node.changes.add(&pr)
 	p.updateOthers()
@@ -105,21 +106,35 @@ func (p *primary) proposeChange(to partition.NodeID, inSync []partition.NodeID, 
 // reconfigure proposes the next step, if there is one and none is under way.
 func (p *primary) reconfigure() {
 	n := p.node
-	if p.proposed != nil || p.isUnfit() {
-		return
+	switch {
+	case p.proposed != nil:
+	case p.row.Unclean:
+		p.confirm()
+	case p.isUnfit():
+	case p.phase == steppedDown:
+		// A stranded primary would only keep the followers from taking over.
+		if gone := p.droppable(); len(gone) > 0 || !p.isStranded() {
+			p.proposeChange(n.cfg.Self, without(p.row.InSync, gone...), proposal{change: partition.Change{NewTerm: true}, urgent: true})
+		}
+	case p.dropSilent():
+	case p.isBlocked():
+		p.grow()
+	case p.phase == serving:
+		_ = p.dropSlow() || p.grow() || p.handOver() || p.dropDraining() || p.shrink()
 	}
-	if p.phase == steppedDown {
-		p.proposeChange(n.cfg.Self, p.row.InSync, proposal{change: partition.Change{NewTerm: true}, urgent: true})
-		return
-	}
-	if p.dropSilent() || p.phase != serving {
-		return
-	}
-	_ = p.dropSlow() || p.grow() || p.handOver() || p.dropDraining() || p.shrink()
 }
 
-// dropSilent proposes the set without copies that are silent or damaged. A node that stops does not drop
-// silent copies: see "Draining" below.
+// confirm answers an unclean election. The map does not know whether a former replica is still complete: a
+// transfer may have begun to replace it. A damaged one is better than none.
+func (p *primary) confirm() {
+	if p.unstored == 0 {
+		declines := p.log.Missing != nil || p.log.Last.Seq == 0 || p.damaged && len(p.row.Former) > 0
+		p.proposeChange(p.node.cfg.Self, p.row.InSync, proposal{change: partition.Change{NewTerm: true, Decline: declines}, urgent: true})
+	}
+}
+
+// dropSilent proposes the set without copies that are silent or damaged, as far as it may (spread.go). A node
+// that stops does not drop silent copies: see "Draining" below.
 func (p *primary) dropSilent() bool {
 	if p.phase == recovering && p.node.now < p.dropAfter {
 		return false
@@ -133,13 +148,7 @@ func (p *primary) dropSilent() bool {
 	if uncounted {
 		p.updateOthers()
 	}
-	var gone []partition.NodeID
-	for _, pr := range p.others {
-		if pr.inSync() && (pr.isSilent() && !p.node.stopping || pr.state == known && pr.needsAll) {
-			gone = append(gone, pr.id)
-		}
-	}
-	return p.dropFromSet(gone, proposal{forced: true})
+	return p.dropFromSet(p.droppable(), proposal{forced: true})
 }
 
 // dropFromSet proposes the in-sync set without some copies. It returns false if that changes nothing.
@@ -163,13 +172,13 @@ func (p *primary) dropSlow() bool {
 // isTooSlow reports whether the copy is slow and the partition has enough copies without it. Copies that will
 // leave the set do not count. Otherwise nothing could move to a slow node, and no other one could leave.
 func (pr *progress) isTooSlow() bool {
-	stay := 0
-	for _, id := range pr.primary.row.InSync {
-		if id != pr.id && slices.Contains(pr.primary.row.Target, id) {
-			stay++
-		}
+	p := pr.primary
+	if !pr.slow || p.isBlocked() {
+		return false
 	}
-	return pr.slow && stay >= max(pr.primary.row.MinInSync, 2) // a slow copy is better than none when a disk fails
+	stay := slices.DeleteFunc(without(p.row.InSync, pr.id), func(id partition.NodeID) bool { return !slices.Contains(p.row.Target, id) })
+	// A slow copy is better than none when a disk or a zone fails.
+	return len(stay) >= max(p.row.MinInSync, 2) && spread.Of(p.node.m, stay) >= spread.Of(p.node.m, p.row.Target)
 }
 
 // dropDraining proposes the set without copies whose nodes will stop soon or are full, as far as the minimum
@@ -182,11 +191,17 @@ func (p *primary) dropDraining() bool {
 	var gone []partition.NodeID
 	for _, pr := range p.others {
 		waits := !pr.full && n.now-pr.stopping < n.cfg.Beacon
-		if pr.isDraining() && !waits && pr.inSync() && len(p.row.InSync)-len(gone) > p.row.MinInSync {
+		if pr.isDraining() && !waits && pr.inSync() && p.worksWithout(append(slices.Clip(gone), pr.id)...) {
 			gone = append(gone, pr.id)
 		}
 	}
 	return p.dropFromSet(gone, proposal{urgent: true})
+}
+
+// worksWithout reports whether the in-sync set still takes writes, in as many zones, without some replicas.
+func (c *localCopy) worksWithout(ids ...partition.NodeID) bool {
+	set := without(c.row.InSync, ids...)
+	return len(set) >= c.row.MinInSync && c.keepsZones(set)
 }
 
 // growGap is how many entries a learner may lack to be counted.
@@ -199,7 +214,13 @@ func (p *primary) grow() bool {
 	var ids []partition.NodeID
 	counted := false
 	for _, pr := range p.others {
-		if pr.state != live || pr.isDraining() || pr.isTooSlow() || pr.inSync() || !slices.Contains(p.row.Target, pr.id) {
+		if pr.inSync() || pr.isDraining() || pr.isTooSlow() || !slices.Contains(p.row.Target, pr.id) {
+			continue
+		}
+		if pr.isSpare() && pr.isEqual() && pr.isResponsive() { // nothing is committed during a recovery
+			ids = append(ids, pr.id)
+		}
+		if pr.state != live {
 			continue
 		}
 		if !pr.counted && p.log.Last.Seq-pr.acked <= growGap && pr.isResponsive() {
@@ -281,7 +302,7 @@ func (p *primary) shrink() bool {
 	})
 	for _, id := range p.row.Target {
 		peer, ok := p.node.m.Peer(id)
-		awaited := !ok || peer.State == partition.Active && !(leaves && len(stay) >= 2 && p.node.peer(id).slow)
+		awaited := !ok || peer.State == partition.Active && !(leaves && len(stay) >= 2 && p.keepsZones(stay) && p.node.peer(id).slow)
 		if !slices.Contains(stay, id) && (awaited || len(stay) < p.row.MinInSync) {
 			return false
 		}
@@ -326,5 +347,5 @@ func (c *localCopy) canStopWithout() bool {
 	p := n.peer(c.row.Primary)
 	now, _ := n.m.Peer(p.id)
 	primaryStops := p.stopping != 0 && now.Incarnation <= p.inc // otherwise it has been started again since
-	return primaryStops || p.gone || n.m.IsSilent(p.id) || len(c.row.InSync) <= c.row.MinInSync
+	return primaryStops || p.gone || n.m.IsSilent(p.id) || !c.worksWithout(n.cfg.Self)
 }

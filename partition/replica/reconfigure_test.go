@@ -157,3 +157,37 @@ func TestANodeThatStopsStaysWhereTheMinimumNeedsIt(t *testing.T) {
 		}
 	}
 }
+
+func TestAnUncleanPrimaryServesNothingAndSaysWhetherItsReplicaIsComplete(t *testing.T) {
+	complete := partition.Position{Last: partition.EntryID{Term: 5, Seq: 50}, LogStart: 1, Terms: []partition.TermStart{{Term: 5, First: 1}}}
+	incomplete := complete
+	incomplete.Missing = &partition.Missing{After: 20}
+	for name, found := range map[string]map[partition.ID]partition.Position{"complete": {0: complete}, "incomplete": {0: incomplete}, "none": nil} {
+		m := onePartition(1, 2)
+		m.Table[0].Unclean = true
+		n := New(Normal(1, 1), found, start)
+		n.SetMap(m, start)
+		if r := n.Ready(); len(r.Changes) != 1 || r.Changes[0].Decline == (name == "complete") {
+			t.Errorf("%s: proposed %+v", name, r.Changes)
+		}
+		n.Resolved(start) // and it has failed
+		n.Tick(start + tick)
+		if n.CheckRead(0, 10, []byte("k"), start+tick) == nil {
+			t.Errorf("%s: a read may be answered", name)
+		}
+	}
+}
+
+func TestAFormerReplicaIsNotDeleted(t *testing.T) {
+	for _, former := range [][]partition.NodeID{nil, {3}} {
+		m := inSync(1, 2, 3)
+		m.Table[0].InSync, m.Table[0].Target, m.Table[0].Former = []partition.NodeID{1}, []partition.NodeID{1, 2}, former
+		n := New(Normal(3, 1), map[partition.ID]partition.Position{0: {LogStart: 1}}, start)
+		n.SetMap(m, start)
+		n.Tick(start + tick)
+		asks := slices.ContainsFunc(n.Messages(), func(out Outbound) bool { _, ok := out.Message.(*Detached); return ok })
+		if asks != (former == nil) {
+			t.Errorf("former replicas %v: node 3 asks whether it may delete its replica: %v", former, asks)
+		}
+	}
+}

@@ -16,13 +16,19 @@ type authority struct {
 	w           *world
 }
 
+var simZones = []string{"a", "b", "c"}
+
 func newAuthority(rng *rand.Rand, ids []partition.NodeID) *authority {
 	m := &partition.Map{
 		Cluster: 1, Version: 1,
 		Settings: partition.Settings{Partitions: simPartitions, Replicas: simReplicas},
 	}
-	for _, id := range ids {
-		m.Peers = append(m.Peers, partition.Peer{ID: id, UpAt: 1})
+	if rng.IntN(8) > 0 { // otherwise an upgrade is under way
+		m.Level = partition.SpreadLevel
+	}
+	zones := [][]string{{""}, simZones}[rng.IntN(2)]
+	for i, id := range ids {
+		m.Peers = append(m.Peers, partition.Peer{ID: id, UpAt: 1, Zone: zones[i%len(zones)]})
 	}
 	for range simPartitions {
 		set := slices.Clone(ids)
@@ -106,18 +112,37 @@ func (a *authority) callDown(n *simNode) {
 	d := time.Duration(a.rng.IntN(5000)) * time.Millisecond
 	a.w.logf("node %d is down for the map for %v", n.id, d)
 	a.setState(n.id, partition.Down)
-	n.hearsNoMaps = a.rng.IntN(2) == 0
+	n.calledDown, n.hearsNoMaps = true, a.rng.IntN(2) == 0
 	a.w.after(d, func() {
-		n.hearsNoMaps = false
+		n.calledDown, n.hearsNoMaps = false, false
 		a.setState(n.id, partition.Active)
 	})
 }
 
+// detectFailures does what Raft's leader does: it notes in the map which nodes it has not heard for a second or
+// more, and which ones are back.
+func (a *authority) detectFailures() {
+	w := a.w
+	w.after(250*time.Millisecond, a.detectFailures)
+	for _, n := range w.nodes {
+		switch {
+		case w.now < a.haltedUntil: // a new leader begins to count anew
+			n.heard = w.now
+		case n.core != nil && w.now >= n.pausedUntil && a.reaches(n):
+			if n.heard = w.now; !n.calledDown {
+				a.setState(n.id, partition.Active)
+			}
+		case w.now-n.heard > time.Second:
+			a.setState(n.id, partition.Down)
+		}
+	}
+}
+
 func (a *authority) setState(id partition.NodeID, state partition.PeerState) {
-	m := a.next()
-	i := slices.IndexFunc(m.Peers, func(p partition.Peer) bool { return p.ID == id })
-	if m.Peers[i].State != state {
+	if i := slices.IndexFunc(a.latest().Peers, func(p partition.Peer) bool { return p.ID == id }); a.latest().Peers[i].State != state {
+		m := a.next()
 		m.Peers[i].State = state
+		a.w.logf("version %d: node %d is %v", m.Version, id, state)
 		a.maps = append(a.maps, m)
 	}
 }

@@ -13,6 +13,7 @@ import (
 type simClient struct {
 	w         *world
 	id        int
+	only      []partition.ID // the partitions that it uses; nil: all
 	committed [simPartitions]partition.Seq
 	seen      map[string]partition.Stamp
 	call      *simCall
@@ -47,6 +48,9 @@ func (c *simClient) next() {
 		c.seen = map[string]partition.Stamp{}
 	}
 	id := partition.ID(w.rng.IntN(simPartitions))
+	if c.only != nil {
+		id = c.only[int(id)%len(c.only)]
+	}
 	key := w.truth.keys[id][w.rng.IntN(simKeys)]
 	if w.restore.done {
 		key = w.truth.keys[id][0] // otherwise every key soon has a later value, and none is missing

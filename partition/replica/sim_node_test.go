@@ -32,7 +32,9 @@ type simNode struct {
 	raftCutUntil time.Duration
 	mapIndex     int // into authority.maps
 	learning     bool
-	hearsNoMaps  bool // although its proposals reach Raft
+	hearsNoMaps  bool          // although its proposals reach Raft
+	heard        time.Duration // when Raft's leader last heard it
+	calledDown   bool          // Raft's leader says that it is down, whatever it hears
 	storing      bool
 	sending      bool
 	hasWrites    bool

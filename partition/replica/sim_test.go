@@ -55,53 +55,62 @@ func firstSeed() uint64 {
 	return uint64(time.Now().UnixNano())
 }
 
-// TestEveryHistoryKeepsTheInvariants plays histories of whole clusters under
-// faults. A failing one is replayed with -seed N -histories 1 -events.
-func TestEveryHistoryKeepsTheInvariants(t *testing.T) {
+// playHistories plays one history for each seed, on all processors. It plays every so many of the number that
+// -histories asks for, and returns how many that were.
+func playHistories(t *testing.T, every int64, play func(seed uint64) (*world, error)) int64 {
 	first, histories := firstSeed(), int64(*simHistories)
 	if histories == 0 {
 		if histories = 1000; testing.Short() {
 			histories = 200
 		}
 	}
+	histories = max(histories/every, 1)
 	t.Logf("%d histories from seed %d", histories, first)
 	// A history needs little memory, so the garbage collector would run all the time.
 	defer debug.SetGCPercent(debug.SetGCPercent(1000))
-	var next, reads, writes, commits, adds, refused, transfers, damaged, expired atomic.Int64
+	var next atomic.Int64
 	var wg sync.WaitGroup
 	for range runtime.GOMAXPROCS(0) {
 		wg.Go(func() {
-			for !t.Failed() {
-				i := next.Add(1) - 1
-				if i >= histories {
-					return
-				}
+			for i := next.Add(1) - 1; i < histories && !t.Failed(); i = next.Add(1) - 1 {
 				if i > 0 && i%10000 == 0 {
 					t.Logf("%d histories begun", i)
 				}
-				w := newWorld(first + uint64(i))
-				err := w.run(simFaults, simCalm)
-				reads.Add(int64(w.truth.reads))
-				writes.Add(int64(w.truth.writes))
-				commits.Add(int64(w.truth.commits))
-				adds.Add(int64(w.truth.adds))
-				refused.Add(int64(w.truth.refused))
-				transfers.Add(int64(w.truth.transfer))
-				damaged.Add(int64(w.truth.damaged))
-				expired.Add(int64(w.truth.expired))
-				if err != nil {
-					t.Errorf("seed %d at %v after %d steps: %v", w.seed, w.now, w.steps, err)
-					if *simTrace {
-						for _, line := range w.trace {
-							t.Log(line)
-						}
-						w.describe(t.Logf)
+				w, err := play(first + uint64(i))
+				if err == nil {
+					continue
+				}
+				t.Errorf("seed %d at %v after %d steps: %v", w.seed, w.now, w.steps, err)
+				if *simTrace {
+					for _, line := range w.trace {
+						t.Log(line)
 					}
+					w.describe(t.Logf)
 				}
 			}
 		})
 	}
 	wg.Wait()
+	return histories
+}
+
+// TestEveryHistoryKeepsTheInvariants plays histories of whole clusters under
+// faults. A failing one is replayed with -seed N -histories 1 -events.
+func TestEveryHistoryKeepsTheInvariants(t *testing.T) {
+	var reads, writes, commits, adds, refused, transfers, damaged, expired atomic.Int64
+	histories := playHistories(t, 1, func(seed uint64) (*world, error) {
+		w := newWorld(seed)
+		err := w.run(simFaults, simCalm)
+		reads.Add(int64(w.truth.reads))
+		writes.Add(int64(w.truth.writes))
+		commits.Add(int64(w.truth.commits))
+		adds.Add(int64(w.truth.adds))
+		refused.Add(int64(w.truth.refused))
+		transfers.Add(int64(w.truth.transfer))
+		damaged.Add(int64(w.truth.damaged))
+		expired.Add(int64(w.truth.expired))
+		return w, err
+	})
 	t.Logf("%d reads, %d writes answered, %d entries committed (%d of adds, %d adds refused), %d transfers, %d copies found damaged, %d values expired",
 		reads.Load(), writes.Load(), commits.Load(), adds.Load(), refused.Load(), transfers.Load(), damaged.Load(), expired.Load())
 	if histories >= 100 && (writes.Load() == 0 || adds.Load() == 0 || refused.Load() == 0 || reads.Load() == 0 || transfers.Load() == 0 || damaged.Load() == 0 || expired.Load() == 0) {

@@ -24,6 +24,9 @@ type truth struct {
 	expired  int                           // values
 	served   [simPartitions]partition.Term // the latest term that was served
 	closed   [simPartitions]closing
+	// lastRead and lastWrite are when a client last got an answer that needs leases, and one that needs an entry.
+	lastRead, lastWrite [simPartitions]time.Duration
+
 	reads    int
 	writes   int
 	commits  int
@@ -269,6 +272,7 @@ func (d *diskCopy) idAt(seq partition.Seq) (partition.EntryID, bool) {
 // checkRead judges the answer to a read: invariant 14.
 func (t *truth) checkRead(w *world, k *simCall, found bool, stamp partition.Stamp) {
 	t.reads++
+	t.lastRead[k.partition] = w.now
 	if f, ok := t.lastFact(k.partition, k.op.Key); ok && found && f.entry.Stamp == stamp {
 		l, ends := t.lives[f.entry.Op]
 		if ends && float64(k.began-f.at) > float64(l.ttl)*(1+simDrift)+float64(simLate) {
@@ -315,6 +319,7 @@ func (t *truth) checkWrite(w *world, k *simCall, out partition.Outcome) {
 			continue
 		}
 		f := t.w[k.partition][at.Seq-1]
+		t.lastWrite[k.partition] = w.now
 		if f.at < k.began || f.entry.Kind == partition.EntryPut && out.Stamp != f.entry.Stamp || out.Failed || out.Sum != f.entry.Sum {
 			t.fail("operation %v is %v, committed at %v, called at %v, but was answered %+v", id, at, f.at, k.began, out)
 		}

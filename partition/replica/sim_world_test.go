@@ -27,11 +27,12 @@ type world struct {
 	quietUntil time.Duration
 	broken     int // counts breakConnections: messages sent before are lost
 	cuts       map[[2]partition.NodeID]bool
-	narrow     map[[2]partition.NodeID]bool // loses large messages, as with a wrong MTU
-	released   map[partition.NodeID]bool    // nodes of the last release, which know nothing of slow nodes
-	rate       int                          // bytes that a connection carries in a second; 0: any number
-	jammed     map[simLine]time.Duration    // a message was lost, and nothing more arrives before the connection breaks
-	lines      map[simLine]time.Duration    // when the last message on it arrives
+	held       map[[2]partition.NodeID]time.Duration // messages arrive only after that time
+	narrow     map[[2]partition.NodeID]bool          // loses large messages, as with a wrong MTU
+	released   map[partition.NodeID]bool             // nodes of the last release, which know nothing of slow nodes
+	rate       int                                   // bytes that a connection carries in a second; 0: any number
+	jammed     map[simLine]time.Duration             // a message was lost, and nothing more arrives before the connection breaks
+	lines      map[simLine]time.Duration             // when the last message on it arrives
 	faulty     faults
 	restore    restore
 
@@ -110,6 +111,7 @@ func newWorld(seed uint64) *world {
 	rng := rand.New(rand.NewPCG(seed, 0x9e3779b97f4a7c15))
 	w := &world{
 		rng: rng, seed: seed, cuts: map[[2]partition.NodeID]bool{}, narrow: map[[2]partition.NodeID]bool{},
+		held:   map[[2]partition.NodeID]time.Duration{},
 		jammed: map[simLine]time.Duration{}, lines: map[simLine]time.Duration{}, truth: newTruth(),
 	}
 	if rng.Float64() < 0.8 {
@@ -145,6 +147,7 @@ func newWorld(seed uint64) *world {
 		w.after(time.Duration(rng.IntN(500))*time.Millisecond, c.next)
 	}
 	w.after(w.faulty.disturb, w.disturb)
+	w.after(0, w.authority.detectFailures)
 	return w
 }
 
@@ -173,7 +176,7 @@ func (w *world) run(faultTime, calmTime time.Duration) error {
 	clear(w.narrow)
 	for _, n := range w.nodes {
 		w.authority.setState(n.id, partition.Active)
-		n.hearsNoMaps, n.lag = false, 0
+		n.hearsNoMaps, n.lag, n.calledDown = false, 0, false
 		if n.core != nil && n.core.stopping {
 			n.crash()
 		}
@@ -419,7 +422,7 @@ func (w *world) carry(from *simNode, out Outbound) {
 	}
 	if w.calm { // a connection keeps order
 		line := simLine{from.id, out.To, out.Lane}
-		arrives := max(w.now+delay, w.lines[line]+1)
+		arrives := max(w.now+delay, w.lines[line]+1, w.held[[2]partition.NodeID{from.id, out.To}])
 		if w.rate > 0 {
 			arrives = max(w.now, w.lines[line]) + delay + time.Duration(len(wire))*time.Second/time.Duration(w.rate)
 		}

@@ -74,10 +74,13 @@ func (f *filler) write(entries int, now time.Duration) (trimmed partition.Seq) {
 	return trimmed
 }
 
-// peaceful is a world without faults.
+// peaceful is a world without faults and without zones.
 func peaceful(seed uint64) *world {
 	w := newWorld(seed)
 	w.faulty, w.calm = faults{}, true
+	for i := range w.nodes {
+		w.authority.latest().Peers[i].Zone = ""
+	}
 	return w
 }
 

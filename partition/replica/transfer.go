@@ -69,12 +69,15 @@ func (pr *progress) startTransfer(t transfer) {
 	t.to, t.number = pr, n.transfers.last
 	pr.state, pr.transfer = transferring, &t
 	turn := len(n.transfers.waiting)
-	if pr.primary.row.IsShort() {
+	if pr.primary.needsReplica() {
 		turn = 0
 	}
 	n.transfers.waiting = slices.Insert(n.transfers.waiting, turn, &t)
 	n.transfers.startWaiting(n.cfg.Transfers)
 }
+
+// needsReplica reports whether no write succeeds before another replica is in sync.
+func (p *primary) needsReplica() bool { return p.row.IsShort() || p.isBlocked() }
 
 // startWaiting starts transfers from the queue while fewer than most are running. Recovery does not wait in
 // the queue, because clients wait for it.
@@ -98,7 +101,7 @@ func (t *transfer) start() {
 	t.to.expectAnswer()
 	p.node.out.job(Job{
 		Kind: JobTransfer, Partition: p.id, Term: p.row.Term, Transfer: t.number, To: t.to.id,
-		Reset: t.reset, Whole: t.whole, After: t.after, Keys: t.keys, Urgent: p.row.IsShort(),
+		Reset: t.reset, Whole: t.whole, After: t.after, Keys: t.keys, Urgent: p.needsReplica(),
 	})
 }
 
@@ -380,6 +383,7 @@ func (c *localCopy) reset(h *partition.TransferHead) {
 	}
 	c.log.Missing = &partition.Missing{Everything: true}
 	c.durable, c.damaged = 0, false
+	c.resets++
 }
 
 // onFetched adopts the longer log of another in-sync copy.

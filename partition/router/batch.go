@@ -95,7 +95,7 @@ func (r *Router) tryAgain(t retrier, at *Routes, q *partition.Request, space *as
 		}
 		return
 	}
-	w := writeAttempts{r: r, Write: ask.Write{Op: q.Op}, resetAt: at.Table[p].ResetAt}
+	w := writeAttempts{r: r, Write: ask.Write{Op: q.Op}, resetAt: at.Table[p].LostAt()}
 	if w.isFinal(err) || !t.again(at, p, err) {
 		q.Err = w.failure(&t, err)
 	} else {

@@ -105,9 +105,9 @@ func (w *writeAttempts) prepare(at *Routes, p partition.ID) {
 	}
 	switch {
 	case !w.maybeDone:
-		op.Attempt, op.MadeAfter, w.resetAt = 1, at.commits[p].get(row.ResetAt), row.ResetAt
-	case w.resetAt != row.ResetAt: // the partition counts from 1 again, so the old sequence has no meaning
-		op.MadeAfter, w.resetAt = 0, row.ResetAt
+		op.Attempt, op.MadeAfter, w.resetAt = 1, at.commits[p].get(row.LostAt()), row.LostAt()
+	case w.resetAt != row.LostAt(): // the partition's log has gone back, so the old sequence has no meaning
+		op.MadeAfter, w.resetAt = 0, row.LostAt()
 	}
 }
 
@@ -154,7 +154,7 @@ func didNothing(err error) bool {
 // addition, each primary tells all nodes the commit sequences of its partitions (replica.Commits).
 type knownCommit struct {
 	mu      sync.Mutex
-	resetAt partition.Version // of the partition's row: at that ring version its sequences began at 1 again
+	resetAt partition.Version // Row.LostAt: at that ring version the partition's sequences went back
 	seq     partition.Seq
 }
 
@@ -183,7 +183,7 @@ func (k *knownCommit) learn(resetAt partition.Version, seq partition.Seq) {
 // learnFrom notes the commit sequence that came with the end of a write.
 func (at *Routes) learnFrom(p partition.ID, out *partition.Outcome, err error) {
 	if err == nil || errors.Is(err, partition.ErrOldID) {
-		at.commits[p].learn(at.Table[p].ResetAt, out.Commit)
+		at.commits[p].learn(at.Table[p].LostAt(), out.Commit)
 	}
 }
 
@@ -194,7 +194,7 @@ func (r *Router) LearnCommit(p partition.ID, by partition.Version, seq partition
 	if int(p) >= len(at.commits) {
 		return
 	}
-	if resetAt := at.Table[p].ResetAt; resetAt <= by {
+	if resetAt := at.Table[p].LostAt(); resetAt <= by {
 		at.commits[p].learn(resetAt, seq)
 	}
 }

@@ -35,16 +35,20 @@ func (ms *Member) Forget(ctx context.Context, name string, loseData bool) (httpa
 	if err := ms.Raft.Propose(member, &fsm.ForgetPeer{ID: p.ID, GiveUp: loseData}); err != nil {
 		return httpapi.ForgetReport{}, forgetError(err, p, before)
 	}
-	report := httpapi.ForgetReport{Peer: p, Lost: CountRows(ms.Raft.Map(), func(row *partition.Row) bool {
-		return row.ResetAt > before.Version // it was given up
-	})}
-	if report.Lost > 0 {
-		ms.Log.Warn("the data that only "+p.Name+" had were given up", "partitions", report.Lost)
-	}
 	waiting, cancel := context.WithTimeout(member, goneTimeout)
 	defer cancel()
-	_, err = ms.Raft.WaitFor(waiting, func(m *partition.Map) bool { return !m.HasPeer(p.ID) })
-	report.Gone = err == nil
+	// The report says how far it has come, also if the time is over.
+	_, _ = ms.Raft.WaitFor(waiting, func(m *partition.Map) bool {
+		isAsked := func(row *partition.Row) bool { return row.Unclean && !m.IsSilent(row.Primary) }
+		return !m.HasPeer(p.ID) && CountRows(m, isAsked) == 0
+	})
+	after := ms.Raft.Map()
+	report := httpapi.ForgetReport{Peer: p, Gone: !after.HasPeer(p.ID)}
+	report.Lost = CountRows(after, func(row *partition.Row) bool { return row.ResetAt > before.Version })
+	report.RolledBack = CountRows(after, func(row *partition.Row) bool { return row.LostAt() > before.Version }) - report.Lost
+	if report.Lost+report.RolledBack > 0 {
+		ms.Log.Warn("the data that only "+p.Name+" had were given up", "partitions", report.Lost, "rolled_back", report.RolledBack)
+	}
 	return report, nil
 }
 
@@ -118,8 +122,8 @@ func forgetError(err error, p partition.Peer, m *partition.Map) error {
 	switch {
 	case errors.Is(err, fsm.ErrLastCopy):
 		only := m.OnlyCopyOn(p.ID)
-		return fmt.Errorf("%w: %s alone has what was written to %d of %d partitions (%s): start it again, "+
-			"or give that data up for good with --lose-data",
+		return fmt.Errorf("%w: %s alone has the latest writes of %d of %d partitions (%s): start it again, or give them up "+
+			"for good with --lose-data; each partition then continues from an older replica, or empty if there is none",
 			httpapi.ErrConflict, p.Name, len(only), len(m.Table), firstOf(only, func(id partition.ID) string { return fmt.Sprint(id) }))
 	case errors.As(err, &refusal):
 		return fmt.Errorf("%w: %s cannot be forgotten now: %w", httpapi.ErrConflict, p.Name, err)

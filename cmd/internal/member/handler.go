@@ -243,6 +243,6 @@ func (ms *Member) AdmitLost(m *partition.Map) error {
 			return true
 		}
 		row := &m.Table[p]
-		return row.ResetAt > b.Version || countLive(m, row) == 0 && slices.Contains(row.InSync, b.Node)
+		return row.LostAt() > b.Version || countLive(m, row) == 0 && slices.Contains(row.InSync, b.Node)
 	})
 }

@@ -163,8 +163,9 @@ func TestTwoNodesAreLostAtOnce(t *testing.T) {
 		// The promise is 1.6 s, and looked at every 100 ms. Then the map changes, and the new primary asks
 		// the others.
 		{"Raft's leader stays", false, 1900 * time.Millisecond, 2 * time.Second},
-		// An election, and a second in which the new leader does not hear them.
-		{"Raft's leader goes", true, 2 * time.Second, 3 * time.Second},
+		// An election, and a second in which the new leader does not hear them. The last replica of a partition
+		// waits for that word, also for reads.
+		{"Raft's leader goes", true, 2600 * time.Millisecond, 3 * time.Second},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			inBubble(t, func(c *cluster) {

@@ -11,6 +11,7 @@ import (
 
 	"pipelinedht/cmd/internal/member"
 	"pipelinedht/partition"
+	"pipelinedht/partition/spread"
 )
 
 // Health is a cluster's state in one word.
@@ -56,6 +57,9 @@ func (s *Status) judge(m *partition.Map, problem string, isLost bool, replaceAft
 	}
 	if s.Health == Degraded && len(s.Reasons) == 0 {
 		s.say("the nodes are making the missing copies")
+	}
+	if s.Health != Healthy && !isLost {
+		s.sayOneZone(m)
 	}
 	if s.Health == Healthy {
 		s.Summary += fmt.Sprintf(", and have %s%s", Counted(m.WantedCopies(), "copy", "copies"), s.where())
@@ -117,6 +121,20 @@ func (s *Status) judgeZones(m *partition.Map) {
 	}
 }
 
+// sayOneZone says which partitions acknowledge writes in one zone, although the cluster has more.
+func (s *Status) sayOneZone(m *partition.Map) {
+	isOther := func(p partition.Peer) bool { return p.State != partition.Leaving && p.Zone != m.Peers[0].Zone }
+	if !m.HasZones() || m.WantedCopies() == 1 || !slices.ContainsFunc(m.Peers, isOther) {
+		return
+	}
+	inOne := member.CountRows(m, func(row *partition.Row) bool {
+		return !row.IsShort() && !m.IsSilent(row.Primary) && spread.Of(m, row.InSync) < spread.TwoZones
+	})
+	if inOne > 0 {
+		s.say("%s writes in one zone alone; if that zone is lost too, so are these writes", s.partOf(inOne, "acknowledges", "acknowledge"))
+	}
+}
+
 // say adds a reason why the cluster is not healthy.
 func (s *Status) say(format string, args ...any) {
 	if s.Health == Healthy {
@@ -162,17 +180,13 @@ func (s *Status) sayMany(down []NodeStatus, problem string) {
 // judgeKeys finds out which keys can be read and written.
 func (s *Status) judgeKeys(m *partition.Map, isLost bool) {
 	waiting, isHanging := 0, false // without a primary that answers
-	full := 0                      // with a primary that takes no new values
 	for _, n := range s.Nodes {
-		if n.NodeReport != nil && n.Disk != nil && n.Disk.ReadOnly {
-			full += n.Primaries
-		}
 		if !n.Answers {
 			waiting += n.Primaries
 			isHanging = isHanging || n.State == NodeDown && n.Primaries > 0 // others usually take over before it counts as down
 		}
 	}
-	short, unwritable := 0, member.CountUnwritable(m)
+	short, unwritable, full := 0, member.CountUnwritable(m), s.countFull(m)
 	for missing, count := range s.Lacking {
 		if missing < m.WantedCopies() { // the others are unserved
 			short += count
@@ -204,6 +218,25 @@ func (s *Status) judgeKeys(m *partition.Map, isLost bool) {
 	if isLost { // other nodes may know better
 		s.Summary += " through " + s.AnsweredBy
 	}
+}
+
+// countFull counts the partitions that take no new values: their primary is full, or too few replicas or zones
+// have space.
+func (s *Status) countFull(m *partition.Map) int {
+	var full []partition.NodeID
+	for _, n := range s.Nodes {
+		if n.NodeReport != nil && n.Disk != nil && n.Disk.ReadOnly {
+			full = append(full, n.ID)
+		}
+	}
+	if len(full) == 0 {
+		return 0
+	}
+	return member.CountRows(m, func(row *partition.Row) bool {
+		free := slices.DeleteFunc(slices.Clone(row.InSync), func(id partition.NodeID) bool { return slices.Contains(full, id) })
+		return !slices.Contains(free, row.Primary) || len(free) < row.MinInSync ||
+			spread.Required(m, row, 0) == spread.TwoZones && spread.Of(m, free) < spread.TwoZones
+	})
 }
 
 // partOf returns "614 of 1,024 partitions" with a verb.

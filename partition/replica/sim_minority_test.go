@@ -1,0 +1,173 @@
+package replica
+
+import (
+	"fmt"
+	"slices"
+	"testing"
+	"time"
+
+	"pipelinedht/partition"
+)
+
+// minority is a history in which only one node, or one zone, has faults: its links flap, stall or work one way,
+// it pauses and restarts, and in the end it dies for good. All the while the others must serve every partition,
+// and no in-sync set may lie inside the minority.
+type minority struct {
+	*world
+	inside, outside []*simNode
+	// wholeLinks: a fault hits all links of the minority, Raft's included. Two replicas without a spare need that
+	// to tell who is to blame.
+	wholeLinks bool
+	over       bool
+}
+
+const (
+	minorityFaults = 14 * time.Second
+	// servedWithin is how long a partition may answer no read, or no write. One failover takes 2 s. A Raft election
+	// adds as much, and so does a minority that has got the partition back and fails again.
+	servedWithin = 9 * time.Second
+)
+
+func newMinority(seed uint64) *minority {
+	m := &minority{world: peaceful(seed)}
+	first := m.authority.latest() // no node has seen it yet
+	first.Level = partition.SpreadLevel
+	if m.rng.IntN(2) == 0 {
+		for i := range first.Peers {
+			first.Peers[i].Zone = simZones[i%len(simZones)]
+		}
+	}
+	replicas := simReplicas
+	if m.wholeLinks = m.rng.IntN(4) == 0; m.wholeLinks {
+		replicas = 2
+	}
+	for i := range first.Table {
+		row := &first.Table[i]
+		row.Target = nil
+		for _, j := range m.rng.Perm(len(first.Peers)) {
+			isBeside := func(id partition.NodeID) bool { return m.sameDomain(id, first.Peers[j].ID) }
+			if len(row.Target) < replicas && !slices.ContainsFunc(row.Target, isBeside) {
+				row.Target = append(row.Target, first.Peers[j].ID)
+			}
+		}
+		row.Primary, row.InSync, row.MinInSync = row.Target[0], slices.Sorted(slices.Values(row.Target)), replicas-1
+		client := &simClient{w: m.world, id: len(m.clients), only: []partition.ID{partition.ID(i)}}
+		m.clients = append(m.clients, client)
+		m.after(0, client.next)
+	}
+	victim := first.Table[0].Target[m.rng.IntN(replicas)]
+	for _, n := range m.nodes {
+		if m.sameDomain(n.id, victim) {
+			m.inside = append(m.inside, n)
+		} else {
+			m.outside = append(m.outside, n)
+		}
+	}
+	m.after(time.Second, m.disturb)
+	return m
+}
+
+func (m *minority) sameDomain(a, b partition.NodeID) bool {
+	pa, _ := m.authority.latest().Peer(a)
+	pb, _ := m.authority.latest().Peer(b)
+	return a == b || pa.Zone != "" && pa.Zone == pb.Zone
+}
+
+// disturb causes one fault, and the next one when it is over or a little before.
+func (m *minority) disturb() {
+	if m.over {
+		return
+	}
+	d := time.Duration(800+m.rng.IntN(1400)) * time.Millisecond // around the time-outs
+	if m.rng.IntN(4) == 0 {
+		d = time.Duration(m.rng.IntN(12000)) * time.Millisecond
+	}
+	m.after(max(d+time.Duration(m.rng.IntN(1000)-300)*time.Millisecond, 0), m.disturb)
+	if m.rng.IntN(4) == 0 && m.now > m.authority.haltedUntil+5*time.Second { // it had Raft's leader
+		m.authority.haltedUntil = m.now + time.Duration(800+m.rng.IntN(800))*time.Millisecond
+	}
+	kind, holds := m.rng.IntN(8), m.rng.IntN(2) == 0
+	cutsRaft := m.wholeLinks || m.rng.IntN(2) == 0
+	for _, n := range m.inside {
+		switch {
+		case kind == 0:
+			n.pause(d, false)
+			continue
+		case kind == 1:
+			n.crash()
+			continue
+		case cutsRaft:
+			n.raftCutUntil = max(n.raftCutUntil, m.now+d)
+		}
+		for _, other := range m.outside {
+			for i, link := range [][2]partition.NodeID{{n.id, other.id}, {other.id, n.id}} {
+				switch {
+				case kind == 2+i: // the other direction alone fails
+				case kind < 6 || m.wholeLinks:
+					m.breakLink(link, d, holds)
+				case m.rng.IntN(2) == 0: // each link in its own way
+					m.after(time.Duration(m.rng.IntN(1000))*time.Millisecond, func() { m.breakLink(link, d, holds) })
+				}
+			}
+		}
+	}
+}
+
+// breakLink loses the messages in one direction for a while, or holds them back.
+func (m *minority) breakLink(link [2]partition.NodeID, d time.Duration, holds bool) {
+	m.logf("link %v fails for %v, holds: %v", link, d, holds)
+	if holds {
+		m.held[link] = max(m.held[link], m.now+d)
+		return
+	}
+	m.cuts[link] = true
+	m.after(d+time.Duration(m.rng.IntN(100))*time.Millisecond, func() {
+		delete(m.cuts, link)
+		for i, id := range link {
+			n := m.node(id)
+			n.whenAwake(func() { n.input(func(now time.Duration) { n.core.Lost(link[1-i], now) }) })
+		}
+	})
+}
+
+// play returns the longest time for which a partition was not served.
+func (m *minority) play() (longest time.Duration, err error) {
+	death := time.Duration(m.rng.Int64N(int64(minorityFaults))) + 2*time.Second
+	m.after(death, func() {
+		m.over = true
+		for _, n := range m.inside {
+			n.dead = true
+			n.crash()
+		}
+	})
+	// It ends when each partition has been served well after the death.
+	for oldest := m.now; oldest < death+2*time.Second; {
+		if err := m.runUntil(m.now + 100*time.Millisecond); err != nil {
+			return longest, err
+		}
+		oldest = m.now
+		for id, row := range m.authority.latest().Table {
+			if !slices.ContainsFunc(m.outside, func(n *simNode) bool { return slices.Contains(row.InSync, n.id) }) {
+				return longest, fmt.Errorf("only the minority is in sync for partition %d: %+v", id, row)
+			}
+			oldest = min(oldest, m.truth.lastRead[id], m.truth.lastWrite[id])
+			if longest = max(longest, m.now-oldest); longest > servedWithin {
+				return longest, fmt.Errorf("the majority has not served partition %d since %v: %+v", id, oldest, row)
+			}
+		}
+	}
+	return longest, nil
+}
+
+// TestEveryHistoryOfAMinorityIsServed replays a failing history with -seed N -histories 1 -events.
+func TestEveryHistoryOfAMinorityIsServed(t *testing.T) {
+	longest := make(chan time.Duration, 1)
+	longest <- 0
+	playHistories(t, 4, func(seed uint64) (*world, error) {
+		m := newMinority(seed)
+		gap, err := m.play()
+		longest <- max(<-longest, gap)
+		return m.world, err
+	})
+	t.Logf("the longest time without service: %v", <-longest)
+}

@@ -1,0 +1,175 @@
+package replica
+
+import (
+	"slices"
+	"time"
+
+	"pipelinedht/partition"
+	"pipelinedht/partition/spread"
+)
+
+// A minority never outvotes the majority
+//
+// A node that is cut off sees the same as a node whose peers have all died. If it dropped them, or took over,
+// it would be alone in the in-sync set. When it then dies, no other replica may lead, although they have every
+// write. So one node's word is not enough to shrink the set into one failure domain (package spread). That
+// takes a second opinion:
+//
+//   - Raft's leader says that the other replicas are down. It takes a second to say so if a partition waits.
+//   - A replica says of itself that it is damaged.
+//   - For a take-over: a learner in another domain does not hear the primary either (Suspect).
+//
+// Without one the primary is blocked: it commits nothing, and drops nobody. It repairs first. A spare, which is
+// a learner in another domain, catches up and joins the set. Then the silent replica is no longer needed:
+//
+//	in sync 1 2      target 1 2 3    the link between 1 and 2 fails; Raft's leader hears both
+//	in sync 1 2 3                    3 has caught up, also if the primary could not finish its recovery
+//	in sync 1 3
+//
+// A blocked primary that hears no spare either is probably the one that is cut off. It steps down, and tells
+// the spares. They send Suspect, so that a follower takes over.
+//
+// Two replicas without a spare cannot tell which of them is to blame. Without zones, one that hears the rest of
+// the cluster goes on alone after Config.Stuck. With zones they wait for the link or for Raft's leader, because
+// a write must not be acknowledged in one zone while another one is up.
+
+// requiredSpread returns what the in-sync set must span after a change that this node proposes.
+func (c *localCopy) requiredSpread() spread.Width {
+	if Breaks(dropAnyone) {
+		return spread.OneNode
+	}
+	return spread.Required(c.node.m, c.row, c.node.cfg.Self)
+}
+
+// keepsSpread reports whether this node may make set the in-sync set without a second opinion.
+func (c *localCopy) keepsSpread(set []partition.NodeID) bool {
+	n := c.node
+	return spread.Of(n.m, spread.Up(n.m, set, n.cfg.Self)) >= c.requiredSpread()
+}
+
+// keepsZones is keepsSpread for replicas that ask to leave the set, because they stop, or are full or slow.
+// That is a second opinion, but no reason to acknowledge writes in one zone.
+func (c *localCopy) keepsZones(set []partition.NodeID) bool {
+	return c.requiredSpread() < spread.TwoZones || c.keepsSpread(set)
+}
+
+// spares returns the learners with each of which set would be spread widely enough.
+func (c *localCopy) spares(set []partition.NodeID) []partition.NodeID {
+	return slices.DeleteFunc(without(c.row.Target, c.row.InSync...), func(id partition.NodeID) bool {
+		return c.node.peer(id).isDraining() || !c.keepsSpread(append(slices.Clip(set), id))
+	})
+}
+
+// breaksTie notes that the set may not shrink to set. It reports whether it may after all, because two replicas
+// without a spare have waited for long enough.
+func (c *localCopy) breaksTie(set []partition.NodeID) bool {
+	n := c.node
+	if c.blockedSince == 0 {
+		c.blockedSince = n.now
+	}
+	if n.now-c.blockedSince < n.cfg.Stuck || c.requiredSpread() == spread.TwoZones ||
+		len(spread.Up(n.m, c.row.InSync, n.cfg.Self)) > 2 || len(c.spares(set)) > 0 {
+		return false
+	}
+	hasOthers := false
+	for _, p := range n.m.Peers {
+		if !slices.Contains(c.row.InSync, p.ID) && !n.m.IsSilent(p.ID) {
+			if hasOthers = true; n.peer(p.ID).granted > c.blockedSince {
+				return true
+			}
+		}
+	}
+	return !hasOthers
+}
+
+// droppable returns the in-sync replicas that have failed and may be dropped now. If others have failed that may
+// not, the primary is blocked.
+func (p *primary) droppable() []partition.NodeID {
+	var damaged, failed []partition.NodeID
+	admitted := true // each of them says that it has failed
+	for _, pr := range p.others {
+		switch {
+		case !pr.inSync():
+		case pr.state == known && pr.needsAll:
+			damaged, failed = append(damaged, pr.id), append(failed, pr.id)
+		case pr.isSilent() && !p.node.stopping:
+			failed, admitted = append(failed, pr.id), admitted && pr.stuck
+		}
+	}
+	if len(failed) > len(damaged) {
+		set := without(p.row.InSync, failed...)
+		if !(p.keepsSpread(set) || admitted && p.keepsZones(set) || p.breaksTie(set)) {
+			return damaged
+		}
+	}
+	p.blockedSince = 0
+	return failed
+}
+
+// isBlocked reports whether the primary has to wait for a silent replica that it may not drop.
+func (p *primary) isBlocked() bool { return p.blockedSince != 0 }
+
+// isStranded reports whether the primary is blocked by replicas that it does not hear, and hears no spare.
+func (p *primary) isStranded() bool {
+	if !p.isBlocked() {
+		return false
+	}
+	heard := p.node.heardOf(p.row.InSync)
+	return !p.keepsSpread(heard) && len(p.node.heardOf(p.spares(heard))) == 0
+}
+
+// heardOf returns those nodes that answer this one, itself included.
+func (n *Node) heardOf(ids []partition.NodeID) []partition.NodeID {
+	return slices.DeleteFunc(slices.Clone(ids), func(id partition.NodeID) bool { return id != n.cfg.Self && !n.peer(id).isGranting() })
+}
+
+// isGranting reports whether the peer has answered a beacon within Config.Silence.
+func (p *peer) isGranting() bool {
+	n := p.node
+	return !p.gone && n.now-max(p.granted, n.resumed) <= n.cfg.Silence
+}
+
+// mayTakeOver reports whether this follower may drop its primary. Followers that it does not hear do not count,
+// because it would have to drop them next.
+func (c *localCopy) mayTakeOver() bool {
+	n := c.node
+	set := without(c.row.InSync, c.row.Primary)
+	isShort := len(set) < c.row.MinInSync
+	if set = n.heardOf(set); c.keepsSpread(set) {
+		return true
+	}
+	for id, at := range c.suspects {
+		seconded := c.keepsSpread(append(slices.Clip(set), id)) && (isShort || c.keepsZones(set))
+		if n.now-at <= 2*n.cfg.Resend && (id == c.row.Primary || seconded) {
+			return true
+		}
+	}
+	return c.breaksTie(set)
+}
+
+// suspectPrimary tells the followers that the primary has failed. They may need a second opinion.
+func (c *localCopy) suspectPrimary() {
+	n := c.node
+	if n.m.Level < partition.SpreadLevel || c.suspectSent != 0 && n.now-c.suspectSent < n.cfg.Resend {
+		return
+	}
+	c.suspectSent = n.now
+	for _, id := range without(c.row.InSync, c.row.Primary) {
+		n.out.send(id, partition.Control, &Suspect{Partition: c.id, Term: c.row.Term})
+	}
+}
+
+// onSuspect notes a second opinion.
+func (c *localCopy) onSuspect(from partition.NodeID) {
+	if c.suspects == nil {
+		c.suspects = make(map[partition.NodeID]time.Duration)
+	}
+	c.suspects[from] = c.node.now
+}
+
+// opinions is what a replica knows, in one term, when its partition waits for a second opinion.
+type opinions struct {
+	blockedSince time.Duration                      // since when it would drop a replica, and may not; 0: it would not
+	suspects     map[partition.NodeID]time.Duration // when each node last sent Suspect
+	suspectSent  time.Duration                      // when this node did
+}

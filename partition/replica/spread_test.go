@@ -1,0 +1,156 @@
+package replica
+
+import (
+	"errors"
+	"slices"
+	"testing"
+	"time"
+
+	"pipelinedht/partition"
+)
+
+// spreadWorld is a settled cluster without faults. All its partitions have the first nodes as their target. zones
+// has a letter for each node, or dashes for a cluster without zones.
+func spreadWorld(t *testing.T, zones string, replicas int) *world {
+	t.Helper()
+	w := peaceful(1)
+	for len(w.nodes) != len(zones) {
+		w = peaceful(w.seed + 2) // odd seeds have the normal time-outs
+	}
+	m := w.authority.latest()
+	m.Level = partition.SpreadLevel
+	var ids []partition.NodeID
+	for i := range m.Peers {
+		if ids = append(ids, m.Peers[i].ID); zones[i] != '-' {
+			m.Peers[i].Zone = zones[i : i+1]
+		}
+	}
+	for i := range m.Table {
+		row := &m.Table[i]
+		row.Primary, row.InSync, row.Target, row.MinInSync = 1, ids[:replicas], ids[:replicas], replicas-1
+	}
+	w.until(t, "settled", w.settled)
+	w.let(t, time.Second)
+	return w
+}
+
+// cut cuts the links between a node and others. Raft's leader still hears all of them.
+func (w *world) cut(a partition.NodeID, others ...partition.NodeID) {
+	for _, b := range others {
+		w.cuts[[2]partition.NodeID{a, b}], w.cuts[[2]partition.NodeID{b, a}] = true, true
+	}
+}
+
+// untilWritten waits until partition 0 takes a write with that in-sync set.
+func (w *world) untilWritten(t *testing.T, set ...partition.NodeID) {
+	t.Helper()
+	w.until(t, "in sync as wanted", func() bool { return slices.Equal(w.authority.latest().Table[0].InSync, set) })
+	since := w.now
+	w.until(t, "written", func() bool { return w.truth.lastWrite[0] > since })
+}
+
+// neverNarrower fails if any map so far has fewer replicas in sync.
+func (w *world) neverNarrower(t *testing.T, replicas int) {
+	t.Helper()
+	for _, m := range w.authority.maps {
+		if row := m.Table[0]; len(row.InSync) < replicas {
+			t.Fatalf("ring version %d has %+v, want at least %d in sync", m.Version, row, replicas)
+		}
+	}
+}
+
+func TestAPrimaryThatHearsNobodyDropsNobody(t *testing.T) {
+	w := spreadWorld(t, "abc", 3)
+	w.cut(1, 2, 3)
+	w.untilWritten(t, 2, 3)
+	w.neverNarrower(t, 2)
+}
+
+// Its heartbeats arrive, so the followers' promises never run out.
+func TestAPrimaryThatOnlySendsIsReplaced(t *testing.T) {
+	w := spreadWorld(t, "abc", 3)
+	w.cuts[[2]partition.NodeID{2, 1}], w.cuts[[2]partition.NodeID{3, 1}] = true, true
+	w.untilWritten(t, 2, 3)
+	w.neverNarrower(t, 2)
+}
+
+func TestABlockedPrimaryRepairsBeforeItDrops(t *testing.T) {
+	for _, recovers := range []bool{false, true} {
+		w := spreadWorld(t, "abc", 3)
+		w.cut(1, 3)
+		w.untilWritten(t, 1, 2)
+		clear(w.cuts)
+		w.cut(1, 2)
+		if recovers { // a new term, in which node 2 never reports
+			w.node(1).crash()
+			w.node(1).start()
+		}
+		w.untilWritten(t, 1, 3)
+		w.neverNarrower(t, 2)
+	}
+}
+
+// The primary has dropped one follower, and then loses the other one, too.
+func TestALearnerSecondsATakeOver(t *testing.T) {
+	for _, oneWay := range []bool{false, true} {
+		w := spreadWorld(t, "abc", 3)
+		w.cut(1, 3)
+		w.untilWritten(t, 1, 2)
+		w.cut(1, 2)
+		if oneWay {
+			delete(w.cuts, [2]partition.NodeID{1, 2})
+			delete(w.cuts, [2]partition.NodeID{1, 3})
+		}
+		w.untilWritten(t, 2, 3)
+	}
+}
+
+func TestADamagedPrimaryIsReplacedByItsOnlyFollower(t *testing.T) {
+	w := spreadWorld(t, "abc", 2)
+	w.restore.node = nil
+	if !w.damageCopy(w.node(1), 0) {
+		t.Fatal("the replica was not damaged")
+	}
+	w.node(1).unreadable(0)
+	w.untilWritten(t, 2)
+}
+
+func TestOfTwoReplicasWithoutZonesTheConnectedOneGoesOn(t *testing.T) {
+	for cutOff, stays := range map[partition.NodeID]partition.NodeID{1: 2, 2: 1} {
+		w := spreadWorld(t, "---", 2)
+		w.cut(cutOff, stays, 3)
+		w.untilWritten(t, stays)
+	}
+}
+
+// Node 3 is alone in its zone. Only the word of Raft's leader lets the other zone write without it.
+func TestWritesNeedTwoZonesUntilOneIsDown(t *testing.T) {
+	for name, fail := range map[string]func(w *world, n *simNode){
+		"cut off":  func(w *world, n *simNode) { w.cut(n.id, 1, 2) },
+		"slow":     func(w *world, n *simNode) { n.lag = 700 * time.Millisecond },
+		"stopping": func(w *world, n *simNode) { n.input(n.core.Withdraw) },
+		"full":     func(w *world, n *simNode) { n.input(func(now time.Duration) { n.core.SetFull(true, now) }) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			w := spreadWorld(t, "aab", 3)
+			lone := w.node(3)
+			fail(w, lone)
+			w.let(t, 25*time.Second)
+			w.neverNarrower(t, 3)
+			lone.dead = true
+			lone.crash()
+			w.untilWritten(t, 1, 2)
+		})
+	}
+}
+
+func TestAValueNeedsSpaceInTwoZones(t *testing.T) {
+	m := inSync(1, 2, 3)
+	m.Level, m.Table[0].MinInSync = partition.SpreadLevel, 2
+	m.Peers[0].Zone, m.Peers[1].Zone, m.Peers[2].Zone = "a", "a", "b"
+	n := served(m)
+	n.Receive(3, 1, &Grant{Version: 10, Sent: start, Taken: 9, Full: true}, start)
+	if _, _, err := n.Propose(1, putOp(1), Seen{}, start, 1000); !errors.Is(err, partition.ErrNoSpace) {
+		t.Errorf("a put while the only replica in zone b is full: %v, want ErrNoSpace", err)
+	}
+}

@@ -1,0 +1,58 @@
+// Package spread measures over how many failure domains the replicas of a partition are spread. A failure
+// domain is a node, or a zone if the cluster has zones.
+//
+// A partition survives the loss of one domain only while its in-sync set spans two. Package replica keeps it
+// that way, and Raft's leader uses the same measure to see which silent peers hold a partition up.
+//
+// This package is implementation: it is not offered to other programs, and any release may change it.
+package spread
+
+import (
+	"slices"
+
+	"pipelinedht/partition"
+)
+
+// Width says what a set of replicas spans. A greater one survives more.
+type Width uint8
+
+const (
+	OneNode  Width = iota // or none
+	TwoNodes              // or more, in one zone or without zones
+	TwoZones              // or more
+)
+
+// Of returns what these nodes span. Peers that are down count like all others; see Up.
+func Of(m *partition.Map, nodes []partition.NodeID) Width {
+	if len(nodes) < 2 {
+		return OneNode
+	}
+	if !m.HasZones() {
+		return TwoNodes
+	}
+	first := ""
+	for _, id := range nodes {
+		switch p, _ := m.Peer(id); {
+		case p.Zone == "": // a peer that leaves may have none
+		case first == "":
+			first = p.Zone
+		case p.Zone != first:
+			return TwoZones
+		}
+	}
+	return TwoNodes
+}
+
+// Up returns those nodes that are not down in the map. self is up, whatever the map says; 0: no such node.
+func Up(m *partition.Map, nodes []partition.NodeID, self partition.NodeID) []partition.NodeID {
+	return slices.DeleteFunc(slices.Clone(nodes), func(id partition.NodeID) bool { return id != self && m.IsSilent(id) })
+}
+
+// Required returns what a partition's in-sync replicas must still span after a change that self proposes: as
+// much as now, without peers that are down, and no more than the placement gives.
+func Required(m *partition.Map, row *partition.Row, self partition.NodeID) Width {
+	if m.Level < partition.SpreadLevel {
+		return OneNode
+	}
+	return min(Of(m, Up(m, row.InSync, self)), Of(m, row.Target))
+}
