@@ -1,6 +1,7 @@
 package chaos
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"math/rand/v2"
@@ -29,7 +30,8 @@ type fault struct {
 // faults returns the faults that can happen now and whose name contains a text.
 func faults(c *cluster, named string) []fault {
 	all := slices.Concat(
-		processFaults, zoneFaults, networkFaults, partitionFaults, membershipFaults, listFaults, clockFaults, grayFaults[:])
+		processFaults, zoneFaults, networkFaults, minorityFaults, partitionFaults, membershipFaults, listFaults, clockFaults,
+		grayFaults[:])
 	return slices.DeleteFunc(all, func(f fault) bool { return !strings.Contains(f.name, named) || !f.isPossible(c) })
 }
 
@@ -154,16 +156,6 @@ var processFaults = []fault{
 	}},
 	{"freeze one", nil, func(s *scene) { s.freeze(s.any()) }},
 	{"freeze Raft's leader", nil, func(s *scene) { s.freeze(s.mustLead()) }},
-	{"freeze one briefly, again and again", nil, func(s *scene) { // for about as long as a lease
-		victim := s.any()
-		defer afflict(victim)()
-		for range 4 {
-			s.must(victim.Freeze())
-			s.wait(100*time.Millisecond, 2500*time.Millisecond)
-			s.must(victim.Thaw())
-			s.wait(50*time.Millisecond, 500*time.Millisecond)
-		}
-	}},
 	{"freeze all at once", nil, func(s *scene) { // like a machine that is suspended
 		all := s.shuffled()
 		defer afflict(all...)()
@@ -284,7 +276,7 @@ func (s *scene) awaitOthers() {
 func (s *scene) awaitWrites(members ...*member) {
 	var inVain atomic.Bool
 	s.must(harness.EachKey(harness.KeyOfEachPartition(s.partitions), 8, func(i int, key string) error {
-		err := harness.PollEvery(askAgain, servedWithin, func() error {
+		err := harness.PollEvery(askAgain, cmp.Or(s.servedWithin, servedWithin), func() error {
 			in := register.Input{Kind: register.Write, Key: key, Value: fmt.Sprintf("at %v", s.history.Now())}
 			_, _, err := harness.Ask(s.history, faultClient+i, members[i%len(members)].Client, in)
 			if err != nil && inVain.Load() {

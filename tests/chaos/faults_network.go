@@ -1,9 +1,6 @@
 package chaos
 
-import (
-	"slices"
-	"time"
-)
+import "time"
 
 // networkFaults cut, hold or delay the connections between nodes. Clients still reach every node.
 var networkFaults = []fault{
@@ -18,16 +15,6 @@ var networkFaults = []fault{
 		}
 		others := s.well(victims...) // they may wait for copies that are all among the victims
 		s.disturb(s.broken(), both(names(victims...), names(others...)), s.members...)
-	}},
-	{"cut one off and on", hasProxies, func(s *scene) {
-		victim := s.any()
-		defer afflict(victim)()
-		for range 6 {
-			s.net.set(s.broken(), s.around(victim)...)
-			s.wait(50*time.Millisecond, 2*time.Second)
-			s.net.heal()
-			s.wait(20*time.Millisecond, 600*time.Millisecond)
-		}
 	}},
 	{"kill one while another is cut off", func(c *cluster) bool { return hasProxies(c) && fiveNodes(c) }, func(s *scene) {
 		dead := s.any()
@@ -50,17 +37,10 @@ var networkFaults = []fault{
 		b := s.any(a)
 		s.disturb(rule{hold: true}, []way{{a.Name, b.Name}}, a, b)
 	}},
-	{"hold all that one node sends", hasProxies, func(s *scene) { s.holdAll(func(w way) string { return w.from }) }},
-	{"hold all that one node gets", hasProxies, func(s *scene) { s.holdAll(func(w way) string { return w.to }) }},
 	{"cut one node's Raft only", hasProxies, func(s *scene) {
 		r := s.broken()
 		r.kinds = onlyRaft
 		s.disturb(r, s.around(s.any())) // no request should fail
-	}},
-	{"cut all but Raft around one node", hasProxies, func(s *scene) {
-		a, r := s.any(), s.broken()
-		r.kinds = allButRaft
-		s.disturb(r, s.around(a), a)
 	}},
 	{"slow network everywhere", hasProxies, func(s *scene) {
 		all := names(s.members...)
@@ -80,17 +60,10 @@ func (s *scene) disturb(r rule, ways []way, afflicted ...*member) {
 	s.net.heal()
 }
 
-// holdAll holds the ways that have the same node at one end.
-func (s *scene) holdAll(end func(way) string) {
-	a := s.any()
-	ways := slices.DeleteFunc(s.around(a), func(w way) bool { return end(w) != a.Name })
-	s.disturb(rule{hold: true}, ways, a)
-}
-
 // isolate cuts victims off from the others, which have copies of everything and take over.
 func (s *scene) isolate(victims ...*member) {
 	defer afflict(victims...)()
-	s.net.set(s.broken(), both(names(victims...), names(s.well()...))...)
+	s.net.set(s.broken(), s.border(victims...)...)
 	s.wait(4*time.Second, 10*time.Second)
 	s.awaitOthers()
 	s.net.heal()

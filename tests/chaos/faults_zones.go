@@ -29,7 +29,7 @@ var zoneFaults = []fault{
 	{"kill a zone", canLoseZone, func(s *scene) { s.killForAWhile(s.anyZone()...) }},
 	{"kill a zone, whose disks are lost", func(c *cluster) bool { return c.durable && canLoseZone(c) }, (*scene).wipeZone},
 	{"freeze a zone", canLoseZone, func(s *scene) { s.freeze(s.anyZone()...) }},
-	{"cut a zone off", func(c *cluster) bool { return hasProxies(c) && canLoseZone(c) }, func(s *scene) {
+	{"cut a zone off", canCutZone, func(s *scene) {
 		s.isolate(s.anyZone()...)
 	}},
 }

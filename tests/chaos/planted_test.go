@@ -4,7 +4,9 @@ import (
 	"fmt"
 	"os"
 	"slices"
+	"strings"
 	"testing"
+	"time"
 
 	"pipelinedht/httpapi/register"
 	"pipelinedht/tests/harness"
@@ -47,6 +49,23 @@ func TestLongPlantedFaultsAreCaught(t *testing.T) {
 			}
 			t.Errorf("not caught by %d faults", mostTries)
 		})
+	}
+}
+
+// TestLongAPlantedMinorityIsCaught runs nodes that drop their peers on their own word. No answer is wrong then,
+// but a node that flaps and dies takes its partitions with it.
+func TestLongAPlantedMinorityIsCaught(t *testing.T) {
+	seed, of := harness.Seed(t), &fakeTest{T: t}
+	defer of.end()
+	r := newRun(of, &report{Seed: seed}, shape{
+		nodes: 3, partitions: 64, durable: true, proxied: true, together: true, zoned: true, told: true, servedWithin: 5 * time.Second,
+		program: harness.Build(t, "breakage"), env: []string{"DHT_BREAKAGE=drop anyone"},
+	})
+	t.Cleanup(func() { os.RemoveAll(r.dir) })
+	for tries := mostTries; tries > 0 && r.settle() && r.fault(faults(r.cluster, "a zone flaps, then dies")[0], true); tries-- {
+	}
+	if got := fmt.Sprint(r.Violations); !strings.Contains(got, "dht forget --lose-data") {
+		t.Fatalf("not caught by %d faults: want a partition that only the dead node has, got %.500s", mostTries, got)
 	}
 }
 
