@@ -109,7 +109,7 @@ func NewCredentials(cfg CredentialsConfig) (*Credentials, error) {
 		}
 		c.keys, err = reload.Open(cfg.Logger, certifiedKeys, paths...)
 	case cfg.SecretFile != "":
-		c.keys, err = reload.Open(cfg.Logger, secretKeys, cfg.SecretFile)
+		c.keys, err = reload.Open(cfg.Logger, new(secretFile).parse, cfg.SecretFile)
 	default:
 		given := []reload.File{{Path: "the secret", Text: []byte(cfg.Secret)}}
 		c.keys, err = reload.Open(cfg.Logger, func([]reload.File, **nodeKeys) (*nodeKeys, error) { return secretKeys(given, nil) })
