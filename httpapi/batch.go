@@ -175,8 +175,13 @@ func (b *batch) opOf(o *record.Operation) string {
 
 // request returns an operation as a request to the Table. Carries all fields of partition.Record.
 func (b *batch) request(o *record.Operation) (q partition.Request, err error) {
-	q.Op.Key = []byte(o.Key)
 	op := b.opOf(o)
+	// A record with a version exists somewhere, for example in a backup, and may be older than the limit.
+	tooLong := checkLength(o.Key, op == opAdd || op == opPut && o.Version == 0)
+	if len(o.Key) > maxOldKey {
+		return q, tooLong // without the key, which the answer would repeat
+	}
+	q.Op.Key = []byte(o.Key)
 	switch err := checkOp(op); {
 	case err != nil:
 		return q, err
@@ -186,10 +191,8 @@ func (b *batch) request(o *record.Operation) (q partition.Request, err error) {
 		return q, errors.New("empty key")
 	case op != opAdd && (o.By != nil || o.Min != nil || o.Max != nil):
 		return q, errors.New(`by, min and max are for an add, which needs "op":"add"`)
-	}
-	// A record with a version exists somewhere, for example in a backup, and may be older than the limit.
-	if err := checkLength(o.Key, op == opAdd || op == opPut && o.Version == 0); err != nil {
-		return q, err
+	case tooLong != nil:
+		return q, tooLong
 	}
 	if o.IfMatch != "" || o.IfNoneMatch != "" {
 		if op == opGet || op == opRestore {

@@ -136,13 +136,49 @@ func TestATextThatIsNotLinesIsNotCarriedOutInPart(t *testing.T) {
 	for text, command := range map[string]string{
 		"[\n{\"key\":\"a\",\"value\":\"1\"},\n{\"key\":\"b\",\"value\":\"2\"}\n]": "jq -c '.[]'",
 		"\n{\n\"key\":\"a\"}\n{\"key\":\"b\",\"value\":\"2\"}\n":                  "jq -c .",
-		"a title\n{\"key\":\"b\",\"value\":\"2\"}\n":                              "tail -n +2",
 	} {
 		if a := f.ask(t, "POST", "/db", text, asBatch); a.status != 400 || !strings.Contains(a.body, command) {
 			t.Errorf("%q: got %d %q, want 400 and %s", text, a.status, a.body, command)
 		}
 		if _, ok := f.table.get("b"); ok {
 			t.Errorf("%q is carried out in part", text)
+		}
+	}
+}
+
+func TestABadFirstLineHarmsNoOther(t *testing.T) {
+	f := start(t, httpapi.Limits{})
+	for _, first := range []string{"# keys", "[INFO] 2 keys", `"key","value"`, "7", `{"key":"a","value":"cut o`, `{"key":"a"`} {
+		answers := f.batch(t, "", first+"\n"+`{"key":"b","value":"2"}`)
+		if len(answers) != 2 || answers[0].Status != 400 || answers[1].Status != 200 {
+			t.Errorf("%s: got %+v", first, answers)
+		}
+	}
+}
+
+// A struct without omitempty sends "ttl":0 with every operation.
+func TestATTLOfZeroMeansNoExpiry(t *testing.T) {
+	f := start(t, httpapi.Limits{})
+	answers := f.batch(t, "", `{"key":"k","value":"v","ttl":0}
+		{"op":"get","key":"k","ttl":0}
+		{"op":"delete","key":"k","ttl":0}`)
+	for _, a := range answers {
+		if a.Status != 200 || a.Missing || a.TTL != 0 || len(answers) != 3 {
+			t.Errorf("got %+v", answers)
+		}
+	}
+}
+
+func TestARefusalDoesNotRepeatItsLine(t *testing.T) {
+	f := start(t, httpapi.Limits{})
+	long := strings.Repeat("A", 400_000) // zeros in base64
+	for _, member := range []string{"key", "key64", "prefix64", "op", "type", "if-match", "if-none-match", long} {
+		line := fmt.Sprintf(`{%q:%q}`, member, long)
+		if !strings.Contains(member, "key") && member != "prefix64" {
+			line = `{"key":"k","value":"v",` + line[1:]
+		}
+		if a := f.ask(t, "POST", "/db", line, asBatch); len(a.body) > 500 {
+			t.Errorf("%.20s: got %d bytes: %.100s", member, len(a.body), a.body)
 		}
 	}
 }

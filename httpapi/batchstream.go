@@ -12,6 +12,8 @@ import (
 	"strconv"
 	"sync"
 	"time"
+
+	"pipelinedht/httpapi/record/lines"
 )
 
 // A batch is read and answered at the same time. But most clients read the answers only after they have sent
@@ -48,6 +50,8 @@ type batchLines struct {
 	keys   map[string]bool // of these
 	kept   *batchLine      // was read, but is returned next time
 	taken  int             // memory for long lines
+	// refusedAt is the length so far of a line that was refused before its end; 0 if there is none.
+	refusedAt int
 }
 
 func newBatchLines(room *capacity, body *batchBody, r *http.Request, parse func([]byte) batchLine) *batchLines {
@@ -65,6 +69,9 @@ func newBatchLines(room *capacity, body *batchBody, r *http.Request, parse func(
 // differ. They are valid until the next call. After the last line it returns io.EOF. hurry means that the
 // batch uses memory of Limits.LargeBytes, so the client has to send quickly.
 func (l *batchLines) next(hurry bool) ([]batchLine, error) {
+	if err := l.skipRefused(); err != nil {
+		return nil, err
+	}
 	l.body.hurry = hurry
 	if l.sized {
 		_, err := l.in.Peek(l.in.Size())
@@ -97,7 +104,7 @@ func (l *batchLines) next(hurry bool) ([]batchLine, error) {
 // hasLine reports whether a whole line has arrived.
 func (l *batchLines) hasLine() bool {
 	arrived, _ := l.in.Peek(l.in.Buffered()) // which cannot fail
-	return len(l.whole) > 0 || bytes.IndexByte(arrived, '\n') >= 0 || l.ended && len(arrived) > 0
+	return l.refusedAt == 0 && (len(l.whole) > 0 || bytes.IndexByte(arrived, '\n') >= 0 || l.ended && len(arrived) > 0)
 }
 
 // read appends the next line to l.lines, unless it is empty.
@@ -147,7 +154,7 @@ func (l *batchLines) over() bool {
 }
 
 // readLong reads the rest of a line after start. If the line is too long, or there is no memory for it,
-// readLong skips the rest and returns the reason in refused.
+// readLong returns the reason in refused at once, so that the client gets it before the line ends.
 func (l *batchLines) readLong(start []byte) (text []byte, refused, err error) {
 	// In JSON a value may be a few times as long. In our own listings, large values take up to twice their
 	// length.
@@ -156,24 +163,41 @@ func (l *batchLines) readLong(start []byte) (text []byte, refused, err error) {
 	text = start
 	taken := 0
 	for err = bufio.ErrBufferFull; err == bufio.ErrBufferFull; {
-		if size := min(2*len(text), limit); refused == nil && len(text) >= taken {
-			if refused = acquire(l.ctx, l.room.memory, size-taken); refused == nil {
-				l.taken, taken = l.taken+size-taken, size
-				text = slices.Grow(text, size-len(text))
+		if size := min(2*len(text), limit); len(text) >= taken {
+			if refused = acquire(l.ctx, l.room.memory, size-taken); refused != nil {
+				l.refusedAt = len(text)
+				return nil, refused, nil
 			}
+			l.taken, taken = l.taken+size-taken, size
+			text = append(make([]byte, 0, size), text...)
 		}
 		var piece []byte
 		piece, err = l.in.ReadSlice('\n')
-		if refused == nil && len(text)+len(piece) > limit {
-			refused = faultf(http.StatusRequestEntityTooLarge, "line of more than %d bytes: no more are allowed", limit)
-		}
-		if refused != nil {
-			text = nil
-			continue
+		if len(text)+len(piece) > limit {
+			if err == bufio.ErrBufferFull {
+				l.refusedAt, err = len(text)+len(piece), nil
+			}
+			return nil, faultf(http.StatusRequestEntityTooLarge, "line of more than %d bytes: no more are allowed", limit), err
 		}
 		text = append(text, piece...)
 	}
-	return text, refused, err
+	return text, nil, err
+}
+
+// skipRefused skips the rest of a line that readLong has refused. If the line passes lines.MaxBytes, it may
+// have no end, and the batch ends.
+func (l *batchLines) skipRefused() error {
+	for l.refusedAt > 0 {
+		piece, err := l.in.ReadSlice('\n')
+		if l.refusedAt += len(piece); l.refusedAt > lines.MaxBytes {
+			return faultf(http.StatusRequestEntityTooLarge, "line %d is %w", l.number, lines.ErrTooLong)
+		}
+		if err != bufio.ErrBufferFull {
+			l.refusedAt = 0
+			return err
+		}
+	}
+	return nil
 }
 
 // release returns the memory for long lines.

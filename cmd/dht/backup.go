@@ -141,19 +141,22 @@ func (r *restore) run(ctx context.Context, name string) error {
 	if err != nil {
 		return err
 	}
-	defer file.Close()
+	defer file.close()
 	r.count = r.newCounter()
 	if r.count.progress.terminal {
 		r.count.progress.show("reading the backup through")
 	}
 	b, err := client.OpenBackup(file)
 	r.count.progress.end()
+	if file.full != nil {
+		return fmt.Errorf("cannot keep the backup while it is checked: %w; set TMPDIR to a directory with more space", file.full)
+	}
 	if err != nil {
 		return fmt.Errorf("%s: %w; nothing was written", name, err)
 	}
 	if r.check {
 		return r.print(*r.as, map[string]any{"cluster": b.Cluster, "time": b.Time, "keys": b.Keys},
-			"a complete backup of cluster %s, begun at %s: %s\n", b.Cluster, b.Time.Format(time.RFC3339), countedKeys(b.Keys))
+			"a complete backup of cluster %s, begun at %s: %s\n", shortened(b.Cluster), b.Time.Format(time.RFC3339), countedKeys(b.Keys))
 	}
 	r.count.of = b.Keys
 	err = r.node.with(ctx, func(ctx context.Context, c *client.Client) error {
@@ -168,25 +171,54 @@ func (r *restore) run(ctx context.Context, name string) error {
 }
 
 // openWhole opens a file that is read twice. What comes from a pipe is kept in a temporary file meanwhile.
-func (r *restore) openWhole(name string) (*os.File, error) {
+func (r *restore) openWhole(name string) (*rereadable, error) {
 	in, err := r.open(name, "a backup")
 	if err != nil {
 		return nil, err
 	}
-	defer in.Close()
 	if file, ok := in.(*os.File); ok {
 		if info, err := file.Stat(); err != nil || info.Mode().IsRegular() {
-			return os.Open(name)
+			return &rereadable{file: file}, nil
 		}
 	}
 	spool, err := os.CreateTemp("", "dht-restore-")
 	if err != nil {
-		return nil, err
+		return nil, errors.Join(err, in.Close())
 	}
-	if _, err = io.Copy(spool, in); err != nil {
-		err = fmt.Errorf("keep the backup while it is checked: %w; TMPDIR says where", err)
+	return &rereadable{file: spool, pipe: in}, os.Remove(spool.Name()) // the open file stays
+}
+
+// rereadable is a file, which may grow by what is read from a pipe. The pipe is read only as far as needed, so
+// input that is not a backup is refused before it fills the disk.
+type rereadable struct {
+	file *os.File
+	pipe io.ReadCloser // nil if file has everything
+	full error         // why file could not grow
+}
+
+// Read implements io.Reader.
+func (r *rereadable) Read(p []byte) (int, error) {
+	n, err := r.file.Read(p)
+	if err != io.EOF || r.pipe == nil {
+		return n, err
 	}
-	return spool, errors.Join(err, os.Remove(spool.Name())) // the open file stays
+	n, err = r.pipe.Read(p)
+	if _, r.full = r.file.Write(p[:n]); r.full != nil {
+		return 0, r.full
+	}
+	return n, err
+}
+
+// Seek implements io.Seeker, within what was read.
+func (r *rereadable) Seek(offset int64, whence int) (int64, error) {
+	return r.file.Seek(offset, whence)
+}
+
+func (r *rereadable) close() {
+	r.file.Close()
+	if r.pipe != nil {
+		r.pipe.Close()
+	}
 }
 
 // tally counts what became of the keys.

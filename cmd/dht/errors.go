@@ -128,12 +128,12 @@ func operands(least, most int) cobra.PositionalArgs {
 		case len(args) < least:
 			return fmt.Errorf("%s is missing", strings.TrimSuffix(names[len(args)], "..."))
 		case most == 0 && len(args) > 0:
-			return fmt.Errorf("%q is too much: %s takes flags only", args[0], cmd.CommandPath())
+			return fmt.Errorf("%q is too much: %s takes flags only", shortened(args[0]), cmd.CommandPath())
 		case most > 0 && len(args) > most && redisOptions[strings.ToUpper(args[most])] != "":
 			return fmt.Errorf("%q is from Redis. Here it is: %s %s %s", args[most], cmd.CommandPath(), strings.Join(names, " "),
 				redisOptions[strings.ToUpper(args[most])])
 		case most > 0 && len(args) > most:
-			return fmt.Errorf("%q is too much: put quotes around a text that has blanks", args[most])
+			return fmt.Errorf("%q is too much: put quotes around a text that has blanks", shortened(args[most]))
 		}
 		return nil
 	}
@@ -160,7 +160,7 @@ func describeFlagError(cmd *cobra.Command, err error) error {
 		if name := nearest(unknown.GetSpecifiedName(), flagNames(cmd)); name != "" {
 			return fmt.Errorf("%wthere is no flag --%s: do you mean --%s?", errFlag, unknown.GetSpecifiedName(), name)
 		}
-		return fmt.Errorf("there is no flag --%s", unknown.GetSpecifiedName())
+		return fmt.Errorf("there is no flag --%s", shortened(unknown.GetSpecifiedName()))
 	case errors.As(err, &unknown):
 		return fmt.Errorf("there is no flag -%s", unknown.GetSpecifiedName())
 	case errors.As(err, &empty):
@@ -178,9 +178,9 @@ func invalidValue(e *pflag.InvalidValueError) error {
 		"int": "a whole number", "int64": "a whole number", "uint64": "a whole number", "float64": "a number", "bool": "true or false", "duration": "a time, such as 30s or 5m",
 	}[e.GetFlag().Value.Type()]
 	if wanted == "" { // our own types say it themselves
-		return fmt.Errorf("%q: %w", e.GetValue(), e.Unwrap())
+		return fmt.Errorf("%q: %.200s", shortened(e.GetValue()), e.Unwrap())
 	}
-	return fmt.Errorf("%q: give %s", e.GetValue(), wanted)
+	return fmt.Errorf("%q: give %s", shortened(e.GetValue()), wanted)
 }
 
 func flagNames(cmd *cobra.Command) (names []string) {
@@ -248,7 +248,7 @@ var elsewhere = map[string]string{
 // unknownCommand returns the error for a command that does not exist below parent, with what its user may
 // have meant.
 func unknownCommand(parent *cobra.Command, name string) error {
-	text := fmt.Sprintf("there is no command %q", name)
+	text := fmt.Sprintf("there is no command %q", shortened(name))
 	if instead := elsewhere[strings.ToLower(name)]; instead != "" {
 		return fmt.Errorf("%s. Here it is: %s", text, instead)
 	}

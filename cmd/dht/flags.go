@@ -158,7 +158,7 @@ func (e encodedFlag) decode(text string) (string, error) {
 	}
 	decoded, err := url.PathUnescape(text)
 	if err != nil {
-		return "", fmt.Errorf("%w: %q is not percent-encoded: %w", errUsage, text, err)
+		return "", fmt.Errorf("%w: %q is not percent-encoded: %w", errUsage, shortened(text), err)
 	}
 	return decoded, nil
 }

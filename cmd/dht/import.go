@@ -8,14 +8,16 @@ import (
 	"fmt"
 	"io"
 	"net/http"
-	"strings"
+	"regexp"
 	"unicode"
+	"unicode/utf8"
 
 	"github.com/spf13/cobra"
 
 	"pipelinedht/cmd/internal/node"
 	"pipelinedht/httpapi/client"
 	"pipelinedht/httpapi/record"
+	"pipelinedht/httpapi/record/lines"
 )
 
 // importing is a run of dht import.
@@ -28,6 +30,9 @@ type importing struct {
 	answered int   // the last line that was
 	readErr  error
 }
+
+// lookAhead is how far an import looks for a record behind a first line that is none.
+const lookAhead = 64 << 10
 
 // These make records of objects and tables that people have. They say what the key is.
 const (
@@ -46,8 +51,8 @@ func importCommand(p *program) *cobra.Command {
 		Long: `Write the keys in FILE into the cluster. If FILE is '-', they come from standard input. Each line is a JSON
 object, as dht export prints it. With "op":"delete" it deletes the key.
 
-If a line fails, you are told why, and the other lines are carried out. If the first line shows that the file
-does not have a JSON object on each line, nothing is written. You can run an interrupted import again.`,
+If a line fails, the command says why and goes on. A JSON array, indented JSON and CSV are refused whole. A line has
+at most 193 MiB. You can run an interrupted import again.`,
 		Example: "dht import users.ndjson\n" +
 			"# an array of your own objects, with the member id for the key:\n" + ownArray + "\n" +
 			"# a table (CSV) with the column id:\n" + ownTable,
@@ -58,7 +63,7 @@ does not have a JSON object on each line, nothing is written. You can run an int
 			return err
 		}
 		defer in.Close()
-		i := &importing{in: bufio.NewReader(in), count: p.newCounter()}
+		i := &importing{in: bufio.NewReaderSize(in, lookAhead), count: p.newCounter()}
 		if err := i.refuseCompressed(); err != nil {
 			return err
 		}
@@ -67,6 +72,10 @@ does not have a JSON object on each line, nothing is written. You can run an int
 		switch {
 		case errors.Is(err, record.ErrNotLines):
 			return fmt.Errorf("nothing was written: line %d: %w", i.read, err)
+		case errors.Is(err, lines.ErrTooLong):
+			return fmt.Errorf("line %d: %w. Each record needs a line of its own. %s before it done, %d failed; "+
+				"to go on after it: tail -n +%d FILE | dht import -", i.read+1, err,
+				node.Counted(i.count.keys-i.count.failed, "line", "lines"), i.count.failed, i.read+2)
 		case err != nil:
 			return fmt.Errorf("%w; all lines up to %d are done: run this again, or go on behind them, as with tail -n +%d",
 				err, i.answered, i.answered+1)
@@ -94,18 +103,24 @@ func (i *importing) refuseCompressed() error {
 	return nil
 }
 
-// explainOwn adds to the error of the first line how to make records of a file that has other data.
-func (i *importing) explainOwn(line []byte, err error) error {
-	next, _ := i.in.Peek(1) // nothing at the end
-	start := []rune(strings.TrimLeft(string(line), "\uFEFF \t\""))
+// refuseFormat returns an error if a first line that is not a record shows that the whole file has another
+// format. The error says how to make records of it. After a title or a comment the result is nil.
+func (i *importing) refuseFormat(line []byte, invalid error) error {
+	start, _ := utf8.DecodeRune(bytes.TrimLeft(line, "\uFEFF \t\""))
 	switch {
-	case start[0] == '[':
-		return fmt.Errorf("%w\nIf its objects have no \"key\" and \"value\", say what the key is:\n  %s", err, ownArray)
-	case (unicode.IsLetter(start[0]) || unicode.IsDigit(start[0])) && string(next) != "{":
-		return fmt.Errorf("%w\nIf this is a table (CSV), say which column is the key:\n  %s", record.ErrNotLines, ownTable)
+	case errors.Is(invalid, record.ErrNotLines) && start == '[':
+		return fmt.Errorf("%w\nIf its objects have no \"key\" and \"value\", say what the key is:\n  %s", invalid, ownArray)
+	case errors.Is(invalid, record.ErrNotLines):
+		return invalid
+	case unicode.IsLetter(start) || unicode.IsDigit(start):
+		if rest, _ := i.in.Peek(lookAhead); !recordStart.Match(rest) { // less at the end of the file
+			return fmt.Errorf("%w\nIf this is a table (CSV), say which column is the key:\n  %s", record.ErrNotLines, ownTable)
+		}
 	}
-	return err
+	return nil
 }
+
+var recordStart = regexp.MustCompile(`(?m)^[\s\x{FEFF}]*\{`)
 
 // run sends all lines. After an error some were not tried, or it is unknown whether they took effect.
 func (i *importing) run(ctx context.Context, c *client.Client) error {
@@ -125,18 +140,22 @@ func (i *importing) run(ctx context.Context, c *client.Client) error {
 // operations yields what the lines say.
 func (i *importing) operations(yield func(record.Operation) bool) {
 	for i.readErr == nil {
-		line, err := i.in.ReadBytes('\n')
+		line, err := lines.Read(i.in)
 		if err != nil && err != io.EOF {
 			i.readErr = err
 			return
 		}
 		if i.read++; len(bytes.TrimSpace(line)) > 0 {
 			o, invalid := record.ParseOperation(line)
-			isFirst := i.count.keys == 0 && i.answered == 0 && len(i.sent) == 0
+			if isFirst := i.count.keys == 0 && i.answered == 0 && len(i.sent) == 0; isFirst && invalid != nil {
+				i.readErr = i.refuseFormat(line, invalid)
+			}
 			switch {
-			case isFirst && errors.Is(invalid, record.ErrNotLines):
-				i.readErr = i.explainOwn(line, invalid)
+			case i.readErr != nil:
 				return
+			case max(len(o.Key), len(o.Value)) > maxValueBytes: // sending it would take several times its size
+				i.count.add()
+				i.count.fail(fmt.Sprint("line ", i.read), fmt.Sprintf("its key or value is larger than %d MiB, which no node accepts", maxValueBytes>>20))
 			case invalid != nil:
 				i.count.add()
 				i.count.fail(fmt.Sprint("line ", i.read), invalid.Error())

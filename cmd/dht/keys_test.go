@@ -59,7 +59,7 @@ func TestATerminalShowsAValueOnLinesOfItsOwn(t *testing.T) {
 }
 
 // Other commands take '-' for standard input.
-func TestAPipeIsNotLost(t *testing.T) {
+func TestADashIsAValueAndAnUnreadPipeIsReported(t *testing.T) {
 	n := serve(t, nil, "--name", "peer1")
 	in, out, err := os.Pipe()
 	if err != nil {
@@ -69,10 +69,9 @@ func TestAPipeIsNotLost(t *testing.T) {
 	out.Close()
 	var printed bytes.Buffer
 	p := &program{stdin: in, stdout: &printed, stderr: &printed, lookup: lookupIn([]string{"DHT_ADDR=" + n.address})}
-	if status := p.run(t.Context(), []string{"put", "k", "-"}); status != exitUsage || !strings.Contains(printed.String(), "leave VALUE out") {
+	if status := p.run(t.Context(), []string{"put", "k", "-"}); status != exitOK || !strings.Contains(printed.String(), "leave VALUE out") {
 		t.Errorf("echo v | dht put k -: got exit status %d and %q", status, &printed)
 	}
-	n.at(t, "", "put", "k", "-").expect(t, "a value that is '-'", exitOK, "")
 	n.at(t, "", "get", "k").expect(t, "get", exitOK, "-")
 }
 
@@ -340,6 +339,13 @@ func TestExportedKeysCanBeImported(t *testing.T) {
 	}
 }
 
+func TestAnImportGoesOnAfterATitle(t *testing.T) {
+	n := serve(t, nil, "--name", "peer1")
+	for _, title := range []string{"# keys", "keys of today", "keys of today\n", "[INFO] keys", `{"key":"cut`} {
+		n.at(t, title+"\n"+`{"key":"a","value":"1","ttl":0}`, "import", "-").expect(t, title, exitError, "1 line done, 1 failed\n")
+	}
+}
+
 // People bring files that editors, spreadsheets and other programs have saved.
 func TestAFileIsImportedAsAWholeOrNotAtAll(t *testing.T) {
 	const clean = "{\"key\":\"a\",\"value\":\"1\"}\n{\"key\":\"b\",\"value\":\"2\"}\n"
@@ -352,7 +358,6 @@ func TestAFileIsImportedAsAWholeOrNotAtAll(t *testing.T) {
 		"two files in one": {clean[:len(clean)/2] + "\uFEFF" + clean[len(clean)/2:], ""},
 		"an array":         {"[" + strings.Replace(strings.TrimSpace(clean), "\n", ",\n", 1) + "]", "jq -c '.[]' FILE"},
 		"on many lines":    {strings.ReplaceAll(clean, ",", ",\n  "), "jq -c . FILE"},
-		"a title":          {"keys of today\n" + clean, "tail -n +2 FILE"},
 		"own objects":      {`[{"id":1}]`, ownArray},
 		"a table":          {"id,name\n1,Ada\n", ownTable},
 		"from PowerShell":  {"\xff\xfe" + strings.Join(strings.Split(clean, ""), "\x00") + "\x00", "iconv -f UTF-16 -t UTF-8 FILE"},

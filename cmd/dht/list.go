@@ -62,7 +62,7 @@ func (p *program) list(ctx context.Context, c *client.Client, command string, ar
 	case httpStatus(err) == http.StatusForbidden && l.Prefix == "":
 		return fmt.Errorf("%w. Name the keys that you may read, as in: dht %s users/", err, command)
 	case err == nil && printed == 0:
-		p.sayOnTerminal("no key begins with %q", l.Prefix)
+		p.sayOnTerminal("no key begins with %q", shortened(l.Prefix))
 		p.explainStar(l.Prefix, command)
 	}
 	return err

@@ -99,7 +99,7 @@ dht add limit/anna --max 100 --ttl 60s   # at most 100 times a minute`,
 		if len(rest) > 0 {
 			var err error
 			if by, err = strconv.ParseInt(rest[0], 10, 64); err != nil {
-				return fmt.Errorf("%w: %q: give a whole number", errUsage, rest[0])
+				return fmt.Errorf("%w: %q: give a whole number", errUsage, shortened(rest[0]))
 			}
 		}
 		if f.Changed("min") {
@@ -153,7 +153,7 @@ dht expire session/7 none               # it stays for ever`,
 			ttl, err = 0, nil
 		}
 		if err != nil {
-			return fmt.Errorf("%w: %q is no time: give one such as 30s, 15m, 24h or 7d, up to 100 years, or none", errUsage, rest[0])
+			return fmt.Errorf("%w: %q is no time: give one such as 30s, 15m, 24h or 7d, up to 100 years, or none", errUsage, shortened(rest[0]))
 		}
 		if err = c.Renew(ctx, key, ttl, client.Condition{}); errors.Is(err, client.ErrCondition) {
 			return p.missing(key)
@@ -181,7 +181,7 @@ func checkValue(root *cobra.Command, args []string) (*cobra.Command, error) {
 	if len(value) < 2 || value[0] != '-' || behind || takesNext(flags, value) {
 		return cmd, nil
 	}
-	return cmd, fmt.Errorf("%q stands where VALUE belongs, but looks like a flag: flags go in front of KEY", value)
+	return cmd, fmt.Errorf("%q stands where VALUE belongs, but looks like a flag: flags go in front of KEY", shortened(value))
 }
 
 // takesNext reports whether arg is a flag that has its value in the next argument.
@@ -200,9 +200,10 @@ func (p *program) value(arg []string, file string) ([]byte, error) {
 	switch {
 	case len(arg) > 0 && file != "":
 		return nil, fmt.Errorf("%w: give the value as an argument or with --file, not both", errUsage)
-	case len(arg) > 0 && arg[0] == "-" && isPipe(p.stdin):
-		return nil, fmt.Errorf("%w: VALUE is '-': to store what comes through the pipe, leave VALUE out", errUsage)
 	case len(arg) > 0:
+		if arg[0] == "-" && isPipe(p.stdin) {
+			fmt.Fprintln(p.stderr, "dht: the value is '-', and the pipe is not read: to store standard input, leave VALUE out")
+		}
 		return []byte(arg[0]), nil
 	}
 	in, err := p.open(cmp.Or(file, "-"), "the value")
@@ -313,7 +314,7 @@ func (d *del) removeAll(ctx context.Context, c *client.Client, prefix string) (e
 	if found.keys == 0 {
 		return false, nil
 	}
-	these := fmt.Sprintf("%s that begin with %q", countedKeys(found.keys), prefix)
+	these := fmt.Sprintf("%s that begin with %q", countedKeys(found.keys), shortened(prefix))
 	if prefix == "" {
 		these = "all " + countedKeys(found.keys) + " of the cluster"
 	}

@@ -21,6 +21,7 @@ import (
 	"github.com/klauspost/compress/zstd"
 
 	"pipelinedht/httpapi/record"
+	"pipelinedht/httpapi/record/lines"
 	"pipelinedht/partition"
 )
 
@@ -115,18 +116,18 @@ func (c *Client) copyPartition(ctx context.Context, p int, cluster string, out *
 	in := bufio.NewReaderSize(resp.Body, 64<<10)
 	var m mark
 	whole := false // the last line may be the end of the partition
-	for lines := 0; ; lines++ {
-		line, err := in.ReadBytes('\n')
+	for read := 0; ; read++ {
+		line, err := lines.Read(in)
 		if err == io.EOF && len(line) == 0 && whole {
-			return lines - 1, nil
+			return read - 1, nil
 		}
-		if err == nil && lines == 0 {
+		if err == nil && read == 0 {
 			err = json.Unmarshal(line, &m)
 		}
 		if err != nil {
 			return 0, get.fail(fmt.Errorf("read partition %d: %w", p, err), false)
 		}
-		if lines == 0 && (m.Event != "snapshot" || m.Cluster != cluster) {
+		if read == 0 && (m.Event != "snapshot" || m.Cluster != cluster) {
 			return 0, get.fail(errors.New("the node has joined or left a cluster"), false)
 		}
 		whole = m.endsWith(line)
@@ -227,7 +228,7 @@ func (b *OpenedBackup) read(visit func(line []byte, m *mark) error) (end mark, e
 	defer z.Close()
 	in, sum := bufio.NewReaderSize(z, 64<<10), sha256.New()
 	for partitions := 0; ; {
-		line, err := in.ReadBytes('\n')
+		line, err := lines.Read(in)
 		switch {
 		case err == io.EOF, errors.Is(err, io.ErrUnexpectedEOF):
 			return end, fmt.Errorf("%w: it ends too early", ErrDamaged)
@@ -266,7 +267,7 @@ func parseMark(line []byte, partitions int) (m mark, err error) {
 	isFirst := partitions == 0
 	switch {
 	case err != nil:
-		return m, fmt.Errorf("%w: %w", ErrDamaged, err)
+		return m, fmt.Errorf("%w: %.200s", ErrDamaged, err) // it may repeat the line
 	case isFirst && m.Event == "backup" && m.Format > backupFormat:
 		return m, fmt.Errorf("the backup has format %d, and this release reads up to %d: take a newer release", m.Format, backupFormat)
 	case isFirst != (m.Event == "backup"), isFirst && (m.Partitions < 1 || m.Partitions > partition.MaxPartitions || m.Time == nil),

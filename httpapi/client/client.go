@@ -24,6 +24,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"pipelinedht/httpapi/record/lines"
 )
 
 // DefaultAddress is where a node listens unless told otherwise.
@@ -277,11 +279,11 @@ func (c *Client) fetch(ctx context.Context, call call) (body []byte, header http
 			return err
 		}
 		defer resp.Body.Close()
-		body, err = io.ReadAll(audible{resp.Body, silence, limit})
+		body, err = lines.ReadAll(audible{resp.Body, silence, limit})
 		header = resp.Header
 		// After a status of success, a change has taken effect. Most of these answers have no body. Only an
 		// Add has one, and a part of a sum is another number.
-		if err != nil && (!call.changes() || len(body) > 0) {
+		if err != nil && (!call.changes() || len(body) > 0 || errors.Is(err, lines.ErrTooLong)) {
 			return call.fail(fmt.Errorf("read the answer: %w", err), true)
 		}
 		return nil
@@ -337,13 +339,17 @@ type Error struct {
 }
 
 func (e *Error) Error() string {
+	request := e.Request
+	if limit := 200; len(request) > limit { // a key may be long
+		request = request[:limit] + "..."
+	}
 	if e.Status != 0 {
-		return fmt.Sprintf("%s: %s (status %d)", e.Request, e.Detail, e.Status)
+		return fmt.Sprintf("%s: %s (status %d)", request, e.Detail, e.Status)
 	}
 	if e.Unknown {
-		return fmt.Sprintf("%s: %v, %v", e.Request, ErrUnknown, e.Err)
+		return fmt.Sprintf("%s: %v, %v", request, ErrUnknown, e.Err)
 	}
-	return fmt.Sprintf("%s: %v", e.Request, e.Err)
+	return fmt.Sprintf("%s: %v", request, e.Err)
 }
 
 // Unwrap returns Err.

@@ -11,6 +11,8 @@ import (
 	"strings"
 	"sync/atomic"
 	"time"
+
+	"pipelinedht/httpapi/record/lines"
 )
 
 // A Client with several addresses goes on at the next one when a node fails. Who may repeat what:
@@ -104,7 +106,7 @@ type try struct {
 // judge reports whether the next node may be asked after an error, and whether this node is well.
 func (t *try) judge(ctx context.Context, err error) (goesOn, isWell bool) {
 	var failure *Error
-	if !errors.As(err, &failure) || errors.Is(err, errMoved) {
+	if !errors.As(err, &failure) || errors.Is(err, errMoved) || errors.Is(err, lines.ErrTooLong) {
 		return false, true
 	}
 	if failure.Status == http.StatusPreconditionFailed && t.repeated && !t.mayRepeat() {

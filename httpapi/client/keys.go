@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"pipelinedht/httpapi/record"
+	"pipelinedht/httpapi/record/lines"
 )
 
 // keyPath is in front of every key.
@@ -234,15 +235,15 @@ func (c *Client) Keys(ctx context.Context) iter.Seq2[string, error] {
 			return
 		}
 		defer resp.Body.Close()
-		lines := bufio.NewReader(resp.Body)
+		in := bufio.NewReader(resp.Body)
 		for {
-			line, err := lines.ReadString('\n')
-			if errors.Is(err, io.EOF) && line == "" {
+			line, err := lines.Read(in)
+			if errors.Is(err, io.EOF) && len(line) == 0 {
 				return
 			}
 			var key string
 			if err == nil {
-				key, err = url.PathUnescape(strings.TrimSuffix(line, "\r\n"))
+				key, err = url.PathUnescape(strings.TrimSuffix(string(line), "\r\n"))
 			}
 			if err != nil {
 				yield("", listing.fail(fmt.Errorf("read the listing: %w", err), false))
@@ -375,7 +376,7 @@ func (c *Client) sendPart(ctx context.Context, part []byte, keys []string, befor
 	defer resp.Body.Close()
 	in := bufio.NewReader(resp.Body)
 	for _, key := range keys {
-		text, err := in.ReadBytes('\n')
+		text, err := lines.Read(in)
 		var a record.Answer
 		if err == nil {
 			a, err = record.ParseAnswer(text)
@@ -462,9 +463,9 @@ func (f *follower) follow(ctx context.Context, prefix string, yield func(record.
 		}
 	}
 	f.begun = true
-	lines := bufio.NewReader(resp.Body)
+	in := bufio.NewReader(resp.Body)
 	for {
-		line, err := lines.ReadBytes('\n')
+		line, err := lines.Read(in)
 		if err != nil {
 			return true, request.fail(fmt.Errorf("the feed broke: %w", err), false)
 		}

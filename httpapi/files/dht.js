@@ -363,6 +363,7 @@ export class Table {
 			const headers = { Accept: ndjson }
 			const feed = await this.#nodes.ask({ method: "GET", path, headers, stream: true, signal })
 			for await (const event of feed.lines()) {
+				if (event === tooLong) throw new TableError(`watch at ${feed.node}: ${event.detail}`)
 				if (view.take(event)) yield view.records
 			}
 			await this.#nodes.leave(feed.node)
@@ -618,7 +619,7 @@ class Answer {
 		const status = this.status ? ` (status ${this.status})` : ""
 		let reason = this.text.trim().slice(0, 500) // A proxy may have sent a page.
 		if (/^-?\d+$/.test(reason)) reason = `the sum would be beyond its limit, so the number stays ${reason}`
-		const text = `${method} ${path} at ${this.node}: ${reason}${status}`
+		const text = `${method} ${path.slice(0, 200)} at ${this.node}: ${reason}${status}`
 		if (this.status === 412 && (!this.repeated || mayRepeat(this.request))) return new ConditionFailed(text, 412)
 		if (this.status === 412 || (!this.hadNoEffect && !isRead(this.request))) {
 			return new Unknown(`${text}: it may have taken effect, so read the key before you try again`, this.status)
@@ -654,9 +655,15 @@ class Answer {
 	 */
 	async *lines() {
 		const decoder = new TextDecoder()
-		let rest = ""
+		let rest = "" // the start of a line
+		let size = 0 // its bytes
 		for await (const chunk of this.stream ?? []) {
-			const lines = (rest + decoder.decode(chunk, { stream: true })).split("\n")
+			const end = chunk.indexOf(10) + 1 // of the line; 0 if it goes on
+			size += end || chunk.length
+			if (size > maxBytes) return yield tooLong
+			if (end) size = chunk.length - chunk.lastIndexOf(10) - 1
+			const lines = decoder.decode(chunk, { stream: true }).split("\n")
+			lines[0] = rest + lines[0]
 			rest = lines.pop() ?? ""
 			yield* lines.map(line => JSON.parse(line))
 		}
@@ -823,7 +830,11 @@ class Nodes {
 				return new Answer(request, node, status, nothing, { ...more, stream })
 			}
 			const chunks = []
-			for await (const chunk of chunksOf(response, control, patience)) chunks.push(chunk)
+			let size = 0
+			for await (const chunk of chunksOf(response, control, patience)) {
+				if ((size += chunk.length) > maxBytes) throw new Error(tooLong.detail)
+				chunks.push(chunk)
+			}
 			return new Answer(request, node, status, new Uint8Array(await new Blob(chunks).arrayBuffer()), more)
 		} catch (error) {
 			control.abort()
@@ -838,6 +849,9 @@ class Nodes {
 const longestWait = 50 // seconds; many proxies end a request after 60
 const elsewhere = 421 // status of a node that is in another cluster, and has done nothing
 const silence = 45 // seconds that a feed may be silent; a node sends a line every 15
+const maxBytes = 193 << 20 // of a line or a whole body; no node sends more
+// Takes the place of a longer line, and of all after it.
+const tooLong = { status: 0, ended: true, detail: `the response is longer than the limit of ${maxBytes >> 20} MiB` }
 const ndjson = "application/x-ndjson"
 const bytesType = "application/octet-stream"
 const nothing = new Uint8Array()
@@ -1066,7 +1080,7 @@ function lineOf({ op, key, value = "", ttl, version, absent, mediaType }) {
 		op,
 		key64: btoa(bytes),
 		...(op === "put" && { value64: base64Of(bytesOf(value)) }),
-		...(ttl !== undefined && { ttl: Math.ceil(ttl) }),
+		...(ttl !== undefined && { ttl: Math.ceil(ttl) || -1 }), // A node refuses -1, as put does 0. 0 would never expire.
 		...(mediaType && { type: mediaType }),
 		...(version !== undefined && { "if-match": String(version) }),
 		...(absent && { "if-none-match": "*" }),

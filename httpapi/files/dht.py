@@ -43,7 +43,7 @@ import ssl
 import threading
 import time
 import types
-from collections.abc import Generator, Iterable, Iterator, Mapping
+from collections.abc import Callable, Generator, Iterable, Iterator, Mapping
 from typing import Any, Literal, NamedTuple, Optional, Union
 from urllib.parse import quote, urlencode
 
@@ -310,6 +310,8 @@ class Table:
             feed = self._nodes.ask(_Request("GET", path, {"Accept": "application/x-ndjson"}, stream=True))
             with contextlib.closing(feed.lines()) as events:
                 for event in events:
+                    if event is _TOO_LONG:
+                        raise TableError(f"watch at {feed.node}: {event['detail']}")
                     if view.take(event):
                         yield view.values
             self._nodes.leave(feed.node)
@@ -493,7 +495,7 @@ class _Answer(NamedTuple):
         reason = self.body.decode(errors="replace").strip()[:500]  # A proxy may have sent a page.
         if re.fullmatch(r"-?\d+", reason):  # the answer to an add
             reason = f"the sum would be beyond its limit, so the number stays {reason}"
-        text = f"{request.method} {request.path} at {self.node}: {reason}"
+        text = f"{request.method} {request.path[:200]} at {self.node}: {reason}"
         if self.status:
             text += f" (status {self.status})"
         condition_failed = self.status == http.client.PRECONDITION_FAILED
@@ -532,9 +534,11 @@ class _Answer(NamedTuple):
         """Yields the lines of a stream until it ends or breaks."""
         assert self.stream is not None
         with self.stream, contextlib.suppress(OSError, http.client.HTTPException):
-            for line in self.stream:
-                if line.endswith(b"\n"):  # otherwise it is incomplete
-                    yield json.loads(line)
+            while (line := _read(self.stream.readline, b"\n")) is not None:
+                if not line.endswith(b"\n"):  # It is incomplete.
+                    return
+                yield json.loads(line)
+            yield _TOO_LONG
 
 
 class _Nodes:
@@ -668,7 +672,13 @@ class _Nodes:
             if request.stream and answer.is_success():
                 plug.settimeout(_SILENCE)
                 return answer._replace(stream=response)
-            answer = answer._replace(body=response.read())
+            body = _read(response.read)
+            if body is None:
+                connection.close()
+                return _Answer(node, 0, _TOO_LONG["detail"].encode())
+            if response.length:  # read(size) does not report this itself.
+                raise http.client.IncompleteRead(b"", response.length)
+            answer = answer._replace(body=body)
         except (OSError, http.client.HTTPException) as error:
             connection.close()
             return _Answer(node, 0, f"no answer: {error!r}".encode())
@@ -708,6 +718,23 @@ class _Connections:
 _ELSEWHERE = http.HTTPStatus.MISDIRECTED_REQUEST  # The node is in another cluster, and has done nothing.
 _LONGEST_WAIT = 50  # seconds; many proxies end a request after 60
 _SILENCE = 45  # seconds that a feed may be silent; a node sends a line every 15
+_MAX_BYTES = 193 << 20  # of a line or a whole body; no node sends more
+_TOO_LONG: dict[str, Any] = {  # takes the place of such a line, and of all after it
+    "status": 0, "ended": True, "detail": f"the response is longer than the limit of {_MAX_BYTES >> 20} MiB",
+}
+
+
+def _read(read: Callable[[int], bytes], end: Optional[bytes] = None) -> Optional[bytes]:
+    """Reads chunks until there are no more, or one has this end. Returns None beyond _MAX_BYTES."""
+    chunks, size = [], 0
+    while chunk := read(1 << 20):
+        chunks.append(chunk)
+        size += len(chunk)
+        if size > _MAX_BYTES:
+            return None
+        if end and chunk.endswith(end):
+            break
+    return b"".join(chunks)
 
 
 def _complete(address: str) -> str:
@@ -775,7 +802,7 @@ def _line(operation: Op) -> bytes:
     if operation.op == "put":
         line["value64"] = base64.b64encode(operation.value).decode()
     if operation.ttl is not None:
-        line["ttl"] = math.ceil(operation.ttl)
+        line["ttl"] = math.ceil(operation.ttl) or -1  # A node refuses -1, as put does 0. 0 would never expire.
     if operation.media_type:
         line["type"] = operation.media_type
     for name, condition in _condition(operation.version, operation.absent).items():

@@ -193,7 +193,7 @@ type line struct {
 	Value    text    `json:"value"`
 	Value64  []byte  `json:"value64"`
 	Type     string  `json:"type"`
-	TTL      *int64  `json:"ttl"`
+	TTL      int64   `json:"ttl"`
 	// These are raw, because they may have any value in lines where they are not used.
 	ETag     json.RawMessage `json:"etag"`
 	Modified json.RawMessage `json:"modified"`
@@ -216,8 +216,8 @@ func Parse(text []byte) (Record, error) {
 		return Record{}, err
 	}
 	r, err := l.record()
-	if err == nil && l.Modified != nil {
-		err = json.Unmarshal(l.Modified, &r.Modified)
+	if err == nil && l.Modified != nil && json.Unmarshal(l.Modified, &r.Modified) != nil {
+		err = fmt.Errorf(`"modified" is not a time in RFC 3339: %.80s`, l.Modified)
 	}
 	if err != nil {
 		return Record{}, err
@@ -233,13 +233,11 @@ func Parse(text []byte) (Record, error) {
 // Carries all fields of partition.Record.
 func (l *line) record() (Record, error) {
 	r := Record{Value: l.Value, Type: l.Type}
-	if l.TTL != nil {
-		r.TTL = time.Duration(*l.TTL) * time.Second
-		if r.TTL <= 0 || int64(r.TTL/time.Second) != *l.TTL {
-			r.TTL = 0
-			return r, fmt.Errorf("the ttl %d is no time to live: give seconds, from 1 to 100 years, or leave it out for ever", *l.TTL)
-		}
+	ttl := time.Duration(l.TTL) * time.Second
+	if ttl < 0 || int64(ttl/time.Second) != l.TTL {
+		return r, fmt.Errorf("invalid ttl %d: give seconds, up to 100 years, or 0 for no expiry", l.TTL)
 	}
+	r.TTL = ttl
 	if r.Value == nil {
 		r.Value = l.Value64
 	}

@@ -55,7 +55,7 @@ func TestLinesThatAreNoRecordsAreRefused(t *testing.T) {
 		"": "no record", `{"key":7}`: `"key" must be a string`, `{"value":"v"}`: `no "key"`,
 		`{"key":"k","etag":"x"}`: "etag", "{\"key\":\"\xff\"}": "iconv -f CP1252", `{"key64":"%"}`: "not base64",
 		`{'key':'k'}`: `not JSON from "'key'`, `{"key":"k",}`: "not JSON from", `{"key":"k"},`: `"," stands behind it`, `{"key":"k"}{"key":"l"}`: "--data-binary",
-		`{"key":"k","ttl":0}`: "ttl 0", `{"key":"k","ttl":-1}`: "ttl -1",
+		`{"key":"k","ttl":-1}`: "ttl -1",
 	} {
 		if r, err := record.Parse([]byte(text)); err == nil || !strings.Contains(err.Error(), word) {
 			t.Errorf("%q: got %+v, %v, want an error with %q", text, r, err, word)
@@ -82,7 +82,7 @@ func TestATimeToLiveThatIsOverIsRefused(t *testing.T) {
 	o := record.Operation{Record: record.Record{Key: "k", Value: []byte("v"), TTL: -5 * time.Second}}
 	o.Write(w)
 	w.Flush()
-	if _, err := record.ParseOperation(text.Bytes()); err == nil || !strings.Contains(err.Error(), "no time to live") {
+	if _, err := record.ParseOperation(text.Bytes()); err == nil || !strings.Contains(err.Error(), "invalid ttl") {
 		t.Errorf("%s: got %v", &text, err)
 	}
 }
@@ -90,14 +90,23 @@ func TestATimeToLiveThatIsOverIsRefused(t *testing.T) {
 // Such a text has no record on any line, or it is unclear how much of it would be carried out.
 func TestATextThatIsNotWrittenInLinesNamesTheCommandThatMendsIt(t *testing.T) {
 	for text, command := range map[string]string{
-		"[": "jq -c '.[]' FILE", `[{"key":"k","value":"v"}]`: "jq -c '.[]' FILE", `{`: "jq -c . FILE", `{"key":"k"`: "jq -c . FILE",
-		"\xff\xfe{\x00\"\x00": "iconv -f UTF-16", "\x00{\x00\"": "iconv -f UTF-16", "{\"key\":\"k\"}\r{\"key\":\"l\"}": `tr '\r' '\n'`, "key;value": `such as {"key":"k","value":"v"}`,
+		"[": "jq -c '.[]' FILE", `[{"key":"k","value":"v"}]`: "jq -c '.[]' FILE", `{`: "jq -c . FILE", `{"key":"k",`: "jq -c . FILE", "[1, 2]": "an array",
+		"\xff\xfe{\x00\"\x00": "iconv -f UTF-16", "\x00{\x00\"": "iconv -f UTF-16", "{\"key\":\"k\"}\r{\"key\":\"l\"}": `tr '\r' '\n'`,
 	} {
 		for _, mark := range []string{"", "\uFEFF"} {
 			_, err := record.ParseOperation([]byte(mark + text))
 			if !errors.Is(err, record.ErrNotLines) || !strings.Contains(err.Error(), command) {
 				t.Errorf("%q: got %v, want ErrNotLines with %q", mark+text, err, command)
 			}
+		}
+	}
+}
+
+func TestErrorsQuoteTheirInputBriefly(t *testing.T) {
+	long := strings.Repeat("1", 100_000)
+	for _, member := range []string{`"ttl":` + long, `"etag":"` + long + `"`, `"modified":"` + long + `"`, `"type":1}` + long} {
+		if _, err := record.Parse([]byte(`{"key":"k",` + member + "}")); err == nil || len(err.Error()) > 300 {
+			t.Errorf("%.20s: got %.400v", member, err)
 		}
 	}
 }

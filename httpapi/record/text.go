@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"reflect"
+	"regexp"
 	"strconv"
 	"strings"
 	"unicode/utf16"
@@ -19,7 +20,12 @@ import (
 
 // ErrNotLines means that a text does not have one record on each line, so its other lines are no better. If
 // the first line has this error, none of the text may be carried out.
-var ErrNotLines = errors.New(`the line is no record: it must be an object such as {"key":"k","value":"v"}`)
+var ErrNotLines = errors.New(notARecord)
+
+const notARecord = `the line is no record: it must be an object such as {"key":"k","value":"v"}`
+
+// arrayStart tells an array that may have records from a title such as "[INFO] keys".
+var arrayStart = regexp.MustCompile(`^\[\s*($|[{\["])`)
 
 // byteOrderMark is what Windows and spreadsheets write in front of UTF-8.
 const byteOrderMark = "\uFEFF"
@@ -48,7 +54,7 @@ func unmarshal(text []byte, into any) error {
 		kind = "a whole number"
 	}
 	name := wrong.Field[strings.LastIndexByte(wrong.Field, '.')+1:]
-	return fmt.Errorf("the line is no record: %q must be %s, not %s", name, kind, wrong.Value)
+	return fmt.Errorf("the line is no record: %q must be %s, not %.80s", name, kind, wrong.Value)
 }
 
 // explain returns the error for a line that is no JSON object with the members of a record. err is what
@@ -58,16 +64,18 @@ func explain(text []byte, err error) error {
 	switch {
 	case isUTF16(text):
 		return fmt.Errorf("%w, and not UTF-16, which Windows writes: iconv -f UTF-16 -t UTF-8 FILE converts it", ErrNotLines)
-	case bytes.HasPrefix(text, []byte("[")):
+	case arrayStart.Match(text), bytes.HasPrefix(text, []byte("[")) && json.Valid(text):
 		return fmt.Errorf("%w, and not an array: jq -c '.[]' FILE makes lines of it. "+
 			"If its objects have other members: jq -c '.[] | {key: \"people/\\(.id)\", value: tojson}' FILE", ErrNotLines)
 	case !bytes.HasPrefix(text, []byte("{")):
-		return fmt.Errorf("%w, and not begin with %.20q: leave out what stands above the records (tail -n +2 FILE), "+
-			"or make a record of each row, if this is a table (CSV)", ErrNotLines, text)
+		return fmt.Errorf("%s, and not begin with %.20q: remove titles and comments, "+
+			"or make a record of each row, if this is a table (CSV)", notARecord, text)
 	}
 	first := json.NewDecoder(bytes.NewReader(text))
 	var syntax *json.SyntaxError
 	switch err := first.Decode(new(json.RawMessage)); {
+	case errors.Is(err, io.ErrUnexpectedEOF) && !bytes.ContainsAny(text[len(text)-1:], "{[,:"): // where indented JSON breaks its lines
+		return errors.New("the line is no record, because it is cut off: each record must be complete, and on one line")
 	case errors.Is(err, io.ErrUnexpectedEOF):
 		return fmt.Errorf("%w, and end where the line ends: jq -c . FILE puts each record on one line", ErrNotLines)
 	case errors.As(err, &syntax):

@@ -1,0 +1,70 @@
+// Package lines reads lines and whole bodies up to one limit, so that input without an end cannot fill the
+// memory. It is implementation, and not offered to other programs.
+package lines
+
+import (
+	"bufio"
+	"bytes"
+	"fmt"
+	"io"
+)
+
+// MaxBytes is the limit. JSON may write each byte of the largest value as \u0000. The key and the other members
+// fit into the rest. dht.py and dht.js have the same number.
+const MaxBytes = 6*(32<<20) + 1<<20
+
+// ErrTooLong means that input has passed MaxBytes. The rest was not read.
+var ErrTooLong = fmt.Errorf("longer than the limit of %d MiB", MaxBytes>>20)
+
+// Read is like in.ReadBytes('\n'), but the line is valid only until the next use of in.
+func Read(in *bufio.Reader) ([]byte, error) {
+	line, err := in.ReadSlice('\n')
+	if err != bufio.ErrBufferFull {
+		return line, err
+	}
+	var long chunks
+	for ; long.add(bytes.Clone(line)); line, err = in.ReadSlice('\n') {
+		if err != bufio.ErrBufferFull {
+			return long.join(), err
+		}
+	}
+	return nil, fmt.Errorf("the line is %w", ErrTooLong)
+}
+
+// ReadAll is like io.ReadAll.
+func ReadAll(in io.Reader) ([]byte, error) {
+	const chunkBytes = 1 << 20
+	var all chunks
+	for {
+		var chunk bytes.Buffer
+		if all.size > 0 {
+			chunk.Grow(chunkBytes + bytes.MinRead)
+		}
+		n, err := chunk.ReadFrom(io.LimitReader(in, chunkBytes))
+		if !all.add(chunk.Bytes()) {
+			return nil, fmt.Errorf("the body is %w", ErrTooLong)
+		}
+		if err != nil || n < chunkBytes {
+			return all.join(), err
+		}
+	}
+}
+
+// chunks collects input. A slice that grows would take twice the limit before the input is refused.
+type chunks struct {
+	all  [][]byte
+	size int
+}
+
+// add reports whether the input is still within the limit.
+func (c *chunks) add(chunk []byte) bool {
+	c.all, c.size = append(c.all, chunk), c.size+len(chunk)
+	return c.size <= MaxBytes
+}
+
+func (c *chunks) join() []byte {
+	if len(c.all) == 1 {
+		return c.all[0]
+	}
+	return bytes.Join(c.all, nil)
+}

@@ -1,0 +1,172 @@
+package tests
+
+import (
+	"bufio"
+	"context"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"net/http/httptest"
+	"net/http/httputil"
+	"os"
+	"os/exec"
+	"regexp"
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/klauspost/compress/zstd"
+
+	"pipelinedht/tests/harness"
+)
+
+const (
+	memoryLimit = "GOMEMLIMIT=256MiB"
+	// maxResidentMiB allows for the program's code, which that limit does not count.
+	maxResidentMiB = 300
+	overTheLimit   = "longer than the limit of 193 MiB"
+)
+
+// writeLongLine writes start, and then a line of 1 GiB that does not end, or until the reader has had enough.
+func writeLongLine(w io.Writer, start string) {
+	chunk := []byte(strings.Repeat("A", 1<<20))
+	_, err := io.WriteString(w, start)
+	for i := 0; i < 1024 && err == nil; i++ {
+		_, err = w.Write(chunk)
+	}
+}
+
+// serveLongLines starts a server that answers every request for keys with such a line.
+func serveLongLines(t *testing.T) string {
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		_, _ = io.Copy(io.Discard, r.Body)
+		w.Header().Set("DHT-Served-By", "peer1")
+		if r.URL.Path == "/dht/ring" {
+			_, _ = io.WriteString(w, `{"cluster":"c1","settings":{"partitions":1}}`)
+			return
+		}
+		writeLongLine(w, `{"key":"`)
+	}))
+	t.Cleanup(server.Close)
+	return server.Listener.Addr().String()
+}
+
+// refusesLongLine runs a command line whose standard input is what write writes.
+func refusesLongLine(t *testing.T, want string, write func(io.Writer), line ...string) {
+	t.Helper()
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	cmd := exec.CommandContext(ctx, line[0], line[1:]...)
+	cmd.Env = append(os.Environ(), memoryLimit)
+	in, err := cmd.StdinPipe()
+	must(t, err)
+	go func() {
+		write(in)
+		in.Close()
+	}()
+	var out strings.Builder
+	cmd.Stdout, cmd.Stderr = &out, &out
+	must(t, cmd.Start())
+	peak := 0
+	for now := peakMiB(cmd.Process.Pid); now > 0; now = peakMiB(cmd.Process.Pid) {
+		peak = now
+		time.Sleep(2 * time.Millisecond)
+	}
+	if err := cmd.Wait(); err == nil || !strings.Contains(out.String(), want) || out.Len() > 2000 {
+		t.Errorf("%s: got %v and %.2000s, want an error with %q", line[1:], err, &out, want)
+	}
+	checkPeak(t, strings.Join(line[1:], " "), peak)
+}
+
+var peakLine = regexp.MustCompile(`VmHWM:\s*(\d+) kB`)
+
+// peakMiB returns the most resident memory that a process has had; 0 if it has ended. The figure of wait4
+// would include the memory of the tests, from before the exec.
+func peakMiB(pid int) int {
+	status, _ := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))
+	found := peakLine.FindSubmatch(status)
+	if found == nil {
+		return 0
+	}
+	kiB, _ := strconv.Atoi(string(found[1]))
+	return kiB>>10 + 1
+}
+
+func checkPeak(t *testing.T, what string, peak int) {
+	t.Helper()
+	t.Logf("%s: %d MiB", what, peak)
+	if peak > maxResidentMiB && os.Getenv("DHTTEST_RACE") == "" { // the race detector multiplies it
+		t.Errorf("%s took %d MiB, want at most %d", what, peak, maxResidentMiB)
+	}
+}
+
+func TestImportAndRestoreRefuseALineWithoutAnEnd(t *testing.T) {
+	t.Parallel()
+	n := harness.Start(t, "peer1", "--partitions", "4")
+	records := func(w io.Writer) { writeLongLine(w, `{"key":"first","value":"v"}`+"\n"+`{"key":"k","value":"`) }
+	refusesLongLine(t, "line 2: the line is "+overTheLimit, records, harness.Program(), "import", "-", "--addr", n.Address())
+	prints(t, n, "v", "get", "first")
+	backup := func(w io.Writer) {
+		z, _ := zstd.NewWriter(w, zstd.WithEncoderLevel(zstd.SpeedFastest)) // fails only for wrong options
+		writeLongLine(z, `{"event":"backup","format":1,"partitions":1,"time":"2026-12-23T16:40:00Z"}`+"\n")
+		z.Close()
+	}
+	refusesLongLine(t, overTheLimit, backup, harness.Program(), "restore", "--check", "-")
+	// A pipe is copied to a file, which may have a megabyte here.
+	refusesLongLine(t, "not a complete backup", records, "sh", "-c", `ulimit -f 2048; exec "$0" restore -`, harness.Program())
+}
+
+func TestLongClientsRefuseAResponseWithoutAnEnd(t *testing.T) {
+	t.Parallel()
+	address := serveLongLines(t)
+	oneRecord := func(w io.Writer) { _, _ = io.WriteString(w, `{"key":"k","value":"v"}`) }
+	for _, line := range []string{"get k", "add k", "del k", "keys", "keys --local", "watch", "status", "backup -", "import -"} {
+		refusesLongLine(t, overTheLimit, oneRecord, append([]string{harness.Program(), "--addr", address}, strings.Fields(line)...)...)
+	}
+	inEachLanguage(t, scriptLanguages, nil, func(t *testing.T, s *speaker) {
+		where := at{Nodes: []string{address}, Timeout: 5}
+		s.expect(t, where, "get", args{"key": "k"}, "TableError")
+		s.expect(t, where, "follow", args{"prefix": ""}, "TableError")
+		s.expect(t, where, "delete", args{"key": "k"}, "Unknown")
+	})
+}
+
+func TestANodeRefusesABatchLineWithoutAnEnd(t *testing.T) {
+	t.Parallel()
+	n := harness.StartSpec(t, harness.Spec{Name: "peer1", Args: []string{"--max-value", "32MiB"}, Env: []string{memoryLimit}})
+	c, err := net.Dial("tcp", n.Address())
+	must(t, err)
+	defer c.Close()
+	must(t, c.SetDeadline(time.Now().Add(time.Minute)))
+	fmt.Fprint(c, "POST /db HTTP/1.1\r\nHost: localhost\r\nContent-Type: application/x-ndjson\r\nTransfer-Encoding: chunked\r\n\r\n")
+	go writeLongLine(httputil.NewChunkedWriter(c), `{"key":"k","value":"`)
+	resp, err := http.ReadResponse(bufio.NewReader(c), nil)
+	must(t, err)
+	answers := bufio.NewReader(resp.Body)
+	for _, want := range []string{`^\{"status":413,"line":1,`, `^\{"status":413,"ended":true,.*line 1 is ` + overTheLimit} {
+		if got, err := answers.ReadString('\n'); !regexp.MustCompile(want).MatchString(got) {
+			t.Fatalf("got %q, %v, want %s", got, err, want)
+		}
+	}
+	checkPeak(t, "the node", peakMiB(n.PID()))
+}
+
+// TestLongTheLongestRecordIsWithinTheLimit imports the largest value with every byte escaped, and restores it.
+func TestLongTheLongestRecordIsWithinTheLimit(t *testing.T) {
+	t.Parallel()
+	n := harness.Start(t, "peer1", "--max-value", "32MiB", "--partitions", "1")
+	key := strings.Repeat(`\u0001`, 4096)
+	line := `{"key":"` + key + `","value":"` + strings.Repeat(`\u0001`, 32<<20) + `"}`
+	if r := harness.Exec(t, line, "import", "-", "--addr", n.Address()); r.Exit != done {
+		t.Fatalf("import: %+v", r)
+	}
+	if r := harness.Shell(t, `"$0" backup - --addr "$1" | "$0" restore - --overwrite --addr "$1"`, n.Address()); r.Exit != done {
+		t.Errorf("backup and restore: %+v", r)
+	}
+	value, _, err := n.Get(strings.Repeat("\x01", 4096))
+	if err != nil || value != strings.Repeat("\x01", 32<<20) {
+		t.Errorf("got %d bytes, %v", len(value), err)
+	}
+}
