@@ -80,16 +80,25 @@ func (s *script) move(nodes, joined string) {
 	s.left, s.joined = nodes, joined
 }
 
+// isOneDelete matches the batch by which clients delete a key.
+var isOneDelete = regexp.MustCompile(`^\{"op": ?"delete".*\n$`)
+
 // next notes a request and returns its answer.
 func (s *script) next(name string, r *http.Request, body string) string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	method := strings.Replace(r.Method, http.MethodPut, http.MethodPost, 1) // which is the same
+	method, answer := r.Method, s.answers[0]
+	if isOneDelete.MatchString(body) && !strings.Contains(answer, "{") {
+		method, body = "delete", ""
+		if answer == "200" {
+			answer = `200 {"status":200}`
+		}
+	}
 	s.asked = append(s.asked, strings.TrimSpace(fmt.Sprintf("%s %s %s %s", name, method, r.URL, body)))
 	if method == http.MethodPost {
 		s.written = body
 	}
-	answer := strings.ReplaceAll(s.answers[0], "WRITTEN", s.written)
+	answer = strings.ReplaceAll(answer, "WRITTEN", s.written)
 	if len(s.answers) > 1 {
 		s.answers = s.answers[1:]
 	}
@@ -207,6 +216,14 @@ func TestClientsRepeatWhatTheyMay(t *testing.T) {
 			{"add", hits, "409 the value is no number|200 42", "TableError", "a"},
 			{"delete", key, "503|200", "true", "ab"},
 			{"delete", key, "BREAK|200", "Unknown", "a"},
+			{"delete", key, `200 {"status":200,"found":false}`, "false", "a"},
+			{"delete", key, `200 {"status":503}|200`, "true", "ab"},
+			{"delete", key, `200 {"status":504,"outcome":"unknown"}|200`, "Unknown", "a"},
+			{"delete", key, `200 {"status":412}|200`, "ConditionFailed", "a"},
+			{"delete", key, `503|200 {"status":412}`, "Unknown", "ab"},
+			{"delete", key, `200 {"sta|200`, "Unknown", "a"},
+			{"delete", key, "405|200", "true", "aa"}, // no batches: by DELETE
+			{"delete", key, "PROXY301|200", "true", "aa"},
 			{"renew", renew, "BREAK|200", "null", "ab"},
 			{"renew", renew, "503|412", "ConditionFailed", "ab"},
 			{"renew", renewAny, "BREAK|200", "Unknown", "a"},
@@ -232,14 +249,14 @@ func TestClientsGoOnAtTheNextNode(t *testing.T) {
 	t.Parallel()
 	inEachLanguage(t, allLanguages, nil, func(t *testing.T, s *speaker) {
 		dead := fmt.Sprintf("localhost:%d", harness.FreePort(t))
-		nodes := newScript(t, "412", "BREAK", "200 v")
+		nodes := newScript(t, "412", "BREAK", "200")
 		where := at{Nodes: []string{dead, nodes.nodes[0], nodes.nodes[1]}}
 		// Nothing was sent to the first node, so the condition has surely failed.
 		s.expect(t, where, "put", args{"key": "k", "value": "v", "absent": true}, "ConditionFailed")
 		s.expect(t, where, "put", args{"key": "k", "value": "v"}, "Unknown")
 		s.expect(t, where, "delete", args{"key": "k"}, "true")
 		s.expect(t, at{Nodes: []string{nodes.nodes[1] + "/behind/a/proxy"}}, "delete", args{"key": "k"}, "true")
-		if want := "a POST /db/k v, a POST /db/k v, b DELETE /db/k, b DELETE /behind/a/proxy/db/k"; nodes.requests() != want {
+		if want := "a POST /db/k v, a POST /db/k v, b delete /db, b delete /behind/a/proxy/db"; nodes.requests() != want {
 			t.Errorf("got the requests %s, want %s", nodes.requests(), want)
 		}
 		// If no node has ever answered, the addresses are probably wrong, and the user is told soon.
@@ -406,7 +423,7 @@ func TestClientsKnowWhetherTheyHaveALock(t *testing.T) {
 		}{
 			{"the answer to its write is lost", "BREAK|200 WRITTEN|200", 0.9, true, "a POST, b GET, b PATCH, b PATCH", ""},
 			{"it cannot be deleted", "200|BREAK", 30, true, "a POST", ""},
-			{"it is for half a year", "BREAK|200 WRITTEN|200", 15e6, true, "a POST, b GET, b PATCH, b DELETE", ""},
+			{"it is for half a year", "BREAK|200 WRITTEN|200", 15e6, true, "a POST, b GET, b PATCH, b delete", ""},
 			{"another client has it", "200|412", 0.9, false, "a POST, a PATCH", "LockLost"},
 			{"no node renews it", "200|HANG", 0.9, false, "a POST, a PATCH, b PATCH", "LockLost"},
 		} {

@@ -20,6 +20,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -132,20 +133,22 @@ func secretKeys(files []reload.File, before **nodeKeys) (*nodeKeys, error) {
 	var certificates []tls.Certificate
 	var faults []error
 	number := 0
-	// In earlier releases a byte-order mark was a part of the secret, and UTF-16 was bytes as any others. Nodes
-	// of both releases must have the same secret.
+	// Up to 329308d a byte-order mark is a part of the secret, and UTF-16 is bytes as any others. So a node
+	// still shows the key of its secret as written, which such nodes expect. It accepts the key with and
+	// without the mark.
+	var secrets []string
 	for line := range strings.Lines(files[0].Mark + string(files[0].Text)) {
 		number++
 		secret := strings.TrimSpace(line)
-		if secret == "" {
+		if secret == "" || secret == byteOrderMark {
 			continue
 		}
 		certificate, err := certificateOf(secret)
 		if err != nil {
-			faults = append(faults, files[0].Fault(number, err))
+			faults = append(faults, files[0].Fault(number, cmp.Or(files[0].Err, err)))
 			continue
 		}
-		certificates = append(certificates, certificate)
+		certificates, secrets = append(certificates, certificate), append(secrets, secret)
 	}
 	if certificates == nil {
 		if faults == nil {
@@ -156,15 +159,32 @@ func secretKeys(files []reload.File, before **nodeKeys) (*nodeKeys, error) {
 		}
 		return *before, errors.Join(faults...)
 	}
+	variants := sync.OnceValue(func() []tls.Certificate { return markVariants(secrets) }) // slow, and rarely needed
 	return &nodeKeys{own: certificates[0], judge: func(theirs []*x509.Certificate) error {
 		key, _ := theirs[0].PublicKey.(ed25519.PublicKey)
-		for _, certificate := range certificates {
-			if certificate.Leaf.PublicKey.(ed25519.PublicKey).Equal(key) {
-				return nil
-			}
+		hasKey := func(c tls.Certificate) bool { return c.Leaf.PublicKey.(ed25519.PublicKey).Equal(key) }
+		if slices.ContainsFunc(certificates, hasKey) || slices.ContainsFunc(variants(), hasKey) {
+			return nil
 		}
 		return errors.New("it has another secret")
 	}}, errors.Join(faults...)
+}
+
+// byteOrderMark is what some editors write at the start of a file.
+const byteOrderMark = "\uFEFF"
+
+// markVariants returns the certificate of each secret without its byte-order mark, or with one if it has none.
+func markVariants(secrets []string) (certificates []tls.Certificate) {
+	for _, secret := range secrets {
+		variant, isMarked := strings.CutPrefix(secret, byteOrderMark)
+		if !isMarked {
+			variant = byteOrderMark + secret
+		}
+		if certificate, err := certificateOf(strings.TrimSpace(variant)); err == nil { // else it is too short without the mark
+			certificates = append(certificates, certificate)
+		}
+	}
+	return certificates
 }
 
 // certificateOf returns the certificate that all nodes with a secret have. Only its key counts.

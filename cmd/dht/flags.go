@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"net"
 	"net/url"
+	"os"
 	"strconv"
 	"strings"
 	"time"
@@ -232,18 +233,19 @@ func (p *program) readEnvironment(flags *pflag.FlagSet) error {
 	return first
 }
 
-// cleaned returns the value of a variable without what a file of variables may leave around it: the CR of
-// Windows, and blanks.
+// cleaned returns the value of a variable without what a file may leave around it: the CR of Windows, spaces,
+// and a byte-order mark.
 //
-// In names and paths they may be meant, and so may quotes, which "docker run --env-file" keeps. Earlier
-// releases took them as they are. So they count, and the user is told.
+// Earlier releases took paths as they are, and kept quotes, which "docker run --env-file" passes on. What
+// worked then still counts, and the user is told.
 func (p *program) cleaned(f *pflag.Flag, value string) string {
 	trimmed := strings.TrimSpace(value)
 	if f.Value.Type() != "string" || f.Name == "addr" || trimmed == "" {
-		return trimmed
+		return strings.TrimPrefix(trimmed, "\uFEFF")
 	}
-	if f.Name == "secret" {
-		value = trimmed // the node takes the blanks away itself
+	// A mark stays, because it may be a part of a name or a secret.
+	if f.Name == "secret" || f.Name != "data-dir" && !exists(value) {
+		value = trimmed
 	}
 	if trimmed != value || len(value) > 1 && strings.ContainsRune(`"'`, rune(value[0])) && value[0] == value[len(value)-1] {
 		fmt.Fprintf(p.stderr, "dht: the quotes or blanks around %s count as a part of it: take them out if they are not meant\n", variable(f.Name))
@@ -251,11 +253,17 @@ func (p *program) cleaned(f *pflag.Flag, value string) string {
 	return value
 }
 
+func exists(path string) bool {
+	_, err := os.Stat(path)
+	return err == nil
+}
+
 // ownAddress returns the address of the node that shares the environment of this command, as in a container.
 // The health check of the image gives no --addr. The address is "" if DHT_PORT does not name the port. Port 0
 // stands for any free port.
 func (p *program) ownAddress() string {
 	port, _ := p.lookup(variable("port"))
+	port = strings.TrimSpace(port)
 	if number, err := strconv.ParseUint(port, 10, 16); err != nil || number == 0 {
 		return ""
 	}

@@ -11,7 +11,6 @@ import (
 	"os"
 	"runtime"
 	"runtime/debug"
-	"slices"
 	"strings"
 	"time"
 
@@ -55,7 +54,7 @@ dht serve --name peer2 --port 9877 --data-dir data2 --join localhost:9876`,
 			return err
 		}
 		p.warnOfEmptyVariables(cfg)
-		warnOfMark(cfg)
+		warnOfUTF16(cfg)
 		return p.serve(untilStopped(cmd.Context()), cfg, f.shutdownTimeout)
 	})
 	return cmd
@@ -134,14 +133,22 @@ func (p *program) warnOfEmptyVariables(cfg node.Config) {
 	}
 }
 
-// warnOfMark logs a warning if the file with the secret begins with a byte-order mark, as some editors write
-// it. The mark counts as a part of the secret, because it always did. So nodes with the same secret in a
-// clean file refuse this one.
-func warnOfMark(cfg node.Config) {
-	text, _ := os.ReadFile(cfg.SecretFile) // an error shows when the node reads it
-	if slices.ContainsFunc([]string{"\uFEFF", "\xff\xfe", "\xfe\xff"}, func(mark string) bool { return strings.HasPrefix(string(text), mark) }) {
-		cfg.Logger.Warn("the secret begins with a byte-order mark, so it differs from the same secret without one: "+
-			"use exactly the same file at all nodes", "file", cfg.SecretFile)
+// warnOfUTF16 logs a warning if the secret file is UTF-16, as Windows PowerShell writes it. Its bytes count as
+// they are, because they always did. So nodes with the same text in UTF-8 refuse this one.
+func warnOfUTF16(cfg node.Config) {
+	if info, err := os.Stat(cfg.SecretFile); err != nil || !info.Mode().IsRegular() { // a pipe can be read only once
+		return
+	}
+	file, err := os.Open(cfg.SecretFile)
+	if err != nil {
+		return // it shows when the node reads the file
+	}
+	defer file.Close()
+	var mark [2]byte
+	_, _ = file.Read(mark[:])
+	if start := string(mark[:]); start == "\xff\xfe" || start == "\xfe\xff" {
+		cfg.Logger.Warn("the secret file is UTF-16, so it differs from the same secret in UTF-8: use exactly the same file on all nodes",
+			"file", cfg.SecretFile)
 	}
 }
 

@@ -7,6 +7,7 @@ import (
 	"net"
 	"net/http"
 	"net/http/httptest"
+	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -49,6 +50,8 @@ func (n *twoNodes) answer(w http.ResponseWriter, r *http.Request, breaks func())
 	case r.URL.Path == "/dht/ring":
 		fmt.Fprintf(w, `{"cluster":"c","settings":{"partitions":3,"replicas":1},"peers":[{"name":"a","address":%q},{"name":"b","address":%q}]}`,
 			n.named, n.told)
+	case r.URL.Path == "/db" && r.Method == http.MethodPost: // a delete
+		fmt.Fprintln(w, `{"status":200}`)
 	case r.URL.Path == "/db" || r.URL.Path == "/dht/status":
 		if n.asked.Add(1) == 4 {
 			breaks()
@@ -130,7 +133,11 @@ func TestAnAddressMayBeAHostOrAPortAlone(t *testing.T) {
 }
 
 func TestAFileOfVariablesMayComeFromWindows(t *testing.T) {
-	n := serve(t, []string{"DHT_PARTITIONS=8\r", "DHT_LOG_LEVEL=info", "DHT_NAME=\"peer1\""})
+	secret := filepath.Join(t.TempDir(), "secret")
+	if err := os.WriteFile(secret, []byte("\uFEFF\r\nthe secret of this cluster\r\n"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	n := serve(t, []string{"DHT_PARTITIONS=8\r", "DHT_LOG_LEVEL=info\r", "DHT_ZONE=a\r", "DHT_SECRET_FILE=" + secret + "\r", "DHT_NAME=\"peer1\""})
 	if got := n.stderr.String(); !strings.Contains(got, "quotes or blanks around DHT_NAME count") {
 		t.Errorf("a name with quotes: the node says %q", got)
 	}

@@ -11,7 +11,6 @@ import (
 	"bytes"
 	"context"
 	"crypto/tls"
-	"crypto/x509"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -20,7 +19,6 @@ import (
 	"net/http"
 	"net/http/httptrace"
 	"net/url"
-	"os"
 	"slices"
 	"strings"
 	"time"
@@ -80,7 +78,7 @@ func New(address string, more ...string) *Client {
 	secured, err := tlsConfig()
 	return &Client{
 		failover: several,
-		Token:    os.Getenv("DHT_TOKEN"),
+		Token:    setting("DHT_TOKEN"),
 		scheme:   scheme,
 		address:  host,
 		named:    named,
@@ -108,33 +106,10 @@ func SplitAddress(address string) (scheme, host string) {
 	if scheme, host, found := strings.Cut(address, "://"); found {
 		return scheme, strings.Replace(strings.TrimSuffix(host, "/"), urlZone, "%", 1)
 	}
-	if os.Getenv("DHT_CA") != "" {
+	if setting("DHT_CA") != "" {
 		return "https", address
 	}
 	return "http", address
-}
-
-// tlsConfig returns the settings for TLS from the environment.
-func tlsConfig() (*tls.Config, error) {
-	cfg := new(tls.Config)
-	if file := os.Getenv("DHT_CA"); file != "" {
-		text, err := os.ReadFile(file)
-		if err != nil {
-			return nil, fmt.Errorf("DHT_CA: %w", err)
-		}
-		cfg.RootCAs = x509.NewCertPool()
-		if !cfg.RootCAs.AppendCertsFromPEM(text) {
-			return nil, fmt.Errorf("DHT_CA: %s has no certificate in PEM form", file)
-		}
-	}
-	if file := os.Getenv("DHT_CERT"); file != "" {
-		own, err := tls.LoadX509KeyPair(file, os.Getenv("DHT_KEY"))
-		if err != nil {
-			return nil, fmt.Errorf("DHT_CERT and DHT_KEY: %w", err)
-		}
-		cfg.Certificates = []tls.Certificate{own}
-	}
-	return cfg, nil
 }
 
 // TLS returns the settings with which the Client connects to nodes. It returns nil if the Client does not use
@@ -155,7 +130,7 @@ func (c *Client) At(address string) *Client {
 	switch {
 	case c.scheme == "https", c.Token == "", slices.ContainsFunc(c.named, func(a string) bool { return strings.EqualFold(a, address) }):
 	case isThisMachine(address) && isThisMachine(c.named[0]):
-	case os.Getenv("DHT_CA") != "":
+	case setting("DHT_CA") != "":
 		other.scheme = "https"
 	default:
 		return nil
@@ -185,6 +160,26 @@ type call struct {
 
 	wait       time.Duration // how long the node may wait before it answers, in whole seconds
 	idempotent bool          // this write has the same effect if it is sent twice
+
+	// For a batch of one line: the key that it deletes, and what finds the outcome in a successful response.
+	deletes string
+	outcome func(body []byte) error
+}
+
+// name returns what errors say about the request.
+func (c *call) name() string {
+	if c.deletes != "" {
+		return c.method + " " + c.target() + " (delete " + KeyPath(c.deletes) + ")"
+	}
+	return c.method + " " + c.target()
+}
+
+// key returns the one key that the call is about; "" if there is none.
+func (c *call) key() string {
+	if key, ok := strings.CutPrefix(c.path, keyPath); ok {
+		return key
+	}
+	return c.deletes
 }
 
 // changes reports whether the call may change something. If it does, its caller needs to know whether it took
@@ -213,7 +208,7 @@ var errNoNode = errors.New("the answer is not from a node, but from something in
 
 // fail returns the Error for a problem before the whole answer was there.
 func (c *call) fail(err error, unknown bool) error {
-	return &Error{Request: c.method + " " + c.target(), Unknown: unknown && c.changes(), Err: err}
+	return &Error{Request: c.name(), Unknown: unknown && c.changes(), Err: err}
 }
 
 // do sends a request, and returns the answer if it is a success. The caller closes its body.
@@ -240,8 +235,8 @@ func (c *Client) do(ctx context.Context, call call) (*http.Response, error) {
 	if c.in != "" {
 		req.Header.Set("DHT-Cluster", c.in)
 	}
-	if c.Token != "" {
-		req.Header.Set("Authorization", "Bearer "+c.Token)
+	if token := trimmed(c.Token); token != "" { // it may come straight from a file
+		req.Header.Set("Authorization", "Bearer "+token)
 	}
 	// A missing key is not an error here, even if --missing makes it one for the cluster.
 	req.Header.Add("Prefer", "handling=lenient")
@@ -285,6 +280,9 @@ func (c *Client) fetch(ctx context.Context, call call) (body []byte, header http
 		// Add has one, and a part of a sum is another number.
 		if err != nil && (!call.changes() || len(body) > 0 || errors.Is(err, lines.ErrTooLong)) {
 			return call.fail(fmt.Errorf("read the answer: %w", err), true)
+		}
+		if call.outcome != nil {
+			return call.outcome(body)
 		}
 		return nil
 	})
@@ -387,7 +385,7 @@ func (c *call) refused(resp *http.Response) error {
 	}
 	unknown := resp.StatusCode >= 500 && !isNotNow(resp)
 	return &Error{
-		Request: c.method + " " + c.target(), Status: resp.StatusCode, Detail: detail, Unknown: unknown && c.changes(),
+		Request: c.name(), Status: resp.StatusCode, Detail: detail, Unknown: unknown && c.changes(),
 		Version: versionOf(resp.Header), ofProxy: ofProxy, cluster: resp.Header.Get("DHT-Cluster"),
 	}
 }

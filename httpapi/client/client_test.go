@@ -175,15 +175,18 @@ func TestWritesAreSentWithTheirCondition(t *testing.T) {
 			var got heard
 			n := node(t, remember(&got, func(h http.Header, _ io.Writer) { h.Set("ETag", `"18"`) }))
 			version, err := n.Put(t.Context(), "k", []byte("v"), client.PutOptions{Condition: c.condition, MediaType: "text/plain"})
-			if err != nil || version != 18 || got.method != "PUT" || got.body != "v" || got.header.Get("Content-Type") != "text/plain" {
+			if err != nil || version != 18 || got.method != "POST" || got.body != "v" || got.header.Get("Content-Type") != "text/plain" {
 				t.Errorf("put: got version %d, %v by %+v", version, err, got)
-			}
-			if _, err := n.Delete(t.Context(), "k", c.condition); err != nil || got.method != "DELETE" {
-				t.Errorf("delete: got %v by %+v", err, got)
 			}
 			if got.header.Get("If-Match") != c.match || got.header.Get("If-None-Match") != c.noneOf {
 				t.Errorf("got If-Match %q and If-None-Match %q, want %q and %q",
 					got.header.Get("If-Match"), got.header.Get("If-None-Match"), c.match, c.noneOf)
+			}
+			n = node(t, remember(&got, func(_ http.Header, w io.Writer) { io.WriteString(w, `{"status":200}`) }))
+			_, err = n.Delete(t.Context(), "k", c.condition)
+			o, _ := record.ParseOperation([]byte(got.body))
+			if err != nil || got.method != "POST" || o.Op != "delete" || o.Key != "k" || o.IfMatch != c.match || o.IfNoneMatch != c.noneOf {
+				t.Errorf("delete: got %v by %+v", err, got)
 			}
 		})
 	}
@@ -202,12 +205,45 @@ func TestRenewNeedsAValue(t *testing.T) {
 }
 
 func TestDeleteTellsWhetherSomethingWasThere(t *testing.T) {
-	for header, want := range map[string]bool{"": true, "false": false} {
-		var got heard
-		c := node(t, remember(&got, func(h http.Header, _ io.Writer) { h.Set("DHT-Found", header) }))
+	for answer, want := range map[string]bool{`{"status":200}`: true, `{"status":200,"found":false}`: false} {
+		c := node(t, func(w http.ResponseWriter, _ *http.Request) { io.WriteString(w, answer) })
 		if existed, err := c.Delete(t.Context(), "k", client.Condition{}); err != nil || existed != want {
-			t.Errorf("DHT-Found %q: got %v, %v, want %v", header, existed, err, want)
+			t.Errorf("%s: got %v, %v, want %v", answer, existed, err, want)
 		}
+	}
+}
+
+func TestADeleteWaitsByReading(t *testing.T) {
+	for read, want := range map[int]string{200: "POST GET POST", 403: "POST GET DELETE"} {
+		var methods []string
+		c := node(t, func(w http.ResponseWriter, r *http.Request) {
+			switch methods = append(methods, r.Method); {
+			case len(methods) == 1:
+				io.WriteString(w, `{"status":412}`)
+			case r.Method != "POST" && !strings.Contains(r.Header.Get("Prefer"), "wait="):
+				t.Errorf("the %s does not wait", r.Method)
+			case r.Method == "GET":
+				w.WriteHeader(read)
+			default:
+				io.WriteString(w, `{"status":200}`)
+			}
+		})
+		existed, err := c.Delete(t.Context(), "k", client.Condition{IfPresent: true, Wait: time.Minute})
+		if got := strings.Join(methods, " "); !existed || err != nil || got != want {
+			t.Errorf("got %t, %v by %s, want %s", existed, err, got, want)
+		}
+	}
+}
+
+func TestADeleteStopsWaiting(t *testing.T) {
+	c := node(t, func(w http.ResponseWriter, r *http.Request) {
+		if r.Method == "GET" {
+			<-r.Context().Done()
+		}
+		io.WriteString(w, `{"status":412}`)
+	})
+	if _, err := c.Delete(t.Context(), "k", client.Condition{IfPresent: true, Wait: time.Second}); !errors.Is(err, client.ErrCondition) {
+		t.Errorf("got %v, want ErrCondition", err)
 	}
 }
 

@@ -60,7 +60,7 @@ func (c *Client) somewhere(ctx context.Context, call *call, attempt func(node *C
 		return attempt(c, forever)
 	}
 	t := try{call: call, begun: time.Now()}
-	if primary := c.routes.to(call.path); primary != nil && primary.in == c.wanted() {
+	if primary := c.routes.to(call.key()); primary != nil && primary.in == c.wanted() {
 		// If the primary hangs, this request has to wait for it. But later ones need not.
 		slow := time.AfterFunc(slowPrimary+call.wait, func() { primary.lost.Store(true) })
 		err := attempt(primary.Client, c.limit(ctx, call))
@@ -118,7 +118,7 @@ func (t *try) judge(ctx context.Context, err error) (goesOn, isWell bool) {
 	} else if failure.Status/100 == 3 || failure.Status/100 == 4 {
 		return false, true
 	}
-	wasSent := failure.Request == t.method+" "+t.target() // and not only GET /readyz
+	wasSent := failure.Request == t.name() // and not only GET /readyz
 	t.repeated = t.repeated || wasSent && failure.Status != 0
 	goesOn = (!failure.Unknown || t.mayRepeat()) && ctx.Err() == nil && time.Since(t.begun) <= patience+t.wait
 	return goesOn, errors.Is(ctx.Err(), context.Canceled)
@@ -141,7 +141,7 @@ func (c *Client) locate(ctx context.Context, t *try) error {
 		return nil
 	}
 	if c.in != "" {
-		return &Error{Request: t.method + " " + t.target(), Err: errMoved}
+		return &Error{Request: t.name(), Err: errMoved}
 	}
 	t.misled = 0
 	if err := c.findCluster(ctx); t.changes() || errors.Is(err, errMoved) {
@@ -164,7 +164,7 @@ func (c *Client) inOneCluster(ctx context.Context) (*Client, error) {
 		own.in = id
 		return &own, nil
 	}
-	if err := c.locate(ctx, &try{call: &call{method: http.MethodPut}}); err != nil {
+	if err := c.locate(ctx, &try{call: &call{method: http.MethodPost}}); err != nil {
 		return nil, err
 	}
 	own.in = c.present().in

@@ -156,7 +156,8 @@ func (c *Client) Put(ctx context.Context, key string, value []byte, options PutO
 	} else if options.TTL != 0 {
 		header.Set("DHT-TTL", options.TTL.String())
 	}
-	_, h, err := c.fetch(ctx, call{method: http.MethodPut, path: keyPath + key, header: header, body: value, wait: options.Wait})
+	// Not PUT, which proxies repeat; see delete.go.
+	_, h, err := c.fetch(ctx, call{method: http.MethodPost, path: keyPath + key, header: header, body: value, wait: options.Wait})
 	if err != nil {
 		return 0, err
 	}
@@ -214,15 +215,6 @@ func (c *Client) Renew(ctx context.Context, key string, ttl time.Duration, condi
 		method: http.MethodPatch, path: keyPath + key, header: header, wait: condition.Wait, idempotent: condition.IfVersion != 0,
 	})
 	return err
-}
-
-// Delete removes a key and reports whether it held something. Errors: ErrCondition, ErrNotDone, ErrUnknown.
-func (c *Client) Delete(ctx context.Context, key string, condition Condition) (existed bool, err error) {
-	_, h, err := c.fetch(ctx, call{method: http.MethodDelete, path: keyPath + key, header: condition.header(), wait: condition.Wait})
-	if err != nil {
-		return false, err
-	}
-	return h.Get("DHT-Found") != "false", nil
 }
 
 // Keys streams the keys of which the node is primary, in byte order. An error is the last item.

@@ -79,7 +79,7 @@ func (c *Client) Lock(ctx context.Context, key string, ttl time.Duration) (*Lock
 		case 0:
 			continue
 		case noVersion: // as a token, it would be higher than any later one
-			put := call{method: http.MethodPut, path: keyPath + key}
+			put := call{method: http.MethodPost, path: keyPath + key}
 			return nil, put.fail(errors.New("a lock needs the ETag of the answer, which something in front of the node removes"), true)
 		}
 		// The lock may be as old as the request, which may have waited. If an answer was lost, it may be even

@@ -19,7 +19,7 @@ type lockNode struct {
 	value   string // empty means none
 	version int
 	renewed int
-	lose    int // so many answers to a PUT are lost, after it took effect
+	lose    int // so many answers to a put are lost, after it took effect
 }
 
 func (n *lockNode) ServeHTTP(w http.ResponseWriter, r *http.Request) {
@@ -31,11 +31,13 @@ func (n *lockNode) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 	match := r.Header.Get("If-Match")
 	switch {
+	case r.URL.Path == "/db": // as the first release, which has no batches
+		w.WriteHeader(http.StatusMethodNotAllowed)
 	case r.Method == "GET":
 		io.WriteString(w, n.value)
 	case r.Header.Get("If-None-Match") == "*" && n.value != "", match != "" && (n.value == "" || match != w.Header().Get("ETag")):
 		w.WriteHeader(412)
-	case r.Method == "PUT":
+	case r.Method == "POST":
 		n.value, n.version = string(body), n.version+1
 		w.Header().Set("ETag", fmt.Sprintf("%q", fmt.Sprint(n.version)))
 		if n.lose > 0 {

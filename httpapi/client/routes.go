@@ -47,11 +47,10 @@ const (
 	mapPause = time.Minute
 )
 
-// to returns the primary for a path, or nil if no route leads there.
-func (r *routes) to(path string) *knownNode {
-	key, isKey := strings.CutPrefix(path, keyPath)
+// to returns the primary of a key, or nil if no route leads there.
+func (r *routes) to(key string) *knownNode {
 	nodes := r.known.Load()
-	if !isKey || nodes == nil {
+	if key == "" || nodes == nil {
 		return nil
 	}
 	node := nodes.primaries[partition.Of([]byte(key), len(nodes.primaries))].Load()

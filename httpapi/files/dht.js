@@ -112,8 +112,10 @@ export class Table {
 	 */
 	constructor(nodes = [], options = {}) {
 		const { token = environment.DHT_TOKEN ?? "", timeout = 60 } = known(options, "token timeout")
-		const usual = globalThis.location?.origin ?? environment.DHT_ADDR ?? "localhost:9876"
-		this.#nodes = new Nodes(nodes.length > 0 ? [nodes].flat() : usual.split(/[\s,]+/), token, timeout)
+		const usual = globalThis.location?.origin ?? (environment.DHT_ADDR?.trim() || "localhost:9876")
+		const addresses = nodes.length > 0 ? [nodes].flat() : usual.split(/[\s,]+/).filter(Boolean)
+		// trim removes what a saved file leaves around a token: a byte-order mark, CR, white space.
+		this.#nodes = new Nodes(addresses, String(token || "").trim(), timeout)
 	}
 
 	// One key
@@ -164,8 +166,18 @@ export class Table {
 	 * @param {{version?: number}} [options]
 	 */
 	async delete(key, options = {}) {
-		const headers = conditionOf(known(options, "version").version)
-		return (await this.#nodes.ask({ method: "DELETE", path: pathOf(key), headers })).found
+		const { version } = known(options, "version")
+		// A batch of one line is a POST. Proxies may send a DELETE twice, and undo another client's write.
+		const body = bytesOf(lineOf({ op: "delete", key, version }))
+		try {
+			const headers = { "Content-Type": ndjson }
+			return (await this.#nodes.ask({ method: "POST", path: "/db", headers, body, deletes: `/db/${escapeKey(key)}` })).found
+		} catch (error) {
+			const status = error instanceof TableError ? error.status : 0
+			if (Math.floor(status / 100) !== 3 && ![403, 404, 405].includes(status)) throw error
+		}
+		// The node has no batches, or a proxy passes on only the paths of keys.
+		return (await this.#nodes.ask({ method: "DELETE", path: pathOf(key), headers: conditionOf(version) })).found
 	}
 
 	/**
@@ -564,10 +576,11 @@ class View {
  * @typedef {{
  *     method: string, path: string, headers?: {[name: string]: string}, body?: Uint8Array,
  *     wait?: number, idempotent?: boolean, stream?: boolean, timeout?: number, signal?: AbortSignal,
+ *     deletes?: string,
  * }} Request
  * method is a method of HTTP, or the operation of a batch. wait is how long the node may wait before it
  * answers. An idempotent write has the same effect if it is sent twice. With stream, the caller reads the
- * answer line by line.
+ * answer line by line. deletes is the path of the key, for a batch of one delete.
  */
 
 /** @typedef {AsyncGenerator<Uint8Array, void, void>} Chunks */
@@ -615,11 +628,12 @@ class Answer {
 	}
 
 	get error() {
-		const { method, path } = this.request
+		const { method, path, deletes } = this.request
 		const status = this.status ? ` (status ${this.status})` : ""
 		let reason = this.text.trim().slice(0, 500) // A proxy may have sent a page.
 		if (/^-?\d+$/.test(reason)) reason = `the sum would be beyond its limit, so the number stays ${reason}`
-		const text = `${method} ${path.slice(0, 200)} at ${this.node}: ${reason}${status}`
+		const name = deletes ? `delete ${deletes}` : `${method} ${path}`
+		const text = `${name.slice(0, 200)} at ${this.node}: ${reason}${status}`
 		if (this.status === 412 && (!this.repeated || mayRepeat(this.request))) return new ConditionFailed(text, 412)
 		if (this.status === 412 || (!this.hadNoEffect && !isRead(this.request))) {
 			return new Unknown(`${text}: it may have taken effect, so read the key before you try again`, this.status)
@@ -647,6 +661,14 @@ class Answer {
 		const ttl = this.headers.get("DHT-TTL")
 		const mediaType = this.headers.get("Content-Type") ?? bytesType
 		return new Record(key, this.body, this.version, ttl ? Number(ttl) : undefined, mediaType)
+	}
+
+	/** The answer to the line of a batch that has only one. */
+	get onlyLine() {
+		const { status = 0, found, detail = "" } = JSON.parse(this.text)
+		const headers = new Headers(this.headers)
+		if (found === false) headers.set("DHT-Found", "false")
+		return new Answer(this.request, this.node, found === false ? 200 : status, bytesOf(detail), { headers, repeated: this.repeated })
 	}
 
 	/**
@@ -692,7 +714,7 @@ class Nodes {
 	 * @param {number} timeout
 	 */
 	constructor(addresses, token, timeout) {
-		const usual = environment.DHT_CA ? "https://" : "http://"
+		const usual = environment.DHT_CA?.trim() ? "https://" : "http://"
 		const urls = addresses.map(address => (address.includes("://") ? address : usual + complete(address)))
 		// If one address has https://, no node gets the token without TLS.
 		const scheme = urls.some(url => url.startsWith("https://")) ? "https://" : "http://"
@@ -835,7 +857,8 @@ class Nodes {
 				if ((size += chunk.length) > maxBytes) throw new Error(tooLong.detail)
 				chunks.push(chunk)
 			}
-			return new Answer(request, node, status, new Uint8Array(await new Blob(chunks).arrayBuffer()), more)
+			const answer = new Answer(request, node, status, new Uint8Array(await new Blob(chunks).arrayBuffer()), more)
+			return request.deletes && response.ok ? answer.onlyLine : answer
 		} catch (error) {
 			control.abort()
 			signal?.throwIfAborted()

@@ -108,9 +108,9 @@ class Table:
         """
         if not all(isinstance(node, str) for node in nodes):
             raise TypeError('each node is an argument of its own: Table("a:9876", "b:9876")')
-        addresses = nodes or os.environ.get("DHT_ADDR", "localhost:9876").replace(",", " ").split()
-        token = token or os.environ.get("DHT_TOKEN", "")
-        self._nodes = _Nodes(addresses, token, ca or os.environ.get("DHT_CA", ""), timeout)
+        addresses = nodes or (_setting("DHT_ADDR") or "localhost:9876").replace(",", " ").split()
+        token = _trimmed(token) if token else _setting("DHT_TOKEN")
+        self._nodes = _Nodes(addresses, token, ca or _setting("DHT_CA"), timeout)
 
     # One key
 
@@ -174,6 +174,15 @@ class Table:
 
     def delete(self, key: str, *, version: Optional[int] = None) -> bool:
         """Deletes a key, if it has this version, and returns whether it had a value."""
+        # A batch of one line is a POST. Proxies may send a DELETE twice, and undo another client's write.
+        line = _line(Op("delete", key, version=version))
+        try:
+            headers = {"Content-Type": "application/x-ndjson"}
+            return self._nodes.ask(_Request("POST", "/db", headers, line, deletes=_path(key))).found()
+        except TableError as error:
+            if error.status // 100 != 3 and error.status not in (403, 404, 405):
+                raise
+        # The node has no batches, or a proxy passes on only the paths of keys.
         return self._nodes.ask(_Request("DELETE", _path(key), _condition(version))).found()
 
     def renew(self, key: str, ttl: float, *, version: Optional[int] = None, timeout: float = 0) -> None:
@@ -459,6 +468,7 @@ class _Request(NamedTuple):
     wait: float = 0  # how long the node may wait before it answers
     idempotent: bool = False  # Sent twice, this write has the same effect as once.
     stream: bool = False  # The caller reads the answer line by line.
+    deletes: str = ""  # path of the key, for a batch of one delete
 
     def is_read(self) -> bool:
         return self.method in ("GET", "HEAD", "get")
@@ -495,7 +505,8 @@ class _Answer(NamedTuple):
         reason = self.body.decode(errors="replace").strip()[:500]  # A proxy may have sent a page.
         if re.fullmatch(r"-?\d+", reason):  # the answer to an add
             reason = f"the sum would be beyond its limit, so the number stays {reason}"
-        text = f"{request.method} {request.path[:200]} at {self.node}: {reason}"
+        name = f"delete {request.deletes}" if request.deletes else f"{request.method} {request.path}"
+        text = f"{name[:200]} at {self.node}: {reason}"
         if self.status:
             text += f" (status {self.status})"
         condition_failed = self.status == http.client.PRECONDITION_FAILED
@@ -530,6 +541,17 @@ class _Answer(NamedTuple):
         ttl = self.headers.get("DHT-TTL")
         return Record(key, self.body, self.version(), int(ttl) if ttl else None, self.headers["Content-Type"])
 
+    def only_line(self) -> _Answer:
+        """Returns the answer to the line of a batch that has only one."""
+        try:
+            line = json.loads(self.body)
+            if line.get("found") is False:
+                self.headers["DHT-Found"] = "false"
+                return self
+            return self._replace(status=line["status"], body=line.get("detail", "").encode())
+        except (ValueError, KeyError, AttributeError):
+            return _Answer(self.node, 0, b"something in front of the node has answered")
+
     def lines(self) -> Generator[dict[str, Any], None, None]:
         """Yields the lines of a stream until it ends or breaks."""
         assert self.stream is not None
@@ -554,8 +576,8 @@ class _Nodes:
         tls: Optional[ssl.SSLContext] = None
         if any(url.startswith("https://") for url in urls):  # Then no node gets the token without TLS.
             tls = ssl.create_default_context(cafile=ca or None)
-            if os.environ.get("DHT_CERT"):
-                tls.load_cert_chain(os.environ["DHT_CERT"], os.environ.get("DHT_KEY"))
+            if _setting("DHT_CERT"):
+                tls.load_cert_chain(_setting("DHT_CERT"), _setting("DHT_KEY") or None)
         self.timeout = timeout
         self._addresses = list(dict.fromkeys(url.partition("://")[2].rstrip("/") for url in urls))
         self._token = token
@@ -684,7 +706,7 @@ class _Nodes:
             return _Answer(node, 0, f"no answer: {error!r}".encode())
         if connection.sock is not None:  # The node keeps it open.
             self._connections.idle[os.getpid(), host].append(connection)
-        return answer
+        return answer.only_line() if request.deletes and answer.is_success() else answer
 
 
 class _Connections:
@@ -735,6 +757,15 @@ def _read(read: Callable[[int], bytes], end: Optional[bytes] = None) -> Optional
         if end and chunk.endswith(end):
             break
     return b"".join(chunks)
+
+
+def _trimmed(text: str) -> str:
+    """Returns a setting without what a saved file leaves around it: a byte-order mark, CR, white space."""
+    return text.strip("\ufeff \t\r\n")
+
+
+def _setting(name: str) -> str:
+    return _trimmed(os.environ.get(name, ""))
 
 
 def _complete(address: str) -> str:

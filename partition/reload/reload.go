@@ -18,6 +18,7 @@ import (
 	"encoding/pem"
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	"log/slog"
 	"os"
@@ -74,6 +75,8 @@ func newFile(path string, text []byte) File {
 	if bytes.HasPrefix(text, []byte("\xff\xfe")) || bytes.HasPrefix(text, []byte("\xfe\xff")) {
 		return File{Path: path, Mark: string(text[:2]), Text: text[2:], Err: errUTF16}
 	}
+	// After "cat a.crt b.crt" a mark stands in the middle, and encoding/pem would skip the block behind it.
+	text = bytes.ReplaceAll(text, []byte("\n"+byteOrderMark+"-----BEGIN "), []byte("\n-----BEGIN "))
 	rest, marked := bytes.CutPrefix(text, []byte(byteOrderMark))
 	if marked {
 		return File{Path: path, Text: rest, Mark: byteOrderMark}
@@ -238,8 +241,8 @@ func (f *Files[T]) read() ([]File, error) {
 	f.looked.Store(&now)
 	var files []File
 	for _, path := range f.paths {
-		text, err := os.ReadFile(path)
-		if err != nil && !isGone(err) {
+		text, err := readFile(path)
+		if err != nil && !isGone(err) && !errors.Is(err, errTooLarge) {
 			return nil, err
 		}
 		file := newFile(path, text)
@@ -249,6 +252,24 @@ func (f *Files[T]) read() ([]File, error) {
 		files = append(files, file)
 	}
 	return files, nil
+}
+
+// maxFile keeps a wrong path, such as /dev/urandom, from filling the memory.
+const maxFile = 64 << 20
+
+var errTooLarge = fmt.Errorf("it is larger than %d MiB: check the path", maxFile>>20)
+
+func readFile(path string) ([]byte, error) {
+	file, err := os.Open(path)
+	if err != nil {
+		return nil, err
+	}
+	defer file.Close()
+	text, err := io.ReadAll(io.LimitReader(file, maxFile+1))
+	if len(text) > maxFile {
+		return nil, &fs.PathError{Op: "read", Path: path, Err: errTooLarge}
+	}
+	return text, err
 }
 
 // isGone reports whether the file was taken away from this program, by removing it or by its permissions.

@@ -1,0 +1,84 @@
+package client
+
+import (
+	"bufio"
+	"bytes"
+	"context"
+	"errors"
+	"net/http"
+	"time"
+
+	"pipelinedht/httpapi/record"
+)
+
+// Proxies such as nginx send a PUT or DELETE again if a node breaks the connection. The second one could undo
+// another client's write, or report a failed condition after the first one took effect. They do not repeat a
+// POST. So a put is a POST, and a delete is a batch of one line, which all nodes since 5222bae understand.
+
+// Delete removes a key and reports whether it held something. Errors: ErrCondition, ErrNotDone, ErrUnknown.
+func (c *Client) Delete(ctx context.Context, key string, condition Condition) (existed bool, err error) {
+	existed, err = c.deleteByPost(ctx, key, condition)
+	if !isWrongRoute(err) {
+		return existed, err
+	}
+	_, h, err := c.fetch(ctx, call{method: http.MethodDelete, path: keyPath + key, header: condition.header(), wait: condition.Wait})
+	if err != nil {
+		return false, err
+	}
+	return h.Get("DHT-Found") != "false", nil
+}
+
+// isWrongRoute reports whether a request had no effect, and another route may work. The node may have no
+// batches, a proxy may pass on only the paths of keys, or the token may not read.
+func isWrongRoute(err error) bool {
+	e, ok := errors.AsType[*Error](err)
+	return ok && (e.Status/100 == 3 || e.Status >= http.StatusForbidden && e.Status <= http.StatusMethodNotAllowed)
+}
+
+// deleteByPost deletes a key once its condition holds. A batch cannot wait, so reads do that.
+func (c *Client) deleteByPost(ctx context.Context, key string, condition Condition) (existed bool, err error) {
+	until := time.Now().Add(condition.Wait.Truncate(time.Second))
+	mayWait := condition.IfAbsent != condition.IfPresent && condition.IfVersion == 0
+	for {
+		existed, err = c.deleteNow(ctx, key, condition)
+		failed, ok := errors.AsType[*Error](err)
+		if !ok || !failed.Is(ErrCondition) || !mayWait || !time.Now().Before(until) {
+			return existed, err
+		}
+		waiting, cancel := context.WithDeadline(ctx, until)
+		_, err = c.Wait(waiting, key, failed.Version)
+		isOver := waiting.Err() != nil && ctx.Err() == nil
+		cancel()
+		if err != nil && !isOver {
+			return false, err
+		}
+	}
+}
+
+// deleteNow sends the batch.
+func (c *Client) deleteNow(ctx context.Context, key string, condition Condition) (existed bool, err error) {
+	h := condition.header()
+	o := record.Operation{Op: "delete", Record: record.Record{Key: key}, IfMatch: h.Get("If-Match"), IfNoneMatch: h.Get("If-None-Match")}
+	var line bytes.Buffer
+	out := bufio.NewWriterSize(&line, 128)
+	o.Write(out)
+	out.WriteByte('\n')
+	out.Flush() // to memory, which cannot fail
+	batch := call{method: http.MethodPost, path: "/db", header: http.Header{"Content-Type": {"application/x-ndjson"}}, body: line.Bytes(), deletes: key}
+	batch.outcome = func(body []byte) error {
+		a, err := record.ParseAnswer(body)
+		switch {
+		case err != nil:
+			return batch.fail(errNoNode, true)
+		case a.Status == http.StatusOK || a.Missing:
+			existed = !a.Missing
+			return nil
+		}
+		return &Error{
+			Request: batch.name(), Status: a.Status, Detail: a.Detail, Version: Version(a.Version),
+			Unknown: a.Status >= http.StatusInternalServerError && a.Status != http.StatusServiceUnavailable,
+		}
+	}
+	_, _, err = c.fetch(ctx, batch)
+	return existed, err
+}

@@ -1,0 +1,103 @@
+package tests
+
+import (
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"pipelinedht/tests/harness"
+)
+
+// These tests have secrets, tokens and certificates as editors on Windows save them.
+
+const (
+	plainSecret  = "the secret of this cluster\n"
+	markedSecret = "\uFEFFthe secret of this cluster\r\n"
+)
+
+// startWithSecretFile starts a node whose secret file has this text. The program "" is the one under test.
+func startWithSecretFile(t *testing.T, name, program, text string) *harness.Node {
+	t.Helper()
+	file := filepath.Join(harness.Dir(t, "secret"), "secret")
+	must(t, os.WriteFile(file, []byte(text), 0o600))
+	return harness.StartSpec(t, harness.Spec{Name: name, Program: program, Durable: true, Args: []string{"--secret-file", file, "--partitions", "4"}})
+}
+
+func TestAByteOrderMarkIsNoPartOfASecret(t *testing.T) {
+	t.Parallel()
+	plain, marked := startWithSecretFile(t, "plain", "", plainSecret), startWithSecretFile(t, "marked", "", markedSecret)
+	must(t, marked.Join(plain.Contact()))
+	harness.CheckPeers(t, plain, marked)
+	if err := startWithSecretFile(t, "other", "", "\uFEFFthe secret of another cluster").Join(plain.Contact()); err == nil {
+		t.Error("a node with another secret has joined")
+	}
+}
+
+// TestLongSecretsWithAMarkSurviveAnUpgrade starts from the last release that took the mark for a part of the secret.
+func TestLongSecretsWithAMarkSurviveAnUpgrade(t *testing.T) {
+	t.Parallel()
+	old := harness.BuildCommit(t, "329308d1a48a61e9252433f7f655deb6b75d5aa1")
+	var nodes []*harness.Node
+	for _, name := range []string{"peer1", "peer2", "peer3"} {
+		nodes = append(nodes, startWithSecretFile(t, name, old, markedSecret))
+	}
+	harness.JoinAll(t, nodes)
+	for _, n := range nodes {
+		must(t, n.Stop())
+		n.SetProgram(harness.Program())
+		n.Launch(n.Port)
+		n.AwaitReady()
+		harness.AwaitSettled(t, nodes)
+		harness.Load(t, harness.Numbered(n.Name, 20), nodes...)
+	}
+}
+
+func TestATokenMayComeFromWindows(t *testing.T) {
+	t.Parallel()
+	all := newTokens(t)
+	n := harness.StartSpec(t, harness.Spec{Name: "peer1", Token: all.of["admin"], Args: []string{"--tokens", all.file, "--partitions", "4"}})
+	saved := "\uFEFF" + all.of["admin"] + "\r"
+	all.of["saved"] = saved
+	if r := all.as(t, "saved", n, "put", "k", "v"); r.Exit != done {
+		t.Errorf("dht put: %+v", r)
+	}
+	inEachLanguage(t, allLanguages, []string{"DHT_TOKEN=" + saved, "DHT_CA=\r", "DHT_CERT=\r"}, func(t *testing.T, s *speaker) {
+		s.expect(t, at{Nodes: []string{n.Address()}, Token: saved + "\n"}, "delete", args{"key": "none"}, "false")
+	})
+}
+
+func TestCertificatesMayHaveByteOrderMarks(t *testing.T) {
+	t.Parallel()
+	a, other := harness.NewAuthority(t), harness.NewAuthority(t)
+	a.Issue("node", time.Hour)
+	a.Issue("web", time.Hour)
+	marked := func(file string) string {
+		text, err := os.ReadFile(file)
+		must(t, err)
+		return "\uFEFF" + string(text)
+	}
+	a.Write("bundle.crt", []byte(marked(other.File("ca.crt"))+marked(a.File("ca.crt"))))
+	for _, name := range []string{"web.crt", "web.key"} {
+		a.Write(name, []byte(marked(a.File(name))))
+	}
+	n := harness.NewNode(t, harness.Spec{Name: "peer1", Args: []string{
+		"--tls-cert", a.File("node.crt"), "--tls-key", a.File("node.key"), "--tls-ca", a.File("bundle.crt"), "--partitions", "4",
+	}})
+	n.Launch(harness.FreePort(t))
+	n.AwaitLog("serves https://")
+	r := harness.Shell(t, `DHT_CA=$1 DHT_CERT=$2 DHT_KEY=$3 "$0" put k v --addr "$4"`,
+		a.File("bundle.crt\r"), a.File("web.crt\r"), a.File("web.key\r"), n.Address())
+	if r.Exit != done {
+		t.Errorf("got %+v", r)
+	}
+}
+
+func TestASecretFileWithoutAnEndIsRefused(t *testing.T) {
+	t.Parallel()
+	r := harness.Exec(t, "", "serve", "--port", "0", "--secret-file", "/dev/zero")
+	if r.Exit == done || !strings.Contains(r.Stderr, "/dev/zero: it is larger than 64 MiB") {
+		t.Errorf("got %+v", r)
+	}
+}
