@@ -119,7 +119,8 @@ func TestABackupHasNoUncommittedWrite(t *testing.T) {
 			t.Fatalf("before the write: got %+v, %v", q.Items, err)
 		}
 		w.writeCutOff(t.Context())
-		if q, err := back(); err == nil && string(q.Items[0].Record.Value) != "old" {
+		q, err := back()
+		if wantOnly(t, err, partition.ErrUnavailable); len(q.Items) > 0 {
 			t.Errorf("the backup has %q", q.Items[0].Record.Value)
 		}
 	})
