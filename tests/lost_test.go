@@ -56,8 +56,7 @@ func TestANodeThatLostItsDataTakesItsOldPlace(t *testing.T) {
 			nodes[2].Kill()
 			must(t, os.RemoveAll(nodes[2].DataDir))
 			nodes[2].Restart()
-			checkMembers(t, nil, nodes[2])
-			must(t, nodes[2].Join(nodes[0].Contact()))
+			harness.Verify(t, pairs, nodes[2])
 			checkMembers(t, pairs, nodes...)
 		})
 	}

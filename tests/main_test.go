@@ -12,6 +12,7 @@
 //	linearizability_test.go                                      every key is one register, also while nodes join, leave or restart
 //	verify_test.go                                               dht verify, which tells users so
 //	crash_test.go, lost_test.go, disk_linux_test.go              what survives a crash, a lost node, a bad disk
+//	cluster_rejoin_test.go                                       a node that restarts empty; the demo of make run
 //	failover_test.go, load_test.go, limits_linux_test.go         what clients notice of a lost node and of too much load
 //	slow_linux_test.go                                           a node that takes writes badly
 //	whoisanode_test.go, strangers_linux_test.go                  secrets and certificates of nodes

@@ -232,9 +232,12 @@ func (c *Clock) Keep(ctx context.Context, store *storage.Store) {
 // other do not stay in step. The error is ctx's.
 func Pause(ctx context.Context, d time.Duration) error {
 	select {
-	case <-time.After(d/2 + rand.N(d)):
+	case <-time.After(Jitter(d)):
 		return nil
 	case <-ctx.Done():
 		return ctx.Err()
 	}
 }
+
+// Jitter returns how long Pause waits.
+func Jitter(d time.Duration) time.Duration { return d/2 + rand.N(d) }

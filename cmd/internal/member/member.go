@@ -32,7 +32,8 @@ type Record struct {
 	// its votes and must not go on under this id.
 	HasRaft  bool               `json:"has_raft,omitempty"`
 	Settings partition.Settings `json:"settings"` // of the cluster
-	// Ordered is true if an operator told the node to join this cluster. That counts more than --join.
+	// Ordered is true if an operator told the node to join this cluster, or to stay alone in it. That counts
+	// more than --join.
 	Ordered bool `json:"ordered,omitempty"`
 	// Bootstrap is set if the cluster began with this node.
 	Bootstrap *Bootstrap `json:"bootstrap,omitempty"`

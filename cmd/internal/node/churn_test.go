@@ -162,6 +162,7 @@ type churn struct {
 
 	mu                   sync.Mutex
 	joins, leaves, kills int
+	rejoins              int
 	refused              []error
 	row                  int               // of refusals, without a change in between
 	own                  map[string]string // what standalone nodes wrote and brought to the cluster
@@ -170,7 +171,7 @@ type churn struct {
 func (h *churn) String() string {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	return fmt.Sprintf("%d joins, %d leaves, %d lost, %d refused", h.joins, h.leaves, h.kills, len(h.refused))
+	return fmt.Sprintf("%d joins, %d leaves, %d lost, %d restarted empty, %d refused", h.joins, h.leaves, h.kills, h.rejoins, len(h.refused))
 }
 
 const (
@@ -210,7 +211,7 @@ func (h *churn) turn() {
 	}
 	h.w.use(using)
 	wg.Wait()
-	if h.r.IntN(4) == 0 {
+	if h.r.IntN(3) == 0 {
 		h.lose()
 	}
 	h.w.use(h.c.members(h.w.main))
@@ -278,6 +279,9 @@ func (h *churn) leave(n *Node) error {
 
 // lose ends a member that has no disk, so its data is gone. A new node takes its name some time later. First
 // all partitions get all their copies, so that the last copy is never lost.
+//
+// Every other time the node is only restarted, and has to rejoin by itself. No other fault strikes then,
+// because a node that no peer reaches may bootstrap a cluster.
 func (h *churn) lose() {
 	over := sync.OnceFunc(h.f.pause())
 	defer over()           // also when the test fails, or the faults would wait for ever
@@ -293,12 +297,17 @@ func (h *churn) lose() {
 	}
 	h.c.awaitOneMap(members)
 	h.c.awaitVoters(members)
+	if h.rejoins <= h.kills {
+		h.w.restartEmpty(h.r, victim)
+		h.rejoins++
+		return
+	}
 	h.c.net.kill(victim + ":1")
 	h.c.crash(victim)
 	h.kills++
 	over()
 	time.Sleep(time.Duration(h.r.IntN(60)) * time.Second)
-	n := h.c.start(victim)
+	n := h.c.open(victim)
 	h.note(n, h.join(n, h.shuffled(slices.Delete(members, i, i+1)), []string{h.w.key(h.r), h.w.key(h.r)}))
 }
 

@@ -3,7 +3,7 @@
 //
 // # Rooms
 //
-//	search                         where does this node belong?
+//	search, rejoin                 where does this node belong?
 //	node, state, memberships       opens and closes the parts; remembers what it must know after a crash
 //	join, move, leave, recover     take it from one cluster to another
 //	table                          requests for keys
@@ -51,6 +51,7 @@
 //	departed.waitForOthers
 //	followMap                       member.Open            Member.Close (wg)
 //	watch, then Majority.watch      Member.Start           Member.Close (wg)
+//	callMissing                     watch                  Member.Close (wg)
 //	whileLed                        Member.HandOver        Member.Close (wg)
 //
 // All others end before the function that starts them does. Package fsm lists its own.

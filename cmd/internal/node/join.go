@@ -180,6 +180,7 @@ func (j *joining) begin(ctx context.Context, c *otherCluster) error {
 		ID:       randomID(),
 		Name:     j.node.cfg.Name,
 		Address:  j.node.address,
+		Zone:     j.node.cfg.zoneIn(j.node.address, &c.Info),
 		Stamp:    c.Stamp,
 		Contacts: c.addresses,
 		Membership: member.Record{
@@ -440,7 +441,8 @@ func (j *joining) askContacts(ctx context.Context, ms *member.Member) (
 
 // checkCluster refuses a cluster that this node cannot join.
 func (c Config) checkCluster(ms *member.Member, info *visit.Info) error {
-	if own := ms.Record.Settings.Name; own != info.Settings.Name {
+	_, returns := c.formerSelf(ms.Visitor.Address, info)
+	if own := ms.Record.Settings.Name; own != info.Settings.Name && (own != "" || !returns) {
 		return fmt.Errorf("%w: the cluster of %s has %s, and this node %s: start it with the same --cluster if it belongs there",
 			httpapi.ErrConflict, info.Name, clusterFlag(info.Settings.Name), clusterFlag(own))
 	}
@@ -453,11 +455,20 @@ func (c Config) checkCluster(ms *member.Member, info *visit.Info) error {
 		return fmt.Errorf("%w: the cluster of %s has a peer named %q already, at %s: stop that one, or start this node under another --name; if it is dead, this node takes its place within seconds",
 			httpapi.ErrConflict, info.Name, p.Name, p.Address)
 	}
-	if c.Zone == "" && m.HasZones() {
+	if c.zoneIn(ms.Visitor.Address, info) == "" && m.HasZones() {
 		p, _ := m.Peer(info.Node)
 		return fmt.Errorf("%w: %w; %s has --zone %s", httpapi.ErrConflict, fsm.ErrNoZone, info.Name, p.Zone)
 	}
 	return nil
+}
+
+// zoneIn returns the zone of this node in a cluster that it joins. Without --zone, a node that has lost its
+// data gets the zone that it had there.
+func (c Config) zoneIn(address string, info *visit.Info) string {
+	if p, found := c.formerSelf(address, info); found && c.Zone == "" {
+		return p.Zone
+	}
+	return c.Zone
 }
 
 // addressesOf returns the addresses behind a contact, the lowest first.

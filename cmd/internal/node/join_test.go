@@ -20,14 +20,14 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-func TestALoneNodeServesWithinHalfASecond(t *testing.T) {
+func TestALoneNodeAcceptsRequestsAtOnceAndAnswersAfterTheHold(t *testing.T) {
 	inBubble(t, func(c *cluster) {
 		begun := time.Now()
-		c.start("a")
-		if took := time.Since(begun); took > 500*time.Millisecond {
-			t.Errorf("ready after %v", took)
-		}
+		c.eventually(500*time.Millisecond, "serving", heldCluster{c.open("a")}.Serving)
 		c.expect("k", "-", "a")
+		if took := time.Since(begun); took > holdTime+500*time.Millisecond {
+			t.Errorf("the first answer came after %v", took)
+		}
 		c.put("a", "k", "v")
 		c.expect("k", "v", "a")
 		c.del("a", "k")

@@ -40,6 +40,11 @@ func (n *Node) Leave(client context.Context, alone bool) error {
 		if err := n.leave(ctx, client, alone); err != nil {
 			return err
 		}
+		if isUnplaced(n.savedState().Membership) { // no cluster may fetch it after a restart either
+			if err := n.saveState(func(s *state) { s.Membership.Ordered = true }); err != nil {
+				return err
+			}
+		}
 		n.search.end()
 		if alone { // it may have left before
 			return n.departed.end()

@@ -251,6 +251,7 @@ func (n *Node) describe(ms *member.Member) visit.Answer {
 		Departing:  m.Departing != 0 || n.search.refusesJoiners(ms),
 		Waiting:    waits,
 		Left:       n.departed.isFrom(ms.Record.Cluster) && !waits,
+		Follows:    !ms.Record.Ordered,
 		Led:        led,
 		Peers:      ms.Peers.Locate(m.Peers),
 		Recovered:  n.savedState().Recovered,

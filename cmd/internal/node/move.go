@@ -1,6 +1,7 @@
 package node
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -135,7 +136,7 @@ func (m *move) becomePeer(ctx context.Context) error {
 		cancel()
 		<-seen
 	}()
-	why := newAdmission(m.joinIntent, m.node.cfg.Level, m.node.cfg.Zone).ask(asking, m.old.Visitor)
+	why := newAdmission(m.joinIntent, m.node.cfg.Level, cmp.Or(m.node.cfg.Zone, m.Zone)).ask(asking, m.old.Visitor)
 	wait := time.After(0)
 	if why == nil {
 		wait = time.After(answerTime)

@@ -1,6 +1,7 @@
 package node
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -40,7 +41,6 @@ type Node struct {
 	changes
 
 	stopping atomic.Bool // Close was called
-	toldOnce sync.Once   // see noteFormerPeer
 
 	ctx    context.Context // of everything that the node does by itself
 	cancel context.CancelFunc
@@ -87,7 +87,7 @@ func Open(ctx context.Context, cfg Config) (*Node, error) {
 	n.gate = newGate(startingText)
 	n.clock = clock.New(cfg.TimeOfDay, cfg.Clock)
 	n.search = newSearch(n)
-	n.refusal = n.search.refusal
+	n.refusal, n.awaitHold = n.search.refusal, n.search.awaitHold
 	n.ctx, n.cancel = context.WithCancel(context.Background())
 	n.changes = changes{token: make(chan struct{}, 1), ctx: n.ctx, running: &n.wg, lost: func() error { return n.membership().Majority.Err() }}
 	if err := n.open(ctx); err != nil {
@@ -141,8 +141,8 @@ func (n *Node) open(ctx context.Context) error {
 	if err := n.deleteOldRaft(); err != nil {
 		return err
 	}
-	if ctx.Err() != nil {
-		return ctx.Err()
+	if err := cmp.Or(n.search.expectClaims(), ctx.Err()); err != nil {
+		return err
 	}
 	s = n.savedState()
 	ms, err := n.openMembership(s.Membership)
@@ -156,7 +156,7 @@ func (n *Node) open(ctx context.Context) error {
 	n.server = httpapi.New(httpapi.Config{
 		Name:         n.cfg.Name,
 		Table:        n,
-		Cluster:      n,
+		Cluster:      heldCluster{n},
 		Peer:         http.HandlerFunc(n.servePeer),
 		BrowserHosts: n.cfg.BrowserHosts,
 		AllowOrigins: n.cfg.AllowOrigins,
@@ -202,26 +202,11 @@ func (n *Node) servePeer(w http.ResponseWriter, r *http.Request) {
 	ms := n.membershipOf(target)
 	if ms == nil {
 		n.search.noteCaller(from.Address, false)
-		n.noteFormerPeer(from.Address)
 		refusal := transport.Refusal{Status: http.StatusMisdirectedRequest, Reason: fmt.Sprintf("node %s is not here (any more)", target)}
 		refusal.Answer(w)
 		return
 	}
 	ms.ServeHTTP(w, r)
-}
-
-// noteFormerPeer warns, once, that a node looks for a peer here, where there is a new cluster of one.
-// Example: the first node of a cluster in memory was killed, and started again without --join. Its clients
-// find no keys, and its log says why.
-func (n *Node) noteFormerPeer(address string) {
-	ms := n.membership()
-	b := ms.Record.Bootstrap
-	if len(n.cfg.Join) == 0 && b != nil && !b.Left && ms.Record.Incarnation == 1 && ms.IsStandalone() {
-		n.toldOnce.Do(func() {
-			n.log.Warn("this node has begun a new cluster, but another one counts on it as a member: to bring it back, use dht join, "+
-				"or --join at the next start", "other", address)
-		})
-	}
 }
 
 // finishStart makes the node serve after Open, and finishes what it was doing when it stopped. It holds the

@@ -18,8 +18,9 @@ import (
 	"pipelinedht/partition"
 )
 
-// search is how a node that was started with --join finds its cluster. Until it is in one, it refuses
-// clients. Otherwise its own empty table would tell them that their keys do not exist.
+// search is how a node finds its cluster. Until it is in one, it serves no clients. Otherwise its own empty
+// table would tell them that their keys do not exist. A node with --join asks its contacts. Any other node
+// only listens for a cluster that counts on it: see rejoin.go.
 //
 //	state      clients   what the node does                                            ends when
 //	waiting    refused   joins the first cluster that it hears of, and never gives up  it is in, or begins a cluster
@@ -74,6 +75,11 @@ type search struct {
 	members map[string]partition.Version
 
 	orders chan joinOrder // from the founder of this node's cluster
+	called chan struct{}  // wakes a founder when there is a new caller
+
+	// Clients wait until hold ends. It has ended from the start unless expectClaims says otherwise.
+	hold    context.Context
+	release context.CancelFunc
 
 	target atomic.Pointer[joinTarget] // nil if the node is not about to join others
 }
@@ -86,13 +92,6 @@ type standing struct {
 	latest   []httpapi.Contact // of --join, or of the last request to join; peers may be there now
 	first    string            // address of the node that this one asks first; "": not known yet
 	begins   bool              // this node begins a cluster if there is none
-}
-
-// caller is a node of another cluster that has called here.
-type caller struct {
-	last time.Time
-	// invites is true if the node was told to join this one. Otherwise it looks for a former peer here.
-	invites bool
 }
 
 type searchState uint8
@@ -118,8 +117,6 @@ const (
 	searchInterval = time.Second
 	// searchJoinTime is how long one try to join may wait for the other cluster.
 	searchJoinTime = 10 * time.Second
-	// maxCallers bounds search.callers, because any program can connect and name an address.
-	maxCallers = 16
 )
 
 func newSearch(n *Node) *search {
@@ -130,7 +127,10 @@ func newSearch(n *Node) *search {
 		callers:  make(map[string]caller),
 		members:  make(map[string]partition.Version),
 		orders:   make(chan joinOrder, 1),
+		called:   make(chan struct{}, 1),
 	}
+	s.hold, s.release = context.WithCancel(context.Background())
+	s.release()
 	if len(n.cfg.Join) == 0 {
 		s.state = searchOver
 	} else {
@@ -143,6 +143,9 @@ func (s *search) change(f func(*standing)) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	f(&s.standing)
+	if s.why == "" {
+		s.release()
+	}
 }
 
 func (s *search) addresses(ctx context.Context) (all []string) {
@@ -165,7 +168,7 @@ func (s *search) headsFor() (address string, begins bool) {
 }
 
 // setReason sets why the node is not ready. It logs only changes: as a warning if somebody must do something,
-// such as give the node the secret of its cluster.
+// such as give the node the secret of its cluster. Then clients are not held any longer either.
 func (s *search) setReason(why string, isFault bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -174,6 +177,7 @@ func (s *search) setReason(why string, isFault bool) {
 		level := slog.LevelInfo
 		if isFault {
 			level = slog.LevelWarn
+			s.release()
 		}
 		s.node.log.Log(s.node.ctx, level, "not ready yet", "reason", why)
 	}
@@ -193,60 +197,58 @@ func (s *search) end() {
 // --join says. But if it has begun that cluster, before its last start, it goes on to listen for an older one
 // that knows it.
 func (s *search) enterCluster(r member.Record) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if r.Ordered {
-		s.contacts = nil
-	}
-	switch {
-	case s.state == searchOver:
-	case r.Bootstrap == nil:
-		s.state, s.why = searchOver, ""
-	default:
-		s.state, s.why, s.contacts = searchFounder, "", nil
-	}
-}
-
-// noteCaller notes that a node at an address looks for a former peer here, or invites this node.
-func (s *search) noteCaller(address string, invites bool) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	c, known := s.callers[address]
-	if s.state != searchOver && address != "" && (known || len(s.callers) < maxCallers) {
-		s.callers[address] = caller{last: time.Now(), invites: invites || c.invites}
-	}
-}
-
-func (s *search) recentCallers() map[string]caller {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	maps.DeleteFunc(s.callers, func(_ string, c caller) bool { return time.Since(c.last) > quietTime })
-	return maps.Clone(s.callers)
+	s.change(func(now *standing) {
+		if r.Ordered {
+			now.contacts = nil
+		}
+		switch {
+		case now.state == searchOver:
+		case r.Bootstrap == nil:
+			now.state, now.why = searchOver, ""
+		default:
+			now.state, now.why, now.contacts = searchFounder, "", nil
+		}
+	})
 }
 
 // run searches until the node is in its cluster. Then it goes where that cluster's founder sends it.
 func (s *search) run(ctx context.Context) {
+	select {
+	case <-time.After(holdTime):
+	case <-s.hold.Done():
+	}
 	heard := time.Now() // of a cluster, or of another reason not to begin one
 	for s.now().state != searchOver {
-		v := s.askAround(ctx)
+		ms := s.node.membership()
+		v := s.askAround(ctx, ms)
 		switch {
 		case ctx.Err() != nil:
 			return
+		case ms != s.node.membership(): // an operator has moved the node meanwhile
+		case v.claimed && !s.hasJoinFlag() && hasOrderedPeer(ctx, ms):
+			s.node.log.Warn("another cluster counts on this node, but an operator has joined nodes to this one: " +
+				"run dht forget for this node there, or dht join for each node here")
+			s.end()
 		case v.cluster != nil:
 			heard = time.Now()
-			s.follow(ctx, v)
-		case s.now().state == searchFounder, !s.node.membership().IsStandalone():
+			s.follow(ctx, ms, v)
+		case v.claimed && ms.IsStandalone():
+			heard = time.Now()
+			s.setReason(v.obstacle, v.refused)
+		case s.now().state == searchFounder, !ms.IsStandalone():
 			s.serveOwnCluster(ctx)
 		case v.obstacle != "":
 			heard = time.Now()
 			s.setReason(v.obstacle, v.refused)
+		case !s.hasJoinFlag():
+			s.serveOwnCluster(ctx)
 		case time.Since(heard) > quietTime:
 			s.node.log.Info("no other cluster was found: this node begins one")
 			s.serveOwnCluster(ctx)
 		default:
 			s.setReason(fmt.Sprintf("this node begins a cluster if it hears of none for %v", quietTime), false)
 		}
-		if clock.Pause(ctx, searchInterval) != nil {
+		if s.pause(ctx) != nil {
 			return
 		}
 	}
@@ -260,6 +262,20 @@ func (s *search) run(ctx context.Context) {
 			return
 		}
 	}
+}
+
+// pause waits before the next round of the search: less while clients are held, and not at all for a new caller.
+func (s *search) pause(ctx context.Context) error {
+	interval := searchInterval
+	if s.isHolding() {
+		interval = retryPause
+	}
+	select {
+	case <-time.After(clock.Jitter(interval)):
+	case <-s.called:
+	case <-ctx.Done():
+	}
+	return ctx.Err()
 }
 
 // inviteContacts calls the contacts that are not in this node's cluster.
@@ -295,6 +311,14 @@ func (s *search) serveOwnCluster(ctx context.Context) {
 	if s.now().state == searchFounder && s.reason() == "" {
 		return
 	}
+	if !s.hasJoinFlag() { // clients must not wait for the token, which a join may have for long
+		s.change(func(now *standing) {
+			if now.state != searchOver {
+				now.state, now.why = searchFounder, ""
+			}
+		})
+		return
+	}
 	err := s.node.change(ctx, func(context.Context, context.Context) error {
 		if s.now().state != searchOver {
 			s.enterState(searchFounder)
@@ -307,12 +331,14 @@ func (s *search) serveOwnCluster(ctx context.Context) {
 }
 
 // follow joins a cluster. Nodes that have joined this one go first, so that none is left behind.
-func (s *search) follow(ctx context.Context, v view) {
+func (s *search) follow(ctx context.Context, ms *member.Member, v view) {
 	if s.now().state == searchFounder && s.reason() == "" {
 		s.setReason(fmt.Sprintf("this node has begun a second cluster, and joins the first one, of %s at %s",
-			v.cluster.Name, v.address), false)
+			v.cluster.Name, v.address), true)
+	} else if s.isHolding() {
+		s.setReason("this node has restarted empty, and rejoins its cluster at "+v.address, false)
 	}
-	if !sendOthers(ctx, s.node.membership(), v.address) {
+	if !sendOthers(ctx, ms, v.address) {
 		s.join(ctx, v.address)
 	}
 }
@@ -330,6 +356,10 @@ func (s *search) join(ctx context.Context, address string) {
 		report, err := j.run(ctx, patience)
 		if report.AlreadyMember {
 			s.enterState(searchOver)
+		}
+		if report.Replaced+report.Lost > 0 {
+			n.log.Warn("this node and its cluster had different values for some keys, and the later write has won",
+				"replaced_in_cluster", report.Replaced, "dropped_here", report.Lost)
 		}
 		return err
 	})
@@ -385,11 +415,11 @@ type view struct {
 	cluster  *visit.Info // of the oldest cluster in which this node should be; nil: there is none
 	address  string      // of the node that has told of it
 	obstacle string      // why this node may not begin a cluster; "": it may, if that stays so
-	refused  bool        // obstacle does not pass by itself: a node does not let this one in
+	refused  bool        // obstacle does not pass by itself, as when a node does not let this one in
+	claimed  bool        // another cluster counts on this node, which therefore must not serve alone
 }
 
-func (s *search) askAround(ctx context.Context) view {
-	ms := s.node.membership()
+func (s *search) askAround(ctx context.Context, ms *member.Member) view {
 	now := s.now()
 	waiting := now.state == searchWaiting
 	var contacts [][]string
@@ -397,8 +427,11 @@ func (s *search) askAround(ctx context.Context) view {
 		contacts = append(contacts, slices.DeleteFunc(s.node.cfg.addressesOf(ctx, c), func(a string) bool { return s.met[a] }))
 	}
 	callers := s.recentCallers()
+	if !s.hasJoinFlag() && !isUnplaced(ms.Record) { // it has left, for a join that has failed
+		callers = nil
+	}
 	q := visit.Question{Cluster: ms.Record.Cluster, Invites: true}
-	if waiting {
+	if waiting || !s.hasJoinFlag() {
 		q = visit.Question{}
 	}
 	heard := ms.Visitor.All(ctx, slices.Concat(append(contacts, slices.Collect(maps.Keys(callers)))...), q)
@@ -425,21 +458,20 @@ func (s *search) askAround(ctx context.Context) view {
 			v.add(address, h.Info)
 		}
 	}
-	if v.cluster != nil || waiting && v.obstacle != "" {
+	if v.cluster != nil {
 		return v
 	}
-	// Only a node that would begin a cluster, or has done so, listens to callers. All others were told where
-	// to go, and that may be away from former peers.
-	for address, c := range callers {
-		switch h := heard[address]; {
-		case h.Err != nil:
-			v.obstacle = fmt.Sprintf("a node at %s looks for a peer here, and cannot be asked", address)
-		case h.Info.Cluster == ms.Record.Cluster, s.hasGivenUp(h.Info), h.Info.Settings.Name != ms.Record.Settings.Name:
-			// If the cluster has another name, this node is not part of it, on purpose.
-		case s.isKnownTo(h.Info), c.invites && (waiting || h.Info.Cluster < ms.Record.Cluster):
-			v.add(address, h.Info)
-		}
+	if waiting && v.obstacle != "" {
+		// This node was told where to go, and that may be away from its former peers. So it listens only to
+		// callers whose cluster has one of its contacts.
+		all := slices.Concat(contacts...)
+		isContact := func(p partition.Peer) bool { return p.Address != s.node.address && slices.Contains(all, p.Address) }
+		maps.DeleteFunc(callers, func(address string, _ caller) bool {
+			h := heard[address]
+			return h.Err != nil || !s.isClaimedBy(ms, h.Info) || !slices.ContainsFunc(h.Info.Peers, isContact)
+		})
 	}
+	s.addCallers(&v, ms, callers, heard)
 	return v
 }
 
@@ -457,8 +489,11 @@ func isOrderedTo(ms *member.Member, list []string, heard map[string]visit.Sighti
 func (v *view) add(address string, info *visit.Info) {
 	switch {
 	case !info.Led:
-		v.obstacle = fmt.Sprintf("the cluster of %s at %s has no leader, so it can let nobody in: start its other nodes, "+
-			"or see dht raft recover --help", info.Name, address)
+		// A node that is starting does not say its name, nor whether the quorum is lost.
+		if isLasting := info.Lost != "" || info.Name == ""; isLasting || !v.refused {
+			v.obstacle, v.refused = fmt.Sprintf("the cluster at %s has no leader, so no node can join it: start its other nodes "+
+				"with their data, or see dht raft recover --help", address), isLasting
+		}
 	case v.cluster == nil || info.Cluster < v.cluster.Cluster:
 		v.cluster, v.address = info, address
 	}
@@ -467,13 +502,6 @@ func (v *view) add(address string, info *visit.Info) {
 // hasGivenUp reports whether a node is in a cluster that was given up by a recovery with this node's data.
 func (s *search) hasGivenUp(info *visit.Info) bool {
 	return slices.Contains(s.node.savedState().Recovered, info.Cluster)
-}
-
-// isKnownTo reports whether a cluster has a peer of this node's name and address.
-func (s *search) isKnownTo(info *visit.Info) bool {
-	return slices.ContainsFunc(info.Peers, func(p partition.Peer) bool {
-		return p.Name == s.node.cfg.Name && p.Address == s.node.address
-	})
 }
 
 // whyNotFirst returns why this node must not begin a cluster; "" if it may. It must not if another node is

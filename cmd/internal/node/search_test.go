@@ -268,28 +268,6 @@ func TestARollingRestartOfNodesInMemoryKeepsAllKeys(t *testing.T) {
 	}
 }
 
-// The first node was started with nothing but its name, and has lost its memory. It serves at once, as it
-// must, and says what to do.
-func TestANodeThatHasLostItsMemorySaysWhoCountsOnIt(t *testing.T) {
-	inBubble(t, func(c *cluster) {
-		var log logText
-		logged := func(cfg *Config) { cfg.Logger = slog.New(slog.NewTextHandler(&log, nil)) }
-		c.start("a", logged)
-		c.start("b", toldToJoin("a:1"))
-		c.start("c", toldToJoin("a:1"))
-		time.Sleep(time.Minute)
-		if strings.Contains(log.read(), "counts on it as a member") {
-			t.Errorf("a member says: %s", log.read())
-		}
-		c.die("a")
-		c.start("a", logged)
-		time.Sleep(10 * time.Second)
-		if got := strings.Count(log.read(), "counts on it as a member"); got != 1 {
-			t.Errorf("it says %d times that others count on it, want once: %s", got, log.read())
-		}
-	})
-}
-
 func TestANodeThatFindsNobodyWaitsAndSaysForWhom(t *testing.T) {
 	inBubble(t, func(c *cluster) {
 		b := c.open("b", toldToJoin("a:1"))

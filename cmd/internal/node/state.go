@@ -64,6 +64,7 @@ type joinIntent struct {
 	Membership member.Record `json:"membership"`
 	Name       string        `json:"name"`
 	Address    string        `json:"address"`
+	Zone       string        `json:"zone,omitempty"` // see Config.zoneIn
 	// Stamp S is by the other cluster's clock. From AddPeer on, that cluster gives versions above S, and what
 	// this node brings is written at S or below. So each write after the join beats what is imported.
 	Stamp    partition.Stamp `json:"stamp"`

@@ -18,9 +18,10 @@ import (
 // table carries out requests for keys, for httpapi.Table. They go to the node's current membership. If the
 // node still has to import a key into the cluster, it does that first.
 type table struct {
-	gate    *gate
-	imports atomic.Pointer[importer.Importer] // nil if nothing is left to import
-	refusal func(*member.Member) string       // why clients are not let in; "" if they are
+	gate      *gate
+	imports   atomic.Pointer[importer.Importer] // nil if nothing is left to import
+	refusal   func(*member.Member) string       // why clients are not let in; "" if they are
+	awaitHold func(context.Context) error       // waits while a node that has started empty listens for its cluster
 }
 
 func (t *table) Get(ctx context.Context, key []byte, most int) (partition.Result, error) {
@@ -133,6 +134,9 @@ func (t *table) Feed(ctx context.Context, of partition.Feed, f func([]partition.
 // enter enters the gate for a request about key. If this node still has to import the key into the cluster,
 // it does that first. For a request that is about no key, key is nil.
 func (t *table) enter(ctx context.Context, key []byte) (*member.Member, error) {
+	if err := t.awaitHold(ctx); err != nil {
+		return nil, err
+	}
 	ms, err := t.gate.enter(ctx)
 	if err != nil {
 		return nil, err

@@ -35,6 +35,8 @@ type workload struct {
 	lock    clients.Lock
 	waits   clients.Waits
 	copies  []*harness.Copy // of the registers, and of the keys that are written once
+	// rejoining has the names of nodes that have restarted empty. They must never answer for another cluster.
+	rejoining sync.Map
 
 	mu     sync.Mutex
 	nodes  []*usedNode
@@ -169,7 +171,7 @@ func (w *workload) ask(ctx context.Context, c *clients.Client, in register.Input
 // do sends a request through n, and has the history note the answer. If n was not in the cluster then, that
 // counts as none.
 func (w *workload) do(ctx context.Context, n *Node, client int, in register.Input) (register.Output, harness.Verdict) {
-	v := &recorded{w: w, n: n, life: n.membership()}
+	v := w.record(n)
 	reply, verdict, err := harness.AskUntil(ctx, v, client, w.c.user(n.cfg.Name), in)
 	if verdict == harness.Failed && ctx.Err() == nil {
 		w.mu.Lock()
@@ -189,12 +191,19 @@ func (w *workload) do(ctx context.Context, n *Node, client int, in register.Inpu
 type recorded struct {
 	w    *workload
 	n    *Node
-	life *member.Member
+	life *member.Member // nil if the node must answer for the workload's cluster, whichever it is in
+}
+
+func (w *workload) record(n *Node) *recorded {
+	if _, ok := w.rejoining.Load(n.cfg.Name); ok {
+		return &recorded{w: w, n: n}
+	}
+	return &recorded{w: w, n: n, life: n.membership()}
 }
 
 // away reports whether the node was not in the workload's cluster all the while.
 func (v *recorded) away() bool {
-	return v.n.membership() != v.life || v.life.Record.Cluster != v.w.main
+	return v.life != nil && (v.n.membership() != v.life || v.life.Record.Cluster != v.w.main)
 }
 
 func (v *recorded) Now() time.Duration { return v.w.history.Now() }
@@ -255,7 +264,7 @@ func (w *workload) list(_ context.Context, c *clients.Client) {
 			prefix, after = now, ""
 		}
 		query := url.Values{"prefix": {prefix}, "after": {after}, "values": {""}, "limit": {strconv.Itoa(1 + c.Rand.IntN(workKeys))}}
-		v, called := &recorded{w: w, n: n, life: n.membership()}, w.history.Now()
+		v, called := w.record(n), w.history.Now()
 		a, err := w.c.user(n.cfg.Name).Do("GET", "/db?"+query.Encode(), nil, "Accept", "application/json")
 		if err != nil || v.away() {
 			continue // another node goes on from the same key
@@ -287,7 +296,7 @@ func (w *workload) writeOnce(_ context.Context, c *clients.Client) {
 		if n == nil {
 			continue
 		}
-		v := &recorded{w: w, n: n, life: n.membership()}
+		v := w.record(n)
 		key := fmt.Sprintf("once-%d", i)
 		if err := w.c.user(n.cfg.Name).Put(key, key); err == nil && !v.away() {
 			w.mu.Lock()

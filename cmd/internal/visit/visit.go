@@ -2,7 +2,7 @@
 // one answer, both as JSON:
 //
 //	question        asked by
-//	info            joiners, and members without a leader: who are you, and what is your cluster?
+//	info            joiners, and members that miss a peer: who are you, and what is your cluster?
 //	add             joiners: make me a peer
 //	abort           joiners that cannot wait longer: never make me a peer
 //	follow          the founder of a second cluster: join the first one, as I do
@@ -99,7 +99,9 @@ type Info struct {
 	Begins  bool `json:"begins,omitempty"`
 	// Left is true if the node was told to leave its cluster, and stands alone since; see departed.
 	Left bool `json:"left,omitempty"`
-	Led  bool `json:"led"` // the cluster has a Raft leader, so it can let nodes in
+	// Follows is true if only --join has put the node into its cluster, so that it may be sent to another one.
+	Follows bool `json:"follows,omitempty"`
+	Led     bool `json:"led"` // the cluster has a Raft leader, so it can let nodes in
 	// Lost names the missing nodes without which there is no leader; "" if there is one, or soon will be.
 	Lost  string           `json:"lost,omitempty"`
 	Peers []partition.Peer `json:"peers"`

@@ -1,0 +1,180 @@
+package tests
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"os"
+	"path/filepath"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"pipelinedht/httpapi/register"
+	"pipelinedht/tests/harness"
+)
+
+// TestNodesThatRestartEmptyKeepTheHistoryLinearizable has clients at every port all the time. So a node gets
+// requests from the moment that its port opens.
+func TestNodesThatRestartEmptyKeepTheHistoryLinearizable(t *testing.T) {
+	t.Parallel()
+	nodes := harness.Cluster(t, 3, "--partitions", "64")
+	pairs := harness.Numbered("key", 100)
+	harness.Load(t, pairs, nodes...)
+	history := register.NewHistory()
+	stop := useRegistersAt(t, history, nodes)
+	for i := range size(9, 2) {
+		n := nodes[i%len(nodes)]
+		awaitAllVote(t, nodes)
+		n.Kill()
+		n.SetArgs()
+		n.Restart()
+		if i%2 == 1 { // a script may still do what it had to do for earlier releases
+			must(t, n.Join(harness.Without(nodes, n)[0].Contact()))
+		}
+		checkMembers(t, pairs, nodes...)
+	}
+	stop()
+	all, open := history.Size()
+	t.Logf("%d operations, %d of them with an unknown outcome", all, open)
+	if all-open < 100 {
+		t.Errorf("only %d operations were answered", all-open)
+	}
+	faults, err := history.Check()
+	must(t, err)
+	for _, fault := range faults {
+		t.Error(fault)
+	}
+}
+
+// useRegistersAt runs two clients at the address of each node, whether it runs or not, until stop is called.
+func useRegistersAt(t *testing.T, history *register.History, nodes []*harness.Node) (stop func()) {
+	seed := harness.Seed(t)
+	ctx, cancel := context.WithCancel(context.Background())
+	var running sync.WaitGroup
+	for id := range 2 * len(nodes) {
+		client, rng := harness.NewClient(nodes[id/2].Address()), harness.Rand(seed, uint64(id))
+		running.Go(func() {
+			defer client.Close()
+			tags := make(map[string]string) // of each key, the last one seen
+			for n := 0; ctx.Err() == nil; n++ {
+				key := fmt.Sprintf("register-%02d", rng.IntN(registerKeys))
+				in := register.Random(rng, key, tags[key], fmt.Sprintf("%d of client %d", n, id))
+				called := history.Now()
+				reply, verdict, err := client.Ask(in)
+				if verdict == harness.Odd {
+					t.Error(err)
+				}
+				if verdict != harness.Failed {
+					history.Record(id, in, reply.Output, called)
+				}
+				if reply.Tag != "" {
+					tags[key] = reply.Tag
+				}
+				time.Sleep(2 * time.Millisecond)
+			}
+		})
+	}
+	stop = func() { cancel(); running.Wait() }
+	t.Cleanup(stop)
+	return stop
+}
+
+// awaitAllVote waits until the cluster has settled and every node knows that all of them vote. Then it survives
+// the loss of any one.
+func awaitAllVote(t *testing.T, nodes []*harness.Node) {
+	t.Helper()
+	ring := harness.AwaitSettled(t, nodes)
+	harness.Await(t, time.Minute, "all nodes vote", func() error {
+		for _, n := range nodes {
+			var raft struct{ Voters []string }
+			if err := n.JSON("/dht/raft", &raft); err != nil {
+				return err
+			}
+			for id := range ring.Names() {
+				if len(raft.Voters) != len(nodes) || !strings.Contains(fmt.Sprint(raft.Voters), id) {
+					return fmt.Errorf("%s knows the voters %v", n.Name, raft.Voters)
+				}
+			}
+		}
+		return nil
+	})
+}
+
+// TestLongANodeRejoinsPeersOfTheLastRelease is an upgrade of a cluster in memory: each node restarts empty.
+func TestLongANodeRejoinsPeersOfTheLastRelease(t *testing.T) {
+	t.Parallel()
+	commits := releases(t)
+	old := harness.BuildCommit(t, commits[len(commits)-1])
+	var nodes []*harness.Node
+	for _, name := range []string{"peer1", "peer2", "peer3"} {
+		nodes = append(nodes, harness.StartSpec(t, harness.Spec{Name: name, Program: old}))
+	}
+	pairs := harness.Numbered("key", 100)
+	harness.Load(t, pairs, harness.JoinAll(t, nodes)...)
+	for _, n := range nodes {
+		awaitAllVote(t, nodes)
+		n.Kill()
+		n.SetProgram("")
+		n.Restart()
+		harness.Verify(t, pairs, n)
+	}
+	checkMembers(t, pairs, nodes...)
+}
+
+// TestLongTheDemoOfMakeRunEndsWithAWholeCluster runs the lines that the script prints.
+func TestLongTheDemoOfMakeRunEndsWithAWholeCluster(t *testing.T) {
+	t.Parallel()
+	dir, port := t.TempDir(), threeFreePorts(t)
+	out, err := os.Create(filepath.Join(dir, "output"))
+	must(t, err)
+	defer out.Close()
+	script, err := harness.StartProcess([]string{"sh", "local/cluster.sh", harness.Program(), fmt.Sprint(port), dir}, nil, out)
+	must(t, err)
+	interrupt := sync.OnceFunc(func() { harness.Shell(t, fmt.Sprint("kill -TERM ", script.PID())) })
+	defer interrupt()
+	printed := func(words string) (text string) {
+		harness.Await(t, time.Minute, "the script prints "+words, func() error {
+			all, err := os.ReadFile(out.Name())
+			if text = string(all); err == nil && !strings.Contains(text, words) {
+				err = errors.New(text)
+			}
+			return err
+		})
+		return text
+	}
+	var demo []string
+	for line := range strings.Lines(printed("Ctrl-C")) {
+		if strings.HasPrefix(line, "  ") {
+			demo = append(demo, line)
+		}
+	}
+	expectExit(t, harness.Shell(t, "set -e; trap 'kill $!; wait' EXIT\n"+strings.Join(demo, "")), done, "hello", "healthy", "peer3")
+	interrupt()
+	printed("stopped")
+	for p := port; p < port+3; p++ {
+		if _, err := harness.NewClient(fmt.Sprint("localhost:", p)).Do("GET", "/healthz", nil); err == nil {
+			t.Errorf("a node still runs on port %d", p)
+		}
+	}
+	if left, _ := filepath.Glob(filepath.Join(dir, "*.pid")); len(left) > 0 {
+		t.Errorf("pid files are left: %v", left)
+	}
+}
+
+// threeFreePorts returns the first of three free ports in a row.
+func threeFreePorts(t *testing.T) int {
+	isFree := func(port int) bool {
+		l, err := net.Listen("tcp", fmt.Sprint("localhost:", port))
+		return err == nil && l.Close() == nil
+	}
+	for range 100 {
+		if first := harness.FreePort(t); isFree(first+1) && isFree(first+2) {
+			return first
+		}
+	}
+	t.Fatal("there are no three free ports in a row")
+	return 0
+}
