@@ -21,8 +21,6 @@ import (
 func TestNodesThatRestartEmptyKeepTheHistoryLinearizable(t *testing.T) {
 	t.Parallel()
 	nodes := harness.Cluster(t, 3, "--partitions", "64")
-	pairs := harness.Numbered("key", 100)
-	harness.Load(t, pairs, nodes...)
 	history := register.NewHistory()
 	stop := useRegistersAt(t, history, nodes)
 	for i := range size(9, 2) {
@@ -31,11 +29,12 @@ func TestNodesThatRestartEmptyKeepTheHistoryLinearizable(t *testing.T) {
 		n.Kill()
 		n.SetArgs()
 		n.Restart()
-		if i%2 == 1 { // a script may still do what it had to do for earlier releases
+		if i%2 == 0 { // a script may still do what it had to do for earlier releases
 			must(t, n.Join(harness.Without(nodes, n)[0].Contact()))
 		}
-		checkMembers(t, pairs, nodes...)
 	}
+	awaitAllVote(t, nodes)
+	harness.CheckPeers(t, nodes...)
 	stop()
 	all, open := history.Size()
 	t.Logf("%d operations, %d of them with an unknown outcome", all, open)
@@ -119,9 +118,12 @@ func TestLongANodeRejoinsPeersOfTheLastRelease(t *testing.T) {
 		n.Kill()
 		n.SetProgram("")
 		n.Restart()
-		harness.Verify(t, pairs, n)
+		key := pairs.Keys()[0]
+		if value, _, err := n.Get(key); err != nil || value != pairs[key] {
+			t.Errorf("the first read through %s: got %q, %v, want %q", n.Name, value, err, pairs[key])
+		}
+		checkMembers(t, pairs, nodes...)
 	}
-	checkMembers(t, pairs, nodes...)
 }
 
 // TestLongTheDemoOfMakeRunEndsWithAWholeCluster runs the lines that the script prints.

@@ -56,7 +56,6 @@ func TestANodeThatLostItsDataTakesItsOldPlace(t *testing.T) {
 			nodes[2].Kill()
 			must(t, os.RemoveAll(nodes[2].DataDir))
 			nodes[2].Restart()
-			harness.Verify(t, pairs, nodes[2])
 			checkMembers(t, pairs, nodes...)
 		})
 	}

@@ -45,6 +45,7 @@ import (
 	"log/slog"
 	"maps"
 	"net"
+	"net/http"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -342,12 +343,15 @@ func (t *Transport) dialPeer(c *conn, pause time.Duration) error {
 func (t *Transport) logFailure(id partition.NodeID, err error) {
 	failure, level := "", slog.LevelWarn
 	var network net.Error
+	var refusal *Refusal
 	switch {
 	case err == nil:
 	case errors.Is(err, syscall.ECONNREFUSED): // its process has ended, and the log of the peers says so
 		failure, level = "refused", slog.LevelDebug
 	case errors.As(err, &network): // it may be starting, or its machine is off
 		failure, level = "network", slog.LevelInfo
+	case errors.As(err, &refusal) && refusal.Status == http.StatusMisdirectedRequest: // it has restarted empty
+		failure, level = err.Error(), slog.LevelInfo
 	default:
 		failure = err.Error()
 	}

@@ -103,7 +103,11 @@ func (j *joining) run(ctx, client context.Context) (httpapi.JoinReport, error) {
 	err := j.changeCluster(ctx, client)
 	switch {
 	case errors.Is(err, errMember):
-		return httpapi.JoinReport{AlreadyMember: true}, nil
+		report := httpapi.JoinReport{AlreadyMember: true}
+		if m := j.node.Ring(); m != nil { // the node may have rejoined by itself just now
+			report.Waiting = j.node.membership().Majority.CountUnserved(m)
+		}
+		return report, nil
 	case err != nil && j.hasLeft:
 		return httpapi.JoinReport{}, fmt.Errorf("%w; this node has left its former cluster and stands alone", err)
 	case err != nil:
