@@ -110,7 +110,7 @@ func TestLongTheConsoleTellsOfALostNode(t *testing.T) {
 	p.await("#peers tr:last-child", "down since")
 	p.await("#legend", "1,024 on nodes that are down")
 	nodes[1].Kill()
-	p.await("#more-health", "without a majority the cluster can decide nothing")
+	p.await("#more-health", "without a quorum there is no failover")
 	p.await("#legend", "2,048 on nodes that are down")
 	p.click("#to-keys") // where the text above is not repeated
 	p.await("#listed", "nothing took effect: see above")

@@ -56,7 +56,7 @@ func TestSystemdIsToldWhenANodeIsReadyAndWhenItStops(t *testing.T) {
 	second := harness.NewNode(t, harness.Spec{Name: "peer2", Env: append(env, "DHT_SHUTDOWN_TIMEOUT=1m"),
 		Args: []string{"--join", fmt.Sprintf("localhost:%d", port)}})
 	second.Launch(harness.FreePort(t))
-	awaitState(t, socket, fmt.Sprintf("STATUS=this node waits for the one at localhost:%d", port))
+	awaitState(t, socket, fmt.Sprintf("STATUS=this node waits for the node at localhost:%d", port))
 	if r := harness.Exec(t, "", "ready", "--addr", second.Address()); r.Exit != 1 || !strings.Contains(r.Stderr, "waits for") {
 		t.Errorf("dht ready: got %+v, want exit status 1 and why", r)
 	}

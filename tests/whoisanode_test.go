@@ -52,7 +52,7 @@ func TestPlainIsForClientsWhereTheyHaveTLS(t *testing.T) {
 	secret, secured := []string{"--secret-file", a.File("secret")}, []string{"--tls-cert", a.File("node.crt"), "--tls-key", a.File("node.key")}
 
 	n := harness.Start(t, "peer1", append(append(secured, secret...), "--plain")...)
-	expectNoNode(t, "a node without the secret", n, nil, "does not let this node in", "--plain-nodes")
+	expectNoNode(t, "a node without the secret", n, nil, "rejects this node", "--plain-nodes")
 	n.AwaitLog("--plain-nodes")
 	expectStatus(t, "a client without TLS", n.Client, "/db/k", 200)
 
@@ -68,7 +68,7 @@ func TestANodeTellsOfDoorsThatSeemShut(t *testing.T) {
 	n := harness.StartSpec(t, harness.Spec{
 		Name: "peer1", Advertise: "node.example:9876", Env: []string{"DHT_SECRET=", "DHT_TOKENS="},
 	})
-	for _, words := range [][]string{{"empty", "DHT_SECRET"}, {"empty", "DHT_TOKENS"}, {"from elsewhere", "node.example", "openssl rand"}} {
+	for _, words := range [][]string{{"empty", "DHT_SECRET"}, {"empty", "DHT_TOKENS"}, {"an address on the network", "node.example", "openssl rand"}} {
 		for _, word := range words {
 			n.AwaitLog(word)
 		}

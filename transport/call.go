@@ -114,13 +114,13 @@ func (t *Transport) Wait(ctx context.Context, to partition.NodeID, body []byte) 
 func (t *Transport) Visit(ctx context.Context, address string, body []byte) (Identity, []byte, error) {
 	c := newConn(t, kindVisit, 0, true)
 	if !t.start(c, func() error { return t.dial(c, address) }) {
-		return Identity{}, nil, fmt.Errorf("visit %s: %w: %w", address, wire.ErrNotSent, ErrClosed)
+		return Identity{}, nil, fmt.Errorf("RPC to %s: %w: %w", address, wire.ErrNotSent, ErrClosed)
 	}
 	reply, err := c.call(ctx, frameRequest, body)
 	c.close(errDone)
 	<-c.stopped
 	if err != nil {
-		return c.remote, nil, fmt.Errorf("visit %s: %w", address, err)
+		return c.remote, nil, fmt.Errorf("RPC to %s: %w", address, err)
 	}
 	return c.remote, reply, nil
 }
@@ -185,7 +185,7 @@ func (c *conn) answered(f frame) {
 	r := result{body: f.body}
 	switch f.kind {
 	case frameBusy:
-		r.err = fmt.Errorf("%w: the peer has too many requests under way", wire.ErrNotSent)
+		r.err = fmt.Errorf("%w: the peer has too many requests in flight", wire.ErrNotSent)
 	case frameTooLarge:
 		r.err = wire.ErrTooLarge
 	case frameLost:
@@ -317,6 +317,6 @@ func (c *conn) answer(id uint64, written func(), body ...[]byte) {
 // reads no answers is cut off.
 func (c *conn) reply(f frame) {
 	if !c.append(f, maxQueued[c.lane]+1<<20) {
-		c.close(errors.New("the other end does not read what it asked for"))
+		c.close(errors.New("the peer does not read its replies"))
 	}
 }

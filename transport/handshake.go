@@ -219,7 +219,7 @@ func parseHello(r *http.Request) (h hello, err error) {
 	case len(h.From.Address) > maxAddress:
 		return h, fmt.Errorf("address of %d bytes, longest %d", len(h.From.Address), maxAddress)
 	case h.From.Node == 0:
-		return h, errors.New("node id is zero")
+		return h, errors.New("node ID is zero")
 	case h.From.Incarnation > partition.MaxCount:
 		return h, fmt.Errorf("there is no incarnation %d", h.From.Incarnation)
 	case !isLane && h.Kind != kindRaft && h.Kind != kindVisit:
@@ -289,7 +289,7 @@ func (t *Transport) admit(ctx context.Context, c *conn, h hello) *Refusal {
 		return refuse(http.StatusConflict, "node %v connects to itself", self.Node)
 	}
 	older := refuse(http.StatusConflict, "a later connection or incarnation of node %v than %d has come: another process "+
-		"runs under this id", h.From.Node, h.From.Incarnation)
+		"runs under this ID", h.From.Node, h.From.Incarnation)
 	if t.noteIdentity(c, h.From) != nil {
 		return older
 	}

@@ -146,7 +146,7 @@ func TestMalformedHandshakes(t *testing.T) {
 		{"no hello", []string{goodHello, ""}, 400, "malformed"},
 		{"half a hello", []string{`"serial"`, ""}, 400, "malformed"},
 		{"a short cluster id", []string{"00000000000000c1", "c1"}, 400, "cluster id"},
-		{"node zero", []string{"0000000000000002", "0000000000000000"}, 400, "node id is zero"},
+		{"node zero", []string{"0000000000000002", "0000000000000000"}, 400, "node ID is zero"},
 		{"a negative incarnation", []string{`"incarnation":1`, `"incarnation":-1`}, 400, "incarnation"},
 		{"an incarnation after which there is none", []string{`"incarnation":1`, `"incarnation":18446744073709551615`}, 400, "incarnation"},
 		{"an address without a port", []string{"127.0.0.1:1", "127.0.0.1"}, 400, "address"},

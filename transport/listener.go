@@ -113,7 +113,7 @@ func (a *Accepted) begin() error {
 		if strings.HasSuffix(err.Error(), "tls: bad record MAC") {
 			// OpenSSL refuses a certificate before it encrypts what it sends. To Go this looks like a damaged
 			// record.
-			err = errors.New("the client has broken off, and probably does not trust this node's certificate")
+			err = errors.New("the client aborted the handshake, and probably does not trust this node's certificate")
 		}
 		a.listener.Logger.Warn("TLS connection refused", "from", a.RemoteAddr(), "error", err)
 		return io.EOF // so that the HTTP server says nothing more

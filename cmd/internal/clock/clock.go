@@ -97,7 +97,7 @@ func (c *Clock) Open(store *storage.Store, generation storage.Generation) error 
 	}
 	copies, err := store.Copies(generation)
 	if err != nil {
-		return fmt.Errorf("read the versions of the copies: %w", err)
+		return fmt.Errorf("read the versions in the replicas: %w", err)
 	}
 	var highest partition.Stamp
 	for _, copy := range copies {
@@ -162,7 +162,7 @@ func (c *Clock) IsKnown() bool {
 func (c *Clock) AwaitSetting(ctx context.Context, log *slog.Logger, notice func(why string)) {
 	t, believed := c.judge()
 	if !believed && c.steady() < bootingTime {
-		why := fmt.Sprintf("this machine's clock says %s, and it is about %s: the node waits until it is set, for %v at most",
+		why := fmt.Sprintf("the wall clock says %s, but the time is about %s: the node waits up to %v for the clock to be set",
 			c.timeOfDay().UTC().Format(time.DateTime), t.UTC().Format(time.DateTime), bootingTime)
 		log.Warn(why)
 		notice(why)
@@ -205,7 +205,7 @@ func (c *Clock) Compare(ctx context.Context, log *slog.Logger, ask func(context.
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if t := time.UnixMicro(int64(latest)); latest != 0 && c.timeOfDay().After(t.Add(longestStop)) {
-		log.Warn("this machine's clock is far ahead of all others: set it right", "others", t.UTC().Format(time.DateTime))
+		log.Warn("this node's wall clock is far ahead of all other nodes: correct it", "others", t.UTC().Format(time.DateTime))
 		c.known, c.least, c.at, c.outvoted = true, t, c.steady(), true
 		c.believed.Store(0)
 	}

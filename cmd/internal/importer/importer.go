@@ -200,7 +200,7 @@ func (im *Importer) read() ([]record, error) {
 		case !isDamaged:
 			return nil, fmt.Errorf("read the data to import: %w", err)
 		}
-		im.Log.Error("a part of this node's former data is damaged: it cannot be brought into the cluster, and is lost",
+		im.Log.Error("part of this node's old data is damaged: it cannot be imported into the cluster, and is lost",
 			"partition", at, "after", string(im.done.Key), "error", err)
 		im.mu.Lock()
 		im.done = storage.Cursor{Partition: at + 1}
@@ -282,7 +282,7 @@ func (im *Importer) First(ctx context.Context, key []byte) error {
 		err = context.DeadlineExceeded
 	}
 	if err != nil {
-		return fmt.Errorf("%w: this node has yet to bring the key's value into the cluster: %w",
+		return fmt.Errorf("%w: this node has not imported the key into the cluster yet: %w",
 			partition.ErrUnavailable, err)
 	}
 	return nil
@@ -420,7 +420,7 @@ func (im *Importer) AwaitAll(ctx context.Context) error {
 	case <-im.all:
 		return nil
 	case <-ctx.Done():
-		return fmt.Errorf("%w: this node is still bringing its keys into the cluster: ask another node, or wait until its join is over",
+		return fmt.Errorf("%w: this node is still importing its keys into the cluster: use another node, or wait for the join to finish",
 			partition.ErrUnavailable)
 	}
 }

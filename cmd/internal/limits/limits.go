@@ -106,12 +106,12 @@ const (
 // Check warns of a limit that the process cannot keep.
 func (m Memory) Check(log *slog.Logger, largest int) {
 	if least := int64(max(valuesInLimit*largest, leastMemory)); m.limit < least {
-		log.Warn("the memory limit is too low for the largest values, so the process may take more: raise it, or give a "+
+		log.Warn("the memory limit is too low for the largest values, so the process may exceed it: raise it, or give a "+
 			"smaller --max-value", "limit", m.limit, "least", least, "largest_value", largest)
 	}
 	info, _ := debug.ReadBuildInfo()
 	if m.limit != math.MaxInt64 && info != nil && slices.Contains(info.Settings, debug.BuildSetting{Key: "CGO_ENABLED", Value: "1"}) {
-		log.Warn("this program was built with C, whose memory no limit holds: build it by make, or with CGO_ENABLED=0")
+		log.Warn("this program was built with cgo, whose allocations ignore the memory limit: build it with make, or with CGO_ENABLED=0")
 	}
 }
 
@@ -311,7 +311,7 @@ func (d *Disk) Watch(ctx context.Context, setFull func(bool)) {
 		}
 		changed, err := d.update()
 		if err != nil && !failing {
-			d.log.Error("the free disk space cannot be found out", "error", err)
+			d.log.Error("cannot read the free disk space", "error", err)
 		}
 		failing = err != nil
 		switch s := d.Space(); {
@@ -339,7 +339,7 @@ func (d *Disk) Reclaim(ctx context.Context, isOutdated func(stored uint64) bool)
 		}
 		err := d.store.Reclaim(ctx, d.isFull())
 		if err != nil && ctx.Err() == nil && !failing {
-			d.log.Warn("the space of what was deleted is not given back yet: trying again", "error", err)
+			d.log.Warn("the space of deleted data is not reclaimed yet: retrying", "error", err)
 		}
 		failing = err != nil
 		d.outdated.Store(d.isFull() && isOutdated(d.Stored()))
@@ -371,8 +371,8 @@ func WithRemedy(err error) error {
 		number syscall.Errno
 		remedy string
 	}{
-		{syscall.ENOSPC, "make space on the disk, or, if df shows some, remove files: df -i counts those that are possible"},
-		{syscall.EDQUOT, "the user's share of the disk is used up: raise the quota, or remove files of that user"},
+		{syscall.ENOSPC, "make space on the disk, or, if df shows some, remove files: df -i shows the free inodes"},
+		{syscall.EDQUOT, "the user's disk quota is used up: raise the quota, or remove files of that user"},
 		{syscall.EFBIG, "raise the limit on the size of files (ulimit -f)"},
 		{syscall.EMFILE, "raise the limit on open files (ulimit -n)"},
 		{syscall.ENFILE, "the whole machine has too many open files: raise fs.file-max"},
@@ -387,7 +387,7 @@ func WithRemedy(err error) error {
 	}
 	for _, r := range remedies {
 		if errors.Is(err, r.number) {
-			return fmt.Errorf("%w: the data are not damaged; %s, and start the node again", err, r.remedy)
+			return fmt.Errorf("%w: the data is not damaged; %s, and start the node again", err, r.remedy)
 		}
 	}
 	return err

@@ -67,7 +67,7 @@ func (h handler) Lost(peer partition.NodeID) {
 // Visit answers the question of a node of any cluster, for transport.Handler.
 func (h handler) Visit(ctx context.Context, from transport.Identity, body []byte) []byte {
 	var q visit.Question
-	a := visit.Answer{Result: visit.Refused, Text: "the question cannot be read"}
+	a := visit.Answer{Result: visit.Refused, Text: "malformed request"}
 	if json.Unmarshal(body, &q) == nil {
 		a = h.answer(ctx, from, q)
 	}
@@ -156,7 +156,7 @@ func (ms *Member) Admit(ctx context.Context, from transport.Identity, q visit.Qu
 	case q.Kind == visit.Abort:
 		return answerTo(ms.Raft.Propose(ctx, &fsm.AbortJoin{JoinID: q.JoinID}))
 	case q.Kind != visit.Add || q.Peer == nil:
-		return visit.Answer{Result: visit.Refused, Text: fmt.Sprintf("this version does not know the question %q", q.Kind)}
+		return visit.Answer{Result: visit.Refused, Text: fmt.Sprintf("this release does not know the request %q", q.Kind)}
 	case !mayTakeName(ctx, ms, from.Node, q.Peer):
 		return answerTo(fsm.ErrNameTaken)
 	}

@@ -118,15 +118,15 @@ func (ms *Member) HandOver(ctx context.Context) {
 		led, cancel := ms.whileLed(ctx)
 		defer cancel()
 		if err := h.Withdraw(led); err != nil {
-			ms.Log.Warn("stop with roles that no other node has taken", "error", err)
+			ms.Log.Warn("stopping before all partitions were handed over", "error", err)
 		} else {
-			ms.Log.Info("roles handed over", "took", time.Since(begun).Round(time.Millisecond))
+			ms.Log.Info("partitions handed over", "took", time.Since(begun).Round(time.Millisecond))
 		}
 	}
 	ctx, cancel := context.WithTimeout(ctx, raftStopTimeout)
 	defer cancel()
 	if err := ms.Raft.Withdraw(ctx); err != nil {
-		ms.Log.Info("stop without a successor in Raft", "error", err)
+		ms.Log.Info("stopping without a new Raft leader", "error", err)
 	}
 }
 
@@ -148,8 +148,8 @@ func (ms *Member) whileLed(ctx context.Context) (context.Context, context.Cancel
 const (
 	removedText = "this node was removed from its cluster while it was away, by dht forget or by another node with its name; " +
 		"its data is kept: dht leave makes it stand alone with it, or start it with an empty data directory"
-	recoveredText = "this node's cluster was recovered without it, under a new id, while it was away; its data is kept: " +
-		"dht raft recover --addr makes it stand alone with it; then have it join, or start it with an empty directory"
+	recoveredText = "this node's cluster was recovered without it, under a new ID, while it was away; its data is kept: " +
+		"dht raft recover --addr makes it stand alone with it; then run dht join; or start it with an empty directory"
 )
 
 // Why a node has no place in its cluster any more.
@@ -174,7 +174,7 @@ func (ms *Member) watch() {
 	// If several nodes of the old cluster return, they could elect a leader and serve, too.
 	if h := ms.Host(); h != nil {
 		if err := h.Close(); err != nil {
-			ms.Log.Warn("stop the copies", "error", err)
+			ms.Log.Warn("stop the replicas", "error", err)
 		}
 	}
 	if err := ms.Raft.Close(); err != nil {

@@ -47,7 +47,7 @@ const (
 )
 
 // errStopsFirst is why a request has failed that took longer than lastRequestTime.
-var errStopsFirst = errors.New("this node stops, and other nodes that are needed do not answer")
+var errStopsFirst = errors.New("this node is stopping, and other nodes that the request needs do not answer")
 
 // loss is the state lost, or cut off.
 type loss struct {
@@ -137,7 +137,7 @@ func (q *Majority) judge(call rollCall) *loss {
 	case call.refusal != "":
 		l.err = fmt.Errorf("%w: %s; this node has no connection to %s; %s", partition.ErrNodesMissing, call.refusal, nameAll(missing), moved)
 	default:
-		l.err = fmt.Errorf("%w: %s; without a majority the cluster can decide nothing: start them again with their data "+
+		l.err = fmt.Errorf("%w: %s; without a quorum there is no failover and no membership change: start them again with their data "+
 			"directories; %s; if their data is lost, recover what is left: dht raft recover --addr %s",
 			partition.ErrNodesMissing, nameAll(missing), moved, q.ms.Peers.self.Address)
 	}
@@ -151,7 +151,7 @@ func (q *Majority) cutOff(call rollCall) *loss {
 	if len(call.silent) > 0 {
 		unreached = "; this node does not reach " + nameAll(call.silent)
 	}
-	l.err = cutOffError(fmt.Sprintf("no leader of the cluster reaches this node at %s, though most others answer it: look at the network between "+
+	l.err = cutOffError(fmt.Sprintf("no Raft leader reaches this node at %s, although a quorum answers it: check the network between "+
 		"them, and whether --host or --advertise is right%s", q.ms.Peers.self.Address, unreached))
 	return l
 }
@@ -163,9 +163,9 @@ func (q *Majority) set(l *loss) {
 	was := q.lost.Swap(l)
 	switch {
 	case l != nil && was == nil:
-		q.ms.Log.Error("this node hears no leader of its cluster", "error", l.err)
+		q.ms.Log.Error("this node has no Raft leader", "error", l.err)
 	case l == nil && was != nil:
-		q.ms.Log.Info("this node hears a leader of its cluster again")
+		q.ms.Log.Info("this node has a Raft leader again")
 	}
 	q.ms.cfg.Stalled(q.Err())
 }

@@ -204,14 +204,14 @@ func (ms *Member) tellZone() {
 		err = ms.Raft.Up(ms.ctx)
 	}
 	if err != nil && ms.ctx.Err() == nil {
-		ms.Log.Warn("the node's zone was not told to the cluster", "error", err)
+		ms.Log.Warn("cannot report the node's zone to the cluster", "error", err)
 	}
 }
 
 // openCopies waits for a map and starts the copies. They wait for a map with this start.
 func (ms *Member) openCopies(ctx context.Context) error {
 	if _, err := ms.Raft.WaitFor(ctx, func(*partition.Map) bool { return true }); err != nil {
-		return fmt.Errorf("wait for the map: %w", err)
+		return fmt.Errorf("wait for the partition map: %w", err)
 	}
 	c, r := ms.cfg.Copies, &ms.Record
 	c.Self, c.Incarnation, c.Generation = r.Node, r.Incarnation, r.Generation
@@ -222,7 +222,7 @@ func (ms *Member) openCopies(ctx context.Context) error {
 	}
 	h, err := host.Open(c)
 	if err != nil {
-		return fmt.Errorf("open the copies: %w", err)
+		return fmt.Errorf("open the replicas: %w", err)
 	}
 	ms.host.Store(h)
 	close(ms.hasCopies)

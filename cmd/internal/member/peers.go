@@ -198,7 +198,7 @@ func (r *rollCall) noteRefusal(address string, err error) {
 	case visit.IsSuperseded(err):
 		r.refusal, r.superseded = why, true
 	case why != "" && r.refusal == "":
-		r.refusal = fmt.Sprintf("%s does not let this node in: %s", address, why)
+		r.refusal = fmt.Sprintf("%s rejects this node: %s", address, why)
 	}
 }
 

@@ -150,7 +150,7 @@ func (c Config) checkSettings(s partition.Settings) error {
 		faults = append(faults, fmt.Errorf("the cluster's name is %q, not %q", s.Name, c.Cluster))
 	}
 	if c.Replicas != 0 && c.Replicas != s.Replicas {
-		faults = append(faults, fmt.Errorf("the cluster keeps %d copies of each value, not %d: give --replicas %d, or "+
+		faults = append(faults, fmt.Errorf("the cluster keeps %d replicas of each partition, not %d: give --replicas %d, or "+
 			"leave it out", s.Replicas, c.Replicas, s.Replicas))
 	}
 	if c.Partitions != 0 && c.Partitions != s.Partitions {
@@ -195,7 +195,7 @@ func (c Config) realName(stored string) (string, error) {
 	host, err := os.Hostname()
 	name, _, _ := strings.Cut(host, ".")
 	if err = cmp.Or(err, httpapi.CheckName(name)); err != nil {
-		return "", fmt.Errorf("%w: the machine has no name that a node can have: give one with --name: %w", ErrConfig, err)
+		return "", fmt.Errorf("%w: the host name is not a valid node name: give one with --name: %w", ErrConfig, err)
 	}
 	return name, nil
 }

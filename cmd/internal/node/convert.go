@@ -139,7 +139,7 @@ func makeConverted(dir string, o storage.Options) error {
 		if d.Generation != s.Membership.Generation || !hasOther(m, d.Partition, s.Membership.Node) {
 			return fmt.Errorf("partition %d: %w (%w)", d.Partition, errOnlyCopy, d.Err)
 		}
-		o.Logger.Error("a copy in the old files is damaged: the node gets it again from another node, so keep those running",
+		o.Logger.Error("a replica in the old files is damaged: the node gets it again from another node, so keep those running",
 			"partition", d.Partition, "error", d.Err)
 	}
 	if err := fsm.SyncDir(made); err != nil {

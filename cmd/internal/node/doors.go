@@ -77,7 +77,7 @@ func (d *doors) warnOfReaders() {
 		info, err := os.Stat(file)
 		d.readable[file] = err == nil && info.Mode()&0o004 != 0
 		if d.readable[file] && !known {
-			d.log.Warn("every user of this machine can read a file that must stay secret: take that right away (chmod o-r)", "file", file)
+			d.log.Warn("every user of this machine can read a file that must stay secret: remove that permission (chmod o-r)", "file", file)
 		}
 	}
 }
@@ -90,11 +90,11 @@ func (c *Config) takesPlainNodes() bool { return c.PlainNodes || c.Plain && c.TL
 // warnOfOpenDoors warns of settings that an operator may want, but that let in more than it seems.
 func (c *Config) warnOfOpenDoors(log *slog.Logger) {
 	if c.secretSources() == 0 && c.Insecure && (c.Tokens != "" || c.TLSCA != "") {
-		log.Warn("tokens do not protect this node: without a secret, any program that reaches it can act as a node, with all rights")
+		log.Warn("tokens do not protect this node: without a secret, any program that reaches it can act as a node, with all permissions")
 	}
 	host, _, _ := net.SplitHostPort(c.Advertise)
 	if lacks := c.lacks(); lacks != nil && !c.Insecure && isThisMachine(c.Host) && host != "" && !isThisMachine(host) {
-		log.Warn("this node listens on this machine only, but others are told to reach it from elsewhere", "advertised", c.Advertise, "risk", lacks)
+		log.Warn("this node listens on this machine only, but advertises an address on the network", "advertised", c.Advertise, "risk", lacks)
 	}
 }
 
@@ -186,15 +186,15 @@ func (d *doors) collect(s sender) {
 		kinds = append(kinds, "certificate")
 	}
 	for _, kind := range kinds {
-		s.flag("dht_file_unusable", "1 if a file, or a part of it, was changed and is now invalid. The log says why.",
+		s.flag("dht_file_unusable", "1 if a reloaded file (tokens, secret or certificate) is invalid, in whole or in part. The log says why.",
 			slices.ContainsFunc(faults, func(f fileFault) bool { return f.Kind == kind }), prometheus.Labels{"file": kind})
 	}
 	for _, f := range faults {
-		s.send(prometheus.GaugeValue, "dht_file_fault_line", "The invalid line of a file; 0: the whole file. Absent where all is well.",
+		s.send(prometheus.GaugeValue, "dht_file_fault_line", "Number of the invalid line in a reloaded file; 0 for the whole file. Absent if the file is valid.",
 			float64(f.Line), prometheus.Labels{"file": f.Kind, "path": f.Path})
 	}
 	expires := func(of string, end time.Time) {
-		s.send(prometheus.GaugeValue, "dht_certificate_days_left", "Days until a certificate ends: the one for clients, or the one for nodes.",
+		s.send(prometheus.GaugeValue, "dht_certificate_days_left", "Days until the certificate for clients, or the one for nodes, expires.",
 			time.Until(end).Hours()/24, prometheus.Labels{"for": of})
 	}
 	if end := d.credentials.Expires(); !end.IsZero() {

@@ -227,7 +227,7 @@ func (n *Node) finishJoin(ctx context.Context) (httpapi.JoinReport, error) {
 	}
 	m, err := ms.WaitUntilSettled(ctx)
 	if err != nil {
-		return httpapi.JoinReport{}, fmt.Errorf("wait for this node's copies: %w", context.Cause(ctx))
+		return httpapi.JoinReport{}, fmt.Errorf("wait for this node's replicas: %w", context.Cause(ctx))
 	}
 	ms.WaitForOthers(ctx, ms.Record.Cluster, ms.Peers.Active(), m.Version)
 	count := im.Progress()
@@ -237,7 +237,7 @@ func (n *Node) finishJoin(ctx context.Context) (httpapi.JoinReport, error) {
 	n.log.Info("joined", "cluster", ms.Record.Cluster,
 		"imported", report.Imported, "replaced", report.Replaced, "lost", report.Lost)
 	if report.Waiting > 0 {
-		n.log.Warn("partitions wait for peers that are down: start those again, or forget them", "partitions", report.Waiting)
+		n.log.Warn("some partitions are unavailable because their nodes are down: start those again, or run dht forget", "partitions", report.Waiting)
 	}
 	return report, nil
 }
@@ -344,7 +344,7 @@ func whyApart(ctx context.Context, ms *member.Member, c *otherCluster) string {
 		return ""
 	}
 	if why := ms.Visitor.CallBack(ctx, c.Node, told); why != "" {
-		return fmt.Sprintf("%s at %s tells all others to reach it at %s, which this node does not (%s): "+
+		return fmt.Sprintf("%s at %s advertises the address %s, which this node cannot reach (%s): "+
 			"start %[1]s again, and say with --host or --advertise where others reach it", c.Name, asked, told, why)
 	}
 	return ""
@@ -398,7 +398,7 @@ func (j *joining) askContacts(ctx context.Context, ms *member.Member) (
 		case ctx.Err() != nil:
 			return nil, false, fmt.Errorf("%w: %w", partition.ErrUnavailable, ctx.Err())
 		case err != nil:
-			j.node.log.Info("contact cannot be joined", "address", address, "error", err)
+			j.node.log.Info("cannot join through this address", "address", address, "error", err)
 			if text := visit.RefusalOf(err); text != "" {
 				return nil, false, fmt.Errorf("%w: %s: %s", httpapi.ErrConflict, address, text)
 			}

@@ -82,7 +82,7 @@ func chooseCopies(store *storage.Store, ms *member.Member) ([]partition.ID, erro
 	if ms.IsOver() || m != nil && !member.IsStaying(m, ms.Record.Node) {
 		copies, err := store.Copies(ms.Record.Generation)
 		if err != nil {
-			return nil, fmt.Errorf("list the copies: %w", err)
+			return nil, fmt.Errorf("list the replicas: %w", err)
 		}
 		for _, c := range copies {
 			keep = append(keep, c.Partition)
@@ -90,7 +90,7 @@ func chooseCopies(store *storage.Store, ms *member.Member) ([]partition.ID, erro
 		return keep, nil
 	}
 	if m == nil {
-		return nil, fmt.Errorf("%w: the node has no map yet", partition.ErrUnavailable)
+		return nil, fmt.Errorf("%w: the node has no partition map yet", partition.ErrUnavailable)
 	}
 	for i := range m.Table {
 		if m.Table[i].Primary == ms.Record.Node {
@@ -179,7 +179,7 @@ func (n *Node) keepCopies(ms *member.Member) (state, error) {
 	}
 	copies, err := n.store.Copies(old.Generation)
 	if err != nil {
-		return state{}, fmt.Errorf("list the copies to keep: %w", err)
+		return state{}, fmt.Errorf("list the replicas to keep: %w", err)
 	}
 	s := n.savedState()
 	alone := s.Leave.Alone
@@ -187,7 +187,7 @@ func (n *Node) keepCopies(ms *member.Member) (state, error) {
 	kept := takeAlong(old.Cluster, m, stamp, copies, func(c *storage.Copy) bool { return s.Import == nil && ms.KeepsCopy(c.Partition) })
 	s = s.standalone(n.clock, stamp, version)
 	if err := n.store.MoveCopies(old.Generation, s.LastGeneration, kept, departure(s, !alone)); err != nil {
-		return state{}, fmt.Errorf("keep this node's copies: %w", err)
+		return state{}, fmt.Errorf("keep this node's replicas: %w", err)
 	}
 	n.setState(s)
 	if !alone {

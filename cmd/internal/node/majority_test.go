@@ -146,7 +146,7 @@ func TestANodeThatIsCutOffSaysWhy(t *testing.T) {
 			c.stop("b")
 			b := c.open("b", with("another than the others"))
 			time.Sleep(10 * time.Second)
-			c.within(0, "ready", b.Ready, "does not let this node in: wrong cluster secret")
+			c.within(0, "ready", b.Ready, "rejects this node: wrong cluster secret")
 			if err := b.Ready(); err != nil && strings.Contains(err.Error(), "raft recover") {
 				t.Errorf("the cluster is well, and its operator is told to recover: %v", err)
 			}
@@ -236,7 +236,7 @@ func TestTheMajorityComesBack(t *testing.T) {
 		c.within(time.Second, "leave of a node that starts", func() error { return c.nodes["a"].Leave(context.Background(), false) }, "b:1")
 		start("b")
 		for err := c.nodes["a"].Ready(); err != nil; err = c.nodes["a"].Ready() {
-			if strings.Contains(err.Error(), "look at the network") {
+			if strings.Contains(err.Error(), "check the network") {
 				t.Fatalf("while b and a elect a leader: %v", err)
 			}
 			time.Sleep(10 * time.Millisecond)

@@ -64,7 +64,7 @@ func (n *Node) refuseRemoved(ms *member.Member, why error) {
 			return
 		}
 	}
-	n.log.Error("this node has no place in its cluster any more", "error", why)
+	n.log.Error("this node is no longer a member of its cluster", "error", why)
 	n.gate.refuse(reasonOf(why))
 }
 
@@ -157,7 +157,7 @@ func (c *changes) runChange(client context.Context, f func(ctx, client context.C
 		defer func() { <-c.token }()
 		err := f(partition.ForClient(c.ctx, partition.ClientOf(client)), client)
 		if c.ctx.Err() != nil && (errors.Is(err, context.Canceled) || errors.Is(err, member.ErrClosed)) {
-			err = fmt.Errorf("%w: the node is stopping; what was begun goes on when it starts again", partition.ErrUnknown)
+			err = fmt.Errorf("%w: the node is stopping; the join or leave resumes at its next start", partition.ErrUnknown)
 		}
 		done <- err
 	})
@@ -170,7 +170,7 @@ func (c *changes) runChange(client context.Context, f func(ctx, client context.C
 	case err := <-done: // f has given up, too
 		return err
 	case <-time.After(giveUpTime):
-		return fmt.Errorf("%w: the join or leave goes on by itself: %w", partition.ErrUnknown, context.Cause(client))
+		return fmt.Errorf("%w: the join or leave continues in the background: %w", partition.ErrUnknown, context.Cause(client))
 	}
 }
 
@@ -221,7 +221,7 @@ func (n *Node) answer(ctx context.Context, ms *member.Member, from transport.Ide
 	case q.Kind == visit.Add && n.search.refusesJoiners(ms):
 		return visit.Answer{Result: visit.Departing, Text: fsm.ErrDeparting.Error()}
 	case q.Kind == visit.Follow && !ms.Raft.Map().HasPeer(from.Node):
-		return visit.Answer{Result: visit.Refused, Text: "only a peer sends others to another cluster"}
+		return visit.Answer{Result: visit.Refused, Text: "only a member may redirect this node to another cluster"}
 	case q.Kind == visit.Follow:
 		select {
 		case n.search.orders <- joinOrder{from: q.Cluster, address: q.Contact}:

@@ -59,12 +59,12 @@ func (c metrics) Collect(to chan<- prometheus.Metric) {
 	if known := n.disk.Space(); known != nil {
 		space = *known
 	}
-	s.gauge("dht_disk_free_bytes", "Free space where the data directory is. In memory: for records, if the process has a limit, else 0.",
+	s.gauge("dht_disk_free_bytes", "Free bytes on the disk of the data directory. In memory: free bytes for records, or 0 without a memory limit.",
 		float64(space.Free))
-	s.gauge("dht_disk_reserve_bytes", "Free space below which the node takes no new values.", float64(space.Reserve))
-	s.flag("dht_disk_read_only", "1 if the node takes no new values for want of space.", space.ReadOnly, nil)
-	s.gauge("dht_stored_bytes", "Bytes that the data take on disk, or in memory without a data directory.", float64(n.disk.Stored()))
-	s.gauge("dht_memory_limit_bytes", "Memory that the process may take; 0: there is no limit.", float64(n.memory.Use().Limit))
+	s.gauge("dht_disk_reserve_bytes", "Free bytes below which the node refuses new values.", float64(space.Reserve))
+	s.flag("dht_disk_read_only", "1 if the node refuses new values because it is out of space.", space.ReadOnly, nil)
+	s.gauge("dht_stored_bytes", "Bytes that the data takes on disk, or in memory without a data directory.", float64(n.disk.Stored()))
+	s.gauge("dht_memory_limit_bytes", "Memory limit of the process in bytes; 0 if there is none.", float64(n.memory.Use().Limit))
 	n.doors.collect(s)
 }
 
@@ -83,23 +83,23 @@ func (c metrics) collectCluster(s sender) {
 		}
 	}
 	for state, count := range states {
-		s.send(prometheus.GaugeValue, "dht_nodes", "Nodes of the cluster, as this node sees them.", float64(count),
+		s.send(prometheus.GaugeValue, "dht_nodes", "Nodes of the cluster by state, as this node sees them.", float64(count),
 			prometheus.Labels{"state": string(state)})
 	}
 	lacking := 0
 	for _, count := range member.CountLacking(m) {
 		lacking += count
 	}
-	s.gauge("dht_partitions_lacking_copies", "Partitions with fewer copies than there should be.", float64(lacking))
-	s.gauge("dht_partitions_unserved", "Partitions that wait for nodes which are down.",
+	s.gauge("dht_partitions_lacking_copies", "Under-replicated partitions.", float64(lacking))
+	s.gauge("dht_partitions_unserved", "Partitions that are unavailable because nodes are down.",
 		float64(ms.Majority.CountUnserved(m)))
-	s.gauge("dht_copies_to_make", "Copies that are still to be made, or to be moved.", float64(member.CountMissing(m)))
+	s.gauge("dht_copies_to_make", "Replicas that the cluster still has to create or move.", float64(member.CountMissing(m)))
 	toGet := member.CountRows(m, func(row *partition.Row) bool {
 		return slices.Contains(row.Target, own.ID) && !slices.Contains(row.InSync, own.ID)
 	})
-	s.gauge("dht_copies_to_get", "Copies that this node is still to get from others.", float64(toGet))
-	s.gauge("dht_primaries", "Partitions that this node leads.", float64(own.Primaries))
-	s.gauge("dht_copies", "Partitions of which this node has a copy.", float64(own.Copies))
+	s.gauge("dht_copies_to_get", "Replicas that this node still has to receive.", float64(toGet))
+	s.gauge("dht_primaries", "Partitions for which this node is primary.", float64(own.Primaries))
+	s.gauge("dht_copies", "In-sync replicas on this node, primaries included.", float64(own.Copies))
 }
 
 func (c metrics) collectCopies(s sender) {
@@ -107,17 +107,17 @@ func (c metrics) collectCopies(s sender) {
 	if h := c.n.membership().Host(); h != nil {
 		copies = h.Status()
 	}
-	s.gauge("dht_longest_stall_seconds", "The longest that the process was kept from running, or was too busy.",
+	s.gauge("dht_longest_stall_seconds", "Longest stall of the process: it was paused, or too busy.",
 		float64(copies.Totals.LongestStall)/1000)
-	s.gauge("dht_longest_batch_seconds", "The longest time that the store needed for one batch of writes.",
+	s.gauge("dht_longest_batch_seconds", "Longest time that the store took to commit one batch of writes.",
 		copies.LongestBatch.Seconds())
 	for _, why := range []replica.Trouble{replica.SlowDisk, replica.BadNetwork, replica.BadClock} {
-		s.flag("dht_slow", "1 if this node takes writes badly, because of its disk, network or clock.",
+		s.flag("dht_slow", "1 if this node is degraded by a slow disk, a bad network or a jumping clock.",
 			copies.Slow[c.n.membership().Record.Node] == why, prometheus.Labels{"why": why.String()})
 	}
-	s.count("dht_copies_found_damaged_total", "Copies on this node that were found damaged.", int64(copies.Damages))
-	s.count("dht_entries_sent_total", "Writes sent to other copies.", copies.Totals.EntriesSent)
-	s.count("dht_primaries_taken_over_total", "Partitions taken over from a node that was silent.", copies.Totals.TakenOver)
-	s.count("dht_transfer_keys_total", "Keys sent to copies that lacked them.", copies.Totals.TransferKeys)
-	s.count("dht_transfer_bytes_total", "Bytes of these keys and their values.", copies.Totals.TransferBytes)
+	s.count("dht_copies_found_damaged_total", "Replicas on this node that were found damaged.", int64(copies.Damages))
+	s.count("dht_entries_sent_total", "Log entries sent to followers.", copies.Totals.EntriesSent)
+	s.count("dht_primaries_taken_over_total", "Failovers: partitions taken over from an unreachable primary.", copies.Totals.TakenOver)
+	s.count("dht_transfer_keys_total", "Keys sent to new or lagging replicas in transfers.", copies.Totals.TransferKeys)
+	s.count("dht_transfer_bytes_total", "Bytes of the keys and values sent in transfers.", copies.Totals.TransferBytes)
 }

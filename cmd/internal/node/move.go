@@ -170,8 +170,8 @@ const addingTime = 8 * time.Second
 
 var (
 	errTargetSilent = fmt.Errorf("%w: the cluster to join has stopped answering; this node stays as it was "+
-		"(should it have been added, the cluster drops it again)", partition.ErrUnavailable)
-	errTargetDrops = fmt.Errorf("%w: the cluster to join has dropped this node again; it stays as it was",
+		"(if it was added, the cluster removes it again)", partition.ErrUnavailable)
+	errTargetDrops = fmt.Errorf("%w: the cluster to join has removed this node again; it stays as it was",
 		partition.ErrUnavailable)
 )
 

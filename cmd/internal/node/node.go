@@ -215,7 +215,7 @@ func (n *Node) finishStart(ctx context.Context) {
 	err := n.continueChange(ctx)
 	<-n.token
 	if err != nil && ctx.Err() == nil {
-		n.log.Warn("finish what the last stop has interrupted", "error", err)
+		n.log.Warn("resume the interrupted join or leave", "error", err)
 	}
 	n.search.run(ctx)
 }
@@ -271,7 +271,7 @@ func (n *Node) startServing(ctx context.Context, ms *member.Member) error {
 func (n *Node) startCopies(ctx context.Context, ms *member.Member) error {
 	if err := ms.Start(ctx); err != nil {
 		if !errors.Is(err, partition.ErrUnavailable) && ctx.Err() == nil {
-			n.fail(fmt.Errorf("come up in cluster %s: %w", ms.Record.Cluster, err))
+			n.fail(fmt.Errorf("start in cluster %s: %w", ms.Record.Cluster, err))
 		}
 		return err
 	}

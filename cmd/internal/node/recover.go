@@ -56,7 +56,7 @@ func (n *Node) Recovery() (any, error) { return planRecovery(n.store, n.membersh
 // planRecovery refuses if there is nothing to recover. It also refuses if the cluster has its majority.
 func planRecovery(store *storage.Store, ms *member.Member) (*Recovery, error) {
 	if !ms.Majority.IsLost() && !ms.IsRecovered() {
-		return nil, fmt.Errorf("%w: %w: this node has not lost its majority: see dht status", httpapi.ErrConflict, ErrNothingLost)
+		return nil, fmt.Errorf("%w: %w: this node has not lost its quorum: see dht status", httpapi.ErrConflict, ErrNothingLost)
 	}
 	known, err := ms.Raft.Inspect()
 	m := known.Map
@@ -64,11 +64,11 @@ func planRecovery(store *storage.Store, ms *member.Member) (*Recovery, error) {
 	case err != nil:
 		return nil, err
 	case m == nil:
-		return nil, fmt.Errorf("%w: %w: the node does not know any map yet", httpapi.ErrConflict, ErrNothingLost)
+		return nil, fmt.Errorf("%w: %w: the node has no partition map yet", httpapi.ErrConflict, ErrNothingLost)
 	}
 	copies, err := store.Copies(ms.Record.Generation)
 	if err != nil {
-		return nil, fmt.Errorf("list the copies: %w", err)
+		return nil, fmt.Errorf("list the replicas: %w", err)
 	}
 	told, _, err := store.Meta(removedKey)
 	if err != nil {
@@ -172,7 +172,7 @@ func (n *Node) recoverCopies(old *member.Member) (state, error) {
 		s.Recovered = append(slices.Clone(s.Recovered), r.Cluster)
 	}
 	if err := beginAnew(n.store, old.Record.Generation, s, r.kept); err != nil {
-		return state{}, fmt.Errorf("keep the node's copies: %w", err)
+		return state{}, fmt.Errorf("keep the node's replicas: %w", err)
 	}
 	n.setState(s)
 	return s, nil
@@ -199,7 +199,7 @@ func beginAnew(store *storage.Store, old storage.Generation, s state, kept map[p
 // is not known any more which copies were in sync, so the node keeps all that are whole. RecoverDirectory
 // returns how many these are.
 func RecoverDirectory(dir string, log *slog.Logger) (kept int, err error) {
-	o := storage.Options{Logger: log, Fatal: func(err error) { log.Error("the disk fails", "error", err) }}
+	o := storage.Options{Logger: log, Fatal: func(err error) { log.Error("disk failure", "error", err) }}
 	if err := convertDirectory(dir, o); err != nil {
 		return 0, err
 	}

@@ -134,7 +134,7 @@ func newSearch(n *Node) *search {
 	if len(n.cfg.Join) == 0 {
 		s.state = searchOver
 	} else {
-		s.why = "this node looks for the cluster that it was told to join"
+		s.why = "discovery: this node is looking for the cluster of its --join"
 	}
 	return s
 }
@@ -243,10 +243,10 @@ func (s *search) run(ctx context.Context) {
 		case !s.hasJoinFlag():
 			s.serveOwnCluster(ctx)
 		case time.Since(heard) > quietTime:
-			s.node.log.Info("no other cluster was found: this node begins one")
+			s.node.log.Info("discovery found no cluster: this node bootstraps one")
 			s.serveOwnCluster(ctx)
 		default:
-			s.setReason(fmt.Sprintf("this node begins a cluster if it hears of none for %v", quietTime), false)
+			s.setReason(fmt.Sprintf("this node bootstraps a cluster if it discovers none within %v", quietTime), false)
 		}
 		if s.pause(ctx) != nil {
 			return
@@ -326,14 +326,14 @@ func (s *search) serveOwnCluster(ctx context.Context) {
 		return s.node.departed.end()
 	})
 	if err != nil {
-		s.node.log.Debug("serve a cluster of its own", "error", err)
+		s.node.log.Debug("bootstrap a cluster", "error", err)
 	}
 }
 
 // follow joins a cluster. Nodes that have joined this one go first, so that none is left behind.
 func (s *search) follow(ctx context.Context, ms *member.Member, v view) {
 	if s.now().state == searchFounder && s.reason() == "" {
-		s.setReason(fmt.Sprintf("this node has begun a second cluster, and joins the first one, of %s at %s",
+		s.setReason(fmt.Sprintf("this node had bootstrapped a second cluster: it stops serving, and brings its data to the first one, of %s at %s",
 			v.cluster.Name, v.address), true)
 	} else if s.isHolding() {
 		s.setReason("this node has restarted empty, and rejoins its cluster at "+v.address, false)
@@ -384,7 +384,7 @@ func sendOthers(ctx context.Context, ms *member.Member, address string) bool {
 		_, err := ms.Visitor.Ask(asking, p.Address, visit.Question{Kind: visit.Follow, Cluster: ms.Record.Cluster, Contact: address})
 		cancel()
 		if err != nil {
-			ms.Log.Debug("send a peer to another cluster", "peer", p.Name, "error", err)
+			ms.Log.Debug("redirect a peer to another cluster", "peer", p.Name, "error", err)
 		}
 	}
 	return left
@@ -397,7 +397,7 @@ func (s *search) followFounder(ctx context.Context, order joinOrder) {
 		return
 	}
 	s.change(func(now *standing) {
-		now.state, now.why = searchFollower, "this node goes with the founder of its cluster to an older one, at "+order.address
+		now.state, now.why = searchFollower, "this node's cluster is merging into an older one, at "+order.address
 	})
 	for s.now().state == searchFollower {
 		s.join(ctx, order.address)
@@ -443,7 +443,7 @@ func (s *search) askAround(ctx context.Context, ms *member.Member) view {
 	for _, address := range slices.Concat(contacts...) {
 		switch h := heard[address]; {
 		case visit.RefusalOf(h.Err) != "":
-			v.obstacle, v.refused = fmt.Sprintf("%s does not let this node in: %s", address, visit.RefusalOf(h.Err)), true
+			v.obstacle, v.refused = fmt.Sprintf("%s rejects this node: %s", address, visit.RefusalOf(h.Err)), true
 		case errors.Is(h.Err, visit.ErrNoInfo):
 			v.obstacle, v.refused = h.Err.Error(), false
 		case h.Err != nil, s.hasGivenUp(h.Info):
@@ -452,7 +452,7 @@ func (s *search) askAround(ctx context.Context, ms *member.Member) view {
 		case h.Info.Left && !(waiting && isOrderedTo(ms, slices.Concat(contacts...), heard)):
 		case h.Info.Waiting:
 			if v.obstacle == "" && h.Info.Begins && h.Info.Cluster < ms.Record.Cluster {
-				v.obstacle = fmt.Sprintf("this node waits for %s at %s, which is about to begin the cluster", h.Info.Name, address)
+				v.obstacle = fmt.Sprintf("this node waits for %s at %s, which is about to bootstrap the cluster", h.Info.Name, address)
 			}
 		case waiting || h.Info.Cluster < ms.Record.Cluster:
 			v.add(address, h.Info)
@@ -519,7 +519,7 @@ func (s *search) whyNotFirst(ctx context.Context, ms *member.Member, contacts []
 		return ""
 	}
 	if i < 0 {
-		return fmt.Sprintf("this node waits for the one at %s, which does not answer", s.node.cfg.Join[at].Address)
+		return fmt.Sprintf("this node waits for the node at %s, which does not answer", s.node.cfg.Join[at].Address)
 	}
 	info := heard[first[i]].Info
 	begins := info.Node == ms.Record.Node || staysInRing(ctx, ms, info)

@@ -128,7 +128,7 @@ func randomID() uint64 { return 1 + rand.Uint64N(math.MaxUint64) }
 
 // Errors of Open for a data directory that this node cannot go on with.
 var (
-	ErrOtherFormat   = errors.New("the data directory was written by another version of this program: run that version")
+	ErrOtherFormat   = errors.New("the data directory was written by another release of this program: run that release")
 	ErrOtherName     = errors.New("the data directory belongs to another node")
 	ErrOtherSettings = errors.New("the data directory belongs to a cluster with other settings, which cannot be changed")
 	ErrNoRaft        = errors.New("the Raft directory is missing, and with it the node's votes: " +
@@ -187,7 +187,7 @@ func (c Config) checkState(s state, log *slog.Logger) error {
 		cfg.Replicas, cfg.Partitions = 0, 0
 		given := Config{Replicas: c.Replicas, Partitions: c.Partitions}
 		if err := given.checkSettings(s.Membership.Settings); err != nil {
-			log.Warn("the cluster's settings count, not those of the command line", "reason", err.Error())
+			log.Warn("the cluster's settings override those of the command line", "reason", err.Error())
 		}
 	}
 	return cfg.checkSettings(s.Membership.Settings)

@@ -156,7 +156,7 @@ func (v *Visitor) visit(ctx context.Context, address string, q Question) (who tr
 
 // ErrNoInfo is returned by Visitor.Info for a node that is not ready to say who it is. The Info then has
 // only the cluster, and the addresses of its peers.
-var ErrNoInfo = errors.New("does not say who it is")
+var ErrNoInfo = errors.New("is not ready to answer")
 
 // Info asks the node at address who it is. q may have more for the node than the question WhoAreYou.
 func (v *Visitor) Info(ctx context.Context, address string, q Question) (*Info, error) {
@@ -297,7 +297,7 @@ func (v *Visitor) callPeer(ctx context.Context, id partition.NodeID, q Question)
 		err = json.Unmarshal(body, &a)
 	}
 	if err != nil {
-		v.Log.Debug("a peer does not say how it is", "peer", id, "error", err)
+		v.Log.Debug("a peer does not report its status", "peer", id, "error", err)
 	}
 	return a.Info
 }
@@ -310,7 +310,7 @@ func (v *Visitor) CallBack(ctx context.Context, other partition.NodeID, address 
 	who, _, err := v.visit(ctx, address, Question{Kind: WhoAreYou})
 	switch {
 	case err != nil:
-		v.Log.Info("a node cannot be reached at the address that it gives", "node", other, "address", address, "error", err)
+		v.Log.Info("a node cannot be reached at its advertised address", "node", other, "address", address, "error", err)
 		return "no node answers there"
 	case who.Node != other:
 		return "another node answers there"
@@ -336,8 +336,8 @@ func IsSuperseded(err error) bool { return statusOf(err) == http.StatusConflict 
 func RefusalOf(err error) string {
 	switch statusOf(err) {
 	case http.StatusUnauthorized:
-		return "wrong cluster secret, or a certificate that has ended or is of another authority: start both nodes with the same secret, " +
-			"or with valid certificates of the same authority; while a cluster gets its first secret, start those that have it with --plain-nodes"
+		return "wrong cluster secret, or a certificate that has expired or is from another CA: start both nodes with the same secret, " +
+			"or with valid certificates from the same CA; while a cluster gets its first secret, start those that have it with --plain-nodes"
 	case http.StatusUpgradeRequired:
 		return "another version of the protocol between nodes, or an HTTP proxy stands in between: run the same release on both, " +
 			"and let nodes reach each other directly"
