@@ -90,6 +90,7 @@ func TestCommandsForTheCluster(t *testing.T) {
 func TestAJobRunsOnOneMachineOrFails(t *testing.T) {
 	t.Parallel()
 	n := harness.Start(t, "peer1")
+	awaitReadyz(t, n) // a new node holds requests for longer than the job waits
 	job := []string{"lock", "--timeout", "300ms", "nightly", "--", "echo", "done"}
 	prints(t, n, "done\n", job...)
 	command(t, n, done, "put", "nightly", "the other machine")

@@ -197,7 +197,7 @@ func (ms *Member) waitForRemoval() error {
 	ms.wg.Go(func() { ms.Majority.watch(ctx, func() { cancel(ErrRecovered) }) })
 	member, stop := WhileAll(ctx, ms.over) // it is over if this node is being recovered
 	defer stop()
-	ms.wg.Go(func() { ms.callMissing(member) })
+	ms.wg.Go(func() { callMissing(member, ms) })
 	for last := partition.Version(0); ; {
 		_, led := ms.Raft.Leader()
 		if (!led || !ms.IsPeer()) && ms.WasRemoved(ctx) {

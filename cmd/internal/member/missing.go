@@ -21,11 +21,11 @@ const callInterval = 250 * time.Millisecond
 // Heartbeats are not enough. They come only from Raft's leader and from primaries that share a partition with
 // the peer, and they wait for a dial that hangs for seconds if the peer's machine was off. So these calls do
 // not wait for each other.
-func (ms *Member) callMissing(ctx context.Context) {
+func callMissing(ctx context.Context, ms *Member) {
 	var calls sync.WaitGroup
 	defer calls.Wait()
 	for clock.Pause(ctx, callInterval) == nil {
-		if addresses := ms.missingAddresses(); addresses != nil {
+		if addresses := missingAddresses(ms); addresses != nil {
 			calls.Go(func() { ms.Visitor.All(ctx, addresses, visit.Question{Cluster: ms.Record.Cluster}) })
 		}
 	}
@@ -33,7 +33,7 @@ func (ms *Member) callMissing(ctx context.Context) {
 
 // missingAddresses returns where the peers are that are down. Without a leader the map does not show who is,
 // so the voters call everybody. There are five of them at most, however large the cluster is.
-func (ms *Member) missingAddresses() (addresses []string) {
+func missingAddresses(ms *Member) (addresses []string) {
 	_, led := ms.Raft.Leader()
 	callsAll := !led && slices.Contains(ms.Raft.Status().Voters, ms.Record.Node)
 	isDown := func(p partition.Peer) bool { return p.State == partition.Down || p.State == partition.Replaced }
