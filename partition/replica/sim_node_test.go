@@ -392,8 +392,9 @@ func (n *simNode) learn() {
 			return
 		}
 		n.whenAwake(func() {
-			n.learning = false
-			if latest := len(w.authority.maps) - 1; n.mapIndex < latest || n.core.m == nil {
+			latest := len(w.authority.maps) - 1
+			n.learning, w.idle = false, n.mapIndex == latest && n.core.m != nil
+			if !w.idle {
 				if w.authority.reaches(n) && !n.hearsNoMaps {
 					n.mapIndex = min(latest, n.mapIndex+1+w.rng.IntN(3))
 					n.input(func(now time.Duration) { n.core.SetMap(w.authority.maps[n.mapIndex], now) })

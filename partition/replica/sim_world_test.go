@@ -36,12 +36,14 @@ type world struct {
 	faulty     faults
 	restore    restore
 
-	truth   *truth
-	clients []*simClient
-	nextOp  uint64
-	overdue int // operations without an answer in time
-	trace   []string
-	steps   int
+	truth    *truth
+	clients  []*simClient
+	nextOp   uint64
+	overdue  int // operations without an answer in time
+	trace    []string
+	steps    int
+	idle     bool          // the last event has changed nothing, so there is nothing to check
+	lastLate time.Duration // when the last acknowledgement arrives that comes seconds late
 }
 
 // line is a connection between two nodes.
@@ -187,24 +189,55 @@ func (w *world) run(faultTime, calmTime time.Duration) error {
 		n.pausedUntil = 0
 		n.startClock()
 	}
-	if err := w.runUntil(faultTime + calmTime - simQuiet); err != nil {
+	// A cluster at rest shows nothing new, and would take most of the time of a history. So it may end early, unless
+	// the map changes once more, as it does for a node that is found slow.
+	end := faultTime + calmTime
+	for w.now < end-3*simQuiet {
+		before, version := w.now, w.authority.latest().Version
+		if err := w.runUntil(w.now + time.Second); err != nil {
+			return err
+		}
+		isWritten := slices.Min(w.truth.lastWrite[:]) > before
+		if w.now < max(w.lastLate, faultTime+simQuiet) || !isWritten || !w.settled() || w.authority.latest().Version != version {
+			continue
+		}
+		if err := w.runQuiet(); err != nil {
+			return err
+		}
+		if w.authority.latest().Version == version {
+			return w.checkEnd()
+		}
+		w.quiet = false
+		for _, c := range w.clients {
+			if c.call == nil || c.call.over {
+				c.next()
+			}
+		}
+	}
+	if err := w.runUntil(end - simQuiet); err != nil {
 		return err
 	}
-	w.quiet = true
-	w.breakConnections()
-	if err := w.runUntil(faultTime + calmTime); err != nil {
+	if err := w.runQuiet(); err != nil {
 		return err
 	}
 	return w.checkEnd()
+}
+
+// runQuiet ends the clients' operations, loses what is on its way, and lets the nodes finish.
+func (w *world) runQuiet() error {
+	w.quiet = true
+	w.breakConnections()
+	return w.runUntil(w.now + simQuiet)
 }
 
 func (w *world) runUntil(t time.Duration) error {
 	for len(w.events) > 0 && w.events[0].at <= t {
 		e := w.events.pop()
 		w.now = e.at
+		w.idle = false
 		w.step(e.fn)
 		w.steps++
-		if w.truth.err == nil && !w.restore.done {
+		if w.truth.err == nil && !w.restore.done && !w.idle {
 			w.check()
 		}
 		if w.truth.err != nil {
@@ -451,7 +484,9 @@ func (w *world) carry(from *simNode, out Outbound) {
 	}
 	w.after(delay, deliver)
 	if _, ok := out.Message.(*AckBatch); ok && !w.calm && w.rng.Float64() < w.faulty.late {
-		w.after(delay+time.Duration(w.rng.IntN(8000))*time.Millisecond, deliver)
+		late := delay + time.Duration(w.rng.IntN(8000))*time.Millisecond
+		w.lastLate = max(w.lastLate, w.now+late)
+		w.after(late, deliver)
 	}
 	if !w.calm && w.rng.Float64() < w.faulty.duplicate {
 		w.after(delay+time.Duration(w.rng.IntN(1500))*time.Millisecond, deliver)
