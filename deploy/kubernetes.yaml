@@ -53,7 +53,10 @@ spec:
   # That loses the quorum. So Kubernetes replaces no pod by itself: deploy/kubernetes-rollout.sh does.
   updateStrategy:
     type: OnDelete
-    rollingUpdate: null # removes the default from an existing StatefulSet, which would make the apply fail
+    # The null removes the default from an existing StatefulSet, which would make the apply fail. A server-side
+    # apply needs this once before it:
+    #   kubectl patch statefulset dht --type merge -p '{"spec":{"updateStrategy":{"type":"OnDelete","rollingUpdate":null}}}'
+    rollingUpdate: null
   selector: {matchLabels: {app: dht}}
   template:
     metadata:
