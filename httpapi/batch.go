@@ -74,8 +74,8 @@ type batchLine struct {
 }
 
 var (
-	errTTL        = errors.New("the ttl is more than 100 years: leave it out for ever")
-	errBatchStops = fmt.Errorf("%w: this node stops: go on at another one", partition.ErrUnavailable)
+	errTTL        = errors.New("the ttl is more than 100 years: give 0 for no expiry")
+	errBatchStops = fmt.Errorf("%w: this node is shutting down: continue on another node", partition.ErrUnavailable)
 )
 
 // serve answers POST /db.
@@ -119,10 +119,10 @@ func (s *batches) serve(w http.ResponseWriter, r *http.Request) error {
 func batchOp(r *http.Request) (string, error) {
 	if mediaType, _, err := mime.ParseMediaType(r.Header.Get("Content-Type")); err != nil || mediaType != ndjson {
 		// Browsers let a page of another site send some other types without asking this node first.
-		return "", faultf(http.StatusUnsupportedMediaType, "a batch has the Content-Type %s: one record in JSON a line", ndjson)
+		return "", faultf(http.StatusUnsupportedMediaType, "a batch has the Content-Type %s: one JSON record per line", ndjson)
 	}
 	if isEncoded(r.Header) {
-		return "", faultf(http.StatusUnsupportedMediaType, "Content-Encoding: send the lines as they are")
+		return "", faultf(http.StatusUnsupportedMediaType, "Content-Encoding: send the lines uncompressed")
 	}
 	query, err := parametersOf(r, "op")
 	if err != nil || !query.Has("op") {
@@ -145,7 +145,7 @@ func checkOp(op string) error {
 	case opPut, opAdd, opDelete, opGet, opRestore:
 		return nil
 	}
-	return faultf(http.StatusBadRequest, "unknown op %q: there are put, add, delete, get and restore", shorten(op))
+	return faultf(http.StatusBadRequest, "unknown op %q: use put, add, delete, get or restore", shorten(op))
 }
 
 // parse reads a line.
@@ -268,7 +268,7 @@ func (b *batch) carryOut(together []batchLine) error {
 		return errBatchStops
 	}
 	if len(b.uncertain) >= maxUncertain {
-		return fmt.Errorf("%w: too many writes have had an unknown outcome", partition.ErrUnavailable)
+		return fmt.Errorf("%w: too many writes had an unknown outcome", partition.ErrUnavailable)
 	}
 	if err := b.answers.reserve(b.ctx); err != nil {
 		return err
@@ -278,7 +278,7 @@ func (b *batch) carryOut(together []batchLine) error {
 		line := &together[i]
 		if b.uncertain[line.key] {
 			line.err = faultf(http.StatusFailedDependency,
-				"not tried: the outcome of an earlier line of this key is unknown; read the key before you try again")
+				"not tried: the outcome of an earlier line for this key is unknown; read the key before you retry")
 		}
 		if line.err == nil && !line.passed {
 			line.err = b.allow(line)
@@ -411,7 +411,7 @@ func (b *batch) written(a *record.Answer, q *partition.Request) error {
 		}
 		return addFault(out)
 	case out.Failed && q.Op.Kind == partition.OpRestore:
-		return faultf(http.StatusPreconditionFailed, "the key has had a later write: nothing was changed")
+		return faultf(http.StatusPreconditionFailed, "the key has a later write: nothing was changed")
 	case out.Failed:
 		return conditionFailed(out.Stamp)
 	case deleted && !out.Existed:
@@ -455,7 +455,7 @@ func (b *batch) breakOff(err error) error {
 	}
 	a := record.Answer{Line: b.tried + 1, Ended: true}
 	a.Status, a.Detail = explain(err)
-	a.Detail = "the batch ends here, and neither this line nor any behind it was tried: " + a.Detail
+	a.Detail = "the batch ends here, and neither this line nor any later one was tried: " + a.Detail
 	a.Write(b.answers.out)
 	b.answers.out.WriteByte('\n')
 	if b.answers.out.Flush() == nil {

@@ -70,7 +70,7 @@ func TestEachLineOfABatchIsAnsweredInItsPlace(t *testing.T) {
 		{`{"event":"end","keys":7,"sha256":"of a backup"}`, `{"status":200}`},
 		{`{"event":"put","key":"gone","value":""}`, `{"status":200,"etag":"1003"}`},
 		{`{"op":"restore","key":"back","value":"v","etag":"77"}`, `{"status":200,"etag":"77"}`},
-		{`{"op":"restore","key":"back","value":"v","etag":"76"}`, `{"status":412,"line":16,"detail":"the key has had a later write: nothing was changed","key":"back","etag":"77"}`},
+		{`{"op":"restore","key":"back","value":"v","etag":"76"}`, `{"status":412,"line":16,"detail":"the key has a later write: nothing was changed","key":"back","etag":"77"}`},
 	} {
 		lines.WriteString(c.line + "\r\n")
 		want.WriteString(c.answer + "\n")
@@ -92,12 +92,12 @@ func TestABadLineHarmsNoOther(t *testing.T) {
 		`{"key":"k"}`:                                                  {400, `no "value"`}, // of a listing without values
 		`{"key":"k","value":null}`:                                     {400, `no "value"`},
 		`{"key":"k","value":7}`:                                        {400, `"value" must be a string, not number`},
-		`{"key":"k","value":"v","ttl":"5m"}`:                           {400, `"ttl" must be a whole number, not string`},
+		`{"key":"k","value":"v","ttl":"5m"}`:                           {400, `"ttl" must be an integer, not string`},
 		`{"key":"k","value":"v","if-match":7}`:                         {400, `"if-match" must be a string, not number`},
 		`[{"key":"k","value":"v"}]`:                                    {400, "must be an object"},
-		`{"key":"k","value":"v","if_match":"7"}`:                       {400, `unknown member "if_match"`}, // it was meant as a condition
-		`{"key":"k","value":"a\"b","\u0074tk":7}`:                      {400, `unknown member "ttk"`},
-		`{"key":"k","value":"v"`:                                       {400, "no record"},
+		`{"key":"k","value":"v","if_match":"7"}`:                       {400, `unknown field "if_match"`}, // it was meant as a condition
+		`{"key":"k","value":"a\"b","\u0074tk":7}`:                      {400, `unknown field "ttk"`},
+		`{"key":"k","value":"v"`:                                       {400, "not a record"},
 		`{"key":"k","value":"` + "\xff" + `"}`:                         {400, "UTF-8"},
 		`{"value":"v"}`:                                                {400, `no "key"`},
 		`{"key":"","value":"v"}`:                                       {400, "empty key"},
@@ -114,7 +114,7 @@ func TestABadLineHarmsNoOther(t *testing.T) {
 		`{"key":"` + long + `","value":"v"}`:                           {414, "5000 bytes"},
 		`{"key":"k","value":"` + strings.Repeat("v", 100_001) + `"}`:   {413, "100001 bytes"},
 		`{"key":"k","value":"` + strings.Repeat("v", 1_000_000) + `"}`: {413, "line of more"},
-		"no JSON": {400, "no record"},
+		"no JSON": {400, "not a record"},
 	} {
 		answers := f.batch(t, "", "{\"key\":\"before\",\"value\":\"v\"}\n\n"+line+"\n{\"key\":\"after\",\"value\":\"v\"}\n")
 		if len(answers) != 3 || answers[0].Status != 200 || answers[2].Status != 200 {
@@ -328,7 +328,7 @@ func TestTooManyAnswersEndABatchWithAWord(t *testing.T) {
 		body := strings.TrimSuffix(f.sendThenRead(t, lines.String()).body, "\n")
 		answers := strings.Count(body, "\n") + 1
 		last := answersIn(t, body[strings.LastIndex(body, "\n")+1:])[0]
-		if answers == count || last.Status != 413 || !last.Ended || last.Line != answers || !strings.Contains(last.Detail, "neither this line nor any behind it") {
+		if answers == count || last.Status != 413 || !last.Ended || last.Line != answers || !strings.Contains(last.Detail, "neither this line nor any later one") {
 			t.Errorf("got %d answers, the last one %+v", answers, last)
 		}
 		f.ask(t, "GET", "/db/k", "").expect(t, 200, "") // all memory is free again

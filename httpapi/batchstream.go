@@ -257,7 +257,7 @@ func (b *batchBody) Read(p []byte) (n int, err error) {
 	case errors.Is(err, os.ErrDeadlineExceeded):
 		b.err = faultf(http.StatusRequestTimeout, "the lines came too slowly")
 	case err != nil:
-		b.err = faultf(http.StatusBadRequest, "the lines stopped before their end")
+		b.err = faultf(http.StatusBadRequest, "the request body is truncated")
 	}
 	return n, b.err
 }
@@ -363,7 +363,7 @@ func (a *batchAnswers) reserve(ctx context.Context) error {
 	a.mu.Unlock()
 	if size > maxAnswers {
 		return faultf(http.StatusRequestEntityTooLarge,
-			"%d MiB of answers wait for you: read them while you send, or have only failures answered, with Prefer: return=minimal", maxAnswers>>20)
+			"%d MiB of results are unread: read them while you send, or ask only for failures with Prefer: return=minimal", maxAnswers>>20)
 	}
 	for err == nil && size > smallValue+a.taken {
 		if err = acquire(ctx, a.room.memory, answersStep); err == nil {

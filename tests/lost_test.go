@@ -113,7 +113,7 @@ func TestOneNodeOfThreeThatIsLeftSaysSoAndIsRecovered(t *testing.T) {
 	}
 	expectExit(t, harness.Exec(t, "", "status", "--addr", left.Address()), faulty, append(remedies, "failing: no key can be read or written", "has been down for")...)
 	expectExit(t, recoverNode(t, left), faulty, "--yes", "kept: ")
-	expectExit(t, recoverNode(t, left, "--yes"), done, "stands alone")
+	expectExit(t, recoverNode(t, left, "--yes"), done, "runs standalone")
 	for _, n := range gone {
 		n.Restart()
 		must(t, n.Join(left.Contact()))

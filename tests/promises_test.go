@@ -303,7 +303,7 @@ func TestClientsFollowAllTheirNodes(t *testing.T) {
 		s.expect(t, where, "unlock", args{"id": lock.id}, "")
 		nodes.move("ab", "")
 		result, end := s.do(t, where, "put", args{"key": "k", "value": "v"})
-		if result != "" || !strings.HasPrefix(end, "TableError") || !strings.Contains(end, "name others") {
+		if result != "" || !strings.HasPrefix(end, "TableError") || !strings.Contains(end, "give other addresses") {
 			t.Errorf("all nodes are alone: put returns %s %s", result, end)
 		}
 	})
@@ -538,16 +538,16 @@ func TestTheJavaScriptClientRefusesWhatItDoesNotKnow(t *testing.T) {
 		{"put('k', Promise.resolve(1))", "JSON.stringify"},
 		{"put('k', null)", "JSON.stringify"},
 		{"put('k', 7)", "JSON.stringify"},
-		{"put('k', 'v', 30)", "30 is no option"},
-		{"put('k', 'v', {TTL: 30})", "TTL is no option"},
-		{"delete('k', 7)", "7 is no option"},
-		{"renew('k', 30, {versoin: 7})", "versoin is no option"},
-		{"wait('k', null, 5)", "5 is no option"},
-		{"lock('k', () => 1, 60)", "60 is no option"},
-		{"keys('k', 10).next()", "10 is no option"},
-		{"records('k', {delimiter: '/'}).next()", "delimiter is no option"},
-		{"follow('k', {ttl: 1}).next()", "ttl is no option"},
-		{"batch([{op: 'put', key: 'k', value: '', tll: 3}])", "tll is no option"},
+		{"put('k', 'v', 30)", "30 is not an option"},
+		{"put('k', 'v', {TTL: 30})", "TTL is not an option"},
+		{"delete('k', 7)", "7 is not an option"},
+		{"renew('k', 30, {versoin: 7})", "versoin is not an option"},
+		{"wait('k', null, 5)", "5 is not an option"},
+		{"lock('k', () => 1, 60)", "60 is not an option"},
+		{"keys('k', 10).next()", "10 is not an option"},
+		{"records('k', {delimiter: '/'}).next()", "delimiter is not an option"},
+		{"follow('k', {ttl: 1}).next()", "ttl is not an option"},
+		{"batch([{op: 'put', key: 'k', value: '', tll: 3}])", "tll is not an option"},
 	}
 	for _, c := range calls {
 		program += fmt.Sprintf("try { await table.%s } catch (error) { console.log(error.message) }\n", c.call)

@@ -121,10 +121,10 @@ func TestClientsMustNotHaveTheAuthorityOfNodes(t *testing.T) {
 	a := harness.NewAuthority(t)
 	a.Issue("tls", time.Hour)
 	expectUsage(t, serve(t, "peer1", "--node-certs", a.Dir, "--tls-cert", a.File("tls.crt"), "--tls-key", a.File("tls.key"),
-		"--tls-ca", a.File("ca.crt")), "each client could be one")
+		"--tls-ca", a.File("ca.crt")), "any client could act as a node")
 	a.Write("both.crt", append(harness.NewAuthority(t).Read("ca.crt"), a.Read("ca.crt")...))
 	expectUsage(t, serve(t, "peer1", "--node-certs", a.Dir, "--tls-cert", a.File("tls.crt"), "--tls-key", a.File("tls.key"),
-		"--tls-ca", a.File("both.crt")), "each client could be one")
+		"--tls-ca", a.File("both.crt")), "any client could act as a node")
 	expectUsage(t, serve(t, "peer1", "--tls-cert", a.File("tls.crt")), "--tls-cert and --tls-key together")
 	expectUsage(t, serve(t, "peer1", "--tls-cert", a.File("ca.crt"), "--tls-key", a.File("tls.key")), "private key does not match")
 }

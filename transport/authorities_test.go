@@ -98,7 +98,7 @@ func TestNodesDoNotStartWhereEachClientCouldBeOne(t *testing.T) {
 		"beside it, both are trusted": {nodes, nil, all(nodes, clients), all(clients), false},
 	} {
 		_, err := transport.NewCredentials(issue(t, c.issuer, c.over, c.nodes, c.clients).config())
-		if c.good && err != nil || !c.good && (err == nil || !strings.Contains(err.Error(), "each client could be one")) {
+		if c.good && err != nil || !c.good && (err == nil || !strings.Contains(err.Error(), "any client could act as a node")) {
 			t.Errorf("%s: %v", what, err)
 		}
 	}

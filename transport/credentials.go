@@ -90,7 +90,7 @@ const (
 var (
 	errShortSecret = fmt.Errorf("a secret needs at least %d bytes: make one with \"openssl rand -hex 16\", "+
 		"and give the same to all nodes", minSecret)
-	errNotANode = errors.New("the other side is no node of this cluster")
+	errNotANode = errors.New("the peer is not a node of this cluster")
 	errNoTLS    = refuse(http.StatusUnauthorized, "the node there connects without a secret: start all nodes with the same one")
 )
 
@@ -215,7 +215,7 @@ func (c *Credentials) admits(r *http.Request) bool {
 // most one a minute.
 func (c *Credentials) noteRefused(from string) {
 	if now := time.Now().Unix() / 60; c.refused.Swap(now) != now {
-		c.cfg.Logger.Warn("a node without the secret was refused: give it the secret; or, while the cluster gets its first secret, "+
+		c.cfg.Logger.Warn("a node without the secret was refused: give it the secret; or, while you roll out the first secret, "+
 			"start this node with --plain-nodes", "from", from)
 	}
 }
@@ -296,7 +296,7 @@ type authorities struct {
 
 var (
 	errOfClient = errors.New("it is the certificate of a client")
-	errShared   = errors.New("it has the authority of the nodes, or one below it, so each client could be one: give clients an authority " +
+	errShared   = errors.New("it has the nodes' CA, or an intermediate CA below it, so any client could act as a node: give clients a CA " +
 		"of their own")
 )
 

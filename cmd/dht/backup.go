@@ -22,11 +22,11 @@ import (
 func backupCommand(p *program) *cobra.Command {
 	return p.ask(&cobra.Command{
 		Use:   "backup FILE",
-		Short: "Save the whole cluster in a file, for dht restore",
-		Long: `Save all keys of the cluster in FILE, with values, versions, media types and times to live. If FILE is '-', the
-backup goes to standard output. It is compressed, and has a hash.
+		Short: "Back up the whole cluster to a file",
+		Long: `Save all keys of the cluster in FILE, with values, versions, media types and TTLs. If FILE is '-', the
+backup goes to standard output. It is compressed and has a checksum.
 
-Clients can go on writing, and nodes may join or fail meanwhile. FILE appears when the backup is complete.`,
+Clients can keep writing, and nodes may join or fail meanwhile. FILE appears when the backup is complete.`,
 		Example: `dht backup today.dht
 dht restore --check today.dht`,
 		Args: operands(1, 1),
@@ -59,7 +59,7 @@ dht restore --check today.dht`,
 // read it.
 func writeWhole(name string, write func(io.Writer) error) (size int64, err error) {
 	if info, err := os.Stat(name); err == nil && !info.Mode().IsRegular() {
-		return 0, fmt.Errorf("%w: %s is not an ordinary file: give another name, or - for standard output", errUsage, name)
+		return 0, fmt.Errorf("%w: %s is not a regular file: give another name, or - for standard output", errUsage, name)
 	}
 	dir := filepath.Dir(name)
 	f, err := os.CreateTemp(dir, "."+filepath.Base(name)+"-")
@@ -105,17 +105,17 @@ func restoreCommand(p *program) *cobra.Command {
 	r := restore{program: p}
 	var encoded encodedFlag
 	f := newGroup("Flags")
-	f.StringVar(&r.what.Prefix, "prefix", "", "restore only the keys that begin with `PREFIX`")
+	f.StringVar(&r.what.Prefix, "prefix", "", "restore only the keys that start with `PREFIX`")
 	encoded.addTo(f, "PREFIX")
 	f.BoolVar(&r.what.Overwrite, "overwrite", false, "also replace values that are newer than the backup")
-	f.BoolVar(&r.what.DryRun, "dry-run", false, "only say what would be written")
-	f.BoolVar(&r.check, "check", false, "only check FILE, and say what is in it; this needs no node")
+	f.BoolVar(&r.what.DryRun, "dry-run", false, "only report what would be written")
+	f.BoolVar(&r.check, "check", false, "only verify and describe FILE; this needs no node")
 	r.as = f.output()
 	cmd := &cobra.Command{
 		Use:   "restore FILE",
-		Short: "Write a backup back into the cluster",
-		Long: `Write the keys of a backup into the cluster. If FILE is '-', the backup comes from standard input. Clients can go
-on working meanwhile.
+		Short: "Restore a backup into the cluster",
+		Long: `Write the keys of a backup into the cluster. If FILE is '-', the backup comes from standard input. Clients can
+keep working meanwhile.
 
 A key that was changed after the backup keeps its new value, unless you give --overwrite. A key that was deleted
 after the backup comes back. Keys that are not in the backup stay. If FILE is damaged, nothing is written.`,
@@ -144,7 +144,7 @@ func (r *restore) run(ctx context.Context, name string) error {
 	defer file.close()
 	r.count = r.newCounter()
 	if r.count.progress.terminal {
-		r.count.progress.show("reading the backup through")
+		r.count.progress.show("verifying the backup")
 	}
 	b, err := client.OpenBackup(file)
 	r.count.progress.end()
@@ -156,7 +156,7 @@ func (r *restore) run(ctx context.Context, name string) error {
 	}
 	if r.check {
 		return r.print(*r.as, map[string]any{"cluster": b.Cluster, "time": b.Time, "keys": b.Keys},
-			"a complete backup of cluster %s, begun at %s: %s\n", shortened(b.Cluster), b.Time.Format(time.RFC3339), countedKeys(b.Keys))
+			"a complete backup of cluster %s, started at %s: %s\n", shortened(b.Cluster), b.Time.Format(time.RFC3339), countedKeys(b.Keys))
 	}
 	r.count.of = b.Keys
 	err = r.node.with(ctx, func(ctx context.Context, c *client.Client) error {
@@ -165,7 +165,7 @@ func (r *restore) run(ctx context.Context, name string) error {
 	})
 	r.count.progress.end()
 	if err != nil {
-		return fmt.Errorf("%w; %s done: run this again to have the others", err, node.Counted(r.count.keys, "key is", "keys are"))
+		return fmt.Errorf("%w; %s done: run this again for the rest", err, node.Counted(r.count.keys, "key is", "keys are"))
 	}
 	return errors.Join(r.printCounts(), r.count.status())
 }

@@ -21,10 +21,10 @@ import (
 	"pipelinedht/partition"
 )
 
-const benchHelp = `Send requests to a running cluster, and print how many it answered, and how fast. Each connection sends its next
-request after the answer to the last one.
+const benchHelp = `Generate load on a running cluster, and report throughput and latency. Each connection sends its next
+request after the response to the last one (closed loop).
 
-The keys begin with a random prefix, which is printed first. They are deleted at the end, also after Ctrl-C. A
+The keys have a random prefix, which is printed first. They are deleted at the end, also after Ctrl-C. A
 second Ctrl-C leaves them there. Then --remove deletes them later.
 
 Latencies count requests that succeeded. All others are counted as errors, by status.`
@@ -63,7 +63,7 @@ func benchCommand(p *program) *cobra.Command {
 	b := bench{program: p, value: 100}
 	cmd := &cobra.Command{
 		Use:     "bench",
-		Short:   "Measure how fast a running cluster is",
+		Short:   "Measure the throughput and latency of a running cluster",
 		Long:    benchHelp,
 		Example: `dht bench --time 30s --connections 100 --reads 50`,
 		Args:    operands(0, 0),
@@ -96,11 +96,11 @@ func (b *bench) group() flagGroup {
 	g.DurationVarP(&b.time, "time", "t", 10*time.Second, "`TIME` how long to send requests")
 	g.IntVarP(&b.connections, "connections", "c", 64, "`N` connections, each with one request at a time")
 	g.IntVar(&b.reads, "reads", 95, "`PERCENT` share of GETs; the other requests are PUTs")
-	g.Var(&b.value, "value", "`SIZE` length of every value")
+	g.Var(&b.value, "value", "`SIZE` size of each value")
 	g.IntVar(&b.keys, "keys", 0, fmt.Sprintf("`N` number of keys (default %d, or as many as make 256MiB)", benchKeys))
 	g.Float64Var(&b.zipf, "zipf", 0,
 		fmt.Sprintf("`S` exponent of the keys' Zipf distribution, such as %v; 0: uniform", load.YCSBSkew))
-	g.BoolVar(&b.allNodes, "all-nodes", false, "connect to all nodes, and ask each for keys of which it is primary")
+	g.BoolVar(&b.allNodes, "all-nodes", false, "connect to all nodes, and send each request to its key's primary")
 	g.BoolVar(&b.progress, "progress", false, "print a line a second on standard error (default on a terminal)")
 	g.StringVar(&b.remove, "remove", "", "`PREFIX` only delete the keys that an earlier run has left; give its --keys, too")
 	return g
@@ -114,7 +114,7 @@ func (b *bench) check(flags *pflag.FlagSet) error {
 	var problem string
 	switch {
 	case b.time <= 0:
-		problem = fmt.Sprintf("--time %v: give a time, such as 30s", b.time)
+		problem = fmt.Sprintf("--time %v: give a duration, such as 30s", b.time)
 	case b.connections < 1 || b.connections > maxConnections:
 		problem = fmt.Sprintf("--connections %d: give 1 to %d", b.connections, maxConnections)
 	case b.reads < 0 || b.reads > 100:
@@ -126,7 +126,7 @@ func (b *bench) check(flags *pflag.FlagSet) error {
 	case !(b.zipf >= 0 && b.zipf < 1):
 		problem = fmt.Sprintf("--zipf %v: give 0, or more and less than 1", b.zipf)
 	case b.node.timeout == 0:
-		problem = "--timeout 0s: a request that is never answered would not be counted; give a time"
+		problem = "--timeout 0s: a request without a response would never be counted; give a duration"
 	case b.remove != "" && !benchPrefix.MatchString(b.remove):
 		problem = fmt.Sprintf("--remove %q: give the prefix as dht bench named it, such as bench-0123456789ab", b.remove)
 	case b.remove != "" && !flags.Changed("keys"):
@@ -267,17 +267,17 @@ func (b *bench) say(format string, args ...any) {
 
 // introduce says what is going to happen, and how to undo it by hand.
 func (b *bench) introduce() {
-	spread := "all alike"
+	spread := "uniform"
 	if b.zipf > 0 {
 		spread = fmt.Sprintf("Zipf %v", b.zipf)
 	}
-	b.say("%d keys of %v bytes, %s, %d %% GET, %d connections to %d of %d nodes, %d copies, for %v",
+	b.say("%d keys of %v bytes, %s, %d %% GET, %d connections to %d of %d nodes, %d replicas, for %v",
 		b.keys, int(b.value), spread, b.reads, b.connections, len(b.addresses), len(b.ring.Peers),
 		min(b.ring.Settings.Replicas, len(b.ring.Peers)), b.time)
 	if !b.allNodes && len(b.ring.Peers) > 1 {
-		b.say("the node passes on the requests for keys of other nodes; --all-nodes asks the primary of each key itself")
+		b.say("the node forwards requests for other nodes' keys; --all-nodes sends each request straight to its primary")
 	}
-	b.say("the keys begin with %s-, and are deleted at the end; if some are left: %s", b.prefix, b.removal())
+	b.say("the keys start with %s-, and are deleted at the end; if some are left: %s", b.prefix, b.removal())
 }
 
 // print prints the final table.

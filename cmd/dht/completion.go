@@ -32,11 +32,11 @@ var shells = map[string]string{
 func describeCompletion(root *cobra.Command) {
 	root.InitDefaultCompletionCmd()
 	all, _, _ := root.Find([]string{"completion"})
-	all.Short = "Make your shell complete commands, keys and peers"
-	all.Long = all.Short + ". The packages bring this along. Without a package, add the line below to ~/.bashrc."
+	all.Short = "Print a script for shell completion"
+	all.Long = all.Short + " of commands, keys and node names. The packages install it. Otherwise add the line below to ~/.bashrc."
 	all.Example = shells["bash"]
 	for _, cmd := range all.Commands() {
-		cmd.Short, cmd.Long, cmd.Example = "Print what "+cmd.Name()+" needs to complete commands", "", shells[cmd.Name()]
+		cmd.Short, cmd.Long, cmd.Example = "Print the completion script for "+cmd.Name(), "", shells[cmd.Name()]
 		useOwnScript(cmd)
 	}
 }

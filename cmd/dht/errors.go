@@ -50,7 +50,7 @@ func describeFile(e *fs.PathError) string {
 	case errors.Is(e, fs.ErrNotExist):
 		return fmt.Sprintf("there is no file or directory %s", e.Path)
 	case errors.Is(e, fs.ErrPermission):
-		return fmt.Sprintf("this user has no right to use %s", e.Path)
+		return fmt.Sprintf("this user has no permission to use %s", e.Path)
 	}
 	return fmt.Sprintf("cannot %s %s: %v", e.Op, e.Path, e.Err)
 }
@@ -64,16 +64,16 @@ func describeFailure(e *client.Error) string {
 		text = describeConnection(e.Err)
 	case e.Status == http.StatusUnauthorized && strings.HasPrefix(text, "send a token"): // with curl, for example
 		_, right, _ := strings.Cut(text, ": this needs ")
-		text = fmt.Sprintf("this cluster has tokens. Set DHT_TOKEN to one with the right %s", right)
+		text = fmt.Sprintf("this cluster requires a token. Set DHT_TOKEN to one with the permission %s", right)
 	case strings.HasPrefix(text, "<"): // a page for browsers
-		text = fmt.Sprintf("something in front of the node answers %q: give the address of the node itself with --addr", http.StatusText(e.Status))
+		text = fmt.Sprintf("a proxy responds with %q: give the address of the node itself with --addr", http.StatusText(e.Status))
 	case strings.Contains(text, "HTTP request to an HTTPS server"): // Go's server says so
 		text = "this node speaks https: write --addr https://HOST:PORT"
 	case e.Status == http.StatusRequestEntityTooLarge && strings.HasPrefix(text, "value"):
-		text += ". For larger ones start all nodes with --max-value SIZE, up to 32MiB"
+		text += ". For larger values, start all nodes with --max-value SIZE, up to 32MiB"
 	}
 	if e.Unknown && !strings.Contains(text, "may have taken effect") {
-		text = fmt.Sprintf("%s. The request may have taken effect: read before you try again", strings.TrimSuffix(text, "."))
+		text = fmt.Sprintf("%s. The request may have taken effect: read before you retry", strings.TrimSuffix(text, "."))
 	}
 	return text
 }
@@ -85,16 +85,16 @@ func describeConnection(err error) string {
 	var dial *net.OpError
 	switch {
 	case errors.Is(err, syscall.ECONNREFUSED) && errors.As(err, &dial) && dial.Addr != nil:
-		return fmt.Sprintf("no node answers at %s. If your cluster has other nodes, name one: --addr HOST:PORT. "+
-			"If there was a node, start it as before. For a new and empty cluster: dht serve", dial.Addr)
+		return fmt.Sprintf("no node responds at %s. If your cluster has other nodes, name one: --addr HOST:PORT. "+
+			"If there was a node, restart it. To bootstrap a new, empty cluster: dht serve", dial.Addr)
 	case errors.As(err, &unknownHost) && unknownHost.IsNotFound:
 		return fmt.Sprintf("there is no host named %q: check --addr", unknownHost.Name)
 	case errors.Is(err, http.ErrSchemeMismatch):
 		return "this node speaks http, not https: write --addr http://HOST:PORT"
 	case errors.As(err, &untrusted):
-		return fmt.Sprintf("the node's certificate is not trusted: %v. DHT_CA names the file with the authority that has signed it", untrusted.Err)
+		return fmt.Sprintf("the node's certificate is not trusted: %v. Set DHT_CA to the file of the CA that signed it", untrusted.Err)
 	case errors.Is(err, context.DeadlineExceeded):
-		return "no answer in time: see 'dht status', or wait for longer with --timeout"
+		return "timed out: see 'dht status', or raise --timeout"
 	case errors.Is(err, context.Canceled):
 		return "interrupted"
 	}
@@ -128,12 +128,12 @@ func operands(least, most int) cobra.PositionalArgs {
 		case len(args) < least:
 			return fmt.Errorf("%s is missing", strings.TrimSuffix(names[len(args)], "..."))
 		case most == 0 && len(args) > 0:
-			return fmt.Errorf("%q is too much: %s takes flags only", shortened(args[0]), cmd.CommandPath())
+			return fmt.Errorf("unexpected argument %q: %s takes only flags", shortened(args[0]), cmd.CommandPath())
 		case most > 0 && len(args) > most && redisOptions[strings.ToUpper(args[most])] != "":
 			return fmt.Errorf("%q is from Redis. Here it is: %s %s %s", args[most], cmd.CommandPath(), strings.Join(names, " "),
 				redisOptions[strings.ToUpper(args[most])])
 		case most > 0 && len(args) > most:
-			return fmt.Errorf("%q is too much: put quotes around a text that has blanks", shortened(args[most]))
+			return fmt.Errorf("unexpected argument %q: put quotes around text with spaces", shortened(args[most]))
 		}
 		return nil
 	}
@@ -175,7 +175,7 @@ func describeFlagError(cmd *cobra.Command, err error) error {
 // invalidValue says what a flag takes instead of its value.
 func invalidValue(e *pflag.InvalidValueError) error {
 	wanted := map[string]string{
-		"int": "a whole number", "int64": "a whole number", "uint64": "a whole number", "float64": "a number", "bool": "true or false", "duration": "a time, such as 30s or 5m",
+		"int": "a whole number", "int64": "a whole number", "uint64": "a whole number", "float64": "a number", "bool": "true or false", "duration": "a duration, such as 30s or 5m",
 	}[e.GetFlag().Value.Type()]
 	if wanted == "" { // our own types say it themselves
 		return fmt.Errorf("%q: %.200s", shortened(e.GetValue()), e.Unwrap())
@@ -212,7 +212,7 @@ var redisOptions = map[string]string{"EX": "--ttl 30s", "PX": "--ttl 30s", "NX":
 
 // elsewhere says what to type here instead of a command of Redis, etcd, Consul or a shell.
 var elsewhere = map[string]string{
-	"ttl":       "dht get KEY -o json shows the seconds that a value has left",
+	"ttl":       "dht get KEY -o json shows the TTL in seconds",
 	"pexpire":   "dht expire KEY 30s",
 	"persist":   "dht expire KEY none",
 	"getdel":    "dht get KEY, and then dht del KEY",

@@ -16,7 +16,7 @@ func TestErrorsSayWhatToTypeNext(t *testing.T) {
 	defer tls.Close()
 	n.at(t, "", "put", "k", "v").expect(t, "put", exitOK, "")
 	for _, c := range []struct{ line, says string }{
-		{"get k --addr localhost:1", "If there was a node, start it as before"},
+		{"get k --addr localhost:1", "If there was a node, restart it"},
 		{"get k --addr https://" + n.address, "this node speaks http, not https"},
 		{"get k --addr " + tls.Listener.Addr().String(), "this node speaks https"},
 		{"get k --addr https://" + tls.Listener.Addr().String(), "DHT_CA"},
@@ -57,7 +57,7 @@ func TestErrorsOfNodesBeginWithWhatTheyMean(t *testing.T) {
 	}
 	n := serve(t, nil, "--name", "peer1", "--tokens", tokens)
 	for line, want := range map[string]string{
-		"get k":         "dht: this cluster has tokens. Set DHT_TOKEN to one with the right read:k\n",
+		"get k":         "dht: this cluster requires a token. Set DHT_TOKEN to one with the permission read:k\n",
 		"forget peer1":  "dht: peer1 is up",
 		"forget nobody": `dht: no peer is named "nobody"`,
 	} {

@@ -91,7 +91,7 @@ func (s *size) Set(text string) error {
 	}
 	n, err := strconv.ParseUint(number, 10, 64)
 	if err != nil || n > maxSize/uint64(scale) {
-		return fmt.Errorf("%q is no size: give a number of bytes, or one such as 64KiB, 16MiB, 1GiB", text)
+		return fmt.Errorf("%q is not a size: give a number of bytes, or one such as 64KiB, 16MiB, 1GiB", text)
 	}
 	*s = size(int(n) * scale)
 	return nil
@@ -127,7 +127,7 @@ const (
 // output adds that flag to a group.
 func (g flagGroup) output() *outputForm {
 	o := outputText
-	g.VarP(&o, "output", "o", "`FORM` text, or json: for programs")
+	g.VarP(&o, "output", "o", "`FORM` output format: text or json")
 	return &o
 }
 
@@ -248,7 +248,7 @@ func (p *program) cleaned(f *pflag.Flag, value string) string {
 		value = trimmed
 	}
 	if trimmed != value || len(value) > 1 && strings.ContainsRune(`"'`, rune(value[0])) && value[0] == value[len(value)-1] {
-		fmt.Fprintf(p.stderr, "dht: the quotes or blanks around %s count as a part of it: take them out if they are not meant\n", variable(f.Name))
+		fmt.Fprintf(p.stderr, "dht: the quotes or spaces around %s count as part of its value: remove them if that is a mistake\n", variable(f.Name))
 	}
 	return value
 }

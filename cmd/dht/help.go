@@ -13,8 +13,8 @@ import (
 )
 
 // exitHelp ends the help of every command.
-const exitHelp = "Exit status: 0 done; 1 error, no effect but what it names; 2 wrong usage; 3 the key has no value; " +
-	"4 the condition of a write did not hold; 5 outcome unknown: read before you try again."
+const exitHelp = "Exit status: 0 success; 1 error, no effect but what it names; 2 wrong usage; 3 key not found; " +
+	"4 condition failed; 5 outcome unknown: read before you retry."
 
 // helpWidth is the longest line of a help text. A narrow terminal has shorter ones.
 const helpWidth = 100
@@ -109,7 +109,7 @@ func printHelp(cmd *cobra.Command, flags []flagGroup) {
 	}
 	h.section("Usage", usage)
 	if cmd.Aliases != nil {
-		h.section("Other names", strings.Join(cmd.Aliases, ", "))
+		h.section("Aliases", strings.Join(cmd.Aliases, ", "))
 	}
 	if cmd.Example != "" {
 		h.section("Examples", strings.Split(cmd.Example, "\n")...)
@@ -185,7 +185,7 @@ func shownDefault(f *pflag.Flag) string {
 func helpCommand(p *program) *cobra.Command {
 	return &cobra.Command{
 		Use:   "help [COMMAND | WORD]",
-		Short: "Show the help of a command, or find one by a word",
+		Short: "Show a command's help, or search the help for a word",
 		RunE: p.do(func(cmd *cobra.Command, args []string) error {
 			root := cmd.Root()
 			found, rest, err := root.Find(args)
@@ -212,13 +212,13 @@ func helpCommand(p *program) *cobra.Command {
 func manualCommand(p *program) *cobra.Command {
 	return &cobra.Command{
 		Use:     "manual",
-		Short:   "Print the manual page of this program",
+		Short:   "Print the manual page",
 		Example: "dht manual | man -l -",
 		Args:    operands(0, 0),
 		Hidden:  true,
 		RunE: p.do(func(cmd *cobra.Command, _ []string) error {
 			var page bytes.Buffer
-			fmt.Fprintf(&page, ".TH DHT 1 \"\" \"dht %s\"\n.SH NAME\ndht \\- a key-value store on several machines\n", version())
+			fmt.Fprintf(&page, ".TH DHT 1 \"\" \"dht %s\"\n.SH NAME\ndht \\- a sharded, replicated key-value store\n", version())
 			addManual(&page, cmd.Root())
 			fmt.Fprintf(&page, ".SH EXIT STATUS\n%s\n", forMan(exitHelp))
 			_, err := page.WriteTo(p.stdout)
@@ -232,7 +232,7 @@ func addManual(page *bytes.Buffer, cmd *cobra.Command) {
 	var help bytes.Buffer
 	cmd.SetOut(&screen{to: &help}) // as wide as a terminal
 	_ = cmd.Help()                 // to memory, which cannot fail
-	text, _, _ := strings.Cut(help.String(), "\nExit status: 0 done")
+	text, _, _ := strings.Cut(help.String(), "\nExit status: 0 success")
 	fmt.Fprintf(page, ".SH %s\n.in 0\n.nf\n%s\n.fi\n", strings.ToUpper(cmd.CommandPath()), forMan(text))
 	for _, sub := range cmd.Commands() {
 		if sub.IsAvailableCommand() {

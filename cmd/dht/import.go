@@ -47,14 +47,14 @@ func importCommand(p *program) *cobra.Command {
 	as := f.output()
 	return p.ask(&cobra.Command{
 		Use:   "import FILE",
-		Short: "Write keys from a file, as dht export prints them",
+		Short: "Write keys from JSON lines, as dht export prints them",
 		Long: `Write the keys in FILE into the cluster. If FILE is '-', they come from standard input. Each line is a JSON
 object, as dht export prints it. With "op":"delete" it deletes the key.
 
-If a line fails, the command says why and goes on. A JSON array, indented JSON and CSV are refused whole. A line has
+If a line fails, the command says why and continues. A JSON array, indented JSON and CSV are refused whole. A line has
 at most 193 MiB. You can run an interrupted import again.`,
 		Example: "dht import users.ndjson\n" +
-			"# an array of your own objects, with the member id for the key:\n" + ownArray + "\n" +
+			"# an array of your own objects, with the field id as the key:\n" + ownArray + "\n" +
 			"# a table (CSV) with the column id:\n" + ownTable,
 		Args: operands(1, 1),
 	}, 0, func(ctx context.Context, c *client.Client, args []string) error {
@@ -74,10 +74,10 @@ at most 193 MiB. You can run an interrupted import again.`,
 			return fmt.Errorf("nothing was written: line %d: %w", i.read, err)
 		case errors.Is(err, lines.ErrTooLong):
 			return fmt.Errorf("line %d: %w. Each record needs a line of its own. %s before it done, %d failed; "+
-				"to go on after it: tail -n +%d FILE | dht import -", i.read+1, err,
+				"to resume after it: tail -n +%d FILE | dht import -", i.read+1, err,
 				node.Counted(i.count.keys-i.count.failed, "line", "lines"), i.count.failed, i.read+2)
 		case err != nil:
-			return fmt.Errorf("%w; all lines up to %d are done: run this again, or go on behind them, as with tail -n +%d",
+			return fmt.Errorf("%w; all lines up to %d are done: run this again, or resume after them with tail -n +%d",
 				err, i.answered, i.answered+1)
 		}
 		if i.answered == 0 && i.count.failed > 0 {

@@ -33,7 +33,7 @@ func newKeyFlags(writes bool) *keyFlags {
 		f.BoolVar(&f.absent, "if-absent", false, "only if the key has no value")
 		f.BoolVar(&f.present, "if-present", false, "only if the key has a value")
 		f.Uint64Var(&f.version, "if-version", 0,
-			"`VERSION` only if this is the value's version, as --print-version prints it")
+			"`VERSION` compare-and-swap: only if the value has this version; see --print-version")
 	}
 	return f
 }
@@ -64,7 +64,7 @@ func (f *keyFlags) ask(
 // key returns the key that arg names. It checks the conditions, too.
 func (f *keyFlags) key(arg string) (string, error) {
 	if version := f.Lookup("if-version"); version != nil && version.Changed && f.version == 0 {
-		return "", fmt.Errorf("%w: --if-version 0: no value has it; --if-absent asks for none", errUsage)
+		return "", fmt.Errorf("%w: --if-version 0: no value has this version; for a key without a value, use --if-absent", errUsage)
 	}
 	key, err := f.encoded.decode(arg)
 	if err == nil && key == "" {
@@ -131,16 +131,16 @@ type get struct {
 
 func getCommand(p *program) *cobra.Command {
 	g := get{program: p, flags: newKeyFlags(false)}
-	g.flags.StringVarP(&g.file, "file", "f", "", "`FILE` where to write the value, instead of standard output")
+	g.flags.StringVarP(&g.file, "file", "f", "", "`FILE` write the value to this file instead of standard output")
 	g.flags.BoolVar(&g.version, "print-version", false, "print the value's version on standard error, for --if-version")
 	g.flags.DurationVar(&g.wait, "wait", 0, "`TIME` how long to wait for a value if there is none")
-	g.flags.BoolVarP(&g.recursive, "recursive", "r", false, "print all keys that begin with KEY, and their values")
+	g.flags.BoolVarP(&g.recursive, "recursive", "r", false, "print all keys with the prefix KEY, and their values")
 	g.as = g.flags.output()
 	cmd := &cobra.Command{
 		Use:     "get KEY...",
 		Aliases: []string{"cat"},
-		Short:   "Print the value of a key, or of all with a prefix",
-		Long: `Print the value of a key, byte by byte. The values of several keys follow each other.
+		Short:   "Print the value of a key, or all values with a prefix",
+		Long: `Print the value of a key, byte for byte. The values of several keys follow each other.
 
 With --recursive, each line has a key, a tab and its value. Control characters and '%' are percent-encoded there.`,
 		Example: `dht get users/7
@@ -241,7 +241,7 @@ func whereCommand(p *program) *cobra.Command {
 	as := f.output()
 	return f.ask(p, &cobra.Command{
 		Use:   "where KEY",
-		Short: "Show which nodes have a key",
+		Short: "Show a key's partition and replicas",
 		Args:  operands(1, 1),
 	}, func(ctx context.Context, c *client.Client, key string, _ []string) error {
 		place, err := c.Place(ctx, key)
@@ -264,7 +264,7 @@ func whereCommand(p *program) *cobra.Command {
 		if place.Primary.Away() {
 			down = "; " + place.Primary.Name + " is down"
 		}
-		return p.print(*as, place, "partition %d: primary %s (%s%s), backups%s%s\n", place.Partition,
+		return p.print(*as, place, "partition %d: primary %s (%s%s), followers%s%s\n", place.Partition,
 			place.Primary.Name, zone, place.Primary.Address, cmp.Or(backups, " none"), down)
 	})
 }

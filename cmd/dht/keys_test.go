@@ -251,7 +251,7 @@ func TestNumbersAreAddedTo(t *testing.T) {
 	} {
 		n.at(t, "", words(c.line)...).expect(t, "dht "+c.line, c.status, c.stdout)
 	}
-	if got := n.at(t, "", "add", "hits", "101", "--max", "100").stderr; !strings.Contains(got, "the number stays 0") {
+	if got := n.at(t, "", "add", "hits", "101", "--max", "100").stderr; !strings.Contains(got, "the counter stays 0") {
 		t.Errorf("beyond the limit: got %q", got)
 	}
 }
@@ -294,7 +294,7 @@ func TestManyKeysAreDeletedIfTheUserAgrees(t *testing.T) {
 	if got := n.at(t, "yes\n", "del", "-r", "a/"); got.status != exitError || !strings.Contains(got.stderr, "add --yes") {
 		t.Errorf("del -r without a terminal: got %+v", got)
 	}
-	if got := n.typed(t, "no\n", "del", "-r", "a/"); got.status != exitError || !strings.Contains(got.stdout, `Delete 2 keys that begin with "a/"?`) {
+	if got := n.typed(t, "no\n", "del", "-r", "a/"); got.status != exitError || !strings.Contains(got.stdout, `Delete 2 keys with the prefix "a/"?`) {
 		t.Errorf("del -r, and no: got %+v", got)
 	}
 	n.at(t, "", "keys").expect(t, "keys", exitOK, "a/1\na/2\nb\n")
@@ -334,7 +334,7 @@ func TestExportedKeysCanBeImported(t *testing.T) {
 	}
 	bad := n.at(t, "{\"key\":\"c\",\"value\":\"v\"}\n\nwrong\n{\"key\":\"d\"}\n{\"key\":\"e\",\"value\":\"v\"}\n", "import", "-")
 	if bad.status != exitError || bad.stdout != "2 lines done, 2 failed\n" ||
-		!strings.Contains(bad.stderr, "line 3: the line is no record") || !strings.Contains(bad.stderr, `line 4: the line has no "value"`) {
+		!strings.Contains(bad.stderr, "line 3: the line is not a record") || !strings.Contains(bad.stderr, `line 4: the line has no "value"`) {
 		t.Errorf("bad lines: got %+v", bad)
 	}
 }

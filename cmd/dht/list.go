@@ -19,14 +19,14 @@ func keysCommand(p *program) *cobra.Command {
 	var encoded encodedFlag
 	f := newGroup("Flags")
 	encoded.addTo(f, "PREFIX")
-	local := f.Bool("local", false, "list only the keys of which the node is primary, in no order")
+	local := f.Bool("local", false, "list only the keys for which this node is primary, unordered")
 	as := f.output()
 	return p.ask(&cobra.Command{
 		Use:     "keys [PREFIX]",
 		Aliases: []string{"ls"},
 		Short:   "List the keys of the cluster, or those with a prefix",
-		Long: `List the keys of the cluster that begin with PREFIX, or all keys. Each line has one key, in the order of their
-bytes. Control characters and '%' are percent-encoded. To use such a key, add --encoded to the other command.`,
+		Long: `List the keys that start with PREFIX, or all keys of the cluster. Each line has one key, in byte
+order. Control characters and '%' are percent-encoded. To use such a key, add --encoded to the other command.`,
 		Example: `dht keys users/
 dht keys | wc -l`,
 		Args: operands(0, 1),
@@ -60,9 +60,9 @@ func (p *program) list(ctx context.Context, c *client.Client, command string, ar
 	printed, err := p.printRecords(as, c.List(ctx, l))
 	switch {
 	case httpStatus(err) == http.StatusForbidden && l.Prefix == "":
-		return fmt.Errorf("%w. Name the keys that you may read, as in: dht %s users/", err, command)
+		return fmt.Errorf("%w. Give a prefix that you may read, as in: dht %s users/", err, command)
 	case err == nil && printed == 0:
-		p.sayOnTerminal("no key begins with %q", shortened(l.Prefix))
+		p.sayOnTerminal("no key starts with %q", shortened(l.Prefix))
 		p.explainStar(l.Prefix, command)
 	}
 	return err
@@ -114,8 +114,8 @@ func exportCommand(p *program) *cobra.Command {
 	return p.ask(&cobra.Command{
 		Use:   "export [PREFIX]",
 		Short: "Print all keys with their values, for dht import",
-		Long: `Print the keys that begin with PREFIX, or all keys of the cluster. Each line is a JSON object with a key, its
-value, its media type and the time that it has left to live. If a key changes meanwhile, you get either the old
+		Long: `Print the keys that start with PREFIX, or all keys of the cluster. Each line is a JSON object with a key, its
+value, its media type and its remaining TTL. If a key changes meanwhile, you get either the old
 or the new value.
 
 To save a whole cluster, use dht backup. It is smaller, and keeps versions.`,
@@ -131,15 +131,15 @@ func watchCommand(p *program) *cobra.Command {
 	var of client.Watching
 	var encoded encodedFlag
 	f := newGroup("Flags")
-	f.StringVar(&of.Prefix, "prefix", "", "watch all keys that begin with `PREFIX`, instead of one")
-	f.StringVar(&of.Since, "since", "", "`ID` of the last synced event of another watch, or now: print changes only")
+	f.StringVar(&of.Prefix, "prefix", "", "watch all keys that start with `PREFIX`")
+	f.StringVar(&of.Since, "since", "", "`ID` resume after this synced event; now: print only new changes")
 	encoded.addTo(f, "KEY or PREFIX")
 	as := f.output()
 	return p.ask(&cobra.Command{
 		Use:   "watch [KEY]",
-		Short: "Print a key whenever it changes, or all with a prefix",
+		Short: "Watch a key or a prefix, and print each change",
 		Long: `Print the value of KEY, and print it again after each change, until Ctrl-C. Without KEY and --prefix, watch all
-keys. If the node stops, another node goes on.
+keys. If the node stops, the watch resumes on another node.
 
 Each line has the word put, the key and its value, or the word delete and the key, with tabs between them. With
 -o json, each line is an event as the node sends it. Then there are also synced and reset events.`,

@@ -31,21 +31,20 @@ const (
 func lockCommand(p *program) *cobra.Command {
 	f := newKeyFlags(false)
 	var ttl time.Duration
-	f.DurationVar(&ttl, "ttl", 30*time.Second, "`TIME` after which others get the lock if this machine fails")
+	f.DurationVar(&ttl, "ttl", 30*time.Second, "`TIME` lease: the lock expires this long after this machine fails")
 	cmd := &cobra.Command{
 		Use:   "lock KEY -- COMMAND [ARG...]",
-		Short: "Run a command while nobody else has a lock",
-		Long: `Wait until KEY has no value, take it as a lock, and run COMMAND. The lock is renewed until COMMAND ends. If it is
+		Short: "Run a command under a distributed lock",
+		Long: `Acquire the lock KEY, waiting if it is held, and run COMMAND. The lock is renewed until COMMAND ends. If it is
 lost, COMMAND gets SIGTERM, and is killed 5 seconds later. All other signals are passed on to COMMAND.
 
-A machine may stand still for so long that it loses the lock without noticing. So DHT_LOCK_TOKEN has a number
-that is higher for each owner of the lock. Pass it on to what the lock protects. There, refuse each number
-that is lower than one that came before.
+A paused holder can lose the lock without noticing. So DHT_LOCK_TOKEN has a fencing token, which increases with each
+holder. Pass it to the protected resource, which must reject tokens lower than the highest it has seen.
 
-The exit status is the one of COMMAND, or
+The exit status is that of COMMAND, or
   1    the lock was lost
-  4    others had the lock during the whole --timeout
-  125  no node has said within --timeout who has the lock`,
+  4    others held the lock for the whole --timeout
+  125  no node responded within --timeout`,
 		Example: `dht lock nightly -- ./report.sh
 dht lock nightly --timeout 1s -- ./report.sh   # on several machines: one runs it`,
 		Args:                  operands(2, -1),
@@ -61,7 +60,7 @@ dht lock nightly --timeout 1s -- ./report.sh   # on several machines: one runs i
 		case cmd.ArgsLenAtDash() != 1:
 			return fmt.Errorf("%w: put -- between KEY and COMMAND", errUsage)
 		case ttl < time.Second:
-			return fmt.Errorf("%w: --ttl %v: a second is the least", errUsage, ttl)
+			return fmt.Errorf("%w: --ttl %v: the minimum is 1s", errUsage, ttl)
 		}
 		patience := f.node.timeout
 		if patience > 0 {
@@ -117,18 +116,18 @@ func (q *lockQueue) take(waiting context.Context, ttl, patience time.Duration) (
 		return lock, err
 	}
 	if waiting.Err() != nil {
-		fmt.Fprintf(q.stderr, "dht: interrupted. If this process got the lock %q in that moment, others get it after %v\n", q.key, ttl)
+		fmt.Fprintf(q.stderr, "dht: interrupted. If this process acquired the lock %q just then, it expires after %v\n", q.key, ttl)
 		return nil, exitStatus(q.statusOf(err))
 	}
 	if err := q.look(waiting); err != nil {
-		fmt.Fprintf(&screen{to: q.stderr}, "dht: no node says who has the lock %q: %s\n", q.key, describe(err, false))
+		fmt.Fprintf(&screen{to: q.stderr}, "dht: cannot read the lock %q: %s\n", q.key, describe(err, false))
 		return nil, exitStatus(exitNotAsked)
 	}
 	if !q.held {
-		fmt.Fprintf(q.stderr, "dht: no node gave out the lock %q within %v, though it is free: try again\n", q.key, patience)
+		fmt.Fprintf(q.stderr, "dht: no node granted the lock %q within %v, though it is free: try again\n", q.key, patience)
 		return nil, exitStatus(exitNotAsked)
 	}
-	fmt.Fprintf(q.stderr, "dht: others have had the lock %q for %v\n", q.key, patience)
+	fmt.Fprintf(q.stderr, "dht: others held the lock %q for %v\n", q.key, patience)
 	return nil, exitStatus(exitCondition)
 }
 
@@ -148,10 +147,10 @@ func (q *lockQueue) watch(ctx context.Context) {
 		}
 		isHeld, isFault := err == nil && q.held, err != nil
 		if isFault && !wasFault {
-			fmt.Fprintf(&screen{to: q.stderr}, "dht: cannot ask for the lock %q, and tries again: %s\n", q.key, describe(err, false))
+			fmt.Fprintf(&screen{to: q.stderr}, "dht: cannot request the lock %q, retrying: %s\n", q.key, describe(err, false))
 		}
 		if isHeld && !wasHeld {
-			q.sayOnTerminal("waiting for the lock %q: others have it", q.key)
+			q.sayOnTerminal("waiting for the lock %q: it is held", q.key)
 		}
 		wasHeld, wasFault = isHeld, isFault
 	}
@@ -186,12 +185,12 @@ func (p *program) runLocked(lock *client.Lock, line []string) error {
 	unlocked := lock.Unlock(ctx)
 	switch {
 	case lost || errors.Is(unlocked, client.ErrCondition):
-		return fmt.Errorf("%w: others may have had it before %s ended", client.ErrLockLost, line[0])
+		return fmt.Errorf("%w: others may have held it before %s ended", client.ErrLockLost, line[0])
 	case cmd.ProcessState == nil:
 		fmt.Fprintln(p.stderr, "dht:", err)
 		return exitStatus(exitNotStarted)
 	case unlocked != nil:
-		fmt.Fprintln(&screen{to: p.stderr}, "dht: the lock is free only when its time is over:", unlocked)
+		fmt.Fprintln(&screen{to: p.stderr}, "dht: cannot release the lock, so it is held until it expires:", unlocked)
 	}
 	status := cmd.ProcessState.ExitCode()
 	if how, ok := cmd.ProcessState.Sys().(syscall.WaitStatus); ok && how.Signaled() {

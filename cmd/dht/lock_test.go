@@ -38,7 +38,7 @@ func TestALockThatNoNodeGivesIsNotALockThatOthersHave(t *testing.T) {
 		n := &served{address: address}
 		got := n.at(t, "", "lock", "--timeout", "100ms", "k", "--", "true")
 		got.expect(t, what, exitNotAsked, "")
-		if !strings.Contains(got.stderr, `no node says who has the lock "k"`) {
+		if !strings.Contains(got.stderr, `cannot read the lock "k"`) {
 			t.Errorf("%s: it printed %q", what, got.stderr)
 		}
 	}
@@ -47,7 +47,7 @@ func TestALockThatNoNodeGivesIsNotALockThatOthersHave(t *testing.T) {
 func TestALockSaysWhatItWaitsFor(t *testing.T) {
 	n := serve(t, nil, "--name", "peer1")
 	n.at(t, "", "put", "k", "somebody else's").expect(t, "put", exitOK, "")
-	for address, want := range map[string]string{n.address: "others have it\n", "localhost:1": "cannot ask for the lock"} {
+	for address, want := range map[string]string{n.address: "it is held\n", "localhost:1": "cannot request the lock"} {
 		ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
 		defer cancel()
 		var shown harness.Buffer

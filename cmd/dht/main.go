@@ -113,7 +113,7 @@ func (p *program) explainDashes(cmd *cobra.Command, args []string) {
 	_, operands, _ := strings.Cut(cmd.Use, " ")
 	dashed := slices.ContainsFunc(args, func(arg string) bool { return strings.HasPrefix(arg, "-") && arg != "-" })
 	if dashed && operands != "" && operands[0] != '-' {
-		fmt.Fprintf(p.stderr, "what begins with '-' and is no flag goes behind '--': %s -- %s\n", cmd.CommandPath(), operands)
+		fmt.Fprintf(p.stderr, "put an argument that starts with '-' after '--': %s -- %s\n", cmd.CommandPath(), operands)
 	}
 }
 
@@ -144,7 +144,7 @@ func init() { cobra.EnableCommandSorting = false } // what newcomers need comes 
 func (p *program) root() *cobra.Command {
 	root := &cobra.Command{
 		Use: "dht",
-		Long: `A key-value store on several machines, which you can use with curl: dht runs a node, and talks to one.
+		Long: `A sharded, replicated key-value store with an HTTP API. dht runs a node, and is also its command-line client.
 
 Start with: dht serve --data-dir data`,
 		Version:       version(),

@@ -133,7 +133,7 @@ func TestCommandLinesThatAreWrong(t *testing.T) {
 		{"all keys, by a variable that is not set", "del -r ''", "the key is empty", nil},
 		{"no key", "get", "KEY is missing", nil},
 		{"an empty key", "get ''", "the key is empty", nil},
-		{"a value that was not quoted", "put k two words", `"words" is too much: put quotes`, nil},
+		{"a value that was not quoted", "put k two words", `unexpected argument "words": put quotes`, nil},
 		{"a time to live as in Redis", "set k v EX 30", "dht put KEY [VALUE] --ttl 30s", nil},
 		{"a condition as in Redis", "set k v nx", "dht put KEY [VALUE] --if-absent", nil},
 		{"a value twice", "put k v --file f", "not both", nil},
@@ -166,11 +166,11 @@ func TestCommandLinesThatAreWrong(t *testing.T) {
 		{"no time to stop", "serve --name a --shutdown-timeout 0s", "--shutdown-timeout", nil},
 		{"a level that is none", "serve --name a --log-level loud", "--log-level", nil},
 		{"values that no message can hold", "serve --name a --max-value 33MiB", "--max-value 33MiB: give 1 to 32MiB", nil},
-		{"a size that is none", "serve --name a --max-value 16MB", `"16MB" is no size`, nil},
+		{"a size that is none", "serve --name a --max-value 16MB", `"16MB" is not a size`, nil},
 		{"a bad variable of serve", "serve --name a", `DHT_PORT "http": give a whole number`, []string{"DHT_PORT=http"}},
 		{"a good variable of Kubernetes", "serve --name a --log-level loud", "--log-level", []string{"DHT_PORT=tcp://10.96.0.1:9876"}},
-		{"a bad variable of a client", "get k", `DHT_TIMEOUT "soon": give a time`, []string{"DHT_TIMEOUT=soon"}},
-		{"a bench without time", "bench --time 0s", "--time 0s: give a time", nil},
+		{"a bad variable of a client", "get k", `DHT_TIMEOUT "soon": give a duration`, []string{"DHT_TIMEOUT=soon"}},
+		{"a bench without time", "bench --time 0s", "--time 0s: give a duration", nil},
 		{"a bench without connections", "bench --connections 0", "--connections 0: give 1 to 4096", nil},
 		{"more reads than requests", "bench --reads 101", "--reads 101: give a percentage", nil},
 		{"values that cannot differ", "bench --value 7", "--value 7: give at least 8 bytes", nil},
@@ -184,8 +184,8 @@ func TestCommandLinesThatAreWrong(t *testing.T) {
 		{"a prefix without a number of keys", "bench --remove bench-0123456789ab", "--keys", nil},
 		{"a token for nobody", "token", "NAME is missing", nil},
 		{"a right that is none", "token web read", `unknown permission "read": write read:PREFIX`, nil},
-		{"arguments for bench", "bench now", `"now" is too much`, nil},
-		{"arguments for serve", "serve a", `"a" is too much`, nil},
+		{"arguments for bench", "bench now", `unexpected argument "now"`, nil},
+		{"arguments for serve", "serve a", `unexpected argument "a"`, nil},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			args := words(c.line)
@@ -285,7 +285,7 @@ func TestTheHelpOfServeFitsAScreen(t *testing.T) {
 			t.Errorf("%d characters, want at most 100: %s", len(line), line)
 		}
 	}
-	for _, words := range []string{"Exit status: 0 done", "--data-dir as", "-n, --name NAME", "-k, --host HOST", "-p, --port PORT",
+	for _, words := range []string{"Exit status: 0 success", "--data-dir as", "-n, --name NAME", "-k, --host HOST", "-p, --port PORT",
 		"(default localhost)", "(default 9876)", "(default 5m)"} {
 		if !strings.Contains(help, words) {
 			t.Errorf("no %q in\n%s", words, help)

@@ -25,8 +25,8 @@ func joinCommand(p *program) *cobra.Command {
 	return p.ask(&cobra.Command{
 		Use:   "join HOST:PORT...",
 		Short: "Move a node into another cluster",
-		Long: `Make the node at --addr join the cluster of the first peer that answers. The node leaves its present cluster, and
-brings its keys along. The command ends when the data is spread over all nodes.`,
+		Long: `Make the node at --addr join the cluster of the first peer that responds. The node leaves its current cluster, and
+its keys are merged into the new one. The command returns when rebalancing is done.`,
 		Example: `dht join --addr localhost:9877 localhost:9876`,
 		Args:    operands(1, -1),
 	}, 0, func(ctx context.Context, c *client.Client, peers []string) error {
@@ -37,7 +37,7 @@ brings its keys along. The command ends when the data is spread over all nodes.`
 			}
 			peers[i] = cmp.Or(contact.Name, "peer") + ":" + contact.Address // the node asks for names itself
 		}
-		p.sayOnTerminal("waiting until the data is spread over all nodes")
+		p.sayOnTerminal("waiting until rebalancing is done")
 		report, err := c.Join(ctx, peers)
 		switch {
 		case err != nil:
@@ -53,8 +53,8 @@ brings its keys along. The command ends when the data is spread over all nodes.`
 				"older values of the cluster that were replaced: %d\n", report.Imported, report.Lost, report.Replaced)
 		}
 		if report.Waiting > 0 {
-			fmt.Fprintf(p.stdout, "%d partitions cannot be served: only peers that are down have them: "+
-				"start those again, or see dht forget --help\n", report.Waiting)
+			fmt.Fprintf(p.stdout, "%d partitions are unavailable: all their in-sync replicas are down: "+
+				"restart those nodes, or see dht forget --help\n", report.Waiting)
 		}
 		return nil
 	}, flags)
@@ -62,14 +62,14 @@ brings its keys along. The command ends when the data is spread over all nodes.`
 
 func leaveCommand(p *program) *cobra.Command {
 	flags := newGroup("Flags")
-	alone := flags.Bool("alone", false, "use the node without a cluster: it becomes ready for clients")
+	alone := flags.Bool("alone", false, "keep using the node standalone: it becomes ready for clients")
 	return p.ask(&cobra.Command{
 		Use:   "leave [NAME]",
-		Short: "Make a node leave its cluster",
-		Long: `Make the node called NAME leave its cluster, or the node at --addr. The command ends when the other nodes have all data.
+		Short: "Decommission a node: it hands off its data and leaves",
+		Long: `Decommission the node called NAME, or the node at --addr. The command returns when the other nodes have all data.
 
-The node keeps a copy of the keys of which it was primary. It is not ready then, even after a restart, so load
-balancers send it no clients. It can join a cluster again. To use it alone instead, add --alone. You can also
+The node keeps the keys for which it was primary. It is not ready then, even after a restart, so load
+balancers send it no clients. It can join a cluster again. To use it standalone instead, add --alone. You can also
 do this later.`,
 		Example: `dht leave peer3
 dht leave --addr 10.0.0.3:9876`,
@@ -102,7 +102,7 @@ func nodeCalled(ctx context.Context, c *client.Client, name string) (*client.Cli
 	other := c.At(peer.Address)
 	switch {
 	case peer.Away():
-		return nil, fmt.Errorf("%s does not answer. Start it again, or remove it for good: dht forget %s", name, shell.Operand(name))
+		return nil, fmt.Errorf("%s is down. Restart it, or remove it for good: dht forget %s", name, shell.Operand(name))
 	case other == nil:
 		return nil, fmt.Errorf("without TLS, others could read your token on the way to %s. If the network is safe: dht leave --addr %s",
 			name, shell.Quote(peer.Address))
@@ -116,15 +116,15 @@ func forgetCommand(p *program) *cobra.Command {
 	as := flags.output()
 	return p.ask(&cobra.Command{
 		Use:   "forget NAME",
-		Short: "Remove a node that will never come back",
+		Short: "Remove a dead node for good",
 		Long: `Remove the node called NAME from the cluster of the node at --addr. Its process must have ended for good. To
-remove a node that runs, use dht leave. (Instead of the name you can give the id that dht status -o json shows.)
+remove a running node, use dht leave. NAME may also be the id that dht status -o json shows.
 
-If only this node has the data of some partitions, it is not removed. Start it again. If you cannot, add
+If the node has the only in-sync replica of some partitions, it is not removed. Restart it. If you cannot, add
 --lose-data. Each of these partitions then continues from its newest older replica, without the writes since. If
 that replica's node is down, the partition waits until you start or forget it. A partition without another
-replica begins again without keys. First make sure that the node does not run somewhere, cut off from the
-others. Its clients would still read the old data there.`,
+replica starts empty. First make sure that the node is not still running behind a network partition. Its clients
+would read stale data there.`,
 		Example: `dht forget peer3`,
 		Args:    operands(1, 1),
 	}, answerTimeout, func(ctx context.Context, c *client.Client, args []string) error {
@@ -135,7 +135,7 @@ others. Its clients would still read the old data there.`,
 		if err != nil {
 			return err
 		}
-		state := " is removed as soon as the others have new copies of its data"
+		state := " is removed as soon as its partitions are re-replicated"
 		if report.Gone {
 			state = " is removed"
 		}
@@ -155,7 +155,7 @@ func peersCommand(p *program) *cobra.Command {
 	as := flags.output()
 	return p.ask(&cobra.Command{
 		Use:   "peers",
-		Short: "List the nodes of the cluster, the one that is asked first",
+		Short: "List the cluster's nodes, starting with the one at --addr",
 		Args:  operands(0, 0),
 	}, answerTimeout, func(ctx context.Context, c *client.Client, _ []string) error {
 		names, err := c.Peers(ctx)
@@ -172,8 +172,8 @@ func readyCommand(p *program) *cobra.Command {
 	return p.ask(&cobra.Command{
 		Use:   "ready",
 		Short: "Check whether a node is ready for clients, or wait for it",
-		Long: `Check whether the node at --addr is ready for clients. If you restart all nodes one after another, wait for this
-before you go on with the next node.`,
+		Long: `Check whether the node at --addr is ready for clients. In a rolling restart, wait for this
+before you restart the next node.`,
 		Example: `dht ready --wait --timeout 10m --addr 10.0.0.1:9876`,
 		Args:    operands(0, 0),
 	}, answerTimeout, func(ctx context.Context, c *client.Client, _ []string) error {
@@ -198,7 +198,7 @@ before you go on with the next node.`,
 func raftCommand(p *program) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:                   "raft COMMAND",
-		Short:                 "Recover a cluster after more than half of its nodes are lost",
+		Short:                 "Recover a cluster from quorum loss",
 		DisableFlagsInUseLine: true,
 		FParseErrWhitelist:    cobra.FParseErrWhitelist{UnknownFlags: true}, // they are for the command that was mistyped
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -212,20 +212,20 @@ func raftCommand(p *program) *cobra.Command {
 	return cmd
 }
 
-const recoverHelp = `Use this if more than half of a cluster's voters are lost for ever. Each node that is left then begins a cluster of
+const recoverHelp = `Use this if a cluster has lost its Raft quorum for good. Each surviving node then bootstraps a cluster of
 its own, with all its complete replicas. Those that were out of sync may be old.
 
-  1. Run dht raft recover --addr HOST:PORT for each node that is left. It first says what it would keep, and asks.
-     (With --yes it does not ask.)
-  2. Make all of them join one of them with dht join, before clients write again. That brings the data together.
-     If two nodes have the same key, the later write counts.
+  1. Run dht raft recover --addr HOST:PORT for each survivor. It shows what it would keep, and asks for
+     confirmation, unless you give --yes.
+  2. Make all of them join one of them with dht join, before clients write again. That merges their data.
+     If two nodes have the same key, the last write wins.
 
 This is lost:
   - keys of partitions of which no recovered node had a complete replica
   - writes that only lost nodes had, and writes with an unknown outcome
   - deletes that a recovered replica has missed: these keys come back, also if another node has the delete
 
-Which node knows more? The one with the higher Raft term, or with the same term and the higher index. If a node
+The more up-to-date node has the higher Raft term, or the same term and the higher index. If a node
 of the old cluster comes back later, it serves nothing, and says that the cluster was recovered. Recover it in
 the same way, and make it join.
 
@@ -238,19 +238,19 @@ func recoverCommand(p *program) *cobra.Command {
 	var dir string
 	cmd := &cobra.Command{
 		Use:   "recover",
-		Short: "Recover the data of the nodes that are left",
+		Short: "Recover a surviving node's data after quorum loss",
 		Long:  recoverHelp,
 		Args:  operands(0, 0),
 	}
 	flags := newGroup("Flags")
-	flags.BoolVar(&yes, "yes", false, "do it without asking")
+	flags.BoolVar(&yes, "yes", false, "do not ask for confirmation")
 	flags.StringVar(&dir, "data-dir", "", "recover the data in `DIR` of a node that cannot start")
 	addGroups(cmd, flags, r.group(answerTimeout))
 	cmd.RunE = p.do(func(cmd *cobra.Command, _ []string) error {
 		if dir != "" {
 			kept, err := node.RecoverDirectory(dir, slog.New(slog.NewTextHandler(p.stderr, nil)))
 			if err == nil {
-				_, err = fmt.Fprintf(p.stdout, "done: the data of %s are kept, and may be old. Start the node: it stands alone with them.\n",
+				_, err = fmt.Fprintf(p.stdout, "done: the data of %s is kept, and may be old. Start the node: it runs standalone.\n",
 					node.Counted(kept, "partition", "partitions"))
 			}
 			return err
@@ -268,18 +268,18 @@ func (p *program) recover(ctx context.Context, c *client.Client, yes bool) error
 	}
 	var r node.Recovery
 	if err := json.Unmarshal(plan, &r); err != nil {
-		return fmt.Errorf("the node's answer cannot be read: %w", err)
+		return fmt.Errorf("cannot parse the node's response: %w", err)
 	}
 	printRecovery(p.stdout, &r)
 	if !yes {
-		if err := p.confirm("Type the node's name to go on: ", r.Name); err != nil {
+		if err := p.confirm("Type the node's name to continue: ", r.Name); err != nil {
 			return err
 		}
 	}
 	if err := c.Recover(ctx); err != nil {
 		return err
 	}
-	fmt.Fprintf(p.stdout, "done: %s stands alone. Recover the other nodes that are left, and make them join it.\n", r.Name)
+	fmt.Fprintf(p.stdout, "done: %s runs standalone. Recover the other survivors, and make them join it.\n", r.Name)
 	return nil
 }
 

@@ -133,7 +133,7 @@ func (w outputWriter) Write(line []byte) (int, error) {
 	select {
 	case w.writes <- func() {
 		if n := w.lost.Swap(0); n > 0 {
-			fmt.Fprintf(w.to, "dht: %d lines are missing here, because the output was not read in time\n", n)
+			fmt.Fprintf(w.to, "dht: %d lines were dropped here, because the output was not read in time\n", n)
 		}
 		_, _ = w.to.Write(line) // there is no other place to report it
 	}:

@@ -27,18 +27,19 @@ func putCommand(p *program) *cobra.Command {
 	var file, mediaType string
 	var ttl timeToLive
 	var version bool
-	f.StringVarP(&file, "file", "f", "", "`FILE` where to read the value from; -: standard input")
-	f.Var(&ttl, "ttl", "`TIME` delete the value after this time, such as 30s, 24h or 7d; without it, the value stays")
+	f.StringVarP(&file, "file", "f", "", "`FILE` read the value from this file; -: standard input")
+	f.Var(&ttl, "ttl", "`TIME` time to live, such as 30s, 24h or 7d; without it, the value does not expire")
 	f.StringVar(&mediaType, "type", "", "`TYPE` media type of the value, such as text/plain; readers get it as Content-Type")
 	f.BoolVar(&version, "print-version", false, "print the value's new version on standard error, for --if-version")
 	cmd := &cobra.Command{
 		Use:     "put KEY [VALUE]",
 		Aliases: []string{"set"},
 		Short:   "Set the value of a key",
-		Long: `Set the value of a key to VALUE, or to the content of --file. Without both, the value is what comes on standard
-input, byte by byte.
+		Long: `Set the value of a key to VALUE, or to the content of --file. With neither, the value is standard input, byte for
+byte.
 
-With --file, KEY can be left out: then the key is the name of the file. Its ending says the media type.`,
+With --file, KEY defaults to the file's name, and the file's extension sets the media type. For compare-and-swap, use
+--if-version.`,
 		Example: `dht put users/7 Ada
 dht put photos/7 -f ada.png
 dht put session/7 anna --ttl 30m`,
@@ -81,18 +82,17 @@ func addCommand(p *program) *cobra.Command {
 	var ttl timeToLive
 	f.Int64Var(&low, "min", 0, "`N` change nothing if the sum would be lower")
 	f.Int64Var(&high, "max", 0, "`N` change nothing if the sum would be higher")
-	f.Var(&ttl, "ttl", "`TIME` if the key has no value yet: delete the number after this time, such as 60s")
+	f.Var(&ttl, "ttl", "`TIME` time to live, such as 60s; applies only if the key has no value yet")
 	return f.ask(p, &cobra.Command{
 		Use:     "add KEY [N]",
 		Aliases: []string{"incr"},
-		Short:   "Add to a number, such as a counter",
-		Long: `Add N, or 1, to the number that KEY has, and print the sum. A key without a value counts as 0. No other program can
-change the number meanwhile.
+		Short:   "Increment or decrement a counter",
+		Long: `Atomically add N, or 1, to the counter at KEY, and print the sum. A key without a value counts as 0.
 
-If the sum would be beyond --min or --max, the number stays, and the exit status is 4.`,
+If the sum would pass --min or --max, nothing changes, and the exit status is 4.`,
 		Example: `dht add hits
 dht add stock/shoe -2 --min 0
-dht add limit/anna --max 100 --ttl 60s   # at most 100 times a minute`,
+dht add limit/anna --max 100 --ttl 60s   # rate limit: 100 a minute`,
 		Args: operands(1, 2),
 	}, func(ctx context.Context, c *client.Client, key string, rest []string) error {
 		by, options := int64(1), client.AddOptions{TTL: time.Duration(ttl)}
@@ -143,9 +143,9 @@ func protectNumber(root *cobra.Command, args []string) []string {
 func expireCommand(p *program) *cobra.Command {
 	return newKeyFlags(false).ask(p, &cobra.Command{
 		Use:   "expire KEY TIME",
-		Short: "Set how long a value stays, without changing it",
+		Short: "Set or remove the TTL of a key",
 		Example: `dht expire session/7 30m
-dht expire session/7 none               # it stays for ever`,
+dht expire session/7 none               # no expiry`,
 		Args: operands(2, 2),
 	}, func(ctx context.Context, c *client.Client, key string, rest []string) error {
 		ttl, err := httpapi.ParseTTL(rest[0])
@@ -153,7 +153,7 @@ dht expire session/7 none               # it stays for ever`,
 			ttl, err = 0, nil
 		}
 		if err != nil {
-			return fmt.Errorf("%w: %q is no time: give one such as 30s, 15m, 24h or 7d, up to 100 years, or none", errUsage, shortened(rest[0]))
+			return fmt.Errorf("%w: %q is not a TTL: give one such as 30s, 15m, 24h or 7d, up to 100 years, or none", errUsage, shortened(rest[0]))
 		}
 		if err = c.Renew(ctx, key, ttl, client.Condition{}); errors.Is(err, client.ErrCondition) {
 			return p.missing(key)
@@ -181,7 +181,7 @@ func checkValue(root *cobra.Command, args []string) (*cobra.Command, error) {
 	if len(value) < 2 || value[0] != '-' || behind || takesNext(flags, value) {
 		return cmd, nil
 	}
-	return cmd, fmt.Errorf("%q stands where VALUE belongs, but looks like a flag: flags go in front of KEY", shortened(value))
+	return cmd, fmt.Errorf("VALUE %q looks like a flag: put flags before KEY", shortened(value))
 }
 
 // takesNext reports whether arg is a flag that has its value in the next argument.
@@ -213,7 +213,7 @@ func (p *program) value(arg []string, file string) ([]byte, error) {
 	defer in.Close()
 	value, err := io.ReadAll(io.LimitReader(in, maxValueBytes+1)) // /dev/zero has no end, and a disk image fills the memory
 	if err == nil && len(value) > maxValueBytes {
-		err = fmt.Errorf("the value is larger than %d MiB, the most that a node can take", maxValueBytes>>20)
+		err = fmt.Errorf("the value is larger than %d MiB, which no node accepts", maxValueBytes>>20)
 	}
 	return value, err
 }
@@ -231,16 +231,16 @@ type del struct {
 func delCommand(p *program) *cobra.Command {
 	d := del{program: p, flags: newKeyFlags(true)}
 	d.flags.BoolVar(&d.strict, "strict", false, "exit with status 3 if a key had no value")
-	d.flags.BoolVarP(&d.recursive, "recursive", "r", false, "delete all keys that begin with KEY")
+	d.flags.BoolVarP(&d.recursive, "recursive", "r", false, "delete all keys with the prefix KEY")
 	d.flags.BoolVar(&d.all, "all", false, "delete all keys of the cluster")
 	d.flags.BoolVar(&d.yes, "yes", false, "with --recursive or --all: do not ask")
 	cmd := &cobra.Command{
 		Use:     "del KEY...",
 		Aliases: []string{"delete", "rm"},
-		Short:   "Delete a key, or all with a prefix",
-		Long: `Delete keys. A key without a value is no error.
+		Short:   "Delete keys, or all keys with a prefix",
+		Long: `Delete keys. A key without a value is not an error.
 
-With --recursive or --all, the command first counts the keys, and asks on a terminal. Elsewhere it needs --yes.`,
+With --recursive or --all, the command counts the keys and asks for confirmation. Without a terminal it needs --yes.`,
 		Example: `dht del users/7
 dht del -r users/`,
 		Args: func(cmd *cobra.Command, args []string) error {
@@ -314,12 +314,12 @@ func (d *del) removeAll(ctx context.Context, c *client.Client, prefix string) (e
 	if found.keys == 0 {
 		return false, nil
 	}
-	these := fmt.Sprintf("%s that begin with %q", countedKeys(found.keys), shortened(prefix))
+	these := fmt.Sprintf("%s with the prefix %q", countedKeys(found.keys), shortened(prefix))
 	if prefix == "" {
 		these = "all " + countedKeys(found.keys) + " of the cluster"
 	}
 	if !d.yes {
-		if err := d.confirm(fmt.Sprintf("Delete %s? Type yes to go on: ", these), "yes"); err != nil {
+		if err := d.confirm(fmt.Sprintf("Delete %s? Type yes to continue: ", these), "yes"); err != nil {
 			return false, err
 		}
 	}
@@ -335,7 +335,7 @@ func (d *del) removeAll(ctx context.Context, c *client.Client, prefix string) (e
 	defer done.progress.end()
 	for a, err := range c.Batch(ctx, removals) {
 		if err != nil {
-			return true, fmt.Errorf("%w; %s deleted: run this again for the others", err, countedKeys(done.keys))
+			return true, fmt.Errorf("%w; %s deleted: run this again for the rest", err, countedKeys(done.keys))
 		}
 		if done.add(); a.Status != http.StatusOK {
 			done.failKey(&a)

@@ -32,8 +32,8 @@ func (r *remote) group(timeout time.Duration) flagGroup {
 		variables = "DHT_ADDR"
 	}
 	g := newGroup("Node to talk to (or " + variables + " in the environment; DHT_TOKEN is your token)")
-	g.StringVar(&r.address, "addr", client.DefaultAddress, "`ADDRESS` host:port or https://host/path; several with commas")
-	g.DurationVar(&r.timeout, "timeout", timeout, "`TIME` how long to wait for the answer; 0s: for ever")
+	g.StringVar(&r.address, "addr", client.DefaultAddress, "`ADDRESS` host:port or https://host/path; separate several with commas")
+	g.DurationVar(&r.timeout, "timeout", timeout, "`TIME` how long to wait for the response; 0s: no limit")
 	g.fromEnvironment()
 	g.BoolVar(&r.verbose, "verbose", false, "show the request behind an error")
 	if timeout == 0 {
@@ -91,7 +91,7 @@ func (r *remote) with(ctx context.Context, body func(context.Context, *client.Cl
 		return err
 	}
 	if r.timeout < 0 {
-		return fmt.Errorf("%w: %w--timeout %v: give a time, such as 30s, or 0s for none", errUsage, errFlag, r.timeout)
+		return fmt.Errorf("%w: %w--timeout %v: give a duration, such as 30s, or 0s for no limit", errUsage, errFlag, r.timeout)
 	}
 	ctx, stop := interruptible(ctx)
 	defer stop()
@@ -123,6 +123,6 @@ func (p *program) ask(
 func (p *program) waits(progress *progress) func(error) {
 	return func(err error) {
 		progress.end()
-		fmt.Fprintln(&screen{to: p.stderr}, "dht: trying for up to a minute:", describe(err, false))
+		fmt.Fprintln(&screen{to: p.stderr}, "dht: retrying for up to a minute:", describe(err, false))
 	}
 }

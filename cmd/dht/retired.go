@@ -12,21 +12,21 @@ import (
 //
 // To retire a flag, move it here. TestWhatWasReleasedIsTaken fails if a released flag is in neither place.
 var retiredFlags = []struct{ name, instead string }{
-	{"answer-timeout", "a client has 2 minutes to read a small answer, and 10 s for each 256 KiB of a large one"},
+	{"answer-timeout", "a client has 2 minutes to read a small response, and 10 s for each 256 KiB of a large one"},
 	{"body-timeout", "a client has 1 minute to send a small request, and 10 s for each 256 KiB of a large value"},
 	{"header-timeout", "the headers of a request have 10 s to arrive"},
 	{"idle-timeout", "a connection may be idle for 3 minutes"},
-	{"max-answer-memory", "large values take a quarter of the node's memory, and 256 MiB at most"},
-	{"max-body-memory", "large values take a quarter of the node's memory, and 256 MiB at most"},
+	{"max-answer-memory", "large values take a quarter of the node's memory, and at most 256 MiB"},
+	{"max-body-memory", "large values take a quarter of the node's memory, and at most 256 MiB"},
 	{"max-connections", "4096 clients can be connected, or fewer if the node has little memory"},
 	{"max-flight", "the node sets this limit by the memory that it has"},
-	{"max-flight-partition", "32 MiB of a partition's writes can wait for their copies"},
+	{"max-flight-partition", "32 MiB of a partition's writes can wait for replication"},
 	{"max-flight-peer", "the node sets this limit by the memory that it has"},
 	{"max-join-list", "a join list has up to 32 entries"},
 	{"max-key", "a key has up to 4 KiB"},
-	{"max-requests", "512 requests for keys are carried out at a time, and the others wait"},
-	{"max-wait", "a request waits for its turn for up to 2 s"},
-	{"rebalance-rate", "while clients have requests, a node sends up to 12 MB of copies a second"},
+	{"max-requests", "512 requests for keys run at a time, and the others wait"},
+	{"max-wait", "a request is queued for up to 2 s"},
+	{"rebalance-rate", "under client load, a node rebalances at up to 12 MB/s"},
 	{"request-timeout", "a request for a key waits for the cluster for up to 30 s"},
 	{"stall", "a client has 10 s for each 256 KiB of a large value"},
 }

@@ -18,11 +18,11 @@ import (
 // use dht status and dht where instead.
 func ringCommand(p *program) *cobra.Command {
 	flags := newGroup("Flags")
-	key := flags.String("key", "", "`KEY` show where this key is instead")
-	asJSON := flags.Bool("json", false, "print all as JSON")
+	key := flags.String("key", "", "`KEY` show the replicas of this key instead")
+	asJSON := flags.Bool("json", false, "print JSON")
 	return p.ask(&cobra.Command{
 		Use:    "ring",
-		Short:  "Show how the keys are spread over the nodes; see also dht status and dht where",
+		Short:  "Show the partition map; see also dht status and dht where",
 		Args:   operands(0, 0),
 		Hidden: true,
 	}, answerTimeout, func(ctx context.Context, c *client.Client, _ []string) error {

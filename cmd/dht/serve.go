@@ -66,50 +66,50 @@ func (f *serveFlags) groups() []flagGroup {
 	identity.StringVarP(&c.Name, "name", "n", node.MachineName, "`NAME` name of this node, unique in its cluster (default: the machine's name)")
 	identity.Lookup("name").DefValue = ""
 	identity.StringVarP(&c.Host, "host", "k", node.DefaultHost, "`HOST` where to listen, and where others reach this node")
-	identity.IntVarP(&c.Port, "port", "p", 9876, "`PORT` port for clients and for other nodes; 0: any free one")
+	identity.IntVarP(&c.Port, "port", "p", 9876, "`PORT` port for clients and other nodes; 0: any free port")
 	identity.StringVar(&c.Advertise, "advertise", "",
-		"`ADDRESS` host:port for others, if a proxy or a forwarded port is between")
-	identity.StringVar(&c.Zone, "zone", "", "`NAME` data centre or rack of this node; copies go to different ones")
+		"`ADDRESS` host:port for others, behind a proxy or port forwarding")
+	identity.StringVar(&c.Zone, "zone", "", "`NAME` data centre or rack; replicas are spread across zones")
 	identity.Var(&f.browserHosts, "browser-host",
-		"`NAME` another name for browsers; --allow-origin URL lets a site use keys")
+		"`NAME` another host name for browsers; CORS: --allow-origin URL")
 	identity.StringSliceVar(&c.AllowOrigins, "allow-origin", nil, "`URL` such as https://app.example.com")
 	identity.Lookup("allow-origin").Hidden = true // the line above names it
 
 	data := newGroup("Data")
-	data.StringVar(&c.DataDir, "data-dir", "", "`DIR` where to keep the data; without it, a restart loses them")
+	data.StringVar(&c.DataDir, "data-dir", "", "`DIR` data directory; without it, data is kept in memory only")
 	c.DiskReserve = node.DefaultDiskReserve
-	data.Var((*size)(&c.DiskReserve), "disk-reserve", "`SIZE` free disk space below which no new values are taken; an eighth of the disk at most")
+	data.Var((*size)(&c.DiskReserve), "disk-reserve", "`SIZE` refuse new values below this free space; at most 1/8 of the disk")
 
 	cluster := newGroup("Cluster")
-	cluster.Var(&f.join, "join", "`ADDRESS` host:port of a node of the cluster to be in; may be repeated")
-	cluster.StringVar(&c.SecretFile, "secret-file", "", "`FILE` with the secret that all nodes of the cluster share; or DHT_SECRET")
+	cluster.Var(&f.join, "join", "`ADDRESS` host:port of a node of the cluster to join; may be repeated")
+	cluster.StringVar(&c.SecretFile, "secret-file", "", "`FILE` cluster secret, which all nodes share; or DHT_SECRET")
 	cluster.StringVar(&c.Secret, "secret", "", "`TEXT` the secret itself")
 	cluster.Lookup("secret").Hidden = true // others can see it in the list of processes
-	cluster.StringVar(&c.NodeCerts, "node-certs", "", "`DIR` with tls.crt, tls.key and ca.crt, instead of a secret")
-	cluster.StringVar(&c.Tokens, "tokens", "", "`FILE` what each client may do; 'dht token' makes its lines")
-	cluster.StringVar(&c.TLSCert, "tls-cert", "", "`FILE` certificate for clients; --tls-key FILE has its key")
+	cluster.StringVar(&c.NodeCerts, "node-certs", "", "`DIR` mTLS between nodes instead: tls.crt, tls.key and ca.crt")
+	cluster.StringVar(&c.Tokens, "tokens", "", "`FILE` clients' tokens and permissions; see 'dht token'")
+	cluster.StringVar(&c.TLSCert, "tls-cert", "", "`FILE` TLS certificate shown to clients; its key: --tls-key FILE")
 	cluster.StringVar(&c.TLSKey, "tls-key", "", "`FILE` key of --tls-cert")
 	cluster.Lookup("tls-key").Hidden = true // it has no line of its own
-	cluster.StringVar(&c.TLSCA, "tls-ca", "", "`FILE` authority for certificates of clients, which replace tokens")
-	cluster.BoolVar(&c.Plain, "plain", false, "serve clients without TLS, too, while a cluster gets --tls-cert")
-	cluster.BoolVar(&c.PlainNodes, "plain-nodes", false, "let in nodes without the secret, while a cluster gets its first")
+	cluster.StringVar(&c.TLSCA, "tls-ca", "", "`FILE` CA of client certificates (mTLS), which replace tokens")
+	cluster.BoolVar(&c.Plain, "plain", false, "also serve clients without TLS, while you roll out --tls-cert")
+	cluster.BoolVar(&c.PlainNodes, "plain-nodes", false, "admit nodes without the secret, while you roll out the first")
 	cluster.BoolVar(&c.Insecure, "insecure", false, "listen beyond this machine without secret or tokens")
 	cluster.DurationVar(&c.ReplaceAfter, "replace-after", node.DefaultReplaceAfter,
-		"`TIME` downtime after which a peer's data is copied elsewhere")
+		"`TIME` downtime after which a node's data is re-replicated")
 	cluster.StringVar(&c.Cluster, "cluster", "", "`NAME` name of the cluster; nodes of another one cannot join")
 	cluster.IntVar(&c.Replicas, "replicas", node.DefaultReplicas,
-		"`N` copies of each value; the cluster's first node decides")
+		"`N` replicas of each partition; set at bootstrap")
 	cluster.IntVar(&c.Partitions, "partitions", node.DefaultPartitions,
-		"`N` slices of the keys; the cluster's first node decides")
+		"`N` number of partitions (shards); set at bootstrap")
 	cluster.IntVar(&c.Missing, "missing", http.StatusOK,
-		"`STATUS` answer for a missing key: 200 or 404")
+		"`STATUS` HTTP status for a missing key: 200 or 404")
 	f.cluster = cluster
 
 	limits := newGroup("Limits and logs")
 	c.Limits = c.Limits.WithDefaults()
-	limits.Var((*size)(&c.Limits.ValueBytes), "max-value", "`SIZE` longest value that is taken, up to 32MiB")
+	limits.Var((*size)(&c.Limits.ValueBytes), "max-value", "`SIZE` maximum size of a value, up to 32MiB")
 	limits.DurationVar(&f.shutdownTimeout, "shutdown-timeout", 30*time.Second,
-		"`TIME` time to hand over to other nodes when told to stop")
+		"`TIME` time to hand off to other nodes at shutdown")
 	limits.StringVar(&f.logLevel, "log-level", "info", "`LEVEL` debug, info, warn or error")
 
 	groups := []flagGroup{identity, data, cluster, limits}
@@ -196,7 +196,7 @@ func (f *serveFlags) faults() (faults []error) {
 		check(least <= value && value <= most, "--%s %d: give %d to %d", flag, value, least, most)
 	}
 	checkTime := func(flag string, d time.Duration) {
-		check(d > 0, "--%s %v: give a time above 0, such as 30s", flag, d)
+		check(d > 0, "--%s %v: give a duration above 0, such as 30s", flag, d)
 	}
 	checkName := func(flag, name string) {
 		if name != "" {
@@ -220,7 +220,7 @@ func (f *serveFlags) faults() (faults []error) {
 	for _, origin := range c.AllowOrigins {
 		checkError("allow-origin", httpapi.CheckOrigin(origin))
 		check(origin != "*" || c.Tokens != "",
-			"--allow-origin '*' needs --tokens: without tokens, each page that your users open could change all keys")
+			"--allow-origin '*' needs --tokens: without tokens, any page that your users open could change all keys")
 	}
 	checkRange("replicas", c.Replicas, 1, partition.MaxReplicas)
 	checkRange("partitions", c.Partitions, 1, partition.MaxPartitions)

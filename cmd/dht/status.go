@@ -22,15 +22,16 @@ import (
 func statusCommand(p *program) *cobra.Command {
 	flags := newGroup("Flags")
 	as := flags.output()
-	asSent := flags.Bool("json", false, "print the node's answer on one line; exit status 0 if there is one")
+	asSent := flags.Bool("json", false, "print the node's response on one line; exit status 0 if there is one")
 	flags.Lookup("json").Hidden = true // a flag of an earlier release; -o json has replaced it
 	return p.ask(&cobra.Command{
 		Use:     "status",
 		Aliases: []string{"info"},
-		Short:   "Show whether the cluster is healthy, and how its nodes are",
-		Long: `Show whether the cluster is healthy, and how its nodes are. You can ask any node.
+		Short:   "Show the health of the cluster and of its nodes",
+		Long: `Show the health of the cluster and of its nodes. You can ask any node. PRIMARY counts the partitions for which a node is
+primary, and COPIES counts its replicas.
 
-The exit status is 0 if the cluster is healthy, and 1 if it is not, or if no node answers.`,
+The exit status is 0 if the cluster is healthy, and 1 if it is not, or if no node responds.`,
 		Args: operands(0, 0),
 	}, answerTimeout, func(ctx context.Context, c *client.Client, _ []string) error {
 		text, s, err := fetchStatus(ctx, c)
@@ -65,7 +66,7 @@ func fetchStatus(ctx context.Context, c *client.Client) (json.RawMessage, *node.
 	}
 	s := new(node.Status)
 	if err := json.Unmarshal(text, s); err != nil {
-		return nil, nil, fmt.Errorf("read the answer: %w", err)
+		return nil, nil, fmt.Errorf("read the response: %w", err)
 	}
 	return text, s, nil
 }
@@ -136,7 +137,7 @@ func (d *picture) addSummary(s *node.Status) {
 		d.addLines(2, reason)
 	}
 	if c := s.Copying; c != nil {
-		fmt.Fprintf(d.text, "  %s still to be made", node.Counted(c.Copies, "copy is", "copies are"))
+		fmt.Fprintf(d.text, "  %s still to be built", node.Counted(c.Copies, "replica is", "replicas are"))
 		if c.SecondsLeft > 0 {
 			fmt.Fprintf(d.text, ", which takes about %v", time.Duration(c.SecondsLeft)*time.Second)
 		}
@@ -148,7 +149,7 @@ func (d *picture) addSummary(s *node.Status) {
 	}
 	copies := min(s.Replicas, len(s.Nodes))
 	if s.Partitions > 0 { // else the node has no place in a cluster
-		fmt.Fprintf(d.text, ", %d partitions in %s", s.Partitions, node.Counted(copies, "copy", "copies"))
+		fmt.Fprintf(d.text, ", %d partitions with %s each", s.Partitions, node.Counted(copies, "replica", "replicas"))
 	}
 	if copies < s.Replicas {
 		fmt.Fprintf(d.text, " (%d with more nodes)", s.Replicas)
@@ -239,7 +240,7 @@ func (d *picture) addEvents(s *node.Status) {
 	for _, e := range s.Events[max(0, len(s.Events)-shown):] {
 		fmt.Fprintf(d.text, "%s  %s %s", e.At.Local().Format("2 Jan 15:04"), e.Name, e.What)
 		if e.By != "" {
-			fmt.Fprintf(d.text, ", asked by %s", e.By)
+			fmt.Fprintf(d.text, ", requested by %s", e.By)
 		}
 		fmt.Fprintln(d.text)
 	}

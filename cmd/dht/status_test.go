@@ -21,12 +21,12 @@ func TestStatusForPeopleAndPrograms(t *testing.T) {
 		t.Fatalf("dht ready --wait: %+v", ready)
 	}
 	status := n.at(t, "", "status")
-	for _, word := range []string{"healthy: ", "1 node, 8 partitions in 1 copy (2 with more nodes)", "peer1", n.address, "up"} {
+	for _, word := range []string{"healthy: ", "1 node, 8 partitions with 1 replica each (2 with more nodes)", "peer1", n.address, "up"} {
 		if status.status != exitOK || !strings.Contains(status.stdout, word) {
 			t.Errorf("dht status: exit status %d, no %q in\n%s", status.status, word, status.stdout)
 		}
 	}
-	if place := n.at(t, "", "where", "k"); !strings.Contains(place.stdout, "primary peer1 ("+n.address+"), backups none") {
+	if place := n.at(t, "", "where", "k"); !strings.Contains(place.stdout, "primary peer1 ("+n.address+"), followers none") {
 		t.Errorf("dht where k: got %q", place.stdout)
 	}
 	for _, args := range [][]string{{"where", "k", "-o", "json"}, {"status", "-o", "json"}} {
@@ -46,7 +46,7 @@ func TestWhereNamesTheZones(t *testing.T) {
 	}))
 	defer peer.Close()
 	command(t, "", nil, "where", "k", "--addr", peer.Listener.Addr().String()).expect(t, "dht where", exitOK,
-		"partition 7: primary p (a, h:1), backups q (b) r\n")
+		"partition 7: primary p (a, h:1), followers q (b) r\n")
 }
 
 func TestWhereSaysThatThePrimaryIsDown(t *testing.T) {
@@ -55,7 +55,7 @@ func TestWhereSaysThatThePrimaryIsDown(t *testing.T) {
 	}))
 	defer peer.Close()
 	command(t, "", nil, "where", "k", "--addr", peer.Listener.Addr().String()).expect(t, "dht where", exitOK,
-		"partition 7: primary p (h:1), backups none; p is down\n")
+		"partition 7: primary p (h:1), followers none; p is down\n")
 }
 
 // oneDown is a status as a node answers it, a second after another one.
@@ -77,7 +77,7 @@ func TestStatusOfAClusterThatIsNotHealthy(t *testing.T) {
 	defer peer.Close()
 	address := "DHT_ADDR=" + strings.TrimPrefix(peer.URL, "http://")
 	got := command(t, "", []string{address}, "status")
-	for _, want := range []string{"degraded: all keys can be read\n", "\ncluster prod", "\n  b is down\n", "4 copies are still to be made, which takes about 1m30s", "c has left, asked by ops (10.0.0.9)\n", "4/8", "2.0M/1.0G", "118M", "53G 20%"} {
+	for _, want := range []string{"degraded: all keys can be read\n", "\ncluster prod", "\n  b is down\n", "4 replicas are still to be built, which takes about 1m30s", "c has left, requested by ops (10.0.0.9)\n", "4/8", "2.0M/1.0G", "118M", "53G 20%"} {
 		if got.status != exitError || !strings.Contains(got.stdout, want) {
 			t.Errorf("got exit status %d, no %q in\n%s", got.status, want, got.stdout)
 		}

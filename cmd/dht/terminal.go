@@ -219,7 +219,7 @@ func (c *counter) fail(what, detail string) {
 	if c.failed++; c.failed <= most {
 		fmt.Fprintf(&screen{to: c.progress.to}, "dht: %s: %s\n", what, detail)
 	} else if c.failed == most+1 {
-		fmt.Fprintln(c.progress.to, "dht: others failed, too")
+		fmt.Fprintln(c.progress.to, "dht: further failures are not shown")
 	}
 }
 

@@ -138,7 +138,7 @@ func TestAFileOfVariablesMayComeFromWindows(t *testing.T) {
 		t.Fatal(err)
 	}
 	n := serve(t, []string{"DHT_PARTITIONS=8\r", "DHT_LOG_LEVEL=info\r", "DHT_ZONE=a\r", "DHT_SECRET_FILE=" + secret + "\r", "DHT_NAME=\"peer1\""})
-	if got := n.stderr.String(); !strings.Contains(got, "quotes or blanks around DHT_NAME count") {
+	if got := n.stderr.String(); !strings.Contains(got, "quotes or spaces around DHT_NAME count") {
 		t.Errorf("a name with quotes: the node says %q", got)
 	}
 	command(t, "", []string{"DHT_ADDR=" + n.address + "\r", "DHT_TIMEOUT= 9s\r"}, "put", "k", "v").expect(t, "put", exitOK, "")

@@ -57,21 +57,21 @@ func built(info *debug.BuildInfo) (release, commit string) {
 
 func tokenCommand(p *program) *cobra.Command {
 	return &cobra.Command{
-		Use:   "token NAME [RIGHT...]",
-		Short: "Make a token for a client",
-		Long: `Make a token for a client. You get two lines:
+		Use:   "token NAME [PERMISSION...]",
+		Short: "Create a token for a client",
+		Long: `Create a token for a client. You get two lines:
 
-  - on standard output, the line for the nodes' file of tokens (dht serve --tokens FILE). It does not reveal
-    the token. Nodes read the file again when it changes.
+  - on standard output, the line for the nodes' tokens file (dht serve --tokens FILE). It does not reveal
+    the token. Nodes reload the file when it changes.
   - on standard error, the token itself. Give it to the client only.
 
-The client shows it in DHT_TOKEN, or with curl -u :TOKEN.
+The client passes it in DHT_TOKEN, or with curl -u :TOKEN.
 
-Rights:
-  read:PREFIX, write:PREFIX  for keys that begin with PREFIX, percent-encoded; read: and write: for all keys
+Permissions:
+  read:PREFIX, write:PREFIX  for keys that start with PREFIX, percent-encoded; read: and write: for all keys
   membership                 to join, leave and forget nodes
   metrics                    for /metrics and /dht/status
-Without any right in the line, the token has all of them.`,
+A token without any listed permission has all of them.`,
 		Example: `dht token web read:users/ write:users/ >> tokens
 DHT_TOKEN=... dht get users/7`,
 		Args: operands(1, -1),
@@ -81,7 +81,7 @@ DHT_TOKEN=... dht get users/7`,
 				return fmt.Errorf("%w: %w", errUsage, err)
 			}
 			if isTerminal(p.stdout) {
-				p.sayOnTerminal("this line is for the nodes' file of tokens:")
+				p.sayOnTerminal("add this line to the nodes' tokens file:")
 			}
 			fmt.Fprintln(p.stdout, line)
 			p.sayOnTerminal("this is the token, which only the client may know:")
@@ -97,13 +97,13 @@ DHT_TOKEN=... dht get users/7`,
 func pauseCommand(p *program) *cobra.Command {
 	return &cobra.Command{
 		Use:    "pause TIME",
-		Short:  "Do nothing for some time, such as 5s",
+		Short:  "Sleep for a duration, such as 5s",
 		Args:   operands(1, 1),
 		Hidden: true,
 		RunE: p.do(func(cmd *cobra.Command, args []string) error {
 			d, err := time.ParseDuration(args[0])
 			if err != nil {
-				return fmt.Errorf("%w: %q: give a time, such as 5s", errUsage, args[0])
+				return fmt.Errorf("%w: %q: give a duration, such as 5s", errUsage, args[0])
 			}
 			ctx, stop := interruptible(cmd.Context())
 			defer stop()

@@ -26,7 +26,7 @@ func topCommand(p *program) *cobra.Command {
 	return p.ask(&cobra.Command{
 		Use:   "top",
 		Short: "Show the load of each node, hot keys and clients, until Ctrl-C",
-		Long: `Show how many requests each node answers, and how fast, until Ctrl-C. Below that are the keys with the most
+		Long: `Show each node's throughput and p99 latency, until Ctrl-C. Below that are the hot keys, which get the most
 requests, and the clients with the most connections.`,
 		Args: operands(0, 0),
 	}, 0, func(ctx context.Context, c *client.Client, _ []string) error {
@@ -102,7 +102,7 @@ func anyStatus(ctx context.Context, c *client.Client, last *node.Status) (s *nod
 func (p *program) showTop(s, before *node.Status, fault error) error {
 	d := p.newPicture()
 	if fault != nil {
-		d.paint(red, fmt.Sprintf("no node answers, and this is the last status: %s\n", describe(fault, false)))
+		d.paint(red, fmt.Sprintf("no node responds, so this status is stale: %s\n", describe(fault, false)))
 	}
 	d.addSummary(s)
 	d.addNodes(s, before)

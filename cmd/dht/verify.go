@@ -17,16 +17,16 @@ import (
 	"pipelinedht/httpapi/register"
 )
 
-const verifyHelp = `Check that you always read the latest write, through any node, whatever happens to the nodes. Start this command, and
+const verifyHelp = `Check linearizability: every read returns the latest write, through any node, under any fault. Start this command, and
 then upgrade a node, restart it or pull its cable. Clients read, write and delete a few keys through all nodes. In
-the end, the command looks for one order of the requests that explains all answers (linearizability).
+the end, the command looks for one order of the requests that explains all responses.
 
-The keys begin with a random prefix. They are deleted at the end, or some minutes later by themselves.
+The keys have a random prefix. They are deleted at the end, or expire a few minutes later.
 
 Exit status:
   0  there is such an order
-  1  there is none, or no request was answered
-  5  too many requests had no answer to be sure`
+  1  there is none, or no request got a response
+  5  too many requests got no response to decide`
 
 const (
 	// verifyKeys are as many as are likely to be in partitions of all nodes. Each has verifyClients.
@@ -49,19 +49,19 @@ func verifyCommand(p *program) *cobra.Command {
 	as := f.output()
 	return p.ask(&cobra.Command{
 		Use:     "verify",
-		Short:   "Check that no write gets lost, during an upgrade for example",
+		Short:   "Check linearizability, during an upgrade for example",
 		Long:    verifyHelp,
 		Example: `dht verify --time 10m`,
 		Args:    operands(0, 0),
 	}, 0, func(ctx context.Context, c *client.Client, _ []string) error {
 		if length <= 0 {
-			return fmt.Errorf("%w: --time %v: give a time, such as 1m", errUsage, length)
+			return fmt.Errorf("%w: --time %v: give a duration, such as 1m", errUsage, length)
 		}
 		v, err := newVerification(ctx, c, length)
 		if err != nil {
 			return err
 		}
-		fmt.Fprintf(p.stderr, "dht verify: %d clients use %d keys that begin with %s through %s, for %v; Ctrl-C ends it early\n",
+		fmt.Fprintf(p.stderr, "dht verify: %d clients use %d keys that start with %s through %s, for %v; Ctrl-C ends it early\n",
 			verifyKeys*verifyClients, verifyKeys, v.prefix, strings.Join(v.names(), ", "), length)
 		if n := v.leftOut.Load(); n > 0 {
 			fmt.Fprintf(p.stderr, "dht verify: %d other nodes are not asked, since without TLS your token could be read on the way: "+
@@ -191,7 +191,7 @@ func (v *verification) progress(length time.Duration) string {
 	all, unknown := v.history.Size()
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	return fmt.Sprintf("%.0f s of %.0f s: %d answers, %d requests failed; longest pause %.1f s",
+	return fmt.Sprintf("%.0f s of %.0f s: %d responses, %d requests failed; longest pause %.1f s",
 		v.history.Now().Seconds(), length.Seconds(), all-unknown, v.failed+unknown, v.pause.Seconds())
 }
 
@@ -286,7 +286,7 @@ func askRegister(ctx context.Context, c *client.Client, in register.Input) (out 
 func (v *verification) printVerdict(p *program, as outputForm) error {
 	all, unknown := v.history.Size()
 	if all == unknown {
-		return fmt.Errorf("no request was answered: %w", v.lastErr)
+		return fmt.Errorf("no request got a response: %w", v.lastErr)
 	}
 	faults, err := v.history.Check()
 	if err != nil {
@@ -319,12 +319,12 @@ func (v *verification) describe(p *program, verdict string, faults []register.Fa
 	out := p.stdout
 	switch verdict {
 	case "linearizable":
-		fmt.Fprintf(out, "linearizable: one order of all requests explains all %d answers\n", all-unknown)
+		fmt.Fprintf(out, "linearizable: one order of all requests explains all %d responses\n", all-unknown)
 	case "not sure":
-		fmt.Fprintf(out, "not sure: too many requests had no answer to judge %d of %d keys; try again, for a shorter time\n",
+		fmt.Fprintf(out, "not sure: too many requests got no response to check %d of %d keys; try again, for a shorter time\n",
 			len(faults), verifyKeys)
 	default:
-		fmt.Fprintf(out, "NOT LINEARIZABLE: %d of %d keys had answers that cannot all be true, such as ", len(faults), verifyKeys)
+		fmt.Fprintf(out, "NOT LINEARIZABLE: %d of %d keys had responses that cannot all be true, such as ", len(faults), verifyKeys)
 		for _, f := range faults {
 			if !f.Unsure {
 				fmt.Fprintf(out, "%s:\n%s\n\n", f.Key, v.history.Explain(f.Key))
@@ -332,10 +332,10 @@ func (v *verification) describe(p *program, verdict string, faults []register.Fa
 			}
 		}
 	}
-	fmt.Fprintf(out, "%d requests failed and changed nothing, %d had no answer\n", v.failed, unknown)
+	fmt.Fprintf(out, "%d requests failed and changed nothing, %d had an unknown outcome\n", v.failed, unknown)
 	if v.lastErr != nil {
 		fmt.Fprintf(out, "the last one that failed: %s\n", v.lastErr)
 	}
-	fmt.Fprintf(out, "the longest time that a key had no answer: %.1f s, from %.1f s after the start on\n",
+	fmt.Fprintf(out, "the longest time that a key was unavailable: %.1f s, starting at %.1f s\n",
 		v.pause.Seconds(), v.pauseAt.Seconds())
 }

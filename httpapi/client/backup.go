@@ -231,9 +231,9 @@ func (b *OpenedBackup) read(visit func(line []byte, m *mark) error) (end mark, e
 		line, err := lines.Read(in)
 		switch {
 		case err == io.EOF, errors.Is(err, io.ErrUnexpectedEOF):
-			return end, fmt.Errorf("%w: it ends too early", ErrDamaged)
+			return end, fmt.Errorf("%w: it is truncated", ErrDamaged)
 		case errors.Is(err, zstd.ErrMagicMismatch):
-			return end, fmt.Errorf("%w: dht backup has not written it; what dht export has printed is for dht import", ErrDamaged)
+			return end, fmt.Errorf("%w: dht backup did not write it; for the output of dht export, use dht import", ErrDamaged)
 		case err != nil:
 			return end, fmt.Errorf("%w: %w", ErrDamaged, err)
 		}
@@ -244,10 +244,10 @@ func (b *OpenedBackup) read(visit func(line []byte, m *mark) error) (end mark, e
 		partitions = max(partitions, m.Partitions)
 		if m.Event == "end" {
 			if m.SHA256 != hex.EncodeToString(sum.Sum(nil)) {
-				return end, fmt.Errorf("%w: its hash is wrong", ErrDamaged)
+				return end, fmt.Errorf("%w: its checksum is wrong", ErrDamaged)
 			}
 			if _, err := in.ReadByte(); err != io.EOF {
-				return end, fmt.Errorf("%w: there is something behind its end", ErrDamaged)
+				return end, fmt.Errorf("%w: there is data after its end", ErrDamaged)
 			}
 			return m, nil
 		}
@@ -269,10 +269,10 @@ func parseMark(line []byte, partitions int) (m mark, err error) {
 	case err != nil:
 		return m, fmt.Errorf("%w: %.200s", ErrDamaged, err) // it may repeat the line
 	case isFirst && m.Event == "backup" && m.Format > backupFormat:
-		return m, fmt.Errorf("the backup has format %d, and this release reads up to %d: take a newer release", m.Format, backupFormat)
+		return m, fmt.Errorf("the backup has format %d, and this release reads up to %d: use a newer release", m.Format, backupFormat)
 	case isFirst != (m.Event == "backup"), isFirst && (m.Partitions < 1 || m.Partitions > partition.MaxPartitions || m.Time == nil),
 		m.Event == "snapshot" && (m.Time == nil || m.Partition == nil || *m.Partition < 0 || *m.Partition >= partitions):
-		return m, fmt.Errorf("%w: it has a line that makes no sense", ErrDamaged)
+		return m, fmt.Errorf("%w: it has an invalid line", ErrDamaged)
 	}
 	return m, nil
 }

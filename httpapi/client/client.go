@@ -204,7 +204,7 @@ func (c *call) isOfNode(h http.Header) bool {
 }
 
 // errNoNode means that something in front of a node has answered with a page of its own.
-var errNoNode = errors.New("the answer is not from a node, but from something in front of it, such as a proxy: check the address")
+var errNoNode = errors.New("the response is not from a node, but from a proxy or another server: check the address")
 
 // fail returns the Error for a problem before the whole answer was there.
 func (c *call) fail(err error, unknown bool) error {
@@ -279,7 +279,7 @@ func (c *Client) fetch(ctx context.Context, call call) (body []byte, header http
 		// After a status of success, a change has taken effect. Most of these answers have no body. Only an
 		// Add has one, and a part of a sum is another number.
 		if err != nil && (!call.changes() || len(body) > 0 || errors.Is(err, lines.ErrTooLong)) {
-			return call.fail(fmt.Errorf("read the answer: %w", err), true)
+			return call.fail(fmt.Errorf("read the response: %w", err), true)
 		}
 		if call.outcome != nil {
 			return call.outcome(body)
@@ -307,7 +307,7 @@ func readJSON[T any](ctx context.Context, c *Client, path, query string) (v T, e
 		err = errNoNode
 	}
 	if err != nil {
-		return *new(T), get.fail(fmt.Errorf("read the answer: %w", err), false)
+		return *new(T), get.fail(fmt.Errorf("read the response: %w", err), false)
 	}
 	return v, nil
 }
@@ -320,7 +320,7 @@ var (
 	// ErrUnknown means that the request may have taken effect, or may still do so. Read before you try again.
 	ErrUnknown = errors.New("outcome unknown")
 	// ErrCondition means that the condition of a write did not hold. Nothing took effect.
-	ErrCondition = errors.New("condition does not hold")
+	ErrCondition = errors.New("condition failed")
 )
 
 // Error describes a request that failed.
@@ -381,7 +381,7 @@ func (c *call) refused(resp *http.Response) error {
 	}
 	ofProxy := resp.StatusCode >= 500 && !c.isOfNode(resp.Header)
 	if ofProxy && strings.HasPrefix(detail, "<") {
-		detail = "something in front of the node answers: " + http.StatusText(resp.StatusCode)
+		detail = "a proxy responds: " + http.StatusText(resp.StatusCode)
 	}
 	unknown := resp.StatusCode >= 500 && !isNotNow(resp)
 	return &Error{

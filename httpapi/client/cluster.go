@@ -205,7 +205,7 @@ type silence struct {
 }
 
 var (
-	errSilent  = errors.New("the node says nothing")
+	errSilent  = errors.New("the node does not respond")
 	errLeftOut = errors.New("other nodes are not asked, since without TLS your token could be read on the way: name them, too, or use https://")
 )
 

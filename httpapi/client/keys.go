@@ -189,7 +189,7 @@ func (c *Client) Add(ctx context.Context, key string, by int64, options AddOptio
 	var failure *Error
 	if errors.Is(err, ErrCondition) && errors.As(err, &failure) {
 		if sum, numberErr := strconv.ParseInt(failure.Detail, 10, 64); numberErr == nil {
-			failure.Detail = fmt.Sprintf("the sum would be beyond its limit, so the number stays %d", sum)
+			failure.Detail = fmt.Sprintf("the sum would pass its limit, so the counter stays %d", sum)
 			return sum, failure.Version, err
 		}
 	}
@@ -374,7 +374,7 @@ func (c *Client) sendPart(ctx context.Context, part []byte, keys []string, befor
 			a, err = record.ParseAnswer(text)
 		}
 		if err != nil {
-			yield(a, batch.fail(fmt.Errorf("read the answers: %w", err), true))
+			yield(a, batch.fail(fmt.Errorf("read the response: %w", err), true))
 			return false
 		}
 		if a.Ended {
@@ -459,14 +459,14 @@ func (f *follower) follow(ctx context.Context, prefix string, yield func(record.
 	for {
 		line, err := lines.Read(in)
 		if err != nil {
-			return true, request.fail(fmt.Errorf("the feed broke: %w", err), false)
+			return true, request.fail(fmt.Errorf("the watch broke off: %w", err), false)
 		}
 		f.answered(ctx)
 		silence.Reset(watchSilence)
 		e, err := record.ParseEvent(line)
 		switch {
 		case err != nil:
-			return true, request.fail(fmt.Errorf("read the feed: %w", err), false)
+			return true, request.fail(fmt.Errorf("read the watch: %w", err), false)
 		case e.Kind == record.EventEnd:
 			return true, request.fail(errors.New(e.Detail), false)
 		case e.Kind == record.EventReset:

@@ -80,7 +80,7 @@ func (c *Client) Lock(ctx context.Context, key string, ttl time.Duration) (*Lock
 			continue
 		case noVersion: // as a token, it would be higher than any later one
 			put := call{method: http.MethodPost, path: keyPath + key}
-			return nil, put.fail(errors.New("a lock needs the ETag of the answer, which something in front of the node removes"), true)
+			return nil, put.fail(errors.New("a lock needs the ETag as its fencing token, but a proxy removes it"), true)
 		}
 		// The lock may be as old as the request, which may have waited. If an answer was lost, it may be even
 		// older.

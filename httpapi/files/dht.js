@@ -247,7 +247,7 @@ export class Table {
 			throw error
 		}
 		if (await lock.leave()) return result
-		throw new LockLost(`${key}: another client may have had the lock before the task ended`)
+		throw new LockLost(`${key}: another client may have held the lock before the task ended`)
 	}
 
 	// Many keys
@@ -339,7 +339,7 @@ export class Table {
 			const headers = { "Content-Type": ndjson }
 			const batch = await this.#nodes.ask({ method: "POST", path: "/db", headers, body, stream: true })
 			const lines = batch.lines()
-			let noAnswer = { status: 0, detail: "no answer" }
+			let noAnswer = { status: 0, detail: "no response" }
 			const again = []
 			for (const operation of rest) {
 				const line = (await lines.next()).value ?? noAnswer
@@ -434,7 +434,7 @@ export class Lock {
 			const wait = secondsUntil(until)
 			try {
 				this.token = await this.#table.put(this.#key, owner, { ttl: this.#ttl, absent: true, wait })
-				if (!this.token) throw new Unknown(`${this.#key}: a lock needs the ETag, which a proxy has removed`)
+				if (!this.token) throw new Unknown(`${this.#key}: a lock needs the ETag as its fencing token, but a proxy removes it`)
 				// The node may have waited, or not. So the lock may be nearly over.
 				if (now() < begun + this.#ttl / 4) this.#hold(begun)
 				else await this.#renew(this.#ttl)
@@ -480,7 +480,7 @@ export class Lock {
 
 	#lose() {
 		this.#until = 0
-		this.#lost.abort(new LockLost(`${this.#key}: another client may have the lock`))
+		this.#lost.abort(new LockLost(`${this.#key}: another client may hold the lock`))
 	}
 
 	/**
@@ -631,12 +631,12 @@ class Answer {
 		const { method, path, deletes } = this.request
 		const status = this.status ? ` (status ${this.status})` : ""
 		let reason = this.text.trim().slice(0, 500) // A proxy may have sent a page.
-		if (/^-?\d+$/.test(reason)) reason = `the sum would be beyond its limit, so the number stays ${reason}`
+		if (/^-?\d+$/.test(reason)) reason = `the sum would pass its limit, so the counter stays ${reason}`
 		const name = deletes ? `delete ${deletes}` : `${method} ${path}`
 		const text = `${name.slice(0, 200)} at ${this.node}: ${reason}${status}`
 		if (this.status === 412 && (!this.repeated || mayRepeat(this.request))) return new ConditionFailed(text, 412)
 		if (this.status === 412 || (!this.hadNoEffect && !isRead(this.request))) {
-			return new Unknown(`${text}: it may have taken effect, so read the key before you try again`, this.status)
+			return new Unknown(`${text}: it may have taken effect, so read the key before you retry`, this.status)
 		}
 		return new TableError(text, this.status)
 	}
@@ -805,7 +805,7 @@ class Nodes {
 		if (others.size < this.#urls.length) return
 		const clusters = new Set(others.values())
 		if (clusters.size > 1 || !this.#mayMove) {
-			const reason = "no node that you have named is in the cluster of your earlier requests: name others"
+			const reason = "none of the given nodes is in the cluster of your earlier requests: give other addresses"
 			throw new TableError(reason, elsewhere)
 		}
 		this.#cluster = [...clusters][0]
@@ -844,7 +844,7 @@ class Nodes {
 			// Some proxies answer 503 if a node breaks the connection, which may be after a write.
 			const isClear = response.ok || status === 304 || status === 503
 			if (isClear && !isOfNode) {
-				throw new Error("something in front of the node has answered") // such as a page to log in
+				throw new Error("the response is from a proxy, not from a node") // such as a page to log in
 			}
 			const more = { headers: response.headers, repeated }
 			if (request.stream && response.ok) {
@@ -863,7 +863,7 @@ class Nodes {
 			control.abort()
 			signal?.throwIfAborted()
 			const cause = /** @type {any} */ (error).cause ?? error
-			const reason = bytesOf(`no answer: ${cause.message || cause.code || cause}`)
+			const reason = bytesOf(`no response: ${cause.message || cause.code || cause}`)
 			return new Answer(request, node, 0, reason, { sent: !isOfConnecting(cause), repeated })
 		}
 	}
@@ -908,7 +908,7 @@ function isOfConnecting(error) {
  * @param {Promise<T>} promise
  */
 async function within(seconds, control, promise) {
-	const timer = after(seconds, () => control.abort(new Error(`silent for ${seconds.toFixed(1)} s`)))
+	const timer = after(seconds, () => control.abort(new Error(`timed out after ${seconds.toFixed(1)} s`)))
 	try {
 		return await promise
 	} finally {
@@ -1015,7 +1015,7 @@ const isSame = (a, b) => a?.version === b?.version && (a?.version !== 0 || Strin
 function known(options, names) {
 	const unknown = Object(options) === options ? Object.keys(options).find(name => !names.split(" ").includes(name)) : options
 	if (unknown === undefined) return options
-	throw new TypeError(`${unknown} is no option: give an object with any of ${names.replaceAll(" ", ", ")}`)
+	throw new TypeError(`${unknown} is not an option: give an object with any of ${names.replaceAll(" ", ", ")}`)
 }
 
 /** @param {string | Uint8Array} value */

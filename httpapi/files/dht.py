@@ -287,7 +287,7 @@ class Table:
             headers = {"Content-Type": "application/x-ndjson"}
             batch = self._nodes.ask(_Request("POST", "/db", headers, body, stream=True))
             again = []
-            no_answer: dict[str, Any] = {"status": 0, "detail": "no answer"}
+            no_answer: dict[str, Any] = {"status": 0, "detail": "no response"}
             with contextlib.closing(batch.lines()) as lines:
                 for operation in rest:
                     line = next(lines, no_answer)
@@ -359,7 +359,7 @@ class Lock:
             try:
                 self.token = self._table.put(self._key, owner, ttl=self._ttl, absent=True, wait=wait)
                 if not self.token:
-                    raise Unknown(f"{self._key}: a lock needs the ETag, which a proxy has removed")
+                    raise Unknown(f"{self._key}: a lock needs the ETag as its fencing token, but a proxy removes it")
                 if time.monotonic() < begun + self._ttl / 4:
                     self._until = begun + self._ttl
                 else:  # The node may have waited, or not. So the lock may be nearly over.
@@ -390,7 +390,7 @@ class Lock:
         except TableError:
             pass  # The lock ends by itself.
         if lost and kind is None:
-            raise LockLost(f"{self._key}: another client may have had the lock before the block ended")
+            raise LockLost(f"{self._key}: another client may have held the lock before the block ended")
 
     def _renew(self, timeout: float) -> None:
         """Makes the lock last for another ttl, or notes that it is lost."""
@@ -504,7 +504,7 @@ class _Answer(NamedTuple):
     def error(self, request: _Request) -> TableError:
         reason = self.body.decode(errors="replace").strip()[:500]  # A proxy may have sent a page.
         if re.fullmatch(r"-?\d+", reason):  # the answer to an add
-            reason = f"the sum would be beyond its limit, so the number stays {reason}"
+            reason = f"the sum would pass its limit, so the counter stays {reason}"
         name = f"delete {request.deletes}" if request.deletes else f"{request.method} {request.path}"
         text = f"{name[:200]} at {self.node}: {reason}"
         if self.status:
@@ -513,7 +513,7 @@ class _Answer(NamedTuple):
         if condition_failed and (not self.repeated or request.may_repeat()):
             return ConditionFailed(text, self.status)
         if condition_failed or not self.had_no_effect() and not request.is_read():
-            text += ": it may have taken effect, so read the key before you try again"
+            text += ": it may have taken effect, so read the key before you retry"
             return Unknown(text, self.status)
         return TableError(text, self.status)
 
@@ -550,7 +550,7 @@ class _Answer(NamedTuple):
                 return self
             return self._replace(status=line["status"], body=line.get("detail", "").encode())
         except (ValueError, KeyError, AttributeError):
-            return _Answer(self.node, 0, b"something in front of the node has answered")
+            return _Answer(self.node, 0, b"the response is from a proxy, not from a node")
 
     def lines(self) -> Generator[dict[str, Any], None, None]:
         """Yields the lines of a stream until it ends or breaks."""
@@ -658,7 +658,7 @@ class _Nodes:
             return
         clusters = set(elsewhere.values())
         if len(clusters) > 1 or not self._may_move:
-            reason = "no node that you have named is in the cluster of your earlier requests: name others"
+            reason = "none of the given nodes is in the cluster of your earlier requests: give other addresses"
             raise TableError(reason, _ELSEWHERE)
         self._cluster = clusters.pop()
 
@@ -690,7 +690,7 @@ class _Nodes:
             is_clear = answer.is_success() or answer.status == http.client.SERVICE_UNAVAILABLE
             if is_clear and not answer.is_of_node() and request.path != "/readyz":
                 connection.close()
-                return _Answer(node, 0, b"something in front of the node has answered")
+                return _Answer(node, 0, b"the response is from a proxy, not from a node")
             if request.stream and answer.is_success():
                 plug.settimeout(_SILENCE)
                 return answer._replace(stream=response)
@@ -703,7 +703,7 @@ class _Nodes:
             answer = answer._replace(body=body)
         except (OSError, http.client.HTTPException) as error:
             connection.close()
-            return _Answer(node, 0, f"no answer: {error!r}".encode())
+            return _Answer(node, 0, f"no response: {error!r}".encode())
         if connection.sock is not None:  # The node keeps it open.
             self._connections.idle[os.getpid(), host].append(connection)
         return answer.only_line() if request.deletes and answer.is_success() else answer

@@ -99,7 +99,7 @@ func checkMembers(text []byte) error {
 			"prefix", "prefix64", "etag", "modified",
 			"event", "partition", "id", "status", "found", "line", "detail", "outcome", "ended":
 		default:
-			return fmt.Errorf("unknown member %.80q: a line takes key, value, op, ttl, type, if-match, if-none-match, and for an add by, min and max", name)
+			return fmt.Errorf("unknown field %.80q: a line takes key, value, op, ttl, type, if-match, if-none-match, and for an add by, min and max", name)
 		}
 	}
 	return nil

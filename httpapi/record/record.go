@@ -264,7 +264,7 @@ func (l *line) version() (uint64, error) {
 	digits, _ := strings.CutPrefix(string(l.ETag), `"`)
 	v, err := strconv.ParseUint(strings.TrimSuffix(digits, `"`), 10, 64)
 	if err != nil {
-		return 0, fmt.Errorf("the etag %.80s is no number", l.ETag)
+		return 0, fmt.Errorf("the etag %.80s is not a number", l.ETag)
 	}
 	return v, nil
 }

@@ -52,9 +52,9 @@ func TestLinesOfOtherReleasesAreRead(t *testing.T) {
 
 func TestLinesThatAreNoRecordsAreRefused(t *testing.T) {
 	for text, word := range map[string]string{
-		"": "no record", `{"key":7}`: `"key" must be a string`, `{"value":"v"}`: `no "key"`,
+		"": "not a record", `{"key":7}`: `"key" must be a string`, `{"value":"v"}`: `no "key"`,
 		`{"key":"k","etag":"x"}`: "etag", "{\"key\":\"\xff\"}": "iconv -f CP1252", `{"key64":"%"}`: "not base64",
-		`{'key':'k'}`: `not JSON from "'key'`, `{"key":"k",}`: "not JSON from", `{"key":"k"},`: `"," stands behind it`, `{"key":"k"}{"key":"l"}`: "--data-binary",
+		`{'key':'k'}`: `not JSON from "'key'`, `{"key":"k",}`: "not JSON from", `{"key":"k"},`: `"," follows it`, `{"key":"k"}{"key":"l"}`: "--data-binary",
 		`{"key":"k","ttl":-1}`: "ttl -1",
 	} {
 		if r, err := record.Parse([]byte(text)); err == nil || !strings.Contains(err.Error(), word) {
@@ -126,7 +126,7 @@ func TestTextThatCannotBeKeptIsRefused(t *testing.T) {
 	} {
 		for _, line := range []string{`{"key":"` + text + `","value":"v"}`, `{"key":"k","value":"` + text + `"}`} {
 			_, err := record.ParseOperation([]byte(line))
-			if (err == nil) != (half == "") || err != nil && !strings.Contains(err.Error(), "half a character, "+half) {
+			if (err == nil) != (half == "") || err != nil && !strings.Contains(err.Error(), "unpaired surrogate, "+half) {
 				t.Errorf("%s: got %v, want the half %q", line, err, half)
 			}
 		}

@@ -22,7 +22,7 @@ import (
 // the first line has this error, none of the text may be carried out.
 var ErrNotLines = errors.New(notARecord)
 
-const notARecord = `the line is no record: it must be an object such as {"key":"k","value":"v"}`
+const notARecord = `the line is not a record: it must be an object such as {"key":"k","value":"v"}`
 
 // arrayStart tells an array that may have records from a title such as "[INFO] keys".
 var arrayStart = regexp.MustCompile(`^\[\s*($|[{\["])`)
@@ -42,7 +42,7 @@ func unmarshal(text []byte, into any) error {
 	switch {
 	case err == nil:
 		if half := halfCharacter(text); half != "" {
-			return fmt.Errorf("the line has half a character, %s, which no UTF-8 text has: "+
+			return fmt.Errorf("the line has an unpaired surrogate, %s, which UTF-8 cannot encode: "+
 				"put the bytes of this key or value in key64 or value64, in base64", half)
 		}
 		return nil
@@ -51,10 +51,10 @@ func unmarshal(text []byte, into any) error {
 	}
 	kind := "a string"
 	if wrong.Type.Kind() == reflect.Int64 {
-		kind = "a whole number"
+		kind = "an integer"
 	}
 	name := wrong.Field[strings.LastIndexByte(wrong.Field, '.')+1:]
-	return fmt.Errorf("the line is no record: %q must be %s, not %.80s", name, kind, wrong.Value)
+	return fmt.Errorf("the line is not a record: %q must be %s, not %.80s", name, kind, wrong.Value)
 }
 
 // explain returns the error for a line that is no JSON object with the members of a record. err is what
@@ -66,34 +66,34 @@ func explain(text []byte, err error) error {
 		return fmt.Errorf("%w, and not UTF-16, which Windows writes: iconv -f UTF-16 -t UTF-8 FILE converts it", ErrNotLines)
 	case arrayStart.Match(text), bytes.HasPrefix(text, []byte("[")) && json.Valid(text):
 		return fmt.Errorf("%w, and not an array: jq -c '.[]' FILE makes lines of it. "+
-			"If its objects have other members: jq -c '.[] | {key: \"people/\\(.id)\", value: tojson}' FILE", ErrNotLines)
+			"If its objects have other fields: jq -c '.[] | {key: \"people/\\(.id)\", value: tojson}' FILE", ErrNotLines)
 	case !bytes.HasPrefix(text, []byte("{")):
-		return fmt.Errorf("%s, and not begin with %.20q: remove titles and comments, "+
+		return fmt.Errorf("%s, and not start with %.20q: remove titles and comments, "+
 			"or make a record of each row, if this is a table (CSV)", notARecord, text)
 	}
 	first := json.NewDecoder(bytes.NewReader(text))
 	var syntax *json.SyntaxError
 	switch err := first.Decode(new(json.RawMessage)); {
 	case errors.Is(err, io.ErrUnexpectedEOF) && !bytes.ContainsAny(text[len(text)-1:], "{[,:"): // where indented JSON breaks its lines
-		return errors.New("the line is no record, because it is cut off: each record must be complete, and on one line")
+		return errors.New("the line is not a record, because it is cut off: each record must be complete, and on one line")
 	case errors.Is(err, io.ErrUnexpectedEOF):
 		return fmt.Errorf("%w, and end where the line ends: jq -c . FILE puts each record on one line", ErrNotLines)
 	case errors.As(err, &syntax):
-		return fmt.Errorf("the line is no record, because it is not JSON from %.20q on", text[max(syntax.Offset-1, 0):])
+		return fmt.Errorf("the line is not a record, because it is not JSON from %.20q on", text[max(syntax.Offset-1, 0):])
 	}
 	behind := text[first.InputOffset():]
 	endsAsOnOldMacs := bytes.HasPrefix(behind, []byte("\r"))
 	behind = bytes.TrimSpace(behind)
 	switch {
 	case len(behind) == 0:
-		return fmt.Errorf("the line is no record, because its key64, prefix64 or value64 is not base64: %w", err)
+		return fmt.Errorf("the line is not a record, because its key64, prefix64 or value64 is not base64: %w", err)
 	case endsAsOnOldMacs:
-		return fmt.Errorf("%w, but the lines end with CR alone: tr '\\r' '\\n' <FILE mends them", ErrNotLines)
+		return fmt.Errorf("%w, but the lines end with CR alone: tr '\\r' '\\n' <FILE converts them", ErrNotLines)
 	case bytes.HasPrefix(behind, []byte("{")):
 		return errors.New("the line has several records: put each on a line of its own. " +
-			"If curl sends the file, use --data-binary, because -d removes the ends of the lines")
+			"If curl sends the file, use --data-binary, because -d removes the newlines")
 	}
-	return fmt.Errorf("the line is no record, because %.20q stands behind it: leave that out", behind)
+	return fmt.Errorf("the line is not a record, because %.20q follows it: remove that", behind)
 }
 
 // isUTF16 reports whether a line is from a text in UTF-16. It has zeros, which no JSON has, or begins with

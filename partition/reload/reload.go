@@ -140,7 +140,7 @@ func (f *File) Certificates() (all []*x509.Certificate, fault error) {
 }
 
 // errSkipped is the fault of a line that begins or ends something damaged.
-var errSkipped = errors.New("the certificate or key here does not count, because a character or a line of it is wrong")
+var errSkipped = errors.New("the certificate or key here is ignored, because a character or a line of it is wrong")
 
 // skippedLine returns the index of the first line that begins or ends a block, if pem.Decode has skipped one
 // in text, else -1. It skips damaged blocks without an error. A found block is the last one in text.
@@ -212,7 +212,7 @@ func (f *Files[T]) note(fault error) {
 	switch {
 	case before == nil || *before == nil && fault == nil:
 	case fault == nil:
-		f.logger.Info("nothing is wrong any more with the changed file", "file", strings.Join(f.paths, ", "))
+		f.logger.Info("the changed file is valid again", "file", strings.Join(f.paths, ", "))
 	case *before == nil || (*before).Error() != fault.Error():
 		f.logger.Error("cannot use a changed file, or a part of it: correct it", "error", fault)
 	}

@@ -47,7 +47,7 @@ func TestOnlyWhatSomebodyHasTakenAwayIsGone(t *testing.T) {
 		expect("it is gone", "", "nothing is there")
 		must(os.WriteFile(path, []byte("second"), 0o600))
 		expect("it is there again", "second", "")
-		if _, after, told := strings.Cut(log.String(), "nothing is there"); !told || !strings.Contains(after, "nothing is wrong any more") {
+		if _, after, told := strings.Cut(log.String(), "nothing is there"); !told || !strings.Contains(after, "the changed file is valid again") {
 			t.Errorf("the log ends with a fault that is mended:\n%s", log.String())
 		}
 	})
