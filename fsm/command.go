@@ -187,7 +187,7 @@ var refusals = [...]string{
 	ErrJoined:      "the join has gone through",
 	ErrNotAlone:    "the cluster has other peers",
 	ErrLastPeer:    "no other active peer would remain",
-	ErrLastCopy:    "the peer is down with the only in-sync copy of a partition",
+	ErrLastCopy:    "the peer is down with the only in-sync replica of a partition",
 	ErrNotDown:     "the peer is not down",
 	ErrOldRelease:  "the cluster uses features of a newer release: start this node with the release of the others",
 	ErrNoZone:      "this node has no zone, and each node of the cluster has one: start it with the zone where it is, such as --zone eu-1a",

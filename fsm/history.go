@@ -49,7 +49,7 @@ func (s *State) record(before []partition.Peer, at time.Time, by string) {
 		case wasSilent && !isSilent:
 			add(p, "is back")
 		case p.State == partition.Replaced && old.State != partition.Replaced:
-			add(p, "stays down: the others make new copies of its data")
+			add(p, "stays down: the others rebuild its replicas")
 		case p.Zone != old.Zone:
 			add(p, "is in zone "+p.Zone+" now")
 		case p.Incarnation != old.Incarnation:

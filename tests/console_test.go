@@ -101,7 +101,7 @@ func TestLongTheConsoleTellsOfALostNode(t *testing.T) {
 	nodes := harness.DurableCluster(t, 3)
 	harness.AwaitSettled(t, nodes)
 	p := openPage(t, "http://"+nodes[0].Address())
-	p.await("#verdict", "Healthy: all keys can be read and written, and have 3 copies on disk")
+	p.await("#verdict", "Healthy: all keys can be read and written, and have 3 replicas on disk")
 	p.await("#middle", "1,024 partitions")
 
 	nodes[2].Kill()
@@ -469,7 +469,7 @@ func TestLongTheConsoleSaysWhoUsesTheCluster(t *testing.T) {
 		must(t, nodes[0].Put("users/7", "Ada"))
 	}
 	p := openPage(t, "http://"+nodes[0].Address()+"/ui")
-	p.await("#verdict", "and have 2 copies in memory")
+	p.await("#verdict", "and have 2 replicas in memory")
 	p.await("#more-health", "--data-dir")
 	p.await("#hot-keys", "users/7")
 	p.await("#clients", "127.0.0.1")

@@ -76,7 +76,7 @@ func (ct *clusterTime) now() (partition.Time, error) {
 	defer ct.core.mu.Unlock()
 	now := ct.core.core.Time(ct.core.clock())
 	if now == 0 {
-		return 0, fmt.Errorf("%w: the primary has yet to hear the cluster's time", partition.ErrUnavailable)
+		return 0, fmt.Errorf("%w: the primary has yet to learn the cluster's clock", partition.ErrUnavailable)
 	}
 	return now, nil
 }

@@ -45,7 +45,7 @@ func (cs *copies) begin(partitions int) {
 	cs.states = make([]copyState, partitions)
 	for _, c := range cs.found {
 		if int(c.Partition) >= partitions {
-			cs.cfg.Logger.Error("the store has a copy of a partition that the cluster does not have", "partition", c.Partition)
+			cs.cfg.Logger.Error("the store has a replica of a partition that the cluster does not have", "partition", c.Partition)
 			continue
 		}
 		cs.states[c.Partition].slot.Store(uint64(c.Slot))
@@ -91,7 +91,7 @@ func (cs *copies) retire(p partition.ID, slot storage.Slot, err error) {
 	cs.core.do(func(core *replica.Node, _ time.Duration) { isNew = core.Damaged(p) })
 	if isNew {
 		cs.damages.Add(1)
-		cs.cfg.Logger.Error("a copy is damaged: it is fetched again from another node, unless it is the only one in sync",
+		cs.cfg.Logger.Error("a replica is damaged: it is fetched again from another node, unless it is the only one in sync",
 			"partition", p, "in_sync", cs.router.Map().Table[p].InSync, "error", err)
 	}
 }

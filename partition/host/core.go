@@ -336,7 +336,7 @@ func (c *lockedCore) endWaits(isOver func(*waiter) bool) {
 		}
 		err := fmt.Errorf("%w: a write of the key is under way", partition.ErrUnavailable)
 		if w.write {
-			err = fmt.Errorf("%w: not all copies have stored the write yet", partition.ErrUnknown)
+			err = fmt.Errorf("%w: not all replicas have stored the write yet", partition.ErrUnknown)
 		}
 		c.mu.Lock()
 		w.end(replica.Answer{Err: err})

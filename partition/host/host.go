@@ -59,11 +59,11 @@ func Open(cfg Config) (*Host, error) {
 	cfg = cfg.withDefaults()
 	found, err := cfg.Store.Copies(cfg.Generation)
 	if err != nil {
-		return nil, fmt.Errorf("open copies: %w", err)
+		return nil, fmt.Errorf("open replicas: %w", err)
 	}
 	ahead, err := savedAhead(cfg.Store)
 	if err != nil {
-		return nil, fmt.Errorf("open copies: %w", err)
+		return nil, fmt.Errorf("open replicas: %w", err)
 	}
 	h := &Host{replies: &replyMemory{&cfg, semaphore.NewWeighted(cfg.ReplyBytes)}}
 	h.ctx, h.cancel = context.WithCancel(context.Background())
@@ -215,7 +215,7 @@ func (h *Host) proposeChanges(ctx context.Context) {
 			if ctx.Err() != nil {
 				return
 			}
-			h.cfg.Logger.Warn("cannot propose changes of copies: trying again", "partitions", len(changes), "error", err)
+			h.cfg.Logger.Warn("cannot propose changes of in-sync sets: trying again", "partitions", len(changes), "error", err)
 			pause.Wait(ctx, nil)
 		}
 		h.adoptMap()

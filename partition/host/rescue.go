@@ -40,7 +40,7 @@ func (r *rescuer) run(ctx context.Context) {
 			if ctx.Err() != nil {
 				return
 			}
-			r.cfg.Logger.Error("a part of a copy cannot be read, and is lost", "partition", job.Partition, "error", err)
+			r.cfg.Logger.Error("a part of a replica cannot be read, and is lost", "partition", job.Partition, "error", err)
 		}
 		r.core.jobDone(job, replica.JobResult{})
 		if r.jobs.len() == 0 {

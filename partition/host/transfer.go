@@ -28,7 +28,7 @@ const recordBytes = 24
 // Errors of a transfer. The core then begins another one.
 var (
 	errLogCut     = errors.New("the log has been cut meanwhile")
-	errIncomplete = errors.New("the copy is incomplete itself")
+	errIncomplete = errors.New("the replica is incomplete itself")
 )
 
 // transfers reads from the store what other copies lack, chunk by chunk. The core sends the chunks.
@@ -92,7 +92,7 @@ func (ts *transfers) readLog(job *replica.Job) ([]partition.LogRecord, error) {
 	err = errors.Join(err, view.Close())
 	if err != nil {
 		ts.retire(job.Partition, view.slot, err)
-		ts.cfg.Logger.Error("cannot read the log of a copy", "partition", job.Partition, "error", err)
+		ts.cfg.Logger.Error("cannot read the log of a replica", "partition", job.Partition, "error", err)
 	}
 	return records, err
 }

@@ -22,8 +22,8 @@ var (
 	// ErrExpired: the key's value has expired. Carry out an OpExpire, then propose again.
 	ErrExpired = errors.New("the value has expired")
 
-	errNoTime  = fmt.Errorf("%w: the primary has yet to hear the cluster's time", partition.ErrUnavailable)
-	errNoLease = fmt.Errorf("%w: a copy's lease has run out", partition.ErrUnavailable)
+	errNoTime  = fmt.Errorf("%w: the primary has yet to learn the cluster's clock", partition.ErrUnavailable)
+	errNoLease = fmt.Errorf("%w: the lease from a follower has expired", partition.ErrUnavailable)
 )
 
 // Seen is the record of an operation's key that the caller has read from the store. Before that, it took At
@@ -161,7 +161,7 @@ const renewedOnFull = 4 << 10
 func (p *primary) checkCopies(op *partition.Op, seen *Seen) error {
 	inSync, least := len(p.row.InSync), p.leastCopies(op)
 	if inSync < least {
-		return fmt.Errorf("%w: partition %d has %d of %d in-sync copies that a write needs",
+		return fmt.Errorf("%w: partition %d has %d of %d in-sync replicas that a write needs",
 			partition.ErrUnavailable, p.id, inSync, least)
 	}
 	switch op.Kind {
@@ -191,7 +191,7 @@ func (p *primary) checkCopies(op *partition.Op, seen *Seen) error {
 	switch {
 	case len(full) == 0:
 	case inSync-len(full) < least:
-		return fmt.Errorf("%w: %d copies of partition %d have space, a write needs %d; give their nodes more space",
+		return fmt.Errorf("%w: %d replicas of partition %d have space, a write needs %d; give their nodes more space",
 			partition.ErrNoSpace, inSync-len(full), p.id, least)
 	case !p.keepsZones(without(p.row.InSync, full...)):
 		return fmt.Errorf("%w: the replicas of partition %d have space in one zone, a write needs two; give their nodes more space",

@@ -139,7 +139,7 @@ func (r *Router) ask(by ask.Caller, at *Routes, p partition.ID, q ask.Call) erro
 		r.waits.add(c)
 		defer r.waits.end(c)
 		if r.routes.Load() != at {
-			return fmt.Errorf("%w: there is a newer map", partition.ErrNotPrimary)
+			return fmt.Errorf("%w: there is a newer partition map", partition.ErrNotPrimary)
 		}
 	default:
 		by.Client, c.cancel = by.Within(r.cfg.Timeout)
@@ -255,7 +255,7 @@ func (t *retrier) routes() (*Routes, error) {
 	case t.r.ctx.Err() != nil:
 		return nil, fmt.Errorf("%w: the node stops", partition.ErrUnavailable)
 	}
-	return nil, fmt.Errorf("%w: the map does not show this node yet", partition.ErrUnavailable)
+	return nil, fmt.Errorf("%w: the partition map does not show this node yet", partition.ErrUnavailable)
 }
 
 // again reports whether to try once more after an attempt with the map in at ended with err. Before that it

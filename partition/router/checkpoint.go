@@ -148,6 +148,6 @@ func (r *Router) closeStamp(ctx context.Context, timeout time.Duration) {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	if err := r.cfg.CloseStamp(ctx, r.NextStamp()); err != nil {
-		r.cfg.Logger.Debug("cannot close a stamp: feeds go on from an older one", "error", err)
+		r.cfg.Logger.Debug("cannot advance the closed timestamp: watches resume from an older one", "error", err)
 	}
 }

@@ -185,7 +185,7 @@ func (b *Batch) Begin(s Slot, h *partition.TransferHead) {
 	}
 	switch last := c.pos.Last; {
 	case h.Reset && (last.Seq > 0 || c.pos.Missing != nil):
-		b.refuse(s, fmt.Errorf("a whole copy where there is one up to %s: %w", last, ErrMisfit))
+		b.refuse(s, fmt.Errorf("a whole replica where there is one up to %s: %w", last, ErrMisfit))
 		return
 	case h.Reset:
 		c.pos = partition.PositionAfter(h.After)

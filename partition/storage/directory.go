@@ -79,11 +79,11 @@ func (s *Store) Copies(g Generation) ([]Copy, error) {
 		var damage error
 		c := &copies[i]
 		if c.Position, damage, err = s.positions.getOrUseless(c.Slot); damage != nil {
-			s.failure.log.Error("copy is damaged", "partition", c.Partition, "generation", g, "error", damage)
+			s.failure.log.Error("replica is damaged", "partition", c.Partition, "generation", g, "error", damage)
 		}
 	}
 	if err != nil {
-		return nil, fmt.Errorf("copies of generation %d: %w", g, err)
+		return nil, fmt.Errorf("replicas of generation %d: %w", g, err)
 	}
 	return copies, nil
 }
@@ -128,7 +128,7 @@ func (s *Store) MoveCopies(from, to Generation, moves map[partition.ID]partition
 	defer s.directory.Unlock()
 	b := s.NewBatch()
 	if err := b.moveCopies(from, to, moves); err != nil {
-		return fmt.Errorf("move copies of generation %d to %d: %w", from, to, err)
+		return fmt.Errorf("move replicas of generation %d to %d: %w", from, to, err)
 	}
 	b.putMeta(meta)
 	return b.Commit()
@@ -175,7 +175,7 @@ func (s *Store) ForgetStamps(g Generation, some func(partition.ID) bool) error {
 	defer s.directory.Unlock()
 	copies, err := s.entries(g, 0)
 	if err != nil {
-		return fmt.Errorf("forget what is known where the copies of generation %d came from: %w", g, err)
+		return fmt.Errorf("forget what is known where the replicas of generation %d came from: %w", g, err)
 	}
 	b := s.NewBatch()
 	for _, c := range copies {

@@ -264,7 +264,7 @@ func decodePiece(buf []byte, want partition.Stamp) ([]byte, error) {
 		return nil, err
 	}
 	if stamp := partition.Stamp(binary.BigEndian.Uint64(buf[4:])); stamp != want {
-		return nil, fmt.Errorf("%w: a piece of version %d in the value of version %d", ErrCorrupt, stamp, want)
+		return nil, fmt.Errorf("%w: a chunk of version %d in the value of version %d", ErrCorrupt, stamp, want)
 	}
 	return buf[pieceHeaderLen:], nil
 }

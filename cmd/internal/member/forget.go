@@ -47,7 +47,7 @@ func (ms *Member) Forget(ctx context.Context, name string, loseData bool) (httpa
 	report.Lost = CountRows(after, func(row *partition.Row) bool { return row.ResetAt > before.Version })
 	report.RolledBack = CountRows(after, func(row *partition.Row) bool { return row.LostAt() > before.Version }) - report.Lost
 	if report.Lost+report.RolledBack > 0 {
-		ms.Log.Warn("the data that only "+p.Name+" had were given up", "partitions", report.Lost, "rolled_back", report.RolledBack)
+		ms.Log.Warn("the writes that only "+p.Name+" had were given up", "partitions", report.Lost, "rolled_back", report.RolledBack)
 	}
 	return report, nil
 }
@@ -108,7 +108,7 @@ func forgettable(m *partition.Map, name string) (partition.Peer, error) {
 	case len(silent) == 1:
 		return silent[0], nil
 	case len(silent) > 1:
-		return partition.Peer{}, fmt.Errorf("%w: %d peers named %s are not heard: give the id of one, %v or %v",
+		return partition.Peer{}, fmt.Errorf("%w: %d peers named %s are down: give the id of one, %v or %v",
 			httpapi.ErrConflict, len(silent), name, silent[0].ID, silent[1].ID)
 	case len(present) > 0:
 		return present[0], nil

@@ -56,13 +56,13 @@ func (s *Status) judge(m *partition.Map, problem string, isLost bool, replaceAft
 		}
 	}
 	if s.Health == Degraded && len(s.Reasons) == 0 {
-		s.say("the nodes are making the missing copies")
+		s.say("the nodes are rebuilding the missing replicas")
 	}
 	if s.Health != Healthy && !isLost {
 		s.sayOneZone(m)
 	}
 	if s.Health == Healthy {
-		s.Summary += fmt.Sprintf(", and have %s%s", Counted(m.WantedCopies(), "copy", "copies"), s.where())
+		s.Summary += fmt.Sprintf(", and have %s%s", Counted(m.WantedCopies(), "replica", "replicas"), s.where())
 		s.judgeZones(m)
 	}
 }
@@ -86,7 +86,7 @@ func (s *Status) judgeZones(m *partition.Map) {
 	})
 	if outside := nodes[""]; len(outside) > 0 {
 		if len(zones) > 1 {
-			note("copies are not spread over the zones yet, because these nodes have no zone: %s; start them again with --zone", namesOf(outside))
+			note("replicas are not spread over the zones yet, because these nodes have no zone: %s; start them again with --zone", namesOf(outside))
 		}
 		return
 	}
@@ -100,12 +100,12 @@ func (s *Status) judgeZones(m *partition.Map) {
 		if len(zones) == 2 {
 			where = "a third zone"
 		}
-		note("if zone %s fails, keys cannot be read or written, because too few voters are left; start a node in %s",
+		note("if zone %s fails, keys cannot be read or written, because Raft would lose its quorum; start a node in %s",
 			strings.Join(needed, " or "), where)
 	}
 	remedy := "start more nodes in zone " + zones[0] // the smallest one
 	if !s.Settled {
-		remedy = "the nodes are moving copies"
+		remedy = "the nodes are rebalancing"
 	}
 	inOne := 0
 	for _, count := range m.UnservedWithout() {
@@ -113,11 +113,11 @@ func (s *Status) judgeZones(m *partition.Map) {
 	}
 	switch lacking := m.LackingZones(); {
 	case m.WantedCopies() == 1:
-		note("if any zone fails, some keys cannot be read or written, because each key has only one copy")
+		note("if any zone fails, some keys cannot be read or written, because each key has only one replica")
 	case inOne > 0:
-		note("%s all copies in one zone: if it fails, they cannot be read or written; %s", s.partOf(inOne, "has", "have"), remedy)
+		note("%s all replicas in one zone: if it fails, they cannot be read or written; %s", s.partOf(inOne, "has", "have"), remedy)
 	case lacking > 0:
-		note("%s copies in fewer zones than possible, because the zones differ too much in size; %s", s.partOf(lacking, "has", "have"), remedy)
+		note("%s replicas in fewer zones than possible, because the zones differ too much in size; %s", s.partOf(lacking, "has", "have"), remedy)
 	}
 }
 
@@ -205,13 +205,13 @@ func (s *Status) judgeKeys(m *partition.Map, isLost bool) {
 			s.Health = Degraded
 		}
 	case unwritable > 0:
-		s.Summary = "all keys can be read, but " + s.partOf(unwritable, "takes", "take") + " no writes until there is another copy"
+		s.Summary = "all keys can be read, but " + s.partOf(unwritable, "takes", "take") + " no writes until another replica is in sync"
 	case full > 0:
 		s.Summary = "all keys can be read, but " + s.partOf(full, "takes", "take") + " no new values, because there is no space"
 	default:
 		s.Health, s.Summary = Healthy, "all keys can be read and written"
 		if short > 0 {
-			s.Health, s.Summary = Degraded, s.Summary+", but "+s.partOf(short, "has", "have")+" too few copies"
+			s.Health, s.Summary = Degraded, s.Summary+", but "+s.partOf(short, "has", "have")+" too few replicas"
 		}
 		return
 	}
@@ -303,7 +303,7 @@ func (s *Status) judgeNode(node *NodeStatus, m *partition.Map, problem string, i
 	case node.NotReady != "" && !node.CatchingUp && problem == "":
 		s.say("%s is not ready: %s", node.Name, node.NotReady)
 	case node.Damaged > 0:
-		s.say("%s has %s on its disk: its log names the file", node.Name, Counted(node.Damaged, "damaged copy", "damaged copies"))
+		s.say("%s has %s on its disk: its log names the file", node.Name, Counted(node.Damaged, "damaged replica", "damaged replicas"))
 	}
 	for _, fault := range node.Unusable {
 		s.say("%s cannot use %v: its log says why", node.Name, fault)
@@ -343,7 +343,7 @@ func (s *NodeStatus) afterDown(m *partition.Map, problem string, replaceAfter ti
 	case up < m.WantedCopies():
 		return "; start it again, or let another node join"
 	case p.State == partition.Down && s.Since != nil:
-		return fmt.Sprintf("; the others copy its data if it is not back in %s", inWords(replaceAfter-time.Since(*s.Since)))
+		return fmt.Sprintf("; the others rebuild its replicas if it is not back in %s", inWords(replaceAfter-time.Since(*s.Since)))
 	}
 	return ""
 }

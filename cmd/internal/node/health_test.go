@@ -76,22 +76,22 @@ func TestHealthSaysWhatItMeansForKeys(t *testing.T) {
 		{"a node of an old release", healthOf(three, "", func(_ *partition.Map, s *Status) { s.Nodes[1].Storage = "" }), Healthy, stored + "2 copies"},
 		{"a node has just died", healthOf(three, "", takeDown(1, 0)), Failing,
 			"requests for 400 of 1,200 partitions may wait until another node takes over\n" +
-				"c has been down for 1 second; the others copy its data if it is not back in 5 minutes"},
+				"c has been down for 1 second; the others rebuild its replicas if it is not back in 5 minutes"},
 		{"a node hangs", healthOf(three, "", func(_ *partition.Map, s *Status) { s.Nodes[2].Answers, s.Nodes[2].NodeReport = false, nil }), Degraded,
 			"requests for 400 of 1,200 partitions may wait until another node takes over\nc does not answer a"},
 		{"others have taken over", healthOf(three, "", func(m *partition.Map, s *Status) {
 			takeDown(1, 4*time.Minute)(m, s)
 			takeOver(m, s)
-		}), Degraded, "all keys can be read and written, but 400 of 1,200 partitions have too few copies\n" +
-			"c has been down for 4 minutes; the others copy its data if it is not back in 60 seconds"},
+		}), Degraded, "all keys can be read and written, but 400 of 1,200 partitions have too few replicas\n" +
+			"c has been down for 4 minutes; the others rebuild its replicas if it is not back in 60 seconds"},
 		{"too few copies", healthOf(three, "", func(m *partition.Map, s *Status) {
 			m.Table[7].MinInSync = 3
 			s.Lacking[1] = 1
-		}), Failing, "all keys can be read, but 1 of 1,200 partitions takes no writes until there is another copy"},
+		}), Failing, "all keys can be read, but 1 of 1,200 partitions takes no writes until another replica is in sync"},
 		{"a full disk", healthOf(three, "", func(_ *partition.Map, s *Status) { s.Nodes[1].Disk = &limits.Space{ReadOnly: true} }), Failing,
 			"all keys can be read, but 400 of 1,200 partitions take no new values, because there is no space"},
 		{"copies are on their way", healthOf(three, "", func(_ *partition.Map, s *Status) { s.Lacking[1] = 1 }), Degraded,
-			"all keys can be read and written, but 1 of 1,200 partitions has too few copies\nthe nodes are making the missing copies"},
+			"all keys can be read and written, but 1 of 1,200 partitions has too few replicas\nthe nodes are rebuilding the missing replicas"},
 		{"the only copies are gone", healthOf(three, "only c has them", func(m *partition.Map, s *Status) {
 			takeDown(1, time.Hour)(m, s)
 			s.Unserved = 400
@@ -162,31 +162,31 @@ func TestHealthSaysWhatAZoneWouldTakeAlong(t *testing.T) {
 		{"no zones", healthOf(nodes, "", inZones("      ", 3)), ""},
 		{"each node is in the next zone", healthOf(nodes, "", inZones("abcabc", 3)), ""},
 		{"some have no zone", healthOf(nodes, "", inZones("abc ab", 3)),
-			"copies are not spread over the zones yet, because these nodes have no zone: s; start them again with --zone"},
+			"replicas are not spread over the zones yet, because these nodes have no zone: s; start them again with --zone"},
 		{"one zone", healthOf(nodes, "", inZones("aaaaaa", 3)),
 			"if zone a fails, no key can be read or written, because all nodes are there; start nodes in other zones"},
 		{"two zones", healthOf(nodes, "", inZones("ababab", 3)),
-			"if zone a fails, keys cannot be read or written, because too few voters are left; start a node in a third zone"},
+			"if zone a fails, keys cannot be read or written, because Raft would lose its quorum; start a node in a third zone"},
 		{"two nodes", healthOf(nodes[:2], "", inZones("ab", 2)),
-			"if zone a or b fails, keys cannot be read or written, because too few voters are left; start a node in a third zone"},
+			"if zone a or b fails, keys cannot be read or written, because Raft would lose its quorum; start a node in a third zone"},
 		{"most voters are in one of three zones", healthOf(nodes[:5], "", inZones("abaca", 5)),
-			"if zone a fails, keys cannot be read or written, because too few voters are left; start a node in another zone\n" +
-				"240 of 1,200 partitions have all copies in one zone: if it fails, they cannot be read or written; start more nodes in zone b"},
+			"if zone a fails, keys cannot be read or written, because Raft would lose its quorum; start a node in another zone\n" +
+				"240 of 1,200 partitions have all replicas in one zone: if it fails, they cannot be read or written; start more nodes in zone b"},
 		{"copies are on their way", healthOf(nodes, "", func(m *partition.Map, s *Status) {
 			inZones("aabbcc", 5)(m, s)
 			s.Settled = false
-		}), "600 of 1,200 partitions have all copies in one zone: if it fails, they cannot be read or written; the nodes are moving copies"},
+		}), "600 of 1,200 partitions have all replicas in one zone: if it fails, they cannot be read or written; the nodes are rebalancing"},
 		{"one copy", healthOf(nodes, "", func(m *partition.Map, s *Status) {
 			m.Settings.Replicas, s.Replicas = 1, 1
 			for i := range m.Table {
 				m.Table[i].InSync, m.Table[i].MinInSync = m.Table[i].InSync[:1], 1
 			}
 			inZones("abcabc", 3)(m, s)
-		}), "if any zone fails, some keys cannot be read or written, because each key has only one copy"},
+		}), "if any zone fails, some keys cannot be read or written, because each key has only one replica"},
 		{"not everywhere as many zones as possible", healthOf(nodes, "", func(m *partition.Map, s *Status) {
 			inZones("abcabc", 3)(m, s)
 			m.Table[0].Target = []partition.NodeID{1, 4}
-		}), "1 of 1,200 partitions has copies in fewer zones than possible, because the zones differ too much in size; start more nodes in zone a"},
+		}), "1 of 1,200 partitions has replicas in fewer zones than possible, because the zones differ too much in size; start more nodes in zone a"},
 	} {
 		if notes := strings.Join(c.got.Notes, "\n"); c.got.Health != Healthy || notes != c.notes {
 			t.Errorf("%s: got %s\n%s\nwant it healthy, and\n%s", c.what, c.got.Health, notes, c.notes)
@@ -196,7 +196,7 @@ func TestHealthSaysWhatAZoneWouldTakeAlong(t *testing.T) {
 
 // After the loss of a data centre, the operator reads so, and not each node's name in a line of its own.
 func TestHealthNamesAZoneThatIsDown(t *testing.T) {
-	const soon = "; the others copy its data if it is not back in 5 minutes"
+	const soon = "; the others rebuild its replicas if it is not back in 5 minutes"
 	nodes := []string{"t has been down for 1 second" + soon, "u has been down for 1 second" + soon}
 	for _, c := range []struct {
 		zones, problem string

@@ -97,7 +97,7 @@ func TestANodeJoinsWithoutWhatIsDamaged(t *testing.T) {
 		if _, err := c.node("b").List(context.Background(), partition.Listing{Bytes: 1 << 20}); err == nil {
 			t.Error("a listing lacks what is damaged, and does not say so")
 		}
-		if s := c.status("b"); s.Health != Degraded || !strings.Contains(fmt.Sprint(s.Reasons), "1 damaged copy") {
+		if s := c.status("b"); s.Health != Degraded || !strings.Contains(fmt.Sprint(s.Reasons), "1 damaged replica") {
 			t.Errorf("the node is %s, it says, because of %q", s.Health, s.Reasons)
 		}
 		c.join("b", "a")

@@ -51,7 +51,7 @@ func (n *Node) AwaitRing(ctx context.Context) (*partition.Map, error) {
 	defer cancel()
 	m, err := n.membership().Raft.WaitFor(ctx, func(*partition.Map) bool { return true })
 	if err != nil {
-		return nil, fmt.Errorf("%w: this node has no map yet: %w", partition.ErrUnavailable, context.Cause(ctx))
+		return nil, fmt.Errorf("%w: this node has no partition map yet: %w", partition.ErrUnavailable, context.Cause(ctx))
 	}
 	return m, nil
 }
@@ -77,7 +77,7 @@ func (n *Node) whyNotServing() string {
 }
 
 var (
-	errCatchingUp = fmt.Errorf("%w: its copies are still catching up", partition.ErrUnavailable)
+	errCatchingUp = fmt.Errorf("%w: its replicas are still catching up", partition.ErrUnavailable)
 	errLeaving    = fmt.Errorf("%w: this node is leaving its cluster", partition.ErrUnavailable)
 	// ErrLeft is why a node that was told to leave its cluster is not ready. It stays so until an operator
 	// wants something else.

@@ -173,7 +173,7 @@ func TestStatusSaysWhoIsDownSinceWhen(t *testing.T) {
 		for _, name := range []string{"a", "b"} {
 			s := c.status(name)
 			gone := s.Nodes[2]
-			if s.Health != Degraded || s.Lacking[1] != 16 || !strings.HasSuffix(s.Summary, "but 16 of 16 partitions have too few copies") ||
+			if s.Health != Degraded || s.Lacking[1] != 16 || !strings.HasSuffix(s.Summary, "but 16 of 16 partitions have too few replicas") ||
 				!strings.HasPrefix(s.Reasons[0], "c has been down for 5") {
 				t.Errorf("%s says %+v", name, s)
 			}
