@@ -174,3 +174,33 @@ func TestAJoinKeepsOldDataUntilItsPartitionIsServedOrGivenUp(t *testing.T) {
 		})
 	}
 }
+
+// c is started without its data directory by mistake, and takes the place of the c that has the only replicas.
+func TestANodeUnderADeadNodesNameGivesUpNoPartition(t *testing.T) {
+	dir := memoryDir(t)
+	inBubble(t, func(c *cluster) {
+		m := newMachines(c, dir, abc...)
+		for _, name := range m.names {
+			m.open(name, func(cfg *Config) { cfg.Replicas = 1 })
+		}
+		c.joinFirst(m.names)
+		keys := numbered("k", 60)
+		c.putAll("a", keys, "v")
+		c.awaitVoters(m.names)
+		only, was := c.keys("c"), c.node("c").membership().Record.Node
+		start := m.kill([]string{"c"})
+		c.start("c")
+		_, err := read(c.ctx, c.node("c"), only[0])
+		errIs(t, err, partition.ErrNodesMissing)
+		c.leave("c")
+		c.stop("c")
+		start("c")
+		c.eventually(time.Minute, "handed over by the first c", func() error {
+			if c.node("a").Ring().HasPeer(was) {
+				return errors.New("it is still a peer")
+			}
+			return nil
+		})
+		c.expectAll(keys, "v", "a")
+	})
+}
