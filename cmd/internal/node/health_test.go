@@ -68,12 +68,12 @@ func TestHealthSaysWhatItMeansForKeys(t *testing.T) {
 		health Health
 		says   string // the summary, then the reasons
 	}{
-		{"on disk", healthOf(three, "", nil), Healthy, stored + "2 copies on disk"},
+		{"on disk", healthOf(three, "", nil), Healthy, stored + "2 replicas on disk"},
 		{"in memory", healthOf([]string{"a"}, "", func(_ *partition.Map, s *Status) { s.Nodes[0].Storage = inMemory }), Healthy,
-			stored + "1 copy in memory; they are lost when all nodes stop: to keep them, start nodes with --data-dir"},
+			stored + "1 replica in memory; they are lost when all nodes stop: to keep them, start nodes with --data-dir"},
 		{"one in memory", healthOf(three, "", func(_ *partition.Map, s *Status) { s.Nodes[1].Storage = inMemory }), Healthy,
-			stored + "2 copies, some of them only in memory"},
-		{"a node of an old release", healthOf(three, "", func(_ *partition.Map, s *Status) { s.Nodes[1].Storage = "" }), Healthy, stored + "2 copies"},
+			stored + "2 replicas, some of them only in memory"},
+		{"a node of an old release", healthOf(three, "", func(_ *partition.Map, s *Status) { s.Nodes[1].Storage = "" }), Healthy, stored + "2 replicas"},
 		{"a node has just died", healthOf(three, "", takeDown(1, 0)), Failing,
 			"requests for 400 of 1,200 partitions may wait until another node takes over\n" +
 				"c has been down for 1 second; the others rebuild its replicas if it is not back in 5 minutes"},
