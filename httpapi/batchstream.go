@@ -207,9 +207,13 @@ func (l *batchLines) release() {
 }
 
 // discard skips the rest of the lines, so that the client gets to read the answers. The client has
-// pieceTimeout to send them.
+// pieceTimeout to send them, and less in a line that may have no end.
 func (l *batchLines) discard() {
-	_ = l.body.control.SetReadDeadline(time.Now().Add(pieceTimeout))
+	timeout := pieceTimeout
+	if l.refusedAt > lines.MaxBytes {
+		timeout = lastLineTimeout
+	}
+	_ = l.body.control.SetReadDeadline(time.Now().Add(timeout))
 	_, _ = io.Copy(io.Discard, l.body.body)
 }
 

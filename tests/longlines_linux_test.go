@@ -108,6 +108,8 @@ func TestImportAndRestoreRefuseALineWithoutAnEnd(t *testing.T) {
 	records := func(w io.Writer) { writeLongLine(w, `{"key":"first","value":"v"}`+"\n"+`{"key":"k","value":"`) }
 	refusesLongLine(t, "line 2: the line is "+overTheLimit, records, harness.Program(), "import", "-", "--addr", n.Address())
 	prints(t, n, "v", "get", "first")
+	longKey := func(w io.Writer) { _, _ = io.WriteString(w, `{"key64":"`+strings.Repeat("A", 35<<20)+`","value":"v"}`) }
+	refusesLongLine(t, "line 1: key of 27525120 bytes", longKey, harness.Program(), "import", "-", "--addr", n.Address())
 	backup := func(w io.Writer) {
 		z, _ := zstd.NewWriter(w, zstd.WithEncoderLevel(zstd.SpeedFastest)) // fails only for wrong options
 		writeLongLine(z, `{"event":"backup","format":1,"partitions":1,"time":"2026-12-23T16:40:00Z"}`+"\n")

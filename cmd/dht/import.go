@@ -28,8 +28,12 @@ type importing struct {
 	read     int   // lines
 	sent     []int // the lines that were sent and are not answered yet
 	answered int   // the last line that was
+	unparsed bool  // a line was not a record
 	readErr  error
 }
+
+// maxKeyBytes is the longest key that any release has stored.
+const maxKeyBytes = 64 << 10
 
 // lookAhead is how far an import looks for a record behind a first line that is none.
 const lookAhead = 64 << 10
@@ -80,7 +84,7 @@ at most 193 MiB. You can run an interrupted import again.`,
 			return fmt.Errorf("%w; all lines up to %d are done: run this again, or resume after them with tail -n +%d",
 				err, i.answered, i.answered+1)
 		}
-		if i.answered == 0 && i.count.failed > 0 {
+		if i.answered == 0 && i.unparsed {
 			fmt.Fprintf(p.stderr, "dht: to import objects of your own, say what the key is:\n  %s\n", ownLines)
 		}
 		done := i.count.keys - i.count.failed
@@ -153,10 +157,12 @@ func (i *importing) operations(yield func(record.Operation) bool) {
 			switch {
 			case i.readErr != nil:
 				return
-			case max(len(o.Key), len(o.Value)) > maxValueBytes: // sending it would take several times its size
+			case len(o.Key) > maxKeyBytes || len(o.Value) > maxValueBytes: // sending it would take several times its size
 				i.count.add()
-				i.count.fail(fmt.Sprint("line ", i.read), fmt.Sprintf("its key or value is larger than %d MiB, which no node accepts", maxValueBytes>>20))
+				i.count.fail(fmt.Sprint("line ", i.read),
+					fmt.Sprintf("key of %d bytes, value of %d bytes: no node accepts a record that large", len(o.Key), len(o.Value)))
 			case invalid != nil:
+				i.unparsed = true
 				i.count.add()
 				i.count.fail(fmt.Sprint("line ", i.read), invalid.Error())
 			case !o.IsOfNoKey():

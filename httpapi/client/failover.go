@@ -151,7 +151,7 @@ func (c *Client) locate(ctx context.Context, t *try) error {
 }
 
 // errMoved means that a Client cannot go on, since its nodes are in other clusters.
-var errMoved = errors.New("none of the given nodes is in the cluster of your earlier requests: give other addresses")
+var errMoved = errors.New("no given node is in the cluster of your earlier requests: give other addresses")
 
 // inOneCluster returns a Client whose requests are for the present cluster, whatever becomes of the nodes.
 func (c *Client) inOneCluster(ctx context.Context) (*Client, error) {

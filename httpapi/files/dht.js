@@ -434,7 +434,7 @@ export class Lock {
 			const wait = secondsUntil(until)
 			try {
 				this.token = await this.#table.put(this.#key, owner, { ttl: this.#ttl, absent: true, wait })
-				if (!this.token) throw new Unknown(`${this.#key}: a lock needs the ETag as its fencing token, but a proxy removes it`)
+				if (!this.token) throw new Unknown(`${this.#key}: a proxy removes the ETag, which a lock needs as its token`)
 				// The node may have waited, or not. So the lock may be nearly over.
 				if (now() < begun + this.#ttl / 4) this.#hold(begun)
 				else await this.#renew(this.#ttl)
@@ -805,7 +805,7 @@ class Nodes {
 		if (others.size < this.#urls.length) return
 		const clusters = new Set(others.values())
 		if (clusters.size > 1 || !this.#mayMove) {
-			const reason = "none of the given nodes is in the cluster of your earlier requests: give other addresses"
+			const reason = "no given node is in the cluster of your earlier requests: give other addresses"
 			throw new TableError(reason, elsewhere)
 		}
 		this.#cluster = [...clusters][0]
@@ -1103,7 +1103,7 @@ function lineOf({ op, key, value = "", ttl, version, absent, mediaType }) {
 		op,
 		key64: btoa(bytes),
 		...(op === "put" && { value64: base64Of(bytesOf(value)) }),
-		...(ttl !== undefined && { ttl: Math.ceil(ttl) || -1 }), // A node refuses -1, as put does 0. 0 would never expire.
+		...(ttl !== undefined && { ttl: Math.ceil(ttl) || -1 }), // 0 would never expire. -1 is refused.
 		...(mediaType && { type: mediaType }),
 		...(version !== undefined && { "if-match": String(version) }),
 		...(absent && { "if-none-match": "*" }),

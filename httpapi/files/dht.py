@@ -359,7 +359,7 @@ class Lock:
             try:
                 self.token = self._table.put(self._key, owner, ttl=self._ttl, absent=True, wait=wait)
                 if not self.token:
-                    raise Unknown(f"{self._key}: a lock needs the ETag as its fencing token, but a proxy removes it")
+                    raise Unknown(f"{self._key}: a proxy removes the ETag, which a lock needs as its token")
                 if time.monotonic() < begun + self._ttl / 4:
                     self._until = begun + self._ttl
                 else:  # The node may have waited, or not. So the lock may be nearly over.
@@ -658,7 +658,7 @@ class _Nodes:
             return
         clusters = set(elsewhere.values())
         if len(clusters) > 1 or not self._may_move:
-            reason = "none of the given nodes is in the cluster of your earlier requests: give other addresses"
+            reason = "no given node is in the cluster of your earlier requests: give other addresses"
             raise TableError(reason, _ELSEWHERE)
         self._cluster = clusters.pop()
 
@@ -833,7 +833,7 @@ def _line(operation: Op) -> bytes:
     if operation.op == "put":
         line["value64"] = base64.b64encode(operation.value).decode()
     if operation.ttl is not None:
-        line["ttl"] = math.ceil(operation.ttl) or -1  # A node refuses -1, as put does 0. 0 would never expire.
+        line["ttl"] = math.ceil(operation.ttl) or -1  # 0 would never expire. -1 is refused.
     if operation.media_type:
         line["type"] = operation.media_type
     for name, condition in _condition(operation.version, operation.absent).items():
