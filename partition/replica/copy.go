@@ -38,6 +38,7 @@ type localCopy struct {
 	givenUp    partition.Term    // a term that its primary gave up
 	takingOver bool              // this node's proposal to become primary is under way
 
+	deposed deposed
 	opinions
 	receiver          // while it is not the primary
 	primary  *primary // nil unless the copy is primary
@@ -59,6 +60,9 @@ func (c *localCopy) setRow(row *partition.Row) {
 		c.detached = 0
 	case c.detached == 0:
 		c.detached, c.askedToDrop = n.m.Version, 0
+	}
+	if old != nil && !slices.Contains(row.InSync, old.Primary) {
+		c.deposed.note(n, old.Primary)
 	}
 	newTerm := old == nil || old.Term != row.Term
 	if newTerm {

@@ -104,6 +104,31 @@ func (c *localCopy) turn() int {
 	return turn
 }
 
+// deposed is the node that has last lost a partition by a take-over. If it gets the partition back and loses it
+// again, it has a link that flaps, or that fails to one follower alone. Each round is a failover for the clients.
+// So it waits before it leads again, twice as long each time, up to Config.SlowPause. A restart ends that.
+type deposed struct {
+	id    partition.NodeID
+	inc   partition.Incarnation
+	pause time.Duration // 0 the first time
+	until time.Duration
+}
+
+func (d *deposed) note(n *Node, id partition.NodeID) {
+	p, _ := n.m.Peer(id)
+	if d.id == id && d.inc == p.Incarnation && n.now-d.until < n.cfg.SlowPause {
+		d.pause = min(2*max(d.pause, n.cfg.Promise), n.cfg.SlowPause)
+	} else {
+		*d = deposed{id: id, inc: p.Incarnation}
+	}
+	d.until = n.now + d.pause
+}
+
+// waits reports whether the node must not get the partition back yet.
+func (d *deposed) waits(n *Node, id partition.NodeID) bool {
+	return d.id == id && n.now < d.until && n.m.IsUpIn(id, d.inc)
+}
+
 // without returns a new list of ids without the given ones.
 func without(ids []partition.NodeID, gone ...partition.NodeID) []partition.NodeID {
 	return slices.DeleteFunc(slices.Clone(ids), func(id partition.NodeID) bool { return slices.Contains(gone, id) })
@@ -146,6 +171,9 @@ func (c *localCopy) mustStay(log *partition.Position) bool {
 	if c.inSync() || c.isUnusable() || c.log.Last.Term == c.row.Term || !log.Lacks(c.log.Last) ||
 		Breaks(forgetCommitted) {
 		return false
+	}
+	if c.log.Last.Term < partition.Term(c.row.RolledBackAt) {
+		return false // an operator has given these entries up, and they would undo deletes since then
 	}
 	if c.rescued == c.log.Last {
 		return n.rescues.running > 0 // all end together, so that the proof still exists after a crash

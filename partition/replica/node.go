@@ -164,7 +164,9 @@ func (n *Node) SetMap(m *partition.Map, now time.Duration) {
 		n.up, n.upAt, old = true, self.UpAt, nil
 		n.copies = make([]*localCopy, len(m.Table))
 	}
-	n.tellAll = n.tellAll || old == nil || !slices.Equal(old.Peers, m.Peers)
+	if old == nil || !slices.Equal(old.Peers, m.Peers) {
+		n.tellAll, n.speed.local = true, localPeers(m, n.cfg.Self)
+	}
 	for i := range m.Table {
 		id, row := partition.ID(i), &m.Table[i]
 		if old == nil || !sameRow(&old.Table[i], row) {

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"pipelinedht/partition"
+	"pipelinedht/partition/spread"
 )
 
 // reach is how the network carries data to a peer. A path with a wrong MTU lets every beacon through and loses
@@ -16,6 +17,8 @@ import (
 //	this node reaches      and not     the fault is
 //	other peers            the peer    at the peer, which is told (Late)
 //	no peer                            here: this node drops no copy, and says of itself that it is slow
+//
+// With three zones or more, "other peers" are those in other zones, because the line to a whole zone may be bad.
 //
 // If only the path between two nodes is bad, each blames the other one, and both count as slow. Then neither
 // leads a partition, so no request needs the path.
@@ -118,19 +121,43 @@ func (p *peer) noteReply(sent time.Duration) {
 			p.replies.add(max(n.now-sent, 0))
 		}
 	case 0:
-		p.lost, n.speed.arrived = 0, n.now
+		p.noteArrival()
+		p.lost = 0
 	default: // a later probe is on its way
-		p.lost, n.speed.arrived = n.now, n.now
+		p.noteArrival()
+		p.lost = n.now
 	}
 }
 
 // noteArrival notes that the peer has acknowledged data as large as a probe. A probe may wait behind such
 // messages.
 func (p *peer) noteArrival() {
-	p.node.speed.arrived = p.node.now
+	if !p.isLocal() {
+		p.node.speed.arrived = p.node.now
+	}
 	if p.lost != 0 {
 		p.lost = p.node.now
 	}
+}
+
+// isLocal reports whether the path to the peer says nothing about this node's line to the other zones.
+func (p *peer) isLocal() bool { return slices.Contains(p.node.speed.local, p.id) }
+
+// localPeers returns the other nodes in the zone of self, if two more zones are up to compare that zone with.
+func localPeers(m *partition.Map, self partition.NodeID) (local []partition.NodeID) {
+	me, _ := m.Peer(self)
+	var remote []partition.NodeID
+	for _, p := range m.Peers {
+		if p.Zone == me.Zone {
+			local = append(local, p.ID)
+		} else if !m.IsSilent(p.ID) {
+			remote = append(remote, p.ID)
+		}
+	}
+	if spread.Of(m, remote) < spread.TwoZones {
+		return nil
+	}
+	return without(local, self)
 }
 
 // answers reports whether the peer answers at present, so that others can be compared with it.

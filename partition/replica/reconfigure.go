@@ -125,7 +125,7 @@ func (p *primary) reconfigure() {
 }
 
 // confirm answers an unclean election. The map does not know whether a former replica is still complete: a
-// transfer may have begun to replace it. A damaged one is better than none.
+// transfer may have begun to replace it. A damaged one declines, too, unless it is the last to be asked.
 func (p *primary) confirm() {
 	if p.unstored == 0 {
 		declines := p.log.Missing != nil || p.log.Last.Seq == 0 || p.damaged && len(p.row.Former) > 0
@@ -274,6 +274,7 @@ func (p *primary) successor() *progress {
 		pr := p.progress(id)
 		switch {
 		case pr == nil || pr.state != live || !pr.canLead() || !pr.leases(p.row.Term):
+		case !leaves && p.deposed.waits(n, id):
 		case retires && pr.pace == 0: // the first releases do not know that this node is slow, and would hand back
 			return nil
 		case !pr.slow:
@@ -289,7 +290,8 @@ func (p *primary) successor() *progress {
 }
 
 // shrink proposes the target alone when all of it is in sync. It also does so if there are enough copies and
-// only peers are missing that are down, or, when a node leaves the cluster, slow.
+// only peers are missing that are down, or, when a node leaves the cluster, slow. A replica that only moves stays
+// while the partition would be in one failure domain without it.
 func (p *primary) shrink() bool {
 	extra := func(id partition.NodeID) bool { return !slices.Contains(p.row.Target, id) }
 	if !slices.ContainsFunc(p.row.InSync, extra) || extra(p.node.cfg.Self) {
@@ -303,7 +305,7 @@ func (p *primary) shrink() bool {
 	for _, id := range p.row.Target {
 		peer, ok := p.node.m.Peer(id)
 		awaited := !ok || peer.State == partition.Active && !(leaves && len(stay) >= 2 && p.keepsZones(stay) && p.node.peer(id).slow)
-		if !slices.Contains(stay, id) && (awaited || len(stay) < p.row.MinInSync) {
+		if !slices.Contains(stay, id) && (awaited || len(stay) < p.row.MinInSync || !leaves && !p.keepsSpread(stay)) {
 			return false
 		}
 	}

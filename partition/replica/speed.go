@@ -114,7 +114,9 @@ type speed struct {
 	judged  time.Duration // when judge ran last
 	probed  time.Duration // when probePeers last sent something
 	peers   int           // how many answered when judge ran last
-	arrived time.Duration // when a large message was last known to have arrived at some peer
+	arrived time.Duration // when a large message was last known to have arrived at some peer that is not local
+
+	local []partition.NodeID // see localPeers
 }
 
 func (s *speed) isSlow() bool { return s.trouble != 0 }
@@ -132,13 +134,15 @@ func (s *speed) judge(n *Node) {
 		return
 	}
 	var stores, paths paces
-	told, unreached := false, 0
+	told, remote, unreached := false, 0, 0
 	s.peers = 0
 	for _, p := range n.peers {
 		if p.answers() {
 			s.peers++
-			if p.isUnreached() {
-				unreached++
+			if !p.isLocal() {
+				if remote++; p.isUnreached() {
+					unreached++
+				}
 			}
 			stores[p.pace]++
 			paths[p.path()]++
@@ -148,7 +152,7 @@ func (s *speed) judge(n *Node) {
 	for _, p := range n.peers {
 		p.judgePath(paths)
 	}
-	reachesNone := unreached > 1 && unreached == s.peers
+	reachesNone := unreached > 1 && unreached == remote
 	s.note(n, s.findTrouble(n, &stores, told || reachesNone))
 }
 

@@ -135,7 +135,7 @@ func (c *localCopy) mayTakeOver() bool {
 	n := c.node
 	set := without(c.row.InSync, c.row.Primary)
 	isShort := len(set) < c.row.MinInSync
-	if set = n.heardOf(set); c.keepsSpread(set) {
+	if set = n.heardOf(set); n.m.IsSilent(c.row.Primary) || c.keepsSpread(set) {
 		return true
 	}
 	for id, at := range c.suspects {

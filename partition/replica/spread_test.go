@@ -154,3 +154,72 @@ func TestAValueNeedsSpaceInTwoZones(t *testing.T) {
 		t.Errorf("a put while the only replica in zone b is full: %v, want ErrNoSpace", err)
 	}
 }
+
+// place gives all partitions a new target, as a join or a replaced node does.
+func (w *world) place(target ...partition.NodeID) {
+	m := w.authority.next()
+	for i := range m.Table {
+		m.Table[i].Target = target
+	}
+	w.authority.maps = append(w.authority.maps, m)
+}
+
+// mostlyWritten fails unless partition 0 takes writes in nine of ten seconds, once the fault is noticed.
+func (w *world) mostlyWritten(t *testing.T) {
+	t.Helper()
+	const seconds = 40
+	w.let(t, 30*time.Second)
+	written := 0
+	for range seconds {
+		since := w.now
+		if w.let(t, time.Second); w.truth.lastWrite[0] > since {
+			written++
+		}
+	}
+	if written < seconds*9/10 {
+		t.Errorf("writes in %d of %d seconds: %+v", written, seconds, w.authority.latest().Table[0])
+	}
+}
+
+func TestAReplicaThatMovesToADeadNodeStays(t *testing.T) {
+	for zones, target := range map[string][]partition.NodeID{"aabb": {1, 2, 4}, "----": {1, 4}} {
+		w := spreadWorld(t, zones, len(target))
+		w.node(4).dead = true
+		w.node(4).crash()
+		w.place(target...)
+		w.let(t, 10*time.Second)
+		w.neverNarrower(t, len(target))
+	}
+}
+
+// Node 1 still reaches node 4 in its own zone. That does not show that the other zones are to blame.
+func TestAZoneWithAWrongMTUGivesItsPartitionsAway(t *testing.T) {
+	for _, bothWays := range []bool{true, false} {
+		w := spreadWorld(t, "abcab", 3)
+		for _, a := range []partition.NodeID{1, 4} {
+			for _, b := range []partition.NodeID{2, 3, 5} {
+				w.narrow[[2]partition.NodeID{a, b}], w.narrow[[2]partition.NodeID{b, a}] = true, bothWays
+			}
+		}
+		w.mostlyWritten(t)
+	}
+}
+
+// Node 1 should lead, and cannot: it does not reach node 3, which is alone in its zone.
+func TestAPrimaryThatIsDeposedAgainAndAgainWaits(t *testing.T) {
+	w := spreadWorld(t, "aab", 3)
+	for _, n := range w.nodes {
+		n.core.cfg.SlowPause = time.Minute
+	}
+	w.cut(1, 3)
+	w.mostlyWritten(t)
+}
+
+func TestAPrimaryThatIsDownIsReplacedByAFollowerThatHearsNoOther(t *testing.T) {
+	w := spreadWorld(t, "abcab", 3)
+	w.cut(2, 3)
+	w.node(1).dead = true
+	w.node(1).crash()
+	w.place(2, 3, 4)
+	w.mostlyWritten(t)
+}

@@ -129,7 +129,7 @@ func TestAMoveThatCannotBeMadeChangesNothing(t *testing.T) {
 		keep partition.ID
 		want error
 	}{
-		"no such replica":         {2, 9, storage.ErrNoCopy},
+		"no such replica":      {2, 9, storage.ErrNoCopy},
 		"taken already":        {2, 1, storage.ErrExists},
 		"not whole":            {2, 2, storage.ErrIncomplete},
 		"into the same":        {1, 0, storage.ErrExists},
