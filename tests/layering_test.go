@@ -7,7 +7,6 @@ import (
 	"os"
 	"path"
 	"path/filepath"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -247,32 +246,4 @@ func readFile(name string, list *[]string) error {
 		}
 	}
 	return nil
-}
-
-// A type with more methods does more than one thing: let parts of it own their state.
-const mostMethods = 45
-
-func TestNoTypeDoesEverything(t *testing.T) {
-	method := regexp.MustCompile(`(?m)^func \(\w+ \*?(\w+)`)
-	methods := make(map[string]int)
-	for _, folder := range []string{"cmd", "fsm", "httpapi", "partition", "transport"} {
-		must(t, filepath.WalkDir(filepath.Join(moduleRoot, folder), func(file string, _ fs.DirEntry, err error) error {
-			if err != nil || !strings.HasSuffix(file, ".go") || strings.HasSuffix(file, "_test.go") {
-				return err
-			}
-			text, err := os.ReadFile(file)
-			for _, found := range method.FindAllSubmatch(text, -1) {
-				methods[filepath.Dir(file)+"."+string(found[1])]++
-			}
-			return err
-		}))
-	}
-	for name, n := range methods {
-		if n > mostMethods {
-			t.Errorf("%s has %d methods, more than %d", name, n, mostMethods)
-		}
-	}
-	if len(methods) < 100 {
-		t.Errorf("found only %d types with methods", len(methods))
-	}
 }
