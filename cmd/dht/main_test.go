@@ -84,6 +84,7 @@ func serve(t *testing.T, environment []string, args ...string) *served {
 		}
 		select {
 		case status := <-ended:
+			ended <- status // for stop, which would wait for ever
 			t.Fatalf("dht serve %q ended with %d: %s", args, status, s.stderr)
 		case <-time.After(time.Until(deadline)):
 			t.Fatalf("dht serve %q says nothing: %s", args, s.stderr)
