@@ -111,7 +111,7 @@ func answers() map[string]answer {
 		samples[fmt.Sprint("write ", i)] = answer{&Write{Outcome: out}, nil}
 	}
 	for i, err := range []error{
-		partition.ErrUnknown, partition.ErrNoSpace, fmt.Errorf("%w: too few replicas", partition.ErrUnavailable), partition.ErrNotPrimary,
+		partition.ErrUnknown, partition.ErrNoSpace, fmt.Errorf("%w: too few copies", partition.ErrUnavailable), partition.ErrNotPrimary,
 		partition.ErrOldID, errors.New("something else"),
 	} {
 		samples[fmt.Sprint("error ", i)] = answer{&Write{Outcome: partition.Outcome{Commit: partition.Seq(i)}}, err}
