@@ -184,7 +184,7 @@ editor.onsubmit = async event => {
 	const headers = type.value ? {"Content-Type": type.value} : {}
 	if (ttl.value) headers["DHT-TTL"] = ttl.value === ttl.defaultValue ? secondsUntil(editor.ends) : ttl.value
 	editor.save.disabled = editor.replace.disabled = true // so that a double click sends one request
-	if (!await change(key, {method: "PUT", headers, body: new Blob([file.files[0] ?? typedText()])})) return
+	if (!await change(key, {method: "POST", headers, body: new Blob([file.files[0] ?? typedText()])})) return
 	editor.hidden = true
 	reload(linkTo(key.startsWith(listed) ? listed : folderOf(key, encodeURIComponent(browse.delimiter.value)), key))
 }

@@ -6,8 +6,8 @@ import (
 	"fmt"
 	"strings"
 	"time"
-	"unicode"
 
+	"pipelinedht/cmd/internal/shell"
 	"pipelinedht/cmd/internal/visit"
 	"pipelinedht/fsm"
 	"pipelinedht/httpapi"
@@ -61,7 +61,7 @@ func (ms *Member) waitUntilDown(ctx context.Context, name string) (partition.Pee
 		return p, err
 	case p.ID == ms.Record.Node, ms.isRunning(ctx, p):
 		return p, fmt.Errorf("%w: %s is up, so it can leave by itself: dht leave --addr %s",
-			httpapi.ErrConflict, p.Name, p.Address)
+			httpapi.ErrConflict, p.Name, shell.Quote(p.Address))
 	}
 	waiting, cancel := context.WithTimeout(ctx, downTimeout)
 	defer cancel()
@@ -129,19 +129,4 @@ func forgetError(err error, p partition.Peer, m *partition.Map) error {
 		return fmt.Errorf("%w: %s cannot be forgotten now: %w", httpapi.ErrConflict, p.Name, err)
 	}
 	return err
-}
-
-// Argument quotes a name for a command line that people copy into their shell. The shell must read the name
-// unchanged, and must not start anything. Names may have quotes, dollars and semicolons.
-func Argument(name string) string {
-	isSpecial := func(r rune) bool {
-		return !unicode.IsLetter(r) && !unicode.IsDigit(r) && !strings.ContainsRune("._-@", r)
-	}
-	if strings.ContainsFunc(name, isSpecial) {
-		name = "'" + strings.ReplaceAll(name, "'", `'\''`) + "'"
-	}
-	if strings.HasPrefix(strings.TrimPrefix(name, "'"), "-") {
-		return "-- " + name // otherwise it would be taken for a flag
-	}
-	return name
 }

@@ -10,6 +10,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"pipelinedht/cmd/internal/shell"
 	"pipelinedht/partition"
 )
 
@@ -130,7 +131,8 @@ func (q *Majority) judge(call rollCall) *loss {
 	if answer > len(voters)/2 || len(missing) == 0 {
 		return nil
 	}
-	moved := fmt.Sprintf("if they run at new addresses, name these: dht join --addr %s NAME:HOST:PORT", q.ms.Peers.self.Address)
+	self := shell.Quote(q.ms.Peers.self.Address)
+	moved := fmt.Sprintf("if they run at new addresses, name these: dht join --addr %s NAME:HOST:PORT", self)
 	switch {
 	case call.superseded:
 		l.err = cutOffError(call.refusal)
@@ -139,7 +141,7 @@ func (q *Majority) judge(call rollCall) *loss {
 	default:
 		l.err = fmt.Errorf("%w: %s; without a quorum there is no failover and no membership change: start them again with their data "+
 			"directories; %s; if their data is lost, recover what is left: dht raft recover --addr %s",
-			partition.ErrNodesMissing, nameAll(missing), moved, q.ms.Peers.self.Address)
+			partition.ErrNodesMissing, nameAll(missing), moved, self)
 	}
 	return l
 }
@@ -249,7 +251,7 @@ func onlyThere(m *partition.Map, ids []partition.NodeID, data string) string {
 	holders := slices.DeleteFunc(slices.Clone(m.Peers), func(p partition.Peer) bool { return !slices.Contains(ids, p.ID) })
 	if len(holders) == 1 {
 		return fmt.Sprintf("only %s has %s, and does not answer: start it again, or give that data up: dht forget --lose-data %s",
-			nameAll(holders), data, Argument(holders[0].Name))
+			nameAll(holders), data, shell.Operand(holders[0].Name))
 	}
 	return fmt.Sprintf("only %s have %s, and do not answer: start them again, or give that data up, "+
 		"by dht forget --lose-data NAME for each of them", nameAll(holders), data)

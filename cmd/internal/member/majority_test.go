@@ -1,18 +1,18 @@
 package member
 
 import (
-	"os/exec"
+	"strings"
 	"testing"
+
+	"pipelinedht/partition"
 )
 
-func TestANameInACommandLineIsReadAsItIs(t *testing.T) {
-	for _, name := range []string{"peer1", "café", "it's", "$(echo x)", "a;b", "`id`", `"`, "#1", "~", "*", "-x", "-'x"} {
-		out, err := exec.Command("sh", "-c", `read_name() { [ "$1" = -- ] && shift; printf %s "$1"; }; read_name `+Argument(name)).CombinedOutput()
-		if err != nil || string(out) != name {
-			t.Errorf("%s is read as %q, %v", name, out, err)
+// Operators paste these commands into a shell, and any node may choose its name.
+func TestAnAdvisedCommandQuotesTheName(t *testing.T) {
+	for name, want := range map[string]string{"peer1": "peer1", "-$(id)": "-- '-$(id)'", `a\b`: `'a'\\'b'`} {
+		m := &partition.Map{Peers: []partition.Peer{{ID: 1, Name: name}}}
+		if got := onlyThere(m, []partition.NodeID{1}, "them"); !strings.HasSuffix(got, "--lose-data "+want) {
+			t.Errorf("%s: got %s, want it to end in %s", name, got, want)
 		}
-	}
-	if got := Argument("peer-1.example"); got != "peer-1.example" {
-		t.Errorf("an ordinary name is written as %s", got)
 	}
 }

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"pipelinedht/cmd/internal/member"
+	"pipelinedht/cmd/internal/shell"
 	"pipelinedht/partition"
 	"pipelinedht/partition/spread"
 )
@@ -339,7 +340,7 @@ func (s *NodeStatus) afterDown(m *partition.Map, problem string, replaceAfter ti
 	switch p, _ := m.Peer(s.ID); {
 	case problem != "":
 	case p.State == partition.Replaced:
-		return "; start it again, or remove it for good: dht forget " + member.Argument(s.Name)
+		return "; start it again, or remove it for good: dht forget " + shell.Operand(s.Name)
 	case up < m.WantedCopies():
 		return "; start it again, or let another node join"
 	case p.State == partition.Down && s.Since != nil:

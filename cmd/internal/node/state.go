@@ -16,6 +16,7 @@ import (
 	"pipelinedht/cmd/internal/clock"
 	"pipelinedht/cmd/internal/importer"
 	"pipelinedht/cmd/internal/member"
+	"pipelinedht/cmd/internal/shell"
 	"pipelinedht/fsm"
 	"pipelinedht/partition"
 	"pipelinedht/partition/storage"
@@ -158,7 +159,7 @@ func (n *Node) loadState(s state, found bool) error {
 		})
 	}
 	if s.Name != n.cfg.Name {
-		return fmt.Errorf("%w: start it with --name %s, or give another --data-dir", ErrOtherName, s.Name)
+		return fmt.Errorf("%w: start it with --name %s, or give another --data-dir", ErrOtherName, shell.Quote(s.Name))
 	}
 	if err := n.cfg.checkState(s, n.log); err != nil {
 		return fmt.Errorf("%w: %w", ErrOtherSettings, err)
