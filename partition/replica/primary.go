@@ -189,15 +189,21 @@ func (p *primary) tick() {
 		p.proposed = nil
 		p.updateOthers()
 	}
-	// Service cannot continue without a silent copy, and no node agrees to drop it. Perhaps another copy has
-	// better connections.
-	unheard := p.phase == serving && p.proposed != nil && p.proposed.forced &&
-		n.now-p.proposed.made > n.cfg.Promise
-	stranded := p.phase != steppedDown && p.isStranded() && n.now-p.blockedSince > n.cfg.Promise
-	if unheard || stranded || p.phase == steppedDown && n.now-p.stepDownSent >= n.cfg.Resend {
+	if p.phase != steppedDown && p.isCutOff() || p.phase == steppedDown && n.now-p.stepDownSent >= n.cfg.Resend {
 		p.stepDown()
 	}
 	p.reconfigure()
+}
+
+// isCutOff reports whether service has waited for a change of the map for Config.Promise, because Raft does not
+// answer, or this node may not propose it. Perhaps another replica has better connections.
+func (p *primary) isCutOff() bool {
+	n := p.node
+	if p.proposed != nil && n.now-p.proposed.made > n.cfg.Promise {
+		// Any open proposal holds up the recovery, and the next proposal, which would drop a silent replica.
+		return p.proposed.forced || p.phase == recovering || slices.ContainsFunc(p.required, (*progress).isSilent)
+	}
+	return p.isStranded() && n.now-p.blockedSince > n.cfg.Promise
 }
 
 // recover continues recovery as far as possible now.

@@ -223,3 +223,19 @@ func TestAPrimaryThatIsDownIsReplacedByAFollowerThatHearsNoOther(t *testing.T) {
 	w.place(2, 3, 4)
 	w.mostlyWritten(t)
 }
+
+// The primary has proposed to take node 3 back, and then loses both Raft and node 3. Node 2 still hears it.
+func TestAPrimaryWhoseOpenProposalHoldsWritesUpStepsDown(t *testing.T) {
+	w := spreadWorld(t, "abc", 3)
+	w.cut(1, 3)
+	w.untilWritten(t, 1, 2)
+	w.node(1).raftCutUntil = w.now + time.Hour
+	clear(w.cuts)
+	w.until(t, "proposed", func() bool { return w.node(1).core.copy(0).primary.proposed.names(3) })
+	w.cut(1, 3)
+	cut := w.now
+	w.untilWritten(t, 2, 3)
+	if took := w.now - cut; took > servedWithin {
+		t.Errorf("written after %v of simulated time, want within %v", took, servedWithin)
+	}
+}
