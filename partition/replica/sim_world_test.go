@@ -204,7 +204,8 @@ func (w *world) run(faultTime, calmTime time.Duration) error {
 		if err := w.runQuiet(); err != nil {
 			return err
 		}
-		if w.authority.latest().Version == version {
+		proposes := func(n *simNode) bool { return len(n.core.changes.underWay)+len(n.core.changes.waiting) > 0 }
+		if w.authority.latest().Version == version && !slices.ContainsFunc(w.nodes, proposes) {
 			return w.checkEnd()
 		}
 		w.quiet = false
