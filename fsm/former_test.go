@@ -78,7 +78,7 @@ func TestFormerReplicasAreForgottenWhenTheSetIsComplete(t *testing.T) {
 func TestNoFormerReplicasBeforeTheirLevel(t *testing.T) {
 	l := failedInTurn(t, partition.SpreadLevel-1)
 	l.must(4, &ForgetPeer{ID: 1, GiveUp: true})
-	if row := l.Map.Table[0]; row.Unclean || row.Former != nil || row.ResetAt != l.Map.Version {
+	if row := l.Map.Table[0]; row.Unclean || row.Former != nil || row.GivenUp != 0 || row.ResetAt != l.Map.Version {
 		t.Errorf("got %+v, want it reset", row)
 	}
 }

@@ -30,16 +30,24 @@ func (s *State) record(before []partition.Peer, at time.Time, by string) {
 	add := func(p partition.Peer, what string) {
 		s.History = append(s.History, Event{s.Map.Version, at.UTC().Truncate(time.Second), p.ID, p.Name, p.Address, what, by})
 	}
-	// A new node may have taken the name of one that has left.
+	// If a new node has taken its name, that one's event says it all. The name is up, so it must not seem to leave.
+	isReplaced := func(p partition.Peer) bool {
+		now, ok := s.Map.PeerNamed(p.Name)
+		return ok && now.ID != p.ID && now.State != partition.Leaving
+	}
 	for _, p := range before {
-		if !s.Map.HasPeer(p.ID) {
+		if !s.Map.HasPeer(p.ID) && !isReplaced(p) {
 			add(p, "has left")
 		}
 	}
 	for _, p := range s.Map.Peers {
 		old, known := was.Peer(p.ID)
 		wasSilent, isSilent := was.IsSilent(p.ID), s.Map.IsSilent(p.ID)
+		namesake, wasNamed := was.PeerNamed(p.Name)
 		switch {
+		case isReplaced(p):
+		case !known && wasNamed && namesake.State != partition.Leaving:
+			add(p, "has rejoined as a new member")
 		case !known:
 			add(p, "has joined")
 		case p.State == partition.Leaving && old.State != partition.Leaving:

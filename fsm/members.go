@@ -257,7 +257,7 @@ func (c *ForgetPeer) apply(e *edit) Refusal {
 	if peer.State != partition.Leaving {
 		e.remove(c.ID)
 	}
-	e.giveUp(only)
+	e.giveUp(c.ID, only)
 	return 0
 }
 

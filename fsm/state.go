@@ -209,13 +209,16 @@ func (e *edit) restartLost() {
 	}
 }
 
-// giveUp gives the in-sync replicas of these partitions up. Learners that are up are asked after the former
+// giveUp gives up what a node has of these partitions. Learners that are up are asked after the former
 // replicas, because they may have caught up without being in sync yet.
-func (e *edit) giveUp(lost []partition.ID) {
+func (e *edit) giveUp(node partition.NodeID, lost []partition.ID) {
 	e.lost = lost
 	for _, p := range lost {
 		row := e.row(p)
 		e.setFormer(row, slices.Concat(row.Former, spread.Up(e.Map, row.Target, 0)))
+		if e.Map.Level >= partition.SpreadLevel && !row.Unclean { // an unclean primary has acknowledged nothing
+			row.GivenUp = node
+		}
 	}
 }
 

@@ -113,6 +113,8 @@ type Row struct {
 	Former []NodeID `json:"former,omitempty"`
 	// RolledBackAt is the ring version at which the partition last continued from a former replica. 0: never.
 	RolledBackAt Version `json:"rolled_back_at,omitempty"`
+	// GivenUp is the node whose writes an operator has last given up. It may still have them. 0: none.
+	GivenUp NodeID `json:"given_up,omitempty"`
 	// Unclean: the primary is a former replica (an unclean election), and has yet to confirm that its data are
 	// complete. It serves nothing before that.
 	Unclean bool `json:"unclean,omitempty"`

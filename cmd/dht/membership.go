@@ -17,6 +17,7 @@ import (
 	"pipelinedht/cmd/internal/shell"
 	"pipelinedht/httpapi"
 	"pipelinedht/httpapi/client"
+	"pipelinedht/partition"
 )
 
 func joinCommand(p *program) *cobra.Command {
@@ -140,7 +141,8 @@ would read stale data there.`,
 			state = " is removed"
 		}
 		if report.Lost > 0 {
-			state += fmt.Sprintf(". The data of %s is lost", node.Counted(report.Lost, "partition", "partitions"))
+			state += fmt.Sprintf(". %s empty, because no other node had keys there: any that only %s had are lost",
+				node.Counted(report.Lost, "partition restarts", "partitions restart"), args[0])
 		}
 		if report.RolledBack > 0 {
 			state += fmt.Sprintf(". %s from an older replica, and may lack the latest writes",
@@ -287,19 +289,29 @@ func printRecovery(w io.Writer, r *node.Recovery) {
 	var others []string
 	for _, peer := range r.Peers {
 		if peer.Name != r.Name {
-			others = append(others, fmt.Sprintf("%s (%s)", peer.Name, peer.State))
+			others = append(others, peer.Name)
 		}
 	}
-	fmt.Fprintf(w, "%s of cluster %s, with %s\n", r.Name, r.Cluster, strings.Join(others, ", "))
+	fmt.Fprintf(w, "%s of cluster %s, whose other members were %s\n", r.Name, r.Cluster, strings.Join(others, ", "))
 	fmt.Fprintf(w, "last known: ring version %d, Raft term %d, index %d\n", r.Version, r.RaftTerm, r.RaftIndex)
 	fmt.Fprintf(w, "kept: %d of %d partitions\n", r.Partitions-len(r.Missing), r.Partitions)
 	if len(r.Stale) > 0 {
 		fmt.Fprintf(w, "kept but out of sync, so values may be old and deleted keys may come back: %s: %s\n",
-			node.Counted(len(r.Stale), "partition", "partitions"), strings.Trim(fmt.Sprint(r.Stale), "[]"))
+			node.Counted(len(r.Stale), "partition", "partitions"), firstPartitions(r.Stale))
 	}
 	if len(r.Missing) > 0 {
 		fmt.Fprintf(w, "not kept, so they come from other nodes or are lost: %d partitions: %s\n",
-			len(r.Missing), strings.Trim(fmt.Sprint(r.Missing), "[]"))
+			len(r.Missing), firstPartitions(r.Missing))
 	}
 	fmt.Fprintf(w, "This node leaves the cluster %s for good. What may be lost: dht raft recover --help\n", r.Cluster)
+}
+
+// firstPartitions lists the first few of many partitions. GET /dht/recover has all of them.
+func firstPartitions(ids []partition.ID) string {
+	const shown = 8
+	list := strings.Trim(fmt.Sprint(ids[:min(len(ids), shown)]), "[]")
+	if len(ids) > shown {
+		list += " ..."
+	}
+	return list
 }

@@ -369,8 +369,8 @@ func (c *localCopy) tellDamage() {
 // askToDrop asks the primary whether the copy can be deleted.
 func (c *localCopy) askToDrop() {
 	n := c.node
-	if slices.Contains(c.row.Former, n.cfg.Self) {
-		return // the partition lacks replicas, and may have to continue from this one
+	if slices.Contains(c.row.Former, n.cfg.Self) || c.row.GivenUp == n.cfg.Self {
+		return // the partition may have to continue from this replica, or it has the only copy of some writes
 	}
 	if c.askedToDrop == 0 || n.now-c.askedToDrop >= n.cfg.Resend {
 		c.askedToDrop = n.now

@@ -229,7 +229,8 @@ func (ms *Member) AdmitRestores(requests []*partition.Request) error {
 // the cluster no longer has. m is the cluster's map. There are three cases:
 //
 //   - The cluster went back to an earlier time. Then all is lost.
-//   - A partition was given up since this node left (dht forget --lose-data).
+//   - A partition has begun again empty since this node left, or has lost the writes of this very node (dht
+//     forget --lose-data). The node may have learnt that before it left, so its last map is no evidence.
 //   - A partition waits for the peer that this node was there, because this node was recovered while it was
 //     cut off. It can bring the data once the partition is served again, or given up. Where a partition waits
 //     for others alone, they may have later deletes, so the import waits for the outcome: see importer.Fate.
@@ -243,6 +244,6 @@ func (ms *Member) AdmitLost(m *partition.Map) error {
 			return true
 		}
 		row := &m.Table[p]
-		return row.LostAt() > b.Version || countLive(m, row) == 0 && slices.Contains(row.InSync, b.Node)
+		return row.ResetAt > b.Version || row.GivenUp == b.Node || countLive(m, row) == 0 && slices.Contains(row.InSync, b.Node)
 	})
 }

@@ -250,11 +250,11 @@ func (q *Majority) Problem() string {
 func onlyThere(m *partition.Map, ids []partition.NodeID, data string) string {
 	holders := slices.DeleteFunc(slices.Clone(m.Peers), func(p partition.Peer) bool { return !slices.Contains(ids, p.ID) })
 	if len(holders) == 1 {
-		return fmt.Sprintf("only %s has %s, and does not answer: start it again, or give that data up: dht forget --lose-data %s",
+		return fmt.Sprintf("only %s has %s, and does not answer: start it again; if it is gone for good and runs nowhere, give its latest writes up: dht forget --lose-data %s",
 			nameAll(holders), data, shell.Operand(holders[0].Name))
 	}
-	return fmt.Sprintf("only %s have %s, and do not answer: start them again, or give that data up, "+
-		"by dht forget --lose-data NAME for each of them", nameAll(holders), data)
+	return fmt.Sprintf("only %s have %s, and do not answer: start them again; if they are gone for good and run nowhere, "+
+		"give their latest writes up by dht forget --lose-data NAME for each of them", nameAll(holders), data)
 }
 
 // nameAll names peers, each with its address: "peer2 (10.0.0.2:9876), peer3 (...)".

@@ -109,7 +109,7 @@ func (j *joining) run(ctx, client context.Context) (httpapi.JoinReport, error) {
 		}
 		return report, nil
 	case err != nil && j.hasLeft:
-		return httpapi.JoinReport{}, fmt.Errorf("%w; this node has left its former cluster and stands alone", err)
+		return httpapi.JoinReport{}, fmt.Errorf("%w; this node has left its former cluster and is standalone", err)
 	case err != nil:
 		return httpapi.JoinReport{}, err
 	}

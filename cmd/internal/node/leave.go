@@ -154,7 +154,7 @@ func (n *Node) standAlone(ctx context.Context, old *member.Member, keep func() (
 		return err
 	}
 	n.deleteRaft(old.Record.Generation)
-	n.log.Info("left the cluster; standing alone", "former_cluster", old.Record.Cluster)
+	n.log.Info("left the cluster; this node is standalone", "former_cluster", old.Record.Cluster)
 	if s.Import != nil {
 		// The node was removed in the middle of its import, which ends here.
 		_, err = n.finishJoin(ctx)

@@ -107,7 +107,7 @@ func TestTheStatusSaysWhenWritesAreInOneZone(t *testing.T) {
 
 // startOutOfSync starts five nodes with two replicas. It returns two that share keys, and these keys. Both
 // nodes are cut off: first older, while the keys were "old", then newer, which alone has them as "new".
-func (c *cluster) startOutOfSync() (older, newer string, rest, keys []string, healOlder func()) {
+func (c *cluster) startOutOfSync() (older, newer string, rest, keys []string, heal func(name string)) {
 	c.t.Helper()
 	names := []string{"a", "b", "c", "d", "e"}
 	for _, name := range names {
@@ -133,20 +133,20 @@ func (c *cluster) startOutOfSync() (older, newer string, rest, keys []string, he
 	older, newer = first.Name, second.Name
 	rest = slices.DeleteFunc(names, func(name string) bool { return name == older || name == newer })
 	c.putAll(rest[0], keys, "old")
-	healOlder = c.net.part(older+":1", "")
+	heals := map[string]func(){older: c.net.part(older+":1", "")}
 	c.putAll(rest[0], keys, "new")
 	time.Sleep(5 * time.Second) // also partitions without a write drop the older one
-	c.crash(newer)
-	return older, newer, rest, keys, healOlder
+	heals[newer] = c.net.part(newer+":1", "")
+	return older, newer, rest, keys, func(name string) { heals[name]() }
 }
 
 func TestForgetContinuesFromAnOlderReplica(t *testing.T) {
 	t.Parallel()
 	for _, isBack := range []bool{true, false} {
 		inBubble(t, func(c *cluster) {
-			older, newer, rest, keys, healOlder := c.startOutOfSync()
+			older, newer, rest, keys, heal := c.startOutOfSync()
 			if isBack {
-				healOlder()
+				heal(older)
 			}
 			_, err := c.forget(rest[0], newer, false)
 			errIs(t, err, httpapi.ErrConflict)
@@ -157,7 +157,7 @@ func TestForgetContinuesFromAnOlderReplica(t *testing.T) {
 				if s := c.status(rest[0]); !strings.Contains(strings.Join(s.Reasons, "\n"), "only "+older) {
 					t.Errorf("the reasons are %q, want them to name %s", s.Reasons, older)
 				}
-				healOlder()
+				heal(older)
 			}
 			c.awaitOneMap(append(rest, older))
 			c.expectAll(keys, "old", rest...)
@@ -181,4 +181,30 @@ func TestAPartitionBeginsEmptyOnlyWhenItsOlderReplicasAreForgottenToo(t *testing
 		}
 		c.expectAll(keys, "-", rest...)
 	})
+}
+
+// The node turns up after all. Whether it still hears of its removal from Raft depends on the moment.
+func TestAForgottenNodeThatJoinsAgainBringsTheWritesThatWereGivenUp(t *testing.T) {
+	t.Parallel()
+	for _, hearsOfIt := range []bool{false, true} {
+		inBubble(t, func(c *cluster) {
+			older, newer, rest, keys, heal := c.startOutOfSync()
+			heal(older)
+			if _, err := c.forget(rest[0], newer, true); err != nil {
+				t.Fatal(err)
+			}
+			c.expectAll(keys, "old", rest[0])
+			c.put(rest[0], keys[0], "later")
+			forgotten := c.node(rest[0]).Ring().Version
+			heal(newer)
+			c.awaitTold(newer, "removed")
+			c.leave(newer)
+			if hearsOfIt {
+				c.node(newer).membership().Record.Bootstrap.Version = forgotten
+			}
+			c.join(newer, rest[0])
+			c.expect(keys[0], "later", rest...)
+			c.expectAll(keys[1:], "new", rest...)
+		})
+	}
 }

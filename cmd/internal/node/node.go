@@ -215,7 +215,7 @@ func (n *Node) finishStart(ctx context.Context) {
 	err := n.continueChange(ctx)
 	<-n.token
 	if err != nil && ctx.Err() == nil {
-		n.log.Warn("resume the interrupted join or leave", "error", err)
+		n.log.Warn("this node could not finish its start, or the join or leave that it was in", "error", err)
 	}
 	n.search.run(ctx)
 }

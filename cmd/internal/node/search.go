@@ -13,6 +13,7 @@ import (
 
 	"pipelinedht/cmd/internal/clock"
 	"pipelinedht/cmd/internal/member"
+	"pipelinedht/cmd/internal/shell"
 	"pipelinedht/cmd/internal/visit"
 	"pipelinedht/httpapi"
 	"pipelinedht/partition"
@@ -492,7 +493,7 @@ func (v *view) add(address string, info *visit.Info) {
 		// A node that is starting does not say its name, nor whether the quorum is lost.
 		if isLasting := info.Lost != "" || info.Name == ""; isLasting || !v.refused {
 			v.obstacle, v.refused = fmt.Sprintf("the cluster at %s has no leader, so no node can join it: start its other nodes "+
-				"with their data, or see dht raft recover --help", address), isLasting
+				"with their data, or recover it: dht raft recover --addr %s", address, shell.Quote(address)), isLasting
 		}
 	case v.cluster == nil || info.Cluster < v.cluster.Cluster:
 		v.cluster, v.address = info, address
