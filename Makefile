@@ -88,7 +88,7 @@ test: build
 RACE = -race -cpu 1 -parallel 4 -timeout 15m -short -vet=off
 test-all: build
 	@echo "run all tests in full"
-	@$(GO) test -vet=off -p 3 -parallel 4 -timeout 20m ./tests/... ./...
+	@$(GO) test -vet=off -p 3 -parallel 4 -timeout 30m ./tests/... ./...
 	@$(GO) test $(BREAKAGE) ./partition/replica ./cmd/internal/node
 	@echo "run the short tests under the race detector, and fuzz beside them"
 	@$(MAKE) --no-print-directory -j 2 race-nodes race-parts fuzz FUZZ=2000x

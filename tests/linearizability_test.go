@@ -232,12 +232,16 @@ func (m *members) restart(n *harness.Node, args ...string) {
 	m.stopsNodes.Store(true)
 	stopped := make(chan error, 1)
 	go func() { stopped <- n.Stop() }()
+	// A node serves for only so long after it has said that it stops. On a busy machine the question below may
+	// take longer than that, and clients would meet the node while it closes its connections.
+	balancer := time.AfterFunc(100*time.Millisecond, func() { m.withdraw(n) })
 	harness.Await(t, 10*time.Second, n.Name+" says that it stops", func() error {
 		if n.CheckReady() == nil {
 			return errors.New("it says that it is ready")
 		}
 		return nil
 	})
+	balancer.Stop()
 	m.withdraw(n)
 	must(t, <-stopped)
 	n.SetArgs(args...)
