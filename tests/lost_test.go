@@ -147,7 +147,7 @@ func TestLongWhatIsLeftOfAClusterIsRecovered(t *testing.T) {
 		n.Kill()
 	}
 	for _, n := range left {
-		awaitUnready(t, n, "dht raft recover makes it standalone")
+		awaitUnready(t, n, "dht raft recover --addr")
 		expectExit(t, recoverNode(t, n, "--yes"), done)
 	}
 	must(t, left[1].Join(left[0].Contact()))

@@ -147,9 +147,9 @@ func (ms *Member) whileLed(ctx context.Context) (context.Context, context.Cancel
 
 const (
 	removedText = "this node was removed from its cluster while it was away, by dht forget or by another node with its name; " +
-		"its data is kept: dht leave makes it standalone, if --addr names this node; or start it with an empty data directory"
+		"its data is kept: dht leave --addr THIS_NODE makes it standalone; or start it with an empty data directory"
 	recoveredText = "this node's cluster was recovered without it, under a new ID, while it was away; its data is kept: " +
-		"dht raft recover makes it standalone, if --addr names this node; then join it to a survivor, or start it with an empty directory"
+		"dht raft recover --addr THIS_NODE makes it standalone; then join it to a survivor, or start it with an empty directory"
 )
 
 // Why a node has no place in its cluster any more.
