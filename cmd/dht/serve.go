@@ -25,6 +25,12 @@ import (
 // not have yet, and must be able to send them in one message (host.maxPartitionBytes).
 const maxValueBytes = 32 << 20
 
+// The lower limits of --cache-size and --background-rate. A smaller number has most likely lost its unit.
+const (
+	minCacheBytes     = 1 << 20
+	minBackgroundRate = 64 << 10
+)
+
 // serveFlags are the flags of dht serve, as they are written.
 type serveFlags struct {
 	node            node.Config
@@ -70,6 +76,7 @@ func (f *serveFlags) groups() []flagGroup {
 	identity.StringVar(&c.Advertise, "advertise", "",
 		"`ADDRESS` host:port for others, behind a proxy or port forwarding")
 	identity.StringVar(&c.Zone, "zone", "", "`NAME` data centre or rack; replicas are spread across zones")
+	identity.IntVar(&c.Weight, "weight", 1, "`N` this node's share of the data, relative to the others")
 	identity.Var(&f.browserHosts, "browser-host",
 		"`NAME` another host name for browsers; CORS: --allow-origin URL")
 	identity.StringSliceVar(&c.AllowOrigins, "allow-origin", nil, "`URL` such as https://app.example.com")
@@ -79,6 +86,9 @@ func (f *serveFlags) groups() []flagGroup {
 	data.StringVar(&c.DataDir, "data-dir", "", "`DIR` data directory; without it, data is kept in memory only")
 	c.DiskReserve = node.DefaultDiskReserve
 	data.Var((*size)(&c.DiskReserve), "disk-reserve", "`SIZE` refuse new values below this free space; at most 1/8 of the disk")
+	data.Var((*size)(&c.RepairReserve), "repair-reserve", "`SIZE` free space above --disk-reserve that new replicas leave alone")
+	data.Var((*size)(&c.CacheSize), "cache-size", "`SIZE` block cache of the store (default: grows with the memory)")
+	data.Var((*size)(&c.BackgroundRate), "background-rate", "`SIZE` cap on transfers, backups and restores, in bytes a second")
 
 	cluster := newGroup("Cluster")
 	cluster.Var(&f.join, "join", "`ADDRESS` host:port of a node of the cluster to join; may be repeated")
@@ -212,6 +222,11 @@ func (f *serveFlags) faults() (faults []error) {
 		checkError("advertise", httpapi.CheckAddress(c.Advertise))
 	}
 	checkName("zone", c.Zone)
+	checkRange("weight", c.Weight, 1, node.MaxWeight)
+	check(c.CacheSize == 0 || c.CacheSize >= minCacheBytes,
+		"--cache-size %v: give 1MiB or more, or 0 to let it grow with the memory", (*size)(&c.CacheSize))
+	check(c.BackgroundRate == 0 || c.BackgroundRate >= minBackgroundRate,
+		"--background-rate %v: give 64KiB or more (bytes a second), or 0 for no cap", (*size)(&c.BackgroundRate))
 	checkName("cluster", c.Cluster)
 	for _, name := range f.browserHosts.entries {
 		check(!strings.ContainsAny(name, ":/") && httpapi.CheckAddress(name+":1") == nil,

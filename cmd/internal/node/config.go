@@ -29,6 +29,9 @@ const (
 	DefaultDiskReserve  = 256 << 20
 )
 
+// MaxWeight is the upper limit of Config.Weight.
+const MaxWeight = 1000
+
 // timeOfDay is what the machine's clock shows, and bootTime how long ago the machine was started. Only
 // programs with the build tag breakage have others.
 var timeOfDay, bootTime = time.Now, host.BootTime
@@ -48,6 +51,8 @@ type Config struct {
 	// Zone names what can fail as a whole with this node, such as a data centre or a rack. "": none, or the
 	// one that the cluster knows.
 	Zone string
+	// Weight is this node's share of the replicas, relative to the other nodes: 1 to MaxWeight. 0: 1.
+	Weight int
 	// BrowserHosts are names by which browsers may use this node, besides the names of peers.
 	BrowserHosts []string
 	AllowOrigins []string // whose pages may use keys
@@ -82,6 +87,14 @@ type Config struct {
 	// DiskReserve is how much disk space must stay free, in bytes. With less, the node takes no new values.
 	// The reserve is an eighth of the disk at most. 0: DefaultDiskReserve; below 0: none.
 	DiskReserve int
+	// RepairReserve is the free space above DiskReserve, in bytes, below which the node takes no new replicas.
+	// 0: the default.
+	RepairReserve int
+	// CacheSize is the size of the store's block cache, in bytes. 0: it grows with the memory.
+	CacheSize int
+	// BackgroundRate caps what the node sends for transfers and backups and takes in for restores, in bytes a
+	// second. 0: no cap.
+	BackgroundRate int
 
 	Limits httpapi.Limits // of the HTTP server
 	Logger *slog.Logger   // slog.Default()
@@ -101,6 +114,7 @@ var ErrConfig = errors.New("bad configuration")
 
 func (c Config) withDefaults() Config {
 	c.Host = cmp.Or(c.Host, DefaultHost)
+	c.Weight = cmp.Or(c.Weight, 1)
 	c.ReplaceAfter = cmp.Or(c.ReplaceAfter, DefaultReplaceAfter)
 	c.DiskReserve = cmp.Or(c.DiskReserve, DefaultDiskReserve)
 	c.Level = cmp.Or(c.Level, partition.NewestLevel)
