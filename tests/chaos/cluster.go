@@ -46,8 +46,8 @@ type shape struct {
 	// careless: the load balancer sends clients also to nodes that are not ready. The proxy that clients ask
 	// takes each answer for complete. Zones fail though the nodes do not know them.
 	careless bool
-	// servedWithin replaces the constant in a run that expects partitions to stay unserved; 0: it does not.
-	servedWithin time.Duration
+	// givesUp: a fault does not wait for a partition of which a node says that only dead nodes have it.
+	givesUp bool
 }
 
 // cluster has the nodes of a run, which are real processes. Only the goroutine of the run causes faults.

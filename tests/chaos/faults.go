@@ -1,7 +1,6 @@
 package chaos
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 	"math/rand/v2"
@@ -58,6 +57,8 @@ const (
 	// servedWithin is how long the partitions of a lost node may give no answers. The promise is seconds.
 	// make bench measures them. Here the limit is higher, because other work runs on the same machine.
 	servedWithin = 60 * time.Second
+	// giveUpAdvice is in the refusal of a write to a partition that only dead nodes have.
+	giveUpAdvice = "dht forget --lose-data"
 	// faultClient is the number, in the history, of the first client of a fault.
 	faultClient = 1_000_000
 )
@@ -276,10 +277,10 @@ func (s *scene) awaitOthers() {
 func (s *scene) awaitWrites(members ...*member) {
 	var inVain atomic.Bool
 	s.must(harness.EachKey(harness.KeyOfEachPartition(s.partitions), 8, func(i int, key string) error {
-		err := harness.PollEvery(askAgain, cmp.Or(s.servedWithin, servedWithin), func() error {
+		err := harness.PollEvery(askAgain, servedWithin, func() error {
 			in := register.Input{Kind: register.Write, Key: key, Value: fmt.Sprintf("at %v", s.history.Now())}
 			_, _, err := harness.Ask(s.history, faultClient+i, members[i%len(members)].Client, in)
-			if err != nil && inVain.Load() {
+			if err != nil && (inVain.Load() || s.givesUp && strings.Contains(err.Error(), giveUpAdvice)) {
 				return harness.Stop(err)
 			}
 			return err

@@ -6,7 +6,6 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"time"
 
 	"pipelinedht/httpapi/register"
 	"pipelinedht/tests/harness"
@@ -58,15 +57,16 @@ func TestLongAPlantedMinorityIsCaught(t *testing.T) {
 	seed, of := harness.Seed(t), &fakeTest{T: t}
 	defer of.end()
 	r := newRun(of, &report{Seed: seed}, shape{
-		nodes: 3, partitions: 64, durable: true, proxied: true, together: true, zoned: true, told: true, servedWithin: 5 * time.Second,
+		nodes: 3, partitions: 64, durable: true, proxied: true, together: true, zoned: true, told: true, givesUp: true,
 		program: harness.Build(t, "breakage"), env: []string{"DHT_BREAKAGE=drop anyone"},
 	})
 	t.Cleanup(func() { os.RemoveAll(r.dir) })
 	for tries := mostTries; tries > 0 && r.settle() && r.fault(faults(r.cluster, "a zone flaps, then dies")[0], true); tries-- {
 	}
-	if got := fmt.Sprint(r.Violations); !strings.Contains(got, "dht forget --lose-data") {
-		t.Fatalf("not caught by %d faults: want a partition that only the dead node has, got %.500s", mostTries, got)
+	if got := fmt.Sprint(r.Violations); !strings.Contains(got, giveUpAdvice) {
+		t.Fatalf("not caught by %d faults: want a partition that only the dead node has, got %.500s", len(r.Faults), got)
 	}
+	t.Logf("caught by fault %d: %.500s", len(r.Faults), r.Violations[0])
 }
 
 // TestLongCarelessHelpersAreCaught uses a load balancer that sends clients to a node that has left, a proxy

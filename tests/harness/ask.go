@@ -112,7 +112,8 @@ func judge(in register.Input, a Answer, err error) (Reply, Verdict, error) {
 	return Reply{out, version}, Done, nil
 }
 
-// AskTogether sends requests in one batch, and judges each answer. Replies have no RingVersion. See CanBatch.
+// AskTogether sends requests in one batch, and judges each answer. Replies have no RingVersion. The error is nil
+// only if all are Done. See CanBatch.
 func (c *Client) AskTogether(all []register.Input) ([]Reply, []Verdict, error) {
 	var lines bytes.Buffer
 	for _, in := range all {
@@ -146,12 +147,13 @@ func (c *Client) AskTogether(all []register.Input) ([]Reply, []Verdict, error) {
 		return replies, verdicts, err
 	}
 	answers := json.NewDecoder(strings.NewReader(a.Body))
+	var failures []error
 	for i, in := range all {
 		if verdicts[i], err = replies[i].readLine(in, answers); err != nil {
-			return replies, verdicts, fmt.Errorf("answer %d of %d to a batch: %w", i+1, len(all), err)
+			failures = append(failures, fmt.Errorf("answer %d of %d to a batch: %w", i+1, len(all), err))
 		}
 	}
-	return replies, verdicts, nil
+	return replies, verdicts, errors.Join(failures...)
 }
 
 // CanBatch reports whether a line of a batch can say what in does. Lines do not renew, wait, or tell which
@@ -160,10 +162,11 @@ func CanBatch(in register.Input) bool {
 	return in.Kind != register.Renew && in.Wait == 0 && (in.Kind != register.Read || in.Tag == "")
 }
 
-// readLine reads the answer to one line of a batch.
+// readLine reads the answer to one line of a batch. The error is nil with Done only.
 func (r *Reply) readLine(in register.Input, from *json.Decoder) (Verdict, error) {
 	var line struct {
 		Status  int
+		Detail  string
 		Outcome string
 		Found   *bool
 		Value   string
@@ -175,10 +178,10 @@ func (r *Reply) readLine(in register.Input, from *json.Decoder) (Verdict, error)
 	switch line.Status {
 	case http.StatusOK, http.StatusPreconditionFailed:
 	case http.StatusServiceUnavailable, http.StatusFailedDependency:
-		return Failed, nil
+		return Failed, fmt.Errorf("%d %s", line.Status, line.Detail)
 	default:
 		if r.Unknown = true; line.Status == http.StatusGatewayTimeout && line.Outcome == "unknown" {
-			return Unknown, nil
+			return Unknown, fmt.Errorf("%d %s", line.Status, line.Detail)
 		}
 		return Odd, fmt.Errorf("%+v", line)
 	}
@@ -227,9 +230,6 @@ func AskUntil(
 	if client%3 == 2 && CanBatch(in) {
 		replies, verdicts, failed := to.AskTogether([]register.Input{in})
 		reply, verdict, err = replies[0], verdicts[0], failed
-		if verdict == Failed && err == nil {
-			err = errors.New("a line of a batch was refused")
-		}
 	} else {
 		reply, verdict, err = to.AskUntil(ctx, in)
 	}
