@@ -69,7 +69,7 @@ dht serve --name peer2 --port 9877 --data-dir data2 --join localhost:9876`,
 func (f *serveFlags) groups() []flagGroup {
 	c := &f.node
 	identity := newGroup("Identity and address")
-	identity.StringVarP(&c.Name, "name", "n", node.MachineName, "`NAME` name of this node, unique in its cluster (default: the machine's name)")
+	identity.StringVarP(&c.Name, "name", "n", node.MachineName, "`NAME` unique name in the cluster (default: the machine's name)")
 	identity.Lookup("name").DefValue = ""
 	identity.StringVarP(&c.Host, "host", "k", node.DefaultHost, "`HOST` where to listen, and where others reach this node")
 	identity.IntVarP(&c.Port, "port", "p", 9876, "`PORT` port for clients and other nodes; 0: any free port")
@@ -108,7 +108,7 @@ func (f *serveFlags) groups() []flagGroup {
 		"`TIME` downtime after which a node's data is re-replicated")
 	cluster.StringVar(&c.Cluster, "cluster", "", "`NAME` name of the cluster; nodes of another one cannot join")
 	cluster.IntVar(&c.Replicas, "replicas", node.DefaultReplicas,
-		"`N` replicas of each partition; set at bootstrap")
+		"`N` replicas of each partition; later: dht config")
 	cluster.IntVar(&c.Partitions, "partitions", node.DefaultPartitions,
 		"`N` number of partitions (shards); set at bootstrap")
 	cluster.IntVar(&c.Missing, "missing", http.StatusOK,
