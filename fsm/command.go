@@ -45,6 +45,19 @@ var kinds = map[string]reflect.Type{
 	"peer state":    reflect.TypeFor[peerState](),
 	"change copies": reflect.TypeFor[changeCopies](),
 	"close stamp":   reflect.TypeFor[closeStamp](),
+
+	"change settings": reflect.TypeFor[ChangeSettings](),
+	"cancel leave":    reflect.TypeFor[CancelLeave](),
+}
+
+// levelOf returns the level that the cluster must have before a command may enter the log. A node of an older
+// release would stop at it.
+func levelOf(c command) partition.Level {
+	switch c.(type) {
+	case *ChangeSettings, *CancelLeave:
+		return partition.CapacityLevel
+	}
+	return 0
 }
 
 // entry is a command in the form that the log has.
@@ -173,6 +186,8 @@ const (
 	ErrNotDown             // so it can be neither replaced nor forgotten; let it leave
 	ErrOldRelease
 	ErrNoZone
+	ErrNotUpgraded // the command needs a level that the cluster does not have yet
+	ErrForgotten
 )
 
 var refusals = [...]string{
@@ -191,6 +206,8 @@ var refusals = [...]string{
 	ErrNotDown:     "the peer is not down",
 	ErrOldRelease:  "the cluster uses features of a newer release: start this node with the release of the others",
 	ErrNoZone:      "this node has no zone, and each node of the cluster has one: start it with the zone where it is, such as --zone eu-1a",
+	ErrNotUpgraded: "a node of the cluster runs an older release: upgrade it first",
+	ErrForgotten:   "the node was removed for good, by dht forget or by another node with its name",
 }
 
 func (r Refusal) Error() string {

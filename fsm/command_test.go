@@ -14,14 +14,16 @@ import (
 // everyCommand has one of each kind, with every field set.
 var everyCommand = []command{
 	&bootstrap{Cluster: 1 << 60, Settings: partition.Settings{Partitions: 65536, Replicas: 7, Hash: "xxhash64"},
-		Stamp: 1 << 50, Level: 3, Name: "n", Address: "a:1", Zone: "z"},
-	&AddPeer{ID: 1 << 63, JoinID: 2, Stamp: 1 << 50, Level: 3, Name: strings.Repeat("ä", maxString/2), Address: "a:1", Zone: "z"},
+		Stamp: 1 << 50, Level: 3, Name: "n", Address: "a:1", Zone: "z", Weight: 2},
+	&AddPeer{ID: 1 << 63, JoinID: 2, Stamp: 1 << 50, Level: 3, Name: strings.Repeat("ä", maxString/2), Address: "a:1", Zone: "z", Weight: 2},
 	&AbortJoin{1<<64 - 1},
 	&ImportDone{},
 	&Departing{4},
 	&Stay{5},
 	&RemovePeer{6},
-	&peerUp{"b:2", 3, "z"},
+	&peerUp{"b:2", 3, "z", 2},
+	&ChangeSettings{5, new(bool)},
+	&CancelLeave{6},
 	&peerState{7, 8, peerReplaced},
 	&changeCopies{[]partition.Change{
 		{Partition: 0, Epoch: 1, Primary: 9, InSync: ids{9, 1 << 62}},

@@ -125,7 +125,7 @@ func (cfg *Config) fill(s *raftfix.Store) error {
 	}
 	first := &bootstrap{
 		Cluster: cfg.Cluster, Settings: *cfg.Bootstrap, Stamp: cfg.Stamp, Level: cfg.Level, Name: cfg.Name, Address: cfg.Address,
-		Zone: cfg.Zone,
+		Zone: cfg.Zone, Weight: cfg.Weight,
 	}
 	h := header{Proposer: cfg.Self, Incarnation: cfg.Incarnation}
 	if refused := new(State).apply(h, first); refused != 0 {

@@ -1,6 +1,7 @@
 package fsm
 
 import (
+	"fmt"
 	"time"
 
 	"pipelinedht/partition"
@@ -52,6 +53,8 @@ func (s *State) record(before []partition.Peer, at time.Time, by string) {
 			add(p, "has joined")
 		case p.State == partition.Leaving && old.State != partition.Leaving:
 			add(p, "leaves")
+		case p.State != partition.Leaving && old.State == partition.Leaving:
+			add(p, "stays: its leave was cancelled")
 		case !wasSilent && isSilent:
 			add(p, "is down")
 		case wasSilent && !isSilent:
@@ -60,6 +63,8 @@ func (s *State) record(before []partition.Peer, at time.Time, by string) {
 			add(p, "stays down: the others rebuild its replicas")
 		case p.Zone != old.Zone:
 			add(p, "is in zone "+p.Zone+" now")
+		case p.Weight != old.Weight:
+			add(p, fmt.Sprintf("has weight %d now", p.Shares()))
 		case p.Incarnation != old.Incarnation:
 			add(p, "has started again")
 		}

@@ -51,6 +51,8 @@ func (h *history) node(label string) partition.NodeID {
 
 func (h *history) zone() string { return rapid.SampledFrom([]string{"", "a", "b"}).Draw(h.T, "zone") }
 
+func (h *history) weight() int { return rapid.IntRange(0, 3).Draw(h.T, "weight") }
+
 // level draws the level of a node's release. Few nodes have an old one, because it is refused later.
 func (h *history) level() partition.Level {
 	return partition.SpreadLevel - partition.Level(max(0, rapid.IntRange(-7, 2).Draw(h.T, "age")))
@@ -72,7 +74,11 @@ func (h *history) step() {
 }
 
 func (h *history) draw(by *partition.NodeID) command {
-	switch k := rapid.IntRange(0, 20).Draw(h.T, "kind"); k {
+	switch k := rapid.IntRange(0, 23).Draw(h.T, "kind"); k {
+	case 15:
+		return &ChangeSettings{Replicas: rapid.IntRange(0, 4).Draw(h.T, "replicas")}
+	case 16:
+		return &CancelLeave{h.node("id")}
 	case 14:
 		return &closeStamp{partition.Stamp(rapid.IntRange(0, 99).Draw(h.T, "stamp"))}
 	case 0, 1, 2:
@@ -80,7 +86,7 @@ func (h *history) draw(by *partition.NodeID) command {
 		return &AddPeer{
 			ID: id, JoinID: rapid.Uint64Range(1, 12).Draw(h.T, "join"), Stamp: partition.Stamp(rapid.IntRange(0, 99).Draw(h.T, "stamp")),
 			Name: fmt.Sprint("n", h.node("name")), Address: fmt.Sprint("h", h.node("address"), ":1"),
-			Level: h.level(), Zone: h.zone(),
+			Level: h.level(), Zone: h.zone(), Weight: h.weight(),
 		}
 	case 3:
 		return &AbortJoin{rapid.Uint64Range(0, 12).Draw(h.T, "join")}
@@ -93,7 +99,7 @@ func (h *history) draw(by *partition.NodeID) command {
 	case 7:
 		return &RemovePeer{h.node("id")}
 	case 8, 9:
-		return &peerUp{fmt.Sprint("h", h.node("address"), ":1"), h.level(), h.zone()}
+		return &peerUp{fmt.Sprint("h", h.node("address"), ":1"), h.level(), h.zone(), h.weight()}
 	case 13:
 		return &ForgetPeer{h.node("id"), rapid.Bool().Draw(h.T, "give up")}
 	case 10, 11, 12:
@@ -283,7 +289,8 @@ func checkRowStep(h *history, was, is *partition.Row, m *partition.Map, by heade
 	if by.Proposer == was.Primary && !slices.Contains(is.InSync, was.Primary) {
 		fit = false
 	}
-	if is.MinInSync > was.MinInSync && (!moved || len(is.InSync) < m.WantedCopies()) {
+	_, configures := c.(*ChangeSettings)
+	if is.MinInSync > was.MinInSync && (!moved && !configures || len(is.InSync) < m.WantedCopies()) {
 		fit = false
 	}
 	if is.MinInSync < was.MinInSync && is.MinInSync != minInSync(m.WantedCopies()) {

@@ -19,6 +19,7 @@ type bootstrap struct {
 	Level         partition.Level
 	Name, Address string
 	Zone          string `json:",omitempty"`
+	Weight        int    `json:",omitempty"`
 }
 
 // apply is for a cluster that exists. State.bootstrap makes the first map.
@@ -38,7 +39,7 @@ func (s *State) bootstrap(h header, b *bootstrap) Refusal {
 		Stamp:    b.Stamp,
 		Peers: []partition.Peer{{
 			ID: h.Proposer, Name: b.Name, Address: b.Address, Incarnation: h.Incarnation, Level: b.Level, UpAt: 1,
-			Zone: zoneAfter(b.Level, b.Zone, ""),
+			Zone: zoneAfter(b.Level, b.Zone, ""), Weight: weightAfter(b.Level, b.Weight, 0),
 		}},
 		Table: make([]partition.Row, b.Settings.Partitions),
 	}
@@ -81,6 +82,18 @@ func zoneAfter(level partition.Level, told, has string) string {
 	return told
 }
 
+// weightAfter returns the Peer.Weight of a peer that has reported one; 0 stands for none. As with zones, it is
+// ignored until the cluster has CapacityLevel, and a peer that reports none keeps the one that it has.
+func weightAfter(level partition.Level, reported, has int) int {
+	switch {
+	case level < partition.CapacityLevel || reported < 1 || reported > partition.MaxWeight:
+		return has
+	case reported == 1:
+		return 0
+	}
+	return reported
+}
+
 // AddPeer makes a node a peer, importing, and plans with it. It counts as the node's first PeerUp. Repeated
 // with the same join id it changes nothing.
 //
@@ -100,6 +113,7 @@ type AddPeer struct {
 	Level         partition.Level // of its release
 	Name, Address string
 	Zone          string `json:",omitempty"`
+	Weight        int    `json:",omitempty"`
 }
 
 func (c *AddPeer) apply(e *edit) Refusal {
@@ -132,12 +146,13 @@ func (c *AddPeer) apply(e *edit) Refusal {
 		}
 		e.remove(old.ID)
 		e.peer(old.ID).Silent = true
+		e.markForgotten(old.ID)
 	}
 	m := e.touch()
 	i, _ := peerIndex(m.Peers, c.ID)
 	m.Peers = slices.Insert(m.Peers, i, partition.Peer{
 		ID: c.ID, Name: c.Name, Address: c.Address, Incarnation: 1, Level: c.Level,
-		Importing: true, JoinID: c.JoinID, UpAt: e.version, Zone: zone,
+		Importing: true, JoinID: c.JoinID, UpAt: e.version, Zone: zone, Weight: weightAfter(m.Level, c.Weight, 0),
 	})
 	m.Stamp = max(m.Stamp, c.Stamp)
 	e.Last[c.ID] = lastCommand{Incarnation: 1}
@@ -224,7 +239,44 @@ func (c *RemovePeer) apply(e *edit) Refusal {
 		return ErrLastCopy
 	}
 	e.remove(c.ID)
+	if leaver.State != partition.Active {
+		e.markForgotten(c.ID)
+	}
 	return 0
+}
+
+// CancelLeave makes a leaving peer a member like any other again, and plans with it. It comes too late once the
+// peer has been dropped. For a peer that is not leaving it changes nothing.
+type CancelLeave struct{ ID partition.NodeID }
+
+func (c *CancelLeave) apply(e *edit) Refusal {
+	leaver, ok := e.Map.Peer(c.ID)
+	namesake, _ := e.Map.PeerNamed(leaver.Name)
+	switch {
+	case !ok:
+		return ErrUnknownPeer
+	case leaver.State != partition.Leaving:
+		return 0
+	case leaver.Forgotten:
+		return ErrForgotten
+	case namesake.State != partition.Leaving:
+		return ErrNameTaken
+	case leaver.Zone == "" && e.Map.HasZones():
+		return ErrNoZone
+	}
+	p := e.peer(c.ID)
+	p.State, p.Silent, e.replan = partition.Active, false, true
+	if leaver.Silent {
+		p.State, e.thinned = partition.Down, true
+	}
+	return 0
+}
+
+// markForgotten records that a peer leaves without having asked for it.
+func (e *edit) markForgotten(id partition.NodeID) {
+	if p, _ := e.Map.Peer(id); !p.Forgotten && e.Map.Level >= partition.CapacityLevel {
+		e.peer(id).Forgotten = true
+	}
 }
 
 // ForgetPeer is an operator's statement that a peer is gone for good. The peer must be silent. Like a leaving
@@ -257,6 +309,7 @@ func (c *ForgetPeer) apply(e *edit) Refusal {
 	if peer.State != partition.Leaving {
 		e.remove(c.ID)
 	}
+	e.markForgotten(c.ID)
 	e.giveUp(c.ID, only)
 	return 0
 }
@@ -293,11 +346,12 @@ func (e *edit) remove(id partition.NodeID) {
 
 // peerUp says that its proposer has started in the header's incarnation, and where it is. In rows where it is
 // primary a new term begins, so that nothing from before its start counts. Repeated in the same incarnation,
-// the command may only change the address and the zone.
+// the command may only change the address, the zone and the weight.
 type peerUp struct {
 	Address string
 	Level   partition.Level
 	Zone    string `json:",omitempty"`
+	Weight  int    `json:",omitempty"`
 }
 
 func (c *peerUp) apply(e *edit) Refusal {
@@ -306,15 +360,16 @@ func (c *peerUp) apply(e *edit) Refusal {
 	}
 	was, _ := e.Map.Peer(e.by.Proposer)
 	hasStarted, zone := e.by.Incarnation != was.Incarnation, zoneAfter(e.Map.Level, c.Zone, was.Zone)
+	weight := weightAfter(e.Map.Level, c.Weight, was.Weight)
 	if hasStarted && c.Level < e.Map.Level {
 		return ErrOldRelease
 	}
-	if !hasStarted && c.Address == was.Address && zone == was.Zone {
+	if !hasStarted && c.Address == was.Address && zone == was.Zone && weight == was.Weight {
 		return 0
 	}
 	p := e.peer(was.ID)
-	p.Address, p.Zone = c.Address, zone
-	e.replan = zone != was.Zone && e.Map.HasZones()
+	p.Address, p.Zone, p.Weight = c.Address, zone, weight
+	e.replan = zone != was.Zone && e.Map.HasZones() || weight != was.Weight
 	if !hasStarted {
 		return 0
 	}

@@ -618,7 +618,7 @@ func (l *log) joinAtLevel(level partition.Level, ids ...partition.NodeID) {
 func (l *log) tell(id partition.NodeID, zone string) {
 	l.t.Helper()
 	p, _ := l.Map.Peer(id)
-	l.must(id, &peerUp{p.Address, p.Level, zone})
+	l.must(id, &peerUp{p.Address, p.Level, zone, 0})
 }
 
 func (l *log) zones() (all []string) {
@@ -636,7 +636,7 @@ func TestZonesAreIgnoredUntilAllNodesKnowThem(t *testing.T) {
 	l.tell(1, "a")
 	up := func(id partition.NodeID) {
 		l.number[id]++
-		if got := l.apply(header{id, 2, l.number[id]}, &peerUp{"h:1", partition.ZoneLevel, "a"}); got != 0 {
+		if got := l.apply(header{id, 2, l.number[id]}, &peerUp{"h:1", partition.ZoneLevel, "a", 0}); got != 0 {
 			t.Fatal(got)
 		}
 	}
@@ -659,7 +659,7 @@ func TestAPeerThatTellsNoZoneKeepsItsOwn(t *testing.T) {
 	for _, tt := range []struct{ told, want string }{{"", "b"}, {strings.Repeat("z", maxString+1), "b"}, {"c", "c"}} {
 		l.number[2]++
 		p, _ := l.Map.Peer(2)
-		if got := l.apply(header{2, p.Incarnation + 1, l.number[2]}, &peerUp{p.Address, p.Level, tt.told}); got != 0 {
+		if got := l.apply(header{2, p.Incarnation + 1, l.number[2]}, &peerUp{p.Address, p.Level, tt.told, 0}); got != 0 {
 			t.Fatal(got)
 		}
 		if p, _ = l.Map.Peer(2); p.Zone != tt.want {

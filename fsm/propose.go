@@ -81,6 +81,9 @@ func (r *Raft) mayPropose(c command) error {
 	if _, up := c.(*peerUp); p.Incarnation != r.cfg.Incarnation && !up {
 		return ErrStale
 	}
+	if m.Level < levelOf(c) {
+		return ErrNotUpgraded
+	}
 	return nil
 }
 
@@ -152,8 +155,8 @@ func (r *Raft) enqueue(entry []byte) bool {
 	return true
 }
 
-// Up returns once this node's map has it as a peer in its present incarnation, address and zone. It proposes
-// PeerUp as needed. Until then do not act on the map, as it may be older than the one that this node acted on
+// Up returns once this node's map has it as a peer in its present incarnation, address, zone and weight. It
+// proposes PeerUp as needed. Until then do not act on the map, as it may be older than the one that this node acted on
 // before a restart. ErrStale means that another process runs under this id with a higher incarnation. Up may
 // also return ErrOldRelease.
 func (r *Raft) Up(ctx context.Context) error {
@@ -164,13 +167,14 @@ func (r *Raft) Up(ctx context.Context) error {
 		}
 		p, _ := m.Peer(r.cfg.Self)
 		hasZone := p.Zone == zoneAfter(m.Level, r.cfg.Zone, p.Zone)
+		hasWeight := p.Weight == weightAfter(m.Level, r.cfg.Weight, p.Weight)
 		switch {
 		case p.Incarnation > r.cfg.Incarnation:
 			return ErrStale
-		case p.Incarnation == r.cfg.Incarnation && p.Address == r.cfg.Address && hasZone:
+		case p.Incarnation == r.cfg.Incarnation && p.Address == r.cfg.Address && hasZone && hasWeight:
 			return nil
 		}
-		if err := r.Propose(ctx, &peerUp{r.cfg.Address, r.cfg.Level, r.cfg.Zone}); err != nil {
+		if err := r.Propose(ctx, &peerUp{r.cfg.Address, r.cfg.Level, r.cfg.Zone, r.cfg.Weight}); err != nil {
 			return err
 		}
 	}

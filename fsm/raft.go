@@ -95,6 +95,8 @@ type Config struct {
 	Level partition.Level
 	// Zone goes with them, too. "": the node tells none.
 	Zone string
+	// Weight goes with them, too: 1 to partition.MaxWeight. 0: the node keeps the one that it has, at first 1.
+	Weight int
 
 	// Dir holds Raft's log, vote and snapshot. It is made if it is missing. "" means memory.
 	Dir string

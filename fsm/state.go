@@ -57,7 +57,10 @@ func (s *State) apply(h header, c command) Refusal {
 		return ErrVoid
 	}
 	e := &edit{State: s, by: h, version: s.Map.Version + 1, first: first}
-	result := c.apply(e)
+	result := ErrNotUpgraded
+	if s.Map.Level >= levelOf(c) {
+		result = c.apply(e)
+	}
 	s.Last[h.Proposer] = lastCommand{h.Incarnation, h.Number, result}
 	if e.changed {
 		e.finish()
@@ -342,13 +345,18 @@ func (e *edit) change(ch *partition.Change, wanted int) {
 		e.beginTerm(row)
 	}
 	if len(row.InSync) >= wanted {
-		row.MinInSync, row.Former = max(row.MinInSync, minInSync(wanted)), nil
+		markComplete(row, wanted)
 	} else {
 		// A replica that has only moved away is deleted, and must not keep its space.
 		moved := func(id partition.NodeID) bool { return !slices.Contains(row.Target, id) && !e.Map.IsSilent(id) }
 		e.setFormer(row, slices.Concat(slices.DeleteFunc(slices.Clone(was.InSync), moved), was.Former))
 	}
 	e.thinned = e.thinned || len(row.InSync) < len(was.InSync)
+}
+
+// markComplete is for a row that has all the wanted replicas in sync.
+func markComplete(row *partition.Row, wanted int) {
+	row.MinInSync, row.Former = max(row.MinInSync, minInSync(wanted)), nil
 }
 
 // closeStamp raises the map's stamp. Every primary that has this map gives higher stamps. So does every later

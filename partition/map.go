@@ -61,6 +61,10 @@ const ZoneLevel Level = 3
 // in-sync replicas are given up continues from an older replica (Row.Former).
 const SpreadLevel Level = 4
 
+// CapacityLevel is the level from which on peers have weights and replica limits, settings can be changed, and
+// a leave can be cancelled.
+const CapacityLevel Level = 4
+
 // Peer is a node in the map.
 type Peer struct {
 	ID          NodeID      `json:"id"`
@@ -77,25 +81,17 @@ type Peer struct {
 	Silent bool `json:"silent,omitempty"`
 	// Zone names what can fail as a whole, such as a rack or a data centre. "": the peer has told none.
 	Zone string `json:"zone,omitempty"`
+	// Weight is the peer's share of replicas and primaries, relative to the others. 0 stands for 1: see Shares.
+	Weight int `json:"weight,omitempty"`
+	// Forgotten: the peer is leaving, and has not asked for that. Such a removal cannot be cancelled.
+	Forgotten bool `json:"forgotten,omitempty"`
 }
 
-// Bounds of Settings.
-const (
-	MaxPartitions = 65536
-	MaxReplicas   = 7
-)
+// MaxWeight is the highest Peer.Weight.
+const MaxWeight = 10000
 
-// Settings of a cluster. They never change.
-type Settings struct {
-	// Name of the cluster; "" by default. Nodes of a cluster with another name cannot join. So a test machine
-	// does not get into production by mistake.
-	Name       string `json:"name,omitempty"`
-	Partitions int    `json:"partitions"` // Q, 1 to MaxPartitions
-	Replicas   int    `json:"replicas"`   // R, copies wanted of each partition, 1 to MaxReplicas
-	Hash       string `json:"hash"`       // "xxhash64"
-	// Strict: a key without a value gets 404, not an empty answer.
-	Strict bool `json:"strict,omitempty"`
-}
+// Shares returns the peer's weight, from 1 to MaxWeight.
+func (p Peer) Shares() int { return max(1, p.Weight) }
 
 // Row is one partition in the table. Its slices are never edited in place.
 type Row struct {

@@ -1,0 +1,72 @@
+package partition
+
+import (
+	"encoding/json"
+	"fmt"
+)
+
+// Bounds of Settings.
+const (
+	MaxPartitions = 65536
+	MaxReplicas   = 7
+)
+
+// Settings of a cluster. Replicas and Strict can be changed; the others never change.
+type Settings struct {
+	// Name of the cluster; "" by default. Nodes of a cluster with another name cannot join. So a test machine
+	// does not get into production by mistake.
+	Name       string `json:"name,omitempty"`
+	Partitions int    `json:"partitions"` // Q, 1 to MaxPartitions
+	Replicas   int    `json:"replicas"`   // R, copies wanted of each partition, 1 to MaxReplicas
+	Hash       string `json:"hash"`       // "xxhash64"
+	// Strict: a key without a value gets 404, not an empty answer.
+	Strict bool `json:"strict,omitempty"`
+
+	// FormerReplicas are the values of Replicas before its changes, and StrictChanged says that Strict has had
+	// both values. Nodes that are still configured with such a value are accepted.
+	FormerReplicas ReplicaCounts `json:"former_replicas,omitempty"`
+	StrictChanged  bool          `json:"strict_changed,omitempty"`
+}
+
+// HadReplicas reports whether n is the replication factor, or once was.
+func (s Settings) HadReplicas(n int) bool { return n == s.Replicas || s.FormerReplicas.Has(n) }
+
+// HadStrict reports whether Strict has that value, or once had it.
+func (s Settings) HadStrict(strict bool) bool { return strict == s.Strict || s.StrictChanged }
+
+// ReplicaCounts is a set of replication factors. It is a bit set, so that Settings stay comparable. Its JSON is
+// a list of numbers.
+type ReplicaCounts uint8
+
+// Has reports whether n is in the set.
+func (c ReplicaCounts) Has(n int) bool { return n >= 1 && n <= MaxReplicas && c&(1<<n) != 0 }
+
+// With returns the set with n, which is from 1 to MaxReplicas.
+func (c ReplicaCounts) With(n int) ReplicaCounts { return c | 1<<n }
+
+// MarshalJSON writes the numbers in ascending order.
+func (c ReplicaCounts) MarshalJSON() ([]byte, error) {
+	list := []int{}
+	for n := 1; n <= MaxReplicas; n++ {
+		if c.Has(n) {
+			list = append(list, n)
+		}
+	}
+	return json.Marshal(list)
+}
+
+// UnmarshalJSON reads what MarshalJSON writes.
+func (c *ReplicaCounts) UnmarshalJSON(text []byte) error {
+	var list []int
+	if err := json.Unmarshal(text, &list); err != nil {
+		return err
+	}
+	*c = 0
+	for _, n := range list {
+		if n < 1 || n > MaxReplicas {
+			return fmt.Errorf("%d replicas, want 1 to %d", n, MaxReplicas)
+		}
+		*c = c.With(n)
+	}
+	return nil
+}

@@ -1,0 +1,66 @@
+package partition
+
+import (
+	"math"
+	"slices"
+)
+
+// Space is what a node has for replicas, in bytes.
+type Space struct {
+	// Used is what its in-sync replicas take.
+	Used int64 `json:"used"`
+	// Capacity is what all its replicas may take before they reach into the space that is kept for clients.
+	// Unlimited if the node knows no bound.
+	Capacity int64 `json:"capacity"`
+}
+
+// Unlimited is the Space.Capacity of a node without a bound.
+const Unlimited = math.MaxInt64
+
+// Shortfall returns how many bytes the cluster would lack to give every partition its replicas without these
+// nodes; 0 if they would fit. To ask about another replication factor, pass a copy of the map that has it.
+//
+// It is an estimate that takes all partitions to be of the mean size. A node that is down takes no further
+// replicas. Any other node that is not in spaces is taken to have room, so that missing reports refuse nothing.
+func Shortfall(m *Map, spaces map[NodeID]Space, without ...NodeID) int64 {
+	held := make(map[NodeID]int64)
+	for i := range m.Table {
+		for _, id := range m.Table[i].InSync {
+			held[id]++
+		}
+	}
+	var used, replicas int64
+	for id, s := range spaces {
+		used, replicas = used+s.Used, replicas+held[id]
+	}
+	if used == 0 || replicas == 0 {
+		return 0
+	}
+	size, partitions := (used+replicas-1)/replicas, int64(len(m.Table))
+	nodes, places := 0, int64(0)
+	for _, id := range eligible(m.Peers) {
+		if slices.Contains(without, id) {
+			continue
+		}
+		nodes++
+		switch s, known := spaces[id]; {
+		case known:
+			places += min(partitions, max(held[id], s.Capacity/size))
+		case m.IsSilent(id):
+			places += targetsOf(m, id)
+		default:
+			places += partitions
+		}
+	}
+	return size * max(0, partitions*int64(min(m.Settings.Replicas, nodes))-places)
+}
+
+// targetsOf counts the targets that have the node.
+func targetsOf(m *Map, id NodeID) (count int64) {
+	for i := range m.Table {
+		if slices.Contains(m.Table[i].Target, id) {
+			count++
+		}
+	}
+	return count
+}
