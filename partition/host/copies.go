@@ -36,8 +36,9 @@ type copies struct {
 
 // copyState is what this node knows of its copy of one partition.
 type copyState struct {
-	slot     atomic.Uint64 // storage.Slot; 0: no copy. After the start only the committer changes it
-	firstEnd firstEnd
+	slot      atomic.Uint64 // storage.Slot; 0: no copy. After the start only the committer changes it
+	firstEnd  firstEnd
+	readAhead readAhead
 }
 
 // begin makes the states for a cluster with so many partitions.

@@ -156,7 +156,13 @@ func (c bothClosers) Close() error { return errors.Join(c.first.Close(), c.secon
 // when Keys was called, until f returns false. Large values are left out. Key and record are valid only
 // during the call. ErrCorrupt means that a record is damaged. f has then seen the keys before it.
 func (r reader) Keys(s Slot, from []byte, f func(key []byte, rec partition.Record) bool) error {
-	return r.keys(s, kindData, from, func(key, v []byte) (bool, error) {
+	return r.KeysBetween(s, from, nil, f)
+}
+
+// KeysBetween is Keys for the keys below to; nil: all. Stopping in f would cost more: to find the first key
+// beyond the range, Pebble walks all deleted keys in front of it, and reads its block.
+func (r reader) KeysBetween(s Slot, from, to []byte, f func(key []byte, rec partition.Record) bool) error {
+	return r.keys(s, kindData, from, to, func(key, v []byte) (bool, error) {
 		rec, err := decodeData(v, 0)
 		if err != nil {
 			return false, readError(s, key, err)
@@ -168,7 +174,7 @@ func (r reader) Keys(s Slot, from []byte, f func(key []byte, rec partition.Recor
 // Tombstones calls f with the keys above after (all, if after is empty) whose record is a tombstone,
 // ascending, until f returns false. It does not read the other keys. A key is valid only during the call.
 func (r reader) Tombstones(s Slot, after []byte, f func(key []byte) bool) error {
-	return r.keys(s, kindTombstones, KeyAfter(after), func(key, _ []byte) (bool, error) {
+	return r.keys(s, kindTombstones, KeyAfter(after), nil, func(key, _ []byte) (bool, error) {
 		rec, found, closer, err := r.Get(s, key, 0)
 		if err != nil {
 			return false, err
@@ -198,9 +204,13 @@ func KeyAfter(key []byte) []byte {
 	return append(bytes.Clone(key), 0)
 }
 
-// keys calls f with the entries of a kind, from a key on.
-func (r reader) keys(s Slot, kind byte, from []byte, f func(key, v []byte) (more bool, err error)) error {
-	return r.scan(appendKey(nil, s, kind, from), appendPrefix(nil, s, kind+1), func(k, v []byte) (bool, error) {
+// keys calls f with the entries of a kind, from a key on and below to; nil: to the last one.
+func (r reader) keys(s Slot, kind byte, from, to []byte, f func(key, v []byte) (more bool, err error)) error {
+	upper := appendPrefix(nil, s, kind+1)
+	if to != nil {
+		upper = appendKey(upper[:0], s, kind, to)
+	}
+	return r.scan(appendKey(nil, s, kind, from), upper, func(k, v []byte) (bool, error) {
 		return f(k[prefixLen:], v)
 	})
 }

@@ -1,0 +1,249 @@
+package host
+
+import (
+	"bytes"
+	"slices"
+	"sync"
+
+	"pipelinedht/partition"
+	"pipelinedht/partition/replica"
+	"pipelinedht/partition/storage"
+)
+
+// readAhead caches the key ranges that listings have read of one replica.
+//
+// Keys are spread by hash, so every page needs the next key of every partition, and most partitions add
+// nothing to the page. Without the cache, a page of 30 large values would seek in 1,024 partitions, and so
+// would the next page. With it, a page reads the store only where it has used up what was read before. The
+// cache also knows ranges that are empty, so polling a queue does not walk its deleted keys again and again.
+//
+// A window never shows less than the core believes to be stored: the committer calls stored after each commit,
+// and before it tells the core. So a listing checks for pending writes exactly as after reading the store.
+type readAhead struct {
+	mu      sync.Mutex
+	windows []*window // the least recently used first
+	filling []*window // the store is being read for them, and writes must shorten them, too
+}
+
+const (
+	// readAheadBytes limits the windows of all partitions together.
+	readAheadBytes = 16 << 20
+	// A partition has room for at least minWindows of the largest size, and has at most maxWindows, because
+	// each write checks all of them.
+	minWindows, maxWindows = 4, 8
+	// maxAhead is how many records a sequential reader gets ahead. More would not make a seek cheaper.
+	maxAhead = 32
+	// cachedBytes is the memory of a cachedRecord besides its key and value.
+	cachedBytes = 96
+)
+
+// keyRange is the keys from from up to, but without, to. A nil to is above all keys.
+type keyRange struct{ from, to []byte }
+
+func (r keyRange) has(key []byte) bool {
+	return bytes.Compare(r.from, key) <= 0 && (r.to == nil || bytes.Compare(key, r.to) < 0)
+}
+
+// reaches reports whether the range ends at to or later.
+func (r keyRange) reaches(to []byte) bool {
+	return r.to == nil || to != nil && bytes.Compare(r.to, to) >= 0
+}
+
+// cachedRecord is a record of the store, live or tombstone. Its value may be left out. It never changes.
+type cachedRecord struct {
+	key []byte
+	partition.Record
+}
+
+func (r *cachedRecord) size() int { return cachedBytes + len(r.key) + len(r.Value) }
+
+// window has all records of a range.
+type window struct {
+	keyRange
+	slot    storage.Slot
+	records []cachedRecord // ascending; readers share the array, so it is replaced and never changed
+	ahead   int            // how many records were read when the window was last extended
+}
+
+// index returns how many records are below a key.
+func (w *window) index(key []byte) int {
+	i, _ := slices.BinarySearchFunc(w.records, key, func(r cachedRecord, key []byte) int { return bytes.Compare(r.key, key) })
+	return i
+}
+
+// within returns the records of a range.
+func (w *window) within(r keyRange) []cachedRecord {
+	if r.to == nil {
+		return w.records[w.index(r.from):]
+	}
+	return w.records[w.index(r.from):w.index(r.to)]
+}
+
+func (w *window) size() int {
+	size := len(w.from) + len(w.to)
+	for i := range w.records {
+		size += w.records[i].size()
+	}
+	return size
+}
+
+// scan is a request for the first records of a range, which must not be empty.
+type scan struct {
+	keyRange
+	store      *storage.Store
+	slot       storage.Slot
+	partitions int // of the cluster; they share readAheadBytes
+	maxValue   int // larger values that come from the store are left out
+	// take gets the records in ascending order, until it returns false. It may keep them.
+	take func(cachedRecord) (more bool)
+}
+
+// read carries out a scan. It may stop before take says so, but not before the first record. done: take has got
+// all records of the range.
+func (ra *readAhead) read(s *scan) (done bool, err error) {
+	if s.store.InMemory() { // where a seek is as fast as the cache
+		_, done, err = s.readStore(s.from, 0)
+		return done, err
+	}
+	ra.mu.Lock()
+	old := ra.find(s.slot, s.from)
+	if old != nil {
+		if records, whole := old.within(s.keyRange), old.reaches(s.to); len(records) > 0 || whole {
+			ra.mu.Unlock()
+			for i, r := range records {
+				if !s.take(r) {
+					return whole && i == len(records)-1, nil
+				}
+			}
+			return whole, nil
+		}
+	}
+	// The new window is registered before the store is read, so that it misses no write.
+	w, from := &window{keyRange: keyRange{bytes.Clone(s.from), s.to}, slot: s.slot}, s.from
+	if old != nil {
+		w.from, w.records, w.ahead, from = old.from, old.records, min(max(2*old.ahead, 1), maxAhead), old.to
+	}
+	ra.filling = append(ra.filling, w)
+	ahead := w.ahead
+	ra.mu.Unlock()
+
+	read, done, err := s.readStore(from, ahead)
+
+	ra.mu.Lock()
+	defer ra.mu.Unlock()
+	ra.filling = slices.DeleteFunc(ra.filling, func(other *window) bool { return other == w })
+	if err == nil {
+		ra.windows = slices.DeleteFunc(ra.windows, func(other *window) bool { return other == old })
+		w.extend(read)
+		ra.add(w, s.budget())
+	}
+	return done, err
+}
+
+// budget is how many bytes the windows of the partition may take.
+func (s *scan) budget() int { return readAheadBytes / s.partitions }
+
+// readStore reads the range from a key on, and returns what it has read. It reads at least ahead records if
+// they fit in half a window. The other half is for the records before them: the node that merges the pages of
+// all primaries drops their ends, and asks for these again. done: take has got all records.
+func (s *scan) readStore(from []byte, ahead int) (read window, done bool, err error) {
+	read.to, done = s.to, true
+	wanted, room := true, s.budget()/minWindows/2
+	err = s.store.KeysBetween(s.slot, from, s.to, func(key []byte, rec partition.Record) bool {
+		if len(rec.Value) > s.maxValue {
+			rec.Value, rec.LeftOut = nil, len(rec.Value)
+		}
+		both := slices.Concat(key, rec.Value)
+		rec.Value = both[len(key):]
+		r := cachedRecord{both[:len(key):len(key)], rec}
+		read.records = append(read.records, r)
+		room -= r.size()
+		if wanted {
+			wanted = s.take(r)
+		} else {
+			done = false
+		}
+		if wanted || len(read.records) < ahead && room > 0 {
+			return true
+		}
+		read.to, done = storage.KeyAfter(key), false
+		return false
+	})
+	return read, done, err
+}
+
+// extend appends what was read behind the window's records, as far as no write has come in between.
+func (w *window) extend(read window) {
+	if w.reaches(read.to) {
+		w.to = read.to
+	}
+	w.records = slices.Concat(w.records, read.within(w.keyRange))
+}
+
+// find returns the window that tells most about the keys from one on; nil: there is none. It may end right
+// at that key, if the reader has used it up.
+func (ra *readAhead) find(slot storage.Slot, from []byte) *window {
+	best := -1
+	for i, w := range ra.windows {
+		if w.slot == slot && bytes.Compare(w.from, from) <= 0 && (w.has(from) || bytes.Equal(w.to, from)) &&
+			(best < 0 || w.reaches(ra.windows[best].to)) {
+			best = i
+		}
+	}
+	if best < 0 {
+		return nil
+	}
+	w := ra.windows[best]
+	ra.windows = append(slices.Delete(ra.windows, best, best+1), w)
+	return w
+}
+
+// add keeps as much of the end of a window as fits, and evicts other windows for it.
+func (ra *readAhead) add(w *window, budget int) {
+	size, dropped := w.size(), 0
+	for ; size > budget/minWindows && dropped < len(w.records); dropped++ {
+		size -= w.records[dropped].size()
+	}
+	if dropped > 0 {
+		w.from, w.records = storage.KeyAfter(w.records[dropped-1].key), slices.Clone(w.records[dropped:])
+	}
+	ra.windows = append(ra.windows, w)
+	kept := 0
+	for _, w := range slices.Backward(ra.windows) {
+		if budget -= w.size(); budget < 0 || kept == maxWindows {
+			break
+		}
+		kept++
+	}
+	ra.windows = slices.Delete(ra.windows, 0, len(ra.windows)-kept)
+}
+
+// stored ends each window at the first key that a write has changed in it. What comes before that key stays, so
+// taking the head of a queue does not forget the deleted keys in front of it.
+func (ra *readAhead) stored(write *replica.Write) {
+	ra.mu.Lock()
+	defer ra.mu.Unlock()
+	if write.Drop || write.Chunk != nil {
+		ra.windows = nil
+		for _, w := range ra.filling {
+			w.slot = 0 // so that it is never found
+		}
+		return
+	}
+	for _, windows := range [...][]*window{ra.windows, ra.filling} {
+		for _, w := range windows {
+			for i := range write.Entries {
+				if key := write.Entries[i].Key; w.has(key) {
+					w.to, w.records, w.ahead = bytes.Clone(key), slices.Clone(w.records[:w.index(key)]), 0
+				}
+			}
+		}
+	}
+}
+
+// stored tells the replicas' caches about writes that the store has committed.
+func (cs *copies) stored(writes []replica.Write) {
+	for i := range writes {
+		cs.states[writes[i].Partition].readAhead.stored(&writes[i])
+	}
+}
