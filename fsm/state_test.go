@@ -68,7 +68,7 @@ func joiner(id partition.NodeID) *AddPeer {
 // fill gives every row its target as in-sync set, by the primary's own word.
 func (l *log) fill() {
 	l.t.Helper()
-	for _, p := range l.Map.Peers {
+	for _, p := range slices.Clone(l.Map.Peers) { // a leaving one may be dropped
 		var changes []partition.Change
 		for i, row := range l.Map.Table {
 			if row.Primary != p.ID || slices.Equal(row.InSync, sorted(row.Target)) {
@@ -80,7 +80,9 @@ func (l *log) fill() {
 			}
 			changes = append(changes, partition.Change{Partition: partition.ID(i), Epoch: row.Epoch, Primary: row.Primary, InSync: in})
 		}
-		l.must(p.ID, &changeCopies{changes})
+		if l.Map.HasPeer(p.ID) {
+			l.must(p.ID, &changeCopies{changes})
+		}
 	}
 }
 

@@ -88,7 +88,7 @@ type Peer struct {
 }
 
 // MaxWeight is the highest Peer.Weight.
-const MaxWeight = 10000
+const MaxWeight = 1000
 
 // Shares returns the peer's weight, from 1 to MaxWeight.
 func (p Peer) Shares() int { return max(1, p.Weight) }
