@@ -3,6 +3,7 @@ package storage
 import (
 	"bytes"
 	"context"
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"io"
@@ -33,6 +34,12 @@ type diskEngine struct {
 	changes atomic.Int64 // since the last flush that reclaim asked for
 	written atomic.Int64 // bytes since the last call of reclaim
 	next    time.Time    // when reclaim may work again; it is its own
+
+	counts        counts
+	readerOptions sstable.ReaderOptions
+	tablesChanged atomic.Int64 // counts flushes and compactions
+	inventorying  sync.Mutex   // guards lastInventory
+	lastInventory *inventory
 }
 
 // openDisk opens the database in a directory, or makes one.
@@ -41,11 +48,16 @@ func openDisk(fsys vfs.FS, dir string, memory int64, f *failure) (*diskEngine, e
 	if err != nil {
 		return nil, err
 	}
-	db, err := pebble.Open(dir, pebbleOptions(fsys, dir, memory, f))
-	if err == nil {
-		return &diskEngine{pebbleSource: pebbleSource{db}, db: db, dir: dir, fs: fsys}, nil
+	d := &diskEngine{dir: dir, fs: fsys, lastInventory: new(inventory)}
+	p := pebbleOptions(fsys, dir, memory, f)
+	p.EventListener.FlushEnd = func(pebble.FlushInfo) { d.tablesChanged.Add(1) }
+	p.EventListener.CompactionEnd = func(pebble.CompactionInfo) { d.tablesChanged.Add(1) }
+	p.EnsureDefaults()
+	if d.db, err = pebble.Open(dir, p); err != nil {
+		return nil, openError(f.orCause(err), exists)
 	}
-	return nil, openError(f.orCause(err), exists)
+	d.from, d.readerOptions = d.db, p.MakeReaderOptions()
+	return d, nil
 }
 
 // openError says what an error of Pebble's Open means. exists is what checkDirectory returned.
@@ -146,6 +158,7 @@ func pebbleOptions(fsys vfs.FS, dir string, memory int64, f *failure) *pebble.Op
 		L0StopWritesThreshold:       l0Limit,
 		MaxOpenFiles:                openFiles,
 		CompactionConcurrencyRange:  func() (int, int) { return 1, max(1, min(runtime.GOMAXPROCS(0), runtime.NumCPU())/2) },
+		BlockPropertyCollectors:     []func() pebble.BlockPropertyCollector{newTallyCollector},
 		EventListener:               &pebble.EventListener{BackgroundError: f.backgroundError, DataCorruption: f.tableDamaged},
 	}
 	for i := range p.Levels {
@@ -178,25 +191,57 @@ func (d *diskEngine) get(key []byte) (val []byte, closer io.Closer, found bool, 
 func (d *diskEngine) apply(b *pebble.Batch, _ [][]byte, durable bool) error {
 	d.changes.Add(int64(b.Count()))
 	d.written.Add(int64(b.Len()))
-	changed := recordsIn(b) // before the commit, because Pebble keeps the content of a large batch for itself
+	changed := changesIn(b) // before the commit, because Pebble keeps the content of a large batch for itself
 	err := b.Commit(&pebble.WriteOptions{Sync: durable})
-	d.cache.forget(changed)
+	d.cache.forget(changed.records)
+	d.counts.record(changed.slots)
 	return err
 }
 
-// recordsIn returns the hashes of the keys whose records a batch changes. It leaves out copies that are
-// deleted completely, because their slots are never read again.
-func recordsIn(b *pebble.Batch) (hashes []uint64) {
+// changes is what a batch does to the data of replicas.
+type changes struct {
+	// records has the hashes of the keys whose records change. It leaves out copies that are deleted
+	// completely, because their slots are never read again.
+	records []uint64
+	slots   []slotChange // a slot may be there more than once
+}
+
+type slotChange struct {
+	slot    Slot
+	usage   // written or deleted
+	dropped bool
+}
+
+func changesIn(b *pebble.Batch) (c changes) {
 	for r := b.Reader(); len(r) > 0; {
-		_, key, _, ok, err := r.Next()
+		op, key, value, ok, err := r.Next()
 		if !ok || err != nil {
 			break // the commit fails as well
 		}
-		if key[slotLen] == kindData {
-			hashes = append(hashes, xxhash.Sum64(key))
+		slot, kind := slotOf(key), key[slotLen]
+		if kind == kindData {
+			c.records = append(c.records, xxhash.Sum64(key))
+		}
+		dropped := op == pebble.InternalKeyKindRangeDelete && kind == kindBase
+		if slot == nodeSlot || kind != kindData && kind != kindPieces && !dropped {
+			continue
+		}
+		if len(c.slots) == 0 || c.slots[len(c.slots)-1].slot != slot {
+			c.slots = append(c.slots, slotChange{slot: slot})
+		}
+		change := &c.slots[len(c.slots)-1]
+		change.dropped = change.dropped || dropped
+		if kind == kindData {
+			change.keys++
+		}
+		if op == pebble.InternalKeyKindDeleteSized {
+			size, _ := binary.Uvarint(value)
+			change.bytes += int64(size)
+		} else {
+			change.bytes += int64(len(value))
 		}
 	}
-	return hashes
+	return c
 }
 
 func (d *diskEngine) view(Slot) (source, io.Closer) {
@@ -348,124 +393,5 @@ func (p pebbleSource) scan(lower, upper []byte, f func(k, v []byte) (more bool, 
 			return err
 		}
 	}
-	return nil
-}
-
-// recordCache holds records that were read lately, in front of Pebble. A search of Pebble's memtables and
-// tables takes 3 us more, a sixth of the CPU of a whole GET. The cache stores keys and values as Pebble has
-// them, without knowing what they mean.
-//
-// It is an array of sets of four records, and the hash of a key says which set is the key's. So its memory is
-// bounded (16 MiB), and the garbage collector sees one object.
-//
-// A reader must never get what a finished commit has replaced. The danger:
-//
-//	reader                      committer
-//	reads "old" from Pebble
-//	                            writes "new" to Pebble, answers
-//	puts "old" into the cache
-//
-// So each set counts the commits that changed one of its keys. A reader looks into the set before it asks
-// Pebble. It puts the record there only if no such commit has come since.
-type recordCache struct {
-	// sets is made by the first get, so a store that is only written to has none. A commit before that has
-	// nothing to remove from the cache, because its writes are in Pebble already.
-	sets atomic.Pointer[[1 << cacheBits]cacheSet]
-}
-
-const (
-	cacheBits  = 14  // 16,384 sets
-	cacheBytes = 246 // of a key with its value; larger records are not kept
-)
-
-type cacheSet struct {
-	mu      sync.Mutex // guards the following
-	commits uint64
-	next    int // index of the record to be replaced next
-	records [4]cachedRecord
-}
-
-type cachedRecord struct {
-	hash  uint64 // of the key
-	key   uint8  // length; 0: there is no record
-	value uint8  // length
-	bytes [cacheBytes]byte
-}
-
-// cacheMiss is a look into a set that did not have the record.
-type cacheMiss struct {
-	set           *cacheSet
-	hash, commits uint64
-}
-
-// setOf returns the index of a set.
-func setOf(hash uint64) int { return int(hash >> (64 - cacheBits)) }
-
-// get returns the value of key, valid until closer is closed. If the cache does not have it, closer is nil,
-// and miss is for put.
-func (c *recordCache) get(key []byte) (val []byte, closer io.Closer, miss cacheMiss) {
-	sets := c.sets.Load()
-	for sets == nil {
-		c.sets.CompareAndSwap(nil, new([1 << cacheBits]cacheSet))
-		sets = c.sets.Load()
-	}
-	hash := xxhash.Sum64(key)
-	set := &sets[setOf(hash)]
-	set.mu.Lock()
-	defer set.mu.Unlock()
-	for i := range set.records {
-		r := &set.records[i]
-		if r.hash == hash && string(r.bytes[:r.key]) == string(key) {
-			v := cachedValues.Get().(*cachedValue)
-			n := copy(v.bytes[:], r.bytes[r.key:int(r.key)+int(r.value)])
-			return v.bytes[:n], v, miss
-		}
-	}
-	return nil, nil, cacheMiss{set, hash, set.commits}
-}
-
-// put stores what was read after the miss, if it is small.
-func (m cacheMiss) put(key, val []byte) {
-	if len(key)+len(val) > cacheBytes {
-		return
-	}
-	m.set.mu.Lock()
-	defer m.set.mu.Unlock()
-	if m.set.commits != m.commits {
-		return
-	}
-	r := &m.set.records[m.set.next]
-	m.set.next = (m.set.next + 1) % len(m.set.records)
-	r.hash, r.key, r.value = m.hash, uint8(len(key)), uint8(len(val))
-	copy(r.bytes[copy(r.bytes[:], key):], val)
-}
-
-// forget removes the keys that a commit has changed, given by their hashes.
-func (c *recordCache) forget(changed []uint64) {
-	sets := c.sets.Load()
-	if sets == nil {
-		return
-	}
-	for _, hash := range changed {
-		set := &sets[setOf(hash)]
-		set.mu.Lock()
-		set.commits++
-		for i := range set.records {
-			if r := &set.records[i]; r.hash == hash {
-				r.key = 0
-			}
-		}
-		set.mu.Unlock()
-	}
-}
-
-// cachedValue is the copy of a value that a reader got.
-type cachedValue struct{ bytes [cacheBytes]byte }
-
-var cachedValues = sync.Pool{New: func() any { return new(cachedValue) }}
-
-// Close gives the copy back.
-func (v *cachedValue) Close() error {
-	cachedValues.Put(v)
 	return nil
 }

@@ -96,7 +96,7 @@ func (e *memoryEngine) apply(b *pebble.Batch, large [][]byte, _ bool) error {
 				return err
 			}
 			large = large[1:]
-		case pebble.InternalKeyKindDelete:
+		case pebble.InternalKeyKindDelete, pebble.InternalKeyKindDeleteSized:
 			m.Delete(key)
 		case pebble.InternalKeyKindRangeDelete:
 			m.DeleteRange(key, val[slotLen:])

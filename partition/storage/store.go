@@ -75,6 +75,8 @@ type engine interface {
 	// sizes is Store.Sizes, and space is Store.Space.
 	sizes() (disk, memory uint64)
 	space() (free, total uint64, err error)
+	// usage is Store.Usage.
+	usage(s Slot) usage
 	// reclaim is Store.Reclaim.
 	reclaim(ctx context.Context, short bool) error
 	// close ends all use. All applied changes are kept on disk.

@@ -112,7 +112,7 @@ func (m *Map) DeleteRange(lower, upper []byte) {
 		t := &trees[i]
 		if t.root != nil && t.root.kids != nil && t.allBetween(lower, upper) {
 			m.removed = append(m.removed, removed{tree: t.root, version: m.version})
-			t.root = nil
+			t.root, t.records, t.bytes = nil, 0, 0
 			continue
 		}
 		var refs []ref
@@ -186,6 +186,14 @@ func (m *Map) freeRemoved() {
 // Empty reports whether there is no key, between Lock and Unlock.
 func (m *Map) Empty() bool {
 	return !slices.ContainsFunc(m.shards[:], func(t tree) bool { return t.root != nil })
+}
+
+// Size returns the number of keys that begin with a byte below 7, and the bytes of these keys and their
+// values.
+func (m *Map) Size(first byte) (records, bytes int64) {
+	m.mu.RLock()
+	defer m.mu.RUnlock()
+	return m.shards[first].records, m.shards[first].bytes
 }
 
 // Get returns the value of key, which is valid until closer is closed. If there is no such key, closer is

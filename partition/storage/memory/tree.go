@@ -20,6 +20,17 @@ type tree struct {
 	arena   *Arena
 	root    *node  // nil if the tree is empty
 	version uint32 // of the nodes that may be changed in place
+	// records counts them, and bytes their keys and values.
+	records, bytes int64
+}
+
+// count adds a record to the tree's numbers, or with sign -1 takes it out. 0 is no record.
+func (t *tree) count(r ref, sign int64) {
+	if r != 0 {
+		key, val := t.arena.record(r)
+		t.records += sign
+		t.bytes += sign * int64(len(key)+len(val))
+	}
 }
 
 // node is a leaf, or has kids.
@@ -138,6 +149,8 @@ func (t *tree) put(key []byte, r ref) (old ref) {
 	left := t.own(t.root)
 	t.root = left
 	old, right := t.putBelow(left, key, r)
+	t.count(r, 1)
+	t.count(old, -1)
 	if right != nil {
 		t.root = &node{version: t.version}
 		t.root.insert(t.arena, 0, left.refs[0], left)
@@ -190,6 +203,7 @@ func (t *tree) insert(n *node, i int, r ref, kid *node) (right *node) {
 func (t *tree) remove(key []byte) (old ref) {
 	t.root = t.own(t.root)
 	old = t.removeBelow(t.root, key)
+	t.count(old, -1)
 	for len(t.root.kids) == 1 {
 		t.root = t.root.kids[0]
 	}

@@ -1,0 +1,165 @@
+package storage
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/cockroachdb/pebble/v2"
+	"github.com/cockroachdb/pebble/v2/sstable"
+
+	"pipelinedht/partition/wire"
+)
+
+// Pebble counts a table's entries, but not by replica, and not apart from log records and indexes. So each
+// table gets a property with a tally for each slot. Usage and reclaim work from these, without reading any
+// data. Earlier releases ignore the property, and write tables without it.
+
+// tallyProperty is the name of the property. Its value is the tallies, one after the other.
+const tallyProperty = "pipelinedht.tallies"
+
+// tally counts what one table has of one slot.
+type tally struct {
+	slot       Slot
+	records    entryCount // of kindData
+	pieces     entryCount
+	tombstones int64 // entries of kindTombstones
+}
+
+// entryCount counts a table's entries of one kind.
+type entryCount struct {
+	sets, deletes int64
+	// A sized delete has the size of the entry that it deletes, until a compaction has dropped that entry.
+	// Then it is spent.
+	sized, sizedBytes, spent int64
+}
+
+func (t *tally) code(c *wire.Coder) {
+	wire.Number(c, &t.slot)
+	wire.Number(c, &t.tombstones)
+	for _, e := range []*entryCount{&t.records, &t.pieces} {
+		for _, n := range []*int64{&e.sets, &e.deletes, &e.sized, &e.sizedBytes, &e.spent} {
+			wire.Number(c, n)
+		}
+	}
+}
+
+func codeTallies(c *wire.Coder, tallies *[]tally) {
+	wire.List(c, tallies, 1)
+	for i := range *tallies {
+		(*tallies)[i].code(c)
+	}
+}
+
+func (e *entryCount) add(kind pebble.InternalKeyKind, value []byte) {
+	switch kind {
+	case pebble.InternalKeyKindDelete:
+		e.deletes++
+	case pebble.InternalKeyKindDeleteSized:
+		e.deletes++
+		if len(value) == 0 {
+			e.spent++
+			return
+		}
+		size := wire.NewReader(value)
+		e.sized, e.sizedBytes = e.sized+1, e.sizedBytes+int64(size.Uint())
+	default:
+		e.sets++
+	}
+}
+
+// tallyCollector makes the property while Pebble writes a table.
+type tallyCollector struct{ tallies []tally }
+
+func newTallyCollector() pebble.BlockPropertyCollector { return new(tallyCollector) }
+
+func (c *tallyCollector) Name() string { return tallyProperty }
+
+func (c *tallyCollector) AddPointKey(key pebble.InternalKey, value []byte) error {
+	k := key.UserKey
+	if len(k) < prefixLen || slotOf(k) == nodeSlot || k[slotLen] < kindData {
+		return nil
+	}
+	if len(c.tallies) == 0 || c.tallies[len(c.tallies)-1].slot != slotOf(k) {
+		c.tallies = append(c.tallies, tally{slot: slotOf(k)})
+	}
+	switch t := &c.tallies[len(c.tallies)-1]; k[slotLen] {
+	case kindData:
+		t.records.add(key.Kind(), value)
+	case kindPieces:
+		t.pieces.add(key.Kind(), value)
+	case kindTombstones:
+		if key.Kind() == pebble.InternalKeyKindSet || key.Kind() == pebble.InternalKeyKindSetWithDelete {
+			t.tombstones++
+		}
+	}
+	return nil
+}
+
+func (c *tallyCollector) FinishTable(buf []byte) ([]byte, error) {
+	out := wire.Encoder(0)
+	codeTallies(&out, &c.tallies)
+	return append(buf, out.Whole()...), nil
+}
+
+// Blocks get no property, and the store has neither range keys nor suffixes.
+
+func (*tallyCollector) FinishDataBlock(buf []byte) ([]byte, error)  { return buf, nil }
+func (*tallyCollector) FinishIndexBlock(buf []byte) ([]byte, error) { return buf, nil }
+func (*tallyCollector) AddPrevDataBlockToIndexBlock()               {}
+func (*tallyCollector) AddRangeKeys(sstable.Span) error             { return nil }
+func (*tallyCollector) SupportsSuffixReplacement() bool             { return false }
+func (*tallyCollector) AddCollectedWithSuffixReplacement(_, _, _ []byte) error {
+	return errors.ErrUnsupported
+}
+
+// readProperties reads the properties of one table. Pebble offers only those of all tables in a range of
+// keys, and a new table may span them all.
+func (d *diskEngine) readProperties(t *pebble.SSTableInfo) (p sstable.Properties, err error) {
+	file, err := d.fs.Open(d.fs.PathJoin(d.dir, fmt.Sprintf("%s.sst", t.BackingSSTNum)))
+	if err != nil {
+		return p, err
+	}
+	defer file.Close()
+	readable, err := sstable.NewSimpleReadable(keepOpen{file})
+	if err != nil {
+		return p, err
+	}
+	r, err := sstable.NewReader(context.Background(), readable, d.readerOptions)
+	if err != nil {
+		return p, err
+	}
+	defer r.Close()
+	return r.ReadPropertiesBlock(context.Background(), nil)
+}
+
+// keepOpen is a file that its reader does not close. A reader that fails to open would not.
+type keepOpen struct{ sstable.ReadableFile }
+
+func (keepOpen) Close() error { return nil }
+
+// talliesOf returns the tallies of a table. For a table of an earlier release it takes all entries for
+// records, and spreads them evenly over the slots that the table spans.
+func talliesOf(t *pebble.SSTableInfo, p *sstable.Properties) (tallies []tally) {
+	if property := p.UserProperties[tallyProperty]; property != "" {
+		in := wire.Decoder([]byte(property[1:])) // Pebble puts the collector's number first
+		if codeTallies(&in, &tallies); in.End() == nil {
+			return tallies
+		}
+	}
+	if len(t.Smallest.UserKey) < slotLen || len(t.Largest.UserKey) < slotLen {
+		return nil
+	}
+	first := max(slotOf(t.Smallest.UserKey), nodeSlot+1)
+	slots := min(int64(slotOf(t.Largest.UserKey)-first)+1, maxSpannedSlots)
+	sets, deletes := int64(p.NumEntries-p.NumDeletions), int64(p.NumPointDeletions())
+	tallies = nil
+	for i := range slots {
+		part := func(n int64) int64 { return n*(i+1)/slots - n*i/slots }
+		tallies = append(tallies, tally{slot: first + Slot(i), records: entryCount{sets: part(sets), deletes: part(deletes)}})
+	}
+	return tallies
+}
+
+// maxSpannedSlots bounds the memory for the tallies of one such table.
+const maxSpannedSlots = 1 << 16

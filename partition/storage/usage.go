@@ -1,0 +1,212 @@
+package storage
+
+import (
+	"sync"
+	"time"
+
+	"github.com/cockroachdb/pebble/v2"
+	"github.com/cockroachdb/pebble/v2/sstable"
+)
+
+// Usage estimates a replica's live keys, and the bytes of these keys and their values before compression.
+// Keys that have expired count until they are deleted. Calling it for all replicas every few seconds is
+// cheap at any size, but a single call may read the disk for some tens of milliseconds.
+//
+// In memory the numbers are exact, apart from keys that have or recently had a tombstone. A small store on
+// disk counts: its numbers are off by at most an eighth, and exact ten seconds after the last write. A large
+// one goes by the tallies of its tables. It misses the memtable, and counts an overwritten key again until a
+// compaction has dropped the old value, which typically adds a tenth.
+func (s *Store) Usage(slot Slot) (keys, bytes int64) {
+	if s.failure.err() != nil {
+		return 0, 0
+	}
+	u := s.engine.usage(slot)
+	return max(u.keys, 0), max(u.bytes, 0)
+}
+
+type usage struct{ keys, bytes int64 }
+
+// recordOverhead is what the engine stores for a key beyond the key and its value.
+const recordOverhead = prefixLen + dataHeaderLen
+
+func (e *memoryEngine) usage(s Slot) usage {
+	m := e.slot(s)
+	if m == nil {
+		return usage{}
+	}
+	records, bytes := m.Size(kindData)
+	tombstones, _ := m.Size(kindTombstones)
+	return usage{records - tombstones, bytes - records*(recordOverhead-slotLen)}
+}
+
+const (
+	// A replica is counted key by key if all tables together are below countedStore, or if its own part of
+	// them is below countedReplica. The memtable would be too much of it to leave out.
+	countedStore   = 64 << 20
+	countedReplica = 64 << 10
+	// A count is repeated once the changes since then amount to this share of it, or after recountInterval
+	// if there were any.
+	recountShare    = 8
+	recountInterval = 10 * time.Second
+)
+
+func (d *diskEngine) usage(s Slot) usage {
+	tables := d.inventory()
+	estimate := tables.bySlot[s]
+	if tables.rawBytes > countedStore && estimate.bytes > countedReplica {
+		d.counts.forget(s)
+		return estimate
+	}
+	if u, fresh := d.counts.get(s); fresh {
+		return u
+	}
+	var u usage
+	err := d.scan(appendPrefix(nil, s, kindData), appendPrefix(nil, s, kindData+1), func(k, v []byte) (bool, error) {
+		rec, err := decodeData(v, 0)
+		if !rec.Tombstone {
+			u.keys++
+			u.bytes += int64(len(k) - prefixLen + len(rec.Value) + rec.LeftOut)
+		}
+		return true, err
+	})
+	if err != nil {
+		u = estimate // whoever reads the damaged record will report it
+	}
+	d.counts.set(s, u)
+	return u
+}
+
+// counts remembers the last count of each small replica, and how much has changed since.
+type counts struct {
+	mu     sync.Mutex
+	bySlot map[Slot]*count
+}
+
+type count struct {
+	usage
+	at      time.Time // zero during the first count
+	changed usage
+}
+
+// get returns the last count. If it is not fresh, the caller counts again and calls set.
+func (c *counts) get(s Slot) (u usage, fresh bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	n := c.bySlot[s]
+	if n != nil && !n.at.IsZero() && (n.changed == usage{} || time.Since(n.at) < recountInterval &&
+		n.changed.keys <= n.keys/recountShare && n.changed.bytes <= n.bytes/recountShare) {
+		return n.usage, true
+	}
+	if c.bySlot == nil {
+		c.bySlot = make(map[Slot]*count)
+	}
+	c.bySlot[s] = new(count) // from now on, so that no change during the count is missed
+	return usage{}, false
+}
+
+func (c *counts) set(s Slot, u usage) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if n := c.bySlot[s]; n != nil {
+		n.usage, n.at = u, time.Now()
+	}
+}
+
+func (c *counts) forget(s Slot) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	delete(c.bySlot, s)
+}
+
+// record adds the changes of a batch.
+func (c *counts) record(changes []slotChange) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for _, change := range changes {
+		if n := c.bySlot[change.slot]; change.dropped {
+			delete(c.bySlot, change.slot)
+		} else if n != nil {
+			n.changed.keys += change.keys
+			n.changed.bytes += change.bytes
+		}
+	}
+}
+
+// inventory is what the tables hold at one moment. It is not changed once it is made.
+type inventory struct {
+	version  int64 // diskEngine.tablesChanged
+	tables   map[pebble.TableNum]*tableContent
+	bySlot   map[Slot]usage
+	rawBytes int64
+}
+
+// tableContent is what a table's properties say.
+type tableContent struct {
+	tallies []tally
+	// rawBytes is the size of its keys and values before compression. recordBytes and pieceBytes are the
+	// average size of one such entry.
+	rawBytes, recordBytes, pieceBytes int64
+}
+
+// inventory returns what the tables hold. It reads the properties of the tables that it has not seen yet.
+func (d *diskEngine) inventory() *inventory {
+	d.inventorying.Lock()
+	defer d.inventorying.Unlock()
+	last, version := d.lastInventory, d.tablesChanged.Load()
+	if last.tables != nil && last.version == version {
+		return last
+	}
+	levels, err := d.db.SSTables()
+	if err != nil {
+		return last
+	}
+	next := &inventory{version: version, tables: make(map[pebble.TableNum]*tableContent), bySlot: make(map[Slot]usage)}
+	for _, level := range levels {
+		for i := range level {
+			t := &level[i]
+			content := last.tables[t.FileNum]
+			if content == nil {
+				p, err := d.readProperties(t)
+				if err != nil {
+					continue // a compaction has just replaced the table, or it is damaged, which its readers report
+				}
+				content = contentOf(t, &p)
+			}
+			next.add(t.FileNum, content)
+		}
+	}
+	d.lastInventory = next
+	return next
+}
+
+// otherEntryBytes is about the size of a log record, a delete, or an entry of an index.
+const otherEntryBytes = 48
+
+func contentOf(t *pebble.SSTableInfo, p *sstable.Properties) *tableContent {
+	c := &tableContent{tallies: talliesOf(t, p), rawBytes: int64(p.RawKeySize + p.RawValueSize)}
+	var records, pieces int64
+	for _, t := range c.tallies {
+		records, pieces = records+t.records.sets, pieces+t.pieces.sets
+	}
+	// Pebble does not show values to the collector, so the table's bytes are divided by a guess. The sum is
+	// right however it is made, and keys are hashed, so all slots have much the same mix.
+	data := max(c.rawBytes-(int64(p.NumEntries)-records-pieces)*otherEntryBytes, 0)
+	inPieces := min(pieces*PieceBytes, max(data-records*otherEntryBytes, 0))
+	c.recordBytes, c.pieceBytes = (data-inPieces)/max(records, 1), inPieces/max(pieces, 1)
+	return c
+}
+
+// internalKeyOverhead is what Pebble adds to each key in RawKeySize.
+const internalKeyOverhead = 8
+
+func (v *inventory) add(number pebble.TableNum, c *tableContent) {
+	v.tables[number] = c
+	v.rawBytes += c.rawBytes
+	for _, t := range c.tallies {
+		u := v.bySlot[t.slot]
+		u.keys += t.records.sets - (t.records.deletes - t.records.spent) - t.tombstones
+		u.bytes += t.records.sets*max(c.recordBytes-recordOverhead-internalKeyOverhead, 0) + t.pieces.sets*c.pieceBytes
+		u.bytes -= t.records.sizedBytes - t.records.sized*recordOverhead + t.pieces.sizedBytes
+		v.bySlot[t.slot] = u
+	}
+}

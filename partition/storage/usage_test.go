@@ -1,0 +1,100 @@
+package storage_test
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"testing"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"pipelinedht/partition"
+	"pipelinedht/partition/storage"
+)
+
+// keyBytes is the length of a key of nthKey with a prefix of two bytes.
+const keyBytes = 10
+
+func nthKey(prefix string, i int) []byte { return fmt.Appendf(nil, "%s%08d", prefix, i) }
+
+// load writes the keys of a prefix from 0 to n-1, spread over the slots. Their values do not compress.
+func load(t testing.TB, s *storage.Store, slots []storage.Slot, prefix string, n, size int) {
+	t.Helper()
+	random := rand.NewChaCha8([32]byte{})
+	inBatches(t, s, n, func(b *storage.Batch, i int) {
+		value := make([]byte, size)
+		random.Read(value)
+		b.Put(slots[i%len(slots)], partition.KeyState{Key: nthKey(prefix, i), Found: true, Record: partition.Record{Stamp: 1, Value: value}})
+	})
+}
+
+// unload deletes the first n keys that load has written.
+func unload(t testing.TB, s *storage.Store, slots []storage.Slot, prefix string, n int) {
+	t.Helper()
+	inBatches(t, s, n, func(b *storage.Batch, i int) { b.Put(slots[i%len(slots)], partition.KeyState{Key: nthKey(prefix, i)}) })
+}
+
+func inBatches(t testing.TB, s *storage.Store, n int, add func(b *storage.Batch, i int)) {
+	t.Helper()
+	b := s.NewBatch()
+	for i := range n {
+		if add(b, i); b.Size() > 256<<10 || i == n-1 {
+			if err := b.Commit(); err != nil {
+				t.Fatal(err)
+			}
+			b.Reset()
+		}
+	}
+}
+
+func createSlots(t testing.TB, s *storage.Store, n int) (slots []storage.Slot) {
+	t.Helper()
+	for p := range n {
+		slots = append(slots, create(t, s, 1, partition.ID(p)))
+	}
+	return slots
+}
+
+func expectUsage(t *testing.T, s *storage.Store, slot storage.Slot, wantKeys, wantBytes, percent int64) {
+	t.Helper()
+	near := func(got, want int64) bool { return max(got-want, want-got) <= want*percent/100 }
+	if keys, bytes := s.Usage(slot); !near(keys, wantKeys) || !near(bytes, wantBytes) {
+		t.Errorf("slot %d: %d keys and %d bytes, want %d and %d within %d %%", slot, keys, bytes, wantKeys, wantBytes, percent)
+	}
+}
+
+func TestTheUsageOfASmallStoreIsCounted(t *testing.T) {
+	everywhere(t, func(t *testing.T, s *storage.Store) {
+		slots := createSlots(t, s, 2)
+		expectUsage(t, s, slots[0], 0, 0, 0)
+		for range 3 {
+			load(t, s, slots, "a/", 1000, 90)
+			expectUsage(t, s, slots[0], 500, 500*(keyBytes+90), 0)
+		}
+		load(t, s, slots, "b/", 2, 1<<20)
+		expectUsage(t, s, slots[0], 501, 500*(keyBytes+90)+1<<20, 1)
+		unload(t, s, slots, "b/", 2)
+		unload(t, s, slots, "a/", 400)
+		commit(t, s, func(b *storage.Batch) { b.Append(slots[0], remove(1, 1, string(nthKey("a/", 400)), true), 0) })
+		if keys, _ := s.Usage(slots[0]); keys != 299 {
+			t.Errorf("%d keys after deletes, want 299", keys)
+		}
+		commit(t, s, func(b *storage.Batch) { b.Drop(1, 0, slots[0]) })
+		expectUsage(t, s, slots[0], 0, 0, 0)
+		expectUsage(t, s, slots[1], 300, 300*(keyBytes+90), 0)
+	})
+}
+
+func TestTheUsageOfALargeStoreIsEstimated(t *testing.T) {
+	fs := vfs.NewMem()
+	s := openOnly(t, fs)
+	slots := createSlots(t, s, 4)
+	load(t, s, slots, "a/", 20_000, 90)
+	load(t, s, slots, "b/", 72, 1<<20)
+	inBatches(t, s, 20_000, func(b *storage.Batch, i int) { b.Append(slots[0], put(1, partition.Seq(i+1), "hits", "1"), 0) })
+	unload(t, s, slots, "a/", 8000)
+	closeStore(t, s)
+	s = open(t, fs)
+	for _, slot := range slots {
+		expectUsage(t, s, slot, 3018, 3000*(keyBytes+90)+18<<20, 10)
+	}
+}
