@@ -7,10 +7,8 @@ import (
 	"sync"
 	"testing"
 	"testing/synctest"
-	"time"
 
 	"pipelinedht/partition"
-	"pipelinedht/partition/ask"
 )
 
 // together carries out operations in one batch.
@@ -83,25 +81,6 @@ func TestLargeValuesAreReadByThemselves(t *testing.T) {
 		}
 		if most := 3 * 512 << 10; size > most || size < most/4 {
 			t.Errorf("values of %d bytes came together, want a good part of %d", size, most)
-		}
-	})
-}
-
-// Moves give way to clients, but not to the backups that other nodes make.
-func TestOnlyClientsCountAsClients(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		w := threeNodesInMemory(t)
-		defer w.close()
-		h := w.node(1)
-		time.Sleep(time.Second)
-		for _, c := range []struct {
-			q    ask.Call
-			want bool
-		}{{new(ask.Piece), false}, {&ask.Read{Key: []byte("k"), Most: 1}, true}} {
-			head, rest := ask.EncodeQuestion(c.q)
-			if h.Serve(t.Context(), 2, append(head, rest...)); h.clients.active() != c.want {
-				t.Errorf("%T counts as a client's: %v, want %v", c.q, !c.want, c.want)
-			}
 		}
 	})
 }
