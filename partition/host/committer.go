@@ -139,6 +139,7 @@ func (c *committer) round() error {
 	if err := c.commit(); err != nil {
 		return err
 	}
+	c.stored(c.queue[:n])
 	c.core.do(func(core *replica.Node, now time.Duration) { core.Stored(c.queue[:n], now) })
 	clear(c.queue[:n]) // so that their values can be freed
 	if c.queue = c.queue[n:]; len(c.queue) == 0 {
