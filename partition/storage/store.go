@@ -53,6 +53,7 @@ type Store struct {
 	engine    engine
 	positions positions
 	piece     int        // Options.PieceBytes; math.MaxInt in memory, where large values stay whole
+	inline    int        // the longest value that stays in its record
 	pieced    piecedKeys // on disk only
 
 	// directory is held from reading the directory until a write that depends on it is done. It guards
@@ -90,10 +91,11 @@ func Open(o Options) (*Store, error) {
 		o.Logger = slog.Default()
 	}
 	s := &Store{piece: cmp.Or(o.PieceBytes, PieceBytes)}
+	s.inline = s.piece
 	s.failure = &failure{log: o.Logger, where: o.Dir}
 	var err error
 	if o.Dir == "" {
-		s.failure.where, s.piece = "memory", math.MaxInt
+		s.failure.where, s.piece, s.inline = "memory", math.MaxInt, math.MaxInt
 		_, err = s.begin(newMemoryEngine(o.Memory))
 	} else {
 		err = s.openDisk(o)
