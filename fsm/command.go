@@ -48,13 +48,14 @@ var kinds = map[string]reflect.Type{
 
 	"change settings": reflect.TypeFor[ChangeSettings](),
 	"cancel leave":    reflect.TypeFor[CancelLeave](),
+	"limit replicas":  reflect.TypeFor[LimitReplicas](),
 }
 
 // levelOf returns the level that the cluster must have before a command may enter the log. A node of an older
 // release would stop at it.
 func levelOf(c command) partition.Level {
 	switch c.(type) {
-	case *ChangeSettings, *CancelLeave:
+	case *ChangeSettings, *CancelLeave, *LimitReplicas:
 		return partition.CapacityLevel
 	}
 	return 0

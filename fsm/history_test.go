@@ -74,7 +74,9 @@ func (h *history) step() {
 }
 
 func (h *history) draw(by *partition.NodeID) command {
-	switch k := rapid.IntRange(0, 23).Draw(h.T, "kind"); k {
+	switch k := rapid.IntRange(0, 25).Draw(h.T, "kind"); k {
+	case 17:
+		return &LimitReplicas{rapid.IntRange(-1, 9).Draw(h.T, "limit")}
 	case 15:
 		return &ChangeSettings{Replicas: rapid.IntRange(0, 4).Draw(h.T, "replicas")}
 	case 16:

@@ -83,6 +83,9 @@ type Peer struct {
 	Zone string `json:"zone,omitempty"`
 	// Weight is the peer's share of replicas and primaries, relative to the others. 0 stands for 1: see Shares.
 	Weight int `json:"weight,omitempty"`
+	// Limit is how many replicas the peer has room for. It counts only with Limited: see Map.LimitOf.
+	Limit   int  `json:"limit,omitempty"`
+	Limited bool `json:"limited,omitempty"`
 	// Forgotten: the peer is leaving, and has not asked for that. Such a removal cannot be cancelled.
 	Forgotten bool `json:"forgotten,omitempty"`
 }
@@ -123,6 +126,11 @@ func (r *Row) LostAt() Version { return max(r.ResetAt, r.RolledBackAt) }
 // HasCopy reports whether node is in the in-sync set or the target.
 func (r *Row) HasCopy(node NodeID) bool {
 	return slices.Contains(r.InSync, node) || slices.Contains(r.Target, node)
+}
+
+// HasData reports whether node has a replica that takes its space already: it is in sync, or has been.
+func (r *Row) HasData(node NodeID) bool {
+	return slices.Contains(r.InSync, node) || slices.Contains(r.Former, node)
 }
 
 // IsShort reports whether the partition refuses writes until it has another copy.

@@ -6,8 +6,8 @@ import (
 )
 
 // Plan returns the target of every partition, indexed by ID: the nodes that should hold a copy of it, the
-// preferred primary first. It reads m.Settings.Replicas, the ids, states and zones of m.Peers, in any order,
-// and m.Table, and nothing else. A row whose target stays the same shares its slice.
+// preferred primary first. It reads m.Settings.Replicas, the ids, states, zones, weights and limits of m.Peers,
+// in any order, and m.Table, and nothing else. A row whose target stays the same shares its slice.
 //
 // The plan uses the peers that are neither Leaving nor Replaced. If there are none, it uses the peers that
 // are Replaced. If there are none of these either, all targets are empty. With n peers, Q partitions and k =
@@ -24,6 +24,9 @@ import (
 // comes before all else, but no node gets more than twice its even share of the copies. Then the nodes of a
 // zone have equally many copies, and the zones are as equal as this allows. Few copies move, but not always
 // the fewest. Primaries are even if the copies allow it. zones.go has the method.
+//
+// If the peers have unequal weights or limits, a node's share takes the place of the even one: see shares.go.
+// If the limits do not allow k replicas of each partition, some targets are shorter: see ration.go.
 //
 // Among equally good tables the plan prefers copies that are in sync already and primaries that serve
 // already. It scatters the copies, so that a node shares partitions with many others. If the node is lost,
@@ -53,10 +56,15 @@ func Plan(m *Map) [][]NodeID {
 	if len(p.nodes) == 1 || m.Settings.Replicas <= 0 || len(targets) == 0 {
 		return targets
 	}
-	copies := p.planCopies()
-	primaries := p.planPrimaries(copies)
-	for i := range targets {
-		targets[i] = p.newTarget(i, primaries[i][0], copies[i])
+	plan := p.planCopies
+	if !p.hasRoom() {
+		plan = p.ration
+	}
+	copies := plan()
+	for i, primary := range p.planPrimaries(copies) {
+		if len(primary) > 0 {
+			targets[i] = p.newTarget(i, primary[0], copies[i])
+		}
 	}
 	return targets
 }
@@ -71,6 +79,8 @@ type planner struct {
 	zones     []zone         // from index 1
 	zone      []int          // by node: its zone
 	member    []int          // by node: its index in the zone
+	claims    []claim        // by node: its weight and limit
+	uneven    bool           // the nodes differ in weight, or one has a limit
 }
 
 // placement says which nodes have copies, and how many copies there will be. Each zone has a placement of its
@@ -102,15 +112,32 @@ func newPlanner(m *Map) *planner {
 		row := &m.Table[i]
 		p.primary[i] = p.index[row.Primary]
 		target, first := p.indices(row.Target), unassigned
-		if len(target) > copies { // more copies were wanted before
-			target = target[:max(copies, 0)]
+		if len(target) > copies { // the replication factor was lowered; the first ones stay if balance allows it
+			target = p.indices(slices.Concat(inSyncAndUp(m, row), row.Target))
 		}
 		if len(row.Target) > 0 {
 			first = p.index[row.Target[0]]
 		}
 		p.add(copies, target, p.indices(row.InSync), first)
 	}
+	p.findClaims(m)
 	return p
+}
+
+// inSyncAndUp returns the nodes of a target that are in sync and answer.
+func inSyncAndUp(m *Map, row *Row) []NodeID {
+	return slices.DeleteFunc(slices.Clone(row.Target), func(id NodeID) bool {
+		return !slices.Contains(row.InSync, id) || slices.ContainsFunc(m.Peers, func(p Peer) bool { return p.ID == id && p.State != Active })
+	})
+}
+
+// all returns all nodes.
+func (p *placement) all() []int {
+	all := make([]int, len(p.nodes)-1)
+	for i := range all {
+		all[i] = i + 1
+	}
+	return all
 }
 
 // add adds a partition.
@@ -159,10 +186,7 @@ func (p *planner) indices(ids []NodeID) []int {
 //     in sync. Backups come next. The copies of preferred primaries come last, because their role would have
 //     to move, too.
 func (p *placement) plan(begin func(*flow)) [][]int {
-	all := make([]int, len(p.nodes)-1)
-	for i := range all {
-		all[i] = i + 1
-	}
+	all := p.all()
 	places, open, spare := make([][]int, len(p.copies)), make([][]int, len(p.copies)), make([][]int, len(p.copies))
 	hasSpare := false
 	for i := range places {
@@ -213,6 +237,9 @@ func (p *placement) givers() []func(i, n int) bool {
 func (p *planner) planPrimaries(copies [][]int) [][]int {
 	places, free := make([][]int, len(copies)), make([][]int, len(copies))
 	for i, nodes := range copies {
+		if len(nodes) == 0 { // no node has room
+			continue
+		}
 		places[i] = []int{unassigned}
 		if first := p.first[i]; slices.Contains(nodes, first) {
 			places[i][0] = first
@@ -225,7 +252,7 @@ func (p *planner) planPrimaries(copies [][]int) [][]int {
 			}
 		}
 	}
-	f := newFlow(p.nodes, nil, places, free, copies)
+	f := newFlow(p.nodes, p.primaryShares(copies), places, free, copies)
 
 	// moveTo moves what it can to the listed nodes. It prefers the present primary.
 	moveTo := func(nodes [][]int) {
@@ -242,7 +269,7 @@ func (p *planner) planPrimaries(copies [][]int) [][]int {
 	moveTo(copies)
 	f.augment(math.MaxInt)
 	for i, place := range f.places {
-		if place[0] == unassigned { // all its copies are on nodes that have their share
+		if slices.Contains(place, unassigned) { // all its copies are on nodes that have their share
 			f.move(i, unassigned, slices.MinFunc(copies[i], func(a, b int) int { return f.count[a] - f.count[b] }))
 		}
 	}

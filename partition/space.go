@@ -5,6 +5,21 @@ import (
 	"slices"
 )
 
+// LimitOf returns how many replicas the plan may give a peer. Without a limit that is one of each partition.
+func (m *Map) LimitOf(p Peer) int {
+	if p.Limited {
+		return min(p.Limit, len(m.Table))
+	}
+	return len(m.Table)
+}
+
+// LacksRoom reports whether a row's target is short of replicas because no node has room for them.
+func (m *Map) LacksRoom(row *Row) bool {
+	return len(row.Target) < m.Settings.Replicas && slices.ContainsFunc(m.Peers, func(p Peer) bool {
+		return p.Limited && (p.State == Active || p.State == Down) && !slices.Contains(row.Target, p.ID)
+	})
+}
+
 // Space is what a node has for replicas, in bytes.
 type Space struct {
 	// Used is what its in-sync replicas take.

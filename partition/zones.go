@@ -42,6 +42,14 @@ type zone struct {
 // size returns the number of nodes.
 func (z *zone) size() int { return max(0, len(z.members)-1) }
 
+// shareOf returns how many of the zone's copies a member has at least.
+func (z *zone) shareOf(member, quota int) int {
+	if z.share != nil {
+		return z.share[member]
+	}
+	return quota / z.size()
+}
+
 // findZones puts the nodes into zones. If zones do not count, it puts all into one.
 func (p *planner) findZones(m *Map) {
 	names, zones := m.zones(), make(map[string]int)
@@ -63,7 +71,14 @@ func (p *planner) findZones(m *Map) {
 
 // planCopies returns the nodes that will have copies, by partition.
 func (p *planner) planCopies() [][]int {
-	for i, zones := range p.planZones() {
+	claims := p.zoneClaims()
+	quotas := p.quotas(claims)
+	if p.uneven {
+		for z := 1; z < len(p.zones); z++ {
+			p.zones[z].share = apportion(quotas[z], claims[z])
+		}
+	}
+	for i, zones := range p.planZones(quotas) {
 		for c, z := range zones {
 			if c == 0 || z != zones[c-1] {
 				p.addTo(z, i)
@@ -109,8 +124,8 @@ func (p *planner) addTo(z, i int) {
 }
 
 // planZones returns the zones of each partition's copies, ascending. A zone with two copies is there twice.
-func (p *planner) planZones() [][]int {
-	size, quotas := len(p.table), p.quotas()
+func (p *planner) planZones(quotas []int) [][]int {
+	size := len(p.table)
 	var everywhere []int // the zones of the copies that every partition has
 	for z, quota := range quotas {
 		everywhere = append(everywhere, slices.Repeat([]int{z}, quota/size)...)
@@ -162,12 +177,12 @@ func (p *planner) relieve(f *flow, inSync [][]int, quotas []int) {
 			load[n]++
 		}
 	}
-	// move takes copies from each node that has more than its even share in its zone, plus above.
+	// move takes copies from each node that has more than its share in its zone, plus above.
 	move := func(above int, mayGive func(i, n int) bool, to [][]int) {
 		var giver int
 		hasGiver := func(i, z int) bool {
 			at := slices.IndexFunc(p.target[i], func(n int) bool {
-				return p.zone[n] == z && load[n] > quotas[z]/p.zones[z].size()+above && mayGive(i, n)
+				return p.zone[n] == z && load[n] > p.zones[z].shareOf(p.member[n], quotas[z])+above && mayGive(i, n)
 			})
 			if at >= 0 {
 				giver = p.target[i][at]
@@ -191,20 +206,47 @@ func (p *planner) relieve(f *flow, inSync [][]int, quotas []int) {
 	}
 }
 
+// zoneClaims returns the claims by zone and member. Their limits are at most twice the share that the nodes
+// would have without zones.
+func (p *planner) zoneClaims() [][]claim {
+	level, claims := waterFill(len(p.table)*p.copies[0], p.claims[1:]), make([][]claim, len(p.zones))
+	for z := 1; z < len(p.zones); z++ {
+		claims[z] = make([]claim, 1)
+		for _, n := range p.zones[z].members[1:] {
+			c := p.claims[n]
+			_, once := level.share(c, 1)
+			twice, _ := level.share(c, 2)
+			c.limit = max(once, twice)
+			claims[z] = append(claims[z], c)
+		}
+	}
+	return claims
+}
+
 // quotas returns how many copies each zone will have.
 //
-// The quotas grow in steps. In each step, every node gets one copy more, with two exceptions:
+// The quotas grow in steps. In each step, the heaviest nodes get one copy more, and the others a part of one,
+// with two exceptions:
 //
 //   - A zone gets one more copy of a partition only when each other zone has as many copies of it, or is full.
-//   - A full zone gets nothing. A zone is full if each of its nodes has twice its even share.
+//   - A node at the limit of its claim gets nothing. A zone is full if all its nodes are at their limits.
 //
 // The copies that are left are too few for a whole last step. They go first to the zones that have them now.
-func (p *planner) quotas() []int {
-	size, nodes, total := len(p.table), len(p.nodes)-1, len(p.table)*p.copies[0]
-	most := min(size, max(2*total/nodes, (total+nodes-1)/nodes)) // that one node may have
+func (p *planner) quotas(claims [][]claim) []int {
+	size, total := len(p.table), len(p.table)*p.copies[0]
+	heaviest := slices.MaxFunc(p.claims, func(a, b claim) int { return a.weight - b.weight }).weight
+	levels, full := 1, make([]int, len(p.zones)) // after so many steps all nodes are at their limits
+	for z := 1; z < len(p.zones); z++ {
+		for _, c := range claims[z][1:] {
+			levels, full[z] = max(levels, (c.limit*heaviest+c.weight-1)/c.weight), full[z]+c.limit
+		}
+	}
 	quota := func(z, step int) int {
-		each, level := step/most, step%most
-		return min(max(level*p.zones[z].size(), each*size), (each+1)*size, most*p.zones[z].size())
+		each, level, parts := step/levels, int64(step%levels), int64(0)
+		for _, c := range claims[z] {
+			parts += min(level*int64(c.weight), int64(c.limit*heaviest))
+		}
+		return min(max(int(parts/int64(heaviest)), each*size), (each+1)*size, full[z])
 	}
 	left := func(step int) int {
 		left := total
@@ -213,7 +255,7 @@ func (p *planner) quotas() []int {
 		}
 		return left
 	}
-	step := sort.Search(p.copies[0]*most, func(step int) bool { return left(step+1) < 0 })
+	step := sort.Search(p.copies[0]*levels, func(step int) bool { return left(step+1) < 0 })
 
 	now, all := make([]int, len(p.zones)), make([]int, len(p.zones))
 	for _, nodes := range p.target {

@@ -14,14 +14,14 @@ import (
 )
 
 // SettledFor reports whether every partition that concerns the node has its copies where they should be.
-// Peers that are down cannot hold that up. In a row with such a peer, only the node's own part counts. A row
-// whose in-sync copies are all down does not count at all.
+// Peers that are down cannot hold that up, nor can a lack of room. In such a row, only the node's own part
+// counts. A row whose in-sync copies are all down does not count at all.
 func SettledFor(m *partition.Map, id partition.NodeID) bool {
 	for i := range m.Table {
 		row := &m.Table[i]
 		switch {
 		case !row.HasCopy(id), row.Settled():
-		case !concernsDown(m, row):
+		case !concernsDown(m, row) && !m.LacksRoom(row):
 			return false
 		case countLive(m, row) == 0:
 		case !ownPartSettled(m, row, id):

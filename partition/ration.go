@@ -1,0 +1,113 @@
+package partition
+
+import (
+	"cmp"
+	"slices"
+)
+
+// Too little room
+//
+// If the limits of the nodes do not allow all replicas, balance is no aim any more. The plan rations the room:
+//
+//  1. Replicas that exist stay, also on a node that is above its limit.
+//  2. Partitions that lack replicas get new ones while there is room, those with the fewest first.
+//  3. Room that is left takes replicas from the nodes that are above their limits.
+//
+// So a target can be shorter than the replication factor (Map.LacksRoom). The next plan continues when a limit
+// rises or a node joins.
+
+// rationing is a plan in the making.
+type rationing struct {
+	*planner
+	rows [][]int // by partition: the nodes that will have replicas
+	room []int   // by node: how many more replicas it may get; negative above its limit
+}
+
+// ration returns the nodes that will have replicas, by partition.
+func (p *planner) ration() [][]int {
+	r := rationing{planner: p, rows: make([][]int, len(p.table)), room: make([]int, len(p.nodes))}
+	for n, c := range p.claims {
+		r.room[n] = c.limit
+	}
+	for i := range r.rows {
+		r.keep(i)
+	}
+	// The present target is asked first, so that transfers under way go on.
+	planned, all := func(i int) []int { return p.target[i] }, p.all()
+	candidates := []func(int) []int{planned, func(int) []int { return all }}
+	for have := range p.copies[0] {
+		for _, nodes := range candidates {
+			for i := range r.rows {
+				if len(r.rows[i]) == have {
+					r.add(i, nodes(i))
+				}
+			}
+		}
+	}
+	for i := range r.rows {
+		for r.relocate(i, planned(i), func(n int) bool { return !slices.Contains(planned(i), n) }) {
+		}
+	}
+	for i := range r.rows {
+		for r.relocate(i, all, func(int) bool { return true }) {
+		}
+	}
+	return r.rows
+}
+
+// keep begins partition i with the replicas that exist. If there are too many, it prefers those in sync, and
+// then those of the present target.
+func (r *rationing) keep(i int) {
+	for _, existing := range [][]int{r.inSync[i], r.indices(r.table[i].Former)} {
+		for _, n := range slices.Concat(r.target[i], existing) {
+			if slices.Contains(existing, n) && !slices.Contains(r.rows[i], n) && len(r.rows[i]) < r.copies[i] {
+				r.rows[i] = append(r.rows[i], n)
+				r.room[n]--
+			}
+		}
+	}
+}
+
+// add gives partition i a replica on one of these nodes, and reports whether one had room. It prefers another
+// zone, and then the node with the most room.
+func (r *rationing) add(i int, nodes []int) bool {
+	best, bestNeighbours := unassigned, 0
+	for _, n := range nodes {
+		if r.room[n] <= 0 || slices.Contains(r.rows[i], n) {
+			continue
+		}
+		neighbours := 0
+		for _, other := range r.rows[i] {
+			if r.zone[other] == r.zone[n] {
+				neighbours++
+			}
+		}
+		if best == unassigned || cmp.Or(cmp.Compare(bestNeighbours, neighbours), cmp.Compare(r.room[n], r.room[best])) > 0 {
+			best, bestNeighbours = n, neighbours
+		}
+	}
+	if best != unassigned {
+		r.rows[i] = append(r.rows[i], best)
+		r.room[best]--
+	}
+	return best != unassigned
+}
+
+// relocate moves one replica of partition i from a node above its limit, for which mayGive holds, to one of
+// these nodes. It reports whether it could.
+func (r *rationing) relocate(i int, to []int, mayGive func(n int) bool) bool {
+	for at, n := range slices.Backward(r.rows[i]) { // replicas that are out of sync come last in the row
+		if r.room[n] >= 0 || !mayGive(n) {
+			continue
+		}
+		was := r.rows[i]
+		r.rows[i] = slices.Concat(was[:at], was[at+1:])
+		if !r.add(i, to) {
+			r.rows[i] = was
+			return false
+		}
+		r.room[n]++
+		return true
+	}
+	return false
+}

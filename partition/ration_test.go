@@ -1,0 +1,107 @@
+package partition_test
+
+import (
+	"slices"
+	"testing"
+
+	"pgregory.net/rapid"
+
+	"pipelinedht/partition"
+)
+
+func TestPlanNeverGivesANodeMoreThanItHasRoomFor(t *testing.T) {
+	rapid.Check(t, func(t *rapid.T) {
+		w := newWorld(rapid.IntRange(2, 8).Draw(t, "nodes"), rapid.IntRange(1, 100).Draw(t, "partitions"), rapid.IntRange(1, 4).Draw(t, "replicas"))
+		w.plan()
+		w.settle(every)
+		for range 5 {
+			w.change(t)
+			w.drawZones(t, 3)
+			w.drawLimits(t)
+			w.plan()
+			w.checkRoom(t)
+			w.checkStable(t)
+		}
+	})
+}
+
+// checkRoom fails if a node above its limit gets a replica, a partition loses one, or room is left that a
+// partition or a node above its limit needs.
+func (w *world) checkRoom(t failer) {
+	t.Helper()
+	replicas, _ := w.load()
+	for p := range w.Table {
+		row := &w.Table[p]
+		existing, isAbove := 0, false
+		for _, id := range w.eligible() {
+			if row.HasData(id) {
+				existing++
+			}
+			if slices.Contains(row.Target, id) && replicas[id] > w.limit(id) {
+				if isAbove = true; !row.HasData(id) {
+					t.Fatalf("partition %d gets a replica on %v, which has %d and room for %d", p, id, replicas[id], w.limit(id))
+				}
+			}
+		}
+		isShort := len(row.Target) < w.wanted()
+		if len(row.Target) < min(existing, w.wanted()) || len(row.Target) > w.wanted() || !isShort && w.LacksRoom(row) {
+			t.Fatalf("partition %d is %+v, with %d replicas wanted", p, *row, w.wanted())
+		}
+		for _, id := range w.eligible() {
+			if (isShort || isAbove) && replicas[id] < w.limit(id) && !slices.Contains(row.Target, id) {
+				t.Fatalf("partition %d has the target %v, although %v has room", p, row.Target, id)
+			}
+		}
+	}
+}
+
+// Two of five nodes are lost. The room that is left goes to the partitions with one replica.
+func TestPlanRepairsTheWeakestPartitionsFirst(t *testing.T) {
+	w := newWorld(5, 100, 3)
+	w.plan()
+	w.settle(every)
+	for i := range w.Peers {
+		w.Peers[i].Limited, w.Peers[i].Limit = true, 75
+	}
+	w.Peers[0].State, w.Peers[1].State = partition.Replaced, partition.Replaced
+	w.plan()
+	lacking := 0
+	for p := range w.Table {
+		if len(w.Table[p].Target) < 2 {
+			t.Errorf("partition %d has the target %v", p, w.Table[p].Target)
+		}
+		if w.LacksRoom(&w.Table[p]) {
+			lacking++
+		}
+	}
+	if lacking != 75 {
+		t.Errorf("%d partitions lack room, want 75: 225 of 300 replicas fit", lacking)
+	}
+}
+
+// Shortfall and the plan agree on how many replicas have no place.
+func TestShortfallPredictsThePlan(t *testing.T) {
+	const size = 1000
+	rapid.Check(t, func(t *rapid.T) {
+		w := newWorld(rapid.IntRange(2, 8).Draw(t, "nodes"), rapid.IntRange(1, 100).Draw(t, "partitions"), rapid.IntRange(1, 4).Draw(t, "replicas"))
+		w.plan()
+		w.settle(every)
+		replicas, _ := w.load()
+		spaces := make(map[partition.NodeID]partition.Space)
+		for i := range w.Peers {
+			p := &w.Peers[i]
+			p.Limited, p.Limit = true, replicas[p.ID]+rapid.IntRange(0, 20).Draw(t, "room")
+			spaces[p.ID] = partition.Space{Used: int64(size * replicas[p.ID]), Capacity: int64(size*p.Limit + size/2)}
+		}
+		got := partition.Shortfall(&w.Map, spaces, w.Peers[0].ID)
+		w.Peers[0].State = partition.Leaving
+		w.plan()
+		missing := 0
+		for _, target := range w.targets() {
+			missing += w.wanted() - len(target)
+		}
+		if got != int64(missing*size) {
+			t.Fatalf("%d bytes are lacking, and the plan lacks %d replicas of %d bytes", got, missing, size)
+		}
+	})
+}

@@ -1,0 +1,123 @@
+package partition
+
+import (
+	"cmp"
+	"slices"
+)
+
+// Weights and limits
+//
+// A node's share of the replicas is proportional to its weight, up to its limit. No node can have more than one
+// replica of each partition, so that is a limit, too. What a limit cuts off goes to the other nodes, again by
+// weight. This is weighted max-min fairness, also called water-filling. Example with 100 partitions of 3
+// replicas:
+//
+//	weight    8      2     1     1     1
+//	limit     -      -     -     -     20
+//	share     100    90    45    45    20
+
+// claim is what a node may ask of the replicas, or of the primaries.
+type claim struct {
+	weight int
+	limit  int
+	has    int // now; it only decides which nodes round up
+}
+
+// waterLevel is the share of one unit of weight, as the fraction amount/weight.
+type waterLevel struct{ amount, weight int64 }
+
+// waterFill returns the level at which the shares add up to total. The limits must add up to total or more.
+func waterFill(total int, claims []claim) waterLevel {
+	level := waterLevel{amount: int64(total)}
+	for _, c := range claims {
+		level.weight += int64(c.weight)
+	}
+	byLimit := slices.SortedFunc(slices.Values(claims), func(a, b claim) int {
+		return cmp.Compare(a.limit*b.weight, b.limit*a.weight)
+	})
+	for _, c := range byLimit {
+		if level.amount*int64(c.weight) <= int64(c.limit)*level.weight {
+			break
+		}
+		level.amount, level.weight = level.amount-int64(c.limit), level.weight-int64(c.weight)
+	}
+	return level
+}
+
+// share returns a multiple of the share of a claim, rounded down and up. Neither is above its limit.
+func (l waterLevel) share(c claim, times int64) (floor, ceil int) {
+	exact := times * l.amount * int64(c.weight)
+	return int(min(int64(c.limit), exact/l.weight)), int(min(int64(c.limit), (exact+l.weight-1)/l.weight))
+}
+
+// apportion divides total among the claims. Each gets its share, rounded down or up. Those that have the higher
+// number already round up first, so that nothing moves for the sake of rounding. As everywhere in the planner,
+// index 0 is unassigned.
+func apportion(total int, claims []claim) []int {
+	level, shares := waterFill(total, claims[1:]), make([]int, len(claims))
+	var keeping, gaining []int // the nodes that may round up
+	for n := 1; n < len(claims); n++ {
+		floor, ceil := level.share(claims[n], 1)
+		shares[n], total = floor, total-floor
+		switch {
+		case ceil == floor:
+		case claims[n].has >= ceil:
+			keeping = append(keeping, n)
+		default:
+			gaining = append(gaining, n)
+		}
+	}
+	for _, n := range append(keeping, gaining...)[:total] {
+		shares[n]++
+	}
+	return shares
+}
+
+// findClaims reads the weights and limits of the nodes, and counts their present replicas.
+func (p *planner) findClaims(m *Map) {
+	p.claims = make([]claim, len(p.nodes))
+	for _, peer := range m.Peers {
+		if n := p.index[peer.ID]; n != unassigned {
+			p.claims[n] = claim{weight: peer.Shares(), limit: m.LimitOf(peer)}
+		}
+	}
+	for _, nodes := range p.target {
+		for _, n := range nodes {
+			p.claims[n].has++
+		}
+	}
+	p.uneven = slices.ContainsFunc(p.claims[1:], func(c claim) bool {
+		return c.weight != p.claims[1].weight || c.limit < len(m.Table)
+	})
+}
+
+// hasRoom reports whether the limits allow all replicas.
+func (p *planner) hasRoom() bool {
+	places := 0
+	for _, c := range p.claims {
+		places += c.limit
+	}
+	return places >= len(p.table)*p.copies[0]
+}
+
+// primaryShares returns for how many partitions each node should be the preferred primary, given their
+// replicas. nil means equally many.
+func (p *planner) primaryShares(copies [][]int) []int {
+	if !p.uneven {
+		return nil
+	}
+	claims, total := make([]claim, len(p.nodes)), 0
+	for n := range claims {
+		claims[n].weight = p.claims[n].weight
+	}
+	for i, nodes := range copies {
+		total += min(1, len(nodes))
+		for _, n := range nodes {
+			claims[n].limit++
+			if n == p.first[i] {
+				claims[n].has++
+			}
+		}
+	}
+	return apportion(total, claims)
+}
