@@ -180,7 +180,7 @@ func count(h http.Header, name string) int {
 // goes on, also at addresses that New did not get.
 type nodesInTurn struct {
 	*Client
-	try           // begun when a node has answered last
+	try           // begun at the first failure since a node has answered
 	leftOut bool  // there are more nodes, but the token could be read on the way there
 	known   bool  // the addresses are up to date, because no node has failed since they were read
 	failed  int   // failed requests since the last answer
@@ -250,7 +250,7 @@ func (n *nodesInTurn) begin(ctx context.Context) (ring *Ring, err error) {
 // answered notes that the present node works. After a failure it asks this node for the addresses of all
 // nodes, because nodes that have restarted may have new ones.
 func (n *nodesInTurn) answered(ctx context.Context) {
-	n.begun, n.failed, n.fault, n.told = time.Now(), 0, nil, false
+	n.failed, n.fault, n.told = 0, nil, false
 	if n.known {
 		return
 	}
@@ -285,6 +285,9 @@ func (n *nodesInTurn) learn(ring *Ring) {
 
 // next moves on to the next node after an error. It returns an error if another attempt makes no sense.
 func (n *nodesInTurn) next(ctx context.Context, err error) error {
+	if n.failed == 0 {
+		n.begun = time.Now() // the time before was spent on a long response, or by a slow caller
+	}
 	var answer *Error
 	isAnswer := errors.As(err, &answer) && answer.Status != 0
 	if isAnswer || n.fault == nil {
