@@ -131,18 +131,22 @@ func (b *Batch) appendLog(c *stagedCopy, r *partition.LogRecord, commit partitio
 	return true
 }
 
-// Trim deletes the log records up to and including upto. Trim many at a time: 64 cost hardly more than one.
+// Trim deletes the compacted part of a log, and the records up to and including upto. Trim many at a time: 64
+// cost hardly more than one.
 func (b *Batch) Trim(s Slot, upto partition.Seq) {
 	c := b.copy(s)
-	if c == nil || upto < c.pos.LogStart {
+	if c == nil || upto < c.pos.History().LogStart {
 		return
 	}
 	if upto > c.pos.Last.Seq {
 		b.refuse(s, fmt.Errorf("trim to %d a log that ends at %s: %w", upto, c.pos.Last, ErrMisfit))
 		return
 	}
-	b.deleteLog(s, c.pos.LogStart, upto)
-	c.pos.Trim(upto)
+	b.deleteCompacted(s, c.pos.Compacted)
+	if upto >= c.pos.LogStart {
+		b.deleteLog(s, c.pos.LogStart, upto)
+	}
+	c.pos.Trim(max(upto, c.pos.LogStart-1))
 	b.putBase(s, &c.pos)
 }
 
@@ -170,7 +174,7 @@ func (b *Batch) Drop(g Generation, p partition.ID, s Slot) {
 		b.refuse(s, fmt.Errorf("drop partition %d of generation %d: %w", p, g, ErrNoCopy))
 		return
 	}
-	b.check(b.b.DeleteRange(appendPrefix(nil, s, kindBase), appendPrefix(nil, s, kindEnd), nil))
+	b.check(b.b.DeleteRange(appendPrefix(nil, s, kindCompacted), appendPrefix(nil, s, kindEnd), nil))
 	b.deleteKey(appendDirectoryKey(b.key[:0], g, p))
 	c.dropped = true
 }
@@ -189,11 +193,17 @@ func (b *Batch) Begin(s Slot, h *partition.TransferHead) {
 		return
 	case h.Reset:
 		c.pos = partition.PositionAfter(h.After)
-	case !c.pos.Cut(h.After):
+	case c.pos.Cut(h.After):
+		if h.After.Seq < last.Seq {
+			b.deleteLog(s, h.After.Seq+1, last.Seq)
+		}
+	case h.Since.Seq > 0 || c.pos.Missing != nil: // this transfer skips records, or an unfinished one has
+		b.deleteCompacted(s, c.pos.Compacted)
+		b.deleteLog(s, 0, last.Seq)
+		c.pos.Restart(h.After)
+	default:
 		b.refuse(s, fmt.Errorf("cut after %s a log from %d to %s: %w", h.After, c.pos.LogStart, last, ErrMisfit))
 		return
-	case h.After.Seq < last.Seq:
-		b.deleteLog(s, h.After.Seq+1, last.Seq)
 	}
 	c.pos.Stamp = max(c.pos.Stamp, h.Position.Stamp)
 	c.pos.Commit = max(c.pos.Commit, h.Position.Commit)
@@ -364,6 +374,7 @@ type positions struct {
 
 	mu     sync.Mutex
 	bySlot map[Slot]partition.Position
+	bounds map[Slot]int64 // of the larger compacted parts: see boundCompacted
 }
 
 // get returns where a copy stands, or ErrNoCopy if there is none.

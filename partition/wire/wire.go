@@ -181,6 +181,14 @@ func (c *Coder) Parts() [][]byte {
 // End returns ErrMalformed if what was read is not a message, or more than one.
 func (c *Coder) End() error { return c.in.End() }
 
+// Optional reports whether there are more fields, at the end of the input. An encoder has them if present says so.
+func (c *Coder) Optional(present bool) bool {
+	if c.reading {
+		return c.in.at < len(c.in.in)
+	}
+	return present
+}
+
 // Check says what must be true for a message. If it is not, the message that is read is malformed.
 func (c *Coder) Check(ok bool) {
 	if c.reading && !ok {

@@ -1,0 +1,201 @@
+package partition
+
+import "slices"
+
+// TermStart is the first sequence that a log has in a term.
+type TermStart struct {
+	Term  Term
+	First Seq
+}
+
+// Position describes the log of a copy without its records, and says what the copy's data lack. Example: a
+// log had five entries, the first two in term 2 and the others in term 7. The first entry was trimmed:
+//
+//	Last {7 5}   LogStart 2   Terms {2 1} {7 3}
+//
+// Copies of a Position share Terms and Missing. So neither may be changed in place.
+//
+// Invariant: Terms is empty if and only if Last.Seq is 0. Otherwise its first element covers the entry before
+// History().LogStart (or 1, if there is none), its last one covers Last, and both terms and sequences rise.
+type Position struct {
+	Last     EntryID     // of the newest entry; zero for an empty copy
+	LogStart Seq         // sequence of the oldest record in the log; Last.Seq+1 if the log is empty
+	Terms    []TermStart // see above
+	Stamp    Stamp       // the highest stamp given, imports excepted
+	Commit   Seq         // known to be committed; a lower bound
+	Missing  *Missing    // nil for a complete copy
+	// Compacted is the part of the log before LogStart that is compacted by key. It is not sent to other nodes.
+	Compacted Compacted
+}
+
+// Compacted describes entries of which a log has only the keys, each once with the sequence of its last change.
+// That is enough to bring a replica up to date that has missed them. Logs are compacted from CapacityLevel on.
+type Compacted struct {
+	Entries Seq   // how many they are
+	Bytes   int64 // an upper bound of what their keys take; only the store counts it
+}
+
+// Missing says what the data of an incomplete copy lack. The reason is a transfer that is not finished, or
+// damage.
+type Missing struct {
+	Everything bool     // none of the data can be used
+	After      Seq      // the data may lack entries after this one; 0 with Everything
+	Keys       [][]byte // the data may have wrong records of these keys, whose entries were cut from the log
+}
+
+// PositionAfter returns the position of a copy whose log is empty. The next entry follows last. If last is
+// zero, the next entry is the first one.
+func PositionAfter(last EntryID) Position {
+	p := Position{Last: last, LogStart: last.Seq + 1}
+	if last.Seq > 0 {
+		p.Terms = []TermStart{{Term: last.Term, First: last.Seq}}
+	}
+	return p
+}
+
+// Extend adds the next record. It returns false, and changes nothing, if the record's sequence does not
+// follow the last one, or if its term is lower.
+func (p *Position) Extend(r *LogRecord) bool {
+	if r.ID.Seq != p.Last.Seq+1 || r.ID.Term < p.Last.Term {
+		return false
+	}
+	if len(p.Terms) == 0 || r.ID.Term != p.Last.Term {
+		p.Terms = append(slices.Clip(p.Terms), TermStart{Term: r.ID.Term, First: r.ID.Seq})
+	}
+	p.Last = r.ID
+	if !r.Import {
+		p.Stamp = max(p.Stamp, r.Stamp)
+	}
+	return true
+}
+
+// Compact adds the records up to upto, inclusive, to the compacted part. upto must be in the log.
+func (p *Position) Compact(upto Seq) {
+	p.Compacted.Entries += upto + 1 - p.LogStart
+	p.LogStart = upto + 1
+}
+
+// History returns the position as if the compacted part still had its records. A replica that shares an entry
+// with it needs no snapshot.
+func (p *Position) History() Position {
+	h := *p
+	h.LogStart, h.Compacted = p.LogStart-p.Compacted.Entries, Compacted{}
+	return h
+}
+
+// Trim removes the compacted part, and the records up to upto, inclusive. upto must be in the log, or right
+// before it.
+func (p *Position) Trim(upto Seq) {
+	p.LogStart, p.Compacted = upto+1, Compacted{}
+	for len(p.Terms) > 1 && p.Terms[1].First <= upto {
+		p.Terms = p.Terms[1:]
+	}
+}
+
+// Cut removes the records after an entry. It returns false, and changes nothing, if the log neither has that
+// entry nor begins right after it.
+func (p *Position) Cut(after EntryID) bool {
+	if id, known := p.IDAt(after.Seq); !known || id != after {
+		return false
+	}
+	p.Last = after
+	p.Commit = min(p.Commit, after.Seq)
+	for len(p.Terms) > 0 && p.Terms[len(p.Terms)-1].First > after.Seq {
+		p.Terms = p.Terms[:len(p.Terms)-1]
+	}
+	return true
+}
+
+// Restart empties the log, which then continues after an entry of another replica's log.
+func (p *Position) Restart(after EntryID) {
+	empty := PositionAfter(after)
+	p.Last, p.LogStart, p.Terms, p.Compacted = empty.Last, empty.LogStart, empty.Terms, Compacted{}
+	p.Commit = min(p.Commit, after.Seq)
+}
+
+// TermAt returns the term that covers a sequence; zero if none of Terms does.
+func (p *Position) TermAt(seq Seq) TermStart {
+	for _, t := range slices.Backward(p.Terms) {
+		if t.First <= seq {
+			return t
+		}
+	}
+	return TermStart{}
+}
+
+// IDAt returns the ID of the entry at a sequence; false if the log neither has it nor begins right after it.
+func (p *Position) IDAt(seq Seq) (EntryID, bool) {
+	if seq > p.Last.Seq || seq+1 < p.LogStart {
+		return EntryID{}, false
+	}
+	return EntryID{Term: p.TermAt(seq).Term, Seq: seq}, true
+}
+
+// Common returns the last entry that two logs share. It returns false if there is none that both still know.
+// Two logs that both have an entry are equal up to it. So it is enough to compare the latest term that both
+// have, as in Kafka (KIP-101, KIP-279).
+func (p *Position) Common(q *Position) (EntryID, bool) {
+	if p.LogStart == 1 && q.LogStart == 1 && (p.Last.Seq == 0 || q.Last.Seq == 0) {
+		return EntryID{}, true
+	}
+	for i, t := range slices.Backward(p.Terms) {
+		j := slices.IndexFunc(q.Terms, func(s TermStart) bool { return s.Term == t.Term })
+		if j < 0 {
+			continue
+		}
+		seq := min(p.lastOfTerm(i), q.lastOfTerm(j))
+		a, inP := p.IDAt(seq)
+		b, inQ := q.IDAt(seq)
+		if inP && inQ && a == b {
+			return a, true
+		}
+		return EntryID{}, false
+	}
+	return EntryID{}, p.LogStart == 1 && q.LogStart == 1
+}
+
+// Lacks reports whether the log certainly never had an entry with that ID. It returns false if the log was
+// trimmed beyond that entry, because then it is not known.
+func (p *Position) Lacks(id EntryID) bool {
+	i := slices.IndexFunc(p.Terms, func(t TermStart) bool { return t.Term >= id.Term })
+	switch {
+	case id.Seq == 0:
+		return false
+	case i < 0:
+		return true
+	case p.Terms[i].Term == id.Term:
+		return id.Seq > p.lastOfTerm(i)
+	}
+	return i > 0 || p.Terms[0].First <= id.Seq
+}
+
+// lastOfTerm returns the last sequence of Terms[i].
+func (p *Position) lastOfTerm(i int) Seq {
+	if i+1 < len(p.Terms) {
+		return p.Terms[i+1].First - 1
+	}
+	return p.Last.Seq
+}
+
+// TransferHead says how a transfer changes the log of the copy that receives it. The receiver cuts its log
+// after the entry After. With Reset, or if its log does not have that entry, it begins with an empty log there.
+// Then it adds Records. It is incomplete until it has stored the last chunk.
+type TransferHead struct {
+	Reset bool
+	// Since is set if the receiver has missed entries that the sender has compacted. It is the receiver's last
+	// usable entry, and comes before After. The transfer has the keys of the entries between, but not their records.
+	Since   EntryID
+	After   EntryID
+	Records []LogRecord // of the entries after After, up to Position.Last
+	// Position is the position of the sender's copy. The receiver has it after the last chunk, but its log
+	// may be shorter.
+	Position Position
+}
+
+// Base returns the entry up to which the receiver's data must be complete, unless the transfer is a Reset.
+func (h *TransferHead) Base() EntryID {
+	if h.Since.Seq > 0 {
+		return h.Since
+	}
+	return h.After
+}
