@@ -291,7 +291,7 @@ func (b *Batch) putData(s Slot, key []byte, rec *partition.Record) {
 		return
 	}
 	b.putPieces(s, key, rec)
-	if len(rec.Value) > b.store.piece {
+	if len(rec.Value) > b.store.inline {
 		head := *rec
 		head.Value, head.LeftOut = nil, len(rec.Value)
 		rec = &head
@@ -317,13 +317,13 @@ func (b *Batch) putData(s Slot, key []byte, rec *partition.Record) {
 // ForgetExpiry removes a key's value from the list of expiries, because it is gone or now expires at another
 // time.
 func (b *Batch) ForgetExpiry(s Slot, at partition.Time, key []byte) {
-	b.deleteKey(appendExpiryKey(b.key[:0], s, at, key))
+	b.deleteSized(appendExpiryKey(b.key[:0], s, at, key), 0)
 }
 
 // deleteData deletes a key's record, live or tombstone.
 func (b *Batch) deleteData(s Slot, key []byte) {
-	b.deleteKey(appendKey(b.key[:0], s, kindData, key))
-	b.deleteKey(appendKey(b.key[:0], s, kindTombstones, key))
+	b.deleteSampled(appendKey(b.key[:0], s, kindData, key))
+	b.deleteSized(appendKey(b.key[:0], s, kindTombstones, key), 0)
 	b.putPieces(s, key, new(partition.Record))
 }
 
