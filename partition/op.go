@@ -163,6 +163,9 @@ func (r *Result) Close() error {
 type Request struct {
 	Read bool // read Op.Key; nothing else of Op counts
 	Op   Op
+	// Background marks bulk work, such as a restore, which the node may delay for other clients. It is not sent
+	// to other nodes.
+	Background bool
 
 	// The answer. The caller closes Result. Err is the same as for a single operation.
 	Outcome Outcome // of a write

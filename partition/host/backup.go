@@ -39,7 +39,7 @@ var errNoView = fmt.Errorf("%w: the primary has changed, or the backup has not r
 // new one does not know the view. Then the reading fails, and the client must start the partition again.
 type backups struct {
 	primary *primary
-	clients *clients
+	pacer   *pacer
 
 	mu    sync.Mutex           // guards views
 	views map[uint64]*openView // open between two pieces, by their number; nil: the Host has ended
@@ -51,14 +51,12 @@ type openView struct {
 	used time.Time
 }
 
-// answer turns q into its answer, on the partition's primary. While this node has clients, it pauses first.
+// answer turns q into its answer, on the partition's primary. It waits for the pacer first.
 func (bs *backups) answer(by ask.Caller, at *router.Routes, q *ask.Piece) error {
 	if err := at.Has(q.Partition); err != nil {
 		return err
 	}
-	if bs.clients.active() {
-		giveWay(by.Client, 1)
-	}
+	pace(bs.pacer, by, bs.primary.cfg.Timeout)
 	v := bs.take(q.View)
 	if q.View == 0 {
 		var err error
@@ -116,8 +114,10 @@ func (bs *backups) read(v *openView, q *ask.Piece) (last bool, err error) {
 	if err != nil {
 		return false, err
 	}
+	bytes := 0
 	for i := range states {
 		s := &states[i]
+		bytes += stateSize(s)
 		q.After = s.Key
 		res := partition.Result{Record: s.Record}
 		err := bs.primary.time.setTTL(&res)
@@ -131,6 +131,7 @@ func (bs *backups) read(v *openView, q *ask.Piece) (last bool, err error) {
 		item.Record.Value = s.Value // next has copied it already
 		q.Items = append(q.Items, item)
 	}
+	bs.pacer.charge(bytes)
 	return last, nil
 }
 

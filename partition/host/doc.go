@@ -20,7 +20,7 @@
 //	committer.go   committer    stores what the core writes, many writes with one fsync
 //	               sender       sends the core's messages
 //	transfer.go    transfers    read what copies on other nodes lack
-//	               arrivals     take in copies that move here, slowly while there are clients
+//	pacer.go       pacer        slows transfers, backups and restores while clients suffer; clients.go times those
 //	rescue.go      rescuer      writes records again that the cluster has lost and this node still has
 //	expiry.go      expirer      removes values whose time to live has ended
 //	               sweeper      removes tombstones that are not needed any more
@@ -36,9 +36,9 @@
 // through lockedCore.do. Host.passOn then gives the core's output to the goroutines that do the work. Open
 // starts all of them:
 //
-//	sender.run, committer.run, arrivals.run, rescuer.run, expirer.run
-//	transfers.runMoves    reads for moves
-//	transfers.runUrgent   reads for transfers that clients may wait for; two goroutines
+//	sender.run, committer.run, pacer.run, rescuer.run, expirer.run
+//	transfers.runChunked  starts a goroutine for each transfer
+//	transfers.runRecovery reads for recoveries; two goroutines
 //	Host.proposeChanges   proposes changes of the map
 //	Host.watchMap         takes in new maps
 //	Host.tick             tells the core the time, 10 times a second, and ends what has waited for too long

@@ -2,7 +2,6 @@ package host
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"log/slog"
 	"runtime"
@@ -25,7 +24,7 @@ import (
 type Host struct {
 	*router.Router // for requests of clients; it calls Host.Answer, too
 	*copies
-	clients clients
+	pacer   *pacer
 	totals  totals
 	slow    replica.Trouble // what logSpeed has logged last
 	replies *replyMemory
@@ -42,7 +41,6 @@ type Host struct {
 	committer *committer
 	changes   *queue[[]partition.Change]
 	transfers *transfers
-	arrivals  *arrivals
 	rescuer   *rescuer
 
 	loggedInvalid atomic.Pointer[time.Time] // when an invalid request was logged
@@ -65,11 +63,11 @@ func Open(cfg Config) (*Host, error) {
 	if err != nil {
 		return nil, fmt.Errorf("open replicas: %w", err)
 	}
-	h := &Host{replies: &replyMemory{&cfg, semaphore.NewWeighted(cfg.ReplyBytes)}}
+	h := &Host{pacer: newPacer(cfg.BackgroundRate), replies: &replyMemory{&cfg, semaphore.NewWeighted(cfg.ReplyBytes)}}
 	h.ctx, h.cancel = context.WithCancel(context.Background())
 	h.Router = router.New(h.ctx, router.Config{
 		Self: cfg.Self, Incarnation: cfg.Incarnation, Net: cfg.Net, Here: h, CloseStamp: h.closeStamp, WhyUnserved: cfg.WhyUnserved,
-		Timeout: cfg.Timeout, TimeOfDay: cfg.TimeOfDay, Logger: cfg.Logger, Noted: h.clients.note,
+		Timeout: cfg.Timeout, TimeOfDay: cfg.TimeOfDay, Logger: cfg.Logger, Noted: func() {},
 	})
 	core := newLockedCore(&cfg, found, ahead, h.passOn)
 	h.copies = &copies{cfg: &cfg, core: core, router: h.Router, time: &clusterTime{&cfg, core, ahead}, found: found}
@@ -85,22 +83,21 @@ func (h *Host) start() {
 	h.primary = &primary{h.copies, expirer, h.replies}
 	h.awaits = &awaits{primary: h.primary}
 	h.listings = &listings{h.primary, semaphore.NewWeighted(int64(max(runtime.GOMAXPROCS(0)/2, 1)))}
-	h.backups = &backups{primary: h.primary, clients: &h.clients, views: make(map[uint64]*openView)}
+	h.backups = &backups{primary: h.primary, pacer: h.pacer, views: make(map[uint64]*openView)}
 	h.polls = &polls{primary: h.primary, waiting: make(map[string][]*pollWaiter), lengths: make(map[int]int)}
 
 	h.sender = &sender{h.core, h.cfg.Net, &h.totals, make(chan struct{}, 1)}
 	h.committer = newCommitter(h.copies, h.fail)
 	h.changes = newQueue[[]partition.Change]()
 	h.transfers = &transfers{
-		copies: h.copies, clients: &h.clients, totals: &h.totals, open: make(map[uint64]*transfer),
-		moves: newQueue[replica.Job](), urgent: newQueue[replica.Job](),
+		copies: h.copies, pacer: h.pacer, totals: &h.totals, open: make(map[uint64]*transfer),
+		chunked: newQueue[replica.Job](), recovery: newQueue[replica.Job](),
 	}
-	h.arrivals = &arrivals{core: h.core, queue: newQueue[arrivedChunk]()}
 	h.rescuer = &rescuer{copies: h.copies, jobs: newQueue[replica.Job]()}
 
 	for _, run := range []func(context.Context){
-		h.sender.run, h.committer.run, h.proposeChanges, h.watchMap, h.arrivals.run, h.rescuer.run, expirer.run,
-		h.transfers.runMoves, h.transfers.runUrgent, h.transfers.runUrgent,
+		h.sender.run, h.committer.run, h.proposeChanges, h.watchMap, h.pacer.run, h.rescuer.run, expirer.run,
+		h.transfers.runChunked, h.transfers.runRecovery, h.transfers.runRecovery,
 		every(tickEvery, h.tick), every(forgetEvery, expirer.forgetEnds), every(sweepEvery, sweeper.sweep), every(scrubEvery, h.scrub), every(speedEvery, h.logSpeed),
 	} {
 		h.wg.Go(func() { run(h.ctx) })
@@ -129,7 +126,7 @@ func every(pause time.Duration, f func(context.Context)) func(context.Context) {
 func (h *Host) Close() error {
 	h.end("the node stops")
 	h.wg.Wait()
-	return errors.Join(h.transfers.close(), h.backups.close())
+	return h.backups.close()
 }
 
 // end makes the Host refuse all new input, and ends all operations that wait.
@@ -149,7 +146,6 @@ const tickEvery = 100 * time.Millisecond
 
 // tick tells all parts that time passes, and ends what has waited for too long.
 func (h *Host) tick(context.Context) {
-	h.clients.tick()
 	h.core.do(func(core *replica.Node, now time.Duration) {
 		h.totals.countTick(now)
 		core.Tick(now)
@@ -313,6 +309,9 @@ type Config struct {
 	// ReplyBytes is the memory for large values on their way to other nodes, and for large values that are
 	// renewed. One value is always accepted, however large it is. 0: 64 MiB.
 	ReplyBytes int64
+	// BackgroundRate caps the bytes a second that this node reads for transfers and backups and takes in for
+	// restores, all together. Transfers that writes wait for do not count. 0: no cap.
+	BackgroundRate int
 
 	// Fatal is called once, from a goroutine of the Host, when the store has failed or hangs. Nothing is
 	// acknowledged after that. The process should end.

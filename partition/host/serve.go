@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"sync/atomic"
 	"time"
 
 	"golang.org/x/sync/semaphore"
@@ -29,10 +28,16 @@ func (h *Host) Answer(by ask.Caller, q ask.Call) (err error) {
 	case *ask.Read:
 		q.Result, err = h.primary.read(by, at, q.Key, q.Most)
 	case *ask.Write:
+		h.pacer.wrote(opBytes(&q.Op))
 		q.Outcome, err = h.primary.write(by, at, &q.Op)
 	case *ask.Await:
 		err = h.awaits.await(by, at, q.Wait)
 	case *ask.Batch:
+		for _, r := range q.Requests {
+			if !r.Read {
+				h.pacer.wrote(opBytes(&r.Op))
+			}
+		}
 		h.primary.batch(by, at, q)
 	case *ask.List:
 		err = h.listings.answer(by, at, q)
@@ -59,9 +64,6 @@ func (h *Host) Serve(ctx context.Context, from partition.NodeID, body []byte) (r
 		h.logInvalid(from, err)
 		return answerTo(new(ask.Read), err), nil
 	}
-	if _, ok := q.(*ask.Piece); !ok { // a backup gives way to clients
-		h.clients.note()
-	}
 	by, taken := ask.NewCaller(ctx), int64(0)
 	if size := largestAnswer(q); size > 0 {
 		if taken, err = h.replies.take(by, size); err != nil {
@@ -70,6 +72,12 @@ func (h *Host) Serve(ctx context.Context, from partition.NodeID, body []byte) (r
 	}
 	if err = h.Answer(by, q); errors.Is(err, router.ErrNoPartition) {
 		h.logInvalid(from, err)
+	}
+	switch q := q.(type) {
+	case *ask.Read:
+		h.observe(readLatency, by.Begun, len(q.Result.Record.Value), err)
+	case *ask.Write:
+		h.observe(writeLatency, by.Begun, len(q.Op.Value), err)
 	}
 	read, ok := q.(*ask.Read)
 	switch {
@@ -154,8 +162,10 @@ func (h *Host) ServeAtOnce(ctx context.Context, body []byte, later func(reply []
 		return nil, false
 	}
 	if write, ok := ask.DecodeWrite(body); ok {
-		h.clients.note()
-		return nil, later != nil && h.primary.writeAtOnce(ask.NewCaller(ctx), at, &write.Op, func(a replica.Answer) {
+		by := ask.NewCaller(ctx)
+		return nil, later != nil && h.primary.writeAtOnce(by, at, &write.Op, func(a replica.Answer) {
+			h.pacer.wrote(opBytes(&write.Op))
+			h.observe(writeLatency, by.Begun, len(write.Op.Value), a.Err)
 			write.Outcome = a.Outcome
 			later(answerTo(write, a.Err))
 		})
@@ -174,7 +184,7 @@ func (h *Host) ServeAtOnce(ctx context.Context, body []byte, later func(reply []
 		h.core.checkRead(at, p, q.Key) != nil || h.time.setTTL(&res) != nil {
 		return nil, false
 	}
-	h.clients.note()
+	h.pacer.observe(readLatency, 0) // it has waited for nothing but a processor
 	return ask.EncodeFound(&res), true
 }
 
@@ -189,17 +199,9 @@ func (h *Host) Message(from partition.NodeID, inc partition.Incarnation, lane pa
 		h.cfg.Logger.Error("message from a peer", "from", from, "lane", lane, "bytes", len(body), "error", err)
 		return
 	}
-	switch m := m.(type) {
-	case *replica.AppendBatch:
-		h.clients.note()
-	case *replica.Commits:
+	if m, ok := m.(*replica.Commits); ok {
 		for _, c := range m.Partitions {
 			h.LearnCommit(c.Partition, m.Version, c.Seq)
-		}
-	case *replica.Chunk:
-		if m.GiveWay {
-			h.arrivals.add(arrivedChunk{from, inc, m, int64(len(body))})
-			return
 		}
 	}
 	h.core.do(func(core *replica.Node, now time.Duration) { core.Receive(from, inc, m, now) })
@@ -214,17 +216,3 @@ func (h *Host) Refused(peer partition.NodeID) {
 func (h *Host) Lost(peer partition.NodeID) {
 	h.core.do(func(core *replica.Node, now time.Duration) { core.Lost(peer, now) })
 }
-
-// clients says whether this node has clients: there was an operation in this tick or the one before.
-type clients struct{ present, before atomic.Bool }
-
-// note notes an operation of a client. The client may be connected to this node or another one.
-func (c *clients) note() {
-	if !c.present.Load() { // so that many processors do not all write the same memory
-		c.present.Store(true)
-	}
-}
-
-func (c *clients) active() bool { return c.present.Load() || c.before.Load() }
-
-func (c *clients) tick() { c.before.Store(c.present.Swap(false)) }

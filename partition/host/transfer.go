@@ -8,29 +8,27 @@ import (
 	"math"
 	"slices"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"pipelinedht/partition"
-	"pipelinedht/partition/ask"
 	"pipelinedht/partition/replica"
 )
 
-// chunkBytes is the usual size of a chunk. While the node has clients, most chunks are smaller
-// (moveChunkBytes): see chunkLimit.
+// chunkBytes is the usual size of a chunk.
 const chunkBytes = 256 << 10
 
 // transfers reads from the store what other copies lack, chunk by chunk. The core sends the chunks.
 //
 // There are two kinds of transfers. A transfer that clients may wait for, such as the recovery after a
-// failure, goes as fast as it can. A move gives way to clients (see below).
+// failure, goes as fast as it can. Any other one is background work, and waits for the pacer before it reads a
+// chunk. The core sets no timeout for a chunk that is not read yet, so no wait makes it count as lost.
 type transfers struct {
 	*copies
-	clients *clients
-	totals  *totals
+	pacer  *pacer
+	totals *totals
 
-	moves  *queue[replica.Job] // read by one goroutine, so that chunks of moves are read one after the other
-	urgent *queue[replica.Job] // transfers that clients may wait for
+	chunked  *queue[replica.Job] // of transfers that take several chunks
+	recovery *queue[replica.Job] // of recoveries, which take one reading each
 
 	mu   sync.Mutex           // guards open, and transfer.sent
 	open map[uint64]*transfer // those with more chunks to send, by number; only its goroutine changes a transfer
@@ -40,35 +38,72 @@ type transfers struct {
 // and a few jobs a partition.
 func (ts *transfers) add(job replica.Job) {
 	if job.Whole || job.Kind == replica.JobKeys || job.Kind == replica.JobLog {
-		ts.urgent.push(job)
+		ts.recovery.push(job)
 	} else {
-		ts.moves.push(job)
+		ts.chunked.push(job)
 	}
 }
 
-func (ts *transfers) runMoves(ctx context.Context)  { ts.run(ctx, ts.moves) }
-func (ts *transfers) runUrgent(ctx context.Context) { ts.run(ctx, ts.urgent) }
-
-// run does the jobs of a queue.
-func (ts *transfers) run(ctx context.Context, q *queue[replica.Job]) {
-	for job := range q.all(ctx) {
+// runRecovery does the jobs of recoveries.
+func (ts *transfers) runRecovery(ctx context.Context) {
+	for job := range ts.recovery.all(ctx) {
 		switch job.Kind {
 		case replica.JobTransfer:
-			ts.sendNext(ctx, &transfer{job: job, began: time.Now()})
-		case replica.JobNextChunk:
-			if t := ts.find(job.Transfer); t != nil {
-				ts.sendNext(ctx, t)
-			}
-		case replica.JobCancel:
-			if t := ts.find(job.Transfer); t != nil {
-				ts.end(t)
-			}
+			t := &transfer{job: job}
+			ts.sendNext(t, math.MaxInt)
+			ts.end(t)
 		case replica.JobKeys:
 			records, err := ts.readLog(&job)
 			ts.core.jobDone(job, replica.JobResult{Keys: keysOf(records, nil), Err: err})
 		case replica.JobLog:
 			records, err := ts.readLog(&job)
 			ts.core.jobDone(job, replica.JobResult{Records: records, Err: err})
+		}
+	}
+}
+
+// runChunked gives each transfer a goroutine, so that one which waits for the pacer delays no urgent one. It
+// returns when all of them have ended.
+func (ts *transfers) runChunked(ctx context.Context) {
+	var running sync.WaitGroup
+	defer running.Wait()
+	for job := range ts.chunked.all(ctx) {
+		if job.Kind == replica.JobTransfer {
+			ctx, cancel := context.WithCancel(ctx)
+			t := &transfer{job: job, began: time.Now(), steps: newQueue[replica.Job](), cancel: cancel}
+			ts.mu.Lock()
+			ts.open[job.Transfer] = t
+			ts.mu.Unlock()
+			running.Go(func() { ts.send(ctx, t) })
+		}
+		switch t := ts.find(job.Transfer); {
+		case t == nil:
+		case job.Kind == replica.JobCancel:
+			t.cancel()
+		default:
+			t.steps.push(job)
+		}
+	}
+}
+
+// send reads a chunk whenever the core asks for one, until the transfer is complete, fails or is cancelled.
+func (ts *transfers) send(ctx context.Context, t *transfer) {
+	defer ts.end(t)
+	defer t.cancel()
+	for step := range t.steps.all(ctx) {
+		isPaced := !t.job.Urgent && !step.Urgent // urgent: the partition refuses writes until it has this replica
+		if isPaced {
+			ts.pacer.waitToCatchUp(ctx)
+		}
+		if ctx.Err() != nil {
+			return
+		}
+		bytes, more := ts.sendNext(t, chunkBytes)
+		if isPaced {
+			ts.pacer.chargeCatchUp(bytes)
+		}
+		if !more {
+			return
 		}
 	}
 }
@@ -86,28 +121,20 @@ func (ts *transfers) readLog(job *replica.Job) ([]partition.LogRecord, error) {
 	return records, err
 }
 
-// sendNext makes the next chunk of a transfer and gives it to the core, which sends it.
-func (ts *transfers) sendNext(ctx context.Context, t *transfer) {
-	limit, givesWay := t.chunkLimit(ts.clients.active())
+// sendNext makes the next chunk of a transfer and gives it to the core, which sends it. It returns the chunk's
+// size, and whether more chunks follow.
+func (ts *transfers) sendNext(t *transfer, limit int) (bytes int, more bool) {
 	chunk, err := t.next(ts.copies, limit)
 	if err != nil {
 		ts.retire(t.job.Partition, t.view.slot, err)
 		err = fmt.Errorf("transfer of partition %d: %w", t.job.Partition, err)
 		ts.cfg.Logger.Warn("cannot build a transfer", "partition", t.job.Partition, "to", t.job.To, "error", err)
 	} else {
-		chunk.GiveWay = givesWay
-		ts.totals.transferKeys.Add(int64(len(chunk.Values)))
-		ts.totals.transferBytes.Add(int64(chunkSize(chunk)))
-	}
-	if err != nil || chunk.Last {
-		ts.end(t)
-	} else {
-		ts.keepOpen(t, chunk)
+		bytes, more = chunkSize(chunk), !chunk.Last
+		ts.count(t, len(chunk.Values), bytes)
 	}
 	ts.core.jobDone(t.job, replica.JobResult{Chunk: chunk, Err: err})
-	if givesWay && !ts.hasUrgent() {
-		giveWay(ctx, busyPauses)
-	}
+	return bytes, more
 }
 
 // find returns an open transfer.
@@ -117,26 +144,15 @@ func (ts *transfers) find(number uint64) *transfer {
 	return ts.open[number]
 }
 
-// keepOpen notes that t has sent a chunk, and that more chunks will follow.
-func (ts *transfers) keepOpen(t *transfer, chunk *replica.Chunk) {
+// count records that t has sent a chunk.
+func (ts *transfers) count(t *transfer, keys, bytes int) {
+	ts.totals.transferKeys.Add(int64(keys))
+	ts.totals.transferBytes.Add(int64(bytes))
 	ts.mu.Lock()
 	defer ts.mu.Unlock()
-	ts.open[t.job.Transfer] = t
 	t.sent.Chunks++
-	t.sent.Keys += int64(len(chunk.Values))
-	t.sent.Bytes += int64(chunkSize(chunk))
-}
-
-// hasUrgent reports whether writes wait for one of the moves. One goroutine reads all moves.
-func (ts *transfers) hasUrgent() bool {
-	ts.mu.Lock()
-	defer ts.mu.Unlock()
-	for _, t := range ts.open {
-		if t.job.Urgent {
-			return true
-		}
-	}
-	return false
+	t.sent.Keys += int64(keys)
+	t.sent.Bytes += int64(bytes)
 }
 
 // end forgets a transfer that is complete, failed or cancelled.
@@ -164,16 +180,6 @@ func (ts *transfers) status(m *partition.Map) []TransferStatus {
 	return list
 }
 
-// close gives the store's views back. The goroutines have ended.
-func (ts *transfers) close() error {
-	var errs []error
-	for _, t := range ts.open {
-		errs = append(errs, t.view.Close())
-	}
-	clear(ts.open)
-	return errors.Join(errs...)
-}
-
 // transfer brings a copy on another node up to date. It sends the whole copy (a snapshot), or only what the
 // other copy lacks (a delta): log records and the present values of their keys. All chunks are read at the
 // same moment of the store.
@@ -185,101 +191,9 @@ type transfer struct {
 	after []byte   // of a snapshot: the last key sent
 	keys  [][]byte // of a delta: the keys whose values must still be sent
 
+	steps  *queue[replica.Job] // one for each chunk that the core asks for
+	cancel context.CancelFunc
+
 	began time.Time
 	sent  TransferStatus // only Chunks, Keys and Bytes; guarded by transfers.mu
-}
-
-// chunkLimit returns how many bytes the next chunk may have, and whether it gives way to clients, if there
-// are any.
-func (t *transfer) chunkLimit(clients bool) (bytes int, givesWay bool) {
-	switch {
-	case t.job.Whole: // in recovery
-		return math.MaxInt, false
-	case clients && !t.job.Urgent: // urgent: the partition refuses writes until it has this copy
-		return moveChunkBytes, true
-	}
-	return chunkBytes, false
-}
-
-// Moves give way to clients.
-//
-// A *move* brings a copy to the node where the map wants it, after a join for example. No client waits for
-// it. At full speed, moves would keep all processors busy for seconds. An operation would wait behind chunks
-// of 256 KiB on the sending and on the receiving node. So while the sending node has clients, its chunks are
-// small. It reads one at a time, and the receiving node stores one at a time, with a pause after each:
-//
-//	sender    one goroutine reads a chunk of 64 KiB      about 0.1 ms
-//	sender    pause                                      5 ms; up to 20 ms while the processors are busy
-//	receiver  stores it together with other writes       about 0.3 ms
-//	receiver  pause                                      5 ms
-//
-// So a node sends and receives 12 MB/s at most, and an operation waits for one small piece of work. Without
-// clients there are no pauses. `dht backup` gives way in the same way (backups.answer).
-const (
-	moveChunkBytes = ask.PieceBytes // of a chunk that gives way
-	movePause      = 5 * time.Millisecond
-	// busyPauses is how many pauses a sender makes while the processors are busy. It sees that when a pause
-	// ends late, because then the goroutines for clients have also waited for a processor.
-	busyPauses = 4
-	lateWake   = 200 * time.Microsecond
-)
-
-// giveWay pauses once, and up to most times while the processors are busy.
-func giveWay(ctx context.Context, most int) {
-	for range most {
-		begun := time.Now()
-		select {
-		case <-time.After(movePause):
-		case <-ctx.Done():
-			return
-		}
-		if time.Since(begun) < movePause+lateWake {
-			return
-		}
-	}
-}
-
-const (
-	// maxArrived is how many chunks may wait at a receiver, half a second's worth. Above it, for example with
-	// many senders, there is no pause, because a sender treats a chunk as lost if it is not acknowledged
-	// within a second.
-	maxArrived = 100
-	// maxArrivedBytes limits the bytes of these chunks. Chunks above it are lost, and sent again.
-	maxArrivedBytes = 128 << 20
-)
-
-// arrivals are the chunks of copies that move to this node and give way to its clients. They wait until they
-// are stored.
-type arrivals struct {
-	core    *lockedCore
-	queue   *queue[arrivedChunk]
-	waiting atomic.Int64 // bytes of the chunks in queue
-}
-
-// arrivedChunk is a chunk from another node that waits to be stored.
-type arrivedChunk struct {
-	from  partition.NodeID
-	inc   partition.Incarnation
-	chunk *replica.Chunk
-	bytes int64
-}
-
-// add puts a chunk into the queue.
-func (as *arrivals) add(a arrivedChunk) {
-	if as.waiting.Add(a.bytes) > maxArrivedBytes {
-		as.waiting.Add(-a.bytes)
-		return
-	}
-	as.queue.push(a)
-}
-
-// run passes the chunks to the core, slowly.
-func (as *arrivals) run(ctx context.Context) {
-	for a := range as.queue.all(ctx) {
-		as.core.do(func(core *replica.Node, now time.Duration) { core.Receive(a.from, a.inc, a.chunk, now) })
-		as.waiting.Add(-a.bytes)
-		if as.queue.len() <= maxArrived {
-			giveWay(ctx, 1)
-		}
-	}
 }

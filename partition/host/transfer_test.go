@@ -49,7 +49,10 @@ func build(t *testing.T, h *Host, job replica.Job) []*replica.Chunk {
 	tr := &transfer{job: job}
 	defer tr.view.Close()
 	var chunks []*replica.Chunk
-	limit, _ := tr.chunkLimit(false)
+	limit := chunkBytes
+	if job.Whole {
+		limit = math.MaxInt
+	}
 	for {
 		c, err := tr.next(h.copies, limit)
 		if err != nil {
@@ -268,112 +271,57 @@ func (h *Host) openTransfers() map[uint64]*transfer {
 	return maps.Clone(h.transfers.open)
 }
 
-func TestClientsAreActiveForTwoTicks(t *testing.T) {
-	var c clients
-	if c.active() {
-		t.Error("active before the first operation")
-	}
-	c.note()
-	for tick, want := range []bool{true, true, false} {
-		if got := c.active(); got != want {
-			t.Errorf("%d ticks after an operation: active %v, want %v", tick, got, want)
-		}
-		c.tick()
-	}
-}
-
-// Only a transfer that no client waits for gives way, and only while there are clients.
-func TestMovesGiveWayToClientsWhereTheyAreSent(t *testing.T) {
+// Only a transfer that no client waits for is paced, and it delays no other one.
+func TestUrgentTransfersIgnoreTheCap(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		h, closeAll := openTest(t, nil)
+		h, closeAll := openTest(t, func(c *Config) { c.BackgroundRate = 1000 })
 		defer closeAll()
 		for i := range 3 {
-			h.do(t, partition.OpPut, fmt.Sprint("key", i), make([]byte, moveChunkBytes))
+			h.do(t, partition.OpPut, fmt.Sprint("key", i), make([]byte, chunkBytes))
 		}
-		move := replica.Job{Kind: replica.JobTransfer, Term: 99, Transfer: 1, Reset: true}
-		urgent, recovery := move, move
-		urgent.Urgent, recovery.Whole = true, true
-		for _, c := range []struct {
-			name    string
-			job     replica.Job
-			clients bool
-			keys    int // that are sent at once
+		for i, c := range []struct {
+			name        string
+			first, next replica.Job
+			keys        int64 // that are sent at once
 		}{
-			{"a move beside clients", move, true, 1},
-			{"a move without clients", move, false, 3},
-			{"a transfer that writes wait for", urgent, true, 3},
-			{"a transfer in recovery", recovery, true, 3},
+			{"a move", replica.Job{}, replica.Job{}, 1},
+			{"a second move", replica.Job{}, replica.Job{}, 0},
+			{"a transfer that writes wait for", replica.Job{Urgent: true}, replica.Job{}, 2},
+			{"a transfer in recovery", replica.Job{Whole: true}, replica.Job{Whole: true}, 3},
 		} {
-			time.Sleep(time.Second) // all clients go
-			if c.clients {
-				h.clients.note()
-			}
-			before := h.Status().Totals
-			next := replica.Job{Kind: replica.JobNextChunk, Term: 99, Transfer: 1} // comes after a pause, if there is one
-			h.queueJobs([]replica.Job{c.job, next})
+			c.first.Kind, c.first.Transfer, c.first.Reset = replica.JobTransfer, uint64(i+1), true
+			c.next.Kind, c.next.Transfer = replica.JobNextChunk, uint64(i+1)
+			before := h.Status().Totals.TransferKeys
+			h.queueJobs([]replica.Job{c.first, c.next})
 			synctest.Wait()
-			now := h.Status().Totals
-			got := now.TransferKeys - before.TransferKeys
-			if got != int64(c.keys) {
-				t.Errorf("%s: %d keys are sent before a pause, want %d", c.name, got, c.keys)
+			if got := h.Status().Totals.TransferKeys - before; got != c.keys {
+				t.Errorf("%s: %d keys are sent before a wait, want %d", c.name, got, c.keys)
 			}
-			h.queueJobs([]replica.Job{{Kind: replica.JobCancel, Transfer: 1}})
 		}
 	})
 }
 
-// One goroutine reads both, so each pause after a move would delay the copy that writes wait for.
-func TestNoMovePausesWhileWritesWaitForACopy(t *testing.T) {
+// With this cap a chunk waits for longer than the core waits for any acknowledgement.
+func TestACappedTransferIsSentOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		h, closeAll := openTest(t, nil)
-		defer closeAll()
-		for i := range 6 {
-			h.do(t, partition.OpPut, fmt.Sprint("key", i), make([]byte, moveChunkBytes))
+		const values, rate = 8, chunkBytes / 16
+		w := &world{t: t, shared: newSharedMap(1, 2, 1, 2), net: newNetwork(7), nodes: make(map[id]*node)}
+		defer w.close()
+		w.edit = func(c *Config) { c.BackgroundRate = rate }
+		w.start(1, newDiskInMemory(), 1)
+		w.start(2, newDiskInMemory(), 1)
+		for i := range values {
+			w.put(1, fmt.Sprint("key", i), strings.Repeat("v", chunkBytes))
 		}
-		before := h.Status().Totals
-		h.queueJobs([]replica.Job{
-			{Kind: replica.JobTransfer, Term: 99, Transfer: 1, Reset: true, Urgent: true}, // 4 keys
-			{Kind: replica.JobTransfer, Term: 99, Transfer: 2, Reset: true},               // 1 key
-			{Kind: replica.JobNextChunk, Term: 99, Transfer: 1},                           // 2 keys
-		})
-		synctest.Wait()
-		if got := h.Status().Totals.TransferKeys - before.TransferKeys; got != 7 {
-			t.Errorf("%d keys are sent before a pause, want 7", got)
+		time.Sleep(time.Minute)
+		begun := time.Now()
+		w.shared.place(func(int) []id { return []id{1, 2} })
+		w.waitUntilPlaced(10 * time.Minute)
+		if took, want := time.Since(begun), (values-1)*chunkBytes/rate*time.Second; took < want-time.Second || took > want+5*time.Second {
+			t.Errorf("the transfer took %v, want about %v", took, want)
 		}
-	})
-}
-
-// A receiver takes in one chunk that gives way at a time, with a pause after it, but lets no queue grow.
-func TestMovesGiveWayToClientsWhereTheyArrive(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		h, closeAll := openTest(t, nil)
-		defer closeAll()
-		chunk := slices.Concat(replica.EncodeMessage(&replica.Chunk{Term: 99, GiveWay: true, Index: 1})...)
-		began := time.Now()
-		for range maxArrived + 10 {
-			h.Message(1, 1, partition.Bulk, chunk)
-		}
-		for h.arrivals.queue.len() > 0 {
-			time.Sleep(time.Millisecond)
-		}
-		if took := time.Since(began); took < maxArrived*movePause || took > (maxArrived+2)*movePause {
-			t.Errorf("%d chunks took %v, want about %v", maxArrived+10, took, maxArrived*movePause)
-		}
-	})
-}
-
-// A peer may send chunks faster than they are stored, also for terms that never exist.
-func TestWhatWaitsOfMovesIsBounded(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		h, closeAll := openTest(t, nil)
-		defer closeAll()
-		value := partition.KeyState{Key: []byte("k"), Found: true, Record: partition.Record{Value: make([]byte, maxArrivedBytes/4)}}
-		chunk := slices.Concat(replica.EncodeMessage(&replica.Chunk{Term: 99, GiveWay: true, Index: 1, Values: []partition.KeyState{value}})...)
-		for range 60 {
-			h.Message(1, 1, partition.Bulk, chunk)
-		}
-		if n := h.arrivals.queue.len(); n == 0 || n > 4 {
-			t.Errorf("%d chunks of a quarter of the limit wait", n)
+		if got := w.node(1).Status().Totals.TransferKeys; got != values {
+			t.Errorf("%d keys were sent, want %d", got, values)
 		}
 	})
 }

@@ -1,0 +1,70 @@
+package host
+
+import (
+	"context"
+	"time"
+
+	"pipelinedht/partition"
+	"pipelinedht/partition/ask"
+)
+
+// The requests of clients pass through the Host on their way to the router, so that the pacer learns their
+// latency.
+
+// Get is router.Router.Get.
+func (h *Host) Get(ctx context.Context, key []byte, most int) (partition.Result, error) {
+	begun := time.Now()
+	res, err := h.Router.Get(ctx, key, most)
+	h.observe(readLatency, begun, len(res.Record.Value), err)
+	return res, err
+}
+
+// Write is router.Router.Write.
+func (h *Host) Write(ctx context.Context, op partition.Op) (partition.Outcome, partition.Info, error) {
+	begun := time.Now()
+	out, info, err := h.Router.Write(ctx, op)
+	h.observe(writeLatency, begun, len(op.Value), err)
+	return out, info, err
+}
+
+// Batch is router.Router.Batch. A batch that begins with a background request waits for the pacer first.
+func (h *Host) Batch(ctx context.Context, requests []*partition.Request) {
+	if len(requests) == 0 {
+		return
+	}
+	by, bytes := ask.NewCaller(ctx), bytesOf(requests)
+	if requests[0].Background {
+		pace(h.pacer, by, h.cfg.Timeout)
+		h.pacer.charge(bytes)
+		h.Router.Batch(ctx, requests)
+		return
+	}
+	h.Router.Batch(ctx, requests)
+	h.observe(batchLatency, by.Begun, bytes/len(requests), requests[0].Err)
+}
+
+// observe tells the pacer the latency of a request. That of a failure or of a large value says nothing about
+// the load.
+func (h *Host) observe(kind latencyKind, begun time.Time, valueBytes int, err error) {
+	if err == nil && valueBytes <= ask.LargestTogether {
+		h.pacer.observe(kind, time.Since(begun))
+	}
+}
+
+// pace waits for the pacer on behalf of a request. It waits for half of the timeout at most, because whoever
+// has asked would take a longer silence for a failure.
+func pace(p *pacer, by ask.Caller, timeout time.Duration) {
+	ctx, cancel := by.Within(timeout / 2)
+	defer cancel()
+	p.wait(ctx)
+}
+
+// bytesOf returns the bytes of the keys and values in requests.
+func bytesOf(requests []*partition.Request) (bytes int) {
+	for _, q := range requests {
+		bytes += opBytes(&q.Op)
+	}
+	return bytes
+}
+
+func opBytes(op *partition.Op) int { return len(op.Key) + len(op.Value) + recordBytes }

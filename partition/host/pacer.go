@@ -1,0 +1,213 @@
+package host
+
+import (
+	"context"
+	"math"
+	"sync"
+	"sync/atomic"
+	"time"
+)
+
+// pacer is the admission control for a node's background work: the transfers and backups that it reads, and
+// the restores that it takes in. Work waits before each step, and is charged for its bytes.
+//
+// Background work runs at full speed while clients do not suffer from it. The pacer learns the usual latency
+// of clients' requests while there is next to no background work. In each interval in which they take over
+// twice as long, it cuts the rate by a third. In each other one it raises the rate by an eighth. If even
+// minBackgroundRate does not help, the cause is elsewhere: that latency becomes the usual one, and the rate
+// rises again.
+//
+// Only the sender of a transfer paces it. A receiver that is overloaded acknowledges writes late, which the
+// sender's clients notice.
+type pacer struct {
+	latencies [latencyKinds]latency
+	written   atomic.Int64 // bytes of writes at this primary in this interval
+
+	mu       sync.Mutex
+	fixed    leakyBucket // Config.BackgroundRate
+	adaptive leakyBucket // follows the clients' latency
+	charged  int         // bytes in this interval
+	rate     float64     // moving average of the bytes charged a second
+	credit   int         // bytes that transfers may send in this interval beyond the adaptive rate
+}
+
+const (
+	paceEvery = 100 * time.Millisecond
+	// minBackgroundRate is the lowest adaptive rate, in bytes a second.
+	minBackgroundRate = 1 << 20
+	// catchUpFactor is how many bytes transfers may send for each byte that is written, however clients suffer.
+	// So a replica that catches up gains on the writes, also if several do at once.
+	catchUpFactor = 4
+	// latencySlack is a delay that no client suffers from. Timers are no more exact.
+	latencySlack = time.Millisecond
+	// maxAdaptiveDebt limits the wait after a large value, because the adaptive rate soon changes again.
+	maxAdaptiveDebt = time.Second
+)
+
+// latencyKind separates latencies that cannot be compared with each other.
+type latencyKind int
+
+const (
+	readLatency latencyKind = iota
+	writeLatency
+	batchLatency
+	// schedulerLatency is how late the pacer's own timer fires. A request waits as long for a processor
+	// before anything here can time it.
+	schedulerLatency
+	latencyKinds
+)
+
+// newPacer returns a pacer with a cap in bytes a second; 0: none.
+func newPacer(maxRate int) *pacer {
+	p := &pacer{fixed: leakyBucket{rate: math.Inf(1)}, adaptive: leakyBucket{rate: math.Inf(1)}}
+	if maxRate > 0 {
+		p.fixed.rate = float64(maxRate)
+	}
+	return p
+}
+
+// observe records the latency of a client's request that has succeeded.
+func (p *pacer) observe(kind latencyKind, took time.Duration) {
+	p.latencies[kind].sum.Add(int64(took))
+	p.latencies[kind].count.Add(1)
+}
+
+// wrote records a write that replicas which are behind have to catch up with.
+func (p *pacer) wrote(bytes int) { p.written.Add(int64(bytes)) }
+
+// wait returns when the work that was charged so far is paid for, or when ctx ends.
+func (p *pacer) wait(ctx context.Context) { p.waitFor(ctx, false) }
+
+// waitToCatchUp is wait for a transfer.
+func (p *pacer) waitToCatchUp(ctx context.Context) { p.waitFor(ctx, true) }
+
+func (p *pacer) waitFor(ctx context.Context, catchesUp bool) {
+	p.mu.Lock()
+	fixed, adaptive := p.fixed.paidAt, p.adaptive.paidAt
+	p.mu.Unlock()
+	sleep(ctx, time.Until(fixed))
+	for ctx.Err() == nil && time.Until(adaptive) > 0 && !(catchesUp && p.hasCredit()) {
+		sleep(ctx, min(time.Until(adaptive), paceEvery))
+	}
+}
+
+func (p *pacer) hasCredit() bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.credit > 0
+}
+
+// charge records a step of a backup or restore.
+func (p *pacer) charge(bytes int) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.chargeLocked(bytes, bytes)
+}
+
+// chargeCatchUp records a step of a transfer.
+func (p *pacer) chargeCatchUp(bytes int) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	free := min(bytes, p.credit)
+	p.credit -= free
+	p.chargeLocked(bytes, bytes-free)
+}
+
+func (p *pacer) chargeLocked(bytes, adaptiveBytes int) {
+	now := time.Now()
+	p.charged += bytes
+	p.fixed.add(bytes, now)
+	p.adaptive.add(adaptiveBytes, now)
+	if latest := now.Add(maxAdaptiveDebt); p.adaptive.paidAt.After(latest) {
+		p.adaptive.paidAt = latest
+	}
+}
+
+// run adjusts the rate until ctx ends.
+func (p *pacer) run(ctx context.Context) {
+	ticker := time.NewTicker(paceEvery)
+	defer ticker.Stop()
+	for {
+		select {
+		case due := <-ticker.C:
+			p.adjust(time.Since(due))
+		case <-ctx.Done():
+			return
+		}
+	}
+}
+
+// adjust ends an interval. late is how long after its end adjust was called.
+func (p *pacer) adjust(late time.Duration) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.rate += (float64(p.charged)/paceEvery.Seconds() - p.rate) / 4
+	p.charged, p.credit = 0, catchUpFactor*int(p.written.Swap(0))
+
+	hasClients := false
+	for kind := range schedulerLatency {
+		hasClients = hasClients || p.latencies[kind].count.Load() > 0
+	}
+	if hasClients {
+		p.observe(schedulerLatency, late)
+	}
+	isIdle := p.rate < minBackgroundRate/2
+	suffers := false
+	for kind := range p.latencies {
+		suffers = p.latencies[kind].endInterval(isIdle || p.adaptive.rate <= minBackgroundRate) || suffers
+	}
+	switch {
+	case isIdle && p.adaptive.rate > 2*minBackgroundRate:
+		p.adaptive.rate = math.Inf(1)
+	case suffers && !isIdle:
+		p.adaptive.rate = max(min(p.adaptive.rate, p.rate)*2/3, minBackgroundRate)
+	default:
+		p.adaptive.rate *= 9.0 / 8
+	}
+}
+
+// latency is what the pacer knows of one kind of request.
+type latency struct {
+	sum, count atomic.Int64  // of this interval
+	usual      time.Duration // moving average of the intervals without background work; guarded by pacer.mu
+}
+
+// endInterval reports whether the requests of this interval have suffered. With learn, their latency counts
+// as usual. The mean is cheap to keep, and a few long delays raise it as much as many short ones.
+func (l *latency) endInterval(learn bool) (suffered bool) {
+	count := l.count.Swap(0)
+	if count == 0 {
+		return false
+	}
+	mean := time.Duration(l.sum.Swap(0) / count)
+	suffered = mean > 2*l.usual+latencySlack
+	if learn {
+		l.usual += (mean - l.usual) / 8
+	}
+	return suffered
+}
+
+// leakyBucket limits a rate. It may go into debt, because a step's bytes are known only after the step.
+type leakyBucket struct {
+	rate   float64   // bytes a second; infinite: no limit
+	paidAt time.Time // when the debt is paid
+}
+
+func (b *leakyBucket) add(bytes int, now time.Time) {
+	const burst = 20 * time.Millisecond // so that the time of a step and late timers do not lower the rate
+	if earliest := now.Add(-burst); b.paidAt.Before(earliest) {
+		b.paidAt = earliest
+	}
+	b.paidAt = b.paidAt.Add(time.Duration(float64(bytes) / b.rate * float64(time.Second)))
+}
+
+// sleep returns after d, or when ctx ends.
+func sleep(ctx context.Context, d time.Duration) {
+	if d <= 0 {
+		return
+	}
+	select {
+	case <-time.After(d):
+	case <-ctx.Done():
+	}
+}

@@ -1,0 +1,227 @@
+package host
+
+import (
+	"context"
+	"fmt"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"pipelinedht/partition"
+	"pipelinedht/partition/ask"
+)
+
+// machine simulates a node whose clients' latency depends on the rate of its background work.
+type machine struct {
+	latency   func(rate float64) time.Duration // of a request; nil: there are no clients
+	writeRate int                              // bytes a second that clients write
+	catchesUp bool                             // the work is a transfer
+}
+
+// fullSpeed is the rate of background work that nothing slows, in bytes a second.
+const fullSpeed = chunkBytes * 400
+
+// run returns the rate of background work once it has settled, and the clients' mean latency meanwhile.
+func (m machine) run(t *testing.T, maxRate int) (rate float64, latency time.Duration) {
+	const idle, settling, measured = 5 * time.Second, 20 * time.Second, 20 * time.Second
+	synctest.Test(t, func(t *testing.T) {
+		p, begun := newPacer(maxRate), time.Now()
+		ctx, cancel := context.WithTimeout(t.Context(), idle+settling+measured)
+		defer cancel()
+		var mu sync.Mutex
+		var recent, total, requests int
+		var running sync.WaitGroup
+		running.Go(func() { p.run(ctx) })
+		running.Go(func() {
+			every(paceEvery, func(context.Context) {
+				mu.Lock()
+				defer mu.Unlock()
+				p.wrote(m.writeRate / int(time.Second/paceEvery))
+				if m.latency != nil {
+					took := m.latency(float64(recent) / paceEvery.Seconds())
+					p.observe(writeLatency, took)
+					if time.Since(begun) > idle+settling {
+						latency, requests = latency+took, requests+1
+					}
+				}
+				recent = 0
+			})(ctx)
+		})
+		wait, charge := p.wait, p.charge
+		if m.catchesUp {
+			wait, charge = p.waitToCatchUp, p.chargeCatchUp
+		}
+		for time.Sleep(idle); ctx.Err() == nil; wait(ctx) {
+			time.Sleep(time.Second * chunkBytes / fullSpeed)
+			charge(chunkBytes)
+			mu.Lock()
+			if recent += chunkBytes; time.Since(begun) > idle+settling {
+				total += chunkBytes
+			}
+			mu.Unlock()
+		}
+		running.Wait()
+		rate, latency = float64(total)/measured.Seconds(), latency/time.Duration(max(requests, 1))
+	})
+	return rate, latency
+}
+
+func TestBackgroundWorkTakesWhatIsFree(t *testing.T) {
+	const usual, mib = 2 * time.Millisecond, 1 << 20
+	steady := func(float64) time.Duration { return usual }
+	// Above 30 MiB/s requests queue up.
+	saturating := func(rate float64) time.Duration { return usual + time.Duration(max(rate/mib-30, 0))*time.Millisecond }
+	hasBegun := false
+	highFromTheStart := func(rate float64) time.Duration { // of the work, whatever its rate
+		if hasBegun = hasBegun || rate > 0; hasBegun {
+			return 10 * usual
+		}
+		return usual
+	}
+	for _, c := range []struct {
+		name             string
+		machine          machine
+		maxRate          int
+		minWant, maxWant float64
+		maxLatency       time.Duration // 0: any
+	}{
+		{name: "without clients", minWant: 0.99 * fullSpeed, maxWant: 1.01 * fullSpeed},
+		{name: "beside clients that do not suffer", machine: machine{latency: steady}, minWant: 0.99 * fullSpeed, maxWant: 1.01 * fullSpeed},
+		{name: "with a cap", machine: machine{latency: steady}, maxRate: 10 * mib, minWant: 9.9 * mib, maxWant: 10.1 * mib},
+		{name: "beside clients that suffer from it", machine: machine{latency: saturating}, minWant: 20 * mib, maxWant: 35 * mib, maxLatency: 2 * usual},
+		{name: "beside clients that suffer from something else", machine: machine{latency: highFromTheStart}, minWant: 0.99 * fullSpeed, maxWant: 1.01 * fullSpeed},
+		{
+			name: "a transfer beside writes that suffer from it", machine: machine{latency: saturating, writeRate: 15 * mib, catchesUp: true},
+			minWant: 3 * 15 * mib, maxWant: 1.01 * fullSpeed,
+		},
+		{
+			name: "a capped transfer beside writes", machine: machine{latency: steady, writeRate: 15 * mib, catchesUp: true}, maxRate: 10 * mib,
+			minWant: 9.9 * mib, maxWant: 10.1 * mib,
+		},
+	} {
+		rate, latency := c.machine.run(t, c.maxRate)
+		if rate < c.minWant || rate > c.maxWant || c.maxLatency != 0 && latency > c.maxLatency {
+			t.Errorf("%s: %.1f MiB/s with a latency of %v, want %.1f to %.1f", c.name, rate/mib, latency, c.minWant/mib, c.maxWant/mib)
+		}
+	}
+}
+
+func TestBackgroundWorkIsNeverSlowedToNothing(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := newPacer(0)
+		for i := range 50 {
+			p.charge(chunkBytes)
+			p.observe(readLatency, time.Millisecond<<(i/2)*time.Duration(2+i%2))
+			p.adjust(0)
+			time.Sleep(paceEvery)
+		}
+		if p.adaptive.rate < minBackgroundRate || p.adaptive.rate > 2*minBackgroundRate {
+			t.Errorf("while the latency rises without end: %.0f bytes a second, want %d", p.adaptive.rate, minBackgroundRate)
+		}
+	})
+}
+
+// filled opens a host with so many values, each of which fills a piece of a backup.
+func filled(t *testing.T, values, maxRate int) (h *Host, closeAll func()) {
+	h, closeAll = openTest(t, func(c *Config) { c.BackgroundRate = maxRate })
+	for i := range values {
+		h.do(t, partition.OpPut, fmt.Sprint("key", i), make([]byte, ask.PieceBytes-100))
+	}
+	return h, closeAll
+}
+
+// backUp reads the only partition, and returns how long that has taken. It calls meanwhile after each piece.
+func (h *Host) backUp(t *testing.T, meanwhile func()) time.Duration {
+	begun := time.Now()
+	reserve := func(int) (func(), error) { return func() {}, nil }
+	if err := h.Snapshot(t.Context(), 0, reserve, func(partition.Page) error { meanwhile(); return nil }); err != nil {
+		t.Fatal(err)
+	}
+	return time.Since(begun)
+}
+
+func TestABackupDoesNotWaitForClientsThatDoNotSuffer(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		h, closeAll := filled(t, 20, 0)
+		defer closeAll()
+		took := h.backUp(t, func() {
+			res, err := h.Get(t.Context(), []byte("missing"), 100)
+			if res.Close(); err != nil {
+				t.Error(err)
+			}
+		})
+		if took != 0 {
+			t.Errorf("the backup has waited for %v", took)
+		}
+	})
+}
+
+func TestTheCapHoldsForBackupsAndRestores(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const steps = 21
+		h, closeAll := filled(t, steps, 10*ask.PieceBytes)
+		defer closeAll()
+		batches := func(background bool) time.Duration {
+			begun := time.Now()
+			for range steps {
+				op := partition.Op{Kind: partition.OpPut, Key: []byte("k"), Value: []byte(strings.Repeat("v", ask.PieceBytes))}
+				h.Batch(t.Context(), []*partition.Request{{Op: op, Background: background}})
+			}
+			return time.Since(begun)
+		}
+		backup, others, restore := h.backUp(t, func() {}), batches(false), batches(true)
+		if backup.Round(time.Second) != 2*time.Second || restore.Round(time.Second) != 2*time.Second || others != 0 {
+			t.Errorf("the backup took %v and the restore %v, want 2 s each; other batches took %v, want 0", backup, restore, others)
+		}
+	})
+}
+
+// A node that asks for a piece gives up after Config.Timeout.
+func TestNoCapMakesABackupTimeOut(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		h, closeAll := filled(t, 3, 1)
+		defer closeAll()
+		if took := h.backUp(t, func() {}); took >= 2*h.cfg.Timeout {
+			t.Errorf("3 pieces took %v, with a timeout of %v for each", took, h.cfg.Timeout)
+		}
+	})
+}
+
+func TestThePacerLearnsTheLatencyOfClientsOnly(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		h, closeAll := filled(t, 1, 0)
+		defer closeAll()
+		put := partition.Op{Kind: partition.OpPut, Key: []byte("k"), Value: []byte("v")}
+		serve := func(q ask.Call) func() {
+			return func() {
+				head, rest := ask.EncodeQuestion(q)
+				h.Serve(t.Context(), 2, append(head, rest...))
+			}
+		}
+		for _, c := range []struct {
+			name    string
+			request func()
+			want    [schedulerLatency]int64
+		}{
+			{"a read", func() { res, _ := h.Get(t.Context(), put.Key, 10); res.Close() }, [...]int64{1, 0, 0}},
+			{"a read of another node", serve(&ask.Read{Key: put.Key, Most: 10}), [...]int64{1, 0, 0}},
+			{"a write", func() { h.do(t, put.Kind, "k", put.Value) }, [...]int64{0, 1, 0}},
+			{"a large write", func() { h.do(t, put.Kind, "k", make([]byte, 1<<20)) }, [...]int64{0, 0, 0}},
+			{"a batch", func() { h.Batch(t.Context(), []*partition.Request{{Op: put}}) }, [...]int64{0, 0, 1}},
+			{"a restore", func() { h.Batch(t.Context(), []*partition.Request{{Op: put, Background: true}}) }, [...]int64{0, 0, 0}},
+			{"a backup", serve(&ask.Piece{Most: 10}), [...]int64{0, 0, 0}},
+		} {
+			time.Sleep(time.Second + time.Millisecond) // the pacer forgets the earlier ones
+			c.request()
+			var got [schedulerLatency]int64
+			for kind := range got {
+				got[kind] = h.pacer.latencies[kind].count.Load()
+			}
+			if got != c.want {
+				t.Errorf("%s: counted as %v reads, writes and batches, want %v", c.name, got, c.want)
+			}
+		}
+	})
+}
