@@ -197,6 +197,7 @@ func (b *Batch) forgetLog(s Slot) {
 		b.refuse(s, ErrIncomplete)
 		return
 	}
+	b.deleteCompacted(s, c.pos.Compacted)
 	last := c.pos.Last.Seq
 	if c.pos.LogStart <= last {
 		b.deleteLog(s, c.pos.LogStart, last)

@@ -45,6 +45,7 @@
 //
 // Any other slot is a copy:
 //
+//	kind 0  compacted  key                        -> sequence of its last change; from level 4 on
 //	kind 1  base                                  -> see below
 //	kind 2  missing                               -> see below; absent: the copy is complete
 //	kind 3  log        sequence 8                 -> see below
@@ -58,9 +59,9 @@
 // value.
 //
 // Base record: the entry before the first one in the log (zeros if there is none), then bounds for the whole
-// copy:
+// copy. If the log has a compacted part (compacted.go), its size and its terms follow:
 //
-//	sequence | term | stamp | commit
+//	sequence | term | stamp | commit | [entries | bytes | number of terms | for each: term, first sequence]
 //
 // Missing (partition.Missing):
 //

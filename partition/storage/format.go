@@ -96,6 +96,7 @@ func codeBase(c *wire.Coder, pos *partition.Position) {
 	wire.Number(c, &pos.Stamp)
 	wire.Number(c, &pos.Commit)
 	c.Check(before.Seq != 0 || before.Term == 0)
+	codeCompacted(c, pos)
 }
 
 // codeMissing codes what a copy lacks. When it is read, its keys are parts of the input.
