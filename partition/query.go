@@ -61,20 +61,30 @@ func (l *Listing) CommonPrefix(key []byte) []byte {
 // Start returns the least key that may be listed after a cursor like l.After. False: there is none.
 func (l *Listing) Start(after []byte) (from []byte, ok bool) {
 	if common := l.CommonPrefix(after); common != nil && len(common) == len(after) {
-		// The least key that does not begin with it: a/b/ gives a/b0, since '0' follows '/'.
-		from = bytes.TrimRight(after, "\xff")
-		if len(from) == 0 {
+		if from = prefixEnd(after); from == nil {
 			return nil, false
 		}
-		from = bytes.Clone(from)
-		from[len(from)-1]++
 	} else if len(after) > 0 {
 		from = append(bytes.Clone(after), 0)
 	}
 	if bytes.Compare(from, l.Prefix) < 0 {
 		from = l.Prefix
 	}
-	return from, true
+	return from, bytes.HasPrefix(from, l.Prefix)
+}
+
+// End returns the least key above all that may be listed; nil: there is none.
+func (l *Listing) End() []byte { return prefixEnd(l.Prefix) }
+
+// prefixEnd returns the least key above all that begin with a prefix: a/b/ gives a/b0, since '0' follows '/'.
+// It returns nil if there is no such key.
+func prefixEnd(prefix []byte) []byte {
+	for i, b := range slices.Backward(prefix) {
+		if b != 0xff {
+			return append(prefix[:i:i], b+1)
+		}
+	}
+	return nil
 }
 
 // Feed says which changes a caller wants to get.

@@ -17,15 +17,14 @@ import (
 )
 
 const (
-	// A partition is read a few keys at a time, since a page may need only one key of each partition. These
-	// are the limits for one reading, in keys and in bytes. No view of the store stays open while the caller
-	// is slow.
-	readKeys, maxReadBytes = 256, 1 << 20
+	// A partition is read a few keys at a time, since a page may need only one key of each partition. This is
+	// the limit for one reading. No view of the store stays open while the caller is slow.
+	readKeys = 256
 	// maxReadAhead limits how many keys of all partitions together may wait for their place in a page.
 	maxReadAhead = 32 << 10
 	// maxLookedAt limits how many keys a primary looks at for one page. It looks at more keys than it lists
-	// if keys have a common prefix, or were deleted.
-	maxLookedAt = 128 << 10
+	// if keys have a common prefix, or were deleted. Each reading counts as seekKeys more.
+	maxLookedAt, seekKeys = 128 << 10, 8
 	// pageTime is the time after which a primary ends a page. A page takes so long only if it must wait for
 	// writes, for example for the deletes of thousands of values that expire at once.
 	pageTime = time.Second
@@ -62,16 +61,7 @@ func (ls *listings) answer(by ask.Caller, at *router.Routes, q *ask.List) error 
 		expected = min(expected, l.Limit)
 	}
 	most := max(2, min(readKeys, maxReadAhead/len(l.Partitions)))
-	first := min(most, 2+3*expected/2/len(l.Partitions))
-	lookedAt, begun := 0, time.Now()
-	readOn := func(from *merge.Stream) error {
-		if lookedAt >= maxLookedAt || time.Since(begun) >= pageTime {
-			return errPageEnds
-		}
-		from.Ahead = min(2*from.Ahead, most)
-		lookedAt += from.Ahead
-		return ls.readPartition(by, at, l, from)
-	}
+	first := min(most, 1+3*expected/2/len(l.Partitions))
 	streams, readings := make([]merge.Stream, len(l.Partitions)), make([]reading, len(l.Partitions))
 	var ended [][]byte
 	for i, p := range l.Partitions {
@@ -93,6 +83,17 @@ func (ls *listings) answer(by ask.Caller, at *router.Routes, q *ask.List) error 
 		}
 		served = append(served, &streams[i])
 	}
+	// Only from here, or a page whose first keys come from a slow disk would end after one of them.
+	lookedAt, begun := 0, time.Now()
+	readOn := func(from *merge.Stream) error {
+		if lookedAt >= maxLookedAt || time.Since(begun) >= pageTime {
+			return errPageEnds
+		}
+		from.Ahead = min(2*from.Ahead, most)
+		records, err := ls.readPartition(by, at, l, from)
+		lookedAt += seekKeys + records
+		return err
+	}
 	q.Page = merge.Page(l, served, readOn, func(item *partition.Listed) bool { return ls.readListed(by, at, item) })
 	return nil
 }
@@ -103,10 +104,11 @@ func (ls *listings) answer(by ask.Caller, at *router.Routes, q *ask.List) error 
 const smallListed, largestListed = 4 << 10, 64 << 10
 
 // valuesAhead returns the size up to which a value is read together with its key; -1: the caller wants no
-// values.
+// values. If a partition's share of the page has room for only a few values, it is cheaper to read just those
+// that are taken.
 func valuesAhead(l *partition.Listing) int {
 	if l.Values {
-		return smallListed
+		return min(smallListed, l.Bytes/len(l.Partitions)/4)
 	}
 	return -1
 }
@@ -138,25 +140,26 @@ func (ls *listings) readListed(by ask.Caller, at *router.Routes, item *partition
 }
 
 // readPartition reads the next keys of a partition on this node, its primary. It may find none although the
-// partition is not read to its end.
+// partition is not read to its end. It returns how many records it has looked at.
 //
 // It reads the store first. Then the core says whether the result may be answered, as for a read of one key.
-func (ls *listings) readPartition(by ask.Caller, at *router.Routes, l *partition.Listing, s *merge.Stream) error {
+func (ls *listings) readPartition(by ask.Caller, at *router.Routes, l *partition.Listing, s *merge.Stream) (records int, err error) {
 	read := ls.readKeys(l, s)
 	if err := ls.primary.expirer.removeAll(by.Client, read.ended); err != nil {
-		return err
+		return 0, err
 	}
-	return ls.confirm(by, at, l, s, read, ls.primary.core.clock())
+	return read.records, ls.confirm(by, at, l, s, read, ls.primary.core.clock())
 }
 
 // reading is what was read of a partition, before the core has said that it may be shown.
 type reading struct {
-	items []partition.Listed
-	ended [][]byte // keys in items whose value has expired, so it may be gone
-	from  []byte   // the first key that the reading covers
-	last  []byte   // the last one; nil: there are no more
-	none  bool     // no key can follow
-	err   error
+	items   []partition.Listed
+	ended   [][]byte // keys in items whose value has expired, so it may be gone
+	from    []byte   // the first key that the reading covers
+	last    []byte   // the last one; nil: there are no more
+	none    bool     // no key can follow
+	records int      // how many were looked at
+	err     error
 }
 
 // confirm puts a reading into the stream when it is sure that it may be shown. The store was read before now.
@@ -191,41 +194,38 @@ func (ls *listings) readKeys(l *partition.Listing, s *merge.Stream) reading {
 	if slot == 0 || !ok {
 		return reading{from: from, none: !ok}
 	}
-	var items []partition.Listed
-	var ended [][]byte
-	var last []byte
-	var timeErr error
-	var keys []byte // one after the other
-	read, kept, size, more := 0, 0, 0, false
-	err := ls.primary.cfg.Store.Keys(slot, from, func(key []byte, rec partition.Record) bool {
-		if !bytes.HasPrefix(key, l.Prefix) {
-			return false
-		}
-		if read == s.Ahead || kept > l.Bytes/len(l.Partitions) || size >= maxReadBytes {
-			more = true
-			return false
-		}
-		read++
-		keys = append(keys, key...)
-		last = keys[len(keys)-len(key) : len(keys) : len(keys)]
-		if !rec.Tombstone {
-			res := partition.Result{Record: rec}
+	read, maxValue, room := reading{from: from}, valuesAhead(l), l.Bytes/len(l.Partitions)
+	var folder []byte // the common prefix of the last key
+	take := func(r cachedRecord) (more bool) {
+		read.records, read.last = read.records+1, r.key
+		if !r.Tombstone {
+			res := partition.Result{Record: r.Record}
 			if err := ls.primary.time.setTTL(&res); errors.Is(err, replica.ErrExpired) {
-				ended = append(ended, last)
-			} else if timeErr = err; err != nil {
+				read.ended = append(read.ended, r.key)
+			} else if read.err = err; err != nil {
 				return false
 			}
-			items = append(items, listedOf(last, rec, res.TTL, valuesAhead(l)))
-			kept += len(key) + len(items[len(items)-1].Record.Value)
+			read.items = append(read.items, listedOf(r.key, r.Record, res.TTL, maxValue))
+			if room -= len(r.key); l.Values {
+				room -= len(r.Value) + r.LeftOut
+			}
+			// The merge drops the rest of a folder, and goes on behind it.
+			if folder != nil && bytes.HasPrefix(r.key, folder) {
+				return false
+			}
+			folder = l.CommonPrefix(r.key)
 		}
-		size += len(key) + len(rec.Value)
-		return true
+		return read.records < s.Ahead && room >= 0
+	}
+	done, err := ls.primary.states[s.Partition].readAhead.read(&scan{
+		keyRange: keyRange{from, l.End()}, store: ls.primary.cfg.Store, slot: slot, partitions: len(ls.primary.states),
+		maxValue: max(maxValue, 0), take: take,
 	})
 	ls.primary.retire(s.Partition, slot, err)
-	if !more {
-		last = nil
+	if read.err = errors.Join(read.err, err); done {
+		read.last = nil
 	}
-	return reading{items: items, ended: ended, from: from, last: last, err: errors.Join(err, timeErr)}
+	return read
 }
 
 // applyPending waits until the open write of a key is committed, and returns the items with its result. The

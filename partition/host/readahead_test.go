@@ -1,0 +1,204 @@
+package host
+
+import (
+	"fmt"
+	"log/slog"
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"pipelinedht/partition"
+	"pipelinedht/partition/storage"
+	"pipelinedht/partition/storage/storagetest"
+)
+
+type meteredDisk struct{ storagetest.CountingFS }
+
+// cost returns how many bytes f reads.
+func (d *meteredDisk) cost(f func()) int {
+	synctest.Wait() // for compactions
+	before := d.BytesRead.Load()
+	f()
+	return int(d.BytesRead.Load() - before)
+}
+
+// meteredNode starts a lone node whose block cache is small beside its data.
+func meteredNode(t *testing.T, partitions int) (*world, *meteredDisk) {
+	disk := &meteredDisk{storagetest.CountingFS{FS: vfs.NewMem()}}
+	w := &world{t: t, shared: newSharedMap(partitions, 1, 1), net: newNetwork(7), nodes: make(map[id]*node)}
+	w.edit = func(c *Config) {
+		err := c.Store.Close()
+		if err == nil {
+			c.Store, err = storage.Open(storage.Options{Dir: "data", FS: disk, Memory: 3 << 20, Logger: slog.New(slog.DiscardHandler)})
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	w.start(1, nil, 1)
+	return w, disk
+}
+
+// randomBytes returns bytes that do not compress.
+func randomBytes(seed, size int) []byte {
+	b := make([]byte, size)
+	rand.NewChaCha8([32]byte{byte(seed), byte(seed >> 8), byte(seed >> 16)}).Read(b)
+	return b
+}
+
+// writeAll carries out n operations through node 1, in batches.
+func (w *world) writeAll(n int, op func(i int) partition.Op) {
+	w.t.Helper()
+	var requests []*partition.Request
+	for i := range n {
+		requests = append(requests, &partition.Request{Op: op(i)})
+	}
+	for batch := range slices.Chunk(requests, 256) {
+		w.node(1).Batch(w.t.Context(), batch)
+		for _, q := range batch {
+			if q.Err != nil {
+				w.t.Fatalf("write %q: %v", q.Op.Key, q.Err)
+			}
+		}
+	}
+}
+
+// page returns a page through node 1.
+func (w *world) page(l partition.Listing) partition.Page {
+	w.t.Helper()
+	page, err := w.node(1).List(w.t.Context(), l)
+	if err != nil {
+		w.t.Fatal(err)
+	}
+	return page
+}
+
+// pages returns the items of all pages.
+func (w *world) pages(l partition.Listing) (items []partition.Listed) {
+	w.t.Helper()
+	for {
+		page := w.page(l)
+		items = append(items, page.Items...)
+		if l.After = page.Next; page.Next == nil {
+			return items
+		}
+	}
+}
+
+func TestAnExportReadsAboutWhatItReturns(t *testing.T) {
+	for size, keys := range map[int]int{3000: 4000, 30_000: 800, 100_000: 400} {
+		t.Run(fmt.Sprint(size), func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				w, disk := meteredNode(t, 128)
+				defer w.close()
+				w.writeAll(keys, func(i int) partition.Op {
+					return partition.Op{Kind: partition.OpPut, Key: fmt.Appendf(nil, "key%05d", i), Value: randomBytes(i, size)}
+				})
+				returned := 0
+				read := disk.cost(func() {
+					for _, item := range w.pages(partition.Listing{Values: true, Bytes: 128 << 10}) {
+						if returned += len(item.Record.Value); item.LeftOut {
+							value, _ := w.get(1, string(item.Key))
+							returned += len(value)
+						}
+					}
+				})
+				t.Logf("read %d bytes for %d", read, returned)
+				if returned != keys*size || read > 3*returned {
+					t.Errorf("read %d bytes to return %d, want at most 3 times %d", read, returned, keys*size)
+				}
+			})
+		})
+	}
+}
+
+func TestDeletedKeysAreNotWalkedAgain(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const jobs, left = 4000, 10
+		w, disk := meteredNode(t, 16)
+		defer w.close()
+		job := func(i int) []byte { return fmt.Appendf(nil, "jobs/%05d", i) }
+		w.writeAll(jobs, func(i int) partition.Op { return partition.Op{Kind: partition.OpPut, Key: job(i), Value: randomBytes(i, 2000)} })
+		w.put(1, "inbox/1", "v")
+		view := w.node(1).cfg.Store.View(w.node(1).slot(0)) // so that no compaction drops the deleted keys
+		defer view.Close()
+		w.writeAll(jobs-left, func(i int) partition.Op { return partition.Op{Kind: partition.OpDelete, Key: job(i)} })
+
+		var page partition.Page
+		beside := disk.cost(func() { page = w.page(partition.Listing{Prefix: []byte("inbox/"), Bytes: 1 << 20}) })
+		if len(page.Items) != 1 {
+			t.Errorf("inbox/ has %d keys, want 1", len(page.Items))
+		}
+		head := partition.Listing{Prefix: []byte("jobs/"), Limit: 1, Bytes: 1 << 20}
+		walk := disk.cost(func() { w.page(head) })
+		if beside > walk/4 {
+			t.Errorf("the prefix in front of the deleted keys costs %d bytes, and walking them %d", beside, walk)
+		}
+		polls := 0
+		for i := jobs - left; i < jobs; i++ {
+			polls += disk.cost(func() { page = w.page(head) })
+			if len(page.Items) != 1 || !slices.Equal(page.Items[0].Key, job(i)) {
+				t.Fatalf("job %d is not the head of the queue", i)
+			}
+			w.del(1, string(job(i)))
+		}
+		t.Logf("bytes read: %d beside the deleted keys, %d for the first poll, %d for the others", beside, walk, polls)
+		if polls > walk/2 {
+			t.Errorf("%d more polls read %d bytes, and the first one %d", left, polls, walk)
+		}
+	})
+}
+
+// Listings with all kinds of parameters leave windows behind, and writes fall into them.
+func TestListingsShowEveryAcknowledgedWrite(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t, 2, 2, 1, 2)
+		defer w.close()
+		r := rand.New(rand.NewPCG(1, 2))
+		text := func(length int) (s string) {
+			for range length {
+				s += []string{"a", "b", "/", "\x00", "\xff"}[r.IntN(5)]
+			}
+			return s
+		}
+		model := make(map[string]string)
+		for step := range 3000 {
+			if step%500 == 0 {
+				w.shared.place(func(p int) []id { return spread(1, 2)(p + step/500)[:1+step/1000%2] })
+				w.waitUntilPlaced(10 * time.Second)
+			}
+			switch key := text(1 + r.IntN(3)); r.IntN(4) {
+			case 0:
+				model[key] = fmt.Sprint(step, strings.Repeat("v", r.IntN(2)*smallListed))
+				w.put(1, key, model[key])
+			case 1:
+				delete(model, key)
+				w.del(1, key)
+			}
+			l := partition.Listing{
+				Prefix: []byte(text(r.IntN(3))), After: []byte(text(r.IntN(3))), Values: r.IntN(2) == 0, Limit: r.IntN(30), Bytes: 1 << 20,
+			}
+			var got, want []string
+			for key := range model {
+				if strings.HasPrefix(key, string(l.Prefix)) && key > string(l.After) {
+					want = append(want, key)
+				}
+			}
+			slices.Sort(want)
+			for _, item := range w.pages(l) {
+				got = append(got, string(item.Key))
+				if l.Values && string(item.Record.Value) != model[string(item.Key)] {
+					t.Fatalf("step %d: %q has the value %.9q, want %.9q", step, item.Key, item.Record.Value, model[string(item.Key)])
+				}
+			}
+			if !slices.Equal(got, want) {
+				t.Fatalf("step %d: %q after %q: listed %q, want %q", step, l.Prefix, l.After, got, want)
+			}
+		}
+	})
+}
