@@ -19,8 +19,8 @@ import (
 //
 // Nothing else differs. Each write has its own operation ID and its own outcome. If an operation fails,
 // because the connection broke or its partition has moved, it is tried again alone, like a single operation.
-// An operation that may have to wait before the core accepts it, for example for the disk, also runs alone.
-// So it does not delay the others.
+// Writes that must wait for the disk before the core accepts them, such as deletes, pass through the core as
+// a second group, so they do not delay the others. A renewal may wait for memory, and runs alone.
 
 // diskReads is how many reads of a batch wait for the disk at the same time.
 const diskReads = 8
@@ -39,14 +39,16 @@ func (pr *primary) batch(by ask.Caller, at *router.Routes, batch *ask.Batch) {
 			}
 		})
 	}
-	var reads, writes []*partition.Request
+	var reads, writes, afterReading []*partition.Request
 	inMemory := pr.cfg.Store.InMemory()
 	for _, q := range batch.Requests {
 		switch {
 		case q.Read:
 			reads = append(reads, q)
-		case !inMemory && q.Op.NeedsRecord(), q.Op.Kind == partition.OpRenew:
+		case q.Op.Kind == partition.OpRenew:
 			alone(q)
+		case !inMemory && q.Op.NeedsRecord():
+			afterReading = append(afterReading, q)
 		default:
 			writes = append(writes, q)
 		}
@@ -58,7 +60,10 @@ func (pr *primary) batch(by ask.Caller, at *router.Routes, batch *ask.Batch) {
 			running.Go(func() { pr.readTogether(at, some, space, alone) })
 		}
 	}
-	pr.writeTogether(by, at, writes, alone)
+	if len(afterReading) > 0 {
+		running.Go(func() { pr.writeTogether(by, at, afterReading, diskReads, alone) })
+	}
+	pr.writeTogether(by, at, writes, 1, alone)
 	running.Wait()
 }
 
@@ -93,18 +98,30 @@ func (pr *primary) readTogether(at *router.Routes, reads []*partition.Request, s
 	}
 }
 
-// writeTogether is write for many operations. The core gets all of them under one lock.
-func (pr *primary) writeTogether(by ask.Caller, at *router.Routes, writes []*partition.Request, alone func(*partition.Request)) {
+// writeTogether is write for many operations. So many readers read their present records, and then the core
+// gets all operations under one lock.
+func (pr *primary) writeTogether(
+	by ask.Caller, at *router.Routes, writes []*partition.Request, readers int, alone func(*partition.Request),
+) {
 	if len(writes) == 0 {
 		return
 	}
 	seen := make([]replica.Seen, len(writes))
-	for i, q := range writes {
-		p := at.Of(q.Op.Key)
-		if q.Err = pr.checkServed(p); q.Err == nil && (q.Op.NeedsRecord() || q.Op.TTL != 0) { // with a TTL for Entry.Ended
-			seen[i], q.Err = pr.readForWrite(p, &q.Op)
+	read := func(first int) {
+		for i := first; i < len(writes); i += readers {
+			q := writes[i]
+			p := at.Of(q.Op.Key)
+			if q.Err = pr.checkServed(p); q.Err == nil && (q.Op.NeedsRecord() || q.Op.TTL != 0) { // with a TTL for Entry.Ended
+				seen[i], q.Err = pr.readForWrite(p, &q.Op)
+			}
 		}
 	}
+	var reading sync.WaitGroup
+	for first := 1; first < min(readers, len(writes)); first++ {
+		reading.Go(func() { read(first) })
+	}
+	read(0)
+	reading.Wait()
 	var answered sync.WaitGroup
 	waiters := make([]*waiter, len(writes))
 	now, wall := pr.core.clock(), pr.core.wall()
