@@ -28,6 +28,10 @@ const (
 	// partitions that cannot be written do not delay the rest.
 	expireTime = time.Second
 
+	// expireHorizon is how far a search looks for the next expiry. Without a limit, each search would walk the
+	// entries of all deleted values that were to expire later, until a compaction drops them.
+	expireHorizon = time.Minute
+
 	forgetEvery = time.Minute
 	// lateWrite is longer than a write can take from the core's decision to the store. So a value that ended
 	// so long ago, and is not in the store, will never come.
@@ -155,7 +159,9 @@ func (e *expirer) removeFrom(ctx context.Context, p partition.ID, now partition.
 		return
 	}
 	var ended [][]byte
-	err := e.cfg.Store.Expiries(slot, first, func(at partition.Time, key []byte) (more bool, err error) {
+	horizon := now.After(expireHorizon)
+	left.lower(horizon)
+	err := e.cfg.Store.Expiries(slot, min(first, now), horizon, func(at partition.Time, key []byte) (more bool, err error) {
 		if at > now || len(ended) == expireKeys {
 			left.lower(at)
 			return false, nil
@@ -210,10 +216,7 @@ func (e *expirer) forgetEnds(ctx context.Context) {
 // forgetEndsOf does that for one copy.
 func (e *expirer) forgetEndsOf(slot storage.Slot, now partition.Time, stale *storage.Batch) error {
 	var damage error
-	err := e.cfg.Store.Expiries(slot, 0, func(at partition.Time, key []byte) (more bool, err error) {
-		if at.After(lateWrite) > now {
-			return false, nil
-		}
+	err := e.cfg.Store.Expiries(slot, 0, now-min(now, partition.Time(0).After(lateWrite)), func(at partition.Time, key []byte) (more bool, err error) {
 		ends, err := e.endsAt(slot, key, at)
 		if errors.Is(err, storage.ErrCorrupt) {
 			damage, err, ends = err, nil, true

@@ -23,7 +23,7 @@ func (w *world) putFor(through id, key, value string, ttl time.Duration) {
 func (w *world) ends(on id) (count int) {
 	w.t.Helper()
 	for _, c := range w.copies(on) {
-		err := w.node(on).cfg.Store.Expiries(c.Slot, 0, func(partition.Time, []byte) (bool, error) { count++; return true, nil })
+		err := w.node(on).cfg.Store.Expiries(c.Slot, 0, forever, func(partition.Time, []byte) (bool, error) { count++; return true, nil })
 		if err != nil {
 			w.t.Fatal(err)
 		}

@@ -184,11 +184,11 @@ func (r reader) Tombstones(s Slot, after []byte, f func(key []byte) bool) error 
 	})
 }
 
-// Expiries calls f with the keys whose value ends at a time or later, the earliest first, until f returns
-// false or an error. Some of these keys are gone by now, or have another value. A key is valid only during
-// the call.
-func (r reader) Expiries(s Slot, from partition.Time, f func(at partition.Time, key []byte) (more bool, err error)) error {
-	return r.scan(appendExpiryKey(nil, s, from, nil), appendPrefix(nil, s, kindExpiries+1), func(k, _ []byte) (bool, error) {
+// Expiries calls f with the keys whose value ends at from or later, and before to, the earliest first, until f
+// returns false or an error. Some of these keys are gone by now, or have another value. A key is valid only
+// during the call.
+func (r reader) Expiries(s Slot, from, to partition.Time, f func(at partition.Time, key []byte) (more bool, err error)) error {
+	return r.scan(appendExpiryKey(nil, s, from, nil), appendExpiryKey(nil, s, to, nil), func(k, _ []byte) (bool, error) {
 		if len(k) < prefixLen+8 {
 			return false, fmt.Errorf("slot %d: %w: expiry key of %d bytes", s, ErrCorrupt, len(k))
 		}
