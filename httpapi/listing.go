@@ -60,10 +60,13 @@ type lists struct {
 	keys       *keys               // reads large values
 	pages      *semaphore.Weighted // pages that the Table works on
 	largePages *semaphore.Weighted // clients with large pages
+	counts     *semaphore.Weighted // counts under way
 }
 
 func newLists(cfg *Config, room *capacity, keys *keys) *lists {
-	return &lists{cfg.Table, room, keys, semaphore.NewWeighted(pagesAtOnce), semaphore.NewWeighted(largePages)}
+	return &lists{
+		cfg.Table, room, keys, semaphore.NewWeighted(pagesAtOnce), semaphore.NewWeighted(largePages), semaphore.NewWeighted(countsAtOnce),
+	}
 }
 
 // serve answers GET /db with a list.
@@ -89,6 +92,9 @@ func (s *lists) serve(w http.ResponseWriter, r *http.Request, q *listQuery) erro
 	out.buf = bufio.NewWriterSize(&out.client, listingBuffer)
 	out.behind = "\n"
 	w.Header().Add("Vary", "Accept")
+	if q.count {
+		return s.serveCount(w, r, l, &out)
+	}
 	if form != formJSON && l.Limit == 0 {
 		return s.serveWhole(w, r, l, size, &out)
 	}

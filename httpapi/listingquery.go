@@ -22,6 +22,7 @@ type listQuery struct {
 	since string // where a feed continues; empty if it begins with all existing keys
 	// snapshot asks for all records of one partition at one moment.
 	snapshot bool
+	count    bool // the client wants only the number of keys
 }
 
 // parseListQuery reads the parameters of a listing or feed. ring is the map of the cluster. It is nil if the
@@ -59,6 +60,9 @@ func parseListQuery(query string, ring *partition.Map) (l listQuery, err error) 
 		case "snapshot":
 			l.snapshot = true
 			ok = text == "" && len(given) == 2 && given["partition"] != nil
+		case "count":
+			l.count = true
+			ok = (text == "" || text == "true") && !slices.ContainsFunc(notWithCount, given.Has)
 		case "since":
 			l.since = text
 			ok = text != "" && given[watchQuery] != nil
@@ -73,7 +77,7 @@ func parseListQuery(query string, ring *partition.Map) (l listQuery, err error) 
 			ok = err == nil && (ring == nil || int(p) < len(ring.Table))
 		default:
 			return l, faultf(http.StatusBadRequest, "unknown parameter %q: a listing takes prefix, after, limit, delimiter, values, "+
-				"partition and snapshot; a watch also takes watch and since", shorten(name))
+				"partition, count and snapshot; a watch also takes watch and since", shorten(name))
 		}
 		if !ok {
 			return l, faultf(http.StatusBadRequest, "%s=%s: %s", name, shorten(text), listingHelp[name])
@@ -83,8 +87,11 @@ func parseListQuery(query string, ring *partition.Map) (l listQuery, err error) 
 	return l, nil
 }
 
-// listParameters are the parameters that parseListQuery knows.
+// listParameters are the parameters that the header Link of a page may have, and those of watches and snapshots.
 var listParameters = []string{"prefix", "after", "delimiter", "values", "limit", "partition", "snapshot", watchQuery, "since"}
+
+// notWithCount are the parameters that a count refuses, because a client would expect them to have an effect.
+var notWithCount = []string{"delimiter", "values", "limit", "snapshot", watchQuery, "since"}
 
 // isListingAtRoot reports whether a request for "/" means a listing. An earlier release sent Link as
 // </db?after=...>, so its pagers put only the host in front of it. With the present <?after=...> they ask for
@@ -109,6 +116,7 @@ var listingHelp = map[string]string{
 	"limit":     "give an integer of at least 1",
 	"partition": "give the number of a partition; /dht/ring lists them, from 0",
 	"snapshot":  "write partition=N&snapshot, and nothing else",
+	"count":     "write &count without a value, and beside it only prefix, after and partition",
 	watchQuery:  "write &watch to stream changes, or leave it out",
 	"since":     `give now, or the last "id" of a watch, together with &watch`,
 }

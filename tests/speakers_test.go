@@ -261,6 +261,8 @@ func TestClientsUseEachMethod(t *testing.T) {
 		}
 		expect(fmt.Sprintf("[%s]", odd), "keys", args{"prefix": "a?&+ %"})
 		expect("[]", "keys", args{"prefix": "a", "after": odd})
+		expect("1", "count", args{"prefix": "a?&+ %"})
+		expect("0", "count", args{"prefix": "nobody"})
 
 		var operations []args // more than one request has
 		for i := range 2500 {

@@ -178,6 +178,9 @@ func TestRecordsWithAPrefixArePrintedForPeopleAndPrograms(t *testing.T) {
 	n.at(t, "", "get", "-r", "a/").expect(t, "get -r", exitOK, "a/1\tone%0A\na/2\t\n")
 	n.at(t, "", "get", "-r", "", "--encoded").expect(t, "get -r of all", exitOK, "a/1\tone%0A\na/2\t\nb\t%25\n")
 	n.at(t, "", "get", "-r", "nobody").expect(t, "get -r of nothing", exitOK, "")
+	n.at(t, "", "count").expect(t, "count", exitOK, "3\n")
+	n.at(t, "", "count", "%61/", "--encoded").expect(t, "count of a prefix", exitOK, "2\n")
+	n.at(t, "", "count", "nobody").expect(t, "count of nothing", exitOK, "0\n")
 	n.at(t, "", "keys", "%62", "--encoded").expect(t, "keys", exitOK, "b\n")
 	n.at(t, "", "keys", "--local", "-o", "json", "--timeout", "9s").expect(t, "keys --local", exitOK, n.at(t, "", "keys", "--local", "-o", "json").stdout)
 	for line, want := range map[string]string{

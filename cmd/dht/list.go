@@ -28,7 +28,7 @@ func keysCommand(p *program) *cobra.Command {
 		Long: `List the keys that start with PREFIX, or all keys of the cluster. Each line has one key, in byte
 order. Control characters and '%' are percent-encoded. To use such a key, add --encoded to the other command.`,
 		Example: `dht keys users/
-dht keys | wc -l`,
+dht keys users/ -o json`,
 		Args: operands(0, 1),
 	}, 0, func(ctx context.Context, c *client.Client, args []string) error {
 		if !*local {
@@ -58,14 +58,49 @@ func (p *program) list(ctx context.Context, c *client.Client, command string, ar
 		}
 	}
 	printed, err := p.printRecords(as, c.List(ctx, l))
-	switch {
-	case httpStatus(err) == http.StatusForbidden && l.Prefix == "":
-		return fmt.Errorf("%w. Give a prefix that you may read, as in: dht %s users/", err, command)
-	case err == nil && printed == 0:
+	if err == nil && printed == 0 {
 		p.sayOnTerminal("no key starts with %q", shortened(l.Prefix))
 		p.explainStar(l.Prefix, command)
 	}
+	return advisePrefix(err, l.Prefix, command)
+}
+
+// advisePrefix adds advice to the error of a client that may not read all keys.
+func advisePrefix(err error, prefix, command string) error {
+	if httpStatus(err) == http.StatusForbidden && prefix == "" {
+		return fmt.Errorf("%w. Give a prefix that you may read, as in: dht %s users/", err, command)
+	}
 	return err
+}
+
+func countCommand(p *program) *cobra.Command {
+	var encoded encodedFlag
+	f := newGroup("Flags")
+	encoded.addTo(f, "PREFIX")
+	as := f.output()
+	return p.ask(&cobra.Command{
+		Use:   "count [PREFIX]",
+		Short: "Count the keys of the cluster, or those with a prefix",
+		Long: `Print how many keys start with PREFIX, or how many the cluster has. The nodes count their keys and send
+none. A key that is written or deleted meanwhile may or may not be counted.`,
+		Example: `dht count users/`,
+		Args:    operands(0, 1),
+	}, 0, func(ctx context.Context, c *client.Client, args []string) (err error) {
+		var prefix string
+		if len(args) > 0 {
+			if prefix, err = encoded.decode(args[0]); err != nil {
+				return err
+			}
+		}
+		keys, err := c.Count(ctx, prefix)
+		if err != nil {
+			return advisePrefix(err, prefix, "count")
+		}
+		if keys == 0 {
+			p.explainStar(prefix, "count")
+		}
+		return p.print(*as, map[string]int64{"count": keys}, "%d\n", keys)
+	}, f)
 }
 
 // printRecords prints a line for each record, and returns how many there were.

@@ -301,38 +301,30 @@ func (d *del) run(ctx context.Context, args []string) error {
 
 // removeAll deletes all keys with a prefix, if the user agrees. It reports whether there were any.
 func (d *del) removeAll(ctx context.Context, c *client.Client, prefix string) (existed bool, err error) {
-	keys := client.Listing{Prefix: prefix}
-	found := d.newCounter()
-	for _, err := range c.List(ctx, keys) {
-		if err != nil {
-			found.progress.end()
+	done := d.newCounter()
+	defer done.progress.end()
+	if !d.yes {
+		found, err := c.Count(ctx, prefix)
+		if err != nil || found == 0 {
 			return false, err
 		}
-		found.add()
-	}
-	found.progress.end()
-	if found.keys == 0 {
-		return false, nil
-	}
-	these := fmt.Sprintf("%s with the prefix %q", countedKeys(found.keys), shortened(prefix))
-	if prefix == "" {
-		these = "all " + countedKeys(found.keys) + " of the cluster"
-	}
-	if !d.yes {
+		done.of = int(found)
+		these := fmt.Sprintf("%s with the prefix %q", countedKeys(done.of), shortened(prefix))
+		if prefix == "" {
+			these = "all " + countedKeys(done.of) + " of the cluster"
+		}
 		if err := d.confirm(fmt.Sprintf("Delete %s? Type yes to continue: ", these), "yes"); err != nil {
 			return false, err
 		}
 	}
 	var listed error
 	removals := func(yield func(record.Operation) bool) {
-		for r, err := range c.List(ctx, keys) {
+		for r, err := range c.List(ctx, client.Listing{Prefix: prefix}) {
 			if listed = err; err != nil || !yield(record.Operation{Op: "delete", Record: record.Record{Key: r.Key}}) {
 				return
 			}
 		}
 	}
-	done := d.newCounter()
-	defer done.progress.end()
 	for a, err := range c.Batch(ctx, removals) {
 		if err != nil {
 			return true, fmt.Errorf("%w; %s deleted: run this again for the rest", err, countedKeys(done.keys))
@@ -340,6 +332,9 @@ func (d *del) removeAll(ctx context.Context, c *client.Client, prefix string) (e
 		if done.add(); a.Status != http.StatusOK {
 			done.failKey(&a)
 		}
+	}
+	if done.keys == 0 {
+		return false, listed
 	}
 	done.progress.end()
 	d.sayOnTerminal("%s deleted", countedKeys(done.keys-done.failed))

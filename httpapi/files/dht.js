@@ -278,6 +278,16 @@ export class Table {
 	}
 
 	/**
+	 * Returns how many keys begin with prefix. The nodes count them, and send no keys.
+	 * @param {string} [prefix]
+	 * @returns {Promise<number>}
+	 */
+	async count(prefix = "") {
+		const path = queryOf({ prefix, count: "true" })
+		return JSON.parse((await this.#nodes.ask({ method: "GET", path, headers: { Accept: ndjson } })).text)
+	}
+
+	/**
 	 * @param {number | undefined} limit
 	 * @param {{[name: string]: string}} query
 	 */

@@ -246,6 +246,11 @@ class Table:
         """Yields the same keys together with what they hold."""
         return map(_record, self._list(limit, prefix=prefix, after=after, values="true"))
 
+    def count(self, prefix: str = "") -> int:
+        """Returns how many keys begin with prefix. The nodes count them, and send no keys."""
+        path = "/db?" + _query(prefix=prefix, count="true")
+        return int(self._nodes.ask(_Request("GET", path, {"Accept": "application/x-ndjson"})).body)
+
     def _list(self, limit: Optional[int], **query: str) -> Iterator[dict[str, Any]]:
         def lines() -> Iterator[dict[str, Any]]:
             path = "/db?" + _query(limit=str(min(limit or 1000, 1000)), **query)

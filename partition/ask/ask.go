@@ -58,6 +58,8 @@ func newCall(letter byte) Call {
 		return new(Await)
 	case 'l':
 		return new(List)
+	case 'c':
+		return new(Count)
 	case 'b':
 		return new(Batch)
 	case 's':

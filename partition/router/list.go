@@ -19,18 +19,11 @@ func (r *Router) List(ctx context.Context, l partition.Listing) (partition.Page,
 	if err != nil {
 		return partition.Page{}, err
 	}
-	if l.Partitions == nil {
-		for p := range partition.ID(len(at.Table)) {
-			if !l.Own || at.Table[p].Primary == r.cfg.Self {
-				l.Partitions = append(l.Partitions, p)
-			}
-		}
+	if l.Partitions, err = r.partitionsOf(at, &l); err != nil {
+		return partition.Page{}, err
 	}
 	if len(l.Partitions) == 0 {
 		return partition.Page{Cluster: at.Cluster}, nil
-	}
-	if err := at.Has(l.Partitions...); err != nil {
-		return partition.Page{}, err
 	}
 	var streams []*merge.Stream
 	for missing := l.Partitions; ; {
@@ -60,16 +53,34 @@ func (r *Router) List(ctx context.Context, l partition.Listing) (partition.Page,
 	return page, nil
 }
 
+// partitionsOf returns the partitions that a listing is about.
+func (r *Router) partitionsOf(at *Routes, l *partition.Listing) (partitions []partition.ID, err error) {
+	if l.Partitions != nil {
+		return l.Partitions, at.Has(l.Partitions...)
+	}
+	for p := range partition.ID(len(at.Table)) {
+		if !l.Own || at.Table[p].Primary == r.cfg.Self {
+			partitions = append(partitions, p)
+		}
+	}
+	return partitions, nil
+}
+
+// byPrimary groups partitions by their primary, and keeps their order.
+func (at *Routes) byPrimary(partitions []partition.ID) map[partition.NodeID][]partition.ID {
+	groups := make(map[partition.NodeID][]partition.ID)
+	for _, p := range partitions {
+		primary := at.Table[p].Primary
+		groups[primary] = append(groups[primary], p)
+	}
+	return groups
+}
+
 // askPrimaries asks the primaries of these partitions for a page, all at the same time.
 func (r *Router) askPrimaries(t *retrier, at *Routes, l *partition.Listing, wanted []partition.ID) []*ask.List {
-	byPrimary := make(map[partition.NodeID][]partition.ID)
-	for _, p := range wanted {
-		primary := at.Table[p].Primary
-		byPrimary[primary] = append(byPrimary[primary], p)
-	}
 	var answers []*ask.List
 	var wg sync.WaitGroup
-	for _, partitions := range byPrimary {
+	for _, partitions := range at.byPrimary(wanted) {
 		q := &ask.List{Listing: shareOf(l, partitions)}
 		answers = append(answers, q)
 		wg.Go(func() {

@@ -119,6 +119,8 @@ func run(ctx context.Context, c *client.Client, r *request) error {
 			keys, err = append(keys, one.Key), failure
 		}
 		result = keys
+	case "count":
+		result, err = c.Count(ctx, a.Prefix)
 	case "follow":
 		return follow(ctx, c, r)
 	case "lock", "held", "unlock":

@@ -23,6 +23,7 @@ async function* run(table, id, call, args, tell) {
 		const record = seen && { ...seen, text: seen.value, bytes: new TextEncoder().encode(seen.value) }
 		yield await table.wait(key, record, options)
 	} else if (call === "keys" || call === "records") yield await all(table[call](prefix, options))
+	else if (call === "count") yield await table.count(prefix)
 	else if (call === "batch") yield (await table.batch(options.operations)).map(shown)
 	else if (call === "follow") {
 		for await (const records of table.follow(prefix)) {

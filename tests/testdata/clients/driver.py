@@ -46,7 +46,7 @@ def run(table, id, call, args):
         yield locks[args["id"]][0].held
     elif call == "unlock":
         locks[args["id"]][1].set()
-    else:  # delete, renew
+    else:  # count, delete, renew
         yield getattr(table, call)(**args)
 
 

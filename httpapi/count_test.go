@@ -1,0 +1,91 @@
+package httpapi_test
+
+import (
+	"bufio"
+	"context"
+	"io"
+	"net"
+	"net/http"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"pipelinedht/httpapi"
+	"pipelinedht/partition"
+)
+
+// The fake table cannot count, like a cluster that is being upgraded.
+func TestACountIsTheNumberAlone(t *testing.T) {
+	f := start(t, httpapi.Limits{})
+	for _, key := range []string{"a/1", "a/2", "b"} {
+		f.table.set(key, "v", 1)
+	}
+	for query, want := range map[string]string{"count": "3\n", "prefix=a/&count": "2\n", "count=true&after=a/2": "1\n", "count&prefix=c": "0\n"} {
+		f.ask(t, "GET", "/db?"+query, "").expect(t, 200, want)
+		a := f.ask(t, "GET", "/db?"+query, "", asJSON)
+		a.expect(t, 200, want)
+		a.expectHeader(t, "Content-Type", "application/json")
+	}
+	for _, query := range []string{"count=10", "count&limit=1", "count&values", "count&delimiter=/", "count&watch", "count&partition=0&snapshot"} {
+		if a := f.ask(t, "GET", "/db?"+query, ""); a.status != http.StatusBadRequest {
+			t.Errorf("%s: got %d %q, want 400", query, a.status, a.body)
+		}
+	}
+}
+
+// slowCounter counts ten keys every 3 s, and then ends with err.
+type slowCounter struct {
+	httpapi.Table
+	steps int
+	err   error
+}
+
+func (c slowCounter) Count(_ context.Context, _ partition.Listing, add func(int) error) error {
+	for range c.steps {
+		time.Sleep(3 * time.Second)
+		if err := add(10); err != nil {
+			return err
+		}
+	}
+	return c.err
+}
+
+func TestALongCountKeepsItsConnectionAlive(t *testing.T) {
+	for name, c := range map[string]struct {
+		counter slowCounter
+		status  int // 0: the connection breaks
+		body    string
+	}{
+		"short":        {slowCounter{steps: 1}, 200, "10\n"},
+		"long":         {slowCounter{steps: 60}, 200, "                              600\n"},
+		"fails early":  {slowCounter{steps: 1, err: partition.ErrUnavailable}, 503, ""},
+		"fails midway": {slowCounter{steps: 4, err: partition.ErrUnavailable}, 0, "  "},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				f := &fixture{table: newFakeTable(), served: make(chan error, 1)}
+				c.counter.Table = f.table
+				f.server = httpapi.New(httpapi.Config{Name: "peer3", Table: c.counter, Cluster: newFakeCluster()})
+				ln := &pipes{conns: make(chan net.Conn), closed: make(chan struct{})}
+				f.serve(t, ln)
+				conn, server := net.Pipe()
+				defer conn.Close()
+				ln.conns <- server
+				if _, err := io.WriteString(conn, "GET /db?count HTTP/1.1\r\nHost: localhost\r\n\r\n"); err != nil {
+					t.Fatal(err)
+				}
+				resp, err := http.ReadResponse(bufio.NewReader(conn), nil)
+				if err != nil {
+					t.Fatal(err)
+				}
+				body, err := io.ReadAll(resp.Body)
+				if err != nil {
+					resp.StatusCode = 0
+				}
+				if resp.StatusCode != c.status || c.status != 503 && string(body) != c.body {
+					t.Errorf("got %d %q, %v, want %d %q", resp.StatusCode, body, err, c.status, c.body)
+				}
+			})
+		})
+	}
+}
