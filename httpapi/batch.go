@@ -55,6 +55,7 @@ type batch struct {
 	op      string // the operation of lines that do not name one
 	minimal bool   // only gets and failures are answered
 	strict  bool   // a missing key is a failure
+	bulk    bool   // the client has given it the lowest priority
 
 	lines   *batchLines
 	answers *batchAnswers
@@ -83,6 +84,7 @@ func (s *batches) serve(w http.ResponseWriter, r *http.Request) error {
 	b := &batch{
 		batches: s, r: r, ctx: r.Context(), uncertain: make(map[string]bool),
 		minimal: preference(r.Header, "return") == "minimal", strict: s.keys.missingIsError(preference(r.Header, "handling")),
+		bulk: r.Header.Get("Priority") == "u=7", // RFC 9218 reserves this urgency for background tasks
 	}
 	var err error
 	if b.op, err = batchOp(r); err != nil {
@@ -284,6 +286,7 @@ func (b *batch) carryOut(together []batchLine) error {
 			line.err = b.allow(line)
 		}
 		if line.err == nil && !line.passed {
+			line.request.Background = b.bulk || line.request.Op.Kind == partition.OpRestore
 			if line.request.Op.Kind == partition.OpRestore {
 				b.limitRestore(&line.request.Op)
 			}

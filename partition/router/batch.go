@@ -13,7 +13,6 @@ import (
 // The answers are the same as from Get or Write, but large values are left out. No answer keeps memory of the
 // store.
 func (r *Router) Batch(ctx context.Context, requests []*partition.Request) {
-	r.cfg.Noted()
 	t := r.newRetrier(ctx)
 	at, err := t.routes()
 	if err != nil {

@@ -13,7 +13,6 @@ import (
 // List returns one page of a listing. It asks all primaries at the same time, and tries until each partition
 // has answered or the time is up. So no partition is ever left out. The errors are partition.ErrUnavailable.
 func (r *Router) List(ctx context.Context, l partition.Listing) (partition.Page, error) {
-	r.cfg.Noted()
 	t := r.newRetrier(ctx)
 	at, err := t.routes()
 	if err != nil {
