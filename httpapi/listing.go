@@ -215,7 +215,7 @@ func (s *lists) serveSnapshot(w http.ResponseWriter, r *http.Request, l *partiti
 		}, nil
 	}
 	begun := false
-	err := s.table.Snapshot(r.Context(), l.Partitions[0], reserve, func(page partition.Page) error {
+	err := snapshot(r.Context(), s.table, l, reserve, func(page partition.Page) error {
 		if !begun {
 			begun = true
 			fmt.Fprintf(out.buf, `{"event":"snapshot","partition":%d,"cluster":%q,"time":%q,"end":%q}`,

@@ -59,7 +59,7 @@ func parseListQuery(query string, ring *partition.Map) (l listQuery, err error) 
 			ok = l.watch
 		case "snapshot":
 			l.snapshot = true
-			ok = text == "" && len(given) == 2 && given["partition"] != nil
+			ok = text == "" && given.Has("partition") && (len(given) == 2 || len(given) == 3 && given.Has("prefix"))
 		case "count":
 			l.count = true
 			ok = (text == "" || text == "true") && !slices.ContainsFunc(notWithCount, given.Has)
@@ -115,7 +115,7 @@ var listingHelp = map[string]string{
 	"values":    "write &values to include values, or leave it out",
 	"limit":     "give an integer of at least 1",
 	"partition": "give the number of a partition; /dht/ring lists them, from 0",
-	"snapshot":  "write partition=N&snapshot, and nothing else",
+	"snapshot":  "write partition=N&snapshot, and nothing else but a prefix",
 	"count":     "write &count without a value, and beside it only prefix, after and partition",
 	watchQuery:  "write &watch to stream changes, or leave it out",
 	"since":     `give now, or the last "id" of a watch, together with &watch`,

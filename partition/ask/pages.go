@@ -51,7 +51,7 @@ func (q *List) answer(c *wire.Coder) {
 	}
 }
 
-// PieceBytes is the size of a Piece, and of what a copy that moves gets at a time. Both give way to clients.
+// PieceBytes is the size of a Piece. It is small, so that a client's request waits for little work.
 const PieceBytes = 64 << 10
 
 // Piece asks for the next records of a view that the primary has opened of a partition. Question and answer
@@ -59,6 +59,7 @@ const PieceBytes = 64 << 10
 type Piece struct {
 	Partition partition.ID
 	View      uint64 // a random number; 0: open a view, or, in the answer, it is read to its end
+	Prefix    []byte // of the keys in a view that is opened; needs level 4
 	After     []byte // the last key that was read
 	Most      int    // bytes
 
@@ -76,7 +77,11 @@ func (q *Piece) question(c *wire.Coder) {
 	wire.Number(c, &q.Partition)
 	wire.Number(c, &q.View)
 	wire.Number(c, &q.Most)
-	c.Rest(&q.After)
+	if q.View == 0 {
+		c.Rest(&q.Prefix)
+	} else {
+		c.Rest(&q.After)
+	}
 }
 
 func (q *Piece) answer(c *wire.Coder) {

@@ -128,6 +128,7 @@ func (cs *copies) scrub(ctx context.Context) {
 type copyView struct {
 	*storage.View              // nil where slot is 0
 	slot          storage.Slot // 0: the store has no copy, which has the same effect as an empty one
+	from, to      []byte       // next reads only the keys in this range; nil: no bound
 }
 
 // view opens a view of a partition's copy.
@@ -136,7 +137,7 @@ func (cs *copies) view(p partition.ID) copyView {
 	if slot == 0 {
 		return copyView{}
 	}
-	return copyView{cs.cfg.Store.View(slot), slot}
+	return copyView{View: cs.cfg.Store.View(slot), slot: slot}
 }
 
 // next reads the records after a key, in byte order, tombstones too. It ends before the first record that
@@ -148,7 +149,11 @@ func (v *copyView) next(after []byte, fits func(size, value int) bool) (states [
 	}
 	size, last := 0, true
 	var valueErr error
-	err = v.Keys(v.slot, storage.KeyAfter(after), func(key []byte, rec partition.Record) bool {
+	from := storage.KeyAfter(after)
+	if bytes.Compare(from, v.from) < 0 {
+		from = v.from
+	}
+	err = v.KeysBetween(v.slot, from, v.to, func(key []byte, rec partition.Record) bool {
 		if !fits(size, len(rec.Value)+rec.LeftOut) {
 			last = false
 			return false
