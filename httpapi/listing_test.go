@@ -91,7 +91,7 @@ func TestWrongListingsAreRefusedAndNameTheMistake(t *testing.T) {
 		"partition=-1":                  {"partition=-1"},
 		"partition=99999999999":         {"partition="},
 		"snapshot":                      {"snapshot", "partition=N"},
-		"partition=1&snapshot&prefix=a": {"snapshot", "nothing else"},
+		"partition=1&snapshot&after=a": {"snapshot", "nothing else"},
 		"watch=5":                       {"watch=5"},
 		"since=now":                     {"since=now", "&watch"},
 		"watch&since":                   {"since=", "now"},
