@@ -207,7 +207,7 @@ func TestADamagedTableIsFound(t *testing.T) {
 // withBadSector returns the files with one byte in the middle of the largest table that cannot be read.
 func withBadSector(t *testing.T, fs *vfs.MemFS) vfs.FS {
 	t.Helper()
-	const block = 16 << 10
+	const block = 4000
 	path, bad := "", int64(0)
 	for _, name := range files(t, fs) {
 		if size := int64(len(content(t, fs, name))); strings.HasSuffix(name, ".sst") && size/2 > bad {
@@ -229,7 +229,7 @@ func findDamage(t *testing.T, damage func(*testing.T, *vfs.MemFS) vfs.FS) {
 	slot := create(t, s, 1, 0)
 	commit(t, s, func(b *storage.Batch) {
 		noise := rand.NewChaCha8([32]byte{})
-		value := make([]byte, 16<<10) // a block each, and not to be compressed
+		value := make([]byte, 4000) // in their records, a block each, and not to be compressed
 		for seq := range partition.Seq(8) {
 			noise.Read(value)
 			b.Append(slot, put(1, seq+1, fmt.Sprint(seq), string(value)), 0)

@@ -41,7 +41,8 @@
 //	kind 2  next slot                             -> slot
 //	kind 3  directory  generation 8, partition 4  -> slot | origin cluster | origin stamp
 //	kind 4  metadata   name                       -> the caller's bytes
-//	kind 5  pieced     group of keys 4            -> nothing; absent: no copy has ever had a key of kind 7 in it
+//	kind 5  large      group of keys 4            -> nothing; absent: no key in it has ever had several pieces
+//	kind 6  medium     group of keys 4            -> nothing; absent: no key in it has ever had a single piece
 //
 // Any other slot is a copy:
 //
@@ -85,6 +86,9 @@
 //   - A reader that needs only the record, for example to judge a condition, need not read 16 MiB.
 //   - No block of Pebble is ever large. A flush or compaction takes several times the memory of its largest
 //     block, and Pebble looks at a damaged one of 16 MiB for minutes.
+//
+// A value of more than 4 KiB is kept out of its record, too, as a single piece. So a list of keys reads no
+// block that is filled by one value. Earlier releases kept such values in the record. Both read either form.
 //
 // A piece, with the stamp of its record:
 //

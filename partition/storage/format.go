@@ -24,7 +24,8 @@ const (
 	kindNextSlot  = 2
 	kindDirectory = 3
 	kindMeta      = 4
-	kindPieced    = 5
+	kindLarge     = 5
+	kindMedium    = 6
 )
 
 // These kinds are for copies.

@@ -35,14 +35,19 @@ func decodePiece(buf []byte, want partition.Stamp) ([]byte, error) {
 	return buf[pieceHeaderLen:], nil
 }
 
-// On disk, large values are kept in pieces. doc.go says why. A write that replaces such a value deletes its
-// pieces. For that it has to know their number, and reads the old record. Most writes replace small values
-// and must not pay for it.
+// On disk, large values are kept in pieces, and medium ones in one piece. doc.go says why. A write that
+// replaces such a value deletes its pieces. Most writes replace small values and must not pay for it.
 //
-// piecedKeys tells which writes have to look. It has a bit for each of a million groups of keys. The bit is
-// set if a key of the group has, or had, a value in pieces. A write to any other group does not look.
-// Example: with 10,000 large values one write to a small value in a hundred looks in vain.
-type piecedKeys [1 << pieceGroupBits / 64]atomic.Uint64
+// piecedKeys tells which writes have to. It has a bit for each of a million groups of keys. The bit is set if a
+// key of the group has, or had, such a value. Example: with 10,000 large values one write to a small value in a
+// hundred looks for pieces in vain.
+//
+// For a large value the write reads the old record, which says how many pieces there are. A store may have
+// so many medium values that all their bits are set. So their one piece is deleted without reading.
+type piecedKeys struct {
+	kind byte // under which nodeSlot lists the groups
+	bits [1 << pieceGroupBits / 64]atomic.Uint64
+}
 
 const (
 	pieceGroupBits = 20
@@ -55,32 +60,35 @@ const (
 // pieceGroup returns the group of a key.
 func pieceGroup(key []byte) uint32 { return uint32(xxhash.Sum64(key) >> (64 - pieceGroupBits)) }
 
-func (p *piecedKeys) add(group uint32) { p[group/64].Or(1 << (group % 64)) }
+func (p *piecedKeys) add(group uint32) { p.bits[group/64].Or(1 << (group % 64)) }
 
-func (p *piecedKeys) has(group uint32) bool { return p[group/64].Load()&(1<<(group%64)) != 0 }
+func (p *piecedKeys) has(group uint32) bool { return p.bits[group/64].Load()&(1<<(group%64)) != 0 }
 
-// readPiecedKeys fills piecedKeys when the store is opened.
-func (s *Store) readPiecedKeys() error {
-	from, to := appendPrefix(nil, nodeSlot, kindPieced), appendPrefix(nil, nodeSlot, kindPieced+1)
-	return s.from.scan(from, to, func(k, _ []byte) (bool, error) {
+// read sets the bits when the store is opened.
+func (p *piecedKeys) read(from source) error {
+	return from.scan(appendPrefix(nil, nodeSlot, p.kind), appendPrefix(nil, nodeSlot, p.kind+1), func(k, _ []byte) (bool, error) {
 		group := k[prefixLen:]
 		if len(group) != 4 || binary.BigEndian.Uint32(group) >= 1<<pieceGroupBits {
 			return false, unusable("a group of keys with large values is %x", group)
 		}
-		s.pieced.add(binary.BigEndian.Uint32(group))
+		p.add(binary.BigEndian.Uint32(group))
 		return true, nil
 	})
 }
 
-// putPieces writes the value of a record in pieces, if it is large, and deletes the remaining pieces of the
-// old value.
+// putPieces writes the value of a record in pieces, unless it is small, and deletes the remaining pieces of
+// the old value.
 func (b *Batch) putPieces(s Slot, key []byte, rec *partition.Record) {
 	group, number := pieceGroup(key), 0
-	if size := b.store.piece; len(rec.Value) > size {
+	if size := b.store.piece; len(rec.Value) > b.store.inline {
+		keys := &b.store.medium
+		if len(rec.Value) > size {
+			keys = &b.store.large
+			b.makeRoom(len(rec.Value) + (len(rec.Value)/size+8)*(len(key)+pieceRoom)) // with the record, and what follows
+		}
 		// The group is written each time, because the batch that wrote it before may not have been committed.
-		b.set(binary.BigEndian.AppendUint32(appendPrefix(b.key[:0], nodeSlot, kindPieced), group), nil)
-		b.store.pieced.add(group)
-		b.makeRoom(len(rec.Value) + (len(rec.Value)/size+8)*(len(key)+pieceRoom)) // with the record, and what follows
+		b.set(binary.BigEndian.AppendUint32(appendPrefix(b.key[:0], nodeSlot, keys.kind), group), nil)
+		keys.add(group)
 		for piece := range slices.Chunk(rec.Value, size) {
 			b.key = appendPieceKey(b.key[:0], s, key, number)
 			op := b.b.SetDeferred(len(b.key), pieceHeaderLen+len(piece))
@@ -90,28 +98,34 @@ func (b *Batch) putPieces(s Slot, key []byte, rec *partition.Record) {
 			number++
 		}
 	}
-	if !b.store.pieced.has(group) {
-		return
+	old := 0
+	if b.store.large.has(group) {
+		id := string(appendKey(b.key[:0], s, kindPieces, key))
+		old = b.piecedBytes(s, key, id)
+		for i := number; i < b.store.numberOfPieces(old); i++ {
+			b.deleteSized(appendPieceKey(b.key[:0], s, key, i), pieceHeaderLen+min(old-i*b.store.piece, b.store.piece))
+		}
+		if b.pieces[id] = 0; number > 0 {
+			b.pieces[id] = len(rec.Value)
+		}
 	}
-	id := string(appendKey(b.key[:0], s, kindPieces, key))
-	for old := b.piecesOf(s, key, id) - 1; old >= number; old-- {
-		b.deleteKey(appendPieceKey(b.key[:0], s, key, old))
+	if number == 0 && old == 0 && b.store.medium.has(group) {
+		b.deleteSampled(appendPieceKey(b.key[:0], s, key, 0))
 	}
-	b.pieces[id] = number
 }
 
-// piecesOf returns how many pieces the value of a key has, with what the batch has changed so far.
-func (b *Batch) piecesOf(s Slot, key []byte, id string) int {
+// piecedBytes returns how many bytes the value of a key has in pieces, with what the batch has changed so far.
+func (b *Batch) piecedBytes(s Slot, key []byte, id string) int {
 	if n, ok := b.pieces[id]; ok {
 		return n
 	}
 	rec, _, closer, err := b.store.Get(s, key, 0)
 	closer.Close()
 	if errors.Is(err, ErrCorrupt) {
-		return b.store.numberOfPieces(maxValue)
+		return maxValue
 	}
 	b.check(err)
-	return b.store.numberOfPieces(rec.LeftOut)
+	return rec.LeftOut
 }
 
 func (s *Store) numberOfPieces(bytes int) int {

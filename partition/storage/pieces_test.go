@@ -36,3 +36,51 @@ func TestAReplacedValueLeavesNoPieces(t *testing.T) {
 		t.Errorf("%d pieces are left, want 2", n)
 	}
 }
+
+func TestAReplacedMediumValueLeavesNoPiece(t *testing.T) {
+	const piece = "\n" + "0000000000000001" + "07" // of slot 1
+	medium, large := strings.Repeat("m", 30_000), strings.Repeat("l", 3*storage.PieceBytes)
+	fs := vfs.NewMem()
+	s := openOnly(t, fs)
+	slot := create(t, s, 1, 0)
+	commit(t, s, func(b *storage.Batch) {
+		for i, key := range []string{"becomes small", "goes", "grows and goes"} {
+			b.Append(slot, put(1, partition.Seq(i+1), key, medium), 0)
+		}
+		b.Append(slot, put(1, 4, "becomes medium", large), 0)
+	})
+	closeStore(t, s)
+	s = openOnly(t, fs)
+	commit(t, s, func(b *storage.Batch) {
+		b.Append(slot, put(1, 5, "becomes small", "v"), 0)
+		b.Append(slot, remove(1, 6, "goes", true), 0)
+		b.Append(slot, put(1, 7, "grows and goes", large), 0)
+		b.Append(slot, remove(1, 8, "grows and goes", false), 0)
+		b.Append(slot, put(1, 9, "becomes medium", medium), 0)
+	})
+	closeStore(t, s)
+	if n := strings.Count(dump(t, fs), piece); n != 1 {
+		t.Errorf("%d pieces are left, want 1", n)
+	}
+}
+
+func TestKeysAreListedWithoutReadingMediumValues(t *testing.T) {
+	const values, size = 400, 30_000
+	m := newMeasured(t)
+	m.load("a/", values, size)
+	m.settle()
+	m.fs.BytesRead.Store(0)
+	listed := 0
+	for _, slot := range m.slots {
+		err := m.Keys(slot, nil, func(_ []byte, rec partition.Record) bool {
+			listed += len(rec.Value) + rec.LeftOut
+			return true
+		})
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	if read := m.fs.BytesRead.Load(); listed != values*size || read > values*size/20 {
+		t.Errorf("read %d bytes to list values of %d", read, listed)
+	}
+}

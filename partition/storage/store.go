@@ -3,6 +3,7 @@ package storage
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"log/slog"
@@ -21,9 +22,12 @@ import (
 // ones.
 const formatVersion = 1
 
-// PieceBytes is the length above which Get may leave a value out. On disk such a value is kept in pieces of
-// that size, see doc.go.
+// PieceBytes is the size of the pieces in which large values are kept on disk, see doc.go. Get may leave a
+// value out if it is longer than that, or on disk longer than a sixteenth of it.
 const PieceBytes = 64 << 10
+
+// inlineShare is that sixteenth. A longer value would fill a data block by itself.
+const inlineShare = PieceBytes / dataBlockBytes
 
 // Options of a Store.
 type Options struct {
@@ -42,6 +46,11 @@ type Options struct {
 	// tables, and memtables. 0 means 96 MiB. Without a directory it limits the memory of all records, as
 	// Space says, and 0 means no limit.
 	Memory int64
+	// CacheBytes, if not 0, is the size of the block cache. Memory then sizes only the memtables.
+	CacheBytes int64
+	// OpenFiles limits the files that a store on disk keeps open. 0 means 512, enough for some 10 GB. A read of
+	// a table that is not open costs several times as much.
+	OpenFiles int
 	// PieceBytes is the size of pieces of large values on disk. 0 means the constant PieceBytes. Tests use
 	// smaller ones.
 	PieceBytes int
@@ -52,9 +61,10 @@ type Store struct {
 	reader
 	engine    engine
 	positions positions
-	piece     int        // Options.PieceBytes; math.MaxInt in memory, where large values stay whole
-	inline    int        // the longest value that stays in its record
-	pieced    piecedKeys // on disk only
+	piece     int // Options.PieceBytes; math.MaxInt in memory, where large values stay whole
+	inline    int // the longest value that stays in its record
+	// large and medium are the keys with a value of several pieces, and of one. On disk only.
+	large, medium piecedKeys
 
 	// directory is held from reading the directory until a write that depends on it is done. It guards
 	// nextSlot.
@@ -91,7 +101,8 @@ func Open(o Options) (*Store, error) {
 		o.Logger = slog.Default()
 	}
 	s := &Store{piece: cmp.Or(o.PieceBytes, PieceBytes)}
-	s.inline = s.piece
+	s.inline = s.piece / inlineShare
+	s.large.kind, s.medium.kind = kindLarge, kindMedium
 	s.failure = &failure{log: o.Logger, where: o.Dir}
 	var err error
 	if o.Dir == "" {
@@ -116,7 +127,7 @@ func (s *Store) openDisk(o Options) error {
 	if o.FS == nil {
 		o.FS = vfs.Default
 	}
-	d, err := openDisk(o.FS, o.Dir, cmp.Or(o.Memory, diskMemory), s.failure)
+	d, err := openDisk(o, s.failure)
 	if err != nil {
 		return err
 	}
@@ -159,7 +170,7 @@ func (s *Store) begin(e engine) (made bool, err error) {
 		return false, err
 	}
 	s.nextSlot = Slot(next)
-	return false, s.readPiecedKeys()
+	return false, errors.Join(s.large.read(e), s.medium.read(e))
 }
 
 // decodeNumber decodes one of the node's counters.
@@ -233,7 +244,7 @@ func (s *Store) Space() (free, total uint64, err error) { return s.engine.space(
 
 // Reclaim gives back the disk space or memory of deleted and overwritten data, if there is enough to be worth
 // the work. If space is short, any amount is worth it. It may take minutes, and ends early with ctx. Call it
-// every few seconds, from one goroutine.
+// every few seconds, from one goroutine. A call that finds nothing to do reads no data.
 func (s *Store) Reclaim(ctx context.Context, short bool) error {
 	if err := s.failure.err(); err != nil {
 		return err

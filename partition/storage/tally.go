@@ -29,16 +29,16 @@ type tally struct {
 // entryCount counts a table's entries of one kind.
 type entryCount struct {
 	sets, deletes int64
-	// A sized delete has the size of the entry that it deletes, until a compaction has dropped that entry.
-	// Then it is spent.
-	sized, sizedBytes, spent int64
+	// A delete has a size until a compaction has dropped the entry that it deletes. Those of earlier releases
+	// never have one.
+	sized, sizedBytes int64
 }
 
 func (t *tally) code(c *wire.Coder) {
 	wire.Number(c, &t.slot)
 	wire.Number(c, &t.tombstones)
 	for _, e := range []*entryCount{&t.records, &t.pieces} {
-		for _, n := range []*int64{&e.sets, &e.deletes, &e.sized, &e.sizedBytes, &e.spent} {
+		for _, n := range []*int64{&e.sets, &e.deletes, &e.sized, &e.sizedBytes} {
 			wire.Number(c, n)
 		}
 	}
@@ -51,18 +51,19 @@ func codeTallies(c *wire.Coder, tallies *[]tally) {
 	}
 }
 
+func (e entryCount) plus(o entryCount) entryCount {
+	return entryCount{e.sets + o.sets, e.deletes + o.deletes, e.sized + o.sized, e.sizedBytes + o.sizedBytes}
+}
+
 func (e *entryCount) add(kind pebble.InternalKeyKind, value []byte) {
 	switch kind {
 	case pebble.InternalKeyKindDelete:
 		e.deletes++
 	case pebble.InternalKeyKindDeleteSized:
 		e.deletes++
-		if len(value) == 0 {
-			e.spent++
-			return
+		if size := wire.NewReader(value); len(value) > 0 {
+			e.sized, e.sizedBytes = e.sized+1, e.sizedBytes+int64(size.Uint())
 		}
-		size := wire.NewReader(value)
-		e.sized, e.sizedBytes = e.sized+1, e.sizedBytes+int64(size.Uint())
 	default:
 		e.sets++
 	}

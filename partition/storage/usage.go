@@ -3,9 +3,6 @@ package storage
 import (
 	"sync"
 	"time"
-
-	"github.com/cockroachdb/pebble/v2"
-	"github.com/cockroachdb/pebble/v2/sstable"
 )
 
 // Usage estimates a replica's live keys, and the bytes of these keys and their values before compression.
@@ -129,84 +126,5 @@ func (c *counts) record(changes []slotChange) {
 			n.changed.keys += change.keys
 			n.changed.bytes += change.bytes
 		}
-	}
-}
-
-// inventory is what the tables hold at one moment. It is not changed once it is made.
-type inventory struct {
-	version  int64 // diskEngine.tablesChanged
-	tables   map[pebble.TableNum]*tableContent
-	bySlot   map[Slot]usage
-	rawBytes int64
-}
-
-// tableContent is what a table's properties say.
-type tableContent struct {
-	tallies []tally
-	// rawBytes is the size of its keys and values before compression. recordBytes and pieceBytes are the
-	// average size of one such entry.
-	rawBytes, recordBytes, pieceBytes int64
-}
-
-// inventory returns what the tables hold. It reads the properties of the tables that it has not seen yet.
-func (d *diskEngine) inventory() *inventory {
-	d.inventorying.Lock()
-	defer d.inventorying.Unlock()
-	last, version := d.lastInventory, d.tablesChanged.Load()
-	if last.tables != nil && last.version == version {
-		return last
-	}
-	levels, err := d.db.SSTables()
-	if err != nil {
-		return last
-	}
-	next := &inventory{version: version, tables: make(map[pebble.TableNum]*tableContent), bySlot: make(map[Slot]usage)}
-	for _, level := range levels {
-		for i := range level {
-			t := &level[i]
-			content := last.tables[t.FileNum]
-			if content == nil {
-				p, err := d.readProperties(t)
-				if err != nil {
-					continue // a compaction has just replaced the table, or it is damaged, which its readers report
-				}
-				content = contentOf(t, &p)
-			}
-			next.add(t.FileNum, content)
-		}
-	}
-	d.lastInventory = next
-	return next
-}
-
-// otherEntryBytes is about the size of a log record, a delete, or an entry of an index.
-const otherEntryBytes = 48
-
-func contentOf(t *pebble.SSTableInfo, p *sstable.Properties) *tableContent {
-	c := &tableContent{tallies: talliesOf(t, p), rawBytes: int64(p.RawKeySize + p.RawValueSize)}
-	var records, pieces int64
-	for _, t := range c.tallies {
-		records, pieces = records+t.records.sets, pieces+t.pieces.sets
-	}
-	// Pebble does not show values to the collector, so the table's bytes are divided by a guess. The sum is
-	// right however it is made, and keys are hashed, so all slots have much the same mix.
-	data := max(c.rawBytes-(int64(p.NumEntries)-records-pieces)*otherEntryBytes, 0)
-	inPieces := min(pieces*PieceBytes, max(data-records*otherEntryBytes, 0))
-	c.recordBytes, c.pieceBytes = (data-inPieces)/max(records, 1), inPieces/max(pieces, 1)
-	return c
-}
-
-// internalKeyOverhead is what Pebble adds to each key in RawKeySize.
-const internalKeyOverhead = 8
-
-func (v *inventory) add(number pebble.TableNum, c *tableContent) {
-	v.tables[number] = c
-	v.rawBytes += c.rawBytes
-	for _, t := range c.tallies {
-		u := v.bySlot[t.slot]
-		u.keys += t.records.sets - (t.records.deletes - t.records.spent) - t.tombstones
-		u.bytes += t.records.sets*max(c.recordBytes-recordOverhead-internalKeyOverhead, 0) + t.pieces.sets*c.pieceBytes
-		u.bytes -= t.records.sizedBytes - t.records.sized*recordOverhead + t.pieces.sizedBytes
-		v.bySlot[t.slot] = u
 	}
 }

@@ -1,0 +1,16 @@
+package storage
+
+import "github.com/cockroachdb/pebble/v2"
+
+// Walked returns how many entries a scan of a replica's records steps over, deleted ones included.
+func (s *Store) Walked(slot Slot) (entries uint64, err error) {
+	it, err := s.engine.(*diskEngine).db.NewIter(&pebble.IterOptions{
+		LowerBound: appendPrefix(nil, slot, kindData), UpperBound: appendPrefix(nil, slot, kindData+1),
+	})
+	if err != nil {
+		return 0, err
+	}
+	for it.First(); it.Valid(); it.Next() {
+	}
+	return it.Stats().InternalStats.PointCount, it.Close()
+}

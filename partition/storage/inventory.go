@@ -1,0 +1,91 @@
+package storage
+
+import (
+	"github.com/cockroachdb/pebble/v2"
+	"github.com/cockroachdb/pebble/v2/sstable"
+)
+
+// inventory is what the tables hold at one moment. It is not changed once it is made.
+type inventory struct {
+	version int64 // diskEngine.tablesChanged
+	tables  map[pebble.TableNum]*tableContent
+	bySlot  map[Slot]usage
+	// The sizes of all tables before and after compression, and all records and pieces that they store.
+	rawBytes, diskBytes int64
+	records, pieces     usage
+}
+
+// tableContent is what a table's properties say.
+type tableContent struct {
+	tallies         []tally
+	records, pieces entryCount // of all slots
+	// rawBytes is the size of its keys and values before compression. recordBytes and pieceBytes are the
+	// average size of one such entry.
+	rawBytes, recordBytes, pieceBytes int64
+}
+
+// inventory returns what the tables hold. It reads the properties of the tables that it has not seen yet.
+func (d *diskEngine) inventory() *inventory {
+	d.inventorying.Lock()
+	defer d.inventorying.Unlock()
+	last, version := d.lastInventory, d.tablesChanged.Load()
+	if last.tables != nil && last.version == version {
+		return last
+	}
+	levels, err := d.db.SSTables()
+	if err != nil {
+		return last
+	}
+	next := &inventory{version: version, tables: make(map[pebble.TableNum]*tableContent), bySlot: make(map[Slot]usage)}
+	for _, level := range levels {
+		for i := range level {
+			t := &level[i]
+			content := last.tables[t.FileNum]
+			if content == nil {
+				p, err := d.readProperties(t)
+				if err != nil {
+					continue // a compaction has just replaced the table, or it is damaged, which its readers report
+				}
+				content = contentOf(t, &p)
+			}
+			next.add(t, content)
+		}
+	}
+	d.lastInventory = next
+	return next
+}
+
+// otherEntryBytes is about the size of a log record, a delete, or an entry of an index.
+const otherEntryBytes = 48
+
+func contentOf(t *pebble.SSTableInfo, p *sstable.Properties) *tableContent {
+	c := &tableContent{tallies: talliesOf(t, p), rawBytes: int64(p.RawKeySize + p.RawValueSize)}
+	for _, t := range c.tallies {
+		c.records, c.pieces = c.records.plus(t.records), c.pieces.plus(t.pieces)
+	}
+	records, pieces := c.records.sets, c.pieces.sets
+	// Pebble does not show values to the collector, so the table's bytes are divided by a guess. The sum is
+	// right however it is made, and keys are hashed, so all slots have much the same mix.
+	data := max(c.rawBytes-(int64(p.NumEntries)-records-pieces)*otherEntryBytes, 0)
+	inPieces := min(pieces*PieceBytes, max(data-records*otherEntryBytes, 0))
+	c.recordBytes, c.pieceBytes = (data-inPieces)/max(records, 1), inPieces/max(pieces, 1)
+	return c
+}
+
+// internalKeyOverhead is what Pebble adds to each key in RawKeySize.
+const internalKeyOverhead = 8
+
+func (v *inventory) add(table *pebble.SSTableInfo, c *tableContent) {
+	v.tables[table.FileNum] = c
+	v.rawBytes += c.rawBytes
+	v.diskBytes += int64(table.Size)
+	v.records = usage{v.records.keys + c.records.sets, v.records.bytes + c.records.sets*c.recordBytes}
+	v.pieces = usage{v.pieces.keys + c.pieces.sets, v.pieces.bytes + c.pieces.sets*c.pieceBytes}
+	for _, t := range c.tallies {
+		u := v.bySlot[t.slot]
+		u.keys += t.records.sets - t.records.sized - t.tombstones
+		u.bytes += t.records.sets*max(c.recordBytes-recordOverhead-internalKeyOverhead, 0) + t.pieces.sets*c.pieceBytes
+		u.bytes -= max(t.records.sizedBytes-t.records.sized*recordOverhead, 0) + t.pieces.sizedBytes
+		v.bySlot[t.slot] = u
+	}
+}

@@ -1,0 +1,178 @@
+package storage_test
+
+import (
+	"testing"
+	"time"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"pipelinedht/partition"
+	"pipelinedht/partition/storage"
+	"pipelinedht/partition/storage/storagetest"
+)
+
+// measured is a store of eight replicas whose I/O is counted.
+type measured struct {
+	*storage.Store
+	t       *testing.T
+	fs      *storagetest.CountingFS
+	options storage.Options
+	slots   []storage.Slot
+}
+
+func newMeasured(t *testing.T) *measured {
+	m := &measured{t: t, fs: &storagetest.CountingFS{FS: vfs.NewMem()}}
+	m.options = options(m.fs)
+	m.open()
+	t.Cleanup(func() { closeStore(t, m.Store) })
+	m.slots = createSlots(t, m.Store, 8)
+	return m
+}
+
+func (m *measured) open() {
+	var err error
+	if m.Store, err = storage.Open(m.options); err != nil {
+		m.t.Fatal(err)
+	}
+}
+
+func (m *measured) restart() {
+	closeStore(m.t, m.Store)
+	m.open()
+}
+
+func (m *measured) load(prefix string, n, size int) { load(m.t, m.Store, m.slots, prefix, n, size) }
+
+func (m *measured) unload(prefix string, n int) { unload(m.t, m.Store, m.slots, prefix, n) }
+
+func (m *measured) reclaim(short bool) {
+	if err := m.Reclaim(m.t.Context(), short); err != nil {
+		m.t.Fatal(err)
+	}
+}
+
+// settle moves everything to the last level, where it is on a node that has run for long.
+func (m *measured) settle() {
+	m.reclaim(true)
+	m.restart()
+}
+
+// reclaimTo calls Reclaim until the tables are that small. Pebble estimates range deletes, and removes files,
+// in the background.
+func (m *measured) reclaimTo(limit int64) {
+	m.t.Helper()
+	var size int64
+	for range 500 {
+		m.reclaim(false)
+		var err error
+		if size, err = m.fs.TableBytes(dir); err == nil && size <= limit {
+			return
+		}
+		time.Sleep(10 * time.Millisecond)
+	}
+	m.t.Errorf("the tables take %d bytes, want at most %d", size, limit)
+}
+
+// The deleted keys are few, and have nine tenths of the bytes.
+func TestSpaceComesBackByBytes(t *testing.T) {
+	const small, smallBytes, deleted = 20_000, 20, 12 << 20
+	for _, c := range []struct {
+		name    string
+		size    int
+		restart bool
+		free    func(m *measured, n, size int)
+	}{
+		{"large values", 1 << 20, false, func(m *measured, n, _ int) { m.unload("b/", n) }},
+		{"large values and a restart", 1 << 20, true, func(m *measured, n, _ int) { m.unload("b/", n) }},
+		{"medium values", 30_000, true, func(m *measured, n, _ int) { m.unload("b/", n) }},
+		{"values in their records", 4000, true, func(m *measured, n, _ int) { m.unload("b/", n) }},
+		{"large values become small", 1 << 20, false, func(m *measured, n, _ int) { m.load("b/", n, 1) }},
+		{"medium values become small", 30_000, false, func(m *measured, n, _ int) { m.load("b/", n, 1) }},
+		{"overwritten, then deleted", 1 << 20, false, func(m *measured, n, size int) {
+			m.load("b/", n, size)
+			m.unload("b/", n)
+		}},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			m := newMeasured(t)
+			m.load("a/", small, smallBytes)
+			m.load("b/", deleted/c.size, c.size)
+			m.settle()
+			if c.free(m, deleted/c.size, c.size); c.restart {
+				m.restart()
+			}
+			m.reclaimTo(2 * small * (keyBytes + smallBytes))
+		})
+	}
+}
+
+func TestTheSpaceOfDroppedReplicasComesBack(t *testing.T) {
+	for _, restart := range []bool{false, true} {
+		m := newMeasured(t)
+		m.load("a/", 8000, 1000)
+		m.settle()
+		commit(t, m.Store, func(b *storage.Batch) {
+			for p, slot := range m.slots {
+				if p != 3 {
+					b.Drop(1, partition.ID(p), slot)
+				}
+			}
+		})
+		if restart {
+			m.restart()
+		}
+		m.reclaimTo(1_200_000)
+	}
+}
+
+func TestTheSpaceOfALongLogComesBack(t *testing.T) {
+	const entries = 100_000
+	m := newMeasured(t)
+	inBatches(t, m.Store, entries, func(b *storage.Batch, i int) { b.Append(m.slots[0], put(1, partition.Seq(i+1), "hits", "1"), 0) })
+	m.settle()
+	commit(t, m.Store, func(b *storage.Batch) { b.Trim(m.slots[0], entries-100) })
+	m.reclaimTo(20_000)
+}
+
+// A compaction keeps what a view can see. In the last level nothing would come back for it.
+func TestSpaceComesBackAfterAView(t *testing.T) {
+	m := newMeasured(t)
+	m.load("a/", 20_000, 20)
+	m.load("b/", 12, 1<<20)
+	m.settle()
+	v := m.View(m.slots[0])
+	m.unload("b/", 12)
+	m.reclaim(false)
+	v.Close()
+	m.reclaimTo(1_200_000)
+}
+
+func TestSmallWritesDoNotRewriteLargeValues(t *testing.T) {
+	m := newMeasured(t)
+	m.load("b/", 24, 1<<20)
+	m.settle()
+	m.fs.BytesWritten.Store(0)
+	m.load("a/", 3000, 20)
+	m.reclaim(false)
+	m.unload("a/", 1000)
+	m.reclaim(false)
+	m.restart()
+	m.reclaim(false)
+	if written := m.fs.BytesWritten.Load(); written > 1<<20 {
+		t.Errorf("4,000 small writes have made the store write %d bytes", written)
+	}
+}
+
+// The deletes free few bytes, but every scan would walk them.
+func TestAMassDeleteIsCompactedAway(t *testing.T) {
+	const jobs = 20_000
+	m := newMeasured(t)
+	m.load("b/", 8, 1<<20)
+	m.load("j/", jobs, 20)
+	m.reclaim(false)
+	m.unload("j/", jobs-8)
+	m.reclaim(false)
+	if walked, err := m.Walked(m.slots[0]); err != nil || walked > 10 {
+		t.Errorf("a scan of 2 keys steps over %d entries: %v", walked, err)
+	}
+}
