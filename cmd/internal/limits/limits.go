@@ -25,11 +25,11 @@ import (
 
 // Memory is how a node divides the memory that its process may take, in bytes.
 //
-//	part                                                     no limit   512 MiB   256 MiB
-//	store     blocks and memtables of a store on disk          96 MiB        64        32
-//	          or all records of one in memory                no limit       256       128
-//	clients   large values that clients send and get          256 MiB       128        64
-//	peers     large values that other nodes send; the same    256 MiB        64        32
+//	part                                                       no limit   8 GiB   512 MiB   256 MiB
+//	store     blocks and memtables of a store on disk      1/16 machine    1856        64        32
+//	          or all records of one in memory                  no limit    4096       256       128
+//	clients   large values that clients send and get            256 MiB     256       128        64
+//	peers     large values that other nodes send; the same      256 MiB     256        64        32
 //	          again for those that they get
 //
 // The rest is for the buffers through which a large value goes into the store, for small values, connections
@@ -40,11 +40,26 @@ type Memory struct {
 }
 
 // NewMemory divides what this process may take. inMemory says that the node has no data directory.
-func NewMemory(inMemory bool) Memory { return divide(memoryLimit(), inMemory) }
+func NewMemory(inMemory bool) Memory { return divide(memoryLimit(), machineMemory(), inMemory) }
 
-func divide(limit int64, inMemory bool) Memory {
-	share := func(part, most int64) int64 { return min(limit/part, most) }
-	m := Memory{limit: limit, Store: share(8, 96<<20), Clients: share(4, 256<<20), Peers: share(8, 256<<20)}
+const (
+	// largeValueBytes is the most that each of the three parts for large values gets.
+	largeValueBytes = 256 << 20
+	// Without a limit a store on disk gets machineShare of the machine's memory, and leastStore at least.
+	machineShare = 16
+	leastStore   = 96 << 20
+)
+
+// divide is NewMemory. machine is 0 if it is not known.
+//
+// The block cache is in Go's heap, so the garbage collector takes as much memory again. That is why a store on
+// disk gets no more than a quarter of what large values leave. The system caches its files in the rest.
+func divide(limit, machine int64, inMemory bool) Memory {
+	m := Memory{limit: limit, Clients: min(limit/4, largeValueBytes), Peers: min(limit/8, largeValueBytes)}
+	m.Store = max(limit/8, (limit-3*largeValueBytes)/4)
+	if limit == math.MaxInt64 || machine != 0 && limit > machine {
+		m.Store = max(machine/machineShare, leastStore)
+	}
 	if inMemory {
 		m.Store = limit / 2
 	}
@@ -63,6 +78,16 @@ var memoryLimit = sync.OnceValue(func() int64 {
 		limit = min(limit, cgroupLimit("/sys/fs/cgroup", strings.TrimSpace(line)))
 	}
 	return limit
+})
+
+// machineMemory returns how many bytes of memory the machine has; 0 if that is not known.
+var machineMemory = sync.OnceValue(func() int64 {
+	info, _ := os.ReadFile("/proc/meminfo") // nothing but on Linux
+	var kibibytes int64
+	if _, err := fmt.Sscanf(string(info), "MemTotal: %d kB", &kibibytes); err != nil {
+		return 0
+	}
+	return kibibytes << 10
 })
 
 // cgroupLimit returns the lowest memory limit for a line of /proc/self/cgroup, such as
@@ -115,6 +140,17 @@ func (m Memory) Check(log *slog.Logger, largest int) {
 	}
 }
 
+// ForStore returns o with the memory and the open files that the store may take. cache is the size of the block
+// cache that the user wants; 0: what the memory allows.
+func (m Memory) ForStore(o storage.Options, cache int) storage.Options {
+	o.Memory, o.CacheBytes, o.OpenFiles = m.Store, int64(cache), tableFiles(openFileLimit())
+	if o.CacheBytes > m.limit/3 {
+		o.Logger.Warn("the block cache takes more than a third of the memory limit, so the process may exceed it, or spend "+
+			"its time collecting garbage: give a smaller --cache-size", "cache", cache, "limit", m.limit)
+	}
+	return o
+}
+
 // LimitGo sets the limit of Go's garbage collector, so that the process stays below its own limit. outside is
 // how many bytes of the process Go does not manage. A tenth is left for the program's own pages, and for what
 // the system holds for connections.
@@ -150,6 +186,15 @@ func (m Memory) Use() (u Use) {
 // fails and the node ends. One client too many only costs an idle client its connection.
 const ownFiles = 1024
 
+// leastTables of ownFiles are for the store's tables. 100 GB are some 2,500 tables, and a read of one that is
+// not open costs several times as much. So the store also gets a quarter of the files beyond plentyOfFiles.
+const leastTables, mostTables, plentyOfFiles = 512, 16384, 8192
+
+// tableFiles returns how many tables the store may keep open.
+func tableFiles(files uint64) int {
+	return int(min(leastTables+(max(files, plentyOfFiles)-plentyOfFiles)/4, mostTables))
+}
+
 // openFileLimit returns how many files this process may have open; 0 if that is not known. Go has raised the
 // soft limit to the hard one at the start.
 func openFileLimit() uint64 {
@@ -160,15 +205,15 @@ func openFileLimit() uint64 {
 	return uint64(limit.Cur)
 }
 
-// connectionsWithin returns how many clients may connect. All wanted clients may connect if ownFiles of the
-// open files remain. Where there are very few files, clients get one in eight.
+// connectionsWithin returns how many clients may connect. All wanted clients may connect if ownFiles and
+// the store's further tables remain. Where there are very few files, clients get one in eight.
 func connectionsWithin(files uint64, wanted int) int {
 	if files == 0 {
 		return wanted
 	}
 	room := max(files/8, 1)
 	if files > ownFiles {
-		room = max(room, files-ownFiles)
+		room = max(room, files-ownFiles-uint64(tableFiles(files)-leastTables))
 	}
 	return int(min(room, uint64(wanted)))
 }
@@ -203,6 +248,10 @@ const (
 	diskInterval, fillingInterval = 250 * time.Millisecond, 25 * time.Millisecond
 	// reclaimInterval is how often the store is asked to give back the space of deleted data.
 	reclaimInterval = 2 * time.Second
+	// After such work the store is left alone for reclaimPause times as long, so that it takes 2 % of the time.
+	// maxReclaimPause keeps a long compaction from holding up the next one for hours. A full node does not pause.
+	reclaimPause    = 50
+	maxReclaimPause = time.Minute
 )
 
 // Disk compares the free disk space with the reserve. If less is free, the node is full. It takes no new
@@ -331,13 +380,22 @@ func (d *Disk) Reclaim(ctx context.Context, isOutdated func(stored uint64) bool)
 	ticker := time.NewTicker(reclaimInterval)
 	defer ticker.Stop()
 	failing := false
+	var next time.Time
 	for {
 		select {
 		case <-ctx.Done():
 			return
 		case <-ticker.C:
 		}
+		begun := time.Now()
+		if begun.Before(next) && !d.isFull() {
+			d.outdated.Store(false)
+			continue
+		}
 		err := d.store.Reclaim(ctx, d.isFull())
+		if !d.store.InMemory() {
+			next = time.Now().Add(min(reclaimPause*time.Since(begun), maxReclaimPause))
+		}
 		if err != nil && ctx.Err() == nil && !failing {
 			d.log.Warn("the space of deleted data is not reclaimed yet: retrying", "error", err)
 		}

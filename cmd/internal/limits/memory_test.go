@@ -18,6 +18,7 @@ func TestConnectionsLeaveTheNodeFilesOfItsOwn(t *testing.T) {
 		{"as many as one can want", 1 << 20, 4096, 4096},
 		{"just enough", 4096 + ownFiles, 4096, 4096},
 		{"a few too few", 4096, 4096, 4096 - ownFiles},
+		{"shared with the tables", 20_192, 100_000, 20_192 - ownFiles - 3000},
 		{"hardly any", 256, 4096, 32},
 		{"hardly any, but hardly any wanted", 256, 16, 16},
 		{"next to none", 3, 4096, 1},
@@ -64,5 +65,31 @@ func TestTheLowestLimitOfACgroupCounts(t *testing.T) {
 	}
 	if got := cgroupLimit(filepath.Join(root, "bare"), "4:memory:/"); got != math.MaxInt64 {
 		t.Errorf("without a limit: got %d", got)
+	}
+}
+
+func TestTheStoreGrowsWithTheMemory(t *testing.T) {
+	const none, mib, gib = math.MaxInt64, 1 << 20, 1 << 30
+	for _, c := range []struct{ limit, machine, want int64 }{
+		{256 * mib, 64 * gib, 32 * mib},
+		{gib, 64 * gib, 128 * mib},
+		{8 * gib, 64 * gib, 1856 * mib},
+		{8 * gib, 0, 1856 * mib},
+		{none, 64 * gib, 4 * gib},
+		{1024 * gib, 64 * gib, 4 * gib},
+		{none, gib, 96 * mib},
+		{none, 0, 96 * mib},
+	} {
+		if got := divide(c.limit, c.machine, false).Store; got != c.want {
+			t.Errorf("limit %d on a machine of %d: the store gets %d MiB, want %d", c.limit, c.machine, got/mib, c.want/mib)
+		}
+	}
+}
+
+func TestTablesGetTheFilesThatThereArePlentyOf(t *testing.T) {
+	for files, want := range map[uint64]int{0: 512, 1024: 512, 8192: 512, 20_192: 3512, 524_288: 16_384, math.MaxUint64: 16_384} {
+		if got := tableFiles(files); got != want {
+			t.Errorf("with %d files: %d tables, want %d", files, got, want)
+		}
 	}
 }
