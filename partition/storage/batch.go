@@ -24,7 +24,7 @@ type Batch struct {
 	staged []stagedCopy
 	bySlot map[Slot]int // index in staged
 
-	pieces map[string]int // by key, how many pieces the value has that the batch has written
+	pieces map[string]int // by key, how many bytes in pieces the value has that the batch has written
 
 	// large holds the values that a store in memory does not copy. In b, each belongs to a merge, in this
 	// order. The merge has the record without the value.
