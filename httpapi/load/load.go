@@ -165,13 +165,13 @@ func (l *Load) check() error {
 
 // connect makes all clients. After an error it returns the clients that are connected.
 func (l *Load) connect(ctx context.Context) ([]*client, error) {
-	spreads := make(map[int]*zipf) // by the number of keys
+	spreads := make(map[int]*Zipf) // by the number of keys
 	var clients []*client
 	for i := range l.Connections {
 		target := l.Targets[i%len(l.Targets)]
 		count := target.Keys.Count()
 		if spreads[count] == nil {
-			spreads[count] = newZipf(count, l.Skew)
+			spreads[count] = NewZipf(count, l.Skew)
 		}
 		c := l.newClient(target, spreads[count])
 		var err error
@@ -215,7 +215,7 @@ func everySecond(f func()) (stop func()) {
 type client struct {
 	*Load
 	target  Target
-	spread  *zipf
+	spread  *Zipf
 	random  *rand.Rand
 	speaker Speaker
 	conn    *conn
@@ -225,7 +225,7 @@ type client struct {
 	tally Tally // since the last takeTally
 }
 
-func (l *Load) newClient(target Target, spread *zipf) *client {
+func (l *Load) newClient(target Target, spread *Zipf) *client {
 	return &client{
 		Load:    l,
 		target:  target,
@@ -260,7 +260,7 @@ func (c *client) ask(ctx context.Context, now time.Time) (op Op, status int, err
 	if c.random.Float64() < c.Reads {
 		op = Get
 	}
-	c.key = c.target.Keys.Append(c.key[:0], c.spread.choose(c.random))
+	c.key = c.target.Keys.Append(c.key[:0], c.spread.Choose(c.random))
 	status, err = c.conn.ask(ctx, now, op, c.key, c.random.Uint64())
 	return op, status, err
 }

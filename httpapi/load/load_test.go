@@ -248,7 +248,7 @@ func (e *echo) SetDeadline(time.Time) error { return nil }
 func TestARequestAllocatesNothing(t *testing.T) {
 	for name, keys := range map[string]Keys{"numbered": Numbered("k", 1000), "listed": Listed([]string{"a", "b"})} {
 		l := Load{Reads: 0.5, ValueBytes: 100, Skew: YCSBSkew}
-		c := l.newClient(Target{Keys: keys}, newZipf(keys.Count(), l.Skew))
+		c := l.newClient(Target{Keys: keys}, NewZipf(keys.Count(), l.Skew))
 		nc := &echo{answer: "HTTP/1.1 200 OK\r\nDate: Mon, 23 Nov 2026 01:00:36 GMT\r\nContent-Length: 5\r\n\r\nhello"}
 		c.conn = &conn{Conn: nc, reader: bufio.NewReader(nc), speaker: c.speaker}
 		ctx := t.Context()
