@@ -107,7 +107,7 @@ type library struct {
 }
 
 var libraries = []library{
-	{"github.com/cockroachdb/pebble/v2", []string{"partition/storage"}, "use partition/storage"},
+	{"github.com/cockroachdb/pebble/v2", []string{"partition/storage", "tests/bench"}, "use partition/storage"},
 	{"github.com/hashicorp/raft", []string{"fsm", "transport", "tests/pipenet"}, "use fsm"},
 	{"github.com/hashicorp/raft-boltdb/v2", []string{"fsm"}, "use fsm"},
 	{"github.com/gorilla/mux", []string{"httpapi", "tests/bench"}, "add the route in httpapi"},

@@ -22,7 +22,7 @@ func measureAdd(b *bench) {
 		if storage == "fsynced" {
 			start = harness.DurableCluster
 		}
-		nodes := start(b, 3, "--log-level", "warn")
+		nodes := start(b, 3, b.nodeFlags()...)
 		harness.AwaitSettled(b, nodes)
 		var adds, loops, ratios []float64
 		for range b.rounds {

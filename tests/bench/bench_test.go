@@ -54,24 +54,33 @@ func TestEveryPartFillsItsTables(t *testing.T) {
 				ran++
 				t.Run(name, func(t *testing.T) {
 					s, err := parse([]string{"-rounds", "1", "-time", "200ms", "-keys", "1000", "-list-keys", "1000", "-join-keys", "1000", "-failovers", "1", "-idle", "100ms", "-connections", "8", "-waiting", "100", "-feeds", "2", "-feed-nodes", "4", "-nodes", "3",
-						"-expire-keys", "1000", "-expire-within", "3s", "-pairs", "1"})
+						"-expire-keys", "1000", "-expire-within", "3s", "-pairs", "1", "-partitions", "16"})
 					harness.Must(t, err)
 					var out bytes.Buffer
 					p.run(&bench{T: t, settings: s, ctx: t.Context(), out: &out})
-					for _, row := range rows[name] {
-						if !regexp.MustCompile(row).MatchString(out.String()) {
-							t.Errorf("no row like %s in\n%s", row, out.String())
-						}
-					}
+					expectRows(t, out.String(), rows[name])
 				})
 			}
 		}
 	}
 }
 
+func expectRows(t *testing.T, out string, rows []string) {
+	t.Helper()
+	for _, row := range rows {
+		if !regexp.MustCompile(row).MatchString(out) {
+			t.Errorf("no row like %s in\n%s", row, out)
+		}
+	}
+}
+
 func TestWrongArgumentsAreRefused(t *testing.T) {
-	for _, args := range [][]string{{"-only", "sleep"}, {"-rounds", "0"}, {"-time", "0s"}, {"-value", "7"}, {"-keys", "1"}, {"-nodes", "2"}, {"more"}} {
-		if _, err := parse(args); err == nil {
+	for _, args := range [][]string{
+		{"-only", "sleep"}, {"-rounds", "0"}, {"-time", "0s"}, {"-value", "7"}, {"-keys", "1"}, {"-nodes", "2"}, {"more"},
+		{"size", "-only", "requests"}, {"size", "-data", "3"}, {"size", "-data", "NaNGB"}, {"size", "-data", "1kB"}, {"size", "-single-data", "1GB,"},
+		{"size", "-writes", "0"}, {"size", "-operator-value", "1GB"}, {"size", "-other", "./no-such-program"},
+	} {
+		if _, _, err := choose(args); err == nil {
 			t.Errorf("%q: got no error", args)
 		}
 	}

@@ -73,7 +73,7 @@ func (b *bench) startBuild(program string) *build {
 	b.Helper()
 	start := func(number int, durable bool) *harness.Node {
 		return harness.StartSpec(b, harness.Spec{
-			Name: fmt.Sprint("peer", number), Program: program, Durable: durable, Args: []string{"--log-level", "warn"},
+			Name: fmt.Sprint("peer", number), Program: program, Durable: durable, Args: b.nodeFlags(),
 		})
 	}
 	cluster := func(durable bool) []*harness.Node {

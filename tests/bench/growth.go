@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"os"
 	"slices"
-	"strconv"
 	"time"
 
 	"pipelinedht/tests/harness"
@@ -26,7 +25,7 @@ func measureGrowth(b *bench) {
 		}
 		var joins []spent
 		for len(nodes) < size {
-			n := harness.Start(b, fmt.Sprintf("peer%d", len(nodes)+1), "--log-level", "warn", "--partitions", strconv.Itoa(b.partitions))
+			n := harness.Start(b, fmt.Sprintf("peer%d", len(nodes)+1), b.nodeFlags()...)
 			nodes = append(nodes, n)
 			if len(nodes) > 1 {
 				joins = append(joins, b.spend(nodes, func() { b.must(n.Join(nodes[0].Contact())) }))

@@ -13,11 +13,11 @@ import (
 // measureList fills three nodes and reads pages of their keys, the first one and one in the middle, and then
 // all keys.
 func measureList(b *bench) {
-	nodes := harness.Cluster(b, 3, "--log-level", "warn")
+	nodes := harness.Cluster(b, 3, b.nodeFlags()...)
 	all := servers(nodes...)
 	b.fill(load.Numbered("key-", b.listKeys), all...)
 	middle := string(load.Numbered("key-", b.listKeys).Append(nil, b.listKeys/2))
-	b.printf("\nthree nodes, in memory: %d keys in 1,024 partitions\n%-44s%9s%9s%12s\n", b.listKeys, "", "ms", "CPU ms", "keys/s")
+	b.printf("\nthree nodes, in memory: %d keys in %d partitions\n%-44s%9s%9s%12s\n", b.listKeys, b.partitions, "", "ms", "CPU ms", "keys/s")
 	for _, list := range []struct{ name, query string }{
 		{"the first page of 1,000 keys", "limit=1000"},
 		{"a page of 1,000 keys in the middle", "limit=1000&after=" + middle},

@@ -11,6 +11,10 @@
 // Without -only all parts run, except builds and peers. The part builds compares this build with another one.
 // The part peers compares it with etcd, NATS and Redis, which make bench-peers installs.
 //
+//	go run ./tests/bench size [-only ycsb,operator] [-data 2.7GB] ...
+//
+// With size it measures nodes that have far more data than memory. That has its own parts and flags: see size.go.
+//
 // Data directories are in TMPDIR: it must be on a real disk for fsync to mean something.
 package main
 
@@ -49,7 +53,7 @@ type settings struct {
 	feeds        int
 	feedNodes    int
 	largest      int // number of nodes in growth
-	partitions   int // there
+	partitions   int
 	expireKeys   int
 	expireWithin time.Duration
 	other        string // program that builds compares with
@@ -79,25 +83,61 @@ func main() {
 	if len(os.Args) > 1 && os.Args[1] == bareCommand {
 		exitOn(serveBare(os.Args[2:]))
 	}
-	s, err := parse(os.Args[1:])
-	if errors.Is(err, flag.ErrHelp) {
-		return
+	if err := run(os.Args[1:]); !errors.Is(err, flag.ErrHelp) {
+		exitOn(err)
 	}
-	exitOn(err)
-	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
+}
+
+// run returns when all processes have ended and their data is removed, also after a failure or a signal.
+func run(args []string) error {
+	s, measure, err := choose(args)
+	if err != nil {
+		return err
+	}
+	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM, syscall.SIGHUP)
 	defer stop()
+	signal.Notify(make(chan os.Signal, 1), syscall.SIGPIPE) // Ctrl-C also ends a program that reads the output
 	dir, err := os.MkdirTemp("", "dht-bench-")
-	exitOn(err)
+	if err != nil {
+		return err
+	}
 	defer os.RemoveAll(dir)
-	exitOn(harness.UseProgram(os.Getenv("DHTTEST_BINARY"), dir))
+	if err := harness.UseProgram(os.Getenv("DHTTEST_BINARY"), dir); err != nil {
+		return err
+	}
 	printMachine(os.Stdout, s)
-	for _, p := range parts {
-		if slices.Contains(s.only, p.name) {
-			t, begun := &program{name: p.name}, time.Now()
-			p.run(&bench{T: t, settings: s, ctx: ctx, out: os.Stdout})
-			t.end()
-			fmt.Printf("\n%s: %.0f s\n", p.name, time.Since(begun).Seconds())
+	t := &program{name: "bench", ctx: ctx}
+	t.run(func() { measure(&bench{T: t, settings: s, ctx: ctx, out: os.Stdout}) })
+	switch {
+	case ctx.Err() != nil:
+		return errors.New("interrupted")
+	case t.Failed():
+		return errors.New("failed")
+	}
+	return nil
+}
+
+// choose returns the settings and the measurement that a command line asks for.
+func choose(args []string) (settings, func(*bench), error) {
+	if len(args) > 0 && args[0] == sizeCommand {
+		s, z, err := parseSizes(args[1:])
+		return s, z.measure, err
+	}
+	s, err := parse(args)
+	return s, func(b *bench) {
+		for _, p := range parts {
+			if slices.Contains(s.only, p.name) {
+				b.part(p.name, p.run)
+			}
 		}
+	}, err
+}
+
+// part runs one part and prints how long it took.
+func (b *bench) part(name string, run func(*bench)) {
+	begun := time.Now()
+	if b.scope(name, run) {
+		b.printf("\n%s: %.0f s\n", name, time.Since(begun).Seconds())
 	}
 }
 
@@ -129,7 +169,7 @@ func parse(args []string) (settings, error) {
 	flags.IntVar(&s.feeds, "feeds", 500, "feeds without news")
 	flags.IntVar(&s.feedNodes, "feed-nodes", 20, "nodes of the larger cluster with such feeds")
 	flags.IntVar(&s.largest, "nodes", 40, "nodes up to which a cluster grows, at least 3")
-	flags.IntVar(&s.partitions, "partitions", 1024, "partitions of that cluster")
+	flags.IntVar(&s.partitions, "partitions", 1024, "partitions of every cluster")
 	flags.IntVar(&s.expireKeys, "expire-keys", 300_000, "keys with a time to live")
 	flags.DurationVar(&s.expireWithin, "expire-within", 20*time.Second, "time in which all of them end")
 	flags.StringVar(&s.other, "other", "", "program that builds compares this one with; none: with itself")
@@ -164,37 +204,4 @@ func printMachine(w io.Writer, s settings) {
 	fmt.Fprintf(w, "%d cores,%s, %s %s/%s, load %.4s before\n", runtime.NumCPU(), strings.TrimRight(string(model), "\n"),
 		runtime.Version(), runtime.GOOS, runtime.GOARCH, busy)
 	fmt.Fprintf(w, "%d connections, values of %d bytes, %d rounds of %v\n", s.connections, s.valueBytes, s.rounds, s.time)
-}
-
-// program is the harness.T of this command: whatever goes wrong ends it.
-type program struct {
-	name   string
-	failed bool
-	ends   []func()
-}
-
-func (p *program) Helper()          {}
-func (p *program) Name() string     { return "bench-" + p.name }
-func (p *program) Failed() bool     { return p.failed }
-func (p *program) Cleanup(f func()) { p.ends = append(p.ends, f) }
-
-func (p *program) Logf(format string, args ...any) { fmt.Fprintf(os.Stderr, format+"\n", args...) }
-
-func (p *program) Errorf(format string, args ...any) {
-	p.failed = true
-	p.Logf(format, args...)
-}
-
-func (p *program) Fatalf(format string, args ...any) {
-	p.Errorf(p.name+": "+format, args...)
-	p.end()
-	os.Exit(1)
-}
-
-// end does what has to be done at the end of a part, the last thing first.
-func (p *program) end() {
-	for _, f := range slices.Backward(p.ends) {
-		f()
-	}
-	p.ends = nil
 }

@@ -106,7 +106,12 @@ func (b *bench) putBatch(into server, keys load.Keys, from, upto int, ttl time.D
 		}
 		lines.WriteString("}\n")
 	}
-	request, err := http.NewRequestWithContext(b.ctx, "POST", "http://"+into.address+"/db", &lines)
+	return b.postBatch(into, lines.Bytes())
+}
+
+// postBatch sends the lines of a batch. It is an error if one of them fails.
+func (b *bench) postBatch(into server, lines []byte) error {
+	request, err := http.NewRequestWithContext(b.ctx, "POST", "http://"+into.address+"/db", bytes.NewReader(lines))
 	if err != nil {
 		return err
 	}
@@ -119,7 +124,7 @@ func (b *bench) putBatch(into server, keys load.Keys, from, upto int, ttl time.D
 	defer resp.Body.Close()
 	failed, err := io.ReadAll(resp.Body)
 	if err == nil && (resp.StatusCode != http.StatusOK || len(failed) > 0) {
-		err = fmt.Errorf("put %d keys together: %s, %.200s", upto-from, resp.Status, failed)
+		err = fmt.Errorf("a batch of %d bytes: %s, %.200s", len(lines), resp.Status, failed)
 	}
 	return err
 }

@@ -13,7 +13,7 @@ import (
 // measureJoin fills three nodes, which shows the memory of a key, and has a fourth one join and leave: first
 // alone, then beside clients with a light load, half of it GETs.
 func measureJoin(b *bench) {
-	nodes := harness.Cluster(b, 3, "--log-level", "warn")
+	nodes := harness.Cluster(b, 3, b.nodeFlags()...)
 	all, keys := servers(nodes...), load.Numbered("key-", b.joinKeys)
 	empty, begun := b.memory(all), time.Now()
 	b.fill(keys, all...)
@@ -22,7 +22,7 @@ func measureJoin(b *bench) {
 	b.printf("memory: %.0f MB, %.0f bytes for each copy of a key (empty: %.0f MB)\n",
 		float64(full)/1e6, float64(full-empty)/float64(3*b.joinKeys), float64(empty)/1e6)
 
-	fourth := harness.Start(b, "peer4", "--log-level", "warn")
+	fourth := harness.Start(b, "peer4", b.nodeFlags()...)
 	join := func() error { return fourth.Join(nodes[0].Contact()) }
 	for _, move := range []struct {
 		name string
@@ -85,7 +85,7 @@ func (b *bench) beside(clients load.Load, do func() error) sample {
 // measureFailover kills one node of three after the other, and stops them by SIGTERM. Meanwhile each
 // partition that the node was primary for is written through the others, until that works.
 func measureFailover(b *bench) {
-	nodes := harness.DurableCluster(b, 3, "--log-level", "warn")
+	nodes := harness.DurableCluster(b, 3, b.nodeFlags()...)
 	keys := harness.KeyOfEachPartition(len(harness.AwaitSettled(b, nodes).Table))
 	b.printf("\nthree nodes, three copies, fsynced: time until all partitions of a lost node are served\n")
 	b.printf("%-44s%9s%9s%9s\n", "", "p50 s", "p99 s", "max s")

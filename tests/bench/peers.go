@@ -24,15 +24,22 @@ func measurePeers(b *bench) {
 		program string
 		measure func(*bench)
 	}{{"etcd", measureEtcd}, {"nats-server", measureNATS}, {"redis-server", measureRedis}} {
-		version, err := exec.Command(peer.program, "--version").Output()
-		if err != nil {
-			b.printf("\n%s is not installed: make bench-peers does that\n", peer.program)
-			continue
+		if b.announcePeer(peer.program) {
+			peer.measure(b)
 		}
-		first, _, _ := strings.Cut(string(version), "\n")
-		b.printf("\n%s\n", first)
-		peer.measure(b)
 	}
+}
+
+// announcePeer prints the version of a program, and reports whether it is installed.
+func (b *bench) announcePeer(program string) bool {
+	version, err := exec.Command(program, "--version").Output()
+	if err != nil {
+		b.printf("\n%s is not installed: make bench-peers does that\n", program)
+		return false
+	}
+	first, _, _ := strings.Cut(string(version), "\n")
+	b.printf("\n%s\n", first)
+	return true
 }
 
 // ours returns the lines of PUT and GET through all nodes of a cluster.
@@ -45,6 +52,23 @@ func (b *bench) ours(nodes []*harness.Node) (put, get *line) {
 // measureEtcd compares with the JSON gateway of etcd. Every write is on all three disks in the end: on a
 // majority before etcd answers, and on all before we do.
 func measureEtcd(b *bench) {
+	etcd := b.startEtcd()
+	b.fillPeers(etcdJSON{}, b.numbered(), etcd...)
+	nodes := b.startFull(true)
+	put, get := b.ours(nodes)
+	b.compare("three members, three copies, fsynced", "etcd", etcdJSON{}, etcd, put, get)
+
+	const allKeys = `{"create_request":{"key":"AA==","range_end":"AA=="}}`
+	ours := b.follow("GET", feedOf(nodes[0], "now"), "")
+	ours.awaitSynced(b)
+	b.reportFeeds("the same",
+		feeding{"etcd: ", etcdJSON{}, b.follow("POST", "http://"+etcd[0].address+"/v3/watch", allKeys), etcd},
+		feeding{"", load.HTTP{}, ours, servers(nodes...)})
+}
+
+// startEtcd starts three members, and waits until they have a leader.
+func (b *bench) startEtcd(flags ...string) []server {
+	b.Helper()
 	var members []string
 	var ports []int
 	for i := range 3 {
@@ -55,10 +79,10 @@ func measureEtcd(b *bench) {
 	for i, member := range members {
 		name, peerURL, _ := strings.Cut(member, "=")
 		clientURL := fmt.Sprintf("http://127.0.0.1:%d", ports[2*i])
-		p := b.startProcess("etcd", "--name", name, "--data-dir", harness.Dir(b, name),
+		p := b.startProcess(append([]string{"etcd", "--name", name, "--data-dir", b.dataDir(name),
 			"--listen-client-urls", clientURL, "--advertise-client-urls", clientURL,
 			"--listen-peer-urls", peerURL, "--initial-advertise-peer-urls", peerURL,
-			"--initial-cluster", strings.Join(members, ","), "--log-level", "warn")
+			"--initial-cluster", strings.Join(members, ","), "--log-level", "warn"}, flags...)...)
 		etcd = append(etcd, server{strings.TrimPrefix(clientURL, "http://"), p.PID()})
 	}
 	for _, s := range etcd {
@@ -74,23 +98,22 @@ func measureEtcd(b *bench) {
 			return nil
 		})
 	}
-	b.fillPeers(etcdJSON{}, b.numbered(), etcd...)
-	nodes := b.startFull(true)
-	put, get := b.ours(nodes)
-	b.compare("three members, three copies, fsynced", "etcd", etcdJSON{}, etcd, put, get)
-
-	const allKeys = `{"create_request":{"key":"AA==","range_end":"AA=="}}`
-	ours := b.follow("GET", feedOf(nodes[0], "now"), "")
-	ours.awaitSynced(b)
-	b.reportFeeds("the same",
-		feeding{"etcd: ", etcdJSON{}, b.follow("POST", "http://"+etcd[0].address+"/v3/watch", allKeys), etcd},
-		feeding{"", load.HTTP{}, ours, servers(nodes...)})
+	return etcd
 }
 
 // measureNATS compares with a bucket of NATS, which is a stream that keeps the last message of each subject:
 // three replicas, and every write fsynced on a majority before the answer. Any replica answers a GET, also
 // one that is behind.
 func measureNATS(b *bench) {
+	members := b.startNATS()
+	b.fillPeers(nats{}, b.numbered(), members...)
+	put, get := b.ours(b.startFull(true))
+	b.compare("three servers, three copies, fsynced", "NATS", nats{}, members, put, get)
+}
+
+// startNATS starts three servers with the bucket.
+func (b *bench) startNATS() []server {
+	b.Helper()
 	ports, routes := make([]int, 3), make([]string, 3)
 	for i := range ports {
 		ports[i] = harness.FreePort(b)
@@ -98,7 +121,7 @@ func measureNATS(b *bench) {
 	}
 	var members []server
 	for i, port := range ports {
-		dir := harness.Dir(b, fmt.Sprint("nats", i))
+		dir := b.dataDir(fmt.Sprint("nats", i))
 		config := fmt.Sprintf("server_name: member%d\njetstream { store_dir: %q, sync_interval: always }\ncluster { name: bench, listen: \"127.0.0.1:%d\", routes: [%s] }\n",
 			i, dir, port, strings.Join(routes, ", "))
 		file := filepath.Join(dir, "config")
@@ -108,9 +131,7 @@ func measureNATS(b *bench) {
 		}))
 	}
 	harness.Await(b, time.Minute, "NATS has the bucket", func() error { return createBucket(members[0].address) })
-	b.fillPeers(nats{}, b.numbered(), members...)
-	put, get := b.ours(b.startFull(true))
-	b.compare("three servers, three copies, fsynced", "NATS", nats{}, members, put, get)
+	return members
 }
 
 // createBucket sends what the clients of NATS send to create a bucket.
@@ -155,7 +176,7 @@ func measureRedis(b *bench) {
 
 	disk := []server{start("--appendonly", "yes", "--appendfsync", "always", "--auto-aof-rewrite-percentage", "0")}
 	b.fillPeers(resp{}, b.numbered(), disk...)
-	node := harness.StartDurable(b, "alone", "--log-level", "warn")
+	node := harness.StartDurable(b, "alone", b.nodeFlags()...)
 	b.fill(b.numbered(), servers(node)...)
 	put, get = b.ours([]*harness.Node{node})
 	sets, gets = b.compare("one server, one copy, fsynced", "Redis", resp{}, disk, put, get)

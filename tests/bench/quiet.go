@@ -26,7 +26,7 @@ func measureQuietFeeds(b *bench) {
 
 	b.printf("\n%-44s%12s%12s\n", "idle nodes, CPU in % of a core", "all feeds", "one feed")
 	for _, count := range []int{3, b.feedNodes} {
-		nodes := harness.Cluster(b, count, "--log-level", "warn")
+		nodes := harness.Cluster(b, count, b.nodeFlags()...)
 		harness.AwaitSettled(b, nodes)
 		var costs []float64
 		for range b.rounds {

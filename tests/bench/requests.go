@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"os"
+	"strconv"
 	"strings"
 	"time"
 
@@ -16,10 +17,15 @@ import (
 // numbered are the keys that fill a cluster for requests.
 func (b *bench) numbered() load.Keys { return load.Numbered("key-", b.keys) }
 
+// nodeFlags returns the flags that every node gets, behind some others.
+func (b *bench) nodeFlags(others ...string) []string {
+	return append(others, "--log-level", "warn", "--partitions", strconv.Itoa(b.partitions))
+}
+
 // startFull starts three nodes and fills them with the numbered keys.
 func (b *bench) startFull(durable bool, args ...string) []*harness.Node {
 	b.Helper()
-	args = append(args, "--log-level", "warn")
+	args = b.nodeFlags(args...)
 	start := harness.Cluster
 	if durable {
 		start = harness.DurableCluster
@@ -92,7 +98,7 @@ func measureMixed(b *bench) {
 
 // measureIdle prints what nodes cost that get no requests.
 func measureIdle(b *bench) {
-	nodes := harness.Cluster(b, 5, "--log-level", "warn")
+	nodes := harness.Cluster(b, 5, b.nodeFlags()...)
 	harness.AwaitSettled(b, nodes)
 	<-time.After(b.idle / 2) // until the last join has no more consequences
 	before := make([]time.Duration, len(nodes))
@@ -100,7 +106,7 @@ func measureIdle(b *bench) {
 		before[i] = b.cpuTime(servers(n))
 	}
 	<-time.After(b.idle)
-	b.printf("\n%d idle nodes of 1024 partitions, for %v\n", len(nodes), b.idle)
+	b.printf("\n%d idle nodes of %d partitions, for %v\n", len(nodes), b.partitions, b.idle)
 	for i, n := range nodes {
 		used := b.cpuTime(servers(n)) - before[i]
 		b.printf("%s %8.2f %% of a core %6.0f MB\n", n.Name, 100*used.Seconds()/b.idle.Seconds(), float64(b.memory(servers(n)))/1e6)
@@ -115,7 +121,7 @@ func measureSecured(b *bench) {
 	r := harness.Shell(b, `"$0" token bench > "$1"`, a.File("tokens"))
 	token := strings.TrimSpace(r.Stderr)
 	node := func(name string, args ...string) []server {
-		started := servers(harness.Start(b, name, append(args, "--log-level", "warn")...))
+		started := servers(harness.Start(b, name, b.nodeFlags(args...)...))
 		l := b.load(b.numbered(), 0, started...)
 		l.Dialect = load.HTTP{Token: token}
 		b.must(l.Each(b.ctx, load.Put, func(int) {}))

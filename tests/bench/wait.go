@@ -17,7 +17,7 @@ import (
 
 // measureWait prints what clients cost that wait for a key, and how soon all of them hear of it.
 func measureWait(b *bench) {
-	nodes := harness.Cluster(b, 3, "--log-level", "warn")
+	nodes := harness.Cluster(b, 3, b.nodeFlags()...)
 	harness.AwaitSettled(b, nodes)
 	var readers []*bufio.Reader
 	var clients []net.Conn

@@ -1,0 +1,57 @@
+package main
+
+import (
+	"time"
+
+	"pipelinedht/tests/harness"
+)
+
+// measureBackupRate compares a backup beside clients with one of an idle cluster. The backup goes to a pipe.
+func measureBackupRate(s *sized) {
+	s.compareWithIdle("backup", func(f filled) func() {
+		return func() { s.dht(f.program, f.nodes[0], "backup", "-") }
+	})
+}
+
+// measureRebuildRate does the same for an empty node that takes the place of a dead one. The time runs from its
+// start until the cluster has settled.
+func measureRebuildRate(s *sized) {
+	s.compareWithIdle("rebuild", func(f filled) func() {
+		victim := f.nodes[2]
+		s.kill(victim, f.nodes[0])
+		return func() {
+			victim.Launch(harness.FreePort(s), "--join", f.nodes[0].Address())
+			s.must(s.awaitSettled(f.nodes))
+		}
+	})
+}
+
+// compareWithIdle times some work on three idle nodes, and then beside 100 GETs a second at the first two.
+// prepare does what is not timed, and returns the work.
+func (s *sized) compareWithIdle(name string, prepare func(filled) (work func())) {
+	s.Helper()
+	timed := func(f filled, work func()) (megabytesPerSecond float64) {
+		begun := time.Now()
+		work()
+		return f.data.size().per(megabyte) / time.Since(begun).Seconds()
+	}
+	f := s.filled(3, "", s.data)
+	clients := s.load(f.data, 1, servers(f.nodes[:2]...)...)
+	clients.Connections, clients.Think = 4, 40*time.Millisecond
+	rest := s.beside(clients, func() error { s.sleep(s.idle); return nil })
+
+	idle := timed(f, prepare(f))
+	s.printf("\n%s of %v, idle: %.1f MB/s\n", name, f.data.size(), idle)
+	s.awaitCompacted(servers(f.nodes...)...)
+	work, busy := prepare(f), 0.0
+	during := s.beside(clients, func() error { busy = timed(f, work); return nil })
+	s.printf("%s beside %.0f GETs a second: %.1f MB/s, %.2f of the idle rate\n", name, during.Rate(), busy, busy/idle)
+	s.reportBeside(&line{name: "at rest", samples: []sample{rest}}, &line{name: "during the " + name, samples: []sample{during}})
+	s.printPeakMemory(f.nodes...)
+
+	if s.other != "" {
+		f = s.filled(3, s.other, s.data)
+		other := timed(f, prepare(f))
+		s.printf("\n%s%s, idle: %.1f MB/s; this / other: %.2f\n", buildName(s.other), name, other, idle/other)
+	}
+}

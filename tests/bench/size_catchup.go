@@ -1,0 +1,113 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"net"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"pipelinedht/tests/harness"
+)
+
+const catchUpPartitions = 4
+
+// measureCatchUp counts the bytes that other nodes send to a replica that returns, and to a new one, while
+// writes go on. It counts them on the wire, so they include new writes, heartbeats and Raft.
+func measureCatchUp(s *sized) {
+	nodes := s.startCluster(2, "", catchUpPartitions)
+	returning, toReturning := s.startBehindRelay("peer3")
+	s.dht("", returning, "join", nodes[0].Address())
+	nodes = append(nodes, returning)
+	s.must(s.awaitSettled(nodes))
+	d := newDataset("key-", catchUpPartitions*s.partitionData, amount(s.valueBytes))
+	s.put(d, nodes...)
+	t := s.startTraffic(d, nodes[0])
+
+	s.printf("\n%-44s%9s%9s%9s  sent / needed\n", fmt.Sprintf("partitions of %v, %d writes/s", s.partitionData, s.writes+s.adds), "s", "sent", "needed")
+	// The row comes even if the replica never catches up, since it shows how much was sent in vain.
+	row := func(name string, received *atomic.Int64, start func(), needed func() amount) float64 {
+		begun := time.Now()
+		received.Store(0)
+		start()
+		err := s.awaitSettled(nodes)
+		took, sent, need := time.Since(begun), amount(received.Load()), needed()
+		s.printf("%-44s%9.1f%9v%9v  %.2f\n", name, took.Seconds(), sent, need, sent.per(need))
+		s.must(err)
+		return sent.per(need)
+	}
+
+	s.must(returning.Stop())
+	s.checkFailures("before the stop", t.take())
+	s.sleep(s.away)
+	row(fmt.Sprintf("back after %v; needs the changed keys", s.away), toReturning, returning.Restart, func() amount {
+		p := t.take()
+		s.checkFailures("catch-up", p)
+		return amount(len(p.written)) * d.recordBytes()
+	})
+
+	fresh, toFresh := s.startBehindRelay("peer4")
+	nodes = append(nodes, fresh)
+	if row("new; needs its partitions", toFresh, func() { s.dht("", fresh, "join", nodes[0].Address()) }, func() (held amount) {
+		ring, err := fresh.Ring()
+		s.must(err)
+		names := ring.Names()
+		for p := range d.inLoadOrder(catchUpPartitions) {
+			if slices.ContainsFunc(ring.Table[p].Target, func(id string) bool { return names[id] == fresh.Name }) {
+				held += d.recordBytes()
+			}
+		}
+		return held
+	}) < 0.9 {
+		s.Errorf("the new node has more than was counted: transfers do not pass the relay")
+	}
+	s.checkFailures("join", t.take())
+}
+
+// startBehindRelay starts a node that other nodes reach through a relay, and returns the count of what they send.
+func (s *sized) startBehindRelay(name string) (*harness.Node, *atomic.Int64) {
+	s.Helper()
+	listener, err := net.Listen("tcp", fmt.Sprint("localhost:", harness.FreePort(s)))
+	s.must(err)
+	ctx, cancel := context.WithCancel(s.ctx)
+	s.Cleanup(func() {
+		cancel()
+		listener.Close()
+	})
+	n := s.newNode(harness.Spec{Name: name, Advertise: listener.Addr().String()}, catchUpPartitions)
+	n.Launch(harness.FreePort(s))
+	address, received := n.Address(), new(atomic.Int64)
+	go func() {
+		for from, err := listener.Accept(); err == nil; from, err = listener.Accept() {
+			go relay(ctx, from, address, received)
+		}
+	}()
+	n.AwaitReady()
+	return n, received
+}
+
+// relay connects from with an address, until one side closes or ctx ends.
+func relay(ctx context.Context, from net.Conn, address string, received *atomic.Int64) {
+	defer from.Close()
+	defer context.AfterFunc(ctx, func() { from.Close() })()
+	to, err := net.Dial("tcp", address)
+	if err != nil {
+		return
+	}
+	defer to.Close()
+	go func() {
+		_, _ = io.Copy(from, to) // both sides see any error as the end of the connection
+		from.Close()
+	}()
+	_, _ = io.Copy(io.MultiWriter(counter{received}, to), from)
+}
+
+// counter is a writer that only counts.
+type counter struct{ bytes *atomic.Int64 }
+
+func (c counter) Write(p []byte) (int, error) {
+	c.bytes.Add(int64(len(p)))
+	return len(p), nil
+}

@@ -1,0 +1,186 @@
+package main
+
+import (
+	"encoding/base64"
+	"encoding/binary"
+	"iter"
+	"math/rand/v2"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"pipelinedht/httpapi/load"
+	"pipelinedht/tests/harness"
+)
+
+// dataset is numbered keys with values that do not compress. A value follows from its key and a version, so it
+// can be checked without being kept.
+type dataset struct {
+	load.Keys
+	prefix     string
+	valueBytes int
+}
+
+// newDataset returns as many values as make up size, and at least one.
+func newDataset(prefix string, size, value amount) dataset {
+	return dataset{load.Numbered(prefix, int(max(size/value, 1))), prefix, int(value)}
+}
+
+func (d dataset) key(number int) string { return string(d.Append(nil, number)) }
+
+// recordBytes returns the size of one key with its value.
+func (d dataset) recordBytes() amount { return amount(len(d.key(0)) + d.valueBytes) }
+
+// size returns the bytes of all values.
+func (d dataset) size() amount { return amount(d.Count()) * amount(d.valueBytes) }
+
+// value fills to with a value. The loaded one has version 0.
+func (d dataset) value(to []byte, number int, version uint64) []byte {
+	var seed [32]byte
+	binary.LittleEndian.PutUint64(seed[:], uint64(number))
+	binary.LittleEndian.PutUint64(seed[8:], version)
+	copy(seed[16:], d.prefix)
+	to = slices.Grow(to[:0], d.valueBytes)[:d.valueBytes]
+	var random rand.ChaCha8
+	random.Seed(seed)
+	_, _ = random.Read(to) // never fails
+	return to
+}
+
+// appendLines appends the lines of a batch that puts these keys.
+func (d dataset) appendLines(lines []byte, numbers []int) []byte {
+	var value []byte
+	lines = slices.Grow(lines, len(numbers)*(int(d.recordBytes())*4/3+32))
+	for _, number := range numbers {
+		value = d.value(value, number, 0)
+		lines = append(d.Append(append(lines, `{"key":"`...), number), `","value64":"`...)
+		lines = append(base64.StdEncoding.AppendEncode(lines, value), "\"}\n"...)
+	}
+	return lines
+}
+
+// inLoadOrder yields the partition and the number of each key.
+//
+// An LSM tree rewrites keys that arrive in random order many times, which would take most of the run. Keys in
+// the order of the store are cheap, but leave levels that do not overlap, and a read would check only one. So
+// there are three passes in the store's order, with 90 %, 9 % and 1 % of the keys. That resembles the levels after
+// random writes: each spans all keys, and has a tenth of the next.
+func (d dataset) inLoadOrder(partitions int) iter.Seq2[int, int] {
+	return func(yield func(partition, number int) bool) {
+		for _, pass := range [][2]int{{10, 100}, {1, 10}, {0, 1}} { // of each hundred keys
+			numbers := make([][]int, partitions)
+			for number := range d.Count() {
+				if at := number % 100; at >= pass[0] && at < pass[1] {
+					p := harness.PartitionOf(d.key(number), partitions)
+					numbers[p] = append(numbers[p], number)
+				}
+			}
+			for p := range numbers {
+				for _, number := range numbers[p] {
+					if !yield(p, number) {
+						return
+					}
+				}
+			}
+		}
+	}
+}
+
+// primaries returns the index in nodes of each partition's primary.
+func (s *sized) primaries(nodes []*harness.Node) []int {
+	s.Helper()
+	ring, err := harness.Settled(nodes)
+	s.must(err)
+	names, primaries := ring.Names(), make([]int, len(ring.Table))
+	for p, row := range ring.Table {
+		primaries[p] = slices.IndexFunc(nodes, func(n *harness.Node) bool { return n.Name == names[row.Primary] })
+	}
+	return primaries
+}
+
+// put loads a dataset in batches, each to the primary of its keys, and waits for the compactions.
+func (s *sized) put(d dataset, nodes ...*harness.Node) {
+	s.Helper()
+	const batchBytes, tries = 1 << 20, 10
+	all, primaries := servers(nodes...), s.primaries(nodes)
+	begun, cpu, written := time.Now(), s.cpuTime(all), s.procBytes(all, "io", "wchar")
+	group, ctx := errgroup.WithContext(s.ctx)
+	group.SetLimit(2 + 2*len(nodes))
+	var repeated atomic.Int64
+	batches := make([][]int, len(nodes))
+	send := func(to int) {
+		numbers := batches[to]
+		batches[to] = nil
+		group.Go(func() error {
+			lines := d.appendLines(nil, numbers)
+			err := s.postBatch(all[to], lines)
+			for try := 1; err != nil && try < tries && ctx.Err() == nil; try++ { // a node under such a load may push back
+				repeated.Add(1)
+				time.Sleep(time.Second)
+				err = s.postBatch(all[to], lines)
+			}
+			return err
+		})
+	}
+	for p, number := range d.inLoadOrder(len(primaries)) {
+		if ctx.Err() != nil {
+			break
+		}
+		to := primaries[p]
+		if batches[to] = append(batches[to], number); len(batches[to]) >= min(fillBatch, batchBytes/d.valueBytes) {
+			send(to)
+		}
+	}
+	for to := range batches {
+		if len(batches[to]) > 0 {
+			send(to)
+		}
+	}
+	s.must(group.Wait())
+	s.awaitCompacted(all...)
+	s.printf("\nloaded %v in values of %v into %v: %.0f s, %.0f s of CPU, %v written and sent, %d batches repeated\n", d.size(), amount(d.valueBytes),
+		harness.Names(nodes), time.Since(begun).Seconds(), (s.cpuTime(all) - cpu).Seconds(), s.procBytes(all, "io", "wchar")-written, repeated.Load())
+}
+
+// filled is a cluster with a dataset.
+type filled struct {
+	nodes   []*harness.Node
+	program string
+	data    dataset
+}
+
+// shared has the clusters of a stage. They are loaded when a part first asks for them.
+type shared struct {
+	owner    *sized
+	clusters []filled
+}
+
+// filled returns the stage's cluster of so many nodes of a program, with so much data in values of 1 kB.
+func (s *sized) filled(count int, program string, size amount) filled {
+	s.Helper()
+	data := newDataset("key-", size-size%amount(together*s.valueBytes), amount(s.valueBytes)) // peers are loaded in whole batches
+	for _, f := range s.shared.clusters {
+		if len(f.nodes) == count && f.program == program && f.data == data {
+			s.must(s.awaitSettled(f.nodes))
+			s.awaitCompacted(servers(f.nodes...)...)
+			return f
+		}
+	}
+	f := filled{s.shared.owner.startCluster(count, program, s.partitions), program, data}
+	s.put(data, f.nodes...)
+	s.shared.clusters = append(s.shared.clusters, f)
+	return f
+}
+
+// builds returns the programs to measure: the one under test, and the other one if there is one.
+func (s *sized) builds() []string { return slices.Compact([]string{"", s.other}) }
+
+// buildName tells the rows of the other build from those of this one.
+func buildName(program string) string {
+	if program == "" {
+		return ""
+	}
+	return "other build: "
+}

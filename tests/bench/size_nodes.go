@@ -1,0 +1,188 @@
+package main
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"pipelinedht/tests/harness"
+)
+
+// newNode returns a node on disk with the memory limit, which has not run yet. Its data goes with the scope.
+func (s *sized) newNode(spec harness.Spec, partitions int) *harness.Node {
+	s.Helper()
+	spec.Dir, spec.Durable = harness.Dir(s, "log"), true
+	s.Cleanup(func() { os.RemoveAll(filepath.Join(spec.Dir, spec.Name)) }) // after a failure only the log stays
+	spec.Env = []string{fmt.Sprintf("GOMEMLIMIT=%dMiB", s.memoryMiB)}
+	// With 404, a GET of a key that was never loaded counts as refused.
+	spec.Args = []string{"--partitions", strconv.Itoa(partitions), "--missing", "404"}
+	return harness.NewNode(s, spec)
+}
+
+// startNode starts a node that stands alone. The program "" is the one under test.
+func (s *sized) startNode(name, program string, partitions int) *harness.Node {
+	s.Helper()
+	n := s.newNode(harness.Spec{Name: name, Program: program}, partitions)
+	n.Launch(harness.FreePort(s))
+	n.AwaitReady()
+	return n
+}
+
+// startCluster starts a settled cluster of the nodes peer1, peer2 and so on.
+func (s *sized) startCluster(count int, program string, partitions int) []*harness.Node {
+	s.Helper()
+	nodes := make([]*harness.Node, count)
+	for i := range nodes {
+		nodes[i] = s.startNode(fmt.Sprint("peer", i+1), program, partitions)
+	}
+	s.must(s.awaitSettled(harness.JoinAll(s, nodes)))
+	return nodes
+}
+
+// sleep ends the part at once if the run is interrupted.
+func (s *sized) sleep(d time.Duration) {
+	s.Helper()
+	select {
+	case <-time.After(d):
+	case <-s.ctx.Done():
+		s.Fatalf("%v", s.ctx.Err())
+	}
+}
+
+// await polls until try succeeds, the timeout is over or the run is interrupted.
+func (s *sized) await(what string, try func() error) error {
+	err := harness.PollEvery(s.time/8, s.timeout, func() error {
+		if err := s.ctx.Err(); err != nil {
+			return harness.Stop(err)
+		}
+		return try()
+	})
+	if err != nil {
+		return fmt.Errorf("wait until %s: %w", what, err)
+	}
+	return nil
+}
+
+// awaitSettled waits until every replica of these nodes is in sync and in its place.
+func (s *sized) awaitSettled(nodes []*harness.Node) error {
+	return s.await("the cluster has settled", func() error {
+		for _, n := range nodes {
+			if !n.Running() {
+				return harness.Stop(fmt.Errorf("%s has ended", n.Name))
+			}
+		}
+		_, err := harness.Settled(nodes)
+		return err
+	})
+}
+
+// kill ends a node like kill -9, deletes its data, and waits until the survivor's map has it as down.
+func (s *sized) kill(victim, survivor *harness.Node) {
+	s.Helper()
+	victim.Kill()
+	s.must(os.RemoveAll(victim.DataDir))
+	s.must(s.await(victim.Name+" is down", func() error {
+		ring, err := survivor.Ring()
+		if err == nil && slices.ContainsFunc(ring.Peers, func(p harness.RingPeer) bool { return p.Name == victim.Name && p.State == "active" }) {
+			return fmt.Errorf("%s has it as active", survivor.Name)
+		}
+		return err
+	}))
+}
+
+// awaitCompacted waits until the servers have all but stopped writing, so that no line pays for what came before it.
+func (s *sized) awaitCompacted(all ...server) {
+	s.Helper()
+	s.must(s.await("compactions have ended", func() error {
+		before := s.procBytes(all, "io", "wchar")
+		s.sleep(s.time / 2)
+		if written := s.procBytes(all, "io", "wchar") - before; written > megabyte {
+			return fmt.Errorf("%v were written in %v", written, s.time/2)
+		}
+		return nil
+	}))
+}
+
+// procBytes returns the sum of a field in the servers' /proc/PID/io or /proc/PID/status.
+func (s *sized) procBytes(all []server, file, field string) (total amount) {
+	s.Helper()
+	for _, one := range all {
+		_, rest, _ := strings.Cut("\n"+s.proc(one, file), "\n"+field+":")
+		text, _, _ := strings.Cut(rest, "\n")
+		digits, inKiB := strings.CutSuffix(text, " kB")
+		n, err := strconv.ParseInt(strings.TrimSpace(digits), 10, 64)
+		s.must(err)
+		if inKiB {
+			n <<= 10
+		}
+		total += amount(n)
+	}
+	return total
+}
+
+// printPeakMemory prints the highest resident memory of each node since its start.
+func (s *sized) printPeakMemory(nodes ...*harness.Node) {
+	s.Helper()
+	limit := amount(s.memoryMiB) << 20
+	s.printf("\n%-44s%12s%12s%12s\n", fmt.Sprintf("memory, with a limit of %d MiB", s.memoryMiB), "peak MiB", "peak/limit", "disk/limit")
+	for _, n := range nodes {
+		peak := s.procBytes(servers(n), "status", "VmHWM")
+		tables, _ := s.diskInUse(n)
+		s.printf("%-44s%12d%12.2f%12.1f\n", n.Name, peak>>20, peak.per(limit), tables.per(limit))
+	}
+}
+
+// diskInUse returns the size of the files in a node's data directory, with those of the WAL apart.
+func (s *sized) diskInUse(n *harness.Node) (files, wal amount) {
+	s.Helper()
+	s.must(filepath.Walk(n.DataDir, func(path string, info os.FileInfo, err error) error {
+		switch {
+		case os.IsNotExist(err): // a compaction has just deleted it
+			return nil
+		case err != nil || info.IsDir():
+		case filepath.Ext(path) == ".log":
+			wal += amount(info.Size())
+		default:
+			files += amount(info.Size())
+		}
+		return err
+	}))
+	return files, wal
+}
+
+// command returns a command of a program for the node at. It is killed when ctx ends.
+func command(ctx context.Context, program string, at *harness.Node, args ...string) *exec.Cmd {
+	cmd := exec.CommandContext(ctx, cmp.Or(program, harness.Program()), append(args, "--addr", at.Address())...)
+	cmd.Env = slices.DeleteFunc(os.Environ(), func(v string) bool { return strings.HasPrefix(v, "DHT_") })
+	return cmd
+}
+
+// outcome is what a command has printed and cost.
+type outcome struct {
+	printed amount
+	cpu     time.Duration
+}
+
+// dht runs a command, which has to succeed within the timeout.
+func (s *sized) dht(program string, at *harness.Node, args ...string) outcome {
+	s.Helper()
+	ctx, cancel := context.WithTimeout(s.ctx, s.timeout)
+	defer cancel()
+	var printed atomic.Int64
+	var stderr bytes.Buffer
+	cmd := command(ctx, program, at, args...)
+	cmd.Stdout, cmd.Stderr = counter{&printed}, &stderr
+	if err := cmd.Run(); err != nil {
+		s.Fatalf("dht %s: %v\n%s", strings.Join(args, " "), cmp.Or(ctx.Err(), err), &stderr)
+	}
+	return outcome{amount(printed.Load()), cmd.ProcessState.UserTime() + cmd.ProcessState.SystemTime()}
+}

@@ -1,0 +1,155 @@
+package main
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"io"
+	"os"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"pipelinedht/httpapi/client"
+	"pipelinedht/tests/harness"
+)
+
+// tiny returns a bench with the smallest sizes, and what it prints.
+func tiny(t *testing.T, args ...string) (*sized, *bytes.Buffer) {
+	t.Helper()
+	s, z, err := parseSizes(append(strings.Fields("-rounds 1 -time 50ms -idle 200ms -connections 3 -partitions 8 -single-data 1MB,2MB -data 1MB "+
+		"-partition-data 300kB -export-data 1MB -bulk-keys 500 -space-data 2MB -space-wait 100ms -operator-data 2MB -upgrade-data 1MB "+
+		"-writes 40 -adds 40 -away 300ms -timeout 2m"), args...))
+	harness.Must(t, err)
+	out := new(bytes.Buffer)
+	return &sized{bench: &bench{T: t, settings: s, ctx: t.Context(), out: out}, sizes: z}, out
+}
+
+// The peers are left out, since they need not be installed.
+func TestEveryPartAtSizeFillsItsTables(t *testing.T) {
+	if testing.Short() {
+		t.Skip("starts many nodes")
+	}
+	for only, rows := range map[string][]string{
+		"get,single": {`CPU of a GET, 2MB / 1MB: \d`, `other build: 1MB +[1-9]`, `YCSB E, uniform.*\nbare Pebble +[1-9].*\none node +[1-9]`},
+		"backup,ycsb,rebuild": {
+			`backup beside \d+ GETs a second: .* of the idle rate`, `other build: rebuild, idle: \d`, `during the rebuild +[1-9]`,
+			`YCSB A, Zipfian.*\nbare Pebble +[1-9].*\nthree nodes +[1-9]`, `peer3 +[1-9]\d+ +0\.\d\d`,
+		},
+		"catchup,export,bulk,space": {
+			`needs the changed keys .*B  \d`, `needs its partitions .*B  \d`, `values of 1MB: .* read / printed: \d`, `del -r +\d.*  \d`, `deleted in values of 1MB .*  \d`,
+		},
+		"operator": {`three replicas to five +[\d.]+ +[\d.]+[kM]B`, `restore them`, `linearizable`, `the counter is exact: [1-9]`, `all 66 keys`},
+		"upgrade":  {`rolling upgrade of 3 nodes`, `feature level: \d before`, `the counter is exact: [1-9]`},
+	} {
+		t.Run(only, func(t *testing.T) {
+			t.Parallel()
+			s, out := tiny(t, "-only", only, "-other", harness.Program())
+			s.measure(s.bench)
+			expectRows(t, out.String(), rows)
+			if strings.Contains(out.String(), "REFUSED") {
+				t.Errorf("requests were refused:\n%s", out)
+			}
+		})
+	}
+}
+
+// fails reports whether f fails in a scope of its own. The logs that this leaves are removed with the test.
+func fails(t *testing.T, s *sized, f func(*sized)) bool {
+	t.Setenv("DHTTEST_KEEP", t.TempDir())
+	p := &program{name: "expected", ctx: s.ctx}
+	p.run(func() {
+		f(&sized{bench: &bench{T: p, settings: s.settings, ctx: s.ctx, out: io.Discard}, sizes: s.sizes})
+	})
+	return p.Failed()
+}
+
+func TestTheOperatorsRunNoticesFaults(t *testing.T) {
+	s, _ := tiny(t)
+	n := s.startNode("peer1", "", 1)
+	d := newDataset("key-", 3*kilobyte, kilobyte)
+	for _, c := range []struct {
+		name  string
+		fault func(*traffic) error
+	}{
+		{"none", func(*traffic) error { return nil }},
+		{"an add is applied twice", func(*traffic) error { return addOne(n.Client, "/db/"+counterKey) }},
+		{"a write is lost", func(*traffic) error { return n.Put(d.key(0), string(d.value(nil, 0, 0))) }},
+		{"a key is lost", func(*traffic) error { return n.Delete(d.key(2)) }},
+		{"a request fails", func(clients *traffic) error {
+			clients.killedPort.Store(int64(n.Port + 1))
+			_ = clients.request(t.Context(), func(ctx context.Context) error {
+				_, _, err := clients.client.Add(ctx, d.key(0), 1, client.AddOptions{}) // the value is no number
+				return err
+			})
+			return nil
+		}},
+	} {
+		s.put(d, n)
+		harness.Must(t, n.Put(counterKey, "0"))
+		clients := s.startTraffic(d, n)
+		clients.write(t.Context(), 0)
+		clients.stop()
+		harness.Must(t, c.fault(clients))
+		if failed := fails(t, s, func(s *sized) { s.checkData(clients) }); failed != (c.name != "none") {
+			t.Errorf("%s: the run failed: %t", c.name, failed)
+		}
+	}
+}
+
+func TestNodesAndDataAreGoneAfterAFailureOrAnInterrupt(t *testing.T) {
+	for _, interrupted := range []bool{false, true} {
+		s, _ := tiny(t)
+		ctx, interrupt := context.WithCancel(t.Context())
+		s.ctx = ctx
+		var n *harness.Node
+		var dir string
+		failed := fails(t, s, func(s *sized) {
+			n, dir = s.startNode("peer1", "", 1), s.dataDir("files")
+			if interrupted {
+				interrupt()
+				s.sleep(time.Hour)
+			}
+			s.dht("", n, "get", "nobody")
+		})
+		interrupt()
+		if failed == interrupted || n.Running() {
+			t.Errorf("interrupted %t: failed %t, and the node runs: %t", interrupted, failed, n.Running())
+		}
+		for _, dir := range []string{dir, n.DataDir} {
+			if _, err := os.Stat(dir); !os.IsNotExist(err) {
+				t.Errorf("interrupted %t: %s is left: %v", interrupted, dir, err)
+			}
+		}
+	}
+}
+
+func TestAPartThatDoesNotFitTheDiskIsRefused(t *testing.T) {
+	s, z, err := parseSizes(nil)
+	harness.Must(t, err)
+	if err := z.checkDisk(s.only, 20*gigabyte); !strings.Contains(fmt.Sprint(err), "get needs 30GB of disk") {
+		t.Errorf("all parts: got %v", err)
+	}
+	if err := z.checkDisk([]string{"ycsb", "space"}, 20*gigabyte); err != nil {
+		t.Errorf("two small parts: got %v", err)
+	}
+}
+
+func TestEachKeyIsLoadedAndChosenOnce(t *testing.T) {
+	d := newDataset("key-", 1234*kilobyte, kilobyte)
+	var all, loaded, chosen []string
+	for number := range d.Count() {
+		all, chosen = append(all, d.key(number)), append(chosen, string(scrambled{d}.Append(nil, number)))
+	}
+	for p, number := range d.inLoadOrder(7) {
+		if loaded = append(loaded, d.key(number)); p != harness.PartitionOf(d.key(number), 7) {
+			t.Errorf("%s is not in partition %d", d.key(number), p)
+		}
+	}
+	for name, keys := range map[string][]string{"loaded": loaded, "chosen": chosen} {
+		if slices.Sort(keys); !slices.Equal(keys, all) {
+			t.Errorf("the %d keys that are %s are not the %d of the dataset", len(keys), name, len(all))
+		}
+	}
+}

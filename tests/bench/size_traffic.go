@@ -1,0 +1,220 @@
+package main
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"net"
+	"net/http/httptrace"
+	"slices"
+	"strconv"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"pipelinedht/httpapi/client"
+	"pipelinedht/httpapi/load"
+	"pipelinedht/tests/harness"
+)
+
+const (
+	counterKey      = "hits"
+	writers, adders = 8, 4
+)
+
+// traffic is skewed writes and a hot counter at fixed rates, through the Go client. It keeps what was
+// acknowledged, so that the cluster can be checked against it.
+type traffic struct {
+	data   dataset
+	keys   []keyState // by number
+	client *client.Client
+	stop   func() // returns when no request is under way
+
+	counterMu     sync.RWMutex // each add holds it for reading
+	counterClient *client.Client
+
+	added, unknownAdds atomic.Int64
+	versions           atomic.Uint64
+	killedPort         atomic.Int64 // requests may fail there; 0: nowhere
+
+	mu     sync.Mutex
+	period period
+}
+
+// keyState is what one key may have. Its writes take turns.
+type keyState struct {
+	sync.Mutex
+	acked   uint64   // version
+	unknown []uint64 // versions of writes with an unknown outcome
+}
+
+// period is what clients have noticed since the last call of take.
+type period struct {
+	latencies load.Histogram
+	written   map[int]bool // numbers of the keys
+	atKilled  int          // requests that failed at the killed node
+	failures  []error      // of all others
+}
+
+// startTraffic starts the clients, with the addresses of these nodes. They stop with the scope, or before by stop.
+func (s *sized) startTraffic(d dataset, nodes ...*harness.Node) *traffic {
+	var more []string
+	for _, n := range nodes[1:] {
+		more = append(more, n.Address())
+	}
+	c := client.New(nodes[0].Address(), more...)
+	t := &traffic{data: d, keys: make([]keyState, d.Count()), client: c, counterClient: c}
+	t.take()
+	ctx, cancel := context.WithCancel(s.ctx)
+	var running sync.WaitGroup
+	repeat := func(clients, perSecond int, request func(*rand.Rand)) {
+		for range clients {
+			running.Go(func() {
+				random, tick := rand.New(rand.NewPCG(rand.Uint64(), 0)), time.Tick(time.Duration(clients)*time.Second/time.Duration(perSecond))
+				for ctx.Err() == nil {
+					request(random)
+					select {
+					case <-tick:
+					case <-ctx.Done():
+					}
+				}
+			})
+		}
+	}
+	spread := load.NewZipf(d.Count(), load.YCSBSkew)
+	repeat(writers, s.writes, func(random *rand.Rand) { t.write(s.ctx, spread.Choose(random)) })
+	repeat(adders, s.adds, func(*rand.Rand) { t.add(s.ctx) })
+	t.stop = func() {
+		cancel()
+		running.Wait()
+	}
+	s.Cleanup(func() {
+		t.stop()
+		c.Close()
+	})
+	return t
+}
+
+func (t *traffic) write(ctx context.Context, number int) {
+	state := &t.keys[number]
+	state.Lock()
+	defer state.Unlock()
+	version := t.versions.Add(1)
+	value := t.data.value(nil, number, version)
+	switch err := t.request(ctx, func(ctx context.Context) error {
+		_, err := t.client.Put(ctx, t.data.key(number), value, client.PutOptions{})
+		return err
+	}); {
+	case err == nil:
+		state.acked = version
+		t.mu.Lock()
+		defer t.mu.Unlock()
+		t.period.written[number] = true
+	case errors.Is(err, client.ErrUnknown):
+		state.unknown = append(state.unknown, version)
+	}
+}
+
+func (t *traffic) add(ctx context.Context) {
+	t.counterMu.RLock()
+	defer t.counterMu.RUnlock()
+	switch err := t.request(ctx, func(ctx context.Context) error {
+		_, _, err := t.counterClient.Add(ctx, counterKey, 1, client.AddOptions{})
+		return err
+	}); {
+	case err == nil:
+		t.added.Add(1)
+	case errors.Is(err, client.ErrUnknown):
+		t.unknownAdds.Add(1)
+	}
+}
+
+// request counts one request. A failure belongs to the node that the client was last connected to.
+func (t *traffic) request(ctx context.Context, send func(context.Context) error) error {
+	ctx, cancel := context.WithTimeout(ctx, time.Minute)
+	defer cancel()
+	var port atomic.Int64
+	begun := time.Now()
+	err := send(httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{GotConn: func(got httptrace.GotConnInfo) {
+		port.Store(int64(got.Conn.RemoteAddr().(*net.TCPAddr).Port))
+	}}))
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	switch killed := t.killedPort.Load(); {
+	case err == nil:
+		t.period.latencies.Add(time.Since(begun))
+	case killed != 0 && port.Load() == killed:
+		t.period.atKilled++
+	default:
+		t.period.failures = append(t.period.failures, fmt.Errorf("%s at port %d: %w", begun.Format("15:04:05.000"), port.Load(), err))
+	}
+	return err
+}
+
+// beforeKill excuses failures at the victim. It also has all further adds go through a survivor, since one that is
+// under way at the victim would have an unknown outcome, and the counter could not be checked exactly.
+func (t *traffic) beforeKill(victim, survivor *harness.Node) {
+	t.counterMu.Lock()
+	defer t.counterMu.Unlock()
+	t.counterClient = client.New(survivor.Address())
+	t.killedPort.Store(int64(victim.Port))
+}
+
+// take returns the period that has ended, and begins the next one.
+func (t *traffic) take() period {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	ended := t.period
+	t.period = period{written: make(map[int]bool)}
+	return ended
+}
+
+// checkFailures fails the part if a request has failed anywhere but at the killed node.
+func (s *sized) checkFailures(during string, p period) {
+	if len(p.failures) > 0 {
+		s.Errorf("%s: %d requests FAILED, first:\n%v", during, len(p.failures), errors.Join(p.failures[:min(len(p.failures), 3)]...))
+	}
+}
+
+// checkData stops the traffic, and reads the counter and every key. The clients have not written the dataset cold.
+func (s *sized) checkData(t *traffic, cold ...dataset) {
+	s.Helper()
+	t.stop()
+	s.checkFailures("at the end", t.take())
+	counter, err := t.client.Get(s.ctx, counterKey)
+	s.must(err)
+	if added := t.added.Load(); string(counter.Bytes) != strconv.FormatInt(added, 10) {
+		s.Errorf("the counter is %s after %d acknowledged adds, and %d with an unknown outcome", counter.Bytes, added, t.unknownAdds.Load())
+	} else {
+		s.printf("the counter is exact: %d\n", added)
+	}
+	keys := s.checkKeys(t.client, t.data, func(number int) []uint64 { return append(t.keys[number].unknown, t.keys[number].acked) })
+	for _, d := range cold {
+		keys += s.checkKeys(t.client, d, func(int) []uint64 { return []uint64{0} })
+	}
+	s.printf("all %d keys have their last acknowledged value\n", keys)
+}
+
+// checkKeys ends the part unless each key has one of the versions that it may have. It returns their number.
+func (s *sized) checkKeys(c *client.Client, d dataset, versions func(number int) []uint64) int {
+	s.Helper()
+	s.eachBatch(d.Count(), func(_, from, upto int) error {
+		var want []byte
+		for number := from; number < upto; number++ {
+			got, err := c.Get(s.ctx, d.key(number))
+			if err != nil {
+				return err
+			}
+			if !slices.ContainsFunc(versions(number), func(version uint64) bool {
+				want = d.value(want, number, version)
+				return bytes.Equal(got.Bytes, want)
+			}) {
+				return fmt.Errorf("%s does not have its last acknowledged value: found %t, %d bytes", d.key(number), got.Found, len(got.Bytes))
+			}
+		}
+		return nil
+	})
+	return d.Count()
+}

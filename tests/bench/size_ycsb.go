@@ -1,0 +1,187 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"math/rand/v2"
+	"net/url"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"pipelinedht/httpapi/load"
+	"pipelinedht/tests/harness"
+)
+
+// workload is one of the Yahoo! Cloud Serving Benchmark, with a distribution of its keys.
+type workload struct {
+	name  string
+	reads float64 // share of the requests
+	scans bool    // reads are scans, and writes insert new keys
+	skew  float64
+}
+
+// maxScan is the length of the longest scan. All lengths from 1 are equally likely.
+const maxScan = 100
+
+// workloads returns all of them. Those that write least come first.
+func workloads() (all []workload) {
+	for _, w := range []workload{{name: "C", reads: 1}, {name: "B", reads: 0.95}, {name: "E", reads: 0.95, scans: true}, {name: "A", reads: 0.5}} {
+		all = append(all, workload{w.name + ", Zipfian", w.reads, w.scans, load.YCSBSkew}, workload{w.name + ", uniform", w.reads, w.scans, 0})
+	}
+	return all
+}
+
+// measureGet compares the CPU time of a uniform GET on single nodes with more and more data.
+func measureGet(s *sized) {
+	var lines []*line
+	add := func(program string, size amount) {
+		f := s.filled(1, program, size)
+		lines = append(lines, s.ycsbLine(buildName(program)+size.String(), workload{reads: 1}, f))
+	}
+	for _, size := range s.singleData {
+		add("", size)
+	}
+	if s.other != "" {
+		add(s.other, s.singleData[0])
+	}
+	s.report("uniform GET, one node", lines...)
+	for _, l := range lines[1:] {
+		s.printf("CPU of a GET, %s / %s: %.2f\n", l.name, lines[0].name, l.ratio(cpu, lines[0]))
+	}
+}
+
+// measureSingle runs the workloads on the largest single node.
+func measureSingle(s *sized) { s.runWorkloads("one node", s.filled(1, "", slices.Max(s.singleData))) }
+
+// measureYCSB runs the workloads on three nodes, each of which has all data. Clients ask any node.
+func measureYCSB(s *sized) { s.runWorkloads("three nodes", s.filled(3, "", s.data)) }
+
+func (s *sized) runWorkloads(name string, f filled) {
+	var bare *barePebble
+	if s.pebble {
+		bare = s.startPebble(f.data)
+	}
+	for _, w := range workloads() {
+		ours := s.ycsbLine(name, w, f)
+		title := fmt.Sprintf("YCSB %s, %v", w.name, f.data.size())
+		if bare == nil {
+			s.report(title, ours)
+			continue
+		}
+		alone := s.pebbleLine(w, bare)
+		ours.against = []*line{alone}
+		s.report(title, alone, ours)
+		s.printf("CPU of a request, %s / %s: %.1f\n", ours.name, alone.name, ours.ratio(cpu, alone))
+	}
+	s.printPeakMemory(f.nodes...)
+}
+
+// ycsbLine returns a workload through all nodes.
+func (s *sized) ycsbLine(name string, w workload, f filled) *line {
+	all := servers(f.nodes...)
+	l := &line{name: name, load: s.ycsbLoad(w, freshValues{}, f.data, all), servers: all}
+	if w.scans {
+		l.run = s.drive(w, f.data, s.connections, func(ctx context.Context, client int, key string, value []byte) error {
+			n := f.nodes[client%len(f.nodes)]
+			if value != nil {
+				return n.Put(key, string(value))
+			}
+			return scan(ctx, n, key, 1+rand.IntN(maxScan))
+		})
+	}
+	return l
+}
+
+func (s *sized) ycsbLoad(w workload, dialect load.Dialect, keys load.Keys, targets []server) load.Load {
+	l := s.load(scrambled{keys}, w.reads, targets...)
+	l.Dialect, l.Skew = dialect, w.skew
+	return l
+}
+
+// scan reads so many records after a key. A page may be short, so it follows the links.
+func scan(ctx context.Context, n *harness.Node, key string, records int) error {
+	for after, more := key, true; more && records > 0; {
+		a, err := n.DoUntil(ctx, "GET", fmt.Sprintf("/db?values&limit=%d&after=%s", records, url.QueryEscape(after)), nil)
+		if err != nil {
+			return err
+		}
+		records -= strings.Count(a.Body, "\n")
+		var link string
+		link, _, more = strings.Cut(strings.TrimPrefix(a.Header.Get("Link"), "<?"), ">")
+		next, err := url.ParseQuery(link)
+		if err != nil {
+			return err
+		}
+		after = next.Get("after")
+	}
+	return nil
+}
+
+// drive returns a run of a workload for what package load cannot send. The value is nil for a read.
+func (s *sized) drive(
+	w workload, d dataset, clients int, do func(ctx context.Context, client int, key string, value []byte) error,
+) func(context.Context, time.Duration) (*load.Result, error) {
+	keys, spread := scrambled{d}, load.NewZipf(d.Count(), w.skew)
+	return func(ctx context.Context, lasting time.Duration) (*load.Result, error) {
+		var running sync.WaitGroup
+		begun, tallies := time.Now(), make([]load.Tally, clients)
+		for client := range tallies {
+			running.Go(func() {
+				t, random := &tallies[client], rand.New(rand.NewPCG(rand.Uint64(), 0))
+				for sent := time.Now(); sent.Sub(begun) < lasting && t.Err == nil; sent = time.Now() {
+					key, latencies := string(keys.Append(nil, spread.Choose(random))), &t.Reads
+					var value []byte
+					if random.Float64() >= w.reads {
+						value, latencies = load.RandomValue(d.valueBytes), &t.Writes
+						if w.scans {
+							key = fmt.Sprintf("%s-%x", d.key(random.IntN(d.Count())), random.Uint32())
+						}
+					}
+					t.Err = cmp.Or(ctx.Err(), do(ctx, client, key, value))
+					latencies.Add(time.Since(sent))
+				}
+			})
+		}
+		running.Wait()
+		result := &load.Result{Elapsed: time.Since(begun)}
+		for i := range tallies {
+			result.Merge(&tallies[i])
+		}
+		return result, result.Err
+	}
+}
+
+// scrambled spreads the popular keys over the whole range, as YCSB does. Otherwise they would share their blocks.
+type scrambled struct{ load.Keys }
+
+// Append implements load.Keys.
+func (k scrambled) Append(to []byte, number int) []byte {
+	const prime = 2654435761 // above any count, so each key comes once
+	return k.Keys.Append(to, number*prime%k.Count())
+}
+
+// freshValues is load.HTTP with new random bytes in each value. Values that repeat would compress.
+type freshValues struct{}
+
+// Speaker implements load.Dialect.
+func (freshValues) Speaker(keyBytes, valueBytes int) load.Speaker {
+	return &freshSpeaker{load.HTTP{}.Speaker(keyBytes, valueBytes), valueBytes, rand.NewChaCha8([32]byte(load.RandomValue(32)))}
+}
+
+type freshSpeaker struct {
+	load.Speaker
+	valueBytes int
+	random     *rand.ChaCha8
+}
+
+// Request implements load.Speaker.
+func (s *freshSpeaker) Request(op load.Op, key []byte, stamp uint64) []byte {
+	request := s.Speaker.Request(op, key, stamp)
+	if op == load.Put {
+		_, _ = s.random.Read(request[len(request)-s.valueBytes:]) // never fails
+	}
+	return request
+}
