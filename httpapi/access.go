@@ -178,6 +178,7 @@ var needs = map[string]struct{ get, change right }{
 	"/metrics":      {seeMetrics, seeMetrics},
 	"/dht/join":     {manageMembers, manageMembers},
 	"/dht/leave":    {manageMembers, manageMembers}, // GET leaves, too
+	"/dht/config":   {anyToken, manageMembers},      // /dht/ring shows the settings, too
 	"/dht/forget":   {manageMembers, manageMembers},
 	"/dht/recover":  {manageMembers, manageMembers},
 	PeerPath:        {anybody, anybody}, // nodes prove to each other who they are

@@ -134,6 +134,9 @@ var cells = []struct{ route, method, path, body, good string }{
 	{"/dht/join", "PUT", "/dht/join", "p:a:1", "manager"},
 	{"/dht/leave", "GET", "/dht/leave", "", "manager"},
 	{"/dht/leave", "POST", "/dht/leave", "", "manager"},
+	{"/dht/leave", "DELETE", "/dht/leave", "", "manager"},
+	{"/dht/config", "GET", "/dht/config", "", anyToken},
+	{"/dht/config", "POST", "/dht/config?replicas=1", "", "manager"},
 	{"/dht/forget", "POST", "/dht/forget", "peer1", "manager"},
 	{"/dht/recover", "GET", "/dht/recover", "", "manager"},
 	{"/dht/recover", "POST", "/dht/recover", "", "manager"},
@@ -183,7 +186,8 @@ func TestEveryRouteNeedsItsRight(t *testing.T) {
 		}
 		if refused {
 			f.table.mu.Lock()
-			if len(f.table.records) != 1 || f.table.ttls["a/k"] != 0 || f.cluster.left+f.cluster.recovered+len(f.cluster.forgot)+len(f.cluster.contacts) > 0 {
+			if len(f.table.records) != 1 || f.table.ttls["a/k"] != 0 || f.cluster.left+f.cluster.recovered+len(f.cluster.forgot)+len(f.cluster.contacts)+
+				f.cluster.cancelled+len(f.cluster.changes) > 0 {
 				t.Errorf("something has changed: %+v %+v", f.table.records, f.cluster)
 			}
 			f.table.mu.Unlock()

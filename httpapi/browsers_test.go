@@ -34,11 +34,13 @@ func TestPagesOfOtherSitesChangeNothing(t *testing.T) {
 		"localhost or HTTPS":                {chromium, english, "Sec-Fetch-Site: cross-site", "Sec-Fetch-Mode: no-cors"},
 		"another port of localhost":         {chromium, english, "Sec-Fetch-Site: same-site", "Sec-Fetch-Mode: no-cors"},
 	} {
-		for _, path := range []string{"/db/k", "/dht/join", "/dht/leave", "/dht/forget", "/dht/forget?lose-data=true", "/dht/recover"} {
+		for _, path := range []string{"/db/k", "/dht/join", "/dht/leave", "/dht/forget", "/dht/forget?lose-data=true", "/dht/recover",
+			"/dht/config?replicas=1"} {
 			if a := f.ask(t, "POST", path, "p:a:1", headers...); a.status != 403 {
 				t.Errorf("%s: POST %s: got %d %q, want 403", way, path, a.status, a.body)
 			}
 		}
+		f.ask(t, "DELETE", "/dht/leave", "", headers...).expectLine(t, 403, "cross-origin")
 		// Browsers ask first whether they may send these.
 		for _, method := range []string{"OPTIONS", "PUT", "DELETE"} {
 			a := f.ask(t, method, "/db/k", "", headers...)

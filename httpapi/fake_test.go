@@ -306,6 +306,8 @@ type fakeCluster struct {
 	left      int  // Leaves so far
 	alone     bool // the last one was to use the node alone
 	recovered int  // Recovers
+	cancelled int  // CancelLeaves
+	changes   []httpapi.SettingsChange
 	forgot    []string
 	forget    httpapi.ForgetReport
 	fail      error
@@ -352,6 +354,18 @@ func (f *fakeCluster) Leave(ctx context.Context, alone bool) error {
 		f.left, f.alone = f.left+1, alone
 	}
 	return f.work(ctx)
+}
+
+func (f *fakeCluster) CancelLeave(context.Context) error {
+	f.cancelled++
+	return f.fail
+}
+
+func (f *fakeCluster) Configure(_ context.Context, change httpapi.SettingsChange) (httpapi.SettingsReport, error) {
+	f.changes = append(f.changes, change)
+	s := f.ring.Settings
+	s.Replicas, s.Strict = change.Replicas, change.Missing == 404
+	return httpapi.SettingsReport{Settings: s, Notes: []string{"noted"}}, f.fail
 }
 
 func (f *fakeCluster) Forget(_ context.Context, name string, loseData bool) (httpapi.ForgetReport, error) {

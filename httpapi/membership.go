@@ -69,6 +69,16 @@ type Cluster interface {
 	Ready() error
 }
 
+// LeaveCanceler is a Cluster that can take back a leave.
+type LeaveCanceler interface {
+	// CancelLeave makes a node that is leaving a full member again. Calls of Leave that wait for that leave
+	// return ErrConflict. Replicas move back afterwards, in the background.
+	//
+	// Errors: ErrConflict if no leave is under way or it is too late, and partition's ErrUnavailable (nothing
+	// changed) and ErrUnknown.
+	CancelLeave(ctx context.Context) error
+}
+
 // JoinReport is the result of a join.
 type JoinReport struct {
 	AlreadyMember bool // a contact is a peer already, and nothing changed
@@ -85,6 +95,9 @@ type ForgetReport struct {
 	Gone bool           // it is removed; otherwise it is removed when its copies are on other nodes
 	// RolledBack counts the partitions that continue from an older replica, and may lack the latest writes.
 	RolledBack int
+	// Shortfall estimates the bytes that the remaining nodes lack for the peer's replicas. Their repair waits
+	// for that space.
+	Shortfall int64
 }
 
 // members answers the requests about the cluster and its nodes.
@@ -143,6 +156,9 @@ func (s *members) join(w http.ResponseWriter, r *http.Request) error {
 
 // leave makes the node leave its cluster. With ?alone=true the node will be used alone, so it is ready then.
 func (s *members) leave(w http.ResponseWriter, r *http.Request) error {
+	if r.Method == http.MethodDelete {
+		return withoutQuery(s.cancelLeave)(w, r)
+	}
 	if err := checkLeaveByGet(r); err != nil {
 		return err
 	}
@@ -152,6 +168,16 @@ func (s *members) leave(w http.ResponseWriter, r *http.Request) error {
 	}
 	waitWithoutEnd(w)
 	return s.cluster.Leave(r.Context(), alone)
+}
+
+// cancelLeave takes back the leave that is under way. It has a method of its own, not a parameter, because a
+// release that ignores the parameter would leave.
+func (s *members) cancelLeave(_ http.ResponseWriter, r *http.Request) error {
+	cluster, ok := s.cluster.(LeaveCanceler)
+	if !ok {
+		return faultf(http.StatusNotImplemented, "this server cannot cancel a leave")
+	}
+	return cluster.CancelLeave(r.Context())
 }
 
 // forget reads the name of a peer that is gone for good, and removes it from the cluster. With
@@ -177,6 +203,7 @@ func (s *members) forget(w http.ResponseWriter, r *http.Request) error {
 	}
 	setHeader(w, "DHT-Partitions-Lost", strconv.Itoa(report.Lost))
 	setHeader(w, "DHT-Partitions-Rolled-Back", strconv.Itoa(report.RolledBack))
+	setHeader(w, "DHT-Shortfall", strconv.FormatInt(report.Shortfall, 10))
 	setHeader(w, "DHT-Peer-Gone", strconv.FormatBool(report.Gone))
 	return nil
 }

@@ -325,3 +325,13 @@ func TestUnknownParametersAreRefused(t *testing.T) {
 		}
 	}
 }
+
+func TestDeleteCancelsALeaveAndNeverBeginsOne(t *testing.T) {
+	f := start(t, httpapi.Limits{})
+	f.ask(t, "DELETE", "/dht/leave", "").expect(t, 200, "")
+	f.ask(t, "DELETE", "/dht/leave?alone=true", "").expectLine(t, 400, "unknown parameter")
+	f.ask(t, "POST", "/dht/leave?cancel=true", "").expectLine(t, 400, "unknown parameter")
+	if f.cluster.cancelled != 1 || f.cluster.left != 0 {
+		t.Errorf("got %d cancels and %d leaves, want 1 and 0", f.cluster.cancelled, f.cluster.left)
+	}
+}

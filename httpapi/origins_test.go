@@ -40,7 +40,7 @@ func TestPagesOfAllowedOriginsUseKeys(t *testing.T) {
 		f.ask(t, "PUT", "/db/k", "w", chromium, from).expectLine(t, 403, "cross-origin")
 		f.ask(t, "OPTIONS", "/db/k", "", chromium, from, "Access-Control-Request-Method: PUT").expectLine(t, 403, "cross-origin")
 	}
-	for _, path := range []string{"/dht/leave", "/dht/join", "/dht/forget", "/dht/recover"} {
+	for _, path := range []string{"/dht/leave", "/dht/join", "/dht/forget", "/dht/recover", "/dht/config?replicas=1"} {
 		for _, method := range []string{"POST", "OPTIONS"} {
 			a := f.ask(t, method, path, "p:a:1", chromium, friend, "Access-Control-Request-Method: POST")
 			a.expectLine(t, 403, "cross-origin")

@@ -269,8 +269,8 @@ func TestMethodsThatRoutesDoNotHave(t *testing.T) {
 	f := start(t, httpapi.Limits{})
 	for path, allow := range map[string]string{
 		"/db": "GET, HEAD, POST", "/dht/peers": "GET, HEAD", "/dht/ring": "GET, HEAD", "/dht/raft": "GET, HEAD",
-		"/dht/status": "GET, HEAD", "/dht/join": "POST, PUT", "/dht/leave": "GET, POST", "/dht/forget": "POST",
-		"/dht/recover": "GET, HEAD, POST", "/healthz": "GET, HEAD",
+		"/dht/status": "GET, HEAD", "/dht/join": "POST, PUT", "/dht/leave": "GET, POST, DELETE", "/dht/forget": "POST",
+		"/dht/config": "GET, HEAD, POST", "/dht/recover": "GET, HEAD, POST", "/healthz": "GET, HEAD",
 		"/readyz": "GET, HEAD", "/metrics": "GET, HEAD", "/db/k": "GET, HEAD, PUT, POST, PATCH, DELETE, LOCK, UNLOCK",
 	} {
 		for _, method := range []string{"TRACE", "OPTIONS", "BREW"} {

@@ -7,7 +7,7 @@
 //	completion, suggest, shells/            shell completion
 //	terminal                                input and output of people
 //	key, put, list, lock, import, backup    commands for keys
-//	membership, status, top, ring           commands for the cluster
+//	membership, config, status, top, ring   commands for the cluster
 //	serve, process                          a node, and what surrounds its process
 //	bench, verify, tools                    all others
 package main
@@ -169,8 +169,8 @@ Start with: dht serve --data-dir data`,
 		{"Keys", []*cobra.Command{getCommand(p), putCommand(p), addCommand(p), expireCommand(p), delCommand(p), keysCommand(p), watchCommand(p),
 			lockCommand(p), exportCommand(p), importCommand(p)}},
 		{"Cluster", []*cobra.Command{serve, statusCommand(p), topCommand(p), joinCommand(p), leaveCommand(p), forgetCommand(p),
-			peersCommand(p), whereCommand(p), readyCommand(p), tokenCommand(p), backupCommand(p), restoreCommand(p), raftCommand(p),
-			ringCommand(p)}},
+			configCommand(p), peersCommand(p), whereCommand(p), readyCommand(p), tokenCommand(p), backupCommand(p), restoreCommand(p),
+			raftCommand(p), ringCommand(p)}},
 		{"Tools", []*cobra.Command{benchCommand(p), verifyCommand(p), versionCommand(p), manualCommand(p), pauseCommand(p), suggestCommand(p)}},
 	} {
 		root.AddGroup(&cobra.Group{ID: group.title, Title: group.title})

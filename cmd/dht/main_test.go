@@ -191,6 +191,11 @@ func TestCommandLinesThatAreWrong(t *testing.T) {
 		{"a token for nobody", "token", "NAME is missing", nil},
 		{"a right that is none", "token web read", `unknown permission "read": write read:PREFIX`, nil},
 		{"arguments for bench", "bench now", `unexpected argument "now"`, nil},
+		{"a setting that is none", "config replica 5", `no setting is called "replica"`, nil},
+		{"too many replicas", "config replicas 8", `replicas "8": give 1 to 7`, nil},
+		{"a status that is a word", "config missing strict", "give 200 or 404", nil},
+		{"a setting that is fixed", "config partitions 64", "fixed at bootstrap", nil},
+		{"a cancel that stays alone", "leave --cancel --alone", "not both", nil},
 		{"arguments for serve", "serve a", `unexpected argument "a"`, nil},
 	} {
 		t.Run(c.name, func(t *testing.T) {

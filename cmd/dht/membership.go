@@ -4,15 +4,18 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"log/slog"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/spf13/cobra"
 
+	"pipelinedht/cmd/internal/clock"
 	"pipelinedht/cmd/internal/node"
 	"pipelinedht/cmd/internal/shell"
 	"pipelinedht/httpapi"
@@ -64,24 +67,38 @@ its keys are merged into the new one. The command returns when rebalancing is do
 func leaveCommand(p *program) *cobra.Command {
 	flags := newGroup("Flags")
 	alone := flags.Bool("alone", false, "keep using the node standalone: it becomes ready for clients")
+	cancel := flags.Bool("cancel", false, "take back a leave that is under way")
 	return p.ask(&cobra.Command{
 		Use:   "leave [NAME]",
 		Short: "Decommission a node: it hands off its data and leaves",
 		Long: `Decommission the node called NAME, or the node at --addr. The command returns when the other nodes have all data.
+If they lack the space for it, the leave is refused, and nothing moves. A leave goes on if you interrupt the
+command. --cancel takes it back, until the node has handed off its last replica.
 
 The node keeps the keys for which it was primary. It is not ready then, even after a restart, so load
 balancers send it no clients. It can join a cluster again. To use it standalone instead, add --alone. You can also
 do this later.`,
 		Example: `dht leave peer3
-dht leave --addr 10.0.0.3:9876`,
+dht leave --addr 10.0.0.3:9876
+dht leave --cancel peer3`,
 		Args: operands(0, 1),
 	}, 0, func(ctx context.Context, c *client.Client, args []string) (err error) {
+		if *cancel && *alone {
+			return fmt.Errorf("%w: give --cancel or --alone, not both", errUsage)
+		}
 		if len(args) > 0 {
-			if c, err = nodeCalled(ctx, c, args[0]); err != nil {
+			if c, err = nodeCalled(ctx, c, args[0], *cancel); err != nil {
 				return err
 			}
 		}
+		if *cancel {
+			if err = c.CancelLeave(ctx); err == nil {
+				_, err = fmt.Fprintln(p.stdout, "the leave is cancelled: the node stays, and its replicas move back in the background")
+			}
+			return err
+		}
 		p.sayOnTerminal("waiting until the other nodes have all data")
+		defer p.reportStalls(ctx, c)()
 		if *alone {
 			return c.StandAlone(ctx)
 		}
@@ -89,15 +106,46 @@ dht leave --addr 10.0.0.3:9876`,
 	}, flags)
 }
 
-// nodeCalled returns a client for another node of the cluster, by its name.
-func nodeCalled(ctx context.Context, c *client.Client, name string) (*client.Client, error) {
+// stallPoll is how often dht leave asks the node whether its leave has stalled.
+const stallPoll = time.Second
+
+// reportStalls tells the user each time that the node's leave begins to wait for space, until stop is called.
+func (p *program) reportStalls(ctx context.Context, c *client.Client) (stop func()) {
+	ctx, cancel := context.WithCancel(ctx)
+	var polling sync.WaitGroup
+	polling.Go(func() {
+		for wasStalled := false; clock.Pause(ctx, stallPoll) == nil; {
+			notReady, ok := errors.AsType[*client.Error](c.Ready(ctx))
+			if !ok || notReady.Status == 0 {
+				continue
+			}
+			_, why, stalled := strings.Cut(strings.TrimSuffix(notReady.Detail, "; try again"), node.LeaveStalled)
+			if stalled && !wasStalled {
+				fmt.Fprintln(&screen{to: p.stderr}, "dht:", node.LeaveStalled+why)
+			}
+			wasStalled = stalled
+		}
+	})
+	return func() {
+		cancel()
+		polling.Wait()
+	}
+}
+
+// nodeCalled returns a client for another node of the cluster, by its name. cancel says that its leave is to be
+// cancelled, so the errors give other advice.
+func nodeCalled(ctx context.Context, c *client.Client, name string, cancel bool) (*client.Client, error) {
 	ring, err := c.Ring(ctx)
 	if err != nil {
 		return nil, err
 	}
 	i := slices.IndexFunc(ring.Peers, func(p client.Peer) bool { return p.Name == name })
+	command, remark := "dht leave", ""
+	if cancel {
+		command, remark = "dht leave --cancel", ". If it has left already, it is too late to cancel: dht join brings it back"
+	}
 	if i < 0 {
-		return nil, fmt.Errorf("no node is called %q: dht peers lists their names", name)
+		return nil, fmt.Errorf("no node is called %q: dht peers lists their names%s", name, remark)
 	}
 	peer := &ring.Peers[i]
 	other := c.At(peer.Address)
@@ -105,8 +153,8 @@ func nodeCalled(ctx context.Context, c *client.Client, name string) (*client.Cli
 	case peer.Away():
 		return nil, fmt.Errorf("%s is down. Restart it, or remove it for good: dht forget %s", name, shell.Operand(name))
 	case other == nil:
-		return nil, fmt.Errorf("without TLS, others could read your token on the way to %s. If the network is safe: dht leave --addr %s",
-			name, shell.Quote(peer.Address))
+		return nil, fmt.Errorf("without TLS, others could read your token on the way to %s. If the network is safe: %s --addr %s",
+			name, command, shell.Quote(peer.Address))
 	}
 	return other, nil
 }
@@ -119,7 +167,8 @@ func forgetCommand(p *program) *cobra.Command {
 		Use:   "forget NAME",
 		Short: "Remove a dead node for good",
 		Long: `Remove the node called NAME from the cluster of the node at --addr. Its process must have ended for good. To
-remove a running node, use dht leave. NAME may also be the id that dht status -o json shows.
+remove a running node, use dht leave. NAME may also be the id that dht status -o json shows. If the other nodes
+lack the space for its replicas, it is still removed, and the repair waits for room.
 
 If the node has the only in-sync replica of some partitions, it is not removed. Restart it. If you cannot, add
 --lose-data. Each of these partitions then continues from its newest older replica, without the writes since. If
@@ -147,6 +196,10 @@ would read stale data there.`,
 		if report.RolledBack > 0 {
 			state += fmt.Sprintf(". %s from an older replica, and may lack the latest writes",
 				node.Counted(report.RolledBack, "partition continues", "partitions continue"))
+		}
+		if report.Shortfall > 0 {
+			state += fmt.Sprintf(". The other nodes lack about %s for its replicas, so their repair waits: add a node, or free space",
+				shortSize(uint64(report.Shortfall)))
 		}
 		return p.print(*as, report, "%s\n", args[0]+state)
 	}, flags)

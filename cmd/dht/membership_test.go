@@ -3,7 +3,10 @@ package main
 import (
 	"net/http"
 	"net/http/httptest"
+	"strings"
 	"testing"
+
+	"pipelinedht/cmd/internal/node"
 )
 
 // When all nodes have new addresses, dht join tells one of them where the others are. The answer must not
@@ -16,4 +19,38 @@ func TestAJoinOfAMemberDoesNotSayThatNothingChanged(t *testing.T) {
 	defer member.Close()
 	got := command(t, "", nil, "join", "--addr", member.Listener.Addr().String(), "peer2:localhost:9877")
 	got.expect(t, "dht join at a member", 0, "the node is a member of that cluster already\n")
+}
+
+func TestALeaveThatWaitsTellsOfItsStall(t *testing.T) {
+	t.Parallel()
+	const stall = node.LeaveStalled + ": take it back: dht leave --cancel peer1"
+	polled := make(chan struct{}, 10)
+	leaver := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.URL.Path == "/readyz" {
+			http.Error(w, "unavailable: this node is leaving its cluster: "+stall+"; try again", http.StatusServiceUnavailable)
+			polled <- struct{}{}
+			return
+		}
+		<-polled
+		<-polled // so the first response has been handled
+		http.Error(w, "conflict: the leave was cancelled", http.StatusConflict)
+	}))
+	defer leaver.Close()
+	got := command(t, "", nil, "leave", "--addr", leaver.Listener.Addr().String())
+	if got.status != exitError || strings.Count(got.stderr, "dht: "+stall+"\n") != 1 || !strings.Contains(got.stderr, "was cancelled") {
+		t.Errorf("got %+v, want the stall once, and then the cancel", got)
+	}
+}
+
+func TestForgetSaysThatTheRepairWaitsForSpace(t *testing.T) {
+	t.Parallel()
+	member := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		w.Header().Set("DHT-Peer-Gone", "true")
+		w.Header().Set("DHT-Shortfall", "32212254720")
+	}))
+	defer member.Close()
+	got := command(t, "", nil, "forget", "--addr", member.Listener.Addr().String(), "peer3")
+	if got.status != exitOK || !strings.Contains(got.stdout, "peer3 is removed. The other nodes lack about 30") {
+		t.Errorf("got %+v", got)
+	}
 }

@@ -222,7 +222,7 @@ func (f *serveFlags) faults() (faults []error) {
 		checkError("advertise", httpapi.CheckAddress(c.Advertise))
 	}
 	checkName("zone", c.Zone)
-	checkRange("weight", c.Weight, 1, node.MaxWeight)
+	checkRange("weight", c.Weight, 1, partition.MaxWeight)
 	check(c.CacheSize == 0 || c.CacheSize >= minCacheBytes,
 		"--cache-size %v: give 1MiB or more, or 0 to let it grow with the memory", (*size)(&c.CacheSize))
 	check(c.BackgroundRate == 0 || c.BackgroundRate >= minBackgroundRate,

@@ -57,12 +57,22 @@ func (c *Client) StandAlone(ctx context.Context) error {
 	return err
 }
 
+// CancelLeave takes back the leave that is under way at the node, which is then a full member again. The Leave
+// that waits for it returns an error.
+func (c *Client) CancelLeave(ctx context.Context) error {
+	_, _, err := c.fetch(ctx, call{method: http.MethodDelete, path: "/dht/leave"})
+	return err
+}
+
 // ForgetReport is the result of Forget.
 type ForgetReport struct {
 	Lost int  `json:"lost"` // partitions whose data is lost
 	Gone bool `json:"gone"` // it is removed; otherwise it is removed when its copies are on other nodes
 	// RolledBack counts the partitions that continue from an older replica, and may lack the latest writes.
 	RolledBack int `json:"rolled_back"`
+	// Shortfall estimates the bytes that the remaining nodes lack for the peer's replicas. Their repair waits
+	// for that space.
+	Shortfall int64 `json:"shortfall,omitempty"`
 }
 
 // Forget removes a peer that is gone for good from the node's cluster, by name or id. With loseData it does
@@ -76,8 +86,10 @@ func (c *Client) Forget(ctx context.Context, name string, loseData bool) (Forget
 	if err != nil {
 		return ForgetReport{}, err
 	}
+	shortfall, _ := strconv.ParseInt(h.Get("DHT-Shortfall"), 10, 64) // older releases do not send it
 	return ForgetReport{
-		Lost: count(h, "DHT-Partitions-Lost"), RolledBack: count(h, "DHT-Partitions-Rolled-Back"), Gone: h.Get("DHT-Peer-Gone") == "true",
+		Shortfall: shortfall,
+		Lost:      count(h, "DHT-Partitions-Lost"), RolledBack: count(h, "DHT-Partitions-Rolled-Back"), Gone: h.Get("DHT-Peer-Gone") == "true",
 	}, nil
 }
 

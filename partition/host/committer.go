@@ -83,7 +83,9 @@ func (c *committer) run(ctx context.Context) {
 		select {
 		case <-ctx.Done():
 		case <-probe.C:
-			err = c.probe()
+			if err = c.probe(); err == nil {
+				err = c.dropUnkept()
+			}
 		case <-c.woken:
 			// Goroutines that are ready to run add their writes first: 15 % more small writes a second.
 			runtime.Gosched()
@@ -220,6 +222,21 @@ func (c *committer) drop(id partition.ID, state *copyState) {
 		c.batch.Drop(c.cfg.Generation, id, slot)
 		c.dropped[id] = true
 	}
+}
+
+// dropUnkept deletes the replicas that Config.Keep no longer wants, as after a leave that was cancelled.
+func (c *committer) dropUnkept() error {
+	before := len(c.kept)
+	for id, slot := range c.kept {
+		if !c.cfg.Keep(id) {
+			delete(c.kept, id)
+			c.batch.Drop(c.cfg.Generation, id, slot)
+		}
+	}
+	if len(c.kept) == before {
+		return nil
+	}
+	return c.commit()
 }
 
 // slotFor returns the store's slot with a partition's copy. If there is none, it makes an empty copy. An

@@ -171,6 +171,7 @@ func (ms *Member) Admit(ctx context.Context, from transport.Identity, q visit.Qu
 		Stamp:   q.Stamp,
 		Level:   q.Peer.Level,
 		Zone:    q.Peer.Zone,
+		Weight:  q.Peer.Weight,
 	}))
 }
 

@@ -60,15 +60,21 @@ func (ms *Member) proposeRemoval(ctx context.Context) error {
 }
 
 // WaitUntilRemoved waits until the others have copied what they lack. The node serves on meanwhile. It ends
-// when the node is no longer a peer by its own map or another peer's. The error is ctx's or ErrRecovered.
+// when the node is no longer a peer by its own map or another peer's. The error is ctx's, ErrRecovered or
+// ErrCancelled. The caller's RequestRemoval has succeeded.
 func (ms *Member) WaitUntilRemoved(ctx context.Context) error {
 	member, cancel := WhileAll(ctx, ms.over)
 	defer cancel()
 	for {
 		waiting, cancel := context.WithTimeout(member, removalPoll)
-		_, err := ms.Raft.WaitFor(waiting, func(m *partition.Map) bool { return !m.HasPeer(ms.Record.Node) })
+		m, err := ms.Raft.WaitFor(waiting, func(m *partition.Map) bool {
+			// The map of a membership that is over may be from before the removal.
+			return !m.HasPeer(ms.Record.Node) || IsStaying(m, ms.Record.Node) && !ms.IsOver()
+		})
 		cancel()
 		switch {
+		case err == nil && m.HasPeer(ms.Record.Node):
+			return ErrCancelled
 		case err == nil:
 			return nil
 		case ctx.Err() != nil:
@@ -79,6 +85,42 @@ func (ms *Member) WaitUntilRemoved(ctx context.Context) error {
 			return nil
 		}
 	}
+}
+
+// How a cancel ends for the leave, and for a cancel that the leave has overtaken.
+var (
+	ErrCancelled = fmt.Errorf("%w: the leave was cancelled: this node stays in its cluster", httpapi.ErrConflict)
+	ErrTooLate   = fmt.Errorf("%w: too late to cancel: this node has left its cluster; to bring it back: dht join", httpapi.ErrConflict)
+)
+
+// CancelRemoval asks the cluster to keep the node, if the map has it as leaving. cancelled reports whether the
+// cluster has agreed to that just now.
+func (ms *Member) CancelRemoval(ctx context.Context) (cancelled bool, err error) {
+	m, self := ms.Raft.Map(), ms.Record.Node
+	switch {
+	case ms.IsRecovered():
+		return false, fmt.Errorf("%w: %s", httpapi.ErrConflict, recoveredText)
+	case ms.IsOver(), ms.Raft.Dropped(ctx, nil):
+		return false, ErrTooLate
+	case m == nil || !m.IsUpIn(self, ms.Record.Incarnation): // the node is starting
+		return false, nil
+	}
+	if err := CheckLevel(m, partition.CapacityLevel); err != nil || IsStaying(m, self) {
+		return false, err
+	}
+	member, cancel := ms.WhileMember(ctx)
+	defer cancel()
+	err = ms.Raft.Propose(member, &fsm.CancelLeave{ID: self})
+	_, refused := errors.AsType[fsm.Refusal](err)
+	switch {
+	case err == nil:
+		return true, nil
+	case ms.IsOver() && !ms.IsRecovered(), ms.Raft.Dropped(ctx, nil):
+		return false, ErrTooLate
+	case refused:
+		return false, fmt.Errorf("%w: the leave cannot be cancelled: %w", httpapi.ErrConflict, err)
+	}
+	return false, err
 }
 
 // WaitUntilForgotten waits, for forgetTimeout at most, until no peer has this node in its map or in Raft's

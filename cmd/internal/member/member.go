@@ -31,7 +31,7 @@ type Record struct {
 	// HasRaft is true if the Raft directory has been used. If the directory is gone, the node has forgotten
 	// its votes and must not go on under this id.
 	HasRaft  bool               `json:"has_raft,omitempty"`
-	Settings partition.Settings `json:"settings"` // of the cluster
+	Settings partition.Settings `json:"settings"` // of the cluster, when the membership began
 	// Ordered is true if an operator told the node to join this cluster, or to stay alone in it. That counts
 	// more than --join.
 	Ordered bool `json:"ordered,omitempty"`
@@ -185,7 +185,7 @@ func (ms *Member) Start(ctx context.Context) error {
 		err = ms.Raft.Up(member)
 	}
 	if err == nil {
-		ms.wg.Go(ms.tellZone)
+		ms.wg.Go(ms.reportAfterUpgrade)
 	}
 	if errors.Is(err, fsm.ErrUnknownPeer) || errors.Is(err, fsm.ErrClosed) {
 		<-member.Done() // watch finds out why
@@ -196,15 +196,17 @@ func (ms *Member) Start(ctx context.Context) error {
 	return err
 }
 
-// tellZone tells the node's zone again once all nodes have a release that knows zones. That may be long after
-// the start.
-func (ms *Member) tellZone() {
-	_, err := ms.Raft.WaitFor(ms.ctx, func(m *partition.Map) bool { return m.Level >= partition.ZoneLevel })
-	if err == nil {
-		err = ms.Raft.Up(ms.ctx)
-	}
-	if err != nil && ms.ctx.Err() == nil {
-		ms.Log.Warn("cannot report the node's zone to the cluster", "error", err)
+// reportAfterUpgrade reports the node's zone and weight again once all nodes have a release that knows them.
+// That may be long after the start.
+func (ms *Member) reportAfterUpgrade() {
+	for _, level := range []partition.Level{partition.ZoneLevel, partition.CapacityLevel} {
+		_, err := ms.Raft.WaitFor(ms.ctx, func(m *partition.Map) bool { return m.Level >= level })
+		if err == nil {
+			err = ms.Raft.Up(ms.ctx)
+		}
+		if err != nil && ms.ctx.Err() == nil {
+			ms.Log.Warn("cannot report the node's zone and weight to the cluster", "error", err)
+		}
 	}
 }
 

@@ -29,9 +29,6 @@ const (
 	DefaultDiskReserve  = 256 << 20
 )
 
-// MaxWeight is the upper limit of Config.Weight.
-const MaxWeight = 1000
-
 // timeOfDay is what the machine's clock shows, and bootTime how long ago the machine was started. Only
 // programs with the build tag breakage have others.
 var timeOfDay, bootTime = time.Now, host.BootTime
@@ -51,7 +48,7 @@ type Config struct {
 	// Zone names what can fail as a whole with this node, such as a data centre or a rack. "": none, or the
 	// one that the cluster knows.
 	Zone string
-	// Weight is this node's share of the replicas, relative to the other nodes: 1 to MaxWeight. 0: 1.
+	// Weight is this node's share of the replicas, relative to the other nodes: 1 to partition.MaxWeight. 0: 1.
 	Weight int
 	// BrowserHosts are names by which browsers may use this node, besides the names of peers.
 	BrowserHosts []string
@@ -60,7 +57,7 @@ type Config struct {
 	DataDir string // "": everything is in memory, and lost on Close
 
 	// Settings of the cluster. A cluster that begins with this node gets these. Otherwise, what is given here
-	// must agree with the cluster's, or the node does not start, or is not let in.
+	// must be what the cluster has or once had, or the node does not start, or is not let in.
 	Cluster    string // name of the cluster; "": it has none
 	Replicas   int    // 1 to 7; 0: what the cluster has, and DefaultReplicas in a new one
 	Partitions int    // 1 to 65,536; 0: what the cluster has, and DefaultPartitions in a new one
@@ -154,32 +151,6 @@ func (c Config) settings() partition.Settings {
 		Hash:       "xxhash64",
 		Strict:     c.Missing == http.StatusNotFound,
 	}
-}
-
-// checkSettings reports every setting that c gives and that differs from the cluster's. Settings never
-// change. Without this check, such a flag would have no effect, and the user would not notice.
-func (c Config) checkSettings(s partition.Settings) error {
-	var faults []error
-	if c.Cluster != "" && c.Cluster != s.Name {
-		faults = append(faults, fmt.Errorf("the cluster's name is %q, not %q", s.Name, c.Cluster))
-	}
-	if c.Replicas != 0 && c.Replicas != s.Replicas {
-		faults = append(faults, fmt.Errorf("the cluster keeps %d replicas of each partition, not %d: give --replicas %d, or "+
-			"leave it out", s.Replicas, c.Replicas, s.Replicas))
-	}
-	if c.Partitions != 0 && c.Partitions != s.Partitions {
-		faults = append(faults, fmt.Errorf("the cluster has %d partitions, not %d: give --partitions %d, or leave it out",
-			s.Partitions, c.Partitions, s.Partitions))
-	}
-	missing := http.StatusOK
-	if s.Strict {
-		missing = http.StatusNotFound
-	}
-	if c.Missing != 0 && c.Missing != missing {
-		faults = append(faults, fmt.Errorf("the cluster answers %d for a missing key, not %d: give --missing %[1]d, or leave it out",
-			missing, c.Missing))
-	}
-	return errors.Join(faults...)
 }
 
 // advertised returns the address at which others reach a node that listens at own.

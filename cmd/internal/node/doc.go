@@ -6,6 +6,8 @@
 //	search, rejoin                 where does this node belong?
 //	node, state, memberships       opens and closes the parts; remembers what it must know after a crash
 //	join, move, leave, recover     take it from one cluster to another
+//	cancel, fit                    a leave that is taken back, or lacks space
+//	settings                       the cluster's settings, and the flags that name them
 //	table                          requests for keys
 //	doors                          who may come in: nodes and clients
 //	status, metrics                how it is
@@ -48,7 +50,8 @@
 //	whileDeciding                   who wants a decision   Node.Close (wg)
 //	import of a requested key       Importer.First         Node.Close (Importer.Wait)
 //	Clock.Compare,                  Node.startCopies       Member.Close (wg)
-//	departed.waitForOthers
+//	departed.waitForOthers,
+//	followSettings
 //	followMap                       member.Open            Member.Close (wg)
 //	watch, then Majority.watch      Member.Start           Member.Close (wg)
 //	callMissing                     watch                  Member.Close (wg)

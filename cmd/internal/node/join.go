@@ -69,16 +69,20 @@ var (
 
 // joining is one request to join, over all its tries.
 type joining struct {
-	node     *Node
-	contacts []httpapi.Contact
-	ordered  bool      // by an operator
-	wasAlone bool      // when it was asked
-	hasLeft  bool      // another cluster, for this join
-	since    time.Time // when it began, or when the node was last seen to stay (see joinTarget)
+	node      *Node
+	contacts  []httpapi.Contact
+	ordered   bool      // by an operator
+	wasAlone  bool      // when it was asked
+	hasLeft   bool      // another cluster, for this join
+	since     time.Time // when it began, or when the node was last seen to stay (see joinTarget)
+	cancelled uint64    // Node.cancelledLeaves when it was asked
 }
 
 func newJoining(n *Node, contacts []httpapi.Contact, ordered bool) *joining {
-	return &joining{node: n, contacts: contacts, ordered: ordered, since: time.Now(), wasAlone: n.membership().IsStandalone()}
+	return &joining{
+		node: n, contacts: contacts, ordered: ordered, since: time.Now(), wasAlone: n.membership().IsStandalone(),
+		cancelled: n.cancelledLeaves.Load(),
+	}
 }
 
 // Join leaves the present cluster, if it has other nodes, and joins the cluster of the first contact that
@@ -159,7 +163,7 @@ func (j *joining) prepare(ctx, patience context.Context) (*otherCluster, error) 
 	case !alone && j.wasAlone && time.Since(j.since) < followTime:
 		return nil, errMoving // others have come, and perhaps the target follows them
 	case !alone:
-		err := j.node.leave(ctx, patience, false)
+		err := j.node.leave(ctx, patience, false, j.cancelled)
 		if errors.Is(err, fsm.ErrLastPeer) && expectsPeer(ms) {
 			return nil, errMoving
 		}

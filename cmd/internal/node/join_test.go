@@ -182,7 +182,7 @@ func TestWhatAJoinerMakesOfTheAnswers(t *testing.T) {
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				k := newAdmission(joinIntent{ID: 7, Membership: member.Record{Incarnation: 1}, Contacts: []string{"a", "b"}}, partition.NewestLevel, "")
+				k := newAdmission(joinIntent{ID: 7, Membership: member.Record{Incarnation: 1}, Contacts: []string{"a", "b"}}, partition.NewestLevel, "", 1)
 				var known bool
 				var verdict error
 				for _, e := range tt.events {

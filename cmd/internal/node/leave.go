@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 	"strconv"
+	"sync"
 	"sync/atomic"
 
 	"pipelinedht/cmd/internal/member"
@@ -30,14 +31,16 @@ import (
 //	8 wait until the other nodes have settled             nothing               nothing: the leave is done
 //
 // The cluster may refuse in step 2, because this node has the last copy of something, or because there is no
-// other node. Then state.Leave is deleted, and nothing has changed.
+// other node. Then state.Leave is deleted, and nothing has changed. A leave that does not fit is refused before
+// step 1 (fit.go). Steps 1 to 3 can be cancelled (cancel.go).
 
 // Leave leaves the present cluster. It returns when the others have settled and this node stands alone. Then
 // the node is ready only if it will be used alone, or has waited for a cluster in vain. See departed.
 func (n *Node) Leave(client context.Context, alone bool) error {
+	cancelled := n.cancelledLeaves.Load()
 	return n.change(client, func(ctx, client context.Context) error {
 		alone = alone || n.search.refusal(n.membership()) != ""
-		if err := n.leave(ctx, client, alone); err != nil {
+		if err := n.leave(ctx, client, alone, cancelled); err != nil {
 			return err
 		}
 		if isUnplaced(n.savedState().Membership) { // no cluster may fetch it after a restart either
@@ -54,14 +57,20 @@ func (n *Node) Leave(client context.Context, alone bool) error {
 }
 
 // leave takes all steps. If the client hangs up before the cluster has agreed, nothing changes. alone says
-// that the node will be used alone.
-func (n *Node) leave(ctx, client context.Context, alone bool) error {
+// that the node will be used alone. cancelled is Node.cancelledLeaves when the request arrived: a cancel is also
+// for the requests that wait their turn, as after a client's retry.
+func (n *Node) leave(ctx, client context.Context, alone bool, cancelled uint64) error {
 	ms := n.membership()
 	switch {
 	case ms.IsStandalone():
 		return nil
 	case ms.IsRecovered():
 		return fmt.Errorf("%w: %s", httpapi.ErrConflict, reasonOf(member.ErrRecovered))
+	case n.cancelledLeaves.Load() != cancelled:
+		return member.ErrCancelled
+	}
+	if err := n.checkLeaveFits(ctx, ms); err != nil {
+		return err
 	}
 	keep, err := chooseCopies(n.store, ms)
 	if err != nil {
@@ -106,13 +115,13 @@ func (n *Node) finishLeave(ctx, client context.Context, ms *member.Member) error
 		if ctx.Err() != nil {
 			return member.ErrClosed // the next start goes on
 		}
-		if err := n.saveState(func(s *state) { s.Leave = nil }); err != nil {
-			return err
-		}
-		ms.Stay()
-		return err
+		return n.stay(ms, err)
 	}
-	switch err := ms.WaitUntilRemoved(ctx); {
+	switch err := n.waitUntilRemoved(ctx, ms); {
+	case errors.Is(err, member.ErrCancelled):
+		n.cancelledLeaves.Add(1)
+		n.log.Info("the leave was cancelled; this node stays in its cluster")
+		return n.stay(ms, err)
 	case errors.Is(err, member.ErrRecovered):
 		return err
 	case err != nil:
@@ -129,6 +138,25 @@ func (n *Node) finishLeave(ctx, client context.Context, ms *member.Member) error
 	}
 	n.membership().WaitForOthers(ctx, ms.Record.Cluster, peers, version)
 	return nil
+}
+
+// waitUntilRemoved takes step 3.
+func (n *Node) waitUntilRemoved(ctx context.Context, ms *member.Member) error {
+	var watching sync.WaitGroup
+	defer watching.Wait()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	watching.Go(func() { n.watchLeave(ctx, ms) })
+	return ms.WaitUntilRemoved(ctx)
+}
+
+// stay ends a leave that the cluster has refused, or that was cancelled. It returns why.
+func (n *Node) stay(ms *member.Member, why error) error {
+	if err := n.saveState(func(s *state) { s.Leave = nil }); err != nil {
+		return err
+	}
+	ms.Stay()
+	return why
 }
 
 // standAlone takes steps 5 to 7; keep is step 6.
@@ -181,11 +209,15 @@ func (n *Node) keepCopies(ms *member.Member) (state, error) {
 	if err != nil {
 		return state{}, fmt.Errorf("list the replicas to keep: %w", err)
 	}
+	settings, err := latestSettings(n.store, old, m)
+	if err != nil {
+		return state{}, err
+	}
 	s := n.savedState()
 	alone := s.Leave.Alone
 	stamp = highestStamp(stamp, copies)
 	kept := takeAlong(old.Cluster, m, stamp, copies, func(c *storage.Copy) bool { return s.Import == nil && ms.KeepsCopy(c.Partition) })
-	s = s.standalone(n.clock, stamp, version)
+	s = s.standalone(n.clock, settings, stamp, version)
 	if err := n.store.MoveCopies(old.Generation, s.LastGeneration, kept, departure(s, !alone)); err != nil {
 		return state{}, fmt.Errorf("keep this node's replicas: %w", err)
 	}
@@ -196,7 +228,8 @@ func (n *Node) keepCopies(ms *member.Member) (state, error) {
 	return s, nil
 }
 
-// Forget removes a peer that is gone for good, for httpapi.Cluster.
+// Forget removes a peer that is gone for good, for httpapi.Cluster. It is never refused for lack of space: the
+// replicas are lost either way, and their repair waits for room.
 func (n *Node) Forget(ctx context.Context, name string, loseData bool) (httpapi.ForgetReport, error) {
 	ms, err := n.enter(ctx, nil)
 	if err != nil {
@@ -205,7 +238,12 @@ func (n *Node) Forget(ctx context.Context, name string, loseData bool) (httpapi.
 	n.gate.leave() // this node may join or leave meanwhile
 	deciding, cancel := n.whileDeciding(ctx)
 	defer cancel()
-	return ms.Forget(deciding, name, loseData)
+	report, err := ms.Forget(deciding, name, loseData)
+	if err == nil {
+		m := ms.Raft.Map()
+		report.Shortfall = partition.Shortfall(m, n.spaces(ctx, ms, m))
+	}
+	return report, err
 }
 
 // departed says whether this node was told to leave its cluster. It then stands alone and serves the keys

@@ -32,12 +32,12 @@ func (n *Node) openMembership(r member.Record) (*member.Member, error) {
 	ms, err := member.Open(member.Config{
 		Record: r,
 		Raft: fsm.Config{
-			Name: n.cfg.Name, Address: n.address, Level: n.cfg.Level, Zone: n.cfg.Zone,
+			Name: n.cfg.Name, Address: n.address, Level: n.cfg.Level, Zone: n.cfg.Zone, Weight: n.cfg.Weight,
 			Dir: raftDir(n.cfg.DataDir, r.Generation), ReplaceAfter: n.cfg.ReplaceAfter, Fatal: n.fail,
 		},
 		Copies: host.Config{
 			Store: n.store, Clock: n.cfg.Clock, TimeOfDay: n.clock.Now, Wall: n.cfg.TimeOfDay, Timeout: keyTimeout,
-			ReplyBytes: n.memory.Peers, Fatal: n.fail,
+			ReplyBytes: n.memory.Peers, BackgroundRate: n.cfg.BackgroundRate, Fatal: n.fail,
 		},
 		Net:      transport.Config{Credentials: n.credentials, Dial: n.cfg.Dial},
 		Logger:   n.log,

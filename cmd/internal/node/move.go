@@ -136,7 +136,7 @@ func (m *move) becomePeer(ctx context.Context) error {
 		cancel()
 		<-seen
 	}()
-	why := newAdmission(m.joinIntent, m.node.cfg.Level, cmp.Or(m.node.cfg.Zone, m.Zone)).ask(asking, m.old.Visitor)
+	why := newAdmission(m.joinIntent, m.node.cfg.Level, cmp.Or(m.node.cfg.Zone, m.Zone), m.node.cfg.Weight).ask(asking, m.old.Visitor)
 	wait := time.After(0)
 	if why == nil {
 		wait = time.After(answerTime)
@@ -180,6 +180,7 @@ type admission struct {
 	intent joinIntent
 	level  partition.Level // of this node's release
 	zone   string
+	weight int
 	begun  time.Time
 	// pending means that a question to add this node may still take effect.
 	pending bool
@@ -188,11 +189,12 @@ type admission struct {
 	moved   map[string]bool // contacts that have left the cluster
 }
 
-func newAdmission(intent joinIntent, level partition.Level, zone string) *admission {
+func newAdmission(intent joinIntent, level partition.Level, zone string, weight int) *admission {
 	return &admission{
 		intent:  intent,
 		level:   level,
 		zone:    zone,
+		weight:  weight,
 		begun:   time.Now(),
 		pending: intent.Membership.Incarnation > 1, // asked before a crash
 		moved:   make(map[string]bool),
@@ -211,7 +213,7 @@ func (a *admission) question() visit.Question {
 	q.Stamp = a.intent.Stamp
 	q.Peer = &partition.Peer{
 		ID: a.intent.Membership.Node, Name: a.intent.Name, Address: a.intent.Address, Level: a.level,
-		Zone: a.zone,
+		Zone: a.zone, Weight: a.weight,
 	}
 	return q
 }

@@ -40,6 +40,10 @@ type Node struct {
 	departed departed
 	changes
 
+	cancelledLeaves atomic.Uint64          // how many so far
+	stalledLeave    atomic.Pointer[string] // why the leave under way cannot finish; nil if it can
+	toldOutdated    sync.Once              // the log has said that a flag is outdated
+
 	stopping atomic.Bool // Close was called
 
 	ctx    context.Context // of everything that the node does by itself
@@ -150,6 +154,9 @@ func (n *Node) open(ctx context.Context) error {
 		return err
 	}
 	n.memberships.current.Store(ms)
+	if err := n.confirmSettings(ctx, ms); err != nil {
+		return err
+	}
 	if s.Leave != nil {
 		ms.KeepOnly(s.Leave.Keep)
 	}
@@ -239,6 +246,9 @@ func (n *Node) continueChange(ctx context.Context) error {
 		if err = n.startServing(ctx, ms); err == nil || errors.Is(err, member.ErrRemoved) {
 			err = n.finishLeave(ctx, ctx, ms)
 		}
+		if errors.Is(err, member.ErrCancelled) {
+			err = nil
+		}
 	default:
 		if err = n.startServing(ctx, ms); err == nil {
 			err = admitJoiners(ctx, ms)
@@ -277,6 +287,7 @@ func (n *Node) startCopies(ctx context.Context, ms *member.Member) error {
 	}
 	ms.Go(func(ctx context.Context) { n.clock.Compare(ctx, ms.Log, ms.LatestTime) })
 	ms.Go(func(ctx context.Context) { n.departed.waitForOthers(ctx, ms, n.fail) })
+	ms.Go(func(ctx context.Context) { n.followSettings(ctx, ms) })
 	if n.savedState().Membership.HasRaft {
 		return nil
 	}

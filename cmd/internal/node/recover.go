@@ -45,9 +45,10 @@ type Recovery struct {
 	// Stale are the partitions whose replica is kept but was out of sync, so it may lack writes and deletes.
 	Stale []partition.ID `json:"stale"`
 
-	kept    map[partition.ID]partition.Origin
-	stamp   partition.Stamp // the highest version that was seen
-	removed bool            // the cluster had removed this node, and goes on without it if the others return
+	settings partition.Settings // the latest that are known
+	kept     map[partition.ID]partition.Origin
+	stamp    partition.Stamp // the highest version that was seen
+	removed  bool            // the cluster had removed this node, and goes on without it if the others return
 }
 
 // Recovery says what Recover would keep, for httpapi.Cluster.
@@ -82,6 +83,9 @@ func planRecovery(store *storage.Store, ms *member.Member) (*Recovery, error) {
 		removed: !m.HasPeer(ms.Record.Node) || string(told) == ms.Record.Node.String(),
 	}
 	r.choose(m, ms.Record.Node, copies)
+	if r.settings, err = latestSettings(store, ms.Record, m); err != nil {
+		return nil, err
+	}
 	return r, nil
 }
 
@@ -167,7 +171,7 @@ func (n *Node) recoverCopies(old *member.Member) (state, error) {
 	if err != nil {
 		return state{}, fmt.Errorf("recover the node: %w", err)
 	}
-	s := n.savedState().standalone(n.clock, r.stamp, r.Version)
+	s := n.savedState().standalone(n.clock, r.settings, r.stamp, r.Version)
 	if !r.removed {
 		s.Recovered = append(slices.Clone(s.Recovered), r.Cluster)
 	}
@@ -230,8 +234,12 @@ func RecoverDirectory(dir string, log *slog.Logger) (kept int, err error) {
 	if err := c.Open(store, old.Generation); err != nil {
 		return 0, err
 	}
+	settings, err := latestSettings(store, old, nil)
+	if err != nil {
+		return 0, err
+	}
 	stamp := highestStamp(0, copies)
 	moves := takeAlong(old.Cluster, nil, stamp, copies, func(*storage.Copy) bool { return true })
-	s = s.standalone(c, stamp, 0)
+	s = s.standalone(c, settings, stamp, 0)
 	return len(moves), beginAnew(store, old.Generation, s, moves)
 }

@@ -86,9 +86,10 @@ func (s state) meta() map[string][]byte {
 	return map[string][]byte{stateKey: b}
 }
 
-// standalone returns the state of the same node in a new cluster of its own, which begins now, by c. highest
-// and version are the last ones that are known of the former cluster. An import that is under way ends there.
-func (s state) standalone(c *clock.Clock, highest partition.Stamp, version partition.Version) state {
+// standalone returns the state of the same node in a new cluster of its own, which begins now, by c. settings,
+// highest and version are the last ones that are known of the former cluster. An import that is under way ends
+// there.
+func (s state) standalone(c *clock.Clock, settings partition.Settings, highest partition.Stamp, version partition.Version) state {
 	b := member.Bootstrap{Stamp: stampApart(highest, c.Now()), Left: true, Version: version, Node: s.Membership.Node}
 	s.Leave, s.Join = nil, nil
 	s.LastGeneration++
@@ -98,7 +99,7 @@ func (s state) standalone(c *clock.Clock, highest partition.Stamp, version parti
 		s.Import = &imports
 		b.HalfImported = imports.Cluster
 	}
-	s.Membership = newCluster(c, s.LastGeneration, s.Membership.Settings, b)
+	s.Membership = newCluster(c, s.LastGeneration, settings, b)
 	return s
 }
 
@@ -131,7 +132,7 @@ func randomID() uint64 { return 1 + rand.Uint64N(math.MaxUint64) }
 var (
 	ErrOtherFormat   = errors.New("the data directory was written by another release of this program: run that release")
 	ErrOtherName     = errors.New("the data directory belongs to another node")
-	ErrOtherSettings = errors.New("the data directory belongs to a cluster with other settings, which cannot be changed")
+	ErrOtherSettings = errors.New("the data directory belongs to a cluster with other settings")
 	ErrNoRaft        = errors.New("the Raft directory is missing, and with it the node's votes: " +
 		"restore it, or, where the cluster has other members, start with an empty data directory and join them, " +
 		"else see dht raft recover --help")
@@ -179,19 +180,28 @@ func (n *Node) loadState(s state, found bool) error {
 	})
 }
 
-// checkState refuses a command line that wants other settings than the node's cluster has. In the first
-// release, these flags were for clusters that the node would begin. So a node that was started with that
-// release only logs which settings count instead.
+// checkState refuses a command line that wants another name or number of partitions than the node's cluster
+// has. The other settings may have changed since the state was stored: see confirmSettings.
 func (c Config) checkState(s state, log *slog.Logger) error {
-	cfg := c
 	if s.First {
-		cfg.Replicas, cfg.Partitions = 0, 0
 		given := Config{Replicas: c.Replicas, Partitions: c.Partitions}
 		if err := given.checkSettings(s.Membership.Settings); err != nil {
 			log.Warn("the cluster's settings override those of the command line", "reason", err.Error())
 		}
 	}
-	return cfg.checkSettings(s.Membership.Settings)
+	c = c.binding(s)
+	c.Replicas, c.Missing = 0, 0
+	return c.checkSettings(s.Membership.Settings)
+}
+
+// binding returns c without the settings that need not agree with the cluster's. In the first release, these
+// flags were for clusters that the node would begin. So a node that was started with that release only logs
+// which settings count instead.
+func (c Config) binding(s state) Config {
+	if s.First {
+		c.Replicas, c.Partitions = 0, 0
+	}
+	return c
 }
 
 // readState returns what a store has; found is false where it is new.

@@ -1,0 +1,122 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"net/http"
+	"strconv"
+
+	"github.com/spf13/cobra"
+
+	"pipelinedht/httpapi/client"
+	"pipelinedht/partition"
+)
+
+const configHelp = `Show the settings of the cluster, or change one while the cluster runs. A change needs the permission membership.
+
+  replicas  replicas of each partition, 1 to 7. They are added or deleted in the background: see dht status. A raise
+            is refused if the nodes lack the space.
+  missing   HTTP status for a missing key: 200 (with an empty body) or 404
+
+The cluster's name and the number of partitions are fixed at bootstrap. Nodes need no restart after a change, and
+may keep a --replicas or --missing with a value that the cluster once had.`
+
+func configCommand(p *program) *cobra.Command {
+	flags := newGroup("Flags")
+	as := flags.output()
+	asJSON := flags.Bool("json", false, "same as -o json")
+	return p.ask(&cobra.Command{
+		Use:   "config [SETTING] [VALUE]",
+		Short: "Show or change the cluster's settings",
+		Long:  configHelp,
+		Example: `dht config
+dht config replicas 5
+dht config missing 404`,
+		Args:              operands(0, 2),
+		ValidArgsFunction: completeSetting,
+	}, answerTimeout, func(ctx context.Context, c *client.Client, args []string) error {
+		change, err := parseSetting(args)
+		if err != nil {
+			return fmt.Errorf("%w: %w", errUsage, err)
+		}
+		var s *client.Settings
+		if len(args) == 2 {
+			s, err = c.Configure(ctx, change)
+		} else {
+			s, err = c.Settings(ctx)
+		}
+		switch {
+		case err != nil:
+			return err
+		case *asJSON || *as == outputJSON:
+			return p.printJSON(s)
+		}
+		return p.printSettings(s, args)
+	}, flags)
+}
+
+// parseSetting checks the operands of dht config, and returns the change that they ask for, if any.
+func parseSetting(args []string) (change client.SettingsChange, err error) {
+	if len(args) == 0 {
+		return change, nil
+	}
+	name := args[0]
+	switch _, known := settingValues(new(client.Settings))[name]; {
+	case !known:
+		return change, fmt.Errorf("no setting is called %q: give replicas, missing, partitions or cluster", shortened(name))
+	case len(args) == 1:
+		return change, nil
+	}
+	value, _ := strconv.Atoi(args[1]) // what is no number is out of range, too
+	switch name {
+	case "replicas":
+		if value < 1 || value > partition.MaxReplicas {
+			return change, fmt.Errorf("replicas %q: give 1 to %d", shortened(args[1]), partition.MaxReplicas)
+		}
+		return client.SettingsChange{Replicas: value}, nil
+	case "missing":
+		if value != http.StatusOK && value != http.StatusNotFound {
+			return change, fmt.Errorf("missing %q: give 200 or 404", shortened(args[1]))
+		}
+		return client.SettingsChange{Missing: value}, nil
+	}
+	return change, fmt.Errorf("%s is fixed at bootstrap: to change it, back the cluster up and restore into a new one", name)
+}
+
+func settingValues(s *client.Settings) map[string]any {
+	return map[string]any{"cluster": s.Cluster, "partitions": s.Partitions, "replicas": s.Replicas, "missing": s.Missing}
+}
+
+// printSettings prints all settings, the value of the one in args alone, or the outcome of its change.
+func (p *program) printSettings(s *client.Settings, args []string) (err error) {
+	switch len(args) {
+	case 0:
+		_, err = fmt.Fprintf(p.stdout, "cluster     %s\npartitions  %d\nreplicas    %d\nmissing     %d\n",
+			cmp.Or(s.Cluster, "-"), s.Partitions, s.Replicas, s.Missing)
+	case 1:
+		_, err = fmt.Fprintln(p.stdout, settingValues(s)[args[0]])
+	default:
+		text := fmt.Sprintf("%s is %v\n", args[0], settingValues(s)[args[0]])
+		for _, note := range s.Notes {
+			text += note + "\n"
+		}
+		_, err = fmt.Fprint(p.stdout, text)
+	}
+	return err
+}
+
+// completeSetting completes the operands of dht config.
+func completeSetting(_ *cobra.Command, args []string, _ string) (words []string, _ cobra.ShellCompDirective) {
+	switch {
+	case len(args) == 0:
+		words = []string{"replicas", "missing", "partitions", "cluster"}
+	case len(args) == 1 && args[0] == "missing":
+		words = []string{"200", "404"}
+	case len(args) == 1 && args[0] == "replicas":
+		for n := 1; n <= partition.MaxReplicas; n++ {
+			words = append(words, strconv.Itoa(n))
+		}
+	}
+	return words, cobra.ShellCompDirectiveNoFileComp
+}

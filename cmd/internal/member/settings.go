@@ -1,0 +1,71 @@
+package member
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+
+	"pipelinedht/cmd/internal/clock"
+	"pipelinedht/cmd/internal/visit"
+	"pipelinedht/fsm"
+	"pipelinedht/httpapi"
+	"pipelinedht/partition"
+)
+
+// applyTimeout is how long ChangeSettings waits for the other nodes to apply a change that is committed.
+const applyTimeout = 3 * time.Second
+
+// CheckLevel returns partition.ErrUnavailable if the cluster has not reached a feature level. The error names
+// the nodes that hold it back.
+func CheckLevel(m *partition.Map, level partition.Level) error {
+	if m.Level >= level {
+		return nil
+	}
+	var older []string
+	for _, p := range m.Peers {
+		if p.Level < level {
+			older = append(older, p.Name)
+		}
+	}
+	if len(older) == 1 {
+		return fmt.Errorf("%w: node %s has an older release, which cannot do this: upgrade it first", partition.ErrUnavailable, older[0])
+	}
+	return fmt.Errorf("%w: the nodes %s have an older release, which cannot do this: upgrade them first",
+		partition.ErrUnavailable, strings.Join(older, ", "))
+}
+
+// ChangeSettings commits a change of the cluster's settings, and returns a map that has it. It waits for the
+// peers that answer to apply it, too. So a client that goes on at another node finds the new settings there.
+func (ms *Member) ChangeSettings(ctx context.Context, change *fsm.ChangeSettings) (*partition.Map, error) {
+	ctx, cancel := ms.WhileMember(ctx)
+	defer cancel()
+	err := ms.Raft.Propose(ctx, change)
+	if _, refused := errors.AsType[fsm.Refusal](err); refused {
+		return nil, fmt.Errorf("%w: the settings cannot be changed now: %w", httpapi.ErrConflict, err)
+	}
+	if err != nil {
+		return nil, err
+	}
+	m := ms.Raft.Map()
+	ctx, cancel = context.WithTimeout(ctx, applyTimeout)
+	defer cancel()
+	for ms.anyPeerLacks(ctx, m.Version) && clock.Pause(ctx, lookPause) == nil {
+	}
+	return m, nil
+}
+
+// anyPeerLacks reports whether a peer answers that uses an older map than that version.
+func (ms *Member) anyPeerLacks(ctx context.Context, version partition.Version) bool {
+	var addresses []string
+	for _, p := range ms.Peers.Active() {
+		addresses = append(addresses, p.Address)
+	}
+	for _, h := range ms.Visitor.All(ctx, addresses, visit.Question{}) {
+		if h.Err == nil && h.Info.Cluster == ms.Record.Cluster && h.Info.Version < version {
+			return true
+		}
+	}
+	return false
+}

@@ -1,0 +1,55 @@
+package node
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"pipelinedht/cmd/internal/clock"
+	"pipelinedht/cmd/internal/member"
+	"pipelinedht/httpapi"
+	"pipelinedht/partition"
+)
+
+// A leave can be cancelled until the map drops the node, in step 3 of leave.go. CancelLeave proposes
+// fsm.CancelLeave, so Raft decides which of the two comes first. The leave itself sees that the node stays, and
+// deletes state.Leave. Only then is the cancel acknowledged. After a crash before that, the node asks to leave
+// again, as its state says.
+
+var errNotLeaving = fmt.Errorf("%w: no leave is under way at this node", httpapi.ErrConflict)
+
+// cancelPoll is how often CancelLeave looks how far the leave has come.
+const cancelPoll = 20 * time.Millisecond
+
+// CancelLeave takes back the leave that is under way, for httpapi.LeaveCanceler. The leave holds the token of
+// Node.changes, so CancelLeave runs beside it.
+func (n *Node) CancelLeave(ctx context.Context) error {
+	ms := n.membership()
+	switch s := n.savedState(); {
+	case s.Leave == nil && n.departed.isFrom(s.Membership.Cluster):
+		return member.ErrTooLate
+	case s.Leave == nil:
+		return errNotLeaving
+	}
+	ctx, cancel := n.whileDeciding(ctx)
+	defer cancel()
+	// The leave may not have reached the map yet, or may ask again after a lost response. So this is a loop.
+	for outcome := partition.ErrUnavailable; ; {
+		switch s := n.savedState(); {
+		case s.Membership.Node != ms.Record.Node:
+			return member.ErrTooLate
+		case s.Leave == nil:
+			return nil
+		}
+		proposed, err := ms.CancelRemoval(ctx)
+		if err != nil {
+			return err
+		}
+		if proposed {
+			outcome = partition.ErrUnknown
+		}
+		if clock.Pause(ctx, cancelPoll) != nil {
+			return fmt.Errorf("%w: cancel the leave: %w", outcome, context.Cause(ctx))
+		}
+	}
+}

@@ -1,0 +1,145 @@
+package node
+
+import (
+	"errors"
+	"testing"
+	"time"
+
+	"pipelinedht/cmd/internal/member"
+	"pipelinedht/httpapi"
+	"pipelinedht/partition"
+	"pipelinedht/tests/harness"
+)
+
+// beginLeave asks a node to leave, and returns where the result will be.
+func (c *cluster) beginLeave(name string) <-chan error {
+	n, done := c.node(name), make(chan error, 1)
+	go func() {
+		ctx, cancel := timeout(10 * time.Minute)
+		defer cancel()
+		done <- n.Leave(ctx, false)
+	}()
+	return done
+}
+
+func cancelLeave(n *Node) error {
+	ctx, cancel := timeout(time.Minute)
+	defer cancel()
+	return n.CancelLeave(ctx)
+}
+
+// awaitLeaveStep waits until a leave has stored its intention and the ring version has risen to at least that
+// version, or until the leave has ended.
+func awaitLeaveStep(n *Node, version partition.Version, left <-chan error) {
+	for len(left) == 0 && (n.savedState().Leave == nil || n.Ring() != nil && n.Ring().Version < version) {
+		time.Sleep(time.Millisecond)
+	}
+}
+
+// Each round cancels one ring version later than the last, until the leave wins.
+func TestALeaveIsCancelledAtEachStepUntilItIsTooLate(t *testing.T) {
+	inBubble(t, func(c *cluster) {
+		c.partitions = 8
+		names, keys := []string{"a", "b", "c", "d"}, numbered("k", 40)
+		c.startCluster(names...)
+		c.putAll("a", keys, "v")
+		c.net.slow(5 * time.Millisecond)
+		w := startWorkload(c, harness.Seed(t), 5*workPause, names[:3]...)
+		d, step := c.node("d"), partition.Version(0)
+		errIs(t, cancelLeave(d), errNotLeaving)
+		for ; ; step++ {
+			version, left := d.Ring().Version, c.beginLeave("d")
+			awaitLeaveStep(d, version+step, left)
+			if err := cancelLeave(d); err != nil {
+				errIs(t, err, member.ErrTooLate)
+				errIs(t, <-left, nil)
+				break
+			}
+			if d.savedState().Leave != nil {
+				t.Fatalf("step %d: the cancel is acknowledged, and the leave is still stored", step)
+			}
+			errIs(t, <-left, member.ErrCancelled)
+			c.awaitReplicas("d", 3)
+			c.awaitReady(d)
+			c.awaitVoters(names)
+			c.peers(names...)
+			c.awaitNoStrayReplicas(names...)
+		}
+		if step < 3 {
+			t.Errorf("the leave has won at step %d, before any replica had moved", step)
+		}
+		errIs(t, cancelLeave(d), member.ErrTooLate)
+		w.end()
+		if len(w.failed) > 0 {
+			t.Errorf("%d requests failed, the first with %v", len(w.failed), w.failed[0])
+		}
+		w.expectOnce(names[:3]...)
+		c.expectAll(keys, "v", "a")
+		c.peers(names[:3]...)
+	})
+}
+
+// An operator has interrupted dht leave, and has run it again. That request waits for the first one.
+func TestACancelAlsoEndsTheRequestsThatWaitTheirTurn(t *testing.T) {
+	inBubble(t, func(c *cluster) {
+		c.startCluster("a", "b", "c", "d")
+		c.start("x")
+		c.net.slow(20 * time.Millisecond)
+		first := c.beginLeave("d")
+		awaitLeaveStep(c.node("d"), 0, first)
+		second, joined := c.beginLeave("d"), make(chan error, 1)
+		go func() { _, err := c.tryJoin("d", "x"); joined <- err }()
+		time.Sleep(time.Millisecond)
+		errIs(t, cancelLeave(c.node("d")), nil)
+		for _, err := range []error{<-first, <-second, <-joined} {
+			errIs(t, err, member.ErrCancelled)
+			errIs(t, err, httpapi.ErrConflict)
+		}
+		c.peers("a", "b", "c", "d")
+		c.leave("d")
+	})
+}
+
+func TestACancelNamesTheOlderNodeAndTheLeaveGoesOn(t *testing.T) {
+	inBubble(t, func(c *cluster) {
+		c.start("old", func(cfg *Config) { cfg.Level = partition.CapacityLevel - 1 })
+		c.startAll("b", "c")
+		c.joinFirst([]string{"old", "b", "c"})
+		c.net.slow(20 * time.Millisecond)
+		left := c.beginLeave("c")
+		awaitLeaveStep(c.node("c"), 0, left)
+		err := cancelLeave(c.node("c"))
+		errIs(t, err, partition.ErrUnavailable)
+		expectWords(t, err, "node old has an older release")
+		errIs(t, <-left, nil)
+	})
+}
+
+func TestACancelSurvivesCrashesAtAnyStep(t *testing.T) {
+	all := []string{"a", "b", "c", "d"}
+	data := make(map[string]string)
+	var cancelled error
+	scenario{
+		nodes: "abcd",
+		actor: "d",
+		before: func(m *machines) {
+			m.gather(all...)
+			m.fill("b", data, numbered("k", 16)...)
+			m.c.net.slow(2 * time.Millisecond)
+		},
+		change: func(m *machines) {
+			d := m.c.node("d")
+			version, left := d.Ring().Version, m.c.beginLeave("d")
+			awaitLeaveStep(d, version+1, left)
+			cancelled = cancelLeave(d)
+			<-left
+		},
+		after: func(m *machines) {
+			stays := len(m.c.node("d").Peers()) > 1
+			if cancelled == nil && !stays || errors.Is(cancelled, member.ErrTooLate) && stays {
+				m.c.t.Errorf("the cancel has returned %v, and the node stays: %t", cancelled, stays)
+			}
+			m.leftOrNot("d", data, all...)
+		},
+	}.run(t, is("the leaver", "d"), theLeader(all[:3]...), is("everybody", all...))
+}

@@ -1,0 +1,94 @@
+package node
+
+import (
+	"testing"
+	"time"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"pipelinedht/httpapi"
+)
+
+// Free space on a disk of 100 GiB: enough for clients but not for new replicas, and enough for both.
+const (
+	tightDisk = DefaultDiskReserve * 3 / 2
+	roomyDisk = 50 << 30
+)
+
+func withRepairReserve(cfg *Config) { cfg.RepairReserve = DefaultDiskReserve }
+
+// startWithDisks starts a cluster with data, and returns its keys and what sets the free space of all disks.
+func (c *cluster) startWithDisks(names ...string) (m *machines, keys []string, setFree func(bytes uint64)) {
+	m = newMachines(c, memoryDir(c.t), names...)
+	setFree = func(bytes uint64) {
+		for _, name := range names {
+			m.disk(name).files.TestingSetDiskUsage(vfs.DiskUsage{AvailBytes: bytes, TotalBytes: 100 << 30})
+		}
+		time.Sleep(5 * time.Second) // until the nodes have measured it
+	}
+	setFree(roomyDisk)
+	for _, name := range names {
+		m.open(name, withRepairReserve)
+	}
+	m.gather(names...)
+	keys = numbered("k", 60)
+	c.putAll(names[0], keys, "v")
+	return m, keys, setFree
+}
+
+func TestWhatDoesNotFitIsRefusedBeforeAnythingMoves(t *testing.T) {
+	inBubble(t, func(c *cluster) {
+		_, keys, setFree := c.startWithDisks("a", "b", "c", "d")
+		c.start("x")
+		setFree(tightDisk)
+		before := c.node("a").Ring()
+		for _, method := range []string{"GET", "POST"} {
+			a, err := c.user("d").Do(method, "/dht/leave", nil)
+			if a.Status != 409 {
+				t.Fatalf("%s /dht/leave: got %+v, %v, want 409", method, a, err)
+			}
+			expectWords(t, a.Body, "d stays", "the other nodes lack about", "add a node")
+		}
+		_, err := c.tryJoin("d", "x")
+		errIs(t, err, httpapi.ErrConflict)
+		expectWords(t, err, "the other nodes lack about")
+		_, err = c.tryConfigure("a", httpapi.SettingsChange{Replicas: 4, Missing: 404})
+		errIs(t, err, httpapi.ErrConflict)
+		expectWords(t, err, "4 replicas do not fit", "stays at 3")
+		if after := c.node("a").Ring(); after.Version != before.Version || c.node("d").savedState().Leave != nil {
+			t.Errorf("something has begun: the ring version went from %d to %d", before.Version, after.Version)
+		}
+		c.putAll("d", keys, "new")
+
+		c.configure("a", httpapi.SettingsChange{Replicas: 2}) // which needs no space
+		setFree(roomyDisk)
+		time.Sleep(20 * time.Second) // until the nodes take replicas again
+		c.leave("d")
+		setFree(tightDisk)
+		c.configure("a", httpapi.SettingsChange{Replicas: 1})
+		c.expectAll(keys, "new", "a")
+	})
+}
+
+// The others have all data already, however full they are.
+func TestALeaveThatMovesNothingAlwaysFits(t *testing.T) {
+	inBubble(t, func(c *cluster) {
+		_, keys, setFree := c.startWithDisks("a", "b", "c")
+		setFree(tightDisk)
+		c.configure("a", httpapi.SettingsChange{Replicas: 5})
+		c.leave("c")
+		c.expectAll(keys, "v", "a")
+	})
+}
+
+func TestADeadNodeIsForgottenThoughItsReplicasDoNotFit(t *testing.T) {
+	inBubble(t, func(c *cluster) {
+		m, keys, setFree := c.startWithDisks("a", "b", "c", "d")
+		setFree(tightDisk)
+		m.kill([]string{"d"})
+		if report, err := c.forget("a", "d", false); err != nil || !report.Gone || report.Shortfall <= 0 {
+			t.Errorf("forget d: got %+v, %v, want it gone, and a shortfall", report, err)
+		}
+		c.putAll("a", keys, "new")
+	})
+}

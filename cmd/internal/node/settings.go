@@ -1,0 +1,207 @@
+package node
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net/http"
+	"strings"
+
+	"pipelinedht/cmd/internal/member"
+	"pipelinedht/cmd/internal/visit"
+	"pipelinedht/fsm"
+	"pipelinedht/httpapi"
+	"pipelinedht/partition"
+	"pipelinedht/partition/storage"
+)
+
+// The replication factor and the status for missing keys can change while a cluster runs. The map is the
+// authority. Requests and placement read it each time, so only two things need care: the flags of a node, which
+// may name an earlier value, and the cluster that a node bootstraps after a leave or a recovery.
+
+// Configure changes the cluster's settings, for httpapi.Configurer.
+func (n *Node) Configure(ctx context.Context, change httpapi.SettingsChange) (httpapi.SettingsReport, error) {
+	ms, err := n.enter(ctx, nil)
+	if err != nil {
+		return httpapi.SettingsReport{}, err
+	}
+	n.gate.leave() // this node may join or leave meanwhile
+	ctx, cancel := n.whileDeciding(ctx)
+	defer cancel()
+	before := ms.Raft.Map()
+	if err := member.CheckLevel(before, partition.CapacityLevel); err != nil {
+		return httpapi.SettingsReport{}, err
+	}
+	if err := n.checkReplicasFit(ctx, ms, before, change.Replicas); err != nil {
+		return httpapi.SettingsReport{}, err
+	}
+	command := &fsm.ChangeSettings{Replicas: change.Replicas}
+	if change.Missing != 0 {
+		command.Strict = new(change.Missing == http.StatusNotFound)
+	}
+	after, err := ms.ChangeSettings(ctx, command)
+	if err != nil {
+		return httpapi.SettingsReport{}, err
+	}
+	report := httpapi.SettingsReport{Settings: after.Settings}
+	if change.Replicas != 0 {
+		report.Notes = replicaNotes(before, after)
+	}
+	return report, nil
+}
+
+// checkReplicasFit refuses a replication factor whose new replicas would take the space that clients need.
+func (n *Node) checkReplicasFit(ctx context.Context, ms *member.Member, m *partition.Map, replicas int) error {
+	raised := *m
+	raised.Settings.Replicas = replicas
+	if raised.WantedCopies() <= m.WantedCopies() {
+		return nil
+	}
+	if lacking := partition.Shortfall(&raised, n.spaces(ctx, ms, m)); lacking > 0 {
+		return fmt.Errorf("%w: %d replicas do not fit: the nodes lack about %s, so the cluster stays at %d; %s",
+			httpapi.ErrConflict, replicas, inMiB(lacking), m.Settings.Replicas, makeRoom)
+	}
+	return nil
+}
+
+// replicaNotes says what a change of the replication factor means for the data.
+func replicaNotes(before, after *partition.Map) (notes []string) {
+	had, has := before.WantedCopies(), after.WantedCopies()
+	switch {
+	case has > had:
+		notes = append(notes, fmt.Sprintf("each partition gets %s in the background: dht status shows the progress",
+			Counted(has-had, "more replica", "more replicas")))
+	case has < had && has == 1:
+		notes = append(notes, "all but one replica of each partition are deleted: from now on, the loss of any node loses data")
+	case has < had:
+		notes = append(notes, fmt.Sprintf("%s deleted from each partition: the data now survive the loss of %s, not %d",
+			Counted(had-has, "replica is", "replicas are"), Counted(has-1, "node", "nodes"), had-1))
+	}
+	if wanted := after.Settings.Replicas; has < wanted {
+		notes = append(notes, fmt.Sprintf("the cluster has only %s, so each partition has %s, not %d, until more nodes join",
+			Counted(has, "node", "nodes"), Counted(has, "replica", "replicas"), wanted))
+	}
+	return notes
+}
+
+// checkSettings reports every setting that c gives and that the cluster never had. Without this check, such a
+// flag would have no effect, and the user would not notice. An earlier value is accepted, so that a change
+// needs no edit of each node's command line.
+func (c Config) checkSettings(s partition.Settings) error {
+	var faults []error
+	if c.Cluster != "" && c.Cluster != s.Name {
+		faults = append(faults, fmt.Errorf("the cluster's name is %q, not %q", s.Name, c.Cluster))
+	}
+	if c.Replicas != 0 && !s.HadReplicas(c.Replicas) {
+		faults = append(faults, fmt.Errorf("the cluster keeps %d replicas of each partition, not %d: give --replicas %[1]d, or "+
+			"leave it out (dht config changes the setting)", s.Replicas, c.Replicas))
+	}
+	if c.Partitions != 0 && c.Partitions != s.Partitions {
+		faults = append(faults, fmt.Errorf("the cluster has %d partitions, not %d: give --partitions %d, or leave it out",
+			s.Partitions, c.Partitions, s.Partitions))
+	}
+	if c.Missing != 0 && !s.HadStrict(c.Missing == http.StatusNotFound) {
+		faults = append(faults, fmt.Errorf("the cluster answers %d for a missing key, not %d: give --missing %[1]d, or "+
+			"leave it out (dht config changes the setting)", httpapi.MissingStatus(s), c.Missing))
+	}
+	return errors.Join(faults...)
+}
+
+// outdatedFlags returns the flags with a value that the cluster once had, and the values that hold instead.
+func (c Config) outdatedFlags(s partition.Settings) (given, holds string) {
+	if c.Replicas != 0 && c.Replicas != s.Replicas && s.HadReplicas(c.Replicas) {
+		given, holds = fmt.Sprintf("--replicas %d ", c.Replicas), fmt.Sprintf("--replicas %d ", s.Replicas)
+	}
+	if missing := httpapi.MissingStatus(s); c.Missing != 0 && c.Missing != missing {
+		given, holds = given+fmt.Sprintf("--missing %d", c.Missing), holds+fmt.Sprintf("--missing %d", missing)
+	}
+	return strings.TrimSpace(given), strings.TrimSpace(holds)
+}
+
+// confirmSettings checks the flags of a node that starts against the latest settings of its cluster. These
+// may have changed while the node was down, so it asks its peers before it refuses.
+func (n *Node) confirmSettings(ctx context.Context, ms *member.Member) error {
+	known, err := latestSettings(n.store, ms.Record, ms.Raft.Recorded())
+	if err != nil {
+		return err
+	}
+	cfg := n.cfg.binding(n.savedState())
+	if err = cfg.checkSettings(known); err == nil {
+		return nil
+	}
+	var addresses []string
+	for _, p := range ms.Peers.Others() {
+		addresses = append(addresses, p.Address)
+	}
+	for _, h := range ms.Visitor.All(ctx, addresses, visit.Question{}) {
+		if h.Err == nil && h.Info.Cluster == ms.Record.Cluster {
+			if err = cfg.checkSettings(h.Info.Settings); err == nil {
+				return nil
+			}
+		}
+	}
+	return fmt.Errorf("%w: %w", ErrOtherSettings, err)
+}
+
+// settingsKey is where the store's metadata has the storedSettings, as JSON. Only a cluster whose settings
+// have changed has them. They are not part of the state, which only a join or leave may write.
+const settingsKey = "settings"
+
+// storedSettings are the settings of a cluster after a change. They outlast the loss of the Raft directory.
+type storedSettings struct {
+	Generation storage.Generation `json:"generation"` // of the membership
+	Version    partition.Version  `json:"version"`    // of a map that has them
+	Settings   partition.Settings `json:"settings"`
+}
+
+// latestSettings returns the newest settings that the node knows for a membership. m may be nil, or older than
+// what the node knew before its start.
+func latestSettings(store *storage.Store, r member.Record, m *partition.Map) (partition.Settings, error) {
+	var stored storedSettings
+	text, found, err := store.Meta(settingsKey)
+	if err == nil && found {
+		err = json.Unmarshal(text, &stored)
+	}
+	switch {
+	case err != nil:
+		return partition.Settings{}, fmt.Errorf("read the cluster's settings: %w", err)
+	case stored.Generation == r.Generation && (m == nil || stored.Version > m.Version):
+		return stored.Settings, nil
+	case m != nil:
+		return m.Settings, nil
+	}
+	return r.Settings, nil
+}
+
+// followSettings stores and logs each change of the cluster's settings, until the membership closes. The
+// membership has started, so its map is up to date.
+func (n *Node) followSettings(ctx context.Context, ms *member.Member) {
+	if given, holds := n.cfg.outdatedFlags(ms.Raft.Map().Settings); given != "" {
+		n.toldOutdated.Do(func() {
+			n.log.Warn("the cluster's settings were changed by dht config, and override the command line", "given", given, "holds", holds)
+		})
+	}
+	last, err := latestSettings(n.store, ms.Record, nil)
+	for err == nil {
+		m, closed := ms.Raft.WaitFor(ctx, func(m *partition.Map) bool { return m.Settings != last })
+		if closed != nil {
+			return
+		}
+		last = m.Settings
+		n.log.Info("the cluster's settings have changed", "replicas", last.Replicas, "missing", httpapi.MissingStatus(last))
+		err = storeSettings(n.store, storedSettings{ms.Record.Generation, m.Version, last})
+	}
+	n.fail(err)
+}
+
+func storeSettings(store *storage.Store, s storedSettings) error {
+	text, err := json.Marshal(s)
+	if err == nil {
+		err = store.SetMeta(map[string][]byte{settingsKey: text})
+	}
+	if err != nil {
+		return fmt.Errorf("store the cluster's settings: %w", err)
+	}
+	return nil
+}

@@ -1,0 +1,111 @@
+package httpapi
+
+import (
+	"context"
+	"net/http"
+	"strconv"
+
+	"pipelinedht/partition"
+)
+
+// Configurer is a Cluster whose settings can be changed while it runs.
+type Configurer interface {
+	// Configure changes the cluster's settings. It returns once the change is committed. Replicas are added or
+	// removed afterwards, in the background.
+	//
+	// Errors: ErrConflict, and partition's ErrUnavailable (nothing changed) and ErrUnknown.
+	Configure(ctx context.Context, change SettingsChange) (SettingsReport, error)
+}
+
+// SettingsChange has new values for a cluster's settings. A field that is 0 stays as it is.
+type SettingsChange struct {
+	Replicas int // of each partition, 1 to partition.MaxReplicas
+	Missing  int // HTTP status for a missing key, 200 or 404
+}
+
+// SettingsReport is the result of Configure.
+type SettingsReport struct {
+	Settings partition.Settings // after the change
+	Notes    []string           // what follows from the change, for people
+}
+
+// MissingStatus returns the HTTP status for a missing key in a cluster with these settings.
+func MissingStatus(s partition.Settings) int {
+	if s.Strict {
+		return http.StatusNotFound
+	}
+	return http.StatusOK
+}
+
+// settingsBody is the response of /dht/config. Its fields are named after the flags of dht serve.
+type settingsBody struct {
+	Cluster    string   `json:"cluster"`
+	Partitions int      `json:"partitions"`
+	Replicas   int      `json:"replicas"`
+	Missing    int      `json:"missing"`
+	Notes      []string `json:"notes,omitempty"`
+}
+
+// config responds with the cluster's settings. A POST changes those that its query names first.
+func (s *members) config(w http.ResponseWriter, r *http.Request) error {
+	handle := s.readSettings
+	if r.Method == http.MethodPost {
+		handle = s.changeSettings
+	}
+	report, err := handle(r)
+	if err != nil {
+		return err
+	}
+	now := report.Settings
+	return s.room.writeJSON(w, r, settingsBody{now.Name, now.Partitions, now.Replicas, MissingStatus(now), report.Notes})
+}
+
+func (s *members) readSettings(r *http.Request) (SettingsReport, error) {
+	// Without this check, a forgotten -X POST would look like a change that has succeeded.
+	if query := r.URL.Query(); query.Has("replicas") || query.Has("missing") {
+		return SettingsReport{}, faultf(http.StatusBadRequest, "%s only reads the settings: send a POST to change them", r.Method)
+	}
+	m, err := s.cluster.AwaitRing(r.Context())
+	if err != nil {
+		return SettingsReport{}, err
+	}
+	return SettingsReport{Settings: m.Settings}, nil
+}
+
+func (s *members) changeSettings(r *http.Request) (SettingsReport, error) {
+	change, err := parseSettingsChange(r)
+	if err != nil {
+		return SettingsReport{}, err
+	}
+	cluster, ok := s.cluster.(Configurer)
+	if !ok {
+		return SettingsReport{}, faultf(http.StatusNotImplemented, "this server cannot change its cluster's settings")
+	}
+	return cluster.Configure(r.Context(), change)
+}
+
+func parseSettingsChange(r *http.Request) (change SettingsChange, err error) {
+	for _, fixed := range []string{"cluster", "partitions"} {
+		if r.URL.Query().Has(fixed) {
+			return change, faultf(http.StatusBadRequest, "%s is fixed at bootstrap: only replicas and missing can be changed", fixed)
+		}
+	}
+	query, err := parametersOf(r, "replicas", "missing")
+	if err != nil {
+		return change, err
+	}
+	if len(query) == 0 || r.ContentLength > 0 {
+		return change, faultf(http.StatusBadRequest, "give the new settings in the query, and no body: ?replicas=5 or ?missing=404")
+	}
+	if text := query.Get("replicas"); query.Has("replicas") {
+		if change.Replicas, err = strconv.Atoi(text); err != nil || change.Replicas < 1 || change.Replicas > partition.MaxReplicas {
+			return change, faultf(http.StatusBadRequest, "replicas=%q: give 1 to %d", shorten(text), partition.MaxReplicas)
+		}
+	}
+	if text := query.Get("missing"); query.Has("missing") {
+		if change.Missing, err = strconv.Atoi(text); err != nil || change.Missing != http.StatusOK && change.Missing != http.StatusNotFound {
+			return change, faultf(http.StatusBadRequest, "missing=%q: give 200 or 404", shorten(text))
+		}
+	}
+	return change, nil
+}
