@@ -166,8 +166,8 @@ Start with: dht serve --data-dir data`,
 		title    string
 		commands []*cobra.Command
 	}{
-		{"Keys", []*cobra.Command{getCommand(p), putCommand(p), addCommand(p), expireCommand(p), delCommand(p), keysCommand(p), watchCommand(p),
-			lockCommand(p), exportCommand(p), importCommand(p)}},
+		{"Keys", []*cobra.Command{getCommand(p), putCommand(p), addCommand(p), expireCommand(p), delCommand(p), keysCommand(p), countCommand(p),
+			watchCommand(p), lockCommand(p), exportCommand(p), importCommand(p)}},
 		{"Cluster", []*cobra.Command{serve, statusCommand(p), topCommand(p), joinCommand(p), leaveCommand(p), forgetCommand(p),
 			configCommand(p), peersCommand(p), whereCommand(p), readyCommand(p), tokenCommand(p), backupCommand(p), restoreCommand(p),
 			raftCommand(p), ringCommand(p)}},
