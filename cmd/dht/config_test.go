@@ -1,6 +1,8 @@
 package main
 
 import (
+	"net/http"
+	"net/http/httptest"
 	"strings"
 	"testing"
 )
@@ -21,5 +23,24 @@ func TestConfigShowsAndChangesTheSettings(t *testing.T) {
 	}
 	if got := n.at(t, "", "leave", "--cancel", "peer1"); got.status != exitError || !strings.Contains(got.stderr, "no leave is under way") {
 		t.Errorf("a cancel without a leave: got %+v", got)
+	}
+}
+
+func TestANodeOfAnOlderReleaseIsCalledThat(t *testing.T) {
+	t.Parallel()
+	older := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		w.Header().Set("Cache-Control", "no-store")
+		if r.URL.Path == "/dht/leave" {
+			http.Error(w, "DELETE is not allowed here: use GET, POST", http.StatusMethodNotAllowed)
+		} else {
+			http.Error(w, "there is no /dht/config here", http.StatusNotFound)
+		}
+	}))
+	defer older.Close()
+	for _, line := range []string{"config", "config replicas 5", "leave --cancel"} {
+		got := command(t, "", nil, append(strings.Fields(line), "--addr", older.Listener.Addr().String())...)
+		if got.status != exitError || !strings.Contains(got.stderr, "has an older release") {
+			t.Errorf("dht %s: got %+v", line, got)
+		}
 	}
 }

@@ -61,6 +61,16 @@ func (c *Client) StandAlone(ctx context.Context) error {
 // that waits for it returns an error.
 func (c *Client) CancelLeave(ctx context.Context) error {
 	_, _, err := c.fetch(ctx, call{method: http.MethodDelete, path: "/dht/leave"})
+	return explainOlderRelease(err)
+}
+
+// explainOlderRelease replaces the text of a node that does not know a route or method yet. Its own advice
+// would mislead: for DELETE /dht/leave it recommends the methods that leave.
+func explainOlderRelease(err error) error {
+	refusal, ok := errors.AsType[*Error](err)
+	if ok && !refusal.ofProxy && (refusal.Status == http.StatusNotFound || refusal.Status == http.StatusMethodNotAllowed) {
+		refusal.Detail = "this node has an older release, which cannot do this: upgrade it first"
+	}
 	return err
 }
 

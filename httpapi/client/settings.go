@@ -27,7 +27,8 @@ type SettingsChange struct {
 
 // Settings returns the settings of the node's cluster.
 func (c *Client) Settings(ctx context.Context) (*Settings, error) {
-	return readJSON[*Settings](ctx, c, "/dht/config", "")
+	settings, err := readJSON[*Settings](ctx, c, "/dht/config", "")
+	return settings, explainOlderRelease(err)
 }
 
 // Configure changes the settings of the node's cluster, and returns the new ones. Replicas are added or
@@ -42,7 +43,7 @@ func (c *Client) Configure(ctx context.Context, change SettingsChange) (*Setting
 	request := call{method: http.MethodPost, path: "/dht/config", query: query.Encode()}
 	body, _, err := c.fetch(ctx, request)
 	if err != nil {
-		return nil, err
+		return nil, explainOlderRelease(err)
 	}
 	settings := new(Settings)
 	if err := json.Unmarshal(body, settings); err != nil {

@@ -166,7 +166,7 @@ func latestSettings(store *storage.Store, r member.Record, m *partition.Map) (pa
 	switch {
 	case err != nil:
 		return partition.Settings{}, fmt.Errorf("read the cluster's settings: %w", err)
-	case stored.Generation == r.Generation && (m == nil || stored.Version > m.Version):
+	case found && stored.Generation == r.Generation && (m == nil || stored.Version > m.Version):
 		return stored.Settings, nil
 	case m != nil:
 		return m.Settings, nil
