@@ -179,7 +179,7 @@ func (n *Node) openStore() (err error) {
 	if err := makeDataDir(n.cfg.DataDir); err != nil {
 		return err
 	}
-	o := storage.Options{FS: n.cfg.FS, Logger: n.log, Fatal: n.fail, Memory: n.memory.Store}
+	o := n.memory.ForStore(storage.Options{FS: n.cfg.FS, Logger: n.log, Fatal: n.fail}, n.cfg.CacheSize)
 	if n.cfg.DataDir != "" {
 		if err := convertDirectory(n.cfg.DataDir, o); err != nil {
 			return err
