@@ -29,7 +29,6 @@ func TestConfigShowsAndChangesTheSettings(t *testing.T) {
 func TestANodeOfAnOlderReleaseIsCalledThat(t *testing.T) {
 	t.Parallel()
 	older := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		w.Header().Set("Cache-Control", "no-store")
 		if r.URL.Path == "/dht/leave" {
 			http.Error(w, "DELETE is not allowed here: use GET, POST", http.StatusMethodNotAllowed)
 		} else {

@@ -68,7 +68,8 @@ func (c *Client) CancelLeave(ctx context.Context) error {
 // would mislead: for DELETE /dht/leave it recommends the methods that leave.
 func explainOlderRelease(err error) error {
 	refusal, ok := errors.AsType[*Error](err)
-	if ok && !refusal.ofProxy && (refusal.Status == http.StatusNotFound || refusal.Status == http.StatusMethodNotAllowed) {
+	// A proxy may send the same statuses, so the text decides.
+	if ok && (strings.HasPrefix(refusal.Detail, "there is no /dht/") || strings.Contains(refusal.Detail, " is not allowed here: use ")) {
 		refusal.Detail = "this node has an older release, which cannot do this: upgrade it first"
 	}
 	return err
