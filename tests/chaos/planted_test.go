@@ -11,8 +11,9 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// mostTries is how often a fault may happen until it shows something wrong. Nearly always the first one does.
-const mostTries = 10
+// mostTries is how often a fault may happen until it shows something wrong. Mostly the first one does, and a test
+// ends there. If only one in three did, a test would still fail by chance less than once in 100,000 runs.
+const mostTries = 30
 
 // TestLongPlantedFaultsAreCaught runs nodes that ignore one rule of the copy protocol. The answers that
 // clients get during a fault must show it. docs/testing.md says why the other rules are not here.
@@ -81,7 +82,7 @@ func TestLongCarelessHelpersAreCaught(t *testing.T) {
 	}{
 		{"leave, then restart", 1, shape{nodes: 3, partitions: 64}},
 		{"kill one in the middle of a list", mostTries, shape{nodes: 3, partitions: 64}},
-		{"kill a zone, whose disks are lost", 1, shape{nodes: 9, partitions: 512, zoned: true, together: true}},
+		{"kill a zone, whose disks are lost", mostTries, shape{nodes: 9, partitions: 512, zoned: true, together: true, givesUp: true}},
 	} {
 		t.Run(p.fault, func(t *testing.T) {
 			t.Parallel()

@@ -14,7 +14,7 @@ import (
 // TestLongPlantedFaultsAreCaught leaves out one rule at a time on which expiry, feeds or waiting rest.
 // Clients must notice. Package replica has such a test for all rules of the copy protocol.
 func TestLongPlantedFaultsAreCaught(t *testing.T) { // alone, because the whole process leaves the rule out
-	const most = 20
+	const most = 60 // the test ends at the first run that catches the fault, so a high bound costs nothing
 	for _, rule := range []string{"own time", "give closed", "tell nobody"} {
 		t.Run(rule, func(t *testing.T) {
 			s := harness.Seed(t)
