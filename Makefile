@@ -3,7 +3,8 @@
 # make dist       binaries, packages and their checksums in dist/, for a release: PLATFORMS=…
 # make lint       gofmt, vet, staticcheck, go mod tidy, apidiff; mypy, flake8 and tsc if they are installed
 # make test       all tests in their short form; what a change needs to pass first
-# make test-all   all tests in full, and the race detector
+# make test-long  what make test leaves out: long tests and long forms, the race detector, some fuzzing
+# make test-all   both
 # make fuzz       feeds anything to each parser of what comes from outside: FUZZ=…, how many inputs for each
 # make sim        long random histories, and a crash at every step, in simulated time: SEED=… HISTORIES=… SIM=…
 # make chaos      kills, freezes and cuts real nodes under traffic, and judges them: SEED=… TIME=…
@@ -32,7 +33,7 @@ export GOFLAGS := $(shell $(GO) env GOFLAGS) -tags=pebblegozstd -trimpath
 # The tests of whole nodes run this binary. They build their own without it.
 export DHTTEST_BINARY = $(CURDIR)/bin/dht
 
-.PHONY: build run dist lint test test-all race-parts race-nodes fuzz sim chaos bench bench-peers
+.PHONY: build run dist lint test test-all test-long long-processes long-nodes long-parts race-host race-parts race-nodes fuzz sim chaos bench bench-peers
 build: bin/dht
 
 bin/dht: go.mod go.sum $(shell find cmd fsm httpapi partition transport -type f -not -name '*_test.go')
@@ -75,46 +76,75 @@ comma = ,
 # These tests leave out rules of the copy protocol. Only programs with this build tag can do that.
 BREAKAGE = -tags=pebblegozstd,breakage -run 'BrokenRules|PlantedFaults' -vet=off
 
-# The tests of whole nodes come first, since they take longest. They wait more than they work, so four packages run at once; in
-# test-all three packages, and four tests of each.
+# The compiler, the linker and the tests collect garbage less often, which saves CPU. The harness keeps this from the nodes.
+test test-long: export GOGC = 300
+
+# The tests of whole nodes come first, since they take longest. They wait more than they work, so four packages run at once.
 test: build
 	@echo "run the short tests of all packages (some minutes)"
 	@$(GO) test -short -vet=off -skip '^TestLong' -p 4 ./tests/... ./...
 	@$(GO) test $(BREAKAGE) ./partition/replica
 
+test-all: test
+	@$(MAKE) --no-print-directory test-long
+
+# Three jobs run at a time, the longest first, so that no core is idle at the end. Beside the real processes run two jobs in
+# simulated time, which a busy machine cannot disturb.
+test-long: build
+	@echo "run the long tests, the short ones under the race detector, and fuzz"
+	@$(MAKE) --no-print-directory -j 3 long-processes race-host long-nodes race-nodes long-parts race-parts fuzz \
+		FUZZ=2000x GUIDANCE='-gcflags=pipelinedht/...=-d=libfuzzer'
+
+# longer runs those tests in some directories that make test has not run in full, with some flags.
+longer = selection=$$($(GO) run ./tests/longer $(1)) && $(GO) test -vet=off -parallel 4 -timeout 30m $(2) $$selection
+directories = $(shell $(GO) list -f '{{.Dir}}' $(1))
+
+long-processes: build
+	@$(call longer,$(call directories,./tests/...),-p 2)
+
+# In simulated time a second processor adds more CPU time than speed. make test and make sim run these tests with all processors.
+long-nodes:
+	@$(call longer,./cmd/internal/node,-cpu 1)
+	@$(GO) test $(BREAKAGE) -cpu 1 ./cmd/internal/node
+
+long-parts:
+	@$(call longer,$(filter-out $(call directories,./tests/... ./cmd/internal/node),$(call directories,./...)),-p 1)
+
 # The race detector of Go 1.26 breaks off in simulated time if the test has more than one processor (golang/go#78156). It makes tests
 # ten times as slow. So packages without goroutines do without it, such as the copy protocol and the store, and of the tests of whole
-# nodes it sees those where most goes on at once. It needs C.
-RACE = -race -cpu 1 -parallel 4 -timeout 15m -short -vet=off
-test-all: build
-	@echo "run all tests in full"
-	@$(GO) test -vet=off -p 3 -parallel 4 -timeout 30m ./tests/... ./...
-	@$(GO) test $(BREAKAGE) ./partition/replica ./cmd/internal/node
-	@echo "run the short tests under the race detector, and fuzz beside them"
-	@$(MAKE) --no-print-directory -j 2 race-nodes race-parts fuzz FUZZ=2000x
+# nodes it sees those where most goes on at once. It needs C. It multiplies the memory too, so garbage is collected as usual.
+RACE = GOGC=100 CGO_ENABLED=1 $(GO) test -race -cpu 1 -parallel 4 -timeout 30m -short -vet=off -skip '^TestLong'
+race-host:
+	@$(RACE) ./partition/host
 
 race-parts:
-	@CGO_ENABLED=1 $(GO) test $(RACE) -skip '^TestLong' ./partition/host ./partition/router ./transport ./cmd/dht ./httpapi ./httpapi/client \
-		./partition/storage/memory ./fsm/...
+	@$(RACE) ./transport ./httpapi ./fsm/... ./cmd/dht ./httpapi/client ./partition/storage/memory ./partition/router
 
 race-nodes:
-	@CGO_ENABLED=1 $(GO) test $(RACE) -run 'AtRandom|ASecretComes|Recovered|SecondCluster|Disk' ./cmd/internal/node
+	@$(RACE) -run 'AtRandom|ASecretComes|Recovered|SecondCluster|Disk' ./cmd/internal/node
 
 # FUZZ is a number of inputs: Go 1.26 sometimes calls it a failure when a time is over (golang/go#75804). By default Go also takes
 # up to a minute to make an input shorter that has found something new.
+# GUIDANCE says whose coverage guides the fuzzer. That of all packages means compiling the dependencies once more.
+GUIDANCE = -fuzz .
 fuzz:
-	@grep -ro --include='*_test.go' '^func Fuzz[A-Za-z]*' . | sed 's,/[^/]*:func , ,' | while read -r package name; do \
-		echo "fuzz $$name of $$package, $(FUZZ)"; \
-		$(GO) test -vet=off -run '^$$' -fuzz "^$$name$$" -fuzztime $(FUZZ) -fuzzminimizetime 1x $$package || exit 1; \
+	@set -e; program=$(CURDIR)/bin/fuzz.test; cache=$$($(GO) env GOCACHE)/fuzz/pipelinedht; \
+	for package in $$(grep -rl --include='*_test.go' '^func Fuzz' . | sed 's,^\./,,; s,/[^/]*$$,,' | sort -u); do \
+		$(GO) test -c -vet=off $(GUIDANCE) -o $$program ./$$package; \
+		for name in $$($$program -test.list '^Fuzz'); do \
+			echo "fuzz $$name of $$package, $(FUZZ)"; \
+			(cd $$package && $$program -test.run '^$$' -test.fuzz "^$$name$$" -test.fuzztime $(FUZZ) -test.fuzzminimizetime 1x \
+				-test.fuzzcachedir $$cache/$$package); \
+		done; \
 	done
 
 # First the copy protocol alone; then whole nodes with six clients and all faults; then joins, leaves, take-overs and stops
-# with a crash at each of their steps, of which the tests try some. At last, more rounds of nodes that change clusters.
+# with a crash at each of their steps, of which the tests try some. At last, more rounds of nodes that change clusters or restart.
 sim:
 	$(GO) test -run EveryHistory -timeout 0 -v ./partition/replica -seed $(SEED) -histories $(HISTORIES)
 	$(GO) test -count=1 -run AtRandom -timeout 0 -v ./cmd/internal/node -seed $(SEED) -sim $(SIM) -pause 4s
 	$(GO) test -count=1 -run AnyStep -timeout 0 ./cmd/internal/node -every-step
-	$(GO) test -count=8 -run 'WhereverNodesGo|BegunWhileCutOff' -timeout 0 ./cmd/internal/node
+	$(GO) test -count=16 -run 'WhereverNodesGo|BegunWhileCutOff|KilledNodesComeBack|WhileNodesRestartEmpty' -timeout 0 ./cmd/internal/node
 
 chaos: build
 	$(GO) test -count=1 -run TestChaos -timeout 0 -v ./tests/chaos -seed $(SEED) -chaos.time $(TIME) -chaos.report $(CHAOS_REPORT)

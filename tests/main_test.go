@@ -69,7 +69,7 @@ func matchIn(t *testing.T, file, pattern string) string {
 	return string(found[1])
 }
 
-// size returns the number for make test-all, or the small one for make test.
+// size returns the number for make test-long, or the small one for make test.
 func size(long, short int) int {
 	if testing.Short() {
 		return short

@@ -161,14 +161,20 @@ func TestLongAReleaseIsUpgradedWhileClientsWork(t *testing.T) {
 		t.Run(commit[:7], func(t *testing.T) {
 			t.Parallel()
 			old := harness.BuildCommit(t, commit)
+			last := commit == all[len(all)-1]
+			spec := harness.Spec{Durable: true, Program: old}
+			if !last { // the default number takes much more CPU, and one release with it is enough
+				spec.Args = []string{"--partitions", "64"}
+			}
 			var nodes []*harness.Node
 			for i := range 3 {
-				nodes = append(nodes, harness.StartSpec(t, harness.Spec{Name: fmt.Sprint("peer", i+1), Durable: true, Program: old}))
+				spec.Name = fmt.Sprint("peer", i+1)
+				nodes = append(nodes, harness.StartSpec(t, spec))
 			}
 			first := level(t, nodes[0])
 			w := startWork(t, harness.JoinAll(t, nodes))
 			steps := []step{{0, ""}, {1, ""}, {1, old}, {1, ""}, {2, ""}}
-			if commit == all[len(all)-1] {
+			if last {
 				steps = slices.Insert(steps, 3, step{0, old}, step{0, ""})
 			}
 			w.roll(steps, func(i int) {

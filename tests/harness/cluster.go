@@ -74,7 +74,9 @@ func Settled(nodes []*Node) (*Ring, error) {
 			return nil, err
 		}
 		if first == nil {
-			first = ring
+			if first = ring; first.Unsettled() != nil { // asking the others would only take CPU from them
+				return nil, first.Unsettled()
+			}
 		}
 		if ring.Version != first.Version || ring.Cluster != first.Cluster {
 			return nil, fmt.Errorf("%s is at ring version %d of cluster %s, %s at %d of %s",
@@ -89,7 +91,7 @@ func Settled(nodes []*Node) (*Ring, error) {
 	if want := Names(nodes); !slices.Equal(got, want) {
 		return nil, fmt.Errorf("peers in the map: got %v, want %v", got, want)
 	}
-	return first, first.Unsettled()
+	return first, nil
 }
 
 // Leader returns the node that leads Raft.

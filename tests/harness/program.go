@@ -156,7 +156,7 @@ func ModuleRoot() (string, error) {
 func environment() []string {
 	var env []string
 	for _, kv := range os.Environ() {
-		if !strings.HasPrefix(kv, "DHT_") {
+		if !strings.HasPrefix(kv, "DHT_") && !strings.HasPrefix(kv, "GOGC=") {
 			env = append(env, kv)
 		}
 	}

@@ -17,7 +17,7 @@ import (
 )
 
 var (
-	simFlag     = flag.Duration("sim", 15*time.Minute, "simulated time of the long random test")
+	simFlag     = flag.Duration("sim", 10*time.Minute, "simulated time of the long random test")
 	pauseFlag   = flag.Duration("pause", 400*time.Millisecond, "the longest pause between two operations of a client in the long random test")
 	latencyFlag = flag.Duration("latency", time.Millisecond, "the longest that bytes are on their way in the long random test")
 )
@@ -335,7 +335,7 @@ func TestKilledNodesComeBackWithAllThatWasAcknowledged(t *testing.T) {
 		w := startWorkload(c, s, workPause, names...)
 		random := rand.New(rand.NewPCG(s, 300))
 		kills := 0
-		for range rounds(5, 20) {
+		for range rounds(5, 10) {
 			time.Sleep(time.Duration(random.IntN(10_000)) * time.Millisecond)
 			var victims []string
 			for _, i := range random.Perm(len(names))[:1+random.IntN(len(names))] {

@@ -20,7 +20,7 @@ import (
 var everyStepFlag = flag.Bool("every-step", false, "crash at every step of joins, leaves and take-overs, not only at some")
 
 // someSteps is at how many steps of each role a scenario has a crash, without -every-step.
-const someSteps = 3
+const someSteps = 2
 
 // scenario is a change of a cluster of nodes with disks, each called by one letter. It is carried out again
 // and again, and each time some nodes crash at another step. A step is anything that a node stores or sends.

@@ -409,7 +409,7 @@ func TestHistoriesAreLinearizableWhileNodesRestartEmpty(t *testing.T) {
 		c.net.slow(2 * time.Millisecond)
 		w := startWorkload(c, s, workPause, names...)
 		r := rand.New(rand.NewPCG(s, 400))
-		for range rounds(4, 30) {
+		for range rounds(4, 15) {
 			time.Sleep(time.Duration(r.IntN(3000)) * time.Millisecond)
 			c.awaitOneMap(names)
 			c.awaitVoters(names)

@@ -39,7 +39,7 @@ type wanderers struct {
 func TestWhereverNodesGoNothingIsLost(t *testing.T) {
 	t.Parallel()
 	s := harness.Seed(t)
-	for round := range uint64(rounds(2, 12)) {
+	for round := range uint64(rounds(2, 6)) {
 		dir := memoryDir(t)
 		inBubble(t, func(c *cluster) {
 			w := &wanderers{

@@ -1,0 +1,5 @@
+package short
+
+import "testing"
+
+func TestHasOneForm(t *testing.T) {}
