@@ -178,7 +178,7 @@ func (p *primary) checkCopies(op *partition.Op, seen *Seen) error {
 	}
 	if p.node.full {
 		if slices.ContainsFunc(p.others, (*progress).canLead) {
-			return fmt.Errorf("%w: partition %d moves off a full disk", partition.ErrUnavailable, p.id)
+			return fmt.Errorf("%w: partition %d moves off a full node", partition.ErrUnavailable, p.id)
 		}
 		return fmt.Errorf("%w at the primary: delete keys there, or give it more space or another node", partition.ErrNoSpace)
 	}

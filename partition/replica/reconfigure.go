@@ -291,10 +291,11 @@ func (p *primary) successor() *progress {
 
 // shrink proposes the target alone when all of it is in sync. It also does so if there are enough copies and
 // only peers are missing that are down, or, when a node leaves the cluster, slow. A replica that only moves stays
-// while the partition would be in one failure domain without it.
+// while the partition would be in one failure domain without it. A leaving one stays while no node has room for
+// its successor.
 func (p *primary) shrink() bool {
 	extra := func(id partition.NodeID) bool { return !slices.Contains(p.row.Target, id) }
-	if !slices.ContainsFunc(p.row.InSync, extra) || extra(p.node.cfg.Self) {
+	if !slices.ContainsFunc(p.row.InSync, extra) || extra(p.node.cfg.Self) || p.node.m.LacksRoom(p.row) {
 		return false
 	}
 	stay := slices.DeleteFunc(slices.Clone(p.row.InSync), extra)
