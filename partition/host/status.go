@@ -27,13 +27,15 @@ type Status struct {
 
 // TransferStatus is the transfer of one copy to another node.
 type TransferStatus struct {
-	Partition partition.ID  `json:"partition"`
-	To        string        `json:"to"`       // the peer's name
-	Snapshot  bool          `json:"snapshot"` // the whole copy, not only the part that the other one lacks
-	Chunks    int           `json:"chunks"`   // sent
-	Keys      int64         `json:"keys"`     // in them
-	Bytes     int64         `json:"bytes"`
-	Age       time.Duration `json:"age_ns"`
+	Partition partition.ID `json:"partition"`
+	To        string       `json:"to"`       // the peer's name
+	Snapshot  bool         `json:"snapshot"` // the whole copy, not only the part that the other one lacks
+	Chunks    int          `json:"chunks"`   // sent
+	Keys      int64        `json:"keys"`     // in them
+	Bytes     int64        `json:"bytes"`
+	// Total estimates the Bytes of the whole transfer. It is 0 if that is not known, as for all but a snapshot.
+	Total int64         `json:"total_bytes"`
+	Age   time.Duration `json:"age_ns"`
 }
 
 // Status returns what the node's copies do. It may be called often.

@@ -90,6 +90,7 @@ func (ts *transfers) runChunked(ctx context.Context) {
 func (ts *transfers) send(ctx context.Context, t *transfer) {
 	defer ts.end(t)
 	defer t.cancel()
+	ts.estimate(t)
 	for step := range t.steps.all(ctx) {
 		isPaced := !t.job.Urgent && !step.Urgent // urgent: the partition refuses writes until it has this replica
 		if isPaced {
@@ -144,6 +145,18 @@ func (ts *transfers) find(number uint64) *transfer {
 	return ts.open[number]
 }
 
+// estimate records how large a snapshot will be.
+func (ts *transfers) estimate(t *transfer) {
+	slot := ts.slot(t.job.Partition)
+	if !t.job.Reset || slot == 0 {
+		return
+	}
+	keys, bytes := ts.cfg.Store.Usage(slot)
+	ts.mu.Lock()
+	defer ts.mu.Unlock()
+	t.sent.Total = bytes + keys*recordBytes
+}
+
 // count records that t has sent a chunk.
 func (ts *transfers) count(t *transfer, keys, bytes int) {
 	ts.totals.transferKeys.Add(int64(keys))
@@ -153,6 +166,9 @@ func (ts *transfers) count(t *transfer, keys, bytes int) {
 	t.sent.Chunks++
 	t.sent.Keys += int64(keys)
 	t.sent.Bytes += int64(bytes)
+	if t.sent.Total != 0 {
+		t.sent.Total = max(t.sent.Total, t.sent.Bytes)
+	}
 }
 
 // end forgets a transfer that is complete, failed or cancelled.
@@ -195,5 +211,5 @@ type transfer struct {
 	cancel context.CancelFunc
 
 	began time.Time
-	sent  TransferStatus // only Chunks, Keys and Bytes; guarded by transfers.mu
+	sent  TransferStatus // only Chunks, Keys, Bytes and Total; guarded by transfers.mu
 }

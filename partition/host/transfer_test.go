@@ -301,6 +301,21 @@ func TestUrgentTransfersIgnoreTheCap(t *testing.T) {
 	})
 }
 
+func TestTheStatusSaysHowMuchOfASnapshotIsSent(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		h, closeAll := openTest(t, nil)
+		defer closeAll()
+		for i := range 4 {
+			h.do(t, partition.OpPut, fmt.Sprint("key", i), make([]byte, chunkBytes))
+		}
+		h.queueJobs([]replica.Job{{Kind: replica.JobTransfer, Transfer: 1, Reset: true}})
+		synctest.Wait()
+		if all := h.Status().Transfers; len(all) != 1 || all[0].Bytes/chunkBytes != 1 || all[0].Total/chunkBytes != 4 {
+			t.Errorf("got %+v, want one chunk of four", all)
+		}
+	})
+}
+
 // With this cap a chunk waits for longer than the core waits for any acknowledgement.
 func TestACappedTransferIsSentOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
