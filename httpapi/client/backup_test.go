@@ -11,6 +11,7 @@ import (
 	"math/rand/v2"
 	"net/http"
 	"net/http/httptest"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -78,7 +79,7 @@ func TestABackupHasOnlyWholePartitions(t *testing.T) {
 			}
 			got = append(got, fmt.Sprintf("%s %s %.0f", o.Key, o.Op, o.TTL.Round(5*time.Second).Seconds()))
 		}
-		if strings.Join(got, " ") != c.want {
+		if slices.Sort(got); strings.Join(got, " ") != c.want {
 			t.Errorf("%v later, %+v: got %q, want %q", c.age, c.what, got, c.want)
 		}
 	}
@@ -192,6 +193,20 @@ func TestEveryDamageOfABackupIsFound(t *testing.T) {
 	}
 }
 
+// fileOf returns a backup that has these lines, and an end with their hash.
+func fileOf(t *testing.T, lines []byte, keys int) io.ReadSeeker {
+	var file bytes.Buffer
+	z, err := zstd.NewWriter(&file, zstd.WithEncoderConcurrency(1))
+	if err != nil {
+		t.Fatal(err)
+	}
+	fmt.Fprintf(z, `%s{"event":"end","keys":%d,"sha256":"%x"}`+"\n", lines, keys, sha256.Sum256(lines))
+	if err := z.Close(); err != nil {
+		t.Fatal(err)
+	}
+	return bytes.NewReader(file.Bytes())
+}
+
 // FuzzBackup makes a file of any lines, whose hash is right.
 func FuzzBackup(f *testing.F) {
 	const head = `{"event":"backup","format":1,"partitions":2,"time":"2026-12-23T16:40:00Z"}` + "\n"
@@ -199,16 +214,7 @@ func FuzzBackup(f *testing.F) {
 	f.Add([]byte(head+`{"event":"snapshot","partition":0,"time":"2026-12-23T16:40:00Z"}`+"\n"+`{"key":"k","value":"v","etag":"7","ttl":5}`+"\n"+
 		`{"event":"snapshot","partition":1,"time":"2026-12-23T16:40:00Z"}`+"\n"), 1)
 	f.Fuzz(func(t *testing.T, lines []byte, keys int) {
-		var file bytes.Buffer
-		z, err := zstd.NewWriter(&file, zstd.WithEncoderConcurrency(1))
-		if err != nil {
-			t.Fatal(err)
-		}
-		fmt.Fprintf(z, `%s{"event":"end","keys":%d,"sha256":"%x"}`+"\n", lines, keys, sha256.Sum256(lines))
-		if err := z.Close(); err != nil {
-			t.Fatal(err)
-		}
-		b, err := client.OpenBackup(bytes.NewReader(file.Bytes()))
+		b, err := client.OpenBackup(fileOf(t, lines, keys))
 		if err != nil {
 			return
 		}
@@ -225,7 +231,12 @@ func FuzzBackup(f *testing.F) {
 // An operation is sent again if no node could carry it out, or if its outcome is unknown. The first attempt
 // may have written k0, so a later version has the value of the backup.
 func TestARestoreGoesOnUntilEachKeyHasAnAnswer(t *testing.T) {
-	b, err := client.OpenBackup(bytes.NewReader(backedUp(t, time.Now())))
+	lines := `{"event":"backup","format":1,"partitions":1,"time":"2026-12-23T16:40:00Z"}` + "\n" +
+		`{"event":"snapshot","partition":0,"time":"2026-12-23T16:40:00Z"}` + "\n"
+	for i := range 3 {
+		lines += fmt.Sprintf(`{"key":"k%d","value":"v","etag":"7"}`+"\n", i)
+	}
+	b, err := client.OpenBackup(fileOf(t, []byte(lines), 3))
 	if err != nil {
 		t.Fatal(err)
 	}

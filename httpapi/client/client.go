@@ -44,7 +44,8 @@ type Client struct {
 	in      string // the cluster that requests name; "": none, or the one that failover knows
 	// failover is nil if all requests go to address.
 	*failover
-	fault error // the reason if TLS is not possible
+	fault      error // the reason if TLS is not possible
+	background bool  // nodes may delay the requests for other clients
 }
 
 // New returns a Client of the node at address, which is host:port, or a URL such as https://host:port. The
@@ -234,6 +235,9 @@ func (c *Client) do(ctx context.Context, call call) (*http.Response, error) {
 	}
 	if c.in != "" {
 		req.Header.Set("DHT-Cluster", c.in)
+	}
+	if c.background {
+		req.Header.Set("Priority", "u=7") // the lowest urgency of RFC 9218
 	}
 	if token := trimmed(c.Token); token != "" { // it may come straight from a file
 		req.Header.Set("Authorization", "Bearer "+token)

@@ -1,0 +1,222 @@
+package client
+
+import (
+	"bufio"
+	"bytes"
+	"crypto/sha256"
+	"encoding/hex"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"hash"
+	"io"
+	"slices"
+	"time"
+
+	"github.com/klauspost/compress/zstd"
+
+	"pipelinedht/httpapi/record/lines"
+	"pipelinedht/partition"
+)
+
+// A backup is a file of lines, compressed by zstd:
+//
+//	{"event":"backup","format":1,"cluster":"6b28aaaff93e8e9e","partitions":1024,"time":"2026-12-23T16:40:00Z"}
+//	{"event":"snapshot","partition":0,"cluster":"6b28aaaff93e8e9e","time":"2026-12-23T16:40:00Z","end":" "}
+//	{"key":"users/7","value":"hello","etag":"1797…","modified":"2026-12-17T14:00:00Z"}
+//	...
+//	{"event":"end","keys":12345,"sha256":"…of all lines before"}
+//
+// Each partition has the records of one moment. If reading it breaks off, the file has it again from its
+// beginning. The incomplete part before is then ignored. The partitions may come in any order.
+//
+// If only the keys with a prefix were backed up, the first line has it in "prefix64". Releases that do not know
+// this member restore such a file correctly, because a restore never deletes a key.
+//
+// The node adds a blank to the last line of a partition, and "end" announces this. So the file itself shows
+// that each partition is complete, even if a proxy has taken a broken connection for the end of an answer.
+// Releases before this one announce no end, and their partitions are taken for complete.
+//
+// POST /db ignores lines with an event. So if necessary it takes a backup without any change:
+//
+//	zstd -dc FILE | curl ...
+
+const backupFormat = 1
+
+// mark is a line of a backup that does not have a record.
+type mark struct {
+	Event      string     `json:"event"`
+	Format     int        `json:"format,omitempty"`
+	Partition  *int       `json:"partition,omitempty"`
+	Cluster    string     `json:"cluster,omitempty"`
+	Partitions int        `json:"partitions,omitempty"`
+	Prefix     []byte     `json:"prefix64,omitempty"`
+	Keys       *int       `json:"keys,omitempty"`
+	SHA256     string     `json:"sha256,omitempty"`
+	Time       *time.Time `json:"time,omitempty"`
+	End        string     `json:"end,omitempty"` // the end of the last line of a snapshot
+}
+
+// endsWith reports whether a line may be the last one of the snapshot that m begins.
+func (m *mark) endsWith(line []byte) bool {
+	return m.Event == "snapshot" && bytes.HasSuffix(line, []byte(m.End+"\n"))
+}
+
+// markStart is the beginning of each mark. No record begins with it.
+const markStart = `{"event":`
+
+// backupWriter writes lines and stores the first error.
+type backupWriter struct {
+	zstd   *zstd.Encoder
+	sum    hash.Hash
+	inLine bool // the last byte was not the end of a line
+	err    error
+}
+
+func newBackupWriter(w io.Writer) (*backupWriter, error) {
+	// Binary values are in base64, which makes them a third longer and has no repetitions. Only this option
+	// removes the extra third.
+	literals := zstd.WithAllLitEntropyCompression(true)
+	z, err := zstd.NewWriter(w, zstd.WithEncoderConcurrency(1), zstd.WithEncoderLevel(zstd.SpeedFastest), literals)
+	return &backupWriter{zstd: z, sum: sha256.New()}, err
+}
+
+// Write implements io.Writer.
+func (b *backupWriter) Write(text []byte) (int, error) {
+	if b.err == nil && len(text) > 0 {
+		b.sum.Write(text)
+		_, b.err = b.zstd.Write(text)
+		b.inLine = text[len(text)-1] != '\n'
+	}
+	return len(text), b.err
+}
+
+// endLine ends a line that has broken off.
+func (b *backupWriter) endLine() {
+	if b.inLine {
+		_, _ = b.Write([]byte("\n")) // b.err has the error
+	}
+}
+
+func (b *backupWriter) mark(m *mark) {
+	line, err := json.Marshal(m)
+	b.err = errors.Join(b.err, err)
+	_, _ = b.Write(append(line, '\n')) // b.err has the error
+}
+
+// end writes the last line.
+func (b *backupWriter) end(keys int) error {
+	b.mark(&mark{Event: "end", Keys: &keys, SHA256: hex.EncodeToString(b.sum.Sum(nil))})
+	return errors.Join(b.err, b.zstd.Close())
+}
+
+// OpenedBackup is a backup that was read to its end and is complete.
+type OpenedBackup struct {
+	Cluster string    // the cluster that it was made of
+	Time    time.Time // when the backup began
+	Keys    int
+	Prefix  string // that the backup is limited to; "": it has all keys
+
+	file  io.ReadSeeker
+	begun []int // how often each partition begins; only the last time is used
+}
+
+// ErrDamaged means that a file is not a backup, or was changed since it was written.
+var ErrDamaged = errors.New("the file is not a complete backup")
+
+// OpenBackup reads a backup to its end. If it returns ErrDamaged, no data of the file can be trusted.
+func OpenBackup(file io.ReadSeeker) (*OpenedBackup, error) {
+	b := &OpenedBackup{file: file}
+	var snapshot mark // of the partition that is read
+	last := 0         // its number
+	var keys []int
+	var whole []bool
+	end, err := b.read(func(line []byte, m *mark) error {
+		switch {
+		case m.Event == "backup":
+			b.Cluster, b.Time, b.Prefix, b.begun = m.Cluster, *m.Time, string(m.Prefix), make([]int, m.Partitions)
+			keys, whole = make([]int, m.Partitions), make([]bool, m.Partitions)
+			return nil
+		case m.Event == "snapshot":
+			snapshot, last = *m, *m.Partition
+			b.begun[last]++
+			keys[last] = 0
+		default:
+			keys[last]++
+		}
+		whole[last] = snapshot.endsWith(line)
+		return nil
+	})
+	if err != nil {
+		return nil, err
+	}
+	for _, n := range keys {
+		b.Keys += n
+	}
+	if end.Keys == nil || *end.Keys != b.Keys || slices.Contains(whole, false) {
+		return nil, fmt.Errorf("%w: it lacks keys", ErrDamaged)
+	}
+	return b, nil
+}
+
+// read calls visit with each line except the last, and returns the last one. m is empty for a record.
+func (b *OpenedBackup) read(visit func(line []byte, m *mark) error) (end mark, err error) {
+	if _, err := b.file.Seek(0, io.SeekStart); err != nil {
+		return end, err
+	}
+	const window = 8 << 20 // limits the memory, even if the head is damaged
+	z, err := zstd.NewReader(b.file, zstd.WithDecoderConcurrency(1), zstd.WithDecoderMaxWindow(window))
+	if err != nil {
+		return end, err
+	}
+	defer z.Close()
+	in, sum := bufio.NewReaderSize(z, 64<<10), sha256.New()
+	for partitions := 0; ; {
+		line, err := lines.Read(in)
+		switch {
+		case err == io.EOF, errors.Is(err, io.ErrUnexpectedEOF):
+			return end, fmt.Errorf("%w: it is truncated", ErrDamaged)
+		case errors.Is(err, zstd.ErrMagicMismatch):
+			return end, fmt.Errorf("%w: dht backup did not write it; for the output of dht export, use dht import", ErrDamaged)
+		case err != nil:
+			return end, fmt.Errorf("%w: %w", ErrDamaged, err)
+		}
+		m, err := parseMark(line, partitions)
+		if err != nil {
+			return end, err
+		}
+		partitions = max(partitions, m.Partitions)
+		if m.Event == "end" {
+			if m.SHA256 != hex.EncodeToString(sum.Sum(nil)) {
+				return end, fmt.Errorf("%w: its checksum is wrong", ErrDamaged)
+			}
+			if _, err := in.ReadByte(); err != io.EOF {
+				return end, fmt.Errorf("%w: there is data after its end", ErrDamaged)
+			}
+			return m, nil
+		}
+		sum.Write(line)
+		if err := visit(line, &m); err != nil {
+			return end, err
+		}
+	}
+}
+
+// parseMark reads a line of a backup. partitions is the number of partitions, or 0 for the first line. The
+// mark is empty for a record.
+func parseMark(line []byte, partitions int) (m mark, err error) {
+	if bytes.HasPrefix(line, []byte(markStart)) {
+		err = json.Unmarshal(line, &m)
+	}
+	isFirst := partitions == 0
+	switch {
+	case err != nil:
+		return m, fmt.Errorf("%w: %.200s", ErrDamaged, err) // it may repeat the line
+	case isFirst && m.Event == "backup" && m.Format > backupFormat:
+		return m, fmt.Errorf("the backup has format %d, and this release reads up to %d: use a newer release", m.Format, backupFormat)
+	case isFirst != (m.Event == "backup"), isFirst && (m.Partitions < 1 || m.Partitions > partition.MaxPartitions || m.Time == nil),
+		m.Event == "snapshot" && (m.Time == nil || m.Partition == nil || *m.Partition < 0 || *m.Partition >= partitions):
+		return m, fmt.Errorf("%w: it has an invalid line", ErrDamaged)
+	}
+	return m, nil
+}

@@ -1,0 +1,280 @@
+package client
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"pipelinedht/httpapi/record"
+	"pipelinedht/partition"
+)
+
+// fakeCluster is three nodes behind pipes, in simulated time. Each is primary of two partitions. As real nodes do,
+// they give a client a minute to read on.
+type fakeCluster struct {
+	valueBytes  int
+	unreachable bool // all nodes but the first
+
+	mu       sync.Mutex
+	requests map[string]int // for partitions and batches, by node
+	detours  int            // partitions and keys that came to another node than their primary
+	open     map[string]int // of these requests
+	maxBusy  int            // nodes with an open request at one time
+	restored map[string]int
+}
+
+const fakePartitions, fakeKeys = 6, 24
+
+func fakeNode(p int) string { return fmt.Sprintf("node%d:1", p%3) }
+
+// start returns a Client of the first node.
+func (f *fakeCluster) start(t *testing.T) *Client {
+	f.requests, f.open, f.restored = make(map[string]int), make(map[string]int), make(map[string]int)
+	l := &pipeListener{make(chan net.Conn), make(chan struct{})}
+	server := &http.Server{Handler: f}
+	go server.Serve(l)
+	c := New(fakeNode(0))
+	c.Token = ""
+	c.http.Transport.(*http.Transport).DialContext = func(ctx context.Context, _, address string) (net.Conn, error) {
+		if f.unreachable && address != fakeNode(0) {
+			return nil, errors.New("no route")
+		}
+		near, far := net.Pipe()
+		select {
+		case l.conns <- far:
+			return near, nil
+		case <-l.closed:
+			return nil, net.ErrClosed
+		}
+	}
+	t.Cleanup(func() { server.Close(); c.Close(); time.Sleep(time.Minute) })
+	return c
+}
+
+type pipeListener struct {
+	conns  chan net.Conn
+	closed chan struct{}
+}
+
+func (l *pipeListener) Accept() (net.Conn, error) {
+	select {
+	case c := <-l.conns:
+		return c, nil
+	case <-l.closed:
+		return nil, net.ErrClosed
+	}
+}
+
+func (l *pipeListener) Close() error   { close(l.closed); return nil }
+func (l *pipeListener) Addr() net.Addr { return &net.UnixAddr{} }
+
+func (f *fakeCluster) locked(do func()) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	do()
+}
+
+func (f *fakeCluster) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	w.Header().Set("DHT-Cluster", "c")
+	if r.URL.Path != "/db" {
+		ring := Ring{Cluster: "c"}
+		ring.Settings.Partitions = fakePartitions
+		for p := range fakePartitions {
+			ring.Table = append(ring.Table, Row{Primary: fakeNode(p)})
+		}
+		for i := range 3 {
+			ring.Peers = append(ring.Peers, Peer{ID: fakeNode(i), Address: fakeNode(i)})
+		}
+		json.NewEncoder(w).Encode(ring)
+		return
+	}
+	f.locked(func() {
+		f.requests[r.Host]++
+		f.open[r.Host]++
+		f.maxBusy = max(f.maxBusy, len(f.open))
+	})
+	defer f.locked(func() {
+		if f.open[r.Host]--; f.open[r.Host] == 0 {
+			delete(f.open, r.Host)
+		}
+	})
+	time.Sleep(time.Second)
+	if r.Method == http.MethodPost {
+		f.serveBatch(w, r)
+	} else {
+		f.serveSnapshot(w, r)
+	}
+}
+
+func (f *fakeCluster) noteNode(r *http.Request, p int) {
+	if r.Host != fakeNode(p) {
+		f.locked(func() { f.detours++ })
+	}
+}
+
+func (f *fakeCluster) serveSnapshot(w http.ResponseWriter, r *http.Request) {
+	p, _ := strconv.Atoi(r.URL.Query().Get("partition"))
+	f.noteNode(r, p)
+	fmt.Fprintf(w, `{"event":"snapshot","partition":%d,"cluster":"c","time":"2026-12-23T16:40:00Z","end":" "}`, p)
+	for i, n := 0, 0; n < fakeKeys/fakePartitions; i++ {
+		if key := fmt.Sprint("key", i); int(partition.Of([]byte(key), fakePartitions)) == p {
+			n++
+			http.NewResponseController(w).SetWriteDeadline(time.Now().Add(time.Minute))
+			fmt.Fprintf(w, "\n"+`{"key":%q,"value":"%s","etag":"7"}`, key, strings.Repeat("v", f.valueBytes))
+		}
+	}
+	io.WriteString(w, " \n")
+}
+
+func (f *fakeCluster) serveBatch(w http.ResponseWriter, r *http.Request) {
+	body, _ := io.ReadAll(r.Body)
+	for line := range bytes.Lines(body) {
+		o, err := record.ParseOperation(line)
+		if err == nil && len(o.Value) == f.valueBytes && r.Header.Get("Priority") == "u=7" {
+			f.locked(func() { f.restored[o.Key]++ })
+		}
+		f.noteNode(r, int(partition.Of([]byte(o.Key), fakePartitions)))
+		io.WriteString(w, `{"status":200}`+"\n")
+	}
+}
+
+// backUp makes a backup and checks that it is complete. Its writer calls stand before the first bytes.
+func backUp(t *testing.T, c *Client, stand func()) *OpenedBackup {
+	t.Helper()
+	file := &slowWriter{stand: sync.OnceFunc(stand)}
+	if keys, err := c.Backup(t.Context(), file, func(int, int, int) {}); err != nil || keys != fakeKeys {
+		t.Fatalf("backup: got %d keys, %v", keys, err)
+	}
+	b, err := OpenBackup(bytes.NewReader(file.written))
+	if err != nil || b.Keys != fakeKeys {
+		t.Fatalf("got %+v, %v", b, err)
+	}
+	return b
+}
+
+type slowWriter struct {
+	stand   func()
+	written []byte
+}
+
+func (w *slowWriter) Write(p []byte) (int, error) {
+	w.stand()
+	w.written = append(w.written, p...)
+	return len(p), nil
+}
+
+// restoreAll restores a backup, and checks that each key is written once. It calls stand after the first answer.
+func (f *fakeCluster) restoreAll(t *testing.T, c *Client, b *OpenedBackup, stand func()) {
+	t.Helper()
+	stand = sync.OnceFunc(stand)
+	answers := 0
+	for a, err := range c.Restore(t.Context(), b, Restoring{}) {
+		if answers++; err != nil || a.Status != http.StatusOK {
+			t.Fatalf("restore: got %+v, %v", a, err)
+		}
+		stand()
+	}
+	if answers != fakeKeys || len(f.restored) != fakeKeys {
+		t.Errorf("%d answers, and %d keys restored as background work, want %d", answers, len(f.restored), fakeKeys)
+	}
+	for key, times := range f.restored {
+		if times != 1 {
+			t.Errorf("%s was restored %d times", key, times)
+		}
+	}
+}
+
+// With values of this size, a partition needs a spool's file.
+const spooledValue = 700 << 10
+
+func TestBackupAndRestoreUseAllPrimariesAtOnce(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := &fakeCluster{valueBytes: spooledValue}
+		c := f.start(t)
+		b := backUp(t, c, func() {})
+		if f.maxBusy != 3 || f.detours != 0 {
+			t.Errorf("backup: %d nodes worked at once, and %d partitions took a detour, want 3 and 0", f.maxBusy, f.detours)
+		}
+		f.maxBusy = 0
+		if f.restoreAll(t, c, b, func() {}); f.maxBusy != 3 || f.detours != 0 {
+			t.Errorf("restore: %d nodes worked at once, and %d keys took a detour, want 3 and 0", f.maxBusy, f.detours)
+		}
+	})
+}
+
+func TestBackupAndRestoreWorkThroughOneNodeAlone(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := &fakeCluster{valueBytes: 10, unreachable: true}
+		c := f.start(t)
+		c.Waits = func(err error) { t.Errorf("the user is told to wait for %v", err) }
+		f.restoreAll(t, c, backUp(t, c, func() {}), func() {})
+	})
+}
+
+func TestASlowCallerKeepsNoRequestOpen(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := &fakeCluster{valueBytes: spooledValue}
+		c := f.start(t)
+		stand := func() {
+			time.Sleep(10 * time.Second)
+			f.locked(func() {
+				if len(f.open) > 0 {
+					t.Errorf("while the caller stands, these nodes have open requests: %v", f.open)
+				}
+			})
+			time.Sleep(time.Hour)
+		}
+		b := backUp(t, c, stand)
+		if got := f.requests[fakeNode(0)] + f.requests[fakeNode(1)] + f.requests[fakeNode(2)]; got != fakePartitions {
+			t.Errorf("%d partitions were read in %d requests", fakePartitions, got)
+		}
+		f.restoreAll(t, c, b, stand)
+	})
+}
+
+// The nodes give up on the partitions that wait, and these are read again.
+func TestASlowCallerFailsNothingWithoutTemporaryFiles(t *testing.T) {
+	t.Setenv("TMPDIR", filepath.Join(t.TempDir(), "missing"))
+	synctest.Test(t, func(t *testing.T) {
+		f := &fakeCluster{valueBytes: spooledValue}
+		c := f.start(t)
+		stand := func() { time.Sleep(70 * time.Second) }
+		f.restoreAll(t, c, backUp(t, c, stand), stand)
+	})
+}
+
+type failingWriter struct{}
+
+func (failingWriter) Write([]byte) (int, error) { return 0, io.ErrClosedPipe }
+
+// synctest fails the test if a goroutine stays behind.
+func TestBackupAndRestoreEndWhenTheirCallerDoes(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := &fakeCluster{valueBytes: spooledValue}
+		c := f.start(t)
+		if _, err := c.Backup(t.Context(), failingWriter{}, func(int, int, int) {}); !errors.Is(err, io.ErrClosedPipe) {
+			t.Errorf("backup: got %v, want the writer's error", err)
+		}
+		for range c.Restore(t.Context(), backUp(t, c, func() {}), Restoring{}) {
+			break
+		}
+		time.Sleep(time.Minute)
+		f.locked(func() {
+			if len(f.restored) == fakeKeys {
+				t.Error("the restore has gone on")
+			}
+		})
+	})
+}

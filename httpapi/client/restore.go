@@ -1,0 +1,337 @@
+package client
+
+import (
+	"bufio"
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"io"
+	"iter"
+	"net/http"
+	"strings"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"pipelinedht/httpapi/record"
+	"pipelinedht/httpapi/record/lines"
+	"pipelinedht/partition"
+)
+
+// Restoring has the options of Restore.
+type Restoring struct {
+	Prefix string // of the keys; "" for all
+	// Overwrite writes a key even if it has a later version.
+	Overwrite bool
+	// DryRun only reads the keys from the nodes, and writes nothing.
+	DryRun bool
+}
+
+// errStop ends the reading of a backup.
+var errStop = errors.New("stopped")
+
+// Operations yields the operations that restore the backup. It leaves out values whose time to live has ended
+// since the backup. An error is the last item.
+func (b *OpenedBackup) Operations(what Restoring) iter.Seq2[record.Operation, error] {
+	return func(yield func(record.Operation, error) bool) {
+		err := b.records(func(line []byte, snapshot *mark) error {
+			o, wanted, err := what.operation(line, snapshot)
+			if wanted && !yield(o, nil) {
+				return errStop
+			}
+			return err
+		})
+		if err != nil && err != errStop {
+			yield(record.Operation{}, err)
+		}
+	}
+}
+
+// records calls visit with each record of the complete partitions, and with the mark that begins its
+// partition.
+func (b *OpenedBackup) records(visit func(line []byte, snapshot *mark) error) error {
+	begun := make([]int, len(b.begun))
+	var snapshot *mark // nil in an incomplete partition
+	_, err := b.read(func(line []byte, m *mark) error {
+		switch {
+		case m.Event == "snapshot":
+			snapshot = nil
+			if begun[*m.Partition]++; begun[*m.Partition] == b.begun[*m.Partition] {
+				own := *m
+				snapshot = &own
+			}
+		case m.Event == "" && snapshot != nil:
+			return visit(line, snapshot)
+		}
+		return nil
+	})
+	return err
+}
+
+// operation returns the operation that restores a record, and whether it is wanted.
+func (what *Restoring) operation(line []byte, snapshot *mark) (o record.Operation, wanted bool, err error) {
+	o.Op = "restore"
+	if what.Overwrite {
+		o.Op = "put"
+	}
+	if o.Record, err = record.Parse(line); err != nil || !strings.HasPrefix(o.Key, what.Prefix) {
+		return o, false, err
+	}
+	if o.TTL == 0 {
+		return o, true, nil
+	}
+	o.TTL -= max(0, time.Since(*snapshot.Time))
+	return o, o.TTL > 0, nil
+}
+
+// Restore writes the records of a backup into the cluster, and yields the answer to each key, in any order; see
+// Batch. The status is 412 if the key has a later value, which stays. In a dry run, the status is 304 if the key
+// is the same as in the backup, and 200 if it would be written. If a node fails, another one goes on. An error
+// is the last item. The caller may then call Restore again, because records that are restored already stay.
+//
+// Restore writes to all primaries at once. A backup has one partition after the other, so Restore reads ahead,
+// into temporary files in os.TempDir. Without them it is only slower.
+func (c *Client) Restore(ctx context.Context, b *OpenedBackup, what Restoring) iter.Seq2[record.Answer, error] {
+	return func(yield func(record.Answer, error) bool) {
+		own := *c
+		own.background = true
+		cluster, err := own.findPrimaries(ctx)
+		if err != nil {
+			yield(record.Answer{}, err)
+			return
+		}
+		ctx, cancel := context.WithCancel(ctx)
+		defer cancel()
+		group, ctx := errgroup.WithContext(ctx)
+		segments, answers := make(chan *spool), make(chan []record.Answer)
+		group.Go(func() error {
+			defer close(segments)
+			return b.split(ctx, segments)
+		})
+		for range min(streamsPerPrimary*len(cluster.primaries), maxStreams) {
+			r := restoration{Restoring: what, cluster: cluster, answers: answers, to: make(map[*primary]*restoreStream)}
+			group.Go(func() error { return r.run(ctx, segments) })
+		}
+		go func() {
+			err = group.Wait()
+			close(answers)
+		}()
+		defer func() {
+			cancel()
+			for range answers { // until nobody reads the file any more
+			}
+		}()
+		for some := range answers {
+			for _, a := range some {
+				if !yield(a, nil) {
+					return
+				}
+			}
+		}
+		if err != nil {
+			yield(record.Answer{}, err)
+		}
+	}
+}
+
+// A segment is a run of records that one goroutine restores. It ends with a partition if it can, so that the
+// next one has another primary.
+const minSegment, maxSegment = 1 << 20, 256 << 20
+
+// split sends the records of the backup to segments. In a segment they follow the mark of their partition.
+func (b *OpenedBackup) split(ctx context.Context, segments chan<- *spool) error {
+	segment := &spool{limit: maxSegment}
+	defer func() { segment.close() }()
+	send := func() error {
+		select {
+		case segments <- segment:
+			segment = &spool{limit: maxSegment}
+			return nil
+		case <-ctx.Done():
+			return &Error{Request: "POST /db", Err: context.Cause(ctx)}
+		}
+	}
+	var last *mark
+	err := b.records(func(line []byte, snapshot *mark) error {
+		if segment.isFull() || snapshot != last && segment.size >= minSegment {
+			if err := send(); err != nil {
+				return err
+			}
+		}
+		if snapshot != last || segment.size == 0 {
+			last = snapshot
+			text, err := json.Marshal(snapshot)
+			if err != nil {
+				return err
+			}
+			segment.add(append(text, '\n'))
+		}
+		segment.add(line)
+		return nil
+	})
+	if err != nil {
+		return err
+	}
+	return send()
+}
+
+// restoredAtOnce is how many bytes of keys and values a goroutine collects before it sends them.
+const restoredAtOnce = 256 << 10
+
+// restoration is one goroutine of a Restore.
+type restoration struct {
+	Restoring
+	cluster *primaries
+	answers chan<- []record.Answer
+
+	to           map[*primary]*restoreStream
+	lines, bytes int // that wait in all streams
+}
+
+// run restores segments until there are no more.
+func (r *restoration) run(ctx context.Context, segments <-chan *spool) error {
+	for segment := range segments {
+		if err := r.restore(ctx, segment); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// restore restores a segment and closes it.
+func (r *restoration) restore(ctx context.Context, segment *spool) error {
+	defer segment.close()
+	var snapshot mark
+	for in := bufio.NewReaderSize(segment.reader(), 64<<10); ; {
+		line, err := lines.Read(in)
+		switch {
+		case err == io.EOF:
+			return r.send(ctx)
+		case err != nil:
+		case bytes.HasPrefix(line, []byte(markStart)):
+			err = json.Unmarshal(line, &snapshot)
+		default:
+			err = r.add(ctx, line, &snapshot)
+		}
+		if err != nil {
+			return err
+		}
+	}
+}
+
+// add puts a record into the stream to its primary, and sends all streams when enough waits.
+func (r *restoration) add(ctx context.Context, line []byte, snapshot *mark) error {
+	o, wanted, err := r.operation(line, snapshot)
+	if !wanted {
+		return err
+	}
+	to := r.cluster.of[partition.Of([]byte(o.Key), len(r.cluster.of))]
+	stream := r.to[to]
+	if stream == nil {
+		stream = &restoreStream{Restoring: r.Restoring, nodes: r.cluster.startingAt(to)}
+		r.to[to] = stream
+	}
+	stream.waiting = append(stream.waiting, o)
+	r.lines, r.bytes = r.lines+1, r.bytes+len(o.Key)+len(o.Value)
+	if r.bytes < restoredAtOnce && r.lines < partLines {
+		return nil
+	}
+	return r.send(ctx)
+}
+
+// send carries out the operations that wait, and passes their answers on. No request is open meanwhile, so the
+// caller of Restore may take its time.
+func (r *restoration) send(ctx context.Context) error {
+	r.lines, r.bytes = 0, 0
+	for _, stream := range r.to {
+		answers, err := stream.send(ctx)
+		if r.answers <- answers; err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// restoreStream restores keys through one node at a time.
+type restoreStream struct {
+	Restoring
+	nodes   *nodesInTurn
+	waiting []record.Operation // without an answer so far
+	again   bool               // some were sent before, and may have taken effect
+}
+
+// requests yields the operations for the nodes.
+func (r *restoreStream) requests(yield func(record.Operation) bool) {
+	for _, o := range r.waiting {
+		if r.DryRun {
+			o = record.Operation{Op: "get", Record: record.Record{Key: o.Key}}
+		}
+		if !yield(o) {
+			return
+		}
+	}
+}
+
+// send carries out the waiting operations, and returns their answers; after an error, only some. If the outcome
+// of an operation is unknown, or no node could carry it out, send repeats it. This is safe, because restoring a
+// key twice has the same effect as once.
+func (r *restoreStream) send(ctx context.Context) (answers []record.Answer, err error) {
+	answers = make([]record.Answer, 0, len(r.waiting))
+	for r.again = false; len(r.waiting) > 0 && err == nil; r.again = true {
+		if answers, err = r.try(ctx, answers); err != nil {
+			err = r.nodes.next(ctx, err)
+		}
+	}
+	return answers, err
+}
+
+// try sends the waiting operations to the present node, and appends their answers. It keeps the operations that
+// have to be sent again.
+func (r *restoreStream) try(ctx context.Context, answers []record.Answer) (_ []record.Answer, failure error) {
+	ctx, silence := untilSilent(ctx, answerSilence)
+	defer silence.end()
+	var again []record.Operation
+	answered := 0
+	for a, err := range r.nodes.now(ctx).Batch(ctx, r.requests) {
+		silence.Reset(answerSilence)
+		if err != nil {
+			failure = err
+			break
+		}
+		o := r.waiting[answered]
+		answered++
+		if a.Status >= http.StatusInternalServerError || a.Status == http.StatusMisdirectedRequest {
+			failure = &Error{Request: "POST /db", Status: a.Status, Detail: a.Detail}
+			again = append(again, o)
+		} else {
+			answers = append(answers, r.judge(ctx, &o, a))
+		}
+	}
+	if answered > len(again) {
+		r.nodes.answered(ctx)
+	}
+	r.waiting = append(append(r.waiting[:0], again...), r.waiting[answered:]...)
+	return answers, failure
+}
+
+// judge returns the answer that the caller of Restore gets for an operation.
+func (r *restoreStream) judge(ctx context.Context, o *record.Operation, a record.Answer) record.Answer {
+	switch {
+	case r.DryRun && a.Status == http.StatusOK:
+		if a.Value = nil; r.Overwrite || a.Version < o.Version {
+			break
+		}
+		if a.Status = http.StatusPreconditionFailed; a.Version == o.Version {
+			a.Status = http.StatusNotModified
+		}
+	case r.again && a.Status == http.StatusPreconditionFailed:
+		// The first attempt may have written the later value. If a key was deleted, it gets a new version
+		// when it is restored.
+		v, err := r.nodes.now(ctx).Get(ctx, o.Key)
+		if err == nil && v.Found && bytes.Equal(v.Bytes, o.Value) {
+			a.Status, a.Detail = http.StatusOK, ""
+		}
+	}
+	return a
+}
