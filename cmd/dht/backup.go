@@ -8,8 +8,10 @@ import (
 	"io/fs"
 	"iter"
 	"net/http"
+	"net/url"
 	"os"
 	"path/filepath"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -20,24 +22,38 @@ import (
 )
 
 func backupCommand(p *program) *cobra.Command {
+	var prefix string
+	var encoded encodedFlag
+	f := newGroup("Flags")
+	f.StringVar(&prefix, "prefix", "", "back up only the keys that start with `PREFIX`")
+	encoded.addTo(f, "PREFIX")
 	return p.ask(&cobra.Command{
 		Use:   "backup FILE",
 		Short: "Back up the whole cluster to a file",
 		Long: `Save all keys of the cluster in FILE, with values, versions, media types and TTLs. If FILE is '-', the
 backup goes to standard output. It is compressed and has a checksum.
 
-Clients can keep writing, and nodes may join or fail meanwhile. FILE appears when the backup is complete.`,
+Clients can keep writing, and nodes may join or fail meanwhile. FILE appears when the backup is complete.
+Large partitions wait in temporary files beside FILE, or with '-' in TMPDIR.`,
 		Example: `dht backup today.dht
+dht backup users.dht --prefix users/
 dht restore --check today.dht`,
 		Args: operands(1, 1),
-	}, 0, func(ctx context.Context, c *client.Client, args []string) error {
-		count, keys := p.newCounter(), 0
+	}, 0, func(ctx context.Context, c *client.Client, args []string) (err error) {
+		count, share, keys := p.newCounter(), 0.0, 0
+		count.share = func() float64 { return share }
+		options := client.BackupOptions{Progress: func(partitions, of, keys int) {
+			if share = float64(partitions) / float64(of); count.isDue() { // keys are spread evenly over partitions
+				count.show(countedKeys(keys))
+			}
+		}}
+		if options.Prefix, err = encoded.decode(prefix); err != nil {
+			return err
+		}
 		c.Waits = p.waits(count.progress)
 		write := func(to io.Writer) (err error) {
 			defer count.progress.end()
-			keys, err = c.Backup(ctx, to, func(partitions, of, keys int) {
-				count.show(fmt.Sprintf("%d %% of the cluster, %s", 100*partitions/of, countedKeys(keys)))
-			})
+			keys, err = c.BackupWith(ctx, to, options)
 			return err
 		}
 		if args[0] == "-" {
@@ -46,13 +62,22 @@ dht restore --check today.dht`,
 			}
 			return write(p.stdout)
 		}
+		options.TempDir = filepath.Dir(args[0]) // it has room for a backup, and TMPDIR may be memory
 		size, err := writeWhole(args[0], write)
 		if err != nil {
 			return err
 		}
-		_, err = fmt.Fprintf(p.stdout, "%s in %s (%s bytes)\n", countedKeys(keys), args[0], shortSize(uint64(size)))
+		_, err = fmt.Fprintf(p.stdout, "%s%s in %s (%s bytes)\n", countedKeys(keys), withPrefix(options.Prefix), args[0], shortSize(uint64(size)))
 		return err
-	})
+	}, f)
+}
+
+// withPrefix returns the words that follow "keys" if they are limited to a prefix.
+func withPrefix(prefix string) string {
+	if prefix == "" {
+		return ""
+	}
+	return fmt.Sprintf(" with the prefix %q", shortened(prefix))
 }
 
 // writeWhole calls write to fill a file. The file gets its name when all of it is on disk. Only its owner may
@@ -142,12 +167,7 @@ func (r *restore) run(ctx context.Context, name string) error {
 		return err
 	}
 	defer file.close()
-	r.count = r.newCounter()
-	if r.count.progress.terminal {
-		r.count.progress.show("verifying the backup")
-	}
-	b, err := client.OpenBackup(file)
-	r.count.progress.end()
+	b, err := r.verify(file)
 	if file.full != nil {
 		return fmt.Errorf("cannot keep the backup while it is checked: %w; set TMPDIR to a directory with more space", file.full)
 	}
@@ -155,10 +175,19 @@ func (r *restore) run(ctx context.Context, name string) error {
 		return fmt.Errorf("%s: %w; nothing was written", name, err)
 	}
 	if r.check {
-		return r.print(*r.as, map[string]any{"cluster": b.Cluster, "time": b.Time, "keys": b.Keys},
-			"a complete backup of cluster %s, started at %s: %s\n", shortened(b.Cluster), b.Time.Format(time.RFC3339), countedKeys(b.Keys))
+		return r.describe(b)
 	}
-	r.count.of = b.Keys
+	if !strings.HasPrefix(r.what.Prefix, b.Prefix) && !strings.HasPrefix(b.Prefix, r.what.Prefix) {
+		return fmt.Errorf("%s has only the keys%s, and so none%s; nothing was written", name, withPrefix(b.Prefix), withPrefix(r.what.Prefix))
+	}
+	if !strings.HasPrefix(r.what.Prefix, b.Prefix) {
+		fmt.Fprintf(r.stderr, "dht: this backup has only the keys%s\n", withPrefix(b.Prefix))
+	}
+	r.count = r.newCounter()
+	r.count.share = func() float64 { return float64(r.count.keys) / float64(b.Keys) }
+	if !strings.HasPrefix(b.Prefix, r.what.Prefix) { // nobody knows how many of the keys are wanted
+		r.count.share = shareRead(file.file)
+	}
 	err = r.node.with(ctx, func(ctx context.Context, c *client.Client) error {
 		c.Waits = r.waits(r.count.progress)
 		return r.tally(c.Restore(ctx, b, r.what))
@@ -168,6 +197,34 @@ func (r *restore) run(ctx context.Context, name string) error {
 		return fmt.Errorf("%w; %s done: run this again for the rest", err, node.Counted(r.count.keys, "key is", "keys are"))
 	}
 	return errors.Join(r.printCounts(), r.count.status())
+}
+
+// verify reads a backup to its end.
+func (r *restore) verify(file *rereadable) (*client.OpenedBackup, error) {
+	count := r.newCounter()
+	defer count.progress.end()
+	if file.pipe == nil {
+		count.share = shareRead(file.file)
+	}
+	file.onRead = func() {
+		if count.isDue() {
+			count.show("verifying the backup")
+		}
+	}
+	defer func() { file.onRead = nil }()
+	return client.OpenBackup(file)
+}
+
+// describe prints what --check has found.
+func (r *restore) describe(b *client.OpenedBackup) error {
+	about := map[string]any{"cluster": b.Cluster, "time": b.Time, "keys": b.Keys}
+	of := "cluster"
+	if b.Prefix != "" {
+		about["prefix"] = strings.ReplaceAll(url.PathEscape(b.Prefix), "%2F", "/") // as --encoded takes it
+		of = "the keys" + withPrefix(b.Prefix) + " in cluster"
+	}
+	return r.print(*r.as, about, "a complete backup of %s %s, started at %s: %s\n",
+		of, shortened(b.Cluster), b.Time.Format(time.RFC3339), countedKeys(b.Keys))
 }
 
 // openWhole opens a file that is read twice. What comes from a pipe is kept in a temporary file meanwhile.
@@ -194,10 +251,15 @@ type rereadable struct {
 	file *os.File
 	pipe io.ReadCloser // nil if file has everything
 	full error         // why file could not grow
+
+	onRead func() // nil: none
 }
 
 // Read implements io.Reader.
 func (r *rereadable) Read(p []byte) (int, error) {
+	if r.onRead != nil {
+		r.onRead()
+	}
 	n, err := r.file.Read(p)
 	if err != io.EOF || r.pipe == nil {
 		return n, err

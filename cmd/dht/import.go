@@ -68,6 +68,9 @@ at most 193 MiB. You can run an interrupted import again.`,
 		}
 		defer in.Close()
 		i := &importing{in: bufio.NewReaderSize(in, lookAhead), count: p.newCounter()}
+		if i.count.share = shareRead(in); args[0] == "-" {
+			i.count.share = shareRead(p.stdin)
+		}
 		if err := i.refuseCompressed(); err != nil {
 			return err
 		}

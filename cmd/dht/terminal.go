@@ -9,15 +9,10 @@ import (
 	"io"
 	"os"
 	"strings"
-	"time"
 	"unicode"
 	"unicode/utf8"
 
 	"golang.org/x/sys/unix"
-
-	"pipelinedht/cmd/internal/node"
-	"pipelinedht/httpapi"
-	"pipelinedht/httpapi/record"
 )
 
 // screen is a terminal that shows text. Others may have written this text, as a value or as a node's answer.
@@ -151,87 +146,4 @@ func (p *program) confirm(question, answer string) error {
 		return fmt.Errorf("nothing was changed: that is not %q", answer)
 	}
 	return nil
-}
-
-// progress is a line that tells how it goes. On a terminal each overwrites the one before.
-type progress struct {
-	to       io.Writer
-	terminal bool
-	shown    bool
-}
-
-func newProgress(to io.Writer) *progress { return &progress{to: to, terminal: isTerminal(to)} }
-
-func (p *progress) show(text string) {
-	p.shown = true
-	if p.terminal {
-		fmt.Fprintf(unfiltered(p.to), "\r%s\x1b[K", text)
-		return
-	}
-	fmt.Fprintln(p.to, text)
-}
-
-// end clears the line.
-func (p *progress) end() {
-	if p.terminal && p.shown {
-		fmt.Fprint(unfiltered(p.to), "\r\x1b[K")
-	}
-}
-
-// counter counts keys. On a terminal it tells once a second how many are done.
-type counter struct {
-	progress *progress
-	keys     int
-	failed   int // of them
-	of       int // all keys; 0: not known
-	shown    time.Time
-}
-
-func (p *program) newCounter() *counter {
-	return &counter{progress: newProgress(p.stderr), shown: time.Now()}
-}
-
-func (c *counter) add() {
-	c.keys++
-	const look = 256 // keys: the clock costs more than the rest
-	if c.keys%look != 0 {
-		return
-	}
-	text := countedKeys(c.keys)
-	if c.of > 0 {
-		text = fmt.Sprintf("%d of %d keys", c.keys, c.of)
-	}
-	c.show(text)
-}
-
-func countedKeys(n int) string { return node.Counted(n, "key", "keys") }
-
-func (c *counter) show(text string) {
-	if c.progress.terminal && time.Since(c.shown) >= time.Second {
-		c.shown = time.Now()
-		c.progress.show(text)
-	}
-}
-
-// fail says what is wrong with something, of the first few that fail. The others go on.
-func (c *counter) fail(what, detail string) {
-	const most = 10
-	if c.failed++; c.failed <= most {
-		fmt.Fprintf(&screen{to: c.progress.to}, "dht: %s: %s\n", what, detail)
-	} else if c.failed == most+1 {
-		fmt.Fprintln(c.progress.to, "dht: further failures are not shown")
-	}
-}
-
-// failKey is fail for a key.
-func (c *counter) failKey(a *record.Answer) {
-	c.fail(shortened(string(httpapi.AppendLine(nil, []byte(a.Key)))), a.Detail)
-}
-
-// status returns the error for what has failed, nil if nothing has.
-func (c *counter) status() error {
-	if c.failed == 0 {
-		return nil
-	}
-	return exitStatus(exitError)
 }

@@ -1,0 +1,147 @@
+package main
+
+import (
+	"fmt"
+	"io"
+	"os"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"pipelinedht/cmd/internal/node"
+	"pipelinedht/httpapi"
+	"pipelinedht/httpapi/record"
+)
+
+// progress is a line that tells how it goes. On a terminal each overwrites the one before.
+type progress struct {
+	to       io.Writer
+	terminal bool
+	shown    atomic.Bool // a client may say from another goroutine what it waits for
+}
+
+func newProgress(to io.Writer) *progress { return &progress{to: to, terminal: isTerminal(to)} }
+
+func (p *progress) show(text string) {
+	p.shown.Store(true)
+	if p.terminal {
+		fmt.Fprintf(unfiltered(p.to), "\r%s\x1b[K", text)
+		return
+	}
+	fmt.Fprintln(p.to, text)
+}
+
+// end clears the line.
+func (p *progress) end() {
+	if p.terminal && p.shown.Load() {
+		fmt.Fprint(unfiltered(p.to), "\r\x1b[K")
+	}
+}
+
+// counter counts keys. On a terminal it tells once a second how many are done, with a bar and the time left if
+// it knows how much remains.
+type counter struct {
+	progress *progress
+	keys     int
+	failed   int            // of them
+	share    func() float64 // of the work that is done, from 0 to 1; nil: not known
+
+	begun, shown time.Time
+}
+
+func (p *program) newCounter() *counter {
+	now := time.Now()
+	return &counter{progress: newProgress(p.stderr), begun: now, shown: now}
+}
+
+func (c *counter) add() {
+	c.keys++
+	if c.isDue() {
+		c.show(countedKeys(c.keys))
+	}
+}
+
+func countedKeys(n int) string { return node.Counted(n, "key", "keys") }
+
+// isDue reports whether it is time for show.
+func (c *counter) isDue() bool { return c.progress.terminal && time.Since(c.shown) >= time.Second }
+
+func (c *counter) show(text string) {
+	c.shown = time.Now()
+	columns := columnsOf(c.progress.to) - 1 // some terminals wrap at the last one, and \r returns only to the last row
+	if c.share != nil {
+		text = progressBar(c.share(), c.shown.Sub(c.begun), text, columns)
+	}
+	c.progress.show(text[:max(min(len(text), columns), 0)])
+}
+
+// progressBar returns a line such as
+//
+//	[========>           ]  42 %, 2m18s left, 840000 keys
+//
+// It is ASCII, whatever the locale. A narrow terminal gets it without the bar.
+func progressBar(share float64, elapsed time.Duration, text string, columns int) string {
+	const width, widest = 20, len("100 %, 10h59m left, 1000000000 keys")
+	share = min(share, 1)
+	line := fmt.Sprintf("%3d %%, ", int(100*share))
+	if share >= 0.001 { // or the estimate says nothing
+		line += timeLeft(time.Duration(float64(elapsed)*(1-share)/share)) + " left, "
+	}
+	if line += text; columns < width+len("[] ")+widest {
+		return line
+	}
+	done := int(share * width)
+	bar := strings.Repeat("=", done) + ">" + strings.Repeat(" ", width-done)
+	return "[" + bar[:width] + "] " + line
+}
+
+// timeLeft writes an estimate with no more digits than are worth reading.
+func timeLeft(d time.Duration) string {
+	if d < 10*time.Minute {
+		return max(d.Round(time.Second), time.Second).String()
+	}
+	return strings.TrimSuffix(d.Round(time.Minute).String(), "0s")
+}
+
+// shareRead returns a counter.share that says how much of a file was read. It returns nil for other streams,
+// whose length is not known.
+func shareRead(stream io.Reader) func() float64 {
+	file, isFile := stream.(*os.File)
+	if !isFile {
+		return nil
+	}
+	info, err := file.Stat()
+	if err != nil || !info.Mode().IsRegular() || info.Size() == 0 {
+		return nil
+	}
+	return func() float64 {
+		offset, _ := file.Seek(0, io.SeekCurrent) // 0 after an error
+		return float64(offset) / float64(info.Size())
+	}
+}
+
+// fail says what is wrong with something, of the first few that fail. The others go on.
+func (c *counter) fail(what, detail string) {
+	const most = 10
+	if c.failed <= most {
+		c.progress.end()
+	}
+	if c.failed++; c.failed <= most {
+		fmt.Fprintf(&screen{to: c.progress.to}, "dht: %s: %s\n", what, detail)
+	} else if c.failed == most+1 {
+		fmt.Fprintln(c.progress.to, "dht: further failures are not shown")
+	}
+}
+
+// failKey is fail for a key.
+func (c *counter) failKey(a *record.Answer) {
+	c.fail(shortened(string(httpapi.AppendLine(nil, []byte(a.Key)))), a.Detail)
+}
+
+// status returns the error for what has failed, nil if nothing has.
+func (c *counter) status() error {
+	if c.failed == 0 {
+		return nil
+	}
+	return exitStatus(exitError)
+}
