@@ -41,6 +41,8 @@ func (h *Host) Answer(by ask.Caller, q ask.Call) (err error) {
 		h.primary.batch(by, at, q)
 	case *ask.List:
 		err = h.listings.answer(by, at, q)
+	case *ask.Count:
+		err = h.listings.count(by, at, q)
 	case *ask.Piece:
 		err = h.backups.answer(by, at, q)
 	case *ask.Poll:
