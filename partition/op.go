@@ -274,7 +274,7 @@ var (
 	// ErrUnavailable: nothing took effect, and nothing will. Try again later.
 	ErrUnavailable = errors.New("unavailable, nothing took effect")
 	// ErrNoSpace is an ErrUnavailable that lasts until a disk has more space. Trying again does not help.
-	ErrNoSpace = fmt.Errorf("%w: no disk space", ErrUnavailable)
+	ErrNoSpace = fmt.Errorf("%w: out of space", ErrUnavailable)
 	// ErrNodesMissing comes with ErrUnavailable or ErrUnknown. Trying again soon does not help, because an
 	// operator has to start the missing nodes or give them up.
 	ErrNodesMissing = errors.New("nodes are missing")

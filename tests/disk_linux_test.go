@@ -208,7 +208,7 @@ func TestDeletesMakeSpaceOnAFullDisk(t *testing.T) {
 	t.Parallel()
 	n := mountSmallDisk(t).node("peer1")
 	pairs, refused := putValues(t, n, size(400, 250))
-	if refused == nil || !strings.Contains(refused.Error(), "no disk space") {
+	if refused == nil || !strings.Contains(refused.Error(), "out of space") {
 		t.Errorf("after %d MiB on a disk of 192: %v, want that there is no space", len(pairs), refused)
 	}
 	left := deleteValues(t, n, pairs)

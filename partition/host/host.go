@@ -296,6 +296,9 @@ type Config struct {
 	// node that leaves keeps the copies of which it was primary. Nil: none stays. It is called from any
 	// goroutine.
 	Keep func(partition.ID) bool
+	// Admits says whether a chunk of so many bytes may be stored in a partition's replica. A refused chunk is
+	// dropped, like one that the network has lost. Nil: all may. It is called from any goroutine.
+	Admits func(m *partition.Map, p partition.ID, bytes int) bool
 	// Tombstones: while there are at most so many peers, every delete leaves a tombstone, and no tombstone is
 	// removed. A node that has left a cluster, and stands alone, needs the tombstones when it joins that
 	// cluster again.

@@ -201,6 +201,9 @@ func (h *Host) Message(from partition.NodeID, inc partition.Incarnation, lane pa
 		h.cfg.Logger.Error("message from a peer", "from", from, "lane", lane, "bytes", len(body), "error", err)
 		return
 	}
+	if m, ok := m.(*replica.Chunk); ok && h.cfg.Admits != nil && !h.cfg.Admits(h.Map(), m.Partition, len(body)) {
+		return
+	}
 	if m, ok := m.(*replica.Commits); ok {
 		for _, c := range m.Partitions {
 			h.LearnCommit(c.Partition, m.Version, c.Seq)
