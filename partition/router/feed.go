@@ -41,7 +41,6 @@ const feedBytes = 64 << 10
 // that the feed is up to date. For each key the feed sends the latest state at least once, and never an older
 // state after a newer one.
 func (r *Router) Feed(ctx context.Context, of partition.Feed, f func([]partition.Event) error) error {
-	r.cfg.Noted()
 	t := r.newRetrier(ctx)
 	at, err := t.routes()
 	if err != nil {

@@ -50,8 +50,6 @@ type Config struct {
 	Timeout     time.Duration                                   // limits each operation; ctx may end earlier
 	TimeOfDay   func() time.Time
 	Logger      *slog.Logger
-	// Noted is called with each operation of a client. The node's own work does not count.
-	Noted func()
 }
 
 // Router sends the requests of one node in one cluster. Its methods may be called from any goroutine.
@@ -78,7 +76,6 @@ func New(ctx context.Context, cfg Config) *Router {
 // (Config.Timeout, or ctx). A value of more than most bytes is left out, and Record.LeftOut is then its
 // length. The caller closes the Result. The errors are partition.ErrUnavailable. Get does not keep key.
 func (r *Router) Get(ctx context.Context, key []byte, most int) (partition.Result, error) {
-	r.cfg.Noted()
 	t := r.newRetrier(ctx)
 	return r.get(&t, key, most)
 }

@@ -96,7 +96,6 @@ func start(net Net, m *partition.Map) (r *Router, stop func()) {
 	r = New(ctx, Config{
 		Self: 1, Incarnation: 1, Net: net, Timeout: 2 * time.Second, TimeOfDay: time.Now, Logger: slog.New(slog.DiscardHandler),
 		WhyUnserved: func(partition.ID, time.Duration) error { return nil },
-		Noted:       func() {},
 	})
 	if m != nil {
 		r.Adopt(m, true)

@@ -18,11 +18,10 @@ import (
 //   - partition.ErrNoSpace: the same, and it makes no sense to try again soon.
 //   - partition.ErrUnknown: the operation may have taken effect, or may do so later.
 func (r *Router) Write(ctx context.Context, op partition.Op) (partition.Outcome, partition.Info, error) {
-	r.cfg.Noted()
 	return r.WriteOwn(ctx, op)
 }
 
-// WriteOwn is Write for the node's own work. Moves of copies need not give way to it.
+// WriteOwn is Write for the node's own work.
 func (r *Router) WriteOwn(ctx context.Context, op partition.Op) (partition.Outcome, partition.Info, error) {
 	t := r.newRetrier(ctx)
 	return r.write(&t, op)
