@@ -17,6 +17,10 @@ const (
 	// viewIdle is how long a view stays open without a reader. While it is open, the store cannot free the
 	// space of values that are overwritten.
 	viewIdle = time.Minute
+	// A reader that is merely slow must not hold a view for days either. In all, it may keep the view waiting
+	// for viewGrace, and for one more second for each minReadRate bytes that it has read.
+	viewGrace   = 10 * time.Minute
+	minReadRate = 16 << 10
 	// maxViews is how many views a primary keeps open between two pieces. To open one more, it closes another
 	// one.
 	maxViews = 32
@@ -48,7 +52,8 @@ type backups struct {
 // openView is a view that a backup reads. While it is read, it is not in backups.views.
 type openView struct {
 	copyView
-	used time.Time
+	used      time.Time
+	allowance time.Duration // for which its reader may still keep it waiting
 }
 
 // answer turns q into its answer, on the partition's primary. It waits for the pacer first.
@@ -56,11 +61,11 @@ func (bs *backups) answer(by ask.Caller, at *router.Routes, q *ask.Piece) error 
 	if err := at.Has(q.Partition); err != nil {
 		return err
 	}
-	pace(bs.pacer, by, bs.primary.cfg.Timeout)
 	v := bs.take(q.View)
+	pace(bs.pacer, by, bs.primary.cfg.Timeout)
 	if q.View == 0 {
 		var err error
-		if v, err = bs.open(by, at, q.Partition); err != nil {
+		if v, err = bs.open(by, at, q.Partition, q.Prefix); err != nil {
 			return err
 		}
 	}
@@ -80,10 +85,11 @@ func (bs *backups) answer(by ask.Caller, at *router.Routes, q *ask.Piece) error 
 	return err
 }
 
-// open opens a view of a partition on this node, its primary. The store may have writes that are not
-// committed yet, and a failover would undo them. So open waits until they are committed.
-func (bs *backups) open(by ask.Caller, at *router.Routes, p partition.ID) (*openView, error) {
-	v := &openView{copyView: bs.primary.view(p)}
+// open opens a view of a partition's keys with a prefix on this node, its primary. The store may have writes
+// that are not committed yet, and a failover would undo them. So open waits until they are committed.
+func (bs *backups) open(by ask.Caller, at *router.Routes, p partition.ID, prefix []byte) (*openView, error) {
+	v := &openView{copyView: bs.primary.view(p), allowance: viewGrace}
+	v.from, v.to = prefix, (&partition.Listing{Prefix: prefix}).End()
 	pending, err := bs.primary.core.pending(at, p, nil, nil, bs.primary.core.clock())
 	for _, key := range pending {
 		if err != nil {
@@ -132,6 +138,7 @@ func (bs *backups) read(v *openView, q *ask.Piece) (last bool, err error) {
 		q.Items = append(q.Items, item)
 	}
 	bs.pacer.charge(bytes)
+	v.allowance += time.Duration(bytes) * time.Second / minReadRate
 	return last, nil
 }
 
@@ -140,7 +147,10 @@ func (bs *backups) take(number uint64) *openView {
 	bs.mu.Lock()
 	defer bs.mu.Unlock()
 	v := bs.views[number]
-	delete(bs.views, number)
+	if v != nil {
+		delete(bs.views, number)
+		v.allowance -= time.Since(v.used)
+	}
 	return v
 }
 
@@ -165,13 +175,13 @@ func (bs *backups) put(v *openView) (uint64, error) {
 	return number, err
 }
 
-// closeIdle closes the views that had no reader for so long.
+// closeIdle closes the views that had no reader for so long, or whose reader is too slow.
 func (bs *backups) closeIdle(idle time.Duration) error {
 	bs.mu.Lock()
 	defer bs.mu.Unlock()
 	var errs []error
 	for number, v := range bs.views {
-		if time.Since(v.used) >= idle {
+		if time.Since(v.used) >= min(idle, v.allowance) {
 			delete(bs.views, number)
 			errs = append(errs, v.Close())
 		}

@@ -135,8 +135,7 @@ func filled(t *testing.T, values, maxRate int) (h *Host, closeAll func()) {
 // backUp reads the only partition, and returns how long that has taken. It calls meanwhile after each piece.
 func (h *Host) backUp(t *testing.T, meanwhile func()) time.Duration {
 	begun := time.Now()
-	reserve := func(int) (func(), error) { return func() {}, nil }
-	if err := h.Snapshot(t.Context(), 0, reserve, func(partition.Page) error { meanwhile(); return nil }); err != nil {
+	if err := h.Snapshot(t.Context(), 0, anyMemory, func(partition.Page) error { meanwhile(); return nil }); err != nil {
 		t.Fatal(err)
 	}
 	return time.Since(begun)

@@ -1,7 +1,9 @@
 package router
 
 import (
+	"bytes"
 	"context"
+	"slices"
 
 	"pipelinedht/partition"
 	"pipelinedht/partition/ask"
@@ -15,7 +17,21 @@ import (
 func (r *Router) Snapshot(
 	ctx context.Context, p partition.ID, reserve func(bytes int) (release func(), err error), f func(partition.Page) error,
 ) error {
+	return r.SnapshotOf(ctx, p, nil, reserve, f)
+}
+
+// prefixLevel is the feature level from which on primaries know ask.Piece.Prefix.
+const prefixLevel partition.Level = 4
+
+// SnapshotOf is Snapshot for the keys with a prefix.
+func (r *Router) SnapshotOf(
+	ctx context.Context, p partition.ID, prefix []byte, reserve func(bytes int) (release func(), err error), f func(partition.Page) error,
+) error {
 	q := ask.Piece{Partition: p, Most: ask.PieceBytes}
+	if m := r.Map(); m != nil && m.Level >= prefixLevel {
+		q.Prefix = prefix
+	}
+	isUnwanted := func(item partition.Listed) bool { return !bytes.HasPrefix(item.Key, prefix) } // below that level
 	release := func() {}
 	defer func() { release() }()
 	for {
@@ -30,7 +46,7 @@ func (r *Router) Snapshot(
 			q.Most = q.Needs
 			continue
 		}
-		if err := f(partition.Page{Items: q.Items, Cluster: cluster}); err != nil || q.View == 0 {
+		if err := f(partition.Page{Items: slices.DeleteFunc(q.Items, isUnwanted), Cluster: cluster}); err != nil || q.View == 0 {
 			return err
 		}
 		release()
