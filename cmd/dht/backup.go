@@ -184,8 +184,9 @@ func (r *restore) run(ctx context.Context, name string) error {
 		fmt.Fprintf(r.stderr, "dht: this backup has only the keys%s\n", withPrefix(b.Prefix))
 	}
 	r.count = r.newCounter()
-	r.count.share = func() float64 { return float64(r.count.keys) / float64(b.Keys) }
-	if !strings.HasPrefix(b.Prefix, r.what.Prefix) { // nobody knows how many of the keys are wanted
+	if strings.HasPrefix(b.Prefix, r.what.Prefix) {
+		r.count.of = b.Keys
+	} else { // nobody knows how many of the keys are wanted
 		r.count.share = shareRead(file.file)
 	}
 	err = r.node.with(ctx, func(ctx context.Context, c *client.Client) error {

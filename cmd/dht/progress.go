@@ -44,7 +44,8 @@ type counter struct {
 	progress *progress
 	keys     int
 	failed   int            // of them
-	share    func() float64 // of the work that is done, from 0 to 1; nil: not known
+	of       int            // all keys; 0: not known
+	share    func() float64 // of the work that is done, from 0 to 1, if of is not known; nil: neither is
 
 	begun, shown time.Time
 }
@@ -69,8 +70,11 @@ func (c *counter) isDue() bool { return c.progress.terminal && time.Since(c.show
 func (c *counter) show(text string) {
 	c.shown = time.Now()
 	columns := columnsOf(c.progress.to) - 1 // some terminals wrap at the last one, and \r returns only to the last row
-	if c.share != nil {
-		text = progressBar(c.share(), c.shown.Sub(c.begun), text, columns)
+	switch elapsed := c.shown.Sub(c.begun); {
+	case c.of > 0:
+		text = progressBar(float64(c.keys)/float64(c.of), elapsed, text, columns)
+	case c.share != nil:
+		text = progressBar(c.share(), elapsed, text, columns)
 	}
 	c.progress.show(text[:max(min(len(text), columns), 0)])
 }
