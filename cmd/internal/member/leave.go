@@ -75,13 +75,12 @@ func (ms *Member) WaitUntilRemoved(ctx context.Context) error {
 		switch {
 		case err == nil && m.HasPeer(ms.Record.Node):
 			return ErrCancelled
-		case err == nil:
-			return nil
-		case ctx.Err() != nil:
+		case err != nil && ctx.Err() != nil:
 			return ctx.Err()
-		case ms.IsRecovered():
+		case err != nil && ms.IsRecovered():
 			return ErrRecovered
-		case ms.IsOver(), ms.WasRemoved(ctx):
+		case err == nil, ms.IsOver(), ms.WasRemoved(ctx):
+			ms.hasLeft.Store(true)
 			return nil
 		}
 	}
@@ -100,7 +99,7 @@ func (ms *Member) CancelRemoval(ctx context.Context) (cancelled bool, err error)
 	switch {
 	case ms.IsRecovered():
 		return false, fmt.Errorf("%w: %s", httpapi.ErrConflict, recoveredText)
-	case ms.IsOver(), ms.Raft.Dropped(ctx, nil):
+	case ms.isDropped():
 		return false, ErrTooLate
 	case m == nil || !m.IsUpIn(self, ms.Record.Incarnation): // the node is starting
 		return false, nil
@@ -115,12 +114,17 @@ func (ms *Member) CancelRemoval(ctx context.Context) (cancelled bool, err error)
 	switch {
 	case err == nil:
 		return true, nil
-	case ms.IsOver() && !ms.IsRecovered(), ms.Raft.Dropped(ctx, nil):
+	case ms.isDropped():
 		return false, ErrTooLate
 	case refused:
 		return false, fmt.Errorf("%w: the leave cannot be cancelled: %w", httpapi.ErrConflict, err)
 	}
 	return false, err
+}
+
+// isDropped reports whether the node is known to be no peer any more. It asks nobody.
+func (ms *Member) isDropped() bool {
+	return ms.hasLeft.Load() || errors.Is(context.Cause(ms.over), ErrRemoved) || ms.Raft.Dropped(ms.ctx, nil)
 }
 
 // WaitUntilForgotten waits, for forgetTimeout at most, until no peer has this node in its map or in Raft's

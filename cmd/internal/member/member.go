@@ -110,6 +110,7 @@ type Member struct {
 	keep      atomic.Pointer[map[partition.ID]bool] // see KeepOnly; nil if the node does not leave
 	seen
 	caughtUp atomic.Bool // see IsCaughtUp
+	hasLeft  atomic.Bool // WaitUntilRemoved has seen the removal, which the node's own map may never show
 
 	over context.Context         // ends once the node has no place in the cluster any more
 	end  context.CancelCauseFunc // ends over, and with it all that waits for the cluster, by ErrRemoved or ErrRecovered

@@ -59,6 +59,11 @@ func TestALeaveIsCancelledAtEachStepUntilItIsTooLate(t *testing.T) {
 				t.Fatalf("step %d: the cancel is acknowledged, and the leave is still stored", step)
 			}
 			errIs(t, <-left, member.ErrCancelled)
+			for p := range c.partitions {
+				if d.membership().KeepsCopy(partition.ID(p)) {
+					t.Errorf("step %d: d would still keep partition %d for itself", step, p)
+				}
+			}
 			c.awaitReplicas("d", 3)
 			c.awaitReady(d)
 			c.awaitVoters(names)
@@ -76,6 +81,26 @@ func TestALeaveIsCancelledAtEachStepUntilItIsTooLate(t *testing.T) {
 		w.expectOnce(names[:3]...)
 		c.expectAll(keys, "v", "a")
 		c.peers(names[:3]...)
+	})
+}
+
+// A leaver keeps some replicas that it has handed off. After a cancel, the plan need not give them back to it.
+func TestANodeThatStaysDeletesWhatItHadKeptForItself(t *testing.T) {
+	inBubble(t, func(c *cluster) {
+		c.partitions = 4
+		c.startCluster("a", "b")
+		keys, b := numbered("k", 40), c.node("b")
+		c.putAll("a", keys, "v")
+		b.membership().KeepOnly([]partition.ID{0, 1, 2, 3})
+		c.configure("a", httpapi.SettingsChange{Replicas: 1})
+		c.awaitReplicas("b", 1)
+		time.Sleep(time.Minute)
+		if copies, err := b.store.Copies(b.membership().Record.Generation); err != nil || len(copies) != 4 {
+			t.Fatalf("b has kept %d replicas, want 4: %v", len(copies), err)
+		}
+		b.membership().Stay()
+		c.awaitNoStrayReplicas("b")
+		c.expectAll(keys, "v", "b")
 	})
 }
 
