@@ -10,6 +10,7 @@
 # make chaos      kills, freezes and cuts real nodes under traffic, and judges them: SEED=… TIME=…
 # make bench      measures clusters on this machine: go run ./tests/bench -h lists its flags
 # make bench-peers   the same beside etcd, NATS and Redis, which it installs first (Redis: Debian, as root)
+# make bench-size    nodes with far more data than memory, and an operator's run; it needs 55 GB in TMPDIR: FLAGS=… (-h lists them)
 
 GO ?= go
 
@@ -33,7 +34,7 @@ export GOFLAGS := $(shell $(GO) env GOFLAGS) -tags=pebblegozstd -trimpath
 # The tests of whole nodes run this binary. They build their own without it.
 export DHTTEST_BINARY = $(CURDIR)/bin/dht
 
-.PHONY: build run dist lint test test-all test-long long-processes long-nodes long-parts race-host race-parts race-nodes fuzz sim chaos bench bench-peers
+.PHONY: build run dist lint test test-all test-long long-processes long-nodes long-parts race-host race-parts race-nodes fuzz sim chaos bench bench-peers bench-size
 build: bin/dht
 
 bin/dht: go.mod go.sum $(shell find cmd fsm httpapi partition transport -type f -not -name '*_test.go')
@@ -155,3 +156,7 @@ bench: build
 bench-peers: build
 	sh tests/bench/install-peers.sh
 	PATH="$(CURDIR)/bin:$$PATH" $(GO) run ./tests/bench -only peers
+
+# etcd and NATS take part if make bench-peers has installed them.
+bench-size: build
+	PATH="$(CURDIR)/bin:$$PATH" $(GO) run ./tests/bench size -other $(LAST_RELEASE) $(FLAGS)
