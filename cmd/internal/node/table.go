@@ -108,6 +108,13 @@ func (t *table) List(ctx context.Context, l partition.Listing) (partition.Page, 
 func (t *table) Snapshot(
 	ctx context.Context, p partition.ID, reserve func(bytes int) (func(), error), f func(partition.Page) error,
 ) error {
+	return t.SnapshotOf(ctx, p, nil, reserve, f)
+}
+
+// SnapshotOf is Snapshot for the keys with a prefix.
+func (t *table) SnapshotOf(
+	ctx context.Context, p partition.ID, prefix []byte, reserve func(bytes int) (func(), error), f func(partition.Page) error,
+) error {
 	ms, err := t.enter(ctx, nil)
 	if err != nil {
 		return err
@@ -118,7 +125,7 @@ func (t *table) Snapshot(
 			return err
 		}
 	}
-	return ms.Host().Snapshot(ctx, p, reserve, f)
+	return ms.Host().SnapshotOf(ctx, p, prefix, reserve, f)
 }
 
 // Feed tells of changes, for httpapi.Table. A join or leave ends it.
