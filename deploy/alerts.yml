@@ -70,6 +70,19 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $value }} partitions have been under-replicated for half an hour. Another node failure may lose data."
+      - alert: DHTRepairWaitsForRoom
+        expr: max by (job) (dht_partitions_without_room and dht_ready == 1) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value }} partitions wait for a replica, because no node has room above its repair reserve. Add a node, free space or delete keys."
+      - alert: DHTLossWouldNotFit
+        # Only the Raft leader reports it, so a change of leader leaves a gap.
+        expr: max by (job, lost) (last_over_time(dht_repair_shortfall_bytes[5m])) > 0
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: "If a {{ $labels.lost }} is lost, the others lack {{ $value | humanize1024 }}B to rebuild its replicas. Add a node, free space or delete keys."
       - alert: DHTNodeNotReady
         # A node that has just joined, or was away for long, is not ready until all its replicas are in sync.
         expr: dht_ready == 0 unless delta(dht_copies_to_get[15m]) < 0
@@ -87,7 +100,7 @@ groups:
         for: 1h
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} will run out of disk space within a day at the current rate."
+          summary: "{{ $labels.instance }} will run out of space within a day at the current rate."
       - alert: DHTDiskDamages
         expr: increase(dht_copies_found_damaged_total[1d]) > 0
         labels: {severity: warning}

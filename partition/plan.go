@@ -62,9 +62,11 @@ func Plan(m *Map) [][]NodeID {
 	}
 	copies := plan()
 	for i, primary := range p.planPrimaries(copies) {
-		if len(primary) > 0 {
-			targets[i] = p.newTarget(i, primary[0], copies[i])
+		if len(primary) == 0 {
+			targets[i] = []NodeID{} // nil would be no list in JSON
+			continue
 		}
+		targets[i] = p.newTarget(i, primary[0], copies[i])
 	}
 	return targets
 }

@@ -95,6 +95,8 @@ func disksAndFiles(t *testing.T) []alertCase {
 			h.set(t, "peer3", map[string]string{"dht_ready": "0x600", "dht_copies_to_get": "7x600"})
 		}, []string{"DHTNodeNotReady"}},
 		single("DHTNodeFull", "dht_disk_read_only", "0x60 1x540"),
+		single("DHTRepairWaitsForRoom", "dht_partitions_without_room", "0x60 12x540"),
+		single("DHTLossWouldNotFit", `dht_repair_shortfall_bytes{lost="node"}`, "0x60 5000000000x540"),
 		single("DHTNodeSlow", `dht_slow{why="disk"}`, "0x60 1x540"),
 		single("DHTDiskDamages", "dht_copies_found_damaged_total", "0x60 1x540"),
 		single("DHTCertificateEnds", `dht_certificate_days_left{for="clients"}`, "14x60 13x540"),

@@ -138,7 +138,12 @@ func (d *picture) addSummary(s *node.Status) {
 	}
 	if c := s.Copying; c != nil {
 		fmt.Fprintf(d.text, "  %s still to be built", node.Counted(c.Copies, "replica is", "replicas are"))
-		if c.SecondsLeft > 0 {
+		if c.BytesLeft > 0 {
+			fmt.Fprintf(d.text, " (up to %s)", shortSize(uint64(c.BytesLeft)))
+		}
+		if c.Stalled {
+			io.WriteString(d.text, ", with no progress lately")
+		} else if c.SecondsLeft > 0 {
 			fmt.Fprintf(d.text, ", which takes about %v", time.Duration(c.SecondsLeft)*time.Second)
 		}
 		fmt.Fprintln(d.text)
@@ -155,6 +160,9 @@ func (d *picture) addSummary(s *node.Status) {
 		fmt.Fprintf(d.text, " (%d with more nodes)", s.Replicas)
 	}
 	fmt.Fprintln(d.text)
+	if s.Keys != nil && *s.Keys > 0 {
+		fmt.Fprintf(d.text, "  about %s\n", node.Counted(int(*s.Keys), "key", "keys"))
+	}
 	for _, note := range s.Notes {
 		io.WriteString(d.text, "  ")
 		d.addLines(2, note)
@@ -193,6 +201,10 @@ func (d *picture) addNodes(s, before *node.Status) {
 	if hasZones {
 		title = "NODE\tZONE"
 	}
+	hasWeights := slices.ContainsFunc(nodes, func(n node.NodeStatus) bool { return n.Weight > 1 })
+	if hasWeights {
+		columns += "\tWEIGHT" // last, so that the other columns keep their places
+	}
 	if before != nil {
 		columns = "READS/S\tP99\tWRITES/S\tP99\tFAILED/S\tMEMORY" // all together would not fit into a terminal
 	}
@@ -213,7 +225,11 @@ func (d *picture) addNodes(s, before *node.Status) {
 			}
 			fmt.Fprintf(table, "%s\t%s\n", own.columns(s.Latencies), memory)
 		} else {
-			fmt.Fprintf(table, "%d\t%s\t%s\t%s\t%s\t%s\n", n.Primaries, copiesOf(n), data, free, memory, n.Address)
+			fmt.Fprintf(table, "%d\t%s\t%s\t%s\t%s\t%s", n.Primaries, copiesOf(n), data, free, memory, n.Address)
+			if hasWeights {
+				fmt.Fprintf(table, "\t%d", n.Weight)
+			}
+			fmt.Fprintln(table)
 		}
 	}
 	if before != nil && len(nodes) > 1 {

@@ -60,11 +60,11 @@ func TestWhereSaysThatThePrimaryIsDown(t *testing.T) {
 
 // oneDown is a status as a node answers it, a second after another one.
 const oneDown = `{"cluster":"0000000000000001","name":"prod\u001b[0m","health":"degraded","summary":"all keys can be read","reasons":["b is down"],"partitions":8,"replicas":2,"lacking":{"1":8},
-	"copying":{"copies":4,"seconds_left":90},"latencies":[0.001,0.01],
+	"keys":1200,"copying":{"copies":4,"bytes_left":5242880,"seconds_left":90},"latencies":[0.001,0.01],
 	"events":[{"at":"2026-01-01T12:00:00Z","name":"c","what":"has left","by":"ops (10.0.0.9)"}],
 	"usage":{"hot_keys":[{"key":"users/7","rate":120.4},{"key64":"AA==","rate":80}],
 		"clients":[{"name":"web","address":"10.0.0.5","connections":12},{"address":"10.0.0.6","connections":3}]},"nodes":[
-	{"name":"a","id":"0000000000000001","state":"up","answers":true,"copies":4,"target":8,"started":"2026-01-01T00:00:00Z","at":"2026-01-02T00:00:01Z",
+	{"name":"a","id":"0000000000000001","state":"up","answers":true,"copies":4,"target":8,"weight":3,"started":"2026-01-01T00:00:00Z","at":"2026-01-02T00:00:01Z",
 	 "address":"10.0.0.1:9876","stored":123456789,"disk":{"free":56789012345,"total":283945061725},
 	 "memory":{"used":2097152,"limit":1073741824},"requests":{"read":{"requests":300,"failed":0,"buckets":[290,8,2]},"write":{"requests":7,"failed":7,"buckets":[0,0,7]}}},
 	{"name":"b","id":"0000000000000002","state":"down","answers":false}]}`
@@ -77,7 +77,7 @@ func TestStatusOfAClusterThatIsNotHealthy(t *testing.T) {
 	defer peer.Close()
 	address := "DHT_ADDR=" + strings.TrimPrefix(peer.URL, "http://")
 	got := command(t, "", []string{address}, "status")
-	for _, want := range []string{"degraded: all keys can be read\n", "\ncluster prod", "\n  b is down\n", "4 replicas are still to be built, which takes about 1m30s", "c has left, requested by ops (10.0.0.9)\n", "4/8", "2.0M/1.0G", "118M", "53G 20%"} {
+	for _, want := range []string{"degraded: all keys can be read\n", "\ncluster prod", "\n  b is down\n", "4 replicas are still to be built (up to 5.0M), which takes about 1m30s", "about 1200 keys\n", "ADDRESS        WEIGHT\n", ":9876  3\n", "c has left, requested by ops (10.0.0.9)\n", "4/8", "2.0M/1.0G", "118M", "53G 20%"} {
 		if got.status != exitError || !strings.Contains(got.stdout, want) {
 			t.Errorf("got exit status %d, no %q in\n%s", got.status, want, got.stdout)
 		}

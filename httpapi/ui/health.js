@@ -50,8 +50,9 @@ function describeHealth() {
 	const {health, summary, reasons, copying} = status
 	const [first, ...more] = [summary, ...reasons].filter(Boolean).flatMap(inLines) // older releases have no summary
 	if (copying && health !== "failing") {
-		const time = copying.seconds_left ? `, for about ${inWords(copying.seconds_left)}` : ""
-		more.push(element("li", {}, `${count(copying.copies, "replica")} still to be created${time}`))
+		const size = copying.bytes_left ? ` (up to ${inBytes(copying.bytes_left)})` : ""
+		const time = copying.stalled ? ", with no progress lately" : copying.seconds_left ? `, for about ${inWords(copying.seconds_left)}` : ""
+		more.push(element("li", {}, `${count(copying.copies, "replica")} still to be created${size}${time}`))
 	}
 	return [health, [health[0].toUpperCase() + health.slice(1), first?.textContent].filter(Boolean).join(": "), more]
 }
@@ -72,7 +73,7 @@ function setLines(list, lines) {
 
 function drawHealth() {
 	const [health, sentence, more] = describeHealth()
-	const place = [status?.name && "cluster " + status.name, status?.answered_by, location.host]
+	const place = [status?.name && "cluster " + status.name, status?.keys > 0 && "about " + count(status.keys, "key"), status?.answered_by, location.host]
 	setText(byID("place"), place.filter(Boolean).join(" · "))
 	byID("health").className = health
 	setText(byID("verdict"), sentence)
@@ -97,7 +98,8 @@ function drawPeers() {
 		const node = status?.nodes.find(node => node.id === peer.id), load = loads.get(peer.id)
 		const {copies, target, disk, memory, stored} = node ?? {}
 		const texts = {
-			state: [peer.zone && "zone " + peer.zone, describeState(peer, node)].filter(Boolean).join(" · "),
+			state: [peer.zone && "zone " + peer.zone, peer.weight && "weight " + peer.weight, peer.limited && "low on space",
+				describeState(peer, node)].filter(Boolean).join(" · "),
 			copies: node ? inFigures(copies) + (copies < target ? ` of ${inFigures(target)}` : "") : "–",
 			rate: load ? inFigures(load.rate) : "–", p99: load?.p99 ? inTime(load.p99) : "–", data: inBytes(stored),
 			memory: inBytes(memory?.used) + (memory?.limit ? ` of ${inBytes(memory.limit)}` : ""),

@@ -159,7 +159,7 @@ function describeMarked() {
 	const row = ring.table[marked], name = id => ring.peers.find(peer => peer.id === id)?.name ?? "a removed node"
 	const backups = row?.in_sync.filter(id => id !== row.primary).map(name)
 	setText(byID("marked"), row ? `Partition ${marked}` : `${count(ring.table.length, "partition")}`)
-	setText(byID("holders"), !row ? `${count(ring.table[0].target.length, "replica")} each` :
+	setText(byID("holders"), !row ? `${count(ring.table.reduce((most, row) => Math.max(most, row.target.length), 0), "replica")} each` :
 		`primary ${name(row.primary)}, ${backups.length ? (backups.length > 1 ? "followers " : "follower ") + backups.join(", ") : "no follower"}`)
 	const {data, requests} = pointed ? amountOf(pointed) : {}
 	setText(byID("pointed"), pointed ? [pointed.name, data !== undefined && inBytes(data),

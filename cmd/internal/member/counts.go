@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math"
 	"slices"
 	"sync"
 	"time"
@@ -156,12 +155,9 @@ func (ms *Member) WaitUntilSettled(ctx context.Context) (*partition.Map, error) 
 
 // seen is what this node has seen happen in its cluster. The map says how things are, but not since when.
 type seen struct {
-	mu      sync.Mutex
-	peers   []partition.Peer               // of the last map; nil: there was none
-	down    map[partition.NodeID]time.Time // since when; without peers that were down before this node looked
-	missing int                            // copies that are still to be made
-	most    int                            // the same when the copying began
-	began   time.Time                      // when the first copy was made; zero: none is yet
+	mu    sync.Mutex
+	peers []partition.Peer               // of the last map; nil: there was none
+	down  map[partition.NodeID]time.Time // since when; without peers that were down before this node looked
 }
 
 // note compares a new map with the last one.
@@ -179,13 +175,7 @@ func (s *seen) note(m *partition.Map) {
 			down[p.ID] = since
 		}
 	}
-	s.peers, s.down, s.missing = m.Peers, down, CountMissing(m)
-	switch {
-	case s.missing == 0 || s.missing > s.most:
-		s.most, s.began = s.missing, time.Time{}
-	case s.missing < s.most && s.began.IsZero(): // what was before the first copy says nothing of how long one takes
-		s.most, s.began = s.missing, time.Now()
-	}
+	s.peers, s.down = m.Peers, down
 }
 
 func (s *seen) downFor() map[partition.NodeID]time.Duration {
@@ -196,26 +186,6 @@ func (s *seen) downFor() map[partition.NodeID]time.Duration {
 		all[id] = time.Since(since)
 	}
 	return all
-}
-
-// Copying says how long the copying will take if it goes on at the same speed; nil if there is none.
-func (s *seen) Copying() *Copying {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.missing == 0 {
-		return nil
-	}
-	c := &Copying{Copies: s.missing}
-	if made := s.most - s.missing; made > 0 {
-		c.SecondsLeft = math.Ceil(time.Since(s.began).Seconds() * float64(s.missing) / float64(made))
-	}
-	return c
-}
-
-// Copying says how much data has to be copied until all copies are where they should be.
-type Copying struct {
-	Copies      int     `json:"copies"`                 // still to be made
-	SecondsLeft float64 `json:"seconds_left,omitempty"` // estimated; absent if that is not possible yet
 }
 
 // DownFor returns for how long peers have been down, as far as this node has seen it.

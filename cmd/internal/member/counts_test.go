@@ -2,32 +2,9 @@ package member
 
 import (
 	"testing"
-	"testing/synctest"
-	"time"
 
 	"pipelinedht/partition"
 )
-
-// After an outage nothing is copied for a while. That says nothing of how long the rest takes.
-func TestHowLongCopyingTakesIsCountedFromTheFirstCopyOn(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		m := &partition.Map{Peers: []partition.Peer{{ID: 1}, {ID: 2}}, Table: make([]partition.Row, 100)}
-		for i := range m.Table {
-			m.Table[i] = partition.Row{Primary: 1, InSync: []partition.NodeID{1}, Target: []partition.NodeID{1, 2}}
-		}
-		var s seen
-		s.note(m)
-		time.Sleep(time.Hour)
-		for i := range 11 {
-			m.Table[i].InSync = m.Table[i].Target
-			s.note(m)
-			time.Sleep(time.Second)
-		}
-		if c := s.Copying(); c.Copies != 89 || c.SecondsLeft != 98 {
-			t.Errorf("one copy a second: got %+v, want 98 s for the last 89", c)
-		}
-	})
-}
 
 func TestWhenANodeHasItsShare(t *testing.T) {
 	type ids = []partition.NodeID

@@ -56,6 +56,7 @@ func (s *Status) judge(m *partition.Map, problem string, isLost bool, replaceAft
 			s.say("%s %s", s.Nodes[i].Name, slowness[slow])
 		}
 	}
+	s.judgeRoom()
 	if s.Health == Degraded && len(s.Reasons) == 0 {
 		s.say("the nodes are rebuilding the missing replicas")
 	}

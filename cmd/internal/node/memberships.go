@@ -22,6 +22,7 @@ import (
 // memberships are the node's memberships that are open. Only a node that is joining has two.
 type memberships struct {
 	current atomic.Pointer[member.Member] // requests are for this one
+	space   replicaSpace                  // of the current one
 
 	mu   sync.Mutex // guards open
 	open map[partition.NodeID]*member.Member
@@ -37,7 +38,7 @@ func (n *Node) openMembership(r member.Record) (*member.Member, error) {
 		},
 		Copies: host.Config{
 			Store: n.store, Clock: n.cfg.Clock, TimeOfDay: n.clock.Now, Wall: n.cfg.TimeOfDay, Timeout: keyTimeout,
-			ReplyBytes: n.memory.Peers, BackgroundRate: n.cfg.BackgroundRate, Fatal: n.fail,
+			ReplyBytes: n.memory.Peers, BackgroundRate: n.cfg.BackgroundRate, Admits: n.admits(r.Node), Fatal: n.fail,
 		},
 		Net:      transport.Config{Credentials: n.credentials, Dial: n.cfg.Dial},
 		Logger:   n.log,
@@ -51,6 +52,7 @@ func (n *Node) openMembership(r member.Record) (*member.Member, error) {
 		return nil, err
 	}
 	n.memberships.add(ms)
+	ms.Go(func(ctx context.Context) { n.watchSpace(ctx, ms) })
 	return ms, nil
 }
 

@@ -54,6 +54,7 @@ func (c metrics) Collect(to chan<- prometheus.Metric) {
 	s.flag("dht_ready", "1 if /readyz answers 200.", n.Ready() == nil, nil)
 	c.collectCluster(s)
 	c.collectCopies(s)
+	c.collectReplicas(s)
 
 	var space limits.Space
 	if known := n.disk.Space(); known != nil {
@@ -63,6 +64,7 @@ func (c metrics) Collect(to chan<- prometheus.Metric) {
 		float64(space.Free))
 	s.gauge("dht_disk_reserve_bytes", "Free bytes below which the node refuses new values.", float64(space.Reserve))
 	s.flag("dht_disk_read_only", "1 if the node refuses new values because it is out of space.", space.ReadOnly, nil)
+	s.gauge("dht_repair_reserve_bytes", "Free bytes above the disk reserve that new replicas leave to clients.", float64(n.space.repairReserve.Load()))
 	s.gauge("dht_stored_bytes", "Bytes that the data takes on disk, or in memory without a data directory.", float64(n.disk.Stored()))
 	s.gauge("dht_memory_limit_bytes", "Memory limit of the process in bytes; 0 if there is none.", float64(n.memory.Use().Limit))
 	n.doors.collect(s)
@@ -100,6 +102,39 @@ func (c metrics) collectCluster(s sender) {
 	s.gauge("dht_copies_to_get", "Replicas that this node still has to receive.", float64(toGet))
 	s.gauge("dht_primaries", "Partitions for which this node is primary.", float64(own.Primaries))
 	s.gauge("dht_copies", "In-sync replicas on this node, primaries included.", float64(own.Copies))
+	s.gauge("dht_partitions_without_room", "Partitions for which a replica waits, because no node has room.", float64(countWithoutRoom(m)))
+	if own.Leader {
+		c.collectShortfalls(s, ms, m)
+	}
+}
+
+// collectShortfalls asks all nodes. So only Raft's leader does it.
+func (c metrics) collectShortfalls(s sender, ms *member.Member, m *partition.Map) {
+	worst := map[string]int64{"node": 0, "zone": 0}
+	for _, short := range shortfallsOf(m, c.n.spaces(c.n.ctx, ms, m)) {
+		lost := "node"
+		if short.Zone != "" {
+			lost = "zone"
+		}
+		worst[lost] = max(worst[lost], short.Bytes)
+	}
+	for lost, bytes := range worst {
+		s.send(prometheus.GaugeValue, "dht_repair_shortfall_bytes",
+			"Bytes that the others would lack to rebuild the replicas of a lost node or zone, at worst. Only the Raft leader reports it.",
+			float64(bytes), prometheus.Labels{"lost": lost})
+	}
+}
+
+func (c metrics) collectReplicas(s sender) {
+	var keys, backlog int64
+	if r := c.n.reportReplicas(); r != nil {
+		keys = r.Keys
+		if r.Backlog != nil {
+			backlog = r.Backlog.Bytes
+		}
+	}
+	s.gauge("dht_keys", "Estimated keys in the partitions for which this node is primary. The sum is the cluster's.", float64(keys))
+	s.gauge("dht_transfer_backlog_bytes", "Bytes that this node still has to send to new or lagging replicas, at most.", float64(backlog))
 }
 
 func (c metrics) collectCopies(s sender) {

@@ -102,7 +102,7 @@ func (n *Node) Ready() error {
 	case n.stopping.Load():
 		return member.ErrClosed
 	case n.savedState().Leave != nil:
-		return errLeaving
+		return n.whyLeaving()
 	case n.departed.isFrom(n.membership().Record.Cluster):
 		return ErrLeft
 	}
@@ -129,10 +129,13 @@ type Status struct {
 	Notes      []string            `json:"notes,omitempty"` // what to know though nothing is wrong; see judgeZones
 	Settled    bool                `json:"settled"`         // all copies are there, and where they should be
 	Partitions int                 `json:"partitions"`
-	Replicas   int                 `json:"replicas"` // copies wanted of each, if there are as many nodes
-	Unserved   int                 `json:"unserved"` // partitions that wait for nodes which are down
-	Lacking    map[int]int         `json:"lacking"`  // how many partitions lack how many copies at nodes that answer
-	Copying    *member.Copying     `json:"copying,omitempty"`
+	Replicas   int                 `json:"replicas"`             // copies wanted of each, if there are as many nodes
+	Unserved   int                 `json:"unserved"`             // partitions that wait for nodes which are down
+	Lacking    map[int]int         `json:"lacking"`              // how many partitions lack how many copies at nodes that answer
+	NoRoom     int                 `json:"no_room,omitempty"`    // partitions for which a replica waits for room
+	Shortfalls []Shortfall         `json:"shortfalls,omitempty"` // nodes and zones whose loss would not fit
+	Keys       *int64              `json:"keys,omitempty"`       // of the cluster, estimated
+	Copying    *Copying            `json:"copying,omitempty"`
 	Usage      httpapi.Usage       `json:"usage"`            // of all nodes
 	Events     []fsm.Event         `json:"events,omitempty"` // what has happened to the nodes; the newest one comes last
 	Nodes      []NodeStatus        `json:"nodes"`            // by name
@@ -154,6 +157,8 @@ type NodeStatus struct {
 	Primaries int              `json:"primaries"`
 	Copies    int              `json:"copies"` // in sync, primaries included
 	Target    int              `json:"target"` // copies that it should have
+	Weight    int              `json:"weight"`
+	Limit     *int             `json:"limit,omitempty"` // replicas that it has room for; absent: it has not reached its repair reserve
 	// Only is for a node that is down. It counts the partitions whose data no other node has. They wait for
 	// this node, or for dht forget.
 	Only        int    `json:"only,omitempty"`
@@ -185,6 +190,7 @@ type NodeReport struct {
 	Storage     string                   `json:"storage,omitempty"`     // onDisk or inMemory; old releases do not say it
 	Stored      uint64                   `json:"stored"`                // bytes that the data take there
 	Disk        *limits.Space            `json:"disk,omitempty"`        // in memory: the space for records, if the process has a limit
+	Replicas    *ReplicaReport           `json:"replicas,omitempty"`    // older releases do not say it
 	Memory      limits.Use               `json:"memory"`
 	Unusable    []fileFault              `json:"unusable,omitempty"` // files of secrets, tokens and certificates, or lines of them
 	Requests    map[string]*httpapi.Load `json:"requests"`
@@ -222,21 +228,17 @@ func (n *Node) askAll(ctx context.Context) *Status {
 	m := ms.Majority.Map()
 	if m == nil || ms.IsOver() || !m.HasPeer(ms.Record.Node) {
 		s.Summary, s.Reasons = noKey+" through "+n.cfg.Name, append(s.Reasons, n.cfg.Name+": "+own.NotReady)
-		s.Nodes = []NodeStatus{{Name: n.cfg.Name, ID: ms.Record.Node, Address: n.address, State: NodeAlone, Answers: true, NodeReport: own}}
+		s.Nodes = []NodeStatus{{Name: n.cfg.Name, ID: ms.Record.Node, Address: n.address, State: NodeAlone, Weight: n.cfg.Weight, Answers: true, NodeReport: own}}
 		return s
 	}
 	s.Name, s.Version, s.Level = m.Settings.Name, m.Version, m.Level
 	s.Partitions, s.Replicas = m.Settings.Partitions, m.Settings.Replicas
-	s.Unserved, s.Lacking, s.Copying = ms.Majority.CountUnserved(m), member.CountLacking(m), ms.Copying()
+	s.Unserved, s.Lacking, s.NoRoom = ms.Majority.CountUnserved(m), member.CountLacking(m), countWithoutRoom(m)
 	s.Settled = m.Settled() && len(s.Lacking) == 0
 	s.Nodes, s.Events = nodeStatuses(m, ms.Raft.Status()), ms.Raft.History()
 	heard, down := askReports(ctx, ms, m)
 	heard[ms.Record.Node] = own
-	if !slices.ContainsFunc(m.Table, func(row partition.Row) bool {
-		return slices.ContainsFunc(row.Target, func(id partition.NodeID) bool { return heard[id] != nil && !slices.Contains(row.InSync, id) })
-	}) {
-		s.Copying = nil // the copies wait for a node that does not answer
-	}
+	s.Copying, s.Shortfalls = copyingOf(m, heard), shortfallsOf(m, spacesOf(heard))
 	for i := range s.Nodes {
 		node := &s.Nodes[i]
 		node.NodeReport, node.Answers = heard[node.ID], heard[node.ID] != nil
@@ -249,6 +251,7 @@ func (n *Node) askAll(ctx context.Context) *Status {
 			node.Since = &since
 		}
 	}
+	s.Keys = estimateKeys(s.Nodes, s.Partitions)
 	s.judge(m, ms.Majority.Problem(), ms.Majority.Err() != nil, n.cfg.ReplaceAfter)
 	if n.departed.isFrom(ms.Record.Cluster) {
 		s.Summary = "only the keys that " + n.cfg.Name + " has kept can be read and written"
@@ -297,9 +300,12 @@ func nodeStatuses(m *partition.Map, raft fsm.Status) []NodeStatus {
 	nodes := make(map[partition.NodeID]*NodeStatus)
 	list := make([]NodeStatus, len(m.Peers))
 	for i, p := range m.Peers {
-		list[i] = NodeStatus{Name: p.Name, ID: p.ID, Address: p.Address, Zone: p.Zone, State: NodeUp, Level: p.Level,
+		list[i] = NodeStatus{Name: p.Name, ID: p.ID, Address: p.Address, Zone: p.Zone, State: NodeUp, Level: p.Level, Weight: p.Shares(),
 			Voter: slices.Contains(raft.Voters, p.ID), Leader: raft.Leader != nil && *raft.Leader == p.ID}
 		node := &list[i]
+		if p.Limited {
+			node.Limit = &p.Limit
+		}
 		switch {
 		case m.IsSilent(p.ID):
 			node.State, node.Only = NodeDown, len(m.OnlyCopyOn(p.ID))
@@ -330,7 +336,7 @@ func (n *Node) report() *NodeReport {
 	r := &NodeReport{
 		At: time.Now(), Started: n.started, Serving: true,
 		Storage: onDisk, Stored: n.disk.Stored(), Disk: n.disk.Space(), Memory: n.memory.Use(), Requests: n.server.Load(),
-		Unusable: n.doors.faults(),
+		Unusable: n.doors.faults(), Replicas: n.reportReplicas(),
 	}
 	usage, connections := n.server.Usage()
 	r.Usage, r.Connections = &usage, connections

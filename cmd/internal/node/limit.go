@@ -1,0 +1,138 @@
+package node
+
+import (
+	"context"
+	"math"
+	"time"
+
+	"pipelinedht/cmd/internal/clock"
+	"pipelinedht/cmd/internal/member"
+	"pipelinedht/fsm"
+	"pipelinedht/partition"
+	"pipelinedht/partition/host"
+)
+
+const (
+	// spaceInterval is how often a node compares its room with its replica limit.
+	spaceInterval = 500 * time.Millisecond
+	// limitTimeout bounds the proposal of a limit.
+	limitTimeout = 5 * time.Second
+	// limitDelay is how long room must last before the limit rises. It is also how long the store has to give
+	// the space of replicas back before the node sheds more.
+	limitDelay = 10 * time.Second
+	// maxRetryDelay bounds the backoff of a node that has raised its limit for replicas that did not fit.
+	maxRetryDelay = 10 * time.Minute
+)
+
+// limiter decides how many replicas a node has room for (partition.Peer.Limit). A node with enough room has no
+// limit, and proposes nothing.
+//
+//   - If a new replica reaches the repair reserve, the limit falls to the replicas that the node has.
+//   - If clients have used half of the repair reserve, the limit falls so far that all of it would be free.
+//     The plan moves these replicas if another node has room.
+//   - If there is room for more than the limit, it rises.
+//
+// Between the last two lies half of the repair reserve, so the limit does not follow every compaction.
+type limiter struct {
+	roomSince time.Time // since when more than the limit would fit; zero: it would not
+	shedAt    time.Time // when the node last had more replicas than its limit
+
+	// Partitions differ in size, so a raise can prove wrong. The same one is then tried less and less often.
+	raisedTo   int
+	raisedAt   time.Time
+	retryDelay time.Duration
+}
+
+// occupancy is what a limiter decides by.
+type occupancy struct {
+	holdings
+	room          int64 // free bytes above the repair reserve
+	repairReserve int64
+	refused       bool // a chunk of a new replica did not fit
+}
+
+// fits returns how many replicas of the typical size the node has room for.
+func (o *occupancy) fits() int {
+	more := math.Floor(float64(o.room) / float64(max(o.typical, 1)))
+	if o.typical == 0 && o.room >= 0 {
+		more = math.Inf(1)
+	}
+	return int(max(0, min(float64(o.placed)+more, math.MaxInt32)))
+}
+
+// next returns the limit that the node should have instead of this one. It may be above the number of
+// partitions.
+func (l *limiter) next(limit int, o occupancy, now time.Time) int {
+	if o.placed > limit {
+		l.shedAt = now
+	}
+	fits := o.fits()
+	if fits <= limit || o.refused {
+		l.roomSince = time.Time{}
+	} else if l.roomSince.IsZero() {
+		l.roomSince = now
+	}
+	switch {
+	case o.pending > 0 && (o.refused || o.room < 0):
+		if o.placed < limit {
+			l.retryDelay = min(max(2*l.retryDelay, limitDelay), maxRetryDelay)
+		}
+		return min(limit, o.placed)
+	case o.room < -o.repairReserve/2 && now.Sub(l.shedAt) >= limitDelay:
+		return min(limit, fits)
+	case l.roomSince.IsZero() || now.Sub(l.roomSince) < limitDelay:
+		return limit
+	case fits > l.raisedTo:
+		l.retryDelay = 0
+	case now.Sub(l.raisedAt) < l.retryDelay:
+		return limit
+	}
+	l.raisedTo, l.raisedAt, l.roomSince = fits, now, time.Time{}
+	return fits
+}
+
+// watchSpace keeps the repair reserve, the replica limit and the backlog of a membership up to date, until ctx
+// ends.
+func (n *Node) watchSpace(ctx context.Context, ms *member.Member) {
+	var l limiter
+	var meter backlogMeter
+	for n.updateRepairReserve(); clock.Pause(ctx, spaceInterval) == nil; n.updateRepairReserve() {
+		if h := ms.Host(); ms == n.membership() && h != nil && h.Map() != nil {
+			n.space.backlog.Store(meter.observe(n.backlogOf(h, ms.Record.Node), time.Now()))
+			n.adjustLimit(ctx, ms, h, &l)
+		}
+	}
+}
+
+// adjustLimit proposes another replica limit if the limiter wants one.
+func (n *Node) adjustLimit(ctx context.Context, ms *member.Member, h *host.Host, l *limiter) {
+	m := h.Map()
+	self, isPeer := m.Peer(ms.Record.Node)
+	if !isPeer || self.State == partition.Leaving || m.Level < partition.CapacityLevel {
+		return
+	}
+	room, bounded := n.room()
+	o := occupancy{room: room, repairReserve: n.space.repairReserve.Load(), refused: n.space.refused.Swap(false)}
+	if !self.Limited && room >= 0 && !o.refused {
+		return
+	}
+	was, limit := m.LimitOf(self), len(m.Table) // a node may have had a bound before its restart
+	if bounded {
+		o.holdings = n.holdingsOf(h, m, self.ID)
+		limit = min(limit, l.next(was, o, time.Now()))
+	}
+	if limit == was {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, limitTimeout)
+	defer cancel()
+	switch err := ms.Raft.Propose(ctx, &fsm.LimitReplicas{Limit: limit}); {
+	case err != nil: // the next round tries again, and a lost quorum has log lines of its own
+		ms.Log.Debug("cannot report the replica limit", "error", err)
+	case limit < was:
+		ms.Log.Warn("this node has reached its repair reserve: other nodes take its further replicas if they have room",
+			"replica_limit", limit, "replicas", o.placed, "repair_reserve", o.repairReserve)
+	default:
+		ms.Log.Info("this node has room for more replicas", "replica_limit", limit)
+	}
+}

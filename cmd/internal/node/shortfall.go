@@ -1,0 +1,85 @@
+package node
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+
+	"pipelinedht/cmd/internal/member"
+	"pipelinedht/partition"
+)
+
+// Shortfall says that the replicas of a node or of a zone could not be rebuilt on the other nodes.
+type Shortfall struct {
+	Node  string `json:"node,omitempty"`
+	Zone  string `json:"zone,omitempty"`
+	Bytes int64  `json:"bytes"` // that the others lack
+}
+
+// shortfallsOf returns the nodes and zones whose loss would not fit, the worst first. A zone of one node is left
+// to that node.
+func shortfallsOf(m *partition.Map, spaces map[partition.NodeID]partition.Space) (all []Shortfall) {
+	add := func(s Shortfall, lost ...partition.NodeID) {
+		if s.Bytes = partition.Shortfall(m, spaces, lost...); s.Bytes > 0 {
+			all = append(all, s)
+		}
+	}
+	zones := make(map[string][]partition.NodeID)
+	for _, p := range m.Peers {
+		if p.State == partition.Active || p.State == partition.Down {
+			add(Shortfall{Node: p.Name}, p.ID)
+			zones[p.Zone] = append(zones[p.Zone], p.ID)
+		}
+	}
+	for zone, nodes := range zones {
+		if len(nodes) > 1 && m.HasZones() {
+			add(Shortfall{Zone: zone}, nodes...)
+		}
+	}
+	slices.SortFunc(all, func(a, b Shortfall) int {
+		return cmp.Or(cmp.Compare(b.Bytes, a.Bytes), cmp.Compare(a.Zone, b.Zone), cmp.Compare(a.Node, b.Node))
+	})
+	return all
+}
+
+// countWithoutRoom counts the partitions for which a replica waits for room.
+func countWithoutRoom(m *partition.Map) int { return member.CountRows(m, m.LacksRoom) }
+
+// judgeRoom says which replicas wait for room. If none does, it says whose loss would not fit. That is no fault
+// yet, so it is a note.
+func (s *Status) judgeRoom() {
+	const remedy = "add a node, free space or delete keys"
+	if s.NoRoom > 0 {
+		limited := slices.DeleteFunc(slices.Clone(s.Nodes), func(n NodeStatus) bool {
+			return n.Limit == nil || n.Target < *n.Limit || n.State == NodeLeaving
+		})
+		s.say("%s for room for a replica; the space left on %s is kept for clients; %s", s.partOf(s.NoRoom, "waits", "wait"), namesOf(limited), remedy)
+		return
+	}
+	var nodes []NodeStatus
+	var zones []string
+	var ofNode, ofZone int64
+	for _, short := range s.Shortfalls {
+		if short.Zone == "" {
+			nodes, ofNode = append(nodes, NodeStatus{Name: short.Node}), max(ofNode, short.Bytes)
+		} else {
+			zones, ofZone = append(zones, short.Zone), max(ofZone, short.Bytes)
+		}
+	}
+	note := func(lost string, bytes int64) {
+		s.Notes = append(s.Notes, fmt.Sprintf("if %s is lost, the others lack up to %s to rebuild its replicas; %s", lost, inMiB(bytes), remedy))
+	}
+	switch len(nodes) {
+	case 0:
+	case 1:
+		note(nodes[0].Name, ofNode)
+	case len(s.Nodes):
+		note("any node", ofNode)
+	default:
+		note("one of "+namesOf(nodes), ofNode)
+	}
+	if len(zones) > 0 {
+		note("zone "+strings.Join(zones, " or "), ofZone)
+	}
+}

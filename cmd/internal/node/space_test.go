@@ -1,0 +1,172 @@
+package node
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"pipelinedht/fsm"
+	"pipelinedht/partition"
+)
+
+// The disks of these tests have their reserves in proportion to a real one's, at the size of a few values.
+const (
+	testValue   = 8 << 10
+	testDisk    = 128 * testValue
+	testReserve = testDisk / 8
+)
+
+// sizedDisk is a disk on which a node's live data take space, and nothing else does.
+type sizedDisk struct {
+	vfs.FS
+	node func() *Node
+	size atomic.Int64
+	// leastFree is the least free space that the node has seen.
+	leastFree atomic.Int64
+}
+
+func (d *sizedDisk) GetDiskUsage(string) (vfs.DiskUsage, error) {
+	size := d.size.Load()
+	free := size
+	if n := d.node(); n != nil {
+		if h := n.membership().Host(); h != nil && h.Map() != nil {
+			for p := range h.Map().Table {
+				_, bytes := h.Usage(partition.ID(p))
+				free -= bytes
+			}
+		}
+	}
+	d.leastFree.Store(min(d.leastFree.Load(), free))
+	return vfs.DiskUsage{AvailBytes: uint64(max(free, 0)), TotalBytes: uint64(size)}, nil
+}
+
+// startSized starts a node with a disk of that size, which joins node a.
+func (c *cluster) startSized(name string, size int64, options ...func(*Config)) *sizedDisk {
+	d, dir := &sizedDisk{FS: vfs.NewMem(), node: func() *Node { return c.node(name) }}, memoryDir(c.t)
+	d.size.Store(size)
+	d.leastFree.Store(size)
+	c.start(name, append(options, func(cfg *Config) {
+		cfg.DataDir, cfg.FS, cfg.ReplaceAfter, cfg.DiskReserve, cfg.RepairReserve = dir, d, 10*time.Second, testReserve, testReserve
+	})...)
+	if name != "a" {
+		c.join(name, "a")
+	}
+	return d
+}
+
+// fill writes values that do not compress, one every pause.
+func (c *cluster) fill(keys []string, pause time.Duration) {
+	c.t.Helper()
+	random, value := rand.NewChaCha8([32]byte{}), make([]byte, testValue)
+	for _, key := range keys {
+		random.Read(value)
+		c.put("a", key, string(value))
+		time.Sleep(pause)
+	}
+}
+
+// awaitStatus waits until node a's summary, reasons and notes have all these words.
+func (c *cluster) awaitStatus(words ...string) (s *Status) {
+	c.t.Helper()
+	c.eventually(3*time.Minute, "in the status", func() error {
+		s = c.status("a")
+		text := fmt.Sprint(s.Health, s.Summary, s.Reasons, s.Notes)
+		for _, word := range words {
+			if !strings.Contains(text, word) {
+				time.Sleep(time.Second)
+				return fmt.Errorf("no %q in %s", word, text)
+			}
+		}
+		return nil
+	})
+	return s
+}
+
+// expectQuiet checks that the map comes to rest, and that every partition takes writes then.
+func (c *cluster) expectQuiet() {
+	c.t.Helper()
+	time.Sleep(25 * time.Second)
+	before := c.node("a").Ring().Version
+	time.Sleep(25 * time.Second)
+	if after := c.node("a").Ring().Version; after > before+4 { // a raise that proves wrong, and is taken back
+		c.t.Errorf("the ring version went from %d to %d although nothing changed", before, after)
+	}
+	c.putAll("a", numbered("small", 100), "v")
+}
+
+// startNearlyFull starts four nodes whose disks are 70 % full.
+func (c *cluster) startNearlyFull() map[string]*sizedDisk {
+	c.partitions = 64
+	disks := make(map[string]*sizedDisk)
+	for _, name := range []string{"a", "b", "c", "d"} {
+		disks[name] = c.startSized(name, testDisk)
+	}
+	c.fill(numbered("k", 118), 0)
+	return disks
+}
+
+func TestRepairStopsBeforeItTakesTheSpaceOfClients(t *testing.T) {
+	inBubble(t, func(c *cluster) {
+		disks := c.startNearlyFull()
+		s := c.awaitStatus("healthy", "if any node is lost, the others lack up to")
+		if s.Keys == nil || *s.Keys != 118 || len(s.Shortfalls) != 4 {
+			t.Errorf("the status has the keys %v and the shortfalls %+v", s.Keys, s.Shortfalls)
+		}
+		c.stop("d")
+		c.awaitStatus("degraded", "all keys can be read and written", "for room for a replica", "left on a, b, c")
+		c.expectQuiet()
+		for _, name := range []string{"a", "b", "c"} {
+			if err, free := c.node(name).Ready(), disks[name].leastFree.Load(); err != nil || free < testReserve {
+				t.Errorf("%s had only %d bytes free, and says %v", name, free, err)
+			}
+			disks[name].size.Store(2 * testDisk)
+		}
+		c.awaitStatus("all keys can be read and written[d has been down")
+	})
+}
+
+// The leave has passed its check, and clients have filled the others since.
+func TestALeaverKeepsTheReplicasThatDoNotFitElsewhere(t *testing.T) {
+	inBubble(t, func(c *cluster) {
+		c.startNearlyFull()
+		leaver := c.node("d").membership()
+		if err := leaver.Raft.Propose(context.Background(), &fsm.RemovePeer{ID: leaver.Record.Node}); err != nil {
+			t.Fatal(err)
+		}
+		c.awaitStatus("for room for a replica")
+		c.expectQuiet()
+		if s := c.status("a"); len(s.Lacking) > 0 || len(s.Nodes) != 4 {
+			t.Fatalf("%d nodes, and replicas are lacking: %v", len(s.Nodes), s.Lacking)
+		}
+		c.startSized("e", testDisk)
+		c.eventually(3*time.Minute, "gone", func() error {
+			if c.node("a").Ring().HasPeer(leaver.Record.Node) {
+				return errors.New("d is still a peer")
+			}
+			return nil
+		})
+	})
+}
+
+func TestTheReplicasOfSmallNodesMoveToLargeOnes(t *testing.T) {
+	for _, sizes := range [][]int64{{4, 4, 1, 1}, {4, 4, 4, 1}} {
+		inBubble(t, func(c *cluster) {
+			c.partitions = 64
+			for i, size := range sizes {
+				c.startSized(string(rune('a'+i)), size*testDisk)
+			}
+			c.fill(numbered("k", 170), 500*time.Millisecond) // an even share of that is a whole small disk
+			c.expectQuiet()
+			if s := c.status("a"); s.Health != Healthy || !s.Settled || s.Nodes[3].Limit == nil || s.Nodes[3].Copies > *s.Nodes[3].Limit {
+				t.Errorf("%v: the cluster is %s: %s %q; d is %+v", sizes, s.Health, s.Summary, s.Reasons, s.Nodes[3])
+			}
+		})
+	}
+}
