@@ -27,6 +27,7 @@ type sizes struct {
 	singleData    amounts
 	data          amount
 	pebble        bool
+	keep          bool
 	partitionData amount
 	exportData    amount
 	bulkKeys      int
@@ -115,6 +116,7 @@ func parseSizes(args []string) (settings, sizes, error) {
 	flags.Var(&z.singleData, "single-data", "`sizes` of the single nodes in get, the smallest first; single uses the largest")
 	flags.Var(&z.data, "data", "`size` of the data on each of three nodes in backup, ycsb, etcd, nats and rebuild")
 	flags.BoolVar(&z.pebble, "pebble", true, "compare single and ycsb with bare Pebble, which gets the same data")
+	flags.BoolVar(&z.keep, "keep", false, "leave the nodes of -single-data and -data in TMPDIR/dht-bench-kept, and reuse those that are there")
 	flags.Var(&z.partitionData, "partition-data", "least `size` of a partition in catchup and operator")
 	flags.Var(&z.exportData, "export-data", "`size` of each export")
 	flags.IntVar(&z.bulkKeys, "bulk-keys", 300_000, "keys that bulk imports, restores and deletes")
@@ -158,7 +160,12 @@ func parseSizes(args []string) (settings, sizes, error) {
 func (z sizes) measure(b *bench) {
 	var disk unix.Statfs_t
 	b.must(unix.Statfs(os.TempDir(), &disk))
-	b.must(z.checkDisk(b.only, amount(disk.Bavail)*amount(disk.Bsize)))
+	free := amount(disk.Bavail) * amount(disk.Bsize)
+	if z.keep {
+		kept, _ := b.diskInUse(keptDir())
+		free += kept // it need not be loaded again
+	}
+	b.must(z.checkDisk(b.only, free))
 	if commitID.MatchString(b.other) {
 		b.other = harness.BuildCommit(b, b.other)
 	}

@@ -2,8 +2,6 @@ package main
 
 import (
 	"time"
-
-	"pipelinedht/tests/harness"
 )
 
 // measureBackupRate compares a backup beside clients with one of an idle cluster. The backup goes to a pipe.
@@ -20,7 +18,7 @@ func measureRebuildRate(s *sized) {
 		victim := f.nodes[2]
 		s.kill(victim, f.nodes[0])
 		return func() {
-			victim.Launch(harness.FreePort(s), "--join", f.nodes[0].Address())
+			victim.Launch(victim.Port, "--join", f.nodes[0].Address())
 			s.must(s.awaitSettled(f.nodes))
 		}
 	})

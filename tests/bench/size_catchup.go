@@ -17,7 +17,7 @@ const catchUpPartitions = 4
 // measureCatchUp counts the bytes that other nodes send to a replica that returns, and to a new one, while
 // writes go on. It counts them on the wire, so they include new writes, heartbeats and Raft.
 func measureCatchUp(s *sized) {
-	nodes := s.startCluster(2, "", catchUpPartitions)
+	nodes := s.startCluster(2, harness.Spec{}, catchUpPartitions)
 	returning, toReturning := s.startBehindRelay("peer3")
 	s.dht("", returning, "join", nodes[0].Address())
 	nodes = append(nodes, returning)

@@ -17,11 +17,15 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// newNode returns a node on disk with the memory limit, which has not run yet. Its data goes with the scope.
+// newNode returns a node on disk with the memory limit, which has not run yet. Its data goes with the scope,
+// unless the spec names a directory.
 func (s *sized) newNode(spec harness.Spec, partitions int) *harness.Node {
 	s.Helper()
-	spec.Dir, spec.Durable = harness.Dir(s, "log"), true
-	s.Cleanup(func() { os.RemoveAll(filepath.Join(spec.Dir, spec.Name)) }) // after a failure only the log stays
+	if spec.Dir == "" {
+		spec.Dir = harness.Dir(s, "log")
+		s.Cleanup(func() { os.RemoveAll(filepath.Join(spec.Dir, spec.Name)) }) // after a failure only the log stays
+	}
+	spec.Durable = true
 	spec.Env = []string{fmt.Sprintf("GOMEMLIMIT=%dMiB", s.memoryMiB)}
 	// With 404, a GET of a key that was never loaded counts as refused.
 	spec.Args = []string{"--partitions", strconv.Itoa(partitions), "--missing", "404"}
@@ -38,11 +42,14 @@ func (s *sized) startNode(name, program string, partitions int) *harness.Node {
 }
 
 // startCluster starts a settled cluster of the nodes peer1, peer2 and so on.
-func (s *sized) startCluster(count int, program string, partitions int) []*harness.Node {
+func (s *sized) startCluster(count int, spec harness.Spec, partitions int) []*harness.Node {
 	s.Helper()
 	nodes := make([]*harness.Node, count)
 	for i := range nodes {
-		nodes[i] = s.startNode(fmt.Sprint("peer", i+1), program, partitions)
+		spec.Name = fmt.Sprint("peer", i+1)
+		nodes[i] = s.newNode(spec, partitions)
+		nodes[i].Launch(harness.FreePort(s))
+		nodes[i].AwaitReady()
 	}
 	s.must(s.awaitSettled(harness.JoinAll(s, nodes)))
 	return nodes
@@ -136,15 +143,15 @@ func (s *sized) printPeakMemory(nodes ...*harness.Node) {
 	s.printf("\n%-44s%12s%12s%12s\n", fmt.Sprintf("memory, with a limit of %d MiB", s.memoryMiB), "peak MiB", "peak/limit", "disk/limit")
 	for _, n := range nodes {
 		peak := s.procBytes(servers(n), "status", "VmHWM")
-		tables, _ := s.diskInUse(n)
+		tables, _ := s.diskInUse(n.DataDir)
 		s.printf("%-44s%12d%12.2f%12.1f\n", n.Name, peak>>20, peak.per(limit), tables.per(limit))
 	}
 }
 
-// diskInUse returns the size of the files in a node's data directory, with those of the WAL apart.
-func (s *sized) diskInUse(n *harness.Node) (files, wal amount) {
-	s.Helper()
-	s.must(filepath.Walk(n.DataDir, func(path string, info os.FileInfo, err error) error {
+// diskInUse returns the size of the files in a directory, with those of a WAL apart.
+func (b *bench) diskInUse(dir string) (files, wal amount) {
+	b.Helper()
+	b.must(filepath.Walk(dir, func(path string, info os.FileInfo, err error) error {
 		switch {
 		case os.IsNotExist(err): // a compaction has just deleted it
 			return nil

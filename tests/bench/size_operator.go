@@ -27,7 +27,7 @@ type operation struct {
 // runOperator takes four nodes through what an operator does in a year.
 func runOperator(s *sized) {
 	partitions := int(max(s.operatorData/s.partitionData, 1))
-	nodes := s.startCluster(4, "", partitions)
+	nodes := s.startCluster(4, harness.Spec{}, partitions)
 	// Only keys that no client writes can be deleted and restored, or the clients would see old values again.
 	hot, cold := newDataset("key-", s.operatorData*3/4, s.operatorValue), newDataset("cold-", s.operatorData/4, s.operatorValue)
 	s.put(hot, nodes...)
@@ -69,7 +69,7 @@ func runUpgrade(s *sized) {
 		s.printf("\nupgrade is left out: name the program of the last release with -other\n")
 		return
 	}
-	nodes, d := s.startCluster(3, s.other, s.partitions), newDataset("key-", s.upgradeData, s.operatorValue)
+	nodes, d := s.startCluster(3, harness.Spec{Program: s.other}, s.partitions), newDataset("key-", s.upgradeData, s.operatorValue)
 	s.put(d, nodes...)
 	o := s.operate(fmt.Sprintf("%v a node, %d partitions", d.size(), s.partitions), nodes, d)
 	before, _, err := levels(nodes[0])

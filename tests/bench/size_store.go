@@ -117,7 +117,7 @@ func measureSpace(s *sized) {
 	for len(waiting) > 0 {
 		w := waiting[0]
 		waiting = waiting[1:]
-		files, wal := s.diskInUse(w.node)
+		files, wal := s.diskInUse(w.node.DataDir)
 		if waited := time.Since(w.deleted); files <= spaceAim*live || waited >= s.spaceWait {
 			name := fmt.Sprintf("%v deleted in values of %v", w.doomed.size(), amount(w.doomed.valueBytes))
 			s.printf("%-44s%9.0f%9v%9v%9v  %.2f\n", name, waited.Seconds(), live, files, wal, files.per(live))

@@ -55,6 +55,15 @@ func TestEveryPartAtSizeFillsItsTables(t *testing.T) {
 	}
 }
 
+func TestKeptNodesAreLoadedOnce(t *testing.T) {
+	t.Setenv("TMPDIR", t.TempDir())
+	for _, want := range []string{"loaded 1MB", "reusing"} {
+		s, out := tiny(t, "-only", "get", "-single-data", "1MB", "-keep")
+		s.measure(s.bench)
+		expectRows(t, out.String(), []string{want, `1MB +[1-9].*\d\n`}) // a missing key would end the row in REFUSED
+	}
+}
+
 // fails reports whether f fails in a scope of its own. The logs that this leaves are removed with the test.
 func fails(t *testing.T, s *sized, f func(*sized)) bool {
 	t.Setenv("DHTTEST_KEEP", t.TempDir())

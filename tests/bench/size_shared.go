@@ -1,0 +1,101 @@
+package main
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+
+	"pipelinedht/tests/harness"
+)
+
+// filled is a cluster with a dataset.
+type filled struct {
+	nodes   []*harness.Node
+	program string
+	data    dataset
+}
+
+// shared has the clusters of a stage. They are loaded when a part first asks for them.
+type shared struct {
+	owner    *sized
+	clusters []filled
+}
+
+// filled returns the stage's cluster of so many nodes of a program, with so much data in values of 1 kB.
+func (s *sized) filled(count int, program string, size amount) filled {
+	s.Helper()
+	data := newDataset("key-", size-size%amount(together*s.valueBytes), amount(s.valueBytes)) // peers are loaded in whole batches
+	for _, f := range s.shared.clusters {
+		if len(f.nodes) == count && f.program == program && f.data == data {
+			s.must(s.awaitSettled(f.nodes))
+			s.awaitCompacted(servers(f.nodes...)...)
+			return f
+		}
+	}
+	f := filled{program: program, data: data}
+	if s.keep {
+		f.nodes = s.shared.owner.startKept(count, program, data)
+	} else {
+		f.nodes = s.shared.owner.startCluster(count, harness.Spec{Program: program}, s.partitions)
+		s.put(data, f.nodes...)
+	}
+	s.shared.clusters = append(s.shared.clusters, f)
+	return f
+}
+
+// keptDir has the clusters that -keep leaves for the next run.
+func keptDir() string { return filepath.Join(os.TempDir(), "dht-bench-kept") }
+
+// startKept starts a cluster that an earlier run has loaded, or loads one for later runs. A file with the nodes'
+// ports says that the load was completed.
+func (s *sized) startKept(count int, program string, d dataset) (nodes []*harness.Node) {
+	s.Helper()
+	name := fmt.Sprintf("%d-nodes-%d-keys-%d-partitions", count, d.Count(), s.partitions)
+	if program != "" {
+		name += "-other"
+	}
+	spec := harness.Spec{Program: program, Dir: filepath.Join(keptDir(), name)}
+	file := filepath.Join(spec.Dir, "ports")
+	var ports []int
+	if text, err := os.ReadFile(file); err != nil || json.Unmarshal(text, &ports) != nil {
+		s.must(errors.Join(os.RemoveAll(spec.Dir), os.MkdirAll(spec.Dir, 0o700)))
+		nodes = s.startCluster(count, spec, s.partitions)
+		s.put(d, nodes...)
+		for _, n := range nodes {
+			ports = append(ports, n.Port)
+		}
+		text, err := json.Marshal(ports)
+		s.must(errors.Join(err, os.WriteFile(file, text, 0o600)))
+		return nodes
+	}
+	for i, port := range ports {
+		spec.Name = fmt.Sprint("peer", i+1)
+		nodes = append(nodes, s.newNode(spec, s.partitions))
+		if i == 0 {
+			nodes[i].Launch(port)
+		} else {
+			nodes[i].Launch(port, "--join", nodes[0].Address()) // an interrupted rebuild may have left it empty
+		}
+	}
+	s.must(s.awaitSettled(nodes))
+	for _, n := range nodes {
+		s.dht(program, n, "ready", "--wait", "--timeout", s.timeout.String())
+	}
+	s.awaitCompacted(servers(nodes...)...)
+	s.printf("\nreusing %s\n", spec.Dir)
+	return nodes
+}
+
+// builds returns the programs to measure: the one under test, and the other one if there is one.
+func (s *sized) builds() []string { return slices.Compact([]string{"", s.other}) }
+
+// buildName tells the rows of the other build from those of this one.
+func buildName(program string) string {
+	if program == "" {
+		return ""
+	}
+	return "other build: "
+}
