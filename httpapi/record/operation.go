@@ -3,6 +3,7 @@ package record
 import (
 	"bufio"
 	"bytes"
+	"encoding/base64"
 	"encoding/json"
 	"fmt"
 	"iter"
@@ -151,6 +152,13 @@ func parsePlain(text []byte) (o Operation, ok bool) {
 			o.Key = string(value)
 		case "value":
 			o.Value = value
+		case "value64":
+			decoded := make([]byte, base64.StdEncoding.DecodedLen(len(value)))
+			n, err := base64.StdEncoding.Decode(decoded, value)
+			if err != nil || o.Value != nil { // the long way has the message, and knows which of two values counts
+				return o, false
+			}
+			o.Value = decoded[:n]
 		case "op":
 			o.Op = string(value)
 		case "type":

@@ -139,6 +139,8 @@ func FuzzPlainOperations(f *testing.F) {
 		`{"key":"k","value":"v"}`, `{"op":"get","key":"k"}`, `{"key":"ü","value":"","etag":"7","type":"a/b","modified":"x"}`,
 		`{"key":"k","value":"\u0041"}`, `{"key":"k","key":"l","value":"v","etag":"8","etag":"-1"}`, `{"key":"","value":"v"}`, `{"Key":"k"}`,
 		"{\"key\":\"k\",\"value\":\"\x01\"}", "{\"key\":\"\xff\"}", `{"key":"k",}`, `{"key":"k"}}`, `{"key":"k","ttl":7}`, `{}`, `{"event":"put","key":"k"}`,
+		`{"key":"k","value64":"/w=="}`, `{"key":"k","value64":""}`, `{"key":"k","value64":"/w"}`, `{"key":"k","value":"","value64":"/w=="}`,
+		`{"key":"k","value64":"/w==","value":"v"}`, `{"key":"k","value64":"/w==","value64":"AA=="}`,
 	} {
 		f.Add(text)
 	}
