@@ -2,6 +2,7 @@ package main
 
 import (
 	"bufio"
+	"encoding/base64"
 	"errors"
 	"fmt"
 	"os"
@@ -76,7 +77,7 @@ func measureBulk(s *sized) {
 	}
 }
 
-// writeLines writes a file for dht import.
+// writeLines writes a file for dht import. Its values are text, which is the cheapest import.
 func (d dataset) writeLines(path string) error {
 	file, err := os.Create(path)
 	if err != nil {
@@ -84,7 +85,8 @@ func (d dataset) writeLines(path string) error {
 	}
 	w := bufio.NewWriter(file)
 	for number := range d.Count() {
-		_, _ = w.Write(d.appendLines(w.AvailableBuffer(), []int{number})) // Flush has the error
+		text := base64.RawStdEncoding.EncodeToString(d.value(nil, number, 0))[:d.valueBytes]
+		fmt.Fprintf(w, `{"key":%q,"value":%q}`+"\n", d.key(number), text) // Flush has the error
 	}
 	return errors.Join(w.Flush(), file.Close())
 }
