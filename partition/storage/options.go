@@ -82,6 +82,9 @@ func pebbleOptions(o Options, f *failure) *pebble.Options {
 	for i := range p.Levels {
 		p.TargetFileSizes[i] = min(minTableBytes<<i, largestTable)
 		p.Levels[i].BlockSize, p.Levels[i].IndexBlockSize = dataBlockBytes, indexBlockBytes
+		// A block ends before a large value, however little it has. Otherwise a list of keys would read the value
+		// that follows the last data record of each replica.
+		p.Levels[i].BlockSizeThreshold = 1
 		p.Levels[i].Compression = func() *sstable.CompressionProfile { return sstable.SnappyCompression }
 		p.Levels[i].FilterPolicy = bloom.FilterPolicy(bloomBitsPerKey)
 	}
