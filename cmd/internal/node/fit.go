@@ -48,17 +48,34 @@ func (n *Node) checkLeaveFits(ctx context.Context, ms *member.Member) error {
 func (n *Node) watchLeave(ctx context.Context, ms *member.Member) {
 	defer n.stalledLeave.Store(nil)
 	for clock.Pause(ctx, stallPoll) == nil {
-		lacking := n.leaveShortfall(ctx, ms)
-		if lacking == 0 {
+		lacking := n.lackOfLeave(ctx, ms)
+		if lacking == "" {
 			n.stalledLeave.Store(nil)
 			continue
 		}
-		why := fmt.Sprintf("%s: the other nodes lack about %s; add a node, free space, or take it back: dht leave --cancel %s",
-			LeaveStalled, inMiB(lacking), shell.Operand(n.cfg.Name))
+		why := fmt.Sprintf("%s: the other nodes lack %s; add a node, free space, or take it back: dht leave --cancel %s",
+			LeaveStalled, lacking, shell.Operand(n.cfg.Name))
 		if n.stalledLeave.Swap(&why) == nil {
 			n.log.Warn(why)
 		}
 	}
+}
+
+// lackOfLeave says what the other nodes lack to finish this node's leave; "" if nothing. The estimate may find
+// room that the plan does not, because partitions differ in size.
+func (n *Node) lackOfLeave(ctx context.Context, ms *member.Member) string {
+	if bytes := n.leaveShortfall(ctx, ms); bytes > 0 {
+		return "about " + inMiB(bytes)
+	}
+	m := ms.Raft.Map()
+	if m == nil {
+		return ""
+	}
+	waiting := member.CountRows(m, func(row *partition.Row) bool { return row.HasCopy(ms.Record.Node) && m.LacksRoom(row) })
+	if waiting == 0 {
+		return ""
+	}
+	return "room for " + Counted(waiting, "replica", "replicas")
 }
 
 // whyLeaving returns why a node that is leaving is not ready.

@@ -1,11 +1,14 @@
 package node
 
 import (
+	"fmt"
+	"strings"
 	"testing"
 	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
+	"pipelinedht/cmd/internal/member"
 	"pipelinedht/httpapi"
 )
 
@@ -90,5 +93,44 @@ func TestADeadNodeIsForgottenThoughItsReplicasDoNotFit(t *testing.T) {
 			t.Errorf("forget d: got %+v, %v, want it gone, and a shortfall", report, err)
 		}
 		c.putAll("a", keys, "new")
+	})
+}
+
+// The leave has begun when there was room. All nodes restart in the middle of it.
+func TestALeaveThatStallsSaysSoAndCanBeCancelled(t *testing.T) {
+	inBubble(t, func(c *cluster) {
+		m, keys, setFree := c.startWithDisks("a", "b", "c", "d")
+		if err := c.node("d").saveState(func(s *state) { s.Leave = new(leaveIntent) }); err != nil {
+			t.Fatal(err)
+		}
+		m.kill(m.names)
+		setFree(tightDisk)
+		for _, name := range m.names {
+			m.open(name, withRepairReserve)
+			m.release(name)
+		}
+		c.awaitTold("d", LeaveStalled)
+		expectWords(t, c.node("d").Ready(), "lack about", "dht leave --cancel d")
+		c.eventually(10*time.Second, "in the status", func() error {
+			if reasons := c.status("a").Reasons; !strings.Contains(fmt.Sprint(reasons), "dht leave --cancel d") {
+				return fmt.Errorf("reasons: %q", reasons)
+			}
+			return nil
+		})
+		c.putAll("a", keys, "new")
+		setFree(roomyDisk) // the estimate finds room at once, and the plan only when the nodes raise their limits
+		c.awaitTold("d", "lack room for")
+		setFree(tightDisk)
+		waiting := c.beginLeave("d")
+		time.Sleep(time.Minute)
+		if a, err := c.user("d").Do("DELETE", "/dht/leave", nil); err != nil || a.Status != 200 {
+			t.Fatalf("DELETE /dht/leave: got %+v, %v", a, err)
+		}
+		errIs(t, <-waiting, member.ErrCancelled)
+		c.awaitReplicas("a", 3)
+		m.kill([]string{"d"})("d")
+		c.awaitReady(c.node("d"))
+		c.peers("a", "b", "c", "d")
+		c.expectAll(keys, "new", "d")
 	})
 }
