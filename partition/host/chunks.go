@@ -3,7 +3,6 @@ package host
 import (
 	"bytes"
 	"errors"
-	"fmt"
 	"math"
 	"slices"
 
@@ -15,11 +14,23 @@ import (
 // recordBytes is what a record counts for in a chunk in addition to key and value.
 const recordBytes = 24
 
-// Errors of a transfer. The core then begins another one.
-var (
-	errLogCut     = errors.New("the log has been cut meanwhile")
-	errIncomplete = errors.New("the replica is incomplete itself")
-)
+// errIncomplete fails a transfer. The core then begins another one.
+var errIncomplete = errors.New("the replica is incomplete itself")
+
+// cursor is how far a transfer has read. Snapshots and deltas both go through their keys in ascending order.
+type cursor struct {
+	snapshot bool
+	after    []byte // the last key sent
+
+	// The keys that a delta has yet to send come from two sorted lists.
+	logged    [][]byte // those of the log's records
+	compacted [][]byte // the next page of the compacted ones
+	// since is the entry after which compacted keys are wanted; 0: there are no more pages.
+	since partition.Seq
+}
+
+// compactedPage is how many compacted keys are read at a time. A replica may have missed millions.
+const compactedPage = 256
 
 // next builds the next chunk. When the chunk has limit bytes of log records, keys and values, next adds no
 // more. But the first chunk has all log records that the receiver lacks, however large they are.
@@ -33,14 +44,17 @@ func (t *transfer) next(from *copies, limit int) (*replica.Chunk, error) {
 		if err != nil {
 			return nil, err
 		}
-		chunk.Head = head
+		if chunk.Head = head; head.Reset && t.job.Snapshots > 0 {
+			from.cfg.Logger.Warn("a snapshot begins again: the last one was interrupted, or the replica fell behind",
+				"partition", t.job.Partition, "to", t.job.To, "attempt", t.job.Snapshots+1)
+		}
 		for i := range head.Records {
 			limit -= len(head.Records[i].Key) + recordBytes
 		}
 	}
 	t.index++
 	var err error
-	if !t.job.Reset {
+	if !t.snapshot {
 		chunk.Values, chunk.Last, err = t.nextOfKeys(limit)
 		return chunk, err
 	}
@@ -67,18 +81,17 @@ func (t *transfer) head() (*partition.TransferHead, error) {
 	if pos.Missing != nil {
 		return nil, errIncomplete
 	}
-	head := &partition.TransferHead{Reset: t.job.Reset, After: t.job.After, Position: pos}
-	switch {
-	case t.job.Reset: // the new log may begin later than this one
-		head.After, _ = pos.IDAt(max(pos.LogStart-1, min(t.job.After.Seq, pos.Commit)))
-	case t.job.After.Seq+1 < pos.LogStart:
-		return nil, fmt.Errorf("%w: it starts at %d, %s is wanted", errLogCut, pos.LogStart, t.job.After)
+	head, err := t.job.Head(pos)
+	if err != nil {
+		return nil, err
 	}
-	var err error
-	head.Records, err = t.view.logAfter(head.After.Seq)
-	if err == nil && !t.job.Reset {
-		t.keys = keysOf(head.Records, t.job.Keys)
+	if t.snapshot, t.since = head.Reset, head.Since.Seq; t.snapshot {
+		head.Records, err = t.view.logAfter(head.After.Seq)
+		return head, err
 	}
+	records, err := t.view.logAfter(head.Base().Seq)
+	t.logged = keysOf(records, t.job.Keys)
+	head.Records = slices.DeleteFunc(records, func(r partition.LogRecord) bool { return r.ID.Seq <= head.After.Seq })
 	return head, err
 }
 
@@ -92,10 +105,35 @@ func keysOf(records []partition.LogRecord, extra [][]byte) [][]byte {
 	return slices.CompactFunc(keys, bytes.Equal)
 }
 
+// nextKey returns the next key of a delta, without moving the cursor; nil: there is none.
+func (t *transfer) nextKey() (key []byte, err error) {
+	for _, keys := range []*[][]byte{&t.logged, &t.compacted} {
+		if len(*keys) > 0 && bytes.Equal((*keys)[0], t.after) {
+			*keys = (*keys)[1:]
+		}
+	}
+	if len(t.compacted) == 0 && t.since > 0 {
+		if t.compacted, err = t.view.Compacted(t.view.slot, t.since, t.after, compactedPage); len(t.compacted) < compactedPage {
+			t.since = 0
+		}
+	}
+	for _, keys := range [][][]byte{t.logged, t.compacted} {
+		if len(keys) > 0 && (key == nil || bytes.Compare(keys[0], key) < 0) {
+			key = keys[0]
+		}
+	}
+	return key, err
+}
+
 // nextOfKeys reads the next keys of a delta. last: there are no more.
 func (t *transfer) nextOfKeys(limit int) (values []partition.KeyState, last bool, err error) {
-	for size := 0; len(t.keys) > 0 && size < limit; t.keys = t.keys[1:] {
-		state := partition.KeyState{Key: t.keys[0]}
+	for size := 0; ; {
+		key, err := t.nextKey()
+		if err != nil || key == nil || size >= limit {
+			return values, key == nil, err
+		}
+		t.after = key
+		state := partition.KeyState{Key: key}
 		if t.view.slot != 0 {
 			rec, found, closer, err := t.view.Get(t.view.slot, state.Key, math.MaxInt)
 			if err != nil {
@@ -110,7 +148,6 @@ func (t *transfer) nextOfKeys(limit int) (values []partition.KeyState, last bool
 		values = append(values, state)
 		size += stateSize(&state)
 	}
-	return values, len(t.keys) == 0, nil
 }
 
 func stateSize(s *partition.KeyState) int { return len(s.Key) + len(s.Value) + recordBytes }

@@ -90,9 +90,8 @@ func (ts *transfers) runChunked(ctx context.Context) {
 func (ts *transfers) send(ctx context.Context, t *transfer) {
 	defer ts.end(t)
 	defer t.cancel()
-	ts.estimate(t)
 	for step := range t.steps.all(ctx) {
-		isPaced := !t.job.Urgent && !step.Urgent // urgent: the partition refuses writes until it has this replica
+		isPaced := !t.job.Urgent && !step.Urgent
 		if isPaced {
 			ts.pacer.waitToCatchUp(ctx)
 		}
@@ -145,29 +144,23 @@ func (ts *transfers) find(number uint64) *transfer {
 	return ts.open[number]
 }
 
-// estimate records how large a snapshot will be.
-func (ts *transfers) estimate(t *transfer) {
-	slot := ts.slot(t.job.Partition)
-	if !t.job.Reset || slot == 0 {
-		return
-	}
-	keys, bytes := ts.cfg.Store.Usage(slot)
-	ts.mu.Lock()
-	defer ts.mu.Unlock()
-	t.sent.Total = bytes + keys*recordBytes
-}
-
 // count records that t has sent a chunk.
 func (ts *transfers) count(t *transfer, keys, bytes int) {
 	ts.totals.transferKeys.Add(int64(keys))
 	ts.totals.transferBytes.Add(int64(bytes))
+	total := t.sent.Total
+	if t.snapshot && total == 0 && t.view.slot != 0 {
+		allKeys, allBytes := ts.cfg.Store.Usage(t.view.slot)
+		total = allBytes + allKeys*recordBytes
+	}
 	ts.mu.Lock()
 	defer ts.mu.Unlock()
+	t.sent.Snapshot = t.snapshot
 	t.sent.Chunks++
 	t.sent.Keys += int64(keys)
 	t.sent.Bytes += int64(bytes)
-	if t.sent.Total != 0 {
-		t.sent.Total = max(t.sent.Total, t.sent.Bytes)
+	if t.snapshot {
+		t.sent.Total = max(total, t.sent.Bytes)
 	}
 }
 
@@ -190,7 +183,7 @@ func (ts *transfers) status(m *partition.Map) []TransferStatus {
 		t := ts.open[number]
 		s := t.sent
 		peer, _ := m.Peer(t.job.To)
-		s.Partition, s.To, s.Snapshot, s.Age = t.job.Partition, peer.Name, t.job.Reset, time.Since(t.began)
+		s.Partition, s.To, s.Age = t.job.Partition, peer.Name, time.Since(t.began)
 		list = append(list, s)
 	}
 	return list
@@ -203,13 +196,11 @@ type transfer struct {
 	job   replica.Job // the job that began it
 	view  copyView
 	index int // of the next chunk
-
-	after []byte   // of a snapshot: the last key sent
-	keys  [][]byte // of a delta: the keys whose values must still be sent
+	cursor
 
 	steps  *queue[replica.Job] // one for each chunk that the core asks for
 	cancel context.CancelFunc
 
 	began time.Time
-	sent  TransferStatus // only Chunks, Keys, Bytes and Total; guarded by transfers.mu
+	sent  TransferStatus // what is counted; status adds the rest. Guarded by transfers.mu
 }

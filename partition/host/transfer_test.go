@@ -3,7 +3,6 @@ package host
 import (
 	"bytes"
 	"context"
-	"errors"
 	"fmt"
 	"maps"
 	"math"
@@ -212,7 +211,7 @@ func TestAnEmptyCopyIsOneChunkWithNothing(t *testing.T) {
 	}
 }
 
-func TestADeltaFromBeforeTheLogIsRefusedAndASnapshotSaysWhereItsLogBegins(t *testing.T) {
+func TestADeltaFromBeforeTheLogBecomesASnapshotThatSaysWhereItsLogBegins(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := source(t)
 		for i := range 700 {
@@ -223,15 +222,8 @@ func TestADeltaFromBeforeTheLogIsRefusedAndASnapshotSaysWhereItsLogBegins(t *tes
 		if pos.LogStart == 1 {
 			t.Fatal("the log was never cut")
 		}
-		tr := &transfer{job: replica.Job{Term: 1, After: partition.EntryID{Term: 1, Seq: 5}}}
-		if _, err := tr.next(h.copies, chunkBytes); !errors.Is(err, errLogCut) {
-			t.Errorf("delta after 5 with a log from %d: got %v, want %v", pos.LogStart, err, errLogCut)
-		}
-		if err := tr.view.Close(); err != nil {
-			t.Error(err)
-		}
-		head := build(t, h, replica.Job{Term: 1, Reset: true})[0].Head
-		if head.After.Seq != pos.LogStart-1 || head.After.Term != 1 || len(head.Records) != int(pos.Last.Seq-head.After.Seq) {
+		head := build(t, h, replica.Job{Term: 1, After: partition.EntryID{Term: 1, Seq: 5}})[0].Head
+		if !head.Reset || head.After.Seq != pos.LogStart-1 || head.After.Term != 1 || len(head.Records) != int(pos.Last.Seq-head.After.Seq) {
 			t.Errorf("after %v, %d records; position %+v", head.After, len(head.Records), pos)
 		}
 	})

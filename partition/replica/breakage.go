@@ -17,6 +17,7 @@ const (
 	giveClosed       breakage = "give closed"        // give stamps that are closed, if the clock is behind
 	forgetSums       breakage = "forget sums"        // after a failover, answer a repeated add without its sum
 	dropAnyone       breakage = "drop anyone"        // shrink the in-sync set to one node without a second opinion
+	keepNothing      breakage = "keep nothing"       // trim a log although a replica is away
 
 	// TellNobody is a rule of package host, which the simulation here does not know.
 	TellNobody breakage = "tell nobody" // wake no waiters when a key changes

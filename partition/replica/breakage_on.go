@@ -18,7 +18,7 @@ func Breaks(b breakage) bool { return broken == b }
 // Break makes the whole process leave out a rule, or none with "". Tests of whole nodes use it to show that
 // they notice.
 func Break(rule string) error {
-	for _, b := range append([]breakage{"", TellNobody, dropAnyone}, breakages...) {
+	for _, b := range append([]breakage{"", TellNobody, dropAnyone, keepNothing}, breakages...) {
 		if string(b) == rule {
 			broken = b
 			return nil

@@ -31,6 +31,21 @@ func TestBrokenRulesAreCaught(t *testing.T) {
 	}
 }
 
+// A log that is trimmed while a replica is away loses no write, but the replica needs snapshot after snapshot.
+func TestBrokenRulesAreCaughtByACatchUp(t *testing.T) {
+	broken = keepNothing
+	defer func() { broken = "" }()
+	const most = 200 // it is caught within 5
+	first := firstSeed()
+	for i := range uint64(most) {
+		if _, err := playCatchUp(first + i); err != nil {
+			t.Logf("caught by history %d (seed %d): %v", i, first+i, err)
+			return
+		}
+	}
+	t.Errorf("not caught in %d histories, from seed %d", most, first)
+}
+
 // A node that drops its peers on its own word loses no write, but takes partitions with it when it dies.
 func TestBrokenRulesAreCaughtByAMinority(t *testing.T) {
 	broken = dropAnyone

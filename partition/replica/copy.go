@@ -129,6 +129,7 @@ func (c *localCopy) tick() {
 	if c.damaged && c.detached == 0 {
 		c.tellDamage()
 	}
+	c.releaseCompacted()
 	switch {
 	case c.primary != nil:
 		c.primary.tick()
@@ -177,7 +178,8 @@ func (c *localCopy) append(entries []partition.Entry) {
 	for i := range entries {
 		c.log.Extend(&entries[i].LogRecord)
 	}
-	c.write(Write{Entries: entries, Trim: c.trim()})
+	upto, keep := c.trim()
+	c.write(Write{Entries: entries, Trim: upto, Keep: keep})
 }
 
 // write starts to store a change. After it the log ends as it does now.
@@ -200,9 +202,8 @@ func (c *localCopy) stored(w *Write) {
 		c.acknowledge()
 	}
 	if w.from != 0 && w.Chunk.Term == c.row.Term {
-		c.node.out.sendChunkAck(w.from, &ChunkAck{
-			Partition: c.id, Term: w.Chunk.Term, Transfer: w.Chunk.Transfer, Index: w.Chunk.Index,
-		})
+		c.chunkAck = &ChunkAck{Partition: c.id, Term: w.Chunk.Term, Transfer: w.Chunk.Transfer, Index: w.Chunk.Index}
+		c.node.out.sendChunkAck(w.from, c.chunkAck)
 	}
 	c.writeDone()
 }
@@ -239,90 +240,6 @@ func (c *localCopy) writeDone() {
 	if c.primary != nil {
 		c.primary.recover()
 	}
-}
-
-// How much of a log is kept
-//
-// Three things need a copy's log: dedupe, copies that were away and catch up, and feeds that were broken and
-// continue. So a log keeps the largest of these:
-//
-//	the newest Config.LogRecords
-//	what is younger than Config.LogTime     up to maxLog records
-//	what is younger than Config.FeedTime    only with feeds, up to the copy's share of Config.FeedRecords
-//
-// A term begins with the present log. Entries that were written just before count as new.
-
-// retention knows which records of a log are young. It keeps no time for each record. It only notes from time
-// to time where the log ends.
-type retention struct {
-	older, newer moment // newer is the last one noted, and older is old enough, or the beginning
-}
-
-// moment is where the log ended at some time.
-type moment struct {
-	at   time.Duration
-	last partition.Seq
-}
-
-// maxLog limits a log that is written fast. The first chunk of a transfer has the whole log. With the longest
-// keys, 4 KiB, that is 32 MiB, which fits in a message.
-const maxLog = 8192
-
-func (r *retention) begin(log *partition.Position, now time.Duration) {
-	r.older, r.newer = moment{now, log.LogStart - 1}, moment{now, log.Last.Seq}
-}
-
-func (c *localCopy) beginRetention() {
-	c.forDedupe.begin(&c.log, c.node.now)
-	c.forFeeds.begin(&c.log, c.node.now)
-}
-
-// note notes last, where the log ends now, unless it has done so within the time keep.
-func (r *retention) note(keep, now time.Duration, last partition.Seq) {
-	if now-r.newer.at >= keep {
-		r.older, r.newer = r.newer, moment{now, last}
-	}
-}
-
-// youngAfter returns a sequence up to which no record is younger than keep. last is where the log ends now.
-func (r *retention) youngAfter(keep, now time.Duration, last partition.Seq) partition.Seq {
-	r.note(keep, now, last)
-	return r.older.last
-}
-
-// trim cuts the log when it has half as many records again as it should have. It returns the sequence up to
-// which it has cut; 0: it has not. It never cuts records that are not known to be committed.
-func (c *localCopy) trim() partition.Seq {
-	keep := partition.Seq(c.node.cfg.LogRecords)
-	if c.log.Last.Seq+1-c.log.LogStart < keep+keep/2 || c.log.Missing != nil {
-		return 0
-	}
-	upto := c.trimPoint(keep)
-	if upto < c.log.LogStart+keep/2 {
-		return 0 // a few records at a time are not worth the deletion
-	}
-	c.log.Trim(upto)
-	if c.primary != nil {
-		c.primary.dedupe.trim(upto)
-	}
-	return upto
-}
-
-// trimPoint returns the sequence up to which the log's records are not needed any more. The newest ones, at
-// least least of them, are always needed.
-func (c *localCopy) trimPoint(least partition.Seq) partition.Seq {
-	cfg, now, last := &c.node.cfg, c.node.now, c.log.Last.Seq
-	upto := c.forDedupe.youngAfter(cfg.LogTime, now, last)
-	if last+1-c.log.LogStart > maxLog {
-		upto = max(upto, last-maxLog/2)
-	}
-	upto = min(upto, c.log.Commit, last-min(last, least))
-	sent := c.forFeeds.youngAfter(cfg.FeedTime, now, last) // feeds have it, or start again
-	if hasFeeds := c.node.feedSeen != 0 && now-c.node.feedSeen < cfg.FeedTime; hasFeeds {
-		share := partition.Seq(min(cfg.FeedRecords/len(c.node.copies), maxLog/2))
-		upto = min(upto, max(sent, last-min(last, share)))
-	}
-	return upto
 }
 
 // Damage
@@ -380,7 +297,7 @@ func (c *localCopy) askToDrop() {
 
 func (p *primary) onDetached(from partition.NodeID, m *Detached) {
 	if p.phase == serving && !p.row.HasCopy(from) && !p.proposed.names(from) && p.node.m.Version >= m.Since {
-		p.node.out.send(from, partition.Small, &Drop{Partition: p.id, Term: p.row.Term, Since: m.Since, Log: p.log})
+		p.node.out.send(from, partition.Small, &Drop{Partition: p.id, Term: p.row.Term, Since: m.Since, Log: p.log.History()})
 	}
 }
 

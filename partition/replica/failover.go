@@ -85,15 +85,15 @@ func (c *localCopy) probeInSync() {
 	}
 }
 
-// turn returns how many copies may take over before this one. The copies of the target come first, in its
-// order, then the others by ID. Lost copies do not count, and a node that is full, slow or down comes last.
+// turn returns how many copies may take over before this one. The copies of the target come first, in the
+// order of succession, then the others by ID. Lost copies do not count, and a node that is full, slow or down comes last.
 func (c *localCopy) turn() int {
 	n := c.node
 	turn := 0
 	if n.full || n.speed.isSlow() || n.m.IsSilent(n.cfg.Self) {
 		turn = len(c.row.InSync)
 	}
-	for _, id := range slices.Concat(c.row.Target, without(c.row.InSync, c.row.Target...)) {
+	for _, id := range slices.Concat(c.candidates(), without(c.row.InSync, c.row.Target...)) {
 		if id == n.cfg.Self {
 			break
 		}

@@ -95,7 +95,7 @@ type Query struct {
 	Partition partition.ID
 	Term      partition.Term
 	Number    uint64
-	Log       partition.Position // the state of the sender's log, without Missing
+	Log       partition.Position // the History of the sender's log, without Missing
 }
 
 func (m *Query) code(c *wire.Coder) {
@@ -154,7 +154,7 @@ type Chunk struct {
 	Transfer  uint64 // number of the transfer at its sender
 	Index     int
 	Last      bool
-	GiveWay   bool                    // the receiver may store it later, so that clients go first
+	GiveWay   bool                    // set by releases before level 4, whose receivers then pause; ignored
 	Head      *partition.TransferHead // Index 0 only
 	Values    []partition.KeyState
 }
@@ -165,12 +165,18 @@ func (m *Chunk) code(c *wire.Coder) {
 	wire.Number(c, &m.Index)
 	hasHead := m.Head != nil
 	reset := hasHead && m.Head.Reset
-	c.Flags(&m.Last, &m.GiveWay, &hasHead, &reset)
+	skips := hasHead && m.Head.Since.Seq > 0 // only from partition.CapacityLevel on
+	c.Flags(&m.Last, &m.GiveWay, &hasHead, &reset, &skips)
+	c.Check(!skips || hasHead && !reset)
 	if hasHead {
 		if c.Reading() {
 			m.Head = &partition.TransferHead{Reset: reset}
 		}
 		codeID(c, &m.Head.After)
+		if skips {
+			codeID(c, &m.Head.Since)
+			c.Check(0 < m.Head.Since.Seq && m.Head.Since.Seq < m.Head.After.Seq)
+		}
 		wire.List(c, &m.Head.Records, 5)
 		for i := range m.Head.Records {
 			codeRecord(c, &m.Head.Records[i])
@@ -183,7 +189,7 @@ func (m *Chunk) code(c *wire.Coder) {
 	}
 }
 
-// ChunkAck says that a chunk is durable.
+// ChunkAck says that the chunks of a transfer are durable up to Index.
 type ChunkAck struct {
 	Partition partition.ID
 	Term      partition.Term

@@ -26,6 +26,10 @@ func messages() []Message {
 		&Grant{Version: 1, Sent: time.Hour, Taken: 3, Stuck: true, Slow: true, Pace: 7},
 		&Grant{Version: 1, Sent: time.Hour, Taken: 3, Late: true},
 		&Suspect{Partition: 1, Term: 2},
+		&Chunk{Partition: 1, Term: 7, Transfer: 3, Values: []partition.KeyState{}, Head: &partition.TransferHead{
+			Since: partition.EntryID{Term: 5, Seq: 9}, After: partition.EntryID{Term: 7, Seq: 301},
+			Records: []partition.LogRecord{counted}, Position: partition.PositionAfter(counted.ID),
+		}},
 	)
 }
 

@@ -104,6 +104,8 @@ type Node struct {
 	deleting map[partition.ID]int                // deletions of a partition's copy that are not stored yet
 	peers    map[partition.NodeID]*peer          // all that this node has ever heard of
 
+	succession succession
+
 	out       output
 	unsent    []*primary // with entries to send
 	changes   changes

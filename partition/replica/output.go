@@ -1,6 +1,11 @@
 package replica
 
-import "pipelinedht/partition"
+import (
+	"errors"
+	"fmt"
+
+	"pipelinedht/partition"
+)
 
 // Ready is work that the caller of the Node may do at once: send the Control messages, deliver the Answers,
 // start the Jobs, propose the Changes, and call Node.Resolved when their outcome is known.
@@ -43,8 +48,9 @@ type Write struct {
 	Missing *partition.Missing
 	// Commit is the commit sequence that is stored with the batch. A write may have nothing else.
 	Commit partition.Seq
-	// Trim, if above 0, cuts log records up to and including it.
+	// Trim, if above 0, cuts log records up to and including it. Keep says what remains of them.
 	Trim partition.Seq
+	Keep Keep
 
 	copy   *localCopy       // the copy that it changes; nil for a Drop
 	resets int              // of that copy, when the write was made
@@ -91,11 +97,34 @@ type Job struct {
 	Term      partition.Term
 	Transfer  uint64 // number of the transfer; JobKeys: number of the Query
 	To        partition.NodeID
-	Reset     bool              // JobTransfer, JobRescue: the whole copy, with the log records after After
+	Reset     bool              // JobTransfer, JobRescue: the whole copy
 	Whole     bool              // JobTransfer: everything in one chunk
-	Urgent    bool              // JobTransfer: writes are refused until it is done
+	Urgent    bool              // JobTransfer, JobNextChunk: it must not be slowed; see transfer.isUrgent
 	After     partition.EntryID // JobTransfer, JobKeys, JobRescue
 	Keys      [][]byte          // JobTransfer: keys to send in addition to those of the records
+	Tail      partition.Seq     // JobTransfer: if the receiver begins a new log, it needs the records after this one
+	Snapshots int               // JobTransfer: begun before to that replica, since it was last in sync
+}
+
+// errLogCut fails a transfer of a recovery, which has no use for a snapshot. The primary then begins another one.
+var errLogCut = errors.New("the log has been cut meanwhile")
+
+// Head returns the head of the job's transfer, without its records. pos is where the stored replica stands. Only
+// the store knows how far its log reaches back, so a delta may become a snapshot here.
+func (j *Job) Head(pos partition.Position) (*partition.TransferHead, error) {
+	h := &partition.TransferHead{After: j.After, Position: pos}
+	switch {
+	case !j.Reset && j.After.Seq+1 >= pos.LogStart:
+		return h, nil
+	case j.Whole:
+		return nil, fmt.Errorf("%w: it starts at %d, %s is wanted", errLogCut, pos.LogStart, j.After)
+	case !j.Reset && j.After.Seq+1 >= pos.History().LogStart:
+		h.Since = j.After
+	default:
+		h.Reset = true
+	}
+	h.After, _ = pos.IDAt(max(pos.LogStart-1, min(j.Tail, pos.Commit)))
+	return h, nil
 }
 
 // JobResult is the result of a Job; see JobKind. With Err there is no result.

@@ -138,7 +138,7 @@ func (p *primary) updateOthers() {
 	p.required = nil
 	for _, pr := range p.others {
 		if pr.inSync() {
-			pr.counted = false
+			pr.counted, pr.snapshots = false, 0
 		}
 		if pr.inSync() || pr.counted || p.proposed.names(pr.id) {
 			p.required = append(p.required, pr)
@@ -414,14 +414,13 @@ const duringTransfer = 64
 func (p *primary) shrinkWindow() {
 	keep, must, limit := p.log.Commit, p.log.Commit, p.node.cfg.WindowBytes
 	for _, pr := range p.others {
-		switch pr.state {
-		case live:
+		if pr.isReceiving() {
+			limit = p.node.cfg.WindowBytes * duringTransfer
+		}
+		if pr.state == live {
 			keep = min(keep, pr.acked)
-		case transferring:
-			if pr.transfer.started {
-				keep = min(keep, pr.transfer.endsAt())
-				limit = p.node.cfg.WindowBytes * duringTransfer
-			}
+		} else if pr.isReceiving() {
+			keep = min(keep, pr.transfer.endsAt())
 		}
 	}
 	for _, pr := range p.required {

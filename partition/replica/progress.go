@@ -30,7 +30,10 @@ type progress struct {
 	common   partition.EntryID
 	keys     [][]byte
 
-	transfer *transfer // transferring: the transfer to it
+	// transfer is the transfer to it. A finished one keeps its place among Config.Transfers, and with it the large
+	// window, until the live replica has been sent what was written meanwhile.
+	transfer  *transfer
+	snapshots int // begun since it was last in sync
 
 	acked partition.Seq // entries up to here are durable at the copy
 	sent  partition.Seq // live: entries up to here were sent to it
@@ -111,7 +114,10 @@ func (p *peer) probeCopies(restarted bool) {
 		if c == nil || c.primary == nil {
 			continue
 		}
-		if pr := c.primary.progress(p.id); pr != nil && (restarted || pr.state != live || pr.acked < pr.sent) {
+		switch pr := c.primary.progress(p.id); {
+		case pr == nil:
+		case !restarted && pr.transfer != nil && pr.transfer.isUnderWay(): // it repeats its chunks
+		case restarted || pr.state != live || pr.acked < pr.sent:
 			pr.probe()
 		}
 		c.primary.noteAgain()
@@ -126,7 +132,7 @@ func (pr *progress) sendQuery() {
 		return
 	}
 	pr.expectAnswer()
-	log := p.log
+	log := p.log.History()
 	log.Missing = nil
 	p.node.out.send(pr.id, partition.Small, &Query{Partition: p.id, Term: p.row.Term, Number: pr.number, Log: log})
 }
@@ -197,10 +203,10 @@ func (pr *progress) foundDamaged() {
 	pr.primary.reconfigure()
 }
 
-// catchUp brings a learner, whose Report is known, to the state of the primary. It decides what to send. If
-// no part of the copy can be used, or the log does not reach back to the last common entry any more, it sends
-// everything. If the copy lacks no more than the window has, it sends only the new entries. Otherwise it
-// sends the records and keys that the copy lacks.
+// catchUp brings a learner, whose Report is known, to the state of the primary. It decides what to send. If the
+// copy lacks no more than the window has, it sends only the new entries. If no part of the copy can be used, or
+// the log does not reach back to the last common entry any more, it sends a snapshot. Otherwise it sends a delta:
+// the keys that have changed since that entry.
 func (pr *progress) catchUp() {
 	p := pr.primary
 	switch {
@@ -208,7 +214,7 @@ func (pr *progress) catchUp() {
 	case pr.needsAll && p.proposed.names(pr.id): // if it gets into the set, it is dropped first
 	case pr.needsAll && p.durable < pr.again:
 		// Its Acks from before the damage may still arrive. They are true again only if the transfer has those entries.
-	case pr.needsAll || pr.common.Seq+1 < p.log.LogStart:
+	case pr.needsAll:
 		pr.startTransfer(transfer{reset: true})
 	case pr.common != pr.last && len(pr.keys) == 0:
 		// The copy thought it was in sync, or does not know what it changed.
@@ -220,8 +226,10 @@ func (pr *progress) catchUp() {
 		p.hasEntries()
 		p.advanceCommit() // which may have waited for the copy
 		p.reconfigure()
+	case pr.common.Seq == 0 || pr.common.Seq+1 < p.log.History().LogStart:
+		pr.startTransfer(transfer{reset: true})
 	default:
-		pr.startTransfer(transfer{reset: pr.common.Seq == 0, after: pr.common, keys: pr.keys})
+		pr.startTransfer(transfer{after: pr.common, keys: pr.keys})
 	}
 }
 
@@ -232,6 +240,9 @@ func (pr *progress) goLive(seq partition.Seq) {
 	}
 	pr.state, pr.acked, pr.sent, pr.waiting = live, seq, seq, 0
 }
+
+// isCatchingUp reports whether the replica is a learner that will be in sync after its transfer.
+func (pr *progress) isCatchingUp() bool { return pr.transfer != nil && !pr.inSync() && !pr.isSilent() }
 
 // isIdle reports whether the copy must get nothing, because its disk is full and no write waits for it.
 func (pr *progress) isIdle() bool { return pr.full && !slices.Contains(pr.primary.required, pr) }
@@ -251,6 +262,7 @@ func (pr *progress) tick() {
 		if pr.acked < pr.sent && pr.isOverdue(max(pr.waiting, pr.resent), resend, 4*resend) && !pr.isLost() {
 			pr.resend(pr.acked)
 		}
+		pr.releaseTransfer()
 		return
 	}
 	if n.now-pr.asked < resend {
@@ -264,9 +276,7 @@ func (pr *progress) tick() {
 			pr.catchUp()
 		}
 	case transferring:
-		if pr.transfer.started && !pr.transfer.building && pr.isOverdue(pr.waiting, 2*resend, n.cfg.Stuck) {
-			pr.probe()
-		}
+		pr.transfer.tick()
 	}
 }
 
@@ -291,9 +301,7 @@ func (pr *progress) transit() time.Duration {
 		bytes = max(bytes, w.at(pr.acked+1).Size())
 	}
 	if t := pr.transfer; t != nil {
-		for _, size := range t.sizes {
-			bytes += size
-		}
+		bytes += t.unackedBytes()
 	}
 	return time.Duration(bytes) * time.Second / time.Duration(pr.primary.node.cfg.Rate)
 }
@@ -420,6 +428,7 @@ func (pr *progress) onAck(m *Ack) {
 	if len(pr.flights) == 0 && pr.sent < p.window.last() {
 		p.hasEntries() // entries may wait to switch lanes
 	}
+	pr.releaseTransfer()
 	p.advanceCommit()
 	p.shrinkWindow()
 	if !pr.inSync() {

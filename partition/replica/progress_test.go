@@ -141,7 +141,7 @@ func TestANewCopyGetsAShortLog(t *testing.T) {
 	n.Ready()
 	n.Receive(2, 1, &Report{Term: 10, Number: n.copies[0].primary.progress(2).number}, start+2*n.cfg.LogTime)
 	jobs := n.Ready().Jobs
-	if len(jobs) != 1 || !jobs[0].Reset || jobs[0].After != (partition.EntryID{Term: 10, Seq: 200}) {
+	if len(jobs) != 1 || !jobs[0].Reset || jobs[0].Tail != 200 {
 		t.Errorf("of 235 entries the last 35 are young: began %+v, want a transfer of the whole copy, with the log after entry 200", jobs)
 	}
 }
@@ -150,8 +150,7 @@ func TestACopyThatWritesWaitForIsMadeFirst(t *testing.T) {
 	n, m := withCopiesToMake(7)
 	m.Table[6].MinInSync = 2
 	for id := range partition.ID(7) {
-		n.copies[id].log.LogStart = 2 // so that the log does not suffice
-		n.Receive(2, 1, &Report{Partition: id, Term: 10, Number: n.copies[id].primary.progress(2).number}, start)
+		n.Receive(2, 1, &Report{Partition: id, Term: 10, Number: n.copies[id].primary.progress(2).number, NeedsAll: true}, start)
 	}
 	var order []partition.ID
 	for range 7 {

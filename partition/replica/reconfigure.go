@@ -245,6 +245,9 @@ func (p *primary) grow() bool {
 // handOver proposes another copy as primary, if that one should lead. The old primary stays in the set. As long
 // as it may not have seen the change, its acknowledgement and its lease are needed.
 func (p *primary) handOver() bool {
+	if !p.node.isDraining() && !p.node.speed.isSlow() && slices.ContainsFunc(p.others, (*progress).isCatchingUp) {
+		return false // the next primary would begin the transfer again, and may lack the compacted log for a delta
+	}
 	next := p.successor()
 	if next != nil {
 		p.proposeChange(next.id, p.row.InSync, proposal{})
@@ -252,14 +255,17 @@ func (p *primary) handOver() bool {
 	return next != nil
 }
 
-// successor returns the first copy of the target that can lead, nil if that is this one. A slow node does not
+// successor returns the first of the candidates that can lead, nil if that is this one. A slow node does not
 // lead if there is another copy. A node that stops or is full hands over to any in-sync copy.
 func (p *primary) successor() *progress {
 	n := p.node
 	leaves := n.isDraining()
-	candidates := p.row.Target
+	if !leaves && !n.speed.isSlow() && slices.Index(p.row.Target, n.cfg.Self) == 0 {
+		return nil // the usual case, in every tick
+	}
+	candidates := p.candidates()
 	if leaves {
-		candidates = slices.Concat(p.row.Target, p.row.InSync)
+		candidates = slices.Concat(candidates, p.row.InSync)
 	}
 	var slow *progress
 	retires := false // this node should lead, and is slow

@@ -18,13 +18,16 @@ type diskCopy struct {
 	mark   *partition.Missing
 	stamp  partition.Stamp
 	commit partition.Seq
+	// compacted are the records before log of which a store has only the keys, and floor is the entry before them.
+	compacted []partition.LogRecord
+	floor     partition.EntryID
 	// damaged: it cannot be read until a transfer replaces it.
 	damaged bool
 }
 
 func (d *diskCopy) clone() *diskCopy {
 	c := *d
-	c.log, c.data = slices.Clone(d.log), maps.Clone(d.data)
+	c.log, c.compacted, c.data = slices.Clone(d.log), slices.Clone(d.compacted), maps.Clone(d.data)
 	return &c
 }
 
@@ -39,10 +42,14 @@ func (d *diskCopy) position() partition.Position {
 	pos := partition.Position{
 		Last: d.last(), LogStart: d.base.Seq + 1, Stamp: d.stamp, Commit: d.commit, Missing: d.mark,
 	}
-	if d.base.Seq > 0 {
-		pos.Terms = append(pos.Terms, partition.TermStart{Term: d.base.Term, First: d.base.Seq})
+	first := d.base
+	if pos.Compacted.Entries = partition.Seq(len(d.compacted)); len(d.compacted) > 0 {
+		first = d.floor
 	}
-	for _, r := range d.log {
+	if first.Seq > 0 {
+		pos.Terms = append(pos.Terms, partition.TermStart{Term: first.Term, First: first.Seq})
+	}
+	for _, r := range slices.Concat(d.compacted, d.log) {
 		if n := len(pos.Terms); n == 0 || pos.Terms[n-1].Term != r.ID.Term {
 			pos.Terms = append(pos.Terms, partition.TermStart{Term: r.ID.Term, First: r.ID.Seq})
 		}
@@ -82,11 +89,30 @@ func (d *diskCopy) begin(h *partition.TransferHead) {
 	for len(d.log) > 0 && d.log[len(d.log)-1].ID.Seq > h.After.Seq {
 		d.log = d.log[:len(d.log)-1]
 	}
+	if h.After != d.last() && (h.Since.Seq > 0 || d.mark != nil) {
+		d.base, d.log, d.compacted, d.commit = h.After, nil, nil, min(d.commit, h.After.Seq)
+	}
 	if h.After != d.last() || len(h.Records) > 0 && h.Records[0].ID.Seq != h.After.Seq+1 {
 		panic(fmt.Sprintf("a transfer after %v with %d records begins on a log that ends at %v", h.After, len(h.Records), d.last()))
 	}
 	d.log = append(d.log, h.Records...)
 	d.stamp = max(d.stamp, h.Position.Stamp)
+}
+
+// trim applies the Trim of a write. most bounds the compacted part.
+func (d *diskCopy) trim(w *Write, most int) {
+	if w.Trim == 0 {
+		return
+	}
+	keeps := w.Keep == KeepPinned || w.Keep == KeepBounded && len(d.compacted) <= most
+	if !keeps || len(d.compacted) == 0 {
+		d.compacted, d.floor = nil, d.base
+	}
+	for ; len(d.log) > 0 && d.log[0].ID.Seq <= w.Trim; d.log = d.log[1:] {
+		if d.base = d.log[0].ID; keeps {
+			d.compacted = append(d.compacted, d.log[0])
+		}
+	}
 }
 
 // commit makes a batch durable.
@@ -118,10 +144,7 @@ func (n *simNode) commit(ws []Write) {
 			d.mark = wr.Missing
 		}
 		d.commit = max(d.commit, wr.Commit)
-		for len(d.log) > 0 && d.log[0].ID.Seq <= wr.Trim {
-			d.base = d.log[0].ID
-			d.log = d.log[1:]
-		}
+		d.trim(&wr, n.w.mostCompacted)
 		if wr.Chunk != nil && d.mark == nil && !d.damaged {
 			n.w.checkReplay(n, wr.Partition, d)
 		}
@@ -179,17 +202,19 @@ func (n *simNode) build(job Job) (*Chunk, error) {
 		if d == nil {
 			d = &diskCopy{data: map[string]partition.Record{}}
 		}
-		if !job.Reset && job.After.Seq < d.base.Seq {
-			return nil, errors.New("the log has been trimmed")
+		head, err := job.Head(d.position())
+		if err != nil {
+			return nil, err
 		}
 		v = &simView{d: d.clone()}
-		n.views[job.Transfer] = v
-		m.Head = v.head(job)
+		v.read(job, head)
+		n.views[job.Transfer], m.Head = v, head
+		n.w.truth.noteTransfer(job, head)
 	}
 	if v == nil {
 		return nil, errors.New("no such transfer")
 	}
-	m.Index, m.GiveWay = v.next, !job.Whole && n.w.rng.IntN(2) == 0
+	m.Index = v.next
 	v.next++
 	size := 1
 	switch {
@@ -206,20 +231,19 @@ func (n *simNode) build(job Job) (*Chunk, error) {
 	return m, nil
 }
 
-func (v *simView) head(job Job) *partition.TransferHead {
-	h := &partition.TransferHead{Reset: job.Reset, After: job.After, Position: v.d.position()}
+// read adds the records to the head, and finds the values to send.
+func (v *simView) read(job Job, h *partition.TransferHead) {
 	keys := map[string]bool{}
-	if job.Reset {
-		if job.After.Seq < v.d.base.Seq {
-			h.After = v.d.base
-		}
+	if h.Reset {
 		for k := range v.d.data {
 			keys[k] = true
 		}
 	}
-	for _, r := range v.d.log {
+	for _, r := range slices.Concat(v.d.compacted, v.d.log) {
 		if r.ID.Seq > h.After.Seq {
 			h.Records = append(h.Records, r)
+		}
+		if r.ID.Seq > h.Base().Seq {
 			keys[string(r.Key)] = true
 		}
 	}
@@ -230,7 +254,6 @@ func (v *simView) head(job Job) *partition.TransferHead {
 		rec, ok := v.d.data[k]
 		v.values = append(v.values, partition.KeyState{Key: []byte(k), Found: ok, Record: rec})
 	}
-	return h
 }
 
 // damageCopy damages a node's copy of a partition. It returns false and does nothing if another in-sync copy

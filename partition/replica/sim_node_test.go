@@ -55,7 +55,7 @@ func (n *simNode) clock() time.Duration {
 
 func (n *simNode) config() Config {
 	cfg := Normal(n.id, n.inc)
-	cfg.LogRecords, cfg.WindowBytes, cfg.Transfers, cfg.PeerBytes = 8, 600, 2, 200
+	cfg.LogRecords, cfg.WindowBytes, cfg.Transfers, cfg.PeerBytes = 8, n.w.windowBytes, 2, 200
 	cfg.Time = partition.Time(simTime + n.w.now/time.Microsecond)
 	if n.w.restore.node != nil {
 		cfg.Tombstones = math.MaxInt // so that the end shows every delete
@@ -257,7 +257,11 @@ func (n *simNode) output() {
 		}
 	}
 	for _, job := range r.Jobs {
-		w.after(time.Duration(w.rng.IntN(3000))*time.Microsecond, func() {
+		wait := time.Duration(w.rng.IntN(3000)) * time.Microsecond
+		if job.Kind == JobNextChunk && !job.Urgent {
+			wait += w.chunkTime
+		}
+		w.after(wait, func() {
 			if n.life == life {
 				n.whenAwake(func() { n.do(job) })
 			}

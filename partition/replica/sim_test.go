@@ -97,7 +97,7 @@ func playHistories(t *testing.T, every int64, play func(seed uint64) (*world, er
 // TestEveryHistoryKeepsTheInvariants plays histories of whole clusters under
 // faults. A failing one is replayed with -seed N -histories 1 -events.
 func TestEveryHistoryKeepsTheInvariants(t *testing.T) {
-	var reads, writes, commits, adds, refused, transfers, damaged, expired atomic.Int64
+	var reads, writes, commits, adds, refused, transfers, skipping, damaged, expired atomic.Int64
 	histories := playHistories(t, 1, func(seed uint64) (*world, error) {
 		w := newWorld(seed)
 		err := w.run(simFaults, simCalm)
@@ -107,13 +107,14 @@ func TestEveryHistoryKeepsTheInvariants(t *testing.T) {
 		adds.Add(int64(w.truth.adds))
 		refused.Add(int64(w.truth.refused))
 		transfers.Add(int64(w.truth.transfer))
+		skipping.Add(int64(w.truth.skipping))
 		damaged.Add(int64(w.truth.damaged))
 		expired.Add(int64(w.truth.expired))
 		return w, err
 	})
-	t.Logf("%d reads, %d writes answered, %d entries committed (%d of adds, %d adds refused), %d transfers, %d copies found damaged, %d values expired",
-		reads.Load(), writes.Load(), commits.Load(), adds.Load(), refused.Load(), transfers.Load(), damaged.Load(), expired.Load())
-	if histories >= 100 && (writes.Load() == 0 || adds.Load() == 0 || refused.Load() == 0 || reads.Load() == 0 || transfers.Load() == 0 || damaged.Load() == 0 || expired.Load() == 0) {
+	t.Logf("%d reads, %d writes answered, %d entries committed (%d of adds, %d adds refused), %d transfers (%d from compacted logs), %d copies found damaged, %d values expired",
+		reads.Load(), writes.Load(), commits.Load(), adds.Load(), refused.Load(), transfers.Load(), skipping.Load(), damaged.Load(), expired.Load())
+	if histories >= 100 && (writes.Load() == 0 || adds.Load() == 0 || refused.Load() == 0 || reads.Load() == 0 || skipping.Load() == 0 || damaged.Load() == 0 || expired.Load() == 0) {
 		t.Error("the histories did too little to show anything")
 	}
 }

@@ -34,6 +34,22 @@ type truth struct {
 	refused  int // adds
 	transfer int
 	damaged  int // copies found damaged by a running node
+	// skipping counts the deltas that were read from a compacted log, and snapshots the snapshots by receiver.
+	skipping  int
+	snapshots map[snapshotTo]int
+}
+
+type snapshotTo struct {
+	node      partition.NodeID
+	partition partition.ID
+}
+
+func (t *truth) noteTransfer(job Job, h *partition.TransferHead) {
+	if h.Reset {
+		t.snapshots[snapshotTo{job.To, job.Partition}]++
+	} else if h.Since.Seq > 0 {
+		t.skipping++
+	}
 }
 
 // fact is an entry of W with the time when it was first committed.
@@ -65,6 +81,8 @@ func newTruth() *truth {
 		lives:    map[partition.OpID]life{},
 		by:       map[partition.OpID]int64{},
 		keepsEnd: map[partition.OpID]bool{},
+
+		snapshots: map[snapshotTo]int{},
 	}
 	for i := 0; ; i++ {
 		key := fmt.Sprintf("k%d", i)

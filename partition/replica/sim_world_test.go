@@ -2,6 +2,7 @@ package replica
 
 import (
 	"fmt"
+	"math"
 	"math/rand/v2"
 	"runtime/debug"
 	"slices"
@@ -35,6 +36,10 @@ type world struct {
 	lines      map[simLine]time.Duration             // when the last message on it arrives
 	faulty     faults
 	restore    restore
+
+	chunkTime     time.Duration // that a chunk waits before it is read, unless it is urgent
+	mostCompacted int           // entries in the compacted part of a log, unless it is pinned
+	windowBytes   int           // Config.WindowBytes
 
 	truth    *truth
 	clients  []*simClient
@@ -116,6 +121,9 @@ func newWorld(seed uint64) *world {
 		held:   map[[2]partition.NodeID]time.Duration{},
 		jammed: map[simLine]time.Duration{}, lines: map[simLine]time.Duration{}, truth: newTruth(),
 	}
+	w.chunkTime = []time.Duration{0, 0, 0, 30 * time.Millisecond, 200 * time.Millisecond}[seed%5]
+	w.mostCompacted = []int{20, 200, math.MaxInt}[seed/5%3]
+	w.windowBytes = []int{600, 600, 30}[seed/15%3]
 	if rng.Float64() < 0.8 {
 		w.faulty = faults{
 			drop: rng.Float64() * 0.1, duplicate: rng.Float64() * 0.1, slow: rng.Float64() * 0.2,
@@ -450,9 +458,6 @@ func (w *world) carry(from *simNode, out Outbound) {
 	delay := time.Duration(50+w.rng.IntN(3000)) * time.Microsecond
 	if !w.calm && w.rng.Float64() < w.faulty.slow {
 		delay += time.Duration(w.rng.IntN(2000)) * time.Millisecond
-	}
-	if ch, ok := out.Message.(*Chunk); ok && ch.GiveWay { // its receiver leaves clients time
-		delay += time.Duration(w.rng.IntN(100)) * time.Millisecond
 	}
 	if w.calm { // a connection keeps order
 		line := simLine{from.id, out.To, out.Lane}

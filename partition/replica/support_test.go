@@ -77,7 +77,7 @@ func (f *filler) write(entries int, now time.Duration) (trimmed partition.Seq) {
 // peaceful is a world without faults and without zones.
 func peaceful(seed uint64) *world {
 	w := newWorld(seed)
-	w.faulty, w.calm = faults{}, true
+	w.faulty, w.calm, w.chunkTime = faults{}, true, 0
 	for i := range w.nodes {
 		w.authority.latest().Peers[i].Zone = ""
 	}

@@ -2,6 +2,7 @@ package replica
 
 import (
 	"slices"
+	"time"
 
 	"pipelinedht/partition"
 )
@@ -16,6 +17,10 @@ import (
 //	Append: new entries as they come        ----->
 //
 // progress.catchUp decides what the copy needs. Often that is no transfer, only the newest entries.
+//
+// Writes go on during a transfer. If the window still has them afterwards, they are sent as entries. Otherwise a
+// follow-up sends the keys that have changed meanwhile, each once, and so on. Follow-ups are not slowed and do not
+// queue, so each one is shorter than the one before under any load that the replica could follow.
 
 // transfer brings another copy to the state of this one. It sends all of the data, or everything after a
 // common entry. The caller reads it in chunks from a view of the store, which does not change meanwhile. Few
@@ -26,8 +31,10 @@ type transfer struct {
 	// What must be sent:
 	reset bool              // everything
 	whole bool              // in one chunk
-	after partition.EntryID // everything after this entry; with reset that is only the log
+	after partition.EntryID // without reset: everything after this entry
 	keys  [][]byte          // and the present records of these keys
+
+	followUp bool // it has what was written during the transfer before it
 
 	to       *progress
 	number   uint64
@@ -38,8 +45,30 @@ type transfer struct {
 	built    int               // chunks sent
 	acked    int               // chunks that are durable at the receiver
 	total    int               // 0 until the last one is built
-	sizes    []int             // of the chunks that were sent and are not durable yet
+	unacked  []*Chunk          // sent, and not durable yet
+	resent   time.Duration     // when these were last sent again
 }
+
+// isUrgent reports whether the transfer must not be slowed for the sake of clients. They wait for it, or it carries
+// only their own writes.
+func (t *transfer) isUrgent() bool { return t.followUp || t.to.primary.needsReplica() }
+
+// rank orders the queue. A delta is short, and gives a partition its replica back, so it passes the snapshots.
+func (t *transfer) rank() int {
+	switch {
+	case t.followUp:
+		return 0
+	case t.isUrgent():
+		return 1
+	case !t.reset:
+		return 2
+	}
+	return 3
+}
+
+// isReceiving reports whether a transfer to the replica has begun, and the replica has yet to get what was written
+// since then.
+func (pr *progress) isReceiving() bool { return pr.transfer != nil && pr.transfer.started }
 
 // endsAt returns the sequence after which the receiver will want entries.
 func (t *transfer) endsAt() partition.Seq { return max(t.began, t.at.Seq) }
@@ -50,9 +79,20 @@ func (t *transfer) endsAt() partition.Seq { return max(t.began, t.at.Seq) }
 // entries (tellCommits).
 func (c *Config) newLogRecords() partition.Seq { return partition.Seq(c.LogRecords / 8) }
 
-// chunksAhead is how many chunks of a transfer may be unacknowledged: one is on its way while the next one is
-// built.
-const chunksAhead = 2
+// A transfer sends another chunk while fewer than chunksAhead, with less than bytesAhead, are unacknowledged. That
+// covers the receiver's fsync. More would only lengthen the batches that it shares with clients' writes.
+const (
+	chunksAhead = 4
+	bytesAhead  = 16 << 20
+)
+
+// unackedBytes returns the size of the chunks that are not durable yet.
+func (t *transfer) unackedBytes() (bytes int) {
+	for _, m := range t.unacked {
+		bytes += m.size()
+	}
+	return bytes
+}
 
 // transfers are the transfers from this node.
 type transfers struct {
@@ -61,29 +101,32 @@ type transfers struct {
 	last    uint64               // number given out last, to a transfer or a Query
 }
 
-// startTransfer begins a transfer to the copy, or puts it into the queue.
+// startTransfer begins a transfer to the copy, or puts it into the queue. A follow-up inherits the place of the
+// transfer before it.
 func (pr *progress) startTransfer(t transfer) {
-	n := pr.primary.node
-	pr.stopTransfer()
-	n.transfers.last++
-	t.to, t.number = pr, n.transfers.last
+	ts := &pr.primary.node.transfers
+	t.followUp = pr.isReceiving() && !t.reset
+	pr.dropTransfer()
+	ts.last++
+	t.to, t.number = pr, ts.last
 	pr.state, pr.transfer = transferring, &t
-	turn := len(n.transfers.waiting)
-	if pr.primary.needsReplica() {
-		turn = 0
+	turn := slices.IndexFunc(ts.waiting, func(other *transfer) bool { return other.rank() > t.rank() })
+	if turn < 0 {
+		turn = len(ts.waiting)
 	}
-	n.transfers.waiting = slices.Insert(n.transfers.waiting, turn, &t)
-	n.transfers.startWaiting(n.cfg.Transfers)
+	ts.waiting = slices.Insert(ts.waiting, turn, &t)
+	ts.startWaiting(pr.primary.node.cfg.Transfers)
 }
 
 // needsReplica reports whether no write succeeds before another replica is in sync.
 func (p *primary) needsReplica() bool { return p.row.IsShort() || p.isBlocked() }
 
 // startWaiting starts transfers from the queue while fewer than most are running. Recovery does not wait in
-// the queue, because clients wait for it.
+// the queue, because clients wait for it. Urgent transfers have as many places again, because slowed ones may hold
+// theirs for minutes.
 func (ts *transfers) startWaiting(most int) {
 	ts.waiting = slices.DeleteFunc(ts.waiting, func(t *transfer) bool {
-		if !t.whole && len(ts.running) >= most {
+		if !t.whole && len(ts.running) >= most && (!t.isUrgent() || len(ts.running) >= 2*most) {
 			return false
 		}
 		ts.running[t.number] = t
@@ -95,18 +138,24 @@ func (ts *transfers) startWaiting(most int) {
 func (t *transfer) start() {
 	p := t.to.primary
 	t.started, t.building, t.began = true, true, p.durable
-	if t.reset {
-		t.after, _ = p.log.IDAt(p.trimPoint(p.node.cfg.newLogRecords()))
-	}
 	t.to.expectAnswer()
 	p.node.out.job(Job{
 		Kind: JobTransfer, Partition: p.id, Term: p.row.Term, Transfer: t.number, To: t.to.id,
-		Reset: t.reset, Whole: t.whole, After: t.after, Keys: t.keys, Urgent: p.needsReplica(),
+		Reset: t.reset, Whole: t.whole, After: t.after, Keys: t.keys, Urgent: t.isUrgent(),
+		Tail: p.trimPoint(p.node.cfg.newLogRecords()), Snapshots: t.to.snapshots,
 	})
 }
 
 // stopTransfer gives up the transfer to the copy, if there is one, and lets the next one start.
 func (pr *progress) stopTransfer() {
+	if n := pr.primary.node; pr.transfer != nil {
+		pr.dropTransfer()
+		n.transfers.startWaiting(n.cfg.Transfers)
+	}
+}
+
+// dropTransfer takes the transfer to the replica out of the queue, or cancels it.
+func (pr *progress) dropTransfer() {
 	t, n := pr.transfer, pr.primary.node
 	if t == nil {
 		return
@@ -120,7 +169,6 @@ func (pr *progress) stopTransfer() {
 	if t.total == 0 {
 		n.out.job(Job{Kind: JobCancel, Partition: pr.primary.id, Transfer: t.number})
 	}
-	n.transfers.startWaiting(n.cfg.Transfers)
 }
 
 // built accepts a chunk that a Job has made.
@@ -139,9 +187,14 @@ func (c *localCopy) built(job Job, m *Chunk, err error) {
 	}
 	t.building = false
 	t.built++
-	t.sizes = append(t.sizes, m.size())
+	t.unacked = append(t.unacked, m)
 	if m.Head != nil {
-		t.at = m.Head.Position.Last
+		if t.at, t.reset = m.Head.Position.Last, m.Head.Reset; t.reset {
+			t.to.snapshots++
+		}
+	}
+	if len(t.unacked) == 1 {
+		t.to.waiting = 0 // the time in which the chunk was built is not the receiver's
 	}
 	if m.Last {
 		t.total = m.Index + 1
@@ -163,240 +216,69 @@ func (m *Chunk) size() (bytes int) {
 // chunks keep their order.
 func (t *transfer) buildNext() {
 	p := t.to.primary
-	if t.total == 0 && !t.building && t.built-t.acked < chunksAhead {
+	if t.total == 0 && !t.building && len(t.unacked) < chunksAhead && t.unackedBytes() < bytesAhead {
 		t.building = true
 		p.node.out.job(Job{
 			Kind: JobNextChunk, Partition: p.id, Term: p.row.Term, Transfer: t.number, To: t.to.id, Whole: t.whole,
+			Urgent: t.isUrgent(),
 		})
 	}
 }
 
-// onChunkAck notes that a chunk is durable at the receiver. After the last one the copy goes live, or gets
-// the entries that were written meanwhile in another transfer.
+// onChunkAck notes that chunks are durable at the receiver. After the last one the copy goes live, or gets
+// the entries that were written meanwhile in a follow-up.
 func (pr *progress) onChunkAck(m *ChunkAck) {
 	t, n := pr.transfer, pr.primary.node
-	if t == nil || m.Transfer != t.number || m.Index != t.acked {
+	if pr.state != transferring || m.Transfer != t.number || m.Index < t.acked || m.Index >= t.built {
 		return
 	}
-	t.acked++
-	pr.waiting, pr.ackedAt, pr.owed = n.now, n.now, 0
-	if t.sizes[0] >= n.cfg.ProbeBytes {
-		pr.noteArrival()
+	for ; t.acked <= m.Index; t.acked++ {
+		if t.unacked[0].size() >= n.cfg.ProbeBytes {
+			pr.noteArrival()
+		}
+		t.unacked = slices.Delete(t.unacked, 0, 1)
 	}
-	t.sizes = t.sizes[1:]
+	pr.waiting, pr.ackedAt, pr.owed = n.now, n.now, 0
 	if t.total == 0 || t.acked < t.total {
 		t.buildNext()
 		return
 	}
-	pr.stopTransfer()
 	pr.continueFrom(&Report{Last: t.at, Common: t.at})
+	pr.releaseTransfer()
 }
 
-// receiver is what a copy that is not the primary knows of its catching up, in one term.
-type receiver struct {
-	query    *Query    // to be answered when everything is stored
-	report   *Report   // the last answer, as long as nothing was written after it
-	incoming *incoming // the transfer that the copy receives
-	// lastTransfer is the highest number of a transfer or Query. A chunk with a lower number is late and is
-	// ignored.
-	lastTransfer uint64
-}
-
-// onQuery notes that the primary wants to know the state of this copy.
-func (c *localCopy) onQuery(from partition.NodeID, m *Query) {
-	if from != c.row.Primary {
+// releaseTransfer gives the place of a finished transfer to the next one, unless the replica still needs the
+// large window.
+func (pr *progress) releaseTransfer() {
+	if pr.transfer == nil || pr.state == transferring {
 		return
 	}
-	c.query = m
-	c.lastTransfer = max(c.lastTransfer, m.Number)
-	if c.incoming != nil && c.incoming.number < m.Number {
-		c.incoming = nil
+	if pr.state != live || pr.sent == pr.primary.window.last() || pr.isLost() {
+		pr.stopTransfer()
 	}
-	c.answerQuery()
 }
 
-// answerQuery reports the state of this copy when everything that it accepted is stored. The log of a learner
-// may have other entries than the primary's, because the learner followed an earlier primary. Then the report
-// lists the keys that these entries have changed.
-func (c *localCopy) answerQuery() {
-	q := c.query
-	if q == nil || c.unstored > 0 {
-		return
+// isUnderWay reports whether the receiver has taken the transfer up, and has more to get. Such a transfer is
+// worth more than a probe, after which a snapshot would begin again.
+func (t *transfer) isUnderWay() bool { return t.to.state == transferring && t.acked > 0 }
+
+// tick repeats chunks that may be lost. A disk that stalls for seconds is no reason to give up.
+func (t *transfer) tick() {
+	pr, cfg := t.to, &t.to.primary.node.cfg
+	switch {
+	case len(t.unacked) == 0 || !pr.isOverdue(max(pr.waiting, t.resent), 2*cfg.Resend, cfg.Stuck):
+	case !t.isUnderWay() || pr.isLost() || pr.isOverdue(pr.waiting, 2*cfg.Stuck, 2*cfg.Stuck):
+		pr.probe()
+	default:
+		t.resend()
 	}
-	c.query = nil
-	if c.primary != nil || q.Number > 0 && c.mustStay(&q.Log) { // the primary asks again
-		return
-	}
-	r := &Report{
-		Partition: c.id, Term: c.row.Term, Number: q.Number,
-		Last: c.log.Last, Commit: c.log.Commit, NeedsAll: c.isUnusable(),
-	}
-	if q.Number > 0 {
-		common, none := c.commonWith(&q.Log)
-		r.Common = common
-		r.NeedsAll = none && (!c.inSync() || r.NeedsAll)
-	}
-	c.report = r
-	complete := c.log.Missing == nil && r.Common == r.Last
-	if complete || r.NeedsAll || q.Number == 0 || c.inSync() {
-		c.node.out.send(c.row.Primary, partition.Small, r)
-		return
-	}
-	c.node.out.job(Job{
-		Kind: JobKeys, Partition: c.id, Term: c.row.Term, Transfer: q.Number, To: c.row.Primary, After: r.Common,
-	})
 }
 
-// commonWith returns the last entry that this copy shares with the primary and up to which its data are
-// complete. If there is none, the copy needs everything.
-func (c *localCopy) commonWith(log *partition.Position) (common partition.EntryID, none bool) {
-	common, ok := c.log.Common(log)
-	if missing := c.log.Missing; missing != nil && missing.After < common.Seq {
-		common, ok = c.log.IDAt(missing.After)
+// resend sends the unacknowledged chunks again. The receiver ignores those that it has.
+func (t *transfer) resend() {
+	n := t.to.primary.node
+	t.resent = n.now
+	for _, m := range t.unacked {
+		n.out.send(t.to.id, partition.Bulk, m)
 	}
-	if !ok || c.damaged || c.log.Missing != nil && c.log.Missing.Everything {
-		return partition.EntryID{}, true
-	}
-	return common, false
-}
-
-// maxKeyBytes limits the keys of a Report, so that it fits the Small lane. A learner with more keys gets
-// everything again.
-const maxKeyBytes = 512 << 10
-
-// foundKeys sends the Report that has waited for its keys.
-func (c *localCopy) foundKeys(number uint64, keys [][]byte) {
-	if c.report == nil || c.report.Number != number || c.primary != nil || c.incoming != nil {
-		return
-	}
-	if c.log.Missing != nil {
-		keys = append(keys, c.log.Missing.Keys...)
-	}
-	size := 0
-	for _, k := range keys {
-		size += len(k) + 2
-	}
-	r := *c.report
-	if r.Keys = keys; size > maxKeyBytes {
-		r.NeedsAll, r.Keys = true, nil
-	}
-	c.report = &r
-	c.node.out.send(c.row.Primary, partition.Small, &r)
-}
-
-// onFetch sends entries to a new primary whose log is shorter than this one.
-func (c *localCopy) onFetch(from partition.NodeID, m *Fetch) {
-	if id, ok := c.log.IDAt(m.After.Seq); from != c.row.Primary || c.unstored > 0 || !ok || id != m.After {
-		return
-	}
-	c.node.transfers.last++
-	c.node.out.job(Job{
-		Kind: JobTransfer, Partition: c.id, Term: m.Term, Transfer: c.node.transfers.last,
-		To: from, Whole: true, After: m.After,
-	})
-}
-
-// incoming is a transfer as its receiver sees it.
-type incoming struct {
-	number uint64
-	next   int // index of the next chunk
-}
-
-// onChunk accepts a piece of a transfer. It comes from the primary, or, if this node is a new primary, from
-// the copy that it has sent a Fetch.
-func (c *localCopy) onChunk(from partition.NodeID, m *Chunk) {
-	if c.primary != nil {
-		c.primary.onFetched(from, m)
-		return
-	}
-	if from != c.row.Primary {
-		return
-	}
-	if m.Head != nil {
-		if m.Transfer <= c.lastTransfer || !c.fits(m) {
-			return
-		}
-		c.lastTransfer = m.Transfer
-		c.incoming = &incoming{number: m.Transfer}
-		c.beginTransfer(m.Head)
-	}
-	in := c.incoming
-	if in == nil || in.number != m.Transfer || in.next != m.Index {
-		return
-	}
-	in.next++
-	if m.Last {
-		c.incoming, c.log.Missing = nil, nil
-	}
-	c.write(Write{Chunk: m, Missing: c.log.Missing, from: from})
-}
-
-// fits reports whether a transfer can begin on the present state of this copy. An in-sync copy accepts no
-// transfer that would undo an entry or leave it incomplete for a moment.
-func (c *localCopy) fits(m *Chunk) bool {
-	h := m.Head
-	if h.After.Seq+partition.Seq(len(h.Records)) != h.Position.Last.Seq {
-		return false
-	}
-	if c.inSync() {
-		return !h.Reset && m.Last && h.After == c.log.Last
-	}
-	if c.mustStay(&h.Position) {
-		return false
-	}
-	if h.Reset || c.log.Missing == nil && h.After == c.log.Last {
-		return true
-	}
-	return c.report != nil && !c.report.NeedsAll && h.After == c.report.Common
-}
-
-// beginTransfer sets the log to the state in the head. The copy is incomplete until the last chunk is stored.
-func (c *localCopy) beginTransfer(h *partition.TransferHead) {
-	if h.Reset {
-		c.reset(h)
-	} else {
-		missing := &partition.Missing{After: h.After.Seq}
-		if c.report != nil {
-			missing.Keys = c.report.Keys
-		}
-		c.log.Cut(h.After)
-		c.log.Missing = missing
-		c.durable = min(c.durable, h.After.Seq)
-	}
-	c.report = nil
-	for i := range h.Records {
-		c.log.Extend(&h.Records[i])
-	}
-	c.log.Stamp = max(c.log.Stamp, h.Position.Stamp)
-	c.log.Commit = max(c.log.Commit, min(h.Position.Commit, c.log.Last.Seq))
-	c.beginRetention()
-}
-
-// reset starts the copy again, empty. Its content in the store is deleted first, because otherwise damaged
-// parts would stay.
-func (c *localCopy) reset(h *partition.TransferHead) {
-	c.unstored++
-	c.node.deleteStored(c.id)
-	c.log = partition.PositionAfter(h.After)
-	if h.After.Seq > 0 { // other nodes may have to know the entries before this term: see mustStay
-		c.log.Terms[0].First = h.Position.TermAt(h.After.Seq).First
-	}
-	c.log.Missing = &partition.Missing{Everything: true}
-	c.durable, c.damaged = 0, false
-	c.resets++
-}
-
-// onFetched adopts the longer log of another in-sync copy.
-func (p *primary) onFetched(from partition.NodeID, m *Chunk) {
-	h := m.Head
-	if p.phase != recovering || p.unstored > 0 || h == nil || !m.Last || h.Reset || h.After != p.log.Last ||
-		h.After.Seq+partition.Seq(len(h.Records)) != h.Position.Last.Seq || !slices.Contains(p.row.InSync, from) {
-		return
-	}
-	for i := range h.Records {
-		p.log.Extend(&h.Records[i])
-	}
-	p.log.Stamp = max(p.log.Stamp, h.Position.Stamp)
-	p.progress(from).waiting = 0
-	p.write(Write{Chunk: m})
 }

@@ -1,0 +1,137 @@
+package replica
+
+import (
+	"slices"
+	"time"
+
+	"pipelinedht/partition"
+)
+
+// How much of a log is kept
+//
+// Three things need a replica's log: dedupe, replicas that were away and catch up, and feeds that were broken and
+// continue. So a log keeps the records of the largest of these:
+//
+//	the newest Config.LogRecords
+//	what is younger than Config.LogTime     up to maxLog records
+//	what is younger than Config.FeedTime    only with feeds, up to the copy's share of Config.FeedRecords
+//
+// A term begins with the present log. Entries that were written just before count as new.
+//
+// A replica may be away for much longer, and a snapshot may take much longer. So while a partition lacks a
+// replica, older records are compacted by key, not dropped (partition.Compacted). Followers do that too, because
+// any of them may be primary when the replica returns. The store bounds the compacted part in proportion to the
+// partition. It is pinned while a transfer runs: if its end were gone when the transfer ends, the receiver would
+// need the next snapshot, and so on for ever.
+
+// Keep says what becomes of the records that a Write trims.
+type Keep uint8
+
+const (
+	KeepNothing Keep = iota // they are dropped, and the compacted part with them
+	KeepBounded             // they are compacted, unless the store finds the compacted part too large
+	KeepPinned              // they are compacted in any case
+)
+
+// keep returns what must remain of the records that are trimmed now.
+func (c *localCopy) keep() Keep {
+	isAway := func(id partition.NodeID) bool { return !slices.Contains(c.row.InSync, id) }
+	switch {
+	case c.node.m.Level < partition.CapacityLevel || Breaks(keepNothing):
+		return KeepNothing
+	case c.primary != nil && slices.ContainsFunc(c.primary.others, (*progress).isReceiving):
+		return KeepPinned
+	case c.node.full || c.detached != 0:
+		return KeepNothing
+	case len(c.row.Former) > 0 || slices.ContainsFunc(c.row.Target, isAway): // a replaced node is in no target
+		return KeepBounded
+	}
+	return KeepNothing
+}
+
+// releaseCompacted drops the compacted part when no replica needs it. The next trim may be days away.
+func (c *localCopy) releaseCompacted() {
+	if c.log.Compacted.Entries > 0 && c.log.Missing == nil && c.keep() == KeepNothing {
+		c.log.Trim(c.log.LogStart - 1)
+		c.write(Write{Trim: c.log.LogStart - 1})
+	}
+}
+
+// retention knows which records of a log are young. It keeps no time for each record. It only notes from time
+// to time where the log ends.
+type retention struct {
+	older, newer moment // newer is the last one noted, and older is old enough, or the beginning
+}
+
+// moment is where the log ended at some time.
+type moment struct {
+	at   time.Duration
+	last partition.Seq
+}
+
+// maxLog limits a log that is written fast. The first chunk of a transfer has the whole log. With the longest
+// keys, 4 KiB, that is 32 MiB, which fits in a message.
+const maxLog = 8192
+
+func (r *retention) begin(log *partition.Position, now time.Duration) {
+	r.older, r.newer = moment{now, log.LogStart - 1}, moment{now, log.Last.Seq}
+}
+
+func (c *localCopy) beginRetention() {
+	c.forDedupe.begin(&c.log, c.node.now)
+	c.forFeeds.begin(&c.log, c.node.now)
+}
+
+// note notes last, where the log ends now, unless it has done so within the time keep.
+func (r *retention) note(keep, now time.Duration, last partition.Seq) {
+	if now-r.newer.at >= keep {
+		r.older, r.newer = r.newer, moment{now, last}
+	}
+}
+
+// youngAfter returns a sequence up to which no record is younger than keep. last is where the log ends now.
+func (r *retention) youngAfter(keep, now time.Duration, last partition.Seq) partition.Seq {
+	r.note(keep, now, last)
+	return r.older.last
+}
+
+// trim cuts the log when it has half as many records again as it should have. It returns the sequence up to
+// which it has cut; 0: it has not. It never cuts records that are not known to be committed, or not stored yet:
+// the store reads what it compacts.
+func (c *localCopy) trim() (partition.Seq, Keep) {
+	least := partition.Seq(c.node.cfg.LogRecords)
+	if c.log.Last.Seq+1-c.log.LogStart < least+least/2 || c.log.Missing != nil {
+		return 0, KeepNothing
+	}
+	upto := min(c.trimPoint(least), c.durable)
+	if upto < c.log.LogStart+least/2 {
+		return 0, KeepNothing // a few records at a time are not worth the deletion
+	}
+	keep := c.keep()
+	if keep == KeepNothing {
+		c.log.Trim(upto)
+	} else {
+		c.log.Compact(upto)
+	}
+	if c.primary != nil {
+		c.primary.dedupe.trim(upto)
+	}
+	return upto, keep
+}
+
+// trimPoint returns the sequence up to which the log's records are not needed any more. The newest ones, at
+// least least of them, are always needed.
+func (c *localCopy) trimPoint(least partition.Seq) partition.Seq {
+	cfg, now, last := &c.node.cfg, c.node.now, c.log.Last.Seq
+	upto := c.forDedupe.youngAfter(cfg.LogTime, now, last)
+	if last+1-c.log.LogStart > maxLog {
+		upto = max(upto, last-maxLog/2)
+	}
+	upto = min(upto, c.log.Commit, last-min(last, least))
+	sent := c.forFeeds.youngAfter(cfg.FeedTime, now, last) // feeds have it, or start again
+	if hasFeeds := c.node.feedSeen != 0 && now-c.node.feedSeen < cfg.FeedTime; hasFeeds {
+		share := partition.Seq(min(cfg.FeedRecords/len(c.node.copies), maxLog/2))
+		upto = min(upto, max(sent, last-min(last, share)))
+	}
+	return upto
+}

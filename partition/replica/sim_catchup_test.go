@@ -1,0 +1,137 @@
+package replica
+
+import (
+	"errors"
+	"fmt"
+	"math"
+	"slices"
+	"testing"
+	"time"
+
+	"pipelinedht/partition"
+)
+
+// playCatchUp plays a history in which clients never pause, and a transfer takes longer than log and window last.
+// One node is away and returns, or a partition moves. The cluster must settle, with no snapshot for a node that was
+// away and one for a new replica. In half of the histories faults hit the transfers, which may cost more snapshots.
+func playCatchUp(seed uint64) (*world, error) {
+	w := peaceful(seed)
+	w.authority.latest().Level = partition.CapacityLevel
+	w.chunkTime, w.mostCompacted = time.Duration(100+w.rng.IntN(900))*time.Millisecond, math.MaxInt
+	for _, n := range w.nodes {
+		n.core.cfg.WindowBytes, n.core.cfg.Slow = 30, time.Hour
+	}
+	w.windowBytes = 30
+	if err := w.settleWhileWritten(); err != nil {
+		return w, err
+	}
+	before := w.authority.latest()
+	clear(w.truth.snapshots)
+	for range 8 {
+		c := &simClient{w: w, id: len(w.clients), only: []partition.ID{0}}
+		w.clients = append(w.clients, c)
+		c.next()
+	}
+	if w.rng.IntN(2) == 0 {
+		w.authority.moveTargets(w)
+	} else {
+		n := w.nodes[w.rng.IntN(len(w.nodes))]
+		n.dead = true
+		n.stop(time.Duration(w.rng.IntN(2)) * time.Second)
+		if err := w.runUntil(w.now + time.Duration(2000+w.rng.IntN(4000))*time.Millisecond); err != nil {
+			return w, err
+		}
+		n.dead = false
+		n.start()
+	}
+	isDisturbed := w.rng.IntN(2) == 0
+	if isDisturbed {
+		if err := w.disturbTransfers(); err != nil {
+			return w, err
+		}
+	}
+	if err := w.settleWhileWritten(); err != nil || isDisturbed {
+		return w, err
+	}
+	for to, count := range w.truth.snapshots {
+		if count > 1 || slices.Contains(before.Table[to.partition].InSync, to.node) {
+			return w, fmt.Errorf("node %d has got %d snapshots of partition %d, which was on %v",
+				to.node, count, to.partition, before.Table[to.partition].InSync)
+		}
+	}
+	return w, nil
+}
+
+// disturbTransfers waits for a replica to be incomplete, a few times. Then it crashes a node or breaks the connections.
+func (w *world) disturbTransfers() error {
+	isIncomplete := func(n *simNode) bool { return n.disk[0] != nil && n.disk[0].mark != nil }
+	for end, faults := w.now+5*time.Second, 3; w.now < end && faults > 0; {
+		if err := w.runUntil(w.now + time.Duration(w.rng.IntN(300))*time.Millisecond); err != nil {
+			return err
+		}
+		if !slices.ContainsFunc(w.nodes, isIncomplete) {
+			continue
+		}
+		if faults--; w.rng.IntN(3) == 0 {
+			w.breakConnections()
+		} else {
+			w.nodes[w.rng.IntN(len(w.nodes))].crash()
+		}
+	}
+	return nil
+}
+
+// settleWhileWritten runs until the cluster is settled, and each partition has had entries since the call.
+func (w *world) settleWhileWritten() error {
+	for began := w.now; w.now < began+30*time.Second; {
+		if err := w.runUntil(w.now + 100*time.Millisecond); err != nil {
+			return err
+		}
+		if w.settled() && slices.Min(w.truth.lastWrite[:]) > began {
+			return nil
+		}
+	}
+	return errors.New("not settled after 30 s of writes")
+}
+
+func TestEveryHistoryCatchesUpWhileClientsWrite(t *testing.T) {
+	playHistories(t, 8, playCatchUp)
+}
+
+// A snapshot of hundreds of megabytes must not begin again because of a hiccup.
+func TestASnapshotGoesOnAfterAHiccup(t *testing.T) {
+	for name, hiccup := range map[string]func(w *world, receiver *simNode){
+		"connections break": func(w *world, _ *simNode) { w.breakConnections() },
+		"its disk stalls": func(w *world, n *simNode) {
+			n.lag = 3 * time.Second
+			w.after(time.Second, func() { n.lag = 0 })
+		},
+		"acknowledgements are lost": func(w *world, n *simNode) {
+			pair := [2]partition.NodeID{n.id, w.authority.latest().Table[0].Primary}
+			w.cuts[pair] = true
+			w.after(600*time.Millisecond, func() { delete(w.cuts, pair) })
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			w := peaceful(1)
+			w.until(t, "all keys are written", func() bool {
+				return w.settled() && len(w.truth.w[0]) > 50 && len(w.node(w.authority.latest().Table[0].Primary).disk[0].data) == simKeys
+			})
+			w.chunkTime, w.quiet = 300*time.Millisecond, true
+			row := w.authority.latest().Table[0]
+			receiver := w.node(row.Target[2])
+			clear(w.truth.snapshots)
+			w.damageCopy(receiver, 0)
+			receiver.input(func(time.Duration) { receiver.core.Damaged(0) })
+			w.until(t, "the snapshot is under way", func() bool {
+				tr := w.node(row.Primary).core.copy(0).primary.progress(receiver.id).transfer
+				return tr != nil && tr.isUnderWay()
+			})
+			hiccup(w, receiver)
+			w.until(t, "settled", w.settled)
+			if got := w.truth.snapshots[snapshotTo{receiver.id, 0}]; got != 1 {
+				t.Errorf("%d snapshots, want 1", got)
+			}
+		})
+	}
+}

@@ -1,0 +1,51 @@
+package replica
+
+import (
+	"slices"
+
+	"pipelinedht/partition"
+)
+
+// succession says which follower leads a partition while the preferred primary cannot. If it were always the second
+// of the target, one survivor could get all primaries of a dead node. So the partitions of each node are dealt out
+// among its followers. That depends only on the targets, so all nodes agree on it during a failover.
+type succession struct {
+	version partition.Version  // of the map from which heirs was made; only a change of primaries needs it
+	heirs   []partition.NodeID // by partition; 0: it has no follower
+}
+
+// order returns the target of a partition in the order in which its nodes should lead.
+func (s *succession) order(m *partition.Map, id partition.ID) []partition.NodeID {
+	target := m.Table[id].Target
+	// Older releases keep to the target's order, and would hand the partition back and forth with us.
+	if len(target) < 3 || m.Level < partition.CapacityLevel {
+		return target
+	}
+	if s.version != m.Version {
+		s.version, s.heirs = m.Version, heirsOf(m)
+	}
+	return slices.Concat(target[:1], s.heirs[id:id+1], without(target[1:], s.heirs[id]))
+}
+
+// heirsOf gives each partition to the follower that has inherited the fewest from the same node, for its weight.
+func heirsOf(m *partition.Map) []partition.NodeID {
+	heirs := make([]partition.NodeID, len(m.Table))
+	inherited := make(map[[2]partition.NodeID]int)
+	for i := range m.Table {
+		target, least := m.Table[i].Target, 0.0
+		for _, id := range target[min(1, len(target)):] {
+			peer, _ := m.Peer(id)
+			load := float64(inherited[[2]partition.NodeID{target[0], id}]+1) / float64(peer.Shares())
+			if heirs[i] == 0 || load < least {
+				heirs[i], least = id, load
+			}
+		}
+		if heirs[i] != 0 {
+			inherited[[2]partition.NodeID{target[0], heirs[i]}]++
+		}
+	}
+	return heirs
+}
+
+// candidates returns the nodes of the target in the order in which they should lead.
+func (c *localCopy) candidates() []partition.NodeID { return c.node.succession.order(c.node.m, c.id) }

@@ -1,0 +1,55 @@
+package replica
+
+import (
+	"slices"
+	"testing"
+	"time"
+
+	"pipelinedht/partition"
+)
+
+// ledByNode1 is a map whose partitions all have the target 1 2 3, as the plan makes them for three nodes.
+func ledByNode1(partitions int, level partition.Level) *partition.Map {
+	m := inSync(1, 2, 3)
+	m.Level, m.Settings.Partitions, m.Table = level, partitions, slices.Repeat(m.Table, partitions)
+	return m
+}
+
+// takenOver returns the partitions that a node proposes first to take over from node 1, and when it does.
+func takenOver(self partition.NodeID, m *partition.Map) (ids []partition.ID, at time.Duration) {
+	n := New(Normal(self, 1), nil, start)
+	n.SetMap(m, start)
+	for at = start; len(ids) == 0 && at < start+time.Minute; at += tick {
+		n.Tick(at)
+		r := n.Ready()
+		for _, change := range r.Changes {
+			ids = append(ids, change.Partition)
+		}
+		for _, out := range r.Control {
+			if b, ok := out.Message.(*Beacon); ok && out.To != 1 {
+				n.Receive(out.To, 1, &Grant{Version: b.Version, Sent: b.Sent, Taken: 9}, at)
+			}
+		}
+	}
+	return ids, at
+}
+
+func TestSurvivorsShareTheDeadNodesPrimariesByWeight(t *testing.T) {
+	for weight, want := range map[int]int{1: 30, 2: 40} {
+		m := ledByNode1(60, partition.CapacityLevel)
+		m.Peers[0].State, m.Peers[1].Weight = partition.Down, weight
+		second, secondAt := takenOver(2, m)
+		third, thirdAt := takenOver(3, m)
+		all := slices.Compact(slices.Sorted(slices.Values(slices.Concat(second, third))))
+		if len(second) != want || len(third) != 60-want || len(all) != 60 || secondAt != thirdAt {
+			t.Errorf("node 2, of weight %d, takes %d partitions at %v, node 3 %d at %v, together %d; want %d and %d at once",
+				weight, len(second), secondAt, len(third), thirdAt, len(all), want, 60-want)
+		}
+	}
+}
+
+func TestBesideAnOlderReleaseTheTargetsOrderHolds(t *testing.T) {
+	if ids, _ := takenOver(2, ledByNode1(60, partition.CapacityLevel-1)); len(ids) != 60 {
+		t.Errorf("the second of the target takes %d of 60 partitions", len(ids))
+	}
+}
