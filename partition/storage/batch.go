@@ -307,6 +307,7 @@ func (b *Batch) putData(s Slot, key []byte, rec *partition.Record) {
 	putData(op.Value, rec)
 	b.check(op.Finish())
 	if rec.Tombstone {
+		b.store.positions.tombstones.Store(s, true)
 		b.set(appendKey(b.key[:0], s, kindTombstones, key), nil)
 	}
 	if rec.Expires != 0 {
@@ -323,8 +324,26 @@ func (b *Batch) ForgetExpiry(s Slot, at partition.Time, key []byte) {
 // deleteData deletes a key's record, live or tombstone.
 func (b *Batch) deleteData(s Slot, key []byte) {
 	b.deleteSampled(appendKey(b.key[:0], s, kindData, key))
-	b.deleteSized(appendKey(b.key[:0], s, kindTombstones, key), 0)
+	if b.store.listsTombstones(s) {
+		b.deleteSized(appendKey(b.key[:0], s, kindTombstones, key), 0)
+	}
 	b.putPieces(s, key, new(partition.Record))
+}
+
+// listsTombstones reports whether a replica's list of tombstones may have entries. Most never have any. Then a
+// delete need not delete from that list too, which would be a third of its writes, and which each sweep would walk.
+func (s *Store) listsTombstones(slot Slot) bool {
+	if some, known := s.positions.tombstones.Load(slot); known {
+		return some.(bool)
+	}
+	some := false
+	err := s.keys(slot, kindTombstones, nil, nil, func(_, _ []byte) (bool, error) {
+		some = true
+		return false, nil
+	})
+	some = some || err != nil // the next sweep reports the error
+	s.positions.tombstones.Store(slot, some)
+	return some
 }
 
 // deleteLog deletes the log records from first to last.
@@ -370,7 +389,8 @@ func (b *Batch) putNumber(kind byte, n uint64) {
 // positions remembers where the copies stand, so that a write need not read its copy's log. A position is
 // read at its first use, and changes with each commit.
 type positions struct {
-	read reader
+	read       reader
+	tombstones sync.Map // Slot to bool: see listsTombstones
 
 	mu     sync.Mutex
 	bySlot map[Slot]partition.Position
@@ -415,6 +435,7 @@ func (p *positions) set(staged []stagedCopy) {
 	for i := range staged {
 		if c := &staged[i]; c.dropped {
 			delete(p.bySlot, c.slot)
+			p.tombstones.Delete(c.slot)
 		} else {
 			p.bySlot[c.slot] = c.pos
 		}
