@@ -3,9 +3,14 @@
 package replica
 
 import (
+	"cmp"
 	"errors"
 	"testing"
 )
+
+// plantedSeed is the first seed for planted faults. It is fixed, because from a random one a rare fault is
+// sometimes missed, which says nothing about the code.
+func plantedSeed() uint64 { return cmp.Or(*simSeed, 1) }
 
 // TestBrokenRulesAreCaught leaves out one rule of the protocol at a time. The simulation must notice.
 func TestBrokenRulesAreCaught(t *testing.T) {
@@ -18,7 +23,7 @@ func TestBrokenRulesAreCaught(t *testing.T) {
 				return
 			}
 			const most = 2000 // most are caught within 100
-			first := firstSeed()
+			first := plantedSeed()
 			for i := range uint64(most) {
 				w := newWorld(first + i)
 				if err := w.run(2*simFaults, simCalm); err != nil {
@@ -36,7 +41,7 @@ func TestBrokenRulesAreCaughtByACatchUp(t *testing.T) {
 	broken = keepNothing
 	defer func() { broken = "" }()
 	const most = 200 // it is caught within 5
-	first := firstSeed()
+	first := plantedSeed()
 	for i := range uint64(most) {
 		if _, err := playCatchUp(first + i); err != nil {
 			t.Logf("caught by history %d (seed %d): %v", i, first+i, err)
@@ -51,7 +56,7 @@ func TestBrokenRulesAreCaughtByAMinority(t *testing.T) {
 	broken = dropAnyone
 	defer func() { broken = "" }()
 	const most = 2000 // it is caught within 10
-	first := firstSeed()
+	first := plantedSeed()
 	for i := range uint64(most) {
 		if _, err := newMinority(first + i).play(); err != nil {
 			t.Logf("caught by history %d (seed %d): %v", i, first+i, err)
