@@ -104,6 +104,29 @@ func (t *table) List(ctx context.Context, l partition.Listing) (partition.Page, 
 	return ms.Host().List(ctx, l)
 }
 
+// Count counts the keys of a listing, for httpapi. It may take minutes, so a join or leave does not wait for it.
+func (t *table) Count(ctx context.Context, l partition.Listing, add func(keys int) error) error {
+	ms, err := t.enterImported(ctx)
+	if err != nil {
+		return err
+	}
+	return ms.Host().Count(ctx, l, add)
+}
+
+// enterImported passes through the gate for a long read, and waits until this node has imported all its keys
+// into the cluster.
+func (t *table) enterImported(ctx context.Context) (*member.Member, error) {
+	ms, err := t.enter(ctx, nil)
+	if err != nil {
+		return nil, err
+	}
+	t.gate.leave()
+	if imports := t.imports.Load(); imports != nil {
+		err = imports.AwaitAll(ctx)
+	}
+	return ms, err
+}
+
 // Snapshot reads a partition as it stood at one moment, for httpapi.Table. A join or leave ends it.
 func (t *table) Snapshot(
 	ctx context.Context, p partition.ID, reserve func(bytes int) (func(), error), f func(partition.Page) error,
@@ -115,15 +138,9 @@ func (t *table) Snapshot(
 func (t *table) SnapshotOf(
 	ctx context.Context, p partition.ID, prefix []byte, reserve func(bytes int) (func(), error), f func(partition.Page) error,
 ) error {
-	ms, err := t.enter(ctx, nil)
+	ms, err := t.enterImported(ctx)
 	if err != nil {
 		return err
-	}
-	t.gate.leave()
-	if imports := t.imports.Load(); imports != nil {
-		if err := imports.AwaitAll(ctx); err != nil {
-			return err
-		}
 	}
 	return ms.Host().SnapshotOf(ctx, p, prefix, reserve, f)
 }
