@@ -114,17 +114,16 @@ func (p *program) printRecords(as outputForm, records iter.Seq2[record.Record, e
 			out.Flush() // the listing's error is the one to report
 			return count.keys, err
 		}
-		var line []byte
 		if as == outputJSON {
-			line = jsonLine(&r)
+			r.Write(out)
 		} else {
-			line = httpapi.AppendLine(nil, []byte(r.Key))
+			line := httpapi.AppendLine(out.AvailableBuffer(), []byte(r.Key))
 			if r.Value != nil {
 				line = httpapi.AppendLine(append(line, '\t'), r.Value)
 			}
-			line = append(line, '\n')
+			out.Write(line)
 		}
-		if _, err := out.Write(line); err != nil {
+		if err := out.WriteByte('\n'); err != nil { // also that of the writes before
 			return count.keys, err
 		}
 		count.add()
