@@ -150,6 +150,13 @@ func (pr *primary) readForWrite(p partition.ID, op *partition.Op) (replica.Seen,
 	if slot == 0 || err != nil {
 		return seen, err
 	}
+	if op.Kind == partition.OpDelete {
+		if rec, found, known := pr.states[p].readAhead.get(slot, op.Key); known {
+			rec.Value, rec.LeftOut = nil, 0
+			seen.Found, seen.Record = found, rec
+			return seen, nil
+		}
+	}
 	rec, found, closer, err := pr.cfg.Store.Get(slot, op.Key, 0)
 	switch {
 	case op.Kind == partition.OpRenew, op.Kind == partition.OpAdd && len(rec.Value) <= partition.MaxNumber+partition.MaxFields:

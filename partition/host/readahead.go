@@ -33,6 +33,8 @@ const (
 	minWindows, maxWindows = 4, 8
 	// maxAhead is how many records a sequential reader gets ahead. More would not make a seek cheaper.
 	maxAhead = 32
+	// maxRecords limits a window, because a write into it copies its records.
+	maxRecords = 128
 	// cachedBytes is the memory of a cachedRecord besides its key and value.
 	cachedBytes = 96
 )
@@ -63,11 +65,16 @@ type window struct {
 	slot    storage.Slot
 	records []cachedRecord // ascending; readers share the array, so it is replaced and never changed
 	ahead   int            // how many records were read when the window was last extended
+	bytes   int            // of memory, when it was added
+}
+
+func (w *window) search(key []byte) (index int, found bool) {
+	return slices.BinarySearchFunc(w.records, key, func(r cachedRecord, key []byte) int { return bytes.Compare(r.key, key) })
 }
 
 // index returns how many records are below a key.
 func (w *window) index(key []byte) int {
-	i, _ := slices.BinarySearchFunc(w.records, key, func(r cachedRecord, key []byte) int { return bytes.Compare(r.key, key) })
+	i, _ := w.search(key)
 	return i
 }
 
@@ -77,14 +84,6 @@ func (w *window) within(r keyRange) []cachedRecord {
 		return w.records[w.index(r.from):]
 	}
 	return w.records[w.index(r.from):w.index(r.to)]
-}
-
-func (w *window) size() int {
-	size := len(w.from) + len(w.to)
-	for i := range w.records {
-		size += w.records[i].size()
-	}
-	return size
 }
 
 // scan is a request for the first records of a range, which must not be empty.
@@ -148,6 +147,7 @@ func (s *scan) budget() int { return readAheadBytes / s.partitions }
 // all primaries drops their ends, and asks for these again. done: take has got all records.
 func (s *scan) readStore(from []byte, ahead int) (read window, done bool, err error) {
 	read.to, done = s.to, true
+	read.records = make([]cachedRecord, 0, ahead)
 	wanted, room := true, s.budget()/minWindows/2
 	err = s.store.KeysBetween(s.slot, from, s.to, func(key []byte, rec partition.Record) bool {
 		if len(rec.Value) > s.maxValue {
@@ -200,17 +200,20 @@ func (ra *readAhead) find(slot storage.Slot, from []byte) *window {
 
 // add keeps as much of the end of a window as fits, and evicts other windows for it.
 func (ra *readAhead) add(w *window, budget int) {
-	size, dropped := w.size(), 0
-	for ; size > budget/minWindows && dropped < len(w.records); dropped++ {
-		size -= w.records[dropped].size()
+	first := len(w.records)
+	for ; first > 0; first-- {
+		size := w.records[first-1].size()
+		if w.bytes+size > budget/minWindows || len(w.records)-first == maxRecords {
+			w.from, w.records = storage.KeyAfter(w.records[first-1].key), slices.Clone(w.records[first:])
+			break
+		}
+		w.bytes += size
 	}
-	if dropped > 0 {
-		w.from, w.records = storage.KeyAfter(w.records[dropped-1].key), slices.Clone(w.records[dropped:])
-	}
+	w.bytes += len(w.from) + len(w.to)
 	ra.windows = append(ra.windows, w)
 	kept := 0
 	for _, w := range slices.Backward(ra.windows) {
-		if budget -= w.size(); budget < 0 || kept == maxWindows {
+		if budget -= w.bytes; budget < 0 || kept == maxWindows {
 			break
 		}
 		kept++
@@ -218,8 +221,24 @@ func (ra *readAhead) add(w *window, budget int) {
 	ra.windows = slices.Delete(ra.windows, 0, len(ra.windows)-kept)
 }
 
-// stored ends each window at the first key that a write has changed in it. What comes before that key stays, so
-// taking the head of a queue does not forget the deleted keys in front of it.
+// get returns the record of a key, perhaps without its value. known is false if no window has the key. Keys are
+// often listed in order to delete them, and a delete needs the record.
+func (ra *readAhead) get(slot storage.Slot, key []byte) (rec partition.Record, found, known bool) {
+	ra.mu.Lock()
+	defer ra.mu.Unlock()
+	for _, w := range slices.Backward(ra.windows) {
+		if w.slot == slot && w.has(key) {
+			if i, found := w.search(key); found {
+				return w.records[i].Record, true, true
+			}
+			return rec, false, true
+		}
+	}
+	return rec, false, false
+}
+
+// stored brings the windows up to date with a write. A delete removes its record. Any other change ends the
+// window at its key. What comes before the key stays, so a queue's window keeps the deleted keys before its head.
 func (ra *readAhead) stored(write *replica.Write) {
 	ra.mu.Lock()
 	defer ra.mu.Unlock()
@@ -230,14 +249,38 @@ func (ra *readAhead) stored(write *replica.Write) {
 		}
 		return
 	}
-	for _, windows := range [...][]*window{ra.windows, ra.filling} {
-		for _, w := range windows {
-			for i := range write.Entries {
-				if key := write.Entries[i].Key; w.has(key) {
-					w.to, w.records, w.ahead = bytes.Clone(key), slices.Clone(w.records[:w.index(key)]), 0
-				}
+	for i := range write.Entries {
+		e := &write.Entries[i]
+		for _, w := range ra.windows {
+			if e.Kind == partition.EntryDelete {
+				w.remove(e.Key)
+			} else {
+				w.cut(e.Key)
 			}
 		}
+		for _, w := range ra.filling {
+			w.cut(e.Key) // its reader may have the record already
+		}
+	}
+}
+
+// cut ends the window at a key in it.
+func (w *window) cut(key []byte) {
+	if w.has(key) {
+		w.to, w.records, w.ahead = bytes.Clone(key), slices.Clone(w.records[:w.index(key)]), 0
+	}
+}
+
+// remove removes the record of a key.
+func (w *window) remove(key []byte) {
+	if !w.has(key) {
+		return
+	}
+	switch i, found := w.search(key); {
+	case found && i == 0:
+		w.records = w.records[1:]
+	case found:
+		w.records = slices.Concat(w.records[:i], w.records[i+1:])
 	}
 }
 

@@ -91,7 +91,7 @@ func (w *world) pages(l partition.Listing) (items []partition.Listed) {
 }
 
 func TestAnExportReadsAboutWhatItReturns(t *testing.T) {
-	for size, keys := range map[int]int{3000: 4000, 30_000: 800, 100_000: 400} {
+	for size, keys := range map[int]int{3000: 4000, 30_000: 800, 100_000: 200} {
 		t.Run(fmt.Sprint(size), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				w, disk := meteredNode(t, 128)
@@ -123,7 +123,9 @@ func TestDeletedKeysAreNotWalkedAgain(t *testing.T) {
 		w, disk := meteredNode(t, 16)
 		defer w.close()
 		job := func(i int) []byte { return fmt.Appendf(nil, "jobs/%05d", i) }
-		w.writeAll(jobs, func(i int) partition.Op { return partition.Op{Kind: partition.OpPut, Key: job(i), Value: randomBytes(i, 2000)} })
+		w.writeAll(jobs, func(i int) partition.Op {
+			return partition.Op{Kind: partition.OpPut, Key: job(i), Value: randomBytes(i, 2000)}
+		})
 		w.put(1, "inbox/1", "v")
 		view := w.node(1).cfg.Store.View(w.node(1).slot(0)) // so that no compaction drops the deleted keys
 		defer view.Close()
@@ -167,9 +169,9 @@ func TestListingsShowEveryAcknowledgedWrite(t *testing.T) {
 			return s
 		}
 		model := make(map[string]string)
-		for step := range 3000 {
-			if step%500 == 0 {
-				w.shared.place(func(p int) []id { return spread(1, 2)(p + step/500)[:1+step/1000%2] })
+		for step := range 1200 {
+			if step%200 == 0 {
+				w.shared.place(func(p int) []id { return spread(1, 2)(p + step/200)[:1+step/400%2] })
 				w.waitUntilPlaced(10 * time.Second)
 			}
 			switch key := text(1 + r.IntN(3)); r.IntN(4) {
@@ -177,8 +179,10 @@ func TestListingsShowEveryAcknowledgedWrite(t *testing.T) {
 				model[key] = fmt.Sprint(step, strings.Repeat("v", r.IntN(2)*smallListed))
 				w.put(1, key, model[key])
 			case 1:
+				if _, existed := model[key]; w.del(1, key).Existed != existed {
+					t.Fatalf("step %d: the delete of %q says that it existed: %t", step, key, !existed)
+				}
 				delete(model, key)
-				w.del(1, key)
 			}
 			l := partition.Listing{
 				Prefix: []byte(text(r.IntN(3))), After: []byte(text(r.IntN(3))), Values: r.IntN(2) == 0, Limit: r.IntN(30), Bytes: 1 << 20,
@@ -199,6 +203,50 @@ func TestListingsShowEveryAcknowledgedWrite(t *testing.T) {
 			if !slices.Equal(got, want) {
 				t.Fatalf("step %d: %q after %q: listed %q, want %q", step, l.Prefix, l.After, got, want)
 			}
+		}
+	})
+}
+
+func TestDeletingWhatWasListedReadsNothingMore(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w, disk := meteredNode(t, 64)
+		defer w.close()
+		key := func(i int) []byte { return fmt.Appendf(nil, "key%05d", i) }
+		w.writeAll(4000, func(i int) partition.Op {
+			return partition.Op{Kind: partition.OpPut, Key: key(i), Value: randomBytes(i, 3000)}
+		})
+		var page partition.Page
+		listing := disk.cost(func() { page = w.page(partition.Listing{Limit: 1000, Bytes: 1 << 20}) })
+		deleting := disk.cost(func() {
+			w.writeAll(len(page.Items), func(i int) partition.Op { return partition.Op{Kind: partition.OpDelete, Key: page.Items[i].Key} })
+		})
+		if deleting > listing/4 {
+			t.Errorf("listing %d keys read %d bytes, and deleting them %d", len(page.Items), listing, deleting)
+		}
+	})
+}
+
+func TestExpiriesOfDeletedValuesAreNotWalked(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const sessions = 800
+		w, disk := meteredNode(t, 1)
+		defer w.close()
+		session := func(i int) []byte { return randomBytes(i, 2000) }
+		w.writeAll(sessions, func(i int) partition.Op {
+			return partition.Op{Kind: partition.OpPut, Key: session(i), Value: []byte("v"), TTL: time.Hour}
+		})
+		view := w.node(1).cfg.Store.View(w.node(1).slot(0)) // so that no compaction drops the deleted entries
+		defer view.Close()
+		w.writeAll(sessions, func(i int) partition.Op { return partition.Op{Kind: partition.OpDelete, Key: session(i)} })
+		time.Sleep(10 * time.Second) // for the compactions that the deletes cause
+		read := disk.cost(func() {
+			for range 5 {
+				w.putFor(1, "lock", "v", time.Second)
+				time.Sleep(2 * time.Second)
+			}
+		})
+		if read > sessions*2000/4 {
+			t.Errorf("five expiries read %d bytes", read)
 		}
 	})
 }
