@@ -281,7 +281,7 @@ func TestUrgentTransfersIgnoreTheCap(t *testing.T) {
 			{"a transfer that writes wait for", replica.Job{Urgent: true}, replica.Job{}, 2},
 			{"a transfer in recovery", replica.Job{Whole: true}, replica.Job{Whole: true}, 3},
 		} {
-			c.first.Kind, c.first.Transfer, c.first.Reset = replica.JobTransfer, uint64(i+1), true
+			c.first.Kind, c.first.Transfer, c.first.Reset = replica.JobTransfer, uint64(i+1), !c.first.Whole
 			c.next.Kind, c.next.Transfer = replica.JobNextChunk, uint64(i+1)
 			before := h.Status().Totals.TransferKeys
 			h.queueJobs([]replica.Job{c.first, c.next})
