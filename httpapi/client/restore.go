@@ -36,11 +36,14 @@ var errStop = errors.New("stopped")
 func (b *OpenedBackup) Operations(what Restoring) iter.Seq2[record.Operation, error] {
 	return func(yield func(record.Operation, error) bool) {
 		err := b.records(func(line []byte, snapshot *mark) error {
-			o, wanted, err := what.operation(line, snapshot)
-			if wanted && !yield(o, nil) {
+			r, err := record.Parse(line)
+			if err != nil {
+				return err
+			}
+			if o, wanted := what.operation(r, snapshot); wanted && !yield(o, nil) {
 				return errStop
 			}
-			return err
+			return nil
 		})
 		if err != nil && err != errStop {
 			yield(record.Operation{}, err)
@@ -70,19 +73,25 @@ func (b *OpenedBackup) records(visit func(line []byte, snapshot *mark) error) er
 }
 
 // operation returns the operation that restores a record, and whether it is wanted.
-func (what *Restoring) operation(line []byte, snapshot *mark) (o record.Operation, wanted bool, err error) {
-	o.Op = "restore"
+func (what *Restoring) operation(r record.Record, snapshot *mark) (o record.Operation, wanted bool) {
+	o = record.Operation{Record: r, Op: "restore"}
 	if what.Overwrite {
 		o.Op = "put"
 	}
-	if o.Record, err = record.Parse(line); err != nil || !strings.HasPrefix(o.Key, what.Prefix) {
-		return o, false, err
+	if r.TTL != 0 {
+		o.TTL -= max(0, time.Since(*snapshot.Time))
 	}
-	if o.TTL == 0 {
-		return o, true, nil
+	return o, strings.HasPrefix(r.Key, what.Prefix) && (r.TTL == 0 || o.TTL > 0)
+}
+
+// parseRecord is record.Parse without Modified, which a restore does not need. So most lines can take the fast
+// path of a batch's lines.
+func parseRecord(line []byte) (record.Record, error) {
+	o, err := record.ParseOperation(bytes.Clone(line)) // the value may be a part of it
+	if err != nil {
+		return record.Parse(line) // which accepts the members of later releases
 	}
-	o.TTL -= max(0, time.Since(*snapshot.Time))
-	return o, o.TTL > 0, nil
+	return o.Record, nil
 }
 
 // Restore writes the records of a backup into the cluster, and yields the answer to each key, in any order; see
@@ -222,8 +231,9 @@ func (r *restoration) restore(ctx context.Context, segment *spool) error {
 
 // add puts a record into the stream to its primary, and sends all streams when enough waits.
 func (r *restoration) add(ctx context.Context, line []byte, snapshot *mark) error {
-	o, wanted, err := r.operation(line, snapshot)
-	if !wanted {
+	parsed, err := parseRecord(line)
+	o, wanted := r.operation(parsed, snapshot)
+	if err != nil || !wanted {
 		return err
 	}
 	to := r.cluster.of[partition.Of([]byte(o.Key), len(r.cluster.of))]
