@@ -192,7 +192,9 @@ func (c *committer) add(w *replica.Write) error {
 	if w.Chunk == nil && len(w.Entries) == 0 {
 		c.batch.SetCommit(slot, w.Commit)
 	}
-	if w.Trim > 0 {
+	if w.Keep != replica.KeepNothing {
+		c.batch.Compact(slot, w.Trim, w.Keep == replica.KeepPinned)
+	} else if w.Trim > 0 {
 		c.batch.Trim(slot, w.Trim)
 	}
 	return nil
