@@ -30,7 +30,7 @@ func TestANodeOfAnOlderReleaseIsCalledThat(t *testing.T) {
 	t.Parallel()
 	older := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path == "/dht/leave" {
-			http.Error(w, "DELETE is not allowed here: use GET, POST", http.StatusMethodNotAllowed)
+			http.Error(w, "DELETE is not possible here: use GET, POST", http.StatusMethodNotAllowed)
 		} else {
 			http.Error(w, "there is no /dht/config here", http.StatusNotFound)
 		}

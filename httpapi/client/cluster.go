@@ -69,7 +69,7 @@ func (c *Client) CancelLeave(ctx context.Context) error {
 func explainOlderRelease(err error) error {
 	refusal, ok := errors.AsType[*Error](err)
 	// A proxy may send the same statuses, so the text decides.
-	if ok && (strings.HasPrefix(refusal.Detail, "there is no /dht/") || strings.Contains(refusal.Detail, " is not allowed here: use ")) {
+	if ok && (strings.HasPrefix(refusal.Detail, "there is no /dht/") || strings.HasPrefix(refusal.Detail, "DELETE is not ")) {
 		refusal.Detail = "this node has an older release, which cannot do this: upgrade it first"
 	}
 	return err
