@@ -24,7 +24,7 @@ var everyCommand = []command{
 	&peerUp{"b:2", 3, "z", 2},
 	&ChangeSettings{5, new(bool)},
 	&CancelLeave{6},
-	&LimitReplicas{7},
+	&LimitReplicas{7, true},
 	&peerState{7, 8, peerReplaced},
 	&changeCopies{[]partition.Change{
 		{Partition: 0, Epoch: 1, Primary: 9, InSync: ids{9, 1 << 62}},

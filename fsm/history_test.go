@@ -76,7 +76,7 @@ func (h *history) step() {
 func (h *history) draw(by *partition.NodeID) command {
 	switch k := rapid.IntRange(0, 25).Draw(h.T, "kind"); k {
 	case 17:
-		return &LimitReplicas{rapid.IntRange(-1, 9).Draw(h.T, "limit")}
+		return &LimitReplicas{rapid.IntRange(-1, 9).Draw(h.T, "limit"), rapid.Bool().Draw(h.T, "discard")}
 	case 15:
 		return &ChangeSettings{Replicas: rapid.IntRange(0, 4).Draw(h.T, "replicas")}
 	case 16:

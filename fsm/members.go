@@ -189,24 +189,6 @@ func (*ImportDone) apply(e *edit) Refusal {
 	return 0
 }
 
-// LimitReplicas says how many replicas its proposer has room for, and plans with that. A limit of one replica of
-// each partition, or more, is none.
-type LimitReplicas struct{ Limit int }
-
-func (c *LimitReplicas) apply(e *edit) Refusal {
-	if c.Limit < 0 {
-		return ErrInvalid
-	}
-	if was, _ := e.Map.Peer(e.by.Proposer); e.Map.LimitOf(was) != min(c.Limit, len(e.Map.Table)) {
-		p := e.peer(was.ID)
-		p.Limit, p.Limited, e.replan = 0, c.Limit < len(e.Map.Table), true
-		if p.Limited {
-			p.Limit = c.Limit
-		}
-	}
-	return 0
-}
-
 // Departing bars AddPeer while the only node of this cluster joins another one.
 type Departing struct{ JoinID uint64 }
 

@@ -83,7 +83,7 @@ func TestSettingsRememberTheirFormerValues(t *testing.T) {
 
 func TestNewCommandsAndWeightsWaitForTheirLevel(t *testing.T) {
 	l := first(t, 1)
-	for _, c := range []command{&ChangeSettings{Replicas: 5}, &CancelLeave{1}, &LimitReplicas{0}} {
+	for _, c := range []command{&ChangeSettings{Replicas: 5}, &CancelLeave{1}, &LimitReplicas{}} {
 		if got := l.by(1, c); got != ErrNotUpgraded {
 			t.Errorf("%T: %v, want ErrNotUpgraded", c, got)
 		}

@@ -20,6 +20,12 @@ func (m *Map) LacksRoom(row *Row) bool {
 	})
 }
 
+// IsExpendable reports whether a node has only a stale replica of a row, which a full node may discard. That takes
+// two in-sync replicas that are up, so no single failure makes the stale one the best that is left.
+func (m *Map) IsExpendable(row *Row, node NodeID) bool {
+	return slices.Contains(row.Former, node) && len(slices.DeleteFunc(slices.Clone(row.InSync), m.IsSilent)) >= 2
+}
+
 // Space is what a node has for replicas, in bytes.
 type Space struct {
 	// Used is what its in-sync replicas take.

@@ -20,6 +20,9 @@ const (
 	// limitDelay is how long room must last before the limit rises. It is also how long the store has to give
 	// the space of replicas back before the node sheds more.
 	limitDelay = 10 * time.Second
+	// discardAfter is how long a node is full before it discards stale replicas. If space comes back earlier,
+	// they only have to catch up.
+	discardAfter = 30 * time.Second
 	// maxRetryDelay bounds the backoff of a node that has raised its limit for replicas that did not fit.
 	maxRetryDelay = 10 * time.Minute
 )
@@ -33,8 +36,11 @@ const (
 //   - If there is room for more than the limit, it rises.
 //
 // Between the last two lies half of the repair reserve, so the limit does not follow every compaction.
+//
+// A node that stays full, because no other one has room, discards stale replicas: see fsm.LimitReplicas.
 type limiter struct {
 	roomSince time.Time // since when more than the limit would fit; zero: it would not
+	fullSince time.Time // zero: it is not full
 	shedAt    time.Time // when the node last had more replicas than its limit
 
 	// Partitions differ in size, so a raise can prove wrong. The same one is then tried less and less often.
@@ -48,6 +54,7 @@ type occupancy struct {
 	holdings
 	room          int64 // free bytes above the repair reserve
 	repairReserve int64
+	full          bool // it refuses new values
 	refused       bool // a chunk of a new replica did not fit
 }
 
@@ -73,13 +80,13 @@ func (l *limiter) next(limit int, o occupancy, now time.Time) int {
 		l.roomSince = now
 	}
 	switch {
+	case o.room < -o.repairReserve/2 && now.Sub(l.shedAt) >= limitDelay:
+		return min(limit, fits)
 	case o.pending > 0 && (o.refused || o.room < 0):
 		if o.placed < limit {
 			l.retryDelay = min(max(2*l.retryDelay, limitDelay), maxRetryDelay)
 		}
 		return min(limit, o.placed)
-	case o.room < -o.repairReserve/2 && now.Sub(l.shedAt) >= limitDelay:
-		return min(limit, fits)
 	case l.roomSince.IsZero() || now.Sub(l.roomSince) < limitDelay:
 		return limit
 	case fits > l.raisedTo:
@@ -89,6 +96,20 @@ func (l *limiter) next(limit int, o occupancy, now time.Time) int {
 	}
 	l.raisedTo, l.raisedAt, l.roomSince = fits, now, time.Time{}
 	return fits
+}
+
+// discards reports whether the node should discard the stale replicas that do not fit.
+func (l *limiter) discards(o occupancy, now time.Time) bool {
+	switch {
+	case !o.full || o.stale == 0:
+		l.fullSince = time.Time{}
+	case l.fullSince.IsZero():
+		l.fullSince = now
+	case now.Sub(l.fullSince) >= discardAfter && o.fits() < o.placed:
+		l.fullSince = now // the store needs time to give their space back
+		return true
+	}
+	return false
 }
 
 // watchSpace keeps the repair reserve, the replica limit and the backlog of a membership up to date, until ctx
@@ -116,23 +137,29 @@ func (n *Node) adjustLimit(ctx context.Context, ms *member.Member, h *host.Host,
 	if !self.Limited && room >= 0 && !o.refused {
 		return
 	}
-	was, limit := m.LimitOf(self), len(m.Table) // a node may have had a bound before its restart
+	was, next := m.LimitOf(self), fsm.LimitReplicas{Limit: len(m.Table)} // it may have had a bound before its restart
 	if bounded {
-		o.holdings = n.holdingsOf(h, m, self.ID)
-		limit = min(limit, l.next(was, o, time.Now()))
+		o.holdings, o.full = n.holdingsOf(h, m, self.ID), n.disk.Space().ReadOnly
+		next.Limit = min(next.Limit, l.next(was, o, time.Now()))
+		if next.Discard = l.discards(o, time.Now()); next.Discard {
+			next.Limit = o.fits()
+		}
 	}
-	if limit == was {
+	if next.Limit == was && !next.Discard {
 		return
 	}
 	ctx, cancel := context.WithTimeout(ctx, limitTimeout)
 	defer cancel()
-	switch err := ms.Raft.Propose(ctx, &fsm.LimitReplicas{Limit: limit}); {
-	case err != nil: // the next round tries again, and a lost quorum has log lines of its own
+	switch err := ms.Raft.Propose(ctx, &next); {
+	case err != nil: // a later round tries again, and a lost quorum has log lines of its own
 		ms.Log.Debug("cannot report the replica limit", "error", err)
-	case limit < was:
+	case next.Discard:
+		ms.Log.Warn("this node stays full: it discards stale replicas, so that its other ones can catch up",
+			"replica_limit", next.Limit, "replicas", o.placed)
+	case !self.Limited:
 		ms.Log.Warn("this node has reached its repair reserve: other nodes take its further replicas if they have room",
-			"replica_limit", limit, "replicas", o.placed, "repair_reserve", o.repairReserve)
+			"replica_limit", next.Limit, "replicas", o.placed, "repair_reserve", o.repairReserve)
 	default:
-		ms.Log.Info("this node has room for more replicas", "replica_limit", limit)
+		ms.Log.Info("this node's replica limit has changed", "from", was, "to", next.Limit)
 	}
 }

@@ -85,6 +85,7 @@ func (n *Node) admits(self partition.NodeID) func(*partition.Map, partition.ID, 
 type holdings struct {
 	placed  int // replicas that are in sync, or have been
 	pending int // new replicas of the targets
+	stale   int // placed replicas that it may discard
 
 	inSyncBytes int64
 	allBytes    int64 // also of replicas that are incomplete
@@ -106,6 +107,9 @@ func (n *Node) holdingsOf(h *host.Host, m *partition.Map, self partition.NodeID)
 		}
 		if slices.Contains(row.InSync, self) {
 			inSync += bytes
+		}
+		if m.IsExpendable(row, self) {
+			held.stale++
 		}
 		if row.Primary == self {
 			held.primaryKeys += size.keys

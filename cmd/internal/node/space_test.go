@@ -156,9 +156,9 @@ func TestALeaverKeepsTheReplicasThatDoNotFitElsewhere(t *testing.T) {
 }
 
 func TestTheReplicasOfSmallNodesMoveToLargeOnes(t *testing.T) {
-	for _, sizes := range [][]int64{{4, 4, 1, 1}, {4, 4, 4, 1}} {
+	for _, sizes := range [][]int64{{4, 4, 1, 1}, {4, 4, 4, 1}}[:rounds(1, 2)] {
 		inBubble(t, func(c *cluster) {
-			c.partitions = 64
+			c.partitions = 32
 			for i, size := range sizes {
 				c.startSized(string(rune('a'+i)), size*testDisk)
 			}
@@ -169,4 +169,21 @@ func TestTheReplicasOfSmallNodesMoveToLargeOnes(t *testing.T) {
 			}
 		})
 	}
+}
+
+// No other node can take its replicas, so without a discard it would keep all of them out of sync.
+func TestAFullNodeGivesSomeReplicasUpToServeTheOthers(t *testing.T) {
+	inBubble(t, func(c *cluster) {
+		c.startSized("a", 4*testDisk)
+		c.startSized("b", 4*testDisk)
+		c.startSized("c", testDisk)
+		c.fill(numbered("k", 140), 50*time.Millisecond)
+		c.eventually(3*time.Minute, "in sync with what fits", func() error {
+			time.Sleep(time.Second)
+			if small := c.status("a").Nodes[2]; small.NotReady != "" || small.Copies < c.partitions/2 || small.Copies != small.Target {
+				return fmt.Errorf("c has %d of %d replicas, and says %q", small.Copies, small.Target, small.NotReady)
+			}
+			return nil
+		})
+	})
 }
