@@ -109,6 +109,7 @@ func (c *cluster) startNearlyFull() map[string]*sizedDisk {
 		disks[name] = c.startSized(name, testDisk)
 	}
 	c.fill(numbered("k", 118), 0)
+	time.Sleep(12 * time.Second) // until the store's estimates are exact
 	return disks
 }
 
@@ -117,7 +118,7 @@ func TestRepairStopsBeforeItTakesTheSpaceOfClients(t *testing.T) {
 		disks := c.startNearlyFull()
 		s := c.awaitStatus("healthy", "if any node is lost, the others lack up to")
 		if s.Keys == nil || *s.Keys != 118 || len(s.Shortfalls) != 4 {
-			t.Errorf("the status has the keys %v and the shortfalls %+v", s.Keys, s.Shortfalls)
+			t.Errorf("the status has the shortfalls %+v, and a has %+v; want 4, and 118 keys in all", s.Shortfalls, s.Nodes[0].Replicas)
 		}
 		c.stop("d")
 		c.awaitStatus("degraded", "all keys can be read and written", "for room for a replica", "left on a, b, c")
