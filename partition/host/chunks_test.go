@@ -8,14 +8,16 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/cockroachdb/pebble/v2/vfs"
+
 	"pipelinedht/partition"
 )
 
 // largePartition is a world of one partition with that many bytes on three nodes. Node 1 is primary.
-func largePartition(t *testing.T, bytes int, edit func(*Config)) *world {
+func largePartition(t *testing.T, bytes int, newDisk func() *vfs.MemFS, edit func(*Config)) *world {
 	w := &world{t: t, shared: newSharedMap(1, 3, 1, 2, 3, 4), net: newNetwork(7), nodes: make(map[id]*node), edit: edit}
 	for _, id := range []id{1, 2, 3, 4} {
-		w.start(id, newDiskInMemory(), 1)
+		w.start(id, newDisk(), 1)
 	}
 	w.shared.place(spread(1, 2, 3))
 	w.waitUntilPlaced(10 * time.Second)
@@ -51,7 +53,7 @@ func (w *world) transferred(from ...id) (bytes int64) {
 // The primary changes, and then restarts, while the replica is away. The keys that it has missed fill several pages.
 func TestLongAReplicaThatWasAwayGetsWhatItMissed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := largePartition(t, 3<<20, nil)
+		w := largePartition(t, 1<<20, newDiskInMemory, nil)
 		defer w.close()
 		disk := w.kill(3)
 		const changed = 3 * compactedPage
@@ -83,7 +85,7 @@ func TestLongAReplicaThatWasAwayGetsWhatItMissed(t *testing.T) {
 func TestLongANewReplicaGetsItsPartitionOnceBesideAHotKey(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const size = 3 << 20
-		w := largePartition(t, size, func(c *Config) { c.BackgroundRate = size / 30 })
+		w := largePartition(t, size, vfs.NewMem, func(c *Config) { c.BackgroundRate = size / 30 })
 		defer w.close()
 		stop := w.writeHotKey(2)
 		before := w.transferred(1)
