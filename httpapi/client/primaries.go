@@ -2,6 +2,7 @@ package client
 
 import (
 	"context"
+	"net/http"
 	"slices"
 	"sync"
 	"time"
@@ -63,7 +64,7 @@ func (c *Client) findPrimaries(ctx context.Context) (*primaries, error) {
 		if node, to := c.At(peer.Address), byID[peer.ID]; node != nil && to != nil && !peer.Away() {
 			delete(byID, peer.ID)
 			probes.Go(func() {
-				if cluster, err := node.readyIn(ctx); err == nil && cluster == ring.Cluster {
+				if node.servesIn(ctx, ring.Cluster) {
 					to.address = peer.Address
 				}
 			})
@@ -71,6 +72,18 @@ func (c *Client) findPrimaries(ctx context.Context) (*primaries, error) {
 	}
 	probes.Wait()
 	return ps, nil
+}
+
+// servesIn reports whether the node is ready in a cluster, and accepts this Client. It does not if the Client
+// relies on a proxy to add its token.
+func (c *Client) servesIn(ctx context.Context, cluster string) bool {
+	if its, err := c.readyIn(ctx); err != nil || its != cluster {
+		return false
+	}
+	ctx, cancel := context.WithTimeout(ctx, time.Second)
+	defer cancel()
+	_, _, err := c.fetch(ctx, call{method: http.MethodGet, path: "/dht/peers"})
+	return err == nil
 }
 
 // startingAt returns a nodesInTurn for one goroutine, which begins at a primary.

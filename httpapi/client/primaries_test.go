@@ -26,6 +26,7 @@ import (
 type fakeCluster struct {
 	valueBytes  int
 	unreachable bool // all nodes but the first
+	refusing    bool // they want a token, which a proxy in front of the first one adds
 
 	mu       sync.Mutex
 	requests map[string]int // for partitions and batches, by node
@@ -88,6 +89,10 @@ func (f *fakeCluster) locked(do func()) {
 
 func (f *fakeCluster) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	w.Header().Set("DHT-Cluster", "c")
+	if f.refusing && r.Host != fakeNode(0) && r.URL.Path != "/readyz" {
+		w.WriteHeader(http.StatusUnauthorized)
+		return
+	}
 	if r.URL.Path != "/db" {
 		ring := Ring{Cluster: "c"}
 		ring.Settings.Partitions = fakePartitions
@@ -215,12 +220,13 @@ func TestBackupAndRestoreUseAllPrimariesAtOnce(t *testing.T) {
 }
 
 func TestBackupAndRestoreWorkThroughOneNodeAlone(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		f := &fakeCluster{valueBytes: 10, unreachable: true}
-		c := f.start(t)
-		c.Waits = func(err error) { t.Errorf("the user is told to wait for %v", err) }
-		f.restoreAll(t, c, backUp(t, c, func() {}), func() {})
-	})
+	for _, f := range []*fakeCluster{{valueBytes: 10, unreachable: true}, {valueBytes: 10, refusing: true}} {
+		synctest.Test(t, func(t *testing.T) {
+			c := f.start(t)
+			c.Waits = func(err error) { t.Errorf("the user is told to wait for %v", err) }
+			f.restoreAll(t, c, backUp(t, c, func() {}), func() {})
+		})
+	}
 }
 
 func TestASlowCallerKeepsNoRequestOpen(t *testing.T) {

@@ -111,7 +111,6 @@ func (c *Client) Restore(ctx context.Context, b *OpenedBackup, what Restoring) i
 			return
 		}
 		ctx, cancel := context.WithCancel(ctx)
-		defer cancel()
 		group, ctx := errgroup.WithContext(ctx)
 		segments, answers := make(chan *spool), make(chan []record.Answer)
 		group.Go(func() error {
@@ -158,7 +157,7 @@ func (b *OpenedBackup) split(ctx context.Context, segments chan<- *spool) error 
 			segment = &spool{limit: maxSegment}
 			return nil
 		case <-ctx.Done():
-			return &Error{Request: "POST /db", Err: context.Cause(ctx)}
+			return &Error{Request: "POST /db", Unknown: true, Err: context.Cause(ctx)}
 		}
 	}
 	var last *mark
