@@ -15,8 +15,8 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// A backup is held up half-way. Meanwhile the node that it runs through is killed, and another one joins. The partition that
-// breaks off there has to be read again. All the while somebody writes two keys of one partition, one after the other, the first
+// A backup is held up half-way. Meanwhile the node that it runs through is killed, and another one joins. The partitions that
+// are left have to be read elsewhere. All the while somebody writes two keys of one partition, one after the other, the first
 // and the last of it: the backup has both as they were at one moment.
 func TestABackupIsRestoredInAnotherCluster(t *testing.T) {
 	t.Parallel()

@@ -6,10 +6,14 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"net/http/httptest"
+	"net/http/httputil"
+	"net/url"
 	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
@@ -66,6 +70,23 @@ func TestNoAnswerOfAKilledNodeLooksWhole(t *testing.T) {
 	}
 }
 
+// hidingPeers returns an address in front of another one. Its ring has no peers, so clients cannot go around it.
+func hidingPeers(t *testing.T, address string) string {
+	front := httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "http", Host: address})
+	front.ModifyResponse = func(resp *http.Response) error {
+		if resp.Request.URL.Path != "/dht/ring" {
+			return nil
+		}
+		defer resp.Body.Close()
+		ring, err := io.ReadAll(resp.Body)
+		resp.Body = io.NopCloser(bytes.NewReader(bytes.ReplaceAll(ring, []byte(`"peers"`), []byte(`"other"`))))
+		return err
+	}
+	server := httptest.NewServer(front)
+	t.Cleanup(server.Close)
+	return server.Listener.Addr().String()
+}
+
 // TestABackupThroughAnOldProxyIsWhole kills the primary while another node passes on the primary's keys.
 func TestABackupThroughAnOldProxyIsWhole(t *testing.T) {
 	t.Parallel()
@@ -76,10 +97,14 @@ func TestABackupThroughAnOldProxyIsWhole(t *testing.T) {
 	primary := primaryOf(t, "k", nodes)
 	proxy := harness.NewProxy(nodes[(primary+1)%len(nodes)].Address)
 	t.Cleanup(proxy.Close)
-	kill := sync.OnceFunc(nodes[primary].Kill)
+	var killed atomic.Bool
+	kill := sync.OnceFunc(func() { nodes[primary].Kill(); killed.Store(true) })
 	proxy.Careless, proxy.Long = true, func(_, _ string) { kill() }
 	file := filepath.Join(harness.Dir(t, "backup"), "file")
-	r := harness.Exec(t, "", "backup", file, "--addr", proxy.Address())
+	r := harness.Exec(t, "", "backup", file, "--addr", hidingPeers(t, proxy.Address()))
+	if !killed.Load() {
+		t.Error("the partition did not pass through the proxy")
+	}
 	if want := fmt.Sprintf("%d keys in ", keys); r.Exit != 0 || !strings.HasPrefix(r.Stdout, want) {
 		t.Errorf("backup: got %+v, want %s", r, want)
 	}
