@@ -31,6 +31,7 @@ type diskEngine struct {
 	written, unflushedGarbage atomic.Int64
 
 	counts        counts
+	filters       filterBudget
 	readerOptions sstable.ReaderOptions
 	tablesChanged atomic.Int64 // counts flushes and compactions
 	inventorying  sync.Mutex   // guards lastInventory
@@ -47,6 +48,7 @@ func openDisk(o Options, f *failure) (*diskEngine, error) {
 	p := pebbleOptions(o, f)
 	p.EventListener.FlushEnd = func(pebble.FlushInfo) { d.tablesChanged.Add(1) }
 	p.EventListener.CompactionEnd = func(pebble.CompactionInfo) { d.tablesChanged.Add(1) }
+	d.filters.configure(p)
 	p.EnsureDefaults()
 	if d.db, err = pebble.Open(o.Dir, p); err != nil {
 		return nil, openError(f.orCause(err), exists)

@@ -17,6 +17,7 @@ type inventory struct {
 
 // tableContent is what a table's properties say.
 type tableContent struct {
+	entries         int64
 	tallies         []tally
 	records, pieces entryCount // of all slots
 	// rawBytes is the size of its keys and values before compression. recordBytes and pieceBytes are the
@@ -32,12 +33,13 @@ func (d *diskEngine) inventory() *inventory {
 	if last.tables != nil && last.version == version {
 		return last
 	}
-	levels, err := d.db.SSTables()
+	tables, err := d.db.SSTables()
 	if err != nil {
 		return last
 	}
 	next := &inventory{version: version, tables: make(map[pebble.TableNum]*tableContent), bySlot: make(map[Slot]usage)}
-	for _, level := range levels {
+	var entries int64
+	for number, level := range tables {
 		for i := range level {
 			t := &level[i]
 			content := last.tables[t.FileNum]
@@ -49,7 +51,9 @@ func (d *diskEngine) inventory() *inventory {
 				content = contentOf(t, &p)
 			}
 			next.add(t, content)
+			entries += content.entries
 		}
+		d.filters.downTo[number].Store(entries)
 	}
 	d.lastInventory = next
 	return next
@@ -59,7 +63,7 @@ func (d *diskEngine) inventory() *inventory {
 const otherEntryBytes = 48
 
 func contentOf(t *pebble.SSTableInfo, p *sstable.Properties) *tableContent {
-	c := &tableContent{tallies: talliesOf(t, p), rawBytes: int64(p.RawKeySize + p.RawValueSize)}
+	c := &tableContent{entries: int64(p.NumEntries), tallies: talliesOf(t, p), rawBytes: int64(p.RawKeySize + p.RawValueSize)}
 	for _, t := range c.tallies {
 		c.records, c.pieces = c.records.plus(t.records), c.pieces.plus(t.pieces)
 	}

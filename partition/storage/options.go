@@ -5,7 +5,6 @@ import (
 	"runtime"
 
 	"github.com/cockroachdb/pebble/v2"
-	"github.com/cockroachdb/pebble/v2/bloom"
 	"github.com/cockroachdb/pebble/v2/sstable"
 )
 
@@ -38,7 +37,6 @@ const (
 	// does each seek of a scan. So both are small. Only the top level of a table's index has to stay cached.
 	dataBlockBytes  = 4 << 10
 	indexBlockBytes = 4 << 10
-	bloomBitsPerKey = 10
 
 	// Tables double in size from level to level, up to maxTableBytes. A compaction takes in up to 25 tables,
 	// and needs as much free space until it ends. With tableDiskShare that is a twentieth of the disk.
@@ -86,9 +84,6 @@ func pebbleOptions(o Options, f *failure) *pebble.Options {
 		// that follows the last data record of each replica.
 		p.Levels[i].BlockSizeThreshold = 1
 		p.Levels[i].Compression = func() *sstable.CompressionProfile { return sstable.SnappyCompression }
-		p.Levels[i].FilterPolicy = bloom.FilterPolicy(bloomBitsPerKey)
 	}
-	// Get does not use filters of the last level, which has nearly everything.
-	p.Levels[len(p.Levels)-1].FilterPolicy = pebble.NoFilterPolicy
 	return p
 }

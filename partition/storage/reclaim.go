@@ -134,7 +134,7 @@ type keyRange struct {
 
 // rangesWithGarbage divides all keys into ranges, and the tables above the last level among them.
 func (d *diskEngine) rangesWithGarbage(withOverwritten bool) ([]keyRange, error) {
-	levels, err := d.db.SSTables()
+	tables, err := d.db.SSTables()
 	if err != nil {
 		return nil, err
 	}
@@ -142,10 +142,10 @@ func (d *diskEngine) rangesWithGarbage(withOverwritten bool) ([]keyRange, error)
 	if err != nil {
 		return nil, err
 	}
-	last := len(levels) - 1
-	ranges := rangesOf(levels[last], min(maxStep, free/stepShare))
+	const last = levels - 1
+	ranges := rangesOf(tables[last], min(maxStep, free/stepShare))
 	all, views := d.inventory(), d.db.Metrics().Snapshots
-	for _, t := range slices.Concat(levels[:last]...) {
+	for _, t := range slices.Concat(tables[:last]...) {
 		content := all.tables[t.FileNum]
 		// A compaction keeps what an open view can see, and takes the deletes to the last level, where nothing
 		// would compact them again.

@@ -1,6 +1,7 @@
 package storage_test
 
 import (
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -174,5 +175,47 @@ func TestAMassDeleteIsCompactedAway(t *testing.T) {
 	m.reclaim(false)
 	if walked, err := m.Walked(m.slots[0]); err != nil || walked > 10 {
 		t.Errorf("a scan of 2 keys steps over %d entries: %v", walked, err)
+	}
+}
+
+// onCreate calls a function whenever a compaction begins a table.
+type onCreate struct {
+	vfs.FS
+	call func()
+}
+
+func (f onCreate) Create(name string, c vfs.DiskWriteCategory) (vfs.File, error) {
+	if c == "pebble-compaction" {
+		f.call()
+	}
+	return f.FS.Create(name, c)
+}
+
+// Of the disk's 30 % that are free, an eighth of the disk is the reserve. Below that, clients are refused.
+func TestReclaimLeavesClientsTheirSpaceOnADiskThatIs70PercentFull(t *testing.T) {
+	if testing.Short() {
+		t.Skip("writes 90 MiB several times")
+	}
+	const disk, values, size = 128 << 20, 90, 1 << 20
+	const room = disk - values*size - disk/8
+	m := newMeasured(t)
+	m.fs.FS.(*vfs.MemFS).TestingSetDiskUsage(vfs.DiskUsage{TotalBytes: disk, AvailBytes: disk - values*size})
+	m.restart()
+	m.load("b/", values, size)
+	m.settle()
+	var store atomic.Pointer[storage.Store]
+	var peak atomic.Int64
+	m.options.FS = onCreate{m.fs, func() {
+		if s := store.Load(); s != nil {
+			peak.Store(max(peak.Load(), s.Compacting()))
+		}
+	}}
+	m.restart()
+	store.Store(m.Store)
+	defer store.Store(nil)
+	m.unload("b/", values/3)
+	m.reclaimTo(values * size * 3 / 4)
+	if peak.Load() == 0 || peak.Load() > room {
+		t.Errorf("compactions took %d bytes at once, and there is room for %d", peak.Load(), room)
 	}
 }
