@@ -28,9 +28,8 @@ type readAhead struct {
 const (
 	// readAheadBytes limits the windows of all partitions together.
 	readAheadBytes = 16 << 20
-	// A partition has room for at least minWindows of the largest size, and has at most maxWindows, because
-	// each write checks all of them.
-	minWindows, maxWindows = 4, 8
+	// maxWindows is how many windows a partition has. Each page and each write checks all of them.
+	maxWindows = 4
 	// maxAhead is how many records a sequential reader gets ahead. More would not make a seek cheaper.
 	maxAhead = 32
 	// maxRecords limits a window, because a write into it copies its records.
@@ -65,7 +64,6 @@ type window struct {
 	slot    storage.Slot
 	records []cachedRecord // ascending; readers share the array, so it is replaced and never changed
 	ahead   int            // how many records were read when the window was last extended
-	bytes   int            // of memory, when it was added
 }
 
 func (w *window) search(key []byte) (index int, found bool) {
@@ -134,13 +132,13 @@ func (ra *readAhead) read(s *scan) (done bool, err error) {
 	if err == nil {
 		ra.windows = slices.DeleteFunc(ra.windows, func(other *window) bool { return other == old })
 		w.extend(read)
-		ra.add(w, s.budget())
+		ra.add(w, s.windowBytes())
 	}
 	return done, err
 }
 
-// budget is how many bytes the windows of the partition may take.
-func (s *scan) budget() int { return readAheadBytes / s.partitions }
+// windowBytes is how many bytes a window may take.
+func (s *scan) windowBytes() int { return readAheadBytes / s.partitions / maxWindows }
 
 // readStore reads the range from a key on, and returns what it has read. It reads at least ahead records if
 // they fit in half a window. The other half is for the records before them: the node that merges the pages of
@@ -148,7 +146,7 @@ func (s *scan) budget() int { return readAheadBytes / s.partitions }
 func (s *scan) readStore(from []byte, ahead int) (read window, done bool, err error) {
 	read.to, done = s.to, true
 	read.records = make([]cachedRecord, 0, ahead)
-	wanted, room := true, s.budget()/minWindows/2
+	wanted, room := true, s.windowBytes()/2
 	err = s.store.KeysBetween(s.slot, from, s.to, func(key []byte, rec partition.Record) bool {
 		if len(rec.Value) > s.maxValue {
 			rec.Value, rec.LeftOut = nil, len(rec.Value)
@@ -198,27 +196,22 @@ func (ra *readAhead) find(slot storage.Slot, from []byte) *window {
 	return w
 }
 
-// add keeps as much of the end of a window as fits, and evicts other windows for it.
-func (ra *readAhead) add(w *window, budget int) {
-	first := len(w.records)
-	for ; first > 0; first-- {
-		size := w.records[first-1].size()
-		if w.bytes+size > budget/minWindows || len(w.records)-first == maxRecords {
-			w.from, w.records = storage.KeyAfter(w.records[first-1].key), slices.Clone(w.records[first:])
+// add keeps as much of the end of a window as fits in so many bytes, in place of the least recently used one.
+func (ra *readAhead) add(w *window, limit int) {
+	room := limit - len(w.from) - len(w.to)
+	for i, r := range slices.Backward(w.records) {
+		if room -= r.size(); room < 0 || len(w.records)-i > maxRecords {
+			w.from, w.records = storage.KeyAfter(r.key), slices.Clone(w.records[i+1:])
 			break
 		}
-		w.bytes += size
 	}
-	w.bytes += len(w.from) + len(w.to)
+	if len(w.from)+len(w.to) > limit { // very long keys
+		return
+	}
+	if len(ra.windows) == maxWindows {
+		ra.windows = slices.Delete(ra.windows, 0, 1)
+	}
 	ra.windows = append(ra.windows, w)
-	kept := 0
-	for _, w := range slices.Backward(ra.windows) {
-		if budget -= w.bytes; budget < 0 || kept == maxWindows {
-			break
-		}
-		kept++
-	}
-	ra.windows = slices.Delete(ra.windows, 0, len(ra.windows)-kept)
 }
 
 // get returns the record of a key, perhaps without its value. known is false if no window has the key. Keys are

@@ -226,6 +226,20 @@ func TestDeletingWhatWasListedReadsNothingMore(t *testing.T) {
 	})
 }
 
+func TestAPageOfKeysReadsNoValues(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const partitions, size = 64, 60_000
+		w, disk := meteredNode(t, partitions)
+		defer w.close()
+		w.writeAll(300, func(i int) partition.Op {
+			return partition.Op{Kind: partition.OpPut, Key: fmt.Appendf(nil, "key%05d", i), Value: randomBytes(i, size)}
+		})
+		if read := disk.cost(func() { w.page(partition.Listing{Limit: 10, Bytes: 1 << 20}) }); read > partitions*size/4 {
+			t.Errorf("a page of 10 keys read %d bytes", read)
+		}
+	})
+}
+
 func TestExpiriesOfDeletedValuesAreNotWalked(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const sessions = 800
