@@ -42,7 +42,7 @@ func TestACopyThatIsKeptStaysInTheStoreWhenItsPlaceIsGone(t *testing.T) {
 
 // noise returns a value that does not compress and takes a block of its own.
 func noise(seed int) string {
-	buf := make([]byte, 16<<10)
+	buf := make([]byte, 3<<10) // a larger one would be stored apart from its record
 	rand.NewChaCha8([32]byte{byte(seed), byte(seed >> 8)}).Read(buf)
 	return string(buf)
 }
