@@ -313,6 +313,7 @@ func (n *Node) Tick(now time.Duration) {
 			}
 		}
 	}
+	n.transfers.startWaiting(n.cfg.Transfers) // one may have become urgent
 	n.noteCommits()
 	n.speed.judge(n)
 }

@@ -165,3 +165,39 @@ func TestACopyThatWritesWaitForIsMadeFirst(t *testing.T) {
 		t.Errorf("transfers in the order %v, want %v: four begin, and then the one that is urgent", order, want)
 	}
 }
+
+// transfersBegun returns the transfers that the node has begun since the last call.
+func transfersBegun(n *Node) []Job {
+	return slices.DeleteFunc(n.Ready().Jobs, func(job Job) bool { return job.Kind != JobTransfer })
+}
+
+func TestAQueuedTransferBeginsWhenWritesComeToWaitForIt(t *testing.T) {
+	n, m := withCopiesToMake(7)
+	for id := range partition.ID(7) {
+		n.Receive(2, 1, &Report{Partition: id, Term: 10, Number: n.copies[id].primary.progress(2).number, NeedsAll: true}, start)
+	}
+	if jobs := transfersBegun(n); len(jobs) != n.cfg.Transfers {
+		t.Fatalf("began %+v", jobs)
+	}
+	m.Table[5].MinInSync = 2
+	n.Tick(start + tick)
+	if jobs := transfersBegun(n); len(jobs) != 1 || jobs[0].Partition != 5 || !jobs[0].Urgent {
+		t.Errorf("began %+v, want an urgent transfer of partition 5", jobs)
+	}
+}
+
+func TestDuringAnUpgradeARepeatedSnapshotIsNotSlowed(t *testing.T) {
+	for level, want := range map[partition.Level][]bool{3: {false, true}, partition.CapacityLevel: {false, false}} {
+		n, m := withCopiesToMake(1)
+		m.Level = level
+		var urgent []bool
+		for pr := n.copies[0].primary.progress(2); len(urgent) < len(want); pr.probe() {
+			n.Receive(2, 1, &Report{Term: 10, Number: pr.number, NeedsAll: true}, start)
+			n.JobDone(transfersBegun(n)[0], JobResult{Chunk: &Chunk{Head: &partition.TransferHead{Reset: true}}}, start)
+			urgent = append(urgent, n.Ready().Jobs[0].Urgent)
+		}
+		if !slices.Equal(urgent, want) {
+			t.Errorf("level %d: the snapshots are urgent: %v, want %v", level, urgent, want)
+		}
+	}
+}

@@ -50,8 +50,11 @@ type transfer struct {
 }
 
 // isUrgent reports whether the transfer must not be slowed for the sake of clients. They wait for it, or it carries
-// only their own writes.
-func (t *transfer) isUrgent() bool { return t.followUp || t.to.primary.needsReplica() }
+// only their own writes. During an upgrade no log is compacted yet, so a repeated snapshot has to outrun the window.
+func (t *transfer) isUrgent() bool {
+	p := t.to.primary
+	return t.followUp || p.needsReplica() || t.to.snapshots > 1 && p.node.m.Level < partition.CapacityLevel
+}
 
 // rank orders the queue. A delta is short, and gives a partition its replica back, so it passes the snapshots.
 func (t *transfer) rank() int {

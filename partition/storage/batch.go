@@ -392,9 +392,9 @@ type positions struct {
 	read       reader
 	tombstones sync.Map // Slot to bool: see listsTombstones
 
-	mu     sync.Mutex
-	bySlot map[Slot]partition.Position
-	bounds map[Slot]int64 // of the larger compacted parts: see boundCompacted
+	mu       sync.Mutex
+	bySlot   map[Slot]partition.Position
+	measured map[Slot]measurement // see boundCompacted
 }
 
 // get returns where a copy stands, or ErrNoCopy if there is none.

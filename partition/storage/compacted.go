@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"encoding/binary"
 	"fmt"
+	"maps"
 	"slices"
 
 	"pipelinedht/partition"
@@ -36,7 +37,7 @@ func (b *Batch) Compact(s Slot, upto partition.Seq, pinned bool) {
 	if c == nil || upto < c.pos.LogStart {
 		return
 	}
-	if !pinned && b.store.positions.isOutgrown(s) {
+	if !pinned && b.store.positions.measurement(s).isOutgrown {
 		b.Trim(s, upto)
 		return
 	}
@@ -64,31 +65,64 @@ func (b *Batch) Compact(s Slot, upto partition.Seq, pinned bool) {
 	b.putBase(s, &c.pos)
 }
 
-// boundCompacted sets the bound of each compacted part. It runs in the background, because Usage may read the disk.
-func (s *Store) boundCompacted() {
-	p, bounds := &s.positions, make(map[Slot]int64)
-	p.mu.Lock()
-	for slot, pos := range p.bySlot {
-		if pos.Compacted.Bytes > compactedFloor {
-			bounds[slot] = 0
-		}
-	}
-	p.mu.Unlock()
-	for slot := range bounds {
-		_, size := s.Usage(slot)
-		bounds[slot] = max(size/compactedShare, compactedFloor)
-	}
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	p.bounds = bounds
+// measurement is the real size of a compacted part. Compacted.Bytes counts a key again with each Compact.
+type measurement struct {
+	from       partition.Seq // where the part begins, which tells it from a later one
+	overcount  int64         // Compacted.Bytes less the real size
+	isOutgrown bool
 }
 
-// isOutgrown reports whether a replica's compacted part is beyond its bound.
-func (p *positions) isOutgrown(s Slot) bool {
+// boundCompacted finds the compacted parts that have outgrown their bound. It runs in the background, because it
+// reads the disk.
+func (s *Store) boundCompacted() {
+	for slot, pos := range s.positions.compacted() {
+		_, size := s.Usage(slot)
+		bound, m := max(size/compactedShare, compactedFloor), s.positions.measurement(slot)
+		if m.isOutgrown || pos.Compacted.Bytes-m.overcount <= bound {
+			continue
+		}
+		var stored int64
+		err := s.keys(slot, kindCompacted, nil, nil, func(key, _ []byte) (bool, error) {
+			stored += int64(len(key) + compactedOverhead)
+			return true, nil
+		})
+		// Near the bound it would have to be measured again and again.
+		m = measurement{pos.History().LogStart, pos.Compacted.Bytes - stored, err != nil || stored > bound*3/4}
+		s.positions.setMeasurement(slot, m)
+	}
+}
+
+// compacted returns the positions whose compacted part may be above its bound.
+func (p *positions) compacted() map[Slot]partition.Position {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	bound, ok := p.bounds[s]
-	return ok && p.bySlot[s].Compacted.Bytes > bound
+	large := make(map[Slot]partition.Position)
+	for slot, pos := range p.bySlot {
+		if pos.Compacted.Bytes > compactedFloor {
+			large[slot] = pos
+		}
+	}
+	maps.DeleteFunc(p.measured, func(slot Slot, _ measurement) bool { return large[slot].Compacted.Entries == 0 })
+	return large
+}
+
+// measurement returns the last one of a replica's present compacted part; zero if there is none.
+func (p *positions) measurement(s Slot) measurement {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if m, pos := p.measured[s], p.bySlot[s]; m.from == pos.History().LogStart {
+		return m
+	}
+	return measurement{}
+}
+
+func (p *positions) setMeasurement(s Slot, m measurement) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.measured == nil {
+		p.measured = make(map[Slot]measurement)
+	}
+	p.measured[s] = m
 }
 
 // deleteCompacted deletes the compacted keys of a replica, if it has any.

@@ -109,6 +109,7 @@ func TestACompactedLogIsBoundedByItsReplicaUnlessPinned(t *testing.T) {
 		pinned, isKept   bool
 	}{
 		{"a hot key", 1, 1, false, true},
+		{"a few hundred hot keys", 200, 1, false, true},
 		{"many keys with tiny values", 2000, 1, false, false},
 		{"the same during a transfer", 2000, 1, true, true},
 		{"many keys that are a small part of the data", 2000, 500, false, true},
