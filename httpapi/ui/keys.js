@@ -122,14 +122,15 @@ async function countKeys(prefix) {
 async function estimateKeys(prefix) {
 	while (!ring) await sleep(200)
 	const partitions = ring.table.length, sample = Math.min(32, partitions)
-	let keys = 0
-	for (let i = 0; i < sample && prefix === listed; i++) {
-		const partition = Math.floor(i * partitions / sample)
-		const {refused, lines} = await readList(`db?prefix=${prefix}&partition=${partition}&limit=10000`, Infinity)
-		if (refused) throw new NoAnswer(refused)
-		keys += lines.length
+	const enough = 20000 // keys, for two right digits
+	let keys = 0, counted = 0
+	for (; counted < sample && keys < enough && prefix === listed; counted++) {
+		const partition = Math.floor(counted * partitions / sample)
+		const response = await ask(`db?prefix=${prefix}&partition=${partition}&count`, {seconds: 30})
+		if (!response.ok) throw new NoAnswer(await refusal(response))
+		keys += Number(await answered(response.text()))
 	}
-	return Number((keys * partitions / sample).toPrecision(2))
+	return Number((keys * partitions / counted).toPrecision(2))
 }
 
 byID("more").onclick = async () => {
