@@ -110,8 +110,9 @@ func answers() map[string]answer {
 	for i, out := range outcomes {
 		samples[fmt.Sprint("write ", i)] = answer{&Write{Outcome: out}, nil}
 	}
+	noSpace := &remoteError{partition.ErrNoSpace, "unavailable, nothing took effect: no disk space"} // only the kind has a meaning
 	for i, err := range []error{
-		partition.ErrUnknown, partition.ErrNoSpace, fmt.Errorf("%w: too few copies", partition.ErrUnavailable), partition.ErrNotPrimary,
+		partition.ErrUnknown, noSpace, fmt.Errorf("%w: too few copies", partition.ErrUnavailable), partition.ErrNotPrimary,
 		partition.ErrOldID, errors.New("something else"),
 	} {
 		samples[fmt.Sprint("error ", i)] = answer{&Write{Outcome: partition.Outcome{Commit: partition.Seq(i)}}, err}

@@ -54,7 +54,7 @@ func openCold(t *testing.T) (h *Host, d *slowReads, closeAll func()) {
 		op := partition.Op{Kind: partition.OpPut, Key: fmt.Appendf(nil, "key%02d", i), Value: []byte("v")}
 		if string(op.Key) != coldKey { // The others keep it from the blocks that a start reads.
 			op.Value = make([]byte, 3<<10) // a larger one would be stored apart from its record
-			_, _ = random.Read(op.Value) // It never fails.
+			_, _ = random.Read(op.Value)   // It never fails.
 		}
 		if _, _, err := h.Write(t.Context(), op); err != nil {
 			t.Fatal(err)
