@@ -148,7 +148,7 @@ sim:
 	$(GO) test -count=16 -run 'WhereverNodesGo|BegunWhileCutOff|KilledNodesComeBack|WhileNodesRestartEmpty' -timeout 0 ./cmd/internal/node
 
 chaos: build
-	$(GO) test -count=1 -run TestChaos -timeout 0 -v ./tests/chaos -seed $(SEED) -chaos.time $(TIME) -chaos.report $(CHAOS_REPORT)
+	$(GO) test -count=1 -run TestChaos -timeout 0 -v ./tests/chaos -seed $(SEED) -chaos.sizes -chaos.time $(TIME) -chaos.report $(CHAOS_REPORT)
 
 bench: build
 	$(GO) run ./tests/bench

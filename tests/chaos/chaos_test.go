@@ -3,8 +3,10 @@
 //
 //	cluster.go   the nodes of a run, and which of them clients may ask
 //	proxies.go   a network between the nodes that can be cut, held up and slowed down
-//	traffic.go   the clients. Each kind has its own file, with its judge: registers.go, once.go, feeds.go, and
-//	             the files of package clients. lists.go has clients that read everything during some faults
+//	traffic.go   the clients. Each kind has its own file, with its judge: registers.go, once.go, hot.go,
+//	             feeds.go, and the files of package clients. lists.go has clients that read everything during
+//	             some faults
+//	sizes.go     clusters with a large partition, and nearly full ones
 //	repeats.go   clients behind a proxy that repeats requests
 //	faults*.go   what goes wrong
 //	run.go       a run: clients, one fault after another; judge.go: the judgement
@@ -16,9 +18,11 @@
 package chaos
 
 import (
+	"errors"
 	"flag"
 	"fmt"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -29,6 +33,7 @@ var (
 	timeFlag   = flag.Duration("chaos.time", time.Second, "begin another run until this has passed")
 	runFlag    = flag.Duration("chaos.run", 40*time.Second, "begin another fault in a run until this has passed")
 	faultFlag  = flag.String("chaos.fault", "", "only faults whose name contains this")
+	sizesFlag  = flag.Bool("chaos.sizes", false, "give every other seed a second run, in a cluster with much data")
 	reportFlag = flag.String("chaos.report", "", "file to which each run is appended; the tables at the end are of all runs in it")
 )
 
@@ -44,38 +49,29 @@ func TestChaos(t *testing.T) {
 		switches = harness.Build(t, "breakage")
 	}
 	var all []*report
-	begun, failures := time.Now(), 0
+	begun, failures, last := time.Now(), 0, seed
 	for i := uint64(0); i == 0 || time.Since(begun) < *timeFlag && failures < 5; i++ {
-		s := shapeOf(seed + i)
-		s.switches = switches
-		if testing.Short() {
-			s.nodes, s.partitions, s.last = 3, 64, nil // a cluster takes a minute to settle after some of the last faults
+		for _, s := range shapesOf(seed + i) {
+			s.switches = switches
+			r := newReport(seed+i, s)
+			name := strings.TrimSpace(fmt.Sprint(r.Seed, " ", s.size))
+			if !t.Run(name, func(t *testing.T) { oneRun(t, r, s, lasting) }) {
+				failures++
+			}
+			if r.Took == 0 {
+				continue // -run has left it out
+			}
+			all = append(all, r)
+			if *reportFlag != "" {
+				harness.Must(t, r.save(*reportFlag))
+			}
 		}
-		r := &report{Seed: seed + i, Nodes: s.nodes, Storage: "memory", Network: "direct", Partitions: s.partitions}
-		if s.zoned {
-			r.Zones = zones
-		}
-		if s.durable {
-			r.Storage = "disk"
-		}
-		if s.proxied {
-			r.Network = "proxies"
-		}
-		if *faultFlag != "" {
-			s.last = nil
-		}
-		if !t.Run(fmt.Sprint(r.Seed), func(t *testing.T) { oneRun(t, r, s, lasting) }) {
-			failures++
-		}
-		all = append(all, r)
-		if *reportFlag != "" {
-			harness.Must(t, r.save(*reportFlag))
-		}
+		last = seed + i
 	}
 	if *faultFlag != "" && !slices.ContainsFunc(all, func(r *report) bool { return len(r.Faults) > 0 }) {
 		t.Errorf("no fault whose name contains %q happened: is there one, and can it happen in such a cluster?", *faultFlag)
 	}
-	t.Logf("%d runs, seeds %d to %d", len(all), seed, seed+uint64(len(all))-1)
+	t.Logf("%d runs, seeds %d to %d", len(all), seed, last)
 	if *reportFlag != "" {
 		var err error
 		all, err = readReports(*reportFlag)
@@ -90,7 +86,7 @@ func oneRun(t *testing.T, into *report, s shape, lasting time.Duration) {
 	defer func() { into.Took = time.Since(begun) }()
 	r := newRun(t, into, s)
 	r.log("%s, %d partitions, started in %v", r.shape(), r.Partitions, time.Since(begun).Round(time.Millisecond))
-	if err := r.traffic.load(loaded); err != nil {
+	if err := errors.Join(r.traffic.load(loaded), r.fill()); err != nil {
 		r.violation("before any fault: %v", err)
 	}
 	if r.faults(lasting, *faultFlag) {
@@ -99,6 +95,25 @@ func oneRun(t *testing.T, into *report, s shape, lasting time.Duration) {
 	if t.Failed() {
 		r.keep()
 	}
+}
+
+// shapesOf returns the shapes of the runs for a seed, as the flags want them.
+func shapesOf(seed uint64) []shape {
+	s := shapeOf(seed)
+	if testing.Short() {
+		s.nodes, s.partitions, s.last = 3, 64, nil // a cluster takes a minute to settle after some of the last faults
+	}
+	if *faultFlag != "" {
+		s.last = nil
+	}
+	if !*sizesFlag || seed%2 == 1 {
+		return []shape{s}
+	}
+	sized := shape{size: large, nodes: 3 + 2*int(seed/4%2), durable: seed/4%3 > 0, partitions: 64, proxied: s.proxied, together: s.together}
+	if seed%4 == 2 {
+		sized.size, sized.nodes, sized.durable, sized.env = full, 4+int(seed/4%2), false, []string{fullLimit}
+	}
+	return []shape{s, sized}
 }
 
 // shapeOf returns the shape for a seed. Sizes, zones, storage, network and last faults take turns. So a few
@@ -113,6 +128,7 @@ func shapeOf(seed uint64) shape {
 		nodes:      nodes,
 		zoned:      zoned,
 		told:       zoned && seed/4%2 == 0,
+		unequal:    !zoned && harness.Rand(seed, 3).IntN(3) == 0,
 		durable:    seed%2 == 0 || last == slowDisk,
 		partitions: []int{1024, 1024, 256, 64}[harness.Rand(seed, 1).IntN(4)],
 		proxied:    seed/6%3 > 0 || last == lostPackets,

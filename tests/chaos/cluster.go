@@ -36,7 +36,9 @@ type shape struct {
 	durable    bool // with data directories
 	zoned      bool // the nodes are in three zones
 	told       bool // each node is started with its zone; in a zoned cluster without this, a fault changes it
+	unequal    bool // the nodes have different weights
 	partitions int
+	size       size
 	last       *fault   // a fault with which the run ends, if it can happen; nil: none
 	proxied    bool     // the network between the nodes can fail
 	together   bool     // all nodes start at once, each with --join of all; else one after the other joins by request
@@ -126,17 +128,17 @@ func (c *cluster) startNode() *member {
 // newNode returns another node, which does not run yet.
 func (c *cluster) newNode() *member {
 	c.t.Helper()
-	m := new(member)
+	m := &member{weight: 1}
+	if c.unequal {
+		m.weight += len(c.launched) % heaviest
+	}
 	if c.zoned {
 		m.zone = string(rune('a' + len(c.launched)%zones))
 	}
 	c.launched = append(c.launched, m)
 	spec := harness.Spec{
 		Name: fmt.Sprintf("peer%d", len(c.launched)), Dir: c.dir, Durable: c.durable, Program: c.program, Env: c.env,
-		Args: c.args(""),
-	}
-	if c.told {
-		spec.Args = c.args(m.zone)
+		Args: c.args(m, c.told),
 	}
 	if c.net != nil {
 		spec.Advertise = fmt.Sprintf("127.0.0.1:%d", harness.FreePort(c.t))
@@ -147,11 +149,17 @@ func (c *cluster) newNode() *member {
 	return m
 }
 
-// args returns the flags with which a node is started each time. zone is what it is told; "": nothing.
-func (c *cluster) args(zone string) []string {
+// args returns the flags with which a node is started each time. told: they have its zone.
+func (c *cluster) args(m *member, told bool) []string {
 	args := []string{"--partitions", strconv.Itoa(c.partitions)}
-	if zone != "" {
-		args = append(args, "--zone", zone)
+	if told {
+		args = append(args, "--zone", m.zone)
+	}
+	if m.weight != 1 {
+		args = append(args, "--weight", strconv.Itoa(m.weight))
+	}
+	if isFull(c) {
+		args = append(args, "--replace-after", replaceAfter.String(), "--max-value", "1MiB")
 	}
 	return args
 }
@@ -366,6 +374,7 @@ type member struct {
 	anybody *harness.Client        // for clients that ask any node
 	proxy   *proxy                 // in front of the node; nil: none
 	zone    string                 // where the node is, whether it knows it or not; "": the cluster has no zones
+	weight  int
 
 	well   atomic.Bool  // it has no fault now
 	faults atomic.Int64 // that it has had

@@ -30,7 +30,10 @@ type fault struct {
 func faults(c *cluster, named string) []fault {
 	all := slices.Concat(
 		processFaults, zoneFaults, networkFaults, minorityFaults, partitionFaults, membershipFaults, listFaults, clockFaults,
-		grayFaults[:])
+		settingFaults, sizeFaults, grayFaults[:])
+	if isFull(c) { // many of the others need a leave to succeed
+		all = slices.Concat(processFaults, sizeFaults)
+	}
 	return slices.DeleteFunc(all, func(f fault) bool { return !strings.Contains(f.name, named) || !f.isPossible(c) })
 }
 
@@ -49,6 +52,7 @@ type scene struct {
 	rng     *rand.Rand
 	history *register.History
 	once    *once
+	hot     *hot
 	log     func(format string, args ...any)
 	settled bool // the cluster was settled when the fault began
 }

@@ -18,7 +18,7 @@ var zoneFaults = []fault{
 	{"tell the nodes their zones, one after another", func(c *cluster) bool { return c.zoned && !c.told && !c.careless }, func(s *scene) {
 		for _, m := range s.shuffled() {
 			s.must(s.stop(m))
-			m.SetArgs(s.args(m.zone)...)
+			m.SetArgs(s.args(m, true)...)
 			s.must(s.restart(s.rng, m))
 			if !s.durable { // it has lost its copies
 				s.must(s.awaitSettled())
@@ -91,8 +91,8 @@ func (c *cluster) spread(ring *harness.Ring, voters []string) error {
 		for _, id := range row.Target {
 			in[zone[id]] = true
 		}
-		if len(in) < zones {
-			return fmt.Errorf("ring version %d: the copies of partition %d are in %d zones, want %d", ring.Version, p, len(in), zones)
+		if want := min(zones, ring.Settings.Replicas); len(in) < want {
+			return fmt.Errorf("ring version %d: the copies of partition %d are in %d zones, want %d", ring.Version, p, len(in), want)
 		}
 	}
 	votes := make(map[string]int)

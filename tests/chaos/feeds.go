@@ -3,6 +3,7 @@ package chaos
 import (
 	"context"
 	"math/rand/v2"
+	"strings"
 	"sync"
 	"time"
 
@@ -33,9 +34,12 @@ func (t *traffic) follow(ctx context.Context, copied *harness.Copy, rng *rand.Ra
 // awaitTold waits until the clients who watch know every key that was written once until now. Judged in the
 // end only, a feed could leave out a change, and a later reset could make up for it.
 func (r *run) awaitTold() bool {
+	if len(r.traffic.copies) == 0 {
+		return true
+	}
 	var written []string
 	for key, fate := range r.traffic.once.all() {
-		if fate == acknowledged {
+		if fate == acknowledged && strings.HasPrefix(key, oncePrefix) {
 			written = append(written, key)
 		}
 	}

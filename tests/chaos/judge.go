@@ -31,6 +31,7 @@ func (r *run) judge() {
 	r.judgeCopies()
 	listed := r.list()
 	r.judgeOnce(listed)
+	r.judgeHot()
 	r.judgeRegisters(listed)
 	for _, odd := range r.traffic.odd {
 		r.violation("an answer that the contract does not have: %s", odd)

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"slices"
 	"strconv"
-	"strings"
 	"time"
 
 	"pipelinedht/httpapi/register"
@@ -60,8 +59,7 @@ func (s *scene) readAgain(over context.Context, r *reader) error {
 }
 
 // judgeComplete checks an answer that a client took for complete. written has the keys that are written once,
-// with what was known of them when the client began. The other keys are registers. For each of them the
-// history notes a read.
+// with what was known of them when the client began. For each register the history notes a read.
 func (s *scene) judgeComplete(r *reader, called time.Duration, written map[string]fate, records []harness.Record) error {
 	there := make(map[string]harness.Record)
 	var wrong []string
@@ -69,7 +67,7 @@ func (s *scene) judgeComplete(r *reader, called time.Duration, written map[strin
 		if _, twice := there[one.Key]; twice {
 			wrong = append(wrong, one.Key+" is there twice")
 		}
-		if there[one.Key] = one; strings.HasPrefix(one.Key, oncePrefix) && one.Value != valueOf(one.Key) {
+		if there[one.Key] = one; isWrittenOnce(one.Key) && one.Value != valueOf(one.Key) {
 			wrong = append(wrong, one.Key+" has another value than was written")
 		}
 	}
@@ -85,8 +83,8 @@ func (s *scene) judgeComplete(r *reader, called time.Duration, written map[strin
 		}
 	}
 	for key, one := range there {
-		if strings.HasPrefix(key, oncePrefix) {
-			continue // written meanwhile
+		if !isRegister(key) {
+			continue // hot, or written meanwhile
 		}
 		out := register.Output{Found: one.ETag != "", Value: one.Value}
 		if out.Found {

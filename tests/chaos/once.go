@@ -16,9 +16,16 @@ import (
 
 const (
 	oncePrefix = "once-"
+	// Ballast is written once too, to give a cluster its size. No client watches it.
+	ballastPrefix = "ballast-"
+	ballastValue  = 60 << 10
 	// onceWriters is how many clients write keys once.
 	onceWriters = 2
 )
+
+func isWrittenOnce(key string) bool {
+	return strings.HasPrefix(key, oncePrefix) || strings.HasPrefix(key, ballastPrefix)
+}
 
 // fate says whether a key that was written once must be there.
 type fate uint8
@@ -33,6 +40,14 @@ const (
 type once struct {
 	mu    sync.Mutex
 	fates map[string]fate
+	bytes int // of the values that may be there
+}
+
+// size returns how many bytes of values may be there.
+func (o *once) size() int {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	return o.bytes
 }
 
 // all returns what is known of each key.
@@ -44,9 +59,13 @@ func (o *once) all() map[string]fate {
 
 // put writes the key's value and notes what is known of it. The error is nil with harness.Done only.
 func (o *once) put(to *harness.Client, key string) (harness.Verdict, error) {
-	_, verdict, err := to.Ask(register.Input{Kind: register.Write, Key: key, Value: valueOf(key)})
+	value := valueOf(key)
+	_, verdict, err := to.Ask(register.Input{Kind: register.Write, Key: key, Value: value})
 	o.mu.Lock()
 	defer o.mu.Unlock()
+	if verdict != harness.Failed {
+		o.bytes += len(value)
+	}
 	switch verdict {
 	case harness.Done:
 		o.fates[key] = acknowledged
@@ -66,6 +85,8 @@ func valueOf(key string) string {
 	dice := h.Sum32()
 	size := 1
 	switch {
+	case strings.HasPrefix(key, ballastPrefix):
+		size = ballastValue
 	case dice%200 == 0:
 		size = int(dice>>8) % (512 << 10)
 	case dice%20 == 0:
@@ -79,26 +100,34 @@ func valueOf(key string) string {
 func (t *traffic) writeKeys(ctx context.Context, c *clients.Client) {
 	name := c.Rand.Uint64()
 	for n := 0; ctx.Err() == nil; n++ {
-		v := harness.Failed
+		key, v := fmt.Sprintf(oncePrefix+"%x-%05d", name, n), harness.Failed
+		if t.sparing && len(valueOf(key)) > 100 {
+			continue
+		}
 		t.visit(c.Rand, func(_ context.Context, m *member) {
 			unharmed := m.watch()
 			var err error
-			v, err = t.once.put(m.anybody, fmt.Sprintf(oncePrefix+"%x-%05d", name, n))
+			v, err = t.once.put(m.anybody, key)
 			t.note(m, unharmed(), v, err)
 		})
 		rest(c.Rand, v)
 	}
 }
 
-// load writes keys once, through all nodes, before any of them has had a fault.
+// load is putAll with so many keys.
 func (t *traffic) load(count int) error {
-	t.mu.Lock()
-	members := slices.Clone(t.members)
-	t.mu.Unlock()
 	keys := make([]string, count)
 	for i := range keys {
 		keys[i] = fmt.Sprintf(oncePrefix+"loaded-%05d", i)
 	}
+	return t.putAll(keys)
+}
+
+// putAll writes keys once, through all nodes, before any of them has had a fault.
+func (t *traffic) putAll(keys []string) error {
+	t.mu.Lock()
+	members := slices.Clone(t.members)
+	t.mu.Unlock()
 	return harness.EachKey(keys, 8, func(i int, key string) error {
 		_, err := t.once.put(members[i%len(members)].Client, key)
 		return err
@@ -120,7 +149,7 @@ func (r *run) judgeOnce(listed map[string]string) {
 	}
 	for key, by := range listed {
 		fate, written := fates[key]
-		if strings.HasPrefix(key, oncePrefix) && (!written || fate == never) {
+		if isWrittenOnce(key) && (!written || fate == never) {
 			invented = append(invented, key+" by "+by)
 		}
 	}

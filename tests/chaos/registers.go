@@ -19,6 +19,9 @@ const (
 	window    = 8 * time.Second
 )
 
+// isRegister reports whether the history must know a key.
+func isRegister(key string) bool { return !isWrittenOnce(key) && !strings.HasPrefix(key, hotPrefix) }
+
 // registerAt returns a random key of those that are used at a time. One of them is a counter.
 func registerAt(now time.Duration, rng *rand.Rand) string {
 	name := register.Counter
@@ -66,7 +69,7 @@ func (r *run) judgeRegisters(listed map[string]string) {
 	})
 	var invented []string
 	for key := range listed {
-		if _, known := slices.BinarySearch(keys, key); !known && !strings.HasPrefix(key, oncePrefix) {
+		if _, known := slices.BinarySearch(keys, key); !known && isRegister(key) {
 			invented = append(invented, key)
 		}
 	}

@@ -18,6 +18,7 @@ type report struct {
 	Network    string // direct or proxies
 	Zones      int    // 0: none
 	Partitions int
+	Size       size `json:",omitempty"`
 	Took       time.Duration
 
 	Faults     []faultReport
@@ -36,11 +37,29 @@ type faultReport struct {
 	FailedWell int           // requests that failed through nodes without a fault
 }
 
+// newReport returns the report of a run that has not begun.
+func newReport(seed uint64, s shape) *report {
+	r := &report{Seed: seed, Nodes: s.nodes, Storage: "memory", Network: "direct", Partitions: s.partitions, Size: s.size}
+	if s.zoned {
+		r.Zones = zones
+	}
+	if s.durable {
+		r.Storage = "disk"
+	}
+	if s.proxied {
+		r.Network = "proxies"
+	}
+	return r
+}
+
 // shape returns what kind of cluster it was.
 func (r *report) shape() string {
 	nodes := fmt.Sprintf("%d nodes", r.Nodes)
 	if r.Zones > 0 {
 		nodes += fmt.Sprintf(" in %d zones", r.Zones)
+	}
+	if r.Size != "" {
+		nodes += ", " + string(r.Size)
 	}
 	return fmt.Sprintf("%s, %s, %s", nodes, r.Storage, r.Network)
 }

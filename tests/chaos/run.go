@@ -1,6 +1,7 @@
 package chaos
 
 import (
+	"cmp"
 	"errors"
 	"flag"
 	"fmt"
@@ -40,6 +41,10 @@ type run struct {
 func newRun(t harness.T, r *report, s shape) *run {
 	t.Helper()
 	one := &run{report: r, t: t, dir: runDir(t, r.Seed), rng: harness.Rand(r.Seed, 0), traffic: newTraffic(r.Seed)}
+	one.traffic.sparing = s.size == full
+	if s.size == large {
+		one.traffic.copies = nil // nodes keep longer logs while anybody watches, and those would hide a bad catch-up
+	}
 	one.cluster = startCluster(t, s, one.dir, one.traffic.add)
 	one.traffic.start()
 	t.Cleanup(one.traffic.stop)
@@ -80,12 +85,13 @@ func (r *run) faults(lasting time.Duration, named string) bool {
 	return r.settle() && r.busy("after the last fault")
 }
 
-// pick returns a random fault of these. In a cluster with zones the first one and half of the others concern
-// them.
+// pick returns a random fault of these. In a cluster with zones, or with much data, the first one and half of
+// the others concern that.
 func (r *run) pick(can []fault) fault {
-	ofZones := slices.DeleteFunc(slices.Clone(can), func(f fault) bool { return !strings.Contains(f.name, "zone") })
-	if len(ofZones) > 0 && (len(r.Faults) == 0 || r.rng.IntN(2) == 0) {
-		can = ofZones
+	topic := cmp.Or(string(r.cluster.size), "zone")
+	preferred := slices.DeleteFunc(slices.Clone(can), func(f fault) bool { return !strings.Contains(f.name, topic) })
+	if len(preferred) > 0 && (len(r.Faults) == 0 || r.rng.IntN(2) == 0) {
+		can = preferred
 	}
 	return can[r.rng.IntN(len(can))]
 }
@@ -94,7 +100,8 @@ func (r *run) pick(can []fault) fault {
 func (r *run) fault(f fault, settled bool) (ok bool) {
 	begun, before := time.Now(), r.traffic.counted()
 	s := &scene{
-		cluster: r.cluster, rng: r.rng, history: r.traffic.history, once: r.traffic.once, log: r.log, settled: settled,
+		cluster: r.cluster, rng: r.rng, history: r.traffic.history, once: r.traffic.once, hot: r.traffic.hot,
+		log: r.log, settled: settled,
 	}
 	r.log("%s", f.name)
 	defer func() {

@@ -32,11 +32,13 @@ const (
 type traffic struct {
 	history *register.History
 	once    *once
+	hot     *hot
 	locks   []*clients.Lock
 	waits   *clients.Waits
 	copies  []*harness.Copy
 
 	seed    uint64
+	sparing bool // clients write no large values, which would fill the nodes
 	ctx     context.Context
 	cancel  context.CancelFunc
 	running sync.WaitGroup
@@ -58,6 +60,7 @@ func newTraffic(seed uint64) *traffic {
 	t := &traffic{
 		history: register.NewHistory(),
 		once:    &once{fates: make(map[string]fate)},
+		hot:     newHot(),
 		locks:   []*clients.Lock{{Key: "lock-1", TTL: lockTTL, Least: lockTTL}, {Key: "lock-2", TTL: lockTTL, Least: lockTTL}},
 		waits:   &clients.Waits{Within: toldWithin},
 		copies:  []*harness.Copy{harness.NewCopy(oncePrefix), harness.NewCopy(registerPrefix)},
@@ -96,6 +99,8 @@ func (t *traffic) start() {
 	for _, copied := range t.copies {
 		run(1, func(ctx context.Context, c *clients.Client) { t.follow(ctx, copied, c.Rand) })
 	}
+	run(adders, t.addToCounter)
+	run(1, t.writeSkewed)
 }
 
 // stop stops the clients and waits for them. It may be called again.

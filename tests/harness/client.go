@@ -253,6 +253,18 @@ func (c *Client) Leave() error {
 	return err
 }
 
+// CancelLeave takes the node's leave back.
+func (c *Client) CancelLeave() error {
+	_, err := c.Do("DELETE", "/dht/leave", nil)
+	return err
+}
+
+// SetReplicas changes the replication factor of the node's cluster.
+func (c *Client) SetReplicas(count int) error {
+	_, err := c.Do("POST", fmt.Sprint("/dht/config?replicas=", count), nil)
+	return err
+}
+
 // CheckReady returns nil if the node serves, has caught up and is not about to stop.
 func (c *Client) CheckReady() error {
 	_, err := c.Do("GET", "/readyz", nil)

@@ -1,0 +1,79 @@
+package chaos
+
+import (
+	"fmt"
+	"time"
+
+	"pipelinedht/tests/harness"
+)
+
+// size says how much data a cluster has before the first fault. The zero value means little.
+type size string
+
+const (
+	// large: the partition of the hot counter is so large that a transfer of it is slow beside the writes.
+	large size = "large partition"
+	// full: the nodes keep their data in memory, and have too little room for the replicas of a lost node.
+	full size = "nearly full"
+)
+
+const (
+	// largePartition is about the size of each partition in a cluster of 60 GB.
+	largePartition = 58 << 20
+	// fullness is the part of its space that each node of a full cluster uses, of half of fullLimit.
+	fullness  = 0.7
+	fullLimit = "GOMEMLIMIT=256MiB"
+	// replaceAfter is how long a full cluster waits for a dead node before it repairs.
+	replaceAfter = 5 * time.Second
+)
+
+func isLarge(c *cluster) bool { return c.size == large }
+func isFull(c *cluster) bool  { return c.size == full }
+
+// fill writes ballast until the cluster has its size.
+func (r *run) fill() error {
+	c := r.cluster
+	if isLarge(c) {
+		hotPartition := harness.PartitionOf(hotCounter, c.partitions)
+		return r.traffic.putAll(ballast(largePartition, func(key string) bool { return harness.PartitionOf(key, c.partitions) == hotPartition }))
+	}
+	if !isFull(c) {
+		return nil
+	}
+	stored, space, err := c.members[0].space()
+	if err != nil {
+		return err
+	}
+	lacking := (fullness*space - stored) * float64(len(c.members)) / replicas
+	if err := r.traffic.putAll(ballast(int(lacking), func(string) bool { return true })); err != nil {
+		return err
+	}
+	return harness.Together(c.members, func(m *member) error {
+		return harness.PollEvery(askAgain, shownWithin, func() error { // its figures lag
+			stored, space, err := m.space()
+			if used := stored / space; err == nil && (used < fullness-0.07 || used > fullness+0.07) {
+				err = fmt.Errorf("rejected: %s uses %.2f of its space, want %.2f", m.Name, used, fullness)
+			}
+			return err
+		})
+	})
+}
+
+// ballast returns keys that suit, whose values have so many bytes together.
+func ballast(bytes int, suits func(key string) bool) (keys []string) {
+	for n := 0; len(keys) < bytes/ballastValue; n++ {
+		if key := fmt.Sprint(ballastPrefix, n); suits(key) {
+			keys = append(keys, key)
+		}
+	}
+	return keys
+}
+
+// space returns how many bytes a node has stored, and how many it has room for in all.
+func (m *member) space() (stored, all float64, err error) {
+	if stored, err = m.Metric("dht_stored_bytes"); err != nil {
+		return 0, 0, err
+	}
+	free, err := m.Metric("dht_disk_free_bytes")
+	return stored, stored + free, err
+}
