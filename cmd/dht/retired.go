@@ -26,7 +26,7 @@ var retiredFlags = []struct{ name, instead string }{
 	{"max-key", "a key has up to 4 KiB"},
 	{"max-requests", "512 requests for keys run at a time, and the others wait"},
 	{"max-wait", "a request is queued for up to 2 s"},
-	{"rebalance-rate", "under client load, a node rebalances at up to 12 MB/s"},
+	{"rebalance-rate", "rebalancing slows down while clients suffer, and --background-rate caps it"},
 	{"request-timeout", "a request for a key waits for the cluster for up to 30 s"},
 	{"stall", "a client has 10 s for each 256 KiB of a large value"},
 }
