@@ -13,9 +13,9 @@ import (
 //
 // Background work runs at full speed while clients do not suffer from it. The pacer learns the usual latency
 // of clients' requests while there is next to no background work. In each interval in which they take over
-// twice as long, it cuts the rate by a third. In each other one it raises the rate by an eighth. If even
-// minBackgroundRate does not help, the cause is elsewhere: that latency becomes the usual one, and the rate
-// rises again.
+// twice as long, allowing for their usual jitter, it cuts the rate by a third. In each other one it raises the
+// rate by an eighth. If even minBackgroundRate does not help, the cause is elsewhere: that latency becomes the
+// usual one, and the rate rises again.
 //
 // Only the sender of a transfer paces it. A receiver that is overloaded acknowledges writes late, which the
 // sender's clients notice.
@@ -170,6 +170,7 @@ func (p *pacer) adjust(late time.Duration) {
 type latency struct {
 	sum, count atomic.Int64  // of this interval
 	usual      time.Duration // moving average of the intervals without background work; guarded by pacer.mu
+	jitter     time.Duration // their mean deviation from usual, as TCP keeps it of round trips
 }
 
 // endInterval reports whether the requests of this interval have suffered. With learn, their latency counts
@@ -180,8 +181,9 @@ func (l *latency) endInterval(learn bool) (suffered bool) {
 		return false
 	}
 	mean := time.Duration(l.sum.Swap(0) / count)
-	suffered = mean > 2*l.usual+latencySlack
+	suffered = mean > 2*(l.usual+l.jitter)+latencySlack
 	if learn {
+		l.jitter += ((mean - l.usual).Abs() - l.jitter) / 8
 		l.usual += (mean - l.usual) / 8
 	}
 	return suffered

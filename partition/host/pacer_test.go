@@ -3,6 +3,7 @@ package host
 import (
 	"context"
 	"fmt"
+	"math/rand/v2"
 	"strings"
 	"sync"
 	"testing"
@@ -73,6 +74,8 @@ func TestBackgroundWorkTakesWhatIsFree(t *testing.T) {
 	steady := func(float64) time.Duration { return usual }
 	// Above 30 MiB/s requests queue up.
 	saturating := func(rate float64) time.Duration { return usual + time.Duration(max(rate/mib-30, 0))*time.Millisecond }
+	random := rand.New(rand.NewPCG(1, 2))
+	erratic := func(float64) time.Duration { return time.Duration(random.ExpFloat64() * float64(10*usual)) }
 	hasBegun := false
 	highFromTheStart := func(rate float64) time.Duration { // of the work, whatever its rate
 		if hasBegun = hasBegun || rate > 0; hasBegun {
@@ -89,6 +92,7 @@ func TestBackgroundWorkTakesWhatIsFree(t *testing.T) {
 	}{
 		{name: "without clients", minWant: 0.99 * fullSpeed, maxWant: 1.01 * fullSpeed},
 		{name: "beside clients that do not suffer", machine: machine{latency: steady}, minWant: 0.99 * fullSpeed, maxWant: 1.01 * fullSpeed},
+		{name: "on a machine whose latency is erratic anyway", machine: machine{latency: erratic}, minWant: 0.8 * fullSpeed, maxWant: 1.01 * fullSpeed},
 		{name: "with a cap", machine: machine{latency: steady}, maxRate: 10 * mib, minWant: 9.9 * mib, maxWant: 10.1 * mib},
 		{name: "beside clients that suffer from it", machine: machine{latency: saturating}, minWant: 20 * mib, maxWant: 35 * mib, maxLatency: 2 * usual},
 		{name: "beside clients that suffer from something else", machine: machine{latency: highFromTheStart}, minWant: 0.99 * fullSpeed, maxWant: 1.01 * fullSpeed},
