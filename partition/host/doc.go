@@ -14,7 +14,7 @@
 //	primary.go     primary      reads and writes single keys; batch.go: many keys together
 //	await.go       awaits       wait until a key changes
 //	poll.go        polls        tell feeds what has changed
-//	listing.go     listings     make pages of keys
+//	listing.go     listings     make pages of keys; count.go: count keys; readahead.go: their cache
 //	backup.go      backups      read a partition as it was at one moment
 //
 //	committer.go   committer    stores what the core writes, many writes with one fsync

@@ -9,7 +9,7 @@
 //	router.go    one key is read
 //	write.go     one key is written, exactly once
 //	calls.go     the map that a request goes by; one attempt at it; when to make the next one
-//	await.go, batch.go, list.go, snapshot.go, feed.go    the other kinds of requests
+//	await.go, batch.go, list.go, count.go, snapshot.go, feed.go    the other kinds of requests
 //	checkpoint.go    up to where the clients of all feeds have all changes
 package router
 
