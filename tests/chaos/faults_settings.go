@@ -14,8 +14,7 @@ const heaviest = 3
 
 // settingFaults are operators who change their minds.
 var settingFaults = []fault{
-	// With zones, unequal weights would decide whether a zone may fail: see canLoseZone.
-	{"restart one with another weight", func(c *cluster) bool { return !c.zoned }, func(s *scene) {
+	{"restart one with another weight", canWeigh, func(s *scene) {
 		victim := s.any()
 		s.must(s.stop(victim))
 		victim.weight = (victim.weight+s.rng.IntN(heaviest-1))%heaviest + 1
@@ -47,6 +46,10 @@ var settingFaults = []fault{
 	}},
 	{"cancel a leave", nil, (*scene).cancelLeave},
 }
+
+// canWeigh reports whether weights alone decide the shares. Zones come before them, and with few partitions a
+// light node may have too few replicas for its share of the primaries.
+func canWeigh(c *cluster) bool { return !c.zoned && c.partitions >= 16*len(c.members) }
 
 // sharedByWeight returns an error unless each member is primary for its share of the partitions, give or take
 // one.
