@@ -295,10 +295,9 @@ func (p *primary) successor() *progress {
 	return nil
 }
 
-// shrink proposes the target alone when all of it is in sync. It also does so if there are enough copies and
-// only peers are missing that are down, or, when a node leaves the cluster, slow. A replica that only moves stays
-// while the partition would be in one failure domain without it. A leaving one stays while no node has room for
-// its successor.
+// shrink proposes the target alone when all of it is in sync, so no complete replica is given up for one that is
+// down. Only a node that leaves the cluster does not wait for peers that are down or slow, if there are enough
+// replicas without them. It stays while no node has room for its successor.
 func (p *primary) shrink() bool {
 	extra := func(id partition.NodeID) bool { return !slices.Contains(p.row.Target, id) }
 	if !slices.ContainsFunc(p.row.InSync, extra) || extra(p.node.cfg.Self) || p.node.m.LacksRoom(p.row) {
@@ -311,8 +310,8 @@ func (p *primary) shrink() bool {
 	})
 	for _, id := range p.row.Target {
 		peer, ok := p.node.m.Peer(id)
-		awaited := !ok || peer.State == partition.Active && !(leaves && len(stay) >= 2 && p.keepsZones(stay) && p.node.peer(id).slow)
-		if !slices.Contains(stay, id) && (awaited || len(stay) < p.row.MinInSync || !leaves && !p.keepsSpread(stay)) {
+		awaited := !ok || peer.State == partition.Active && !(len(stay) >= 2 && p.keepsZones(stay) && p.node.peer(id).slow)
+		if !slices.Contains(stay, id) && (!leaves || awaited || len(stay) < p.row.MinInSync) {
 			return false
 		}
 	}

@@ -191,3 +191,17 @@ func TestAFormerReplicaIsNotDeleted(t *testing.T) {
 		}
 	}
 }
+
+// The replication factor has fallen from five to three while node 5 is down.
+func TestNoCompleteReplicaIsGivenUpForOneThatIsDown(t *testing.T) {
+	for state, want := range map[partition.PeerState]int{partition.Active: 0, partition.Leaving: 1} {
+		m := inSync(1, 2, 3, 4, 5)
+		m.Table[0].InSync, m.Table[0].Target = []partition.NodeID{1, 2, 3, 4}, []partition.NodeID{1, 2, 5}
+		m.Peers[2].State, m.Peers[4].State = state, partition.Down
+		n := served(m)
+		n.Tick(start + tick)
+		if got := n.Ready().Changes; len(got) != want {
+			t.Errorf("node 3 is %v: proposed %+v, want %d changes", state, got, want)
+		}
+	}
+}
