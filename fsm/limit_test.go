@@ -6,15 +6,20 @@ import (
 	"pipelinedht/partition"
 )
 
-func TestOnlyAFullNodeDiscardsStaleReplicas(t *testing.T) {
-	l := settled(t, 12, 3)
-	for i, row := range l.Map.Table { // node 3 falls out of all in-sync sets
+// dropNode3 takes the last of three nodes out of all in-sync sets.
+func (l *log) dropNode3() {
+	for i, row := range l.Map.Table {
 		by := row.Primary
 		if by == 3 {
 			by = 1
 		}
 		l.must(by, &changeCopies{[]partition.Change{{Partition: partition.ID(i), Epoch: row.Epoch, Primary: by, InSync: ids{1, 2}}}})
 	}
+}
+
+func TestOnlyAFullNodeDiscardsStaleReplicas(t *testing.T) {
+	l := settled(t, 12, 3)
+	l.dropNode3()
 	expect := func(what string, want int) {
 		t.Helper()
 		kept := 0
@@ -37,4 +42,38 @@ func TestOnlyAFullNodeDiscardsStaleReplicas(t *testing.T) {
 	l.must(1, &peerState{2, 1, peerDown})
 	l.must(3, &LimitReplicas{Limit: 0, Discard: true})
 	expect("while only one in-sync replica is up", 9)
+}
+
+// The last node of a rolling upgrade leaves its in-sync sets before the map records former replicas.
+func TestReplicasThatAreAwayWhenTheLevelRisesCountAsPlaced(t *testing.T) {
+	l := settled(t, 12, 3)
+	l.Map.Level, l.Map.Peers[2].Level = partition.ZoneLevel, partition.ZoneLevel
+	l.dropNode3()
+	l.number[3]++
+	if got := l.apply(header{3, 2, l.number[3]}, &peerUp{Address: "h3:1", Level: partition.CapacityLevel}); got != 0 {
+		t.Fatal(got)
+	}
+	l.must(3, &LimitReplicas{Limit: 0})
+	for i, row := range l.Map.Table {
+		if !row.HasData(3) || !row.HasCopy(3) {
+			t.Fatalf("partition %d is %+v, want node 3 to keep its replica", i, row)
+		}
+	}
+}
+
+func TestAFullNodeKeepsTheOnlyReplicaOfASecondZone(t *testing.T) {
+	l := settled(t, 12, 3)
+	for i, zone := range []string{"a", "a", "b"} {
+		l.Map.Peers[i].Zone = zone
+	}
+	l.dropNode3()
+	l.must(3, &LimitReplicas{Limit: 0, Discard: true})
+	if row := l.Map.Table[0]; !row.HasData(3) {
+		t.Errorf("with two in-sync replicas in zone a: %+v", row)
+	}
+	l.Map.Peers[1].Zone = "c"
+	l.must(3, &LimitReplicas{Limit: 0, Discard: true})
+	if row := l.Map.Table[0]; row.HasData(3) {
+		t.Errorf("with in-sync replicas in two zones: %+v", row)
+	}
 }

@@ -268,7 +268,26 @@ func (e *edit) dropLeft() {
 // too, because they would otherwise not be let in again.
 func (e *edit) raiseLevel() {
 	lowest := slices.MinFunc(e.Map.Peers, func(a, b partition.Peer) int { return cmp.Compare(a.Level, b.Level) }).Level
-	e.Map.Level = max(e.Map.Level, lowest)
+	was := e.Map.Level
+	if e.Map.Level = max(was, lowest); was < partition.SpreadLevel && e.Map.Level >= partition.SpreadLevel {
+		e.assumeFormer()
+	}
+}
+
+// assumeFormer is for the moment from which on the map records former replicas. The last node of a rolling upgrade
+// has left its in-sync sets just before. Its replicas must not count as new ones, which a lack of room would give
+// up. So all that an incomplete row misses count as former, except on nodes that are joining. One that is
+// incomplete after all declines an unclean election.
+func (e *edit) assumeFormer() {
+	wanted := e.Map.WantedCopies()
+	for i := range e.Map.Table {
+		if row := &e.Map.Table[i]; len(row.InSync) < wanted {
+			e.setFormer(row, slices.DeleteFunc(slices.Clone(row.Target), func(id partition.NodeID) bool {
+				p, _ := e.Map.Peer(id)
+				return p.Importing
+			}))
+		}
+	}
 }
 
 // maxChanges bounds the changes in one command, so that it always fits a frame of 1 MiB.

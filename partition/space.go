@@ -21,9 +21,14 @@ func (m *Map) LacksRoom(row *Row) bool {
 }
 
 // IsExpendable reports whether a node has only a stale replica of a row, which a full node may discard. That takes
-// two in-sync replicas that are up, so no single failure makes the stale one the best that is left.
+// two in-sync replicas that are up, so no single failure makes the stale one the best that is left. For the same
+// reason they must not all be in one other zone.
 func (m *Map) IsExpendable(row *Row, node NodeID) bool {
-	return slices.Contains(row.Former, node) && len(slices.DeleteFunc(slices.Clone(row.InSync), m.IsSilent)) >= 2
+	if !slices.Contains(row.Former, node) {
+		return false
+	}
+	up, zones := slices.DeleteFunc(slices.Clone(row.InSync), m.IsSilent), m.zones()
+	return len(up) >= 2 && len(zonesOf(up, zones)) >= min(2, len(zonesOf(append(up, node), zones)))
 }
 
 // Space is what a node has for replicas, in bytes.
