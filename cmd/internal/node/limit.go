@@ -17,9 +17,12 @@ const (
 	spaceInterval = 500 * time.Millisecond
 	// limitTimeout bounds the proposal of a limit.
 	limitTimeout = 5 * time.Second
-	// limitDelay is how long room must last before the limit rises. It is also how long the store has to give
-	// the space of replicas back before the node sheds more.
+	// limitDelay is how long room must last before the limit rises. It is also how long the node has to delete
+	// the replicas that have moved before it sheds more.
 	limitDelay = 10 * time.Second
+	// reclaimTimeout is how long the space of these replicas is expected back. A compaction or an open view may
+	// delay that for minutes.
+	reclaimTimeout = 10 * time.Minute
 	// discardAfter is how long a node is full before it discards stale replicas. If space comes back earlier,
 	// they only have to catch up.
 	discardAfter = 30 * time.Second
@@ -39,9 +42,10 @@ const (
 //
 // A node that stays full, because no other one has room, discards stale replicas: see fsm.LimitReplicas.
 type limiter struct {
-	roomSince time.Time // since when more than the limit would fit; zero: it would not
-	fullSince time.Time // zero: it is not full
-	shedAt    time.Time // when the node last had more replicas than its limit
+	roomSince  time.Time // since when more than the limit would fit; zero: it would not
+	fullSince  time.Time // zero: it is not full
+	shedAt     time.Time // when the node last had more replicas than its limit
+	beforeShed occupancy // when it began to shed
 
 	// Partitions differ in size, so a raise can prove wrong. The same one is then tried less and less often.
 	raisedTo   int
@@ -73,15 +77,18 @@ func (l *limiter) next(limit int, o occupancy, now time.Time) int {
 	if o.placed > limit {
 		l.shedAt = now
 	}
-	fits := o.fits()
+	fits, expected := o.fits(), l.afterReclaim(o, now)
 	if fits <= limit || o.refused {
 		l.roomSince = time.Time{}
 	} else if l.roomSince.IsZero() {
 		l.roomSince = now
 	}
 	switch {
-	case o.room < -o.repairReserve/2 && now.Sub(l.shedAt) >= limitDelay:
-		return min(limit, fits)
+	case expected.room < -o.repairReserve/2 && now.Sub(l.shedAt) >= limitDelay:
+		if now.Sub(l.shedAt) >= reclaimTimeout {
+			l.beforeShed = o
+		}
+		return min(limit, expected.fits())
 	case o.pending > 0 && (o.refused || o.room < 0):
 		if o.placed < limit {
 			l.retryDelay = min(max(2*l.retryDelay, limitDelay), maxRetryDelay)
@@ -96,6 +103,15 @@ func (l *limiter) next(limit int, o occupancy, now time.Time) int {
 	}
 	l.raisedTo, l.raisedAt, l.roomSince = fits, now, time.Time{}
 	return fits
+}
+
+// afterReclaim returns o as it will be when the store has given back the space of replicas that were shed lately.
+// Without that the node would shed for the same bytes again and again.
+func (l *limiter) afterReclaim(o occupancy, now time.Time) occupancy {
+	if was := &l.beforeShed; was.footprint > 0 && now.Sub(l.shedAt) < reclaimTimeout {
+		o.room = max(o.room, was.room+int64(float64(was.footprint-o.footprint)*was.amplification))
+	}
+	return o
 }
 
 // discards reports whether the node should discard the stale replicas that do not fit.

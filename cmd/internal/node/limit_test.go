@@ -28,18 +28,25 @@ func TestALimitDoesNotFollowEveryCompaction(t *testing.T) {
 	}
 }
 
+// The replicas move for ten minutes. Then an open view keeps their files for four more.
 func TestANodeShedsOnceWhileItsSpaceComesBack(t *testing.T) {
-	limits := runLimiter(100, 3600, func(second, _ int) occupancy {
-		switch {
-		case second < 600: // the replicas move
-			return occupancy{holdings: holdings{placed: 50}, room: -600}
-		case second < 605: // the store deletes their files
-			return occupancy{holdings: holdings{placed: 44}, room: -600}
+	for growth, want := range map[int64][]int{0: {44}, 600: {44, 38}} { // clients write meanwhile
+		limits := runLimiter(100, 900, func(second, _ int) occupancy {
+			o := occupancy{holdings: holdings{placed: 50, footprint: 5000, amplification: 1}, room: -600}
+			if second >= 600 {
+				o.placed, o.footprint = 44, 4400
+			}
+			if second >= 700 {
+				o.footprint, o.room = o.footprint+growth, o.room-growth
+			}
+			if second >= 840 {
+				o.room += 600
+			}
+			return o
+		})
+		if !slices.Equal(limits, want) {
+			t.Errorf("with %d new bytes the limit became %v, want %v", growth, limits, want)
 		}
-		return occupancy{holdings: holdings{placed: 44}}
-	})
-	if !slices.Equal(limits, []int{44}) {
-		t.Errorf("the limit became %v, want 44", limits)
 	}
 }
 

@@ -87,6 +87,9 @@ type holdings struct {
 	pending int // new replicas of the targets
 	stale   int // placed replicas that it may discard
 
+	footprint     int64   // of all replicas
+	amplification float64 // bytes in the store for each byte of footprint
+
 	inSyncBytes int64
 	allBytes    int64 // also of replicas that are incomplete
 	typical     int64 // the mean size of a placed replica; without any, of the largest incomplete one
@@ -115,8 +118,8 @@ func (n *Node) holdingsOf(h *host.Host, m *partition.Map, self partition.NodeID)
 			held.primaryKeys += size.keys
 		}
 	}
-	amplification := min(float64(n.disk.Stored())/float64(max(all, 1)), maxAmplification)
-	stored := func(bytes int64) int64 { return int64(math.Ceil(float64(bytes) * amplification)) }
+	held.footprint, held.amplification = all, min(float64(n.disk.Stored())/float64(max(all, 1)), maxAmplification)
+	stored := func(bytes int64) int64 { return int64(math.Ceil(float64(bytes) * held.amplification)) }
 	held.inSyncBytes, held.allBytes, held.typical = stored(inSync), stored(all), stored(largest)
 	if held.placed > 0 {
 		held.typical = stored(placed) / int64(held.placed)
