@@ -89,3 +89,31 @@ func TestALongCountKeepsItsConnectionAlive(t *testing.T) {
 		})
 	}
 }
+
+func TestCountsLeaveLargePagesToSnapshots(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := &fixture{table: newFakeTable(), served: make(chan error, 1)}
+		f.table.set("a", "v", 1)
+		f.server = httpapi.New(httpapi.Config{Name: "peer3", Table: slowCounter{Table: f.table, steps: 1}, Cluster: newFakeCluster()})
+		ln := &pipes{conns: make(chan net.Conn), closed: make(chan struct{})}
+		f.serve(t, ln)
+		get := func(target string) net.Conn {
+			conn, server := net.Pipe()
+			ln.conns <- server
+			if _, err := io.WriteString(conn, "GET "+target+" HTTP/1.1\r\nHost: localhost\r\n\r\n"); err != nil {
+				t.Fatal(err)
+			}
+			return conn
+		}
+		defer time.Sleep(time.Minute) // the counts end
+		for range 40 {
+			defer get("/db?count").Close()
+		}
+		synctest.Wait()
+		conn := get("/db?partition=1&snapshot")
+		defer conn.Close()
+		if resp, err := http.ReadResponse(bufio.NewReader(conn), nil); err != nil || resp.StatusCode != http.StatusOK {
+			t.Errorf("a snapshot beside 40 counts: got %+v, %v", resp, err)
+		}
+	})
+}

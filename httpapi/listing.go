@@ -83,7 +83,10 @@ func (s *lists) serve(w http.ResponseWriter, r *http.Request, q *listQuery) erro
 		form = formArray
 	}
 	waitWithoutEnd(w)
-	size, release := s.pageBytes()
+	size, release := largePage, nothing // a count keeps no page for its client, and countsAtOnce limits it
+	if !q.count {
+		size, release = s.pageBytes()
+	}
 	defer release()
 	// The first page may be held back, and then takes up to heldPages times its bytes until the client has
 	// read it.
