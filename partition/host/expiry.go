@@ -291,7 +291,7 @@ func (s *sweeper) sweepPartition(ctx context.Context, slot storage.Slot) error {
 			return err
 		}
 		err = forAll(ctx, sweepParallel, keys, func(ctx context.Context, key []byte) error {
-			_, _, err := s.router.WriteOwn(ctx, partition.Op{Kind: partition.OpSweep, Key: key})
+			_, _, err := s.router.Write(ctx, partition.Op{Kind: partition.OpSweep, Key: key})
 			return err
 		})
 		if err != nil {
