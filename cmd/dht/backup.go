@@ -127,7 +127,7 @@ type restore struct {
 }
 
 func restoreCommand(p *program) *cobra.Command {
-	r := restore{program: p}
+	r := restore{program: p, what: client.Restoring{Parallel: true}}
 	var encoded encodedFlag
 	f := newGroup("Flags")
 	f.StringVar(&r.what.Prefix, "prefix", "", "restore only the keys that start with `PREFIX`")

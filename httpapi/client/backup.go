@@ -28,19 +28,16 @@ import (
 // A stream asks for its next partition only when the last one is written. So while the caller's writer stands,
 // no request is open, and no node keeps a snapshot for it.
 //
-// What does not fit into the spool is read when the partition's turn has come. If the node has given up by then,
-// the partition is read again.
-
-// maxSpooled is how many bytes of a partition are spooled.
-const maxSpooled = 1 << 30
+// If a partition does not fit into its spool, the stream drops it. From then on it waits for its turn first, and
+// reads straight into the caller's writer. This leaves the spools' budget to as many streams as it is enough for.
 
 // BackupOptions are the options of BackupWith. The zero BackupOptions are for all keys.
 type BackupOptions struct {
 	// Prefix limits the backup to the keys that begin with it. The nodes read no others, and the Client needs
 	// no permission for them.
 	Prefix string
-	// TempDir is where partitions wait until it is their turn to be written: at most 16, with at most 1 GiB
-	// each. "": os.TempDir. If there is no room, the backup is only slower.
+	// TempDir is where partitions wait until it is their turn to be written. Together they take at most 5 % of
+	// its free space, and 4 GiB. "": os.TempDir. If that is too little, the backup is only slower.
 	TempDir string
 	// Progress, if not nil, is called after each partition.
 	Progress func(partitions, of, keys int)
@@ -69,21 +66,21 @@ func (c *Client) BackupWith(ctx context.Context, w io.Writer, options BackupOpti
 
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	b := backup{BackupOptions: options, cluster: cluster, ready: make(chan *spooledPartition)}
+	b := backup{BackupOptions: options, cluster: cluster, budget: newSpoolBudget(options.TempDir), turns: make(chan turn)}
 	go func() {
 		err = b.readAll(ctx)
-		close(b.ready)
+		close(b.turns)
 	}()
 	done := 0
-	for p := range b.ready {
-		_, failure := io.Copy(out, p.lines)
+	for t := range b.turns {
+		written, failure := t.write(out)
 		if out.endLine(); out.err != nil {
 			cancel()
 		}
 		if failure == nil {
-			done, keys = done+1, keys+p.response.keys
+			done, keys = done+1, keys+written
 		}
-		p.written <- failure
+		t.done <- failure
 		if failure == nil && options.Progress != nil {
 			options.Progress(done, len(cluster.of), keys)
 		}
@@ -101,14 +98,14 @@ func (c *Client) BackupWith(ctx context.Context, w io.Writer, options BackupOpti
 type backup struct {
 	BackupOptions
 	cluster *primaries
-	ready   chan *spooledPartition
+	budget  *spoolBudget
+	turns   chan turn
 }
 
-// spooledPartition waits for its turn to be written.
-type spooledPartition struct {
-	lines    io.Reader // the spool, and then the rest of the response
-	response *snapshotResponse
-	written  chan error
+// turn is a stream's request to write one partition.
+type turn struct {
+	write func(io.Writer) (keys int, err error)
+	done  chan error
 }
 
 // readAll reads all partitions, and returns when all are written or one has failed for good.
@@ -133,9 +130,12 @@ func (b *backup) readAll(ctx context.Context) error {
 
 // readEach reads partitions, one after the other, until there are no more.
 func (b *backup) readEach(ctx context.Context, nodes *nodesInTurn, partitions <-chan int) error {
+	read := b.readSpooled
 	for p := range partitions {
-		for err := b.read(ctx, nodes, p); err != nil; err = b.read(ctx, nodes, p) {
-			if err = nodes.next(ctx, err); err != nil {
+		for err := read(ctx, nodes, p); err != nil; err = read(ctx, nodes, p) {
+			if err == errSpoolFull {
+				read = b.readDirectly
+			} else if err = nodes.next(ctx, err); err != nil {
 				return err
 			}
 		}
@@ -144,31 +144,65 @@ func (b *backup) readEach(ctx context.Context, nodes *nodesInTurn, partitions <-
 	return nil
 }
 
-// read makes one attempt at a partition, and returns when it is written. After an error, a part may be written.
-func (b *backup) read(ctx context.Context, nodes *nodesInTurn, p int) error {
-	response, err := nodes.now(ctx).snapshot(ctx, p, b.Prefix)
+var errSpoolFull = errors.New("the partition does not fit into its spool")
+
+// readSpooled makes one attempt at a partition, and returns when it is written.
+func (b *backup) readSpooled(ctx context.Context, nodes *nodesInTurn, p int) error {
+	response, err := b.open(ctx, nodes, p)
 	if err != nil {
 		return err
 	}
 	defer response.close()
-	if response.mark.Event != "snapshot" || response.mark.Cluster != b.cluster.cluster {
-		return response.request.fail(errors.New("the node has joined or left a cluster"), false)
-	}
-	spooled := &spool{dir: b.TempDir, limit: maxSpooled}
+	spooled := &spool{budget: b.budget}
 	defer spooled.close()
 	spooled.add(response.head)
-	for buffer := make([]byte, 64<<10); err == nil && !spooled.isFull(); {
+	for buffer := make([]byte, 64<<10); err == nil; {
+		if spooled.full {
+			return errSpoolFull
+		}
 		var n int
 		n, err = response.Read(buffer)
 		spooled.add(buffer[:n])
 	}
-	if err != nil && err != io.EOF {
+	if err != io.EOF {
 		return err
 	}
-	ready := &spooledPartition{io.MultiReader(spooled.reader(), response), response, make(chan error)}
-	waiting := time.Now()
-	b.ready <- ready
-	err = <-ready.written
+	return b.inTurn(nodes, func(w io.Writer) (int, error) {
+		_, err := io.Copy(w, spooled.reader())
+		return response.keys, err
+	})
+}
+
+// readDirectly is readSpooled without a spool. After an error, a part may be written.
+func (b *backup) readDirectly(ctx context.Context, nodes *nodesInTurn, p int) error {
+	return b.inTurn(nodes, func(w io.Writer) (int, error) {
+		asked := time.Now()
+		response, err := b.open(ctx, nodes, p)
+		nodes.begun = nodes.begun.Add(-time.Since(asked)) // this part of the turn does count against the nodes
+		if err != nil {
+			return 0, err
+		}
+		defer response.close()
+		_, err = io.Copy(w, io.MultiReader(bytes.NewReader(response.head), response))
+		return response.keys, err
+	})
+}
+
+// open asks the present node for a partition. The caller closes the response.
+func (b *backup) open(ctx context.Context, nodes *nodesInTurn, p int) (*snapshotResponse, error) {
+	response, err := nodes.now(ctx).snapshot(ctx, p, b.Prefix)
+	if err == nil && (response.mark.Event != "snapshot" || response.mark.Cluster != b.cluster.cluster) {
+		response.close()
+		return nil, response.request.fail(errors.New("the node has joined or left a cluster"), false)
+	}
+	return response, err
+}
+
+// inTurn has BackupWith call write, and returns its error.
+func (b *backup) inTurn(nodes *nodesInTurn, write func(io.Writer) (keys int, err error)) error {
+	t, waiting := turn{write, make(chan error)}, time.Now()
+	b.turns <- t
+	err := <-t.done
 	nodes.begun = nodes.begun.Add(time.Since(waiting)) // the nodes are not to blame for a slow writer
 	return err
 }

@@ -10,6 +10,7 @@ import (
 	"net"
 	"net/http"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -185,7 +186,7 @@ func (f *fakeCluster) restoreAll(t *testing.T, c *Client, b *OpenedBackup, stand
 	t.Helper()
 	stand = sync.OnceFunc(stand)
 	answers := 0
-	for a, err := range c.Restore(t.Context(), b, Restoring{}) {
+	for a, err := range c.Restore(t.Context(), b, Restoring{Parallel: true}) {
 		if answers++; err != nil || a.Status != http.StatusOK {
 			t.Fatalf("restore: got %+v, %v", a, err)
 		}
@@ -250,7 +251,7 @@ func TestASlowCallerKeepsNoRequestOpen(t *testing.T) {
 	})
 }
 
-// The nodes give up on the partitions that wait, and these are read again.
+// A node gives up on the partition that is being written, and it is read again.
 func TestASlowCallerFailsNothingWithoutTemporaryFiles(t *testing.T) {
 	t.Setenv("TMPDIR", filepath.Join(t.TempDir(), "missing"))
 	synctest.Test(t, func(t *testing.T) {
@@ -258,6 +259,63 @@ func TestASlowCallerFailsNothingWithoutTemporaryFiles(t *testing.T) {
 		c := f.start(t)
 		stand := func() { time.Sleep(70 * time.Second) }
 		f.restoreAll(t, c, backUp(t, c, stand), stand)
+	})
+}
+
+// A partition that waited with an open request would be given up by its node, and fill the file with its parts.
+func TestAPartitionWithoutASpoolIsWrittenOnce(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := &fakeCluster{valueBytes: spooledValue}
+		ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
+		defer cancel()
+		var file bytes.Buffer
+		options := BackupOptions{TempDir: filepath.Join(t.TempDir(), "missing"), Progress: func(int, int, int) { time.Sleep(2 * time.Minute) }}
+		if _, err := f.start(t).BackupWith(ctx, &file, options); err != nil {
+			t.Fatal(err)
+		}
+		b, err := OpenBackup(bytes.NewReader(file.Bytes()))
+		if err != nil || b.Keys != fakeKeys {
+			t.Fatalf("got %+v, %v", b, err)
+		}
+		if slices.Max(b.begun) != 1 {
+			t.Errorf("the partitions were written %v times", b.begun)
+		}
+	})
+}
+
+func TestRestoreAnswersInTheOrderOfTheBackup(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := (&fakeCluster{valueBytes: 100 << 10}).start(t)
+		b := backUp(t, c, func() {})
+		var got, want []string
+		for o := range b.Operations(Restoring{}) {
+			want = append(want, o.Key)
+		}
+		for a, err := range c.Restore(t.Context(), b, Restoring{}) {
+			if err != nil {
+				t.Fatal(err)
+			}
+			got = append(got, a.Key)
+		}
+		if len(got) != fakeKeys || !slices.Equal(got, want) {
+			t.Errorf("got %v, want %v", got, want)
+		}
+	})
+}
+
+// A restore has a stream for each goroutine and primary, and most are idle.
+func TestAnIdleRestoreStreamKeepsNoValues(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		stream := restoreStream{nodes: new(fakeCluster).start(t).nodesInTurn()}
+		stream.waiting = []record.Operation{{Op: "restore", Record: record.Record{Key: "k", Value: []byte("v"), Version: 7}}}
+		if answers, err := stream.send(t.Context()); len(answers) != 1 || err != nil {
+			t.Fatalf("got %v, %v", answers, err)
+		}
+		for _, o := range stream.waiting[:cap(stream.waiting)] {
+			if o.Value != nil {
+				t.Errorf("the value of %s cannot be collected", o.Key)
+			}
+		}
 	})
 }
 
@@ -273,14 +331,18 @@ func TestBackupAndRestoreEndWhenTheirCallerDoes(t *testing.T) {
 		if _, err := c.Backup(t.Context(), failingWriter{}, func(int, int, int) {}); !errors.Is(err, io.ErrClosedPipe) {
 			t.Errorf("backup: got %v, want the writer's error", err)
 		}
-		for range c.Restore(t.Context(), backUp(t, c, func() {}), Restoring{}) {
-			break
-		}
-		time.Sleep(time.Minute)
-		f.locked(func() {
-			if len(f.restored) == fakeKeys {
-				t.Error("the restore has gone on")
+		b := backUp(t, c, func() {})
+		for _, parallel := range []bool{false, true} {
+			f.locked(func() { clear(f.restored) })
+			for range c.Restore(t.Context(), b, Restoring{Parallel: parallel}) {
+				break
 			}
-		})
+			time.Sleep(time.Minute)
+			f.locked(func() {
+				if len(f.restored) == fakeKeys {
+					t.Errorf("the restore has gone on (parallel: %v)", parallel)
+				}
+			})
+		}
 	})
 }

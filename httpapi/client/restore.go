@@ -3,6 +3,7 @@ package client
 import (
 	"bufio"
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -26,6 +27,10 @@ type Restoring struct {
 	Overwrite bool
 	// DryRun only reads the keys from the nodes, and writes nothing.
 	DryRun bool
+	// Parallel writes to all primaries at once, and yields the answers in any order. A backup has one partition
+	// after the other, so Restore then reads ahead, into temporary files in os.TempDir. They take at most 5 % of
+	// its free space, and 4 GiB. Without them it is only slower.
+	Parallel bool
 }
 
 // errStop ends the reading of a backup.
@@ -94,53 +99,91 @@ func parseRecord(line []byte) (record.Record, error) {
 	return o.Record, nil
 }
 
-// Restore writes the records of a backup into the cluster, and yields the answer to each key, in any order; see
-// Batch. The status is 412 if the key has a later value, which stays. In a dry run, the status is 304 if the key
-// is the same as in the backup, and 200 if it would be written. If a node fails, another one goes on. An error
-// is the last item. The caller may then call Restore again, because records that are restored already stay.
-//
-// Restore writes to all primaries at once. A backup has one partition after the other, so Restore reads ahead,
-// into temporary files in os.TempDir. Without them it is only slower.
+// Restore writes the records of a backup into the cluster, and yields the answer to each key; see Batch. The
+// answers have the order of Operations, except that a key which has to be sent again is answered later. The
+// status is 412 if the key has a later value, which stays. In a dry run, the status is 304 if the key is the
+// same as in the backup, and 200 if it would be written. If a node fails, another one goes on. An error is
+// the last item. The caller may then call Restore again, because records that are restored already stay.
 func (c *Client) Restore(ctx context.Context, b *OpenedBackup, what Restoring) iter.Seq2[record.Answer, error] {
 	return func(yield func(record.Answer, error) bool) {
 		own := *c
 		own.background = true
-		cluster, err := own.findPrimaries(ctx)
-		if err != nil {
-			yield(record.Answer{}, err)
-			return
+		restore := own.restoreInOrder
+		if what.Parallel {
+			restore = own.restoreInParallel
 		}
-		ctx, cancel := context.WithCancel(ctx)
-		group, ctx := errgroup.WithContext(ctx)
-		segments, answers := make(chan *spool), make(chan []record.Answer)
-		group.Go(func() error {
-			defer close(segments)
-			return b.split(ctx, segments)
-		})
-		for range min(streamsPerPrimary*len(cluster.primaries), maxStreams) {
-			r := restoration{Restoring: what, cluster: cluster, answers: answers, to: make(map[*primary]*restoreStream)}
-			group.Go(func() error { return r.run(ctx, segments) })
-		}
-		go func() {
-			err = group.Wait()
-			close(answers)
-		}()
-		defer func() {
-			cancel()
-			for range answers { // until nobody reads the file any more
-			}
-		}()
-		for some := range answers {
-			for _, a := range some {
+		err := restore(ctx, b, what, func(answers []record.Answer) error {
+			for _, a := range answers {
 				if !yield(a, nil) {
-					return
+					return errStop
 				}
 			}
-		}
-		if err != nil {
+			return nil
+		})
+		if err != nil && err != errStop {
 			yield(record.Answer{}, err)
 		}
 	}
+}
+
+// restoreInOrder restores through one node at a time. It ends at the first error of report.
+func (c *Client) restoreInOrder(ctx context.Context, b *OpenedBackup, what Restoring, report func([]record.Answer) error) error {
+	stream := restoreStream{Restoring: what, nodes: c.nodesInTurn()}
+	if _, err := stream.nodes.begin(ctx); err != nil {
+		return err
+	}
+	send := func() error {
+		answers, err := stream.send(ctx)
+		return cmp.Or(report(answers), err)
+	}
+	size := 0
+	for o, err := range b.Operations(what) {
+		if err != nil {
+			return err
+		}
+		stream.waiting = append(stream.waiting, o)
+		if size += len(o.Key) + len(o.Value); size >= restoredAtOnce || len(stream.waiting) == partLines {
+			if err := send(); err != nil {
+				return err
+			}
+			size = 0
+		}
+	}
+	return send()
+}
+
+// restoreInParallel is restoreInOrder for Restoring.Parallel.
+func (c *Client) restoreInParallel(ctx context.Context, b *OpenedBackup, what Restoring, report func([]record.Answer) error) error {
+	cluster, err := c.findPrimaries(ctx)
+	if err != nil {
+		return err
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	group, ctx := errgroup.WithContext(ctx)
+	segments, answers := make(chan *spool), make(chan []record.Answer)
+	group.Go(func() error {
+		defer close(segments)
+		return b.split(ctx, segments)
+	})
+	for range min(streamsPerPrimary*len(cluster.primaries), maxStreams) {
+		r := restoration{Restoring: what, cluster: cluster, answers: answers, to: make(map[*primary]*restoreStream)}
+		group.Go(func() error { return r.run(ctx, segments) })
+	}
+	go func() {
+		err = group.Wait()
+		close(answers)
+	}()
+	defer func() {
+		cancel()
+		for range answers { // until nobody reads the file any more
+		}
+	}()
+	for some := range answers {
+		if err := report(some); err != nil {
+			return err
+		}
+	}
+	return err
 }
 
 // A segment is a run of records that one goroutine restores. It ends with a partition if it can, so that the
@@ -149,12 +192,13 @@ const minSegment, maxSegment = 1 << 20, 256 << 20
 
 // split sends the records of the backup to segments. In a segment they follow the mark of their partition.
 func (b *OpenedBackup) split(ctx context.Context, segments chan<- *spool) error {
-	segment := &spool{limit: maxSegment}
+	budget := newSpoolBudget("")
+	segment := &spool{budget: budget}
 	defer func() { segment.close() }()
 	send := func() error {
 		select {
 		case segments <- segment:
-			segment = &spool{limit: maxSegment}
+			segment = &spool{budget: budget}
 			return nil
 		case <-ctx.Done():
 			return &Error{Request: "POST /db", Unknown: true, Err: context.Cause(ctx)}
@@ -162,7 +206,7 @@ func (b *OpenedBackup) split(ctx context.Context, segments chan<- *spool) error 
 	}
 	var last *mark
 	err := b.records(func(line []byte, snapshot *mark) error {
-		if segment.isFull() || snapshot != last && segment.size >= minSegment {
+		if segment.full || segment.size >= maxSegment || snapshot != last && segment.size >= minSegment {
 			if err := send(); err != nil {
 				return err
 			}
@@ -187,7 +231,7 @@ func (b *OpenedBackup) split(ctx context.Context, segments chan<- *spool) error 
 // restoredAtOnce is how many bytes of keys and values a goroutine collects before it sends them.
 const restoredAtOnce = 256 << 10
 
-// restoration is one goroutine of a Restore.
+// restoration is one goroutine of a parallel Restore.
 type restoration struct {
 	Restoring
 	cluster *primaries
@@ -320,7 +364,7 @@ func (r *restoreStream) try(ctx context.Context, answers []record.Answer) (_ []r
 	if answered > len(again) {
 		r.nodes.answered(ctx)
 	}
-	r.waiting = append(append(r.waiting[:0], again...), r.waiting[answered:]...)
+	r.waiting = append(again, r.waiting[answered:]...) // in a new array: the old one would keep the values
 	return answers, failure
 }
 

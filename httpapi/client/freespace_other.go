@@ -1,0 +1,6 @@
+//go:build !linux && !darwin
+
+package client
+
+// freeSpace is unknown on this system, so spools get no files.
+func freeSpace(string) int64 { return 0 }
