@@ -119,10 +119,12 @@ func TestLongRequestsLeaveOutANodeThatHasLeft(t *testing.T) {
 	})
 	member := node(t, func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("DHT-Cluster", "c1")
-		switch r.URL.Path {
-		case "/readyz":
-		case "/dht/ring":
-			fmt.Fprint(w, `{"cluster":"c1"}`)
+		switch {
+		case r.URL.Path == "/readyz":
+		case r.URL.Path == "/dht/ring":
+			fmt.Fprint(w, `{"cluster":"c1","settings":{"partitions":1}}`)
+		case r.URL.Query().Has("snapshot"):
+			fmt.Fprintln(w, `{"event":"snapshot","partition":0,"cluster":"c1","time":"2026-12-23T16:40:00Z","end":" "} `)
 		default: // a feed that breaks off
 			fmt.Fprintln(w, `{"event":"put","partition":0,"key":"k","value":"v"}`)
 		}
