@@ -101,8 +101,8 @@ func deletesOf(records []partition.LogRecord) (ops []partition.Op) {
 // write carries out an operation, and repeats it until its outcome is known. It ends early only if ctx ends.
 func (r *rescuer) write(ctx context.Context, op partition.Op) error {
 	var pause router.Backoff
-	out, _, err := r.router.WriteOwn(ctx, op)
-	for ; err != nil; out, _, err = r.router.WriteOwn(ctx, op) {
+	out, _, err := r.router.Write(ctx, op)
+	for ; err != nil; out, _, err = r.router.Write(ctx, op) {
 		if !pause.Wait(ctx, nil) {
 			return ctx.Err()
 		}

@@ -18,11 +18,6 @@ import (
 //   - partition.ErrNoSpace: the same, and it makes no sense to try again soon.
 //   - partition.ErrUnknown: the operation may have taken effect, or may do so later.
 func (r *Router) Write(ctx context.Context, op partition.Op) (partition.Outcome, partition.Info, error) {
-	return r.WriteOwn(ctx, op)
-}
-
-// WriteOwn is Write for the node's own work.
-func (r *Router) WriteOwn(ctx context.Context, op partition.Op) (partition.Outcome, partition.Info, error) {
 	t := r.newRetrier(ctx)
 	return r.write(&t, op)
 }
@@ -32,7 +27,7 @@ func (r *Router) write(t *retrier, op partition.Op) (partition.Outcome, partitio
 	return w.untilDone(t)
 }
 
-// WriteNow is WriteOwn, but fails at once if no primary can carry the operation out now. The router must have
+// WriteNow is Write, but fails at once if no primary can carry the operation out now. The router must have
 // a map. That is always so, because only copies call WriteNow, and they exist only after the first map.
 func (r *Router) WriteNow(ctx context.Context, op partition.Op) error {
 	at, w, by := r.routes.Load(), writeAttempts{r: r, Write: ask.Write{Op: op}}, ask.NewCaller(ctx)
