@@ -123,6 +123,11 @@ func (cs *copies) scrub(ctx context.Context) {
 	}
 }
 
+// boundEvery is how often the compacted logs are compared with their bounds.
+const boundEvery = 2 * time.Second
+
+func (cs *copies) boundLogs(context.Context) { cs.cfg.Store.BoundCompacted() }
+
 // copyView is a copy as it was at one moment. Transfers and backups read it piece by piece. Listings read the
 // store as it is, and stop at a prefix, so they have a loop of their own (listings.readKeys).
 type copyView struct {

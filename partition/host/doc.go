@@ -45,6 +45,7 @@
 //	expirer.forgetEnds    forgets the ends of values that were replaced or renewed
 //	sweeper.sweep
 //	copies.scrub          looks for further damage where some was found
+//	copies.boundLogs      keeps the compacted logs within their bounds
 //
 // Close stops them and waits. Each request of another node runs in its own goroutine (Host.Serve). Only small
 // reads in memory and plain writes begin in the goroutine that reads the connection (Host.ServeAtOnce).

@@ -98,7 +98,8 @@ func (h *Host) start() {
 	for _, run := range []func(context.Context){
 		h.sender.run, h.committer.run, h.proposeChanges, h.watchMap, h.pacer.run, h.rescuer.run, expirer.run,
 		h.transfers.runChunked, h.transfers.runRecovery, h.transfers.runRecovery,
-		every(tickEvery, h.tick), every(forgetEvery, expirer.forgetEnds), every(sweepEvery, sweeper.sweep), every(scrubEvery, h.scrub), every(speedEvery, h.logSpeed),
+		every(tickEvery, h.tick), every(forgetEvery, expirer.forgetEnds), every(sweepEvery, sweeper.sweep),
+		every(scrubEvery, h.scrub), every(boundEvery, h.boundLogs), every(speedEvery, h.logSpeed),
 	} {
 		h.wg.Go(func() { run(h.ctx) })
 	}

@@ -394,7 +394,7 @@ type positions struct {
 
 	mu       sync.Mutex
 	bySlot   map[Slot]partition.Position
-	measured map[Slot]measurement // see boundCompacted
+	measured map[Slot]measurement // see BoundCompacted
 }
 
 // get returns where a copy stands, or ErrNoCopy if there is none.

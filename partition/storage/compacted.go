@@ -72,9 +72,9 @@ type measurement struct {
 	isOutgrown bool
 }
 
-// boundCompacted finds the compacted parts that have outgrown their bound. It runs in the background, because it
-// reads the disk.
-func (s *Store) boundCompacted() {
+// BoundCompacted finds the compacted parts that have outgrown their bound, which the next Compact then gives up.
+// It reads the disk. Call it every few seconds.
+func (s *Store) BoundCompacted() {
 	for slot, pos := range s.positions.compacted() {
 		_, size := s.Usage(slot)
 		bound, m := max(size/compactedShare, compactedFloor), s.positions.measurement(slot)

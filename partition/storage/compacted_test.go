@@ -124,9 +124,7 @@ func TestACompactedLogIsBoundedByItsReplicaUnlessPinned(t *testing.T) {
 							b.Append(slot, put(1, last, fmt.Sprintf("key%09d", int(last)%c.keys), strings.Repeat("v", c.valueBytes)), last-1)
 						}
 					})
-					if err := s.Reclaim(t.Context(), false); err != nil {
-						t.Fatal(err)
-					}
+					s.BoundCompacted()
 					commit(t, s, func(b *storage.Batch) { b.Compact(slot, last-1, c.pinned) })
 				}
 				pos := position(t, s, 1, slot)

@@ -249,7 +249,6 @@ func (s *Store) Reclaim(ctx context.Context, short bool) error {
 	if err := s.failure.err(); err != nil {
 		return err
 	}
-	s.boundCompacted()
 	if err := s.engine.reclaim(ctx, short); err != nil {
 		return fmt.Errorf("reclaim space in %s: %w", s.failure.where, err)
 	}
