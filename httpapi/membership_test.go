@@ -78,7 +78,7 @@ func TestLeave(t *testing.T) {
 	}
 	a := f.ask(t, "HEAD", "/dht/leave", "")
 	a.expect(t, 405, "")
-	a.expectHeader(t, "Allow", "GET, POST")
+	a.expectHeader(t, "Allow", "GET, POST, DELETE")
 	if f.cluster.left != 2 {
 		t.Errorf("HEAD: left %d times, want none beyond the 2 before", f.cluster.left)
 	}

@@ -97,7 +97,7 @@ var layers = []layer{
 const judge = "httpapi/register"
 
 // forTests is what tests of every layer may import.
-var forTests = []string{judge, "tests/harness", "tests/clients", "tests/pipenet"}
+var forTests = []string{judge, "partition/storage/storagetest", "tests/harness", "tests/clients", "tests/pipenet"}
 
 // library is an import from outside that has one home.
 type library struct {

@@ -83,7 +83,7 @@ func TestANodeJoinsWithoutWhatIsDamaged(t *testing.T) {
 		disk := c.diskOf(files)
 		c.start("a")
 		dir := storeDir(c.start("b", disk).cfg.DataDir)
-		value := make([]byte, 16<<10) // a block each, and not to be compressed
+		value := make([]byte, 4000) // a block each, beside its key, and not to be compressed
 		random := rand.NewChaCha8([32]byte{})
 		for i := range keys {
 			random.Read(value)
