@@ -139,7 +139,7 @@ func (d *picture) addSummary(s *node.Status) {
 	if c := s.Copying; c != nil {
 		fmt.Fprintf(d.text, "  %s still to be built", node.Counted(c.Copies, "replica is", "replicas are"))
 		if c.BytesLeft > 0 {
-			fmt.Fprintf(d.text, " (up to %s)", shortSize(uint64(c.BytesLeft)))
+			fmt.Fprintf(d.text, " (about %s)", shortSize(uint64(c.BytesLeft)))
 		}
 		if c.Stalled {
 			io.WriteString(d.text, ", with no progress lately")

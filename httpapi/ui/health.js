@@ -50,7 +50,7 @@ function describeHealth() {
 	const {health, summary, reasons, copying} = status
 	const [first, ...more] = [summary, ...reasons].filter(Boolean).flatMap(inLines) // older releases have no summary
 	if (copying && health !== "failing") {
-		const size = copying.bytes_left ? ` (up to ${inBytes(copying.bytes_left)})` : ""
+		const size = copying.bytes_left ? ` (about ${inBytes(copying.bytes_left)})` : ""
 		const time = copying.stalled ? ", with no progress lately" : copying.seconds_left ? `, for about ${inWords(copying.seconds_left)}` : ""
 		more.push(element("li", {}, `${count(copying.copies, "replica")} still to be created${size}${time}`))
 	}

@@ -1,6 +1,7 @@
 package node
 
 import (
+	"cmp"
 	"math"
 	"slices"
 	"time"
@@ -11,8 +12,11 @@ import (
 )
 
 const (
-	// replicaWork is what building a replica costs beside its data, as bytes. Empty ones take time, too.
-	replicaWork = 16 << 10
+	// replicaWork counts for each replica beside its data, so that an empty cluster shows progress, too. It is
+	// small because empty replicas are done first, and their speed says nothing about the others.
+	replicaWork = 64
+	// minRateSpan is how long progress is observed before it gives a rate.
+	minRateSpan = 2 * time.Second
 	// rateWindow is how far back the rate of progress looks: between one and two of these.
 	rateWindow = time.Minute
 	// stallAfter is how long a backlog may fail to reach a new low before it counts as stalled.
@@ -22,7 +26,7 @@ const (
 // Backlog is what a node has yet to send, as the primary, to replicas that are not in sync.
 type Backlog struct {
 	Replicas int `json:"replicas"`
-	// Bytes is an upper bound. A replica that only catches up counts with its whole partition.
+	// Bytes is an estimate. A replica that only catches up counts with its whole partition.
 	Bytes int64 `json:"bytes"`
 	// Rate is by how many bytes a second the backlog shrinks; absent: not known yet. It is not the rate of sending,
 	// because a transfer that starts again, or that writes outrun, gains nothing.
@@ -32,72 +36,96 @@ type Backlog struct {
 
 func (b *Backlog) work() int64 { return b.Bytes + int64(b.Replicas)*replicaWork }
 
+// replicaAt names the replica of a partition on a node.
+type replicaAt struct {
+	partition partition.ID
+	node      partition.NodeID
+}
+
+// unsent has the bytes that a primary has yet to send to each replica.
+type unsent map[replicaAt]int64
+
 // backlogMeter observes how fast a backlog shrinks.
 type backlogMeter struct {
-	last          Backlog
+	last          unsent
+	stalled       bool
+	done          int64         // work so far; it falls if a transfer starts again, or writes outrun it
 	from, halfway backlogSample // the rate is measured since from
-	lowest        backlogSample
+	best          backlogSample
 }
 
 type backlogSample struct {
 	at   time.Time
-	work int64
+	done int64
 }
 
-// observe returns the present backlog with its rate; nil if it is empty.
-func (m *backlogMeter) observe(b Backlog, at time.Time) *Backlog {
-	last, now := m.last, backlogSample{at, b.work()}
-	switch {
-	case b.Replicas == 0:
-		m.last = b
+// observe returns the present backlog with its rate; nil if it is empty. Replicas also enter and leave the backlog
+// with a handover or a new plan. That is neither progress nor a setback.
+func (bm *backlogMeter) observe(left unsent, m *partition.Map, at time.Time) *Backlog {
+	last := bm.last
+	if bm.last = left; len(left) == 0 {
 		return nil
-	case b.Replicas > last.Replicas, last.Stalled && now.work < m.lowest.work:
-		m.from, m.halfway, m.lowest = now, now, now // the time before says nothing about the time to come
-	case now.work < m.lowest.work:
-		m.lowest = now
 	}
-	if at.Sub(m.halfway.at) >= rateWindow {
-		m.from, m.halfway = m.halfway, now
+	for r, was := range last {
+		if is, waits := left[r]; waits {
+			bm.done += was - is
+		} else if slices.Contains(m.Table[r.partition].InSync, r.node) {
+			bm.done += was + replicaWork
+		}
 	}
-	if b.Stalled = at.Sub(m.lowest.at) >= stallAfter; !b.Stalled && now.work < m.from.work {
-		b.Rate = float64(m.from.work-now.work) / at.Sub(m.from.at).Seconds()
+	now := backlogSample{at, bm.done}
+	switch {
+	case len(last) == 0, bm.stalled && now.done > bm.best.done:
+		bm.from, bm.halfway, bm.best = now, now, now // the time before says nothing about the time to come
+	case now.done > bm.best.done:
+		bm.best = now
 	}
-	m.last = b
-	return &b
+	if at.Sub(bm.halfway.at) >= rateWindow {
+		bm.from, bm.halfway = bm.halfway, now
+	}
+	bm.stalled = at.Sub(bm.best.at) >= stallAfter
+	b := &Backlog{Replicas: len(left), Stalled: bm.stalled}
+	for _, bytes := range left {
+		b.Bytes += bytes
+	}
+	if span := at.Sub(bm.from.at); !b.Stalled && span >= minRateSpan && now.done > bm.from.done {
+		b.Rate = float64(now.done-bm.from.done) / span.Seconds()
+	}
+	return b
 }
 
-// backlogOf returns what a host, which must have a map, has yet to send.
-func (n *Node) backlogOf(h *host.Host, self partition.NodeID) (b Backlog) {
-	m, missing := h.Map(), make(map[partition.ID]int64)
+// unsentOf returns what a host has yet to send. It asks the store for the sizes, because sizeCache may have read
+// only some of them since the data were written.
+func unsentOf(h *host.Host, m *partition.Map, self partition.NodeID) unsent {
+	left := make(unsent)
 	for p := range m.Table {
 		if row := &m.Table[p]; row.Primary == self {
 			for _, id := range row.Target {
 				if !slices.Contains(row.InSync, id) && !m.IsSilent(id) {
-					missing[partition.ID(p)]++
-					b.Replicas++
+					keys, bytes := h.Usage(partition.ID(p))
+					left[replicaAt{partition.ID(p), id}] = replicaSize{keys, bytes}.footprint()
 				}
 			}
 		}
 	}
-	if b.Replicas > 0 {
-		sizes := n.space.sizes.get(h)
-		for p, replicas := range missing {
-			missing[p] = replicas * sizes[p].bytes
-		}
-		for _, t := range h.Status().Transfers {
-			missing[t.Partition] -= min(t.Bytes, sizes[t.Partition].bytes)
-		}
-		for _, bytes := range missing {
-			b.Bytes += max(bytes, 0)
+	if len(left) == 0 {
+		return nil
+	}
+	for _, t := range h.Status().Transfers {
+		for _, id := range m.Table[t.Partition].Target {
+			r := replicaAt{t.Partition, id}
+			if to, _ := m.Peer(id); to.Name == t.To && left[r] > 0 {
+				left[r] = max(left[r]-t.Bytes, 0)
+			}
 		}
 	}
-	return b
+	return left
 }
 
 // Copying says how much has to be copied until all replicas are where they should be.
 type Copying struct {
 	Copies      int     `json:"copies"`                 // still to be made
-	BytesLeft   int64   `json:"bytes_left,omitempty"`   // at most; see Backlog.Bytes
+	BytesLeft   int64   `json:"bytes_left,omitempty"`   // estimated; see Backlog.Bytes
 	SecondsLeft float64 `json:"seconds_left,omitempty"` // estimated; absent if that is not possible
 	Stalled     bool    `json:"stalled,omitempty"`      // some of it has made no progress for stallAfter
 }
@@ -110,18 +138,25 @@ func copyingOf(m *partition.Map, reports map[partition.NodeID]*NodeReport) *Copy
 	}) {
 		return nil
 	}
-	work, rate := int64(0), 0.0
+	var backlogs []*Backlog
+	counted, fastest := 0, 0.0
 	for _, r := range reports {
 		if r.Replicas == nil { // an older release
 			return &Copying{Copies: c.Copies}
 		}
 		if b := r.Replicas.Backlog; b != nil {
 			c.BytesLeft, c.Stalled = c.BytesLeft+b.Bytes, c.Stalled || b.Stalled
-			work, rate = work+b.work(), rate+b.Rate
+			backlogs, counted, fastest = append(backlogs, b), counted+b.Replicas, max(fastest, b.Rate)
 		}
 	}
-	if rate > 0 && !c.Stalled {
-		c.SecondsLeft = math.Ceil(float64(work) / rate)
+	if 0 < counted && counted < c.Copies { // replicas that no primary has reported yet count as the mean
+		c.BytesLeft = c.BytesLeft / int64(counted) * int64(c.Copies)
+	}
+	if fastest > 0 && !c.Stalled {
+		// No primary can send for another, so the last one to finish decides. One without a rate has just begun.
+		for _, b := range backlogs {
+			c.SecondsLeft = max(c.SecondsLeft, math.Ceil(float64(b.work())/cmp.Or(b.Rate, fastest)))
+		}
 	}
 	return c
 }

@@ -4,6 +4,7 @@ import (
 	"testing"
 	"time"
 
+	"pipelinedht/httpapi"
 	"pipelinedht/partition"
 )
 
@@ -11,12 +12,12 @@ import (
 func copyingAfter(seconds int, megabytesLeft func(second int) int) *Copying {
 	var meter backlogMeter
 	report := new(ReplicaReport)
-	for second := range seconds + 1 {
-		report.Backlog = meter.observe(Backlog{Replicas: 1, Bytes: int64(megabytesLeft(second)) * 1e6}, time.Unix(int64(second), 0))
-	}
 	m := &partition.Map{
 		Peers: []partition.Peer{{ID: 1}, {ID: 2}},
 		Table: []partition.Row{{Primary: 1, InSync: []partition.NodeID{1}, Target: []partition.NodeID{1, 2}}},
+	}
+	for second := range seconds + 1 {
+		report.Backlog = meter.observe(unsent{{0, 2}: int64(megabytesLeft(second)) * 1e6}, m, time.Unix(int64(second), 0))
 	}
 	return copyingOf(m, map[partition.NodeID]*NodeReport{1: {Replicas: report}, 2: {Replicas: new(ReplicaReport)}})
 }
@@ -38,4 +39,66 @@ func TestTheTimeLeftFollowsBytesAndProgress(t *testing.T) {
 			t.Errorf("%s: got %+v, want %+v", c.name, *got, c.want)
 		}
 	}
+}
+
+func TestAHandoverIsNoProgress(t *testing.T) {
+	var meter backlogMeter
+	m := &partition.Map{Table: []partition.Row{{InSync: []partition.NodeID{1, 2}}, {}, {}, {}}}
+	meter.observe(unsent{{0, 2}: 100 - replicaWork, {1, 2}: 1000, {2, 2}: 5000}, m, time.Unix(0, 0))
+	// Partition 0 is in sync now, 2 has another primary, and 3 has come from one.
+	got := meter.observe(unsent{{1, 2}: 900, {3, 2}: 300}, m, time.Unix(10, 0))
+	if want := (Backlog{Replicas: 2, Bytes: 1200, Rate: 20}); *got != want {
+		t.Errorf("got %+v, want %+v", *got, want)
+	}
+}
+
+// expectTrueEstimates compares what node a's status estimates with the simulated time until all is copied.
+func (c *cluster) expectTrueEstimates(what string) {
+	c.t.Helper()
+	var said []Copying // one a second
+	for len(said) < 120 {
+		time.Sleep(time.Second)
+		s := c.status("a")
+		if s.Copying == nil {
+			break
+		}
+		said = append(said, *s.Copying)
+	}
+	if len(said) < 8 {
+		c.t.Fatalf("%s: too quick to judge the estimates: %v", what, said)
+	}
+	var estimated, actual float64 // sums, because few partitions of unequal size make a single estimate noisy
+	for i := 3; i < len(said); i++ {
+		estimated, actual = estimated+said[i].SecondsLeft, actual+float64(len(said)-i)
+	}
+	c.t.Logf("%s: the estimates are %.2f times the truth", what, estimated/actual)
+	if estimated < 0.7*actual || estimated > 1.5*actual {
+		c.t.Errorf("%s: second by second, the status had %v", what, said)
+	}
+	if first, later := said[0].BytesLeft, said[4].BytesLeft; later > first {
+		c.t.Errorf("%s: the bytes left grew from %d to %d", what, first, later)
+	}
+}
+
+func TestTheTimeLeftIsThatOfTheBusiestSender(t *testing.T) {
+	inBubble(t, func(c *cluster) {
+		c.partitions = 128
+		for name, weight := range map[string]int{"a": 3, "b": 1, "c": 1, "d": 1} {
+			c.start(name, func(cfg *Config) { cfg.Weight, cfg.BackgroundRate = weight, 64<<10 })
+		}
+		c.joinFirst([]string{"a", "b", "c"})
+		c.configure("a", httpapi.SettingsChange{Replicas: 2})
+		c.awaitReplicas("a", 2)
+		c.fill(numbered("k", 500), 0)
+		c.configure("a", httpapi.SettingsChange{Replicas: 3})
+		c.expectTrueEstimates("a third replica")
+
+		joined := make(chan error, 1)
+		go func() {
+			_, err := c.tryJoin("d", "a")
+			joined <- err
+		}()
+		c.expectTrueEstimates("a join")
+		errIs(t, <-joined, nil)
+	})
 }

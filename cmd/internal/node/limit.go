@@ -135,7 +135,8 @@ func (n *Node) watchSpace(ctx context.Context, ms *member.Member) {
 	var meter backlogMeter
 	for n.updateRepairReserve(); clock.Pause(ctx, spaceInterval) == nil; n.updateRepairReserve() {
 		if h := ms.Host(); ms == n.membership() && h != nil && h.Map() != nil {
-			n.space.backlog.Store(meter.observe(n.backlogOf(h, ms.Record.Node), time.Now()))
+			m := h.Map()
+			n.space.backlog.Store(meter.observe(unsentOf(h, m, ms.Record.Node), m, time.Now()))
 			n.adjustLimit(ctx, ms, h, &l)
 		}
 	}

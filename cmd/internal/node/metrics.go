@@ -134,7 +134,7 @@ func (c metrics) collectReplicas(s sender) {
 		}
 	}
 	s.gauge("dht_keys", "Estimated keys in the partitions for which this node is primary. The sum is the cluster's.", float64(keys))
-	s.gauge("dht_transfer_backlog_bytes", "Bytes that this node still has to send to new or lagging replicas, at most.", float64(backlog))
+	s.gauge("dht_transfer_backlog_bytes", "Estimated bytes that this node still has to send to new or lagging replicas.", float64(backlog))
 }
 
 func (c metrics) collectCopies(s sender) {
