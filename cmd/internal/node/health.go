@@ -50,7 +50,7 @@ func (s *Status) judge(m *partition.Map, problem string, isLost bool, replaceAft
 		if s.Nodes[i].State != NodeDown {
 			s.judgeNode(&s.Nodes[i], m, problem, isLost)
 		} else if !areMany && !isZone {
-			s.say("%s%s", s.Nodes[i].downFor(), s.Nodes[i].afterDown(m, problem, replaceAfter))
+			s.say("%s%s", s.Nodes[i].downFor(), s.Nodes[i].afterDown(m, problem, replaceAfter, s.unlessShort(s.Nodes[i].Name, "")))
 		}
 		if slow := s.Nodes[i].slow; slow != "" {
 			s.say("%s %s", s.Nodes[i].Name, slowness[slow])
@@ -159,7 +159,7 @@ func (s *Status) sayZone(down []NodeStatus, m *partition.Map, problem string, re
 	zone.Name = "zone " + zone.Zone
 	since := zone.downFor()
 	zone.Name = "NAME" // in a command for each of its nodes
-	remedy := zone.afterDown(m, problem, replaceAfter)
+	remedy := zone.afterDown(m, problem, replaceAfter, s.unlessShort("", zone.Zone))
 	if problem != "" { // problem says what to do if its data is lost
 		remedy = "; if only the network to it is cut, mend that: its data is not lost"
 	}
@@ -330,8 +330,9 @@ func (s *NodeStatus) downFor() string {
 	return fmt.Sprintf("%s has been down for %s", s.Name, inWords(time.Since(*s.Since)))
 }
 
-// afterDown says what becomes of a node that is down. A problem says it for all nodes.
-func (s *NodeStatus) afterDown(m *partition.Map, problem string, replaceAfter time.Duration) string {
+// afterDown says what becomes of a node that is down. A problem says it for all nodes. short is from
+// Status.unlessShort.
+func (s *NodeStatus) afterDown(m *partition.Map, problem string, replaceAfter time.Duration, short string) string {
 	up := 0
 	for _, p := range m.Peers {
 		if p.State == partition.Active {
@@ -345,7 +346,7 @@ func (s *NodeStatus) afterDown(m *partition.Map, problem string, replaceAfter ti
 	case up < m.WantedCopies():
 		return "; start it again, or let another node join"
 	case p.State == partition.Down && s.Since != nil:
-		return fmt.Sprintf("; the others rebuild its replicas if it is not back in %s", inWords(replaceAfter-time.Since(*s.Since)))
+		return fmt.Sprintf("; the others rebuild its replicas if it is not back in %s%s", inWords(replaceAfter-time.Since(*s.Since)), short)
 	}
 	return ""
 }

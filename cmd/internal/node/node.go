@@ -142,6 +142,7 @@ func (n *Node) open(ctx context.Context) error {
 	if n.disk, err = limits.OpenDisk(n.store, n.cfg.DataDir, n.cfg.DiskReserve, n.memory, n.log); err != nil {
 		return err
 	}
+	n.warnOfRepairReserve(n.disk.Space())
 	if err := n.deleteOldRaft(); err != nil {
 		return err
 	}

@@ -46,15 +46,60 @@ func shortfallsOf(m *partition.Map, spaces map[partition.NodeID]partition.Space)
 // countWithoutRoom counts the partitions for which a replica waits for room.
 func countWithoutRoom(m *partition.Map) int { return member.CountRows(m, m.LacksRoom) }
 
-// judgeRoom says which replicas wait for room. If none does, it says whose loss would not fit. That is no fault
-// yet, so it is a note.
+// bytesWithoutRoom estimates what the nodes lack for the replicas that are missing now. Partitions differ in size,
+// so replicas may wait although partition.Shortfall finds room. They count with the mean size then.
+func (s *Status) bytesWithoutRoom(m *partition.Map, spaces map[partition.NodeID]partition.Space) int64 {
+	if s.NoRoom == 0 && len(s.Lacking) == 0 {
+		return 0
+	}
+	var used, replicas int64
+	for _, n := range s.Nodes {
+		if space, known := spaces[n.ID]; known {
+			used, replicas = used+space.Used, replicas+int64(n.Copies)
+		}
+	}
+	return max(partition.Shortfall(m, spaces), used/max(replicas, 1)*int64(s.NoRoom))
+}
+
+// remedyForRoom says how to make room. It names a repair reserve that has reached its cap, which is most likely a
+// mistake.
+func (s *Status) remedyForRoom() string {
+	remedy := "add a node, free space or delete keys"
+	capped := slices.DeleteFunc(slices.Clone(s.Nodes), func(n NodeStatus) bool {
+		return n.NodeReport == nil || n.Replicas == nil || n.Disk == nil || n.Replicas.RepairReserve < maxRepairReserve(n.Disk)
+	})
+	if len(capped) > 0 {
+		remedy += "; or lower --repair-reserve, which takes half of the space of " + namesOf(capped)
+	}
+	return remedy
+}
+
+// unlessShort returns what follows the promise to rebuild the replicas of a node or a zone; "" if they fit.
+func (s *Status) unlessShort(node, zone string) string {
+	i := slices.IndexFunc(s.Shortfalls, func(short Shortfall) bool { return short.Node == node && short.Zone == zone })
+	if i < 0 {
+		return ""
+	}
+	return fmt.Sprintf(", but lack about %s for that; %s", inMiB(s.Shortfalls[i].Bytes), s.remedyForRoom())
+}
+
+// judgeRoom says which replicas wait for room, or soon will. If none does, it says whose loss would not fit. That is
+// no fault yet, so it is a note.
 func (s *Status) judgeRoom() {
-	const remedy = "add a node, free space or delete keys"
-	if s.NoRoom > 0 {
+	remedy := s.remedyForRoom()
+	switch {
+	case s.NoRoom > 0:
 		limited := slices.DeleteFunc(slices.Clone(s.Nodes), func(n NodeStatus) bool {
 			return n.Limit == nil || n.Target < *n.Limit || n.State == NodeLeaving
 		})
-		s.say("%s for room for a replica; the space left on %s is kept for clients; %s", s.partOf(s.NoRoom, "waits", "wait"), namesOf(limited), remedy)
+		waiting := s.partOf(s.NoRoom, "waits", "wait") + " for room for a replica"
+		if s.NoRoomBytes > 0 {
+			waiting += ": the nodes lack about " + inMiB(s.NoRoomBytes)
+		}
+		s.say("%s; the space left on %s is kept for clients; %s", waiting, namesOf(limited), remedy)
+		return
+	case s.NoRoomBytes > 0:
+		s.say("the nodes lack about %s to rebuild all replicas; %s", inMiB(s.NoRoomBytes), remedy)
 		return
 	}
 	var nodes []NodeStatus

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"sync/atomic"
 
+	"pipelinedht/cmd/internal/limits"
 	"pipelinedht/cmd/internal/member"
 	"pipelinedht/partition"
 	"pipelinedht/partition/host"
@@ -39,13 +40,24 @@ type replicaSpace struct {
 	refused       atomic.Bool             // a chunk of a new replica did not fit, and the limit has yet to follow
 }
 
-// updateRepairReserve computes the repair reserve. It is at most half of the disk.
+// maxRepairReserve is half of the disk, or of the memory for records.
+func maxRepairReserve(s *limits.Space) int64 { return int64(s.Total / 2) }
+
+// warnOfRepairReserve logs a warning if the configured repair reserve is capped. s is nil without a limit.
+func (n *Node) warnOfRepairReserve(s *limits.Space) {
+	if s != nil && int64(n.cfg.RepairReserve) > maxRepairReserve(s) {
+		n.log.Warn("--repair-reserve is capped at half of this node's space, and leaves little room for replicas: give a smaller one",
+			"repair_reserve", maxRepairReserve(s), "wanted", n.cfg.RepairReserve)
+	}
+}
+
+// updateRepairReserve computes the repair reserve.
 func (n *Node) updateRepairReserve() {
 	s := n.disk.Space()
 	if s == nil {
 		return
 	}
-	reserve := min(int64(n.cfg.RepairReserve), int64(s.Total/2))
+	reserve := min(int64(n.cfg.RepairReserve), maxRepairReserve(s))
 	if n.cfg.RepairReserve == 0 {
 		reserve = min((int64(n.disk.Stored()+s.Free)-int64(s.Reserve))/repairReserveShare, maxDefaultRepairReserve)
 	}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"math/rand/v2"
 	"strings"
 	"sync/atomic"
@@ -12,6 +13,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
+	"pipelinedht/cmd/internal/limits"
 	"pipelinedht/fsm"
 	"pipelinedht/partition"
 )
@@ -102,8 +104,8 @@ func (c *cluster) expectQuiet() {
 }
 
 // startNearlyFull starts four nodes whose disks are 70 % full.
-func (c *cluster) startNearlyFull() map[string]*sizedDisk {
-	c.partitions = 64
+func (c *cluster) startNearlyFull(partitions int) map[string]*sizedDisk {
+	c.partitions = partitions
 	disks := make(map[string]*sizedDisk)
 	for _, name := range []string{"a", "b", "c", "d"} {
 		disks[name] = c.startSized(name, testDisk)
@@ -115,13 +117,16 @@ func (c *cluster) startNearlyFull() map[string]*sizedDisk {
 
 func TestRepairStopsBeforeItTakesTheSpaceOfClients(t *testing.T) {
 	inBubble(t, func(c *cluster) {
-		disks := c.startNearlyFull()
+		// The chunks that are being stored may pass the threshold. As on a real disk, they must be far smaller than the
+		// repair reserve.
+		disks := c.startNearlyFull(256)
 		s := c.awaitStatus("healthy", "if any node is lost, the others lack up to")
 		if s.Keys == nil || *s.Keys != 118 || len(s.Shortfalls) != 4 {
 			t.Errorf("the status has the shortfalls %+v, and a has %+v; want 4, and 118 keys in all", s.Shortfalls, s.Nodes[0].Replicas)
 		}
 		c.stop("d")
-		c.awaitStatus("degraded", "all keys can be read and written", "for room for a replica", "left on a, b, c")
+		c.awaitStatus("the others rebuild its replicas if it is not back in", ", but lack about 1 MiB for that; add a node")
+		c.awaitStatus("degraded", "all keys can be read and written", "for room for a replica: the nodes lack about 1 MiB", "left on a, b, c")
 		c.expectQuiet()
 		for _, name := range []string{"a", "b", "c"} {
 			if err, free := c.node(name).Ready(), disks[name].leastFree.Load(); err != nil || free < testReserve {
@@ -136,7 +141,7 @@ func TestRepairStopsBeforeItTakesTheSpaceOfClients(t *testing.T) {
 // The leave has passed its check, and clients have filled the others since.
 func TestALeaverKeepsTheReplicasThatDoNotFitElsewhere(t *testing.T) {
 	inBubble(t, func(c *cluster) {
-		c.startNearlyFull()
+		c.startNearlyFull(64)
 		leaver := c.node("d").membership()
 		if err := leaver.Raft.Propose(context.Background(), &fsm.RemovePeer{ID: leaver.Record.Node}); err != nil {
 			t.Fatal(err)
@@ -187,4 +192,23 @@ func TestAFullNodeGivesSomeReplicasUpToServeTheOthers(t *testing.T) {
 			return nil
 		})
 	})
+}
+
+func TestARepairReserveBeyondItsCapIsNamed(t *testing.T) {
+	n, log := &Node{cfg: Config{RepairReserve: 501}}, new(strings.Builder)
+	n.log = slog.New(slog.NewTextHandler(log, nil))
+	disk := &limits.Space{Total: 1000}
+	n.warnOfRepairReserve(&limits.Space{Total: 1002})
+	n.warnOfRepairReserve(disk)
+	if got := log.String(); strings.Count(got, "--repair-reserve") != 1 || !strings.Contains(got, "repair_reserve=500 wanted=501") {
+		t.Errorf("the log has %q, want one warning", got)
+	}
+	s := healthOf([]string{"a", "b", "c"}, "", func(_ *partition.Map, s *Status) {
+		s.Shortfalls = []Shortfall{{Node: "a", Bytes: 1}}
+		s.Nodes[0].Disk, s.Nodes[0].Replicas = disk, &ReplicaReport{RepairReserve: 499}
+		s.Nodes[1].Disk, s.Nodes[1].Replicas = disk, &ReplicaReport{RepairReserve: 500}
+	})
+	if got := strings.Join(s.Notes, "\n"); !strings.HasSuffix(got, "lower --repair-reserve, which takes half of the space of b") {
+		t.Errorf("the notes are %q", got)
+	}
 }

@@ -118,28 +118,29 @@ func (n *Node) Ready() error {
 // Status is what /dht/status shows of a cluster. The node that answers knows the map, and asks the others how
 // they are.
 type Status struct {
-	Cluster    partition.ClusterID `json:"cluster"`
-	Name       string              `json:"name,omitempty"` // of the cluster
-	AnsweredBy string              `json:"answered_by"`    // the node whose view this is
-	Version    partition.Version   `json:"version"`
-	Level      partition.Level     `json:"level"`
-	Health     Health              `json:"health"`
-	Summary    string              `json:"summary"`         // what that means for users of keys
-	Reasons    []string            `json:"reasons"`         // why it is not healthy, and what to do; the worst comes first
-	Notes      []string            `json:"notes,omitempty"` // what to know though nothing is wrong; see judgeZones
-	Settled    bool                `json:"settled"`         // all copies are there, and where they should be
-	Partitions int                 `json:"partitions"`
-	Replicas   int                 `json:"replicas"`             // copies wanted of each, if there are as many nodes
-	Unserved   int                 `json:"unserved"`             // partitions that wait for nodes which are down
-	Lacking    map[int]int         `json:"lacking"`              // how many partitions lack how many copies at nodes that answer
-	NoRoom     int                 `json:"no_room,omitempty"`    // partitions for which a replica waits for room
-	Shortfalls []Shortfall         `json:"shortfalls,omitempty"` // nodes and zones whose loss would not fit
-	Keys       *int64              `json:"keys,omitempty"`       // of the cluster, estimated
-	Copying    *Copying            `json:"copying,omitempty"`
-	Usage      httpapi.Usage       `json:"usage"`            // of all nodes
-	Events     []fsm.Event         `json:"events,omitempty"` // what has happened to the nodes; the newest one comes last
-	Nodes      []NodeStatus        `json:"nodes"`            // by name
-	Latencies  []float64           `json:"latencies"`        // in seconds: what httpapi.Load.Buckets are about
+	Cluster     partition.ClusterID `json:"cluster"`
+	Name        string              `json:"name,omitempty"` // of the cluster
+	AnsweredBy  string              `json:"answered_by"`    // the node whose view this is
+	Version     partition.Version   `json:"version"`
+	Level       partition.Level     `json:"level"`
+	Health      Health              `json:"health"`
+	Summary     string              `json:"summary"`         // what that means for users of keys
+	Reasons     []string            `json:"reasons"`         // why it is not healthy, and what to do; the worst comes first
+	Notes       []string            `json:"notes,omitempty"` // what to know though nothing is wrong; see judgeZones
+	Settled     bool                `json:"settled"`         // all copies are there, and where they should be
+	Partitions  int                 `json:"partitions"`
+	Replicas    int                 `json:"replicas"`                // copies wanted of each, if there are as many nodes
+	Unserved    int                 `json:"unserved"`                // partitions that wait for nodes which are down
+	Lacking     map[int]int         `json:"lacking"`                 // how many partitions lack how many copies at nodes that answer
+	NoRoom      int                 `json:"no_room,omitempty"`       // partitions for which a replica waits for room
+	NoRoomBytes int64               `json:"no_room_bytes,omitempty"` // that the nodes lack for all replicas, estimated
+	Shortfalls  []Shortfall         `json:"shortfalls,omitempty"`    // nodes and zones whose loss would not fit
+	Keys        *int64              `json:"keys,omitempty"`          // of the cluster, estimated
+	Copying     *Copying            `json:"copying,omitempty"`
+	Usage       httpapi.Usage       `json:"usage"`            // of all nodes
+	Events      []fsm.Event         `json:"events,omitempty"` // what has happened to the nodes; the newest one comes last
+	Nodes       []NodeStatus        `json:"nodes"`            // by name
+	Latencies   []float64           `json:"latencies"`        // in seconds: what httpapi.Load.Buckets are about
 }
 
 // NodeStatus is what the map says of one node, and what the node says of itself.
@@ -238,7 +239,8 @@ func (n *Node) askAll(ctx context.Context) *Status {
 	s.Nodes, s.Events = nodeStatuses(m, ms.Raft.Status()), ms.Raft.History()
 	heard, down := askReports(ctx, ms, m)
 	heard[ms.Record.Node] = own
-	s.Copying, s.Shortfalls = copyingOf(m, heard), shortfallsOf(m, spacesOf(heard))
+	spaces := spacesOf(heard)
+	s.Copying, s.Shortfalls = copyingOf(m, heard), shortfallsOf(m, spaces)
 	for i := range s.Nodes {
 		node := &s.Nodes[i]
 		node.NodeReport, node.Answers = heard[node.ID], heard[node.ID] != nil
@@ -251,7 +253,7 @@ func (n *Node) askAll(ctx context.Context) *Status {
 			node.Since = &since
 		}
 	}
-	s.Keys = estimateKeys(s.Nodes, s.Partitions)
+	s.Keys, s.NoRoomBytes = estimateKeys(s.Nodes, s.Partitions), s.bytesWithoutRoom(m, spaces)
 	s.judge(m, ms.Majority.Problem(), ms.Majority.Err() != nil, n.cfg.ReplaceAfter)
 	if n.departed.isFrom(ms.Record.Cluster) {
 		s.Summary = "only the keys that " + n.cfg.Name + " has kept can be read and written"
