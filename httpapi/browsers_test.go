@@ -203,6 +203,9 @@ func TestPeopleComeToTheConsole(t *testing.T) {
 	a := f.ask(t, "GET", "/", "", person)
 	a.expect(t, 303, "")
 	a.expectHeader(t, "Location", "ui")
+	a = f.ask(t, "GET", "/ui/", "", person, "Sec-Fetch-Site: none", "Sec-Fetch-Mode: navigate")
+	a.expect(t, 303, "")
+	a.expectHeader(t, "Location", "../ui")
 	f.ask(t, "HEAD", "/", "", "Accept: */*").expect(t, 200, "")
 	f.cluster.fail = errNotReady
 	a = f.ask(t, "GET", "/", "", person)

@@ -31,6 +31,7 @@ func TestACountIsTheNumberAlone(t *testing.T) {
 			t.Errorf("%s: got %d %q, want 400", query, a.status, a.body)
 		}
 	}
+	f.ask(t, "GET", "/db?count&limit=5", "").expectLine(t, 400, "a count takes no limit")
 }
 
 // slowCounter counts ten keys every 3 s, and then ends with err.

@@ -39,6 +39,9 @@ func parseListQuery(query string, ring *partition.Map) (l listQuery, err error) 
 		if len(given[name]) > 1 {
 			return l, faultf(http.StatusBadRequest, "the parameter %s is given %d times", shorten(name), len(given[name]))
 		}
+		if given.Has("count") && slices.Contains(notWithCount, name) {
+			return l, faultf(http.StatusBadRequest, "a count takes no %s: beside it give only prefix, after and partition", name)
+		}
 		ok := true
 		switch name {
 		case "prefix":
@@ -62,7 +65,7 @@ func parseListQuery(query string, ring *partition.Map) (l listQuery, err error) 
 			ok = text == "" && given.Has("partition") && (len(given) == 2 || len(given) == 3 && given.Has("prefix"))
 		case "count":
 			l.count = true
-			ok = (text == "" || text == "true") && !slices.ContainsFunc(notWithCount, given.Has)
+			ok = text == "" || text == "true"
 		case "since":
 			l.since = text
 			ok = text != "" && given[watchQuery] != nil
@@ -116,7 +119,7 @@ var listingHelp = map[string]string{
 	"limit":     "give an integer of at least 1",
 	"partition": "give the number of a partition; /dht/ring lists them, from 0",
 	"snapshot":  "write partition=N&snapshot, and nothing else but a prefix",
-	"count":     "write &count without a value, and beside it only prefix, after and partition",
+	"count":     "write &count without a value",
 	watchQuery:  "write &watch to stream changes, or leave it out",
 	"since":     `give now, or the last "id" of a watch, together with &watch`,
 }

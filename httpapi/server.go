@@ -259,7 +259,11 @@ func wrongMethod(w http.ResponseWriter, r *http.Request, allowed string) error {
 	return faultf(http.StatusMethodNotAllowed, "%s is not allowed here: use %s", shorten(r.Method), allowed)
 }
 
-func notFound(_ http.ResponseWriter, r *http.Request) error {
+func notFound(w http.ResponseWriter, r *http.Request) error {
+	if r.URL.EscapedPath() == "/ui/" { // the console's relative URLs work only without the slash
+		w.Header().Set("Location", "../ui")
+		return errSeeConsole
+	}
 	return faultf(http.StatusNotFound, "there is no %s here: values are at /db/{key}, and /help names the other paths", shorten(r.URL.EscapedPath()))
 }
 

@@ -52,8 +52,11 @@ dht restore --check today.dht`,
 		}
 		c.Waits = p.waits(count.progress)
 		write := func(to io.Writer) (err error) {
-			defer count.progress.end()
 			keys, err = c.BackupWith(ctx, to, options)
+			count.progress.end()
+			if err == nil && keys == 0 {
+				p.explainStar(options.Prefix, "backup FILE --prefix")
+			}
 			return err
 		}
 		if args[0] == "-" {
@@ -196,6 +199,9 @@ func (r *restore) run(ctx context.Context, name string) error {
 	r.count.progress.end()
 	if err != nil {
 		return fmt.Errorf("%w; %s done: run this again for the rest", err, node.Counted(r.count.keys, "key is", "keys are"))
+	}
+	if r.count.keys == 0 {
+		r.explainStar(r.what.Prefix, "restore FILE --prefix")
 	}
 	return errors.Join(r.printCounts(), r.count.status())
 }

@@ -32,10 +32,13 @@ func TestAPrefixIsBackedUpWithATokenForItAlone(t *testing.T) {
 	}
 	says(as("users", "backup", file), exitError, "lacks the permission")
 	says(as("users", "backup", file, "--prefix", "u"), exitError, "lacks the permission")
+	says(as("users", "backup", file, "--prefix", "users/*"), exitOK, "Type: dht backup FILE --prefix users/\n")
+	as("users", "count", "--prefix", "users/").expect(t, "count", exitOK, "2\n")
 	says(as("users", "backup", file, "--encoded", "--prefix", "users%2F"), exitOK, `2 keys with the prefix "users/" in `+file)
 	says(as("", "restore", "--check", file), exitOK, `a complete backup of the keys with the prefix "users/" in cluster`)
 	says(as("", "restore", "--check", file, "--output", "json"), exitOK, `"users/"`)
 	says(as("all", "restore", file, "--prefix", "z"), exitError, `has only the keys with the prefix "users/", and so none with the prefix "z"`)
+	says(as("all", "restore", file, "--prefix", "users/*"), exitOK, "Type: dht restore FILE --prefix users/\n")
 
 	as("all", "del", "users/1").expect(t, "del", exitOK, "")
 	says(as("users", "restore", file), exitOK, `this backup has only the keys with the prefix "users/"`)

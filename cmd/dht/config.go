@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net/http"
 	"strconv"
+	"strings"
 
 	"github.com/spf13/cobra"
 
@@ -33,7 +34,7 @@ func configCommand(p *program) *cobra.Command {
 		Example: `dht config
 dht config replicas 5
 dht config missing 404`,
-		Args:              operands(0, 2),
+		Args:              configOperands,
 		ValidArgsFunction: completeSetting,
 	}, answerTimeout, func(ctx context.Context, c *client.Client, args []string) error {
 		change, err := parseSetting(args)
@@ -54,6 +55,17 @@ dht config missing 404`,
 		}
 		return p.printSettings(s, args)
 	}, flags)
+}
+
+// configOperands checks the number of operands. Other programs have "config set" and "config get".
+func configOperands(cmd *cobra.Command, args []string) error {
+	if len(args) > 1 && (args[0] == "set" || args[0] == "get") {
+		if _, err := parseSetting(args[1:]); err != nil {
+			return err
+		}
+		return fmt.Errorf("leave %q out: dht config %s", args[0], strings.Join(args[1:min(len(args), 3)], " "))
+	}
+	return operands(0, 2)(cmd, args)
 }
 
 // parseSetting checks the operands of dht config, and returns the change that they ask for, if any.

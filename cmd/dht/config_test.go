@@ -21,7 +21,7 @@ func TestConfigShowsAndChangesTheSettings(t *testing.T) {
 	if got := n.at(t, "", "get", "none"); got.status != exitMissing {
 		t.Errorf("a missing key: got %+v", got)
 	}
-	if got := n.at(t, "", "leave", "--cancel", "peer1"); got.status != exitError || !strings.Contains(got.stderr, "no leave is under way") {
+	if got := n.at(t, "", "leave", "--cancel", "peer1"); got.status != exitError || !strings.Contains(got.stderr, "no leave is under way at peer1") {
 		t.Errorf("a cancel without a leave: got %+v", got)
 	}
 }

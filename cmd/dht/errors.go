@@ -16,6 +16,7 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
+	"pipelinedht/cmd/internal/shell"
 	"pipelinedht/httpapi"
 	"pipelinedht/httpapi/client"
 )
@@ -132,12 +133,20 @@ func operands(least, most int) cobra.PositionalArgs {
 		case most > 0 && len(args) > most && redisOptions[strings.ToUpper(args[most])] != "":
 			return fmt.Errorf("%q is from Redis. Here it is: %s %s %s", args[most], cmd.CommandPath(), strings.Join(names, " "),
 				redisOptions[strings.ToUpper(args[most])])
+		case most > 0 && len(args) > most && names[0] == "FILE" && cmd.Flags().Lookup("prefix") != nil:
+			return fmt.Errorf("unexpected argument %q: a prefix is a flag here: %s FILE --prefix %s",
+				shortened(args[most]), cmd.CommandPath(), shell.Quote(shortened(args[most])))
+		case most > 0 && len(args) > most && slices.Contains(withoutSpaces, strings.Trim(names[0], "[]")):
+			return fmt.Errorf("unexpected argument %q: %s takes only %s", shortened(args[most]), cmd.CommandPath(), strings.Join(names, " "))
 		case most > 0 && len(args) > most:
 			return fmt.Errorf("unexpected argument %q: put quotes around text with spaces", shortened(args[most]))
 		}
 		return nil
 	}
 }
+
+// withoutSpaces are the first operands of commands for which quotes never help.
+var withoutSpaces = []string{"NAME", "SETTING"}
 
 // addressFlags are the flags for the address in the clients of other stores.
 var addressFlags = []string{"host", "port", "p", "endpoints", "http-addr"}
@@ -156,6 +165,10 @@ func describeFlagError(cmd *cobra.Command, err error) error {
 		return fmt.Errorf("%wthe address of a node is one flag here: --addr HOST:PORT", errFlag)
 	case errors.As(err, &unknown) && cmd.Flags().Lookup("recursive") != nil && unknown.GetSpecifiedName() == "prefix":
 		return fmt.Errorf("%w--prefix is -r here: %s -r PREFIX", errFlag, cmd.CommandPath())
+	case errors.As(err, &unknown) && strings.HasSuffix(cmd.Use, " [PREFIX]") && unknown.GetSpecifiedName() == "prefix":
+		return fmt.Errorf("%wthe prefix needs no flag here: %s PREFIX", errFlag, cmd.CommandPath())
+	case errors.As(err, &unknown) && cmd.Flags().Lookup("output") != nil && unknown.GetSpecifiedName() == "json":
+		return fmt.Errorf("%w--json is -o json here", errFlag)
 	case errors.As(err, &unknown) && len(unknown.GetSpecifiedShortnames()) == 0:
 		if name := nearest(unknown.GetSpecifiedName(), flagNames(cmd)); name != "" {
 			return fmt.Errorf("%wthere is no flag --%s: do you mean --%s?", errFlag, unknown.GetSpecifiedName(), name)

@@ -6,6 +6,7 @@ import (
 	"net"
 	"net/url"
 	"os"
+	"regexp"
 	"strconv"
 	"strings"
 	"time"
@@ -56,18 +57,21 @@ func refuseEmpty(flags *pflag.FlagSet) error {
 	return nil
 }
 
-// size is a flag's number of bytes: 4096, 64KiB or 64k, 16MiB, 1GiB. MB is refused, because
+// size is a flag's number of bytes: 4096, 64KiB or 64k, 16MiB or 16Mi, 1TiB. MB is refused, because
 // it has two meanings: a million bytes, and 1024 times 1024.
 type size int
 
-// sizeUnits are the suffixes, the largest first.
+// sizeUnits are the suffixes with which sizes are printed, the largest first.
 var sizeUnits = []struct {
 	suffix string
 	bytes  int
 }{{"GiB", 1 << 30}, {"MiB", 1 << 20}, {"KiB", 1 << 10}}
 
 // maxSize keeps a size times its unit within an int.
-const maxSize = 1 << 40
+const maxSize = 1 << 50
+
+// sizeText matches a number, the first letter of its unit, and the rest of the unit.
+var sizeText = regexp.MustCompile(`^(\d+) ?(?:B|([KMGTkmgt])([iI]?[bB]?))?$`)
 
 // String implements pflag.Value.
 func (s *size) String() string {
@@ -81,24 +85,33 @@ func (s *size) String() string {
 
 // Set implements pflag.Value.
 func (s *size) Set(text string) error {
-	number, scale := text, 1
-	for _, unit := range sizeUnits {
-		for _, suffix := range []string{unit.suffix, unit.suffix[:1], strings.ToLower(unit.suffix[:1])} {
-			if cut, ok := strings.CutSuffix(text, suffix); ok {
-				number, scale = cut, unit.bytes
-			}
-		}
+	parts := sizeText.FindStringSubmatch(text)
+	if parts == nil {
+		return errors.New("not a size: give a number of bytes, or one such as 64KiB, 16MiB, 1GiB")
 	}
-	n, err := strconv.ParseUint(number, 10, 64)
-	if err != nil || n > maxSize/uint64(scale) {
-		return fmt.Errorf("%q is not a size: give a number of bytes, or one such as 64KiB, 16MiB, 1GiB", text)
+	unit, shift := strings.ToUpper(parts[2]), 0
+	if unit != "" {
+		shift = 10 * (1 + strings.Index("KMGT", unit))
 	}
-	*s = size(int(n) * scale)
+	if strings.EqualFold(parts[3], "B") {
+		return fmt.Errorf("%sB may be decimal or binary: write %s%[1]siB", unit, parts[1])
+	}
+	n, err := strconv.ParseUint(parts[1], 10, 64)
+	if err != nil || n > uint64(maxSize)>>shift {
+		return errors.New("too large: give at most 1024TiB")
+	}
+	*s = size(n << shift)
 	return nil
 }
 
 // Type implements pflag.Value.
 func (s *size) Type() string { return "size" }
+
+// byteRate is a size per second. It may be written 50MiB/s.
+type byteRate struct{ *size }
+
+// Set implements pflag.Value.
+func (r byteRate) Set(text string) error { return r.size.Set(strings.TrimSuffix(text, "/s")) }
 
 // timeToLive is a flag with what DHT-TTL may have over HTTP.
 type timeToLive time.Duration
@@ -137,7 +150,7 @@ func (o *outputForm) String() string { return string(*o) }
 // Set implements pflag.Value.
 func (o *outputForm) Set(text string) error {
 	if *o = outputForm(text); *o != outputText && *o != outputJSON {
-		return fmt.Errorf("%q is neither text nor json", text)
+		return errors.New("neither text nor json")
 	}
 	return nil
 }

@@ -98,7 +98,10 @@ func (p *program) missing(key string) error {
 }
 
 // commandsForAll are what to type where a command with an empty prefix is another one.
-var commandsForAll = map[string]string{"del -r": "del --all", "get -r": "get -r ''", "watch --prefix": "watch"}
+var commandsForAll = map[string]string{
+	"del -r": "del --all", "get -r": "get -r ''", "watch --prefix": "watch",
+	"backup FILE --prefix": "backup FILE", "restore FILE --prefix": "restore FILE",
+}
 
 // explainStar says what to type if a star was meant as a pattern, as in Redis. Keys may have a star, so call
 // it only if there is no such key. command takes a prefix.

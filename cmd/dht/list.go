@@ -74,8 +74,10 @@ func advisePrefix(err error, prefix, command string) error {
 }
 
 func countCommand(p *program) *cobra.Command {
+	var prefix string
 	var encoded encodedFlag
 	f := newGroup("Flags")
+	f.StringVar(&prefix, "prefix", "", "another way to give `PREFIX`")
 	encoded.addTo(f, "PREFIX")
 	as := f.output()
 	return p.ask(&cobra.Command{
@@ -86,11 +88,14 @@ none. A key that is written or deleted meanwhile may or may not be counted.`,
 		Example: `dht count users/`,
 		Args:    operands(0, 1),
 	}, 0, func(ctx context.Context, c *client.Client, args []string) (err error) {
-		var prefix string
 		if len(args) > 0 {
-			if prefix, err = encoded.decode(args[0]); err != nil {
-				return err
+			if f.Changed("prefix") {
+				return fmt.Errorf("%w: give either PREFIX or --prefix", errUsage)
 			}
+			prefix = args[0]
+		}
+		if prefix, err = encoded.decode(prefix); err != nil {
+			return err
 		}
 		keys, err := c.Count(ctx, prefix)
 		if err != nil {

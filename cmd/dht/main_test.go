@@ -163,7 +163,7 @@ func TestCommandLinesThatAreWrong(t *testing.T) {
 		{"a weight that is a fraction", "serve --name a", `DHT_WEIGHT "1.5": give a whole number`, []string{"DHT_WEIGHT=1.5"}},
 		{"a cache without a unit", "serve --name a --cache-size 512", "--cache-size 512: give 1MiB or more", nil},
 		{"a rate without a unit", "serve --name a", "--background-rate 50: give 64KiB or more", []string{"DHT_BACKGROUND_RATE=50"}},
-		{"a reserve in percent", "serve --name a --repair-reserve 10%", `"10%" is not a size`, nil},
+		{"a reserve in percent", "serve --name a --repair-reserve 10%", `--repair-reserve "10%": not a size`, nil},
 		{"no replicas", "serve --name a --replicas 0", "--replicas 0: give 1 to 7", nil},
 		{"too many partitions", "serve --name a --partitions 65537", "--partitions 65537: give 1 to 65536", nil},
 		{"a contact that is none", "serve --name a --join garbage", `--join: "garbage" is not host:port`, nil},
@@ -172,7 +172,14 @@ func TestCommandLinesThatAreWrong(t *testing.T) {
 		{"no time to stop", "serve --name a --shutdown-timeout 0s", "--shutdown-timeout", nil},
 		{"a level that is none", "serve --name a --log-level loud", "--log-level", nil},
 		{"values that no message can hold", "serve --name a --max-value 33MiB", "--max-value 33MiB: give 1 to 32MiB", nil},
-		{"a size that is none", "serve --name a --max-value 16MB", `"16MB" is not a size`, nil},
+		{"a size that is none", "serve --name a --max-value 16MB", `--max-value "16MB": MB may be decimal or binary: write 16MiB`, nil},
+		{"a rate with two meanings", "serve --name a --background-rate 50MB/s", `"50MB/s": MB may be decimal or binary: write 50MiB`, nil},
+		{"a prefix behind a backup", "backup f users/", "a prefix is a flag here: dht backup FILE --prefix users/", nil},
+		{"a verb in front of a setting", "config set replicas 2", `leave "set" out: dht config replicas 2`, nil},
+		{"two nodes to leave", "leave a b", `unexpected argument "b": dht leave takes only [NAME]`, nil},
+		{"two prefixes to count", "count a --prefix b", "give either PREFIX or --prefix", nil},
+		{"a flag for the prefix of a listing", "keys --prefix a", "dht keys PREFIX", nil},
+		{"another flag for JSON", "count --json", "--json is -o json here", nil},
 		{"a bad variable of serve", "serve --name a", `DHT_PORT "http": give a whole number`, []string{"DHT_PORT=http"}},
 		{"a good variable of Kubernetes", "serve --name a --log-level loud", "--log-level", []string{"DHT_PORT=tcp://10.96.0.1:9876"}},
 		{"a bad variable of a client", "get k", `DHT_TIMEOUT "soon": give a duration`, []string{"DHT_TIMEOUT=soon"}},
@@ -267,7 +274,8 @@ func TestATimeToLiveIsWrittenAsOverHTTP(t *testing.T) {
 }
 
 func TestSizes(t *testing.T) {
-	for text, want := range map[string]int{"0": 0, "1": 1, "4096": 4096, "4KiB": 4096, "4k": 4096, "4K": 4096, "16m": 16 << 20, "16MiB": 16 << 20, "1GiB": 1 << 30, "1024GiB": 1 << 40} {
+	for text, want := range map[string]int{"0": 0, "1": 1, "4096": 4096, "4KiB": 4096, "4k": 4096, "4K": 4096, "16m": 16 << 20, "16MiB": 16 << 20, "1GiB": 1 << 30, "1024GiB": 1 << 40,
+		"512B": 512, "1 KiB": 1024, "16Mi": 16 << 20, "16mib": 16 << 20, "2T": 2 << 40} {
 		var s size
 		if err := s.Set(text); err != nil || int(s) != want {
 			t.Errorf("%q: got %d, %v, want %d", text, s, err, want)
@@ -277,7 +285,7 @@ func TestSizes(t *testing.T) {
 			t.Errorf("%q is written as %q, which reads as %d, %v", text, s.String(), again, err)
 		}
 	}
-	for _, text := range []string{"", "KiB", "-1", "1.5MiB", "1MB", "1 KiB", "1025GiB", "99999999999999999999"} {
+	for _, text := range []string{"", "KiB", "-1", "1.5MiB", "1MB", "64KB", "1M/s", "1025TiB", "99999999999999999999"} {
 		var s size
 		if err := s.Set(text); err == nil {
 			t.Errorf("%q: got %d, want an error", text, s)

@@ -15,7 +15,6 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"pipelinedht/cmd/internal/clock"
 	"pipelinedht/cmd/internal/node"
 	"pipelinedht/cmd/internal/shell"
 	"pipelinedht/httpapi"
@@ -92,10 +91,7 @@ dht leave --cancel peer3`,
 			}
 		}
 		if *cancel {
-			if err = c.CancelLeave(ctx); err == nil {
-				_, err = fmt.Fprintln(p.stdout, "the leave is cancelled: the node stays, and its replicas move back in the background")
-			}
-			return err
+			return p.cancelLeave(ctx, c)
 		}
 		p.sayOnTerminal("waiting until the other nodes have all data")
 		defer p.reportStalls(ctx, c)()
@@ -106,6 +102,21 @@ dht leave --cancel peer3`,
 	}, flags)
 }
 
+// cancelLeave takes back the leave of the client's node.
+func (p *program) cancelLeave(ctx context.Context, c *client.Client) error {
+	if err := c.CancelLeave(ctx); err != nil {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(ctx, answerTimeout)
+	defer cancel()
+	name := "the node" // the cancel has worked, even if the next request fails
+	if names, err := c.Peers(ctx); err == nil && len(names) > 0 {
+		name = names[0]
+	}
+	_, err := fmt.Fprintf(p.stdout, "the leave is cancelled: %s stays, and its replicas move back in the background\n", name)
+	return err
+}
+
 // stallPoll is how often dht leave asks the node whether its leave has stalled.
 const stallPoll = time.Second
 
@@ -114,7 +125,12 @@ func (p *program) reportStalls(ctx context.Context, c *client.Client) (stop func
 	ctx, cancel := context.WithCancel(ctx)
 	var polling sync.WaitGroup
 	polling.Go(func() {
-		for wasStalled := false; clock.Pause(ctx, stallPoll) == nil; {
+		for wasStalled := false; ; {
+			select {
+			case <-time.After(stallPoll):
+			case <-ctx.Done():
+				return
+			}
 			notReady, ok := errors.AsType[*client.Error](c.Ready(ctx))
 			if !ok || notReady.Status == 0 {
 				continue

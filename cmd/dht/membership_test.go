@@ -54,3 +54,16 @@ func TestForgetSaysThatTheRepairWaitsForSpace(t *testing.T) {
 		t.Errorf("got %+v", got)
 	}
 }
+
+func TestACancelNamesTheNodeThatStays(t *testing.T) {
+	t.Parallel()
+	leaver := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.URL.Path == "/dht/peers" {
+			w.Header().Set("Content-Type", "application/json")
+			w.Write([]byte(`["peer3","peer1"]`))
+		}
+	}))
+	defer leaver.Close()
+	got := command(t, "", nil, "leave", "--cancel", "--addr", leaver.Listener.Addr().String())
+	got.expect(t, "a cancel", exitOK, "the leave is cancelled: peer3 stays, and its replicas move back in the background\n")
+}

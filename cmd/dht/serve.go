@@ -61,6 +61,10 @@ dht serve --name peer2 --port 9877 --data-dir data2 --join localhost:9876`,
 		}
 		p.warnOfEmptyVariables(cfg)
 		warnOfUTF16(cfg)
+		if cfg.CacheSize > 0 && cfg.DataDir == "" {
+			cfg.Logger.Warn("--cache-size has no effect without --data-dir: a node in memory has no block cache")
+			cfg.CacheSize = 0
+		}
 		return p.serve(untilStopped(cmd.Context()), cfg, f.shutdownTimeout)
 	})
 	return cmd
@@ -88,7 +92,7 @@ func (f *serveFlags) groups() []flagGroup {
 	data.Var((*size)(&c.DiskReserve), "disk-reserve", "`SIZE` refuse new values below this free space; at most 1/8 of the disk")
 	data.Var((*size)(&c.RepairReserve), "repair-reserve", "`SIZE` free space above --disk-reserve that new replicas leave alone")
 	data.Var((*size)(&c.CacheSize), "cache-size", "`SIZE` block cache of the store (default: grows with the memory)")
-	data.Var((*size)(&c.BackgroundRate), "background-rate", "`SIZE` cap on transfers, backups and restores, in bytes a second")
+	data.Var(byteRate{(*size)(&c.BackgroundRate)}, "background-rate", "`SIZE` cap on transfers, backups and restores, in bytes a second")
 
 	cluster := newGroup("Cluster")
 	cluster.Var(&f.join, "join", "`ADDRESS` host:port of a node of the cluster to join; may be repeated")

@@ -64,12 +64,15 @@ func TestANodeThatHasFailedEndsTheProcessThoughItCannotBeClosed(t *testing.T) {
 }
 
 func TestServeSaysWhereTheDataIsAndStopsCleanly(t *testing.T) {
-	n := serve(t, nil, "--name", "peer1")
+	n := serve(t, nil, "--name", "peer1", "--cache-size", "1T", "--background-rate", "50MiB/s")
 	if got := n.stdout.String(); !strings.Contains(got, "peer1 serves http://"+n.address+", in memory") {
 		t.Errorf("first line: got %q, want it to say that all is in memory", got)
 	}
 	if status := n.stop(); status != exitOK {
 		t.Errorf("stopped: got exit status %d, want %d", status, exitOK)
+	}
+	if got := n.stderr.String(); strings.Count(got, "--cache-size") != 1 || !strings.Contains(got, "no effect without --data-dir") {
+		t.Errorf("the log has %q, want one warning about the cache", got)
 	}
 
 	dir := filepath.Join(t.TempDir(), "data")

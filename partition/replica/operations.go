@@ -191,8 +191,8 @@ func (p *primary) checkCopies(op *partition.Op, seen *Seen) error {
 	switch {
 	case len(full) == 0:
 	case inSync-len(full) < least:
-		return fmt.Errorf("%w: %d replicas of partition %d have space, a write needs %d; give their nodes more space",
-			partition.ErrNoSpace, inSync-len(full), p.id, least)
+		return fmt.Errorf("%w: partition %d has space in %d of its replicas, a write needs %d; give their nodes more space",
+			partition.ErrNoSpace, p.id, inSync-len(full), least)
 	case !p.keepsZones(without(p.row.InSync, full...)):
 		return fmt.Errorf("%w: the replicas of partition %d have space in one zone, a write needs two; give their nodes more space",
 			partition.ErrNoSpace, p.id)

@@ -88,8 +88,8 @@ func (ms *Member) WaitUntilRemoved(ctx context.Context) error {
 
 // How a cancel ends for the leave, and for a cancel that the leave has overtaken.
 var (
-	ErrCancelled = fmt.Errorf("%w: the leave was cancelled: this node stays in its cluster", httpapi.ErrConflict)
-	ErrTooLate   = fmt.Errorf("%w: too late to cancel: this node has left its cluster; to bring it back: dht join", httpapi.ErrConflict)
+	ErrCancelled = fmt.Errorf("%w: the leave was cancelled", httpapi.ErrConflict)
+	ErrTooLate   = fmt.Errorf("%w: too late to cancel", httpapi.ErrConflict)
 )
 
 // CancelRemoval asks the cluster to keep the node, if the map has it as leaving. cancelled reports whether the

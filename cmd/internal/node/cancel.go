@@ -2,11 +2,13 @@ package node
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"time"
 
 	"pipelinedht/cmd/internal/clock"
 	"pipelinedht/cmd/internal/member"
+	"pipelinedht/cmd/internal/shell"
 	"pipelinedht/httpapi"
 	"pipelinedht/partition"
 )
@@ -16,7 +18,7 @@ import (
 // deletes state.Leave. Only then is the cancel acknowledged. After a crash before that, the node asks to leave
 // again, as its state says.
 
-var errNotLeaving = fmt.Errorf("%w: no leave is under way at this node", httpapi.ErrConflict)
+var errNotLeaving = fmt.Errorf("%w: no leave is under way", httpapi.ErrConflict)
 
 // cancelPoll is how often CancelLeave looks how far the leave has come.
 const cancelPoll = 20 * time.Millisecond
@@ -25,6 +27,30 @@ const cancelPoll = 20 * time.Millisecond
 // Node.changes, so CancelLeave runs beside it.
 func (n *Node) CancelLeave(ctx context.Context) error {
 	ms := n.membership()
+	err := n.takeLeaveBack(ctx, ms)
+	switch {
+	case errors.Is(err, member.ErrTooLate):
+		return fmt.Errorf("%w: %s has left its cluster; to bring it back: dht join", err, n.cfg.Name)
+	case errors.Is(err, errNotLeaving):
+		return fmt.Errorf("%w at %s%s", err, n.cfg.Name, otherLeavers(ms.Raft.Map(), ms.Record.Node))
+	}
+	return err
+}
+
+// otherLeavers says which other nodes' leaves can be cancelled. m may be nil.
+func otherLeavers(m *partition.Map, self partition.NodeID) (text string) {
+	if m == nil {
+		return ""
+	}
+	for _, p := range m.Peers {
+		if p.State == partition.Leaving && !p.Forgotten && p.ID != self {
+			text += fmt.Sprintf("; %s is leaving: dht leave --cancel %s", p.Name, shell.Operand(p.Name))
+		}
+	}
+	return text
+}
+
+func (n *Node) takeLeaveBack(ctx context.Context, ms *member.Member) error {
 	switch s := n.savedState(); {
 	case s.Leave == nil && n.departed.isFrom(s.Membership.Cluster):
 		return member.ErrTooLate

@@ -58,7 +58,9 @@ func TestALeaveIsCancelledAtEachStepUntilItIsTooLate(t *testing.T) {
 			if d.savedState().Leave != nil {
 				t.Fatalf("step %d: the cancel is acknowledged, and the leave is still stored", step)
 			}
-			errIs(t, <-left, member.ErrCancelled)
+			aborted := <-left
+			errIs(t, aborted, member.ErrCancelled)
+			expectWords(t, aborted, "the leave was cancelled: d stays")
 			for p := range c.partitions {
 				if d.membership().KeepsCopy(partition.ID(p)) {
 					t.Errorf("step %d: d would still keep partition %d for itself", step, p)
@@ -73,7 +75,7 @@ func TestALeaveIsCancelledAtEachStepUntilItIsTooLate(t *testing.T) {
 		if step < 3 {
 			t.Errorf("the leave has won at step %d, before any replica had moved", step)
 		}
-		errIs(t, cancelLeave(d), member.ErrTooLate)
+		expectWords(t, cancelLeave(d), "too late to cancel: d has left")
 		w.end()
 		if len(w.failed) > 0 {
 			t.Errorf("%d requests failed, the first with %v", len(w.failed), w.failed[0])

@@ -111,6 +111,7 @@ func TestALeaveThatStallsSaysSoAndCanBeCancelled(t *testing.T) {
 		}
 		c.awaitTold("d", LeaveStalled)
 		expectWords(t, c.node("d").Ready(), "lack about", "dht leave --cancel d")
+		expectWords(t, cancelLeave(c.node("a")), "no leave is under way at a; d is leaving: dht leave --cancel d")
 		c.eventually(10*time.Second, "in the status", func() error {
 			if reasons := c.status("a").Reasons; !strings.Contains(fmt.Sprint(reasons), "dht leave --cancel d") {
 				return fmt.Errorf("reasons: %q", reasons)

@@ -40,7 +40,10 @@ func (n *Node) Leave(client context.Context, alone bool) error {
 	cancelled := n.cancelledLeaves.Load()
 	return n.change(client, func(ctx, client context.Context) error {
 		alone = alone || n.search.refusal(n.membership()) != ""
-		if err := n.leave(ctx, client, alone, cancelled); err != nil {
+		switch err := n.leave(ctx, client, alone, cancelled); {
+		case errors.Is(err, member.ErrCancelled):
+			return fmt.Errorf("%w: %s stays in its cluster", err, n.cfg.Name)
+		case err != nil:
 			return err
 		}
 		if isUnplaced(n.savedState().Membership) { // no cluster may fetch it after a restart either
