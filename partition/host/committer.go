@@ -46,6 +46,7 @@ type committer struct {
 
 	commits atomic.Uint64 // of the store, begun plus ended ones, so it is odd while one runs
 	seen    uint64        // commits at the last tick; only hangs uses it
+	stall   uint64        // Store.StallProgress at the last tick; only hangs uses it
 	hanging int           // ticks for which the same commit has run; only hangs uses it
 }
 
@@ -115,10 +116,11 @@ func (c *committer) timed(f func() error) error {
 	return f()
 }
 
-// hangs reports whether the disk accepts no writes. It is called once a tick.
+// hangs reports whether the disk accepts no writes. A commit that waits for working compactions does not count,
+// because a restart would find them just as far behind. It is called once a tick.
 func (c *committer) hangs() bool {
-	if n := c.commits.Load(); n%2 == 0 || n != c.seen {
-		c.seen, c.hanging = n, 0
+	if n, stall := c.commits.Load(), c.cfg.Store.StallProgress(); n%2 == 0 || n != c.seen || stall != c.stall {
+		c.seen, c.stall, c.hanging = n, stall, 0
 		return false
 	}
 	c.hanging++

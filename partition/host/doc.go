@@ -39,6 +39,7 @@
 //	sender.run, committer.run, pacer.run, rescuer.run, expirer.run
 //	transfers.runChunked  starts a goroutine for each transfer
 //	transfers.runRecovery reads for recoveries; two goroutines
+//	arrivals.run          holds chunks back while compactions are behind
 //	Host.proposeChanges   proposes changes of the map
 //	Host.watchMap         takes in new maps
 //	Host.tick             tells the core the time, 10 times a second, and ends what has waited for too long

@@ -41,6 +41,7 @@ type Host struct {
 	committer *committer
 	changes   *queue[[]partition.Change]
 	transfers *transfers
+	arrivals  *arrivals
 	rescuer   *rescuer
 
 	loggedInvalid atomic.Pointer[time.Time] // when an invalid request was logged
@@ -93,11 +94,12 @@ func (h *Host) start() {
 		copies: h.copies, pacer: h.pacer, totals: &h.totals, open: make(map[uint64]*transfer),
 		chunked: newQueue[replica.Job](), recovery: newQueue[replica.Job](),
 	}
+	h.arrivals = &arrivals{h.core, h.cfg.Store.CompactionDebt, newQueue[arrivedChunk]()}
 	h.rescuer = &rescuer{copies: h.copies, jobs: newQueue[replica.Job]()}
 
 	for _, run := range []func(context.Context){
 		h.sender.run, h.committer.run, h.proposeChanges, h.watchMap, h.pacer.run, h.rescuer.run, expirer.run,
-		h.transfers.runChunked, h.transfers.runRecovery, h.transfers.runRecovery,
+		h.transfers.runChunked, h.transfers.runRecovery, h.transfers.runRecovery, h.arrivals.run,
 		every(tickEvery, h.tick), every(forgetEvery, expirer.forgetEnds), every(sweepEvery, sweeper.sweep),
 		every(scrubEvery, h.scrub), every(boundEvery, h.boundLogs), every(speedEvery, h.logSpeed),
 	} {

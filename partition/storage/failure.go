@@ -71,6 +71,7 @@ type failure struct {
 	where string
 	cause atomic.Pointer[error]       // the first; nil while the store works
 	fatal atomic.Pointer[func(error)] // Options.Fatal, once the store is open; may be nil
+	stall writeStall
 
 	mu      sync.Mutex      // guards the following
 	damaged map[string]bool // tables that were found damaged, by path
@@ -112,6 +113,7 @@ func (f *failure) attempt(change func() error) {
 	if err := change(); err != nil {
 		f.fail(err)
 	}
+	f.stall.operations.Add(1)
 }
 
 // SlotRange is all slots from First to Last.
@@ -410,6 +412,7 @@ func (f *compactionFile) Write(p []byte) (int, error) {
 		return len(p), nil
 	}
 	_, err := f.File.Write(p)
+	f.failure.stall.operations.Add(1)
 	if errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT) {
 		return 0, fmt.Errorf("%w: %w", errNoRoom, err)
 	}

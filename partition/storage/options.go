@@ -75,7 +75,9 @@ func pebbleOptions(o Options, f *failure) *pebble.Options {
 		MaxOpenFiles:                cmp.Or(o.OpenFiles, openFiles),
 		CompactionConcurrencyRange:  func() (int, int) { return 1, max(1, min(runtime.GOMAXPROCS(0), runtime.NumCPU())/2) },
 		BlockPropertyCollectors:     []func() pebble.BlockPropertyCollector{newTallyCollector},
-		EventListener:               &pebble.EventListener{BackgroundError: f.backgroundError, DataCorruption: f.tableDamaged},
+		EventListener: &pebble.EventListener{
+			BackgroundError: f.backgroundError, DataCorruption: f.tableDamaged, WriteStallBegin: f.stallBegins, WriteStallEnd: f.stallEnds,
+		},
 	}
 	for i := range p.Levels {
 		p.TargetFileSizes[i] = min(minTableBytes<<i, largestTable)
