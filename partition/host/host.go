@@ -94,7 +94,7 @@ func (h *Host) start() {
 		copies: h.copies, pacer: h.pacer, totals: &h.totals, open: make(map[uint64]*transfer),
 		chunked: newQueue[replica.Job](), recovery: newQueue[replica.Job](),
 	}
-	h.arrivals = &arrivals{h.core, h.cfg.Store.CompactionDebt, newQueue[arrivedChunk]()}
+	h.arrivals = &arrivals{h.copies, h.cfg.Store.CompactionDebt, newQueue[arrivedChunk]()}
 	h.rescuer = &rescuer{copies: h.copies, jobs: newQueue[replica.Job]()}
 
 	for _, run := range []func(context.Context){

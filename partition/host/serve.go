@@ -202,13 +202,8 @@ func (h *Host) Message(from partition.NodeID, inc partition.Incarnation, lane pa
 		return
 	}
 	if m, ok := m.(*replica.Chunk); ok {
-		if h.cfg.Admits != nil && !h.cfg.Admits(h.Map(), m.Partition, len(body)) {
-			return
-		}
-		if m.Head == nil { // a first chunk must not wait: it may be a recovery, and its sender does not repeat it
-			h.arrivals.queue.push(arrivedChunk{from, inc, m, time.Now()})
-			return
-		}
+		h.arrivals.add(arrivedChunk{from, inc, m, time.Now()})
+		return
 	}
 	if m, ok := m.(*replica.Commits); ok {
 		for _, c := range m.Partitions {

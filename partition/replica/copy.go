@@ -186,6 +186,9 @@ func (c *localCopy) append(entries []partition.Entry) {
 func (c *localCopy) write(w Write) {
 	w.Partition, w.copy, w.resets, w.last, w.Commit = c.id, c, c.resets, c.log.Last.Seq, c.log.Commit
 	c.unstored++
+	if w.Chunk != nil {
+		c.node.chunkBytes += w.Chunk.size()
+	}
 	c.node.out.write(w)
 }
 

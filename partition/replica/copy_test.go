@@ -441,3 +441,18 @@ func TestACopyThatWasReplacedDoesNotRepeatOldAcknowledgements(t *testing.T) {
 		t.Errorf("the empty copy acknowledges %d entries", got)
 	}
 }
+
+func TestChunksCountAsUnstoredUntilTheyAreDurable(t *testing.T) {
+	n := New(Normal(2, 1), nil, start)
+	n.SetMap(onePartition(1, 2), start)
+	values := []partition.KeyState{{Key: []byte("k"), Found: true, Record: partition.Record{Value: make([]byte, 999)}}}
+	n.Receive(1, 1, &Chunk{Term: 10, Transfer: 1, Head: &partition.TransferHead{Reset: true}, Values: values}, start)
+	for range 2 { // the second one is a duplicate
+		n.Receive(1, 1, &Chunk{Term: 10, Transfer: 1, Index: 1, Values: values}, start)
+	}
+	writes, before := n.Writes(start), n.UnstoredChunkBytes()
+	n.Stored(writes, start)
+	if after := n.UnstoredChunkBytes(); before != 2000 || after != 0 {
+		t.Errorf("%d bytes while two chunks of 1000 are stored, and %d afterwards", before, after)
+	}
+}

@@ -110,7 +110,9 @@ type Node struct {
 	unsent    []*primary // with entries to send
 	changes   changes
 	transfers transfers
-	rescues   rescues
+	// chunkBytes is the size of the chunks that this node has accepted and not stored yet.
+	chunkBytes int
+	rescues    rescues
 
 	nextBeacon time.Duration
 	busy       time.Duration // when there was last work other than beacons, or a silent peer; see isIdle
@@ -368,6 +370,9 @@ func (n *Node) Stored(writes []Write, now time.Duration) {
 	n.storing.stored(n, writes)
 	for i := range writes {
 		w := &writes[i]
+		if w.Chunk != nil {
+			n.chunkBytes -= w.Chunk.size()
+		}
 		if w.Drop {
 			n.deleted(w.Partition)
 		} else if n.copy(w.Partition) == w.copy {
@@ -375,6 +380,9 @@ func (n *Node) Stored(writes []Write, now time.Duration) {
 		}
 	}
 }
+
+// UnstoredChunkBytes returns the size of the chunks that will soon take space in the store.
+func (n *Node) UnstoredChunkBytes() int { return n.chunkBytes }
 
 // Resolved says that the outcome of the last Changes is known, and that SetMap was called with a map that
 // shows it.

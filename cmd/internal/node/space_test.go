@@ -94,11 +94,15 @@ func (c *cluster) awaitStatus(words ...string) (s *Status) {
 // expectQuiet checks that the map comes to rest, and that every partition takes writes then.
 func (c *cluster) expectQuiet() {
 	c.t.Helper()
-	time.Sleep(25 * time.Second)
-	before := c.node("a").Ring().Version
-	time.Sleep(25 * time.Second)
-	if after := c.node("a").Ring().Version; after > before+4 { // a raise that proves wrong, and is taken back
-		c.t.Errorf("the ring version went from %d to %d although nothing changed", before, after)
+	// A raise of a limit that proves wrong is tried again, at first after limitDelay, and then less and less often.
+	version, since := c.node("a").Ring().Version, time.Now()
+	for began := since; time.Since(since) < 5*limitDelay/2; time.Sleep(time.Second) {
+		if now := c.node("a").Ring().Version; now != version {
+			version, since = now, time.Now()
+		}
+		if time.Since(began) > maxRetryDelay {
+			c.t.Fatalf("the map does not come to rest: ring version %d", version)
+		}
 	}
 	c.putAll("a", numbered("small", 100), "v")
 }
@@ -117,8 +121,7 @@ func (c *cluster) startNearlyFull(partitions int) map[string]*sizedDisk {
 
 func TestRepairStopsBeforeItTakesTheSpaceOfClients(t *testing.T) {
 	inBubble(t, func(c *cluster) {
-		// The chunks that are being stored may pass the threshold. As on a real disk, they must be far smaller than the
-		// repair reserve.
+		// As on a real disk, a chunk is far smaller than the repair reserve.
 		disks := c.startNearlyFull(256)
 		s := c.awaitStatus("healthy", "if any node is lost, the others lack up to")
 		if s.Keys == nil || *s.Keys != 118 || len(s.Shortfalls) != 4 {
