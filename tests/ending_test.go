@@ -6,9 +6,6 @@ import (
 	"fmt"
 	"io"
 	"net/http"
-	"net/http/httptest"
-	"net/http/httputil"
-	"net/url"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -70,23 +67,6 @@ func TestNoAnswerOfAKilledNodeLooksWhole(t *testing.T) {
 	}
 }
 
-// hidingPeers returns an address in front of another one. Its ring has no peers, so clients cannot go around it.
-func hidingPeers(t *testing.T, address string) string {
-	front := httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "http", Host: address})
-	front.ModifyResponse = func(resp *http.Response) error {
-		if resp.Request.URL.Path != "/dht/ring" {
-			return nil
-		}
-		defer resp.Body.Close()
-		ring, err := io.ReadAll(resp.Body)
-		resp.Body = io.NopCloser(bytes.NewReader(bytes.ReplaceAll(ring, []byte(`"peers"`), []byte(`"other"`))))
-		return err
-	}
-	server := httptest.NewServer(front)
-	t.Cleanup(server.Close)
-	return server.Listener.Addr().String()
-}
-
 // TestABackupThroughAnOldProxyIsWhole kills the primary while another node passes on the primary's keys.
 func TestABackupThroughAnOldProxyIsWhole(t *testing.T) {
 	t.Parallel()
@@ -101,7 +81,9 @@ func TestABackupThroughAnOldProxyIsWhole(t *testing.T) {
 	kill := sync.OnceFunc(func() { nodes[primary].Kill(); killed.Store(true) })
 	proxy.Careless, proxy.Long = true, func(_, _ string) { kill() }
 	file := filepath.Join(harness.Dir(t, "backup"), "file")
-	r := harness.Exec(t, "", "backup", file, "--addr", hidingPeers(t, proxy.Address()))
+	front, closeFront := harness.HidePeers(proxy.Address())
+	defer closeFront()
+	r := harness.Exec(t, "", "backup", file, "--addr", front)
 	if !killed.Load() {
 		t.Error("the partition did not pass through the proxy")
 	}

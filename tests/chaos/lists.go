@@ -25,9 +25,13 @@ func (s *scene) newLister(address string) *reader {
 	return &reader{"list", "values", func() ([]harness.Record, error) { return client.List("") }}
 }
 
-// newBackup returns a client that runs dht backup.
+// newBackup returns a client that runs dht backup, only through that address.
 func (s *scene) newBackup(address string) *reader {
-	return &reader{"backup", "snapshot", func() ([]harness.Record, error) { return harness.Backup(address, s.dir) }}
+	return &reader{"backup", "snapshot", func() ([]harness.Record, error) {
+		front, stop := harness.HidePeers(address)
+		defer stop()
+		return harness.Backup(front, s.dir)
+	}}
 }
 
 // readAgain reads everything again and again until the fault is over and at least one answer was complete.

@@ -1,0 +1,28 @@
+package harness
+
+import (
+	"bytes"
+	"io"
+	"log"
+	"net/http"
+	"net/http/httptest"
+	"net/http/httputil"
+	"net/url"
+)
+
+// HidePeers starts a proxy in front of an address. Its ring has no peers, so clients cannot go around it.
+func HidePeers(address string) (front string, stop func()) {
+	proxy := httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "http", Host: address})
+	proxy.ErrorLog = log.New(io.Discard, "", 0) // tests break responses off on purpose
+	proxy.ModifyResponse = func(resp *http.Response) error {
+		if resp.Request.URL.Path != "/dht/ring" {
+			return nil
+		}
+		defer resp.Body.Close()
+		ring, err := io.ReadAll(resp.Body)
+		resp.Body = io.NopCloser(bytes.NewReader(bytes.ReplaceAll(ring, []byte(`"peers"`), []byte(`"other"`))))
+		return err
+	}
+	server := httptest.NewServer(proxy)
+	return server.Listener.Addr().String(), server.Close
+}
