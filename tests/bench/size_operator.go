@@ -169,12 +169,14 @@ func (o *operation) sent(n *harness.Node) amount {
 func (o *operation) rollingRestart(name string) {
 	o.step(fmt.Sprintf("rolling %s of %d nodes", name, len(o.nodes)), func() {
 		for _, n := range o.nodes {
+			undo := o.traffic.onlyThrough(harness.Without(o.nodes, n)[0])
 			o.sentBefore += o.sent(n)
 			o.must(n.Stop())
 			o.sleep(o.time) // so that the node misses writes
 			n.SetProgram("")
 			n.Launch(n.Port)
 			o.dht("", n, "ready", "--wait", "--timeout", o.timeout.String())
+			undo()
 		}
 	})
 }

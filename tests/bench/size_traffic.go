@@ -32,7 +32,7 @@ type traffic struct {
 	client *client.Client
 	stop   func() // returns when no request is under way
 
-	counterMu     sync.RWMutex // each add holds it for reading
+	clientsMu     sync.RWMutex // each request holds it for reading
 	counterClient *client.Client
 
 	added, unknownAdds atomic.Int64
@@ -101,6 +101,8 @@ func (t *traffic) write(ctx context.Context, number int) {
 	state := &t.keys[number]
 	state.Lock()
 	defer state.Unlock()
+	t.clientsMu.RLock()
+	defer t.clientsMu.RUnlock()
 	version := t.versions.Add(1)
 	value := t.data.value(nil, number, version)
 	switch err := t.request(ctx, func(ctx context.Context) error {
@@ -118,8 +120,8 @@ func (t *traffic) write(ctx context.Context, number int) {
 }
 
 func (t *traffic) add(ctx context.Context) {
-	t.counterMu.RLock()
-	defer t.counterMu.RUnlock()
+	t.clientsMu.RLock()
+	defer t.clientsMu.RUnlock()
 	switch err := t.request(ctx, func(ctx context.Context) error {
 		_, _, err := t.counterClient.Add(ctx, counterKey, 1, client.AddOptions{})
 		return err
@@ -156,10 +158,29 @@ func (t *traffic) request(ctx context.Context, send func(context.Context) error)
 // beforeKill excuses failures at the victim. It also has all further adds go through a survivor, since one that is
 // under way at the victim would have an unknown outcome, and the counter could not be checked exactly.
 func (t *traffic) beforeKill(victim, survivor *harness.Node) {
-	t.counterMu.Lock()
-	defer t.counterMu.Unlock()
+	t.clientsMu.Lock()
+	defer t.clientsMu.Unlock()
 	t.counterClient = client.New(survivor.Address())
 	t.killedPort.Store(int64(victim.Port))
+}
+
+// onlyThrough has all requests go through one node, until the function that it returns is called. So a load
+// balancer withdraws a node before it stops. Otherwise a write could meet the node closing an idle connection, and
+// HTTP leaves the outcome of that unknown.
+func (t *traffic) onlyThrough(n *harness.Node) (undo func()) {
+	swap := func(writes, adds *client.Client) (*client.Client, *client.Client) {
+		t.clientsMu.Lock()
+		defer t.clientsMu.Unlock()
+		wasWrites, wasAdds := t.client, t.counterClient
+		t.client, t.counterClient = writes, adds
+		return wasWrites, wasAdds
+	}
+	one := client.New(n.Address())
+	writes, adds := swap(one, one)
+	return func() {
+		swap(writes, adds)
+		one.Close()
+	}
 }
 
 // take returns the period that has ended, and begins the next one.
