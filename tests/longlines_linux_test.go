@@ -155,9 +155,9 @@ func TestANodeRefusesABatchLineWithoutAnEnd(t *testing.T) {
 	checkPeak(t, "the node", peakMiB(n.PID()))
 }
 
-// TestLongTheLongestRecordIsWithinTheLimit imports the largest value with every byte escaped, and restores it.
+// TestLongTheLongestRecordIsWithinTheLimit imports the largest value with every byte escaped, and restores it. Each
+// command needs a processor for many seconds, so the test does not run beside the others.
 func TestLongTheLongestRecordIsWithinTheLimit(t *testing.T) {
-	t.Parallel()
 	n := harness.Start(t, "peer1", "--max-value", "32MiB", "--partitions", "1")
 	key := strings.Repeat(`\u0001`, 4096)
 	line := `{"key":"` + key + `","value":"` + strings.Repeat(`\u0001`, 32<<20) + `"}`

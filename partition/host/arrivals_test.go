@@ -69,7 +69,7 @@ func TestLongAWriteStallIsNoDiskThatHangs(t *testing.T) {
 	})
 }
 
-func TestASnapshotSlowsDownWhileItsReceiverIsBehindWithCompactions(t *testing.T) {
+func TestLongASnapshotSlowsDownWhileItsReceiverIsBehindWithCompactions(t *testing.T) {
 	const size = 3 << 20
 	var took [2]time.Duration
 	for debt := range took {

@@ -90,7 +90,7 @@ func (w *world) pages(l partition.Listing) (items []partition.Listed) {
 	}
 }
 
-func TestAnExportReadsAboutWhatItReturns(t *testing.T) {
+func TestLongAnExportReadsAboutWhatItReturns(t *testing.T) {
 	for size, keys := range map[int]int{3000: 4000, 30_000: 800, 100_000: 200} {
 		t.Run(fmt.Sprint(size), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -117,7 +117,7 @@ func TestAnExportReadsAboutWhatItReturns(t *testing.T) {
 	}
 }
 
-func TestDeletedKeysAreNotWalkedAgain(t *testing.T) {
+func TestLongDeletedKeysAreNotWalkedAgain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const jobs, left = 4000, 10
 		w, disk := meteredNode(t, 16)
