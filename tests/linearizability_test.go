@@ -224,26 +224,17 @@ func TestARollingRestartFailsNoRequest(t *testing.T) {
 	m.judge()
 }
 
-// restart stops a node in order and starts it again with other arguments. Clients ask others meanwhile.
+// restart stops a node in order and starts it again with other arguments. Clients use the other nodes meanwhile,
+// and those forward to it until it has handed over.
+//
+// Clients are withdrawn before the signal, as from a load balancer. HTTP/1.1 cannot close an idle connection without
+// a race, and a node drains for only half a second, which a stalled test process would miss.
 func (m *members) restart(n *harness.Node, args ...string) {
-	t := m.t
-	t.Helper()
+	m.t.Helper()
 	m.awaitTraffic()
-	m.stopsNodes.Store(true)
-	stopped := make(chan error, 1)
-	go func() { stopped <- n.Stop() }()
-	// A node serves for only so long after it has said that it stops. On a busy machine the question below may
-	// take longer than that, and clients would meet the node while it closes its connections.
-	balancer := time.AfterFunc(100*time.Millisecond, func() { m.withdraw(n) })
-	harness.Await(t, 10*time.Second, n.Name+" says that it stops", func() error {
-		if n.CheckReady() == nil {
-			return errors.New("it says that it is ready")
-		}
-		return nil
-	})
-	balancer.Stop()
 	m.withdraw(n)
-	must(t, <-stopped)
+	m.stopsNodes.Store(true)
+	must(m.t, n.Stop())
 	n.SetArgs(args...)
 	n.Restart()
 	m.admit(n)
