@@ -15,9 +15,9 @@ import (
 
 // header says who proposed a command. Commands of one proposer are ordered by incarnation, then number.
 type header struct {
-	Proposer    partition.NodeID
-	Incarnation partition.Incarnation
-	Number      uint64 // from 1; 0 for the bootstrap
+	Proposer    partition.NodeID      `json:"Proposer"`
+	Incarnation partition.Incarnation `json:"Incarnation"`
+	Number      uint64                `json:"Number"` // from 1; 0 for the bootstrap
 }
 
 func (h header) after(p lastCommand) bool {
@@ -64,9 +64,9 @@ func levelOf(c command) partition.Level {
 // entry is a command in the form that the log has.
 type entry struct {
 	header
-	Kind    string
-	Command json.RawMessage
-	By      string `json:",omitempty"` // the client that has asked for it
+	Kind    string          `json:"Kind"`
+	Command json.RawMessage `json:"Command"`
+	By      string          `json:"By,omitempty"` // the client that has asked for it
 }
 
 func encodeCommand(h header, c command) []byte {

@@ -9,10 +9,10 @@ import (
 // LimitReplicas says how many replicas its proposer has room for, and plans with that. A limit of one replica of
 // each partition, or more, is none.
 type LimitReplicas struct {
-	Limit int
+	Limit int `json:"Limit"`
 	// Discard gives up stale replicas above the limit. A full node is sent nothing, so it would keep all its
 	// replicas stale for ever. With fewer, it has the space to bring the others back in sync.
-	Discard bool `json:",omitempty"`
+	Discard bool `json:"Discard,omitempty"`
 }
 
 func (c *LimitReplicas) apply(e *edit) Refusal {

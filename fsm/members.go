@@ -13,13 +13,14 @@ const maxString = 512
 
 // bootstrap is the first command of a log. It makes a cluster of one node.
 type bootstrap struct {
-	Cluster       partition.ClusterID
-	Settings      partition.Settings
-	Stamp         partition.Stamp
-	Level         partition.Level
-	Name, Address string
-	Zone          string `json:",omitempty"`
-	Weight        int    `json:",omitempty"`
+	Cluster  partition.ClusterID `json:"Cluster"`
+	Settings partition.Settings  `json:"Settings"`
+	Stamp    partition.Stamp     `json:"Stamp"`
+	Level    partition.Level     `json:"Level"`
+	Name     string              `json:"Name"`
+	Address  string              `json:"Address"`
+	Zone     string              `json:"Zone,omitempty"`
+	Weight   int                 `json:"Weight,omitempty"`
 }
 
 // apply is for a cluster that exists. State.bootstrap makes the first map.
@@ -105,15 +106,16 @@ func weightAfter(level partition.Level, reported, has int) int {
 // Once every peer has a zone, a joiner needs one, too. Otherwise a single node would end the spreading of all
 // copies over the zones.
 type AddPeer struct {
-	ID     partition.NodeID
-	JoinID uint64 // random, not zero; it names this attempt
+	ID     partition.NodeID `json:"ID"`
+	JoinID uint64           `json:"JoinID"` // random, not zero; it names this attempt
 	// Stamp is the value to which the map's stamp rises. What the joiner imports has this stamp or a lower
 	// one, and all later writes have higher ones.
-	Stamp         partition.Stamp
-	Level         partition.Level // of its release
-	Name, Address string
-	Zone          string `json:",omitempty"`
-	Weight        int    `json:",omitempty"`
+	Stamp   partition.Stamp `json:"Stamp"`
+	Level   partition.Level `json:"Level"` // of its release
+	Name    string          `json:"Name"`
+	Address string          `json:"Address"`
+	Zone    string          `json:"Zone,omitempty"`
+	Weight  int             `json:"Weight,omitempty"`
 }
 
 func (c *AddPeer) apply(e *edit) Refusal {
@@ -166,7 +168,9 @@ func (s *State) hasJoined(joinID uint64) bool {
 
 // AbortJoin bars a join id for ever. It is refused if its peer has been added already. Other nodes may rely
 // on the joiner by then, so it can only be removed by RemovePeer. A peer that was dropped again does not.
-type AbortJoin struct{ JoinID uint64 }
+type AbortJoin struct {
+	JoinID uint64 `json:"JoinID"`
+}
 
 func (c *AbortJoin) apply(e *edit) Refusal {
 	if c.JoinID == 0 {
@@ -190,7 +194,9 @@ func (*ImportDone) apply(e *edit) Refusal {
 }
 
 // Departing bars AddPeer while the only node of this cluster joins another one.
-type Departing struct{ JoinID uint64 }
+type Departing struct {
+	JoinID uint64 `json:"JoinID"`
+}
 
 func (c *Departing) apply(e *edit) Refusal {
 	switch {
@@ -208,7 +214,9 @@ func (c *Departing) apply(e *edit) Refusal {
 }
 
 // Stay cancels departing of the same join id. If the cluster is not departing, it succeeds too.
-type Stay struct{ JoinID uint64 }
+type Stay struct {
+	JoinID uint64 `json:"JoinID"`
+}
 
 func (c *Stay) apply(e *edit) Refusal {
 	switch e.Map.Departing {
@@ -224,7 +232,9 @@ func (c *Stay) apply(e *edit) Refusal {
 // RemovePeer marks a peer leaving and plans without it. The peer is dropped with its last copy. A live peer
 // may leave as long as another live one stays, to which it can hand over everything. A silent one may leave
 // only if every partition has an in-sync copy elsewhere.
-type RemovePeer struct{ ID partition.NodeID }
+type RemovePeer struct {
+	ID partition.NodeID `json:"ID"`
+}
 
 func (c *RemovePeer) apply(e *edit) Refusal {
 	leaver, ok := e.Map.Peer(c.ID)
@@ -247,7 +257,9 @@ func (c *RemovePeer) apply(e *edit) Refusal {
 
 // CancelLeave makes a leaving peer a member like any other again, and plans with it. It comes too late once the
 // peer has been dropped. For a peer that is not leaving it changes nothing.
-type CancelLeave struct{ ID partition.NodeID }
+type CancelLeave struct {
+	ID partition.NodeID `json:"ID"`
+}
 
 func (c *CancelLeave) apply(e *edit) Refusal {
 	leaver, ok := e.Map.Peer(c.ID)
@@ -288,8 +300,8 @@ func (e *edit) markForgotten(id partition.NodeID) {
 // must not run any more. If it is alone in an in-sync set it needs no lease from another node. So a peer that is
 // only cut off continues to serve until it hears of this command.
 type ForgetPeer struct {
-	ID     partition.NodeID
-	GiveUp bool // give up the partitions of which it has the only copy
+	ID     partition.NodeID `json:"ID"`
+	GiveUp bool             `json:"GiveUp"` // give up the partitions of which it has the only copy
 }
 
 func (c *ForgetPeer) apply(e *edit) Refusal {
@@ -348,10 +360,10 @@ func (e *edit) remove(id partition.NodeID) {
 // primary a new term begins, so that nothing from before its start counts. Repeated in the same incarnation,
 // the command may only change the address, the zone and the weight.
 type peerUp struct {
-	Address string
-	Level   partition.Level
-	Zone    string `json:",omitempty"`
-	Weight  int    `json:",omitempty"`
+	Address string          `json:"Address"`
+	Level   partition.Level `json:"Level"`
+	Zone    string          `json:"Zone,omitempty"`
+	Weight  int             `json:"Weight,omitempty"`
 }
 
 func (c *peerUp) apply(e *edit) Refusal {
@@ -404,9 +416,9 @@ const (
 // peerState is the leader's report whether a peer, in that incarnation, is heard. Status, planning and
 // operators' commands depend on it, but safety never does. The plan leaves leaving peers out anyway.
 type peerState struct {
-	ID          partition.NodeID
-	Incarnation partition.Incarnation
-	Change      peerChange
+	ID          partition.NodeID      `json:"ID"`
+	Incarnation partition.Incarnation `json:"Incarnation"`
+	Change      peerChange            `json:"Change"`
 }
 
 func (c *peerState) apply(e *edit) Refusal {

@@ -213,22 +213,22 @@ type Caller interface {
 
 // request is what one node asks another one. Only the first field that is set counts.
 type request struct {
-	Propose []byte                // put this entry into the log
-	Stop    partition.Incarnation // the asking node, in this incarnation, is about to stop
-	About   partition.NodeID      // is that node a member?
+	Propose []byte                `json:"Propose"` // put this entry into the log
+	Stop    partition.Incarnation `json:"Stop"`    // the asking node, in this incarnation, is about to stop
+	About   partition.NodeID      `json:"About"`   // is that node a member?
 }
 
 type reply struct {
-	Taken      bool             // the leader has taken the entry, or the message about the stop
-	Leader     partition.NodeID // another one, if it is known
-	Membership Membership
+	Taken      bool             `json:"Taken"`  // the leader has taken the entry, or the message about the stop
+	Leader     partition.NodeID `json:"Leader"` // another one, if it is known
+	Membership Membership       `json:"Membership"`
 }
 
 // Membership is what one node knows about another.
 type Membership struct {
-	Peer   bool // the other is in its map
-	Gone   bool // the other was a peer and has been dropped, for good
-	Server bool // the other is in Raft's configuration
+	Peer   bool `json:"Peer"`   // the other is in its map
+	Gone   bool `json:"Gone"`   // the other was a peer and has been dropped, for good
+	Server bool `json:"Server"` // the other is in Raft's configuration
 }
 
 func (r *Raft) call(ctx context.Context, to partition.NodeID, q request) (p reply, err error) {

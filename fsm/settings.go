@@ -11,8 +11,8 @@ import (
 // With more replicas, a partition keeps its minimum in-sync until it has them all, so no write waits for the
 // copying. With fewer, the minimum falls at once. A primary drops replicas only when the new target is in sync.
 type ChangeSettings struct {
-	Replicas int   `json:",omitempty"` // 0: as it is
-	Strict   *bool `json:",omitempty"` // nil: as it is
+	Replicas int   `json:"Replicas,omitempty"` // 0: as it is
+	Strict   *bool `json:"Strict,omitempty"`   // nil: as it is
 }
 
 func (c *ChangeSettings) apply(e *edit) Refusal {

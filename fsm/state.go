@@ -14,23 +14,23 @@ import (
 //
 // Map is edited in place, except for the slices in the rows of its table, which copies of the table share.
 type State struct {
-	Map *partition.Map // nil until the cluster has its first node
+	Map *partition.Map `json:"Map"` // nil until the cluster has its first node
 	// Last is each peer's last command. Where there is none yet, only the incarnation is set.
-	Last map[partition.NodeID]lastCommand
+	Last map[partition.NodeID]lastCommand `json:"Last"`
 	// Barred holds the join ids that were aborted, ascending, 8 bytes for each.
-	Barred []uint64
+	Barred []uint64 `json:"Barred"`
 	// Gone holds the ids of the peers that were dropped, ascending, 8 bytes for each. They are not reused. So
 	// a late AddPeer cannot bring a peer back, and each dropped peer can be told that it is out.
-	Gone []partition.NodeID
+	Gone []partition.NodeID `json:"Gone"`
 	// History has the last events. Snapshots of older releases have none.
-	History []Event `json:",omitempty"`
+	History []Event `json:"History,omitempty"`
 }
 
 // lastCommand is the last command of one proposer, and its result.
 type lastCommand struct {
-	Incarnation partition.Incarnation
-	Number      uint64
-	Result      Refusal // 0: carried out
+	Incarnation partition.Incarnation `json:"Incarnation"`
+	Number      uint64                `json:"Number"`
+	Result      Refusal               `json:"Result"` // 0: carried out
 }
 
 // apply carries a command out, or returns why it was refused. It keeps the result as the proposer's last one.
@@ -295,7 +295,9 @@ const maxChanges = 2048
 
 // changeCopies changes primaries and in-sync sets. Every change is judged alone, against what the ones before
 // it left, and a refused one is left out.
-type changeCopies struct{ Changes []partition.Change }
+type changeCopies struct {
+	Changes []partition.Change `json:"Changes"`
+}
 
 func (c *changeCopies) apply(e *edit) Refusal {
 	if len(c.Changes) > maxChanges && !e.first { // the first release took more
@@ -381,7 +383,9 @@ func markComplete(row *partition.Row, wanted int) {
 // closeStamp raises the map's stamp. Every primary that has this map gives higher stamps. So does every later
 // primary, because its term begins with a newer map. So what a feed has sent up to such a stamp is complete,
 // whatever the next primary's clock says.
-type closeStamp struct{ Stamp partition.Stamp }
+type closeStamp struct {
+	Stamp partition.Stamp `json:"Stamp"`
+}
 
 func (c *closeStamp) apply(e *edit) Refusal {
 	if c.Stamp > e.Map.Stamp {

@@ -52,7 +52,9 @@ type heldLock struct {
 
 // lockIDIn returns the "ID" in the body of a LOCK or UNLOCK, or "" if it has none.
 func lockIDIn(body []byte) string {
-	var info struct{ ID string }
+	var info struct {
+		ID string `json:"ID"`
+	}
 	if json.Unmarshal(body, &info) != nil {
 		return ""
 	}

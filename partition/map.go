@@ -335,11 +335,11 @@ func (m *Map) OnlyCopyOn(id NodeID) []ID {
 // Change is a proposed new primary and in-sync set of one partition. It has an effect only if the partition's
 // epoch is still Epoch.
 type Change struct {
-	Partition ID
-	Epoch     Epoch
-	Primary   NodeID
-	InSync    []NodeID // ascending
-	NewTerm   bool     // begin a new term even if the primary stays
+	Partition ID       `json:"Partition"`
+	Epoch     Epoch    `json:"Epoch"`
+	Primary   NodeID   `json:"Primary"`
+	InSync    []NodeID `json:"InSync"`  // ascending
+	NewTerm   bool     `json:"NewTerm"` // begin a new term even if the primary stays
 	// Decline: the primary of a Row.Unclean has no complete replica, so the next former one is asked.
-	Decline bool `json:",omitempty"`
+	Decline bool `json:"Decline,omitempty"`
 }

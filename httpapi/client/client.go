@@ -375,7 +375,9 @@ func (e *Error) Is(target error) bool {
 func (c *call) refused(resp *http.Response) error {
 	const maxDetail = 4 << 10
 	text, err := io.ReadAll(io.LimitReader(resp.Body, maxDetail))
-	var problem struct{ Detail string }
+	var problem struct {
+		Detail string `json:"detail"`
+	}
 	if json.Unmarshal(text, &problem) != nil { // not one in JSON
 		problem.Detail = string(text)
 	}

@@ -287,17 +287,17 @@ func (r *reader) someOf(nodes []partition.NodeID) []partition.NodeID {
 
 // State is a snapshot of all that Raft's log has decided. As JSON it is a snapshot of this release.
 type State struct {
-	Map    *partition.Map // nil if there is no cluster yet
-	Last   map[partition.NodeID]Last
-	Barred []uint64
-	Gone   []partition.NodeID
+	Map    *partition.Map            `json:"Map"` // nil if there is no cluster yet
+	Last   map[partition.NodeID]Last `json:"Last"`
+	Barred []uint64                  `json:"Barred"`
+	Gone   []partition.NodeID        `json:"Gone"`
 }
 
 // Last is the last command of a peer, and its result as a fsm.Refusal.
 type Last struct {
-	Incarnation partition.Incarnation
-	Number      uint64
-	Result      uint8
+	Incarnation partition.Incarnation `json:"Incarnation"`
+	Number      uint64                `json:"Number"`
+	Result      uint8                 `json:"Result"`
 }
 
 // ReadState reads a snapshot. Before its envelope stand 4 bytes, a checksum of what Raft knows of it.
