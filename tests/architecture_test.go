@@ -130,7 +130,7 @@ func TestEveryKindOfRequestIsKnown(t *testing.T) {
 	t.Parallel()
 	var kinds []string
 	knows := make(map[string][]string) // of each of these functions, the names that it uses
-	for _, dir := range []string{"partition/ask", "partition/host"} {
+	for _, dir := range []string{"partition/rpc", "partition/host"} {
 		names, err := filepath.Glob(filepath.Join(moduleRoot, dir, "*.go"))
 		if err != nil {
 			t.Fatal(err)

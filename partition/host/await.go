@@ -7,9 +7,9 @@ import (
 	"time"
 
 	"pipelinedht/partition"
-	"pipelinedht/partition/ask"
 	"pipelinedht/partition/replica"
 	"pipelinedht/partition/router"
+	"pipelinedht/partition/rpc"
 )
 
 // How a client waits for a key:
@@ -38,7 +38,7 @@ type awaits struct {
 
 // await waits on this node, the key's primary, until the key is in the state that w describes. Errors: the
 // error of the client's context; partition.ErrNotPrimary and ErrUnavailable.
-func (as *awaits) await(by ask.Caller, at *router.Routes, w *partition.Wait) error {
+func (as *awaits) await(by rpc.Caller, at *router.Routes, w *partition.Wait) error {
 	p := at.Of(w.Key)
 	waiter := &keyWaiter{wait: w, told: make(chan error, 1)}
 	line, known, err := as.join(at, p, waiter)

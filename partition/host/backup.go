@@ -8,9 +8,9 @@ import (
 	"time"
 
 	"pipelinedht/partition"
-	"pipelinedht/partition/ask"
 	"pipelinedht/partition/replica"
 	"pipelinedht/partition/router"
+	"pipelinedht/partition/rpc"
 )
 
 const (
@@ -57,7 +57,7 @@ type openView struct {
 }
 
 // answer turns q into its answer, on the partition's primary. It waits for the pacer first.
-func (bs *backups) answer(by ask.Caller, at *router.Routes, q *ask.Piece) error {
+func (bs *backups) answer(by rpc.Caller, at *router.Routes, q *rpc.Piece) error {
 	if err := at.Has(q.Partition); err != nil {
 		return err
 	}
@@ -87,7 +87,7 @@ func (bs *backups) answer(by ask.Caller, at *router.Routes, q *ask.Piece) error 
 
 // open opens a view of a partition's keys with a prefix on this node, its primary. The store may have writes
 // that are not committed yet, and a failover would undo them. So open waits until they are committed.
-func (bs *backups) open(by ask.Caller, at *router.Routes, p partition.ID, prefix []byte) (*openView, error) {
+func (bs *backups) open(by rpc.Caller, at *router.Routes, p partition.ID, prefix []byte) (*openView, error) {
 	v := &openView{copyView: bs.primary.view(p), allowance: viewGrace}
 	v.from, v.to = prefix, (&partition.Listing{Prefix: prefix}).End()
 	pending, err := bs.primary.core.pending(at, p, nil, nil, bs.primary.core.clock())
@@ -108,7 +108,7 @@ func (bs *backups) open(by ask.Caller, at *router.Routes, p partition.ID, prefix
 
 // read reads the next records of a view into q. It leaves out an expired value, because a read would delete
 // it.
-func (bs *backups) read(v *openView, q *ask.Piece) (last bool, err error) {
+func (bs *backups) read(v *openView, q *rpc.Piece) (last bool, err error) {
 	q.Needs, q.Items = 0, nil
 	states, last, err := v.next(q.After, func(size, value int) bool {
 		if size == 0 && value > q.Most {

@@ -6,9 +6,9 @@ import (
 	"sync"
 
 	"pipelinedht/partition"
-	"pipelinedht/partition/ask"
 	"pipelinedht/partition/replica"
 	"pipelinedht/partition/router"
+	"pipelinedht/partition/rpc"
 )
 
 // Many small operations cost much less together than one by one. All operations for one node travel in one
@@ -26,13 +26,13 @@ import (
 const diskReads = 8
 
 // batch makes one attempt at operations for which this node is the primary.
-func (pr *primary) batch(by ask.Caller, at *router.Routes, batch *ask.Batch) {
+func (pr *primary) batch(by rpc.Caller, at *router.Routes, batch *rpc.Batch) {
 	var running sync.WaitGroup
-	space := new(ask.Space)
+	space := new(rpc.Space)
 	alone := func(q *partition.Request) {
 		running.Go(func() {
 			if q.Read {
-				q.Result, q.Err = pr.read(by, at, q.Op.Key, ask.LargestTogether)
+				q.Result, q.Err = pr.read(by, at, q.Op.Key, rpc.LargestTogether)
 				space.Keep(&q.Result)
 			} else {
 				q.Outcome, q.Err = pr.write(by, at, &q.Op)
@@ -68,13 +68,13 @@ func (pr *primary) batch(by ask.Caller, at *router.Routes, batch *ask.Batch) {
 }
 
 // readTogether is read for many reads that need not wait. It passes all other reads to alone.
-func (pr *primary) readTogether(at *router.Routes, reads []*partition.Request, space *ask.Space, alone func(*partition.Request)) {
+func (pr *primary) readTogether(at *router.Routes, reads []*partition.Request, space *rpc.Space, alone func(*partition.Request)) {
 	if len(reads) == 0 {
 		return
 	}
 	size := 0
 	for _, q := range reads {
-		q.Result, q.Err = pr.get(at.Of(q.Op.Key), q.Op.Key, ask.LargestTogether)
+		q.Result, q.Err = pr.get(at.Of(q.Op.Key), q.Op.Key, rpc.LargestTogether)
 		space.Fit(&q.Result)
 		size += len(q.Result.Record.Value)
 	}
@@ -101,7 +101,7 @@ func (pr *primary) readTogether(at *router.Routes, reads []*partition.Request, s
 // writeTogether is write for many operations. So many readers read their present records, and then the core
 // gets all operations under one lock.
 func (pr *primary) writeTogether(
-	by ask.Caller, at *router.Routes, writes []*partition.Request, readers int, alone func(*partition.Request),
+	by rpc.Caller, at *router.Routes, writes []*partition.Request, readers int, alone func(*partition.Request),
 ) {
 	if len(writes) == 0 {
 		return

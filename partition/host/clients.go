@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"pipelinedht/partition"
-	"pipelinedht/partition/ask"
+	"pipelinedht/partition/rpc"
 )
 
 // The requests of clients pass through the Host on their way to the router, so that the pacer learns their
@@ -32,7 +32,7 @@ func (h *Host) Batch(ctx context.Context, requests []*partition.Request) {
 	if len(requests) == 0 {
 		return
 	}
-	by, bytes := ask.NewCaller(ctx), bytesOf(requests)
+	by, bytes := rpc.NewCaller(ctx), bytesOf(requests)
 	if requests[0].Background {
 		pace(h.pacer, by, h.cfg.Timeout)
 		h.pacer.charge(bytes)
@@ -46,14 +46,14 @@ func (h *Host) Batch(ctx context.Context, requests []*partition.Request) {
 // observe tells the pacer the latency of a request. That of a failure or of a large value says nothing about
 // the load.
 func (h *Host) observe(kind latencyKind, begun time.Time, valueBytes int, err error) {
-	if err == nil && valueBytes <= ask.LargestTogether {
+	if err == nil && valueBytes <= rpc.LargestTogether {
 		h.pacer.observe(kind, time.Since(begun))
 	}
 }
 
 // pace waits for the pacer on behalf of a request. It waits for half of the timeout at most, because whoever
 // has asked would take a longer silence for a failure.
-func pace(p *pacer, by ask.Caller, timeout time.Duration) {
+func pace(p *pacer, by rpc.Caller, timeout time.Duration) {
 	ctx, cancel := by.Within(timeout / 2)
 	defer cancel()
 	p.wait(ctx)

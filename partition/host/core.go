@@ -8,9 +8,9 @@ import (
 	"time"
 
 	"pipelinedht/partition"
-	"pipelinedht/partition/ask"
 	"pipelinedht/partition/replica"
 	"pipelinedht/partition/router"
+	"pipelinedht/partition/rpc"
 	"pipelinedht/partition/storage"
 )
 
@@ -181,7 +181,7 @@ func (c *lockedCore) pending(at *router.Routes, p partition.ID, from, last []byt
 }
 
 // awaitRead returns a waiter for the result of a key's open write.
-func (c *lockedCore) awaitRead(by ask.Caller, at *router.Routes, p partition.ID, key []byte) (w *waiter, err error) {
+func (c *lockedCore) awaitRead(by rpc.Caller, at *router.Routes, p partition.ID, key []byte) (w *waiter, err error) {
 	now := c.clock()
 	err = c.look(func(core *replica.Node) error {
 		if w, err = c.waiters.next(by, p, len(key), false); err != nil {
@@ -198,7 +198,7 @@ func (c *lockedCore) awaitRead(by ask.Caller, at *router.Routes, p partition.ID,
 
 // propose passes an operation to the core. If the core accepts it, propose returns a waiter for the answer.
 // Without a waiter nothing took effect, and the outcome or the error is the answer.
-func (c *lockedCore) propose(by ask.Caller, p partition.ID, op *partition.Op, seen replica.Seen) (*waiter, partition.Outcome, error) {
+func (c *lockedCore) propose(by rpc.Caller, p partition.ID, op *partition.Op, seen replica.Seen) (*waiter, partition.Outcome, error) {
 	var now time.Duration // zero: the time of the last tick, enough if the outcome needs no lease
 	if op.NeedsRecord() || op.TTL != 0 {
 		now = c.clock()
@@ -217,7 +217,7 @@ func (c *lockedCore) wall() partition.Stamp { return partition.Stamp(c.cfg.TimeO
 // proposeLocked is propose without dispatchLocked, which the caller must call. answered counts the operations
 // that still wait for an answer.
 func (c *lockedCore) proposeLocked(
-	by ask.Caller, p partition.ID, op *partition.Op, seen replica.Seen, now time.Duration, wall partition.Stamp, answered *sync.WaitGroup,
+	by rpc.Caller, p partition.ID, op *partition.Op, seen replica.Seen, now time.Duration, wall partition.Stamp, answered *sync.WaitGroup,
 ) (*waiter, partition.Outcome, error) {
 	if c.ended != nil {
 		return nil, partition.Outcome{}, c.ended
@@ -256,7 +256,7 @@ type waiter struct {
 	in     partition.ID
 	bytes  int64
 	write  bool
-	by     ask.Caller
+	by     rpc.Caller
 
 	answered bool            // lockedCore.mu guards it
 	done     *sync.WaitGroup // until there is an answer; the waiters of a batch share one
@@ -291,7 +291,7 @@ type waiters struct {
 
 // next returns a waiter for an operation with so many bytes of key and value, or an error if there is no room
 // for it.
-func (ws *waiters) next(by ask.Caller, p partition.ID, bytes int, write bool) (*waiter, error) {
+func (ws *waiters) next(by rpc.Caller, p partition.ID, bytes int, write bool) (*waiter, error) {
 	size := int64(bytes + waitingBytes)
 	switch {
 	case ws.inPartition[p] > 0 && ws.inPartition[p]+size > maxPartitionBytes:

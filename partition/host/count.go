@@ -5,9 +5,9 @@ import (
 	"time"
 
 	"pipelinedht/partition"
-	"pipelinedht/partition/ask"
 	"pipelinedht/partition/merge"
 	"pipelinedht/partition/router"
+	"pipelinedht/partition/rpc"
 )
 
 const (
@@ -19,7 +19,7 @@ const (
 
 // count counts keys of partitions for which this node is primary. It reads them as a listing does, so it counts
 // exactly those that would be listed. It returns an error only if it has got no further.
-func (ls *listings) count(by ask.Caller, at *router.Routes, q *ask.Count) error {
+func (ls *listings) count(by rpc.Caller, at *router.Routes, q *rpc.Count) error {
 	if err := at.Has(q.Partitions...); err != nil {
 		return err
 	}

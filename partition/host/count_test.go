@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"pipelinedht/partition"
-	"pipelinedht/partition/ask"
+	"pipelinedht/partition/rpc"
 )
 
 // count counts through node 1, and calls meanwhile after each step.
@@ -76,7 +76,7 @@ func TestACountIsWholeOrFails(t *testing.T) {
 		if _, err := w.count(partition.Listing{}, func() {}); !errors.Is(err, partition.ErrUnavailable) {
 			t.Errorf("without half of the partitions: got %v", err)
 		}
-		w.shared.change(func(m *partition.Map) { m.Level = ask.CountLevel - 1 })
+		w.shared.change(func(m *partition.Map) { m.Level = rpc.CountLevel - 1 })
 		time.Sleep(time.Second)
 		if _, err := w.count(partition.Listing{}, func() {}); !errors.Is(err, errors.ErrUnsupported) {
 			t.Errorf("with nodes of an earlier release: got %v", err)

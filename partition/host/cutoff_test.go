@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"pipelinedht/partition"
-	"pipelinedht/partition/ask"
+	"pipelinedht/partition/rpc"
 )
 
 // pair starts two nodes in memory with one partition, whose primary is node 1. The key k has the value "old".
@@ -32,7 +32,7 @@ func (w *world) writeCutOff(ctx context.Context) <-chan error {
 	w.isolate(1, true)
 	n, answer := w.node(1), make(chan error, 1)
 	go func() {
-		answer <- n.Answer(ask.NewCaller(ctx), &ask.Write{Op: partition.Op{
+		answer <- n.Answer(rpc.NewCaller(ctx), &rpc.Write{Op: partition.Op{
 			Kind: partition.OpPut, Key: []byte("k"), Value: []byte("new"),
 			ID: partition.OpID{Node: 2, Incarnation: 1, Counter: 1}, Attempt: 1, Term: n.Map().Table[0].Term,
 		}})
@@ -64,7 +64,7 @@ func TestAWriteThatIsGivenUpIsUnknown(t *testing.T) {
 
 // readsAtOnce reports whether the primary answers another node's read of k on the connection's goroutine.
 func (w *world) readsAtOnce() bool {
-	question := slices.Concat(ask.EncodeQuestion(&ask.Read{Key: []byte("k"), Most: 100}))
+	question := slices.Concat(rpc.EncodeQuestion(&rpc.Read{Key: []byte("k"), Most: 100}))
 	_, taken := w.node(1).ServeAtOnce(context.Background(), question, nil)
 	return taken
 }
@@ -100,8 +100,8 @@ func TestTheFirstReadAfterAPauseNoticesIt(t *testing.T) {
 		w.isolate(1, true)
 		synctest.Wait()
 		paused.Store(int64(5 * time.Second))
-		q := &ask.Read{Key: []byte("k"), Most: 100}
-		wantOnly(t, w.node(1).Answer(ask.NewCaller(t.Context()), q), partition.ErrUnavailable)
+		q := &rpc.Read{Key: []byte("k"), Most: 100}
+		wantOnly(t, w.node(1).Answer(rpc.NewCaller(t.Context()), q), partition.ErrUnavailable)
 		q.Result.Close()
 	})
 }
@@ -111,9 +111,9 @@ func TestABackupHasNoUncommittedWrite(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := pair(t, nil)
 		defer w.close()
-		back := func() (*ask.Piece, error) {
-			q := &ask.Piece{Most: 1 << 10}
-			return q, w.node(1).Answer(ask.NewCaller(t.Context()), q)
+		back := func() (*rpc.Piece, error) {
+			q := &rpc.Piece{Most: 1 << 10}
+			return q, w.node(1).Answer(rpc.NewCaller(t.Context()), q)
 		}
 		if q, err := back(); err != nil || len(q.Items) != 1 {
 			t.Fatalf("before the write: got %+v, %v", q.Items, err)

@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"pipelinedht/partition"
-	"pipelinedht/partition/ask"
+	"pipelinedht/partition/rpc"
 )
 
 // follower knows the table only from feeds, and moves from one node to another.
@@ -315,13 +315,13 @@ func TestTheAnswerToAPollTakesLittleMoreThanItMay(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, 1, 1, 1)
 		defer w.close()
-		q := &ask.Poll{Bytes: 1000, Parts: []ask.Part{{At: ask.Place{Kind: ask.AfterEntry}}}}
+		q := &rpc.Poll{Bytes: 1000, Parts: []rpc.Part{{At: rpc.Place{Kind: rpc.AfterEntry}}}}
 		for i := range 10 {
 			w.put(1, fmt.Sprint("key", i), noise(i))
 		}
 		h := w.node(1).Host
-		err := h.Answer(ask.NewCaller(t.Context()), q)
-		if body, _ := ask.EncodeAnswer(q, err); len(body) > smallListed || len(q.Parts[0].Changes) == 0 {
+		err := h.Answer(rpc.NewCaller(t.Context()), q)
+		if body, _ := rpc.EncodeAnswer(q, err); len(body) > smallListed || len(q.Parts[0].Changes) == 0 {
 			t.Errorf("%d changes in %d bytes", len(q.Parts[0].Changes), len(body))
 		}
 	})

@@ -10,10 +10,10 @@ import (
 	"golang.org/x/sync/semaphore"
 
 	"pipelinedht/partition"
-	"pipelinedht/partition/ask"
 	"pipelinedht/partition/merge"
 	"pipelinedht/partition/replica"
 	"pipelinedht/partition/router"
+	"pipelinedht/partition/rpc"
 )
 
 const (
@@ -45,7 +45,7 @@ type listings struct {
 
 // answer makes a page of partitions for which this node is primary. If one of them stops being served in the
 // middle, the page ends where that partition ends.
-func (ls *listings) answer(by ask.Caller, at *router.Routes, q *ask.List) error {
+func (ls *listings) answer(by rpc.Caller, at *router.Routes, q *rpc.List) error {
 	l := &q.Listing
 	if err := at.Has(l.Partitions...); err != nil {
 		return err
@@ -129,7 +129,7 @@ func listedOf(key []byte, rec partition.Record, ttl time.Duration, most int) par
 }
 
 // readListed reads a value that was left out, unless it is too large. False: the key was deleted meanwhile.
-func (ls *listings) readListed(by ask.Caller, at *router.Routes, item *partition.Listed) bool {
+func (ls *listings) readListed(by rpc.Caller, at *router.Routes, item *partition.Listed) bool {
 	res, err := ls.primary.read(by, at, item.Key, largestListed)
 	if err != nil {
 		return true
@@ -143,7 +143,7 @@ func (ls *listings) readListed(by ask.Caller, at *router.Routes, item *partition
 // partition is not read to its end. It returns how many records it has looked at.
 //
 // It reads the store first. Then the core says whether the result may be answered, as for a read of one key.
-func (ls *listings) readPartition(by ask.Caller, at *router.Routes, l *partition.Listing, s *merge.Stream) (records int, err error) {
+func (ls *listings) readPartition(by rpc.Caller, at *router.Routes, l *partition.Listing, s *merge.Stream) (records int, err error) {
 	read := ls.readKeys(l, s)
 	if err := ls.primary.expirer.removeAll(by.Client, read.ended); err != nil {
 		return 0, err
@@ -163,7 +163,7 @@ type reading struct {
 }
 
 // confirm puts a reading into the stream when it is sure that it may be shown. The store was read before now.
-func (ls *listings) confirm(by ask.Caller, at *router.Routes, l *partition.Listing, s *merge.Stream, read reading, now time.Duration) error {
+func (ls *listings) confirm(by rpc.Caller, at *router.Routes, l *partition.Listing, s *merge.Stream, read reading, now time.Duration) error {
 	if read.none {
 		s.Items, s.Done = nil, true
 		return nil
@@ -231,7 +231,7 @@ func (ls *listings) readKeys(l *partition.Listing, s *merge.Stream) reading {
 // applyPending waits until the open write of a key is committed, and returns the items with its result. The
 // write may put a key that was not there before, or delete one that is still there until then.
 func (ls *listings) applyPending(
-	by ask.Caller, at *router.Routes, l *partition.Listing, items []partition.Listed, key []byte,
+	by rpc.Caller, at *router.Routes, l *partition.Listing, items []partition.Listed, key []byte,
 ) ([]partition.Listed, error) {
 	res, err := ls.primary.read(by, at, key, smallListed)
 	if err != nil {

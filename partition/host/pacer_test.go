@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"pipelinedht/partition"
-	"pipelinedht/partition/ask"
+	"pipelinedht/partition/rpc"
 )
 
 // machine simulates a node whose clients' latency depends on the rate of its background work.
@@ -131,7 +131,7 @@ func TestBackgroundWorkIsNeverSlowedToNothing(t *testing.T) {
 func filled(t *testing.T, values, maxRate int) (h *Host, closeAll func()) {
 	h, closeAll = openTest(t, func(c *Config) { c.BackgroundRate = maxRate })
 	for i := range values {
-		h.do(t, partition.OpPut, fmt.Sprint("key", i), make([]byte, ask.PieceBytes-100))
+		h.do(t, partition.OpPut, fmt.Sprint("key", i), make([]byte, rpc.PieceBytes-100))
 	}
 	return h, closeAll
 }
@@ -164,12 +164,12 @@ func TestABackupDoesNotWaitForClientsThatDoNotSuffer(t *testing.T) {
 func TestTheCapHoldsForBackupsAndRestores(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const steps = 21
-		h, closeAll := filled(t, steps, 10*ask.PieceBytes)
+		h, closeAll := filled(t, steps, 10*rpc.PieceBytes)
 		defer closeAll()
 		batches := func(background bool) time.Duration {
 			begun := time.Now()
 			for range steps {
-				op := partition.Op{Kind: partition.OpPut, Key: []byte("k"), Value: []byte(strings.Repeat("v", ask.PieceBytes))}
+				op := partition.Op{Kind: partition.OpPut, Key: []byte("k"), Value: []byte(strings.Repeat("v", rpc.PieceBytes))}
 				h.Batch(t.Context(), []*partition.Request{{Op: op, Background: background}})
 			}
 			return time.Since(begun)
@@ -197,9 +197,9 @@ func TestThePacerLearnsTheLatencyOfClientsOnly(t *testing.T) {
 		h, closeAll := filled(t, 1, 0)
 		defer closeAll()
 		put := partition.Op{Kind: partition.OpPut, Key: []byte("k"), Value: []byte("v")}
-		serve := func(q ask.Call) func() {
+		serve := func(q rpc.Call) func() {
 			return func() {
-				head, rest := ask.EncodeQuestion(q)
+				head, rest := rpc.EncodeQuestion(q)
 				h.Serve(t.Context(), 2, append(head, rest...))
 			}
 		}
@@ -209,12 +209,12 @@ func TestThePacerLearnsTheLatencyOfClientsOnly(t *testing.T) {
 			want    [schedulerLatency]int64
 		}{
 			{"a read", func() { res, _ := h.Get(t.Context(), put.Key, 10); res.Close() }, [...]int64{1, 0, 0}},
-			{"a read of another node", serve(&ask.Read{Key: put.Key, Most: 10}), [...]int64{1, 0, 0}},
+			{"a read of another node", serve(&rpc.Read{Key: put.Key, Most: 10}), [...]int64{1, 0, 0}},
 			{"a write", func() { h.do(t, put.Kind, "k", put.Value) }, [...]int64{0, 1, 0}},
 			{"a large write", func() { h.do(t, put.Kind, "k", make([]byte, 1<<20)) }, [...]int64{0, 0, 0}},
 			{"a batch", func() { h.Batch(t.Context(), []*partition.Request{{Op: put}}) }, [...]int64{0, 0, 1}},
 			{"a restore", func() { h.Batch(t.Context(), []*partition.Request{{Op: put, Background: true}}) }, [...]int64{0, 0, 0}},
-			{"a backup", serve(&ask.Piece{Most: 10}), [...]int64{0, 0, 0}},
+			{"a backup", serve(&rpc.Piece{Most: 10}), [...]int64{0, 0, 0}},
 		} {
 			time.Sleep(time.Second + time.Millisecond) // the pacer forgets the earlier ones
 			c.request()

@@ -9,10 +9,10 @@ import (
 	"time"
 
 	"pipelinedht/partition"
-	"pipelinedht/partition/ask"
 	"pipelinedht/partition/merge"
 	"pipelinedht/partition/replica"
 	"pipelinedht/partition/router"
+	"pipelinedht/partition/rpc"
 )
 
 // How a feed costs little while it has nothing to tell:
@@ -43,7 +43,7 @@ type polls struct {
 
 // pollWaiter is a waiting poll. lockedCore.mu guards rests, changed and all.
 type pollWaiter struct {
-	id      uint64 // ask.Poll.ID
+	id      uint64 // rpc.Poll.ID
 	prefix  string
 	changed map[partition.ID]partition.Seq // the first entry since the last reading whose key has the prefix
 	all     bool                           // there may be other changes, so all logs must be read
@@ -52,7 +52,7 @@ type pollWaiter struct {
 }
 
 // answer turns a poll into its answer.
-func (ps *polls) answer(by ask.Caller, at *router.Routes, q *ask.Poll) error {
+func (ps *polls) answer(by rpc.Caller, at *router.Routes, q *rpc.Poll) error {
 	for i := range q.Parts {
 		if err := at.Has(q.Parts[i].Partition); err != nil {
 			return err
@@ -88,8 +88,8 @@ func (ps *polls) answer(by ask.Caller, at *router.Routes, q *ask.Poll) error {
 }
 
 // hasNews reports whether the poll can be answered now.
-func hasNews(q *ask.Poll) bool {
-	return slices.ContainsFunc(q.Parts, func(p ask.Part) bool { return p.State != ask.Complete || len(p.Changes) > 0 })
+func hasNews(q *rpc.Poll) bool {
+	return slices.ContainsFunc(q.Parts, func(p rpc.Part) bool { return p.State != rpc.Complete || len(p.Changes) > 0 })
 }
 
 // standing is how far a partition's log goes, for a poll.
@@ -102,7 +102,7 @@ type standing struct {
 
 // standings returns the present state of all partitions of a poll. If the poll waits, w learns of all later
 // changes. Both happen under one lock, so no change is missed.
-func (ps *polls) standings(at *router.Routes, q *ask.Poll, w *pollWaiter) ([]standing, error) {
+func (ps *polls) standings(at *router.Routes, q *rpc.Poll, w *pollWaiter) ([]standing, error) {
 	core, all := ps.primary.core, make([]standing, len(q.Parts))
 	now := core.clock()
 	err := core.look(func(node *replica.Node) error {
@@ -131,7 +131,7 @@ func (ps *polls) standings(at *router.Routes, q *ask.Poll, w *pollWaiter) ([]sta
 
 // readChanges reads what has changed since the positions of the parts, and moves the positions forward. w is
 // nil if the poll does not wait.
-func (ps *polls) readChanges(by ask.Caller, at *router.Routes, q *ask.Poll, w *pollWaiter) {
+func (ps *polls) readChanges(by rpc.Caller, at *router.Routes, q *rpc.Poll, w *pollWaiter) {
 	standings, ended := ps.standings(at, q, w)
 	q.Closed = ^partition.Stamp(0)
 	first, size := rand.IntN(len(q.Parts)), 0 // at random, or the last ones would never get a turn
@@ -140,13 +140,13 @@ func (ps *polls) readChanges(by ask.Caller, at *router.Routes, q *ask.Poll, w *p
 		part, s := &q.Parts[i], &standings[i]
 		switch {
 		case ended != nil || s.err != nil:
-			part.State = ask.Refused
+			part.State = rpc.Refused
 		case size >= q.Bytes:
-			part.State = ask.Partial
+			part.State = rpc.Partial
 		default:
 			size += ps.readPart(by, at, q, part, s, q.Bytes-size)
 		}
-		if part.State == ask.Complete || part.State == ask.Cut {
+		if part.State == rpc.Complete || part.State == rpc.Cut {
 			q.Closed = min(q.Closed, s.closed)
 		}
 	}
@@ -154,45 +154,45 @@ func (ps *polls) readChanges(by ask.Caller, at *router.Routes, q *ask.Poll, w *p
 
 // readPart does this for one partition. It returns how many bytes it has read, little more than limit.
 func (ps *polls) readPart(
-	by ask.Caller, at *router.Routes, q *ask.Poll, part *ask.Part, s *standing, limit int,
+	by rpc.Caller, at *router.Routes, q *rpc.Poll, part *rpc.Part, s *standing, limit int,
 ) (size int) {
 	if quiet, ok := s.log.IDAt(s.upto); ok && s.upto > part.At.Entry.Seq {
 		part.MoveTo(quiet)
 	}
 	end, _ := s.log.IDAt(s.log.Commit)
 	switch part.At {
-	case ask.Place{}:
+	case rpc.Place{}:
 		part.MoveTo(end)
 		return 0
-	case ask.Place{Kind: ask.AfterEntry, Entry: end}:
+	case rpc.Place{Kind: rpc.AfterEntry, Entry: end}:
 		return 0
 	}
 	keys, reaches, err := ps.changedKeys(at, part, &s.log, q.Prefix)
 	switch {
 	case err != nil:
-		part.State = ask.Refused
+		part.State = rpc.Refused
 		return 0
 	case !reaches:
 		part.MoveTo(end)
-		part.State = ask.Cut
+		part.State = rpc.Cut
 		return 0
 	}
 	most := min(max(q.Bytes, smallListed), largestListed) // a larger value is read when the client gets it
 	for _, k := range keys {
 		if size >= limit {
-			part.State = ask.Partial
+			part.State = rpc.Partial
 			return size
 		}
 		res, err := ps.primary.read(by, at, k.Key, most)
 		if err != nil {
-			part.State = ask.Refused
+			part.State = rpc.Refused
 			return size
 		}
-		part.Changes = append(part.Changes, ask.Change{Deleted: !res.Found, Listed: listedOf(k.Key, res.Record, res.TTL, most)})
+		part.Changes = append(part.Changes, rpc.Change{Deleted: !res.Found, Listed: listedOf(k.Key, res.Record, res.TTL, most)})
 		part.MoveTo(k.ID)
 		size += len(k.Key) + len(part.Changes[len(part.Changes)-1].Record.Value) + merge.ItemBytes
 		if err := res.Close(); err != nil {
-			part.State = ask.Refused
+			part.State = rpc.Refused
 			return size
 		}
 	}
@@ -203,10 +203,10 @@ func (ps *polls) readPart(
 // changedKeys returns the last log record of each key that has changed between the part's position and the
 // end of the committed entries, in their order. reaches: the log has all of them.
 func (ps *polls) changedKeys(
-	at *router.Routes, part *ask.Part, log *partition.Position, prefix []byte,
+	at *router.Routes, part *rpc.Part, log *partition.Position, prefix []byte,
 ) (last []partition.LogRecord, reaches bool, err error) {
 	after := log.LogStart - 1
-	if part.At.Kind == ask.AfterEntry {
+	if part.At.Kind == rpc.AfterEntry {
 		after = part.At.Entry.Seq
 		if id, ok := log.IDAt(after); !ok || id != part.At.Entry {
 			return nil, false, nil
@@ -217,7 +217,7 @@ func (ps *polls) changedKeys(
 		reaches = log.LogStart == 1 && at.Table[part.Partition].LostAt() == 0
 	}
 	if log.Commit <= after { // there may be no copy in the store yet
-		return nil, reaches || part.At.Kind == ask.AfterEntry, nil
+		return nil, reaches || part.At.Kind == rpc.AfterEntry, nil
 	}
 	var records []partition.LogRecord
 	newest := make(map[string]partition.Seq)
@@ -229,7 +229,7 @@ func (ps *polls) changedKeys(
 		}
 		next++
 		switch {
-		case part.At.Kind == ask.AfterStamp && !rec.Import && rec.Stamp <= part.At.Stamp: // sent up to here
+		case part.At.Kind == rpc.AfterStamp && !rec.Import && rec.Stamp <= part.At.Stamp: // sent up to here
 			// After a rollback the client may have been sent later entries, which the log no longer has.
 			records, reaches = records[:0], rec.ID.Term >= partition.Term(at.Table[part.Partition].LostAt())
 		case !bytes.HasPrefix(rec.Key, prefix):
@@ -246,7 +246,7 @@ func (ps *polls) changedKeys(
 		err = fmt.Errorf("%w: the log of partition %d has changed", partition.ErrUnavailable, part.Partition)
 	}
 	last = slices.DeleteFunc(records, func(rec partition.LogRecord) bool { return newest[string(rec.Key)] != rec.ID.Seq })
-	return last, reaches || part.At.Kind == ask.AfterEntry, err
+	return last, reaches || part.At.Kind == rpc.AfterEntry, err
 }
 
 // committed implements watcher. It looks up each beginning of the key that is as long as some poll's prefix.
@@ -296,7 +296,7 @@ func (ps *polls) rest(w *pollWaiter) {
 
 // quiet finds out which polls have nothing to tell. All their partitions are watched. So if a key of theirs had
 // changed, they would know it.
-func (ps *polls) quiet(by ask.Caller, q *ask.Quiet) error {
+func (ps *polls) quiet(by rpc.Caller, q *rpc.Quiet) error {
 	ctx, cancel := by.Within(ps.primary.cfg.Timeout)
 	defer cancel()
 	ps.primary.router.WaitFor(ctx, func(at *router.Routes) bool { return at.Version >= q.Version })

@@ -7,9 +7,9 @@ import (
 	"sync"
 
 	"pipelinedht/partition"
-	"pipelinedht/partition/ask"
 	"pipelinedht/partition/replica"
 	"pipelinedht/partition/router"
+	"pipelinedht/partition/rpc"
 )
 
 // maxRepeats limits how often an operation reads the store again because of other writes of the key.
@@ -31,7 +31,7 @@ type primary struct {
 // the primary with valid leases, and the key must have no open write. The other order would be wrong, because
 // another node might take over, and accept a write, between the check and the reading. If the key has an open
 // write, the answer is the result of that write, after it is committed.
-func (pr *primary) read(by ask.Caller, at *router.Routes, key []byte, most int) (partition.Result, error) {
+func (pr *primary) read(by rpc.Caller, at *router.Routes, key []byte, most int) (partition.Result, error) {
 	p := at.Of(key)
 	for range maxRepeats {
 		res, readErr := pr.get(p, key, most)
@@ -63,7 +63,7 @@ func (pr *primary) read(by ask.Caller, at *router.Routes, key []byte, most int) 
 }
 
 // awaitWrite waits until the open write of a key is committed, and returns its result.
-func (pr *primary) awaitWrite(by ask.Caller, at *router.Routes, p partition.ID, key []byte) (partition.Result, error) {
+func (pr *primary) awaitWrite(by rpc.Caller, at *router.Routes, p partition.ID, key []byte) (partition.Result, error) {
 	w, err := pr.core.awaitRead(by, at, p, key)
 	if err != nil {
 		return partition.Result{}, err
@@ -74,7 +74,7 @@ func (pr *primary) awaitWrite(by ask.Caller, at *router.Routes, p partition.ID, 
 
 // write carries out an operation on this node, its key's primary. If the time is up first, the outcome is
 // partition.ErrUnknown. A write that would surely end like that is refused.
-func (pr *primary) write(by ask.Caller, at *router.Routes, op *partition.Op) (partition.Outcome, error) {
+func (pr *primary) write(by rpc.Caller, at *router.Routes, op *partition.Op) (partition.Outcome, error) {
 	p := at.Of(op.Key)
 	if err := pr.checkServed(p); err != nil {
 		return partition.Outcome{}, err
@@ -114,7 +114,7 @@ func (pr *primary) write(by ask.Caller, at *router.Routes, op *partition.Op) (pa
 // writeAtOnce is write for an operation that does not depend on the present record. It does not wait, and
 // passes the answer to then, under lockedCore.mu. False: nothing has happened, and the operation must go to
 // write.
-func (pr *primary) writeAtOnce(by ask.Caller, at *router.Routes, op *partition.Op, then func(replica.Answer)) bool {
+func (pr *primary) writeAtOnce(by rpc.Caller, at *router.Routes, op *partition.Op, then func(replica.Answer)) bool {
 	p := at.Of(op.Key)
 	if op.NeedsRecord() || op.TTL != 0 || pr.checkServed(p) != nil {
 		return false
@@ -188,7 +188,7 @@ type renewedValue struct {
 }
 
 // load puts the value into seen, whose record lacks it.
-func (v *renewedValue) load(pr *primary, by ask.Caller, p partition.ID, key []byte, seen *replica.Seen) error {
+func (v *renewedValue) load(pr *primary, by rpc.Caller, p partition.ID, key []byte, seen *replica.Seen) error {
 	size := seen.Record.LeftOut
 	if v.stamp != seen.Record.Stamp {
 		v.release(pr.replies)

@@ -9,9 +9,9 @@ import (
 	"golang.org/x/sync/semaphore"
 
 	"pipelinedht/partition"
-	"pipelinedht/partition/ask"
 	"pipelinedht/partition/replica"
 	"pipelinedht/partition/router"
+	"pipelinedht/partition/rpc"
 	"pipelinedht/partition/storage"
 )
 
@@ -19,35 +19,35 @@ import (
 // another one. Errors are those that nodes send each other; partition.ErrNotPrimary, another node is the
 // primary.
 // Knows every kind of request.
-func (h *Host) Answer(by ask.Caller, q ask.Call) (err error) {
+func (h *Host) Answer(by rpc.Caller, q rpc.Call) (err error) {
 	at := h.Routes()
 	if !at.Up {
 		return partition.ErrNotPrimary
 	}
 	switch q := q.(type) {
-	case *ask.Read:
+	case *rpc.Read:
 		q.Result, err = h.primary.read(by, at, q.Key, q.Most)
-	case *ask.Write:
+	case *rpc.Write:
 		h.pacer.wrote(opBytes(&q.Op))
 		q.Outcome, err = h.primary.write(by, at, &q.Op)
-	case *ask.Await:
+	case *rpc.Await:
 		err = h.awaits.await(by, at, q.Wait)
-	case *ask.Batch:
+	case *rpc.Batch:
 		for _, r := range q.Requests {
 			if !r.Read {
 				h.pacer.wrote(opBytes(&r.Op))
 			}
 		}
 		h.primary.batch(by, at, q)
-	case *ask.List:
+	case *rpc.List:
 		err = h.listings.answer(by, at, q)
-	case *ask.Count:
+	case *rpc.Count:
 		err = h.listings.count(by, at, q)
-	case *ask.Piece:
+	case *rpc.Piece:
 		err = h.backups.answer(by, at, q)
-	case *ask.Poll:
+	case *rpc.Poll:
 		err = h.polls.answer(by, at, q)
-	case *ask.Quiet:
+	case *rpc.Quiet:
 		err = h.polls.quiet(by, q)
 	}
 	return err
@@ -61,12 +61,12 @@ func (h *Host) Answer(by ask.Caller, q ask.Call) (err error) {
 // slow to take its answer. So this node also limits the memory for such values (replyMemory). A request waits
 // for memory before the value is read.
 func (h *Host) Serve(ctx context.Context, from partition.NodeID, body []byte) (reply [][]byte, sent func()) {
-	q, err := ask.DecodeQuestion(body)
+	q, err := rpc.DecodeQuestion(body)
 	if err != nil {
 		h.logInvalid(from, err)
-		return answerTo(new(ask.Read), err), nil
+		return answerTo(new(rpc.Read), err), nil
 	}
-	by, taken := ask.NewCaller(ctx), int64(0)
+	by, taken := rpc.NewCaller(ctx), int64(0)
 	if size := largestAnswer(q); size > 0 {
 		if taken, err = h.replies.take(by, size); err != nil {
 			return answerTo(q, err), nil
@@ -76,12 +76,12 @@ func (h *Host) Serve(ctx context.Context, from partition.NodeID, body []byte) (r
 		h.logInvalid(from, err)
 	}
 	switch q := q.(type) {
-	case *ask.Read:
+	case *rpc.Read:
 		h.observe(readLatency, by.Begun, len(q.Result.Record.Value), err)
-	case *ask.Write:
+	case *rpc.Write:
 		h.observe(writeLatency, by.Begun, len(q.Op.Value), err)
 	}
-	read, ok := q.(*ask.Read)
+	read, ok := q.(*rpc.Read)
 	switch {
 	case taken > 0: // the value is sent from where the store has it
 		return answerTo(q, err), func() {
@@ -107,7 +107,7 @@ var errManyReplies = fmt.Errorf("%w: the primary sends as many large values to o
 
 // take waits until so many bytes are free, and takes them. One value is always accepted, however large it is.
 // The caller calls release for what was taken.
-func (m *replyMemory) take(by ask.Caller, bytes int) (taken int64, err error) {
+func (m *replyMemory) take(by rpc.Caller, bytes int) (taken int64, err error) {
 	ctx, cancel := by.Within(m.cfg.Timeout)
 	defer cancel()
 	taken = min(int64(bytes), m.cfg.ReplyBytes)
@@ -119,17 +119,17 @@ func (m *replyMemory) take(by ask.Caller, bytes int) (taken int64, err error) {
 
 func (m *replyMemory) release(taken int64) { m.free.Release(taken) }
 
-func answerTo(q ask.Call, err error) [][]byte {
-	head, rest := ask.EncodeAnswer(q, err)
+func answerTo(q rpc.Call, err error) [][]byte {
+	head, rest := rpc.EncodeAnswer(q, err)
 	return [][]byte{head, rest}
 }
 
 // largestAnswer returns how much memory an answer may take. 0: too little to count.
-func largestAnswer(q ask.Call) (most int) {
+func largestAnswer(q rpc.Call) (most int) {
 	switch q := q.(type) {
-	case *ask.Read:
+	case *rpc.Read:
 		most = q.Most
-	case *ask.Piece:
+	case *rpc.Piece:
 		most = q.Most
 	}
 	if most <= storage.PieceBytes {
@@ -163,8 +163,8 @@ func (h *Host) ServeAtOnce(ctx context.Context, body []byte, later func(reply []
 	if !at.Up {
 		return nil, false
 	}
-	if write, ok := ask.DecodeWrite(body); ok {
-		by := ask.NewCaller(ctx)
+	if write, ok := rpc.DecodeWrite(body); ok {
+		by := rpc.NewCaller(ctx)
 		return nil, later != nil && h.primary.writeAtOnce(by, at, &write.Op, func(a replica.Answer) {
 			h.pacer.wrote(opBytes(&write.Op))
 			h.observe(writeLatency, by.Begun, len(write.Op.Value), a.Err)
@@ -172,7 +172,7 @@ func (h *Host) ServeAtOnce(ctx context.Context, body []byte, later func(reply []
 			later(answerTo(write, a.Err))
 		})
 	}
-	q, ok := ask.DecodeRead(body)
+	q, ok := rpc.DecodeRead(body)
 	if !ok || !h.cfg.Store.InMemory() {
 		return nil, false
 	}
@@ -187,7 +187,7 @@ func (h *Host) ServeAtOnce(ctx context.Context, body []byte, later func(reply []
 		return nil, false
 	}
 	h.pacer.observe(readLatency, 0) // it has waited for nothing but a processor
-	return ask.EncodeFound(&res), true
+	return rpc.EncodeFound(&res), true
 }
 
 // Message receives a message that another node's Host has sent with Net.Send. body belongs to the Host from

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"pipelinedht/partition"
-	"pipelinedht/partition/ask"
+	"pipelinedht/partition/rpc"
 	"pipelinedht/partition/wire"
 )
 
@@ -32,7 +32,7 @@ func (r *Router) Await(ctx context.Context, w *partition.Wait) error {
 			w.Place, w.Term = 0, term
 		}
 		begun := time.Now()
-		err = r.ask(t.Caller, at, p, &ask.Await{Wait: w})
+		err = r.ask(t.Caller, at, p, &rpc.Await{Wait: w})
 		if err == nil || ctx.Err() != nil {
 			return err
 		}

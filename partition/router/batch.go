@@ -6,7 +6,7 @@ import (
 	"sync"
 
 	"pipelinedht/partition"
-	"pipelinedht/partition/ask"
+	"pipelinedht/partition/rpc"
 )
 
 // Batch carries out operations on different keys, all at the same time, and returns when each has its answer.
@@ -22,13 +22,13 @@ func (r *Router) Batch(ctx context.Context, requests []*partition.Request) {
 		return
 	}
 	var running sync.WaitGroup
-	space := new(ask.Space)
+	space := new(rpc.Space)
 	byPrimary := make(map[partition.NodeID][]*partition.Request)
 	for _, q := range requests {
 		if q.Err = at.checkLevel(&q.Op); q.Err != nil {
 			continue
 		}
-		if len(q.Op.Value) > ask.LargestTogether {
+		if len(q.Op.Value) > rpc.LargestTogether {
 			running.Go(func() { r.carryOut(t, q, space) })
 			continue
 		}
@@ -36,7 +36,7 @@ func (r *Router) Batch(ctx context.Context, requests []*partition.Request) {
 		byPrimary[primary] = append(byPrimary[primary], q)
 	}
 	for _, all := range byPrimary {
-		for together := range slices.Chunk(all, ask.MostTogether) {
+		for together := range slices.Chunk(all, rpc.MostTogether) {
 			running.Go(func() { r.attemptTogether(t, at, together, space) })
 		}
 	}
@@ -44,28 +44,28 @@ func (r *Router) Batch(ctx context.Context, requests []*partition.Request) {
 }
 
 // carryOut carries out one operation of a batch by itself.
-func (r *Router) carryOut(t retrier, q *partition.Request, space *ask.Space) {
+func (r *Router) carryOut(t retrier, q *partition.Request, space *rpc.Space) {
 	if !q.Read {
 		q.Outcome, _, q.Err = r.write(&t, q.Op)
 		return
 	}
-	q.Result, q.Err = r.get(&t, q.Op.Key, ask.LargestTogether)
+	q.Result, q.Err = r.get(&t, q.Op.Key, rpc.LargestTogether)
 	space.Keep(&q.Result)
 }
 
 // attemptTogether makes one attempt at operations that have the same primary. Each operation that fails is
 // then tried again alone.
-func (r *Router) attemptTogether(t retrier, at *Routes, requests []*partition.Request, space *ask.Space) {
+func (r *Router) attemptTogether(t retrier, at *Routes, requests []*partition.Request, space *rpc.Space) {
 	for _, q := range requests {
 		if !q.Read {
 			p := at.Of(q.Op.Key)
-			w := writeAttempts{r: r, Write: ask.Write{Op: q.Op}}
+			w := writeAttempts{r: r, Write: rpc.Write{Op: q.Op}}
 			w.prepare(at, p)
 			q.Op = w.Op
 		}
 	}
 	first := partition.Of(requests[0].Op.Key, len(at.Table))
-	if err := r.ask(t.Caller, at, first, &ask.Batch{Requests: requests}); err != nil {
+	if err := r.ask(t.Caller, at, first, &rpc.Batch{Requests: requests}); err != nil {
 		for _, q := range requests {
 			q.Err = err
 		}
@@ -84,7 +84,7 @@ func (r *Router) attemptTogether(t retrier, at *Routes, requests []*partition.Re
 }
 
 // tryAgain tries an operation again alone after an attempt that failed. t knows when the operation began.
-func (r *Router) tryAgain(t retrier, at *Routes, q *partition.Request, space *ask.Space) {
+func (r *Router) tryAgain(t retrier, at *Routes, q *partition.Request, space *rpc.Space) {
 	p, err := at.Of(q.Op.Key), q.Err
 	if q.Read {
 		if q.Err = nil; t.again(at, p, err) {
@@ -94,7 +94,7 @@ func (r *Router) tryAgain(t retrier, at *Routes, q *partition.Request, space *as
 		}
 		return
 	}
-	w := writeAttempts{r: r, Write: ask.Write{Op: q.Op}, resetAt: at.Table[p].LostAt()}
+	w := writeAttempts{r: r, Write: rpc.Write{Op: q.Op}, resetAt: at.Table[p].LostAt()}
 	if w.isFinal(err) || !t.again(at, p, err) {
 		q.Err = w.failure(&t, err)
 	} else {

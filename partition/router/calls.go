@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"pipelinedht/partition"
-	"pipelinedht/partition/ask"
+	"pipelinedht/partition/rpc"
 	"pipelinedht/partition/wire"
 )
 
@@ -126,15 +126,15 @@ type call struct {
 // sends the request there and waits for the answer. Its callers repeat it, each by its own rules. The attempt
 // ends early when the map shows another primary. Errors: wire.ErrNotSent, surely nothing happened; the errors
 // that nodes send each other; any other error, anything may have happened.
-func (r *Router) ask(by ask.Caller, at *Routes, p partition.ID, q ask.Call) error {
+func (r *Router) ask(by rpc.Caller, at *Routes, p partition.ID, q rpc.Call) error {
 	row := &at.Table[p]
 	if row.Primary == r.cfg.Self {
 		return r.cfg.Here.Answer(by, q)
 	}
 	c := &call{partition: p, term: row.Term, to: row.Primary, begun: by.Begun}
 	switch q.(type) {
-	case *ask.Poll: // about many partitions, so its feed decides when it ends
-	case *ask.Await: // it may take hours
+	case *rpc.Poll: // about many partitions, so its feed decides when it ends
+	case *rpc.Await: // it may take hours
 		by.Client, c.cancel = context.WithCancel(by.Client)
 		r.waits.add(c)
 		defer r.waits.end(c)
@@ -150,16 +150,16 @@ func (r *Router) ask(by ask.Caller, at *Routes, p partition.ID, q ask.Call) erro
 	if err != nil {
 		return fmt.Errorf("call %s: %w", at.primaryName(p), err)
 	}
-	err = ask.DecodeAnswer(q, reply)
-	if q, ok := q.(*ask.Read); ok && len(q.Result.Record.Value) > wire.MaxCopied {
+	err = rpc.DecodeAnswer(q, reply)
+	if q, ok := q.(*rpc.Read); ok && len(q.Result.Record.Value) > wire.MaxCopied {
 		q.Result.Source = &lentReply{reply}
 	}
 	return err
 }
 
 // send sends a question to another node and returns the reply.
-func (r *Router) send(ctx context.Context, to partition.NodeID, q ask.Call) ([]byte, error) {
-	head, rest := ask.EncodeQuestion(q)
+func (r *Router) send(ctx context.Context, to partition.NodeID, q rpc.Call) ([]byte, error) {
+	head, rest := rpc.EncodeQuestion(q)
 	if lane, waits := q.Lane(); !waits {
 		return r.cfg.Net.Call(ctx, to, lane, head, rest)
 	}
@@ -229,7 +229,7 @@ const (
 
 // retrier decides when to try one operation again, and when to give it up.
 type retrier struct {
-	ask.Caller
+	rpc.Caller
 	r        *Router
 	pause    Backoff
 	last     error // of the latest attempt
@@ -238,7 +238,7 @@ type retrier struct {
 }
 
 func (r *Router) newRetrier(ctx context.Context) retrier {
-	return retrier{r: r, Caller: ask.NewCaller(ctx)}
+	return retrier{r: r, Caller: rpc.NewCaller(ctx)}
 }
 
 // routes returns the newest routes. It waits until the map shows that this node is up.

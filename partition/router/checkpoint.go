@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"pipelinedht/partition"
-	"pipelinedht/partition/ask"
+	"pipelinedht/partition/rpc"
 )
 
 // checkpointEvery is how often a feed sends its checkpoint, and how often a stamp is closed for that. So
@@ -19,7 +19,7 @@ const checkpointEvery = 15 * time.Second
 // both happen once for all feeds:
 //
 //	the map closes a later stamp         a Raft command (Router.closeStamp)
-//	the primaries say which feeds have   one message to each primary (ask.Quiet)
+//	the primaries say which feeds have   one message to each primary (rpc.Quiet)
 //	all changes up to this stamp
 //
 // So a feed without news costs nearly nothing, in a cluster of any size.
@@ -76,7 +76,7 @@ func (r *Router) moveCheckpoints(ctx context.Context) {
 
 // askQuiet asks a node which of the polls that wait there have nothing to tell.
 func (r *Router) askQuiet(ctx context.Context, to partition.NodeID, polls []*feedPoll) {
-	q := &ask.Quiet{Version: r.Map().Version}
+	q := &rpc.Quiet{Version: r.Map().Version}
 	for _, p := range polls {
 		q.Polls = append(q.Polls, p.poll.ID)
 	}
@@ -84,11 +84,11 @@ func (r *Router) askQuiet(ctx context.Context, to partition.NodeID, polls []*fee
 	defer cancel()
 	var err error
 	if to == r.cfg.Self {
-		err = r.cfg.Here.Answer(ask.NewCaller(limited), q)
+		err = r.cfg.Here.Answer(rpc.NewCaller(limited), q)
 	} else {
 		var reply []byte
 		if reply, err = r.send(limited, to, q); err == nil {
-			err = ask.DecodeAnswer(q, reply)
+			err = rpc.DecodeAnswer(q, reply)
 		}
 	}
 	if err != nil {

@@ -8,7 +8,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"pipelinedht/partition"
-	"pipelinedht/partition/ask"
+	"pipelinedht/partition/rpc"
 )
 
 // Count counts the keys of a listing. It uses Partitions, Prefix and After. All primaries count at the same
@@ -22,7 +22,7 @@ func (r *Router) Count(ctx context.Context, l partition.Listing, add func(keys i
 	if err != nil {
 		return err
 	}
-	if at.Level < ask.CountLevel {
+	if at.Level < rpc.CountLevel {
 		return errors.ErrUnsupported
 	}
 	wanted, err := r.partitionsOf(at, &l)
@@ -33,7 +33,7 @@ func (r *Router) Count(ctx context.Context, l partition.Listing, add func(keys i
 	shares, ctx := errgroup.WithContext(ctx)
 	for _, partitions := range at.byPrimary(wanted) {
 		shares.Go(func() error {
-			for q := (ask.Count{Partitions: partitions, Prefix: l.Prefix, After: l.After}); len(q.Partitions) > 0; {
+			for q := (rpc.Count{Partitions: partitions, Prefix: l.Prefix, After: l.After}); len(q.Partitions) > 0; {
 				answer, err := r.countStep(ctx, q)
 				if err == nil {
 					adding.Lock()
@@ -53,7 +53,7 @@ func (r *Router) Count(ctx context.Context, l partition.Listing, add func(keys i
 
 // countStep asks the present primary of the first partition. So a count goes on at the key where it was if
 // partitions move.
-func (r *Router) countStep(ctx context.Context, q ask.Count) (ask.Count, error) {
+func (r *Router) countStep(ctx context.Context, q rpc.Count) (rpc.Count, error) {
 	t := r.newRetrier(ctx)
 	for ctx.Err() == nil {
 		at, err := t.routes()

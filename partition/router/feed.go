@@ -11,11 +11,11 @@ import (
 	"time"
 
 	"pipelinedht/partition"
-	"pipelinedht/partition/ask"
+	"pipelinedht/partition/rpc"
 )
 
 // A feed tells a client of the changes of the whole cluster. The node that the client is connected to polls
-// all primaries (ask.Poll), each about its partitions, and passes on what they answer:
+// all primaries (rpc.Poll), each about its partitions, and passes on what they answer:
 //
 //	client <── feed ──> poll to node 1   "partitions 0, 3, 6, ... after the entries 7/300, 7/12, ..."
 //	                └─> poll to node 2   "partitions 1, 4, 7, ... "
@@ -54,10 +54,10 @@ func (r *Router) Feed(ctx context.Context, of partition.Feed, f func([]partition
 		r: r, of: &of, tell: f, begun: t.Begun, parts: make([]feedPart, len(at.Table)),
 		polls: make(map[partition.NodeID]*feedPoll), slow: make(map[partition.NodeID]bool), answers: make(chan *feedPoll),
 	}
-	from := ask.Place{Kind: ask.AtEnd}
+	from := rpc.Place{Kind: rpc.AtEnd}
 	resumes := of.Since.Cluster == at.Cluster && of.Since.Stamp <= at.Stamp
 	if resumes {
-		from = ask.Place{Kind: ask.AfterStamp, Stamp: of.Since.Stamp}
+		from = rpc.Place{Kind: rpc.AfterStamp, Stamp: of.Since.Stamp}
 	}
 	fd.all = !resumes && !of.FromNow
 	for i := range fd.parts {
@@ -96,7 +96,7 @@ type feed struct {
 // feedPart is the state of a feed in one partition.
 type feedPart struct {
 	wanted bool
-	at     ask.Place
+	at     rpc.Place
 	closed partition.Stamp // everything up to here was sent; 0: the primary has not answered yet
 	poll   *feedPoll       // the open poll that asks for more; nil: none
 }
@@ -105,13 +105,13 @@ type feedPart struct {
 type feedPoll struct {
 	to     partition.NodeID
 	cancel context.CancelFunc
-	poll   ask.Poll
+	poll   rpc.Poll
 	err    error
 
 	// For a poll with an ID, which waits until there is news:
 	closed atomic.Uint64      // a partition.Stamp: up to here the primary has nothing to tell
 	giveUp context.CancelFunc // ends the poll with an error, so the feed polls again
-	missed bool               // the last ask.Quiet has not named it; checkpoints.moving guards missed
+	missed bool               // the last rpc.Quiet has not named it; checkpoints.moving guards missed
 }
 
 func (f *feed) run() error {
@@ -170,10 +170,10 @@ func (f *feed) ask(at *Routes) {
 		if old := f.polls[to]; old != nil {
 			old.cancel()
 		}
-		due[to] = &feedPoll{to: to, poll: ask.Poll{
+		due[to] = &feedPoll{to: to, poll: rpc.Poll{
 			Version: at.Version, Wait: f.synced, Prefix: f.of.Prefix, Bytes: feedBytes / len(at.Peers),
 		}}
-		if f.synced && at.Level >= ask.QuietLevel {
+		if f.synced && at.Level >= rpc.QuietLevel {
 			due[to].poll.ID = 1 + rand.Uint64N(math.MaxUint64)
 		}
 		f.polls[to] = due[to]
@@ -182,7 +182,7 @@ func (f *feed) ask(at *Routes) {
 		p := &f.parts[i]
 		if next := due[at.Table[i].Primary]; next != nil && f.mayAsk(p) {
 			p.poll = next
-			next.poll.Parts = append(next.poll.Parts, ask.Part{Partition: partition.ID(i), At: p.at})
+			next.poll.Parts = append(next.poll.Parts, rpc.Part{Partition: partition.ID(i), At: p.at})
 		}
 	}
 	for _, p := range due {
@@ -214,7 +214,7 @@ func (f *feed) send(at *Routes, p *feedPoll) {
 			defer f.r.checkpoints.remove(p)
 		}
 		defer done()
-		p.err = f.r.ask(ask.NewCaller(limited), at, p.poll.Parts[0].Partition, &p.poll)
+		p.err = f.r.ask(rpc.NewCaller(limited), at, p.poll.Parts[0].Partition, &p.poll)
 		select {
 		case f.answers <- p:
 		case <-ctx.Done():
@@ -237,7 +237,7 @@ func (f *feed) take(at *Routes, answer *feedPoll) error {
 			continue
 		}
 		p.poll = nil
-		if answer.err != nil || part.State == ask.Refused {
+		if answer.err != nil || part.State == rpc.Refused {
 			f.slow[answer.to] = true
 			if why := f.r.cfg.WhyUnserved(part.Partition, time.Since(f.begun)); why != nil && !f.synced {
 				return fmt.Errorf("%w: %w", partition.ErrUnavailable, why)
@@ -246,14 +246,14 @@ func (f *feed) take(at *Routes, answer *feedPoll) error {
 		if answer.err != nil {
 			continue
 		}
-		if part.Moved || part.State == ask.Complete { // else p.at may be a later one, from checkpoint
+		if part.Moved || part.State == rpc.Complete { // else p.at may be a later one, from checkpoint
 			p.at = part.At
 		}
 		events = appendEvents(events, part, at.Cluster)
-		if part.State == ask.Complete || part.State == ask.Cut {
+		if part.State == rpc.Complete || part.State == rpc.Cut {
 			p.closed = max(p.closed, answer.poll.Closed)
 		}
-		wasCut = wasCut || part.State == ask.Cut
+		wasCut = wasCut || part.State == rpc.Cut
 	}
 	if !f.synced && f.allAnswered() {
 		f.synced = true
@@ -273,8 +273,8 @@ func (f *feed) take(at *Routes, answer *feedPoll) error {
 }
 
 // appendEvents appends the events for a primary's answer about one partition.
-func appendEvents(list []partition.Event, p *ask.Part, cluster partition.ClusterID) []partition.Event {
-	if p.State == ask.Cut {
+func appendEvents(list []partition.Event, p *rpc.Part, cluster partition.ClusterID) []partition.Event {
+	if p.State == rpc.Cut {
 		return append(list, partition.Event{
 			Kind: partition.EventReset, Partition: p.Partition, Checkpoint: partition.Checkpoint{Cluster: cluster},
 		})
@@ -300,7 +300,7 @@ func (f *feed) checkpoint(at *Routes) partition.Event {
 		p := &f.parts[i]
 		if p.poll != nil {
 			if closed := partition.Stamp(p.poll.closed.Load()); closed > p.closed {
-				p.closed, p.at = closed, ask.Place{Kind: ask.AfterStamp, Stamp: closed} // for the next primary
+				p.closed, p.at = closed, rpc.Place{Kind: rpc.AfterStamp, Stamp: closed} // for the next primary
 			}
 		}
 		if p.wanted {

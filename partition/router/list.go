@@ -6,8 +6,8 @@ import (
 	"sync"
 
 	"pipelinedht/partition"
-	"pipelinedht/partition/ask"
 	"pipelinedht/partition/merge"
+	"pipelinedht/partition/rpc"
 )
 
 // List returns one page of a listing. It asks all primaries at the same time, and tries until each partition
@@ -76,15 +76,15 @@ func (at *Routes) byPrimary(partitions []partition.ID) map[partition.NodeID][]pa
 }
 
 // askPrimaries asks the primaries of these partitions for a page, all at the same time.
-func (r *Router) askPrimaries(t *retrier, at *Routes, l *partition.Listing, wanted []partition.ID) []*ask.List {
-	var answers []*ask.List
+func (r *Router) askPrimaries(t *retrier, at *Routes, l *partition.Listing, wanted []partition.ID) []*rpc.List {
+	var answers []*rpc.List
 	var wg sync.WaitGroup
 	for _, partitions := range at.byPrimary(wanted) {
-		q := &ask.List{Listing: shareOf(l, partitions)}
+		q := &rpc.List{Listing: shareOf(l, partitions)}
 		answers = append(answers, q)
 		wg.Go(func() {
 			if err := r.ask(t.Caller, at, partitions[0], q); err != nil {
-				*q = ask.List{Refused: partitions, Why: err}
+				*q = rpc.List{Refused: partitions, Why: err}
 			}
 		})
 	}

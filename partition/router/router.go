@@ -20,7 +20,7 @@ import (
 	"time"
 
 	"pipelinedht/partition"
-	"pipelinedht/partition/ask"
+	"pipelinedht/partition/rpc"
 )
 
 // Net carries requests to other nodes. Outside tests it is a *transport.Transport. The caller must not change
@@ -41,7 +41,7 @@ type Config struct {
 	Net         Net
 	// Here answers requests for which this node is the primary.
 	Here interface {
-		Answer(by ask.Caller, q ask.Call) error
+		Answer(by rpc.Caller, q rpc.Call) error
 	}
 	// CloseStamp closes the stamps up to s in the map: see partition.Map.Stamp. Before it returns, Adopt was
 	// called with that map.
@@ -87,7 +87,7 @@ func (r *Router) get(t *retrier, key []byte, most int) (partition.Result, error)
 			return partition.Result{}, err
 		}
 		p := at.Of(key)
-		q := &ask.Read{Key: key, Most: most}
+		q := &rpc.Read{Key: key, Most: most}
 		err = r.ask(t.Caller, at, p, q)
 		if q.Result.Info = at.info(p); err == nil {
 			q.Result.ServedBy = at.primaryName(p)

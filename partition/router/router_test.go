@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"pipelinedht/partition"
-	"pipelinedht/partition/ask"
+	"pipelinedht/partition/rpc"
 	"pipelinedht/partition/wire"
 )
 
@@ -54,14 +54,14 @@ func (s *script) next(to partition.NodeID, lane partition.Lane, body []byte) (re
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	c := sent{to: to, lane: lane}
-	q, err := ask.DecodeQuestion(body)
+	q, err := rpc.DecodeQuestion(body)
 	if err != nil {
 		return reply{}, err
 	}
 	switch q := q.(type) {
-	case *ask.Write:
+	case *rpc.Write:
 		c.op = q.Op
-	case *ask.Read:
+	case *rpc.Read:
 		c.key = string(q.Key)
 	}
 	s.sent = append(s.sent, c)
@@ -116,18 +116,18 @@ func start(net Net, m *partition.Map) (r *Router, stop func()) {
 var (
 	lost        = reply{err: errors.New("connection lost")}
 	notSent     = reply{err: fmt.Errorf("dial: %w", wire.ErrNotSent)}
-	notPrimary  = answered(new(ask.Write), partition.ErrNotPrimary)
-	unavailable = answered(new(ask.Write), partition.ErrUnavailable)
-	unknown     = answered(new(ask.Write), partition.ErrUnknown)
-	oldID       = answered(&ask.Write{Outcome: partition.Outcome{Commit: 300}}, partition.ErrOldID)
+	notPrimary  = answered(new(rpc.Write), partition.ErrNotPrimary)
+	unavailable = answered(new(rpc.Write), partition.ErrUnavailable)
+	unknown     = answered(new(rpc.Write), partition.ErrUnknown)
+	oldID       = answered(&rpc.Write{Outcome: partition.Outcome{Commit: 300}}, partition.ErrOldID)
 	garbage     = reply{body: []byte{200}}
 	hang        = reply{hang: true}
-	done        = answered(&ask.Write{Outcome: partition.Outcome{Stamp: 9, Commit: 400}}, nil)
+	done        = answered(&rpc.Write{Outcome: partition.Outcome{Stamp: 9, Commit: 400}}, nil)
 )
 
 // answered is the reply of a node that has answered q, or refused it with err.
-func answered(q ask.Call, err error) reply {
-	head, rest := ask.EncodeAnswer(q, err)
+func answered(q rpc.Call, err error) reply {
+	head, rest := rpc.EncodeAnswer(q, err)
 	return reply{body: append(head, rest...)}
 }
 
@@ -261,7 +261,7 @@ func TestACancelledWriteIsUnknownAndACancelledReadIsNot(t *testing.T) {
 }
 
 func TestAReadIsRepeatedUntilItIsAnswered(t *testing.T) {
-	found := answered(&ask.Read{Result: partition.Result{Found: true, Record: partition.Record{Stamp: 5, Value: []byte("v")}}}, nil)
+	found := answered(&rpc.Read{Result: partition.Result{Found: true, Record: partition.Record{Stamp: 5, Value: []byte("v")}}}, nil)
 	for _, c := range []struct {
 		name    string
 		most    int

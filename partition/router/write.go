@@ -6,7 +6,7 @@ import (
 	"sync"
 
 	"pipelinedht/partition"
-	"pipelinedht/partition/ask"
+	"pipelinedht/partition/rpc"
 	"pipelinedht/partition/wire"
 )
 
@@ -23,14 +23,14 @@ func (r *Router) Write(ctx context.Context, op partition.Op) (partition.Outcome,
 }
 
 func (r *Router) write(t *retrier, op partition.Op) (partition.Outcome, partition.Info, error) {
-	w := writeAttempts{r: r, Write: ask.Write{Op: op}}
+	w := writeAttempts{r: r, Write: rpc.Write{Op: op}}
 	return w.untilDone(t)
 }
 
 // WriteNow is Write, but fails at once if no primary can carry the operation out now. The router must have
 // a map. That is always so, because only copies call WriteNow, and they exist only after the first map.
 func (r *Router) WriteNow(ctx context.Context, op partition.Op) error {
-	at, w, by := r.routes.Load(), writeAttempts{r: r, Write: ask.Write{Op: op}}, ask.NewCaller(ctx)
+	at, w, by := r.routes.Load(), writeAttempts{r: r, Write: rpc.Write{Op: op}}, rpc.NewCaller(ctx)
 	for {
 		err := w.attempt(by, at, at.Of(op.Key))
 		if err == nil || w.isFinal(err) || !errors.Is(err, partition.ErrOldID) {
@@ -51,7 +51,7 @@ func (r *Router) WriteNow(ctx context.Context, op partition.Op) error {
 //     does not reach back far enough, the primary cannot know (see knownCommit). Then it refuses with
 //     partition.ErrOldID, and the outcome stays unknown.
 type writeAttempts struct {
-	ask.Write
+	rpc.Write
 	r         *Router
 	maybeDone bool              // an attempt may have been carried out
 	resetAt   partition.Version // of the partition when Op.MadeAfter was set
@@ -80,7 +80,7 @@ func (w *writeAttempts) untilDone(t *retrier) (partition.Outcome, partition.Info
 }
 
 // attempt sends the write to its primary once.
-func (w *writeAttempts) attempt(by ask.Caller, at *Routes, p partition.ID) error {
+func (w *writeAttempts) attempt(by rpc.Caller, at *Routes, p partition.ID) error {
 	w.prepare(at, p)
 	err := w.r.ask(by, at, p, &w.Write)
 	at.learnFrom(p, &w.Outcome, err)

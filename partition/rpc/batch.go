@@ -1,4 +1,4 @@
-package ask
+package rpc
 
 import (
 	"sync/atomic"

@@ -1,10 +1,10 @@
-// Package ask has the requests that nodes send to the primaries of keys and partitions, and their encoding.
+// Package rpc has the requests that nodes send to the primaries of keys and partitions, and their encoding.
 // Each kind of request is a type, such as Read. It holds the question first, and later also the answer.
 //
 // This package is implementation: it is not offered to other programs, and any release may change it.
 //
 // It does not know who asks (package router) or who answers (package host).
-package ask
+package rpc
 
 import (
 	"context"
