@@ -7,8 +7,8 @@ import (
 	"strings"
 	"time"
 
+	"pipelinedht/cmd/internal/joinrpc"
 	"pipelinedht/cmd/internal/shell"
-	"pipelinedht/cmd/internal/visit"
 	"pipelinedht/fsm"
 	"pipelinedht/httpapi"
 	"pipelinedht/partition"
@@ -79,10 +79,10 @@ func (ms *Member) waitUntilDown(ctx context.Context, name string) (partition.Pee
 }
 
 func (ms *Member) isRunning(ctx context.Context, p partition.Peer) bool {
-	ctx, cancel := context.WithTimeout(ctx, visit.InfoTime)
+	ctx, cancel := context.WithTimeout(ctx, joinrpc.InfoTime)
 	defer cancel()
 	address, _, _ := ms.Peers.addressOf(p.ID)
-	info, err := ms.Visitor.Info(ctx, address, visit.Question{})
+	info, err := ms.Visitor.Info(ctx, address, joinrpc.Question{})
 	return err == nil && info.Node == p.ID
 }
 

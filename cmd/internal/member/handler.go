@@ -9,7 +9,7 @@ import (
 	"strings"
 	"time"
 
-	"pipelinedht/cmd/internal/visit"
+	"pipelinedht/cmd/internal/joinrpc"
 	"pipelinedht/fsm"
 	"pipelinedht/partition"
 	"pipelinedht/partition/host"
@@ -38,7 +38,7 @@ func (h handler) CallAtOnce(ctx context.Context, lane partition.Lane, body []byt
 // lane are for Raft, and the rest is for the copies, which may still have to be opened. After an empty reply
 // the caller asks again. ctx ends with the connection, so close does not wait for these calls.
 func (h handler) Call(ctx context.Context, from partition.NodeID, lane partition.Lane, body []byte) (reply [][]byte, sent func()) {
-	if len(body) > 0 && body[0] == '{' { // a visit.Question; calls of Raft begin with a number, and of copies with a letter
+	if len(body) > 0 && body[0] == '{' { // a joinrpc.Question; calls of Raft begin with a number, and of copies with a letter
 		return [][]byte{h.Visit(ctx, transport.Identity{Cluster: h.Record.Cluster, Node: from}, body)}, nil
 	}
 	if lane == partition.Control {
@@ -66,12 +66,12 @@ func (h handler) Lost(peer partition.NodeID) {
 
 // Visit answers the question of a node of any cluster, for transport.Handler.
 func (h handler) Visit(ctx context.Context, from transport.Identity, body []byte) []byte {
-	var q visit.Question
-	a := visit.Answer{Result: visit.Refused, Text: "malformed request"}
+	var q joinrpc.Question
+	a := joinrpc.Answer{Result: joinrpc.Refused, Text: "malformed request"}
 	if json.Unmarshal(body, &q) == nil {
 		a = h.answer(ctx, from, q)
 	}
-	if q.Kind != visit.WhoAreYou {
+	if q.Kind != joinrpc.WhoAreYou {
 		about := q.Contact
 		if q.Peer != nil {
 			about = q.Peer.Name + " at " + q.Peer.Address
@@ -86,15 +86,15 @@ func (h handler) Visit(ctx context.Context, from transport.Identity, body []byte
 	return reply
 }
 
-func (h handler) answer(ctx context.Context, from transport.Identity, q visit.Question) visit.Answer {
-	ctx, cancel := context.WithTimeout(partition.ForClient(ctx, q.By), visit.DecisionTime)
+func (h handler) answer(ctx context.Context, from transport.Identity, q joinrpc.Question) joinrpc.Answer {
+	ctx, cancel := context.WithTimeout(partition.ForClient(ctx, q.By), joinrpc.DecisionTime)
 	defer cancel()
 	switch {
-	case q.Kind == visit.WhoAreYou:
+	case q.Kind == joinrpc.WhoAreYou:
 	case q.Cluster != h.Record.Cluster || h.IsOver():
-		return visit.Answer{Result: visit.Moved, Text: "the node is in another cluster now"}
+		return joinrpc.Answer{Result: joinrpc.Moved, Text: "the node is in another cluster now"}
 	case !h.isUp():
-		return visit.Answer{Result: visit.Unknown, Text: "the node is starting"}
+		return joinrpc.Answer{Result: joinrpc.Unknown, Text: "the node is starting"}
 	}
 	return h.cfg.Answer(ctx, h.Member, from, q)
 }
@@ -150,13 +150,13 @@ func (q *Majority) loss() *loss {
 	return l
 }
 
-// Admit answers what joiners ask: visit.Add and visit.Abort.
-func (ms *Member) Admit(ctx context.Context, from transport.Identity, q visit.Question) visit.Answer {
+// Admit answers what joiners ask: joinrpc.Add and joinrpc.Abort.
+func (ms *Member) Admit(ctx context.Context, from transport.Identity, q joinrpc.Question) joinrpc.Answer {
 	switch {
-	case q.Kind == visit.Abort:
+	case q.Kind == joinrpc.Abort:
 		return answerTo(ms.Raft.Propose(ctx, &fsm.AbortJoin{JoinID: q.JoinID}))
-	case q.Kind != visit.Add || q.Peer == nil:
-		return visit.Answer{Result: visit.Refused, Text: fmt.Sprintf("this release does not know the request %q", q.Kind)}
+	case q.Kind != joinrpc.Add || q.Peer == nil:
+		return joinrpc.Answer{Result: joinrpc.Refused, Text: fmt.Sprintf("this release does not know the request %q", q.Kind)}
 	case !mayTakeName(ctx, ms, from.Node, q.Peer):
 		return answerTo(fsm.ErrNameTaken)
 	}
@@ -183,24 +183,24 @@ func mayTakeName(ctx context.Context, ms *Member, visitor partition.NodeID, want
 }
 
 // answerTo says what became of the command that a joiner has asked for.
-func answerTo(err error) visit.Answer {
+func answerTo(err error) joinrpc.Answer {
 	if err == nil {
-		return visit.Answer{Result: visit.Done}
+		return joinrpc.Answer{Result: joinrpc.Done}
 	}
-	a := visit.Answer{Result: visit.Unknown, Text: err.Error()}
+	a := joinrpc.Answer{Result: joinrpc.Unknown, Text: err.Error()}
 	var refusal fsm.Refusal
 	if errors.As(err, &refusal) {
-		a.Result = visit.Refused
+		a.Result = joinrpc.Refused
 	}
 	switch refusal {
 	case fsm.ErrDeparting:
-		a.Result = visit.Departing
+		a.Result = joinrpc.Departing
 	case fsm.ErrBarred:
-		a.Result = visit.Aborted
+		a.Result = joinrpc.Aborted
 	case fsm.ErrJoined:
-		a.Result = visit.Added
+		a.Result = joinrpc.Added
 	case fsm.ErrUnknownPeer, fsm.ErrStale: // about this node, which proposes for the joiner, and is no longer a peer
-		a.Result = visit.Moved
+		a.Result = joinrpc.Moved
 	}
 	return a
 }

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"pipelinedht/cmd/internal/clock"
-	"pipelinedht/cmd/internal/visit"
+	"pipelinedht/cmd/internal/joinrpc"
 	"pipelinedht/partition"
 )
 
@@ -26,7 +26,7 @@ func callMissing(ctx context.Context, ms *Member) {
 	defer calls.Wait()
 	for clock.Pause(ctx, callInterval) == nil {
 		if addresses := missingAddresses(ms); addresses != nil {
-			calls.Go(func() { ms.Visitor.All(ctx, addresses, visit.Question{Cluster: ms.Record.Cluster}) })
+			calls.Go(func() { ms.Visitor.All(ctx, addresses, joinrpc.Question{Cluster: ms.Record.Cluster}) })
 		}
 	}
 }

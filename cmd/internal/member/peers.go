@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"pipelinedht/cmd/internal/clock"
-	"pipelinedht/cmd/internal/visit"
+	"pipelinedht/cmd/internal/joinrpc"
 	"pipelinedht/partition"
 )
 
@@ -153,7 +153,7 @@ func (ms *Member) callRoll(ctx context.Context) rollCall {
 		addresses = append(addresses, p.Address)
 	}
 	addresses = append(addresses, ms.cfg.Contacts(ctx)...)
-	heard := ms.Visitor.All(ctx, addresses, visit.Question{Cluster: ms.Record.Cluster})
+	heard := ms.Visitor.All(ctx, addresses, joinrpc.Question{Cluster: ms.Record.Cluster})
 	for _, h := range heard {
 		// This comes first, because old nodes can elect a leader once enough of them know each other.
 		if h.Info != nil && slices.Contains(h.Info.Recovered, ms.Record.Cluster) {
@@ -193,9 +193,9 @@ type rollCall struct {
 
 // noteRefusal notes why the node at an address does not let this one in, if that is what err says.
 func (r *rollCall) noteRefusal(address string, err error) {
-	why := visit.RefusalOf(err)
+	why := joinrpc.RefusalOf(err)
 	switch {
-	case visit.IsSuperseded(err):
+	case joinrpc.IsSuperseded(err):
 		r.refusal, r.superseded = why, true
 	case why != "" && r.refusal == "":
 		r.refusal = fmt.Sprintf("%s rejects this node: %s", address, why)
@@ -205,8 +205,8 @@ func (r *rollCall) noteRefusal(address string, err error) {
 // add notes a peer that has not said who it is, but err.
 func (r *rollCall) add(p partition.Peer, err error) {
 	switch {
-	case errors.Is(err, visit.ErrNoInfo), visit.IsBusy(err): // it is starting, or has too many connections
-	case visit.RefusalOf(err) != "":
+	case errors.Is(err, joinrpc.ErrNoInfo), joinrpc.IsBusy(err): // it is starting, or has too many connections
+	case joinrpc.RefusalOf(err) != "":
 		r.refusing = append(r.refusing, p)
 	default:
 		r.silent = append(r.silent, p)
@@ -231,11 +231,11 @@ func (ms *Member) LatestTime(ctx context.Context) (latest partition.Stamp, all b
 	for _, p := range peers {
 		addresses = append(addresses, p.Address)
 	}
-	heard := ms.Visitor.All(ctx, addresses, visit.Question{})
+	heard := ms.Visitor.All(ctx, addresses, joinrpc.Question{})
 	for _, p := range peers {
 		h := heard[p.Address]
 		switch {
-		case errors.Is(h.Err, visit.ErrNoInfo), h.Err != nil && p.State == partition.Active, h.Err == nil && h.Info.ClockWaits:
+		case errors.Is(h.Err, joinrpc.ErrNoInfo), h.Err != nil && p.State == partition.Active, h.Err == nil && h.Info.ClockWaits:
 			return 0, false
 		case h.Err == nil && h.Info.Cluster == ms.Record.Cluster:
 			latest = max(latest, h.Info.Stamp)
@@ -263,7 +263,7 @@ func (ms *Member) othersSettled(ctx context.Context, cluster partition.ClusterID
 		return false
 	}
 	for _, p := range peers {
-		info, err := ms.Visitor.Info(ctx, p.Address, visit.Question{})
+		info, err := ms.Visitor.Info(ctx, p.Address, joinrpc.Question{})
 		if err == nil && info.Cluster == cluster && (info.Version < version || !info.Settled) {
 			return false
 		}

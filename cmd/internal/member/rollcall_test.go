@@ -7,7 +7,7 @@ import (
 	"syscall"
 	"testing"
 
-	"pipelinedht/cmd/internal/visit"
+	"pipelinedht/cmd/internal/joinrpc"
 	"pipelinedht/partition"
 	"pipelinedht/transport"
 )
@@ -19,7 +19,7 @@ func TestWhichPeersCountAsMissing(t *testing.T) {
 	}{
 		{syscall.ECONNREFUSED, true, false},
 		{context.DeadlineExceeded, true, false},
-		{fmt.Errorf("b:1 %w: it is starting", visit.ErrNoInfo), false, false},
+		{fmt.Errorf("b:1 %w: it is starting", joinrpc.ErrNoInfo), false, false},
 		{&transport.Refusal{Status: http.StatusServiceUnavailable}, false, false},
 		{&transport.Refusal{Status: http.StatusUnauthorized}, false, true},
 		{&transport.Refusal{Status: http.StatusConflict}, false, true},

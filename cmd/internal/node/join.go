@@ -12,8 +12,8 @@ import (
 	"time"
 
 	"pipelinedht/cmd/internal/clock"
+	"pipelinedht/cmd/internal/joinrpc"
 	"pipelinedht/cmd/internal/member"
-	"pipelinedht/cmd/internal/visit"
 	"pipelinedht/fsm"
 	"pipelinedht/httpapi"
 	"pipelinedht/partition"
@@ -259,7 +259,7 @@ func (n *Node) finishJoin(ctx context.Context) (httpapi.JoinReport, error) {
 // is in its own cluster. So a is a member already, and its join is done.
 type joinTarget struct {
 	address string    // "" if no contact has answered yet
-	since   time.Time // without an address: when the join began; no node is let in for visit.InfoTime
+	since   time.Time // without an address: when the join began; no node is let in for joinrpc.InfoTime
 	stays   bool      // it is the lowest in a ring
 }
 
@@ -275,18 +275,18 @@ func (s *search) refusesJoiners(ms *member.Member) bool {
 	case s.refusal(ms) != "":
 		return true
 	}
-	return t != nil && (t.address != "" || time.Since(t.since) < visit.InfoTime)
+	return t != nil && (t.address != "" || time.Since(t.since) < joinrpc.InfoTime)
 }
 
 // staysInRing reports whether the targets, from the node described by info on, lead back to this node's
 // cluster, and none on the way has a cluster with a lower id.
-func staysInRing(ctx context.Context, ms *member.Member, info *visit.Info) bool {
+func staysInRing(ctx context.Context, ms *member.Member, info *joinrpc.Info) bool {
 	for range maxRing {
 		if info.Joining == "" || info.Cluster < ms.Record.Cluster {
 			return false
 		}
-		asking, cancel := context.WithTimeout(ctx, visit.InfoTime)
-		next, err := ms.Visitor.Info(asking, info.Joining, visit.Question{})
+		asking, cancel := context.WithTimeout(ctx, joinrpc.InfoTime)
+		next, err := ms.Visitor.Info(asking, info.Joining, joinrpc.Question{})
 		cancel()
 		if err != nil {
 			return false
@@ -314,7 +314,7 @@ func expectsPeer(ms *member.Member) bool {
 
 // otherCluster is a cluster that this node can join, as one of its peers has described it.
 type otherCluster struct {
-	visit.Info
+	joinrpc.Info
 	addresses []string // of its peers; the one that has answered comes first
 }
 
@@ -363,7 +363,7 @@ func isAbsent(err error) bool {
 // unreachable says that a node cannot be asked. The text is the same for everything that is not a node.
 // Otherwise a client could explore this node's network by joins.
 func unreachable(address string, err error) string {
-	if errors.Is(err, visit.ErrNoInfo) {
+	if errors.Is(err, joinrpc.ErrNoInfo) {
 		return err.Error()
 	}
 	return fmt.Sprintf("no node answers at %s (this node's log says more)", address)
@@ -397,13 +397,13 @@ func (j *joining) askContacts(ctx context.Context, ms *member.Member) (
 		addresses = append(addresses, j.node.cfg.addressesOf(ctx, contact)...)
 	}
 	for _, address := range addresses {
-		info, err := ms.Visitor.Info(ctx, address, visit.Question{Back: j.node.address})
+		info, err := ms.Visitor.Info(ctx, address, joinrpc.Question{Back: j.node.address})
 		switch {
 		case ctx.Err() != nil:
 			return nil, false, fmt.Errorf("%w: %w", partition.ErrUnavailable, ctx.Err())
 		case err != nil:
 			j.node.log.Info("cannot join through this address", "address", address, "error", err)
-			if text := visit.RefusalOf(err); text != "" {
+			if text := joinrpc.RefusalOf(err); text != "" {
 				return nil, false, fmt.Errorf("%w: %s: %s", httpapi.ErrConflict, address, text)
 			}
 			again = again || !isAbsent(err)
@@ -448,7 +448,7 @@ func (j *joining) askContacts(ctx context.Context, ms *member.Member) (
 }
 
 // checkCluster refuses a cluster that this node cannot join.
-func (c Config) checkCluster(ms *member.Member, info *visit.Info) error {
+func (c Config) checkCluster(ms *member.Member, info *joinrpc.Info) error {
 	_, returns := c.formerSelf(ms.Visitor.Address, info)
 	if own := ms.Record.Settings.Name; own != info.Settings.Name && (own != "" || !returns) {
 		return fmt.Errorf("%w: the cluster of %s has %s, and this node %s: start it with the same --cluster if it belongs there",
@@ -472,7 +472,7 @@ func (c Config) checkCluster(ms *member.Member, info *visit.Info) error {
 
 // zoneIn returns the zone of this node in a cluster that it joins. Without --zone, a node that has lost its
 // data gets the zone that it had there.
-func (c Config) zoneIn(address string, info *visit.Info) string {
+func (c Config) zoneIn(address string, info *joinrpc.Info) string {
 	if p, found := c.formerSelf(address, info); found && c.Zone == "" {
 		return p.Zone
 	}
@@ -485,7 +485,7 @@ func (c Config) addressesOf(ctx context.Context, contact httpapi.Contact) []stri
 	if err != nil {
 		return []string{contact.Address}
 	}
-	ctx, cancel := context.WithTimeout(ctx, visit.InfoTime)
+	ctx, cancel := context.WithTimeout(ctx, joinrpc.InfoTime)
 	defer cancel()
 	found, err := c.Lookup(ctx, host)
 	ips := slices.Clone(found) // others may have been given the same slice

@@ -12,8 +12,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"pipelinedht/cmd/internal/joinrpc"
 	"pipelinedht/cmd/internal/member"
-	"pipelinedht/cmd/internal/visit"
 	"pipelinedht/httpapi"
 	"pipelinedht/partition"
 	"pipelinedht/partition/wire"
@@ -151,7 +151,7 @@ func TestANodeWithAnotherSecretIsNotLetIn(t *testing.T) {
 
 func TestWhatAJoinerMakesOfTheAnswers(t *testing.T) {
 	type event struct {
-		result  visit.Result
+		result  joinrpc.Result
 		err     error
 		contact string
 		after   time.Duration
@@ -162,23 +162,23 @@ func TestWhatAJoinerMakesOfTheAnswers(t *testing.T) {
 		events []event
 		known  bool
 		want   error
-		ask    visit.Kind // next, if nothing is known
+		ask    joinrpc.Kind // next, if nothing is known
 	}{
-		{name: "added", events: []event{{result: visit.Done}}, known: true},
-		{name: "added after silence", events: []event{{err: lost}, {result: visit.Done}}, known: true},
-		{name: "refused at once", events: []event{{result: visit.Refused}}, known: true, want: httpapi.ErrConflict},
-		{name: "refused before anything was sent", events: []event{{err: notSent}, {result: visit.Refused}}, known: true, want: httpapi.ErrConflict},
-		{name: "departing", events: []event{{result: visit.Departing}}, known: true, want: errMoving},
-		{name: "one contact has moved", events: []event{{result: visit.Moved}}, ask: visit.Add},
-		{name: "all contacts have moved", events: []event{{result: visit.Moved}, {result: visit.Moved, contact: "b"}}, known: true, want: errMoving},
-		{name: "silence", events: []event{{err: lost}}, ask: visit.Add},
-		{name: "silence for long", events: []event{{err: lost, after: addingTime + 1}}, ask: visit.Abort},
-		{name: "nobody reached for long", events: []event{{err: notSent, after: addingTime + 1}}, ask: visit.Add},
-		{name: "refused with an earlier question open", events: []event{{err: lost}, {result: visit.Refused}}, ask: visit.Abort},
-		{name: "aborted", events: []event{{err: lost}, {result: visit.Refused}, {result: visit.Done}}, known: true, want: httpapi.ErrConflict},
-		{name: "too late to abort", events: []event{{err: lost}, {result: visit.Refused}, {result: visit.Added}}, known: true},
-		{name: "aborted by a former start", events: []event{{result: visit.Aborted}}, known: true, want: errTargetDrops},
-		{name: "abort unknown", events: []event{{err: lost}, {result: visit.Departing}, {result: visit.Unknown}}, ask: visit.Abort},
+		{name: "added", events: []event{{result: joinrpc.Done}}, known: true},
+		{name: "added after silence", events: []event{{err: lost}, {result: joinrpc.Done}}, known: true},
+		{name: "refused at once", events: []event{{result: joinrpc.Refused}}, known: true, want: httpapi.ErrConflict},
+		{name: "refused before anything was sent", events: []event{{err: notSent}, {result: joinrpc.Refused}}, known: true, want: httpapi.ErrConflict},
+		{name: "departing", events: []event{{result: joinrpc.Departing}}, known: true, want: errMoving},
+		{name: "one contact has moved", events: []event{{result: joinrpc.Moved}}, ask: joinrpc.Add},
+		{name: "all contacts have moved", events: []event{{result: joinrpc.Moved}, {result: joinrpc.Moved, contact: "b"}}, known: true, want: errMoving},
+		{name: "silence", events: []event{{err: lost}}, ask: joinrpc.Add},
+		{name: "silence for long", events: []event{{err: lost, after: addingTime + 1}}, ask: joinrpc.Abort},
+		{name: "nobody reached for long", events: []event{{err: notSent, after: addingTime + 1}}, ask: joinrpc.Add},
+		{name: "refused with an earlier question open", events: []event{{err: lost}, {result: joinrpc.Refused}}, ask: joinrpc.Abort},
+		{name: "aborted", events: []event{{err: lost}, {result: joinrpc.Refused}, {result: joinrpc.Done}}, known: true, want: httpapi.ErrConflict},
+		{name: "too late to abort", events: []event{{err: lost}, {result: joinrpc.Refused}, {result: joinrpc.Added}}, known: true},
+		{name: "aborted by a former start", events: []event{{result: joinrpc.Aborted}}, known: true, want: errTargetDrops},
+		{name: "abort unknown", events: []event{{err: lost}, {result: joinrpc.Departing}, {result: joinrpc.Unknown}}, ask: joinrpc.Abort},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -190,7 +190,7 @@ func TestWhatAJoinerMakesOfTheAnswers(t *testing.T) {
 						e.contact = "a"
 					}
 					k.question()
-					known, verdict = k.take(e.contact, visit.Answer{Result: e.result}, e.err)
+					known, verdict = k.take(e.contact, joinrpc.Answer{Result: e.result}, e.err)
 					time.Sleep(e.after)
 				}
 				switch {

@@ -13,8 +13,8 @@ import (
 	"testing"
 	"time"
 
+	"pipelinedht/cmd/internal/joinrpc"
 	"pipelinedht/cmd/internal/member"
-	"pipelinedht/cmd/internal/visit"
 	"pipelinedht/partition"
 	"pipelinedht/partition/replica"
 	"pipelinedht/transport"
@@ -46,9 +46,9 @@ func (c *cluster) liar(to string, self transport.Identity) *liar {
 }
 
 // ask asks a question about the node's own cluster, and returns the answer.
-func (l *liar) ask(q visit.Question) visit.Answer {
+func (l *liar) ask(q joinrpc.Question) joinrpc.Answer {
 	l.t.Helper()
-	ctx, cancel := context.WithTimeout(l.t.Context(), visit.Timeout)
+	ctx, cancel := context.WithTimeout(l.t.Context(), joinrpc.Timeout)
 	defer cancel()
 	q.Cluster = l.to.Record.Cluster
 	body, err := json.Marshal(q)
@@ -59,7 +59,7 @@ func (l *liar) ask(q visit.Question) visit.Answer {
 	if err != nil {
 		l.t.Fatal(err)
 	}
-	var a visit.Answer
+	var a joinrpc.Answer
 	if err := json.Unmarshal(reply, &a); err != nil {
 		l.t.Fatal(err)
 	}
@@ -107,10 +107,10 @@ func TestNobodyTakesTheNameOfALivePeer(t *testing.T) {
 		c.join("c", "a")
 		l := c.liar("a", transport.Identity{Cluster: 1, Node: 1, Incarnation: 1, Address: "b:1"})
 		defer l.Close()
-		a := l.ask(visit.Question{Kind: visit.Add, JoinID: 7, Peer: &partition.Peer{
+		a := l.ask(joinrpc.Question{Kind: joinrpc.Add, JoinID: 7, Peer: &partition.Peer{
 			ID: 1, Name: "b", Address: "b:1", Level: partition.NewestLevel,
 		}})
-		if a.Result != visit.Refused {
+		if a.Result != joinrpc.Refused {
 			t.Errorf("the answer to a liar: %+v", a)
 		}
 		time.Sleep(10 * time.Second)
@@ -127,10 +127,10 @@ func TestNobodyJoinsWithTheLastVersion(t *testing.T) {
 		c.start("a")
 		l := c.liar("a", transport.Identity{Cluster: 1, Node: 1, Incarnation: 1, Address: "liar:1"})
 		defer l.Close()
-		a := l.ask(visit.Question{Kind: visit.Add, JoinID: 7, Stamp: 1<<64 - 1, Peer: &partition.Peer{
+		a := l.ask(joinrpc.Question{Kind: joinrpc.Add, JoinID: 7, Stamp: 1<<64 - 1, Peer: &partition.Peer{
 			ID: 1, Name: "liar", Address: "liar:1", Level: partition.NewestLevel,
 		}})
-		if a.Result != visit.Refused {
+		if a.Result != joinrpc.Refused {
 			t.Errorf("the answer to a liar: %+v", a)
 		}
 		c.peers("a")
@@ -146,7 +146,7 @@ func TestNobodyElseSendsANodeToAnotherCluster(t *testing.T) {
 		c.join("b", "a")
 		l := c.liar("b", transport.Identity{Cluster: 1, Node: 1, Incarnation: 1, Address: "liar:1"})
 		defer l.Close()
-		l.ask(visit.Question{Kind: visit.Follow, Contact: "trap:1"})
+		l.ask(joinrpc.Question{Kind: joinrpc.Follow, Contact: "trap:1"})
 		time.Sleep(10 * time.Second)
 		c.peers("a", "b")
 	})

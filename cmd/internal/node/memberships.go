@@ -11,8 +11,8 @@ import (
 	"time"
 
 	"pipelinedht/cmd/internal/clock"
+	"pipelinedht/cmd/internal/joinrpc"
 	"pipelinedht/cmd/internal/member"
-	"pipelinedht/cmd/internal/visit"
 	"pipelinedht/fsm"
 	"pipelinedht/partition"
 	"pipelinedht/partition/host"
@@ -206,9 +206,9 @@ func (c *changes) whileDeciding(ctx context.Context) (context.Context, context.C
 const decisionPause = time.Second
 
 // answer answers a question that a node of any cluster has asked ms, for member.Config.
-func (n *Node) answer(ctx context.Context, ms *member.Member, from transport.Identity, q visit.Question) visit.Answer {
+func (n *Node) answer(ctx context.Context, ms *member.Member, from transport.Identity, q joinrpc.Question) joinrpc.Answer {
 	switch {
-	case q.Kind == visit.WhoAreYou:
+	case q.Kind == joinrpc.WhoAreYou:
 		if q.Cluster != 0 && q.Cluster != ms.Record.Cluster {
 			n.search.noteCaller(from.Address, q.Invites)
 		}
@@ -220,30 +220,30 @@ func (n *Node) answer(ctx context.Context, ms *member.Member, from transport.Ide
 			a.Info.Unreached = ms.Visitor.CallBack(ctx, from.Node, q.Back)
 		}
 		return a
-	case q.Kind == visit.Add && n.search.refusesJoiners(ms):
-		return visit.Answer{Result: visit.Departing, Text: fsm.ErrDeparting.Error()}
-	case q.Kind == visit.Follow && !ms.Raft.Map().HasPeer(from.Node):
-		return visit.Answer{Result: visit.Refused, Text: "only a member may redirect this node to another cluster"}
-	case q.Kind == visit.Follow:
+	case q.Kind == joinrpc.Add && n.search.refusesJoiners(ms):
+		return joinrpc.Answer{Result: joinrpc.Departing, Text: fsm.ErrDeparting.Error()}
+	case q.Kind == joinrpc.Follow && !ms.Raft.Map().HasPeer(from.Node):
+		return joinrpc.Answer{Result: joinrpc.Refused, Text: "only a member may redirect this node to another cluster"}
+	case q.Kind == joinrpc.Follow:
 		select {
 		case n.search.orders <- joinOrder{from: q.Cluster, address: q.Contact}:
 		default: // it has yet to obey the last one
 		}
-		return visit.Answer{Result: visit.Done}
+		return joinrpc.Answer{Result: joinrpc.Done}
 	}
 	return ms.Admit(ctx, from, q)
 }
 
 // describe says who this node is, and what its cluster is.
-func (n *Node) describe(ms *member.Member) visit.Answer {
+func (n *Node) describe(ms *member.Member) joinrpc.Answer {
 	m := ms.Raft.Map()
 	if m == nil {
-		return visit.Answer{Result: visit.Unknown, Text: "it is starting", Info: &visit.Info{Cluster: ms.Record.Cluster, Peers: ms.Peers.All()}}
+		return joinrpc.Answer{Result: joinrpc.Unknown, Text: "it is starting", Info: &joinrpc.Info{Cluster: ms.Record.Cluster, Peers: ms.Peers.All()}}
 	}
 	used := ms.UsedMap()
 	_, led := ms.Raft.Leader()
 	waits := n.search.refusal(ms) != ""
-	info := &visit.Info{
+	info := &joinrpc.Info{
 		Node:       ms.Record.Node,
 		Name:       n.cfg.Name,
 		Cluster:    ms.Record.Cluster,
@@ -267,5 +267,5 @@ func (n *Node) describe(ms *member.Member) visit.Answer {
 		info.Lost = err.Error()
 	}
 	info.Joining, info.Begins = n.search.headsFor()
-	return visit.Answer{Result: visit.Done, Info: info}
+	return joinrpc.Answer{Result: joinrpc.Done, Info: info}
 }

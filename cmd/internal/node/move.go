@@ -10,8 +10,8 @@ import (
 
 	"pipelinedht/cmd/internal/clock"
 	"pipelinedht/cmd/internal/importer"
+	"pipelinedht/cmd/internal/joinrpc"
 	"pipelinedht/cmd/internal/member"
-	"pipelinedht/cmd/internal/visit"
 	"pipelinedht/fsm"
 	"pipelinedht/httpapi"
 	"pipelinedht/partition"
@@ -201,13 +201,13 @@ func newAdmission(intent joinIntent, level partition.Level, zone string, weight 
 	}
 }
 
-func (a *admission) question() visit.Question {
+func (a *admission) question() joinrpc.Question {
 	if a.refusal == nil && a.pending && time.Since(a.begun) > addingTime {
 		a.refusal = errTargetSilent
 	}
-	q := visit.Question{Kind: visit.Add, Cluster: a.intent.Membership.Cluster, JoinID: a.intent.ID}
+	q := joinrpc.Question{Kind: joinrpc.Add, Cluster: a.intent.Membership.Cluster, JoinID: a.intent.ID}
 	if a.refusal != nil {
-		q.Kind = visit.Abort
+		q.Kind = joinrpc.Abort
 		return q
 	}
 	q.Stamp = a.intent.Stamp
@@ -220,7 +220,7 @@ func (a *admission) question() visit.Question {
 
 // take judges the answer to question. It is decided when the node was added (nil), when it never will be, or
 // when no contact is left to ask.
-func (a *admission) take(address string, reply visit.Answer, err error) (decided bool, _ error) {
+func (a *admission) take(address string, reply joinrpc.Answer, err error) (decided bool, _ error) {
 	adding := a.refusal == nil
 	if err != nil {
 		a.pending = a.pending || adding && !errors.Is(err, wire.ErrNotSent)
@@ -228,20 +228,20 @@ func (a *admission) take(address string, reply visit.Answer, err error) (decided
 	}
 	delete(a.moved, address)
 	switch reply.Result {
-	case visit.Done:
+	case joinrpc.Done:
 		return true, a.refusal
-	case visit.Added:
+	case joinrpc.Added:
 		return true, nil
-	case visit.Aborted:
+	case joinrpc.Aborted:
 		if adding {
 			a.refusal = errTargetDrops
 		}
 		return true, a.refusal
-	case visit.Refused:
+	case joinrpc.Refused:
 		return a.refuse(fmt.Errorf("%w: %s: %s", httpapi.ErrConflict, address, reply.Text))
-	case visit.Departing:
+	case joinrpc.Departing:
 		return a.refuse(errMoving)
-	case visit.Moved:
+	case joinrpc.Moved:
 		a.moved[address] = true
 		return len(a.moved) == len(a.intent.Contacts), errMoving
 	}
@@ -259,7 +259,7 @@ func (a *admission) refuse(why error) (decided bool, _ error) {
 
 // ask asks one contact after the other. Nil means that the node was added. Any other error than ctx's means
 // that it never will be, or that no contact is left to ask.
-func (a *admission) ask(ctx context.Context, v *visit.Visitor) error {
+func (a *admission) ask(ctx context.Context, v *joinrpc.Visitor) error {
 	for i := 0; ; i++ {
 		address := a.intent.Contacts[i%len(a.intent.Contacts)]
 		reply, err := v.Ask(ctx, address, a.question())

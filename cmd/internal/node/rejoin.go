@@ -7,8 +7,8 @@ import (
 	"slices"
 	"time"
 
+	"pipelinedht/cmd/internal/joinrpc"
 	"pipelinedht/cmd/internal/member"
-	"pipelinedht/cmd/internal/visit"
 	"pipelinedht/partition"
 )
 
@@ -164,7 +164,7 @@ func (s *search) setClaim(address string, claim partition.ClusterID) {
 }
 
 // addCallers adds to a view what the callers have said when they were called back.
-func (s *search) addCallers(v *view, ms *member.Member, callers map[string]caller, heard map[string]visit.Sighting) {
+func (s *search) addCallers(v *view, ms *member.Member, callers map[string]caller, heard map[string]joinrpc.Sighting) {
 	waiting := s.now().state == searchWaiting
 	claimants := make(map[partition.ClusterID]string) // an address in each cluster
 	for address, c := range callers {
@@ -201,14 +201,14 @@ func (s *search) addCallers(v *view, ms *member.Member, callers map[string]calle
 
 // isClaimedBy reports whether a cluster counts on this node. A peer that is leaving was told to leave, or was
 // forgotten, so only --join brings it back.
-func (s *search) isClaimedBy(ms *member.Member, info *visit.Info) bool {
+func (s *search) isClaimedBy(ms *member.Member, info *joinrpc.Info) bool {
 	p, found := s.node.cfg.formerSelf(s.node.address, info)
 	name := ms.Record.Settings.Name
 	return found && (p.State != partition.Leaving || s.hasJoinFlag()) && (name == "" || name == info.Settings.Name)
 }
 
 // formerSelf returns the peer of a cluster that has this node's name and address.
-func (c Config) formerSelf(address string, info *visit.Info) (partition.Peer, bool) {
+func (c Config) formerSelf(address string, info *joinrpc.Info) (partition.Peer, bool) {
 	m := partition.Map{Peers: info.Peers}
 	p, found := m.PeerNamed(c.Name)
 	return p, found && p.Address == address
@@ -221,7 +221,7 @@ func hasOrderedPeer(ctx context.Context, ms *member.Member) bool {
 	for _, p := range ms.Peers.Active() {
 		addresses = append(addresses, p.Address)
 	}
-	for _, h := range ms.Visitor.All(ctx, addresses, visit.Question{}) {
+	for _, h := range ms.Visitor.All(ctx, addresses, joinrpc.Question{}) {
 		if h.Err == nil && h.Info.Cluster == ms.Record.Cluster && !h.Info.Follows {
 			return true
 		}

@@ -12,9 +12,9 @@ import (
 	"time"
 
 	"pipelinedht/cmd/internal/clock"
+	"pipelinedht/cmd/internal/joinrpc"
 	"pipelinedht/cmd/internal/member"
 	"pipelinedht/cmd/internal/shell"
-	"pipelinedht/cmd/internal/visit"
 	"pipelinedht/httpapi"
 	"pipelinedht/partition"
 )
@@ -295,7 +295,7 @@ func (s *search) inviteContacts(ctx context.Context) {
 			all = append(all, missing[c.Address]...)
 		}
 	}
-	heard := ms.Visitor.All(ctx, all, visit.Question{Cluster: ms.Record.Cluster, Invites: true})
+	heard := ms.Visitor.All(ctx, all, joinrpc.Question{Cluster: ms.Record.Cluster, Invites: true})
 	isElsewhere := func(address string) bool {
 		h := heard[address]
 		return h.Err != nil || h.Info.Cluster != ms.Record.Cluster
@@ -381,8 +381,8 @@ func sendOthers(ctx context.Context, ms *member.Member, address string) bool {
 			continue
 		}
 		left = true
-		asking, cancel := context.WithTimeout(ctx, visit.InfoTime)
-		_, err := ms.Visitor.Ask(asking, p.Address, visit.Question{Kind: visit.Follow, Cluster: ms.Record.Cluster, Contact: address})
+		asking, cancel := context.WithTimeout(ctx, joinrpc.InfoTime)
+		_, err := ms.Visitor.Ask(asking, p.Address, joinrpc.Question{Kind: joinrpc.Follow, Cluster: ms.Record.Cluster, Contact: address})
 		cancel()
 		if err != nil {
 			ms.Log.Debug("redirect a peer to another cluster", "peer", p.Name, "error", err)
@@ -413,11 +413,11 @@ func (s *search) followFounder(ctx context.Context, order joinOrder) {
 
 // view is what a node sees when it asks its contacts and callers once.
 type view struct {
-	cluster  *visit.Info // of the oldest cluster in which this node should be; nil: there is none
-	address  string      // of the node that has told of it
-	obstacle string      // why this node may not begin a cluster; "": it may, if that stays so
-	refused  bool        // obstacle does not pass by itself, as when a node does not let this one in
-	claimed  bool        // another cluster counts on this node, which therefore must not serve alone
+	cluster  *joinrpc.Info // of the oldest cluster in which this node should be; nil: there is none
+	address  string        // of the node that has told of it
+	obstacle string        // why this node may not begin a cluster; "": it may, if that stays so
+	refused  bool          // obstacle does not pass by itself, as when a node does not let this one in
+	claimed  bool          // another cluster counts on this node, which therefore must not serve alone
 }
 
 func (s *search) askAround(ctx context.Context, ms *member.Member) view {
@@ -431,9 +431,9 @@ func (s *search) askAround(ctx context.Context, ms *member.Member) view {
 	if !s.hasJoinFlag() && !isUnplaced(ms.Record) { // it has left, for a join that has failed
 		callers = nil
 	}
-	q := visit.Question{Cluster: ms.Record.Cluster, Invites: true}
+	q := joinrpc.Question{Cluster: ms.Record.Cluster, Invites: true}
 	if waiting || !s.hasJoinFlag() {
-		q = visit.Question{}
+		q = joinrpc.Question{}
 	}
 	heard := ms.Visitor.All(ctx, slices.Concat(append(contacts, slices.Collect(maps.Keys(callers)))...), q)
 
@@ -443,9 +443,9 @@ func (s *search) askAround(ctx context.Context, ms *member.Member) view {
 	}
 	for _, address := range slices.Concat(contacts...) {
 		switch h := heard[address]; {
-		case visit.RefusalOf(h.Err) != "":
-			v.obstacle, v.refused = fmt.Sprintf("%s rejects this node: %s", address, visit.RefusalOf(h.Err)), true
-		case errors.Is(h.Err, visit.ErrNoInfo):
+		case joinrpc.RefusalOf(h.Err) != "":
+			v.obstacle, v.refused = fmt.Sprintf("%s rejects this node: %s", address, joinrpc.RefusalOf(h.Err)), true
+		case errors.Is(h.Err, joinrpc.ErrNoInfo):
 			v.obstacle, v.refused = h.Err.Error(), false
 		case h.Err != nil, s.hasGivenUp(h.Info):
 		case h.Info.Cluster == ms.Record.Cluster:
@@ -479,7 +479,7 @@ func (s *search) askAround(ctx context.Context, ms *member.Member) view {
 // isOrderedTo reports whether --join means nodes that were told to leave their cluster. That is so if this is
 // the first start of this node, and the list has no other nodes. Otherwise the list is older than the leave.
 // Then these nodes must not be fetched back, with their old values.
-func isOrderedTo(ms *member.Member, list []string, heard map[string]visit.Sighting) bool {
+func isOrderedTo(ms *member.Member, list []string, heard map[string]joinrpc.Sighting) bool {
 	return ms.Record.Incarnation == 1 && !slices.ContainsFunc(list, func(address string) bool {
 		h := heard[address]
 		return h.Err != nil || !h.Info.Left && h.Info.Node != ms.Record.Node
@@ -487,7 +487,7 @@ func isOrderedTo(ms *member.Member, list []string, heard map[string]visit.Sighti
 }
 
 // add notes a cluster in which this node should be.
-func (v *view) add(address string, info *visit.Info) {
+func (v *view) add(address string, info *joinrpc.Info) {
 	switch {
 	case !info.Led:
 		// A node that is starting does not say its name, nor whether the quorum is lost.
@@ -501,13 +501,13 @@ func (v *view) add(address string, info *visit.Info) {
 }
 
 // hasGivenUp reports whether a node is in a cluster that was given up by a recovery with this node's data.
-func (s *search) hasGivenUp(info *visit.Info) bool {
+func (s *search) hasGivenUp(info *joinrpc.Info) bool {
 	return slices.Contains(s.node.savedState().Recovered, info.Cluster)
 }
 
 // whyNotFirst returns why this node must not begin a cluster; "" if it may. It must not if another node is
 // asked first. Nodes that were told to leave begin none.
-func (s *search) whyNotFirst(ctx context.Context, ms *member.Member, contacts [][]string, heard map[string]visit.Sighting) string {
+func (s *search) whyNotFirst(ctx context.Context, ms *member.Member, contacts [][]string, heard map[string]joinrpc.Sighting) string {
 	hasLeft := func(address string) bool { return heard[address].Err == nil && heard[address].Info.Left }
 	at := slices.IndexFunc(contacts, func(list []string) bool { return !slices.ContainsFunc(list, hasLeft) })
 	if at < 0 {

@@ -11,9 +11,9 @@ import (
 	"time"
 
 	"pipelinedht/cmd/internal/importer"
+	"pipelinedht/cmd/internal/joinrpc"
 	"pipelinedht/cmd/internal/limits"
 	"pipelinedht/cmd/internal/member"
-	"pipelinedht/cmd/internal/visit"
 	"pipelinedht/fsm"
 	"pipelinedht/httpapi"
 	"pipelinedht/partition"
@@ -208,7 +208,7 @@ const (
 	inMemory = "memory"
 )
 
-// Status returns what /dht/status shows, for httpapi.Cluster. It takes up to visit.InfoTime if a node hangs.
+// Status returns what /dht/status shows, for httpapi.Cluster. It takes up to joinrpc.InfoTime if a node hangs.
 func (n *Node) Status(ctx context.Context, mayRead func(key string) bool) any {
 	s := n.askAll(ctx)
 	for i := range s.Nodes {
@@ -363,13 +363,13 @@ func (n *Node) report() *NodeReport {
 }
 
 // reportTo answers another node that asks how this one is.
-func (n *Node) reportTo(ms *member.Member) visit.Answer {
+func (n *Node) reportTo(ms *member.Member) joinrpc.Answer {
 	r := n.report()
 	text, err := json.Marshal(r)
 	if err != nil {
 		panic(fmt.Sprintf("report %+v has no JSON form: %v", r, err))
 	}
-	return visit.Answer{Result: visit.Done, Info: &visit.Info{
+	return joinrpc.Answer{Result: joinrpc.Done, Info: &joinrpc.Info{
 		Node: ms.Record.Node, Report: text, Ready: r.NotReady == "" && r.Damaged == 0, DownFor: ms.DownFor(),
 	}}
 }

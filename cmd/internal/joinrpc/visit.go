@@ -1,4 +1,4 @@
-// Package visit is how nodes speak that may be in different clusters. A visitor asks one question, and gets
+// Package joinrpc is how nodes speak that may be in different clusters. A visitor asks one question, and gets
 // one answer, both as JSON:
 //
 //	question        asked by
@@ -6,7 +6,7 @@
 //	add             joiners: make me a peer
 //	abort           joiners that cannot wait longer: never make me a peer
 //	follow          the founder of a second cluster: join the first one, as I do
-package visit
+package joinrpc
 
 import (
 	"context"
