@@ -12,11 +12,11 @@ import (
 
 	"pipelinedht/fsm/raftfix"
 	"pipelinedht/partition"
-	"pipelinedht/partition/firstrelease"
+	"pipelinedht/partition/legacy"
 )
 
 // firstCommand is a command that the first release proposed. It is carried out by that release's rules, see
-// firstrelease.Plan. In the log its kind has the prefix firstRelease. So a release that does not know the
+// legacy.Plan. In the log its kind has the prefix firstRelease. So a release that does not know the
 // rules finds an unknown command, and stops.
 type firstCommand struct{ command }
 
@@ -70,7 +70,7 @@ func convertValues(old, made *raftfix.Store) error {
 	if err != nil {
 		return err
 	}
-	cluster, node, err := firstrelease.Owner(identity)
+	cluster, node, err := legacy.Owner(identity)
 	if err != nil {
 		return err
 	}
@@ -131,7 +131,7 @@ func checkGap(log *raftfix.Store, upto, newest uint64) error {
 	return err
 }
 
-func readFirst(snapshots raft.SnapshotStore, id string) (*firstrelease.State, error) {
+func readFirst(snapshots raft.SnapshotStore, id string) (*legacy.State, error) {
 	_, content, err := snapshots.Open(id)
 	if err != nil {
 		return nil, err
@@ -140,7 +140,7 @@ func readFirst(snapshots raft.SnapshotStore, id string) (*firstrelease.State, er
 	if err = errors.Join(err, content.Close()); err != nil {
 		return nil, err
 	}
-	s, err := firstrelease.ReadState(b)
+	s, err := legacy.ReadState(b)
 	if err != nil {
 		return nil, fmt.Errorf("snapshot %s: %w", id, err)
 	}
@@ -164,7 +164,7 @@ func convertLog(old, made *raftfix.Store) error {
 			return err
 		}
 		if e.Type == raft.LogCommand {
-			c, err := firstrelease.ReadCommand(e.Data)
+			c, err := legacy.ReadCommand(e.Data)
 			if err != nil {
 				return fmt.Errorf("log entry %d: %w", e.Index, err)
 			}

@@ -5,7 +5,7 @@ import (
 	"slices"
 
 	"pipelinedht/partition"
-	"pipelinedht/partition/firstrelease"
+	"pipelinedht/partition/legacy"
 	"pipelinedht/partition/spread"
 )
 
@@ -128,7 +128,7 @@ func (e *edit) finish() {
 	if e.replan {
 		plan := partition.Plan
 		if e.first {
-			plan = firstrelease.Plan
+			plan = legacy.Plan
 		}
 		for i, target := range plan(e.Map) {
 			if row := &e.Map.Table[i]; !slices.Equal(row.Target, target) {

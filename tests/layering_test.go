@@ -31,9 +31,9 @@ type layer struct {
 var layers = []layer{
 	{"partition", nil,
 		"partition is values and pure functions: put what needs the import where it is used"},
-	{"partition/firstrelease", []string{"partition", "partition/wire"},
+	{"partition/legacy", []string{"partition", "partition/wire"},
 		"firstrelease makes values of bytes: open files where those of this release are opened"},
-	{"partition/storage", []string{"partition", "partition/firstrelease", "partition/wire"},
+	{"partition/storage", []string{"partition", "partition/legacy", "partition/wire"},
 		"storage knows bytes on disk only: let partition/host pass in what it needs"},
 	{"partition/wire", nil,
 		"wire encodes numbers and bytes: what they mean is for its callers"},
@@ -49,7 +49,7 @@ var layers = []layer{
 		"the protocol is pure: let it say in a Ready what is to be done, and partition/host do it"},
 	{"partition/host", []string{"partition", "partition/rpc", "partition/merge", "partition/replica", "partition/router", "partition/storage", "partition/wire"},
 		"declare the interface that host needs in host, and let cmd/internal/node pass in what implements it"},
-	{"fsm", []string{"partition", "partition/firstrelease", "partition/spread", "partition/wire"},
+	{"fsm", []string{"partition", "partition/legacy", "partition/spread", "partition/wire"},
 		"declare the interface that fsm needs in fsm, and let cmd/internal/node pass in what implements it"},
 	{"partition/reload", nil,
 		"reload reads files: what they mean is for its callers"},
@@ -78,7 +78,7 @@ var layers = []layer{
 	{"cmd/internal/member", []string{"cmd/internal/clock", "cmd/internal/shell", "cmd/internal/joinrpc", "partition", "partition/storage", "partition/host", "fsm", "transport", "httpapi"},
 		"a member decides nothing for its node: let cmd/internal/node pass in what it needs"},
 	{"cmd/internal/node", []string{"cmd/internal/clock", "cmd/internal/importer", "cmd/internal/limits", "cmd/internal/member", "cmd/internal/shell", "cmd/internal/joinrpc",
-		"partition", "partition/firstrelease", "partition/reload", "partition/spread", "partition/storage", "partition/replica", "partition/host", "partition/wire", "fsm", "transport", "httpapi"},
+		"partition", "partition/legacy", "partition/reload", "partition/spread", "partition/storage", "partition/replica", "partition/host", "partition/wire", "fsm", "transport", "httpapi"},
 		"node wires the parts: it needs no command and no client"},
 	{"cmd/dht", []string{"cmd/internal/node", "cmd/internal/shell", "httpapi", "httpapi/client", "httpapi/load", "httpapi/record", "httpapi/record/lines", judge, "partition"},
 		"a subcommand parses flags and calls cmd/internal/node, httpapi/client or httpapi/load: put the rest there"},
@@ -118,7 +118,7 @@ var libraries = []library{
 // impure is what the pure packages may not touch: the caller brings time, disk
 // and network.
 var (
-	pure   = []string{"partition", "partition/firstrelease", "partition/replica"}
+	pure   = []string{"partition", "partition/legacy", "partition/replica"}
 	impure = []string{"os", "net", "net/http", "sync", "sync/atomic", "log", "log/slog", "syscall", "os/signal", "math/rand"}
 )
 

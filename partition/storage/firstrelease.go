@@ -16,7 +16,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs/atomicfs"
 
 	"pipelinedht/partition"
-	"pipelinedht/partition/firstrelease"
+	"pipelinedht/partition/legacy"
 )
 
 // ErrNoRoom is returned by ConvertFirst if the disk has no room for a second store. Nothing was changed.
@@ -117,7 +117,7 @@ func checkWitness(fsys vfs.FS, dir string) error {
 	if err != nil {
 		return err
 	}
-	log, manifest, err := firstrelease.Witness(text)
+	log, manifest, err := legacy.Witness(text)
 	newest, marker := uint64(0), ""
 	for _, name := range names {
 		if digits, isLog := strings.CutSuffix(name, ".log"); isLog {
@@ -129,28 +129,28 @@ func checkWitness(fsys vfs.FS, dir string) error {
 		}
 	}
 	if err == nil && newest <= log.Number { // Pebble checks older logs itself
-		end := func(file []byte) int { return firstrelease.LogEnd(file, log.Number) }
+		end := func(file []byte) int { return legacy.LogEnd(file, log.Number) }
 		err = checkExtent(fsys, fsys.PathJoin(dir, fmt.Sprintf("%06d.log", log.Number)), log, end)
 	}
 	if err == nil && current == fmt.Sprintf("MANIFEST-%06d", manifest.Number) {
-		err = checkExtent(fsys, fsys.PathJoin(dir, current), manifest, firstrelease.ManifestEnd)
+		err = checkExtent(fsys, fsys.PathJoin(dir, current), manifest, legacy.ManifestEnd)
 	}
-	if !errors.Is(err, firstrelease.ErrDamaged) {
+	if !errors.Is(err, legacy.ErrDamaged) {
 		return err
 	}
 	return fmt.Errorf("%w: %w; nothing was changed: %s; if there is neither, rename %s to %s, and the node starts without "+
-		"what is lost", ErrCorrupt, err, remedy, marker, strings.TrimSuffix(marker, text)+firstrelease.NoWitness)
+		"what is lost", ErrCorrupt, err, remedy, marker, strings.TrimSuffix(marker, text)+legacy.NoWitness)
 }
 
-// checkExtent returns firstrelease.ErrDamaged if a file is gone, or damaged before the end of what was
+// checkExtent returns legacy.ErrDamaged if a file is gone, or damaged before the end of what was
 // durable. end returns where it is damaged.
-func checkExtent(fsys vfs.FS, path string, durable firstrelease.Extent, end func(file []byte) int) error {
+func checkExtent(fsys vfs.FS, path string, durable legacy.Extent, end func(file []byte) int) error {
 	if durable.Bytes == 0 {
 		return nil
 	}
 	f, err := fsys.Open(path)
 	if errors.Is(err, fs.ErrNotExist) {
-		return fmt.Errorf("%w: %s is missing", firstrelease.ErrDamaged, path)
+		return fmt.Errorf("%w: %s is missing", legacy.ErrDamaged, path)
 	}
 	if err != nil {
 		return err
@@ -160,7 +160,7 @@ func checkExtent(fsys vfs.FS, path string, durable firstrelease.Extent, end func
 		return err
 	}
 	if at := end(content); int64(at) < durable.Bytes {
-		return fmt.Errorf("%w: %s can be read up to byte %d, and had %d", firstrelease.ErrDamaged, path, at, durable.Bytes)
+		return fmt.Errorf("%w: %s can be read up to byte %d, and had %d", legacy.ErrDamaged, path, at, durable.Bytes)
 	}
 	return nil
 }
@@ -169,7 +169,7 @@ func checkExtent(fsys vfs.FS, path string, durable firstrelease.Extent, end func
 // the others.
 func (c *conversion) run() (damaged []DamagedCopy, err error) {
 	if err := c.takeSlot(nodeSlot); err != nil {
-		if errors.Is(err, firstrelease.ErrDamaged) {
+		if errors.Is(err, legacy.ErrDamaged) {
 			err = unusable("%w", err)
 		}
 		return nil, err
@@ -179,7 +179,7 @@ func (c *conversion) run() (damaged []DamagedCopy, err error) {
 		switch {
 		case d.Err == nil:
 			continue
-		case !errors.Is(d.Err, ErrCorrupt) && !errors.Is(d.Err, firstrelease.ErrDamaged):
+		case !errors.Is(d.Err, ErrCorrupt) && !errors.Is(d.Err, legacy.ErrDamaged):
 			return nil, d.Err
 		}
 		c.giveUp(d.slot)
@@ -253,13 +253,13 @@ func (c *conversion) take(k, v []byte) error {
 	}
 	switch kind {
 	case kindBase:
-		pos, err := firstrelease.Base(v)
+		pos, err := legacy.Base(v)
 		if err != nil {
 			return err
 		}
 		c.b.putBase(s, &pos)
 	case kindMissing:
-		m, err := firstrelease.Missing(v)
+		m, err := legacy.Missing(v)
 		if err != nil {
 			return err
 		}
@@ -268,13 +268,13 @@ func (c *conversion) take(k, v []byte) error {
 		if len(rest) != 8 {
 			return ErrNotStore
 		}
-		rec, commit, err := firstrelease.LogRecord(partition.Seq(binary.BigEndian.Uint64(rest)), v)
+		rec, commit, err := legacy.LogRecord(partition.Seq(binary.BigEndian.Uint64(rest)), v)
 		if err != nil {
 			return err
 		}
 		c.b.putLogRecord(s, &rec, commit)
 	case kindData:
-		if rec, err := firstrelease.Data(v); err == nil {
+		if rec, err := legacy.Data(v); err == nil {
 			c.b.putData(s, rest, &rec)
 		} else {
 			c.b.set(k, v) // it stays damaged, and its copy will be replaced
@@ -292,13 +292,13 @@ func (c *conversion) takeNode(kind byte, rest, v []byte) error {
 	switch kind {
 	case kindFormat: // the new store has its own
 	case kindNextSlot:
-		next, err := firstrelease.Number(v)
+		next, err := legacy.Number(v)
 		if err != nil {
 			return err
 		}
 		c.b.putNumber(kindNextSlot, next)
 	case kindDirectory:
-		slot, origin, err := firstrelease.DirectoryEntry(v)
+		slot, origin, err := legacy.DirectoryEntry(v)
 		if err != nil || len(rest) != directoryKeyLen-prefixLen {
 			return errors.Join(err, ErrNotStore)
 		}

@@ -14,7 +14,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"pipelinedht/partition"
-	"pipelinedht/partition/firstrelease"
+	"pipelinedht/partition/legacy"
 	"pipelinedht/partition/wire"
 )
 
@@ -153,7 +153,7 @@ func (s *Store) begin(e engine) (made bool, err error) {
 		return true, s.initialise()
 	}
 	version, err := decodeNumber(v)
-	switch _, first := firstrelease.Number(v); {
+	switch _, first := legacy.Number(v); {
 	case first == nil:
 		return false, errNoWitness
 	case err != nil:

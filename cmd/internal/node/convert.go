@@ -15,7 +15,7 @@ import (
 
 	"pipelinedht/fsm"
 	"pipelinedht/partition"
-	"pipelinedht/partition/firstrelease"
+	"pipelinedht/partition/legacy"
 	"pipelinedht/partition/storage"
 )
 
@@ -184,8 +184,8 @@ func (s *state) convertMeta(name string, value []byte) ([]byte, error) {
 	if name != stateKey {
 		return nil, nil
 	}
-	if err := json.Unmarshal(firstrelease.NodeState(value), s); err != nil {
-		return nil, fmt.Errorf("%w: the node's state: %w", firstrelease.ErrDamaged, err)
+	if err := json.Unmarshal(legacy.NodeState(value), s); err != nil {
+		return nil, fmt.Errorf("%w: the node's state: %w", legacy.ErrDamaged, err)
 	}
 	s.First = true
 	return s.meta()[stateKey], nil

@@ -1,4 +1,4 @@
-package firstrelease
+package legacy
 
 import (
 	"cmp"

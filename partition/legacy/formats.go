@@ -1,4 +1,4 @@
-// Package firstrelease reads what the first release (17 December, e3f02f1) has stored. It has that release's
+// Package legacy reads what the first release (17 December, e3f02f1) has stored. It has that release's
 // formats (this file) and its plan of the copies (plan.go). No other package knows them. The package takes
 // bytes and returns values of this release. Its callers open the files: storage.ConvertFirst,
 // fsm.ConvertFirst, and node.convertDirectory, which calls both.
@@ -11,7 +11,7 @@
 //
 //   - Values had no fields behind them (a media type).
 //   - Maps had no feature level.
-package firstrelease
+package legacy
 
 import (
 	"bytes"
