@@ -14,7 +14,7 @@ import (
 	"sync"
 	"time"
 
-	"pipelinedht/partition/reload"
+	"pipelinedht/transport/reload"
 )
 
 // Access says which clients may do what. A nil Access allows everything to all.

@@ -11,7 +11,7 @@ import (
 	"slices"
 	"time"
 
-	"pipelinedht/partition/reload"
+	"pipelinedht/transport/reload"
 )
 
 // Certificate is the certificate that the server shows to clients that connect by TLS, and the authority that

@@ -15,7 +15,7 @@ import (
 	"slices"
 	"strings"
 
-	"pipelinedht/partition/reload"
+	"pipelinedht/transport/reload"
 )
 
 // token is what a client shows, and the rights that it gives.

@@ -24,7 +24,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"pipelinedht/partition/reload"
+	"pipelinedht/transport/reload"
 )
 
 // Credentials prove to other nodes that this one is a node, and judge theirs. Nil stands for nodes that trust

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"strings"
 
-	"pipelinedht/partition/reload"
+	"pipelinedht/transport/reload"
 )
 
 var errCutSecret = errors.New("the line is only the beginning of a former secret, so that secret still counts: " +

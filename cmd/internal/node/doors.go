@@ -17,8 +17,8 @@ import (
 
 	"pipelinedht/cmd/internal/clock"
 	"pipelinedht/httpapi"
-	"pipelinedht/partition/reload"
 	"pipelinedht/transport"
+	"pipelinedht/transport/reload"
 )
 
 // doors are the two ways into a node, one for other nodes and one for clients. Each of them has flags of its
