@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"pipelinedht/httpapi/register"
+	"pipelinedht/cmd/dht/lincheck"
 	"pipelinedht/tests/harness"
 )
 
@@ -17,7 +17,7 @@ import (
 func TestLinesOfABatchAreSingleOperations(t *testing.T) {
 	t.Parallel()
 	nodes := harness.DurableCluster(t, 3)
-	history, seed := register.NewHistory(), harness.Seed(t)
+	history, seed := lincheck.NewHistory(), harness.Seed(t)
 	var stopped atomic.Bool
 	var clients sync.WaitGroup
 	for id := range 6 {
@@ -25,12 +25,12 @@ func TestLinesOfABatchAreSingleOperations(t *testing.T) {
 		clients.Go(func() {
 			tags := make(map[string]string)
 			for n := 0; !stopped.Load(); n++ {
-				var all []register.Input
+				var all []lincheck.Input
 				for line := range 1 + rng.IntN(20) {
 					key := fmt.Sprintf("register-%02d", rng.IntN(30))
-					in := register.Random(rng, key, tags[key], fmt.Sprintf("%d/%d of client %d", n, line, id))
+					in := lincheck.Random(rng, key, tags[key], fmt.Sprintf("%d/%d of client %d", n, line, id))
 					if !harness.CanBatch(in) {
-						in = register.Input{Kind: register.Read, Key: key}
+						in = lincheck.Input{Kind: lincheck.Read, Key: key}
 					}
 					all = append(all, in)
 				}

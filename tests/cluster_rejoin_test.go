@@ -12,7 +12,7 @@ import (
 	"testing"
 	"time"
 
-	"pipelinedht/httpapi/register"
+	"pipelinedht/cmd/dht/lincheck"
 	"pipelinedht/tests/harness"
 )
 
@@ -21,7 +21,7 @@ import (
 func TestNodesThatRestartEmptyKeepTheHistoryLinearizable(t *testing.T) {
 	t.Parallel()
 	nodes := harness.Cluster(t, 3, "--partitions", "64")
-	history := register.NewHistory()
+	history := lincheck.NewHistory()
 	stop := useRegistersAt(t, history, nodes)
 	for i := range size(9, 2) {
 		n := nodes[i%len(nodes)]
@@ -49,7 +49,7 @@ func TestNodesThatRestartEmptyKeepTheHistoryLinearizable(t *testing.T) {
 }
 
 // useRegistersAt runs two clients at the address of each node, whether it runs or not, until stop is called.
-func useRegistersAt(t *testing.T, history *register.History, nodes []*harness.Node) (stop func()) {
+func useRegistersAt(t *testing.T, history *lincheck.History, nodes []*harness.Node) (stop func()) {
 	seed := harness.Seed(t)
 	ctx, cancel := context.WithCancel(context.Background())
 	var running sync.WaitGroup
@@ -60,7 +60,7 @@ func useRegistersAt(t *testing.T, history *register.History, nodes []*harness.No
 			tags := make(map[string]string) // of each key, the last one seen
 			for n := 0; ctx.Err() == nil; n++ {
 				key := fmt.Sprintf("register-%02d", rng.IntN(registerKeys))
-				in := register.Random(rng, key, tags[key], fmt.Sprintf("%d of client %d", n, id))
+				in := lincheck.Random(rng, key, tags[key], fmt.Sprintf("%d of client %d", n, id))
 				called := history.Now()
 				reply, verdict, err := client.Ask(in)
 				if verdict == harness.Odd {

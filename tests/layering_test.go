@@ -94,7 +94,7 @@ var layers = []layer{
 		"tests see what a user sees: ask the node over HTTP, or test the package beside its code"},
 }
 
-const judge = "httpapi/register"
+const judge = "cmd/dht/lincheck"
 
 // forTests is what tests of every layer may import.
 var forTests = []string{judge, "partition/storage/storagetest", "tests/harness", "tests/clients", "tests/pipenet"}

@@ -11,7 +11,7 @@ import (
 	"testing"
 	"time"
 
-	"pipelinedht/httpapi/register"
+	"pipelinedht/cmd/dht/lincheck"
 	"pipelinedht/tests/harness"
 )
 
@@ -27,7 +27,7 @@ import (
 type members struct {
 	t       *testing.T
 	rng     *rand.Rand // of the test's goroutine
-	history *register.History
+	history *lincheck.History
 	running sync.WaitGroup
 	stopped context.Context
 	stop    func() // the clients, and waits for them; may be called again
@@ -55,7 +55,7 @@ type stay struct {
 func startMembers(t *testing.T, in, out []*harness.Node) *members {
 	t.Helper()
 	seed := harness.Seed(t)
-	m := &members{t: t, rng: harness.Rand(seed, 0), history: register.NewHistory(), out: out}
+	m := &members{t: t, rng: harness.Rand(seed, 0), history: lincheck.NewHistory(), out: out}
 	for _, n := range in {
 		m.all = append(m.all, &stay{Node: n})
 	}
@@ -77,14 +77,14 @@ func (m *members) client(id int, rng *rand.Rand) {
 		m.mu.RLock()
 		to := m.all[rng.IntN(len(m.all))]
 		key := fmt.Sprintf("register-%02d", rng.IntN(registerKeys))
-		in := register.Random(rng, key, tags[key], fmt.Sprintf("%d of client %d", n, id))
+		in := lincheck.Random(rng, key, tags[key], fmt.Sprintf("%d of client %d", n, id))
 		if to.floor.Load() > 0 { // it is leaving, and may judge the condition by what it keeps
 			in = in.Unconditional()
 		}
 		called := m.history.Now()
 		reply, verdict, err := to.Ask(in)
 		out := reply.Output
-		if verdict == harness.Done && in.Kind == register.Write {
+		if verdict == harness.Done && in.Kind == lincheck.Write {
 			m.written.Add(1)
 		}
 		// A node that stops or leaves sends away who waits.
@@ -95,7 +95,7 @@ func (m *members) client(id int, rng *rand.Rand) {
 			m.faultsMu.Unlock()
 		}
 		if verdict != harness.Done || reply.RingVersion < to.floor.Load() {
-			out = register.Output{Unknown: true}
+			out = lincheck.Output{Unknown: true}
 			in = in.Unconditional() // a standalone node may have judged the condition
 		}
 		m.history.Record(id, in, out, called)

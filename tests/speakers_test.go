@@ -14,7 +14,7 @@ import (
 	"testing"
 	"time"
 
-	"pipelinedht/httpapi/register"
+	"pipelinedht/cmd/dht/lincheck"
 	"pipelinedht/tests/harness"
 )
 
@@ -331,7 +331,7 @@ type users struct {
 	t       *testing.T
 	speaker *speaker
 	where   at
-	history *register.History
+	history *lincheck.History
 	running sync.WaitGroup
 	ended   context.Context
 	end     func()
@@ -341,7 +341,7 @@ const listed = 50 // keys that nobody changes
 
 func startUsers(t *testing.T, s *speaker, where at) *users {
 	t.Helper()
-	u := &users{t: t, speaker: s, where: where, history: register.NewHistory()}
+	u := &users{t: t, speaker: s, where: where, history: lincheck.NewHistory()}
 	u.ended, u.end = context.WithCancel(context.Background())
 	for i := range listed {
 		if _, end := s.do(t, where, "put", args{"key": fmt.Sprintf("listed/%02d", i), "value": "v"}); end != "" {
@@ -354,9 +354,9 @@ func startUsers(t *testing.T, s *speaker, where at) *users {
 		u.running.Go(func() {
 			tags := make(map[string]string) // of each key, the last one seen
 			for n := 0; u.ended.Err() == nil; n++ {
-				key := []string{"register-1", "register-2", "register-3", "register-" + register.Counter}[rng.IntN(4)]
-				in := register.Random(rng, key, tags[key], fmt.Sprintf("%d of user %d", n, id))
-				if in.Kind != register.Renew {
+				key := []string{"register-1", "register-2", "register-3", "register-" + lincheck.Counter}[rng.IntN(4)]
+				in := lincheck.Random(rng, key, tags[key], fmt.Sprintf("%d of user %d", n, id))
+				if in.Kind != lincheck.Renew {
 					u.ask(id, in, tags)
 				}
 				if n%20 == 0 {
@@ -370,29 +370,29 @@ func startUsers(t *testing.T, s *speaker, where at) *users {
 }
 
 // ask carries out a request, and records what the client says.
-func (u *users) ask(id int, in register.Input, tags map[string]string) {
+func (u *users) ask(id int, in lincheck.Input, tags map[string]string) {
 	in.TTL, in.Wait = 0, 0
 	with := args{"key": in.Key}
-	if in.Tag != "" && in.Kind != register.Read {
+	if in.Tag != "" && in.Kind != lincheck.Read {
 		with["version"] = json.RawMessage(strings.Trim(in.Tag, `"`))
 	}
 	method := "get"
 	switch in.Kind.Unconditional() {
-	case register.Write:
+	case lincheck.Write:
 		method, with["value"] = "put", in.Value
-		if in.Kind == register.Create {
+		if in.Kind == lincheck.Create {
 			with["absent"] = true
 		}
-	case register.Remove:
+	case lincheck.Remove:
 		method = "delete"
-	case register.Add:
+	case lincheck.Add:
 		method, with["by"] = "add", in.By
 	default:
 		in.Tag = "" // the client always gets the value
 	}
 	called := u.history.Now()
 	result, end := u.speaker.do(u.t, u.where, method, with)
-	out := register.Output{Found: result != "false" && result != "null", Unknown: strings.HasPrefix(end, "Unknown")}
+	out := lincheck.Output{Found: result != "false" && result != "null", Unknown: strings.HasPrefix(end, "Unknown")}
 	switch {
 	case strings.HasPrefix(end, "ConditionFailed"):
 		return // nothing has changed: otherwise a read shows a value that no write has written

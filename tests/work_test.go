@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"pipelinedht/httpapi/register"
+	"pipelinedht/cmd/dht/lincheck"
 	"pipelinedht/tests/clients"
 	"pipelinedht/tests/harness"
 )
@@ -75,10 +75,10 @@ func (w *work) list(rng *rand.Rand) {
 func (w *work) batch(rng *rand.Rand) {
 	const client = 100
 	for n := 0; w.stopped.Err() == nil; n++ {
-		var all []register.Input
+		var all []lincheck.Input
 		for i := range 5 {
 			key := fmt.Sprintf("register-%02d", (n+i)%registerKeys)
-			in := register.Random(rng, key, "", fmt.Sprintf("line %d of batch %d", i, n))
+			in := lincheck.Random(rng, key, "", fmt.Sprintf("line %d of batch %d", i, n))
 			if harness.CanBatch(in) {
 				all = append(all, in)
 			}
@@ -88,7 +88,7 @@ func (w *work) batch(rng *rand.Rand) {
 			replies, verdicts, err := n.AskTogether(all)
 			for i, in := range all {
 				if verdicts[i] != harness.Done {
-					replies[i].Output = register.Output{Unknown: true}
+					replies[i].Output = lincheck.Output{Unknown: true}
 					err = fmt.Errorf("%+v: %v, %w", in, verdicts[i], err)
 				}
 				w.history.Record(client+i, in, replies[i].Output, called)
@@ -101,8 +101,8 @@ func (w *work) batch(rng *rand.Rand) {
 // useLock takes the lock, and changes what it guards, again and again.
 func (w *work) useLock(rng *rand.Rand) {
 	w.lock.Use(w.stopped, &clients.Client{Rand: rng, Ask: func(
-		ctx context.Context, c *clients.Client, in register.Input,
-	) (out register.Output, verdict harness.Verdict) {
+		ctx context.Context, c *clients.Client, in lincheck.Input,
+	) (out lincheck.Output, verdict harness.Verdict) {
 		w.ask(c.Rand, "lock", func(n *harness.Node) error {
 			reply, how, err := harness.AskUntil(ctx, w.history, 200, n.Client, in)
 			out, verdict = reply.Output, how

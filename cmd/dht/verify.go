@@ -13,8 +13,8 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"pipelinedht/cmd/dht/lincheck"
 	"pipelinedht/httpapi/client"
-	"pipelinedht/httpapi/register"
 )
 
 const verifyHelp = `Check linearizability: every read returns the latest write, through any node, under any fault. Start this command, and
@@ -78,7 +78,7 @@ func verifyCommand(p *program) *cobra.Command {
 type verification struct {
 	prefix  string
 	live    time.Duration // of the keys, if they are not deleted
-	history *register.History
+	history *lincheck.History
 
 	named   *client.Client // of the address that the user has named
 	nodes   atomic.Pointer[[]verifiedNode]
@@ -102,7 +102,7 @@ func newVerification(ctx context.Context, c *client.Client, length time.Duration
 	v := &verification{
 		prefix:  fmt.Sprintf("verify-%08x-", rand.Uint32()),
 		live:    (length + verifyAfter).Truncate(time.Second),
-		history: register.NewHistory(),
+		history: lincheck.NewHistory(),
 		named:   c,
 	}
 	v.history.Lifetime = func(ttl time.Duration) (least, most time.Duration) {
@@ -201,12 +201,12 @@ func (v *verification) use(ctx context.Context, key, client int) {
 	rng := rand.New(rand.NewPCG(rand.Uint64(), 0))
 	id, tag := key*verifyClients+client, ""
 	for n := 0; ctx.Err() == nil; n++ {
-		in := register.Random(rng, v.key(key), tag, fmt.Sprintf("%d-%d", id, n))
+		in := lincheck.Random(rng, v.key(key), tag, fmt.Sprintf("%d-%d", id, n))
 		in.Wait = 0
-		if in.Kind == register.Read || in.Kind == register.Renew { // a renewal does not say which version it was
-			in = register.Input{Key: in.Key}
+		if in.Kind == lincheck.Read || in.Kind == lincheck.Renew { // a renewal does not say which version it was
+			in = lincheck.Input{Key: in.Key}
 		}
-		if in.TTL == 0 && in.Kind.Unconditional() == register.Write {
+		if in.TTL == 0 && in.Kind.Unconditional() == lincheck.Write {
 			in.TTL = v.live
 		}
 		nodes := *v.nodes.Load()
@@ -252,28 +252,28 @@ func (v *verification) noteFailure(err error, unknown bool) {
 
 // askRegister sends a node an operation of package register, which judges the answers. An error means that
 // there is no answer. If out.Unknown is false then, the operation had no effect either.
-func askRegister(ctx context.Context, c *client.Client, in register.Input) (out register.Output, err error) {
+func askRegister(ctx context.Context, c *client.Client, in lincheck.Input) (out lincheck.Output, err error) {
 	ctx, cancel := context.WithTimeout(ctx, verifyPatience)
 	defer cancel()
-	condition := client.Condition{IfAbsent: in.Kind == register.Create}
+	condition := client.Condition{IfAbsent: in.Kind == lincheck.Create}
 	if in.Tag != "" {
 		version, _ := strconv.ParseUint(strings.Trim(in.Tag, `"`), 10, 64)
 		condition.IfVersion = client.Version(version)
 	}
 	var version client.Version
 	switch in.Kind.Unconditional() {
-	case register.Read:
+	case lincheck.Read:
 		var value client.Value
 		value, err = c.Get(ctx, in.Key)
 		out.Found, out.Value, version = value.Found, string(value.Bytes), value.Version
-	case register.Write:
+	case lincheck.Write:
 		version, err = c.Put(ctx, in.Key, []byte(in.Value), client.PutOptions{Condition: condition, TTL: in.TTL})
 	default:
 		out.Found, err = c.Delete(ctx, in.Key, condition)
 	}
 	var refused *client.Error
 	if errors.Is(err, client.ErrCondition) && errors.As(err, &refused) {
-		out, version, err = register.Output{Refused: true}, refused.Version, nil
+		out, version, err = lincheck.Output{Refused: true}, refused.Version, nil
 	}
 	if version != 0 {
 		out.Tag = strconv.Quote(strconv.FormatUint(uint64(version), 10))
@@ -314,7 +314,7 @@ func (v *verification) printVerdict(p *program, as outputForm) error {
 }
 
 // describe prints the verdict for people.
-func (v *verification) describe(p *program, verdict string, faults []register.Fault) {
+func (v *verification) describe(p *program, verdict string, faults []lincheck.Fault) {
 	all, unknown := v.history.Size()
 	out := p.stdout
 	switch verdict {

@@ -10,7 +10,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"pipelinedht/httpapi/register"
+	"pipelinedht/cmd/dht/lincheck"
 	"pipelinedht/tests/harness"
 )
 
@@ -50,7 +50,7 @@ func hasSwitches(c *cluster) bool { return c.durable && c.switches != "" }
 type scene struct {
 	*cluster
 	rng     *rand.Rand
-	history *register.History
+	history *lincheck.History
 	once    *once
 	hot     *hot
 	log     func(format string, args ...any)
@@ -282,7 +282,7 @@ func (s *scene) awaitWrites(members ...*member) {
 	var inVain atomic.Bool
 	s.must(harness.EachKey(harness.KeyOfEachPartition(s.partitions), 8, func(i int, key string) error {
 		err := harness.PollEvery(askAgain, servedWithin, func() error {
-			in := register.Input{Kind: register.Write, Key: key, Value: fmt.Sprintf("at %v", s.history.Now())}
+			in := lincheck.Input{Kind: lincheck.Write, Key: key, Value: fmt.Sprintf("at %v", s.history.Now())}
 			_, _, err := harness.Ask(s.history, faultClient+i, members[i%len(members)].Client, in)
 			if err != nil && (inVain.Load() || s.givesUp && strings.Contains(err.Error(), giveUpAdvice)) {
 				return harness.Stop(err)

@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"time"
 
-	"pipelinedht/httpapi/register"
+	"pipelinedht/cmd/dht/lincheck"
 	"pipelinedht/tests/harness"
 )
 
@@ -53,8 +53,8 @@ func (s *scene) beginSessions(members []*member) []string {
 	var keys []string
 	round := s.rng.Uint32()
 	for i := range 20 {
-		in := register.Input{
-			Kind: register.Write, Key: fmt.Sprintf("session-%08x-%d", round, i), Value: fmt.Sprint("session ", i),
+		in := lincheck.Input{
+			Kind: lincheck.Write, Key: fmt.Sprintf("session-%08x-%d", round, i), Value: fmt.Sprint("session ", i),
 			TTL: s.between(time.Second, longestSession).Round(time.Second),
 		}
 		keys = append(keys, in.Key)
@@ -69,7 +69,7 @@ func (s *scene) watchSessions(keys []string) {
 	s.must(harness.PollEvery(200*time.Millisecond, 2*longestSession, func() error {
 		left := 0
 		for i, key := range keys {
-			in := register.Input{Kind: register.Read, Key: key}
+			in := lincheck.Input{Kind: lincheck.Read, Key: key}
 			out, verdict, _ := harness.Ask(s.history, faultClient+1+i, s.members[i%len(s.members)].Client, in)
 			if verdict != harness.Done || out.Found {
 				left++

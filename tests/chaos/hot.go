@@ -9,7 +9,7 @@ import (
 	"strings"
 	"sync"
 
-	"pipelinedht/httpapi/register"
+	"pipelinedht/cmd/dht/lincheck"
 	"pipelinedht/tests/clients"
 	"pipelinedht/tests/harness"
 )
@@ -93,7 +93,7 @@ func (h *hot) check(key, value string) error {
 }
 
 // askHot sends a request through a random node, and pauses.
-func (t *traffic) askHot(rng *rand.Rand, in register.Input) (answer string, v harness.Verdict) {
+func (t *traffic) askHot(rng *rand.Rand, in lincheck.Input) (answer string, v harness.Verdict) {
 	v = harness.Failed
 	t.visit(rng, func(_ context.Context, m *member) {
 		unharmed := m.watch()
@@ -109,7 +109,7 @@ func (t *traffic) askHot(rng *rand.Rand, in register.Input) (answer string, v ha
 func (t *traffic) addToCounter(ctx context.Context, c *clients.Client) {
 	for ctx.Err() == nil {
 		before := t.hot.sum()
-		answer, v := t.askHot(c.Rand, register.Input{Kind: register.Add, Key: hotCounter, By: 1})
+		answer, v := t.askHot(c.Rand, lincheck.Input{Kind: lincheck.Add, Key: hotCounter, By: 1})
 		t.hot.noteAdd(before, answer, v)
 	}
 }
@@ -119,7 +119,7 @@ func (t *traffic) writeSkewed(ctx context.Context, c *clients.Client) {
 	ranks := rand.NewZipf(c.Rand, 1.1, 1, skewedKeys-1)
 	for n := 0; ctx.Err() == nil; n++ {
 		key, value := skewedKey(int(ranks.Uint64())), strings.Repeat(fmt.Sprintf("write %d\n", n), 20)
-		_, v := t.askHot(c.Rand, register.Input{Kind: register.Write, Key: key, Value: value})
+		_, v := t.askHot(c.Rand, lincheck.Input{Kind: lincheck.Write, Key: key, Value: value})
 		t.hot.noteWrite(key, value, v)
 	}
 }

@@ -6,7 +6,7 @@ import (
 	"sync"
 	"time"
 
-	"pipelinedht/httpapi/register"
+	"pipelinedht/cmd/dht/lincheck"
 	"pipelinedht/tests/harness"
 )
 
@@ -17,13 +17,13 @@ const judgeClient = 2_000_000
 func (r *run) judge() {
 	h := r.traffic.history
 	for i, m := range r.cluster.members {
-		in := register.Input{Kind: register.Write, Key: fmt.Sprintf("register-fresh-%d", i), Value: "through " + m.Name}
+		in := lincheck.Input{Kind: lincheck.Write, Key: fmt.Sprintf("register-fresh-%d", i), Value: "through " + m.Name}
 		if _, verdict, err := harness.Ask(h, judgeClient+i, m.Client, in); verdict != harness.Done {
 			r.violation("a fresh write through %s: %v", m.Name, err)
 		}
 	}
 	r.traffic.stop()
-	<-time.After(max(register.LongestTTL, lockTTL)) // after this, no value ends by itself
+	<-time.After(max(lincheck.LongestTTL, lockTTL)) // after this, no value ends by itself
 	for _, lock := range r.traffic.locks {
 		r.noteJudgement(lock.Judge())
 	}

@@ -8,7 +8,7 @@ import (
 	"strconv"
 	"time"
 
-	"pipelinedht/httpapi/register"
+	"pipelinedht/cmd/dht/lincheck"
 	"pipelinedht/tests/harness"
 )
 
@@ -90,11 +90,11 @@ func (s *scene) judgeComplete(r *reader, called time.Duration, written map[strin
 		if !isRegister(key) {
 			continue // hot, or written meanwhile
 		}
-		out := register.Output{Found: one.ETag != "", Value: one.Value}
+		out := lincheck.Output{Found: one.ETag != "", Value: one.Value}
 		if out.Found {
 			out.Tag = strconv.Quote(one.ETag)
 		}
-		s.history.Record(faultClient, register.Input{Kind: register.Read, Key: key, Node: "a " + r.what}, out, called)
+		s.history.Record(faultClient, lincheck.Input{Kind: lincheck.Read, Key: key, Node: "a " + r.what}, out, called)
 	}
 	if len(wrong) > 0 {
 		slices.Sort(wrong)

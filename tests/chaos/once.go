@@ -9,7 +9,7 @@ import (
 	"strings"
 	"sync"
 
-	"pipelinedht/httpapi/register"
+	"pipelinedht/cmd/dht/lincheck"
 	"pipelinedht/tests/clients"
 	"pipelinedht/tests/harness"
 )
@@ -60,7 +60,7 @@ func (o *once) all() map[string]fate {
 // put writes the key's value and notes what is known of it. The error is nil with harness.Done only.
 func (o *once) put(to *harness.Client, key string) (harness.Verdict, error) {
 	value := valueOf(key)
-	_, verdict, err := to.Ask(register.Input{Kind: register.Write, Key: key, Value: value})
+	_, verdict, err := to.Ask(lincheck.Input{Kind: lincheck.Write, Key: key, Value: value})
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	if verdict != harness.Failed {

@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"pipelinedht/httpapi/register"
+	"pipelinedht/cmd/dht/lincheck"
 	"pipelinedht/tests/harness"
 )
 
@@ -41,7 +41,7 @@ func TestLongPlantedFaultsAreCaught(t *testing.T) {
 				}
 				wrong, err := r.traffic.history.Check()
 				harness.Must(t, err)
-				wrong = slices.DeleteFunc(wrong, func(f register.Fault) bool { return f.Unsure })
+				wrong = slices.DeleteFunc(wrong, func(f lincheck.Fault) bool { return f.Unsure })
 				if len(wrong) > 0 {
 					r.log("caught: %v", wrong[0])
 					return

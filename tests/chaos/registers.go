@@ -7,7 +7,7 @@ import (
 	"strings"
 	"time"
 
-	"pipelinedht/httpapi/register"
+	"pipelinedht/cmd/dht/lincheck"
 	"pipelinedht/tests/harness"
 )
 
@@ -24,7 +24,7 @@ func isRegister(key string) bool { return !isWrittenOnce(key) && !strings.HasPre
 
 // registerAt returns a random key of those that are used at a time. One of them is a counter.
 func registerAt(now time.Duration, rng *rand.Rand) string {
-	name := register.Counter
+	name := lincheck.Counter
 	if i := rng.IntN(registers); i > 0 {
 		name = fmt.Sprint(i)
 	}
@@ -43,7 +43,7 @@ func (t *traffic) useRegisters(id int, m *member) {
 			return
 		}
 		key := registerAt(t.history.Now(), rng)
-		in := register.Random(rng, key, tags[key], fmt.Sprintf("%d of client %d", n, id))
+		in := lincheck.Random(rng, key, tags[key], fmt.Sprintf("%d of client %d", n, id))
 		unharmed := m.watch()
 		out, verdict, err := harness.Ask(t.history, id, client, in)
 		done()
@@ -61,7 +61,7 @@ func (r *run) judgeRegisters(listed map[string]string) {
 	h := r.traffic.history
 	keys := h.Keys()
 	r.readEverywhere(keys, func(i int, m *member, key string) error {
-		out, verdict, err := harness.Ask(h, judgeClient+i, m.Client, register.Input{Kind: register.Read, Key: key})
+		out, verdict, err := harness.Ask(h, judgeClient+i, m.Client, lincheck.Input{Kind: lincheck.Read, Key: key})
 		if verdict == harness.Done && out.Found != (listed[key] != "") {
 			return fmt.Errorf("%s: found %t, listed by %q", key, out.Found, listed[key])
 		}

@@ -10,7 +10,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"pipelinedht/httpapi/register"
+	"pipelinedht/cmd/dht/lincheck"
 	"pipelinedht/tests/harness"
 )
 
@@ -46,7 +46,7 @@ const (
 
 // repeater is a client behind a proxy of its own that repeats requests.
 type repeater struct {
-	history *register.History
+	history *lincheck.History
 	id      int
 	rng     *rand.Rand
 	client  *harness.Client
@@ -95,7 +95,7 @@ func (u *repeater) use(ctx context.Context, proxy *harness.Proxy) error {
 	tags := make(map[string]string)
 	for n := 0; ctx.Err() == nil; n++ {
 		key := registerAt(u.history.Now(), u.rng)
-		in := register.Random(u.rng, key, tags[key], fmt.Sprintf("%d of client %d, %s", n, u.id, firstTry))
+		in := lincheck.Random(u.rng, key, tags[key], fmt.Sprintf("%d of client %d, %s", n, u.id, firstTry))
 		out, verdict, err := u.ask(in)
 		if verdict == harness.Odd {
 			return err
@@ -118,7 +118,7 @@ func (u *repeater) try(try int, body []byte) (send []byte, wait time.Duration) {
 }
 
 // ask sends a request, and records all tries of the proxy.
-func (u *repeater) ask(in register.Input) (harness.Reply, harness.Verdict, error) {
+func (u *repeater) ask(in lincheck.Input) (harness.Reply, harness.Verdict, error) {
 	u.made.Store(0)
 	called := u.history.Now()
 	reply, verdict, err := harness.AskUntil(context.Background(), lastTry{u}, u.id, u.client, in)
@@ -126,7 +126,7 @@ func (u *repeater) ask(in register.Input) (harness.Reply, harness.Verdict, error
 		u.total++
 		earlier := in
 		earlier.Value = ofTry(in.Value, try)
-		u.history.Record(u.id, earlier, register.Output{Unknown: true}, called)
+		u.history.Record(u.id, earlier, lincheck.Output{Unknown: true}, called)
 	}
 	return reply, verdict, err
 }
@@ -138,7 +138,7 @@ type lastTry struct{ *repeater }
 func (l lastTry) Now() time.Duration { return l.history.Now() }
 
 // Record implements harness.Recorder.
-func (l lastTry) Record(client int, in register.Input, out register.Output, called time.Duration) {
+func (l lastTry) Record(client int, in lincheck.Input, out lincheck.Output, called time.Duration) {
 	in.Value = ofTry(in.Value, int(l.made.Load()))
 	l.history.Record(client, in, out, called)
 }

@@ -9,7 +9,7 @@ import (
 	"slices"
 	"testing"
 
-	"pipelinedht/httpapi/register"
+	"pipelinedht/cmd/dht/lincheck"
 	"pipelinedht/tests/harness"
 )
 
@@ -29,10 +29,10 @@ func TestEachTryIsInTheHistory(t *testing.T) {
 	defer node.Close()
 	proxy := harness.NewProxy(node.Listener.Addr().String)
 	defer proxy.Close()
-	h := register.NewHistory()
+	h := lincheck.NewHistory()
 	u := &repeater{history: h, rng: rand.New(rand.NewPCG(1, 1)), client: harness.NewClient(proxy.Address())}
 	proxy.Tries, proxy.Try = tries, u.try
-	in := register.Input{Kind: register.Write, Key: "k", Value: "mine, " + firstTry}
+	in := lincheck.Input{Kind: lincheck.Write, Key: "k", Value: "mine, " + firstTry}
 	called := h.Now()
 	if _, verdict, err := u.ask(in); verdict != harness.Done {
 		t.Fatal(verdict, err)
@@ -43,9 +43,9 @@ func TestEachTryIsInTheHistory(t *testing.T) {
 	for i, value := range []string{"mine, try 1", "other", "mine, try 2"} {
 		tag := fmt.Sprintf("%q", fmt.Sprint(i+1))
 		if value == "other" {
-			h.Record(1, register.Input{Kind: register.Write, Key: "k", Value: value}, register.Output{Tag: tag}, called)
+			h.Record(1, lincheck.Input{Kind: lincheck.Write, Key: "k", Value: value}, lincheck.Output{Tag: tag}, called)
 		}
-		h.Record(1, register.Input{Kind: register.Read, Key: "k"}, register.Output{Found: true, Value: value, Tag: tag}, called)
+		h.Record(1, lincheck.Input{Kind: lincheck.Read, Key: "k"}, lincheck.Output{Found: true, Value: value, Tag: tag}, called)
 	}
 	if faults, err := h.Check(); err != nil || len(faults) > 0 {
 		t.Errorf("the history is wrong: %v, %v", faults, err)

@@ -7,7 +7,7 @@ import (
 	"sync"
 	"time"
 
-	"pipelinedht/httpapi/register"
+	"pipelinedht/cmd/dht/lincheck"
 	"pipelinedht/tests/clients"
 	"pipelinedht/tests/harness"
 )
@@ -30,7 +30,7 @@ const (
 // traffic has the clients of a run. Each kind has its own file, here or in package clients. The file says
 // what they do, and judges the answers that they got.
 type traffic struct {
-	history *register.History
+	history *lincheck.History
 	once    *once
 	hot     *hot
 	locks   []*clients.Lock
@@ -58,7 +58,7 @@ type counts struct {
 
 func newTraffic(seed uint64) *traffic {
 	t := &traffic{
-		history: register.NewHistory(),
+		history: lincheck.NewHistory(),
 		once:    &once{fates: make(map[string]fate)},
 		hot:     newHot(),
 		locks:   []*clients.Lock{{Key: "lock-1", TTL: lockTTL, Least: lockTTL}, {Key: "lock-2", TTL: lockTTL, Least: lockTTL}},
@@ -165,7 +165,7 @@ func (t *traffic) visit(rng *rand.Rand, f func(stay context.Context, m *member))
 }
 
 // ask implements clients.Client.
-func (t *traffic) ask(ctx context.Context, c *clients.Client, in register.Input) (out register.Output, v harness.Verdict) {
+func (t *traffic) ask(ctx context.Context, c *clients.Client, in lincheck.Input) (out lincheck.Output, v harness.Verdict) {
 	v = harness.Failed
 	t.visit(c.Rand, func(stay context.Context, m *member) {
 		ctx, hangUp := context.WithCancel(ctx)

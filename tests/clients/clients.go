@@ -5,7 +5,7 @@
 //	locks.go  clients take a lock and change something that it guards
 //	waits.go  clients wait for keys that others change
 //
-// What they are told of single keys is in a register.History, which is judged by itself.
+// What they are told of single keys is in a lincheck.History, which is judged by itself.
 package clients
 
 import (
@@ -13,7 +13,7 @@ import (
 	"math/rand/v2"
 	"time"
 
-	"pipelinedht/httpapi/register"
+	"pipelinedht/cmd/dht/lincheck"
 	"pipelinedht/tests/harness"
 )
 
@@ -22,11 +22,11 @@ type Client struct {
 	Rand *rand.Rand
 	// Ask has any node carry out in, has the history note what came of it, and pauses if that was nothing. It
 	// may be called from any goroutine, but with this Client from its own only.
-	Ask func(ctx context.Context, c *Client, in register.Input) (register.Output, harness.Verdict)
+	Ask func(ctx context.Context, c *Client, in lincheck.Input) (lincheck.Output, harness.Verdict)
 }
 
 // do is Ask for a client that does not hang up.
-func (c *Client) do(in register.Input) (register.Output, harness.Verdict) {
+func (c *Client) do(in lincheck.Input) (lincheck.Output, harness.Verdict) {
 	return c.Ask(context.Background(), c, in)
 }
 

@@ -8,7 +8,7 @@ import (
 	"sync"
 	"time"
 
-	"pipelinedht/httpapi/register"
+	"pipelinedht/cmd/dht/lincheck"
 	"pipelinedht/tests/harness"
 )
 
@@ -48,8 +48,8 @@ func (l *Lock) Use(ctx context.Context, c *Client) {
 	name := c.Rand.Uint64()
 	for n := 0; ctx.Err() == nil; n++ {
 		begun := time.Now()
-		out, verdict := c.do(register.Input{
-			Kind: register.Create, Key: l.Key, Value: fmt.Sprintf("%x %d", name, n), TTL: l.TTL, Wait: 5 * time.Second,
+		out, verdict := c.do(lincheck.Input{
+			Kind: lincheck.Create, Key: l.Key, Value: fmt.Sprintf("%x %d", name, n), TTL: l.TTL, Wait: 5 * time.Second,
 		})
 		if verdict == harness.Done && !out.Refused {
 			l.own(ctx, c, out.Tag, begun.Add(l.Least))
@@ -64,7 +64,7 @@ func (l *Lock) own(ctx context.Context, c *Client, tag string, until time.Time) 
 		l.change(token, until)
 		switch c.Rand.IntN(4) {
 		case 0:
-			c.do(register.Input{Kind: register.RemoveMatch, Key: l.Key, Tag: tag})
+			c.do(lincheck.Input{Kind: lincheck.RemoveMatch, Key: l.Key, Tag: tag})
 			return
 		case 1:
 			sleep(ctx, l.TTL+c.upTo(l.TTL))
@@ -72,7 +72,7 @@ func (l *Lock) own(ctx context.Context, c *Client, tag string, until time.Time) 
 			return
 		}
 		begun := time.Now()
-		out, verdict := c.do(register.Input{Kind: register.Renew, Key: l.Key, Tag: tag, TTL: l.TTL})
+		out, verdict := c.do(lincheck.Input{Kind: lincheck.Renew, Key: l.Key, Tag: tag, TTL: l.TTL})
 		if verdict == harness.Done && out.Refused {
 			return // it was held up
 		}

@@ -7,7 +7,7 @@ import (
 	"sync"
 	"time"
 
-	"pipelinedht/httpapi/register"
+	"pipelinedht/cmd/dht/lincheck"
 	"pipelinedht/tests/harness"
 )
 
@@ -36,15 +36,15 @@ func (w *Waits) Use(ctx context.Context, c *Client) {
 
 // round has clients wait until a key has a value, or another one, or none any more, and then makes that true.
 func (w *Waits) round(ctx context.Context, c *Client, key string) {
-	wait := register.Input{Kind: register.Read, Key: key, Wait: 2 * w.Within} // else they would know when their time is over
-	change := register.Input{Kind: register.Write, Key: key, Value: "changed"}
-	first := register.Input{Kind: register.Write, Key: key, Value: "first"}
+	wait := lincheck.Input{Kind: lincheck.Read, Key: key, Wait: 2 * w.Within} // else they would know when their time is over
+	change := lincheck.Input{Kind: lincheck.Write, Key: key, Value: "changed"}
+	first := lincheck.Input{Kind: lincheck.Write, Key: key, Value: "first"}
 	kind := c.Rand.IntN(4)
 	switch kind {
 	case 1:
-		change.Kind, change.Value = register.Remove, ""
+		change.Kind, change.Value = lincheck.Remove, ""
 	case 2:
-		first.TTL = register.LongestTTL // which is the change
+		first.TTL = lincheck.LongestTTL // which is the change
 	}
 	if kind > 0 {
 		out, verdict := c.do(first)
@@ -76,7 +76,7 @@ func (w *Waits) round(ctx context.Context, c *Client, key string) {
 }
 
 // await asks until the answer is not in vain, and returns when that came. Zero: ctx has ended before.
-func (c *Client) await(ctx context.Context, in register.Input) time.Time {
+func (c *Client) await(ctx context.Context, in lincheck.Input) time.Time {
 	for ctx.Err() == nil {
 		out, verdict := c.Ask(ctx, c, in)
 		if verdict == harness.Done && (out.Found || in.Tag != "") && out.Tag != in.Tag {
@@ -87,7 +87,7 @@ func (c *Client) await(ctx context.Context, in register.Input) time.Time {
 }
 
 // insist carries out a write, as often as it takes. False: that did not work for so long.
-func (c *Client) insist(in register.Input, within time.Duration) bool {
+func (c *Client) insist(in lincheck.Input, within time.Duration) bool {
 	value := in.Value
 	for begun := time.Now(); time.Since(begun) < within; {
 		if _, verdict := c.do(in); verdict == harness.Done {

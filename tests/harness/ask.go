@@ -12,7 +12,7 @@ import (
 	"strings"
 	"time"
 
-	"pipelinedht/httpapi/register"
+	"pipelinedht/cmd/dht/lincheck"
 )
 
 // Verdict says how a request ended.
@@ -29,29 +29,29 @@ func (v Verdict) String() string { return [...]string{"done", "failed", "unknown
 
 // Reply is what a client is told of a register.
 type Reply struct {
-	register.Output
+	lincheck.Output
 	RingVersion uint64 // of the map by which the node answered
 }
 
 // Ask sends the request that in describes and judges the answer. The error says what was wrong; it is nil
 // with Done only.
-func (c *Client) Ask(in register.Input) (Reply, Verdict, error) {
+func (c *Client) Ask(in lincheck.Input) (Reply, Verdict, error) {
 	return c.AskUntil(context.Background(), in)
 }
 
 // AskUntil is Ask for a client that hangs up when ctx ends.
-func (c *Client) AskUntil(ctx context.Context, in register.Input) (Reply, Verdict, error) {
+func (c *Client) AskUntil(ctx context.Context, in lincheck.Input) (Reply, Verdict, error) {
 	ctx, cancel := context.WithTimeout(ctx, in.Wait+requestTimeout)
 	defer cancel()
 	var a Answer
 	var err error
 	path := KeyPath(in.Key)
 	var headers []string
-	if in.Kind == register.Create {
+	if in.Kind == lincheck.Create {
 		headers = append(headers, "If-None-Match", "*")
 	}
 	switch {
-	case in.Tag != "" && in.Kind == register.Read:
+	case in.Tag != "" && in.Kind == lincheck.Read:
 		headers = append(headers, "If-None-Match", in.Tag)
 	case in.Tag != "":
 		headers = append(headers, "If-Match", in.Tag)
@@ -63,13 +63,13 @@ func (c *Client) AskUntil(ctx context.Context, in register.Input) (Reply, Verdic
 		headers = append(headers, "Prefer", fmt.Sprintf("wait=%d", in.Wait/time.Second))
 	}
 	switch in.Kind.Unconditional() {
-	case register.Read:
+	case lincheck.Read:
 		a, err = c.DoUntil(ctx, "GET", path, nil, headers...)
-	case register.Write:
+	case lincheck.Write:
 		a, err = c.DoUntil(ctx, "PUT", path, []byte(in.Value), headers...)
-	case register.Renew:
+	case lincheck.Renew:
 		a, err = c.DoUntil(ctx, "PATCH", path, nil, headers...)
-	case register.Add:
+	case lincheck.Add:
 		a, err = c.DoUntil(ctx, "POST", fmt.Sprintf("%s?add=%d", path, in.By), nil, headers...)
 	default:
 		a, err = c.DoUntil(ctx, "DELETE", path, nil, headers...)
@@ -77,11 +77,11 @@ func (c *Client) AskUntil(ctx context.Context, in register.Input) (Reply, Verdic
 	return judge(in, a, err)
 }
 
-func judge(in register.Input, a Answer, err error) (Reply, Verdict, error) {
+func judge(in lincheck.Input, a Answer, err error) (Reply, Verdict, error) {
 	var status *StatusError
 	var network *net.OpError
 	refusal := http.StatusPreconditionFailed
-	if in.Kind == register.Renew && in.Tag == "" {
+	if in.Kind == lincheck.Renew && in.Tag == "" {
 		refusal = http.StatusNotFound
 	}
 	refused := a.Status == refusal
@@ -90,23 +90,23 @@ func judge(in register.Input, a Answer, err error) (Reply, Verdict, error) {
 	case errors.As(err, &network) && network.Op == "dial":
 		return Reply{}, Failed, err
 	case !errors.As(err, &status), a.Status == http.StatusGatewayTimeout:
-		return Reply{Output: register.Output{Unknown: true}}, Unknown, err
+		return Reply{Output: lincheck.Output{Unknown: true}}, Unknown, err
 	case a.Status == http.StatusServiceUnavailable:
 		return Reply{}, Failed, err
 	default:
-		return Reply{Output: register.Output{Unknown: true}}, Odd, err
+		return Reply{Output: lincheck.Output{Unknown: true}}, Odd, err
 	}
-	out := register.Output{
+	out := lincheck.Output{
 		Refused: refused,
 		Found:   a.Header.Get("DHT-Found") != "false",
 		Tag:     a.Header.Get("ETag"),
 	}
-	if in.Kind == register.Read || in.Kind == register.Add {
+	if in.Kind == lincheck.Read || in.Kind == lincheck.Add {
 		out.Value = a.Body
 	}
 	_, _, version, err := a.ServedBy()
 	if err != nil || contradicts(in, out) {
-		return Reply{Output: register.Output{Unknown: true}}, Odd, fmt.Errorf("%v of %s: contradictory answer: DHT-Found %q, ETag %q, %d bytes, %v",
+		return Reply{Output: lincheck.Output{Unknown: true}}, Odd, fmt.Errorf("%v of %s: contradictory answer: DHT-Found %q, ETag %q, %d bytes, %v",
 			in.Kind, in.Key, a.Header.Get("DHT-Found"), a.Header.Get("ETag"), len(a.Body), err)
 	}
 	return Reply{out, version}, Done, nil
@@ -114,19 +114,19 @@ func judge(in register.Input, a Answer, err error) (Reply, Verdict, error) {
 
 // AskTogether sends requests in one batch, and judges each answer. Replies have no RingVersion. The error is nil
 // only if all are Done. See CanBatch.
-func (c *Client) AskTogether(all []register.Input) ([]Reply, []Verdict, error) {
+func (c *Client) AskTogether(all []lincheck.Input) ([]Reply, []Verdict, error) {
 	var lines bytes.Buffer
 	for _, in := range all {
 		line := map[string]any{"op": "get", "key": in.Key}
 		switch in.Kind.Unconditional() {
-		case register.Write:
+		case lincheck.Write:
 			line["op"], line["value"] = "put", in.Value
-		case register.Add:
+		case lincheck.Add:
 			line["op"], line["by"] = "add", in.By
-		case register.Remove:
+		case lincheck.Remove:
 			line["op"] = "delete"
 		}
-		if in.Kind == register.Create {
+		if in.Kind == lincheck.Create {
 			line["if-none-match"] = "*"
 		} else if in.Tag != "" {
 			line["if-match"] = in.Tag
@@ -158,12 +158,12 @@ func (c *Client) AskTogether(all []register.Input) ([]Reply, []Verdict, error) {
 
 // CanBatch reports whether a line of a batch can say what in does. Lines do not renew, wait, or tell which
 // version is known.
-func CanBatch(in register.Input) bool {
-	return in.Kind != register.Renew && in.Wait == 0 && (in.Kind != register.Read || in.Tag == "")
+func CanBatch(in lincheck.Input) bool {
+	return in.Kind != lincheck.Renew && in.Wait == 0 && (in.Kind != lincheck.Read || in.Tag == "")
 }
 
 // readLine reads the answer to one line of a batch. The error is nil with Done only.
-func (r *Reply) readLine(in register.Input, from *json.Decoder) (Verdict, error) {
+func (r *Reply) readLine(in lincheck.Input, from *json.Decoder) (Verdict, error) {
 	var line struct {
 		Status  int
 		Detail  string
@@ -185,7 +185,7 @@ func (r *Reply) readLine(in register.Input, from *json.Decoder) (Verdict, error)
 		}
 		return Odd, fmt.Errorf("%+v", line)
 	}
-	r.Output = register.Output{Refused: line.Status != http.StatusOK, Found: line.Found == nil, Value: line.Value}
+	r.Output = lincheck.Output{Refused: line.Status != http.StatusOK, Found: line.Found == nil, Value: line.Value}
 	if line.ETag != "" {
 		r.Tag = strconv.Quote(line.ETag)
 	}
@@ -196,15 +196,15 @@ func (r *Reply) readLine(in register.Input, from *json.Decoder) (Verdict, error)
 }
 
 // contradicts reports whether one part of an answer with 200 or 412 denies another part.
-func contradicts(in register.Input, out register.Output) bool {
+func contradicts(in lincheck.Input, out lincheck.Output) bool {
 	switch {
-	case out.Refused && in.Kind == register.Renew && in.Tag == "":
+	case out.Refused && in.Kind == lincheck.Renew && in.Tag == "":
 		return out.Tag != "" // 404
 	case out.Refused:
-		return in.Kind != register.Renew && in.Kind.Unconditional() == in.Kind || out.Tag == in.Tag // Create demands no tag
-	case in.Kind == register.Read:
+		return in.Kind != lincheck.Renew && in.Kind.Unconditional() == in.Kind || out.Tag == in.Tag // Create demands no tag
+	case in.Kind == lincheck.Read:
 		return out.Found != (out.Tag != "") || out.Value != "" && (!out.Found || out.Tag == in.Tag)
-	case in.Kind.Unconditional() == register.Remove:
+	case in.Kind.Unconditional() == lincheck.Remove:
 		return out.Tag != ""
 	}
 	return out.Tag == ""
@@ -212,23 +212,23 @@ func contradicts(in register.Input, out register.Output) bool {
 
 // Ask has a client ask a node, and records what it is told. Clients are numbered. Each third one sends
 // batches, of one line.
-func Ask(h *register.History, client int, to *Client, in register.Input) (Reply, Verdict, error) {
+func Ask(h *lincheck.History, client int, to *Client, in lincheck.Input) (Reply, Verdict, error) {
 	return AskUntil(context.Background(), h, client, to, in)
 }
 
-// Recorder is a register.History, or stands before one.
+// Recorder is a lincheck.History, or stands before one.
 type Recorder interface {
 	Now() time.Duration
-	Record(client int, in register.Input, out register.Output, called time.Duration)
+	Record(client int, in lincheck.Input, out lincheck.Output, called time.Duration)
 }
 
 // AskUntil is Ask for a client that hangs up when ctx ends.
 func AskUntil(
-	ctx context.Context, h Recorder, client int, to *Client, in register.Input,
+	ctx context.Context, h Recorder, client int, to *Client, in lincheck.Input,
 ) (reply Reply, verdict Verdict, err error) {
 	called := h.Now()
 	if client%3 == 2 && CanBatch(in) {
-		replies, verdicts, failed := to.AskTogether([]register.Input{in})
+		replies, verdicts, failed := to.AskTogether([]lincheck.Input{in})
 		reply, verdict, err = replies[0], verdicts[0], failed
 	} else {
 		reply, verdict, err = to.AskUntil(ctx, in)

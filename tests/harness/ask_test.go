@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"pipelinedht/httpapi/register"
+	"pipelinedht/cmd/dht/lincheck"
 )
 
 // A test cannot know whether its request goes alone or as a line of a batch, so both must fail alike.
@@ -25,7 +25,7 @@ func TestAFailureHasItsReasonAloneAndInABatch(t *testing.T) {
 		to := NewClient(node.Listener.Addr().String())
 		defer to.Close()
 		for client := range 3 {
-			_, got, err := Ask(register.NewHistory(), client, to, register.Input{Kind: register.Write, Key: "k"})
+			_, got, err := Ask(lincheck.NewHistory(), client, to, lincheck.Input{Kind: lincheck.Write, Key: "k"})
 			if got != want || err == nil || !strings.Contains(err.Error(), reason) {
 				t.Errorf("%d for client %d: got %v, %v; want %v, and the reason", status, client, got, err, want)
 			}

@@ -10,8 +10,8 @@ import (
 	"testing"
 	"time"
 
+	"pipelinedht/cmd/dht/lincheck"
 	"pipelinedht/httpapi"
-	"pipelinedht/httpapi/register"
 	"pipelinedht/partition"
 	"pipelinedht/tests/harness"
 )
@@ -250,8 +250,8 @@ func (h *churn) join(n *Node, members, registers []string) error {
 	own := fmt.Sprintf("own-%s-%d", n.cfg.Name, h.joins)
 	h.mu.Unlock()
 	stored := carryOut(n, request{kind: put, key: own, value: own}).err == nil
-	h.w.do(h.c.ctx, n, workClients, register.Input{Kind: register.Write, Key: registers[0], Value: own})
-	h.w.do(h.c.ctx, n, workClients, register.Input{Kind: register.Remove, Key: registers[1]})
+	h.w.do(h.c.ctx, n, workClients, lincheck.Input{Kind: lincheck.Write, Key: registers[0], Value: own})
+	h.w.do(h.c.ctx, n, workClients, lincheck.Input{Kind: lincheck.Remove, Key: registers[1]})
 	_, err := h.c.tryJoinOf(n, members...)
 	if err != nil {
 		return err

@@ -16,8 +16,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"pipelinedht/cmd/dht/lincheck"
 	"pipelinedht/httpapi"
-	"pipelinedht/httpapi/register"
 	"pipelinedht/partition"
 	"pipelinedht/tests/harness"
 )
@@ -49,7 +49,7 @@ type cluster struct {
 	apart time.Duration
 	wrong map[string]time.Duration // by how much the time of each node's machine is wrong; guarded by mu
 	// histories of workloads that have ended.
-	histories []*register.History
+	histories []*lincheck.History
 }
 
 // inBubble runs f with a cluster that has no nodes yet, in simulated time. Then it closes all nodes and
@@ -62,9 +62,9 @@ func inBubble(t *testing.T, f func(c *cluster)) {
 }
 
 // simulate is inBubble for a test that may expect histories to be wrong.
-func simulate(t *testing.T, f func(c *cluster)) (faults []register.Fault) {
+func simulate(t *testing.T, f func(c *cluster)) (faults []lincheck.Fault) {
 	t.Helper()
-	var histories []*register.History
+	var histories []*lincheck.History
 	synctest.Test(t, func(t *testing.T) {
 		c := &cluster{
 			t: t, net: newNetwork(), begun: time.Now(), nodes: make(map[string]*Node), users: make(map[string]*harness.Client),

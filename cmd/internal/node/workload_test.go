@@ -12,8 +12,8 @@ import (
 	"testing"
 	"time"
 
+	"pipelinedht/cmd/dht/lincheck"
 	"pipelinedht/cmd/internal/member"
-	"pipelinedht/httpapi/register"
 	"pipelinedht/partition"
 	"pipelinedht/tests/clients"
 	"pipelinedht/tests/harness"
@@ -31,7 +31,7 @@ type workload struct {
 	wg    sync.WaitGroup
 	began time.Time
 	// history is judged when the bubble has ended, since the judge has a time-out in real time.
-	history *register.History
+	history *lincheck.History
 	lock    clients.Lock
 	waits   clients.Waits
 	copies  []*harness.Copy // of the registers, and of the keys that are written once
@@ -77,7 +77,7 @@ func startWorkload(c *cluster, seed uint64, pause time.Duration, nodes ...string
 		main:    c.nodes[nodes[0]].membership().Record.Cluster,
 		pause:   pause,
 		began:   time.Now(),
-		history: register.NewHistory(),
+		history: lincheck.NewHistory(),
 		lock:    clients.Lock{Key: "lock", TTL: slower * time.Second},
 		waits:   clients.Waits{Within: toldWithin},
 		copies:  []*harness.Copy{harness.NewCopy("w"), harness.NewCopy("once-")},
@@ -154,7 +154,7 @@ func (w *workload) next(r *rand.Rand, longest time.Duration) bool {
 }
 
 // ask implements clients.Client.
-func (w *workload) ask(ctx context.Context, c *clients.Client, in register.Input) (out register.Output, v harness.Verdict) {
+func (w *workload) ask(ctx context.Context, c *clients.Client, in lincheck.Input) (out lincheck.Output, v harness.Verdict) {
 	v = harness.Failed
 	if n, stay := w.pick(c.Rand); n != nil {
 		ctx, hangUp := context.WithCancel(ctx)
@@ -170,7 +170,7 @@ func (w *workload) ask(ctx context.Context, c *clients.Client, in register.Input
 
 // do sends a request through n, and has the history note the answer. If n was not in the cluster then, that
 // counts as none.
-func (w *workload) do(ctx context.Context, n *Node, client int, in register.Input) (register.Output, harness.Verdict) {
+func (w *workload) do(ctx context.Context, n *Node, client int, in lincheck.Input) (lincheck.Output, harness.Verdict) {
 	v := w.record(n)
 	reply, verdict, err := harness.AskUntil(ctx, v, client, w.c.user(n.cfg.Name), in)
 	if verdict == harness.Failed && ctx.Err() == nil {
@@ -182,7 +182,7 @@ func (w *workload) do(ctx context.Context, n *Node, client int, in register.Inpu
 		w.c.t.Errorf("through %s: %v", n.cfg.Name, err)
 	}
 	if v.away() {
-		return register.Output{}, harness.Unknown
+		return lincheck.Output{}, harness.Unknown
 	}
 	return reply.Output, verdict
 }
@@ -208,7 +208,7 @@ func (v *recorded) away() bool {
 
 func (v *recorded) Now() time.Duration { return v.w.history.Now() }
 
-func (v *recorded) Record(client int, in register.Input, out register.Output, called time.Duration) {
+func (v *recorded) Record(client int, in lincheck.Input, out lincheck.Output, called time.Duration) {
 	ok := true
 	if v.away() {
 		in, out, ok = fromElsewhere(in, out)
@@ -222,11 +222,11 @@ func (v *recorded) Record(client int, in register.Input, out register.Output, ca
 // The request read and changed other registers. But when it joins, it may bring what was written there. So
 // such a write is open. It takes effect at any later time, without its condition, or never. ok is false where
 // the answer says nothing about the registers.
-func fromElsewhere(in register.Input, out register.Output) (_ register.Input, _ register.Output, ok bool) {
-	if in.Kind == register.Read || out.Refused {
+func fromElsewhere(in lincheck.Input, out lincheck.Output) (_ lincheck.Input, _ lincheck.Output, ok bool) {
+	if in.Kind == lincheck.Read || out.Refused {
 		return in, out, false
 	}
-	return in.Unconditional(), register.Output{Unknown: true}, true
+	return in.Unconditional(), lincheck.Output{Unknown: true}, true
 }
 
 // useRegisters reads and writes registers.
@@ -235,7 +235,7 @@ func (w *workload) useRegisters(_ context.Context, c *clients.Client) {
 	name := c.Rand.Uint64()
 	for i := 0; w.next(c.Rand, w.pause); i++ {
 		key := w.key(c.Rand)
-		in := register.Random(c.Rand, key, tags[key], fmt.Sprintf("%x.%d", name, i))
+		in := lincheck.Random(c.Rand, key, tags[key], fmt.Sprintf("%x.%d", name, i))
 		in.TTL, in.Wait = slower*in.TTL, slower*in.Wait
 		if out, _ := w.ask(context.Background(), c, in); out.Tag != "" {
 			tags[key] = out.Tag
@@ -276,13 +276,13 @@ func (w *workload) list(_ context.Context, c *clients.Client) {
 		if err := json.Unmarshal([]byte(a.Body), &page); err != nil {
 			w.c.t.Errorf("a page of a listing: %v: %s", err, a.Body)
 		}
-		found := make(map[string]register.Output)
+		found := make(map[string]lincheck.Output)
 		for _, r := range page.Records {
-			found[r.Key] = register.Output{Found: true, Value: r.Value, Tag: strconv.Quote(r.ETag)}
+			found[r.Key] = lincheck.Output{Found: true, Value: r.Value, Tag: strconv.Quote(r.ETag)}
 		}
 		for i := range workKeys {
 			if key := prefix + strconv.Itoa(i); key > after && (page.Next == "" || key <= page.Next) {
-				w.history.Record(workClients, register.Input{Kind: register.Read, Key: key}, found[key], called)
+				w.history.Record(workClients, lincheck.Input{Kind: lincheck.Read, Key: key}, found[key], called)
 			}
 		}
 		after = page.Next
@@ -376,41 +376,41 @@ func (w *workload) expectOnce(names ...string) {
 
 func TestTheHistoryTellsWritesApartThatCameAlong(t *testing.T) {
 	type one struct {
-		in   register.Input
-		out  register.Output
+		in   lincheck.Input
+		out  lincheck.Output
 		away bool
 	}
 	const tag = "7" // of the value "1"
-	unknown, refused := register.Output{Unknown: true}, register.Output{Refused: true, Tag: tag}
-	first := one{in: register.Input{Kind: register.Write, Value: "1"}, out: register.Output{Tag: tag}}
+	unknown, refused := lincheck.Output{Unknown: true}, lincheck.Output{Refused: true, Tag: tag}
+	first := one{in: lincheck.Input{Kind: lincheck.Write, Value: "1"}, out: lincheck.Output{Tag: tag}}
 	reads := func(value string) one {
 		tags := map[string]string{"1": tag, "2": "8"}
-		return one{in: register.Input{Kind: register.Read}, out: register.Output{Found: value != "", Value: value, Tag: tags[value]}}
+		return one{in: lincheck.Input{Kind: lincheck.Read}, out: lincheck.Output{Found: value != "", Value: value, Tag: tags[value]}}
 	}
-	elsewhere := func(kind register.Kind, demanded string, out register.Output) one {
-		in := register.Input{Kind: kind, Tag: demanded}
-		if kind.Unconditional() == register.Write {
+	elsewhere := func(kind lincheck.Kind, demanded string, out lincheck.Output) one {
+		in := lincheck.Input{Kind: kind, Tag: demanded}
+		if kind.Unconditional() == lincheck.Write {
 			in.Value = "2"
 		}
 		return one{in, out, true}
 	}
-	done := register.Output{Tag: "8"}
+	done := lincheck.Output{Tag: "8"}
 	for _, test := range []struct {
 		name string
 		ops  []one
 		want bool
 	}{
 		{"a value nobody wrote", []one{first, reads("2")}, false},
-		{"a create that came along", []one{first, elsewhere(register.Create, "", done), reads("2")}, true},
-		{"an unknown create that came along", []one{first, elsewhere(register.Create, "", unknown), reads("2")}, true},
-		{"a create that was refused", []one{first, elsewhere(register.Create, "", refused), reads("2")}, false},
-		{"a create that did not come along", []one{first, elsewhere(register.Create, "", done), reads("1")}, true},
-		{"a read", []one{first, {in: register.Input{Kind: register.Read}, out: register.Output{Found: true, Value: "2"}, away: true}}, true},
-		{"a delete that came along", []one{first, elsewhere(register.Remove, "", register.Output{Found: true}), reads("")}, true},
-		{"a write that came and went", []one{first, elsewhere(register.Write, "", done), reads("2"), reads("1")}, false},
-		{"a replacement that came along", []one{first, elsewhere(register.Replace, "6", done), reads("2")}, true},
+		{"a create that came along", []one{first, elsewhere(lincheck.Create, "", done), reads("2")}, true},
+		{"an unknown create that came along", []one{first, elsewhere(lincheck.Create, "", unknown), reads("2")}, true},
+		{"a create that was refused", []one{first, elsewhere(lincheck.Create, "", refused), reads("2")}, false},
+		{"a create that did not come along", []one{first, elsewhere(lincheck.Create, "", done), reads("1")}, true},
+		{"a read", []one{first, {in: lincheck.Input{Kind: lincheck.Read}, out: lincheck.Output{Found: true, Value: "2"}, away: true}}, true},
+		{"a delete that came along", []one{first, elsewhere(lincheck.Remove, "", lincheck.Output{Found: true}), reads("")}, true},
+		{"a write that came and went", []one{first, elsewhere(lincheck.Write, "", done), reads("2"), reads("1")}, false},
+		{"a replacement that came along", []one{first, elsewhere(lincheck.Replace, "6", done), reads("2")}, true},
 	} {
-		h := register.NewHistory()
+		h := lincheck.NewHistory()
 		for i, op := range test.ops {
 			in, out, ok := op.in, op.out, true
 			if op.away {

@@ -1,4 +1,4 @@
-package register
+package lincheck
 
 import (
 	"fmt"

@@ -1,11 +1,11 @@
-// Package register checks that the keys of a hash table are linearizable registers.
+// Package lincheck checks that the keys of a hash table are linearizable registers.
 //
 //	history.go  what clients asked and were told, and the check of it
 //	model.go    the register that histories are checked against
 //	explain.go  what is wrong with a history, in words
 //
 // This package is implementation: it is not offered to other programs, and any release may change it.
-package register
+package lincheck
 
 import (
 	"encoding/json"
