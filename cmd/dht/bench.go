@@ -15,9 +15,9 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
+	"pipelinedht/cmd/dht/loadgen"
 	"pipelinedht/cmd/internal/shell"
 	"pipelinedht/httpapi/client"
-	"pipelinedht/httpapi/load"
 	"pipelinedht/partition"
 )
 
@@ -99,7 +99,7 @@ func (b *bench) group() flagGroup {
 	g.Var(&b.value, "value", "`SIZE` size of each value")
 	g.IntVar(&b.keys, "keys", 0, fmt.Sprintf("`N` number of keys (default %d, or as many as make 256MiB)", benchKeys))
 	g.Float64Var(&b.zipf, "zipf", 0,
-		fmt.Sprintf("`S` exponent of the keys' Zipf distribution, such as %v; 0: uniform", load.YCSBSkew))
+		fmt.Sprintf("`S` exponent of the keys' Zipf distribution, such as %v; 0: uniform", loadgen.YCSBSkew))
 	g.BoolVar(&b.allNodes, "all-nodes", false, "connect to all nodes, and send each request to its key's primary")
 	g.BoolVar(&b.progress, "progress", false, "print a line a second on standard error (default on a terminal)")
 	g.StringVar(&b.remove, "remove", "", "`PREFIX` only delete the keys that an earlier run has left; give its --keys, too")
@@ -119,8 +119,8 @@ func (b *bench) check(flags *pflag.FlagSet) error {
 		problem = fmt.Sprintf("--connections %d: give 1 to %d", b.connections, maxConnections)
 	case b.reads < 0 || b.reads > 100:
 		problem = fmt.Sprintf("--reads %d: give a percentage, 0 to 100", b.reads)
-	case b.value < load.StampBytes:
-		problem = fmt.Sprintf("--value %v: give at least %d bytes, so that values differ", &b.value, load.StampBytes)
+	case b.value < loadgen.StampBytes:
+		problem = fmt.Sprintf("--value %v: give at least %d bytes, so that values differ", &b.value, loadgen.StampBytes)
 	case b.keys < 1 || b.keys > maxBenchKeys:
 		problem = fmt.Sprintf("--keys %d: give 1 to %d", b.keys, maxBenchKeys)
 	case !(b.zipf >= 0 && b.zipf < 1):
@@ -176,16 +176,16 @@ func (b *bench) run(ctx context.Context) error {
 	defer cancel()
 	if removed := b.removeKeys(clearing); removed != nil {
 		err = errors.Join(err, fmt.Errorf("remove the keys: %w; to try again: %s", removed, b.removal()))
-	} else if result != nil && result.Failed[load.NoAnswer]+result.Failed[http.StatusGatewayTimeout] > 0 {
+	} else if result != nil && result.Failed[loadgen.NoAnswer]+result.Failed[http.StatusGatewayTimeout] > 0 {
 		b.say("a PUT of unknown outcome may still arrive and leave a key: %s", b.removal())
 	}
 	return err
 }
 
 // load returns the load that the flags ask for.
-func (b *bench) load() *load.Load {
-	l := &load.Load{
-		Dialect:     load.HTTP{Token: b.client.Token},
+func (b *bench) load() *loadgen.Load {
+	l := &loadgen.Load{
+		Dialect:     loadgen.HTTP{Token: b.client.Token},
 		TLS:         b.client.TLS(),
 		Connections: b.connections,
 		Reads:       float64(b.reads) / 100,
@@ -194,15 +194,15 @@ func (b *bench) load() *load.Load {
 		Timeout:     b.node.timeout,
 	}
 	for _, address := range b.addresses {
-		l.Targets = append(l.Targets, load.Target{Address: address, Keys: load.Numbered(b.prefix+"-", b.keys)})
+		l.Targets = append(l.Targets, loadgen.Target{Address: address, Keys: loadgen.Numbered(b.prefix+"-", b.keys)})
 	}
 	return l
 }
 
 // measure puts the keys for the reads, and then drives the load.
-func (b *bench) measure(ctx context.Context) (*load.Result, error) {
+func (b *bench) measure(ctx context.Context) (*loadgen.Result, error) {
 	if b.reads > 0 {
-		if err := b.each(ctx, load.Put, "put"); err != nil {
+		if err := b.each(ctx, loadgen.Put, "put"); err != nil {
 			if ctx.Err() != nil {
 				return nil, errors.New("interrupted before the load began")
 			}
@@ -218,14 +218,14 @@ func (b *bench) measure(ctx context.Context) (*load.Result, error) {
 	if b.progress {
 		line := newProgress(b.program.stderr)
 		defer line.end()
-		l.Watch = func(since *load.Tally) { line.show(figuresOf(since)) }
+		l.Watch = func(since *loadgen.Tally) { line.show(figuresOf(since)) }
 	}
 	return l.Run(ctx, b.time)
 }
 
 // ownKeys are the keys of which a node is primary. Clients that know all nodes ask in the same way.
 type ownKeys struct {
-	load.Keys
+	loadgen.Keys
 	ring *client.Ring
 	node string // its id
 }
@@ -242,10 +242,10 @@ func (k ownKeys) Append(to []byte, number int) []byte {
 }
 
 // removeKeys deletes all keys that this bench may have put.
-func (b *bench) removeKeys(ctx context.Context) error { return b.each(ctx, load.Delete, "removed") }
+func (b *bench) removeKeys(ctx context.Context) error { return b.each(ctx, loadgen.Delete, "removed") }
 
 // each carries one operation out on all keys.
-func (b *bench) each(ctx context.Context, op load.Op, done string) error {
+func (b *bench) each(ctx context.Context, op loadgen.Op, done string) error {
 	line := newProgress(b.program.stderr)
 	defer line.end()
 	return b.load().Each(ctx, op, func(n int) {
@@ -281,11 +281,11 @@ func (b *bench) introduce() {
 }
 
 // print prints the final table.
-func (b *bench) print(r *load.Result) {
+func (b *bench) print(r *loadgen.Result) {
 	out := b.program.stdout
 	fmt.Fprintf(out, "%-6s %10s %12s %9s %9s %9s %9s\n",
 		"", "requests", "requests/s", "p50 ms", "p99 ms", "p99.9 ms", "max ms")
-	row := func(name string, h *load.Histogram) {
+	row := func(name string, h *loadgen.Histogram) {
 		fmt.Fprintf(out, "%-6s %10d %12.0f %9.2f %9.2f %9.2f %9.2f\n",
 			name, h.Count(), float64(h.Count())/r.Elapsed.Seconds(),
 			ms(h.Quantile(0.50)), ms(h.Quantile(0.99)), ms(h.Quantile(0.999)), ms(h.Quantile(1)))
@@ -311,14 +311,14 @@ func (b *bench) print(r *load.Result) {
 
 // statusName is how a failure is told.
 func statusName(status int) string {
-	if status == load.NoAnswer {
+	if status == loadgen.NoAnswer {
 		return "no answer"
 	}
 	return strings.TrimSpace(fmt.Sprintf("%d %s", status, http.StatusText(status)))
 }
 
 // figuresOf is a second's figures on one line.
-func figuresOf(t *load.Tally) string {
+func figuresOf(t *loadgen.Tally) string {
 	return fmt.Sprintf("%d requests/s, p99 %.2f ms, %d errors", t.Done(), ms(t.Latencies().Quantile(0.99)), t.Failures())
 }
 

@@ -11,7 +11,7 @@ import (
 	"slices"
 	"strings"
 
-	"pipelinedht/httpapi/load"
+	"pipelinedht/cmd/dht/loadgen"
 )
 
 // together is how many operations clients send at once, in batches or by pipelining.
@@ -28,7 +28,7 @@ func measureBatch(b *bench) {
 
 // togetherWith returns a line with the load of another one, but with requests that have many operations each.
 // It has an eighth of the connections: who sends batches needs few.
-func (b *bench) togetherWith(single *line, dialect load.Dialect, against ...*line) *line {
+func (b *bench) togetherWith(single *line, dialect loadgen.Dialect, against ...*line) *line {
 	how := "together"
 	if _, ok := dialect.(pipelined); ok {
 		how = "pipelined"
@@ -44,9 +44,9 @@ func (b *bench) togetherWith(single *line, dialect load.Dialect, against ...*lin
 }
 
 // several gives many random keys, one behind the other, for each that is asked for.
-type several struct{ load.Keys }
+type several struct{ loadgen.Keys }
 
-// Append implements load.Keys.
+// Append implements loadgen.Keys.
 func (k several) Append(to []byte, number int) []byte {
 	for range together {
 		to = k.Keys.Append(to, number)
@@ -58,8 +58,8 @@ func (k several) Append(to []byte, number int) []byte {
 // batches has clients put or get several keys with one POST /db.
 type batches struct{}
 
-// Speaker implements load.Dialect.
-func (batches) Speaker(keyBytes, valueBytes int) load.Speaker {
+// Speaker implements loadgen.Dialect.
+func (batches) Speaker(keyBytes, valueBytes int) loadgen.Speaker {
 	const stamp = "01234567"
 	s := &batchSpeaker{keyBytes: keyBytes / together}
 	before, key := `{"key":"`, strings.Repeat("k", s.keyBytes)
@@ -89,10 +89,10 @@ func (p *preparedBatch) prepare(op, before, after string, valueAt int) {
 	}
 }
 
-// Request implements load.Speaker.
-func (s *batchSpeaker) Request(op load.Op, keys []byte, stamp uint64) []byte {
+// Request implements loadgen.Speaker.
+func (s *batchSpeaker) Request(op loadgen.Op, keys []byte, stamp uint64) []byte {
 	r := &s.get
-	if op == load.Put {
+	if op == loadgen.Put {
 		r = &s.put
 	}
 	var value [4]byte
@@ -107,31 +107,31 @@ func (s *batchSpeaker) Request(op load.Op, keys []byte, stamp uint64) []byte {
 	return r.bytes
 }
 
-// Answer implements load.Speaker. Like those to a pipeline, each answer is looked at.
+// Answer implements loadgen.Speaker. Like those to a pipeline, each answer is looked at.
 func (s *batchSpeaker) Answer(r *bufio.Reader) (int, error) {
 	s.body.Reset()
-	status, err := load.ReadBody(r, &s.body)
-	if status == load.StatusOK && bytes.Count(s.body.Bytes(), []byte(`{"status":200,"`)) != together {
+	status, err := loadgen.ReadBody(r, &s.body)
+	if status == loadgen.StatusOK && bytes.Count(s.body.Bytes(), []byte(`{"status":200,"`)) != together {
 		status = http.StatusServiceUnavailable
 	}
 	return status, err
 }
 
 // pipelined has clients send requests for several keys before they read the answers.
-type pipelined struct{ load.Dialect }
+type pipelined struct{ loadgen.Dialect }
 
-// Speaker implements load.Dialect.
-func (d pipelined) Speaker(keyBytes, valueBytes int) load.Speaker {
+// Speaker implements loadgen.Dialect.
+func (d pipelined) Speaker(keyBytes, valueBytes int) loadgen.Speaker {
 	return &pipelinedSpeaker{Speaker: d.Dialect.Speaker(keyBytes/together, valueBytes)}
 }
 
 type pipelinedSpeaker struct {
-	load.Speaker
+	loadgen.Speaker
 	requests []byte
 }
 
-// Request implements load.Speaker.
-func (s *pipelinedSpeaker) Request(op load.Op, keys []byte, stamp uint64) []byte {
+// Request implements loadgen.Speaker.
+func (s *pipelinedSpeaker) Request(op loadgen.Op, keys []byte, stamp uint64) []byte {
 	s.requests = s.requests[:0]
 	for key := range slices.Chunk(keys, len(keys)/together) {
 		s.requests = append(s.requests, s.Speaker.Request(op, key, stamp)...)
@@ -139,9 +139,9 @@ func (s *pipelinedSpeaker) Request(op load.Op, keys []byte, stamp uint64) []byte
 	return s.requests
 }
 
-// Answer implements load.Speaker.
+// Answer implements loadgen.Speaker.
 func (s *pipelinedSpeaker) Answer(r *bufio.Reader) (status int, err error) {
-	for i := 0; i < together && err == nil && (i == 0 || status == load.StatusOK); i++ {
+	for i := 0; i < together && err == nil && (i == 0 || status == loadgen.StatusOK); i++ {
 		status, err = s.Speaker.Answer(r)
 	}
 	return status, err

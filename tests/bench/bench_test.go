@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"pipelinedht/httpapi/load"
+	"pipelinedht/cmd/dht/loadgen"
 	"pipelinedht/tests/harness"
 )
 
@@ -90,7 +90,7 @@ func TestLinesAreComparedWithinARound(t *testing.T) {
 	at := func(seconds ...time.Duration) *line {
 		l := new(line)
 		for _, s := range seconds {
-			result := &load.Result{Elapsed: s * time.Second}
+			result := &loadgen.Result{Elapsed: s * time.Second}
 			result.Reads.Add(time.Millisecond)
 			l.samples = append(l.samples, sample{Result: result, each: 1})
 		}

@@ -7,8 +7,8 @@ import (
 	"sync"
 	"time"
 
+	"pipelinedht/cmd/dht/loadgen"
 	"pipelinedht/httpapi/client"
-	"pipelinedht/httpapi/load"
 	"pipelinedht/tests/harness"
 )
 
@@ -54,7 +54,7 @@ func (b *bench) reportGoClient(title, method string, nodes []*harness.Node) {
 	}
 	routed := []goProgram{{client.New(addresses[0], addresses[1:]...), b.numbered()}}
 	with := func(name string, programs []goProgram, against ...*line) *line {
-		run := func(ctx context.Context, lasting time.Duration) (*load.Result, error) {
+		run := func(ctx context.Context, lasting time.Duration) (*loadgen.Result, error) {
 			return b.runPrograms(ctx, programs, method == "GET", lasting)
 		}
 		return &line{name: method + name, run: run, servers: servers(nodes...), against: against}
@@ -66,18 +66,18 @@ func (b *bench) reportGoClient(title, method string, nodes []*harness.Node) {
 // goProgram is a program with the Go client, and the keys that it uses.
 type goProgram struct {
 	*client.Client
-	keys load.Keys
+	keys loadgen.Keys
 }
 
 // runPrograms runs all programs at the same time. Together they have as many requests under way as other
 // loads have connections.
-func (b *bench) runPrograms(ctx context.Context, programs []goProgram, reads bool, lasting time.Duration) (*load.Result, error) {
+func (b *bench) runPrograms(ctx context.Context, programs []goProgram, reads bool, lasting time.Duration) (*loadgen.Result, error) {
 	var running sync.WaitGroup
 	begun := time.Now()
-	tallies := make([]load.Tally, b.connections)
+	tallies := make([]loadgen.Tally, b.connections)
 	for i := range tallies {
 		running.Go(func() {
-			p, t, value := programs[i%len(programs)], &tallies[i], load.RandomValue(b.valueBytes)
+			p, t, value := programs[i%len(programs)], &tallies[i], loadgen.RandomValue(b.valueBytes)
 			for sent := time.Now(); sent.Sub(begun) < lasting && t.Err == nil; sent = time.Now() {
 				key := string(p.keys.Append(nil, rand.IntN(p.keys.Count())))
 				if reads {
@@ -94,7 +94,7 @@ func (b *bench) runPrograms(ctx context.Context, programs []goProgram, reads boo
 		})
 	}
 	running.Wait()
-	result := &load.Result{Elapsed: time.Since(begun)}
+	result := &loadgen.Result{Elapsed: time.Since(begun)}
 	for i := range tallies {
 		result.Merge(&tallies[i])
 	}

@@ -10,7 +10,7 @@ import (
 	"net/http"
 	"strconv"
 
-	"pipelinedht/httpapi/load"
+	"pipelinedht/cmd/dht/loadgen"
 )
 
 // prepared is a request whose key and value are overwritten in place.
@@ -23,10 +23,10 @@ type prepared struct {
 // requests writes requests in a dialect with plain keys and values.
 type requests struct{ get, put prepared }
 
-// Request implements load.Speaker.
-func (s *requests) Request(op load.Op, key []byte, stamp uint64) []byte {
+// Request implements loadgen.Speaker.
+func (s *requests) Request(op loadgen.Op, key []byte, stamp uint64) []byte {
 	r := &s.get
-	if op == load.Put {
+	if op == loadgen.Put {
 		r = &s.put
 		binary.LittleEndian.PutUint64(r.bytes[r.valueAt:], stamp)
 	}
@@ -37,8 +37,8 @@ func (s *requests) Request(op load.Op, key []byte, stamp uint64) []byte {
 // resp is the protocol of Redis: GET and SET.
 type resp struct{}
 
-// Speaker implements load.Dialect.
-func (resp) Speaker(keyBytes, valueBytes int) load.Speaker {
+// Speaker implements loadgen.Dialect.
+func (resp) Speaker(keyBytes, valueBytes int) loadgen.Speaker {
 	key := fmt.Sprintf("$%d\r\n%s\r\n", keyBytes, make([]byte, keyBytes))
 	get, set := "*2\r\n$3\r\nGET\r\n", "*3\r\n$3\r\nSET\r\n"
 	value := fmt.Sprintf("$%d\r\n", valueBytes)
@@ -46,7 +46,7 @@ func (resp) Speaker(keyBytes, valueBytes int) load.Speaker {
 	return &respSpeaker{requests{
 		get: prepared{bytes: []byte(get + key), keyAt: keyAt},
 		put: prepared{
-			bytes: []byte(set + key + value + string(load.RandomValue(valueBytes)) + "\r\n"),
+			bytes: []byte(set + key + value + string(loadgen.RandomValue(valueBytes)) + "\r\n"),
 			keyAt: keyAt, valueAt: len(set) + len(key) + len(value),
 		},
 	}}
@@ -54,43 +54,43 @@ func (resp) Speaker(keyBytes, valueBytes int) load.Speaker {
 
 type respSpeaker struct{ requests }
 
-// Answer implements load.Speaker. Answers are +status, -error, or $length and that many bytes; length -1: no
+// Answer implements loadgen.Speaker. Answers are +status, -error, or $length and that many bytes; length -1: no
 // such key.
 func (s *respSpeaker) Answer(r *bufio.Reader) (int, error) {
 	line, err := r.ReadSlice('\n')
 	if err != nil {
-		return load.NoAnswer, err
+		return loadgen.NoAnswer, err
 	}
 	line = bytes.TrimSuffix(line, []byte("\r\n"))
 	if len(line) == 0 {
-		return load.NoAnswer, fmt.Errorf("an empty line is no answer")
+		return loadgen.NoAnswer, fmt.Errorf("an empty line is no answer")
 	}
 	switch line[0] {
 	case '+':
-		return load.StatusOK, nil
+		return loadgen.StatusOK, nil
 	case '-':
 		return http.StatusServiceUnavailable, nil
 	case '$':
 		length, err := strconv.Atoi(string(line[1:]))
 		if err != nil || length < -1 {
-			return load.NoAnswer, fmt.Errorf("%q is no length", line)
+			return loadgen.NoAnswer, fmt.Errorf("%q is no length", line)
 		}
 		if length == -1 {
 			return http.StatusNotFound, nil
 		}
 		_, err = r.Discard(length + len("\r\n"))
-		return load.StatusOK, err
+		return loadgen.StatusOK, err
 	}
-	return load.NoAnswer, fmt.Errorf("%q is no answer", line)
+	return loadgen.NoAnswer, fmt.Errorf("%q is no answer", line)
 }
 
 // etcdJSON is etcd's HTTP/JSON gateway: put, and linearizable range of one key. Keys and values travel in
 // base64. The range of a missing key succeeds and is empty.
 type etcdJSON struct{}
 
-// Speaker implements load.Dialect.
-func (etcdJSON) Speaker(keyBytes, valueBytes int) load.Speaker {
-	s := &etcdSpeaker{value: load.RandomValue(valueBytes)}
+// Speaker implements loadgen.Dialect.
+func (etcdJSON) Speaker(keyBytes, valueBytes int) loadgen.Speaker {
+	s := &etcdSpeaker{value: loadgen.RandomValue(valueBytes)}
 	key := base64.StdEncoding.EncodeToString(make([]byte, keyBytes))
 	s.get = etcdRequest("range", `{"key":"`+key+`"}`)
 	s.put = etcdRequest("put", `{"key":"`+key+`","value":"`+base64.StdEncoding.EncodeToString(s.value)+`"}`)
@@ -108,10 +108,10 @@ type etcdSpeaker struct {
 	get, put prepared
 }
 
-// Request implements load.Speaker.
-func (s *etcdSpeaker) Request(op load.Op, key []byte, stamp uint64) []byte {
+// Request implements loadgen.Speaker.
+func (s *etcdSpeaker) Request(op loadgen.Op, key []byte, stamp uint64) []byte {
 	r := &s.get
-	if op == load.Put {
+	if op == loadgen.Put {
 		r = &s.put
 		binary.LittleEndian.PutUint64(s.value, stamp)
 		const stamped = 9 // bytes: whole groups of base64, with the stamp in them
@@ -121,8 +121,8 @@ func (s *etcdSpeaker) Request(op load.Op, key []byte, stamp uint64) []byte {
 	return r.bytes
 }
 
-// Answer implements load.Speaker.
-func (s *etcdSpeaker) Answer(r *bufio.Reader) (int, error) { return load.ReadAnswer(r) }
+// Answer implements loadgen.Speaker.
+func (s *etcdSpeaker) Answer(r *bufio.Reader) (int, error) { return loadgen.ReadAnswer(r) }
 
 // natsBucket is the bucket of NATS that is measured: a stream that keeps the last message of each subject.
 const natsBucket = "bench"
@@ -130,8 +130,8 @@ const natsBucket = "bench"
 // nats is the text protocol of NATS, and the messages by which its clients put and get the keys of a bucket.
 type nats struct{}
 
-// Speaker implements load.Dialect.
-func (nats) Speaker(keyBytes, valueBytes int) load.Speaker {
+// Speaker implements loadgen.Dialect.
+func (nats) Speaker(keyBytes, valueBytes int) loadgen.Speaker {
 	key, inbox := "$KV."+natsBucket+"."+string(make([]byte, keyBytes)), fmt.Sprintf("inbox.%x", rand.Uint64())
 	get := "PUB $JS.API.DIRECT.GET.KV_" + natsBucket + "." + key
 	put := fmt.Sprintf("PUB %s %s %d\r\n", key, inbox, valueBytes)
@@ -140,7 +140,7 @@ func (nats) Speaker(keyBytes, valueBytes int) load.Speaker {
 		requests: requests{
 			get: prepared{bytes: []byte(get + " " + inbox + " 0\r\n\r\n"), keyAt: len(get) - keyBytes},
 			put: prepared{
-				bytes: []byte(put + string(load.RandomValue(valueBytes)) + "\r\n"),
+				bytes: []byte(put + string(loadgen.RandomValue(valueBytes)) + "\r\n"),
 				keyAt: len("PUB ") + len(key) - keyBytes, valueAt: len(put),
 			},
 		},
@@ -152,8 +152,8 @@ type natsSpeaker struct {
 	hello []byte // goes before the first request
 }
 
-// Request implements load.Speaker.
-func (s *natsSpeaker) Request(op load.Op, key []byte, stamp uint64) []byte {
+// Request implements loadgen.Speaker.
+func (s *natsSpeaker) Request(op loadgen.Op, key []byte, stamp uint64) []byte {
 	request, hello := s.requests.Request(op, key, stamp), s.hello
 	if s.hello = nil; hello != nil {
 		return append(hello, request...)
@@ -161,7 +161,7 @@ func (s *natsSpeaker) Request(op load.Op, key []byte, stamp uint64) []byte {
 	return request
 }
 
-// Answer implements load.Speaker. It passes over all lines but messages: INFO at the start, and now and then
+// Answer implements loadgen.Speaker. It passes over all lines but messages: INFO at the start, and now and then
 // a PING.
 //
 //	MSG subject id length    and so many bytes. The answer to a PUT is JSON: the number of the new message, or an error
@@ -170,7 +170,7 @@ func (s *natsSpeaker) Answer(r *bufio.Reader) (int, error) {
 	for {
 		line, err := r.ReadSlice('\n')
 		if err != nil {
-			return load.NoAnswer, err
+			return loadgen.NoAnswer, err
 		}
 		if !bytes.HasPrefix(line, []byte("MSG ")) && !bytes.HasPrefix(line, []byte("HMSG ")) {
 			continue
@@ -178,14 +178,14 @@ func (s *natsSpeaker) Answer(r *bufio.Reader) (int, error) {
 		line = bytes.TrimSuffix(line, []byte("\r\n"))
 		length, err := strconv.Atoi(string(line[bytes.LastIndexByte(line, ' ')+1:]))
 		if err != nil {
-			return load.NoAnswer, fmt.Errorf("%q is no message", line)
+			return loadgen.NoAnswer, fmt.Errorf("%q is no message", line)
 		}
 		const withStatus, withError = "NATS/1.0 404", `{"error":`
 		begin, err := r.Peek(min(length, len(withStatus)))
 		if err != nil {
-			return load.NoAnswer, err
+			return loadgen.NoAnswer, err
 		}
-		status := load.StatusOK
+		status := loadgen.StatusOK
 		if code, found := bytes.CutPrefix(begin, []byte("NATS/1.0 ")); found {
 			status, _ = strconv.Atoi(string(code))
 		} else if bytes.HasPrefix(begin, []byte(withError)) {

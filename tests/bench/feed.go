@@ -11,7 +11,7 @@ import (
 	"sync"
 	"time"
 
-	"pipelinedht/httpapi/load"
+	"pipelinedht/cmd/dht/loadgen"
 	"pipelinedht/tests/harness"
 )
 
@@ -22,7 +22,7 @@ func measureFeed(b *bench) {
 	all := servers(nodes...)
 	f := b.follow("GET", feedOf(nodes[0], "now"), "")
 	begun := f.awaitSynced(b)
-	b.reportFeeds("three nodes, three copies, in memory", feeding{"", load.HTTP{}, f, all})
+	b.reportFeeds("three nodes, three copies, in memory", feeding{"", loadgen.HTTP{}, f, all})
 
 	heavy := b.togetherWith(&line{load: b.load(b.numbered(), 0, all...)}, batches{}).load
 	writes, err := heavy.Run(b.ctx, time.Duration(b.rounds)*b.time)
@@ -46,7 +46,7 @@ func feedOf(n *harness.Node, since string) string {
 // feeding is a client that follows what others write.
 type feeding struct {
 	name     string
-	dialect  load.Dialect
+	dialect  loadgen.Dialect
 	follower *follower
 	writers  []server
 }
@@ -62,7 +62,7 @@ func (b *bench) reportFeeds(title string, feeds ...feeding) {
 		writes, err := l.Run(b.ctx, time.Duration(b.rounds)*b.time)
 		b.must(err)
 		told, times := f.follower.take()
-		row := func(name string, count int, times *load.Histogram) {
+		row := func(name string, count int, times *loadgen.Histogram) {
 			b.printf("%-44s%12.0f%9.2f%9.2f\n", f.name+name, float64(count)/writes.Elapsed.Seconds(),
 				times.Quantile(0.50).Seconds()*1000, times.Quantile(0.99).Seconds()*1000)
 		}
@@ -72,17 +72,17 @@ func (b *bench) reportFeeds(title string, feeds ...feeding) {
 }
 
 // timed has clients put values that begin with the time at which they are sent.
-type timed struct{ load.Dialect }
+type timed struct{ loadgen.Dialect }
 
-// Speaker implements load.Dialect.
-func (d timed) Speaker(keyBytes, valueBytes int) load.Speaker {
+// Speaker implements loadgen.Dialect.
+func (d timed) Speaker(keyBytes, valueBytes int) loadgen.Speaker {
 	return timedSpeaker{d.Dialect.Speaker(keyBytes, valueBytes)}
 }
 
-type timedSpeaker struct{ load.Speaker }
+type timedSpeaker struct{ loadgen.Speaker }
 
-// Request implements load.Speaker.
-func (s timedSpeaker) Request(op load.Op, key []byte, _ uint64) []byte {
+// Request implements loadgen.Speaker.
+func (s timedSpeaker) Request(op loadgen.Op, key []byte, _ uint64) []byte {
 	return s.Speaker.Request(op, key, uint64(time.Now().UnixNano()))
 }
 
@@ -91,8 +91,8 @@ type follower struct {
 	synced chan string // the ID of the first checkpoint
 
 	mu    sync.Mutex
-	told  int            // puts since take
-	times load.Histogram // from when they were sent, if timed sent them
+	told  int               // puts since take
+	times loadgen.Histogram // from when they were sent, if timed sent them
 }
 
 // follow begins to read a feed, which has a line of JSON for one or more events.
@@ -129,7 +129,7 @@ func (f *follower) read(lines *bufio.Reader) {
 			f.told++
 			_, line, _ = bytes.Cut(value, []byte(`":"`))
 			const stamped = 12 // characters with the stamp in them
-			if stamp, err := base64.StdEncoding.AppendDecode(nil, line[:min(stamped, len(line))]); err == nil && len(stamp) > load.StampBytes {
+			if stamp, err := base64.StdEncoding.AppendDecode(nil, line[:min(stamped, len(line))]); err == nil && len(stamp) > loadgen.StampBytes {
 				f.times.Add(time.Since(time.Unix(0, int64(binary.LittleEndian.Uint64(stamp)))))
 			}
 		}
@@ -149,10 +149,10 @@ func (f *follower) awaitSynced(b *bench) string {
 }
 
 // take returns how many puts the feed has told since the last call, and how soon.
-func (f *follower) take() (told int, times load.Histogram) {
+func (f *follower) take() (told int, times loadgen.Histogram) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	told, times = f.told, f.times
-	f.told, f.times = 0, load.Histogram{}
+	f.told, f.times = 0, loadgen.Histogram{}
 	return told, times
 }

@@ -6,7 +6,7 @@ import (
 	"strings"
 	"time"
 
-	"pipelinedht/httpapi/load"
+	"pipelinedht/cmd/dht/loadgen"
 	"pipelinedht/tests/harness"
 )
 
@@ -15,8 +15,8 @@ import (
 func measureList(b *bench) {
 	nodes := harness.Cluster(b, 3, b.nodeFlags()...)
 	all := servers(nodes...)
-	b.fill(load.Numbered("key-", b.listKeys), all...)
-	middle := string(load.Numbered("key-", b.listKeys).Append(nil, b.listKeys/2))
+	b.fill(loadgen.Numbered("key-", b.listKeys), all...)
+	middle := string(loadgen.Numbered("key-", b.listKeys).Append(nil, b.listKeys/2))
 	b.printf("\nthree nodes, in memory: %d keys in %d partitions\n%-44s%9s%9s%12s\n", b.listKeys, b.partitions, "", "ms", "CPU ms", "keys/s")
 	for _, list := range []struct{ name, query string }{
 		{"the first page of 1,000 keys", "limit=1000"},
@@ -92,7 +92,7 @@ func measureExpiry(b *bench) {
 	// The first keys end when all are written.
 	begun = time.Now()
 	first := begun.Add(time.Duration(b.expireKeys) * each * 5 / 4)
-	keys := load.Numbered("session-", b.expireKeys)
+	keys := loadgen.Numbered("session-", b.expireKeys)
 	ends := make([]time.Time, (b.expireKeys+fillBatch-1)/fillBatch) // of each batch
 	b.eachBatch(b.expireKeys, func(batch, from, upto int) error {
 		ttl := time.Until(first.Add(b.expireWithin * time.Duration(batch) / time.Duration(len(ends)))).Truncate(time.Second)

@@ -16,7 +16,7 @@ import (
 	"golang.org/x/sync/errgroup"
 	"golang.org/x/sys/unix"
 
-	"pipelinedht/httpapi/load"
+	"pipelinedht/cmd/dht/loadgen"
 	"pipelinedht/tests/harness"
 )
 
@@ -37,17 +37,17 @@ func servers(nodes ...*harness.Node) []server {
 // line is one row of a table: a load on some servers.
 type line struct {
 	name    string
-	load    load.Load
-	run     func(context.Context, time.Duration) (*load.Result, error) // in place of load.Run; nil: none
-	servers []server                                                   // all that work for it
-	each    int                                                        // operations in a request; 0: one
-	against []*line                                                    // rows that its rate is compared with
-	samples []sample                                                   // one a round
+	load    loadgen.Load
+	run     func(context.Context, time.Duration) (*loadgen.Result, error) // in place of loadgen.Run; nil: none
+	servers []server                                                      // all that work for it
+	each    int                                                           // operations in a request; 0: one
+	against []*line                                                       // rows that its rate is compared with
+	samples []sample                                                      // one a round
 }
 
 // sample is what came of one round.
 type sample struct {
-	*load.Result
+	*loadgen.Result
 	each   int           // operations in a request
 	cpu    time.Duration // of all servers
 	memory int64         // of all servers, in bytes, afterwards
@@ -61,16 +61,16 @@ func latency(q float64) func(sample) float64 {
 }
 
 // load returns load on targets with the same random keys, of which a share are reads.
-func (b *bench) load(keys load.Keys, reads float64, targets ...server) load.Load {
-	l := load.Load{Connections: b.connections, Reads: reads, ValueBytes: b.valueBytes}
+func (b *bench) load(keys loadgen.Keys, reads float64, targets ...server) loadgen.Load {
+	l := loadgen.Load{Connections: b.connections, Reads: reads, ValueBytes: b.valueBytes}
 	for _, s := range targets {
-		l.Targets = append(l.Targets, load.Target{Address: s.address, Keys: keys})
+		l.Targets = append(l.Targets, loadgen.Target{Address: s.address, Keys: keys})
 	}
 	return l
 }
 
 // fill puts all keys through all servers, in batches.
-func (b *bench) fill(keys load.Keys, into ...server) {
+func (b *bench) fill(keys loadgen.Keys, into ...server) {
 	b.Helper()
 	b.eachBatch(keys.Count(), func(batch, from, upto int) error {
 		return b.putBatch(into[batch%len(into)], keys, from, upto, 0)
@@ -96,8 +96,8 @@ func (b *bench) eachBatch(count int, f func(batch, from, upto int) error) {
 }
 
 // putBatch puts the keys of one batch, which live for ttl; 0: for ever.
-func (b *bench) putBatch(into server, keys load.Keys, from, upto int, ttl time.Duration) error {
-	value := base64.RawStdEncoding.EncodeToString(load.RandomValue(b.valueBytes))[:b.valueBytes]
+func (b *bench) putBatch(into server, keys loadgen.Keys, from, upto int, ttl time.Duration) error {
+	value := base64.RawStdEncoding.EncodeToString(loadgen.RandomValue(b.valueBytes))[:b.valueBytes]
 	var lines bytes.Buffer
 	for i := from; i < upto; i++ {
 		fmt.Fprintf(&lines, `{"key":"%s","value":"%s"`, keys.Append(nil, i), value)

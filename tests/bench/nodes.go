@@ -6,7 +6,7 @@ import (
 	"sync"
 	"time"
 
-	"pipelinedht/httpapi/load"
+	"pipelinedht/cmd/dht/loadgen"
 	"pipelinedht/tests/harness"
 )
 
@@ -14,7 +14,7 @@ import (
 // alone, then beside clients with a light load, half of it GETs.
 func measureJoin(b *bench) {
 	nodes := harness.Cluster(b, 3, b.nodeFlags()...)
-	all, keys := servers(nodes...), load.Numbered("key-", b.joinKeys)
+	all, keys := servers(nodes...), loadgen.Numbered("key-", b.joinKeys)
 	empty, begun := b.memory(all), time.Now()
 	b.fill(keys, all...)
 	took, full := time.Since(begun).Seconds(), b.memory(all)
@@ -44,7 +44,7 @@ func measureJoin(b *bench) {
 }
 
 // lightLoad is at most 3,200 requests a second, half of them GETs.
-func (b *bench) lightLoad(keys load.Keys, targets ...server) load.Load {
+func (b *bench) lightLoad(keys loadgen.Keys, targets ...server) loadgen.Load {
 	l := b.load(keys, 0.5, targets...)
 	l.Connections, l.Think = 16, 5*time.Millisecond
 	return l
@@ -61,12 +61,12 @@ func (b *bench) reportBeside(rest *line, others ...*line) {
 }
 
 // beside returns what clients notice while something goes on.
-func (b *bench) beside(clients load.Load, do func() error) sample {
+func (b *bench) beside(clients loadgen.Load, do func() error) sample {
 	b.Helper()
 	ctx, stop := context.WithCancel(b.ctx)
 	defer stop()
 	type outcome struct {
-		*load.Result
+		*loadgen.Result
 		error
 	}
 	ended := make(chan outcome, 1)

@@ -12,7 +12,7 @@ import (
 	"strings"
 	"time"
 
-	"pipelinedht/httpapi/load"
+	"pipelinedht/cmd/dht/loadgen"
 	"pipelinedht/tests/harness"
 )
 
@@ -63,7 +63,7 @@ func measureEtcd(b *bench) {
 	ours.awaitSynced(b)
 	b.reportFeeds("the same",
 		feeding{"etcd: ", etcdJSON{}, b.follow("POST", "http://"+etcd[0].address+"/v3/watch", allKeys), etcd},
-		feeding{"", load.HTTP{}, ours, servers(nodes...)})
+		feeding{"", loadgen.HTTP{}, ours, servers(nodes...)})
 }
 
 // startEtcd starts three members, and waits until they have a leader.
@@ -204,7 +204,7 @@ func (b *bench) compareTogether(sets, gets *line, nodes []*harness.Node) {
 
 // compare prints the lines of others and ours, and the ratios of our rates to theirs. It returns the lines of
 // the others.
-func (b *bench) compare(title, name string, dialect load.Dialect, theirs []server, put, get *line) (puts, gets *line) {
+func (b *bench) compare(title, name string, dialect loadgen.Dialect, theirs []server, put, get *line) (puts, gets *line) {
 	b.Helper()
 	with := func(what string, reads float64) *line {
 		l := &line{name: name + " " + what, load: b.load(b.numbered(), reads, theirs...), servers: theirs}
@@ -218,9 +218,9 @@ func (b *bench) compare(title, name string, dialect load.Dialect, theirs []serve
 }
 
 // fillPeers puts all keys through all servers of another kind.
-func (b *bench) fillPeers(dialect load.Dialect, keys load.Keys, into ...server) {
+func (b *bench) fillPeers(dialect loadgen.Dialect, keys loadgen.Keys, into ...server) {
 	b.Helper()
 	l := b.load(keys, 0, into...)
 	l.Dialect, l.Connections = dialect, 256
-	b.must(l.Each(b.ctx, load.Put, func(int) {}))
+	b.must(l.Each(b.ctx, loadgen.Put, func(int) {}))
 }

@@ -10,12 +10,12 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"pipelinedht/httpapi/load"
+	"pipelinedht/cmd/dht/loadgen"
 	"pipelinedht/tests/harness"
 )
 
 // numbered are the keys that fill a cluster for requests.
-func (b *bench) numbered() load.Keys { return load.Numbered("key-", b.keys) }
+func (b *bench) numbered() loadgen.Keys { return loadgen.Numbered("key-", b.keys) }
 
 // nodeFlags returns the flags that every node gets, behind some others.
 func (b *bench) nodeFlags(others ...string) []string {
@@ -36,11 +36,11 @@ func (b *bench) startFull(durable bool, args ...string) []*harness.Node {
 }
 
 // keysOf returns the keys that a node is primary for.
-func (b *bench) keysOf(n *harness.Node) load.Keys {
+func (b *bench) keysOf(n *harness.Node) loadgen.Keys {
 	b.Helper()
 	keys, err := n.Keys()
 	b.must(err)
-	return load.Listed(keys)
+	return loadgen.Listed(keys)
 }
 
 // measureRequests compares GET and PUT at a key's primary and through another node with the bare server, and
@@ -82,8 +82,8 @@ func measureMixed(b *bench) {
 	nodes := servers(b.startFull(false)...)
 	small, large := b.load(b.numbered(), 0, nodes...), b.load(b.numbered(), 0, nodes...)
 	large.ValueBytes = 256 << 10
-	beside := func(measured, other load.Load) func(context.Context, time.Duration) (*load.Result, error) {
-		return func(ctx context.Context, d time.Duration) (*load.Result, error) {
+	beside := func(measured, other loadgen.Load) func(context.Context, time.Duration) (*loadgen.Result, error) {
+		return func(ctx context.Context, d time.Duration) (*loadgen.Result, error) {
 			var others errgroup.Group
 			others.Go(func() error { _, err := other.Run(ctx, d); return err })
 			result, err := measured.Run(ctx, d)
@@ -123,8 +123,8 @@ func measureSecured(b *bench) {
 	node := func(name string, args ...string) []server {
 		started := servers(harness.Start(b, name, b.nodeFlags(args...)...))
 		l := b.load(b.numbered(), 0, started...)
-		l.Dialect = load.HTTP{Token: token}
-		b.must(l.Each(b.ctx, load.Put, func(int) {}))
+		l.Dialect = loadgen.HTTP{Token: token}
+		b.must(l.Each(b.ctx, loadgen.Put, func(int) {}))
 		return started
 	}
 	plain := node("plain")
@@ -132,7 +132,7 @@ func measureSecured(b *bench) {
 	secured := node("secured", "--tokens", a.File("tokens"), "--tls-cert", a.File("node.crt"), "--tls-key", a.File("node.key"))
 	at := func(name string, reads float64, of []server, against ...*line) *line {
 		l := &line{name: name, load: b.load(b.numbered(), reads, of...), servers: of, against: against}
-		l.load.Dialect = load.HTTP{Token: token}
+		l.load.Dialect = loadgen.HTTP{Token: token}
 		if strings.HasSuffix(name, "by TLS") {
 			l.load.TLS = a.TLS("")
 		}

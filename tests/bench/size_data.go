@@ -11,21 +11,21 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"pipelinedht/httpapi/load"
+	"pipelinedht/cmd/dht/loadgen"
 	"pipelinedht/tests/harness"
 )
 
 // dataset is numbered keys with values that do not compress. A value follows from its key and a version, so it
 // can be checked without being kept.
 type dataset struct {
-	load.Keys
+	loadgen.Keys
 	prefix     string
 	valueBytes int
 }
 
 // newDataset returns as many values as make up size, and at least one.
 func newDataset(prefix string, size, value amount) dataset {
-	return dataset{load.Numbered(prefix, int(max(size/value, 1))), prefix, int(value)}
+	return dataset{loadgen.Numbered(prefix, int(max(size/value, 1))), prefix, int(value)}
 }
 
 func (d dataset) key(number int) string { return string(d.Append(nil, number)) }

@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"time"
 
-	"pipelinedht/httpapi/load"
+	"pipelinedht/cmd/dht/loadgen"
 	"pipelinedht/tests/harness"
 )
 
@@ -57,19 +57,19 @@ func measureNATSAtSize(s *sized) {
 	s.compareAtSize("NATS", nats{}, members, f, func() {
 		l, taken := s.load(consecutive{f.data}, 0, members...), 0
 		l.Dialect, l.Connections = pipelined{nats{}}, 4*len(members)
-		if err := l.Each(s.ctx, load.Put, func(done int) { taken = done * together }); err != nil {
+		if err := l.Each(s.ctx, loadgen.Put, func(done int) { taken = done * together }); err != nil {
 			s.Fatalf("NATS has taken about %v: %.200v", amount(taken*f.data.valueBytes), err)
 		}
 	})
 }
 
 // consecutive gives the keys in groups for a pipeline, each key once.
-type consecutive struct{ load.Keys }
+type consecutive struct{ loadgen.Keys }
 
-// Count implements load.Keys.
+// Count implements loadgen.Keys.
 func (k consecutive) Count() int { return k.Keys.Count() / together }
 
-// Append implements load.Keys.
+// Append implements loadgen.Keys.
 func (k consecutive) Append(to []byte, group int) []byte {
 	for i := range together {
 		to = k.Keys.Append(to, group*together+i)
@@ -80,7 +80,7 @@ func (k consecutive) Append(to []byte, group int) []byte {
 // compareAtSize fills a peer, and compares the workloads A, B and C. E is left out: NATS has no scans. The peer
 // has no memory limit, and its clients ask any member. Ours ask any node, and then each key's primary, as the Go
 // client does. In that line each node has its own popular keys.
-func (s *sized) compareAtSize(name string, dialect load.Dialect, theirs []server, f filled, fill func()) {
+func (s *sized) compareAtSize(name string, dialect loadgen.Dialect, theirs []server, f filled, fill func()) {
 	s.Helper()
 	begun := time.Now()
 	fill()
@@ -103,7 +103,7 @@ func (s *sized) compareAtSize(name string, dialect load.Dialect, theirs []server
 
 // subset is some of the keys.
 type subset struct {
-	all     load.Keys
+	all     loadgen.Keys
 	numbers []int
 }
 

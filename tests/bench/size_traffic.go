@@ -14,8 +14,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"pipelinedht/cmd/dht/loadgen"
 	"pipelinedht/httpapi/client"
-	"pipelinedht/httpapi/load"
 	"pipelinedht/tests/harness"
 )
 
@@ -52,7 +52,7 @@ type keyState struct {
 
 // period is what clients have noticed since the last call of take.
 type period struct {
-	latencies load.Histogram
+	latencies loadgen.Histogram
 	written   map[int]bool // numbers of the keys
 	atKilled  int          // requests that failed at the killed node
 	failures  []error      // of all others
@@ -83,7 +83,7 @@ func (s *sized) startTraffic(d dataset, nodes ...*harness.Node) *traffic {
 			})
 		}
 	}
-	spread := load.NewZipf(d.Count(), load.YCSBSkew)
+	spread := loadgen.NewZipf(d.Count(), loadgen.YCSBSkew)
 	repeat(writers, s.writes, func(random *rand.Rand) { t.write(s.ctx, spread.Choose(random)) })
 	repeat(adders, s.adds, func(*rand.Rand) { t.add(s.ctx) })
 	t.stop = func() {

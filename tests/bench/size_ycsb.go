@@ -11,7 +11,7 @@ import (
 	"sync"
 	"time"
 
-	"pipelinedht/httpapi/load"
+	"pipelinedht/cmd/dht/loadgen"
 	"pipelinedht/tests/harness"
 )
 
@@ -29,7 +29,7 @@ const maxScan = 100
 // workloads returns all of them. Those that write least come first.
 func workloads() (all []workload) {
 	for _, w := range []workload{{name: "C", reads: 1}, {name: "B", reads: 0.95}, {name: "E", reads: 0.95, scans: true}, {name: "A", reads: 0.5}} {
-		all = append(all, workload{w.name + ", Zipfian", w.reads, w.scans, load.YCSBSkew}, workload{w.name + ", uniform", w.reads, w.scans, 0})
+		all = append(all, workload{w.name + ", Zipfian", w.reads, w.scans, loadgen.YCSBSkew}, workload{w.name + ", uniform", w.reads, w.scans, 0})
 	}
 	return all
 }
@@ -95,7 +95,7 @@ func (s *sized) ycsbLine(name string, w workload, f filled) *line {
 	return l
 }
 
-func (s *sized) ycsbLoad(w workload, dialect load.Dialect, keys load.Keys, targets []server) load.Load {
+func (s *sized) ycsbLoad(w workload, dialect loadgen.Dialect, keys loadgen.Keys, targets []server) loadgen.Load {
 	l := s.load(scrambled{keys}, w.reads, targets...)
 	l.Dialect, l.Skew = dialect, w.skew
 	return l
@@ -123,11 +123,11 @@ func scan(ctx context.Context, n *harness.Node, key string, records int) error {
 // drive returns a run of a workload for what package load cannot send. The value is nil for a read.
 func (s *sized) drive(
 	w workload, d dataset, clients int, do func(ctx context.Context, client int, key string, value []byte) error,
-) func(context.Context, time.Duration) (*load.Result, error) {
-	keys, spread := scrambled{d}, load.NewZipf(d.Count(), w.skew)
-	return func(ctx context.Context, lasting time.Duration) (*load.Result, error) {
+) func(context.Context, time.Duration) (*loadgen.Result, error) {
+	keys, spread := scrambled{d}, loadgen.NewZipf(d.Count(), w.skew)
+	return func(ctx context.Context, lasting time.Duration) (*loadgen.Result, error) {
 		var running sync.WaitGroup
-		begun, tallies := time.Now(), make([]load.Tally, clients)
+		begun, tallies := time.Now(), make([]loadgen.Tally, clients)
 		for client := range tallies {
 			running.Go(func() {
 				t, random := &tallies[client], rand.New(rand.NewPCG(rand.Uint64(), 0))
@@ -135,7 +135,7 @@ func (s *sized) drive(
 					key, latencies := string(keys.Append(nil, spread.Choose(random))), &t.Reads
 					var value []byte
 					if random.Float64() >= w.reads {
-						value, latencies = load.RandomValue(d.valueBytes), &t.Writes
+						value, latencies = loadgen.RandomValue(d.valueBytes), &t.Writes
 						if w.scans {
 							key = fmt.Sprintf("%s-%x", d.key(random.IntN(d.Count())), random.Uint32())
 						}
@@ -146,7 +146,7 @@ func (s *sized) drive(
 			})
 		}
 		running.Wait()
-		result := &load.Result{Elapsed: time.Since(begun)}
+		result := &loadgen.Result{Elapsed: time.Since(begun)}
 		for i := range tallies {
 			result.Merge(&tallies[i])
 		}
@@ -155,32 +155,32 @@ func (s *sized) drive(
 }
 
 // scrambled spreads the popular keys over the whole range, as YCSB does. Otherwise they would share their blocks.
-type scrambled struct{ load.Keys }
+type scrambled struct{ loadgen.Keys }
 
-// Append implements load.Keys.
+// Append implements loadgen.Keys.
 func (k scrambled) Append(to []byte, number int) []byte {
 	const prime = 2654435761 // above any count, so each key comes once
 	return k.Keys.Append(to, number*prime%k.Count())
 }
 
-// freshValues is load.HTTP with new random bytes in each value. Values that repeat would compress.
+// freshValues is loadgen.HTTP with new random bytes in each value. Values that repeat would compress.
 type freshValues struct{}
 
-// Speaker implements load.Dialect.
-func (freshValues) Speaker(keyBytes, valueBytes int) load.Speaker {
-	return &freshSpeaker{load.HTTP{}.Speaker(keyBytes, valueBytes), valueBytes, rand.NewChaCha8([32]byte(load.RandomValue(32)))}
+// Speaker implements loadgen.Dialect.
+func (freshValues) Speaker(keyBytes, valueBytes int) loadgen.Speaker {
+	return &freshSpeaker{loadgen.HTTP{}.Speaker(keyBytes, valueBytes), valueBytes, rand.NewChaCha8([32]byte(loadgen.RandomValue(32)))}
 }
 
 type freshSpeaker struct {
-	load.Speaker
+	loadgen.Speaker
 	valueBytes int
 	random     *rand.ChaCha8
 }
 
-// Request implements load.Speaker.
-func (s *freshSpeaker) Request(op load.Op, key []byte, stamp uint64) []byte {
+// Request implements loadgen.Speaker.
+func (s *freshSpeaker) Request(op loadgen.Op, key []byte, stamp uint64) []byte {
 	request := s.Speaker.Request(op, key, stamp)
-	if op == load.Put {
+	if op == loadgen.Put {
 		_, _ = s.random.Read(request[len(request)-s.valueBytes:]) // never fails
 	}
 	return request

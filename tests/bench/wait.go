@@ -11,7 +11,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"pipelinedht/httpapi/load"
+	"pipelinedht/cmd/dht/loadgen"
 	"pipelinedht/tests/harness"
 )
 
@@ -66,7 +66,7 @@ func measureWait(b *bench) {
 func (b *bench) measureLocks(nodes []*harness.Node) {
 	b.Helper()
 	const ttl, locks = 2 * time.Second, 300
-	var late load.Histogram
+	var late loadgen.Histogram
 	var mu sync.Mutex
 	group, _ := errgroup.WithContext(b.ctx)
 	for i := range locks {

@@ -1,4 +1,4 @@
-// Package load drives servers in a closed loop over raw connections. Each connection sends its next request
+// Package loadgen drives servers in a closed loop over raw connections. Each connection sends its next request
 // when it has the answer to the last one.
 //
 // This package is implementation: it is not offered to other programs, and any release may change it.
@@ -10,7 +10,7 @@
 // The only thing that the package knows of the hash table is the path of a key, and only for HTTP. Each other
 // protocol has its own Dialect. Only one goroutine at a time may use a Load. Its methods wait for all
 // goroutines that they start.
-package load
+package loadgen
 
 import (
 	"bufio"
