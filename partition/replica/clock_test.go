@@ -23,7 +23,7 @@ func TestClocksThatAreSetOneAfterTheOther(t *testing.T) {
 	n.SetMap(inSync(1, 2), start)
 	now := start
 	for ; !n.clock.known; now += tick {
-		n.Receive(2, 1, &Beacon{Version: 10, Sent: now}, now) // node 2 does not know the time either
+		n.Receive(2, 1, &Heartbeat{Version: 10, Sent: now}, now) // node 2 does not know the time either
 		n.Tick(now)
 	}
 	saved, wrong := time.Duration(0), off
@@ -36,7 +36,7 @@ func TestClocksThatAreSetOneAfterTheOther(t *testing.T) {
 	}
 	saveTime()
 	now += time.Second
-	n.Receive(2, 1, &Beacon{Version: 10, Sent: now, Time: right(now)}, now)
+	n.Receive(2, 1, &Heartbeat{Version: 10, Sent: now, Time: right(now)}, now)
 	saveTime()
 	now += time.Second
 	wrong = 0
@@ -55,13 +55,13 @@ func TestAClockThatHasStoodStillIsNotTrusted(t *testing.T) {
 	n.clock.set(partition.Time(start/time.Microsecond), start)
 	right := func(now time.Duration) partition.Time { return partition.Time((now + paused) / time.Microsecond) }
 	n.LoseLeases(0, start)
-	n.Receive(2, 1, &Grant{Version: 10, Sent: start, Time: n.clock.at(start)}, start) // it waited for an hour, too
+	n.Receive(2, 1, &LeaseGrant{Version: 10, Sent: start, Time: n.clock.at(start)}, start) // it waited for an hour, too
 	if got := n.Time(start); got != 0 {
 		t.Errorf("after the pause the node trusts its time, %d", got)
 	}
 	now := start + tick
 	n.Tick(now)
-	n.Receive(2, 1, &Grant{Version: 10, Sent: now, Time: right(now)}, now)
+	n.Receive(2, 1, &LeaseGrant{Version: 10, Sent: now, Time: right(now)}, now)
 	if got := n.Time(now); got != right(now) {
 		t.Errorf("got the time %d, want %d, which the other node has told", got, right(now))
 	}
@@ -76,13 +76,13 @@ func TestASlowReplyLengthensTTLsOnlyUntilAPromptOne(t *testing.T) {
 	n.SetMap(inSync(1, 2, 3), start)
 	now := start + delay
 	late := func() time.Duration { return right(now).Until(n.clock.end(ttl, now)) - ttl }
-	n.Receive(2, 1, &Grant{Version: 10, Sent: start, Time: right(start)}, now)
-	n.Receive(3, 1, &Grant{Version: 10, Sent: now, Time: right(start)}, now)             // it is behind, too
-	n.Receive(2, 1, &Grant{Version: 10, Sent: now + time.Hour, Time: right(start)}, now) // for an earlier process
+	n.Receive(2, 1, &LeaseGrant{Version: 10, Sent: start, Time: right(start)}, now)
+	n.Receive(3, 1, &LeaseGrant{Version: 10, Sent: now, Time: right(start)}, now)             // it is behind, too
+	n.Receive(2, 1, &LeaseGrant{Version: 10, Sent: now + time.Hour, Time: right(start)}, now) // for an earlier process
 	if late() < 0 {
 		t.Errorf("a value would expire %v early", -late())
 	}
-	n.Receive(2, 1, &Grant{Version: 10, Sent: now, Time: right(now)}, now)
+	n.Receive(2, 1, &LeaseGrant{Version: 10, Sent: now, Time: right(now)}, now)
 	if late() < 0 || late() > ttl/1000 {
 		t.Errorf("a value would expire %v late", late())
 	}

@@ -191,7 +191,7 @@ func TestAPrimaryTellsAllPeersHowFarItsPartitionsAre(t *testing.T) {
 		if c.lost {
 			n.Lost(5, now)
 		}
-		now += n.cfg.Beacon
+		now += n.cfg.HeartbeatInterval
 		n.Tick(now)
 		to, got := toldOf(n)
 		if c.want == 0 {
@@ -219,13 +219,13 @@ func TestNobodyIsToldOfWhatIsNotCommitted(t *testing.T) {
 		}
 	}
 	writes := n.Writes(0)
-	now += n.cfg.Beacon
+	now += n.cfg.HeartbeatInterval
 	n.Tick(now)
 	if _, got := toldOf(n); got != nil {
 		t.Errorf("before it is stored: told %+v, want nothing", got)
 	}
 	n.Stored(writes, now)
-	now += n.cfg.Beacon
+	now += n.cfg.HeartbeatInterval
 	n.Tick(now)
 	if _, got := toldOf(n); got == nil || got.Partitions[0].Seq != 100 {
 		t.Errorf("then: told %+v, want all 100", got)

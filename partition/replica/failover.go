@@ -39,7 +39,7 @@ func (c *localCopy) considerTakeOver() {
 		return
 	}
 	// By then this node must know which others have failed together with the primary.
-	if n.now >= due-n.cfg.Silence-n.cfg.Beacon/2 {
+	if n.now >= due-n.cfg.Silence-n.cfg.HeartbeatInterval/2 {
 		c.probeInSync()
 		n.busy = n.now // to take over in time
 	}
@@ -79,7 +79,7 @@ func (c *localCopy) probeInSync() {
 		if id == n.cfg.Self || id == c.row.Primary {
 			continue
 		}
-		if p := n.peer(id); n.now-p.beaconSent >= n.cfg.Beacon {
+		if p := n.peer(id); n.now-p.beaconSent >= n.cfg.HeartbeatInterval {
 			p.sendBeacon()
 		}
 	}

@@ -22,8 +22,8 @@ func lastInLine() *Node {
 func play(n *Node, isPrimary bool, silent, end time.Duration) (change partition.Change, at time.Duration) {
 	for now := n.now; now < end; now += tick {
 		alive := now <= silent
-		if isPrimary && alive && (now-start)%n.cfg.Beacon == 0 {
-			n.Receive(2, 1, &Beacon{Version: 10, Sent: now}, now)
+		if isPrimary && alive && (now-start)%n.cfg.HeartbeatInterval == 0 {
+			n.Receive(2, 1, &Heartbeat{Version: 10, Sent: now}, now)
 		}
 		n.Tick(now)
 		n.Messages()
@@ -32,8 +32,8 @@ func play(n *Node, isPrimary bool, silent, end time.Duration) (change partition.
 			return r.Changes[0], now
 		}
 		for _, out := range r.Control {
-			if b, ok := out.Message.(*Beacon); ok && alive {
-				n.Receive(out.To, 1, &Grant{Version: b.Version, Sent: b.Sent, Taken: 9}, now)
+			if b, ok := out.Message.(*Heartbeat); ok && alive {
+				n.Receive(out.To, 1, &LeaseGrant{Version: b.Version, Sent: b.Sent, Taken: 9}, now)
 			}
 		}
 	}

@@ -19,9 +19,9 @@ func hasMessage[M Message](messages []Outbound) bool {
 // The follower's promise runs from the arrival of the heartbeat, however long the grant travels.
 func TestALateGrantDoesNotMakeALeaseLonger(t *testing.T) {
 	n := served(inSync(1, 2))
-	sent := start + n.cfg.Beacon
+	sent := start + n.cfg.HeartbeatInterval
 	end := sent + n.cfg.Lease
-	n.Receive(2, 1, &Grant{Version: 10, Sent: sent, Taken: 9}, end-time.Millisecond)
+	n.Receive(2, 1, &LeaseGrant{Version: 10, Sent: sent, Taken: 9}, end-time.Millisecond)
 	if err := n.CheckRead(0, 10, []byte("k"), end-1); err != nil {
 		t.Errorf("while the lease runs: %v", err)
 	}
@@ -38,7 +38,7 @@ func TestALeaseOfAnEarlierTermAllowsNoRead(t *testing.T) {
 	if err := n.CheckRead(0, 11, []byte("k"), start); err != errNoLease {
 		t.Errorf("with the lease of term 10: got %v, want %v", err, errNoLease)
 	}
-	n.Receive(2, 1, &Grant{Version: 11, Sent: start, Taken: 9}, start)
+	n.Receive(2, 1, &LeaseGrant{Version: 11, Sent: start, Taken: 9}, start)
 	if err := n.CheckRead(0, 11, []byte("k"), start); err != nil {
 		t.Errorf("with a new lease: %v", err)
 	}
@@ -49,8 +49,8 @@ func TestAFollowerGrantsNothingWhileItProposesToTakeOver(t *testing.T) {
 	n, now := New(Normal(2, 1), nil, start), start
 	n.SetMap(inSync(1, 2), now)
 	grants := func() bool {
-		n.Receive(1, 1, &Beacon{Version: 10, Sent: now}, now)
-		return hasMessage[*Grant](n.Ready().Control)
+		n.Receive(1, 1, &Heartbeat{Version: 10, Sent: now}, now)
+		return hasMessage[*LeaseGrant](n.Ready().Control)
 	}
 	if !grants() {
 		t.Fatal("no grant at first")

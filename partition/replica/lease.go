@@ -118,9 +118,9 @@ func (p *peer) leases(term partition.Term) bool {
 	return p.node.now < p.leaseUntil && p.leaseVersion >= partition.Version(term)
 }
 
-// sendBeacons asks for grants for the partitions of which this node is primary, and asks other peers for the
+// sendHeartbeats asks for grants for the partitions of which this node is primary, and asks other peers for the
 // time.
-func (n *Node) sendBeacons() {
+func (n *Node) sendHeartbeats() {
 	for _, c := range n.copies {
 		if c == nil || c.primary == nil {
 			continue
@@ -149,9 +149,9 @@ func (p *peer) sendBeacon() {
 }
 
 // beacon returns a Beacon for the peer.
-func (p *peer) beacon() *Beacon {
+func (p *peer) beacon() *Heartbeat {
 	n := p.node
-	return &Beacon{
+	return &Heartbeat{
 		Version: n.m.Version, Sent: n.now, Time: n.clock.at(n.now),
 		Stopping: n.stopping, Full: n.full, Slow: n.speed.isSlow(), Late: p.late, Pace: n.storing.took.pace(),
 	}
@@ -168,7 +168,7 @@ func (p *peer) isLost() bool {
 }
 
 // onBeacon makes a promise and grants a lease.
-func (p *peer) onBeacon(b *Beacon) {
+func (p *peer) onBeacon(b *Heartbeat) {
 	n := p.node
 	p.noteDraining(b.Stopping, b.Full)
 	p.noteSpeed(b.Slow, b.Late, b.Pace)
@@ -176,7 +176,7 @@ func (p *peer) onBeacon(b *Beacon) {
 	if p.takingOver > 0 {
 		return
 	}
-	g := &Grant{
+	g := &LeaseGrant{
 		Version: b.Version, Sent: b.Sent, Taken: max(p.tookOverAt, n.upAt), Time: n.clock.at(n.now),
 		Stopping: n.stopping, Full: n.full, Stuck: n.storing.isStuck(n),
 		Slow: n.speed.isSlow(), Late: p.late, Pace: n.storing.took.pace(),
@@ -192,7 +192,7 @@ func (p *peer) onBeacon(b *Beacon) {
 
 // refuses reports whether the peer gets no lease because it is down. If it has a newer map, it may be back. And a
 // node that is down itself could not take over.
-func (p *peer) refuses(b *Beacon) bool {
+func (p *peer) refuses(b *Heartbeat) bool {
 	n := p.node
 	if !n.m.IsSilent(p.id) || b.Version > n.m.Version || n.m.IsSilent(n.cfg.Self) {
 		p.down = 0
@@ -205,7 +205,7 @@ func (p *peer) refuses(b *Beacon) bool {
 }
 
 // onGrant notes a lease.
-func (p *peer) onGrant(g *Grant) {
+func (p *peer) onGrant(g *LeaseGrant) {
 	n := p.node
 	p.noteDraining(g.Stopping, g.Full)
 	p.noteSpeed(g.Slow, g.Late, g.Pace)
@@ -234,5 +234,5 @@ func (n *Node) LoseLeases(t partition.Time, now time.Duration) {
 	if n.clock.known {
 		n.clock.stood = n.now
 	}
-	n.nextBeacon = 0
+	n.nextHeartbeat = 0
 }

@@ -29,7 +29,7 @@ func TestAPrimarysBeaconTellsOfItsLatestMap(t *testing.T) {
 	n.Messages()
 	told := n.m.Version - 2
 	for _, out := range n.Ready().Control {
-		if b, ok := out.Message.(*Beacon); ok {
+		if b, ok := out.Message.(*Heartbeat); ok {
 			told = b.Version
 		}
 	}
@@ -45,7 +45,7 @@ func TestAGrantForAnEarlierProcessIsNoLease(t *testing.T) {
 	n.LoseLeases(0, start)
 	n.SetMap(inSync(1, 2), start)
 	n.Receive(2, 1, &Report{Term: 10}, start)
-	n.Receive(2, 1, &Grant{Version: 10, Sent: start - time.Second, Taken: 9}, start)
+	n.Receive(2, 1, &LeaseGrant{Version: 10, Sent: start - time.Second, Taken: 9}, start)
 	if err := n.CheckRead(0, 10, []byte("k"), start); err != errNoLease {
 		t.Errorf("got %v, want %v", err, errNoLease)
 	}

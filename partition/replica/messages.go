@@ -19,8 +19,8 @@ type Message interface {
 type kind uint8
 
 const (
-	kindBeacon kind = iota + 1
-	kindGrant
+	kindHeartbeat kind = iota + 1
+	kindLeaseGrant
 	kindQuery
 	kindReport
 	kindFetch
@@ -42,8 +42,8 @@ type copyMessage interface {
 	about() (partition.ID, partition.Term)
 }
 
-// Beacon asks the receiver for a Grant, four times a second.
-type Beacon struct {
+// Heartbeat asks the receiver for a Grant, four times a second.
+type Heartbeat struct {
 	Version  partition.Version // of the sender's map
 	Sent     time.Duration     // on the sender's clock; the Grant repeats it
 	Time     partition.Time    // the cluster's time; 0: the sender does not know it
@@ -54,7 +54,7 @@ type Beacon struct {
 	Pace     Pace              // of the sender's store
 }
 
-func (m *Beacon) code(c *wire.Coder) {
+func (m *Heartbeat) code(c *wire.Coder) {
 	wire.Number(c, &m.Version)
 	wire.Number(c, &m.Sent)
 	wire.Number(c, &m.Time)
@@ -62,9 +62,9 @@ func (m *Beacon) code(c *wire.Coder) {
 	codeHealth(c, &m.Pace, &m.Stopping, &m.Full, &none, &m.Slow, &m.Late)
 }
 
-// Grant is a promise not to take over from the receiver for Config.Promise, counted from the Beacon's
+// LeaseGrant is a promise not to take over from the receiver for Config.Promise, counted from the Beacon's
 // arrival. It covers terms up to Version. For the receiver it is a lease.
-type Grant struct {
+type LeaseGrant struct {
 	Version partition.Version // of the Beacon
 	Sent    time.Duration     // of the Beacon
 	// Taken is the last ring version at which the sender took a partition from the receiver, or the version
@@ -80,7 +80,7 @@ type Grant struct {
 	Pace     Pace           // as in Beacon
 }
 
-func (m *Grant) code(c *wire.Coder) {
+func (m *LeaseGrant) code(c *wire.Coder) {
 	wire.Number(c, &m.Version)
 	wire.Number(c, &m.Sent)
 	wire.Number(c, &m.Taken)
@@ -321,8 +321,8 @@ func (m *Commits) code(c *wire.Coder) {
 	}
 }
 
-func (*Beacon) kind() kind      { return kindBeacon }
-func (*Grant) kind() kind       { return kindGrant }
+func (*Heartbeat) kind() kind   { return kindHeartbeat }
+func (*LeaseGrant) kind() kind  { return kindLeaseGrant }
 func (*Query) kind() kind       { return kindQuery }
 func (*Report) kind() kind      { return kindReport }
 func (*Fetch) kind() kind       { return kindFetch }
@@ -391,10 +391,10 @@ func DecodeMessage(b []byte) (Message, error) {
 // newMessage returns an empty message of a kind; nil: there is no such kind.
 func newMessage(k kind) Message {
 	switch k {
-	case kindBeacon:
-		return new(Beacon)
-	case kindGrant:
-		return new(Grant)
+	case kindHeartbeat:
+		return new(Heartbeat)
+	case kindLeaseGrant:
+		return new(LeaseGrant)
 	case kindQuery:
 		return new(Query)
 	case kindReport:

@@ -21,10 +21,10 @@ func messages() []Message {
 	counted := partition.LogRecord{ID: partition.EntryID{Term: 7, Seq: 302}, Kind: partition.EntryPut, Sum: -42, Key: []byte("hits")}
 	return append(released(),
 		&AppendBatch{Appends: []Append{{Partition: 1, Term: 2, Entries: []partition.Entry{{LogRecord: counted, Value: []byte("-42")}}}}},
-		&Beacon{Version: 1, Sent: time.Hour, Slow: true, Pace: 5},
-		&Beacon{Version: 1, Sent: time.Hour, Late: true, Pace: 2},
-		&Grant{Version: 1, Sent: time.Hour, Taken: 3, Stuck: true, Slow: true, Pace: 7},
-		&Grant{Version: 1, Sent: time.Hour, Taken: 3, Late: true},
+		&Heartbeat{Version: 1, Sent: time.Hour, Slow: true, Pace: 5},
+		&Heartbeat{Version: 1, Sent: time.Hour, Late: true, Pace: 2},
+		&LeaseGrant{Version: 1, Sent: time.Hour, Taken: 3, Stuck: true, Slow: true, Pace: 7},
+		&LeaseGrant{Version: 1, Sent: time.Hour, Taken: 3, Late: true},
 		&Suspect{Partition: 1, Term: 2},
 		&Chunk{Partition: 1, Term: 7, Transfer: 3, Values: []partition.KeyState{}, Head: &partition.TransferHead{
 			Since: partition.EntryID{Term: 5, Seq: 9}, After: partition.EntryID{Term: 7, Seq: 301},
@@ -52,13 +52,13 @@ func released() []Message {
 		{Key: []byte("session"), Found: true, Record: partition.Record{Stamp: 5, Expires: 1797526574215, Value: []byte("anna")}},
 	}
 	return []Message{
-		&Beacon{Version: 1, Sent: time.Hour, Time: 1797526574215},
-		&Beacon{Version: 1, Sent: time.Hour, Stopping: true},
-		&Beacon{Version: 1, Sent: time.Hour, Full: true},
-		&Grant{Version: 1, Sent: time.Hour, Taken: 3, Time: 1797526574215},
-		&Grant{Version: 1, Sent: time.Hour, Taken: 3, Stopping: true},
-		&Grant{Version: 1, Sent: time.Hour, Taken: 3, Full: true},
-		&Grant{Version: 1, Sent: time.Hour, Taken: 3, Stuck: true},
+		&Heartbeat{Version: 1, Sent: time.Hour, Time: 1797526574215},
+		&Heartbeat{Version: 1, Sent: time.Hour, Stopping: true},
+		&Heartbeat{Version: 1, Sent: time.Hour, Full: true},
+		&LeaseGrant{Version: 1, Sent: time.Hour, Taken: 3, Time: 1797526574215},
+		&LeaseGrant{Version: 1, Sent: time.Hour, Taken: 3, Stopping: true},
+		&LeaseGrant{Version: 1, Sent: time.Hour, Taken: 3, Full: true},
+		&LeaseGrant{Version: 1, Sent: time.Hour, Taken: 3, Stuck: true},
 		&Query{Partition: 65535, Term: 9, Number: 7, Log: position},
 		&Report{
 			Partition: 1, Term: 2, Number: 8, Last: record.ID, Commit: 298,
@@ -107,7 +107,7 @@ func TestEveryMessageSurvivesTheWire(t *testing.T) {
 			t.Errorf("%T: got %+v, %v, want %+v", m, got, err, m)
 		}
 	}
-	for k := kindBeacon; k < kinds; k++ {
+	for k := kindHeartbeat; k < kinds; k++ {
 		if !seen[k] {
 			t.Errorf("kind %d is not tried", k)
 		}

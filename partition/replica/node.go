@@ -11,10 +11,10 @@ import (
 // Config of a Node; see Normal. The caller passes the reading of a clock as now, and all durations are on
 // that clock. It must go on while the process is stopped or the machine sleeps (CLOCK_BOOTTIME).
 type Config struct {
-	Self        partition.NodeID
-	Incarnation partition.Incarnation
-	Beacon      time.Duration // between beacons; 250 ms
-	Lease       time.Duration // how long a grant lets its receiver read, from the beacon's sending; 1.2 s
+	Self              partition.NodeID
+	Incarnation       partition.Incarnation
+	HeartbeatInterval time.Duration // between beacons; 250 ms
+	Lease             time.Duration // how long a grant lets its receiver read, from the beacon's sending; 1.2 s
 	// Promise is the take-over time: how long after the last beacon of its primary a backup must not take
 	// over; 1.6 s.
 	Promise     time.Duration
@@ -50,26 +50,26 @@ type Config struct {
 func Normal(self partition.NodeID, inc partition.Incarnation) Config {
 	return Config{
 		Self: self, Incarnation: inc,
-		Beacon:      250 * time.Millisecond,
-		Lease:       1200 * time.Millisecond,
-		Promise:     1600 * time.Millisecond,
-		Silence:     time.Second,
-		Stuck:       5 * time.Second,
-		Probe:       2 * time.Second,
-		ProbeBytes:  10 << 10,
-		Slow:        5 * time.Second,
-		SlowPause:   time.Minute,
-		Rate:        512 << 10,
-		Resend:      500 * time.Millisecond,
-		Stagger:     200 * time.Millisecond,
-		WindowBytes: 256 << 10,
-		PeerBytes:   8 << 20,
-		LargeEntry:  largeEntry,
-		LogRecords:  256,
-		LogTime:     2 * time.Second,
-		FeedTime:    3 * time.Minute,
-		FeedRecords: 1 << 20,
-		Transfers:   4,
+		HeartbeatInterval: 250 * time.Millisecond,
+		Lease:             1200 * time.Millisecond,
+		Promise:           1600 * time.Millisecond,
+		Silence:           time.Second,
+		Stuck:             5 * time.Second,
+		Probe:             2 * time.Second,
+		ProbeBytes:        10 << 10,
+		Slow:              5 * time.Second,
+		SlowPause:         time.Minute,
+		Rate:              512 << 10,
+		Resend:            500 * time.Millisecond,
+		Stagger:           200 * time.Millisecond,
+		WindowBytes:       256 << 10,
+		PeerBytes:         8 << 20,
+		LargeEntry:        largeEntry,
+		LogRecords:        256,
+		LogTime:           2 * time.Second,
+		FeedTime:          3 * time.Minute,
+		FeedRecords:       1 << 20,
+		Transfers:         4,
 	}
 }
 
@@ -114,12 +114,12 @@ type Node struct {
 	chunkBytes int
 	rescues    rescues
 
-	nextBeacon time.Duration
-	busy       time.Duration // when there was last work other than beacons, or a silent peer; see isIdle
-	noted      time.Duration // when noteCommits ran last
-	tellAll    bool          // see tellCommits
-	storing    storing
-	speed      speed
+	nextHeartbeat time.Duration
+	busy          time.Duration // when there was last work other than beacons, or a silent peer; see isIdle
+	noted         time.Duration // when noteCommits ran last
+	tellAll       bool          // see tellCommits
+	storing       storing
+	speed         speed
 }
 
 // New returns the state of a node that was started at now with these copies in its store. The node does
@@ -180,7 +180,7 @@ func (n *Node) SetMap(m *partition.Map, now time.Duration) {
 		}
 	}
 	n.found = nil
-	n.sendBeacons()
+	n.sendHeartbeats()
 }
 
 func sameRow(a, b *partition.Row) bool {
@@ -224,7 +224,7 @@ func (n *Node) copy(id partition.ID) *localCopy {
 func (n *Node) Receive(from partition.NodeID, inc partition.Incarnation, m Message, now time.Duration) {
 	n.setTime(now)
 	if !n.up {
-		if b, ok := m.(*Beacon); ok && Breaks(grantBeforeUp) {
+		if b, ok := m.(*Heartbeat); ok && Breaks(grantBeforeUp) {
 			n.peer(from).onBeacon(b)
 		}
 		return
@@ -244,9 +244,9 @@ func (n *Node) Receive(from partition.NodeID, inc partition.Incarnation, m Messa
 	}
 	p.noteSign()
 	switch m := m.(type) {
-	case *Beacon:
+	case *Heartbeat:
 		p.onBeacon(m)
-	case *Grant:
+	case *LeaseGrant:
 		p.onGrant(m)
 	case *AppendBatch:
 		for i := range m.Appends {
@@ -301,10 +301,10 @@ func (n *Node) Tick(now time.Duration) {
 	if !n.up {
 		return
 	}
-	beacons := now >= n.nextBeacon
+	beacons := now >= n.nextHeartbeat
 	if beacons {
-		n.nextBeacon = now + n.cfg.Beacon
-		n.sendBeacons()
+		n.nextHeartbeat = now + n.cfg.HeartbeatInterval
+		n.sendHeartbeats()
 		n.speed.probePeers(n)
 		n.tellCommits()
 	}

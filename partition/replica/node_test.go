@@ -14,7 +14,7 @@ func TestNobodyIsDroppedAfterAPauseOfThePrimary(t *testing.T) {
 	const pause = 1300 * time.Millisecond // more than Silence, less than Promise
 	inputs := map[string]func(n *Node, now time.Duration){
 		"a tick":            func(*Node, time.Duration) {},
-		"a beacon":          func(n *Node, now time.Duration) { n.Receive(3, 1, &Beacon{Version: 10}, now) },
+		"a beacon":          func(n *Node, now time.Duration) { n.Receive(3, 1, &Heartbeat{Version: 10}, now) },
 		"a finished write":  func(n *Node, now time.Duration) { n.Stored(nil, now) },
 		"a read":            func(n *Node, now time.Duration) { n.CheckRead(0, 10, nil, now) },
 		"a lost connection": func(n *Node, now time.Duration) { n.Lost(4, now) },
@@ -28,7 +28,7 @@ func TestNobodyIsDroppedAfterAPauseOfThePrimary(t *testing.T) {
 			n.SetMap(m, now)
 			hear := func() {
 				for _, id := range []partition.NodeID{2, 3} {
-					n.Receive(id, 1, &Grant{Version: 10, Sent: now, Taken: 9}, now)
+					n.Receive(id, 1, &LeaseGrant{Version: 10, Sent: now, Taken: 9}, now)
 				}
 			}
 			for _, id := range []partition.NodeID{2, 3} {

@@ -166,7 +166,7 @@ func staleAck() error {
 	n := New(Normal(1, 1), nil, start)
 	n.SetMap(m, start)
 	n.Receive(2, 1, &Report{Term: 10}, start)
-	n.Receive(2, 1, &Grant{Version: 10, Sent: start, Taken: 9}, start)
+	n.Receive(2, 1, &LeaseGrant{Version: 10, Sent: start, Taken: 9}, start)
 	put := &partition.Op{ID: partition.OpID{Node: 7, Incarnation: 1, Counter: 1}, Attempt: 1, Term: 10, Kind: partition.OpPut, Key: []byte("k")}
 	if accepted, _, err := n.Propose(1, put, Seen{}, start, 1000); !accepted {
 		return fmt.Errorf("the write was not taken: %w", err)
@@ -195,7 +195,7 @@ func jumpedClock() error {
 	if t := n.Time(start); t != 0 {
 		return fmt.Errorf("it goes by its own time of day, %v, and has not heard the others", t)
 	}
-	n.Receive(2, 1, &Grant{Version: 10, Sent: start, Taken: 9, Time: 5_000_000}, start+time.Millisecond)
+	n.Receive(2, 1, &LeaseGrant{Version: 10, Sent: start, Taken: 9, Time: 5_000_000}, start+time.Millisecond)
 	if t := n.Time(start + time.Millisecond); t != 5_000_000 {
 		return fmt.Errorf("the time is %d after another node has said that it is 5,000,000", t)
 	}

@@ -167,7 +167,7 @@ func (pr *progress) onReport(m *Report) {
 	case pr.inSync() && p.log.Last.Seq < m.Commit: // the same for this node's disk
 		p.damaged = true
 	}
-	if !pr.leases(p.row.Term) && n.now-pr.beaconSent >= n.cfg.Beacon/5 {
+	if !pr.leases(p.row.Term) && n.now-pr.beaconSent >= n.cfg.HeartbeatInterval/5 {
 		pr.sendBeacon() // it has just started, and need not wait for the next turn
 	}
 	pr.continueFrom(m)
@@ -464,7 +464,7 @@ func (pr *progress) isSilent() bool {
 // runs.
 func (pr *progress) isResponsive() bool {
 	n := pr.primary.node
-	return !pr.isSilent() && pr.leases(pr.primary.row.Term) && (pr.waiting == 0 || n.now-pr.waiting < n.cfg.Beacon)
+	return !pr.isSilent() && pr.leases(pr.primary.row.Term) && (pr.waiting == 0 || n.now-pr.waiting < n.cfg.HeartbeatInterval)
 }
 
 // canLead reports whether the copy is in sync and may become primary soon.

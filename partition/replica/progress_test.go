@@ -29,7 +29,7 @@ func TestEntriesOfManyPartitionsFitTheirLane(t *testing.T) {
 	for id := range partition.ID(partitions) {
 		n.Receive(2, 1, &Report{Partition: id, Term: 10}, start)
 	}
-	n.Receive(2, 1, &Grant{Version: 10, Sent: start, Taken: 9}, start)
+	n.Receive(2, 1, &LeaseGrant{Version: 10, Sent: start, Taken: 9}, start)
 	n.Messages()
 	for each := 1; each <= 6; each++ {
 		want := [partitions]int{each, each + 1, each, each + 2}
@@ -64,7 +64,7 @@ func TestEntriesAreNotRepeatedToALostNode(t *testing.T) {
 	n := New(Normal(1, 1), nil, start)
 	n.SetMap(m, start)
 	n.Receive(2, 1, &Report{Term: 10}, start)
-	n.Receive(2, 1, &Grant{Version: 10, Sent: start, Taken: 9}, start)
+	n.Receive(2, 1, &LeaseGrant{Version: 10, Sent: start, Taken: 9}, start)
 	if accepted, _, err := n.Propose(1, putOp(1), Seen{}, start, 1000); !accepted {
 		t.Fatal(err)
 	}
@@ -87,7 +87,7 @@ func TestEntriesAreNotRepeatedToALostNode(t *testing.T) {
 	if got := sent(time.Minute); got != 0 {
 		t.Errorf("sent %d times to a lost node, want none", got)
 	}
-	n.Receive(2, 1, &Grant{Version: 10, Sent: now, Taken: 9}, now)
+	n.Receive(2, 1, &LeaseGrant{Version: 10, Sent: now, Taken: 9}, now)
 	if got := sent(time.Second); got == 0 {
 		t.Error("sent nothing to a node that was heard again")
 	}
@@ -95,7 +95,7 @@ func TestEntriesAreNotRepeatedToALostNode(t *testing.T) {
 
 func TestAFullLearnerIsFedNothingUntilItHasSpace(t *testing.T) {
 	n := served(onePartition(1, 2))
-	n.Receive(2, 1, &Grant{Version: 10, Sent: start, Taken: 9, Full: true}, start)
+	n.Receive(2, 1, &LeaseGrant{Version: 10, Sent: start, Taken: 9, Full: true}, start)
 	n.Receive(2, 1, &Report{Term: 10, Number: 1}, start)
 	begun := func(from, to time.Duration) bool {
 		for now := from; now < to; now += 50 * time.Millisecond {
@@ -112,7 +112,7 @@ func TestAFullLearnerIsFedNothingUntilItHasSpace(t *testing.T) {
 	if begun(start, start+5*time.Second) {
 		t.Error("the full learner is fed or grown")
 	}
-	n.Receive(2, 1, &Grant{Version: 10, Sent: start, Taken: 9}, start+5*time.Second)
+	n.Receive(2, 1, &LeaseGrant{Version: 10, Sent: start, Taken: 9}, start+5*time.Second)
 	if !begun(start+5*time.Second, start+10*time.Second) {
 		t.Error("a learner with space again is left alone")
 	}

@@ -190,7 +190,7 @@ func (p *primary) dropDraining() bool {
 	}
 	var gone []partition.NodeID
 	for _, pr := range p.others {
-		waits := !pr.full && n.now-pr.stopping < n.cfg.Beacon
+		waits := !pr.full && n.now-pr.stopping < n.cfg.HeartbeatInterval
 		if pr.isDraining() && !waits && pr.inSync() && p.worksWithout(append(slices.Clip(gone), pr.id)...) {
 			gone = append(gone, pr.id)
 		}
@@ -337,7 +337,7 @@ func (n *Node) isDraining() bool { return n.stopping || n.full }
 
 // giveRolesUp tells the others, and makes the proposals that are needed.
 func (n *Node) giveRolesUp() {
-	n.sendBeacons()
+	n.sendHeartbeats()
 	for _, c := range n.copies {
 		if c != nil && c.primary != nil {
 			c.primary.reconfigure()

@@ -80,7 +80,7 @@ func TestAFullFollowerIsDroppedAsFarAsTheMinimumAllows(t *testing.T) {
 		m := inSync(1, 2, 3)
 		m.Table[0].MinInSync = minimum
 		n := served(m)
-		n.Receive(2, 1, &Grant{Version: 10, Sent: start, Taken: 9, Full: true}, start)
+		n.Receive(2, 1, &LeaseGrant{Version: 10, Sent: start, Taken: 9, Full: true}, start)
 		n.Tick(start + 50*time.Millisecond)
 		r := n.Ready()
 		accepted, _, err := n.Propose(1, putOp(1), Seen{}, start+50*time.Millisecond, 1000)
@@ -131,7 +131,7 @@ func TestNodesThatStopTogetherDoNotWaitForEachOther(t *testing.T) {
 		w.until(t, "withdrawn", func() bool {
 			return !slices.ContainsFunc(w.nodes, func(n *simNode) bool { return !n.core.Withdrawn(n.clock()) })
 		})
-		if took := w.now - begun; took > 2*Normal(1, 1).Beacon {
+		if took := w.now - begun; took > 2*Normal(1, 1).HeartbeatInterval {
 			t.Errorf("seed %d: all have withdrawn after %v, want within two beacons", w.seed, took)
 		}
 	}

@@ -478,9 +478,9 @@ func (w *world) carry(from *simNode, out Outbound) {
 		}
 		if w.released[from.id] || w.released[to.id] {
 			switch m := m.(type) {
-			case *Beacon:
+			case *Heartbeat:
 				m.Slow, m.Late, m.Pace = false, false, 0
-			case *Grant:
+			case *LeaseGrant:
 				m.Slow, m.Late, m.Pace = false, false, 0
 			}
 		}

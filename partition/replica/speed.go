@@ -186,7 +186,7 @@ func (s *speed) note(n *Node, trouble Trouble) {
 		unknown := s.trouble == BadNetwork && n.now-s.arrived > 2*n.cfg.Probe && len(n.m.Peers) > 1
 		if wasSlow && n.now >= s.until && !unknown {
 			s.trouble = 0
-			n.sendBeacons()
+			n.sendHeartbeats()
 		}
 		return
 	}

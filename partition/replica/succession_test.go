@@ -26,8 +26,8 @@ func takenOver(self partition.NodeID, m *partition.Map) (ids []partition.ID, at 
 			ids = append(ids, change.Partition)
 		}
 		for _, out := range r.Control {
-			if b, ok := out.Message.(*Beacon); ok && out.To != 1 {
-				n.Receive(out.To, 1, &Grant{Version: b.Version, Sent: b.Sent, Taken: 9}, at)
+			if b, ok := out.Message.(*Heartbeat); ok && out.To != 1 {
+				n.Receive(out.To, 1, &LeaseGrant{Version: b.Version, Sent: b.Sent, Taken: 9}, at)
 			}
 		}
 	}

@@ -163,7 +163,7 @@ func TestNobodyKeepsAPeerOutByALaterIncarnation(t *testing.T) {
 		victim := c.node("n3").membership().Record
 		for _, name := range names[:2] {
 			l := c.liar(name, transport.Identity{Cluster: victim.Cluster, Node: victim.Node, Incarnation: partition.MaxCount, Address: "liar:1"})
-			beacon := replica.EncodeMessage(&replica.Beacon{Version: 1})
+			beacon := replica.EncodeMessage(&replica.Heartbeat{Version: 1})
 			for lane := range partition.Lane(partition.Lanes) {
 				l.Send(l.to.Record.Node, lane, beacon...)
 			}
