@@ -46,7 +46,7 @@ func newLockedCore(cfg *Config, found []storage.Copy, ahead int64, deliver func(
 	for _, c := range found {
 		positions[c.Partition] = c.Position
 	}
-	protocol := replica.Normal(cfg.Self, cfg.Incarnation)
+	protocol := replica.DefaultConfig(cfg.Self, cfg.Incarnation)
 	protocol.Tombstones = cfg.Tombstones
 	timeAtStart := func() partition.Time { return partition.Time(cfg.TimeOfDay().UnixMicro() + ahead - timeError) }
 	protocol.Time = timeAtStart()

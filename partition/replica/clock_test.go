@@ -14,7 +14,7 @@ func TestClocksThatAreSetOneAfterTheOther(t *testing.T) {
 	right := func(now time.Duration) partition.Time {
 		return partition.Time((1_000_000*time.Second + now) / time.Microsecond)
 	}
-	cfg := Normal(1, 1)
+	cfg := DefaultConfig(1, 1)
 	cfg.Time = right(start - off)
 	stored := partition.Position{
 		Last: partition.EntryID{Term: 9, Seq: 1}, Commit: 1, LogStart: 1, Terms: []partition.TermStart{{Term: 9, First: 1}},
@@ -50,7 +50,7 @@ func TestClocksThatAreSetOneAfterTheOther(t *testing.T) {
 // the value would end an hour early.
 func TestAClockThatHasStoodStillIsNotTrusted(t *testing.T) {
 	const paused = time.Hour
-	n := New(Normal(1, 1), nil, start)
+	n := New(DefaultConfig(1, 1), nil, start)
 	n.SetMap(inSync(1, 2), start)
 	n.clock.set(partition.Time(start/time.Microsecond), start)
 	right := func(now time.Duration) partition.Time { return partition.Time((now + paused) / time.Microsecond) }
@@ -72,7 +72,7 @@ func TestAClockThatHasStoodStillIsNotTrusted(t *testing.T) {
 func TestASlowReplyLengthensTTLsOnlyUntilAPromptOne(t *testing.T) {
 	const delay, ttl = 3 * time.Second, 10 * time.Second
 	right := func(now time.Duration) partition.Time { return partition.Time((now + time.Hour) / time.Microsecond) }
-	n := New(Normal(1, 1), nil, start)
+	n := New(DefaultConfig(1, 1), nil, start)
 	n.SetMap(inSync(1, 2, 3), start)
 	now := start + delay
 	late := func() time.Duration { return right(now).Until(n.clock.end(ttl, now)) - ttl }

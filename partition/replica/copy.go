@@ -270,7 +270,7 @@ func (c *localCopy) tellDamage() {
 		}
 		return
 	}
-	if c.damageTold == 0 || n.now-c.damageTold >= n.cfg.Resend {
+	if c.damageTold == 0 || n.now-c.damageTold >= n.cfg.ResendInterval {
 		c.damageTold = n.now
 		n.out.send(c.row.Primary, partition.Small, &Report{
 			Partition: c.id, Term: c.row.Term, Last: c.log.Last, NeedsAll: true,
@@ -292,7 +292,7 @@ func (c *localCopy) askToDrop() {
 	if slices.Contains(c.row.Former, n.cfg.Self) || c.row.GivenUp == n.cfg.Self {
 		return // the partition may have to continue from this replica, or it has the only copy of some writes
 	}
-	if c.askedToDrop == 0 || n.now-c.askedToDrop >= n.cfg.Resend {
+	if c.askedToDrop == 0 || n.now-c.askedToDrop >= n.cfg.ResendInterval {
 		c.askedToDrop = n.now
 		n.out.send(c.row.Primary, partition.Small, &Detached{Partition: c.id, Term: c.row.Term, Since: c.detached})
 	}

@@ -52,7 +52,7 @@ func TestACopyIsDeletedWhenItsPartitionBeginsAnew(t *testing.T) {
 	incomplete.Missing = &partition.Missing{Everything: true}
 	for name, had := range map[string]partition.Position{"a complete one": before(), "an incomplete one": incomplete} {
 		t.Run(name, func(t *testing.T) {
-			n := New(Normal(2, 1), map[partition.ID]partition.Position{0: had}, start)
+			n := New(DefaultConfig(2, 1), map[partition.ID]partition.Position{0: had}, start)
 			m := onePartition(1, 2)
 			n.SetMap(m, start)
 			if writes := n.Writes(0); len(writes) > 0 {
@@ -65,7 +65,7 @@ func TestACopyIsDeletedWhenItsPartitionBeginsAnew(t *testing.T) {
 }
 
 func TestACopyThatWasAwayWhenItsPartitionBeganAnewIsDeleted(t *testing.T) {
-	n := New(Normal(2, 1), map[partition.ID]partition.Position{0: before()}, start)
+	n := New(DefaultConfig(2, 1), map[partition.ID]partition.Position{0: before()}, start)
 	n.SetMap(givenUp(onePartition(1, 2), 20, 2), start)
 	expectVoid(t, n, 20)
 }
@@ -74,7 +74,7 @@ func TestACopyFromAfterItsPartitionBeganAnewIsKept(t *testing.T) {
 	since := partition.Position{
 		Last: partition.EntryID{Term: 20, Seq: 3}, LogStart: 1, Terms: []partition.TermStart{{Term: 20, First: 1}},
 	}
-	n := New(Normal(2, 1), map[partition.ID]partition.Position{0: since}, start)
+	n := New(DefaultConfig(2, 1), map[partition.ID]partition.Position{0: since}, start)
 	n.SetMap(givenUp(onePartition(1, 2), 20, 2), start)
 	if writes := n.Writes(0); len(writes) > 0 {
 		t.Fatalf("writes: %+v", writes)
@@ -85,7 +85,7 @@ func TestACopyFromAfterItsPartitionBeganAnewIsKept(t *testing.T) {
 }
 
 func TestACopyWithoutAPlaceIsDeletedWhenItsPartitionBeginsAnew(t *testing.T) {
-	n := New(Normal(3, 1), map[partition.ID]partition.Position{0: before()}, start)
+	n := New(DefaultConfig(3, 1), map[partition.ID]partition.Position{0: before()}, start)
 	m := onePartition(1, 2)
 	m.Peers = append(m.Peers, partition.Peer{ID: 3, Incarnation: 1, UpAt: 9})
 	n.SetMap(m, start)
@@ -97,7 +97,7 @@ func TestACopyWithoutAPlaceIsDeletedWhenItsPartitionBeginsAnew(t *testing.T) {
 
 func TestACopyBegunAnewSaysNothingBeforeTheOldOneIsDeleted(t *testing.T) {
 	had := partition.Position{Last: partition.EntryID{Term: 5, Seq: 50}, LogStart: 1, Terms: []partition.TermStart{{Term: 5, First: 1}}}
-	n := New(Normal(2, 1), map[partition.ID]partition.Position{0: had}, start)
+	n := New(DefaultConfig(2, 1), map[partition.ID]partition.Position{0: had}, start)
 	without := onePartition(1, 2)
 	without.Table[0].Target = without.Table[0].Target[:1]
 	n.SetMap(without, start)
@@ -206,7 +206,7 @@ func TestADamagedFollowerIsDroppedAndGivenTheWholeCopy(t *testing.T) {
 func TestADamagedCopyIsDeletedBeforeItIsReplaced(t *testing.T) {
 	terms := []partition.TermStart{{Term: 5, First: 1}}
 	had := partition.Position{Last: partition.EntryID{Term: 5, Seq: 50}, LogStart: 1, Terms: terms}
-	n := New(Normal(2, 1), map[partition.ID]partition.Position{0: had}, start)
+	n := New(DefaultConfig(2, 1), map[partition.ID]partition.Position{0: had}, start)
 	n.SetMap(onePartition(1, 2), start)
 	n.Damaged(0)
 	n.Writes(0)
@@ -236,7 +236,7 @@ func TestNoAckOfAReplacedCopyFollowsTheTransfer(t *testing.T) {
 	}
 	first := entry(1)
 	for _, storedBefore := range []bool{false, true} {
-		n := New(Normal(2, 1), nil, start)
+		n := New(DefaultConfig(2, 1), nil, start)
 		n.SetMap(onePartition(1, 2), start)
 		n.Receive(1, 1, &AppendBatch{[]Append{{Term: 10, Entries: []partition.Entry{first, entry(2)}}}}, start)
 		old := n.Writes(start)
@@ -295,7 +295,7 @@ func TestADamagedCopyIsReplacedWithAllThatItWasSent(t *testing.T) {
 
 func TestADamagedLastCopyIsNotServedAsAnEmptyOne(t *testing.T) {
 	damaged := partition.Position{LogStart: 1, Missing: &partition.Missing{Everything: true}}
-	n := New(Normal(1, 1), map[partition.ID]partition.Position{0: damaged}, start)
+	n := New(DefaultConfig(1, 1), map[partition.ID]partition.Position{0: damaged}, start)
 	n.SetMap(onePartition(1), start)
 	for now := start; now < start+time.Minute; now += 50 * time.Millisecond {
 		n.Tick(now)
@@ -311,7 +311,7 @@ func TestADamagedLastCopyIsNotServedAsAnEmptyOne(t *testing.T) {
 func TestATransferOfWhatIsMissingDoesNotCompleteAnEmptyCopy(t *testing.T) {
 	terms := []partition.TermStart{{Term: 5, First: 1}}
 	had := partition.Position{Last: partition.EntryID{Term: 5, Seq: 40}, LogStart: 1, Terms: terms}
-	n := New(Normal(2, 1), map[partition.ID]partition.Position{0: had}, start)
+	n := New(DefaultConfig(2, 1), map[partition.ID]partition.Position{0: had}, start)
 	n.SetMap(onePartition(1, 2), start)
 	head := func(reset bool, after partition.Seq) *partition.TransferHead {
 		h := &partition.TransferHead{Reset: reset, After: partition.EntryID{Term: 5, Seq: after}, Position: partition.Position{
@@ -337,8 +337,8 @@ func TestALogKeepsWhatIsYoung(t *testing.T) {
 	if upto := f.write(1000, start); upto != 0 {
 		t.Errorf("at first: cut up to %d, want all kept", upto)
 	}
-	f.write(1, start+f.n.cfg.LogTime)
-	if upto := f.write(1, start+2*f.n.cfg.LogTime); upto != 1402-256 {
+	f.write(1, start+f.n.cfg.LogRetention)
+	if upto := f.write(1, start+2*f.n.cfg.LogRetention); upto != 1402-256 {
 		t.Errorf("4 s later: cut up to %d, want %d", upto, 1402-256)
 	}
 }
@@ -355,7 +355,7 @@ func TestALogReachesBackForFeeds(t *testing.T) {
 		{600, time.Minute, 1402 - 600},
 	} {
 		f := filler{T: t, n: afterOthers()}
-		f.n.cfg.FeedRecords = c.records
+		f.n.cfg.MaxChangefeedRecords = c.records
 		f.write(1000, start)
 		f.write(1, start+c.after/2)
 		f.n.feedSeen = start + c.after - time.Minute
@@ -387,7 +387,7 @@ func TestANewCopyKnowsWhatItsPrimaryLacked(t *testing.T) {
 		Last: partition.EntryID{Term: 10, Seq: 200}, LogStart: 50, Commit: 200,
 		Terms: []partition.TermStart{{Term: 7, First: 49}, {Term: 10, First: 101}},
 	}
-	n := New(Normal(2, 1), nil, start)
+	n := New(DefaultConfig(2, 1), nil, start)
 	n.SetMap(onePartition(1, 2), start)
 	head := &partition.TransferHead{Reset: true, After: from.Last, Position: from}
 	n.Receive(1, 1, &Chunk{Term: 10, Transfer: 1, Last: true, Head: head}, start)
@@ -414,7 +414,7 @@ func acknowledged(n *Node) (highest partition.Seq) {
 // The new primary may give the same sequences to other entries. It would take a late acknowledgement for
 // theirs.
 func TestEntriesOfAnEarlierTermAreNotAcknowledged(t *testing.T) {
-	n, m := New(Normal(2, 1), nil, start), inSync(1, 2, 3)
+	n, m := New(DefaultConfig(2, 1), nil, start), inSync(1, 2, 3)
 	m.Table[0].Primary = 3
 	n.SetMap(m, start)
 	entry := partition.Entry{LogRecord: partition.LogRecord{ID: partition.EntryID{Term: 10, Seq: 1}}}
@@ -428,7 +428,7 @@ func TestEntriesOfAnEarlierTermAreNotAcknowledged(t *testing.T) {
 }
 
 func TestACopyThatWasReplacedDoesNotRepeatOldAcknowledgements(t *testing.T) {
-	n, m := New(Normal(2, 1), nil, start), onePartition(1, 2)
+	n, m := New(DefaultConfig(2, 1), nil, start), onePartition(1, 2)
 	n.SetMap(m, start)
 	entry := partition.Entry{LogRecord: partition.LogRecord{ID: partition.EntryID{Term: 10, Seq: 1}}}
 	n.Receive(1, 1, &AppendBatch{[]Append{{Term: 10, Entries: []partition.Entry{entry}}}}, start)
@@ -443,7 +443,7 @@ func TestACopyThatWasReplacedDoesNotRepeatOldAcknowledgements(t *testing.T) {
 }
 
 func TestChunksCountAsUnstoredUntilTheyAreDurable(t *testing.T) {
-	n := New(Normal(2, 1), nil, start)
+	n := New(DefaultConfig(2, 1), nil, start)
 	n.SetMap(onePartition(1, 2), start)
 	values := []partition.KeyState{{Key: []byte("k"), Found: true, Record: partition.Record{Value: make([]byte, 999)}}}
 	n.Receive(1, 1, &Chunk{Term: 10, Transfer: 1, Head: &partition.TransferHead{Reset: true}, Values: values}, start)

@@ -16,7 +16,7 @@ func afterOthers() *Node {
 		Last: partition.EntryID{Term: 5, Seq: 400}, LogStart: 151,
 		Terms: []partition.TermStart{{Term: 5, First: 1}}, Commit: 400,
 	}
-	n := New(Normal(1, 1), map[partition.ID]partition.Position{0: had}, start)
+	n := New(DefaultConfig(1, 1), map[partition.ID]partition.Position{0: had}, start)
 	n.SetMap(onePartition(1), start)
 	return n
 }
@@ -55,7 +55,7 @@ func TestANodeFarAwayGetsThroughToAPartitionThatIsWrittenFast(t *testing.T) {
 		t.Errorf("repeated: %t, %+v, %v, want the first outcome", accepted, out, err)
 	}
 	for range 2 {
-		now += n.cfg.LogTime
+		now += n.cfg.LogRetention
 		f.write(1000, now)
 	}
 	op.ID.Counter, op.Attempt = 3, 1

@@ -39,11 +39,11 @@ func (c *localCopy) considerTakeOver() {
 		return
 	}
 	// By then this node must know which others have failed together with the primary.
-	if n.now >= due-n.cfg.Silence-n.cfg.HeartbeatInterval/2 {
+	if n.now >= due-n.cfg.SuspectTimeout-n.cfg.HeartbeatInterval/2 {
 		c.probeInSync()
 		n.busy = n.now // to take over in time
 	}
-	if c.takingOver || n.now < due || n.now < due+time.Duration(c.turn())*n.cfg.Stagger || !c.mayTakeOver() {
+	if c.takingOver || n.now < due || n.now < due+time.Duration(c.turn())*n.cfg.TakeoverStagger || !c.mayTakeOver() {
 		return
 	}
 	c.takingOver = true
@@ -62,11 +62,11 @@ func (c *localCopy) promisedUntil(old *peer) time.Duration {
 	n := c.node
 	until := old.promiseUntil
 	if old.promiseVersion < partition.Version(c.row.Term) {
-		until = c.termSeen + n.cfg.Promise
+		until = c.termSeen + n.cfg.TakeoverDelay
 	}
-	until = max(until, n.started+n.cfg.Promise)
+	until = max(until, n.started+n.cfg.TakeoverDelay)
 	if Breaks(takeEarly) {
-		until -= n.cfg.Promise / 2
+		until -= n.cfg.TakeoverDelay / 2
 	}
 	return until
 }
@@ -106,7 +106,7 @@ func (c *localCopy) turn() int {
 
 // deposed is the node that has last lost a partition by a take-over. If it gets the partition back and loses it
 // again, it has a link that flaps, or that fails to one follower alone. Each round is a failover for the clients.
-// So it waits before it leads again, twice as long each time, up to Config.SlowPause. A restart ends that.
+// So it waits before it leads again, twice as long each time, up to Config.SlowCooldown. A restart ends that.
 type deposed struct {
 	id    partition.NodeID
 	inc   partition.Incarnation
@@ -116,8 +116,8 @@ type deposed struct {
 
 func (d *deposed) note(n *Node, id partition.NodeID) {
 	p, _ := n.m.Peer(id)
-	if d.id == id && d.inc == p.Incarnation && n.now-d.until < n.cfg.SlowPause {
-		d.pause = min(2*max(d.pause, n.cfg.Promise), n.cfg.SlowPause)
+	if d.id == id && d.inc == p.Incarnation && n.now-d.until < n.cfg.SlowCooldown {
+		d.pause = min(2*max(d.pause, n.cfg.TakeoverDelay), n.cfg.SlowCooldown)
 	} else {
 		*d = deposed{id: id, inc: p.Incarnation}
 	}
@@ -182,7 +182,7 @@ func (c *localCopy) mustStay(log *partition.Position) bool {
 		n.rescues.proof = n.now
 	}
 	if n.rescues.proof == 0 || n.now-n.rescues.proof > proofHolds {
-		return n.now-c.termSeen < n.cfg.Promise
+		return n.now-c.termSeen < n.cfg.TakeoverDelay
 	}
 	if !c.rescuing {
 		c.rescuing = true

@@ -12,7 +12,7 @@ import (
 func lastInLine() *Node {
 	m := inSync(1, 2, 3)
 	m.Table[0].Primary, m.Table[0].Target = 2, []partition.NodeID{2, 3, 1}
-	n := New(Normal(1, 1), nil, start)
+	n := New(DefaultConfig(1, 1), nil, start)
 	n.SetMap(m, start)
 	return n
 }
@@ -47,7 +47,7 @@ func TestACopyThatWentWithThePrimaryIsNotWaitedFor(t *testing.T) {
 		n := lastInLine()
 		lastBeacon := start + idle
 		change, at := play(n, true, lastBeacon, start+time.Minute)
-		if due := lastBeacon + n.cfg.Promise; change.Primary != 1 || at < due || at >= due+tick {
+		if due := lastBeacon + n.cfg.TakeoverDelay; change.Primary != 1 || at < due || at >= due+tick {
 			t.Fatalf("after %v: proposed %+v at %v, want itself as primary in [%v, %v)", idle, change, at, due, due+tick)
 		}
 		taken := inSync(1, 2, 3)
@@ -83,19 +83,19 @@ func TestAPrimaryDropsASilentCopyInTime(t *testing.T) {
 	n := served(inSync(1, 2))
 	lastBeacon := start + 20*time.Second
 	change, at := play(n, false, lastBeacon, start+time.Minute)
-	if due := lastBeacon + n.cfg.Silence; len(change.InSync) != 1 || at <= due || at > due+tick {
+	if due := lastBeacon + n.cfg.SuspectTimeout; len(change.InSync) != 1 || at <= due || at > due+tick {
 		t.Errorf("proposed %+v at %v, want the set without the copy in (%v, %v]", change, at, due, due+tick)
 	}
 }
 
 func TestABackupTakesOverWhenItsPromiseIsOver(t *testing.T) {
-	n := New(Normal(1, 1), nil, start)
+	n := New(DefaultConfig(1, 1), nil, start)
 	m := inSync(1, 2)
 	m.Table[0].Primary = 2
 	n.SetMap(m, start)
 	lastBeacon := start + 20*time.Second
 	change, at := play(n, true, lastBeacon, start+time.Minute)
-	if due := lastBeacon + n.cfg.Promise; change.Primary != 1 || at < due || at >= due+tick {
+	if due := lastBeacon + n.cfg.TakeoverDelay; change.Primary != 1 || at < due || at >= due+tick {
 		t.Errorf("proposed %+v at %v, want itself as primary in [%v, %v)", change, at, due, due+tick)
 	}
 }
@@ -109,7 +109,7 @@ func TestEntriesThatWereRolledBackAreNotRescued(t *testing.T) {
 	for _, rolledBackAt := range []partition.Version{0, 8} {
 		m := onePartition(1, 2)
 		m.Table[0].RolledBackAt = rolledBackAt
-		n := New(Normal(2, 1), map[partition.ID]partition.Position{0: ahead}, start)
+		n := New(DefaultConfig(2, 1), map[partition.ID]partition.Position{0: ahead}, start)
 		n.SetMap(m, start)
 		n.Receive(1, 1, &Query{Term: 10, Number: 1, Log: behind}, start)
 		rescues := slices.ContainsFunc(n.Ready().Jobs, func(j Job) bool { return j.Kind == JobRescue })

@@ -20,7 +20,7 @@ func hasMessage[M Message](messages []Outbound) bool {
 func TestALateGrantDoesNotMakeALeaseLonger(t *testing.T) {
 	n := served(inSync(1, 2))
 	sent := start + n.cfg.HeartbeatInterval
-	end := sent + n.cfg.Lease
+	end := sent + n.cfg.LeaseDuration
 	n.Receive(2, 1, &LeaseGrant{Version: 10, Sent: sent, Taken: 9}, end-time.Millisecond)
 	if err := n.CheckRead(0, 10, []byte("k"), end-1); err != nil {
 		t.Errorf("while the lease runs: %v", err)
@@ -46,7 +46,7 @@ func TestALeaseOfAnEarlierTermAllowsNoRead(t *testing.T) {
 
 // Raft may commit the proposal at any moment. Then the old primary would read with a lease of the new one.
 func TestAFollowerGrantsNothingWhileItProposesToTakeOver(t *testing.T) {
-	n, now := New(Normal(2, 1), nil, start), start
+	n, now := New(DefaultConfig(2, 1), nil, start), start
 	n.SetMap(inSync(1, 2), now)
 	grants := func() bool {
 		n.Receive(1, 1, &Heartbeat{Version: 10, Sent: now}, now)

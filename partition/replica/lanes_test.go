@@ -35,7 +35,7 @@ func newPair(t *testing.T, partitions int) *pair {
 	for m.Settings.Partitions = partitions; len(m.Table) < partitions; {
 		m.Table = append(m.Table, m.Table[0])
 	}
-	p := &pair{T: t, primary: New(Normal(1, 1), nil, start), backup: New(Normal(2, 1), nil, start), now: start}
+	p := &pair{T: t, primary: New(DefaultConfig(1, 1), nil, start), backup: New(DefaultConfig(2, 1), nil, start), now: start}
 	p.primary.SetMap(m, start)
 	p.backup.SetMap(m, start)
 	p.let(time.Second)
@@ -136,7 +136,7 @@ func TestEntriesOfAllSizesKeepTheirOrder(t *testing.T) {
 // The last entry of a queue is not late because the queue before it has become short.
 func TestAQueueOnASlowLineIsNoFault(t *testing.T) {
 	p := newPair(t, 64)
-	p.rates[partition.Bulk] = 2 * p.primary.cfg.Rate
+	p.rates[partition.Bulk] = 2 * p.primary.cfg.MinNetworkRate
 	for range 16 {
 		p.put(512 << 10)
 	}

@@ -89,7 +89,7 @@ type peer struct {
 	reach
 	ackedAt  time.Duration // when it last acknowledged anything
 	inFlight int           // bytes of entries sent to it and not acknowledged
-	blocked  []*progress   // copies that wait until inFlight is below Config.PeerBytes
+	blocked  []*progress   // copies that wait until inFlight is below Config.MaxInflightBytes
 }
 
 // peer returns the state that this node keeps of another node. The first call makes it.
@@ -158,13 +158,13 @@ func (p *peer) beacon() *Heartbeat {
 }
 
 // isAsked reports whether the peer gets beacons regularly.
-func (p *peer) isAsked() bool { return p.node.now-p.beaconSent <= p.node.cfg.Silence/2 }
+func (p *peer) isAsked() bool { return p.node.now-p.beaconSent <= p.node.cfg.SuspectTimeout/2 }
 
-// isLost reports whether the peer's process is gone, or has sent nothing for Config.Silence although it got
+// isLost reports whether the peer's process is gone, or has sent nothing for Config.SuspectTimeout although it got
 // beacons all the time.
 func (p *peer) isLost() bool {
 	n := p.node
-	return p.gone || p.unanswered != 0 && p.isAsked() && n.now-max(p.unanswered, n.resumed) > n.cfg.Silence
+	return p.gone || p.unanswered != 0 && p.isAsked() && n.now-max(p.unanswered, n.resumed) > n.cfg.SuspectTimeout
 }
 
 // onBeacon makes a promise and grants a lease.
@@ -184,7 +184,7 @@ func (p *peer) onBeacon(b *Heartbeat) {
 	if p.refuses(b) {
 		g.Version = 0
 	} else {
-		p.promiseUntil = n.now + n.cfg.Promise
+		p.promiseUntil = n.now + n.cfg.TakeoverDelay
 		p.promiseVersion = max(p.promiseVersion, b.Version)
 	}
 	n.out.send(p.id, partition.Control, g)
@@ -201,7 +201,7 @@ func (p *peer) refuses(b *Heartbeat) bool {
 	if p.down == 0 {
 		p.down = n.now
 	}
-	return p.isUnreached() || n.now-p.down > 3*n.cfg.Slow
+	return p.isUnreached() || n.now-p.down > 3*n.cfg.SlowTimeout
 }
 
 // onGrant notes a lease.
@@ -219,7 +219,7 @@ func (p *peer) onGrant(g *LeaseGrant) {
 	if g.Sent < p.leaseSent || g.Sent > n.now {
 		return
 	}
-	p.leaseSent, p.leaseUntil, p.leaseVersion = g.Sent, g.Sent+n.cfg.Lease, g.Version
+	p.leaseSent, p.leaseUntil, p.leaseVersion = g.Sent, g.Sent+n.cfg.LeaseDuration, g.Version
 	p.granted = n.now
 }
 

@@ -8,7 +8,7 @@ import (
 // Another copy may be primary by then.
 func TestNobodyReadsAfterALeaseIsOver(t *testing.T) {
 	n := served(inSync(1, 2))
-	end := start + n.cfg.Lease
+	end := start + n.cfg.LeaseDuration
 	if err := n.CheckRead(0, 10, []byte("k"), end-1); err != nil {
 		t.Errorf("while the lease runs: %v", err)
 	}
@@ -41,7 +41,7 @@ func TestAPrimarysBeaconTellsOfItsLatestMap(t *testing.T) {
 // A grant may answer a beacon of the process before this one. The clock may have stood still since then, or
 // have begun again with the machine. So the time in the grant says nothing about the promise.
 func TestAGrantForAnEarlierProcessIsNoLease(t *testing.T) {
-	n := New(Normal(1, 1), nil, start)
+	n := New(DefaultConfig(1, 1), nil, start)
 	n.LoseLeases(0, start)
 	n.SetMap(inSync(1, 2), start)
 	n.Receive(2, 1, &Report{Term: 10}, start)

@@ -62,7 +62,7 @@ func (m *Heartbeat) code(c *wire.Coder) {
 	codeHealth(c, &m.Pace, &m.Stopping, &m.Full, &none, &m.Slow, &m.Late)
 }
 
-// LeaseGrant is a promise not to take over from the receiver for Config.Promise, counted from the Beacon's
+// LeaseGrant is a promise not to take over from the receiver for Config.TakeoverDelay, counted from the Beacon's
 // arrival. It covers terms up to Version. For the receiver it is a lease.
 type LeaseGrant struct {
 	Version partition.Version // of the Beacon
@@ -74,7 +74,7 @@ type LeaseGrant struct {
 	Time     partition.Time // as in Beacon
 	Stopping bool           // as in Beacon
 	Full     bool           // as in Beacon
-	Stuck    bool           // the store has accepted nothing for Config.Silence, but had work
+	Stuck    bool           // the store has accepted nothing for Config.SuspectTimeout, but had work
 	Slow     bool           // as in Beacon
 	Late     bool           // as in Beacon
 	Pace     Pace           // as in Beacon

@@ -14,62 +14,62 @@ type Config struct {
 	Self              partition.NodeID
 	Incarnation       partition.Incarnation
 	HeartbeatInterval time.Duration // between beacons; 250 ms
-	Lease             time.Duration // how long a grant lets its receiver read, from the beacon's sending; 1.2 s
-	// Promise is the take-over time: how long after the last beacon of its primary a backup must not take
+	LeaseDuration     time.Duration // how long a grant lets its receiver read, from the beacon's sending; 1.2 s
+	// TakeoverDelay is the take-over time: how long after the last beacon of its primary a backup must not take
 	// over; 1.6 s.
-	Promise     time.Duration
-	Silence     time.Duration // without a grant, or with a store that hangs: the primary drops the copy; 1 s
-	Stuck       time.Duration // without an acknowledgement, though the node works: the same; 5 s
-	Probe       time.Duration // between the large messages that show whether data arrive; 2 s
-	ProbeBytes  int           // of such a message: more than any network sends as one packet; 10 KiB
-	Slow        time.Duration // ten times as slow as the others, for so long: the node counts as slow; 5 s
-	SlowPause   time.Duration // of normal times before a slow node counts as fast again; doubles; 1 min
-	Rate        int           // bytes a second that a slow network carries to each node; 512 KiB
-	Resend      time.Duration // before something unanswered is sent again; 500 ms
-	Stagger     time.Duration // between the copies that may take over; 200 ms
-	WindowBytes int           // of committed entries for learners, a partition; more in a transfer; 256 KiB
-	PeerBytes   int           // of entries sent to a node and not acknowledged, and one message more; 8 MiB
-	LargeEntry  int           // an entry of at least this size travels alone, on the Bulk lane; 128 KiB
-	LogRecords  int           // kept in each copy's log; 256
-	LogTime     time.Duration // records that are younger are kept as well; 2 s
-	FeedTime    time.Duration // while there are feeds, records that are younger are kept as well; 3 min
-	FeedRecords int           // but no more than this in all logs of the node; 1 M, about 100 MB
-	Transfers   int           // under way at once from this node; 4
-	Tombstones  int           // deletes leave tombstones with at most so many peers, and during imports
+	TakeoverDelay        time.Duration
+	SuspectTimeout       time.Duration // without a grant, or with a store that hangs: the primary drops the copy; 1 s
+	AckTimeout           time.Duration // without an acknowledgement, though the node works: the same; 5 s
+	ProbeInterval        time.Duration // between the large messages that show whether data arrive; 2 s
+	ProbeBytes           int           // of such a message: more than any network sends as one packet; 10 KiB
+	SlowTimeout          time.Duration // ten times as slow as the others, for so long: the node counts as slow; 5 s
+	SlowCooldown         time.Duration // of normal times before a slow node counts as fast again; doubles; 1 min
+	MinNetworkRate       int           // bytes a second that a slow network carries to each node; 512 KiB
+	ResendInterval       time.Duration // before something unanswered is sent again; 500 ms
+	TakeoverStagger      time.Duration // between the copies that may take over; 200 ms
+	WindowBytes          int           // of committed entries for learners, a partition; more in a transfer; 256 KiB
+	MaxInflightBytes     int           // of entries sent to a node and not acknowledged, and one message more; 8 MiB
+	LargeEntry           int           // an entry of at least this size travels alone, on the Bulk lane; 128 KiB
+	LogRecords           int           // kept in each copy's log; 256
+	LogRetention         time.Duration // records that are younger are kept as well; 2 s
+	ChangefeedRetention  time.Duration // while there are feeds, records that are younger are kept as well; 3 min
+	MaxChangefeedRecords int           // but no more than this in all logs of the node; 1 M, about 100 MB
+	MaxTransfers         int           // under way at once from this node; 4
+	Tombstones           int           // deletes leave tombstones with at most so many peers, and during imports
 	// Time is the cluster's time at the start according to the machine's time of day; see clusterClock.
 	Time partition.Time
 }
 
-// Normal returns the settings for a cluster on one site.
+// DefaultConfig returns the settings for a cluster on one site.
 //
 // These times depend on each other. Lease is below Promise by more than two clocks can drift apart in that
 // time. That must also hold between two releases, since nodes of both work together during a rolling restart.
 // Silence is below Lease, so that a lost backup is dropped before reads stop. Raft should have a new leader
 // before Promise has passed. If the dead node was the Raft leader, the election may take longer, and the
 // take-over waits for it: see the time-outs in fsm/raft.go.
-func Normal(self partition.NodeID, inc partition.Incarnation) Config {
+func DefaultConfig(self partition.NodeID, inc partition.Incarnation) Config {
 	return Config{
 		Self: self, Incarnation: inc,
-		HeartbeatInterval: 250 * time.Millisecond,
-		Lease:             1200 * time.Millisecond,
-		Promise:           1600 * time.Millisecond,
-		Silence:           time.Second,
-		Stuck:             5 * time.Second,
-		Probe:             2 * time.Second,
-		ProbeBytes:        10 << 10,
-		Slow:              5 * time.Second,
-		SlowPause:         time.Minute,
-		Rate:              512 << 10,
-		Resend:            500 * time.Millisecond,
-		Stagger:           200 * time.Millisecond,
-		WindowBytes:       256 << 10,
-		PeerBytes:         8 << 20,
-		LargeEntry:        largeEntry,
-		LogRecords:        256,
-		LogTime:           2 * time.Second,
-		FeedTime:          3 * time.Minute,
-		FeedRecords:       1 << 20,
-		Transfers:         4,
+		HeartbeatInterval:    250 * time.Millisecond,
+		LeaseDuration:        1200 * time.Millisecond,
+		TakeoverDelay:        1600 * time.Millisecond,
+		SuspectTimeout:       time.Second,
+		AckTimeout:           5 * time.Second,
+		ProbeInterval:        2 * time.Second,
+		ProbeBytes:           10 << 10,
+		SlowTimeout:          5 * time.Second,
+		SlowCooldown:         time.Minute,
+		MinNetworkRate:       512 << 10,
+		ResendInterval:       500 * time.Millisecond,
+		TakeoverStagger:      200 * time.Millisecond,
+		WindowBytes:          256 << 10,
+		MaxInflightBytes:     8 << 20,
+		LargeEntry:           largeEntry,
+		LogRecords:           256,
+		LogRetention:         2 * time.Second,
+		ChangefeedRetention:  3 * time.Minute,
+		MaxChangefeedRecords: 1 << 20,
+		MaxTransfers:         4,
 	}
 }
 
@@ -143,7 +143,7 @@ func New(cfg Config, copies map[partition.ID]partition.Position, now time.Durati
 // setTime notes the time. Ticks come every 100 ms, so a much longer time between two inputs was a pause of
 // this process.
 func (n *Node) setTime(now time.Duration) {
-	if now-n.now > n.cfg.Silence/2 {
+	if now-n.now > n.cfg.SuspectTimeout/2 {
 		n.resumed = now
 	}
 	n.now = max(n.now, now)
@@ -315,7 +315,7 @@ func (n *Node) Tick(now time.Duration) {
 			}
 		}
 	}
-	n.transfers.startWaiting(n.cfg.Transfers) // one may have become urgent
+	n.transfers.startWaiting(n.cfg.MaxTransfers) // one may have become urgent
 	n.noteCommits()
 	n.speed.judge(n)
 }

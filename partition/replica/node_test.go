@@ -24,7 +24,7 @@ func TestNobodyIsDroppedAfterAPauseOfThePrimary(t *testing.T) {
 			m := onePartition(1, 2, 3)
 			m.Table[0].InSync = m.Table[0].Target
 			now := start
-			n := New(Normal(1, 1), nil, now)
+			n := New(DefaultConfig(1, 1), nil, now)
 			n.SetMap(m, now)
 			hear := func() {
 				for _, id := range []partition.NodeID{2, 3} {

@@ -13,7 +13,7 @@ import (
 )
 
 func TestAnImportIsRefusedByAPrimaryThatDoesNotKnowTheJoiner(t *testing.T) {
-	n := New(Normal(1, 1), nil, start)
+	n := New(DefaultConfig(1, 1), nil, start)
 	m := onePartition(1)
 	m.Peers = append(m.Peers, partition.Peer{ID: 7, Incarnation: 1, UpAt: 10, Importing: true})
 	n.SetMap(m, start)
@@ -33,7 +33,7 @@ func TestAnImportIsRefusedByAPrimaryThatDoesNotKnowTheJoiner(t *testing.T) {
 
 // A node that was removed in the middle of its import continues the import until it learns of its removal.
 func TestAnImportOfANodeThatWasRemovedIsRefused(t *testing.T) {
-	n := New(Normal(1, 1), nil, start)
+	n := New(DefaultConfig(1, 1), nil, start)
 	n.SetMap(onePartition(1), start) // in which nobody is importing: deletes leave no tombstones
 	for _, kind := range []partition.OpKind{partition.OpImport, partition.OpImportDelete} {
 		op := &partition.Op{
@@ -49,7 +49,7 @@ func TestAnImportOfANodeThatWasRemovedIsRefused(t *testing.T) {
 // A rescue writes lost records of a partition again while only one copy is in sync, fewer than a removal
 // needs. If the import waited for more copies, neither would ever happen.
 func TestAnImportDoesNotWaitForTheRemovalOfAnExpiredValue(t *testing.T) {
-	n := New(Normal(1, 1), nil, start)
+	n := New(DefaultConfig(1, 1), nil, start)
 	m := onePartition(1, 7)
 	m.Table[0].MinInSync = 2
 	n.SetMap(m, start)
@@ -163,7 +163,7 @@ func TestCountersGoOnWhileDisksAreFull(t *testing.T) {
 func staleAck() error {
 	m := onePartition(1, 2)
 	m.Table[0].InSync = m.Table[0].Target
-	n := New(Normal(1, 1), nil, start)
+	n := New(DefaultConfig(1, 1), nil, start)
 	n.SetMap(m, start)
 	n.Receive(2, 1, &Report{Term: 10}, start)
 	n.Receive(2, 1, &LeaseGrant{Version: 10, Sent: start, Taken: 9}, start)
@@ -188,7 +188,7 @@ func staleAck() error {
 // another one ran on.
 func jumpedClock() error {
 	m := onePartition(1, 2)
-	cfg := Normal(1, 1)
+	cfg := DefaultConfig(1, 1)
 	cfg.Time = partition.Time(time.Hour / time.Microsecond)
 	n := New(cfg, nil, start)
 	n.SetMap(m, start)

@@ -52,7 +52,7 @@ func putIfAbsent(counter uint64) *partition.Op {
 // A condition that fails writes nothing, so it is a read. Without a lease, a new primary may have deleted the key.
 func TestAFailedConditionNeedsALease(t *testing.T) {
 	n := served(inSync(1, 2))
-	seen, end := Seen{Read: true, Found: true, Record: partition.Record{Stamp: 5}}, start+n.cfg.Lease
+	seen, end := Seen{Read: true, Found: true, Record: partition.Record{Stamp: 5}}, start+n.cfg.LeaseDuration
 	if _, out, err := n.Propose(1, putIfAbsent(1), seen, end-1, 1000); err != nil || !out.Failed {
 		t.Errorf("while the lease runs: got %+v, %v, want that the condition fails", out, err)
 	}
@@ -70,7 +70,7 @@ func TestWhatHasWaitedForAnEntryNeedsALease(t *testing.T) {
 		},
 		"a read": func(n *Node) bool { return n.AwaitRead(2, 0, 10, []byte("k"), start) == nil },
 	} {
-		lease := Normal(1, 1).Lease
+		lease := DefaultConfig(1, 1).LeaseDuration
 		for after, want := range map[time.Duration]error{lease - 1: nil, lease: ErrRetry} {
 			n := served(inSync(1, 2))
 			storeUncommitted(t, n)

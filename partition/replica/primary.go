@@ -66,7 +66,7 @@ func (c *localCopy) beginPrimary() {
 	p := &primary{localCopy: c, began: n.now, dropAfter: n.now, pending: make(map[string]partition.Seq)}
 	c.primary = p
 	for _, id := range without(c.row.InSync, n.cfg.Self) {
-		p.dropAfter = max(p.dropAfter, n.peer(id).promiseUntil, n.started+n.cfg.Promise)
+		p.dropAfter = max(p.dropAfter, n.peer(id).promiseUntil, n.started+n.cfg.TakeoverDelay)
 	}
 	p.updateOthers()
 	p.recover()
@@ -183,27 +183,27 @@ func (p *primary) tick() {
 	for _, pr := range p.others {
 		pr.tick()
 	}
-	p.forDedupe.note(n.cfg.LogTime, n.now, p.log.Last.Seq) // before the next transfer there may be no write
+	p.forDedupe.note(n.cfg.LogRetention, n.now, p.log.Last.Seq) // before the next transfer there may be no write
 	p.recover()
-	if p.proposed != nil && Breaks(forgetUnknown) && n.now-p.proposed.made > n.cfg.Resend {
+	if p.proposed != nil && Breaks(forgetUnknown) && n.now-p.proposed.made > n.cfg.ResendInterval {
 		p.proposed = nil
 		p.updateOthers()
 	}
-	if p.phase != steppedDown && p.isCutOff() || p.phase == steppedDown && n.now-p.stepDownSent >= n.cfg.Resend {
+	if p.phase != steppedDown && p.isCutOff() || p.phase == steppedDown && n.now-p.stepDownSent >= n.cfg.ResendInterval {
 		p.stepDown()
 	}
 	p.reconfigure()
 }
 
-// isCutOff reports whether service has waited for a change of the map for Config.Promise, because Raft does not
+// isCutOff reports whether service has waited for a change of the map for Config.TakeoverDelay, because Raft does not
 // answer, or this node may not propose it. Perhaps another replica has better connections.
 func (p *primary) isCutOff() bool {
 	n := p.node
-	if p.proposed != nil && n.now-p.proposed.made > n.cfg.Promise {
+	if p.proposed != nil && n.now-p.proposed.made > n.cfg.TakeoverDelay {
 		// Any open proposal holds up the recovery, and the next proposal, which would drop a silent replica.
 		return p.proposed.forced || p.phase == recovering || slices.ContainsFunc(p.required, (*progress).isSilent)
 	}
-	return p.isStranded() && n.now-p.blockedSince > n.cfg.Promise
+	return p.isStranded() && n.now-p.blockedSince > n.cfg.TakeoverDelay
 }
 
 // recover continues recovery as far as possible now.
@@ -246,9 +246,9 @@ func (p *primary) recover() {
 // fetch asks the copy with the longest log for the entries that are missing here.
 func (p *primary) fetch(pr *progress) {
 	n := p.node
-	if p.fetchSent == 0 || n.now-p.fetchSent >= n.cfg.Resend {
+	if p.fetchSent == 0 || n.now-p.fetchSent >= n.cfg.ResendInterval {
 		p.fetchSent = n.now
-		pr.expectAnswer() // without an answer for Config.Stuck the copy is dropped
+		pr.expectAnswer() // without an answer for Config.AckTimeout the copy is dropped
 		n.out.send(pr.id, partition.Small, &Fetch{Partition: p.id, Term: p.row.Term, After: p.log.Last})
 	}
 }
@@ -405,7 +405,7 @@ func (p *primary) answerCommitted(e *partition.Entry, w waiter) {
 }
 
 // duringTransfer is how many times Config.WindowBytes a partition keeps during a transfer. These are the
-// entries that are written meanwhile, so that the receiver can continue after the transfer. Config.Transfers
+// entries that are written meanwhile, so that the receiver can continue after the transfer. Config.MaxTransfers
 // limits how many partitions do so at a time.
 const duringTransfer = 64
 

@@ -30,7 +30,7 @@ type progress struct {
 	common   partition.EntryID
 	keys     [][]byte
 
-	// transfer is the transfer to it. A finished one keeps its place among Config.Transfers, and with it the large
+	// transfer is the transfer to it. A finished one keeps its place among Config.MaxTransfers, and with it the large
 	// window, until the live replica has been sent what was written meanwhile.
 	transfer  *transfer
 	snapshots int // begun since it was last in sync
@@ -92,7 +92,7 @@ func (pr *progress) loseFlights() {
 	pr.landed(pr.sent)
 }
 
-// pause asks the copy for its state after Config.Resend. Messages that are on their way to it do not count
+// pause asks the copy for its state after Config.ResendInterval. Messages that are on their way to it do not count
 // any more.
 func (pr *progress) pause() {
 	n := pr.primary.node
@@ -250,7 +250,7 @@ func (pr *progress) isIdle() bool { return pr.full && !slices.Contains(pr.primar
 // tick repeats messages that may have been lost. It repeats nothing to a lost node. Otherwise all entries in
 // memory would be encoded twice a second for no receiver.
 func (pr *progress) tick() {
-	p, n, resend := pr.primary, pr.primary.node, pr.primary.node.cfg.Resend
+	p, n, resend := pr.primary, pr.primary.node, pr.primary.node.cfg.ResendInterval
 	if pr.isIdle() {
 		pr.pause()
 		return
@@ -303,7 +303,7 @@ func (pr *progress) transit() time.Duration {
 	if t := pr.transfer; t != nil {
 		bytes += t.unackedBytes()
 	}
-	return time.Duration(bytes) * time.Second / time.Duration(pr.primary.node.cfg.Rate)
+	return time.Duration(bytes) * time.Second / time.Duration(pr.primary.node.cfg.MinNetworkRate)
 }
 
 // resend sends the entries after seq again.
@@ -314,7 +314,7 @@ func (pr *progress) resend(seq partition.Seq) {
 }
 
 // sendEntries sends a live copy the entries that it has not been sent yet. There is a limit for the entries
-// that a node has not acknowledged (Config.PeerBytes), whatever the number of partitions. So the node can
+// that a node has not acknowledged (Config.MaxInflightBytes), whatever the number of partitions. So the node can
 // acknowledge in the time that it takes to store that much, and does not seem silent because of a queue. The
 // other entries stay in the windows.
 func (pr *progress) sendEntries(large **AppendBatch) {
@@ -370,7 +370,7 @@ func (pr *progress) chooseLane(isLarge bool) bool {
 // mayBeSent reports whether the copy's node can be sent more entries now. If not, it can be when it has
 // acknowledged enough.
 func (pr *progress) mayBeSent() bool {
-	if pr.inFlight < pr.primary.node.cfg.PeerBytes {
+	if pr.inFlight < pr.primary.node.cfg.MaxInflightBytes {
 		return true
 	}
 	if !pr.isBlocked {
@@ -388,7 +388,7 @@ func (pr *progress) landed(seq partition.Seq) (largest int) {
 		pr.inFlight -= pr.flights[0].bytes
 		pr.flights = pr.flights[1:]
 	}
-	if len(pr.blocked) == 0 || pr.inFlight >= pr.primary.node.cfg.PeerBytes {
+	if len(pr.blocked) == 0 || pr.inFlight >= pr.primary.node.cfg.MaxInflightBytes {
 		return largest
 	}
 	for _, b := range pr.blocked {
@@ -446,17 +446,17 @@ func (pr *progress) isSilent() bool {
 	}
 	from := max(n.resumed, pr.primary.began)
 	since := func(t time.Duration) time.Duration { return n.now - max(t, from) }
-	if since(max(pr.granted, pr.ackedAt)) > n.cfg.Silence || since(pr.granted) > 2*n.cfg.Silence {
+	if since(max(pr.granted, pr.ackedAt)) > n.cfg.SuspectTimeout || since(pr.granted) > 2*n.cfg.SuspectTimeout {
 		return true
 	}
-	late := n.cfg.Stuck + pr.transit()
+	late := n.cfg.AckTimeout + pr.transit()
 	if pr.isDeaf() || since(pr.owed) > late && pr.misses(pr.owed) {
 		return true
 	}
 	if pr.waiting == 0 || pr.state == transferring {
 		return false
 	}
-	return pr.stuck && since(max(pr.waiting, pr.ackedAt)) > n.cfg.Silence || since(pr.waiting) > late && pr.misses(pr.waiting)
+	return pr.stuck && since(max(pr.waiting, pr.ackedAt)) > n.cfg.SuspectTimeout || since(pr.waiting) > late && pr.misses(pr.waiting)
 }
 
 // isResponsive reports whether a learner acknowledges and grants at present, so that no write has to wait for

@@ -24,7 +24,7 @@ func TestEntriesOfManyPartitionsFitTheirLane(t *testing.T) {
 	for len(m.Table) < partitions {
 		m.Table = append(m.Table, m.Table[0])
 	}
-	n := New(Normal(1, 1), nil, start)
+	n := New(DefaultConfig(1, 1), nil, start)
 	n.SetMap(m, start)
 	for id := range partition.ID(partitions) {
 		n.Receive(2, 1, &Report{Partition: id, Term: 10}, start)
@@ -61,7 +61,7 @@ func TestEntriesAreNotRepeatedToALostNode(t *testing.T) {
 	m := onePartition(1, 2)
 	m.Settings.Partitions = 1
 	m.Table[0].InSync = m.Table[0].Target
-	n := New(Normal(1, 1), nil, start)
+	n := New(DefaultConfig(1, 1), nil, start)
 	n.SetMap(m, start)
 	n.Receive(2, 1, &Report{Term: 10}, start)
 	n.Receive(2, 1, &LeaseGrant{Version: 10, Sent: start, Taken: 9}, start)
@@ -125,7 +125,7 @@ func withCopiesToMake(partitions int) (*Node, *partition.Map) {
 	for len(m.Table) < partitions {
 		m.Table = append(m.Table, m.Table[0])
 	}
-	n := New(Normal(1, 1), nil, start)
+	n := New(DefaultConfig(1, 1), nil, start)
 	n.SetMap(m, start)
 	return n, m
 }
@@ -135,11 +135,11 @@ func TestANewCopyGetsAShortLog(t *testing.T) {
 	n, _ := withCopiesToMake(1)
 	f := filler{T: t, n: n}
 	f.write(200, start)
-	n.Tick(start + n.cfg.LogTime)
-	f.write(35, start+n.cfg.LogTime)
-	n.Tick(start + 2*n.cfg.LogTime)
+	n.Tick(start + n.cfg.LogRetention)
+	f.write(35, start+n.cfg.LogRetention)
+	n.Tick(start + 2*n.cfg.LogRetention)
 	n.Ready()
-	n.Receive(2, 1, &Report{Term: 10, Number: n.copies[0].primary.progress(2).number}, start+2*n.cfg.LogTime)
+	n.Receive(2, 1, &Report{Term: 10, Number: n.copies[0].primary.progress(2).number}, start+2*n.cfg.LogRetention)
 	jobs := n.Ready().Jobs
 	if len(jobs) != 1 || !jobs[0].Reset || jobs[0].Tail != 200 {
 		t.Errorf("of 235 entries the last 35 are young: began %+v, want a transfer of the whole copy, with the log after entry 200", jobs)
@@ -176,7 +176,7 @@ func TestAQueuedTransferBeginsWhenWritesComeToWaitForIt(t *testing.T) {
 	for id := range partition.ID(7) {
 		n.Receive(2, 1, &Report{Partition: id, Term: 10, Number: n.copies[id].primary.progress(2).number, NeedsAll: true}, start)
 	}
-	if jobs := transfersBegun(n); len(jobs) != n.cfg.Transfers {
+	if jobs := transfersBegun(n); len(jobs) != n.cfg.MaxTransfers {
 		t.Fatalf("began %+v", jobs)
 	}
 	m.Table[5].MinInSync = 2

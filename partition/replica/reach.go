@@ -50,7 +50,7 @@ func (p *peer) noteSpeed(slow, late bool, pace Pace) {
 
 // probePeers sends a probe to every peer when it is time.
 func (s *speed) probePeers(n *Node) {
-	if n.now-s.probed < n.cfg.Probe {
+	if n.now-s.probed < n.cfg.ProbeInterval {
 		return
 	}
 	s.probed = n.now
@@ -76,7 +76,7 @@ func (p *peer) probe() {
 	copy(p.probes[1:], p.probes[:])
 	p.probes[0] = b.Sent
 	lane := partition.Bulk
-	if n.now-p.lost > n.cfg.Stuck/2 && p.retried != p.lost {
+	if n.now-p.lost > n.cfg.AckTimeout/2 && p.retried != p.lost {
 		// Perhaps there is only a large value in front. The Small lane shows that. It gets one such probe and no
 		// more, because small operations must go on if the path is bad.
 		lane, p.retried = partition.Small, p.lost
@@ -89,7 +89,7 @@ func (p *peer) probe() {
 // isQuiet reports whether the peer does not answer beacons either. Then it proves nothing that a probe has no
 // answer. A peer that waits for the outcome of a take-over sends messages, but no grants.
 func (p *peer) isQuiet() bool {
-	lacks := func(since time.Duration) bool { return since != 0 && p.node.now-since > p.node.cfg.Silence }
+	lacks := func(since time.Duration) bool { return since != 0 && p.node.now-since > p.node.cfg.SuspectTimeout }
 	return p.gone || lacks(p.unanswered) || lacks(p.ungranted)
 }
 
@@ -161,11 +161,13 @@ func localPeers(m *partition.Map, self partition.NodeID) (local []partition.Node
 }
 
 // answers reports whether the peer answers at present, so that others can be compared with it.
-func (p *peer) answers() bool { return p.node.now-p.granted <= 3*p.node.cfg.Probe && !p.isLost() }
+func (p *peer) answers() bool {
+	return p.node.now-p.granted <= 3*p.node.cfg.ProbeInterval && !p.isLost()
+}
 
-// isUnreached reports whether the peer has answered no large message for Config.Stuck.
+// isUnreached reports whether the peer has answered no large message for Config.AckTimeout.
 func (p *peer) isUnreached() bool {
-	return p.lost != 0 && p.node.now-max(p.lost, p.node.resumed) > p.node.cfg.Stuck
+	return p.lost != 0 && p.node.now-max(p.lost, p.node.resumed) > p.node.cfg.AckTimeout
 }
 
 // isDeaf reports whether large messages do not reach the peer, and the fault is there.
@@ -175,7 +177,7 @@ func (p *peer) isDeaf() bool { return p.misses(p.lost) }
 // has got a large message since then either, the fault may be here.
 func (p *peer) misses(since time.Duration) bool {
 	n := p.node
-	return since != 0 && n.now-max(since, n.resumed) > n.cfg.Stuck && (n.speed.arrived > since || n.speed.peers == 1)
+	return since != 0 && n.now-max(since, n.resumed) > n.cfg.AckTimeout && (n.speed.arrived > since || n.speed.peers == 1)
 }
 
 // path returns the Pace of the network to the peer.
@@ -203,5 +205,5 @@ func (p *peer) judgePath(all paces) {
 	case p.lateSince == 0:
 		p.lateSince = n.now
 	}
-	p.late = isWorse && (n.now-p.lateSince >= n.cfg.Slow || p.isDeaf())
+	p.late = isWorse && (n.now-p.lateSince >= n.cfg.SlowTimeout || p.isDeaf())
 }

@@ -19,7 +19,7 @@ func TestAValueThatTakesLongIsNoFault(t *testing.T) {
 			w.let(t, 5*time.Second)
 			w.rate = 15 << 10
 			for _, n := range w.nodes {
-				n.core.cfg.Rate = w.rate / 2
+				n.core.cfg.MinNetworkRate = w.rate / 2
 			}
 			w.let(t, 10*time.Second)
 			m := w.authority.latest()
@@ -176,7 +176,7 @@ func TestALargeValueMovesOverASlowLine(t *testing.T) {
 		w.let(t, 5*time.Second)
 		w.rate = 15 << 10
 		for _, n := range w.nodes {
-			n.core.cfg.Rate = w.rate / 2
+			n.core.cfg.MinNetworkRate = w.rate / 2
 		}
 		w.let(t, 5*time.Second)
 		w.authority.moveTargets(w)

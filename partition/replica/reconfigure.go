@@ -22,7 +22,7 @@ import (
 // Another one, where node 3 dies in the middle of a write. Times are since then:
 //
 //	0.00 s  in sync 1 2 3   the entry is on 1 and 2, and waits: 3 must acknowledge it, too (advanceCommit)
-//	1.00 s                  3 granted nothing for Config.Silence (isSilent), so 1 2 is proposed (dropSilent)
+//	1.00 s                  3 granted nothing for Config.SuspectTimeout (isSilent), so 1 2 is proposed (dropSilent)
 //	1.02 s  in sync 1 2     the map has it (resolved). The entry is committed, and the client gets an answer
 //
 // If the process of 3 is gone, its address refuses connections, and the cluster does not wait for the first

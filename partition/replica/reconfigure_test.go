@@ -44,7 +44,7 @@ func TestACopyThatIsGoneIsNotLetBackForItsLastGrants(t *testing.T) {
 		victim.dead = true
 		victim.crash()
 		dropped := make(map[partition.ID]bool)
-		for end := w.now + 2*Normal(1, 1).Lease; w.now < end; {
+		for end := w.now + 2*DefaultConfig(1, 1).LeaseDuration; w.now < end; {
 			for _, n := range w.nodes[1:] {
 				n.input(func(now time.Duration) { n.core.Refused(victim.id, now) })
 			}
@@ -131,7 +131,7 @@ func TestNodesThatStopTogetherDoNotWaitForEachOther(t *testing.T) {
 		w.until(t, "withdrawn", func() bool {
 			return !slices.ContainsFunc(w.nodes, func(n *simNode) bool { return !n.core.Withdrawn(n.clock()) })
 		})
-		if took := w.now - begun; took > 2*Normal(1, 1).HeartbeatInterval {
+		if took := w.now - begun; took > 2*DefaultConfig(1, 1).HeartbeatInterval {
 			t.Errorf("seed %d: all have withdrawn after %v, want within two beacons", w.seed, took)
 		}
 	}
@@ -165,7 +165,7 @@ func TestAnUncleanPrimaryServesNothingAndSaysWhetherItsReplicaIsComplete(t *test
 	for name, found := range map[string]map[partition.ID]partition.Position{"complete": {0: complete}, "incomplete": {0: incomplete}, "none": nil} {
 		m := onePartition(1, 2)
 		m.Table[0].Unclean = true
-		n := New(Normal(1, 1), found, start)
+		n := New(DefaultConfig(1, 1), found, start)
 		n.SetMap(m, start)
 		if r := n.Ready(); len(r.Changes) != 1 || r.Changes[0].Decline == (name == "complete") {
 			t.Errorf("%s: proposed %+v", name, r.Changes)
@@ -182,7 +182,7 @@ func TestAFormerReplicaIsNotDeleted(t *testing.T) {
 	for _, former := range [][]partition.NodeID{nil, {3}} {
 		m := inSync(1, 2, 3)
 		m.Table[0].InSync, m.Table[0].Target, m.Table[0].Former = []partition.NodeID{1}, []partition.NodeID{1, 2}, former
-		n := New(Normal(3, 1), map[partition.ID]partition.Position{0: {LogStart: 1}}, start)
+		n := New(DefaultConfig(3, 1), map[partition.ID]partition.Position{0: {LogStart: 1}}, start)
 		n.SetMap(m, start)
 		n.Tick(start + tick)
 		asks := slices.ContainsFunc(n.Messages(), func(out Outbound) bool { _, ok := out.Message.(*Detached); return ok })

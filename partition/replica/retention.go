@@ -13,8 +13,8 @@ import (
 // continue. So a log keeps the records of the largest of these:
 //
 //	the newest Config.LogRecords
-//	what is younger than Config.LogTime     up to maxLog records
-//	what is younger than Config.FeedTime    only with feeds, up to the copy's share of Config.FeedRecords
+//	what is younger than Config.LogRetention     up to maxLog records
+//	what is younger than Config.ChangefeedRetention    only with feeds, up to the copy's share of Config.MaxChangefeedRecords
 //
 // A term begins with the present log. Entries that were written just before count as new.
 //
@@ -123,14 +123,14 @@ func (c *localCopy) trim() (partition.Seq, Keep) {
 // least least of them, are always needed.
 func (c *localCopy) trimPoint(least partition.Seq) partition.Seq {
 	cfg, now, last := &c.node.cfg, c.node.now, c.log.Last.Seq
-	upto := c.forDedupe.youngAfter(cfg.LogTime, now, last)
+	upto := c.forDedupe.youngAfter(cfg.LogRetention, now, last)
 	if last+1-c.log.LogStart > maxLog {
 		upto = max(upto, last-maxLog/2)
 	}
 	upto = min(upto, c.log.Commit, last-min(last, least))
-	sent := c.forFeeds.youngAfter(cfg.FeedTime, now, last) // feeds have it, or start again
-	if hasFeeds := c.node.feedSeen != 0 && now-c.node.feedSeen < cfg.FeedTime; hasFeeds {
-		share := partition.Seq(min(cfg.FeedRecords/len(c.node.copies), maxLog/2))
+	sent := c.forFeeds.youngAfter(cfg.ChangefeedRetention, now, last) // feeds have it, or start again
+	if hasFeeds := c.node.feedSeen != 0 && now-c.node.feedSeen < cfg.ChangefeedRetention; hasFeeds {
+		share := partition.Seq(min(cfg.MaxChangefeedRecords/len(c.node.copies), maxLog/2))
 		upto = min(upto, max(sent, last-min(last, share)))
 	}
 	return upto

@@ -19,7 +19,7 @@ func playCatchUp(seed uint64) (*world, error) {
 	w.authority.latest().Level = partition.CapacityLevel
 	w.chunkTime, w.mostCompacted = time.Duration(100+w.rng.IntN(900))*time.Millisecond, math.MaxInt
 	for _, n := range w.nodes {
-		n.core.cfg.WindowBytes, n.core.cfg.Slow = 30, time.Hour
+		n.core.cfg.WindowBytes, n.core.cfg.SlowTimeout = 30, time.Hour
 	}
 	w.windowBytes = 30
 	if err := w.settleWhileWritten(); err != nil {

@@ -54,23 +54,23 @@ func (n *simNode) clock() time.Duration {
 }
 
 func (n *simNode) config() Config {
-	cfg := Normal(n.id, n.inc)
-	cfg.LogRecords, cfg.WindowBytes, cfg.Transfers, cfg.PeerBytes = 8, n.w.windowBytes, 2, 200
+	cfg := DefaultConfig(n.id, n.inc)
+	cfg.LogRecords, cfg.WindowBytes, cfg.MaxTransfers, cfg.MaxInflightBytes = 8, n.w.windowBytes, 2, 200
 	cfg.Time = partition.Time(simTime + n.w.now/time.Microsecond)
 	if n.w.restore.node != nil {
 		cfg.Tombstones = math.MaxInt // so that the end shows every delete
 	}
-	cfg.LogTime = time.Duration(n.w.seed%3) * 200 * time.Millisecond
-	cfg.FeedTime, cfg.FeedRecords = time.Second, int(n.w.seed%2)*40
-	cfg.ProbeBytes, cfg.SlowPause = 2*simLarge, 3*time.Second
+	cfg.LogRetention = time.Duration(n.w.seed%3) * 200 * time.Millisecond
+	cfg.ChangefeedRetention, cfg.MaxChangefeedRecords = time.Second, int(n.w.seed%2)*40
+	cfg.ProbeBytes, cfg.SlowCooldown = 2*simLarge, 3*time.Second
 	if n.w.seed%4 < 2 { // entries take both lanes
 		cfg.LargeEntry = simLarge
 	}
 	if n.w.rate > 0 {
-		cfg.Rate = n.w.rate / 2
+		cfg.MinNetworkRate = n.w.rate / 2
 	}
 	if n.w.seed%2 == 0 { // slow nodes are soon found, and soon let back
-		cfg.Probe, cfg.Stuck, cfg.Slow, cfg.SlowPause = 200*time.Millisecond, 2*time.Second, 200*time.Millisecond, 100*time.Millisecond
+		cfg.ProbeInterval, cfg.AckTimeout, cfg.SlowTimeout, cfg.SlowCooldown = 200*time.Millisecond, 2*time.Second, 200*time.Millisecond, 100*time.Millisecond
 	}
 	return cfg
 }

@@ -124,7 +124,7 @@ func (s *speed) isSlow() bool { return s.trouble != 0 }
 // judge is called at the end of a tick. It finds out whether the network to a peer is bad, and whether this
 // node is slow.
 func (s *speed) judge(n *Node) {
-	paused := n.now-s.judged > n.cfg.Silence/2 // this process did not run, so its measurements say nothing
+	paused := n.now-s.judged > n.cfg.SuspectTimeout/2 // this process did not run, so its measurements say nothing
 	s.judged = n.now
 	if paused {
 		s.since = 0
@@ -146,7 +146,7 @@ func (s *speed) judge(n *Node) {
 			}
 			stores[p.pace]++
 			paths[p.path()]++
-			told = told || p.complained != 0 && n.now-p.complained <= 2*n.cfg.Probe
+			told = told || p.complained != 0 && n.now-p.complained <= 2*n.cfg.ProbeInterval
 		}
 	}
 	for _, p := range n.peers {
@@ -166,7 +166,7 @@ func (s *speed) findTrouble(n *Node, stores *paces, badNetwork bool) Trouble {
 		s.since = n.now
 	}
 	switch {
-	case s.since != 0 && (s.isSlow() || n.storing.lastSlow-s.since >= n.cfg.Slow):
+	case s.since != 0 && (s.isSlow() || n.storing.lastSlow-s.since >= n.cfg.SlowTimeout):
 		return SlowDisk
 	case badNetwork:
 		return BadNetwork
@@ -183,7 +183,7 @@ func (s *speed) note(n *Node, trouble Trouble) {
 	if trouble == 0 {
 		// A node that hears no other one does not know whether its network is good. Only a large message
 		// shows that.
-		unknown := s.trouble == BadNetwork && n.now-s.arrived > 2*n.cfg.Probe && len(n.m.Peers) > 1
+		unknown := s.trouble == BadNetwork && n.now-s.arrived > 2*n.cfg.ProbeInterval && len(n.m.Peers) > 1
 		if wasSlow && n.now >= s.until && !unknown {
 			s.trouble = 0
 			n.sendHeartbeats()
@@ -191,13 +191,13 @@ func (s *speed) note(n *Node, trouble Trouble) {
 		return
 	}
 	if !wasSlow {
-		if n.now-s.until > n.cfg.SlowPause<<maxTimes { // it was fast for long
+		if n.now-s.until > n.cfg.SlowCooldown<<maxTimes { // it was fast for long
 			s.times = 0
 		}
 		s.times = min(s.times+1, maxTimes)
 	}
 	s.trouble = trouble
-	s.until = n.now + s.pause(n.cfg.SlowPause)
+	s.until = n.now + s.pause(n.cfg.SlowCooldown)
 	if !wasSlow {
 		n.giveRolesUp()
 	}
@@ -223,10 +223,10 @@ func (s *speed) slowNodes(n *Node) map[partition.NodeID]Trouble {
 	}
 	for _, p := range n.peers {
 		switch { // a slow node may not know the latest map, and then it sends beacons but no grants
-		case !n.m.HasPeer(p.id) || n.now-p.heard > 3*n.cfg.Probe:
+		case !n.m.HasPeer(p.id) || n.now-p.heard > 3*n.cfg.ProbeInterval:
 		case p.slow && p.pace >= slowStore:
 			slow[p.id] = SlowDisk
-		case p.slow || p.late || p.down != 0 && n.now-p.down > n.cfg.Slow: // down, but its beacons arrive
+		case p.slow || p.late || p.down != 0 && n.now-p.down > n.cfg.SlowTimeout: // down, but its beacons arrive
 			slow[p.id] = BadNetwork
 		}
 	}
@@ -238,7 +238,7 @@ type storing struct {
 	writes int           // handed out by Node.Writes and not stored yet
 	since  time.Duration // when the last ones were stored, or when the first of these were handed out
 	took   timings       // of batches
-	// longest is the longest time for a batch, of any size. Above Config.Silence the store was stuck.
+	// longest is the longest time for a batch, of any size. Above Config.SuspectTimeout the store was stuck.
 	longest time.Duration
 	// lastSlow is when a batch last took as long as on a slow disk. A node without writes measures its disk
 	// every 5 s only. If lastSlow did not count, three slow batches after a start would make the node slow
@@ -247,8 +247,8 @@ type storing struct {
 	copied   time.Duration // when a piece of a transfer was last stored
 }
 
-// isStuck reports whether the store had work for Config.Silence and has finished none of it.
-func (s *storing) isStuck(n *Node) bool { return s.writes > 0 && n.now-s.since > n.cfg.Silence }
+// isStuck reports whether the store had work for Config.SuspectTimeout and has finished none of it.
+func (s *storing) isStuck(n *Node) bool { return s.writes > 0 && n.now-s.since > n.cfg.SuspectTimeout }
 
 // largeBatch is the size in bytes from which the time of a batch says more about the data than about the disk.
 const largeBatch = 1 << 20
@@ -276,7 +276,7 @@ func (s *storing) stored(n *Node, writes []Write) {
 // note notes how long the store has taken. While a node gets copies, its store has much work, and its times say
 // nothing about the disk.
 func (s *storing) note(n *Node, took time.Duration) {
-	if s.copied != 0 && n.now-s.copied <= n.cfg.Silence {
+	if s.copied != 0 && n.now-s.copied <= n.cfg.SuspectTimeout {
 		return
 	}
 	if s.took.add(took); paceOf(took) >= slowStore {

@@ -42,12 +42,12 @@ func (w *world) let(t *testing.T, d time.Duration) {
 // A node with a slow disk leads nothing and is in no in-sync set, for as long as its disk is slow.
 func TestASlowNodeIsLeftOutUntilItIsFastAgain(t *testing.T) {
 	for seed := range uint64(10) {
-		w := withSpareCopies(t, 3001+2*seed) // odd: the times are the ones of Normal, except for SlowPause
+		w := withSpareCopies(t, 3001+2*seed) // odd: the times are the ones of Normal, except for SlowCooldown
 		slow := w.node(w.authority.latest().Table[0].Primary)
 		slow.lag = 700 * time.Millisecond
 		w.until(t, "left out", func() bool { leads, inSync := rolesOf(w, slow.id); return leads+inSync == 0 })
 		version := w.authority.latest().Version
-		w.let(t, time.Minute) // 20 times SlowPause
+		w.let(t, time.Minute) // 20 times SlowCooldown
 		if now := w.authority.latest().Version; now != version {
 			t.Errorf("seed %d: the map has changed from version %d to %d while the disk was slow", w.seed, version, now)
 		}

@@ -30,7 +30,7 @@ import (
 // the spares. They send Suspect, so that a follower takes over.
 //
 // Two replicas without a spare cannot tell which of them is to blame. Without zones, one that hears the rest of
-// the cluster goes on alone after Config.Stuck. With zones they wait for the link or for Raft's leader, because
+// the cluster goes on alone after Config.AckTimeout. With zones they wait for the link or for Raft's leader, because
 // a write must not be acknowledged in one zone while another one is up.
 
 // requiredSpread returns what the in-sync set must span after a change that this node proposes.
@@ -67,7 +67,7 @@ func (c *localCopy) breaksTie(set []partition.NodeID) bool {
 	if c.blockedSince == 0 {
 		c.blockedSince = n.now
 	}
-	if n.now-c.blockedSince < n.cfg.Stuck || c.requiredSpread() == spread.TwoZones ||
+	if n.now-c.blockedSince < n.cfg.AckTimeout || c.requiredSpread() == spread.TwoZones ||
 		len(spread.Up(n.m, c.row.InSync, n.cfg.Self)) > 2 || len(c.spares(set)) > 0 {
 		return false
 	}
@@ -123,10 +123,10 @@ func (n *Node) heardOf(ids []partition.NodeID) []partition.NodeID {
 	return slices.DeleteFunc(slices.Clone(ids), func(id partition.NodeID) bool { return id != n.cfg.Self && !n.peer(id).isGranting() })
 }
 
-// isGranting reports whether the peer has answered a beacon within Config.Silence.
+// isGranting reports whether the peer has answered a beacon within Config.SuspectTimeout.
 func (p *peer) isGranting() bool {
 	n := p.node
-	return !p.gone && n.now-max(p.granted, n.resumed) <= n.cfg.Silence
+	return !p.gone && n.now-max(p.granted, n.resumed) <= n.cfg.SuspectTimeout
 }
 
 // mayTakeOver reports whether this follower may drop its primary. Followers that it does not hear do not count,
@@ -140,7 +140,7 @@ func (c *localCopy) mayTakeOver() bool {
 	}
 	for id, at := range c.suspects {
 		seconded := c.keepsSpread(append(slices.Clip(set), id)) && (isShort || c.keepsZones(set))
-		if n.now-at <= 2*n.cfg.Resend && (id == c.row.Primary || seconded) {
+		if n.now-at <= 2*n.cfg.ResendInterval && (id == c.row.Primary || seconded) {
 			return true
 		}
 	}
@@ -150,7 +150,7 @@ func (c *localCopy) mayTakeOver() bool {
 // suspectPrimary tells the followers that the primary has failed. They may need a second opinion.
 func (c *localCopy) suspectPrimary() {
 	n := c.node
-	if n.m.Level < partition.SpreadLevel || c.suspectSent != 0 && n.now-c.suspectSent < n.cfg.Resend {
+	if n.m.Level < partition.SpreadLevel || c.suspectSent != 0 && n.now-c.suspectSent < n.cfg.ResendInterval {
 		return
 	}
 	c.suspectSent = n.now

@@ -209,7 +209,7 @@ func TestAZoneWithAWrongMTUGivesItsPartitionsAway(t *testing.T) {
 func TestAPrimaryThatIsDeposedAgainAndAgainWaits(t *testing.T) {
 	w := spreadWorld(t, "aab", 3)
 	for _, n := range w.nodes {
-		n.core.cfg.SlowPause = time.Minute
+		n.core.cfg.SlowCooldown = time.Minute
 	}
 	w.cut(1, 3)
 	w.mostlyWritten(t)

@@ -17,7 +17,7 @@ func ledByNode1(partitions int, level partition.Level) *partition.Map {
 
 // takenOver returns the partitions that a node proposes first to take over from node 1, and when it does.
 func takenOver(self partition.NodeID, m *partition.Map) (ids []partition.ID, at time.Duration) {
-	n := New(Normal(self, 1), nil, start)
+	n := New(DefaultConfig(self, 1), nil, start)
 	n.SetMap(m, start)
 	for at = start; len(ids) == 0 && at < start+time.Minute; at += tick {
 		n.Tick(at)

@@ -32,7 +32,7 @@ func inSync(target ...partition.NodeID) *partition.Map {
 
 // served returns node 1 as primary of its only partition. It serves, with the leases of the others.
 func served(m *partition.Map) *Node {
-	n := New(Normal(1, 1), nil, start)
+	n := New(DefaultConfig(1, 1), nil, start)
 	n.SetMap(m, start)
 	for _, id := range m.Table[0].InSync[1:] {
 		n.Receive(id, 1, &Report{Term: 10}, start)

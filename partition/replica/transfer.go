@@ -100,7 +100,7 @@ func (t *transfer) unackedBytes() (bytes int) {
 // transfers are the transfers from this node.
 type transfers struct {
 	running map[uint64]*transfer // by number
-	waiting []*transfer          // for a place among Config.Transfers
+	waiting []*transfer          // for a place among Config.MaxTransfers
 	last    uint64               // number given out last, to a transfer or a Query
 }
 
@@ -118,7 +118,7 @@ func (pr *progress) startTransfer(t transfer) {
 		turn = len(ts.waiting)
 	}
 	ts.waiting = slices.Insert(ts.waiting, turn, &t)
-	ts.startWaiting(pr.primary.node.cfg.Transfers)
+	ts.startWaiting(pr.primary.node.cfg.MaxTransfers)
 }
 
 // needsReplica reports whether no write succeeds before another replica is in sync.
@@ -153,7 +153,7 @@ func (t *transfer) start() {
 func (pr *progress) stopTransfer() {
 	if n := pr.primary.node; pr.transfer != nil {
 		pr.dropTransfer()
-		n.transfers.startWaiting(n.cfg.Transfers)
+		n.transfers.startWaiting(n.cfg.MaxTransfers)
 	}
 }
 
@@ -269,8 +269,8 @@ func (t *transfer) isUnderWay() bool { return t.to.state == transferring && t.ac
 func (t *transfer) tick() {
 	pr, cfg := t.to, &t.to.primary.node.cfg
 	switch {
-	case len(t.unacked) == 0 || !pr.isOverdue(max(pr.waiting, t.resent), 2*cfg.Resend, cfg.Stuck):
-	case !t.isUnderWay() || pr.isLost() || pr.isOverdue(pr.waiting, 2*cfg.Stuck, 2*cfg.Stuck):
+	case len(t.unacked) == 0 || !pr.isOverdue(max(pr.waiting, t.resent), 2*cfg.ResendInterval, cfg.AckTimeout):
+	case !t.isUnderWay() || pr.isLost() || pr.isOverdue(pr.waiting, 2*cfg.AckTimeout, 2*cfg.AckTimeout):
 		pr.probe()
 	default:
 		t.resend()
