@@ -26,7 +26,7 @@ type Host struct {
 	*copies
 	pacer   *pacer
 	totals  totals
-	slow    replica.Trouble // what logSpeed has logged last
+	slow    replica.SlowReason // what logSpeed has logged last
 	replies *replyMemory
 
 	// These answer for the partitions of which this node is the primary.

@@ -21,7 +21,7 @@ type Status struct {
 	WaitingBytes int64            // their bytes
 	LongestBatch time.Duration    // the longest time that the store needed for one batch of writes
 	// Slow are the nodes that take writes badly, as far as this one knows, and why.
-	Slow   map[partition.NodeID]replica.Trouble
+	Slow   map[partition.NodeID]replica.SlowReason
 	Totals Totals // since the process joined its cluster or was started
 }
 

@@ -153,7 +153,7 @@ func (p *peer) beacon() *Heartbeat {
 	n := p.node
 	return &Heartbeat{
 		Version: n.m.Version, Sent: n.now, Time: n.clock.at(n.now),
-		Stopping: n.stopping, Full: n.full, Slow: n.speed.isSlow(), Late: p.late, Pace: n.storing.took.pace(),
+		Stopping: n.stopping, Full: n.full, Slow: n.speed.isSlow(), Late: p.late, Latency: n.storing.took.pace(),
 	}
 }
 
@@ -171,7 +171,7 @@ func (p *peer) isLost() bool {
 func (p *peer) onBeacon(b *Heartbeat) {
 	n := p.node
 	p.noteDraining(b.Stopping, b.Full)
-	p.noteSpeed(b.Slow, b.Late, b.Pace)
+	p.noteSpeed(b.Slow, b.Late, b.Latency)
 	p.hearTime(b.Time, 0)
 	if p.takingOver > 0 {
 		return
@@ -179,7 +179,7 @@ func (p *peer) onBeacon(b *Heartbeat) {
 	g := &LeaseGrant{
 		Version: b.Version, Sent: b.Sent, Taken: max(p.tookOverAt, n.upAt), Time: n.clock.at(n.now),
 		Stopping: n.stopping, Full: n.full, Stuck: n.storing.isStuck(n),
-		Slow: n.speed.isSlow(), Late: p.late, Pace: n.storing.took.pace(),
+		Slow: n.speed.isSlow(), Late: p.late, Latency: n.storing.took.pace(),
 	}
 	if p.refuses(b) {
 		g.Version = 0
@@ -208,7 +208,7 @@ func (p *peer) refuses(b *Heartbeat) bool {
 func (p *peer) onGrant(g *LeaseGrant) {
 	n := p.node
 	p.noteDraining(g.Stopping, g.Full)
-	p.noteSpeed(g.Slow, g.Late, g.Pace)
+	p.noteSpeed(g.Slow, g.Late, g.Latency)
 	p.stuck = g.Stuck
 	p.hearTime(g.Time, g.Sent)
 	p.noteReply(g.Sent)

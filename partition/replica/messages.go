@@ -51,7 +51,7 @@ type Heartbeat struct {
 	Full     bool              // the sender's disk is nearly full: see Node.SetFull
 	Slow     bool              // the sender takes writes badly: see "Slow nodes"
 	Late     bool              // the receiver's network does, as the sender sees it
-	Pace     Pace              // of the sender's store
+	Latency  LatencyBucket     // of the sender's store
 }
 
 func (m *Heartbeat) code(c *wire.Coder) {
@@ -59,7 +59,7 @@ func (m *Heartbeat) code(c *wire.Coder) {
 	wire.Number(c, &m.Sent)
 	wire.Number(c, &m.Time)
 	var none bool
-	codeHealth(c, &m.Pace, &m.Stopping, &m.Full, &none, &m.Slow, &m.Late)
+	codeHealth(c, &m.Latency, &m.Stopping, &m.Full, &none, &m.Slow, &m.Late)
 }
 
 // LeaseGrant is a promise not to take over from the receiver for Config.TakeoverDelay, counted from the Beacon's
@@ -77,7 +77,7 @@ type LeaseGrant struct {
 	Stuck    bool           // the store has accepted nothing for Config.SuspectTimeout, but had work
 	Slow     bool           // as in Beacon
 	Late     bool           // as in Beacon
-	Pace     Pace           // as in Beacon
+	Latency  LatencyBucket  // as in Beacon
 }
 
 func (m *LeaseGrant) code(c *wire.Coder) {
@@ -85,7 +85,7 @@ func (m *LeaseGrant) code(c *wire.Coder) {
 	wire.Number(c, &m.Sent)
 	wire.Number(c, &m.Taken)
 	wire.Number(c, &m.Time)
-	codeHealth(c, &m.Pace, &m.Stopping, &m.Full, &m.Stuck, &m.Slow, &m.Late)
+	codeHealth(c, &m.Latency, &m.Stopping, &m.Full, &m.Stuck, &m.Slow, &m.Late)
 }
 
 // Query asks a copy for a Report. Its number comes from the same counter as the sender's transfers. A copy
@@ -424,7 +424,7 @@ func newMessage(k kind) Message {
 }
 
 // codeHealth codes the last byte of Beacon and Grant: five booleans and the Pace.
-func codeHealth(c *wire.Coder, pace *Pace, bits ...*bool) {
+func codeHealth(c *wire.Coder, pace *LatencyBucket, bits ...*bool) {
 	b := byte(*pace) << 5
 	for i, bit := range bits {
 		if *bit {
@@ -434,7 +434,7 @@ func codeHealth(c *wire.Coder, pace *Pace, bits ...*bool) {
 	if wire.Byte(c, &b); !c.Reading() {
 		return
 	}
-	*pace = Pace(b >> 5)
+	*pace = LatencyBucket(b >> 5)
 	for i, bit := range bits {
 		*bit = b&(1<<i) != 0
 	}

@@ -21,9 +21,9 @@ func messages() []Message {
 	counted := partition.LogRecord{ID: partition.EntryID{Term: 7, Seq: 302}, Kind: partition.EntryPut, Sum: -42, Key: []byte("hits")}
 	return append(released(),
 		&AppendBatch{Appends: []Append{{Partition: 1, Term: 2, Entries: []partition.Entry{{LogRecord: counted, Value: []byte("-42")}}}}},
-		&Heartbeat{Version: 1, Sent: time.Hour, Slow: true, Pace: 5},
-		&Heartbeat{Version: 1, Sent: time.Hour, Late: true, Pace: 2},
-		&LeaseGrant{Version: 1, Sent: time.Hour, Taken: 3, Stuck: true, Slow: true, Pace: 7},
+		&Heartbeat{Version: 1, Sent: time.Hour, Slow: true, Latency: 5},
+		&Heartbeat{Version: 1, Sent: time.Hour, Late: true, Latency: 2},
+		&LeaseGrant{Version: 1, Sent: time.Hour, Taken: 3, Stuck: true, Slow: true, Latency: 7},
 		&LeaseGrant{Version: 1, Sent: time.Hour, Taken: 3, Late: true},
 		&Suspect{Partition: 1, Term: 2},
 		&Chunk{Partition: 1, Term: 7, Transfer: 3, Values: []partition.KeyState{}, Head: &partition.TransferHead{

@@ -587,7 +587,7 @@ type Status struct {
 	Serving int // partitions that it serves as primary
 	Damaged int // copies that are damaged and not being replaced yet
 	// Slow are the nodes that take writes badly, this one included, as far as this one knows.
-	Slow map[partition.NodeID]Trouble
+	Slow map[partition.NodeID]SlowReason
 	// LongestBatch is the longest time that its store has taken for one batch of writes.
 	LongestBatch time.Duration
 }

@@ -36,12 +36,12 @@ type reach struct {
 	// What the peer says:
 	heard      time.Duration // when it last said so
 	slow       bool          // it takes writes badly
-	pace       Pace          // of its store
+	pace       LatencyBucket // of its store
 	complained time.Duration // when it last said that the network of this node is bad; 0: it does not say so
 }
 
 // noteSpeed notes what a beacon or a grant says.
-func (p *peer) noteSpeed(slow, late bool, pace Pace) {
+func (p *peer) noteSpeed(slow, late bool, pace LatencyBucket) {
 	p.heard, p.slow, p.pace, p.complained = p.node.now, slow, pace, 0
 	if late {
 		p.complained = p.node.now
@@ -181,7 +181,7 @@ func (p *peer) misses(since time.Duration) bool {
 }
 
 // path returns the Pace of the network to the peer.
-func (p *peer) path() Pace {
+func (p *peer) path() LatencyBucket {
 	pace := p.replies.pace()
 	if p.lost != 0 {
 		pace = max(pace, paceOf(p.node.now-max(p.lost, p.node.resumed)))

@@ -30,23 +30,23 @@ import (
 //	 90 s  its disk is fast again
 //	150 s  node 3 says that it is not slow any more; it is in sync again, and leads what it led before
 
-// Pace is how long something takes: 1 is less than 10 ms, and each further step is about three times as long.
+// LatencyBucket is how long something takes: 1 is less than 10 ms, and each further step is about three times as long.
 // 0: not known.
-type Pace uint8
+type LatencyBucket uint8
 
 var paceSteps = [...]time.Duration{
 	10 * time.Millisecond, 30 * time.Millisecond, 100 * time.Millisecond, 300 * time.Millisecond, time.Second, 3 * time.Second,
 }
 
 const (
-	tenfold Pace = 3 // steps between a time and a tenth of it
+	tenfold LatencyBucket = 3 // steps between a time and a tenth of it
 
-	slowStore Pace = 4 // a store that takes less than 100 ms is never slow
-	slowPath  Pace = 5 // a network that takes less than 300 ms is never slow
+	slowStore LatencyBucket = 4 // a store that takes less than 100 ms is never slow
+	slowPath  LatencyBucket = 5 // a network that takes less than 300 ms is never slow
 )
 
-func paceOf(took time.Duration) Pace {
-	pace := Pace(1)
+func paceOf(took time.Duration) LatencyBucket {
+	pace := LatencyBucket(1)
 	for _, step := range paceSteps {
 		if took >= step {
 			pace++
@@ -67,7 +67,7 @@ func (t *timings) add(took time.Duration) {
 }
 
 // pace returns the median, so that one or two hiccups do not count.
-func (t *timings) pace() Pace {
+func (t *timings) pace() LatencyBucket {
 	last := t.last
 	known := last[:min(t.count, len(last))]
 	if len(known) < 3 {
@@ -81,32 +81,32 @@ func (t *timings) pace() Pace {
 type paces [len(paceSteps) + 2]int
 
 // areTenfold reports whether most of the nodes take a tenth of the time that pace stands for.
-func (ps *paces) areTenfold(pace Pace) bool {
+func (ps *paces) areTenfold(pace LatencyBucket) bool {
 	known, faster := 0, 0
 	for i, count := range ps[1:] {
 		known += count
-		if Pace(i+1)+tenfold <= pace {
+		if LatencyBucket(i+1)+tenfold <= pace {
 			faster += count
 		}
 	}
 	return 2*faster > known
 }
 
-// Trouble is why a node takes writes badly.
-type Trouble uint8
+// SlowReason is why a node takes writes badly.
+type SlowReason uint8
 
 const (
-	SlowDisk   Trouble = iota + 1 // its store takes ten times as long as other ones
-	BadNetwork                    // large messages to it or from it are lost, or everything takes ten times as long
-	BadClock                      // it often stands still; package host finds that out
+	SlowDisk   SlowReason = iota + 1 // its store takes ten times as long as other ones
+	BadNetwork                       // large messages to it or from it are lost, or everything takes ten times as long
+	BadClock                         // it often stands still; package host finds that out
 )
 
 // String returns what is wrong, in one word.
-func (t Trouble) String() string { return [...]string{"", "disk", "network", "clock"}[t] }
+func (t SlowReason) String() string { return [...]string{"", "disk", "network", "clock"}[t] }
 
 // speed is what a node knows of its own speed.
 type speed struct {
-	trouble Trouble       // 0: the node is not slow
+	trouble SlowReason    // 0: the node is not slow
 	until   time.Duration // the node is slow: until then at least
 	times   uint8         // how often in a row it was slow
 	since   time.Duration // since when its disk has been slower than the other ones; 0: it is not
@@ -157,7 +157,7 @@ func (s *speed) judge(n *Node) {
 }
 
 // findTrouble returns what is wrong with this node at present; 0: nothing. stores are the stores of the others.
-func (s *speed) findTrouble(n *Node, stores *paces, badNetwork bool) Trouble {
+func (s *speed) findTrouble(n *Node, stores *paces, badNetwork bool) SlowReason {
 	pace := n.storing.took.pace()
 	switch {
 	case pace < slowStore || !stores.areTenfold(pace):
@@ -178,7 +178,7 @@ func (s *speed) findTrouble(n *Node, stores *paces, badNetwork bool) Trouble {
 const maxTimes = 3
 
 // note begins and ends the time in which the node is slow.
-func (s *speed) note(n *Node, trouble Trouble) {
+func (s *speed) note(n *Node, trouble SlowReason) {
 	wasSlow := s.isSlow()
 	if trouble == 0 {
 		// A node that hears no other one does not know whether its network is good. Only a large message
@@ -216,8 +216,8 @@ func (s *speed) pause(first time.Duration) time.Duration {
 }
 
 // slowNodes returns the nodes that take writes badly, as far as this one knows.
-func (s *speed) slowNodes(n *Node) map[partition.NodeID]Trouble {
-	slow := make(map[partition.NodeID]Trouble)
+func (s *speed) slowNodes(n *Node) map[partition.NodeID]SlowReason {
+	slow := make(map[partition.NodeID]SlowReason)
 	if s.isSlow() {
 		slow[n.cfg.Self] = s.trouble
 	}

@@ -146,7 +146,7 @@ func (c metrics) collectCopies(s sender) {
 		float64(copies.Totals.LongestStall)/1000)
 	s.gauge("dht_longest_batch_seconds", "Longest time that the store took to commit one batch of writes.",
 		copies.LongestBatch.Seconds())
-	for _, why := range []replica.Trouble{replica.SlowDisk, replica.BadNetwork, replica.BadClock} {
+	for _, why := range []replica.SlowReason{replica.SlowDisk, replica.BadNetwork, replica.BadClock} {
 		s.flag("dht_slow", "1 if this node is degraded by a slow disk, a bad network or a jumping clock.",
 			copies.Slow[c.n.membership().Record.Node] == why, prometheus.Labels{"why": why.String()})
 	}

@@ -199,7 +199,7 @@ type NodeReport struct {
 	Usage       *httpapi.Usage           `json:"usage,omitempty"` // only on the way to other nodes
 	Transfers   []host.TransferStatus    `json:"transfers"`       // of copies to other nodes, under way
 
-	seenSlow map[partition.NodeID]replica.Trouble // host.Status.Slow
+	seenSlow map[partition.NodeID]replica.SlowReason // host.Status.Slow
 }
 
 // Kinds of NodeReport.Storage.
