@@ -106,7 +106,7 @@ func (c *lockedCore) look(f func(core *replica.Node) error) error {
 // dispatchLocked passes on the core's output.
 func (c *lockedCore) dispatchLocked() {
 	ready := c.core.Ready()
-	for _, a := range ready.Answers {
+	for _, a := range ready.Responses {
 		c.waiters.answer(a)
 	}
 	for _, e := range ready.Committed {
@@ -127,7 +127,7 @@ func (c *lockedCore) end(reason string) {
 		if w.write {
 			err = fmt.Errorf("%w: %s", partition.ErrUnknown, reason)
 		}
-		c.waiters.answer(replica.Answer{Ticket: ticket, Err: err})
+		c.waiters.answer(replica.Response{Ticket: ticket, Err: err})
 	}
 	c.watched.endOld(nil)
 }
@@ -260,18 +260,18 @@ type waiter struct {
 
 	answered bool            // lockedCore.mu guards it
 	done     *sync.WaitGroup // until there is an answer; the waiters of a batch share one
-	answer   replica.Answer
-	then     func(replica.Answer) // called with the answer, under lockedCore.mu, so it must not block; may be nil
+	answer   replica.Response
+	then     func(replica.Response) // called with the answer, under lockedCore.mu, so it must not block; may be nil
 }
 
 // wait waits for the answer, or for the end of the wait (waiters.end).
-func (w *waiter) wait() (replica.Answer, error) {
+func (w *waiter) wait() (replica.Response, error) {
 	w.done.Wait()
 	return w.answer, w.answer.Err
 }
 
 // end ends the wait with an answer. Only the first one counts.
-func (w *waiter) end(a replica.Answer) {
+func (w *waiter) end(a replica.Response) {
 	if !w.answered {
 		w.answered, w.answer = true, a
 		w.done.Done()
@@ -313,7 +313,7 @@ func (ws *waiters) add(w *waiter, done *sync.WaitGroup) {
 }
 
 // answer passes an answer to its waiter.
-func (ws *waiters) answer(a replica.Answer) {
+func (ws *waiters) answer(a replica.Response) {
 	w := ws.open[a.Ticket]
 	if w == nil {
 		return
@@ -339,7 +339,7 @@ func (c *lockedCore) endWaits(isOver func(*waiter) bool) {
 			err = fmt.Errorf("%w: not all replicas have stored the write yet", partition.ErrUnknown)
 		}
 		c.mu.Lock()
-		w.end(replica.Answer{Err: err})
+		w.end(replica.Response{Err: err})
 		c.mu.Unlock()
 	}
 }

@@ -32,7 +32,7 @@ func (w *world) writeCutOff(ctx context.Context) <-chan error {
 	w.isolate(1, true)
 	n, answer := w.node(1), make(chan error, 1)
 	go func() {
-		answer <- n.Answer(rpc.NewCaller(ctx), &rpc.Write{Op: partition.Op{
+		answer <- n.Execute(rpc.NewCaller(ctx), &rpc.Write{Op: partition.Op{
 			Kind: partition.OpPut, Key: []byte("k"), Value: []byte("new"),
 			ID: partition.OpID{Node: 2, Incarnation: 1, Counter: 1}, Attempt: 1, Term: n.Map().Table[0].Term,
 		}})
@@ -64,7 +64,7 @@ func TestAWriteThatIsGivenUpIsUnknown(t *testing.T) {
 
 // readsAtOnce reports whether the primary answers another node's read of k on the connection's goroutine.
 func (w *world) readsAtOnce() bool {
-	question := slices.Concat(rpc.EncodeQuestion(&rpc.Read{Key: []byte("k"), Most: 100}))
+	question := slices.Concat(rpc.EncodeRequest(&rpc.Read{Key: []byte("k"), Most: 100}))
 	_, taken := w.node(1).ServeAtOnce(context.Background(), question, nil)
 	return taken
 }
@@ -101,7 +101,7 @@ func TestTheFirstReadAfterAPauseNoticesIt(t *testing.T) {
 		synctest.Wait()
 		paused.Store(int64(5 * time.Second))
 		q := &rpc.Read{Key: []byte("k"), Most: 100}
-		wantOnly(t, w.node(1).Answer(rpc.NewCaller(t.Context()), q), partition.ErrUnavailable)
+		wantOnly(t, w.node(1).Execute(rpc.NewCaller(t.Context()), q), partition.ErrUnavailable)
 		q.Result.Close()
 	})
 }
@@ -113,7 +113,7 @@ func TestABackupHasNoUncommittedWrite(t *testing.T) {
 		defer w.close()
 		back := func() (*rpc.Piece, error) {
 			q := &rpc.Piece{Most: 1 << 10}
-			return q, w.node(1).Answer(rpc.NewCaller(t.Context()), q)
+			return q, w.node(1).Execute(rpc.NewCaller(t.Context()), q)
 		}
 		if q, err := back(); err != nil || len(q.Items) != 1 {
 			t.Fatalf("before the write: got %+v, %v", q.Items, err)

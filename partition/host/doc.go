@@ -5,7 +5,7 @@
 //
 // It knows goroutines, time and the store, and does what the core asks for in the right order. It knows no
 // sockets, Raft or HTTP. Connections are behind Net, the map and its changes behind Cluster. Package router
-// finds the primary for a request. If that is this node, the router calls Host.Answer.
+// finds the primary for a request. If that is this node, the router calls Host.Execute.
 //
 // # The parts
 //

@@ -320,8 +320,8 @@ func TestTheAnswerToAPollTakesLittleMoreThanItMay(t *testing.T) {
 			w.put(1, fmt.Sprint("key", i), noise(i))
 		}
 		h := w.node(1).Host
-		err := h.Answer(rpc.NewCaller(t.Context()), q)
-		if body, _ := rpc.EncodeAnswer(q, err); len(body) > smallListed || len(q.Parts[0].Changes) == 0 {
+		err := h.Execute(rpc.NewCaller(t.Context()), q)
+		if body, _ := rpc.EncodeResponse(q, err); len(body) > smallListed || len(q.Parts[0].Changes) == 0 {
 			t.Errorf("%d changes in %d bytes", len(q.Parts[0].Changes), len(body))
 		}
 	})

@@ -22,7 +22,7 @@ import (
 // Host connects its parts, and passes them what comes from outside: maps, time, and what other nodes ask and
 // send (serve.go). Each part owns its state.
 type Host struct {
-	*router.Router // for requests of clients; it calls Host.Answer, too
+	*router.Router // for requests of clients; it calls Host.Execute, too
 	*copies
 	pacer   *pacer
 	totals  totals

@@ -199,7 +199,7 @@ func TestThePacerLearnsTheLatencyOfClientsOnly(t *testing.T) {
 		put := partition.Op{Kind: partition.OpPut, Key: []byte("k"), Value: []byte("v")}
 		serve := func(q rpc.Call) func() {
 			return func() {
-				head, rest := rpc.EncodeQuestion(q)
+				head, rest := rpc.EncodeRequest(q)
 				h.Serve(t.Context(), 2, append(head, rest...))
 			}
 		}

@@ -114,7 +114,7 @@ func (pr *primary) write(by rpc.Caller, at *router.Routes, op *partition.Op) (pa
 // writeAtOnce is write for an operation that does not depend on the present record. It does not wait, and
 // passes the answer to then, under lockedCore.mu. False: nothing has happened, and the operation must go to
 // write.
-func (pr *primary) writeAtOnce(by rpc.Caller, at *router.Routes, op *partition.Op, then func(replica.Answer)) bool {
+func (pr *primary) writeAtOnce(by rpc.Caller, at *router.Routes, op *partition.Op, then func(replica.Response)) bool {
 	p := at.Of(op.Key)
 	if op.NeedsRecord() || op.TTL != 0 || pr.checkServed(p) != nil {
 		return false

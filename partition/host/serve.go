@@ -15,11 +15,11 @@ import (
 	"pipelinedht/partition/storage"
 )
 
-// Answer carries out a request for which this node is the primary. The request comes from this node or
+// Execute carries out a request for which this node is the primary. The request comes from this node or
 // another one. Errors are those that nodes send each other; partition.ErrNotPrimary, another node is the
 // primary.
 // Knows every kind of request.
-func (h *Host) Answer(by rpc.Caller, q rpc.Call) (err error) {
+func (h *Host) Execute(by rpc.Caller, q rpc.Call) (err error) {
 	at := h.Routes()
 	if !at.Up {
 		return partition.ErrNotPrimary
@@ -61,7 +61,7 @@ func (h *Host) Answer(by rpc.Caller, q rpc.Call) (err error) {
 // slow to take its answer. So this node also limits the memory for such values (replyMemory). A request waits
 // for memory before the value is read.
 func (h *Host) Serve(ctx context.Context, from partition.NodeID, body []byte) (reply [][]byte, sent func()) {
-	q, err := rpc.DecodeQuestion(body)
+	q, err := rpc.DecodeRequest(body)
 	if err != nil {
 		h.logInvalid(from, err)
 		return answerTo(new(rpc.Read), err), nil
@@ -72,7 +72,7 @@ func (h *Host) Serve(ctx context.Context, from partition.NodeID, body []byte) (r
 			return answerTo(q, err), nil
 		}
 	}
-	if err = h.Answer(by, q); errors.Is(err, router.ErrNoPartition) {
+	if err = h.Execute(by, q); errors.Is(err, router.ErrNoPartition) {
 		h.logInvalid(from, err)
 	}
 	switch q := q.(type) {
@@ -120,7 +120,7 @@ func (m *replyMemory) take(by rpc.Caller, bytes int) (taken int64, err error) {
 func (m *replyMemory) release(taken int64) { m.free.Release(taken) }
 
 func answerTo(q rpc.Call, err error) [][]byte {
-	head, rest := rpc.EncodeAnswer(q, err)
+	head, rest := rpc.EncodeResponse(q, err)
 	return [][]byte{head, rest}
 }
 
@@ -165,7 +165,7 @@ func (h *Host) ServeAtOnce(ctx context.Context, body []byte, later func(reply []
 	}
 	if write, ok := rpc.DecodeWrite(body); ok {
 		by := rpc.NewCaller(ctx)
-		return nil, later != nil && h.primary.writeAtOnce(by, at, &write.Op, func(a replica.Answer) {
+		return nil, later != nil && h.primary.writeAtOnce(by, at, &write.Op, func(a replica.Response) {
 			h.pacer.wrote(opBytes(&write.Op))
 			h.observe(writeLatency, by.Begun, len(write.Op.Value), a.Err)
 			write.Outcome = a.Outcome

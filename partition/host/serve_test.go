@@ -13,7 +13,7 @@ import (
 
 // An old or broken node repeats its requests ten times a second.
 func TestInvalidRequestsAreLoggedOnceAMinute(t *testing.T) {
-	noPartition, _ := rpc.EncodeQuestion(&rpc.Piece{Partition: 7, Most: 1})
+	noPartition, _ := rpc.EncodeRequest(&rpc.Piece{Partition: 7, Most: 1})
 	for name, question := range map[string][]byte{"no question": {200}, "no such partition": noPartition} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -23,7 +23,7 @@ func TestInvalidRequestsAreLoggedOnceAMinute(t *testing.T) {
 				synctest.Wait()
 				serve := func() {
 					parts, _ := h.Serve(t.Context(), 2, question)
-					wantOnly(t, rpc.DecodeAnswer(new(rpc.Piece), bytes.Join(parts, nil)), partition.ErrUnavailable)
+					wantOnly(t, rpc.DecodeResponse(new(rpc.Piece), bytes.Join(parts, nil)), partition.ErrUnavailable)
 				}
 				for minute := 1; minute <= 2; minute++ {
 					for range 10 {
@@ -51,7 +51,7 @@ func TestWritesThatAreTakenAtOnce(t *testing.T) {
 				ID: partition.OpID{Node: 2, Incarnation: 1, Counter: counter}, Attempt: 1, Term: h.Map().Table[0].Term,
 			}
 			change(&op)
-			question, value := rpc.EncodeQuestion(&rpc.Write{Op: op})
+			question, value := rpc.EncodeRequest(&rpc.Write{Op: op})
 			return append(question, value...)
 		}
 		replies := make(chan [][]byte, 1)
@@ -76,7 +76,7 @@ func TestWritesThatAreTakenAtOnce(t *testing.T) {
 				later(parts)
 			}
 			q := new(rpc.Write)
-			if err := rpc.DecodeAnswer(q, bytes.Join(<-replies, nil)); err != nil || q.Outcome.Stamp == 0 {
+			if err := rpc.DecodeResponse(q, bytes.Join(<-replies, nil)); err != nil || q.Outcome.Stamp == 0 {
 				t.Fatalf("attempt %d: %+v, %v", attempt, q.Outcome, err)
 			}
 			if first == 0 {

@@ -334,7 +334,7 @@ func (n *Node) Ready() Ready {
 	n.out.ready = Ready{}
 	r.Changes = n.changes.take()
 	r.Messages, r.Writes = len(n.unsent)+len(n.out.messages) > 0, len(n.out.writes) > 0
-	if r.Messages || r.Writes || len(r.Answers)+len(r.Jobs)+len(r.Changes) > 0 {
+	if r.Messages || r.Writes || len(r.Responses)+len(r.Jobs)+len(r.Changes) > 0 {
 		n.busy = n.now
 	}
 	return r

@@ -174,12 +174,12 @@ func staleAck() error {
 	n.Messages()
 	n.Stored(n.Writes(0), start)
 	n.Receive(2, 1, &AckBatch{[]Ack{{Term: 9, Seq: 1}}}, start)
-	if r := n.Ready(); len(r.Answers) > 0 {
-		return fmt.Errorf("invariant 3: answered %+v with an acknowledgement of term 9", r.Answers)
+	if r := n.Ready(); len(r.Responses) > 0 {
+		return fmt.Errorf("invariant 3: answered %+v with an acknowledgement of term 9", r.Responses)
 	}
 	n.Receive(2, 1, &AckBatch{[]Ack{{Term: 10, Seq: 1}}}, start)
-	if r := n.Ready(); len(r.Answers) != 1 || r.Answers[0].Err != nil {
-		return fmt.Errorf("acknowledged in its own term: answers %+v, want one", r.Answers)
+	if r := n.Ready(); len(r.Responses) != 1 || r.Responses[0].Err != nil {
+		return fmt.Errorf("acknowledged in its own term: answers %+v, want one", r.Responses)
 	}
 	return nil
 }

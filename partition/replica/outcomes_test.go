@@ -27,16 +27,16 @@ func storeUncommitted(t *testing.T, n *Node) {
 	}
 	n.Stored(n.Writes(start), start)
 	n.Messages()
-	if answers := n.Ready().Answers; len(answers) > 0 {
+	if answers := n.Ready().Responses; len(answers) > 0 {
 		t.Fatalf("answered without the follower: %+v", answers)
 	}
 }
 
 // answerFor returns the answer that is ready for a ticket.
-func answerFor(t *testing.T, n *Node, ticket Ticket) Answer {
+func answerFor(t *testing.T, n *Node, ticket Ticket) Response {
 	t.Helper()
-	answers := n.Ready().Answers
-	i := slices.IndexFunc(answers, func(a Answer) bool { return a.Ticket == ticket })
+	answers := n.Ready().Responses
+	i := slices.IndexFunc(answers, func(a Response) bool { return a.Ticket == ticket })
 	if i < 0 {
 		t.Fatalf("no answer for ticket %d in %+v", ticket, answers)
 	}

@@ -10,10 +10,10 @@ import (
 // Ready is work that the caller of the Node may do at once: send the Control messages, deliver the Answers,
 // start the Jobs, propose the Changes, and call Node.Resolved when their outcome is known.
 type Ready struct {
-	Control []Outbound // beacons, grants and other messages that do not wait for the rest
-	Answers []Answer
-	Jobs    []Job
-	Changes []partition.Change
+	Control   []Outbound // beacons, grants and other messages that do not wait for the rest
+	Responses []Response
+	Jobs      []Job
+	Changes   []partition.Change
 	// Committed has the new committed entries of partitions that are watched (Node.Watch), in the order of
 	// each log.
 	Committed []CommittedEntry
@@ -61,8 +61,8 @@ type Write struct {
 // Ticket names a client's call that waits for an Answer.
 type Ticket uint64
 
-// Answer ends a client's call.
-type Answer struct {
+// Response ends a client's call.
+type Response struct {
 	Ticket  Ticket
 	Outcome partition.Outcome
 	Record  partition.KeyState // of a read that waited for a write
@@ -175,7 +175,7 @@ func (o *output) takeMessages() []Outbound {
 	return m
 }
 
-func (o *output) answer(a Answer) { o.ready.Answers = append(o.ready.Answers, a) }
+func (o *output) answer(a Response) { o.ready.Responses = append(o.ready.Responses, a) }
 
 func (o *output) job(j Job) { o.ready.Jobs = append(o.ready.Jobs, j) }
 

@@ -112,7 +112,7 @@ func (p *primary) failWaiting() {
 		if w.kind != waitWrite {
 			err = ErrRetry
 		}
-		p.node.out.answer(Answer{Ticket: w.ticket, Err: err})
+		p.node.out.answer(Response{Ticket: w.ticket, Err: err})
 	}
 	p.waiting = nil
 }
@@ -387,7 +387,7 @@ func (p *primary) noteAgain() {
 
 // answerCommitted answers a client that waited for an entry.
 func (p *primary) answerCommitted(e *partition.Entry, w waiter) {
-	a := Answer{Ticket: w.ticket}
+	a := Response{Ticket: w.ticket}
 	switch {
 	case w.kind != waitWrite && !p.hasLeases(): // its answer is a read
 		a.Err = ErrRetry

@@ -236,7 +236,7 @@ func (k *simCall) rest() {
 
 func (n *simNode) ticket(done func(partition.Outcome, partition.KeyState, error)) Ticket {
 	n.lastTicket++
-	n.waiting[n.lastTicket] = func(a Answer) { done(a.Outcome, a.Record, a.Err) }
+	n.waiting[n.lastTicket] = func(a Response) { done(a.Outcome, a.Record, a.Err) }
 	return n.lastTicket
 }
 

@@ -40,7 +40,7 @@ type simNode struct {
 	hasWrites    bool
 	lag          time.Duration // every batch takes so much longer
 	views        map[uint64]*simView
-	waiting      map[Ticket]func(Answer)
+	waiting      map[Ticket]func(Response)
 	lastTicket   Ticket
 }
 
@@ -86,7 +86,7 @@ func (n *simNode) start() {
 	}
 	n.core = New(n.config(), positions, n.clock())
 	n.views = map[uint64]*simView{}
-	n.waiting = map[Ticket]func(Answer){}
+	n.waiting = map[Ticket]func(Response){}
 	n.sending, n.storing, n.learning, n.hasWrites = false, false, false, false
 	n.mapIndex = n.w.rng.IntN(n.mapIndex + 1) // Raft may replay from a snapshot
 	life := n.life
@@ -137,7 +137,7 @@ func (n *simNode) crash() {
 	n.core = nil
 	n.life++
 	for _, t := range slices.Sorted(maps.Keys(n.waiting)) { // the same seed, the same history
-		n.waiting[t](Answer{Err: partition.ErrUnknown})
+		n.waiting[t](Response{Err: partition.ErrUnknown})
 	}
 	n.waiting = nil
 	n.w.after(time.Duration(n.w.rng.IntN(5000))*time.Millisecond, func() {
@@ -244,13 +244,13 @@ func (n *simNode) output() {
 	if r.Messages {
 		n.send()
 	}
-	if !n.core.up && len(r.Control)+len(r.Answers)+len(r.Changes) > 0 {
+	if !n.core.up && len(r.Control)+len(r.Responses)+len(r.Changes) > 0 {
 		w.truth.fail("invariant 10: node %d spoke before it was up: %+v", n.id, r)
 	}
 	for _, out := range r.Control {
 		w.transmit(n, out)
 	}
-	for _, a := range r.Answers {
+	for _, a := range r.Responses {
 		if f := n.waiting[a.Ticket]; f != nil {
 			delete(n.waiting, a.Ticket)
 			f(a)

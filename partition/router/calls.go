@@ -129,7 +129,7 @@ type call struct {
 func (r *Router) ask(by rpc.Caller, at *Routes, p partition.ID, q rpc.Call) error {
 	row := &at.Table[p]
 	if row.Primary == r.cfg.Self {
-		return r.cfg.Here.Answer(by, q)
+		return r.cfg.Here.Execute(by, q)
 	}
 	c := &call{partition: p, term: row.Term, to: row.Primary, begun: by.Begun}
 	switch q.(type) {
@@ -150,7 +150,7 @@ func (r *Router) ask(by rpc.Caller, at *Routes, p partition.ID, q rpc.Call) erro
 	if err != nil {
 		return fmt.Errorf("call %s: %w", at.primaryName(p), err)
 	}
-	err = rpc.DecodeAnswer(q, reply)
+	err = rpc.DecodeResponse(q, reply)
 	if q, ok := q.(*rpc.Read); ok && len(q.Result.Record.Value) > wire.MaxCopied {
 		q.Result.Source = &lentReply{reply}
 	}
@@ -159,7 +159,7 @@ func (r *Router) ask(by rpc.Caller, at *Routes, p partition.ID, q rpc.Call) erro
 
 // send sends a question to another node and returns the reply.
 func (r *Router) send(ctx context.Context, to partition.NodeID, q rpc.Call) ([]byte, error) {
-	head, rest := rpc.EncodeQuestion(q)
+	head, rest := rpc.EncodeRequest(q)
 	if lane, waits := q.Lane(); !waits {
 		return r.cfg.Net.Call(ctx, to, lane, head, rest)
 	}

@@ -84,11 +84,11 @@ func (r *Router) askQuiet(ctx context.Context, to partition.NodeID, polls []*fee
 	defer cancel()
 	var err error
 	if to == r.cfg.Self {
-		err = r.cfg.Here.Answer(rpc.NewCaller(limited), q)
+		err = r.cfg.Here.Execute(rpc.NewCaller(limited), q)
 	} else {
 		var reply []byte
 		if reply, err = r.send(limited, to, q); err == nil {
-			err = rpc.DecodeAnswer(q, reply)
+			err = rpc.DecodeResponse(q, reply)
 		}
 	}
 	if err != nil {

@@ -41,7 +41,7 @@ type Config struct {
 	Net         Net
 	// Here answers requests for which this node is the primary.
 	Here interface {
-		Answer(by rpc.Caller, q rpc.Call) error
+		Execute(by rpc.Caller, q rpc.Call) error
 	}
 	// CloseStamp closes the stamps up to s in the map: see partition.Map.Stamp. Before it returns, Adopt was
 	// called with that map.

@@ -54,7 +54,7 @@ func (s *script) next(to partition.NodeID, lane partition.Lane, body []byte) (re
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	c := sent{to: to, lane: lane}
-	q, err := rpc.DecodeQuestion(body)
+	q, err := rpc.DecodeRequest(body)
 	if err != nil {
 		return reply{}, err
 	}
@@ -127,7 +127,7 @@ var (
 
 // answered is the reply of a node that has answered q, or refused it with err.
 func answered(q rpc.Call, err error) reply {
-	head, rest := rpc.EncodeAnswer(q, err)
+	head, rest := rpc.EncodeResponse(q, err)
 	return reply{body: append(head, rest...)}
 }
 

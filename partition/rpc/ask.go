@@ -22,12 +22,12 @@ type Call interface {
 	// Lane returns the lane on which the Call travels. waits: the answer may take minutes, so the Call does
 	// not count for the limit on open requests.
 	Lane() (lane partition.Lane, waits bool)
-	// question and answer encode or decode the two messages: the question to the other node, and its answer.
+	// request and answer encode or decode the two messages: the question to the other node, and its answer.
 	// An answer is decoded into the Call that asked.
-	question(c *wire.Coder)
-	answer(c *wire.Coder)
-	// letter is the first byte of the question.
-	letter() byte
+	request(c *wire.Coder)
+	response(c *wire.Coder)
+	// opcode is the first byte of the question.
+	opcode() byte
 }
 
 // Caller says for whom a Call is carried out.
@@ -48,8 +48,8 @@ func (by Caller) Within(timeout time.Duration) (context.Context, context.CancelF
 
 // newCall returns the empty Call whose question begins with that letter; nil: there is none.
 // Knows every kind of request.
-func newCall(letter byte) Call {
-	switch letter {
+func newCall(opcode byte) Call {
+	switch opcode {
 	case 'r':
 		return new(Read)
 	case 'w':
@@ -89,23 +89,23 @@ const headBytes = 64
 
 // room returns how many bytes the question or the answer of q takes, about. A message with many keys and
 // values would otherwise be copied several times while it grows.
-func room(q Call, answer bool) int {
+func room(q Call, response bool) int {
 	bytes := headBytes
 	switch q := q.(type) {
 	case *Batch:
 		for _, r := range q.Requests {
-			if bytes += headBytes; answer {
+			if bytes += headBytes; response {
 				bytes += len(r.Result.Record.Value)
 			} else {
 				bytes += len(r.Op.Key) + len(r.Op.Value)
 			}
 		}
 	case *List:
-		if answer {
+		if response {
 			bytes += roomForAll(q.Page.Items)
 		}
 	case *Piece:
-		if answer {
+		if response {
 			bytes += roomForAll(q.Items)
 		}
 	}
@@ -118,42 +118,42 @@ var ErrMalformed = fmt.Errorf("%w: malformed request", partition.ErrUnavailable)
 // errMalformedAnswer says that anything may have happened.
 var errMalformedAnswer = fmt.Errorf("%w: malformed reply", partition.ErrUnknown)
 
-// EncodeQuestion returns the message to the node that must answer. It has two parts, which arrive as one.
-func EncodeQuestion(q Call) (head, rest []byte) {
+// EncodeRequest returns the message to the node that must answer. It has two parts, which arrive as one.
+func EncodeRequest(q Call) (head, rest []byte) {
 	c := wire.Borrow(wire.Encoder(room(q, false)))
 	defer c.Return()
-	letter := q.letter()
-	wire.Byte(c, &letter)
-	q.question(c)
+	opcode := q.opcode()
+	wire.Byte(c, &opcode)
+	q.request(c)
 	return c.Written()
 }
 
-// DecodeQuestion reads what EncodeQuestion returned. Keys and values are parts of body. Error: ErrMalformed.
-func DecodeQuestion(body []byte) (Call, error) {
+// DecodeRequest reads what EncodeRequest returned. Keys and values are parts of body. Error: ErrMalformed.
+func DecodeRequest(body []byte) (Call, error) {
 	c := wire.Borrow(wire.Decoder(body))
 	defer c.Return()
-	var letter byte
-	wire.Byte(c, &letter)
-	q := newCall(letter)
+	var opcode byte
+	wire.Byte(c, &opcode)
+	q := newCall(opcode)
 	if q == nil {
 		return nil, ErrMalformed
 	}
-	if q.question(c); c.End() != nil {
+	if q.request(c); c.End() != nil {
 		return nil, ErrMalformed
 	}
 	return q, nil
 }
 
-// EncodeAnswer returns the message that is sent back: the answer in q, or err.
-func EncodeAnswer(q Call, err error) (head, rest []byte) {
+// EncodeResponse returns the message that is sent back: the answer in q, or err.
+func EncodeResponse(q Call, err error) (head, rest []byte) {
 	c := wire.Borrow(wire.Encoder(room(q, true)))
 	defer c.Return()
 	codeAnswer(c, q, &err)
 	return c.Written()
 }
 
-// DecodeAnswer reads what EncodeAnswer returned into q. Keys and values are parts of body.
-func DecodeAnswer(q Call, body []byte) (err error) {
+// DecodeResponse reads what EncodeResponse returned into q. Keys and values are parts of body.
+func DecodeResponse(q Call, body []byte) (err error) {
 	c := wire.Borrow(wire.Decoder(body))
 	defer c.Return()
 	if codeAnswer(c, q, &err); c.End() != nil {
@@ -169,7 +169,7 @@ func codeAnswer(c *wire.Coder, q Call, err *error) {
 		commit = &w.Outcome.Commit
 	}
 	if codeError(c, err, commit); *err == nil {
-		q.answer(c)
+		q.response(c)
 	}
 }
 
@@ -246,14 +246,14 @@ type Read struct {
 	Result partition.Result
 }
 
-func (q *Read) letter() byte { return 'r' }
+func (q *Read) opcode() byte { return 'r' }
 
 // Lane implements Call.
 func (q *Read) Lane() (lane partition.Lane, waits bool) { return laneFor(q.Most), false }
 
-func (q *Read) question(c *wire.Coder) { codeRead(c, &q.Key, &q.Most) }
+func (q *Read) request(c *wire.Coder) { codeRead(c, &q.Key, &q.Most) }
 
-func (q *Read) answer(c *wire.Coder) { codeResult(c, &q.Result) }
+func (q *Read) response(c *wire.Coder) { codeResult(c, &q.Result) }
 
 func codeRead(c *wire.Coder, key *[]byte, most *int) {
 	wire.Number(c, most)
@@ -270,31 +270,31 @@ func codeResult(c *wire.Coder, r *partition.Result) {
 	c.Rest(&r.Record.Value)
 }
 
-// DecodeRead is DecodeQuestion for a Read. False: the body is something else. Unlike DecodeQuestion it
+// DecodeRead is DecodeRequest for a Read. False: the body is something else. Unlike DecodeRequest it
 // allocates no memory.
 func DecodeRead(body []byte) (q Read, ok bool) {
 	c := wire.Decoder(body)
-	var letter byte
-	if wire.Byte(&c, &letter); letter != q.letter() {
+	var opcode byte
+	if wire.Byte(&c, &opcode); opcode != q.opcode() {
 		return q, false
 	}
 	codeRead(&c, &q.Key, &q.Most)
 	return q, c.End() == nil
 }
 
-// DecodeWrite is DecodeQuestion for a Write. False: the body is something else.
+// DecodeWrite is DecodeRequest for a Write. False: the body is something else.
 func DecodeWrite(body []byte) (q *Write, ok bool) {
-	if len(body) == 0 || body[0] != q.letter() {
+	if len(body) == 0 || body[0] != q.opcode() {
 		return nil, false
 	}
-	call, err := DecodeQuestion(body)
+	call, err := DecodeRequest(body)
 	if err != nil {
 		return nil, false
 	}
 	return call.(*Write), true
 }
 
-// EncodeFound is EncodeAnswer for a Read, in one part.
+// EncodeFound is EncodeResponse for a Read, in one part.
 func EncodeFound(found *partition.Result) []byte {
 	c := wire.Encoder(len(found.Record.Value) + headBytes)
 	var noError byte
@@ -310,16 +310,16 @@ type Write struct {
 	Outcome partition.Outcome // with partition.ErrOldID it has a commit sequence, too
 }
 
-func (q *Write) letter() byte { return 'w' }
+func (q *Write) opcode() byte { return 'w' }
 
 // Lane implements Call.
 func (q *Write) Lane() (lane partition.Lane, waits bool) {
 	return laneFor(len(q.Op.Key) + len(q.Op.Value)), false
 }
 
-func (q *Write) question(c *wire.Coder) { codeOp(c, &q.Op) }
+func (q *Write) request(c *wire.Coder) { codeOp(c, &q.Op) }
 
-func (q *Write) answer(c *wire.Coder) { codeOutcome(c, q.Op.Kind, &q.Outcome) }
+func (q *Write) response(c *wire.Coder) { codeOutcome(c, q.Op.Kind, &q.Outcome) }
 
 // codeOp codes an operation.
 // Carries all fields of partition.Record.
@@ -377,12 +377,12 @@ func codeOutcome(c *wire.Coder, kind partition.OpKind, out *partition.Outcome) {
 // Await waits until a key is in some state. The answer has only the place in the queue of those who wait.
 type Await struct{ *partition.Wait }
 
-func (q *Await) letter() byte { return 'a' }
+func (q *Await) opcode() byte { return 'a' }
 
 // Lane implements Call.
 func (q *Await) Lane() (lane partition.Lane, waits bool) { return partition.Small, true }
 
-func (q *Await) question(c *wire.Coder) {
+func (q *Await) request(c *wire.Coder) {
 	if c.Reading() {
 		q.Wait = new(partition.Wait)
 	}
@@ -392,7 +392,7 @@ func (q *Await) question(c *wire.Coder) {
 	c.Rest(&q.Key)
 }
 
-func (q *Await) answer(c *wire.Coder) { wire.Number(c, &q.Place) }
+func (q *Await) response(c *wire.Coder) { wire.Number(c, &q.Place) }
 
 func codeStamps(c *wire.Coder, stamps *[]partition.Stamp) {
 	wire.List(c, stamps, 1)

@@ -74,14 +74,14 @@ func questions() map[string]Call {
 	return samples
 }
 
-// answer is a Call with its answer, or with an error in its place.
-type answer struct {
+// response is a Call with its answer, or with an error in its place.
+type response struct {
 	Call
 	err error
 }
 
 // answers returns samples of all kinds of answers.
-func answers() map[string]answer {
+func answers() map[string]response {
 	prefix := listed[1]
 	prefix.IsPrefix = true
 	polled := pollOf(1797526574215038, Part{State: Partial})
@@ -93,7 +93,7 @@ func answers() map[string]answer {
 	batch := requests()
 	batch[0].Result, batch[1].Err, batch[2].Outcome = results[1], partition.ErrNotPrimary, outcomes[1]
 	batch[3].Err, batch[3].Outcome.Commit = partition.ErrOldID, 1201
-	samples := map[string]answer{
+	samples := map[string]response{
 		"await":  {&Await{&partition.Wait{Place: 300}}, nil},
 		"list 0": {new(List), nil},
 		"list 1": {&List{Refused: []partition.ID{7, 9}, Page: partition.Page{
@@ -105,17 +105,17 @@ func answers() map[string]answer {
 		"batch":   {&Batch{Requests: batch}, nil},
 	}
 	for i, res := range results {
-		samples[fmt.Sprint("read ", i)] = answer{&Read{Result: res}, nil}
+		samples[fmt.Sprint("read ", i)] = response{&Read{Result: res}, nil}
 	}
 	for i, out := range outcomes {
-		samples[fmt.Sprint("write ", i)] = answer{&Write{Outcome: out}, nil}
+		samples[fmt.Sprint("write ", i)] = response{&Write{Outcome: out}, nil}
 	}
 	noSpace := &remoteError{partition.ErrNoSpace, "unavailable, nothing took effect: no disk space"} // only the kind has a meaning
 	for i, err := range []error{
 		partition.ErrUnknown, noSpace, fmt.Errorf("%w: too few copies", partition.ErrUnavailable), partition.ErrNotPrimary,
 		partition.ErrOldID, errors.New("something else"),
 	} {
-		samples[fmt.Sprint("error ", i)] = answer{&Write{Outcome: partition.Outcome{Commit: partition.Seq(i)}}, err}
+		samples[fmt.Sprint("error ", i)] = response{&Write{Outcome: partition.Outcome{Commit: partition.Seq(i)}}, err}
 	}
 	return samples
 }
@@ -132,7 +132,7 @@ func asked(q Call) Call {
 	case *Await:
 		return &Await{new(partition.Wait)}
 	default:
-		return newCall(q.letter())
+		return newCall(q.opcode())
 	}
 }
 
@@ -161,22 +161,22 @@ func TestTheLastReleaseIsUnderstood(t *testing.T) {
 		}
 	}
 	for name, q := range questions() {
-		check(name, join(EncodeQuestion(q)), func(sent []byte) ([]byte, error) {
-			q, err := DecodeQuestion(sent)
+		check(name, join(EncodeRequest(q)), func(sent []byte) ([]byte, error) {
+			q, err := DecodeRequest(sent)
 			if err != nil {
 				return nil, err
 			}
-			return join(EncodeQuestion(q)), nil
+			return join(EncodeRequest(q)), nil
 		})
 	}
 	for name, a := range answers() {
-		check(name+" answer", join(EncodeAnswer(a.Call, a.err)), func(sent []byte) ([]byte, error) {
+		check(name+" answer", join(EncodeResponse(a.Call, a.err)), func(sent []byte) ([]byte, error) {
 			q := asked(a.Call)
-			err := DecodeAnswer(q, sent)
+			err := DecodeResponse(q, sent)
 			if errors.Is(err, errMalformedAnswer) {
 				return nil, err
 			}
-			return join(EncodeAnswer(q, err)), nil
+			return join(EncodeResponse(q, err)), nil
 		})
 	}
 	for name := range sent {
@@ -190,12 +190,12 @@ func TestAddsSurviveTheWire(t *testing.T) {
 	for _, add := range []partition.Add{{}, {By: 1 << 62, Max: &limit}, {By: -1 << 63, Min: &limit}, {By: 1, Max: new(int64), Min: &limit}} {
 		op := partition.Op{Kind: partition.OpAdd, Attempt: 1, Term: 7, Key: []byte("hits"), Value: []byte{}, Add: add}
 		sent := partition.Outcome{Failed: true, NoNumber: add.By == 0, Sum: add.By, Stamp: 7}
-		q, err := DecodeQuestion(join(EncodeQuestion(&Write{Op: op})))
+		q, err := DecodeRequest(join(EncodeRequest(&Write{Op: op})))
 		if err != nil || !reflect.DeepEqual(q, &Write{Op: op}) {
 			t.Errorf("%+v arrives as %+v, %v", op, q, err)
 		}
 		one := &Write{Op: op}
-		err = DecodeAnswer(one, join(EncodeAnswer(&Write{Op: op, Outcome: sent}, nil)))
+		err = DecodeResponse(one, join(EncodeResponse(&Write{Op: op, Outcome: sent}, nil)))
 		if err != nil || one.Outcome != sent {
 			t.Errorf("%+v comes back as %+v, %v", sent, one.Outcome, err)
 		}
@@ -203,7 +203,7 @@ func TestAddsSurviveTheWire(t *testing.T) {
 			return &Batch{Requests: []*partition.Request{{Op: op, Outcome: out}}}
 		}
 		many := batch(partition.Outcome{})
-		err = DecodeAnswer(many, join(EncodeAnswer(batch(sent), nil)))
+		err = DecodeResponse(many, join(EncodeResponse(batch(sent), nil)))
 		if err != nil || many.Requests[0].Outcome != sent {
 			t.Errorf("in a batch %+v comes back as %+v, %v", sent, many.Requests[0].Outcome, err)
 		}
@@ -211,19 +211,19 @@ func TestAddsSurviveTheWire(t *testing.T) {
 }
 
 func FuzzReadQuestion(f *testing.F) {
-	f.Add(join(EncodeQuestion(&Write{Op: partition.Op{
+	f.Add(join(EncodeRequest(&Write{Op: partition.Op{
 		Kind: partition.OpAdd, Attempt: 1, Term: 7, Key: []byte("hits"), Add: partition.Add{By: -1, Min: new(int64)},
 	}})))
 	for _, q := range questions() {
-		f.Add(join(EncodeQuestion(q)))
+		f.Add(join(EncodeRequest(q)))
 	}
-	f.Add(join(EncodeQuestion(&Write{Op: partition.Op{Kind: partition.OpPut, Attempt: 1, Term: 7, Key: []byte("k"), KeepEnd: true}})))
+	f.Add(join(EncodeRequest(&Write{Op: partition.Op{Kind: partition.OpPut, Attempt: 1, Term: 7, Key: []byte("k"), KeepEnd: true}})))
 	f.Fuzz(func(t *testing.T, body []byte) {
-		q, err := DecodeQuestion(body)
+		q, err := DecodeRequest(body)
 		if err != nil {
 			return
 		}
-		if again, err := DecodeQuestion(join(EncodeQuestion(q))); err != nil || !reflect.DeepEqual(again, q) {
+		if again, err := DecodeRequest(join(EncodeRequest(q))); err != nil || !reflect.DeepEqual(again, q) {
 			t.Errorf("%x is read as %+v, and that as %+v, %v", body, q, again, err)
 		}
 	})
@@ -231,17 +231,17 @@ func FuzzReadQuestion(f *testing.F) {
 
 func FuzzReadAnswer(f *testing.F) {
 	for _, a := range answers() {
-		f.Add(join(EncodeAnswer(a.Call, a.err)))
+		f.Add(join(EncodeResponse(a.Call, a.err)))
 	}
 	f.Fuzz(func(t *testing.T, body []byte) {
 		for name, like := range questions() {
 			q, again := asked(like), asked(like)
-			err := DecodeAnswer(q, body)
+			err := DecodeResponse(q, body)
 			if errors.Is(err, errMalformedAnswer) {
 				continue
 			}
-			second := DecodeAnswer(again, join(EncodeAnswer(q, err)))
-			if fmt.Sprint(second) != fmt.Sprint(err) || !bytes.Equal(join(EncodeAnswer(again, second)), join(EncodeAnswer(q, err))) {
+			second := DecodeResponse(again, join(EncodeResponse(q, err)))
+			if fmt.Sprint(second) != fmt.Sprint(err) || !bytes.Equal(join(EncodeResponse(again, second)), join(EncodeResponse(q, err))) {
 				t.Errorf("%s: %x is read as %+v, %v, and that as %+v, %v", name, body, q, err, again, second)
 			}
 		}
@@ -268,7 +268,7 @@ func TestAnErrorKeepsItsKindAndItsText(t *testing.T) {
 		{"text that is not UTF-8", errors.New("\xff\xfe"), partition.ErrUnknown, partition.ErrUnknown.Error(), 0},
 	} {
 		var got Write
-		err := DecodeAnswer(&got, join(EncodeAnswer(&Write{Outcome: partition.Outcome{Commit: c.commit}}, c.err)))
+		err := DecodeResponse(&got, join(EncodeResponse(&Write{Outcome: partition.Outcome{Commit: c.commit}}, c.err)))
 		if !errors.Is(err, c.kind) || !strings.Contains(err.Error(), c.text) || got.Outcome.Commit != c.commit {
 			t.Errorf("%s: got %v (commit %d), want %v with %q (commit %d)", c.name, err, got.Outcome.Commit, c.kind, c.text, c.commit)
 		}
@@ -278,14 +278,14 @@ func TestAnErrorKeepsItsKindAndItsText(t *testing.T) {
 			}
 		}
 	}
-	if err := DecodeAnswer(new(Write), join(EncodeAnswer(new(Write), partition.ErrNoSpace))); !errors.Is(err, partition.ErrNoSpace) {
+	if err := DecodeResponse(new(Write), join(EncodeResponse(new(Write), partition.ErrNoSpace))); !errors.Is(err, partition.ErrNoSpace) {
 		t.Errorf("no space: got %v", err)
 	}
 }
 
 func TestAMalformedAnswerSaysThatAnythingMayHaveHappened(t *testing.T) {
-	for _, body := range [][]byte{nil, {}, {0}, {0, 0}, {1}, {9, 0}, {255, 255, 255}, append(join(EncodeAnswer(new(Write), nil)), 0)} {
-		if err := DecodeAnswer(new(Write), body); !errors.Is(err, partition.ErrUnknown) {
+	for _, body := range [][]byte{nil, {}, {0}, {0, 0}, {1}, {9, 0}, {255, 255, 255}, append(join(EncodeResponse(new(Write), nil)), 0)} {
+		if err := DecodeResponse(new(Write), body); !errors.Is(err, partition.ErrUnknown) {
 			t.Errorf("answer %x: got %v", body, err)
 		}
 	}
@@ -294,7 +294,7 @@ func TestAMalformedAnswerSaysThatAnythingMayHaveHappened(t *testing.T) {
 func TestACallMayBeAskedAgainThatHasAnError(t *testing.T) {
 	answered := &Batch{Requests: []*partition.Request{{Read: true}}}
 	again := &Batch{Requests: []*partition.Request{{Read: true, Err: partition.ErrNotPrimary}}}
-	if err := DecodeAnswer(again, join(EncodeAnswer(answered, nil))); err != nil || again.Requests[0].Err != nil {
+	if err := DecodeResponse(again, join(EncodeResponse(answered, nil))); err != nil || again.Requests[0].Err != nil {
 		t.Errorf("a good answer is read as %v, %v", err, again.Requests[0].Err)
 	}
 }
@@ -309,15 +309,15 @@ func TestLargeMessagesGetTheirRoomAtOnce(t *testing.T) {
 		ops = append(ops, &partition.Request{Op: partition.Op{Kind: partition.OpPut, Attempt: 1, Term: 7, Key: key, Value: value}})
 	}
 	for _, c := range []struct {
-		q      Call
-		answer bool
+		q        Call
+		response bool
 	}{{&Batch{Requests: ops}, false}, {&Piece{Items: items}, true}, {&List{Page: partition.Page{Items: items}}, true}} {
-		encode := EncodeQuestion
-		if c.answer {
-			encode = func(q Call) ([]byte, []byte) { return EncodeAnswer(q, nil) }
+		encode := EncodeRequest
+		if c.response {
+			encode = func(q Call) ([]byte, []byte) { return EncodeResponse(q, nil) }
 		}
 		head, _ := encode(c.q)
-		if got := room(c.q, c.answer); got < len(head) || got > 2*len(head) {
+		if got := room(c.q, c.response); got < len(head) || got > 2*len(head) {
 			t.Errorf("%T: a message of %d bytes gets room for %d", c.q, len(head), got)
 		}
 	}
@@ -325,17 +325,17 @@ func TestLargeMessagesGetTheirRoomAtOnce(t *testing.T) {
 
 func TestACountTravelsBothWays(t *testing.T) {
 	q := &Count{Partitions: []partition.ID{3, 700}, Prefix: []byte("a"), After: []byte("a1"), Resume: []byte("a2")}
-	got, err := DecodeQuestion(join(EncodeQuestion(q)))
+	got, err := DecodeRequest(join(EncodeRequest(q)))
 	if err != nil || !reflect.DeepEqual(got, q) {
 		t.Fatalf("got %+v, %v, want %+v", got, err, q)
 	}
 	answered := *q
 	answered.Keys, answered.Finished, answered.Resume = 300, 1, []byte("a9")
-	if err := DecodeAnswer(q, join(EncodeAnswer(&answered, nil))); err != nil || !reflect.DeepEqual(q, &answered) {
+	if err := DecodeResponse(q, join(EncodeResponse(&answered, nil))); err != nil || !reflect.DeepEqual(q, &answered) {
 		t.Errorf("got %+v, %v, want %+v", q, err, answered)
 	}
 	answered.Finished = 3
-	if err := DecodeAnswer(q, join(EncodeAnswer(&answered, nil))); !errors.Is(err, errMalformedAnswer) {
+	if err := DecodeResponse(q, join(EncodeResponse(&answered, nil))); !errors.Is(err, errMalformedAnswer) {
 		t.Errorf("more partitions are finished than were asked for: got %v", err)
 	}
 }

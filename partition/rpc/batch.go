@@ -19,13 +19,13 @@ const (
 // Batch asks for many reads and writes. Each has its own outcome.
 type Batch struct{ Requests []*partition.Request }
 
-func (q *Batch) letter() byte { return 'b' }
+func (q *Batch) opcode() byte { return 'b' }
 
 // Lane implements Call.
 func (q *Batch) Lane() (lane partition.Lane, waits bool) { return partition.Small, false }
 
-// question codes each request in the same way as a single Read or Write.
-func (q *Batch) question(c *wire.Coder) {
+// request codes each request in the same way as a single Read or Write.
+func (q *Batch) request(c *wire.Coder) {
 	count := c.Count(len(q.Requests), 1)
 	if count > MostTogether {
 		c.Check(false)
@@ -40,13 +40,13 @@ func (q *Batch) question(c *wire.Coder) {
 	}
 	for _, r := range q.Requests {
 		around := c.Open()
-		letter := (*Write)(nil).letter()
+		opcode := (*Write)(nil).opcode()
 		if r.Read {
-			letter = (*Read)(nil).letter()
+			opcode = (*Read)(nil).opcode()
 		}
-		wire.Byte(c, &letter)
+		wire.Byte(c, &opcode)
 		if c.Reading() {
-			r.Read = letter == (*Read)(nil).letter()
+			r.Read = opcode == (*Read)(nil).opcode()
 		}
 		if r.Read {
 			most := LargestTogether
@@ -58,7 +58,7 @@ func (q *Batch) question(c *wire.Coder) {
 	}
 }
 
-func (q *Batch) answer(c *wire.Coder) {
+func (q *Batch) response(c *wire.Coder) {
 	if c.Count(len(q.Requests), 1) != len(q.Requests) {
 		c.Check(false)
 		return

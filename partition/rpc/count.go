@@ -23,14 +23,14 @@ type Count struct {
 	Finished int // how many of Partitions are counted to their end
 }
 
-func (q *Count) letter() byte { return 'c' }
+func (q *Count) opcode() byte { return 'c' }
 
 // Lane implements Call.
 func (q *Count) Lane() (lane partition.Lane, waits bool) {
 	return laneFor(len(q.Prefix) + len(q.After) + len(q.Resume)), false
 }
 
-func (q *Count) question(c *wire.Coder) {
+func (q *Count) request(c *wire.Coder) {
 	codePartitions(c, &q.Partitions)
 	c.Bytes(&q.Prefix)
 	c.Bytes(&q.After)
@@ -38,7 +38,7 @@ func (q *Count) question(c *wire.Coder) {
 	c.Check(len(q.Partitions) > 0)
 }
 
-func (q *Count) answer(c *wire.Coder) {
+func (q *Count) response(c *wire.Coder) {
 	wire.Number(c, &q.Keys)
 	wire.Number(c, &q.Finished)
 	c.Rest(&q.Resume)

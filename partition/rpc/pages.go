@@ -19,12 +19,12 @@ type List struct {
 // errRefused is List.Why if the primary is another node.
 var errRefused = fmt.Errorf("%w: some partitions cannot be read at present", partition.ErrUnavailable)
 
-func (q *List) letter() byte { return 'l' }
+func (q *List) opcode() byte { return 'l' }
 
 // Lane implements Call.
 func (q *List) Lane() (lane partition.Lane, waits bool) { return laneFor(q.Bytes), false }
 
-func (q *List) question(c *wire.Coder) {
+func (q *List) request(c *wire.Coder) {
 	c.Flags(&q.Values)
 	wire.Number(c, &q.Limit)
 	wire.Number(c, &q.Bytes)
@@ -35,7 +35,7 @@ func (q *List) question(c *wire.Coder) {
 	c.Check(len(q.Partitions) > 0)
 }
 
-func (q *List) answer(c *wire.Coder) {
+func (q *List) response(c *wire.Coder) {
 	codePartitions(c, &q.Refused)
 	c.Bytes(&q.Page.Next)
 	wire.List(c, &q.Page.Items, listedBytes)
@@ -68,12 +68,12 @@ type Piece struct {
 	Items []partition.Listed
 }
 
-func (q *Piece) letter() byte { return 's' }
+func (q *Piece) opcode() byte { return 's' }
 
 // Lane implements Call.
 func (q *Piece) Lane() (lane partition.Lane, waits bool) { return partition.Bulk, false }
 
-func (q *Piece) question(c *wire.Coder) {
+func (q *Piece) request(c *wire.Coder) {
 	wire.Number(c, &q.Partition)
 	wire.Number(c, &q.View)
 	wire.Number(c, &q.Most)
@@ -84,7 +84,7 @@ func (q *Piece) question(c *wire.Coder) {
 	}
 }
 
-func (q *Piece) answer(c *wire.Coder) {
+func (q *Piece) response(c *wire.Coder) {
 	wire.Number(c, &q.View)
 	wire.Number(c, &q.Needs)
 	c.Bytes(&q.After)

@@ -93,12 +93,12 @@ type Change struct {
 	Deleted bool
 }
 
-func (q *Poll) letter() byte { return 'p' }
+func (q *Poll) opcode() byte { return 'p' }
 
 // Lane implements Call.
 func (q *Poll) Lane() (lane partition.Lane, waits bool) { return partition.Small, true }
 
-func (q *Poll) question(c *wire.Coder) {
+func (q *Poll) request(c *wire.Coder) {
 	hasID := q.ID != 0
 	c.Flags(&q.Wait, &hasID)
 	wire.Number(c, &q.Version)
@@ -141,8 +141,8 @@ func codeEntry(c *wire.Coder, id *partition.EntryID) {
 	wire.Number(c, &id.Seq)
 }
 
-// answer codes only the partitions for which there is news.
-func (q *Poll) answer(c *wire.Coder) {
+// response codes only the partitions for which there is news.
+func (q *Poll) response(c *wire.Coder) {
 	wire.Number(c, &q.Closed)
 	news := make([]int, 0, len(q.Parts))
 	for i := range q.Parts {
@@ -176,17 +176,17 @@ func (p *Part) code(c *wire.Coder) {
 	}
 }
 
-func (q *Quiet) letter() byte { return 'q' }
+func (q *Quiet) opcode() byte { return 'q' }
 
 // Lane implements Call.
 func (q *Quiet) Lane() (lane partition.Lane, waits bool) { return partition.Small, false }
 
-func (q *Quiet) question(c *wire.Coder) {
+func (q *Quiet) request(c *wire.Coder) {
 	wire.Number(c, &q.Version)
 	q.codePolls(c)
 }
 
-func (q *Quiet) answer(c *wire.Coder) {
+func (q *Quiet) response(c *wire.Coder) {
 	wire.Number(c, &q.Closed)
 	q.codePolls(c)
 }

@@ -12,12 +12,12 @@ func TestPollsThatLastSurviveTheWire(t *testing.T) {
 	lasting := pollOf(0, Part{})
 	lasting.ID = 1 << 63
 	for _, q := range []Call{lasting, &Quiet{Version: 41, Polls: []uint64{1, 1 << 63}}} {
-		if got, err := DecodeQuestion(join(EncodeQuestion(q))); err != nil || !reflect.DeepEqual(got, q) {
+		if got, err := DecodeRequest(join(EncodeRequest(q))); err != nil || !reflect.DeepEqual(got, q) {
 			t.Errorf("%+v arrives as %+v, %v", q, got, err)
 		}
 	}
 	sent, got := &Quiet{Polls: []uint64{1 << 63}, Closed: partition.Stamp(1797526574215038)}, new(Quiet)
-	if err := DecodeAnswer(got, join(EncodeAnswer(sent, nil))); err != nil || !reflect.DeepEqual(got, sent) {
+	if err := DecodeResponse(got, join(EncodeResponse(sent, nil))); err != nil || !reflect.DeepEqual(got, sent) {
 		t.Errorf("%+v comes back as %+v, %v", sent, got, err)
 	}
 }

@@ -24,49 +24,49 @@ import (
 )
 
 const (
-	// DecisionTime is how long a member waits for its cluster's decision, before it answers Unknown.
-	DecisionTime = 10 * time.Second
-	// Timeout bounds a question and its answer. It is longer than DecisionTime, so that the member can say
+	// DecisionTimeout is how long a member waits for its cluster's decision, before it answers Unknown.
+	DecisionTimeout = 10 * time.Second
+	// Timeout bounds a question and its answer. It is longer than DecisionTimeout, so that the member can say
 	// that it tried in vain.
-	Timeout = DecisionTime + 2*time.Second
-	// InfoTime is how long a node has to say who it is.
-	InfoTime = time.Second
+	Timeout = DecisionTimeout + 2*time.Second
+	// InfoTimeout is how long a node has to say who it is.
+	InfoTimeout = time.Second
 	// callBackTime is how long a joiner's own address may take to answer.
 	callBackTime = 3 * time.Second
 )
 
-type Question struct {
+type Request struct {
 	Kind Kind `json:"kind"`
-	// Cluster is what the question is about. With WhoAreYou, it is the cluster whose peer the visitor
+	// Cluster is what the question is about. With GetInfo, it is the cluster whose peer the visitor
 	// looks for, or 0.
 	Cluster partition.ClusterID `json:"cluster,omitempty"`
 	// Invites is true if the visitor is in Cluster, and was told to join the node that it asks. See search.
 	Invites bool `json:"invites,omitempty"`
 	// Report is true if the visitor also wants to know how the node is.
 	Report bool `json:"report,omitempty"`
-	// Back is the visitor's own address. With WhoAreYou, the node that is asked tries to reach it there.
-	Back    string          `json:"back,omitempty"`
-	JoinID  uint64          `json:"join_id,omitempty"` // names one join
-	Peer    *partition.Peer `json:"peer,omitempty"`    // Add
-	Contact string          `json:"contact,omitempty"` // Follow
-	Stamp   partition.Stamp `json:"stamp,omitempty"`   // Add: what the joiner brings has this version at most
-	By      string          `json:"by,omitempty"`      // partition.Asker
+	// CallbackAddress is the visitor's own address. With GetInfo, the node that is asked tries to reach it there.
+	CallbackAddress string          `json:"back,omitempty"`
+	JoinID          uint64          `json:"join_id,omitempty"` // names one join
+	Peer            *partition.Peer `json:"peer,omitempty"`    // Add
+	Contact         string          `json:"contact,omitempty"` // Follow
+	Stamp           partition.Stamp `json:"stamp,omitempty"`   // Add: what the joiner brings has this version at most
+	By              string          `json:"by,omitempty"`      // partition.Asker
 }
 
 type Kind string
 
 const (
-	WhoAreYou Kind = "info"   // who are you, and what is your cluster?
-	Add       Kind = "add"    // add Peer to the cluster, once for this JoinID
-	Abort     Kind = "abort"  // never add a peer under this JoinID
-	Follow    Kind = "follow" // join the cluster of the node at Contact
+	GetInfo Kind = "info"   // who are you, and what is your cluster?
+	Add     Kind = "add"    // add Peer to the cluster, once for this JoinID
+	Abort   Kind = "abort"  // never add a peer under this JoinID
+	Follow  Kind = "follow" // join the cluster of the node at Contact
 )
 
-// Answer is the answer to a question. If none comes, that means as much as Unknown.
-type Answer struct {
+// Response is the answer to a question. If none comes, that means as much as Unknown.
+type Response struct {
 	Result Result `json:"result"`
 	Text   string `json:"text,omitempty"` // for the user, where Result is not Done
-	Info   *Info  `json:"info,omitempty"` // WhoAreYou
+	Info   *Info  `json:"info,omitempty"` // GetInfo
 }
 
 type Result string
@@ -95,17 +95,17 @@ type Info struct {
 	Joining string `json:"joining,omitempty"`
 	// Waiting is true if the node stands alone, serves no clients and looks for a cluster (see search).
 	// Begins is true if this node begins a cluster when there is none.
-	Waiting bool `json:"waiting,omitempty"`
-	Begins  bool `json:"begins,omitempty"`
+	Waiting    bool `json:"waiting,omitempty"`
+	Bootstraps bool `json:"begins,omitempty"`
 	// Left is true if the node was told to leave its cluster, and stands alone since; see departed.
 	Left bool `json:"left,omitempty"`
 	// Follows is true if only --join has put the node into its cluster, so that it may be sent to another one.
-	Follows bool `json:"follows,omitempty"`
-	Led     bool `json:"led"` // the cluster has a Raft leader, so it can let nodes in
+	Follows   bool `json:"follows,omitempty"`
+	HasLeader bool `json:"led"` // the cluster has a Raft leader, so it can let nodes in
 	// Lost names the missing nodes without which there is no leader; "" if there is one, or soon will be.
 	Lost  string           `json:"lost,omitempty"`
 	Peers []partition.Peer `json:"peers"`
-	// Unreached says why this node cannot reach the visitor at Question.Back; "" if it can, or need not.
+	// Unreached says why this node cannot reach the visitor at Question.CallbackAddress; "" if it can, or need not.
 	Unreached string `json:"unreached,omitempty"`
 	// Recovered are clusters that were given up by a recovery with this node's data.
 	Recovered []partition.ClusterID `json:"recovered,omitempty"`
@@ -121,18 +121,18 @@ type Info struct {
 	DownFor map[partition.NodeID]time.Duration `json:"down_for,omitempty"`
 }
 
-type Visitor struct {
+type Client struct {
 	Net     *transport.Transport
 	Address string // at which others reach this node
-	// Self returns what this node answers to WhoAreYou.
-	Self func() Answer
+	// Self returns what this node answers to GetInfo.
+	Self func() Response
 	Log  *slog.Logger
 
 	mu      sync.Mutex
 	reports *reports // the last ones; nil before the first
 }
 
-func (v *Visitor) Ask(ctx context.Context, address string, q Question) (a Answer, err error) {
+func (v *Client) Call(ctx context.Context, address string, q Request) (a Response, err error) {
 	ctx, cancel := context.WithTimeout(ctx, Timeout)
 	defer cancel()
 	q.By = partition.ClientOf(ctx)
@@ -141,12 +141,12 @@ func (v *Visitor) Ask(ctx context.Context, address string, q Question) (a Answer
 		err = json.Unmarshal(reply, &a)
 	}
 	if err != nil {
-		return Answer{}, fmt.Errorf("ask %s: %w", address, err)
+		return Response{}, fmt.Errorf("ask %s: %w", address, err)
 	}
 	return a, nil
 }
 
-func (v *Visitor) visit(ctx context.Context, address string, q Question) (who transport.Identity, reply []byte, err error) {
+func (v *Client) visit(ctx context.Context, address string, q Request) (who transport.Identity, reply []byte, err error) {
 	body, err := json.Marshal(q)
 	if err != nil {
 		return who, nil, err
@@ -158,10 +158,10 @@ func (v *Visitor) visit(ctx context.Context, address string, q Question) (who tr
 // only the cluster, and the addresses of its peers.
 var ErrNoInfo = errors.New("is not ready to answer")
 
-// Info asks the node at address who it is. q may have more for the node than the question WhoAreYou.
-func (v *Visitor) Info(ctx context.Context, address string, q Question) (*Info, error) {
-	q.Kind = WhoAreYou
-	a, err := v.Ask(ctx, address, q)
+// Info asks the node at address who it is. q may have more for the node than the question GetInfo.
+func (v *Client) Info(ctx context.Context, address string, q Request) (*Info, error) {
+	q.Kind = GetInfo
+	a, err := v.Call(ctx, address, q)
 	if err != nil && address == v.Address && RefusalOf(err) == "" {
 		a, err = v.Self(), nil // behind a forwarded port a node may not reach itself
 	}
@@ -174,25 +174,25 @@ func (v *Visitor) Info(ctx context.Context, address string, q Question) (*Info, 
 	return a.Info, nil
 }
 
-// Sighting is what a node has said about itself, or why it has not. See Visitor.Info.
-type Sighting struct {
+// InfoResult is what a node has said about itself, or why it has not. See Visitor.Info.
+type InfoResult struct {
 	Info *Info
 	Err  error
 }
 
-// All asks all these addresses at the same time, as Info does. It takes InfoTime at most.
-func (v *Visitor) All(ctx context.Context, addresses []string, q Question) map[string]Sighting {
-	ctx, cancel := context.WithTimeout(ctx, InfoTime)
+// All asks all these addresses at the same time, as Info does. It takes InfoTimeout at most.
+func (v *Client) All(ctx context.Context, addresses []string, q Request) map[string]InfoResult {
+	ctx, cancel := context.WithTimeout(ctx, InfoTimeout)
 	defer cancel()
 	var mu sync.Mutex
 	var wg sync.WaitGroup
-	heard := make(map[string]Sighting)
+	heard := make(map[string]InfoResult)
 	for _, address := range addresses {
 		wg.Go(func() {
 			info, err := v.Info(ctx, address, q)
 			mu.Lock()
 			defer mu.Unlock()
-			heard[address] = Sighting{info, err}
+			heard[address] = InfoResult{info, err}
 		})
 	}
 	wg.Wait()
@@ -223,7 +223,7 @@ type reports struct {
 //
 //   - The map has changed. The operator wants to see that, for example after a join.
 //   - A peer did not answer, or was not ready. It may be ready a moment later.
-func (v *Visitor) Reports(ctx context.Context, m *partition.Map, peers []partition.Peer) []*Info {
+func (v *Client) Reports(ctx context.Context, m *partition.Map, peers []partition.Peer) []*Info {
 	v.mu.Lock()
 	r := v.reports
 	if r != nil && r.areFresh(m.Version) {
@@ -236,7 +236,7 @@ func (v *Visitor) Reports(ctx context.Context, m *partition.Map, peers []partiti
 	v.mu.Unlock()
 	defer close(r.done)
 	// Others wait for the answers, also if this caller has had enough.
-	r.infos = v.askPeers(context.WithoutCancel(ctx), peers, Question{Cluster: m.Cluster, Report: true})
+	r.infos = v.askPeers(context.WithoutCancel(ctx), peers, Request{Cluster: m.Cluster, Report: true})
 	r.ready = len(r.infos) == len(peers) && !slices.ContainsFunc(r.infos, func(i *Info) bool { return !i.Ready })
 	return r.infos
 }
@@ -254,9 +254,9 @@ func (r *reports) areFresh(version partition.Version) bool {
 	}
 }
 
-// askPeers asks all these peers at the same time. It takes InfoTime at most.
-func (v *Visitor) askPeers(ctx context.Context, peers []partition.Peer, q Question) []*Info {
-	ctx, cancel := context.WithTimeout(ctx, InfoTime)
+// askPeers asks all these peers at the same time. It takes InfoTimeout at most.
+func (v *Client) askPeers(ctx context.Context, peers []partition.Peer, q Request) []*Info {
+	ctx, cancel := context.WithTimeout(ctx, InfoTimeout)
 	defer cancel()
 	var wg sync.WaitGroup
 	infos := make([]*Info, len(peers))
@@ -274,7 +274,7 @@ func (v *Visitor) askPeers(ctx context.Context, peers []partition.Peer, q Questi
 //
 // The answer is too large for the connections of beacons and small operations. A path with a wrong MTU would
 // lose it, and all that is sent behind it would wait.
-func (v *Visitor) askPeer(ctx context.Context, p partition.Peer, q Question) *Info {
+func (v *Client) askPeer(ctx context.Context, p partition.Peer, q Request) *Info {
 	if p.Level >= partition.ZoneLevel {
 		if info := v.callPeer(ctx, p.ID, q); info != nil {
 			return info
@@ -284,11 +284,11 @@ func (v *Visitor) askPeer(ctx context.Context, p partition.Peer, q Question) *In
 	return info
 }
 
-func (v *Visitor) callPeer(ctx context.Context, id partition.NodeID, q Question) *Info {
-	ctx, cancel := context.WithTimeout(ctx, InfoTime/2)
+func (v *Client) callPeer(ctx context.Context, id partition.NodeID, q Request) *Info {
+	ctx, cancel := context.WithTimeout(ctx, InfoTimeout/2)
 	defer cancel()
-	q.Kind = WhoAreYou
-	var a Answer
+	q.Kind = GetInfo
+	var a Response
 	body, err := json.Marshal(q)
 	if err == nil {
 		body, err = v.Net.Call(ctx, id, partition.Bulk, body)
@@ -304,10 +304,10 @@ func (v *Visitor) callPeer(ctx context.Context, id partition.NodeID, q Question)
 
 // CallBack returns why this node cannot reach another one at an address; "" if it can. Without this check, a
 // joiner with a wrong address would become a peer that no node can talk to.
-func (v *Visitor) CallBack(ctx context.Context, other partition.NodeID, address string) string {
+func (v *Client) CallBack(ctx context.Context, other partition.NodeID, address string) string {
 	ctx, cancel := context.WithTimeout(ctx, callBackTime)
 	defer cancel()
-	who, _, err := v.visit(ctx, address, Question{Kind: WhoAreYou})
+	who, _, err := v.visit(ctx, address, Request{Kind: GetInfo})
 	switch {
 	case err != nil:
 		v.Log.Info("a node cannot be reached at its advertised address", "node", other, "address", address, "error", err)

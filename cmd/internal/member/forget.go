@@ -79,10 +79,10 @@ func (ms *Member) waitUntilDown(ctx context.Context, name string) (partition.Pee
 }
 
 func (ms *Member) isRunning(ctx context.Context, p partition.Peer) bool {
-	ctx, cancel := context.WithTimeout(ctx, joinrpc.InfoTime)
+	ctx, cancel := context.WithTimeout(ctx, joinrpc.InfoTimeout)
 	defer cancel()
 	address, _, _ := ms.Peers.addressOf(p.ID)
-	info, err := ms.Visitor.Info(ctx, address, joinrpc.Question{})
+	info, err := ms.JoinRPC.Info(ctx, address, joinrpc.Request{})
 	return err == nil && info.Node == p.ID
 }
 

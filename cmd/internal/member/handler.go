@@ -38,7 +38,7 @@ func (h handler) CallAtOnce(ctx context.Context, lane partition.Lane, body []byt
 // lane are for Raft, and the rest is for the copies, which may still have to be opened. After an empty reply
 // the caller asks again. ctx ends with the connection, so close does not wait for these calls.
 func (h handler) Call(ctx context.Context, from partition.NodeID, lane partition.Lane, body []byte) (reply [][]byte, sent func()) {
-	if len(body) > 0 && body[0] == '{' { // a joinrpc.Question; calls of Raft begin with a number, and of copies with a letter
+	if len(body) > 0 && body[0] == '{' { // a joinrpc.Request; calls of Raft begin with a number, and of copies with a letter
 		return [][]byte{h.Visit(ctx, transport.Identity{Cluster: h.Record.Cluster, Node: from}, body)}, nil
 	}
 	if lane == partition.Control {
@@ -66,12 +66,12 @@ func (h handler) Lost(peer partition.NodeID) {
 
 // Visit answers the question of a node of any cluster, for transport.Handler.
 func (h handler) Visit(ctx context.Context, from transport.Identity, body []byte) []byte {
-	var q joinrpc.Question
-	a := joinrpc.Answer{Result: joinrpc.Refused, Text: "malformed request"}
+	var q joinrpc.Request
+	a := joinrpc.Response{Result: joinrpc.Refused, Text: "malformed request"}
 	if json.Unmarshal(body, &q) == nil {
 		a = h.answer(ctx, from, q)
 	}
-	if q.Kind != joinrpc.WhoAreYou {
+	if q.Kind != joinrpc.GetInfo {
 		about := q.Contact
 		if q.Peer != nil {
 			about = q.Peer.Name + " at " + q.Peer.Address
@@ -86,17 +86,17 @@ func (h handler) Visit(ctx context.Context, from transport.Identity, body []byte
 	return reply
 }
 
-func (h handler) answer(ctx context.Context, from transport.Identity, q joinrpc.Question) joinrpc.Answer {
-	ctx, cancel := context.WithTimeout(partition.ForClient(ctx, q.By), joinrpc.DecisionTime)
+func (h handler) answer(ctx context.Context, from transport.Identity, q joinrpc.Request) joinrpc.Response {
+	ctx, cancel := context.WithTimeout(partition.ForClient(ctx, q.By), joinrpc.DecisionTimeout)
 	defer cancel()
 	switch {
-	case q.Kind == joinrpc.WhoAreYou:
+	case q.Kind == joinrpc.GetInfo:
 	case q.Cluster != h.Record.Cluster || h.IsOver():
-		return joinrpc.Answer{Result: joinrpc.Moved, Text: "the node is in another cluster now"}
+		return joinrpc.Response{Result: joinrpc.Moved, Text: "the node is in another cluster now"}
 	case !h.isUp():
-		return joinrpc.Answer{Result: joinrpc.Unknown, Text: "the node is starting"}
+		return joinrpc.Response{Result: joinrpc.Unknown, Text: "the node is starting"}
 	}
-	return h.cfg.Answer(ctx, h.Member, from, q)
+	return h.cfg.HandleJoinRPC(ctx, h.Member, from, q)
 }
 
 func (h handler) isUp() bool {
@@ -151,12 +151,12 @@ func (q *Majority) loss() *loss {
 }
 
 // Admit answers what joiners ask: joinrpc.Add and joinrpc.Abort.
-func (ms *Member) Admit(ctx context.Context, from transport.Identity, q joinrpc.Question) joinrpc.Answer {
+func (ms *Member) Admit(ctx context.Context, from transport.Identity, q joinrpc.Request) joinrpc.Response {
 	switch {
 	case q.Kind == joinrpc.Abort:
 		return answerTo(ms.Raft.Propose(ctx, &fsm.AbortJoin{JoinID: q.JoinID}))
 	case q.Kind != joinrpc.Add || q.Peer == nil:
-		return joinrpc.Answer{Result: joinrpc.Refused, Text: fmt.Sprintf("this release does not know the request %q", q.Kind)}
+		return joinrpc.Response{Result: joinrpc.Refused, Text: fmt.Sprintf("this release does not know the request %q", q.Kind)}
 	case !mayTakeName(ctx, ms, from.Node, q.Peer):
 		return answerTo(fsm.ErrNameTaken)
 	}
@@ -179,15 +179,15 @@ func (ms *Member) Admit(ctx context.Context, from transport.Identity, q joinrpc.
 // same address, it is the visitor's own past, if the visitor is there, because two nodes cannot listen there.
 func mayTakeName(ctx context.Context, ms *Member, visitor partition.NodeID, wanted *partition.Peer) bool {
 	p, taken := ms.Raft.Map().PeerNamed(wanted.Name)
-	return !taken || p.ID == wanted.ID || p.State != partition.Active || ms.Visitor.CallBack(ctx, visitor, wanted.Address) == ""
+	return !taken || p.ID == wanted.ID || p.State != partition.Active || ms.JoinRPC.CallBack(ctx, visitor, wanted.Address) == ""
 }
 
 // answerTo says what became of the command that a joiner has asked for.
-func answerTo(err error) joinrpc.Answer {
+func answerTo(err error) joinrpc.Response {
 	if err == nil {
-		return joinrpc.Answer{Result: joinrpc.Done}
+		return joinrpc.Response{Result: joinrpc.Done}
 	}
-	a := joinrpc.Answer{Result: joinrpc.Unknown, Text: err.Error()}
+	a := joinrpc.Response{Result: joinrpc.Unknown, Text: err.Error()}
 	var refusal fsm.Refusal
 	if errors.As(err, &refusal) {
 		a.Result = joinrpc.Refused

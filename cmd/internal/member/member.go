@@ -69,8 +69,8 @@ type Config struct {
 
 	// Stopping ends when the node is about to stop.
 	Stopping context.Context
-	// Answer answers the question of a node of any cluster.
-	Answer func(ctx context.Context, m *Member, from transport.Identity, q joinrpc.Question) joinrpc.Answer
+	// HandleJoinRPC answers the question of a node of any cluster.
+	HandleJoinRPC func(ctx context.Context, m *Member, from transport.Identity, q joinrpc.Request) joinrpc.Response
 	// Contacts returns addresses where the cluster may be besides those that it knows itself.
 	Contacts func(context.Context) []string
 	// Stalled is told why the cluster can decide nothing; nil: it can, or soon will.
@@ -91,9 +91,9 @@ type Config struct {
 type Member struct {
 	Record   Record
 	Raft     *fsm.Raft
-	Peers    *Peers           // where the others are
-	Majority *Majority        // whether the cluster can decide something
-	Visitor  *joinrpc.Visitor // asks nodes of any cluster
+	Peers    *Peers          // where the others are
+	Majority *Majority       // whether the cluster can decide something
+	JoinRPC  *joinrpc.Client // asks nodes of any cluster
 	Log      *slog.Logger
 	// admitOld must be called before the copies get records with old versions. A joining node brings such
 	// records, and so does a backup. The origin of a copy says that records up to a version came from another
@@ -139,8 +139,8 @@ func Open(cfg Config) (*Member, error) {
 	c.RequestBytes, c.FrameBytes = cfg.Copies.ReplyBytes, cfg.Copies.ReplyBytes
 	ms.net = transport.New(c)
 	ms.Peers.heard = ms.net.Heard
-	ms.Visitor = &joinrpc.Visitor{Net: ms.net, Address: address, Log: ms.Log, Self: func() joinrpc.Answer {
-		return cfg.Answer(ms.ctx, ms, transport.Identity{}, joinrpc.Question{Kind: joinrpc.WhoAreYou})
+	ms.JoinRPC = &joinrpc.Client{Net: ms.net, Address: address, Log: ms.Log, Self: func() joinrpc.Response {
+		return cfg.HandleJoinRPC(ms.ctx, ms, transport.Identity{}, joinrpc.Request{Kind: joinrpc.GetInfo})
 	}}
 	raft, err := fsm.Open(cfg.raft(ms.net, ms.Log))
 	if err != nil {

@@ -26,7 +26,7 @@ func callMissing(ctx context.Context, ms *Member) {
 	defer calls.Wait()
 	for clock.Pause(ctx, callInterval) == nil {
 		if addresses := missingAddresses(ms); addresses != nil {
-			calls.Go(func() { ms.Visitor.All(ctx, addresses, joinrpc.Question{Cluster: ms.Record.Cluster}) })
+			calls.Go(func() { ms.JoinRPC.All(ctx, addresses, joinrpc.Request{Cluster: ms.Record.Cluster}) })
 		}
 	}
 }

@@ -153,7 +153,7 @@ func (ms *Member) callRoll(ctx context.Context) rollCall {
 		addresses = append(addresses, p.Address)
 	}
 	addresses = append(addresses, ms.cfg.Contacts(ctx)...)
-	heard := ms.Visitor.All(ctx, addresses, joinrpc.Question{Cluster: ms.Record.Cluster})
+	heard := ms.JoinRPC.All(ctx, addresses, joinrpc.Request{Cluster: ms.Record.Cluster})
 	for _, h := range heard {
 		// This comes first, because old nodes can elect a leader once enough of them know each other.
 		if h.Info != nil && slices.Contains(h.Info.Recovered, ms.Record.Cluster) {
@@ -231,7 +231,7 @@ func (ms *Member) LatestTime(ctx context.Context) (latest partition.Stamp, all b
 	for _, p := range peers {
 		addresses = append(addresses, p.Address)
 	}
-	heard := ms.Visitor.All(ctx, addresses, joinrpc.Question{})
+	heard := ms.JoinRPC.All(ctx, addresses, joinrpc.Request{})
 	for _, p := range peers {
 		h := heard[p.Address]
 		switch {
@@ -263,7 +263,7 @@ func (ms *Member) othersSettled(ctx context.Context, cluster partition.ClusterID
 		return false
 	}
 	for _, p := range peers {
-		info, err := ms.Visitor.Info(ctx, p.Address, joinrpc.Question{})
+		info, err := ms.JoinRPC.Info(ctx, p.Address, joinrpc.Request{})
 		if err == nil && info.Cluster == cluster && (info.Version < version || !info.Settled) {
 			return false
 		}

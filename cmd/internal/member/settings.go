@@ -62,7 +62,7 @@ func (ms *Member) anyPeerLacks(ctx context.Context, version partition.Version) b
 	for _, p := range ms.Peers.Active() {
 		addresses = append(addresses, p.Address)
 	}
-	for _, h := range ms.Visitor.All(ctx, addresses, joinrpc.Question{}) {
+	for _, h := range ms.JoinRPC.All(ctx, addresses, joinrpc.Request{}) {
 		if h.Err == nil && h.Info.Cluster == ms.Record.Cluster && h.Info.Version < version {
 			return true
 		}

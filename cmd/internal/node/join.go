@@ -259,7 +259,7 @@ func (n *Node) finishJoin(ctx context.Context) (httpapi.JoinReport, error) {
 // is in its own cluster. So a is a member already, and its join is done.
 type joinTarget struct {
 	address string    // "" if no contact has answered yet
-	since   time.Time // without an address: when the join began; no node is let in for joinrpc.InfoTime
+	since   time.Time // without an address: when the join began; no node is let in for joinrpc.InfoTimeout
 	stays   bool      // it is the lowest in a ring
 }
 
@@ -275,7 +275,7 @@ func (s *search) refusesJoiners(ms *member.Member) bool {
 	case s.refusal(ms) != "":
 		return true
 	}
-	return t != nil && (t.address != "" || time.Since(t.since) < joinrpc.InfoTime)
+	return t != nil && (t.address != "" || time.Since(t.since) < joinrpc.InfoTimeout)
 }
 
 // staysInRing reports whether the targets, from the node described by info on, lead back to this node's
@@ -285,8 +285,8 @@ func staysInRing(ctx context.Context, ms *member.Member, info *joinrpc.Info) boo
 		if info.Joining == "" || info.Cluster < ms.Record.Cluster {
 			return false
 		}
-		asking, cancel := context.WithTimeout(ctx, joinrpc.InfoTime)
-		next, err := ms.Visitor.Info(asking, info.Joining, joinrpc.Question{})
+		asking, cancel := context.WithTimeout(ctx, joinrpc.InfoTimeout)
+		next, err := ms.JoinRPC.Info(asking, info.Joining, joinrpc.Request{})
 		cancel()
 		if err != nil {
 			return false
@@ -342,12 +342,12 @@ func whyApart(ctx context.Context, ms *member.Member, c *otherCluster) string {
 	asked, told := c.addresses[0], c.address()
 	if c.Unreached != "" {
 		return fmt.Sprintf("%s does not reach this node at its own address %s (%s): "+
-			"say with --host or --advertise where others reach it", asked, ms.Visitor.Address, c.Unreached)
+			"say with --host or --advertise where others reach it", asked, ms.JoinRPC.Address, c.Unreached)
 	}
 	if told == asked {
 		return ""
 	}
-	if why := ms.Visitor.CallBack(ctx, c.Node, told); why != "" {
+	if why := ms.JoinRPC.CallBack(ctx, c.Node, told); why != "" {
 		return fmt.Sprintf("%s at %s advertises the address %s, which this node cannot reach (%s): "+
 			"start %[1]s again, and say with --host or --advertise where others reach it", c.Name, asked, told, why)
 	}
@@ -397,7 +397,7 @@ func (j *joining) askContacts(ctx context.Context, ms *member.Member) (
 		addresses = append(addresses, j.node.cfg.addressesOf(ctx, contact)...)
 	}
 	for _, address := range addresses {
-		info, err := ms.Visitor.Info(ctx, address, joinrpc.Question{Back: j.node.address})
+		info, err := ms.JoinRPC.Info(ctx, address, joinrpc.Request{CallbackAddress: j.node.address})
 		switch {
 		case ctx.Err() != nil:
 			return nil, false, fmt.Errorf("%w: %w", partition.ErrUnavailable, ctx.Err())
@@ -449,7 +449,7 @@ func (j *joining) askContacts(ctx context.Context, ms *member.Member) (
 
 // checkCluster refuses a cluster that this node cannot join.
 func (c Config) checkCluster(ms *member.Member, info *joinrpc.Info) error {
-	_, returns := c.formerSelf(ms.Visitor.Address, info)
+	_, returns := c.formerSelf(ms.JoinRPC.Address, info)
 	if own := ms.Record.Settings.Name; own != info.Settings.Name && (own != "" || !returns) {
 		return fmt.Errorf("%w: the cluster of %s has %s, and this node %s: start it with the same --cluster if it belongs there",
 			httpapi.ErrConflict, info.Name, clusterFlag(info.Settings.Name), clusterFlag(own))
@@ -459,11 +459,11 @@ func (c Config) checkCluster(ms *member.Member, info *joinrpc.Info) error {
 			httpapi.ErrConflict, info.Name, err)
 	}
 	m := partition.Map{Peers: info.Peers}
-	if p, taken := m.PeerNamed(c.Name); taken && p.State == partition.Active && p.Address != ms.Visitor.Address {
+	if p, taken := m.PeerNamed(c.Name); taken && p.State == partition.Active && p.Address != ms.JoinRPC.Address {
 		return fmt.Errorf("%w: the cluster of %s has a peer named %q already, at %s: stop that one, or start this node under another --name; if it is dead, this node takes its place within seconds",
 			httpapi.ErrConflict, info.Name, p.Name, p.Address)
 	}
-	if c.zoneIn(ms.Visitor.Address, info) == "" && m.HasZones() {
+	if c.zoneIn(ms.JoinRPC.Address, info) == "" && m.HasZones() {
 		p, _ := m.Peer(info.Node)
 		return fmt.Errorf("%w: %w; %s has --zone %s", httpapi.ErrConflict, fsm.ErrNoZone, info.Name, p.Zone)
 	}
@@ -485,7 +485,7 @@ func (c Config) addressesOf(ctx context.Context, contact httpapi.Contact) []stri
 	if err != nil {
 		return []string{contact.Address}
 	}
-	ctx, cancel := context.WithTimeout(ctx, joinrpc.InfoTime)
+	ctx, cancel := context.WithTimeout(ctx, joinrpc.InfoTimeout)
 	defer cancel()
 	found, err := c.Lookup(ctx, host)
 	ips := slices.Clone(found) // others may have been given the same slice

@@ -190,7 +190,7 @@ func TestWhatAJoinerMakesOfTheAnswers(t *testing.T) {
 						e.contact = "a"
 					}
 					k.question()
-					known, verdict = k.take(e.contact, joinrpc.Answer{Result: e.result}, e.err)
+					known, verdict = k.take(e.contact, joinrpc.Response{Result: e.result}, e.err)
 					time.Sleep(e.after)
 				}
 				switch {

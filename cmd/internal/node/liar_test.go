@@ -46,7 +46,7 @@ func (c *cluster) liar(to string, self transport.Identity) *liar {
 }
 
 // ask asks a question about the node's own cluster, and returns the answer.
-func (l *liar) ask(q joinrpc.Question) joinrpc.Answer {
+func (l *liar) ask(q joinrpc.Request) joinrpc.Response {
 	l.t.Helper()
 	ctx, cancel := context.WithTimeout(l.t.Context(), joinrpc.Timeout)
 	defer cancel()
@@ -55,11 +55,11 @@ func (l *liar) ask(q joinrpc.Question) joinrpc.Answer {
 	if err != nil {
 		l.t.Fatal(err)
 	}
-	_, reply, err := l.Visit(ctx, l.to.Visitor.Address, body)
+	_, reply, err := l.Visit(ctx, l.to.JoinRPC.Address, body)
 	if err != nil {
 		l.t.Fatal(err)
 	}
-	var a joinrpc.Answer
+	var a joinrpc.Response
 	if err := json.Unmarshal(reply, &a); err != nil {
 		l.t.Fatal(err)
 	}
@@ -107,7 +107,7 @@ func TestNobodyTakesTheNameOfALivePeer(t *testing.T) {
 		c.join("c", "a")
 		l := c.liar("a", transport.Identity{Cluster: 1, Node: 1, Incarnation: 1, Address: "b:1"})
 		defer l.Close()
-		a := l.ask(joinrpc.Question{Kind: joinrpc.Add, JoinID: 7, Peer: &partition.Peer{
+		a := l.ask(joinrpc.Request{Kind: joinrpc.Add, JoinID: 7, Peer: &partition.Peer{
 			ID: 1, Name: "b", Address: "b:1", Level: partition.NewestLevel,
 		}})
 		if a.Result != joinrpc.Refused {
@@ -127,7 +127,7 @@ func TestNobodyJoinsWithTheLastVersion(t *testing.T) {
 		c.start("a")
 		l := c.liar("a", transport.Identity{Cluster: 1, Node: 1, Incarnation: 1, Address: "liar:1"})
 		defer l.Close()
-		a := l.ask(joinrpc.Question{Kind: joinrpc.Add, JoinID: 7, Stamp: 1<<64 - 1, Peer: &partition.Peer{
+		a := l.ask(joinrpc.Request{Kind: joinrpc.Add, JoinID: 7, Stamp: 1<<64 - 1, Peer: &partition.Peer{
 			ID: 1, Name: "liar", Address: "liar:1", Level: partition.NewestLevel,
 		}})
 		if a.Result != joinrpc.Refused {
@@ -146,7 +146,7 @@ func TestNobodyElseSendsANodeToAnotherCluster(t *testing.T) {
 		c.join("b", "a")
 		l := c.liar("b", transport.Identity{Cluster: 1, Node: 1, Incarnation: 1, Address: "liar:1"})
 		defer l.Close()
-		l.ask(joinrpc.Question{Kind: joinrpc.Follow, Contact: "trap:1"})
+		l.ask(joinrpc.Request{Kind: joinrpc.Follow, Contact: "trap:1"})
 		time.Sleep(10 * time.Second)
 		c.peers("a", "b")
 	})

@@ -40,13 +40,13 @@ func (n *Node) openMembership(r member.Record) (*member.Member, error) {
 			Store: n.store, Clock: n.cfg.Clock, TimeOfDay: n.clock.Now, Wall: n.cfg.TimeOfDay, Timeout: keyTimeout,
 			ReplyBytes: n.memory.Peers, BackgroundRate: n.cfg.BackgroundRate, Admits: n.admits(r.Node), Fatal: n.fail,
 		},
-		Net:      transport.Config{Credentials: n.credentials, Dial: n.cfg.Dial},
-		Logger:   n.log,
-		Stopping: n.ctx,
-		Answer:   n.answer,
-		Contacts: n.search.addresses,
-		Stalled:  n.gate.stall,
-		Over:     n.refuseRemoved,
+		Net:           transport.Config{Credentials: n.credentials, Dial: n.cfg.Dial},
+		Logger:        n.log,
+		Stopping:      n.ctx,
+		HandleJoinRPC: n.answer,
+		Contacts:      n.search.addresses,
+		Stalled:       n.gate.stall,
+		Over:          n.refuseRemoved,
 	})
 	if err != nil {
 		return nil, err
@@ -206,9 +206,9 @@ func (c *changes) whileDeciding(ctx context.Context) (context.Context, context.C
 const decisionPause = time.Second
 
 // answer answers a question that a node of any cluster has asked ms, for member.Config.
-func (n *Node) answer(ctx context.Context, ms *member.Member, from transport.Identity, q joinrpc.Question) joinrpc.Answer {
+func (n *Node) answer(ctx context.Context, ms *member.Member, from transport.Identity, q joinrpc.Request) joinrpc.Response {
 	switch {
-	case q.Kind == joinrpc.WhoAreYou:
+	case q.Kind == joinrpc.GetInfo:
 		if q.Cluster != 0 && q.Cluster != ms.Record.Cluster {
 			n.search.noteCaller(from.Address, q.Invites)
 		}
@@ -216,29 +216,29 @@ func (n *Node) answer(ctx context.Context, ms *member.Member, from transport.Ide
 			return n.reportTo(ms)
 		}
 		a := n.describe(ms)
-		if a.Info != nil && q.Back != "" {
-			a.Info.Unreached = ms.Visitor.CallBack(ctx, from.Node, q.Back)
+		if a.Info != nil && q.CallbackAddress != "" {
+			a.Info.Unreached = ms.JoinRPC.CallBack(ctx, from.Node, q.CallbackAddress)
 		}
 		return a
 	case q.Kind == joinrpc.Add && n.search.refusesJoiners(ms):
-		return joinrpc.Answer{Result: joinrpc.Departing, Text: fsm.ErrDeparting.Error()}
+		return joinrpc.Response{Result: joinrpc.Departing, Text: fsm.ErrDeparting.Error()}
 	case q.Kind == joinrpc.Follow && !ms.Raft.Map().HasPeer(from.Node):
-		return joinrpc.Answer{Result: joinrpc.Refused, Text: "only a member may redirect this node to another cluster"}
+		return joinrpc.Response{Result: joinrpc.Refused, Text: "only a member may redirect this node to another cluster"}
 	case q.Kind == joinrpc.Follow:
 		select {
 		case n.search.orders <- joinOrder{from: q.Cluster, address: q.Contact}:
 		default: // it has yet to obey the last one
 		}
-		return joinrpc.Answer{Result: joinrpc.Done}
+		return joinrpc.Response{Result: joinrpc.Done}
 	}
 	return ms.Admit(ctx, from, q)
 }
 
 // describe says who this node is, and what its cluster is.
-func (n *Node) describe(ms *member.Member) joinrpc.Answer {
+func (n *Node) describe(ms *member.Member) joinrpc.Response {
 	m := ms.Raft.Map()
 	if m == nil {
-		return joinrpc.Answer{Result: joinrpc.Unknown, Text: "it is starting", Info: &joinrpc.Info{Cluster: ms.Record.Cluster, Peers: ms.Peers.All()}}
+		return joinrpc.Response{Result: joinrpc.Unknown, Text: "it is starting", Info: &joinrpc.Info{Cluster: ms.Record.Cluster, Peers: ms.Peers.All()}}
 	}
 	used := ms.UsedMap()
 	_, led := ms.Raft.Leader()
@@ -254,7 +254,7 @@ func (n *Node) describe(ms *member.Member) joinrpc.Answer {
 		Waiting:    waits,
 		Left:       n.departed.isFrom(ms.Record.Cluster) && !waits,
 		Follows:    !ms.Record.Ordered,
-		Led:        led,
+		HasLeader:  led,
 		Peers:      ms.Peers.Locate(m.Peers),
 		Recovered:  n.savedState().Recovered,
 		Stamp:      max(m.Stamp+1, partition.Stamp(n.clock.Now().UnixMicro())),
@@ -266,6 +266,6 @@ func (n *Node) describe(ms *member.Member) joinrpc.Answer {
 	if err := ms.Majority.Err(); err != nil {
 		info.Lost = err.Error()
 	}
-	info.Joining, info.Begins = n.search.headsFor()
-	return joinrpc.Answer{Result: joinrpc.Done, Info: info}
+	info.Joining, info.Bootstraps = n.search.headsFor()
+	return joinrpc.Response{Result: joinrpc.Done, Info: info}
 }

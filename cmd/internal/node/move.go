@@ -136,7 +136,7 @@ func (m *move) becomePeer(ctx context.Context) error {
 		cancel()
 		<-seen
 	}()
-	why := newAdmission(m.joinIntent, m.node.cfg.Level, cmp.Or(m.node.cfg.Zone, m.Zone), m.node.cfg.Weight).ask(asking, m.old.Visitor)
+	why := newAdmission(m.joinIntent, m.node.cfg.Level, cmp.Or(m.node.cfg.Zone, m.Zone), m.node.cfg.Weight).ask(asking, m.old.JoinRPC)
 	wait := time.After(0)
 	if why == nil {
 		wait = time.After(answerTime)
@@ -201,11 +201,11 @@ func newAdmission(intent joinIntent, level partition.Level, zone string, weight 
 	}
 }
 
-func (a *admission) question() joinrpc.Question {
+func (a *admission) question() joinrpc.Request {
 	if a.refusal == nil && a.pending && time.Since(a.begun) > addingTime {
 		a.refusal = errTargetSilent
 	}
-	q := joinrpc.Question{Kind: joinrpc.Add, Cluster: a.intent.Membership.Cluster, JoinID: a.intent.ID}
+	q := joinrpc.Request{Kind: joinrpc.Add, Cluster: a.intent.Membership.Cluster, JoinID: a.intent.ID}
 	if a.refusal != nil {
 		q.Kind = joinrpc.Abort
 		return q
@@ -220,7 +220,7 @@ func (a *admission) question() joinrpc.Question {
 
 // take judges the answer to question. It is decided when the node was added (nil), when it never will be, or
 // when no contact is left to ask.
-func (a *admission) take(address string, reply joinrpc.Answer, err error) (decided bool, _ error) {
+func (a *admission) take(address string, reply joinrpc.Response, err error) (decided bool, _ error) {
 	adding := a.refusal == nil
 	if err != nil {
 		a.pending = a.pending || adding && !errors.Is(err, wire.ErrNotSent)
@@ -259,10 +259,10 @@ func (a *admission) refuse(why error) (decided bool, _ error) {
 
 // ask asks one contact after the other. Nil means that the node was added. Any other error than ctx's means
 // that it never will be, or that no contact is left to ask.
-func (a *admission) ask(ctx context.Context, v *joinrpc.Visitor) error {
+func (a *admission) ask(ctx context.Context, v *joinrpc.Client) error {
 	for i := 0; ; i++ {
 		address := a.intent.Contacts[i%len(a.intent.Contacts)]
-		reply, err := v.Ask(ctx, address, a.question())
+		reply, err := v.Call(ctx, address, a.question())
 		if decided, err := a.take(address, reply, err); decided {
 			return err
 		}

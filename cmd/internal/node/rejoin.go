@@ -164,7 +164,7 @@ func (s *search) setClaim(address string, claim partition.ClusterID) {
 }
 
 // addCallers adds to a view what the callers have said when they were called back.
-func (s *search) addCallers(v *view, ms *member.Member, callers map[string]caller, heard map[string]joinrpc.Sighting) {
+func (s *search) addCallers(v *view, ms *member.Member, callers map[string]caller, heard map[string]joinrpc.InfoResult) {
 	waiting := s.now().state == searchWaiting
 	claimants := make(map[partition.ClusterID]string) // an address in each cluster
 	for address, c := range callers {
@@ -221,7 +221,7 @@ func hasOrderedPeer(ctx context.Context, ms *member.Member) bool {
 	for _, p := range ms.Peers.Active() {
 		addresses = append(addresses, p.Address)
 	}
-	for _, h := range ms.Visitor.All(ctx, addresses, joinrpc.Question{}) {
+	for _, h := range ms.JoinRPC.All(ctx, addresses, joinrpc.Request{}) {
 		if h.Err == nil && h.Info.Cluster == ms.Record.Cluster && !h.Info.Follows {
 			return true
 		}

@@ -295,7 +295,7 @@ func (s *search) inviteContacts(ctx context.Context) {
 			all = append(all, missing[c.Address]...)
 		}
 	}
-	heard := ms.Visitor.All(ctx, all, joinrpc.Question{Cluster: ms.Record.Cluster, Invites: true})
+	heard := ms.JoinRPC.All(ctx, all, joinrpc.Request{Cluster: ms.Record.Cluster, Invites: true})
 	isElsewhere := func(address string) bool {
 		h := heard[address]
 		return h.Err != nil || h.Info.Cluster != ms.Record.Cluster
@@ -381,8 +381,8 @@ func sendOthers(ctx context.Context, ms *member.Member, address string) bool {
 			continue
 		}
 		left = true
-		asking, cancel := context.WithTimeout(ctx, joinrpc.InfoTime)
-		_, err := ms.Visitor.Ask(asking, p.Address, joinrpc.Question{Kind: joinrpc.Follow, Cluster: ms.Record.Cluster, Contact: address})
+		asking, cancel := context.WithTimeout(ctx, joinrpc.InfoTimeout)
+		_, err := ms.JoinRPC.Call(asking, p.Address, joinrpc.Request{Kind: joinrpc.Follow, Cluster: ms.Record.Cluster, Contact: address})
 		cancel()
 		if err != nil {
 			ms.Log.Debug("redirect a peer to another cluster", "peer", p.Name, "error", err)
@@ -431,11 +431,11 @@ func (s *search) askAround(ctx context.Context, ms *member.Member) view {
 	if !s.hasJoinFlag() && !isUnplaced(ms.Record) { // it has left, for a join that has failed
 		callers = nil
 	}
-	q := joinrpc.Question{Cluster: ms.Record.Cluster, Invites: true}
+	q := joinrpc.Request{Cluster: ms.Record.Cluster, Invites: true}
 	if waiting || !s.hasJoinFlag() {
-		q = joinrpc.Question{}
+		q = joinrpc.Request{}
 	}
-	heard := ms.Visitor.All(ctx, slices.Concat(append(contacts, slices.Collect(maps.Keys(callers)))...), q)
+	heard := ms.JoinRPC.All(ctx, slices.Concat(append(contacts, slices.Collect(maps.Keys(callers)))...), q)
 
 	var v view
 	if waiting {
@@ -452,7 +452,7 @@ func (s *search) askAround(ctx context.Context, ms *member.Member) view {
 			s.met[address] = !waiting
 		case h.Info.Left && !(waiting && isOrderedTo(ms, slices.Concat(contacts...), heard)):
 		case h.Info.Waiting:
-			if v.obstacle == "" && h.Info.Begins && h.Info.Cluster < ms.Record.Cluster {
+			if v.obstacle == "" && h.Info.Bootstraps && h.Info.Cluster < ms.Record.Cluster {
 				v.obstacle = fmt.Sprintf("this node waits for %s at %s, which is about to bootstrap the cluster", h.Info.Name, address)
 			}
 		case waiting || h.Info.Cluster < ms.Record.Cluster:
@@ -479,7 +479,7 @@ func (s *search) askAround(ctx context.Context, ms *member.Member) view {
 // isOrderedTo reports whether --join means nodes that were told to leave their cluster. That is so if this is
 // the first start of this node, and the list has no other nodes. Otherwise the list is older than the leave.
 // Then these nodes must not be fetched back, with their old values.
-func isOrderedTo(ms *member.Member, list []string, heard map[string]joinrpc.Sighting) bool {
+func isOrderedTo(ms *member.Member, list []string, heard map[string]joinrpc.InfoResult) bool {
 	return ms.Record.Incarnation == 1 && !slices.ContainsFunc(list, func(address string) bool {
 		h := heard[address]
 		return h.Err != nil || !h.Info.Left && h.Info.Node != ms.Record.Node
@@ -489,7 +489,7 @@ func isOrderedTo(ms *member.Member, list []string, heard map[string]joinrpc.Sigh
 // add notes a cluster in which this node should be.
 func (v *view) add(address string, info *joinrpc.Info) {
 	switch {
-	case !info.Led:
+	case !info.HasLeader:
 		// A node that is starting does not say its name, nor whether the quorum is lost.
 		if isLasting := info.Lost != "" || info.Name == ""; isLasting || !v.refused {
 			v.obstacle, v.refused = fmt.Sprintf("the cluster at %s has no leader, so no node can join it: start its other nodes "+
@@ -507,7 +507,7 @@ func (s *search) hasGivenUp(info *joinrpc.Info) bool {
 
 // whyNotFirst returns why this node must not begin a cluster; "" if it may. It must not if another node is
 // asked first. Nodes that were told to leave begin none.
-func (s *search) whyNotFirst(ctx context.Context, ms *member.Member, contacts [][]string, heard map[string]joinrpc.Sighting) string {
+func (s *search) whyNotFirst(ctx context.Context, ms *member.Member, contacts [][]string, heard map[string]joinrpc.InfoResult) string {
 	hasLeft := func(address string) bool { return heard[address].Err == nil && heard[address].Info.Left }
 	at := slices.IndexFunc(contacts, func(list []string) bool { return !slices.ContainsFunc(list, hasLeft) })
 	if at < 0 {

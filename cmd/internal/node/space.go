@@ -167,7 +167,7 @@ func (n *Node) reportReplicas() *ReplicaReport {
 	return r
 }
 
-// spaces asks all nodes what they have for replicas, for partition.Shortfall. It takes up to joinrpc.InfoTime if
+// spaces asks all nodes what they have for replicas, for partition.Shortfall. It takes up to joinrpc.InfoTimeout if
 // a node hangs.
 func (n *Node) spaces(ctx context.Context, ms *member.Member, m *partition.Map) map[partition.NodeID]partition.Space {
 	reports, _ := askReports(ctx, ms, m)

@@ -208,7 +208,7 @@ const (
 	inMemory = "memory"
 )
 
-// Status returns what /dht/status shows, for httpapi.Cluster. It takes up to joinrpc.InfoTime if a node hangs.
+// Status returns what /dht/status shows, for httpapi.Cluster. It takes up to joinrpc.InfoTimeout if a node hangs.
 func (n *Node) Status(ctx context.Context, mayRead func(key string) bool) any {
 	s := n.askAll(ctx)
 	for i := range s.Nodes {
@@ -267,7 +267,7 @@ func askReports(ctx context.Context, ms *member.Member, m *partition.Map) (
 	reports map[partition.NodeID]*NodeReport, down map[partition.NodeID]time.Duration) {
 	others := slices.DeleteFunc(ms.Peers.Locate(m.Peers), func(p partition.Peer) bool { return p.ID == ms.Record.Node || m.IsSilent(p.ID) })
 	reports, down = make(map[partition.NodeID]*NodeReport), ms.DownFor()
-	for _, info := range ms.Visitor.Reports(ctx, m, others) {
+	for _, info := range ms.JoinRPC.Reports(ctx, m, others) {
 		r := new(NodeReport)
 		if json.Unmarshal(info.Report, r) == nil {
 			reports[info.Node] = r
@@ -363,13 +363,13 @@ func (n *Node) report() *NodeReport {
 }
 
 // reportTo answers another node that asks how this one is.
-func (n *Node) reportTo(ms *member.Member) joinrpc.Answer {
+func (n *Node) reportTo(ms *member.Member) joinrpc.Response {
 	r := n.report()
 	text, err := json.Marshal(r)
 	if err != nil {
 		panic(fmt.Sprintf("report %+v has no JSON form: %v", r, err))
 	}
-	return joinrpc.Answer{Result: joinrpc.Done, Info: &joinrpc.Info{
+	return joinrpc.Response{Result: joinrpc.Done, Info: &joinrpc.Info{
 		Node: ms.Record.Node, Report: text, Ready: r.NotReady == "" && r.Damaged == 0, DownFor: ms.DownFor(),
 	}}
 }
