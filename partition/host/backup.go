@@ -111,11 +111,11 @@ func (bs *backups) open(by rpc.Caller, at *router.Routes, p partition.ID, prefix
 func (bs *backups) read(v *openView, q *rpc.Piece) (last bool, err error) {
 	q.Needs, q.Items = 0, nil
 	states, last, err := v.next(q.After, func(size, value int) bool {
-		if size == 0 && value > q.Most {
+		if size == 0 && value > q.MaxBytes {
 			q.Needs = value
 			return false
 		}
-		return size+value <= q.Most
+		return size+value <= q.MaxBytes
 	})
 	if err != nil {
 		return false, err

@@ -32,7 +32,7 @@ func (pr *primary) batch(by rpc.Caller, at *router.Routes, batch *rpc.Batch) {
 	alone := func(q *partition.Request) {
 		running.Go(func() {
 			if q.Read {
-				q.Result, q.Err = pr.read(by, at, q.Op.Key, rpc.LargestTogether)
+				q.Result, q.Err = pr.read(by, at, q.Op.Key, rpc.MaxBatchedValue)
 				space.Keep(&q.Result)
 			} else {
 				q.Outcome, q.Err = pr.write(by, at, &q.Op)
@@ -74,7 +74,7 @@ func (pr *primary) readTogether(at *router.Routes, reads []*partition.Request, s
 	}
 	size := 0
 	for _, q := range reads {
-		q.Result, q.Err = pr.get(at.Of(q.Op.Key), q.Op.Key, rpc.LargestTogether)
+		q.Result, q.Err = pr.get(at.Of(q.Op.Key), q.Op.Key, rpc.MaxBatchedValue)
 		space.Fit(&q.Result)
 		size += len(q.Result.Record.Value)
 	}

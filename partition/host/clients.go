@@ -46,7 +46,7 @@ func (h *Host) Batch(ctx context.Context, requests []*partition.Request) {
 // observe tells the pacer the latency of a request. That of a failure or of a large value says nothing about
 // the load.
 func (h *Host) observe(kind latencyKind, begun time.Time, valueBytes int, err error) {
-	if err == nil && valueBytes <= rpc.LargestTogether {
+	if err == nil && valueBytes <= rpc.MaxBatchedValue {
 		h.pacer.observe(kind, time.Since(begun))
 	}
 }

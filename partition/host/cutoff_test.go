@@ -64,7 +64,7 @@ func TestAWriteThatIsGivenUpIsUnknown(t *testing.T) {
 
 // readsAtOnce reports whether the primary answers another node's read of k on the connection's goroutine.
 func (w *world) readsAtOnce() bool {
-	question := slices.Concat(rpc.EncodeRequest(&rpc.Read{Key: []byte("k"), Most: 100}))
+	question := slices.Concat(rpc.EncodeRequest(&rpc.Read{Key: []byte("k"), MaxBytes: 100}))
 	_, taken := w.node(1).ServeAtOnce(context.Background(), question, nil)
 	return taken
 }
@@ -100,7 +100,7 @@ func TestTheFirstReadAfterAPauseNoticesIt(t *testing.T) {
 		w.isolate(1, true)
 		synctest.Wait()
 		paused.Store(int64(5 * time.Second))
-		q := &rpc.Read{Key: []byte("k"), Most: 100}
+		q := &rpc.Read{Key: []byte("k"), MaxBytes: 100}
 		wantOnly(t, w.node(1).Execute(rpc.NewCaller(t.Context()), q), partition.ErrUnavailable)
 		q.Result.Close()
 	})
@@ -112,7 +112,7 @@ func TestABackupHasNoUncommittedWrite(t *testing.T) {
 		w := pair(t, nil)
 		defer w.close()
 		back := func() (*rpc.Piece, error) {
-			q := &rpc.Piece{Most: 1 << 10}
+			q := &rpc.Piece{MaxBytes: 1 << 10}
 			return q, w.node(1).Execute(rpc.NewCaller(t.Context()), q)
 		}
 		if q, err := back(); err != nil || len(q.Items) != 1 {

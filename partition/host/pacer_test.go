@@ -209,12 +209,12 @@ func TestThePacerLearnsTheLatencyOfClientsOnly(t *testing.T) {
 			want    [schedulerLatency]int64
 		}{
 			{"a read", func() { res, _ := h.Get(t.Context(), put.Key, 10); res.Close() }, [...]int64{1, 0, 0}},
-			{"a read of another node", serve(&rpc.Read{Key: put.Key, Most: 10}), [...]int64{1, 0, 0}},
+			{"a read of another node", serve(&rpc.Read{Key: put.Key, MaxBytes: 10}), [...]int64{1, 0, 0}},
 			{"a write", func() { h.do(t, put.Kind, "k", put.Value) }, [...]int64{0, 1, 0}},
 			{"a large write", func() { h.do(t, put.Kind, "k", make([]byte, 1<<20)) }, [...]int64{0, 0, 0}},
 			{"a batch", func() { h.Batch(t.Context(), []*partition.Request{{Op: put}}) }, [...]int64{0, 0, 1}},
 			{"a restore", func() { h.Batch(t.Context(), []*partition.Request{{Op: put, Background: true}}) }, [...]int64{0, 0, 0}},
-			{"a backup", serve(&rpc.Piece{Most: 10}), [...]int64{0, 0, 0}},
+			{"a backup", serve(&rpc.Piece{MaxBytes: 10}), [...]int64{0, 0, 0}},
 		} {
 			time.Sleep(time.Second + time.Millisecond) // the pacer forgets the earlier ones
 			c.request()

@@ -26,7 +26,7 @@ func (h *Host) Execute(by rpc.Caller, q rpc.Call) (err error) {
 	}
 	switch q := q.(type) {
 	case *rpc.Read:
-		q.Result, err = h.primary.read(by, at, q.Key, q.Most)
+		q.Result, err = h.primary.read(by, at, q.Key, q.MaxBytes)
 	case *rpc.Write:
 		h.pacer.wrote(opBytes(&q.Op))
 		q.Outcome, err = h.primary.write(by, at, &q.Op)
@@ -128,9 +128,9 @@ func answerTo(q rpc.Call, err error) [][]byte {
 func largestAnswer(q rpc.Call) (most int) {
 	switch q := q.(type) {
 	case *rpc.Read:
-		most = q.Most
+		most = q.MaxBytes
 	case *rpc.Piece:
-		most = q.Most
+		most = q.MaxBytes
 	}
 	if most <= storage.PieceBytes {
 		return 0
@@ -182,7 +182,7 @@ func (h *Host) ServeAtOnce(ctx context.Context, body []byte, later func(reply []
 		return nil, false
 	}
 	defer res.Close()
-	if res.LeaveOut(q.Most) != nil || res.Record.LeftOut > 0 && res.Record.LeftOut <= q.Most ||
+	if res.LeaveOut(q.MaxBytes) != nil || res.Record.LeftOut > 0 && res.Record.LeftOut <= q.MaxBytes ||
 		h.core.checkRead(at, p, q.Key) != nil || h.time.setTTL(&res) != nil {
 		return nil, false
 	}

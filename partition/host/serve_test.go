@@ -13,7 +13,7 @@ import (
 
 // An old or broken node repeats its requests ten times a second.
 func TestInvalidRequestsAreLoggedOnceAMinute(t *testing.T) {
-	noPartition, _ := rpc.EncodeRequest(&rpc.Piece{Partition: 7, Most: 1})
+	noPartition, _ := rpc.EncodeRequest(&rpc.Piece{Partition: 7, MaxBytes: 1})
 	for name, question := range map[string][]byte{"no question": {200}, "no such partition": noPartition} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

@@ -28,7 +28,7 @@ func (r *Router) Batch(ctx context.Context, requests []*partition.Request) {
 		if q.Err = at.checkLevel(&q.Op); q.Err != nil {
 			continue
 		}
-		if len(q.Op.Value) > rpc.LargestTogether {
+		if len(q.Op.Value) > rpc.MaxBatchedValue {
 			running.Go(func() { r.carryOut(t, q, space) })
 			continue
 		}
@@ -36,7 +36,7 @@ func (r *Router) Batch(ctx context.Context, requests []*partition.Request) {
 		byPrimary[primary] = append(byPrimary[primary], q)
 	}
 	for _, all := range byPrimary {
-		for together := range slices.Chunk(all, rpc.MostTogether) {
+		for together := range slices.Chunk(all, rpc.MaxBatchRequests) {
 			running.Go(func() { r.attemptTogether(t, at, together, space) })
 		}
 	}
@@ -49,7 +49,7 @@ func (r *Router) carryOut(t retrier, q *partition.Request, space *rpc.Space) {
 		q.Outcome, _, q.Err = r.write(&t, q.Op)
 		return
 	}
-	q.Result, q.Err = r.get(&t, q.Op.Key, rpc.LargestTogether)
+	q.Result, q.Err = r.get(&t, q.Op.Key, rpc.MaxBatchedValue)
 	space.Keep(&q.Result)
 }
 

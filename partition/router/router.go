@@ -87,7 +87,7 @@ func (r *Router) get(t *retrier, key []byte, most int) (partition.Result, error)
 			return partition.Result{}, err
 		}
 		p := at.Of(key)
-		q := &rpc.Read{Key: key, Most: most}
+		q := &rpc.Read{Key: key, MaxBytes: most}
 		err = r.ask(t.Caller, at, p, q)
 		if q.Result.Info = at.info(p); err == nil {
 			q.Result.ServedBy = at.primaryName(p)

@@ -27,7 +27,7 @@ const prefixLevel partition.Level = 4
 func (r *Router) SnapshotOf(
 	ctx context.Context, p partition.ID, prefix []byte, reserve func(bytes int) (release func(), err error), f func(partition.Page) error,
 ) error {
-	q := rpc.Piece{Partition: p, Most: rpc.PieceBytes}
+	q := rpc.Piece{Partition: p, MaxBytes: rpc.PieceBytes}
 	if m := r.Map(); m != nil && m.Level >= prefixLevel {
 		q.Prefix = prefix
 	}
@@ -43,14 +43,14 @@ func (r *Router) SnapshotOf(
 			if release, err = reserve(q.Needs); err != nil {
 				return err
 			}
-			q.Most = q.Needs
+			q.MaxBytes = q.Needs
 			continue
 		}
 		if err := f(partition.Page{Items: slices.DeleteFunc(q.Items, isUnwanted), Cluster: cluster}); err != nil || q.View == 0 {
 			return err
 		}
 		release()
-		release, q.Most = func() {}, rpc.PieceBytes
+		release, q.MaxBytes = func() {}, rpc.PieceBytes
 	}
 }
 

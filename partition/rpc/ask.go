@@ -240,8 +240,8 @@ func kindOf(err error) byte {
 
 // Read asks for the value of a key.
 type Read struct {
-	Key  []byte
-	Most int // a larger value is left out
+	Key      []byte
+	MaxBytes int // a larger value is left out
 
 	Result partition.Result
 }
@@ -249,9 +249,9 @@ type Read struct {
 func (q *Read) opcode() byte { return 'r' }
 
 // Lane implements Call.
-func (q *Read) Lane() (lane partition.Lane, waits bool) { return laneFor(q.Most), false }
+func (q *Read) Lane() (lane partition.Lane, waits bool) { return laneFor(q.MaxBytes), false }
 
-func (q *Read) request(c *wire.Coder) { codeRead(c, &q.Key, &q.Most) }
+func (q *Read) request(c *wire.Coder) { codeRead(c, &q.Key, &q.MaxBytes) }
 
 func (q *Read) response(c *wire.Coder) { codeResult(c, &q.Result) }
 
@@ -278,7 +278,7 @@ func DecodeRead(body []byte) (q Read, ok bool) {
 	if wire.Byte(&c, &opcode); opcode != q.opcode() {
 		return q, false
 	}
-	codeRead(&c, &q.Key, &q.Most)
+	codeRead(&c, &q.Key, &q.MaxBytes)
 	return q, c.End() == nil
 }
 

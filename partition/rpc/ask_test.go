@@ -57,14 +57,14 @@ func requests() []*partition.Request {
 // questions returns samples of all kinds of questions.
 func questions() map[string]Call {
 	samples := map[string]Call{
-		"read":    &Read{Key: []byte("greeting"), Most: 65536},
+		"read":    &Read{Key: []byte("greeting"), MaxBytes: 65536},
 		"await 0": &Await{&partition.Wait{Key: []byte("k"), Not: []partition.Stamp{0, 1797526574215038}}},
 		"await 1": &Await{&partition.Wait{Key: []byte("lock"), Absent: true, Writes: true, Place: 300}},
 		"list 0":  &List{Listing: partition.Listing{Partitions: []partition.ID{0}, Bytes: 1 << 20}},
 		"list 1": &List{Listing: partition.Listing{Partitions: []partition.ID{3, 7, 1023}, Prefix: []byte("a"), After: []byte("a/"),
 			Delimiter: []byte("/"), Values: true, Limit: 9, Bytes: 5}},
-		"piece 0": &Piece{Partition: 700, Most: 65536},
-		"piece 1": &Piece{Partition: 1, View: 1<<63 + 1, After: []byte("k"), Most: 1},
+		"piece 0": &Piece{Partition: 700, MaxBytes: 65536},
+		"piece 1": &Piece{Partition: 1, View: 1<<63 + 1, After: []byte("k"), MaxBytes: 1},
 		"poll":    pollOf(0, Part{At: Place{Kind: AfterStamp, Stamp: 1797526574215038}}),
 		"batch":   &Batch{Requests: requests()},
 	}

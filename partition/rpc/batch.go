@@ -8,12 +8,12 @@ import (
 )
 
 const (
-	// LargestTogether is the size in bytes of the largest value that travels together with others.
-	LargestTogether = 64 << 10
+	// MaxBatchedValue is the size in bytes of the largest value that travels together with others.
+	MaxBatchedValue = 64 << 10
 	// valuesTogether is how many bytes of values are read together, from one node.
 	valuesTogether = 512 << 10
-	// MostTogether is how many operations travel together.
-	MostTogether = 1024
+	// MaxBatchRequests is how many operations travel together.
+	MaxBatchRequests = 1024
 )
 
 // Batch asks for many reads and writes. Each has its own outcome.
@@ -27,7 +27,7 @@ func (q *Batch) Lane() (lane partition.Lane, waits bool) { return partition.Smal
 // request codes each request in the same way as a single Read or Write.
 func (q *Batch) request(c *wire.Coder) {
 	count := c.Count(len(q.Requests), 1)
-	if count > MostTogether {
+	if count > MaxBatchRequests {
 		c.Check(false)
 		return
 	}
@@ -49,7 +49,7 @@ func (q *Batch) request(c *wire.Coder) {
 			r.Read = opcode == (*Read)(nil).opcode()
 		}
 		if r.Read {
-			most := LargestTogether
+			most := MaxBatchedValue
 			codeRead(c, &r.Op.Key, &most)
 		} else {
 			codeOp(c, &r.Op)
@@ -83,7 +83,7 @@ type Space struct{ taken atomic.Int64 } // bytes
 // Fit leaves a value out that is too large, or for which there is no space any more.
 func (s *Space) Fit(res *partition.Result) {
 	size := int64(len(res.Record.Value))
-	if size <= LargestTogether {
+	if size <= MaxBatchedValue {
 		if s.taken.Add(size) <= valuesTogether {
 			return
 		}

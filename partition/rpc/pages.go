@@ -61,7 +61,7 @@ type Piece struct {
 	View      uint64 // a random number; 0: open a view, or, in the answer, it is read to its end
 	Prefix    []byte // of the keys in a view that is opened; needs level 4
 	After     []byte // the last key that was read
-	Most      int    // bytes
+	MaxBytes  int    // bytes
 
 	// In the answer:
 	Needs int // the next value alone needs so many bytes: ask again with this number as Most
@@ -76,7 +76,7 @@ func (q *Piece) Lane() (lane partition.Lane, waits bool) { return partition.Bulk
 func (q *Piece) request(c *wire.Coder) {
 	wire.Number(c, &q.Partition)
 	wire.Number(c, &q.View)
-	wire.Number(c, &q.Most)
+	wire.Number(c, &q.MaxBytes)
 	if q.View == 0 {
 		c.Rest(&q.Prefix)
 	} else {
