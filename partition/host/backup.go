@@ -57,7 +57,7 @@ type openView struct {
 }
 
 // answer turns q into its answer, on the partition's primary. It waits for the pacer first.
-func (bs *backups) answer(by rpc.Caller, at *router.Routes, q *rpc.Piece) error {
+func (bs *backups) answer(by rpc.Caller, at *router.Routes, q *rpc.SnapshotPage) error {
 	if err := at.Has(q.Partition); err != nil {
 		return err
 	}
@@ -108,7 +108,7 @@ func (bs *backups) open(by rpc.Caller, at *router.Routes, p partition.ID, prefix
 
 // read reads the next records of a view into q. It leaves out an expired value, because a read would delete
 // it.
-func (bs *backups) read(v *openView, q *rpc.Piece) (last bool, err error) {
+func (bs *backups) read(v *openView, q *rpc.SnapshotPage) (last bool, err error) {
 	q.Needs, q.Items = 0, nil
 	states, last, err := v.next(q.After, func(size, value int) bool {
 		if size == 0 && value > q.MaxBytes {

@@ -34,7 +34,7 @@ func TestABackupOfAPrefixReadsNoOtherKeys(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			h, closeAll := openTest(t, func(cfg *Config) { cfg.Cluster = atLevel{level: c.level} })
 			defer closeAll()
-			large := make([]byte, 2*rpc.PieceBytes)
+			large := make([]byte, 2*rpc.SnapshotPageBytes)
 			for _, key := range []string{"a", "b", "b/", "b/1", "b/\xff", "b0", "c"} {
 				h.do(t, partition.OpPut, key, large)
 			}

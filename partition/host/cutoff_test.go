@@ -111,8 +111,8 @@ func TestABackupHasNoUncommittedWrite(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := pair(t, nil)
 		defer w.close()
-		back := func() (*rpc.Piece, error) {
-			q := &rpc.Piece{MaxBytes: 1 << 10}
+		back := func() (*rpc.SnapshotPage, error) {
+			q := &rpc.SnapshotPage{MaxBytes: 1 << 10}
 			return q, w.node(1).Execute(rpc.NewCaller(t.Context()), q)
 		}
 		if q, err := back(); err != nil || len(q.Items) != 1 {

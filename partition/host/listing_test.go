@@ -170,7 +170,7 @@ func (w *world) snapshot(through id, meanwhile func()) (map[string]string, error
 	pieces := 0
 	err := w.node(through).Snapshot(context.Background(), 0, reserve, func(page partition.Page) error {
 		for _, item := range page.Items {
-			if size := len(item.Record.Value); size > rpc.PieceBytes && size != reserved {
+			if size := len(item.Record.Value); size > rpc.SnapshotPageBytes && size != reserved {
 				w.t.Errorf("a value of %d bytes comes, and memory for %d was asked for", size, reserved)
 			}
 			got[string(item.Key)] = string(item.Record.Value)
@@ -192,7 +192,7 @@ func TestASnapshotShowsAPartitionAtOneMoment(t *testing.T) {
 		if got, err := w.snapshot(2, func() {}); err != nil || len(got) != 0 {
 			t.Errorf("of an empty partition: got %d keys, %v", len(got), err)
 		}
-		want := map[string]string{"large": strings.Repeat("l", 5*rpc.PieceBytes), "zero": ""}
+		want := map[string]string{"large": strings.Repeat("l", 5*rpc.SnapshotPageBytes), "zero": ""}
 		for i := range 200 {
 			want[fmt.Sprint("key", i)] = strings.Repeat("v", 1000)
 		}

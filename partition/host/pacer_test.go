@@ -131,7 +131,7 @@ func TestBackgroundWorkIsNeverSlowedToNothing(t *testing.T) {
 func filled(t *testing.T, values, maxRate int) (h *Host, closeAll func()) {
 	h, closeAll = openTest(t, func(c *Config) { c.BackgroundRate = maxRate })
 	for i := range values {
-		h.do(t, partition.OpPut, fmt.Sprint("key", i), make([]byte, rpc.PieceBytes-100))
+		h.do(t, partition.OpPut, fmt.Sprint("key", i), make([]byte, rpc.SnapshotPageBytes-100))
 	}
 	return h, closeAll
 }
@@ -164,12 +164,12 @@ func TestABackupDoesNotWaitForClientsThatDoNotSuffer(t *testing.T) {
 func TestTheCapHoldsForBackupsAndRestores(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const steps = 21
-		h, closeAll := filled(t, steps, 10*rpc.PieceBytes)
+		h, closeAll := filled(t, steps, 10*rpc.SnapshotPageBytes)
 		defer closeAll()
 		batches := func(background bool) time.Duration {
 			begun := time.Now()
 			for range steps {
-				op := partition.Op{Kind: partition.OpPut, Key: []byte("k"), Value: []byte(strings.Repeat("v", rpc.PieceBytes))}
+				op := partition.Op{Kind: partition.OpPut, Key: []byte("k"), Value: []byte(strings.Repeat("v", rpc.SnapshotPageBytes))}
 				h.Batch(t.Context(), []*partition.Request{{Op: op, Background: background}})
 			}
 			return time.Since(begun)
@@ -214,7 +214,7 @@ func TestThePacerLearnsTheLatencyOfClientsOnly(t *testing.T) {
 			{"a large write", func() { h.do(t, put.Kind, "k", make([]byte, 1<<20)) }, [...]int64{0, 0, 0}},
 			{"a batch", func() { h.Batch(t.Context(), []*partition.Request{{Op: put}}) }, [...]int64{0, 0, 1}},
 			{"a restore", func() { h.Batch(t.Context(), []*partition.Request{{Op: put, Background: true}}) }, [...]int64{0, 0, 0}},
-			{"a backup", serve(&rpc.Piece{MaxBytes: 10}), [...]int64{0, 0, 0}},
+			{"a backup", serve(&rpc.SnapshotPage{MaxBytes: 10}), [...]int64{0, 0, 0}},
 		} {
 			time.Sleep(time.Second + time.Millisecond) // the pacer forgets the earlier ones
 			c.request()

@@ -43,7 +43,7 @@ func (h *Host) Execute(by rpc.Caller, q rpc.Call) (err error) {
 		err = h.listings.answer(by, at, q)
 	case *rpc.Count:
 		err = h.listings.count(by, at, q)
-	case *rpc.Piece:
+	case *rpc.SnapshotPage:
 		err = h.backups.answer(by, at, q)
 	case *rpc.Poll:
 		err = h.polls.answer(by, at, q)
@@ -129,7 +129,7 @@ func largestAnswer(q rpc.Call) (most int) {
 	switch q := q.(type) {
 	case *rpc.Read:
 		most = q.MaxBytes
-	case *rpc.Piece:
+	case *rpc.SnapshotPage:
 		most = q.MaxBytes
 	}
 	if most <= storage.PieceBytes {

@@ -13,7 +13,7 @@ import (
 
 // An old or broken node repeats its requests ten times a second.
 func TestInvalidRequestsAreLoggedOnceAMinute(t *testing.T) {
-	noPartition, _ := rpc.EncodeRequest(&rpc.Piece{Partition: 7, MaxBytes: 1})
+	noPartition, _ := rpc.EncodeRequest(&rpc.SnapshotPage{Partition: 7, MaxBytes: 1})
 	for name, question := range map[string][]byte{"no question": {200}, "no such partition": noPartition} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -23,7 +23,7 @@ func TestInvalidRequestsAreLoggedOnceAMinute(t *testing.T) {
 				synctest.Wait()
 				serve := func() {
 					parts, _ := h.Serve(t.Context(), 2, question)
-					wantOnly(t, rpc.DecodeResponse(new(rpc.Piece), bytes.Join(parts, nil)), partition.ErrUnavailable)
+					wantOnly(t, rpc.DecodeResponse(new(rpc.SnapshotPage), bytes.Join(parts, nil)), partition.ErrUnavailable)
 				}
 				for minute := 1; minute <= 2; minute++ {
 					for range 10 {

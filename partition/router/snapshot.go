@@ -20,14 +20,14 @@ func (r *Router) Snapshot(
 	return r.SnapshotOf(ctx, p, nil, reserve, f)
 }
 
-// prefixLevel is the feature level from which on primaries know rpc.Piece.Prefix.
+// prefixLevel is the feature level from which on primaries know rpc.SnapshotPage.Prefix.
 const prefixLevel partition.Level = 4
 
 // SnapshotOf is Snapshot for the keys with a prefix.
 func (r *Router) SnapshotOf(
 	ctx context.Context, p partition.ID, prefix []byte, reserve func(bytes int) (release func(), err error), f func(partition.Page) error,
 ) error {
-	q := rpc.Piece{Partition: p, MaxBytes: rpc.PieceBytes}
+	q := rpc.SnapshotPage{Partition: p, MaxBytes: rpc.SnapshotPageBytes}
 	if m := r.Map(); m != nil && m.Level >= prefixLevel {
 		q.Prefix = prefix
 	}
@@ -50,13 +50,13 @@ func (r *Router) SnapshotOf(
 			return err
 		}
 		release()
-		release, q.MaxBytes = func() {}, rpc.PieceBytes
+		release, q.MaxBytes = func() {}, rpc.SnapshotPageBytes
 	}
 }
 
 // readPiece asks the partition's primary for the next piece. Only the first request, which opens the view,
 // can be repeated.
-func (r *Router) readPiece(ctx context.Context, q *rpc.Piece) (partition.ClusterID, error) {
+func (r *Router) readPiece(ctx context.Context, q *rpc.SnapshotPage) (partition.ClusterID, error) {
 	t := r.newRetrier(ctx)
 	for {
 		at, err := t.routes()

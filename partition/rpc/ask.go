@@ -63,7 +63,7 @@ func newCall(opcode byte) Call {
 	case 'b':
 		return new(Batch)
 	case 's':
-		return new(Piece)
+		return new(SnapshotPage)
 	case 'p':
 		return new(Poll)
 	case 'q':
@@ -104,7 +104,7 @@ func room(q Call, response bool) int {
 		if response {
 			bytes += roomForAll(q.Page.Items)
 		}
-	case *Piece:
+	case *SnapshotPage:
 		if response {
 			bytes += roomForAll(q.Items)
 		}

@@ -63,8 +63,8 @@ func questions() map[string]Call {
 		"list 0":  &List{Listing: partition.Listing{Partitions: []partition.ID{0}, Bytes: 1 << 20}},
 		"list 1": &List{Listing: partition.Listing{Partitions: []partition.ID{3, 7, 1023}, Prefix: []byte("a"), After: []byte("a/"),
 			Delimiter: []byte("/"), Values: true, Limit: 9, Bytes: 5}},
-		"piece 0": &Piece{Partition: 700, MaxBytes: 65536},
-		"piece 1": &Piece{Partition: 1, View: 1<<63 + 1, After: []byte("k"), MaxBytes: 1},
+		"piece 0": &SnapshotPage{Partition: 700, MaxBytes: 65536},
+		"piece 1": &SnapshotPage{Partition: 1, View: 1<<63 + 1, After: []byte("k"), MaxBytes: 1},
 		"poll":    pollOf(0, Part{At: Place{Kind: AfterStamp, Stamp: 1797526574215038}}),
 		"batch":   &Batch{Requests: requests()},
 	}
@@ -99,8 +99,8 @@ func answers() map[string]response {
 		"list 1": {&List{Refused: []partition.ID{7, 9}, Page: partition.Page{
 			Next: []byte("b"), Items: []partition.Listed{listed[0], prefix, listed[2]},
 		}}, nil},
-		"piece 0": {&Piece{After: []byte("k"), Items: listed}, nil},
-		"piece 1": {&Piece{View: 1<<63 + 1, After: []byte("k"), Needs: 1 << 24}, nil},
+		"piece 0": {&SnapshotPage{After: []byte("k"), Items: listed}, nil},
+		"piece 1": {&SnapshotPage{View: 1<<63 + 1, After: []byte("k"), Needs: 1 << 24}, nil},
 		"poll":    {polled, nil},
 		"batch":   {&Batch{Requests: batch}, nil},
 	}
@@ -311,7 +311,7 @@ func TestLargeMessagesGetTheirRoomAtOnce(t *testing.T) {
 	for _, c := range []struct {
 		q        Call
 		response bool
-	}{{&Batch{Requests: ops}, false}, {&Piece{Items: items}, true}, {&List{Page: partition.Page{Items: items}}, true}} {
+	}{{&Batch{Requests: ops}, false}, {&SnapshotPage{Items: items}, true}, {&List{Page: partition.Page{Items: items}}, true}} {
 		encode := EncodeRequest
 		if c.response {
 			encode = func(q Call) ([]byte, []byte) { return EncodeResponse(q, nil) }

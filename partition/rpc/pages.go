@@ -51,12 +51,12 @@ func (q *List) response(c *wire.Coder) {
 	}
 }
 
-// PieceBytes is the size of a Piece. It is small, so that a client's request waits for little work.
-const PieceBytes = 64 << 10
+// SnapshotPageBytes is the size of a Piece. It is small, so that a client's request waits for little work.
+const SnapshotPageBytes = 64 << 10
 
-// Piece asks for the next records of a view that the primary has opened of a partition. Question and answer
+// SnapshotPage asks for the next records of a view that the primary has opened of a partition. Question and answer
 // use the same fields.
-type Piece struct {
+type SnapshotPage struct {
 	Partition partition.ID
 	View      uint64 // a random number; 0: open a view, or, in the answer, it is read to its end
 	Prefix    []byte // of the keys in a view that is opened; needs level 4
@@ -68,12 +68,12 @@ type Piece struct {
 	Items []partition.Listed
 }
 
-func (q *Piece) opcode() byte { return 's' }
+func (q *SnapshotPage) opcode() byte { return 's' }
 
 // Lane implements Call.
-func (q *Piece) Lane() (lane partition.Lane, waits bool) { return partition.Bulk, false }
+func (q *SnapshotPage) Lane() (lane partition.Lane, waits bool) { return partition.Bulk, false }
 
-func (q *Piece) request(c *wire.Coder) {
+func (q *SnapshotPage) request(c *wire.Coder) {
 	wire.Number(c, &q.Partition)
 	wire.Number(c, &q.View)
 	wire.Number(c, &q.MaxBytes)
@@ -84,7 +84,7 @@ func (q *Piece) request(c *wire.Coder) {
 	}
 }
 
-func (q *Piece) response(c *wire.Coder) {
+func (q *SnapshotPage) response(c *wire.Coder) {
 	wire.Number(c, &q.View)
 	wire.Number(c, &q.Needs)
 	c.Bytes(&q.After)
