@@ -191,7 +191,7 @@ func (s *seen) downFor() map[partition.NodeID]time.Duration {
 // DownFor returns for how long peers have been down, as far as this node has seen it.
 func (ms *Member) DownFor() map[partition.NodeID]time.Duration {
 	down := ms.seen.downFor()
-	if l := ms.Majority.loss(); l != nil { // from then on the map does not show who went down
+	if l := ms.Quorum.loss(); l != nil { // from then on the map does not show who went down
 		for _, p := range l.silent {
 			down[p.ID] = max(down[p.ID], time.Since(l.since))
 		}

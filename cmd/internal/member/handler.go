@@ -114,7 +114,7 @@ func (ms *Member) Host() *host.Host { return ms.host.Load() }
 //
 // When all nodes stop together, nothing is decided any more either. A write would wait for a copy whose node
 // has ended.
-func (q *Majority) whyUnserved(p partition.ID, tried time.Duration) error {
+func (q *Quorum) whyUnserved(p partition.ID, tried time.Duration) error {
 	m, l := q.ms.Raft.Map(), q.loss()
 	switch {
 	case tried > lastRequestTime && q.ms.cfg.Stopping.Err() != nil:
@@ -139,7 +139,7 @@ func isUnserved(m *partition.Map, l *loss, row *partition.Row, self partition.No
 }
 
 // loss returns what was lost with the majority; nil while there is one, as when a leader is known.
-func (q *Majority) loss() *loss {
+func (q *Quorum) loss() *loss {
 	l := q.lost.Load()
 	if l == nil {
 		return nil

@@ -240,7 +240,7 @@ const leaderlessTime = 2 * time.Second
 func (ms *Member) waitForRemoval() error {
 	ctx, cancel := context.WithCancelCause(ms.ctx)
 	defer cancel(nil)
-	ms.wg.Go(func() { ms.Majority.watch(ctx, func() { cancel(ErrRecovered) }) })
+	ms.wg.Go(func() { ms.Quorum.watch(ctx, func() { cancel(ErrRecovered) }) })
 	member, stop := WhileAll(ctx, ms.over) // it is over if this node is being recovered
 	defer stop()
 	ms.wg.Go(func() { callMissing(member, ms) })

@@ -40,8 +40,8 @@ const (
 	electionTime = 3 * time.Second
 	// cutOffTime is longer than a leader takes to find a node that has come back at another address.
 	cutOffTime = 10 * time.Second
-	// majorityPause is how often a node checks whether it hears a leader. If it does not, it asks its peers.
-	majorityPause = time.Second
+	// quorumCheckInterval is how often a node checks whether it hears a leader. If it does not, it asks its peers.
+	quorumCheckInterval = time.Second
 	// lastRequestTime is how long a request may be tried by a node that has handed over and waits only for
 	// such requests. A failover takes less.
 	lastRequestTime = 5 * time.Second
@@ -64,15 +64,15 @@ type cutOffError string
 func (e cutOffError) Error() string        { return string(e) }
 func (e cutOffError) Is(target error) bool { return target == partition.ErrNodesMissing }
 
-// Majority knows whether the cluster can decide something.
-type Majority struct {
+// Quorum knows whether the cluster can decide something.
+type Quorum struct {
 	ms   *Member
 	lost atomic.Pointer[loss] // nil while the cluster can decide something, or soon will
 }
 
 // watch keeps lost up to date until ctx ends. If a former peer says that the cluster was recovered without
 // this node, it calls recovered and returns.
-func (q *Majority) watch(ctx context.Context, recovered func()) {
+func (q *Quorum) watch(ctx context.Context, recovered func()) {
 	defer func() { // not by set, which would log that a leader is back
 		q.lost.Store(nil)
 		q.ms.cfg.Stalled(nil)
@@ -107,7 +107,7 @@ func (q *Majority) watch(ctx context.Context, recovered func()) {
 			}
 		}
 		select {
-		case <-time.After(majorityPause):
+		case <-time.After(quorumCheckInterval):
 		case <-ctx.Done():
 			return
 		}
@@ -118,7 +118,7 @@ func (q *Majority) watch(ctx context.Context, recovered func()) {
 // this node in. Otherwise it returns the loss, with the text for operators. If a peer refuses this node, the
 // cluster may be well, and only this node may be wrong. So the text does not mention recovery, which would
 // take this node out of its cluster for good.
-func (q *Majority) judge(call rollCall) *loss {
+func (q *Quorum) judge(call rollCall) *loss {
 	l := &loss{rollCall: call, cutOff: call.superseded, since: time.Now().Add(-electionTime)}
 	voters := q.ms.Raft.Status().Voters
 	answer := len(voters)
@@ -147,7 +147,7 @@ func (q *Majority) judge(call rollCall) *loss {
 }
 
 // cutOff returns the loss of a node that hears no leader, though most peers answer.
-func (q *Majority) cutOff(call rollCall) *loss {
+func (q *Quorum) cutOff(call rollCall) *loss {
 	l := &loss{rollCall: call, cutOff: true, since: time.Now().Add(-cutOffTime)}
 	unreached := ""
 	if len(call.silent) > 0 {
@@ -158,7 +158,7 @@ func (q *Majority) cutOff(call rollCall) *loss {
 	return l
 }
 
-func (q *Majority) set(l *loss) {
+func (q *Quorum) set(l *loss) {
 	if was := q.lost.Load(); l != nil && was != nil {
 		l.since = was.since
 	}
@@ -173,28 +173,28 @@ func (q *Majority) set(l *loss) {
 }
 
 // Err returns what users are told while the majority is lost; nil otherwise.
-func (q *Majority) Err() error {
+func (q *Quorum) Err() error {
 	if l := q.loss(); l != nil {
 		return l.err
 	}
 	return nil
 }
 
-// Look asks all peers at once whether they are there. A request to join may have told where they are.
-func (q *Majority) Look(ctx context.Context) {
+// Refresh asks all peers at once whether they are there. A request to join may have told where they are.
+func (q *Quorum) Refresh(ctx context.Context) {
 	q.ms.callRoll(ctx)
 	q.set(q.judge(q.ms.callRoll(ctx)))
 }
 
 // IsLost reports whether too few voters answer. Then the cluster decides nothing before an operator acts.
-func (q *Majority) IsLost() bool {
+func (q *Quorum) IsLost() bool {
 	l := q.loss()
 	return l != nil && !l.cutOff
 }
 
 // Map returns the map as this node shows it; nil before there is one. While the majority is lost, no
 // leader notes in the map who is down, so this node does.
-func (q *Majority) Map() *partition.Map {
+func (q *Quorum) Map() *partition.Map {
 	m, l := q.ms.Raft.Map(), q.loss()
 	if m == nil || l == nil {
 		return m
@@ -214,7 +214,7 @@ func (q *Majority) Map() *partition.Map {
 }
 
 // CountUnserved counts the partitions of a map that no node can serve.
-func (q *Majority) CountUnserved(m *partition.Map) int {
+func (q *Quorum) CountUnserved(m *partition.Map) int {
 	l := q.loss()
 	if l == nil && !slices.ContainsFunc(m.Peers, func(p partition.Peer) bool { return m.IsSilent(p.ID) }) {
 		return 0 // to look at each partition would be most of the work for a status
@@ -224,7 +224,7 @@ func (q *Majority) CountUnserved(m *partition.Map) int {
 
 // Problem says what an operator has to mend; "" if there is nothing. While the majority is lost, this is the
 // text that judge or cutOff has written.
-func (q *Majority) Problem() string {
+func (q *Quorum) Problem() string {
 	if err := q.Err(); err != nil {
 		return err.Error()
 	}

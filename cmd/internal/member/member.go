@@ -89,12 +89,12 @@ type Config struct {
 // A membership may be over though the node has not asked for it. Then an operator has forgotten the node, or
 // recovered the cluster without it. The node keeps its data and refuses requests until dht leave.
 type Member struct {
-	Record   Record
-	Raft     *fsm.Raft
-	Peers    *Peers          // where the others are
-	Majority *Majority       // whether the cluster can decide something
-	JoinRPC  *joinrpc.Client // asks nodes of any cluster
-	Log      *slog.Logger
+	Record  Record
+	Raft    *fsm.Raft
+	Peers   *Peers          // where the others are
+	Quorum  *Quorum         // whether the cluster can decide something
+	JoinRPC *joinrpc.Client // asks nodes of any cluster
+	Log     *slog.Logger
 	// admitOld must be called before the copies get records with old versions. A joining node brings such
 	// records, and so does a backup. The origin of a copy says that records up to a version came from another
 	// cluster. When this node joins that cluster again, the records would be taken for known, and would be
@@ -148,7 +148,7 @@ func Open(cfg Config) (*Member, error) {
 		return nil, errors.Join(fmt.Errorf("open Raft for cluster %s: %w", r.Cluster, err), ms.net.Close())
 	}
 	ms.Raft = raft
-	ms.Majority = &Majority{ms: ms}
+	ms.Quorum = &Quorum{ms: ms}
 	if recorded := raft.Recorded(); recorded != nil {
 		ms.Peers.add(recorded.Peers)
 	}
@@ -219,7 +219,7 @@ func (ms *Member) openCopies(ctx context.Context) error {
 	c, r := ms.cfg.Copies, &ms.Record
 	c.Self, c.Incarnation, c.Generation = r.Node, r.Incarnation, r.Generation
 	c.Net, c.Cluster, c.Logger = ms.net, ms.Raft, ms.Log
-	c.Keep, c.WhyUnserved = ms.KeepsCopy, ms.Majority.whyUnserved
+	c.Keep, c.WhyUnserved = ms.KeepsCopy, ms.Quorum.whyUnserved
 	if r.Bootstrap != nil && r.Bootstrap.Left {
 		c.Tombstones = 1 // while the node stands alone
 	}

@@ -31,7 +31,7 @@ const noKey = "no key can be read or written"
 // order: what the state means for users of keys, what is missing, what to do. Each "; " in them begins a new
 // line there.
 //
-// problem is member.Majority.Problem. isLost says that this node hears no leader.
+// problem is member.Quorum.Problem. isLost says that this node hears no leader.
 func (s *Status) judge(m *partition.Map, problem string, isLost bool, replaceAfter time.Duration) {
 	s.Reasons = []string{}
 	s.judgeKeys(m, isLost)

@@ -89,8 +89,8 @@ func newJoining(n *Node, contacts []httpapi.Contact, ordered bool) *joining {
 // answers. If the node cannot find its own cluster, it first looks for that at the contacts.
 func (n *Node) Join(client context.Context, contacts []httpapi.Contact) (report httpapi.JoinReport, err error) {
 	n.search.change(func(now *standing) { now.latest = contacts })
-	if ms := n.membership(); ms.Majority.Err() != nil {
-		ms.Majority.Look(client)
+	if ms := n.membership(); ms.Quorum.Err() != nil {
+		ms.Quorum.Refresh(client)
 	}
 	j, done := newJoining(n, contacts, true), httpapi.JoinReport{}
 	err = n.change(client, func(ctx, client context.Context) (err error) {
@@ -109,7 +109,7 @@ func (j *joining) run(ctx, client context.Context) (httpapi.JoinReport, error) {
 	case errors.Is(err, errMember):
 		report := httpapi.JoinReport{AlreadyMember: true}
 		if m := j.node.Ring(); m != nil { // the node may have rejoined by itself just now
-			report.Waiting = j.node.membership().Majority.CountUnserved(m)
+			report.Waiting = j.node.membership().Quorum.CountUnserved(m)
 		}
 		return report, nil
 	case err != nil && j.hasLeft:
@@ -236,7 +236,7 @@ func (n *Node) finishJoin(ctx context.Context) (httpapi.JoinReport, error) {
 	ms.WaitForOthers(ctx, ms.Record.Cluster, ms.Peers.Active(), m.Version)
 	count := im.Progress()
 	report := httpapi.JoinReport{
-		Imported: count.Imported, Replaced: count.Replaced, Lost: count.Lost, Waiting: ms.Majority.CountUnserved(m),
+		Imported: count.Imported, Replaced: count.Replaced, Lost: count.Lost, Waiting: ms.Quorum.CountUnserved(m),
 	}
 	n.log.Info("joined", "cluster", ms.Record.Cluster,
 		"imported", report.Imported, "replaced", report.Replaced, "lost", report.Lost)

@@ -263,7 +263,7 @@ func (n *Node) describe(ms *member.Member) joinrpc.Response {
 	if h := ms.Host(); h != nil && h.Map() != nil {
 		info.Stamp = max(info.Stamp, h.NextStamp())
 	}
-	if err := ms.Majority.Err(); err != nil {
+	if err := ms.Quorum.Err(); err != nil {
 		info.Lost = err.Error()
 	}
 	info.Joining, info.Bootstraps = n.search.headsFor()

@@ -72,7 +72,7 @@ func (c metrics) Collect(to chan<- prometheus.Metric) {
 
 func (c metrics) collectCluster(s sender) {
 	ms := c.n.membership()
-	m := ms.Majority.Map()
+	m := ms.Quorum.Map()
 	if m == nil {
 		return
 	}
@@ -94,7 +94,7 @@ func (c metrics) collectCluster(s sender) {
 	}
 	s.gauge("dht_partitions_lacking_copies", "Under-replicated partitions.", float64(lacking))
 	s.gauge("dht_partitions_unserved", "Partitions that are unavailable because nodes are down.",
-		float64(ms.Majority.CountUnserved(m)))
+		float64(ms.Quorum.CountUnserved(m)))
 	s.gauge("dht_copies_to_make", "Replicas that the cluster still has to create or move.", float64(member.CountMissing(m)))
 	toGet := member.CountRows(m, func(row *partition.Row) bool {
 		return slices.Contains(row.Target, own.ID) && !slices.Contains(row.InSync, own.ID)

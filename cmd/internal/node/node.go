@@ -93,7 +93,7 @@ func Open(ctx context.Context, cfg Config) (*Node, error) {
 	n.search = newSearch(n)
 	n.refusal, n.awaitHold = n.search.refusal, n.search.awaitHold
 	n.ctx, n.cancel = context.WithCancel(context.Background())
-	n.changes = changes{token: make(chan struct{}, 1), ctx: n.ctx, running: &n.wg, lost: func() error { return n.membership().Majority.Err() }}
+	n.changes = changes{token: make(chan struct{}, 1), ctx: n.ctx, running: &n.wg, lost: func() error { return n.membership().Quorum.Err() }}
 	if err := n.open(ctx); err != nil {
 		n.cancel()
 		return nil, errors.Join(n.withRemedy(err), n.closeParts())
@@ -319,7 +319,7 @@ const drainTime = 500 * time.Millisecond
 func (n *Node) Close(ctx context.Context) error {
 	n.stopping.Store(true)
 	n.server.Drain()
-	if ms := n.membership(); ctx.Err() == nil && n.ctx.Err() == nil && !ms.IsStandalone() && ms.Majority.Err() == nil {
+	if ms := n.membership(); ctx.Err() == nil && n.ctx.Err() == nil && !ms.IsStandalone() && ms.Quorum.Err() == nil {
 		drained := time.After(drainTime)
 		ms.HandOver(ctx)
 		select {

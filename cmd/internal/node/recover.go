@@ -56,7 +56,7 @@ func (n *Node) Recovery() (any, error) { return planRecovery(n.store, n.membersh
 
 // planRecovery refuses if there is nothing to recover. It also refuses if the cluster has its majority.
 func planRecovery(store *storage.Store, ms *member.Member) (*Recovery, error) {
-	if !ms.Majority.IsLost() && !ms.IsRecovered() {
+	if !ms.Quorum.IsLost() && !ms.IsRecovered() {
 		return nil, fmt.Errorf("%w: %w: this node has not lost its quorum: see dht status", httpapi.ErrConflict, ErrNothingLost)
 	}
 	known, err := ms.Raft.Inspect()

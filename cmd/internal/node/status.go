@@ -38,7 +38,7 @@ func (n *Node) Peers() []string {
 }
 
 // Ring returns the map of the current cluster, nil before there is one.
-func (n *Node) Ring() *partition.Map { return n.membership().Majority.Map() }
+func (n *Node) Ring() *partition.Map { return n.membership().Quorum.Map() }
 
 // AwaitRing returns Ring as soon as there is one. It waits as long as requests for keys do.
 func (n *Node) AwaitRing(ctx context.Context) (*partition.Map, error) {
@@ -66,8 +66,8 @@ func (n *Node) Serving() error {
 		return fmt.Errorf("%w: %s", partition.ErrUnavailable, reason)
 	}
 	ms := n.membership()
-	if m := ms.Raft.Map(); m != nil && ms.Majority.CountUnserved(m) == len(m.Table) {
-		return fmt.Errorf("%w: %s", partition.ErrUnavailable, ms.Majority.Problem())
+	if m := ms.Raft.Map(); m != nil && ms.Quorum.CountUnserved(m) == len(m.Table) {
+		return fmt.Errorf("%w: %s", partition.ErrUnavailable, ms.Quorum.Problem())
 	}
 	return nil
 }
@@ -95,7 +95,7 @@ func (n *Node) Ready() error {
 	if why := n.search.reason(); why != "" {
 		return fmt.Errorf("%w: %s", partition.ErrUnavailable, why)
 	}
-	if err := n.membership().Majority.Err(); err != nil {
+	if err := n.membership().Quorum.Err(); err != nil {
 		return fmt.Errorf("%w: %w", partition.ErrUnavailable, err)
 	}
 	switch {
@@ -226,7 +226,7 @@ func (n *Node) askAll(ctx context.Context) *Status {
 	ms, own := n.membership(), n.report()
 	s := &Status{Cluster: ms.Record.Cluster, AnsweredBy: n.cfg.Name, Health: Failing, Reasons: []string{}, Lacking: map[int]int{},
 		Latencies: httpapi.LatencyBuckets}
-	m := ms.Majority.Map()
+	m := ms.Quorum.Map()
 	if m == nil || ms.IsOver() || !m.HasPeer(ms.Record.Node) {
 		s.Summary, s.Reasons = noKey+" through "+n.cfg.Name, append(s.Reasons, n.cfg.Name+": "+own.NotReady)
 		s.Nodes = []NodeStatus{{Name: n.cfg.Name, ID: ms.Record.Node, Address: n.address, State: NodeAlone, Weight: n.cfg.Weight, Answers: true, NodeReport: own}}
@@ -234,7 +234,7 @@ func (n *Node) askAll(ctx context.Context) *Status {
 	}
 	s.Name, s.Version, s.Level = m.Settings.Name, m.Version, m.Level
 	s.Partitions, s.Replicas = m.Settings.Partitions, m.Settings.Replicas
-	s.Unserved, s.Lacking, s.NoRoom = ms.Majority.CountUnserved(m), member.CountLacking(m), countWithoutRoom(m)
+	s.Unserved, s.Lacking, s.NoRoom = ms.Quorum.CountUnserved(m), member.CountLacking(m), countWithoutRoom(m)
 	s.Settled = m.Settled() && len(s.Lacking) == 0
 	s.Nodes, s.Events = nodeStatuses(m, ms.Raft.Status()), ms.Raft.History()
 	heard, down := askReports(ctx, ms, m)
@@ -254,7 +254,7 @@ func (n *Node) askAll(ctx context.Context) *Status {
 		}
 	}
 	s.Keys, s.NoRoomBytes = estimateKeys(s.Nodes, s.Partitions), s.bytesWithoutRoom(m, spaces)
-	s.judge(m, ms.Majority.Problem(), ms.Majority.Err() != nil, n.cfg.ReplaceAfter)
+	s.judge(m, ms.Quorum.Problem(), ms.Quorum.Err() != nil, n.cfg.ReplaceAfter)
 	if n.departed.isFrom(ms.Record.Cluster) {
 		s.Summary = "only the keys that " + n.cfg.Name + " has kept can be read and written"
 	}

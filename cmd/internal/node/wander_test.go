@@ -196,7 +196,7 @@ func (w *wanderers) bring(name string) error {
 	ctx, cancel := timeout(5 * time.Minute)
 	defer cancel()
 	switch {
-	case ms.IsRecovered(), ms.Majority.Err() != nil:
+	case ms.IsRecovered(), ms.Quorum.Err() != nil:
 		return fmt.Errorf("recovered: %v", n.Recover(ctx))
 	case ms.IsOver():
 		return fmt.Errorf("left: %v", n.Leave(ctx, false))
