@@ -128,7 +128,7 @@ func (ct *clusterTime) save(now partition.Time) {
 	}
 	set := false
 	ct.core.do(func(core *replica.Node, now time.Duration) {
-		set = core.TimeOfDaySet(partition.Time(timeOfDay+ct.saved-timeError), now)
+		set = core.WallClockSet(partition.Time(timeOfDay+ct.saved-timeError), now)
 	})
 	if set {
 		return

@@ -68,7 +68,7 @@ func Open(cfg Config) (*Host, error) {
 	h.ctx, h.cancel = context.WithCancel(context.Background())
 	h.Router = router.New(h.ctx, router.Config{
 		Self: cfg.Self, Incarnation: cfg.Incarnation, Net: cfg.Net, Here: h, CloseStamp: h.closeStamp, WhyUnserved: cfg.WhyUnserved,
-		Timeout: cfg.Timeout, TimeOfDay: cfg.TimeOfDay, Logger: cfg.Logger,
+		Timeout: cfg.Timeout, WallClock: cfg.TimeOfDay, Logger: cfg.Logger,
 	})
 	core := newLockedCore(&cfg, found, ahead, h.passOn)
 	h.copies = &copies{cfg: &cfg, core: core, router: h.Router, time: &clusterTime{&cfg, core, ahead}, found: found}

@@ -31,7 +31,7 @@ type clusterClock struct {
 	// may still jump ahead by as much. It is the largest doubt about any peer, and shrinks with faster answers.
 	doubt time.Duration
 	// own: this node started with its machine's time of day, although it has values that other nodes may have
-	// written. If that time turns out to be behind, the cluster's time jumps ahead, once: see TimeOfDaySet.
+	// written. If that time turns out to be behind, the cluster's time jumps ahead, once: see WallClockSet.
 	own bool
 	// stood: this node's clock stood still before then, and the others have not told the time since. 0: it is
 	// right.
@@ -109,10 +109,10 @@ const (
 	setBy = time.Minute
 )
 
-// TimeOfDaySet says that the machine's time of day was set ahead since the start, and makes t the cluster's
+// WallClockSet says that the machine's time of day was set ahead since the start, and makes t the cluster's
 // time. The change is believed only if the cluster's time comes from this node, because no other node knew
 // it. Without the change, values would live longer by the error of the time of day.
-func (n *Node) TimeOfDaySet(t partition.Time, now time.Duration) (believed bool) {
+func (n *Node) WallClockSet(t partition.Time, now time.Duration) (believed bool) {
 	n.setTime(now)
 	if !n.clock.own || now-n.started > settingTime || t < n.clock.at(now).After(setBy) {
 		return false

@@ -30,7 +30,7 @@ func TestClocksThatAreSetOneAfterTheOther(t *testing.T) {
 	saveTime := func() { // as package host does it
 		timeOfDay := right(now - wrong)
 		ahead := time.Duration(int64(n.Time(now))-int64(timeOfDay)) * time.Microsecond
-		if (ahead-saved).Abs() > 100*time.Millisecond && !n.TimeOfDaySet(timeOfDay.After(saved), now) {
+		if (ahead-saved).Abs() > 100*time.Millisecond && !n.WallClockSet(timeOfDay.After(saved), now) {
 			saved = ahead
 		}
 	}

@@ -48,7 +48,7 @@ type Config struct {
 	CloseStamp  func(ctx context.Context, s partition.Stamp) error
 	WhyUnserved func(p partition.ID, tried time.Duration) error // as in host.Config
 	Timeout     time.Duration                                   // limits each operation; ctx may end earlier
-	TimeOfDay   func() time.Time
+	WallClock   func() time.Time
 	Logger      *slog.Logger
 }
 

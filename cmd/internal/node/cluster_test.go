@@ -143,7 +143,7 @@ func (c *cluster) config(name string) Config {
 		Logger:     c.log,
 		Dial:       station.dial,
 		Clock:      c.clock(),
-		TimeOfDay:  c.timeOfDay(name),
+		WallClock:  c.timeOfDay(name),
 		Lookup: func(_ context.Context, host string) ([]netip.Addr, error) {
 			if addresses, ok := c.hosts[host]; ok {
 				return addresses, nil

@@ -101,7 +101,7 @@ type Config struct {
 	FS        vfs.FS                                                       // of the store, with DataDir; vfs.Default
 	Dial      func(ctx context.Context, address string) (net.Conn, error)  // nil: TCP
 	Clock     func() time.Duration                                         // see host.Config
-	TimeOfDay func() time.Time                                             // time.Now
+	WallClock func() time.Time                                             // time.Now
 	Lookup    func(ctx context.Context, host string) ([]netip.Addr, error) // nil: DNS
 	Level     partition.Level                                              // as if of another release; partition.NewestLevel
 }
@@ -119,8 +119,8 @@ func (c Config) withDefaults() Config {
 	if c.Clock == nil {
 		c.Clock = bootTime
 	}
-	if c.TimeOfDay == nil {
-		c.TimeOfDay = timeOfDay
+	if c.WallClock == nil {
+		c.WallClock = timeOfDay
 	}
 	if c.Lookup == nil {
 		c.Lookup = func(ctx context.Context, host string) ([]netip.Addr, error) {
