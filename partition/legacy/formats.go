@@ -1,6 +1,6 @@
 // Package legacy reads what the first release (17 December, e3f02f1) has stored. It has that release's
 // formats (this file) and its plan of the copies (plan.go). No other package knows them. The package takes
-// bytes and returns values of this release. Its callers open the files: storage.ConvertFirst,
+// bytes and returns values of this release. Its callers open the files: storage.ConvertLegacy,
 // fsm.ConvertFirst, and node.convertDirectory, which calls both.
 //
 // This package is implementation: it is not offered to other programs, and any release may change it.

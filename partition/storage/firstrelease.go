@@ -19,18 +19,18 @@ import (
 	"pipelinedht/partition/legacy"
 )
 
-// ErrNoRoom is returned by ConvertFirst if the disk has no room for a second store. Nothing was changed.
-var ErrNoRoom = errors.New("too little disk space: the old files are kept, so the data need as much space again; " +
+// ErrNoSpace is returned by ConvertLegacy if the disk has no room for a second store. Nothing was changed.
+var ErrNoSpace = errors.New("too little disk space: the old files are kept, so the data need as much space again; " +
 	"nothing was changed: free some, or move the data directory to a larger disk")
 
-// errNoWitness is returned by Open for a store that IsFirst did not recognise.
+// errNoWitness is returned by Open for a store that IsLegacy did not recognise.
 var errNoWitness = errors.New("the first release made this store, but one of its files is missing, marker.witness.*: " +
 	"copy the directory here again, with all files; if the very first start was cut short, there is no such file, and " +
 	"nothing was ever stored")
 
-// IsFirst reports whether the first release has stored anything in a directory. Only that release makes a
+// IsLegacy reports whether the first release has stored anything in a directory. Only that release makes a
 // marker of this name, and it makes it before anything else.
-func IsFirst(fsys vfs.FS, dir string) (bool, error) {
+func IsLegacy(fsys vfs.FS, dir string) (bool, error) {
 	witness, err := atomicfs.ReadMarker(fsys, dir, "witness")
 	if errors.Is(err, fs.ErrNotExist) {
 		return false, nil
@@ -60,7 +60,7 @@ const (
 	tellEvery      = 10 * time.Second
 )
 
-// DamagedCopy is a copy that ConvertFirst could not read to its end. The new store has it as one that lacks
+// DamagedCopy is a copy that ConvertLegacy could not read to its end. The new store has it as one that lacks
 // everything, so its node gets it again from another node.
 type DamagedCopy struct {
 	Generation Generation
@@ -70,11 +70,11 @@ type DamagedCopy struct {
 	slot Slot
 }
 
-// ConvertFirst makes a store in o.Dir from a store of the first release. Both are in o.FS, which must be
+// ConvertLegacy makes a store in o.Dir from a store of the first release. Both are in o.FS, which must be
 // given. It only reads the old one, and returns ErrLocked if that is in use. meta converts a piece of
 // metadata. If it returns nil, the piece is left out. If other nodes do not have the damaged copies, the
 // caller must not use the new store.
-func ConvertFirst(
+func ConvertLegacy(
 	from string, o Options, meta func(name string, value []byte) ([]byte, error),
 ) (damaged []DamagedCopy, err error) {
 	if err := checkRoom(o.FS, from); err != nil {
@@ -206,7 +206,7 @@ func (c *conversion) giveUp(s Slot) {
 	c.b.putMissing(s, &partition.Missing{Everything: true})
 }
 
-// checkRoom returns ErrNoRoom unless the disk has room for a copy of a directory, and some more for
+// checkRoom returns ErrNoSpace unless the disk has room for a copy of a directory, and some more for
 // compactions.
 func checkRoom(fsys vfs.FS, dir string) error {
 	names, err := fsys.List(dir)
@@ -222,7 +222,7 @@ func checkRoom(fsys vfs.FS, dir string) error {
 	need += need / 8
 	usage, err := fsys.GetDiskUsage(dir)
 	if err == nil && usage.AvailBytes < need {
-		err = fmt.Errorf("%w (%d MB are needed, %d MB are free)", ErrNoRoom, need>>20, usage.AvailBytes>>20)
+		err = fmt.Errorf("%w (%d MB are needed, %d MB are free)", ErrNoSpace, need>>20, usage.AvailBytes>>20)
 	}
 	return err
 }

@@ -55,7 +55,7 @@ func convertDirectory(dir string, o storage.Options) error {
 	if o.FS == nil {
 		o.FS = vfs.Default
 	}
-	first, err := storage.IsFirst(o.FS, storeDir(dir))
+	first, err := storage.IsLegacy(o.FS, storeDir(dir))
 	if err != nil || !first && !has(dir, convertedName) && !has(dir, inPlaceName) {
 		return err
 	}
@@ -117,7 +117,7 @@ func makeConverted(dir string, o storage.Options) error {
 	o.Logger.Info("converting the data of the first release", "dir", dir)
 	o.Dir = storeDir(made)
 	var s state
-	damaged, err := storage.ConvertFirst(storeDir(dir), o, s.convertMeta)
+	damaged, err := storage.ConvertLegacy(storeDir(dir), o, s.convertMeta)
 	if err != nil {
 		return err
 	}

@@ -90,7 +90,7 @@ func TestAConversionGoesOnAfterACrashAtAnyStep(t *testing.T) {
 		if got := countRecords(t, dir); got != firstKeys {
 			t.Errorf("after a crash behind step %d: got %d records, want %d", crash, got, firstKeys)
 		}
-		if first, err := storage.IsFirst(vfs.Default, filepath.Join(dir, keptName, storeName)); err != nil || !first {
+		if first, err := storage.IsLegacy(vfs.Default, filepath.Join(dir, keptName, storeName)); err != nil || !first {
 			t.Errorf("after a crash behind step %d the old store is not in %s: %v", crash, keptName, err)
 		}
 		if entries, err := os.ReadDir(dir); err != nil || len(entries) != 3 {
@@ -107,8 +107,8 @@ func TestAConversionThatCannotBeMadeChangesNothing(t *testing.T) {
 		t.Errorf("with the files of an earlier conversion: got %v, want %v", err, errKept)
 	}
 	harness.Must(t, os.Remove(filepath.Join(dir, keptName)))
-	if err := convertOn(t, fullDisk{vfs.Default}, dir); !errors.Is(err, storage.ErrNoRoom) {
-		t.Errorf("on a full disk: got %v, want %v", err, storage.ErrNoRoom)
+	if err := convertOn(t, fullDisk{vfs.Default}, dir); !errors.Is(err, storage.ErrNoSpace) {
+		t.Errorf("on a full disk: got %v, want %v", err, storage.ErrNoSpace)
 	}
 
 	raft := filepath.Join(dir, "raft-1", "raft.db")
