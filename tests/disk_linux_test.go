@@ -101,8 +101,8 @@ func TestLongANodeBelowItsReserveTakesNoValues(t *testing.T) {
 			return fmt.Errorf("read-only: %v, %w", readOnly, err)
 		}
 		ring, err := nodes[1].Ring()
-		if err == nil && ring.Copies()["peer1"] > 0 {
-			err = fmt.Errorf("it has %d copies", ring.Copies()["peer1"])
+		if err == nil && ring.Replicas()["peer1"] > 0 {
+			err = fmt.Errorf("it has %d copies", ring.Replicas()["peer1"])
 		}
 		return err
 	})

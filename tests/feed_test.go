@@ -20,14 +20,14 @@ func TestAFeedGoesOnAtAnotherNode(t *testing.T) {
 	t.Parallel()
 	nodes := harness.DurableCluster(t, 3)
 	harness.Load(t, harness.Numbered("key", 500), nodes...)
-	f := harness.NewCopy("key")
+	f := harness.NewMirror("key")
 	follow(t, f, nodes[2], nodes[0], nodes[1])
 	harness.Await(t, time.Minute, "the copy has all keys", func() error { return f.Compare(nodes[0].Client) })
 	awaitEvents := func(what string, more int) {
 		t.Helper()
-		from, _, _ := f.Told()
+		from, _, _ := f.Received()
 		harness.Await(t, time.Minute, what, func() error {
-			if now, _, _ := f.Told(); now < from+more {
+			if now, _, _ := f.Received(); now < from+more {
 				return fmt.Errorf("%d events, want %d", now-from, more)
 			}
 			return nil
@@ -53,7 +53,7 @@ func TestAFeedGoesOnAtAnotherNode(t *testing.T) {
 	nodes[2].Kill()
 	awaitEvents("changes are told through another node", 200)
 	checkNoResets := func() {
-		if _, resets, _ := f.Told(); resets > 0 {
+		if _, resets, _ := f.Received(); resets > 0 {
 			t.Errorf("%d partitions were sent again after a moment", resets)
 		}
 	}
@@ -70,7 +70,7 @@ func TestAFeedGoesOnAtAnotherNode(t *testing.T) {
 	stopped.Store(true)
 	writers.Wait()
 	harness.Await(t, time.Minute, "the copy is what a reader sees", func() error { return f.Compare(nodes[0].Client) })
-	_, _, wrong := f.Told()
+	_, _, wrong := f.Received()
 	for _, text := range wrong {
 		t.Error(text)
 	}
@@ -78,7 +78,7 @@ func TestAFeedGoesOnAtAnotherNode(t *testing.T) {
 
 // follow keeps a copy up to date in the background until the test ends. When a feed breaks, it goes on at the
 // next node.
-func follow(t *testing.T, f *harness.Copy, nodes ...*harness.Node) {
+func follow(t *testing.T, f *harness.Mirror, nodes ...*harness.Node) {
 	ctx, cancel := context.WithCancel(context.Background())
 	done := make(chan struct{})
 	t.Cleanup(func() { cancel(); <-done })

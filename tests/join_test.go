@@ -45,7 +45,7 @@ func TestNodesJoinOneAfterAnotherAndEveryKeyIsReadOnEach(t *testing.T) {
 		harness.Verify(t, all.Only(keysOf(all, nodes[:i+1])), nodes[:i+1]...)
 	}
 	ring := checkMembers(t, all, nodes...)
-	for what, counts := range map[string]map[string]int{"primaries": ring.Primaries(), "copies": ring.Copies()} {
+	for what, counts := range map[string]map[string]int{"primaries": ring.Primaries(), "copies": ring.Replicas()} {
 		all := make([]int, 0, len(counts))
 		for _, n := range counts {
 			all = append(all, n)

@@ -81,8 +81,8 @@ func TestAFullNodeHearsOfDeletesInTheEnd(t *testing.T) {
 	harness.Await(t, time.Minute, "peer1 is full, and in no in-sync set", func() error {
 		put()
 		ring, err := nodes[1].Ring()
-		if err == nil && ring.Copies()["peer1"] > 0 {
-			err = fmt.Errorf("after %d values it has %d copies", len(keys), ring.Copies()["peer1"])
+		if err == nil && ring.Replicas()["peer1"] > 0 {
+			err = fmt.Errorf("after %d values it has %d copies", len(keys), ring.Replicas()["peer1"])
 		}
 		return err
 	})

@@ -19,8 +19,8 @@ import (
 type work struct {
 	*members
 	nodes []*harness.Node
-	kept  harness.Pairs // these keys never change
-	feed  *harness.Copy // of the registers
+	kept  harness.Pairs   // these keys never change
+	feed  *harness.Mirror // of the registers
 	lock  clients.Lock
 }
 
@@ -30,7 +30,7 @@ func startWork(t *testing.T, nodes []*harness.Node) *work {
 	w := &work{
 		nodes: nodes,
 		kept:  harness.Numbered("kept", 300),
-		feed:  harness.NewCopy("register-"),
+		feed:  harness.NewMirror("register-"),
 		lock:  clients.Lock{Key: "lock", TTL: 2 * time.Second, Least: 2 * time.Second},
 	}
 	harness.Load(t, w.kept, nodes...)
@@ -124,7 +124,7 @@ func (w *work) judge() {
 	wrong, summary := w.lock.Judge()
 	t.Log(summary)
 	harness.Await(t, time.Minute, "the feed has told of all", func() error { return w.feed.Compare(w.nodes[0].Client) })
-	events, _, outOfOrder := w.feed.Told()
+	events, _, outOfOrder := w.feed.Received()
 	t.Logf("the feed had %d events", events)
 	for _, text := range append(wrong, outOfOrder...) {
 		t.Error(text)

@@ -136,8 +136,8 @@ func (d *picture) addSummary(s *node.Status) {
 		io.WriteString(d.text, "  ")
 		d.addLines(2, reason)
 	}
-	if c := s.Copying; c != nil {
-		fmt.Fprintf(d.text, "  %s still to be built", node.Counted(c.Copies, "replica is", "replicas are"))
+	if c := s.Replicating; c != nil {
+		fmt.Fprintf(d.text, "  %s still to be built", node.Counted(c.Replicas, "replica is", "replicas are"))
 		if c.BytesLeft > 0 {
 			fmt.Fprintf(d.text, " (about %s)", shortSize(uint64(c.BytesLeft)))
 		}
@@ -282,10 +282,10 @@ func stateOf(n *node.NodeStatus) string {
 }
 
 func copiesOf(n *node.NodeStatus) string {
-	if n.Copies >= n.Target { // it hands some over
-		return fmt.Sprint(n.Copies)
+	if n.ReplicaCount >= n.Target { // it hands some over
+		return fmt.Sprint(n.ReplicaCount)
 	}
-	return fmt.Sprintf("%d/%d", n.Copies, n.Target)
+	return fmt.Sprintf("%d/%d", n.ReplicaCount, n.Target)
 }
 
 func usageOf(n *node.NodeStatus) (data, free, memory string) {

@@ -71,7 +71,7 @@ func (t *transfer) head() (*partition.TransferHead, error) {
 	if t.view.slot != 0 {
 		var err error
 		pos, err = t.view.Position(t.view.slot)
-		if errors.Is(err, storage.ErrNoCopy) { // dropped meanwhile
+		if errors.Is(err, storage.ErrNoReplica) { // dropped meanwhile
 			t.view.slot, pos, err = 0, partition.Position{LogStart: 1}, nil
 		}
 		if err != nil {

@@ -27,8 +27,8 @@ type copies struct {
 	router *router.Router
 	time   *clusterTime
 
-	damages atomic.Uint64  // copies that were found damaged since Open
-	found   []storage.Copy // in the store at Open; until there is a map
+	damages atomic.Uint64     // copies that were found damaged since Open
+	found   []storage.Replica // in the store at Open; until there is a map
 	// states has one element for each partition. begin makes it before the router has its first map. So only
 	// functions that have a map may use it.
 	states []copyState

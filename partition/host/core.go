@@ -41,7 +41,7 @@ type lockedCore struct {
 
 // newLockedCore returns the core for the copies that were found in the store. ahead is by how many
 // microseconds the cluster's time was ahead of the machine's time of day.
-func newLockedCore(cfg *Config, found []storage.Copy, ahead int64, deliver func(replica.Ready)) *lockedCore {
+func newLockedCore(cfg *Config, found []storage.Replica, ahead int64, deliver func(replica.Ready)) *lockedCore {
 	positions := make(map[partition.ID]partition.Position, len(found))
 	for _, c := range found {
 		positions[c.Partition] = c.Position

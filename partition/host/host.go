@@ -56,7 +56,7 @@ type Host struct {
 // present incarnation, the Host does not change the copies and serves nothing.
 func Open(cfg Config) (*Host, error) {
 	cfg = cfg.withDefaults()
-	found, err := cfg.Store.Copies(cfg.Generation)
+	found, err := cfg.Store.Replicas(cfg.Generation)
 	if err != nil {
 		return nil, fmt.Errorf("open replicas: %w", err)
 	}

@@ -35,7 +35,7 @@ func (h *Host) do(t *testing.T, kind partition.OpKind, key string, value []byte)
 // position returns the state of the only copy.
 func (h *Host) position(t *testing.T) partition.Position {
 	t.Helper()
-	copies, err := h.cfg.Store.Copies(1)
+	copies, err := h.cfg.Store.Replicas(1)
 	if err != nil || len(copies) != 1 {
 		t.Fatalf("copies: %+v, %v", copies, err)
 	}

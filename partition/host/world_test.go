@@ -246,13 +246,13 @@ func (w *world) waitUntilPlaced(limit time.Duration) {
 }
 
 // copies returns the copies in a node's store, by partition.
-func (w *world) copies(on id) map[partition.ID]storage.Copy {
+func (w *world) copies(on id) map[partition.ID]storage.Replica {
 	w.t.Helper()
-	list, err := w.node(on).cfg.Store.Copies(1)
+	list, err := w.node(on).cfg.Store.Replicas(1)
 	if err != nil {
 		w.t.Fatal(err)
 	}
-	copies := make(map[partition.ID]storage.Copy, len(list))
+	copies := make(map[partition.ID]storage.Replica, len(list))
 	for _, c := range list {
 		copies[c.Partition] = c
 	}

@@ -171,7 +171,7 @@ func (b *Batch) Drop(g Generation, p partition.ID, s Slot) {
 		b.refuse(s, err)
 		return
 	case !found || entry.Slot != s:
-		b.refuse(s, fmt.Errorf("drop partition %d of generation %d: %w", p, g, ErrNoCopy))
+		b.refuse(s, fmt.Errorf("drop partition %d of generation %d: %w", p, g, ErrNoReplica))
 		return
 	}
 	b.check(b.b.DeleteRange(appendPrefix(nil, s, kindCompacted), appendPrefix(nil, s, kindEnd), nil))
@@ -262,7 +262,7 @@ func (b *Batch) copy(s Slot) *stagedCopy {
 	}
 	c := &b.staged[i]
 	if c.dropped {
-		b.refuse(s, ErrNoCopy)
+		b.refuse(s, ErrNoReplica)
 		return nil
 	}
 	return c
@@ -397,7 +397,7 @@ type positions struct {
 	measured map[Slot]measurement // see BoundCompacted
 }
 
-// get returns where a copy stands, or ErrNoCopy if there is none.
+// get returns where a copy stands, or ErrNoReplica if there is none.
 func (p *positions) get(s Slot) (partition.Position, error) {
 	// The log (some hundred records, once for each copy) is read with the lock held. Otherwise a commit could
 	// fall between reading and remembering.
@@ -417,7 +417,7 @@ func (p *positions) get(s Slot) (partition.Position, error) {
 // dropped. damage says what is wrong with it.
 func (p *positions) getOrUseless(s Slot) (pos partition.Position, damage, err error) {
 	pos, err = p.get(s)
-	if !errors.Is(err, ErrCorrupt) && !errors.Is(err, ErrNoCopy) {
+	if !errors.Is(err, ErrCorrupt) && !errors.Is(err, ErrNoReplica) {
 		return pos, nil, err
 	}
 	pos = partition.PositionAfter(partition.EntryID{})

@@ -28,13 +28,13 @@ var misfits = map[string]struct {
 		b.Append(slot, &partition.Entry{LogRecord: partition.LogRecord{ID: label(3, 6)}}, 0)
 	}, storage.ErrMisfit},
 	"a trim beyond the end":     {func(b *storage.Batch, slot, empty storage.Slot) { b.Trim(slot, 6) }, storage.ErrMisfit},
-	"a slot never made":         {func(b *storage.Batch, slot, empty storage.Slot) { b.Append(99, put(3, 1, "a", ""), 0) }, storage.ErrNoCopy},
-	"a drop of another's entry": {func(b *storage.Batch, slot, empty storage.Slot) { b.Drop(1, 0, empty) }, storage.ErrNoCopy},
-	"a drop twice":              {func(b *storage.Batch, slot, empty storage.Slot) { b.Drop(1, 1, empty); b.Drop(1, 1, empty) }, storage.ErrNoCopy},
+	"a slot never made":         {func(b *storage.Batch, slot, empty storage.Slot) { b.Append(99, put(3, 1, "a", ""), 0) }, storage.ErrNoReplica},
+	"a drop of another's entry": {func(b *storage.Batch, slot, empty storage.Slot) { b.Drop(1, 0, empty) }, storage.ErrNoReplica},
+	"a drop twice":              {func(b *storage.Batch, slot, empty storage.Slot) { b.Drop(1, 1, empty); b.Drop(1, 1, empty) }, storage.ErrNoReplica},
 	"an entry for what dropped": {func(b *storage.Batch, slot, empty storage.Slot) {
 		b.Drop(1, 0, slot)
 		b.Append(slot, put(3, 6, "a", ""), 0)
-	}, storage.ErrNoCopy},
+	}, storage.ErrNoReplica},
 	"a cut at another's label": {func(b *storage.Batch, slot, empty storage.Slot) {
 		b.Begin(slot, &partition.TransferHead{After: label(3, 3), Position: to(3, 3)})
 	}, storage.ErrMisfit},

@@ -256,7 +256,7 @@ func refusesAll(t *testing.T, s *storage.Store, err error, fatal []error) {
 	defer v.Close()
 	_, _, _, get := s.Get(1, []byte("a"), math.MaxInt)
 	_, create := s.Create(0, 99)
-	_, copies := s.Copies(0)
+	_, copies := s.Replicas(0)
 	_, _, meta := s.Meta("a")
 	_, position := v.Position(1)
 	all := []error{

@@ -150,7 +150,7 @@ func TestADamagedCopyCanBeTakenInAnew(t *testing.T) {
 			overwrite(t, fs, []byte(c.suffix), c.change)
 
 			s = open(t, fs)
-			copies, err := s.Copies(1)
+			copies, err := s.Replicas(1)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -353,7 +353,7 @@ func judge(t *testing.T, what string, fs vfs.FS, slot storage.Slot) (noticed boo
 		return true, 0
 	}
 	defer s.Close()
-	copies, err := s.Copies(1)
+	copies, err := s.Replicas(1)
 	if err != nil || len(copies) == 1 && copies[0].Position.Missing != nil {
 		return true, 0
 	}

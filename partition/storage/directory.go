@@ -14,8 +14,8 @@ import (
 // Generation is one membership of the node in a cluster. They count from 1.
 type Generation uint64
 
-// Copy is one entry of a generation's directory, and where that copy stands.
-type Copy struct {
+// Replica is one entry of a generation's directory, and where that copy stands.
+type Replica struct {
 	Partition partition.ID
 	Slot      Slot
 	Origin    partition.Origin // zero for a copy that began in this generation
@@ -23,20 +23,20 @@ type Copy struct {
 }
 
 // code codes the entry without its partition, which is in the key.
-func (e *Copy) code(c *wire.Coder) {
+func (e *Replica) code(c *wire.Coder) {
 	wire.Number(c, &e.Slot)
 	wire.Number(c, &e.Origin.Cluster)
 	wire.Number(c, &e.Origin.Stamp)
 }
 
-func (b *Batch) putDirectoryEntry(g Generation, e *Copy) {
+func (b *Batch) putDirectoryEntry(g Generation, e *Replica) {
 	b.value.Reset()
 	e.code(&b.value)
 	b.set(appendDirectoryKey(b.key[:0], g, e.Partition), b.value.Whole())
 }
 
-func decodeDirectoryEntry(p partition.ID, buf []byte) (Copy, error) {
-	e, c := Copy{Partition: p}, wire.Decoder(buf)
+func decodeDirectoryEntry(p partition.ID, buf []byte) (Replica, error) {
+	e, c := Replica{Partition: p}, wire.Decoder(buf)
 	if e.code(&c); c.End() != nil {
 		return e, unusable("directory entry %x", buf)
 	}
@@ -44,7 +44,7 @@ func decodeDirectoryEntry(p partition.ID, buf []byte) (Copy, error) {
 }
 
 // directoryEntry looks a copy up. Its Position is left out.
-func (s *Store) directoryEntry(g Generation, p partition.ID) (c Copy, found bool, err error) {
+func (s *Store) directoryEntry(g Generation, p partition.ID) (c Replica, found bool, err error) {
 	v, found, err := s.value(appendDirectoryKey(nil, g, p))
 	if err != nil || !found {
 		return c, false, err
@@ -55,8 +55,8 @@ func (s *Store) directoryEntry(g Generation, p partition.ID) (c Copy, found bool
 
 // entries returns the directory of a generation from a partition on, ascending by partition. Positions are
 // left out.
-func (s *Store) entries(g Generation, from partition.ID) ([]Copy, error) {
-	var all []Copy
+func (s *Store) entries(g Generation, from partition.ID) ([]Replica, error) {
+	var all []Replica
 	err := s.scan(appendDirectoryKey(nil, g, from), appendDirectoryKey(nil, g+1, 0), func(k, v []byte) (bool, error) {
 		if len(k) != directoryKeyLen {
 			return false, unusable("directory key %x", k)
@@ -68,9 +68,9 @@ func (s *Store) entries(g Generation, from partition.ID) ([]Copy, error) {
 	return all, err
 }
 
-// Copies returns the directory of a generation with the copies' positions, ascending by partition. A copy
+// Replicas returns the directory of a generation with the copies' positions, ascending by partition. A copy
 // whose base or log is damaged is listed as one that lacks everything.
-func (s *Store) Copies(g Generation) ([]Copy, error) {
+func (s *Store) Replicas(g Generation) ([]Replica, error) {
 	copies, err := s.entries(g, 0)
 	for i := range copies {
 		if err != nil {
@@ -101,7 +101,7 @@ func (s *Store) Create(g Generation, p partition.ID) (Slot, error) {
 	if err == nil {
 		b := s.NewBatch()
 		b.putNumber(kindNextSlot, uint64(slot+1))
-		b.putDirectoryEntry(g, &Copy{Partition: p, Slot: slot})
+		b.putDirectoryEntry(g, &Replica{Partition: p, Slot: slot})
 		empty := partition.PositionAfter(partition.EntryID{})
 		b.putBase(slot, &empty)
 		err = b.commit(false)
@@ -113,7 +113,7 @@ func (s *Store) Create(g Generation, p partition.ID) (Slot, error) {
 	return slot, nil
 }
 
-// MoveCopies ends one generation and begins the next, in one durable batch. The copies named in moves go to
+// MoveReplicas ends one generation and begins the next, in one durable batch. The copies named in moves go to
 // generation to, with the given origins. All other copies of from are dropped. meta is written, and a nil
 // value in it deletes.
 //
@@ -121,9 +121,9 @@ func (s *Store) Create(g Generation, p partition.ID) (Slot, error) {
 // and terms start again in the next. So the copy then stands at its old sequence, under term 0, which no
 // cluster gives, with an empty log. Another node can only copy all of it.
 //
-// If it returns ErrNoCopy, ErrIncomplete or ErrExists, a copy to be moved does not exist, is incomplete, or
+// If it returns ErrNoReplica, ErrIncomplete or ErrExists, a copy to be moved does not exist, is incomplete, or
 // is in generation to already. Then nothing was changed.
-func (s *Store) MoveCopies(from, to Generation, moves map[partition.ID]partition.Origin, meta map[string][]byte) error {
+func (s *Store) MoveReplicas(from, to Generation, moves map[partition.ID]partition.Origin, meta map[string][]byte) error {
 	s.directory.Lock()
 	defer s.directory.Unlock()
 	b := s.NewBatch()
@@ -163,7 +163,7 @@ func (b *Batch) moveCopies(from, to Generation, moves map[partition.ID]partition
 		b.forgetLog(c.Slot)
 	}
 	if moved < len(moves) {
-		return fmt.Errorf("%d of %d: %w", len(moves)-moved, len(moves), ErrNoCopy)
+		return fmt.Errorf("%d of %d: %w", len(moves)-moved, len(moves), ErrNoReplica)
 	}
 	return b.err
 }

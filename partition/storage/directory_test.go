@@ -15,7 +15,7 @@ import (
 // directory prints the copies of a generation, one line each.
 func directory(t testing.TB, s *storage.Store, g storage.Generation) string {
 	t.Helper()
-	copies, err := s.Copies(g)
+	copies, err := s.Replicas(g)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -83,7 +83,7 @@ func TestCopiesMoveToTheNextGeneration(t *testing.T) {
 	slots := fill(t, s)
 	commit(t, s, func(b *storage.Batch) { b.Append(slots[0], remove(12, 6, "0-1", true), 5) })
 	origin := partition.Origin{Cluster: 0xabc, Stamp: 1006}
-	err := s.MoveCopies(1, 2, map[partition.ID]partition.Origin{0: origin, 2: {}, 3: origin},
+	err := s.MoveReplicas(1, 2, map[partition.ID]partition.Origin{0: origin, 2: {}, 3: origin},
 		map[string][]byte{"generation": {2}})
 	if err != nil {
 		t.Fatal(err)
@@ -129,14 +129,14 @@ func TestAMoveThatCannotBeMadeChangesNothing(t *testing.T) {
 		keep partition.ID
 		want error
 	}{
-		"no such replica":      {2, 9, storage.ErrNoCopy},
+		"no such replica":      {2, 9, storage.ErrNoReplica},
 		"taken already":        {2, 1, storage.ErrExists},
 		"not whole":            {2, 2, storage.ErrIncomplete},
 		"into the same":        {1, 0, storage.ErrExists},
 		"not whole, elsewhere": {3, 2, storage.ErrIncomplete},
 	} {
 		moves := map[partition.ID]partition.Origin{0: {}, c.keep: {}}
-		err := s.MoveCopies(1, c.to, moves, map[string][]byte{"moved": {1}})
+		err := s.MoveReplicas(1, c.to, moves, map[string][]byte{"moved": {1}})
 		if !errors.Is(err, c.want) {
 			t.Errorf("%s: %v, want %v", name, err, c.want)
 		}
@@ -181,7 +181,7 @@ func TestAGenerationIsScannedInPieces(t *testing.T) {
 	s := open(t, vfs.NewMem())
 	slots := fill(t, s)
 	commit(t, s, func(b *storage.Batch) { b.Append(slots[1], remove(12, 6, "1-3", true), 5) })
-	if err := s.MoveCopies(1, 2, map[partition.ID]partition.Origin{0: {}, 1: {Cluster: 5, Stamp: 1003}, 2: {}, 3: {}}, nil); err != nil {
+	if err := s.MoveReplicas(1, 2, map[partition.ID]partition.Origin{0: {}, 1: {Cluster: 5, Stamp: 1003}, 2: {}, 3: {}}, nil); err != nil {
 		t.Fatal(err)
 	}
 	other := create(t, s, 3, 0)

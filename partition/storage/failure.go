@@ -37,11 +37,11 @@ var (
 	// ErrFailed is returned by every call once a write has failed. It is not known how much of the last
 	// batches is durable. End the process and start again.
 	ErrFailed = errors.New("store has failed and is closed to all use: restart the node")
-	// ErrExists is returned by Create and MoveCopies if the generation has a replica of that partition already.
+	// ErrExists is returned by Create and MoveReplicas if the generation has a replica of that partition already.
 	ErrExists = errors.New("the generation has a replica of that partition already")
-	// ErrNoCopy means that the slot has no copy, or the generation has no copy of that partition.
-	ErrNoCopy = errors.New("no such replica")
-	// ErrIncomplete is returned by MoveCopies, because an incomplete copy cannot be kept.
+	// ErrNoReplica means that the slot has no copy, or the generation has no copy of that partition.
+	ErrNoReplica = errors.New("no such replica")
+	// ErrIncomplete is returned by MoveReplicas, because an incomplete copy cannot be kept.
 	ErrIncomplete = errors.New("the replica is incomplete")
 	// ErrMisfit is returned by Commit if an entry does not follow on what the copy has. Nothing was written.
 	ErrMisfit = errors.New("does not follow on the replica's log")

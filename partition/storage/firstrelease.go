@@ -46,7 +46,7 @@ type conversion struct {
 	made   *Store
 	b      *Batch
 	meta   func(name string, value []byte) ([]byte, error)
-	copies []DamagedCopy // all that the directory has, without an error
+	copies []DamagedReplica // all that the directory has, without an error
 
 	log   *slog.Logger
 	told  time.Time
@@ -60,9 +60,9 @@ const (
 	tellEvery      = 10 * time.Second
 )
 
-// DamagedCopy is a copy that ConvertLegacy could not read to its end. The new store has it as one that lacks
+// DamagedReplica is a copy that ConvertLegacy could not read to its end. The new store has it as one that lacks
 // everything, so its node gets it again from another node.
-type DamagedCopy struct {
+type DamagedReplica struct {
 	Generation Generation
 	Partition  partition.ID
 	Err        error // what is wrong with it
@@ -76,7 +76,7 @@ type DamagedCopy struct {
 // caller must not use the new store.
 func ConvertLegacy(
 	from string, o Options, meta func(name string, value []byte) ([]byte, error),
-) (damaged []DamagedCopy, err error) {
+) (damaged []DamagedReplica, err error) {
 	if err := checkRoom(o.FS, from); err != nil {
 		return nil, err
 	}
@@ -167,7 +167,7 @@ func checkExtent(fsys vfs.FS, path string, durable legacy.Extent, end func(file 
 
 // run converts the node's own keys, and then one copy after the other, so that damage in one does not stop
 // the others.
-func (c *conversion) run() (damaged []DamagedCopy, err error) {
+func (c *conversion) run() (damaged []DamagedReplica, err error) {
 	if err := c.takeSlot(nodeSlot); err != nil {
 		if errors.Is(err, legacy.ErrDamaged) {
 			err = unusable("%w", err)
@@ -303,8 +303,8 @@ func (c *conversion) takeNode(kind byte, rest, v []byte) error {
 			return errors.Join(err, ErrNotStore)
 		}
 		g, p := Generation(binary.BigEndian.Uint64(rest)), partition.ID(binary.BigEndian.Uint32(rest[8:]))
-		c.b.putDirectoryEntry(g, &Copy{Partition: p, Slot: Slot(slot), Origin: origin})
-		c.copies = append(c.copies, DamagedCopy{Generation: g, Partition: p, slot: Slot(slot)})
+		c.b.putDirectoryEntry(g, &Replica{Partition: p, Slot: Slot(slot), Origin: origin})
+		c.copies = append(c.copies, DamagedReplica{Generation: g, Partition: p, slot: Slot(slot)})
 	case kindMeta:
 		value, err := c.meta(string(rest), v)
 		if err != nil {

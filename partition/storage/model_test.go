@@ -184,7 +184,7 @@ func (m *model) draw() string {
 }
 
 // drawCopies prints the copies in a directory, as a store or a view has them.
-func drawCopies(t rapid.TB, from getter, directory map[storage.Generation][]storage.Copy) string {
+func drawCopies(t rapid.TB, from getter, directory map[storage.Generation][]storage.Replica) string {
 	t.Helper()
 	var out strings.Builder
 	for g := range storage.Generation(generations) {
@@ -233,11 +233,11 @@ func draw(t rapid.TB, s *storage.Store) string {
 	return drawCopies(t, s, directories(t, s)) + out.String()
 }
 
-func directories(t rapid.TB, s *storage.Store) map[storage.Generation][]storage.Copy {
+func directories(t rapid.TB, s *storage.Store) map[storage.Generation][]storage.Replica {
 	t.Helper()
-	all := map[storage.Generation][]storage.Copy{}
+	all := map[storage.Generation][]storage.Replica{}
 	for g := range storage.Generation(generations) {
-		copies, err := s.Copies(g)
+		copies, err := s.Replicas(g)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -510,7 +510,7 @@ func (w *workload) move(from, to storage.Generation) error {
 	w.model.copies[from] = map[partition.ID]*modelCopy{}
 	change := w.meta()
 	w.planned(had+len(change) > 0)
-	return w.store.MoveCopies(from, to, moves, change)
+	return w.store.MoveReplicas(from, to, moves, change)
 }
 
 func (w *workload) dropGeneration(g storage.Generation) error {
@@ -590,7 +590,7 @@ func TestTheStoreIsWhatTheModelSays(t *testing.T) {
 // were opened.
 type oldViews struct {
 	views     map[storage.Slot]*storage.View
-	directory map[storage.Generation][]storage.Copy
+	directory map[storage.Generation][]storage.Replica
 	want      string
 }
 

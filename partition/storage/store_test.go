@@ -278,7 +278,7 @@ func TestViewStaysAsItWas(t *testing.T) {
 		}
 		now := s.View(slot)
 		defer now.Close()
-		if _, err := now.Position(slot); !errors.Is(err, storage.ErrNoCopy) {
+		if _, err := now.Position(slot); !errors.Is(err, storage.ErrNoReplica) {
 			t.Errorf("position of a dropped copy: %v", err)
 		}
 	})
@@ -294,8 +294,8 @@ func TestADroppedCopyIsGone(t *testing.T) {
 		}
 		b := s.NewBatch()
 		b.Append(slot, put(1, 2, "a", "late"), 0)
-		if err := b.Commit(); !errors.Is(err, storage.ErrNoCopy) {
-			t.Errorf("appended to what is gone: %v, want %v", err, storage.ErrNoCopy)
+		if err := b.Commit(); !errors.Is(err, storage.ErrNoReplica) {
+			t.Errorf("appended to what is gone: %v, want %v", err, storage.ErrNoReplica)
 		}
 		again := create(t, s, 1, 0)
 		if got := describe(position(t, s, 1, again)); again == slot || got != "log 1 to 0/0 terms [] stamp 0 commit 0" {

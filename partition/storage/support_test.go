@@ -183,7 +183,7 @@ func position(t testing.TB, s *storage.Store, g storage.Generation, slot storage
 	if err != nil {
 		t.Fatal(err)
 	}
-	copies, err := s.Copies(g)
+	copies, err := s.Replicas(g)
 	if err != nil {
 		t.Fatal(err)
 	}

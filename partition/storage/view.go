@@ -45,7 +45,7 @@ func (s *Store) View(slot Slot) *View {
 	return &View{reader{from, s.failure}, closer}
 }
 
-// Position returns where the copy stood, or ErrNoCopy if it did not exist.
+// Position returns where the copy stood, or ErrNoReplica if it did not exist.
 func (v *View) Position(s Slot) (partition.Position, error) { return v.position(s) }
 
 // Close ends the view. It must not be used any more.
@@ -259,7 +259,7 @@ func (r reader) position(s Slot) (partition.Position, error) {
 		return true, nil
 	})
 	if err == nil && !known {
-		err = ErrNoCopy
+		err = ErrNoReplica
 	}
 	if err != nil {
 		return pos, fmt.Errorf("slot %d: %w", s, err)

@@ -19,7 +19,7 @@ const (
 
 // follow updates a client's copy by one feed after another, each from another node, until ctx ends. Between
 // two feeds there is a pause.
-func (t *traffic) follow(ctx context.Context, copied *harness.Copy, rng *rand.Rand) {
+func (t *traffic) follow(ctx context.Context, copied *harness.Mirror, rng *rand.Rand) {
 	for ctx.Err() == nil {
 		t.visit(rng, func(stay context.Context, m *member) {
 			ctx, hangUp := context.WithTimeout(ctx, time.Duration(rng.Int64N(int64(longestFeed))))
@@ -63,7 +63,7 @@ func (r *run) judgeCopies() {
 		if err != nil {
 			r.violation("those who watch do not know what a reader sees: %v", err)
 		}
-		events, resets, wrong := copied.Told()
+		events, resets, wrong := copied.Received()
 		for _, text := range wrong {
 			r.violation("a feed: %s", text)
 		}

@@ -35,7 +35,7 @@ type traffic struct {
 	hot     *hot
 	locks   []*clients.Lock
 	waits   *clients.Waits
-	copies  []*harness.Copy
+	copies  []*harness.Mirror
 
 	seed    uint64
 	sparing bool // clients write no large values, which would fill the nodes
@@ -63,7 +63,7 @@ func newTraffic(seed uint64) *traffic {
 		hot:     newHot(),
 		locks:   []*clients.Lock{{Key: "lock-1", TTL: lockTTL, Least: lockTTL}, {Key: "lock-2", TTL: lockTTL, Least: lockTTL}},
 		waits:   &clients.Waits{Within: toldWithin},
-		copies:  []*harness.Copy{harness.NewCopy(oncePrefix), harness.NewCopy(registerPrefix)},
+		copies:  []*harness.Mirror{harness.NewMirror(oncePrefix), harness.NewMirror(registerPrefix)},
 		seed:    seed,
 	}
 	t.ctx, t.cancel = context.WithCancel(context.Background())

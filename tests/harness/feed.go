@@ -16,9 +16,9 @@ import (
 // silence is how long a feed may say nothing. A node tells something every 15 seconds.
 const silence = 25 * time.Second
 
-// Copy is a copy of all keys with a prefix, which is kept by feeds alone: by the rules in docs/guides/watch.md. One
+// Mirror is a copy of all keys with a prefix, which is kept by feeds alone: by the rules in docs/guides/watch.md. One
 // goroutine follows the feeds; others may look at the copy meanwhile.
-type Copy struct {
+type Mirror struct {
 	// Brought: nodes that join may bring older versions of keys that were deleted, so any order is right. Set
 	// it before Follow.
 	Brought bool
@@ -40,12 +40,12 @@ type copied struct {
 	deleted   bool // the key has no value; ETag names the last one
 }
 
-// NewCopy returns a copy that has no keys yet.
-func NewCopy(prefix string) *Copy { return &Copy{prefix: prefix, keys: make(map[string]copied)} }
+// NewMirror returns a copy that has no keys yet.
+func NewMirror(prefix string) *Mirror { return &Mirror{prefix: prefix, keys: make(map[string]copied)} }
 
 // Follow follows a feed of the client's node until it breaks, or ctx ends, and returns why. The next call
 // goes on from there, with any node of the cluster.
-func (c *Copy) Follow(ctx context.Context, from *Client) error {
+func (c *Mirror) Follow(ctx context.Context, from *Client) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	timer := time.AfterFunc(silence, cancel)
@@ -83,7 +83,7 @@ func (c *Copy) Follow(ctx context.Context, from *Client) error {
 
 // unmark takes back the marks of a reset after which the feed broke. The next feed sends what has changed
 // since the last id, or has a reset of its own.
-func (c *Copy) unmark() {
+func (c *Mirror) unmark() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for key, one := range c.keys {
@@ -100,7 +100,7 @@ type event struct {
 	ID        string
 }
 
-func (c *Copy) take(e *event) {
+func (c *Mirror) take(e *event) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.told++
@@ -132,15 +132,15 @@ func version(etag string) uint64 {
 	return n
 }
 
-// Told returns how many events there were, how many of them were resets, and what was told in a wrong order.
-func (c *Copy) Told() (events, resets int, wrong []string) {
+// Received returns how many events there were, how many of them were resets, and what was told in a wrong order.
+func (c *Mirror) Received() (events, resets int, wrong []string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.told, c.resets, c.wrong
 }
 
 // Lacks returns an error if the copy does not have all of these keys.
-func (c *Copy) Lacks(keys []string) error {
+func (c *Mirror) Lacks(keys []string) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, key := range keys {
@@ -152,7 +152,7 @@ func (c *Copy) Lacks(keys []string) error {
 }
 
 // Compare returns how the copy differs from what a node lists.
-func (c *Copy) Compare(n *Client) error {
+func (c *Mirror) Compare(n *Client) error {
 	listed, err := n.List(c.prefix)
 	if err != nil {
 		return err

@@ -152,8 +152,8 @@ func (r *Ring) Primaries() map[string]int {
 	return r.count(func(row RingRow) []string { return []string{row.Primary} })
 }
 
-// Copies returns how many copies each peer has in sync, by name.
-func (r *Ring) Copies() map[string]int {
+// Replicas returns how many copies each peer has in sync, by name.
+func (r *Ring) Replicas() map[string]int {
 	return r.count(func(row RingRow) []string { return row.InSync })
 }
 

@@ -95,7 +95,7 @@ func (c *Clock) Open(store *storage.Store, generation storage.Generation) error 
 		c.learn(time.UnixMicro(micros))
 		return nil
 	}
-	copies, err := store.Copies(generation)
+	copies, err := store.Replicas(generation)
 	if err != nil {
 		return fmt.Errorf("read the versions in the replicas: %w", err)
 	}

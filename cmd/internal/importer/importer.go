@@ -45,7 +45,7 @@ const (
 //   - The old generation is deleted only when the cluster has every record.
 type Importer struct {
 	Config
-	copies map[partition.ID]storage.Copy // of the old generation
+	copies map[partition.ID]storage.Replica // of the old generation
 
 	ctx context.Context // of the writes that First starts
 	wg  sync.WaitGroup  // of their goroutines
@@ -117,13 +117,13 @@ type Config struct {
 
 // New returns an importer that has not begun. ctx ends what it does for requests.
 func New(ctx context.Context, cfg Config) (*Importer, error) {
-	copies, err := cfg.Store.Copies(cfg.Intent.From)
+	copies, err := cfg.Store.Replicas(cfg.Intent.From)
 	if err != nil {
 		return nil, fmt.Errorf("read the data to import: %w", err)
 	}
 	im := &Importer{
 		Config: cfg,
-		copies: make(map[partition.ID]storage.Copy, len(copies)),
+		copies: make(map[partition.ID]storage.Replica, len(copies)),
 		ctx:    ctx,
 		all:    make(chan struct{}),
 		early:  make(map[string]bool),
@@ -288,7 +288,7 @@ func (im *Importer) First(ctx context.Context, key []byte) error {
 	return nil
 }
 
-func (im *Importer) writeKey(c storage.Copy, key []byte) error {
+func (im *Importer) writeKey(c storage.Replica, key []byte) error {
 	value, found, closer, err := im.Store.Get(c.Slot, key, math.MaxInt)
 	if err != nil {
 		return fmt.Errorf("read the data to import: %w", err)

@@ -54,7 +54,7 @@ func baggage(t *testing.T, origin partition.Origin, entries ...partition.Entry) 
 		moves[p] = origin
 	}
 	if origin != (partition.Origin{}) {
-		if err := s.MoveCopies(1, 2, moves, nil); err != nil {
+		if err := s.MoveReplicas(1, 2, moves, nil); err != nil {
 			t.Fatal(err)
 		}
 	}

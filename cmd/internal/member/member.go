@@ -62,7 +62,7 @@ type Bootstrap struct {
 type Config struct {
 	Record Record
 	Raft   fsm.Config       // what the node knows of it; Open adds the rest
-	Copies host.Config      // the same; ReplyBytes is also the memory for large values on their way from other nodes
+	Host   host.Config      // the same; ReplyBytes is also the memory for large values on their way from other nodes
 	Net    transport.Config // the same
 
 	Logger *slog.Logger
@@ -125,7 +125,7 @@ func Open(cfg Config) (*Member, error) {
 	r := cfg.Record
 	ms := &Member{Record: r, cfg: cfg, hasCopies: make(chan struct{})}
 	ms.admitOld = sync.OnceValue(func() error {
-		return cfg.Copies.Store.ForgetStamps(r.Generation, func(partition.ID) bool { return true })
+		return cfg.Host.Store.ForgetStamps(r.Generation, func(partition.ID) bool { return true })
 	})
 	ms.Log = slog.New(namer{cfg.Logger.Handler(), ms})
 	ms.ctx, ms.cancel = context.WithCancelCause(context.Background())
@@ -136,7 +136,7 @@ func Open(cfg Config) (*Member, error) {
 	c := cfg.Net
 	c.Self = transport.Identity{Cluster: r.Cluster, Node: r.Node, Incarnation: r.Incarnation, Address: address}
 	c.Resolve, c.Handler, c.Logger = ms.Peers.addressOf, handler{ms}, ms.Log
-	c.RequestBytes, c.FrameBytes = cfg.Copies.ReplyBytes, cfg.Copies.ReplyBytes
+	c.RequestBytes, c.FrameBytes = cfg.Host.ReplyBytes, cfg.Host.ReplyBytes
 	ms.net = transport.New(c)
 	ms.Peers.heard = ms.net.Heard
 	ms.JoinRPC = &joinrpc.Client{Net: ms.net, Address: address, Log: ms.Log, Self: func() joinrpc.Response {
@@ -216,10 +216,10 @@ func (ms *Member) openCopies(ctx context.Context) error {
 	if _, err := ms.Raft.WaitFor(ctx, func(*partition.Map) bool { return true }); err != nil {
 		return fmt.Errorf("wait for the partition map: %w", err)
 	}
-	c, r := ms.cfg.Copies, &ms.Record
+	c, r := ms.cfg.Host, &ms.Record
 	c.Self, c.Incarnation, c.Generation = r.Node, r.Incarnation, r.Generation
 	c.Net, c.Cluster, c.Logger = ms.net, ms.Raft, ms.Log
-	c.Keep, c.WhyUnserved = ms.KeepsCopy, ms.Quorum.whyUnserved
+	c.Keep, c.WhyUnserved = ms.KeepsReplica, ms.Quorum.whyUnserved
 	if r.Bootstrap != nil && r.Bootstrap.Left {
 		c.Tombstones = 1 // while the node stands alone
 	}
@@ -286,11 +286,11 @@ func (ms *Member) IsCaughtUp() bool {
 	return ms.caughtUp.Load()
 }
 
-// KeepsCopy tells the host whether a copy stays in the store when the map has no place for it here any more.
+// KeepsReplica tells the host whether a copy stays in the store when the map has no place for it here any more.
 // A leaving node keeps what KeepOnly says. A node that is removed without asking for it keeps
 // everything, because it may be the only one with the data, and its operator is told that the data is kept.
 // For the same reason a leaving node keeps a stale replica while all in-sync replicas are down.
-func (ms *Member) KeepsCopy(p partition.ID) bool {
+func (ms *Member) KeepsReplica(p partition.ID) bool {
 	m := ms.Raft.Map()
 	if keep := ms.keep.Load(); keep != nil {
 		return (*keep)[p] || m != nil && countLive(m, &m.Table[p]) == 0

@@ -122,18 +122,18 @@ func unsentOf(h *host.Host, m *partition.Map, self partition.NodeID) unsent {
 	return left
 }
 
-// Copying says how much has to be copied until all replicas are where they should be.
-type Copying struct {
-	Copies      int     `json:"copies"`                 // still to be made
+// Replicating says how much has to be copied until all replicas are where they should be.
+type Replicating struct {
+	Replicas    int     `json:"copies"`                 // still to be made
 	BytesLeft   int64   `json:"bytes_left,omitempty"`   // estimated; see Backlog.Bytes
 	SecondsLeft float64 `json:"seconds_left,omitempty"` // estimated; absent if that is not possible
 	Stalled     bool    `json:"stalled,omitempty"`      // some of it has made no progress for stallAfter
 }
 
 // copyingOf adds the backlogs up. It returns nil if no replica is on its way to a node that answers.
-func copyingOf(m *partition.Map, reports map[partition.NodeID]*NodeReport) *Copying {
-	c := &Copying{Copies: member.CountMissing(m)}
-	if c.Copies == 0 || !slices.ContainsFunc(m.Table, func(row partition.Row) bool {
+func copyingOf(m *partition.Map, reports map[partition.NodeID]*NodeReport) *Replicating {
+	c := &Replicating{Replicas: member.CountMissing(m)}
+	if c.Replicas == 0 || !slices.ContainsFunc(m.Table, func(row partition.Row) bool {
 		return slices.ContainsFunc(row.Target, func(id partition.NodeID) bool { return reports[id] != nil && !slices.Contains(row.InSync, id) })
 	}) {
 		return nil
@@ -142,15 +142,15 @@ func copyingOf(m *partition.Map, reports map[partition.NodeID]*NodeReport) *Copy
 	counted, fastest := 0, 0.0
 	for _, r := range reports {
 		if r.Replicas == nil { // an older release
-			return &Copying{Copies: c.Copies}
+			return &Replicating{Replicas: c.Replicas}
 		}
 		if b := r.Replicas.Backlog; b != nil {
 			c.BytesLeft, c.Stalled = c.BytesLeft+b.Bytes, c.Stalled || b.Stalled
 			backlogs, counted, fastest = append(backlogs, b), counted+b.Replicas, max(fastest, b.Rate)
 		}
 	}
-	if 0 < counted && counted < c.Copies { // replicas that no primary has reported yet count as the mean
-		c.BytesLeft = c.BytesLeft / int64(counted) * int64(c.Copies)
+	if 0 < counted && counted < c.Replicas { // replicas that no primary has reported yet count as the mean
+		c.BytesLeft = c.BytesLeft / int64(counted) * int64(c.Replicas)
 	}
 	if fastest > 0 && !c.Stalled {
 		// No primary can send for another, so the last one to finish decides. One without a rate has just begun.

@@ -9,7 +9,7 @@ import (
 )
 
 // copyingAfter observes the backlog of one replica for so many seconds, and returns what the status says then.
-func copyingAfter(seconds int, megabytesLeft func(second int) int) *Copying {
+func copyingAfter(seconds int, megabytesLeft func(second int) int) *Replicating {
 	var meter backlogMeter
 	report := new(ReplicaReport)
 	m := &partition.Map{
@@ -27,13 +27,13 @@ func TestTheTimeLeftFollowsBytesAndProgress(t *testing.T) {
 		name    string
 		seconds int
 		left    func(second int) int
-		want    Copying
+		want    Replicating
 	}{
-		{"it has just begun", 0, func(int) int { return 900 }, Copying{1, 900e6, 0, false}},
-		{"within one partition", 10, func(s int) int { return 900 - 10*s }, Copying{1, 800e6, 81, false}},
-		{"it has slowed down", 300, func(s int) int { return 9000 - s - 50*min(s, 100) }, Copying{1, 3700e6, 3701, false}},
-		{"it starts again and again", 45, func(s int) int { return 58 - 8*(s%7) }, Copying{1, 34e6, 0, true}},
-		{"it goes on after an outage", 3610, func(s int) int { return 900 - 10*max(0, s-3600) }, Copying{1, 800e6, 81, false}},
+		{"it has just begun", 0, func(int) int { return 900 }, Replicating{1, 900e6, 0, false}},
+		{"within one partition", 10, func(s int) int { return 900 - 10*s }, Replicating{1, 800e6, 81, false}},
+		{"it has slowed down", 300, func(s int) int { return 9000 - s - 50*min(s, 100) }, Replicating{1, 3700e6, 3701, false}},
+		{"it starts again and again", 45, func(s int) int { return 58 - 8*(s%7) }, Replicating{1, 34e6, 0, true}},
+		{"it goes on after an outage", 3610, func(s int) int { return 900 - 10*max(0, s-3600) }, Replicating{1, 800e6, 81, false}},
 	} {
 		if got := copyingAfter(c.seconds, c.left); *got != c.want {
 			t.Errorf("%s: got %+v, want %+v", c.name, *got, c.want)
@@ -55,14 +55,14 @@ func TestAHandoverIsNoProgress(t *testing.T) {
 // expectTrueEstimates compares what node a's status estimates with the simulated time until all is copied.
 func (c *cluster) expectTrueEstimates(what string) {
 	c.t.Helper()
-	var said []Copying // one a second
+	var said []Replicating // one a second
 	for len(said) < 120 {
 		time.Sleep(time.Second)
 		s := c.status("a")
-		if s.Copying == nil {
+		if s.Replicating == nil {
 			break
 		}
-		said = append(said, *s.Copying)
+		said = append(said, *s.Replicating)
 	}
 	if len(said) < 8 {
 		c.t.Fatalf("%s: too quick to judge the estimates: %v", what, said)

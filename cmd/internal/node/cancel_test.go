@@ -62,7 +62,7 @@ func TestALeaveIsCancelledAtEachStepUntilItIsTooLate(t *testing.T) {
 			errIs(t, aborted, member.ErrCancelled)
 			expectWords(t, aborted, "the leave was cancelled: d stays")
 			for p := range c.partitions {
-				if d.membership().KeepsCopy(partition.ID(p)) {
+				if d.membership().KeepsReplica(partition.ID(p)) {
 					t.Errorf("step %d: d would still keep partition %d for itself", step, p)
 				}
 			}
@@ -97,7 +97,7 @@ func TestANodeThatStaysDeletesWhatItHadKeptForItself(t *testing.T) {
 		c.configure("a", httpapi.SettingsChange{Replicas: 1})
 		c.awaitReplicas("b", 1)
 		time.Sleep(time.Minute)
-		if copies, err := b.store.Copies(b.membership().Record.Generation); err != nil || len(copies) != 4 {
+		if copies, err := b.store.Replicas(b.membership().Record.Generation); err != nil || len(copies) != 4 {
 			t.Fatalf("b has kept %d replicas, want 4: %v", len(copies), err)
 		}
 		b.membership().Stay()

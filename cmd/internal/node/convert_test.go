@@ -253,7 +253,7 @@ func convertDamaged(t *testing.T, damage func(*testing.T, string) vfs.FS) {
 	harness.Must(t, err)
 	s, _, err := readState(store)
 	harness.Must(t, err)
-	copies, err := store.Copies(s.Membership.Generation)
+	copies, err := store.Replicas(s.Membership.Generation)
 	harness.Must(t, errors.Join(err, store.Close()))
 	damaged := 0
 	for _, c := range copies {

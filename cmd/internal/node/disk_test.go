@@ -239,7 +239,7 @@ func TestTheOnlyCopyIsBroughtIntoAnotherClusterThoughItsLogIsDamaged(t *testing.
 		if err != nil {
 			t.Fatal(err)
 		}
-		copies, err := store.Copies(1)
+		copies, err := store.Replicas(1)
 		if err != nil || len(copies) != 2 {
 			t.Fatalf("%d copies, %v", len(copies), err)
 		}

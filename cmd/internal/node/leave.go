@@ -92,7 +92,7 @@ func chooseCopies(store *storage.Store, ms *member.Member) ([]partition.ID, erro
 	var keep []partition.ID
 	m := ms.Raft.Map()
 	if ms.IsOver() || m != nil && !member.IsStaying(m, ms.Record.Node) {
-		copies, err := store.Copies(ms.Record.Generation)
+		copies, err := store.Replicas(ms.Record.Generation)
 		if err != nil {
 			return nil, fmt.Errorf("list the replicas: %w", err)
 		}
@@ -208,7 +208,7 @@ func (n *Node) keepCopies(ms *member.Member) (state, error) {
 	if m != nil {
 		stamp, version = m.Stamp, m.Version
 	}
-	copies, err := n.store.Copies(old.Generation)
+	copies, err := n.store.Replicas(old.Generation)
 	if err != nil {
 		return state{}, fmt.Errorf("list the replicas to keep: %w", err)
 	}
@@ -219,9 +219,9 @@ func (n *Node) keepCopies(ms *member.Member) (state, error) {
 	s := n.savedState()
 	alone := s.Leave.Alone
 	stamp = highestStamp(stamp, copies)
-	kept := takeAlong(old.Cluster, m, stamp, copies, func(c *storage.Copy) bool { return s.Import == nil && ms.KeepsCopy(c.Partition) })
+	kept := takeAlong(old.Cluster, m, stamp, copies, func(c *storage.Replica) bool { return s.Import == nil && ms.KeepsReplica(c.Partition) })
 	s = s.standalone(n.clock, settings, stamp, version)
-	if err := n.store.MoveCopies(old.Generation, s.LastGeneration, kept, departure(s, !alone)); err != nil {
+	if err := n.store.MoveReplicas(old.Generation, s.LastGeneration, kept, departure(s, !alone)); err != nil {
 		return state{}, fmt.Errorf("keep this node's replicas: %w", err)
 	}
 	n.setState(s)

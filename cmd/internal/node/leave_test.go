@@ -179,7 +179,7 @@ func TestAClusterThatBeganWithALeaverForgetsWhatIsDeleted(t *testing.T) {
 		}
 		time.Sleep(time.Minute)
 		n := c.node("b")
-		copies, err := n.store.Copies(n.membership().Record.Generation)
+		copies, err := n.store.Replicas(n.membership().Record.Generation)
 		for _, copy := range copies {
 			err = errors.Join(err, n.store.Tombstones(copy.Slot, nil, func(key []byte) bool {
 				t.Errorf("b still remembers that %s was deleted", key)

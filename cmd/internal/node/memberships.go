@@ -36,7 +36,7 @@ func (n *Node) openMembership(r member.Record) (*member.Member, error) {
 			Name: n.cfg.Name, Address: n.address, Level: n.cfg.Level, Zone: n.cfg.Zone, Weight: n.cfg.Weight,
 			Dir: raftDir(n.cfg.DataDir, r.Generation), ReplaceAfter: n.cfg.ReplaceAfter, Fatal: n.fail,
 		},
-		Copies: host.Config{
+		Host: host.Config{
 			Store: n.store, Clock: n.cfg.Clock, TimeOfDay: n.clock.Now, Wall: n.cfg.WallClock, Timeout: keyTimeout,
 			ReplyBytes: n.memory.Peers, BackgroundRate: n.cfg.BackgroundRate, Admits: n.admits(r.Node), Fatal: n.fail,
 		},

@@ -101,7 +101,7 @@ func (c metrics) collectCluster(s sender) {
 	})
 	s.gauge("dht_copies_to_get", "Replicas that this node still has to receive.", float64(toGet))
 	s.gauge("dht_primaries", "Partitions for which this node is primary.", float64(own.Primaries))
-	s.gauge("dht_copies", "In-sync replicas on this node, primaries included.", float64(own.Copies))
+	s.gauge("dht_copies", "In-sync replicas on this node, primaries included.", float64(own.ReplicaCount))
 	s.gauge("dht_partitions_without_room", "Partitions for which a replica waits, because no node has room.", float64(countWithoutRoom(m)))
 	if own.Leader {
 		c.collectShortfalls(s, ms, m)

@@ -67,7 +67,7 @@ func planRecovery(store *storage.Store, ms *member.Member) (*Recovery, error) {
 	case m == nil:
 		return nil, fmt.Errorf("%w: %w: the node has no partition map yet", httpapi.ErrConflict, ErrNothingLost)
 	}
-	copies, err := store.Copies(ms.Record.Generation)
+	copies, err := store.Replicas(ms.Record.Generation)
 	if err != nil {
 		return nil, fmt.Errorf("list the replicas: %w", err)
 	}
@@ -90,9 +90,9 @@ func planRecovery(store *storage.Store, ms *member.Member) (*Recovery, error) {
 }
 
 // choose keeps all complete replicas, and finds by map m which partitions are stale or missing.
-func (r *Recovery) choose(m *partition.Map, self partition.NodeID, copies []storage.Copy) {
+func (r *Recovery) choose(m *partition.Map, self partition.NodeID, copies []storage.Replica) {
 	r.stamp = highestStamp(m.Stamp, copies)
-	r.kept = takeAlong(r.Cluster, m, r.stamp, copies, func(*storage.Copy) bool { return true })
+	r.kept = takeAlong(r.Cluster, m, r.stamp, copies, func(*storage.Replica) bool { return true })
 	stored := make([]partition.Position, len(m.Table)) // zero where nothing was ever written
 	for _, c := range copies {
 		stored[c.Partition] = c.Position
@@ -111,7 +111,7 @@ func (r *Recovery) choose(m *partition.Map, self partition.NodeID, copies []stor
 
 // highestStamp returns the highest known version of a cluster. closed is the one that its map has closed, and
 // its copies may have higher ones.
-func highestStamp(closed partition.Stamp, copies []storage.Copy) partition.Stamp {
+func highestStamp(closed partition.Stamp, copies []storage.Replica) partition.Stamp {
 	for _, c := range copies {
 		closed = max(closed, c.Position.Stamp)
 	}
@@ -121,8 +121,8 @@ func highestStamp(closed partition.Stamp, copies []storage.Copy) partition.Stamp
 // takeAlong returns what is known of the copies that a node takes along from its cluster. These are the whole
 // ones that keeps names. The cluster had all records up to that stamp. If a partition was given up there, it
 // has none of them. Without a map m that is not known.
-func takeAlong(cluster partition.ClusterID, m *partition.Map, stamp partition.Stamp, copies []storage.Copy,
-	keeps func(*storage.Copy) bool) map[partition.ID]partition.Origin {
+func takeAlong(cluster partition.ClusterID, m *partition.Map, stamp partition.Stamp, copies []storage.Replica,
+	keeps func(*storage.Replica) bool) map[partition.ID]partition.Origin {
 	kept := make(map[partition.ID]partition.Origin)
 	for _, c := range copies {
 		if c.Position.Missing != nil || !keeps(&c) {
@@ -195,7 +195,7 @@ func beginAnew(store *storage.Store, old storage.Generation, s state, kept map[p
 			kept[p] = partition.Origin{Cluster: origin.Cluster}
 		}
 	}
-	return store.MoveCopies(old, s.Membership.Generation, kept, departure(s, false))
+	return store.MoveReplicas(old, s.Membership.Generation, kept, departure(s, false))
 }
 
 // RecoverDirectory makes the node with that data directory stand alone when it starts next, in a new cluster.
@@ -226,7 +226,7 @@ func RecoverDirectory(dir string, log *slog.Logger) (kept int, err error) {
 		return 0, cmp.Or(err, fmt.Errorf("%w: start the node; if it says that %s is damaged, move that away first",
 			ErrNothingLost, raftDir(dir, old.Generation)))
 	}
-	copies, err := store.Copies(old.Generation)
+	copies, err := store.Replicas(old.Generation)
 	if err != nil {
 		return 0, err
 	}
@@ -239,7 +239,7 @@ func RecoverDirectory(dir string, log *slog.Logger) (kept int, err error) {
 		return 0, err
 	}
 	stamp := highestStamp(0, copies)
-	moves := takeAlong(old.Cluster, nil, stamp, copies, func(*storage.Copy) bool { return true })
+	moves := takeAlong(old.Cluster, nil, stamp, copies, func(*storage.Replica) bool { return true })
 	s = s.standalone(c, settings, stamp, 0)
 	return len(moves), beginAnew(store, old.Generation, s, moves)
 }

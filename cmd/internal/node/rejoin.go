@@ -55,7 +55,7 @@ func (s *search) expectClaims() error {
 	if s.hasJoinFlag() || !isUnplaced(r) {
 		return nil
 	}
-	copies, err := n.store.Copies(r.Generation)
+	copies, err := n.store.Replicas(r.Generation)
 	if err != nil {
 		return fmt.Errorf("list the replicas: %w", err)
 	}

@@ -53,7 +53,7 @@ func (c *cluster) awaitNoStrayReplicas(names ...string) {
 		for _, name := range names {
 			n := c.node(name)
 			r := n.membership().Record
-			copies, err := n.store.Copies(r.Generation)
+			copies, err := n.store.Replicas(r.Generation)
 			if err != nil {
 				return err
 			}

@@ -55,7 +55,7 @@ func (s *Status) bytesWithoutRoom(m *partition.Map, spaces map[partition.NodeID]
 	var used, replicas int64
 	for _, n := range s.Nodes {
 		if space, known := spaces[n.ID]; known {
-			used, replicas = used+space.Used, replicas+int64(n.Copies)
+			used, replicas = used+space.Used, replicas+int64(n.ReplicaCount)
 		}
 	}
 	return max(partition.Shortfall(m, spaces), used/max(replicas, 1)*int64(s.NoRoom))

@@ -173,7 +173,7 @@ func TestTheReplicasOfSmallNodesMoveToLargeOnes(t *testing.T) {
 			}
 			c.fill(numbered("k", 170), 500*time.Millisecond) // an even share of that is a whole small disk
 			c.expectQuiet()
-			if s := c.status("a"); s.Health != Healthy || !s.Settled || s.Nodes[3].Limit == nil || s.Nodes[3].Copies > *s.Nodes[3].Limit {
+			if s := c.status("a"); s.Health != Healthy || !s.Settled || s.Nodes[3].Limit == nil || s.Nodes[3].ReplicaCount > *s.Nodes[3].Limit {
 				t.Errorf("%v: the cluster is %s: %s %q; d is %+v", sizes, s.Health, s.Summary, s.Reasons, s.Nodes[3])
 			}
 		})
@@ -189,8 +189,8 @@ func TestAFullNodeGivesSomeReplicasUpToServeTheOthers(t *testing.T) {
 		c.fill(numbered("k", 140), 50*time.Millisecond)
 		c.eventually(3*time.Minute, "in sync with what fits", func() error {
 			time.Sleep(time.Second)
-			if small := c.status("a").Nodes[2]; small.NotReady != "" || small.Copies < c.partitions/2 || small.Copies != small.Target {
-				return fmt.Errorf("c has %d of %d replicas, and says %q", small.Copies, small.Target, small.NotReady)
+			if small := c.status("a").Nodes[2]; small.NotReady != "" || small.ReplicaCount < c.partitions/2 || small.ReplicaCount != small.Target {
+				return fmt.Errorf("c has %d of %d replicas, and says %q", small.ReplicaCount, small.Target, small.NotReady)
 			}
 			return nil
 		})

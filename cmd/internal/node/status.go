@@ -136,7 +136,7 @@ type Status struct {
 	NoRoomBytes int64               `json:"no_room_bytes,omitempty"` // that the nodes lack for all replicas, estimated
 	Shortfalls  []Shortfall         `json:"shortfalls,omitempty"`    // nodes and zones whose loss would not fit
 	Keys        *int64              `json:"keys,omitempty"`          // of the cluster, estimated
-	Copying     *Copying            `json:"copying,omitempty"`
+	Replicating *Replicating        `json:"copying,omitempty"`
 	Usage       httpapi.Usage       `json:"usage"`            // of all nodes
 	Events      []fsm.Event         `json:"events,omitempty"` // what has happened to the nodes; the newest one comes last
 	Nodes       []NodeStatus        `json:"nodes"`            // by name
@@ -145,21 +145,21 @@ type Status struct {
 
 // NodeStatus is what the map says of one node, and what the node says of itself.
 type NodeStatus struct {
-	Name      string           `json:"name"`
-	ID        partition.NodeID `json:"id"`
-	Address   string           `json:"address"`
-	Zone      string           `json:"zone,omitempty"`
-	State     NodeState        `json:"state"`
-	Since     *time.Time       `json:"since,omitempty"` // when it went down, if a node was there to see it
-	Answers   bool             `json:"answers"`
-	Leader    bool             `json:"leader"` // of Raft
-	Voter     bool             `json:"voter"`
-	Level     partition.Level  `json:"level"` // of its release
-	Primaries int              `json:"primaries"`
-	Copies    int              `json:"copies"` // in sync, primaries included
-	Target    int              `json:"target"` // copies that it should have
-	Weight    int              `json:"weight"`
-	Limit     *int             `json:"limit,omitempty"` // replicas that it has room for; absent: it has not reached its repair reserve
+	Name         string           `json:"name"`
+	ID           partition.NodeID `json:"id"`
+	Address      string           `json:"address"`
+	Zone         string           `json:"zone,omitempty"`
+	State        NodeState        `json:"state"`
+	Since        *time.Time       `json:"since,omitempty"` // when it went down, if a node was there to see it
+	Answers      bool             `json:"answers"`
+	Leader       bool             `json:"leader"` // of Raft
+	Voter        bool             `json:"voter"`
+	Level        partition.Level  `json:"level"` // of its release
+	Primaries    int              `json:"primaries"`
+	ReplicaCount int              `json:"copies"` // in sync, primaries included
+	Target       int              `json:"target"` // copies that it should have
+	Weight       int              `json:"weight"`
+	Limit        *int             `json:"limit,omitempty"` // replicas that it has room for; absent: it has not reached its repair reserve
 	// Only is for a node that is down. It counts the partitions whose data no other node has. They wait for
 	// this node, or for dht forget.
 	Only        int    `json:"only,omitempty"`
@@ -240,7 +240,7 @@ func (n *Node) askAll(ctx context.Context) *Status {
 	heard, down := askReports(ctx, ms, m)
 	heard[ms.Record.Node] = own
 	spaces := spacesOf(heard)
-	s.Copying, s.Shortfalls = copyingOf(m, heard), shortfallsOf(m, spaces)
+	s.Replicating, s.Shortfalls = copyingOf(m, heard), shortfallsOf(m, spaces)
 	for i := range s.Nodes {
 		node := &s.Nodes[i]
 		node.NodeReport, node.Answers = heard[node.ID], heard[node.ID] != nil
@@ -323,7 +323,7 @@ func nodeStatuses(m *partition.Map, raft fsm.Status) []NodeStatus {
 		row := &m.Table[i]
 		cmp.Or(nodes[row.Primary], &removed).Primaries++
 		for _, id := range row.InSync {
-			cmp.Or(nodes[id], &removed).Copies++
+			cmp.Or(nodes[id], &removed).ReplicaCount++
 		}
 		for _, id := range row.Target {
 			cmp.Or(nodes[id], &removed).Target++

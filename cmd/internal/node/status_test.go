@@ -71,8 +71,8 @@ func TestManyWhoAskForTheStatusShareTheAnswers(t *testing.T) {
 		}
 		c.die("c")
 		time.Sleep(time.Second)
-		if s := c.status("a"); s.Nodes[2].Answers || len(s.Lacking) == 0 || s.Copying != nil {
-			t.Errorf("c is dead: it answers (%v), or copies are on their way to it: %+v", s.Nodes[2].Answers, s.Copying)
+		if s := c.status("a"); s.Nodes[2].Answers || len(s.Lacking) == 0 || s.Replicating != nil {
+			t.Errorf("c is dead: it answers (%v), or copies are on their way to it: %+v", s.Nodes[2].Answers, s.Replicating)
 		}
 	})
 }

@@ -34,7 +34,7 @@ type workload struct {
 	history *lincheck.History
 	lock    clients.Lock
 	waits   clients.Waits
-	copies  []*harness.Copy // of the registers, and of the keys that are written once
+	copies  []*harness.Mirror // of the registers, and of the keys that are written once
 	// rejoining has the names of nodes that have restarted empty. They must never answer for another cluster.
 	rejoining sync.Map
 
@@ -80,7 +80,7 @@ func startWorkload(c *cluster, seed uint64, pause time.Duration, nodes ...string
 		history: lincheck.NewHistory(),
 		lock:    clients.Lock{Key: "lock", TTL: slower * time.Second},
 		waits:   clients.Waits{Within: toldWithin},
-		copies:  []*harness.Copy{harness.NewCopy("w"), harness.NewCopy("once-")},
+		copies:  []*harness.Mirror{harness.NewMirror("w"), harness.NewMirror("once-")},
 	}
 	w.history.Lifetime = c.lifetime
 	// No time is sure for an owner (Lock.Least). A node that joins may bring a lock that was taken there
@@ -308,7 +308,7 @@ func (w *workload) writeOnce(_ context.Context, c *clients.Client) {
 
 // watch has a copy follow one feed after another, each from another node. Between two of them it hears
 // nothing for a while.
-func (w *workload) watch(ctx context.Context, c *clients.Client, copied *harness.Copy) {
+func (w *workload) watch(ctx context.Context, c *clients.Client, copied *harness.Mirror) {
 	for ctx.Err() == nil {
 		if n, stay := w.pick(c.Rand); n != nil {
 			following, hangUp := context.WithTimeout(ctx, time.Duration(c.Rand.Int64N(int64(longestFeed))))
@@ -341,7 +341,7 @@ func (w *workload) finish() (wrong []string) {
 		if err := w.awaitCopy(copied); err != nil {
 			wrong = append(wrong, fmt.Sprintf("those who watch do not know what a reader sees: %v", err))
 		}
-		events, resets, told := copied.Told()
+		events, resets, told := copied.Received()
 		w.c.t.Logf("a feed has told %d events, %d of them resets", events, resets)
 		wrong = append(wrong, told...)
 	}
@@ -354,7 +354,7 @@ func (w *workload) finish() (wrong []string) {
 }
 
 // awaitCopy waits until those who watch know what a reader sees.
-func (w *workload) awaitCopy(copied *harness.Copy) error {
+func (w *workload) awaitCopy(copied *harness.Mirror) error {
 	ctx, cancel := context.WithCancel(w.c.ctx)
 	one := &clients.Client{Rand: rand.New(rand.NewPCG(0, 0))}
 	var watching sync.WaitGroup
