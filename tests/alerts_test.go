@@ -93,7 +93,7 @@ type troubles struct{ healthy, oneDead, twoDead []history }
 // state.
 func makeTroubles(t *testing.T) (seen troubles) {
 	t.Helper()
-	a := harness.NewAuthority(t)
+	a := harness.NewCA(t)
 	a.Issue("node", 1000*time.Hour)
 	nodes := harness.DurableCluster(t, 3, "--tls-cert", a.File("node.crt"), "--tls-key", a.File("node.key"))
 	harness.AwaitSettled(t, nodes)

@@ -70,7 +70,7 @@ func TestATokenMayComeFromWindows(t *testing.T) {
 
 func TestCertificatesMayHaveByteOrderMarks(t *testing.T) {
 	t.Parallel()
-	a, other := harness.NewAuthority(t), harness.NewAuthority(t)
+	a, other := harness.NewCA(t), harness.NewCA(t)
 	a.Issue("node", time.Hour)
 	a.Issue("web", time.Hour)
 	marked := func(file string) string {

@@ -35,7 +35,7 @@ func TestLinesOfABatchAreSingleOperations(t *testing.T) {
 					all = append(all, in)
 				}
 				called := history.Now()
-				replies, verdicts, err := nodes[rng.IntN(len(nodes))].AskTogether(all)
+				replies, verdicts, err := nodes[rng.IntN(len(nodes))].SendBatch(all)
 				for i, in := range all {
 					switch verdicts[i] {
 					case harness.Odd:

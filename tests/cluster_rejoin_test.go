@@ -62,7 +62,7 @@ func useRegistersAt(t *testing.T, history *lincheck.History, nodes []*harness.No
 				key := fmt.Sprintf("register-%02d", rng.IntN(registerKeys))
 				in := lincheck.Random(rng, key, tags[key], fmt.Sprintf("%d of client %d", n, id))
 				called := history.Now()
-				reply, verdict, err := client.Ask(in)
+				reply, verdict, err := client.Send(in)
 				if verdict == harness.Odd {
 					t.Error(err)
 				}

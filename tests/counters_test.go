@@ -60,7 +60,7 @@ func TestACounterSurvivesItsNodes(t *testing.T) {
 	for i := range 20 {
 		running.Go(func() {
 			for n := i; !over.Load(); n++ {
-				switch _, verdict, err := nodes[n%3].Ask(lincheck.Input{Kind: lincheck.Add, Key: "hits", By: 1}); verdict {
+				switch _, verdict, err := nodes[n%3].Send(lincheck.Input{Kind: lincheck.Add, Key: "hits", By: 1}); verdict {
 				case harness.Done:
 					done.Add(1)
 				case harness.Unknown:

@@ -227,7 +227,7 @@ func TestLongAMachineBootsWhileItsNodeWaits(t *testing.T) {
 // An alert about a metric that no node has never fires.
 func TestAlertsAndDashboardNameMetricsThatExist(t *testing.T) {
 	t.Parallel()
-	a := harness.NewAuthority(t)
+	a := harness.NewCA(t)
 	a.Issue("node", time.Hour)
 	n := harness.StartSpec(t, harness.Spec{Name: "peer1", Args: []string{"--tls-cert", a.File("node.crt"), "--tls-key", a.File("node.key")}})
 	must(t, n.Put("k", "v"))

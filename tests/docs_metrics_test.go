@@ -38,7 +38,7 @@ func servedMetrics(exposition string) map[string]string {
 func TestTheMetricsReferenceMatchesANode(t *testing.T) {
 	t.Parallel()
 	// Some metrics exist only with a certificate, with an invalid file, or after a request.
-	a := harness.NewAuthority(t)
+	a := harness.NewCA(t)
 	a.Issue("node", time.Hour)
 	all := newTokens(t)
 	n := harness.StartSpec(t, harness.Spec{Name: "peer1", Token: all.of["admin"], Args: []string{

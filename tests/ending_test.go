@@ -51,7 +51,7 @@ func TestNoAnswerOfAKilledNodeLooksWhole(t *testing.T) {
 		{"POST", "/db", strings.Repeat(`{"op":"get","key":"value"}`+"\n", 300)},
 	} {
 		lines := http.Header{"Content-Type": {"application/x-ndjson"}}
-		resp, err := harness.AskInHTTP10(t.Context(), n.Address(), request[0], request[1], lines, []byte(request[2]))
+		resp, err := harness.SendHTTP10(t.Context(), n.Address(), request[0], request[1], lines, []byte(request[2]))
 		must(t, err)
 		defer resp.Body.Close()
 		if resp.StatusCode != http.StatusOK || resp.ContentLength >= 0 {
@@ -99,7 +99,7 @@ func TestABackupThroughAnOldProxyIsWhole(t *testing.T) {
 func TestCurlAsksInHTTP10ByTLS(t *testing.T) {
 	t.Parallel()
 	harness.Need(t, "curl")
-	a := harness.NewAuthority(t)
+	a := harness.NewCA(t)
 	a.Issue("node", time.Hour)
 	n := harness.Start(t, "peer1", "--tls-cert", a.File("node.crt"), "--tls-key", a.File("node.key"))
 	must(t, n.Put("k", "v"))

@@ -82,7 +82,7 @@ func (m *members) client(id int, rng *rand.Rand) {
 			in = in.Unconditional()
 		}
 		called := m.history.Now()
-		reply, verdict, err := to.Ask(in)
+		reply, verdict, err := to.Send(in)
 		out := reply.Output
 		if verdict == harness.Done && in.Kind == lincheck.Write {
 			m.written.Add(1)
@@ -212,7 +212,7 @@ func TestARollingRestartFailsNoRequest(t *testing.T) {
 	t.Parallel()
 	nodes := harness.DurableCluster(t, size(5, 3))
 	m := startMembers(t, slices.Clone(nodes), nil)
-	a := harness.NewAuthority(t)
+	a := harness.NewCA(t)
 	a.Issue("node", time.Hour)
 	a.Write("secret", []byte("a secret of the tests"))
 	secured := []string{"--secret-file", a.File("secret"), "--tls-cert", a.File("node.crt"), "--tls-key", a.File("node.key")}

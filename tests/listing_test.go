@@ -100,7 +100,7 @@ func (l *listers) followPages(n *harness.Node) (keys []string, err error) {
 }
 
 // linked returns the path of the next page, or "" after the last one.
-func linked(a harness.Answer) string {
+func linked(a harness.Response) string {
 	query, _, more := strings.Cut(strings.TrimPrefix(a.Header.Get("Link"), "<"), ">")
 	if !more {
 		return ""

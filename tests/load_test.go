@@ -43,7 +43,7 @@ func crowd(t *testing.T) {
 			for n := 0; time.Now().Before(end); n++ {
 				key, begins := fmt.Sprintf("client-%d-%d", i, n), fmt.Sprintf("%d.%d.", i, n)
 				length := []int{100, 100, 1000, 10_000, 100_000, len(padding)}[rng.IntN(6)]
-				_, verdict, err := client.Ask(lincheck.Input{Kind: lincheck.Write, Key: key, Value: begins + padding[:length]})
+				_, verdict, err := client.Send(lincheck.Input{Kind: lincheck.Write, Key: key, Value: begins + padding[:length]})
 				switch verdict {
 				case harness.Done:
 					done[i%3].Add(1)

@@ -96,7 +96,7 @@ func untilJudged(t *testing.T, attempt func(t *testing.T)) {
 }
 
 // statusOf returns the status of an answer. An error of the contract is an answer, too.
-func statusOf(t *testing.T, a harness.Answer, err error) int {
+func statusOf(t *testing.T, a harness.Response, err error) int {
 	t.Helper()
 	var refused *harness.StatusError
 	if err != nil && !errors.As(err, &refused) {
@@ -107,7 +107,7 @@ func statusOf(t *testing.T, a harness.Answer, err error) int {
 
 // expectRefusal fails the test unless the answer has one of these statuses, and one plain line that says what
 // is wrong.
-func expectRefusal(t *testing.T, what string, a harness.Answer, err error, status ...int) {
+func expectRefusal(t *testing.T, what string, a harness.Response, err error, status ...int) {
 	t.Helper()
 	if got := statusOf(t, a, err); !slices.Contains(status, got) {
 		t.Errorf("%s: got %d %q, want status %v", what, got, a.Body, status)

@@ -208,7 +208,7 @@ func TestLongClientsReachNodesThroughProxies(t *testing.T) {
 // killed.
 func TestLongNginxKnowsThatASnapshotIsNotWhole(t *testing.T) {
 	t.Parallel()
-	a := harness.NewAuthority(t)
+	a := harness.NewCA(t)
 	a.Issue("node", time.Hour)
 	for _, c := range []struct {
 		settings        string

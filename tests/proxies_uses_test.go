@@ -221,7 +221,7 @@ func (w *way) wait() error {
 		return err
 	}
 	type result struct {
-		harness.Answer
+		harness.Response
 		error
 	}
 	answered := make(chan result, 1)
@@ -234,7 +234,7 @@ func (w *way) wait() error {
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
 	defer cancel()
-	if _, err := w.DoUntil(ctx, "GET", "/db/awaited", nil); err != nil {
+	if _, err := w.DoContext(ctx, "GET", "/db/awaited", nil); err != nil {
 		return fmt.Errorf("a read while another one waits: %w", err)
 	}
 	if err := w.node.Put("awaited", "new"); err != nil {
@@ -268,7 +268,7 @@ func (w *way) hangUp() error {
 	}
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
-	go w.DoUntil(ctx, "PUT", "/db/taken", []byte("anna"), "If-None-Match", "*", "Prefer", "wait=30")
+	go w.DoContext(ctx, "PUT", "/db/taken", []byte("anna"), "If-None-Match", "*", "Prefer", "wait=30")
 	if err := w.awaitWaiting(1); err != nil {
 		return err
 	}

@@ -194,7 +194,7 @@ func addresses(nodes []*harness.Node) (all []string) {
 // TestClientsUseEachMethod at a node that wants a token and TLS.
 func TestClientsUseEachMethod(t *testing.T) {
 	t.Parallel()
-	a := harness.NewAuthority(t)
+	a := harness.NewCA(t)
 	a.Issue("node", time.Hour)
 	all := newTokens(t)
 	all.add(t, "web", "read:", "write:")

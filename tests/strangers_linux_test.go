@@ -62,7 +62,7 @@ func awaitNothingToDo(t *testing.T, n *harness.Node) {
 // not TLS.
 func TestStrangersDoNotFillTheLog(t *testing.T) {
 	t.Parallel()
-	a := harness.NewAuthority(t)
+	a := harness.NewCA(t)
 	a.Issue("node", 90*24*time.Hour)
 	all := newTokens(t)
 	for what, args := range map[string][]string{

@@ -26,7 +26,7 @@ func expectStatus(t *testing.T, what string, c *harness.Client, path string, wan
 
 func TestClientsConnectByTLS(t *testing.T) {
 	t.Parallel()
-	a := harness.NewAuthority(t)
+	a := harness.NewCA(t)
 	a.Issue("node", 90*24*time.Hour)
 	all := newTokens(t)
 	n := harness.StartSpec(t, harness.Spec{Name: "peer1", Token: all.of["admin"], Args: []string{
@@ -65,7 +65,7 @@ func TestClientsConnectByTLS(t *testing.T) {
 // A certificate shows who a client is, as a token does.
 func TestClientsShowCertificates(t *testing.T) {
 	t.Parallel()
-	a, others := harness.NewAuthority(t), harness.NewAuthority(t)
+	a, others := harness.NewCA(t), harness.NewCA(t)
 	for _, name := range []string{"node", "web", "ops"} {
 		a.Issue(name, time.Hour)
 	}
@@ -118,11 +118,11 @@ func TestClientsShowCertificates(t *testing.T) {
 
 func TestClientsMustNotHaveTheAuthorityOfNodes(t *testing.T) {
 	t.Parallel()
-	a := harness.NewAuthority(t)
+	a := harness.NewCA(t)
 	a.Issue("tls", time.Hour)
 	expectUsage(t, serve(t, "peer1", "--node-certs", a.Dir, "--tls-cert", a.File("tls.crt"), "--tls-key", a.File("tls.key"),
 		"--tls-ca", a.File("ca.crt")), "any client could act as a node")
-	a.Write("both.crt", append(harness.NewAuthority(t).Read("ca.crt"), a.Read("ca.crt")...))
+	a.Write("both.crt", append(harness.NewCA(t).Read("ca.crt"), a.Read("ca.crt")...))
 	expectUsage(t, serve(t, "peer1", "--node-certs", a.Dir, "--tls-cert", a.File("tls.crt"), "--tls-key", a.File("tls.key"),
 		"--tls-ca", a.File("both.crt")), "any client could act as a node")
 	expectUsage(t, serve(t, "peer1", "--tls-cert", a.File("tls.crt")), "--tls-cert and --tls-key together")
@@ -133,7 +133,7 @@ func TestClientsMustNotHaveTheAuthorityOfNodes(t *testing.T) {
 // request.
 func TestCertificatesAreReplacedUnderLoad(t *testing.T) {
 	t.Parallel()
-	a := harness.NewAuthority(t)
+	a := harness.NewCA(t)
 	first := a.Issue("node", time.Hour)
 	n := harness.Cluster(t, 2, "--tls-cert", a.File("node.crt"), "--tls-key", a.File("node.key"))[1] // nodes do without TLS
 	ctx, stop := context.WithCancel(context.Background())
@@ -201,7 +201,7 @@ func TestOnlyThisMachineMayDoWithoutTLS(t *testing.T) {
 		if !ok || ip.IP.To4() == nil || !ip.IP.IsGlobalUnicast() {
 			continue
 		}
-		a := harness.NewAuthority(t)
+		a := harness.NewCA(t)
 		a.Issue("node", time.Hour)
 		args := []string{"--insecure", "--tls-cert", a.File("node.crt"), "--tls-key", a.File("node.key")}
 		n := harness.StartSpec(t, harness.Spec{Name: "peer1", Host: ip.IP.String(), Args: args})

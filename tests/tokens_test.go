@@ -152,11 +152,11 @@ func TestATokenThatIsTakenOutIsGoneWhateverElseIsWrong(t *testing.T) {
 	leaked := harness.NewClient(n.Address())
 	t.Cleanup(leaked.Close)
 	leaked.Token = all.of["leaked"]
-	ended := make(chan harness.Answer)
+	ended := make(chan harness.Response)
 	for path, headers := range map[string][]string{"/db?watch&since=now": nil, "/db/k": {"Prefer", "wait=600"}} {
 		expectStatus(t, "before", leaked, "/db/k", 200)
 		go func() {
-			a, _ := leaked.DoUntil(t.Context(), "GET", path, nil, headers...)
+			a, _ := leaked.DoContext(t.Context(), "GET", path, nil, headers...)
 			ended <- a
 		}()
 	}

@@ -14,7 +14,7 @@ func TestATTLNeverReadsBackLongerThanItWasSet(t *testing.T) {
 	t.Parallel()
 	const days30, key = 30 * 24 * 3600, "/db/k"
 	first, second := harness.Start(t, "first", "--partitions", "4"), harness.Start(t, "second", "--partitions", "4")
-	do := func(n *harness.Node, method, path, body string, headers ...string) harness.Answer {
+	do := func(n *harness.Node, method, path, body string, headers ...string) harness.Response {
 		t.Helper()
 		a, err := n.Do(method, path, []byte(body), headers...)
 		must(t, err)

@@ -46,7 +46,7 @@ func containsAll(text string, words []string) bool {
 // Clients without TLS need --plain, and nodes without the secret need --plain-nodes. These are two decisions.
 func TestPlainIsForClientsWhereTheyHaveTLS(t *testing.T) {
 	t.Parallel()
-	a := harness.NewAuthority(t)
+	a := harness.NewCA(t)
 	a.Issue("node", time.Hour)
 	a.Write("secret", []byte("a secret of the tests"))
 	secret, secured := []string{"--secret-file", a.File("secret")}, []string{"--tls-cert", a.File("node.crt"), "--tls-key", a.File("node.key")}
@@ -82,7 +82,7 @@ func TestANodeTellsOfDoorsThatSeemShut(t *testing.T) {
 // node must refuse this, because it could not tell the certificates of nodes and clients apart.
 func TestTheAuthorityOfNodesLetsNoClientIn(t *testing.T) {
 	t.Parallel()
-	nodes, clients, all := harness.NewAuthority(t), harness.NewAuthority(t), newTokens(t)
+	nodes, clients, all := harness.NewCA(t), harness.NewCA(t), newTokens(t)
 	nodes.Issue("tls", time.Hour)
 	text, err := os.ReadFile(all.file)
 	must(t, err)

@@ -31,7 +31,7 @@ func startWork(t *testing.T, nodes []*harness.Node) *work {
 		nodes: nodes,
 		kept:  harness.Numbered("kept", 300),
 		feed:  harness.NewMirror("register-"),
-		lock:  clients.Lock{Key: "lock", TTL: 2 * time.Second, Least: 2 * time.Second},
+		lock:  clients.Lock{Key: "lock", TTL: 2 * time.Second, MinTTL: 2 * time.Second},
 	}
 	harness.Load(t, w.kept, nodes...)
 	w.members = startMembers(t, slices.Clone(nodes), nil)
@@ -85,7 +85,7 @@ func (w *work) batch(rng *rand.Rand) {
 		}
 		w.ask(rng, "batch", func(n *harness.Node) error {
 			called := w.history.Now()
-			replies, verdicts, err := n.AskTogether(all)
+			replies, verdicts, err := n.SendBatch(all)
 			for i, in := range all {
 				if verdicts[i] != harness.Done {
 					replies[i].Output = lincheck.Output{Unknown: true}
@@ -100,11 +100,11 @@ func (w *work) batch(rng *rand.Rand) {
 
 // useLock takes the lock, and changes what it guards, again and again.
 func (w *work) useLock(rng *rand.Rand) {
-	w.lock.Use(w.stopped, &clients.Client{Rand: rng, Ask: func(
+	w.lock.Use(w.stopped, &clients.Client{Rand: rng, Send: func(
 		ctx context.Context, c *clients.Client, in lincheck.Input,
-	) (out lincheck.Output, verdict harness.Verdict) {
+	) (out lincheck.Output, verdict harness.Outcome) {
 		w.ask(c.Rand, "lock", func(n *harness.Node) error {
-			reply, how, err := harness.AskUntil(ctx, w.history, 200, n.Client, in)
+			reply, how, err := harness.SendContext(ctx, w.history, 200, n.Client, in)
 			out, verdict = reply.Output, how
 			if how == harness.Failed && in.Wait > 0 {
 				return nil // a node that stops ends the requests that wait
@@ -121,7 +121,7 @@ func (w *work) judge() {
 	t.Helper()
 	w.members.judge()
 	harness.VerifyValues(t, w.kept, w.nodes...)
-	wrong, summary := w.lock.Judge()
+	wrong, summary := w.lock.Check()
 	t.Log(summary)
 	harness.Await(t, time.Minute, "the feed has told of all", func() error { return w.feed.Compare(w.nodes[0].Client) })
 	events, _, outOfOrder := w.feed.Received()

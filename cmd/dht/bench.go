@@ -176,7 +176,7 @@ func (b *bench) run(ctx context.Context) error {
 	defer cancel()
 	if removed := b.removeKeys(clearing); removed != nil {
 		err = errors.Join(err, fmt.Errorf("remove the keys: %w; to try again: %s", removed, b.removal()))
-	} else if result != nil && result.Failed[loadgen.NoAnswer]+result.Failed[http.StatusGatewayTimeout] > 0 {
+	} else if result != nil && result.Failed[loadgen.NoResponse]+result.Failed[http.StatusGatewayTimeout] > 0 {
 		b.say("a PUT of unknown outcome may still arrive and leave a key: %s", b.removal())
 	}
 	return err
@@ -185,7 +185,7 @@ func (b *bench) run(ctx context.Context) error {
 // load returns the load that the flags ask for.
 func (b *bench) load() *loadgen.Load {
 	l := &loadgen.Load{
-		Dialect:     loadgen.HTTP{Token: b.client.Token},
+		Protocol:    loadgen.HTTP{Token: b.client.Token},
 		TLS:         b.client.TLS(),
 		Connections: b.connections,
 		Reads:       float64(b.reads) / 100,
@@ -311,7 +311,7 @@ func (b *bench) print(r *loadgen.Result) {
 
 // statusName is how a failure is told.
 func statusName(status int) string {
-	if status == loadgen.NoAnswer {
+	if status == loadgen.NoResponse {
 		return "no answer"
 	}
 	return strings.TrimSpace(fmt.Sprintf("%d %s", status, http.StatusText(status)))

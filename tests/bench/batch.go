@@ -28,13 +28,13 @@ func measureBatch(b *bench) {
 
 // togetherWith returns a line with the load of another one, but with requests that have many operations each.
 // It has an eighth of the connections: who sends batches needs few.
-func (b *bench) togetherWith(single *line, dialect loadgen.Dialect, against ...*line) *line {
+func (b *bench) togetherWith(single *line, dialect loadgen.Protocol, against ...*line) *line {
 	how := "together"
 	if _, ok := dialect.(pipelined); ok {
 		how = "pipelined"
 	}
 	l := &line{name: fmt.Sprintf("%s, %d %s", single.name, together, how), load: single.load, servers: single.servers, each: together, against: against}
-	l.load.Dialect = dialect
+	l.load.Protocol = dialect
 	l.load.Connections = max(1, b.connections/8)
 	l.load.Targets = slices.Clone(single.load.Targets)
 	for i := range l.load.Targets {
@@ -58,8 +58,8 @@ func (k several) Append(to []byte, number int) []byte {
 // batches has clients put or get several keys with one POST /db.
 type batches struct{}
 
-// Speaker implements loadgen.Dialect.
-func (batches) Speaker(keyBytes, valueBytes int) loadgen.Speaker {
+// NewCodec implements loadgen.Protocol.
+func (batches) NewCodec(keyBytes, valueBytes int) loadgen.Codec {
 	const stamp = "01234567"
 	s := &batchSpeaker{keyBytes: keyBytes / together}
 	before, key := `{"key":"`, strings.Repeat("k", s.keyBytes)
@@ -89,7 +89,7 @@ func (p *preparedBatch) prepare(op, before, after string, valueAt int) {
 	}
 }
 
-// Request implements loadgen.Speaker.
+// Request implements loadgen.Codec.
 func (s *batchSpeaker) Request(op loadgen.Op, keys []byte, stamp uint64) []byte {
 	r := &s.get
 	if op == loadgen.Put {
@@ -107,8 +107,8 @@ func (s *batchSpeaker) Request(op loadgen.Op, keys []byte, stamp uint64) []byte 
 	return r.bytes
 }
 
-// Answer implements loadgen.Speaker. Like those to a pipeline, each answer is looked at.
-func (s *batchSpeaker) Answer(r *bufio.Reader) (int, error) {
+// Response implements loadgen.Codec. Like those to a pipeline, each answer is looked at.
+func (s *batchSpeaker) Response(r *bufio.Reader) (int, error) {
 	s.body.Reset()
 	status, err := loadgen.ReadBody(r, &s.body)
 	if status == loadgen.StatusOK && bytes.Count(s.body.Bytes(), []byte(`{"status":200,"`)) != together {
@@ -118,31 +118,31 @@ func (s *batchSpeaker) Answer(r *bufio.Reader) (int, error) {
 }
 
 // pipelined has clients send requests for several keys before they read the answers.
-type pipelined struct{ loadgen.Dialect }
+type pipelined struct{ loadgen.Protocol }
 
-// Speaker implements loadgen.Dialect.
-func (d pipelined) Speaker(keyBytes, valueBytes int) loadgen.Speaker {
-	return &pipelinedSpeaker{Speaker: d.Dialect.Speaker(keyBytes/together, valueBytes)}
+// NewCodec implements loadgen.Protocol.
+func (d pipelined) NewCodec(keyBytes, valueBytes int) loadgen.Codec {
+	return &pipelinedSpeaker{Codec: d.Protocol.NewCodec(keyBytes/together, valueBytes)}
 }
 
 type pipelinedSpeaker struct {
-	loadgen.Speaker
+	loadgen.Codec
 	requests []byte
 }
 
-// Request implements loadgen.Speaker.
+// Request implements loadgen.Codec.
 func (s *pipelinedSpeaker) Request(op loadgen.Op, keys []byte, stamp uint64) []byte {
 	s.requests = s.requests[:0]
 	for key := range slices.Chunk(keys, len(keys)/together) {
-		s.requests = append(s.requests, s.Speaker.Request(op, key, stamp)...)
+		s.requests = append(s.requests, s.Codec.Request(op, key, stamp)...)
 	}
 	return s.requests
 }
 
-// Answer implements loadgen.Speaker.
-func (s *pipelinedSpeaker) Answer(r *bufio.Reader) (status int, err error) {
+// Response implements loadgen.Codec.
+func (s *pipelinedSpeaker) Response(r *bufio.Reader) (status int, err error) {
 	for i := 0; i < together && err == nil && (i == 0 || status == loadgen.StatusOK); i++ {
-		status, err = s.Speaker.Answer(r)
+		status, err = s.Codec.Response(r)
 	}
 	return status, err
 }

@@ -23,7 +23,7 @@ type prepared struct {
 // requests writes requests in a dialect with plain keys and values.
 type requests struct{ get, put prepared }
 
-// Request implements loadgen.Speaker.
+// Request implements loadgen.Codec.
 func (s *requests) Request(op loadgen.Op, key []byte, stamp uint64) []byte {
 	r := &s.get
 	if op == loadgen.Put {
@@ -37,8 +37,8 @@ func (s *requests) Request(op loadgen.Op, key []byte, stamp uint64) []byte {
 // resp is the protocol of Redis: GET and SET.
 type resp struct{}
 
-// Speaker implements loadgen.Dialect.
-func (resp) Speaker(keyBytes, valueBytes int) loadgen.Speaker {
+// NewCodec implements loadgen.Protocol.
+func (resp) NewCodec(keyBytes, valueBytes int) loadgen.Codec {
 	key := fmt.Sprintf("$%d\r\n%s\r\n", keyBytes, make([]byte, keyBytes))
 	get, set := "*2\r\n$3\r\nGET\r\n", "*3\r\n$3\r\nSET\r\n"
 	value := fmt.Sprintf("$%d\r\n", valueBytes)
@@ -54,16 +54,16 @@ func (resp) Speaker(keyBytes, valueBytes int) loadgen.Speaker {
 
 type respSpeaker struct{ requests }
 
-// Answer implements loadgen.Speaker. Answers are +status, -error, or $length and that many bytes; length -1: no
+// Response implements loadgen.Codec. Answers are +status, -error, or $length and that many bytes; length -1: no
 // such key.
-func (s *respSpeaker) Answer(r *bufio.Reader) (int, error) {
+func (s *respSpeaker) Response(r *bufio.Reader) (int, error) {
 	line, err := r.ReadSlice('\n')
 	if err != nil {
-		return loadgen.NoAnswer, err
+		return loadgen.NoResponse, err
 	}
 	line = bytes.TrimSuffix(line, []byte("\r\n"))
 	if len(line) == 0 {
-		return loadgen.NoAnswer, fmt.Errorf("an empty line is no answer")
+		return loadgen.NoResponse, fmt.Errorf("an empty line is no answer")
 	}
 	switch line[0] {
 	case '+':
@@ -73,7 +73,7 @@ func (s *respSpeaker) Answer(r *bufio.Reader) (int, error) {
 	case '$':
 		length, err := strconv.Atoi(string(line[1:]))
 		if err != nil || length < -1 {
-			return loadgen.NoAnswer, fmt.Errorf("%q is no length", line)
+			return loadgen.NoResponse, fmt.Errorf("%q is no length", line)
 		}
 		if length == -1 {
 			return http.StatusNotFound, nil
@@ -81,15 +81,15 @@ func (s *respSpeaker) Answer(r *bufio.Reader) (int, error) {
 		_, err = r.Discard(length + len("\r\n"))
 		return loadgen.StatusOK, err
 	}
-	return loadgen.NoAnswer, fmt.Errorf("%q is no answer", line)
+	return loadgen.NoResponse, fmt.Errorf("%q is no answer", line)
 }
 
 // etcdJSON is etcd's HTTP/JSON gateway: put, and linearizable range of one key. Keys and values travel in
 // base64. The range of a missing key succeeds and is empty.
 type etcdJSON struct{}
 
-// Speaker implements loadgen.Dialect.
-func (etcdJSON) Speaker(keyBytes, valueBytes int) loadgen.Speaker {
+// NewCodec implements loadgen.Protocol.
+func (etcdJSON) NewCodec(keyBytes, valueBytes int) loadgen.Codec {
 	s := &etcdSpeaker{value: loadgen.RandomValue(valueBytes)}
 	key := base64.StdEncoding.EncodeToString(make([]byte, keyBytes))
 	s.get = etcdRequest("range", `{"key":"`+key+`"}`)
@@ -108,7 +108,7 @@ type etcdSpeaker struct {
 	get, put prepared
 }
 
-// Request implements loadgen.Speaker.
+// Request implements loadgen.Codec.
 func (s *etcdSpeaker) Request(op loadgen.Op, key []byte, stamp uint64) []byte {
 	r := &s.get
 	if op == loadgen.Put {
@@ -121,8 +121,8 @@ func (s *etcdSpeaker) Request(op loadgen.Op, key []byte, stamp uint64) []byte {
 	return r.bytes
 }
 
-// Answer implements loadgen.Speaker.
-func (s *etcdSpeaker) Answer(r *bufio.Reader) (int, error) { return loadgen.ReadAnswer(r) }
+// Response implements loadgen.Codec.
+func (s *etcdSpeaker) Response(r *bufio.Reader) (int, error) { return loadgen.ReadResponse(r) }
 
 // natsBucket is the bucket of NATS that is measured: a stream that keeps the last message of each subject.
 const natsBucket = "bench"
@@ -130,8 +130,8 @@ const natsBucket = "bench"
 // nats is the text protocol of NATS, and the messages by which its clients put and get the keys of a bucket.
 type nats struct{}
 
-// Speaker implements loadgen.Dialect.
-func (nats) Speaker(keyBytes, valueBytes int) loadgen.Speaker {
+// NewCodec implements loadgen.Protocol.
+func (nats) NewCodec(keyBytes, valueBytes int) loadgen.Codec {
 	key, inbox := "$KV."+natsBucket+"."+string(make([]byte, keyBytes)), fmt.Sprintf("inbox.%x", rand.Uint64())
 	get := "PUB $JS.API.DIRECT.GET.KV_" + natsBucket + "." + key
 	put := fmt.Sprintf("PUB %s %s %d\r\n", key, inbox, valueBytes)
@@ -152,7 +152,7 @@ type natsSpeaker struct {
 	hello []byte // goes before the first request
 }
 
-// Request implements loadgen.Speaker.
+// Request implements loadgen.Codec.
 func (s *natsSpeaker) Request(op loadgen.Op, key []byte, stamp uint64) []byte {
 	request, hello := s.requests.Request(op, key, stamp), s.hello
 	if s.hello = nil; hello != nil {
@@ -161,16 +161,16 @@ func (s *natsSpeaker) Request(op loadgen.Op, key []byte, stamp uint64) []byte {
 	return request
 }
 
-// Answer implements loadgen.Speaker. It passes over all lines but messages: INFO at the start, and now and then
+// Response implements loadgen.Codec. It passes over all lines but messages: INFO at the start, and now and then
 // a PING.
 //
 //	MSG subject id length    and so many bytes. The answer to a PUT is JSON: the number of the new message, or an error
 //	HMSG subject id headers length    the same with headers before the bytes: a GET, or a status if there is no value
-func (s *natsSpeaker) Answer(r *bufio.Reader) (int, error) {
+func (s *natsSpeaker) Response(r *bufio.Reader) (int, error) {
 	for {
 		line, err := r.ReadSlice('\n')
 		if err != nil {
-			return loadgen.NoAnswer, err
+			return loadgen.NoResponse, err
 		}
 		if !bytes.HasPrefix(line, []byte("MSG ")) && !bytes.HasPrefix(line, []byte("HMSG ")) {
 			continue
@@ -178,12 +178,12 @@ func (s *natsSpeaker) Answer(r *bufio.Reader) (int, error) {
 		line = bytes.TrimSuffix(line, []byte("\r\n"))
 		length, err := strconv.Atoi(string(line[bytes.LastIndexByte(line, ' ')+1:]))
 		if err != nil {
-			return loadgen.NoAnswer, fmt.Errorf("%q is no message", line)
+			return loadgen.NoResponse, fmt.Errorf("%q is no message", line)
 		}
 		const withStatus, withError = "NATS/1.0 404", `{"error":`
 		begin, err := r.Peek(min(length, len(withStatus)))
 		if err != nil {
-			return loadgen.NoAnswer, err
+			return loadgen.NoResponse, err
 		}
 		status := loadgen.StatusOK
 		if code, found := bytes.CutPrefix(begin, []byte("NATS/1.0 ")); found {

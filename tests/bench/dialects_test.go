@@ -18,8 +18,8 @@ import (
 const stamp = 0x6867666564636261
 
 // request returns the second request of a speaker, which overwrites the first.
-func request(d loadgen.Dialect, op loadgen.Op, key string, valueBytes int) string {
-	s := d.Speaker(len(key), valueBytes)
+func request(d loadgen.Protocol, op loadgen.Op, key string, valueBytes int) string {
+	s := d.NewCodec(len(key), valueBytes)
 	s.Request(op, []byte(strings.Repeat("x", len(key))), 1)
 	return string(s.Request(op, []byte(key), stamp))
 }
@@ -38,7 +38,7 @@ func TestRedisIsAskedAndAnswers(t *testing.T) {
 	} {
 		r := bufio.NewReader(strings.NewReader(answer + "+OK\r\n"))
 		for _, want := range []int{want, loadgen.StatusOK} {
-			if got, err := (resp{}).Speaker(1, 8).Answer(r); got != want || err != nil {
+			if got, err := (resp{}).NewCodec(1, 8).Response(r); got != want || err != nil {
 				t.Errorf("%q: got %d, %v, want %d", answer, got, err, want)
 			}
 		}
@@ -75,7 +75,7 @@ func TestNATSIsAskedAndAnswers(t *testing.T) {
 	if put == nil || !get.MatchString(request(nats{}, loadgen.Get, "key-7", 10)) {
 		t.Errorf("got %q and %q", request(nats{}, loadgen.Put, "key-7", 10), request(nats{}, loadgen.Get, "key-7", 10))
 	}
-	if first := string(nats{}.Speaker(5, 10).Request(loadgen.Get, []byte("key-7"), 0)); !strings.HasPrefix(first, "CONNECT {") || !strings.Contains(first, "\r\nSUB inbox.") {
+	if first := string(nats{}.NewCodec(5, 10).Request(loadgen.Get, []byte("key-7"), 0)); !strings.HasPrefix(first, "CONNECT {") || !strings.Contains(first, "\r\nSUB inbox.") {
 		t.Errorf("a connection begins with %q", first)
 	}
 	const info = "INFO {}\r\nPING\r\n"
@@ -87,7 +87,7 @@ func TestNATSIsAskedAndAnswers(t *testing.T) {
 	} {
 		r := bufio.NewReader(strings.NewReader(info + answer + info + "MSG inbox 1 0\r\n\r\n"))
 		for _, want := range []int{want, loadgen.StatusOK} {
-			if got, err := (nats{}).Speaker(1, 8).Answer(r); got != want || err != nil {
+			if got, err := (nats{}).NewCodec(1, 8).Response(r); got != want || err != nil {
 				t.Errorf("%q: got %d, %v, want %d", answer, got, err, want)
 			}
 		}
@@ -98,7 +98,7 @@ func TestABatchHasALineForEachKey(t *testing.T) {
 	t.Parallel()
 	keys := several{loadgen.Numbered("key-", 7)}
 	for op, value := range map[loadgen.Op]int{loadgen.Get: 0, loadgen.Put: 100} {
-		s := batches{}.Speaker(len(keys.Append(nil, 0)), 100)
+		s := batches{}.NewCodec(len(keys.Append(nil, 0)), 100)
 		s.Request(op, keys.Append(nil, 0), 1)
 		asked := keys.Append(nil, 3)
 		req, err := http.ReadRequest(bufio.NewReader(bytes.NewReader(s.Request(op, asked, stamp))))
@@ -122,7 +122,7 @@ func TestABatchHasALineForEachKey(t *testing.T) {
 	for last, want := range map[string]int{`{"status":200,"found":false}`: loadgen.StatusOK, `{"status":503}`: http.StatusServiceUnavailable} {
 		body := good + last + "\n"
 		answer := fmt.Sprintf("HTTP/1.1 200 OK\r\nContent-Length: %d\r\n\r\n%s", len(body), body)
-		if got, err := (batches{}).Speaker(1600, 8).Answer(bufio.NewReader(strings.NewReader(answer))); got != want || err != nil {
+		if got, err := (batches{}).NewCodec(1600, 8).Response(bufio.NewReader(strings.NewReader(answer))); got != want || err != nil {
 			t.Errorf("%s: got %d, %v, want %d", last, got, err, want)
 		}
 	}

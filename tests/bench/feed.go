@@ -46,7 +46,7 @@ func feedOf(n *harness.Node, since string) string {
 // feeding is a client that follows what others write.
 type feeding struct {
 	name     string
-	dialect  loadgen.Dialect
+	dialect  loadgen.Protocol
 	follower *follower
 	writers  []server
 }
@@ -57,7 +57,7 @@ func (b *bench) reportFeeds(title string, feeds ...feeding) {
 	b.printf("\n%s: a client follows all keys\n%-44s%12s%9s%9s\n", title, "", "a second", "p50 ms", "p99 ms")
 	for _, f := range feeds {
 		l := b.load(b.numbered(), 0, f.writers...)
-		l.Dialect, l.Connections, l.Think = timed{f.dialect}, 16, 10*time.Millisecond // at most 1,600 requests a second
+		l.Protocol, l.Connections, l.Think = timed{f.dialect}, 16, 10*time.Millisecond // at most 1,600 requests a second
 		f.follower.take()
 		writes, err := l.Run(b.ctx, time.Duration(b.rounds)*b.time)
 		b.must(err)
@@ -72,18 +72,18 @@ func (b *bench) reportFeeds(title string, feeds ...feeding) {
 }
 
 // timed has clients put values that begin with the time at which they are sent.
-type timed struct{ loadgen.Dialect }
+type timed struct{ loadgen.Protocol }
 
-// Speaker implements loadgen.Dialect.
-func (d timed) Speaker(keyBytes, valueBytes int) loadgen.Speaker {
-	return timedSpeaker{d.Dialect.Speaker(keyBytes, valueBytes)}
+// NewCodec implements loadgen.Protocol.
+func (d timed) NewCodec(keyBytes, valueBytes int) loadgen.Codec {
+	return timedSpeaker{d.Protocol.NewCodec(keyBytes, valueBytes)}
 }
 
-type timedSpeaker struct{ loadgen.Speaker }
+type timedSpeaker struct{ loadgen.Codec }
 
-// Request implements loadgen.Speaker.
+// Request implements loadgen.Codec.
 func (s timedSpeaker) Request(op loadgen.Op, key []byte, _ uint64) []byte {
-	return s.Speaker.Request(op, key, uint64(time.Now().UnixNano()))
+	return s.Codec.Request(op, key, uint64(time.Now().UnixNano()))
 }
 
 // follower is a client that follows all keys until the part ends.

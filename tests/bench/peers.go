@@ -204,11 +204,11 @@ func (b *bench) compareTogether(sets, gets *line, nodes []*harness.Node) {
 
 // compare prints the lines of others and ours, and the ratios of our rates to theirs. It returns the lines of
 // the others.
-func (b *bench) compare(title, name string, dialect loadgen.Dialect, theirs []server, put, get *line) (puts, gets *line) {
+func (b *bench) compare(title, name string, dialect loadgen.Protocol, theirs []server, put, get *line) (puts, gets *line) {
 	b.Helper()
 	with := func(what string, reads float64) *line {
 		l := &line{name: name + " " + what, load: b.load(b.numbered(), reads, theirs...), servers: theirs}
-		l.load.Dialect = dialect
+		l.load.Protocol = dialect
 		return l
 	}
 	puts, gets = with("put", 0), with("get", 1)
@@ -218,9 +218,9 @@ func (b *bench) compare(title, name string, dialect loadgen.Dialect, theirs []se
 }
 
 // fillPeers puts all keys through all servers of another kind.
-func (b *bench) fillPeers(dialect loadgen.Dialect, keys loadgen.Keys, into ...server) {
+func (b *bench) fillPeers(dialect loadgen.Protocol, keys loadgen.Keys, into ...server) {
 	b.Helper()
 	l := b.load(keys, 0, into...)
-	l.Dialect, l.Connections = dialect, 256
+	l.Protocol, l.Connections = dialect, 256
 	b.must(l.Each(b.ctx, loadgen.Put, func(int) {}))
 }

@@ -116,14 +116,14 @@ func measureIdle(b *bench) {
 // measureSecured compares requests with a token and by TLS with plain ones, to a node that stands alone, and
 // then what a secret costs between nodes.
 func measureSecured(b *bench) {
-	a := harness.NewAuthority(b)
+	a := harness.NewCA(b)
 	a.Issue("node", time.Hour)
 	r := harness.Shell(b, `"$0" token bench > "$1"`, a.File("tokens"))
 	token := strings.TrimSpace(r.Stderr)
 	node := func(name string, args ...string) []server {
 		started := servers(harness.Start(b, name, b.nodeFlags(args...)...))
 		l := b.load(b.numbered(), 0, started...)
-		l.Dialect = loadgen.HTTP{Token: token}
+		l.Protocol = loadgen.HTTP{Token: token}
 		b.must(l.Each(b.ctx, loadgen.Put, func(int) {}))
 		return started
 	}
@@ -132,7 +132,7 @@ func measureSecured(b *bench) {
 	secured := node("secured", "--tokens", a.File("tokens"), "--tls-cert", a.File("node.crt"), "--tls-key", a.File("node.key"))
 	at := func(name string, reads float64, of []server, against ...*line) *line {
 		l := &line{name: name, load: b.load(b.numbered(), reads, of...), servers: of, against: against}
-		l.load.Dialect = loadgen.HTTP{Token: token}
+		l.load.Protocol = loadgen.HTTP{Token: token}
 		if strings.HasSuffix(name, "by TLS") {
 			l.load.TLS = a.TLS("")
 		}

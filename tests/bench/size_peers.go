@@ -56,7 +56,7 @@ func measureNATSAtSize(s *sized) {
 	f, members := s.filled(3, "", s.data), s.startNATS()
 	s.compareAtSize("NATS", nats{}, members, f, func() {
 		l, taken := s.load(consecutive{f.data}, 0, members...), 0
-		l.Dialect, l.Connections = pipelined{nats{}}, 4*len(members)
+		l.Protocol, l.Connections = pipelined{nats{}}, 4*len(members)
 		if err := l.Each(s.ctx, loadgen.Put, func(done int) { taken = done * together }); err != nil {
 			s.Fatalf("NATS has taken about %v: %.200v", amount(taken*f.data.valueBytes), err)
 		}
@@ -80,7 +80,7 @@ func (k consecutive) Append(to []byte, group int) []byte {
 // compareAtSize fills a peer, and compares the workloads A, B and C. E is left out: NATS has no scans. The peer
 // has no memory limit, and its clients ask any member. Ours ask any node, and then each key's primary, as the Go
 // client does. In that line each node has its own popular keys.
-func (s *sized) compareAtSize(name string, dialect loadgen.Dialect, theirs []server, f filled, fill func()) {
+func (s *sized) compareAtSize(name string, dialect loadgen.Protocol, theirs []server, f filled, fill func()) {
 	s.Helper()
 	begun := time.Now()
 	fill()

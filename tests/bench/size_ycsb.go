@@ -95,16 +95,16 @@ func (s *sized) ycsbLine(name string, w workload, f filled) *line {
 	return l
 }
 
-func (s *sized) ycsbLoad(w workload, dialect loadgen.Dialect, keys loadgen.Keys, targets []server) loadgen.Load {
+func (s *sized) ycsbLoad(w workload, dialect loadgen.Protocol, keys loadgen.Keys, targets []server) loadgen.Load {
 	l := s.load(scrambled{keys}, w.reads, targets...)
-	l.Dialect, l.Skew = dialect, w.skew
+	l.Protocol, l.Skew = dialect, w.skew
 	return l
 }
 
 // scan reads so many records after a key. A page may be short, so it follows the links.
 func scan(ctx context.Context, n *harness.Node, key string, records int) error {
 	for after, more := key, true; more && records > 0; {
-		a, err := n.DoUntil(ctx, "GET", fmt.Sprintf("/db?values&limit=%d&after=%s", records, url.QueryEscape(after)), nil)
+		a, err := n.DoContext(ctx, "GET", fmt.Sprintf("/db?values&limit=%d&after=%s", records, url.QueryEscape(after)), nil)
 		if err != nil {
 			return err
 		}
@@ -166,20 +166,20 @@ func (k scrambled) Append(to []byte, number int) []byte {
 // freshValues is loadgen.HTTP with new random bytes in each value. Values that repeat would compress.
 type freshValues struct{}
 
-// Speaker implements loadgen.Dialect.
-func (freshValues) Speaker(keyBytes, valueBytes int) loadgen.Speaker {
-	return &freshSpeaker{loadgen.HTTP{}.Speaker(keyBytes, valueBytes), valueBytes, rand.NewChaCha8([32]byte(loadgen.RandomValue(32)))}
+// NewCodec implements loadgen.Protocol.
+func (freshValues) NewCodec(keyBytes, valueBytes int) loadgen.Codec {
+	return &freshSpeaker{loadgen.HTTP{}.NewCodec(keyBytes, valueBytes), valueBytes, rand.NewChaCha8([32]byte(loadgen.RandomValue(32)))}
 }
 
 type freshSpeaker struct {
-	loadgen.Speaker
+	loadgen.Codec
 	valueBytes int
 	random     *rand.ChaCha8
 }
 
-// Request implements loadgen.Speaker.
+// Request implements loadgen.Codec.
 func (s *freshSpeaker) Request(op loadgen.Op, key []byte, stamp uint64) []byte {
-	request := s.Speaker.Request(op, key, stamp)
+	request := s.Codec.Request(op, key, stamp)
 	if op == loadgen.Put {
 		_, _ = s.random.Read(request[len(request)-s.valueBytes:]) // never fails
 	}

@@ -283,7 +283,7 @@ func (s *scene) awaitWrites(members ...*member) {
 	s.must(harness.EachKey(harness.KeyOfEachPartition(s.partitions), 8, func(i int, key string) error {
 		err := harness.PollEvery(askAgain, servedWithin, func() error {
 			in := lincheck.Input{Kind: lincheck.Write, Key: key, Value: fmt.Sprintf("at %v", s.history.Now())}
-			_, _, err := harness.Ask(s.history, faultClient+i, members[i%len(members)].Client, in)
+			_, _, err := harness.Send(s.history, faultClient+i, members[i%len(members)].Client, in)
 			if err != nil && (inVain.Load() || s.givesUp && strings.Contains(err.Error(), giveUpAdvice)) {
 				return harness.Stop(err)
 			}

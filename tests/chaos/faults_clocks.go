@@ -58,7 +58,7 @@ func (s *scene) beginSessions(members []*member) []string {
 			TTL: s.between(time.Second, longestSession).Round(time.Second),
 		}
 		keys = append(keys, in.Key)
-		_, _, _ = harness.Ask(s.history, faultClient, members[i%len(members)].Client, in)
+		_, _, _ = harness.Send(s.history, faultClient, members[i%len(members)].Client, in)
 	}
 	return keys
 }
@@ -70,7 +70,7 @@ func (s *scene) watchSessions(keys []string) {
 		left := 0
 		for i, key := range keys {
 			in := lincheck.Input{Kind: lincheck.Read, Key: key}
-			out, verdict, _ := harness.Ask(s.history, faultClient+1+i, s.members[i%len(s.members)].Client, in)
+			out, verdict, _ := harness.Send(s.history, faultClient+1+i, s.members[i%len(s.members)].Client, in)
 			if verdict != harness.Done || out.Found {
 				left++
 			}

@@ -288,9 +288,9 @@ func (t *target) readAll() {
 
 // write writes a register, and the history notes what became of it.
 func (t *target) write(client *harness.Client, key, value string) {
-	_, _, _ = harness.Ask(t.history, faultClient, client, lincheck.Input{Kind: lincheck.Write, Key: key, Value: value})
+	_, _, _ = harness.Send(t.history, faultClient, client, lincheck.Input{Kind: lincheck.Write, Key: key, Value: value})
 }
 
 func (t *target) read(client *harness.Client, key string) {
-	_, _, _ = harness.Ask(t.history, faultClient+1, client, lincheck.Input{Kind: lincheck.Read, Key: key})
+	_, _, _ = harness.Send(t.history, faultClient+1, client, lincheck.Input{Kind: lincheck.Read, Key: key})
 }

@@ -48,7 +48,7 @@ func (h *hot) sum() int64 {
 }
 
 // noteAdd notes the outcome of an add. before is what sum returned before it was sent.
-func (h *hot) noteAdd(before int64, answer string, v harness.Verdict) {
+func (h *hot) noteAdd(before int64, answer string, v harness.Outcome) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	switch v {
@@ -65,7 +65,7 @@ func (h *hot) noteAdd(before int64, answer string, v harness.Verdict) {
 }
 
 // noteWrite notes the outcome of a write to a skewed key.
-func (h *hot) noteWrite(key, value string, v harness.Verdict) {
+func (h *hot) noteWrite(key, value string, v harness.Outcome) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	switch v {
@@ -93,11 +93,11 @@ func (h *hot) check(key, value string) error {
 }
 
 // askHot sends a request through a random node, and pauses.
-func (t *traffic) askHot(rng *rand.Rand, in lincheck.Input) (answer string, v harness.Verdict) {
+func (t *traffic) askHot(rng *rand.Rand, in lincheck.Input) (answer string, v harness.Outcome) {
 	v = harness.Failed
 	t.visit(rng, func(_ context.Context, m *member) {
 		unharmed := m.watch()
-		reply, verdict, err := m.anybody.Ask(in)
+		reply, verdict, err := m.anybody.Send(in)
 		answer, v = reply.Value, verdict
 		t.note(m, unharmed(), v, err)
 	})

@@ -18,16 +18,16 @@ func (r *run) judge() {
 	h := r.traffic.history
 	for i, m := range r.cluster.members {
 		in := lincheck.Input{Kind: lincheck.Write, Key: fmt.Sprintf("register-fresh-%d", i), Value: "through " + m.Name}
-		if _, verdict, err := harness.Ask(h, judgeClient+i, m.Client, in); verdict != harness.Done {
+		if _, verdict, err := harness.Send(h, judgeClient+i, m.Client, in); verdict != harness.Done {
 			r.violation("a fresh write through %s: %v", m.Name, err)
 		}
 	}
 	r.traffic.stop()
 	<-time.After(max(lincheck.LongestTTL, lockTTL)) // after this, no value ends by itself
 	for _, lock := range r.traffic.locks {
-		r.noteJudgement(lock.Judge())
+		r.noteJudgement(lock.Check())
 	}
-	r.noteJudgement(r.traffic.waits.Judge())
+	r.noteJudgement(r.traffic.waits.Check())
 	r.judgeCopies()
 	listed := r.list()
 	r.judgeOnce(listed)

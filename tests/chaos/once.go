@@ -58,9 +58,9 @@ func (o *once) all() map[string]fate {
 }
 
 // put writes the key's value and notes what is known of it. The error is nil with harness.Done only.
-func (o *once) put(to *harness.Client, key string) (harness.Verdict, error) {
+func (o *once) put(to *harness.Client, key string) (harness.Outcome, error) {
 	value := valueOf(key)
-	_, verdict, err := to.Ask(lincheck.Input{Kind: lincheck.Write, Key: key, Value: value})
+	_, verdict, err := to.Send(lincheck.Input{Kind: lincheck.Write, Key: key, Value: value})
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	if verdict != harness.Failed {

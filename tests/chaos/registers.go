@@ -45,7 +45,7 @@ func (t *traffic) useRegisters(id int, m *member) {
 		key := registerAt(t.history.Now(), rng)
 		in := lincheck.Random(rng, key, tags[key], fmt.Sprintf("%d of client %d", n, id))
 		unharmed := m.watch()
-		out, verdict, err := harness.Ask(t.history, id, client, in)
+		out, verdict, err := harness.Send(t.history, id, client, in)
 		done()
 		if out.Tag != "" {
 			tags[in.Key] = out.Tag
@@ -61,7 +61,7 @@ func (r *run) judgeRegisters(listed map[string]string) {
 	h := r.traffic.history
 	keys := h.Keys()
 	r.readEverywhere(keys, func(i int, m *member, key string) error {
-		out, verdict, err := harness.Ask(h, judgeClient+i, m.Client, lincheck.Input{Kind: lincheck.Read, Key: key})
+		out, verdict, err := harness.Send(h, judgeClient+i, m.Client, lincheck.Input{Kind: lincheck.Read, Key: key})
 		if verdict == harness.Done && out.Found != (listed[key] != "") {
 			return fmt.Errorf("%s: found %t, listed by %q", key, out.Found, listed[key])
 		}

@@ -118,10 +118,10 @@ func (u *repeater) try(try int, body []byte) (send []byte, wait time.Duration) {
 }
 
 // ask sends a request, and records all tries of the proxy.
-func (u *repeater) ask(in lincheck.Input) (harness.Reply, harness.Verdict, error) {
+func (u *repeater) ask(in lincheck.Input) (harness.Reply, harness.Outcome, error) {
 	u.made.Store(0)
 	called := u.history.Now()
-	reply, verdict, err := harness.AskUntil(context.Background(), lastTry{u}, u.id, u.client, in)
+	reply, verdict, err := harness.SendContext(context.Background(), lastTry{u}, u.id, u.client, in)
 	for try := 1; try < int(u.made.Load()); try++ {
 		u.total++
 		earlier := in

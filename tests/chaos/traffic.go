@@ -61,7 +61,7 @@ func newTraffic(seed uint64) *traffic {
 		history: lincheck.NewHistory(),
 		once:    &once{fates: make(map[string]fate)},
 		hot:     newHot(),
-		locks:   []*clients.Lock{{Key: "lock-1", TTL: lockTTL, Least: lockTTL}, {Key: "lock-2", TTL: lockTTL, Least: lockTTL}},
+		locks:   []*clients.Lock{{Key: "lock-1", TTL: lockTTL, MinTTL: lockTTL}, {Key: "lock-2", TTL: lockTTL, MinTTL: lockTTL}},
 		waits:   &clients.Waits{Within: toldWithin},
 		copies:  []*harness.Mirror{harness.NewMirror(oncePrefix), harness.NewMirror(registerPrefix)},
 		seed:    seed,
@@ -87,7 +87,7 @@ func (t *traffic) start() {
 	run := func(count int, use func(context.Context, *clients.Client)) {
 		for range count {
 			next++
-			c := &clients.Client{Rand: harness.Rand(t.seed, 2000+next), Ask: t.ask}
+			c := &clients.Client{Rand: harness.Rand(t.seed, 2000+next), Send: t.ask}
 			t.running.Go(func() { use(t.ctx, c) })
 		}
 	}
@@ -117,7 +117,7 @@ func (t *traffic) counted() counts {
 }
 
 // note counts an answer. unharmed: the node had no fault from the call to the answer.
-func (t *traffic) note(m *member, unharmed bool, v harness.Verdict, err error) {
+func (t *traffic) note(m *member, unharmed bool, v harness.Outcome, err error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	add := func(to *[]string) {
@@ -144,7 +144,7 @@ func (t *traffic) note(m *member, unharmed bool, v harness.Verdict, err error) {
 }
 
 // rest is the pause of a client after a request.
-func rest(rng *rand.Rand, v harness.Verdict) {
+func rest(rng *rand.Rand, v harness.Outcome) {
 	d := time.Duration(rng.Int64N(int64(pause)))
 	if v != harness.Done {
 		d = failedPause
@@ -165,14 +165,14 @@ func (t *traffic) visit(rng *rand.Rand, f func(stay context.Context, m *member))
 }
 
 // ask implements clients.Client.
-func (t *traffic) ask(ctx context.Context, c *clients.Client, in lincheck.Input) (out lincheck.Output, v harness.Verdict) {
+func (t *traffic) ask(ctx context.Context, c *clients.Client, in lincheck.Input) (out lincheck.Output, v harness.Outcome) {
 	v = harness.Failed
 	t.visit(c.Rand, func(stay context.Context, m *member) {
 		ctx, hangUp := context.WithCancel(ctx)
 		defer hangUp()
 		defer context.AfterFunc(stay, hangUp)()
 		unharmed := m.watch()
-		reply, verdict, err := harness.AskUntil(ctx, t.history, anyClient+c.Rand.IntN(100), m.anybody, in)
+		reply, verdict, err := harness.SendContext(ctx, t.history, anyClient+c.Rand.IntN(100), m.anybody, in)
 		if out, v = reply.Output, verdict; ctx.Err() == nil {
 			t.note(m, unharmed(), verdict, err)
 		}

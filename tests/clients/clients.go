@@ -20,19 +20,19 @@ import (
 // Client is one of them. It belongs to one goroutine.
 type Client struct {
 	Rand *rand.Rand
-	// Ask has any node carry out in, has the history note what came of it, and pauses if that was nothing. It
+	// Send has any node carry out in, has the history note what came of it, and pauses if that was nothing. It
 	// may be called from any goroutine, but with this Client from its own only.
-	Ask func(ctx context.Context, c *Client, in lincheck.Input) (lincheck.Output, harness.Verdict)
+	Send func(ctx context.Context, c *Client, in lincheck.Input) (lincheck.Output, harness.Outcome)
 }
 
 // do is Ask for a client that does not hang up.
-func (c *Client) do(in lincheck.Input) (lincheck.Output, harness.Verdict) {
-	return c.Ask(context.Background(), c, in)
+func (c *Client) do(in lincheck.Input) (lincheck.Output, harness.Outcome) {
+	return c.Send(context.Background(), c, in)
 }
 
 // another returns a client for another goroutine.
 func (c *Client) another() *Client {
-	return &Client{Rand: rand.New(rand.NewPCG(c.Rand.Uint64(), 0)), Ask: c.Ask}
+	return &Client{Rand: rand.New(rand.NewPCG(c.Rand.Uint64(), 0)), Send: c.Send}
 }
 
 // upTo returns a random time.

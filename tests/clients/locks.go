@@ -19,7 +19,7 @@ type Lock struct {
 	Key string
 	// TTL is how long a client has the lock without renewing it. Only Least of it is sure, such as where
 	// clocks run fast.
-	TTL, Least time.Duration
+	TTL, MinTTL time.Duration
 
 	mu      sync.Mutex
 	latest  uint64 // the highest token that the counter has seen
@@ -52,7 +52,7 @@ func (l *Lock) Use(ctx context.Context, c *Client) {
 			Kind: lincheck.Create, Key: l.Key, Value: fmt.Sprintf("%x %d", name, n), TTL: l.TTL, Wait: 5 * time.Second,
 		})
 		if verdict == harness.Done && !out.Refused {
-			l.own(ctx, c, out.Tag, begun.Add(l.Least))
+			l.own(ctx, c, out.Tag, begun.Add(l.MinTTL))
 		}
 	}
 }
@@ -77,13 +77,13 @@ func (l *Lock) own(ctx context.Context, c *Client, tag string, until time.Time) 
 			return // it was held up
 		}
 		if verdict == harness.Done {
-			until = begun.Add(l.Least)
+			until = begun.Add(l.MinTTL)
 		}
 		sleep(ctx, l.TTL/4)
 	}
 }
 
-// Judge returns what was wrong, and what has happened. Call it when no client uses the lock any more.
-func (l *Lock) Judge() (wrong []string, summary string) {
+// Check returns what was wrong, and what has happened. Call it when no client uses the lock any more.
+func (l *Lock) Check() (wrong []string, summary string) {
 	return l.wrong, fmt.Sprintf("%s: the counter was changed %d times, and %d changes by former owners were refused", l.Key, l.changes, l.refused)
 }

@@ -78,7 +78,7 @@ func (w *Waits) round(ctx context.Context, c *Client, key string) {
 // await asks until the answer is not in vain, and returns when that came. Zero: ctx has ended before.
 func (c *Client) await(ctx context.Context, in lincheck.Input) time.Time {
 	for ctx.Err() == nil {
-		out, verdict := c.Ask(ctx, c, in)
+		out, verdict := c.Send(ctx, c, in)
 		if verdict == harness.Done && (out.Found || in.Tag != "") && out.Tag != in.Tag {
 			return time.Now()
 		}
@@ -113,8 +113,8 @@ func (w *Waits) note(key string, changed time.Time, told []time.Time) {
 	}
 }
 
-// Judge returns what was wrong, and what has happened. Call it when no client waits any more.
-func (w *Waits) Judge() (wrong []string, summary string) {
+// Check returns what was wrong, and what has happened. Call it when no client waits any more.
+func (w *Waits) Check() (wrong []string, summary string) {
 	for _, key := range w.forgotten {
 		wrong = append(wrong, fmt.Sprintf("%s has changed, and somebody who waits for it was not told within %v", key, w.Within))
 	}

@@ -15,17 +15,17 @@ import (
 	"pipelinedht/cmd/dht/lincheck"
 )
 
-// Verdict says how a request ended.
-type Verdict uint8
+// Outcome says how a request ended.
+type Outcome uint8
 
 const (
-	Done    Verdict = iota // carried out, or refused by its condition
+	Done    Outcome = iota // carried out, or refused by its condition
 	Failed                 // surely without effect: 503, or no connection
 	Unknown                // 504, or a connection that broke after the request was sent
 	Odd                    // an answer that the contract does not have
 )
 
-func (v Verdict) String() string { return [...]string{"done", "failed", "unknown", "odd"}[v] }
+func (v Outcome) String() string { return [...]string{"done", "failed", "unknown", "odd"}[v] }
 
 // Reply is what a client is told of a register.
 type Reply struct {
@@ -33,17 +33,17 @@ type Reply struct {
 	RingVersion uint64 // of the map by which the node answered
 }
 
-// Ask sends the request that in describes and judges the answer. The error says what was wrong; it is nil
+// Send sends the request that in describes and judges the answer. The error says what was wrong; it is nil
 // with Done only.
-func (c *Client) Ask(in lincheck.Input) (Reply, Verdict, error) {
-	return c.AskUntil(context.Background(), in)
+func (c *Client) Send(in lincheck.Input) (Reply, Outcome, error) {
+	return c.SendContext(context.Background(), in)
 }
 
-// AskUntil is Ask for a client that hangs up when ctx ends.
-func (c *Client) AskUntil(ctx context.Context, in lincheck.Input) (Reply, Verdict, error) {
+// SendContext is Ask for a client that hangs up when ctx ends.
+func (c *Client) SendContext(ctx context.Context, in lincheck.Input) (Reply, Outcome, error) {
 	ctx, cancel := context.WithTimeout(ctx, in.Wait+requestTimeout)
 	defer cancel()
-	var a Answer
+	var a Response
 	var err error
 	path := KeyPath(in.Key)
 	var headers []string
@@ -64,20 +64,20 @@ func (c *Client) AskUntil(ctx context.Context, in lincheck.Input) (Reply, Verdic
 	}
 	switch in.Kind.Unconditional() {
 	case lincheck.Read:
-		a, err = c.DoUntil(ctx, "GET", path, nil, headers...)
+		a, err = c.DoContext(ctx, "GET", path, nil, headers...)
 	case lincheck.Write:
-		a, err = c.DoUntil(ctx, "PUT", path, []byte(in.Value), headers...)
+		a, err = c.DoContext(ctx, "PUT", path, []byte(in.Value), headers...)
 	case lincheck.Renew:
-		a, err = c.DoUntil(ctx, "PATCH", path, nil, headers...)
+		a, err = c.DoContext(ctx, "PATCH", path, nil, headers...)
 	case lincheck.Add:
-		a, err = c.DoUntil(ctx, "POST", fmt.Sprintf("%s?add=%d", path, in.By), nil, headers...)
+		a, err = c.DoContext(ctx, "POST", fmt.Sprintf("%s?add=%d", path, in.By), nil, headers...)
 	default:
-		a, err = c.DoUntil(ctx, "DELETE", path, nil, headers...)
+		a, err = c.DoContext(ctx, "DELETE", path, nil, headers...)
 	}
 	return judge(in, a, err)
 }
 
-func judge(in lincheck.Input, a Answer, err error) (Reply, Verdict, error) {
+func judge(in lincheck.Input, a Response, err error) (Reply, Outcome, error) {
 	var status *StatusError
 	var network *net.OpError
 	refusal := http.StatusPreconditionFailed
@@ -112,9 +112,9 @@ func judge(in lincheck.Input, a Answer, err error) (Reply, Verdict, error) {
 	return Reply{out, version}, Done, nil
 }
 
-// AskTogether sends requests in one batch, and judges each answer. Replies have no RingVersion. The error is nil
+// SendBatch sends requests in one batch, and judges each answer. Replies have no RingVersion. The error is nil
 // only if all are Done. See CanBatch.
-func (c *Client) AskTogether(all []lincheck.Input) ([]Reply, []Verdict, error) {
+func (c *Client) SendBatch(all []lincheck.Input) ([]Reply, []Outcome, error) {
 	var lines bytes.Buffer
 	for _, in := range all {
 		line := map[string]any{"op": "get", "key": in.Key}
@@ -139,7 +139,7 @@ func (c *Client) AskTogether(all []lincheck.Input) ([]Reply, []Verdict, error) {
 		}
 	}
 	a, err := c.Do("POST", "/db", lines.Bytes(), "Content-Type", "application/x-ndjson")
-	replies, verdicts := make([]Reply, len(all)), make([]Verdict, len(all))
+	replies, verdicts := make([]Reply, len(all)), make([]Outcome, len(all))
 	if err != nil {
 		for i, in := range all {
 			replies[i], verdicts[i], _ = judge(in, a, err)
@@ -163,7 +163,7 @@ func CanBatch(in lincheck.Input) bool {
 }
 
 // readLine reads the answer to one line of a batch. The error is nil with Done only.
-func (r *Reply) readLine(in lincheck.Input, from *json.Decoder) (Verdict, error) {
+func (r *Reply) readLine(in lincheck.Input, from *json.Decoder) (Outcome, error) {
 	var line struct {
 		Status  int
 		Detail  string
@@ -210,10 +210,10 @@ func contradicts(in lincheck.Input, out lincheck.Output) bool {
 	return out.Tag == ""
 }
 
-// Ask has a client ask a node, and records what it is told. Clients are numbered. Each third one sends
+// Send has a client ask a node, and records what it is told. Clients are numbered. Each third one sends
 // batches, of one line.
-func Ask(h *lincheck.History, client int, to *Client, in lincheck.Input) (Reply, Verdict, error) {
-	return AskUntil(context.Background(), h, client, to, in)
+func Send(h *lincheck.History, client int, to *Client, in lincheck.Input) (Reply, Outcome, error) {
+	return SendContext(context.Background(), h, client, to, in)
 }
 
 // Recorder is a lincheck.History, or stands before one.
@@ -222,16 +222,16 @@ type Recorder interface {
 	Record(client int, in lincheck.Input, out lincheck.Output, called time.Duration)
 }
 
-// AskUntil is Ask for a client that hangs up when ctx ends.
-func AskUntil(
+// SendContext is Ask for a client that hangs up when ctx ends.
+func SendContext(
 	ctx context.Context, h Recorder, client int, to *Client, in lincheck.Input,
-) (reply Reply, verdict Verdict, err error) {
+) (reply Reply, verdict Outcome, err error) {
 	called := h.Now()
 	if client%3 == 2 && CanBatch(in) {
-		replies, verdicts, failed := to.AskTogether([]lincheck.Input{in})
+		replies, verdicts, failed := to.SendBatch([]lincheck.Input{in})
 		reply, verdict, err = replies[0], verdicts[0], failed
 	} else {
-		reply, verdict, err = to.AskUntil(ctx, in)
+		reply, verdict, err = to.SendContext(ctx, in)
 	}
 	if verdict != Failed {
 		h.Record(client, in, reply.Output, called)

@@ -13,7 +13,7 @@ import (
 // A test cannot know whether its request goes alone or as a line of a batch, so both must fail alike.
 func TestAFailureHasItsReasonAloneAndInABatch(t *testing.T) {
 	const reason = "nodes are missing"
-	for status, want := range map[int]Verdict{http.StatusServiceUnavailable: Failed, http.StatusGatewayTimeout: Unknown} {
+	for status, want := range map[int]Outcome{http.StatusServiceUnavailable: Failed, http.StatusGatewayTimeout: Unknown} {
 		node := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			if r.URL.Path == "/db" {
 				fmt.Fprintf(w, `{"status":%d,"detail":%q,"outcome":"unknown"}`, status, reason)
@@ -25,7 +25,7 @@ func TestAFailureHasItsReasonAloneAndInABatch(t *testing.T) {
 		to := NewClient(node.Listener.Addr().String())
 		defer to.Close()
 		for client := range 3 {
-			_, got, err := Ask(lincheck.NewHistory(), client, to, lincheck.Input{Kind: lincheck.Write, Key: "k"})
+			_, got, err := Send(lincheck.NewHistory(), client, to, lincheck.Input{Kind: lincheck.Write, Key: "k"})
 			if got != want || err == nil || !strings.Contains(err.Error(), reason) {
 				t.Errorf("%d for client %d: got %v, %v; want %v, and the reason", status, client, got, err, want)
 			}

@@ -14,27 +14,27 @@ import (
 	"time"
 )
 
-// Authority signs certificates, and has them in files: NAME.crt and NAME.key, and its own in ca.crt.
-type Authority struct {
+// CA signs certificates, and has them in files: NAME.crt and NAME.key, and its own in ca.crt.
+type CA struct {
 	Dir  string
 	t    T
 	cert *x509.Certificate
 	key  *ecdsa.PrivateKey
 }
 
-// NewAuthority returns an authority with a directory that goes with the test.
-func NewAuthority(t T) *Authority {
+// NewCA returns an authority with a directory that goes with the test.
+func NewCA(t T) *CA {
 	t.Helper()
-	a := &Authority{t: t, Dir: Dir(t, "certificates")}
+	a := &CA{t: t, Dir: Dir(t, "certificates")}
 	a.cert = a.Issue("ca", time.Hour)
 	return a
 }
 
 // File returns the path of a file.
-func (a *Authority) File(name string) string { return filepath.Join(a.Dir, name) }
+func (a *CA) File(name string) string { return filepath.Join(a.Dir, name) }
 
 // Issue writes a certificate for localhost, and its key. The first one is the authority's own.
-func (a *Authority) Issue(name string, lasts time.Duration) *x509.Certificate {
+func (a *CA) Issue(name string, lasts time.Duration) *x509.Certificate {
 	a.t.Helper()
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	Must(a.t, err)
@@ -59,14 +59,14 @@ func (a *Authority) Issue(name string, lasts time.Duration) *x509.Certificate {
 }
 
 // Write replaces a file in one step.
-func (a *Authority) Write(name string, text []byte) {
+func (a *CA) Write(name string, text []byte) {
 	a.t.Helper()
 	Must(a.t, os.WriteFile(a.File(name)+".new", text, 0o600))
 	Must(a.t, os.Rename(a.File(name)+".new", a.File(name)))
 }
 
 // Read returns the text of a file.
-func (a *Authority) Read(name string) []byte {
+func (a *CA) Read(name string) []byte {
 	a.t.Helper()
 	text, err := os.ReadFile(a.File(name))
 	Must(a.t, err)
@@ -75,7 +75,7 @@ func (a *Authority) Read(name string) []byte {
 
 // TLS returns how to connect to a node with a certificate of the authority. own is the name of the client's
 // certificate; "": it has none.
-func (a *Authority) TLS(own string) *tls.Config {
+func (a *CA) TLS(own string) *tls.Config {
 	a.t.Helper()
 	cfg := &tls.Config{RootCAs: x509.NewCertPool(), ServerName: "localhost"}
 	cfg.RootCAs.AddCert(a.cert)
@@ -88,7 +88,7 @@ func (a *Authority) TLS(own string) *tls.Config {
 }
 
 // Client returns a client of a node that connects by TLS, with own as for TLS.
-func (a *Authority) Client(n *Node, own string) *Client {
+func (a *CA) Client(n *Node, own string) *Client {
 	a.t.Helper()
 	c := NewClientVia((&tls.Dialer{Config: a.TLS(own)}).DialContext, n.Address())
 	a.t.Cleanup(c.Close)

@@ -55,15 +55,15 @@ func (c *Client) Address() string { return c.address }
 // Close closes the client's idle connections.
 func (c *Client) Close() { c.transport.CloseIdleConnections() }
 
-// Answer is a whole HTTP response.
-type Answer struct {
+// Response is a whole HTTP response.
+type Response struct {
 	Status int
 	Header http.Header
 	Body   string
 }
 
 // ServedBy returns who answered for a key, the key's partition, and the version of the map that was used.
-func (a *Answer) ServedBy() (node string, partition int, version uint64, err error) {
+func (a *Response) ServedBy() (node string, partition int, version uint64, err error) {
 	text := a.Header.Get("DHT-Served-By")
 	node, rest, _ := strings.Cut(text, "; ")
 	if _, err := fmt.Sscanf(rest, "partition=%d; ring=%d", &partition, &version); err != nil {
@@ -75,7 +75,7 @@ func (a *Answer) ServedBy() (node string, partition int, version uint64, err err
 // StatusError is an answer other than 2xx and 304.
 type StatusError struct {
 	Method, Path string
-	Answer
+	Response
 }
 
 func (e *StatusError) Error() string {
@@ -84,28 +84,28 @@ func (e *StatusError) Error() string {
 
 // Do sends one request. The path is already encoded; headers are pairs of name and value. If the node answers
 // with an error, err is a *StatusError, and the answer is filled too.
-func (c *Client) Do(method, path string, body []byte, headers ...string) (Answer, error) {
+func (c *Client) Do(method, path string, body []byte, headers ...string) (Response, error) {
 	return c.do(requestTimeout, method, path, body, headers)
 }
 
-func (c *Client) do(within time.Duration, method, path string, body []byte, headers []string) (Answer, error) {
+func (c *Client) do(within time.Duration, method, path string, body []byte, headers []string) (Response, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), within)
 	defer cancel()
-	return c.DoUntil(ctx, method, path, body, headers...)
+	return c.DoContext(ctx, method, path, body, headers...)
 }
 
-// DoUntil is Do for a request that may wait: until ctx ends.
-func (c *Client) DoUntil(ctx context.Context, method, path string, body []byte, headers ...string) (Answer, error) {
+// DoContext is Do for a request that may wait: until ctx ends.
+func (c *Client) DoContext(ctx context.Context, method, path string, body []byte, headers ...string) (Response, error) {
 	resp, err := c.begin(ctx, method, path, body, headers)
 	if err != nil {
-		return Answer{}, err
+		return Response{}, err
 	}
 	a, err := readAnswer(resp)
 	if err != nil {
 		return a, fmt.Errorf("%s %s: %w", method, path, err)
 	}
 	if a.Status/100 != 2 && a.Status != http.StatusNotModified {
-		return a, &StatusError{Method: method, Path: path, Answer: a}
+		return a, &StatusError{Method: method, Path: path, Response: a}
 	}
 	return a, nil
 }
@@ -129,37 +129,37 @@ func (c *Client) begin(ctx context.Context, method, path string, body []byte, he
 	return c.http.Do(req)
 }
 
-func readAnswer(resp *http.Response) (Answer, error) {
+func readAnswer(resp *http.Response) (Response, error) {
 	defer resp.Body.Close()
 	body, err := io.ReadAll(resp.Body)
 	if err != nil {
 		err = fmt.Errorf("read the body of the answer: %w", err)
 	}
-	return Answer{Status: resp.StatusCode, Header: resp.Header, Body: string(body)}, err
+	return Response{Status: resp.StatusCode, Header: resp.Header, Body: string(body)}, err
 }
 
 // Raw sends exactly these bytes on a new connection and reads the answer. With hangUp it closes its side
 // after them, like a client that has died.
-func (c *Client) Raw(request string, hangUp bool) (Answer, error) {
+func (c *Client) Raw(request string, hangUp bool) (Response, error) {
 	conn, err := net.Dial("tcp", c.address)
 	if err != nil {
-		return Answer{}, err
+		return Response{}, err
 	}
 	defer conn.Close()
 	if err := conn.SetDeadline(time.Now().Add(15 * time.Second)); err != nil {
-		return Answer{}, err
+		return Response{}, err
 	}
 	if _, err := io.WriteString(conn, request); err != nil {
-		return Answer{}, fmt.Errorf("send: %w", err)
+		return Response{}, fmt.Errorf("send: %w", err)
 	}
 	if hangUp {
 		if err := conn.(*net.TCPConn).CloseWrite(); err != nil {
-			return Answer{}, fmt.Errorf("hang up: %w", err)
+			return Response{}, fmt.Errorf("hang up: %w", err)
 		}
 	}
 	resp, err := http.ReadResponse(bufio.NewReader(conn), nil)
 	if err != nil {
-		return Answer{}, fmt.Errorf("read the answer: %w", err)
+		return Response{}, fmt.Errorf("read the answer: %w", err)
 	}
 	return readAnswer(resp)
 }
@@ -243,7 +243,7 @@ func (c *Client) Join(contacts ...string) error {
 }
 
 // JoinBody sends a join request with exactly this body.
-func (c *Client) JoinBody(body string) (Answer, error) {
+func (c *Client) JoinBody(body string) (Response, error) {
 	return c.do(changeTimeout, "POST", "/dht/join", []byte(body), nil)
 }
 

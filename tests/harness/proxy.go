@@ -75,7 +75,7 @@ func (p *Proxy) try(w http.ResponseWriter, r *http.Request, body []byte, try int
 		body = send
 	}
 	node, path := p.next(), r.URL.RequestURI()
-	answer, err := AskInHTTP10(ctx, node, r.Method, path, r.Header, body)
+	answer, err := SendHTTP10(ctx, node, r.Method, path, r.Header, body)
 	if err != nil {
 		return false
 	}
@@ -95,10 +95,10 @@ func (p *Proxy) try(w http.ResponseWriter, r *http.Request, body []byte, try int
 	return true
 }
 
-// AskInHTTP10 sends a request in HTTP/1.0 on a new connection, and returns the beginning of the answer. Closing
+// SendHTTP10 sends a request in HTTP/1.0 on a new connection, and returns the beginning of the answer. Closing
 // the answer's body closes the connection, and so does the end of ctx. The receive window is small, so most of
 // a long answer stays at the node.
-func AskInHTTP10(
+func SendHTTP10(
 	ctx context.Context, address, method, path string, header http.Header, body []byte,
 ) (*http.Response, error) {
 	nc, err := new(net.Dialer).DialContext(ctx, "tcp", address)

@@ -76,8 +76,8 @@ func TestAFileIsReadAsWindowsSavesIt(t *testing.T) {
 
 // pem.Decode skips a damaged certificate without an error. That must be told, and not look like a removal.
 func TestADamagedCertificateIsAFault(t *testing.T) {
-	first := string(harness.NewAuthority(t).Read("ca.crt"))
-	second := string(harness.NewAuthority(t).Read("ca.crt"))
+	first := string(harness.NewCA(t).Read("ca.crt"))
+	second := string(harness.NewCA(t).Read("ca.crt"))
 	lines := strings.Count(first, "\n")
 	const begin, end = "-----BEGIN CERTIFICATE-----\n", "-----END CERTIFICATE-----\n"
 	for what, c := range map[string]struct {

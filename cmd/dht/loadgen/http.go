@@ -32,37 +32,37 @@ const StampBytes = 8
 
 // Every Dialect uses the status numbers of HTTP.
 const (
-	StatusOK = 200 // success
-	NoAnswer = 0   // the connection broke, or could not be made
+	StatusOK   = 200 // success
+	NoResponse = 0   // the connection broke, or could not be made
 )
 
 // ErrClosing comes with the last answer before a server closes its connection in the normal way.
 var ErrClosing = errors.New("the server closes the connection after this answer")
 
-// Dialect is a protocol of requests and answers.
-type Dialect interface {
-	// Speaker returns a Speaker for one client, with keys and values of exactly these lengths. Only one
+// Protocol is a protocol of requests and answers.
+type Protocol interface {
+	// NewCodec returns a Speaker for one client, with keys and values of exactly these lengths. Only one
 	// goroutine may use it.
-	Speaker(keyBytes, valueBytes int) Speaker
+	NewCodec(keyBytes, valueBytes int) Codec
 }
 
-// Speaker prepares the requests of one client and reads the answers. It must be cheap, so it allocates only
+// Codec prepares the requests of one client and reads the answers. It must be cheap, so it allocates only
 // at the first request of each Op.
-type Speaker interface {
+type Codec interface {
 	// Request returns the bytes that ask for op on key. They are valid until the next call. The value of a
 	// Put begins with stamp.
 	Request(op Op, key []byte, stamp uint64) []byte
 
-	// Answer reads the answer to one request, drops its body and returns its status. With ErrClosing the
+	// Response reads the answer to one request, drops its body and returns its status. With ErrClosing the
 	// answer is complete, but there will be no other one. After any other error, the connection is unusable.
-	Answer(r *bufio.Reader) (status int, err error)
+	Response(r *bufio.Reader) (status int, err error)
 }
 
-func speakerFor(d Dialect, keys Keys, valueBytes int) Speaker {
+func speakerFor(d Protocol, keys Keys, valueBytes int) Codec {
 	if d == nil {
 		d = HTTP{}
 	}
-	return d.Speaker(len(keys.Append(nil, 0)), valueBytes)
+	return d.NewCodec(len(keys.Append(nil, 0)), valueBytes)
 }
 
 // HTTP is the hash table's own dialect: GET, PUT and DELETE of /db/{key} over HTTP/1.1.
@@ -70,8 +70,8 @@ type HTTP struct {
 	Token string // of the client; "": none
 }
 
-// Speaker implements Dialect.
-func (h HTTP) Speaker(keyBytes, valueBytes int) Speaker {
+// NewCodec implements Dialect.
+func (h HTTP) NewCodec(keyBytes, valueBytes int) Codec {
 	return &httpSpeaker{token: h.Token, keyBytes: keyBytes, valueBytes: valueBytes}
 }
 
@@ -127,13 +127,13 @@ func RandomValue(n int) []byte {
 	return value
 }
 
-// Answer implements Speaker.
-func (s *httpSpeaker) Answer(r *bufio.Reader) (int, error) { return ReadAnswer(r) }
+// Response implements Speaker.
+func (s *httpSpeaker) Response(r *bufio.Reader) (int, error) { return ReadResponse(r) }
 
-// ReadAnswer reads one answer of HTTP/1.1 to a request other than HEAD. It does the same as Speaker.Answer.
-func ReadAnswer(r *bufio.Reader) (status int, err error) { return ReadBody(r, nil) }
+// ReadResponse reads one answer of HTTP/1.1 to a request other than HEAD. It does the same as Speaker.Response.
+func ReadResponse(r *bufio.Reader) (status int, err error) { return ReadBody(r, nil) }
 
-// ReadBody is like ReadAnswer, but appends the body of the answer to body. If body is nil, it drops the
+// ReadBody is like ReadResponse, but appends the body of the answer to body. If body is nil, it drops the
 // bytes.
 func ReadBody(r *bufio.Reader, body *bytes.Buffer) (status int, err error) {
 	const before, digits = len("HTTP/1.1 "), 3

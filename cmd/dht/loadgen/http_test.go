@@ -19,7 +19,7 @@ func TestAnswersEndWhereTheNextOneBegins(t *testing.T) {
 	} {
 		r := bufio.NewReader(strings.NewReader(answer + "HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n"))
 		for _, want := range []int{503, 200} {
-			if got, err := ReadAnswer(r); got != want || err != nil {
+			if got, err := ReadResponse(r); got != want || err != nil {
 				t.Errorf("%s: got status %d, %v, want %d", name, got, err, want)
 			}
 		}
@@ -29,7 +29,7 @@ func TestAnswersEndWhereTheNextOneBegins(t *testing.T) {
 func TestTheLastAnswerOnAConnectionIsTold(t *testing.T) {
 	t.Parallel()
 	r := bufio.NewReader(strings.NewReader("HTTP/1.1 200 OK\r\nConnection: close\r\nContent-Length: 2\r\n\r\nok"))
-	if status, err := ReadAnswer(r); status != StatusOK || !errors.Is(err, ErrClosing) {
+	if status, err := ReadResponse(r); status != StatusOK || !errors.Is(err, ErrClosing) {
 		t.Errorf("got %d, %v, want %d and ErrClosing", status, err, StatusOK)
 	}
 }
@@ -47,7 +47,7 @@ func TestWhatIsNoAnswerIsAnError(t *testing.T) {
 		"a header cut short":  "HTTP/1.1 200 OK\r\nContent-Len",
 		"chunks without ends": "HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n5\r\nhello\r\n",
 	} {
-		status, err := ReadAnswer(bufio.NewReader(strings.NewReader(answer)))
+		status, err := ReadResponse(bufio.NewReader(strings.NewReader(answer)))
 		if err == nil || errors.Is(err, ErrClosing) {
 			t.Errorf("%s: got status %d, %v, want an error", name, status, err)
 		}

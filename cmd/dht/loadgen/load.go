@@ -39,7 +39,7 @@ const (
 // Load is a number of clients in a closed loop.
 type Load struct {
 	Targets     []Target
-	Dialect     Dialect     // nil means HTTP
+	Protocol    Protocol    // nil means HTTP
 	TLS         *tls.Config // nil means no TLS
 	Connections int         // assigned to the targets in turn
 	Reads       float64     // share of Gets, from 0 to 1; all other requests are Puts
@@ -130,7 +130,7 @@ func (l *Load) Each(ctx context.Context, op Op, progress func(done int)) error {
 				switch {
 				case ctx.Err() != nil:
 					return ctx.Err() // the error of the connection may only say that its deadline has passed
-				case status != StatusOK && status != NoAnswer:
+				case status != StatusOK && status != NoResponse:
 					return fmt.Errorf("%s of %s: status %d", op, key, status)
 				case err != nil:
 					return fmt.Errorf("%s of %s: %w", op, key, err)
@@ -217,7 +217,7 @@ type client struct {
 	target  Target
 	spread  *Zipf
 	random  *rand.Rand
-	speaker Speaker
+	speaker Codec
 	conn    *conn
 	key     []byte
 
@@ -231,7 +231,7 @@ func (l *Load) newClient(target Target, spread *Zipf) *client {
 		target:  target,
 		spread:  spread,
 		random:  rand.New(rand.NewPCG(rand.Uint64(), rand.Uint64())),
-		speaker: speakerFor(l.Dialect, target.Keys, l.ValueBytes),
+		speaker: speakerFor(l.Protocol, target.Keys, l.ValueBytes),
 	}
 }
 
@@ -245,7 +245,7 @@ func (c *client) drive(ctx context.Context, end time.Time) {
 		case ctx.Err() != nil:
 			return
 		default:
-			c.count(op, NoAnswer, 0, err)
+			c.count(op, NoResponse, 0, err)
 		}
 		if err != nil && !c.redial(ctx, end) {
 			return
@@ -274,7 +274,7 @@ func (c *client) redial(ctx context.Context, end time.Time) bool {
 			c.conn = fresh
 			return true
 		}
-		c.count(Get, NoAnswer, 0, err)
+		c.count(Get, NoResponse, 0, err)
 		select {
 		case <-time.After(redialPause):
 		case <-ctx.Done():
@@ -300,14 +300,14 @@ func (c *client) takeTally(into *Tally) {
 type conn struct {
 	net.Conn
 	reader  *bufio.Reader
-	speaker Speaker
+	speaker Codec
 	timeout time.Duration
 	renewAt time.Time   // when the next deadline has to be set
 	release func() bool // stops watching the context
 }
 
 // dial connects to address. When ctx ends, the answer under way has stopTimeout left.
-func dial(ctx context.Context, address string, secured *tls.Config, speaker Speaker, timeout time.Duration) (*conn, error) {
+func dial(ctx context.Context, address string, secured *tls.Config, speaker Codec, timeout time.Duration) (*conn, error) {
 	dialer := net.Dialer{Timeout: dialTimeout}
 	connect := dialer.DialContext
 	if secured != nil {
@@ -337,17 +337,17 @@ func (c *conn) ask(ctx context.Context, now time.Time, op Op, key []byte, stamp 
 		// A new deadline for each request would cost as much as the rest of this function.
 		c.renewAt = now.Add(time.Second)
 		if err := c.SetDeadline(c.renewAt.Add(c.timeout)); err != nil {
-			return NoAnswer, err
+			return NoResponse, err
 		}
 	}
 	// This check comes after SetDeadline. If ctx ends later, its earlier deadline replaces this one.
 	if err := ctx.Err(); err != nil {
-		return NoAnswer, err
+		return NoResponse, err
 	}
 	if _, err := c.Write(c.speaker.Request(op, key, stamp)); err != nil {
-		return NoAnswer, err
+		return NoResponse, err
 	}
-	return c.speaker.Answer(c.reader)
+	return c.speaker.Response(c.reader)
 }
 
 // Tally has the results of requests.

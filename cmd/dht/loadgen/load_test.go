@@ -152,7 +152,7 @@ func TestABrokenConnectionIsAFailureAndAClosedOneIsNot(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if got := result.Failed[NoAnswer] > 0; got != c.fails || (result.Err != nil) != c.fails {
+		if got := result.Failed[NoResponse] > 0; got != c.fails || (result.Err != nil) != c.fails {
 			t.Errorf("%s: got %v failed, %v, want some: %v", name, result.Failed, result.Err, c.fails)
 		}
 		if n.Load() < 4 {

@@ -44,7 +44,7 @@ func TestAReplacedSecretMustNotBeReadableToAll(t *testing.T) {
 func TestTheLogTellsOfACertificateThatCannotBeUsed(t *testing.T) {
 	var log strings.Builder
 	inBubble(t, func(c *cluster) {
-		files := harness.NewAuthority(t)
+		files := harness.NewCA(t)
 		files.Issue("clients", time.Hour)
 		c.start("a", func(cfg *Config) {
 			cfg.TLSCert, cfg.TLSKey, cfg.Plain = files.File("clients.crt"), files.File("clients.key"), true

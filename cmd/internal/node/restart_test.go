@@ -354,9 +354,9 @@ func TestAnotherAuthorityComesWhileClientsWork(t *testing.T) {
 	t.Parallel()
 	s := harness.Seed(t)
 	inBubble(t, func(c *cluster) {
-		names, before, after := numbered("n", 3), harness.NewAuthority(t), harness.NewAuthority(t)
+		names, before, after := numbered("n", 3), harness.NewCA(t), harness.NewCA(t)
 		dirs := make(map[string]string)
-		give := func(name string, issuer *harness.Authority, trusted ...*harness.Authority) {
+		give := func(name string, issuer *harness.CA, trusted ...*harness.CA) {
 			issuer.Issue("node", time.Hour)
 			var authorities []byte
 			for _, a := range trusted {
@@ -375,7 +375,7 @@ func TestAnotherAuthorityComesWhileClientsWork(t *testing.T) {
 		}
 		c.joinFirst(names)
 		w := startWorkload(c, s, workPause, names...)
-		for _, step := range [][]*harness.Authority{{before, before, after}, {after, before, after}, {after, after}} {
+		for _, step := range [][]*harness.CA{{before, before, after}, {after, before, after}, {after, after}} {
 			for _, name := range names {
 				give(name, step[0], step[1:]...)
 				time.Sleep(3 * time.Second) // then no connection is left that was made with what counts no more

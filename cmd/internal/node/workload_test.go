@@ -83,14 +83,14 @@ func startWorkload(c *cluster, seed uint64, pause time.Duration, nodes ...string
 		copies:  []*harness.Mirror{harness.NewMirror("w"), harness.NewMirror("once-")},
 	}
 	w.history.Lifetime = c.lifetime
-	// No time is sure for an owner (Lock.Least). A node that joins may bring a lock that was taken there
+	// No time is sure for an owner (Lock.MinTTL). A node that joins may bring a lock that was taken there
 	// while it stood alone, and this lock replaces an older one. The key's history knows that.
 	w.ctx, w.stop = context.WithCancel(c.ctx)
 	w.use(nodes)
 	next := uint64(0)
 	run := func(count int, use func(context.Context, *clients.Client)) {
 		for range count {
-			one := &clients.Client{Rand: rand.New(rand.NewPCG(seed, next)), Ask: w.ask}
+			one := &clients.Client{Rand: rand.New(rand.NewPCG(seed, next)), Send: w.ask}
 			next++
 			w.wg.Add(1)
 			c.tasks.Go(func() {
@@ -154,7 +154,7 @@ func (w *workload) next(r *rand.Rand, longest time.Duration) bool {
 }
 
 // ask implements clients.Client.
-func (w *workload) ask(ctx context.Context, c *clients.Client, in lincheck.Input) (out lincheck.Output, v harness.Verdict) {
+func (w *workload) ask(ctx context.Context, c *clients.Client, in lincheck.Input) (out lincheck.Output, v harness.Outcome) {
 	v = harness.Failed
 	if n, stay := w.pick(c.Rand); n != nil {
 		ctx, hangUp := context.WithCancel(ctx)
@@ -170,9 +170,9 @@ func (w *workload) ask(ctx context.Context, c *clients.Client, in lincheck.Input
 
 // do sends a request through n, and has the history note the answer. If n was not in the cluster then, that
 // counts as none.
-func (w *workload) do(ctx context.Context, n *Node, client int, in lincheck.Input) (lincheck.Output, harness.Verdict) {
+func (w *workload) do(ctx context.Context, n *Node, client int, in lincheck.Input) (lincheck.Output, harness.Outcome) {
 	v := w.record(n)
-	reply, verdict, err := harness.AskUntil(ctx, v, client, w.c.user(n.cfg.Name), in)
+	reply, verdict, err := harness.SendContext(ctx, v, client, w.c.user(n.cfg.Name), in)
 	if verdict == harness.Failed && ctx.Err() == nil {
 		w.mu.Lock()
 		defer w.mu.Unlock()
@@ -345,7 +345,7 @@ func (w *workload) finish() (wrong []string) {
 		w.c.t.Logf("a feed has told %d events, %d of them resets", events, resets)
 		wrong = append(wrong, told...)
 	}
-	for _, judge := range []func() ([]string, string){w.lock.Judge, w.waits.Judge} {
+	for _, judge := range []func() ([]string, string){w.lock.Check, w.waits.Check} {
 		found, summary := judge()
 		w.c.t.Log(summary)
 		wrong = append(wrong, found...)
