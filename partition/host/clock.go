@@ -18,8 +18,8 @@ import (
 // of day jumps ahead, the leases are given up. After an ordinary correction of the time, that costs one message
 // to each other node.
 type leaseClock struct {
-	clock func() time.Duration // Config.Clock
-	wall  func() time.Time     // Config.Wall
+	clock func() time.Duration // Config.MonotonicClock
+	wall  func() time.Time     // Config.RawWallClock
 	ahead atomic.Int64         // ns: the time of day less the clock, at the last reading
 	stops atomic.Int64         // how often the clock seemed to have stood still
 }
@@ -29,7 +29,7 @@ type leaseClock struct {
 const stopped = 100 * time.Millisecond
 
 func newLeaseClock(cfg *Config) *leaseClock {
-	c := &leaseClock{clock: cfg.Clock, wall: cfg.Wall}
+	c := &leaseClock{clock: cfg.MonotonicClock, wall: cfg.RawWallClock}
 	c.ahead.Store(c.wall().UnixNano() - int64(c.clock()))
 	return c
 }
@@ -99,7 +99,7 @@ func (ct *clusterTime) setTTL(res *partition.Result) error {
 // this node knows.
 func (ct *clusterTime) ahead() int64 {
 	if now, err := ct.now(); err == nil {
-		return int64(now) - ct.cfg.TimeOfDay().UnixMicro()
+		return int64(now) - ct.cfg.TrustedWallClock().UnixMicro()
 	}
 	ahead, _ := savedAhead(ct.cfg.Store) // 0 is as good as an unreadable value
 	return ahead
@@ -121,7 +121,7 @@ func savedAhead(s *storage.Store) (int64, error) {
 // save stores by how much the cluster's time, now, is ahead of the time of day. If the time of day was set,
 // the old value may still be right.
 func (ct *clusterTime) save(now partition.Time) {
-	timeOfDay := ct.cfg.TimeOfDay().UnixMicro()
+	timeOfDay := ct.cfg.TrustedWallClock().UnixMicro()
 	ahead := int64(now) - timeOfDay
 	if max(ahead-ct.saved, ct.saved-ahead) <= timeError {
 		return

@@ -8,7 +8,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// BootTime is the default of Config.Clock: the time since the machine was started. It reads CLOCK_BOOTTIME,
+// BootTime is the default of Config.MonotonicClock: the time since the machine was started. It reads CLOCK_BOOTTIME,
 // which goes on while the process is stopped and while the machine sleeps. Go's own clock stands still then.
 // With it, a primary that wakes up would answer reads under a lease that has run out.
 //

@@ -48,12 +48,12 @@ func newLockedCore(cfg *Config, found []storage.Replica, ahead int64, deliver fu
 	}
 	protocol := replica.DefaultConfig(cfg.Self, cfg.Incarnation)
 	protocol.Tombstones = cfg.Tombstones
-	timeAtStart := func() partition.Time { return partition.Time(cfg.TimeOfDay().UnixMicro() + ahead - timeError) }
+	timeAtStart := func() partition.Time { return partition.Time(cfg.TrustedWallClock().UnixMicro() + ahead - timeError) }
 	protocol.Time = timeAtStart()
 	leases := newLeaseClock(cfg)
 	return &lockedCore{
 		cfg: cfg, timeAtStart: timeAtStart, clock: leases.read, leases: leases, deliver: deliver,
-		core:    replica.New(protocol, positions, cfg.Clock()),
+		core:    replica.New(protocol, positions, cfg.MonotonicClock()),
 		waiters: waiters{open: make(map[replica.Ticket]*waiter)},
 		watched: make(watched),
 	}
@@ -212,7 +212,9 @@ func (c *lockedCore) propose(by rpc.Caller, p partition.ID, op *partition.Op, se
 }
 
 // wall returns the time of day in microseconds since 1970.
-func (c *lockedCore) wall() partition.Stamp { return partition.Stamp(c.cfg.TimeOfDay().UnixMicro()) }
+func (c *lockedCore) wall() partition.Stamp {
+	return partition.Stamp(c.cfg.TrustedWallClock().UnixMicro())
+}
 
 // proposeLocked is propose without dispatchLocked, which the caller must call. answered counts the operations
 // that still wait for an answer.

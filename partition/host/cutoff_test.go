@@ -94,7 +94,7 @@ func TestTheFirstReadAfterAPauseNoticesIt(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var paused atomic.Int64 // what only the time of day has counted
 		w := pair(t, func(c *Config) {
-			c.Wall = func() time.Time { return time.Now().Add(time.Duration(paused.Load())) }
+			c.RawWallClock = func() time.Time { return time.Now().Add(time.Duration(paused.Load())) }
 		})
 		defer w.close()
 		w.isolate(1, true)

@@ -241,7 +241,7 @@ func TestANodeThatJoinsDoesNotSetTheTime(t *testing.T) {
 		w := newWorld(t, 1, 2, 1)
 		defer w.close()
 		w.putFor(1, "lock", "mine", 10*time.Minute)
-		w.edit = func(c *Config) { c.TimeOfDay = func() time.Time { return time.Now().Add(time.Hour) } }
+		w.edit = func(c *Config) { c.TrustedWallClock = func() time.Time { return time.Now().Add(time.Hour) } }
 		w.shared.add(2)
 		w.net.cut(2, true)
 		w.start(2, newDiskInMemory(), 1)

@@ -68,7 +68,7 @@ func Open(cfg Config) (*Host, error) {
 	h.ctx, h.cancel = context.WithCancel(context.Background())
 	h.Router = router.New(h.ctx, router.Config{
 		Self: cfg.Self, Incarnation: cfg.Incarnation, Net: cfg.Net, Here: h, CloseStamp: h.closeStamp, WhyUnserved: cfg.WhyUnserved,
-		Timeout: cfg.Timeout, WallClock: cfg.TimeOfDay, Logger: cfg.Logger,
+		Timeout: cfg.Timeout, TrustedWallClock: cfg.TrustedWallClock, Logger: cfg.Logger,
 	})
 	core := newLockedCore(&cfg, found, ahead, h.passOn)
 	h.copies = &copies{cfg: &cfg, core: core, router: h.Router, time: &clusterTime{&cfg, core, ahead}, found: found}
@@ -322,15 +322,15 @@ type Config struct {
 	// Fatal is called once, from a goroutine of the Host, when the store has failed or hangs. Nothing is
 	// acknowledged after that. The process should end.
 	Fatal func(error)
-	// Clock reads a clock that goes on while the process is stopped or the machine sleeps. Nil:
+	// MonotonicClock reads a clock that goes on while the process is stopped or the machine sleeps. Nil:
 	// CLOCK_BOOTTIME.
-	Clock func() time.Duration
-	// TimeOfDay reads the machine's time of day. On two machines it may differ by minutes. Nil: time.Now.
-	TimeOfDay func() time.Time
-	// Wall reads the time of day as the machine says it, right or wrong. Each request reads it, so it must be
+	MonotonicClock func() time.Duration
+	// TrustedWallClock reads the machine's time of day. On two machines it may differ by minutes. Nil: time.Now.
+	TrustedWallClock func() time.Time
+	// RawWallClock reads the time of day as the machine says it, right or wrong. Each request reads it, so it must be
 	// cheap. Nil: time.Now.
-	Wall   func() time.Time
-	Logger *slog.Logger // nil: slog.Default()
+	RawWallClock func() time.Time
+	Logger       *slog.Logger // nil: slog.Default()
 }
 
 func (c Config) withDefaults() Config {
@@ -343,14 +343,14 @@ func (c Config) withDefaults() Config {
 	if c.WhyUnserved == nil {
 		c.WhyUnserved = func(partition.ID, time.Duration) error { return nil }
 	}
-	if c.Clock == nil {
-		c.Clock = BootTime
+	if c.MonotonicClock == nil {
+		c.MonotonicClock = BootTime
 	}
-	if c.TimeOfDay == nil {
-		c.TimeOfDay = time.Now
+	if c.TrustedWallClock == nil {
+		c.TrustedWallClock = time.Now
 	}
-	if c.Wall == nil {
-		c.Wall = time.Now
+	if c.RawWallClock == nil {
+		c.RawWallClock = time.Now
 	}
 	if c.Logger == nil {
 		c.Logger = slog.Default()

@@ -27,10 +27,10 @@ func TestAPausedPrimaryAnswersNothingOld(t *testing.T) {
 		defer w.close()
 		w.edit = func(c *Config) {
 			if c.Self == 1 {
-				c.Clock = clock
+				c.MonotonicClock = clock
 				// The node does not believe its machine's clock, so it goes by the one that stands still.
-				c.TimeOfDay = func() time.Time { return began.Add(clock() - time.Hour) }
-				c.Wall = func() time.Time {
+				c.TrustedWallClock = func() time.Time { return began.Add(clock() - time.Hour) }
+				c.RawWallClock = func() time.Time {
 					if stopped.Load() != 0 {
 						return began.Add(clock() - time.Hour)
 					}

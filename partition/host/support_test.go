@@ -73,9 +73,9 @@ func openOn(t *testing.T, fs vfs.FS, edit func(*Config)) (h *Host, closeAll func
 	began := time.Now()
 	cfg := Config{
 		Self: 1, Incarnation: 1, Generation: 1, Store: store, Net: nobody{}, Cluster: alone{}, Timeout: 2 * time.Second,
-		Fatal:  func(err error) { t.Error(err) },
-		Clock:  func() time.Duration { return time.Since(began) },
-		Logger: slog.New(slog.DiscardHandler),
+		Fatal:          func(err error) { t.Error(err) },
+		MonotonicClock: func() time.Duration { return time.Since(began) },
+		Logger:         slog.New(slog.DiscardHandler),
 	}
 	if edit != nil {
 		edit(&cfg)

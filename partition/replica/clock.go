@@ -22,8 +22,8 @@ import (
 //     same operations until all peers that answer have told it the time. Otherwise a value would end early, by
 //     as long as the clock stood still.
 
-// clusterClock is this node's copy of the cluster's time.
-type clusterClock struct {
+// ttlClock is this node's copy of the cluster's time.
+type ttlClock struct {
 	known bool
 	ahead time.Duration // how far it is ahead of the node's own clock
 	// doubt is by how much the cluster's time may have been later when this node first heard it, because the
@@ -39,7 +39,7 @@ type clusterClock struct {
 }
 
 // at returns the time, which may be behind if the clock has stood still; 0: it is not known.
-func (c *clusterClock) at(now time.Duration) partition.Time {
+func (c *ttlClock) at(now time.Duration) partition.Time {
 	if !c.known {
 		return 0
 	}
@@ -47,12 +47,12 @@ func (c *clusterClock) at(now time.Duration) partition.Time {
 }
 
 // end returns when a value with this TTL ends that is written now.
-func (c *clusterClock) end(ttl, now time.Duration) partition.Time {
+func (c *ttlClock) end(ttl, now time.Duration) partition.Time {
 	return c.at(now).After(ttl + c.doubt)
 }
 
 // set adopts the time of another node.
-func (c *clusterClock) set(t partition.Time, now time.Duration) {
+func (c *ttlClock) set(t partition.Time, now time.Duration) {
 	c.known, c.ahead = true, time.Duration(t)*time.Microsecond-now
 }
 
@@ -85,7 +85,7 @@ func (n *Node) askTime() {
 	}
 	serves := func(c *localCopy) bool { return c != nil && c.inSync() }
 	if asked && slices.ContainsFunc(n.copies, serves) || Breaks(ownTime) {
-		n.clock = clusterClock{known: true, ahead: time.Duration(n.cfg.Time)*time.Microsecond - n.timeFrom, own: n.hadEntries}
+		n.clock = ttlClock{known: true, ahead: time.Duration(n.cfg.Time)*time.Microsecond - n.timeFrom, own: n.hadEntries}
 	}
 }
 

@@ -60,7 +60,7 @@ type peer struct {
 	stuck    bool          // its store accepts nothing
 	timeless bool          // it does not know the cluster's time
 	told     time.Duration // when this node sent the last question that it has answered with the time
-	doubt    time.Duration // how much later its time may be than it has told; see clusterClock.doubt
+	doubt    time.Duration // how much later its time may be than it has told; see ttlClock.doubt
 
 	// The lease that it grants this node, for terms up to leaseVersion.
 	leaseSent    time.Duration // of the Beacon that it answers

@@ -36,7 +36,7 @@ type Config struct {
 	MaxChangefeedRecords int           // but no more than this in all logs of the node; 1 M, about 100 MB
 	MaxTransfers         int           // under way at once from this node; 4
 	Tombstones           int           // deletes leave tombstones with at most so many peers, and during imports
-	// Time is the cluster's time at the start according to the machine's time of day; see clusterClock.
+	// Time is the cluster's time at the start according to the machine's time of day; see ttlClock.
 	Time partition.Time
 }
 
@@ -94,7 +94,7 @@ type Node struct {
 	up   bool
 	upAt partition.Version
 
-	clock      clusterClock
+	clock      ttlClock
 	hadEntries bool // the store had some at the start
 	stopping   bool // see Withdraw
 	full       bool // see SetFull

@@ -131,7 +131,7 @@ func (c *closedStamp) age() time.Duration {
 // that this node, and others whose clocks are behind, have given since, because they add only one for each
 // write.
 func (r *Router) NextStamp() partition.Stamp {
-	next, last := partition.Stamp(r.cfg.WallClock().UnixMicro()), r.Map().Stamp
+	next, last := partition.Stamp(r.cfg.TrustedWallClock().UnixMicro()), r.Map().Stamp
 	if next <= last {
 		next = last + 1 + partition.Stamp(min(r.closed.age(), checkpointEvery)/time.Microsecond)
 	}

@@ -45,11 +45,11 @@ type Config struct {
 	}
 	// CloseStamp closes the stamps up to s in the map: see partition.Map.Stamp. Before it returns, Adopt was
 	// called with that map.
-	CloseStamp  func(ctx context.Context, s partition.Stamp) error
-	WhyUnserved func(p partition.ID, tried time.Duration) error // as in host.Config
-	Timeout     time.Duration                                   // limits each operation; ctx may end earlier
-	WallClock   func() time.Time
-	Logger      *slog.Logger
+	CloseStamp       func(ctx context.Context, s partition.Stamp) error
+	WhyUnserved      func(p partition.ID, tried time.Duration) error // as in host.Config
+	Timeout          time.Duration                                   // limits each operation; ctx may end earlier
+	TrustedWallClock func() time.Time
+	Logger           *slog.Logger
 }
 
 // Router sends the requests of one node in one cluster. Its methods may be called from any goroutine.

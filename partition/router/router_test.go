@@ -94,7 +94,7 @@ func mapWithPrimary(version partition.Version, primary partition.NodeID) *partit
 func start(net Net, m *partition.Map) (r *Router, stop func()) {
 	ctx, cancel := context.WithCancel(context.Background())
 	r = New(ctx, Config{
-		Self: 1, Incarnation: 1, Net: net, Timeout: 2 * time.Second, WallClock: time.Now, Logger: slog.New(slog.DiscardHandler),
+		Self: 1, Incarnation: 1, Net: net, Timeout: 2 * time.Second, TrustedWallClock: time.Now, Logger: slog.New(slog.DiscardHandler),
 		WhyUnserved: func(partition.ID, time.Duration) error { return nil },
 	})
 	if m != nil {

@@ -136,14 +136,14 @@ func (c *cluster) config(name string) Config {
 		}
 	}
 	return Config{
-		Name:       name,
-		Zone:       zone,
-		Listener:   station,
-		Partitions: c.partitions,
-		Logger:     c.log,
-		Dial:       station.dial,
-		Clock:      c.clock(),
-		WallClock:  c.timeOfDay(name),
+		Name:           name,
+		Zone:           zone,
+		Listener:       station,
+		Partitions:     c.partitions,
+		Logger:         c.log,
+		Dial:           station.dial,
+		MonotonicClock: c.clock(),
+		RawWallClock:   c.timeOfDay(name),
 		Lookup: func(_ context.Context, host string) ([]netip.Addr, error) {
 			if addresses, ok := c.hosts[host]; ok {
 				return addresses, nil

@@ -97,13 +97,13 @@ type Config struct {
 	Logger *slog.Logger   // slog.Default()
 
 	// For tests.
-	Listener  net.Listener                                                 // instead of one on Host and Port
-	FS        vfs.FS                                                       // of the store, with DataDir; vfs.Default
-	Dial      func(ctx context.Context, address string) (net.Conn, error)  // nil: TCP
-	Clock     func() time.Duration                                         // see host.Config
-	WallClock func() time.Time                                             // time.Now
-	Lookup    func(ctx context.Context, host string) ([]netip.Addr, error) // nil: DNS
-	Level     partition.Level                                              // as if of another release; partition.NewestLevel
+	Listener       net.Listener                                                 // instead of one on Host and Port
+	FS             vfs.FS                                                       // of the store, with DataDir; vfs.Default
+	Dial           func(ctx context.Context, address string) (net.Conn, error)  // nil: TCP
+	MonotonicClock func() time.Duration                                         // see host.Config
+	RawWallClock   func() time.Time                                             // time.Now
+	Lookup         func(ctx context.Context, host string) ([]netip.Addr, error) // nil: DNS
+	Level          partition.Level                                              // as if of another release; partition.NewestLevel
 }
 
 // ErrConfig is returned by Open for a Config that cannot work. Its text says what to do.
@@ -116,11 +116,11 @@ func (c Config) withDefaults() Config {
 	c.DiskReserve = cmp.Or(c.DiskReserve, DefaultDiskReserve)
 	c.Level = cmp.Or(c.Level, partition.NewestLevel)
 	c.Logger = cmp.Or(c.Logger, slog.Default())
-	if c.Clock == nil {
-		c.Clock = bootTime
+	if c.MonotonicClock == nil {
+		c.MonotonicClock = bootTime
 	}
-	if c.WallClock == nil {
-		c.WallClock = timeOfDay
+	if c.RawWallClock == nil {
+		c.RawWallClock = timeOfDay
 	}
 	if c.Lookup == nil {
 		c.Lookup = func(ctx context.Context, host string) ([]netip.Addr, error) {

@@ -37,7 +37,7 @@ func (n *Node) openMembership(r member.Record) (*member.Member, error) {
 			Dir: raftDir(n.cfg.DataDir, r.Generation), ReplaceAfter: n.cfg.ReplaceAfter, Fatal: n.fail,
 		},
 		Host: host.Config{
-			Store: n.store, Clock: n.cfg.Clock, TimeOfDay: n.clock.Now, Wall: n.cfg.WallClock, Timeout: keyTimeout,
+			Store: n.store, MonotonicClock: n.cfg.MonotonicClock, TrustedWallClock: n.clock.Now, RawWallClock: n.cfg.RawWallClock, Timeout: keyTimeout,
 			ReplyBytes: n.memory.Peers, BackgroundRate: n.cfg.BackgroundRate, Admits: n.admits(r.Node), Fatal: n.fail,
 		},
 		Net:           transport.Config{Credentials: n.credentials, Dial: n.cfg.Dial},

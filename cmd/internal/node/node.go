@@ -29,7 +29,7 @@ type Node struct {
 	port
 	doors
 
-	clock  *clock.Clock // judges Config.WallClock
+	clock  *clock.Clock // judges Config.TrustedWallClock
 	disk   *limits.Disk
 	server *httpapi.Server
 
@@ -89,7 +89,7 @@ func Open(ctx context.Context, cfg Config) (*Node, error) {
 	}
 	n.journal = journal{dir: cfg.DataDir, log: n.log, fatal: n.fail}
 	n.gate = newGate(startingText)
-	n.clock = clock.New(cfg.WallClock, cfg.Clock)
+	n.clock = clock.New(cfg.RawWallClock, cfg.MonotonicClock)
 	n.search = newSearch(n)
 	n.refusal, n.awaitHold = n.search.refusal, n.search.awaitHold
 	n.ctx, n.cancel = context.WithCancel(context.Background())
