@@ -75,7 +75,7 @@ check = if command -v $(1) >/dev/null || [ -n "$$CI" ]; then echo "$(1) $(2)"; $
 comma = ,
 
 # These tests leave out rules of the copy protocol. Only programs with this build tag can do that.
-BREAKAGE = -tags=pebblegozstd,breakage -run 'BrokenRules|PlantedFaults' -vet=off
+FAILPOINTS = -tags=pebblegozstd,failpoints -run 'BrokenRules|PlantedFaults' -vet=off
 
 # The compiler, the linker and the tests collect garbage less often, which saves CPU. The harness keeps this from the nodes.
 test test-long: export GOGC = 300
@@ -84,7 +84,7 @@ test test-long: export GOGC = 300
 test: build
 	@echo "run the short tests of all packages (some minutes)"
 	@$(GO) test -short -vet=off -skip '^TestLong' -p 4 ./tests/... ./...
-	@$(GO) test $(BREAKAGE) ./partition/replica
+	@$(GO) test $(FAILPOINTS) ./partition/replica
 
 test-all: test
 	@$(MAKE) --no-print-directory test-long
@@ -106,7 +106,7 @@ long-processes: build
 # In simulated time a second processor adds more CPU time than speed. make test and make sim run these tests with all processors.
 long-nodes:
 	@$(call longer,./cmd/internal/node,-cpu 1)
-	@$(GO) test $(BREAKAGE) -cpu 1 ./cmd/internal/node
+	@$(GO) test $(FAILPOINTS) -cpu 1 ./cmd/internal/node
 
 long-parts:
 	@$(call longer,$(filter-out $(call directories,./tests/... ./cmd/internal/node),$(call directories,./...)),-p 1)

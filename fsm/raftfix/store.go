@@ -119,7 +119,7 @@ func (s *Store) read(what string, do func() error) error {
 	return s.fail(what, err)
 }
 
-// written is called after each write. Only programs with the build tag breakage do something then.
+// written is called after each write. Only programs with the build tag failpoints do something then.
 var written = func() {}
 
 // write writes to the file. It must not take longer than hangTicks.

@@ -168,7 +168,7 @@ func (line *keyWaiters) committed(c replica.CommittedEntry) {
 	}
 	k.known, k.stamp = true, stamp
 	k.endTurn()
-	if !replica.Breaks(replica.TellNobody) {
+	if !replica.Failpoint(replica.WakeNobody) {
 		line.tell(k)
 	}
 	line.forgetUnawaited(string(e.Key))

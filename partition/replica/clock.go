@@ -84,7 +84,7 @@ func (n *Node) askTime() {
 		return
 	}
 	serves := func(c *localCopy) bool { return c != nil && c.inSync() }
-	if asked && slices.ContainsFunc(n.copies, serves) || Breaks(ownTime) {
+	if asked && slices.ContainsFunc(n.copies, serves) || Failpoint(ownTime) {
 		n.clock = ttlClock{known: true, ahead: time.Duration(n.cfg.Time)*time.Microsecond - n.timeFrom, own: n.hadEntries}
 	}
 }

@@ -147,7 +147,7 @@ func (d *dedupe) load(records []partition.LogRecord) {
 	older := make([]doneOp, 0, n+len(d.ops))
 	for i := range records[:n] {
 		done := d.remember(&records[i])
-		if Breaks(forgetSums) {
+		if Failpoint(forgetSums) {
 			done.sum = 0
 		}
 		older = append(older, done)

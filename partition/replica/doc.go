@@ -28,7 +28,7 @@
 //	reconfigure.go  the changes that a primary proposes: grow, hand over, drop
 //	spread.go       when the in-sync set may shrink to one node or zone, and what happens if it may not
 //	messages.go     what nodes say to each other, and how it is encoded
-//	breakage.go     rules that tests can leave out, to show that they notice
+//	failpoints.go     rules that tests can leave out, to show that they notice
 //
 // The words are those of the glossary in package partition.
 package replica

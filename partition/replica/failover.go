@@ -65,7 +65,7 @@ func (c *localCopy) promisedUntil(old *peer) time.Duration {
 		until = c.termSeen + n.cfg.TakeoverDelay
 	}
 	until = max(until, n.started+n.cfg.TakeoverDelay)
-	if Breaks(takeEarly) {
+	if Failpoint(takeEarly) {
 		until -= n.cfg.TakeoverDelay / 2
 	}
 	return until
@@ -169,7 +169,7 @@ const proofHolds = time.Minute
 func (c *localCopy) mustStay(log *partition.Position) bool {
 	n := c.node
 	if c.inSync() || c.isUnusable() || c.log.Last.Term == c.row.Term || !log.Lacks(c.log.Last) ||
-		Breaks(forgetCommitted) {
+		Failpoint(forgetCommitted) {
 		return false
 	}
 	if c.log.Last.Term < partition.Term(c.row.RolledBackAt) {

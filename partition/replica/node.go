@@ -224,7 +224,7 @@ func (n *Node) copy(id partition.ID) *localCopy {
 func (n *Node) Receive(from partition.NodeID, inc partition.Incarnation, m Message, now time.Duration) {
 	n.setTime(now)
 	if !n.up {
-		if b, ok := m.(*Heartbeat); ok && Breaks(grantBeforeUp) {
+		if b, ok := m.(*Heartbeat); ok && Failpoint(grantBeforeUp) {
 			n.peer(from).onBeacon(b)
 		}
 		return
@@ -271,7 +271,7 @@ func (n *Node) receive(from partition.NodeID, m copyMessage) {
 		return
 	}
 	_, isAck := m.(*Ack)
-	if term == c.row.Term || isAck && Breaks(ackAcrossTerms) {
+	if term == c.row.Term || isAck && Failpoint(ackAcrossTerms) {
 		c.receive(from, m)
 	}
 }

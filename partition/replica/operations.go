@@ -211,7 +211,7 @@ func (p *primary) judge(op *partition.Op, seen *Seen, wall partition.Stamp) (par
 	e := partition.Entry{LogRecord: partition.LogRecord{
 		Op: op.ID, Key: op.Key, Existed: out.Existed, Stamp: max(wall, p.log.Stamp+1, p.node.m.Stamp+1),
 	}}
-	if Breaks(giveClosed) {
+	if Failpoint(giveClosed) {
 		e.Stamp = max(wall, p.log.Stamp+1)
 	}
 	if op.TTL != 0 {
@@ -308,7 +308,7 @@ func (p *primary) accept(e partition.Entry, t Ticket) {
 
 // checkRead is Node.CheckRead at the primary.
 func (p *primary) checkRead(key []byte) error {
-	if Breaks(readWithoutCheck) {
+	if Failpoint(readWithoutCheck) {
 		return nil
 	}
 	if _, ok := p.pending[string(key)]; ok {

@@ -185,7 +185,7 @@ func (p *primary) tick() {
 	}
 	p.forDedupe.note(n.cfg.LogRetention, n.now, p.log.Last.Seq) // before the next transfer there may be no write
 	p.recover()
-	if p.proposed != nil && Breaks(forgetUnknown) && n.now-p.proposed.made > n.cfg.ResendInterval {
+	if p.proposed != nil && Failpoint(forgetUnknown) && n.now-p.proposed.made > n.cfg.ResendInterval {
 		p.proposed = nil
 		p.updateOthers()
 	}
@@ -291,7 +291,7 @@ func (p *primary) stepDown() {
 // hasLeases reports whether all copies in required have granted a lease that is still valid.
 func (p *primary) hasLeases() bool {
 	for _, pr := range p.required {
-		if !pr.leases(p.row.Term) && !Breaks(readWithoutLease) {
+		if !pr.leases(p.row.Term) && !Failpoint(readWithoutLease) {
 			return false
 		}
 	}

@@ -226,11 +226,11 @@ func (p *primary) grow() bool {
 		if !pr.counted && p.log.Last.Seq-pr.acked <= growGap && pr.isResponsive() {
 			pr.counted, counted = true, true
 		}
-		if pr.counted && (pr.acked >= p.log.Commit || Breaks(growUncounted)) {
+		if pr.counted && (pr.acked >= p.log.Commit || Failpoint(growUncounted)) {
 			ids = append(ids, pr.id)
 		}
 	}
-	if counted && !Breaks(growUncounted) {
+	if counted && !Failpoint(growUncounted) {
 		p.updateOthers()
 	}
 	if len(ids) == 0 {

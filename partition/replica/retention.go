@@ -37,7 +37,7 @@ const (
 func (c *localCopy) keep() Keep {
 	isAway := func(id partition.NodeID) bool { return !slices.Contains(c.row.InSync, id) }
 	switch {
-	case c.node.m.Level < partition.CapacityLevel || Breaks(keepNothing):
+	case c.node.m.Level < partition.CapacityLevel || Failpoint(keepNothing):
 		return KeepNothing
 	case c.primary != nil && slices.ContainsFunc(c.primary.others, (*progress).isReceiving):
 		return KeepPinned

@@ -35,7 +35,7 @@ import (
 
 // requiredSpread returns what the in-sync set must span after a change that this node proposes.
 func (c *localCopy) requiredSpread() spread.Width {
-	if Breaks(dropAnyone) {
+	if Failpoint(dropAnyone) {
 		return spread.OneNode
 	}
 	return spread.Required(c.node.m, c.row, c.node.cfg.Self)

@@ -46,7 +46,7 @@ func TestChaos(t *testing.T) {
 	if testing.Short() {
 		lasting = 10 * time.Second
 	} else {
-		switches = harness.Build(t, "breakage")
+		switches = harness.Build(t, "failpoints")
 	}
 	var all []*report
 	begun, failures, last := time.Now(), 0, seed

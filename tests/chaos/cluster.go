@@ -44,7 +44,7 @@ type shape struct {
 	together   bool     // all nodes start at once, each with --join of all; else one after the other joins by request
 	program    string   // a binary from harness.Build; "": the one under test
 	env        []string // of every node
-	switches   string   // a binary with the build tag breakage, whose clock and disk can be bad; "": there is none
+	switches   string   // a binary with the build tag failpoints, whose clock and disk can be bad; "": there is none
 	// careless: the load balancer sends clients also to nodes that are not ready. The proxy that clients ask
 	// takes each answer for complete. Zones fail though the nodes do not know them.
 	careless bool

@@ -19,7 +19,7 @@ const mostTries = 30
 // clients get during a fault must show it. docs/testing.md says why the other rules are not here.
 func TestLongPlantedFaultsAreCaught(t *testing.T) {
 	seed := harness.Seed(t)
-	program := harness.Build(t, "breakage")
+	program := harness.Build(t, "failpoints")
 	for _, p := range []struct {
 		rule  string
 		shape shape
@@ -31,7 +31,7 @@ func TestLongPlantedFaultsAreCaught(t *testing.T) {
 	} {
 		t.Run(p.rule, func(t *testing.T) {
 			p.shape.proxied, p.shape.together, p.shape.partitions = true, true, 64
-			p.shape.program, p.shape.env = program, []string{"DHT_BREAKAGE=" + p.rule}
+			p.shape.program, p.shape.env = program, []string{"DHT_FAILPOINT=" + p.rule}
 			r := newRun(t, &report{Seed: seed}, p.shape)
 			r.traffic.stop() // the fault has clients of its own
 			for range mostTries {
@@ -59,7 +59,7 @@ func TestLongAPlantedMinorityIsCaught(t *testing.T) {
 	defer of.end()
 	r := newRun(of, &report{Seed: seed}, shape{
 		nodes: 3, partitions: 64, durable: true, proxied: true, together: true, zoned: true, told: true, givesUp: true,
-		program: harness.Build(t, "breakage"), env: []string{"DHT_BREAKAGE=drop anyone"},
+		program: harness.Build(t, "failpoints"), env: []string{"DHT_FAILPOINT=drop anyone"},
 	})
 	t.Cleanup(func() { os.RemoveAll(r.dir) })
 	for tries := mostTries; tries > 0 && r.settle() && r.fault(faults(r.cluster, "a zone flaps, then dies")[0], true); tries-- {

@@ -30,7 +30,7 @@ const (
 )
 
 // timeOfDay is what the machine's clock shows, and bootTime how long ago the machine was started. Only
-// programs with the build tag breakage have others.
+// programs with the build tag failpoints have others.
 var timeOfDay, bootTime = time.Now, host.BootTime
 
 // keyTimeout is how long a request for a key may wait for the cluster. A take-over takes some seconds, and

@@ -1,4 +1,4 @@
-//go:build breakage
+//go:build failpoints
 
 package node
 
@@ -15,7 +15,7 @@ import (
 // Clients must notice. Package replica has such a test for all rules of the copy protocol.
 func TestLongPlantedFaultsAreCaught(t *testing.T) { // alone, because the whole process leaves the rule out
 	const most = 60 // the test ends at the first run that catches the fault, so a high bound costs nothing
-	for _, rule := range []string{"own time", "give closed", "tell nobody"} {
+	for _, rule := range []string{"own time", "give closed", "wake nobody"} {
 		t.Run(rule, func(t *testing.T) {
 			s := harness.Seed(t)
 			for i := range uint64(most) {
@@ -40,10 +40,10 @@ func runWithout(t *testing.T, rule string, seed uint64) (wrong []string) {
 		for _, name := range names[1:3] {
 			c.join(name, "n1")
 		}
-		if err := replica.Break(rule); err != nil {
+		if err := replica.EnableFailpoint(rule); err != nil {
 			t.Fatal(err)
 		}
-		defer replica.Break("")
+		defer replica.EnableFailpoint("")
 		w := startWorkload(c, seed, workPause, names[:3]...)
 		r := rand.New(rand.NewPCG(seed, 700))
 		for range 3 {

@@ -1,4 +1,4 @@
-//go:build breakage
+//go:build failpoints
 
 package node
 
@@ -16,7 +16,7 @@ import (
 	"pipelinedht/partition/replica"
 )
 
-// A binary of this build breaks the rule of the protocol that DHT_BREAKAGE names, to show that the tests of
+// A binary of this build breaks the rule of the protocol that DHT_FAILPOINT names, to show that the tests of
 // real processes notice.
 //
 // DHT_TEST_CLOCK gives the process a wrong clock, as after a boot without a battery. Example: with
@@ -25,8 +25,8 @@ import (
 //
 // DHT_TEST_DISK names a file. While it exists, each fsync takes longer by the time in it, such as 700ms.
 func init() {
-	if name := os.Getenv("DHT_BREAKAGE"); name != "" {
-		if err := replica.Break(name); err != nil {
+	if name := os.Getenv("DHT_FAILPOINT"); name != "" {
+		if err := replica.EnableFailpoint(name); err != nil {
 			panic(err)
 		}
 	}

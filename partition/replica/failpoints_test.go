@@ -1,4 +1,4 @@
-//go:build breakage
+//go:build failpoints
 
 package replica
 
@@ -14,10 +14,10 @@ func plantedSeed() uint64 { return cmp.Or(*simSeed, 1) }
 
 // TestBrokenRulesAreCaught leaves out one rule of the protocol at a time. The simulation must notice.
 func TestBrokenRulesAreCaught(t *testing.T) {
-	for _, rule := range breakages {
+	for _, rule := range failpoints {
 		t.Run(string(rule), func(t *testing.T) {
-			broken = rule
-			defer func() { broken = "" }()
+			enabledFailpoint = rule
+			defer func() { enabledFailpoint = "" }()
 			if err := errors.Join(staleAck(), jumpedClock()); err != nil {
 				t.Logf("caught by a history played by hand: %v", err)
 				return
@@ -38,8 +38,8 @@ func TestBrokenRulesAreCaught(t *testing.T) {
 
 // A log that is trimmed while a replica is away loses no write, but the replica needs snapshot after snapshot.
 func TestBrokenRulesAreCaughtByACatchUp(t *testing.T) {
-	broken = keepNothing
-	defer func() { broken = "" }()
+	enabledFailpoint = keepNothing
+	defer func() { enabledFailpoint = "" }()
 	const most = 200 // it is caught within 5
 	first := plantedSeed()
 	for i := range uint64(most) {
@@ -53,8 +53,8 @@ func TestBrokenRulesAreCaughtByACatchUp(t *testing.T) {
 
 // A node that drops its peers on its own word loses no write, but takes partitions with it when it dies.
 func TestBrokenRulesAreCaughtByAMinority(t *testing.T) {
-	broken = dropAnyone
-	defer func() { broken = "" }()
+	enabledFailpoint = dropAnyone
+	defer func() { enabledFailpoint = "" }()
 	const most = 2000 // it is caught within 10
 	first := plantedSeed()
 	for i := range uint64(most) {
