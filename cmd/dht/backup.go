@@ -16,7 +16,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"pipelinedht/cmd/internal/node"
+	"pipelinedht/cmd/internal/english"
 	"pipelinedht/httpapi/client"
 	"pipelinedht/httpapi/record"
 )
@@ -198,7 +198,7 @@ func (r *restore) run(ctx context.Context, name string) error {
 	})
 	r.count.progress.end()
 	if err != nil {
-		return fmt.Errorf("%w; %s done: run this again for the rest", err, node.Counted(r.count.keys, "key is", "keys are"))
+		return fmt.Errorf("%w; %s done: run this again for the rest", err, english.Count(r.count.keys, "key is", "keys are"))
 	}
 	if r.count.keys == 0 {
 		r.explainStar(r.what.Prefix, "restore FILE --prefix")
@@ -313,7 +313,7 @@ func (r *restore) tally(answers iter.Seq2[record.Answer, error]) error {
 func (r *restore) printCounts() error {
 	done := r.count.keys - r.there - r.later - r.count.failed
 	counts := map[string]int{"restored": done, "later": r.later, "failed": r.count.failed}
-	text := fmt.Sprintf("%s as in the backup, %d have a later value, %d failed\n", node.Counted(done, "key is now", "keys are now"), r.later, r.count.failed)
+	text := fmt.Sprintf("%s as in the backup, %d have a later value, %d failed\n", english.Count(done, "key is now", "keys are now"), r.later, r.count.failed)
 	if r.what.DryRun {
 		counts = map[string]int{"to_restore": done, "there": r.there, "later": r.later, "failed": r.count.failed}
 		text = fmt.Sprintf("%s would be written; of the others %d are as in the backup, %d have a later value, %d failed\n",

@@ -14,7 +14,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"pipelinedht/cmd/internal/node"
+	"pipelinedht/cmd/internal/english"
 	"pipelinedht/httpapi/client"
 	"pipelinedht/httpapi/record"
 	"pipelinedht/httpapi/record/lines"
@@ -82,7 +82,7 @@ at most 193 MiB. You can run an interrupted import again.`,
 		case errors.Is(err, lines.ErrTooLong):
 			return fmt.Errorf("line %d: %w. Each record needs a line of its own. %s before it done, %d failed; "+
 				"to resume after it: tail -n +%d FILE | dht import -", i.read+1, err,
-				node.Counted(i.count.keys-i.count.failed, "line", "lines"), i.count.failed, i.read+2)
+				english.Count(i.count.keys-i.count.failed, "line", "lines"), i.count.failed, i.read+2)
 		case err != nil:
 			return fmt.Errorf("%w; all lines up to %d are done: run this again, or resume after them with tail -n +%d",
 				err, i.answered, i.answered+1)
@@ -92,7 +92,7 @@ at most 193 MiB. You can run an interrupted import again.`,
 		}
 		done := i.count.keys - i.count.failed
 		err = p.print(*as, map[string]int{"done": done, "failed": i.count.failed},
-			"%s done, %d failed\n", node.Counted(done, "line", "lines"), i.count.failed)
+			"%s done, %d failed\n", english.Count(done, "line", "lines"), i.count.failed)
 		return errors.Join(err, i.count.status())
 	}, f)
 }

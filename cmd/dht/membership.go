@@ -15,6 +15,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"pipelinedht/cmd/internal/english"
 	"pipelinedht/cmd/internal/node"
 	"pipelinedht/cmd/internal/shell"
 	"pipelinedht/httpapi"
@@ -207,11 +208,11 @@ would read stale data there.`,
 		}
 		if report.Lost > 0 {
 			state += fmt.Sprintf(". %s empty, because no other node had keys there: any that only %s had are lost",
-				node.Counted(report.Lost, "partition restarts", "partitions restart"), args[0])
+				english.Count(report.Lost, "partition restarts", "partitions restart"), args[0])
 		}
 		if report.RolledBack > 0 {
 			state += fmt.Sprintf(". %s from an older replica, and may lack the latest writes",
-				node.Counted(report.RolledBack, "partition continues", "partitions continue"))
+				english.Count(report.RolledBack, "partition continues", "partitions continue"))
 		}
 		if report.Shortfall > 0 {
 			state += fmt.Sprintf(". The other nodes lack about %s for its replicas, so their repair waits: add a node, or free space",
@@ -322,7 +323,7 @@ func recoverCommand(p *program) *cobra.Command {
 			kept, err := node.RecoverDirectory(dir, slog.New(slog.NewTextHandler(p.stderr, nil)))
 			if err == nil {
 				_, err = fmt.Fprintf(p.stdout, "done: the data of %s is kept, and may be old. Start the node: it runs standalone.\n",
-					node.Counted(kept, "partition", "partitions"))
+					english.Count(kept, "partition", "partitions"))
 			}
 			return err
 		}
@@ -366,7 +367,7 @@ func printRecovery(w io.Writer, r *node.Recovery) {
 	fmt.Fprintf(w, "kept: %d of %d partitions\n", r.Partitions-len(r.Missing), r.Partitions)
 	if len(r.Stale) > 0 {
 		fmt.Fprintf(w, "kept but out of sync, so values may be old and deleted keys may come back: %s: %s\n",
-			node.Counted(len(r.Stale), "partition", "partitions"), firstPartitions(r.Stale))
+			english.Count(len(r.Stale), "partition", "partitions"), firstPartitions(r.Stale))
 	}
 	if len(r.Missing) > 0 {
 		fmt.Fprintf(w, "not kept, so they come from other nodes or are lost: %d partitions: %s\n",

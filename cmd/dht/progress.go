@@ -8,7 +8,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"pipelinedht/cmd/internal/node"
+	"pipelinedht/cmd/internal/english"
 	"pipelinedht/httpapi"
 	"pipelinedht/httpapi/record"
 )
@@ -62,7 +62,7 @@ func (c *counter) add() {
 	}
 }
 
-func countedKeys(n int) string { return node.Counted(n, "key", "keys") }
+func countedKeys(n int) string { return english.Count(n, "key", "keys") }
 
 // isDue reports whether it is time for show.
 func (c *counter) isDue() bool { return c.progress.terminal && time.Since(c.shown) >= time.Second }

@@ -15,6 +15,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"pipelinedht/cmd/internal/english"
 	"pipelinedht/cmd/internal/node"
 	"pipelinedht/httpapi/client"
 )
@@ -137,7 +138,7 @@ func (d *picture) addSummary(s *node.Status) {
 		d.addLines(2, reason)
 	}
 	if c := s.Replicating; c != nil {
-		fmt.Fprintf(d.text, "  %s still to be built", node.Counted(c.Replicas, "replica is", "replicas are"))
+		fmt.Fprintf(d.text, "  %s still to be built", english.Count(c.Replicas, "replica is", "replicas are"))
 		if c.BytesLeft > 0 {
 			fmt.Fprintf(d.text, " (about %s)", shortSize(uint64(c.BytesLeft)))
 		}
@@ -148,20 +149,20 @@ func (d *picture) addSummary(s *node.Status) {
 		}
 		fmt.Fprintln(d.text)
 	}
-	fmt.Fprintf(d.text, "cluster %s, %s", cmp.Or(s.Name, s.Cluster.String()), node.Counted(len(s.Nodes), "node", "nodes"))
+	fmt.Fprintf(d.text, "cluster %s, %s", cmp.Or(s.Name, s.Cluster.String()), english.Count(len(s.Nodes), "node", "nodes"))
 	if zones := zonesOf(s); !zones[""] {
-		fmt.Fprintf(d.text, " in %s", node.Counted(len(zones), "zone", "zones"))
+		fmt.Fprintf(d.text, " in %s", english.Count(len(zones), "zone", "zones"))
 	}
 	copies := min(s.Replicas, len(s.Nodes))
 	if s.Partitions > 0 { // else the node has no place in a cluster
-		fmt.Fprintf(d.text, ", %d partitions with %s each", s.Partitions, node.Counted(copies, "replica", "replicas"))
+		fmt.Fprintf(d.text, ", %d partitions with %s each", s.Partitions, english.Count(copies, "replica", "replicas"))
 	}
 	if copies < s.Replicas {
 		fmt.Fprintf(d.text, " (%d with more nodes)", s.Replicas)
 	}
 	fmt.Fprintln(d.text)
 	if s.Keys != nil && *s.Keys > 0 {
-		fmt.Fprintf(d.text, "  about %s\n", node.Counted(int(*s.Keys), "key", "keys"))
+		fmt.Fprintf(d.text, "  about %s\n", english.Count(int(*s.Keys), "key", "keys"))
 	}
 	for _, note := range s.Notes {
 		io.WriteString(d.text, "  ")

@@ -3,7 +3,6 @@ package member
 import (
 	"context"
 	"errors"
-	"fmt"
 	"slices"
 	"sync"
 	"time"
@@ -108,14 +107,6 @@ func countLive(m *partition.Map, row *partition.Row) (count int) {
 		}
 	}
 	return count
-}
-
-// Counted returns a number with its noun: "1 copy", "2 copies".
-func Counted(n int, one, many string) string {
-	if n == 1 {
-		return "1 " + one
-	}
-	return fmt.Sprintf("%d %s", n, many)
 }
 
 // WithoutSlow returns the map as if the other nodes that take writes badly were down. Their copies are not in

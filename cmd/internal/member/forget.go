@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"pipelinedht/cmd/internal/english"
 	"pipelinedht/cmd/internal/joinrpc"
 	"pipelinedht/cmd/internal/shell"
 	"pipelinedht/fsm"
@@ -124,7 +125,7 @@ func forgetError(err error, p partition.Peer, m *partition.Map) error {
 		only := m.OnlyCopyOn(p.ID)
 		return fmt.Errorf("%w: %s alone has the latest writes of %d of %d partitions (%s): start it again, or give them up "+
 			"for good with --lose-data; each partition then continues from an older replica, or empty if there is none",
-			httpapi.ErrConflict, p.Name, len(only), len(m.Table), firstOf(only, func(id partition.ID) string { return fmt.Sprint(id) }))
+			httpapi.ErrConflict, p.Name, len(only), len(m.Table), english.List(only, func(id partition.ID) string { return fmt.Sprint(id) }))
 	case errors.As(err, &refusal):
 		return fmt.Errorf("%w: %s cannot be forgotten now: %w", httpapi.ErrConflict, p.Name, err)
 	}

@@ -6,10 +6,10 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
 	"sync/atomic"
 	"time"
 
+	"pipelinedht/cmd/internal/english"
 	"pipelinedht/cmd/internal/shell"
 	"pipelinedht/partition"
 )
@@ -243,7 +243,7 @@ func (q *Quorum) Problem() string {
 	if count == 0 {
 		return ""
 	}
-	return fmt.Sprintf("%s cannot be served: %s", Counted(count, "partition", "partitions"), onlyThere(m, holders, "them"))
+	return fmt.Sprintf("%s cannot be served: %s", english.Count(count, "partition", "partitions"), onlyThere(m, holders, "them"))
 }
 
 // onlyThere says that only these peers have some data, and what to do.
@@ -260,23 +260,10 @@ func onlyThere(m *partition.Map, ids []partition.NodeID, data string) string {
 // nameAll names peers, each with its address: "peer2 (10.0.0.2:9876), peer3 (...)".
 func nameAll(peers []partition.Peer) string {
 	peers = slices.SortedFunc(slices.Values(peers), func(a, b partition.Peer) int { return cmp.Compare(a.Name, b.Name) })
-	return firstOf(peers, func(p partition.Peer) string {
+	return english.List(peers, func(p partition.Peer) string {
 		if p.Name == "" { // it comes from the address book
 			return p.Address
 		}
 		return fmt.Sprintf("%s (%s)", p.Name, p.Address)
 	})
-}
-
-// firstOf lists things in a sentence, the first few of many.
-func firstOf[T any](all []T, name func(T) string) string {
-	const most = 8
-	var names []string
-	for _, one := range all[:min(len(all), most)] {
-		names = append(names, name(one))
-	}
-	if len(all) > most {
-		names = append(names, fmt.Sprintf("%d more", len(all)-most))
-	}
-	return strings.Join(names, ", ")
 }

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"pipelinedht/cmd/internal/clock"
+	"pipelinedht/cmd/internal/english"
 	"pipelinedht/cmd/internal/member"
 	"pipelinedht/cmd/internal/shell"
 	"pipelinedht/httpapi"
@@ -75,7 +76,7 @@ func (n *Node) lackOfLeave(ctx context.Context, ms *member.Member) string {
 	if waiting == 0 {
 		return ""
 	}
-	return "room for " + Counted(waiting, "replica", "replicas")
+	return "room for " + english.Count(waiting, "replica", "replicas")
 }
 
 // whyLeaving returns why a node that is leaving is not ready.

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"pipelinedht/cmd/internal/english"
 	"pipelinedht/cmd/internal/member"
 	"pipelinedht/cmd/internal/shell"
 	"pipelinedht/partition"
@@ -64,7 +65,7 @@ func (s *Status) judge(m *partition.Map, problem string, isLost bool, replaceAft
 		s.sayOneZone(m)
 	}
 	if s.Health == Healthy {
-		s.Summary += fmt.Sprintf(", and have %s%s", Counted(m.WantedCopies(), "replica", "replicas"), s.where())
+		s.Summary += fmt.Sprintf(", and have %s%s", english.Count(m.WantedCopies(), "replica", "replicas"), s.where())
 		s.judgeZones(m)
 	}
 }
@@ -305,7 +306,7 @@ func (s *Status) judgeNode(node *NodeStatus, m *partition.Map, problem string, i
 	case node.NotReady != "" && !node.CatchingUp && problem == "":
 		s.say("%s is not ready: %s", node.Name, node.NotReady)
 	case node.Damaged > 0:
-		s.say("%s has %s on its disk: its log names the file", node.Name, Counted(node.Damaged, "damaged replica", "damaged replicas"))
+		s.say("%s has %s on its disk: its log names the file", node.Name, english.Count(node.Damaged, "damaged replica", "damaged replicas"))
 	}
 	for _, fault := range node.Unusable {
 		s.say("%s cannot use %v: its log says why", node.Name, fault)
@@ -355,12 +356,9 @@ func (s *NodeStatus) afterDown(m *partition.Map, problem string, replaceAfter ti
 func inWords(d time.Duration) string {
 	switch {
 	case d < 90*time.Second:
-		return Counted(max(1, int(d.Round(time.Second).Seconds())), "second", "seconds")
+		return english.Count(max(1, int(d.Round(time.Second).Seconds())), "second", "seconds")
 	case d < 90*time.Minute:
-		return Counted(int(d.Round(time.Minute).Minutes()), "minute", "minutes")
+		return english.Count(int(d.Round(time.Minute).Minutes()), "minute", "minutes")
 	}
-	return Counted(int(d.Round(time.Hour).Hours()), "hour", "hours")
+	return english.Count(int(d.Round(time.Hour).Hours()), "hour", "hours")
 }
-
-// Counted returns a number with its noun: "1 copy", "2 copies".
-var Counted = member.Counted

@@ -8,6 +8,7 @@ import (
 	"net/http"
 	"strings"
 
+	"pipelinedht/cmd/internal/english"
 	"pipelinedht/cmd/internal/joinrpc"
 	"pipelinedht/cmd/internal/member"
 	"pipelinedht/fsm"
@@ -71,16 +72,16 @@ func replicaNotes(before, after *partition.Map) (notes []string) {
 	switch {
 	case has > had:
 		notes = append(notes, fmt.Sprintf("each partition gets %s in the background: dht status shows the progress",
-			Counted(has-had, "more replica", "more replicas")))
+			english.Count(has-had, "more replica", "more replicas")))
 	case has < had && has == 1:
 		notes = append(notes, "all but one replica of each partition are deleted: from now on, the loss of any node loses data")
 	case has < had:
 		notes = append(notes, fmt.Sprintf("%s deleted from each partition: the data now survive the loss of %s, not %d",
-			Counted(had-has, "replica is", "replicas are"), Counted(has-1, "node", "nodes"), had-1))
+			english.Count(had-has, "replica is", "replicas are"), english.Count(has-1, "node", "nodes"), had-1))
 	}
 	if wanted := after.Settings.Replicas; has < wanted {
 		notes = append(notes, fmt.Sprintf("the cluster has only %s, so each partition has %s, not %d, until more nodes join",
-			Counted(has, "node", "nodes"), Counted(has, "replica", "replicas"), wanted))
+			english.Count(has, "node", "nodes"), english.Count(has, "replica", "replicas"), wanted))
 	}
 	return notes
 }
