@@ -11,18 +11,19 @@ import (
 	"unicode"
 
 	"pipelinedht/partition"
+	"pipelinedht/partition/admin"
 )
 
 // Errors of a Cluster. The user reads the text behind them.
 var (
 	// ErrJoin means that the join list is not usable (400). Nothing changed. The user has to correct the
 	// list.
-	ErrJoin = errors.New("join refused")
+	ErrJoin = admin.ErrJoin
 	// ErrConflict means that the state of the cluster forbids the request, for example because a name is
 	// taken (409). Nothing changed. The text says what to do.
-	ErrConflict = errors.New("conflict")
+	ErrConflict = admin.ErrConflict
 	// ErrNoPeer means that no peer has that name (404). Nothing changed.
-	ErrNoPeer = errors.New("unknown peer")
+	ErrNoPeer = admin.ErrNoPeer
 )
 
 // fault is an error with the status of its answer.

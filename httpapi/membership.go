@@ -14,6 +14,7 @@ import (
 	"unicode/utf8"
 
 	"pipelinedht/partition"
+	"pipelinedht/partition/admin"
 )
 
 // Cluster is this node among its peers, behind /dht.
@@ -80,25 +81,10 @@ type LeaveCanceler interface {
 }
 
 // JoinReport is the result of a join.
-type JoinReport struct {
-	AlreadyMember bool // a contact is a peer already, and nothing changed
-	Imported      int  // keys that this node brought and that are in the cluster now
-	Replaced      int  // cluster values with a later write or delete on the node
-	Lost          int  // keys of the node with a later write in the cluster
-	Waiting       int  // partitions without any peer that is up and has their data
-}
+type JoinReport = admin.JoinReport
 
 // ForgetReport is the result of Forget.
-type ForgetReport struct {
-	Peer partition.Peer // as it was
-	Lost int            // partitions whose data is lost
-	Gone bool           // it is removed; otherwise it is removed when its copies are on other nodes
-	// RolledBack counts the partitions that continue from an older replica, and may lack the latest writes.
-	RolledBack int
-	// Shortfall estimates the bytes that the remaining nodes lack for the peer's replicas. Their repair waits
-	// for that space.
-	Shortfall int64
-}
+type ForgetReport = admin.ForgetReport
 
 // members answers the requests about the cluster and its nodes.
 type members struct {
@@ -297,10 +283,7 @@ func placeOf(m *partition.Map, key []byte) place {
 }
 
 // Contact is one entry of a join list, which names a peer of the cluster to join.
-type Contact struct {
-	Name    string // of the peer; empty if not known
-	Address string // host:port, an IPv6 host in brackets
-}
+type Contact = admin.Contact
 
 // MaxName is the longest name of a node, in bytes.
 const MaxName = 64

@@ -6,6 +6,7 @@ import (
 	"strconv"
 
 	"pipelinedht/partition"
+	"pipelinedht/partition/admin"
 )
 
 // Configurer is a Cluster whose settings can be changed while it runs.
@@ -18,16 +19,10 @@ type Configurer interface {
 }
 
 // SettingsChange has new values for a cluster's settings. A field that is 0 stays as it is.
-type SettingsChange struct {
-	Replicas int // of each partition, 1 to partition.MaxReplicas
-	Missing  int // HTTP status for a missing key, 200 or 404
-}
+type SettingsChange = admin.SettingsChange
 
 // SettingsReport is the result of Configure.
-type SettingsReport struct {
-	Settings partition.Settings // after the change
-	Notes    []string           // what follows from the change, for people
-}
+type SettingsReport = admin.SettingsReport
 
 // MissingStatus returns the HTTP status for a missing key in a cluster with these settings.
 func MissingStatus(s partition.Settings) int {

@@ -11,8 +11,8 @@ import (
 	"pipelinedht/cmd/internal/joinrpc"
 	"pipelinedht/cmd/internal/shell"
 	"pipelinedht/fsm"
-	"pipelinedht/httpapi"
 	"pipelinedht/partition"
+	"pipelinedht/partition/admin"
 )
 
 const (
@@ -25,16 +25,16 @@ const (
 
 // Forget removes a peer that is gone for good, and so cannot leave by itself. loseData says that data may be
 // given up that only this peer has.
-func (ms *Member) Forget(ctx context.Context, name string, loseData bool) (httpapi.ForgetReport, error) {
+func (ms *Member) Forget(ctx context.Context, name string, loseData bool) (admin.ForgetReport, error) {
 	member, cancel := ms.WhileMember(ctx)
 	defer cancel()
 	p, err := ms.waitUntilDown(member, name)
 	if err != nil {
-		return httpapi.ForgetReport{}, err
+		return admin.ForgetReport{}, err
 	}
 	before := ms.Raft.Map()
 	if err := ms.Raft.Propose(member, &fsm.ForgetPeer{ID: p.ID, GiveUp: loseData}); err != nil {
-		return httpapi.ForgetReport{}, forgetError(err, p, before)
+		return admin.ForgetReport{}, forgetError(err, p, before)
 	}
 	waiting, cancel := context.WithTimeout(member, goneTimeout)
 	defer cancel()
@@ -44,7 +44,7 @@ func (ms *Member) Forget(ctx context.Context, name string, loseData bool) (httpa
 		return !m.HasPeer(p.ID) && CountRows(m, isAsked) == 0
 	})
 	after := ms.Raft.Map()
-	report := httpapi.ForgetReport{Peer: p, Gone: !after.HasPeer(p.ID)}
+	report := admin.ForgetReport{Peer: p, Gone: !after.HasPeer(p.ID)}
 	report.Lost = CountRows(after, func(row *partition.Row) bool { return row.ResetAt > before.Version })
 	report.RolledBack = CountRows(after, func(row *partition.Row) bool { return row.LostAt() > before.Version }) - report.Lost
 	if report.Lost+report.RolledBack > 0 {
@@ -62,7 +62,7 @@ func (ms *Member) waitUntilDown(ctx context.Context, name string) (partition.Pee
 		return p, err
 	case p.ID == ms.Record.Node, ms.isRunning(ctx, p):
 		return p, fmt.Errorf("%w: %s is up, so it can leave by itself: dht leave --addr %s",
-			httpapi.ErrConflict, p.Name, shell.Quote(p.Address))
+			admin.ErrConflict, p.Name, shell.Quote(p.Address))
 	}
 	waiting, cancel := context.WithTimeout(ctx, downTimeout)
 	defer cancel()
@@ -110,12 +110,12 @@ func forgettable(m *partition.Map, name string) (partition.Peer, error) {
 		return silent[0], nil
 	case len(silent) > 1:
 		return partition.Peer{}, fmt.Errorf("%w: %d peers named %s are down: give the id of one, %v or %v",
-			httpapi.ErrConflict, len(silent), name, silent[0].ID, silent[1].ID)
+			admin.ErrConflict, len(silent), name, silent[0].ID, silent[1].ID)
 	case len(present) > 0:
 		return present[0], nil
 	}
 	return partition.Peer{}, fmt.Errorf("%w: no peer is named %q: the peers are %s",
-		httpapi.ErrNoPeer, name, strings.Join(names, ", "))
+		admin.ErrNoPeer, name, strings.Join(names, ", "))
 }
 
 func forgetError(err error, p partition.Peer, m *partition.Map) error {
@@ -125,9 +125,9 @@ func forgetError(err error, p partition.Peer, m *partition.Map) error {
 		only := m.OnlyCopyOn(p.ID)
 		return fmt.Errorf("%w: %s alone has the latest writes of %d of %d partitions (%s): start it again, or give them up "+
 			"for good with --lose-data; each partition then continues from an older replica, or empty if there is none",
-			httpapi.ErrConflict, p.Name, len(only), len(m.Table), english.List(only, func(id partition.ID) string { return fmt.Sprint(id) }))
+			admin.ErrConflict, p.Name, len(only), len(m.Table), english.List(only, func(id partition.ID) string { return fmt.Sprint(id) }))
 	case errors.As(err, &refusal):
-		return fmt.Errorf("%w: %s cannot be forgotten now: %w", httpapi.ErrConflict, p.Name, err)
+		return fmt.Errorf("%w: %s cannot be forgotten now: %w", admin.ErrConflict, p.Name, err)
 	}
 	return err
 }

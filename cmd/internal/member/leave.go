@@ -8,8 +8,8 @@ import (
 
 	"pipelinedht/cmd/internal/clock"
 	"pipelinedht/fsm"
-	"pipelinedht/httpapi"
 	"pipelinedht/partition"
+	"pipelinedht/partition/admin"
 )
 
 const (
@@ -24,7 +24,7 @@ const (
 )
 
 // RequestRemoval asks the cluster to let the node leave. Any other error than ctx's means that the cluster
-// has not agreed, and will not. It is partition.ErrUnavailable or httpapi.ErrConflict.
+// has not agreed, and will not. It is partition.ErrUnavailable or admin.ErrConflict.
 func (ms *Member) RequestRemoval(ctx, client context.Context) error {
 	patience, cancel := WhileAll(ctx, client)
 	err := ms.proposeRemoval(patience)
@@ -50,11 +50,11 @@ func (ms *Member) proposeRemoval(ctx context.Context) error {
 	err := ms.Raft.Propose(member, &fsm.RemovePeer{ID: ms.Record.Node})
 	switch {
 	case ms.IsRecovered():
-		return fmt.Errorf("%w: %s", httpapi.ErrConflict, recoveredText)
+		return fmt.Errorf("%w: %s", admin.ErrConflict, recoveredText)
 	case ms.IsOver(), errors.Is(err, fsm.ErrUnknownPeer):
 		return nil
 	case errors.As(err, &refusal):
-		return fmt.Errorf("%w: this node cannot leave now: %w", httpapi.ErrConflict, err)
+		return fmt.Errorf("%w: this node cannot leave now: %w", admin.ErrConflict, err)
 	}
 	return err
 }
@@ -88,8 +88,8 @@ func (ms *Member) WaitUntilRemoved(ctx context.Context) error {
 
 // How a cancel ends for the leave, and for a cancel that the leave has overtaken.
 var (
-	ErrCancelled = fmt.Errorf("%w: the leave was cancelled", httpapi.ErrConflict)
-	ErrTooLate   = fmt.Errorf("%w: too late to cancel", httpapi.ErrConflict)
+	ErrCancelled = fmt.Errorf("%w: the leave was cancelled", admin.ErrConflict)
+	ErrTooLate   = fmt.Errorf("%w: too late to cancel", admin.ErrConflict)
 )
 
 // CancelRemoval asks the cluster to keep the node, if the map has it as leaving. cancelled reports whether the
@@ -98,7 +98,7 @@ func (ms *Member) CancelRemoval(ctx context.Context) (cancelled bool, err error)
 	m, self := ms.Raft.Map(), ms.Record.Node
 	switch {
 	case ms.IsRecovered():
-		return false, fmt.Errorf("%w: %s", httpapi.ErrConflict, recoveredText)
+		return false, fmt.Errorf("%w: %s", admin.ErrConflict, recoveredText)
 	case ms.isDropped():
 		return false, ErrTooLate
 	case m == nil || !m.IsUpIn(self, ms.Record.Incarnation): // the node is starting
@@ -117,7 +117,7 @@ func (ms *Member) CancelRemoval(ctx context.Context) (cancelled bool, err error)
 	case ms.isDropped():
 		return false, ErrTooLate
 	case refused:
-		return false, fmt.Errorf("%w: the leave cannot be cancelled: %w", httpapi.ErrConflict, err)
+		return false, fmt.Errorf("%w: the leave cannot be cancelled: %w", admin.ErrConflict, err)
 	}
 	return false, err
 }

@@ -10,8 +10,8 @@ import (
 	"pipelinedht/cmd/internal/clock"
 	"pipelinedht/cmd/internal/joinrpc"
 	"pipelinedht/fsm"
-	"pipelinedht/httpapi"
 	"pipelinedht/partition"
+	"pipelinedht/partition/admin"
 )
 
 // applyTimeout is how long ChangeSettings waits for the other nodes to apply a change that is committed.
@@ -43,7 +43,7 @@ func (ms *Member) ChangeSettings(ctx context.Context, change *fsm.ChangeSettings
 	defer cancel()
 	err := ms.Raft.Propose(ctx, change)
 	if _, refused := errors.AsType[fsm.Refusal](err); refused {
-		return nil, fmt.Errorf("%w: the settings cannot be changed now: %w", httpapi.ErrConflict, err)
+		return nil, fmt.Errorf("%w: the settings cannot be changed now: %w", admin.ErrConflict, err)
 	}
 	if err != nil {
 		return nil, err

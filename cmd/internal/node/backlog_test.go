@@ -4,8 +4,8 @@ import (
 	"testing"
 	"time"
 
-	"pipelinedht/httpapi"
 	"pipelinedht/partition"
+	"pipelinedht/partition/admin"
 )
 
 // copyingAfter observes the backlog of one replica for so many seconds, and returns what the status says then.
@@ -87,10 +87,10 @@ func TestTheTimeLeftIsThatOfTheBusiestSender(t *testing.T) {
 			c.start(name, func(cfg *Config) { cfg.Weight, cfg.BackgroundRate = weight, 64<<10 })
 		}
 		c.joinFirst([]string{"a", "b", "c"})
-		c.configure("a", httpapi.SettingsChange{Replicas: 2})
+		c.configure("a", admin.SettingsChange{Replicas: 2})
 		c.awaitReplicas("a", 2)
 		c.fill(numbered("k", 500), 0)
-		c.configure("a", httpapi.SettingsChange{Replicas: 3})
+		c.configure("a", admin.SettingsChange{Replicas: 3})
 		c.expectTrueEstimates("a third replica")
 
 		joined := make(chan error, 1)

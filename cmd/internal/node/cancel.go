@@ -9,8 +9,8 @@ import (
 	"pipelinedht/cmd/internal/clock"
 	"pipelinedht/cmd/internal/member"
 	"pipelinedht/cmd/internal/shell"
-	"pipelinedht/httpapi"
 	"pipelinedht/partition"
+	"pipelinedht/partition/admin"
 )
 
 // A leave can be cancelled until the map drops the node, in step 3 of leave.go. CancelLeave proposes
@@ -18,7 +18,7 @@ import (
 // deletes state.Leave. Only then is the cancel acknowledged. After a crash before that, the node asks to leave
 // again, as its state says.
 
-var errNotLeaving = fmt.Errorf("%w: no leave is under way", httpapi.ErrConflict)
+var errNotLeaving = fmt.Errorf("%w: no leave is under way", admin.ErrConflict)
 
 // cancelPoll is how often CancelLeave looks how far the leave has come.
 const cancelPoll = 20 * time.Millisecond

@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"pipelinedht/cmd/internal/member"
-	"pipelinedht/httpapi"
 	"pipelinedht/partition"
+	"pipelinedht/partition/admin"
 	"pipelinedht/tests/harness"
 )
 
@@ -94,7 +94,7 @@ func TestANodeThatStaysDeletesWhatItHadKeptForItself(t *testing.T) {
 		keys, b := numbered("k", 40), c.node("b")
 		c.putAll("a", keys, "v")
 		b.membership().KeepOnly([]partition.ID{0, 1, 2, 3})
-		c.configure("a", httpapi.SettingsChange{Replicas: 1})
+		c.configure("a", admin.SettingsChange{Replicas: 1})
 		c.awaitReplicas("b", 1)
 		time.Sleep(time.Minute)
 		if copies, err := b.store.Replicas(b.membership().Record.Generation); err != nil || len(copies) != 4 {
@@ -120,7 +120,7 @@ func TestACancelAlsoEndsTheRequestsThatWaitTheirTurn(t *testing.T) {
 		errIs(t, cancelLeave(c.node("d")), nil)
 		for _, err := range []error{<-first, <-second, <-joined} {
 			errIs(t, err, member.ErrCancelled)
-			errIs(t, err, httpapi.ErrConflict)
+			errIs(t, err, admin.ErrConflict)
 		}
 		c.peers("a", "b", "c", "d")
 		c.leave("d")

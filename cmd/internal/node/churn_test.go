@@ -11,8 +11,8 @@ import (
 	"time"
 
 	"pipelinedht/cmd/dht/lincheck"
-	"pipelinedht/httpapi"
 	"pipelinedht/partition"
+	"pipelinedht/partition/admin"
 	"pipelinedht/tests/harness"
 )
 
@@ -236,7 +236,7 @@ func (h *churn) note(n *Node, err error) {
 	switch {
 	case err == nil:
 		h.row = 0
-	case errors.Is(err, httpapi.ErrConflict), errors.Is(err, partition.ErrUnavailable), errors.Is(err, partition.ErrUnknown):
+	case errors.Is(err, admin.ErrConflict), errors.Is(err, partition.ErrUnavailable), errors.Is(err, partition.ErrUnknown):
 		h.refused = append(h.refused, err)
 	default:
 		h.c.t.Errorf("%s: %v", n.cfg.Name, err)

@@ -17,8 +17,8 @@ import (
 	"time"
 
 	"pipelinedht/cmd/dht/lincheck"
-	"pipelinedht/httpapi"
 	"pipelinedht/partition"
+	"pipelinedht/partition/admin"
 	"pipelinedht/tests/harness"
 )
 
@@ -306,7 +306,7 @@ func (c *cluster) eventually(limit time.Duration, what string, f func() error) {
 }
 
 // join has a node join the first of others that answers.
-func (c *cluster) join(name string, others ...string) httpapi.JoinReport {
+func (c *cluster) join(name string, others ...string) admin.JoinReport {
 	c.t.Helper()
 	report, err := c.tryJoin(name, others...)
 	if err != nil {
@@ -315,16 +315,16 @@ func (c *cluster) join(name string, others ...string) httpapi.JoinReport {
 	return report
 }
 
-func (c *cluster) tryJoin(name string, others ...string) (httpapi.JoinReport, error) {
+func (c *cluster) tryJoin(name string, others ...string) (admin.JoinReport, error) {
 	return c.tryJoinOf(c.node(name), others...)
 }
 
-func (c *cluster) tryJoinOf(n *Node, others ...string) (httpapi.JoinReport, error) {
+func (c *cluster) tryJoinOf(n *Node, others ...string) (admin.JoinReport, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Minute)
 	defer cancel()
-	var contacts []httpapi.Contact
+	var contacts []admin.Contact
 	for _, o := range others {
-		contacts = append(contacts, httpapi.Contact{Name: o, Address: o + ":1"})
+		contacts = append(contacts, admin.Contact{Name: o, Address: o + ":1"})
 	}
 	return n.Join(ctx, contacts)
 }

@@ -17,6 +17,7 @@ import (
 
 	"pipelinedht/httpapi"
 	"pipelinedht/partition"
+	"pipelinedht/partition/admin"
 	"pipelinedht/partition/host"
 )
 
@@ -63,7 +64,7 @@ type Config struct {
 	Partitions int    // 1 to 65,536; 0: what the cluster has, and DefaultPartitions in a new one
 	Missing    int    // HTTP status for a missing key, 200 or 404; 0: what the cluster has, and 200 in a new one
 
-	Join []httpapi.Contact // nodes of the cluster to be in; see search
+	Join []admin.Contact // nodes of the cluster to be in; see search
 
 	// Who is a node of the cluster; one of the three at most. See transport.CredentialsConfig.
 	Secret     string // shared by all nodes

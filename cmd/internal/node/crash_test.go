@@ -12,8 +12,8 @@ import (
 	"time"
 
 	"pipelinedht/fsm"
-	"pipelinedht/httpapi"
 	"pipelinedht/partition"
+	"pipelinedht/partition/admin"
 	"pipelinedht/tests/harness"
 )
 
@@ -416,7 +416,7 @@ func TestALeaveThatTheOthersCannotTakeIsRefused(t *testing.T) {
 		c.leave("c")
 		before := c.node("a").Ring()
 		err := c.node("a").Leave(c.t.Context(), false)
-		errIs(t, err, httpapi.ErrConflict)
+		errIs(t, err, admin.ErrConflict)
 		errIs(t, err, fsm.ErrLastPeer)
 		if after := c.node("a").Ring(); after.Version != before.Version {
 			t.Errorf("ring version: went from %d to %d", before.Version, after.Version)

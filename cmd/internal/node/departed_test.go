@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"pipelinedht/httpapi"
+	"pipelinedht/partition/admin"
 )
 
 // A machine reboots whose node was told to leave. The node has old values, and lacks most keys. So the load
@@ -139,7 +139,7 @@ func TestOrdersThatMakeANodeReadyThatHasLeft(t *testing.T) {
 		c.awaitReady(c.node("c")) // it has all that there was
 
 		c.stop("d")
-		m.open("d", func(cfg *Config) { cfg.Join = []httpapi.Contact{{Address: "a:1"}} })
+		m.open("d", func(cfg *Config) { cfg.Join = []admin.Contact{{Address: "a:1"}} })
 		c.awaitReady(c.node("d"))
 		c.peers("a", "b", "d")
 
@@ -196,7 +196,7 @@ func TestANewNodeMayBeginAnewWithOneThatHasLeft(t *testing.T) {
 		c.startCluster("a", "b")
 		c.put("a", "k", "v")
 		c.leave("b")
-		c.start("c", func(cfg *Config) { cfg.Join = []httpapi.Contact{{Address: "b:1"}} })
+		c.start("c", func(cfg *Config) { cfg.Join = []admin.Contact{{Address: "b:1"}} })
 		c.peers("b", "c")
 		c.awaitReady(c.node("b"))
 	})

@@ -9,8 +9,8 @@ import (
 	"pipelinedht/cmd/internal/english"
 	"pipelinedht/cmd/internal/member"
 	"pipelinedht/cmd/internal/shell"
-	"pipelinedht/httpapi"
 	"pipelinedht/partition"
+	"pipelinedht/partition/admin"
 )
 
 // makeRoom is what an operator can do about replicas that do not fit.
@@ -39,7 +39,7 @@ func (n *Node) checkLeaveFits(ctx context.Context, ms *member.Member) error {
 	}
 	if lacking := n.leaveShortfall(ctx, ms); lacking > 0 {
 		return fmt.Errorf("%w: %s stays, because the other nodes lack about %s for its replicas; %s, or keep fewer replicas: see dht config",
-			httpapi.ErrConflict, n.cfg.Name, inMiB(lacking), makeRoom)
+			admin.ErrConflict, n.cfg.Name, inMiB(lacking), makeRoom)
 	}
 	return nil
 }

@@ -9,7 +9,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"pipelinedht/cmd/internal/member"
-	"pipelinedht/httpapi"
+	"pipelinedht/partition/admin"
 )
 
 // Free space on a disk of 100 GiB: enough for clients but not for new replicas, and enough for both.
@@ -53,22 +53,22 @@ func TestWhatDoesNotFitIsRefusedBeforeAnythingMoves(t *testing.T) {
 			expectWords(t, a.Body, "d stays", "the other nodes lack about", "add a node")
 		}
 		_, err := c.tryJoin("d", "x")
-		errIs(t, err, httpapi.ErrConflict)
+		errIs(t, err, admin.ErrConflict)
 		expectWords(t, err, "the other nodes lack about")
-		_, err = c.tryConfigure("a", httpapi.SettingsChange{Replicas: 4, Missing: 404})
-		errIs(t, err, httpapi.ErrConflict)
+		_, err = c.tryConfigure("a", admin.SettingsChange{Replicas: 4, Missing: 404})
+		errIs(t, err, admin.ErrConflict)
 		expectWords(t, err, "4 replicas do not fit", "stays at 3")
 		if after := c.node("a").Ring(); after.Version != before.Version || c.node("d").savedState().Leave != nil {
 			t.Errorf("something has begun: the ring version went from %d to %d", before.Version, after.Version)
 		}
 		c.putAll("d", keys, "new")
 
-		c.configure("a", httpapi.SettingsChange{Replicas: 2}) // which needs no space
+		c.configure("a", admin.SettingsChange{Replicas: 2}) // which needs no space
 		setFree(roomyDisk)
 		time.Sleep(20 * time.Second) // until the nodes take replicas again
 		c.leave("d")
 		setFree(tightDisk)
-		c.configure("a", httpapi.SettingsChange{Replicas: 1})
+		c.configure("a", admin.SettingsChange{Replicas: 1})
 		c.expectAll(keys, "new", "a")
 	})
 }
@@ -78,7 +78,7 @@ func TestALeaveThatMovesNothingAlwaysFits(t *testing.T) {
 	inBubble(t, func(c *cluster) {
 		_, keys, setFree := c.startWithDisks("a", "b", "c")
 		setFree(tightDisk)
-		c.configure("a", httpapi.SettingsChange{Replicas: 5})
+		c.configure("a", admin.SettingsChange{Replicas: 5})
 		c.leave("c")
 		c.expectAll(keys, "v", "a")
 	})

@@ -15,8 +15,8 @@ import (
 	"pipelinedht/cmd/internal/joinrpc"
 	"pipelinedht/cmd/internal/member"
 	"pipelinedht/fsm"
-	"pipelinedht/httpapi"
 	"pipelinedht/partition"
+	"pipelinedht/partition/admin"
 )
 
 // How a node joins a cluster. It serves requests all the time, but in steps 5 to 8 they wait, usually for
@@ -70,7 +70,7 @@ var (
 // joining is one request to join, over all its tries.
 type joining struct {
 	node      *Node
-	contacts  []httpapi.Contact
+	contacts  []admin.Contact
 	ordered   bool      // by an operator
 	wasAlone  bool      // when it was asked
 	hasLeft   bool      // another cluster, for this join
@@ -78,7 +78,7 @@ type joining struct {
 	cancelled uint64    // Node.cancelledLeaves when it was asked
 }
 
-func newJoining(n *Node, contacts []httpapi.Contact, ordered bool) *joining {
+func newJoining(n *Node, contacts []admin.Contact, ordered bool) *joining {
 	return &joining{
 		node: n, contacts: contacts, ordered: ordered, since: time.Now(), wasAlone: n.membership().IsStandalone(),
 		cancelled: n.cancelledLeaves.Load(),
@@ -87,12 +87,12 @@ func newJoining(n *Node, contacts []httpapi.Contact, ordered bool) *joining {
 
 // Join leaves the present cluster, if it has other nodes, and joins the cluster of the first contact that
 // answers. If the node cannot find its own cluster, it first looks for that at the contacts.
-func (n *Node) Join(client context.Context, contacts []httpapi.Contact) (report httpapi.JoinReport, err error) {
+func (n *Node) Join(client context.Context, contacts []admin.Contact) (report admin.JoinReport, err error) {
 	n.search.change(func(now *standing) { now.latest = contacts })
 	if ms := n.membership(); ms.Quorum.Err() != nil {
 		ms.Quorum.Refresh(client)
 	}
-	j, done := newJoining(n, contacts, true), httpapi.JoinReport{}
+	j, done := newJoining(n, contacts, true), admin.JoinReport{}
 	err = n.change(client, func(ctx, client context.Context) (err error) {
 		done, err = j.run(ctx, client)
 		return err
@@ -103,19 +103,19 @@ func (n *Node) Join(client context.Context, contacts []httpapi.Contact) (report 
 	return report, err
 }
 
-func (j *joining) run(ctx, client context.Context) (httpapi.JoinReport, error) {
+func (j *joining) run(ctx, client context.Context) (admin.JoinReport, error) {
 	err := j.changeCluster(ctx, client)
 	switch {
 	case errors.Is(err, errMember):
-		report := httpapi.JoinReport{AlreadyMember: true}
+		report := admin.JoinReport{AlreadyMember: true}
 		if m := j.node.Ring(); m != nil { // the node may have rejoined by itself just now
 			report.Waiting = j.node.membership().Quorum.CountUnserved(m)
 		}
 		return report, nil
 	case err != nil && j.hasLeft:
-		return httpapi.JoinReport{}, fmt.Errorf("%w; this node has left its former cluster and is standalone", err)
+		return admin.JoinReport{}, fmt.Errorf("%w; this node has left its former cluster and is standalone", err)
 	case err != nil:
-		return httpapi.JoinReport{}, err
+		return admin.JoinReport{}, err
 	}
 	return j.node.finishJoin(ctx)
 }
@@ -218,24 +218,24 @@ func (j *joining) begin(ctx context.Context, c *otherCluster) error {
 }
 
 // finishJoin takes steps 9 and 10.
-func (n *Node) finishJoin(ctx context.Context) (httpapi.JoinReport, error) {
+func (n *Node) finishJoin(ctx context.Context) (admin.JoinReport, error) {
 	ms, im := n.membership(), n.imports.Load()
 	ctx, cancel := ms.WhileMember(ctx)
 	defer cancel()
 	if err := n.importAll(ctx, ms, im); err != nil {
 		if cause := context.Cause(ctx); cause != nil {
-			return httpapi.JoinReport{}, fmt.Errorf("import this node's data: %w", cause)
+			return admin.JoinReport{}, fmt.Errorf("import this node's data: %w", cause)
 		}
 		n.fail(err)
-		return httpapi.JoinReport{}, err
+		return admin.JoinReport{}, err
 	}
 	m, err := ms.WaitUntilSettled(ctx)
 	if err != nil {
-		return httpapi.JoinReport{}, fmt.Errorf("wait for this node's replicas: %w", context.Cause(ctx))
+		return admin.JoinReport{}, fmt.Errorf("wait for this node's replicas: %w", context.Cause(ctx))
 	}
 	ms.WaitForOthers(ctx, ms.Record.Cluster, ms.Peers.Active(), m.Version)
 	count := im.Progress()
-	report := httpapi.JoinReport{
+	report := admin.JoinReport{
 		Imported: count.Imported, Replaced: count.Replaced, Lost: count.Lost, Waiting: ms.Quorum.CountUnserved(m),
 	}
 	n.log.Info("joined", "cluster", ms.Record.Cluster,
@@ -330,7 +330,7 @@ var (
 	// errMember is returned by findCluster if a contact is in this node's own cluster.
 	errMember = errors.New("already a member")
 	// errSelfJoin is returned by findCluster if the only contact is this node itself.
-	errSelfJoin = fmt.Errorf("%w: a node cannot join itself; name another one", httpapi.ErrJoin)
+	errSelfJoin = fmt.Errorf("%w: a node cannot join itself; name another one", admin.ErrJoin)
 )
 
 // findTime is how long contacts are asked again whose connection breaks, as when they are joining others.
@@ -404,7 +404,7 @@ func (j *joining) askContacts(ctx context.Context, ms *member.Member) (
 		case err != nil:
 			j.node.log.Info("cannot join through this address", "address", address, "error", err)
 			if text := joinrpc.RefusalOf(err); text != "" {
-				return nil, false, fmt.Errorf("%w: %s: %s", httpapi.ErrConflict, address, text)
+				return nil, false, fmt.Errorf("%w: %s: %s", admin.ErrConflict, address, text)
 			}
 			again = again || !isAbsent(err)
 			silent = append(silent, unreachable(address, err))
@@ -414,7 +414,7 @@ func (j *joining) askContacts(ctx context.Context, ms *member.Member) (
 			continue
 		case info.Cluster == ms.Record.Cluster && ms.IsOver():
 			// It has to leave first. Otherwise the data that it has kept would not come along.
-			return nil, false, fmt.Errorf("%w: %s", httpapi.ErrConflict, j.node.gate.whyClosed())
+			return nil, false, fmt.Errorf("%w: %s", admin.ErrConflict, j.node.gate.whyClosed())
 		case info.Cluster == ms.Record.Cluster:
 			return nil, false, errMember
 		case info.Lost != "":
@@ -452,20 +452,20 @@ func (c Config) checkCluster(ms *member.Member, info *joinrpc.Info) error {
 	_, returns := c.formerSelf(ms.JoinRPC.Address, info)
 	if own := ms.Record.Settings.Name; own != info.Settings.Name && (own != "" || !returns) {
 		return fmt.Errorf("%w: the cluster of %s has %s, and this node %s: start it with the same --cluster if it belongs there",
-			httpapi.ErrConflict, info.Name, clusterFlag(info.Settings.Name), clusterFlag(own))
+			admin.ErrConflict, info.Name, clusterFlag(info.Settings.Name), clusterFlag(own))
 	}
 	if err := c.checkSettings(info.Settings); err != nil {
 		return fmt.Errorf("%w: this node was started with settings that the cluster of %s does not have: %w",
-			httpapi.ErrConflict, info.Name, err)
+			admin.ErrConflict, info.Name, err)
 	}
 	m := partition.Map{Peers: info.Peers}
 	if p, taken := m.PeerNamed(c.Name); taken && p.State == partition.Active && p.Address != ms.JoinRPC.Address {
 		return fmt.Errorf("%w: the cluster of %s has a peer named %q already, at %s: stop that one, or start this node under another --name; if it is dead, this node takes its place within seconds",
-			httpapi.ErrConflict, info.Name, p.Name, p.Address)
+			admin.ErrConflict, info.Name, p.Name, p.Address)
 	}
 	if c.zoneIn(ms.JoinRPC.Address, info) == "" && m.HasZones() {
 		p, _ := m.Peer(info.Node)
-		return fmt.Errorf("%w: %w; %s has --zone %s", httpapi.ErrConflict, fsm.ErrNoZone, info.Name, p.Zone)
+		return fmt.Errorf("%w: %w; %s has --zone %s", admin.ErrConflict, fsm.ErrNoZone, info.Name, p.Zone)
 	}
 	return nil
 }
@@ -480,7 +480,7 @@ func (c Config) zoneIn(address string, info *joinrpc.Info) string {
 }
 
 // addressesOf returns the addresses behind a contact, the lowest first.
-func (c Config) addressesOf(ctx context.Context, contact httpapi.Contact) []string {
+func (c Config) addressesOf(ctx context.Context, contact admin.Contact) []string {
 	host, port, err := net.SplitHostPort(contact.Address)
 	if err != nil {
 		return []string{contact.Address}

@@ -14,8 +14,8 @@ import (
 
 	"pipelinedht/cmd/internal/joinrpc"
 	"pipelinedht/cmd/internal/member"
-	"pipelinedht/httpapi"
 	"pipelinedht/partition"
+	"pipelinedht/partition/admin"
 	"pipelinedht/partition/wire"
 	"pipelinedht/tests/harness"
 )
@@ -72,7 +72,7 @@ func TestANodeWithOtherSettingsThanTheClusterIsNotLetIn(t *testing.T) {
 		} {
 			c.start(name, production, tt.option)
 			_, err := c.tryJoin(name, "a")
-			errIs(t, err, httpapi.ErrConflict)
+			errIs(t, err, admin.ErrConflict)
 			if !strings.Contains(fmt.Sprint(err), tt.word) {
 				t.Errorf("%s: got %v, want %s in it", name, err, tt.word)
 			}
@@ -112,7 +112,7 @@ func TestAJoinGoesOnWhenItsClientHasGone(t *testing.T) {
 		c.put("b", "k", "of b")
 		ctx, cancel := context.WithCancel(context.Background())
 		c.eventually(time.Minute, "begun", func() error {
-			go c.nodes["b"].Join(ctx, []httpapi.Contact{{Address: "a:1"}})
+			go c.nodes["b"].Join(ctx, []admin.Contact{{Address: "a:1"}})
 			return nil
 		})
 		c.eventually(time.Minute, "known to a", func() error {
@@ -138,7 +138,7 @@ func TestANodeWithAnotherSecretIsNotLetIn(t *testing.T) {
 		c.start("a", func(cfg *Config) { cfg.Secret = "the secret of one" })
 		c.start("b", func(cfg *Config) { cfg.Secret = "the secret of another" })
 		_, err := c.tryJoin("b", "a")
-		errIs(t, err, httpapi.ErrConflict)
+		errIs(t, err, admin.ErrConflict)
 		told := c.open("told", toldToJoin("a:1"))
 		time.Sleep(10 * time.Second)
 		if err := told.Ready(); err == nil || strings.Count(err.Error(), "a:1") != 1 || !strings.Contains(err.Error(), "wrong cluster secret") {
@@ -166,8 +166,8 @@ func TestWhatAJoinerMakesOfTheAnswers(t *testing.T) {
 	}{
 		{name: "added", events: []event{{result: joinrpc.Done}}, known: true},
 		{name: "added after silence", events: []event{{err: lost}, {result: joinrpc.Done}}, known: true},
-		{name: "refused at once", events: []event{{result: joinrpc.Refused}}, known: true, want: httpapi.ErrConflict},
-		{name: "refused before anything was sent", events: []event{{err: notSent}, {result: joinrpc.Refused}}, known: true, want: httpapi.ErrConflict},
+		{name: "refused at once", events: []event{{result: joinrpc.Refused}}, known: true, want: admin.ErrConflict},
+		{name: "refused before anything was sent", events: []event{{err: notSent}, {result: joinrpc.Refused}}, known: true, want: admin.ErrConflict},
 		{name: "departing", events: []event{{result: joinrpc.Departing}}, known: true, want: errMoving},
 		{name: "one contact has moved", events: []event{{result: joinrpc.Moved}}, ask: joinrpc.Add},
 		{name: "all contacts have moved", events: []event{{result: joinrpc.Moved}, {result: joinrpc.Moved, contact: "b"}}, known: true, want: errMoving},
@@ -175,7 +175,7 @@ func TestWhatAJoinerMakesOfTheAnswers(t *testing.T) {
 		{name: "silence for long", events: []event{{err: lost, after: addingTime + 1}}, ask: joinrpc.Abort},
 		{name: "nobody reached for long", events: []event{{err: notSent, after: addingTime + 1}}, ask: joinrpc.Add},
 		{name: "refused with an earlier question open", events: []event{{err: lost}, {result: joinrpc.Refused}}, ask: joinrpc.Abort},
-		{name: "aborted", events: []event{{err: lost}, {result: joinrpc.Refused}, {result: joinrpc.Done}}, known: true, want: httpapi.ErrConflict},
+		{name: "aborted", events: []event{{err: lost}, {result: joinrpc.Refused}, {result: joinrpc.Done}}, known: true, want: admin.ErrConflict},
 		{name: "too late to abort", events: []event{{err: lost}, {result: joinrpc.Refused}, {result: joinrpc.Added}}, known: true},
 		{name: "aborted by a former start", events: []event{{result: joinrpc.Aborted}}, known: true, want: errTargetDrops},
 		{name: "abort unknown", events: []event{{err: lost}, {result: joinrpc.Departing}, {result: joinrpc.Unknown}}, ask: joinrpc.Abort},
@@ -271,7 +271,7 @@ func TestJoinsInAnyPatternAtOnceLoseNothing(t *testing.T) {
 					wg.Go(func() {
 						time.Sleep(after)
 						_, err := c.tryJoin(name, target)
-						if err != nil && !errors.Is(err, partition.ErrUnavailable) && !errors.Is(err, httpapi.ErrConflict) {
+						if err != nil && !errors.Is(err, partition.ErrUnavailable) && !errors.Is(err, admin.ErrConflict) {
 							t.Errorf("%s joins %s: %v", name, target, err)
 						}
 					})

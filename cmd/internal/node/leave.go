@@ -11,8 +11,8 @@ import (
 
 	"pipelinedht/cmd/internal/member"
 	"pipelinedht/fsm"
-	"pipelinedht/httpapi"
 	"pipelinedht/partition"
+	"pipelinedht/partition/admin"
 	"pipelinedht/partition/storage"
 )
 
@@ -68,7 +68,7 @@ func (n *Node) leave(ctx, client context.Context, alone bool, cancelled uint64) 
 	case ms.IsStandalone():
 		return nil
 	case ms.IsRecovered():
-		return fmt.Errorf("%w: %s", httpapi.ErrConflict, reasonOf(member.ErrRecovered))
+		return fmt.Errorf("%w: %s", admin.ErrConflict, reasonOf(member.ErrRecovered))
 	case n.cancelledLeaves.Load() != cancelled:
 		return member.ErrCancelled
 	}
@@ -233,10 +233,10 @@ func (n *Node) keepCopies(ms *member.Member) (state, error) {
 
 // Forget removes a peer that is gone for good, for httpapi.Cluster. It is never refused for lack of space: the
 // replicas are lost either way, and their repair waits for room.
-func (n *Node) Forget(ctx context.Context, name string, loseData bool) (httpapi.ForgetReport, error) {
+func (n *Node) Forget(ctx context.Context, name string, loseData bool) (admin.ForgetReport, error) {
 	ms, err := n.enter(ctx, nil)
 	if err != nil {
-		return httpapi.ForgetReport{}, err
+		return admin.ForgetReport{}, err
 	}
 	n.gate.leave() // this node may join or leave meanwhile
 	deciding, cancel := n.whileDeciding(ctx)

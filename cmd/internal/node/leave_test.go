@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"pipelinedht/fsm"
-	"pipelinedht/httpapi"
 	"pipelinedht/partition"
+	"pipelinedht/partition/admin"
 )
 
 func TestARejoinBringsBackNothingOverwrittenOrDeleted(t *testing.T) {
@@ -203,7 +203,7 @@ func TestTwoThatLeaveAtOnceAreNotBothLet(t *testing.T) {
 		}
 		for range 2 {
 			if err := <-done; err != nil {
-				errIs(t, err, httpapi.ErrConflict)
+				errIs(t, err, admin.ErrConflict)
 			}
 		}
 		for _, k := range all {
@@ -214,7 +214,7 @@ func TestTwoThatLeaveAtOnceAreNotBothLet(t *testing.T) {
 	})
 }
 
-func (c *cluster) forget(by, name string, loseData bool) (httpapi.ForgetReport, error) {
+func (c *cluster) forget(by, name string, loseData bool) (admin.ForgetReport, error) {
 	ctx, cancel := timeout(time.Minute)
 	defer cancel()
 	return c.nodes[by].Forget(ctx, name, loseData)
@@ -249,11 +249,11 @@ func TestAPeerThatIsGoneIsForgotten(t *testing.T) {
 		all := numbered("k", 50)
 		c.putAll("a", all, "v")
 		_, err := c.forget("a", "c", false)
-		errIs(t, err, httpapi.ErrConflict)
+		errIs(t, err, admin.ErrConflict)
 		_, err = c.forget("a", "a", true)
-		errIs(t, err, httpapi.ErrConflict)
+		errIs(t, err, admin.ErrConflict)
 		_, err = c.forget("a", "x", false)
-		errIs(t, err, httpapi.ErrNoPeer)
+		errIs(t, err, admin.ErrNoPeer)
 
 		heal := c.cutOff("c", "a", "b")
 		report, err := c.forget("b", "c", false)
@@ -269,7 +269,7 @@ func TestAPeerThatIsGoneIsForgotten(t *testing.T) {
 		errIs(t, err, partition.ErrUnavailable)
 		_, err = c.forget("c", "a", true)
 		errIs(t, err, partition.ErrUnavailable)
-		if _, err = c.tryJoin("c", "a"); !errors.Is(err, httpapi.ErrConflict) || !strings.Contains(err.Error(), "dht leave --addr THIS_NODE makes it") {
+		if _, err = c.tryJoin("c", "a"); !errors.Is(err, admin.ErrConflict) || !strings.Contains(err.Error(), "dht leave --addr THIS_NODE makes it") {
 			t.Errorf("c joins again before it has left: got %v, want a word on what to do", err)
 		}
 		c.leave("c")
@@ -304,7 +304,7 @@ func TestWhatAForgottenPeerAloneHadIsGivenUpOnlyOnAnOperatorsWord(t *testing.T) 
 		}
 		heal := c.cutOff("c", "a", "b")
 		_, err := c.forget("a", "c", false)
-		errIs(t, err, httpapi.ErrConflict)
+		errIs(t, err, admin.ErrConflict)
 		if !strings.Contains(err.Error(), "--lose-data") {
 			t.Errorf("no word on the remedy: %v", err)
 		}

@@ -7,8 +7,8 @@ import (
 	"testing"
 	"time"
 
-	"pipelinedht/httpapi"
 	"pipelinedht/partition"
+	"pipelinedht/partition/admin"
 )
 
 // startZones starts one cluster whose nodes are named after their zones: a1 is in zone a.
@@ -149,7 +149,7 @@ func TestForgetContinuesFromAnOlderReplica(t *testing.T) {
 				heal(older)
 			}
 			_, err := c.forget(rest[0], newer, false)
-			errIs(t, err, httpapi.ErrConflict)
+			errIs(t, err, admin.ErrConflict)
 			if report, err := c.forget(rest[0], newer, true); err != nil || report.Lost > 0 || report.RolledBack == 0 {
 				t.Fatalf("the older node is back: %v; forget: %+v, %v, want nothing lost and something rolled back", isBack, report, err)
 			}
@@ -175,7 +175,7 @@ func TestAPartitionBeginsEmptyOnlyWhenItsOlderReplicasAreForgottenToo(t *testing
 			t.Fatal(err)
 		}
 		_, err := c.forget(rest[0], older, false)
-		errIs(t, err, httpapi.ErrConflict)
+		errIs(t, err, admin.ErrConflict)
 		if report, err := c.forget(rest[0], older, true); err != nil || report.Lost == 0 || report.RolledBack > 0 {
 			t.Fatalf("forget the last one: %+v, %v, want partitions lost and none rolled back", report, err)
 		}

@@ -13,8 +13,8 @@ import (
 	"pipelinedht/cmd/internal/joinrpc"
 	"pipelinedht/cmd/internal/member"
 	"pipelinedht/fsm"
-	"pipelinedht/httpapi"
 	"pipelinedht/partition"
+	"pipelinedht/partition/admin"
 	"pipelinedht/partition/wire"
 )
 
@@ -238,7 +238,7 @@ func (a *admission) take(address string, reply joinrpc.Response, err error) (dec
 		}
 		return true, a.refusal
 	case joinrpc.Refused:
-		return a.refuse(fmt.Errorf("%w: %s: %s", httpapi.ErrConflict, address, reply.Text))
+		return a.refuse(fmt.Errorf("%w: %s: %s", admin.ErrConflict, address, reply.Text))
 	case joinrpc.Departing:
 		return a.refuse(errMoving)
 	case joinrpc.Moved:

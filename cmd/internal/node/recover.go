@@ -12,8 +12,8 @@ import (
 	"pipelinedht/cmd/internal/clock"
 	"pipelinedht/cmd/internal/member"
 	"pipelinedht/fsm"
-	"pipelinedht/httpapi"
 	"pipelinedht/partition"
+	"pipelinedht/partition/admin"
 	"pipelinedht/partition/storage"
 )
 
@@ -57,7 +57,7 @@ func (n *Node) Recovery() (any, error) { return planRecovery(n.store, n.membersh
 // planRecovery refuses if there is nothing to recover. It also refuses if the cluster has its majority.
 func planRecovery(store *storage.Store, ms *member.Member) (*Recovery, error) {
 	if !ms.Quorum.IsLost() && !ms.IsRecovered() {
-		return nil, fmt.Errorf("%w: %w: this node has not lost its quorum: see dht status", httpapi.ErrConflict, ErrNothingLost)
+		return nil, fmt.Errorf("%w: %w: this node has not lost its quorum: see dht status", admin.ErrConflict, ErrNothingLost)
 	}
 	known, err := ms.Raft.Inspect()
 	m := known.Map
@@ -65,7 +65,7 @@ func planRecovery(store *storage.Store, ms *member.Member) (*Recovery, error) {
 	case err != nil:
 		return nil, err
 	case m == nil:
-		return nil, fmt.Errorf("%w: %w: the node has no partition map yet", httpapi.ErrConflict, ErrNothingLost)
+		return nil, fmt.Errorf("%w: %w: the node has no partition map yet", admin.ErrConflict, ErrNothingLost)
 	}
 	copies, err := store.Replicas(ms.Record.Generation)
 	if err != nil {
@@ -153,7 +153,7 @@ func (n *Node) Recover(client context.Context) error {
 	old.GiveUp()
 	return n.runChange(context.WithoutCancel(client), func(ctx, _ context.Context) error {
 		if n.membership() != old {
-			return fmt.Errorf("%w: the node has changed its cluster meanwhile: see dht status", httpapi.ErrConflict)
+			return fmt.Errorf("%w: the node has changed its cluster meanwhile: see dht status", admin.ErrConflict)
 		}
 		n.holdRequests(ctx, "the node is being recovered")
 		if err := n.standAlone(ctx, old, func() (state, error) { return n.recoverCopies(old) }); err != nil {

@@ -12,8 +12,8 @@ import (
 
 	"pipelinedht/cmd/internal/member"
 	"pipelinedht/fsm"
-	"pipelinedht/httpapi"
 	"pipelinedht/partition"
+	"pipelinedht/partition/admin"
 )
 
 func TestARecoveredNodeSaysWhichPartitionsItLacks(t *testing.T) {
@@ -146,9 +146,9 @@ func (c *cluster) awaitLost(name string) {
 func TestANodeInMemoryIsRecoveredWhileItRuns(t *testing.T) {
 	inBubble(t, func(c *cluster) {
 		all := c.startThree()
-		errIs(t, c.nodes["a"].Recover(context.Background()), httpapi.ErrConflict)
+		errIs(t, c.nodes["a"].Recover(context.Background()), admin.ErrConflict)
 		c.die("b", "c")
-		errIs(t, c.nodes["a"].Recover(context.Background()), httpapi.ErrConflict) // it may only be an election
+		errIs(t, c.nodes["a"].Recover(context.Background()), admin.ErrConflict) // it may only be an election
 		// A leave that waits for the cluster does not keep the node from being recovered.
 		errIs(t, c.nodes["a"].Leave(context.Background(), false), partition.ErrNodesMissing)
 		c.awaitLost("a")
@@ -161,7 +161,7 @@ func TestANodeInMemoryIsRecoveredWhileItRuns(t *testing.T) {
 		c.join("b", "a")
 		c.expect(all[0], "new", "a", "b")
 		c.expect(all[1], "v", "a", "b")
-		errIs(t, c.nodes["a"].Recover(context.Background()), httpapi.ErrConflict)
+		errIs(t, c.nodes["a"].Recover(context.Background()), admin.ErrConflict)
 	})
 }
 

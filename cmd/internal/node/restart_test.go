@@ -16,8 +16,8 @@ import (
 	"time"
 
 	"pipelinedht/fsm"
-	"pipelinedht/httpapi"
 	"pipelinedht/partition"
+	"pipelinedht/partition/admin"
 	"pipelinedht/tests/harness"
 )
 
@@ -222,9 +222,9 @@ func TestAllNodesMayStartAgainAtNewAddresses(t *testing.T) {
 	}
 }
 
-func contactsAt(addresses string) (contacts []httpapi.Contact) {
+func contactsAt(addresses string) (contacts []admin.Contact) {
 	for _, a := range strings.Fields(addresses) {
-		contacts = append(contacts, httpapi.Contact{Address: a})
+		contacts = append(contacts, admin.Contact{Address: a})
 	}
 	return contacts
 }

@@ -15,8 +15,8 @@ import (
 	"pipelinedht/cmd/internal/joinrpc"
 	"pipelinedht/cmd/internal/member"
 	"pipelinedht/cmd/internal/shell"
-	"pipelinedht/httpapi"
 	"pipelinedht/partition"
+	"pipelinedht/partition/admin"
 )
 
 // search is how a node finds its cluster. Until it is in one, it serves no clients. Otherwise its own empty
@@ -88,11 +88,11 @@ type search struct {
 // standing is how far the search is.
 type standing struct {
 	state    searchState
-	why      string            // why the node is not ready, as it is not in its cluster yet; "" if it is
-	contacts []httpapi.Contact // of --join; none if an operator has said otherwise
-	latest   []httpapi.Contact // of --join, or of the last request to join; peers may be there now
-	first    string            // address of the node that this one asks first; "": not known yet
-	begins   bool              // this node begins a cluster if there is none
+	why      string          // why the node is not ready, as it is not in its cluster yet; "" if it is
+	contacts []admin.Contact // of --join; none if an operator has said otherwise
+	latest   []admin.Contact // of --join, or of the last request to join; peers may be there now
+	first    string          // address of the node that this one asks first; "": not known yet
+	begins   bool            // this node begins a cluster if there is none
 }
 
 type searchState uint8
@@ -347,7 +347,7 @@ func (s *search) follow(ctx context.Context, ms *member.Member, v view) {
 // join tries once to join the cluster of the node at an address.
 func (s *search) join(ctx context.Context, address string) {
 	n := s.node
-	j := newJoining(n, []httpapi.Contact{{Address: address}}, false)
+	j := newJoining(n, []admin.Contact{{Address: address}}, false)
 	err := n.change(ctx, func(ctx, _ context.Context) error {
 		if s.now().state == searchOver {
 			return nil
@@ -365,7 +365,7 @@ func (s *search) join(ctx context.Context, address string) {
 		return err
 	})
 	if err != nil && ctx.Err() == nil {
-		s.setReason(reasonOf(err), errors.Is(err, httpapi.ErrConflict))
+		s.setReason(reasonOf(err), errors.Is(err, admin.ErrConflict))
 	}
 }
 

@@ -14,8 +14,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"pipelinedht/httpapi"
 	"pipelinedht/partition"
+	"pipelinedht/partition/admin"
 	"pipelinedht/tests/harness"
 )
 
@@ -23,7 +23,7 @@ import (
 func toldToJoin(addresses ...string) func(*Config) {
 	return func(cfg *Config) {
 		for _, a := range addresses {
-			cfg.Join = append(cfg.Join, httpapi.Contact{Address: a})
+			cfg.Join = append(cfg.Join, admin.Contact{Address: a})
 		}
 	}
 }

@@ -14,6 +14,7 @@ import (
 	"pipelinedht/fsm"
 	"pipelinedht/httpapi"
 	"pipelinedht/partition"
+	"pipelinedht/partition/admin"
 	"pipelinedht/partition/storage"
 )
 
@@ -22,20 +23,20 @@ import (
 // may name an earlier value, and the cluster that a node bootstraps after a leave or a recovery.
 
 // Configure changes the cluster's settings, for httpapi.Configurer.
-func (n *Node) Configure(ctx context.Context, change httpapi.SettingsChange) (httpapi.SettingsReport, error) {
+func (n *Node) Configure(ctx context.Context, change admin.SettingsChange) (admin.SettingsReport, error) {
 	ms, err := n.enter(ctx, nil)
 	if err != nil {
-		return httpapi.SettingsReport{}, err
+		return admin.SettingsReport{}, err
 	}
 	n.gate.leave() // this node may join or leave meanwhile
 	ctx, cancel := n.whileDeciding(ctx)
 	defer cancel()
 	before := ms.Raft.Map()
 	if err := member.CheckLevel(before, partition.CapacityLevel); err != nil {
-		return httpapi.SettingsReport{}, err
+		return admin.SettingsReport{}, err
 	}
 	if err := n.checkReplicasFit(ctx, ms, before, change.Replicas); err != nil {
-		return httpapi.SettingsReport{}, err
+		return admin.SettingsReport{}, err
 	}
 	command := &fsm.ChangeSettings{Replicas: change.Replicas}
 	if change.Missing != 0 {
@@ -43,9 +44,9 @@ func (n *Node) Configure(ctx context.Context, change httpapi.SettingsChange) (ht
 	}
 	after, err := ms.ChangeSettings(ctx, command)
 	if err != nil {
-		return httpapi.SettingsReport{}, err
+		return admin.SettingsReport{}, err
 	}
-	report := httpapi.SettingsReport{Settings: after.Settings}
+	report := admin.SettingsReport{Settings: after.Settings}
 	if change.Replicas != 0 {
 		report.Notes = replicaNotes(before, after)
 	}
@@ -61,7 +62,7 @@ func (n *Node) checkReplicasFit(ctx context.Context, ms *member.Member, m *parti
 	}
 	if lacking := partition.Shortfall(&raised, n.spaces(ctx, ms, m)); lacking > 0 {
 		return fmt.Errorf("%w: %d replicas do not fit: the nodes lack about %s, so the cluster stays at %d; %s",
-			httpapi.ErrConflict, replicas, inMiB(lacking), m.Settings.Replicas, makeRoom)
+			admin.ErrConflict, replicas, inMiB(lacking), m.Settings.Replicas, makeRoom)
 	}
 	return nil
 }

@@ -14,17 +14,18 @@ import (
 	"pipelinedht/fsm"
 	"pipelinedht/httpapi"
 	"pipelinedht/partition"
+	"pipelinedht/partition/admin"
 	"pipelinedht/tests/harness"
 )
 
-func (c *cluster) tryConfigure(name string, change httpapi.SettingsChange) (httpapi.SettingsReport, error) {
+func (c *cluster) tryConfigure(name string, change admin.SettingsChange) (admin.SettingsReport, error) {
 	ctx, cancel := timeout(time.Minute)
 	defer cancel()
 	return c.node(name).Configure(ctx, change)
 }
 
 // configure changes the settings through a node, and returns the notes.
-func (c *cluster) configure(name string, change httpapi.SettingsChange) string {
+func (c *cluster) configure(name string, change admin.SettingsChange) string {
 	c.t.Helper()
 	report, err := c.tryConfigure(name, change)
 	if err != nil {
@@ -96,14 +97,14 @@ func TestThreeReplicasBecomeFiveAndThreeAgainUnderLoad(t *testing.T) {
 		c.putAll("n1", numbered("k", 60), "v")
 		w := startWorkload(c, harness.Seed(t), workPause, names...)
 		time.Sleep(2 * time.Second)
-		expectWords(t, c.configure("n2", httpapi.SettingsChange{Replicas: 5}), "gets 2 more replicas")
+		expectWords(t, c.configure("n2", admin.SettingsChange{Replicas: 5}), "gets 2 more replicas")
 		c.awaitReplicas("n1", 5)
 		time.Sleep(2 * time.Second)
-		expectWords(t, c.configure("n3", httpapi.SettingsChange{Replicas: 3}), "2 replicas are deleted", "loss of 2 nodes, not 4")
+		expectWords(t, c.configure("n3", admin.SettingsChange{Replicas: 3}), "2 replicas are deleted", "loss of 2 nodes, not 4")
 		c.awaitReplicas("n1", 3)
 		time.Sleep(2 * time.Second)
-		c.configure("n4", httpapi.SettingsChange{Replicas: 5})
-		c.configure("n5", httpapi.SettingsChange{Replicas: 3}) // while the new replicas are on their way
+		c.configure("n4", admin.SettingsChange{Replicas: 5})
+		c.configure("n5", admin.SettingsChange{Replicas: 3}) // while the new replicas are on their way
 		c.awaitReplicas("n5", 3)
 		c.awaitNoStrayReplicas(names...)
 		w.end()
@@ -118,7 +119,7 @@ func TestThreeReplicasBecomeFiveAndThreeAgainUnderLoad(t *testing.T) {
 func TestMoreReplicasThanNodesComeWithTheNodes(t *testing.T) {
 	inBubble(t, func(c *cluster) {
 		c.startCluster("a", "b", "c")
-		expectWords(t, c.configure("a", httpapi.SettingsChange{Replicas: 4}), "only 3 nodes", "3 replicas, not 4")
+		expectWords(t, c.configure("a", admin.SettingsChange{Replicas: 4}), "only 3 nodes", "3 replicas, not 4")
 		c.put("b", "k", "v")
 		c.start("d")
 		c.join("d", "a")
@@ -136,7 +137,7 @@ func TestFewerReplicasWhileANodeIsDownLoseNothing(t *testing.T) {
 		heal := c.cutOff("c", "a", "b")
 		time.Sleep(20 * time.Second)
 		c.putAll("a", keys, "new")
-		expectWords(t, c.configure("a", httpapi.SettingsChange{Replicas: 1}), "loss of any node loses data")
+		expectWords(t, c.configure("a", admin.SettingsChange{Replicas: 1}), "loss of any node loses data")
 		time.Sleep(20 * time.Second)
 		c.expectAll(keys, "new", "a", "b")
 		c.putAll("b", keys, "newer")
@@ -170,7 +171,7 @@ func TestANodeMayNameAValueThatTheClusterOnceHad(t *testing.T) {
 		m := startMachines(c, dir, "a", "b", "c")
 		m.gather("a", "b", "c")
 		c.stop("c")
-		c.configure("a", httpapi.SettingsChange{Replicas: 2, Missing: 404})
+		c.configure("a", admin.SettingsChange{Replicas: 2, Missing: 404})
 
 		log := new(harness.Buffer)
 		logged := func(cfg *Config) { cfg.Logger = slog.New(slog.NewTextHandler(log, nil)) }
@@ -202,7 +203,7 @@ func TestANodeMayNameAValueThatTheClusterOnceHad(t *testing.T) {
 
 		c.start("e", withSettings(4, 0))
 		_, err := c.tryJoin("e", "a")
-		errIs(t, err, httpapi.ErrConflict)
+		errIs(t, err, admin.ErrConflict)
 		expectWords(t, err, "keeps 2 replicas of each partition, not 4")
 		c.stop("c")
 		cfg := c.config("c")
@@ -222,7 +223,7 @@ func TestARecoveredNodeKeepsTheChangedSettings(t *testing.T) {
 		names := []string{"a", "b", "c", "d", "e"}
 		c.joinFirst(names)
 		c.awaitVoters(names)
-		c.configure("a", httpapi.SettingsChange{Replicas: 2, Missing: 404})
+		c.configure("a", admin.SettingsChange{Replicas: 2, Missing: 404})
 		generation := c.node("b").membership().Record.Generation
 		for _, name := range names[1:] {
 			c.net.kill(name + ":1")
@@ -257,14 +258,14 @@ func TestWeightsAndChangesWaitForTheLastOlderNode(t *testing.T) {
 		}
 		restart("a", 3)
 		restart("b", 1)
-		_, err := c.tryConfigure("a", httpapi.SettingsChange{Missing: 404})
+		_, err := c.tryConfigure("a", admin.SettingsChange{Missing: 404})
 		errIs(t, err, partition.ErrUnavailable)
 		expectWords(t, err, "node old has an older release")
 		c.awaitWeights("a", 1, 1, 1)
 
 		restart("old", 2)
 		c.awaitWeights("a", 3, 1, 2)
-		c.configure("a", httpapi.SettingsChange{Missing: 404})
+		c.configure("a", admin.SettingsChange{Missing: 404})
 		restart("a", 0)
 		c.awaitWeights("a", 1, 1, 2)
 		c.start("p", func(cfg *Config) { cfg.Weight = 4 })

@@ -17,6 +17,7 @@ import (
 	"pipelinedht/fsm"
 	"pipelinedht/httpapi"
 	"pipelinedht/partition"
+	"pipelinedht/partition/admin"
 	"pipelinedht/partition/host"
 	"pipelinedht/partition/replica"
 )
@@ -377,5 +378,5 @@ func (n *Node) reportTo(ms *member.Member) joinrpc.Response {
 // reasonOf returns what an error says besides its kind.
 func reasonOf(err error) string {
 	text := strings.TrimPrefix(err.Error(), partition.ErrUnavailable.Error()+": ")
-	return strings.TrimPrefix(text, httpapi.ErrConflict.Error()+": ")
+	return strings.TrimPrefix(text, admin.ErrConflict.Error()+": ")
 }

@@ -9,8 +9,8 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
-	"pipelinedht/httpapi"
 	"pipelinedht/partition"
+	"pipelinedht/partition/admin"
 )
 
 func TestWhoAsksForTheRingWaitsForTheFirstMap(t *testing.T) {
@@ -209,7 +209,7 @@ func TestTheStatusSaysWhatHasHappened(t *testing.T) {
 		by := partition.ForClient(context.Background(), "ops (10.0.0.9)")
 		c.join("b", "a")
 		c.join("c", "a")
-		if _, err := c.node("d").Join(by, []httpapi.Contact{{Address: "a:1"}}); err != nil {
+		if _, err := c.node("d").Join(by, []admin.Contact{{Address: "a:1"}}); err != nil {
 			t.Fatal(err)
 		}
 		if err := c.node("d").Leave(by, false); err != nil {

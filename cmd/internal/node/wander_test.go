@@ -11,8 +11,8 @@ import (
 	"testing"
 	"time"
 
-	"pipelinedht/httpapi"
 	"pipelinedht/partition"
+	"pipelinedht/partition/admin"
 	"pipelinedht/tests/harness"
 )
 
@@ -162,7 +162,7 @@ func (w *wanderers) step() {
 }
 
 func (w *wanderers) join(ctx context.Context, n *Node, other string) error {
-	_, err := n.Join(ctx, []httpapi.Contact{{Name: other, Address: other + ":1"}})
+	_, err := n.Join(ctx, []admin.Contact{{Name: other, Address: other + ":1"}})
 	return err
 }
 

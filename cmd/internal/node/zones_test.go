@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"pipelinedht/fsm"
-	"pipelinedht/httpapi"
 	"pipelinedht/partition"
+	"pipelinedht/partition/admin"
 )
 
 // in is an option for a node in a zone.
@@ -80,7 +80,7 @@ func TestANodeWithoutAZoneCannotJoinNodesThatAllHaveOne(t *testing.T) {
 		c.put("y", "k", "v")
 		for _, name := range []string{"x", "y"} {
 			_, err := c.tryJoin(name, "a")
-			errIs(t, err, httpapi.ErrConflict)
+			errIs(t, err, admin.ErrConflict)
 			errIs(t, err, fsm.ErrNoZone)
 			if !strings.Contains(fmt.Sprint(err), "a has --zone z1") {
 				t.Errorf("%s joins: got %v, want the zone of a in it", name, err)
@@ -101,7 +101,7 @@ func TestANodeWithoutAZoneSaysWhyItIsNotReady(t *testing.T) {
 	t.Parallel()
 	inBubble(t, func(c *cluster) {
 		c.start("a", in("z1"))
-		join := func(cfg *Config) { cfg.Join = []httpapi.Contact{{Address: "a:1"}} }
+		join := func(cfg *Config) { cfg.Join = []admin.Contact{{Address: "a:1"}} }
 		n := c.open("b", join)
 		c.eventually(time.Minute, "refused", func() error {
 			if err := n.Ready(); err == nil || !strings.Contains(err.Error(), "start it with the zone where it is, such as --zone") {

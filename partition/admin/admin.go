@@ -1,0 +1,60 @@
+// Package admin has the arguments, results and errors of cluster administration: join, leave, forget and changes
+// of settings. The node implements these operations and httpapi serves them. This package knows neither.
+//
+// It is implementation, not a public API.
+package admin
+
+import (
+	"errors"
+
+	"pipelinedht/partition"
+)
+
+// These errors mean that nothing has changed. The text around them says what to do.
+var (
+	// ErrJoin means that the join list is not usable.
+	ErrJoin = errors.New("join refused")
+	// ErrConflict means that the state of the cluster forbids the request, for example because a name is taken.
+	ErrConflict = errors.New("conflict")
+	// ErrNoPeer means that no peer has that name.
+	ErrNoPeer = errors.New("unknown peer")
+)
+
+// JoinReport is the result of a join.
+type JoinReport struct {
+	AlreadyMember bool // a contact is a peer already, and nothing changed
+	Imported      int  // keys that this node brought and that are in the cluster now
+	Replaced      int  // cluster values with a later write or delete on the node
+	Lost          int  // keys of the node with a later write in the cluster
+	Waiting       int  // partitions without any peer that is up and has their data
+}
+
+// ForgetReport is the result of Forget.
+type ForgetReport struct {
+	Peer partition.Peer // as it was
+	Lost int            // partitions whose data is lost
+	Gone bool           // it is removed; otherwise it is removed when its copies are on other nodes
+	// RolledBack counts the partitions that continue from an older replica, and may lack the latest writes.
+	RolledBack int
+	// Shortfall estimates the bytes that the remaining nodes lack for the peer's replicas. Their repair waits
+	// for that space.
+	Shortfall int64
+}
+
+// Contact is one entry of a join list, which names a peer of the cluster to join.
+type Contact struct {
+	Name    string // of the peer; empty if not known
+	Address string // host:port, an IPv6 host in brackets
+}
+
+// SettingsChange has new values for a cluster's settings. A field that is 0 stays as it is.
+type SettingsChange struct {
+	Replicas int // of each partition, 1 to partition.MaxReplicas
+	Missing  int // HTTP status for a missing key, 200 or 404
+}
+
+// SettingsReport is the result of Configure.
+type SettingsReport struct {
+	Settings partition.Settings // after the change
+	Notes    []string           // what follows from the change, for people
+}
