@@ -2,7 +2,6 @@ package transport_test
 
 import (
 	"bytes"
-	"context"
 	"errors"
 	"io"
 	"strings"
@@ -266,107 +265,4 @@ func TestAnAnswerDoesNotWaitForTheFrameBehindItsRequest(t *testing.T) {
 			t.Errorf("an answer after %v, %v; want one at once", time.Since(began), err)
 		}
 	})
-}
-
-func TestFaultyPeersAreCutOff(t *testing.T) {
-	cases := map[string]string{
-		"garbage":                     strings.Repeat("garbage!", 100),
-		"an HTTP request":             "GET / HTTP/1.1\r\nHost: x\r\n\r\n",
-		"a body longer than the lane": rawFrame(1, 0, strings.Repeat("x", 1<<20+1))[:17],
-		"a flipped bit":               rawFrame(1, 0, "x")[:17] + "y",
-		"a reply from the wrong side": rawFrame(3, 1, ""),
-		"an unknown kind":             rawFrame(10, 0, ""),
-	}
-	for name, text := range cases {
-		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
-				network := newPipeNet()
-				h, ch := collect(1)
-				serveNode(t, newBook(), network.listen("one:1"), 1, h, nil)
-				c := shakeHands(t, network, "one:1", 2, partition.Small)
-				began := time.Now()
-				go io.WriteString(c, text)
-				io.Copy(io.Discard, c)
-				if took := time.Since(began); took > 0 {
-					t.Errorf("it was cut off after %v, want at once", took)
-				}
-				if len(ch) > 0 {
-					t.Error("a message came through")
-				}
-			})
-		})
-	}
-}
-
-// TestTheFormatOfFrames writes and reads frames by hand.
-func TestTheFormatOfFrames(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		network := newPipeNet()
-		h, ch := collect(1)
-		serveNode(t, newBook(), network.listen("one:1"), 1, h, nil)
-		c := shakeHands(t, network, "one:1", 2, partition.Small)
-		io.WriteString(c, rawFrame(7, 0, "")+rawFrame(1, 0, "a message")+rawFrame(2, 77, "a request"))
-		if got := <-ch; got.from != 2 || got.lane != partition.Small || string(got.body) != "a message" {
-			t.Errorf("message %+v", got)
-		}
-		for _, want := range []string{rawFrame(3, 77, "a request"), rawFrame(7, 0, "")} {
-			got := make([]byte, len(want))
-			if _, err := io.ReadFull(c, got); err != nil || string(got) != want {
-				t.Errorf("got %q, error %v; want %q", got, err, want)
-			}
-		}
-	})
-}
-
-func TestCloseEndsEverything(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) { // which fails if a goroutine is left
-		network, b := newPipeNet(), newBook()
-		one := startPiped(t, network, b, 1, 1, waitForContext())
-		two := startPiped(t, network, b, 2, 1, &handler{})
-		b.set(transport.Identity{Node: 3, Incarnation: 1, Address: "nowhere:1"})
-		results := make(chan error, 2)
-		go func() {
-			_, err := two.Call(t.Context(), 1, partition.Small, nil)
-			results <- err
-		}()
-		go func() {
-			_, _, err := two.Visit(t.Context(), one.id.Address, nil)
-			results <- err
-		}()
-		two.Send(1, partition.Bulk, nil)
-		two.Send(3, partition.Bulk, nil)
-		synctest.Wait()
-		two.Close()
-		for range cap(results) {
-			if err := <-results; !errors.Is(err, transport.ErrClosed) || !errors.Is(err, wire.ErrLost) {
-				t.Errorf("a call under way ended with %v, want wire.ErrLost and ErrClosed", err)
-			}
-		}
-		if two.Send(1, partition.Small, nil) {
-			t.Error("a closed transport took a message")
-		}
-		if _, err := two.Call(t.Context(), 1, partition.Small, nil); !errors.Is(err, transport.ErrClosed) || !errors.Is(err, wire.ErrNotSent) {
-			t.Errorf("call afterwards: error %v, want wire.ErrNotSent and ErrClosed", err)
-		}
-		if _, err := one.Call(t.Context(), 2, partition.Small, nil); !errors.Is(err, wire.ErrNotSent) {
-			t.Errorf("call to the closed one: error %v, want wire.ErrNotSent", err)
-		}
-		if err := two.Close(); err != nil {
-			t.Errorf("second Close: %v", err)
-		}
-	})
-}
-
-// waitForContext returns a handler that answers when the caller does not wait any more.
-func waitForContext() *handler {
-	return &handler{
-		call: func(ctx context.Context, _ partition.NodeID, _ partition.Lane, _ []byte) []byte {
-			<-ctx.Done()
-			return nil
-		},
-		visit: func(ctx context.Context, _ transport.Identity, _ []byte) []byte {
-			<-ctx.Done()
-			return nil
-		},
-	}
 }

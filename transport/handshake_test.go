@@ -2,9 +2,7 @@ package transport_test
 
 import (
 	"bufio"
-	"encoding/binary"
 	"errors"
-	"hash/crc32"
 	"io"
 	"net"
 	"net/http"
@@ -70,14 +68,6 @@ func shakeHands(t testing.TB, network *pipeNet, address string, from partition.N
 type refusedConn struct {
 	net.Conn
 	status int
-}
-
-// rawFrame makes a frame from the description of the format.
-func rawFrame(kind byte, id uint64, body string) string {
-	summed := string(binary.BigEndian.AppendUint64([]byte{kind}, id)) + body
-	head := binary.BigEndian.AppendUint32(nil, uint32(len(body)))
-	head = binary.BigEndian.AppendUint32(head, crc32.Checksum([]byte(summed), crc32.MakeTable(crc32.Castagnoli)))
-	return string(head) + summed
 }
 
 func TestHandshakesAreRefusedWithAStatusAndAReason(t *testing.T) {

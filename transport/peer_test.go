@@ -1,7 +1,11 @@
 package transport_test
 
 import (
+	"bytes"
 	"errors"
+	"log/slog"
+	"net"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -167,4 +171,36 @@ func TestTheFirstMessagesToANewPeerArriveInOrder(t *testing.T) {
 			}
 		}
 	})
+}
+
+// While a peer is cut off, its connections fail many times a second. The log says so once.
+func TestAPeerThatCannotBeReachedIsLoggedOnce(t *testing.T) {
+	l, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer l.Close()
+	b := newBook()
+	b.set(transport.Identity{Cluster: testCluster, Node: 2, Incarnation: 1, Address: l.Addr().String()})
+	var log bytes.Buffer
+	n := startNode(t, b, 1, &handler{}, func(c *transport.Config) { c.Logger = slog.New(slog.NewTextHandler(&log, nil)) })
+	go func() {
+		for {
+			cut, err := l.Accept()
+			if err != nil {
+				return
+			}
+			_ = cut.(*net.TCPConn).SetLinger(0) // so that it is reset
+			cut.Close()
+		}
+	}()
+	for range 5 {
+		if _, err := n.Call(t.Context(), 2, partition.Small, []byte("hello")); err == nil {
+			t.Fatal("a call got an answer")
+		}
+	}
+	n.stop()
+	if lines := strings.Count(log.String(), "cannot connect"); lines != 1 {
+		t.Errorf("the log says it %d times, want once:\n%s", lines, &log)
+	}
 }

@@ -41,18 +41,14 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"log/slog"
 	"maps"
 	"net"
-	"net/http"
 	"slices"
 	"sync"
 	"sync/atomic"
-	"syscall"
 	"time"
 
-	"github.com/hashicorp/raft"
 	"golang.org/x/sync/semaphore"
 
 	"pipelinedht/partition"
@@ -60,6 +56,9 @@ import (
 
 // Path is where ServeHTTP is mounted on every node's HTTP server.
 const Path = "/dht/peer"
+
+// ErrClosed accompanies wire.ErrNotSent or wire.ErrLost when the Transport was closed.
+var ErrClosed = errors.New("transport closed")
 
 type Config struct {
 	// Self is who this node is, in one membership of one cluster. Its Node and Cluster are not zero.
@@ -187,6 +186,9 @@ func (t *Transport) startLocked(c *conn, dial func() error) bool {
 	return true
 }
 
+// maxAccepted limits the open inbound connections.
+const maxAccepted = 8192
+
 // beginAccepted counts a connection that another node dials, until endAccepted. It returns false if there are
 // too many, or if the Transport is closed.
 func (t *Transport) beginAccepted() bool {
@@ -205,265 +207,4 @@ func (t *Transport) endAccepted() {
 	defer t.mu.Unlock()
 	t.accepted--
 	t.running.Done()
-}
-
-// StreamLayer returns the connections for Raft's own transport, which carry bytes instead of frames. A
-// raft.ServerAddress is a NodeID as its String method writes it. Close closes them, and refuses others.
-func (t *Transport) StreamLayer() raft.StreamLayer { return t.streams }
-
-type streamLayer struct {
-	t        *Transport
-	accepted chan net.Conn
-	closed   chan struct{}
-	once     sync.Once // closes closed
-}
-
-// raftStream is a net.Conn for Raft. Closing it closes the connection that it belongs to.
-type raftStream struct {
-	net.Conn
-	c *conn
-}
-
-func (s raftStream) Close() error {
-	s.c.close(errDone)
-	return nil
-}
-
-func (l *streamLayer) Accept() (net.Conn, error) {
-	select {
-	case s := <-l.accepted:
-		return s, nil
-	case <-l.closed:
-		return nil, net.ErrClosed
-	}
-}
-
-// Dial opens a stream to the node whose id the address is.
-func (l *streamLayer) Dial(address raft.ServerAddress, timeout time.Duration) (net.Conn, error) {
-	id, err := partition.ParseNodeID(string(address))
-	if err != nil {
-		return nil, err
-	}
-	c := newConn(l.t, kindRaft, id, true)
-	if !l.t.start(c, func() error { return l.t.dialPeer(c, 0) }) {
-		return nil, ErrClosed
-	}
-	timer := time.AfterFunc(timeout, func() { c.close(context.DeadlineExceeded) })
-	select {
-	case <-c.opened:
-	case <-c.ctx.Done():
-	}
-	if !timer.Stop() || c.ctx.Err() != nil {
-		return nil, fmt.Errorf("raft stream to %v: %w", id, context.Cause(c.ctx))
-	}
-	return raftStream{c.nc, c}, nil
-}
-
-// run is conn.run for a stream. It hands an accepted one to Accept, and waits until Raft or Close closes it.
-func (l *streamLayer) run(c *conn) {
-	if !c.dialled {
-		select {
-		case l.accepted <- raftStream{c.nc, c}:
-		case <-c.ctx.Done():
-		case <-l.closed:
-		}
-	}
-	select {
-	case <-c.ctx.Done():
-	case <-l.closed:
-		c.close(errDone)
-	}
-}
-
-func (l *streamLayer) Close() error {
-	l.once.Do(func() { close(l.closed) })
-	return nil
-}
-
-func (l *streamLayer) Addr() net.Addr { return raftAddr(l.t.cfg.Self.Node.String()) }
-
-type raftAddr string
-
-func (raftAddr) Network() string  { return "dht" }
-func (a raftAddr) String() string { return string(a) }
-
-const (
-	// redialPause is the least time between the starts of two dials for the same lane of a peer.
-	redialPause = 200 * time.Millisecond
-	// maxPeers is how many nodes a Transport remembers. Above that it forgets the ones without a connection.
-	maxPeers = 4096
-	// maxAccepted is how many connections that others dialled may be open.
-	maxAccepted = 8192
-)
-
-var errNoAddress = errors.New("no address is known for the peer")
-
-// peer is another node of the cluster. It has what that node said of itself, and the connections with it, one
-// a lane in each direction. Transport.mu guards it.
-type peer struct {
-	heard    Identity // what it said of itself last; zero if it said nothing yet
-	dialled  [partition.Lanes]*conn
-	accepted [partition.Lanes]*conn
-	redial   [partition.Lanes]time.Time
-	failure  string // how the last dial failed, which is logged once; empty if it succeeded
-	unsent   bool   // the last dial for a lane has failed, so the messages that waited for it are lost
-}
-
-// peerLocked returns the peer with that id, and adds it if it is new.
-func (t *Transport) peerLocked(id partition.NodeID) *peer {
-	p := t.peers[id]
-	if p == nil {
-		if len(t.peers) >= maxPeers {
-			none := [partition.Lanes]*conn{}
-			maps.DeleteFunc(t.peers, func(_ partition.NodeID, p *peer) bool { return p.dialled == none && p.accepted == none })
-		}
-		p = &peer{}
-		t.peers[id] = p
-	}
-	return p
-}
-
-// dialPeer dials a connection to a peer, after a pause.
-func (t *Transport) dialPeer(c *conn, pause time.Duration) error {
-	select {
-	case <-time.After(pause):
-	case <-c.ctx.Done():
-		return context.Cause(c.ctx)
-	}
-	err := errNoAddress
-	if address, ok := t.address(c.peer); ok {
-		err = t.dial(c, address)
-	}
-	t.logFailure(c.peer, err)
-	return err
-}
-
-// logFailure says why a dial has failed, unless the one before failed in the same way. While a peer is cut
-// off, many dials fail each second. Network errors cannot be compared by their texts, which have a port.
-func (t *Transport) logFailure(id partition.NodeID, err error) {
-	failure, level := "", slog.LevelWarn
-	var network net.Error
-	var refusal *Refusal
-	switch {
-	case err == nil:
-	case errors.Is(err, syscall.ECONNREFUSED): // its process has ended, and the log of the peers says so
-		failure, level = "refused", slog.LevelDebug
-	case errors.As(err, &network): // it may be starting, or its machine is off
-		failure, level = "network", slog.LevelInfo
-	case errors.As(err, &refusal) && refusal.Status == http.StatusMisdirectedRequest: // it has restarted empty
-		failure, level = err.Error(), slog.LevelInfo
-	default:
-		failure = err.Error()
-	}
-	t.mu.Lock()
-	p := t.peerLocked(id)
-	isNew := failure != "" && failure != p.failure && !t.closed
-	p.failure = failure
-	t.mu.Unlock()
-	if isNew {
-		t.cfg.Logger.Log(context.Background(), level, "cannot connect", "peer", id, "error", err)
-	}
-}
-
-// Heard returns the address that a peer gave in its latest handshake, and the incarnation that gave it.
-func (t *Transport) Heard(peer partition.NodeID) (address string, inc partition.Incarnation, ok bool) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	p := t.peers[peer]
-	if p == nil || p.heard.Address == "" {
-		return "", 0, false
-	}
-	return p.heard.Address, p.heard.Incarnation, true
-}
-
-// address returns where to dial a peer. The peer has said so, unless the map knows a later incarnation.
-func (t *Transport) address(peer partition.NodeID) (string, bool) {
-	heard, heardInc, ok := t.Heard(peer)
-	mapped, mappedInc, inMap := t.cfg.Resolve(peer)
-	if inMap && (!ok || mappedInc > heardInc) {
-		return mapped, true
-	}
-	return heard, ok
-}
-
-// noteIdentity notes what the other end of c has said of itself. If that is a new incarnation of a peer, the
-// connections with earlier ones are closed. If it is an earlier one itself, noteIdentity returns errStale.
-//
-// An incarnation that a node claims counts only while it is connected, and never against the one that the map
-// has. Otherwise a node that claims one too high would keep the real one out for good.
-func (t *Transport) noteIdentity(c *conn, id Identity) error {
-	_, inc, inMap := t.cfg.Resolve(id.Node)
-	t.mu.Lock()
-	c.remote, c.mapped = id, inMap && inc == id.Incarnation
-	if id.Cluster != t.cfg.Self.Cluster || id.Node == t.cfg.Self.Node {
-		t.mu.Unlock()
-		return nil
-	}
-	if t.isStaleLocked(c) {
-		t.mu.Unlock()
-		return errStale
-	}
-	t.peerLocked(id.Node).heard = id
-	stale := t.othersLocked(c, func(inc partition.Incarnation) bool { return inc < id.Incarnation })
-	t.mu.Unlock()
-	for _, other := range stale {
-		other.close(errStale)
-	}
-	return nil
-}
-
-// isStaleLocked reports whether a later incarnation of the node at the other end of c is connected.
-func (t *Transport) isStaleLocked(c *conn) bool {
-	later := func(inc partition.Incarnation) bool { return inc > c.remote.Incarnation }
-	return !c.mapped && len(t.othersLocked(c, later)) > 0
-}
-
-// othersLocked returns the other connections with the same node as c, in any of its incarnations.
-func (t *Transport) othersLocked(c *conn, which func(partition.Incarnation) bool) (others []*conn) {
-	for other := range t.conns {
-		r := other.remote
-		if r.Node == c.remote.Node && r.Cluster == c.remote.Cluster && which(r.Incarnation) && other.ctx.Err() == nil {
-			others = append(others, other)
-		}
-	}
-	return others
-}
-
-// claimLane makes an accepted connection the one for its peer and lane. If an earlier one still exists,
-// claimLane returns that and changes nothing. If there is a later one, ok is false.
-func (t *Transport) claimLane(c *conn) (earlier *conn, ok bool) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	if c.kind == c.lane.String() {
-		if t.isStaleLocked(c) {
-			return nil, false
-		}
-		p := t.peerLocked(c.peer)
-		if other := p.accepted[c.lane]; other != nil {
-			return other, other.remote.Incarnation != c.remote.Incarnation || other.serial < c.serial
-		}
-		p.accepted[c.lane] = c
-	}
-	t.conns[c] = true
-	return nil, true
-}
-
-// detach removes c, so that the next Send or Call dials a new connection.
-func (t *Transport) detach(c *conn) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	if p := t.peers[c.peer]; p != nil && p.dialled[c.lane] == c {
-		p.dialled[c.lane] = nil
-	}
-}
-
-// finish makes room for the next connection that the peer dials. Nothing is delivered from c any more.
-func (t *Transport) finish(c *conn) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	delete(t.conns, c)
-	if p := t.peers[c.peer]; p != nil && p.accepted[c.lane] == c {
-		p.accepted[c.lane] = nil
-	}
-	close(c.stopped)
 }

@@ -13,20 +13,13 @@
 package reload
 
 import (
-	"bytes"
-	"crypto/x509"
-	"encoding/pem"
 	"errors"
-	"fmt"
-	"io"
 	"io/fs"
 	"log/slog"
-	"os"
 	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
-	"syscall"
 	"time"
 )
 
@@ -58,107 +51,6 @@ type Files[T any] struct {
 // what still counts, of these files and of what counted before. At the start before is nil, and an error
 // means that there is no result.
 type Parser[T any] func(files []File, before *T) (T, error)
-
-type File struct {
-	Path string
-	Text []byte
-	Mark string // the byte-order mark in front of Text, which some editors and Windows write; "" if there is none
-	Err  error  // why there is no good text: the file is gone, or this program may not read it, or it is UTF-16
-}
-
-const byteOrderMark = "\uFEFF"
-
-// errUTF16 is the fault of a file that Windows PowerShell has written, for example.
-var errUTF16 = errors.New("it is UTF-16, and must be UTF-8: iconv -f UTF-16 -t UTF-8 FILE converts it")
-
-func newFile(path string, text []byte) File {
-	if bytes.HasPrefix(text, []byte("\xff\xfe")) || bytes.HasPrefix(text, []byte("\xfe\xff")) {
-		return File{Path: path, Mark: string(text[:2]), Text: text[2:], Err: errUTF16}
-	}
-	// After "cat a.crt b.crt" a mark stands in the middle, and encoding/pem would skip the block behind it.
-	text = bytes.ReplaceAll(text, []byte("\n"+byteOrderMark+"-----BEGIN "), []byte("\n-----BEGIN "))
-	rest, marked := bytes.CutPrefix(text, []byte(byteOrderMark))
-	if marked {
-		return File{Path: path, Text: rest, Mark: byteOrderMark}
-	}
-	return File{Path: path, Text: text}
-}
-
-// Fault is an error about one line of a file, or about the whole file.
-type Fault struct {
-	Path string
-	Line int // 0: the whole file
-	Err  error
-}
-
-// Fault returns err as one about a line of the file; 0: about all of it.
-func (f *File) Fault(line int, err error) error { return &Fault{f.Path, line, err} }
-
-func (f *Fault) Error() string {
-	if f.Line == 0 {
-		return fmt.Sprintf("%s: %v", f.Path, f.Err)
-	}
-	return fmt.Sprintf("%s: line %d: %v", f.Path, f.Line, f.Err)
-}
-
-func (f *Fault) Unwrap() error { return f.Err }
-
-// Certificates returns the certificates in a file in PEM form, and what is wrong with the file. It may be
-// gone, have no certificate, or have one that cannot be read.
-func (f *File) Certificates() (all []*x509.Certificate, fault error) {
-	if f.Err != nil {
-		return nil, f.Fault(0, f.Err)
-	}
-	rest := f.Text
-	for {
-		line := 1 + bytes.Count(f.Text[:len(f.Text)-len(rest)], []byte("\n"))
-		text := rest
-		var block *pem.Block
-		if block, rest = pem.Decode(text); block != nil {
-			text = text[:len(text)-len(rest)]
-		}
-		if skipped := skippedLine(text, block != nil); skipped >= 0 {
-			fault = errors.Join(fault, f.Fault(line+skipped, errSkipped))
-		}
-		if block == nil {
-			break
-		}
-		if !strings.HasSuffix(block.Type, "CERTIFICATE") {
-			continue // a key, for example
-		}
-		certificate, err := x509.ParseCertificate(block.Bytes)
-		if err != nil {
-			fault = errors.Join(fault, f.Fault(line, err))
-			continue
-		}
-		all = append(all, certificate)
-	}
-	if all == nil && fault == nil {
-		fault = f.Fault(0, errors.New("it has no certificate in PEM form"))
-	}
-	return all, fault
-}
-
-// errSkipped is the fault of a line that begins or ends something damaged.
-var errSkipped = errors.New("the certificate or key here is ignored, because a character or a line of it is wrong")
-
-// skippedLine returns the index of the first line that begins or ends a block, if pem.Decode has skipped one
-// in text, else -1. It skips damaged blocks without an error. A found block is the last one in text.
-func skippedLine(text []byte, found bool) int {
-	first, lines := -1, 0
-	for i, line := range bytes.Split(text, []byte("\n")) {
-		if bytes.HasPrefix(line, []byte("-----BEGIN ")) || bytes.HasPrefix(line, []byte("-----END ")) {
-			lines++
-			if first < 0 {
-				first = i
-			}
-		}
-	}
-	if found && lines == 2 {
-		return -1
-	}
-	return first
-}
 
 // Open reads the files, and returns an error if anything is wrong with them.
 func Open[T any](logger *slog.Logger, parse Parser[T], paths ...string) (*Files[T], error) {
@@ -252,31 +144,4 @@ func (f *Files[T]) read() ([]File, error) {
 		files = append(files, file)
 	}
 	return files, nil
-}
-
-// maxFile keeps a wrong path, such as /dev/urandom, from filling the memory.
-const maxFile = 64 << 20
-
-var errTooLarge = fmt.Errorf("it is larger than %d MiB: check the path", maxFile>>20)
-
-func readFile(path string) ([]byte, error) {
-	file, err := os.Open(path)
-	if err != nil {
-		return nil, err
-	}
-	defer file.Close()
-	text, err := io.ReadAll(io.LimitReader(file, maxFile+1))
-	if len(text) > maxFile {
-		return nil, &fs.PathError{Op: "read", Path: path, Err: errTooLarge}
-	}
-	return text, err
-}
-
-// isGone reports whether the file was taken away from this program, by removing it or by its permissions.
-func isGone(err error) bool {
-	return errors.Is(err, fs.ErrNotExist) || errors.Is(err, fs.ErrPermission) || errors.Is(err, syscall.EISDIR) || errors.Is(err, syscall.ENOTDIR)
-}
-
-func (f File) equal(other File) bool {
-	return bytes.Equal(f.Text, other.Text) && f.Mark == other.Mark && (f.Err == nil) == (other.Err == nil)
 }

@@ -1,14 +1,7 @@
 package transport_test
 
 import (
-	"crypto/rand"
-	"crypto/tls"
-	"crypto/x509"
-	"encoding/pem"
 	"log/slog"
-	"math/big"
-	"os"
-	"path/filepath"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -17,64 +10,6 @@ import (
 	"pipelinedht/partition"
 	"pipelinedht/transport"
 )
-
-// sign returns a certificate for the key of another authority. So that authority can be below this one, or
-// have several certificates.
-func (a *authority) sign(t testing.TB, other *authority) *authority {
-	t.Helper()
-	a.serial++
-	template := &x509.Certificate{
-		SerialNumber: big.NewInt(a.serial), Subject: other.Leaf.Subject, NotBefore: time.Now().Add(-time.Hour),
-		NotAfter: time.Now().Add(time.Hour), IsCA: true, BasicConstraintsValid: true, KeyUsage: x509.KeyUsageCertSign,
-	}
-	der, err := x509.CreateCertificate(rand.Reader, template, a.Leaf, other.Leaf.PublicKey, a.PrivateKey)
-	if err != nil {
-		t.Fatal(err)
-	}
-	leaf, err := x509.ParseCertificate(der)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return &authority{Certificate: tls.Certificate{Certificate: [][]byte{der}, PrivateKey: other.PrivateKey, Leaf: leaf}}
-}
-
-// pemOf returns the authorities' own certificates as a file has them.
-func pemOf(all ...*authority) (text []byte) {
-	for _, a := range all {
-		text = append(text, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: a.Leaf.Raw})...)
-	}
-	return text
-}
-
-// certified is a directory with the certificate of a node, and the authorities of clients beside it.
-type certified struct {
-	t   *testing.T
-	dir string
-}
-
-// issue makes the directory. over has the certificates that lead from issuer to an authority of nodes.
-func issue(t *testing.T, issuer *authority, over []*authority, nodes, clients []*authority) certified {
-	c := certified{t, t.TempDir()}
-	issuer.write(t, c.dir, nodes...)
-	own, err := os.ReadFile(filepath.Join(c.dir, "tls.crt"))
-	if err != nil {
-		t.Fatal(err)
-	}
-	c.write("tls.crt", append(own, pemOf(over...)...))
-	c.write("clients.crt", pemOf(clients...))
-	return c
-}
-
-func (c certified) write(name string, text []byte) {
-	c.t.Helper()
-	if err := os.WriteFile(filepath.Join(c.dir, name), text, 0o600); err != nil {
-		c.t.Fatal(err)
-	}
-}
-
-func (c certified) config() transport.CredentialsConfig {
-	return transport.CredentialsConfig{CertDir: c.dir, ClientCA: filepath.Join(c.dir, "clients.crt")}
-}
 
 // TestNodesDoNotStartWhereEachClientCouldBeOne tries the ways in which an authority of clients can also be
 // one of nodes.
@@ -179,34 +114,5 @@ func TestAnAuthorityThatIsTakenOutIsGone(t *testing.T) {
 		if _, _, err := thief.Visit(t.Context(), n.id.Address, nil); err == nil {
 			t.Error("the authority still counts")
 		}
-	})
-}
-
-// TestASecretThatIsTakenOutIsGone removes a secret while another line has a mistake.
-func TestASecretThatIsTakenOutIsGone(t *testing.T) {
-	const good, leaked = "the secret that is left", "the secret that is known"
-	synctest.Test(t, func(t *testing.T) {
-		file := filepath.Join(t.TempDir(), "secret")
-		write := func(text string) {
-			if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
-				t.Fatal(err)
-			}
-			time.Sleep(2 * time.Second) // of the simulated clock
-		}
-		write(leaked + "\n" + good)
-		network := newPipeNet()
-		n := startWith(t, network, newBook(), 1, transport.CredentialsConfig{SecretFile: file})
-		friend := startWith(t, network, newBook(), 2, transport.CredentialsConfig{Secret: good})
-		thief := startWith(t, network, newBook(), 3, transport.CredentialsConfig{Secret: leaked})
-		if _, _, err := thief.Visit(t.Context(), n.id.Address, nil); err != nil {
-			t.Fatal(err)
-		}
-		write("mistyped\n" + good)
-		expectVisits(t, n, friend)
-		if _, _, err := thief.Visit(t.Context(), n.id.Address, nil); err == nil {
-			t.Error("the secret still counts")
-		}
-		write("") // a node without any secret would be cut off from all
-		expectVisits(t, n, friend)
 	})
 }

@@ -1,0 +1,82 @@
+package reload
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"syscall"
+)
+
+type File struct {
+	Path string
+	Text []byte
+	Mark string // the byte-order mark in front of Text, which some editors and Windows write; "" if there is none
+	Err  error  // why there is no good text: the file is gone, or this program may not read it, or it is UTF-16
+}
+
+const byteOrderMark = "\uFEFF"
+
+// errUTF16 is the fault of a file that Windows PowerShell has written, for example.
+var errUTF16 = errors.New("it is UTF-16, and must be UTF-8: iconv -f UTF-16 -t UTF-8 FILE converts it")
+
+func newFile(path string, text []byte) File {
+	if bytes.HasPrefix(text, []byte("\xff\xfe")) || bytes.HasPrefix(text, []byte("\xfe\xff")) {
+		return File{Path: path, Mark: string(text[:2]), Text: text[2:], Err: errUTF16}
+	}
+	// After "cat a.crt b.crt" a mark stands in the middle, and encoding/pem would skip the block behind it.
+	text = bytes.ReplaceAll(text, []byte("\n"+byteOrderMark+"-----BEGIN "), []byte("\n-----BEGIN "))
+	rest, marked := bytes.CutPrefix(text, []byte(byteOrderMark))
+	if marked {
+		return File{Path: path, Text: rest, Mark: byteOrderMark}
+	}
+	return File{Path: path, Text: text}
+}
+
+// Fault is an error about one line of a file, or about the whole file.
+type Fault struct {
+	Path string
+	Line int // 0: the whole file
+	Err  error
+}
+
+// Fault returns err as one about a line of the file; 0: about all of it.
+func (f *File) Fault(line int, err error) error { return &Fault{f.Path, line, err} }
+
+func (f *Fault) Error() string {
+	if f.Line == 0 {
+		return fmt.Sprintf("%s: %v", f.Path, f.Err)
+	}
+	return fmt.Sprintf("%s: line %d: %v", f.Path, f.Line, f.Err)
+}
+
+func (f *Fault) Unwrap() error { return f.Err }
+
+// maxFile keeps a wrong path, such as /dev/urandom, from filling the memory.
+const maxFile = 64 << 20
+
+var errTooLarge = fmt.Errorf("it is larger than %d MiB: check the path", maxFile>>20)
+
+func readFile(path string) ([]byte, error) {
+	file, err := os.Open(path)
+	if err != nil {
+		return nil, err
+	}
+	defer file.Close()
+	text, err := io.ReadAll(io.LimitReader(file, maxFile+1))
+	if len(text) > maxFile {
+		return nil, &fs.PathError{Op: "read", Path: path, Err: errTooLarge}
+	}
+	return text, err
+}
+
+// isGone reports whether the file was taken away from this program, by removing it or by its permissions.
+func isGone(err error) bool {
+	return errors.Is(err, fs.ErrNotExist) || errors.Is(err, fs.ErrPermission) || errors.Is(err, syscall.EISDIR) || errors.Is(err, syscall.ENOTDIR)
+}
+
+func (f File) equal(other File) bool {
+	return bytes.Equal(f.Text, other.Text) && f.Mark == other.Mark && (f.Err == nil) == (other.Err == nil)
+}

@@ -1,0 +1,269 @@
+package transport_test
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"net"
+	"os"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"pipelinedht/partition"
+	"pipelinedht/partition/wire"
+	"pipelinedht/transport"
+)
+
+// In both directions there are more requests and replies than the pipe holds. Neither side may stop reading
+// because it cannot write.
+func TestLargeRequestsThatAreAnsweredAtOnce(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		network, b := newPipeNet(), newBook()
+		startPiped(t, network, b, 1, 1, &handler{
+			atOnce: func(body []byte) bool { return body[0]%3 > 0 },
+			call: func(_ context.Context, _ partition.NodeID, _ partition.Lane, body []byte) []byte {
+				return append([]byte("later "), body...)
+			},
+		})
+		caller := startPiped(t, network, b, 2, 1, &handler{})
+		var calls sync.WaitGroup
+		for i := range 100 {
+			calls.Go(func() {
+				body := bytes.Repeat([]byte{byte(i)}, (40+i)<<10)
+				want := bytes.Clone(body)
+				if i%3 == 0 {
+					want = append([]byte("later "), want...)
+				}
+				got, err := caller.Call(t.Context(), 1, partition.Small, body)
+				if err != nil || !bytes.Equal(got, want) {
+					t.Errorf("call %d: reply of %d bytes, error %v", i, len(got), err)
+				}
+			})
+		}
+		calls.Wait()
+	})
+}
+
+// deafConn reads nothing while deaf has an open channel.
+type deafConn struct {
+	net.Conn
+	deaf *atomic.Pointer[chan struct{}]
+}
+
+func (c deafConn) Read(p []byte) (int, error) {
+	if until := c.deaf.Load(); until != nil {
+		<-*until
+	}
+	return c.Conn.Read(p)
+}
+
+// A node counts the memory of a reply until the reply is written.
+func TestAReplyIsSentWhenThePeerHasIt(t *testing.T) {
+	for _, lost := range []bool{false, true} {
+		synctest.Test(t, func(t *testing.T) {
+			network, b := newPipeNet(), newBook()
+			var sent atomic.Int64
+			callee := startPiped(t, network, b, 1, 1, &handler{sent: func() { sent.Add(1) }})
+			var deaf atomic.Pointer[chan struct{}]
+			caller := serveNode(t, b, network.listen("caller:1"), 2, &handler{}, func(c *transport.Config) {
+				c.Credentials = ours
+				c.Dial = func(ctx context.Context, address string) (net.Conn, error) {
+					nc, err := network.dial(ctx, address)
+					return deafConn{nc, &deaf}, err
+				}
+			})
+			call := func(size int) error {
+				_, err := caller.Call(t.Context(), 1, partition.Bulk, make([]byte, size))
+				return err
+			}
+			if err := call(1); err != nil {
+				t.Fatal(err)
+			}
+			synctest.Wait()
+			if n := sent.Load(); n != 1 {
+				t.Errorf("a small reply was sent %d times", n)
+			}
+			listens := make(chan struct{})
+			deaf.Store(&listens)
+			done := make(chan error, 1)
+			go func() { done <- call(1 << 20) }()
+			time.Sleep(2 * time.Second)
+			if sent.Load() != 1 {
+				t.Error("a large reply counts as sent before the peer reads it")
+			}
+			if lost {
+				callee.stop()
+			}
+			close(listens)
+			if err := <-done; (err != nil) != lost {
+				t.Error(err)
+			}
+			synctest.Wait()
+			if sent.Load() != 2 {
+				t.Errorf("sent %d times, want 2", sent.Load())
+			}
+		})
+	}
+}
+
+// TestTooManyRequestsUnderWay holds replies back until the callee accepts no more requests.
+func TestTooManyRequestsUnderWay(t *testing.T) {
+	for name, waitsFor := range map[string]func(goOn chan struct{}) *handler{
+		"with a goroutine for each": func(goOn chan struct{}) *handler {
+			return &handler{call: func(context.Context, partition.NodeID, partition.Lane, []byte) []byte {
+				<-goOn
+				return nil
+			}}
+		},
+		"answered later": func(goOn chan struct{}) *handler {
+			return &handler{later: func(_ []byte, reply func([][]byte)) bool {
+				go func() {
+					<-goOn
+					reply(nil)
+				}()
+				return true
+			}}
+		},
+	} {
+		t.Run(name, func(t *testing.T) { testTooManyRequests(t, waitsFor) })
+	}
+}
+
+func testTooManyRequests(t *testing.T, waitsFor func(goOn chan struct{}) *handler) {
+	synctest.Test(t, func(t *testing.T) {
+		network, b := newPipeNet(), newBook()
+		const fit, calls, size = 7, 20, 10 << 10
+		goOn := make(chan struct{})
+		serveNode(t, b, network.listen("one:1"), 1, waitsFor(goOn), func(c *transport.Config) { c.RequestBytes = fit * (size + 4<<10) })
+		caller := serveNode(t, b, network.listen("two:1"), 2, &handler{}, func(c *transport.Config) { c.Dial = network.dial })
+		results := make(chan error, calls)
+		for range calls {
+			go func() {
+				_, err := caller.Call(t.Context(), 1, partition.Small, make([]byte, size))
+				results <- err
+			}()
+		}
+		for range calls - fit {
+			if err := <-results; !errors.Is(err, wire.ErrNotSent) {
+				t.Errorf("a call beyond the limit: error %v, want wire.ErrNotSent", err)
+			}
+		}
+		close(goOn)
+		for range fit {
+			if err := <-results; err != nil {
+				t.Errorf("a call within the limit: %v", err)
+			}
+		}
+		if _, err := caller.Call(t.Context(), 1, partition.Small, make([]byte, size)); err != nil {
+			t.Errorf("a call after the others were replied to: %v", err)
+		}
+	})
+}
+
+// lender answers with memory that it uses for something else as soon as Handler.Call's sent is called.
+type lender struct {
+	*handler
+	returned atomic.Int64
+}
+
+func (l *lender) Call(_ context.Context, _ partition.NodeID, _ partition.Lane, body []byte) ([][]byte, func()) {
+	lent := bytes.Clone(body)
+	return [][]byte{[]byte("head"), lent, []byte("tail")}, func() {
+		clear(lent)
+		l.returned.Add(1)
+	}
+}
+
+// lateConn does not finish large writes in time, so the connection's writer goes on. It reads the data only
+// after it was closed. A real write that is under way at that moment can do the same.
+type lateConn struct {
+	net.Conn
+	tried   bool
+	closed  context.Context
+	close   context.CancelFunc
+	changed *atomic.Bool
+}
+
+func (c *lateConn) Write(p []byte) (int, error) {
+	switch {
+	case len(p) <= wire.MaxCopied:
+		return c.Conn.Write(p)
+	case !c.tried:
+		c.tried = true
+		return 0, os.ErrDeadlineExceeded
+	}
+	<-c.closed.Done()
+	time.Sleep(time.Second)
+	c.changed.Store(p[0] != 'v')
+	return 0, net.ErrClosed
+}
+
+func (c *lateConn) Close() error {
+	c.close()
+	return c.Conn.Close()
+}
+
+type lateListener struct {
+	net.Listener
+	changed atomic.Bool
+}
+
+func (l *lateListener) Accept() (net.Conn, error) {
+	nc, err := l.Listener.Accept()
+	closed, cancel := context.WithCancel(context.Background())
+	return &lateConn{Conn: nc, closed: closed, close: cancel, changed: &l.changed}, err
+}
+
+func TestALentReplyStaysUntilAWriteHasEnded(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		network, b := newPipeNet(), newBook()
+		listener, l := &lateListener{Listener: network.listen("one:1")}, &lender{handler: &handler{}}
+		serveNode(t, b, listener, 1, l.handler, func(c *transport.Config) { c.Handler = l })
+		caller := serveNode(t, b, network.listen("two:1"), 2, &handler{}, func(c *transport.Config) { c.Dial = network.dial })
+		go caller.Call(t.Context(), 1, partition.Bulk, bytes.Repeat([]byte("v"), 1<<20))
+		time.Sleep(time.Second)
+		caller.stop()
+		time.Sleep(5 * time.Second)
+		if n := l.returned.Load(); n != 1 || listener.changed.Load() {
+			t.Errorf("the memory was given back %d times, too early: %t", n, listener.changed.Load())
+		}
+	})
+}
+
+// Large replies are not copied, and their memory is used again on both sides. So no reply may change on its
+// way.
+func TestLentRepliesDoNotMix(t *testing.T) {
+	b := newBook()
+	callee := startNode(t, b, 1, &handler{}, func(c *transport.Config) { c.Handler = &lender{handler: &handler{}} })
+	request := bytes.Repeat([]byte("0123456789abcdef"), 1<<16)
+	want := slices.Concat([]byte("head"), request, []byte("tail"))
+	for id := range partition.NodeID(10) {
+		caller := startNode(t, b, 2+id, &handler{}, nil)
+		var calls sync.WaitGroup
+		enough := make(chan struct{}, 1000)
+		for range 4 {
+			calls.Go(func() {
+				for {
+					got, err := caller.Call(t.Context(), callee.id.Node, partition.Bulk, request[:7], request[7:])
+					if err != nil {
+						return
+					}
+					if !bytes.Equal(got, want) {
+						t.Error("a reply has changed on its way")
+					}
+					wire.Release(got)
+					enough <- struct{}{}
+				}
+			})
+		}
+		for range 10 {
+			<-enough
+		}
+		caller.stop()
+		calls.Wait()
+	}
+}
