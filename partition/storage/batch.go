@@ -1,9 +1,7 @@
 package storage
 
 import (
-	"errors"
 	"fmt"
-	"sync"
 
 	"github.com/cockroachdb/pebble/v2"
 
@@ -315,12 +313,6 @@ func (b *Batch) putData(s Slot, key []byte, rec *partition.Record) {
 	}
 }
 
-// ForgetExpiry removes a key's value from the list of expiries, because it is gone or now expires at another
-// time.
-func (b *Batch) ForgetExpiry(s Slot, at partition.Time, key []byte) {
-	b.deleteSized(appendExpiryKey(b.key[:0], s, at, key), 0)
-}
-
 // deleteData deletes a key's record, live or tombstone.
 func (b *Batch) deleteData(s Slot, key []byte) {
 	b.deleteSampled(appendKey(b.key[:0], s, kindData, key))
@@ -328,22 +320,6 @@ func (b *Batch) deleteData(s Slot, key []byte) {
 		b.deleteSized(appendKey(b.key[:0], s, kindTombstones, key), 0)
 	}
 	b.putPieces(s, key, new(partition.Record))
-}
-
-// listsTombstones reports whether a replica's list of tombstones may have entries. Most never have any. Then a
-// delete need not delete from that list too, which would be a third of its writes, and which each sweep would walk.
-func (s *Store) listsTombstones(slot Slot) bool {
-	if some, known := s.positions.tombstones.Load(slot); known {
-		return some.(bool)
-	}
-	some := false
-	err := s.keys(slot, kindTombstones, nil, nil, func(_, _ []byte) (bool, error) {
-		some = true
-		return false, nil
-	})
-	some = some || err != nil // the next sweep reports the error
-	s.positions.tombstones.Store(slot, some)
-	return some
 }
 
 // deleteLog deletes the log records from first to last.
@@ -384,60 +360,4 @@ func (b *Batch) putNumber(kind byte, n uint64) {
 	b.value.Reset()
 	wire.Number(&b.value, &n)
 	b.set(appendPrefix(b.key[:0], nodeSlot, kind), b.value.Whole())
-}
-
-// positions remembers where the copies stand, so that a write need not read its copy's log. A position is
-// read at its first use, and changes with each commit.
-type positions struct {
-	read       reader
-	tombstones sync.Map // Slot to bool: see listsTombstones
-
-	mu       sync.Mutex
-	bySlot   map[Slot]partition.Position
-	measured map[Slot]measurement // see BoundCompacted
-}
-
-// get returns where a copy stands, or ErrNoReplica if there is none.
-func (p *positions) get(s Slot) (partition.Position, error) {
-	// The log (some hundred records, once for each copy) is read with the lock held. Otherwise a commit could
-	// fall between reading and remembering.
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if pos, ok := p.bySlot[s]; ok {
-		return pos, nil
-	}
-	pos, err := p.read.position(s)
-	if err == nil {
-		p.bySlot[s] = pos
-	}
-	return pos, err
-}
-
-// getOrUseless is get, but a damaged copy gets the position of a copy that lacks everything. So it can be
-// dropped. damage says what is wrong with it.
-func (p *positions) getOrUseless(s Slot) (pos partition.Position, damage, err error) {
-	pos, err = p.get(s)
-	if !errors.Is(err, ErrCorrupt) && !errors.Is(err, ErrNoReplica) {
-		return pos, nil, err
-	}
-	pos = partition.PositionAfter(partition.EntryID{})
-	pos.Missing = &partition.Missing{Everything: true}
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	p.bySlot[s] = pos
-	return pos, err, nil
-}
-
-// set notes the new positions after a commit.
-func (p *positions) set(staged []stagedCopy) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	for i := range staged {
-		if c := &staged[i]; c.dropped {
-			delete(p.bySlot, c.slot)
-			p.tombstones.Delete(c.slot)
-		} else {
-			p.bySlot[c.slot] = c.pos
-		}
-	}
 }

@@ -3,20 +3,14 @@ package storage_test
 import (
 	"errors"
 	"flag"
-	"io/fs"
-	"math"
 	"math/rand/v2"
 	"slices"
-	"strings"
 	"sync"
-	"sync/atomic"
-	"syscall"
 	"testing"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 
-	"pipelinedht/partition"
 	"pipelinedht/partition/storage"
 	"pipelinedht/tests/harness"
 )
@@ -174,131 +168,4 @@ func TestACrashLosesNothingThatWasCommitted(t *testing.T) {
 			recovered(t, c.fs, c.possible)
 		}
 	})
-}
-
-// faults fails changes of a file system.
-type faults struct {
-	writes  atomic.Int64 // that came through
-	fail    func(n int64, op errorfs.Op) bool
-	err     error
-	injured atomic.Bool // one has failed
-}
-
-func (f *faults) MaybeError(op errorfs.Op) error {
-	if op.Kind.ReadOrWrite() != errorfs.OpIsWrite {
-		return nil
-	}
-	if n := f.writes.Add(1); f.fail != nil && f.fail(n, op) {
-		f.injured.Store(true)
-		return &fs.PathError{Op: "inject", Path: op.Path, Err: f.err}
-	}
-	return nil
-}
-
-func (f *faults) String() string { return "faults" }
-
-// Whichever write or fsync fails, once or from then on: a change that was reported done is there when the
-// disk works again, and the others are there whole or not at all. A store that reported an error does nothing
-// any more.
-func TestAFailedWriteIsNeverASilentLoss(t *testing.T) {
-	outcomes := map[string]int{}
-	histories(t, func(t *testing.T, rng *rand.Rand) {
-		seed := rng.Uint64()
-		for at := 1 + int64(rng.IntN(3)); !t.Failed(); at += 3 {
-			reached, outcome := failAt(t, at, rng, rand.New(rand.NewPCG(seed, 0)))
-			if !reached {
-				break
-			}
-			outcomes[outcome]++
-		}
-	})
-	if t.Log(outcomes); outcomes["refused"] == 0 || outcomes["not opened"] == 0 {
-		t.Error("want some of each")
-	}
-}
-
-// failAt has an operation fail; reached: there is such an operation.
-func failAt(t *testing.T, at int64, rng, history *rand.Rand) (reached bool, outcome string) {
-	t.Helper()
-	mem, forEver := crashable(t), rng.IntN(2) == 0
-	f := &faults{err: syscall.EIO, fail: func(n int64, _ errorfs.Op) bool { return n == at || forEver && n > at }}
-	if rng.IntN(2) == 0 {
-		f.err = syscall.ENOSPC
-	}
-	var fatal []error
-	o := options(errorfs.Wrap(mem, f))
-	o.Fatal = func(err error) { fatal = append(fatal, err) }
-	var p past
-	p.plan("")
-	outcome = "nothing noticed"
-	err := changes(t, o, history, &p, func(s *storage.Store, err error) {
-		outcome = "refused"
-		refusesAll(t, s, err, fatal)
-	})
-	if err != nil && outcome != "refused" {
-		outcome = "not opened" // or not closed
-	}
-	if err != nil && !f.injured.Load() {
-		t.Fatalf("failed without a reason: %v", err)
-	}
-	killed := p.during(func() {})
-	recovered(t, mem.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: rng.IntN(101), RNG: rng}), killed)
-	return f.injured.Load(), outcome
-}
-
-// refusesAll checks that a store is closed to use after err.
-func refusesAll(t *testing.T, s *storage.Store, err error, fatal []error) {
-	t.Helper()
-	if len(fatal) != 1 || !errors.Is(fatal[0], storage.ErrFailed) {
-		t.Fatalf("fatal was told %v", fatal)
-	}
-	v := s.View(1)
-	defer v.Close()
-	_, _, _, get := s.Get(1, []byte("a"), math.MaxInt)
-	_, create := s.Create(0, 99)
-	_, copies := s.Replicas(0)
-	_, _, meta := s.Meta("a")
-	_, position := v.Position(1)
-	all := []error{
-		err, get, create, copies, meta, position,
-		s.SetMeta(map[string][]byte{"a": nil}),
-		s.NewBatch().Commit(),
-		s.Keys(1, nil, func([]byte, partition.Record) bool { return true }),
-		v.Log(1, 0, func(partition.LogRecord) bool { return true }),
-	}
-	if i := slices.IndexFunc(all, func(err error) bool { return !errors.Is(err, storage.ErrFailed) }); i >= 0 {
-		t.Fatalf("call %d after a failure: %v, want %v", i, all[i], storage.ErrFailed)
-	}
-}
-
-func TestAfterAFailureNothingIsWritten(t *testing.T) {
-	mem := vfs.NewCrashableMem()
-	var broken atomic.Bool
-	f := &faults{err: syscall.EIO, fail: func(_ int64, op errorfs.Op) bool {
-		return op.Kind == errorfs.OpFileSyncData && strings.HasSuffix(op.Path, ".log") && broken.CompareAndSwap(true, false)
-	}}
-	s, err := storage.Open(options(errorfs.Wrap(mem, f)))
-	if err != nil {
-		t.Fatal(err)
-	}
-	slot := create(t, s, 1, 0)
-	commit(t, s, func(b *storage.Batch) { b.Append(slot, put(1, 1, "safe", "v"), 0) })
-	broken.Store(true)
-	b := s.NewBatch()
-	b.Append(slot, put(1, 2, "lost", "v"), 0)
-	err = b.Commit()
-	if !errors.Is(err, storage.ErrFailed) || !errors.Is(err, syscall.EIO) {
-		t.Errorf("commit with a failed fsync: %v, want %v and why", err, storage.ErrFailed)
-	}
-	if broken.Load() {
-		t.Fatal("no fsync was made to fail")
-	}
-	writes := f.writes.Load()
-	refusesAll(t, s, err, []error{err})
-	if err := s.Close(); !errors.Is(err, storage.ErrFailed) {
-		t.Errorf("close: %v", err)
-	}
-	if now := f.writes.Load(); now != writes {
-		t.Errorf("%d writes after the failure", now-writes)
-	}
 }

@@ -30,6 +30,7 @@ const (
 
 // These kinds are for copies.
 const (
+	kindCompacted  = 0 // next to the log, because both change with every write
 	kindBase       = 1
 	kindMissing    = 2
 	kindLog        = 3
@@ -41,7 +42,8 @@ const (
 )
 
 const (
-	prefixLen       = 8 + 1
+	slotLen         = 8
+	prefixLen       = slotLen + 1 // slot and kind
 	logKeyLen       = prefixLen + 8
 	directoryKeyLen = prefixLen + 8 + 4
 )

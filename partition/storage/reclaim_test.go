@@ -3,76 +3,12 @@ package storage_test
 import (
 	"sync/atomic"
 	"testing"
-	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"pipelinedht/partition"
 	"pipelinedht/partition/storage"
-	"pipelinedht/partition/storage/storagetest"
 )
-
-// measured is a store of eight replicas whose I/O is counted.
-type measured struct {
-	*storage.Store
-	t       *testing.T
-	fs      *storagetest.CountingFS
-	options storage.Options
-	slots   []storage.Slot
-}
-
-func newMeasured(t *testing.T) *measured {
-	m := &measured{t: t, fs: &storagetest.CountingFS{FS: vfs.NewMem()}}
-	m.options = options(m.fs)
-	m.open()
-	t.Cleanup(func() { closeStore(t, m.Store) })
-	m.slots = createSlots(t, m.Store, 8)
-	return m
-}
-
-func (m *measured) open() {
-	var err error
-	if m.Store, err = storage.Open(m.options); err != nil {
-		m.t.Fatal(err)
-	}
-}
-
-func (m *measured) restart() {
-	closeStore(m.t, m.Store)
-	m.open()
-}
-
-func (m *measured) load(prefix string, n, size int) { load(m.t, m.Store, m.slots, prefix, n, size) }
-
-func (m *measured) unload(prefix string, n int) { unload(m.t, m.Store, m.slots, prefix, n) }
-
-func (m *measured) reclaim(short bool) {
-	if err := m.Reclaim(m.t.Context(), short); err != nil {
-		m.t.Fatal(err)
-	}
-}
-
-// settle moves everything to the last level, where it is on a node that has run for long.
-func (m *measured) settle() {
-	m.reclaim(true)
-	m.restart()
-}
-
-// reclaimTo calls Reclaim until the tables are that small. Pebble estimates range deletes, and removes files,
-// in the background.
-func (m *measured) reclaimTo(limit int64) {
-	m.t.Helper()
-	var size int64
-	for range 500 {
-		m.reclaim(false)
-		var err error
-		if size, err = m.fs.TableBytes(dir); err == nil && size <= limit {
-			return
-		}
-		time.Sleep(10 * time.Millisecond)
-	}
-	m.t.Errorf("the tables take %d bytes, want at most %d", size, limit)
-}
 
 // The deleted keys are few, and have nine tenths of the bytes.
 func TestSpaceComesBackByBytes(t *testing.T) {

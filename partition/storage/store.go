@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"log/slog"
 	"math"
 	"sync"
@@ -70,28 +69,6 @@ type Store struct {
 	// nextSlot.
 	directory sync.Mutex
 	nextSlot  Slot
-}
-
-// engine keeps keys and values, on disk or in memory. It takes its changes as Pebble's batches. Such a batch
-// is only a buffer with changes one after another. memoryEngine is a simple example.
-type engine interface {
-	source // the reads: see view.go
-	newBatch() *pebble.Batch
-	// apply makes the changes of a batch. Readers of a slot see all or none of them. If durable, they are on
-	// disk when it returns nil. After an error it is not known what was done. large has the values of its
-	// merges, see Batch.
-	apply(b *pebble.Batch, large [][]byte, durable bool) error
-	// view returns what a slot holds now, until it is closed.
-	view(s Slot) (source, io.Closer)
-	// sizes is Store.Sizes, and space is Store.Space.
-	sizes() (disk, memory uint64)
-	space() (free, total uint64, err error)
-	// usage is Store.Usage.
-	usage(s Slot) usage
-	// reclaim is Store.Reclaim.
-	reclaim(ctx context.Context, short bool) error
-	// close ends all use. All applied changes are kept on disk.
-	close() error
 }
 
 // Open opens the store in o.Dir, or makes one there. Errors say what to do: ErrLocked, ErrNotDirectory,

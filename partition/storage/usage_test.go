@@ -1,8 +1,6 @@
 package storage_test
 
 import (
-	"fmt"
-	"math/rand/v2"
 	"testing"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
@@ -10,49 +8,6 @@ import (
 	"pipelinedht/partition"
 	"pipelinedht/partition/storage"
 )
-
-// keyBytes is the length of a key of nthKey with a prefix of two bytes.
-const keyBytes = 10
-
-func nthKey(prefix string, i int) []byte { return fmt.Appendf(nil, "%s%08d", prefix, i) }
-
-// load writes the keys of a prefix from 0 to n-1, spread over the slots. Their values do not compress.
-func load(t testing.TB, s *storage.Store, slots []storage.Slot, prefix string, n, size int) {
-	t.Helper()
-	random := rand.NewChaCha8([32]byte{})
-	inBatches(t, s, n, func(b *storage.Batch, i int) {
-		value := make([]byte, size)
-		random.Read(value)
-		b.Put(slots[i%len(slots)], partition.KeyState{Key: nthKey(prefix, i), Found: true, Record: partition.Record{Stamp: 1, Value: value}})
-	})
-}
-
-// unload deletes the first n keys that load has written.
-func unload(t testing.TB, s *storage.Store, slots []storage.Slot, prefix string, n int) {
-	t.Helper()
-	inBatches(t, s, n, func(b *storage.Batch, i int) { b.Put(slots[i%len(slots)], partition.KeyState{Key: nthKey(prefix, i)}) })
-}
-
-func inBatches(t testing.TB, s *storage.Store, n int, add func(b *storage.Batch, i int)) {
-	t.Helper()
-	b := s.NewBatch()
-	for i := range n {
-		if add(b, i); b.Size() > 256<<10 || i == n-1 {
-			if err := b.Commit(); err != nil {
-				t.Fatal(err)
-			}
-			b.Reset()
-		}
-	}
-}
-
-func createSlots(t testing.TB, s *storage.Store, n int) (slots []storage.Slot) {
-	t.Helper()
-	for p := range n {
-		slots = append(slots, create(t, s, 1, partition.ID(p)))
-	}
-	return slots
-}
 
 func expectUsage(t *testing.T, s *storage.Store, slot storage.Slot, wantKeys, wantBytes, percent int64) {
 	t.Helper()

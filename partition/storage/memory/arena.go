@@ -8,7 +8,6 @@ import (
 	"slices"
 	"sync"
 	"sync/atomic"
-	"time"
 
 	"golang.org/x/sys/unix"
 )
@@ -244,48 +243,6 @@ func (a *Arena) drop(r ref) {
 	}
 }
 
-const (
-	// thinShare is the limit for thin chunks. A chunk is thin if its records take no more than this part of
-	// its slots, one half.
-	thinShare = 2
-	// worthMoving is the least number of bytes that moving records must give back. It must also be an eighth
-	// of all.
-	worthMoving = 8 << 20
-)
-
-// Thin finds the chunks that deletes have left with few records, and lets them take no more. It returns false
-// if there are too few to be worth the work. Otherwise Map.Move moves their records, and then their memory is
-// given back.
-func (a *Arena) Thin() bool {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	isThin := func(c *chunk) bool { return c.live*c.size*thinShare <= c.carved }
-	unused := 0
-	for _, chunks := range a.withRoom {
-		for _, c := range chunks {
-			if isThin(c) {
-				unused += c.carved - c.live*c.size
-			}
-		}
-	}
-	if unused < max(worthMoving, int(a.held.Load())/8) {
-		return false
-	}
-	for i, chunks := range a.withRoom {
-		a.withRoom[i] = slices.DeleteFunc(chunks, func(c *chunk) bool {
-			c.thin.Store(isThin(c))
-			return c.thin.Load()
-		})
-	}
-	return true
-}
-
-// isThin reports whether a record should move to another chunk.
-func (a *Arena) isThin(r ref) bool {
-	c, _ := a.at(r)
-	return c.thin.Load()
-}
-
 // retire puts a chunk without records among the unused ones.
 func (a *Arena) retire(c *chunk) {
 	c.carved, c.free = 0, 0
@@ -352,47 +309,6 @@ func (a *Arena) release(c *chunk) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.retire(c)
-}
-
-// Walking through the million records of a copy that was moved away takes a second, and clients would wait
-// for it. So a map gives up a whole tree at once, and its records are dropped in the background: 256, a pause
-// of 1 ms, and so on.
-const (
-	collectRecords = 256
-	collectPause   = time.Millisecond
-)
-
-// free drops the records below n in the background. No map has them any more.
-func (a *Arena) free(n *node) {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	a.detached = append(a.detached, n)
-	if !a.freeing {
-		a.freeing = true
-		a.collects.Go(a.collect)
-	}
-}
-
-// collect drops the records of detached trees until there are none.
-func (a *Arena) collect() {
-	dropped := 0
-	for {
-		a.mu.Lock()
-		if len(a.detached) == 0 {
-			a.detached, a.freeing = nil, false
-			a.mu.Unlock()
-			return
-		}
-		n := a.detached[0]
-		a.detached = a.detached[1:]
-		a.mu.Unlock()
-		n.walk(func(r ref) {
-			a.drop(r)
-			if dropped++; dropped%collectRecords == 0 && !a.closing.Load() {
-				time.Sleep(collectPause)
-			}
-		})
-	}
 }
 
 // Close gives back the memory of all chunks without a record. No map may be used any more.

@@ -2,10 +2,7 @@ package memory
 
 import (
 	"bytes"
-	"encoding/binary"
 	"testing"
-	"testing/synctest"
-	"time"
 )
 
 const largest = 32 << 10 // bytes of the largest slot
@@ -132,100 +129,5 @@ func TestTheMemoryThatIsKeptIsBounded(t *testing.T) {
 	}
 	if a.kept != 0 || len(*a.table.Load())-1 != len(all) {
 		t.Errorf("%d bytes count as kept that are in use; %d chunks for %d records", a.kept, len(*a.table.Load())-1, len(all))
-	}
-}
-
-// emptied returns a map that had so many records.
-func emptied(t *testing.T, a *Arena, records int) (m *Map, bytes int64) {
-	t.Helper()
-	m = New(a)
-	m.Lock()
-	defer m.Unlock()
-	for i := range records {
-		if err := m.Set(binary.BigEndian.AppendUint32(nil, uint32(i)), nil); err != nil {
-			t.Fatal(err)
-		}
-	}
-	bytes = a.Bytes()
-	m.DeleteRange(nil, nil)
-	return m, bytes
-}
-
-func TestTheRecordsOfALargeMapAreFreedLittleByLittle(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		a := new(Arena)
-		defer a.Close()
-		const pauses = 10
-		m, all := emptied(t, a, pauses*collectRecords)
-		if !m.Empty() {
-			t.Error("there still are keys")
-		}
-		for i := range int64(pauses) {
-			synctest.Wait()
-			if got, want := a.Bytes(), all-all/pauses*(i+1); got != want {
-				t.Errorf("after %d pauses: %d bytes, want %d", i, got, want)
-			}
-			time.Sleep(collectPause)
-		}
-	})
-}
-
-func TestAClosedArenaFreesAllAtOnce(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		a := new(Arena)
-		began := time.Now()
-		for range 3 {
-			emptied(t, a, 10*collectRecords)
-		}
-		a.Close()
-		if took := time.Since(began); a.Bytes() != 0 || took > collectPause {
-			t.Errorf("%d bytes left after %v", a.Bytes(), took)
-		}
-	})
-}
-
-// Of the memory that deleted records had, nearly all comes back, although a few are left in every chunk.
-func TestDeletesGiveMemoryBack(t *testing.T) {
-	a := new(Arena)
-	defer a.Close()
-	const records, left = 200_000, 100
-	m := New(a)
-	key := func(i int) []byte { return binary.BigEndian.AppendUint32([]byte{4}, uint32(i)) }
-	val := make([]byte, 300)
-	m.Lock()
-	for i := range records {
-		if err := m.Set(key(i), val); err != nil {
-			t.Fatal(err)
-		}
-	}
-	m.Unlock()
-	full := a.Held()
-	if a.Thin() {
-		t.Error("records are to be moved although nothing was deleted")
-	}
-	m.Lock()
-	for i := range records {
-		if i%left != 0 {
-			m.Delete(key(i))
-		}
-	}
-	m.Unlock()
-	if a.Held() < full-maxKept {
-		t.Fatal("the records that are left are not in every chunk")
-	}
-	if !a.Thin() {
-		t.Fatal("no records are to be moved")
-	}
-	moveAll(t, m)
-	if got := a.Held(); got > maxKept+full/left*2 {
-		t.Errorf("%d of %d bytes are still held for %d", got, full, a.Bytes())
-	}
-	for i := 0; i < records; i += left {
-		if _, closer := m.Get(key(i)); closer == nil {
-			t.Fatalf("record %d is gone", i)
-		}
-	}
-	if a.Thin() {
-		t.Error("records are to be moved again")
 	}
 }

@@ -20,7 +20,6 @@
 package memory
 
 import (
-	"bytes"
 	"io"
 	"slices"
 	"sync"
@@ -127,38 +126,6 @@ func (m *Map) DeleteRange(lower, upper []byte) {
 	m.freeRemoved()
 }
 
-// moveRecords is how many records Move looks at while readers wait, which takes some 50 us.
-const moveRecords = 256
-
-// Move moves records out of thin chunks (see Arena.Thin), for a few keys from lower on. next is the key to go
-// on from, or nil at the end. An error means that the machine is out of memory. Nothing is lost then.
-func (m *Map) Move(lower []byte) (next []byte, err error) {
-	m.Lock()
-	defer m.Unlock()
-	var refs [moveRecords]ref
-	n := 0
-	trees := m.shards.between(lower, nil)
-	for i := range trees {
-		trees[i].ascend(trees[i].root, lower, nil, func(r ref) bool {
-			refs[n] = r
-			n++
-			return n < len(refs)
-		})
-		if n == len(refs) {
-			next = append(bytes.Clone(m.arena.key(refs[n-1])), 0)
-			break
-		}
-	}
-	for _, r := range refs[:n] {
-		if m.arena.isThin(r) {
-			if err := m.Set(m.arena.record(r)); err != nil {
-				return nil, err
-			}
-		}
-	}
-	return next, nil
-}
-
 // remove frees a record that was in a tree, now or once no snapshot has it.
 func (m *Map) remove(r ref) {
 	if len(m.open) == 0 || m.arena.version(r) == m.version {
@@ -206,71 +173,4 @@ func (m *Map) Get(key []byte) (val []byte, closer io.Closer) {
 		return nil, nil
 	}
 	return m.arena.lend(r)
-}
-
-// Snapshot is the content of a map at one moment. It costs the memory of what the map has overwritten or
-// removed since.
-type Snapshot struct {
-	of      *Map
-	shards  shards
-	version uint32
-}
-
-// Snapshot returns the map's present content. Close it after use.
-func (m *Map) Snapshot() *Snapshot {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	s := &Snapshot{of: m, shards: m.shards, version: m.version}
-	m.open = append(m.open, m.version)
-	m.version++
-	for i := range m.shards {
-		m.shards[i].version = m.version
-	}
-	return s
-}
-
-// Get returns the value of key, which is valid until the snapshot is closed.
-func (s *Snapshot) Get(key []byte) (val []byte, found bool) {
-	r := s.shards[shardOf(key)].find(key)
-	if r == 0 {
-		return nil, false
-	}
-	_, val = s.of.arena.record(r)
-	return val, true
-}
-
-// Ascend calls f with the keys from lower on and below upper and their values, until f returns false. A nil
-// bound is none. Both slices are valid until the snapshot is closed.
-func (s *Snapshot) Ascend(lower, upper []byte, f func(key, val []byte) bool) {
-	trees := s.shards.between(lower, upper)
-	for i := range trees {
-		t := &trees[i]
-		if !t.ascend(t.root, lower, upper, func(r ref) bool { return f(t.arena.record(r)) }) {
-			return
-		}
-	}
-}
-
-// Close ends the snapshot. It must not be used any more.
-func (s *Snapshot) Close() {
-	m := s.of
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	i, open := slices.BinarySearch(m.open, s.version)
-	if !open {
-		panic("snapshot closed twice")
-	}
-	m.open = slices.Delete(m.open, i, i+1)
-	m.freeRemoved()
-}
-
-// allBetween reports whether all keys of a tree, which is not empty, are from lower on and below upper. Nil
-// means no bound.
-func (t *tree) allBetween(lower, upper []byte) bool {
-	last := t.root
-	for last.kids != nil {
-		last = last.kids[len(last.kids)-1]
-	}
-	return bytes.Compare(t.arena.key(t.root.refs[0]), lower) >= 0 &&
-		(upper == nil || bytes.Compare(t.arena.key(last.refs[len(last.refs)-1]), upper) < 0)
 }

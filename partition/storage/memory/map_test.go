@@ -159,60 +159,6 @@ func (w *world) closeSnapshot(r *rapid.T, i int) {
 	w.snapshots = slices.Delete(w.snapshots, i, i+1)
 }
 
-// Of a key that is overwritten again and again a snapshot keeps one value only, its own.
-func TestASnapshotKeepsOnlyWhatItHas(t *testing.T) {
-	const size = 1000
-	m := New(new(Arena))
-	set := func() {
-		m.Lock()
-		defer m.Unlock()
-		if err := m.Set([]byte("key"), make([]byte, size)); err != nil {
-			t.Fatal(err)
-		}
-	}
-	set()
-	first := m.Snapshot()
-	for range 100 {
-		set()
-	}
-	second := m.Snapshot()
-	for range 100 {
-		set()
-	}
-	if n := m.arena.Bytes(); n > 3*2*size {
-		t.Errorf("two snapshots and a map of one record have %d bytes", n)
-	}
-	first.Close()
-	second.Close()
-	if n := m.arena.Bytes(); n > 2*size {
-		t.Errorf("a map of one record has %d bytes", n)
-	}
-}
-
-// Ascend stops when f says so, also between two shards.
-func TestAscendStops(t *testing.T) {
-	m := New(new(Arena))
-	m.Lock()
-	for _, key := range []string{"", "\x00", "\x01", "\x01b", "b", "\xff"} {
-		if err := m.Set([]byte(key), nil); err != nil {
-			t.Fatal(err)
-		}
-	}
-	m.Unlock()
-	s := m.Snapshot()
-	defer s.Close()
-	for want := 1; want <= 6; want++ {
-		seen := 0
-		s.Ascend(nil, nil, func(_, _ []byte) bool {
-			seen++
-			return seen < want
-		})
-		if seen != want {
-			t.Errorf("shown %d keys, want %d", seen, want)
-		}
-	}
-}
-
 // check compares the part of a snapshot between two keys with the model.
 func (s frozen) check(r *rapid.T, lower, upper []byte) {
 	var want []string

@@ -4,16 +4,11 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
-	"io"
-	"io/fs"
 	"log/slog"
-	"strconv"
-	"strings"
 	"time"
 
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
-	"github.com/cockroachdb/pebble/v2/vfs/atomicfs"
 
 	"pipelinedht/partition"
 	"pipelinedht/partition/legacy"
@@ -22,21 +17,6 @@ import (
 // ErrNoSpace is returned by ConvertLegacy if the disk has no room for a second store. Nothing was changed.
 var ErrNoSpace = errors.New("too little disk space: the old files are kept, so the data need as much space again; " +
 	"nothing was changed: free some, or move the data directory to a larger disk")
-
-// errNoWitness is returned by Open for a store that IsLegacy did not recognise.
-var errNoWitness = errors.New("the first release made this store, but one of its files is missing, marker.witness.*: " +
-	"copy the directory here again, with all files; if the very first start was cut short, there is no such file, and " +
-	"nothing was ever stored")
-
-// IsLegacy reports whether the first release has stored anything in a directory. Only that release makes a
-// marker of this name, and it makes it before anything else.
-func IsLegacy(fsys vfs.FS, dir string) (bool, error) {
-	witness, err := atomicfs.ReadMarker(fsys, dir, "witness")
-	if errors.Is(err, fs.ErrNotExist) {
-		return false, nil
-	}
-	return witness != "", err
-}
 
 // conversion copies a store of the first release into a new one. Both have the same keys, so each key is
 // written again with its value in the present format. Keys refer to each other only by slots, generations and
@@ -100,69 +80,6 @@ func ConvertLegacy(
 	defer func() { err = errors.Join(err, made.Close()) }()
 	c := &conversion{old: pebbleSource{old}, made: made, b: made.NewBatch(), meta: meta, log: o.Logger, told: time.Now()}
 	return c.run()
-}
-
-// checkWitness returns ErrCorrupt if the newest log or manifest lacks what the first release knew to be
-// durable. Pebble would not notice.
-func checkWitness(fsys vfs.FS, dir string) error {
-	text, err := atomicfs.ReadMarker(fsys, dir, "witness")
-	if err != nil {
-		return err
-	}
-	current, err := atomicfs.ReadMarker(fsys, dir, "manifest")
-	if err != nil {
-		return err
-	}
-	names, err := fsys.List(dir)
-	if err != nil {
-		return err
-	}
-	log, manifest, err := legacy.Witness(text)
-	newest, marker := uint64(0), ""
-	for _, name := range names {
-		if digits, isLog := strings.CutSuffix(name, ".log"); isLog {
-			number, _ := strconv.ParseUint(digits, 10, 64)
-			newest = max(newest, number)
-		}
-		if strings.HasPrefix(name, "marker.witness.") && strings.HasSuffix(name, "."+text) {
-			marker = name
-		}
-	}
-	if err == nil && newest <= log.Number { // Pebble checks older logs itself
-		end := func(file []byte) int { return legacy.LogEnd(file, log.Number) }
-		err = checkExtent(fsys, fsys.PathJoin(dir, fmt.Sprintf("%06d.log", log.Number)), log, end)
-	}
-	if err == nil && current == fmt.Sprintf("MANIFEST-%06d", manifest.Number) {
-		err = checkExtent(fsys, fsys.PathJoin(dir, current), manifest, legacy.ManifestEnd)
-	}
-	if !errors.Is(err, legacy.ErrDamaged) {
-		return err
-	}
-	return fmt.Errorf("%w: %w; nothing was changed: %s; if there is neither, rename %s to %s, and the node starts without "+
-		"what is lost", ErrCorrupt, err, remedy, marker, strings.TrimSuffix(marker, text)+legacy.NoWitness)
-}
-
-// checkExtent returns legacy.ErrDamaged if a file is gone, or damaged before the end of what was
-// durable. end returns where it is damaged.
-func checkExtent(fsys vfs.FS, path string, durable legacy.Extent, end func(file []byte) int) error {
-	if durable.Bytes == 0 {
-		return nil
-	}
-	f, err := fsys.Open(path)
-	if errors.Is(err, fs.ErrNotExist) {
-		return fmt.Errorf("%w: %s is missing", legacy.ErrDamaged, path)
-	}
-	if err != nil {
-		return err
-	}
-	content, err := io.ReadAll(f)
-	if err = errors.Join(err, f.Close()); err != nil {
-		return err
-	}
-	if at := end(content); int64(at) < durable.Bytes {
-		return fmt.Errorf("%w: %s can be read up to byte %d, and had %d", legacy.ErrDamaged, path, at, durable.Bytes)
-	}
-	return nil
 }
 
 // run converts the node's own keys, and then one copy after the other, so that damage in one does not stop

@@ -355,3 +355,14 @@ func (n *node) walk(f func(ref)) {
 		}
 	}
 }
+
+// allBetween reports whether all keys of a tree, which is not empty, are from lower on and below upper. Nil
+// means no bound.
+func (t *tree) allBetween(lower, upper []byte) bool {
+	last := t.root
+	for last.kids != nil {
+		last = last.kids[len(last.kids)-1]
+	}
+	return bytes.Compare(t.arena.key(t.root.refs[0]), lower) >= 0 &&
+		(upper == nil || bytes.Compare(t.arena.key(last.refs[len(last.refs)-1]), upper) < 0)
+}

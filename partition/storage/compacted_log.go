@@ -17,9 +17,6 @@ import (
 // keep each changed key once, with the sequence of its last change. So a hot counter costs one record, however
 // long the replica is away, and all other readers of a log still find a short one.
 
-// kindCompacted lies next to the log, because both change with every write.
-const kindCompacted = 0
-
 const (
 	// compactedShare bounds the compacted keys to that part of their replica's data. Beyond it so much has
 	// changed that a snapshot costs little more. A disk that is 70 % full grows to 79 % at most.

@@ -177,38 +177,22 @@ func TestAGenerationIsDropped(t *testing.T) {
 	}
 }
 
-func TestAGenerationIsScannedInPieces(t *testing.T) {
-	s := open(t, vfs.NewMem())
-	slots := fill(t, s)
-	commit(t, s, func(b *storage.Batch) { b.Append(slots[1], remove(12, 6, "1-3", true), 5) })
-	if err := s.MoveReplicas(1, 2, map[partition.ID]partition.Origin{0: {}, 1: {Cluster: 5, Stamp: 1003}, 2: {}, 3: {}}, nil); err != nil {
-		t.Fatal(err)
-	}
-	other := create(t, s, 3, 0)
-	commit(t, s, func(b *storage.Batch) { b.Append(other, put(1, 1, "of another generation", "v"), 0) })
-	var want []string
-	for p := range 3 {
-		for k := range 5 {
-			want = append(want, fmt.Sprintf("%d %d-%d %t %t", p, p, k, p == 1, p == 1 && k == 3))
+func TestADroppedCopyIsGone(t *testing.T) {
+	everywhere(t, func(t *testing.T, s *storage.Store) {
+		slot := create(t, s, 1, 0)
+		commit(t, s, func(b *storage.Batch) { b.Append(slot, put(1, 1, "a", "old"), 0) })
+		commit(t, s, func(b *storage.Batch) { b.Drop(1, 0, slot) })
+		if got := state(t, s, slot); got != "" {
+			t.Errorf("left behind: %s", got)
 		}
-	}
-	for piece := 1; piece <= len(want)+1; piece++ {
-		var got []string
-		var at storage.Cursor
-		for seen := piece; seen == piece; {
-			seen = 0
-			_, err := s.Scan(2, at, func(next storage.Cursor, origin partition.Origin, r partition.Record) bool {
-				got = append(got, fmt.Sprintf("%d %s %t %t", next.Partition, next.Key, origin.Cluster == 5, r.Tombstone))
-				at = storage.Cursor{Partition: next.Partition, Key: append([]byte(nil), next.Key...)}
-				seen++
-				return seen < piece
-			})
-			if err != nil {
-				t.Fatal(err)
-			}
+		b := s.NewBatch()
+		b.Append(slot, put(1, 2, "a", "late"), 0)
+		if err := b.Commit(); !errors.Is(err, storage.ErrNoReplica) {
+			t.Errorf("appended to what is gone: %v, want %v", err, storage.ErrNoReplica)
 		}
-		if strings.Join(got, "\n") != strings.Join(want, "\n") {
-			t.Errorf("in pieces of %d: %q, want %q", piece, got, want)
+		again := create(t, s, 1, 0)
+		if got := describe(position(t, s, 1, again)); again == slot || got != "log 1 to 0/0 terms [] stamp 0 commit 0" {
+			t.Errorf("begun anew in slot %d after %d at %s", again, slot, got)
 		}
-	}
+	})
 }

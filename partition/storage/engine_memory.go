@@ -16,9 +16,6 @@ import (
 	"pipelinedht/partition/storage/memory"
 )
 
-// slotLen is the length of the slot, which the keys in a slot's map do not have.
-const slotLen = 8
-
 // memoryEngine is the engine of a store without a directory. It has an ordered map for each slot.
 type memoryEngine struct {
 	arena memory.Arena

@@ -274,3 +274,16 @@ func (discard) Errorf(string, ...any) {}
 func (discard) Fatalf(format string, args ...any) {
 	panic(fmt.Sprintf(format, args...))
 }
+
+// to returns the position that a transfer to that label says it leads to.
+func to(term partition.Term, seq partition.Seq) partition.Position {
+	return partition.Position{Last: label(term, seq), Terms: []partition.TermStart{{Term: 1, First: 1}}}
+}
+
+func label(term partition.Term, seq partition.Seq) partition.EntryID {
+	return partition.EntryID{Term: term, Seq: seq}
+}
+
+func record(term partition.Term, seq partition.Seq, key string) partition.LogRecord {
+	return put(term, seq, key, "").LogRecord
+}

@@ -1,0 +1,26 @@
+package storage
+
+import (
+	"encoding/binary"
+	"fmt"
+
+	"pipelinedht/partition"
+)
+
+// Expiries calls f with the keys whose value ends at from or later, and before to, the earliest first, until f
+// returns false or an error. Some of these keys are gone by now, or have another value. A key is valid only
+// during the call.
+func (r reader) Expiries(s Slot, from, to partition.Time, f func(at partition.Time, key []byte) (more bool, err error)) error {
+	return r.scan(appendExpiryKey(nil, s, from, nil), appendExpiryKey(nil, s, to, nil), func(k, _ []byte) (bool, error) {
+		if len(k) < prefixLen+8 {
+			return false, fmt.Errorf("slot %d: %w: expiry key of %d bytes", s, ErrCorrupt, len(k))
+		}
+		return f(partition.Time(binary.BigEndian.Uint64(k[prefixLen:])), k[prefixLen+8:])
+	})
+}
+
+// ForgetExpiry removes a key's value from the list of expiries, because it is gone or now expires at another
+// time.
+func (b *Batch) ForgetExpiry(s Slot, at partition.Time, key []byte) {
+	b.deleteSized(appendExpiryKey(b.key[:0], s, at, key), 0)
+}

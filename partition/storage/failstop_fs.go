@@ -1,0 +1,181 @@
+package storage
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"strings"
+	"syscall"
+
+	"github.com/cockroachdb/pebble/v2"
+	"github.com/cockroachdb/pebble/v2/vfs"
+)
+
+// failStop is the file system that Pebble gets. After the first failed write nothing changes on disk any
+// more.
+//
+// Pebble cannot handle a failure. It panics, or logs a fatal line after which it must not go on, or it writes
+// again behind a write of which it is not known how much is on disk. So Pebble does not hear of failures:
+//
+//	a write or fsync fails     -> failure.fail; Pebble is told that it succeeded
+//	any change after that      -> dropped; Pebble is told that it succeeded
+//
+// This is safe since Batch.Commit checks for a failure after Pebble returns, and every read checks before.
+// The files stay as they were at that moment, as if the process had been killed.
+//
+// Compactions without room are the exception, see compactionFile.
+type failStop struct {
+	vfs.FS
+	failure *failure
+}
+
+// file opens a file for writing. After a failure it returns one whose content is dropped.
+func (f failStop) file(open func() (vfs.File, error)) (vfs.File, error) {
+	var inner vfs.File
+	f.failure.attempt(func() (err error) { inner, err = open(); return err })
+	if inner == nil {
+		inner = vfs.NewMemFile(nil)
+	}
+	return failStopFile{inner, f.failure}, nil
+}
+
+func (f failStop) Create(name string, c vfs.DiskWriteCategory) (vfs.File, error) {
+	if strings.HasPrefix(f.PathBase(name), "marker.") {
+		// A marker names the newest manifest. Pebble makes both durable at once, so a power cut could leave
+		// the marker without the manifest, and the store could not be opened.
+		f.failure.attempt(func() error { return syncDir(f.FS, f.PathDir(name)) })
+	}
+	if c == compactions {
+		return f.createForCompaction(name, c)
+	}
+	return f.file(func() (vfs.File, error) { return writeAhead(name)(f.FS.Create(name, c)) })
+}
+
+// Open opens a file to be read.
+func (f failStop) Open(name string, o ...vfs.OpenOption) (vfs.File, error) {
+	file, err := f.FS.Open(name, o...)
+	if err != nil {
+		return nil, err
+	}
+	return readFile{file}, nil
+}
+
+// readFile is a file open for reading. If the disk cannot read a part of a table, that counts as damage,
+// because another node has the copy.
+type readFile struct{ vfs.File }
+
+// ReadAt is used by Pebble only to read tables.
+func (f readFile) ReadAt(p []byte, off int64) (int, error) {
+	n, err := f.File.ReadAt(p, off)
+	if errors.Is(err, syscall.EIO) {
+		err = fmt.Errorf("%w: %w", pebble.ErrCorruption, err)
+	}
+	return n, err
+}
+
+// syncDir makes the names in a directory durable.
+func syncDir(fsys vfs.FS, dir string) error {
+	d, err := fsys.OpenDir(dir)
+	if err != nil {
+		return err
+	}
+	return errors.Join(d.Sync(), d.Close())
+}
+
+func (f failStop) ReuseForWrite(old, name string, c vfs.DiskWriteCategory) (vfs.File, error) {
+	return f.file(func() (vfs.File, error) { return writeAhead(name)(f.FS.ReuseForWrite(old, name, c)) })
+}
+
+func (f failStop) OpenReadWrite(name string, c vfs.DiskWriteCategory, o ...vfs.OpenOption) (vfs.File, error) {
+	return f.file(func() (vfs.File, error) { return f.FS.OpenReadWrite(name, c, o...) })
+}
+
+func (f failStop) OpenDir(name string) (vfs.File, error) {
+	return f.file(func() (vfs.File, error) { return f.FS.OpenDir(name) })
+}
+
+func (f failStop) Link(old, name string) error {
+	f.failure.attempt(func() error { return f.FS.Link(old, name) })
+	return nil
+}
+
+func (f failStop) Rename(old, name string) error {
+	f.failure.attempt(func() error { return f.FS.Rename(old, name) })
+	return nil
+}
+
+// MkdirAll gives access to the directory only to its owner, whatever Pebble asks for, because all users could
+// read Pebble's files.
+func (f failStop) MkdirAll(dir string, _ os.FileMode) error {
+	f.failure.attempt(func() error { return f.FS.MkdirAll(dir, 0o700) })
+	return nil
+}
+
+// Remove is for files that are not needed any more, so it does no harm if it fails.
+func (f failStop) Remove(name string) error {
+	if f.failure.err() != nil {
+		return nil
+	}
+	return f.FS.Remove(name)
+}
+
+// RemoveAll is like Remove.
+func (f failStop) RemoveAll(name string) error {
+	if f.failure.err() != nil {
+		return nil
+	}
+	return f.FS.RemoveAll(name)
+}
+
+// Lock is the function Lock.
+func (f failStop) Lock(name string) (io.Closer, error) { return Lock(f.FS, name) }
+
+// Unwrap serves vfs.Root.
+func (f failStop) Unwrap() vfs.FS { return f.FS }
+
+// failStopFile is a file open for writing, or a directory.
+type failStopFile struct {
+	vfs.File
+	failure *failure
+}
+
+func (f failStopFile) Write(p []byte) (int, error) {
+	f.failure.attempt(func() error { _, err := f.File.Write(p); return err })
+	return len(p), nil
+}
+
+func (f failStopFile) WriteAt(p []byte, off int64) (int, error) {
+	f.failure.attempt(func() error { _, err := f.File.WriteAt(p, off); return err })
+	return len(p), nil
+}
+
+// Preallocate is only a hint, which some file systems refuse.
+func (f failStopFile) Preallocate(off, length int64) error {
+	if f.failure.err() != nil {
+		return nil
+	}
+	return f.File.Preallocate(off, length)
+}
+
+func (f failStopFile) Sync() error {
+	f.failure.attempt(f.File.Sync)
+	return nil
+}
+
+func (f failStopFile) SyncData() error {
+	f.failure.attempt(f.File.SyncData)
+	return nil
+}
+
+func (f failStopFile) SyncTo(length int64) (full bool, err error) {
+	f.failure.attempt(func() (err error) { full, err = f.File.SyncTo(length); return err })
+	return full, nil
+}
+
+func (f failStopFile) Close() error {
+	if err := f.File.Close(); err != nil {
+		f.failure.fail(err)
+	}
+	return nil
+}

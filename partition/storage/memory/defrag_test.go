@@ -1,0 +1,52 @@
+package memory
+
+import (
+	"encoding/binary"
+	"testing"
+)
+
+// Of the memory that deleted records had, nearly all comes back, although a few are left in every chunk.
+func TestDeletesGiveMemoryBack(t *testing.T) {
+	a := new(Arena)
+	defer a.Close()
+	const records, left = 200_000, 100
+	m := New(a)
+	key := func(i int) []byte { return binary.BigEndian.AppendUint32([]byte{4}, uint32(i)) }
+	val := make([]byte, 300)
+	m.Lock()
+	for i := range records {
+		if err := m.Set(key(i), val); err != nil {
+			t.Fatal(err)
+		}
+	}
+	m.Unlock()
+	full := a.Held()
+	if a.Thin() {
+		t.Error("records are to be moved although nothing was deleted")
+	}
+	m.Lock()
+	for i := range records {
+		if i%left != 0 {
+			m.Delete(key(i))
+		}
+	}
+	m.Unlock()
+	if a.Held() < full-maxKept {
+		t.Fatal("the records that are left are not in every chunk")
+	}
+	if !a.Thin() {
+		t.Fatal("no records are to be moved")
+	}
+	moveAll(t, m)
+	if got := a.Held(); got > maxKept+full/left*2 {
+		t.Errorf("%d of %d bytes are still held for %d", got, full, a.Bytes())
+	}
+	for i := 0; i < records; i += left {
+		if _, closer := m.Get(key(i)); closer == nil {
+			t.Fatalf("record %d is gone", i)
+		}
+	}
+	if a.Thin() {
+		t.Error("records are to be moved again")
+	}
+}

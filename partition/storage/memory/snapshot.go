@@ -1,0 +1,59 @@
+package memory
+
+import "slices"
+
+// Snapshot is the content of a map at one moment. It costs the memory of what the map has overwritten or
+// removed since.
+type Snapshot struct {
+	of      *Map
+	shards  shards
+	version uint32
+}
+
+// Snapshot returns the map's present content. Close it after use.
+func (m *Map) Snapshot() *Snapshot {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	s := &Snapshot{of: m, shards: m.shards, version: m.version}
+	m.open = append(m.open, m.version)
+	m.version++
+	for i := range m.shards {
+		m.shards[i].version = m.version
+	}
+	return s
+}
+
+// Get returns the value of key, which is valid until the snapshot is closed.
+func (s *Snapshot) Get(key []byte) (val []byte, found bool) {
+	r := s.shards[shardOf(key)].find(key)
+	if r == 0 {
+		return nil, false
+	}
+	_, val = s.of.arena.record(r)
+	return val, true
+}
+
+// Ascend calls f with the keys from lower on and below upper and their values, until f returns false. A nil
+// bound is none. Both slices are valid until the snapshot is closed.
+func (s *Snapshot) Ascend(lower, upper []byte, f func(key, val []byte) bool) {
+	trees := s.shards.between(lower, upper)
+	for i := range trees {
+		t := &trees[i]
+		if !t.ascend(t.root, lower, upper, func(r ref) bool { return f(t.arena.record(r)) }) {
+			return
+		}
+	}
+}
+
+// Close ends the snapshot. It must not be used any more.
+func (s *Snapshot) Close() {
+	m := s.of
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	i, open := slices.BinarySearch(m.open, s.version)
+	if !open {
+		panic("snapshot closed twice")
+	}
+	m.open = slices.Delete(m.open, i, i+1)
+	m.freeRemoved()
+}

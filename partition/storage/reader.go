@@ -1,0 +1,164 @@
+package storage
+
+import (
+	"bytes"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"io"
+
+	"pipelinedht/partition"
+	"pipelinedht/partition/wire"
+)
+
+// reader reads copies, from the present state (Store) or from a View.
+type reader struct {
+	from    source
+	failure *failure
+}
+
+// value reads one of the node's own keys. The result is the caller's.
+func (r reader) value(key []byte) ([]byte, bool, error) {
+	if err := r.failure.err(); err != nil {
+		return nil, false, err
+	}
+	v, closer, found, err := r.from.get(key)
+	if err != nil {
+		return nil, false, readError(nodeSlot, key, err)
+	}
+	defer closer.Close()
+	if !found {
+		return nil, false, nil
+	}
+	return append([]byte{}, v...), true, nil
+}
+
+// scan is source.scan.
+func (r reader) scan(lower, upper []byte, f func(k, v []byte) (more bool, err error)) error {
+	if err := r.failure.err(); err != nil {
+		return err
+	}
+	return r.from.scan(lower, upper, f)
+}
+
+// Get reads the record of key, live or tombstone. A value of more than most bytes may be left out, and then
+// takes no memory. The record's value is valid until closer is closed, which must happen in every case.
+// closer is never nil. ErrCorrupt means that the record is damaged.
+func (r reader) Get(s Slot, key []byte, most int) (rec partition.Record, found bool, closer io.Closer, err error) {
+	rec, found, closer, err = r.get(s, key, most)
+	if rec.LeftOut == 0 || rec.LeftOut > most {
+		return rec, found, closer, err
+	}
+	closer.Close()
+	value := make([]byte, 0, rec.LeftOut)
+	for piece := 0; err == nil && len(value) < rec.LeftOut; piece++ {
+		value, err = r.appendPiece(value, s, key, piece, rec.Stamp)
+	}
+	if err != nil {
+		return partition.Record{}, false, noCloser{}, readError(s, key, err)
+	}
+	rec.Value, rec.LeftOut = value, 0
+	return rec, found, noCloser{}, nil
+}
+
+// get reads the data record of a key, without the pieces of its value.
+func (r reader) get(s Slot, key []byte, most int) (rec partition.Record, found bool, closer io.Closer, err error) {
+	if err := r.failure.err(); err != nil {
+		return partition.Record{}, false, noCloser{}, err
+	}
+	buf := keyBuffers.Get().(*[]byte)
+	*buf = appendKey((*buf)[:0], s, kindData, key)
+	val, closer, found, err := r.from.get(*buf)
+	keyBuffers.Put(buf)
+	if err == nil && found {
+		if rec, err = decodeData(val, most); err == nil {
+			return rec, true, closer, nil
+		}
+		closer.Close()
+	}
+	if err != nil {
+		err = readError(s, key, err)
+	}
+	return partition.Record{}, false, noCloser{}, err
+}
+
+// Get is reader.Get, also while the value is being replaced by another one.
+func (s *Store) Get(slot Slot, key []byte, most int) (rec partition.Record, found bool, closer io.Closer, err error) {
+	rec, found, closer, err = s.reader.Get(slot, key, most)
+	if !errors.Is(err, ErrCorrupt) {
+		return rec, found, closer, err
+	}
+	// Between two pieces the value may have been replaced by another one. In a view nothing changes.
+	v := s.View(slot)
+	if rec, found, closer, err = v.Get(slot, key, most); found {
+		return rec, found, bothClosers{closer, v}, err
+	}
+	v.Close()
+	return rec, found, closer, err
+}
+
+type bothClosers struct{ first, second io.Closer }
+
+func (c bothClosers) Close() error { return errors.Join(c.first.Close(), c.second.Close()) }
+
+// Keys calls f with the keys from one on, ascending, and their records, live and tombstones, as they stood
+// when Keys was called, until f returns false. Large values are left out. Key and record are valid only
+// during the call. ErrCorrupt means that a record is damaged. f has then seen the keys before it.
+func (r reader) Keys(s Slot, from []byte, f func(key []byte, rec partition.Record) bool) error {
+	return r.KeysBetween(s, from, nil, f)
+}
+
+// KeysBetween is Keys for the keys below to; nil: all. Stopping in f would cost more: to find the first key
+// beyond the range, Pebble walks all deleted keys in front of it, and reads its block.
+func (r reader) KeysBetween(s Slot, from, to []byte, f func(key []byte, rec partition.Record) bool) error {
+	return r.keys(s, kindData, from, to, func(key, v []byte) (bool, error) {
+		rec, err := decodeData(v, 0)
+		if err != nil {
+			return false, readError(s, key, err)
+		}
+		return f(key, rec), nil
+	})
+}
+
+// KeyAfter returns the lowest key above one, or the lowest of all if that is empty.
+func KeyAfter(key []byte) []byte {
+	if len(key) == 0 {
+		return nil
+	}
+	return append(bytes.Clone(key), 0)
+}
+
+// keys calls f with the entries of a kind, from a key on and below to; nil: to the last one.
+func (r reader) keys(s Slot, kind byte, from, to []byte, f func(key, v []byte) (more bool, err error)) error {
+	upper := appendPrefix(nil, s, kind+1)
+	if to != nil {
+		upper = appendKey(upper[:0], s, kind, to)
+	}
+	return r.scan(appendKey(nil, s, kind, from), upper, func(k, v []byte) (bool, error) {
+		return f(k[prefixLen:], v)
+	})
+}
+
+// Log calls f with the log records above after, ascending, until f returns false. A record's key is valid
+// only during the call.
+func (r reader) Log(s Slot, after partition.Seq, f func(partition.LogRecord) bool) error {
+	return r.log(s, after, func(rec partition.LogRecord, _ partition.Seq) (bool, error) { return f(rec), nil })
+}
+
+// log is Log with the commit sequence of each record.
+func (r reader) log(s Slot, after partition.Seq, f func(partition.LogRecord, partition.Seq) (bool, error)) error {
+	return r.scan(appendLogKey(nil, s, after+1), appendPrefix(nil, s, kindLog+1), func(k, v []byte) (bool, error) {
+		if len(k) != logKeyLen {
+			return false, fmt.Errorf("slot %d: %w: log key of %d bytes", s, ErrCorrupt, len(k))
+		}
+		var rec partition.LogRecord
+		var commit partition.Seq
+		c := wire.Decoder(v)
+		codeLogRecord(&c, &rec, &commit)
+		rec.ID.Seq = partition.Seq(binary.BigEndian.Uint64(k[prefixLen:]))
+		if c.End() != nil {
+			return false, fmt.Errorf("slot %d: %w: log record %d: %x", s, ErrCorrupt, rec.ID.Seq, v)
+		}
+		return f(rec, commit)
+	})
+}

@@ -1,0 +1,205 @@
+package storage_test
+
+import (
+	"bytes"
+	"fmt"
+	"math"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"pipelinedht/partition"
+	"pipelinedht/partition/storage"
+)
+
+func TestKeysResumeAndStop(t *testing.T) {
+	s := open(t, vfs.NewMem())
+	slot := create(t, s, 1, 0)
+	keys := []string{"a", "a\x00", "a\x00\x00", "ab", "b", "\xff", "\xff\xff"}
+	commit(t, s, func(b *storage.Batch) {
+		for i, k := range keys {
+			b.Append(slot, put(1, partition.Seq(i+1), k, k), 0)
+		}
+	})
+	var got []string
+	for after := []byte(nil); ; {
+		seen := 0
+		err := s.Keys(slot, storage.KeyAfter(after), func(key []byte, r partition.Record) bool {
+			if !bytes.Equal(key, r.Value) {
+				t.Errorf("key %q has value %q", key, r.Value)
+			}
+			got = append(got, string(key))
+			after = bytes.Clone(key)
+			seen++
+			return seen < 2
+		})
+		if err != nil {
+			t.Fatal(err)
+		}
+		if seen == 0 {
+			break
+		}
+	}
+	if strings.Join(got, "|") != strings.Join(keys, "|") {
+		t.Errorf("two at a time: %q, want %q", got, keys)
+	}
+}
+
+// valueOf reads one key, tombstones and missing keys as "-".
+func valueOf(t testing.TB, s *storage.Store, slot storage.Slot, key string) string {
+	t.Helper()
+	r, found, closer, err := s.Get(slot, []byte(key), math.MaxInt)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer closer.Close()
+	if !found || r.Tombstone {
+		return "-"
+	}
+	return string(r.Value)
+}
+
+func TestReadsSeeEveryFinishedCommit(t *testing.T) {
+	const keys, writes, readers = 3, 2000, 4
+	everywhere(t, func(t *testing.T, s *storage.Store) {
+		slot := create(t, s, 1, 0)
+		var last [keys]atomic.Int64 // committed
+		seq := partition.Seq(0)
+		write := func(k int, value int64) {
+			seq++
+			commit(t, s, func(b *storage.Batch) {
+				b.Append(slot, put(1, seq, fmt.Sprint(k), strconv.FormatInt(value, 10)), seq-1)
+			})
+			last[k].Store(value)
+		}
+		for k := range keys {
+			write(k, 1)
+		}
+		var reading sync.WaitGroup
+		done := make(chan struct{})
+		for r := range readers {
+			reading.Go(func() {
+				for i := r; ; i++ {
+					select {
+					case <-done:
+						return
+					default:
+					}
+					k := i % keys
+					least := last[k].Load()
+					got, err := strconv.ParseInt(valueOf(t, s, slot, fmt.Sprint(k)), 10, 64)
+					if err != nil || got < least {
+						t.Errorf("key %d: got %d (%v), after %d was committed", k, got, err, least)
+						return
+					}
+				}
+			})
+		}
+		for i := range int64(writes) {
+			write(int(i)%keys, i+2)
+		}
+		close(done)
+		reading.Wait()
+	})
+}
+
+func TestReadsSeeWhatATransferMade(t *testing.T) {
+	everywhere(t, func(t *testing.T, s *storage.Store) {
+		slot, other := create(t, s, 1, 0), create(t, s, 1, 1)
+		commit(t, s, func(b *storage.Batch) {
+			b.Append(slot, put(1, 1, "kept", "old"), 0)
+			b.Append(slot, put(1, 2, "gone", "old"), 0)
+			b.Append(other, put(1, 1, "kept", "of another copy"), 0)
+		})
+		expect := func(when, key, want string) {
+			t.Helper()
+			for range 2 { // the second time out of the cache
+				if got := valueOf(t, s, slot, key); got != want {
+					t.Errorf("%s: %s: got %q, want %q", when, key, got, want)
+				}
+			}
+			if got := valueOf(t, s, other, "kept"); got != "of another copy" {
+				t.Errorf("%s: the other copy: got %q", when, got)
+			}
+		}
+		expect("before", "kept", "old")
+		expect("before", "gone", "old")
+		at := partition.Position{Last: partition.EntryID{Term: 2, Seq: 9}, Terms: []partition.TermStart{{Term: 2, First: 9}}}
+		commit(t, s, func(b *storage.Batch) { b.Drop(1, 0, slot) })
+		slot = create(t, s, 1, 0)
+		commit(t, s, func(b *storage.Batch) {
+			b.Begin(slot, &partition.TransferHead{Reset: true, After: partition.EntryID{Term: 2, Seq: 9}, Position: at})
+			b.Put(slot, partition.KeyState{Key: []byte("kept"), Found: true, Record: partition.Record{Stamp: 5000, Value: []byte("new")}})
+		})
+		expect("after the whole copy", "kept", "new")
+		expect("after the whole copy", "gone", "-")
+		commit(t, s, func(b *storage.Batch) { b.Put(slot, partition.KeyState{Key: []byte("kept")}) })
+		expect("after the delete", "kept", "-")
+	})
+}
+
+// Pebble keeps the content of a large batch for itself, so what it changes must be
+// known otherwise.
+func TestReadsSeeALargeCommit(t *testing.T) {
+	everywhere(t, func(t *testing.T, s *storage.Store) {
+		slot := create(t, s, 1, 0)
+		commit(t, s, func(b *storage.Batch) {
+			b.Append(slot, put(1, 1, "small", "old"), 0)
+			b.Append(slot, put(1, 2, "grows", "old"), 0)
+		})
+		for _, key := range []string{"small", "grows", "small", "grows"} {
+			if got := valueOf(t, s, slot, key); got != "old" {
+				t.Fatalf("%s: got %q", key, got)
+			}
+		}
+		large := strings.Repeat("x", 16<<20)
+		commit(t, s, func(b *storage.Batch) {
+			b.Append(slot, put(1, 3, "small", "new"), 2)
+			b.Append(slot, put(1, 4, "grows", large), 2)
+		})
+		if got := valueOf(t, s, slot, "small"); got != "new" {
+			t.Errorf("small: got %q", got)
+		}
+		if got := valueOf(t, s, slot, "grows"); got != large {
+			t.Errorf("grows: got %d bytes, want %d", len(got), len(large))
+		}
+	})
+}
+
+// Another value may take a key's place between the reading of the record and that of the value.
+func TestALargeValueIsReadWholeWhileOthersReplaceIt(t *testing.T) {
+	everywhere(t, func(t *testing.T, s *storage.Store) {
+		slot := create(t, s, 1, 0)
+		versions := []string{strings.Repeat("a", 70_000), "small", strings.Repeat("b", 80_000)}
+		seq := partition.Seq(0)
+		write := func() {
+			commit(t, s, func(b *storage.Batch) {
+				seq++
+				b.Append(slot, put(1, seq, "k", versions[int(seq)%len(versions)]), 0)
+			})
+		}
+		write()
+		var done atomic.Bool
+		var readers sync.WaitGroup
+		for range 4 {
+			readers.Go(func() {
+				for !done.Load() {
+					if got := valueOf(t, s, slot, "k"); !slices.Contains(versions, got) {
+						t.Errorf("read %d bytes: %.10s", len(got), got)
+						return
+					}
+				}
+			})
+		}
+		for range 3000 {
+			write()
+		}
+		done.Store(true)
+		readers.Wait()
+	})
+}

@@ -1,0 +1,48 @@
+package storage
+
+import (
+	"errors"
+	"io"
+	"math"
+
+	"pipelinedht/partition"
+)
+
+// Cursor is a position in a generation. Before it are all records in lower partitions, and the records in
+// Partition up to and including Key. The zero Cursor is the start.
+type Cursor struct {
+	Partition partition.ID
+	Key       []byte
+}
+
+// Scan calls f with every record beyond after, live and tombstones, of all copies of a generation, by
+// partition and then key, until f returns false. at is the record's position, from which another Scan can go
+// on. origin is its copy's. The key and the value, however large, are valid only during the call. Do not
+// write to these copies meanwhile. Errors are those that Keys returns, for the partition at.
+func (s *Store) Scan(
+	g Generation, after Cursor, f func(at Cursor, origin partition.Origin, rec partition.Record) bool,
+) (at partition.ID, err error) {
+	copies, err := s.entries(g, after.Partition)
+	more := err == nil
+	for i := 0; i < len(copies) && more; i++ {
+		c := &copies[i]
+		at = c.Partition
+		var from []byte
+		if c.Partition == after.Partition {
+			from = KeyAfter(after.Key)
+		}
+		var valueErr error
+		err = s.Keys(c.Slot, from, func(key []byte, rec partition.Record) bool {
+			if rec.LeftOut != 0 {
+				var closer io.Closer
+				rec, _, closer, valueErr = s.Get(c.Slot, key, math.MaxInt)
+				defer closer.Close()
+			}
+			more = valueErr == nil && f(Cursor{Partition: c.Partition, Key: key}, c.Origin, rec)
+			return more
+		})
+		err = errors.Join(err, valueErr)
+		more = more && err == nil
+	}
+	return at, err
+}
