@@ -21,7 +21,7 @@ import (
 //
 // Before a release, go test ./tests -run WhatWasReleasedIsTold -release adds what is new. Lines are never
 // removed.
-const toldLines = "testdata/told.txt"
+const toldLines = "testdata/compat_fields.txt"
 
 var release = flag.Bool("release", false, "add what nodes tell today to what was released")
 
