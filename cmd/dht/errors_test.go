@@ -66,13 +66,3 @@ func TestErrorsOfNodesBeginWithWhatTheyMean(t *testing.T) {
 		}
 	}
 }
-
-// People paste the command lines that messages suggest.
-func TestAnAdvisedCommandQuotesItsWords(t *testing.T) {
-	n := serve(t, nil, "--name", "peer1")
-	for key, want := range map[string]string{"$(id)/*": `dht get -r '$(id)/'`, "--all*": "dht get -r -- --all", "users/*": "dht get -r users/"} {
-		if got := n.at(t, "", "get", "--", key); !strings.HasSuffix(got.stderr, want+"\n") {
-			t.Errorf("%s: got %q, want the advice %s", key, got.stderr, want)
-		}
-	}
-}

@@ -31,30 +31,54 @@ func TestHelpIsFoundByAWord(t *testing.T) {
 	}
 }
 
-func TestAShellCompletesKeysAndPeers(t *testing.T) {
-	n := serve(t, nil, "--name", "peer1")
-	for _, key := range []string{"users/7", "users/8", "user", "other"} {
-		n.at(t, "", "put", key, "v").expect(t, "put", exitOK, "")
+func TestTheHelpOfServeFitsAScreen(t *testing.T) {
+	help := command(t, "", nil, "serve", "--help").stdout
+	lines := strings.Split(strings.TrimSpace(help), "\n")
+	if len(lines) > 50 {
+		t.Errorf("%d lines, want at most 50", len(lines))
 	}
-	for line, want := range map[string]string{
-		"get u": "user users/ :6", "del users/7 users/": "users/7 users/8 :4", "put o": "other :4", "put other ": ":4", "forget ": "peer1 :4",
-		"keys users/": "users/7 users/8 :4", "get k -o ": "text json :4", "leave --cancel ": "peer1 :4",
-		"config ": "replicas missing partitions cluster :4", "config missing ": "200 404 :4", "config missing 404 ": ":4",
-	} {
-		args := strings.Split("__complete "+line, " ")
-		if got := strings.Join(strings.Fields(n.at(t, "", args...).stdout), " "); got != want {
-			t.Errorf("dht %s: got %q, want %q", line, got, want)
+	for _, line := range lines {
+		if len(line) > 100 {
+			t.Errorf("%d characters, want at most 100: %s", len(line), line)
+		}
+	}
+	for _, words := range []string{"Exit status: 0 success", "--data-dir as", "-n, --name NAME", "-k, --host HOST", "-p, --port PORT",
+		"(default localhost)", "(default 9876)", "(default 5m)"} {
+		if !strings.Contains(help, words) {
+			t.Errorf("no %q in\n%s", words, help)
 		}
 	}
 }
 
-func TestTheManualHasAllCommands(t *testing.T) {
-	n := served{address: "localhost:1"}
-	got := n.at(t, "", "manual")
-	for _, want := range []string{".TH DHT 1", ".SH DHT GET", ".SH DHT RAFT RECOVER", `\-\-if\-version VERSION`, ".SH EXIT STATUS",
-		".SH DHT CONFIG", `\-\-cancel`, `\-\-weight N`} {
-		if got.status != exitOK || !strings.Contains(got.stdout, want) {
-			t.Errorf("dht manual: exit status %d, no %q in %.2000s", got.status, want, got.stdout)
+func TestEveryCommandsHelpNamesItsFlagsAndTheExitStatuses(t *testing.T) {
+	for line, words := range map[string]string{
+		"":             "serve       Run a node",
+		"serve":        "--insecure",
+		"get":          "DHT_ADDR, DHT_TIMEOUT",
+		"put":          "--if-version VERSION",
+		"token":        "read:PREFIX",
+		"raft":         "recover",
+		"raft recover": "--yes",
+		"bench":        "(default 10000, or as many as make 256MiB)",
+		"version":      "dht version",
+	} {
+		got := command(t, "", nil, append(strings.Fields(line), "--help")...)
+		if got.status != exitOK || !strings.Contains(got.stdout, words) || !strings.Contains(strings.Join(strings.Fields(got.stdout), " "), exitHelp) {
+			t.Errorf("dht %s --help: got exit status %d, no %q or no exit statuses in\n%s", line, got.status, words, got.stdout)
+		}
+	}
+	for _, line := range []string{"backup", "verify", "lock"} { // their work is not over with an answer
+		if got := command(t, "", nil, line, "--help"); strings.Contains(got.stdout, "DHT_TIMEOUT") {
+			t.Errorf("dht %s --help names DHT_TIMEOUT", line)
+		}
+		got := command(t, "", []string{"DHT_TIMEOUT=soon", "DHT_ADDR=a:b"}, line, "x", "--", "true")
+		if strings.Contains(got.stderr, "DHT_TIMEOUT") {
+			t.Errorf("dht %s heeds DHT_TIMEOUT: %s", line, got.stderr)
+		}
+	}
+	for _, line := range []string{"version", "--version"} {
+		if got := command(t, "", nil, line); got.status != exitOK || got.stdout != "dht "+version()+"\n" {
+			t.Errorf("dht %s: got %+v", line, got)
 		}
 	}
 }

@@ -64,16 +64,6 @@ func TestALockSaysWhatItWaitsFor(t *testing.T) {
 	}
 }
 
-func TestGetWaitsForAValue(t *testing.T) {
-	n := serve(t, nil, "--name", "peer1")
-	n.at(t, "", "get", "k", "--wait", "50ms").expect(t, "a value that does not come", exitMissing, "")
-	result := make(chan ran, 1)
-	go func() { result <- n.at(t, "", "get", "k", "--wait", "20s") }()
-	time.Sleep(50 * time.Millisecond) // if that is too short, the value is there already, which is fine
-	n.at(t, "", "put", "k", "v").expect(t, "put", exitOK, "")
-	(<-result).expect(t, "a value that comes", exitOK, "v")
-}
-
 // running starts a command that needs a lock, and waits until the command has made its file. The channel gets
 // the result.
 func (s *served) running(t *testing.T, script string) <-chan ran {

@@ -19,7 +19,6 @@ import (
 	"io"
 	"os"
 	"os/signal"
-	"slices"
 	"strings"
 	"syscall"
 
@@ -108,15 +107,6 @@ func (p *program) run(ctx context.Context, args []string) int {
 	return status
 }
 
-// explainDashes says how to give a command what begins with '-' and is no flag, if args have such a thing.
-func (p *program) explainDashes(cmd *cobra.Command, args []string) {
-	_, operands, _ := strings.Cut(cmd.Use, " ")
-	dashed := slices.ContainsFunc(args, func(arg string) bool { return strings.HasPrefix(arg, "-") && arg != "-" })
-	if dashed && operands != "" && operands[0] != '-' {
-		fmt.Fprintf(p.stderr, "put an argument that starts with '-' after '--': %s -- %s\n", cmd.CommandPath(), operands)
-	}
-}
-
 // exitStatus is an error whose text has been printed already.
 type exitStatus int
 
@@ -134,9 +124,6 @@ func (p *program) statusOf(err error) int {
 	}
 	return exitError
 }
-
-// errUsage marks errors about the command line that show only when the command runs.
-var errUsage = errors.New("wrong usage")
 
 func init() { cobra.EnableCommandSorting = false } // what newcomers need comes first
 

@@ -8,7 +8,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"pipelinedht/cmd/internal/english"
 	"pipelinedht/httpapi"
 	"pipelinedht/httpapi/record"
 )
@@ -61,8 +60,6 @@ func (c *counter) add() {
 		c.show(countedKeys(c.keys))
 	}
 }
-
-func countedKeys(n int) string { return english.Count(n, "key", "keys") }
 
 // isDue reports whether it is time for show.
 func (c *counter) isDue() bool { return c.progress.terminal && time.Since(c.shown) >= time.Second }

@@ -86,15 +86,3 @@ func TestServeSaysWhereTheDataIsAndStopsCleanly(t *testing.T) {
 	awaitReady(t, n)
 	n.at(t, "", "get", "k").expect(t, "get after a restart", exitOK, "v")
 }
-
-// awaitReady waits until the node answers a read.
-func awaitReady(t *testing.T, n *served) {
-	t.Helper()
-	deadline := time.Now().Add(20 * time.Second)
-	for time.Now().Before(deadline) {
-		if n.at(t, "", "get", "no such key").status == exitMissing {
-			return
-		}
-	}
-	t.Fatal("the node does not get ready")
-}

@@ -103,15 +103,6 @@ func isPipe(stream any) bool {
 	return err == nil && info.Mode()&os.ModeNamedPipe != 0
 }
 
-// print prints a result: v for programs, or else a text for people.
-func (p *program) print(as outputForm, v any, format string, args ...any) error {
-	if as == outputJSON {
-		return p.printJSON(v)
-	}
-	_, err := fmt.Fprintf(p.stdout, format, args...)
-	return err
-}
-
 // sayOnTerminal prints a line for people. Scripts do not get it.
 func (p *program) sayOnTerminal(format string, args ...any) {
 	if isTerminal(p.stderr) {

@@ -1,11 +1,9 @@
 package loadgen
 
 import (
-	"bufio"
 	"context"
 	"errors"
 	"io"
-	"math/rand/v2"
 	"net"
 	"net/http"
 	"net/http/httptest"
@@ -235,35 +233,6 @@ func TestLoadsThatCannotBe(t *testing.T) {
 	}
 }
 
-// echo is a connection that always gives the same answer.
-type echo struct {
-	net.Conn
-	answer string
-}
-
-func (e *echo) Write(p []byte) (int, error) { return len(p), nil }
-func (e *echo) Read(p []byte) (int, error)  { return copy(p, e.answer), nil }
-func (e *echo) SetDeadline(time.Time) error { return nil }
-
-func TestARequestAllocatesNothing(t *testing.T) {
-	for name, keys := range map[string]Keys{"numbered": Numbered("k", 1000), "listed": Listed([]string{"a", "b"})} {
-		l := Load{Reads: 0.5, ValueBytes: 100, Skew: YCSBSkew}
-		c := l.newClient(Target{Keys: keys}, NewZipf(keys.Count(), l.Skew))
-		nc := &echo{answer: "HTTP/1.1 200 OK\r\nDate: Mon, 23 Nov 2026 01:00:36 GMT\r\nContent-Length: 5\r\n\r\nhello"}
-		c.conn = &conn{Conn: nc, reader: bufio.NewReader(nc), speaker: c.speaker}
-		ctx := t.Context()
-		if got := testing.AllocsPerRun(1000, func() {
-			op, status, err := c.ask(ctx, time.Now())
-			if err != nil {
-				t.Fatal(err)
-			}
-			c.count(op, status, 1, nil)
-		}); got != 0 {
-			t.Errorf("%s keys: got %v allocations a request, want none", name, got)
-		}
-	}
-}
-
 func TestEachDoesEveryKeyOnce(t *testing.T) {
 	t.Parallel()
 	all := table{values: make(map[string]string)}
@@ -310,38 +279,5 @@ func TestEachEndsWithTheFirstErrorOrWhenItIsStopped(t *testing.T) {
 	}
 	if err := each(hanging); !errors.Is(err, context.Canceled) {
 		t.Errorf("got %v, want context.Canceled", err)
-	}
-}
-
-func TestALatencyIsInItsBucket(t *testing.T) {
-	t.Parallel()
-	for shift := range 62 {
-		ns := uint64(1)<<shift + rand.Uint64N(uint64(1)<<shift)
-		b := bucketOf(ns)
-		if low, high := floorOf(b), floorOf(b+1); ns < low || ns >= high {
-			t.Errorf("%d ns: bucket %d is from %d to before %d", ns, b, low, high)
-		} else if width := high - low; width > 1 && width > low/(1<<subBits) {
-			t.Errorf("%d ns: bucket %d is %d wide, want at most a %dth of %d", ns, b, width, 1<<subBits, low)
-		}
-	}
-}
-
-func TestAQuantileIsKnownToThreePercent(t *testing.T) {
-	t.Parallel()
-	var one, two, all Histogram
-	for i := range 1000 {
-		one.Add(time.Duration(2*i) * time.Microsecond)
-		two.Add(time.Duration(2*i+1) * time.Microsecond)
-	}
-	all.Merge(&one)
-	all.Merge(&two)
-	for _, q := range []float64{0.5, 0.99} {
-		want := time.Duration(q * 2000 * float64(time.Microsecond))
-		if got := all.Quantile(q); got < want*97/100 || got > want*104/100 {
-			t.Errorf("quantile %v of 0 to 2 ms: got %v, want about %v", q, got, want)
-		}
-	}
-	if got := new(Histogram).Quantile(0.5); got != 0 {
-		t.Errorf("quantile of nothing: got %v, want 0", got)
 	}
 }

@@ -9,18 +9,6 @@ import (
 	"pipelinedht/cmd/internal/node"
 )
 
-// When all nodes have new addresses, dht join tells one of them where the others are. The answer must not
-// sound as if this had not helped.
-func TestAJoinOfAMemberDoesNotSayThatNothingChanged(t *testing.T) {
-	t.Parallel()
-	member := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
-		w.Header().Set("DHT-Already-Member", "true")
-	}))
-	defer member.Close()
-	got := command(t, "", nil, "join", "--addr", member.Listener.Addr().String(), "peer2:localhost:9877")
-	got.expect(t, "dht join at a member", 0, "the node is a member of that cluster already\n")
-}
-
 func TestALeaveThatWaitsTellsOfItsStall(t *testing.T) {
 	t.Parallel()
 	const stall = node.LeaveStalled + ": take it back: dht leave --cancel peer1"
@@ -39,19 +27,6 @@ func TestALeaveThatWaitsTellsOfItsStall(t *testing.T) {
 	got := command(t, "", nil, "leave", "--addr", leaver.Listener.Addr().String())
 	if got.status != exitError || strings.Count(got.stderr, "dht: "+stall+"\n") != 1 || !strings.Contains(got.stderr, "was cancelled") {
 		t.Errorf("got %+v, want the stall once, and then the cancel", got)
-	}
-}
-
-func TestForgetSaysThatTheRepairWaitsForSpace(t *testing.T) {
-	t.Parallel()
-	member := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
-		w.Header().Set("DHT-Peer-Gone", "true")
-		w.Header().Set("DHT-Shortfall", "32212254720")
-	}))
-	defer member.Close()
-	got := command(t, "", nil, "forget", "--addr", member.Listener.Addr().String(), "peer3")
-	if got.status != exitOK || !strings.Contains(got.stdout, "peer3 is removed. The other nodes lack about 30") {
-		t.Errorf("got %+v", got)
 	}
 }
 

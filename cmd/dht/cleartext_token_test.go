@@ -7,9 +7,7 @@ import (
 	"net"
 	"net/http"
 	"net/http/httptest"
-	"os"
 	"path/filepath"
-	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -98,48 +96,4 @@ func TestTopAsksNobodyWhoCouldReadTheToken(t *testing.T) {
 	if _, _ = anyStatus(t.Context(), client.New(n.named, n.told), last); n.readable.Load() == 0 {
 		t.Error("the node that the user names is not asked")
 	}
-}
-
-func TestAListOfNodesIsReadAsPeopleWriteIt(t *testing.T) {
-	for _, text := range []string{"a:1,b:2", " a:1 , b:2,", "a:1;b:2", "a:1 b:2", "\uFEFFa:1\r\nb:2\r\n", `"a:1","b:2"`} {
-		var f serveFlags
-		f.groups()
-		if err := f.cluster.Set("join", text); err != nil || !slices.Equal(f.join.entries, []string{"a:1", "b:2"}) {
-			t.Errorf("--join %q is read as %q, %v", text, f.join.entries, err)
-		}
-		r := remote{address: text}
-		if got, err := r.addresses(); err != nil || !slices.Equal(got, []string{"http://a:1", "http://b:2"}) {
-			t.Errorf("--addr %q is read as %q, %v", text, got, err)
-		}
-	}
-	for entry, want := range map[string]string{"b:9876": "b:9876", "peer1:b:9876": "b:9876", "[::1]:9876": "[::1]:9876"} {
-		if got, err := joinContact(entry); err != nil || got.Address != want {
-			t.Errorf("%q is read as %q, %v", entry, got.Address, err)
-		}
-	}
-}
-
-func TestAnAddressMayBeAHostOrAPortAlone(t *testing.T) {
-	for text, want := range map[string]string{
-		"9877": "http://localhost:9877", ":9877": "http://localhost:9877", "peer1": "http://peer1:9876", "10.0.0.1": "http://10.0.0.1:9876",
-		"[::1]": "http://[::1]:9876", "https://dht.example.com/": "https://dht.example.com:443", "https://peer1:9876": "https://peer1:9876",
-		"https://example.com/table/": "https://example.com:443/table", "example.com/table": "http://example.com:80/table", "a:1/b/c": "http://a:1/b/c",
-	} {
-		r := remote{address: text}
-		if got, err := r.addresses(); err != nil || got[0] != want {
-			t.Errorf("--addr %s: got %q, %v, want %s", text, got, err, want)
-		}
-	}
-}
-
-func TestAFileOfVariablesMayComeFromWindows(t *testing.T) {
-	secret := filepath.Join(t.TempDir(), "secret")
-	if err := os.WriteFile(secret, []byte("\uFEFF\r\nthe secret of this cluster\r\n"), 0o600); err != nil {
-		t.Fatal(err)
-	}
-	n := serve(t, []string{"DHT_PARTITIONS=8\r", "DHT_LOG_LEVEL=info\r", "DHT_ZONE=a\r", "DHT_SECRET_FILE=" + secret + "\r", "DHT_NAME=\"peer1\""})
-	if got := n.stderr.String(); !strings.Contains(got, "quotes or spaces around DHT_NAME count") {
-		t.Errorf("a name with quotes: the node says %q", got)
-	}
-	command(t, "", []string{"DHT_ADDR=" + n.address + "\r", "DHT_TIMEOUT= 9s\r"}, "put", "k", "v").expect(t, "put", exitOK, "")
 }

@@ -1,0 +1,35 @@
+package main
+
+import (
+	"strings"
+	"testing"
+)
+
+func TestNumbersAreAddedTo(t *testing.T) {
+	n := serve(t, nil, "--name", "peer1")
+	for _, c := range []struct {
+		line   string
+		status int
+		stdout string
+	}{
+		{"add hits", exitOK, "1\n"},
+		{"add hits 41", exitOK, "42\n"},
+		{"add hits -2", exitOK, "40\n"},
+		{"add --min -5 hits -40 --max 100", exitOK, "0\n"},
+		{"add hits -6 --min -5", exitCondition, ""},
+		{"incr hits 101 --max 100", exitCondition, ""},
+		{"get hits", exitOK, "0"},
+		{"add limit --ttl 60s", exitOK, "1\n"},
+		{"add -- -5 -1", exitOK, "-1\n"},
+		{"add -5 -1", exitUsage, ""}, // a key that begins with '-' goes behind "--"
+		{"add --min -2", exitUsage, ""},
+		{"add hits two", exitUsage, ""},
+		{"put word two", exitOK, ""},
+		{"add word", exitError, ""},
+	} {
+		n.at(t, "", words(c.line)...).expect(t, "dht "+c.line, c.status, c.stdout)
+	}
+	if got := n.at(t, "", "add", "hits", "101", "--max", "100").stderr; !strings.Contains(got, "the counter stays 0") {
+		t.Errorf("beyond the limit: got %q", got)
+	}
+}

@@ -1,0 +1,45 @@
+package main
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/spf13/cobra"
+
+	"pipelinedht/httpapi/client"
+)
+
+func countCommand(p *program) *cobra.Command {
+	var prefix string
+	var encoded encodedFlag
+	f := newGroup("Flags")
+	f.StringVar(&prefix, "prefix", "", "another way to give `PREFIX`")
+	encoded.addTo(f, "PREFIX")
+	as := f.output()
+	return p.ask(&cobra.Command{
+		Use:   "count [PREFIX]",
+		Short: "Count the keys of the cluster, or those with a prefix",
+		Long: `Print how many keys start with PREFIX, or how many the cluster has. The nodes count their keys and send
+none. A key that is written or deleted meanwhile may or may not be counted.`,
+		Example: `dht count users/`,
+		Args:    operands(0, 1),
+	}, 0, func(ctx context.Context, c *client.Client, args []string) (err error) {
+		if len(args) > 0 {
+			if f.Changed("prefix") {
+				return fmt.Errorf("%w: give either PREFIX or --prefix", errUsage)
+			}
+			prefix = args[0]
+		}
+		if prefix, err = encoded.decode(prefix); err != nil {
+			return err
+		}
+		keys, err := c.Count(ctx, prefix)
+		if err != nil {
+			return advisePrefix(err, prefix, "count")
+		}
+		if keys == 0 {
+			p.explainStar(prefix, "count")
+		}
+		return p.print(*as, map[string]int64{"count": keys}, "%d\n", keys)
+	}, f)
+}

@@ -1,0 +1,29 @@
+package main
+
+import (
+	"context"
+
+	"github.com/spf13/cobra"
+
+	"pipelinedht/httpapi/client"
+)
+
+func exportCommand(p *program) *cobra.Command {
+	var encoded encodedFlag
+	f := newGroup("Flags")
+	encoded.addTo(f, "PREFIX")
+	return p.ask(&cobra.Command{
+		Use:   "export [PREFIX]",
+		Short: "Print all keys with their values, for dht import",
+		Long: `Print the keys that start with PREFIX, or all keys of the cluster. Each line is a JSON object with a key, its
+value, its media type and its remaining TTL. If a key changes meanwhile, you get either the old
+or the new value.
+
+To save a whole cluster, use dht backup. It is smaller, and keeps versions.`,
+		Example: `dht export users/ > users.ndjson
+dht import users.ndjson --addr other:9876`,
+		Args: operands(0, 1),
+	}, 0, func(ctx context.Context, c *client.Client, args []string) error {
+		return p.list(ctx, c, "export", args, encoded, outputJSON)
+	}, f)
+}

@@ -1,0 +1,44 @@
+package main
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/spf13/cobra"
+
+	"pipelinedht/httpapi/client"
+	"pipelinedht/httpapi/record"
+)
+
+func keysCommand(p *program) *cobra.Command {
+	var encoded encodedFlag
+	f := newGroup("Flags")
+	encoded.addTo(f, "PREFIX")
+	local := f.Bool("local", false, "list only the keys for which this node is primary, unordered")
+	as := f.output()
+	return p.ask(&cobra.Command{
+		Use:     "keys [PREFIX]",
+		Aliases: []string{"ls"},
+		Short:   "List the keys of the cluster, or those with a prefix",
+		Long: `List the keys that start with PREFIX, or all keys of the cluster. Each line has one key, in byte
+order. Control characters and '%' are percent-encoded. To use such a key, add --encoded to the other command.`,
+		Example: `dht keys users/
+dht keys users/ -o json`,
+		Args: operands(0, 1),
+	}, 0, func(ctx context.Context, c *client.Client, args []string) error {
+		if !*local {
+			return p.list(ctx, c, "keys", args, encoded, *as)
+		}
+		if len(args) > 0 {
+			return fmt.Errorf("%w: --local lists all keys of the node: leave PREFIX out", errUsage)
+		}
+		_, err := p.printRecords(*as, func(yield func(record.Record, error) bool) {
+			for key, err := range c.Keys(ctx) {
+				if !yield(record.Record{Key: key}, err) {
+					return
+				}
+			}
+		})
+		return err
+	}, f)
+}

@@ -1,0 +1,129 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"pipelinedht/cmd/internal/node"
+	"pipelinedht/cmd/internal/shell"
+	"pipelinedht/httpapi/client"
+)
+
+func leaveCommand(p *program) *cobra.Command {
+	flags := newGroup("Flags")
+	alone := flags.Bool("alone", false, "keep using the node standalone: it becomes ready for clients")
+	cancel := flags.Bool("cancel", false, "take back a leave that is under way")
+	return p.ask(&cobra.Command{
+		Use:   "leave [NAME]",
+		Short: "Decommission a node: it hands off its data and leaves",
+		Long: `Decommission the node called NAME, or the node at --addr. The command returns when the other nodes have all data.
+If they lack the space for it, the leave is refused, and nothing moves. A leave goes on if you interrupt the
+command. --cancel takes it back, until the node has handed off its last replica.
+
+The node keeps the keys for which it was primary. It is not ready then, even after a restart, so load
+balancers send it no clients. It can join a cluster again. To use it standalone instead, add --alone. You can also
+do this later.`,
+		Example: `dht leave peer3
+dht leave --addr 10.0.0.3:9876
+dht leave --cancel peer3`,
+		Args: operands(0, 1),
+	}, 0, func(ctx context.Context, c *client.Client, args []string) (err error) {
+		if *cancel && *alone {
+			return fmt.Errorf("%w: give --cancel or --alone, not both", errUsage)
+		}
+		if len(args) > 0 {
+			if c, err = nodeCalled(ctx, c, args[0], *cancel); err != nil {
+				return err
+			}
+		}
+		if *cancel {
+			return p.cancelLeave(ctx, c)
+		}
+		p.sayOnTerminal("waiting until the other nodes have all data")
+		defer p.reportStalls(ctx, c)()
+		if *alone {
+			return c.StandAlone(ctx)
+		}
+		return c.Leave(ctx)
+	}, flags)
+}
+
+// cancelLeave takes back the leave of the client's node.
+func (p *program) cancelLeave(ctx context.Context, c *client.Client) error {
+	if err := c.CancelLeave(ctx); err != nil {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(ctx, answerTimeout)
+	defer cancel()
+	name := "the node" // the cancel has worked, even if the next request fails
+	if names, err := c.Peers(ctx); err == nil && len(names) > 0 {
+		name = names[0]
+	}
+	_, err := fmt.Fprintf(p.stdout, "the leave is cancelled: %s stays, and its replicas move back in the background\n", name)
+	return err
+}
+
+// stallPoll is how often dht leave asks the node whether its leave has stalled.
+const stallPoll = time.Second
+
+// reportStalls tells the user each time that the node's leave begins to wait for space, until stop is called.
+func (p *program) reportStalls(ctx context.Context, c *client.Client) (stop func()) {
+	ctx, cancel := context.WithCancel(ctx)
+	var polling sync.WaitGroup
+	polling.Go(func() {
+		for wasStalled := false; ; {
+			select {
+			case <-time.After(stallPoll):
+			case <-ctx.Done():
+				return
+			}
+			notReady, ok := errors.AsType[*client.Error](c.Ready(ctx))
+			if !ok || notReady.Status == 0 {
+				continue
+			}
+			_, why, stalled := strings.Cut(strings.TrimSuffix(notReady.Detail, "; try again"), node.LeaveStalled)
+			if stalled && !wasStalled {
+				fmt.Fprintln(&screen{to: p.stderr}, "dht:", node.LeaveStalled+why)
+			}
+			wasStalled = stalled
+		}
+	})
+	return func() {
+		cancel()
+		polling.Wait()
+	}
+}
+
+// nodeCalled returns a client for another node of the cluster, by its name. cancel says that its leave is to be
+// cancelled, so the errors give other advice.
+func nodeCalled(ctx context.Context, c *client.Client, name string, cancel bool) (*client.Client, error) {
+	ring, err := c.Ring(ctx)
+	if err != nil {
+		return nil, err
+	}
+	i := slices.IndexFunc(ring.Peers, func(p client.Peer) bool { return p.Name == name })
+	command, remark := "dht leave", ""
+	if cancel {
+		command, remark = "dht leave --cancel", ". If it has left already, it is too late to cancel: dht join brings it back"
+	}
+	if i < 0 {
+		return nil, fmt.Errorf("no node is called %q: dht peers lists their names%s", name, remark)
+	}
+	peer := &ring.Peers[i]
+	other := c.At(peer.Address)
+	switch {
+	case peer.Away():
+		return nil, fmt.Errorf("%s is down. Restart it, or remove it for good: dht forget %s", name, shell.Operand(name))
+	case other == nil:
+		return nil, fmt.Errorf("without TLS, others could read your token on the way to %s. If the network is safe: %s --addr %s",
+			name, command, shell.Quote(peer.Address))
+	}
+	return other, nil
+}

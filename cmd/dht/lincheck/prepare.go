@@ -1,0 +1,138 @@
+package lincheck
+
+import (
+	"cmp"
+	"fmt"
+	"math"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/anishathalye/porcupine"
+)
+
+// prepare returns the operations of one key in the form that the model needs.
+func prepare(history []porcupine.Operation, lifeOf func(*porcupine.Operation) life) ([]porcupine.Operation, error) {
+	events, err := rank(history, lifeOf)
+	if err == nil {
+		sortOutOpen(events)
+	}
+	return events, err
+}
+
+// rank finds the operations that name a version, and counts for each how many name a lower one.
+func rank(history []porcupine.Operation, lifeOf func(*porcupine.Operation) life) ([]porcupine.Operation, error) {
+	told := make(map[string]bool) // tags that the writer got in its answer
+	for _, op := range history {
+		in, out := op.Input.(Input), op.Output.(Output)
+		if (in.Kind.Unconditional() == Write || in.Kind == Add) && !out.Unknown && !out.Refused && out.Tag != "" {
+			told[out.Tag] = true
+		}
+	}
+	events := slices.Clone(history)
+	versions := make([]uint64, 0, len(events))
+	of := make([]uint64, len(events))
+	for i, op := range history {
+		in := op.Input.(Input)
+		tag := tagNamed(in, op.Output.(Output))
+		if told[tag] {
+			version, err := strconv.ParseUint(strings.Trim(tag, `"`), 10, 64)
+			if err != nil {
+				return nil, fmt.Errorf("operation %+v: the ETag is no version: %w", op, err)
+			}
+			of[i], versions = version, append(versions, version)
+		}
+		events[i].Input = event{
+			Input: in, called: op.Call, returned: op.Return, life: lifeOf(&op),
+			versioned: told[tag], class: notOpen, closed: len(events),
+		}
+	}
+	slices.Sort(versions)
+	for i := range events {
+		if e := events[i].Input.(event); e.versioned {
+			e.lower, _ = slices.BinarySearch(versions, of[i])
+			events[i].Input = e
+		}
+	}
+	return events, nil
+}
+
+// tagNamed returns the tag of the value that an operation left, saw or removed. It returns "" if there is
+// none, or if it is not known.
+func tagNamed(in Input, out Output) string {
+	switch {
+	case out.Unknown:
+		return ""
+	case in.Kind == RemoveMatch && !out.Refused:
+		return in.Tag
+	}
+	return out.Tag
+}
+
+// unread is the value of all open writes. No operation has read their values, so they may be the same.
+const unread = "(never read)"
+
+// sortOutOpen finds the open operations, and sets the class and turn of each.
+func sortOutOpen(events []porcupine.Operation) {
+	read := firstReads(events)
+	var open []int
+	for i, op := range events {
+		e := op.Input.(event)
+		if !op.Output.(Output).Unknown {
+			continue
+		}
+		writes := e.Kind.Unconditional() == Write
+		if until, seen := read[e.Value]; writes && seen {
+			e.returned = max(op.Call, until)
+			events[i].Return, events[i].Input = e.returned, e
+			continue
+		}
+		if writes {
+			e.Value = unread
+			events[i].Input = e
+		}
+		open = append(open, i)
+	}
+	slices.SortStableFunc(open, func(a, b int) int { return cmp.Compare(events[a].Call, events[b].Call) })
+	type likeness struct {
+		kind  Kind
+		tag   string
+		by    int64
+		ttl   time.Duration
+		group int // a class has 255 operations at most, so that a byte counts them
+	}
+	classes, sizes := make(map[likeness]int), make(map[likeness]int)
+	for _, i := range open {
+		e := events[i].Input.(event)
+		which := likeness{kind: e.Kind, tag: e.Tag, by: e.By, ttl: e.TTL}
+		size := sizes[which]
+		sizes[which]++
+		which.group, e.turn = size/math.MaxUint8, size%math.MaxUint8
+		if _, known := classes[which]; !known {
+			classes[which] = len(classes)
+		}
+		e.class = classes[which]
+		events[i].Input = e
+	}
+	for i := range events {
+		e := events[i].Input.(event)
+		e.closed = len(events) - len(open)
+		events[i].Input = e
+	}
+}
+
+// firstReads returns when the first read of each value returned.
+func firstReads(events []porcupine.Operation) map[string]int64 {
+	first := make(map[string]int64)
+	for _, op := range events {
+		out := op.Output.(Output)
+		if e := op.Input.(event); e.Kind != Read || !out.Found || out.Tag == e.Tag {
+			continue
+		}
+		if at, known := first[out.Value]; !known || op.Return < at {
+			first[out.Value] = op.Return
+		}
+	}
+	return first
+}

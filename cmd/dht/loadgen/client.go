@@ -1,0 +1,159 @@
+package loadgen
+
+import (
+	"bufio"
+	"cmp"
+	"context"
+	"crypto/tls"
+	"errors"
+	"math/rand/v2"
+	"net"
+	"sync"
+	"time"
+)
+
+const (
+	dialTimeout   = 5 * time.Second
+	answerTimeout = 30 * time.Second       // for a server that has stopped answering
+	stopTimeout   = 2 * time.Second        // for the answers under way when a run is stopped
+	redialPause   = 100 * time.Millisecond // after a connection could not be made
+)
+
+// client is one closed loop.
+type client struct {
+	*Load
+	target  Target
+	spread  *Zipf
+	random  *rand.Rand
+	speaker Codec
+	conn    *conn
+	key     []byte
+
+	mu    sync.Mutex
+	tally Tally // since the last takeTally
+}
+
+func (l *Load) newClient(target Target, spread *Zipf) *client {
+	return &client{
+		Load:    l,
+		target:  target,
+		spread:  spread,
+		random:  rand.New(rand.NewPCG(rand.Uint64(), rand.Uint64())),
+		speaker: speakerFor(l.Protocol, target.Keys, l.ValueBytes),
+	}
+}
+
+// drive sends one request after another until end, or until ctx ends.
+func (c *client) drive(ctx context.Context, end time.Time) {
+	for sent := time.Now(); sent.Before(end); sent = time.Now() {
+		op, status, err := c.ask(ctx, sent)
+		switch {
+		case err == nil || errors.Is(err, ErrClosing):
+			c.count(op, status, time.Since(sent), nil)
+		case ctx.Err() != nil:
+			return
+		default:
+			c.count(op, NoResponse, 0, err)
+		}
+		if err != nil && !c.redial(ctx, end) {
+			return
+		}
+		time.Sleep(c.Think)
+	}
+}
+
+// ask sends one request of the mix and reads its answer.
+func (c *client) ask(ctx context.Context, now time.Time) (op Op, status int, err error) {
+	op = Put
+	if c.random.Float64() < c.Reads {
+		op = Get
+	}
+	c.key = c.target.Keys.Append(c.key[:0], c.spread.Choose(c.random))
+	status, err = c.conn.ask(ctx, now, op, c.key, c.random.Uint64())
+	return op, status, err
+}
+
+// redial connects again. It returns false if there is no time left.
+func (c *client) redial(ctx context.Context, end time.Time) bool {
+	c.conn.Close()
+	for ctx.Err() == nil && time.Now().Before(end) {
+		fresh, err := dial(ctx, c.target.Address, c.TLS, c.speaker, c.Timeout)
+		if err == nil {
+			c.conn = fresh
+			return true
+		}
+		c.count(Get, NoResponse, 0, err)
+		select {
+		case <-time.After(redialPause):
+		case <-ctx.Done():
+		}
+	}
+	return false
+}
+
+func (c *client) count(op Op, status int, took time.Duration, err error) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.tally.add(op, status, took, err)
+}
+
+func (c *client) takeTally(into *Tally) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	into.Merge(&c.tally)
+	c.tally = Tally{}
+}
+
+// conn is one connection. It belongs to one goroutine.
+type conn struct {
+	net.Conn
+	reader  *bufio.Reader
+	speaker Codec
+	timeout time.Duration
+	renewAt time.Time   // when the next deadline has to be set
+	release func() bool // stops watching the context
+}
+
+// dial connects to address. When ctx ends, the answer under way has stopTimeout left.
+func dial(ctx context.Context, address string, secured *tls.Config, speaker Codec, timeout time.Duration) (*conn, error) {
+	dialer := net.Dialer{Timeout: dialTimeout}
+	connect := dialer.DialContext
+	if secured != nil {
+		connect = (&tls.Dialer{NetDialer: &dialer, Config: secured}).DialContext
+	}
+	nc, err := connect(ctx, "tcp", address)
+	if err != nil {
+		return nil, err
+	}
+	const buffer = 32 << 10
+	c := &conn{Conn: nc, reader: bufio.NewReaderSize(nc, buffer), speaker: speaker, timeout: cmp.Or(timeout, answerTimeout)}
+	c.release = context.AfterFunc(ctx, func() {
+		_ = nc.SetDeadline(time.Now().Add(stopTimeout)) // fails only if the connection is closed
+	})
+	return c, nil
+}
+
+// Close implements net.Conn.
+func (c *conn) Close() error {
+	c.release()
+	return c.Conn.Close()
+}
+
+// ask sends one request and reads its answer. After any error, also ErrClosing, the connection is unusable.
+func (c *conn) ask(ctx context.Context, now time.Time, op Op, key []byte, stamp uint64) (status int, err error) {
+	if now.After(c.renewAt) {
+		// A new deadline for each request would cost as much as the rest of this function.
+		c.renewAt = now.Add(time.Second)
+		if err := c.SetDeadline(c.renewAt.Add(c.timeout)); err != nil {
+			return NoResponse, err
+		}
+	}
+	// This check comes after SetDeadline. If ctx ends later, its earlier deadline replaces this one.
+	if err := ctx.Err(); err != nil {
+		return NoResponse, err
+	}
+	if _, err := c.Write(c.speaker.Request(op, key, stamp)); err != nil {
+		return NoResponse, err
+	}
+	return c.speaker.Response(c.reader)
+}

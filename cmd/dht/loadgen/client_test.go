@@ -1,0 +1,39 @@
+package loadgen
+
+import (
+	"bufio"
+	"net"
+	"testing"
+	"time"
+)
+
+// echo is a connection that always gives the same answer.
+type echo struct {
+	net.Conn
+	answer string
+}
+
+func (e *echo) Write(p []byte) (int, error) { return len(p), nil }
+
+func (e *echo) Read(p []byte) (int, error) { return copy(p, e.answer), nil }
+
+func (e *echo) SetDeadline(time.Time) error { return nil }
+
+func TestARequestAllocatesNothing(t *testing.T) {
+	for name, keys := range map[string]Keys{"numbered": Numbered("k", 1000), "listed": Listed([]string{"a", "b"})} {
+		l := Load{Reads: 0.5, ValueBytes: 100, Skew: YCSBSkew}
+		c := l.newClient(Target{Keys: keys}, NewZipf(keys.Count(), l.Skew))
+		nc := &echo{answer: "HTTP/1.1 200 OK\r\nDate: Mon, 23 Nov 2026 01:00:36 GMT\r\nContent-Length: 5\r\n\r\nhello"}
+		c.conn = &conn{Conn: nc, reader: bufio.NewReader(nc), speaker: c.speaker}
+		ctx := t.Context()
+		if got := testing.AllocsPerRun(1000, func() {
+			op, status, err := c.ask(ctx, time.Now())
+			if err != nil {
+				t.Fatal(err)
+			}
+			c.count(op, status, 1, nil)
+		}); got != 0 {
+			t.Errorf("%s keys: got %v allocations a request, want none", name, got)
+		}
+	}
+}

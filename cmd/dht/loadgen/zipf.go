@@ -1,0 +1,54 @@
+package loadgen
+
+import (
+	"math"
+	"math/rand/v2"
+)
+
+// YCSBSkew is the exponent that the Yahoo! Cloud Serving Benchmark uses if a few keys are much more popular
+// than all others.
+const YCSBSkew = 0.99
+
+// Zipf chooses numbers below n. The probability of number k is proportional to 1/(k+1)^skew. With skew 0 all
+// numbers have the same probability. The method is from Gray et al., "Quickly generating billion-record
+// synthetic databases" (SIGMOD 1994). It is exact for the first two numbers. For the others it uses a power
+// law instead of the sum. A Zipf does not change.
+type Zipf struct {
+	n           int
+	skew        float64
+	sum, second float64 // of all 1/k^skew, and of the first two
+	alpha, eta  float64
+}
+
+// NewZipf returns the distribution of n numbers with a skew from 0 to below 1.
+func NewZipf(n int, skew float64) *Zipf {
+	z := &Zipf{n: n, skew: skew}
+	if skew == 0 {
+		return z
+	}
+	// Beyond the first terms the sum equals its integral to nine digits, so millions of keys cost nothing.
+	summed := min(n, 10_000)
+	for k := range summed {
+		z.sum += math.Pow(float64(k+1), -skew)
+	}
+	z.sum += (math.Pow(float64(n)+0.5, 1-skew) - math.Pow(float64(summed)+0.5, 1-skew)) / (1 - skew)
+	z.second = 1 + math.Pow(2, -skew)
+	z.alpha = 1 / (1 - skew)
+	z.eta = (1 - math.Pow(2/float64(n), 1-skew)) / (1 - z.second/z.sum)
+	return z
+}
+
+// Choose returns a random number.
+func (z *Zipf) Choose(random *rand.Rand) int {
+	if z.skew == 0 {
+		return random.IntN(z.n)
+	}
+	u := random.Float64()
+	switch at := u * z.sum; {
+	case at < 1:
+		return 0
+	case at < z.second:
+		return 1
+	}
+	return min(int(float64(z.n)*math.Pow(z.eta*u-z.eta+1, z.alpha)), z.n-1)
+}

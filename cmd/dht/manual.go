@@ -1,0 +1,48 @@
+package main
+
+import (
+	"bytes"
+	"fmt"
+	"strings"
+
+	"github.com/spf13/cobra"
+)
+
+// manualCommand prints the manual page dht(1): the help of all commands in one page. The packages install it.
+func manualCommand(p *program) *cobra.Command {
+	return &cobra.Command{
+		Use:     "manual",
+		Short:   "Print the manual page",
+		Example: "dht manual | man -l -",
+		Args:    operands(0, 0),
+		Hidden:  true,
+		RunE: p.do(func(cmd *cobra.Command, _ []string) error {
+			var page bytes.Buffer
+			fmt.Fprintf(&page, ".TH DHT 1 \"\" \"dht %s\"\n.SH NAME\ndht \\- a sharded, replicated key-value store\n", version())
+			addManual(&page, cmd.Root())
+			fmt.Fprintf(&page, ".SH EXIT STATUS\n%s\n", forMan(exitHelp))
+			_, err := page.WriteTo(p.stdout)
+			return err
+		}),
+	}
+}
+
+// addManual adds the help of a command, and of those below it.
+func addManual(page *bytes.Buffer, cmd *cobra.Command) {
+	var help bytes.Buffer
+	cmd.SetOut(&screen{to: &help}) // as wide as a terminal
+	_ = cmd.Help()                 // to memory, which cannot fail
+	text, _, _ := strings.Cut(help.String(), "\nExit status: 0 success")
+	fmt.Fprintf(page, ".SH %s\n.in 0\n.nf\n%s\n.fi\n", strings.ToUpper(cmd.CommandPath()), forMan(text))
+	for _, sub := range cmd.Commands() {
+		if sub.IsAvailableCommand() {
+			addManual(page, sub)
+		}
+	}
+}
+
+// forMan escapes what has a meaning for man.
+func forMan(text string) string {
+	text = strings.NewReplacer(`\`, `\e`, "-", `\-`, "\n.", "\n\\&.", "\n'", "\n\\&'").Replace("\n" + text)
+	return strings.TrimSpace(text)
+}

@@ -1,0 +1,101 @@
+package main
+
+import (
+	"bufio"
+	"bytes"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"strings"
+
+	"pipelinedht/cmd/internal/english"
+)
+
+// outputForm is the flag -o.
+type outputForm string
+
+const (
+	outputText outputForm = "text"
+	outputJSON outputForm = "json"
+)
+
+// output adds that flag to a group.
+func (g flagGroup) output() *outputForm {
+	o := outputText
+	g.VarP(&o, "output", "o", "`FORM` output format: text or json")
+	return &o
+}
+
+// String implements pflag.Value.
+func (o *outputForm) String() string { return string(*o) }
+
+// Set implements pflag.Value.
+func (o *outputForm) Set(text string) error {
+	if *o = outputForm(text); *o != outputText && *o != outputJSON {
+		return errors.New("neither text nor json")
+	}
+	return nil
+}
+
+// Type implements pflag.Value.
+func (o *outputForm) Type() string { return "form" }
+
+// print prints a result: v for programs, or else a text for people.
+func (p *program) print(as outputForm, v any, format string, args ...any) error {
+	if as == outputJSON {
+		return p.printJSON(v)
+	}
+	_, err := fmt.Fprintf(p.stdout, format, args...)
+	return err
+}
+
+// printJSON prints v indented.
+func (p *program) printJSON(v any) error {
+	text, err := json.MarshalIndent(v, "", "  ")
+	if err != nil {
+		return err
+	}
+	_, err = fmt.Fprintf(p.stdout, "%s\n", text)
+	return err
+}
+
+// shortSize writes a number of bytes as df -h does: 3.9K, 146M.
+func shortSize(bytes uint64) string {
+	for _, unit := range sizeUnits {
+		if n := float64(bytes) / float64(unit.bytes); n >= 10 {
+			return fmt.Sprintf("%.0f%c", n, unit.suffix[0])
+		} else if n >= 1 {
+			return fmt.Sprintf("%.1f%c", n, unit.suffix[0])
+		}
+	}
+	return fmt.Sprint(bytes)
+}
+
+// jsonLine returns a record or an event as a line of JSON.
+func jsonLine(r interface{ Write(*bufio.Writer) }) []byte {
+	var line bytes.Buffer
+	w := bufio.NewWriter(&line)
+	r.Write(w)
+	w.WriteByte('\n')
+	w.Flush() // to memory, which cannot fail
+	return line.Bytes()
+}
+
+// shortened returns a text of one line that may be long, such as a key, for messages.
+func shortened(text string) string {
+	const most = 80
+	if len(text) <= most {
+		return text
+	}
+	return fmt.Sprintf("%s... (%d bytes)", strings.ToValidUTF8(text[:most], ""), len(text))
+}
+
+func countedKeys(n int) string { return english.Count(n, "key", "keys") }
+
+// withPrefix returns the words that follow "keys" if they are limited to a prefix.
+func withPrefix(prefix string) string {
+	if prefix == "" {
+		return ""
+	}
+	return fmt.Sprintf(" with the prefix %q", shortened(prefix))
+}

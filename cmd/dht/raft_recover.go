@@ -1,0 +1,136 @@
+package main
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"io"
+	"log/slog"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"pipelinedht/cmd/internal/english"
+	"pipelinedht/cmd/internal/node"
+	"pipelinedht/httpapi/client"
+	"pipelinedht/partition"
+)
+
+func raftCommand(p *program) *cobra.Command {
+	cmd := &cobra.Command{
+		Use:                   "raft COMMAND",
+		Short:                 "Recover a cluster from quorum loss",
+		DisableFlagsInUseLine: true,
+		FParseErrWhitelist:    cobra.FParseErrWhitelist{UnknownFlags: true}, // they are for the command that was mistyped
+		RunE: func(cmd *cobra.Command, args []string) error {
+			if len(args) > 0 {
+				return unknownCommand(cmd, args[0])
+			}
+			return cmd.Help()
+		},
+	}
+	cmd.AddCommand(recoverCommand(p))
+	return cmd
+}
+
+const recoverHelp = `Use this if a cluster has lost its Raft quorum for good. Each surviving node then bootstraps a cluster of
+its own, with all its complete replicas. Those that were out of sync may be old.
+
+  1. Run dht raft recover --addr HOST:PORT for each survivor. It shows what it would keep, and asks for
+     confirmation, unless you give --yes.
+  2. Make all of them join one of them with dht join, before clients write again. That merges their data.
+     If two nodes have the same key, the last write wins.
+
+This is lost:
+  - keys of partitions of which no recovered node had a complete replica
+  - writes that only lost nodes had, and writes with an unknown outcome
+  - deletes that a recovered replica has missed: these keys come back, also if another node has the delete
+
+The more up-to-date node has the higher Raft term, or the same term and the higher index. If a node
+of the old cluster comes back later, it serves nothing, and says that the cluster was recovered. Recover it in
+the same way, and make it join.
+
+If a node does not start because its Raft directory is damaged, and no other node has its data: move that directory
+away, run dht raft recover --data-dir DIR as the node's user, and start the node.`
+
+func recoverCommand(p *program) *cobra.Command {
+	var r remote
+	var yes bool
+	var dir string
+	cmd := &cobra.Command{
+		Use:   "recover",
+		Short: "Recover a surviving node's data after quorum loss",
+		Long:  recoverHelp,
+		Args:  operands(0, 0),
+	}
+	flags := newGroup("Flags")
+	flags.BoolVar(&yes, "yes", false, "do not ask for confirmation")
+	flags.StringVar(&dir, "data-dir", "", "recover the data in `DIR` of a node that cannot start")
+	addGroups(cmd, flags, r.group(answerTimeout))
+	cmd.RunE = p.do(func(cmd *cobra.Command, _ []string) error {
+		if dir != "" {
+			kept, err := node.RecoverDirectory(dir, slog.New(slog.NewTextHandler(p.stderr, nil)))
+			if err == nil {
+				_, err = fmt.Fprintf(p.stdout, "done: the data of %s is kept, and may be old. Start the node: it runs standalone.\n",
+					english.Count(kept, "partition", "partitions"))
+			}
+			return err
+		}
+		return r.with(cmd.Context(), func(ctx context.Context, c *client.Client) error { return p.recover(ctx, c, yes) })
+	})
+	return cmd
+}
+
+// recover makes a node stand alone, after it has said what it would keep.
+func (p *program) recover(ctx context.Context, c *client.Client, yes bool) error {
+	plan, err := c.Recovery(ctx)
+	if err != nil {
+		return err
+	}
+	var r node.Recovery
+	if err := json.Unmarshal(plan, &r); err != nil {
+		return fmt.Errorf("cannot parse the node's response: %w", err)
+	}
+	printRecovery(p.stdout, &r)
+	if !yes {
+		if err := p.confirm("Type the node's name to continue: ", r.Name); err != nil {
+			return err
+		}
+	}
+	if err := c.Recover(ctx); err != nil {
+		return err
+	}
+	fmt.Fprintf(p.stdout, "done: %s runs standalone. Recover the other survivors, and make them join it.\n", r.Name)
+	return nil
+}
+
+func printRecovery(w io.Writer, r *node.Recovery) {
+	var others []string
+	for _, peer := range r.Peers {
+		if peer.Name != r.Name {
+			others = append(others, peer.Name)
+		}
+	}
+	fmt.Fprintf(w, "%s of cluster %s, whose other members were %s\n", r.Name, r.Cluster, strings.Join(others, ", "))
+	fmt.Fprintf(w, "last known: ring version %d, Raft term %d, index %d\n", r.Version, r.RaftTerm, r.RaftIndex)
+	fmt.Fprintf(w, "kept: %d of %d partitions\n", r.Partitions-len(r.Missing), r.Partitions)
+	if len(r.Stale) > 0 {
+		fmt.Fprintf(w, "kept but out of sync, so values may be old and deleted keys may come back: %s: %s\n",
+			english.Count(len(r.Stale), "partition", "partitions"), firstPartitions(r.Stale))
+	}
+	if len(r.Missing) > 0 {
+		fmt.Fprintf(w, "not kept, so they come from other nodes or are lost: %d partitions: %s\n",
+			len(r.Missing), firstPartitions(r.Missing))
+	}
+	fmt.Fprintf(w, "This node leaves the cluster %s for good. What may be lost: dht raft recover --help\n", r.Cluster)
+}
+
+// firstPartitions lists the first few of many partitions. GET /dht/recover has all of them.
+func firstPartitions(ids []partition.ID) string {
+	const shown = 8
+	list := strings.Trim(fmt.Sprint(ids[:min(len(ids), shown)]), "[]")
+	if len(ids) > shown {
+		list += " ..."
+	}
+	return list
+}

@@ -1,0 +1,237 @@
+package main
+
+import (
+	"bytes"
+	"cmp"
+	"fmt"
+	"io"
+	"math"
+	"slices"
+	"strings"
+	"text/tabwriter"
+	"time"
+
+	"pipelinedht/cmd/internal/english"
+	"pipelinedht/cmd/internal/node"
+)
+
+// picture is the status of a cluster as people read it, with colours for a terminal.
+type picture struct {
+	drawn bytes.Buffer // with colours
+	text  io.Writer    // writes into drawn; on the way to a terminal, without control characters
+
+	coloured bool
+	page     page // how long its lines may be
+}
+
+func (p *program) newPicture() *picture {
+	d := &picture{page: page{width: math.MaxInt}}
+	d.text = &d.drawn
+	if _, isTerminal := p.stdout.(*screen); isTerminal {
+		unwanted, _ := p.lookup("NO_COLOR")
+		d.text, d.coloured, d.page = &screen{to: &d.drawn}, unwanted == "", newPage(p.stdout)
+	}
+	return d
+}
+
+// printOn prints the picture. A screen would make its colours harmless, so they go past it.
+func (d *picture) printOn(to io.Writer) error {
+	_, err := d.drawn.WriteTo(unfiltered(to))
+	return err
+}
+
+// Colours of a terminal.
+const (
+	red    = "\x1b[31m"
+	green  = "\x1b[32m"
+	yellow = "\x1b[33m"
+)
+
+// paint adds text in a colour; "" is the terminal's own.
+func (d *picture) paint(colour, text string) {
+	if colour != "" && d.coloured {
+		d.drawn.WriteString(colour)
+		defer d.drawn.WriteString("\x1b[0m")
+	}
+	io.WriteString(d.text, text)
+}
+
+// addSummary says whether the cluster is healthy, and what the nodes say of it.
+func (d *picture) addSummary(s *node.Status) {
+	colour := map[node.Health]string{node.Healthy: green, node.Degraded: yellow}[s.Health]
+	d.paint(cmp.Or(colour, red), string(s.Health))
+	if s.Summary != "" { // nodes of the last release have none
+		io.WriteString(d.text, ": ")
+		d.addLines(len(s.Health)+len(": "), s.Summary)
+	} else {
+		fmt.Fprintln(d.text)
+	}
+	for _, reason := range s.Reasons {
+		io.WriteString(d.text, "  ")
+		d.addLines(2, reason)
+	}
+	if c := s.Replicating; c != nil {
+		fmt.Fprintf(d.text, "  %s still to be built", english.Count(c.Replicas, "replica is", "replicas are"))
+		if c.BytesLeft > 0 {
+			fmt.Fprintf(d.text, " (about %s)", shortSize(uint64(c.BytesLeft)))
+		}
+		if c.Stalled {
+			io.WriteString(d.text, ", with no progress lately")
+		} else if c.SecondsLeft > 0 {
+			fmt.Fprintf(d.text, ", which takes about %v", time.Duration(c.SecondsLeft)*time.Second)
+		}
+		fmt.Fprintln(d.text)
+	}
+	fmt.Fprintf(d.text, "cluster %s, %s", cmp.Or(s.Name, s.Cluster.String()), english.Count(len(s.Nodes), "node", "nodes"))
+	if zones := zonesOf(s); !zones[""] {
+		fmt.Fprintf(d.text, " in %s", english.Count(len(zones), "zone", "zones"))
+	}
+	copies := min(s.Replicas, len(s.Nodes))
+	if s.Partitions > 0 { // else the node has no place in a cluster
+		fmt.Fprintf(d.text, ", %d partitions with %s each", s.Partitions, english.Count(copies, "replica", "replicas"))
+	}
+	if copies < s.Replicas {
+		fmt.Fprintf(d.text, " (%d with more nodes)", s.Replicas)
+	}
+	fmt.Fprintln(d.text)
+	if s.Keys != nil && *s.Keys > 0 {
+		fmt.Fprintf(d.text, "  about %s\n", english.Count(int(*s.Keys), "key", "keys"))
+	}
+	for _, note := range s.Notes {
+		io.WriteString(d.text, "  ")
+		d.addLines(2, note)
+	}
+}
+
+// zonesOf returns the zones of all nodes. "" is among them if a node has none.
+func zonesOf(s *node.Status) map[string]bool {
+	zones := make(map[string]bool)
+	for i := range s.Nodes {
+		zones[s.Nodes[i].Zone] = true
+	}
+	return zones
+}
+
+// addLines adds a text that begins in some column. "; " begins a new line in it.
+func (d *picture) addLines(column int, text string) {
+	for i, part := range strings.Split(text, "; ") {
+		if i > 0 {
+			column = 4
+			io.WriteString(d.text, "    ")
+		}
+		fmt.Fprintln(d.text, d.page.fill(column, part))
+	}
+}
+
+// addNodes adds a line for each node. If before is an earlier status, the line has the load since then, and
+// another line has the load of all nodes together.
+func (d *picture) addNodes(s, before *node.Status) {
+	nodes := slices.SortedFunc(slices.Values(s.Nodes), func(a, b node.NodeStatus) int { return compareNames(a.Name, b.Name) })
+	var text bytes.Buffer
+	table := tabwriter.NewWriter(&text, 0, 0, 2, ' ', 0)
+	zones := zonesOf(s)
+	hasZones := before == nil && (len(zones) > 1 || !zones[""])
+	title, columns := "NODE", "PRIMARY\tCOPIES\tDATA\tFREE\tMEMORY\tADDRESS"
+	if hasZones {
+		title = "NODE\tZONE"
+	}
+	hasWeights := slices.ContainsFunc(nodes, func(n node.NodeStatus) bool { return n.Weight > 1 })
+	if hasWeights {
+		columns += "\tWEIGHT" // last, so that the other columns keep their places
+	}
+	if before != nil {
+		columns = "READS/S\tP99\tWRITES/S\tP99\tFAILED/S\tMEMORY" // all together would not fit into a terminal
+	}
+	fmt.Fprintf(table, "%s\tSTATE\t%s\n", title, columns)
+	all := workload{known: true}
+	for i := range nodes {
+		n := &nodes[i]
+		data, free, memory := usageOf(n)
+		name := n.Name
+		if hasZones {
+			name += "\t" + cmp.Or(n.Zone, "-")
+		}
+		fmt.Fprintf(table, "%s\t%s\t", name, stateOf(n))
+		if before != nil {
+			own := loadSince(before, n)
+			if n.NodeReport != nil {
+				all.add(&own)
+			}
+			fmt.Fprintf(table, "%s\t%s\n", own.columns(s.Latencies), memory)
+		} else {
+			fmt.Fprintf(table, "%d\t%s\t%s\t%s\t%s\t%s", n.Primaries, copiesOf(n), data, free, memory, n.Address)
+			if hasWeights {
+				fmt.Fprintf(table, "\t%d", n.Weight)
+			}
+			fmt.Fprintln(table)
+		}
+	}
+	if before != nil && len(nodes) > 1 {
+		fmt.Fprintf(table, "all\t\t%s\t\n", all.columns(s.Latencies))
+	}
+	table.Flush() // to memory, which cannot fail
+	for i, line := range strings.SplitAfter(text.String(), "\n") {
+		colour := ""
+		if i > 0 && i <= len(nodes) {
+			switch n := &nodes[i-1]; {
+			case !n.Answers:
+				colour = red
+			case n.NotReady != "":
+				colour = yellow
+			}
+		}
+		d.paint(colour, line)
+	}
+}
+
+// addEvents adds what has happened to the nodes last.
+func (d *picture) addEvents(s *node.Status) {
+	const shown = 5
+	for _, e := range s.Events[max(0, len(s.Events)-shown):] {
+		fmt.Fprintf(d.text, "%s  %s %s", e.At.Local().Format("2 Jan 15:04"), e.Name, e.What)
+		if e.By != "" {
+			fmt.Fprintf(d.text, ", requested by %s", e.By)
+		}
+		fmt.Fprintln(d.text)
+	}
+}
+
+// compareNames sorts peer2 before peer10.
+func compareNames(a, b string) int {
+	const digits = "0123456789"
+	nameA, nameB := strings.TrimRight(a, digits), strings.TrimRight(b, digits)
+	return cmp.Or(cmp.Compare(nameA, nameB), cmp.Compare(len(a), len(b)), cmp.Compare(a, b))
+}
+
+func stateOf(n *node.NodeStatus) string {
+	switch {
+	case n.State == node.NodeUp && !n.Answers:
+		return "no answer"
+	case n.State == node.NodeUp && n.CatchingUp:
+		return "catching up"
+	case n.State == node.NodeUp && n.NotReady != "":
+		return "not ready"
+	}
+	return string(n.State)
+}
+
+func copiesOf(n *node.NodeStatus) string {
+	if n.ReplicaCount >= n.Target { // it hands some over
+		return fmt.Sprint(n.ReplicaCount)
+	}
+	return fmt.Sprintf("%d/%d", n.ReplicaCount, n.Target)
+}
+
+func usageOf(n *node.NodeStatus) (data, free, memory string) {
+	if n.NodeReport == nil {
+		return "-", "-", "-"
+	}
+	free, memory = "-", shortSize(n.Memory.Used)
+	if n.Disk != nil && n.Disk.Total > 0 {
+		free = fmt.Sprintf("%s %d%%", shortSize(n.Disk.Free), 100*n.Disk.Free/n.Disk.Total)
+	}
+	if n.Memory.Limit > 0 {
+		memory += "/" + shortSize(uint64(n.Memory.Limit))
+	}
+	return shortSize(n.Stored), free, memory
+}

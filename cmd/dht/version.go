@@ -1,0 +1,53 @@
+package main
+
+import (
+	"cmp"
+	"fmt"
+	"runtime"
+	"runtime/debug"
+	"strings"
+
+	"github.com/spf13/cobra"
+)
+
+func versionCommand(p *program) *cobra.Command {
+	return &cobra.Command{
+		Use:   "version",
+		Short: "Print the version of this program",
+		Args:  operands(0, 0),
+		RunE: p.do(func(*cobra.Command, []string) error {
+			_, err := fmt.Fprintln(p.stdout, "dht", version())
+			return err
+		}),
+	}
+}
+
+// version says which release and commit this program was built from, and for what. Go notes both in each
+// binary. Between two releases the version has the commit's time and number:
+// v1.0.1-0.20270102150405-0123456789ab.
+func version() string {
+	release, commit := "development", "unknown"
+	if info, ok := debug.ReadBuildInfo(); ok {
+		release, commit = built(info)
+	}
+	return fmt.Sprintf("%s (commit %.12s, %s, %s/%s)", release, commit, runtime.Version(), runtime.GOOS, runtime.GOARCH)
+}
+
+// built returns the release and the commit of a binary. "go install" with a git address stores this address
+// in Replace. The commit is then only in the version, as its last part: v0.0.0-20261224094922-a3f2710f1de5.
+func built(info *debug.BuildInfo) (release, commit string) {
+	release, commit = "development", "unknown"
+	if v := cmp.Or(info.Main.Replace, &info.Main).Version; v != "" && v != "(devel)" {
+		release = v
+	}
+	const hashLength = 12 // a pre-release such as v1.1.0-rc1 has no commit there
+	if hash := strings.LastIndexByte(release, '-') + 1; hash > 0 && len(release)-hash == hashLength {
+		commit = release[hash:]
+	}
+	for _, setting := range info.Settings {
+		if setting.Key == "vcs.revision" {
+			commit = setting.Value
+		}
+	}
+	return release, commit
+}

@@ -1,0 +1,27 @@
+package main
+
+import (
+	"runtime/debug"
+	"testing"
+)
+
+func TestTheVersionNamesTheCommitHoweverTheProgramWasBuilt(t *testing.T) {
+	const hash = "a3f2710f1de5"
+	commit := []debug.BuildSetting{{Key: "vcs.revision", Value: hash}}
+	for _, c := range []struct {
+		how, release, commit string
+		info                 debug.BuildInfo
+	}{
+		{"in a clone", "v1.0.0", hash, debug.BuildInfo{Main: debug.Module{Version: "v1.0.0"}, Settings: commit}},
+		{"from an archive", "development", "unknown", debug.BuildInfo{Main: debug.Module{Version: "(devel)"}}},
+		{"a pre-release", "v1.1.0-rc1", "unknown", debug.BuildInfo{Main: debug.Module{Version: "v1.1.0-rc1"}}},
+		{"from a git address", "v0.0.0-20261224094922-" + hash, hash, debug.BuildInfo{Main: debug.Module{
+			Version: "v0.0.0-00010101000000-000000000000",
+			Replace: &debug.Module{Path: "git.example.com/table.git", Version: "v0.0.0-20261224094922-" + hash},
+		}}},
+	} {
+		if release, commit := built(&c.info); release != c.release || commit != c.commit {
+			t.Errorf("%s: got %s, %s; want %s, %s", c.how, release, commit, c.release, c.commit)
+		}
+	}
+}

@@ -1,0 +1,81 @@
+package main
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/spf13/cobra"
+
+	"pipelinedht/httpapi"
+	"pipelinedht/httpapi/client"
+	"pipelinedht/httpapi/record"
+)
+
+func watchCommand(p *program) *cobra.Command {
+	var of client.Watching
+	var encoded encodedFlag
+	f := newGroup("Flags")
+	f.StringVar(&of.Prefix, "prefix", "", "watch all keys that start with `PREFIX`")
+	f.StringVar(&of.Since, "since", "", "`ID` resume after this synced event; now: print only new changes")
+	encoded.addTo(f, "KEY or PREFIX")
+	as := f.output()
+	return p.ask(&cobra.Command{
+		Use:   "watch [KEY]",
+		Short: "Watch a key or a prefix, and print each change",
+		Long: `Print the value of KEY, and print it again after each change, until Ctrl-C. Without KEY and --prefix, watch all
+keys. If the node stops, the watch resumes on another node.
+
+Each line has the word put, the key and its value, or the word delete and the key, with tabs between them. With
+-o json, each line is an event as the node sends it. Then there are also synced and reset events.`,
+		Example: `dht watch flags/beta
+dht watch --prefix users/ --since now`,
+		Args: operands(0, 1),
+	}, 0, func(ctx context.Context, c *client.Client, args []string) (err error) {
+		if len(args) == 1 && f.Changed("prefix") {
+			return fmt.Errorf("%w: give either KEY or --prefix", errUsage)
+		}
+		if len(args) == 1 {
+			of.Prefix = args[0]
+		}
+		if of.Prefix, err = encoded.decode(of.Prefix); err != nil {
+			return err
+		}
+		c.Waits = p.waits(newProgress(p.stderr))
+		printed := false
+		for e, err := range c.Watch(ctx, of) {
+			switch {
+			case ctx.Err() != nil:
+				return nil // Ctrl-C is the usual end
+			case err != nil:
+				return err
+			}
+			if isAboutKey := e.Kind == record.EventPut || e.Kind == record.EventDelete; isAboutKey && len(args) == 1 && e.Key != of.Prefix {
+				continue
+			}
+			if e.Kind == record.EventSynced && !printed {
+				p.sayOnTerminal("waiting for changes, until Ctrl-C")
+				p.explainStar(of.Prefix, "watch --prefix")
+			}
+			printed = true
+			if _, err := p.stdout.Write(eventLine(&e, *as)); err != nil {
+				return err
+			}
+		}
+		return nil
+	}, f)
+}
+
+// eventLine returns what is printed of an event.
+func eventLine(e *record.Event, as outputForm) []byte {
+	if as == outputJSON {
+		return jsonLine(e)
+	}
+	switch e.Kind {
+	case record.EventPut:
+		line := httpapi.AppendLine([]byte("put\t"), []byte(e.Key))
+		return append(httpapi.AppendLine(append(line, '\t'), e.Value), '\n')
+	case record.EventDelete:
+		return append(httpapi.AppendLine([]byte("delete\t"), []byte(e.Key)), '\n')
+	}
+	return nil
+}
