@@ -65,16 +65,6 @@ func (r *Router) partitionsOf(at *Routes, l *partition.Listing) (partitions []pa
 	return partitions, nil
 }
 
-// byPrimary groups partitions by their primary, and keeps their order.
-func (at *Routes) byPrimary(partitions []partition.ID) map[partition.NodeID][]partition.ID {
-	groups := make(map[partition.NodeID][]partition.ID)
-	for _, p := range partitions {
-		primary := at.Table[p].Primary
-		groups[primary] = append(groups[primary], p)
-	}
-	return groups
-}
-
 // askPrimaries asks the primaries of these partitions for a page, all at the same time.
 func (r *Router) askPrimaries(t *retrier, at *Routes, l *partition.Listing, wanted []partition.ID) []*rpc.List {
 	var answers []*rpc.List

@@ -3,7 +3,6 @@ package router
 import (
 	"context"
 	"errors"
-	"sync"
 
 	"pipelinedht/partition"
 	"pipelinedht/partition/rpc"
@@ -134,61 +133,4 @@ func didNothing(err error) bool {
 	return !errors.Is(err, partition.ErrUnknown) &&
 		(errors.Is(err, wire.ErrNotSent) || errors.Is(err, partition.ErrNotPrimary) ||
 			errors.Is(err, partition.ErrUnavailable) || errors.Is(err, partition.ErrOldID))
-}
-
-// knownCommit is the highest commit sequence that this node knows of one partition.
-//
-// Every write from this node carries it as Op.MadeAfter, which says "this write is none of the entries up to
-// there". If the primary dies, the write is sent again to the next primary, which looks for the write's ID in
-// its log. The log has only the last few hundred entries. So the new primary can exclude a duplicate only if
-// its log reaches back to MadeAfter. Example: a log with the entries 900 to 1200 is enough for a write with
-// MadeAfter 950, but not for one with MadeAfter 100.
-//
-// So the sequence must be recent even if this node writes rarely. It comes with the answers to writes. In
-// addition, each primary tells all nodes the commit sequences of its partitions (replica.Commits).
-type knownCommit struct {
-	mu      sync.Mutex
-	resetAt partition.Version // Row.LostAt: at that ring version the partition's sequences went back
-	seq     partition.Seq
-}
-
-// get returns the highest known sequence since the partition was reset at resetAt.
-func (k *knownCommit) get(resetAt partition.Version) partition.Seq {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	if k.resetAt != resetAt {
-		return 0
-	}
-	return k.seq
-}
-
-// learn notes a sequence of the partition, as it is since resetAt.
-func (k *knownCommit) learn(resetAt partition.Version, seq partition.Seq) {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	switch {
-	case resetAt > k.resetAt:
-		k.resetAt, k.seq = resetAt, seq
-	case resetAt == k.resetAt:
-		k.seq = max(k.seq, seq)
-	}
-}
-
-// learnFrom notes the commit sequence that came with the end of a write.
-func (at *Routes) learnFrom(p partition.ID, out *partition.Outcome, err error) {
-	if err == nil || errors.Is(err, partition.ErrOldID) {
-		at.commits[p].learn(at.Table[p].LostAt(), out.Commit)
-	}
-}
-
-// LearnCommit notes the commit sequence that a primary reports for a partition. by is the version of the
-// primary's map. If the partition was reset after that version, the report is ignored.
-func (r *Router) LearnCommit(p partition.ID, by partition.Version, seq partition.Seq) {
-	at := r.routes.Load()
-	if int(p) >= len(at.commits) {
-		return
-	}
-	if resetAt := at.Table[p].LostAt(); resetAt <= by {
-		at.commits[p].learn(resetAt, seq)
-	}
 }

@@ -1,0 +1,141 @@
+package router
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"slices"
+	"sync"
+	"testing"
+	"time"
+
+	"pipelinedht/partition"
+	"pipelinedht/partition/rpc"
+	"pipelinedht/partition/wire"
+)
+
+// reply is one scripted answer to a call.
+type reply struct {
+	body []byte
+	err  error
+	hang bool // until the call's context ends
+}
+
+// script is a Net that answers requests in order, the last reply again and again, and notes them.
+type script struct {
+	mu      sync.Mutex
+	replies []reply
+	sent    []sent
+}
+
+type sent struct {
+	to   partition.NodeID
+	lane partition.Lane
+	op   partition.Op // of a write
+	key  string       // of a read
+}
+
+func (s *script) Call(ctx context.Context, to partition.NodeID, lane partition.Lane, body ...[]byte) ([]byte, error) {
+	r, err := s.next(to, lane, slices.Concat(body...))
+	if err != nil {
+		return nil, err
+	}
+	return r.play(ctx)
+}
+
+func (s *script) Wait(ctx context.Context, to partition.NodeID, body []byte) ([]byte, error) {
+	return s.Call(ctx, to, partition.Small, body)
+}
+
+// next notes a request and returns the reply to it.
+func (s *script) next(to partition.NodeID, lane partition.Lane, body []byte) (reply, error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	c := sent{to: to, lane: lane}
+	q, err := rpc.DecodeRequest(body)
+	if err != nil {
+		return reply{}, err
+	}
+	switch q := q.(type) {
+	case *rpc.Write:
+		c.op = q.Op
+	case *rpc.Read:
+		c.key = string(q.Key)
+	}
+	s.sent = append(s.sent, c)
+	return s.replies[min(len(s.sent), len(s.replies))-1], nil
+}
+
+func (r reply) play(ctx context.Context) ([]byte, error) {
+	if r.hang {
+		<-ctx.Done()
+		return nil, ctx.Err()
+	}
+	return r.body, r.err
+}
+
+// mapWithPrimary returns a map of one partition with that primary. Its peers are the nodes 1 to 3.
+func mapWithPrimary(version partition.Version, primary partition.NodeID) *partition.Map {
+	m := &partition.Map{Version: version, Settings: partition.Settings{Partitions: 1, Replicas: 1}}
+	for id := partition.NodeID(1); id <= 3; id++ {
+		m.Peers = append(m.Peers, partition.Peer{ID: id, Name: fmt.Sprintf("peer%d", uint64(id)), Incarnation: 1, UpAt: 1})
+	}
+	only := []partition.NodeID{primary}
+	m.Table = []partition.Row{{
+		Epoch: partition.Epoch(version), Term: partition.Term(version), Primary: primary, InSync: only, Target: only, MinInSync: 1,
+	}}
+	return m
+}
+
+// start returns the Router of node 1, which is not primary of any partition; call stop. If m is nil, the map
+// does not show the node yet.
+func start(net Net, m *partition.Map) (r *Router, stop func()) {
+	ctx, cancel := context.WithCancel(context.Background())
+	r = New(ctx, Config{
+		Self: 1, Incarnation: 1, Net: net, Timeout: 2 * time.Second, TrustedWallClock: time.Now, Logger: slog.New(slog.DiscardHandler),
+		WhyUnserved: func(partition.ID, time.Duration) error { return nil },
+	})
+	if m != nil {
+		r.Adopt(m, true)
+	}
+	var ticks sync.WaitGroup
+	ticks.Go(func() {
+		for ctx.Err() == nil {
+			time.Sleep(100 * time.Millisecond)
+			r.Tick()
+		}
+	})
+	return r, func() {
+		cancel()
+		ticks.Wait()
+	}
+}
+
+var (
+	lost        = reply{err: errors.New("connection lost")}
+	notSent     = reply{err: fmt.Errorf("dial: %w", wire.ErrNotSent)}
+	notPrimary  = answered(new(rpc.Write), partition.ErrNotPrimary)
+	unavailable = answered(new(rpc.Write), partition.ErrUnavailable)
+	unknown     = answered(new(rpc.Write), partition.ErrUnknown)
+	oldID       = answered(&rpc.Write{Outcome: partition.Outcome{Commit: 300}}, partition.ErrOldID)
+	garbage     = reply{body: []byte{200}}
+	hang        = reply{hang: true}
+	done        = answered(&rpc.Write{Outcome: partition.Outcome{Stamp: 9, Commit: 400}}, nil)
+)
+
+// answered is the reply of a node that has answered q, or refused it with err.
+func answered(q rpc.Call, err error) reply {
+	head, rest := rpc.EncodeResponse(q, err)
+	return reply{body: append(head, rest...)}
+}
+
+// wantOnly checks that err is want, and none of the errors with another meaning.
+func wantOnly(t *testing.T, err, want error) {
+	t.Helper()
+	for _, kind := range []error{partition.ErrUnavailable, partition.ErrNotPrimary, partition.ErrOldID, partition.ErrUnknown} {
+		if errors.Is(err, kind) != (kind == want) {
+			t.Errorf("got error %v, want only %v", err, want)
+		}
+	}
+}

@@ -1,0 +1,78 @@
+package router
+
+import (
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"pipelinedht/partition"
+)
+
+func TestACommitSequenceCountsOnlySinceItsPartitionBeganAnew(t *testing.T) {
+	r := New(t.Context(), Config{})
+	r.Adopt(&partition.Map{Version: 1, Table: make([]partition.Row, 2)}, true)
+	learn := func(by partition.Version, seqs ...partition.Seq) {
+		for p, seq := range seqs {
+			r.LearnCommit(partition.ID(p), by, seq)
+		}
+	}
+	learn(1, 300, 400, 1) // the cluster has no third partition
+	learn(1, 200, 400)
+	w := writeAttempts{r: r}
+	w.prepare(r.routes.Load(), 0)
+	if w.Op.MadeAfter != 300 {
+		t.Fatalf("a write was made after %d, want 300", w.Op.MadeAfter)
+	}
+	w.maybeDone = true
+
+	r.Adopt(&partition.Map{Version: 7, Table: []partition.Row{{ResetAt: 7}, {}}}, true)
+	learn(6, 600, 410) // from a node that does not know yet that partition 0 was reset
+	now := r.routes.Load()
+	first, second := &now.commits[0], &now.commits[1]
+	w.prepare(now, 0)
+	if w.Op.MadeAfter != 0 || w.Op.Attempt != 2 || first.get(7) != 0 || second.get(0) != 410 {
+		t.Errorf("the write was made after %d, the partitions are at %d and %d; want 0, 0, 410",
+			w.Op.MadeAfter, first.get(7), second.get(0))
+	}
+	learn(7, 3)
+	first.learn(0, 500) // the late answer to a write before the reset
+	if got := first.get(7); got != 3 {
+		t.Errorf("the partition that began anew is at %d, want 3", got)
+	}
+}
+
+// A primary looks for an ID only among the entries after MadeAfter. If MadeAfter were raised when the write
+// may already have been carried out, the write could be carried out twice.
+func TestMadeAfterIsRaisedOnlyWhereSurelyNothingWasDone(t *testing.T) {
+	for _, c := range []struct {
+		name      string
+		first     []reply
+		attempts  []int
+		madeAfter []partition.Seq
+	}{
+		{"not sent", []reply{notSent}, []int{1, 1}, []partition.Seq{300, 500}},
+		{"refused", []reply{unavailable}, []int{1, 1}, []partition.Seq{300, 500}},
+		{"lost", []reply{lost}, []int{1, 2}, []partition.Seq{300, 300}},
+		{"answered with nonsense", []reply{garbage}, []int{1, 2}, []partition.Seq{300, 300}},
+		{"unknown to the primary", []reply{unknown}, []int{1, 2}, []partition.Seq{300, 300}},
+		{"lost, then refused", []reply{lost, unavailable}, []int{1, 2, 3}, []partition.Seq{300, 300, 300}},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				net := &script{replies: append(c.first, done)}
+				r, stop := start(net, mapWithPrimary(1, 2))
+				defer stop()
+				r.LearnCommit(0, 1, 300)
+				time.AfterFunc(minPause/2, func() { r.LearnCommit(0, 1, 500) })
+				if _, _, err := r.Write(t.Context(), partition.Op{Kind: partition.OpPut, Key: []byte("k")}); err != nil {
+					t.Error(err)
+				}
+				ids := make([]int, len(c.madeAfter))
+				for i := range ids {
+					ids[i] = 1
+				}
+				checkSendings(t, net.sent, ids, c.attempts, c.madeAfter)
+			})
+		})
+	}
+}

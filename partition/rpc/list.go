@@ -1,0 +1,52 @@
+package rpc
+
+import (
+	"fmt"
+
+	"pipelinedht/partition"
+	"pipelinedht/partition/wire"
+)
+
+// List asks a primary for its part of a page.
+type List struct {
+	partition.Listing
+
+	Page    partition.Page // of all partitions except Refused
+	Refused []partition.ID // which the primary cannot read now
+	Why     error          // the reason; nil: none are refused
+}
+
+// errRefused is List.Why if the primary is another node.
+var errRefused = fmt.Errorf("%w: some partitions cannot be read at present", partition.ErrUnavailable)
+
+func (q *List) opcode() byte { return 'l' }
+
+// Lane implements Call.
+func (q *List) Lane() (lane partition.Lane, waits bool) { return laneFor(q.Bytes), false }
+
+func (q *List) request(c *wire.Coder) {
+	c.Flags(&q.Values)
+	wire.Number(c, &q.Limit)
+	wire.Number(c, &q.Bytes)
+	codePartitions(c, &q.Partitions)
+	c.Bytes(&q.Prefix)
+	c.Bytes(&q.After)
+	c.Bytes(&q.Delimiter)
+	c.Check(len(q.Partitions) > 0)
+}
+
+func (q *List) response(c *wire.Coder) {
+	codePartitions(c, &q.Refused)
+	c.Bytes(&q.Page.Next)
+	wire.List(c, &q.Page.Items, listedBytes)
+	for i := range q.Page.Items {
+		item := &q.Page.Items[i]
+		codeListed(c, &item.IsPrefix, item)
+	}
+	if c.Reading() && len(q.Refused) > 0 {
+		q.Why = errRefused
+	}
+	if c.Reading() && len(q.Page.Next) == 0 {
+		q.Page.Next = nil // the last page
+	}
+}

@@ -1,0 +1,59 @@
+package rpc
+
+import (
+	"pipelinedht/partition"
+	"pipelinedht/partition/wire"
+)
+
+// Read asks for the value of a key.
+type Read struct {
+	Key      []byte
+	MaxBytes int // a larger value is left out
+
+	Result partition.Result
+}
+
+func (q *Read) opcode() byte { return 'r' }
+
+// Lane implements Call.
+func (q *Read) Lane() (lane partition.Lane, waits bool) { return laneFor(q.MaxBytes), false }
+
+func (q *Read) request(c *wire.Coder) { codeRead(c, &q.Key, &q.MaxBytes) }
+
+func (q *Read) response(c *wire.Coder) { codeResult(c, &q.Result) }
+
+func codeRead(c *wire.Coder, key *[]byte, most *int) {
+	wire.Number(c, most)
+	c.Rest(key)
+}
+
+// codeResult codes what a read has found.
+// Carries all fields of partition.Record.
+func codeResult(c *wire.Coder, r *partition.Result) {
+	c.Flags(&r.Found)
+	wire.Number(c, &r.Record.Stamp)
+	wire.Number(c, &r.TTL)
+	wire.Number(c, &r.Record.LeftOut)
+	c.Rest(&r.Record.Value)
+}
+
+// DecodeRead is DecodeRequest for a Read. False: the body is something else. Unlike DecodeRequest it
+// allocates no memory.
+func DecodeRead(body []byte) (q Read, ok bool) {
+	c := wire.Decoder(body)
+	var opcode byte
+	if wire.Byte(&c, &opcode); opcode != q.opcode() {
+		return q, false
+	}
+	codeRead(&c, &q.Key, &q.MaxBytes)
+	return q, c.End() == nil
+}
+
+// EncodeFound is EncodeResponse for a Read, in one part.
+func EncodeFound(found *partition.Result) []byte {
+	c := wire.Encoder(len(found.Record.Value) + headBytes)
+	var noError byte
+	wire.Byte(&c, &noError)
+	codeResult(&c, found)
+	return c.Whole()
+}

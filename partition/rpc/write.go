@@ -1,0 +1,89 @@
+package rpc
+
+import (
+	"pipelinedht/partition"
+	"pipelinedht/partition/wire"
+)
+
+// Write asks the primary to carry out an operation.
+type Write struct {
+	Op partition.Op
+
+	Outcome partition.Outcome // with partition.ErrOldID it has a commit sequence, too
+}
+
+func (q *Write) opcode() byte { return 'w' }
+
+// Lane implements Call.
+func (q *Write) Lane() (lane partition.Lane, waits bool) {
+	return laneFor(len(q.Op.Key) + len(q.Op.Value)), false
+}
+
+func (q *Write) request(c *wire.Coder) { codeOp(c, &q.Op) }
+
+func (q *Write) response(c *wire.Coder) { codeOutcome(c, q.Op.Kind, &q.Outcome) }
+
+// codeOp codes an operation.
+// Carries all fields of partition.Record.
+func codeOp(c *wire.Coder, op *partition.Op) {
+	hasStamps := op.Condition.IfStamp != nil
+	wire.Byte(c, &op.Kind)
+	c.Flags(&op.Condition.IfAbsent, &op.Condition.IfPresent, &hasStamps, &op.KeepEnd)
+	wire.Number(c, &op.ID.Node)
+	wire.Number(c, &op.ID.Incarnation)
+	wire.Number(c, &op.ID.Counter)
+	wire.Number(c, &op.Attempt)
+	wire.Number(c, &op.MadeAfter)
+	wire.Number(c, &op.Term)
+	wire.Number(c, &op.Stamp)
+	wire.Number(c, &op.Since)
+	wire.Number(c, &op.TTL)
+	if hasStamps {
+		codeStamps(c, &op.Condition.IfStamp)
+	}
+	if op.Kind == partition.OpAdd {
+		codeAdd(c, &op.Add)
+	}
+	c.Bytes(&op.Key)
+	c.Rest(&op.Value)
+	c.Check(op.Kind >= partition.OpPut && op.Kind <= partition.OpAdd && op.Attempt >= 1 && op.Term != 0)
+}
+
+func codeAdd(c *wire.Coder, add *partition.Add) {
+	c.Int(&add.By)
+	hasMax, hasMin := add.Max != nil, add.Min != nil
+	c.Flags(&hasMax, &hasMin)
+	codeLimit(c, hasMax, &add.Max)
+	codeLimit(c, hasMin, &add.Min)
+}
+
+func codeLimit(c *wire.Coder, given bool, limit **int64) {
+	if !given {
+		return
+	}
+	if c.Reading() {
+		*limit = new(int64)
+	}
+	c.Int(*limit)
+}
+
+func codeOutcome(c *wire.Coder, kind partition.OpKind, out *partition.Outcome) {
+	c.Flags(&out.Failed, &out.Existed, &out.NoNumber)
+	wire.Number(c, &out.Stamp)
+	wire.Number(c, &out.Commit)
+	if kind == partition.OpAdd {
+		c.Int(&out.Sum)
+	}
+}
+
+// DecodeWrite is DecodeRequest for a Write. False: the body is something else.
+func DecodeWrite(body []byte) (q *Write, ok bool) {
+	if len(body) == 0 || body[0] != q.opcode() {
+		return nil, false
+	}
+	call, err := DecodeRequest(body)
+	if err != nil {
+		return nil, false
+	}
+	return call.(*Write), true
+}

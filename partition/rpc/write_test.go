@@ -1,0 +1,34 @@
+package rpc
+
+import (
+	"reflect"
+	"testing"
+
+	"pipelinedht/partition"
+)
+
+// The last release knows no adds, so they have no samples of it.
+func TestAddsSurviveTheWire(t *testing.T) {
+	limit := int64(-3)
+	for _, add := range []partition.Add{{}, {By: 1 << 62, Max: &limit}, {By: -1 << 63, Min: &limit}, {By: 1, Max: new(int64), Min: &limit}} {
+		op := partition.Op{Kind: partition.OpAdd, Attempt: 1, Term: 7, Key: []byte("hits"), Value: []byte{}, Add: add}
+		sent := partition.Outcome{Failed: true, NoNumber: add.By == 0, Sum: add.By, Stamp: 7}
+		q, err := DecodeRequest(join(EncodeRequest(&Write{Op: op})))
+		if err != nil || !reflect.DeepEqual(q, &Write{Op: op}) {
+			t.Errorf("%+v arrives as %+v, %v", op, q, err)
+		}
+		one := &Write{Op: op}
+		err = DecodeResponse(one, join(EncodeResponse(&Write{Op: op, Outcome: sent}, nil)))
+		if err != nil || one.Outcome != sent {
+			t.Errorf("%+v comes back as %+v, %v", sent, one.Outcome, err)
+		}
+		batch := func(out partition.Outcome) *Batch {
+			return &Batch{Requests: []*partition.Request{{Op: op, Outcome: out}}}
+		}
+		many := batch(partition.Outcome{})
+		err = DecodeResponse(many, join(EncodeResponse(batch(sent), nil)))
+		if err != nil || many.Requests[0].Outcome != sent {
+			t.Errorf("in a batch %+v comes back as %+v, %v", sent, many.Requests[0].Outcome, err)
+		}
+	}
+}
