@@ -16,26 +16,26 @@ import (
 // Page returns one page of several streams, in byte order. All of them begin at of.After.
 //
 // Each stream has read everything up to some key. Page always takes the least key of all streams. If a stream
-// has no key left, readOn must read more into it before a greater key is taken. If readOn returns an error,
+// has no key left, refill must read more into it before a greater key is taken. If refill returns an error,
 // or is nil, the page ends there. So a page is complete up to its end, and the next page continues from there
 // in all partitions.
 //
 // readValue reads a value that was left out. False: the key was deleted meanwhile. If it is nil, the value
 // stays left out.
 func Page(
-	of *partition.Listing, streams []*Stream, readOn func(*Stream) error, readValue func(*partition.Listed) (found bool),
+	listing *partition.Listing, streams []*Stream, refill func(*Stream) error, readValue func(*partition.Listed) (found bool),
 ) partition.Page {
-	m := merge{of: of, streams: streams, readOn: readOn, readValue: readValue}
+	m := merger{listing: listing, streams: streams, refill: refill, readValue: readValue}
 	return m.page()
 }
 
-// merge is a heap of streams. The least position comes first.
-type merge struct {
-	of        *partition.Listing
-	streams   []*Stream
-	passed    []byte // the last common prefix. Other keys that begin with it are left out
-	readOn    func(*Stream) error
-	readValue func(*partition.Listed) (found bool)
+// merger is a heap of streams. The least position comes first.
+type merger struct {
+	listing    *partition.Listing
+	streams    []*Stream
+	skipPrefix []byte // the last common prefix. Other keys that begin with it are left out
+	refill     func(*Stream) error
+	readValue  func(*partition.Listed) (found bool)
 }
 
 // Stream is one part of a listing: a partition, or the whole answer of a primary.
@@ -57,18 +57,18 @@ func (s *Stream) position() []byte {
 	return s.After
 }
 
-func (m *merge) Len() int      { return len(m.streams) }
-func (m *merge) Swap(i, j int) { m.streams[i], m.streams[j] = m.streams[j], m.streams[i] }
-func (m *merge) Push(s any)    { m.streams = append(m.streams, s.(*Stream)) }
+func (m *merger) Len() int      { return len(m.streams) }
+func (m *merger) Swap(i, j int) { m.streams[i], m.streams[j] = m.streams[j], m.streams[i] }
+func (m *merger) Push(s any)    { m.streams = append(m.streams, s.(*Stream)) }
 
 // Less puts a stream that must be read on before an equal key.
-func (m *merge) Less(i, j int) bool {
+func (m *merger) Less(i, j int) bool {
 	a, b := m.streams[i], m.streams[j]
 	order := bytes.Compare(a.position(), b.position())
 	return order < 0 || order == 0 && len(a.Items) == 0 && len(b.Items) > 0
 }
 
-func (m *merge) Pop() any {
+func (m *merger) Pop() any {
 	last := m.streams[len(m.streams)-1]
 	m.streams = m.streams[:len(m.streams)-1]
 	return last
@@ -83,16 +83,16 @@ const (
 )
 
 // page returns the next page. All streams are at of.After.
-func (m *merge) page() (page partition.Page) {
+func (m *merger) page() (page partition.Page) {
 	heap.Init(m)
-	if common := m.of.CommonPrefix(m.of.After); len(common) == len(m.of.After) {
-		m.passed = common
+	if common := m.listing.CommonPrefix(m.listing.After); len(common) == len(m.listing.After) {
+		m.skipPrefix = common
 	}
 	size := 0
 	for {
 		item, ok := m.next()
 		switch {
-		case ok && len(page.Items) > 0 && (len(page.Items) == m.of.Limit || size >= m.of.Bytes):
+		case ok && len(page.Items) > 0 && (len(page.Items) == m.listing.Limit || size >= m.listing.Bytes):
 			page.Next = page.Items[len(page.Items)-1].Key
 			return page
 		case ok:
@@ -105,7 +105,7 @@ func (m *merge) page() (page partition.Page) {
 			}
 		case len(m.streams) == 0:
 			return page
-		case m.readOn == nil || m.readOn(m.streams[0]) != nil:
+		case m.refill == nil || m.refill(m.streams[0]) != nil:
 			page.Next = m.streams[0].After
 			return page
 		default:
@@ -115,19 +115,19 @@ func (m *merge) page() (page partition.Page) {
 }
 
 // next takes the least item. False: the first stream must be read on first, or no stream is left.
-func (m *merge) next() (item partition.Listed, ok bool) {
+func (m *merger) next() (item partition.Listed, ok bool) {
 	for len(m.streams) > 0 {
 		s := m.streams[0]
 		switch {
-		case m.passOver(s):
+		case m.skipCommonPrefix(s):
 			heap.Fix(m, 0)
 			continue
 		case len(s.Items) > 0:
 			item, s.Items = s.Items[0], s.Items[1:]
 			heap.Fix(m, 0)
-			if common := m.of.CommonPrefix(item.Key); common != nil {
+			if common := m.listing.CommonPrefix(item.Key); common != nil {
 				item = partition.Listed{Key: common, IsPrefix: true}
-				m.passed = common
+				m.skipPrefix = common
 			}
 			return item, true
 		case !s.Done:
@@ -138,17 +138,17 @@ func (m *merge) next() (item partition.Listed, ok bool) {
 	return item, false
 }
 
-// passOver drops the first items of a stream if they begin with m.passed, and reports whether there were any.
+// skipCommonPrefix drops the first items of a stream if they begin with m.passed, and reports whether there were any.
 // If nothing else is left in the stream, it is read on after all keys that begin with m.passed.
-func (m *merge) passOver(s *Stream) (dropped bool) {
-	if m.passed == nil {
+func (m *merger) skipCommonPrefix(s *Stream) (dropped bool) {
+	if m.skipPrefix == nil {
 		return false
 	}
-	for len(s.Items) > 0 && bytes.HasPrefix(s.Items[0].Key, m.passed) {
+	for len(s.Items) > 0 && bytes.HasPrefix(s.Items[0].Key, m.skipPrefix) {
 		s.Items, dropped = s.Items[1:], true
 	}
-	if len(s.Items) == 0 && bytes.HasPrefix(s.After, m.passed) {
-		s.After = m.passed
+	if len(s.Items) == 0 && bytes.HasPrefix(s.After, m.skipPrefix) {
+		s.After = m.skipPrefix
 	}
 	return dropped
 }

@@ -13,11 +13,11 @@ import (
 	"pipelinedht/partition"
 )
 
-// keysInParts are the keys of a model's partitions, sorted.
-type keysInParts [][]string
+// model are the keys of a model's partitions, sorted.
+type model [][]string
 
 // read is what a primary does with one partition.
-func (k keysInParts) read(l *partition.Listing, s *Stream) {
+func (k model) read(l *partition.Listing, s *Stream) {
 	from, ok := l.Start(s.After)
 	s.Items, s.Done = nil, true
 	for _, key := range k[s.Partition] {
@@ -34,10 +34,10 @@ func (k keysInParts) read(l *partition.Listing, s *Stream) {
 }
 
 // scan is the answer of a primary. It ends the page after it has read on so many times.
-func (k keysInParts) scan(l *partition.Listing, ahead, readings int) *Stream {
+func (k model) scan(l *partition.Listing, ahead, maxRefills int) *Stream {
 	var streams []*Stream
-	readOn := func(s *Stream) error {
-		if readings--; readings < 0 {
+	refill := func(s *Stream) error {
+		if maxRefills--; maxRefills < 0 {
 			return errors.New("it has read enough")
 		}
 		k.read(l, s)
@@ -48,12 +48,12 @@ func (k keysInParts) scan(l *partition.Listing, ahead, readings int) *Stream {
 		k.read(l, s)
 		streams = append(streams, s)
 	}
-	page := Page(l, streams, readOn, nil)
+	page := Page(l, streams, refill, nil)
 	return &Stream{Items: page.Items, After: page.Next, Done: page.Next == nil}
 }
 
 // list returns what a listing should have.
-func (k keysInParts) list(l partition.Listing) []string {
+func (k model) list(l partition.Listing) []string {
 	found := make(map[string]bool)
 	for _, part := range k {
 		for _, key := range part {
@@ -71,10 +71,10 @@ func (k keysInParts) list(l partition.Listing) []string {
 	return slices.Sorted(maps.Keys(found))
 }
 
-func TestPagesTogetherAreTheWholeListing(t *testing.T) {
+func TestPagesCoverWholeListing(t *testing.T) {
 	text := rapid.StringOfN(rapid.SampledFrom([]rune("ab/\x00ÿ")), 0, 5, -1)
 	rapid.Check(t, func(t *rapid.T) {
-		keys := make(keysInParts, rapid.IntRange(1, 6).Draw(t, "partitions"))
+		keys := make(model, rapid.IntRange(1, 6).Draw(t, "partitions"))
 		for _, key := range rapid.SliceOfNDistinct(text, 0, 60, rapid.ID).Draw(t, "keys") {
 			if key != "" {
 				p := partition.Of([]byte(key), len(keys))
@@ -94,7 +94,7 @@ func TestPagesTogetherAreTheWholeListing(t *testing.T) {
 		want := keys.list(l)
 		var got []string
 		for pages := 0; ; pages++ {
-			var answers []*Stream
+			var responses []*Stream
 			primaries := rapid.IntRange(1, len(keys)).Draw(t, "primaries")
 			for primary := range primaries {
 				part := l
@@ -104,9 +104,9 @@ func TestPagesTogetherAreTheWholeListing(t *testing.T) {
 						part.Partitions = append(part.Partitions, partition.ID(p))
 					}
 				}
-				answers = append(answers, keys.scan(&part, rapid.IntRange(1, 4).Draw(t, "ahead"), rapid.IntRange(0, 9).Draw(t, "readings")))
+				responses = append(responses, keys.scan(&part, rapid.IntRange(1, 4).Draw(t, "ahead"), rapid.IntRange(0, 9).Draw(t, "readings")))
 			}
-			page := Page(&l, answers, nil, nil)
+			page := Page(&l, responses, nil, nil)
 			if l.Limit > 0 && len(page.Items) > l.Limit {
 				t.Fatalf("a page of %d items, want at most %d", len(page.Items), l.Limit)
 			}
@@ -131,7 +131,7 @@ func TestPagesTogetherAreTheWholeListing(t *testing.T) {
 }
 
 // If a stream cannot be read on, the page ends where this stream ends, although others have more.
-func TestAPageEndsWhereAPartitionIsLost(t *testing.T) {
+func TestPageEndsAtFailedRefill(t *testing.T) {
 	items := func(keys ...string) (items []partition.Listed) {
 		for _, key := range keys {
 			items = append(items, partition.Listed{Key: []byte(key)})

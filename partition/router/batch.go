@@ -13,91 +13,91 @@ import (
 // The answers are the same as from Get or Write, but large values are left out. No answer keeps memory of the
 // store.
 func (r *Router) Batch(ctx context.Context, requests []*partition.Request) {
-	t := r.newRetrier(ctx)
-	at, err := t.routes()
+	retry := r.newRetrier(ctx)
+	routes, err := retry.routes()
 	if err != nil {
-		for _, q := range requests {
-			q.Err = err
+		for _, req := range requests {
+			req.Err = err
 		}
 		return
 	}
-	var running sync.WaitGroup
-	space := new(rpc.Space)
+	var wg sync.WaitGroup
+	budget := new(rpc.Space)
 	byPrimary := make(map[partition.NodeID][]*partition.Request)
-	for _, q := range requests {
-		if q.Err = at.checkLevel(&q.Op); q.Err != nil {
+	for _, req := range requests {
+		if req.Err = routes.checkLevel(&req.Op); req.Err != nil {
 			continue
 		}
-		if len(q.Op.Value) > rpc.MaxBatchedValue {
-			running.Go(func() { r.carryOut(t, q, space) })
+		if len(req.Op.Value) > rpc.MaxBatchedValue {
+			wg.Go(func() { r.executeOne(retry, req, budget) })
 			continue
 		}
-		primary := at.Table[at.Of(q.Op.Key)].Primary
-		byPrimary[primary] = append(byPrimary[primary], q)
+		primary := routes.Table[routes.Of(req.Op.Key)].Primary
+		byPrimary[primary] = append(byPrimary[primary], req)
 	}
 	for _, all := range byPrimary {
-		for together := range slices.Chunk(all, rpc.MaxBatchRequests) {
-			running.Go(func() { r.attemptTogether(t, at, together, space) })
+		for batch := range slices.Chunk(all, rpc.MaxBatchRequests) {
+			wg.Go(func() { r.attemptBatch(retry, routes, batch, budget) })
 		}
 	}
-	running.Wait()
+	wg.Wait()
 }
 
-// carryOut carries out one operation of a batch by itself.
-func (r *Router) carryOut(t retrier, q *partition.Request, space *rpc.Space) {
-	if !q.Read {
-		q.Outcome, _, q.Err = r.write(&t, q.Op)
+// executeOne carries out one operation of a batch by itself.
+func (r *Router) executeOne(retry retrier, req *partition.Request, budget *rpc.Space) {
+	if !req.Read {
+		req.Outcome, _, req.Err = r.write(&retry, req.Op)
 		return
 	}
-	q.Result, q.Err = r.get(&t, q.Op.Key, rpc.MaxBatchedValue)
-	space.Keep(&q.Result)
+	req.Result, req.Err = r.get(&retry, req.Op.Key, rpc.MaxBatchedValue)
+	budget.Keep(&req.Result)
 }
 
-// attemptTogether makes one attempt at operations that have the same primary. Each operation that fails is
+// attemptBatch makes one attempt at operations that have the same primary. Each operation that fails is
 // then tried again alone.
-func (r *Router) attemptTogether(t retrier, at *Routes, requests []*partition.Request, space *rpc.Space) {
-	for _, q := range requests {
-		if !q.Read {
-			p := at.Of(q.Op.Key)
-			w := writeAttempts{r: r, Write: rpc.Write{Op: q.Op}}
-			w.prepare(at, p)
-			q.Op = w.Op
+func (r *Router) attemptBatch(retry retrier, routes *Routes, requests []*partition.Request, budget *rpc.Space) {
+	for _, req := range requests {
+		if !req.Read {
+			p := routes.Of(req.Op.Key)
+			w := writeAttempts{r: r, Write: rpc.Write{Op: req.Op}}
+			w.prepare(routes, p)
+			req.Op = w.Op
 		}
 	}
-	first := partition.Of(requests[0].Op.Key, len(at.Table))
-	if err := r.ask(t.Caller, at, first, &rpc.Batch{Requests: requests}); err != nil {
-		for _, q := range requests {
-			q.Err = err
+	first := partition.Of(requests[0].Op.Key, len(routes.Table))
+	if err := r.call(retry.Caller, routes, first, &rpc.Batch{Requests: requests}); err != nil {
+		for _, req := range requests {
+			req.Err = err
 		}
 	}
-	var again sync.WaitGroup
-	for _, q := range requests {
-		if !q.Read {
-			p := at.Of(q.Op.Key)
-			at.learnFrom(p, &q.Outcome, q.Err)
+	var retries sync.WaitGroup
+	for _, req := range requests {
+		if !req.Read {
+			p := routes.Of(req.Op.Key)
+			routes.learnFrom(p, &req.Outcome, req.Err)
 		}
-		if q.Err != nil {
-			again.Go(func() { r.tryAgain(t, at, q, space) })
+		if req.Err != nil {
+			retries.Go(func() { r.retryOne(retry, routes, req, budget) })
 		}
 	}
-	again.Wait()
+	retries.Wait()
 }
 
-// tryAgain tries an operation again alone after an attempt that failed. t knows when the operation began.
-func (r *Router) tryAgain(t retrier, at *Routes, q *partition.Request, space *rpc.Space) {
-	p, err := at.Of(q.Op.Key), q.Err
-	if q.Read {
-		if q.Err = nil; t.again(at, p, err) {
-			r.carryOut(t, q, space)
+// retryOne tries an operation again alone after an attempt that failed. t knows when the operation began.
+func (r *Router) retryOne(retry retrier, routes *Routes, req *partition.Request, budget *rpc.Space) {
+	p, err := routes.Of(req.Op.Key), req.Err
+	if req.Read {
+		if req.Err = nil; retry.shouldRetry(routes, p, err) {
+			r.executeOne(retry, req, budget)
 		} else {
-			q.Err = t.failure(partition.ErrUnavailable)
+			req.Err = retry.finalError(partition.ErrUnavailable)
 		}
 		return
 	}
-	w := writeAttempts{r: r, Write: rpc.Write{Op: q.Op}, resetAt: at.Table[p].LostAt()}
-	if w.isFinal(err) || !t.again(at, p, err) {
-		q.Err = w.failure(&t, err)
+	w := writeAttempts{r: r, Write: rpc.Write{Op: req.Op}, resetAt: routes.Table[p].LostAt()}
+	if w.recordFailure(err) || !retry.shouldRetry(routes, p, err) {
+		req.Err = w.finalError(&retry, err)
 	} else {
-		q.Outcome, _, q.Err = w.untilDone(&t)
+		req.Outcome, _, req.Err = w.run(&retry)
 	}
 }

@@ -8,7 +8,7 @@ import (
 )
 
 // The first attempt travels with the batch and the others alone. They must know what the first one may have done.
-func TestAWriteOfALostBatchMayHaveTakenEffect(t *testing.T) {
+func TestBatchWriteStaysAmbiguousAfterLostResponse(t *testing.T) {
 	for _, c := range []struct {
 		name     string
 		replies  []reply
@@ -22,18 +22,18 @@ func TestAWriteOfALostBatchMayHaveTakenEffect(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				net := &script{replies: c.replies}
-				r, stop := start(net, mapWithPrimary(1, 2))
+				net := &scriptedNet{replies: c.replies}
+				r, stop := startRouter(net, mapWithPrimary(1, 2))
 				defer stop()
-				q := &partition.Request{Op: partition.Op{Kind: partition.OpPut, Key: []byte("k"), Value: []byte("v")}}
-				r.Batch(t.Context(), []*partition.Request{q})
-				wantOnly(t, q.Err, c.want)
-				if c.want == nil && (q.Err != nil || q.Outcome.Stamp != 9) {
-					t.Errorf("got %+v, %v, want the outcome", q.Outcome, q.Err)
+				req := &partition.Request{Op: partition.Op{Kind: partition.OpPut, Key: []byte("k"), Value: []byte("v")}}
+				r.Batch(t.Context(), []*partition.Request{req})
+				wantOnly(t, req.Err, c.want)
+				if c.want == nil && (req.Err != nil || req.Outcome.Stamp != 9) {
+					t.Errorf("got %+v, %v, want the outcome", req.Outcome, req.Err)
 				}
 				// q.Op is the operation as it was in the batch.
-				if again := net.sent[1].op; again.ID != q.Op.ID || again.Attempt != c.attempts {
-					t.Errorf("repeated as attempt %d of %v, want attempt %d of %v", again.Attempt, again.ID, c.attempts, q.Op.ID)
+				if retries := net.sent[1].op; retries.ID != req.Op.ID || retries.Attempt != c.attempts {
+					t.Errorf("repeated as attempt %d of %v, want attempt %d of %v", retries.Attempt, retries.ID, c.attempts, req.Op.ID)
 				}
 			})
 		})

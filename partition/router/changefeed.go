@@ -29,9 +29,9 @@ import (
 // behind that node's clock is. So these stamps are closed in the map, which every later primary has
 // (fsm.Raft.CloseStamp). Each primary finds the position in its log from which all stamps are higher.
 
-// feedBytes is about how much memory the answers that wait for the client may take, for all primaries
+// changefeedBufferBytes is about how much memory the answers that wait for the client may take, for all primaries
 // together.
-const feedBytes = 64 << 10
+const changefeedBufferBytes = 64 << 10
 
 // Feed passes the changes of the whole cluster to f, one or more at a time. It goes on until ctx ends, f
 // returns an error, or the node stops, and returns the reason. f may be slow. partition.ErrUnavailable before
@@ -40,99 +40,99 @@ const feedBytes = 64 << 10
 // It begins with the changes since of.Since, or with an EventReset for all keys. An EventSynced then says
 // that the feed is up to date. For each key the feed sends the latest state at least once, and never an older
 // state after a newer one.
-func (r *Router) Feed(ctx context.Context, of partition.Feed, f func([]partition.Event) error) error {
-	t := r.newRetrier(ctx)
-	at, err := t.routes()
+func (r *Router) Feed(ctx context.Context, spec partition.Feed, f func([]partition.Event) error) error {
+	retry := r.newRetrier(ctx)
+	routes, err := retry.routes()
 	if err != nil {
 		return err
 	}
-	if r.closed.age() > checkpointEvery || of.Since.Stamp > at.Stamp {
+	if r.closed.age() > checkpointInterval || spec.Since.Stamp > routes.Stamp {
 		r.closeStamp(ctx, time.Second) // if this is not possible now, the first checkpoint is an older one
-		at = r.routes.Load()
+		routes = r.routes.Load()
 	}
-	fd := &feed{
-		r: r, of: &of, tell: f, begun: t.Begun, parts: make([]feedPart, len(at.Table)),
-		polls: make(map[partition.NodeID]*feedPoll), slow: make(map[partition.NodeID]bool), answers: make(chan *feedPoll),
+	cf := &changefeed{
+		r: r, spec: &spec, emit: f, start: retry.Begun, parts: make([]partitionState, len(routes.Table)),
+		polls: make(map[partition.NodeID]*openPoll), needsBackoff: make(map[partition.NodeID]bool), responses: make(chan *openPoll),
 	}
 	from := rpc.Place{Kind: rpc.AtEnd}
-	resumes := of.Since.Cluster == at.Cluster && of.Since.Stamp <= at.Stamp
+	resumes := spec.Since.Cluster == routes.Cluster && spec.Since.Stamp <= routes.Stamp
 	if resumes {
-		from = rpc.Place{Kind: rpc.AfterStamp, Stamp: of.Since.Stamp}
+		from = rpc.Place{Kind: rpc.AfterStamp, Stamp: spec.Since.Stamp}
 	}
-	fd.all = !resumes && !of.FromNow
-	for i := range fd.parts {
-		fd.parts[i] = feedPart{wanted: of.Partitions == nil, at: from}
+	cf.resetAll = !resumes && !spec.FromNow
+	for i := range cf.parts {
+		cf.parts[i] = partitionState{wanted: spec.Partitions == nil, cursor: from}
 	}
-	if err := at.Has(of.Partitions...); err != nil {
+	if err := routes.Has(spec.Partitions...); err != nil {
 		return err
 	}
-	for _, p := range of.Partitions {
-		fd.parts[p].wanted = true
+	for _, p := range spec.Partitions {
+		cf.parts[p].wanted = true
 	}
-	fd.ctx, fd.cancel = context.WithCancel(ctx)
-	defer fd.wg.Wait()
-	defer fd.cancel()
-	return fd.run()
+	cf.ctx, cf.cancel = context.WithCancel(ctx)
+	defer cf.wg.Wait()
+	defer cf.cancel()
+	return cf.run()
 }
 
-// feed is the feed of one client.
-type feed struct {
-	r      *Router
-	of     *partition.Feed
-	tell   func([]partition.Event) error
-	begun  time.Time
-	all    bool // it begins with all keys that exist
-	synced bool // it has sent everything that existed when it began
-	parts  []feedPart
+// changefeed is the feed of one client.
+type changefeed struct {
+	r        *Router
+	spec     *partition.Feed
+	emit     func([]partition.Event) error
+	start    time.Time
+	resetAll bool // it begins with all keys that exist
+	synced   bool // it has sent everything that existed when it began
+	parts    []partitionState
 
-	ctx     context.Context
-	cancel  context.CancelFunc
-	wg      sync.WaitGroup
-	polls   map[partition.NodeID]*feedPoll // open polls, one to each primary
-	slow    map[partition.NodeID]bool      // the last answer lacked partitions, so the next poll waits a bit
-	answers chan *feedPoll
+	ctx          context.Context
+	cancel       context.CancelFunc
+	wg           sync.WaitGroup
+	polls        map[partition.NodeID]*openPoll // open polls, one to each primary
+	needsBackoff map[partition.NodeID]bool      // the last answer lacked partitions, so the next poll waits a bit
+	responses    chan *openPoll
 }
 
-// feedPart is the state of a feed in one partition.
-type feedPart struct {
+// partitionState is the state of a feed in one partition.
+type partitionState struct {
 	wanted bool
-	at     rpc.Place
+	cursor rpc.Place
 	closed partition.Stamp // everything up to here was sent; 0: the primary has not answered yet
-	poll   *feedPoll       // the open poll that asks for more; nil: none
+	poll   *openPoll       // the open poll that asks for more; nil: none
 }
 
-// feedPoll is an open poll.
-type feedPoll struct {
+// openPoll is an open poll.
+type openPoll struct {
 	to     partition.NodeID
 	cancel context.CancelFunc
-	poll   rpc.Poll
+	req    rpc.Poll
 	err    error
 
 	// For a poll with an ID, which waits until there is news:
 	closed atomic.Uint64      // a partition.Stamp: up to here the primary has nothing to tell
-	giveUp context.CancelFunc // ends the poll with an error, so the feed polls again
+	abort  context.CancelFunc // ends the poll with an error, so the feed polls again
 	missed bool               // the last rpc.Quiet has not named it; checkpoints.moving guards missed
 }
 
-func (f *feed) run() error {
-	checkpoint := time.NewTicker(checkpointEvery)
+func (f *changefeed) run() error {
+	checkpoint := time.NewTicker(checkpointInterval)
 	defer checkpoint.Stop()
-	late := time.NewTimer(f.r.cfg.Timeout)
-	defer late.Stop()
+	syncTimeout := time.NewTimer(f.r.cfg.Timeout)
+	defer syncTimeout.Stop()
 	for {
-		at := f.r.routes.Load()
-		f.ask(at)
+		routes := f.r.routes.Load()
+		f.startPolls(routes)
 		var err error
 		select {
-		case p := <-f.answers:
-			err = f.take(at, p)
-		case <-at.next:
+		case p := <-f.responses:
+			err = f.handleResponse(routes, p)
+		case <-routes.next:
 		case <-checkpoint.C:
 			if f.synced {
-				err = f.tell([]partition.Event{f.checkpoint(at)})
+				err = f.emit([]partition.Event{f.checkpoint(routes)})
 			}
-			f.wg.Go(func() { f.r.moveCheckpoints(f.ctx) })
-		case <-late.C:
+			f.wg.Go(func() { f.r.advanceCheckpoints(f.ctx) })
+		case <-syncTimeout.C:
 			if !f.synced {
 				err = fmt.Errorf("%w: some partitions cannot be read at present", partition.ErrUnavailable)
 			}
@@ -147,13 +147,13 @@ func (f *feed) run() error {
 	}
 }
 
-// ask polls the primaries of all partitions that no open poll asks for. It replaces an open poll to the same
+// startPolls polls the primaries of all partitions that no open poll asks for. It replaces an open poll to the same
 // node. So there is one poll for each node, however often partitions move.
-func (f *feed) ask(at *Routes) {
-	due := make(map[partition.NodeID]*feedPoll)
+func (f *changefeed) startPolls(routes *Routes) {
+	due := make(map[partition.NodeID]*openPoll)
 	for i := range f.parts {
-		p, primary := &f.parts[i], at.Table[i].Primary
-		if !f.mayAsk(p) {
+		p, primary := &f.parts[i], routes.Table[i].Primary
+		if !f.shouldPoll(p) {
 			continue
 		}
 		if p.poll != nil && p.poll.to != primary {
@@ -170,106 +170,108 @@ func (f *feed) ask(at *Routes) {
 		if old := f.polls[to]; old != nil {
 			old.cancel()
 		}
-		due[to] = &feedPoll{to: to, poll: rpc.Poll{
-			Version: at.Version, Wait: f.synced, Prefix: f.of.Prefix, Bytes: feedBytes / len(at.Peers),
+		due[to] = &openPoll{to: to, req: rpc.Poll{
+			Version: routes.Version, Wait: f.synced, Prefix: f.spec.Prefix, Bytes: changefeedBufferBytes / len(routes.Peers),
 		}}
-		if f.synced && at.Level >= rpc.QuietLevel {
-			due[to].poll.ID = 1 + rand.Uint64N(math.MaxUint64)
+		if f.synced && routes.Level >= rpc.ProgressLevel {
+			due[to].req.ID = 1 + rand.Uint64N(math.MaxUint64)
 		}
 		f.polls[to] = due[to]
 	}
 	for i := range f.parts {
 		p := &f.parts[i]
-		if next := due[at.Table[i].Primary]; next != nil && f.mayAsk(p) {
+		if next := due[routes.Table[i].Primary]; next != nil && f.shouldPoll(p) {
 			p.poll = next
-			next.poll.Parts = append(next.poll.Parts, rpc.Part{Partition: partition.ID(i), At: p.at})
+			next.req.Parts = append(next.req.Parts, rpc.Part{Partition: partition.ID(i), At: p.cursor})
 		}
 	}
 	for _, p := range due {
-		f.send(at, p)
+		f.send(routes, p)
 	}
 }
 
-// mayAsk reports whether the feed wants more of a partition now. At first each primary is asked once, so that
+// shouldPoll reports whether the feed wants more of a partition now. At first each primary is asked once, so that
 // the keys that exist when the feed begins come before later changes.
-func (f *feed) mayAsk(p *feedPart) bool { return p.wanted && (f.synced || p.closed == 0) }
+func (f *changefeed) shouldPoll(p *partitionState) bool {
+	return p.wanted && (f.synced || p.closed == 0)
+}
 
 // send sends a poll, and passes its answer to run.
-func (f *feed) send(at *Routes, p *feedPoll) {
+func (f *changefeed) send(routes *Routes, p *openPoll) {
 	ctx, cancel := context.WithCancel(f.ctx)
 	p.cancel = cancel
-	pause := Backoff{last: maxPause}
-	waits := f.slow[p.to]
-	delete(f.slow, p.to)
+	backoff := Backoff{last: maxBackoff}
+	delay := f.needsBackoff[p.to]
+	delete(f.needsBackoff, p.to)
 	f.wg.Go(func() {
 		defer cancel()
-		if waits && !pause.Wait(ctx, at.next) {
+		if delay && !backoff.Wait(ctx, routes.next) {
 			return
 		}
-		limited, done := context.WithTimeout(ctx, f.r.cfg.Timeout)
-		if p.poll.ID != 0 {
-			limited, done = context.WithCancel(ctx)
-			p.giveUp = done
+		callCtx, done := context.WithTimeout(ctx, f.r.cfg.Timeout)
+		if p.req.ID != 0 {
+			callCtx, done = context.WithCancel(ctx)
+			p.abort = done
 			f.r.checkpoints.add(p)
 			defer f.r.checkpoints.remove(p)
 		}
 		defer done()
-		p.err = f.r.ask(rpc.NewCaller(limited), at, p.poll.Parts[0].Partition, &p.poll)
+		p.err = f.r.call(rpc.NewCaller(callCtx), routes, p.req.Parts[0].Partition, &p.req)
 		select {
-		case f.answers <- p:
+		case f.responses <- p:
 		case <-ctx.Done():
 		}
 	})
 }
 
-// take passes a primary's answer to the client. It drops the answer for each partition that another poll has
+// handleResponse passes a primary's answer to the client. It drops the answer for each partition that another poll has
 // asked for since, because that part may be older than what the client already has.
-func (f *feed) take(at *Routes, answer *feedPoll) error {
-	if f.polls[answer.to] == answer {
-		delete(f.polls, answer.to)
+func (f *changefeed) handleResponse(routes *Routes, resp *openPoll) error {
+	if f.polls[resp.to] == resp {
+		delete(f.polls, resp.to)
 	}
 	var events []partition.Event
-	wasCut := false
-	for i := range answer.poll.Parts {
-		part := &answer.poll.Parts[i]
+	truncated := false
+	for i := range resp.req.Parts {
+		part := &resp.req.Parts[i]
 		p := &f.parts[part.Partition]
-		if p.poll != answer {
+		if p.poll != resp {
 			continue
 		}
 		p.poll = nil
-		if answer.err != nil || part.State == rpc.Refused {
-			f.slow[answer.to] = true
-			if why := f.r.cfg.WhyUnserved(part.Partition, time.Since(f.begun)); why != nil && !f.synced {
-				return fmt.Errorf("%w: %w", partition.ErrUnavailable, why)
+		if resp.err != nil || part.State == rpc.Refused {
+			f.needsBackoff[resp.to] = true
+			if reason := f.r.cfg.WhyUnserved(part.Partition, time.Since(f.start)); reason != nil && !f.synced {
+				return fmt.Errorf("%w: %w", partition.ErrUnavailable, reason)
 			}
 		}
-		if answer.err != nil {
+		if resp.err != nil {
 			continue
 		}
 		if part.Moved || part.State == rpc.Complete { // else p.at may be a later one, from checkpoint
-			p.at = part.At
+			p.cursor = part.At
 		}
-		events = appendEvents(events, part, at.Cluster)
+		events = appendEvents(events, part, routes.Cluster)
 		if part.State == rpc.Complete || part.State == rpc.Cut {
-			p.closed = max(p.closed, answer.poll.Closed)
+			p.closed = max(p.closed, resp.req.Closed)
 		}
-		wasCut = wasCut || part.State == rpc.Cut
+		truncated = truncated || part.State == rpc.Cut
 	}
-	if !f.synced && f.allAnswered() {
+	if !f.synced && f.allResponded() {
 		f.synced = true
-		if f.all {
+		if f.resetAll {
 			events = append(events, partition.Event{
-				Kind: partition.EventReset, All: true, Checkpoint: partition.Checkpoint{Cluster: at.Cluster},
+				Kind: partition.EventReset, All: true, Checkpoint: partition.Checkpoint{Cluster: routes.Cluster},
 			})
 		}
-		events = append(events, f.checkpoint(at))
-	} else if f.synced && wasCut {
-		events = append(events, f.checkpoint(at))
+		events = append(events, f.checkpoint(routes))
+	} else if f.synced && truncated {
+		events = append(events, f.checkpoint(routes))
 	}
 	if len(events) == 0 {
 		return nil
 	}
-	return f.tell(events)
+	return f.emit(events)
 }
 
 // appendEvents appends the events for a primary's answer about one partition.
@@ -289,18 +291,18 @@ func appendEvents(list []partition.Event, p *rpc.Part, cluster partition.Cluster
 	return list
 }
 
-func (f *feed) allAnswered() bool {
-	return !slices.ContainsFunc(f.parts, func(p feedPart) bool { return p.wanted && p.closed == 0 })
+func (f *changefeed) allResponded() bool {
+	return !slices.ContainsFunc(f.parts, func(p partitionState) bool { return p.wanted && p.closed == 0 })
 }
 
 // checkpoint returns the event that says up to which stamp the client has all changes.
-func (f *feed) checkpoint(at *Routes) partition.Event {
-	upto := partition.Checkpoint{Cluster: at.Cluster, Stamp: at.Stamp}
+func (f *changefeed) checkpoint(routes *Routes) partition.Event {
+	upto := partition.Checkpoint{Cluster: routes.Cluster, Stamp: routes.Stamp}
 	for i := range f.parts {
 		p := &f.parts[i]
 		if p.poll != nil {
 			if closed := partition.Stamp(p.poll.closed.Load()); closed > p.closed {
-				p.closed, p.at = closed, rpc.Place{Kind: rpc.AfterStamp, Stamp: closed} // for the next primary
+				p.closed, p.cursor = closed, rpc.Place{Kind: rpc.AfterStamp, Stamp: closed} // for the next primary
 			}
 		}
 		if p.wanted {

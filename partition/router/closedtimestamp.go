@@ -12,13 +12,13 @@ import (
 
 // closedStamp is what this node knows of the stamps that the map closes.
 type closedStamp struct {
-	seen    atomic.Pointer[time.Time] // when the map last closed a later one; nil: not since the start
-	closing sync.Mutex
+	advancedAt atomic.Pointer[time.Time] // when the map last closed a later one; nil: not since the start
+	closeMu    sync.Mutex
 }
 
 // age returns how long ago a stamp was closed. Changes of the time of day do not affect it.
 func (c *closedStamp) age() time.Duration {
-	if seen := c.seen.Load(); seen != nil {
+	if seen := c.advancedAt.Load(); seen != nil {
 		return time.Since(*seen)
 	}
 	return math.MaxInt64
@@ -26,13 +26,13 @@ func (c *closedStamp) age() time.Duration {
 
 // NextStamp returns a stamp for the map to close. As a rule this is the time of day. If the clocks of other
 // nodes are ahead, the time of day may not be above the last closed stamp. Then it is the last closed stamp
-// plus one for each microsecond since it was closed, for at most checkpointEvery. That is above all stamps
+// plus one for each microsecond since it was closed, for at most checkpointInterval. That is above all stamps
 // that this node, and others whose clocks are behind, have given since, because they add only one for each
 // write.
 func (r *Router) NextStamp() partition.Stamp {
 	next, last := partition.Stamp(r.cfg.TrustedWallClock().UnixMicro()), r.Map().Stamp
 	if next <= last {
-		next = last + 1 + partition.Stamp(min(r.closed.age(), checkpointEvery)/time.Microsecond)
+		next = last + 1 + partition.Stamp(min(r.closed.age(), checkpointInterval)/time.Microsecond)
 	}
 	return next
 }
@@ -40,10 +40,10 @@ func (r *Router) NextStamp() partition.Stamp {
 // closeStamp closes the stamps up to NextStamp. It does nothing while another call runs, because one attempt
 // is enough for all feeds.
 func (r *Router) closeStamp(ctx context.Context, timeout time.Duration) {
-	if !r.closed.closing.TryLock() {
+	if !r.closed.closeMu.TryLock() {
 		return
 	}
-	defer r.closed.closing.Unlock()
+	defer r.closed.closeMu.Unlock()
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	if err := r.cfg.CloseStamp(ctx, r.NextStamp()); err != nil {

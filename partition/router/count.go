@@ -17,56 +17,56 @@ import (
 //
 // Errors: errors.ErrUnsupported, the cluster has nodes that cannot count; partition.ErrUnavailable; that of add.
 func (r *Router) Count(ctx context.Context, l partition.Listing, add func(keys int) error) error {
-	t := r.newRetrier(ctx)
-	at, err := t.routes()
+	retry := r.newRetrier(ctx)
+	routes, err := retry.routes()
 	if err != nil {
 		return err
 	}
-	if at.Level < rpc.CountLevel {
+	if routes.Level < rpc.CountLevel {
 		return errors.ErrUnsupported
 	}
-	wanted, err := r.partitionsOf(at, &l)
+	wanted, err := r.partitionsOf(routes, &l)
 	if err != nil {
 		return err
 	}
-	var adding sync.Mutex
-	shares, ctx := errgroup.WithContext(ctx)
-	for _, partitions := range at.byPrimary(wanted) {
-		shares.Go(func() error {
-			for q := (rpc.Count{Partitions: partitions, Prefix: l.Prefix, After: l.After}); len(q.Partitions) > 0; {
-				answer, err := r.countStep(ctx, q)
+	var addMu sync.Mutex
+	group, ctx := errgroup.WithContext(ctx)
+	for _, partitions := range routes.byPrimary(wanted) {
+		group.Go(func() error {
+			for req := (rpc.Count{Partitions: partitions, Prefix: l.Prefix, After: l.After}); len(req.Partitions) > 0; {
+				resp, err := r.countStep(ctx, req)
 				if err == nil {
-					adding.Lock()
-					err = add(answer.Keys)
-					adding.Unlock()
+					addMu.Lock()
+					err = add(resp.Keys)
+					addMu.Unlock()
 				}
 				if err != nil {
 					return err
 				}
-				q.Partitions, q.Resume = q.Partitions[answer.Finished:], answer.Resume
+				req.Partitions, req.Resume = req.Partitions[resp.Finished:], resp.Resume
 			}
 			return nil
 		})
 	}
-	return shares.Wait()
+	return group.Wait()
 }
 
 // countStep asks the present primary of the first partition. So a count goes on at the key where it was if
 // partitions move.
-func (r *Router) countStep(ctx context.Context, q rpc.Count) (rpc.Count, error) {
-	t := r.newRetrier(ctx)
+func (r *Router) countStep(ctx context.Context, req rpc.Count) (rpc.Count, error) {
+	retry := r.newRetrier(ctx)
 	for ctx.Err() == nil {
-		at, err := t.routes()
+		routes, err := retry.routes()
 		if err != nil {
-			return q, err
+			return req, err
 		}
-		answer := q
-		if err = r.ask(t.Caller, at, q.Partitions[0], &answer); err == nil {
-			return answer, nil
+		resp := req
+		if err = r.call(retry.Caller, routes, req.Partitions[0], &resp); err == nil {
+			return resp, nil
 		}
-		if !t.again(at, q.Partitions[0], err) {
+		if !retry.shouldRetry(routes, req.Partitions[0], err) {
 			break
 		}
 	}
-	return q, t.failure(partition.ErrUnavailable)
+	return req, retry.finalError(partition.ErrUnavailable)
 }

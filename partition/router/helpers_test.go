@@ -22,21 +22,21 @@ type reply struct {
 	hang bool // until the call's context ends
 }
 
-// script is a Net that answers requests in order, the last reply again and again, and notes them.
-type script struct {
+// scriptedNet is a Net that answers requests in order, the last reply again and again, and notes them.
+type scriptedNet struct {
 	mu      sync.Mutex
 	replies []reply
-	sent    []sent
+	sent    []sentRequest
 }
 
-type sent struct {
+type sentRequest struct {
 	to   partition.NodeID
 	lane partition.Lane
 	op   partition.Op // of a write
 	key  string       // of a read
 }
 
-func (s *script) Call(ctx context.Context, to partition.NodeID, lane partition.Lane, body ...[]byte) ([]byte, error) {
+func (s *scriptedNet) Call(ctx context.Context, to partition.NodeID, lane partition.Lane, body ...[]byte) ([]byte, error) {
 	r, err := s.next(to, lane, slices.Concat(body...))
 	if err != nil {
 		return nil, err
@@ -44,24 +44,24 @@ func (s *script) Call(ctx context.Context, to partition.NodeID, lane partition.L
 	return r.play(ctx)
 }
 
-func (s *script) Wait(ctx context.Context, to partition.NodeID, body []byte) ([]byte, error) {
+func (s *scriptedNet) Wait(ctx context.Context, to partition.NodeID, body []byte) ([]byte, error) {
 	return s.Call(ctx, to, partition.Small, body)
 }
 
 // next notes a request and returns the reply to it.
-func (s *script) next(to partition.NodeID, lane partition.Lane, body []byte) (reply, error) {
+func (s *scriptedNet) next(to partition.NodeID, lane partition.Lane, body []byte) (reply, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	c := sent{to: to, lane: lane}
-	q, err := rpc.DecodeRequest(body)
+	c := sentRequest{to: to, lane: lane}
+	req, err := rpc.DecodeRequest(body)
 	if err != nil {
 		return reply{}, err
 	}
-	switch q := q.(type) {
+	switch req := req.(type) {
 	case *rpc.Write:
-		c.op = q.Op
+		c.op = req.Op
 	case *rpc.Read:
-		c.key = string(q.Key)
+		c.key = string(req.Key)
 	}
 	s.sent = append(s.sent, c)
 	return s.replies[min(len(s.sent), len(s.replies))-1], nil
@@ -88,9 +88,9 @@ func mapWithPrimary(version partition.Version, primary partition.NodeID) *partit
 	return m
 }
 
-// start returns the Router of node 1, which is not primary of any partition; call stop. If m is nil, the map
+// startRouter returns the Router of node 1, which is not primary of any partition; call stop. If m is nil, the map
 // does not show the node yet.
-func start(net Net, m *partition.Map) (r *Router, stop func()) {
+func startRouter(net Net, m *partition.Map) (r *Router, stop func()) {
 	ctx, cancel := context.WithCancel(context.Background())
 	r = New(ctx, Config{
 		Self: 1, Incarnation: 1, Net: net, Timeout: 2 * time.Second, TrustedWallClock: time.Now, Logger: slog.New(slog.DiscardHandler),
@@ -115,18 +115,18 @@ func start(net Net, m *partition.Map) (r *Router, stop func()) {
 var (
 	lost        = reply{err: errors.New("connection lost")}
 	notSent     = reply{err: fmt.Errorf("dial: %w", wire.ErrNotSent)}
-	notPrimary  = answered(new(rpc.Write), partition.ErrNotPrimary)
-	unavailable = answered(new(rpc.Write), partition.ErrUnavailable)
-	unknown     = answered(new(rpc.Write), partition.ErrUnknown)
-	oldID       = answered(&rpc.Write{Outcome: partition.Outcome{Commit: 300}}, partition.ErrOldID)
+	notPrimary  = replyWith(new(rpc.Write), partition.ErrNotPrimary)
+	unavailable = replyWith(new(rpc.Write), partition.ErrUnavailable)
+	unknown     = replyWith(new(rpc.Write), partition.ErrUnknown)
+	oldID       = replyWith(&rpc.Write{Outcome: partition.Outcome{Commit: 300}}, partition.ErrOldID)
 	garbage     = reply{body: []byte{200}}
 	hang        = reply{hang: true}
-	done        = answered(&rpc.Write{Outcome: partition.Outcome{Stamp: 9, Commit: 400}}, nil)
+	done        = replyWith(&rpc.Write{Outcome: partition.Outcome{Stamp: 9, Commit: 400}}, nil)
 )
 
-// answered is the reply of a node that has answered q, or refused it with err.
-func answered(q rpc.Call, err error) reply {
-	head, rest := rpc.EncodeResponse(q, err)
+// replyWith is the reply of a node that has answered q, or refused it with err.
+func replyWith(req rpc.Call, err error) reply {
+	head, rest := rpc.EncodeResponse(req, err)
 	return reply{body: append(head, rest...)}
 }
 

@@ -46,20 +46,20 @@ func (k *knownCommit) learn(resetAt partition.Version, seq partition.Seq) {
 }
 
 // learnFrom notes the commit sequence that came with the end of a write.
-func (at *Routes) learnFrom(p partition.ID, out *partition.Outcome, err error) {
+func (routes *Routes) learnFrom(p partition.ID, out *partition.Outcome, err error) {
 	if err == nil || errors.Is(err, partition.ErrOldID) {
-		at.commits[p].learn(at.Table[p].LostAt(), out.Commit)
+		routes.commits[p].learn(routes.Table[p].LostAt(), out.Commit)
 	}
 }
 
 // LearnCommit notes the commit sequence that a primary reports for a partition. by is the version of the
 // primary's map. If the partition was reset after that version, the report is ignored.
-func (r *Router) LearnCommit(p partition.ID, by partition.Version, seq partition.Seq) {
-	at := r.routes.Load()
-	if int(p) >= len(at.commits) {
+func (r *Router) LearnCommit(p partition.ID, ringVersion partition.Version, seq partition.Seq) {
+	routes := r.routes.Load()
+	if int(p) >= len(routes.commits) {
 		return
 	}
-	if resetAt := at.Table[p].LostAt(); resetAt <= by {
-		at.commits[p].learn(resetAt, seq)
+	if resetAt := routes.Table[p].LostAt(); resetAt <= ringVersion {
+		routes.commits[p].learn(resetAt, seq)
 	}
 }

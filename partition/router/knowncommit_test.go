@@ -8,7 +8,7 @@ import (
 	"pipelinedht/partition"
 )
 
-func TestACommitSequenceCountsOnlySinceItsPartitionBeganAnew(t *testing.T) {
+func TestKnownCommitIgnoresSequencesFromBeforeReset(t *testing.T) {
 	r := New(t.Context(), Config{})
 	r.Adopt(&partition.Map{Version: 1, Table: make([]partition.Row, 2)}, true)
 	learn := func(by partition.Version, seqs ...partition.Seq) {
@@ -23,7 +23,7 @@ func TestACommitSequenceCountsOnlySinceItsPartitionBeganAnew(t *testing.T) {
 	if w.Op.MadeAfter != 300 {
 		t.Fatalf("a write was made after %d, want 300", w.Op.MadeAfter)
 	}
-	w.maybeDone = true
+	w.ambiguous = true
 
 	r.Adopt(&partition.Map{Version: 7, Table: []partition.Row{{ResetAt: 7}, {}}}, true)
 	learn(6, 600, 410) // from a node that does not know yet that partition 0 was reset
@@ -43,7 +43,7 @@ func TestACommitSequenceCountsOnlySinceItsPartitionBeganAnew(t *testing.T) {
 
 // A primary looks for an ID only among the entries after MadeAfter. If MadeAfter were raised when the write
 // may already have been carried out, the write could be carried out twice.
-func TestMadeAfterIsRaisedOnlyWhereSurelyNothingWasDone(t *testing.T) {
+func TestMadeAfterRisesOnlyIfNoAttemptWasAmbiguous(t *testing.T) {
 	for _, c := range []struct {
 		name      string
 		first     []reply
@@ -59,11 +59,11 @@ func TestMadeAfterIsRaisedOnlyWhereSurelyNothingWasDone(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				net := &script{replies: append(c.first, done)}
-				r, stop := start(net, mapWithPrimary(1, 2))
+				net := &scriptedNet{replies: append(c.first, done)}
+				r, stop := startRouter(net, mapWithPrimary(1, 2))
 				defer stop()
 				r.LearnCommit(0, 1, 300)
-				time.AfterFunc(minPause/2, func() { r.LearnCommit(0, 1, 500) })
+				time.AfterFunc(minBackoff/2, func() { r.LearnCommit(0, 1, 500) })
 				if _, _, err := r.Write(t.Context(), partition.Op{Kind: partition.OpPut, Key: []byte("k")}); err != nil {
 					t.Error(err)
 				}
@@ -71,7 +71,7 @@ func TestMadeAfterIsRaisedOnlyWhereSurelyNothingWasDone(t *testing.T) {
 				for i := range ids {
 					ids[i] = 1
 				}
-				checkSendings(t, net.sent, ids, c.attempts, c.madeAfter)
+				checkAttempts(t, net.sent, ids, c.attempts, c.madeAfter)
 			})
 		})
 	}

@@ -13,73 +13,73 @@ import (
 // List returns one page of a listing. It asks all primaries at the same time, and tries until each partition
 // has answered or the time is up. So no partition is ever left out. The errors are partition.ErrUnavailable.
 func (r *Router) List(ctx context.Context, l partition.Listing) (partition.Page, error) {
-	t := r.newRetrier(ctx)
-	at, err := t.routes()
+	retry := r.newRetrier(ctx)
+	routes, err := retry.routes()
 	if err != nil {
 		return partition.Page{}, err
 	}
-	if l.Partitions, err = r.partitionsOf(at, &l); err != nil {
+	if l.Partitions, err = r.partitionsOf(routes, &l); err != nil {
 		return partition.Page{}, err
 	}
 	if len(l.Partitions) == 0 {
-		return partition.Page{Cluster: at.Cluster}, nil
+		return partition.Page{Cluster: routes.Cluster}, nil
 	}
 	var streams []*merge.Stream
 	for missing := l.Partitions; ; {
-		var last error
-		answers := r.askPrimaries(&t, at, &l, missing)
+		var lastErr error
+		responses := r.listFromPrimaries(&retry, routes, &l, missing)
 		missing = nil
-		for _, a := range answers {
-			if a.Why != nil {
-				last = a.Why
+		for _, resp := range responses {
+			if resp.Why != nil {
+				lastErr = resp.Why
 			}
-			missing = append(missing, a.Refused...)
-			streams = append(streams, &merge.Stream{Items: a.Page.Items, After: a.Page.Next, Done: a.Page.Next == nil})
+			missing = append(missing, resp.Refused...)
+			streams = append(streams, &merge.Stream{Items: resp.Page.Items, After: resp.Page.Next, Done: resp.Page.Next == nil})
 		}
 		if len(missing) == 0 {
 			break
 		}
 		slices.Sort(missing)
-		if !t.again(at, missing[0], last) {
-			return partition.Page{}, t.failure(partition.ErrUnavailable)
+		if !retry.shouldRetry(routes, missing[0], lastErr) {
+			return partition.Page{}, retry.finalError(partition.ErrUnavailable)
 		}
-		if at, err = t.routes(); err != nil {
+		if routes, err = retry.routes(); err != nil {
 			return partition.Page{}, err
 		}
 	}
 	page := merge.Page(&l, streams, nil, nil)
-	page.Cluster = at.Cluster
+	page.Cluster = routes.Cluster
 	return page, nil
 }
 
 // partitionsOf returns the partitions that a listing is about.
-func (r *Router) partitionsOf(at *Routes, l *partition.Listing) (partitions []partition.ID, err error) {
+func (r *Router) partitionsOf(routes *Routes, l *partition.Listing) (partitions []partition.ID, err error) {
 	if l.Partitions != nil {
-		return l.Partitions, at.Has(l.Partitions...)
+		return l.Partitions, routes.Has(l.Partitions...)
 	}
-	for p := range partition.ID(len(at.Table)) {
-		if !l.Own || at.Table[p].Primary == r.cfg.Self {
+	for p := range partition.ID(len(routes.Table)) {
+		if !l.Own || routes.Table[p].Primary == r.cfg.Self {
 			partitions = append(partitions, p)
 		}
 	}
 	return partitions, nil
 }
 
-// askPrimaries asks the primaries of these partitions for a page, all at the same time.
-func (r *Router) askPrimaries(t *retrier, at *Routes, l *partition.Listing, wanted []partition.ID) []*rpc.List {
-	var answers []*rpc.List
+// listFromPrimaries asks the primaries of these partitions for a page, all at the same time.
+func (r *Router) listFromPrimaries(retry *retrier, routes *Routes, l *partition.Listing, wanted []partition.ID) []*rpc.List {
+	var responses []*rpc.List
 	var wg sync.WaitGroup
-	for _, partitions := range at.byPrimary(wanted) {
-		q := &rpc.List{Listing: shareOf(l, partitions)}
-		answers = append(answers, q)
+	for _, partitions := range routes.byPrimary(wanted) {
+		req := &rpc.List{Listing: shareOf(l, partitions)}
+		responses = append(responses, req)
 		wg.Go(func() {
-			if err := r.ask(t.Caller, at, partitions[0], q); err != nil {
-				*q = rpc.List{Refused: partitions, Why: err}
+			if err := r.call(retry.Caller, routes, partitions[0], req); err != nil {
+				*req = rpc.List{Refused: partitions, Why: err}
 			}
 		})
 	}
 	wg.Wait()
-	return answers
+	return responses
 }
 
 // shareOf returns the part of a listing that the primary of some partitions is asked for. Keys are spread by

@@ -10,26 +10,26 @@ import (
 // Get reads a key, whichever node is its primary. It tries until there is an answer or the time is up
 // (Config.Timeout, or ctx). A value of more than most bytes is left out, and Record.LeftOut is then its
 // length. The caller closes the Result. The errors are partition.ErrUnavailable. Get does not keep key.
-func (r *Router) Get(ctx context.Context, key []byte, most int) (partition.Result, error) {
-	t := r.newRetrier(ctx)
-	return r.get(&t, key, most)
+func (r *Router) Get(ctx context.Context, key []byte, maxBytes int) (partition.Result, error) {
+	retry := r.newRetrier(ctx)
+	return r.get(&retry, key, maxBytes)
 }
 
-func (r *Router) get(t *retrier, key []byte, most int) (partition.Result, error) {
+func (r *Router) get(retry *retrier, key []byte, maxBytes int) (partition.Result, error) {
 	for {
-		at, err := t.routes()
+		routes, err := retry.routes()
 		if err != nil {
 			return partition.Result{}, err
 		}
-		p := at.Of(key)
-		q := &rpc.Read{Key: key, MaxBytes: most}
-		err = r.ask(t.Caller, at, p, q)
-		if q.Result.Info = at.info(p); err == nil {
-			q.Result.ServedBy = at.primaryName(p)
-			return q.Result, nil
+		p := routes.Of(key)
+		req := &rpc.Read{Key: key, MaxBytes: maxBytes}
+		err = r.call(retry.Caller, routes, p, req)
+		if req.Result.Info = routes.info(p); err == nil {
+			req.Result.ServedBy = routes.primaryName(p)
+			return req.Result, nil
 		}
-		if !t.again(at, p, err) {
-			return q.Result, t.failure(partition.ErrUnavailable)
+		if !retry.shouldRetry(routes, p, err) {
+			return req.Result, retry.finalError(partition.ErrUnavailable)
 		}
 	}
 }

@@ -8,13 +8,13 @@ import (
 	"pipelinedht/partition/rpc"
 )
 
-func TestAReadIsRepeatedUntilItIsAnswered(t *testing.T) {
-	found := answered(&rpc.Read{Result: partition.Result{Found: true, Record: partition.Record{Stamp: 5, Value: []byte("v")}}}, nil)
+func TestReadRetriesUntilSuccess(t *testing.T) {
+	found := replyWith(&rpc.Read{Result: partition.Result{Found: true, Record: partition.Record{Stamp: 5, Value: []byte("v")}}}, nil)
 	for _, c := range []struct {
-		name    string
-		most    int
-		replies []reply
-		lanes   []partition.Lane
+		name     string
+		maxBytes int
+		replies  []reply
+		lanes    []partition.Lane
 	}{
 		{"at once", 1 << 10, []reply{found}, []partition.Lane{partition.Small}},
 		{"after faults of all kinds", 1 << 10, []reply{lost, notSent, unavailable, garbage, found}, []partition.Lane{0: 1, 1, 1, 1, 1}},
@@ -22,10 +22,10 @@ func TestAReadIsRepeatedUntilItIsAnswered(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				net := &script{replies: c.replies}
-				r, stop := start(net, mapWithPrimary(1, 2))
+				net := &scriptedNet{replies: c.replies}
+				r, stop := startRouter(net, mapWithPrimary(1, 2))
 				defer stop()
-				res, err := r.Get(t.Context(), []byte("k"), c.most)
+				res, err := r.Get(t.Context(), []byte("k"), c.maxBytes)
 				if err != nil || !res.Found || string(res.Record.Value) != "v" || res.ServedBy != "peer2" || res.Version != 1 {
 					t.Errorf("got %+v, %v", res, err)
 				}

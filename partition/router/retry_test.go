@@ -9,9 +9,9 @@ import (
 	"pipelinedht/partition"
 )
 
-func TestACancelledWriteIsUnknownAndACancelledReadIsNot(t *testing.T) {
+func TestCancellationIsUnknownForWritesOnly(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r, stop := start(&script{replies: []reply{hang}}, mapWithPrimary(1, 2))
+		r, stop := startRouter(&scriptedNet{replies: []reply{hang}}, mapWithPrimary(1, 2))
 		defer stop()
 		ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
 		defer cancel()
@@ -22,10 +22,10 @@ func TestACancelledWriteIsUnknownAndACancelledReadIsNot(t *testing.T) {
 	})
 }
 
-func TestNothingIsDoneBeforeTheMapShowsTheNode(t *testing.T) {
+func TestRequestsWaitUntilMapShowsNodeUp(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		net := &script{replies: []reply{done}}
-		r, stop := start(net, nil)
+		net := &scriptedNet{replies: []reply{done}}
+		r, stop := startRouter(net, nil)
 		defer stop()
 		_, _, err := r.Write(t.Context(), partition.Op{Kind: partition.OpPut, Key: []byte("k")})
 		wantOnly(t, err, partition.ErrUnavailable)

@@ -41,7 +41,7 @@ type Config struct {
 	Net         Net
 	// Here answers requests for which this node is the primary.
 	Here interface {
-		Execute(by rpc.Caller, q rpc.Call) error
+		Execute(by rpc.Caller, req rpc.Call) error
 	}
 	// CloseStamp closes the stamps up to s in the map: see partition.Map.Stamp. Before it returns, Adopt was
 	// called with that map.
@@ -57,10 +57,10 @@ type Router struct {
 	cfg         Config
 	ctx         context.Context        // ends with the node's copies
 	routes      atomic.Pointer[Routes] // never nil
-	calls       calls                  // requests that take no longer than Config.Timeout
-	waits       calls                  // requests that may take hours, and end with the primary's term
-	operations  atomic.Uint64          // counter of the last OpID given
-	awaiting    atomic.Int64           // calls of Await
+	inflight    callSet                // requests that take no longer than Config.Timeout
+	longPolls   callSet                // requests that may take hours, and end with the primary's term
+	lastOpID    atomic.Uint64          // counter of the last OpID given
+	awaiters    atomic.Int64           // calls of Await
 	closed      closedStamp
 	checkpoints checkpoints
 }

@@ -32,44 +32,44 @@ func (r *Router) Map() *partition.Map { return r.routes.Load().Map }
 // shows this node's present incarnation.
 func (r *Router) Adopt(m *partition.Map, up bool) {
 	old := r.routes.Load()
-	at := &Routes{Map: m, Up: up, commits: old.commits, next: make(chan struct{})}
-	if at.commits == nil {
-		at.commits = make([]knownCommit, len(m.Table))
+	routes := &Routes{Map: m, Up: up, commits: old.commits, next: make(chan struct{})}
+	if routes.commits == nil {
+		routes.commits = make([]knownCommit, len(m.Table))
 	}
 	if old.Map != nil && m.Stamp > old.Stamp {
 		now := time.Now()
-		r.closed.seen.Store(&now)
+		r.closed.advancedAt.Store(&now)
 	}
-	r.routes.Store(at)
-	r.waits.endOld(m)
+	r.routes.Store(routes)
+	r.longPolls.cancelStale(m)
 	close(old.next)
 }
 
 // WaitFor returns the first Routes for which ready returns true. False: ctx or the Router has ended before.
 func (r *Router) WaitFor(ctx context.Context, ready func(*Routes) bool) (*Routes, bool) {
 	for {
-		at := r.routes.Load()
-		if ready(at) {
-			return at, true
+		routes := r.routes.Load()
+		if ready(routes) {
+			return routes, true
 		}
 		select {
-		case <-at.next:
+		case <-routes.next:
 		case <-ctx.Done():
-			return at, false
+			return routes, false
 		case <-r.ctx.Done():
-			return at, false
+			return routes, false
 		}
 	}
 }
 
 // Of returns the partition of a key.
-func (at *Routes) Of(key []byte) partition.ID { return partition.Of(key, len(at.Table)) }
+func (routes *Routes) Of(key []byte) partition.ID { return partition.Of(key, len(routes.Table)) }
 
 // Has returns ErrNoPartition unless the cluster has all these partitions. A client or an old node may ask for
 // any number.
-func (at *Routes) Has(partitions ...partition.ID) error {
+func (routes *Routes) Has(partitions ...partition.ID) error {
 	for _, p := range partitions {
-		if int(p) >= len(at.Table) {
+		if int(p) >= len(routes.Table) {
 			return fmt.Errorf("%w %d in this cluster", ErrNoPartition, p)
 		}
 	}
@@ -78,30 +78,30 @@ func (at *Routes) Has(partitions ...partition.ID) error {
 
 // checkLevel returns an error if the cluster still has a node that does not know the operation. The level never
 // falls, so no earlier attempt has been sent.
-func (at *Routes) checkLevel(op *partition.Op) error {
-	if op.Kind != partition.OpAdd && !op.KeepEnd || at.Level >= partition.AddLevel {
+func (routes *Routes) checkLevel(op *partition.Op) error {
+	if op.Kind != partition.OpAdd && !op.KeepEnd || routes.Level >= partition.AddLevel {
 		return nil
 	}
-	oldest := slices.MinFunc(at.Peers, func(a, b partition.Peer) int { return cmp.Compare(a.Level, b.Level) })
+	oldest := slices.MinFunc(routes.Peers, func(a, b partition.Peer) int { return cmp.Compare(a.Level, b.Level) })
 	return fmt.Errorf("%w: node %s has an older release, which cannot do this: upgrade it first", partition.ErrUnavailable, oldest.Name)
 }
 
 // info says which map an operation used.
-func (at *Routes) info(p partition.ID) partition.Info {
-	return partition.Info{Partition: p, Version: at.Version}
+func (routes *Routes) info(p partition.ID) partition.Info {
+	return partition.Info{Partition: p, Version: routes.Version}
 }
 
 // primaryName returns the name of a partition's primary.
-func (at *Routes) primaryName(p partition.ID) string {
-	peer, _ := at.Peer(at.Table[p].Primary)
+func (routes *Routes) primaryName(p partition.ID) string {
+	peer, _ := routes.Peer(routes.Table[p].Primary)
 	return peer.Name
 }
 
 // byPrimary groups partitions by their primary, and keeps their order.
-func (at *Routes) byPrimary(partitions []partition.ID) map[partition.NodeID][]partition.ID {
+func (routes *Routes) byPrimary(partitions []partition.ID) map[partition.NodeID][]partition.ID {
 	groups := make(map[partition.NodeID][]partition.ID)
 	for _, p := range partitions {
-		primary := at.Table[p].Primary
+		primary := routes.Table[p].Primary
 		groups[primary] = append(groups[primary], p)
 	}
 	return groups

@@ -20,59 +20,59 @@ func (r *Router) Snapshot(
 	return r.SnapshotOf(ctx, p, nil, reserve, f)
 }
 
-// prefixLevel is the feature level from which on primaries know rpc.SnapshotPage.Prefix.
-const prefixLevel partition.Level = 4
+// snapshotPrefixLevel is the feature level from which on primaries know rpc.SnapshotPage.Prefix.
+const snapshotPrefixLevel partition.Level = 4
 
 // SnapshotOf is Snapshot for the keys with a prefix.
 func (r *Router) SnapshotOf(
 	ctx context.Context, p partition.ID, prefix []byte, reserve func(bytes int) (release func(), err error), f func(partition.Page) error,
 ) error {
-	q := rpc.SnapshotPage{Partition: p, MaxBytes: rpc.SnapshotPageBytes}
-	if m := r.Map(); m != nil && m.Level >= prefixLevel {
-		q.Prefix = prefix
+	req := rpc.SnapshotPage{Partition: p, MaxBytes: rpc.SnapshotPageBytes}
+	if m := r.Map(); m != nil && m.Level >= snapshotPrefixLevel {
+		req.Prefix = prefix
 	}
 	isUnwanted := func(item partition.Listed) bool { return !bytes.HasPrefix(item.Key, prefix) } // below that level
 	release := func() {}
 	defer func() { release() }()
 	for {
-		cluster, err := r.readPiece(ctx, &q)
+		cluster, err := r.readSnapshotPage(ctx, &req)
 		if err != nil {
 			return err
 		}
-		if q.Needs > 0 {
-			if release, err = reserve(q.Needs); err != nil {
+		if req.Needs > 0 {
+			if release, err = reserve(req.Needs); err != nil {
 				return err
 			}
-			q.MaxBytes = q.Needs
+			req.MaxBytes = req.Needs
 			continue
 		}
-		if err := f(partition.Page{Items: slices.DeleteFunc(q.Items, isUnwanted), Cluster: cluster}); err != nil || q.View == 0 {
+		if err := f(partition.Page{Items: slices.DeleteFunc(req.Items, isUnwanted), Cluster: cluster}); err != nil || req.View == 0 {
 			return err
 		}
 		release()
-		release, q.MaxBytes = func() {}, rpc.SnapshotPageBytes
+		release, req.MaxBytes = func() {}, rpc.SnapshotPageBytes
 	}
 }
 
-// readPiece asks the partition's primary for the next piece. Only the first request, which opens the view,
+// readSnapshotPage asks the partition's primary for the next piece. Only the first request, which opens the view,
 // can be repeated.
-func (r *Router) readPiece(ctx context.Context, q *rpc.SnapshotPage) (partition.ClusterID, error) {
-	t := r.newRetrier(ctx)
+func (r *Router) readSnapshotPage(ctx context.Context, req *rpc.SnapshotPage) (partition.ClusterID, error) {
+	retry := r.newRetrier(ctx)
 	for {
-		at, err := t.routes()
+		routes, err := retry.routes()
 		if err != nil {
 			return 0, err
 		}
-		if err := at.Has(q.Partition); err != nil {
+		if err := routes.Has(req.Partition); err != nil {
 			return 0, err
 		}
-		answer := *q
-		if err = r.ask(t.Caller, at, q.Partition, &answer); err == nil {
-			*q = answer
-			return at.Cluster, nil
+		resp := *req
+		if err = r.call(retry.Caller, routes, req.Partition, &resp); err == nil {
+			*req = resp
+			return routes.Cluster, nil
 		}
-		if q.View != 0 || !t.again(at, q.Partition, err) {
-			return 0, t.failure(partition.ErrUnavailable)
+		if req.View != 0 || !retry.shouldRetry(routes, req.Partition, err) {
+			return 0, retry.finalError(partition.ErrUnavailable)
 		}
 	}
 }

@@ -17,22 +17,22 @@ import (
 //   - partition.ErrNoSpace: the same, and it makes no sense to try again soon.
 //   - partition.ErrUnknown: the operation may have taken effect, or may do so later.
 func (r *Router) Write(ctx context.Context, op partition.Op) (partition.Outcome, partition.Info, error) {
-	t := r.newRetrier(ctx)
-	return r.write(&t, op)
+	retry := r.newRetrier(ctx)
+	return r.write(&retry, op)
 }
 
-func (r *Router) write(t *retrier, op partition.Op) (partition.Outcome, partition.Info, error) {
+func (r *Router) write(retry *retrier, op partition.Op) (partition.Outcome, partition.Info, error) {
 	w := writeAttempts{r: r, Write: rpc.Write{Op: op}}
-	return w.untilDone(t)
+	return w.run(retry)
 }
 
 // WriteNow is Write, but fails at once if no primary can carry the operation out now. The router must have
 // a map. That is always so, because only copies call WriteNow, and they exist only after the first map.
 func (r *Router) WriteNow(ctx context.Context, op partition.Op) error {
-	at, w, by := r.routes.Load(), writeAttempts{r: r, Write: rpc.Write{Op: op}}, rpc.NewCaller(ctx)
+	routes, w, caller := r.routes.Load(), writeAttempts{r: r, Write: rpc.Write{Op: op}}, rpc.NewCaller(ctx)
 	for {
-		err := w.attempt(by, at, at.Of(op.Key))
-		if err == nil || w.isFinal(err) || !errors.Is(err, partition.ErrOldID) {
+		err := w.attempt(caller, routes, routes.Of(op.Key))
+		if err == nil || w.recordFailure(err) || !errors.Is(err, partition.ErrOldID) {
 			return err
 		}
 	}
@@ -52,84 +52,84 @@ func (r *Router) WriteNow(ctx context.Context, op partition.Op) error {
 type writeAttempts struct {
 	rpc.Write
 	r         *Router
-	maybeDone bool              // an attempt may have been carried out
+	ambiguous bool              // an attempt may have been carried out
 	resetAt   partition.Version // of the partition when Op.MadeAfter was set
 }
 
-// untilDone makes attempts until the outcome is known or the time is up.
-func (w *writeAttempts) untilDone(t *retrier) (partition.Outcome, partition.Info, error) {
+// run makes attempts until the outcome is known or the time is up.
+func (w *writeAttempts) run(retry *retrier) (partition.Outcome, partition.Info, error) {
 	for {
-		at, err := t.routes()
+		routes, err := retry.routes()
 		if err != nil {
-			return partition.Outcome{}, partition.Info{}, w.failure(t, err)
+			return partition.Outcome{}, partition.Info{}, w.finalError(retry, err)
 		}
-		p := at.Of(w.Op.Key)
-		info := at.info(p)
-		if err = at.checkLevel(&w.Op); err != nil {
+		p := routes.Of(w.Op.Key)
+		info := routes.info(p)
+		if err = routes.checkLevel(&w.Op); err != nil {
 			return partition.Outcome{}, info, err
 		}
-		if err = w.attempt(t.Caller, at, p); err == nil {
-			info.ServedBy = at.primaryName(p)
+		if err = w.attempt(retry.Caller, routes, p); err == nil {
+			info.ServedBy = routes.primaryName(p)
 			return w.Outcome, info, nil
 		}
-		if w.isFinal(err) || !t.again(at, p, err) {
-			return partition.Outcome{}, info, w.failure(t, err)
+		if w.recordFailure(err) || !retry.shouldRetry(routes, p, err) {
+			return partition.Outcome{}, info, w.finalError(retry, err)
 		}
 	}
 }
 
 // attempt sends the write to its primary once.
-func (w *writeAttempts) attempt(by rpc.Caller, at *Routes, p partition.ID) error {
-	w.prepare(at, p)
-	err := w.r.ask(by, at, p, &w.Write)
-	at.learnFrom(p, &w.Outcome, err)
+func (w *writeAttempts) attempt(caller rpc.Caller, routes *Routes, p partition.ID) error {
+	w.prepare(routes, p)
+	err := w.r.call(caller, routes, p, &w.Write)
+	routes.learnFrom(p, &w.Outcome, err)
 	return err
 }
 
 // prepare sets the fields of the operation for the next attempt.
-func (w *writeAttempts) prepare(at *Routes, p partition.ID) {
-	op, row := &w.Op, &at.Table[p]
+func (w *writeAttempts) prepare(routes *Routes, p partition.ID) {
+	op, row := &w.Op, &routes.Table[p]
 	op.Term = row.Term
 	op.Attempt++
 	if op.ID == (partition.OpID{}) {
 		op.ID = partition.OpID{
-			Node: w.r.cfg.Self, Incarnation: w.r.cfg.Incarnation, Counter: w.r.operations.Add(1),
+			Node: w.r.cfg.Self, Incarnation: w.r.cfg.Incarnation, Counter: w.r.lastOpID.Add(1),
 		}
 	}
 	switch {
-	case !w.maybeDone:
-		op.Attempt, op.MadeAfter, w.resetAt = 1, at.commits[p].get(row.LostAt()), row.LostAt()
+	case !w.ambiguous:
+		op.Attempt, op.MadeAfter, w.resetAt = 1, routes.commits[p].get(row.LostAt()), row.LostAt()
 	case w.resetAt != row.LostAt(): // the partition's log has gone back, so the old sequence has no meaning
 		op.MadeAfter, w.resetAt = 0, row.LostAt()
 	}
 }
 
-// isFinal notes how an attempt failed, and reports whether there must be no other attempt.
-func (w *writeAttempts) isFinal(err error) bool {
-	if !didNothing(err) {
-		w.maybeDone = true
+// recordFailure notes how an attempt failed, and reports whether there must be no other attempt.
+func (w *writeAttempts) recordFailure(err error) bool {
+	if !hadNoEffect(err) {
+		w.ambiguous = true
 	}
 	switch {
-	case errors.Is(err, partition.ErrOldID) && !w.maybeDone:
+	case errors.Is(err, partition.ErrOldID) && !w.ambiguous:
 		w.Op.ID = partition.OpID{} // with a new ID the write can use the commit sequence of the refusal
 		return false
 	case errors.Is(err, partition.ErrNoSpace):
-		return !w.maybeDone
+		return !w.ambiguous
 	}
 	return errors.Is(err, partition.ErrOldID)
 }
 
-// failure returns the error of a write that is given up.
-func (w *writeAttempts) failure(t *retrier, last error) error {
-	t.last = last
-	if w.maybeDone {
-		return t.failure(partition.ErrUnknown)
+// finalError returns the error of a write that is given up.
+func (w *writeAttempts) finalError(retry *retrier, last error) error {
+	retry.lastErr = last
+	if w.ambiguous {
+		return retry.finalError(partition.ErrUnknown)
 	}
-	return t.failure(partition.ErrUnavailable)
+	return retry.finalError(partition.ErrUnavailable)
 }
 
-// didNothing reports whether an attempt that ended with err surely took no effect and will take none.
-func didNothing(err error) bool {
+// hadNoEffect reports whether an attempt that ended with err surely took no effect and will take none.
+func hadNoEffect(err error) bool {
 	return !errors.Is(err, partition.ErrUnknown) &&
 		(errors.Is(err, wire.ErrNotSent) || errors.Is(err, partition.ErrNotPrimary) ||
 			errors.Is(err, partition.ErrUnavailable) || errors.Is(err, partition.ErrOldID))

@@ -8,7 +8,7 @@ import (
 	"pipelinedht/partition"
 )
 
-func TestAWriteIsRepeatedOnlyAsFarAsItCannotHappenTwice(t *testing.T) {
+func TestWriteRetriesApplyAtMostOnce(t *testing.T) {
 	for _, c := range []struct {
 		name      string
 		replies   []reply
@@ -36,10 +36,10 @@ func TestAWriteIsRepeatedOnlyAsFarAsItCannotHappenTwice(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				net := &script{replies: c.replies}
-				r, stop := start(net, mapWithPrimary(1, 2))
+				net := &scriptedNet{replies: c.replies}
+				r, stop := startRouter(net, mapWithPrimary(1, 2))
 				defer stop()
-				began := time.Now()
+				start := time.Now()
 				out, info, err := r.Write(t.Context(), partition.Op{Kind: partition.OpPut, Key: []byte("k"), Value: []byte("v")})
 				if c.want == nil && (err != nil || out.Stamp != 9 || info.ServedBy != "peer2") {
 					t.Errorf("got %+v, %+v, %v; want the outcome", out, info, err)
@@ -47,19 +47,19 @@ func TestAWriteIsRepeatedOnlyAsFarAsItCannotHappenTwice(t *testing.T) {
 				if c.want != nil {
 					wantOnly(t, err, c.want)
 				}
-				if took := time.Since(began); took > 2200*time.Millisecond {
+				if took := time.Since(start); took > 2200*time.Millisecond {
 					t.Errorf("took %v, with a timeout of 2s", took)
 				}
 				if c.ids == nil {
 					return
 				}
-				checkSendings(t, net.sent, c.ids, c.attempts, c.madeAfter)
+				checkAttempts(t, net.sent, c.ids, c.attempts, c.madeAfter)
 			})
 		})
 	}
 }
 
-func checkSendings(t *testing.T, got []sent, ids, attempts []int, madeAfter []partition.Seq) {
+func checkAttempts(t *testing.T, got []sentRequest, ids, attempts []int, madeAfter []partition.Seq) {
 	t.Helper()
 	if len(got) != len(ids) {
 		t.Fatalf("sent %d times, want %d", len(got), len(ids))
@@ -79,24 +79,24 @@ func checkSendings(t *testing.T, got []sent, ids, attempts []int, madeAfter []pa
 	}
 }
 
-func TestEachWriteHasItsOwnIDAndTheLatestCommitSequence(t *testing.T) {
+func TestWriteHasUniqueIDAndLatestCommit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		net := &script{replies: []reply{done}}
-		r, stop := start(net, mapWithPrimary(1, 2))
+		net := &scriptedNet{replies: []reply{done}}
+		r, stop := startRouter(net, mapWithPrimary(1, 2))
 		defer stop()
 		for range 2 {
 			if _, _, err := r.Write(t.Context(), partition.Op{Kind: partition.OpPut, Key: []byte("k")}); err != nil {
 				t.Fatal(err)
 			}
 		}
-		checkSendings(t, net.sent, []int{1, 2}, []int{1, 1}, []partition.Seq{0, 400})
+		checkAttempts(t, net.sent, []int{1, 2}, []int{1, 1}, []partition.Seq{0, 400})
 	})
 }
 
-func TestALargeValueTravelsOnTheBulkLane(t *testing.T) {
+func TestWriteOfLargeValueUsesBulkLane(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		net := &script{replies: []reply{done}}
-		r, stop := start(net, mapWithPrimary(1, 2))
+		net := &scriptedNet{replies: []reply{done}}
+		r, stop := startRouter(net, mapWithPrimary(1, 2))
 		defer stop()
 		for _, size := range []int{256<<10 - 2, 256 << 10} {
 			op := partition.Op{Kind: partition.OpPut, Key: []byte("k"), Value: make([]byte, size)}

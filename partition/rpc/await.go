@@ -11,7 +11,7 @@ type Await struct{ *partition.Wait }
 func (q *Await) opcode() byte { return 'a' }
 
 // Lane implements Call.
-func (q *Await) Lane() (lane partition.Lane, waits bool) { return partition.Small, true }
+func (q *Await) Lane() (lane partition.Lane, longPoll bool) { return partition.Small, true }
 
 func (q *Await) request(c *wire.Coder) {
 	if c.Reading() {

@@ -10,8 +10,8 @@ import (
 const (
 	// MaxBatchedValue is the size in bytes of the largest value that travels together with others.
 	MaxBatchedValue = 64 << 10
-	// valuesTogether is how many bytes of values are read together, from one node.
-	valuesTogether = 512 << 10
+	// maxBatchReadBytes is how many bytes of values are read together, from one node.
+	maxBatchReadBytes = 512 << 10
 	// MaxBatchRequests is how many operations travel together.
 	MaxBatchRequests = 1024
 )
@@ -22,7 +22,7 @@ type Batch struct{ Requests []*partition.Request }
 func (q *Batch) opcode() byte { return 'b' }
 
 // Lane implements Call.
-func (q *Batch) Lane() (lane partition.Lane, waits bool) { return partition.Small, false }
+func (q *Batch) Lane() (lane partition.Lane, longPoll bool) { return partition.Small, false }
 
 // request codes each request in the same way as a single Read or Write.
 func (q *Batch) request(c *wire.Coder) {
@@ -39,7 +39,7 @@ func (q *Batch) request(c *wire.Coder) {
 		}
 	}
 	for _, r := range q.Requests {
-		around := c.Open()
+		outer := c.Open()
 		opcode := (*Write)(nil).opcode()
 		if r.Read {
 			opcode = (*Read)(nil).opcode()
@@ -49,12 +49,12 @@ func (q *Batch) request(c *wire.Coder) {
 			r.Read = opcode == (*Read)(nil).opcode()
 		}
 		if r.Read {
-			most := MaxBatchedValue
-			codeRead(c, &r.Op.Key, &most)
+			maxBytes := MaxBatchedValue
+			codeRead(c, &r.Op.Key, &maxBytes)
 		} else {
 			codeOp(c, &r.Op)
 		}
-		c.Close(around)
+		c.Close(outer)
 	}
 }
 
@@ -64,7 +64,7 @@ func (q *Batch) response(c *wire.Coder) {
 		return
 	}
 	for _, r := range q.Requests {
-		around := c.Open()
+		outer := c.Open()
 		codeError(c, &r.Err, &r.Outcome.Commit)
 		switch {
 		case r.Err != nil:
@@ -73,21 +73,21 @@ func (q *Batch) response(c *wire.Coder) {
 		default:
 			codeOutcome(c, r.Op.Kind, &r.Outcome)
 		}
-		c.Close(around)
+		c.Close(outer)
 	}
 }
 
 // Space limits the values that are read together for one batch at one node.
-type Space struct{ taken atomic.Int64 } // bytes
+type Space struct{ used atomic.Int64 } // bytes
 
 // Fit leaves a value out that is too large, or for which there is no space any more.
 func (s *Space) Fit(res *partition.Result) {
 	size := int64(len(res.Record.Value))
 	if size <= MaxBatchedValue {
-		if s.taken.Add(size) <= valuesTogether {
+		if s.used.Add(size) <= maxBatchReadBytes {
 			return
 		}
-		s.taken.Add(-size)
+		s.used.Add(-size)
 	}
 	res.LeaveOut(0)
 }

@@ -18,7 +18,7 @@ import (
 type Call interface {
 	// Lane returns the lane on which the Call travels. waits: the answer may take minutes, so the Call does
 	// not count for the limit on open requests.
-	Lane() (lane partition.Lane, waits bool)
+	Lane() (lane partition.Lane, longPoll bool)
 	// request and answer encode or decode the two messages: the question to the other node, and its answer.
 	// An answer is decoded into the Call that asked.
 	request(c *wire.Coder)
@@ -39,8 +39,8 @@ func NewCaller(client context.Context) Caller { return Caller{Client: client, Be
 // Within returns a context for one wait or call. It ends that long after the client asked. A request has no
 // such context from the start, because most reads on the primary wait for nothing, and a context with a timer
 // would be a tenth of their cost.
-func (by Caller) Within(timeout time.Duration) (context.Context, context.CancelFunc) {
-	return context.WithDeadline(by.Client, by.Begun.Add(timeout))
+func (c Caller) Within(timeout time.Duration) (context.Context, context.CancelFunc) {
+	return context.WithDeadline(c.Client, c.Begun.Add(timeout))
 }
 
 // newCall returns the empty Call whose question begins with that letter; nil: there is none.
@@ -69,13 +69,13 @@ func newCall(opcode byte) Call {
 	return nil
 }
 
-// largeBody is the size in bytes from which a question or answer travels on the Bulk lane, where it delays no
+// minBulkBytes is the size in bytes from which a question or answer travels on the Bulk lane, where it delays no
 // small ones.
-const largeBody = 256 << 10
+const minBulkBytes = 256 << 10
 
 // laneFor returns the lane for questions and answers of that size.
 func laneFor(bytes int) partition.Lane {
-	if bytes >= largeBody {
+	if bytes >= minBulkBytes {
 		return partition.Bulk
 	}
 	return partition.Small

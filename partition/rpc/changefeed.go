@@ -15,7 +15,7 @@ type Poll struct {
 	Version partition.Version // the primary answers by this map or a newer one
 	Wait    bool
 	// ID is random, or 0. A poll with an ID waits until there is news, however long that takes. Meanwhile
-	// the feed asks for it by Quiet. Only nodes of QuietLevel know that.
+	// the feed asks for it by Quiet. Only nodes of ProgressLevel know that.
 	ID     uint64
 	Prefix []byte
 	Bytes  int // about how much memory the answer may take
@@ -37,8 +37,8 @@ type Part struct {
 	Changes []Change
 }
 
-// isNews reports whether an answer says more about the partition than that nothing has changed.
-func (p *Part) isNews() bool { return p.Moved || p.State != Complete }
+// hasUpdate reports whether an answer says more about the partition than that nothing has changed.
+func (p *Part) hasUpdate() bool { return p.Moved || p.State != Complete }
 
 // MoveTo sets the position that the answer reaches.
 func (p *Part) MoveTo(entry partition.EntryID) {
@@ -58,19 +58,19 @@ const (
 
 // Place is a feed's position in a partition's log.
 type Place struct {
-	Kind  PlaceKind
+	Kind  CursorKind
 	Entry partition.EntryID // AfterEntry; zero: at the beginning
 	Stamp partition.Stamp   // AfterStamp
 }
 
-// PlaceKind says how a Place is given.
-type PlaceKind uint8
+// CursorKind says how a Place is given.
+type CursorKind uint8
 
 // Kinds of places.
 const (
-	AtEnd      PlaceKind = iota // where the log ends now
-	AfterEntry                  // after an entry
-	AfterStamp                  // after everything that was written up to a closed stamp
+	AtEnd      CursorKind = iota // where the log ends now
+	AfterEntry                   // after an entry
+	AfterStamp                   // after everything that was written up to a closed stamp
 )
 
 // Change is the latest state of a key.
@@ -82,7 +82,7 @@ type Change struct {
 func (q *Poll) opcode() byte { return 'p' }
 
 // Lane implements Call.
-func (q *Poll) Lane() (lane partition.Lane, waits bool) { return partition.Small, true }
+func (q *Poll) Lane() (lane partition.Lane, longPoll bool) { return partition.Small, true }
 
 func (q *Poll) request(c *wire.Coder) {
 	hasID := q.ID != 0
@@ -130,14 +130,14 @@ func codeEntry(c *wire.Coder, id *partition.EntryID) {
 // response codes only the partitions for which there is news.
 func (q *Poll) response(c *wire.Coder) {
 	wire.Number(c, &q.Closed)
-	news := make([]int, 0, len(q.Parts))
+	updated := make([]int, 0, len(q.Parts))
 	for i := range q.Parts {
-		if q.Parts[i].isNews() {
-			news = append(news, i)
+		if q.Parts[i].hasUpdate() {
+			updated = append(updated, i)
 		}
 	}
-	wire.List(c, &news, 6)
-	for _, i := range news {
+	wire.List(c, &updated, 6)
+	for _, i := range updated {
 		if wire.Number(c, &i); i >= len(q.Parts) {
 			c.Check(false)
 			return
@@ -152,7 +152,7 @@ func (p *Part) code(c *wire.Coder) {
 	wire.Byte(c, &p.State)
 	c.Flags(&moved)
 	codeEntry(c, &entry)
-	wire.List(c, &p.Changes, listedBytes)
+	wire.List(c, &p.Changes, minListedBytes)
 	for i := range p.Changes {
 		codeListed(c, &p.Changes[i].Deleted, &p.Changes[i].Listed)
 	}

@@ -8,10 +8,10 @@ import (
 )
 
 // The last release knows no polls with an ID, and no Quiet. So testdata has no samples of them.
-func TestPollsThatLastSurviveTheWire(t *testing.T) {
-	lasting := pollOf(0, Part{})
-	lasting.ID = 1 << 63
-	for _, q := range []Call{lasting, &Quiet{Version: 41, Polls: []uint64{1, 1 << 63}}} {
+func TestPollWithIDAndProgressRoundTrip(t *testing.T) {
+	withID := samplePoll(0, Part{})
+	withID.ID = 1 << 63
+	for _, q := range []Call{withID, &Quiet{Version: 41, Polls: []uint64{1, 1 << 63}}} {
 		if got, err := DecodeRequest(join(EncodeRequest(q))); err != nil || !reflect.DeepEqual(got, q) {
 			t.Errorf("%+v arrives as %+v, %v", q, got, err)
 		}

@@ -6,12 +6,12 @@ import (
 )
 
 // EncodeRequest returns the message to the node that must answer. It has two parts, which arrive as one.
-func EncodeRequest(q Call) (head, rest []byte) {
-	c := wire.Borrow(wire.Encoder(room(q, false)))
+func EncodeRequest(call Call) (head, rest []byte) {
+	c := wire.Borrow(wire.Encoder(sizeHint(call, false)))
 	defer c.Return()
-	opcode := q.opcode()
+	opcode := call.opcode()
 	wire.Byte(c, &opcode)
-	q.request(c)
+	call.request(c)
 	return c.Written()
 }
 
@@ -21,56 +21,56 @@ func DecodeRequest(body []byte) (Call, error) {
 	defer c.Return()
 	var opcode byte
 	wire.Byte(c, &opcode)
-	q := newCall(opcode)
-	if q == nil {
+	call := newCall(opcode)
+	if call == nil {
 		return nil, ErrMalformed
 	}
-	if q.request(c); c.End() != nil {
+	if call.request(c); c.End() != nil {
 		return nil, ErrMalformed
 	}
-	return q, nil
+	return call, nil
 }
 
 // EncodeResponse returns the message that is sent back: the answer in q, or err.
-func EncodeResponse(q Call, err error) (head, rest []byte) {
-	c := wire.Borrow(wire.Encoder(room(q, true)))
+func EncodeResponse(call Call, err error) (head, rest []byte) {
+	c := wire.Borrow(wire.Encoder(sizeHint(call, true)))
 	defer c.Return()
-	codeAnswer(c, q, &err)
+	codeResponse(c, call, &err)
 	return c.Written()
 }
 
 // DecodeResponse reads what EncodeResponse returned into q. Keys and values are parts of body.
-func DecodeResponse(q Call, body []byte) (err error) {
+func DecodeResponse(call Call, body []byte) (err error) {
 	c := wire.Borrow(wire.Decoder(body))
 	defer c.Return()
-	if codeAnswer(c, q, &err); c.End() != nil {
-		return errMalformedAnswer
+	if codeResponse(c, call, &err); c.End() != nil {
+		return errMalformedResponse
 	}
 	return err
 }
 
-// codeAnswer codes an answer, or the error that takes its place.
-func codeAnswer(c *wire.Coder, q Call, err *error) {
+// codeResponse codes an answer, or the error that takes its place.
+func codeResponse(c *wire.Coder, call Call, err *error) {
 	var commit *partition.Seq
-	if w, ok := q.(*Write); ok {
+	if w, ok := call.(*Write); ok {
 		commit = &w.Outcome.Commit
 	}
 	if codeError(c, err, commit); *err == nil {
-		q.response(c)
+		call.response(c)
 	}
 }
 
-// headBytes is what most questions and answers take at most, besides keys and values.
-const headBytes = 64
+// overheadBytes is what most questions and answers take at most, besides keys and values.
+const overheadBytes = 64
 
-// room returns how many bytes the question or the answer of q takes, about. A message with many keys and
+// sizeHint returns how many bytes the question or the answer of q takes, about. A message with many keys and
 // values would otherwise be copied several times while it grows.
-func room(q Call, response bool) int {
-	bytes := headBytes
-	switch q := q.(type) {
+func sizeHint(call Call, response bool) int {
+	bytes := overheadBytes
+	switch call := call.(type) {
 	case *Batch:
-		for _, r := range q.Requests {
-			if bytes += headBytes; response {
+		for _, r := range call.Requests {
+			if bytes += overheadBytes; response {
 				bytes += len(r.Result.Record.Value)
 			} else {
 				bytes += len(r.Op.Key) + len(r.Op.Value)
@@ -78,18 +78,18 @@ func room(q Call, response bool) int {
 		}
 	case *List:
 		if response {
-			bytes += roomForAll(q.Page.Items)
+			bytes += listedSizeHint(call.Page.Items)
 		}
 	case *SnapshotPage:
 		if response {
-			bytes += roomForAll(q.Items)
+			bytes += listedSizeHint(call.Items)
 		}
 	}
 	return bytes
 }
 
-// listedBytes is the least number of bytes that codeListed writes.
-const listedBytes = 5
+// minListedBytes is the least number of bytes that codeListed writes.
+const minListedBytes = 5
 
 // codeListed codes an item of a listing, a backup or a feed. The meaning of flag depends on which of them it
 // is.
@@ -102,8 +102,8 @@ func codeListed(c *wire.Coder, flag *bool, item *partition.Listed) {
 	c.Bytes(&item.Record.Value)
 }
 
-// roomForAll returns about how many bytes codeListed writes for all items.
-func roomForAll(items []partition.Listed) (bytes int) {
+// listedSizeHint returns about how many bytes codeListed writes for all items.
+func listedSizeHint(items []partition.Listed) (bytes int) {
 	for i := range items {
 		bytes += len(items[i].Key) + len(items[i].Record.Value) + 24
 	}
@@ -116,10 +116,10 @@ func codePartitions(c *wire.Coder, partitions *[]partition.ID) {
 	last := partition.ID(0)
 	for i := range *partitions {
 		p := &(*partitions)[i]
-		more := *p - last
-		wire.Number(c, &more)
-		last += more
-		c.Check(last >= more) // or the number is too large
+		delta := *p - last
+		wire.Number(c, &delta)
+		last += delta
+		c.Check(last >= delta) // or the number is too large
 		if c.Reading() {
 			*p = last
 		}

@@ -10,11 +10,11 @@ import (
 	"pipelinedht/partition"
 )
 
-func FuzzReadQuestion(f *testing.F) {
+func FuzzDecodeRequest(f *testing.F) {
 	f.Add(join(EncodeRequest(&Write{Op: partition.Op{
 		Kind: partition.OpAdd, Attempt: 1, Term: 7, Key: []byte("hits"), Add: partition.Add{By: -1, Min: new(int64)},
 	}})))
-	for _, q := range questions() {
+	for _, q := range sampleRequests() {
 		f.Add(join(EncodeRequest(q)))
 	}
 	f.Add(join(EncodeRequest(&Write{Op: partition.Op{Kind: partition.OpPut, Attempt: 1, Term: 7, Key: []byte("k"), KeepEnd: true}})))
@@ -29,15 +29,15 @@ func FuzzReadQuestion(f *testing.F) {
 	})
 }
 
-func FuzzReadAnswer(f *testing.F) {
-	for _, a := range answers() {
+func FuzzDecodeResponse(f *testing.F) {
+	for _, a := range sampleResponses() {
 		f.Add(join(EncodeResponse(a.Call, a.err)))
 	}
 	f.Fuzz(func(t *testing.T, body []byte) {
-		for name, like := range questions() {
-			q, again := asked(like), asked(like)
+		for name, sample := range sampleRequests() {
+			q, again := emptyCallLike(sample), emptyCallLike(sample)
 			err := DecodeResponse(q, body)
-			if errors.Is(err, errMalformedAnswer) {
+			if errors.Is(err, errMalformedResponse) {
 				continue
 			}
 			second := DecodeResponse(again, join(EncodeResponse(q, err)))
@@ -49,7 +49,7 @@ func FuzzReadAnswer(f *testing.F) {
 }
 
 // A message that is copied while it grows takes twice the memory and time.
-func TestLargeMessagesGetTheirRoomAtOnce(t *testing.T) {
+func TestSizeHintFitsLargeMessages(t *testing.T) {
 	var items []partition.Listed
 	var ops []*partition.Request
 	for i := range 1000 {
@@ -66,7 +66,7 @@ func TestLargeMessagesGetTheirRoomAtOnce(t *testing.T) {
 			encode = func(q Call) ([]byte, []byte) { return EncodeResponse(q, nil) }
 		}
 		head, _ := encode(c.q)
-		if got := room(c.q, c.response); got < len(head) || got > 2*len(head) {
+		if got := sizeHint(c.q, c.response); got < len(head) || got > 2*len(head) {
 			t.Errorf("%T: a message of %d bytes gets room for %d", c.q, len(head), got)
 		}
 	}

@@ -9,9 +9,9 @@ import (
 	"testing"
 )
 
-// TestTheLastReleaseIsUnderstood compares the messages with those of the last release, which are in
+// TestWireFormatMatchesLastRelease compares the messages with those of the last release, which are in
 // testdata/release.txt. Nodes of both releases work together while a cluster is upgraded.
-func TestTheLastReleaseIsUnderstood(t *testing.T) {
+func TestWireFormatMatchesLastRelease(t *testing.T) {
 	text, err := os.ReadFile("testdata/release.txt")
 	if err != nil {
 		t.Fatal(err)
@@ -33,7 +33,7 @@ func TestTheLastReleaseIsUnderstood(t *testing.T) {
 			t.Errorf("%s: the last release's %x is taken for %x, %v", name, want, body, err)
 		}
 	}
-	for name, q := range questions() {
+	for name, q := range sampleRequests() {
 		check(name, join(EncodeRequest(q)), func(sent []byte) ([]byte, error) {
 			q, err := DecodeRequest(sent)
 			if err != nil {
@@ -42,11 +42,11 @@ func TestTheLastReleaseIsUnderstood(t *testing.T) {
 			return join(EncodeRequest(q)), nil
 		})
 	}
-	for name, a := range answers() {
+	for name, a := range sampleResponses() {
 		check(name+" answer", join(EncodeResponse(a.Call, a.err)), func(sent []byte) ([]byte, error) {
-			q := asked(a.Call)
+			q := emptyCallLike(a.Call)
 			err := DecodeResponse(q, sent)
-			if errors.Is(err, errMalformedAnswer) {
+			if errors.Is(err, errMalformedResponse) {
 				return nil, err
 			}
 			return join(EncodeResponse(q, err)), nil

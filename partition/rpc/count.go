@@ -26,7 +26,7 @@ type Count struct {
 func (q *Count) opcode() byte { return 'c' }
 
 // Lane implements Call.
-func (q *Count) Lane() (lane partition.Lane, waits bool) {
+func (q *Count) Lane() (lane partition.Lane, longPoll bool) {
 	return laneFor(len(q.Prefix) + len(q.After) + len(q.Resume)), false
 }
 

@@ -12,8 +12,8 @@ import (
 // ErrMalformed is the answer to a message that is not a valid question.
 var ErrMalformed = fmt.Errorf("%w: malformed request", partition.ErrUnavailable)
 
-// errMalformedAnswer says that anything may have happened.
-var errMalformedAnswer = fmt.Errorf("%w: malformed reply", partition.ErrUnknown)
+// errMalformedResponse says that anything may have happened.
+var errMalformedResponse = fmt.Errorf("%w: malformed reply", partition.ErrUnknown)
 
 // errorKinds are the errors that nodes send each other, by number. An error that is none of them is sent as
 // the first one, which promises nothing. An error that matches several is sent as the first of these.

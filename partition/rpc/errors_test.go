@@ -11,7 +11,7 @@ import (
 
 // An error from another node must never promise more than that node did. If "nothing took effect" came
 // without being sure, a write would be carried out twice.
-func TestAnErrorKeepsItsKindAndItsText(t *testing.T) {
+func TestErrorKeepsKindAndText(t *testing.T) {
 	for _, c := range []struct {
 		name   string
 		err    error
@@ -44,7 +44,7 @@ func TestAnErrorKeepsItsKindAndItsText(t *testing.T) {
 	}
 }
 
-func TestAMalformedAnswerSaysThatAnythingMayHaveHappened(t *testing.T) {
+func TestMalformedResponseIsUnknownOutcome(t *testing.T) {
 	for _, body := range [][]byte{nil, {}, {0}, {0, 0}, {1}, {9, 0}, {255, 255, 255}, append(join(EncodeResponse(new(Write), nil)), 0)} {
 		if err := DecodeResponse(new(Write), body); !errors.Is(err, partition.ErrUnknown) {
 			t.Errorf("answer %x: got %v", body, err)

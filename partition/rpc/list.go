@@ -22,7 +22,7 @@ var errRefused = fmt.Errorf("%w: some partitions cannot be read at present", par
 func (q *List) opcode() byte { return 'l' }
 
 // Lane implements Call.
-func (q *List) Lane() (lane partition.Lane, waits bool) { return laneFor(q.Bytes), false }
+func (q *List) Lane() (lane partition.Lane, longPoll bool) { return laneFor(q.Bytes), false }
 
 func (q *List) request(c *wire.Coder) {
 	c.Flags(&q.Values)
@@ -38,7 +38,7 @@ func (q *List) request(c *wire.Coder) {
 func (q *List) response(c *wire.Coder) {
 	codePartitions(c, &q.Refused)
 	c.Bytes(&q.Page.Next)
-	wire.List(c, &q.Page.Items, listedBytes)
+	wire.List(c, &q.Page.Items, minListedBytes)
 	for i := range q.Page.Items {
 		item := &q.Page.Items[i]
 		codeListed(c, &item.IsPrefix, item)

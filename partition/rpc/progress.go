@@ -5,8 +5,8 @@ import (
 	"pipelinedht/partition/wire"
 )
 
-// QuietLevel is the level from which on polls may have an ID, and there is Quiet.
-const QuietLevel partition.Level = 2
+// ProgressLevel is the level from which on polls may have an ID, and there is Quiet.
+const ProgressLevel partition.Level = 2
 
 // Quiet asks a node which of the polls that wait there have nothing to tell. It takes one message for all
 // feeds of the asking node. Without it each feed would have to poll each primary again and again, only to
@@ -22,7 +22,7 @@ type Quiet struct {
 func (q *Quiet) opcode() byte { return 'q' }
 
 // Lane implements Call.
-func (q *Quiet) Lane() (lane partition.Lane, waits bool) { return partition.Small, false }
+func (q *Quiet) Lane() (lane partition.Lane, longPoll bool) { return partition.Small, false }
 
 func (q *Quiet) request(c *wire.Coder) {
 	wire.Number(c, &q.Version)

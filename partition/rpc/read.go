@@ -16,14 +16,14 @@ type Read struct {
 func (q *Read) opcode() byte { return 'r' }
 
 // Lane implements Call.
-func (q *Read) Lane() (lane partition.Lane, waits bool) { return laneFor(q.MaxBytes), false }
+func (q *Read) Lane() (lane partition.Lane, longPoll bool) { return laneFor(q.MaxBytes), false }
 
 func (q *Read) request(c *wire.Coder) { codeRead(c, &q.Key, &q.MaxBytes) }
 
 func (q *Read) response(c *wire.Coder) { codeResult(c, &q.Result) }
 
-func codeRead(c *wire.Coder, key *[]byte, most *int) {
-	wire.Number(c, most)
+func codeRead(c *wire.Coder, key *[]byte, maxBytes *int) {
+	wire.Number(c, maxBytes)
 	c.Rest(key)
 }
 
@@ -51,7 +51,7 @@ func DecodeRead(body []byte) (q Read, ok bool) {
 
 // EncodeFound is EncodeResponse for a Read, in one part.
 func EncodeFound(found *partition.Result) []byte {
-	c := wire.Encoder(len(found.Record.Value) + headBytes)
+	c := wire.Encoder(len(found.Record.Value) + overheadBytes)
 	var noError byte
 	wire.Byte(&c, &noError)
 	codeResult(&c, found)

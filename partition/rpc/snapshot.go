@@ -25,7 +25,7 @@ type SnapshotPage struct {
 func (q *SnapshotPage) opcode() byte { return 's' }
 
 // Lane implements Call.
-func (q *SnapshotPage) Lane() (lane partition.Lane, waits bool) { return partition.Bulk, false }
+func (q *SnapshotPage) Lane() (lane partition.Lane, longPoll bool) { return partition.Bulk, false }
 
 func (q *SnapshotPage) request(c *wire.Coder) {
 	wire.Number(c, &q.Partition)
@@ -42,7 +42,7 @@ func (q *SnapshotPage) response(c *wire.Coder) {
 	wire.Number(c, &q.View)
 	wire.Number(c, &q.Needs)
 	c.Bytes(&q.After)
-	wire.List(c, &q.Items, listedBytes)
+	wire.List(c, &q.Items, minListedBytes)
 	for i := range q.Items {
 		var unused bool
 		codeListed(c, &unused, &q.Items[i])

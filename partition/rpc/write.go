@@ -15,7 +15,7 @@ type Write struct {
 func (q *Write) opcode() byte { return 'w' }
 
 // Lane implements Call.
-func (q *Write) Lane() (lane partition.Lane, waits bool) {
+func (q *Write) Lane() (lane partition.Lane, longPoll bool) {
 	return laneFor(len(q.Op.Key) + len(q.Op.Value)), false
 }
 
@@ -57,8 +57,8 @@ func codeAdd(c *wire.Coder, add *partition.Add) {
 	codeLimit(c, hasMin, &add.Min)
 }
 
-func codeLimit(c *wire.Coder, given bool, limit **int64) {
-	if !given {
+func codeLimit(c *wire.Coder, present bool, limit **int64) {
+	if !present {
 		return
 	}
 	if c.Reading() {

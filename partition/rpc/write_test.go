@@ -8,7 +8,7 @@ import (
 )
 
 // The last release knows no adds, so they have no samples of it.
-func TestAddsSurviveTheWire(t *testing.T) {
+func TestWriteAddRoundTrip(t *testing.T) {
 	limit := int64(-3)
 	for _, add := range []partition.Add{{}, {By: 1 << 62, Max: &limit}, {By: -1 << 63, Min: &limit}, {By: 1, Max: new(int64), Min: &limit}} {
 		op := partition.Op{Kind: partition.OpAdd, Attempt: 1, Term: 7, Key: []byte("hits"), Value: []byte{}, Add: add}
