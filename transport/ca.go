@@ -12,7 +12,7 @@ import (
 	"pipelinedht/transport/reload"
 )
 
-// authorities sign the certificates of nodes, and the certificates of clients.
+// trustStore sign the certificates of nodes, and the certificates of clients.
 //
 // A client's certificate must never count as a node's, however the two kinds of authorities are related:
 //
@@ -22,75 +22,75 @@ import (
 // The files do not show every such case. The authority of the nodes may have signed the clients' authority
 // later, and only the clients have that certificate. So the key decides. A certificate is not a node's if its
 // way to an authority of the nodes leads over a key of the clients' authorities.
-type authorities struct {
-	own            tls.Certificate // this node's, and the ones between it and its authority
-	nodes, clients []*x509.Certificate
+type trustStore struct {
+	own                tls.Certificate // this node's, and the ones between it and its authority
+	nodeCAs, clientCAs []*x509.Certificate
 }
 
 var (
-	errOfClient = errors.New("it is the certificate of a client")
-	errShared   = errors.New("it has the nodes' CA, or an intermediate CA below it, so any client could act as a node: give clients a CA " +
+	errClientCertificate = errors.New("it is the certificate of a client")
+	errSharedCA          = errors.New("it has the nodes' CA, or an intermediate CA below it, so any client could act as a node: give clients a CA " +
 		"of their own")
 )
 
-// judge returns nil if the first certificate is a node's. The ones between it and its authority may follow.
-func (a *authorities) judge(certificates []*x509.Certificate) error {
-	_, err := a.vouch(certificates)
+// verify returns nil if the first certificate is a node's. The ones between it and its authority may follow.
+func (a *trustStore) verify(certificates []*x509.Certificate) error {
+	_, err := a.nodeChain(certificates)
 	return err
 }
 
-// vouch returns the certificates that lead from a node's certificate to one of the nodes' authorities.
-func (a *authorities) vouch(certificates []*x509.Certificate) ([]*x509.Certificate, error) {
-	roots, between := x509.NewCertPool(), x509.NewCertPool()
-	for _, authority := range a.nodes {
+// nodeChain returns the certificates that lead from a node's certificate to one of the nodes' authorities.
+func (a *trustStore) nodeChain(certificates []*x509.Certificate) ([]*x509.Certificate, error) {
+	roots, intermediates := x509.NewCertPool(), x509.NewCertPool()
+	for _, authority := range a.nodeCAs {
 		roots.AddCert(authority)
 	}
 	for _, certificate := range certificates[1:] {
-		between.AddCert(certificate)
+		intermediates.AddCert(certificate)
 	}
 	chains, err := certificates[0].Verify(x509.VerifyOptions{
-		Roots: roots, Intermediates: between, KeyUsages: []x509.ExtKeyUsage{x509.ExtKeyUsageAny},
+		Roots: roots, Intermediates: intermediates, KeyUsages: []x509.ExtKeyUsage{x509.ExtKeyUsageAny},
 	})
 	if err != nil {
 		return nil, err
 	}
 	for _, chain := range chains {
-		if !slices.ContainsFunc(chain, func(c *x509.Certificate) bool { return hasKeyOf(a.clients, c) }) {
+		if !slices.ContainsFunc(chain, func(c *x509.Certificate) bool { return containsKey(a.clientCAs, c) }) {
 			return chain, nil
 		}
 	}
-	return nil, errOfClient
+	return nil, errClientCertificate
 }
 
-// vouchOwn is vouch for this node's own certificate. An error means that other nodes with the same
+// ownChain is vouch for this node's own certificate. An error means that other nodes with the same
 // authorities would not accept it.
-func (a *authorities) vouchOwn() ([]*x509.Certificate, error) {
+func (a *trustStore) ownChain() ([]*x509.Certificate, error) {
 	certificates, err := x509.ParseCertificates(slices.Concat(a.own.Certificate...))
 	if err != nil || certificates == nil {
 		return nil, cmp.Or(err, errors.New("there is none"))
 	}
-	return a.vouch(certificates)
+	return a.nodeChain(certificates)
 }
 
-// hasKeyOf reports whether one of these has the same key as c. All else may change when one is renewed.
-func hasKeyOf(all []*x509.Certificate, c *x509.Certificate) bool {
-	return slices.ContainsFunc(all, func(one *x509.Certificate) bool {
-		return bytes.Equal(one.RawSubjectPublicKeyInfo, c.RawSubjectPublicKeyInfo)
+// containsKey reports whether one of these has the same key as c. All else may change when one is renewed.
+func containsKey(certificates []*x509.Certificate, c *x509.Certificate) bool {
+	return slices.ContainsFunc(certificates, func(other *x509.Certificate) bool {
+		return bytes.Equal(other.RawSubjectPublicKeyInfo, c.RawSubjectPublicKeyInfo)
 	})
 }
 
-// areShared reports whether the nodes' authorities vouch for one of the clients', directly or over others
+// clientCAChainsToNodeCA reports whether the nodes' authorities vouch for one of the clients', directly or over others
 // that are known here. Expired certificates count too, because they are renewed.
-func (a *authorities) areShared() bool {
+func (a *trustStore) clientCAChainsToNodeCA() bool {
 	own, _ := x509.ParseCertificates(slices.Concat(a.own.Certificate...))
-	known := slices.Concat(a.clients, own)
-	below := slices.Clone(a.nodes) // the nodes' authorities, and what they vouch for
+	known := slices.Concat(a.clientCAs, own)
+	below := slices.Clone(a.nodeCAs) // the nodes' authorities, and what they vouch for
 	for i := 0; i < len(below); i++ {
-		if hasKeyOf(a.clients, below[i]) {
+		if containsKey(a.clientCAs, below[i]) {
 			return true
 		}
 		for _, c := range known {
-			if !hasKeyOf(below, c) && c.CheckSignatureFrom(below[i]) == nil {
+			if !containsKey(below, c) && c.CheckSignatureFrom(below[i]) == nil {
 				below = append(below, c)
 			}
 		}
@@ -98,58 +98,58 @@ func (a *authorities) areShared() bool {
 	return false
 }
 
-// certifiedKeys returns the keys from a certificate, its private key and the authorities of nodes, and also
+// parseCertDir returns the keys from a certificate, its private key and the authorities of nodes, and also
 // of clients if they have some.
 //
 // Later, a fault in one of the files does not stop the good parts of the others from counting, as long as
 // other nodes would accept this one. The node's former certificate stays until there is a good one, and so do
 // former authorities that it needs. If the node's own authority also becomes one of clients, the certificates
 // of nodes and clients cannot be told apart. Then the nodes go on as before, and IsNodes keeps clients out.
-func certifiedKeys(files []reload.File, before **nodeKeys) (*nodeKeys, error) {
-	now, fault := readAuthorities(files, before == nil)
-	if fault == nil {
-		if _, err := now.vouchOwn(); err != nil {
-			fault = files[0].Fault(0, fmt.Errorf("no other node would accept it: %w", err))
+func parseCertDir(files []reload.File, prev **nodeKeys) (*nodeKeys, error) {
+	next, problem := readTrustStore(files, prev == nil)
+	if problem == nil {
+		if _, err := next.ownChain(); err != nil {
+			problem = files[0].Fault(0, fmt.Errorf("no other node would accept it: %w", err))
 		}
 	}
-	if now.areShared() {
-		fault = files[3].Fault(0, errShared)
+	if next.clientCAChainsToNodeCA() {
+		problem = files[3].Fault(0, errSharedCA)
 	}
-	if before == nil {
-		return &nodeKeys{now.own, now.judge, now}, fault
+	if prev == nil {
+		return &nodeKeys{next.own, next.verify, next}, problem
 	}
-	old := (*before).authorities
-	if now.nodes == nil {
-		now.nodes = old.nodes
+	old := (*prev).trust
+	if next.nodeCAs == nil {
+		next.nodeCAs = old.nodeCAs
 	}
-	if now.clients == nil {
-		now.clients = old.clients
+	if next.clientCAs == nil {
+		next.clientCAs = old.clientCAs
 	}
-	for _, a := range []*authorities{
-		now, {old.own, now.nodes, now.clients}, {now.own, now.nodes, old.clients}, {old.own, now.nodes, old.clients},
+	for _, a := range []*trustStore{
+		next, {old.own, next.nodeCAs, next.clientCAs}, {next.own, next.nodeCAs, old.clientCAs}, {old.own, next.nodeCAs, old.clientCAs},
 	} {
-		if _, err := a.vouchOwn(); err == nil {
-			return &nodeKeys{a.own, a.judge, a}, fault
+		if _, err := a.ownChain(); err == nil {
+			return &nodeKeys{a.own, a.verify, a}, problem
 		}
 	}
-	return *before, fault
+	return *prev, problem
 }
 
-// readAuthorities returns the usable content of the files, and what is wrong with them. At the start ca.crt
+// readTrustStore returns the usable content of the files, and what is wrong with them. At the start ca.crt
 // may have certificates that Go cannot read, as a system's bundles do.
-func readAuthorities(files []reload.File, start bool) (*authorities, error) {
-	a := new(authorities)
-	var fault, err error
-	if a.own, fault = tls.X509KeyPair(files[0].Text, files[1].Text); fault != nil {
-		fault = files[0].Fault(0, fmt.Errorf("tls.crt and tls.key: %w", cmp.Or(files[0].Err, files[1].Err, fault)))
+func readTrustStore(files []reload.File, atStartup bool) (*trustStore, error) {
+	a := new(trustStore)
+	var problem, err error
+	if a.own, problem = tls.X509KeyPair(files[0].Text, files[1].Text); problem != nil {
+		problem = files[0].Fault(0, fmt.Errorf("tls.crt and tls.key: %w", cmp.Or(files[0].Err, files[1].Err, problem)))
 	}
-	if a.nodes, err = files[2].Certificates(); !start || a.nodes == nil {
-		fault = errors.Join(fault, err)
+	if a.nodeCAs, err = files[2].Certificates(); !atStartup || a.nodeCAs == nil {
+		problem = errors.Join(problem, err)
 	}
 	if len(files) > 3 {
-		a.clients, _ = files[3].Certificates() // the part that serves the clients reports what is wrong there
+		a.clientCAs, _ = files[3].Certificates() // the part that serves the clients reports what is wrong there
 	}
-	return a, fault
+	return a, problem
 }
 
 // IsNodes reports whether an authority has signed this node's own certificate, directly or over others.
@@ -157,6 +157,6 @@ func (c *Credentials) IsNodes(authority *x509.Certificate) bool {
 	if c == nil || c.cfg.CertDir == "" {
 		return false
 	}
-	own, _ := c.keys.Current().authorities.vouchOwn()
-	return hasKeyOf(own, authority)
+	own, _ := c.keys.Current().trust.ownChain()
+	return containsKey(own, authority)
 }

@@ -10,13 +10,13 @@ import (
 	"pipelinedht/partition/wire"
 )
 
-// call is a request that waits for its reply.
-type call struct {
+// pendingCall is a request that waits for its reply.
+type pendingCall struct {
 	batch  uint64 // conn.batch when the request was appended; it is not sent before one more batch is taken
-	result chan result
+	result chan callResult
 }
 
-type result struct {
+type callResult struct {
 	body []byte
 	err  error
 }
@@ -32,7 +32,7 @@ func (t *Transport) Send(to partition.NodeID, lane partition.Lane, body ...[]byt
 		t.cfg.Logger.Error("message larger than its lane allows, not sent", "to", to, "lane", lane, "bytes", size)
 		return false
 	}
-	c, err := t.connection(to, lane)
+	c, err := t.outboundConn(to, lane)
 	return err == nil && c.send(frame{kind: frameMessage, parts: body}, 2*maxQueued[lane])
 }
 
@@ -40,11 +40,11 @@ func (t *Transport) Send(to partition.NodeID, lane partition.Lane, body ...[]byt
 // dialled, for as long as ctx allows. The body is as with Send. The caller may keep the reply. Errors wrap
 // wire.ErrNotSent or wire.ErrLost, or are wire.ErrTooLarge.
 func (t *Transport) Call(ctx context.Context, to partition.NodeID, lane partition.Lane, body ...[]byte) ([]byte, error) {
-	return t.callBy(ctx, frameRequest, to, lane, body...)
+	return t.roundTrip(ctx, frameRequest, to, lane, body...)
 }
 
-func (t *Transport) callBy(ctx context.Context, kind frameKind, to partition.NodeID, lane partition.Lane, body ...[]byte) ([]byte, error) {
-	c, err := t.connection(to, lane)
+func (t *Transport) roundTrip(ctx context.Context, kind frameKind, to partition.NodeID, lane partition.Lane, body ...[]byte) ([]byte, error) {
+	c, err := t.outboundConn(to, lane)
 	if err != nil {
 		return nil, fmt.Errorf("call %v: %w: %w", to, wire.ErrNotSent, err)
 	}
@@ -59,7 +59,7 @@ func (t *Transport) callBy(ctx context.Context, kind frameKind, to partition.Nod
 // such requests. At the peer they do not count towards the limit on other requests, and Handler.Call's
 // context ends as soon as ctx does.
 func (t *Transport) Wait(ctx context.Context, to partition.NodeID, body []byte) ([]byte, error) {
-	return t.callBy(ctx, frameWait, to, partition.Small, body)
+	return t.roundTrip(ctx, frameWait, to, partition.Small, body)
 }
 
 // Visit asks a question to the node at an address, in any cluster. It returns who the node is and its answer.
@@ -92,51 +92,51 @@ func (c *conn) call(ctx context.Context, kind frameKind, body ...[]byte) ([]byte
 	if err := cmp.Or(context.Cause(ctx), context.Cause(c.ctx)); err != nil {
 		return nil, fmt.Errorf("%w: %w", wire.ErrNotSent, err)
 	}
-	id := c.calling.Add(1)
-	waiting := &call{result: make(chan result, 1)}
-	if err := c.request(frame{kind: kind, call: id, parts: body}, waiting); err != nil {
+	id := c.lastCallID.Add(1)
+	call := &pendingCall{result: make(chan callResult, 1)}
+	if err := c.queueRequest(frame{kind: kind, callID: id, parts: body}, call); err != nil {
 		return nil, err
 	}
 	c.flush()
 	select {
-	case r := <-waiting.result:
+	case r := <-call.result:
 		return r.body, r.err
 	case <-ctx.Done():
 		c.mu.Lock()
 		delete(c.calls, id)
 		c.mu.Unlock()
 		if kind == frameWait {
-			c.send(frame{kind: frameCancel, call: id}, math.MaxInt)
+			c.send(frame{kind: frameCancel, callID: id}, math.MaxInt)
 		}
 		return nil, fmt.Errorf("%w: %w", wire.ErrLost, context.Cause(ctx))
 	}
 }
 
-func (c *conn) request(f frame, waiting *call) error {
+func (c *conn) queueRequest(f frame, call *pendingCall) error {
 	header := f.header()
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if !c.appendLocked(header, f.parts, maxQueued[c.lane]) {
+	if !c.enqueueLocked(header, f.parts, maxQueued[c.lane]) {
 		if c.closed {
 			return fmt.Errorf("%w: %w", wire.ErrNotSent, context.Cause(c.ctx))
 		}
-		return fmt.Errorf("%w: %d bytes wait to be sent", wire.ErrNotSent, c.queued)
+		return fmt.Errorf("%w: %d bytes wait to be sent", wire.ErrNotSent, c.queuedBytes)
 	}
-	waiting.batch = c.batch
-	c.calls[f.call] = waiting
+	call.batch = c.batch
+	c.calls[f.callID] = call
 	return nil
 }
 
-// answered passes a reply on. It drops a reply for which no caller waits any more.
-func (c *conn) answered(f frame) {
+// deliverReply passes a reply on. It drops a reply for which no caller waits any more.
+func (c *conn) deliverReply(f frame) {
 	c.mu.Lock()
-	waiting := c.calls[f.call]
-	delete(c.calls, f.call)
+	call := c.calls[f.callID]
+	delete(c.calls, f.callID)
 	c.mu.Unlock()
-	if waiting == nil {
+	if call == nil {
 		return
 	}
-	r := result{body: f.body}
+	r := callResult{body: f.body}
 	switch f.kind {
 	case frameBusy:
 		r.err = fmt.Errorf("%w: the peer has too many requests in flight", wire.ErrNotSent)
@@ -145,17 +145,17 @@ func (c *conn) answered(f frame) {
 	case frameLost:
 		r.err = fmt.Errorf("%w: the peer has too many replies waiting", wire.ErrLost)
 	}
-	waiting.result <- r
+	call.result <- r
 }
 
 // failCallsLocked ends the calls of a connection that is closed.
-func (c *conn) failCallsLocked(why error) {
-	for _, waiting := range c.calls {
+func (c *conn) failCallsLocked(reason error) {
+	for _, call := range c.calls {
 		outcome := wire.ErrLost
-		if waiting.batch == c.batch {
+		if call.batch == c.batch {
 			outcome = wire.ErrNotSent // it still waits, and will not be written any more
 		}
-		waiting.result <- result{err: fmt.Errorf("%w: %w", outcome, why)}
+		call.result <- callResult{err: fmt.Errorf("%w: %w", outcome, reason)}
 	}
 	clear(c.calls)
 }

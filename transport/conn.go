@@ -19,17 +19,17 @@ import (
 )
 
 const (
-	// keepAlive is how often a connection sends a sign of life. All nodes must use the same value.
-	keepAlive = time.Second
-	// silentTicks is after how many keep-alive intervals without a byte a connection is closed.
-	silentTicks = 3
-	// stallTicks is the same if the other end does not read what is sent to it.
-	stallTicks = 30
-	// slowestBytes is the least speed of large data beyond that, in bytes a second, in either direction.
-	slowestBytes = 64 << 10
+	// keepAliveInterval is how often a connection sends a sign of life. All nodes must use the same value.
+	keepAliveInterval = time.Second
+	// readTimeoutTicks is after how many keep-alive intervals without a byte a connection is closed.
+	readTimeoutTicks = 3
+	// writeTimeoutTicks is the same if the other end does not read what is sent to it.
+	writeTimeoutTicks = 30
+	// minBytesPerSecond is the least speed of large data beyond that, in bytes a second, in either direction.
+	minBytesPerSecond = 64 << 10
 
-	// readBuffer is the size of a connection's read buffer, for a hundred small frames by one system call.
-	readBuffer = 16 << 10
+	// readBufferSize is the size of a connection's read buffer, for a hundred small frames by one system call.
+	readBufferSize = 16 << 10
 )
 
 // Kinds of connections besides those for the messages and calls of a lane, whose kind is the lane's name.
@@ -61,11 +61,11 @@ var (
 // to append, too. Then it writes all waiting frames. Example: 64 clients read through another node. Many of
 // their requests leave with one write and arrive with one read, and so do the replies.
 type conn struct {
-	t       *Transport
-	kind    string         // a lane's name, kindRaft or kindVisit
-	lane    partition.Lane // whose limits hold: Control for Raft and visits
-	peer    partition.NodeID
-	dialled bool
+	t        *Transport
+	kind     string         // a lane's name, kindRaft or kindVisit
+	lane     partition.Lane // whose limits hold: Control for Raft and visits
+	peer     partition.NodeID
+	outbound bool
 
 	ctx     context.Context // ends when the connection is closed; its cause says why
 	cancel  context.CancelCauseFunc
@@ -74,37 +74,37 @@ type conn struct {
 	wake    chan struct{} // has a token when there may be something to write
 
 	// The next fields come from the handshake. Transport.mu guards them until opened is closed.
-	remote Identity // of the other end
-	mapped bool     // the map has the other end in that incarnation
-	serial uint64   // the other end's number for this connection; 0 if this side has dialled
+	remote     Identity // of the other end
+	matchesMap bool     // the map has the other end in that incarnation
+	serial     uint64   // the other end's number for this connection; 0 if this side has dialled
 
-	mu      sync.Mutex
-	closed  bool
-	nc      net.Conn // nil before opened is closed
-	waiting [][]byte // to be written; the last element is the connection's own memory, for the next frame
-	spare   []byte   // written, to be used again
-	queued  int      // how many bytes wait or are being written
-	after   []func() // to be called when the waiting frames are written, or will not be
-	batch   uint64   // how many times the writer has taken the waiting frames
-	calls   map[uint64]*call
-	waits   map[uint64]context.CancelFunc // of the other end's Wait
-	calling atomic.Uint64                 // number of the last call
+	mu          sync.Mutex
+	closed      bool
+	nc          net.Conn // nil before opened is closed
+	pending     [][]byte // to be written; the last element is the connection's own memory, for the next frame
+	spare       []byte   // written, to be used again
+	queuedBytes int      // how many bytes wait or are being written
+	onWritten   []func() // to be called when the waiting frames are written, or will not be
+	batch       uint64   // how many times the writer has taken the waiting frames
+	calls       map[uint64]*pendingCall
+	waits       map[uint64]context.CancelFunc // of the other end's Wait
+	lastCallID  atomic.Uint64                 // number of the last call
 }
 
-func newConn(t *Transport, kind string, peer partition.NodeID, dialled bool) *conn {
-	lane, _ := laneNamed(kind)
+func newConn(t *Transport, kind string, peer partition.NodeID, outbound bool) *conn {
+	lane, _ := laneByName(kind)
 	c := &conn{
-		t: t, kind: kind, lane: lane, peer: peer, dialled: dialled,
+		t: t, kind: kind, lane: lane, peer: peer, outbound: outbound,
 		opened: make(chan struct{}), stopped: make(chan struct{}), wake: make(chan struct{}, 1),
-		waiting: make([][]byte, 1), calls: make(map[uint64]*call),
+		pending: make([][]byte, 1), calls: make(map[uint64]*pendingCall),
 		waits: make(map[uint64]context.CancelFunc),
 	}
 	c.ctx, c.cancel = context.WithCancelCause(t.ctx)
 	return c
 }
 
-// laneNamed returns the lane of that name, or Control and false.
-func laneNamed(name string) (partition.Lane, bool) {
+// laneByName returns the lane of that name, or Control and false.
+func laneByName(name string) (partition.Lane, bool) {
 	for lane := range partition.Lane(partition.Lanes) {
 		if lane.String() == name {
 			return lane, true
@@ -128,7 +128,7 @@ func (c *conn) open(nc net.Conn) bool {
 
 // close ends the connection for that reason, unless it is closed already. It does not wait for run. Nothing
 // is written after it. So if the writer has not yet taken a call, the call was certainly not sent.
-func (c *conn) close(why error) {
+func (c *conn) close(reason error) {
 	c.t.detach(c) // first, so that a repeated call gets a new connection
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -136,8 +136,8 @@ func (c *conn) close(why error) {
 		return
 	}
 	c.closed = true
-	c.cancel(why)
-	c.failCallsLocked(why)
+	c.cancel(reason)
+	c.failCallsLocked(reason)
 	if c.nc != nil {
 		c.nc.Close()
 	}
@@ -150,19 +150,19 @@ func (c *conn) run() {
 		return
 	}
 	var writer sync.WaitGroup
-	writer.Go(func() { c.close(c.write()) })
-	c.close(c.read())
+	writer.Go(func() { c.close(c.writeLoop()) })
+	c.close(c.readLoop())
 	writer.Wait()
 	c.mu.Lock()
-	after := c.after // no more come, since c is closed
+	callbacks := c.onWritten // no more come, since c is closed
 	c.mu.Unlock()
-	callAll(after)
-	why, level := context.Cause(c.ctx), slog.LevelDebug
-	if errors.Is(why, errFrame) {
+	callAll(callbacks)
+	reason, level := context.Cause(c.ctx), slog.LevelDebug
+	if errors.Is(reason, errFrame) {
 		level = slog.LevelWarn
 	}
 	c.t.cfg.Logger.Log(context.Background(), level, "connection closed", "peer", c.peer, "address", c.remote.Address,
-		"kind", c.kind, "dialled", c.dialled, "err", why)
+		"kind", c.kind, "dialled", c.outbound, "err", reason)
 	if c.kind != kindVisit && c.t.ctx.Err() == nil {
 		c.t.cfg.Handler.Lost(c.peer)
 	}
@@ -170,17 +170,17 @@ func (c *conn) run() {
 
 // send passes a frame to the writer, and does not wait until it is written. It returns what append returns.
 func (c *conn) send(f frame, limit int) bool {
-	taken := c.append(f, limit)
+	ok := c.enqueue(f, limit)
 	c.flush()
-	return taken
+	return ok
 }
 
 // flush wakes the writer, which writes all waiting frames.
 func (c *conn) flush() {
 	c.mu.Lock()
-	waits := c.queued > 0
+	hasPending := c.queuedBytes > 0
 	c.mu.Unlock()
-	if !waits {
+	if !hasPending {
 		return
 	}
 	select {
@@ -189,60 +189,60 @@ func (c *conn) flush() {
 	}
 }
 
-// append adds a frame to the waiting ones. It returns false if the connection is closed, or if more than
+// enqueue adds a frame to the waiting ones. It returns false if the connection is closed, or if more than
 // limit bytes would wait. But it always accepts one frame.
-func (c *conn) append(f frame, limit int) bool {
+func (c *conn) enqueue(f frame, limit int) bool {
 	header := f.header() // with a checksum of the body, so not under the lock
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	taken := c.appendLocked(header, f.parts, limit)
-	if taken && f.written != nil {
-		c.after = append(c.after, f.written)
+	ok := c.enqueueLocked(header, f.parts, limit)
+	if ok && f.onWritten != nil {
+		c.onWritten = append(c.onWritten, f.onWritten)
 	}
-	return taken
+	return ok
 }
 
-func (c *conn) appendLocked(header [headerSize]byte, parts [][]byte, limit int) bool {
+func (c *conn) enqueueLocked(header [headerSize]byte, parts [][]byte, limit int) bool {
 	size := headerSize + int(binary.BigEndian.Uint32(header[:]))
-	if c.closed || c.queued > 0 && c.queued+size > limit {
+	if c.closed || c.queuedBytes > 0 && c.queuedBytes+size > limit {
 		return false
 	}
-	c.queued += size
-	last := &c.waiting[len(c.waiting)-1]
+	c.queuedBytes += size
+	last := &c.pending[len(c.pending)-1]
 	*last = append(*last, header[:]...)
 	for _, part := range parts {
 		if len(part) <= wire.MaxCopied {
 			*last = append(*last, part...)
 		} else {
-			c.waiting = append(c.waiting, part, nil)
-			last = &c.waiting[len(c.waiting)-1]
+			c.pending = append(c.pending, part, nil)
+			last = &c.pending[len(c.pending)-1]
 		}
 	}
 	return true
 }
 
-// write writes the waiting frames, and signs of life, until the connection is closed. It returns why.
-func (c *conn) write() error {
-	alive := time.NewTimer(c.t.nextKeepAlive())
-	defer alive.Stop()
+// writeLoop writes the waiting frames, and signs of life, until the connection is closed. It returns why.
+func (c *conn) writeLoop() error {
+	keepAlive := time.NewTimer(c.t.nextKeepAlive())
+	defer keepAlive.Stop()
 	for {
 		select {
 		case <-c.wake:
-		case <-alive.C:
-			c.append(frame{kind: frameAlive}, math.MaxInt)
-			alive.Reset(c.t.nextKeepAlive())
+		case <-keepAlive.C:
+			c.enqueue(frame{kind: frameKeepAlive}, math.MaxInt)
+			keepAlive.Reset(c.t.nextKeepAlive())
 		case <-c.ctx.Done():
 			return context.Cause(c.ctx)
 		}
-		for batch, size, after := c.take(); size > 0; batch, size, after = c.take() {
-			own := batch[0]
-			c.nc.SetWriteDeadline(time.Now().Add(c.t.timeLimit(stallTicks, size)))
+		for batch, size, callbacks := c.takeBatch(); size > 0; batch, size, callbacks = c.takeBatch() {
+			buf := batch[0]
+			c.nc.SetWriteDeadline(time.Now().Add(c.t.ioTimeout(writeTimeoutTicks, size)))
 			_, err := batch.WriteTo(c.nc)
-			callAll(after)
+			callAll(callbacks)
 			if err != nil {
 				return err
 			}
-			c.wrote(own, size)
+			c.finishBatch(buf, size)
 		}
 	}
 }
@@ -250,55 +250,55 @@ func (c *conn) write() error {
 // nextKeepAlive returns the time until all connections send a sign of life. They do it at the same moments.
 // So an idle node wakes up for it once a second, and not once for each connection.
 func (t *Transport) nextKeepAlive() time.Duration {
-	return keepAlive - time.Since(t.began)%keepAlive
+	return keepAliveInterval - time.Since(t.startedAt)%keepAliveInterval
 }
 
-func callAll(all []func()) {
-	for _, f := range all {
+func callAll(callbacks []func()) {
+	for _, f := range callbacks {
 		f()
 	}
 }
 
-// take returns the waiting frames, their size, 0 if there are none, and what to call when they are written.
-func (c *conn) take() (batch net.Buffers, size int, after []func()) {
+// takeBatch returns the waiting frames, their size, 0 if there are none, and what to call when they are written.
+func (c *conn) takeBatch() (batch net.Buffers, size int, callbacks []func()) {
 	runtime.Gosched() // see conn
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.closed || c.queued == 0 {
+	if c.closed || c.queuedBytes == 0 {
 		return nil, 0, nil
 	}
-	batch, after = c.waiting, c.after
-	c.waiting = [][]byte{c.spare}
-	c.spare, c.after = nil, nil
+	batch, callbacks = c.pending, c.onWritten
+	c.pending = [][]byte{c.spare}
+	c.spare, c.onWritten = nil, nil
 	c.batch++
-	return batch, c.queued, after
+	return batch, c.queuedBytes, callbacks
 }
 
-// wrote notes that a batch is written. own is the connection's memory in it.
-func (c *conn) wrote(own []byte, size int) {
+// finishBatch notes that a batch is written. own is the connection's memory in it.
+func (c *conn) finishBatch(buf []byte, size int) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if cap(own) <= 4*wire.MaxCopied {
-		c.spare = own[:0]
+	if cap(buf) <= 4*wire.MaxCopied {
+		c.spare = buf[:0]
 	}
-	c.queued -= size
+	c.queuedBytes -= size
 }
 
-// timeLimit returns how long the other end may take to send or receive so many bytes, in keep-alive intervals
+// ioTimeout returns how long the other end may take to send or receive so many bytes, in keep-alive intervals
 // and the time that the slowest network takes.
-func (t *Transport) timeLimit(ticks, bytes int) time.Duration {
-	return time.Duration(ticks)*keepAlive + time.Duration(bytes/slowestBytes)*time.Second
+func (t *Transport) ioTimeout(ticks, bytes int) time.Duration {
+	return time.Duration(ticks)*keepAliveInterval + time.Duration(bytes/minBytesPerSecond)*time.Second
 }
 
-// read reads frames until the connection is closed. It returns the reason.
-func (c *conn) read() error {
+// readLoop reads frames until the connection is closed. It returns the reason.
+func (c *conn) readLoop() error {
 	r := &deadlineReader{conn: c}
-	in := bufio.NewReaderSize(r, readBuffer)
+	in := bufio.NewReaderSize(r, readBufferSize)
 	for {
-		f, err := readFrame(in, c.lane.MaxBody(), r.beginLarge)
-		r.endLarge()
+		f, err := readFrame(in, c.lane.MaxBody(), r.reserveMemory)
+		r.releaseMemory()
 		if err == nil {
-			err = c.receive(f)
+			err = c.dispatch(f)
 		}
 		if err != nil {
 			return err
@@ -309,51 +309,51 @@ func (c *conn) read() error {
 // deadlineReader reads from the network, and gives up when the other end is silent.
 type deadlineReader struct {
 	*conn
-	large    int64     // bytes of the large frame that is being read; 0 if there is none
-	complete time.Time // when that one must be here
+	reserved      int64     // bytes of the large frame that is being read; 0 if there is none
+	frameDeadline time.Time // when that one must be here
 }
 
 func (r *deadlineReader) Read(p []byte) (int, error) {
-	if !r.dialled {
+	if !r.outbound {
 		r.flush() // the replies to what was read before
 	}
-	deadline := time.Now().Add(r.t.timeLimit(silentTicks, 0))
-	if r.large > 0 && r.complete.Before(deadline) {
-		deadline = r.complete
+	deadline := time.Now().Add(r.t.ioTimeout(readTimeoutTicks, 0))
+	if r.reserved > 0 && r.frameDeadline.Before(deadline) {
+		deadline = r.frameDeadline
 	}
 	r.nc.SetReadDeadline(deadline)
 	return r.nc.Read(p)
 }
 
-// beginLarge waits until there is memory for a large frame. A peer that sends the frame too slowly is cut
+// reserveMemory waits until there is memory for a large frame. A peer that sends the frame too slowly is cut
 // off, since others wait for that memory.
-func (r *deadlineReader) beginLarge(size int) error {
+func (r *deadlineReader) reserveMemory(size int) error {
 	r.flush() // as in Read
 	memory := min(int64(size), r.t.cfg.FrameBytes)
-	if err := r.t.large.Acquire(r.ctx, memory); err != nil {
+	if err := r.t.frameMemory.Acquire(r.ctx, memory); err != nil {
 		return err
 	}
-	r.large, r.complete = memory, time.Now().Add(r.t.timeLimit(silentTicks, size))
+	r.reserved, r.frameDeadline = memory, time.Now().Add(r.t.ioTimeout(readTimeoutTicks, size))
 	return nil
 }
 
-func (r *deadlineReader) endLarge() {
-	r.t.large.Release(r.large)
-	r.large = 0
+func (r *deadlineReader) releaseMemory() {
+	r.t.frameMemory.Release(r.reserved)
+	r.reserved = 0
 }
 
-func (c *conn) receive(f frame) error {
+func (c *conn) dispatch(f frame) error {
 	switch {
-	case f.kind == frameAlive:
-	case c.dialled && f.kind >= frameReply && f.kind <= frameLost:
-		c.answered(f)
-	case !c.dialled && f.kind == frameRequest:
+	case f.kind == frameKeepAlive:
+	case c.outbound && f.kind >= frameReply && f.kind <= frameLost:
+		c.deliverReply(f)
+	case !c.outbound && f.kind == frameRequest:
 		c.handle(f)
-	case !c.dialled && f.kind == frameWait && c.kind != kindVisit:
+	case !c.outbound && f.kind == frameWait && c.kind != kindVisit:
 		c.handleWait(f)
-	case !c.dialled && f.kind == frameCancel:
-		c.cancelWait(f.call)
-	case !c.dialled && f.kind == frameMessage && c.kind != kindVisit:
+	case !c.outbound && f.kind == frameCancel:
+		c.cancelWait(f.callID)
+	case !c.outbound && f.kind == frameMessage && c.kind != kindVisit:
 		c.t.cfg.Handler.Message(c.peer, c.remote.Incarnation, c.lane, f.body)
 	default:
 		return fmt.Errorf("%w: kind %d does not belong here", errFrame, f.kind)

@@ -28,22 +28,22 @@ import (
 // passes on what two nodes say to each other can neither read it, nor change it, nor speak for one of them.
 //
 // Everyone who connects sees the public key, and can try secrets against it on other machines. Each try takes
-// as long there as it takes us (keyRounds), and a secret has at least minSecret bytes.
+// as long there as it takes us (pbkdf2Rounds), and a secret has at least minSecretLen bytes.
 //
 // Files are read again when they change, and checked before they are used. If the other side has shown a
 // certificate that is not accepted any more, the connection ends within seconds (secured.Read). Requests that
 // were under way on it are repeated on a new one.
 type Credentials struct {
-	cfg     CredentialsConfig
-	keys    *reload.Files[*nodeKeys]
-	refused atomic.Int64 // the minute in which the log last reported a node without a secret
+	cfg                 CredentialsConfig
+	keys                *reload.Files[*nodeKeys]
+	refusalLoggedMinute atomic.Int64 // the minute in which the log last reported a node without a secret
 }
 
 type nodeKeys struct {
 	own tls.Certificate
-	// judge returns nil if the first certificate is a node's. Others that came with it may follow.
-	judge       func(certificates []*x509.Certificate) error
-	authorities *authorities // nil if nodes have a secret
+	// verify returns nil if the first certificate is a node's. Others that came with it may follow.
+	verify func(certificates []*x509.Certificate) error
+	trust  *trustStore // nil if nodes have a secret
 }
 
 // CredentialsConfig says where the credentials of a node come from. Set one of the first three fields.
@@ -78,12 +78,12 @@ func NewCredentials(cfg CredentialsConfig) (*Credentials, error) {
 		if cfg.ClientCA != "" {
 			paths = append(paths, cfg.ClientCA)
 		}
-		c.keys, err = reload.Open(cfg.Logger, certifiedKeys, paths...)
+		c.keys, err = reload.Open(cfg.Logger, parseCertDir, paths...)
 	case cfg.SecretFile != "":
 		c.keys, err = reload.Open(cfg.Logger, new(secretFile).parse, cfg.SecretFile)
 	default:
 		given := []reload.File{{Path: "the secret", Text: []byte(cfg.Secret)}}
-		c.keys, err = reload.Open(cfg.Logger, func([]reload.File, **nodeKeys) (*nodeKeys, error) { return secretKeys(given, nil) })
+		c.keys, err = reload.Open(cfg.Logger, func([]reload.File, **nodeKeys) (*nodeKeys, error) { return parseSecrets(given, nil) })
 	}
 	return c, err
 }
@@ -96,15 +96,15 @@ func (c *Credentials) Fault() error {
 	return c.keys.Fault()
 }
 
-// admits reports whether a request has come from a node. With Plain, or without credentials, all have.
-func (c *Credentials) admits(r *http.Request) bool {
+// isAuthenticated reports whether a request has come from a node. With Plain, or without credentials, all have.
+func (c *Credentials) isAuthenticated(r *http.Request) bool {
 	return c == nil || c.cfg.Plain || r.TLS != nil && r.TLS.HandshakeComplete && r.TLS.NegotiatedProtocol == nodeProtocol
 }
 
-// noteRefused logs that a node without a secret was refused. Everyone can cause such a line, so there is at
+// logRefusal logs that a node without a secret was refused. Everyone can cause such a line, so there is at
 // most one a minute.
-func (c *Credentials) noteRefused(from string) {
-	if now := time.Now().Unix() / 60; c.refused.Swap(now) != now {
+func (c *Credentials) logRefusal(from string) {
+	if now := time.Now().Unix() / 60; c.refusalLoggedMinute.Swap(now) != now {
 		c.cfg.Logger.Warn("a node without the secret was refused: give it the secret; or, while you roll out the first secret, "+
 			"start this node with --plain-nodes", "from", from)
 	}

@@ -6,34 +6,34 @@ import (
 	"sync"
 )
 
-// both accepts what comes to either of two addresses.
-type both struct {
+// dualListener accepts what comes to either of two addresses.
+type dualListener struct {
 	net.Listener // Addr is the address of the first
 	second       net.Listener
-	begin        sync.Once // with the first Accept, because without one no connection may stay behind
-	accepted     chan accepting
+	startOnce    sync.Once // with the first Accept, because without one no connection may stay behind
+	accepted     chan acceptResult
 }
 
-type accepting struct {
+type acceptResult struct {
 	net.Conn
 	err error
 }
 
 // Both returns a listener that accepts what comes to first or second.
 func Both(first, second net.Listener) net.Listener {
-	return &both{Listener: first, second: second, accepted: make(chan accepting)}
+	return &dualListener{Listener: first, second: second, accepted: make(chan acceptResult)}
 }
 
-func (b *both) acceptAll() {
+func (b *dualListener) acceptAll() {
 	var open sync.WaitGroup
-	for _, one := range []net.Listener{b.Listener, b.second} {
+	for _, ln := range []net.Listener{b.Listener, b.second} {
 		open.Go(func() {
 			for {
-				nc, err := one.Accept()
+				nc, err := ln.Accept()
 				if errors.Is(err, net.ErrClosed) {
 					return
 				}
-				b.accepted <- accepting{nc, err}
+				b.accepted <- acceptResult{nc, err}
 			}
 		})
 	}
@@ -45,8 +45,8 @@ func (b *both) acceptAll() {
 
 // Accept implements net.Listener. After Close it still returns the connections that were accepted before,
 // because a client may have sent a request there.
-func (b *both) Accept() (net.Conn, error) {
-	b.begin.Do(b.acceptAll)
+func (b *dualListener) Accept() (net.Conn, error) {
+	b.startOnce.Do(b.acceptAll)
 	a, open := <-b.accepted
 	if !open {
 		return nil, net.ErrClosed
@@ -54,4 +54,4 @@ func (b *both) Accept() (net.Conn, error) {
 	return a.Conn, a.err
 }
 
-func (b *both) Close() error { return errors.Join(b.Listener.Close(), b.second.Close()) }
+func (b *dualListener) Close() error { return errors.Join(b.Listener.Close(), b.second.Close()) }

@@ -21,22 +21,22 @@ import (
 //	17            body
 //
 // The side that dialled sends messages, requests and frameCancel. The other side sends the answers to
-// requests. Both send frameAlive. Any other frame closes the connection, and so does a body longer than the
+// requests. Both send frameKeepAlive. Any other frame closes the connection, and so does a body longer than the
 // lane allows, before memory is allocated for it.
 const headerSize = 17
 
 type frameKind uint8
 
 const (
-	frameMessage  frameKind = iota + 1 // needs no answer
-	frameRequest                       // needs one of the next four as its answer, under the same number
-	frameReply                         // the request's answer
-	frameBusy                          // the request was not looked at
-	frameTooLarge                      // the reply is longer than the lane allows
-	frameLost                          // the reply did not fit into the buffer, so it was dropped
-	frameAlive                         // a sign of life
-	frameWait                          // a request as Transport.Wait makes it
-	frameCancel                        // the caller does not wait for the answer under that number any more
+	frameMessage   frameKind = iota + 1 // needs no answer
+	frameRequest                        // needs one of the next four as its answer, under the same number
+	frameReply                          // the request's answer
+	frameBusy                           // the request was not looked at
+	frameTooLarge                       // the reply is longer than the lane allows
+	frameLost                           // the reply did not fit into the buffer, so it was dropped
+	frameKeepAlive                      // a sign of life
+	frameWait                           // a request as Transport.Wait makes it
+	frameCancel                         // the caller does not wait for the answer under that number any more
 )
 
 var errFrame = errors.New("malformed frame")
@@ -44,18 +44,18 @@ var errFrame = errors.New("malformed frame")
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
 type frame struct {
-	kind  frameKind
-	call  uint64
-	body  []byte   // of a frame that was read
-	parts [][]byte // of the body, for a frame that will be sent
+	kind   frameKind
+	callID uint64
+	body   []byte   // of a frame that was read
+	parts  [][]byte // of the body, for a frame that will be sent
 
-	written func() // called when nothing reads parts any more; may be nil
+	onWritten func() // called when nothing reads parts any more; may be nil
 }
 
 // header returns what is written before the body.
 func (f frame) header() (h [headerSize]byte) {
 	h[8] = byte(f.kind)
-	binary.BigEndian.PutUint64(h[9:], f.call)
+	binary.BigEndian.PutUint64(h[9:], f.callID)
 	sum := crc32.Checksum(h[8:], castagnoli)
 	for _, part := range f.parts {
 		sum = crc32.Update(sum, castagnoli, part)
@@ -67,7 +67,7 @@ func (f frame) header() (h [headerSize]byte) {
 
 // readFrame reads a frame whose body has at most limit bytes. It calls large before it allocates memory for a
 // body of more than wire.MaxCopied.
-func readFrame(in *bufio.Reader, limit int, large func(size int) error) (f frame, err error) {
+func readFrame(in *bufio.Reader, limit int, reserve func(size int) error) (f frame, err error) {
 	header, err := in.Peek(headerSize)
 	if err != nil {
 		if err == io.EOF && len(header) > 0 {
@@ -76,7 +76,7 @@ func readFrame(in *bufio.Reader, limit int, large func(size int) error) (f frame
 		return f, err
 	}
 	size, want := binary.BigEndian.Uint32(header), binary.BigEndian.Uint32(header[4:])
-	f = frame{kind: frameKind(header[8]), call: binary.BigEndian.Uint64(header[9:])}
+	f = frame{kind: frameKind(header[8]), callID: binary.BigEndian.Uint64(header[9:])}
 	sum := crc32.Checksum(header[8:], castagnoli)
 	if int64(size) > int64(limit) {
 		return f, fmt.Errorf("%w: %d bytes, the lane allows %d", errFrame, size, limit)
@@ -84,7 +84,7 @@ func readFrame(in *bufio.Reader, limit int, large func(size int) error) (f frame
 	in.Discard(headerSize)
 	if size > 0 {
 		if size > wire.MaxCopied {
-			if err := large(int(size)); err != nil {
+			if err := reserve(int(size)); err != nil {
 				return f, err
 			}
 		}

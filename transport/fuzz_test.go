@@ -26,10 +26,10 @@ func FuzzFrames(f *testing.F) {
 		}
 		return stream
 	}
-	good := encode(frame{kind: frameMessage, body: []byte("m")}, frame{kind: frameRequest, call: 7, body: make([]byte, 300)})
+	good := encode(frame{kind: frameMessage, body: []byte("m")}, frame{kind: frameRequest, callID: 7, body: make([]byte, 300)})
 	f.Add(good)
 	f.Add(good[:200])
-	f.Add(encode(frame{kind: frameReply, call: 1 << 63, body: make([]byte, limit+1)}))
+	f.Add(encode(frame{kind: frameReply, callID: 1 << 63, body: make([]byte, limit+1)}))
 	f.Add([]byte("HTTP/1.1 400 Bad Request\r\n\r\n"))
 	f.Fuzz(func(t *testing.T, stream []byte) {
 		in := bufio.NewReaderSize(iotest.HalfReader(bytes.NewReader(stream)), 64)
@@ -59,7 +59,7 @@ func FuzzListener(f *testing.F) {
 	}
 	hello := make([]byte, 4096)
 	client, server := net.Pipe()
-	go tls.Client(client, credentials.tls()).Handshake()
+	go tls.Client(client, credentials.tlsConfig()).Handshake()
 	n, err := server.Read(hello)
 	if err != nil {
 		f.Fatal(err)
@@ -84,7 +84,7 @@ func FuzzListener(f *testing.F) {
 			t.Errorf("%x was taken for a node", said)
 		}
 		got, _ := io.ReadAll(a)
-		if len(said) > 0 && said[0] == tlsByte {
+		if len(said) > 0 && said[0] == tlsHandshakeByte {
 			said = nil
 		}
 		if !bytes.Equal(got, said) {
@@ -129,7 +129,7 @@ func FuzzAnswer(f *testing.F) {
 			http.ReadRequest(bufio.NewReader(server))
 			server.Write(answer)
 		}()
-		remote, err := transport.shakeHands(client, bufio.NewReader(client), "a:1", hello{Kind: kindVisit})
+		remote, err := transport.clientHandshake(client, bufio.NewReader(client), "a:1", hello{Kind: kindVisit})
 		var refusal *Refusal
 		if err != nil && (remote != Identity{} || errors.As(err, &refusal) && len(refusal.Reason) > 512) {
 			t.Errorf("%q makes %+v, error %v", answer, remote, err)

@@ -31,12 +31,12 @@ const (
 	upgradeToken    = protocolName + "/" + protocolVersion
 	helloHeader     = "Dht-Hello"
 
-	// handshakeTime limits a handshake on each side. On the dialling side it includes the dialling.
-	handshakeTime = 5 * time.Second
-	// handshakeBytes limits how much of an answer the dialling side reads.
-	handshakeBytes = 16 << 10
-	// maxAddress is the length of the longest address, a DNS name of 255 bytes, a colon and a port.
-	maxAddress = 261
+	// handshakeTimeout limits a handshake on each side. On the dialling side it includes the dialling.
+	handshakeTimeout = 5 * time.Second
+	// maxHandshakeBytes limits how much of an answer the dialling side reads.
+	maxHandshakeBytes = 16 << 10
+	// maxAddressLen is the length of the longest address, a DNS name of 255 bytes, a colon and a port.
+	maxAddressLen = 261
 )
 
 // Identity is what a node says of itself in a handshake.
@@ -87,9 +87,9 @@ var (
 
 // dial opens c to a node at an address, which must be c.peer unless that is 0.
 func (t *Transport) dial(c *conn, address string) error {
-	ctx, cancel := context.WithTimeout(c.ctx, handshakeTime)
+	ctx, cancel := context.WithTimeout(c.ctx, handshakeTimeout)
 	defer cancel()
-	nc, err := t.cfg.Credentials.secure(ctx, address, t.cfg.Dial)
+	nc, err := t.cfg.Credentials.dial(ctx, address, t.cfg.Dial)
 	if errors.Is(err, syscall.ECONNREFUSED) && c.peer != 0 {
 		t.cfg.Handler.Refused(c.peer)
 	}
@@ -97,8 +97,8 @@ func (t *Transport) dial(c *conn, address string) error {
 		return err
 	}
 	stop := context.AfterFunc(ctx, func() { nc.Close() })
-	in := bufio.NewReader(io.LimitReader(nc, handshakeBytes))
-	remote, err := t.shakeHands(nc, in, address, hello{t.cfg.Self, c.kind, c.peer, t.dials.Add(1)})
+	in := bufio.NewReader(io.LimitReader(nc, maxHandshakeBytes))
+	remote, err := t.clientHandshake(nc, in, address, hello{t.cfg.Self, c.kind, c.peer, t.lastSerial.Add(1)})
 	if !stop() {
 		err = context.Cause(ctx)
 	}
@@ -106,10 +106,10 @@ func (t *Transport) dial(c *conn, address string) error {
 		err = fmt.Errorf("node %v of cluster %v has answered for %v", remote.Node, remote.Cluster, c.peer)
 	}
 	if err == nil {
-		err = t.noteIdentity(c, remote)
+		err = t.recordIdentity(c, remote)
 	}
 	if rest, _ := in.Peek(in.Buffered()); len(rest) > 0 { // it was read with the answer, and belongs to the connection
-		nc = &belowTLS{Conn: nc, first: rest}
+		nc = &rawConn{Conn: nc, peeked: rest}
 	}
 	if err == nil && !c.open(nc) {
 		err = context.Cause(c.ctx)
@@ -121,14 +121,14 @@ func (t *Transport) dial(c *conn, address string) error {
 	return nil
 }
 
-// shakeHands carries out the dialling side of a handshake.
-func (t *Transport) shakeHands(nc net.Conn, in *bufio.Reader, address string, h hello) (Identity, error) {
-	said, err := json.Marshal(h)
+// clientHandshake carries out the dialling side of a handshake.
+func (t *Transport) clientHandshake(nc net.Conn, in *bufio.Reader, address string, h hello) (Identity, error) {
+	encoded, err := json.Marshal(h)
 	if err != nil {
 		return Identity{}, err
 	}
 	r := &http.Request{Method: http.MethodGet, URL: &url.URL{Path: Path}, Host: address, Header: http.Header{
-		"Connection": {"Upgrade"}, "Upgrade": {upgradeToken}, helloHeader: {string(said)}}}
+		"Connection": {"Upgrade"}, "Upgrade": {upgradeToken}, helloHeader: {string(encoded)}}}
 	if err := r.Write(nc); err != nil {
 		return Identity{}, err
 	}
@@ -155,7 +155,7 @@ func (t *Transport) shakeHands(nc net.Conn, in *bufio.Reader, address string, h 
 // connection over from it. The handshake goes on after ServeHTTP has returned.
 func (t *Transport) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	h, refusal := t.readHello(r)
-	if refusal == nil && !t.beginAccepted() {
+	if refusal == nil && !t.acquireInbound() {
 		refusal = errBusy
 	}
 	if refusal != nil {
@@ -164,16 +164,16 @@ func (t *Transport) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 	nc, buffered, err := http.NewResponseController(w).Hijack()
 	if err != nil {
-		t.endAccepted()
+		t.releaseInbound()
 		http.Error(w, "connections between nodes need HTTP/1.1", http.StatusHTTPVersionNotSupported)
 		return
 	}
 	go func() {
-		defer t.endAccepted()
+		defer t.releaseInbound()
 		defer nc.Close()
 		err := errors.New("the dialling side did not wait for the answer")
 		if buffered.Reader.Buffered() == 0 {
-			err = t.answer(hijacked(nc), h)
+			err = t.serveInbound(unwrapAccepted(nc), h)
 		}
 		if err != nil {
 			t.cfg.Logger.Debug("handshake failed", "from", h.From.Node, "address", h.From.Address, "kind", h.Kind, "err", err)
@@ -185,9 +185,9 @@ func (t *Transport) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 func (t *Transport) readHello(r *http.Request) (h hello, refusal *Refusal) {
 	name, version, _ := strings.Cut(r.Header.Get("Upgrade"), "/")
 	switch {
-	case !t.cfg.Credentials.admits(r):
+	case !t.cfg.Credentials.isAuthenticated(r):
 		if name == protocolName {
-			t.cfg.Credentials.noteRefused(r.RemoteAddr)
+			t.cfg.Credentials.logRefusal(r.RemoteAddr)
 		}
 		return h, errSecret
 	case r.Method != http.MethodGet || name != protocolName:
@@ -212,12 +212,12 @@ func parseHello(r *http.Request) (h hello, err error) {
 	if err := json.Unmarshal([]byte(r.Header.Get(helloHeader)), &h); err != nil {
 		return h, err
 	}
-	_, isLane := laneNamed(h.Kind)
+	_, isLane := laneByName(h.Kind)
 	switch _, _, err := net.SplitHostPort(h.From.Address); {
 	case err != nil:
 		return h, fmt.Errorf("address: %w", err)
-	case len(h.From.Address) > maxAddress:
-		return h, fmt.Errorf("address of %d bytes, longest %d", len(h.From.Address), maxAddress)
+	case len(h.From.Address) > maxAddressLen:
+		return h, fmt.Errorf("address of %d bytes, longest %d", len(h.From.Address), maxAddressLen)
 	case h.From.Node == 0:
 		return h, errors.New("node ID is zero")
 	case h.From.Incarnation > partition.MaxCount:
@@ -234,7 +234,7 @@ func parseHello(r *http.Request) (h hello, err error) {
 // Transports knows which one should serve it. For a visit, which any node may answer, node is 0. It is also 0
 // for a request that every Transport refuses.
 func (c *Credentials) Target(r *http.Request) (node partition.NodeID, from Identity) {
-	if !c.admits(r) {
+	if !c.isAuthenticated(r) {
 		return 0, Identity{}
 	}
 	h, err := parseHello(r)
@@ -244,10 +244,10 @@ func (c *Credentials) Target(r *http.Request) (node partition.NodeID, from Ident
 	return h.Target, h.From
 }
 
-// answer carries out the answering side of a handshake, and then runs the connection until it is closed. An
+// serveInbound carries out the answering side of a handshake, and then runs the connection until it is closed. An
 // error comes from the handshake.
-func (t *Transport) answer(nc net.Conn, h hello) error {
-	ctx, cancel := context.WithTimeout(t.ctx, handshakeTime)
+func (t *Transport) serveInbound(nc net.Conn, h hello) error {
+	ctx, cancel := context.WithTimeout(t.ctx, handshakeTimeout)
 	defer cancel()
 	nc.SetDeadline(time.Time{}) // the HTTP server had set one
 	stop := context.AfterFunc(ctx, func() { nc.Close() })
@@ -288,16 +288,16 @@ func (t *Transport) admit(ctx context.Context, c *conn, h hello) *Refusal {
 	case h.Kind != kindVisit && h.From.Node == self.Node:
 		return refuse(http.StatusConflict, "node %v connects to itself", self.Node)
 	}
-	older := refuse(http.StatusConflict, "a later connection or incarnation of node %v than %d has come: another process "+
+	superseded := refuse(http.StatusConflict, "a later connection or incarnation of node %v than %d has come: another process "+
 		"runs under this ID", h.From.Node, h.From.Incarnation)
-	if t.noteIdentity(c, h.From) != nil {
-		return older
+	if t.recordIdentity(c, h.From) != nil {
+		return superseded
 	}
 	c.serial = h.Serial
 	for {
 		earlier, ok := t.claimLane(c)
 		if !ok {
-			return older
+			return superseded
 		}
 		if earlier == nil {
 			return nil

@@ -41,7 +41,7 @@ func knock(t testing.TB, c net.Conn, edits ...string) *http.Response {
 	return resp
 }
 
-// shakeHands makes a connection to node 1 by hand, without a secret. Its serial is 5, unless edits say
+// clientHandshake makes a connection to node 1 by hand, without a secret. Its serial is 5, unless edits say
 // otherwise.
 func shakeHands(t testing.TB, network *pipeNet, address string, from partition.NodeID, lane partition.Lane, edits ...string) net.Conn {
 	t.Helper()
@@ -64,7 +64,7 @@ func shakeHands(t testing.TB, network *pipeNet, address string, from partition.N
 	return c
 }
 
-// refusedConn is what shakeHands returns if the node refused.
+// refusedConn is what clientHandshake returns if the node refused.
 type refusedConn struct {
 	net.Conn
 	status int

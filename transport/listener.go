@@ -31,16 +31,16 @@ type Listener struct {
 	Clients func(*tls.ClientHelloInfo) (*tls.Config, error)
 	Logger  *slog.Logger // for lines that everyone can cause
 
-	// turn is held by the one handshake that computes. One takes 0.3 ms, and everyone can begin thousands. If
+	// handshakeMu is held by the one handshake that computes. One takes 0.3 ms, and everyone can begin thousands. If
 	// all could run, beacons to other nodes would wait, and this node would lose its primaries.
-	turn sync.Mutex
+	handshakeMu sync.Mutex
 }
 
 const (
-	// tlsByte is the first byte of a TLS connection.
-	tlsByte = 22
-	// beginTime limits the time to the first byte, and then a handshake of TLS.
-	beginTime = 10 * time.Second
+	// tlsHandshakeByte is the first byte of a TLS connection.
+	tlsHandshakeByte = 22
+	// acceptTimeout limits the time to the first byte, and then a handshake of TLS.
+	acceptTimeout = 10 * time.Second
 )
 
 var errNoClientTLS = errors.New("clients are served without TLS here")
@@ -58,7 +58,7 @@ func (l *Listener) Accept() (net.Conn, error) {
 func (l *Listener) configFor(hello *tls.ClientHelloInfo) (*tls.Config, error) {
 	switch {
 	case l.Credentials != nil && slices.Contains(hello.SupportedProtos, nodeProtocol):
-		return l.Credentials.tls(), nil
+		return l.Credentials.tlsConfig(), nil
 	case l.Clients != nil:
 		return l.Clients(hello)
 	}
@@ -72,18 +72,18 @@ type Accepted struct {
 	listener *Listener
 
 	// The HTTP server's goroutine for this connection sets these fields, and reads. All may write or close.
-	begun bool
-	first []byte // what was read to tell TLS from HTTP, until Read returns it
-	fault error  // why there is nothing to read
-	tls   atomic.Pointer[secured]
+	sniffed bool
+	peeked  []byte // what was read to tell TLS from HTTP, until Read returns it
+	readErr error  // why there is nothing to read
+	tls     atomic.Pointer[tlsConn]
 }
 
 // ConnectionState waits for the first byte and carries out the handshake of TLS, if this is TLS.
 func (a *Accepted) ConnectionState() tls.ConnectionState {
-	if !a.begun {
-		a.begun = true
-		a.SetDeadline(time.Now().Add(beginTime))
-		a.fault = a.begin()
+	if !a.sniffed {
+		a.sniffed = true
+		a.SetDeadline(time.Now().Add(acceptTimeout))
+		a.readErr = a.sniff()
 		a.SetDeadline(time.Time{})
 	}
 	if s := a.tls.Load(); s != nil {
@@ -92,22 +92,22 @@ func (a *Accepted) ConnectionState() tls.ConnectionState {
 	return tls.ConnectionState{}
 }
 
-func (a *Accepted) begin() error {
+func (a *Accepted) sniff() error {
 	first := make([]byte, 1)
 	if _, err := io.ReadFull(a.Conn, first); err != nil {
 		return err
 	}
-	if first[0] != tlsByte {
-		a.first = first
+	if first[0] != tlsHandshakeByte {
+		a.peeked = first
 		return nil
 	}
-	below := &belowTLS{Conn: a.Conn, first: first}
-	s := &secured{Conn: tls.Server(below, &tls.Config{GetConfigForClient: a.listener.configFor}), below: below}
-	a.listener.turn.Lock()
-	below.turn = &a.listener.turn
+	raw := &rawConn{Conn: a.Conn, peeked: first}
+	s := &tlsConn{Conn: tls.Server(raw, &tls.Config{GetConfigForClient: a.listener.configFor}), raw: raw}
+	a.listener.handshakeMu.Lock()
+	raw.handshakeMu = &a.listener.handshakeMu
 	err := s.Handshake()
-	below.turn = nil
-	a.listener.turn.Unlock()
+	raw.handshakeMu = nil
+	a.listener.handshakeMu.Unlock()
 	if err != nil {
 		if strings.HasSuffix(err.Error(), "tls: bad record MAC") {
 			// OpenSSL refuses a certificate before it encrypts what it sends. To Go this looks like a damaged
@@ -118,7 +118,7 @@ func (a *Accepted) begin() error {
 		return io.EOF // so that the HTTP server says nothing more
 	}
 	if s.ConnectionState().NegotiatedProtocol == nodeProtocol {
-		s.node = a.listener.Credentials
+		s.credentials = a.listener.Credentials
 	}
 	a.tls.Store(s) // only now, because a Close meanwhile must not write to it
 	return nil
@@ -126,13 +126,13 @@ func (a *Accepted) begin() error {
 
 func (a *Accepted) Read(p []byte) (int, error) {
 	switch s := a.tls.Load(); {
-	case a.fault != nil:
-		return 0, a.fault
+	case a.readErr != nil:
+		return 0, a.readErr
 	case s != nil:
 		return s.Read(p)
-	case len(a.first) > 0:
-		n := copy(p, a.first)
-		a.first = a.first[n:]
+	case len(a.peeked) > 0:
+		n := copy(p, a.peeked)
+		a.peeked = a.peeked[n:]
 		return n, nil
 	}
 	return a.Conn.Read(p)
@@ -167,8 +167,8 @@ func (a *Accepted) Close() error {
 	return a.Conn.Close()
 }
 
-// hijacked returns the connection without what only clients need.
-func hijacked(nc net.Conn) net.Conn {
+// unwrapAccepted returns the connection without what only clients need.
+func unwrapAccepted(nc net.Conn) net.Conn {
 	a, ok := nc.(*Accepted)
 	if !ok {
 		return nc

@@ -37,7 +37,7 @@ type ledger struct {
 	last     map[string]uint64
 	messages int
 	// calls that came; their to is left out
-	carriedOut map[call]int
+	carriedOut map[pendingCall]int
 }
 
 func (l *ledger) handler() *handler {
@@ -55,7 +55,7 @@ func (l *ledger) handler() *handler {
 		},
 		call: func(_ context.Context, from partition.NodeID, _ partition.Lane, body []byte) []byte {
 			l.mu.Lock()
-			l.carriedOut[call{from: from, number: binary.BigEndian.Uint64(body)}]++
+			l.carriedOut[pendingCall{from: from, number: binary.BigEndian.Uint64(body)}]++
 			l.mu.Unlock()
 			time.Sleep(time.Duration(body[7]) * time.Millisecond) // of the simulated clock
 			return body
@@ -76,10 +76,10 @@ func TestNodesOnALossyNetwork(t *testing.T) {
 		ledgers := make(map[partition.NodeID]*ledger)
 		var started []*node
 		for id := partition.NodeID(1); id <= nodes; id++ {
-			ledgers[id] = &ledger{t: t, last: make(map[string]uint64), carriedOut: make(map[call]int)}
+			ledgers[id] = &ledger{t: t, last: make(map[string]uint64), carriedOut: make(map[pendingCall]int)}
 			started = append(started, startPiped(t, net, book, id, 1, ledgers[id].handler()))
 		}
-		outcomes := &outcomes{byCall: make(map[call]error)}
+		outcomes := &outcomes{byCall: make(map[pendingCall]error)}
 		for from := range nodes {
 			for to := range nodes {
 				if from == to {
@@ -138,11 +138,11 @@ func sendNumbers(ctx context.Context, from *node, to partition.NodeID) {
 // outcomes keeps how calls ended.
 type outcomes struct {
 	mu     sync.Mutex
-	byCall map[call]error
+	byCall map[pendingCall]error
 }
 
-// call names a call by its two nodes and its number.
-type call struct {
+// pendingCall names a call by its two nodes and its number.
+type pendingCall struct {
 	from, to partition.NodeID
 	number   uint64
 }
@@ -157,7 +157,7 @@ func (o *outcomes) callNumbers(ctx context.Context, from *node, to partition.Nod
 			err = fmt.Errorf("answered %x", reply)
 		}
 		o.mu.Lock()
-		o.byCall[call{from.id.Node, to, n}] = err
+		o.byCall[pendingCall{from.id.Node, to, n}] = err
 		o.mu.Unlock()
 	}
 }
@@ -166,7 +166,7 @@ func (o *outcomes) check(t *testing.T, ledgers map[partition.NodeID]*ledger) {
 	t.Helper()
 	var done, lost, notSent int
 	for c, err := range o.byCall {
-		times := ledgers[c.to].carriedOut[call{from: c.from, number: c.number}]
+		times := ledgers[c.to].carriedOut[pendingCall{from: c.from, number: c.number}]
 		wrong := times > 1
 		switch {
 		case err == nil:

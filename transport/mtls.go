@@ -20,15 +20,15 @@ var (
 	errNoTLS    = refuse(http.StatusUnauthorized, "the node there connects without a secret: start all nodes with the same one")
 )
 
-// secure dials a node, and proves to be one, if there are credentials.
-func (c *Credentials) secure(ctx context.Context, address string,
+// dial dials a node, and proves to be one, if there are credentials.
+func (c *Credentials) dial(ctx context.Context, address string,
 	dial func(context.Context, string) (net.Conn, error)) (net.Conn, error) {
 	nc, err := dial(ctx, address)
 	if c == nil || err != nil {
 		return nc, err
 	}
-	below := &belowTLS{Conn: nc}
-	s := &secured{Conn: tls.Client(below, c.tls()), below: below, node: c}
+	raw := &rawConn{Conn: nc}
+	s := &tlsConn{Conn: tls.Client(raw, c.tlsConfig()), raw: raw, credentials: c}
 	if err = s.HandshakeContext(ctx); err == nil {
 		return s, nil
 	}
@@ -51,7 +51,7 @@ func isAlert(err error) bool {
 	return ok && remote.Op == "remote error"
 }
 
-func (c *Credentials) tls() *tls.Config {
+func (c *Credentials) tlsConfig() *tls.Config {
 	keys := c.keys.Current()
 	return &tls.Config{
 		MinVersion:         tls.VersionTLS13,
@@ -60,7 +60,7 @@ func (c *Credentials) tls() *tls.Config {
 		ClientAuth:         tls.RequireAnyClientCert,
 		InsecureSkipVerify: true, // of names; VerifyConnection judges the certificate, on both sides
 		VerifyConnection: func(s tls.ConnectionState) error {
-			if err := keys.judge(s.PeerCertificates); err != nil {
+			if err := keys.verify(s.PeerCertificates); err != nil {
 				return fmt.Errorf("%w: %w", errNotANode, err)
 			}
 			return nil
@@ -71,64 +71,64 @@ func (c *Credentials) tls() *tls.Config {
 	}
 }
 
-// secured is a connection with TLS.
-type secured struct {
+// tlsConn is a connection with TLS.
+type tlsConn struct {
 	*tls.Conn
-	below *belowTLS
-	node  *Credentials // they judge the other side; nil if that is a client
+	raw         *rawConn
+	credentials *Credentials // they judge the other side; nil if that is a client
 
 	// Only the reader uses these fields.
-	judgedBy *nodeKeys
-	judgedAt time.Time
+	verifiedBy *nodeKeys
+	verifiedAt time.Time
 }
 
-// judgedFor is how long a certificate counts before it is judged again, because certificates expire.
-const judgedFor = time.Minute
+// reverifyInterval is how long a certificate counts before it is judged again, because certificates expire.
+const reverifyInterval = time.Minute
 
 // Read implements net.Conn. It returns nothing from a node whose certificate is not accepted any more. Live
 // nodes always send something, so all such connections end soon.
-func (s *secured) Read(p []byte) (int, error) {
+func (s *tlsConn) Read(p []byte) (int, error) {
 	n, err := s.Conn.Read(p)
-	if s.node == nil || n == 0 {
+	if s.credentials == nil || n == 0 {
 		return n, err
 	}
-	if keys := s.node.keys.Known(); keys != s.judgedBy || time.Since(s.judgedAt) > judgedFor {
-		if err := keys.judge(s.ConnectionState().PeerCertificates); err != nil {
+	if keys := s.credentials.keys.Known(); keys != s.verifiedBy || time.Since(s.verifiedAt) > reverifyInterval {
+		if err := keys.verify(s.ConnectionState().PeerCertificates); err != nil {
 			return 0, fmt.Errorf("%w any more: %w", errNotANode, err)
 		}
-		s.judgedBy, s.judgedAt = keys, time.Now()
+		s.verifiedBy, s.verifiedAt = keys, time.Now()
 	}
 	return n, err
 }
 
 // Close implements net.Conn. It does not say goodbye in TLS, which might take 5 s. That is not needed,
 // because each frame says where it ends.
-func (s *secured) Close() error { return s.below.Close() }
+func (s *tlsConn) Close() error { return s.raw.Close() }
 
-// belowTLS is the connection that TLS or, after the handshake of two nodes, another protocol runs on.
-type belowTLS struct {
+// rawConn is the connection that TLS or, after the handshake of two nodes, another protocol runs on.
+type rawConn struct {
 	net.Conn
-	first []byte      // what was read before that began
-	turn  *sync.Mutex // held during a handshake, but not while it waits for the network; may be nil
+	peeked      []byte      // what was read before that began
+	handshakeMu *sync.Mutex // held during a handshake, but not while it waits for the network; may be nil
 }
 
-func (b *belowTLS) Read(p []byte) (int, error) {
-	if len(b.first) > 0 {
-		n := copy(p, b.first)
-		b.first = b.first[n:]
+func (b *rawConn) Read(p []byte) (int, error) {
+	if len(b.peeked) > 0 {
+		n := copy(p, b.peeked)
+		b.peeked = b.peeked[n:]
 		return n, nil
 	}
-	if b.turn != nil {
-		b.turn.Unlock()
-		defer b.turn.Lock()
+	if b.handshakeMu != nil {
+		b.handshakeMu.Unlock()
+		defer b.handshakeMu.Lock()
 	}
 	return b.Conn.Read(p)
 }
 
-func (b *belowTLS) Write(p []byte) (int, error) {
-	if b.turn != nil {
-		b.turn.Unlock()
-		defer b.turn.Lock()
+func (b *rawConn) Write(p []byte) (int, error) {
+	if b.handshakeMu != nil {
+		b.handshakeMu.Unlock()
+		defer b.handshakeMu.Lock()
 	}
 	return b.Conn.Write(p)
 }

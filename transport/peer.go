@@ -14,8 +14,8 @@ import (
 )
 
 const (
-	// redialPause is the least time between the starts of two dials for the same lane of a peer.
-	redialPause = 200 * time.Millisecond
+	// minRedialInterval is the least time between the starts of two dials for the same lane of a peer.
+	minRedialInterval = 200 * time.Millisecond
 	// maxPeers is how many nodes a Transport remembers. Above that it forgets the ones without a connection.
 	maxPeers = 4096
 )
@@ -25,12 +25,12 @@ var errNoAddress = errors.New("no address is known for the peer")
 // peer is another node of the cluster. It has what that node said of itself, and the connections with it, one
 // a lane in each direction. Transport.mu guards it.
 type peer struct {
-	heard    Identity // what it said of itself last; zero if it said nothing yet
-	dialled  [partition.Lanes]*conn
-	accepted [partition.Lanes]*conn
-	redial   [partition.Lanes]time.Time
-	failure  string // how the last dial failed, which is logged once; empty if it succeeded
-	unsent   bool   // the last dial for a lane has failed, so the messages that waited for it are lost
+	identity        Identity // what it said of itself last; zero if it said nothing yet
+	outbound        [partition.Lanes]*conn
+	inbound         [partition.Lanes]*conn
+	nextDial        [partition.Lanes]time.Time
+	lastFailure     string // how the last dial failed, which is logged once; empty if it succeeded
+	droppedMessages bool   // the last dial for a lane has failed, so the messages that waited for it are lost
 }
 
 // peerLocked returns the peer with that id, and adds it if it is new.
@@ -39,7 +39,7 @@ func (t *Transport) peerLocked(id partition.NodeID) *peer {
 	if p == nil {
 		if len(t.peers) >= maxPeers {
 			none := [partition.Lanes]*conn{}
-			maps.DeleteFunc(t.peers, func(_ partition.NodeID, p *peer) bool { return p.dialled == none && p.accepted == none })
+			maps.DeleteFunc(t.peers, func(_ partition.NodeID, p *peer) bool { return p.outbound == none && p.inbound == none })
 		}
 		p = &peer{}
 		t.peers[id] = p
@@ -48,9 +48,9 @@ func (t *Transport) peerLocked(id partition.NodeID) *peer {
 }
 
 // dialPeer dials a connection to a peer, after a pause.
-func (t *Transport) dialPeer(c *conn, pause time.Duration) error {
+func (t *Transport) dialPeer(c *conn, delay time.Duration) error {
 	select {
-	case <-time.After(pause):
+	case <-time.After(delay):
 	case <-c.ctx.Done():
 		return context.Cause(c.ctx)
 	}
@@ -58,21 +58,21 @@ func (t *Transport) dialPeer(c *conn, pause time.Duration) error {
 	if address, ok := t.address(c.peer); ok {
 		err = t.dial(c, address)
 	}
-	t.logFailure(c.peer, err)
+	t.logDialFailure(c.peer, err)
 	return err
 }
 
-// logFailure says why a dial has failed, unless the one before failed in the same way. While a peer is cut
+// logDialFailure says why a dial has failed, unless the one before failed in the same way. While a peer is cut
 // off, many dials fail each second. Network errors cannot be compared by their texts, which have a port.
-func (t *Transport) logFailure(id partition.NodeID, err error) {
+func (t *Transport) logDialFailure(id partition.NodeID, err error) {
 	failure, level := "", slog.LevelWarn
-	var network net.Error
+	var netErr net.Error
 	var refusal *Refusal
 	switch {
 	case err == nil:
 	case errors.Is(err, syscall.ECONNREFUSED): // its process has ended, and the log of the peers says so
 		failure, level = "refused", slog.LevelDebug
-	case errors.As(err, &network): // it may be starting, or its machine is off
+	case errors.As(err, &netErr): // it may be starting, or its machine is off
 		failure, level = "network", slog.LevelInfo
 	case errors.As(err, &refusal) && refusal.Status == http.StatusMisdirectedRequest: // it has restarted empty
 		failure, level = err.Error(), slog.LevelInfo
@@ -81,8 +81,8 @@ func (t *Transport) logFailure(id partition.NodeID, err error) {
 	}
 	t.mu.Lock()
 	p := t.peerLocked(id)
-	isNew := failure != "" && failure != p.failure && !t.closed
-	p.failure = failure
+	isNew := failure != "" && failure != p.lastFailure && !t.closed
+	p.lastFailure = failure
 	t.mu.Unlock()
 	if isNew {
 		t.cfg.Logger.Log(context.Background(), level, "cannot connect", "peer", id, "error", err)
@@ -94,31 +94,31 @@ func (t *Transport) Heard(peer partition.NodeID) (address string, inc partition.
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	p := t.peers[peer]
-	if p == nil || p.heard.Address == "" {
+	if p == nil || p.identity.Address == "" {
 		return "", 0, false
 	}
-	return p.heard.Address, p.heard.Incarnation, true
+	return p.identity.Address, p.identity.Incarnation, true
 }
 
 // address returns where to dial a peer. The peer has said so, unless the map knows a later incarnation.
 func (t *Transport) address(peer partition.NodeID) (string, bool) {
-	heard, heardInc, ok := t.Heard(peer)
+	advertised, advertisedInc, ok := t.Heard(peer)
 	mapped, mappedInc, inMap := t.cfg.Resolve(peer)
-	if inMap && (!ok || mappedInc > heardInc) {
+	if inMap && (!ok || mappedInc > advertisedInc) {
 		return mapped, true
 	}
-	return heard, ok
+	return advertised, ok
 }
 
-// noteIdentity notes what the other end of c has said of itself. If that is a new incarnation of a peer, the
-// connections with earlier ones are closed. If it is an earlier one itself, noteIdentity returns errStale.
+// recordIdentity notes what the other end of c has said of itself. If that is a new incarnation of a peer, the
+// connections with earlier ones are closed. If it is an earlier one itself, recordIdentity returns errStale.
 //
 // An incarnation that a node claims counts only while it is connected, and never against the one that the map
 // has. Otherwise a node that claims one too high would keep the real one out for good.
-func (t *Transport) noteIdentity(c *conn, id Identity) error {
+func (t *Transport) recordIdentity(c *conn, id Identity) error {
 	_, inc, inMap := t.cfg.Resolve(id.Node)
 	t.mu.Lock()
-	c.remote, c.mapped = id, inMap && inc == id.Incarnation
+	c.remote, c.matchesMap = id, inMap && inc == id.Incarnation
 	if id.Cluster != t.cfg.Self.Cluster || id.Node == t.cfg.Self.Node {
 		t.mu.Unlock()
 		return nil
@@ -127,8 +127,8 @@ func (t *Transport) noteIdentity(c *conn, id Identity) error {
 		t.mu.Unlock()
 		return errStale
 	}
-	t.peerLocked(id.Node).heard = id
-	stale := t.othersLocked(c, func(inc partition.Incarnation) bool { return inc < id.Incarnation })
+	t.peerLocked(id.Node).identity = id
+	stale := t.otherConnsLocked(c, func(inc partition.Incarnation) bool { return inc < id.Incarnation })
 	t.mu.Unlock()
 	for _, other := range stale {
 		other.close(errStale)
@@ -139,14 +139,14 @@ func (t *Transport) noteIdentity(c *conn, id Identity) error {
 // isStaleLocked reports whether a later incarnation of the node at the other end of c is connected.
 func (t *Transport) isStaleLocked(c *conn) bool {
 	later := func(inc partition.Incarnation) bool { return inc > c.remote.Incarnation }
-	return !c.mapped && len(t.othersLocked(c, later)) > 0
+	return !c.matchesMap && len(t.otherConnsLocked(c, later)) > 0
 }
 
-// othersLocked returns the other connections with the same node as c, in any of its incarnations.
-func (t *Transport) othersLocked(c *conn, which func(partition.Incarnation) bool) (others []*conn) {
+// otherConnsLocked returns the other connections with the same node as c, in any of its incarnations.
+func (t *Transport) otherConnsLocked(c *conn, match func(partition.Incarnation) bool) (others []*conn) {
 	for other := range t.conns {
 		r := other.remote
-		if r.Node == c.remote.Node && r.Cluster == c.remote.Cluster && which(r.Incarnation) && other.ctx.Err() == nil {
+		if r.Node == c.remote.Node && r.Cluster == c.remote.Cluster && match(r.Incarnation) && other.ctx.Err() == nil {
 			others = append(others, other)
 		}
 	}
@@ -163,10 +163,10 @@ func (t *Transport) claimLane(c *conn) (earlier *conn, ok bool) {
 			return nil, false
 		}
 		p := t.peerLocked(c.peer)
-		if other := p.accepted[c.lane]; other != nil {
+		if other := p.inbound[c.lane]; other != nil {
 			return other, other.remote.Incarnation != c.remote.Incarnation || other.serial < c.serial
 		}
-		p.accepted[c.lane] = c
+		p.inbound[c.lane] = c
 	}
 	t.conns[c] = true
 	return nil, true
@@ -176,8 +176,8 @@ func (t *Transport) claimLane(c *conn) (earlier *conn, ok bool) {
 func (t *Transport) detach(c *conn) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if p := t.peers[c.peer]; p != nil && p.dialled[c.lane] == c {
-		p.dialled[c.lane] = nil
+	if p := t.peers[c.peer]; p != nil && p.outbound[c.lane] == c {
+		p.outbound[c.lane] = nil
 	}
 }
 
@@ -186,40 +186,40 @@ func (t *Transport) finish(c *conn) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	delete(t.conns, c)
-	if p := t.peers[c.peer]; p != nil && p.accepted[c.lane] == c {
-		p.accepted[c.lane] = nil
+	if p := t.peers[c.peer]; p != nil && p.inbound[c.lane] == c {
+		p.inbound[c.lane] = nil
 	}
 	close(c.stopped)
 }
 
-// connection returns this node's connection to a peer for a lane. If there is none, it begins to dial one.
-func (t *Transport) connection(to partition.NodeID, lane partition.Lane) (*conn, error) {
+// outboundConn returns this node's connection to a peer for a lane. If there is none, it begins to dial one.
+func (t *Transport) outboundConn(to partition.NodeID, lane partition.Lane) (*conn, error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	p := t.peerLocked(to)
-	if c := p.dialled[lane]; c != nil {
+	if c := p.outbound[lane]; c != nil {
 		return c, nil
 	}
 	c := newConn(t, lane.String(), to, true)
-	pause := time.Until(p.redial[lane])
-	if !t.startLocked(c, func() error { return t.dialLane(c, pause) }) {
+	delay := time.Until(p.nextDial[lane])
+	if !t.startLocked(c, func() error { return t.dialLane(c, delay) }) {
 		return nil, ErrClosed
 	}
-	p.dialled[lane] = c
-	p.redial[lane] = time.Now().Add(max(pause, 0) + redialPause)
+	p.outbound[lane] = c
+	p.nextDial[lane] = time.Now().Add(max(delay, 0) + minRedialInterval)
 	return c, nil
 }
 
 // dialLane is dialPeer for the connection of a lane. A failed dial loses the messages that waited for it.
 // Handler.Lost is called after the next successful dial, when they can be sent again.
-func (t *Transport) dialLane(c *conn, pause time.Duration) error {
-	err := t.dialPeer(c, pause)
+func (t *Transport) dialLane(c *conn, delay time.Duration) error {
+	err := t.dialPeer(c, delay)
 	t.mu.Lock()
 	p := t.peerLocked(c.peer)
-	isBack := p.unsent && err == nil
-	p.unsent = err != nil
+	recovered := p.droppedMessages && err == nil
+	p.droppedMessages = err != nil
 	t.mu.Unlock()
-	if isBack {
+	if recovered {
 		t.cfg.Handler.Lost(c.peer)
 	}
 	return err

@@ -66,7 +66,7 @@ func (l *streamLayer) Dial(address raft.ServerAddress, timeout time.Duration) (n
 
 // run is conn.run for a stream. It hands an accepted one to Accept, and waits until Raft or Close closes it.
 func (l *streamLayer) run(c *conn) {
-	if !c.dialled {
+	if !c.outbound {
 		select {
 		case l.accepted <- raftStream{c.nc, c}:
 		case <-c.ctx.Done():

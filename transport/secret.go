@@ -20,16 +20,16 @@ import (
 )
 
 const (
-	// minSecret is the minimum length of a secret. Short ones that people make up are easy to guess.
-	minSecret = 16
-	// keyRounds makes one key derivation, and so one guess, take about 0.1 s.
-	keyRounds = 210_000
+	// minSecretLen is the minimum length of a secret. Short ones that people make up are easy to guess.
+	minSecretLen = 16
+	// pbkdf2Rounds makes one key derivation, and so one guess, take about 0.1 s.
+	pbkdf2Rounds = 210_000
 )
 
 var errShortSecret = fmt.Errorf("a secret needs at least %d bytes: make one with \"openssl rand -hex 16\", "+
-	"and give the same to all nodes", minSecret)
+	"and give the same to all nodes", minSecretLen)
 
-var errCutSecret = errors.New("the line is only the beginning of a former secret, so that secret still counts: " +
+var errTruncatedSecret = errors.New("the line is only the beginning of a former secret, so that secret still counts: " +
 	"complete the line, or end it with a newline")
 
 // secretFile reads the versions of one file of secrets. It guards against a file that is read in mid-write:
@@ -37,98 +37,98 @@ var errCutSecret = errors.New("the line is only the beginning of a former secret
 //
 // A secret needs no newline after it, so a cut is noticed only in a secret that the file had before.
 type secretFile struct {
-	former []string // the secrets in use
+	current []string // the secrets in use
 }
 
 // parse is a reload.Parser.
-func (s *secretFile) parse(files []reload.File, before **nodeKeys) (*nodeKeys, error) {
+func (s *secretFile) parse(files []reload.File, prev **nodeKeys) (*nodeKeys, error) {
 	file := files[0]
 	lines := strings.Split(string(file.Text), "\n")
 	last := strings.TrimSpace(lines[len(lines)-1]) // empty if the file ends with a newline
-	var cut error
-	if last != "" && !slices.Contains(s.former, last) {
-		if i := slices.IndexFunc(s.former, func(secret string) bool { return strings.HasPrefix(secret, last) }); i >= 0 {
-			lines[len(lines)-1] = s.former[i]
-			file.Text, cut = []byte(strings.Join(lines, "\n")), file.Fault(len(lines), errCutSecret)
+	var truncated error
+	if last != "" && !slices.Contains(s.current, last) {
+		if i := slices.IndexFunc(s.current, func(secret string) bool { return strings.HasPrefix(secret, last) }); i >= 0 {
+			lines[len(lines)-1] = s.current[i]
+			file.Text, truncated = []byte(strings.Join(lines, "\n")), file.Fault(len(lines), errTruncatedSecret)
 		}
 	}
-	keys, err := secretKeys([]reload.File{file}, before)
-	if before == nil || keys != *before { // otherwise the file has no usable secret, and the former ones stay
-		s.former = nil
+	keys, err := parseSecrets([]reload.File{file}, prev)
+	if prev == nil || keys != *prev { // otherwise the file has no usable secret, and the former ones stay
+		s.current = nil
 		for _, line := range lines {
-			s.former = append(s.former, strings.TrimSpace(line))
+			s.current = append(s.current, strings.TrimSpace(line))
 		}
 	}
-	return keys, errors.Join(cut, err)
+	return keys, errors.Join(truncated, err)
 }
 
-// secretKeys returns the keys from the secrets in a file, one a line. It skips lines that are not secrets. If
+// parseSecrets returns the keys from the secrets in a file, one a line. It skips lines that are not secrets. If
 // no good one is left, the former secrets still count. A node without any would be cut off from all others,
 // and users do not take a secret away without putting another in its place.
-func secretKeys(files []reload.File, before **nodeKeys) (*nodeKeys, error) {
+func parseSecrets(files []reload.File, prev **nodeKeys) (*nodeKeys, error) {
 	var certificates []tls.Certificate
-	var faults []error
-	number := 0
+	var errs []error
+	lineNo := 0
 	// Up to 329308d a byte-order mark is a part of the secret, and UTF-16 is bytes as any others. So a node
 	// still shows the key of its secret as written, which such nodes expect. It accepts the key with and
 	// without the mark.
 	var secrets []string
 	for line := range strings.Lines(files[0].Mark + string(files[0].Text)) {
-		number++
+		lineNo++
 		secret := strings.TrimSpace(line)
 		if secret == "" || secret == byteOrderMark {
 			continue
 		}
-		certificate, err := certificateOf(secret)
+		certificate, err := deriveCertificate(secret)
 		if err != nil {
-			faults = append(faults, files[0].Fault(number, cmp.Or(files[0].Err, err)))
+			errs = append(errs, files[0].Fault(lineNo, cmp.Or(files[0].Err, err)))
 			continue
 		}
 		certificates, secrets = append(certificates, certificate), append(secrets, secret)
 	}
 	if certificates == nil {
-		if faults == nil {
-			faults = append(faults, files[0].Fault(0, cmp.Or(files[0].Err, errShortSecret)))
+		if errs == nil {
+			errs = append(errs, files[0].Fault(0, cmp.Or(files[0].Err, errShortSecret)))
 		}
-		if before == nil {
-			return nil, errors.Join(faults...)
+		if prev == nil {
+			return nil, errors.Join(errs...)
 		}
-		return *before, errors.Join(faults...)
+		return *prev, errors.Join(errs...)
 	}
-	variants := sync.OnceValue(func() []tls.Certificate { return markVariants(secrets) }) // slow, and rarely needed
-	return &nodeKeys{own: certificates[0], judge: func(theirs []*x509.Certificate) error {
-		key, _ := theirs[0].PublicKey.(ed25519.PublicKey)
+	variants := sync.OnceValue(func() []tls.Certificate { return bomVariants(secrets) }) // slow, and rarely needed
+	return &nodeKeys{own: certificates[0], verify: func(chain []*x509.Certificate) error {
+		key, _ := chain[0].PublicKey.(ed25519.PublicKey)
 		hasKey := func(c tls.Certificate) bool { return c.Leaf.PublicKey.(ed25519.PublicKey).Equal(key) }
 		if slices.ContainsFunc(certificates, hasKey) || slices.ContainsFunc(variants(), hasKey) {
 			return nil
 		}
 		return errors.New("it has another secret")
-	}}, errors.Join(faults...)
+	}}, errors.Join(errs...)
 }
 
 // byteOrderMark is what some editors write at the start of a file.
 const byteOrderMark = "\uFEFF"
 
-// markVariants returns the certificate of each secret without its byte-order mark, or with one if it has none.
-func markVariants(secrets []string) (certificates []tls.Certificate) {
+// bomVariants returns the certificate of each secret without its byte-order mark, or with one if it has none.
+func bomVariants(secrets []string) (certificates []tls.Certificate) {
 	for _, secret := range secrets {
 		variant, isMarked := strings.CutPrefix(secret, byteOrderMark)
 		if !isMarked {
 			variant = byteOrderMark + secret
 		}
-		if certificate, err := certificateOf(strings.TrimSpace(variant)); err == nil { // else it is too short without the mark
+		if certificate, err := deriveCertificate(strings.TrimSpace(variant)); err == nil { // else it is too short without the mark
 			certificates = append(certificates, certificate)
 		}
 	}
 	return certificates
 }
 
-// certificateOf returns the certificate that all nodes with a secret have. Only its key counts.
-func certificateOf(secret string) (tls.Certificate, error) {
-	if len(secret) < minSecret {
+// deriveCertificate returns the certificate that all nodes with a secret have. Only its key counts.
+func deriveCertificate(secret string) (tls.Certificate, error) {
+	if len(secret) < minSecretLen {
 		return tls.Certificate{}, errShortSecret
 	}
-	seed, err := pbkdf2.Key(sha512.New, secret, []byte(nodeProtocol), keyRounds, ed25519.SeedSize)
+	seed, err := pbkdf2.Key(sha512.New, secret, []byte(nodeProtocol), pbkdf2Rounds, ed25519.SeedSize)
 	if err != nil {
 		return tls.Certificate{}, err
 	}

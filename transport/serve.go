@@ -18,18 +18,18 @@ const maxWaits = 1 << 16
 // handle carries a request out, unless too many are under way already.
 func (c *conn) handle(f frame) {
 	t, cost := c.t, int64(len(f.body)+requestCost)
-	all := t.requests.Add(cost)
-	isFull := all > t.cfg.RequestBytes && all > cost
+	total := t.requestBytes.Add(cost)
+	isFull := total > t.cfg.RequestBytes && total > cost
 	if c.kind != kindVisit && c.handleAtOnce(f, cost, isFull) {
 		return
 	}
 	if isFull {
-		t.requests.Add(-cost)
-		c.reply(frame{kind: frameBusy, call: f.call})
+		t.requestBytes.Add(-cost)
+		c.queueRejection(frame{kind: frameBusy, callID: f.callID})
 		return
 	}
-	t.running.Go(func() {
-		defer t.requests.Add(-cost)
+	t.wg.Go(func() {
+		defer t.requestBytes.Add(-cost)
 		var body [][]byte
 		var sent func()
 		if c.kind == kindVisit {
@@ -37,7 +37,7 @@ func (c *conn) handle(f frame) {
 		} else {
 			body, sent = t.cfg.Handler.Call(c.ctx, c.peer, c.lane, f.body)
 		}
-		c.answer(f.call, sent, body...)
+		c.queueReply(f.callID, sent, body...)
 		c.flush()
 	})
 }
@@ -48,15 +48,15 @@ func (c *conn) handleAtOnce(f frame, cost int64, isFull bool) bool {
 	var later func([][]byte)
 	if !isFull {
 		later = func(reply [][]byte) {
-			c.t.requests.Add(-cost)
-			c.answer(f.call, nil, reply...)
+			c.t.requestBytes.Add(-cost)
+			c.queueReply(f.callID, nil, reply...)
 			c.flush()
 		}
 	}
 	reply, taken := c.t.cfg.Handler.CallAtOnce(c.ctx, c.lane, f.body, later)
 	if reply != nil {
-		c.t.requests.Add(-cost)
-		c.answer(f.call, nil, reply)
+		c.t.requestBytes.Add(-cost)
+		c.queueReply(f.callID, nil, reply)
 	}
 	return taken
 }
@@ -76,19 +76,19 @@ func (c *conn) handleWait(f frame) {
 	c.mu.Lock()
 	full := len(c.waits) >= maxWaits
 	if !full {
-		c.waits[f.call] = cancel
+		c.waits[f.callID] = cancel
 	}
 	c.mu.Unlock()
 	if full {
 		cancel()
-		c.reply(frame{kind: frameBusy, call: f.call})
+		c.queueRejection(frame{kind: frameBusy, callID: f.callID})
 		return
 	}
-	c.t.running.Go(func() {
+	c.t.wg.Go(func() {
 		defer cancel()
 		body, _ := c.t.cfg.Handler.Call(ctx, c.peer, c.lane, f.body) // these replies are small
-		if c.cancelWait(f.call) {
-			c.answer(f.call, nil, body...)
+		if c.cancelWait(f.callID) {
+			c.queueReply(f.callID, nil, body...)
 			c.flush()
 		}
 	})
@@ -106,26 +106,26 @@ func (c *conn) cancelWait(id uint64) bool {
 	return ok
 }
 
-// answer appends the answer to a request. The caller, or the reader before it reads on, writes it. written
+// queueReply appends the answer to a request. The caller, or the reader before it reads on, writes it. written
 // may be nil. It is called when nothing reads the body any more.
-func (c *conn) answer(id uint64, written func(), body ...[]byte) {
-	refusal := frameTooLarge
+func (c *conn) queueReply(id uint64, onWritten func(), body ...[]byte) {
+	rejection := frameTooLarge
 	if wire.Length(body) <= c.lane.MaxBody() {
-		if c.append(frame{kind: frameReply, call: id, parts: body, written: written}, maxQueued[c.lane]) {
+		if c.enqueue(frame{kind: frameReply, callID: id, parts: body, onWritten: onWritten}, maxQueued[c.lane]) {
 			return
 		}
-		refusal = frameLost
+		rejection = frameLost
 	}
-	c.reply(frame{kind: refusal, call: id})
-	if written != nil {
-		written()
+	c.queueRejection(frame{kind: rejection, callID: id})
+	if onWritten != nil {
+		onWritten()
 	}
 }
 
-// reply appends an answer without a body, for which there is always some room. A peer that goes on asking and
+// queueRejection appends an answer without a body, for which there is always some room. A peer that goes on asking and
 // reads no answers is cut off.
-func (c *conn) reply(f frame) {
-	if !c.append(f, maxQueued[c.lane]+1<<20) {
+func (c *conn) queueRejection(f frame) {
+	if !c.enqueue(f, maxQueued[c.lane]+1<<20) {
 		c.close(errors.New("the peer does not read its replies"))
 	}
 }

@@ -109,21 +109,21 @@ type Handler interface {
 
 // Transport connects one node to the others. See the package comment.
 type Transport struct {
-	cfg      Config
-	began    time.Time
-	ctx      context.Context // ends with Close
-	cancel   context.CancelCauseFunc
-	running  sync.WaitGroup // all goroutines
-	streams  *streamLayer
-	dials    atomic.Uint64       // numbers them
-	requests atomic.Int64        // bytes that count towards Config.RequestBytes
-	large    *semaphore.Weighted // of Config.FrameBytes
+	cfg          Config
+	startedAt    time.Time
+	ctx          context.Context // ends with Close
+	cancel       context.CancelCauseFunc
+	wg           sync.WaitGroup // all goroutines
+	streams      *streamLayer
+	lastSerial   atomic.Uint64       // numbers them
+	requestBytes atomic.Int64        // bytes that count towards Config.RequestBytes
+	frameMemory  *semaphore.Weighted // of Config.FrameBytes
 
-	mu       sync.Mutex // taken before conn.mu
-	closed   bool
-	peers    map[partition.NodeID]*peer
-	conns    map[*conn]bool // all that Close has to close
-	accepted int            // connections that others dialled, from the handshake on
+	mu      sync.Mutex // taken before conn.mu
+	closed  bool
+	peers   map[partition.NodeID]*peer
+	conns   map[*conn]bool // all that Close has to close
+	inbound int            // connections that others dialled, from the handshake on
 }
 
 // New returns a Transport. Connections come with the first Send, Call or request to ServeHTTP.
@@ -136,11 +136,11 @@ func New(cfg Config) *Transport {
 	cfg.Logger = cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler))
 	cfg.RequestBytes, cfg.FrameBytes = cmp.Or(cfg.RequestBytes, 256<<20), cmp.Or(cfg.FrameBytes, 256<<20)
 	t := &Transport{
-		cfg:   cfg,
-		began: time.Now(),
-		large: semaphore.NewWeighted(cfg.FrameBytes),
-		peers: make(map[partition.NodeID]*peer),
-		conns: make(map[*conn]bool),
+		cfg:         cfg,
+		startedAt:   time.Now(),
+		frameMemory: semaphore.NewWeighted(cfg.FrameBytes),
+		peers:       make(map[partition.NodeID]*peer),
+		conns:       make(map[*conn]bool),
 	}
 	t.ctx, t.cancel = context.WithCancelCause(context.Background())
 	t.streams = &streamLayer{t: t, accepted: make(chan net.Conn), closed: make(chan struct{})}
@@ -159,7 +159,7 @@ func (t *Transport) Close() error {
 		c.close(ErrClosed)
 	}
 	t.cancel(ErrClosed)
-	t.running.Wait()
+	t.wg.Wait()
 	return nil
 }
 
@@ -175,7 +175,7 @@ func (t *Transport) startLocked(c *conn, dial func() error) bool {
 		return false
 	}
 	t.conns[c] = true
-	t.running.Go(func() {
+	t.wg.Go(func() {
 		defer t.finish(c)
 		if err := dial(); err != nil {
 			c.close(err)
@@ -186,25 +186,25 @@ func (t *Transport) startLocked(c *conn, dial func() error) bool {
 	return true
 }
 
-// maxAccepted limits the open inbound connections.
-const maxAccepted = 8192
+// maxInbound limits the open inbound connections.
+const maxInbound = 8192
 
-// beginAccepted counts a connection that another node dials, until endAccepted. It returns false if there are
+// acquireInbound counts a connection that another node dials, until releaseInbound. It returns false if there are
 // too many, or if the Transport is closed.
-func (t *Transport) beginAccepted() bool {
+func (t *Transport) acquireInbound() bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if t.closed || t.accepted == maxAccepted {
+	if t.closed || t.inbound == maxInbound {
 		return false
 	}
-	t.accepted++
-	t.running.Add(1)
+	t.inbound++
+	t.wg.Add(1)
 	return true
 }
 
-func (t *Transport) endAccepted() {
+func (t *Transport) releaseInbound() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.accepted--
-	t.running.Done()
+	t.inbound--
+	t.wg.Done()
 }

@@ -29,11 +29,11 @@
 //
 //	fault    A vote is refused until the voter's own time-out has found the leader silent (512).
 //	effect   If each vote is needed, the election waits for the last node that notices, up to 2.4 s.
-//	mended   leaderIsSilent: a node votes when the leader was silent for as long as its lease.
+//	mended   leaderLeaseExpired: a node votes when the leader was silent for as long as its lease.
 //
 //	fault    A call for a vote uses a pooled stream, which may have died while it was idle.
 //	effect   The candidate loses the election, and the next one comes only after a time-out.
-//	mended   pastDeadStreams: the call is repeated until all dead streams are used up.
+//	mended   retryOnDeadStreams: the call is repeated until all dead streams are used up.
 //
 //	fault    A vote is stored in two writes (661).
 //	effect   After a crash between them, an earlier candidate gets the vote without a check of its log.
@@ -69,15 +69,15 @@
 //
 //	fault    A leader sends a server without a vote as many heartbeats as a voter.
 //	effect   In a large cluster an idle leader is busy with nodes that it does not need.
-//	mended   transport.awaitRest: a heartbeat to such a server waits until the server needs it.
+//	mended   transport.throttleHeartbeat: a heartbeat to such a server waits until the server needs it.
 //
 //	fault    Idle streams to a server stay open when it has left.
 //	effect   After each leave, every node that stays has lost a socket and 0.4 MB.
-//	mended   transport.keepOnly: each server has a NetworkTransport of its own, which is closed.
+//	mended   transport.pruneFollowers: each server has a NetworkTransport of its own, which is closed.
 //
 //	fault    The only voter of a group waits for an election time-out when it starts.
 //	effect   Each start of a standalone node waits as long.
-//	mended   electAlone.
+//	mended   electSoleVoter.
 //
 //	fault    Neither log, vote nor the description of a snapshot has a checksum.
 //	effect   If one digit of a snapshot's index is damaged, the node skips entries.

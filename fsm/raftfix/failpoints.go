@@ -9,7 +9,7 @@ import (
 
 // Tests make the disk slow: see DHT_TEST_DISK in package node.
 func init() {
-	written = func() {
+	afterWrite = func() {
 		text, _ := os.ReadFile(os.Getenv("DHT_TEST_DISK")) // without the file the disk is fast
 		took, _ := time.ParseDuration(string(text))
 		time.Sleep(took)

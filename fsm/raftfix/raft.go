@@ -21,9 +21,9 @@ type Raft struct {
 	*raft.Raft
 	transport *transport
 	lease     time.Duration
-	// snapshot has one element while Raft takes a snapshot, or installs one of the leader.
-	snapshot  chan struct{}
-	receiving sync.WaitGroup
+	// snapshotLock has one element while Raft takes a snapshot, or installs one of the leader.
+	snapshotLock chan struct{}
+	receiving    sync.WaitGroup
 }
 
 // Start starts a Raft node with the content of the store. The node's address in the configuration is its
@@ -31,20 +31,20 @@ type Raft struct {
 // close the open ones. ErrDamaged means that log and snapshot do not fit together.
 func Start(conf *raft.Config, machine raft.FSM, store *Store, streams raft.StreamLayer) (*Raft, error) {
 	store.started.Store(false) // what cannot be read is an error here, and fatal later
-	store.failed = nil
+	store.startErr = nil
 	started := *conf
-	started.HeartbeatTimeout += time.Millisecond // see electAlone
+	started.HeartbeatTimeout += time.Millisecond // see electSoleVoter
 	started.ElectionTimeout += time.Millisecond
 	started.SnapshotThreshold = math.MaxUint64 // see Snapshot
-	r := &Raft{transport: newTransport(conf, store, streams), lease: conf.LeaderLeaseTimeout, snapshot: make(chan struct{}, 1)}
-	err := catch(func() (err error) {
+	r := &Raft{transport: newTransport(conf, store, streams), lease: conf.LeaderLeaseTimeout, snapshotLock: make(chan struct{}, 1)}
+	err := catchPanic(func() (err error) {
 		if err = store.dropCovered(); err == nil {
 			r.Raft, err = raft.NewRaft(&started, machine, store, store, store, r.transport)
 		}
 		return err
 	})
-	if err != nil && store.failed != nil {
-		err = store.failed
+	if err != nil && store.startErr != nil {
+		err = store.startErr
 	}
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("start raft: %w", err), r.transport.Close())
@@ -52,17 +52,17 @@ func Start(conf *raft.Config, machine raft.FSM, store *Store, streams raft.Strea
 	store.started.Store(true)
 	r.transport.raft.Store(r.Raft)
 	r.receiving.Go(r.receive)
-	if err := r.electAlone(conf); err != nil {
+	if err := r.electSoleVoter(conf); err != nil {
 		return nil, errors.Join(fmt.Errorf("start raft: %w", err), r.Close())
 	}
 	return r, nil
 }
 
-// electAlone makes the only voter of a group stand for election at once. Otherwise Raft would wait for a
+// electSoleVoter makes the only voter of a group stand for election at once. Otherwise Raft would wait for a
 // time-out to pass. Raft checks again when the time-out is shortened, so the node is started with one that is
 // longer by a millisecond. (A short time-out from the beginning would not work, because the leader's lease
 // cannot be longer than it, nor be changed later.)
-func (r *Raft) electAlone(conf *raft.Config) error {
+func (r *Raft) electSoleVoter(conf *raft.Config) error {
 	if !slices.Equal(voters(r.Raft), []raft.ServerID{conf.LocalID}) {
 		return nil
 	}
@@ -85,7 +85,7 @@ func (r *Raft) LastReply(id raft.ServerID) (at time.Time, lastLog uint64) {
 	r.transport.mu.Lock()
 	defer r.transport.mu.Unlock()
 	if f := r.transport.followers[id]; f != nil {
-		at, lastLog = f.at, f.lastLog
+		at, lastLog = f.repliedAt, f.lastLog
 	}
 	return at, lastLog
 }
@@ -95,12 +95,12 @@ func (r *Raft) LastReply(id raft.ServerID) (at time.Time, lastLog uint64) {
 // Meanwhile no snapshot of the leader is installed. If a newer one came in between, Raft would take itself to
 // be where the older one ends.
 func (r *Raft) Snapshot() error {
-	r.snapshot <- struct{}{}
-	defer func() { <-r.snapshot }()
-	taken := make(chan error, 1)
-	go func() { taken <- r.Raft.Snapshot().Error() }()
+	r.snapshotLock <- struct{}{}
+	defer func() { <-r.snapshotLock }()
+	done := make(chan error, 1)
+	go func() { done <- r.Raft.Snapshot().Error() }()
 	select {
-	case err := <-taken:
+	case err := <-done:
 		return err
 	case <-r.transport.closing: // after a failed write of the store, Raft never answers
 		return raft.ErrRaftShutdown
@@ -116,63 +116,63 @@ func (r *Raft) Snapshot() error {
 func (r *Raft) HandOver(id raft.ServerID) bool {
 	r.transport.mu.Lock()
 	f := r.transport.followerLocked(id)
-	may := f.appended.After(f.chosen)
-	if may {
-		f.chosen = time.Now()
+	ok := f.appendedAt.After(f.chosenAt)
+	if ok {
+		f.chosenAt = time.Now()
 	}
 	r.transport.mu.Unlock()
-	if may {
+	if ok {
 		r.LeadershipTransferToServer(id, raft.ServerAddress(id))
 	}
-	return may
+	return ok
 }
 
-// forgetEvery is how often this node forgets the servers that have left the configuration.
-const forgetEvery = 5 * time.Second
+// pruneInterval is how often this node forgets the servers that have left the configuration.
+const pruneInterval = 5 * time.Second
 
-var errNotWhole = errors.New("the snapshot is not whole or too large")
+var errBadSnapshotSize = errors.New("the snapshot is not whole or too large")
 
 // receive passes the other nodes' calls to Raft, until Close. It alters those that Raft would judge wrongly.
 // It also forgets servers that have left.
 func (r *Raft) receive() {
 	var installing sync.WaitGroup
 	defer installing.Wait()
-	forget := time.NewTicker(forgetEvery)
-	defer forget.Stop()
+	prune := time.NewTicker(pruneInterval)
+	defer prune.Stop()
 	for {
 		select {
-		case <-forget.C:
-			r.transport.keepOnly(r.GetConfiguration().Configuration().Servers)
-		case call := <-r.transport.NetworkTransport.Consumer():
-			if err := checkCounts(call.Command); err != nil {
-				call.Respond(nil, err)
+		case <-prune.C:
+			r.transport.pruneFollowers(r.GetConfiguration().Configuration().Servers)
+		case rpc := <-r.transport.NetworkTransport.Consumer():
+			if err := checkTermAndIndex(rpc.Command); err != nil {
+				rpc.Respond(nil, err)
 				continue
 			}
-			switch c := call.Command.(type) {
+			switch c := rpc.Command.(type) {
 			case *raft.InstallSnapshotRequest:
-				installing.Go(func() { r.install(call, c) })
+				installing.Go(func() { r.install(rpc, c) })
 				continue
 			case *raft.AppendEntriesRequest:
-				trim(c, r.AppliedIndex())
+				trimApplied(c, r.AppliedIndex())
 			case *raft.RequestVoteRequest:
 				r.prepareVote(c)
 			case *raft.RequestPreVoteRequest:
 				r.preparePreVote(c)
 			}
-			r.pass(call)
+			r.deliver(rpc)
 		case <-r.transport.closing:
 			return
 		}
 	}
 }
 
-// maxCount is higher than terms and indexes can get. After the highest term of all, there is no election.
-const maxCount = 1 << 62
+// maxTermOrIndex is higher than terms and indexes can get. After the highest term of all, there is no election.
+const maxTermOrIndex = 1 << 62
 
-var errCount = errors.New("there is no such term or index")
+var errTermOrIndex = errors.New("there is no such term or index")
 
-// checkCounts refuses a call or an answer with an impossible term or index.
-func checkCounts(message any) error {
+// checkTermAndIndex refuses a call or an answer with an impossible term or index.
+func checkTermAndIndex(message any) error {
 	var highest uint64
 	switch m := message.(type) {
 	case *raft.AppendEntriesRequest:
@@ -191,53 +191,53 @@ func checkCounts(message any) error {
 	case *raft.RequestPreVoteResponse:
 		highest = m.Term
 	}
-	if highest > maxCount {
-		return fmt.Errorf("%w: %d", errCount, highest)
+	if highest > maxTermOrIndex {
+		return fmt.Errorf("%w: %d", errTermOrIndex, highest)
 	}
 	return nil
 }
 
-func (r *Raft) pass(call raft.RPC) {
+func (r *Raft) deliver(rpc raft.RPC) {
 	select {
-	case r.transport.incoming <- call:
+	case r.transport.incoming <- rpc:
 	case <-r.transport.closing:
 	}
 }
 
 // install passes a snapshot to Raft once it has arrived completely, and only if it is new. An old one is the
 // late rest of a stream, after the leader has sent it again by another stream, and entries after it.
-func (r *Raft) install(call raft.RPC, c *raft.InstallSnapshotRequest) {
-	if c.Size > maxSnapshot {
-		call.Respond(nil, fmt.Errorf("%w: %d bytes", errNotWhole, c.Size))
+func (r *Raft) install(rpc raft.RPC, c *raft.InstallSnapshotRequest) {
+	if c.Size > maxSnapshotSize {
+		rpc.Respond(nil, fmt.Errorf("%w: %d bytes", errBadSnapshotSize, c.Size))
 		return
 	}
 	var content bytes.Buffer
-	n, err := content.ReadFrom(call.Reader)
+	n, err := content.ReadFrom(rpc.Reader)
 	if err == nil && n != c.Size {
-		err = fmt.Errorf("%w: %d of %d bytes", errNotWhole, n, c.Size)
+		err = fmt.Errorf("%w: %d of %d bytes", errBadSnapshotSize, n, c.Size)
 	}
 	if err != nil {
-		call.Respond(nil, err)
+		rpc.Respond(nil, err)
 		return
 	}
-	r.snapshot <- struct{}{}
-	defer func() { <-r.snapshot }()
+	r.snapshotLock <- struct{}{}
+	defer func() { <-r.snapshotLock }()
 	if r.AppliedIndex() >= c.LastLogIndex {
-		call.Respond(&raft.InstallSnapshotResponse{Term: r.transport.store.term.Load(), Success: true}, nil)
+		rpc.Respond(&raft.InstallSnapshotResponse{Term: r.transport.store.term.Load(), Success: true}, nil)
 		return
 	}
-	answer := make(chan raft.RPCResponse, 1)
-	r.pass(raft.RPC{Command: c, Reader: &content, RespChan: answer})
+	respCh := make(chan raft.RPCResponse, 1)
+	r.deliver(raft.RPC{Command: c, Reader: &content, RespChan: respCh})
 	select {
-	case a := <-answer:
-		call.RespChan <- a
+	case v := <-respCh:
+		rpc.RespChan <- v
 	case <-r.transport.closing:
 	}
 }
 
-// trim removes from a leader's call the entries that this node has applied. They were committed, so every
+// trimApplied removes from a leader's call the entries that this node has applied. They were committed, so every
 // leader has the same ones. Raft would look them up, though a snapshot may have replaced them.
-func trim(c *raft.AppendEntriesRequest, applied uint64) {
+func trimApplied(c *raft.AppendEntriesRequest, applied uint64) {
 	if c.PrevLogEntry > applied {
 		return
 	}
@@ -250,7 +250,7 @@ func trim(c *raft.AppendEntriesRequest, applied uint64) {
 // prepareVote removes the candidate's id from a call for a vote (see anyVoter).
 func (r *Raft) prepareVote(c *raft.RequestVoteRequest) {
 	c.ID = nil
-	if r.leaderIsSilent() {
+	if r.leaderLeaseExpired() {
 		c.LeadershipTransfer = true
 	}
 }
@@ -258,7 +258,7 @@ func (r *Raft) prepareVote(c *raft.RequestVoteRequest) {
 // preparePreVote alters the call for a pre-vote, which a candidate makes first.
 func (r *Raft) preparePreVote(c *raft.RequestPreVoteRequest) {
 	c.ID = r.anyVoter()
-	if leader, _ := r.LeaderWithID(); leader != "" && r.leaderIsSilent() {
+	if leader, _ := r.LeaderWithID(); leader != "" && r.leaderLeaseExpired() {
 		c.Addr = []byte(leader)
 	}
 }
@@ -278,33 +278,33 @@ func (r *Raft) anyVoter() []byte {
 	return nil
 }
 
-// leaderIsSilent reports whether this node has not heard its leader for as long as the leader's lease. If a
+// leaderLeaseExpired reports whether this node has not heard its leader for as long as the leader's lease. If a
 // majority has not, the leader has lost its lease and steps down.
 //
 // Raft refuses its vote as long as it follows a leader. It stops following only when its own time-out, of up
 // to twice HeartbeatTimeout, finds the leader silent. If two of five voters are dead, a candidate needs all
-// others, so the last of them to notice decides. That took up to 2.4 s. With leaderIsSilent the first
+// others, so the last of them to notice decides. That took up to 2.4 s. With leaderLeaseExpired the first
 // candidate is elected at once (Ongaro, 2014, section 4.2.3). To get Raft's vote, we alter the calls: a
 // pre-vote seems to be for the leader itself, and a vote for a node to which it hands over.
-func (r *Raft) leaderIsSilent() bool {
+func (r *Raft) leaderLeaseExpired() bool {
 	return r.State() != raft.Leader && time.Since(r.LastContact()) >= r.lease
 }
 
-// repeatAfter is how often the same message of Raft's is logged at its own level. In between it is logged at
+// logRepeatInterval is how often the same message of Raft's is logged at its own level. In between it is logged at
 // Debug. A peer that is down causes two messages a second.
-const repeatAfter = 30 * time.Second
+const logRepeatInterval = 30 * time.Second
 
 // logger is an hclog.Logger that writes to slog. Operators see only what is an error to Raft, and see it as a
 // warning. Errors that this node cannot survive come through the Store's fatal. A peer that does not answer
 // is not an error of this node.
 type logger struct {
 	hclog.Logger // a null logger, so methods that are not overridden do nothing
-	to           *slog.Logger
-	logged       *sync.Map // text of a message -> time.Time; Raft's texts are constants, so few
+	out          *slog.Logger
+	lastLogged   *sync.Map // text of a message -> time.Time; Raft's texts are constants, so few
 }
 
 func NewLogger(to *slog.Logger) hclog.Logger {
-	return &logger{Logger: hclog.NewNullLogger(), to: to, logged: new(sync.Map)}
+	return &logger{Logger: hclog.NewNullLogger(), out: to, lastLogged: new(sync.Map)}
 }
 
 var levels = map[hclog.Level]slog.Level{
@@ -318,27 +318,27 @@ func (l *logger) Log(level hclog.Level, msg string, args ...any) {
 	}
 	if slices.Contains(args, any("peer")) || slices.Contains(args, any("target")) {
 		to = slog.LevelDebug
-	} else if last, ok := l.logged.Load(msg); ok && time.Since(last.(time.Time)) < repeatAfter {
+	} else if last, ok := l.lastLogged.Load(msg); ok && time.Since(last.(time.Time)) < logRepeatInterval {
 		to = slog.LevelDebug
 	} else {
-		l.logged.Store(msg, time.Now())
+		l.lastLogged.Store(msg, time.Now())
 	}
-	if !l.to.Enabled(context.Background(), to) {
+	if !l.out.Enabled(context.Background(), to) {
 		return
 	}
-	for i, a := range args {
-		switch a := a.(type) {
+	for i, v := range args {
+		switch v := v.(type) {
 		case error:
-			if errors.Is(a, net.ErrClosed) || errors.Is(a, raft.ErrTransportShutdown) {
+			if errors.Is(v, net.ErrClosed) || errors.Is(v, raft.ErrTransportShutdown) {
 				return // this node stops
 			}
 		case hclog.Format:
-			if len(a) > 0 {
-				args[i] = fmt.Sprintf(fmt.Sprint(a[0]), a[1:]...)
+			if len(v) > 0 {
+				args[i] = fmt.Sprintf(fmt.Sprint(v[0]), v[1:]...)
 			}
 		}
 	}
-	l.to.Log(context.Background(), to, "raft: "+msg, args...)
+	l.out.Log(context.Background(), to, "raft: "+msg, args...)
 }
 
 func (l *logger) Info(msg string, args ...any)  { l.Log(hclog.Info, msg, args...) }
@@ -346,7 +346,7 @@ func (l *logger) Warn(msg string, args ...any)  { l.Log(hclog.Warn, msg, args...
 func (l *logger) Error(msg string, args ...any) { l.Log(hclog.Error, msg, args...) }
 
 func (l *logger) With(args ...any) hclog.Logger {
-	return &logger{l.Logger, l.to.With(args...), l.logged}
+	return &logger{l.Logger, l.out.With(args...), l.lastLogged}
 }
 func (l *logger) Named(string) hclog.Logger      { return l }
 func (l *logger) ResetNamed(string) hclog.Logger { return l }

@@ -180,11 +180,11 @@ func TestNobodyCallsTheLastTerm(t *testing.T) {
 		for _, asked := range []*node{leader, c.others(leader)[1]} {
 			at := asked.transport.self
 			vote := raft.RequestVoteRequest{RPCHeader: header("a"), Term: last, LastLogTerm: last, LastLogIndex: last, LeadershipTransfer: true}
-			if err := from.transport.caller(asked.id).RequestVote(asked.id, at, &vote, new(raft.RequestVoteResponse)); err == nil {
+			if err := from.transport.client(asked.id).RequestVote(asked.id, at, &vote, new(raft.RequestVoteResponse)); err == nil {
 				t.Errorf("%s answers a call for a vote in the last term", asked.id)
 			}
 			entries := raft.AppendEntriesRequest{RPCHeader: header("a"), Term: last}
-			if err := from.transport.caller(asked.id).AppendEntries(asked.id, at, &entries, new(raft.AppendEntriesResponse)); err == nil {
+			if err := from.transport.client(asked.id).AppendEntries(asked.id, at, &entries, new(raft.AppendEntriesResponse)); err == nil {
 				t.Errorf("%s answers an append in the last term", asked.id)
 			}
 		}
@@ -248,7 +248,7 @@ func TestASnapshotOfTheLeaderTakesThePlaceOfTheLog(t *testing.T) {
 					c.write(leader, "more")
 					c.together()
 					meta, _, err := follower.store.snapshot()
-					first, _, err2 := follower.store.extent()
+					first, _, err2 := follower.store.indexRange()
 					if err != nil || err2 != nil || meta == nil || first <= meta.Index {
 						t.Fatalf("the log begins at %d, beside the snapshot %+v (%v, %v)", first, meta, err, err2)
 					}
@@ -492,7 +492,7 @@ func TestNothingStaysOpenToAServerThatHasLeft(t *testing.T) {
 				t.Errorf("%s has no stream to %s, so there is nothing to close", n.id, leaver.id)
 			}
 		}
-		time.Sleep(3 * forgetEvery)
+		time.Sleep(3 * pruneInterval)
 		for _, n := range c.up {
 			if open := c.net.Open(n.transport.self, leaver.transport.self); open > 0 {
 				t.Errorf("%s has %d streams open to %s, which has left", n.id, open, leaver.id)
@@ -521,7 +521,7 @@ func TestAVoteGoesPastDeadStreams(t *testing.T) {
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			tries := 0
-			err := pastDeadStreams(func() error {
+			err := retryOnDeadStreams(func() error {
 				if tries++; tries <= c.fails {
 					time.Sleep(c.takes)
 					return errors.New("broken")

@@ -29,17 +29,17 @@ var (
 	// ErrNotFound is returned by Get if the key was never set.
 	ErrNotFound = raftboltdb.ErrKeyNotFound
 
-	errHangs = errors.New("the disk hangs: the write has taken over 10 s")
+	errWriteStalled = errors.New("the disk hangs: the write has taken over 10 s")
 )
 
 const (
-	// lockWait is how long another process may keep the file locked at start.
-	lockWait = time.Second
-	// A write may take hangTicks ticks of hangTick. One timer would not do, because time goes on while the
+	// lockTimeout is how long another process may keep the file locked at start.
+	lockTimeout = time.Second
+	// A write may take watchdogTicks ticks of watchdogTick. One timer would not do, because time goes on while the
 	// process is stopped (SIGSTOP, a suspended machine), and a write must not count as hanging only because
 	// of that. Of the ticks that were missed meanwhile only one comes late.
-	hangTick  = time.Second
-	hangTicks = 10
+	watchdogTick  = time.Second
+	watchdogTicks = 10
 )
 
 // These are Raft's names for its own values.
@@ -62,10 +62,10 @@ type Store struct {
 		raft.LogStore
 		raft.StableStore
 	}
-	close   func() error
-	fatal   func(error)
-	started atomic.Bool
-	failed  error // the last one before Start returned, because Raft's own errors do not wrap it
+	close    func() error
+	fatal    func(error)
+	started  atomic.Bool
+	startErr error // the last one before Start returned, because Raft's own errors do not wrap it
 	// term is Raft's current term. It changes here before Raft itself uses it.
 	term atomic.Uint64
 }
@@ -77,8 +77,8 @@ func NewMemoryStore(fatal func(error)) *Store {
 // OpenStore opens or makes the file at path. Errors are ErrLocked, ErrDamaged and the file system's own.
 func OpenStore(path string, fatal func(error)) (*Store, error) {
 	var db *raftboltdb.BoltStore
-	err := catch(func() (err error) {
-		db, err = raftboltdb.New(raftboltdb.Options{Path: path, BoltOptions: &bbolt.Options{Timeout: lockWait}})
+	err := catchPanic(func() (err error) {
+		db, err = raftboltdb.New(raftboltdb.Options{Path: path, BoltOptions: &bbolt.Options{Timeout: lockTimeout}})
 		return err
 	})
 	switch {
@@ -95,9 +95,9 @@ func OpenStore(path string, fatal func(error)) (*Store, error) {
 
 func (s *Store) Close() error { return s.close() }
 
-// catch turns a panic into ErrDamaged. bbolt panics over damaged pages, and Raft over a missing entry. A file
+// catchPanic turns a panic into ErrDamaged. bbolt panics over damaged pages, and Raft over a missing entry. A file
 // that is shorter than it says causes a memory fault, which becomes a panic here.
-func catch(f func() error) (err error) {
+func catchPanic(f func() error) (err error) {
 	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true))
 	defer func() {
 		if p := recover(); p != nil {
@@ -108,57 +108,57 @@ func catch(f func() error) (err error) {
 }
 
 // read reads from the file. For a value that was never stored the error is not a failure of the store.
-func (s *Store) read(what string, do func() error) error {
-	err := catch(do)
+func (s *Store) read(op string, do func() error) error {
+	err := catchPanic(do)
 	switch {
 	case err == nil, errors.Is(err, raft.ErrLogNotFound):
 		return err
 	case err.Error() == ErrNotFound.Error(): // Raft's store in memory has its own error with that text
 		return ErrNotFound
 	}
-	return s.fail(what, err)
+	return s.fail(op, err)
 }
 
-// written is called after each write. Only programs with the build tag failpoints do something then.
-var written = func() {}
+// afterWrite is called after each write. Only programs with the build tag failpoints do something then.
+var afterWrite = func() {}
 
-// write writes to the file. It must not take longer than hangTicks.
-func (s *Store) write(what string, do func() error) error {
+// write writes to the file. It must not take longer than watchdogTicks.
+func (s *Store) write(op string, do func() error) error {
 	done := make(chan struct{})
-	go s.watch(what, done)
-	err := catch(do)
-	written()
+	go s.watchdog(op, done)
+	err := catchPanic(do)
+	afterWrite()
 	close(done)
 	if err != nil {
-		return s.fail(what, err)
+		return s.fail(op, err)
 	}
 	return nil
 }
 
-func (s *Store) watch(what string, done <-chan struct{}) {
-	ticker := time.NewTicker(hangTick)
+func (s *Store) watchdog(op string, done <-chan struct{}) {
+	ticker := time.NewTicker(watchdogTick)
 	defer ticker.Stop()
-	for range hangTicks {
+	for range watchdogTicks {
 		select {
 		case <-done:
 			return
 		case <-ticker.C:
 		}
 	}
-	s.fatal(fmt.Errorf("raft store, %s: %w", what, errHangs))
+	s.fatal(fmt.Errorf("raft store, %s: %w", op, errWriteStalled))
 }
 
-func (s *Store) fail(what string, err error) error {
+func (s *Store) fail(op string, err error) error {
 	if s.started.Load() {
-		s.fatal(fmt.Errorf("raft store, %s: %w", what, err))
+		s.fatal(fmt.Errorf("raft store, %s: %w", op, err))
 		runtime.Goexit()
 	}
-	s.failed = err
+	s.startErr = err
 	return err
 }
 
-// entrySum is the checksum of all fields that Raft uses.
-func entrySum(l *raft.Log) []byte {
+// entryChecksum is the checksum of all fields that Raft uses.
+func entryChecksum(l *raft.Log) []byte {
 	head := binary.BigEndian.AppendUint64(make([]byte, 0, 17), l.Index)
 	head = append(binary.BigEndian.AppendUint64(head, l.Term), byte(l.Type))
 	return binary.BigEndian.AppendUint32(nil, crc32.Update(crc32.Checksum(head, castagnoli), castagnoli, l.Data))
@@ -170,7 +170,7 @@ func (s *Store) StoreLogs(entries []*raft.Log) error {
 	checked := make([]*raft.Log, len(entries))
 	for i, l := range entries {
 		entry := *l // Raft still uses the other one
-		entry.Extensions = entrySum(l)
+		entry.Extensions = entryChecksum(l)
 		checked[i] = &entry
 	}
 	return s.write("append", func() error { return s.inner.StoreLogs(checked) })
@@ -181,7 +181,7 @@ func (s *Store) GetLog(index uint64, l *raft.Log) error {
 		if err := s.inner.GetLog(index, l); err != nil {
 			return err
 		}
-		if l.Index != index || !bytes.Equal(l.Extensions, entrySum(l)) {
+		if l.Index != index || !bytes.Equal(l.Extensions, entryChecksum(l)) {
 			return fmt.Errorf("%w (log entry %d fails its checksum)", ErrDamaged, index)
 		}
 		l.Extensions = nil
@@ -197,7 +197,7 @@ func (s *Store) LastIndex() (uint64, error) { return s.inner.LastIndex() }
 // log beside the loop that may just have emptied it. Raft's own store in memory would lose count then.
 func (s *Store) DeleteRange(from, to uint64) error {
 	return s.write("truncate", func() error {
-		first, last, err := s.extent()
+		first, last, err := s.indexRange()
 		if err != nil || last == 0 || to < first || from > last {
 			return err
 		}
@@ -205,8 +205,8 @@ func (s *Store) DeleteRange(from, to uint64) error {
 	})
 }
 
-// extent returns the first and the last entry of the log, 0 if it is empty.
-func (s *Store) extent() (first, last uint64, err error) {
+// indexRange returns the first and the last entry of the log, 0 if it is empty.
+func (s *Store) indexRange() (first, last uint64, err error) {
 	if first, err = s.inner.FirstIndex(); err == nil {
 		last, err = s.inner.LastIndex()
 	}
@@ -226,7 +226,7 @@ func (s *Store) dropCovered() error {
 	if meta == nil {
 		return err
 	}
-	first, last, err := s.extent()
+	first, last, err := s.indexRange()
 	if err != nil || first == 0 || first > meta.Index {
 		return err
 	}
@@ -241,12 +241,12 @@ func (s *Store) dropCovered() error {
 	return s.DeleteRange(first, last)
 }
 
-func valueSum(key, value []byte) uint32 {
+func valueChecksum(key, value []byte) uint32 {
 	return crc32.Update(crc32.Checksum(key, castagnoli), castagnoli, value)
 }
 
 func (s *Store) Set(key, value []byte) error {
-	checked := binary.BigEndian.AppendUint32(bytes.Clone(value), valueSum(key, value))
+	checked := binary.BigEndian.AppendUint32(bytes.Clone(value), valueChecksum(key, value))
 	return s.write("write", func() error { return s.inner.Set(key, checked) })
 }
 
@@ -258,7 +258,7 @@ func (s *Store) Get(key []byte) (value []byte, err error) {
 			return err
 		}
 		n := len(v) - crc32.Size
-		if n < 0 || binary.BigEndian.Uint32(v[n:]) != valueSum(key, v[:n]) {
+		if n < 0 || binary.BigEndian.Uint32(v[n:]) != valueChecksum(key, v[:n]) {
 			return fmt.Errorf("%w (%q fails its checksum)", ErrDamaged, key)
 		}
 		value = v[:n]
@@ -301,8 +301,8 @@ func (s *Store) GetUint64(key []byte) (uint64, error) {
 // small. A snapshot of 65,536 partitions with seven copies has 4 MiB.
 var keySnapshot = []byte("snapshot")
 
-// maxSnapshot is the largest snapshot that a node takes from a leader, in bytes. It is held in memory.
-const maxSnapshot = 64 << 20
+// maxSnapshotSize is the largest snapshot that a node takes from a leader, in bytes. It is held in memory.
+const maxSnapshotSize = 64 << 20
 
 // snapshot returns what Create last stored, nil if nothing.
 func (s *Store) snapshot() (*raft.SnapshotMeta, []byte, error) {

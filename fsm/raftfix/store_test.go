@@ -160,7 +160,7 @@ func TestAWriteThatHangsIsFatal(t *testing.T) {
 			t.Errorf("after 9 s: %v", *told.Load())
 		}
 		time.Sleep(2 * time.Second)
-		if err := told.Load(); err == nil || !errors.Is(*err, errHangs) {
+		if err := told.Load(); err == nil || !errors.Is(*err, errWriteStalled) {
 			t.Error("after 11 s nobody was told")
 		}
 		close(hang)
@@ -201,7 +201,7 @@ func TestALogThatIsEmptyCanBeCut(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if first, last, err := s.extent(); first != 21 || last != 21 || err != nil {
+	if first, last, err := s.indexRange(); first != 21 || last != 21 || err != nil {
 		t.Errorf("the log is %d to %d, %v; want 21", first, last, err)
 	}
 }

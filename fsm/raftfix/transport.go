@@ -20,10 +20,10 @@ const (
 	pooledStreams = 2
 	// rpcsInFlight is how many calls to one node may be under way. With more than one Raft has pipelines.
 	rpcsInFlight = 1
-	// patience is how long the replication to a silent node waits for a sign of life before it reports a
+	// replyTimeout is how long the replication to a silent node waits for a sign of life before it reports a
 	// failure. After a dozen failures Raft pauses for up to 10 s, and does not notice when the node returns.
 	// With one failure each 30 s it gets to such pauses only after minutes.
-	patience = 30 * time.Second
+	replyTimeout = 30 * time.Second
 )
 
 // errDeposed means that this node's Raft has heard of a later term than the term of the call.
@@ -32,14 +32,14 @@ var errDeposed = errors.New("deposed meanwhile")
 // transport is Raft's NetworkTransport, with checks on outgoing calls. Raft.receive checks the others.
 type transport struct {
 	*raft.NetworkTransport // for what comes in
-	newCaller              func() *raft.NetworkTransport
+	newClient              func() *raft.NetworkTransport
 
-	self     raft.ServerAddress
-	store    *Store
-	rest     time.Duration             // see awaitRest
-	raft     atomic.Pointer[raft.Raft] // nil until it has started
-	incoming chan raft.RPC             // for Raft
-	closing  chan struct{}             // closed by Close
+	self             raft.ServerAddress
+	store            *Store
+	nonvoterInterval time.Duration             // see throttleHeartbeat
+	raft             atomic.Pointer[raft.Raft] // nil until it has started
+	incoming         chan raft.RPC             // for Raft
+	closing          chan struct{}             // closed by Close
 
 	mu        sync.Mutex // guards followers
 	followers map[raft.ServerID]*follower
@@ -48,49 +48,49 @@ type transport struct {
 // follower is what this node, as leader, knows of another server, and its connection to it. Raft also knows
 // the first two fields, but does not show them.
 type follower struct {
-	at       time.Time     // of its last reply
-	lastLog  uint64        // index of the last entry in its log, from that reply
-	replied  chan struct{} // closed at the next reply
-	appended time.Time     // its last reply to an append that was no heartbeat
-	chosen   time.Time     // when it was last asked to take the leadership
-	// caller is for calls to this server alone. A NetworkTransport keeps idle streams for each server that it
+	repliedAt  time.Time     // of its last reply
+	lastLog    uint64        // index of the last entry in its log, from that reply
+	replied    chan struct{} // closed at the next reply
+	appendedAt time.Time     // its last reply to an append that was no heartbeat
+	chosenAt   time.Time     // when it was last asked to take the leadership
+	// client is for calls to this server alone. A NetworkTransport keeps idle streams for each server that it
 	// has called, and closes none before it closes all.
-	caller *raft.NetworkTransport
+	client *raft.NetworkTransport
 }
 
-// dialler is a StreamLayer that accepts nothing. Closing it does not close its streams.
-type dialler struct {
+// dialOnlyLayer is a StreamLayer that accepts nothing. Closing it does not close its streams.
+type dialOnlyLayer struct {
 	raft.StreamLayer
 	closed chan struct{}
 }
 
-func (d dialler) Accept() (net.Conn, error) {
+func (d dialOnlyLayer) Accept() (net.Conn, error) {
 	<-d.closed
 	return nil, net.ErrClosed
 }
 
-func (d dialler) Close() error {
+func (d dialOnlyLayer) Close() error {
 	close(d.closed)
 	return nil
 }
 
 func newTransport(conf *raft.Config, store *Store, streams raft.StreamLayer) *transport {
-	over := func(streams raft.StreamLayer) *raft.NetworkTransport {
+	newNetworkTransport := func(streams raft.StreamLayer) *raft.NetworkTransport {
 		return raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
 			Stream: streams, MaxPool: pooledStreams, Timeout: rpcTimeout, Logger: conf.Logger,
 			MaxRPCsInFlight: rpcsInFlight,
 		})
 	}
 	return &transport{
-		NetworkTransport: over(streams),
-		newCaller:        func() *raft.NetworkTransport { return over(dialler{streams, make(chan struct{})}) },
+		NetworkTransport: newNetworkTransport(streams),
+		newClient:        func() *raft.NetworkTransport { return newNetworkTransport(dialOnlyLayer{streams, make(chan struct{})}) },
 
-		self:      raft.ServerAddress(conf.LocalID),
-		store:     store,
-		rest:      conf.LeaderLeaseTimeout / 2,
-		incoming:  make(chan raft.RPC),
-		closing:   make(chan struct{}),
-		followers: make(map[raft.ServerID]*follower),
+		self:             raft.ServerAddress(conf.LocalID),
+		store:            store,
+		nonvoterInterval: conf.LeaderLeaseTimeout / 2,
+		incoming:         make(chan raft.RPC),
+		closing:          make(chan struct{}),
+		followers:        make(map[raft.ServerID]*follower),
 	}
 }
 
@@ -103,22 +103,22 @@ func (t *transport) Close() error {
 		close(t.closing)
 	}
 	t.mu.Unlock()
-	t.keepOnly(nil)
+	t.pruneFollowers(nil)
 	t.NetworkTransport.CloseStreams()
 	return t.NetworkTransport.Close()
 }
 
-// keepOnly forgets all servers except these, and closes the streams to the others. Raft may go on calling one
+// pruneFollowers forgets all servers except these, and closes the streams to the others. Raft may go on calling one
 // of them for a moment, so this has to be repeated. Calls to them that are under way end.
-func (t *transport) keepOnly(servers []raft.Server) {
+func (t *transport) pruneFollowers(servers []raft.Server) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for id, f := range t.followers {
 		if !slices.ContainsFunc(servers, func(s raft.Server) bool { return s.ID == id }) {
 			delete(t.followers, id)
 			close(f.replied)
-			f.caller.Close() // first, so that it keeps no stream that comes back from a call
-			f.caller.CloseStreams()
+			f.client.Close() // first, so that it keeps no stream that comes back from a call
+			f.client.CloseStreams()
 		}
 	}
 }
@@ -137,19 +137,19 @@ func (t *transport) SetHeartbeatHandler(func(raft.RPC)) {}
 func (t *transport) AppendEntries(id raft.ServerID, target raft.ServerAddress,
 	args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
 	heartbeat := isHeartbeat(args)
-	if heartbeat && t.mayRest(id) {
-		t.awaitRest(id)
+	if heartbeat && t.canThrottle(id) {
+		t.throttleHeartbeat(id)
 	}
 	if t.store.term.Load() != args.Term {
 		return errDeposed
 	}
 	limitCommit(args)
-	err := t.caller(id).AppendEntries(id, target, args, resp)
+	err := t.client(id).AppendEntries(id, target, args, resp)
 	if err != nil && !heartbeat && t.awaitReply(id) {
-		err = t.caller(id).AppendEntries(id, target, args, resp)
+		err = t.client(id).AppendEntries(id, target, args, resp)
 	}
 	if err == nil {
-		t.noteReply(id, resp.LastLog, heartbeat)
+		t.recordReply(id, resp.LastLog, heartbeat)
 	}
 	return err
 }
@@ -164,9 +164,9 @@ func voters(r *raft.Raft) (ids []raft.ServerID) {
 	return ids
 }
 
-// mayRest reports whether the leader keeps its lease without the server. A single voter sends all heartbeats,
+// canThrottle reports whether the leader keeps its lease without the server. A single voter sends all heartbeats,
 // because it needs the next voter from the first moment on.
-func (t *transport) mayRest(id raft.ServerID) bool {
+func (t *transport) canThrottle(id raft.ServerID) bool {
 	r := t.raft.Load()
 	if r == nil {
 		return false
@@ -175,21 +175,21 @@ func (t *transport) mayRest(id raft.ServerID) bool {
 	return len(ids) > 1 && !slices.Contains(ids, id)
 }
 
-// awaitRest holds a heartbeat back until the server has not replied to anything for half the leader's lease.
+// throttleHeartbeat holds a heartbeat back until the server has not replied to anything for half the leader's lease.
 //
 // Raft sends each server a heartbeat about every tenth of HeartbeatTimeout. The leader needs so many only
 // from voters. Any other server must hear its leader within HeartbeatTimeout, or it forgets who leads. A
 // silent server gets all heartbeats, so the leader notices at once that it is back.
-func (t *transport) awaitRest(id raft.ServerID) {
+func (t *transport) throttleHeartbeat(id raft.ServerID) {
 	for {
 		t.mu.Lock()
-		left := t.rest - time.Since(t.followerLocked(id).at)
+		remaining := t.nonvoterInterval - time.Since(t.followerLocked(id).repliedAt)
 		t.mu.Unlock()
-		if left <= 0 {
+		if remaining <= 0 {
 			return
 		}
 		select {
-		case <-time.After(left):
+		case <-time.After(remaining):
 		case <-t.closing:
 			return
 		}
@@ -212,10 +212,10 @@ func limitCommit(args *raft.AppendEntriesRequest) {
 func (t *transport) followerLocked(id raft.ServerID) *follower {
 	f := t.followers[id]
 	if f == nil {
-		f = &follower{replied: make(chan struct{}), caller: t.newCaller()}
+		f = &follower{replied: make(chan struct{}), client: t.newClient()}
 		select {
 		case <-t.closing:
-			f.caller.Close() // a last call of Raft's, which fails
+			f.client.Close() // a last call of Raft's, which fails
 		default:
 			t.followers[id] = f
 		}
@@ -223,19 +223,19 @@ func (t *transport) followerLocked(id raft.ServerID) *follower {
 	return f
 }
 
-func (t *transport) caller(id raft.ServerID) *raft.NetworkTransport {
+func (t *transport) client(id raft.ServerID) *raft.NetworkTransport {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return t.followerLocked(id).caller
+	return t.followerLocked(id).client
 }
 
-func (t *transport) noteReply(id raft.ServerID, lastLog uint64, heartbeat bool) {
+func (t *transport) recordReply(id raft.ServerID, lastLog uint64, heartbeat bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	f := t.followerLocked(id)
-	f.at, f.lastLog = time.Now(), lastLog
+	f.repliedAt, f.lastLog = time.Now(), lastLog
 	if !heartbeat {
-		f.appended = f.at
+		f.appendedAt = f.repliedAt
 	}
 	close(f.replied)
 	f.replied = make(chan struct{})
@@ -247,7 +247,7 @@ func (t *transport) awaitReply(id raft.ServerID) bool {
 	t.mu.Lock()
 	replied := t.followerLocked(id).replied
 	t.mu.Unlock()
-	timer := time.NewTimer(patience)
+	timer := time.NewTimer(replyTimeout)
 	defer timer.Stop()
 	select {
 	case <-replied:
@@ -262,30 +262,30 @@ func (t *transport) awaitReply(id raft.ServerID) bool {
 
 func (t *transport) RequestVote(id raft.ServerID, target raft.ServerAddress,
 	args *raft.RequestVoteRequest, resp *raft.RequestVoteResponse) error {
-	err := pastDeadStreams(func() error { return t.caller(id).RequestVote(id, target, args, resp) })
-	return cmp.Or(err, checkCounts(resp))
+	err := retryOnDeadStreams(func() error { return t.client(id).RequestVote(id, target, args, resp) })
+	return cmp.Or(err, checkTermAndIndex(resp))
 }
 
 func (t *transport) RequestPreVote(id raft.ServerID, target raft.ServerAddress,
 	args *raft.RequestPreVoteRequest, resp *raft.RequestPreVoteResponse) error {
-	err := pastDeadStreams(func() error { return t.caller(id).RequestPreVote(id, target, args, resp) })
-	return cmp.Or(err, checkCounts(resp))
+	err := retryOnDeadStreams(func() error { return t.client(id).RequestPreVote(id, target, args, resp) })
+	return cmp.Or(err, checkTermAndIndex(resp))
 }
 
 func (t *transport) InstallSnapshot(id raft.ServerID, target raft.ServerAddress,
 	args *raft.InstallSnapshotRequest, resp *raft.InstallSnapshotResponse, content io.Reader) error {
-	return t.caller(id).InstallSnapshot(id, target, args, resp, content)
+	return t.client(id).InstallSnapshot(id, target, args, resp, content)
 }
 
 func (t *transport) TimeoutNow(id raft.ServerID, target raft.ServerAddress,
 	args *raft.TimeoutNowRequest, resp *raft.TimeoutNowResponse) error {
-	return t.caller(id).TimeoutNow(id, target, args, resp)
+	return t.client(id).TimeoutNow(id, target, args, resp)
 }
 
-// pastDeadStreams repeats a call for a vote until it has gone past all pooled streams. Each of them may have
+// retryOnDeadStreams repeats a call for a vote until it has gone past all pooled streams. Each of them may have
 // died while idle, and each failure discards one. It stops when a failure took some time, because then the
 // node cannot be reached.
-func pastDeadStreams(call func() error) error {
+func retryOnDeadStreams(call func() error) error {
 	start := time.Now()
 	err := call()
 	for i := 0; i < pooledStreams && err != nil && time.Since(start) < rpcTimeout/10; i++ {

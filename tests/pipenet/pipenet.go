@@ -19,7 +19,7 @@ var errRefused = errors.New("connection refused")
 // Net is a network. Its nodes are known by their address.
 type Net struct {
 	mu    sync.Mutex // guards all of it
-	nodes map[raft.ServerAddress]*streams
+	nodes map[raft.ServerAddress]*streamLayer
 	cut   map[link]bool
 	conns map[*conn]struct{}
 	delay func() time.Duration // of a write; nil: none
@@ -28,20 +28,20 @@ type Net struct {
 // link is between two nodes, in alphabetical order.
 type link [2]raft.ServerAddress
 
-func between(a, b raft.ServerAddress) link { return link{min(a, b), max(a, b)} }
+func linkBetween(a, b raft.ServerAddress) link { return link{min(a, b), max(a, b)} }
 
 // New returns a network without nodes.
 func New() *Net {
-	return &Net{nodes: make(map[raft.ServerAddress]*streams), cut: make(map[link]bool), conns: make(map[*conn]struct{})}
+	return &Net{nodes: make(map[raft.ServerAddress]*streamLayer), cut: make(map[link]bool), conns: make(map[*conn]struct{})}
 }
 
 // Cut cuts the link between two nodes, and breaks the connections on it; or joins it again.
 func (n *Net) Cut(a, b raft.ServerAddress, cut bool) {
 	n.mu.Lock()
-	n.cut[between(a, b)] = cut
+	n.cut[linkBetween(a, b)] = cut
 	var broken []*conn
 	for c := range n.conns {
-		if cut && c.link == between(a, b) {
+		if cut && c.link == linkBetween(a, b) {
 			broken = append(broken, c)
 		}
 	}
@@ -52,14 +52,14 @@ func (n *Net) Cut(a, b raft.ServerAddress, cut bool) {
 }
 
 // Split cuts these nodes from all others.
-func (n *Net) Split(these ...raft.ServerAddress) { n.others(these, true) }
+func (n *Net) Split(group ...raft.ServerAddress) { n.cutFromOthers(group, true) }
 
 // Join undoes Split.
-func (n *Net) Join(these ...raft.ServerAddress) { n.others(these, false) }
+func (n *Net) Join(group ...raft.ServerAddress) { n.cutFromOthers(group, false) }
 
-func (n *Net) others(these []raft.ServerAddress, cut bool) {
+func (n *Net) cutFromOthers(group []raft.ServerAddress, cut bool) {
 	inside := make(map[raft.ServerAddress]bool)
-	for _, a := range these {
+	for _, a := range group {
 		inside[a] = true
 	}
 	var others []raft.ServerAddress
@@ -70,7 +70,7 @@ func (n *Net) others(these []raft.ServerAddress, cut bool) {
 		}
 	}
 	n.mu.Unlock()
-	for _, a := range these {
+	for _, a := range group {
 		for _, b := range others {
 			n.Cut(a, b, cut)
 		}
@@ -88,7 +88,7 @@ func (n *Net) Heal() {
 func (n *Net) IsCut(a, b raft.ServerAddress) bool {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	return n.cut[between(a, b)]
+	return n.cut[linkBetween(a, b)]
 }
 
 // Open returns how many connections with another node one node has not closed.
@@ -96,7 +96,7 @@ func (n *Net) Open(node, other raft.ServerAddress) (count int) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	for c := range n.conns {
-		if c.of.self == node && c.link == between(node, other) {
+		if c.owner.self == node && c.link == linkBetween(node, other) {
 			count++
 		}
 	}
@@ -112,15 +112,15 @@ func (n *Net) Slow(delay func() time.Duration) {
 
 // Listen adds a node, or starts it again. Until its streams are closed it can be dialled.
 func (n *Net) Listen(address raft.ServerAddress) raft.StreamLayer {
-	s := &streams{net: n, self: address, accept: make(chan net.Conn), closed: make(chan struct{})}
+	s := &streamLayer{net: n, self: address, accept: make(chan net.Conn), closed: make(chan struct{})}
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.nodes[address] = s
 	return s
 }
 
-// streams implements raft.StreamLayer.
-type streams struct {
+// streamLayer implements raft.StreamLayer.
+type streamLayer struct {
 	net    *Net
 	self   raft.ServerAddress
 	accept chan net.Conn
@@ -128,7 +128,7 @@ type streams struct {
 	once   sync.Once
 }
 
-func (s *streams) Accept() (net.Conn, error) {
+func (s *streamLayer) Accept() (net.Conn, error) {
 	select {
 	case c := <-s.accept:
 		return c, nil
@@ -138,12 +138,12 @@ func (s *streams) Accept() (net.Conn, error) {
 }
 
 // Close also closes all connections, as the listener of package transport does.
-func (s *streams) Close() error {
+func (s *streamLayer) Close() error {
 	s.once.Do(func() { close(s.closed) })
 	s.net.mu.Lock()
 	var open []*conn
 	for c := range s.net.conns {
-		if c.of == s {
+		if c.owner == s {
 			open = append(open, c)
 		}
 	}
@@ -154,9 +154,9 @@ func (s *streams) Close() error {
 	return nil
 }
 
-func (s *streams) Addr() net.Addr { return &net.UnixAddr{Name: string(s.self)} }
+func (s *streamLayer) Addr() net.Addr { return &net.UnixAddr{Name: string(s.self)} }
 
-func (s *streams) Dial(to raft.ServerAddress, timeout time.Duration) (net.Conn, error) {
+func (s *streamLayer) Dial(to raft.ServerAddress, timeout time.Duration) (net.Conn, error) {
 	s.net.mu.Lock()
 	peer := s.net.nodes[to]
 	s.net.mu.Unlock()
@@ -188,12 +188,12 @@ func (s *streams) Dial(to raft.ServerAddress, timeout time.Duration) (net.Conn, 
 // conn is one end of a pipe.
 type conn struct {
 	net.Conn
-	of   *streams
-	link link
+	owner *streamLayer
+	link  link
 }
 
-func (n *Net) track(c net.Conn, of *streams, other raft.ServerAddress) net.Conn {
-	t := &conn{c, of, between(of.self, other)}
+func (n *Net) track(c net.Conn, owner *streamLayer, other raft.ServerAddress) net.Conn {
+	t := &conn{c, owner, linkBetween(owner.self, other)}
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.conns[t] = struct{}{}
@@ -201,19 +201,19 @@ func (n *Net) track(c net.Conn, of *streams, other raft.ServerAddress) net.Conn 
 }
 
 func (c *conn) Write(b []byte) (int, error) {
-	c.of.net.mu.Lock()
+	c.owner.net.mu.Lock()
 	var delay time.Duration
-	if c.of.net.delay != nil {
-		delay = c.of.net.delay()
+	if c.owner.net.delay != nil {
+		delay = c.owner.net.delay()
 	}
-	c.of.net.mu.Unlock()
+	c.owner.net.mu.Unlock()
 	time.Sleep(delay)
 	return c.Conn.Write(b)
 }
 
 func (c *conn) Close() error {
-	c.of.net.mu.Lock()
-	delete(c.of.net.conns, c)
-	c.of.net.mu.Unlock()
+	c.owner.net.mu.Lock()
+	delete(c.owner.net.conns, c)
+	c.owner.net.mu.Unlock()
 	return c.Conn.Close()
 }

@@ -28,8 +28,8 @@ func newFile(path string, text []byte) File {
 	}
 	// After "cat a.crt b.crt" a mark stands in the middle, and encoding/pem would skip the block behind it.
 	text = bytes.ReplaceAll(text, []byte("\n"+byteOrderMark+"-----BEGIN "), []byte("\n-----BEGIN "))
-	rest, marked := bytes.CutPrefix(text, []byte(byteOrderMark))
-	if marked {
+	rest, hasBOM := bytes.CutPrefix(text, []byte(byteOrderMark))
+	if hasBOM {
 		return File{Path: path, Text: rest, Mark: byteOrderMark}
 	}
 	return File{Path: path, Text: text}
@@ -54,10 +54,10 @@ func (f *Fault) Error() string {
 
 func (f *Fault) Unwrap() error { return f.Err }
 
-// maxFile keeps a wrong path, such as /dev/urandom, from filling the memory.
-const maxFile = 64 << 20
+// maxFileSize keeps a wrong path, such as /dev/urandom, from filling the memory.
+const maxFileSize = 64 << 20
 
-var errTooLarge = fmt.Errorf("it is larger than %d MiB: check the path", maxFile>>20)
+var errTooLarge = fmt.Errorf("it is larger than %d MiB: check the path", maxFileSize>>20)
 
 func readFile(path string) ([]byte, error) {
 	file, err := os.Open(path)
@@ -65,8 +65,8 @@ func readFile(path string) ([]byte, error) {
 		return nil, err
 	}
 	defer file.Close()
-	text, err := io.ReadAll(io.LimitReader(file, maxFile+1))
-	if len(text) > maxFile {
+	text, err := io.ReadAll(io.LimitReader(file, maxFileSize+1))
+	if len(text) > maxFileSize {
 		return nil, &fs.PathError{Op: "read", Path: path, Err: errTooLarge}
 	}
 	return text, err

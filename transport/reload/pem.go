@@ -10,7 +10,7 @@ import (
 
 // Certificates returns the certificates in a file in PEM form, and what is wrong with the file. It may be
 // gone, have no certificate, or have one that cannot be read.
-func (f *File) Certificates() (all []*x509.Certificate, fault error) {
+func (f *File) Certificates() (certificates []*x509.Certificate, errs error) {
 	if f.Err != nil {
 		return nil, f.Fault(0, f.Err)
 	}
@@ -23,7 +23,7 @@ func (f *File) Certificates() (all []*x509.Certificate, fault error) {
 			text = text[:len(text)-len(rest)]
 		}
 		if skipped := skippedLine(text, block != nil); skipped >= 0 {
-			fault = errors.Join(fault, f.Fault(line+skipped, errSkipped))
+			errs = errors.Join(errs, f.Fault(line+skipped, errDamagedBlock))
 		}
 		if block == nil {
 			break
@@ -33,19 +33,19 @@ func (f *File) Certificates() (all []*x509.Certificate, fault error) {
 		}
 		certificate, err := x509.ParseCertificate(block.Bytes)
 		if err != nil {
-			fault = errors.Join(fault, f.Fault(line, err))
+			errs = errors.Join(errs, f.Fault(line, err))
 			continue
 		}
-		all = append(all, certificate)
+		certificates = append(certificates, certificate)
 	}
-	if all == nil && fault == nil {
-		fault = f.Fault(0, errors.New("it has no certificate in PEM form"))
+	if certificates == nil && errs == nil {
+		errs = f.Fault(0, errors.New("it has no certificate in PEM form"))
 	}
-	return all, fault
+	return certificates, errs
 }
 
-// errSkipped is the fault of a line that begins or ends something damaged.
-var errSkipped = errors.New("the certificate or key here is ignored, because a character or a line of it is wrong")
+// errDamagedBlock is the fault of a line that begins or ends something damaged.
+var errDamagedBlock = errors.New("the certificate or key here is ignored, because a character or a line of it is wrong")
 
 // skippedLine returns the index of the first line that begins or ends a block, if pem.Decode has skipped one
 // in text, else -1. It skips damaged blocks without an error. A found block is the last one in text.

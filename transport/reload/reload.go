@@ -24,11 +24,11 @@ import (
 )
 
 const (
-	// pause is how long files count as unchanged.
-	pause = time.Second
-	// settling is how long files must stay unchanged before a change counts. An editor may still be writing
+	// checkInterval is how long files count as unchanged.
+	checkInterval = time.Second
+	// debounceDelay is how long files must stay unchanged before a change counts. An editor may still be writing
 	// them, and they are empty at first.
-	settling = 100 * time.Millisecond
+	debounceDelay = 100 * time.Millisecond
 )
 
 // Files are files that are used together, such as a certificate and its key. T is what they say. Any number
@@ -38,24 +38,24 @@ type Files[T any] struct {
 	parse  Parser[T]
 	logger *slog.Logger
 
-	value  atomic.Pointer[T]
-	looked atomic.Pointer[time.Time] // when the files were last read
-	fault  atomic.Pointer[error]     // what is wrong with them now
+	value    atomic.Pointer[T]
+	lastRead atomic.Pointer[time.Time] // when the files were last read
+	lastErr  atomic.Pointer[error]     // what is wrong with them now
 
-	mu     sync.Mutex // held while the files are read
-	files  []File     // that value was made of
-	parsed error      // what was wrong with those
+	mu       sync.Mutex // held while the files are read
+	files    []File     // that value was made of
+	parseErr error      // what was wrong with those
 }
 
 // Parser returns what files say. If something is wrong with them it also returns an error. The result is then
 // what still counts, of these files and of what counted before. At the start before is nil, and an error
 // means that there is no result.
-type Parser[T any] func(files []File, before *T) (T, error)
+type Parser[T any] func(files []File, prev *T) (T, error)
 
 // Open reads the files, and returns an error if anything is wrong with them.
 func Open[T any](logger *slog.Logger, parse Parser[T], paths ...string) (*Files[T], error) {
 	f := &Files[T]{paths: paths, parse: parse, logger: logger}
-	f.note(nil)
+	f.recordErr(nil)
 	files, err := f.read()
 	for _, file := range files {
 		if file.Err != nil && !errors.Is(file.Err, errUTF16) { // that is for parse to judge, since the text is there
@@ -74,8 +74,8 @@ func Open[T any](logger *slog.Logger, parse Parser[T], paths ...string) (*Files[
 // Current returns what the files say. Once a second one caller waits for the disk. The others get the known
 // value meanwhile, so a disk that hangs does not stop them.
 func (f *Files[T]) Current() T {
-	if f.isOld() && f.mu.TryLock() {
-		f.note(f.update())
+	if f.isStale() && f.mu.TryLock() {
+		f.recordErr(f.update())
 		f.mu.Unlock()
 	}
 	return *f.value.Load()
@@ -84,29 +84,29 @@ func (f *Files[T]) Current() T {
 // Known returns what the files said at the last reading, and never waits for the disk. If that reading is a
 // second ago, the files are read again in the background. Use it in code that asks again soon.
 func (f *Files[T]) Known() T {
-	if f.isOld() {
+	if f.isStale() {
 		go f.Current()
 	}
 	return *f.value.Load()
 }
 
-func (f *Files[T]) isOld() bool { return time.Since(*f.looked.Load()) > pause }
+func (f *Files[T]) isStale() bool { return time.Since(*f.lastRead.Load()) > checkInterval }
 
 // Fault returns what is wrong with the files as they are now, nil if nothing is.
 func (f *Files[T]) Fault() error {
 	f.Current()
-	return *f.fault.Load()
+	return *f.lastErr.Load()
 }
 
-// note keeps what is wrong, and logs it once. When nothing is wrong any more it logs that, too.
-func (f *Files[T]) note(fault error) {
-	before := f.fault.Swap(&fault)
+// recordErr keeps what is wrong, and logs it once. When nothing is wrong any more it logs that, too.
+func (f *Files[T]) recordErr(err error) {
+	prev := f.lastErr.Swap(&err)
 	switch {
-	case before == nil || *before == nil && fault == nil:
-	case fault == nil:
+	case prev == nil || *prev == nil && err == nil:
+	case err == nil:
 		f.logger.Info("the changed file is valid again", "file", strings.Join(f.paths, ", "))
-	case *before == nil || (*before).Error() != fault.Error():
-		f.logger.Error("cannot use a changed file, or a part of it: correct it", "error", fault)
+	case *prev == nil || (*prev).Error() != err.Error():
+		f.logger.Error("cannot use a changed file, or a part of it: correct it", "error", err)
 	}
 }
 
@@ -114,15 +114,15 @@ func (f *Files[T]) note(fault error) {
 func (f *Files[T]) update() error {
 	files, err := f.read()
 	if err != nil || slices.EqualFunc(files, f.files, File.equal) {
-		return errors.Join(err, f.parsed)
+		return errors.Join(err, f.parseErr)
 	}
-	time.Sleep(settling)
+	time.Sleep(debounceDelay)
 	again, err := f.read()
 	if err != nil || !slices.EqualFunc(files, again, File.equal) {
-		return *f.fault.Load() // the files are being written, and the next reading finds them complete
+		return *f.lastErr.Load() // the files are being written, and the next reading finds them complete
 	}
 	value, err := f.parse(files, f.value.Load())
-	f.files, f.parsed = files, err
+	f.files, f.parseErr = files, err
 	f.value.Store(&value)
 	return err
 }
@@ -130,7 +130,7 @@ func (f *Files[T]) update() error {
 // read reads the files. An error says nothing about them. The disk or the system is in trouble.
 func (f *Files[T]) read() ([]File, error) {
 	now := time.Now()
-	f.looked.Store(&now)
+	f.lastRead.Store(&now)
 	var files []File
 	for _, path := range f.paths {
 		text, err := readFile(path)

@@ -20,20 +20,20 @@ func TestWhichTimeOfDayIsBelieved(t *testing.T) {
 		{"a short stop", time.Minute, 0, true},
 		{"a holiday", 20 * 24 * time.Hour, 0, true},
 		{"years ahead", 9 * year, time.Minute, false},
-		{"years ahead, and nobody sets it", 9 * year, settingTime, true},
+		{"years ahead, and nobody sets it", 9 * year, probation, true},
 		{"an hour behind", -time.Hour, time.Minute, false},
-		{"an hour behind, and nobody sets it: it was ahead before", -time.Hour, settingTime, true},
-		{"behind all nodes", -50 * year, settingTime, false},
+		{"an hour behind, and nobody sets it: it was ahead before", -time.Hour, probation, true},
+		{"behind all nodes", -50 * year, probation, false},
 	} {
 		passed := time.Duration(0)
 		c := New(func() time.Time { return ran.Add(s.said + passed) }, func() time.Duration { return passed })
-		c.learn(ran)
+		c.raiseFloor(ran)
 		passed = s.later
 		want := ran.Add(passed)
 		if s.believed {
 			want = want.Add(s.said)
 		}
-		if got, believed := c.judge(); !got.Equal(want) || believed != s.believed {
+		if got, believed := c.evaluate(); !got.Equal(want) || believed != s.believed {
 			t.Errorf("%s: got %v, believed: %v; want %v, %v", s.name, got, believed, want, s.believed)
 		}
 	}
@@ -49,7 +49,7 @@ func TestAClockThatIsSetBackIsNotWaitedFor(t *testing.T) {
 			}
 			return time.Now()
 		}, func() time.Duration { return 20*time.Second + time.Since(begun) })
-		c.learn(begun.Add(10 * time.Minute))
+		c.raiseFloor(begun.Add(10 * time.Minute))
 		c.AwaitSetting(t.Context(), slog.New(slog.DiscardHandler), func(string) {})
 		if took := time.Since(begun); took < 4*time.Second || took > 6*time.Second {
 			t.Errorf("waited %v, want until the clock was set, after 5 s", took)

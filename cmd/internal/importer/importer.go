@@ -19,14 +19,14 @@ import (
 const (
 	// writers is how many records are on their way into the cluster at once.
 	writers = 64
-	// readKeys and readBytes bound what is read ahead.
-	readKeys  = 1024
-	readBytes = 16 << 20
-	// earlyBytes bounds the memory for keys that were imported early, because requests needed them. A key
+	// maxBatchKeys and maxBatchBytes bound what is read ahead.
+	maxBatchKeys  = 1024
+	maxBatchBytes = 16 << 20
+	// maxEarlyBytes bounds the memory for keys that were imported early, because requests needed them. A key
 	// beyond this limit is imported again in its turn. Only its count may be wrong then.
-	earlyBytes = 64 << 20
-	// retryPause is about how long the importer waits after a write that found no primary in time.
-	retryPause = 500 * time.Millisecond
+	maxEarlyBytes = 64 << 20
+	// retryInterval is about how long the importer waits after a write that found no primary in time.
+	retryInterval = 500 * time.Millisecond
 )
 
 // Importer writes the records of an old generation into the current cluster, in the order of partition and
@@ -45,18 +45,18 @@ const (
 //   - The old generation is deleted only when the cluster has every record.
 type Importer struct {
 	Config
-	copies map[partition.ID]storage.Replica // of the old generation
+	replicas map[partition.ID]storage.Replica // of the old generation
 
 	ctx context.Context // of the writes that First starts
 	wg  sync.WaitGroup  // of their goroutines
 
-	mu     sync.Mutex
-	done   storage.Cursor           // the cluster has every record up to here
-	all    chan struct{}            // closed once the cluster has every record
-	early  map[string]bool          // keys beyond done that the cluster has
-	size   int                      // bytes of the keys in early
-	busy   map[string]chan struct{} // keys that are being written; closed when that ends
-	counts Counts
+	mu         sync.Mutex
+	cursor     storage.Cursor           // the cluster has every record up to here
+	finished   chan struct{}            // closed once the cluster has every record
+	early      map[string]bool          // keys beyond done that the cluster has
+	earlyBytes int                      // bytes of the keys in early
+	inflight   map[string]chan struct{} // keys that are being written; closed when that ends
+	counts     Counts
 }
 
 // Counts is the progress of an import, in keys. After a crash it begins again.
@@ -67,7 +67,7 @@ type Counts struct {
 }
 
 type record struct {
-	at     storage.Cursor
+	pos    storage.Cursor
 	origin partition.Origin
 	value  partition.Record
 }
@@ -86,20 +86,20 @@ type Config struct {
 
 // New returns an importer that has not begun. ctx ends what it does for requests.
 func New(ctx context.Context, cfg Config) (*Importer, error) {
-	copies, err := cfg.Store.Replicas(cfg.Intent.From)
+	replicas, err := cfg.Store.Replicas(cfg.Intent.From)
 	if err != nil {
 		return nil, fmt.Errorf("read the data to import: %w", err)
 	}
 	im := &Importer{
-		Config: cfg,
-		copies: make(map[partition.ID]storage.Replica, len(copies)),
-		ctx:    ctx,
-		all:    make(chan struct{}),
-		early:  make(map[string]bool),
-		busy:   make(map[string]chan struct{}),
+		Config:   cfg,
+		replicas: make(map[partition.ID]storage.Replica, len(replicas)),
+		ctx:      ctx,
+		finished: make(chan struct{}),
+		early:    make(map[string]bool),
+		inflight: make(map[string]chan struct{}),
 	}
-	for _, c := range copies {
-		im.copies[c.Partition] = c
+	for _, c := range replicas {
+		im.replicas[c.Partition] = c
 	}
 	return im, nil
 }
@@ -108,7 +108,7 @@ func New(ctx context.Context, cfg Config) (*Importer, error) {
 // error only if ctx ends or the store fails.
 func (im *Importer) Run(ctx context.Context) error {
 	for {
-		records, err := im.read()
+		records, err := im.readBatch()
 		if err != nil {
 			return err
 		}
@@ -123,7 +123,7 @@ func (im *Importer) Run(ctx context.Context) error {
 		if err := im.writeAll(ctx, records); err != nil {
 			return err
 		}
-		im.pass(records)
+		im.advance(records)
 	}
 }
 
@@ -133,9 +133,9 @@ func (im *Importer) awaitFates(ctx context.Context, records []record) error {
 		for logged := false; !im.applyFate(&records[i]); logged = true {
 			if !logged {
 				im.Log.Warn("the join waits: this node has old data of a partition whose in-sync replicas are all down; "+
-					"start those nodes, or run dht forget --lose-data for them to use the old data", "partition", records[i].at.Partition)
+					"start those nodes, or run dht forget --lose-data for them to use the old data", "partition", records[i].pos.Partition)
 			}
-			if err := clock.Pause(ctx, retryPause); err != nil {
+			if err := clock.Pause(ctx, retryInterval); err != nil {
 				return err
 			}
 		}
@@ -146,48 +146,48 @@ func (im *Importer) awaitFates(ctx context.Context, records []record) error {
 // applyFate makes a record count as new if the cluster has given its partition up. It returns false while
 // that is undecided.
 func (im *Importer) applyFate(r *record) bool {
-	isOld := r.origin.Cluster == im.Intent.Cluster && r.value.Stamp <= r.origin.Stamp
-	if !isOld || !im.Intent.Announced || im.Intent.Version == 0 {
+	fromThisCluster := r.origin.Cluster == im.Intent.Cluster && r.value.Stamp <= r.origin.Stamp
+	if !fromThisCluster || !im.Intent.Announced || im.Intent.Version == 0 {
 		return true
 	}
-	fate := im.Fate(r.at.Partition, im.Intent.Version)
+	fate := im.Fate(r.pos.Partition, im.Intent.Version)
 	if fate == GivenUp {
 		r.origin.Stamp = 0
 	}
 	return fate != Undecided
 }
 
-// read returns the next records, none at the end. If a copy is damaged, read passes over the rest of this
+// readBatch returns the next records, none at the end. If a copy is damaged, read passes over the rest of this
 // copy. No other node has this data, and the node would fail at the same place after each start.
-func (im *Importer) read() ([]record, error) {
+func (im *Importer) readBatch() ([]record, error) {
 	for {
-		records, at, err := im.readUntilDamage()
-		_, isCopy := im.copies[at]
-		switch isDamaged := errors.Is(err, storage.ErrCorrupt) && isCopy; {
+		records, at, err := im.scan()
+		_, isReplica := im.replicas[at]
+		switch isDamaged := errors.Is(err, storage.ErrCorrupt) && isReplica; {
 		case err == nil, isDamaged && len(records) > 0:
 			return records, nil
 		case !isDamaged:
 			return nil, fmt.Errorf("read the data to import: %w", err)
 		}
 		im.Log.Error("part of this node's old data is damaged: it cannot be imported into the cluster, and is lost",
-			"partition", at, "after", string(im.done.Key), "error", err)
+			"partition", at, "after", string(im.cursor.Key), "error", err)
 		im.mu.Lock()
-		im.done = storage.Cursor{Partition: at + 1}
+		im.cursor = storage.Cursor{Partition: at + 1}
 		im.mu.Unlock()
 	}
 }
 
-// readUntilDamage returns the next records, and the partition in which it has met with an error.
-func (im *Importer) readUntilDamage() (records []record, at partition.ID, err error) {
+// scan returns the next records, and the partition in which it has met with an error.
+func (im *Importer) scan() (records []record, at partition.ID, err error) {
 	size := 0
 	add := func(at storage.Cursor, origin partition.Origin, r partition.Record) bool {
 		at.Key = bytes.Clone(at.Key)
 		r.Value = bytes.Clone(r.Value)
-		records = append(records, record{at: at, origin: origin, value: r})
+		records = append(records, record{pos: at, origin: origin, value: r})
 		size += len(at.Key) + len(r.Value)
-		return len(records) < readKeys && size < readBytes
+		return len(records) < maxBatchKeys && size < maxBatchBytes
 	}
-	at, err = im.Store.Scan(im.Intent.From, im.done, add)
+	at, err = im.Store.Scan(im.Intent.From, im.cursor, add)
 	return records, at, err
 }
 
@@ -205,15 +205,15 @@ func (im *Importer) writeAll(ctx context.Context, records []record) error {
 	return errors.Join(errs...)
 }
 
-// pass notes that the cluster has records, which are the next ones.
-func (im *Importer) pass(records []record) {
+// advance notes that the cluster has records, which are the next ones.
+func (im *Importer) advance(records []record) {
 	im.mu.Lock()
 	defer im.mu.Unlock()
-	im.done = records[len(records)-1].at
+	im.cursor = records[len(records)-1].pos
 	for _, r := range records {
-		if im.early[string(r.at.Key)] {
-			delete(im.early, string(r.at.Key))
-			im.size -= len(r.at.Key)
+		if im.early[string(r.pos.Key)] {
+			delete(im.early, string(r.pos.Key))
+			im.earlyBytes -= len(r.pos.Key)
 		}
 	}
 }
@@ -223,17 +223,17 @@ func (im *Importer) pass(records []record) {
 // since it may have taken effect already.
 func (im *Importer) First(ctx context.Context, key []byte) error {
 	p := partition.Of(key, im.Intent.Partitions)
-	c, ok := im.copies[p]
+	c, ok := im.replicas[p]
 	if !ok {
 		return nil
 	}
 	im.mu.Lock()
-	in := im.isInLocked(storage.Cursor{Partition: p, Key: key})
-	if !in {
+	imported := im.isImportedLocked(storage.Cursor{Partition: p, Key: key})
+	if !imported {
 		im.wg.Add(1)
 	}
 	im.mu.Unlock()
-	if in {
+	if imported {
 		return nil
 	}
 	done := make(chan error, 1)
@@ -266,7 +266,7 @@ func (im *Importer) writeKey(c storage.Replica, key []byte) error {
 	if err := closer.Close(); err != nil || !found {
 		return err
 	}
-	r := record{at: storage.Cursor{Partition: c.Partition, Key: key}, origin: c.Origin, value: value}
+	r := record{pos: storage.Cursor{Partition: c.Partition, Key: key}, origin: c.Origin, value: value}
 	im.applyFate(&r) // if it is undecided, the request fails by itself, and says which nodes are down
 	return im.writeOnce(im.ctx, r)
 }
@@ -276,16 +276,16 @@ func (im *Importer) writeOnce(ctx context.Context, r record) error {
 	if _, ok := im.op(r); !ok {
 		return nil
 	}
-	key := string(r.at.Key)
+	key := string(r.pos.Key)
 	for {
 		im.mu.Lock()
-		if im.isInLocked(r.at) {
+		if im.isImportedLocked(r.pos) {
 			im.mu.Unlock()
 			return nil
 		}
-		other := im.busy[key]
+		other := im.inflight[key]
 		if other == nil {
-			im.busy[key] = make(chan struct{})
+			im.inflight[key] = make(chan struct{})
 			im.mu.Unlock()
 			break
 		}
@@ -296,11 +296,11 @@ func (im *Importer) writeOnce(ctx context.Context, r record) error {
 			return ctx.Err()
 		}
 	}
-	op, outcome, err := im.writeUntilTaken(ctx, r)
+	op, outcome, err := im.writeWithRetry(ctx, r)
 	im.mu.Lock()
 	defer im.mu.Unlock()
-	close(im.busy[key])
-	delete(im.busy, key)
+	close(im.inflight[key])
+	delete(im.inflight, key)
 	if err != nil {
 		return err
 	}
@@ -314,29 +314,29 @@ func (im *Importer) writeOnce(ctx context.Context, r record) error {
 	default:
 		im.counts.Imported++
 	}
-	if im.size < earlyBytes {
+	if im.earlyBytes < maxEarlyBytes {
 		im.early[key] = true
-		im.size += len(key)
+		im.earlyBytes += len(key)
 	}
 	return nil
 }
 
-// isInLocked reports whether the cluster has the record at that position.
-func (im *Importer) isInLocked(at storage.Cursor) bool {
+// isImportedLocked reports whether the cluster has the record at that position.
+func (im *Importer) isImportedLocked(at storage.Cursor) bool {
 	switch {
 	case im.IsFinished() || im.early[string(at.Key)]:
 		return true
-	case at.Partition != im.done.Partition:
-		return at.Partition < im.done.Partition
+	case at.Partition != im.cursor.Partition:
+		return at.Partition < im.cursor.Partition
 	}
-	return im.done.Key != nil && bytes.Compare(at.Key, im.done.Key) <= 0
+	return im.cursor.Key != nil && bytes.Compare(at.Key, im.cursor.Key) <= 0
 }
 
 // op returns the operation that imports r. It returns false if r is not imported. Then the cluster had r
 // before, or r is the tombstone of a key that the cluster cannot have.
 func (im *Importer) op(r record) (partition.Op, bool) {
 	now := partition.Time(im.Now().UnixMicro() + im.Intent.TimeAhead)
-	op := partition.ImportOf(r.at.Key, &r.value, now)
+	op := partition.ImportOf(r.pos.Key, &r.value, now)
 	op.Stamp = min(op.Stamp, im.Intent.Stamp)
 	if r.origin.Cluster == im.Intent.Cluster {
 		return op, r.value.Stamp > r.origin.Stamp
@@ -344,9 +344,9 @@ func (im *Importer) op(r record) (partition.Op, bool) {
 	return op, op.Kind == partition.OpImport || im.Intent.Deletes
 }
 
-// writeUntilTaken writes r until a primary has taken it, and the outcome is known. That may take long, but it
+// writeWithRetry writes r until a primary has taken it, and the outcome is known. That may take long, but it
 // does not make the value live longer, because each try has the TTL that is left.
-func (im *Importer) writeUntilTaken(ctx context.Context, r record) (partition.Op, partition.Outcome, error) {
+func (im *Importer) writeWithRetry(ctx context.Context, r record) (partition.Op, partition.Outcome, error) {
 	for {
 		op, ok := im.op(r)
 		if !ok { // its TTL has ended meanwhile
@@ -357,7 +357,7 @@ func (im *Importer) writeUntilTaken(ctx context.Context, r record) (partition.Op
 			return op, outcome, nil
 		}
 		im.Log.Debug("import a key", "error", err)
-		if err := clock.Pause(ctx, retryPause); err != nil {
+		if err := clock.Pause(ctx, retryInterval); err != nil {
 			return op, partition.Outcome{}, err
 		}
 	}
@@ -368,13 +368,13 @@ func (im *Importer) Finish() {
 	im.mu.Lock()
 	defer im.mu.Unlock()
 	if !im.IsFinished() {
-		close(im.all)
+		close(im.finished)
 	}
 }
 
 func (im *Importer) IsFinished() bool {
 	select {
-	case <-im.all:
+	case <-im.finished:
 		return true
 	default:
 		return false
@@ -386,7 +386,7 @@ func (im *Importer) AwaitAll(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, im.Timeout)
 	defer cancel()
 	select {
-	case <-im.all:
+	case <-im.finished:
 		return nil
 	case <-ctx.Done():
 		return fmt.Errorf("%w: this node is still importing its keys into the cluster: use another node, or wait for the join to finish",
