@@ -15,8 +15,8 @@ import (
 	"pipelinedht/transport"
 )
 
-func TestManyCallsAtATimeGetEachTheirOwnReply(t *testing.T) {
-	b := newBook()
+func TestConcurrentCallsGetTheirOwnReplies(t *testing.T) {
+	b := newAddressBook()
 	callee := startNode(t, b, 1, &handler{call: func(_ context.Context, from partition.NodeID, lane partition.Lane, body []byte) []byte {
 		return fmt.Appendf(nil, "%s from %v on %v", body, from, lane)
 	}}, nil)
@@ -41,13 +41,13 @@ func TestManyCallsAtATimeGetEachTheirOwnReply(t *testing.T) {
 
 // A caller must not wait for a peer that reads nothing. If a frame is half written when the caller gives up,
 // all of it must arrive.
-func TestACallEndsInTimeWhenThePeerReadsNothing(t *testing.T) {
+func TestCallTimesOutWhenPeerStopsReading(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		network, b := newPipeNet(), newBook()
-		goOn := make(chan struct{})
+		network, b := newPipeNet(), newAddressBook()
+		release := make(chan struct{})
 		arrived := make(chan []byte, 1)
 		startPiped(t, network, b, 1, 1, &handler{
-			message: func(partition.NodeID, partition.Incarnation, partition.Lane, []byte) { <-goOn },
+			message: func(partition.NodeID, partition.Incarnation, partition.Lane, []byte) { <-release },
 			call: func(_ context.Context, _ partition.NodeID, _ partition.Lane, body []byte) []byte {
 				arrived <- body
 				return nil
@@ -58,23 +58,23 @@ func TestACallEndsInTimeWhenThePeerReadsNothing(t *testing.T) {
 		synctest.Wait()
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
-		began, body := time.Now(), bytes.Repeat([]byte("0123456789"), 10<<10)
+		start, body := time.Now(), bytes.Repeat([]byte("0123456789"), 10<<10)
 		if _, err := caller.Call(ctx, 1, partition.Small, body); !errors.Is(err, wire.ErrLost) {
 			t.Errorf("error %v, want wire.ErrLost", err)
 		}
-		if took := time.Since(began); took > 2*time.Second { // simulated time
+		if took := time.Since(start); took > 2*time.Second { // simulated time
 			t.Errorf("the call took %v, its context 1 s", took)
 		}
-		close(goOn)
+		close(release)
 		if got := <-arrived; !bytes.Equal(got, body) {
 			t.Errorf("a request of %d bytes arrived with %d, or changed", len(body), len(got))
 		}
 	})
 }
 
-func TestCallBodiesMayBeAsLargeAsTheLaneAllows(t *testing.T) {
+func TestCallBodyIsLimitedByLane(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		network, b := newPipeNet(), newBook()
+		network, b := newPipeNet(), newAddressBook()
 		startPiped(t, network, b, 1, 1, &handler{call: func(_ context.Context, _ partition.NodeID, _ partition.Lane, body []byte) []byte {
 			if len(body) == 0 {
 				return make([]byte, partition.Small.MaxBody()+1)
@@ -105,13 +105,13 @@ func TestCallBodiesMayBeAsLargeAsTheLaneAllows(t *testing.T) {
 }
 
 // If a caller gives up, the connection stays open.
-func TestACallersContextEndsItsCall(t *testing.T) {
+func TestCallCancelKeepsConnectionOpen(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		network, b := newPipeNet(), newBook()
-		goOn := make(chan struct{})
+		network, b := newPipeNet(), newAddressBook()
+		release := make(chan struct{})
 		startPiped(t, network, b, 1, 1, &handler{call: func(_ context.Context, _ partition.NodeID, _ partition.Lane, body []byte) []byte {
 			if string(body) == "wait" {
-				<-goOn
+				<-release
 			}
 			return body
 		}})
@@ -126,7 +126,7 @@ func TestACallersContextEndsItsCall(t *testing.T) {
 		if !errors.Is(err, wire.ErrLost) || !errors.Is(err, gone) {
 			t.Errorf("error %v, want wire.ErrLost and the context's cause", err)
 		}
-		close(goOn)
+		close(release)
 		for i := range 10 {
 			got, err := caller.Call(t.Context(), 1, partition.Small, numbered(i))
 			if err != nil || !bytes.Equal(got, numbered(i)) {
@@ -136,9 +136,9 @@ func TestACallersContextEndsItsCall(t *testing.T) {
 	})
 }
 
-func TestCallsUnderWayAreLostWithTheirConnection(t *testing.T) {
+func TestCallsInFlightAreLostWithConnection(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		network, b := newPipeNet(), newBook()
+		network, b := newPipeNet(), newAddressBook()
 		ended := make(chan struct{}, 10)
 		callee := startPiped(t, network, b, 1, 1, &handler{call: func(ctx context.Context, _ partition.NodeID, _ partition.Lane, _ []byte) []byte {
 			<-ctx.Done()
@@ -170,11 +170,11 @@ func TestCallsUnderWayAreLostWithTheirConnection(t *testing.T) {
 }
 
 // If a connection breaks, the calls that still wait to be written were not sent.
-func TestCallsBehindAFullPipeWereNotSent(t *testing.T) {
+func TestCallsStillQueuedFailAsNotSent(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		network, b := newPipeNet(), newBook()
-		goOn := make(chan struct{})
-		startPiped(t, network, b, 1, 1, &handler{message: func(partition.NodeID, partition.Incarnation, partition.Lane, []byte) { <-goOn }})
+		network, b := newPipeNet(), newAddressBook()
+		release := make(chan struct{})
+		startPiped(t, network, b, 1, 1, &handler{message: func(partition.NodeID, partition.Incarnation, partition.Lane, []byte) { <-release }})
 		caller := startPiped(t, network, b, 2, 1, &handler{})
 		for range 3 { // the first one is handled, the second fills the pipe
 			caller.Send(1, partition.Small, make([]byte, 100<<10))
@@ -190,18 +190,18 @@ func TestCallsBehindAFullPipeWereNotSent(t *testing.T) {
 		if err := <-result; !errors.Is(err, wire.ErrNotSent) {
 			t.Errorf("error %v, want wire.ErrNotSent", err)
 		}
-		close(goOn)
+		close(release)
 	})
 }
 
-func TestVisits(t *testing.T) {
+func TestVisitReachesAnyCluster(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		network, b := newPipeNet(), newBook()
+		network, b := newPipeNet(), newAddressBook()
 		visitEcho := func(_ context.Context, from transport.Identity, body []byte) []byte {
 			return fmt.Appendf(nil, "%s from %v of %v", body, from.Node, from.Cluster)
 		}
 		one := startPiped(t, network, b, 1, 1, &handler{visit: visitEcho})
-		stranger := serveNode(t, newBook(), network.listen("other:1"), 5, &handler{visit: visitEcho}, func(c *transport.Config) {
+		stranger := serveNode(t, newAddressBook(), network.listen("other:1"), 5, &handler{visit: visitEcho}, func(c *transport.Config) {
 			c.Self.Cluster, c.Dial, c.Credentials = testCluster+1, network.dial, ours
 		})
 		for _, visitor := range []*node{stranger, one} {
@@ -221,9 +221,9 @@ func TestVisits(t *testing.T) {
 	})
 }
 
-func TestWaitingRequestsTakeNoPlaceAndEndWithTheirCaller(t *testing.T) {
+func TestWaitBypassesRequestLimitAndPropagatesCancel(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		network, b := newPipeNet(), newBook()
+		network, b := newPipeNet(), newAddressBook()
 		var waiting sync.WaitGroup // handlers that have begun
 		gone, news := make(chan string, 100), make(chan struct{})
 		callee := startPiped(t, network, b, 1, 1, &handler{

@@ -18,7 +18,7 @@ import (
 func TestMessagesArriveInOrderOnEachLane(t *testing.T) {
 	const perLane = 1000
 	h, ch := collect(partition.Lanes * perLane)
-	b := newBook()
+	b := newAddressBook()
 	receiver := startNode(t, b, 1, h, nil)
 	sender := startNode(t, b, 2, &handler{}, nil)
 	for i := range perLane {
@@ -41,9 +41,9 @@ func TestMessagesArriveInOrderOnEachLane(t *testing.T) {
 	}
 }
 
-func TestMessagesOfAllSizesArriveWhole(t *testing.T) {
+func TestMessagesOfAllSizesArriveIntact(t *testing.T) {
 	h, ch := collect(1)
-	b := newBook()
+	b := newAddressBook()
 	startNode(t, b, 1, h, nil)
 	sender := startNode(t, b, 2, &handler{}, nil)
 	for _, size := range []int{0, 1, 16<<10 - 17, 16 << 10, 64 << 10, 64<<10 + 1, 1 << 20, partition.Bulk.MaxBody()} {
@@ -58,21 +58,21 @@ func TestMessagesOfAllSizesArriveWhole(t *testing.T) {
 	}
 }
 
-// TestTheNextConnectionWaitsForTheOldOne breaks a connection while the handler still has a message of it, and
+// TestReconnectPreservesMessageOrder breaks a connection while the handler still has a message of it, and
 // another one was read. No message of the next connection may overtake these two.
-func TestTheNextConnectionWaitsForTheOldOne(t *testing.T) {
+func TestReconnectPreservesMessageOrder(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		network, b := newPipeNet(), newBook()
-		goOn := make(chan struct{})
-		came := make(chan string, 10)
+		network, b := newPipeNet(), newAddressBook()
+		release := make(chan struct{})
+		events := make(chan string, 10)
 		startPiped(t, network, b, 1, 1, &handler{
 			message: func(_ partition.NodeID, _ partition.Incarnation, _ partition.Lane, body []byte) {
-				came <- string(body)
+				events <- string(body)
 				if string(body) == "first" {
-					<-goOn
+					<-release
 				}
 			},
-			lost: func(partition.NodeID) { came <- "lost" },
+			lost: func(partition.NodeID) { events <- "lost" },
 		})
 		two := startPiped(t, network, b, 2, 1, &handler{})
 		two.Send(1, partition.Small, []byte("first")) // both wait for the connection, and leave with one write
@@ -82,22 +82,22 @@ func TestTheNextConnectionWaitsForTheOldOne(t *testing.T) {
 		synctest.Wait()
 		two.Send(1, partition.Small, []byte("third"))
 		time.Sleep(time.Second)
-		if len(came) != 1 {
-			t.Errorf("%d messages came while the first was being handled", len(came))
+		if len(events) != 1 {
+			t.Errorf("%d messages came while the first was being handled", len(events))
 		}
-		close(goOn)
+		close(release)
 		synctest.Wait()
 		for _, want := range []string{"first", "second", "lost", "third"} {
-			if got := <-came; got != want {
+			if got := <-events; got != want {
 				t.Fatalf("%q came, want %q", got, want)
 			}
 		}
 	})
 }
 
-func TestIdleConnectionsLive(t *testing.T) {
+func TestKeepAliveHoldsIdleConnectionsOpen(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		network, b := newPipeNet(), newBook()
+		network, b := newPipeNet(), newAddressBook()
 		var lost atomic.Int32
 		h := &handler{lost: func(partition.NodeID) { lost.Add(1) }}
 		startPiped(t, network, b, 1, 1, h)
@@ -112,19 +112,19 @@ func TestIdleConnectionsLive(t *testing.T) {
 	})
 }
 
-func TestSilentConnectionsAreClosed(t *testing.T) {
+func TestReadTimeoutClosesBlackholedConnection(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		network, b := newPipeNet(), newBook()
-		began := time.Time{}
+		network, b := newPipeNet(), newAddressBook()
+		start := time.Time{}
 		lost := make(chan time.Duration, 2)
-		h := &handler{lost: func(partition.NodeID) { lost <- time.Since(began) }}
+		h := &handler{lost: func(partition.NodeID) { lost <- time.Since(start) }}
 		startPiped(t, network, b, 1, 1, h)
 		two := startPiped(t, network, b, 2, 1, h)
 		if _, err := two.Call(t.Context(), 1, partition.Small, nil); err != nil {
 			t.Fatal(err)
 		}
-		began = time.Now()
-		network.each(func(c *pipeConn) { c.hole.Store(true) })
+		start = time.Now()
+		network.each(func(c *pipeConn) { c.blackhole.Store(true) })
 		_, err := two.Call(t.Context(), 1, partition.Small, nil)
 		if !errors.Is(err, wire.ErrLost) {
 			t.Errorf("call into the silence: error %v, want wire.ErrLost", err)
@@ -140,17 +140,17 @@ func TestSilentConnectionsAreClosed(t *testing.T) {
 	})
 }
 
-// TestAnEndThatReadsNothingIsCutOff uses a handler that hangs. The messages to it fill the pipe and the
+// TestWriteTimeoutClosesConnectionToStuckReader uses a handler that hangs. The messages to it fill the pipe and the
 // buffer, and must not block a sender.
-func TestAnEndThatReadsNothingIsCutOff(t *testing.T) {
+func TestWriteTimeoutClosesConnectionToStuckReader(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		network, b := newPipeNet(), newBook()
-		goOn := make(chan struct{})
+		network, b := newPipeNet(), newAddressBook()
+		release := make(chan struct{})
 		lost := make(chan struct{}, 9)
 		startPiped(t, network, b, 1, 1, &handler{
-			message: func(partition.NodeID, partition.Incarnation, partition.Lane, []byte) { <-goOn }})
+			message: func(partition.NodeID, partition.Incarnation, partition.Lane, []byte) { <-release }})
 		two := startPiped(t, network, b, 2, 1, &handler{lost: func(partition.NodeID) { lost <- struct{}{} }})
-		began := time.Now()
+		start := time.Now()
 		taken := 0
 		for taken < 100 && two.Send(1, partition.Small, make([]byte, 1<<20)) {
 			taken++
@@ -162,22 +162,22 @@ func TestAnEndThatReadsNothingIsCutOff(t *testing.T) {
 			t.Errorf("call beyond the full buffer: error %v, want wire.ErrNotSent", err)
 		}
 		<-lost // after 30 s, and 1 s for each 64 KiB
-		if took, longest := time.Since(began), time.Duration(30+taken*16)*time.Second; took < 29*time.Second || took > longest+time.Second {
+		if took, longest := time.Since(start), time.Duration(30+taken*16)*time.Second; took < 29*time.Second || took > longest+time.Second {
 			t.Errorf("cut off after %v, want at most %v", took, longest)
 		}
-		close(goOn)
+		close(release)
 	})
 }
 
 // Calls fill a connection when a node passes on the writes of many clients. A caller hears that its call was
 // not sent, and repeats it. A message has no such caller, so it must still find room.
-func TestCallsLeaveRoomForMessages(t *testing.T) {
+func TestMessagesFitWhenCallsFillSendQueue(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		network, b := newPipeNet(), newBook()
-		goOn := make(chan struct{})
-		defer close(goOn)
+		network, b := newPipeNet(), newAddressBook()
+		release := make(chan struct{})
+		defer close(release)
 		startPiped(t, network, b, 1, 1, &handler{
-			message: func(partition.NodeID, partition.Incarnation, partition.Lane, []byte) { <-goOn }})
+			message: func(partition.NodeID, partition.Incarnation, partition.Lane, []byte) { <-release }})
 		two := startPiped(t, network, b, 2, 1, &handler{})
 		two.Send(1, partition.Small, nil)
 		body := make([]byte, 200<<10)
@@ -200,19 +200,19 @@ func TestCallsLeaveRoomForMessages(t *testing.T) {
 	})
 }
 
-// TestLargeFramesThatStallAreCutOff begins as many large frames as there is memory for. They stall, and are
+// TestStalledLargeFrameTimesOut begins as many large frames as there is memory for. They stall, and are
 // cut off. Then another frame must arrive.
-func TestLargeFramesThatStallAreCutOff(t *testing.T) {
+func TestStalledLargeFrameTimesOut(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		network, b := newPipeNet(), newBook()
+		network, b := newPipeNet(), newAddressBook()
 		h, ch := collect(1000)
 		const size = 32 << 20
 		serveNode(t, b, network.listen("one:1"), 1, h, func(c *transport.Config) { c.FrameBytes = 2 * size })
 		text := rawFrame(1, 0, strings.Repeat("x", size))
-		began := time.Now()
+		start := time.Now()
 		cutOff := make(chan time.Duration, 2)
 		for i := range cap(cutOff) {
-			c := shakeHands(t, network, "one:1", partition.NodeID(10+i), partition.Bulk)
+			c := rawHandshake(t, network, "one:1", partition.NodeID(10+i), partition.Bulk)
 			go io.Copy(io.Discard, c)
 			go func() {
 				defer c.Close()
@@ -223,7 +223,7 @@ func TestLargeFramesThatStallAreCutOff(t *testing.T) {
 						break
 					}
 				}
-				cutOff <- time.Since(began)
+				cutOff <- time.Since(start)
 			}()
 		}
 		synctest.Wait()
@@ -233,7 +233,7 @@ func TestLargeFramesThatStallAreCutOff(t *testing.T) {
 			two.Send(1, partition.Bulk, make([]byte, 1<<20))
 			time.Sleep(time.Second)
 		}
-		if took := time.Since(began); took < longest || took > longest+2*time.Second {
+		if took := time.Since(start); took < longest || took > longest+2*time.Second {
 			t.Errorf("the next large frame came after %v, want about %v", took, longest)
 		}
 		for range cap(cutOff) {
@@ -246,23 +246,23 @@ func TestLargeFramesThatStallAreCutOff(t *testing.T) {
 
 // The memory for large frames may be used up for a minute. The answers to earlier requests must not wait for
 // it.
-func TestAnAnswerDoesNotWaitForTheFrameBehindItsRequest(t *testing.T) {
+func TestReplyDoesNotWaitForFrameMemory(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network := newPipeNet()
 		h := &handler{atOnce: func([]byte) bool { return true }}
 		const size = 100 << 10
-		serveNode(t, newBook(), network.listen("one:1"), 1, h, func(c *transport.Config) { c.FrameBytes = size })
+		serveNode(t, newAddressBook(), network.listen("one:1"), 1, h, func(c *transport.Config) { c.FrameBytes = size })
 		large := rawFrame(1, 0, strings.Repeat("x", size))
-		stalls := shakeHands(t, network, "one:1", 2, partition.Small)
+		stalls := rawHandshake(t, network, "one:1", 2, partition.Small)
 		defer stalls.Close()
 		go io.WriteString(stalls, large[:1000])
 		synctest.Wait()
-		c := shakeHands(t, network, "one:1", 3, partition.Small)
+		c := rawHandshake(t, network, "one:1", 3, partition.Small)
 		defer c.Close()
-		began := time.Now()
+		start := time.Now()
 		go io.WriteString(c, rawFrame(2, 1, "k")+large)
-		if _, err := io.ReadFull(c, make([]byte, 17)); err != nil || time.Since(began) > 0 {
-			t.Errorf("an answer after %v, %v; want one at once", time.Since(began), err)
+		if _, err := io.ReadFull(c, make([]byte, 17)); err != nil || time.Since(start) > 0 {
+			t.Errorf("an answer after %v, %v; want one at once", time.Since(start), err)
 		}
 	})
 }

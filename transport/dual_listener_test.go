@@ -10,7 +10,7 @@ import (
 	"pipelinedht/transport"
 )
 
-func listenAtTwo(t *testing.T) (all []net.Listener) {
+func listenTwice(t *testing.T) (all []net.Listener) {
 	t.Helper()
 	for range 2 {
 		ln, err := net.Listen("tcp", "localhost:0")
@@ -24,8 +24,8 @@ func listenAtTwo(t *testing.T) (all []net.Listener) {
 
 // A node may fail after it has opened its port, before it serves. Then no caller may go on waiting for its
 // answer.
-func TestBothLeavesNoConnectionBehindThatNobodyHasAccepted(t *testing.T) {
-	all := listenAtTwo(t)
+func TestBothCloseDropsUnacceptedConnections(t *testing.T) {
+	all := listenTwice(t)
 	both := transport.Both(all[0], all[1])
 	client, err := net.Dial("tcp", all[1].Addr().String())
 	if err != nil {
@@ -42,7 +42,7 @@ func TestBothLeavesNoConnectionBehindThatNobodyHasAccepted(t *testing.T) {
 }
 
 func TestBothAcceptsAtEitherAddress(t *testing.T) {
-	all := listenAtTwo(t)
+	all := listenTwice(t)
 	both := transport.Both(all[0], all[1])
 	for _, ln := range []net.Listener{all[1], all[0], all[1]} {
 		client, err := net.Dial("tcp", ln.Addr().String())

@@ -20,7 +20,7 @@ func rawFrame(kind byte, id uint64, body string) string {
 	return string(head) + summed
 }
 
-func TestFaultyPeersAreCutOff(t *testing.T) {
+func TestMalformedFrameClosesConnection(t *testing.T) {
 	cases := map[string]string{
 		"garbage":                     strings.Repeat("garbage!", 100),
 		"an HTTP request":             "GET / HTTP/1.1\r\nHost: x\r\n\r\n",
@@ -34,12 +34,12 @@ func TestFaultyPeersAreCutOff(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				network := newPipeNet()
 				h, ch := collect(1)
-				serveNode(t, newBook(), network.listen("one:1"), 1, h, nil)
-				c := shakeHands(t, network, "one:1", 2, partition.Small)
-				began := time.Now()
+				serveNode(t, newAddressBook(), network.listen("one:1"), 1, h, nil)
+				c := rawHandshake(t, network, "one:1", 2, partition.Small)
+				start := time.Now()
 				go io.WriteString(c, text)
 				io.Copy(io.Discard, c)
-				if took := time.Since(began); took > 0 {
+				if took := time.Since(start); took > 0 {
 					t.Errorf("it was cut off after %v, want at once", took)
 				}
 				if len(ch) > 0 {
@@ -50,13 +50,13 @@ func TestFaultyPeersAreCutOff(t *testing.T) {
 	}
 }
 
-// TestTheFormatOfFrames writes and reads frames by hand.
-func TestTheFormatOfFrames(t *testing.T) {
+// TestFrameFormat writes and reads frames by hand.
+func TestFrameFormat(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network := newPipeNet()
 		h, ch := collect(1)
-		serveNode(t, newBook(), network.listen("one:1"), 1, h, nil)
-		c := shakeHands(t, network, "one:1", 2, partition.Small)
+		serveNode(t, newAddressBook(), network.listen("one:1"), 1, h, nil)
+		c := rawHandshake(t, network, "one:1", 2, partition.Small)
 		io.WriteString(c, rawFrame(7, 0, "")+rawFrame(1, 0, "a message")+rawFrame(2, 77, "a request"))
 		if got := <-ch; got.from != 2 || got.lane != partition.Small || string(got.body) != "a message" {
 			t.Errorf("message %+v", got)

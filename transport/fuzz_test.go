@@ -70,25 +70,25 @@ func FuzzListener(f *testing.F) {
 	f.Add([]byte("GET / HTTP/1.1\r\n\r\n"))
 	f.Add([]byte{})
 	listener := &Listener{Credentials: credentials, Logger: slog.New(slog.DiscardHandler)}
-	f.Fuzz(func(t *testing.T, said []byte) {
+	f.Fuzz(func(t *testing.T, input []byte) {
 		client, server := net.Pipe()
 		defer client.Close()
 		go io.Copy(io.Discard, client)
 		go func() {
-			client.Write(said)
+			client.Write(input)
 			client.Close()
 		}()
 		a := &Accepted{Conn: server, listener: listener}
 		defer a.Close()
 		if a.ConnectionState().HandshakeComplete {
-			t.Errorf("%x was taken for a node", said)
+			t.Errorf("%x was taken for a node", input)
 		}
 		got, _ := io.ReadAll(a)
-		if len(said) > 0 && said[0] == tlsHandshakeByte {
-			said = nil
+		if len(input) > 0 && input[0] == tlsHandshakeByte {
+			input = nil
 		}
-		if !bytes.Equal(got, said) {
-			t.Errorf("%x arrived as %x", said, got)
+		if !bytes.Equal(got, input) {
+			t.Errorf("%x arrived as %x", input, got)
 		}
 	})
 }
@@ -115,24 +115,24 @@ func FuzzHello(f *testing.F) {
 	})
 }
 
-// FuzzAnswer lets the side that was dialled answer with any bytes.
-func FuzzAnswer(f *testing.F) {
+// FuzzHandshakeResponse lets the side that was dialled answer with any bytes.
+func FuzzHandshakeResponse(f *testing.F) {
 	f.Add([]byte("HTTP/1.1 101 Switching Protocols\r\nUpgrade: pipelinedht/5\r\nDht-Hello: {\"node\":\"0000000000000002\"}\r\n\r\n"))
 	f.Add([]byte("HTTP/1.1 401 Unauthorized\r\nUpgrade: pipelinedht/5\r\nContent-Length: 9999\r\n\r\nno"))
 	f.Add([]byte("HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\nffffffffffffffff\r\n"))
 	transport := New(Config{})
-	f.Fuzz(func(t *testing.T, answer []byte) {
+	f.Fuzz(func(t *testing.T, resp []byte) {
 		client, server := net.Pipe()
 		defer client.Close()
 		go func() {
 			defer server.Close()
 			http.ReadRequest(bufio.NewReader(server))
-			server.Write(answer)
+			server.Write(resp)
 		}()
 		remote, err := transport.clientHandshake(client, bufio.NewReader(client), "a:1", hello{Kind: kindVisit})
 		var refusal *Refusal
 		if err != nil && (remote != Identity{} || errors.As(err, &refusal) && len(refusal.Reason) > 512) {
-			t.Errorf("%q makes %+v, error %v", answer, remote, err)
+			t.Errorf("%q makes %+v, error %v", resp, remote, err)
 		}
 	})
 }

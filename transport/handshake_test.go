@@ -22,9 +22,9 @@ const (
 	goodHead = "GET " + transport.Path + " HTTP/1.1\r\nHost: x\r\nConnection: Upgrade\r\nUpgrade: pipelinedht/5\r\nDht-Hello: "
 )
 
-// knock writes the first request of a handshake and returns the answer's head. edits are pairs of texts. In
+// sendHello writes the first request of a handshake and returns the answer's head. edits are pairs of texts. In
 // the request, the second one replaces the first one.
-func knock(t testing.TB, c net.Conn, edits ...string) *http.Response {
+func sendHello(t testing.TB, c net.Conn, edits ...string) *http.Response {
 	t.Helper()
 	text := goodHead + goodHello + "\r\n\r\n"
 	for i := 0; i < len(edits); i += 2 {
@@ -43,7 +43,7 @@ func knock(t testing.TB, c net.Conn, edits ...string) *http.Response {
 
 // clientHandshake makes a connection to node 1 by hand, without a secret. Its serial is 5, unless edits say
 // otherwise.
-func shakeHands(t testing.TB, network *pipeNet, address string, from partition.NodeID, lane partition.Lane, edits ...string) net.Conn {
+func rawHandshake(t testing.TB, network *pipeNet, address string, from partition.NodeID, lane partition.Lane, edits ...string) net.Conn {
 	t.Helper()
 	c, err := network.dial(t.Context(), address)
 	if err != nil {
@@ -53,7 +53,7 @@ func shakeHands(t testing.TB, network *pipeNet, address string, from partition.N
 	if len(edits) == 0 {
 		edits = []string{`"serial":1`, `"serial":5`}
 	}
-	resp := knock(t, c, append(edits, "0000000000000002", from.String(), "small", lane.String())...)
+	resp := sendHello(t, c, append(edits, "0000000000000002", from.String(), "small", lane.String())...)
 	if resp.StatusCode != http.StatusSwitchingProtocols {
 		c.Close()
 		return refusedConn{c, resp.StatusCode}
@@ -70,7 +70,7 @@ type refusedConn struct {
 	status int
 }
 
-func TestHandshakesAreRefusedWithAStatusAndAReason(t *testing.T) {
+func TestHandshakeRefusalHasStatusAndReason(t *testing.T) {
 	with := func(c *transport.Credentials) func(*transport.Config) {
 		return func(cfg *transport.Config) { cfg.Credentials = c }
 	}
@@ -96,8 +96,8 @@ func TestHandshakesAreRefusedWithAStatusAndAReason(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				network := newPipeNet()
 				h, ch := collect(1)
-				serveNode(t, newBook(), network.listen("one:1"), 1, h, c.other)
-				dialling := serveNode(t, newBook(), network.listen("two:1"), 2, &handler{}, func(cfg *transport.Config) {
+				serveNode(t, newAddressBook(), network.listen("one:1"), 1, h, c.other)
+				dialling := serveNode(t, newAddressBook(), network.listen("two:1"), 2, &handler{}, func(cfg *transport.Config) {
 					cfg.Dial = network.dial
 					cfg.Resolve = func(partition.NodeID) (string, partition.Incarnation, bool) { return "one:1", 1, true }
 					if c.dialler != nil {
@@ -121,7 +121,7 @@ func TestHandshakesAreRefusedWithAStatusAndAReason(t *testing.T) {
 	}
 }
 
-func TestMalformedHandshakes(t *testing.T) {
+func TestHandshakeRejectsMalformedRequests(t *testing.T) {
 	cases := []struct {
 		name   string
 		edits  []string
@@ -149,13 +149,13 @@ func TestMalformedHandshakes(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				network := newPipeNet()
-				serveNode(t, newBook(), network.listen("one:1"), 1, &handler{}, nil)
+				serveNode(t, newAddressBook(), network.listen("one:1"), 1, &handler{}, nil)
 				conn, err := network.dial(t.Context(), "one:1")
 				if err != nil {
 					t.Fatal(err)
 				}
 				defer conn.Close()
-				resp := knock(t, conn, c.edits...)
+				resp := sendHello(t, conn, c.edits...)
 				text := make([]byte, max(resp.ContentLength, 0))
 				io.ReadFull(resp.Body, text)
 				if resp.StatusCode != c.status || !strings.Contains(string(text), c.reason) {
@@ -166,12 +166,12 @@ func TestMalformedHandshakes(t *testing.T) {
 	}
 }
 
-func TestAConnectionDialledEarlierDoesNotReplaceALaterOne(t *testing.T) {
+func TestHandshakeWithOlderSerialDoesNotReplaceConnection(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network := newPipeNet()
-		serveNode(t, newBook(), network.listen("one:1"), 1, &handler{}, nil)
-		later := shakeHands(t, network, "one:1", 2, partition.Small, `"serial":1`, `"serial":5`)
-		earlier := shakeHands(t, network, "one:1", 2, partition.Small, `"serial":1`, `"serial":4`)
+		serveNode(t, newAddressBook(), network.listen("one:1"), 1, &handler{}, nil)
+		later := rawHandshake(t, network, "one:1", 2, partition.Small, `"serial":1`, `"serial":5`)
+		earlier := rawHandshake(t, network, "one:1", 2, partition.Small, `"serial":1`, `"serial":4`)
 		if refused, ok := earlier.(refusedConn); !ok || refused.status != http.StatusConflict {
 			t.Error("the earlier one was not refused with 409")
 		}
@@ -181,7 +181,7 @@ func TestAConnectionDialledEarlierDoesNotReplaceALaterOne(t *testing.T) {
 		if _, err := io.ReadFull(later, got); err != nil || string(got) != want {
 			t.Errorf("the later one answers %q, error %v", got, err)
 		}
-		if _, refused := shakeHands(t, network, "one:1", 2, partition.Small, `"serial":1`, `"serial":6`).(refusedConn); refused {
+		if _, refused := rawHandshake(t, network, "one:1", 2, partition.Small, `"serial":1`, `"serial":6`).(refusedConn); refused {
 			t.Error("one still later was refused")
 		}
 		if _, err := io.ReadAll(later); err != nil {
@@ -190,7 +190,7 @@ func TestAConnectionDialledEarlierDoesNotReplaceALaterOne(t *testing.T) {
 	})
 }
 
-func TestTargetTellsWhomAHandshakeIsFor(t *testing.T) {
+func TestTargetReturnsHandshakeTargetAndSender(t *testing.T) {
 	cases := []struct {
 		target, kind string
 		node, from   partition.NodeID
@@ -213,8 +213,8 @@ func TestTargetTellsWhomAHandshakeIsFor(t *testing.T) {
 	}
 }
 
-func TestAServerThatCannotHijackSaysSo(t *testing.T) {
-	one := startNode(t, newBook(), 1, &handler{}, nil)
+func TestHandshakeWithoutHijackReturns505(t *testing.T) {
+	one := startNode(t, newAddressBook(), 1, &handler{}, nil)
 	r := httptest.NewRequest(http.MethodGet, transport.Path, nil)
 	r.Header = http.Header{"Upgrade": {"pipelinedht/5"}, "Dht-Hello": {goodHello}}
 	w := httptest.NewRecorder() // has no Hijack, like a stream of HTTP/2

@@ -68,21 +68,23 @@ func (h *handler) Lost(peer partition.NodeID) {
 	}
 }
 
-// book tells the nodes of a test each other's addresses, as the map would.
-type book struct {
+// addressBook tells the nodes of a test each other's addresses, as the map would.
+type addressBook struct {
 	mu      sync.Mutex
 	entries map[partition.NodeID]transport.Identity
 }
 
-func newBook() *book { return &book{entries: make(map[partition.NodeID]transport.Identity)} }
+func newAddressBook() *addressBook {
+	return &addressBook{entries: make(map[partition.NodeID]transport.Identity)}
+}
 
-func (b *book) set(id transport.Identity) {
+func (b *addressBook) set(id transport.Identity) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.entries[id.Node] = id
 }
 
-func (b *book) resolve(id partition.NodeID) (string, partition.Incarnation, bool) {
+func (b *addressBook) resolve(id partition.NodeID) (string, partition.Incarnation, bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	e, ok := b.entries[id]
@@ -93,11 +95,11 @@ const testCluster partition.ClusterID = 0xc1
 
 // ours and theirs are the credentials of two clusters.
 var (
-	ours   = credentials("the secret of one cluster")
-	theirs = credentials("the secret of another one")
+	ours   = secretCredentials("the secret of one cluster")
+	theirs = secretCredentials("the secret of another one")
 )
 
-func credentials(secret string) *transport.Credentials {
+func secretCredentials(secret string) *transport.Credentials {
 	c, err := transport.NewCredentials(transport.CredentialsConfig{Secret: secret})
 	if err != nil {
 		panic(err)
@@ -109,13 +111,13 @@ func credentials(secret string) *transport.Credentials {
 type node struct {
 	*transport.Transport
 	id        transport.Identity
-	addresses *book
+	addresses *addressBook
 	server    *http.Server
 }
 
 // startNode starts node number id on the loopback interface and puts it into the book. edit, if not nil,
 // changes its Config first.
-func startNode(t testing.TB, b *book, id partition.NodeID, h *handler, edit func(*transport.Config)) *node {
+func startNode(t testing.TB, b *addressBook, id partition.NodeID, h *handler, edit func(*transport.Config)) *node {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -124,7 +126,7 @@ func startNode(t testing.TB, b *book, id partition.NodeID, h *handler, edit func
 	return serveNode(t, b, l, id, h, edit)
 }
 
-func serveNode(t testing.TB, b *book, l net.Listener, id partition.NodeID, h *handler, edit func(*transport.Config)) *node {
+func serveNode(t testing.TB, b *addressBook, l net.Listener, id partition.NodeID, h *handler, edit func(*transport.Config)) *node {
 	t.Helper()
 	cfg := transport.Config{
 		Self:    transport.Identity{Cluster: testCluster, Node: id, Incarnation: 1, Address: l.Addr().String()},
@@ -178,7 +180,7 @@ func collect(size int) (*handler, <-chan received) {
 }
 
 // startPiped starts a node on a pipeNet.
-func startPiped(t testing.TB, n *pipeNet, b *book, id partition.NodeID, inc partition.Incarnation, h *handler) *node {
+func startPiped(t testing.TB, n *pipeNet, b *addressBook, id partition.NodeID, inc partition.Incarnation, h *handler) *node {
 	t.Helper()
 	l := n.listen(fmt.Sprintf("node%d:%d", id, inc))
 	return serveNode(t, b, l, id, h, func(c *transport.Config) {
@@ -188,8 +190,8 @@ func startPiped(t testing.TB, n *pipeNet, b *book, id partition.NodeID, inc part
 	})
 }
 
-// startWith starts a node with its own credentials.
-func startWith(t testing.TB, network *pipeNet, b *book, id partition.NodeID, cfg transport.CredentialsConfig) *node {
+// startWithCredentials starts a node with its own credentials.
+func startWithCredentials(t testing.TB, network *pipeNet, b *addressBook, id partition.NodeID, cfg transport.CredentialsConfig) *node {
 	t.Helper()
 	c, err := transport.NewCredentials(cfg)
 	if err != nil {
@@ -200,12 +202,12 @@ func startWith(t testing.TB, network *pipeNet, b *book, id partition.NodeID, cfg
 	})
 }
 
-// expectVisits lets two nodes visit each other.
-func expectVisits(t *testing.T, one, two *node) {
+// expectConnectivity lets two nodes visit each other.
+func expectConnectivity(t *testing.T, one, two *node) {
 	t.Helper()
-	for _, way := range [][2]*node{{one, two}, {two, one}} {
-		if _, _, err := way[0].Visit(t.Context(), way[1].id.Address, []byte("x")); err != nil {
-			t.Errorf("node %v visits %v: %v", way[0].id.Node, way[1].id.Node, err)
+	for _, pair := range [][2]*node{{one, two}, {two, one}} {
+		if _, _, err := pair[0].Visit(t.Context(), pair[1].id.Address, []byte("x")); err != nil {
+			t.Errorf("node %v visits %v: %v", pair[0].id.Node, pair[1].id.Node, err)
 		}
 	}
 }

@@ -10,26 +10,26 @@ import (
 	"pipelinedht/transport"
 )
 
-// TestASilentConnectionHoldsUpNobody opens connections that say nothing, or only half of a hello, before a
+// TestListenerIsNotBlockedByStalledTLSHandshakes opens connections that say nothing, or only half of a hello, before a
 // good one.
-func TestASilentConnectionHoldsUpNobody(t *testing.T) {
+func TestListenerIsNotBlockedByStalledTLSHandshakes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network := newPipeNet()
-		one := startPiped(t, network, newBook(), 1, 1, &handler{})
-		two := startPiped(t, network, newBook(), 2, 1, &handler{})
-		began := time.Now()
-		for _, says := range []string{"", "\x16", "\x16\x03\x01\x02\x00\x01", "G"} {
+		one := startPiped(t, network, newAddressBook(), 1, 1, &handler{})
+		two := startPiped(t, network, newAddressBook(), 2, 1, &handler{})
+		start := time.Now()
+		for _, prefix := range []string{"", "\x16", "\x16\x03\x01\x02\x00\x01", "G"} {
 			c, err := network.dial(t.Context(), one.id.Address)
 			if err != nil {
 				t.Fatal(err)
 			}
 			defer c.Close()
-			if _, err := io.WriteString(c, says); err != nil {
+			if _, err := io.WriteString(c, prefix); err != nil {
 				t.Fatal(err)
 			}
 		}
-		expectVisits(t, one, two)
-		if took := time.Since(began); took > 0 { // simulated time
+		expectConnectivity(t, one, two)
+		if took := time.Since(start); took > 0 { // simulated time
 			t.Errorf("they were held up for %v", took)
 		}
 		c, err := network.dial(t.Context(), one.id.Address)
@@ -37,18 +37,18 @@ func TestASilentConnectionHoldsUpNobody(t *testing.T) {
 			t.Fatal(err)
 		}
 		defer c.Close()
-		began = time.Now()
+		start = time.Now()
 		io.WriteString(c, "\x16\x03")
 		io.Copy(io.Discard, c)
-		if took := time.Since(began); took > 10*time.Second {
+		if took := time.Since(start); took > 10*time.Second {
 			t.Errorf("half a hello is cut off after %v", took)
 		}
 	})
 }
 
 // Clients speak plain HTTP at the same port.
-func TestClientsConnectBesideNodes(t *testing.T) {
-	b := newBook()
+func TestListenerServesPlainHTTPBesideTLS(t *testing.T) {
+	b := newAddressBook()
 	one := startNode(t, b, 1, &handler{}, func(c *transport.Config) { c.Credentials = ours })
 	resp, err := http.Get("http://" + one.id.Address + transport.Path)
 	if err != nil {

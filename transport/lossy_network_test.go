@@ -28,19 +28,19 @@ func newRand(t *testing.T) *rand.Rand {
 	return rand.New(rand.NewPCG(s, s))
 }
 
-// ledger checks what arrives at one node. The numbers of each sender and lane must rise, and each call that
+// deliveryChecker checks what arrives at one node. The numbers of each sender and lane must rise, and each call that
 // is carried out must have been sent.
-type ledger struct {
+type deliveryChecker struct {
 	t  *testing.T
 	mu sync.Mutex
 	// by sender and lane
 	last     map[string]uint64
 	messages int
 	// calls that came; their to is left out
-	carriedOut map[pendingCall]int
+	executed map[pendingCall]int
 }
 
-func (l *ledger) handler() *handler {
+func (l *deliveryChecker) handler() *handler {
 	return &handler{
 		message: func(from partition.NodeID, inc partition.Incarnation, lane partition.Lane, body []byte) {
 			n := binary.BigEndian.Uint64(body)
@@ -55,7 +55,7 @@ func (l *ledger) handler() *handler {
 		},
 		call: func(_ context.Context, from partition.NodeID, _ partition.Lane, body []byte) []byte {
 			l.mu.Lock()
-			l.carriedOut[pendingCall{from: from, number: binary.BigEndian.Uint64(body)}]++
+			l.executed[pendingCall{from: from, number: binary.BigEndian.Uint64(body)}]++
 			l.mu.Unlock()
 			time.Sleep(time.Duration(body[7]) * time.Millisecond) // of the simulated clock
 			return body
@@ -63,21 +63,21 @@ func (l *ledger) handler() *handler {
 	}
 }
 
-// TestNodesOnALossyNetwork runs four nodes for a simulated minute, over connections that are closed or fall
+// TestLossyNetworkKeepsOrderAndAtMostOnceDelivery runs four nodes for a simulated minute, over connections that are closed or fall
 // silent at random.
-func TestNodesOnALossyNetwork(t *testing.T) {
+func TestLossyNetworkKeepsOrderAndAtMostOnceDelivery(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		random := newRand(t)
-		net, book := newPipeNet(), newBook()
+		net, book := newPipeNet(), newAddressBook()
 		const nodes = 4
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
 		var running sync.WaitGroup
-		ledgers := make(map[partition.NodeID]*ledger)
+		checkers := make(map[partition.NodeID]*deliveryChecker)
 		var started []*node
 		for id := partition.NodeID(1); id <= nodes; id++ {
-			ledgers[id] = &ledger{t: t, last: make(map[string]uint64), carriedOut: make(map[pendingCall]int)}
-			started = append(started, startPiped(t, net, book, id, 1, ledgers[id].handler()))
+			checkers[id] = &deliveryChecker{t: t, last: make(map[string]uint64), executed: make(map[pendingCall]int)}
+			started = append(started, startPiped(t, net, book, id, 1, checkers[id].handler()))
 		}
 		outcomes := &outcomes{byCall: make(map[pendingCall]error)}
 		for from := range nodes {
@@ -91,22 +91,22 @@ func TestNodesOnALossyNetwork(t *testing.T) {
 		}
 		for ctx.Err() == nil {
 			time.Sleep(time.Duration(random.IntN(2000)) * time.Millisecond)
-			hurt(net, random)
+			injectFaults(net, random)
 		}
 		running.Wait()
 		for i, n := range started {
 			n.stop()
-			if ledgers[n.id.Node].messages == 0 {
+			if checkers[n.id.Node].messages == 0 {
 				t.Errorf("node %d got no message", i)
 			}
 		}
-		outcomes.check(t, ledgers)
+		outcomes.check(t, checkers)
 	})
 }
 
-// hurt closes one connection in ten, or makes it lose everything. Sometimes it lets all dials fail until the
+// injectFaults closes one connection in ten, or makes it lose everything. Sometimes it lets all dials fail until the
 // next call.
-func hurt(net *pipeNet, random *rand.Rand) {
+func injectFaults(net *pipeNet, random *rand.Rand) {
 	net.refusing.Store(random.IntN(4) == 0)
 	dice := random.IntN(3)
 	seed := random.Uint64()
@@ -115,7 +115,7 @@ func hurt(net *pipeNet, random *rand.Rand) {
 		switch {
 		case seed>>33%10 != 0:
 		case dice == 0:
-			c.hole.Store(true)
+			c.blackhole.Store(true)
 		default:
 			c.Close()
 		}
@@ -162,11 +162,11 @@ func (o *outcomes) callNumbers(ctx context.Context, from *node, to partition.Nod
 	}
 }
 
-func (o *outcomes) check(t *testing.T, ledgers map[partition.NodeID]*ledger) {
+func (o *outcomes) check(t *testing.T, checkers map[partition.NodeID]*deliveryChecker) {
 	t.Helper()
 	var done, lost, notSent int
 	for c, err := range o.byCall {
-		times := ledgers[c.to].carriedOut[pendingCall{from: c.from, number: c.number}]
+		times := checkers[c.to].executed[pendingCall{from: c.from, number: c.number}]
 		wrong := times > 1
 		switch {
 		case err == nil:

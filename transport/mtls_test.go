@@ -23,15 +23,15 @@ import (
 
 // relay passes on what two nodes say to each other. It keeps a copy.
 type relay struct {
-	mu    sync.Mutex
-	heard bytes.Buffer
-	there net.Conn // its end of the connection to the other node
+	mu       sync.Mutex
+	captured bytes.Buffer
+	upstream net.Conn // its end of the connection to the other node
 }
 
-// TestWhoPassesOnAHandshakeCanNeitherListenNorSpeak puts an attacker between two nodes. Node 2 visits the
+// TestMTLSRelayCannotReadOrInject puts an attacker between two nodes. Node 2 visits the
 // attacker, who passes everything on to node 1. So both nodes prove that they know the secret. Then the
 // attacker tries to speak for node 2.
-func TestWhoPassesOnAHandshakeCanNeitherListenNorSpeak(t *testing.T) {
+func TestMTLSRelayCannotReadOrInject(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network := newPipeNet()
 		visits := make(chan string, 10)
@@ -39,8 +39,8 @@ func TestWhoPassesOnAHandshakeCanNeitherListenNorSpeak(t *testing.T) {
 			visits <- string(body)
 			return []byte("the answer")
 		}}
-		startPiped(t, network, newBook(), 1, 1, visited)
-		two := startPiped(t, network, newBook(), 2, 1, &handler{})
+		startPiped(t, network, newAddressBook(), 1, 1, visited)
+		two := startPiped(t, network, newAddressBook(), 2, 1, &handler{})
 		attacker := network.listen("attacker:1")
 		defer attacker.Close()
 		r := new(relay)
@@ -52,9 +52,9 @@ func TestWhoPassesOnAHandshakeCanNeitherListenNorSpeak(t *testing.T) {
 			t.Fatalf("node 1 was asked %q", got)
 		}
 		r.mu.Lock()
-		heard, there := r.heard.String(), r.there
+		received, there := r.captured.String(), r.upstream
 		r.mu.Unlock()
-		if strings.Contains(heard, "the question") || strings.Contains(heard, "the answer") {
+		if strings.Contains(received, "the question") || strings.Contains(received, "the answer") {
 			t.Error("the relay can read what the nodes say")
 		}
 		go io.WriteString(there, rawFrame(2, 2, "a question by the attacker"))
@@ -76,7 +76,7 @@ func (r *relay) run(ctx context.Context, network *pipeNet, l net.Listener, to st
 		return
 	}
 	r.mu.Lock()
-	r.there = there
+	r.upstream = there
 	r.mu.Unlock()
 	go r.copy(from, there)
 	r.copy(there, from)
@@ -90,7 +90,7 @@ func (r *relay) copy(to io.Writer, from io.Reader) {
 			return
 		}
 		r.mu.Lock()
-		r.heard.Write(buffer[:n])
+		r.captured.Write(buffer[:n])
 		r.mu.Unlock()
 		if _, err := to.Write(buffer[:n]); err != nil {
 			return
@@ -99,27 +99,27 @@ func (r *relay) copy(to io.Writer, from io.Reader) {
 }
 
 // A node that dials an attacker must not send anything useful before the other side has proved to be a node.
-func TestTheAnsweringSideMustBeANode(t *testing.T) {
+func TestMTLSDialerVerifiesServer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network := newPipeNet()
 		l := network.listen("attacker:1")
 		defer l.Close()
-		heard := make(chan string, 1)
+		received := make(chan string, 1)
 		go func() {
 			c, err := l.Accept()
 			if err != nil {
 				return
 			}
-			s := tls.Server(c, &tls.Config{Certificates: []tls.Certificate{newAuthority(t).issue(t, "x")}, NextProtos: []string{"pipelinedht-node"}})
+			s := tls.Server(c, &tls.Config{Certificates: []tls.Certificate{newCA(t).issue(t, "x")}, NextProtos: []string{"pipelinedht-node"}})
 			text, _ := io.ReadAll(s)
-			heard <- string(text)
+			received <- string(text)
 		}()
-		two := startPiped(t, network, newBook(), 2, 1, &handler{})
+		two := startPiped(t, network, newAddressBook(), 2, 1, &handler{})
 		var refusal *transport.Refusal
 		if _, _, err := two.Visit(t.Context(), "attacker:1", []byte("x")); !errors.As(err, &refusal) || refusal.Status != 401 {
 			t.Errorf("error %v, want a refusal with 401", err)
 		}
-		if text := <-heard; text != "" {
+		if text := <-received; text != "" {
 			t.Errorf("the attacker was told %q", text)
 		}
 	})
@@ -127,12 +127,12 @@ func TestTheAnsweringSideMustBeANode(t *testing.T) {
 
 // If a secret or certificate is not accepted any more, all connections that were made with it end. It does
 // not matter which side has dialled. Streams of Raft end, too. Then the nodes connect again.
-func TestConnectionsEndWithTheSecretOrAuthorityTheyWereMadeWith(t *testing.T) {
+func TestMTLSRevocationClosesOpenConnections(t *testing.T) {
 	for _, what := range []string{"secret", "certificate"} {
 		t.Run(what, func(t *testing.T) {
 			dirs := []string{t.TempDir(), t.TempDir(), t.TempDir()}
 			synctest.Test(t, func(t *testing.T) {
-				write := func(dir string, _ *authority, secret string) transport.CredentialsConfig {
+				write := func(dir string, _ *testCA, secret string) transport.CredentialsConfig {
 					file := filepath.Join(dir, "secret")
 					if err := os.WriteFile(file, []byte(secret), 0o600); err != nil {
 						t.Fatal(err)
@@ -140,16 +140,16 @@ func TestConnectionsEndWithTheSecretOrAuthorityTheyWereMadeWith(t *testing.T) {
 					return transport.CredentialsConfig{SecretFile: file}
 				}
 				if what == "certificate" {
-					write = func(dir string, a *authority, _ string) transport.CredentialsConfig {
+					write = func(dir string, a *testCA, _ string) transport.CredentialsConfig {
 						a.write(t, dir, a)
 						return transport.CredentialsConfig{CertDir: dir}
 					}
 				}
-				before, after := newAuthority(t), newAuthority(t)
-				network, b := newPipeNet(), newBook()
+				before, after := newCA(t), newCA(t)
+				network, b := newPipeNet(), newAddressBook()
 				var nodes []*node // the last one keeps what it has
 				for i, dir := range dirs {
-					nodes = append(nodes, startWith(t, network, b, partition.NodeID(i+1), write(dir, before, "the secret until today")))
+					nodes = append(nodes, startWithCredentials(t, network, b, partition.NodeID(i+1), write(dir, before, "the secret until today")))
 				}
 				call := func(from, to int) error {
 					_, err := nodes[from].Call(t.Context(), nodes[to].id.Node, partition.Small, nil)
@@ -159,12 +159,12 @@ func TestConnectionsEndWithTheSecretOrAuthorityTheyWereMadeWith(t *testing.T) {
 				if err != nil {
 					t.Fatal(err)
 				}
-				heard, err := nodes[1].StreamLayer().Accept()
+				received, err := nodes[1].StreamLayer().Accept()
 				if err != nil {
 					t.Fatal(err)
 				}
-				for _, way := range [][2]int{{0, 1}, {2, 0}, {1, 2}} {
-					if err := call(way[0], way[1]); err != nil {
+				for _, pair := range [][2]int{{0, 1}, {2, 0}, {1, 2}} {
+					if err := call(pair[0], pair[1]); err != nil {
 						t.Fatal(err)
 					}
 				}
@@ -175,13 +175,13 @@ func TestConnectionsEndWithTheSecretOrAuthorityTheyWereMadeWith(t *testing.T) {
 				if err := call(0, 1); err != nil {
 					t.Errorf("the nodes do not connect again: %v", err)
 				}
-				for _, way := range [][2]int{{2, 0}, {1, 2}} {
-					if call(way[0], way[1]) == nil {
-						t.Errorf("node %d still reaches %d, by the connection that they had", way[0]+1, way[1]+1)
+				for _, pair := range [][2]int{{2, 0}, {1, 2}} {
+					if call(pair[0], pair[1]) == nil {
+						t.Errorf("node %d still reaches %d, by the connection that they had", pair[0]+1, pair[1]+1)
 					}
 				}
 				go io.WriteString(stream, "vote for me")
-				if n, err := heard.Read(make([]byte, 20)); err == nil {
+				if n, err := received.Read(make([]byte, 20)); err == nil {
 					t.Errorf("%d bytes for Raft came through", n)
 				}
 			})
@@ -191,50 +191,50 @@ func TestConnectionsEndWithTheSecretOrAuthorityTheyWereMadeWith(t *testing.T) {
 
 // A cluster without a secret gets one, node by node. Meanwhile its nodes allow connections with and without
 // it.
-func TestASecretComesNodeByNode(t *testing.T) {
+func TestMTLSRollsOutNodeByNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network, secret := newPipeNet(), "the secret from today on"
-		open := startWith(t, network, newBook(), 1, transport.CredentialsConfig{})
-		half := startWith(t, network, newBook(), 2, transport.CredentialsConfig{Secret: secret, Plain: true})
-		closed := startWith(t, network, newBook(), 3, transport.CredentialsConfig{Secret: secret})
-		expectVisits(t, open, half)
-		expectVisits(t, half, closed)
-		for _, way := range [][2]*node{{open, closed}, {closed, open}} {
-			if _, _, err := way[0].Visit(t.Context(), way[1].id.Address, nil); err == nil {
-				t.Errorf("node %v visits %v, though only one of them has a secret", way[0].id.Node, way[1].id.Node)
+		open := startWithCredentials(t, network, newAddressBook(), 1, transport.CredentialsConfig{})
+		half := startWithCredentials(t, network, newAddressBook(), 2, transport.CredentialsConfig{Secret: secret, Plain: true})
+		closed := startWithCredentials(t, network, newAddressBook(), 3, transport.CredentialsConfig{Secret: secret})
+		expectConnectivity(t, open, half)
+		expectConnectivity(t, half, closed)
+		for _, pair := range [][2]*node{{open, closed}, {closed, open}} {
+			if _, _, err := pair[0].Visit(t.Context(), pair[1].id.Address, nil); err == nil {
+				t.Errorf("node %v visits %v, though only one of them has a secret", pair[0].id.Node, pair[1].id.Node)
 			}
 		}
 	})
 }
 
-// TestNodesWithCertificates replaces the certificate authority of a cluster.
-func TestNodesWithCertificates(t *testing.T) {
+// TestMTLSBetweenNodesSurvivesCARotation replaces the certificate authority of a cluster.
+func TestMTLSBetweenNodesSurvivesCARotation(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		network, before, after := newPipeNet(), newAuthority(t), newAuthority(t)
+		network, before, after := newPipeNet(), newCA(t), newCA(t)
 		var dirs []string
 		var nodes []*node
 		for id := partition.NodeID(1); id <= 2; id++ {
 			dir := t.TempDir()
 			before.write(t, dir, before)
 			dirs = append(dirs, dir)
-			nodes = append(nodes, startWith(t, network, newBook(), id, transport.CredentialsConfig{CertDir: dir}))
+			nodes = append(nodes, startWithCredentials(t, network, newAddressBook(), id, transport.CredentialsConfig{CertDir: dir}))
 		}
 		strangers := t.TempDir()
-		newAuthority(t).write(t, strangers, before)
+		newCA(t).write(t, strangers, before)
 		if _, err := transport.NewCredentials(transport.CredentialsConfig{CertDir: strangers}); err == nil {
 			t.Error("a node starts with a certificate that its own authority has not signed")
 		}
-		change := func(issuer *authority, trusted ...*authority) {
+		change := func(issuer *testCA, trusted ...*testCA) {
 			for _, dir := range dirs {
 				issuer.write(t, dir, trusted...)
 				time.Sleep(2 * time.Second) // of the simulated clock: the files are read again
-				expectVisits(t, nodes[0], nodes[1])
+				expectConnectivity(t, nodes[0], nodes[1])
 			}
 		}
 		change(before, before, after)
 		change(after, before, after)
 		change(after, after)
-		if _, _, err := startWith(t, network, newBook(), 3, transport.CredentialsConfig{Secret: "no certificate but a secret"}).
+		if _, _, err := startWithCredentials(t, network, newAddressBook(), 3, transport.CredentialsConfig{Secret: "no certificate but a secret"}).
 			Visit(t.Context(), nodes[0].id.Address, nil); err == nil {
 			t.Error("a node with a secret was let in")
 		}

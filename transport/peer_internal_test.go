@@ -6,7 +6,7 @@ import (
 	"pipelinedht/partition"
 )
 
-func TestPeersWithoutConnectionAreForgottenWhenThereAreTooMany(t *testing.T) {
+func TestPeerTableEvictsUnconnectedPeers(t *testing.T) {
 	nobody := func(partition.NodeID) (string, partition.Incarnation, bool) { return "", 0, false }
 	transport := New(Config{Self: Identity{Cluster: 1, Node: 1}, Resolve: nobody})
 	connected := partition.NodeID(7)

@@ -16,9 +16,9 @@ import (
 	"pipelinedht/transport"
 )
 
-func TestARestartedPeerIsFoundAtItsNewAddress(t *testing.T) {
+func TestRestartedPeerIsFoundAtNewAddress(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		network, b := newPipeNet(), newBook()
+		network, b := newPipeNet(), newAddressBook()
 		h, ch := collect(100)
 		var lost atomic.Int32
 		one := startPiped(t, network, b, 1, 1, &handler{lost: func(partition.NodeID) { lost.Add(1) }})
@@ -29,7 +29,7 @@ func TestARestartedPeerIsFoundAtItsNewAddress(t *testing.T) {
 		}
 		old := two.id
 		two.stop()
-		two = startPiped(t, network, newBook(), 2, 2, h)
+		two = startPiped(t, network, newAddressBook(), 2, 2, h)
 		two.addresses.set(one.id)
 		synctest.Wait()
 		if _, err := one.Call(t.Context(), 2, partition.Small, nil); !errors.Is(err, wire.ErrNotSent) {
@@ -50,9 +50,9 @@ func TestARestartedPeerIsFoundAtItsNewAddress(t *testing.T) {
 	})
 }
 
-func TestTheMapsAddressIsTakenIfItsIncarnationIsLater(t *testing.T) {
+func TestMapAddressWinsWithLaterIncarnation(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		network, b := newPipeNet(), newBook()
+		network, b := newPipeNet(), newAddressBook()
 		one := startPiped(t, network, b, 1, 1, &handler{})
 		two := startPiped(t, network, b, 2, 1, &handler{})
 		if _, err := two.Call(t.Context(), 1, partition.Small, nil); err != nil {
@@ -69,9 +69,9 @@ func TestTheMapsAddressIsTakenIfItsIncarnationIsLater(t *testing.T) {
 	})
 }
 
-func TestAnEarlierIncarnationIsRefused(t *testing.T) {
+func TestStaleIncarnationIsRefused(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		network, b := newPipeNet(), newBook()
+		network, b := newPipeNet(), newAddressBook()
 		startPiped(t, network, b, 1, 1, &handler{})
 		var lost atomic.Int32
 		earlier := startPiped(t, network, b, 2, 4, &handler{lost: func(partition.NodeID) { lost.Add(1) }})
@@ -96,9 +96,9 @@ func TestAnEarlierIncarnationIsRefused(t *testing.T) {
 	})
 }
 
-func TestARefusedDialIsReportedAndRepeatedOnDemand(t *testing.T) {
+func TestRefusedDialIsReportedAndRetriedOnDemand(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		network, b := newPipeNet(), newBook()
+		network, b := newPipeNet(), newAddressBook()
 		b.set(transport.Identity{Node: 1, Incarnation: 1, Address: "node1:1"})
 		var refused atomic.Int32
 		two := startPiped(t, network, b, 2, 1, &handler{refused: func(peer partition.NodeID) {
@@ -107,8 +107,8 @@ func TestARefusedDialIsReportedAndRepeatedOnDemand(t *testing.T) {
 			}
 			refused.Add(1)
 		}})
-		began := time.Now()
-		for time.Since(began) < 10*time.Second {
+		start := time.Now()
+		for time.Since(start) < 10*time.Second {
 			two.Send(1, partition.Control, []byte("x"))
 			time.Sleep(10 * time.Millisecond)
 		}
@@ -124,9 +124,9 @@ func TestARefusedDialIsReportedAndRepeatedOnDemand(t *testing.T) {
 			t.Errorf("call: error %v, want wire.ErrNotSent", err)
 		}
 		startPiped(t, network, b, 1, 1, &handler{})
-		began = time.Now()
-		if _, err := two.Call(t.Context(), 1, partition.Control, nil); err != nil || time.Since(began) > time.Second {
-			t.Errorf("call to the peer now there: error %v after %v", err, time.Since(began))
+		start = time.Now()
+		if _, err := two.Call(t.Context(), 1, partition.Control, nil); err != nil || time.Since(start) > time.Second {
+			t.Errorf("call to the peer now there: error %v after %v", err, time.Since(start))
 		}
 		if _, err := two.Call(t.Context(), 99, partition.Control, nil); !errors.Is(err, wire.ErrNotSent) {
 			t.Errorf("call to a node without an address: error %v, want wire.ErrNotSent", err)
@@ -135,9 +135,9 @@ func TestARefusedDialIsReportedAndRepeatedOnDemand(t *testing.T) {
 }
 
 // Messages that wait for a connection are lost if the dial fails.
-func TestAFailedDialIsReportedWhenThePeerIsBack(t *testing.T) {
+func TestFailedDialIsReportedAsLostOnReconnect(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		network, b := newPipeNet(), newBook()
+		network, b := newPipeNet(), newAddressBook()
 		var lost atomic.Int32
 		two := startPiped(t, network, b, 2, 1, &handler{lost: func(partition.NodeID) { lost.Add(1) }})
 		two.Send(1, partition.Bulk, []byte("x"))
@@ -151,9 +151,9 @@ func TestAFailedDialIsReportedWhenThePeerIsBack(t *testing.T) {
 	})
 }
 
-func TestTheFirstMessagesToANewPeerArriveInOrder(t *testing.T) {
+func TestMessagesQueuedDuringDialArriveInOrder(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		network, b := newPipeNet(), newBook()
+		network, b := newPipeNet(), newAddressBook()
 		h, ch := collect(4)
 		startPiped(t, network, b, 1, 1, h)
 		two := startPiped(t, network, b, 2, 1, &handler{})
@@ -174,13 +174,13 @@ func TestTheFirstMessagesToANewPeerArriveInOrder(t *testing.T) {
 }
 
 // While a peer is cut off, its connections fail many times a second. The log says so once.
-func TestAPeerThatCannotBeReachedIsLoggedOnce(t *testing.T) {
+func TestUnreachablePeerIsLoggedOnce(t *testing.T) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer l.Close()
-	b := newBook()
+	b := newAddressBook()
 	b.set(transport.Identity{Cluster: testCluster, Node: 2, Incarnation: 1, Address: l.Addr().String()})
 	var log bytes.Buffer
 	n := startNode(t, b, 1, &handler{}, func(c *transport.Config) { c.Logger = slog.New(slog.NewTextHandler(&log, nil)) })

@@ -106,12 +106,12 @@ func (l *pipeListener) Close() error {
 
 type pipeConn struct {
 	net.Conn
-	net  *pipeNet
-	hole atomic.Bool // what is written vanishes
+	net       *pipeNet
+	blackhole atomic.Bool // what is written vanishes
 }
 
 func (c *pipeConn) Write(p []byte) (int, error) {
-	if c.hole.Load() {
+	if c.blackhole.Load() {
 		return len(p), nil
 	}
 	return c.Conn.Write(p)

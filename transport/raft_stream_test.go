@@ -57,10 +57,10 @@ func startRaft(t testing.TB, n *node, members raft.Configuration) (*raft.Raft, *
 	return r, j
 }
 
-// TestRaftElectsOverItsStreams breaks all connections of two Raft nodes. Then they must agree again.
-func TestRaftElectsOverItsStreams(t *testing.T) {
+// TestRaftRecoversFromBrokenStreams breaks all connections of two Raft nodes. Then they must agree again.
+func TestRaftRecoversFromBrokenStreams(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		network, b := newPipeNet(), newBook()
+		network, b := newPipeNet(), newAddressBook()
 		var members raft.Configuration
 		var nodes []*node
 		for id := partition.NodeID(1); id <= 2; id++ {
@@ -99,7 +99,7 @@ func TestRaftElectsOverItsStreams(t *testing.T) {
 }
 
 func TestRaftStreamsCarryBytesBothWays(t *testing.T) {
-	b := newBook()
+	b := newAddressBook()
 	one := startNode(t, b, 1, &handler{}, nil)
 	two := startNode(t, b, 2, &handler{}, nil)
 	if got := one.StreamLayer().Addr().String(); got != one.id.Node.String() {
@@ -113,11 +113,11 @@ func TestRaftStreamsCarryBytesBothWays(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, way := range [][2]net.Conn{{out, in}, {in, out}} {
+	for _, pair := range [][2]net.Conn{{out, in}, {in, out}} {
 		want := bytes.Repeat([]byte("raft "), 200<<10)
-		go way[0].Write(want)
+		go pair[0].Write(want)
 		got := make([]byte, len(want))
-		if _, err := io.ReadFull(way[1], got); err != nil || !bytes.Equal(got, want) {
+		if _, err := io.ReadFull(pair[1], got); err != nil || !bytes.Equal(got, want) {
 			t.Errorf("%d bytes did not arrive whole: %v", len(want), err)
 		}
 	}
@@ -134,18 +134,18 @@ func TestRaftStreamsCarryBytesBothWays(t *testing.T) {
 	}
 }
 
-func TestClosingTheStreamLayerClosesAllStreams(t *testing.T) {
+func TestStreamLayerCloseClosesAllStreams(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		network, b := newPipeNet(), newBook()
+		network, b := newPipeNet(), newAddressBook()
 		one := startPiped(t, network, b, 1, 1, &handler{})
 		two := startPiped(t, network, b, 2, 1, &handler{})
 		var streams []net.Conn
-		for _, way := range [][2]*node{{one, two}, {two, one}} {
-			dialled, err := way[0].StreamLayer().Dial(raft.ServerAddress(way[1].id.Node.String()), time.Second)
+		for _, pair := range [][2]*node{{one, two}, {two, one}} {
+			dialled, err := pair[0].StreamLayer().Dial(raft.ServerAddress(pair[1].id.Node.String()), time.Second)
 			if err != nil {
 				t.Fatal(err)
 			}
-			accepted, err := way[1].StreamLayer().Accept()
+			accepted, err := pair[1].StreamLayer().Accept()
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -163,8 +163,8 @@ func TestClosingTheStreamLayerClosesAllStreams(t *testing.T) {
 	})
 }
 
-func TestRaftDialsThatCannotWork(t *testing.T) {
-	b := newBook()
+func TestRaftDialRejectsBadAddresses(t *testing.T) {
+	b := newAddressBook()
 	one := startNode(t, b, 1, &handler{}, nil)
 	for _, address := range []raft.ServerAddress{"", "localhost:80", "0000000000000009"} {
 		if c, err := one.StreamLayer().Dial(address, time.Second); err == nil {

@@ -12,7 +12,7 @@ import (
 	"pipelinedht/transport"
 )
 
-func TestASecretFileThatIsCutOffKeepsItsSecret(t *testing.T) {
+func TestSecretFileTruncatedInMidWriteKeepsSecret(t *testing.T) {
 	const secret = "the beginning of the secret, and its end"
 	beginning := secret[:27]
 	file := filepath.Join(t.TempDir(), "secret")
@@ -23,14 +23,14 @@ func TestASecretFileThatIsCutOffKeepsItsSecret(t *testing.T) {
 			}
 			time.Sleep(2 * time.Second) // of the simulated clock: the file is read again
 		}
-		network, b := newPipeNet(), newBook()
+		network, b := newPipeNet(), newAddressBook()
 		write(secret + "\r\n")
-		one := startWith(t, network, b, 1, transport.CredentialsConfig{SecretFile: file})
-		two := startWith(t, network, b, 2, transport.CredentialsConfig{Secret: secret})
-		short := startWith(t, network, newBook(), 3, transport.CredentialsConfig{Secret: beginning})
+		one := startWithCredentials(t, network, b, 1, transport.CredentialsConfig{SecretFile: file})
+		two := startWithCredentials(t, network, b, 2, transport.CredentialsConfig{Secret: secret})
+		short := startWithCredentials(t, network, newAddressBook(), 3, transport.CredentialsConfig{Secret: beginning})
 		for _, cut := range []string{secret[:5], secret[:20], "", beginning} {
 			write(cut)
-			expectVisits(t, one, two)
+			expectConnectivity(t, one, two)
 		}
 		if _, _, err := short.Visit(t.Context(), one.id.Address, nil); err == nil {
 			t.Error("the beginning of the secret counts as a secret")
@@ -42,7 +42,7 @@ func TestASecretFileThatIsCutOffKeepsItsSecret(t *testing.T) {
 	})
 }
 
-func TestSecretsThatAreEasyToGuessAreRefused(t *testing.T) {
+func TestSecretTooShortIsRejected(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "secret")
 	for _, secret := range []string{"hunter2", "fifteen letters", "\n", "a long one that is good\nshort"} {
 		if err := os.WriteFile(file, []byte(secret), 0o600); err != nil {
@@ -57,7 +57,7 @@ func TestSecretsThatAreEasyToGuessAreRefused(t *testing.T) {
 }
 
 // Earlier releases took the bytes of the file as they are. So a file from Windows in UTF-16 is a secret, too.
-func TestAnySecretOfAnEarlierReleaseStaysOne(t *testing.T) {
+func TestSecretFileWithBOMOrUTF16IsStillAccepted(t *testing.T) {
 	for _, secret := range []string{"\uFEFFa secret with a mark", "\xff\xfea\x00 \x00s\x00e\x00c\x00r\x00e\x00t\x00"} {
 		file := filepath.Join(t.TempDir(), "secret")
 		if err := os.WriteFile(file, []byte(secret), 0o600); err != nil {
@@ -69,11 +69,11 @@ func TestAnySecretOfAnEarlierReleaseStaysOne(t *testing.T) {
 	}
 }
 
-// TestASecretIsChangedNodeByNode replaces the secret while two nodes connect all the time.
-func TestASecretIsChangedNodeByNode(t *testing.T) {
+// TestSecretRotatesNodeByNode replaces the secret while two nodes connect all the time.
+func TestSecretRotatesNodeByNode(t *testing.T) {
 	const before, after = "the secret until today", "the secret from today on"
 	synctest.Test(t, func(t *testing.T) {
-		network, b := newPipeNet(), newBook()
+		network, b := newPipeNet(), newAddressBook()
 		var files []string
 		var nodes []*node
 		write := func(file string, secrets ...string) {
@@ -86,25 +86,25 @@ func TestASecretIsChangedNodeByNode(t *testing.T) {
 			file := filepath.Join(t.TempDir(), "secret")
 			write(file, before)
 			files = append(files, file)
-			nodes = append(nodes, startWith(t, network, b, id, transport.CredentialsConfig{SecretFile: file}))
+			nodes = append(nodes, startWithCredentials(t, network, b, id, transport.CredentialsConfig{SecretFile: file}))
 		}
 		for _, step := range [][]string{{before, after}, {after, before}, {after}} {
 			for _, file := range files {
 				write(file, step...)
-				expectVisits(t, nodes[0], nodes[1])
+				expectConnectivity(t, nodes[0], nodes[1])
 			}
 		}
-		late := startWith(t, network, newBook(), 4, transport.CredentialsConfig{Secret: before})
+		late := startWithCredentials(t, network, newAddressBook(), 4, transport.CredentialsConfig{Secret: before})
 		if _, _, err := late.Visit(t.Context(), nodes[0].id.Address, nil); err == nil {
 			t.Error("the old secret still counts")
 		}
 		write(files[0], "too short")
-		expectVisits(t, nodes[0], nodes[1])
+		expectConnectivity(t, nodes[0], nodes[1])
 	})
 }
 
-// TestASecretThatIsTakenOutIsGone removes a secret while another line has a mistake.
-func TestASecretThatIsTakenOutIsGone(t *testing.T) {
+// TestSecretIsRevokedDespiteInvalidLine removes a secret while another line has a mistake.
+func TestSecretIsRevokedDespiteInvalidLine(t *testing.T) {
 	const good, leaked = "the secret that is left", "the secret that is known"
 	synctest.Test(t, func(t *testing.T) {
 		file := filepath.Join(t.TempDir(), "secret")
@@ -116,18 +116,18 @@ func TestASecretThatIsTakenOutIsGone(t *testing.T) {
 		}
 		write(leaked + "\n" + good)
 		network := newPipeNet()
-		n := startWith(t, network, newBook(), 1, transport.CredentialsConfig{SecretFile: file})
-		friend := startWith(t, network, newBook(), 2, transport.CredentialsConfig{Secret: good})
-		thief := startWith(t, network, newBook(), 3, transport.CredentialsConfig{Secret: leaked})
+		n := startWithCredentials(t, network, newAddressBook(), 1, transport.CredentialsConfig{SecretFile: file})
+		friend := startWithCredentials(t, network, newAddressBook(), 2, transport.CredentialsConfig{Secret: good})
+		thief := startWithCredentials(t, network, newAddressBook(), 3, transport.CredentialsConfig{Secret: leaked})
 		if _, _, err := thief.Visit(t.Context(), n.id.Address, nil); err != nil {
 			t.Fatal(err)
 		}
 		write("mistyped\n" + good)
-		expectVisits(t, n, friend)
+		expectConnectivity(t, n, friend)
 		if _, _, err := thief.Visit(t.Context(), n.id.Address, nil); err == nil {
 			t.Error("the secret still counts")
 		}
 		write("") // a node without any secret would be cut off from all
-		expectVisits(t, n, friend)
+		expectConnectivity(t, n, friend)
 	})
 }

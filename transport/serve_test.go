@@ -20,9 +20,9 @@ import (
 
 // In both directions there are more requests and replies than the pipe holds. Neither side may stop reading
 // because it cannot write.
-func TestLargeRequestsThatAreAnsweredAtOnce(t *testing.T) {
+func TestCallAtOnceWithLargeBodiesDoesNotDeadlock(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		network, b := newPipeNet(), newBook()
+		network, b := newPipeNet(), newAddressBook()
 		startPiped(t, network, b, 1, 1, &handler{
 			atOnce: func(body []byte) bool { return body[0]%3 > 0 },
 			call: func(_ context.Context, _ partition.NodeID, _ partition.Lane, body []byte) []byte {
@@ -48,32 +48,32 @@ func TestLargeRequestsThatAreAnsweredAtOnce(t *testing.T) {
 	})
 }
 
-// deafConn reads nothing while deaf has an open channel.
-type deafConn struct {
+// pausableConn reads nothing while deaf has an open channel.
+type pausableConn struct {
 	net.Conn
-	deaf *atomic.Pointer[chan struct{}]
+	paused *atomic.Pointer[chan struct{}]
 }
 
-func (c deafConn) Read(p []byte) (int, error) {
-	if until := c.deaf.Load(); until != nil {
+func (c pausableConn) Read(p []byte) (int, error) {
+	if until := c.paused.Load(); until != nil {
 		<-*until
 	}
 	return c.Conn.Read(p)
 }
 
 // A node counts the memory of a reply until the reply is written.
-func TestAReplyIsSentWhenThePeerHasIt(t *testing.T) {
+func TestSentCallbackRunsAfterReplyIsWritten(t *testing.T) {
 	for _, lost := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
-			network, b := newPipeNet(), newBook()
+			network, b := newPipeNet(), newAddressBook()
 			var sent atomic.Int64
 			callee := startPiped(t, network, b, 1, 1, &handler{sent: func() { sent.Add(1) }})
-			var deaf atomic.Pointer[chan struct{}]
+			var paused atomic.Pointer[chan struct{}]
 			caller := serveNode(t, b, network.listen("caller:1"), 2, &handler{}, func(c *transport.Config) {
 				c.Credentials = ours
 				c.Dial = func(ctx context.Context, address string) (net.Conn, error) {
 					nc, err := network.dial(ctx, address)
-					return deafConn{nc, &deaf}, err
+					return pausableConn{nc, &paused}, err
 				}
 			})
 			call := func(size int) error {
@@ -87,8 +87,8 @@ func TestAReplyIsSentWhenThePeerHasIt(t *testing.T) {
 			if n := sent.Load(); n != 1 {
 				t.Errorf("a small reply was sent %d times", n)
 			}
-			listens := make(chan struct{})
-			deaf.Store(&listens)
+			resume := make(chan struct{})
+			paused.Store(&resume)
 			done := make(chan error, 1)
 			go func() { done <- call(1 << 20) }()
 			time.Sleep(2 * time.Second)
@@ -98,7 +98,7 @@ func TestAReplyIsSentWhenThePeerHasIt(t *testing.T) {
 			if lost {
 				callee.stop()
 			}
-			close(listens)
+			close(resume)
 			if err := <-done; (err != nil) != lost {
 				t.Error(err)
 			}
@@ -110,35 +110,35 @@ func TestAReplyIsSentWhenThePeerHasIt(t *testing.T) {
 	}
 }
 
-// TestTooManyRequestsUnderWay holds replies back until the callee accepts no more requests.
-func TestTooManyRequestsUnderWay(t *testing.T) {
-	for name, waitsFor := range map[string]func(goOn chan struct{}) *handler{
-		"with a goroutine for each": func(goOn chan struct{}) *handler {
+// TestRequestBytesLimitsRequestsInFlight holds replies back until the callee accepts no more requests.
+func TestRequestBytesLimitsRequestsInFlight(t *testing.T) {
+	for name, newHandler := range map[string]func(release chan struct{}) *handler{
+		"with a goroutine for each": func(release chan struct{}) *handler {
 			return &handler{call: func(context.Context, partition.NodeID, partition.Lane, []byte) []byte {
-				<-goOn
+				<-release
 				return nil
 			}}
 		},
-		"answered later": func(goOn chan struct{}) *handler {
+		"answered later": func(release chan struct{}) *handler {
 			return &handler{later: func(_ []byte, reply func([][]byte)) bool {
 				go func() {
-					<-goOn
+					<-release
 					reply(nil)
 				}()
 				return true
 			}}
 		},
 	} {
-		t.Run(name, func(t *testing.T) { testTooManyRequests(t, waitsFor) })
+		t.Run(name, func(t *testing.T) { testRequestLimit(t, newHandler) })
 	}
 }
 
-func testTooManyRequests(t *testing.T, waitsFor func(goOn chan struct{}) *handler) {
+func testRequestLimit(t *testing.T, newHandler func(release chan struct{}) *handler) {
 	synctest.Test(t, func(t *testing.T) {
-		network, b := newPipeNet(), newBook()
+		network, b := newPipeNet(), newAddressBook()
 		const fit, calls, size = 7, 20, 10 << 10
-		goOn := make(chan struct{})
-		serveNode(t, b, network.listen("one:1"), 1, waitsFor(goOn), func(c *transport.Config) { c.RequestBytes = fit * (size + 4<<10) })
+		release := make(chan struct{})
+		serveNode(t, b, network.listen("one:1"), 1, newHandler(release), func(c *transport.Config) { c.RequestBytes = fit * (size + 4<<10) })
 		caller := serveNode(t, b, network.listen("two:1"), 2, &handler{}, func(c *transport.Config) { c.Dial = network.dial })
 		results := make(chan error, calls)
 		for range calls {
@@ -152,7 +152,7 @@ func testTooManyRequests(t *testing.T, waitsFor func(goOn chan struct{}) *handle
 				t.Errorf("a call beyond the limit: error %v, want wire.ErrNotSent", err)
 			}
 		}
-		close(goOn)
+		close(release)
 		for range fit {
 			if err := <-results; err != nil {
 				t.Errorf("a call within the limit: %v", err)
@@ -164,17 +164,17 @@ func testTooManyRequests(t *testing.T, waitsFor func(goOn chan struct{}) *handle
 	})
 }
 
-// lender answers with memory that it uses for something else as soon as Handler.Call's sent is called.
-type lender struct {
+// zeroCopyHandler answers with memory that it uses for something else as soon as Handler.Call's sent is called.
+type zeroCopyHandler struct {
 	*handler
-	returned atomic.Int64
+	released atomic.Int64
 }
 
-func (l *lender) Call(_ context.Context, _ partition.NodeID, _ partition.Lane, body []byte) ([][]byte, func()) {
+func (l *zeroCopyHandler) Call(_ context.Context, _ partition.NodeID, _ partition.Lane, body []byte) ([][]byte, func()) {
 	lent := bytes.Clone(body)
 	return [][]byte{[]byte("head"), lent, []byte("tail")}, func() {
 		clear(lent)
-		l.returned.Add(1)
+		l.released.Add(1)
 	}
 }
 
@@ -218,17 +218,17 @@ func (l *lateListener) Accept() (net.Conn, error) {
 	return &lateConn{Conn: nc, closed: closed, close: cancel, changed: &l.changed}, err
 }
 
-func TestALentReplyStaysUntilAWriteHasEnded(t *testing.T) {
+func TestZeroCopyReplyIsHeldUntilWriteReturns(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		network, b := newPipeNet(), newBook()
-		listener, l := &lateListener{Listener: network.listen("one:1")}, &lender{handler: &handler{}}
+		network, b := newPipeNet(), newAddressBook()
+		listener, l := &lateListener{Listener: network.listen("one:1")}, &zeroCopyHandler{handler: &handler{}}
 		serveNode(t, b, listener, 1, l.handler, func(c *transport.Config) { c.Handler = l })
 		caller := serveNode(t, b, network.listen("two:1"), 2, &handler{}, func(c *transport.Config) { c.Dial = network.dial })
 		go caller.Call(t.Context(), 1, partition.Bulk, bytes.Repeat([]byte("v"), 1<<20))
 		time.Sleep(time.Second)
 		caller.stop()
 		time.Sleep(5 * time.Second)
-		if n := l.returned.Load(); n != 1 || listener.changed.Load() {
+		if n := l.released.Load(); n != 1 || listener.changed.Load() {
 			t.Errorf("the memory was given back %d times, too early: %t", n, listener.changed.Load())
 		}
 	})
@@ -236,9 +236,9 @@ func TestALentReplyStaysUntilAWriteHasEnded(t *testing.T) {
 
 // Large replies are not copied, and their memory is used again on both sides. So no reply may change on its
 // way.
-func TestLentRepliesDoNotMix(t *testing.T) {
-	b := newBook()
-	callee := startNode(t, b, 1, &handler{}, func(c *transport.Config) { c.Handler = &lender{handler: &handler{}} })
+func TestZeroCopyRepliesAreNotCorrupted(t *testing.T) {
+	b := newAddressBook()
+	callee := startNode(t, b, 1, &handler{}, func(c *transport.Config) { c.Handler = &zeroCopyHandler{handler: &handler{}} })
 	request := bytes.Repeat([]byte("0123456789abcdef"), 1<<16)
 	want := slices.Concat([]byte("head"), request, []byte("tail"))
 	for id := range partition.NodeID(10) {

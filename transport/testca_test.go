@@ -16,20 +16,20 @@ import (
 	"pipelinedht/transport"
 )
 
-// authority is a certificate authority.
-type authority struct {
+// testCA is a certificate authority.
+type testCA struct {
 	tls.Certificate
 	serial int64
 }
 
-func newAuthority(t testing.TB) *authority {
-	a := new(authority)
+func newCA(t testing.TB) *testCA {
+	a := new(testCA)
 	a.Certificate = a.issue(t, "authority")
 	return a
 }
 
 // issue signs a certificate that is valid for an hour.
-func (a *authority) issue(t testing.TB, name string) tls.Certificate {
+func (a *testCA) issue(t testing.TB, name string) tls.Certificate {
 	t.Helper()
 	public, private, err := ed25519.GenerateKey(rand.Reader)
 	if err != nil {
@@ -56,7 +56,7 @@ func (a *authority) issue(t testing.TB, name string) tls.Certificate {
 }
 
 // write puts a certificate that a has issued into a directory, as a node reads it.
-func (a *authority) write(t testing.TB, dir string, trusted ...*authority) {
+func (a *testCA) write(t testing.TB, dir string, trusted ...*testCA) {
 	t.Helper()
 	own := a.issue(t, "node")
 	key, err := x509.MarshalPKCS8PrivateKey(own.PrivateKey)
@@ -80,7 +80,7 @@ func (a *authority) write(t testing.TB, dir string, trusted ...*authority) {
 
 // sign returns a certificate for the key of another authority. So that authority can be below this one, or
 // have several certificates.
-func (a *authority) sign(t testing.TB, other *authority) *authority {
+func (a *testCA) sign(t testing.TB, other *testCA) *testCA {
 	t.Helper()
 	a.serial++
 	template := &x509.Certificate{
@@ -95,43 +95,43 @@ func (a *authority) sign(t testing.TB, other *authority) *authority {
 	if err != nil {
 		t.Fatal(err)
 	}
-	return &authority{Certificate: tls.Certificate{Certificate: [][]byte{der}, PrivateKey: other.PrivateKey, Leaf: leaf}}
+	return &testCA{Certificate: tls.Certificate{Certificate: [][]byte{der}, PrivateKey: other.PrivateKey, Leaf: leaf}}
 }
 
 // pemOf returns the authorities' own certificates as a file has them.
-func pemOf(all ...*authority) (text []byte) {
+func pemOf(all ...*testCA) (text []byte) {
 	for _, a := range all {
 		text = append(text, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: a.Leaf.Raw})...)
 	}
 	return text
 }
 
-// certified is a directory with the certificate of a node, and the authorities of clients beside it.
-type certified struct {
+// certDir is a directory with the certificate of a node, and the authorities of clients beside it.
+type certDir struct {
 	t   *testing.T
 	dir string
 }
 
-// issue makes the directory. over has the certificates that lead from issuer to an authority of nodes.
-func issue(t *testing.T, issuer *authority, over []*authority, nodes, clients []*authority) certified {
-	c := certified{t, t.TempDir()}
+// newCertDir makes the directory. over has the certificates that lead from issuer to an authority of nodes.
+func newCertDir(t *testing.T, issuer *testCA, intermediates []*testCA, nodes, clients []*testCA) certDir {
+	c := certDir{t, t.TempDir()}
 	issuer.write(t, c.dir, nodes...)
 	own, err := os.ReadFile(filepath.Join(c.dir, "tls.crt"))
 	if err != nil {
 		t.Fatal(err)
 	}
-	c.write("tls.crt", append(own, pemOf(over...)...))
+	c.write("tls.crt", append(own, pemOf(intermediates...)...))
 	c.write("clients.crt", pemOf(clients...))
 	return c
 }
 
-func (c certified) write(name string, text []byte) {
+func (c certDir) write(name string, text []byte) {
 	c.t.Helper()
 	if err := os.WriteFile(filepath.Join(c.dir, name), text, 0o600); err != nil {
 		c.t.Fatal(err)
 	}
 }
 
-func (c certified) config() transport.CredentialsConfig {
+func (c certDir) config() transport.CredentialsConfig {
 	return transport.CredentialsConfig{CertDir: c.dir, ClientCA: filepath.Join(c.dir, "clients.crt")}
 }

@@ -11,9 +11,9 @@ import (
 	"pipelinedht/transport"
 )
 
-func TestCloseEndsEverything(t *testing.T) {
+func TestCloseFailsCallsAndLeaksNoGoroutines(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) { // which fails if a goroutine is left
-		network, b := newPipeNet(), newBook()
+		network, b := newPipeNet(), newAddressBook()
 		one := startPiped(t, network, b, 1, 1, waitForContext())
 		two := startPiped(t, network, b, 2, 1, &handler{})
 		b.set(transport.Identity{Node: 3, Incarnation: 1, Address: "nowhere:1"})

@@ -18,11 +18,11 @@ import (
 // cluster is some Raft nodes in one process. They are called "a", "b", "c" and so on, and all are voters.
 // Their stores are in memory, and stay while a node is stopped.
 type cluster struct {
-	t      *testing.T
-	net    *pipenet.Net
-	stores map[raft.ServerID]*Store
-	up     map[raft.ServerID]*node
-	keep   uint64 // entries that stay behind a snapshot
+	t            *testing.T
+	net          *pipenet.Net
+	stores       map[raft.ServerID]*Store
+	up           map[raft.ServerID]*node
+	trailingLogs uint64 // entries that stay behind a snapshot
 }
 
 type node struct {
@@ -43,7 +43,7 @@ func config(t *testing.T, id raft.ServerID) *raft.Config {
 	return c
 }
 
-func start(t *testing.T, n int) *cluster {
+func startCluster(t *testing.T, n int) *cluster {
 	t.Helper()
 	c := &cluster{t: t, net: pipenet.New(), stores: make(map[raft.ServerID]*Store), up: make(map[raft.ServerID]*node)}
 	var all raft.Configuration
@@ -64,7 +64,7 @@ func start(t *testing.T, n int) *cluster {
 			c.stop(id)
 		}
 	})
-	c.lead()
+	c.leader()
 	return c
 }
 
@@ -72,7 +72,7 @@ func (c *cluster) start(id raft.ServerID) *node {
 	c.t.Helper()
 	n := &node{id: id, store: c.stores[id], journal: &journal{}}
 	conf := config(c.t, id)
-	conf.TrailingLogs = c.keep
+	conf.TrailingLogs = c.trailingLogs
 	var err error
 	if n.Raft, err = Start(conf, n.journal, n.store, c.net.Listen(raft.ServerAddress(id))); err != nil {
 		c.t.Fatalf("start node %s: %v", id, err)
@@ -88,8 +88,8 @@ func (c *cluster) stop(id raft.ServerID) {
 	delete(c.up, id)
 }
 
-// within fails the test if ok does not hold soon.
-func (c *cluster) within(d time.Duration, what string, ok func() bool) {
+// eventually fails the test if ok does not hold soon.
+func (c *cluster) eventually(d time.Duration, what string, ok func() bool) {
 	c.t.Helper()
 	for deadline := time.Now().Add(d); !ok(); time.Sleep(5 * time.Millisecond) {
 		if time.Now().After(deadline) {
@@ -101,10 +101,10 @@ func (c *cluster) within(d time.Duration, what string, ok func() bool) {
 	}
 }
 
-// lead returns the leader that a majority follows.
-func (c *cluster) lead() (leader *node) {
+// leader returns the leader that a majority follows.
+func (c *cluster) leader() (leader *node) {
 	c.t.Helper()
-	c.within(time.Minute, "a leader that a majority follows", func() bool {
+	c.eventually(time.Minute, "a leader that a majority follows", func() bool {
 		for id, n := range c.up {
 			followers := 0
 			for _, other := range c.up {
@@ -122,9 +122,9 @@ func (c *cluster) lead() (leader *node) {
 }
 
 // others returns all nodes except one, in order.
-func (c *cluster) others(but *node) (nodes []*node) {
+func (c *cluster) others(except *node) (nodes []*node) {
 	for _, n := range c.up {
-		if n != but {
+		if n != except {
 			nodes = append(nodes, n)
 		}
 	}
@@ -142,10 +142,10 @@ func (c *cluster) write(by *node, entries ...string) {
 	}
 }
 
-// together fails the test if the nodes do not soon have applied the same entries.
-func (c *cluster) together() {
+// awaitConvergence fails the test if the nodes do not soon have applied the same entries.
+func (c *cluster) awaitConvergence() {
 	c.t.Helper()
-	c.within(10*time.Second, "the same entries on all nodes", func() bool {
+	c.eventually(10*time.Second, "the same entries on all nodes", func() bool {
 		var all []string
 		for _, n := range c.up {
 			all = append(all, fmt.Sprint(n.journal.all()))
@@ -157,7 +157,7 @@ func (c *cluster) together() {
 // snapshot lets a node take a snapshot. The node keeps no entry that the snapshot covers.
 func (c *cluster) snapshot(n *node) {
 	c.t.Helper()
-	c.within(time.Second, "all applied", func() bool { return n.AppliedIndex() == n.LastIndex() })
+	c.eventually(time.Second, "all applied", func() bool { return n.AppliedIndex() == n.LastIndex() })
 	if err := n.Snapshot(); err != nil {
 		c.t.Fatal(err)
 	}
@@ -170,10 +170,10 @@ func header(id raft.ServerID) raft.RPCHeader {
 
 // journal is a raft.FSM that keeps what it applies.
 type journal struct {
-	mu      sync.Mutex
-	entries []string
-	back    bool            // a snapshot had less than what was applied, or something else
-	held    <-chan struct{} // its snapshots are not written before it is closed; may be nil
+	mu        sync.Mutex
+	entries   []string
+	regressed bool            // a snapshot had less than what was applied, or something else
+	held      <-chan struct{} // its snapshots are not written before it is closed; may be nil
 }
 
 func (j *journal) all() []string {
@@ -189,7 +189,7 @@ func (j *journal) Apply(l *raft.Log) any {
 	return nil
 }
 
-func (j *journal) Snapshot() (raft.FSMSnapshot, error) { return saved{j.all(), j.held}, nil }
+func (j *journal) Snapshot() (raft.FSMSnapshot, error) { return journalSnapshot{j.all(), j.held}, nil }
 
 func (j *journal) Restore(from io.ReadCloser) error {
 	j.mu.Lock()
@@ -197,16 +197,16 @@ func (j *journal) Restore(from io.ReadCloser) error {
 	was := j.entries
 	j.entries = nil
 	err := json.NewDecoder(from).Decode(&j.entries)
-	j.back = j.back || len(j.entries) < len(was) || !slices.Equal(j.entries[:len(was)], was)
+	j.regressed = j.regressed || len(j.entries) < len(was) || !slices.Equal(j.entries[:len(was)], was)
 	return err
 }
 
-type saved struct {
+type journalSnapshot struct {
 	entries []string
 	held    <-chan struct{}
 }
 
-func (s saved) Persist(sink raft.SnapshotSink) error {
+func (s journalSnapshot) Persist(sink raft.SnapshotSink) error {
 	if s.held != nil {
 		<-s.held
 	}
@@ -216,4 +216,4 @@ func (s saved) Persist(sink raft.SnapshotSink) error {
 	return sink.Close()
 }
 
-func (saved) Release() {}
+func (journalSnapshot) Release() {}

@@ -23,7 +23,7 @@ import (
 
 func TestAppendsAreNotPipelined(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := start(t, 2)
+		c := startCluster(t, 2)
 		p, err := c.up["a"].transport.AppendEntriesPipeline("b", "b")
 		if !errors.Is(err, raft.ErrPipelineReplicationNotSupported) {
 			t.Errorf("a pipeline: got %v, %v, want none", p, err)
@@ -35,18 +35,18 @@ func TestAppendsAreNotPipelined(t *testing.T) {
 func depose(t *testing.T, leader, successor *node) {
 	t.Helper()
 	heartbeat := raft.AppendEntriesRequest{RPCHeader: header(successor.id), Term: leader.CurrentTerm() + 1}
-	var answer raft.AppendEntriesResponse
-	err := successor.transport.NetworkTransport.AppendEntries(leader.id, leader.transport.self, &heartbeat, &answer)
-	if err != nil || !answer.Success {
-		t.Fatalf("heartbeat of a new leader: %+v, %v", answer, err)
+	var resp raft.AppendEntriesResponse
+	err := successor.transport.NetworkTransport.AppendEntries(leader.id, leader.transport.self, &heartbeat, &resp)
+	if err != nil || !resp.Success {
+		t.Fatalf("heartbeat of a new leader: %+v, %v", resp, err)
 	}
 }
 
 // If the old leader appends an entry in its successor's term, the logs differ for ever.
-func TestADeposedLeaderAppendsNothing(t *testing.T) {
+func TestDeposedLeaderAppendsNothing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := start(t, 3)
-		leader := c.lead()
+		c := startCluster(t, 3)
+		leader := c.leader()
 		last := leader.LastIndex()
 		depose(t, leader, c.others(leader)[0])
 		if err := leader.Apply(nil, time.Second).Error(); err == nil {
@@ -59,13 +59,13 @@ func TestADeposedLeaderAppendsNothing(t *testing.T) {
 }
 
 // The log of a deposed leader may have entries of its own and of its successor.
-func TestADeposedLeaderSendsNothing(t *testing.T) {
+func TestDeposedLeaderSendsNothing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := start(t, 3)
-		leader := c.lead()
+		c := startCluster(t, 3)
+		leader := c.leader()
 		successor, follower := c.others(leader)[0], c.others(leader)[1]
 		c.write(leader, "x")
-		c.together()
+		c.awaitConvergence()
 		term, last := leader.CurrentTerm(), follower.LastIndex()
 		mixture := raft.AppendEntriesRequest{
 			RPCHeader: header(leader.id), Term: term, PrevLogEntry: last, PrevLogTerm: term,
@@ -79,7 +79,7 @@ func TestADeposedLeaderSendsNothing(t *testing.T) {
 	})
 }
 
-func TestAFollowerCommitsWhatItSharesWithTheLeader(t *testing.T) {
+func TestCommitIndexIsLimitedToLastNewEntry(t *testing.T) {
 	entries := []*raft.Log{{Index: 6}, {Index: 7}}
 	for _, c := range []struct {
 		prev    uint64
@@ -102,24 +102,24 @@ func TestAFollowerCommitsWhatItSharesWithTheLeader(t *testing.T) {
 
 // A node may have an old configuration, in which the candidate is not a voter. Raft would refuse its vote. If
 // the vote is needed for a majority, no leader could be elected any more.
-func TestAVoteDoesNotGoByTheConfigurationOfTheVoter(t *testing.T) {
+func TestVoteIgnoresStaleConfiguration(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := start(t, 3)
-		leader := c.lead()
-		from, asked := c.others(leader)[0], c.others(leader)[1]
-		c.net.Split(asked.transport.self)
-		c.within(10*time.Second, "no leader", func() bool { _, id := asked.LeaderWithID(); return id == "" })
+		c := startCluster(t, 3)
+		leader := c.leader()
+		from, voter := c.others(leader)[0], c.others(leader)[1]
+		c.net.Split(voter.transport.self)
+		c.eventually(10*time.Second, "no leader", func() bool { _, id := voter.LeaderWithID(); return id == "" })
 		c.net.Heal()
 		c.net.Split(leader.transport.self)
-		term, last := asked.CurrentTerm()+5, asked.LastIndex()+100
+		term, last := voter.CurrentTerm()+5, voter.LastIndex()+100
 		var before raft.RequestPreVoteResponse
-		err := from.transport.RequestPreVote(asked.id, asked.transport.self, &raft.RequestPreVoteRequest{
+		err := from.transport.RequestPreVote(voter.id, voter.transport.self, &raft.RequestPreVoteRequest{
 			RPCHeader: header("stranger"), Term: term, LastLogIndex: last, LastLogTerm: term - 1}, &before)
 		if err != nil || !before.Granted {
 			t.Errorf("pre-vote: %+v, %v", before, err)
 		}
 		var vote raft.RequestVoteResponse
-		err = from.transport.RequestVote(asked.id, asked.transport.self, &raft.RequestVoteRequest{
+		err = from.transport.RequestVote(voter.id, voter.transport.self, &raft.RequestVoteRequest{
 			RPCHeader: header("stranger"), Term: term, LastLogIndex: last, LastLogTerm: term - 1}, &vote)
 		if err != nil || !vote.Granted {
 			t.Errorf("vote: %+v, %v", vote, err)
@@ -128,24 +128,24 @@ func TestAVoteDoesNotGoByTheConfigurationOfTheVoter(t *testing.T) {
 }
 
 // Two of five voters are gone, and one of them is the leader. So each of the others is needed.
-func TestTheFirstToMissTheLeaderIsElected(t *testing.T) {
+func TestElectionDoesNotWaitForSlowestVoter(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := start(t, 5)
+		c := startCluster(t, 5)
 		const rounds = 24
 		var took []time.Duration
 		for round := range rounds {
-			leader := c.lead()
+			leader := c.leader()
 			c.write(leader, fmt.Sprint(round))
-			c.together()
+			c.awaitConvergence()
 			time.Sleep(time.Second + time.Duration(round)*97*time.Millisecond)
 			left := c.others(leader)[1:]
-			began := time.Now()
+			start := time.Now()
 			c.net.Split(leader.transport.self)
 			c.net.Split(c.others(leader)[0].transport.self)
-			c.within(time.Minute, "another leader", func() bool {
+			c.eventually(time.Minute, "another leader", func() bool {
 				return slices.ContainsFunc(left, func(n *node) bool { return n.State() == raft.Leader })
 			})
-			took = append(took, time.Since(began))
+			took = append(took, time.Since(start))
 			c.net.Heal()
 		}
 		slices.Sort(took)
@@ -157,50 +157,50 @@ func TestTheFirstToMissTheLeaderIsElected(t *testing.T) {
 }
 
 // A node that does not hear the leader cannot depose it while the others hear it.
-func TestALeaderThatIsHeardIsNotVotedOut(t *testing.T) {
+func TestLeaderWithQuorumIsNotDisrupted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := start(t, 5)
-		leader := c.lead()
-		term, blind := leader.CurrentTerm(), c.others(leader)[0]
-		c.net.Cut(leader.transport.self, blind.transport.self, true)
-		c.within(10*time.Second, "one that stands for election", func() bool { return blind.State() == raft.Candidate })
+		c := startCluster(t, 5)
+		leader := c.leader()
+		term, isolated := leader.CurrentTerm(), c.others(leader)[0]
+		c.net.Cut(leader.transport.self, isolated.transport.self, true)
+		c.eventually(10*time.Second, "one that stands for election", func() bool { return isolated.State() == raft.Candidate })
 		time.Sleep(time.Minute)
-		if now := leader.CurrentTerm(); c.lead() != leader || now != term {
-			t.Errorf("term %d, led by %s; want still term %d, led by %s", now, c.lead().id, term, leader.id)
+		if now := leader.CurrentTerm(); c.leader() != leader || now != term {
+			t.Errorf("term %d, led by %s; want still term %d, led by %s", now, c.leader().id, term, leader.id)
 		}
 	})
 }
 
 // After the highest possible term there could be no leader any more.
-func TestNobodyCallsTheLastTerm(t *testing.T) {
+func TestMaxTermIsRejected(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := start(t, 3)
-		leader := c.lead()
+		c := startCluster(t, 3)
+		leader := c.leader()
 		from, last := c.others(leader)[0], ^uint64(0)
-		for _, asked := range []*node{leader, c.others(leader)[1]} {
-			at := asked.transport.self
+		for _, voter := range []*node{leader, c.others(leader)[1]} {
+			at := voter.transport.self
 			vote := raft.RequestVoteRequest{RPCHeader: header("a"), Term: last, LastLogTerm: last, LastLogIndex: last, LeadershipTransfer: true}
-			if err := from.transport.client(asked.id).RequestVote(asked.id, at, &vote, new(raft.RequestVoteResponse)); err == nil {
-				t.Errorf("%s answers a call for a vote in the last term", asked.id)
+			if err := from.transport.client(voter.id).RequestVote(voter.id, at, &vote, new(raft.RequestVoteResponse)); err == nil {
+				t.Errorf("%s answers a call for a vote in the last term", voter.id)
 			}
 			entries := raft.AppendEntriesRequest{RPCHeader: header("a"), Term: last}
-			if err := from.transport.client(asked.id).AppendEntries(asked.id, at, &entries, new(raft.AppendEntriesResponse)); err == nil {
-				t.Errorf("%s answers an append in the last term", asked.id)
+			if err := from.transport.client(voter.id).AppendEntries(voter.id, at, &entries, new(raft.AppendEntriesResponse)); err == nil {
+				t.Errorf("%s answers an append in the last term", voter.id)
 			}
 		}
-		c.write(c.lead(), "on")
-		c.together()
+		c.write(c.leader(), "on")
+		c.awaitConvergence()
 	})
 }
 
 // If a crash interrupts the storing of a vote, the vote does not count. Otherwise the candidate of an earlier
 // term would get it without a check of its log.
-func TestAVoteThatWasCutShortIsForNobody(t *testing.T) {
+func TestVoteTornByCrashIsVoid(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := start(t, 3)
-		leader := c.lead()
+		c := startCluster(t, 3)
+		leader := c.leader()
 		c.write(leader, "x", "y")
-		c.together()
+		c.awaitConvergence()
 		former, voter := c.others(leader)[0], c.others(leader)[1]
 		term := leader.CurrentTerm() + 5
 		c.net.Split(voter.transport.self)
@@ -213,27 +213,27 @@ func TestAVoteThatWasCutShortIsForNobody(t *testing.T) {
 		}
 		c.start(voter.id)
 		c.net.Heal()
-		var answer raft.RequestVoteResponse
+		var resp raft.RequestVoteResponse
 		err := former.transport.RequestVote(voter.id, voter.transport.self, &raft.RequestVoteRequest{
-			RPCHeader: header(former.id), Term: term, LastLogIndex: 1, LastLogTerm: 1, LeadershipTransfer: true}, &answer)
-		if err != nil || answer.Granted {
-			t.Errorf("a vote for a node whose log ends before the voter's: %+v, %v", answer, err)
+			RPCHeader: header(former.id), Term: term, LastLogIndex: 1, LastLogTerm: 1, LeadershipTransfer: true}, &resp)
+		if err != nil || resp.Granted {
+			t.Errorf("a vote for a node whose log ends before the voter's: %+v, %v", resp, err)
 		}
 	})
 }
 
 // After a node gets a snapshot, its log is empty, because its old entries may never have been committed.
-func TestASnapshotOfTheLeaderTakesThePlaceOfTheLog(t *testing.T) {
+func TestSnapshotFromLeaderReplacesLog(t *testing.T) {
 	for _, crash := range []bool{false, true} {
 		t.Run(fmt.Sprintf("crash before the old log was deleted %v", crash), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				c := start(t, 3)
-				leader := c.lead()
+				c := startCluster(t, 3)
+				leader := c.leader()
 				follower := c.others(leader)[0]
 				c.write(leader, "1", "2", "3")
-				c.together()
+				c.awaitConvergence()
 				c.stop(follower.id)
-				c.keep = 2
+				c.trailingLogs = 2
 				var before []*raft.Log
 				for i := uint64(1); i <= follower.LastIndex(); i++ {
 					before = append(before, new(raft.Log))
@@ -246,7 +246,7 @@ func TestASnapshotOfTheLeaderTakesThePlaceOfTheLog(t *testing.T) {
 				for range 2 {
 					c.start(follower.id)
 					c.write(leader, "more")
-					c.together()
+					c.awaitConvergence()
 					meta, _, err := follower.store.snapshot()
 					first, _, err2 := follower.store.indexRange()
 					if err != nil || err2 != nil || meta == nil || first <= meta.Index {
@@ -264,8 +264,8 @@ func TestASnapshotOfTheLeaderTakesThePlaceOfTheLog(t *testing.T) {
 	}
 }
 
-// snapshotCall returns the call with which a leader sends a snapshot of that size, up to that entry.
-func snapshotCall(from *node, size int, last uint64) *raft.InstallSnapshotRequest {
+// snapshotRequest returns the call with which a leader sends a snapshot of that size, up to that entry.
+func snapshotRequest(from *node, size int, last uint64) *raft.InstallSnapshotRequest {
 	c := from.GetConfiguration()
 	return &raft.InstallSnapshotRequest{
 		RPCHeader: header(from.id), SnapshotVersion: raft.SnapshotVersionMax,
@@ -276,35 +276,35 @@ func snapshotCall(from *node, size int, last uint64) *raft.InstallSnapshotReques
 
 // A snapshot may arrive late, because its stream stood still. In the meantime the leader has sent it again on
 // another stream, and the entries after it, too. Then the late snapshot must not replace them.
-func TestALateSnapshotIsNotInstalled(t *testing.T) {
+func TestStaleSnapshotIsNotInstalled(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := start(t, 3)
-		leader := c.lead()
+		c := startCluster(t, 3)
+		leader := c.leader()
 		follower := c.others(leader)[0]
 		c.write(leader, "1", "2")
-		c.together()
+		c.awaitConvergence()
 		content, last := []byte(`["1","2"]`), leader.AppliedIndex()
 		c.write(leader, "3", "4")
-		c.together()
-		var answer raft.InstallSnapshotResponse
+		c.awaitConvergence()
+		var resp raft.InstallSnapshotResponse
 		err := leader.transport.InstallSnapshot(follower.id, follower.transport.self,
-			snapshotCall(leader, len(content), last), &answer, bytes.NewReader(content))
-		if now := follower.journal.all(); err != nil || !answer.Success || len(now) != 4 {
-			t.Errorf("answer %+v, %v; the follower has %v", answer, err, now)
+			snapshotRequest(leader, len(content), last), &resp, bytes.NewReader(content))
+		if now := follower.journal.all(); err != nil || !resp.Success || len(now) != 4 {
+			t.Errorf("answer %+v, %v; the follower has %v", resp, err, now)
 		}
 		c.write(leader, "5")
-		c.together()
+		c.awaitConvergence()
 	})
 }
 
 // A node may be writing a snapshot of its own when it gets a newer one from the leader.
-func TestAnOldSnapshotDoesNotReplaceANewOne(t *testing.T) {
+func TestLocalSnapshotDoesNotReplaceNewerOne(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := start(t, 3)
-		leader := c.lead()
+		c := startCluster(t, 3)
+		leader := c.leader()
 		follower := c.others(leader)[0]
 		c.write(leader, "1", "2")
-		c.together()
+		c.awaitConvergence()
 		c.net.Split(follower.transport.self)
 		written, taken := make(chan struct{}), make(chan struct{})
 		follower.journal.held = written
@@ -319,32 +319,32 @@ func TestAnOldSnapshotDoesNotReplaceANewOne(t *testing.T) {
 		time.Sleep(5 * time.Second)
 		close(written)
 		<-taken
-		c.together()
-		c.write(c.lead(), "6")
-		c.together()
+		c.awaitConvergence()
+		c.write(c.leader(), "6")
+		c.awaitConvergence()
 		c.stop(follower.id)
 		c.start(follower.id)
-		c.write(c.lead(), "7")
-		c.together()
+		c.write(c.leader(), "7")
+		c.awaitConvergence()
 	})
 }
 
-// full is a store that keeps nothing more.
-type full struct{ *raft.InmemStore }
+// fullStore is a store that keeps nothing more.
+type fullStore struct{ *raft.InmemStore }
 
-func (full) Set(_, _ []byte) error { return errors.New("no space") }
+func (fullStore) Set(_, _ []byte) error { return errors.New("no space") }
 
 // After a failed write, Raft never says what became of the snapshot.
-func TestASnapshotThatCannotBeStoredEndsWithTheNode(t *testing.T) {
-	c := start(t, 1)
-	n := c.lead()
+func TestSnapshotReturnsOnCloseAfterStoreFailure(t *testing.T) {
+	c := startCluster(t, 1)
+	n := c.leader()
 	c.write(n, "1")
-	told := make(chan error, 1)
-	n.store.fatal = func(err error) { told <- err }
-	n.store.inner = full{n.store.inner.(*raft.InmemStore)}
+	fatalErr := make(chan error, 1)
+	n.store.fatal = func(err error) { fatalErr <- err }
+	n.store.inner = fullStore{n.store.inner.(*raft.InmemStore)}
 	ended := make(chan error, 1)
 	go func() { ended <- n.Snapshot() }()
-	<-told
+	<-fatalErr
 	c.stop(n.id)
 	select {
 	case err := <-ended:
@@ -356,13 +356,13 @@ func TestASnapshotThatCannotBeStoredEndsWithTheNode(t *testing.T) {
 	}
 }
 
-// stalled is a snapshot whose end does not come before release is closed.
-type stalled struct {
+// stalledReader is a snapshot whose end does not come before release is closed.
+type stalledReader struct {
 	start   io.Reader
 	release chan struct{}
 }
 
-func (s *stalled) Read(b []byte) (int, error) {
+func (s *stalledReader) Read(b []byte) (int, error) {
 	n, err := s.start.Read(b)
 	if err == io.EOF {
 		<-s.release
@@ -372,22 +372,22 @@ func (s *stalled) Read(b []byte) (int, error) {
 
 // The network may fail while a leader sends a snapshot. Then the stream stays open, and the others must elect
 // another leader.
-func TestASnapshotThatStopsHalfwayHoldsNobodyUp(t *testing.T) {
+func TestStalledSnapshotDoesNotBlockElection(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := start(t, 3)
-		leader := c.lead()
+		c := startCluster(t, 3)
+		leader := c.leader()
 		follower := c.others(leader)[0]
 		const size = 1 << 20
-		call := snapshotCall(leader, size, leader.AppliedIndex()+10)
+		call := snapshotRequest(leader, size, leader.AppliedIndex()+10)
 		sender := raft.NewNetworkTransport(c.net.Listen("sender"), 1, 5*time.Second, t.Output())
-		halfway := &stalled{bytes.NewReader(make([]byte, size/2)), make(chan struct{})}
+		halfway := &stalledReader{bytes.NewReader(make([]byte, size/2)), make(chan struct{})}
 		sent := make(chan error)
 		go func() {
 			sent <- sender.InstallSnapshot(follower.id, follower.transport.self, call, new(raft.InstallSnapshotResponse), halfway)
 		}()
 		synctest.Wait()
 		c.stop(leader.id)
-		c.write(c.lead(), "without the old leader")
+		c.write(c.leader(), "without the old leader")
 		close(halfway.release)
 		if err := <-sent; err == nil {
 			t.Error("half of a snapshot was installed")
@@ -399,31 +399,31 @@ func TestASnapshotThatStopsHalfwayHoldsNobodyUp(t *testing.T) {
 }
 
 // The first entry after a leader's snapshot may never have been committed. It must be possible to replace it.
-func TestAnEntryAfterASnapshotIsReplaced(t *testing.T) {
+func TestUncommittedEntryAfterSnapshotIsReplaced(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := start(t, 5)
-		leader := c.lead()
+		c := startCluster(t, 5)
+		leader := c.leader()
 		follower, other := c.others(leader)[0], c.others(leader)[1]
 		c.net.Split(follower.transport.self)
 		c.write(leader, "1", "2", "3")
 		c.snapshot(leader)
 		c.net.Heal()
-		c.together()
+		c.awaitConvergence()
 		if last, err := follower.store.LastIndex(); err != nil || last != 0 {
 			t.Fatalf("the follower was given entries up to %d, not only the snapshot (%v)", last, err)
 		}
 		c.net.Split(leader.transport.self, follower.transport.self)
 		last := follower.LastIndex()
 		leader.Apply([]byte("lost"), time.Second)
-		c.within(time.Second, "an entry that is not committed", func() bool { return follower.LastIndex() > last })
-		c.within(10*time.Second, "another leader", func() bool {
+		c.eventually(time.Second, "an entry that is not committed", func() bool { return follower.LastIndex() > last })
+		c.eventually(10*time.Second, "another leader", func() bool {
 			_, id := other.LeaderWithID()
 			return id != "" && id != leader.id
 		})
 		_, id := other.LeaderWithID()
 		c.write(c.up[id], "kept")
 		c.net.Heal()
-		c.together()
+		c.awaitConvergence()
 		if all := follower.journal.all(); !slices.Equal(all, []string{"1", "2", "3", "kept"}) {
 			t.Errorf("the follower has %v", all)
 		}
@@ -431,13 +431,13 @@ func TestAnEntryAfterASnapshotIsReplaced(t *testing.T) {
 }
 
 // If the chosen successor does not answer, the leader goes on leading.
-func TestALeaderWhoseSuccessorIsSilentGoesOn(t *testing.T) {
+func TestHandoverToUnreachableVoterDoesNotBlockLeader(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := start(t, 3)
-		leader := c.lead()
+		c := startCluster(t, 3)
+		leader := c.leader()
 		successor := c.others(leader)[0]
 		c.write(leader, "1")
-		c.together()
+		c.awaitConvergence()
 		c.net.Split(successor.transport.self)
 		c.write(leader, "2")
 		for range 3 {
@@ -446,24 +446,24 @@ func TestALeaderWhoseSuccessorIsSilentGoesOn(t *testing.T) {
 		}
 		c.write(leader, "3")
 		c.net.Heal()
-		c.together()
-		c.within(time.Minute, "handed over", func() bool { return leader.HandOver(successor.id) })
-		c.within(2*time.Second, "the successor leads", func() bool { return successor.State() == raft.Leader })
+		c.awaitConvergence()
+		c.eventually(time.Minute, "handed over", func() bool { return leader.HandOver(successor.id) })
+		c.eventually(2*time.Second, "the successor leads", func() bool { return successor.State() == raft.Leader })
 	})
 }
 
 // A node that comes back after a while must not wait for the leader's next try.
-func TestANodeThatWasAwayForLongHearsSoon(t *testing.T) {
+func TestFollowerCatchesUpSoonAfterOutage(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := start(t, 3)
+		c := startCluster(t, 3)
 		for _, away := range []time.Duration{time.Second, 20 * time.Second, 2 * time.Minute, 10 * time.Minute} {
-			leader := c.lead()
+			leader := c.leader()
 			id := c.others(leader)[0].id
 			c.stop(id)
 			c.write(leader, fmt.Sprint("without it for ", away))
 			time.Sleep(away)
 			c.start(id)
-			c.within(2*time.Second, fmt.Sprint("caught up after ", away), func() bool {
+			c.eventually(2*time.Second, fmt.Sprint("caught up after ", away), func() bool {
 				return len(c.up[id].journal.all()) == len(leader.journal.all())
 			})
 		}
@@ -471,17 +471,17 @@ func TestANodeThatWasAwayForLongHearsSoon(t *testing.T) {
 }
 
 // Raft itself keeps idle streams to a server for ever.
-func TestNothingStaysOpenToAServerThatHasLeft(t *testing.T) {
+func TestStreamsToRemovedServerAreClosed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := start(t, 4)
-		first := c.lead()
+		c := startCluster(t, 4)
+		first := c.leader()
 		second, leaver := c.others(first)[0], c.others(first)[1]
 		c.write(first, "1")
-		c.together()
-		c.within(time.Minute, "handed over", func() bool { return first.HandOver(second.id) })
-		c.within(time.Minute, "another leader", func() bool { return second.State() == raft.Leader })
+		c.awaitConvergence()
+		c.eventually(time.Minute, "handed over", func() bool { return first.HandOver(second.id) })
+		c.eventually(time.Minute, "another leader", func() bool { return second.State() == raft.Leader })
 		c.write(second, "2")
-		c.together()
+		c.awaitConvergence()
 		if err := second.RemoveServer(leaver.id, 0, time.Second).Error(); err != nil {
 			t.Fatal(err)
 		}
@@ -502,11 +502,11 @@ func TestNothingStaysOpenToAServerThatHasLeft(t *testing.T) {
 			}
 		}
 		c.write(second, "3")
-		c.together()
+		c.awaitConvergence()
 	})
 }
 
-func TestAVoteGoesPastDeadStreams(t *testing.T) {
+func TestVoteRequestRetriesOnDeadStreams(t *testing.T) {
 	for _, c := range []struct {
 		name  string
 		fails int
@@ -535,14 +535,14 @@ func TestAVoteGoesPastDeadStreams(t *testing.T) {
 	}
 }
 
-func TestTheOnlyVoterIsElectedAtOnce(t *testing.T) {
+func TestSoleVoterIsElectedImmediately(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		began := time.Now()
-		c := start(t, 1)
+		start := time.Now()
+		c := startCluster(t, 1)
 		c.stop("a")
 		c.start("a")
-		c.lead()
-		if took := time.Since(began); took > 50*time.Millisecond {
+		c.leader()
+		if took := time.Since(start); took > 50*time.Millisecond {
 			t.Errorf("two elections took %v", took)
 		}
 	})
@@ -552,7 +552,7 @@ var seed = flag.Uint64("seed", 0, "of the test of short logs; 0: a new one each 
 
 // The nodes write, are cut off alone or in pairs, take snapshots and start again. They keep no entry that a
 // snapshot covers.
-func TestNodesStayTheSameWhereLogsAreShort(t *testing.T) {
+func TestNodesConvergeWithoutTrailingLogs(t *testing.T) {
 	seed := cmp.Or(*seed, rand.Uint64())
 	t.Logf("-seed %d", seed)
 	random := rand.New(rand.NewPCG(seed, 600))
@@ -561,10 +561,10 @@ func TestNodesStayTheSameWhereLogsAreShort(t *testing.T) {
 		steps = 300
 	}
 	synctest.Test(t, func(t *testing.T) {
-		c := start(t, 5)
+		c := startCluster(t, 5)
 		pick := func() *node { return c.up[raft.ServerID(rune('a'+random.IntN(5)))] }
 		expect := func(n *node) {
-			if n.journal.back {
+			if n.journal.regressed {
 				t.Errorf("node %s went back", n.id)
 			}
 		}
@@ -593,17 +593,17 @@ func TestNodesStayTheSameWhereLogsAreShort(t *testing.T) {
 			time.Sleep(time.Duration(random.IntN(600)) * time.Millisecond)
 		}
 		c.net.Heal()
-		c.within(time.Minute, "an entry is committed", func() bool {
-			return c.lead().Apply([]byte("last"), time.Second).Error() == nil
+		c.eventually(time.Minute, "an entry is committed", func() bool {
+			return c.leader().Apply([]byte("last"), time.Second).Error() == nil
 		})
-		c.together()
+		c.awaitConvergence()
 		for _, n := range c.up {
 			expect(n)
 		}
 	})
 }
 
-func TestTheLogOfANodeThatStopsAlarmsNobody(t *testing.T) {
+func TestLoggerDropsShutdownErrors(t *testing.T) {
 	var text strings.Builder
 	log := NewLogger(slog.New(slog.NewTextHandler(&text, nil)))
 	log.Error("failed to decode incoming command", "error", raft.ErrTransportShutdown)

@@ -21,8 +21,8 @@ func noFatal(t *testing.T) func(error) {
 	return func(err error) { t.Errorf("fatal: %v", err) }
 }
 
-// filled returns the path of a store with entries 51 to 100, a snapshot up to entry 60, and a vote.
-func filled(t *testing.T) string {
+// populatedStore returns the path of a store with entries 51 to 100, a snapshot up to entry 60, and a vote.
+func populatedStore(t *testing.T) string {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "raft.db")
 	s, err := OpenStore(path, noFatal(t))
@@ -48,8 +48,8 @@ func filled(t *testing.T) string {
 	return path
 }
 
-// open starts Raft on a store, and returns the error.
-func open(t *testing.T, path string) error {
+// startOnStore starts Raft on a store, and returns the error.
+func startOnStore(t *testing.T, path string) error {
 	t.Helper()
 	s, err := OpenStore(path, noFatal(t))
 	if err != nil {
@@ -63,12 +63,12 @@ func open(t *testing.T, path string) error {
 }
 
 // If one stored bit is flipped, the node notices it when it reads the data.
-func TestDamageIsAnError(t *testing.T) {
-	if err := open(t, filled(t)); err != nil {
+func TestStoreDetectsBitFlips(t *testing.T) {
+	if err := startOnStore(t, populatedStore(t)); err != nil {
 		t.Fatalf("undamaged: %v", err)
 	}
 	for _, text := range []string{"command 80", `["state"]`, `"Index":60`, "CurrentTerm"} {
-		path := filled(t)
+		path := populatedStore(t)
 		content, err := os.ReadFile(path)
 		if err != nil {
 			t.Fatal(err)
@@ -88,27 +88,27 @@ func TestDamageIsAnError(t *testing.T) {
 		if err := os.WriteFile(path, content, 0o600); err != nil {
 			t.Fatal(err)
 		}
-		if err := open(t, path); !errors.Is(err, ErrDamaged) {
+		if err := startOnStore(t, path); !errors.Is(err, ErrDamaged) {
 			t.Errorf("a bit of %q flipped: %v, want %v", text, err, ErrDamaged)
 		}
 	}
 }
 
-func TestAFileThatIsCutShortIsAnError(t *testing.T) {
+func TestStoreDetectsTruncatedFile(t *testing.T) {
 	for _, size := range []int64{100, 5000, 1 << 14} {
-		path := filled(t)
+		path := populatedStore(t)
 		if err := os.Truncate(path, size); err != nil {
 			t.Fatal(err)
 		}
-		if err := open(t, path); err == nil {
+		if err := startOnStore(t, path); err == nil {
 			t.Errorf("cut to %d bytes: opened", size)
 		}
 	}
 }
 
 // Raft panics if entries are missing between the snapshot and the log.
-func TestAGapBehindTheSnapshotIsAnError(t *testing.T) {
-	path := filled(t)
+func TestStoreDetectsGapAfterSnapshot(t *testing.T) {
+	path := populatedStore(t)
 	s, err := OpenStore(path, noFatal(t))
 	if err != nil {
 		t.Fatal(err)
@@ -116,13 +116,13 @@ func TestAGapBehindTheSnapshotIsAnError(t *testing.T) {
 	if err := errors.Join(s.DeleteRange(51, 70), s.Close()); err != nil {
 		t.Fatal(err)
 	}
-	if err := open(t, path); !errors.Is(err, ErrDamaged) {
+	if err := startOnStore(t, path); !errors.Is(err, ErrDamaged) {
 		t.Errorf("got %v, want %v", err, ErrDamaged)
 	}
 }
 
-func TestAFileIsOpenedOnce(t *testing.T) {
-	path := filled(t)
+func TestStoreLocksItsFile(t *testing.T) {
+	path := populatedStore(t)
 	s, err := OpenStore(path, noFatal(t))
 	if err != nil {
 		t.Fatal(err)
@@ -133,34 +133,34 @@ func TestAFileIsOpenedOnce(t *testing.T) {
 	}
 }
 
-// failing is a store that fails, or hangs until the test ends it.
-type failing struct {
+// failingStore is a store that fails, or hangs until the test ends it.
+type failingStore struct {
 	*raft.InmemStore
 	hang chan struct{}
 }
 
-func (f failing) StoreLogs([]*raft.Log) error {
+func (f failingStore) StoreLogs([]*raft.Log) error {
 	if f.hang != nil {
 		<-f.hang
 	}
 	return errors.New("broken")
 }
 
-func (failing) GetLog(uint64, *raft.Log) error { return errors.New("broken") }
+func (failingStore) GetLog(uint64, *raft.Log) error { return errors.New("broken") }
 
-func TestAWriteThatHangsIsFatal(t *testing.T) {
+func TestStoreWriteStallIsFatal(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var told atomic.Pointer[error]
-		s := NewMemoryStore(func(err error) { told.Store(&err) })
+		var fatalErr atomic.Pointer[error]
+		s := NewMemoryStore(func(err error) { fatalErr.Store(&err) })
 		hang := make(chan struct{})
-		s.inner = failing{raft.NewInmemStore(), hang}
+		s.inner = failingStore{raft.NewInmemStore(), hang}
 		go s.StoreLog(&raft.Log{})
 		time.Sleep(9 * time.Second)
-		if told.Load() != nil {
-			t.Errorf("after 9 s: %v", *told.Load())
+		if fatalErr.Load() != nil {
+			t.Errorf("after 9 s: %v", *fatalErr.Load())
 		}
 		time.Sleep(2 * time.Second)
-		if err := told.Load(); err == nil || !errors.Is(*err, errWriteStalled) {
+		if err := fatalErr.Load(); err == nil || !errors.Is(*err, errWriteStalled) {
 			t.Error("after 11 s nobody was told")
 		}
 		close(hang)
@@ -168,14 +168,14 @@ func TestAWriteThatHangsIsFatal(t *testing.T) {
 }
 
 // Raft would go on after a failed write, and panic after a failed read.
-func TestWhatFailsEndsTheNodeAndNotTheProcess(t *testing.T) {
+func TestStoreFailureCallsFatalAndNeverReturnsToRaft(t *testing.T) {
 	for name, do := range map[string]func(*Store) error{
 		"read":  func(s *Store) error { return s.GetLog(1, new(raft.Log)) },
 		"write": func(s *Store) error { return s.StoreLog(&raft.Log{}) },
 	} {
-		told := 0
-		s := NewMemoryStore(func(error) { told++ })
-		s.inner = failing{InmemStore: raft.NewInmemStore()}
+		fatalErr := 0
+		s := NewMemoryStore(func(error) { fatalErr++ })
+		s.inner = failingStore{InmemStore: raft.NewInmemStore()}
 		s.started.Store(true)
 		ended := make(chan struct{})
 		go func() {
@@ -183,14 +183,14 @@ func TestWhatFailsEndsTheNodeAndNotTheProcess(t *testing.T) {
 			t.Errorf("%s: Raft was told: %v", name, do(s))
 		}()
 		<-ended
-		if told != 1 {
-			t.Errorf("%s: fatal was told %d times", name, told)
+		if fatalErr != 1 {
+			t.Errorf("%s: fatal was told %d times", name, fatalErr)
 		}
 	}
 }
 
 // Raft compacts its log outside of its main loop, which may have emptied the log just before.
-func TestALogThatIsEmptyCanBeCut(t *testing.T) {
+func TestStoreDeleteRangeIgnoresMissingEntries(t *testing.T) {
 	s := NewMemoryStore(noFatal(t))
 	for i := uint64(1); i <= 10; i++ {
 		if err := s.StoreLog(&raft.Log{Index: i}); err != nil {
@@ -207,7 +207,7 @@ func TestALogThatIsEmptyCanBeCut(t *testing.T) {
 }
 
 // Raft lists snapshots while it writes one.
-func TestASnapshotIsThereOnceItIsWhole(t *testing.T) {
+func TestStoreListsOnlyCompleteSnapshots(t *testing.T) {
 	s := NewMemoryStore(noFatal(t))
 	create := func(index uint64, text string) raft.SnapshotSink {
 		sink, err := s.Create(1, index, 1, raft.Configuration{}, 1, nil)

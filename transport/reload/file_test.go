@@ -8,7 +8,7 @@ import (
 	"testing"
 )
 
-func TestAFileIsReadAsWindowsSavesIt(t *testing.T) {
+func TestFileWithBOMOrUTF16(t *testing.T) {
 	for stored, want := range map[string]struct{ text, fault string }{
 		"a\r\nb":                    {"a\r\nb", ""},
 		"\uFEFFa":                   {"a", ""},

@@ -11,8 +11,8 @@ import (
 	"time"
 )
 
-// TestOnlyWhatSomebodyHasTakenAwayIsGone tells a file that is gone from one that the system cannot read now.
-func TestOnlyWhatSomebodyHasTakenAwayIsGone(t *testing.T) {
+// TestReloadTellsRemovedFileFromReadError tells a file that is gone from one that the system cannot read now.
+func TestReloadTellsRemovedFileFromReadError(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		path := filepath.Join(t.TempDir(), "file")
 		must := func(err error) {
@@ -45,7 +45,7 @@ func TestOnlyWhatSomebodyHasTakenAwayIsGone(t *testing.T) {
 		expect("it is gone", "", "nothing is there")
 		must(os.WriteFile(path, []byte("second"), 0o600))
 		expect("it is there again", "second", "")
-		if _, after, told := strings.Cut(log.String(), "nothing is there"); !told || !strings.Contains(after, "the changed file is valid again") {
+		if _, after, fatalErr := strings.Cut(log.String(), "nothing is there"); !fatalErr || !strings.Contains(after, "the changed file is valid again") {
 			t.Errorf("the log ends with a fault that is mended:\n%s", log.String())
 		}
 	})

@@ -9,13 +9,13 @@ import (
 
 const year = 365 * 24 * time.Hour
 
-func TestWhichTimeOfDayIsBelieved(t *testing.T) {
+func TestRawWallClockIsTrustedOnlyIfPlausible(t *testing.T) {
 	ran := time.Date(2026, time.December, 24, 10, 0, 0, 0, time.UTC) // last, as the store has it
 	for _, s := range []struct {
-		name     string
-		said     time.Duration // after ran
-		later    time.Duration // since the start
-		believed bool
+		name    string
+		said    time.Duration // after ran
+		later   time.Duration // since the start
+		trusted bool
 	}{
 		{"a short stop", time.Minute, 0, true},
 		{"a holiday", 20 * 24 * time.Hour, 0, true},
@@ -25,57 +25,57 @@ func TestWhichTimeOfDayIsBelieved(t *testing.T) {
 		{"an hour behind, and nobody sets it: it was ahead before", -time.Hour, probation, true},
 		{"behind all nodes", -50 * year, probation, false},
 	} {
-		passed := time.Duration(0)
-		c := New(func() time.Time { return ran.Add(s.said + passed) }, func() time.Duration { return passed })
+		elapsed := time.Duration(0)
+		c := New(func() time.Time { return ran.Add(s.said + elapsed) }, func() time.Duration { return elapsed })
 		c.raiseFloor(ran)
-		passed = s.later
-		want := ran.Add(passed)
-		if s.believed {
+		elapsed = s.later
+		want := ran.Add(elapsed)
+		if s.trusted {
 			want = want.Add(s.said)
 		}
-		if got, believed := c.evaluate(); !got.Equal(want) || believed != s.believed {
-			t.Errorf("%s: got %v, believed: %v; want %v, %v", s.name, got, believed, want, s.believed)
+		if got, trusted := c.evaluate(); !got.Equal(want) || trusted != s.trusted {
+			t.Errorf("%s: got %v, believed: %v; want %v, %v", s.name, got, trusted, want, s.trusted)
 		}
 	}
 }
 
 // A machine was minutes ahead when its node ran, and starts with the same clock. Then it is set right.
-func TestAClockThatIsSetBackIsNotWaitedFor(t *testing.T) {
+func TestStartupWaitEndsWhenClockStepsBack(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		begun := time.Now()
+		start := time.Now()
 		c := New(func() time.Time {
-			if time.Since(begun) < 5*time.Second {
+			if time.Since(start) < 5*time.Second {
 				return time.Now().Add(8 * time.Minute)
 			}
 			return time.Now()
-		}, func() time.Duration { return 20*time.Second + time.Since(begun) })
-		c.raiseFloor(begun.Add(10 * time.Minute))
+		}, func() time.Duration { return 20*time.Second + time.Since(start) })
+		c.raiseFloor(start.Add(10 * time.Minute))
 		c.AwaitSetting(t.Context(), slog.New(slog.DiscardHandler), func(string) {})
-		if took := time.Since(begun); took < 4*time.Second || took > 6*time.Second {
+		if took := time.Since(start); took < 4*time.Second || took > 6*time.Second {
 			t.Errorf("waited %v, want until the clock was set, after 5 s", took)
 		}
-		if now := c.Now(); now.Before(begun.Add(10 * time.Minute)) {
-			t.Errorf("the time went back by %v", begun.Add(10*time.Minute).Sub(now))
+		if now := c.Now(); now.Before(start.Add(10 * time.Minute)) {
+			t.Errorf("the time went back by %v", start.Add(10*time.Minute).Sub(now))
 		}
 	})
 }
 
 // The steady clock takes a system call, which would be a twentieth of a write.
-func TestEachWriteNeedNotReadTheSteadyClock(t *testing.T) {
-	passed, readings := time.Duration(0), 0
+func TestNowRarelyReadsMonotonicClock(t *testing.T) {
+	elapsed, readings := time.Duration(0), 0
 	set := time.Duration(0)
-	begun := time.Date(2026, time.December, 24, 10, 0, 0, 0, time.UTC)
-	c := New(func() time.Time { return begun.Add(set + passed) }, func() time.Duration { readings++; return passed })
-	for readings = 0; passed < time.Second; passed += 100 * time.Microsecond {
-		if got := c.Now(); !got.Equal(begun.Add(passed)) {
-			t.Fatalf("after %v: got %v", passed, got)
+	start := time.Date(2026, time.December, 24, 10, 0, 0, 0, time.UTC)
+	c := New(func() time.Time { return start.Add(set + elapsed) }, func() time.Duration { readings++; return elapsed })
+	for readings = 0; elapsed < time.Second; elapsed += 100 * time.Microsecond {
+		if got := c.Now(); !got.Equal(start.Add(elapsed)) {
+			t.Fatalf("after %v: got %v", elapsed, got)
 		}
 	}
 	if readings > 100 {
 		t.Errorf("10,000 questions in a second read the steady clock %d times, want 100", readings)
 	}
 	for _, set = range []time.Duration{-year, 9 * year} {
-		if got := c.Now(); got.Sub(begun.Add(passed)).Abs() > time.Second {
+		if got := c.Now(); got.Sub(start.Add(elapsed)).Abs() > time.Second {
 			t.Errorf("set by %v, it is believed at once: %v", set, got)
 		}
 	}

@@ -20,9 +20,9 @@ const (
 	anotherCluster partition.ClusterID = 2
 )
 
-// baggage returns a store with an old generation. It has partitions 0 to 3, each with the entries whose keys
+// oldStore returns a store with an old generation. It has partitions 0 to 3, each with the entries whose keys
 // fall into it.
-func baggage(t *testing.T, origin partition.Origin, entries ...partition.Entry) *storage.Store {
+func oldStore(t *testing.T, origin partition.Origin, entries ...partition.Entry) *storage.Store {
 	t.Helper()
 	s, err := storage.Open(storage.Options{Logger: slog.New(slog.DiscardHandler)})
 	if err != nil {
@@ -72,11 +72,11 @@ func entry(key string, stamp partition.Stamp, value string) partition.Entry {
 
 // sink takes what is imported.
 type sink struct {
-	mu   sync.Mutex
-	ops  []string
-	lose bool          // the cluster has a later record of everything
-	hold chan struct{} // if set, all writes but the ones to free wait until it is closed
-	free string
+	mu       sync.Mutex
+	ops      []string
+	hasNewer bool          // the cluster has a later record of everything
+	hold     chan struct{} // if set, all writes but the ones to free wait until it is closed
+	free     string
 }
 
 func (s *sink) write(ctx context.Context, op partition.Op) (partition.Outcome, partition.Info, error) {
@@ -91,7 +91,7 @@ func (s *sink) write(ctx context.Context, op partition.Op) (partition.Outcome, p
 	defer s.mu.Unlock()
 	kind := map[partition.OpKind]string{partition.OpImport: "put", partition.OpImportDelete: "delete"}[op.Kind]
 	s.ops = append(s.ops, fmt.Sprintf("%s %s=%s at %d", kind, op.Key, op.Value, op.Stamp))
-	return partition.Outcome{Failed: s.lose, Stamp: 1000}, partition.Info{}, nil
+	return partition.Outcome{Failed: s.hasNewer, Stamp: 1000}, partition.Info{}, nil
 }
 
 func (s *sink) got() []string {
@@ -112,7 +112,7 @@ func newTestImporter(t *testing.T, store *storage.Store, from storage.Generation
 	return im
 }
 
-func TestWhatIsImported(t *testing.T) {
+func TestImportSelectsRecordsByOrigin(t *testing.T) {
 	kept := partition.Origin{Cluster: formerCluster, Stamp: 100}
 	entries := []partition.Entry{entry("kept", 90, "v"), entry("own", 110, "v"), entry("late", 900, "v"), entry("gone", 120, ""), entry("gone before", 80, "")}
 	for _, tt := range []struct {
@@ -131,7 +131,7 @@ func TestWhatIsImported(t *testing.T) {
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			s := new(sink)
-			im := newTestImporter(t, baggage(t, tt.origin, entries...), tt.from, tt.into, s)
+			im := newTestImporter(t, oldStore(t, tt.origin, entries...), tt.from, tt.into, s)
 			if err := im.Run(t.Context()); err != nil {
 				t.Fatal(err)
 			}
@@ -142,8 +142,8 @@ func TestWhatIsImported(t *testing.T) {
 	}
 }
 
-func TestKeysThatTheClusterWroteLaterAreCountedAsLost(t *testing.T) {
-	im := newTestImporter(t, baggage(t, partition.Origin{}, entry("a", 1, "v"), entry("b", 2, "v")), 1, anotherCluster, &sink{lose: true})
+func TestImportCountsSupersededKeysAsLost(t *testing.T) {
+	im := newTestImporter(t, oldStore(t, partition.Origin{}, entry("a", 1, "v"), entry("b", 2, "v")), 1, anotherCluster, &sink{hasNewer: true})
 	if err := im.Run(t.Context()); err != nil {
 		t.Fatal(err)
 	}
@@ -152,14 +152,14 @@ func TestKeysThatTheClusterWroteLaterAreCountedAsLost(t *testing.T) {
 	}
 }
 
-func TestARequestBringsItsKeyBeforeItsTurnAndOnce(t *testing.T) {
+func TestImportOnDemandWritesKeyEarlyAndOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var entries []partition.Entry
 		for i := range 100 {
 			entries = append(entries, entry(fmt.Sprint("key", i), 1, "v"))
 		}
 		s := &sink{hold: make(chan struct{}), free: "key99"}
-		im := newTestImporter(t, baggage(t, partition.Origin{}, entries...), 1, anotherCluster, s)
+		im := newTestImporter(t, oldStore(t, partition.Origin{}, entries...), 1, anotherCluster, s)
 		done := make(chan error, 1)
 		go func() { done <- im.Run(t.Context()) }()
 		synctest.Wait()
@@ -193,15 +193,15 @@ func TestARequestBringsItsKeyBeforeItsTurnAndOnce(t *testing.T) {
 	})
 }
 
-func TestAValueDoesNotLiveLongerWhileItsImportIsTriedAgain(t *testing.T) {
+func TestImportRetryDoesNotExtendTTL(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		short, long := entry("short", 1, "v"), entry("long", 1, "v")
 		short.Expires = partition.Time(time.Now().Add(time.Minute).UnixMicro())
 		long.Expires = partition.Time(time.Now().Add(time.Hour).UnixMicro())
-		im := newTestImporter(t, baggage(t, partition.Origin{}, short, long), 1, anotherCluster, nil)
-		begun := time.Now()
+		im := newTestImporter(t, oldStore(t, partition.Origin{}, short, long), 1, anotherCluster, nil)
+		start := time.Now()
 		im.Write = func(_ context.Context, op partition.Op) (partition.Outcome, partition.Info, error) {
-			waited := time.Since(begun)
+			waited := time.Since(start)
 			if waited < 2*time.Minute {
 				return partition.Outcome{}, partition.Info{}, partition.ErrUnavailable
 			}
@@ -216,9 +216,9 @@ func TestAValueDoesNotLiveLongerWhileItsImportIsTriedAgain(t *testing.T) {
 	})
 }
 
-func TestAnImportStopsWithItsContext(t *testing.T) {
+func TestImportStopsOnCancel(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		im := newTestImporter(t, baggage(t, partition.Origin{}, entry("a", 1, "v")), 1, anotherCluster, &sink{hold: make(chan struct{})})
+		im := newTestImporter(t, oldStore(t, partition.Origin{}, entry("a", 1, "v")), 1, anotherCluster, &sink{hold: make(chan struct{})})
 		ctx, cancel := context.WithCancel(t.Context())
 		done := make(chan error, 1)
 		go func() { done <- im.Run(ctx) }()
