@@ -11,7 +11,7 @@ import (
 
 // Batch is a change of the store that happens completely or not at all. Its methods only collect. If one of
 // them does not fit, Commit returns its error and nothing is written. Keys, values and records passed to them
-// are copied, except for values of more than PieceBytes. Those must not change before Reset.
+// are copied, except for values of more than SegmentBytes. Those must not change before Reset.
 //
 // After Commit, empty the Batch with Reset and use it again. It keeps its buffer of up to 16 MiB.
 type Batch struct {
@@ -19,10 +19,10 @@ type Batch struct {
 	b     *pebble.Batch
 	err   error // the first
 
-	staged []stagedCopy
+	staged []stagedReplica
 	bySlot map[Slot]int // index in staged
 
-	pieces map[string]int // by key, how many bytes in pieces the value has that the batch has written
+	segmentedLens map[string]int // by key, how many bytes in pieces the value has that the batch has written
 
 	// large holds the values that a store in memory does not copy. In b, each belongs to a merge, in this
 	// order. The merge has the record without the value.
@@ -34,8 +34,8 @@ type Batch struct {
 	value wire.Coder
 }
 
-// stagedCopy is where a copy will stand once the batch is committed.
-type stagedCopy struct {
+// stagedReplica is where a copy will stand once the batch is committed.
+type stagedReplica struct {
 	slot    Slot
 	pos     partition.Position
 	dropped bool
@@ -51,7 +51,7 @@ const (
 
 // NewBatch returns an empty batch.
 func (s *Store) NewBatch() *Batch {
-	return &Batch{store: s, b: s.engine.newBatch(), bySlot: make(map[Slot]int), pieces: make(map[string]int)}
+	return &Batch{store: s, b: s.engine.newBatch(), bySlot: make(map[Slot]int), segmentedLens: make(map[string]int)}
 }
 
 // Empty reports whether the batch has nothing to commit.
@@ -73,7 +73,7 @@ func (b *Batch) Reset() {
 	clear(b.staged) // so that what the positions refer to can be freed
 	b.staged = b.staged[:0]
 	clear(b.bySlot)
-	clear(b.pieces)
+	clear(b.segmentedLens)
 	clear(b.large)
 	b.large, b.largeBytes = b.large[:0], 0
 }
@@ -104,12 +104,12 @@ func (b *Batch) commit(durable bool) error {
 // Append adds the entry after the last one to a copy's data and log. commit is the sequence up to which the
 // partition is known to be committed.
 func (b *Batch) Append(s Slot, e *partition.Entry, commit partition.Seq) {
-	c := b.copy(s)
+	c := b.stage(s)
 	if c == nil || !b.appendLog(c, &e.LogRecord, commit) {
 		return
 	}
 	if e.Kind < partition.EntryPut || e.Kind > partition.EntryTombstone {
-		b.refuse(s, fmt.Errorf("entry %s of kind %d: %w", e.ID, e.Kind, ErrMisfit))
+		b.reject(s, fmt.Errorf("entry %s of kind %d: %w", e.ID, e.Kind, ErrLogMismatch))
 		return
 	}
 	b.Put(s, e.State())
@@ -119,9 +119,9 @@ func (b *Batch) Append(s Slot, e *partition.Entry, commit partition.Seq) {
 }
 
 // appendLog adds the log record after the last one.
-func (b *Batch) appendLog(c *stagedCopy, r *partition.LogRecord, commit partition.Seq) bool {
+func (b *Batch) appendLog(c *stagedReplica, r *partition.LogRecord, commit partition.Seq) bool {
 	if !c.pos.Extend(r) {
-		b.refuse(c.slot, fmt.Errorf("entry %s after %s: %w", r.ID, c.pos.Last, ErrMisfit))
+		b.reject(c.slot, fmt.Errorf("entry %s after %s: %w", r.ID, c.pos.Last, ErrLogMismatch))
 		return false
 	}
 	c.pos.Commit = max(c.pos.Commit, commit)
@@ -132,12 +132,12 @@ func (b *Batch) appendLog(c *stagedCopy, r *partition.LogRecord, commit partitio
 // Trim deletes the compacted part of a log, and the records up to and including upto. Trim many at a time: 64
 // cost hardly more than one.
 func (b *Batch) Trim(s Slot, upto partition.Seq) {
-	c := b.copy(s)
+	c := b.stage(s)
 	if c == nil || upto < c.pos.History().LogStart {
 		return
 	}
 	if upto > c.pos.Last.Seq {
-		b.refuse(s, fmt.Errorf("trim to %d a log that ends at %s: %w", upto, c.pos.Last, ErrMisfit))
+		b.reject(s, fmt.Errorf("trim to %d a log that ends at %s: %w", upto, c.pos.Last, ErrLogMismatch))
 		return
 	}
 	b.deleteCompacted(s, c.pos.Compacted)
@@ -150,7 +150,7 @@ func (b *Batch) Trim(s Slot, upto partition.Seq) {
 
 // SetCommit notes up to which sequence a copy's partition is known to be committed.
 func (b *Batch) SetCommit(s Slot, commit partition.Seq) {
-	if c := b.copy(s); c != nil {
+	if c := b.stage(s); c != nil {
 		c.pos.Commit = max(c.pos.Commit, commit)
 		b.putBase(s, &c.pos)
 	}
@@ -159,21 +159,21 @@ func (b *Batch) SetCommit(s Slot, commit partition.Seq) {
 // Drop deletes a copy, with its data, its log and its entry in the directory. Commit the batch before you
 // Create the partition again.
 func (b *Batch) Drop(g Generation, p partition.ID, s Slot) {
-	c := b.copy(s)
+	c := b.stage(s)
 	if c == nil {
 		return
 	}
-	entry, found, err := b.store.directoryEntry(g, p)
+	entry, found, err := b.store.catalogEntry(g, p)
 	switch {
 	case err != nil:
-		b.refuse(s, err)
+		b.reject(s, err)
 		return
 	case !found || entry.Slot != s:
-		b.refuse(s, fmt.Errorf("drop partition %d of generation %d: %w", p, g, ErrNoReplica))
+		b.reject(s, fmt.Errorf("drop partition %d of generation %d: %w", p, g, ErrNoReplica))
 		return
 	}
-	b.check(b.b.DeleteRange(appendPrefix(nil, s, kindCompacted), appendPrefix(nil, s, kindEnd), nil))
-	b.deleteKey(appendDirectoryKey(b.key[:0], g, p))
+	b.recordErr(b.b.DeleteRange(appendPrefix(nil, s, kindCompacted), appendPrefix(nil, s, kindEnd), nil))
+	b.deleteKey(appendCatalogKey(b.key[:0], g, p))
 	c.dropped = true
 }
 
@@ -181,13 +181,13 @@ func (b *Batch) Drop(g Generation, p partition.ID, s Slot) {
 // must be a new one. The values follow with Put. Until then SetMissing, which the caller calls in the same
 // batch, keeps the copy out of use.
 func (b *Batch) Begin(s Slot, h *partition.TransferHead) {
-	c := b.copy(s)
+	c := b.stage(s)
 	if c == nil {
 		return
 	}
 	switch last := c.pos.Last; {
 	case h.Reset && (last.Seq > 0 || c.pos.Missing != nil):
-		b.refuse(s, fmt.Errorf("a whole replica where there is one up to %s: %w", last, ErrMisfit))
+		b.reject(s, fmt.Errorf("a whole replica where there is one up to %s: %w", last, ErrLogMismatch))
 		return
 	case h.Reset:
 		c.pos = partition.PositionAfter(h.After)
@@ -200,7 +200,7 @@ func (b *Batch) Begin(s Slot, h *partition.TransferHead) {
 		b.deleteLog(s, 0, last.Seq)
 		c.pos.Restart(h.After)
 	default:
-		b.refuse(s, fmt.Errorf("cut after %s a log from %d to %s: %w", h.After, c.pos.LogStart, last, ErrMisfit))
+		b.reject(s, fmt.Errorf("cut after %s a log from %d to %s: %w", h.After, c.pos.LogStart, last, ErrLogMismatch))
 		return
 	}
 	c.pos.Stamp = max(c.pos.Stamp, h.Position.Stamp)
@@ -212,14 +212,14 @@ func (b *Batch) Begin(s Slot, h *partition.TransferHead) {
 		}
 	}
 	if c.pos.Last != h.Position.Last {
-		b.refuse(s, fmt.Errorf("a transfer to %s has records to %s: %w", h.Position.Last, c.pos.Last, ErrMisfit))
+		b.reject(s, fmt.Errorf("a transfer to %s has records to %s: %w", h.Position.Last, c.pos.Last, ErrLogMismatch))
 	}
 }
 
 // Put writes a key's state, without a log record. If it is not Found, the key's record is deleted.
 func (b *Batch) Put(s Slot, k partition.KeyState) {
 	switch {
-	case b.copy(s) == nil:
+	case b.stage(s) == nil:
 	case k.Found:
 		b.putData(s, k.Key, &k.Record)
 	default:
@@ -230,7 +230,7 @@ func (b *Batch) Put(s Slot, k partition.KeyState) {
 // SetMissing says which data a copy lacks. Nil means that it is complete. m is kept and must not be changed
 // any more.
 func (b *Batch) SetMissing(s Slot, m *partition.Missing) {
-	c := b.copy(s)
+	c := b.stage(s)
 	if c == nil {
 		return
 	}
@@ -242,8 +242,8 @@ func (b *Batch) SetMissing(s Slot, m *partition.Missing) {
 	c.pos.Missing = m
 }
 
-// copy returns the staged state of a copy, valid until the next call. It returns nil if the batch is refused.
-func (b *Batch) copy(s Slot) *stagedCopy {
+// stage returns the staged state of a copy, valid until the next call. It returns nil if the batch is refused.
+func (b *Batch) stage(s Slot) *stagedReplica {
 	if b.err != nil {
 		return nil
 	}
@@ -251,25 +251,25 @@ func (b *Batch) copy(s Slot) *stagedCopy {
 	if !ok {
 		pos, err := b.store.positions.get(s)
 		if err != nil {
-			b.refuse(s, err)
+			b.reject(s, err)
 			return nil
 		}
 		i = len(b.staged)
 		b.bySlot[s] = i
-		b.staged = append(b.staged, stagedCopy{slot: s, pos: pos})
+		b.staged = append(b.staged, stagedReplica{slot: s, pos: pos})
 	}
 	c := &b.staged[i]
 	if c.dropped {
-		b.refuse(s, ErrNoReplica)
+		b.reject(s, ErrNoReplica)
 		return nil
 	}
 	return c
 }
 
-// refuse marks the batch, so that it cannot be committed.
-func (b *Batch) refuse(s Slot, err error) { b.check(fmt.Errorf("slot %d: %w", s, err)) }
+// reject marks the batch, so that it cannot be committed.
+func (b *Batch) reject(s Slot, err error) { b.recordErr(fmt.Errorf("slot %d: %w", s, err)) }
 
-func (b *Batch) check(err error) {
+func (b *Batch) recordErr(err error) {
 	if b.err == nil {
 		b.err = err
 	}
@@ -277,19 +277,19 @@ func (b *Batch) check(err error) {
 
 // The functions below write to the buffer that the engine gets.
 
-func (b *Batch) set(key, value []byte) { b.check(b.b.Set(key, value, nil)) }
+func (b *Batch) set(key, value []byte) { b.recordErr(b.b.Set(key, value, nil)) }
 
-func (b *Batch) deleteKey(key []byte) { b.check(b.b.Delete(key, nil)) }
+func (b *Batch) deleteKey(key []byte) { b.recordErr(b.b.Delete(key, nil)) }
 
 // putData writes a key's record. It writes the value straight into the buffer, or by reference if it is
 // large. A value does not change the list of tombstones, so an ordinary write need not touch it.
 func (b *Batch) putData(s Slot, key []byte, rec *partition.Record) {
 	if rec.LeftOut != 0 {
-		b.refuse(s, fmt.Errorf("key %q: %w: its value was left out", key, ErrMisfit))
+		b.reject(s, fmt.Errorf("key %q: %w: its value was left out", key, ErrLogMismatch))
 		return
 	}
-	b.putPieces(s, key, rec)
-	if len(rec.Value) > b.store.inline {
+	b.putSegments(s, key, rec)
+	if len(rec.Value) > b.store.maxInlineBytes {
 		head := *rec
 		head.Value, head.LeftOut = nil, len(rec.Value)
 		rec = &head
@@ -303,9 +303,9 @@ func (b *Batch) putData(s Slot, key []byte, rec *partition.Record) {
 	op := add(len(b.key), dataLen(rec))
 	copy(op.Key, b.key)
 	putData(op.Value, rec)
-	b.check(op.Finish())
+	b.recordErr(op.Finish())
 	if rec.Tombstone {
-		b.store.positions.tombstones.Store(s, true)
+		b.store.positions.hasTombstones.Store(s, true)
 		b.set(appendKey(b.key[:0], s, kindTombstones, key), nil)
 	}
 	if rec.Expires != 0 {
@@ -316,15 +316,15 @@ func (b *Batch) putData(s Slot, key []byte, rec *partition.Record) {
 // deleteData deletes a key's record, live or tombstone.
 func (b *Batch) deleteData(s Slot, key []byte) {
 	b.deleteSampled(appendKey(b.key[:0], s, kindData, key))
-	if b.store.listsTombstones(s) {
+	if b.store.mayHaveTombstones(s) {
 		b.deleteSized(appendKey(b.key[:0], s, kindTombstones, key), 0)
 	}
-	b.putPieces(s, key, new(partition.Record))
+	b.putSegments(s, key, new(partition.Record))
 }
 
 // deleteLog deletes the log records from first to last.
 func (b *Batch) deleteLog(s Slot, first, last partition.Seq) {
-	b.check(b.b.DeleteRange(appendLogKey(nil, s, first), appendLogKey(nil, s, last+1), nil))
+	b.recordErr(b.b.DeleteRange(appendLogKey(nil, s, first), appendLogKey(nil, s, last+1), nil))
 }
 
 func (b *Batch) putBase(s Slot, pos *partition.Position) {

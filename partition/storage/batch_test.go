@@ -16,13 +16,13 @@ var misfits = map[string]struct {
 	do   func(b *storage.Batch, slot, empty storage.Slot)
 	want error
 }{
-	"a gap":             {func(b *storage.Batch, slot, empty storage.Slot) { b.Append(slot, put(3, 7, "a", ""), 0) }, storage.ErrMisfit},
-	"an entry twice":    {func(b *storage.Batch, slot, empty storage.Slot) { b.Append(slot, put(3, 5, "a", ""), 0) }, storage.ErrMisfit},
-	"a term that falls": {func(b *storage.Batch, slot, empty storage.Slot) { b.Append(slot, put(2, 6, "a", ""), 0) }, storage.ErrMisfit},
+	"a gap":             {func(b *storage.Batch, slot, empty storage.Slot) { b.Append(slot, put(3, 7, "a", ""), 0) }, storage.ErrLogMismatch},
+	"an entry twice":    {func(b *storage.Batch, slot, empty storage.Slot) { b.Append(slot, put(3, 5, "a", ""), 0) }, storage.ErrLogMismatch},
+	"a term that falls": {func(b *storage.Batch, slot, empty storage.Slot) { b.Append(slot, put(2, 6, "a", ""), 0) }, storage.ErrLogMismatch},
 	"an entry of no kind": {func(b *storage.Batch, slot, empty storage.Slot) {
 		b.Append(slot, &partition.Entry{LogRecord: partition.LogRecord{ID: label(3, 6)}}, 0)
-	}, storage.ErrMisfit},
-	"a trim beyond the end":     {func(b *storage.Batch, slot, empty storage.Slot) { b.Trim(slot, 6) }, storage.ErrMisfit},
+	}, storage.ErrLogMismatch},
+	"a trim beyond the end":     {func(b *storage.Batch, slot, empty storage.Slot) { b.Trim(slot, 6) }, storage.ErrLogMismatch},
 	"a slot never made":         {func(b *storage.Batch, slot, empty storage.Slot) { b.Append(99, put(3, 1, "a", ""), 0) }, storage.ErrNoReplica},
 	"a drop of another's entry": {func(b *storage.Batch, slot, empty storage.Slot) { b.Drop(1, 0, empty) }, storage.ErrNoReplica},
 	"a drop twice":              {func(b *storage.Batch, slot, empty storage.Slot) { b.Drop(1, 1, empty); b.Drop(1, 1, empty) }, storage.ErrNoReplica},
@@ -32,16 +32,16 @@ var misfits = map[string]struct {
 	}, storage.ErrNoReplica},
 	"a cut at another's label": {func(b *storage.Batch, slot, empty storage.Slot) {
 		b.Begin(slot, &partition.TransferHead{After: label(3, 3), Position: to(3, 3)})
-	}, storage.ErrMisfit},
+	}, storage.ErrLogMismatch},
 	"a cut before the log": {func(b *storage.Batch, slot, empty storage.Slot) {
 		b.Begin(slot, &partition.TransferHead{Position: to(0, 0)})
-	}, storage.ErrMisfit},
+	}, storage.ErrLogMismatch},
 	"a cut beyond the log": {func(b *storage.Batch, slot, empty storage.Slot) {
 		b.Begin(slot, &partition.TransferHead{After: label(3, 6), Position: to(3, 6)})
-	}, storage.ErrMisfit},
+	}, storage.ErrLogMismatch},
 	"a head without its records": {func(b *storage.Batch, slot, empty storage.Slot) {
 		b.Begin(slot, &partition.TransferHead{After: label(3, 5), Position: to(3, 6)})
-	}, storage.ErrMisfit},
+	}, storage.ErrLogMismatch},
 }
 
 func TestWhatDoesNotFitIsRefusedWhole(t *testing.T) {

@@ -26,13 +26,13 @@ func (e *Replica) code(c *wire.Coder) {
 	wire.Number(c, &e.Origin.Stamp)
 }
 
-func (b *Batch) putDirectoryEntry(g Generation, e *Replica) {
+func (b *Batch) putCatalogEntry(g Generation, e *Replica) {
 	b.value.Reset()
 	e.code(&b.value)
-	b.set(appendDirectoryKey(b.key[:0], g, e.Partition), b.value.Whole())
+	b.set(appendCatalogKey(b.key[:0], g, e.Partition), b.value.Whole())
 }
 
-func decodeDirectoryEntry(p partition.ID, buf []byte) (Replica, error) {
+func decodeCatalogEntry(p partition.ID, buf []byte) (Replica, error) {
 	e, c := Replica{Partition: p}, wire.Decoder(buf)
 	if e.code(&c); c.End() != nil {
 		return e, unusable("directory entry %x", buf)
@@ -40,25 +40,25 @@ func decodeDirectoryEntry(p partition.ID, buf []byte) (Replica, error) {
 	return e, nil
 }
 
-// directoryEntry looks a copy up. Its Position is left out.
-func (s *Store) directoryEntry(g Generation, p partition.ID) (c Replica, found bool, err error) {
-	v, found, err := s.value(appendDirectoryKey(nil, g, p))
+// catalogEntry looks a copy up. Its Position is left out.
+func (s *Store) catalogEntry(g Generation, p partition.ID) (c Replica, found bool, err error) {
+	v, found, err := s.nodeValue(appendCatalogKey(nil, g, p))
 	if err != nil || !found {
 		return c, false, err
 	}
-	c, err = decodeDirectoryEntry(p, v)
+	c, err = decodeCatalogEntry(p, v)
 	return c, err == nil, err
 }
 
-// entries returns the directory of a generation from a partition on, ascending by partition. Positions are
+// catalogEntries returns the directory of a generation from a partition on, ascending by partition. Positions are
 // left out.
-func (s *Store) entries(g Generation, from partition.ID) ([]Replica, error) {
+func (s *Store) catalogEntries(g Generation, from partition.ID) ([]Replica, error) {
 	var all []Replica
-	err := s.scan(appendDirectoryKey(nil, g, from), appendDirectoryKey(nil, g+1, 0), func(k, v []byte) (bool, error) {
-		if len(k) != directoryKeyLen {
+	err := s.scan(appendCatalogKey(nil, g, from), appendCatalogKey(nil, g+1, 0), func(k, v []byte) (bool, error) {
+		if len(k) != catalogKeyLen {
 			return false, unusable("directory key %x", k)
 		}
-		c, err := decodeDirectoryEntry(partition.ID(binary.BigEndian.Uint32(k[prefixLen+8:])), v)
+		c, err := decodeCatalogEntry(partition.ID(binary.BigEndian.Uint32(k[prefixLen+8:])), v)
 		all = append(all, c)
 		return true, err
 	})
@@ -68,14 +68,14 @@ func (s *Store) entries(g Generation, from partition.ID) ([]Replica, error) {
 // Replicas returns the directory of a generation with the copies' positions, ascending by partition. A copy
 // whose base or log is damaged is listed as one that lacks everything.
 func (s *Store) Replicas(g Generation) ([]Replica, error) {
-	copies, err := s.entries(g, 0)
+	copies, err := s.catalogEntries(g, 0)
 	for i := range copies {
 		if err != nil {
 			break
 		}
 		var damage error
 		c := &copies[i]
-		if c.Position, damage, err = s.positions.getOrUseless(c.Slot); damage != nil {
+		if c.Position, damage, err = s.positions.getOrIncomplete(c.Slot); damage != nil {
 			s.failure.log.Error("replica is damaged", "partition", c.Partition, "generation", g, "error", damage)
 		}
 	}
@@ -88,9 +88,9 @@ func (s *Store) Replicas(g Generation) ([]Replica, error) {
 // Create makes an empty copy and returns its slot. Create does not fsync. The copy becomes durable with the
 // next Commit, or not at all. ErrExists means that there is one already.
 func (s *Store) Create(g Generation, p partition.ID) (Slot, error) {
-	s.directory.Lock()
-	defer s.directory.Unlock()
-	_, found, err := s.directoryEntry(g, p)
+	s.catalogMu.Lock()
+	defer s.catalogMu.Unlock()
+	_, found, err := s.catalogEntry(g, p)
 	if found {
 		err = ErrExists
 	}
@@ -98,7 +98,7 @@ func (s *Store) Create(g Generation, p partition.ID) (Slot, error) {
 	if err == nil {
 		b := s.NewBatch()
 		b.putNumber(kindNextSlot, uint64(slot+1))
-		b.putDirectoryEntry(g, &Replica{Partition: p, Slot: slot})
+		b.putCatalogEntry(g, &Replica{Partition: p, Slot: slot})
 		empty := partition.PositionAfter(partition.EntryID{})
 		b.putBase(slot, &empty)
 		err = b.commit(false)
@@ -121,21 +121,21 @@ func (s *Store) Create(g Generation, p partition.ID) (Slot, error) {
 // If it returns ErrNoReplica, ErrIncomplete or ErrExists, a copy to be moved does not exist, is incomplete, or
 // is in generation to already. Then nothing was changed.
 func (s *Store) MoveReplicas(from, to Generation, moves map[partition.ID]partition.Origin, meta map[string][]byte) error {
-	s.directory.Lock()
-	defer s.directory.Unlock()
+	s.catalogMu.Lock()
+	defer s.catalogMu.Unlock()
 	b := s.NewBatch()
-	if err := b.moveCopies(from, to, moves); err != nil {
+	if err := b.moveReplicas(from, to, moves); err != nil {
 		return fmt.Errorf("move replicas of generation %d to %d: %w", from, to, err)
 	}
 	b.putMeta(meta)
 	return b.Commit()
 }
 
-func (b *Batch) moveCopies(from, to Generation, moves map[partition.ID]partition.Origin) error {
+func (b *Batch) moveReplicas(from, to Generation, moves map[partition.ID]partition.Origin) error {
 	if from == to {
 		return ErrExists
 	}
-	copies, err := b.store.entries(from, 0)
+	copies, err := b.store.catalogEntries(from, 0)
 	if err != nil {
 		return err
 	}
@@ -147,17 +147,17 @@ func (b *Batch) moveCopies(from, to Generation, moves map[partition.ID]partition
 			continue
 		}
 		moved++
-		_, taken, err := b.store.directoryEntry(to, c.Partition)
+		_, taken, err := b.store.catalogEntry(to, c.Partition)
 		if taken {
 			err = ErrExists
 		}
 		if err != nil {
 			return fmt.Errorf("partition %d: %w", c.Partition, err)
 		}
-		b.deleteKey(appendDirectoryKey(b.key[:0], from, c.Partition))
+		b.deleteKey(appendCatalogKey(b.key[:0], from, c.Partition))
 		c.Origin = origin
-		b.putDirectoryEntry(to, &c)
-		b.forgetLog(c.Slot)
+		b.putCatalogEntry(to, &c)
+		b.resetLog(c.Slot)
 	}
 	if moved < len(moves) {
 		return fmt.Errorf("%d of %d: %w", len(moves)-moved, len(moves), ErrNoReplica)
@@ -168,9 +168,9 @@ func (b *Batch) moveCopies(from, to Generation, moves map[partition.ID]partition
 // ForgetStamps sets the stamps in the origins of some copies of a generation to 0, durably. After that,
 // nothing in these copies counts as known in the cluster that they came from.
 func (s *Store) ForgetStamps(g Generation, some func(partition.ID) bool) error {
-	s.directory.Lock()
-	defer s.directory.Unlock()
-	copies, err := s.entries(g, 0)
+	s.catalogMu.Lock()
+	defer s.catalogMu.Unlock()
+	copies, err := s.catalogEntries(g, 0)
 	if err != nil {
 		return fmt.Errorf("forget what is known where the replicas of generation %d came from: %w", g, err)
 	}
@@ -178,20 +178,20 @@ func (s *Store) ForgetStamps(g Generation, some func(partition.ID) bool) error {
 	for _, c := range copies {
 		if c.Origin.Stamp != 0 && some(c.Partition) {
 			c.Origin.Stamp = 0
-			b.putDirectoryEntry(g, &c)
+			b.putCatalogEntry(g, &c)
 		}
 	}
 	return b.Commit()
 }
 
-// forgetLog deletes the log of a complete copy, which then stands under term 0.
-func (b *Batch) forgetLog(s Slot) {
-	c := b.copy(s)
+// resetLog deletes the log of a complete copy, which then stands under term 0.
+func (b *Batch) resetLog(s Slot) {
+	c := b.stage(s)
 	if c == nil {
 		return
 	}
 	if c.pos.Missing != nil {
-		b.refuse(s, ErrIncomplete)
+		b.reject(s, ErrIncomplete)
 		return
 	}
 	b.deleteCompacted(s, c.pos.Compacted)
@@ -208,9 +208,9 @@ func (b *Batch) forgetLog(s Slot) {
 // DropGeneration deletes all copies of a generation and writes meta (a nil value deletes), in one durable
 // batch.
 func (s *Store) DropGeneration(g Generation, meta map[string][]byte) error {
-	s.directory.Lock()
-	defer s.directory.Unlock()
-	copies, err := s.entries(g, 0)
+	s.catalogMu.Lock()
+	defer s.catalogMu.Unlock()
+	copies, err := s.catalogEntries(g, 0)
 	if err != nil {
 		return fmt.Errorf("drop generation %d: %w", g, err)
 	}

@@ -30,7 +30,7 @@ const (
 // Compact is Trim, but keeps the keys of the records, which must be committed to the store. If the compacted part
 // has outgrown its bound, and is not pinned, Compact gives it up.
 func (b *Batch) Compact(s Slot, upto partition.Seq, pinned bool) {
-	c := b.copy(s)
+	c := b.stage(s)
 	if c == nil || upto < c.pos.LogStart {
 		return
 	}
@@ -72,14 +72,14 @@ type measurement struct {
 // BoundCompacted finds the compacted parts that have outgrown their bound, which the next Compact then gives up.
 // It reads the disk. Call it every few seconds.
 func (s *Store) BoundCompacted() {
-	for slot, pos := range s.positions.compacted() {
+	for slot, pos := range s.positions.largeCompacted() {
 		_, size := s.Usage(slot)
 		bound, m := max(size/compactedShare, compactedFloor), s.positions.measurement(slot)
 		if m.isOutgrown || pos.Compacted.Bytes-m.overcount <= bound {
 			continue
 		}
 		var stored int64
-		err := s.keys(slot, kindCompacted, nil, nil, func(key, _ []byte) (bool, error) {
+		err := s.scanKind(slot, kindCompacted, nil, nil, func(key, _ []byte) (bool, error) {
 			stored += int64(len(key) + compactedOverhead)
 			return true, nil
 		})
@@ -89,8 +89,8 @@ func (s *Store) BoundCompacted() {
 	}
 }
 
-// compacted returns the positions whose compacted part may be above its bound.
-func (p *positions) compacted() map[Slot]partition.Position {
+// largeCompacted returns the positions whose compacted part may be above its bound.
+func (p *positionCache) largeCompacted() map[Slot]partition.Position {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	large := make(map[Slot]partition.Position)
@@ -104,7 +104,7 @@ func (p *positions) compacted() map[Slot]partition.Position {
 }
 
 // measurement returns the last one of a replica's present compacted part; zero if there is none.
-func (p *positions) measurement(s Slot) measurement {
+func (p *positionCache) measurement(s Slot) measurement {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if m, pos := p.measured[s], p.bySlot[s]; m.from == pos.History().LogStart {
@@ -113,7 +113,7 @@ func (p *positions) measurement(s Slot) measurement {
 	return measurement{}
 }
 
-func (p *positions) setMeasurement(s Slot, m measurement) {
+func (p *positionCache) setMeasurement(s Slot, m measurement) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.measured == nil {
@@ -125,14 +125,14 @@ func (p *positions) setMeasurement(s Slot, m measurement) {
 // deleteCompacted deletes the compacted keys of a replica, if it has any.
 func (b *Batch) deleteCompacted(s Slot, had partition.Compacted) {
 	if had.Entries > 0 {
-		b.check(b.b.DeleteRange(appendPrefix(nil, s, kindCompacted), appendPrefix(nil, s, kindCompacted+1), nil))
+		b.recordErr(b.b.DeleteRange(appendPrefix(nil, s, kindCompacted), appendPrefix(nil, s, kindCompacted+1), nil))
 	}
 }
 
 // Compacted returns up to most compacted keys that have changed since an entry, ascending, from the one behind
 // after on.
 func (v *View) Compacted(s Slot, since partition.Seq, after []byte, most int) (keys [][]byte, err error) {
-	err = v.keys(s, kindCompacted, KeyAfter(after), nil, func(key, value []byte) (bool, error) {
+	err = v.scanKind(s, kindCompacted, KeyAfter(after), nil, func(key, value []byte) (bool, error) {
 		seq, n := binary.Uvarint(value)
 		if n <= 0 || n != len(value) {
 			return false, fmt.Errorf("slot %d: %w: compacted key %q has the sequence %x", s, ErrCorrupt, key, value)

@@ -57,9 +57,9 @@ func (r reader) Verify(s Slot) error {
 		var err error
 		switch k[prefixLen-1] {
 		case kindData:
-			_, err = decodeData(v, maxValue)
-		case kindPieces:
-			err = checkSum(v, pieceHeaderLen)
+			_, err = decodeData(v, maxValueBytes)
+		case kindSegments:
+			err = verifyChecksum(v, segmentHeaderLen)
 		}
 		if err != nil {
 			err = readError(s, k, err)

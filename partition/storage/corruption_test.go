@@ -170,7 +170,7 @@ func takenInAnew(t *testing.T, s *storage.Store, slot storage.Slot) {
 	t.Helper()
 	b := s.NewBatch()
 	b.Append(slot, put(12, 6, "k", "v"), 0)
-	if err := b.Commit(); !errors.Is(err, storage.ErrMisfit) {
+	if err := b.Commit(); !errors.Is(err, storage.ErrLogMismatch) {
 		t.Errorf("appended to a damaged copy: %v", err)
 	}
 	commit(t, s, func(b *storage.Batch) { b.Drop(1, 0, slot) })

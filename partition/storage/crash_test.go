@@ -88,7 +88,7 @@ func (p *past) run(w *workload, n int) error {
 // more. failed is called with a store that refused a change.
 func changes(t *testing.T, o storage.Options, rng *rand.Rand, p *past, failed func(*storage.Store, error)) error {
 	var w *workload
-	o.PieceBytes = 1 << 10 // half of the values are larger
+	o.SegmentBytes = 1 << 10 // half of the values are larger
 	for range 2 {
 		s, err := storage.Open(o)
 		if err != nil {

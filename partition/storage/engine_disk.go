@@ -157,7 +157,7 @@ func changesIn(b *pebble.Batch) (c changes) {
 		}
 		c.garbage += garbageOf(op, key, value)
 		dropped := op == pebble.InternalKeyKindRangeDelete && value[slotLen] == kindEnd
-		if slot == nodeSlot || kind != kindData && kind != kindPieces && !dropped {
+		if slot == nodeSlot || kind != kindData && kind != kindSegments && !dropped {
 			continue
 		}
 		if len(c.slots) == 0 || c.slots[len(c.slots)-1].slot != slot {

@@ -31,8 +31,8 @@ var (
 	ErrNoReplica = errors.New("no such replica")
 	// ErrIncomplete is returned by MoveReplicas, because an incomplete copy cannot be kept.
 	ErrIncomplete = errors.New("the replica is incomplete")
-	// ErrMisfit is returned by Commit if an entry does not follow on what the copy has. Nothing was written.
-	ErrMisfit = errors.New("does not follow on the replica's log")
+	// ErrLogMismatch is returned by Commit if an entry does not follow on what the copy has. Nothing was written.
+	ErrLogMismatch = errors.New("does not follow on the replica's log")
 )
 
 // remedy is the advice for damage that makes the whole store unusable.

@@ -20,12 +20,12 @@ const nodeSlot Slot = 0
 
 // Kinds are the byte after the slot. These are for nodeSlot.
 const (
-	kindFormat    = 1
-	kindNextSlot  = 2
-	kindDirectory = 3
-	kindMeta      = 4
-	kindLarge     = 5
-	kindMedium    = 6
+	kindFormat   = 1
+	kindNextSlot = 2
+	kindCatalog  = 3
+	kindMeta     = 4
+	kindLarge    = 5
+	kindMedium   = 6
 )
 
 // These kinds are for copies.
@@ -37,15 +37,15 @@ const (
 	kindData       = 4
 	kindTombstones = 5
 	kindExpiries   = 6
-	kindPieces     = 7
+	kindSegments   = 7
 	kindEnd        = 8 // above all others
 )
 
 const (
-	slotLen         = 8
-	prefixLen       = slotLen + 1 // slot and kind
-	logKeyLen       = prefixLen + 8
-	directoryKeyLen = prefixLen + 8 + 4
+	slotLen       = 8
+	prefixLen     = slotLen + 1 // slot and kind
+	logKeyLen     = prefixLen + 8
+	catalogKeyLen = prefixLen + 8 + 4
 )
 
 func slotOf(key []byte) Slot { return Slot(binary.BigEndian.Uint64(key)) }
@@ -63,14 +63,14 @@ func appendLogKey(buf []byte, s Slot, seq partition.Seq) []byte {
 	return binary.BigEndian.AppendUint64(appendPrefix(buf, s, kindLog), uint64(seq))
 }
 
-func appendDirectoryKey(buf []byte, g Generation, p partition.ID) []byte {
-	buf = binary.BigEndian.AppendUint64(appendPrefix(buf, nodeSlot, kindDirectory), uint64(g))
+func appendCatalogKey(buf []byte, g Generation, p partition.ID) []byte {
+	buf = binary.BigEndian.AppendUint64(appendPrefix(buf, nodeSlot, kindCatalog), uint64(g))
 	return binary.BigEndian.AppendUint32(buf, uint32(p))
 }
 
-// appendPieceKey returns the key of a piece of a value.
-func appendPieceKey(buf []byte, s Slot, key []byte, piece int) []byte {
-	return binary.BigEndian.AppendUint32(appendKey(buf, s, kindPieces, key), uint32(piece))
+// appendSegmentKey returns the key of a piece of a value.
+func appendSegmentKey(buf []byte, s Slot, key []byte, index int) []byte {
+	return binary.BigEndian.AppendUint32(appendKey(buf, s, kindSegments, key), uint32(index))
 }
 
 // appendExpiryKey returns the key under which the list of expiries has a user's key whose value ends at that
@@ -145,14 +145,14 @@ const dataHeaderLen = 4 + 8 + 1
 const (
 	tombstoneFlag = 1 << 0
 	expiresFlag   = 1 << 1
-	piecedFlag    = 1 << 2
+	segmentedFlag = 1 << 2
 	summedFlag    = 1 << 3
 )
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// sumLen is the length of the checksum in front of a value that has its own.
-const sumLen = 4
+// checksumLen is the length of the checksum in front of a value that has its own.
+const checksumLen = 4
 
 // isSummed reports whether a record's value has a checksum of its own.
 func isSummed(rec *partition.Record) bool { return len(rec.Value) > PieceBytes }
@@ -168,7 +168,7 @@ func dataLen(rec *partition.Record) int {
 		n += 4
 	}
 	if isSummed(rec) {
-		return n + sumLen
+		return n + checksumLen
 	}
 	return n + len(rec.Value)
 }
@@ -200,13 +200,13 @@ func putData(buf []byte, rec *partition.Record) {
 func decodeData(buf []byte, most int) (partition.Record, error) {
 	head, summed := buf, len(buf) >= dataHeaderLen && buf[12]&summedFlag != 0
 	if summed {
-		length := dataHeaderLen + sumLen
+		length := dataHeaderLen + checksumLen
 		if buf[12]&expiresFlag != 0 {
 			length += 8
 		}
 		head = buf[:min(length, len(buf))]
 	}
-	if err := checkSum(head, dataHeaderLen); err != nil {
+	if err := verifyChecksum(head, dataHeaderLen); err != nil {
 		return partition.Record{}, err
 	}
 	flags, rest := buf[12], buf[dataHeaderLen:]
@@ -214,30 +214,30 @@ func decodeData(buf []byte, most int) (partition.Record, error) {
 	if flags&expiresFlag != 0 && len(rest) >= 8 {
 		rec.Expires, rest = partition.Time(binary.BigEndian.Uint64(rest)), rest[8:]
 	}
-	if flags&piecedFlag != 0 && len(rest) == 4 {
+	if flags&segmentedFlag != 0 && len(rest) == 4 {
 		rec.LeftOut, rest = int(binary.BigEndian.Uint32(rest)), nil
 	}
-	pieced := rec.LeftOut != 0
-	switch size := len(rest) - sumLen; {
+	segmented := rec.LeftOut != 0
+	switch size := len(rest) - checksumLen; {
 	case summed && size > most:
 		rec.LeftOut, rest = size, nil
 	case summed:
-		if err := checkSum(rest, sumLen); err != nil {
+		if err := verifyChecksum(rest, checksumLen); err != nil {
 			return partition.Record{}, err
 		}
-		rest = rest[sumLen:]
+		rest = rest[checksumLen:]
 	}
-	if flags != wire.Flags(rec.Tombstone, rec.Expires != 0, pieced, summed) || rec.Tombstone && len(buf) > dataHeaderLen {
+	if flags != wire.Flags(rec.Tombstone, rec.Expires != 0, segmented, summed) || rec.Tombstone && len(buf) > dataHeaderLen {
 		return partition.Record{}, fmt.Errorf("%w: data record of %d bytes with flags %#x", ErrCorrupt, len(buf), flags)
 	}
 	rec.Value = rest
 	return rec, nil
 }
 
-// checkSum checks a record that begins with the checksum of all that follows it, and has at least so many
+// verifyChecksum checks a record that begins with the checksum of all that follows it, and has at least so many
 // bytes.
-func checkSum(buf []byte, least int) error {
-	if len(buf) < least {
+func verifyChecksum(buf []byte, minLen int) error {
+	if len(buf) < minLen {
 		return fmt.Errorf("%w: data record of %d bytes", ErrCorrupt, len(buf))
 	}
 	if want, got := binary.BigEndian.Uint32(buf), crc32.Checksum(buf[4:], castagnoli); got != want {

@@ -12,17 +12,17 @@ type inventory struct {
 	bySlot  map[Slot]usage
 	// The sizes of all tables before and after compression, and all records and pieces that they store.
 	rawBytes, diskBytes int64
-	records, pieces     usage
+	records, segments   usage
 }
 
 // tableContent is what a table's properties say.
 type tableContent struct {
-	entries         int64
-	tallies         []tally
-	records, pieces entryCount // of all slots
-	// rawBytes is the size of its keys and values before compression. recordBytes and pieceBytes are the
+	entries           int64
+	tallies           []tally
+	records, segments entryCount // of all slots
+	// rawBytes is the size of its keys and values before compression. recordBytes and segmentBytes are the
 	// average size of one such entry.
-	rawBytes, recordBytes, pieceBytes int64
+	rawBytes, recordBytes, segmentBytes int64
 }
 
 // inventory returns what the tables hold. It reads the properties of the tables that it has not seen yet.
@@ -65,14 +65,14 @@ const otherEntryBytes = 48
 func contentOf(t *pebble.SSTableInfo, p *sstable.Properties) *tableContent {
 	c := &tableContent{entries: int64(p.NumEntries), tallies: talliesOf(t, p), rawBytes: int64(p.RawKeySize + p.RawValueSize)}
 	for _, t := range c.tallies {
-		c.records, c.pieces = c.records.plus(t.records), c.pieces.plus(t.pieces)
+		c.records, c.segments = c.records.plus(t.records), c.segments.plus(t.segments)
 	}
-	records, pieces := c.records.sets, c.pieces.sets
+	records, segments := c.records.sets, c.segments.sets
 	// Pebble does not show values to the collector, so the table's bytes are divided by a guess. The sum is
 	// right however it is made, and keys are hashed, so all slots have much the same mix.
-	data := max(c.rawBytes-(int64(p.NumEntries)-records-pieces)*otherEntryBytes, 0)
-	inPieces := min(pieces*PieceBytes, max(data-records*otherEntryBytes, 0))
-	c.recordBytes, c.pieceBytes = (data-inPieces)/max(records, 1), inPieces/max(pieces, 1)
+	data := max(c.rawBytes-(int64(p.NumEntries)-records-segments)*otherEntryBytes, 0)
+	inSegments := min(segments*PieceBytes, max(data-records*otherEntryBytes, 0))
+	c.recordBytes, c.segmentBytes = (data-inSegments)/max(records, 1), inSegments/max(segments, 1)
 	return c
 }
 
@@ -84,12 +84,12 @@ func (v *inventory) add(table *pebble.SSTableInfo, c *tableContent) {
 	v.rawBytes += c.rawBytes
 	v.diskBytes += int64(table.Size)
 	v.records = usage{v.records.keys + c.records.sets, v.records.bytes + c.records.sets*c.recordBytes}
-	v.pieces = usage{v.pieces.keys + c.pieces.sets, v.pieces.bytes + c.pieces.sets*c.pieceBytes}
+	v.segments = usage{v.segments.keys + c.segments.sets, v.segments.bytes + c.segments.sets*c.segmentBytes}
 	for _, t := range c.tallies {
 		u := v.bySlot[t.slot]
 		u.keys += t.records.sets - t.records.sized - t.tombstones
-		u.bytes += t.records.sets*max(c.recordBytes-recordOverhead-internalKeyOverhead, 0) + t.pieces.sets*c.pieceBytes
-		u.bytes -= max(t.records.sizedBytes-t.records.sized*recordOverhead, 0) + t.pieces.sizedBytes
+		u.bytes += t.records.sets*max(c.recordBytes-recordOverhead-internalKeyOverhead, 0) + t.segments.sets*c.segmentBytes
+		u.bytes -= max(t.records.sizedBytes-t.records.sized*recordOverhead, 0) + t.segments.sizedBytes
 		v.bySlot[t.slot] = u
 	}
 }

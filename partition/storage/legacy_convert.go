@@ -117,7 +117,7 @@ func (c *conversion) takeSlot(s Slot) error {
 
 // giveUp makes a copy one that lacks everything.
 func (c *conversion) giveUp(s Slot) {
-	c.b.check(c.b.b.DeleteRange(appendPrefix(nil, s, kindBase), appendPrefix(nil, s, kindEnd), nil))
+	c.b.recordErr(c.b.b.DeleteRange(appendPrefix(nil, s, kindBase), appendPrefix(nil, s, kindEnd), nil))
 	empty := partition.PositionAfter(partition.EntryID{})
 	c.b.putBase(s, &empty)
 	c.b.putMissing(s, &partition.Missing{Everything: true})
@@ -214,13 +214,13 @@ func (c *conversion) takeNode(kind byte, rest, v []byte) error {
 			return err
 		}
 		c.b.putNumber(kindNextSlot, next)
-	case kindDirectory:
+	case kindCatalog:
 		slot, origin, err := legacy.DirectoryEntry(v)
-		if err != nil || len(rest) != directoryKeyLen-prefixLen {
+		if err != nil || len(rest) != catalogKeyLen-prefixLen {
 			return errors.Join(err, ErrNotStore)
 		}
 		g, p := Generation(binary.BigEndian.Uint64(rest)), partition.ID(binary.BigEndian.Uint32(rest[8:]))
-		c.b.putDirectoryEntry(g, &Replica{Partition: p, Slot: Slot(slot), Origin: origin})
+		c.b.putCatalogEntry(g, &Replica{Partition: p, Slot: Slot(slot), Origin: origin})
 		c.copies = append(c.copies, DamagedReplica{Generation: g, Partition: p, slot: Slot(slot)})
 	case kindMeta:
 		value, err := c.meta(string(rest), v)

@@ -255,7 +255,7 @@ func TestTheStoreIsWhatTheModelSays(t *testing.T) {
 		if !kept {
 			o = inMemory()
 		}
-		o.PieceBytes = 10 // every other value is larger
+		o.SegmentBytes = 10 // every other value is larger
 		open := func() *storage.Store {
 			s, err := storage.Open(o)
 			if err != nil {

@@ -10,11 +10,11 @@ import (
 	"pipelinedht/partition/wire"
 )
 
-// positions remembers where the copies stand, so that a write need not read its copy's log. A position is
+// positionCache remembers where the copies stand, so that a write need not read its copy's log. A position is
 // read at its first use, and changes with each commit.
-type positions struct {
-	read       reader
-	tombstones sync.Map // Slot to bool: see listsTombstones
+type positionCache struct {
+	reader        reader
+	hasTombstones sync.Map // Slot to bool: see mayHaveTombstones
 
 	mu       sync.Mutex
 	bySlot   map[Slot]partition.Position
@@ -22,7 +22,7 @@ type positions struct {
 }
 
 // get returns where a copy stands, or ErrNoReplica if there is none.
-func (p *positions) get(s Slot) (partition.Position, error) {
+func (p *positionCache) get(s Slot) (partition.Position, error) {
 	// The log (some hundred records, once for each copy) is read with the lock held. Otherwise a commit could
 	// fall between reading and remembering.
 	p.mu.Lock()
@@ -30,16 +30,16 @@ func (p *positions) get(s Slot) (partition.Position, error) {
 	if pos, ok := p.bySlot[s]; ok {
 		return pos, nil
 	}
-	pos, err := p.read.position(s)
+	pos, err := p.reader.position(s)
 	if err == nil {
 		p.bySlot[s] = pos
 	}
 	return pos, err
 }
 
-// getOrUseless is get, but a damaged copy gets the position of a copy that lacks everything. So it can be
+// getOrIncomplete is get, but a damaged copy gets the position of a copy that lacks everything. So it can be
 // dropped. damage says what is wrong with it.
-func (p *positions) getOrUseless(s Slot) (pos partition.Position, damage, err error) {
+func (p *positionCache) getOrIncomplete(s Slot) (pos partition.Position, damage, err error) {
 	pos, err = p.get(s)
 	if !errors.Is(err, ErrCorrupt) && !errors.Is(err, ErrNoReplica) {
 		return pos, nil, err
@@ -53,13 +53,13 @@ func (p *positions) getOrUseless(s Slot) (pos partition.Position, damage, err er
 }
 
 // set notes the new positions after a commit.
-func (p *positions) set(staged []stagedCopy) {
+func (p *positionCache) set(staged []stagedReplica) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for i := range staged {
 		if c := &staged[i]; c.dropped {
 			delete(p.bySlot, c.slot)
-			p.tombstones.Delete(c.slot)
+			p.hasTombstones.Delete(c.slot)
 		} else {
 			p.bySlot[c.slot] = c.pos
 		}
@@ -92,7 +92,7 @@ func (r reader) position(s Slot) (partition.Position, error) {
 		return pos, fmt.Errorf("slot %d: %w", s, err)
 	}
 	pos.Missing = missing
-	err = r.log(s, 0, func(rec partition.LogRecord, commit partition.Seq) (bool, error) {
+	err = r.scanLog(s, 0, func(rec partition.LogRecord, commit partition.Seq) (bool, error) {
 		if !pos.Extend(&rec) {
 			return false, fmt.Errorf("slot %d: %w: log record %s after %s", s, ErrCorrupt, rec.ID, pos.Last)
 		}

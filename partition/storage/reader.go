@@ -17,8 +17,8 @@ type reader struct {
 	failure *failure
 }
 
-// value reads one of the node's own keys. The result is the caller's.
-func (r reader) value(key []byte) ([]byte, bool, error) {
+// nodeValue reads one of the node's own keys. The result is the caller's.
+func (r reader) nodeValue(key []byte) ([]byte, bool, error) {
 	if err := r.failure.err(); err != nil {
 		return nil, false, err
 	}
@@ -45,14 +45,14 @@ func (r reader) scan(lower, upper []byte, f func(k, v []byte) (more bool, err er
 // takes no memory. The record's value is valid until closer is closed, which must happen in every case.
 // closer is never nil. ErrCorrupt means that the record is damaged.
 func (r reader) Get(s Slot, key []byte, most int) (rec partition.Record, found bool, closer io.Closer, err error) {
-	rec, found, closer, err = r.get(s, key, most)
+	rec, found, closer, err = r.getRecord(s, key, most)
 	if rec.LeftOut == 0 || rec.LeftOut > most {
 		return rec, found, closer, err
 	}
 	closer.Close()
 	value := make([]byte, 0, rec.LeftOut)
-	for piece := 0; err == nil && len(value) < rec.LeftOut; piece++ {
-		value, err = r.appendPiece(value, s, key, piece, rec.Stamp)
+	for index := 0; err == nil && len(value) < rec.LeftOut; index++ {
+		value, err = r.appendSegment(value, s, key, index, rec.Stamp)
 	}
 	if err != nil {
 		return partition.Record{}, false, noCloser{}, readError(s, key, err)
@@ -61,8 +61,8 @@ func (r reader) Get(s Slot, key []byte, most int) (rec partition.Record, found b
 	return rec, found, noCloser{}, nil
 }
 
-// get reads the data record of a key, without the pieces of its value.
-func (r reader) get(s Slot, key []byte, most int) (rec partition.Record, found bool, closer io.Closer, err error) {
+// getRecord reads the data record of a key, without the pieces of its value.
+func (r reader) getRecord(s Slot, key []byte, most int) (rec partition.Record, found bool, closer io.Closer, err error) {
 	if err := r.failure.err(); err != nil {
 		return partition.Record{}, false, noCloser{}, err
 	}
@@ -111,7 +111,7 @@ func (r reader) Keys(s Slot, from []byte, f func(key []byte, rec partition.Recor
 // KeysBetween is Keys for the keys below to; nil: all. Stopping in f would cost more: to find the first key
 // beyond the range, Pebble walks all deleted keys in front of it, and reads its block.
 func (r reader) KeysBetween(s Slot, from, to []byte, f func(key []byte, rec partition.Record) bool) error {
-	return r.keys(s, kindData, from, to, func(key, v []byte) (bool, error) {
+	return r.scanKind(s, kindData, from, to, func(key, v []byte) (bool, error) {
 		rec, err := decodeData(v, 0)
 		if err != nil {
 			return false, readError(s, key, err)
@@ -128,8 +128,8 @@ func KeyAfter(key []byte) []byte {
 	return append(bytes.Clone(key), 0)
 }
 
-// keys calls f with the entries of a kind, from a key on and below to; nil: to the last one.
-func (r reader) keys(s Slot, kind byte, from, to []byte, f func(key, v []byte) (more bool, err error)) error {
+// scanKind calls f with the entries of a kind, from a key on and below to; nil: to the last one.
+func (r reader) scanKind(s Slot, kind byte, from, to []byte, f func(key, v []byte) (more bool, err error)) error {
 	upper := appendPrefix(nil, s, kind+1)
 	if to != nil {
 		upper = appendKey(upper[:0], s, kind, to)
@@ -142,11 +142,11 @@ func (r reader) keys(s Slot, kind byte, from, to []byte, f func(key, v []byte) (
 // Log calls f with the log records above after, ascending, until f returns false. A record's key is valid
 // only during the call.
 func (r reader) Log(s Slot, after partition.Seq, f func(partition.LogRecord) bool) error {
-	return r.log(s, after, func(rec partition.LogRecord, _ partition.Seq) (bool, error) { return f(rec), nil })
+	return r.scanLog(s, after, func(rec partition.LogRecord, _ partition.Seq) (bool, error) { return f(rec), nil })
 }
 
-// log is Log with the commit sequence of each record.
-func (r reader) log(s Slot, after partition.Seq, f func(partition.LogRecord, partition.Seq) (bool, error)) error {
+// scanLog is Log with the commit sequence of each record.
+func (r reader) scanLog(s Slot, after partition.Seq, f func(partition.LogRecord, partition.Seq) (bool, error)) error {
 	return r.scan(appendLogKey(nil, s, after+1), appendPrefix(nil, s, kindLog+1), func(k, v []byte) (bool, error) {
 		if len(k) != logKeyLen {
 			return false, fmt.Errorf("slot %d: %w: log key of %d bytes", s, ErrCorrupt, len(k))

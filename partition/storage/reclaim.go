@@ -48,7 +48,9 @@ const sizeSampling = 16
 
 // deleteSized deletes a key whose value has that size. Pebble and reclaim both decide by these sizes what is
 // worth compacting. A wrong one does no other harm.
-func (b *Batch) deleteSized(key []byte, size int) { b.check(b.b.DeleteSized(key, uint32(size), nil)) }
+func (b *Batch) deleteSized(key []byte, size int) {
+	b.recordErr(b.b.DeleteSized(key, uint32(size), nil))
+}
 
 // deleteSampled deletes a key whose value has an unknown size. A sampled delete stands for the others, so the
 // sum of many is right.
@@ -200,7 +202,7 @@ func (v *inventory) deletedBy(c *tableContent) int64 {
 	below := func(in entryCount, all usage) int64 {
 		return in.sizedBytes + (in.deletes-in.sized)*(all.bytes/max(all.keys, 1))
 	}
-	return below(c.records, v.records) + below(c.pieces, v.pieces) + c.records.deletes*deleteWeight
+	return below(c.records, v.records) + below(c.segments, v.segments) + c.records.deletes*deleteWeight
 }
 
 // compression returns how many bytes of keys and values one byte of a table holds.

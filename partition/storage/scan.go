@@ -22,7 +22,7 @@ type Cursor struct {
 func (s *Store) Scan(
 	g Generation, after Cursor, f func(at Cursor, origin partition.Origin, rec partition.Record) bool,
 ) (at partition.ID, err error) {
-	copies, err := s.entries(g, after.Partition)
+	copies, err := s.catalogEntries(g, after.Partition)
 	more := err == nil
 	for i := 0; i < len(copies) && more; i++ {
 		c := &copies[i]

@@ -26,23 +26,23 @@ func TestAGenerationIsScannedInPieces(t *testing.T) {
 			want = append(want, fmt.Sprintf("%d %d-%d %t %t", p, p, k, p == 1, p == 1 && k == 3))
 		}
 	}
-	for piece := 1; piece <= len(want)+1; piece++ {
+	for pageSize := 1; pageSize <= len(want)+1; pageSize++ {
 		var got []string
 		var at storage.Cursor
-		for seen := piece; seen == piece; {
+		for seen := pageSize; seen == pageSize; {
 			seen = 0
 			_, err := s.Scan(2, at, func(next storage.Cursor, origin partition.Origin, r partition.Record) bool {
 				got = append(got, fmt.Sprintf("%d %s %t %t", next.Partition, next.Key, origin.Cluster == 5, r.Tombstone))
 				at = storage.Cursor{Partition: next.Partition, Key: append([]byte(nil), next.Key...)}
 				seen++
-				return seen < piece
+				return seen < pageSize
 			})
 			if err != nil {
 				t.Fatal(err)
 			}
 		}
 		if strings.Join(got, "\n") != strings.Join(want, "\n") {
-			t.Errorf("in pieces of %d: %q, want %q", piece, got, want)
+			t.Errorf("in pieces of %d: %q, want %q", pageSize, got, want)
 		}
 	}
 }

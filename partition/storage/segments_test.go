@@ -12,7 +12,7 @@ import (
 
 // What replaces a large value deletes its pieces, also where the store was opened again in between.
 func TestAReplacedValueLeavesNoPieces(t *testing.T) {
-	const piece = "\n" + "0000000000000001" + "07" // of slot 1
+	const segmentPrefix = "\n" + "0000000000000001" + "07" // of slot 1
 	fs := vfs.NewMem()
 	s := openOnly(t, fs)
 	slot := create(t, s, 1, 0)
@@ -22,7 +22,7 @@ func TestAReplacedValueLeavesNoPieces(t *testing.T) {
 		}
 	})
 	closeStore(t, s)
-	if n := strings.Count(dump(t, fs), piece); n != 15 {
+	if n := strings.Count(dump(t, fs), segmentPrefix); n != 15 {
 		t.Fatalf("three values have %d pieces, want 15", n)
 	}
 	s = openOnly(t, fs)
@@ -32,13 +32,13 @@ func TestAReplacedValueLeavesNoPieces(t *testing.T) {
 		b.Append(slot, remove(1, 6, "goes", false), 0)
 	})
 	closeStore(t, s)
-	if n := strings.Count(dump(t, fs), piece); n != 2 {
+	if n := strings.Count(dump(t, fs), segmentPrefix); n != 2 {
 		t.Errorf("%d pieces are left, want 2", n)
 	}
 }
 
 func TestAReplacedMediumValueLeavesNoPiece(t *testing.T) {
-	const piece = "\n" + "0000000000000001" + "07" // of slot 1
+	const segmentPrefix = "\n" + "0000000000000001" + "07" // of slot 1
 	medium, large := strings.Repeat("m", 30_000), strings.Repeat("l", 3*storage.PieceBytes)
 	fs := vfs.NewMem()
 	s := openOnly(t, fs)
@@ -59,7 +59,7 @@ func TestAReplacedMediumValueLeavesNoPiece(t *testing.T) {
 		b.Append(slot, put(1, 9, "becomes medium", medium), 0)
 	})
 	closeStore(t, s)
-	if n := strings.Count(dump(t, fs), piece); n != 1 {
+	if n := strings.Count(dump(t, fs), segmentPrefix); n != 1 {
 		t.Errorf("%d pieces are left, want 1", n)
 	}
 }

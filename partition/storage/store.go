@@ -21,12 +21,12 @@ import (
 // ones.
 const formatVersion = 1
 
-// PieceBytes is the size of the pieces in which large values are kept on disk, see doc.go. Get may leave a
+// SegmentBytes is the size of the pieces in which large values are kept on disk, see doc.go. Get may leave a
 // value out if it is longer than that, or on disk longer than a sixteenth of it.
 const PieceBytes = 64 << 10
 
-// inlineShare is that sixteenth. A longer value would fill a data block by itself.
-const inlineShare = PieceBytes / dataBlockBytes
+// inlineDivisor is that sixteenth. A longer value would fill a data block by itself.
+const inlineDivisor = PieceBytes / dataBlockBytes
 
 // Options of a Store.
 type Options struct {
@@ -50,24 +50,24 @@ type Options struct {
 	// OpenFiles limits the files that a store on disk keeps open. 0 means 512, enough for some 10 GB. A read of
 	// a table that is not open costs several times as much.
 	OpenFiles int
-	// PieceBytes is the size of pieces of large values on disk. 0 means the constant PieceBytes. Tests use
+	// SegmentBytes is the size of pieces of large values on disk. 0 means the constant SegmentBytes. Tests use
 	// smaller ones.
-	PieceBytes int
+	SegmentBytes int
 }
 
 // Store is an open database.
 type Store struct {
 	reader
-	engine    engine
-	positions positions
-	piece     int // Options.PieceBytes; math.MaxInt in memory, where large values stay whole
-	inline    int // the longest value that stays in its record
+	engine         engine
+	positions      positionCache
+	segmentBytes   int // Options.SegmentBytes; math.MaxInt in memory, where large values stay whole
+	maxInlineBytes int // the longest value that stays in its record
 	// large and medium are the keys with a value of several pieces, and of one. On disk only.
-	large, medium piecedKeys
+	large, medium segmentedKeys
 
-	// directory is held from reading the directory until a write that depends on it is done. It guards
+	// catalogMu is held from reading the directory until a write that depends on it is done. It guards
 	// nextSlot.
-	directory sync.Mutex
+	catalogMu sync.Mutex
 	nextSlot  Slot
 }
 
@@ -77,14 +77,14 @@ func Open(o Options) (*Store, error) {
 	if o.Logger == nil {
 		o.Logger = slog.Default()
 	}
-	s := &Store{piece: cmp.Or(o.PieceBytes, PieceBytes)}
-	s.inline = s.piece / inlineShare
+	s := &Store{segmentBytes: cmp.Or(o.SegmentBytes, PieceBytes)}
+	s.maxInlineBytes = s.segmentBytes / inlineDivisor
 	s.large.kind, s.medium.kind = kindLarge, kindMedium
 	s.failure = &failure{log: o.Logger, where: o.Dir}
 	var err error
 	if o.Dir == "" {
-		s.failure.where, s.piece, s.inline = "memory", math.MaxInt, math.MaxInt
-		_, err = s.begin(newMemoryEngine(o.Memory))
+		s.failure.where, s.segmentBytes, s.maxInlineBytes = "memory", math.MaxInt, math.MaxInt
+		_, err = s.attach(newMemoryEngine(o.Memory))
 	} else {
 		err = s.openDisk(o)
 	}
@@ -108,7 +108,7 @@ func (s *Store) openDisk(o Options) error {
 	if err != nil {
 		return err
 	}
-	made, err := s.begin(d)
+	made, err := s.attach(d)
 	if err != nil || !made {
 		return err
 	}
@@ -117,17 +117,17 @@ func (s *Store) openDisk(o Options) error {
 	return d.db.Flush()
 }
 
-// begin checks which program made e's database and reads the node's counters, or writes them into a new one.
+// attach checks which program made e's database and reads the node's counters, or writes them into a new one.
 // made reports whether it was new.
-func (s *Store) begin(e engine) (made bool, err error) {
+func (s *Store) attach(e engine) (made bool, err error) {
 	s.engine, s.from = e, e
-	s.positions = positions{read: s.reader, bySlot: make(map[Slot]partition.Position)}
-	v, found, err := s.value(appendPrefix(nil, nodeSlot, kindFormat))
+	s.positions = positionCache{reader: s.reader, bySlot: make(map[Slot]partition.Position)}
+	v, found, err := s.nodeValue(appendPrefix(nil, nodeSlot, kindFormat))
 	if err != nil {
 		return false, err
 	}
 	if !found {
-		return true, s.initialise()
+		return true, s.initialize()
 	}
 	version, err := decodeNumber(v)
 	switch _, first := legacy.Number(v); {
@@ -138,7 +138,7 @@ func (s *Store) begin(e engine) (made bool, err error) {
 	case version > formatVersion:
 		return false, fmt.Errorf("%w (format %d, this version knows %d)", ErrNewerFormat, version, formatVersion)
 	}
-	v, _, err = s.value(appendPrefix(nil, nodeSlot, kindNextSlot))
+	v, _, err = s.nodeValue(appendPrefix(nil, nodeSlot, kindNextSlot))
 	if err != nil {
 		return false, err
 	}
@@ -147,7 +147,7 @@ func (s *Store) begin(e engine) (made bool, err error) {
 		return false, err
 	}
 	s.nextSlot = Slot(next)
-	return false, errors.Join(s.large.read(e), s.medium.read(e))
+	return false, errors.Join(s.large.load(e), s.medium.load(e))
 }
 
 // decodeNumber decodes one of the node's counters.
@@ -159,8 +159,8 @@ func decodeNumber(v []byte) (n uint64, err error) {
 	return n, nil
 }
 
-// initialise writes the node's counters into an empty database.
-func (s *Store) initialise() error {
+// initialize writes the node's counters into an empty database.
+func (s *Store) initialize() error {
 	empty := true
 	err := s.scan(appendPrefix(nil, nodeSlot, 0), nil, func(_, _ []byte) (bool, error) {
 		empty = false
@@ -181,7 +181,7 @@ func (s *Store) initialise() error {
 
 // Meta returns a piece of the node's metadata, or false if there is none under that name.
 func (s *Store) Meta(name string) ([]byte, bool, error) {
-	return s.value(append(appendPrefix(nil, nodeSlot, kindMeta), name...))
+	return s.nodeValue(append(appendPrefix(nil, nodeSlot, kindMeta), name...))
 }
 
 // SetMeta writes metadata by name in one durable batch. A nil value deletes.

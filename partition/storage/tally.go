@@ -22,7 +22,7 @@ const tallyProperty = "pipelinedht.tallies"
 type tally struct {
 	slot       Slot
 	records    entryCount // of kindData
-	pieces     entryCount
+	segments   entryCount
 	tombstones int64 // entries of kindTombstones
 }
 
@@ -37,7 +37,7 @@ type entryCount struct {
 func (t *tally) code(c *wire.Coder) {
 	wire.Number(c, &t.slot)
 	wire.Number(c, &t.tombstones)
-	for _, e := range []*entryCount{&t.records, &t.pieces} {
+	for _, e := range []*entryCount{&t.records, &t.segments} {
 		for _, n := range []*int64{&e.sets, &e.deletes, &e.sized, &e.sizedBytes} {
 			wire.Number(c, n)
 		}
@@ -87,8 +87,8 @@ func (c *tallyCollector) AddPointKey(key pebble.InternalKey, value []byte) error
 	switch t := &c.tallies[len(c.tallies)-1]; k[slotLen] {
 	case kindData:
 		t.records.add(key.Kind(), value)
-	case kindPieces:
-		t.pieces.add(key.Kind(), value)
+	case kindSegments:
+		t.segments.add(key.Kind(), value)
 	case kindTombstones:
 		if key.Kind() == pebble.InternalKeyKindSet || key.Kind() == pebble.InternalKeyKindSetWithDelete {
 			t.tombstones++

@@ -3,7 +3,7 @@ package storage
 // Tombstones calls f with the keys above after (all, if after is empty) whose record is a tombstone,
 // ascending, until f returns false. It does not read the other keys. A key is valid only during the call.
 func (r reader) Tombstones(s Slot, after []byte, f func(key []byte) bool) error {
-	return r.keys(s, kindTombstones, KeyAfter(after), nil, func(key, _ []byte) (bool, error) {
+	return r.scanKind(s, kindTombstones, KeyAfter(after), nil, func(key, _ []byte) (bool, error) {
 		rec, found, closer, err := r.Get(s, key, 0)
 		if err != nil {
 			return false, err
@@ -13,18 +13,18 @@ func (r reader) Tombstones(s Slot, after []byte, f func(key []byte) bool) error 
 	})
 }
 
-// listsTombstones reports whether a replica's list of tombstones may have entries. Most never have any. Then a
+// mayHaveTombstones reports whether a replica's list of tombstones may have entries. Most never have any. Then a
 // delete need not delete from that list too, which would be a third of its writes, and which each sweep would walk.
-func (s *Store) listsTombstones(slot Slot) bool {
-	if some, known := s.positions.tombstones.Load(slot); known {
+func (s *Store) mayHaveTombstones(slot Slot) bool {
+	if some, known := s.positions.hasTombstones.Load(slot); known {
 		return some.(bool)
 	}
 	some := false
-	err := s.keys(slot, kindTombstones, nil, nil, func(_, _ []byte) (bool, error) {
+	err := s.scanKind(slot, kindTombstones, nil, nil, func(_, _ []byte) (bool, error) {
 		some = true
 		return false, nil
 	})
 	some = some || err != nil // the next sweep reports the error
-	s.positions.tombstones.Store(slot, some)
+	s.positions.hasTombstones.Store(slot, some)
 	return some
 }
