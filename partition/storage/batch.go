@@ -42,9 +42,9 @@ type stagedReplica struct {
 }
 
 const (
-	// maxKeptBatch is the largest buffer, in bytes, that Reset keeps. Growing a new one for large values
+	// maxRetainedBatchBytes is the largest buffer, in bytes, that Reset keeps. Growing a new one for large values
 	// would cost more than filling it.
-	maxKeptBatch = 16 << 20
+	maxRetainedBatchBytes = 16 << 20
 	// batchHeaderLen is the length of a Pebble batch's header: 8 bytes of sequence number, 4 bytes of count.
 	batchHeaderLen = 12
 )
@@ -65,7 +65,7 @@ func (b *Batch) Size() int { return b.b.Len() + b.largeBytes }
 func (b *Batch) Reset() {
 	buf := b.b.Repr()
 	b.b.Reset() // by itself it keeps a buffer of up to 1 MiB
-	if cap(buf) <= maxKeptBatch {
+	if cap(buf) <= maxRetainedBatchBytes {
 		clear(buf[:batchHeaderLen])
 		_ = b.b.SetRepr(buf[:batchHeaderLen]) // fails only without a header
 	}

@@ -20,10 +20,10 @@ type Replica struct {
 }
 
 // code codes the entry without its partition, which is in the key.
-func (e *Replica) code(c *wire.Coder) {
-	wire.Number(c, &e.Slot)
-	wire.Number(c, &e.Origin.Cluster)
-	wire.Number(c, &e.Origin.Stamp)
+func (e *Replica) code(r *wire.Coder) {
+	wire.Number(r, &e.Slot)
+	wire.Number(r, &e.Origin.Cluster)
+	wire.Number(r, &e.Origin.Stamp)
 }
 
 func (b *Batch) putCatalogEntry(g Generation, e *Replica) {
@@ -33,21 +33,21 @@ func (b *Batch) putCatalogEntry(g Generation, e *Replica) {
 }
 
 func decodeCatalogEntry(p partition.ID, buf []byte) (Replica, error) {
-	e, c := Replica{Partition: p}, wire.Decoder(buf)
-	if e.code(&c); c.End() != nil {
-		return e, unusable("directory entry %x", buf)
+	e, r := Replica{Partition: p}, wire.Decoder(buf)
+	if e.code(&r); r.End() != nil {
+		return e, corruptStoreError("directory entry %x", buf)
 	}
 	return e, nil
 }
 
 // catalogEntry looks a copy up. Its Position is left out.
-func (s *Store) catalogEntry(g Generation, p partition.ID) (c Replica, found bool, err error) {
+func (s *Store) catalogEntry(g Generation, p partition.ID) (r Replica, found bool, err error) {
 	v, found, err := s.nodeValue(appendCatalogKey(nil, g, p))
 	if err != nil || !found {
-		return c, false, err
+		return r, false, err
 	}
-	c, err = decodeCatalogEntry(p, v)
-	return c, err == nil, err
+	r, err = decodeCatalogEntry(p, v)
+	return r, err == nil, err
 }
 
 // catalogEntries returns the directory of a generation from a partition on, ascending by partition. Positions are
@@ -56,10 +56,10 @@ func (s *Store) catalogEntries(g Generation, from partition.ID) ([]Replica, erro
 	var all []Replica
 	err := s.scan(appendCatalogKey(nil, g, from), appendCatalogKey(nil, g+1, 0), func(k, v []byte) (bool, error) {
 		if len(k) != catalogKeyLen {
-			return false, unusable("directory key %x", k)
+			return false, corruptStoreError("directory key %x", k)
 		}
-		c, err := decodeCatalogEntry(partition.ID(binary.BigEndian.Uint32(k[prefixLen+8:])), v)
-		all = append(all, c)
+		r, err := decodeCatalogEntry(partition.ID(binary.BigEndian.Uint32(k[prefixLen+8:])), v)
+		all = append(all, r)
 		return true, err
 	})
 	return all, err
@@ -68,21 +68,21 @@ func (s *Store) catalogEntries(g Generation, from partition.ID) ([]Replica, erro
 // Replicas returns the directory of a generation with the copies' positions, ascending by partition. A copy
 // whose base or log is damaged is listed as one that lacks everything.
 func (s *Store) Replicas(g Generation) ([]Replica, error) {
-	copies, err := s.catalogEntries(g, 0)
-	for i := range copies {
+	replicas, err := s.catalogEntries(g, 0)
+	for i := range replicas {
 		if err != nil {
 			break
 		}
-		var damage error
-		c := &copies[i]
-		if c.Position, damage, err = s.positions.getOrIncomplete(c.Slot); damage != nil {
-			s.failure.log.Error("replica is damaged", "partition", c.Partition, "generation", g, "error", damage)
+		var corruption error
+		r := &replicas[i]
+		if r.Position, corruption, err = s.positions.getOrIncomplete(r.Slot); corruption != nil {
+			s.failure.log.Error("replica is damaged", "partition", r.Partition, "generation", g, "error", corruption)
 		}
 	}
 	if err != nil {
 		return nil, fmt.Errorf("replicas of generation %d: %w", g, err)
 	}
-	return copies, nil
+	return replicas, nil
 }
 
 // Create makes an empty copy and returns its slot. Create does not fsync. The copy becomes durable with the
@@ -135,29 +135,29 @@ func (b *Batch) moveReplicas(from, to Generation, moves map[partition.ID]partiti
 	if from == to {
 		return ErrExists
 	}
-	copies, err := b.store.catalogEntries(from, 0)
+	replicas, err := b.store.catalogEntries(from, 0)
 	if err != nil {
 		return err
 	}
 	moved := 0
-	for _, c := range copies {
-		origin, keep := moves[c.Partition]
+	for _, r := range replicas {
+		origin, keep := moves[r.Partition]
 		if !keep {
-			b.Drop(from, c.Partition, c.Slot)
+			b.Drop(from, r.Partition, r.Slot)
 			continue
 		}
 		moved++
-		_, taken, err := b.store.catalogEntry(to, c.Partition)
+		_, taken, err := b.store.catalogEntry(to, r.Partition)
 		if taken {
 			err = ErrExists
 		}
 		if err != nil {
-			return fmt.Errorf("partition %d: %w", c.Partition, err)
+			return fmt.Errorf("partition %d: %w", r.Partition, err)
 		}
-		b.deleteKey(appendCatalogKey(b.key[:0], from, c.Partition))
-		c.Origin = origin
-		b.putCatalogEntry(to, &c)
-		b.resetLog(c.Slot)
+		b.deleteKey(appendCatalogKey(b.key[:0], from, r.Partition))
+		r.Origin = origin
+		b.putCatalogEntry(to, &r)
+		b.resetLog(r.Slot)
 	}
 	if moved < len(moves) {
 		return fmt.Errorf("%d of %d: %w", len(moves)-moved, len(moves), ErrNoReplica)
@@ -167,18 +167,18 @@ func (b *Batch) moveReplicas(from, to Generation, moves map[partition.ID]partiti
 
 // ForgetStamps sets the stamps in the origins of some copies of a generation to 0, durably. After that,
 // nothing in these copies counts as known in the cluster that they came from.
-func (s *Store) ForgetStamps(g Generation, some func(partition.ID) bool) error {
+func (s *Store) ForgetStamps(g Generation, match func(partition.ID) bool) error {
 	s.catalogMu.Lock()
 	defer s.catalogMu.Unlock()
-	copies, err := s.catalogEntries(g, 0)
+	replicas, err := s.catalogEntries(g, 0)
 	if err != nil {
 		return fmt.Errorf("forget what is known where the replicas of generation %d came from: %w", g, err)
 	}
 	b := s.NewBatch()
-	for _, c := range copies {
-		if c.Origin.Stamp != 0 && some(c.Partition) {
-			c.Origin.Stamp = 0
-			b.putCatalogEntry(g, &c)
+	for _, r := range replicas {
+		if r.Origin.Stamp != 0 && match(r.Partition) {
+			r.Origin.Stamp = 0
+			b.putCatalogEntry(g, &r)
 		}
 	}
 	return b.Commit()
@@ -186,23 +186,23 @@ func (s *Store) ForgetStamps(g Generation, some func(partition.ID) bool) error {
 
 // resetLog deletes the log of a complete copy, which then stands under term 0.
 func (b *Batch) resetLog(s Slot) {
-	c := b.stage(s)
-	if c == nil {
+	r := b.stage(s)
+	if r == nil {
 		return
 	}
-	if c.pos.Missing != nil {
+	if r.pos.Missing != nil {
 		b.reject(s, ErrIncomplete)
 		return
 	}
-	b.deleteCompacted(s, c.pos.Compacted)
-	last := c.pos.Last.Seq
-	if c.pos.LogStart <= last {
-		b.deleteLog(s, c.pos.LogStart, last)
+	b.deleteCompacted(s, r.pos.Compacted)
+	last := r.pos.Last.Seq
+	if r.pos.LogStart <= last {
+		b.deleteLog(s, r.pos.LogStart, last)
 	}
-	stamp := c.pos.Stamp
-	c.pos = partition.PositionAfter(partition.EntryID{Seq: last})
-	c.pos.Stamp, c.pos.Commit = stamp, last
-	b.putBase(s, &c.pos)
+	stamp := r.pos.Stamp
+	r.pos = partition.PositionAfter(partition.EntryID{Seq: last})
+	r.pos.Stamp, r.pos.Commit = stamp, last
+	b.putBase(s, &r.pos)
 }
 
 // DropGeneration deletes all copies of a generation and writes meta (a nil value deletes), in one durable
@@ -210,13 +210,13 @@ func (b *Batch) resetLog(s Slot) {
 func (s *Store) DropGeneration(g Generation, meta map[string][]byte) error {
 	s.catalogMu.Lock()
 	defer s.catalogMu.Unlock()
-	copies, err := s.catalogEntries(g, 0)
+	replicas, err := s.catalogEntries(g, 0)
 	if err != nil {
 		return fmt.Errorf("drop generation %d: %w", g, err)
 	}
 	b := s.NewBatch()
-	for _, c := range copies {
-		b.Drop(g, c.Partition, c.Slot)
+	for _, r := range replicas {
+		b.Drop(g, r.Partition, r.Slot)
 	}
 	b.putMeta(meta)
 	return b.Commit()

@@ -18,11 +18,11 @@ import (
 // long the replica is away, and all other readers of a log still find a short one.
 
 const (
-	// compactedShare bounds the compacted keys to that part of their replica's data. Beyond it so much has
+	// compactedDivisor bounds the compacted keys to that part of their replica's data. Beyond it so much has
 	// changed that a snapshot costs little more. A disk that is 70 % full grows to 79 % at most.
-	compactedShare = 8
-	// compactedFloor is what even the smallest replica may keep, in bytes.
-	compactedFloor = 16 << 10
+	compactedDivisor = 8
+	// minCompactedLimit is what even the smallest replica may keep, in bytes.
+	minCompactedLimit = 16 << 10
 	// compactedOverhead is about what a compacted key takes beside its own bytes.
 	compactedOverhead = 8
 )
@@ -34,7 +34,7 @@ func (b *Batch) Compact(s Slot, upto partition.Seq, pinned bool) {
 	if c == nil || upto < c.pos.LogStart {
 		return
 	}
-	if !pinned && b.store.positions.measurement(s).isOutgrown {
+	if !pinned && b.store.positions.measurement(s).overLimit {
 		b.Trim(s, upto)
 		return
 	}
@@ -64,9 +64,9 @@ func (b *Batch) Compact(s Slot, upto partition.Seq, pinned bool) {
 
 // measurement is the real size of a compacted part. Compacted.Bytes counts a key again with each Compact.
 type measurement struct {
-	from       partition.Seq // where the part begins, which tells it from a later one
-	overcount  int64         // Compacted.Bytes less the real size
-	isOutgrown bool
+	logStart  partition.Seq // where the part begins, which tells it from a later one
+	overcount int64         // Compacted.Bytes less the real size
+	overLimit bool
 }
 
 // BoundCompacted finds the compacted parts that have outgrown their bound, which the next Compact then gives up.
@@ -74,8 +74,8 @@ type measurement struct {
 func (s *Store) BoundCompacted() {
 	for slot, pos := range s.positions.largeCompacted() {
 		_, size := s.Usage(slot)
-		bound, m := max(size/compactedShare, compactedFloor), s.positions.measurement(slot)
-		if m.isOutgrown || pos.Compacted.Bytes-m.overcount <= bound {
+		limit, m := max(size/compactedDivisor, minCompactedLimit), s.positions.measurement(slot)
+		if m.overLimit || pos.Compacted.Bytes-m.overcount <= limit {
 			continue
 		}
 		var stored int64
@@ -84,7 +84,7 @@ func (s *Store) BoundCompacted() {
 			return true, nil
 		})
 		// Near the bound it would have to be measured again and again.
-		m = measurement{pos.History().LogStart, pos.Compacted.Bytes - stored, err != nil || stored > bound*3/4}
+		m = measurement{pos.History().LogStart, pos.Compacted.Bytes - stored, err != nil || stored > limit*3/4}
 		s.positions.setMeasurement(slot, m)
 	}
 }
@@ -95,7 +95,7 @@ func (p *positionCache) largeCompacted() map[Slot]partition.Position {
 	defer p.mu.Unlock()
 	large := make(map[Slot]partition.Position)
 	for slot, pos := range p.bySlot {
-		if pos.Compacted.Bytes > compactedFloor {
+		if pos.Compacted.Bytes > minCompactedLimit {
 			large[slot] = pos
 		}
 	}
@@ -107,7 +107,7 @@ func (p *positionCache) largeCompacted() map[Slot]partition.Position {
 func (p *positionCache) measurement(s Slot) measurement {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if m, pos := p.measured[s], p.bySlot[s]; m.from == pos.History().LogStart {
+	if m, pos := p.measured[s], p.bySlot[s]; m.logStart == pos.History().LogStart {
 		return m
 	}
 	return measurement{}
@@ -123,15 +123,15 @@ func (p *positionCache) setMeasurement(s Slot, m measurement) {
 }
 
 // deleteCompacted deletes the compacted keys of a replica, if it has any.
-func (b *Batch) deleteCompacted(s Slot, had partition.Compacted) {
-	if had.Entries > 0 {
+func (b *Batch) deleteCompacted(s Slot, part partition.Compacted) {
+	if part.Entries > 0 {
 		b.recordErr(b.b.DeleteRange(appendPrefix(nil, s, kindCompacted), appendPrefix(nil, s, kindCompacted+1), nil))
 	}
 }
 
 // Compacted returns up to most compacted keys that have changed since an entry, ascending, from the one behind
 // after on.
-func (v *View) Compacted(s Slot, since partition.Seq, after []byte, most int) (keys [][]byte, err error) {
+func (v *View) Compacted(s Slot, since partition.Seq, after []byte, limit int) (keys [][]byte, err error) {
 	err = v.scanKind(s, kindCompacted, KeyAfter(after), nil, func(key, value []byte) (bool, error) {
 		seq, n := binary.Uvarint(value)
 		if n <= 0 || n != len(value) {
@@ -140,7 +140,7 @@ func (v *View) Compacted(s Slot, since partition.Seq, after []byte, most int) (k
 		if partition.Seq(seq) > since {
 			keys = append(keys, bytes.Clone(key))
 		}
-		return len(keys) < most, nil
+		return len(keys) < limit, nil
 	})
 	return keys, err
 }

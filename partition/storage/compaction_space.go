@@ -15,41 +15,41 @@ import (
 // space.
 type compactionFile struct {
 	failStopFile
-	hasRoom   func() error
-	unchecked int // bytes written since hasRoom was asked
+	checkSpace     func() error
+	uncheckedBytes int // bytes written since checkSpace was asked
 }
 
 const (
-	// compactions is the category of their files in Pebble.
-	compactions vfs.DiskWriteCategory = "pebble-compaction"
+	// compactionCategory is the category of their files in Pebble.
+	compactionCategory vfs.DiskWriteCategory = "pebble-compaction"
 	// A compaction leaves as much space free as all memtables need, or on a small disk this share.
-	compactionSpare      = memTables * memTableBytes
-	compactionSpareShare = memTableDiskShare / memTables
-	// roomInterval is how many bytes of a table are written between two checks of the free space. Less than
+	compactionHeadroom        = memTables * memTableBytes
+	compactionHeadroomDivisor = memTableDiskShare / memTables
+	// spaceCheckBytes is how many bytes of a table are written between two checks of the free space. Less than
 	// that may always be written. So on a full disk a compaction succeeds if it has only deletes and what
 	// they delete.
-	roomInterval = 1 << 20
+	spaceCheckBytes = 1 << 20
 )
 
-// errNoRoom is what a compaction fails with.
-var errNoRoom = errors.New("no space for a compaction")
+// errNoCompactionSpace is what a compaction fails with.
+var errNoCompactionSpace = errors.New("no space for a compaction")
 
 func (f failStop) createForCompaction(name string, c vfs.DiskWriteCategory) (vfs.File, error) {
-	hasRoom := func() error {
+	checkSpace := func() error {
 		usage, err := f.GetDiskUsage(f.PathDir(name))
-		if err == nil && usage.AvailBytes < min(compactionSpare, usage.TotalBytes/compactionSpareShare) {
-			return errNoRoom
+		if err == nil && usage.AvailBytes < min(compactionHeadroom, usage.TotalBytes/compactionHeadroomDivisor) {
+			return errNoCompactionSpace
 		}
 		return nil // if that is not known, the write will tell
 	}
-	file, err := f.file(func() (vfs.File, error) { return f.FS.Create(name, c) })
-	return &compactionFile{failStopFile: file.(failStopFile), hasRoom: hasRoom}, err
+	file, err := f.openForWrite(func() (vfs.File, error) { return f.FS.Create(name, c) })
+	return &compactionFile{failStopFile: file.(failStopFile), checkSpace: checkSpace}, err
 }
 
 func (f *compactionFile) Write(p []byte) (int, error) {
-	if f.unchecked += len(p); f.unchecked >= roomInterval {
-		f.unchecked = 0
-		if err := f.hasRoom(); err != nil {
+	if f.uncheckedBytes += len(p); f.uncheckedBytes >= spaceCheckBytes {
+		f.uncheckedBytes = 0
+		if err := f.checkSpace(); err != nil {
 			return 0, err
 		}
 	}
@@ -57,9 +57,9 @@ func (f *compactionFile) Write(p []byte) (int, error) {
 		return len(p), nil
 	}
 	_, err := f.File.Write(p)
-	f.failure.stall.operations.Add(1)
+	f.failure.stall.diskOps.Add(1)
 	if errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT) {
-		return 0, fmt.Errorf("%w: %w", errNoRoom, err)
+		return 0, fmt.Errorf("%w: %w", errNoCompactionSpace, err)
 	}
 	if err != nil {
 		f.failure.fail(err)

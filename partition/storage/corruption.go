@@ -6,9 +6,9 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 )
 
-// damage reports whether an error of Pebble means that a file is damaged. what names the file, if it is
+// asCorruption reports whether an error of Pebble means that a file is damaged. what names the file, if it is
 // known.
-func damage(err error) (what error, damaged bool) {
+func asCorruption(err error) (cause error, corrupt bool) {
 	if info := pebble.ExtractDataCorruptionInfo(err); info != nil {
 		return fmt.Errorf("%s: %w", info.Path, info.Details), true
 	}
@@ -25,8 +25,8 @@ func (s *Store) DamagedSlots() []SlotRange {
 	f := s.failure
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	slots := f.slots
-	f.slots = nil
+	slots := f.corruptSlots
+	f.corruptSlots = nil
 	return slots
 }
 
@@ -35,18 +35,18 @@ func (s *Store) DamagedSlots() []SlotRange {
 func (f *failure) tableDamaged(info pebble.DataCorruptionInfo) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if f.damaged[info.Path] || f.cause.Load() != nil {
+	if f.corruptTables[info.Path] || f.cause.Load() != nil {
 		return
 	}
-	if f.damaged == nil {
-		f.damaged = make(map[string]bool)
+	if f.corruptTables == nil {
+		f.corruptTables = make(map[string]bool)
 	}
-	f.damaged[info.Path] = true
+	f.corruptTables[info.Path] = true
 	r := SlotRange{Last: ^Slot(0)}
 	if len(info.Bounds.Start) >= prefixLen && len(info.Bounds.End.Key) >= prefixLen {
 		r = SlotRange{slotOf(info.Bounds.Start), slotOf(info.Bounds.End.Key)}
 	}
-	f.slots = append(f.slots, r)
+	f.corruptSlots = append(f.corruptSlots, r)
 	f.log.Error("a file of the store is damaged and cannot be compacted any more, so in the long run: "+remedy,
 		"file", info.Path, "error", info.Details.Error()) // the error itself would log a stack
 }

@@ -24,7 +24,7 @@ type engine interface {
 	// usage is Store.Usage.
 	usage(s Slot) usage
 	// reclaim is Store.Reclaim.
-	reclaim(ctx context.Context, short bool) error
+	reclaim(ctx context.Context, lowSpace bool) error
 	// close ends all use. All applied changes are kept on disk.
 	close() error
 }

@@ -30,11 +30,11 @@ type diskEngine struct {
 	// For reclaim: the bytes written since its last call, and the garbage made since its last flush.
 	written, unflushedGarbage atomic.Int64
 
-	counts        counts
+	usageCache    usageCache
 	filters       filterBudget
 	readerOptions sstable.ReaderOptions
 	tablesChanged atomic.Int64 // counts flushes and compactions
-	inventorying  sync.Mutex   // guards lastInventory
+	inventoryMu   sync.Mutex   // guards lastInventory
 	lastInventory *inventory
 }
 
@@ -59,15 +59,15 @@ func openDisk(o Options, f *failure) (*diskEngine, error) {
 
 // openError says what an error of Pebble's Open means. exists is what checkDirectory returned.
 func openError(err error, exists bool) error {
-	what, damaged := damage(err)
+	cause, corrupt := asCorruption(err)
 	switch {
 	case errors.Is(err, fs.ErrNotExist) && !exists:
 		// The marker of the first manifest reached the disk, but not the manifest's name.
 		return fmt.Errorf("%w (%w)", ErrUnfinished, err)
 	case errors.Is(err, fs.ErrNotExist):
-		return unusable("a file is missing: %w", err)
-	case damaged:
-		return unusable("%w", what)
+		return corruptStoreError("a file is missing: %w", err)
+	case corrupt:
+		return corruptStoreError("%w", cause)
 	}
 	return err
 }
@@ -90,7 +90,7 @@ func checkDirectory(fsys vfs.FS, dir string) (exists bool, err error) {
 	}
 	version, err := strconv.ParseUint(format, 10, 64)
 	if err != nil {
-		return false, unusable("format marker %q", format)
+		return false, corruptStoreError("format marker %q", format)
 	}
 	if version > uint64(pebble.FormatNewest) {
 		return false, fmt.Errorf("%w (files of format %d, this version knows %d)", ErrNewerFormat, version, pebble.FormatNewest)
@@ -98,7 +98,7 @@ func checkDirectory(fsys vfs.FS, dir string) (exists bool, err error) {
 	// Without this marker Pebble would begin a new database among the files of the old one.
 	manifest, err := atomicfs.ReadMarker(fsys, dir, "manifest")
 	if err == nil && manifest == "" {
-		err = unusable("the marker of the manifest is missing")
+		err = corruptStoreError("the marker of the manifest is missing")
 	}
 	return err == nil, err
 }
@@ -125,7 +125,7 @@ func (d *diskEngine) apply(b *pebble.Batch, _ [][]byte, durable bool) error {
 	changed := changesIn(b) // before the commit, because Pebble keeps the content of a large batch for itself
 	err := b.Commit(&pebble.WriteOptions{Sync: durable})
 	d.cache.forget(changed.records)
-	d.counts.record(changed.slots)
+	d.usageCache.record(changed.slots)
 	d.unflushedGarbage.Add(changed.garbage)
 	return err
 }
@@ -223,8 +223,8 @@ func (p pebbleSource) scan(lower, upper []byte, f func(k, v []byte) (more bool, 
 		return readError(slotOf(lower), lower, err)
 	}
 	defer func() {
-		if closing := it.Close(); err == nil && closing != nil {
-			err = readError(slotOf(lower), lower, closing)
+		if closeErr := it.Close(); err == nil && closeErr != nil {
+			err = readError(slotOf(lower), lower, closeErr)
 		}
 	}()
 	for ok := it.First(); ok; ok = it.Next() {

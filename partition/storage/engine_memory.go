@@ -24,7 +24,7 @@ type memoryEngine struct {
 	mu   sync.RWMutex // guards maps
 	maps map[Slot]*memory.Map
 
-	writing sync.Mutex // held by apply; guards changed
+	applyMu sync.Mutex // held by apply; guards changed
 	changed map[Slot]*memory.Map
 }
 
@@ -69,8 +69,8 @@ func (e *memoryEngine) view(s Slot) (source, io.Closer) {
 func (e *memoryEngine) newBatch() *pebble.Batch { return new(pebble.Batch) }
 
 func (e *memoryEngine) apply(b *pebble.Batch, large [][]byte, _ bool) error {
-	e.writing.Lock()
-	defer e.writing.Unlock()
+	e.applyMu.Lock()
+	defer e.applyMu.Unlock()
 	defer e.unlockChanged()
 	var m *memory.Map
 	last := ^Slot(0)
@@ -125,9 +125,9 @@ func (e *memoryEngine) lock(s Slot) *memory.Map {
 // unlockChanged ends the changes of a batch, and drops the maps that have become empty.
 func (e *memoryEngine) unlockChanged() {
 	for s, m := range e.changed {
-		gone := m.Empty()
+		empty := m.Empty()
 		m.Unlock()
-		if gone {
+		if empty {
 			e.mu.Lock()
 			delete(e.maps, s)
 			e.mu.Unlock()
@@ -136,34 +136,34 @@ func (e *memoryEngine) unlockChanged() {
 	clear(e.changed)
 }
 
-func (e *memoryEngine) sizes() (disk, memory uint64) { return 0, uint64(e.arena.Held()) }
+func (e *memoryEngine) sizes() (disk, memory uint64) { return 0, uint64(e.arena.ResidentBytes()) }
 
 func (e *memoryEngine) space() (free, total uint64, err error) {
 	if e.limit == math.MaxUint64 {
 		return e.limit, e.limit, nil
 	}
-	return e.limit - min(e.limit, uint64(e.arena.Held())), e.limit, nil
+	return e.limit - min(e.limit, uint64(e.arena.ResidentBytes())), e.limit, nil
 }
 
 // reclaim moves the few records that deletes have left in a chunk, so that its memory can be given back. It
 // does so in small steps, because readers and writers of a map wait meanwhile.
 func (e *memoryEngine) reclaim(ctx context.Context, _ bool) error {
-	if !e.arena.Thin() {
+	if !e.arena.MarkSparse() {
 		return nil
 	}
 	e.mu.RLock()
 	maps := slices.Collect(maps.Values(e.maps))
 	e.mu.RUnlock()
-	pause := time.NewTicker(time.Millisecond)
-	defer pause.Stop()
+	ticker := time.NewTicker(time.Millisecond)
+	defer ticker.Stop()
 	for _, m := range maps {
 		for next := []byte{}; next != nil; {
 			var err error
-			if next, err = m.Move(next); err != nil {
+			if next, err = m.Defragment(next); err != nil {
 				return err
 			}
 			select {
-			case <-pause.C:
+			case <-ticker.C:
 			case <-ctx.Done():
 				return ctx.Err()
 			}
@@ -190,12 +190,12 @@ func (e *memoryEngine) close() error {
 // slotSnapshot is what a slot's map held.
 type slotSnapshot struct {
 	slot Slot
-	of   *memory.Snapshot
+	snap *memory.Snapshot
 }
 
 func (s slotSnapshot) get(key []byte) (val []byte, closer io.Closer, found bool, err error) {
 	if slotOf(key) == s.slot {
-		val, found = s.of.Get(key[slotLen:])
+		val, found = s.snap.Get(key[slotLen:])
 	}
 	return val, noCloser{}, found, nil
 }
@@ -208,7 +208,7 @@ func (s slotSnapshot) scan(lower, upper []byte, f func(k, v []byte) (more bool, 
 	if upper != nil {
 		upper = upper[slotLen:]
 	}
-	s.of.Ascend(lower[slotLen:], upper, func(k, v []byte) (more bool) {
+	s.snap.Ascend(lower[slotLen:], upper, func(k, v []byte) (more bool) {
 		key = append(key[:slotLen], k...)
 		more, err = f(key, v)
 		return more && err == nil
@@ -218,6 +218,6 @@ func (s slotSnapshot) scan(lower, upper []byte, f func(k, v []byte) (more bool, 
 
 // Close ends the snapshot.
 func (s slotSnapshot) Close() error {
-	s.of.Close()
+	s.snap.Close()
 	return nil
 }

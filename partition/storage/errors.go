@@ -39,19 +39,19 @@ var (
 const remedy = "start the node under its name with an empty directory; if other nodes have its data, let it join them, " +
 	"else restore a backup (dht restore)"
 
-// unusable returns an ErrCorrupt that says what to do about the whole store.
-func unusable(format string, args ...any) error {
+// corruptStoreError returns an ErrCorrupt that says what to do about the whole store.
+func corruptStoreError(format string, args ...any) error {
 	return fmt.Errorf("%w: %w; %s", ErrCorrupt, fmt.Errorf(format, args...), remedy)
 }
 
 // readError says where reading failed.
 func readError(s Slot, key []byte, err error) error {
-	what, damaged := damage(err)
+	cause, corrupt := asCorruption(err)
 	switch {
-	case damaged && s == nodeSlot:
-		return unusable("key %q: %w", key, what) // without its directory no copy is found
-	case damaged:
-		err = fmt.Errorf("%w: %w", ErrCorrupt, what)
+	case corrupt && s == nodeSlot:
+		return corruptStoreError("key %q: %w", key, cause) // without its directory no copy is found
+	case corrupt:
+		err = fmt.Errorf("%w: %w", ErrCorrupt, cause)
 	}
 	return fmt.Errorf("slot %d, key %q: %w", s, key, err)
 }

@@ -30,10 +30,10 @@ type failStop struct {
 	failure *failure
 }
 
-// file opens a file for writing. After a failure it returns one whose content is dropped.
-func (f failStop) file(open func() (vfs.File, error)) (vfs.File, error) {
+// openForWrite opens a file for writing. After a failure it returns one whose content is dropped.
+func (f failStop) openForWrite(open func() (vfs.File, error)) (vfs.File, error) {
 	var inner vfs.File
-	f.failure.attempt(func() (err error) { inner, err = open(); return err })
+	f.failure.tryWrite(func() (err error) { inner, err = open(); return err })
 	if inner == nil {
 		inner = vfs.NewMemFile(nil)
 	}
@@ -44,12 +44,12 @@ func (f failStop) Create(name string, c vfs.DiskWriteCategory) (vfs.File, error)
 	if strings.HasPrefix(f.PathBase(name), "marker.") {
 		// A marker names the newest manifest. Pebble makes both durable at once, so a power cut could leave
 		// the marker without the manifest, and the store could not be opened.
-		f.failure.attempt(func() error { return syncDir(f.FS, f.PathDir(name)) })
+		f.failure.tryWrite(func() error { return syncDir(f.FS, f.PathDir(name)) })
 	}
-	if c == compactions {
+	if c == compactionCategory {
 		return f.createForCompaction(name, c)
 	}
-	return f.file(func() (vfs.File, error) { return writeAhead(name)(f.FS.Create(name, c)) })
+	return f.openForWrite(func() (vfs.File, error) { return preallocateIfWAL(name)(f.FS.Create(name, c)) })
 }
 
 // Open opens a file to be read.
@@ -84,31 +84,31 @@ func syncDir(fsys vfs.FS, dir string) error {
 }
 
 func (f failStop) ReuseForWrite(old, name string, c vfs.DiskWriteCategory) (vfs.File, error) {
-	return f.file(func() (vfs.File, error) { return writeAhead(name)(f.FS.ReuseForWrite(old, name, c)) })
+	return f.openForWrite(func() (vfs.File, error) { return preallocateIfWAL(name)(f.FS.ReuseForWrite(old, name, c)) })
 }
 
 func (f failStop) OpenReadWrite(name string, c vfs.DiskWriteCategory, o ...vfs.OpenOption) (vfs.File, error) {
-	return f.file(func() (vfs.File, error) { return f.FS.OpenReadWrite(name, c, o...) })
+	return f.openForWrite(func() (vfs.File, error) { return f.FS.OpenReadWrite(name, c, o...) })
 }
 
 func (f failStop) OpenDir(name string) (vfs.File, error) {
-	return f.file(func() (vfs.File, error) { return f.FS.OpenDir(name) })
+	return f.openForWrite(func() (vfs.File, error) { return f.FS.OpenDir(name) })
 }
 
 func (f failStop) Link(old, name string) error {
-	f.failure.attempt(func() error { return f.FS.Link(old, name) })
+	f.failure.tryWrite(func() error { return f.FS.Link(old, name) })
 	return nil
 }
 
 func (f failStop) Rename(old, name string) error {
-	f.failure.attempt(func() error { return f.FS.Rename(old, name) })
+	f.failure.tryWrite(func() error { return f.FS.Rename(old, name) })
 	return nil
 }
 
 // MkdirAll gives access to the directory only to its owner, whatever Pebble asks for, because all users could
 // read Pebble's files.
 func (f failStop) MkdirAll(dir string, _ os.FileMode) error {
-	f.failure.attempt(func() error { return f.FS.MkdirAll(dir, 0o700) })
+	f.failure.tryWrite(func() error { return f.FS.MkdirAll(dir, 0o700) })
 	return nil
 }
 
@@ -141,12 +141,12 @@ type failStopFile struct {
 }
 
 func (f failStopFile) Write(p []byte) (int, error) {
-	f.failure.attempt(func() error { _, err := f.File.Write(p); return err })
+	f.failure.tryWrite(func() error { _, err := f.File.Write(p); return err })
 	return len(p), nil
 }
 
 func (f failStopFile) WriteAt(p []byte, off int64) (int, error) {
-	f.failure.attempt(func() error { _, err := f.File.WriteAt(p, off); return err })
+	f.failure.tryWrite(func() error { _, err := f.File.WriteAt(p, off); return err })
 	return len(p), nil
 }
 
@@ -159,17 +159,17 @@ func (f failStopFile) Preallocate(off, length int64) error {
 }
 
 func (f failStopFile) Sync() error {
-	f.failure.attempt(f.File.Sync)
+	f.failure.tryWrite(f.File.Sync)
 	return nil
 }
 
 func (f failStopFile) SyncData() error {
-	f.failure.attempt(f.File.SyncData)
+	f.failure.tryWrite(f.File.SyncData)
 	return nil
 }
 
 func (f failStopFile) SyncTo(length int64) (full bool, err error) {
-	f.failure.attempt(func() (err error) { full, err = f.File.SyncTo(length); return err })
+	f.failure.tryWrite(func() (err error) { full, err = f.File.SyncTo(length); return err })
 	return full, nil
 }
 

@@ -197,7 +197,7 @@ func putData(buf []byte, rec *partition.Record) {
 // decodeData checks and decodes a data record, whose value is a part of buf. A value that has a checksum of
 // its own is left out, and not read, if it has more than most bytes.
 // Carries all fields of partition.Record.
-func decodeData(buf []byte, most int) (partition.Record, error) {
+func decodeData(buf []byte, maxValueLen int) (partition.Record, error) {
 	head, summed := buf, len(buf) >= dataHeaderLen && buf[12]&summedFlag != 0
 	if summed {
 		length := dataHeaderLen + checksumLen
@@ -219,7 +219,7 @@ func decodeData(buf []byte, most int) (partition.Record, error) {
 	}
 	segmented := rec.LeftOut != 0
 	switch size := len(rest) - checksumLen; {
-	case summed && size > most:
+	case summed && size > maxValueLen:
 		rec.LeftOut, rest = size, nil
 	case summed:
 		if err := verifyChecksum(rest, checksumLen); err != nil {

@@ -27,8 +27,8 @@ type tableContent struct {
 
 // inventory returns what the tables hold. It reads the properties of the tables that it has not seen yet.
 func (d *diskEngine) inventory() *inventory {
-	d.inventorying.Lock()
-	defer d.inventorying.Unlock()
+	d.inventoryMu.Lock()
+	defer d.inventoryMu.Unlock()
 	last, version := d.lastInventory, d.tablesChanged.Load()
 	if last.tables != nil && last.version == version {
 		return last

@@ -18,26 +18,26 @@ import (
 var ErrNoSpace = errors.New("too little disk space: the old files are kept, so the data need as much space again; " +
 	"nothing was changed: free some, or move the data directory to a larger disk")
 
-// conversion copies a store of the first release into a new one. Both have the same keys, so each key is
+// converter copies a store of the first release into a new one. Both have the same keys, so each key is
 // written again with its value in the present format. Keys refer to each other only by slots, generations and
 // stamps, which stay the same.
-type conversion struct {
-	old    source
-	made   *Store
-	b      *Batch
-	meta   func(name string, value []byte) ([]byte, error)
-	copies []DamagedReplica // all that the directory has, without an error
+type converter struct {
+	src         source
+	dst         *Store
+	b           *Batch
+	convertMeta func(name string, value []byte) ([]byte, error)
+	replicas    []DamagedReplica // all that the directory has, without an error
 
-	log   *slog.Logger
-	told  time.Time
-	bytes int
+	log        *slog.Logger
+	lastReport time.Time
+	bytes      int
 }
 
 const (
-	// convertedBatch is how many bytes are written at a time, and tellEvery is how often the log says how far
+	// convertBatchBytes is how many bytes are written at a time, and progressInterval is how often the log says how far
 	// it is.
-	convertedBatch = 4 << 20
-	tellEvery      = 10 * time.Second
+	convertBatchBytes = 4 << 20
+	progressInterval  = 10 * time.Second
 )
 
 // DamagedReplica is a copy that ConvertLegacy could not read to its end. The new store has it as one that lacks
@@ -55,16 +55,16 @@ type DamagedReplica struct {
 // metadata. If it returns nil, the piece is left out. If other nodes do not have the damaged copies, the
 // caller must not use the new store.
 func ConvertLegacy(
-	from string, o Options, meta func(name string, value []byte) ([]byte, error),
+	from string, o Options, convertMeta func(name string, value []byte) ([]byte, error),
 ) (damaged []DamagedReplica, err error) {
-	if err := checkRoom(o.FS, from); err != nil {
+	if err := checkConversionSpace(o.FS, from); err != nil {
 		return nil, err
 	}
 	if err := checkWitness(o.FS, from); err != nil {
 		return nil, err
 	}
-	f := &failure{log: o.Logger, where: from}
-	old, err := pebble.Open(from, &pebble.Options{
+	f := &failure{log: o.Logger, location: from}
+	src, err := pebble.Open(from, &pebble.Options{
 		FS: failStop{o.FS, f}, ReadOnly: true, Logger: f,
 		// Pebble would take damage for a failure of the whole store. The reads return it, too.
 		EventListener: &pebble.EventListener{DataCorruption: func(pebble.DataCorruptionInfo) {}},
@@ -72,60 +72,60 @@ func ConvertLegacy(
 	if err != nil {
 		return nil, fmt.Errorf("open the store of the first release in %s: %w", from, openError(f.orCause(err), true))
 	}
-	defer func() { err = errors.Join(err, old.Close()) }()
-	made, err := Open(o)
+	defer func() { err = errors.Join(err, src.Close()) }()
+	dst, err := Open(o)
 	if err != nil {
 		return nil, err
 	}
-	defer func() { err = errors.Join(err, made.Close()) }()
-	c := &conversion{old: pebbleSource{old}, made: made, b: made.NewBatch(), meta: meta, log: o.Logger, told: time.Now()}
+	defer func() { err = errors.Join(err, dst.Close()) }()
+	c := &converter{src: pebbleSource{src}, dst: dst, b: dst.NewBatch(), convertMeta: convertMeta, log: o.Logger, lastReport: time.Now()}
 	return c.run()
 }
 
 // run converts the node's own keys, and then one copy after the other, so that damage in one does not stop
 // the others.
-func (c *conversion) run() (damaged []DamagedReplica, err error) {
-	if err := c.takeSlot(nodeSlot); err != nil {
+func (c *converter) run() (damaged []DamagedReplica, err error) {
+	if err := c.convertSlot(nodeSlot); err != nil {
 		if errors.Is(err, legacy.ErrDamaged) {
-			err = unusable("%w", err)
+			err = corruptStoreError("%w", err)
 		}
 		return nil, err
 	}
-	for _, d := range c.copies {
-		d.Err = c.takeSlot(d.slot)
+	for _, d := range c.replicas {
+		d.Err = c.convertSlot(d.slot)
 		switch {
 		case d.Err == nil:
 			continue
 		case !errors.Is(d.Err, ErrCorrupt) && !errors.Is(d.Err, legacy.ErrDamaged):
 			return nil, d.Err
 		}
-		c.giveUp(d.slot)
+		c.markIncomplete(d.slot)
 		damaged = append(damaged, d)
 	}
-	return damaged, c.write(0, true)
+	return damaged, c.commitIfAbove(0, true)
 }
 
-// takeSlot converts all keys of a slot.
-func (c *conversion) takeSlot(s Slot) error {
-	return c.old.scan(appendPrefix(nil, s, 0), appendPrefix(nil, s+1, 0), func(k, v []byte) (bool, error) {
-		if err := c.take(k, v); err != nil {
+// convertSlot converts all keys of a slot.
+func (c *converter) convertSlot(s Slot) error {
+	return c.src.scan(appendPrefix(nil, s, 0), appendPrefix(nil, s+1, 0), func(k, v []byte) (bool, error) {
+		if err := c.convertKey(k, v); err != nil {
 			return false, fmt.Errorf("convert the key %q: %w", k, err)
 		}
-		return true, c.write(convertedBatch, false)
+		return true, c.commitIfAbove(convertBatchBytes, false)
 	})
 }
 
-// giveUp makes a copy one that lacks everything.
-func (c *conversion) giveUp(s Slot) {
+// markIncomplete makes a copy one that lacks everything.
+func (c *converter) markIncomplete(s Slot) {
 	c.b.recordErr(c.b.b.DeleteRange(appendPrefix(nil, s, kindBase), appendPrefix(nil, s, kindEnd), nil))
 	empty := partition.PositionAfter(partition.EntryID{})
 	c.b.putBase(s, &empty)
 	c.b.putMissing(s, &partition.Missing{Everything: true})
 }
 
-// checkRoom returns ErrNoSpace unless the disk has room for a copy of a directory, and some more for
+// checkConversionSpace returns ErrNoSpace unless the disk has room for a copy of a directory, and some more for
 // compactions.
-func checkRoom(fsys vfs.FS, dir string) error {
+func checkConversionSpace(fsys vfs.FS, dir string) error {
 	names, err := fsys.List(dir)
 	if err != nil {
 		return err
@@ -144,14 +144,14 @@ func checkRoom(fsys vfs.FS, dir string) error {
 	return err
 }
 
-// write commits the collected changes if they have more than so many bytes.
-func (c *conversion) write(most int, durable bool) error {
-	if c.b.Size() <= most {
+// commitIfAbove commits the collected changes if they have more than so many bytes.
+func (c *converter) commitIfAbove(maxBytes int, durable bool) error {
+	if c.b.Size() <= maxBytes {
 		return nil
 	}
 	c.bytes += c.b.Size()
-	if time.Since(c.told) > tellEvery {
-		c.told = time.Now()
+	if time.Since(c.lastReport) > progressInterval {
+		c.lastReport = time.Now()
 		c.log.Info("converting the data of the first release", "megabytes", c.bytes>>20)
 	}
 	err := c.b.commit(durable)
@@ -159,14 +159,14 @@ func (c *conversion) write(most int, durable bool) error {
 	return err
 }
 
-// take converts a key and its value.
-func (c *conversion) take(k, v []byte) error {
+// convertKey converts a key and its value.
+func (c *converter) convertKey(k, v []byte) error {
 	if len(k) < prefixLen {
 		return ErrNotStore
 	}
 	s, kind, rest := slotOf(k), k[prefixLen-1], k[prefixLen:]
 	if s == nodeSlot {
-		return c.takeNode(kind, rest, v)
+		return c.convertNodeKey(kind, rest, v)
 	}
 	switch kind {
 	case kindBase:
@@ -204,8 +204,8 @@ func (c *conversion) take(k, v []byte) error {
 	return c.b.err
 }
 
-// takeNode converts a key that belongs to the node itself.
-func (c *conversion) takeNode(kind byte, rest, v []byte) error {
+// convertNodeKey converts a key that belongs to the node itself.
+func (c *converter) convertNodeKey(kind byte, rest, v []byte) error {
 	switch kind {
 	case kindFormat: // the new store has its own
 	case kindNextSlot:
@@ -221,9 +221,9 @@ func (c *conversion) takeNode(kind byte, rest, v []byte) error {
 		}
 		g, p := Generation(binary.BigEndian.Uint64(rest)), partition.ID(binary.BigEndian.Uint32(rest[8:]))
 		c.b.putCatalogEntry(g, &Replica{Partition: p, Slot: Slot(slot), Origin: origin})
-		c.copies = append(c.copies, DamagedReplica{Generation: g, Partition: p, slot: Slot(slot)})
+		c.replicas = append(c.replicas, DamagedReplica{Generation: g, Partition: p, slot: Slot(slot)})
 	case kindMeta:
-		value, err := c.meta(string(rest), v)
+		value, err := c.convertMeta(string(rest), v)
 		if err != nil {
 			return err
 		}

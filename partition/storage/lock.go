@@ -15,13 +15,13 @@ import (
 // EAGAIN or EACCES. If this one has it, we get an error without a type.
 func Lock(fsys vfs.FS, name string) (io.Closer, error) {
 	l, err := fsys.Lock(name)
-	var path *fs.PathError
-	var number syscall.Errno
+	var pathErr *fs.PathError
+	var errno syscall.Errno
 	switch {
 	case err == nil:
 		return l, nil
-	case errors.As(err, &path):
-	case errors.As(err, &number) && number != syscall.EAGAIN && number != syscall.EACCES:
+	case errors.As(err, &pathErr):
+	case errors.As(err, &errno) && errno != syscall.EAGAIN && errno != syscall.EACCES:
 	default:
 		return nil, fmt.Errorf("%w (%w)", ErrLocked, err)
 	}

@@ -39,7 +39,7 @@ func (p *positionCache) get(s Slot) (partition.Position, error) {
 
 // getOrIncomplete is get, but a damaged copy gets the position of a copy that lacks everything. So it can be
 // dropped. damage says what is wrong with it.
-func (p *positionCache) getOrIncomplete(s Slot) (pos partition.Position, damage, err error) {
+func (p *positionCache) getOrIncomplete(s Slot) (pos partition.Position, corruption, err error) {
 	pos, err = p.get(s)
 	if !errors.Is(err, ErrCorrupt) && !errors.Is(err, ErrNoReplica) {
 		return pos, nil, err

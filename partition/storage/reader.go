@@ -44,9 +44,9 @@ func (r reader) scan(lower, upper []byte, f func(k, v []byte) (more bool, err er
 // Get reads the record of key, live or tombstone. A value of more than most bytes may be left out, and then
 // takes no memory. The record's value is valid until closer is closed, which must happen in every case.
 // closer is never nil. ErrCorrupt means that the record is damaged.
-func (r reader) Get(s Slot, key []byte, most int) (rec partition.Record, found bool, closer io.Closer, err error) {
-	rec, found, closer, err = r.getRecord(s, key, most)
-	if rec.LeftOut == 0 || rec.LeftOut > most {
+func (r reader) Get(s Slot, key []byte, maxValueLen int) (rec partition.Record, found bool, closer io.Closer, err error) {
+	rec, found, closer, err = r.getRecord(s, key, maxValueLen)
+	if rec.LeftOut == 0 || rec.LeftOut > maxValueLen {
 		return rec, found, closer, err
 	}
 	closer.Close()
@@ -62,7 +62,7 @@ func (r reader) Get(s Slot, key []byte, most int) (rec partition.Record, found b
 }
 
 // getRecord reads the data record of a key, without the pieces of its value.
-func (r reader) getRecord(s Slot, key []byte, most int) (rec partition.Record, found bool, closer io.Closer, err error) {
+func (r reader) getRecord(s Slot, key []byte, maxValueLen int) (rec partition.Record, found bool, closer io.Closer, err error) {
 	if err := r.failure.err(); err != nil {
 		return partition.Record{}, false, noCloser{}, err
 	}
@@ -71,7 +71,7 @@ func (r reader) getRecord(s Slot, key []byte, most int) (rec partition.Record, f
 	val, closer, found, err := r.from.get(*buf)
 	keyBuffers.Put(buf)
 	if err == nil && found {
-		if rec, err = decodeData(val, most); err == nil {
+		if rec, err = decodeData(val, maxValueLen); err == nil {
 			return rec, true, closer, nil
 		}
 		closer.Close()
@@ -83,14 +83,14 @@ func (r reader) getRecord(s Slot, key []byte, most int) (rec partition.Record, f
 }
 
 // Get is reader.Get, also while the value is being replaced by another one.
-func (s *Store) Get(slot Slot, key []byte, most int) (rec partition.Record, found bool, closer io.Closer, err error) {
-	rec, found, closer, err = s.reader.Get(slot, key, most)
+func (s *Store) Get(slot Slot, key []byte, maxValueLen int) (rec partition.Record, found bool, closer io.Closer, err error) {
+	rec, found, closer, err = s.reader.Get(slot, key, maxValueLen)
 	if !errors.Is(err, ErrCorrupt) {
 		return rec, found, closer, err
 	}
 	// Between two pieces the value may have been replaced by another one. In a view nothing changes.
 	v := s.View(slot)
-	if rec, found, closer, err = v.Get(slot, key, most); found {
+	if rec, found, closer, err = v.Get(slot, key, maxValueLen); found {
 		return rec, found, bothClosers{closer, v}, err
 	}
 	v.Close()

@@ -15,31 +15,31 @@ import (
 // writes it never does. The deletes stay in the memtable, or in a small table of level 0, and all that they
 // delete stays on the disk. So reclaim estimates the garbage, in bytes before compression, and acts on it:
 //
-//	garbage made in the memtable  >= 1/8 of the store, or maxUnflushed  -> flush
+//	garbage made in the memtable  >= 1/8 of the store, or maxUnflushedGarbage  -> flush
 //	garbage in a range of keys    >= 1/4 of that range                  -> compact it
 //
 // So for each byte that comes back at most three others are written again.
 const (
-	flushShare, compactShare = 8, 4
-	// shortShare takes the place of compactShare if space is short, and then any garbage is flushed.
-	shortShare = 1024
-	// Less than minGarbage is not worth any work.
-	minGarbage   = 256 << 10
-	maxUnflushed = 64 << 20
+	flushDivisor, compactDivisor = 8, 4
+	// lowSpaceDivisor takes the place of compactDivisor if space is short, and then any garbage is flushed.
+	lowSpaceDivisor = 1024
+	// Less than minGarbageBytes is not worth any work.
+	minGarbageBytes     = 256 << 10
+	maxUnflushedGarbage = 64 << 20
 	// deleteWeight is how many bytes a deleted key counts beyond its own, because scans have to step over it.
 	deleteWeight = 512
-	// overwriteShare is the part of the levels above the last one that counts as garbage. Writes do not say what
+	// overwriteDivisor is the part of the levels above the last one that counts as garbage. Writes do not say what
 	// they replace. So a range is compacted when half of it may be overwritten.
-	overwriteShare = 2
-	// busy is how many bytes are written between two calls of reclaim while Pebble flushes and compacts enough
+	overwriteDivisor = 2
+	// busyBytes is how many bytes are written between two calls of reclaim while Pebble flushes and compacts enough
 	// to take care of overwritten data.
-	busy = 8 << 20
-	// longTrim is the number of log records from which on they have probably left the memtable.
-	longTrim = 4096
-	// One compaction of reclaim rewrites maxStep bytes of the last level, and needs as much space until it
-	// ends. On a small disk it rewrites stepShare of what is free.
-	maxStep   = 256 << 20
-	stepShare = 16
+	busyBytes = 8 << 20
+	// longTrimRecords is the number of log records from which on they have probably left the memtable.
+	longTrimRecords = 4096
+	// One compaction of reclaim rewrites maxStepBytes bytes of the last level, and needs as much space until it
+	// ends. On a small disk it rewrites stepDivisor of what is free.
+	maxStepBytes = 256 << 20
+	stepDivisor  = 16
 )
 
 // sizeSampling says that one delete in so many reads what it deletes. A batch is filled by the one goroutine
@@ -76,32 +76,32 @@ func garbageOf(op pebble.InternalKeyKind, key, value []byte) int64 {
 	case op != pebble.InternalKeyKindRangeDelete:
 		return 0
 	case kind != kindLog:
-		return maxUnflushed // once it is flushed, Pebble knows how much it is
+		return maxUnflushedGarbage // once it is flushed, Pebble knows how much it is
 	}
-	if records := binary.BigEndian.Uint64(value[prefixLen:]) - binary.BigEndian.Uint64(key[prefixLen:]); records >= longTrim {
+	if records := binary.BigEndian.Uint64(value[prefixLen:]) - binary.BigEndian.Uint64(key[prefixLen:]); records >= longTrimRecords {
 		return int64(records) * otherEntryBytes
 	}
 	return 0
 }
 
-func (d *diskEngine) reclaim(ctx context.Context, short bool) error {
+func (d *diskEngine) reclaim(ctx context.Context, lowSpace bool) error {
 	written := d.written.Swap(0)
-	if err := d.flushGarbage(short, written); err != nil {
+	if err := d.flushGarbage(lowSpace, written); err != nil {
 		return err
 	}
-	ranges, err := d.rangesWithGarbage(short || written <= busy)
+	ranges, err := d.rangesWithGarbage(lowSpace || written <= busyBytes)
 	if err != nil {
 		return err
 	}
-	share := int64(compactShare)
-	if short {
-		share = shortShare
+	divisor := int64(compactDivisor)
+	if lowSpace {
+		divisor = lowSpaceDivisor
 	}
 	start := []byte{0}
 	for _, r := range ranges {
-		if r.garbage > r.bytes/share && (short || r.garbage >= minGarbage) {
+		if r.garbage > r.bytes/divisor && (lowSpace || r.garbage >= minGarbageBytes) {
 			// A range without room is left for later. The next one may need less.
-			if err := d.db.Compact(ctx, start, r.end, false); err != nil && !errors.Is(err, errNoRoom) {
+			if err := d.db.Compact(ctx, start, r.end, false); err != nil && !errors.Is(err, errNoCompactionSpace) {
 				return err
 			}
 		}
@@ -111,15 +111,15 @@ func (d *diskEngine) reclaim(ctx context.Context, short bool) error {
 }
 
 // flushGarbage flushes the memtable if that is worth it.
-func (d *diskEngine) flushGarbage(short bool, written int64) error {
+func (d *diskEngine) flushGarbage(lowSpace bool, written int64) error {
 	garbage := d.unflushedGarbage.Load()
-	worth := min(max(d.inventory().rawBytes/flushShare, minGarbage), maxUnflushed)
-	if written > busy {
-		worth = maxUnflushed
+	threshold := min(max(d.inventory().rawBytes/flushDivisor, minGarbageBytes), maxUnflushedGarbage)
+	if written > busyBytes {
+		threshold = maxUnflushedGarbage
 	}
 	// If space is short there may be no room for compactions, and too many flushes without them would make
 	// commits wait.
-	if garbage < worth && !(short && garbage+written > 0) || d.db.Metrics().Levels[0].Sublevels >= l0Limit/2 {
+	if garbage < threshold && !(lowSpace && garbage+written > 0) || d.db.Metrics().Levels[0].Sublevels >= l0Limit/2 {
 		return nil
 	}
 	d.unflushedGarbage.Add(-garbage)
@@ -145,7 +145,7 @@ func (d *diskEngine) rangesWithGarbage(withOverwritten bool) ([]keyRange, error)
 		return nil, err
 	}
 	const last = levels - 1
-	ranges := rangesOf(tables[last], min(maxStep, free/stepShare))
+	ranges := rangesOf(tables[last], min(maxStepBytes, free/stepDivisor))
 	all, views := d.inventory(), d.db.Metrics().Snapshots
 	for _, t := range slices.Concat(tables[:last]...) {
 		content := all.tables[t.FileNum]
@@ -156,7 +156,7 @@ func (d *diskEngine) rangesWithGarbage(withOverwritten bool) ([]keyRange, error)
 		}
 		garbage := all.deletedBy(content) + int64(float64(t.TableStats.RangeDeletionsBytesEstimate)*all.compression())
 		if withOverwritten {
-			garbage += content.rawBytes / overwriteShare
+			garbage += content.rawBytes / overwriteDivisor
 		}
 		spread(ranges[rangeOf(ranges, t.Smallest.UserKey):rangeOf(ranges, t.Largest.UserKey)+1], content.rawBytes, garbage)
 	}

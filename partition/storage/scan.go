@@ -22,23 +22,23 @@ type Cursor struct {
 func (s *Store) Scan(
 	g Generation, after Cursor, f func(at Cursor, origin partition.Origin, rec partition.Record) bool,
 ) (at partition.ID, err error) {
-	copies, err := s.catalogEntries(g, after.Partition)
+	replicas, err := s.catalogEntries(g, after.Partition)
 	more := err == nil
-	for i := 0; i < len(copies) && more; i++ {
-		c := &copies[i]
-		at = c.Partition
+	for i := 0; i < len(replicas) && more; i++ {
+		r := &replicas[i]
+		at = r.Partition
 		var from []byte
-		if c.Partition == after.Partition {
+		if r.Partition == after.Partition {
 			from = KeyAfter(after.Key)
 		}
 		var valueErr error
-		err = s.Keys(c.Slot, from, func(key []byte, rec partition.Record) bool {
+		err = s.Keys(r.Slot, from, func(key []byte, rec partition.Record) bool {
 			if rec.LeftOut != 0 {
 				var closer io.Closer
-				rec, _, closer, valueErr = s.Get(c.Slot, key, math.MaxInt)
+				rec, _, closer, valueErr = s.Get(r.Slot, key, math.MaxInt)
 				defer closer.Close()
 			}
-			more = valueErr == nil && f(Cursor{Partition: c.Partition, Key: key}, c.Origin, rec)
+			more = valueErr == nil && f(Cursor{Partition: r.Partition, Key: key}, r.Origin, rec)
 			return more
 		})
 		err = errors.Join(err, valueErr)

@@ -69,7 +69,7 @@ func (p *segmentedKeys) load(from source) error {
 	return from.scan(appendPrefix(nil, nodeSlot, p.kind), appendPrefix(nil, nodeSlot, p.kind+1), func(k, _ []byte) (bool, error) {
 		group := k[prefixLen:]
 		if len(group) != 4 || binary.BigEndian.Uint32(group) >= 1<<keyGroupBits {
-			return false, unusable("a group of keys with large values is %x", group)
+			return false, corruptStoreError("a group of keys with large values is %x", group)
 		}
 		p.add(binary.BigEndian.Uint32(group))
 		return true, nil

@@ -80,10 +80,10 @@ func Open(o Options) (*Store, error) {
 	s := &Store{segmentBytes: cmp.Or(o.SegmentBytes, PieceBytes)}
 	s.maxInlineBytes = s.segmentBytes / inlineDivisor
 	s.large.kind, s.medium.kind = kindLarge, kindMedium
-	s.failure = &failure{log: o.Logger, where: o.Dir}
+	s.failure = &failure{log: o.Logger, location: o.Dir}
 	var err error
 	if o.Dir == "" {
-		s.failure.where, s.segmentBytes, s.maxInlineBytes = "memory", math.MaxInt, math.MaxInt
+		s.failure.location, s.segmentBytes, s.maxInlineBytes = "memory", math.MaxInt, math.MaxInt
 		_, err = s.attach(newMemoryEngine(o.Memory))
 	} else {
 		err = s.openDisk(o)
@@ -95,7 +95,7 @@ func Open(o Options) (*Store, error) {
 		if s.engine != nil {
 			s.engine.close() // its error is the one we have, or follows from it
 		}
-		return nil, fmt.Errorf("open store in %s: %w", s.failure.where, err)
+		return nil, fmt.Errorf("open store in %s: %w", s.failure.location, err)
 	}
 	return s, nil
 }
@@ -108,8 +108,8 @@ func (s *Store) openDisk(o Options) error {
 	if err != nil {
 		return err
 	}
-	made, err := s.attach(d)
-	if err != nil || !made {
+	created, err := s.attach(d)
+	if err != nil || !created {
 		return err
 	}
 	// Pebble begins the first log of a new database in its oldest format, which does not say how much was
@@ -119,7 +119,7 @@ func (s *Store) openDisk(o Options) error {
 
 // attach checks which program made e's database and reads the node's counters, or writes them into a new one.
 // made reports whether it was new.
-func (s *Store) attach(e engine) (made bool, err error) {
+func (s *Store) attach(e engine) (created bool, err error) {
 	s.engine, s.from = e, e
 	s.positions = positionCache{reader: s.reader, bySlot: make(map[Slot]partition.Position)}
 	v, found, err := s.nodeValue(appendPrefix(nil, nodeSlot, kindFormat))
@@ -130,8 +130,8 @@ func (s *Store) attach(e engine) (made bool, err error) {
 		return true, s.initialize()
 	}
 	version, err := decodeNumber(v)
-	switch _, first := legacy.Number(v); {
-	case first == nil:
+	switch _, legacyErr := legacy.Number(v); {
+	case legacyErr == nil:
 		return false, errNoWitness
 	case err != nil:
 		return false, err
@@ -154,7 +154,7 @@ func (s *Store) attach(e engine) (made bool, err error) {
 func decodeNumber(v []byte) (n uint64, err error) {
 	c := wire.Decoder(v)
 	if wire.Number(&c, &n); c.End() != nil {
-		return 0, unusable("the node's counter is %x", v)
+		return 0, corruptStoreError("the node's counter is %x", v)
 	}
 	return n, nil
 }
@@ -222,12 +222,12 @@ func (s *Store) Space() (free, total uint64, err error) { return s.engine.space(
 // Reclaim gives back the disk space or memory of deleted and overwritten data, if there is enough to be worth
 // the work. If space is short, any amount is worth it. It may take minutes, and ends early with ctx. Call it
 // every few seconds, from one goroutine. A call that finds nothing to do reads no data.
-func (s *Store) Reclaim(ctx context.Context, short bool) error {
+func (s *Store) Reclaim(ctx context.Context, lowSpace bool) error {
 	if err := s.failure.err(); err != nil {
 		return err
 	}
-	if err := s.engine.reclaim(ctx, short); err != nil {
-		return fmt.Errorf("reclaim space in %s: %w", s.failure.where, err)
+	if err := s.engine.reclaim(ctx, lowSpace); err != nil {
+		return fmt.Errorf("reclaim space in %s: %w", s.failure.location, err)
 	}
 	return nil
 }
@@ -235,12 +235,12 @@ func (s *Store) Reclaim(ctx context.Context, short bool) error {
 // Close ends the store. All views and batches must be out of use. All committed changes are kept if there is
 // a directory. After a failure it returns ErrFailed.
 func (s *Store) Close() error {
-	closing := s.engine.close()
+	closeErr := s.engine.close()
 	if err := s.failure.err(); err != nil {
 		return err
 	}
-	if closing != nil {
-		return fmt.Errorf("close store in %s: %w", s.failure.where, closing)
+	if closeErr != nil {
+		return fmt.Errorf("close store in %s: %w", s.failure.location, closeErr)
 	}
 	return nil
 }

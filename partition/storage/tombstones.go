@@ -16,15 +16,15 @@ func (r reader) Tombstones(s Slot, after []byte, f func(key []byte) bool) error 
 // mayHaveTombstones reports whether a replica's list of tombstones may have entries. Most never have any. Then a
 // delete need not delete from that list too, which would be a third of its writes, and which each sweep would walk.
 func (s *Store) mayHaveTombstones(slot Slot) bool {
-	if some, known := s.positions.hasTombstones.Load(slot); known {
-		return some.(bool)
+	if has, known := s.positions.hasTombstones.Load(slot); known {
+		return has.(bool)
 	}
-	some := false
+	has := false
 	err := s.scanKind(slot, kindTombstones, nil, nil, func(_, _ []byte) (bool, error) {
-		some = true
+		has = true
 		return false, nil
 	})
-	some = some || err != nil // the next sweep reports the error
-	s.positions.hasTombstones.Store(slot, some)
-	return some
+	has = has || err != nil // the next sweep reports the error
+	s.positions.hasTombstones.Store(slot, has)
+	return has
 }

@@ -37,24 +37,24 @@ func (e *memoryEngine) usage(s Slot) usage {
 }
 
 const (
-	// A replica is counted key by key if all tables together are below countedStore, or if its own part of
-	// them is below countedReplica. The memtable would be too much of it to leave out.
-	countedStore   = 64 << 20
-	countedReplica = 64 << 10
+	// A replica is counted key by key if all tables together are below maxCountedStoreBytes, or if its own part of
+	// them is below maxCountedReplicaBytes. The memtable would be too much of it to leave out.
+	maxCountedStoreBytes   = 64 << 20
+	maxCountedReplicaBytes = 64 << 10
 	// A count is repeated once the changes since then amount to this share of it, or after recountInterval
 	// if there were any.
-	recountShare    = 8
+	recountDivisor  = 8
 	recountInterval = 10 * time.Second
 )
 
 func (d *diskEngine) usage(s Slot) usage {
 	tables := d.inventory()
 	estimate := tables.bySlot[s]
-	if tables.rawBytes > countedStore && estimate.bytes > countedReplica {
-		d.counts.forget(s)
+	if tables.rawBytes > maxCountedStoreBytes && estimate.bytes > maxCountedReplicaBytes {
+		d.usageCache.forget(s)
 		return estimate
 	}
-	if u, fresh := d.counts.get(s); fresh {
+	if u, fresh := d.usageCache.get(s); fresh {
 		return u
 	}
 	var u usage
@@ -69,39 +69,39 @@ func (d *diskEngine) usage(s Slot) usage {
 	if err != nil {
 		u = estimate // whoever reads the damaged record will report it
 	}
-	d.counts.set(s, u)
+	d.usageCache.set(s, u)
 	return u
 }
 
-// counts remembers the last count of each small replica, and how much has changed since.
-type counts struct {
+// usageCache remembers the last count of each small replica, and how much has changed since.
+type usageCache struct {
 	mu     sync.Mutex
-	bySlot map[Slot]*count
+	bySlot map[Slot]*usageCount
 }
 
-type count struct {
+type usageCount struct {
 	usage
 	at      time.Time // zero during the first count
 	changed usage
 }
 
 // get returns the last count. If it is not fresh, the caller counts again and calls set.
-func (c *counts) get(s Slot) (u usage, fresh bool) {
+func (c *usageCache) get(s Slot) (u usage, fresh bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	n := c.bySlot[s]
 	if n != nil && !n.at.IsZero() && (n.changed == usage{} || time.Since(n.at) < recountInterval &&
-		n.changed.keys <= n.keys/recountShare && n.changed.bytes <= n.bytes/recountShare) {
+		n.changed.keys <= n.keys/recountDivisor && n.changed.bytes <= n.bytes/recountDivisor) {
 		return n.usage, true
 	}
 	if c.bySlot == nil {
-		c.bySlot = make(map[Slot]*count)
+		c.bySlot = make(map[Slot]*usageCount)
 	}
-	c.bySlot[s] = new(count) // from now on, so that no change during the count is missed
+	c.bySlot[s] = new(usageCount) // from now on, so that no change during the count is missed
 	return usage{}, false
 }
 
-func (c *counts) set(s Slot, u usage) {
+func (c *usageCache) set(s Slot, u usage) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if n := c.bySlot[s]; n != nil {
@@ -109,14 +109,14 @@ func (c *counts) set(s Slot, u usage) {
 	}
 }
 
-func (c *counts) forget(s Slot) {
+func (c *usageCache) forget(s Slot) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	delete(c.bySlot, s)
 }
 
 // record adds the changes of a batch.
-func (c *counts) record(changes []slotChange) {
+func (c *usageCache) record(changes []slotChange) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, change := range changes {

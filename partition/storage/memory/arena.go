@@ -24,28 +24,28 @@ import (
 // Its addresses are kept, because a hole between others would cost the kernel an entry, and a process gets
 // only some 65,000.
 //
-// Deletes leave chunks with a few records each. Thin finds such chunks, Map.Move takes their records out, and
+// Deletes leave chunks with a few records each. Thin finds such chunks, Map.Defragment takes their records out, and
 // then their memory is given back.
 type Arena struct {
 	// table has the chunks by number, the first one nil. It only grows.
-	table atomic.Pointer[[]*chunk]
-	held  atomic.Int64 // bytes of memory that the operating system has given for them
+	table         atomic.Pointer[[]*chunk]
+	residentBytes atomic.Int64 // bytes of memory that the operating system has given for them
 
-	mu       sync.Mutex       // guards the following fields, and all chunks except their bytes
-	withRoom [][]*chunk       // chunks with a free slot, by index in slotSizes
-	unused   map[int][]*chunk // chunks without a record, by their size
-	kept     int              // bytes of unused chunks whose memory was kept
-	detached []*node          // trees that no map has, with records to be dropped
-	freeing  bool             // collect runs
-	closing  atomic.Bool      // collect need not pause
-	collects sync.WaitGroup   // ends when collect does
+	mu            sync.Mutex       // guards the following fields, and all chunks except their bytes
+	partial       [][]*chunk       // chunks with a free slot, by index in slotSizes
+	unused        map[int][]*chunk // chunks without a record, by their size
+	retainedBytes int              // bytes of unused chunks whose memory was kept
+	detached      []*node          // trees that no map has, with records to be dropped
+	freeing       bool             // collect runs
+	closing       atomic.Bool      // collect need not pause
+	freeWG        sync.WaitGroup   // ends when collect does
 }
 
 const (
 	chunkBytes = 1 << 20
-	// maxKept bounds Arena.kept. New memory comes page by page when it is first written, which takes several
+	// maxRetainedBytes bounds Arena.kept. New memory comes page by page when it is first written, which takes several
 	// times as long as the writing.
-	maxKept = 16 << 20
+	maxRetainedBytes = 16 << 20
 )
 
 // slotSizes are the sizes of slots. A record leaves at most 15 bytes or an eighth of its slot unused.
@@ -58,18 +58,18 @@ var slotSizes = func() (sizes []int) {
 
 // chunk is a range of addresses.
 type chunk struct {
-	bytes  []byte
-	number uint32
-	size   int    // of its slots; 0 if the chunk is for one large record
-	live   int    // slots that have a record
-	carved int    // bytes from the start on that have been slots
-	free   uint32 // offset of a free slot, plus one; 0 if there is none below carved
-	kept   bool   // it has no record, but still has its memory
-	held   int    // bytes from the start on that the operating system has given memory for
-	// thin means that the chunk takes no more records, and that its records should move out.
-	thin atomic.Bool
-	// readers of a large record, and 1 for the map that has it.
-	readers atomic.Int32
+	bytes         []byte
+	number        uint32
+	slotSize      int    // of its slots; 0 if the chunk is for one large record
+	live          int    // slots that have a record
+	highWater     int    // bytes from the start on that have been slots
+	freeList      uint32 // offset of a free slot, plus one; 0 if there is none below carved
+	retained      bool   // it has no record, but still has its memory
+	residentBytes int    // bytes from the start on that the operating system has given memory for
+	// sparse means that the chunk takes no more records, and that its records should move out.
+	sparse atomic.Bool
+	// refCount of a large record, and 1 for the map that has it.
+	refCount atomic.Int32
 }
 
 // ref is the position of a record: the number of its chunk, 32 bits, and its offset there. 0 means no record.
@@ -109,9 +109,9 @@ func (a *Arena) record(r ref) (key, val []byte) {
 	return b[:k:k], b[k:]
 }
 
-// Held returns the bytes of memory that the arena has from the operating system. The memory of removed
+// ResidentBytes returns the bytes of memory that the arena has from the operating system. The memory of removed
 // records counts until it is given back.
-func (a *Arena) Held() int64 { return a.held.Load() }
+func (a *Arena) ResidentBytes() int64 { return a.residentBytes.Load() }
 
 // put makes a record. An error means that the machine is out of memory.
 func (a *Arena) put(key []byte, val [][]byte, version uint32) (ref, error) {
@@ -120,7 +120,7 @@ func (a *Arena) put(key []byte, val [][]byte, version uint32) (ref, error) {
 		size += len(part)
 	}
 	n := headerLen + len(key) + size
-	r, b, err := a.take(n)
+	r, b, err := a.alloc(n)
 	if err != nil {
 		return 0, fmt.Errorf("%d bytes of memory for a record: %w", n, err)
 	}
@@ -134,73 +134,73 @@ func (a *Arena) put(key []byte, val [][]byte, version uint32) (ref, error) {
 	return r, nil
 }
 
-// take finds room for n bytes.
-func (a *Arena) take(n int) (ref, []byte, error) {
+// alloc finds room for n bytes.
+func (a *Arena) alloc(n int) (ref, []byte, error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	class, _ := slices.BinarySearch(slotSizes, n)
 	if class == len(slotSizes) {
 		step := 1 << (bits.Len(uint(n)) - 4) // an eighth or less, so that others can use the chunk again
-		c, err := a.chunk((n + step - 1) / step * step)
+		c, err := a.allocChunk((n + step - 1) / step * step)
 		if err != nil {
 			return 0, nil, err
 		}
-		c.size = 0
-		c.readers.Store(1)
-		a.hold(c, len(c.bytes))
+		c.slotSize = 0
+		c.refCount.Store(1)
+		a.markResident(c, len(c.bytes))
 		return ref(c.number) << 32, c.bytes, nil
 	}
-	if a.withRoom == nil {
-		a.withRoom = make([][]*chunk, len(slotSizes))
+	if a.partial == nil {
+		a.partial = make([][]*chunk, len(slotSizes))
 	}
-	chunks := &a.withRoom[class]
+	chunks := &a.partial[class]
 	if len(*chunks) == 0 {
-		c, err := a.chunk(chunkBytes)
+		c, err := a.allocChunk(chunkBytes)
 		if err != nil {
 			return 0, nil, err
 		}
-		c.size = slotSizes[class]
+		c.slotSize = slotSizes[class]
 		*chunks = append(*chunks, c)
 	}
 	c := (*chunks)[len(*chunks)-1]
-	at := c.takeSlot()
-	a.hold(c, c.carved)
+	at := c.allocSlot()
+	a.markResident(c, c.highWater)
 	if c.full() {
 		*chunks = (*chunks)[:len(*chunks)-1]
 	}
-	return ref(c.number)<<32 | ref(at), c.bytes[at : at+c.size], nil
+	return ref(c.number)<<32 | ref(at), c.bytes[at : at+c.slotSize], nil
 }
 
-// hold notes that the first n bytes of a chunk are written to.
-func (a *Arena) hold(c *chunk, n int) {
-	if n > c.held {
-		a.held.Add(int64(n - c.held))
-		c.held = n
+// markResident notes that the first n bytes of a chunk are written to.
+func (a *Arena) markResident(c *chunk, n int) {
+	if n > c.residentBytes {
+		a.residentBytes.Add(int64(n - c.residentBytes))
+		c.residentBytes = n
 	}
 }
 
-// takeSlot takes a free slot, of which there must be one, and returns its offset.
-func (c *chunk) takeSlot() (at int) {
+// allocSlot takes a free slot, of which there must be one, and returns its offset.
+func (c *chunk) allocSlot() (at int) {
 	c.live++
-	if c.free == 0 {
-		c.carved += c.size
-		return c.carved - c.size
+	if c.freeList == 0 {
+		c.highWater += c.slotSize
+		return c.highWater - c.slotSize
 	}
-	at = int(c.free) - 1
-	c.free = binary.LittleEndian.Uint32(c.bytes[at:])
+	at = int(c.freeList) - 1
+	c.freeList = binary.LittleEndian.Uint32(c.bytes[at:])
 	return at
 }
 
-func (c *chunk) full() bool { return c.free == 0 && c.carved+c.size > chunkBytes }
+func (c *chunk) full() bool { return c.freeList == 0 && c.highWater+c.slotSize > chunkBytes }
 
-// chunk returns a chunk of n bytes without a record.
-func (a *Arena) chunk(n int) (*chunk, error) {
+// allocChunk returns a chunk of n bytes without a record.
+func (a *Arena) allocChunk(n int) (*chunk, error) {
 	if unused := a.unused[n]; len(unused) > 0 {
 		c := unused[len(unused)-1]
 		a.unused[n] = unused[:len(unused)-1]
-		if c.kept {
-			a.kept -= n
-			c.kept = false
+		if c.retained {
+			a.retainedBytes -= n
+			c.retained = false
 		}
 		return c, nil
 	}
@@ -218,24 +218,24 @@ func (a *Arena) chunk(n int) (*chunk, error) {
 	return c, nil
 }
 
-// drop ends the use of a record by its map.
-func (a *Arena) drop(r ref) {
+// free ends the use of a record by its map.
+func (a *Arena) free(r ref) {
 	c, b := a.at(r)
-	if c.size == 0 {
-		a.release(c)
+	if c.slotSize == 0 {
+		a.unref(c)
 		return
 	}
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	class, _ := slices.BinarySearch(slotSizes, c.size)
-	chunks := &a.withRoom[class]
+	class, _ := slices.BinarySearch(slotSizes, c.slotSize)
+	chunks := &a.partial[class]
 	if c.full() {
 		*chunks = append(*chunks, c)
 	}
-	binary.LittleEndian.PutUint32(b, c.free)
-	c.free = uint32(r) + 1
+	binary.LittleEndian.PutUint32(b, c.freeList)
+	c.freeList = uint32(r) + 1
 	if c.live--; c.live == 0 {
-		if !c.thin.Swap(false) {
+		if !c.sparse.Swap(false) {
 			i := slices.Index(*chunks, c)
 			*chunks = slices.Delete(*chunks, i, i+1)
 		}
@@ -245,11 +245,11 @@ func (a *Arena) drop(r ref) {
 
 // retire puts a chunk without records among the unused ones.
 func (a *Arena) retire(c *chunk) {
-	c.carved, c.free = 0, 0
-	if c.kept = a.kept+len(c.bytes) <= maxKept; c.kept {
-		a.kept += len(c.bytes)
+	c.highWater, c.freeList = 0, 0
+	if c.retained = a.retainedBytes+len(c.bytes) <= maxRetainedBytes; c.retained {
+		a.retainedBytes += len(c.bytes)
 	} else {
-		a.giveBack(c)
+		a.releaseMemory(c)
 	}
 	if a.unused == nil {
 		a.unused = make(map[int][]*chunk)
@@ -257,10 +257,10 @@ func (a *Arena) retire(c *chunk) {
 	a.unused[len(c.bytes)] = append(a.unused[len(c.bytes)], c)
 }
 
-// giveBack returns the memory to the operating system and keeps the addresses.
-func (a *Arena) giveBack(c *chunk) {
-	a.held.Add(-int64(c.held))
-	c.held = 0
+// releaseMemory returns the memory to the operating system and keeps the addresses.
+func (a *Arena) releaseMemory(c *chunk) {
+	a.residentBytes.Add(-int64(c.residentBytes))
+	c.residentBytes = 0
 	if err := unix.Madvise(c.bytes, unix.MADV_DONTNEED); err != nil {
 		panic(fmt.Sprintf("give back %d bytes: %v", len(c.bytes), err)) // not a mapping, so an invariant is broken
 	}
@@ -279,8 +279,8 @@ var loans = sync.Pool{New: func() any { return new(loan) }}
 func (a *Arena) lend(r ref) (val []byte, closer io.Closer) {
 	l := loans.Get().(*loan)
 	_, val = a.record(r)
-	if c, _ := a.at(r); c.size == 0 {
-		c.readers.Add(1)
+	if c, _ := a.at(r); c.slotSize == 0 {
+		c.refCount.Add(1)
 		l.arena, l.large = a, c
 		return val, l
 	}
@@ -291,16 +291,16 @@ func (a *Arena) lend(r ref) (val []byte, closer io.Closer) {
 // Close ends the reading.
 func (l *loan) Close() error {
 	if l.large != nil {
-		l.arena.release(l.large)
+		l.arena.unref(l.large)
 		l.arena, l.large = nil, nil
 	}
 	loans.Put(l)
 	return nil
 }
 
-// release ends the use of a large record by one reader, or by its map.
-func (a *Arena) release(c *chunk) {
-	switch n := c.readers.Add(-1); {
+// unref ends the use of a large record by one reader, or by its map.
+func (a *Arena) unref(c *chunk) {
+	switch n := c.refCount.Add(-1); {
 	case n < 0:
 		panic(fmt.Sprintf("record released %d times too often", -n))
 	case n > 0:
@@ -314,12 +314,12 @@ func (a *Arena) release(c *chunk) {
 // Close gives back the memory of all chunks without a record. No map may be used any more.
 func (a *Arena) Close() {
 	a.closing.Store(true)
-	a.collects.Wait()
+	a.freeWG.Wait()
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	for _, chunks := range a.unused {
 		for _, c := range chunks {
-			a.giveBack(c)
+			a.releaseMemory(c)
 		}
 	}
 }

@@ -13,7 +13,7 @@ func (a *Arena) Bytes() (n int64) {
 	defer a.mu.Unlock()
 	if table := a.table.Load(); table != nil {
 		for _, c := range (*table)[1:] {
-			if n += int64(c.size * c.live); c.size == 0 && c.readers.Load() > 0 {
+			if n += int64(c.slotSize * c.live); c.slotSize == 0 && c.refCount.Load() > 0 {
 				n += int64(len(c.bytes))
 			}
 		}
@@ -50,7 +50,7 @@ func TestRoomIsUsedAgain(t *testing.T) {
 	}
 	expect("full", 10, 10<<20)
 	for i := 0; i < len(all); i += 2 {
-		a.drop(all[i])
+		a.free(all[i])
 	}
 	expect("half of each", 10, 5<<20)
 	again := fill(5*perChunk, small)
@@ -59,7 +59,7 @@ func TestRoomIsUsedAgain(t *testing.T) {
 		again = append(again, all[i])
 	}
 	for _, r := range again {
-		a.drop(r)
+		a.free(r)
 	}
 	expect("empty", 10, 0)
 	fill(10*chunkBytes/largest, largest)
@@ -69,14 +69,14 @@ func TestRoomIsUsedAgain(t *testing.T) {
 func TestARecordLeavesAnEighthUnusedAtMost(t *testing.T) {
 	for size := headerLen; size <= 64<<20; size += size/100 + 1 {
 		a := new(Arena)
-		r, b, err := a.take(size)
+		r, b, err := a.alloc(size)
 		if err != nil {
 			t.Fatal(err)
 		}
 		if waste := len(b) - size; waste < 0 || waste > max(15, size/8) {
 			t.Errorf("%d bytes for a record of %d", len(b), size)
 		}
-		a.drop(r)
+		a.free(r)
 		if n := a.Bytes(); n != 0 {
 			t.Errorf("%d bytes are left of a record of %d", n, size)
 		}
@@ -115,19 +115,19 @@ func TestTheMemoryThatIsKeptIsBounded(t *testing.T) {
 	a := new(Arena)
 	const size = 3 << 20
 	var all []ref
-	for range 2 * maxKept / size {
+	for range 2 * maxRetainedBytes / size {
 		all = append(all, put(t, a, size))
 	}
 	for _, r := range all {
-		a.drop(r)
+		a.free(r)
 	}
-	if a.kept > maxKept || a.kept < maxKept-size {
-		t.Errorf("%d bytes are kept, want about %d", a.kept, maxKept)
+	if a.retainedBytes > maxRetainedBytes || a.retainedBytes < maxRetainedBytes-size {
+		t.Errorf("%d bytes are kept, want about %d", a.retainedBytes, maxRetainedBytes)
 	}
 	for range all {
 		put(t, a, size)
 	}
-	if a.kept != 0 || len(*a.table.Load())-1 != len(all) {
-		t.Errorf("%d bytes count as kept that are in use; %d chunks for %d records", a.kept, len(*a.table.Load())-1, len(all))
+	if a.retainedBytes != 0 || len(*a.table.Load())-1 != len(all) {
+		t.Errorf("%d bytes count as kept that are in use; %d chunks for %d records", a.retainedBytes, len(*a.table.Load())-1, len(all))
 	}
 }

@@ -6,23 +6,23 @@ import "time"
 // for it. So a map gives up a whole tree at once, and its records are dropped in the background: 256, a pause
 // of 1 ms, and so on.
 const (
-	collectRecords = 256
-	collectPause   = time.Millisecond
+	freeBatch    = 256
+	freeInterval = time.Millisecond
 )
 
-// free drops the records below n in the background. No map has them any more.
-func (a *Arena) free(n *node) {
+// freeTree drops the records below n in the background. No map has them any more.
+func (a *Arena) freeTree(n *node) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.detached = append(a.detached, n)
 	if !a.freeing {
 		a.freeing = true
-		a.collects.Go(a.collect)
+		a.freeWG.Go(a.freeDetached)
 	}
 }
 
-// collect drops the records of detached trees until there are none.
-func (a *Arena) collect() {
+// freeDetached drops the records of detached trees until there are none.
+func (a *Arena) freeDetached() {
 	dropped := 0
 	for {
 		a.mu.Lock()
@@ -35,9 +35,9 @@ func (a *Arena) collect() {
 		a.detached = a.detached[1:]
 		a.mu.Unlock()
 		n.walk(func(r ref) {
-			a.drop(r)
-			if dropped++; dropped%collectRecords == 0 && !a.closing.Load() {
-				time.Sleep(collectPause)
+			a.free(r)
+			if dropped++; dropped%freeBatch == 0 && !a.closing.Load() {
+				time.Sleep(freeInterval)
 			}
 		})
 	}

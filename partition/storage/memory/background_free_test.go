@@ -28,7 +28,7 @@ func TestTheRecordsOfALargeMapAreFreedLittleByLittle(t *testing.T) {
 		a := new(Arena)
 		defer a.Close()
 		const pauses = 10
-		m, all := emptied(t, a, pauses*collectRecords)
+		m, all := emptied(t, a, pauses*freeBatch)
 		if !m.Empty() {
 			t.Error("there still are keys")
 		}
@@ -37,7 +37,7 @@ func TestTheRecordsOfALargeMapAreFreedLittleByLittle(t *testing.T) {
 			if got, want := a.Bytes(), all-all/pauses*(i+1); got != want {
 				t.Errorf("after %d pauses: %d bytes, want %d", i, got, want)
 			}
-			time.Sleep(collectPause)
+			time.Sleep(freeInterval)
 		}
 	})
 }
@@ -47,10 +47,10 @@ func TestAClosedArenaFreesAllAtOnce(t *testing.T) {
 		a := new(Arena)
 		began := time.Now()
 		for range 3 {
-			emptied(t, a, 10*collectRecords)
+			emptied(t, a, 10*freeBatch)
 		}
 		a.Close()
-		if took := time.Since(began); a.Bytes() != 0 || took > collectPause {
+		if took := time.Since(began); a.Bytes() != 0 || took > freeInterval {
 			t.Errorf("%d bytes left after %v", a.Bytes(), took)
 		}
 	})

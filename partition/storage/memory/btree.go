@@ -8,10 +8,10 @@ import (
 )
 
 const (
-	// maxFan is how many records a leaf has at most, and how many kids another node.
-	maxFan = 64
-	// minFan is how many a node should have. A node with fewer is merged with a neighbour that has room.
-	minFan = maxFan / 4
+	// maxFanout is how many records a leaf has at most, and how many kids another node.
+	maxFanout = 64
+	// minFanout is how many a node should have. A node with fewer is merged with a neighbour that has room.
+	minFanout = maxFanout / 4
 )
 
 // tree is a B+tree of records by key. A copy of the struct is a snapshot if the original gets a higher
@@ -24,8 +24,8 @@ type tree struct {
 	records, bytes int64
 }
 
-// count adds a record to the tree's numbers, or with sign -1 takes it out. 0 is no record.
-func (t *tree) count(r ref, sign int64) {
+// account adds a record to the tree's numbers, or with sign -1 takes it out. 0 is no record.
+func (t *tree) account(r ref, sign int64) {
 	if r != 0 {
 		key, val := t.arena.record(r)
 		t.records += sign
@@ -45,11 +45,11 @@ func (t *tree) count(r ref, sign int64) {
 // Invariant: refs ascend by key. A leaf has its records there, another node the first record below each of
 // its kids. Only a new root may be empty.
 type node struct {
-	version uint32
-	prefix  []byte // of all keys; never changed in place
-	heads   []uint32
-	refs    []ref
-	kids    []*node // nil for a leaf
+	version  uint32
+	prefix   []byte // of all keys; never changed in place
+	heads    []uint32
+	refs     []ref
+	children []*node // nil for a leaf
 }
 
 // headOf returns the first four bytes of rest as a number, with zeros where there are fewer.
@@ -83,8 +83,8 @@ func (n *node) search(a *Arena, key []byte) (i int, found bool) {
 	return i + off, found
 }
 
-// searchKid returns the index of the kid that key is in, or belongs in.
-func (n *node) searchKid(a *Arena, key []byte) int {
+// searchChild returns the index of the kid that key is in, or belongs in.
+func (n *node) searchChild(a *Arena, key []byte) int {
 	i, found := n.search(a, key)
 	if !found && i > 0 {
 		return i - 1
@@ -95,8 +95,8 @@ func (n *node) searchKid(a *Arena, key []byte) int {
 // find returns the record of key, or 0 if there is none.
 func (t *tree) find(key []byte) ref {
 	n := t.root
-	for n != nil && n.kids != nil {
-		n = n.kids[n.searchKid(t.arena, key)]
+	for n != nil && n.children != nil {
+		n = n.children[n.searchChild(t.arena, key)]
 	}
 	if n != nil {
 		if i, found := n.search(t.arena, key); found {
@@ -116,7 +116,7 @@ func (t *tree) ascend(n *node, lower, upper []byte, f func(ref) bool) bool {
 	if upper != nil {
 		end, _ = n.search(t.arena, upper)
 	}
-	if n.kids == nil {
+	if n.children == nil {
 		first, _ := n.search(t.arena, lower)
 		for i := first; i < end; i++ {
 			if !f(n.refs[i]) {
@@ -125,20 +125,20 @@ func (t *tree) ascend(n *node, lower, upper []byte, f func(ref) bool) bool {
 		}
 		return true
 	}
-	for i := n.searchKid(t.arena, lower); i < end; i++ {
-		if !t.ascend(n.kids[i], lower, upper, f) {
+	for i := n.searchChild(t.arena, lower); i < end; i++ {
+		if !t.ascend(n.children[i], lower, upper, f) {
 			return false
 		}
 	}
 	return true
 }
 
-// own returns n if it may be changed, else a copy of it.
-func (t *tree) own(n *node) *node {
+// mutable returns n if it may be changed, else a copy of it.
+func (t *tree) mutable(n *node) *node {
 	if n.version == t.version {
 		return n
 	}
-	return &node{t.version, n.prefix, slices.Clone(n.heads), slices.Clone(n.refs), slices.Clone(n.kids)}
+	return &node{t.version, n.prefix, slices.Clone(n.heads), slices.Clone(n.refs), slices.Clone(n.children)}
 }
 
 // put makes r the record of its key, and returns the former one, or 0 if there was none.
@@ -146,11 +146,11 @@ func (t *tree) put(key []byte, r ref) (old ref) {
 	if t.root == nil {
 		t.root = &node{version: t.version}
 	}
-	left := t.own(t.root)
+	left := t.mutable(t.root)
 	t.root = left
 	old, right := t.putBelow(left, key, r)
-	t.count(r, 1)
-	t.count(old, -1)
+	t.account(r, 1)
+	t.account(old, -1)
 	if right != nil {
 		t.root = &node{version: t.version}
 		t.root.insert(t.arena, 0, left.refs[0], left)
@@ -161,7 +161,7 @@ func (t *tree) put(key []byte, r ref) (old ref) {
 
 // putBelow is put for the subtree n. If n had no room, it gave its upper part to right.
 func (t *tree) putBelow(n *node, key []byte, r ref) (old ref, right *node) {
-	if n.kids == nil {
+	if n.children == nil {
 		i, found := n.search(t.arena, key)
 		if found {
 			old, n.refs[i] = n.refs[i], r
@@ -169,11 +169,11 @@ func (t *tree) putBelow(n *node, key []byte, r ref) (old ref, right *node) {
 		}
 		return 0, t.insert(n, i, r, nil)
 	}
-	i := n.searchKid(t.arena, key)
-	kid := t.own(n.kids[i])
-	n.kids[i] = kid
-	old, split := t.putBelow(kid, key, r)
-	n.replace(t.arena, i, kid.refs[0])
+	i := n.searchChild(t.arena, key)
+	child := t.mutable(n.children[i])
+	n.children[i] = child
+	old, split := t.putBelow(child, key, r)
+	n.replace(t.arena, i, child.refs[0])
 	if split != nil {
 		right = t.insert(n, i+1, split.refs[0], split)
 	}
@@ -181,31 +181,31 @@ func (t *tree) putBelow(n *node, key []byte, r ref) (old ref, right *node) {
 }
 
 // insert puts a record, or a kid with its first one, at i of n, which is split if it is full.
-func (t *tree) insert(n *node, i int, r ref, kid *node) (right *node) {
-	if len(n.refs) < maxFan {
-		n.insert(t.arena, i, r, kid)
+func (t *tree) insert(n *node, i int, r ref, child *node) (right *node) {
+	if len(n.refs) < maxFanout {
+		n.insert(t.arena, i, r, child)
 		return nil
 	}
-	at := maxFan / 2
-	if i == maxFan {
-		at = maxFan // keys that come in ascending order leave full nodes behind
+	at := maxFanout / 2
+	if i == maxFanout {
+		at = maxFanout // keys that come in ascending order leave full nodes behind
 	}
 	right = n.split(t.arena, at)
-	if i > at || at == maxFan {
-		right.insert(t.arena, i-at, r, kid)
+	if i > at || at == maxFanout {
+		right.insert(t.arena, i-at, r, child)
 	} else {
-		n.insert(t.arena, i, r, kid)
+		n.insert(t.arena, i, r, child)
 	}
 	return right
 }
 
 // remove takes out the record of a key that exists, and returns it.
 func (t *tree) remove(key []byte) (old ref) {
-	t.root = t.own(t.root)
+	t.root = t.mutable(t.root)
 	old = t.removeBelow(t.root, key)
-	t.count(old, -1)
-	for len(t.root.kids) == 1 {
-		t.root = t.root.kids[0]
+	t.account(old, -1)
+	for len(t.root.children) == 1 {
+		t.root = t.root.children[0]
 	}
 	if len(t.root.refs) == 0 {
 		t.root = nil
@@ -215,21 +215,21 @@ func (t *tree) remove(key []byte) (old ref) {
 
 // removeBelow is remove for the subtree n, which may be empty after it.
 func (t *tree) removeBelow(n *node, key []byte) (old ref) {
-	if n.kids == nil {
+	if n.children == nil {
 		i, _ := n.search(t.arena, key)
 		old = n.refs[i]
 		n.delete(i)
 		return old
 	}
-	i := n.searchKid(t.arena, key)
-	kid := t.own(n.kids[i])
-	n.kids[i] = kid
-	old = t.removeBelow(kid, key)
-	if len(kid.refs) == 0 {
+	i := n.searchChild(t.arena, key)
+	child := t.mutable(n.children[i])
+	n.children[i] = child
+	old = t.removeBelow(child, key)
+	if len(child.refs) == 0 {
 		n.delete(i)
 		return old
 	}
-	n.replace(t.arena, i, kid.refs[0])
+	n.replace(t.arena, i, child.refs[0])
 	t.merge(n, i)
 	t.merge(n, i-1)
 	return old
@@ -238,21 +238,21 @@ func (t *tree) removeBelow(n *node, key []byte) (old ref) {
 // merge makes one node of the kids at i and i+1 if one of them has few records and the other one has room for
 // them, and some to spare.
 func (t *tree) merge(n *node, i int) {
-	if i < 0 || i+1 >= len(n.kids) {
+	if i < 0 || i+1 >= len(n.children) {
 		return
 	}
-	left, right := n.kids[i], n.kids[i+1]
-	if min(len(left.refs), len(right.refs)) >= minFan || len(left.refs)+len(right.refs) > maxFan-minFan {
+	left, right := n.children[i], n.children[i+1]
+	if min(len(left.refs), len(right.refs)) >= minFanout || len(left.refs)+len(right.refs) > maxFanout-minFanout {
 		return
 	}
-	left = t.own(left)
+	left = t.mutable(left)
 	left.join(t.arena, right)
-	n.kids[i] = left
+	n.children[i] = left
 	n.delete(i + 1)
 }
 
 // insert puts a record, or a kid with its first one, at i.
-func (n *node) insert(a *Arena, i int, r ref, kid *node) {
+func (n *node) insert(a *Arena, i int, r ref, child *node) {
 	key := a.key(r)
 	if len(n.refs) == 0 {
 		n.prefix = slices.Clone(key)
@@ -260,8 +260,8 @@ func (n *node) insert(a *Arena, i int, r ref, kid *node) {
 	n.shortenPrefix(a, key)
 	n.heads = slices.Insert(n.heads, i, headOf(key[len(n.prefix):]))
 	n.refs = slices.Insert(n.refs, i, r)
-	if kid != nil {
-		n.kids = slices.Insert(n.kids, i, kid)
+	if child != nil {
+		n.children = slices.Insert(n.children, i, child)
 	}
 }
 
@@ -280,8 +280,8 @@ func (n *node) replace(a *Arena, i int, r ref) {
 func (n *node) delete(i int) {
 	n.heads = slices.Delete(n.heads, i, i+1)
 	n.refs = slices.Delete(n.refs, i, i+1)
-	if n.kids != nil {
-		n.kids = slices.Delete(n.kids, i, i+1)
+	if n.children != nil {
+		n.children = slices.Delete(n.children, i, i+1)
 	}
 }
 
@@ -289,10 +289,10 @@ func (n *node) delete(i int) {
 func (n *node) split(a *Arena, i int) (right *node) {
 	right = &node{version: n.version, prefix: n.prefix, heads: slices.Clone(n.heads[i:]), refs: slices.Clone(n.refs[i:])}
 	n.heads, n.refs = n.heads[:i], n.refs[:i]
-	if n.kids != nil {
-		right.kids = slices.Clone(n.kids[i:])
-		clear(n.kids[i:])
-		n.kids = n.kids[:i]
+	if n.children != nil {
+		right.children = slices.Clone(n.children[i:])
+		clear(n.children[i:])
+		n.children = n.children[:i]
 	}
 	n.lengthenPrefix(a)
 	right.lengthenPrefix(a)
@@ -303,7 +303,7 @@ func (n *node) split(a *Arena, i int) (right *node) {
 func (n *node) join(a *Arena, right *node) {
 	n.shortenPrefix(a, right.prefix)
 	n.refs = append(n.refs, right.refs...)
-	n.kids = append(n.kids, right.kids...)
+	n.children = append(n.children, right.children...)
 	n.heads = append(n.heads, right.heads...)
 	n.setHeads(a)
 }
@@ -346,10 +346,10 @@ func commonLen(x, y []byte) int {
 
 // walk calls f with all records below n.
 func (n *node) walk(f func(ref)) {
-	for _, kid := range n.kids {
-		kid.walk(f)
+	for _, child := range n.children {
+		child.walk(f)
 	}
-	if n.kids == nil {
+	if n.children == nil {
 		for _, r := range n.refs {
 			f(r)
 		}
@@ -360,8 +360,8 @@ func (n *node) walk(f func(ref)) {
 // means no bound.
 func (t *tree) allBetween(lower, upper []byte) bool {
 	last := t.root
-	for last.kids != nil {
-		last = last.kids[len(last.kids)-1]
+	for last.children != nil {
+		last = last.children[len(last.children)-1]
 	}
 	return bytes.Compare(t.arena.key(t.root.refs[0]), lower) >= 0 &&
 		(upper == nil || bytes.Compare(t.arena.key(last.refs[len(last.refs)-1]), upper) < 0)

@@ -20,8 +20,8 @@ func TestDeletesGiveMemoryBack(t *testing.T) {
 		}
 	}
 	m.Unlock()
-	full := a.Held()
-	if a.Thin() {
+	full := a.ResidentBytes()
+	if a.MarkSparse() {
 		t.Error("records are to be moved although nothing was deleted")
 	}
 	m.Lock()
@@ -31,14 +31,14 @@ func TestDeletesGiveMemoryBack(t *testing.T) {
 		}
 	}
 	m.Unlock()
-	if a.Held() < full-maxKept {
+	if a.ResidentBytes() < full-maxRetainedBytes {
 		t.Fatal("the records that are left are not in every chunk")
 	}
-	if !a.Thin() {
+	if !a.MarkSparse() {
 		t.Fatal("no records are to be moved")
 	}
 	moveAll(t, m)
-	if got := a.Held(); got > maxKept+full/left*2 {
+	if got := a.ResidentBytes(); got > maxRetainedBytes+full/left*2 {
 		t.Errorf("%d of %d bytes are still held for %d", got, full, a.Bytes())
 	}
 	for i := 0; i < records; i += left {
@@ -46,7 +46,7 @@ func TestDeletesGiveMemoryBack(t *testing.T) {
 			t.Fatalf("record %d is gone", i)
 		}
 	}
-	if a.Thin() {
+	if a.MarkSparse() {
 		t.Error("records are to be moved again")
 	}
 }

@@ -9,7 +9,7 @@
 //	shard     B+tree; its nodes are on Go's heap, one for about 40 records
 //	Arena     memory from the operating system, shared by many maps; has the records, key and value together
 //
-// Deletes leave chunks of the Arena nearly empty. Arena.Thin and Map.Move give their memory back.
+// Deletes leave chunks of the Arena nearly empty. Arena.MarkSparse and Map.Defragment give their memory back.
 //
 // A Snapshot shares the tree's nodes with its map. From then on the map copies a node before it changes it.
 //
@@ -109,7 +109,7 @@ func (m *Map) DeleteRange(lower, upper []byte) {
 	trees := m.shards.between(lower, upper)
 	for i := range trees {
 		t := &trees[i]
-		if t.root != nil && t.root.kids != nil && t.allBetween(lower, upper) {
+		if t.root != nil && t.root.children != nil && t.allBetween(lower, upper) {
 			m.removed = append(m.removed, removed{tree: t.root, version: m.version})
 			t.root, t.records, t.bytes = nil, 0, 0
 			continue
@@ -129,7 +129,7 @@ func (m *Map) DeleteRange(lower, upper []byte) {
 // remove frees a record that was in a tree, now or once no snapshot has it.
 func (m *Map) remove(r ref) {
 	if len(m.open) == 0 || m.arena.version(r) == m.version {
-		m.arena.drop(r)
+		m.arena.free(r)
 		return
 	}
 	m.removed = append(m.removed, removed{record: r, version: m.version})
@@ -140,9 +140,9 @@ func (m *Map) freeRemoved() {
 	n := 0
 	for ; n < len(m.removed) && (len(m.open) == 0 || m.removed[n].version <= m.open[0]); n++ {
 		if r := m.removed[n]; r.tree != nil {
-			m.arena.free(r.tree)
+			m.arena.freeTree(r.tree)
 		} else {
-			m.arena.drop(r.record)
+			m.arena.free(r.record)
 		}
 	}
 	if m.removed = slices.Delete(m.removed, 0, n); len(m.removed) == 0 {

@@ -24,12 +24,12 @@ func TestAMapIsWhatTheModelSays(t *testing.T) {
 		w.m.Lock()
 		w.m.DeleteRange(nil, nil)
 		w.m.Unlock()
-		w.arena.collects.Wait()
+		w.arena.freeWG.Wait()
 		if n := w.arena.Bytes(); n != 0 || !w.m.Empty() {
 			r.Fatalf("an empty map has %d bytes of records", n)
 		}
 		w.arena.Close()
-		if n := w.arena.Held(); n != 0 {
+		if n := w.arena.ResidentBytes(); n != 0 {
 			r.Fatalf("a closed arena has %d bytes of memory", n)
 		}
 	})
@@ -116,11 +116,11 @@ func within(k string, lower, upper []byte) bool {
 // Move moves all records, but for those in full chunks, as if the chunks were thin.
 func (w *world) Move(r *rapid.T) {
 	w.arena.mu.Lock()
-	for i, chunks := range w.arena.withRoom {
+	for i, chunks := range w.arena.partial {
 		for _, c := range chunks {
-			c.thin.Store(true)
+			c.sparse.Store(true)
 		}
-		w.arena.withRoom[i] = nil
+		w.arena.partial[i] = nil
 	}
 	w.arena.mu.Unlock()
 	moveAll(r, w.m)
@@ -129,7 +129,7 @@ func (w *world) Move(r *rapid.T) {
 func moveAll(t interface{ Fatal(...any) }, m *Map) {
 	for next := []byte{}; next != nil; {
 		var err error
-		if next, err = m.Move(next); err != nil {
+		if next, err = m.Defragment(next); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -201,8 +201,8 @@ func (w *world) Check(r *rapid.T) {
 
 // check checks the invariants of what is below n and returns its depth.
 func (t *tree) check(r *rapid.T, n *node) int {
-	if len(n.refs) == 0 || len(n.refs) > maxFan || n.kids != nil && len(n.kids) != len(n.refs) {
-		r.Fatalf("a node with %d records and %d kids", len(n.refs), len(n.kids))
+	if len(n.refs) == 0 || len(n.refs) > maxFanout || n.children != nil && len(n.children) != len(n.refs) {
+		r.Fatalf("a node with %d records and %d kids", len(n.refs), len(n.children))
 	}
 	for i, rec := range n.refs {
 		key := t.arena.key(rec)
@@ -211,11 +211,11 @@ func (t *tree) check(r *rapid.T, n *node) int {
 		}
 	}
 	depth := 0
-	for i, kid := range n.kids {
-		if kid.refs[0] != n.refs[i] {
-			r.Fatalf("a kid that begins with %q instead of %q", t.arena.key(kid.refs[0]), t.arena.key(n.refs[i]))
+	for i, child := range n.children {
+		if child.refs[0] != n.refs[i] {
+			r.Fatalf("a kid that begins with %q instead of %q", t.arena.key(child.refs[0]), t.arena.key(n.refs[i]))
 		}
-		if d := t.check(r, kid); i > 0 && d != depth {
+		if d := t.check(r, child); i > 0 && d != depth {
 			r.Fatalf("kids of depth %d and %d", depth, d)
 		} else {
 			depth = d

@@ -5,7 +5,7 @@ import "slices"
 // Snapshot is the content of a map at one moment. It costs the memory of what the map has overwritten or
 // removed since.
 type Snapshot struct {
-	of      *Map
+	m       *Map
 	shards  shards
 	version uint32
 }
@@ -14,7 +14,7 @@ type Snapshot struct {
 func (m *Map) Snapshot() *Snapshot {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	s := &Snapshot{of: m, shards: m.shards, version: m.version}
+	s := &Snapshot{m: m, shards: m.shards, version: m.version}
 	m.open = append(m.open, m.version)
 	m.version++
 	for i := range m.shards {
@@ -29,7 +29,7 @@ func (s *Snapshot) Get(key []byte) (val []byte, found bool) {
 	if r == 0 {
 		return nil, false
 	}
-	_, val = s.of.arena.record(r)
+	_, val = s.m.arena.record(r)
 	return val, true
 }
 
@@ -47,7 +47,7 @@ func (s *Snapshot) Ascend(lower, upper []byte, f func(key, val []byte) bool) {
 
 // Close ends the snapshot. It must not be used any more.
 func (s *Snapshot) Close() {
-	m := s.of
+	m := s.m
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	i, open := slices.BinarySearch(m.open, s.version)
