@@ -10,9 +10,9 @@ import (
 	"pipelinedht/partition/storage"
 )
 
-// misfits are done to a copy of partition 0 whose log goes from 2 to 3/5, with
+// invalidChanges are done to a copy of partition 0 whose log goes from 2 to 3/5, with
 // term 3 from 4 on, beside an empty copy of partition 1.
-var misfits = map[string]struct {
+var invalidChanges = map[string]struct {
 	do   func(b *storage.Batch, slot, empty storage.Slot)
 	want error
 }{
@@ -20,7 +20,7 @@ var misfits = map[string]struct {
 	"an entry twice":    {func(b *storage.Batch, slot, empty storage.Slot) { b.Append(slot, put(3, 5, "a", ""), 0) }, storage.ErrLogMismatch},
 	"a term that falls": {func(b *storage.Batch, slot, empty storage.Slot) { b.Append(slot, put(2, 6, "a", ""), 0) }, storage.ErrLogMismatch},
 	"an entry of no kind": {func(b *storage.Batch, slot, empty storage.Slot) {
-		b.Append(slot, &partition.Entry{LogRecord: partition.LogRecord{ID: label(3, 6)}}, 0)
+		b.Append(slot, &partition.Entry{LogRecord: partition.LogRecord{ID: entryID(3, 6)}}, 0)
 	}, storage.ErrLogMismatch},
 	"a trim beyond the end":     {func(b *storage.Batch, slot, empty storage.Slot) { b.Trim(slot, 6) }, storage.ErrLogMismatch},
 	"a slot never made":         {func(b *storage.Batch, slot, empty storage.Slot) { b.Append(99, put(3, 1, "a", ""), 0) }, storage.ErrNoReplica},
@@ -31,20 +31,20 @@ var misfits = map[string]struct {
 		b.Append(slot, put(3, 6, "a", ""), 0)
 	}, storage.ErrNoReplica},
 	"a cut at another's label": {func(b *storage.Batch, slot, empty storage.Slot) {
-		b.Begin(slot, &partition.TransferHead{After: label(3, 3), Position: to(3, 3)})
+		b.Begin(slot, &partition.TransferHead{After: entryID(3, 3), Position: positionAt(3, 3)})
 	}, storage.ErrLogMismatch},
 	"a cut before the log": {func(b *storage.Batch, slot, empty storage.Slot) {
-		b.Begin(slot, &partition.TransferHead{Position: to(0, 0)})
+		b.Begin(slot, &partition.TransferHead{Position: positionAt(0, 0)})
 	}, storage.ErrLogMismatch},
 	"a cut beyond the log": {func(b *storage.Batch, slot, empty storage.Slot) {
-		b.Begin(slot, &partition.TransferHead{After: label(3, 6), Position: to(3, 6)})
+		b.Begin(slot, &partition.TransferHead{After: entryID(3, 6), Position: positionAt(3, 6)})
 	}, storage.ErrLogMismatch},
 	"a head without its records": {func(b *storage.Batch, slot, empty storage.Slot) {
-		b.Begin(slot, &partition.TransferHead{After: label(3, 5), Position: to(3, 6)})
+		b.Begin(slot, &partition.TransferHead{After: entryID(3, 5), Position: positionAt(3, 6)})
 	}, storage.ErrLogMismatch},
 }
 
-func TestWhatDoesNotFitIsRefusedWhole(t *testing.T) {
+func TestInvalidChangeRejectsWholeBatch(t *testing.T) {
 	s := open(t, vfs.NewMem())
 	slot := create(t, s, 1, 0)
 	empty := create(t, s, 1, 1)
@@ -54,8 +54,8 @@ func TestWhatDoesNotFitIsRefusedWhole(t *testing.T) {
 		}
 		b.Trim(slot, 1)
 	})
-	before, where := state(t, s, slot), describe(position(t, s, 1, slot))
-	for name, c := range misfits {
+	before, posBefore := dumpReplica(t, s, slot), describe(position(t, s, 1, slot))
+	for name, c := range invalidChanges {
 		b := s.NewBatch()
 		b.Append(slot, put(3, 6, "a", "new"), 0)
 		b.Reset() // forgets also where the copy would stand
@@ -69,18 +69,18 @@ func TestWhatDoesNotFitIsRefusedWhole(t *testing.T) {
 			t.Errorf("%s: an empty batch afterwards: %v", name, err)
 		}
 	}
-	if after := state(t, s, slot); after != before {
+	if after := dumpReplica(t, s, slot); after != before {
 		t.Errorf("copy holds\n%safter refusals, before\n%s", after, before)
 	}
-	if after := describe(position(t, s, 1, slot)); after != where {
-		t.Errorf("copy stands at %s after refusals, before %s", after, where)
+	if after := describe(position(t, s, 1, slot)); after != posBefore {
+		t.Errorf("copy stands at %s after refusals, before %s", after, posBefore)
 	}
-	if after := state(t, s, empty); after != "" {
+	if after := dumpReplica(t, s, empty); after != "" {
 		t.Errorf("a refused batch left\n%s", after)
 	}
 }
 
-func TestABatchIsUsedAgain(t *testing.T) {
+func TestBatchIsReusableAfterReset(t *testing.T) {
 	s := open(t, vfs.NewMem())
 	slot := create(t, s, 1, 0)
 	b := s.NewBatch()
@@ -106,7 +106,7 @@ func TestABatchIsUsedAgain(t *testing.T) {
 // transferSteps follow each other on one copy.
 var transferSteps = []struct {
 	name     string
-	anew     bool // a new copy takes its place first
+	recreate bool // a new copy takes its place first
 	do       func(b *storage.Batch, slot storage.Slot)
 	position string
 	state    string
@@ -119,9 +119,9 @@ var transferSteps = []struct {
 		"\"a\"@1001 = \"1\"\n\"b\"@1002 = \"2\"\n\"c\"@1003 = \"3\"\n2/1 \"a\"\n2/2 \"b\"\n3/3 \"c\"\n"},
 	{"the log is cut after the common point and goes on", false, func(b *storage.Batch, slot storage.Slot) {
 		b.Begin(slot, &partition.TransferHead{
-			After:   label(2, 2),
-			Records: []partition.LogRecord{record(4, 3, "d"), record(4, 4, "b")},
-			Position: partition.Position{Last: label(4, 4), LogStart: 2, Stamp: 2000, Commit: 3,
+			After:   entryID(2, 2),
+			Records: []partition.LogRecord{logRecord(4, 3, "d"), logRecord(4, 4, "b")},
+			Position: partition.Position{Last: entryID(4, 4), LogStart: 2, Stamp: 2000, Commit: 3,
 				Terms: []partition.TermStart{{Term: 2, First: 1}, {Term: 4, First: 3}}},
 		})
 		b.SetMissing(slot, &partition.Missing{After: 2, Keys: [][]byte{[]byte("c")}})
@@ -136,9 +136,9 @@ var transferSteps = []struct {
 		"\"a\"@1001 = \"1\"\n\"b\"@1004 deleted\n\"d\"@1003 = \"4\"\n2/1 \"a\"\n2/2 \"b\"\n4/3 \"d\"\n4/4 \"b\"\n"},
 	{"a snapshot begins", true, func(b *storage.Batch, slot storage.Slot) {
 		b.Begin(slot, &partition.TransferHead{
-			Reset: true, After: label(6, 50),
-			Records: []partition.LogRecord{record(6, 51, "x"), record(8, 52, "y")},
-			Position: partition.Position{Last: label(8, 52), LogStart: 51, Stamp: 1500, Commit: 51,
+			Reset: true, After: entryID(6, 50),
+			Records: []partition.LogRecord{logRecord(6, 51, "x"), logRecord(8, 52, "y")},
+			Position: partition.Position{Last: entryID(8, 52), LogStart: 51, Stamp: 1500, Commit: 51,
 				Terms: []partition.TermStart{{Term: 6, First: 40}, {Term: 8, First: 52}}},
 		})
 		b.Put(slot, partition.KeyState{Key: []byte("x"), Found: true, Record: partition.Record{Stamp: 1051, Value: []byte("5")}})
@@ -147,8 +147,8 @@ var transferSteps = []struct {
 		"\"x\"@1051 = \"5\"\n6/51 \"x\"\n8/52 \"y\"\n"},
 	{"it is cut short and another begins, whose log is empty", true, func(b *storage.Batch, slot storage.Slot) {
 		b.Begin(slot, &partition.TransferHead{
-			Reset: true, After: label(8, 60),
-			Position: partition.Position{Last: label(8, 60), LogStart: 61, Stamp: 1600, Commit: 60,
+			Reset: true, After: entryID(8, 60),
+			Position: partition.Position{Last: entryID(8, 60), LogStart: 61, Stamp: 1600, Commit: 60,
 				Terms: []partition.TermStart{{Term: 8, First: 52}}},
 		})
 		b.Put(slot, partition.KeyState{Key: []byte("z"), Found: true, Record: partition.Record{Stamp: 1060}})
@@ -160,12 +160,12 @@ var transferSteps = []struct {
 	}, "log 1 to 0/0 terms [] stamp 0 commit 0", ""},
 }
 
-func TestTransfersIntoACopy(t *testing.T) {
+func TestTransferIntoReplica(t *testing.T) {
 	fs := vfs.NewMem()
-	s := openOnly(t, fs)
+	s := openNoCleanup(t, fs)
 	slot := create(t, s, 1, 0)
 	for _, step := range transferSteps {
-		if step.anew {
+		if step.recreate {
 			commit(t, s, func(b *storage.Batch) { b.Drop(1, 0, slot) })
 			slot = create(t, s, 1, 0)
 		}
@@ -173,11 +173,11 @@ func TestTransfersIntoACopy(t *testing.T) {
 		if got := describe(position(t, s, 1, slot)); got != step.position {
 			t.Errorf("%s: %s, want %s", step.name, got, step.position)
 		}
-		if got := state(t, s, slot); got != step.state {
+		if got := dumpReplica(t, s, slot); got != step.state {
 			t.Errorf("%s: holds\n%swant\n%s", step.name, got, step.state)
 		}
 		closeStore(t, s)
-		s = openOnly(t, fs)
+		s = openNoCleanup(t, fs)
 		if got := describe(position(t, s, 1, slot)); got != step.position {
 			t.Errorf("%s, reopened: %s, want %s", step.name, got, step.position)
 		}

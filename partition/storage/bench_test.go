@@ -21,7 +21,7 @@ type bench struct {
 	next  uint64
 }
 
-const benchCopies, benchLog = 64, 256
+const benchReplicas, benchLog = 64, 256
 
 func newBench(b *testing.B, o storage.Options, valueBytes int) *bench {
 	b.Helper()
@@ -30,8 +30,8 @@ func newBench(b *testing.B, o storage.Options, valueBytes int) *bench {
 		b.Fatal(err)
 	}
 	b.Cleanup(func() { closeStore(b, s) })
-	w := &bench{b: b, store: s, last: make([]partition.Seq, benchCopies)}
-	for p := range partition.ID(benchCopies) {
+	w := &bench{b: b, store: s, last: make([]partition.Seq, benchReplicas)}
+	for p := range partition.ID(benchReplicas) {
 		w.slots = append(w.slots, create(b, s, 1, p))
 	}
 	w.entry.Kind, w.entry.Value = partition.EntryPut, make([]byte, valueBytes)
@@ -40,7 +40,7 @@ func newBench(b *testing.B, o storage.Options, valueBytes int) *bench {
 
 // append adds the next entry to the batch, trimming the log now and then.
 func (w *bench) append(batch *storage.Batch) {
-	i := w.next % benchCopies
+	i := w.next % benchReplicas
 	w.next++
 	w.last[i]++
 	binary.BigEndian.PutUint64(w.key[:], w.next*0x9e3779b97f4a7c15) // spread
@@ -106,7 +106,7 @@ func BenchmarkGet(b *testing.B) {
 				if !found {
 					key[15] ^= 0x80
 				}
-				_, ok, closer, err := w.store.Get(w.slots[(i-1)%benchCopies], key[:], math.MaxInt)
+				_, ok, closer, err := w.store.Get(w.slots[(i-1)%benchReplicas], key[:], math.MaxInt)
 				if err != nil || ok != found {
 					b.Fatal(ok, err)
 				}

@@ -12,23 +12,23 @@ import (
 	"pipelinedht/partition/storage"
 )
 
-// directory prints the copies of a generation, one line each.
-func directory(t testing.TB, s *storage.Store, g storage.Generation) string {
+// dumpCatalog prints the copies of a generation, one line each.
+func dumpCatalog(t testing.TB, s *storage.Store, g storage.Generation) string {
 	t.Helper()
-	copies, err := s.Replicas(g)
+	replicas, err := s.Replicas(g)
 	if err != nil {
 		t.Fatal(err)
 	}
 	var out strings.Builder
-	for _, c := range copies {
+	for _, c := range replicas {
 		fmt.Fprintf(&out, "%d in slot %d from %v: %s\n", c.Partition, c.Slot, c.Origin, describe(c.Position))
 	}
 	return out.String()
 }
 
-func TestTheDirectoryKeepsGenerationsApart(t *testing.T) {
+func TestCatalogKeepsGenerationsApart(t *testing.T) {
 	fs := vfs.NewMem()
-	s := openOnly(t, fs)
+	s := openNoCleanup(t, fs)
 	for _, p := range []partition.ID{300, 2, 65535} {
 		create(t, s, 1, p)
 	}
@@ -48,12 +48,12 @@ func TestTheDirectoryKeepsGenerationsApart(t *testing.T) {
 	}
 	for range 2 {
 		for g, want := range want {
-			if got := directory(t, s, g); got != want {
+			if got := dumpCatalog(t, s, g); got != want {
 				t.Errorf("generation %d has\n%swant\n%s", g, got, want)
 			}
 		}
 		closeStore(t, s)
-		s = openOnly(t, fs)
+		s = openNoCleanup(t, fs)
 	}
 	if slot := create(t, s, 3, 1); slot != 6 {
 		t.Errorf("first slot after reopening: %d, want 6", slot)
@@ -61,8 +61,8 @@ func TestTheDirectoryKeepsGenerationsApart(t *testing.T) {
 	closeStore(t, s)
 }
 
-// fill gives generation 1 copies of partitions 0 to 3; the last one is empty.
-func fill(t testing.TB, s *storage.Store) (slots []storage.Slot) {
+// fillGeneration gives generation 1 copies of partitions 0 to 3; the last one is empty.
+func fillGeneration(t testing.TB, s *storage.Store) (slots []storage.Slot) {
 	for p := range partition.ID(4) {
 		slots = append(slots, create(t, s, 1, p))
 	}
@@ -77,10 +77,10 @@ func fill(t testing.TB, s *storage.Store) (slots []storage.Slot) {
 	return slots
 }
 
-func TestCopiesMoveToTheNextGeneration(t *testing.T) {
+func TestMoveReplicasToNextGeneration(t *testing.T) {
 	fs := vfs.NewMem()
-	s := openOnly(t, fs)
-	slots := fill(t, s)
+	s := openNoCleanup(t, fs)
+	slots := fillGeneration(t, s)
 	commit(t, s, func(b *storage.Batch) { b.Append(slots[0], remove(12, 6, "0-1", true), 5) })
 	origin := partition.Origin{Cluster: 0xabc, Stamp: 1006}
 	err := s.MoveReplicas(1, 2, map[partition.ID]partition.Origin{0: origin, 2: {}, 3: origin},
@@ -92,24 +92,24 @@ func TestCopiesMoveToTheNextGeneration(t *testing.T) {
 		"2 in slot 3 from {0000000000000000 0}: log 6 to 0/5 terms [{0 5}] stamp 1005 commit 5\n" +
 		"3 in slot 4 from {0000000000000abc 1006}: log 1 to 0/0 terms [] stamp 0 commit 0\n"
 	for range 2 {
-		if got := directory(t, s, 2); got != want {
+		if got := dumpCatalog(t, s, 2); got != want {
 			t.Errorf("next generation has\n%swant\n%s", got, want)
 		}
-		if got := directory(t, s, 1); got != "" {
+		if got := dumpCatalog(t, s, 1); got != "" {
 			t.Errorf("old generation still has\n%s", got)
 		}
-		got := state(t, s, slots[0])
+		got := dumpReplica(t, s, slots[0])
 		if want := "\"0-0\"@1001 = \"v\"\n\"0-1\"@1006 deleted\n\"0-2\"@1003 = \"v\"\n\"0-3\"@1004 = \"v\"\n\"0-4\"@1005 = \"v\"\n"; got != want {
 			t.Errorf("kept copy holds\n%swant\n%s", got, want)
 		}
-		if got := state(t, s, slots[1]); got != "" {
+		if got := dumpReplica(t, s, slots[1]); got != "" {
 			t.Errorf("copy not kept still holds\n%s", got)
 		}
 		if v, _, err := s.Meta("generation"); err != nil || string(v) != "\x02" {
 			t.Errorf("metadata: %q, %v", v, err)
 		}
 		closeStore(t, s)
-		s = openOnly(t, fs)
+		s = openNoCleanup(t, fs)
 	}
 	commit(t, s, func(b *storage.Batch) { b.Append(slots[0], put(1, 7, "new", "v"), 6) })
 	if got, want := describe(position(t, s, 2, slots[0])), "log 7 to 1/7 terms [{0 6} {1 7}] stamp 1007 commit 6"; got != want {
@@ -118,12 +118,12 @@ func TestCopiesMoveToTheNextGeneration(t *testing.T) {
 	closeStore(t, s)
 }
 
-func TestAMoveThatCannotBeMadeChangesNothing(t *testing.T) {
+func TestMoveReplicasChangesNothingOnError(t *testing.T) {
 	s := open(t, vfs.NewMem())
-	slots := fill(t, s)
+	slots := fillGeneration(t, s)
 	create(t, s, 2, 1)
 	commit(t, s, func(b *storage.Batch) { b.SetMissing(slots[2], &partition.Missing{After: 3}) })
-	before := directory(t, s, 1) + directory(t, s, 2)
+	before := dumpCatalog(t, s, 1) + dumpCatalog(t, s, 2)
 	for name, c := range map[string]struct {
 		to   storage.Generation
 		keep partition.ID
@@ -141,7 +141,7 @@ func TestAMoveThatCannotBeMadeChangesNothing(t *testing.T) {
 			t.Errorf("%s: %v, want %v", name, err, c.want)
 		}
 	}
-	if after := directory(t, s, 1) + directory(t, s, 2); after != before {
+	if after := dumpCatalog(t, s, 1) + dumpCatalog(t, s, 2); after != before {
 		t.Errorf("copies are\n%sbefore\n%s", after, before)
 	}
 	if _, found, err := s.Meta("moved"); found || err != nil {
@@ -149,40 +149,40 @@ func TestAMoveThatCannotBeMadeChangesNothing(t *testing.T) {
 	}
 }
 
-func TestAGenerationIsDropped(t *testing.T) {
+func TestDropGeneration(t *testing.T) {
 	fs := vfs.NewMem()
-	s := openOnly(t, fs)
-	slots := fill(t, s)
+	s := openNoCleanup(t, fs)
+	slots := fillGeneration(t, s)
 	kept := create(t, s, 2, 0)
 	commit(t, s, func(b *storage.Batch) { b.Append(kept, put(1, 1, "kept", "v"), 0) })
 	if err := s.DropGeneration(1, map[string][]byte{"old": nil, "now": {1}}); err != nil {
 		t.Fatal(err)
 	}
-	if got := directory(t, s, 1); got != "" {
+	if got := dumpCatalog(t, s, 1); got != "" {
 		t.Errorf("still there:\n%s", got)
 	}
 	for _, slot := range slots {
-		if got := state(t, s, slot); got != "" {
+		if got := dumpReplica(t, s, slot); got != "" {
 			t.Errorf("slot %d still holds\n%s", slot, got)
 		}
 	}
-	if got := state(t, s, kept); !strings.Contains(got, "kept") {
+	if got := dumpReplica(t, s, kept); !strings.Contains(got, "kept") {
 		t.Errorf("another generation's copy holds %q", got)
 	}
 	closeStore(t, s)
-	for _, line := range strings.Split(strings.TrimSpace(dump(t, fs)), "\n") {
+	for _, line := range strings.Split(strings.TrimSpace(dumpDB(t, fs)), "\n") {
 		if slot := line[:16]; slot != "0000000000000000" && slot != fmt.Sprintf("%016x", uint64(kept)) {
 			t.Errorf("left behind: %s", line)
 		}
 	}
 }
 
-func TestADroppedCopyIsGone(t *testing.T) {
-	everywhere(t, func(t *testing.T, s *storage.Store) {
+func TestDropDeletesReplica(t *testing.T) {
+	forEachEngine(t, func(t *testing.T, s *storage.Store) {
 		slot := create(t, s, 1, 0)
 		commit(t, s, func(b *storage.Batch) { b.Append(slot, put(1, 1, "a", "old"), 0) })
 		commit(t, s, func(b *storage.Batch) { b.Drop(1, 0, slot) })
-		if got := state(t, s, slot); got != "" {
+		if got := dumpReplica(t, s, slot); got != "" {
 			t.Errorf("left behind: %s", got)
 		}
 		b := s.NewBatch()

@@ -49,8 +49,8 @@ func withCompactedLog(t *testing.T, s *storage.Store) storage.Slot {
 	return slot
 }
 
-func TestACompactedLogHasEachKeyOnceWithItsLastChange(t *testing.T) {
-	everywhere(t, func(t *testing.T, s *storage.Store) {
+func TestCompactedLogKeepsLastChangeOfEachKey(t *testing.T) {
+	forEachEngine(t, func(t *testing.T, s *storage.Store) {
 		slot := withCompactedLog(t, s)
 		for since, want := range map[partition.Seq]string{2: "a b c", 3: "a b", 6: "a", 7: ""} {
 			if got := compactedKeys(t, s, slot, since); got != want {
@@ -64,31 +64,31 @@ func TestACompactedLogHasEachKeyOnceWithItsLastChange(t *testing.T) {
 	})
 }
 
-func TestACompactedLogKeepsItsTermsAcrossARestart(t *testing.T) {
+func TestCompactedLogKeepsTermsAcrossRestart(t *testing.T) {
 	fs := vfs.NewMem()
-	s := openOnly(t, fs)
+	s := openNoCleanup(t, fs)
 	slot := withCompactedLog(t, s)
 	before := position(t, s, 1, slot)
 	closeStore(t, s)
 	s = open(t, fs)
 	after := position(t, s, 1, slot)
 	history := after.History()
-	if id, _ := history.IDAt(4); !reflect.DeepEqual(before, after) || id != label(2, 4) {
+	if id, _ := history.IDAt(4); !reflect.DeepEqual(before, after) || id != entryID(2, 4) {
 		t.Errorf("before the restart %+v, after it %+v with entry %v", before, after, id)
 	}
 }
 
-func TestCompactedKeysGoWithTheirLog(t *testing.T) {
+func TestCompactedKeysAreDeletedWithTheirLog(t *testing.T) {
 	for name, end := range map[string]func(*storage.Batch, storage.Slot){
 		"a trim":              func(b *storage.Batch, slot storage.Slot) { b.Trim(slot, 8) },
 		"a trim of no record": func(b *storage.Batch, slot storage.Slot) { b.Trim(slot, 7) },
 		"a drop":              func(b *storage.Batch, slot storage.Slot) { b.Drop(1, 0, slot) },
 		"a transfer that skips records": func(b *storage.Batch, slot storage.Slot) {
-			b.Begin(slot, &partition.TransferHead{Since: label(3, 8), After: label(4, 50), Position: to(4, 50)})
+			b.Begin(slot, &partition.TransferHead{Since: entryID(3, 8), After: entryID(4, 50), Position: positionAt(4, 50)})
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			everywhere(t, func(t *testing.T, s *storage.Store) {
+			forEachEngine(t, func(t *testing.T, s *storage.Store) {
 				slot := withCompactedLog(t, s)
 				commit(t, s, func(b *storage.Batch) { end(b, slot) })
 				if got := compactedKeys(t, s, slot, 0); got != "" {
@@ -102,7 +102,7 @@ func TestCompactedKeysGoWithTheirLog(t *testing.T) {
 	}
 }
 
-func TestACompactedLogIsBoundedByItsReplicaUnlessPinned(t *testing.T) {
+func TestCompactedLogIsLimitedByReplicaSizeUnlessPinned(t *testing.T) {
 	for _, c := range []struct {
 		name             string
 		keys, valueBytes int
@@ -115,7 +115,7 @@ func TestACompactedLogIsBoundedByItsReplicaUnlessPinned(t *testing.T) {
 		{"many keys that are a small part of the data", 2000, 500, false, true},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			everywhere(t, func(t *testing.T, s *storage.Store) {
+			forEachEngine(t, func(t *testing.T, s *storage.Store) {
 				slot, last := create(t, s, 1, 0), partition.Seq(0)
 				for range 10 {
 					commit(t, s, func(b *storage.Batch) {

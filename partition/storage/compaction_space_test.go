@@ -12,7 +12,7 @@ import (
 )
 
 // A compaction for which there is no room is put off. The store goes on, and deletes make the room.
-func TestACompactionWithoutRoomHarmsNothing(t *testing.T) {
+func TestCompactionOutOfSpaceDoesNotFailStore(t *testing.T) {
 	fs := vfs.NewMem()
 	free := func(bytes uint64) {
 		fs.TestingSetDiskUsage(vfs.DiskUsage{AvailBytes: bytes, TotalBytes: 100 << 30})

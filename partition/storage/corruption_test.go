@@ -20,9 +20,9 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-func TestEveryFlippedBitOfADataRecordIsFound(t *testing.T) {
+func TestChecksumDetectsEveryBitFlipInDataRecord(t *testing.T) {
 	fs := vfs.NewMem()
-	s := openOnly(t, fs)
+	s := openNoCleanup(t, fs)
 	slot := create(t, s, 1, 0)
 	commit(t, s, func(b *storage.Batch) {
 		b.Append(slot, put(1, 1, "before", "value"), 0)
@@ -36,7 +36,7 @@ func TestEveryFlippedBitOfADataRecordIsFound(t *testing.T) {
 			return v
 		}
 		overwrite(t, fs, []byte("\x04broken"), flip)
-		s := openOnly(t, fs)
+		s := openNoCleanup(t, fs)
 		r, found, closer, err := s.Get(slot, []byte("broken"), math.MaxInt)
 		if !errors.Is(err, storage.ErrCorrupt) || found || r.Value != nil {
 			t.Errorf("bit %d: got %+v, %t, %v, want %v", bit, r, found, err, storage.ErrCorrupt)
@@ -60,16 +60,16 @@ func TestEveryFlippedBitOfADataRecordIsFound(t *testing.T) {
 }
 
 // Who asks how large a value is does not read it, so damage in it does no harm yet.
-func TestOnlyWhoReadsALargeValueMeetsItsDamage(t *testing.T) {
+func TestCorruptLargeValueFailsOnlyReadsOfTheValue(t *testing.T) {
 	fs := vfs.NewMem()
-	s := openOnly(t, fs)
+	s := openNoCleanup(t, fs)
 	slot := create(t, s, 1, 0)
 	value := make([]byte, 1<<20)
 	rand.NewChaCha8([32]byte{}).Read(value)
 	commit(t, s, func(b *storage.Batch) { b.Append(slot, put(1, 1, "k", string(value)), 0) })
 	closeStore(t, s)
-	closeStore(t, openOnly(t, fs)) // replays the log into a table
-	damageTable(t, fs)
+	closeStore(t, openNoCleanup(t, fs)) // replays the log into a table
+	corruptTable(t, fs)
 	s = open(t, fs)
 	rec, found, closer, err := s.Get(slot, []byte("k"), len(value)-1)
 	if !found || err != nil || rec.LeftOut != len(value) || rec.Value != nil {
@@ -86,7 +86,7 @@ func TestOnlyWhoReadsALargeValueMeetsItsDamage(t *testing.T) {
 }
 
 // In memory such a value stays whole, but for damage it is the same.
-func TestOnlyWhoReadsALargeValueInMemoryMeetsItsDamage(t *testing.T) {
+func TestCorruptLargeValueInMemoryFailsOnlyReadsOfTheValue(t *testing.T) {
 	s, err := storage.Open(inMemory())
 	if err != nil {
 		t.Fatal(err)
@@ -96,8 +96,8 @@ func TestOnlyWhoReadsALargeValueInMemoryMeetsItsDamage(t *testing.T) {
 	entry := put(1, 1, "k", strings.Repeat("v", 1<<20))
 	entry.Expires = 7
 	commit(t, s, func(b *storage.Batch) { b.Append(slot, entry, 0) })
-	read := func(most int) (partition.Record, io.Closer, error) {
-		rec, _, closer, err := s.Get(slot, []byte("k"), most)
+	read := func(maxValueLen int) (partition.Record, io.Closer, error) {
+		rec, _, closer, err := s.Get(slot, []byte("k"), maxValueLen)
 		return rec, closer, err
 	}
 	rec, closer, err := read(1 << 20)
@@ -121,7 +121,7 @@ func TestOnlyWhoReadsALargeValueInMemoryMeetsItsDamage(t *testing.T) {
 
 // A copy whose own records are damaged is listed as useless, so that the node
 // starts and fetches it again; the others are not touched by it.
-func TestADamagedCopyCanBeTakenInAnew(t *testing.T) {
+func TestCorruptReplicaCanBeReplaced(t *testing.T) {
 	for name, c := range map[string]struct {
 		suffix string
 		change func(v []byte) []byte
@@ -136,8 +136,8 @@ func TestADamagedCopyCanBeTakenInAnew(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			fs := vfs.NewMem()
-			s := openOnly(t, fs)
-			slots := fill(t, s)
+			s := openNoCleanup(t, fs)
+			slots := fillGeneration(t, s)
 			commit(t, s, func(b *storage.Batch) { b.SetMissing(slots[0], &partition.Missing{Keys: [][]byte{[]byte("key")}}) })
 			// Damage slot 1 only: the other copies' log is cut away.
 			commit(t, s, func(b *storage.Batch) {
@@ -150,23 +150,23 @@ func TestADamagedCopyCanBeTakenInAnew(t *testing.T) {
 			overwrite(t, fs, []byte(c.suffix), c.change)
 
 			s = open(t, fs)
-			copies, err := s.Replicas(1)
+			replicas, err := s.Replicas(1)
 			if err != nil {
 				t.Fatal(err)
 			}
-			if m := copies[0].Position.Missing; m == nil || !m.Everything {
-				t.Errorf("damaged copy: %s, want everything missing", describe(copies[0].Position))
+			if m := replicas[0].Position.Missing; m == nil || !m.Everything {
+				t.Errorf("damaged copy: %s, want everything missing", describe(replicas[0].Position))
 			}
-			if got := describe(copies[1].Position); got != healthy {
+			if got := describe(replicas[1].Position); got != healthy {
 				t.Errorf("another copy: %s, want %s", got, healthy)
 			}
-			takenInAnew(t, s, slots[0])
+			checkReplaceable(t, s, slots[0])
 		})
 	}
 }
 
-// takenInAnew replaces the damaged copy in slot, of partition 0 in generation 1.
-func takenInAnew(t *testing.T, s *storage.Store, slot storage.Slot) {
+// checkReplaceable replaces the damaged copy in slot, of partition 0 in generation 1.
+func checkReplaceable(t *testing.T, s *storage.Store, slot storage.Slot) {
 	t.Helper()
 	b := s.NewBatch()
 	b.Append(slot, put(12, 6, "k", "v"), 0)
@@ -185,7 +185,7 @@ func takenInAnew(t *testing.T, s *storage.Store, slot storage.Slot) {
 	if got, want := describe(position(t, s, 1, slot)), "log 4 to 3/3 terms [{3 3}] stamp 0 commit 0"; got != want {
 		t.Errorf("taken in anew: %s, want %s", got, want)
 	}
-	if got, want := state(t, s, slot), "\"k\"@0 = \"\"\n"; got != want {
+	if got, want := dumpReplica(t, s, slot), "\"k\"@0 = \"\"\n"; got != want {
 		t.Errorf("taken in anew: holds %s, want %s", got, want)
 	}
 	if err := s.DropGeneration(1, nil); err != nil {
@@ -195,12 +195,12 @@ func takenInAnew(t *testing.T, s *storage.Store, slot storage.Slot) {
 
 // Damage below Pebble's own checksums is reported in the same way, and so is a part of a table that the disk
 // cannot read.
-func TestADamagedTableIsFound(t *testing.T) {
-	for name, damage := range map[string]func(*testing.T, *vfs.MemFS) vfs.FS{
-		"a flipped bit": func(t *testing.T, fs *vfs.MemFS) vfs.FS { damageTable(t, fs); return fs },
+func TestCorruptTableIsDetected(t *testing.T) {
+	for name, corrupt := range map[string]func(*testing.T, *vfs.MemFS) vfs.FS{
+		"a flipped bit": func(t *testing.T, fs *vfs.MemFS) vfs.FS { corruptTable(t, fs); return fs },
 		"a bad sector":  withBadSector,
 	} {
-		t.Run(name, func(t *testing.T) { findDamage(t, damage) })
+		t.Run(name, func(t *testing.T) { checkCorruptionDetected(t, corrupt) })
 	}
 }
 
@@ -209,8 +209,8 @@ func withBadSector(t *testing.T, fs *vfs.MemFS) vfs.FS {
 	t.Helper()
 	const block = 4000
 	path, bad := "", int64(0)
-	for _, name := range files(t, fs) {
-		if size := int64(len(content(t, fs, name))); strings.HasSuffix(name, ".sst") && size/2 > bad {
+	for _, name := range listFiles(t, fs) {
+		if size := int64(len(fileBuffer(t, fs, name))); strings.HasSuffix(name, ".sst") && size/2 > bad {
 			path, bad = fs.PathJoin(dir, name), size/2
 		}
 	}
@@ -222,10 +222,10 @@ func withBadSector(t *testing.T, fs *vfs.MemFS) vfs.FS {
 	}))
 }
 
-func findDamage(t *testing.T, damage func(*testing.T, *vfs.MemFS) vfs.FS) {
+func checkCorruptionDetected(t *testing.T, corrupt func(*testing.T, *vfs.MemFS) vfs.FS) {
 	t.Helper()
 	fs := vfs.NewMem()
-	s := openOnly(t, fs)
+	s := openNoCleanup(t, fs)
 	slot := create(t, s, 1, 0)
 	commit(t, s, func(b *storage.Batch) {
 		noise := rand.NewChaCha8([32]byte{})
@@ -236,8 +236,8 @@ func findDamage(t *testing.T, damage func(*testing.T, *vfs.MemFS) vfs.FS) {
 		}
 	})
 	closeStore(t, s)
-	closeStore(t, openOnly(t, fs)) // replays the log into a table
-	o := options(damage(t, fs))
+	closeStore(t, openNoCleanup(t, fs)) // replays the log into a table
+	o := options(corrupt(t, fs))
 	var log harness.Buffer
 	o.Logger = slog.New(slog.NewTextHandler(&log, nil))
 	s, err := storage.Open(o)
@@ -245,11 +245,11 @@ func findDamage(t *testing.T, damage func(*testing.T, *vfs.MemFS) vfs.FS) {
 		t.Fatal(err)
 	}
 	defer closeStore(t, s)
-	damaged := 0
+	corruptKeys := 0
 	for seq := range 8 {
 		_, found, closer, err := s.Get(slot, []byte(fmt.Sprint(seq)), math.MaxInt)
 		if errors.Is(err, storage.ErrCorrupt) {
-			damaged++
+			corruptKeys++
 			if !strings.Contains(err.Error(), ".sst") || strings.Contains(err.Error(), "\n") {
 				t.Errorf("error does not name the file, or is several lines: %v", err)
 			}
@@ -258,8 +258,8 @@ func findDamage(t *testing.T, damage func(*testing.T, *vfs.MemFS) vfs.FS) {
 		}
 		closer.Close()
 	}
-	if damaged != 1 {
-		t.Errorf("%d keys are damaged, want 1", damaged)
+	if corruptKeys != 1 {
+		t.Errorf("%d keys are damaged, want 1", corruptKeys)
 	}
 	if err := s.Keys(slot, nil, func([]byte, partition.Record) bool { return true }); !errors.Is(err, storage.ErrCorrupt) {
 		t.Errorf("listing: %v, want %v", err, storage.ErrCorrupt)
@@ -295,45 +295,45 @@ func findDamage(t *testing.T, damage func(*testing.T, *vfs.MemFS) vfs.FS) {
 	}
 }
 
-// damageTable flips a bit in the middle of the largest table.
-func damageTable(t *testing.T, fs *vfs.MemFS) {
+// corruptTable flips a bit in the middle of the largest table.
+func corruptTable(t *testing.T, fs *vfs.MemFS) {
 	t.Helper()
 	var largest []byte
-	for _, name := range files(t, fs) {
-		if c := content(t, fs, name); strings.HasSuffix(name, ".sst") && len(c) > len(largest) {
+	for _, name := range listFiles(t, fs) {
+		if c := fileBuffer(t, fs, name); strings.HasSuffix(name, ".sst") && len(c) > len(largest) {
 			largest = c
 		}
 	}
 	largest[len(largest)/2] ^= 1
 }
 
-func TestADamagedDatabaseIsNotOpened(t *testing.T) {
+func TestCorruptFormatVersionFailsOpen(t *testing.T) {
 	fs := vfs.NewMem()
-	closeStore(t, openOnly(t, fs))
+	closeStore(t, openNoCleanup(t, fs))
 	overwrite(t, fs, []byte("\x00\x01"), func(v []byte) []byte { return v[:7] })
 	if s, err := storage.Open(options(fs)); !errors.Is(err, storage.ErrCorrupt) {
 		t.Errorf("opened: %v, %v, want %v", s, err, storage.ErrCorrupt)
 	}
 }
 
-const damageKeys = 120
+const fixtureKeys = 120
 
-func damageValue(i int) string { return strings.Repeat(fmt.Sprint("value", i, " "), 1+i%40) }
+func fixtureValue(i int) string { return strings.Repeat(fmt.Sprint("value", i, " "), 1+i%40) }
 
-// damageable makes a store whose process was killed. It has one copy with the keys "0" to damageKeys-1: the
+// killedStore makes a store whose process was killed. It has one copy with the keys "0" to fixtureKeys-1: the
 // first half is in a table, the others are in the log.
-func damageable(t *testing.T) (fs *vfs.MemFS, slot storage.Slot) {
+func killedStore(t *testing.T) (fs *vfs.MemFS, slot storage.Slot) {
 	t.Helper()
-	fs = crashable(t)
-	s := openOnly(t, fs)
+	fs = crashableFS(t)
+	s := openNoCleanup(t, fs)
 	slot = create(t, s, 1, 0)
-	for i := range damageKeys {
-		if i == damageKeys/2 {
+	for i := range fixtureKeys {
+		if i == fixtureKeys/2 {
 			closeStore(t, s)
-			s = openOnly(t, fs) // makes a table of the log
+			s = openNoCleanup(t, fs) // makes a table of the log
 		}
 		commit(t, s, func(b *storage.Batch) {
-			b.Append(slot, put(1, partition.Seq(i+1), fmt.Sprint(i), damageValue(i)), 0)
+			b.Append(slot, put(1, partition.Seq(i+1), fmt.Sprint(i), fixtureValue(i)), 0)
 		})
 	}
 	left := fs.CrashClone(vfs.CrashCloneCfg{})
@@ -341,9 +341,9 @@ func damageable(t *testing.T) (fs *vfs.MemFS, slot storage.Slot) {
 	return left, slot
 }
 
-// judge opens a store that may be damaged. It must be refused, or give every key its value or an error. It
+// checkReads opens a store that may be damaged. It must be refused, or give every key its value or an error. It
 // reports whether damage was noticed, and how many entries the copy has.
-func judge(t *testing.T, what string, fs vfs.FS, slot storage.Slot) (noticed bool, entries int) {
+func checkReads(t *testing.T, what string, fs vfs.FS, slot storage.Slot) (detected bool, entries int) {
 	t.Helper()
 	s, err := storage.Open(options(fs))
 	if err != nil {
@@ -353,74 +353,74 @@ func judge(t *testing.T, what string, fs vfs.FS, slot storage.Slot) (noticed boo
 		return true, 0
 	}
 	defer s.Close()
-	copies, err := s.Replicas(1)
-	if err != nil || len(copies) == 1 && copies[0].Position.Missing != nil {
+	replicas, err := s.Replicas(1)
+	if err != nil || len(replicas) == 1 && replicas[0].Position.Missing != nil {
 		return true, 0
 	}
-	if len(copies) != 1 {
-		t.Errorf("%s: %d copies, want 1", what, len(copies))
+	if len(replicas) != 1 {
+		t.Errorf("%s: %d copies, want 1", what, len(replicas))
 		return false, 0
 	}
-	entries = int(copies[0].Position.Last.Seq)
+	entries = int(replicas[0].Position.Last.Seq)
 	for i := range entries {
 		rec, found, closer, err := s.Get(slot, []byte(fmt.Sprint(i)), math.MaxInt)
 		if err != nil {
-			noticed = true
-		} else if !found || string(rec.Value) != damageValue(i) {
+			detected = true
+		} else if !found || string(rec.Value) != fixtureValue(i) {
 			t.Errorf("%s: key %d: found %t, %q", what, i, found, rec.Value)
 		}
 		closer.Close()
 	}
-	return noticed, entries
+	return detected, entries
 }
 
 // Whichever bit of a table or a log is flipped: nothing else is read in a value's place. What is in tables is
 // not gone without an error. A log may end earlier (see the package's documentation).
-func TestAFlippedBitIsNeverReadAsAValue(t *testing.T) {
-	pristine, slot := damageable(t)
-	if noticed, entries := judge(t, "undamaged", clone(t, pristine), slot); noticed || entries != damageKeys {
-		t.Fatalf("undamaged: noticed %t, %d entries", noticed, entries)
+func TestBitFlipNeverYieldsWrongValue(t *testing.T) {
+	pristine, slot := killedStore(t)
+	if detected, entries := checkReads(t, "undamaged", cloneDir(t, pristine), slot); detected || entries != fixtureKeys {
+		t.Fatalf("undamaged: noticed %t, %d entries", detected, entries)
 	}
-	histories(t, func(t *testing.T, rng *rand.Rand) {
-		for _, name := range files(t, pristine) {
-			least := damageKeys
+	forEachSeed(t, func(t *testing.T, rng *rand.Rand) {
+		for _, name := range listFiles(t, pristine) {
+			minEntries := fixtureKeys
 			if strings.HasSuffix(name, ".log") {
-				least = damageKeys / 2
+				minEntries = fixtureKeys / 2
 			} else if !strings.HasSuffix(name, ".sst") {
 				continue
 			}
-			size := len(bytes.TrimRight(content(t, pristine, name), "\x00"))
+			size := len(bytes.TrimRight(fileBuffer(t, pristine, name), "\x00"))
 			for range 3 {
-				fs := clone(t, pristine)
+				fs := cloneDir(t, pristine)
 				bit := rng.IntN(size * 8)
-				content(t, fs, name)[bit/8] ^= 1 << (bit % 8)
+				fileBuffer(t, fs, name)[bit/8] ^= 1 << (bit % 8)
 				what := fmt.Sprintf("%s with bit %d of %d flipped", name, bit, 8*size)
-				if noticed, entries := judge(t, what, fs, slot); !noticed && entries < least {
-					t.Errorf("%s: %d entries, want %d", what, entries, least)
+				if detected, entries := checkReads(t, what, fs, slot); !detected && entries < minEntries {
+					t.Errorf("%s: %d entries, want %d", what, entries, minEntries)
 				}
 			}
 		}
 	})
 }
 
-func TestAMissingFileIsNoticed(t *testing.T) {
-	pristine, slot := damageable(t)
-	for _, name := range files(t, pristine) {
+func TestMissingFileIsDetected(t *testing.T) {
+	pristine, slot := killedStore(t)
+	for _, name := range listFiles(t, pristine) {
 		if strings.HasSuffix(name, ".log") || strings.HasPrefix(name, "MANIFEST") {
 			continue // the newest is needed, but which one that is nothing else knows
 		}
-		fs := clone(t, pristine)
+		fs := cloneDir(t, pristine)
 		if err := fs.Remove(fs.PathJoin(dir, name)); err != nil {
 			t.Fatal(err)
 		}
-		if noticed, entries := judge(t, name+" gone", fs, slot); !noticed && entries != damageKeys {
-			t.Errorf("%s is gone, and so are entries: %d are left of %d", name, entries, damageKeys)
+		if detected, entries := checkReads(t, name+" gone", fs, slot); !detected && entries != fixtureKeys {
+			t.Errorf("%s is gone, and so are entries: %d are left of %d", name, entries, fixtureKeys)
 		}
 	}
 }
 
-// clone copies the store's directory.
-func clone(t *testing.T, fs *vfs.MemFS) *vfs.MemFS {
+// cloneDir copies the store's directory.
+func cloneDir(t *testing.T, fs *vfs.MemFS) *vfs.MemFS {
 	t.Helper()
 	to := vfs.NewMem()
 	if _, err := vfs.Clone(fs, to, dir, dir); err != nil {
@@ -429,7 +429,7 @@ func clone(t *testing.T, fs *vfs.MemFS) *vfs.MemFS {
 	return to
 }
 
-func files(t *testing.T, fs vfs.FS) []string {
+func listFiles(t *testing.T, fs vfs.FS) []string {
 	t.Helper()
 	names, err := fs.List(dir)
 	if err != nil {
@@ -438,8 +438,8 @@ func files(t *testing.T, fs vfs.FS) []string {
 	return names
 }
 
-// content returns a file's bytes, to be changed in place.
-func content(t *testing.T, fs *vfs.MemFS, name string) []byte {
+// fileBuffer returns a file's bytes, to be changed in place.
+func fileBuffer(t *testing.T, fs *vfs.MemFS, name string) []byte {
 	t.Helper()
 	buf, err := fs.UnsafeGetFileDataBuffer(fs.PathJoin(dir, name))
 	if err != nil {

@@ -18,11 +18,11 @@ import (
 // What happens to a store when the power goes, or the disk fails, at any of its operations on the file
 // system.
 
-var runsFlag = flag.Int("histories", 8, "random histories in crash and fault tests; 2 at most with -short")
+var historiesFlag = flag.Int("histories", 8, "random histories in crash and fault tests; 2 at most with -short")
 
-// histories runs f with random numbers from consecutive seeds, and says which.
-func histories(t *testing.T, f func(t *testing.T, rng *rand.Rand)) {
-	first, runs := harness.Seed(t), *runsFlag
+// forEachSeed runs f with random numbers from consecutive seeds, and says which.
+func forEachSeed(t *testing.T, f func(t *testing.T, rng *rand.Rand)) {
+	first, runs := harness.Seed(t), *historiesFlag
 	if testing.Short() && runs > 2 {
 		runs = 2
 	}
@@ -34,31 +34,31 @@ func histories(t *testing.T, f func(t *testing.T, rng *rand.Rand)) {
 	}
 }
 
-// past is what a store held, change by change.
-type past struct {
+// stateLog is what a store held, change by change.
+type stateLog struct {
 	mu      sync.Mutex
 	states  []string
 	durable int // states before this one are superseded for good
 }
 
 // plan adds the state that a change leads to.
-func (p *past) plan(state string) (index int) {
+func (p *stateLog) plan(state string) (index int) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.states = append(p.states, state)
 	return len(p.states) - 1
 }
 
-// keep says that the state of that index is durable.
-func (p *past) keep(index int) {
+// markDurable says that the state of that index is durable.
+func (p *stateLog) markDurable(index int) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.durable = index
 }
 
-// during calls crash and returns the states that it may leave: one from the last
+// possibleStates calls crash and returns the states that it may leave: one from the last
 // that was durable before the call to the last that was planned after it.
-func (p *past) during(crash func()) []string {
+func (p *stateLog) possibleStates(crash func()) []string {
 	p.mu.Lock()
 	durable := p.durable
 	p.mu.Unlock()
@@ -69,24 +69,24 @@ func (p *past) during(crash func()) []string {
 }
 
 // run makes changes until one fails or n are made, and keeps p current.
-func (p *past) run(w *workload, n int) error {
-	p.plan(w.model.draw())
+func (p *stateLog) run(w *workload, n int) error {
+	p.plan(w.model.dump())
 	index, durable := 0, true
-	w.planned = func(d bool) { index, durable = p.plan(w.model.draw()), d }
+	w.planned = func(d bool) { index, durable = p.plan(w.model.dump()), d }
 	for range n {
 		if err := w.step(); err != nil {
 			return err
 		}
 		if durable {
-			p.keep(index)
+			p.markDurable(index)
 		}
 	}
 	return nil
 }
 
-// changes opens a store, makes random changes, opens it again, which makes a table of its log, and makes
+// runWorkload opens a store, makes random changes, opens it again, which makes a table of its log, and makes
 // more. failed is called with a store that refused a change.
-func changes(t *testing.T, o storage.Options, rng *rand.Rand, p *past, failed func(*storage.Store, error)) error {
+func runWorkload(t *testing.T, o storage.Options, rng *rand.Rand, p *stateLog, failed func(*storage.Store, error)) error {
 	var w *workload
 	o.SegmentBytes = 1 << 10 // half of the values are larger
 	for range 2 {
@@ -108,8 +108,8 @@ func changes(t *testing.T, o storage.Options, rng *rand.Rand, p *past, failed fu
 	return nil
 }
 
-// recovered opens what a crash left, twice, and compares it with what is allowed.
-func recovered(t *testing.T, fs vfs.FS, possible []string) {
+// checkRecovery opens what a crash left, twice, and compares it with what is allowed.
+func checkRecovery(t *testing.T, fs vfs.FS, possible []string) {
 	t.Helper()
 	var first string
 	for again := range 2 {
@@ -120,7 +120,7 @@ func recovered(t *testing.T, fs vfs.FS, possible []string) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		got := draw(t, s)
+		got := dumpStore(t, s)
 		closeStore(t, s)
 		if again == 0 {
 			first = got
@@ -134,14 +134,14 @@ func recovered(t *testing.T, fs vfs.FS, possible []string) {
 
 // Whenever the power goes, every change that was reported done is there, and the one under way is there whole
 // or not at all.
-func TestACrashLosesNothingThatWasCommitted(t *testing.T) {
-	histories(t, func(t *testing.T, rng *rand.Rand) {
+func TestCrashLosesNoCommittedBatch(t *testing.T) {
+	forEachSeed(t, func(t *testing.T, rng *rand.Rand) {
 		type crash struct {
 			fs       vfs.FS   // what the disk has then
 			possible []string // what that may mean
 		}
-		mem := crashable(t)
-		var p past
+		mem := crashableFS(t)
+		var p stateLog
 		p.plan("") // before anything was written
 		var mu sync.Mutex
 		var crashes []crash
@@ -153,19 +153,19 @@ func TestACrashLosesNothingThatWasCommitted(t *testing.T) {
 			mu.Lock()
 			defer mu.Unlock()
 			var c crash
-			c.possible = p.during(func() {
+			c.possible = p.possibleStates(func() {
 				unsynced := hook.IntN(2) * hook.IntN(101) // percent that reaches the disk all the same
 				c.fs = mem.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: unsynced, RNG: hook})
 			})
 			crashes = append(crashes, c)
 			return nil
 		})
-		err := changes(t, options(errorfs.Wrap(mem, before)), rng, &p, func(*storage.Store, error) {})
+		err := runWorkload(t, options(errorfs.Wrap(mem, before)), rng, &p, func(*storage.Store, error) {})
 		if err != nil || len(crashes) < 100 {
 			t.Fatalf("%d crashes, %v", len(crashes), err)
 		}
 		for _, c := range crashes {
-			recovered(t, c.fs, c.possible)
+			checkRecovery(t, c.fs, c.possible)
 		}
 	})
 }

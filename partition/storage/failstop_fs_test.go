@@ -18,33 +18,33 @@ import (
 	"pipelinedht/partition/storage"
 )
 
-// faults fails changes of a file system.
-type faults struct {
-	writes  atomic.Int64 // that came through
-	fail    func(n int64, op errorfs.Op) bool
-	err     error
-	injured atomic.Bool // one has failed
+// faultInjector fails changes of a file system.
+type faultInjector struct {
+	writes   atomic.Int64 // that came through
+	fail     func(n int64, op errorfs.Op) bool
+	err      error
+	injected atomic.Bool // one has failed
 }
 
-func (f *faults) MaybeError(op errorfs.Op) error {
+func (f *faultInjector) MaybeError(op errorfs.Op) error {
 	if op.Kind.ReadOrWrite() != errorfs.OpIsWrite {
 		return nil
 	}
 	if n := f.writes.Add(1); f.fail != nil && f.fail(n, op) {
-		f.injured.Store(true)
+		f.injected.Store(true)
 		return &fs.PathError{Op: "inject", Path: op.Path, Err: f.err}
 	}
 	return nil
 }
 
-func (f *faults) String() string { return "faults" }
+func (f *faultInjector) String() string { return "faults" }
 
 // Whichever write or fsync fails, once or from then on: a change that was reported done is there when the
 // disk works again, and the others are there whole or not at all. A store that reported an error does nothing
 // any more.
-func TestAFailedWriteIsNeverASilentLoss(t *testing.T) {
+func TestFailedWriteNeverLosesDataSilently(t *testing.T) {
 	outcomes := map[string]int{}
-	histories(t, func(t *testing.T, rng *rand.Rand) {
+	forEachSeed(t, func(t *testing.T, rng *rand.Rand) {
 		seed := rng.Uint64()
 		for at := 1 + int64(rng.IntN(3)); !t.Failed(); at += 3 {
 			reached, outcome := failAt(t, at, rng, rand.New(rand.NewPCG(seed, 0)))
@@ -62,34 +62,34 @@ func TestAFailedWriteIsNeverASilentLoss(t *testing.T) {
 // failAt has an operation fail; reached: there is such an operation.
 func failAt(t *testing.T, at int64, rng, history *rand.Rand) (reached bool, outcome string) {
 	t.Helper()
-	mem, forEver := crashable(t), rng.IntN(2) == 0
-	f := &faults{err: syscall.EIO, fail: func(n int64, _ errorfs.Op) bool { return n == at || forEver && n > at }}
+	mem, permanent := crashableFS(t), rng.IntN(2) == 0
+	f := &faultInjector{err: syscall.EIO, fail: func(n int64, _ errorfs.Op) bool { return n == at || permanent && n > at }}
 	if rng.IntN(2) == 0 {
 		f.err = syscall.ENOSPC
 	}
 	var fatal []error
 	o := options(errorfs.Wrap(mem, f))
 	o.Fatal = func(err error) { fatal = append(fatal, err) }
-	var p past
+	var p stateLog
 	p.plan("")
 	outcome = "nothing noticed"
-	err := changes(t, o, history, &p, func(s *storage.Store, err error) {
+	err := runWorkload(t, o, history, &p, func(s *storage.Store, err error) {
 		outcome = "refused"
-		refusesAll(t, s, err, fatal)
+		checkFailStopped(t, s, err, fatal)
 	})
 	if err != nil && outcome != "refused" {
 		outcome = "not opened" // or not closed
 	}
-	if err != nil && !f.injured.Load() {
+	if err != nil && !f.injected.Load() {
 		t.Fatalf("failed without a reason: %v", err)
 	}
-	killed := p.during(func() {})
-	recovered(t, mem.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: rng.IntN(101), RNG: rng}), killed)
-	return f.injured.Load(), outcome
+	killed := p.possibleStates(func() {})
+	checkRecovery(t, mem.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: rng.IntN(101), RNG: rng}), killed)
+	return f.injected.Load(), outcome
 }
 
-// refusesAll checks that a store is closed to use after err.
-func refusesAll(t *testing.T, s *storage.Store, err error, fatal []error) {
+// checkFailStopped checks that a store is closed to use after err.
+func checkFailStopped(t *testing.T, s *storage.Store, err error, fatal []error) {
 	t.Helper()
 	if len(fatal) != 1 || !errors.Is(fatal[0], storage.ErrFailed) {
 		t.Fatalf("fatal was told %v", fatal)
@@ -98,11 +98,11 @@ func refusesAll(t *testing.T, s *storage.Store, err error, fatal []error) {
 	defer v.Close()
 	_, _, _, get := s.Get(1, []byte("a"), math.MaxInt)
 	_, create := s.Create(0, 99)
-	_, copies := s.Replicas(0)
+	_, replicas := s.Replicas(0)
 	_, _, meta := s.Meta("a")
 	_, position := v.Position(1)
 	all := []error{
-		err, get, create, copies, meta, position,
+		err, get, create, replicas, meta, position,
 		s.SetMeta(map[string][]byte{"a": nil}),
 		s.NewBatch().Commit(),
 		s.Keys(1, nil, func([]byte, partition.Record) bool { return true }),
@@ -113,10 +113,10 @@ func refusesAll(t *testing.T, s *storage.Store, err error, fatal []error) {
 	}
 }
 
-func TestAfterAFailureNothingIsWritten(t *testing.T) {
+func TestFailedStoreWritesNothing(t *testing.T) {
 	mem := vfs.NewCrashableMem()
 	var broken atomic.Bool
-	f := &faults{err: syscall.EIO, fail: func(_ int64, op errorfs.Op) bool {
+	f := &faultInjector{err: syscall.EIO, fail: func(_ int64, op errorfs.Op) bool {
 		return op.Kind == errorfs.OpFileSyncData && strings.HasSuffix(op.Path, ".log") && broken.CompareAndSwap(true, false)
 	}}
 	s, err := storage.Open(options(errorfs.Wrap(mem, f)))
@@ -136,7 +136,7 @@ func TestAfterAFailureNothingIsWritten(t *testing.T) {
 		t.Fatal("no fsync was made to fail")
 	}
 	writes := f.writes.Load()
-	refusesAll(t, s, err, []error{err})
+	checkFailStopped(t, s, err, []error{err})
 	if err := s.Close(); !errors.Is(err, storage.ErrFailed) {
 		t.Errorf("close: %v", err)
 	}

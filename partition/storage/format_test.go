@@ -12,7 +12,7 @@ import (
 	"pipelinedht/partition/storage"
 )
 
-func TestLogRecordsComeBackWhole(t *testing.T) {
+func TestLogRecordRoundTrip(t *testing.T) {
 	s := open(t, vfs.NewMem())
 	slot := create(t, s, 1, 0)
 	want := []partition.LogRecord{
@@ -47,7 +47,7 @@ func TestLogRecordsComeBackWhole(t *testing.T) {
 // format version.
 func TestLayoutOnDisk(t *testing.T) {
 	fs := vfs.NewMem()
-	s := openOnly(t, fs)
+	s := openNoCleanup(t, fs)
 	if err := s.SetMeta(map[string][]byte{"name": []byte("peer1")}); err != nil {
 		t.Fatal(err)
 	}
@@ -87,7 +87,7 @@ func TestLayoutOnDisk(t *testing.T) {
 		"0000000000000001" + "05" + "74 -> ",
 		"",
 	}, "\n")
-	if got := dump(t, fs); got != want {
+	if got := dumpDB(t, fs); got != want {
 		t.Errorf("database holds\n%s\nwant\n%s", got, want)
 	}
 }

@@ -23,13 +23,13 @@ const dir = "data"
 // open opens a store on fs and closes it at the end of the test.
 func open(t testing.TB, fs vfs.FS) *storage.Store {
 	t.Helper()
-	s := openOnly(t, fs)
+	s := openNoCleanup(t, fs)
 	t.Cleanup(func() { closeStore(t, s) })
 	return s
 }
 
-// openOnly opens a store that the test closes.
-func openOnly(t testing.TB, fs vfs.FS) *storage.Store {
+// openNoCleanup opens a store that the test closes.
+func openNoCleanup(t testing.TB, fs vfs.FS) *storage.Store {
 	t.Helper()
 	s, err := storage.Open(options(fs))
 	if err != nil {
@@ -38,8 +38,8 @@ func openOnly(t testing.TB, fs vfs.FS) *storage.Store {
 	return s
 }
 
-// crashable returns a file system in memory, with the directory, that can lose what was not synced.
-func crashable(t testing.TB) *vfs.MemFS {
+// crashableFS returns a file system in memory, with the directory, that can lose what was not synced.
+func crashableFS(t testing.TB) *vfs.MemFS {
 	t.Helper()
 	fs := vfs.NewCrashableMem()
 	if err := fs.MkdirAll(dir, 0o755); err != nil {
@@ -57,8 +57,8 @@ func inMemory() storage.Options {
 	return storage.Options{Logger: slog.New(slog.DiscardHandler)}
 }
 
-// everywhere runs a test with a store on disk and with one in memory.
-func everywhere(t *testing.T, f func(t *testing.T, s *storage.Store)) {
+// forEachEngine runs a test with a store on disk and with one in memory.
+func forEachEngine(t *testing.T, f func(t *testing.T, s *storage.Store)) {
 	for name, o := range map[string]storage.Options{"on disk": options(vfs.NewMem()), "in memory": inMemory()} {
 		t.Run(name, func(t *testing.T) {
 			s, err := storage.Open(o)
@@ -120,16 +120,16 @@ func remove(term partition.Term, seq partition.Seq, key string, tombstone bool) 
 	return e
 }
 
-// getter is what a Store and a View have in common.
-type getter interface {
+// replicaReader is what a Store and a View have in common.
+type replicaReader interface {
 	Get(storage.Slot, []byte, int) (partition.Record, bool, io.Closer, error)
 	Keys(storage.Slot, []byte, func([]byte, partition.Record) bool) error
 	Log(storage.Slot, partition.Seq, func(partition.LogRecord) bool) error
 	Tombstones(storage.Slot, []byte, func([]byte) bool) error
 }
 
-// wholeValue returns the value of a record that Keys has shown, also if it was left out there.
-func wholeValue(t rapid.TB, s getter, slot storage.Slot, key []byte, r partition.Record) []byte {
+// fullValue returns the value of a record that Keys has shown, also if it was left out there.
+func fullValue(t rapid.TB, s replicaReader, slot storage.Slot, key []byte, r partition.Record) []byte {
 	t.Helper()
 	if r.LeftOut == 0 {
 		return r.Value
@@ -147,8 +147,8 @@ func wholeValue(t rapid.TB, s getter, slot storage.Slot, key []byte, r partition
 	return bytes.Clone(rec.Value)
 }
 
-// state prints a copy's data and log, one line each.
-func state(t testing.TB, s getter, slot storage.Slot) string {
+// dumpReplica prints a copy's data and log, one line each.
+func dumpReplica(t testing.TB, s replicaReader, slot storage.Slot) string {
 	t.Helper()
 	var out strings.Builder
 	err := s.Keys(slot, nil, func(key []byte, r partition.Record) bool {
@@ -156,7 +156,7 @@ func state(t testing.TB, s getter, slot storage.Slot) string {
 		if r.Tombstone {
 			fmt.Fprintln(&out, " deleted")
 		} else {
-			fmt.Fprintf(&out, " = %q\n", wholeValue(t, s, slot, key, r))
+			fmt.Fprintf(&out, " = %q\n", fullValue(t, s, slot, key, r))
 		}
 		return true
 	})
@@ -183,11 +183,11 @@ func position(t testing.TB, s *storage.Store, g storage.Generation, slot storage
 	if err != nil {
 		t.Fatal(err)
 	}
-	copies, err := s.Replicas(g)
+	replicas, err := s.Replicas(g)
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, c := range copies {
+	for _, c := range replicas {
 		if c.Slot == slot {
 			if got, want := describe(c.Position), describe(read); got != want {
 				t.Fatalf("position in the directory: %s\nposition as stored: %s", got, want)
@@ -212,11 +212,11 @@ func describe(p partition.Position) string {
 	return s
 }
 
-// dump prints what a closed store's database holds, key and value in hex.
-func dump(t testing.TB, fs vfs.FS) string {
+// dumpDB prints what a closed store's database holds, key and value in hex.
+func dumpDB(t testing.TB, fs vfs.FS) string {
 	t.Helper()
 	var out strings.Builder
-	raw(t, fs, func(db *pebble.DB) {
+	withPebble(t, fs, func(db *pebble.DB) {
 		it, err := db.NewIter(nil)
 		if err != nil {
 			t.Fatal(err)
@@ -231,10 +231,10 @@ func dump(t testing.TB, fs vfs.FS) string {
 	return out.String()
 }
 
-// raw opens a closed store's database as plain Pebble.
-func raw(t testing.TB, fs vfs.FS, f func(db *pebble.DB)) {
+// withPebble opens a closed store's database as plain Pebble.
+func withPebble(t testing.TB, fs vfs.FS, f func(db *pebble.DB)) {
 	t.Helper()
-	db, err := pebble.Open(dir, &pebble.Options{FS: fs, Logger: discard{}, FormatMajorVersion: pebble.FormatNewest})
+	db, err := pebble.Open(dir, &pebble.Options{FS: fs, Logger: discardLogger{}, FormatMajorVersion: pebble.FormatNewest})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -247,7 +247,7 @@ func raw(t testing.TB, fs vfs.FS, f func(db *pebble.DB)) {
 // overwrite changes the value of the one key that ends in suffix.
 func overwrite(t testing.TB, fs vfs.FS, suffix []byte, change func(v []byte) []byte) {
 	t.Helper()
-	raw(t, fs, func(db *pebble.DB) {
+	withPebble(t, fs, func(db *pebble.DB) {
 		it, err := db.NewIter(nil)
 		if err != nil {
 			t.Fatal(err)
@@ -267,23 +267,23 @@ func overwrite(t testing.TB, fs vfs.FS, suffix []byte, change func(v []byte) []b
 	})
 }
 
-type discard struct{}
+type discardLogger struct{}
 
-func (discard) Infof(string, ...any)  {}
-func (discard) Errorf(string, ...any) {}
-func (discard) Fatalf(format string, args ...any) {
+func (discardLogger) Infof(string, ...any)  {}
+func (discardLogger) Errorf(string, ...any) {}
+func (discardLogger) Fatalf(format string, args ...any) {
 	panic(fmt.Sprintf(format, args...))
 }
 
-// to returns the position that a transfer to that label says it leads to.
-func to(term partition.Term, seq partition.Seq) partition.Position {
-	return partition.Position{Last: label(term, seq), Terms: []partition.TermStart{{Term: 1, First: 1}}}
+// positionAt returns the position that a transfer to that label says it leads to.
+func positionAt(term partition.Term, seq partition.Seq) partition.Position {
+	return partition.Position{Last: entryID(term, seq), Terms: []partition.TermStart{{Term: 1, First: 1}}}
 }
 
-func label(term partition.Term, seq partition.Seq) partition.EntryID {
+func entryID(term partition.Term, seq partition.Seq) partition.EntryID {
 	return partition.EntryID{Term: term, Seq: seq}
 }
 
-func record(term partition.Term, seq partition.Seq, key string) partition.LogRecord {
+func logRecord(term partition.Term, seq partition.Seq, key string) partition.LogRecord {
 	return put(term, seq, key, "").LogRecord
 }

@@ -56,8 +56,8 @@ func createSlots(t testing.TB, s *storage.Store, n int) (slots []storage.Slot) {
 	return slots
 }
 
-// measured is a store of eight replicas whose I/O is counted.
-type measured struct {
+// measuredStore is a store of eight replicas whose I/O is counted.
+type measuredStore struct {
 	*storage.Store
 	t       *testing.T
 	fs      *storagetest.CountingFS
@@ -65,8 +65,8 @@ type measured struct {
 	slots   []storage.Slot
 }
 
-func newMeasured(t *testing.T) *measured {
-	m := &measured{t: t, fs: &storagetest.CountingFS{FS: vfs.NewMem()}}
+func newMeasured(t *testing.T) *measuredStore {
+	m := &measuredStore{t: t, fs: &storagetest.CountingFS{FS: vfs.NewMem()}}
 	m.options = options(m.fs)
 	m.open()
 	t.Cleanup(func() { closeStore(t, m.Store) })
@@ -74,37 +74,39 @@ func newMeasured(t *testing.T) *measured {
 	return m
 }
 
-func (m *measured) open() {
+func (m *measuredStore) open() {
 	var err error
 	if m.Store, err = storage.Open(m.options); err != nil {
 		m.t.Fatal(err)
 	}
 }
 
-func (m *measured) restart() {
+func (m *measuredStore) restart() {
 	closeStore(m.t, m.Store)
 	m.open()
 }
 
-func (m *measured) load(prefix string, n, size int) { load(m.t, m.Store, m.slots, prefix, n, size) }
+func (m *measuredStore) load(prefix string, n, size int) {
+	load(m.t, m.Store, m.slots, prefix, n, size)
+}
 
-func (m *measured) unload(prefix string, n int) { unload(m.t, m.Store, m.slots, prefix, n) }
+func (m *measuredStore) unload(prefix string, n int) { unload(m.t, m.Store, m.slots, prefix, n) }
 
-func (m *measured) reclaim(short bool) {
-	if err := m.Reclaim(m.t.Context(), short); err != nil {
+func (m *measuredStore) reclaim(lowSpace bool) {
+	if err := m.Reclaim(m.t.Context(), lowSpace); err != nil {
 		m.t.Fatal(err)
 	}
 }
 
 // settle moves everything to the last level, where it is on a node that has run for long.
-func (m *measured) settle() {
+func (m *measuredStore) settle() {
 	m.reclaim(true)
 	m.restart()
 }
 
 // reclaimTo calls Reclaim until the tables are that small. Pebble estimates range deletes, and removes files,
 // in the background.
-func (m *measured) reclaimTo(limit int64) {
+func (m *measuredStore) reclaimTo(limit int64) {
 	m.t.Helper()
 	var size int64
 	for range 500 {

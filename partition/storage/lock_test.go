@@ -37,8 +37,8 @@ func TestMain(m *testing.M) {
 	}
 }
 
-// held has another process open dir until release is called, which waits for it.
-func held(t *testing.T, dir string) (release func()) {
+// holdInOtherProcess has another process open dir until release is called, which waits for it.
+func holdInOtherProcess(t *testing.T, dir string) (release func()) {
 	t.Helper()
 	other := exec.Command(os.Args[0])
 	other.Env = append(os.Environ(), holdEnv+"="+dir)
@@ -64,7 +64,7 @@ func held(t *testing.T, dir string) (release func()) {
 	}
 }
 
-func TestADirectoryInUseIsRefused(t *testing.T) {
+func TestOpenRefusesLockedDirectory(t *testing.T) {
 	refused := func(t *testing.T, o storage.Options) {
 		t.Helper()
 		s, err := storage.Open(o)
@@ -97,7 +97,7 @@ func TestADirectoryInUseIsRefused(t *testing.T) {
 	t.Run("by another process", func(t *testing.T) {
 		o := options(vfs.Default)
 		o.Dir = filepath.Join(t.TempDir(), "deep", "down")
-		release := held(t, o.Dir)
+		release := holdInOtherProcess(t, o.Dir)
 		refused(t, o)
 		release()
 		s, err := storage.Open(o)

@@ -18,53 +18,53 @@ import (
 
 // model is what a store should hold, kept in maps.
 type model struct {
-	copies map[storage.Generation]map[partition.ID]*modelCopy
-	meta   map[string]string
-	slots  storage.Slot // given so far
+	replicas map[storage.Generation]map[partition.ID]*modelReplica
+	meta     map[string]string
+	slots    storage.Slot // given so far
 }
 
-// modelCopy remembers every label since the copy began, trimmed or not.
-type modelCopy struct {
+// modelReplica remembers every label since the copy began, trimmed or not.
+type modelReplica struct {
 	slot   storage.Slot
 	origin partition.Origin
 
 	base   partition.TermStart // term of the label before labels, and its first sequence
 	before partition.Seq       // sequence of that label; 0: none
-	labels []partition.EntryID
+	ids    []partition.EntryID
 	start  partition.Seq // of the log
 
-	log    map[partition.Seq]partition.LogRecord
-	data   map[string]partition.Record
-	stamp  partition.Stamp
-	commit partition.Seq
-	mark   *partition.Missing
+	log     map[partition.Seq]partition.LogRecord
+	data    map[string]partition.Record
+	stamp   partition.Stamp
+	commit  partition.Seq
+	missing *partition.Missing
 }
 
-func newModelCopy(slot storage.Slot) *modelCopy {
-	return &modelCopy{
+func newModelReplica(slot storage.Slot) *modelReplica {
+	return &modelReplica{
 		slot: slot, start: 1,
 		log: map[partition.Seq]partition.LogRecord{}, data: map[string]partition.Record{},
 	}
 }
 
-func (c *modelCopy) last() partition.EntryID { return c.label(c.before + partition.Seq(len(c.labels))) }
+func (c *modelReplica) last() partition.EntryID { return c.idAt(c.before + partition.Seq(len(c.ids))) }
 
-func (c *modelCopy) label(seq partition.Seq) partition.EntryID {
+func (c *modelReplica) idAt(seq partition.Seq) partition.EntryID {
 	if seq == c.before {
 		return partition.EntryID{Term: c.base.Term, Seq: seq}
 	}
-	return c.labels[seq-c.before-1]
+	return c.ids[seq-c.before-1]
 }
 
 // terms returns the terms from the one that covers start-1 on.
-func (c *modelCopy) terms() []partition.TermStart {
+func (c *modelReplica) terms() []partition.TermStart {
 	var all []partition.TermStart
 	if c.before > 0 {
 		all = append(all, c.base)
 	}
-	for _, l := range c.labels {
-		if len(all) == 0 || all[len(all)-1].Term != l.Term {
-			all = append(all, partition.TermStart{Term: l.Term, First: l.Seq})
+	for _, id := range c.ids {
+		if len(all) == 0 || all[len(all)-1].Term != id.Term {
+			all = append(all, partition.TermStart{Term: id.Term, First: id.Seq})
 		}
 	}
 	for len(all) > 1 && all[1].First < c.start {
@@ -73,22 +73,22 @@ func (c *modelCopy) terms() []partition.TermStart {
 	return all
 }
 
-func (c *modelCopy) position() partition.Position {
+func (c *modelReplica) position() partition.Position {
 	return partition.Position{
-		Last: c.last(), LogStart: c.start, Terms: c.terms(), Stamp: c.stamp, Commit: c.commit, Missing: c.mark,
+		Last: c.last(), LogStart: c.start, Terms: c.terms(), Stamp: c.stamp, Commit: c.commit, Missing: c.missing,
 	}
 }
 
-func (c *modelCopy) record(r partition.LogRecord) {
-	c.labels = append(c.labels, r.ID)
+func (c *modelReplica) appendRecord(r partition.LogRecord) {
+	c.ids = append(c.ids, r.ID)
 	c.log[r.ID.Seq] = r
 	if !r.Import {
 		c.stamp = max(c.stamp, r.Stamp)
 	}
 }
 
-func (c *modelCopy) entry(e *partition.Entry, commit partition.Seq) {
-	c.record(e.LogRecord)
+func (c *modelReplica) appendEntry(e *partition.Entry, commit partition.Seq) {
+	c.appendRecord(e.LogRecord)
 	c.commit = max(c.commit, commit)
 	key := string(e.Key)
 	switch e.Kind {
@@ -101,16 +101,16 @@ func (c *modelCopy) entry(e *partition.Entry, commit partition.Seq) {
 	}
 }
 
-func (c *modelCopy) trim(upto partition.Seq) {
+func (c *modelReplica) trim(upto partition.Seq) {
 	for ; c.start <= upto; c.start++ {
 		delete(c.log, c.start)
 	}
 }
 
-func (c *modelCopy) begin(h *partition.TransferHead) {
+func (c *modelReplica) beginTransfer(h *partition.TransferHead) {
 	if h.Reset {
 		slot, origin := c.slot, c.origin
-		*c = *newModelCopy(slot)
+		*c = *newModelReplica(slot)
 		c.origin, c.before, c.start = origin, h.After.Seq, h.After.Seq+1
 		if h.After.Seq > 0 {
 			c.base = h.Position.Terms[0]
@@ -119,16 +119,16 @@ func (c *modelCopy) begin(h *partition.TransferHead) {
 	for seq := h.After.Seq + 1; seq <= c.last().Seq; seq++ {
 		delete(c.log, seq)
 	}
-	c.labels = c.labels[:h.After.Seq-c.before]
+	c.ids = c.ids[:h.After.Seq-c.before]
 	c.stamp = max(c.stamp, h.Position.Stamp)
 	c.commit = max(min(c.commit, h.After.Seq), h.Position.Commit)
 	for _, r := range h.Records {
-		c.record(r)
+		c.appendRecord(r)
 	}
 }
 
-func (c *modelCopy) moved(origin partition.Origin) *modelCopy {
-	m := newModelCopy(c.slot)
+func (c *modelReplica) moved(origin partition.Origin) *modelReplica {
+	m := newModelReplica(c.slot)
 	last := c.last().Seq
 	m.origin, m.data, m.stamp, m.commit = origin, c.data, c.stamp, last
 	m.before, m.start = last, last+1
@@ -136,11 +136,11 @@ func (c *modelCopy) moved(origin partition.Origin) *modelCopy {
 	return m
 }
 
-// draw prints a copy.
-func (c *modelCopy) draw(out *strings.Builder, g storage.Generation, p partition.ID) {
+// dump prints a copy.
+func (c *modelReplica) dump(out *strings.Builder, g storage.Generation, p partition.ID) {
 	fmt.Fprintf(out, "copy %d/%d slot %d origin %v %s\n", g, p, c.slot, c.origin, describe(c.position()))
 	for _, key := range slices.Sorted(maps.Keys(c.data)) {
-		drawKey(out, []byte(key), c.data[key])
+		dumpKey(out, []byte(key), c.data[key])
 	}
 	for _, key := range slices.Sorted(maps.Keys(c.data)) {
 		if c.data[key].Tombstone {
@@ -152,7 +152,7 @@ func (c *modelCopy) draw(out *strings.Builder, g storage.Generation, p partition
 	}
 }
 
-func drawKey(out *strings.Builder, key []byte, r partition.Record) {
+func dumpKey(out *strings.Builder, key []byte, r partition.Record) {
 	fmt.Fprintf(out, "%x: %d %t %d bytes %08x\n", key, r.Stamp, r.Tombstone, len(r.Value), crc32.ChecksumIEEE(r.Value))
 }
 
@@ -161,38 +161,38 @@ const generations = 5
 
 var metaNames = []string{"", "a", "generation"}
 
-// drawCopies prints all copies of the model.
-func (m *model) drawCopies() string {
+// dumpReplicas prints all copies of the model.
+func (m *model) dumpReplicas() string {
 	var out strings.Builder
 	for g := range storage.Generation(generations) {
-		for _, p := range slices.Sorted(maps.Keys(m.copies[g])) {
-			m.copies[g][p].draw(&out, g, p)
+		for _, p := range slices.Sorted(maps.Keys(m.replicas[g])) {
+			m.replicas[g][p].dump(&out, g, p)
 		}
 	}
 	return out.String()
 }
 
-// draw prints everything that the model holds.
-func (m *model) draw() string {
+// dump prints everything that the model holds.
+func (m *model) dump() string {
 	var out strings.Builder
 	for _, name := range metaNames {
 		if v, found := m.meta[name]; found {
 			fmt.Fprintf(&out, "meta %q: %q\n", name, v)
 		}
 	}
-	return m.drawCopies() + out.String()
+	return m.dumpReplicas() + out.String()
 }
 
-// drawCopies prints the copies in a directory, as a store or a view has them.
-func drawCopies(t rapid.TB, from getter, directory map[storage.Generation][]storage.Replica) string {
+// dumpReplicas prints the copies in a directory, as a store or a view has them.
+func dumpReplicas(t rapid.TB, from replicaReader, catalog map[storage.Generation][]storage.Replica) string {
 	t.Helper()
 	var out strings.Builder
 	for g := range storage.Generation(generations) {
-		for _, c := range directory[g] {
+		for _, c := range catalog[g] {
 			fmt.Fprintf(&out, "copy %d/%d slot %d origin %v %s\n", g, c.Partition, c.Slot, c.Origin, describe(c.Position))
 			err := from.Keys(c.Slot, nil, func(key []byte, r partition.Record) bool {
-				r.Value = wholeValue(t, from, c.Slot, key, r)
-				drawKey(&out, key, r)
+				r.Value = fullValue(t, from, c.Slot, key, r)
+				dumpKey(&out, key, r)
 				return true
 			})
 			if err != nil {
@@ -217,8 +217,8 @@ func drawCopies(t rapid.TB, from getter, directory map[storage.Generation][]stor
 	return out.String()
 }
 
-// draw prints everything that a store holds.
-func draw(t rapid.TB, s *storage.Store) string {
+// dumpStore prints everything that a store holds.
+func dumpStore(t rapid.TB, s *storage.Store) string {
 	t.Helper()
 	var out strings.Builder
 	for _, name := range metaNames {
@@ -230,29 +230,29 @@ func draw(t rapid.TB, s *storage.Store) string {
 			fmt.Fprintf(&out, "meta %q: %q\n", name, v)
 		}
 	}
-	return drawCopies(t, s, directories(t, s)) + out.String()
+	return dumpReplicas(t, s, catalogs(t, s)) + out.String()
 }
 
-func directories(t rapid.TB, s *storage.Store) map[storage.Generation][]storage.Replica {
+func catalogs(t rapid.TB, s *storage.Store) map[storage.Generation][]storage.Replica {
 	t.Helper()
 	all := map[storage.Generation][]storage.Replica{}
 	for g := range storage.Generation(generations) {
-		copies, err := s.Replicas(g)
+		replicas, err := s.Replicas(g)
 		if err != nil {
 			t.Fatal(err)
 		}
-		all[g] = copies
+		all[g] = replicas
 	}
 	return all
 }
 
 // Any sequence of changes leaves what the model says, with and without closing
 // in between, and views stay what they were.
-func TestTheStoreIsWhatTheModelSays(t *testing.T) {
+func TestStoreMatchesModel(t *testing.T) {
 	rapid.Check(t, func(r *rapid.T) {
 		o := options(vfs.NewMem())
-		kept := rapid.Bool().Draw(r, "on disk")
-		if !kept {
+		onDisk := rapid.Bool().Draw(r, "on disk")
+		if !onDisk {
 			o = inMemory()
 		}
 		o.SegmentBytes = 10 // every other value is larger
@@ -276,7 +276,7 @@ func TestTheStoreIsWhatTheModelSays(t *testing.T) {
 				old = viewAll(r, w)
 			},
 			"reopen": func(r *rapid.T) {
-				if !kept {
+				if !onDisk {
 					r.Skip("nothing is kept")
 				}
 				old.close(r)
@@ -287,7 +287,7 @@ func TestTheStoreIsWhatTheModelSays(t *testing.T) {
 				w.use(open())
 			},
 			"": func(r *rapid.T) {
-				if got, want := draw(r, w.store), w.model.draw(); got != want {
+				if got, want := dumpStore(r, w.store), w.model.dump(); got != want {
 					r.Fatalf("store holds\n%s\nwant\n%s", got, want)
 				}
 			},
@@ -302,15 +302,15 @@ func TestTheStoreIsWhatTheModelSays(t *testing.T) {
 // oldViews are views of all copies with the directory and the picture of when they
 // were opened.
 type oldViews struct {
-	views     map[storage.Slot]*storage.View
-	directory map[storage.Generation][]storage.Replica
-	want      string
+	views   map[storage.Slot]*storage.View
+	catalog map[storage.Generation][]storage.Replica
+	want    string
 }
 
 func viewAll(r *rapid.T, w *workload) oldViews {
-	old := oldViews{map[storage.Slot]*storage.View{}, directories(r, w.store), w.model.drawCopies()}
-	for _, copies := range old.directory {
-		for _, c := range copies {
+	old := oldViews{map[storage.Slot]*storage.View{}, catalogs(r, w.store), w.model.dumpReplicas()}
+	for _, replicas := range old.catalog {
+		for _, c := range replicas {
 			old.views[c.Slot] = w.store.View(c.Slot)
 		}
 	}
@@ -318,8 +318,8 @@ func viewAll(r *rapid.T, w *workload) oldViews {
 }
 
 // Get, Keys, Log and Tombstones are those of the slot's view.
-func (o oldViews) Get(s storage.Slot, key []byte, most int) (partition.Record, bool, io.Closer, error) {
-	return o.views[s].Get(s, key, most)
+func (o oldViews) Get(s storage.Slot, key []byte, maxValueLen int) (partition.Record, bool, io.Closer, error) {
+	return o.views[s].Get(s, key, maxValueLen)
 }
 
 func (o oldViews) Keys(s storage.Slot, from []byte, f func([]byte, partition.Record) bool) error {
@@ -336,16 +336,16 @@ func (o oldViews) Tombstones(s storage.Slot, after []byte, f func([]byte) bool) 
 
 // close checks the views and closes them.
 func (o oldViews) close(r *rapid.T) {
-	for _, copies := range o.directory {
-		for i := range copies {
-			pos, err := o.views[copies[i].Slot].Position(copies[i].Slot)
+	for _, replicas := range o.catalog {
+		for i := range replicas {
+			pos, err := o.views[replicas[i].Slot].Position(replicas[i].Slot)
 			if err != nil {
 				r.Fatal(err)
 			}
-			copies[i].Position = pos
+			replicas[i].Position = pos
 		}
 	}
-	if got := drawCopies(r, o, o.directory); got != o.want {
+	if got := dumpReplicas(r, o, o.catalog); got != o.want {
 		r.Fatalf("views show\n%s\nwant\n%s", got, o.want)
 	}
 	for _, v := range o.views {

@@ -31,12 +31,12 @@ func newWorkload(t rapid.TB, s *storage.Store, maxValue int, pick func(n int) in
 		t: t, pick: pick, store: s, batch: s.NewBatch(), maxValue: maxValue, term: 1, clock: 1000,
 		planned: func(bool) {},
 		model: model{
-			copies: map[storage.Generation]map[partition.ID]*modelCopy{},
-			meta:   map[string]string{},
+			replicas: map[storage.Generation]map[partition.ID]*modelReplica{},
+			meta:     map[string]string{},
 		},
 	}
 	for g := range storage.Generation(generations) {
-		w.model.copies[g] = map[partition.ID]*modelCopy{}
+		w.model.replicas[g] = map[partition.ID]*modelReplica{}
 	}
 	return w
 }
@@ -60,7 +60,7 @@ func (w *workload) step() error {
 		case 0, 1:
 			return w.dropGeneration(g)
 		case 2:
-			return w.forgetStamps(g)
+			return w.clearOriginStamps(g)
 		}
 		fallthrough
 	case 7, 8, 9:
@@ -71,21 +71,21 @@ func (w *workload) step() error {
 }
 
 // all returns the copies in a fixed order.
-func (w *workload) all() (all []*modelCopy) {
+func (w *workload) all() (all []*modelReplica) {
 	for g := range storage.Generation(generations) {
-		for _, p := range slices.Sorted(maps.Keys(w.model.copies[g])) {
-			all = append(all, w.model.copies[g][p])
+		for _, p := range slices.Sorted(maps.Keys(w.model.replicas[g])) {
+			all = append(all, w.model.replicas[g][p])
 		}
 	}
 	return all
 }
 
 func (w *workload) create(g storage.Generation, p partition.ID) error {
-	if w.model.copies[g][p] != nil {
+	if w.model.replicas[g][p] != nil {
 		return nil
 	}
 	w.model.slots++
-	w.model.copies[g][p] = newModelCopy(w.model.slots)
+	w.model.replicas[g][p] = newModelReplica(w.model.slots)
 	w.planned(false)
 	slot, err := w.store.Create(g, p)
 	if err == nil && slot != w.model.slots {
@@ -115,7 +115,7 @@ func (w *workload) write() error {
 			e := w.entry(c.last())
 			commit := partition.Seq(w.pick(int(c.last().Seq) + 1))
 			w.batch.Append(c.slot, e, commit)
-			c.entry(e, commit)
+			c.appendEntry(e, commit)
 		}
 		if w.pick(3) == 0 {
 			upto := partition.Seq(w.pick(int(c.last().Seq) + 1))
@@ -123,21 +123,21 @@ func (w *workload) write() error {
 			c.trim(upto)
 		}
 		if w.pick(4) == 0 {
-			w.mark(c)
+			w.setMissing(c)
 		}
 	}
 	return w.commit()
 }
 
-func (w *workload) mark(c *modelCopy) {
-	c.mark = nil
+func (w *workload) setMissing(c *modelReplica) {
+	c.missing = nil
 	if w.pick(2) == 0 {
-		c.mark = &partition.Missing{Everything: w.pick(2) == 0, After: partition.Seq(w.pick(10))}
+		c.missing = &partition.Missing{Everything: w.pick(2) == 0, After: partition.Seq(w.pick(10))}
 		for range w.pick(3) {
-			c.mark.Keys = append(c.mark.Keys, w.key())
+			c.missing.Keys = append(c.missing.Keys, w.key())
 		}
 	}
-	w.batch.SetMissing(c.slot, c.mark)
+	w.batch.SetMissing(c.slot, c.missing)
 }
 
 func (w *workload) key() []byte {
@@ -190,7 +190,7 @@ func (w *workload) transfer() error {
 		return nil
 	}
 	c := all[w.pick(len(all))]
-	isNew := c.last().Seq == 0 && c.mark == nil && len(c.data) == 0
+	isNew := c.last().Seq == 0 && c.missing == nil && len(c.data) == 0
 	h := &partition.TransferHead{Reset: isNew && w.pick(4) > 0}
 	if h.Reset {
 		if seq := partition.Seq(w.pick(20)); seq > 0 {
@@ -199,7 +199,7 @@ func (w *workload) transfer() error {
 		}
 	} else {
 		span := c.last().Seq - (c.start - 1)
-		h.After = c.label(c.start - 1 + partition.Seq(w.pick(int(span)+1)))
+		h.After = c.idAt(c.start - 1 + partition.Seq(w.pick(int(span)+1)))
 		w.term++ // the records are not those that were cut
 	}
 	h.Position.Stamp, h.Position.Commit, h.Position.Last = w.stamp(), h.After.Seq, h.After
@@ -208,7 +208,7 @@ func (w *workload) transfer() error {
 		h.Position.Last = h.Records[len(h.Records)-1].ID
 	}
 	w.batch.Begin(c.slot, h)
-	c.begin(h)
+	c.beginTransfer(h)
 	for range w.pick(4) {
 		k := partition.KeyState{Key: w.key(), Found: w.pick(3) > 0}
 		delete(c.data, string(k.Key))
@@ -221,16 +221,16 @@ func (w *workload) transfer() error {
 		}
 		w.batch.Put(c.slot, k)
 	}
-	w.mark(c)
+	w.setMissing(c)
 	return w.commit()
 }
 
 func (w *workload) drop() error {
 	for g := range storage.Generation(generations) {
-		for _, p := range slices.Sorted(maps.Keys(w.model.copies[g])) {
+		for _, p := range slices.Sorted(maps.Keys(w.model.replicas[g])) {
 			if w.pick(8) == 0 {
-				w.batch.Drop(g, p, w.model.copies[g][p].slot)
-				delete(w.model.copies[g], p)
+				w.batch.Drop(g, p, w.model.replicas[g][p].slot)
+				delete(w.model.replicas[g], p)
 			}
 		}
 	}
@@ -264,31 +264,31 @@ func (w *workload) move(from, to storage.Generation) error {
 		return nil
 	}
 	moves := map[partition.ID]partition.Origin{}
-	had := len(w.model.copies[from])
-	for _, p := range slices.Sorted(maps.Keys(w.model.copies[from])) {
-		c := w.model.copies[from][p]
-		if c.mark == nil && w.model.copies[to][p] == nil && w.pick(4) > 0 {
+	had := len(w.model.replicas[from])
+	for _, p := range slices.Sorted(maps.Keys(w.model.replicas[from])) {
+		c := w.model.replicas[from][p]
+		if c.missing == nil && w.model.replicas[to][p] == nil && w.pick(4) > 0 {
 			moves[p] = partition.Origin{Cluster: partition.ClusterID(w.pick(3)), Stamp: c.stamp}
-			w.model.copies[to][p] = c.moved(moves[p])
+			w.model.replicas[to][p] = c.moved(moves[p])
 		}
 	}
-	w.model.copies[from] = map[partition.ID]*modelCopy{}
+	w.model.replicas[from] = map[partition.ID]*modelReplica{}
 	change := w.meta()
 	w.planned(had+len(change) > 0)
 	return w.store.MoveReplicas(from, to, moves, change)
 }
 
 func (w *workload) dropGeneration(g storage.Generation) error {
-	had := len(w.model.copies[g])
-	w.model.copies[g] = map[partition.ID]*modelCopy{}
+	had := len(w.model.replicas[g])
+	w.model.replicas[g] = map[partition.ID]*modelReplica{}
 	change := w.meta()
 	w.planned(had+len(change) > 0)
 	return w.store.DropGeneration(g, change)
 }
 
-func (w *workload) forgetStamps(g storage.Generation) error {
+func (w *workload) clearOriginStamps(g storage.Generation) error {
 	changed, odd := false, func(p partition.ID) bool { return p%2 == 1 }
-	for p, c := range w.model.copies[g] {
+	for p, c := range w.model.replicas[g] {
 		if odd(p) {
 			changed = changed || c.origin.Stamp != 0
 			c.origin.Stamp = 0

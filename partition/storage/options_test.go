@@ -7,7 +7,7 @@ import (
 )
 
 // getAtRandom reads keys that load has written with the prefix "a/".
-func (m *measured) getAtRandom(keys, gets int) {
+func (m *measuredStore) getAtRandom(keys, gets int) {
 	random := rand.New(rand.NewPCG(1, 2))
 	for range gets {
 		i := random.IntN(keys)
@@ -19,7 +19,7 @@ func (m *measured) getAtRandom(keys, gets int) {
 }
 
 // With a cache of next to nothing, as 32 MiB are beside 100 GB.
-func TestAGetReadsFewBytesWhenTheIndexIsNotCached(t *testing.T) {
+func TestGetReadsFewBytesWithUncachedIndex(t *testing.T) {
 	const keys, gets = 24_000, 1000
 	m := newMeasured(t)
 	m.load("a/", keys, 1000)
@@ -33,7 +33,7 @@ func TestAGetReadsFewBytesWhenTheIndexIsNotCached(t *testing.T) {
 	}
 }
 
-func TestTheCacheHasTheSizeThatIsGiven(t *testing.T) {
+func TestCacheBytesSetsBlockCacheSize(t *testing.T) {
 	const keys = 4000
 	m := newMeasured(t)
 	m.load("a/", keys, 1000)
@@ -51,9 +51,9 @@ func TestTheCacheHasTheSizeThatIsGiven(t *testing.T) {
 }
 
 // Each of two tables above the last level has a filter of 25 kB, if it has one.
-func TestTablesHaveFiltersAsFarAsTheseFitTheCache(t *testing.T) {
+func TestBloomFiltersAreLimitedByCacheSize(t *testing.T) {
 	const keys, gets = 20_000, 200
-	write := func(cache int64) *measured {
+	write := func(cache int64) *measuredStore {
 		m := newMeasured(t)
 		m.options.CacheBytes = cache
 		m.settle()

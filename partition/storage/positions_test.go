@@ -10,7 +10,7 @@ import (
 
 func TestPositionFollowsTheLog(t *testing.T) {
 	fs := vfs.NewMem()
-	s := openOnly(t, fs)
+	s := openNoCleanup(t, fs)
 	slot := create(t, s, 1, 0)
 	imported := put(7, 6, "f", "")
 	imported.Import, imported.Stamp = true, 99999
@@ -55,7 +55,7 @@ func TestPositionFollowsTheLog(t *testing.T) {
 			t.Errorf("%s: %s, want %s", step.name, got, step.want)
 		}
 		closeStore(t, s)
-		s = openOnly(t, fs)
+		s = openNoCleanup(t, fs)
 		if got := describe(position(t, s, 1, slot)); got != step.want {
 			t.Errorf("%s, reopened: %s, want %s", step.name, got, step.want)
 		}

@@ -66,7 +66,7 @@ func valueOf(t testing.TB, s *storage.Store, slot storage.Slot, key string) stri
 
 func TestReadsSeeEveryFinishedCommit(t *testing.T) {
 	const keys, writes, readers = 3, 2000, 4
-	everywhere(t, func(t *testing.T, s *storage.Store) {
+	forEachEngine(t, func(t *testing.T, s *storage.Store) {
 		slot := create(t, s, 1, 0)
 		var last [keys]atomic.Int64 // committed
 		seq := partition.Seq(0)
@@ -91,10 +91,10 @@ func TestReadsSeeEveryFinishedCommit(t *testing.T) {
 					default:
 					}
 					k := i % keys
-					least := last[k].Load()
+					committed := last[k].Load()
 					got, err := strconv.ParseInt(valueOf(t, s, slot, fmt.Sprint(k)), 10, 64)
-					if err != nil || got < least {
-						t.Errorf("key %d: got %d (%v), after %d was committed", k, got, err, least)
+					if err != nil || got < committed {
+						t.Errorf("key %d: got %d (%v), after %d was committed", k, got, err, committed)
 						return
 					}
 				}
@@ -108,8 +108,8 @@ func TestReadsSeeEveryFinishedCommit(t *testing.T) {
 	})
 }
 
-func TestReadsSeeWhatATransferMade(t *testing.T) {
-	everywhere(t, func(t *testing.T, s *storage.Store) {
+func TestReadsSeeTransferredData(t *testing.T) {
+	forEachEngine(t, func(t *testing.T, s *storage.Store) {
 		slot, other := create(t, s, 1, 0), create(t, s, 1, 1)
 		commit(t, s, func(b *storage.Batch) {
 			b.Append(slot, put(1, 1, "kept", "old"), 0)
@@ -145,8 +145,8 @@ func TestReadsSeeWhatATransferMade(t *testing.T) {
 
 // Pebble keeps the content of a large batch for itself, so what it changes must be
 // known otherwise.
-func TestReadsSeeALargeCommit(t *testing.T) {
-	everywhere(t, func(t *testing.T, s *storage.Store) {
+func TestReadsSeeLargeCommit(t *testing.T) {
+	forEachEngine(t, func(t *testing.T, s *storage.Store) {
 		slot := create(t, s, 1, 0)
 		commit(t, s, func(b *storage.Batch) {
 			b.Append(slot, put(1, 1, "small", "old"), 0)
@@ -172,8 +172,8 @@ func TestReadsSeeALargeCommit(t *testing.T) {
 }
 
 // Another value may take a key's place between the reading of the record and that of the value.
-func TestALargeValueIsReadWholeWhileOthersReplaceIt(t *testing.T) {
-	everywhere(t, func(t *testing.T, s *storage.Store) {
+func TestLargeValueReadIsAtomicUnderOverwrites(t *testing.T) {
+	forEachEngine(t, func(t *testing.T, s *storage.Store) {
 		slot := create(t, s, 1, 0)
 		versions := []string{strings.Repeat("a", 70_000), "small", strings.Repeat("b", 80_000)}
 		seq := partition.Seq(0)

@@ -11,21 +11,21 @@ import (
 )
 
 // The deleted keys are few, and have nine tenths of the bytes.
-func TestSpaceComesBackByBytes(t *testing.T) {
+func TestReclaimWeighsGarbageByBytes(t *testing.T) {
 	const small, smallBytes, deleted = 20_000, 20, 12 << 20
 	for _, c := range []struct {
 		name    string
 		size    int
 		restart bool
-		free    func(m *measured, n, size int)
+		free    func(m *measuredStore, n, size int)
 	}{
-		{"large values", 1 << 20, false, func(m *measured, n, _ int) { m.unload("b/", n) }},
-		{"large values and a restart", 1 << 20, true, func(m *measured, n, _ int) { m.unload("b/", n) }},
-		{"medium values", 30_000, true, func(m *measured, n, _ int) { m.unload("b/", n) }},
-		{"values in their records", 4000, true, func(m *measured, n, _ int) { m.unload("b/", n) }},
-		{"large values become small", 1 << 20, false, func(m *measured, n, _ int) { m.load("b/", n, 1) }},
-		{"medium values become small", 30_000, false, func(m *measured, n, _ int) { m.load("b/", n, 1) }},
-		{"overwritten, then deleted", 1 << 20, false, func(m *measured, n, size int) {
+		{"large values", 1 << 20, false, func(m *measuredStore, n, _ int) { m.unload("b/", n) }},
+		{"large values and a restart", 1 << 20, true, func(m *measuredStore, n, _ int) { m.unload("b/", n) }},
+		{"medium values", 30_000, true, func(m *measuredStore, n, _ int) { m.unload("b/", n) }},
+		{"values in their records", 4000, true, func(m *measuredStore, n, _ int) { m.unload("b/", n) }},
+		{"large values become small", 1 << 20, false, func(m *measuredStore, n, _ int) { m.load("b/", n, 1) }},
+		{"medium values become small", 30_000, false, func(m *measuredStore, n, _ int) { m.load("b/", n, 1) }},
+		{"overwritten, then deleted", 1 << 20, false, func(m *measuredStore, n, size int) {
 			m.load("b/", n, size)
 			m.unload("b/", n)
 		}},
@@ -43,7 +43,7 @@ func TestSpaceComesBackByBytes(t *testing.T) {
 	}
 }
 
-func TestTheSpaceOfDroppedReplicasComesBack(t *testing.T) {
+func TestReclaimFreesDroppedReplicas(t *testing.T) {
 	for _, restart := range []bool{false, true} {
 		m := newMeasured(t)
 		m.load("a/", 8000, 1000)
@@ -62,7 +62,7 @@ func TestTheSpaceOfDroppedReplicasComesBack(t *testing.T) {
 	}
 }
 
-func TestTheSpaceOfALongLogComesBack(t *testing.T) {
+func TestReclaimFreesTrimmedLog(t *testing.T) {
 	const entries = 100_000
 	m := newMeasured(t)
 	inBatches(t, m.Store, entries, func(b *storage.Batch, i int) { b.Append(m.slots[0], put(1, partition.Seq(i+1), "hits", "1"), 0) })
@@ -72,7 +72,7 @@ func TestTheSpaceOfALongLogComesBack(t *testing.T) {
 }
 
 // A compaction keeps what a view can see. In the last level nothing would come back for it.
-func TestSpaceComesBackAfterAView(t *testing.T) {
+func TestReclaimWaitsForOpenView(t *testing.T) {
 	m := newMeasured(t)
 	m.load("a/", 20_000, 20)
 	m.load("b/", 12, 1<<20)
@@ -84,7 +84,7 @@ func TestSpaceComesBackAfterAView(t *testing.T) {
 	m.reclaimTo(1_200_000)
 }
 
-func TestSmallWritesDoNotRewriteLargeValues(t *testing.T) {
+func TestReclaimDoesNotRewriteLargeValuesForSmallWrites(t *testing.T) {
 	m := newMeasured(t)
 	m.load("b/", 24, 1<<20)
 	m.settle()
@@ -101,7 +101,7 @@ func TestSmallWritesDoNotRewriteLargeValues(t *testing.T) {
 }
 
 // The deletes free few bytes, but every scan would walk them.
-func TestAMassDeleteIsCompactedAway(t *testing.T) {
+func TestReclaimCompactsMassDelete(t *testing.T) {
 	const jobs = 20_000
 	m := newMeasured(t)
 	m.load("b/", 8, 1<<20)
@@ -128,12 +128,12 @@ func (f onCreate) Create(name string, c vfs.DiskWriteCategory) (vfs.File, error)
 }
 
 // Of the disk's 30 % that are free, an eighth of the disk is the reserve. Below that, clients are refused.
-func TestReclaimLeavesClientsTheirSpaceOnADiskThatIs70PercentFull(t *testing.T) {
+func TestReclaimStaysOutOfReserveOnDisk70PercentFull(t *testing.T) {
 	if testing.Short() {
 		t.Skip("writes 90 MiB several times")
 	}
 	const disk, values, size = 128 << 20, 90, 1 << 20
-	const room = disk - values*size - disk/8
+	const available = disk - values*size - disk/8
 	m := newMeasured(t)
 	m.fs.FS.(*vfs.MemFS).TestingSetDiskUsage(vfs.DiskUsage{TotalBytes: disk, AvailBytes: disk - values*size})
 	m.restart()
@@ -151,7 +151,7 @@ func TestReclaimLeavesClientsTheirSpaceOnADiskThatIs70PercentFull(t *testing.T) 
 	defer store.Store(nil)
 	m.unload("b/", values/3)
 	m.reclaimTo(values * size * 3 / 4)
-	if peak.Load() == 0 || peak.Load() > room {
-		t.Errorf("compactions took %d bytes at once, and there is room for %d", peak.Load(), room)
+	if peak.Load() == 0 || peak.Load() > available {
+		t.Errorf("compactions took %d bytes at once, and there is room for %d", peak.Load(), available)
 	}
 }

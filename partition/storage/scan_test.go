@@ -11,9 +11,9 @@ import (
 	"pipelinedht/partition/storage"
 )
 
-func TestAGenerationIsScannedInPieces(t *testing.T) {
+func TestScanResumesFromCursor(t *testing.T) {
 	s := open(t, vfs.NewMem())
-	slots := fill(t, s)
+	slots := fillGeneration(t, s)
 	commit(t, s, func(b *storage.Batch) { b.Append(slots[1], remove(12, 6, "1-3", true), 5) })
 	if err := s.MoveReplicas(1, 2, map[partition.ID]partition.Origin{0: {}, 1: {Cluster: 5, Stamp: 1003}, 2: {}, 3: {}}, nil); err != nil {
 		t.Fatal(err)

@@ -11,10 +11,10 @@ import (
 )
 
 // What replaces a large value deletes its pieces, also where the store was opened again in between.
-func TestAReplacedValueLeavesNoPieces(t *testing.T) {
+func TestReplacedLargeValueLeavesNoSegments(t *testing.T) {
 	const segmentPrefix = "\n" + "0000000000000001" + "07" // of slot 1
 	fs := vfs.NewMem()
-	s := openOnly(t, fs)
+	s := openNoCleanup(t, fs)
 	slot := create(t, s, 1, 0)
 	commit(t, s, func(b *storage.Batch) {
 		for i, key := range []string{"becomes small", "becomes shorter", "goes"} {
@@ -22,26 +22,26 @@ func TestAReplacedValueLeavesNoPieces(t *testing.T) {
 		}
 	})
 	closeStore(t, s)
-	if n := strings.Count(dump(t, fs), segmentPrefix); n != 15 {
+	if n := strings.Count(dumpDB(t, fs), segmentPrefix); n != 15 {
 		t.Fatalf("three values have %d pieces, want 15", n)
 	}
-	s = openOnly(t, fs)
+	s = openNoCleanup(t, fs)
 	commit(t, s, func(b *storage.Batch) {
 		b.Append(slot, put(1, 4, "becomes small", "v"), 0)
 		b.Append(slot, put(1, 5, "becomes shorter", strings.Repeat("v", 2*storage.PieceBytes)), 0)
 		b.Append(slot, remove(1, 6, "goes", false), 0)
 	})
 	closeStore(t, s)
-	if n := strings.Count(dump(t, fs), segmentPrefix); n != 2 {
+	if n := strings.Count(dumpDB(t, fs), segmentPrefix); n != 2 {
 		t.Errorf("%d pieces are left, want 2", n)
 	}
 }
 
-func TestAReplacedMediumValueLeavesNoPiece(t *testing.T) {
+func TestReplacedMediumValueLeavesNoSegment(t *testing.T) {
 	const segmentPrefix = "\n" + "0000000000000001" + "07" // of slot 1
 	medium, large := strings.Repeat("m", 30_000), strings.Repeat("l", 3*storage.PieceBytes)
 	fs := vfs.NewMem()
-	s := openOnly(t, fs)
+	s := openNoCleanup(t, fs)
 	slot := create(t, s, 1, 0)
 	commit(t, s, func(b *storage.Batch) {
 		for i, key := range []string{"becomes small", "goes", "grows and goes"} {
@@ -50,7 +50,7 @@ func TestAReplacedMediumValueLeavesNoPiece(t *testing.T) {
 		b.Append(slot, put(1, 4, "becomes medium", large), 0)
 	})
 	closeStore(t, s)
-	s = openOnly(t, fs)
+	s = openNoCleanup(t, fs)
 	commit(t, s, func(b *storage.Batch) {
 		b.Append(slot, put(1, 5, "becomes small", "v"), 0)
 		b.Append(slot, remove(1, 6, "goes", true), 0)
@@ -59,12 +59,12 @@ func TestAReplacedMediumValueLeavesNoPiece(t *testing.T) {
 		b.Append(slot, put(1, 9, "becomes medium", medium), 0)
 	})
 	closeStore(t, s)
-	if n := strings.Count(dump(t, fs), segmentPrefix); n != 1 {
+	if n := strings.Count(dumpDB(t, fs), segmentPrefix); n != 1 {
 		t.Errorf("%d pieces are left, want 1", n)
 	}
 }
 
-func TestKeysAreListedWithoutReadingMediumValues(t *testing.T) {
+func TestKeysDoesNotReadMediumValues(t *testing.T) {
 	const values, size = 400, 30_000
 	m := newMeasured(t)
 	m.load("a/", values, size)

@@ -21,7 +21,7 @@ import (
 	"pipelinedht/partition/storage"
 )
 
-func TestWhatCannotBeOpened(t *testing.T) {
+func TestOpenRefusesUnusableDirectory(t *testing.T) {
 	root := t.TempDir()
 	file := filepath.Join(root, "file")
 	if err := os.WriteFile(file, []byte("mine"), 0o600); err != nil {
@@ -44,8 +44,8 @@ func TestWhatCannotBeOpened(t *testing.T) {
 	}
 
 	layout := vfs.NewMem()
-	closeStore(t, openOnly(t, layout))
-	raw(t, layout, func(db *pebble.DB) {
+	closeStore(t, openNoCleanup(t, layout))
+	withPebble(t, layout, func(db *pebble.DB) {
 		newer := binary.AppendUvarint(nil, 2)
 		if err := db.Set([]byte{0, 0, 0, 0, 0, 0, 0, 0, 1}, newer, pebble.Sync); err != nil {
 			t.Fatal(err)
@@ -54,7 +54,7 @@ func TestWhatCannotBeOpened(t *testing.T) {
 	refused("newer layout", layout, storage.ErrNewerFormat)
 
 	files := vfs.NewMem()
-	closeStore(t, openOnly(t, files))
+	closeStore(t, openNoCleanup(t, files))
 	marker, _, err := atomicfs.LocateMarker(files, dir, "format-version")
 	if err != nil {
 		t.Fatal(err)
@@ -65,7 +65,7 @@ func TestWhatCannotBeOpened(t *testing.T) {
 	refused("newer files", files, storage.ErrNewerFormat)
 
 	foreign := vfs.NewMem()
-	raw(t, foreign, func(db *pebble.DB) {
+	withPebble(t, foreign, func(db *pebble.DB) {
 		if err := db.Set([]byte("somebody's"), []byte("data"), pebble.Sync); err != nil {
 			t.Fatal(err)
 		}
@@ -73,14 +73,14 @@ func TestWhatCannotBeOpened(t *testing.T) {
 	refused("somebody else's database", foreign, storage.ErrNotStore)
 }
 
-func TestAnEmptyDatabaseIsTakenOver(t *testing.T) {
+func TestOpenInitializesEmptyDatabase(t *testing.T) {
 	fs := vfs.NewMem()
-	raw(t, fs, func(*pebble.DB) {}) // as a crash within the first Open leaves it
+	withPebble(t, fs, func(*pebble.DB) {}) // as a crash within the first Open leaves it
 	s := open(t, fs)
 	create(t, s, 1, 0)
 }
 
-func TestWhatIsWrittenIsRead(t *testing.T) {
+func TestGetReturnsCommittedRecords(t *testing.T) {
 	s := open(t, vfs.NewMem())
 	slot := create(t, s, 1, 3)
 	other := create(t, s, 1, 4)
@@ -115,13 +115,13 @@ func TestWhatIsWrittenIsRead(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if got, want := state(t, s, other), "\"a\"@1001 = \"of another copy\"\n1/1 \"a\"\n"; got != want {
+	if got, want := dumpReplica(t, s, other), "\"a\"@1001 = \"of another copy\"\n1/1 \"a\"\n"; got != want {
 		t.Errorf("other copy holds %s, want %s", got, want)
 	}
 }
 
 // A store leaves nothing running: a bubble ends only when its goroutines have.
-func TestCloseEndsEverything(t *testing.T) {
+func TestCloseLeaksNoGoroutines(t *testing.T) {
 	for name, o := range map[string]storage.Options{
 		"on disk":   options(vfs.NewMem()),
 		"in memory": inMemory(),
@@ -145,7 +145,7 @@ func TestCloseEndsEverything(t *testing.T) {
 
 func TestMetadata(t *testing.T) {
 	fs := vfs.NewMem()
-	s := openOnly(t, fs)
+	s := openNoCleanup(t, fs)
 	set := func(m map[string][]byte) {
 		if err := s.SetMeta(m); err != nil {
 			t.Fatal(err)
@@ -202,7 +202,7 @@ func TestFreeSpaceAndSizes(t *testing.T) {
 }
 
 // An operator who has written keys looks at the size, to see that they have arrived.
-func TestTheSizeOnDiskHasTheLatestWrites(t *testing.T) {
+func TestSizeOnDiskIncludesWAL(t *testing.T) {
 	s := open(t, vfs.NewMem())
 	slot := create(t, s, 1, 3)
 	before, _ := s.Sizes()
@@ -214,10 +214,10 @@ func TestTheSizeOnDiskHasTheLatestWrites(t *testing.T) {
 }
 
 // A node that is only read lives on where others have filled the disk to the last byte.
-func TestAProbeNeedsSpaceOnlyWhereThereIsSome(t *testing.T) {
+func TestProbeIsSkippedOnFullDisk(t *testing.T) {
 	fs := vfs.NewMem()
 	var none bool
-	s := openOnly(t, errorfs.Wrap(fs, errorfs.InjectorFunc(func(op errorfs.Op) error {
+	s := openNoCleanup(t, errorfs.Wrap(fs, errorfs.InjectorFunc(func(op errorfs.Op) error {
 		if none && op.Kind == errorfs.OpFileWrite {
 			return syscall.ENOSPC
 		}

@@ -11,8 +11,8 @@ import (
 	"pipelinedht/partition/storage"
 )
 
-func TestADeleteTouchesTheListOfTombstonesOnlyIfThereAreAny(t *testing.T) {
-	everywhere(t, func(t *testing.T, s *storage.Store) {
+func TestDeleteSkipsEmptyTombstoneIndex(t *testing.T) {
+	forEachEngine(t, func(t *testing.T, s *storage.Store) {
 		slot, key := create(t, s, 1, 0), strings.Repeat("k", 1000)
 		keysWritten := func() int {
 			b := s.NewBatch()
@@ -29,7 +29,7 @@ func TestADeleteTouchesTheListOfTombstonesOnlyIfThereAreAny(t *testing.T) {
 	})
 }
 
-func TestTombstonesAreFound(t *testing.T) {
+func TestTombstonesListsOnlyCurrentTombstones(t *testing.T) {
 	s := open(t, vfs.NewMem())
 	slot := create(t, s, 1, 0)
 	keys := []string{"a", "a\x00", "b", "c", "d", "e"}
@@ -38,10 +38,10 @@ func TestTombstonesAreFound(t *testing.T) {
 			b.Append(slot, put(1, partition.Seq(i+1), k, "v"), 0)
 		}
 	})
-	list := func(after string, atMost int) (found []string) {
+	list := func(after string, limit int) (found []string) {
 		err := s.Tombstones(slot, []byte(after), func(key []byte) bool {
 			found = append(found, string(key))
-			return len(found) < atMost
+			return len(found) < limit
 		})
 		if err != nil {
 			t.Fatal(err)
@@ -60,9 +60,9 @@ func TestTombstonesAreFound(t *testing.T) {
 		b.Append(slot, remove(1, 14, "e", false), 0)
 	})
 	for _, c := range []struct {
-		after  string
-		atMost int
-		want   []string
+		after string
+		limit int
+		want  []string
 	}{
 		{"", 10, []string{"a", "a\x00", "d"}},
 		{"", 2, []string{"a", "a\x00"}},
@@ -70,8 +70,8 @@ func TestTombstonesAreFound(t *testing.T) {
 		{"a\x00", 10, []string{"d"}},
 		{"d", 10, nil},
 	} {
-		if got := list(c.after, c.atMost); !slices.Equal(got, c.want) {
-			t.Errorf("at most %d after %q: %q, want %q", c.atMost, c.after, got, c.want)
+		if got := list(c.after, c.limit); !slices.Equal(got, c.want) {
+			t.Errorf("at most %d after %q: %q, want %q", c.limit, c.after, got, c.want)
 		}
 	}
 }

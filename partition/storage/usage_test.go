@@ -17,8 +17,8 @@ func expectUsage(t *testing.T, s *storage.Store, slot storage.Slot, wantKeys, wa
 	}
 }
 
-func TestTheUsageOfASmallStoreIsCounted(t *testing.T) {
-	everywhere(t, func(t *testing.T, s *storage.Store) {
+func TestUsageOfSmallStoreIsCounted(t *testing.T) {
+	forEachEngine(t, func(t *testing.T, s *storage.Store) {
 		slots := createSlots(t, s, 2)
 		expectUsage(t, s, slots[0], 0, 0, 0)
 		for range 3 {
@@ -39,9 +39,9 @@ func TestTheUsageOfASmallStoreIsCounted(t *testing.T) {
 	})
 }
 
-func TestTheUsageOfALargeStoreIsEstimated(t *testing.T) {
+func TestUsageOfLargeStoreIsEstimated(t *testing.T) {
 	fs := vfs.NewMem()
-	s := openOnly(t, fs)
+	s := openNoCleanup(t, fs)
 	slots := createSlots(t, s, 4)
 	load(t, s, slots, "a/", 20_000, 90)
 	load(t, s, slots, "b/", 72, 1<<20)

@@ -9,8 +9,8 @@ import (
 	"pipelinedht/partition/storage"
 )
 
-func TestViewStaysAsItWas(t *testing.T) {
-	everywhere(t, func(t *testing.T, s *storage.Store) {
+func TestViewIsIsolatedFromLaterCommits(t *testing.T) {
+	forEachEngine(t, func(t *testing.T, s *storage.Store) {
 		slot := create(t, s, 1, 0)
 		commit(t, s, func(b *storage.Batch) { b.Append(slot, put(1, 1, "a", "old"), 0) })
 		v := s.View(slot)
@@ -20,7 +20,7 @@ func TestViewStaysAsItWas(t *testing.T) {
 			b.Append(slot, put(2, 3, "b", "new"), 1)
 			b.Trim(slot, 2)
 		})
-		if got, want := state(t, v, slot), "\"a\"@1001 = \"old\"\n1/1 \"a\"\n"; got != want {
+		if got, want := dumpReplica(t, v, slot), "\"a\"@1001 = \"old\"\n1/1 \"a\"\n"; got != want {
 			t.Errorf("view shows %s, want %s", got, want)
 		}
 		pos, err := v.Position(slot)
@@ -36,7 +36,7 @@ func TestViewStaysAsItWas(t *testing.T) {
 		}
 		closer.Close()
 		commit(t, s, func(b *storage.Batch) { b.Drop(1, 0, slot) })
-		if got := state(t, v, slot); !strings.Contains(got, "old") {
+		if got := dumpReplica(t, v, slot); !strings.Contains(got, "old") {
 			t.Errorf("view of a dropped copy shows %q", got)
 		}
 		now := s.View(slot)

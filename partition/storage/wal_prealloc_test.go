@@ -12,8 +12,8 @@ import (
 	"pipelinedht/partition/storage"
 )
 
-// writeOften makes small changes of a store, one by one, and has their fsyncs counted.
-func writeOften(t *testing.T, s *storage.Store, syncs *logSyncs, commits int) {
+// commitMany makes small changes of a store, one by one, and has their fsyncs counted.
+func commitMany(t *testing.T, s *storage.Store, syncs *walSyncs, commits int) {
 	t.Helper()
 	slot := create(t, s, 1, 7)
 	syncs.all, syncs.grown = 0, 0
@@ -22,15 +22,15 @@ func writeOften(t *testing.T, s *storage.Store, syncs *logSyncs, commits int) {
 	}
 }
 
-// logSyncs counts the fsyncs of logs on a file system, and those of them that find the
+// walSyncs counts the fsyncs of logs on a file system, and those of them that find the
 // file of another size than the last one did.
-type logSyncs struct {
+type walSyncs struct {
 	fs         vfs.FS
 	size       int64
 	all, grown int
 }
 
-func (l *logSyncs) MaybeError(op errorfs.Op) error {
+func (l *walSyncs) MaybeError(op errorfs.Op) error {
 	if op.Kind == errorfs.OpFileSyncData && strings.HasSuffix(op.Path, ".log") {
 		info, err := l.fs.Stat(op.Path)
 		if err != nil {
@@ -44,24 +44,24 @@ func (l *logSyncs) MaybeError(op errorfs.Op) error {
 	return nil
 }
 
-func (l *logSyncs) String() string { return "log syncs" }
+func (l *walSyncs) String() string { return "log syncs" }
 
-func TestAnFsyncSeldomFindsThatTheLogHasGrown(t *testing.T) {
+func TestWALPreallocationKeepsFileSizeStableAcrossFsyncs(t *testing.T) {
 	const commits = 1000
 	mem := vfs.NewMem()
-	syncs := &logSyncs{fs: mem}
+	syncs := &walSyncs{fs: mem}
 	s := open(t, errorfs.Wrap(mem, syncs))
-	writeOften(t, s, syncs, commits)
+	commitMany(t, s, syncs, commits)
 	if syncs.all < commits || syncs.grown > commits/100 {
 		t.Errorf("%d of %d fsyncs found another size; want at least %d, of which one in a hundred at most", syncs.grown, syncs.all, commits)
 	}
 }
 
 // Zeros for which there is no room are done without.
-func TestALogGrowsByItselfWhereItCannotBeWrittenAhead(t *testing.T) {
+func TestWALIsWrittenWhenPreallocationFails(t *testing.T) {
 	const commits = 100
 	mem := vfs.NewMem()
-	syncs := &logSyncs{fs: mem}
+	syncs := &walSyncs{fs: mem}
 	full := errorfs.InjectorFunc(func(op errorfs.Op) error {
 		if op.Kind == errorfs.OpFileWriteAt {
 			return syscall.ENOSPC
@@ -69,7 +69,7 @@ func TestALogGrowsByItselfWhereItCannotBeWrittenAhead(t *testing.T) {
 		return syncs.MaybeError(op)
 	})
 	s := open(t, errorfs.Wrap(mem, full))
-	writeOften(t, s, syncs, commits)
+	commitMany(t, s, syncs, commits)
 	if syncs.all < commits || syncs.grown < commits {
 		t.Errorf("%d of %d fsyncs found another size, want %d", syncs.grown, syncs.all, commits)
 	}

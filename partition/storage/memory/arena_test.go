@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-const largest = 32 << 10 // bytes of the largest slot
+const maxSlotBytes = 32 << 10 // bytes of the largest slot
 
 // Bytes returns the bytes that records take, with what they leave unused of their slots.
 func (a *Arena) Bytes() (n int64) {
@@ -32,7 +32,7 @@ func put(t *testing.T, a *Arena, size int) ref {
 
 // Room that records leave is used again, for others of their size or, where a chunk has become empty, of any
 // size.
-func TestRoomIsUsedAgain(t *testing.T) {
+func TestArenaReusesFreedSlotsAndChunks(t *testing.T) {
 	a := new(Arena)
 	fill := func(n, size int) (all []ref) {
 		for range n {
@@ -62,11 +62,11 @@ func TestRoomIsUsedAgain(t *testing.T) {
 		a.free(r)
 	}
 	expect("empty", 10, 0)
-	fill(10*chunkBytes/largest, largest)
+	fill(10*chunkBytes/maxSlotBytes, maxSlotBytes)
 	expect("of another size", 10, 10<<20)
 }
 
-func TestARecordLeavesAnEighthUnusedAtMost(t *testing.T) {
+func TestSizeClassesWasteAtMostAnEighth(t *testing.T) {
 	for size := headerLen; size <= 64<<20; size += size/100 + 1 {
 		a := new(Arena)
 		r, b, err := a.alloc(size)
@@ -85,20 +85,20 @@ func TestARecordLeavesAnEighthUnusedAtMost(t *testing.T) {
 }
 
 // A large record is not copied for who reads it, but stays until then.
-func TestALargeRecordStaysWhileItIsRead(t *testing.T) {
+func TestLargeRecordIsPinnedWhileRead(t *testing.T) {
 	a := new(Arena)
 	m := New(a)
 	set := func(b byte) {
 		m.Lock()
 		defer m.Unlock()
-		if err := m.Set([]byte("k"), bytes.Repeat([]byte{b}, largest)); err != nil {
+		if err := m.Set([]byte("k"), bytes.Repeat([]byte{b}, maxSlotBytes)); err != nil {
 			t.Fatal(err)
 		}
 	}
 	set('1')
 	old, closer := m.Get([]byte("k"))
 	set('2')
-	if !bytes.Equal(old, bytes.Repeat([]byte("1"), largest)) {
+	if !bytes.Equal(old, bytes.Repeat([]byte("1"), maxSlotBytes)) {
 		t.Error("the old value changed while it was read")
 	}
 	closer.Close()
@@ -111,7 +111,7 @@ func TestALargeRecordStaysWhileItIsRead(t *testing.T) {
 }
 
 // Of the memory that records leave some is kept for the next ones, and the rest given back.
-func TestTheMemoryThatIsKeptIsBounded(t *testing.T) {
+func TestRetainedMemoryIsBounded(t *testing.T) {
 	a := new(Arena)
 	const size = 3 << 20
 	var all []ref

@@ -7,8 +7,8 @@ import (
 	"time"
 )
 
-// emptied returns a map that had so many records.
-func emptied(t *testing.T, a *Arena, records int) (m *Map, bytes int64) {
+// fillAndClear returns a map that had so many records.
+func fillAndClear(t *testing.T, a *Arena, records int) (m *Map, bytes int64) {
 	t.Helper()
 	m = New(a)
 	m.Lock()
@@ -23,18 +23,18 @@ func emptied(t *testing.T, a *Arena, records int) (m *Map, bytes int64) {
 	return m, bytes
 }
 
-func TestTheRecordsOfALargeMapAreFreedLittleByLittle(t *testing.T) {
+func TestDetachedTreeIsFreedInBatches(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a := new(Arena)
 		defer a.Close()
-		const pauses = 10
-		m, all := emptied(t, a, pauses*freeBatch)
+		const batches = 10
+		m, all := fillAndClear(t, a, batches*freeBatch)
 		if !m.Empty() {
 			t.Error("there still are keys")
 		}
-		for i := range int64(pauses) {
+		for i := range int64(batches) {
 			synctest.Wait()
-			if got, want := a.Bytes(), all-all/pauses*(i+1); got != want {
+			if got, want := a.Bytes(), all-all/batches*(i+1); got != want {
 				t.Errorf("after %d pauses: %d bytes, want %d", i, got, want)
 			}
 			time.Sleep(freeInterval)
@@ -42,15 +42,15 @@ func TestTheRecordsOfALargeMapAreFreedLittleByLittle(t *testing.T) {
 	})
 }
 
-func TestAClosedArenaFreesAllAtOnce(t *testing.T) {
+func TestCloseFreesDetachedTreesWithoutPausing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a := new(Arena)
-		began := time.Now()
+		start := time.Now()
 		for range 3 {
-			emptied(t, a, 10*freeBatch)
+			fillAndClear(t, a, 10*freeBatch)
 		}
 		a.Close()
-		if took := time.Since(began); a.Bytes() != 0 || took > freeInterval {
+		if took := time.Since(start); a.Bytes() != 0 || took > freeInterval {
 			t.Errorf("%d bytes left after %v", a.Bytes(), took)
 		}
 	})

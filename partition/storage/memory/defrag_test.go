@@ -6,7 +6,7 @@ import (
 )
 
 // Of the memory that deleted records had, nearly all comes back, although a few are left in every chunk.
-func TestDeletesGiveMemoryBack(t *testing.T) {
+func TestDefragmentReleasesMemoryAfterDeletes(t *testing.T) {
 	a := new(Arena)
 	defer a.Close()
 	const records, left = 200_000, 100
@@ -37,7 +37,7 @@ func TestDeletesGiveMemoryBack(t *testing.T) {
 	if !a.MarkSparse() {
 		t.Fatal("no records are to be moved")
 	}
-	moveAll(t, m)
+	defragmentAll(t, m)
 	if got := a.ResidentBytes(); got > maxRetainedBytes+full/left*2 {
 		t.Errorf("%d of %d bytes are still held for %d", got, full, a.Bytes())
 	}

@@ -13,9 +13,9 @@ import (
 
 // Whatever is done to a map, it holds what Go's own map says, its snapshots stay as they were, and its trees keep their
 // invariants.
-func TestAMapIsWhatTheModelSays(t *testing.T) {
+func TestMapMatchesModel(t *testing.T) {
 	rapid.Check(t, func(r *rapid.T) {
-		w := &world{arena: new(Arena), model: map[string]string{}, keys: rapid.SampledFrom([]int{10, 300, 5000}).Draw(r, "keys")}
+		w := &mapMachine{arena: new(Arena), model: map[string]string{}, keys: rapid.SampledFrom([]int{10, 300, 5000}).Draw(r, "keys")}
 		w.m = New(w.arena)
 		r.Repeat(rapid.StateMachineActions(w))
 		for len(w.snapshots) > 0 {
@@ -35,22 +35,22 @@ func TestAMapIsWhatTheModelSays(t *testing.T) {
 	})
 }
 
-// world is a map and what it should hold.
-type world struct {
+// mapMachine is a map and what it should hold.
+type mapMachine struct {
 	arena     *Arena
 	m         *Map
 	model     map[string]string
 	keys      int // how many there may be
-	snapshots []frozen
+	snapshots []modelSnapshot
 }
 
-// frozen is a snapshot with what it should hold.
-type frozen struct {
+// modelSnapshot is a snapshot with what it should hold.
+type modelSnapshot struct {
 	*Snapshot
 	model map[string]string
 }
 
-func (w *world) key(r *rapid.T) []byte {
+func (w *mapMachine) key(r *rapid.T) []byte {
 	n := rapid.IntRange(0, w.keys).Draw(r, "key")
 	if n == 0 {
 		return nil
@@ -63,7 +63,7 @@ func keyOf(n int) []byte {
 	return fmt.Appendf(nil, "%c%s%d", n%9, strings.Repeat("abc", n%7*n%5), n)
 }
 
-func (w *world) set(r *rapid.T, key, val []byte) {
+func (w *mapMachine) set(r *rapid.T, key, val []byte) {
 	if err := w.m.Set(key, val); err != nil {
 		r.Fatal(err)
 	}
@@ -71,16 +71,16 @@ func (w *world) set(r *rapid.T, key, val []byte) {
 }
 
 // Set sets one key, now and then to something large.
-func (w *world) Set(r *rapid.T) {
-	most := rapid.SampledFrom([]int{20, 500, 70_000}).Draw(r, "most")
-	val := bytes.Repeat([]byte{rapid.Byte().Draw(r, "byte")}, rapid.IntRange(0, most).Draw(r, "bytes"))
+func (w *mapMachine) Set(r *rapid.T) {
+	maxLen := rapid.SampledFrom([]int{20, 500, 70_000}).Draw(r, "most")
+	val := bytes.Repeat([]byte{rapid.Byte().Draw(r, "byte")}, rapid.IntRange(0, maxLen).Draw(r, "bytes"))
 	w.m.Lock()
 	defer w.m.Unlock()
 	w.set(r, w.key(r), val)
 }
 
 // SetMany sets many keys, which come in ascending order or not.
-func (w *world) SetMany(r *rapid.T) {
+func (w *mapMachine) SetMany(r *rapid.T) {
 	n, step := rapid.IntRange(1, w.keys).Draw(r, "n"), rapid.SampledFrom([]int{1, 7919}).Draw(r, "step")
 	w.m.Lock()
 	defer w.m.Unlock()
@@ -93,7 +93,7 @@ func (w *world) SetMany(r *rapid.T) {
 	}
 }
 
-func (w *world) Delete(r *rapid.T) {
+func (w *mapMachine) Delete(r *rapid.T) {
 	key := w.key(r)
 	w.m.Lock()
 	defer w.m.Unlock()
@@ -101,7 +101,7 @@ func (w *world) Delete(r *rapid.T) {
 	delete(w.model, string(key))
 }
 
-func (w *world) DeleteRange(r *rapid.T) {
+func (w *mapMachine) DeleteRange(r *rapid.T) {
 	lower, upper := w.key(r), w.key(r)
 	w.m.Lock()
 	defer w.m.Unlock()
@@ -113,8 +113,8 @@ func within(k string, lower, upper []byte) bool {
 	return k >= string(lower) && (upper == nil || k < string(upper))
 }
 
-// Move moves all records, but for those in full chunks, as if the chunks were thin.
-func (w *world) Move(r *rapid.T) {
+// Defragment moves all records, but for those in full chunks, as if the chunks were thin.
+func (w *mapMachine) Defragment(r *rapid.T) {
 	w.arena.mu.Lock()
 	for i, chunks := range w.arena.partial {
 		for _, c := range chunks {
@@ -123,10 +123,10 @@ func (w *world) Move(r *rapid.T) {
 		w.arena.partial[i] = nil
 	}
 	w.arena.mu.Unlock()
-	moveAll(r, w.m)
+	defragmentAll(r, w.m)
 }
 
-func moveAll(t interface{ Fatal(...any) }, m *Map) {
+func defragmentAll(t interface{ Fatal(...any) }, m *Map) {
 	for next := []byte{}; next != nil; {
 		var err error
 		if next, err = m.Defragment(next); err != nil {
@@ -135,18 +135,18 @@ func moveAll(t interface{ Fatal(...any) }, m *Map) {
 	}
 }
 
-func (w *world) Snapshot(r *rapid.T) {
-	w.snapshots = append(w.snapshots, frozen{w.m.Snapshot(), maps.Clone(w.model)})
+func (w *mapMachine) Snapshot(r *rapid.T) {
+	w.snapshots = append(w.snapshots, modelSnapshot{w.m.Snapshot(), maps.Clone(w.model)})
 }
 
-func (w *world) CloseSnapshot(r *rapid.T) {
+func (w *mapMachine) CloseSnapshot(r *rapid.T) {
 	if len(w.snapshots) == 0 {
 		r.Skip("none is open")
 	}
 	w.closeSnapshot(r, rapid.IntRange(0, len(w.snapshots)-1).Draw(r, "snapshot"))
 }
 
-func (w *world) closeSnapshot(r *rapid.T, i int) {
+func (w *mapMachine) closeSnapshot(r *rapid.T, i int) {
 	s := w.snapshots[i]
 	s.check(r, nil, nil)
 	s.check(r, w.key(r), w.key(r))
@@ -160,7 +160,7 @@ func (w *world) closeSnapshot(r *rapid.T, i int) {
 }
 
 // check compares the part of a snapshot between two keys with the model.
-func (s frozen) check(r *rapid.T, lower, upper []byte) {
+func (s modelSnapshot) check(r *rapid.T, lower, upper []byte) {
 	var want []string
 	for _, k := range slices.Sorted(maps.Keys(s.model)) {
 		if within(k, lower, upper) {
@@ -180,7 +180,7 @@ func (s frozen) check(r *rapid.T, lower, upper []byte) {
 }
 
 // Check looks at the map and at the shape of its trees.
-func (w *world) Check(r *rapid.T) {
+func (w *mapMachine) Check(r *rapid.T) {
 	key := w.key(r)
 	val, closer := w.m.Get(key)
 	if want, there := w.model[string(key)]; (closer != nil) != there || string(val) != want {
@@ -189,7 +189,7 @@ func (w *world) Check(r *rapid.T) {
 	if closer != nil {
 		closer.Close()
 	}
-	s := frozen{w.m.Snapshot(), w.model}
+	s := modelSnapshot{w.m.Snapshot(), w.model}
 	defer s.Close()
 	s.check(r, nil, nil)
 	for i := range s.shards {

@@ -3,7 +3,7 @@ package memory
 import "testing"
 
 // Of a key that is overwritten again and again a snapshot keeps one value only, its own.
-func TestASnapshotKeepsOnlyWhatItHas(t *testing.T) {
+func TestSnapshotPinsOnlyItsOwnRecords(t *testing.T) {
 	const size = 1000
 	m := New(new(Arena))
 	set := func() {
