@@ -1,0 +1,17 @@
+package node
+
+import (
+	"testing"
+
+	"pipelinedht/tests/golden"
+)
+
+// TestGoldenFormats pins the JSON in the store's metadata, and the report that a node sends its peers for the
+// cluster status.
+func TestGoldenFormats(t *testing.T) {
+	golden.Check(t,
+		golden.JSON[state]("state"),
+		golden.JSON[storedSettings]("settings"),
+		golden.JSON[NodeReport]("report"),
+	)
+}
