@@ -16,11 +16,11 @@ import (
 func addCommand(p *program) *cobra.Command {
 	f := newKeyFlags(false)
 	var low, high int64
-	var ttl timeToLive
+	var ttl ttlFlag
 	f.Int64Var(&low, "min", 0, "`N` change nothing if the sum would be lower")
 	f.Int64Var(&high, "max", 0, "`N` change nothing if the sum would be higher")
 	f.Var(&ttl, "ttl", "`TIME` time to live, such as 60s; applies only if the key has no value yet")
-	return f.ask(p, &cobra.Command{
+	return f.keyCommand(p, &cobra.Command{
 		Use:     "add KEY [N]",
 		Aliases: []string{"incr"},
 		Short:   "Increment or decrement a counter",
@@ -32,11 +32,11 @@ dht add stock/shoe -2 --min 0
 dht add limit/anna --max 100 --ttl 60s   # rate limit: 100 a minute`,
 		Args: operands(1, 2),
 	}, func(ctx context.Context, c *client.Client, key string, rest []string) error {
-		by, options := int64(1), client.AddOptions{TTL: time.Duration(ttl)}
+		delta, options := int64(1), client.AddOptions{TTL: time.Duration(ttl)}
 		if len(rest) > 0 {
 			var err error
-			if by, err = strconv.ParseInt(rest[0], 10, 64); err != nil {
-				return fmt.Errorf("%w: %q: give a whole number", errUsage, shortened(rest[0]))
+			if delta, err = strconv.ParseInt(rest[0], 10, 64); err != nil {
+				return fmt.Errorf("%w: %q: give a whole number", errUsage, truncate(rest[0]))
 			}
 		}
 		if f.Changed("min") {
@@ -45,7 +45,7 @@ dht add limit/anna --max 100 --ttl 60s   # rate limit: 100 a minute`,
 		if f.Changed("max") {
 			options.Max = &high
 		}
-		sum, _, err := c.Add(ctx, key, by, options)
+		sum, _, err := c.Add(ctx, key, delta, options)
 		if err == nil {
 			_, err = fmt.Fprintln(p.stdout, sum)
 		}
@@ -53,22 +53,22 @@ dht add limit/anna --max 100 --ttl 60s   # rate limit: 100 a minute`,
 	})
 }
 
-// protectNumber moves the number of "dht add KEY -2" behind "--", because it is no flag.
-func protectNumber(root *cobra.Command, args []string) []string {
+// escapeNegativeNumber moves the number of "dht add KEY -2" behind "--", because it is no flag.
+func escapeNegativeNumber(root *cobra.Command, args []string) []string {
 	cmd, _, err := root.Find(args)
 	if err != nil || cmd.Name() != "add" {
 		return args
 	}
 	words := 0 // add and KEY
 	for i, arg := range args {
-		_, notNumber := strconv.Atoi(arg)
+		_, parseErr := strconv.Atoi(arg)
 		switch {
 		case arg == "--":
 			return args
-		case i > 0 && takesNext(cmd.Flags(), args[i-1]): // the value of a flag
+		case i > 0 && takesValue(cmd.Flags(), args[i-1]): // the value of a flag
 		case !strings.HasPrefix(arg, "-"):
 			words++
-		case words == 2 && notNumber == nil:
+		case words == 2 && parseErr == nil:
 			return append(slices.Delete(slices.Clone(args), i, i+1), "--", arg)
 		}
 	}

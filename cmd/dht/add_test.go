@@ -5,8 +5,8 @@ import (
 	"testing"
 )
 
-func TestNumbersAreAddedTo(t *testing.T) {
-	n := serve(t, nil, "--name", "peer1")
+func TestAddUpdatesCounterWithinBounds(t *testing.T) {
+	n := startNode(t, nil, "--name", "peer1")
 	for _, c := range []struct {
 		line   string
 		status int
@@ -16,8 +16,8 @@ func TestNumbersAreAddedTo(t *testing.T) {
 		{"add hits 41", exitOK, "42\n"},
 		{"add hits -2", exitOK, "40\n"},
 		{"add --min -5 hits -40 --max 100", exitOK, "0\n"},
-		{"add hits -6 --min -5", exitCondition, ""},
-		{"incr hits 101 --max 100", exitCondition, ""},
+		{"add hits -6 --min -5", exitConditionFailed, ""},
+		{"incr hits 101 --max 100", exitConditionFailed, ""},
 		{"get hits", exitOK, "0"},
 		{"add limit --ttl 60s", exitOK, "1\n"},
 		{"add -- -5 -1", exitOK, "-1\n"},
@@ -27,9 +27,9 @@ func TestNumbersAreAddedTo(t *testing.T) {
 		{"put word two", exitOK, ""},
 		{"add word", exitError, ""},
 	} {
-		n.at(t, "", words(c.line)...).expect(t, "dht "+c.line, c.status, c.stdout)
+		n.run(t, "", splitArgs(c.line)...).expect(t, "dht "+c.line, c.status, c.stdout)
 	}
-	if got := n.at(t, "", "add", "hits", "101", "--max", "100").stderr; !strings.Contains(got, "the counter stays 0") {
+	if got := n.run(t, "", "add", "hits", "101", "--max", "100").stderr; !strings.Contains(got, "the counter stays 0") {
 		t.Errorf("beyond the limit: got %q", got)
 	}
 }

@@ -8,22 +8,22 @@ import (
 	"time"
 )
 
-// output writes what a node prints, in the background. If a pipe is not read, a node that waits for it would
+// asyncOutput writes what a node prints, in the background. If a pipe is not read, a node that waits for it would
 // stand still at the next line of its log. Lines for which there is no room are counted and left out.
-type output struct {
-	writes chan func()
-	lost   atomic.Int64 // lines since the last one that was written
+type asyncOutput struct {
+	writes  chan func()
+	dropped atomic.Int64 // lines since the last one that was written
 }
 
 const (
-	// outputLines may wait to be written.
-	outputLines = 1024
+	// maxQueuedLines may wait to be written.
+	maxQueuedLines = 1024
 	// flushTimeout is how long the last lines of a process may take.
 	flushTimeout = time.Second
 )
 
-func newOutput() *output {
-	o := &output{writes: make(chan func(), outputLines)}
+func newAsyncOutput() *asyncOutput {
+	o := &asyncOutput{writes: make(chan func(), maxQueuedLines)}
 	go func() {
 		for write := range o.writes {
 			write()
@@ -32,30 +32,30 @@ func newOutput() *output {
 	return o
 }
 
-// outputWriter is an io.Writer for whole lines.
-type outputWriter struct {
-	*output
+// asyncWriter is an io.Writer for whole lines.
+type asyncWriter struct {
+	*asyncOutput
 	to io.Writer
 }
 
 // Write never fails and never waits.
-func (w outputWriter) Write(line []byte) (int, error) {
+func (w asyncWriter) Write(line []byte) (int, error) {
 	line = bytes.Clone(line)
 	select {
 	case w.writes <- func() {
-		if n := w.lost.Swap(0); n > 0 {
+		if n := w.dropped.Swap(0); n > 0 {
 			fmt.Fprintf(w.to, "dht: %d lines were dropped here, because the output was not read in time\n", n)
 		}
 		_, _ = w.to.Write(line) // there is no other place to report it
 	}:
 	default:
-		w.lost.Add(1)
+		w.dropped.Add(1)
 	}
 	return len(line), nil
 }
 
 // flush waits until everything is written, but not for long.
-func (o *output) flush() {
+func (o *asyncOutput) flush() {
 	timeout := time.After(flushTimeout)
 	written := make(chan struct{})
 	select {

@@ -17,10 +17,10 @@ import (
 func backupCommand(p *program) *cobra.Command {
 	var prefix string
 	var encoded encodedFlag
-	f := newGroup("Flags")
+	f := newFlagGroup("Flags")
 	f.StringVar(&prefix, "prefix", "", "back up only the keys that start with `PREFIX`")
 	encoded.addTo(f, "PREFIX")
-	return p.ask(&cobra.Command{
+	return p.clientCommand(&cobra.Command{
 		Use:   "backup FILE",
 		Short: "Back up the whole cluster to a file",
 		Long: `Save all keys of the cluster in FILE, with values, versions, media types and TTLs. If FILE is '-', the
@@ -33,22 +33,22 @@ dht backup users.dht --prefix users/
 dht restore --check today.dht`,
 		Args: operands(1, 1),
 	}, 0, func(ctx context.Context, c *client.Client, args []string) (err error) {
-		count, share, keys := p.newCounter(), 0.0, 0
-		count.share = func() float64 { return share }
-		options := client.BackupOptions{Progress: func(partitions, of, keys int) {
-			if share = float64(partitions) / float64(of); count.isDue() { // keys are spread evenly over partitions
-				count.show(countedKeys(keys))
+		count, fraction, keys := p.newKeyCounter(), 0.0, 0
+		count.fraction = func() float64 { return fraction }
+		options := client.BackupOptions{Progress: func(partitions, total, keys int) {
+			if fraction = float64(partitions) / float64(total); count.isDue() { // keys are spread evenly over partitions
+				count.show(formatKeyCount(keys))
 			}
 		}}
 		if options.Prefix, err = encoded.decode(prefix); err != nil {
 			return err
 		}
-		c.Waits = p.waits(count.progress)
-		write := func(to io.Writer) (err error) {
-			keys, err = c.BackupWith(ctx, to, options)
-			count.progress.end()
+		c.Waits = p.retryReporter(count.progress)
+		write := func(w io.Writer) (err error) {
+			keys, err = c.BackupWith(ctx, w, options)
+			count.progress.clear()
 			if err == nil && keys == 0 {
-				p.explainStar(options.Prefix, "backup FILE --prefix")
+				p.hintGlob(options.Prefix, "backup FILE --prefix")
 			}
 			return err
 		}
@@ -59,25 +59,25 @@ dht restore --check today.dht`,
 			return write(p.stdout)
 		}
 		options.TempDir = filepath.Dir(args[0]) // it has room for a backup, and TMPDIR may be memory
-		size, err := writeWhole(args[0], write)
+		size, err := writeFileAtomic(args[0], write)
 		if err != nil {
 			return err
 		}
-		_, err = fmt.Fprintf(p.stdout, "%s%s in %s (%s bytes)\n", countedKeys(keys), withPrefix(options.Prefix), args[0], shortSize(uint64(size)))
+		_, err = fmt.Fprintf(p.stdout, "%s%s in %s (%s bytes)\n", formatKeyCount(keys), prefixPhrase(options.Prefix), args[0], formatSize(uint64(size)))
 		return err
 	}, f)
 }
 
-// writeWhole calls write to fill a file. The file gets its name when all of it is on disk. Only its owner may
+// writeFileAtomic calls write to fill a file. The file gets its name when all of it is on disk. Only its owner may
 // read it.
-func writeWhole(name string, write func(io.Writer) error) (size int64, err error) {
+func writeFileAtomic(name string, write func(io.Writer) error) (size int64, err error) {
 	if info, err := os.Stat(name); err == nil && !info.Mode().IsRegular() {
 		return 0, fmt.Errorf("%w: %s is not a regular file: give another name, or - for standard output", errUsage, name)
 	}
 	dir := filepath.Dir(name)
 	f, err := os.CreateTemp(dir, "."+filepath.Base(name)+"-")
-	if about := new(fs.PathError); errors.As(err, &about) {
-		about.Path = dir // the user does not know the file's name
+	if pathErr := new(fs.PathError); errors.As(err, &pathErr) {
+		pathErr.Path = dir // the user does not know the file's name
 	}
 	if err != nil {
 		return 0, err

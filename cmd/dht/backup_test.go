@@ -9,38 +9,38 @@ import (
 	"testing"
 )
 
-func TestAPrefixIsBackedUpWithATokenForItAlone(t *testing.T) {
+func TestBackupAndRestoreOfPrefixWithScopedToken(t *testing.T) {
 	dir := t.TempDir()
 	tokens, file := filepath.Join(dir, "tokens"), filepath.Join(dir, "backup")
 	text := fmt.Sprintf("all %x read: write:\nusers %x read:users/ write:users/\n", sha256.Sum256([]byte("all")), sha256.Sum256([]byte("users")))
 	if err := os.WriteFile(tokens, []byte(text), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	n := serve(t, nil, "--name", "peer1", "--partitions", "4", "--tokens", tokens)
-	as := func(token string, args ...string) ran {
+	n := startNode(t, nil, "--name", "peer1", "--partitions", "4", "--tokens", tokens)
+	outFormat := func(token string, args ...string) cliResult {
 		t.Setenv("DHT_TOKEN", token)
-		return n.at(t, "", args...)
+		return n.run(t, "", args...)
 	}
-	says := func(got ran, status int, text string) {
+	says := func(got cliResult, status int, text string) {
 		t.Helper()
 		if got.status != status || !strings.Contains(got.stdout+got.stderr, text) {
 			t.Errorf("got %+v, want exit status %d and %q", got, status, text)
 		}
 	}
 	for _, key := range []string{"users", "users/1", "users/2", "z"} {
-		as("all", "put", key, "v").expect(t, "put", exitOK, "")
+		outFormat("all", "put", key, "v").expect(t, "put", exitOK, "")
 	}
-	says(as("users", "backup", file), exitError, "lacks the permission")
-	says(as("users", "backup", file, "--prefix", "u"), exitError, "lacks the permission")
-	says(as("users", "backup", file, "--prefix", "users/*"), exitOK, "Type: dht backup FILE --prefix users/\n")
-	as("users", "count", "--prefix", "users/").expect(t, "count", exitOK, "2\n")
-	says(as("users", "backup", file, "--encoded", "--prefix", "users%2F"), exitOK, `2 keys with the prefix "users/" in `+file)
-	says(as("", "restore", "--check", file), exitOK, `a complete backup of the keys with the prefix "users/" in cluster`)
-	says(as("", "restore", "--check", file, "--output", "json"), exitOK, `"users/"`)
-	says(as("all", "restore", file, "--prefix", "z"), exitError, `has only the keys with the prefix "users/", and so none with the prefix "z"`)
-	says(as("all", "restore", file, "--prefix", "users/*"), exitOK, "Type: dht restore FILE --prefix users/\n")
+	says(outFormat("users", "backup", file), exitError, "lacks the permission")
+	says(outFormat("users", "backup", file, "--prefix", "u"), exitError, "lacks the permission")
+	says(outFormat("users", "backup", file, "--prefix", "users/*"), exitOK, "Type: dht backup FILE --prefix users/\n")
+	outFormat("users", "count", "--prefix", "users/").expect(t, "count", exitOK, "2\n")
+	says(outFormat("users", "backup", file, "--encoded", "--prefix", "users%2F"), exitOK, `2 keys with the prefix "users/" in `+file)
+	says(outFormat("", "restore", "--check", file), exitOK, `a complete backup of the keys with the prefix "users/" in cluster`)
+	says(outFormat("", "restore", "--check", file, "--output", "json"), exitOK, `"users/"`)
+	says(outFormat("all", "restore", file, "--prefix", "z"), exitError, `has only the keys with the prefix "users/", and so none with the prefix "z"`)
+	says(outFormat("all", "restore", file, "--prefix", "users/*"), exitOK, "Type: dht restore FILE --prefix users/\n")
 
-	as("all", "del", "users/1").expect(t, "del", exitOK, "")
-	says(as("users", "restore", file), exitOK, `this backup has only the keys with the prefix "users/"`)
-	as("all", "keys").expect(t, "keys", exitOK, "users\nusers/1\nusers/2\nz\n")
+	outFormat("all", "del", "users/1").expect(t, "del", exitOK, "")
+	says(outFormat("users", "restore", file), exitOK, `this backup has only the keys with the prefix "users/"`)
+	outFormat("all", "keys").expect(t, "keys", exitOK, "users\nusers/1\nusers/2\nz\n")
 }

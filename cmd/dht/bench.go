@@ -30,10 +30,10 @@ second Ctrl-C leaves them there. Then --remove deletes them later.
 Latencies count requests that succeeded. All others are counted as errors, by status.`
 
 const (
-	benchKeys      = 10_000
-	benchKeyBytes  = 256 << 20 // of all values, unless --keys is given
-	maxConnections = 4096      // what one node takes by default
-	maxBenchKeys   = 1_000_000_000
+	defaultBenchKeys      = 10_000
+	defaultBenchDataBytes = 256 << 20 // of all values, unless --keys is given
+	maxConnections        = 4096      // what one node takes by default
+	maxBenchKeys          = 1_000_000_000
 )
 
 // benchPrefix matches the prefix of the keys that dht bench uses. No other keys begin with it.
@@ -43,10 +43,10 @@ var benchPrefix = regexp.MustCompile(`^bench-[0-9a-f]{12}$`)
 type bench struct {
 	program     *program
 	node        remote
-	time        time.Duration
+	duration    time.Duration
 	connections int
-	reads       int // percent
-	value       size
+	readPercent int // percent
+	valueSize   sizeFlag
 	keys        int
 	zipf        float64
 	allNodes    bool
@@ -60,7 +60,7 @@ type bench struct {
 }
 
 func benchCommand(p *program) *cobra.Command {
-	b := bench{program: p, value: 100}
+	b := bench{program: p, valueSize: 100}
 	cmd := &cobra.Command{
 		Use:     "bench",
 		Short:   "Measure the throughput and latency of a running cluster",
@@ -68,15 +68,15 @@ func benchCommand(p *program) *cobra.Command {
 		Example: `dht bench --time 30s --connections 100 --reads 50`,
 		Args:    operands(0, 0),
 	}
-	addGroups(cmd, b.group(), b.node.group(answerTimeout))
-	cmd.RunE = p.do(func(cmd *cobra.Command, _ []string) error {
-		if err := b.check(cmd.Flags()); err != nil {
+	addFlagGroups(cmd, b.group(), b.node.flags(defaultTimeout))
+	cmd.RunE = p.runE(func(cmd *cobra.Command, _ []string) error {
+		if err := b.validate(cmd.Flags()); err != nil {
 			return err
 		}
 		if !cmd.Flags().Changed("progress") {
 			b.progress = isTerminal(p.stderr)
 		}
-		if err := b.node.with(cmd.Context(), b.findNodes); err != nil {
+		if err := b.node.withClient(cmd.Context(), b.findNodes); err != nil {
 			return err
 		}
 		ctx, stop := interruptible(cmd.Context())
@@ -92,12 +92,12 @@ func benchCommand(p *program) *cobra.Command {
 }
 
 func (b *bench) group() flagGroup {
-	g := newGroup("Flags")
-	g.DurationVarP(&b.time, "time", "t", 10*time.Second, "`TIME` how long to send requests")
+	g := newFlagGroup("Flags")
+	g.DurationVarP(&b.duration, "time", "t", 10*time.Second, "`TIME` how long to send requests")
 	g.IntVarP(&b.connections, "connections", "c", 64, "`N` connections, each with one request at a time")
-	g.IntVar(&b.reads, "reads", 95, "`PERCENT` share of GETs; the other requests are PUTs")
-	g.Var(&b.value, "value", "`SIZE` size of each value")
-	g.IntVar(&b.keys, "keys", 0, fmt.Sprintf("`N` number of keys (default %d, or as many as make 256MiB)", benchKeys))
+	g.IntVar(&b.readPercent, "reads", 95, "`PERCENT` share of GETs; the other requests are PUTs")
+	g.Var(&b.valueSize, "value", "`SIZE` size of each value")
+	g.IntVar(&b.keys, "keys", 0, fmt.Sprintf("`N` number of keys (default %d, or as many as make 256MiB)", defaultBenchKeys))
 	g.Float64Var(&b.zipf, "zipf", 0,
 		fmt.Sprintf("`S` exponent of the keys' Zipf distribution, such as %v; 0: uniform", loadgen.YCSBSkew))
 	g.BoolVar(&b.allNodes, "all-nodes", false, "connect to all nodes, and send each request to its key's primary")
@@ -106,21 +106,21 @@ func (b *bench) group() flagGroup {
 	return g
 }
 
-// check completes the flags, or says which of them is wrong.
-func (b *bench) check(flags *pflag.FlagSet) error {
+// validate completes the flags, or says which of them is wrong.
+func (b *bench) validate(flags *pflag.FlagSet) error {
 	if !flags.Changed("keys") {
-		b.keys = max(1, min(benchKeys, benchKeyBytes/max(int(b.value), 1)))
+		b.keys = max(1, min(defaultBenchKeys, defaultBenchDataBytes/max(int(b.valueSize), 1)))
 	}
 	var problem string
 	switch {
-	case b.time <= 0:
-		problem = fmt.Sprintf("--time %v: give a duration, such as 30s", b.time)
+	case b.duration <= 0:
+		problem = fmt.Sprintf("--time %v: give a duration, such as 30s", b.duration)
 	case b.connections < 1 || b.connections > maxConnections:
 		problem = fmt.Sprintf("--connections %d: give 1 to %d", b.connections, maxConnections)
-	case b.reads < 0 || b.reads > 100:
-		problem = fmt.Sprintf("--reads %d: give a percentage, 0 to 100", b.reads)
-	case b.value < loadgen.StampBytes:
-		problem = fmt.Sprintf("--value %v: give at least %d bytes, so that values differ", &b.value, loadgen.StampBytes)
+	case b.readPercent < 0 || b.readPercent > 100:
+		problem = fmt.Sprintf("--reads %d: give a percentage, 0 to 100", b.readPercent)
+	case b.valueSize < loadgen.StampBytes:
+		problem = fmt.Sprintf("--value %v: give at least %d bytes, so that values differ", &b.valueSize, loadgen.StampBytes)
 	case b.keys < 1 || b.keys > maxBenchKeys:
 		problem = fmt.Sprintf("--keys %d: give 1 to %d", b.keys, maxBenchKeys)
 	case !(b.zipf >= 0 && b.zipf < 1):
@@ -138,8 +138,8 @@ func (b *bench) check(flags *pflag.FlagSet) error {
 	return nil
 }
 
-// removeWithin bounds the removal of the keys after an interruption.
-const removeWithin = 2 * time.Minute
+// cleanupTimeout bounds the removal of the keys after an interruption.
+const cleanupTimeout = 2 * time.Minute
 
 // findNodes asks a node which nodes there are, and chooses those that get requests.
 func (b *bench) findNodes(ctx context.Context, c *client.Client) (err error) {
@@ -163,21 +163,21 @@ func (b *bench) findNodes(ctx context.Context, c *client.Client) (err error) {
 
 // run puts the keys, drives the load, prints the figures and removes the keys.
 func (b *bench) run(ctx context.Context) error {
-	b.introduce()
+	b.printPlan()
 	result, err := b.measure(ctx)
 	if result != nil {
 		b.print(result)
 	}
 	if ctx.Err() != nil {
-		b.say("removing the keys; Ctrl-C leaves them")
+		b.noticef("removing the keys; Ctrl-C leaves them")
 	}
 	// What was begun is cleared away, interrupted or not.
-	clearing, cancel := context.WithTimeout(context.WithoutCancel(ctx), removeWithin)
+	cleanupCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), cleanupTimeout)
 	defer cancel()
-	if removed := b.removeKeys(clearing); removed != nil {
-		err = errors.Join(err, fmt.Errorf("remove the keys: %w; to try again: %s", removed, b.removal()))
+	if removeErr := b.removeKeys(cleanupCtx); removeErr != nil {
+		err = errors.Join(err, fmt.Errorf("remove the keys: %w; to try again: %s", removeErr, b.cleanupCommand()))
 	} else if result != nil && result.Failed[loadgen.NoResponse]+result.Failed[http.StatusGatewayTimeout] > 0 {
-		b.say("a PUT of unknown outcome may still arrive and leave a key: %s", b.removal())
+		b.noticef("a PUT of unknown outcome may still arrive and leave a key: %s", b.cleanupCommand())
 	}
 	return err
 }
@@ -188,8 +188,8 @@ func (b *bench) load() *loadgen.Load {
 		Protocol:    loadgen.HTTP{Token: b.client.Token},
 		TLS:         b.client.TLS(),
 		Connections: b.connections,
-		Reads:       float64(b.reads) / 100,
-		ValueBytes:  int(b.value),
+		Reads:       float64(b.readPercent) / 100,
+		ValueBytes:  int(b.valueSize),
 		Skew:        b.zipf,
 		Timeout:     b.node.timeout,
 	}
@@ -201,8 +201,8 @@ func (b *bench) load() *loadgen.Load {
 
 // measure puts the keys for the reads, and then drives the load.
 func (b *bench) measure(ctx context.Context) (*loadgen.Result, error) {
-	if b.reads > 0 {
-		if err := b.each(ctx, loadgen.Put, "put"); err != nil {
+	if b.readPercent > 0 {
+		if err := b.forEachKey(ctx, loadgen.Put, "put"); err != nil {
 			if ctx.Err() != nil {
 				return nil, errors.New("interrupted before the load began")
 			}
@@ -212,42 +212,44 @@ func (b *bench) measure(ctx context.Context) (*loadgen.Result, error) {
 	l := b.load()
 	for i := range l.Targets {
 		if b.allNodes && len(b.ring.Table) > 0 {
-			l.Targets[i].Keys = ownKeys{l.Targets[i].Keys, b.ring, b.ring.Peers[i].ID}
+			l.Targets[i].Keys = primaryKeys{l.Targets[i].Keys, b.ring, b.ring.Peers[i].ID}
 		}
 	}
 	if b.progress {
 		line := newProgress(b.program.stderr)
-		defer line.end()
-		l.Watch = func(since *loadgen.Tally) { line.show(figuresOf(since)) }
+		defer line.clear()
+		l.Watch = func(since *loadgen.Tally) { line.show(formatProgress(since)) }
 	}
-	return l.Run(ctx, b.time)
+	return l.Run(ctx, b.duration)
 }
 
-// ownKeys are the keys of which a node is primary. Clients that know all nodes ask in the same way.
-type ownKeys struct {
+// primaryKeys are the keys of which a node is primary. Clients that know all nodes ask in the same way.
+type primaryKeys struct {
 	loadgen.Keys
-	ring *client.Ring
-	node string // its id
+	ring   *client.Ring
+	nodeID string // its id
 }
 
 // Append adds the node's next key behind a number.
-func (k ownKeys) Append(to []byte, number int) []byte {
+func (k primaryKeys) Append(dst []byte, number int) []byte {
 	for next := range k.Count() {
-		key := k.Keys.Append(to, (number+next)%k.Count())
-		if k.ring.Table[partition.Of(key[len(to):], len(k.ring.Table))].Primary == k.node {
+		key := k.Keys.Append(dst, (number+next)%k.Count())
+		if k.ring.Table[partition.Of(key[len(dst):], len(k.ring.Table))].Primary == k.nodeID {
 			return key
 		}
 	}
-	return k.Keys.Append(to, number) // the node is primary of none
+	return k.Keys.Append(dst, number) // the node is primary of none
 }
 
 // removeKeys deletes all keys that this bench may have put.
-func (b *bench) removeKeys(ctx context.Context) error { return b.each(ctx, loadgen.Delete, "removed") }
+func (b *bench) removeKeys(ctx context.Context) error {
+	return b.forEachKey(ctx, loadgen.Delete, "removed")
+}
 
-// each carries one operation out on all keys.
-func (b *bench) each(ctx context.Context, op loadgen.Op, done string) error {
+// forEachKey carries one operation out on all keys.
+func (b *bench) forEachKey(ctx context.Context, op loadgen.Op, done string) error {
 	line := newProgress(b.program.stderr)
-	defer line.end()
+	defer line.clear()
 	return b.load().Each(ctx, op, func(n int) {
 		if b.progress {
 			line.show(fmt.Sprintf("%d of %d keys %s", n, b.keys, done))
@@ -255,29 +257,29 @@ func (b *bench) each(ctx context.Context, op loadgen.Op, done string) error {
 	})
 }
 
-// removal is the command line that removes the keys.
-func (b *bench) removal() string {
+// cleanupCommand is the command line that removes the keys.
+func (b *bench) cleanupCommand() string {
 	return fmt.Sprintf("dht bench --addr %s --remove %s --keys %d", shell.Quote(b.node.address), b.prefix, b.keys)
 }
 
-// say prints a line for people, not for scripts.
-func (b *bench) say(format string, args ...any) {
+// noticef prints a line for people, not for scripts.
+func (b *bench) noticef(format string, args ...any) {
 	fmt.Fprintf(b.program.stderr, "dht bench: "+format+"\n", args...)
 }
 
-// introduce says what is going to happen, and how to undo it by hand.
-func (b *bench) introduce() {
-	spread := "uniform"
+// printPlan says what is going to happen, and how to undo it by hand.
+func (b *bench) printPlan() {
+	distribution := "uniform"
 	if b.zipf > 0 {
-		spread = fmt.Sprintf("Zipf %v", b.zipf)
+		distribution = fmt.Sprintf("Zipf %v", b.zipf)
 	}
-	b.say("%d keys of %v bytes, %s, %d %% GET, %d connections to %d of %d nodes, %d replicas, for %v",
-		b.keys, int(b.value), spread, b.reads, b.connections, len(b.addresses), len(b.ring.Peers),
-		min(b.ring.Settings.Replicas, len(b.ring.Peers)), b.time)
+	b.noticef("%d keys of %v bytes, %s, %d %% GET, %d connections to %d of %d nodes, %d replicas, for %v",
+		b.keys, int(b.valueSize), distribution, b.readPercent, b.connections, len(b.addresses), len(b.ring.Peers),
+		min(b.ring.Settings.Replicas, len(b.ring.Peers)), b.duration)
 	if !b.allNodes && len(b.ring.Peers) > 1 {
-		b.say("the node forwards requests for other nodes' keys; --all-nodes sends each request straight to its primary")
+		b.noticef("the node forwards requests for other nodes' keys; --all-nodes sends each request straight to its primary")
 	}
-	b.say("the keys start with %s-, and are deleted at the end; if some are left: %s", b.prefix, b.removal())
+	b.noticef("the keys start with %s-, and are deleted at the end; if some are left: %s", b.prefix, b.cleanupCommand())
 }
 
 // print prints the final table.
@@ -288,15 +290,15 @@ func (b *bench) print(r *loadgen.Result) {
 	row := func(name string, h *loadgen.Histogram) {
 		fmt.Fprintf(out, "%-6s %10d %12.0f %9.2f %9.2f %9.2f %9.2f\n",
 			name, h.Count(), float64(h.Count())/r.Elapsed.Seconds(),
-			ms(h.Quantile(0.50)), ms(h.Quantile(0.99)), ms(h.Quantile(0.999)), ms(h.Quantile(1)))
+			milliseconds(h.Quantile(0.50)), milliseconds(h.Quantile(0.99)), milliseconds(h.Quantile(0.999)), milliseconds(h.Quantile(1)))
 	}
-	if b.reads > 0 {
+	if b.readPercent > 0 {
 		row("GET", &r.Reads)
 	}
-	if b.reads < 100 {
+	if b.readPercent < 100 {
 		row("PUT", &r.Writes)
 	}
-	if b.reads > 0 && b.reads < 100 {
+	if b.readPercent > 0 && b.readPercent < 100 {
 		row("all", r.Latencies())
 	}
 	fmt.Fprintf(out, "errors %10d", r.Failures())
@@ -305,7 +307,7 @@ func (b *bench) print(r *loadgen.Result) {
 	}
 	fmt.Fprintln(out)
 	if r.Err != nil {
-		b.say("the last connection that broke: %v", r.Err)
+		b.noticef("the last connection that broke: %v", r.Err)
 	}
 }
 
@@ -317,9 +319,9 @@ func statusName(status int) string {
 	return strings.TrimSpace(fmt.Sprintf("%d %s", status, http.StatusText(status)))
 }
 
-// figuresOf is a second's figures on one line.
-func figuresOf(t *loadgen.Tally) string {
-	return fmt.Sprintf("%d requests/s, p99 %.2f ms, %d errors", t.Done(), ms(t.Latencies().Quantile(0.99)), t.Failures())
+// formatProgress is a second's figures on one line.
+func formatProgress(t *loadgen.Tally) string {
+	return fmt.Sprintf("%d requests/s, p99 %.2f ms, %d errors", t.Done(), milliseconds(t.Latencies().Quantile(0.99)), t.Failures())
 }
 
-func ms(d time.Duration) float64 { return float64(d) / float64(time.Millisecond) }
+func milliseconds(d time.Duration) float64 { return float64(d) / float64(time.Millisecond) }

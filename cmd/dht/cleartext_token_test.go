@@ -20,45 +20,45 @@ import (
 // one. The address of the second one is not known to be this machine, so others could read what is sent
 // there. The first one breaks off long answers, so commands continue at the second one.
 type twoNodes struct {
-	named, told string // host:port
-	asked       atomic.Int64
-	readable    atomic.Int64 // requests with a token to the second
+	seed, discovered string // host:port
+	aborted          atomic.Int64
+	leaked           atomic.Int64 // requests with a token to the second
 }
 
-func newTwoNodes(t *testing.T, breaks func()) *twoNodes {
+func newTwoNodes(t *testing.T, interrupt func()) *twoNodes {
 	n := new(twoNodes)
 	second := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.Header.Get("Authorization") != "" {
-			n.readable.Add(1)
+			n.leaked.Add(1)
 		}
-		n.answer(w, r, breaks)
+		n.respond(w, r, interrupt)
 	}))
 	t.Cleanup(second.Close)
 	_, port, _ := net.SplitHostPort(second.Listener.Addr().String())
-	n.told = "0.0.0.0:" + port
-	first := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { n.answer(w, r, breaks) }))
+	n.discovered = "0.0.0.0:" + port
+	first := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { n.respond(w, r, interrupt) }))
 	t.Cleanup(first.Close)
-	n.named = first.Listener.Addr().String()
+	n.seed = first.Listener.Addr().String()
 	return n
 }
 
-func (n *twoNodes) answer(w http.ResponseWriter, r *http.Request, breaks func()) {
+func (n *twoNodes) respond(w http.ResponseWriter, r *http.Request, interrupt func()) {
 	w.Header().Set("DHT-Served-By", "a")
 	switch {
 	case r.URL.Path == "/dht/ring":
 		fmt.Fprintf(w, `{"cluster":"c","settings":{"partitions":3,"replicas":1},"peers":[{"name":"a","address":%q},{"name":"b","address":%q}]}`,
-			n.named, n.told)
+			n.seed, n.discovered)
 	case r.URL.Path == "/db" && r.Method == http.MethodPost: // a delete
 		fmt.Fprintln(w, `{"status":200}`)
 	case r.URL.Path == "/db" || r.URL.Path == "/dht/status":
-		if n.asked.Add(1) == 4 {
-			breaks()
+		if n.aborted.Add(1) == 4 {
+			interrupt()
 		}
 		panic(http.ErrAbortHandler)
 	}
 }
 
-func TestATokenGoesNowhereWhereItCouldBeRead(t *testing.T) {
+func TestTokenIsNotSentInCleartextToDiscoveredNodes(t *testing.T) {
 	t.Setenv("DHT_TOKEN", "a token of the tests")
 	file := filepath.Join(t.TempDir(), "backup")
 	for _, c := range []struct{ line, says string }{
@@ -70,30 +70,30 @@ func TestATokenGoesNowhereWhereItCouldBeRead(t *testing.T) {
 		n := newTwoNodes(t, cancel)
 		run := func(address string) string {
 			var printed bytes.Buffer
-			p := &program{stdout: &printed, stderr: &printed, lookup: lookupIn(nil)}
+			p := &program{stdout: &printed, stderr: &printed, lookupEnv: fakeEnv(nil)}
 			p.run(ctx, append(strings.Fields(c.line), "--addr", address))
 			return printed.String()
 		}
-		if text := run(n.named); n.readable.Load() > 0 || !strings.Contains(text, c.says) {
-			t.Errorf("dht %s: %d requests with the token could be read; it says %q, want %q", c.line, n.readable.Load(), text, c.says)
+		if text := run(n.seed); n.leaked.Load() > 0 || !strings.Contains(text, c.says) {
+			t.Errorf("dht %s: %d requests with the token could be read; it says %q, want %q", c.line, n.leaked.Load(), text, c.says)
 		}
 		ctx, cancel = context.WithCancel(t.Context())
 		defer cancel()
 		n = newTwoNodes(t, cancel)
-		if text := run(n.named + "," + n.told); n.readable.Load() == 0 || c.says != "" && strings.Contains(text, c.says) {
+		if text := run(n.seed + "," + n.discovered); n.leaked.Load() == 0 || c.says != "" && strings.Contains(text, c.says) {
 			t.Errorf("dht %s: the second node is not asked, though the user names it: %q", c.line, text)
 		}
 	}
 }
 
-func TestTopAsksNobodyWhoCouldReadTheToken(t *testing.T) {
+func TestTokenIsNotSentInCleartextByTop(t *testing.T) {
 	t.Setenv("DHT_TOKEN", "a token of the tests")
 	n := newTwoNodes(t, func() {})
-	last := &node.Status{Nodes: []node.NodeStatus{{Address: n.named, Answers: true}, {Address: n.told, Answers: true}}}
-	if _, err := anyStatus(t.Context(), client.New(n.named), last); err == nil || n.readable.Load() > 0 {
-		t.Errorf("%d requests with the token could be read, error %v", n.readable.Load(), err)
+	last := &node.Status{Nodes: []node.NodeStatus{{Address: n.seed, Answers: true}, {Address: n.discovered, Answers: true}}}
+	if _, err := fetchStatusFromAny(t.Context(), client.New(n.seed), last); err == nil || n.leaked.Load() > 0 {
+		t.Errorf("%d requests with the token could be read, error %v", n.leaked.Load(), err)
 	}
-	if _, _ = anyStatus(t.Context(), client.New(n.named, n.told), last); n.readable.Load() == 0 {
+	if _, _ = fetchStatusFromAny(t.Context(), client.New(n.seed, n.discovered), last); n.leaked.Load() == 0 {
 		t.Error("the node that the user names is not asked")
 	}
 }

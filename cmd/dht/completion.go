@@ -16,71 +16,71 @@ import (
 )
 
 const (
-	// completionTime is how long a shell waits for a node that completes a word.
-	completionTime = time.Second
+	// completionTimeout is how long a shell waits for a node that completes a word.
+	completionTimeout = time.Second
 	// maxCompletions is how many words a shell shows at most.
 	maxCompletions = 100
 )
 
-// shells has how to load what "dht completion SHELL" prints.
-var shells = map[string]string{
+// loadCommands has how to load what "dht completion SHELL" prints.
+var loadCommands = map[string]string{
 	"bash": "source <(dht completion bash)", "zsh": "source <(dht completion zsh)", "fish": "dht completion fish | source",
 	"powershell": "dht completion powershell | Out-String | Invoke-Expression",
 }
 
-// describeCompletion says in our words what the commands do that cobra has for shells.
-func describeCompletion(root *cobra.Command) {
+// setupCompletion says in our words what the commands do that cobra has for shells.
+func setupCompletion(root *cobra.Command) {
 	root.InitDefaultCompletionCmd()
 	all, _, _ := root.Find([]string{"completion"})
 	all.Short = "Print a script for shell completion"
 	all.Long = all.Short + " of commands, keys and node names. The packages install it. Otherwise add the line below to ~/.bashrc."
-	all.Example = shells["bash"]
+	all.Example = loadCommands["bash"]
 	for _, cmd := range all.Commands() {
-		cmd.Short, cmd.Long, cmd.Example = "Print the completion script for "+cmd.Name(), "", shells[cmd.Name()]
+		cmd.Short, cmd.Long, cmd.Example = "Print the completion script for "+cmd.Name(), "", loadCommands[cmd.Name()]
 		useOwnScript(cmd)
 	}
 }
 
-// completions has what shells complete, by the name of a command's first operand.
-var completions = map[string]func(ctx context.Context, c *client.Client, typed string) []string{
-	"KEY": keysLike, "PREFIX": keysLike, "NAME": peersLike,
+// completers has what shells complete, by the name of a command's first operand.
+var completers = map[string]func(ctx context.Context, c *client.Client, typed string) []string{
+	"KEY": completeKeys, "PREFIX": completeKeys, "NAME": completePeers,
 }
 
-// complete makes a shell ask the node for the operands of a command.
-func (p *program) complete(cmd *cobra.Command, node *remote) {
+// registerCompletion makes a shell ask the node for the operands of a command.
+func (p *program) registerCompletion(cmd *cobra.Command, node *remote) {
 	_, operand, _ := strings.Cut(cmd.Use, " ")
 	operand, _, _ = strings.Cut(operand, " ")
-	words, several := completions[strings.Trim(operand, "[].")], strings.HasSuffix(operand, "...")
-	if words == nil {
+	candidates, several := completers[strings.Trim(operand, "[].")], strings.HasSuffix(operand, "...")
+	if candidates == nil {
 		return
 	}
-	cmd.ValidArgsFunction = func(cmd *cobra.Command, args []string, typed string) (found []string, then cobra.ShellCompDirective) {
-		then = cobra.ShellCompDirectiveNoFileComp
+	cmd.ValidArgsFunction = func(cmd *cobra.Command, args []string, typed string) (found []string, directive cobra.ShellCompDirective) {
+		directive = cobra.ShellCompDirectiveNoFileComp
 		if len(args) > 0 && !several || p.readEnvironment(cmd.Flags()) != nil {
-			return nil, then
+			return nil, directive
 		}
-		node.timeout = completionTime
+		node.timeout = completionTimeout
 		node.address = os.Expand(node.address, func(name string) string { // the scripts expand nothing
-			value, _ := p.lookup(name)
+			value, _ := p.lookupEnv(name)
 			return value
 		})
-		_ = node.with(cmd.Context(), func(ctx context.Context, c *client.Client) error {
-			found = words(ctx, c, typed)
+		_ = node.withClient(cmd.Context(), func(ctx context.Context, c *client.Client) error {
+			found = candidates(ctx, c, typed)
 			return nil
 		}) // without an answer nothing is completed
 		if slices.ContainsFunc(found, func(word string) bool { return strings.HasSuffix(word, keyDelimiter) }) {
-			then |= cobra.ShellCompDirectiveNoSpace
+			directive |= cobra.ShellCompDirectiveNoSpace
 		}
-		return p.candidates(found), then
+		return p.safeCandidates(found), directive
 	}
 }
 
-// candidates returns the words that are safe to offer to a shell. Other people have chosen them.
-func (p *program) candidates(words []string) (safe []string) {
-	for _, word := range words {
+// safeCandidates returns the words that are safe to offer to a shell. Other people have chosen them.
+func (p *program) safeCandidates(candidates []string) (safe []string) {
+	for _, word := range candidates {
 		switch {
 		case strings.HasPrefix(word, "-"): // it would be a flag, such as --all or --addr=HOST
-		case !isShownAsItIs(word): // the shell would pass it on to the terminal
+		case !isTerminalSafe(word): // the shell would pass it on to the terminal
 		case p.quotesCandidates:
 			safe = append(safe, url.PathEscape(word)) // for suggest, because cobra trims spaces
 		case shell.IsPlain(word): // for cobra's scripts: PowerShell's, and those saved from earlier releases
@@ -93,8 +93,8 @@ func (p *program) candidates(words []string) (safe []string) {
 // keyDelimiter ends what keys have in common, as in the paths of files.
 const keyDelimiter = "/"
 
-// keysLike returns how the keys go on that begin with what was typed, up to the next delimiter.
-func keysLike(ctx context.Context, c *client.Client, typed string) (keys []string) {
+// completeKeys returns how the keys go on that begin with what was typed, up to the next delimiter.
+func completeKeys(ctx context.Context, c *client.Client, typed string) (keys []string) {
 	for r, err := range c.List(ctx, client.Listing{Prefix: typed, Delimiter: keyDelimiter}) {
 		if err != nil || len(keys) == maxCompletions {
 			break
@@ -106,8 +106,8 @@ func keysLike(ctx context.Context, c *client.Client, typed string) (keys []strin
 	return keys
 }
 
-// peersLike returns the names of peers.
-func peersLike(ctx context.Context, c *client.Client, _ string) []string {
+// completePeers returns the names of peers.
+func completePeers(ctx context.Context, c *client.Client, _ string) []string {
 	names, _ := c.Peers(ctx) // without an answer nothing is completed
 	return names
 }

@@ -24,10 +24,10 @@ The cluster's name and the number of partitions are fixed at bootstrap. Nodes ne
 may keep a --replicas or --missing with a value that the cluster once had.`
 
 func configCommand(p *program) *cobra.Command {
-	flags := newGroup("Flags")
-	as := flags.output()
+	flags := newFlagGroup("Flags")
+	outFormat := flags.outputFlag()
 	asJSON := flags.Bool("json", false, "same as -o json")
-	return p.ask(&cobra.Command{
+	return p.clientCommand(&cobra.Command{
 		Use:   "config [SETTING] [VALUE]",
 		Short: "Show or change the cluster's settings",
 		Long:  configHelp,
@@ -36,7 +36,7 @@ dht config replicas 5
 dht config missing 404`,
 		Args:              configOperands,
 		ValidArgsFunction: completeSetting,
-	}, answerTimeout, func(ctx context.Context, c *client.Client, args []string) error {
+	}, defaultTimeout, func(ctx context.Context, c *client.Client, args []string) error {
 		change, err := parseSetting(args)
 		if err != nil {
 			return fmt.Errorf("%w: %w", errUsage, err)
@@ -50,7 +50,7 @@ dht config missing 404`,
 		switch {
 		case err != nil:
 			return err
-		case *asJSON || *as == outputJSON:
+		case *asJSON || *outFormat == outputJSON:
 			return p.printJSON(s)
 		}
 		return p.printSettings(s, args)
@@ -76,7 +76,7 @@ func parseSetting(args []string) (change client.SettingsChange, err error) {
 	name := args[0]
 	switch _, known := settingValues(new(client.Settings))[name]; {
 	case !known:
-		return change, fmt.Errorf("no setting is called %q: give replicas, missing, partitions or cluster", shortened(name))
+		return change, fmt.Errorf("no setting is called %q: give replicas, missing, partitions or cluster", truncate(name))
 	case len(args) == 1:
 		return change, nil
 	}
@@ -84,12 +84,12 @@ func parseSetting(args []string) (change client.SettingsChange, err error) {
 	switch name {
 	case "replicas":
 		if value < 1 || value > partition.MaxReplicas {
-			return change, fmt.Errorf("replicas %q: give 1 to %d", shortened(args[1]), partition.MaxReplicas)
+			return change, fmt.Errorf("replicas %q: give 1 to %d", truncate(args[1]), partition.MaxReplicas)
 		}
 		return client.SettingsChange{Replicas: value}, nil
 	case "missing":
 		if value != http.StatusOK && value != http.StatusNotFound {
-			return change, fmt.Errorf("missing %q: give 200 or 404", shortened(args[1]))
+			return change, fmt.Errorf("missing %q: give 200 or 404", truncate(args[1]))
 		}
 		return client.SettingsChange{Missing: value}, nil
 	}

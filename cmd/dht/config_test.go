@@ -7,26 +7,26 @@ import (
 	"testing"
 )
 
-func TestConfigShowsAndChangesTheSettings(t *testing.T) {
-	n := serve(t, nil, "--name", "peer1", "--partitions", "8")
+func TestConfigShowsAndChangesSettings(t *testing.T) {
+	n := startNode(t, nil, "--name", "peer1", "--partitions", "8")
 	awaitReady(t, n)
-	n.at(t, "", "config").expect(t, "dht config", exitOK, "cluster     -\npartitions  8\nreplicas    3\nmissing     200\n")
-	n.at(t, "", "config", "missing", "404").expect(t, "a new status", exitOK, "missing is 404\n")
-	n.at(t, "", "config", "replicas", "5").expect(t, "more replicas than nodes", exitOK,
+	n.run(t, "", "config").expect(t, "dht config", exitOK, "cluster     -\npartitions  8\nreplicas    3\nmissing     200\n")
+	n.run(t, "", "config", "missing", "404").expect(t, "a new status", exitOK, "missing is 404\n")
+	n.run(t, "", "config", "replicas", "5").expect(t, "more replicas than nodes", exitOK,
 		"replicas is 5\nthe cluster has only 1 node, so each partition has 1 replica, not 5, until more nodes join\n")
-	n.at(t, "", "config", "replicas").expect(t, "one value", exitOK, "5\n")
+	n.run(t, "", "config", "replicas").expect(t, "one value", exitOK, "5\n")
 	const asJSON = "{\n  \"cluster\": \"\",\n  \"partitions\": 8,\n  \"replicas\": 5,\n  \"missing\": 404\n}\n"
-	n.at(t, "", "config", "-o", "json").expect(t, "-o json", exitOK, asJSON)
-	n.at(t, "", "config", "--json").expect(t, "--json", exitOK, asJSON)
-	if got := n.at(t, "", "get", "none"); got.status != exitMissing {
+	n.run(t, "", "config", "-o", "json").expect(t, "-o json", exitOK, asJSON)
+	n.run(t, "", "config", "--json").expect(t, "--json", exitOK, asJSON)
+	if got := n.run(t, "", "get", "none"); got.status != exitNotFound {
 		t.Errorf("a missing key: got %+v", got)
 	}
-	if got := n.at(t, "", "leave", "--cancel", "peer1"); got.status != exitError || !strings.Contains(got.stderr, "no leave is under way at peer1") {
+	if got := n.run(t, "", "leave", "--cancel", "peer1"); got.status != exitError || !strings.Contains(got.stderr, "no leave is under way at peer1") {
 		t.Errorf("a cancel without a leave: got %+v", got)
 	}
 }
 
-func TestANodeOfAnOlderReleaseIsCalledThat(t *testing.T) {
+func TestConfigAndLeaveCancelDetectOlderRelease(t *testing.T) {
 	t.Parallel()
 	older := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path == "/dht/leave" {
@@ -37,7 +37,7 @@ func TestANodeOfAnOlderReleaseIsCalledThat(t *testing.T) {
 	}))
 	defer older.Close()
 	for _, line := range []string{"config", "config replicas 5", "leave --cancel"} {
-		got := command(t, "", nil, append(strings.Fields(line), "--addr", older.Listener.Addr().String())...)
+		got := runCLI(t, "", nil, append(strings.Fields(line), "--addr", older.Listener.Addr().String())...)
 		if got.status != exitError || !strings.Contains(got.stderr, "has an older release") {
 			t.Errorf("dht %s: got %+v", line, got)
 		}

@@ -12,11 +12,11 @@ import (
 func countCommand(p *program) *cobra.Command {
 	var prefix string
 	var encoded encodedFlag
-	f := newGroup("Flags")
+	f := newFlagGroup("Flags")
 	f.StringVar(&prefix, "prefix", "", "another way to give `PREFIX`")
 	encoded.addTo(f, "PREFIX")
-	as := f.output()
-	return p.ask(&cobra.Command{
+	outFormat := f.outputFlag()
+	return p.clientCommand(&cobra.Command{
 		Use:   "count [PREFIX]",
 		Short: "Count the keys of the cluster, or those with a prefix",
 		Long: `Print how many keys start with PREFIX, or how many the cluster has. The nodes count their keys and send
@@ -35,11 +35,11 @@ none. A key that is written or deleted meanwhile may or may not be counted.`,
 		}
 		keys, err := c.Count(ctx, prefix)
 		if err != nil {
-			return advisePrefix(err, prefix, "count")
+			return withPrefixHint(err, prefix, "count")
 		}
 		if keys == 0 {
-			p.explainStar(prefix, "count")
+			p.hintGlob(prefix, "count")
 		}
-		return p.print(*as, map[string]int64{"count": keys}, "%d\n", keys)
+		return p.print(*outFormat, map[string]int64{"count": keys}, "%d\n", keys)
 	}, f)
 }

@@ -11,18 +11,18 @@ import (
 // goroutine, an error of Go's runtime such as too little memory, and SIGQUIT. Go also prints the stacks of
 // all goroutines.
 
-// crashMode is Go's name for this mode, also in the environment variable GOTRACEBACK.
-const crashMode = "crash"
+// tracebackCrash is Go's name for this mode, also in the environment variable GOTRACEBACK.
+const tracebackCrash = "crash"
 
-// endCrashesBySignal makes the process end by SIGABRT when it crashes.
-func endCrashesBySignal() { debug.SetTraceback(crashMode) }
+// abortOnCrash makes the process end by SIGABRT when it crashes.
+func abortOnCrash() { debug.SetTraceback(tracebackCrash) }
 
-// writeNoCore prevents a core file when a node crashes. A core file contains secrets and values, takes
+// disableCoreDumps prevents a core file when a node crashes. A core file contains secrets and values, takes
 // gigabytes, and may be written to the data directory. GOTRACEBACK=crash in the environment allows it.
 //
 // Only nodes call it, because dht lock starts other programs, and they would inherit the limit.
-func (p *program) writeNoCore() {
-	if chosen, _ := p.lookup("GOTRACEBACK"); chosen == crashMode {
+func (p *program) disableCoreDumps() {
+	if mode, _ := p.lookupEnv("GOTRACEBACK"); mode == tracebackCrash {
 		return
 	}
 	var limit syscall.Rlimit

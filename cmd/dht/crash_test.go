@@ -10,11 +10,11 @@ import (
 )
 
 // The test runs itself once more, as a process that panics in a goroutine.
-func TestAPanicIsNoWrongUsage(t *testing.T) {
+func TestPanicAbortsWithoutCoreDump(t *testing.T) {
 	const variable = "DHTTEST_PANICS"
 	if os.Getenv(variable) != "" {
-		endCrashesBySignal()
-		(&program{lookup: os.LookupEnv}).writeNoCore()
+		abortOnCrash()
+		(&program{lookupEnv: os.LookupEnv}).disableCoreDumps()
 		go panic("planted")
 		select {}
 	}

@@ -50,7 +50,7 @@ dht del -r users/`,
 			cmd.MarkFlagsMutuallyExclusive(many, other)
 		}
 	}
-	cmd.RunE = p.do(func(cmd *cobra.Command, args []string) error {
+	cmd.RunE = p.runE(func(cmd *cobra.Command, args []string) error {
 		if (d.recursive || d.all) && !cmd.Flags().Changed("timeout") {
 			d.flags.node.timeout = 0 // there may be many keys
 		}
@@ -66,14 +66,14 @@ func (d *del) run(ctx context.Context, args []string) error {
 		return err
 	case d.all:
 		keys = []string{""}
-	case len(keys) > 1 && d.flags.version != 0:
+	case len(keys) > 1 && d.flags.ifVersion != 0:
 		return fmt.Errorf("%w: --if-version is for one key", errUsage)
 	}
-	return d.flags.node.with(ctx, func(ctx context.Context, c *client.Client) (missing error) {
+	return d.flags.node.withClient(ctx, func(ctx context.Context, c *client.Client) (missing error) {
 		for _, key := range keys {
 			existed := true
 			if d.recursive || d.all {
-				existed, err = d.removeAll(ctx, c, key)
+				existed, err = d.deletePrefix(ctx, c, key)
 			} else {
 				existed, err = c.Delete(ctx, key, d.flags.condition())
 			}
@@ -83,54 +83,54 @@ func (d *del) run(ctx context.Context, args []string) error {
 			switch {
 			case existed:
 			case d.strict:
-				missing = d.missing(key)
+				missing = d.reportMissing(key)
 			default:
-				d.sayOnTerminal("nothing to delete: %q", shortened(key))
-				d.explainStar(key, "del -r")
+				d.noticef("nothing to delete: %q", truncate(key))
+				d.hintGlob(key, "del -r")
 			}
 		}
 		return missing
 	})
 }
 
-// removeAll deletes all keys with a prefix, if the user agrees. It reports whether there were any.
-func (d *del) removeAll(ctx context.Context, c *client.Client, prefix string) (existed bool, err error) {
-	done := d.newCounter()
-	defer done.progress.end()
+// deletePrefix deletes all keys with a prefix, if the user agrees. It reports whether there were any.
+func (d *del) deletePrefix(ctx context.Context, c *client.Client, prefix string) (existed bool, err error) {
+	count := d.newKeyCounter()
+	defer count.progress.clear()
 	if !d.yes {
 		found, err := c.Count(ctx, prefix)
 		if err != nil || found == 0 {
 			return false, err
 		}
-		done.of = int(found)
-		these := fmt.Sprintf("%s with the prefix %q", countedKeys(done.of), shortened(prefix))
+		count.total = int(found)
+		what := fmt.Sprintf("%s with the prefix %q", formatKeyCount(count.total), truncate(prefix))
 		if prefix == "" {
-			these = "all " + countedKeys(done.of) + " of the cluster"
+			what = "all " + formatKeyCount(count.total) + " of the cluster"
 		}
-		if err := d.confirm(fmt.Sprintf("Delete %s? Type yes to continue: ", these), "yes"); err != nil {
+		if err := d.confirm(fmt.Sprintf("Delete %s? Type yes to continue: ", what), "yes"); err != nil {
 			return false, err
 		}
 	}
-	var listed error
-	removals := func(yield func(record.Operation) bool) {
+	var listErr error
+	deletes := func(yield func(record.Operation) bool) {
 		for r, err := range c.List(ctx, client.Listing{Prefix: prefix}) {
-			if listed = err; err != nil || !yield(record.Operation{Op: "delete", Record: record.Record{Key: r.Key}}) {
+			if listErr = err; err != nil || !yield(record.Operation{Op: "delete", Record: record.Record{Key: r.Key}}) {
 				return
 			}
 		}
 	}
-	for a, err := range c.Batch(ctx, removals) {
+	for result, err := range c.Batch(ctx, deletes) {
 		if err != nil {
-			return true, fmt.Errorf("%w; %s deleted: run this again for the rest", err, countedKeys(done.keys))
+			return true, fmt.Errorf("%w; %s deleted: run this again for the rest", err, formatKeyCount(count.keys))
 		}
-		if done.add(); a.Status != http.StatusOK {
-			done.failKey(&a)
+		if count.add(); result.Status != http.StatusOK {
+			count.failKey(&result)
 		}
 	}
-	if done.keys == 0 {
-		return false, listed
+	if count.keys == 0 {
+		return false, listErr
 	}
-	done.progress.end()
-	d.sayOnTerminal("%s deleted", countedKeys(done.keys-done.failed))
-	return true, errors.Join(listed, done.status())
+	count.progress.clear()
+	d.noticef("%s deleted", formatKeyCount(count.keys-count.failed))
+	return true, errors.Join(listErr, count.err())
 }

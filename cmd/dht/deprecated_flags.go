@@ -6,12 +6,12 @@ import (
 	"github.com/spf13/pflag"
 )
 
-// retiredFlags are flags of dht serve that only earlier releases used. Command lines, systemd units and
+// deprecatedFlags are flags of dht serve that only earlier releases used. Command lines, systemd units and
 // environment files with these flags still work. A flag is accepted with any value, and the node prints once
 // what applies instead. The help does not show these flags.
 //
-// To retire a flag, move it here. TestWhatWasReleasedIsTaken fails if a released flag is in neither place.
-var retiredFlags = []struct{ name, instead string }{
+// To retire a flag, move it here. TestWhatWasReleasedIsStillAccepted fails if a released flag is in neither place.
+var deprecatedFlags = []struct{ name, instead string }{
 	{"answer-timeout", "a client has 2 minutes to read a small response, and 10 s for each 256 KiB of a large one"},
 	{"body-timeout", "a client has 1 minute to send a small request, and 10 s for each 256 KiB of a large value"},
 	{"header-timeout", "the headers of a request have 10 s to arrive"},
@@ -31,24 +31,24 @@ var retiredFlags = []struct{ name, instead string }{
 	{"stall", "a client has 10 s for each 256 KiB of a large value"},
 }
 
-// retired is the annotation that marks such a flag. Its value says what applies instead.
-const retired = "retired"
+// deprecatedAnnotation is the annotation that marks such a flag. Its value says what applies instead.
+const deprecatedAnnotation = "retired"
 
-// addRetired adds the retired flags to the flags of dht serve.
-func addRetired(flags *pflag.FlagSet) {
-	for _, f := range retiredFlags {
+// addDeprecatedFlags adds the retired flags to the flags of dht serve.
+func addDeprecatedFlags(flags *pflag.FlagSet) {
+	for _, f := range deprecatedFlags {
 		flags.String(f.name, "", "")
 		added := flags.Lookup(f.name)
 		added.Hidden = true
-		added.Annotations = map[string][]string{inEnvironment: nil, retired: {f.instead}}
+		added.Annotations = map[string][]string{envAnnotation: nil, deprecatedAnnotation: {f.instead}}
 	}
 }
 
-// explainRetired prints for each retired flag that is set what applies instead.
-func (p *program) explainRetired(flags *pflag.FlagSet) {
+// warnDeprecatedFlags prints for each retired flag that is set what applies instead.
+func (p *program) warnDeprecatedFlags(flags *pflag.FlagSet) {
 	flags.Visit(func(f *pflag.Flag) {
-		for _, instead := range f.Annotations[retired] {
-			fmt.Fprintf(p.stderr, "dht: --%s (%s) has no effect any more: %s\n", f.Name, variable(f.Name), instead)
+		for _, instead := range f.Annotations[deprecatedAnnotation] {
+			fmt.Fprintf(p.stderr, "dht: --%s (%s) has no effect any more: %s\n", f.Name, envName(f.Name), instead)
 		}
 	})
 }

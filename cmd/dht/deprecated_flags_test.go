@@ -7,33 +7,33 @@ import (
 	"testing"
 )
 
-// retiredLine has the 17 flags that were removed after release e3f02f1, with the values from its help.
-const retiredLine = "--request-timeout 30s --rebalance-rate 20MiB --max-key 4KiB --max-join-list 64KiB --max-body-memory 256MiB " +
+// deprecatedArgs has the 17 flags that were removed after release e3f02f1, with the values from its help.
+const deprecatedArgs = "--request-timeout 30s --rebalance-rate 20MiB --max-key 4KiB --max-join-list 64KiB --max-body-memory 256MiB " +
 	"--max-answer-memory 256MiB --max-connections 4096 --max-requests 2048 --max-wait 2s --stall 5s --header-timeout 10s " +
 	"--body-timeout 2m0s --answer-timeout 4m0s --idle-timeout 3m0s --max-flight 256MiB --max-flight-peer 96MiB --max-flight-partition 32MiB"
 
-func TestANodeStartsWithFlagsThatHaveLostTheirMeaning(t *testing.T) {
-	args := strings.Fields(retiredLine)
+func TestDeprecatedFlagsAreAcceptedWithWarning(t *testing.T) {
+	args := strings.Fields(deprecatedArgs)
 	var variables []string
 	for pair := range slices.Chunk(args, 2) {
-		variables = append(variables, variable(strings.TrimPrefix(pair[0], "--"))+"="+pair[1])
+		variables = append(variables, envName(strings.TrimPrefix(pair[0], "--"))+"="+pair[1])
 	}
-	for name, n := range map[string]*served{
-		"flags":     serve(t, nil, append(args, "--name", "peer1")...),
-		"variables": serve(t, variables, "--name", "peer1"),
+	for name, n := range map[string]*testNode{
+		"flags":     startNode(t, nil, append(args, "--name", "peer1")...),
+		"variables": startNode(t, variables, "--name", "peer1"),
 	} {
-		n.at(t, "", "put", "k", "v").expect(t, name+": put", exitOK, "")
-		for _, f := range retiredFlags {
-			line := fmt.Sprintf("dht: --%s (%s) has no effect any more: %s\n", f.name, variable(f.name), f.instead)
+		n.run(t, "", "put", "k", "v").expect(t, name+": put", exitOK, "")
+		for _, f := range deprecatedFlags {
+			line := fmt.Sprintf("dht: --%s (%s) has no effect any more: %s\n", f.name, envName(f.name), f.instead)
 			if got := strings.Count(n.stderr.String(), line); got != 1 {
 				t.Errorf("%s: the node says %d times %q, want once", name, got, line)
 			}
 		}
 	}
-	if n := serve(t, nil, "--name", "peer1"); strings.Contains(n.stderr.String(), "no effect") {
+	if n := startNode(t, nil, "--name", "peer1"); strings.Contains(n.stderr.String(), "no effect") {
 		t.Errorf("without such flags: the node says %s", n.stderr)
 	}
-	if help := command(t, "", nil, "serve", "--help").stdout; strings.Contains(help, "--max-key") {
+	if help := runCLI(t, "", nil, "serve", "--help").stdout; strings.Contains(help, "--max-key") {
 		t.Errorf("the help has flags without a meaning:\n%s", help)
 	}
 }

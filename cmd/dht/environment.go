@@ -13,52 +13,52 @@ import (
 	"pipelinedht/cmd/internal/node"
 )
 
-// inEnvironment marks a flag that is also read from the environment.
-const inEnvironment = "environment"
+// envAnnotation marks a flag that is also read from the environment.
+const envAnnotation = "environment"
 
-// variable returns the name that a flag has in the environment: --data-dir is DHT_DATA_DIR.
-func variable(flag string) string {
+// envName returns the name that a flag has in the environment: --data-dir is DHT_DATA_DIR.
+func envName(flag string) string {
 	return "DHT_" + strings.ToUpper(strings.ReplaceAll(flag, "-", "_"))
 }
 
-// fromEnvironment lets users set all flags of the group in the environment, too.
-func (g flagGroup) fromEnvironment() {
-	g.VisitAll(func(f *pflag.Flag) { f.Annotations = map[string][]string{inEnvironment: nil} })
+// bindEnv lets users set all flags of the group in the environment, too.
+func (g flagGroup) bindEnv() {
+	g.VisitAll(func(f *pflag.Flag) { f.Annotations = map[string][]string{envAnnotation: nil} })
 }
 
 // readEnvironment sets the flags that the command line did not. An empty variable counts as none.
 func (p *program) readEnvironment(flags *pflag.FlagSet) error {
-	var first error
+	var firstErr error
 	flags.VisitAll(func(f *pflag.Flag) {
-		_, offered := f.Annotations[inEnvironment]
-		if !offered || f.Changed || first != nil {
+		_, bound := f.Annotations[envAnnotation]
+		if !bound || f.Changed || firstErr != nil {
 			return
 		}
-		value, _ := p.lookup(variable(f.Name))
+		value, _ := p.lookupEnv(envName(f.Name))
 		if f.Name == "addr" && value == "" {
-			value = p.ownAddress()
+			value = p.localNodeAddress()
 		}
 		if value == "" || f.Name == "port" && strings.HasPrefix(value, "tcp://") {
 			return // Kubernetes sets DHT_PORT=tcp://10.96.0.1:9876 in each container where there is a service named dht
 		}
-		if value = p.cleaned(f, value); value == "" {
+		if value = p.trimEnvValue(f, value); value == "" {
 			return
 		}
 		if err := flags.Set(f.Name, value); err != nil {
 			var invalid *pflag.InvalidValueError
 			errors.As(err, &invalid)
-			first = fmt.Errorf("%w%s %w", errFlag, variable(f.Name), invalidValue(invalid))
+			firstErr = fmt.Errorf("%w%s %w", errFlag, envName(f.Name), invalidValue(invalid))
 		}
 	})
-	return first
+	return firstErr
 }
 
-// cleaned returns the value of a variable without what a file may leave around it: the CR of Windows, spaces,
+// trimEnvValue returns the value of a variable without what a file may leave around it: the CR of Windows, spaces,
 // and a byte-order mark.
 //
 // Earlier releases took paths as they are, and kept quotes, which "docker run --env-file" passes on. What
 // worked then still counts, and the user is told.
-func (p *program) cleaned(f *pflag.Flag, value string) string {
+func (p *program) trimEnvValue(f *pflag.Flag, value string) string {
 	trimmed := strings.TrimSpace(value)
 	if f.Value.Type() != "string" || f.Name == "addr" || trimmed == "" {
 		return strings.TrimPrefix(trimmed, "\uFEFF")
@@ -68,7 +68,7 @@ func (p *program) cleaned(f *pflag.Flag, value string) string {
 		value = trimmed
 	}
 	if trimmed != value || len(value) > 1 && strings.ContainsRune(`"'`, rune(value[0])) && value[0] == value[len(value)-1] {
-		fmt.Fprintf(p.stderr, "dht: the quotes or spaces around %s count as part of its value: remove them if that is a mistake\n", variable(f.Name))
+		fmt.Fprintf(p.stderr, "dht: the quotes or spaces around %s count as part of its value: remove them if that is a mistake\n", envName(f.Name))
 	}
 	return value
 }
@@ -78,11 +78,11 @@ func exists(path string) bool {
 	return err == nil
 }
 
-// ownAddress returns the address of the node that shares the environment of this command, as in a container.
+// localNodeAddress returns the address of the node that shares the environment of this command, as in a container.
 // The health check of the image gives no --addr. The address is "" if DHT_PORT does not name the port. Port 0
 // stands for any free port.
-func (p *program) ownAddress() string {
-	port, _ := p.lookup(variable("port"))
+func (p *program) localNodeAddress() string {
+	port, _ := p.lookupEnv(envName("port"))
 	port = strings.TrimSpace(port)
 	if number, err := strconv.ParseUint(port, 10, 16); err != nil || number == 0 {
 		return ""

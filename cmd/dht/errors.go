@@ -15,32 +15,32 @@ import (
 	"pipelinedht/httpapi/client"
 )
 
-// describe returns the text of an error for people: what happened, and what to do. A client.Error has the
+// describeError returns the text of an error for people: what happened, and what to do. A client.Error has the
 // request and the status for programs. People see them if they ask for them (--verbose).
-func describe(err error, verbose bool) string {
+func describeError(err error, verbose bool) string {
 	text := strings.TrimPrefix(err.Error(), errUsage.Error()+": ")
-	var failed *client.Error
-	var file *fs.PathError
+	var reqErr *client.Error
+	var pathErr *fs.PathError
 	switch {
-	case errors.As(err, &failed):
-	case errors.As(err, &file):
-		return strings.Replace(text, file.Error(), describeFile(file), 1)
+	case errors.As(err, &reqErr):
+	case errors.As(err, &pathErr):
+		return strings.Replace(text, pathErr.Error(), describeFileError(pathErr), 1)
 	default:
 		return text
 	}
-	plain := describeFailure(failed)
+	plain := describeRequestError(reqErr)
 	if verbose {
-		plain += fmt.Sprintf(" [%s", shortened(failed.Request))
-		if failed.Status != 0 {
-			plain += fmt.Sprintf(": status %d", failed.Status)
+		plain += fmt.Sprintf(" [%s", truncate(reqErr.Request))
+		if reqErr.Status != 0 {
+			plain += fmt.Sprintf(": status %d", reqErr.Status)
 		}
 		plain += "]"
 	}
-	return strings.Replace(text, failed.Error(), plain, 1)
+	return strings.Replace(text, reqErr.Error(), plain, 1)
 }
 
-// describeFile says why a file cannot be used.
-func describeFile(e *fs.PathError) string {
+// describeFileError says why a file cannot be used.
+func describeFileError(e *fs.PathError) string {
 	switch {
 	case errors.Is(e, fs.ErrNotExist):
 		return fmt.Sprintf("there is no file or directory %s", e.Path)
@@ -50,16 +50,16 @@ func describeFile(e *fs.PathError) string {
 	return fmt.Sprintf("cannot %s %s: %v", e.Op, e.Path, e.Err)
 }
 
-// describeFailure says why a request failed. The kinds of error that a node writes in front are for programs.
-func describeFailure(e *client.Error) string {
+// describeRequestError says why a request failed. The kinds of error that a node writes in front are for programs.
+func describeRequestError(e *client.Error) string {
 	text := strings.TrimPrefix(e.Detail, httpapi.ErrConflict.Error()+": ")
 	text = strings.TrimPrefix(text, httpapi.ErrNoPeer.Error()+": ")
 	switch {
 	case e.Status == 0:
-		text = describeConnection(e.Err)
+		text = describeConnError(e.Err)
 	case e.Status == http.StatusUnauthorized && strings.HasPrefix(text, "send a token"): // with curl, for example
-		_, right, _ := strings.Cut(text, ": this needs ")
-		text = fmt.Sprintf("this cluster requires a token. Set DHT_TOKEN to one with the permission %s", right)
+		_, permission, _ := strings.Cut(text, ": this needs ")
+		text = fmt.Sprintf("this cluster requires a token. Set DHT_TOKEN to one with the permission %s", permission)
 	case strings.HasPrefix(text, "<"): // a page for browsers
 		text = fmt.Sprintf("a proxy responds with %q: give the address of the node itself with --addr", http.StatusText(e.Status))
 	case strings.Contains(text, "HTTP request to an HTTPS server"): // Go's server says so
@@ -73,8 +73,8 @@ func describeFailure(e *client.Error) string {
 	return text
 }
 
-// describeConnection says why no answer came.
-func describeConnection(err error) string {
+// describeConnError says why no answer came.
+func describeConnError(err error) string {
 	var unknownHost *net.DNSError
 	var untrusted *tls.CertificateVerificationError
 	var dial *net.OpError
@@ -98,9 +98,9 @@ func describeConnection(err error) string {
 
 // httpStatus returns the HTTP status that a request failed with; 0 if a node has not refused it.
 func httpStatus(err error) int {
-	var failed *client.Error
-	if errors.As(err, &failed) {
-		return failed.Status
+	var reqErr *client.Error
+	if errors.As(err, &reqErr) {
+		return reqErr.Status
 	}
 	return 0
 }

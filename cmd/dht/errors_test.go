@@ -10,11 +10,11 @@ import (
 )
 
 // Errors are for people who know neither HTTP nor Go.
-func TestErrorsSayWhatToTypeNext(t *testing.T) {
-	n := serve(t, nil, "--name", "peer1", "--max-value", "1KiB")
+func TestErrorsSuggestNextStep(t *testing.T) {
+	n := startNode(t, nil, "--name", "peer1", "--max-value", "1KiB")
 	tls := httptest.NewTLSServer(http.NotFoundHandler())
 	defer tls.Close()
-	n.at(t, "", "put", "k", "v").expect(t, "put", exitOK, "")
+	n.run(t, "", "put", "k", "v").expect(t, "put", exitOK, "")
 	for _, c := range []struct{ line, says string }{
 		{"get k --addr localhost:1", "If there was a node, restart it"},
 		{"get k --addr https://" + n.address, "this node speaks http, not https"},
@@ -24,18 +24,18 @@ func TestErrorsSayWhatToTypeNext(t *testing.T) {
 		{"put " + strings.Repeat("k", 5000) + " v", "key of 5000 bytes"},
 		{"put k " + strings.Repeat("v", 2000), "--max-value SIZE"},
 	} {
-		got := n.at(t, "", words(c.line)...)
+		got := n.run(t, "", splitArgs(c.line)...)
 		if !strings.Contains(got.stderr, c.says) || strings.Contains(got.stderr, "/db/") || strings.Contains(got.stderr, "status") || len(got.stderr) > 400 {
 			t.Errorf("dht %.60s: got %.600q, want %q and no request", c.line, got.stderr, c.says)
 		}
-		if got := n.at(t, "", append(words(c.line), "--verbose")...); !strings.Contains(got.stderr, "/db/k") || len(got.stderr) > 500 {
+		if got := n.run(t, "", append(splitArgs(c.line), "--verbose")...); !strings.Contains(got.stderr, "/db/k") || len(got.stderr) > 500 {
 			t.Errorf("dht %.60s --verbose: got %.600q, want the request", c.line, got.stderr)
 		}
 	}
 }
 
-func TestErrorsAboutFilesNameTheFile(t *testing.T) {
-	n := served{address: "localhost:1"}
+func TestFileErrorsNameThePath(t *testing.T) {
+	n := testNode{address: "localhost:1"}
 	dir := t.TempDir()
 	for line, want := range map[string]string{
 		"import DIR/none":      "there is no file or directory DIR/none",
@@ -44,24 +44,24 @@ func TestErrorsAboutFilesNameTheFile(t *testing.T) {
 		"backup DIR/none/file": "there is no file or directory DIR/none",
 		"import DIR":           "cannot read DIR: is a directory",
 	} {
-		if got := n.at(t, "", strings.Fields(strings.ReplaceAll(line, "DIR", dir))...); !strings.Contains(got.stderr, strings.ReplaceAll(want, "DIR", dir)) {
+		if got := n.run(t, "", strings.Fields(strings.ReplaceAll(line, "DIR", dir))...); !strings.Contains(got.stderr, strings.ReplaceAll(want, "DIR", dir)) {
 			t.Errorf("dht %s: got %q, want %q", line, got.stderr, want)
 		}
 	}
 }
 
-func TestErrorsOfNodesBeginWithWhatTheyMean(t *testing.T) {
+func TestNodeErrorsOmitKindPrefix(t *testing.T) {
 	tokens := filepath.Join(t.TempDir(), "tokens")
 	if err := os.WriteFile(tokens, []byte("anybody - membership\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	n := serve(t, nil, "--name", "peer1", "--tokens", tokens)
+	n := startNode(t, nil, "--name", "peer1", "--tokens", tokens)
 	for line, want := range map[string]string{
 		"get k":         "dht: this cluster requires a token. Set DHT_TOKEN to one with the permission read:k\n",
 		"forget peer1":  "dht: peer1 is up",
 		"forget nobody": `dht: no peer is named "nobody"`,
 	} {
-		if got := n.at(t, "", words(line)...); got.status != exitError || !strings.HasPrefix(got.stderr, want) {
+		if got := n.run(t, "", splitArgs(line)...); got.status != exitError || !strings.HasPrefix(got.stderr, want) {
 			t.Errorf("dht %s: got exit status %d, %q, want %q", line, got.status, got.stderr, want)
 		}
 	}

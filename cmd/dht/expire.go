@@ -14,7 +14,7 @@ import (
 // expireCommand is for a value that stays the same. dht put --ttl would write it again, and replace what
 // others have written meanwhile.
 func expireCommand(p *program) *cobra.Command {
-	return newKeyFlags(false).ask(p, &cobra.Command{
+	return newKeyFlags(false).keyCommand(p, &cobra.Command{
 		Use:   "expire KEY TIME",
 		Short: "Set or remove the TTL of a key",
 		Example: `dht expire session/7 30m
@@ -26,10 +26,10 @@ dht expire session/7 none               # no expiry`,
 			ttl, err = 0, nil
 		}
 		if err != nil {
-			return fmt.Errorf("%w: %q is not a TTL: give one such as 30s, 15m, 24h or 7d, up to 100 years, or none", errUsage, shortened(rest[0]))
+			return fmt.Errorf("%w: %q is not a TTL: give one such as 30s, 15m, 24h or 7d, up to 100 years, or none", errUsage, truncate(rest[0]))
 		}
 		if err = c.Renew(ctx, key, ttl, client.Condition{}); errors.Is(err, client.ErrCondition) {
-			return p.missing(key)
+			return p.reportMissing(key)
 		}
 		return err
 	})

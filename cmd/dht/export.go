@@ -10,9 +10,9 @@ import (
 
 func exportCommand(p *program) *cobra.Command {
 	var encoded encodedFlag
-	f := newGroup("Flags")
+	f := newFlagGroup("Flags")
 	encoded.addTo(f, "PREFIX")
-	return p.ask(&cobra.Command{
+	return p.clientCommand(&cobra.Command{
 		Use:   "export [PREFIX]",
 		Short: "Print all keys with their values, for dht import",
 		Long: `Print the keys that start with PREFIX, or all keys of the cluster. Each line is a JSON object with a key, its

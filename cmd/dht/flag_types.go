@@ -13,9 +13,9 @@ import (
 	"pipelinedht/httpapi"
 )
 
-// size is a flag's number of bytes: 4096, 64KiB or 64k, 16MiB or 16Mi, 1TiB. MB is refused, because
+// sizeFlag is a flag's number of bytes: 4096, 64KiB or 64k, 16MiB or 16Mi, 1TiB. MB is refused, because
 // it has two meanings: a million bytes, and 1024 times 1024.
-type size int
+type sizeFlag int
 
 // sizeUnits are the suffixes with which sizes are printed, the largest first.
 var sizeUnits = []struct {
@@ -26,11 +26,11 @@ var sizeUnits = []struct {
 // maxSize keeps a size times its unit within an int.
 const maxSize = 1 << 50
 
-// sizeText matches a number, the first letter of its unit, and the rest of the unit.
-var sizeText = regexp.MustCompile(`^(\d+) ?(?:B|([KMGTkmgt])([iI]?[bB]?))?$`)
+// sizePattern matches a number, the first letter of its unit, and the rest of the unit.
+var sizePattern = regexp.MustCompile(`^(\d+) ?(?:B|([KMGTkmgt])([iI]?[bB]?))?$`)
 
 // String implements pflag.Value.
-func (s *size) String() string {
+func (s *sizeFlag) String() string {
 	for _, unit := range sizeUnits {
 		if n := int(*s); n != 0 && n%unit.bytes == 0 {
 			return strconv.Itoa(n/unit.bytes) + unit.suffix
@@ -40,8 +40,8 @@ func (s *size) String() string {
 }
 
 // Set implements pflag.Value.
-func (s *size) Set(text string) error {
-	parts := sizeText.FindStringSubmatch(text)
+func (s *sizeFlag) Set(text string) error {
+	parts := sizePattern.FindStringSubmatch(text)
 	if parts == nil {
 		return errors.New("not a size: give a number of bytes, or one such as 64KiB, 16MiB, 1GiB")
 	}
@@ -56,34 +56,34 @@ func (s *size) Set(text string) error {
 	if err != nil || n > uint64(maxSize)>>shift {
 		return errors.New("too large: give at most 1024TiB")
 	}
-	*s = size(n << shift)
+	*s = sizeFlag(n << shift)
 	return nil
 }
 
 // Type implements pflag.Value.
-func (s *size) Type() string { return "size" }
+func (s *sizeFlag) Type() string { return "size" }
 
-// byteRate is a size per second. It may be written 50MiB/s.
-type byteRate struct{ *size }
+// rateFlag is a size per second. It may be written 50MiB/s.
+type rateFlag struct{ *sizeFlag }
 
 // Set implements pflag.Value.
-func (r byteRate) Set(text string) error { return r.size.Set(strings.TrimSuffix(text, "/s")) }
+func (r rateFlag) Set(text string) error { return r.sizeFlag.Set(strings.TrimSuffix(text, "/s")) }
 
-// timeToLive is a flag with what DHT-TTL may have over HTTP.
-type timeToLive time.Duration
+// ttlFlag is a flag with what DHT-TTL may have over HTTP.
+type ttlFlag time.Duration
 
 // String implements pflag.Value.
-func (t *timeToLive) String() string { return time.Duration(*t).String() }
+func (t *ttlFlag) String() string { return time.Duration(*t).String() }
 
 // Set implements pflag.Value.
-func (t *timeToLive) Set(text string) error {
+func (t *ttlFlag) Set(text string) error {
 	ttl, err := httpapi.ParseTTL(text)
-	*t = timeToLive(ttl)
+	*t = ttlFlag(ttl)
 	return err
 }
 
 // Type implements pflag.Value.
-func (t *timeToLive) Type() string { return "time" }
+func (t *ttlFlag) Type() string { return "time" }
 
 // encodedFlag is the flag --encoded: what names a key, or how keys begin, is percent-encoded.
 type encodedFlag bool
@@ -99,34 +99,34 @@ func (e encodedFlag) decode(text string) (string, error) {
 	}
 	decoded, err := url.PathUnescape(text)
 	if err != nil {
-		return "", fmt.Errorf("%w: %q is not percent-encoded: %w", errUsage, shortened(text), err)
+		return "", fmt.Errorf("%w: %q is not percent-encoded: %w", errUsage, truncate(text), err)
 	}
 	return decoded, nil
 }
 
-// list is a flag with several names or addresses. It may be repeated.
-type list struct {
+// listFlag is a flag with several names or addresses. It may be repeated.
+type listFlag struct {
 	entries []string
-	given   bool // else entries are the default
+	changed bool // else entries are the default
 }
 
 // String implements pflag.Value.
-func (l *list) String() string { return "[" + strings.Join(l.entries, ",") + "]" }
+func (l *listFlag) String() string { return "[" + strings.Join(l.entries, ",") + "]" }
 
 // Set implements pflag.Value.
-func (l *list) Set(text string) error {
-	if !l.given {
-		l.entries, l.given = nil, true
+func (l *listFlag) Set(text string) error {
+	if !l.changed {
+		l.entries, l.changed = nil, true
 	}
-	l.entries = append(l.entries, entriesOf(text)...)
+	l.entries = append(l.entries, splitList(text)...)
 	return nil
 }
 
 // Type implements pflag.Value.
-func (l *list) Type() string { return "stringSlice" }
+func (l *listFlag) Type() string { return "stringSlice" }
 
-// entriesOf splits a list as people write it, or save it in a file: "a:1, b:2", or an entry on each line.
-func entriesOf(text string) []string {
+// splitList splits a list as people write it, or save it in a file: "a:1, b:2", or an entry on each line.
+func splitList(text string) []string {
 	return strings.FieldsFunc(text, func(r rune) bool {
 		const byteOrderMark = '\uFEFF'
 		return unicode.IsSpace(r) || strings.ContainsRune(`,;"`, r) || r == byteOrderMark

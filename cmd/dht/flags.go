@@ -15,12 +15,12 @@ type flagGroup struct {
 	*pflag.FlagSet
 }
 
-func newGroup(title string) flagGroup {
+func newFlagGroup(title string) flagGroup {
 	return flagGroup{title, pflag.NewFlagSet(title, pflag.ContinueOnError)}
 }
 
-// addGroups gives cmd the flags of all groups, and a help that shows them in that order.
-func addGroups(cmd *cobra.Command, groups ...flagGroup) {
+// addFlagGroups gives cmd the flags of all groups, and a help that shows them in that order.
+func addFlagGroups(cmd *cobra.Command, groups ...flagGroup) {
 	for _, g := range groups {
 		cmd.Flags().AddFlagSet(g.FlagSet)
 	}
@@ -31,10 +31,10 @@ func addGroups(cmd *cobra.Command, groups ...flagGroup) {
 	cmd.SetHelpFunc(func(cmd *cobra.Command, _ []string) { printHelp(cmd, groups) })
 }
 
-// refuseEmpty refuses flags with an empty value, as in --data-dir "$DIR" if DIR is not set. The node would
+// rejectEmptyFlags refuses flags with an empty value, as in --data-dir "$DIR" if DIR is not set. The node would
 // keep its data in memory. With an empty --join it would begin a cluster of its own. And dht put with an
 // empty --file would take the value from standard input.
-func refuseEmpty(flags *pflag.FlagSet) error {
+func rejectEmptyFlags(flags *pflag.FlagSet) error {
 	var empty []error
 	flags.Visit(func(f *pflag.Flag) {
 		if value := f.Value.String(); value == "" || value == "[]" {
@@ -47,8 +47,8 @@ func refuseEmpty(flags *pflag.FlagSet) error {
 	return nil
 }
 
-// takesNext reports whether arg is a flag that has its value in the next argument.
-func takesNext(flags *pflag.FlagSet, arg string) bool {
+// takesValue reports whether arg is a flag that has its value in the next argument.
+func takesValue(flags *pflag.FlagSet, arg string) bool {
 	var f *pflag.Flag
 	if name, isLong := strings.CutPrefix(arg, "--"); isLong {
 		f = flags.Lookup(name)

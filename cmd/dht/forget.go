@@ -12,10 +12,10 @@ import (
 )
 
 func forgetCommand(p *program) *cobra.Command {
-	flags := newGroup("Flags")
+	flags := newFlagGroup("Flags")
 	loseData := flags.Bool("lose-data", false, "give up the data that only this node has")
-	as := flags.output()
-	return p.ask(&cobra.Command{
+	outFormat := flags.outputFlag()
+	return p.clientCommand(&cobra.Command{
 		Use:   "forget NAME",
 		Short: "Remove a dead node for good",
 		Long: `Remove the node called NAME from the cluster of the node at --addr. Its process must have ended for good. To
@@ -29,7 +29,7 @@ replica starts empty. First make sure that the node is not still running behind 
 would read stale data there.`,
 		Example: `dht forget peer3`,
 		Args:    operands(1, 1),
-	}, answerTimeout, func(ctx context.Context, c *client.Client, args []string) error {
+	}, defaultTimeout, func(ctx context.Context, c *client.Client, args []string) error {
 		if err := httpapi.CheckName(args[0]); err != nil {
 			return fmt.Errorf("%w: %w", errUsage, err)
 		}
@@ -51,8 +51,8 @@ would read stale data there.`,
 		}
 		if report.Shortfall > 0 {
 			state += fmt.Sprintf(". The other nodes lack about %s for its replicas, so their repair waits: add a node, or free space",
-				shortSize(uint64(report.Shortfall)))
+				formatSize(uint64(report.Shortfall)))
 		}
-		return p.print(*as, report, "%s\n", args[0]+state)
+		return p.print(*outFormat, report, "%s\n", args[0]+state)
 	}, flags)
 }

@@ -7,14 +7,14 @@ import (
 	"testing"
 )
 
-func TestForgetSaysThatTheRepairWaitsForSpace(t *testing.T) {
+func TestForgetReportsSpaceShortfall(t *testing.T) {
 	t.Parallel()
 	member := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		w.Header().Set("DHT-Peer-Gone", "true")
 		w.Header().Set("DHT-Shortfall", "32212254720")
 	}))
 	defer member.Close()
-	got := command(t, "", nil, "forget", "--addr", member.Listener.Addr().String(), "peer3")
+	got := runCLI(t, "", nil, "forget", "--addr", member.Listener.Addr().String(), "peer3")
 	if got.status != exitOK || !strings.Contains(got.stdout, "peer3 is removed. The other nodes lack about 30") {
 		t.Errorf("got %+v", got)
 	}

@@ -16,21 +16,21 @@ import (
 // get is a run of dht get.
 type get struct {
 	*program
-	flags     *keyFlags
-	file      string
-	version   bool
-	recursive bool
-	wait      time.Duration
-	as        *outputForm
+	flags        *keyFlags
+	file         string
+	printVersion bool
+	recursive    bool
+	wait         time.Duration
+	format       *outputFormat
 }
 
 func getCommand(p *program) *cobra.Command {
 	g := get{program: p, flags: newKeyFlags(false)}
 	g.flags.StringVarP(&g.file, "file", "f", "", "`FILE` write the value to this file instead of standard output")
-	g.flags.BoolVar(&g.version, "print-version", false, "print the value's version on standard error, for --if-version")
+	g.flags.BoolVar(&g.printVersion, "print-version", false, "print the value's version on standard error, for --if-version")
 	g.flags.DurationVar(&g.wait, "wait", 0, "`TIME` how long to wait for a value if there is none")
 	g.flags.BoolVarP(&g.recursive, "recursive", "r", false, "print all keys with the prefix KEY, and their values")
-	g.as = g.flags.output()
+	g.format = g.flags.outputFlag()
 	cmd := &cobra.Command{
 		Use:     "get KEY...",
 		Aliases: []string{"cat"},
@@ -47,7 +47,7 @@ dht get job/1/result --wait 5m`,
 	for _, other := range []string{"file", "print-version", "wait"} {
 		cmd.MarkFlagsMutuallyExclusive("recursive", other)
 	}
-	cmd.RunE = p.do(func(cmd *cobra.Command, args []string) error {
+	cmd.RunE = p.runE(func(cmd *cobra.Command, args []string) error {
 		if g.recursive && !cmd.Flags().Changed("timeout") {
 			g.flags.node.timeout = 0 // a listing may be long
 		}
@@ -58,9 +58,9 @@ dht get job/1/result --wait 5m`,
 
 func (g *get) run(ctx context.Context, args []string) error {
 	if g.recursive {
-		return g.flags.node.with(ctx, func(ctx context.Context, c *client.Client) error {
+		return g.flags.node.withClient(ctx, func(ctx context.Context, c *client.Client) error {
 			for _, arg := range args {
-				if err := g.list(ctx, c, "get -r", []string{arg}, g.flags.encoded, *g.as); err != nil {
+				if err := g.list(ctx, c, "get -r", []string{arg}, g.flags.encoded, *g.format); err != nil {
 					return err
 				}
 			}
@@ -77,16 +77,16 @@ func (g *get) run(ctx context.Context, args []string) error {
 	if g.flags.node.timeout > 0 {
 		g.flags.node.timeout += time.Duration(len(keys)) * max(g.wait, 0)
 	}
-	return g.flags.node.with(ctx, func(ctx context.Context, c *client.Client) (missing error) {
+	return g.flags.node.withClient(ctx, func(ctx context.Context, c *client.Client) (missing error) {
 		for _, key := range keys {
 			value, err := g.read(ctx, c, key)
 			switch {
 			case err != nil:
 				return err
 			case !value.Found:
-				missing = g.missing(key)
+				missing = g.reportMissing(key)
 				continue
-			case g.version:
+			case g.printVersion:
 				fmt.Fprintln(g.stderr, value.Version)
 			}
 			if err := g.print(key, &value); err != nil {
@@ -100,7 +100,7 @@ func (g *get) run(ctx context.Context, args []string) error {
 // print prints a value, or writes it into a file.
 func (g *get) print(key string, value *client.Value) (err error) {
 	text := value.Bytes
-	if *g.as == outputJSON {
+	if *g.format == outputJSON {
 		text = jsonLine(&record.Record{
 			Key: key, Value: value.Bytes, Version: uint64(value.Version), Type: value.MediaType, TTL: value.TTL,
 		})
@@ -109,9 +109,9 @@ func (g *get) print(key string, value *client.Value) (err error) {
 		return os.WriteFile(g.file, text, 0o666)
 	}
 	_, err = g.stdout.Write(text)
-	if terminal, ok := g.stdout.(*screen); ok && terminal.last != '\n' { // else the prompt would stand behind the value
-		_, ended := terminal.Write([]byte("\n"))
-		err = errors.Join(err, ended)
+	if terminal, ok := g.stdout.(*terminalWriter); ok && terminal.last != '\n' { // else the prompt would stand behind the value
+		_, newlineErr := terminal.Write([]byte("\n"))
+		err = errors.Join(err, newlineErr)
 	}
 	return err
 }
@@ -122,10 +122,10 @@ func (g *get) read(ctx context.Context, c *client.Client, key string) (client.Va
 	if g.wait <= 0 || err == nil && value.Found {
 		return value, err
 	}
-	g.sayOnTerminal("waiting for a value, for up to %v", g.wait)
-	waiting, cancel := context.WithTimeout(ctx, g.wait)
+	g.noticef("waiting for a value, for up to %v", g.wait)
+	waitCtx, cancel := context.WithTimeout(ctx, g.wait)
 	defer cancel()
-	if value, err := c.Wait(waiting, key, 0); err == nil || waiting.Err() == nil {
+	if value, err := c.Wait(waitCtx, key, 0); err == nil || waitCtx.Err() == nil {
 		return value, err
 	}
 	return c.Get(ctx, key)

@@ -18,50 +18,50 @@ const exitHelp = "Exit status: 0 success; 1 error, no effect but what it names; 
 // helpWidth is the longest line of a help text. A narrow terminal has shorter ones.
 const helpWidth = 100
 
-// page is where the help of a command is printed.
-type page struct {
+// helpWriter is where the help of a command is printed.
+type helpWriter struct {
 	out   io.Writer
 	width int // of its longest line
 }
 
-func newPage(out io.Writer) page {
+func newHelpWriter(out io.Writer) helpWriter {
 	width := helpWidth
-	if columns := columnsOf(out); columns > 0 {
+	if columns := terminalWidth(out); columns > 0 {
 		width = min(width, max(columns-1, 40)) // some terminals begin a new line after the last column
 	}
-	return page{out, width}
+	return helpWriter{out, width}
 }
 
 // section prints a heading and what stands below it.
-func (h page) section(title string, lines ...string) {
-	fmt.Fprintf(h.out, "\n%s:\n", h.fill(0, title))
+func (h helpWriter) section(title string, lines ...string) {
+	fmt.Fprintf(h.out, "\n%s:\n", h.wrap(0, title))
 	for _, line := range lines {
 		fmt.Fprintf(h.out, "  %s\n", line)
 	}
 }
 
-// itemHead is what stands in front of the text of an item in a list or table: "  - ", "  1. ", or "  word  ".
-var itemHead = regexp.MustCompile(`^ +(- |\d+\. |\S.*?  +)?`)
+// itemPrefix is what stands in front of the text of an item in a list or table: "  - ", "  1. ", or "  word  ".
+var itemPrefix = regexp.MustCompile(`^ +(- |\d+\. |\S.*?  +)?`)
 
 // text prints paragraphs, and lists and tables with blanks in front.
-func (h page) text(text string) {
+func (h helpWriter) text(text string) {
 	head, words := "", ""
-	end := func() {
+	flush := func() {
 		if words != "" {
-			fmt.Fprintln(h.out, head+h.fill(len(head), words))
+			fmt.Fprintln(h.out, head+h.wrap(len(head), words))
 		}
 		head, words = "", ""
 	}
 	for line := range strings.SplitSeq(text, "\n") {
-		item := itemHead.FindStringSubmatch(line)
-		isParagraph, isMore := item == nil, item != nil && item[1] == ""
+		item := itemPrefix.FindStringSubmatch(line)
+		isParagraph, isContinuation := item == nil, item != nil && item[1] == ""
 		switch {
 		case line == "":
-			end()
+			flush()
 			fmt.Fprintln(h.out)
 			continue
-		case isParagraph && head != "", !isParagraph && !isMore:
-			end()
+		case isParagraph && head != "", !isParagraph && !isContinuation:
+			flush()
 		}
 		if item != nil {
 			line = line[len(item[0]):]
@@ -71,32 +71,32 @@ func (h page) text(text string) {
 		}
 		words += " " + line
 	}
-	end()
+	flush()
 }
 
-// fill breaks a text that begins in some column into lines. They all begin there.
-func (h page) fill(column int, text string) string {
-	var filled strings.Builder
-	at := column
+// wrap breaks a text that begins in some column into lines. They all begin there.
+func (h helpWriter) wrap(column int, text string) string {
+	var wrapped strings.Builder
+	col := column
 	for i, word := range strings.Fields(text) {
 		switch {
 		case i == 0:
-		case at+1+len(word) > h.width:
-			filled.WriteString("\n" + strings.Repeat(" ", column))
-			at = column
+		case col+1+len(word) > h.width:
+			wrapped.WriteString("\n" + strings.Repeat(" ", column))
+			col = column
 		default:
-			filled.WriteByte(' ')
-			at++
+			wrapped.WriteByte(' ')
+			col++
 		}
-		filled.WriteString(word)
-		at += len(word)
+		wrapped.WriteString(word)
+		col += len(word)
 	}
-	return filled.String()
+	return wrapped.String()
 }
 
 // printHelp prints the help of a command with these flags.
 func printHelp(cmd *cobra.Command, flags []flagGroup) {
-	h := newPage(cmd.OutOrStdout())
+	h := newHelpWriter(cmd.OutOrStdout())
 	if cmd.Long != "" {
 		h.text(strings.TrimSpace(cmd.Long))
 	} else {
@@ -125,7 +125,7 @@ func printHelp(cmd *cobra.Command, flags []flagGroup) {
 }
 
 // commands prints a line for each command below cmd.
-func (h page) commands(cmd *cobra.Command) {
+func (h helpWriter) commands(cmd *cobra.Command) {
 	groups := cmd.Groups()
 	if len(groups) == 0 && cmd.HasAvailableSubCommands() {
 		groups = []*cobra.Group{{Title: "Commands"}}
@@ -135,7 +135,7 @@ func (h page) commands(cmd *cobra.Command) {
 		for _, sub := range cmd.Commands() {
 			if sub.GroupID == group.ID && sub.IsAvailableCommand() {
 				name := fmt.Sprintf("%-11s ", sub.Name())
-				lines = append(lines, name+h.fill(len("  "+name), sub.Short))
+				lines = append(lines, name+h.wrap(len("  "+name), sub.Short))
 			}
 		}
 		h.section(group.Title, lines...)
@@ -150,7 +150,7 @@ const flagColumn = len("--shutdown-timeout TIME")
 //	-p, --port PORT              port for clients and other nodes; 0: any free one (default 9876)
 //
 // A flag's usage begins with the name of its value in backquotes, unless it is a switch.
-func (h page) flags(g flagGroup) {
+func (h helpWriter) flags(g flagGroup) {
 	var lines []string
 	g.SortFlags = false
 	g.VisitAll(func(f *pflag.Flag) {
@@ -164,15 +164,15 @@ func (h page) flags(g flagGroup) {
 		value, usage := pflag.UnquoteUsage(f)
 		name := strings.TrimSpace("--" + f.Name + " " + value)
 		head := fmt.Sprintf("%s%-*s  ", short, flagColumn, name)
-		lines = append(lines, head+h.fill(len("  "+head), strings.TrimPrefix(usage, value+" ")+shownDefault(f)))
+		lines = append(lines, head+h.wrap(len("  "+head), strings.TrimPrefix(usage, value+" ")+defaultSuffix(f)))
 	})
 	if lines != nil {
 		h.section(g.title, lines...)
 	}
 }
 
-// shownDefault returns the note on a flag's default; "" where that is none.
-func shownDefault(f *pflag.Flag) string {
+// defaultSuffix returns the note on a flag's default; "" where that is none.
+func defaultSuffix(f *pflag.Flag) string {
 	switch f.DefValue {
 	case "", "0", "0s", "[]", "false":
 		return ""
@@ -185,17 +185,17 @@ func helpCommand(p *program) *cobra.Command {
 	return &cobra.Command{
 		Use:   "help [COMMAND | WORD]",
 		Short: "Show a command's help, or search the help for a word",
-		RunE: p.do(func(cmd *cobra.Command, args []string) error {
+		RunE: p.runE(func(cmd *cobra.Command, args []string) error {
 			root := cmd.Root()
 			found, rest, err := root.Find(args)
 			if err == nil && len(rest) == 0 {
 				return found.Help()
 			}
 			word := strings.ToLower(strings.TrimSuffix(args[0], "s")) // "locks" finds "lock"
-			has := func(sub *cobra.Command) bool {
+			matches := func(sub *cobra.Command) bool {
 				return strings.Contains(strings.ToLower(strings.Join([]string{sub.Use, sub.Short, sub.Long}, " ")), word)
 			}
-			subs := slices.DeleteFunc(slices.Clone(root.Commands()), func(sub *cobra.Command) bool { return !sub.IsAvailableCommand() || !has(sub) })
+			subs := slices.DeleteFunc(slices.Clone(root.Commands()), func(sub *cobra.Command) bool { return !sub.IsAvailableCommand() || !matches(sub) })
 			if len(subs) == 0 {
 				return fmt.Errorf("%w: %w", errUsage, unknownCommand(root, args[0]))
 			}

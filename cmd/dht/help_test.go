@@ -5,10 +5,10 @@ import (
 	"testing"
 )
 
-func TestHelpFitsTheTerminal(t *testing.T) {
-	n := served{address: "localhost:1"}
+func TestHelpFitsTerminalWidth(t *testing.T) {
+	n := testNode{address: "localhost:1"}
 	for _, line := range []string{"", "serve", "get", "lock", "token", "raft recover", "forget", "verify", "config", "leave"} {
-		got := n.typed(t, "", append(strings.Fields(line), "--help")...)
+		got := n.runOnTerminal(t, "", append(strings.Fields(line), "--help")...)
 		for text := range strings.Lines(got.stdout) {
 			if len(text) > 80 && !strings.Contains(text, "  dht ") && !strings.HasPrefix(text, "Node to talk to") { // a line to copy stays whole
 				t.Errorf("dht %s --help: %d columns: %s", line, len(text), text)
@@ -20,19 +20,19 @@ func TestHelpFitsTheTerminal(t *testing.T) {
 	}
 }
 
-func TestHelpIsFoundByAWord(t *testing.T) {
-	n := served{address: "localhost:1"}
-	if got := n.at(t, "", "help", "locks"); got.status != exitOK || !strings.Contains(got.stdout, "dht lock ") {
+func TestHelpSearchesByWord(t *testing.T) {
+	n := testNode{address: "localhost:1"}
+	if got := n.run(t, "", "help", "locks"); got.status != exitOK || !strings.Contains(got.stdout, "dht lock ") {
 		t.Errorf("dht help locks: got %+v", got)
 	}
-	n.at(t, "", "help", "put").expect(t, "dht help put", exitOK, n.at(t, "", "put", "--help").stdout)
-	if got := n.at(t, "", "help", "nothing of that"); got.status != exitUsage {
+	n.run(t, "", "help", "put").expect(t, "dht help put", exitOK, n.run(t, "", "put", "--help").stdout)
+	if got := n.run(t, "", "help", "nothing of that"); got.status != exitUsage {
 		t.Errorf("a word that is nowhere: got %+v", got)
 	}
 }
 
-func TestTheHelpOfServeFitsAScreen(t *testing.T) {
-	help := command(t, "", nil, "serve", "--help").stdout
+func TestHelpOfServeFitsOneScreen(t *testing.T) {
+	help := runCLI(t, "", nil, "serve", "--help").stdout
 	lines := strings.Split(strings.TrimSpace(help), "\n")
 	if len(lines) > 50 {
 		t.Errorf("%d lines, want at most 50", len(lines))
@@ -50,7 +50,7 @@ func TestTheHelpOfServeFitsAScreen(t *testing.T) {
 	}
 }
 
-func TestEveryCommandsHelpNamesItsFlagsAndTheExitStatuses(t *testing.T) {
+func TestHelpNamesFlagsAndExitStatuses(t *testing.T) {
 	for line, words := range map[string]string{
 		"":             "serve       Run a node",
 		"serve":        "--insecure",
@@ -62,22 +62,22 @@ func TestEveryCommandsHelpNamesItsFlagsAndTheExitStatuses(t *testing.T) {
 		"bench":        "(default 10000, or as many as make 256MiB)",
 		"version":      "dht version",
 	} {
-		got := command(t, "", nil, append(strings.Fields(line), "--help")...)
+		got := runCLI(t, "", nil, append(strings.Fields(line), "--help")...)
 		if got.status != exitOK || !strings.Contains(got.stdout, words) || !strings.Contains(strings.Join(strings.Fields(got.stdout), " "), exitHelp) {
 			t.Errorf("dht %s --help: got exit status %d, no %q or no exit statuses in\n%s", line, got.status, words, got.stdout)
 		}
 	}
 	for _, line := range []string{"backup", "verify", "lock"} { // their work is not over with an answer
-		if got := command(t, "", nil, line, "--help"); strings.Contains(got.stdout, "DHT_TIMEOUT") {
+		if got := runCLI(t, "", nil, line, "--help"); strings.Contains(got.stdout, "DHT_TIMEOUT") {
 			t.Errorf("dht %s --help names DHT_TIMEOUT", line)
 		}
-		got := command(t, "", []string{"DHT_TIMEOUT=soon", "DHT_ADDR=a:b"}, line, "x", "--", "true")
+		got := runCLI(t, "", []string{"DHT_TIMEOUT=soon", "DHT_ADDR=a:b"}, line, "x", "--", "true")
 		if strings.Contains(got.stderr, "DHT_TIMEOUT") {
 			t.Errorf("dht %s heeds DHT_TIMEOUT: %s", line, got.stderr)
 		}
 	}
 	for _, line := range []string{"version", "--version"} {
-		if got := command(t, "", nil, line); got.status != exitOK || got.stdout != "dht "+version()+"\n" {
+		if got := runCLI(t, "", nil, line); got.status != exitOK || got.stdout != "dht "+version()+"\n" {
 			t.Errorf("dht %s: got %+v", line, got)
 		}
 	}

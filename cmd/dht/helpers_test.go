@@ -13,22 +13,22 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// ran is what one command line did.
-type ran struct {
+// cliResult is what one command line did.
+type cliResult struct {
 	status         int
 	stdout, stderr string
 }
 
-// command runs a command line to its end, with an environment of "NAME=value" entries alone.
-func command(t *testing.T, stdin string, environment []string, args ...string) ran {
+// runCLI runs a command line to its end, with an environment of "NAME=value" entries alone.
+func runCLI(t *testing.T, stdin string, environment []string, args ...string) cliResult {
 	t.Helper()
 	var stdout, stderr bytes.Buffer
-	p := &program{stdin: strings.NewReader(stdin), stdout: &stdout, stderr: &stderr, lookup: lookupIn(environment)}
+	p := &program{stdin: strings.NewReader(stdin), stdout: &stdout, stderr: &stderr, lookupEnv: fakeEnv(environment)}
 	status := p.run(t.Context(), args)
-	return ran{status, stdout.String(), stderr.String()}
+	return cliResult{status, stdout.String(), stderr.String()}
 }
 
-func lookupIn(environment []string) func(string) (string, bool) {
+func fakeEnv(environment []string) func(string) (string, bool) {
 	return func(name string) (string, bool) {
 		for _, entry := range environment {
 			if value, ok := strings.CutPrefix(entry, name+"="); ok {
@@ -40,15 +40,15 @@ func lookupIn(environment []string) func(string) (string, bool) {
 }
 
 // expect fails the test unless the command ended with that status and printed exactly that.
-func (r ran) expect(t *testing.T, what string, status int, stdout string) {
+func (r cliResult) expect(t *testing.T, what string, status int, stdout string) {
 	t.Helper()
 	if r.status != status || r.stdout != stdout {
 		t.Errorf("%s: got exit status %d and %q (errors %q), want %d and %q", what, r.status, r.stdout, r.stderr, status, stdout)
 	}
 }
 
-// served is a node that runs in this process, as "dht serve" starts it.
-type served struct {
+// testNode is a node that runs in this process, as "dht serve" starts it.
+type testNode struct {
 	address string
 	stdout  *harness.Buffer
 	stderr  *harness.Buffer
@@ -57,12 +57,12 @@ type served struct {
 
 var startLine = regexp.MustCompile(`serves http://(\S+),`)
 
-// serve starts a node on a free port and waits for its first line.
-func serve(t *testing.T, environment []string, args ...string) *served {
+// startNode starts a node on a free port and waits for its first line.
+func startNode(t *testing.T, environment []string, args ...string) *testNode {
 	t.Helper()
 	ctx, cancel := context.WithCancel(context.Background())
-	s := &served{stdout: new(harness.Buffer), stderr: new(harness.Buffer)}
-	p := &program{stdin: strings.NewReader(""), stdout: s.stdout, stderr: s.stderr, lookup: lookupIn(environment)}
+	s := &testNode{stdout: new(harness.Buffer), stderr: new(harness.Buffer)}
+	p := &program{stdin: strings.NewReader(""), stdout: s.stdout, stderr: s.stderr, lookupEnv: fakeEnv(environment)}
 	ended := make(chan int, 1)
 	go func() { ended <- p.run(ctx, append([]string{"serve", "--port", "0"}, args...)) }()
 	s.stop = sync.OnceValue(func() int {
@@ -87,29 +87,29 @@ func serve(t *testing.T, environment []string, args ...string) *served {
 	}
 }
 
-// at runs a command against the node.
-func (s *served) at(t *testing.T, stdin string, args ...string) ran {
+// run runs a command against the node.
+func (s *testNode) run(t *testing.T, stdin string, args ...string) cliResult {
 	t.Helper()
-	return command(t, stdin, []string{"DHT_ADDR=" + s.address}, args...)
+	return runCLI(t, stdin, []string{"DHT_ADDR=" + s.address}, args...)
 }
 
-// typed runs a command at a terminal. stdin is what its user types.
-func (s *served) typed(t *testing.T, stdin string, args ...string) ran {
+// runOnTerminal runs a command at a terminal. stdin is what its user types.
+func (s *testNode) runOnTerminal(t *testing.T, stdin string, args ...string) cliResult {
 	t.Helper()
 	var stdout, stderr bytes.Buffer
 	p := &program{
-		stdin: &keyboard{strings.NewReader(stdin)}, stdout: &screen{to: &stdout}, stderr: &screen{to: &stderr},
-		lookup: lookupIn([]string{"DHT_ADDR=" + s.address}),
+		stdin: &terminalReader{strings.NewReader(stdin)}, stdout: &terminalWriter{to: &stdout}, stderr: &terminalWriter{to: &stderr},
+		lookupEnv: fakeEnv([]string{"DHT_ADDR=" + s.address}),
 	}
 	status := p.run(t.Context(), args)
-	return ran{status, stdout.String(), stderr.String()}
+	return cliResult{status, stdout.String(), stderr.String()}
 }
 
-// quoted returns a command line for messages.
-func quoted(args []string) string { return fmt.Sprintf("dht %q", args) }
+// commandLine returns a command line for messages.
+func commandLine(args []string) string { return fmt.Sprintf("dht %q", args) }
 
-// words splits a line at blanks outside of single quotes.
-func words(line string) []string {
+// splitArgs splits a line at blanks outside of single quotes.
+func splitArgs(line string) []string {
 	var all []string
 	for i, part := range strings.Split(line, "'") {
 		if i%2 == 1 {
@@ -122,11 +122,11 @@ func words(line string) []string {
 }
 
 // awaitReady waits until the node answers a read.
-func awaitReady(t *testing.T, n *served) {
+func awaitReady(t *testing.T, n *testNode) {
 	t.Helper()
 	deadline := time.Now().Add(20 * time.Second)
 	for time.Now().Before(deadline) {
-		if n.at(t, "", "get", "no such key").status == exitMissing {
+		if n.run(t, "", "get", "no such key").status == exitNotFound {
 			return
 		}
 	}

@@ -15,8 +15,8 @@ import (
 // redisOptions are what may stand behind SET KEY VALUE in Redis, and the flags for it.
 var redisOptions = map[string]string{"EX": "--ttl 30s", "PX": "--ttl 30s", "NX": "--if-absent", "XX": "--if-present"}
 
-// elsewhere says what to type here instead of a command of Redis, etcd, Consul or a shell.
-var elsewhere = map[string]string{
+// foreignCommands says what to type here instead of a command of Redis, etcd, Consul or a shell.
+var foreignCommands = map[string]string{
 	"ttl":       "dht get KEY -o json shows the TTL in seconds",
 	"pexpire":   "dht expire KEY 30s",
 	"persist":   "dht expire KEY none",
@@ -53,8 +53,8 @@ var elsewhere = map[string]string{
 // unknownCommand returns the error for a command that does not exist below parent, with what its user may
 // have meant.
 func unknownCommand(parent *cobra.Command, name string) error {
-	text := fmt.Sprintf("there is no command %q", shortened(name))
-	if instead := elsewhere[strings.ToLower(name)]; instead != "" {
+	text := fmt.Sprintf("there is no command %q", truncate(name))
+	if instead := foreignCommands[strings.ToLower(name)]; instead != "" {
 		return fmt.Errorf("%s. Here it is: %s", text, instead)
 	}
 	var names []string
@@ -63,54 +63,54 @@ func unknownCommand(parent *cobra.Command, name string) error {
 			names = append(append(names, cmd.Name()), cmd.Aliases...)
 		}
 	}
-	if near := nearest(strings.ToLower(name), names); near != "" {
+	if near := closestName(strings.ToLower(name), names); near != "" {
 		text += fmt.Sprintf(": do you mean %s %s?", parent.CommandPath(), near)
 	}
 	return errors.New(text)
 }
 
-// nearest returns the name that is most like a mistyped one; "" if none is. cobra compares names of commands,
+// closestName returns the name that is most like a mistyped one; "" if none is. cobra compares names of commands,
 // so it gets commands with these names.
-func nearest(typed string, names []string) string {
-	like := new(cobra.Command)
+func closestName(typed string, names []string) string {
+	parent := new(cobra.Command)
 	for _, name := range names {
-		like.AddCommand(&cobra.Command{Use: name, Run: func(*cobra.Command, []string) {}})
+		parent.AddCommand(&cobra.Command{Use: name, Run: func(*cobra.Command, []string) {}})
 	}
-	for wrong := range min(3, len(typed)) {
-		like.SuggestionsMinimumDistance = wrong // letters that are wrong
-		if found := like.SuggestionsFor(typed); len(found) > 0 {
+	for distance := range min(3, len(typed)) {
+		parent.SuggestionsMinimumDistance = distance // letters that are wrong
+		if found := parent.SuggestionsFor(typed); len(found) > 0 {
 			return found[0]
 		}
 	}
 	return ""
 }
 
-// commandsForAll are what to type where a command with an empty prefix is another one.
-var commandsForAll = map[string]string{
+// emptyPrefixCommands are what to type where a command with an empty prefix is another one.
+var emptyPrefixCommands = map[string]string{
 	"del -r": "del --all", "get -r": "get -r ''", "watch --prefix": "watch",
 	"backup FILE --prefix": "backup FILE", "restore FILE --prefix": "restore FILE",
 }
 
-// explainStar says what to type if a star was meant as a pattern, as in Redis. Keys may have a star, so call
+// hintGlob says what to type if a star was meant as a pattern, as in Redis. Keys may have a star, so call
 // it only if there is no such key. command takes a prefix.
-func (p *program) explainStar(typed, command string) {
+func (p *program) hintGlob(typed, command string) {
 	prefix, _, hasStar := strings.Cut(typed, "*")
 	if !hasStar {
 		return
 	}
 	switch {
 	case prefix == "":
-		command = cmp.Or(commandsForAll[command], command)
+		command = cmp.Or(emptyPrefixCommands[command], command)
 	case strings.HasSuffix(command, "--prefix"): // the value of a flag
 		command += " " + shell.Quote(prefix)
 	default:
 		command += " " + shell.Operand(prefix)
 	}
-	fmt.Fprintf(&screen{to: p.stderr}, "dht: a star is an ordinary character here. Type: dht %s\n", command)
+	fmt.Fprintf(&terminalWriter{to: p.stderr}, "dht: a star is an ordinary character here. Type: dht %s\n", command)
 }
 
-// explainDashes says how to give a command what begins with '-' and is no flag, if args have such a thing.
-func (p *program) explainDashes(cmd *cobra.Command, args []string) {
+// hintDashes says how to give a command what begins with '-' and is no flag, if args have such a thing.
+func (p *program) hintDashes(cmd *cobra.Command, args []string) {
 	_, operands, _ := strings.Cut(cmd.Use, " ")
 	dashed := slices.ContainsFunc(args, func(arg string) bool { return strings.HasPrefix(arg, "-") && arg != "-" })
 	if dashed && operands != "" && operands[0] != '-' {

@@ -20,36 +20,36 @@ import (
 	"pipelinedht/httpapi/record/lines"
 )
 
-// importing is a run of dht import.
-type importing struct {
+// importer is a run of dht import.
+type importer struct {
 	in    *bufio.Reader
-	count *counter // of answers, and of lines that cannot be sent
+	count *keyCounter // of answers, and of lines that cannot be sent
 
-	read     int   // lines
-	sent     []int // the lines that were sent and are not answered yet
-	answered int   // the last line that was
-	unparsed bool  // a line was not a record
-	readErr  error
+	linesRead  int   // lines
+	pending    []int // the lines that were sent and are not answered yet
+	lastAcked  int   // the last line that was
+	sawInvalid bool  // a line was not a record
+	readErr    error
 }
 
 // maxKeyBytes is the longest key that any release has stored.
 const maxKeyBytes = 64 << 10
 
-// lookAhead is how far an import looks for a record behind a first line that is none.
-const lookAhead = 64 << 10
+// lookaheadBytes is how far an import looks for a record behind a first line that is none.
+const lookaheadBytes = 64 << 10
 
 // These make records of objects and tables that people have. They say what the key is.
 const (
-	ownArray = `jq -c '.[] | {key: "people/\(.id)", value: tojson}' FILE | dht import -`
-	ownLines = `jq -c '{key: "people/\(.id)", value: tojson}' FILE | dht import -`
-	ownTable = `python3 -c 'import csv,json;[print(json.dumps({"key": "people/"+row["id"], "value": json.dumps(row)})) ` +
+	convertArrayCommand = `jq -c '.[] | {key: "people/\(.id)", value: tojson}' FILE | dht import -`
+	convertLinesCommand = `jq -c '{key: "people/\(.id)", value: tojson}' FILE | dht import -`
+	convertCSVCommand   = `python3 -c 'import csv,json;[print(json.dumps({"key": "people/"+row["id"], "value": json.dumps(row)})) ` +
 		`for row in csv.DictReader(open("FILE", encoding="utf-8-sig", newline=""))]' | dht import -`
 )
 
 func importCommand(p *program) *cobra.Command {
-	f := newGroup("Flags")
-	as := f.output()
-	return p.ask(&cobra.Command{
+	f := newFlagGroup("Flags")
+	outFormat := f.outputFlag()
+	return p.clientCommand(&cobra.Command{
 		Use:   "import FILE",
 		Short: "Write keys from JSON lines, as dht export prints them",
 		Long: `Write the keys in FILE into the cluster. If FILE is '-', they come from standard input. Each line is a JSON
@@ -58,47 +58,47 @@ object, as dht export prints it. With "op":"delete" it deletes the key.
 If a line fails, the command says why and continues. A JSON array, indented JSON and CSV are refused whole. A line has
 at most 193 MiB. You can run an interrupted import again.`,
 		Example: "dht import users.ndjson\n" +
-			"# an array of your own objects, with the field id as the key:\n" + ownArray + "\n" +
-			"# a table (CSV) with the column id:\n" + ownTable,
+			"# an array of your own objects, with the field id as the key:\n" + convertArrayCommand + "\n" +
+			"# a table (CSV) with the column id:\n" + convertCSVCommand,
 		Args: operands(1, 1),
 	}, 0, func(ctx context.Context, c *client.Client, args []string) error {
-		in, err := p.open(args[0], "a record on each line")
+		in, err := p.openInput(args[0], "a record on each line")
 		if err != nil {
 			return err
 		}
 		defer in.Close()
-		i := &importing{in: bufio.NewReaderSize(in, lookAhead), count: p.newCounter()}
-		if i.count.share = shareRead(in); args[0] == "-" {
-			i.count.share = shareRead(p.stdin)
+		i := &importer{in: bufio.NewReaderSize(in, lookaheadBytes), count: p.newKeyCounter()}
+		if i.count.fraction = fractionRead(in); args[0] == "-" {
+			i.count.fraction = fractionRead(p.stdin)
 		}
-		if err := i.refuseCompressed(); err != nil {
+		if err := i.rejectCompressed(); err != nil {
 			return err
 		}
 		err = i.run(ctx, c)
-		i.count.progress.end()
+		i.count.progress.clear()
 		switch {
 		case errors.Is(err, record.ErrNotLines):
-			return fmt.Errorf("nothing was written: line %d: %w", i.read, err)
+			return fmt.Errorf("nothing was written: line %d: %w", i.linesRead, err)
 		case errors.Is(err, lines.ErrTooLong):
 			return fmt.Errorf("line %d: %w. Each record needs a line of its own. %s before it done, %d failed; "+
-				"to resume after it: tail -n +%d FILE | dht import -", i.read+1, err,
-				english.Count(i.count.keys-i.count.failed, "line", "lines"), i.count.failed, i.read+2)
+				"to resume after it: tail -n +%d FILE | dht import -", i.linesRead+1, err,
+				english.Count(i.count.keys-i.count.failed, "line", "lines"), i.count.failed, i.linesRead+2)
 		case err != nil:
 			return fmt.Errorf("%w; all lines up to %d are done: run this again, or resume after them with tail -n +%d",
-				err, i.answered, i.answered+1)
+				err, i.lastAcked, i.lastAcked+1)
 		}
-		if i.answered == 0 && i.unparsed {
-			fmt.Fprintf(p.stderr, "dht: to import objects of your own, say what the key is:\n  %s\n", ownLines)
+		if i.lastAcked == 0 && i.sawInvalid {
+			fmt.Fprintf(p.stderr, "dht: to import objects of your own, say what the key is:\n  %s\n", convertLinesCommand)
 		}
 		done := i.count.keys - i.count.failed
-		err = p.print(*as, map[string]int{"done": done, "failed": i.count.failed},
+		err = p.print(*outFormat, map[string]int{"done": done, "failed": i.count.failed},
 			"%s done, %d failed\n", english.Count(done, "line", "lines"), i.count.failed)
-		return errors.Join(err, i.count.status())
+		return errors.Join(err, i.count.err())
 	}, f)
 }
 
-// refuseCompressed returns an error if the lines are compressed. It names the command that takes them.
-func (i *importing) refuseCompressed() error {
+// rejectCompressed returns an error if the lines are compressed. It names the command that takes them.
+func (i *importer) rejectCompressed() error {
 	for magic, command := range map[string]string{
 		"\x28\xb5\x2f\xfd": "dht restore FILE, if dht backup has written it, or zstd -dc FILE | dht import -",
 		"\x1f\x8b":         "gzip -dc FILE | dht import -",
@@ -110,18 +110,18 @@ func (i *importing) refuseCompressed() error {
 	return nil
 }
 
-// refuseFormat returns an error if a first line that is not a record shows that the whole file has another
+// rejectOtherFormat returns an error if a first line that is not a record shows that the whole file has another
 // format. The error says how to make records of it. After a title or a comment the result is nil.
-func (i *importing) refuseFormat(line []byte, invalid error) error {
+func (i *importer) rejectOtherFormat(line []byte, parseErr error) error {
 	start, _ := utf8.DecodeRune(bytes.TrimLeft(line, "\uFEFF \t\""))
 	switch {
-	case errors.Is(invalid, record.ErrNotLines) && start == '[':
-		return fmt.Errorf("%w\nIf its objects have no \"key\" and \"value\", say what the key is:\n  %s", invalid, ownArray)
-	case errors.Is(invalid, record.ErrNotLines):
-		return invalid
+	case errors.Is(parseErr, record.ErrNotLines) && start == '[':
+		return fmt.Errorf("%w\nIf its objects have no \"key\" and \"value\", say what the key is:\n  %s", parseErr, convertArrayCommand)
+	case errors.Is(parseErr, record.ErrNotLines):
+		return parseErr
 	case unicode.IsLetter(start) || unicode.IsDigit(start):
-		if rest, _ := i.in.Peek(lookAhead); !recordStart.Match(rest) { // less at the end of the file
-			return fmt.Errorf("%w\nIf this is a table (CSV), say which column is the key:\n  %s", record.ErrNotLines, ownTable)
+		if rest, _ := i.in.Peek(lookaheadBytes); !recordStart.Match(rest) { // less at the end of the file
+			return fmt.Errorf("%w\nIf this is a table (CSV), say which column is the key:\n  %s", record.ErrNotLines, convertCSVCommand)
 		}
 	}
 	return nil
@@ -130,50 +130,50 @@ func (i *importing) refuseFormat(line []byte, invalid error) error {
 var recordStart = regexp.MustCompile(`(?m)^[\s\x{FEFF}]*\{`)
 
 // run sends all lines. After an error some were not tried, or it is unknown whether they took effect.
-func (i *importing) run(ctx context.Context, c *client.Client) error {
-	for a, err := range c.Batch(ctx, i.operations) {
+func (i *importer) run(ctx context.Context, c *client.Client) error {
+	for result, err := range c.Batch(ctx, i.operations) {
 		if err != nil {
 			return err
 		}
-		i.answered, i.sent = i.sent[0], i.sent[1:]
+		i.lastAcked, i.pending = i.pending[0], i.pending[1:]
 		i.count.add()
-		if a.Status != http.StatusOK {
-			i.count.fail(fmt.Sprint("line ", i.answered), a.Detail)
+		if result.Status != http.StatusOK {
+			i.count.fail(fmt.Sprint("line ", i.lastAcked), result.Detail)
 		}
 	}
 	return i.readErr
 }
 
 // operations yields what the lines say.
-func (i *importing) operations(yield func(record.Operation) bool) {
+func (i *importer) operations(yield func(record.Operation) bool) {
 	for i.readErr == nil {
 		line, err := lines.Read(i.in)
 		if err != nil && err != io.EOF {
 			i.readErr = err
 			return
 		}
-		if i.read++; len(bytes.TrimSpace(line)) > 0 {
-			o, invalid := record.ParseOperation(line)
-			if isFirst := i.count.keys == 0 && i.answered == 0 && len(i.sent) == 0; isFirst && invalid != nil {
-				i.readErr = i.refuseFormat(line, invalid)
+		if i.linesRead++; len(bytes.TrimSpace(line)) > 0 {
+			op, parseErr := record.ParseOperation(line)
+			if isFirst := i.count.keys == 0 && i.lastAcked == 0 && len(i.pending) == 0; isFirst && parseErr != nil {
+				i.readErr = i.rejectOtherFormat(line, parseErr)
 			}
 			switch {
 			case i.readErr != nil:
 				return
-			case len(o.Key) > maxKeyBytes || len(o.Value) > maxValueBytes: // sending it would take several times its size
+			case len(op.Key) > maxKeyBytes || len(op.Value) > maxValueBytes: // sending it would take several times its size
 				i.count.add()
-				i.count.fail(fmt.Sprint("line ", i.read),
-					fmt.Sprintf("key of %d bytes, value of %d bytes: no node accepts a record that large", len(o.Key), len(o.Value)))
-			case invalid != nil:
-				i.unparsed = true
+				i.count.fail(fmt.Sprint("line ", i.linesRead),
+					fmt.Sprintf("key of %d bytes, value of %d bytes: no node accepts a record that large", len(op.Key), len(op.Value)))
+			case parseErr != nil:
+				i.sawInvalid = true
 				i.count.add()
-				i.count.fail(fmt.Sprint("line ", i.read), invalid.Error())
-			case !o.IsOfNoKey():
-				if o.Op == "" && o.Event == "delete" {
-					o.Op = "delete"
+				i.count.fail(fmt.Sprint("line ", i.linesRead), parseErr.Error())
+			case !op.IsOfNoKey():
+				if op.Op == "" && op.Event == "delete" {
+					op.Op = "delete"
 				}
-				i.sent = append(i.sent, i.read)
-				if !yield(o) {
+				i.pending = append(i.pending, i.linesRead)
+				if !yield(op) {
 					return
 				}
 			}

@@ -13,9 +13,9 @@ import (
 )
 
 func joinCommand(p *program) *cobra.Command {
-	flags := newGroup("Flags")
-	as := flags.output()
-	return p.ask(&cobra.Command{
+	flags := newFlagGroup("Flags")
+	outFormat := flags.outputFlag()
+	return p.clientCommand(&cobra.Command{
 		Use:   "join HOST:PORT...",
 		Short: "Move a node into another cluster",
 		Long: `Make the node at --addr join the cluster of the first peer that responds. The node leaves its current cluster, and
@@ -24,18 +24,18 @@ its keys are merged into the new one. The command returns when rebalancing is do
 		Args:    operands(1, -1),
 	}, 0, func(ctx context.Context, c *client.Client, peers []string) error {
 		for i, entry := range peers {
-			contact, err := joinContact(entry)
+			contact, err := parseJoinContact(entry)
 			if err != nil {
 				return fmt.Errorf("%w: %w", errUsage, err)
 			}
 			peers[i] = cmp.Or(contact.Name, "peer") + ":" + contact.Address // the node asks for names itself
 		}
-		p.sayOnTerminal("waiting until rebalancing is done")
+		p.noticef("waiting until rebalancing is done")
 		report, err := c.Join(ctx, peers)
 		switch {
 		case err != nil:
 			return err
-		case *as == outputJSON:
+		case *outFormat == outputJSON:
 			return p.printJSON(report)
 		case report.AlreadyMember:
 			fmt.Fprintln(p.stdout, "the node is a member of that cluster already")
@@ -53,8 +53,8 @@ its keys are merged into the new one. The command returns when rebalancing is do
 	}, flags)
 }
 
-// joinContact reads an entry of --join: host:port, or name:host:port as in a join list.
-func joinContact(entry string) (httpapi.Contact, error) {
+// parseJoinContact reads an entry of --join: host:port, or name:host:port as in a join list.
+func parseJoinContact(entry string) (httpapi.Contact, error) {
 	if err := httpapi.CheckAddress(entry); err == nil {
 		return httpapi.Contact{Address: entry}, nil
 	}

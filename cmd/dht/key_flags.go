@@ -15,17 +15,17 @@ type keyFlags struct {
 	node    remote
 	encoded encodedFlag
 	// Conditions of a write.
-	absent, present bool
-	version         uint64
+	ifAbsent, ifPresent bool
+	ifVersion           uint64
 }
 
 func newKeyFlags(writes bool) *keyFlags {
-	f := &keyFlags{flagGroup: newGroup("Flags")}
+	f := &keyFlags{flagGroup: newFlagGroup("Flags")}
 	f.encoded.addTo(f.flagGroup, "KEY")
 	if writes {
-		f.BoolVar(&f.absent, "if-absent", false, "only if the key has no value")
-		f.BoolVar(&f.present, "if-present", false, "only if the key has a value")
-		f.Uint64Var(&f.version, "if-version", 0,
+		f.BoolVar(&f.ifAbsent, "if-absent", false, "only if the key has no value")
+		f.BoolVar(&f.ifPresent, "if-present", false, "only if the key has a value")
+		f.Uint64Var(&f.ifVersion, "if-version", 0,
 			"`VERSION` compare-and-swap: only if the value has this version; see --print-version")
 	}
 	return f
@@ -33,19 +33,19 @@ func newKeyFlags(writes bool) *keyFlags {
 
 // addTo gives cmd the flags, when all of them are defined.
 func (f *keyFlags) addTo(cmd *cobra.Command, p *program) {
-	addGroups(cmd, f.flagGroup, f.node.group(answerTimeout))
-	p.complete(cmd, &f.node)
+	addFlagGroups(cmd, f.flagGroup, f.node.flags(defaultTimeout))
+	p.registerCompletion(cmd, &f.node)
 	if f.Lookup("if-absent") != nil {
 		cmd.MarkFlagsMutuallyExclusive("if-absent", "if-present", "if-version")
 	}
 }
 
-// ask completes a command that asks a node about one key. body is what the command does, with the operands
+// keyCommand completes a command that asks a node about one key. body is what the command does, with the operands
 // behind the key.
-func (f *keyFlags) ask(
+func (f *keyFlags) keyCommand(
 	p *program, cmd *cobra.Command, body func(ctx context.Context, c *client.Client, key string, rest []string) error,
 ) *cobra.Command {
-	return p.ask(cmd, answerTimeout, func(ctx context.Context, c *client.Client, args []string) error {
+	return p.clientCommand(cmd, defaultTimeout, func(ctx context.Context, c *client.Client, args []string) error {
 		key, err := f.key(args[0])
 		if err != nil {
 			return err
@@ -56,7 +56,7 @@ func (f *keyFlags) ask(
 
 // key returns the key that arg names. It checks the conditions, too.
 func (f *keyFlags) key(arg string) (string, error) {
-	if version := f.Lookup("if-version"); version != nil && version.Changed && f.version == 0 {
+	if version := f.Lookup("if-version"); version != nil && version.Changed && f.ifVersion == 0 {
 		return "", fmt.Errorf("%w: --if-version 0: no value has this version; for a key without a value, use --if-absent", errUsage)
 	}
 	key, err := f.encoded.decode(arg)
@@ -80,12 +80,12 @@ func (f *keyFlags) keys(args []string) ([]string, error) {
 }
 
 func (f *keyFlags) condition() client.Condition {
-	return client.Condition{IfAbsent: f.absent, IfPresent: f.present, IfVersion: client.Version(f.version)}
+	return client.Condition{IfAbsent: f.ifAbsent, IfPresent: f.ifPresent, IfVersion: client.Version(f.ifVersion)}
 }
 
-// missing reports that key has no value, with the exit status for it.
-func (p *program) missing(key string) error {
-	fmt.Fprintf(p.stderr, "dht: the key %q has no value\n", shortened(key))
-	p.explainStar(key, "get -r")
-	return exitStatus(exitMissing)
+// reportMissing reports that key has no value, with the exit status for it.
+func (p *program) reportMissing(key string) error {
+	fmt.Fprintf(p.stderr, "dht: the key %q has no value\n", truncate(key))
+	p.hintGlob(key, "get -r")
+	return exitStatus(exitNotFound)
 }

@@ -12,11 +12,11 @@ import (
 
 func keysCommand(p *program) *cobra.Command {
 	var encoded encodedFlag
-	f := newGroup("Flags")
+	f := newFlagGroup("Flags")
 	encoded.addTo(f, "PREFIX")
 	local := f.Bool("local", false, "list only the keys for which this node is primary, unordered")
-	as := f.output()
-	return p.ask(&cobra.Command{
+	outFormat := f.outputFlag()
+	return p.clientCommand(&cobra.Command{
 		Use:     "keys [PREFIX]",
 		Aliases: []string{"ls"},
 		Short:   "List the keys of the cluster, or those with a prefix",
@@ -27,12 +27,12 @@ dht keys users/ -o json`,
 		Args: operands(0, 1),
 	}, 0, func(ctx context.Context, c *client.Client, args []string) error {
 		if !*local {
-			return p.list(ctx, c, "keys", args, encoded, *as)
+			return p.list(ctx, c, "keys", args, encoded, *outFormat)
 		}
 		if len(args) > 0 {
 			return fmt.Errorf("%w: --local lists all keys of the node: leave PREFIX out", errUsage)
 		}
-		_, err := p.printRecords(*as, func(yield func(record.Record, error) bool) {
+		_, err := p.printRecords(*outFormat, func(yield func(record.Record, error) bool) {
 			for key, err := range c.Keys(ctx) {
 				if !yield(record.Record{Key: key}, err) {
 					return

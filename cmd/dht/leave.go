@@ -17,10 +17,10 @@ import (
 )
 
 func leaveCommand(p *program) *cobra.Command {
-	flags := newGroup("Flags")
+	flags := newFlagGroup("Flags")
 	alone := flags.Bool("alone", false, "keep using the node standalone: it becomes ready for clients")
 	cancel := flags.Bool("cancel", false, "take back a leave that is under way")
-	return p.ask(&cobra.Command{
+	return p.clientCommand(&cobra.Command{
 		Use:   "leave [NAME]",
 		Short: "Decommission a node: it hands off its data and leaves",
 		Long: `Decommission the node called NAME, or the node at --addr. The command returns when the other nodes have all data.
@@ -39,14 +39,14 @@ dht leave --cancel peer3`,
 			return fmt.Errorf("%w: give --cancel or --alone, not both", errUsage)
 		}
 		if len(args) > 0 {
-			if c, err = nodeCalled(ctx, c, args[0], *cancel); err != nil {
+			if c, err = clientForNode(ctx, c, args[0], *cancel); err != nil {
 				return err
 			}
 		}
 		if *cancel {
 			return p.cancelLeave(ctx, c)
 		}
-		p.sayOnTerminal("waiting until the other nodes have all data")
+		p.noticef("waiting until the other nodes have all data")
 		defer p.reportStalls(ctx, c)()
 		if *alone {
 			return c.StandAlone(ctx)
@@ -60,7 +60,7 @@ func (p *program) cancelLeave(ctx context.Context, c *client.Client) error {
 	if err := c.CancelLeave(ctx); err != nil {
 		return err
 	}
-	ctx, cancel := context.WithTimeout(ctx, answerTimeout)
+	ctx, cancel := context.WithTimeout(ctx, defaultTimeout)
 	defer cancel()
 	name := "the node" // the cancel has worked, even if the next request fails
 	if names, err := c.Peers(ctx); err == nil && len(names) > 0 {
@@ -70,8 +70,8 @@ func (p *program) cancelLeave(ctx context.Context, c *client.Client) error {
 	return err
 }
 
-// stallPoll is how often dht leave asks the node whether its leave has stalled.
-const stallPoll = time.Second
+// stallPollInterval is how often dht leave asks the node whether its leave has stalled.
+const stallPollInterval = time.Second
 
 // reportStalls tells the user each time that the node's leave begins to wait for space, until stop is called.
 func (p *program) reportStalls(ctx context.Context, c *client.Client) (stop func()) {
@@ -80,7 +80,7 @@ func (p *program) reportStalls(ctx context.Context, c *client.Client) (stop func
 	polling.Go(func() {
 		for wasStalled := false; ; {
 			select {
-			case <-time.After(stallPoll):
+			case <-time.After(stallPollInterval):
 			case <-ctx.Done():
 				return
 			}
@@ -88,9 +88,9 @@ func (p *program) reportStalls(ctx context.Context, c *client.Client) (stop func
 			if !ok || notReady.Status == 0 {
 				continue
 			}
-			_, why, stalled := strings.Cut(strings.TrimSuffix(notReady.Detail, "; try again"), node.LeaveStalled)
+			_, reason, stalled := strings.Cut(strings.TrimSuffix(notReady.Detail, "; try again"), node.LeaveStalled)
 			if stalled && !wasStalled {
-				fmt.Fprintln(&screen{to: p.stderr}, "dht:", node.LeaveStalled+why)
+				fmt.Fprintln(&terminalWriter{to: p.stderr}, "dht:", node.LeaveStalled+reason)
 			}
 			wasStalled = stalled
 		}
@@ -101,9 +101,9 @@ func (p *program) reportStalls(ctx context.Context, c *client.Client) (stop func
 	}
 }
 
-// nodeCalled returns a client for another node of the cluster, by its name. cancel says that its leave is to be
+// clientForNode returns a client for another node of the cluster, by its name. cancel says that its leave is to be
 // cancelled, so the errors give other advice.
-func nodeCalled(ctx context.Context, c *client.Client, name string, cancel bool) (*client.Client, error) {
+func clientForNode(ctx context.Context, c *client.Client, name string, cancel bool) (*client.Client, error) {
 	ring, err := c.Ring(ctx)
 	if err != nil {
 		return nil, err

@@ -9,7 +9,7 @@ import (
 	"pipelinedht/cmd/internal/node"
 )
 
-func TestALeaveThatWaitsTellsOfItsStall(t *testing.T) {
+func TestLeaveReportsStallOnce(t *testing.T) {
 	t.Parallel()
 	const stall = node.LeaveStalled + ": take it back: dht leave --cancel peer1"
 	polled := make(chan struct{}, 10)
@@ -24,13 +24,13 @@ func TestALeaveThatWaitsTellsOfItsStall(t *testing.T) {
 		http.Error(w, "conflict: the leave was cancelled", http.StatusConflict)
 	}))
 	defer leaver.Close()
-	got := command(t, "", nil, "leave", "--addr", leaver.Listener.Addr().String())
+	got := runCLI(t, "", nil, "leave", "--addr", leaver.Listener.Addr().String())
 	if got.status != exitError || strings.Count(got.stderr, "dht: "+stall+"\n") != 1 || !strings.Contains(got.stderr, "was cancelled") {
 		t.Errorf("got %+v, want the stall once, and then the cancel", got)
 	}
 }
 
-func TestACancelNamesTheNodeThatStays(t *testing.T) {
+func TestLeaveCancelNamesNode(t *testing.T) {
 	t.Parallel()
 	leaver := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path == "/dht/peers" {
@@ -39,6 +39,6 @@ func TestACancelNamesTheNodeThatStays(t *testing.T) {
 		}
 	}))
 	defer leaver.Close()
-	got := command(t, "", nil, "leave", "--cancel", "--addr", leaver.Listener.Addr().String())
+	got := runCLI(t, "", nil, "leave", "--cancel", "--addr", leaver.Listener.Addr().String())
 	got.expect(t, "a cancel", exitOK, "the leave is cancelled: peer3 stays, and its replicas move back in the background\n")
 }

@@ -14,23 +14,23 @@ import (
 
 // list prints the keys of the cluster that begin with the argument, if there is one. command is for messages.
 // Only dht keys lists no values.
-func (p *program) list(ctx context.Context, c *client.Client, command string, args []string, encoded encodedFlag, as outputForm) (err error) {
+func (p *program) list(ctx context.Context, c *client.Client, command string, args []string, encoded encodedFlag, outFormat outputFormat) (err error) {
 	l := client.Listing{Values: command != "keys"}
 	if len(args) > 0 {
 		if l.Prefix, err = encoded.decode(args[0]); err != nil {
 			return err
 		}
 	}
-	printed, err := p.printRecords(as, c.List(ctx, l))
+	printed, err := p.printRecords(outFormat, c.List(ctx, l))
 	if err == nil && printed == 0 {
-		p.sayOnTerminal("no key starts with %q", shortened(l.Prefix))
-		p.explainStar(l.Prefix, command)
+		p.noticef("no key starts with %q", truncate(l.Prefix))
+		p.hintGlob(l.Prefix, command)
 	}
-	return advisePrefix(err, l.Prefix, command)
+	return withPrefixHint(err, l.Prefix, command)
 }
 
-// advisePrefix adds advice to the error of a client that may not read all keys.
-func advisePrefix(err error, prefix, command string) error {
+// withPrefixHint adds advice to the error of a client that may not read all keys.
+func withPrefixHint(err error, prefix, command string) error {
 	if httpStatus(err) == http.StatusForbidden && prefix == "" {
 		return fmt.Errorf("%w. Give a prefix that you may read, as in: dht %s users/", err, command)
 	}
@@ -38,17 +38,17 @@ func advisePrefix(err error, prefix, command string) error {
 }
 
 // printRecords prints a line for each record, and returns how many there were.
-func (p *program) printRecords(as outputForm, records iter.Seq2[record.Record, error]) (printed int, err error) {
-	count := p.newCounter()
+func (p *program) printRecords(outFormat outputFormat, records iter.Seq2[record.Record, error]) (printed int, err error) {
+	count := p.newKeyCounter()
 	count.progress.terminal = count.progress.terminal && !isTerminal(p.stdout) // which shows the lines themselves
-	defer count.progress.end()
+	defer count.progress.clear()
 	out := bufio.NewWriter(p.stdout)
 	for r, err := range records {
 		if err != nil {
 			out.Flush() // the listing's error is the one to report
 			return count.keys, err
 		}
-		if as == outputJSON {
+		if outFormat == outputJSON {
 			r.Write(out)
 		} else {
 			line := httpapi.AppendLine(out.AvailableBuffer(), []byte(r.Key))

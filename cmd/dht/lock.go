@@ -18,14 +18,14 @@ import (
 )
 
 const (
-	exitNotAsked   = 125 // no node could be asked; timeout(1) and env(1) report their own failures by it, too
-	exitNotStarted = 127 // COMMAND cannot be started; as shells say it
-	exitSignalled  = 128 // and the number of the signal that has ended COMMAND
+	exitUnavailable = 125 // no node could be asked; timeout(1) and env(1) report their own failures by it, too
+	exitNotStarted  = 127 // COMMAND cannot be started; as shells say it
+	exitSignalled   = 128 // and the number of the signal that has ended COMMAND
 
-	// endTime is how long COMMAND may take to end once the lock is lost. Then it is killed.
-	endTime = 5 * time.Second
-	// unlockTime is how long to try to give the lock back. If that fails its time will be over.
-	unlockTime = 5 * time.Second
+	// killDelay is how long COMMAND may take to end once the lock is lost. Then it is killed.
+	killDelay = 5 * time.Second
+	// unlockTimeout is how long to try to give the lock back. If that fails its time will be over.
+	unlockTimeout = 5 * time.Second
 )
 
 func lockCommand(p *program) *cobra.Command {
@@ -50,9 +50,9 @@ dht lock nightly --timeout 1s -- ./report.sh   # on several machines: one runs i
 		Args:                  operands(2, -1),
 		DisableFlagsInUseLine: true, // they do not go behind COMMAND
 	}
-	addGroups(cmd, f.flagGroup, f.node.group(0))
-	p.complete(cmd, &f.node)
-	cmd.RunE = p.do(func(cmd *cobra.Command, args []string) error {
+	addFlagGroups(cmd, f.flagGroup, f.node.flags(0))
+	p.registerCompletion(cmd, &f.node)
+	cmd.RunE = p.runE(func(cmd *cobra.Command, args []string) error {
 		key, err := f.key(args[0])
 		switch {
 		case err != nil:
@@ -62,13 +62,13 @@ dht lock nightly --timeout 1s -- ./report.sh   # on several machines: one runs i
 		case ttl < time.Second:
 			return fmt.Errorf("%w: --ttl %v: the minimum is 1s", errUsage, ttl)
 		}
-		patience := f.node.timeout
-		if patience > 0 {
+		timeout := f.node.timeout
+		if timeout > 0 {
 			f.node.timeout = 0 // there is none for COMMAND
 		}
-		return f.node.with(cmd.Context(), func(ctx context.Context, c *client.Client) error {
-			queue := lockQueue{program: p, client: c, key: key}
-			lock, err := queue.take(ctx, ttl, patience)
+		return f.node.withClient(cmd.Context(), func(ctx context.Context, c *client.Client) error {
+			waiter := lockWaiter{program: p, client: c, key: key}
+			lock, err := waiter.acquire(ctx, ttl, timeout)
 			if err != nil {
 				return err
 			}
@@ -78,11 +78,11 @@ dht lock nightly --timeout 1s -- ./report.sh   # on several machines: one runs i
 	return cmd
 }
 
-// lockQueue waits for a lock, and finds out why there is none: others have it, or no node answers.
+// lockWaiter waits for a lock, and finds out why there is none: others have it, or no node answers.
 //
 // Client.Lock does not tell the two apart, because its request waits at the node until the lock is free. So
 // the queue reads the key, whose value says who has the lock.
-type lockQueue struct {
+type lockWaiter struct {
 	*program
 	client *client.Client
 	key    string
@@ -90,111 +90,111 @@ type lockQueue struct {
 }
 
 const (
-	// lookPause is the time between two looks at the lock.
-	lookPause = 5 * time.Second
-	// lookTime is how long a node may take to say who has the lock.
-	lookTime = 3 * time.Second
+	// lockPollInterval is the time between two looks at the lock.
+	lockPollInterval = 5 * time.Second
+	// lockPollTimeout is how long a node may take to say who has the lock.
+	lockPollTimeout = 3 * time.Second
 )
 
-// take waits for the lock until waiting ends, or patience is over (0: never). The lock outlives waiting,
+// acquire waits for the lock until waiting ends, or patience is over (0: never). The lock outlives waiting,
 // which ends with the first signal: from then on signals are for COMMAND.
-func (q *lockQueue) take(waiting context.Context, ttl, patience time.Duration) (*client.Lock, error) {
-	ctx, cancel := context.WithCancel(context.WithoutCancel(waiting))
-	stop := context.AfterFunc(waiting, cancel)
+func (w *lockWaiter) acquire(waitCtx context.Context, ttl, timeout time.Duration) (*client.Lock, error) {
+	ctx, cancel := context.WithCancel(context.WithoutCancel(waitCtx))
+	stop := context.AfterFunc(waitCtx, cancel)
 	defer stop()
-	if patience > 0 {
-		timer := time.AfterFunc(patience, cancel)
+	if timeout > 0 {
+		timer := time.AfterFunc(timeout, cancel)
 		defer timer.Stop()
 	}
-	looking, endLooking := context.WithCancel(ctx)
-	var looks sync.WaitGroup
-	looks.Go(func() { q.watch(looking) })
-	lock, err := q.client.Lock(ctx, q.key, ttl)
-	endLooking()
-	looks.Wait()
+	pollCtx, stopPolling := context.WithCancel(ctx)
+	var polling sync.WaitGroup
+	polling.Go(func() { w.reportWait(pollCtx) })
+	lock, err := w.client.Lock(ctx, w.key, ttl)
+	stopPolling()
+	polling.Wait()
 	if err == nil || ctx.Err() == nil {
 		return lock, err
 	}
-	if waiting.Err() != nil {
-		fmt.Fprintf(q.stderr, "dht: interrupted. If this process acquired the lock %q just then, it expires after %v\n", q.key, ttl)
-		return nil, exitStatus(q.statusOf(err))
+	if waitCtx.Err() != nil {
+		fmt.Fprintf(w.stderr, "dht: interrupted. If this process acquired the lock %q just then, it expires after %v\n", w.key, ttl)
+		return nil, exitStatus(w.exitCode(err))
 	}
-	if err := q.look(waiting); err != nil {
-		fmt.Fprintf(&screen{to: q.stderr}, "dht: cannot read the lock %q: %s\n", q.key, describe(err, false))
-		return nil, exitStatus(exitNotAsked)
+	if err := w.poll(waitCtx); err != nil {
+		fmt.Fprintf(&terminalWriter{to: w.stderr}, "dht: cannot read the lock %q: %s\n", w.key, describeError(err, false))
+		return nil, exitStatus(exitUnavailable)
 	}
-	if !q.held {
-		fmt.Fprintf(q.stderr, "dht: no node granted the lock %q within %v, though it is free: try again\n", q.key, patience)
-		return nil, exitStatus(exitNotAsked)
+	if !w.held {
+		fmt.Fprintf(w.stderr, "dht: no node granted the lock %q within %v, though it is free: try again\n", w.key, timeout)
+		return nil, exitStatus(exitUnavailable)
 	}
-	fmt.Fprintf(q.stderr, "dht: others held the lock %q for %v\n", q.key, patience)
-	return nil, exitStatus(exitCondition)
+	fmt.Fprintf(w.stderr, "dht: others held the lock %q for %v\n", w.key, timeout)
+	return nil, exitStatus(exitConditionFailed)
 }
 
-// watch tells the user what the lock waits for, whenever that changes. A lock that comes within a second needs no
+// reportWait tells the user what the lock waits for, whenever that changes. A lock that comes within a second needs no
 // word.
-func (q *lockQueue) watch(ctx context.Context) {
-	wasHeld, wasFault := false, false
-	for wait := time.Second; ; wait = lookPause {
+func (w *lockWaiter) reportWait(ctx context.Context) {
+	wasHeld, wasFailing := false, false
+	for wait := time.Second; ; wait = lockPollInterval {
 		select {
 		case <-time.After(wait):
 		case <-ctx.Done():
 			return
 		}
-		err := q.look(ctx)
+		err := w.poll(ctx)
 		if ctx.Err() != nil {
 			return
 		}
-		isHeld, isFault := err == nil && q.held, err != nil
-		if isFault && !wasFault {
-			fmt.Fprintf(&screen{to: q.stderr}, "dht: cannot request the lock %q, retrying: %s\n", q.key, describe(err, false))
+		isHeld, isFailing := err == nil && w.held, err != nil
+		if isFailing && !wasFailing {
+			fmt.Fprintf(&terminalWriter{to: w.stderr}, "dht: cannot request the lock %q, retrying: %s\n", w.key, describeError(err, false))
 		}
 		if isHeld && !wasHeld {
-			q.sayOnTerminal("waiting for the lock %q: it is held", q.key)
+			w.noticef("waiting for the lock %q: it is held", w.key)
 		}
-		wasHeld, wasFault = isHeld, isFault
+		wasHeld, wasFailing = isHeld, isFailing
 	}
 }
 
-// look finds out whether others have the lock. An error means that no node has said it.
-func (q *lockQueue) look(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, lookTime)
+// poll finds out whether others have the lock. An error means that no node has said it.
+func (w *lockWaiter) poll(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, lockPollTimeout)
 	defer cancel()
-	value, err := q.client.Get(ctx, q.key)
+	value, err := w.client.Get(ctx, w.key)
 	if err == nil {
-		q.held = q.held || value.Found
+		w.held = w.held || value.Found
 	}
 	return err
 }
 
 // runLocked runs a command until it ends or the lock is lost, and gives the lock back.
-func (p *program) runLocked(lock *client.Lock, line []string) error {
-	cmd := exec.CommandContext(lock.Context(), line[0], line[1:]...)
+func (p *program) runLocked(lock *client.Lock, argv []string) error {
+	cmd := exec.CommandContext(lock.Context(), argv[0], argv[1:]...)
 	cmd.Stdin, cmd.Stdout, cmd.Stderr = p.stdin, unfiltered(p.stdout), unfiltered(p.stderr)
-	if terminal, ok := p.stdin.(*keyboard); ok {
+	if terminal, ok := p.stdin.(*terminalReader); ok {
 		cmd.Stdin = terminal.Reader
 	}
 	cmd.Env = append(os.Environ(), fmt.Sprintf("DHT_LOCK_TOKEN=%d", lock.Token()))
 	cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGTERM) }
-	cmd.WaitDelay = endTime
+	cmd.WaitDelay = killDelay
 
 	err := runWithSignals(cmd)
 	lost := errors.Is(context.Cause(lock.Context()), client.ErrLockLost)
-	ctx, cancel := context.WithTimeout(context.Background(), unlockTime)
+	ctx, cancel := context.WithTimeout(context.Background(), unlockTimeout)
 	defer cancel()
-	unlocked := lock.Unlock(ctx)
+	unlockErr := lock.Unlock(ctx)
 	switch {
-	case lost || errors.Is(unlocked, client.ErrCondition):
-		return fmt.Errorf("%w: others may have held it before %s ended", client.ErrLockLost, line[0])
+	case lost || errors.Is(unlockErr, client.ErrCondition):
+		return fmt.Errorf("%w: others may have held it before %s ended", client.ErrLockLost, argv[0])
 	case cmd.ProcessState == nil:
 		fmt.Fprintln(p.stderr, "dht:", err)
 		return exitStatus(exitNotStarted)
-	case unlocked != nil:
-		fmt.Fprintln(&screen{to: p.stderr}, "dht: cannot release the lock, so it is held until it expires:", unlocked)
+	case unlockErr != nil:
+		fmt.Fprintln(&terminalWriter{to: p.stderr}, "dht: cannot release the lock, so it is held until it expires:", unlockErr)
 	}
 	status := cmd.ProcessState.ExitCode()
-	if how, ok := cmd.ProcessState.Sys().(syscall.WaitStatus); ok && how.Signaled() {
-		status = exitSignalled + int(how.Signal())
+	if waitStatus, ok := cmd.ProcessState.Sys().(syscall.WaitStatus); ok && waitStatus.Signaled() {
+		status = exitSignalled + int(waitStatus.Signal())
 	}
 	if status == exitOK {
 		return nil
@@ -206,7 +206,7 @@ func (p *program) runLocked(lock *client.Lock, line []string) error {
 // sends them to the command, too, and many commands take a second one for impatience.
 func runWithSignals(cmd *exec.Cmd) error {
 	fromTerminal := []os.Signal{syscall.SIGINT, syscall.SIGQUIT}
-	signals, ended := make(chan os.Signal, 8), make(chan struct{})
+	signals, done := make(chan os.Signal, 8), make(chan struct{})
 	signal.Notify(signals, append(fromTerminal, syscall.SIGTERM, syscall.SIGHUP, syscall.SIGUSR1, syscall.SIGUSR2)...)
 	defer signal.Stop(signals)
 	tty, err := os.Open("/dev/tty")
@@ -217,7 +217,7 @@ func runWithSignals(cmd *exec.Cmd) error {
 	if err := cmd.Start(); err != nil {
 		return err
 	}
-	defer close(ended)
+	defer close(done)
 	go func() {
 		for {
 			select {
@@ -225,7 +225,7 @@ func runWithSignals(cmd *exec.Cmd) error {
 				if !hasTerminal || !slices.Contains(fromTerminal, s) {
 					_ = cmd.Process.Signal(s) // it may have ended
 				}
-			case <-ended:
+			case <-done:
 				return
 			}
 		}

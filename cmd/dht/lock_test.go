@@ -13,45 +13,45 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-func TestACommandRunsWhileItHasTheLock(t *testing.T) {
-	n := serve(t, nil, "--name", "peer1")
-	got := n.at(t, "input", "lock", "k", "--", "sh", "-c", `cat; test "$DHT_LOCK_TOKEN" -gt 1000 && exit 7`)
+func TestLockRunsCommandAndReturnsItsStatus(t *testing.T) {
+	n := startNode(t, nil, "--name", "peer1")
+	got := n.run(t, "input", "lock", "k", "--", "sh", "-c", `cat; test "$DHT_LOCK_TOKEN" -gt 1000 && exit 7`)
 	got.expect(t, "a command with a status of its own", 7, "input")
-	n.at(t, "", "get", "k").expect(t, "the lock afterwards", exitMissing, "")
-	n.at(t, "", "lock", "k", "--", "sh", "-c", "kill -9 $$").expect(t, "a command that is killed", exitSignalled+9, "")
-	n.at(t, "", "lock", "k", "--", "/no/such/command").expect(t, "a command that is not there", exitNotStarted, "")
-	n.at(t, "", "lock", "k", "true").expect(t, "a command without --", exitUsage, "")
+	n.run(t, "", "get", "k").expect(t, "the lock afterwards", exitNotFound, "")
+	n.run(t, "", "lock", "k", "--", "sh", "-c", "kill -9 $$").expect(t, "a command that is killed", exitSignalled+9, "")
+	n.run(t, "", "lock", "k", "--", "/no/such/command").expect(t, "a command that is not there", exitNotStarted, "")
+	n.run(t, "", "lock", "k", "true").expect(t, "a command without --", exitUsage, "")
 
-	n.at(t, "", "put", "k", "somebody else's").expect(t, "put", exitOK, "")
-	n.at(t, "", "lock", "--timeout", "100ms", "k", "--", "true").expect(t, "a lock that others have", exitCondition, "")
-	n.at(t, "", "get", "k").expect(t, "the others' lock", exitOK, "somebody else's")
+	n.run(t, "", "put", "k", "somebody else's").expect(t, "put", exitOK, "")
+	n.run(t, "", "lock", "--timeout", "100ms", "k", "--", "true").expect(t, "a lock that others have", exitConditionFailed, "")
+	n.run(t, "", "get", "k").expect(t, "the others' lock", exitOK, "somebody else's")
 }
 
 // In a crontab, status 4 says that another machine does the work. If no node answers, no machine does it.
-func TestALockThatNoNodeGivesIsNotALockThatOthersHave(t *testing.T) {
-	silent, err := net.Listen("tcp", "localhost:0") // accepts connections, and never answers
+func TestLockDistinguishesUnreachableFromHeld(t *testing.T) {
+	hung, err := net.Listen("tcp", "localhost:0") // accepts connections, and never answers
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer silent.Close()
-	for what, address := range map[string]string{"no node runs": "localhost:1", "the node hangs": silent.Addr().String()} {
-		n := &served{address: address}
-		got := n.at(t, "", "lock", "--timeout", "100ms", "k", "--", "true")
-		got.expect(t, what, exitNotAsked, "")
+	defer hung.Close()
+	for what, address := range map[string]string{"no node runs": "localhost:1", "the node hangs": hung.Addr().String()} {
+		n := &testNode{address: address}
+		got := n.run(t, "", "lock", "--timeout", "100ms", "k", "--", "true")
+		got.expect(t, what, exitUnavailable, "")
 		if !strings.Contains(got.stderr, `cannot read the lock "k"`) {
 			t.Errorf("%s: it printed %q", what, got.stderr)
 		}
 	}
 }
 
-func TestALockSaysWhatItWaitsFor(t *testing.T) {
-	n := serve(t, nil, "--name", "peer1")
-	n.at(t, "", "put", "k", "somebody else's").expect(t, "put", exitOK, "")
+func TestLockReportsWhyItWaits(t *testing.T) {
+	n := startNode(t, nil, "--name", "peer1")
+	n.run(t, "", "put", "k", "somebody else's").expect(t, "put", exitOK, "")
 	for address, want := range map[string]string{n.address: "it is held\n", "localhost:1": "cannot request the lock"} {
 		ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
 		defer cancel()
 		var shown harness.Buffer
-		p := &program{stdout: &shown, stderr: &screen{to: &shown}, lookup: lookupIn([]string{"DHT_ADDR=" + address})}
+		p := &program{stdout: &shown, stderr: &terminalWriter{to: &shown}, lookupEnv: fakeEnv([]string{"DHT_ADDR=" + address})}
 		ended := make(chan int)
 		go func() { ended <- p.run(ctx, []string{"lock", "k", "--", "true"}) }()
 		for !strings.Contains(shown.String(), want) && ctx.Err() == nil {
@@ -64,13 +64,13 @@ func TestALockSaysWhatItWaitsFor(t *testing.T) {
 	}
 }
 
-// running starts a command that needs a lock, and waits until the command has made its file. The channel gets
+// startLocked starts a command that needs a lock, and waits until the command has made its file. The channel gets
 // the result.
-func (s *served) running(t *testing.T, script string) <-chan ran {
+func (s *testNode) startLocked(t *testing.T, script string) <-chan cliResult {
 	t.Helper()
-	file, result := filepath.Join(t.TempDir(), "runs"), make(chan ran, 1)
+	file, result := filepath.Join(t.TempDir(), "runs"), make(chan cliResult, 1)
 	go func() {
-		result <- s.at(t, "", "lock", "--ttl", "1s", "k", "--", "sh", "-c", script, "sh", file)
+		result <- s.run(t, "", "lock", "--ttl", "1s", "k", "--", "sh", "-c", script, "sh", file)
 	}()
 	for deadline := time.Now().Add(20 * time.Second); ; time.Sleep(5 * time.Millisecond) {
 		if _, err := os.Stat(file); err == nil {
@@ -82,10 +82,10 @@ func (s *served) running(t *testing.T, script string) <-chan ran {
 	}
 }
 
-func TestACommandEndsWhenItsLockIsLost(t *testing.T) {
-	n := serve(t, nil, "--name", "peer1")
-	result := n.running(t, `trap 'echo told; exit 0' TERM; touch "$1"; while :; do sleep 0.01; done`)
-	n.at(t, "", "del", "k").expect(t, "del", exitOK, "")
+func TestLockLossTerminatesCommand(t *testing.T) {
+	n := startNode(t, nil, "--name", "peer1")
+	result := n.startLocked(t, `trap 'echo told; exit 0' TERM; touch "$1"; while :; do sleep 0.01; done`)
+	n.run(t, "", "del", "k").expect(t, "del", exitOK, "")
 	got := <-result
 	got.expect(t, "the command whose lock was lost", exitError, "told\n")
 	if !strings.Contains(got.stderr, "the lock is lost") {
@@ -93,9 +93,9 @@ func TestACommandEndsWhenItsLockIsLost(t *testing.T) {
 	}
 }
 
-func TestSignalsAreForTheCommand(t *testing.T) {
-	n := serve(t, nil, "--name", "peer1")
-	result := n.running(t, `trap 'echo told; exit 3' USR1; touch "$1"; while :; do sleep 0.01; done`)
+func TestLockForwardsSignals(t *testing.T) {
+	n := startNode(t, nil, "--name", "peer1")
+	result := n.startLocked(t, `trap 'echo told; exit 3' USR1; touch "$1"; while :; do sleep 0.01; done`)
 	if err := syscall.Kill(os.Getpid(), syscall.SIGUSR1); err != nil {
 		t.Fatal(err)
 	}

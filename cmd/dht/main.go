@@ -30,38 +30,38 @@ import (
 
 // Exit statuses, for scripts.
 const (
-	exitOK        = 0
-	exitError     = 1 // it did not work; nothing took effect but what the message names
-	exitUsage     = 2 // the command line is wrong
-	exitMissing   = 3 // the key has no value
-	exitCondition = 4 // the condition of a write did not hold
-	exitUnknown   = 5 // the write may or may not have taken effect
+	exitOK              = 0
+	exitError           = 1 // it did not work; nothing took effect but what the message names
+	exitUsage           = 2 // the command line is wrong
+	exitNotFound        = 3 // the key has no value
+	exitConditionFailed = 4 // the condition of a write did not hold
+	exitUnknownOutcome  = 5 // the write may or may not have taken effect
 )
 
 // program is one run of the command, with what it takes from its surroundings.
 type program struct {
-	stdin  io.Reader
-	stdout io.Writer
-	stderr io.Writer
-	lookup func(name string) (value string, ok bool) // in the environment
-	output *output                                   // of a node; nil: of a command that waits for its readers
+	stdin     io.Reader
+	stdout    io.Writer
+	stderr    io.Writer
+	lookupEnv func(name string) (value string, ok bool) // in the environment
+	output    *asyncOutput                              // of a node; nil: of a command that waits for its readers
 
 	parsed           bool // the command line was understood: errors after that are no usage errors
 	quotesCandidates bool // completions go to one of our scripts, which quote any word
 }
 
 func main() {
-	endCrashesBySignal()
+	abortOnCrash()
 	signal.Ignore(syscall.SIGXFSZ) // a write beyond the limit on a file's size returns an error instead
-	p := &program{stdin: os.Stdin, stdout: os.Stdout, stderr: os.Stderr, lookup: os.LookupEnv}
+	p := &program{stdin: os.Stdin, stdout: os.Stdout, stderr: os.Stderr, lookupEnv: os.LookupEnv}
 	if isTerminal(os.Stdin) {
-		p.stdin = &keyboard{os.Stdin}
+		p.stdin = &terminalReader{os.Stdin}
 	}
 	if isTerminal(os.Stdout) {
-		p.stdout = &screen{to: os.Stdout}
+		p.stdout = &terminalWriter{to: os.Stdout}
 	}
 	if isTerminal(os.Stderr) {
-		p.stderr = &screen{to: os.Stderr}
+		p.stderr = &terminalWriter{to: os.Stderr}
 	}
 	os.Exit(p.run(context.Background(), os.Args[1:]))
 }
@@ -69,9 +69,9 @@ func main() {
 // run carries out one command line, prints its error, if any, and returns the exit status.
 func (p *program) run(ctx context.Context, args []string) int {
 	root := p.root()
-	args = protectNumber(root, args)
+	args = escapeNegativeNumber(root, args)
 	root.SetArgs(args)
-	cmd, err := checkValue(root, args)
+	cmd, err := rejectFlagAsValue(root, args)
 	if err == nil {
 		cmd, err = root.ExecuteContextC(ctx)
 	}
@@ -86,21 +86,21 @@ func (p *program) run(ctx context.Context, args []string) int {
 		return int(printed)
 	}
 	if !p.parsed {
-		err = describeUsage(root, args, err)
+		err = describeUsageError(root, args, err)
 	}
 	verbose, _ := cmd.Flags().GetBool("verbose") // not every command has it
-	text := describe(err, verbose)
+	text := describeError(err, verbose)
 	if isTerminal(p.stderr) && len(text) > 2*helpWidth { // an answer that names several ways out
 		text = strings.ReplaceAll(text, "; ", "\n  ")
 	}
-	fmt.Fprintln(&screen{to: p.stderr}, "dht:", text)
-	status := p.statusOf(err)
+	fmt.Fprintln(&terminalWriter{to: p.stderr}, "dht:", text)
+	status := p.exitCode(err)
 	if status == exitUsage {
 		if cmd.Runnable() {
 			fmt.Fprintln(p.stderr, "usage:", cmd.UseLine())
 		}
 		if !errors.Is(err, errFlag) {
-			p.explainDashes(cmd, args)
+			p.hintDashes(cmd, args)
 		}
 		fmt.Fprintf(p.stderr, "try '%s --help'\n", cmd.CommandPath())
 	}
@@ -112,15 +112,15 @@ type exitStatus int
 
 func (e exitStatus) Error() string { return fmt.Sprintf("exit status %d", int(e)) }
 
-func (p *program) statusOf(err error) int {
+func (p *program) exitCode(err error) int {
 	switch {
 	case !p.parsed, errors.Is(err, node.ErrConfig), errors.Is(err, errUsage),
 		errors.Is(err, node.ErrOtherName), errors.Is(err, node.ErrOtherSettings):
 		return exitUsage
 	case errors.Is(err, client.ErrCondition):
-		return exitCondition
+		return exitConditionFailed
 	case errors.Is(err, client.ErrUnknown):
-		return exitUnknown
+		return exitUnknownOutcome
 	}
 	return exitError
 }
@@ -148,7 +148,7 @@ Start with: dht serve --data-dir data`,
 	root.SetCompletionCommandGroupID("Tools")
 	root.SetHelpCommandGroupID("Tools")
 	serve := serveCommand(p)
-	addRetired(serve.Flags())
+	addDeprecatedFlags(serve.Flags())
 	for _, group := range []struct {
 		title    string
 		commands []*cobra.Command
@@ -166,21 +166,21 @@ Start with: dht serve --data-dir data`,
 			root.AddCommand(cmd)
 		}
 	}
-	describeCompletion(root)
+	setupCompletion(root)
 	return root
 }
 
-// do wraps the body of a command: from here on its line is understood.
-func (p *program) do(body func(cmd *cobra.Command, args []string) error) func(*cobra.Command, []string) error {
+// runE wraps the body of a command: from here on its line is understood.
+func (p *program) runE(body func(cmd *cobra.Command, args []string) error) func(*cobra.Command, []string) error {
 	return func(cmd *cobra.Command, args []string) error {
-		if err := refuseEmpty(cmd.Flags()); err != nil {
+		if err := rejectEmptyFlags(cmd.Flags()); err != nil {
 			return err
 		}
 		if err := p.readEnvironment(cmd.Flags()); err != nil {
 			return err
 		}
 		p.parsed = true
-		p.explainRetired(cmd.Flags())
+		p.warnDeprecatedFlags(cmd.Flags())
 		return body(cmd, args)
 	}
 }

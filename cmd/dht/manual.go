@@ -16,33 +16,33 @@ func manualCommand(p *program) *cobra.Command {
 		Example: "dht manual | man -l -",
 		Args:    operands(0, 0),
 		Hidden:  true,
-		RunE: p.do(func(cmd *cobra.Command, _ []string) error {
+		RunE: p.runE(func(cmd *cobra.Command, _ []string) error {
 			var page bytes.Buffer
 			fmt.Fprintf(&page, ".TH DHT 1 \"\" \"dht %s\"\n.SH NAME\ndht \\- a sharded, replicated key-value store\n", version())
-			addManual(&page, cmd.Root())
-			fmt.Fprintf(&page, ".SH EXIT STATUS\n%s\n", forMan(exitHelp))
+			writeManual(&page, cmd.Root())
+			fmt.Fprintf(&page, ".SH EXIT STATUS\n%s\n", escapeRoff(exitHelp))
 			_, err := page.WriteTo(p.stdout)
 			return err
 		}),
 	}
 }
 
-// addManual adds the help of a command, and of those below it.
-func addManual(page *bytes.Buffer, cmd *cobra.Command) {
+// writeManual adds the help of a command, and of those below it.
+func writeManual(page *bytes.Buffer, cmd *cobra.Command) {
 	var help bytes.Buffer
-	cmd.SetOut(&screen{to: &help}) // as wide as a terminal
-	_ = cmd.Help()                 // to memory, which cannot fail
+	cmd.SetOut(&terminalWriter{to: &help}) // as wide as a terminal
+	_ = cmd.Help()                         // to memory, which cannot fail
 	text, _, _ := strings.Cut(help.String(), "\nExit status: 0 success")
-	fmt.Fprintf(page, ".SH %s\n.in 0\n.nf\n%s\n.fi\n", strings.ToUpper(cmd.CommandPath()), forMan(text))
+	fmt.Fprintf(page, ".SH %s\n.in 0\n.nf\n%s\n.fi\n", strings.ToUpper(cmd.CommandPath()), escapeRoff(text))
 	for _, sub := range cmd.Commands() {
 		if sub.IsAvailableCommand() {
-			addManual(page, sub)
+			writeManual(page, sub)
 		}
 	}
 }
 
-// forMan escapes what has a meaning for man.
-func forMan(text string) string {
+// escapeRoff escapes what has a meaning for man.
+func escapeRoff(text string) string {
 	text = strings.NewReplacer(`\`, `\e`, "-", `\-`, "\n.", "\n\\&.", "\n'", "\n\\&'").Replace("\n" + text)
 	return strings.TrimSpace(text)
 }

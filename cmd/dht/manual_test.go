@@ -5,9 +5,9 @@ import (
 	"testing"
 )
 
-func TestTheManualHasAllCommands(t *testing.T) {
-	n := served{address: "localhost:1"}
-	got := n.at(t, "", "manual")
+func TestManualHasAllCommands(t *testing.T) {
+	n := testNode{address: "localhost:1"}
+	got := n.run(t, "", "manual")
 	for _, want := range []string{".TH DHT 1", ".SH DHT GET", ".SH DHT RAFT RECOVER", `\-\-if\-version VERSION`, ".SH EXIT STATUS",
 		".SH DHT CONFIG", `\-\-cancel`, `\-\-weight N`} {
 		if got.status != exitOK || !strings.Contains(got.stdout, want) {

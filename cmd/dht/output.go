@@ -11,38 +11,38 @@ import (
 	"pipelinedht/cmd/internal/english"
 )
 
-// outputForm is the flag -o.
-type outputForm string
+// outputFormat is the flag -o.
+type outputFormat string
 
 const (
-	outputText outputForm = "text"
-	outputJSON outputForm = "json"
+	outputText outputFormat = "text"
+	outputJSON outputFormat = "json"
 )
 
-// output adds that flag to a group.
-func (g flagGroup) output() *outputForm {
+// outputFlag adds that flag to a group.
+func (g flagGroup) outputFlag() *outputFormat {
 	o := outputText
 	g.VarP(&o, "output", "o", "`FORM` output format: text or json")
 	return &o
 }
 
 // String implements pflag.Value.
-func (o *outputForm) String() string { return string(*o) }
+func (o *outputFormat) String() string { return string(*o) }
 
 // Set implements pflag.Value.
-func (o *outputForm) Set(text string) error {
-	if *o = outputForm(text); *o != outputText && *o != outputJSON {
+func (o *outputFormat) Set(text string) error {
+	if *o = outputFormat(text); *o != outputText && *o != outputJSON {
 		return errors.New("neither text nor json")
 	}
 	return nil
 }
 
 // Type implements pflag.Value.
-func (o *outputForm) Type() string { return "form" }
+func (o *outputFormat) Type() string { return "form" }
 
 // print prints a result: v for programs, or else a text for people.
-func (p *program) print(as outputForm, v any, format string, args ...any) error {
-	if as == outputJSON {
+func (p *program) print(outFormat outputFormat, v any, format string, args ...any) error {
+	if outFormat == outputJSON {
 		return p.printJSON(v)
 	}
 	_, err := fmt.Fprintf(p.stdout, format, args...)
@@ -59,8 +59,8 @@ func (p *program) printJSON(v any) error {
 	return err
 }
 
-// shortSize writes a number of bytes as df -h does: 3.9K, 146M.
-func shortSize(bytes uint64) string {
+// formatSize writes a number of bytes as df -h does: 3.9K, 146M.
+func formatSize(bytes uint64) string {
 	for _, unit := range sizeUnits {
 		if n := float64(bytes) / float64(unit.bytes); n >= 10 {
 			return fmt.Sprintf("%.0f%c", n, unit.suffix[0])
@@ -81,21 +81,21 @@ func jsonLine(r interface{ Write(*bufio.Writer) }) []byte {
 	return line.Bytes()
 }
 
-// shortened returns a text of one line that may be long, such as a key, for messages.
-func shortened(text string) string {
-	const most = 80
-	if len(text) <= most {
+// truncate returns a text of one line that may be long, such as a key, for messages.
+func truncate(text string) string {
+	const maxLen = 80
+	if len(text) <= maxLen {
 		return text
 	}
-	return fmt.Sprintf("%s... (%d bytes)", strings.ToValidUTF8(text[:most], ""), len(text))
+	return fmt.Sprintf("%s... (%d bytes)", strings.ToValidUTF8(text[:maxLen], ""), len(text))
 }
 
-func countedKeys(n int) string { return english.Count(n, "key", "keys") }
+func formatKeyCount(n int) string { return english.Count(n, "key", "keys") }
 
-// withPrefix returns the words that follow "keys" if they are limited to a prefix.
-func withPrefix(prefix string) string {
+// prefixPhrase returns the words that follow "keys" if they are limited to a prefix.
+func prefixPhrase(prefix string) string {
 	if prefix == "" {
 		return ""
 	}
-	return fmt.Sprintf(" with the prefix %q", shortened(prefix))
+	return fmt.Sprintf(" with the prefix %q", truncate(prefix))
 }

@@ -16,7 +16,7 @@ func pauseCommand(p *program) *cobra.Command {
 		Short:  "Sleep for a duration, such as 5s",
 		Args:   operands(1, 1),
 		Hidden: true,
-		RunE: p.do(func(cmd *cobra.Command, args []string) error {
+		RunE: p.runE(func(cmd *cobra.Command, args []string) error {
 			d, err := time.ParseDuration(args[0])
 			if err != nil {
 				return fmt.Errorf("%w: %q: give a duration, such as 5s", errUsage, args[0])

@@ -10,17 +10,17 @@ import (
 )
 
 func peersCommand(p *program) *cobra.Command {
-	flags := newGroup("Flags")
-	as := flags.output()
-	return p.ask(&cobra.Command{
+	flags := newFlagGroup("Flags")
+	outFormat := flags.outputFlag()
+	return p.clientCommand(&cobra.Command{
 		Use:   "peers",
 		Short: "List the cluster's nodes, starting with the one at --addr",
 		Args:  operands(0, 0),
-	}, answerTimeout, func(ctx context.Context, c *client.Client, _ []string) error {
+	}, defaultTimeout, func(ctx context.Context, c *client.Client, _ []string) error {
 		names, err := c.Peers(ctx)
 		if err != nil {
 			return err
 		}
-		return p.print(*as, names, "%s\n", strings.Join(names, "\n"))
+		return p.print(*outFormat, names, "%s\n", strings.Join(names, "\n"))
 	}, flags)
 }

@@ -30,48 +30,50 @@ func (p *progress) show(text string) {
 	fmt.Fprintln(p.to, text)
 }
 
-// end clears the line.
-func (p *progress) end() {
+// clear clears the line.
+func (p *progress) clear() {
 	if p.terminal && p.shown.Load() {
 		fmt.Fprint(unfiltered(p.to), "\r\x1b[K")
 	}
 }
 
-// counter counts keys. On a terminal it tells once a second how many are done, with a bar and the time left if
+// keyCounter counts keys. On a terminal it tells once a second how many are done, with a bar and the time left if
 // it knows how much remains.
-type counter struct {
+type keyCounter struct {
 	progress *progress
 	keys     int
 	failed   int            // of them
-	of       int            // all keys; 0: not known
-	share    func() float64 // of the work that is done, from 0 to 1, if of is not known; nil: neither is
+	total    int            // all keys; 0: not known
+	fraction func() float64 // of the work that is done, from 0 to 1, if of is not known; nil: neither is
 
-	begun, shown time.Time
+	start, lastShown time.Time
 }
 
-func (p *program) newCounter() *counter {
+func (p *program) newKeyCounter() *keyCounter {
 	now := time.Now()
-	return &counter{progress: newProgress(p.stderr), begun: now, shown: now}
+	return &keyCounter{progress: newProgress(p.stderr), start: now, lastShown: now}
 }
 
-func (c *counter) add() {
+func (c *keyCounter) add() {
 	c.keys++
 	if c.isDue() {
-		c.show(countedKeys(c.keys))
+		c.show(formatKeyCount(c.keys))
 	}
 }
 
 // isDue reports whether it is time for show.
-func (c *counter) isDue() bool { return c.progress.terminal && time.Since(c.shown) >= time.Second }
+func (c *keyCounter) isDue() bool {
+	return c.progress.terminal && time.Since(c.lastShown) >= time.Second
+}
 
-func (c *counter) show(text string) {
-	c.shown = time.Now()
-	columns := columnsOf(c.progress.to) - 1 // some terminals wrap at the last one, and \r returns only to the last row
-	switch elapsed := c.shown.Sub(c.begun); {
-	case c.of > 0:
-		text = progressBar(float64(c.keys)/float64(c.of), elapsed, text, columns)
-	case c.share != nil:
-		text = progressBar(c.share(), elapsed, text, columns)
+func (c *keyCounter) show(text string) {
+	c.lastShown = time.Now()
+	columns := terminalWidth(c.progress.to) - 1 // some terminals wrap at the last one, and \r returns only to the last row
+	switch elapsed := c.lastShown.Sub(c.start); {
+	case c.total > 0:
+		text = progressBar(float64(c.keys)/float64(c.total), elapsed, text, columns)
+	case c.fraction != nil:
+		text = progressBar(c.fraction(), elapsed, text, columns)
 	}
 	c.progress.show(text[:max(min(len(text), columns), 0)])
 }
@@ -81,32 +83,32 @@ func (c *counter) show(text string) {
 //	[========>           ]  42 %, 2m18s left, 840000 keys
 //
 // It is ASCII, whatever the locale. A narrow terminal gets it without the bar.
-func progressBar(share float64, elapsed time.Duration, text string, columns int) string {
+func progressBar(fraction float64, elapsed time.Duration, text string, columns int) string {
 	const width, widest = 20, len("100 %, 10h59m left, 1000000000 keys")
-	share = min(share, 1)
-	line := fmt.Sprintf("%3d %%, ", int(100*share))
-	if share >= 0.001 { // or the estimate says nothing
-		line += timeLeft(time.Duration(float64(elapsed)*(1-share)/share)) + " left, "
+	fraction = min(fraction, 1)
+	line := fmt.Sprintf("%3d %%, ", int(100*fraction))
+	if fraction >= 0.001 { // or the estimate says nothing
+		line += formatTimeLeft(time.Duration(float64(elapsed)*(1-fraction)/fraction)) + " left, "
 	}
 	if line += text; columns < width+len("[] ")+widest {
 		return line
 	}
-	done := int(share * width)
+	done := int(fraction * width)
 	bar := strings.Repeat("=", done) + ">" + strings.Repeat(" ", width-done)
 	return "[" + bar[:width] + "] " + line
 }
 
-// timeLeft writes an estimate with no more digits than are worth reading.
-func timeLeft(d time.Duration) string {
+// formatTimeLeft writes an estimate with no more digits than are worth reading.
+func formatTimeLeft(d time.Duration) string {
 	if d < 10*time.Minute {
 		return max(d.Round(time.Second), time.Second).String()
 	}
 	return strings.TrimSuffix(d.Round(time.Minute).String(), "0s")
 }
 
-// shareRead returns a counter.share that says how much of a file was read. It returns nil for other streams,
+// fractionRead returns a counter.share that says how much of a file was read. It returns nil for other streams,
 // whose length is not known.
-func shareRead(stream io.Reader) func() float64 {
+func fractionRead(stream io.Reader) func() float64 {
 	file, isFile := stream.(*os.File)
 	if !isFile {
 		return nil
@@ -122,25 +124,25 @@ func shareRead(stream io.Reader) func() float64 {
 }
 
 // fail says what is wrong with something, of the first few that fail. The others go on.
-func (c *counter) fail(what, detail string) {
-	const most = 10
-	if c.failed <= most {
-		c.progress.end()
+func (c *keyCounter) fail(what, detail string) {
+	const maxShown = 10
+	if c.failed <= maxShown {
+		c.progress.clear()
 	}
-	if c.failed++; c.failed <= most {
-		fmt.Fprintf(&screen{to: c.progress.to}, "dht: %s: %s\n", what, detail)
-	} else if c.failed == most+1 {
+	if c.failed++; c.failed <= maxShown {
+		fmt.Fprintf(&terminalWriter{to: c.progress.to}, "dht: %s: %s\n", what, detail)
+	} else if c.failed == maxShown+1 {
 		fmt.Fprintln(c.progress.to, "dht: further failures are not shown")
 	}
 }
 
 // failKey is fail for a key.
-func (c *counter) failKey(a *record.Answer) {
-	c.fail(shortened(string(httpapi.AppendLine(nil, []byte(a.Key)))), a.Detail)
+func (c *keyCounter) failKey(result *record.Answer) {
+	c.fail(truncate(string(httpapi.AppendLine(nil, []byte(result.Key)))), result.Detail)
 }
 
-// status returns the error for what has failed, nil if nothing has.
-func (c *counter) status() error {
+// err returns the error for what has failed, nil if nothing has.
+func (c *keyCounter) err() error {
 	if c.failed == 0 {
 		return nil
 	}

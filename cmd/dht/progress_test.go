@@ -10,12 +10,12 @@ import (
 	"time"
 )
 
-func TestAProgressBarSaysTheTimeLeft(t *testing.T) {
+func TestProgressBarShowsTimeLeft(t *testing.T) {
 	for _, c := range []struct {
-		share   float64
-		elapsed time.Duration
-		columns int
-		want    string
+		fraction float64
+		elapsed  time.Duration
+		columns  int
+		want     string
 	}{
 		{0, time.Second, 79, "[>                   ]   0 %, 7 keys"},
 		{0.42, 100 * time.Second, 79, "[========>           ]  42 %, 2m18s left, 7 keys"},
@@ -23,32 +23,32 @@ func TestAProgressBarSaysTheTimeLeft(t *testing.T) {
 		{1.5, time.Minute, 79, "[====================] 100 %, 1s left, 7 keys"},
 		{0.5, 20 * time.Minute, 40, " 50 %, 20m left, 7 keys"},
 	} {
-		if got := progressBar(c.share, c.elapsed, "7 keys", c.columns); got != c.want {
+		if got := progressBar(c.fraction, c.elapsed, "7 keys", c.columns); got != c.want {
 			t.Errorf("got %q, want %q", got, c.want)
 		}
 	}
 }
 
-func TestOnlyATerminalShowsProgress(t *testing.T) {
+func TestProgressOnlyOnTerminal(t *testing.T) {
 	name := filepath.Join(t.TempDir(), "input")
 	if err := os.WriteFile(name, make([]byte, 100), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	synctest.Test(t, func(t *testing.T) {
 		var terminal, pipe bytes.Buffer
-		for _, p := range []*program{{stderr: &screen{to: &terminal}}, {stderr: &pipe}} {
+		for _, p := range []*program{{stderr: &terminalWriter{to: &terminal}}, {stderr: &pipe}} {
 			file, err := os.Open(name)
 			if err != nil {
 				t.Fatal(err)
 			}
-			count := p.newCounter()
-			count.share = shareRead(file)
+			count := p.newKeyCounter()
+			count.fraction = fractionRead(file)
 			for range 4 {
 				file.Read(make([]byte, 10))
 				time.Sleep(time.Second / 2)
 				count.add()
 			}
-			count.progress.end()
+			count.progress.clear()
 			file.Close()
 		}
 		want := "|[====>               ]  20 %, 4s left, 2 keys|[========>           ]  40 %, 3s left, 4 keys|"

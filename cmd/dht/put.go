@@ -17,7 +17,7 @@ import (
 func putCommand(p *program) *cobra.Command {
 	f := newKeyFlags(true)
 	var file, mediaType string
-	var ttl timeToLive
+	var ttl ttlFlag
 	var version bool
 	f.StringVarP(&file, "file", "f", "", "`FILE` read the value from this file; -: standard input")
 	f.Var(&ttl, "ttl", "`TIME` time to live, such as 30s, 24h or 7d; without it, the value does not expire")
@@ -43,21 +43,21 @@ dht put session/7 anna --ttl 30m`,
 		},
 	}
 	f.addTo(cmd, p)
-	cmd.RunE = p.do(func(cmd *cobra.Command, args []string) error {
+	cmd.RunE = p.runE(func(cmd *cobra.Command, args []string) error {
 		if len(args) == 0 {
 			args, f.encoded = []string{filepath.Base(file)}, false
-			p.sayOnTerminal("the key is %q", args[0])
+			p.noticef("the key is %q", args[0])
 		}
 		key, err := f.key(args[0])
 		if err != nil {
 			return err
 		}
 		mediaType = cmp.Or(mediaType, mime.TypeByExtension(filepath.Ext(file)))
-		value, err := p.value(args[1:], file)
+		value, err := p.readValue(args[1:], file)
 		if err != nil {
 			return err
 		}
-		return f.node.with(cmd.Context(), func(ctx context.Context, c *client.Client) error {
+		return f.node.withClient(cmd.Context(), func(ctx context.Context, c *client.Client) error {
 			v, err := c.Put(ctx, key, value, client.PutOptions{Condition: f.condition(), MediaType: mediaType, TTL: time.Duration(ttl)})
 			if err == nil && version {
 				fmt.Fprintln(p.stderr, v)
@@ -68,10 +68,10 @@ dht put session/7 anna --ttl 30m`,
 	return cmd
 }
 
-// checkValue finds the command that args name. It refuses a put with a flag in the place of VALUE, as in "dht
+// rejectFlagAsValue finds the command that args name. It refuses a put with a flag in the place of VALUE, as in "dht
 // put k $V": with -f/etc/hostname the command would store that file, and with -h nothing. A flag that takes
 // the next argument may stand there, as in "dht put k --file f": a value alone is never two arguments.
-func checkValue(root *cobra.Command, args []string) (*cobra.Command, error) {
+func rejectFlagAsValue(root *cobra.Command, args []string) (*cobra.Command, error) {
 	cmd, args, err := root.Find(args)
 	if err != nil || cmd.Name() != "put" {
 		return cmd, nil // Execute says what is wrong
@@ -84,14 +84,14 @@ func checkValue(root *cobra.Command, args []string) (*cobra.Command, error) {
 		value = flags.Arg(1)
 	}
 	behind := value == "--" && flags.NArg() > 2 // the value stands behind it
-	if len(value) < 2 || value[0] != '-' || behind || takesNext(flags, value) {
+	if len(value) < 2 || value[0] != '-' || behind || takesValue(flags, value) {
 		return cmd, nil
 	}
-	return cmd, fmt.Errorf("VALUE %q looks like a flag: put flags before KEY", shortened(value))
+	return cmd, fmt.Errorf("VALUE %q looks like a flag: put flags before KEY", truncate(value))
 }
 
-// value returns the value to put: the argument if there is one, else the content of the file.
-func (p *program) value(arg []string, file string) ([]byte, error) {
+// readValue returns the value to put: the argument if there is one, else the content of the file.
+func (p *program) readValue(arg []string, file string) ([]byte, error) {
 	switch {
 	case len(arg) > 0 && file != "":
 		return nil, fmt.Errorf("%w: give the value as an argument or with --file, not both", errUsage)
@@ -101,7 +101,7 @@ func (p *program) value(arg []string, file string) ([]byte, error) {
 		}
 		return []byte(arg[0]), nil
 	}
-	in, err := p.open(cmp.Or(file, "-"), "the value")
+	in, err := p.openInput(cmp.Or(file, "-"), "the value")
 	if err != nil {
 		return nil, err
 	}

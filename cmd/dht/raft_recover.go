@@ -63,11 +63,11 @@ func recoverCommand(p *program) *cobra.Command {
 		Long:  recoverHelp,
 		Args:  operands(0, 0),
 	}
-	flags := newGroup("Flags")
+	flags := newFlagGroup("Flags")
 	flags.BoolVar(&yes, "yes", false, "do not ask for confirmation")
 	flags.StringVar(&dir, "data-dir", "", "recover the data in `DIR` of a node that cannot start")
-	addGroups(cmd, flags, r.group(answerTimeout))
-	cmd.RunE = p.do(func(cmd *cobra.Command, _ []string) error {
+	addFlagGroups(cmd, flags, r.flags(defaultTimeout))
+	cmd.RunE = p.runE(func(cmd *cobra.Command, _ []string) error {
 		if dir != "" {
 			kept, err := node.RecoverDirectory(dir, slog.New(slog.NewTextHandler(p.stderr, nil)))
 			if err == nil {
@@ -76,7 +76,7 @@ func recoverCommand(p *program) *cobra.Command {
 			}
 			return err
 		}
-		return r.with(cmd.Context(), func(ctx context.Context, c *client.Client) error { return p.recover(ctx, c, yes) })
+		return r.withClient(cmd.Context(), func(ctx context.Context, c *client.Client) error { return p.recover(ctx, c, yes) })
 	})
 	return cmd
 }

@@ -10,19 +10,19 @@ import (
 )
 
 func readyCommand(p *program) *cobra.Command {
-	flags := newGroup("Flags")
+	flags := newFlagGroup("Flags")
 	wait := flags.Bool("wait", false, "wait until the node is ready, for up to --timeout")
-	return p.ask(&cobra.Command{
+	return p.clientCommand(&cobra.Command{
 		Use:   "ready",
 		Short: "Check whether a node is ready for clients, or wait for it",
 		Long: `Check whether the node at --addr is ready for clients. In a rolling restart, wait for this
 before you restart the next node.`,
 		Example: `dht ready --wait --timeout 10m --addr 10.0.0.1:9876`,
 		Args:    operands(0, 0),
-	}, answerTimeout, func(ctx context.Context, c *client.Client, _ []string) error {
+	}, defaultTimeout, func(ctx context.Context, c *client.Client, _ []string) error {
 		err := c.Ready(ctx)
 		if *wait && err != nil {
-			p.sayOnTerminal("waiting until the node is ready")
+			p.noticef("waiting until the node is ready")
 		}
 		for *wait && err != nil && ctx.Err() == nil {
 			select {

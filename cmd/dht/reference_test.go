@@ -30,8 +30,8 @@ func referenceRows(t *testing.T, page, prefix string) [][]string {
 	return rows
 }
 
-// codeIn returns what a cell has in backquotes.
-func codeIn(cell string) []string {
+// codeSpans returns what a cell has in backquotes.
+func codeSpans(cell string) []string {
 	var all []string
 	for _, code := range regexp.MustCompile("`([^`]*)`").FindAllStringSubmatch(cell, -1) {
 		all = append(all, code[1])
@@ -57,11 +57,11 @@ func compareWithPage(t *testing.T, page string, documented, actual map[string][]
 	}
 }
 
-func TestTheConfigurationReferenceHasEveryFlag(t *testing.T) {
+func TestConfigurationReferenceHasEveryFlag(t *testing.T) {
 	const page = "docs/reference/configuration.md"
 	documented := make(map[string][]string) // short form and default
 	for _, row := range referenceRows(t, page, "--") {
-		code := codeIn(row[0] + row[1])
+		code := codeSpans(row[0] + row[1])
 		documented[code[0]] = code[1:]
 	}
 	actual := make(map[string][]string)
@@ -70,7 +70,7 @@ func TestTheConfigurationReferenceHasEveryFlag(t *testing.T) {
 		if f.Shorthand != "" {
 			facts = append(facts, "-"+f.Shorthand)
 		}
-		if value, ok := strings.CutPrefix(shownDefault(f), " (default "); ok {
+		if value, ok := strings.CutPrefix(defaultSuffix(f), " (default "); ok {
 			facts = append(facts, strings.TrimSuffix(value, ")"))
 		}
 		actual["--"+f.Name] = facts
@@ -78,16 +78,16 @@ func TestTheConfigurationReferenceHasEveryFlag(t *testing.T) {
 	compareWithPage(t, page, documented, actual)
 }
 
-func TestTheCommandReferenceHasEveryCommand(t *testing.T) {
+func TestCommandReferenceHasEveryCommand(t *testing.T) {
 	const page = "docs/reference/cli.md"
 	var shared []string
 	for _, row := range referenceRows(t, page, "--") {
-		shared = append(shared, codeIn(row[0])...)
+		shared = append(shared, codeSpans(row[0])...)
 	}
 	documented := make(map[string][]string) // aliases and flags
 	for _, row := range referenceRows(t, page, "dht ") {
-		name := regexp.MustCompile(`^dht( [a-z]+)+`).FindString(codeIn(row[0])[0])
-		documented[name] = codeIn(row[1] + row[3])
+		name := regexp.MustCompile(`^dht( [a-z]+)+`).FindString(codeSpans(row[0])[0])
+		documented[name] = codeSpans(row[1] + row[3])
 	}
 
 	actual := make(map[string][]string)

@@ -14,24 +14,24 @@ import (
 	"github.com/spf13/pflag"
 )
 
-// releasedLines is a file with a line for each command and flag that a release had:
+// releasedFile is a file with a line for each command and flag that a release had:
 //
 //	dht serve --port -p int DHT_PORT
 //
 // Before a release, go test ./cmd/dht -run WhatWasReleased -release adds what is new. Lines are never
 // removed.
-const releasedLines = "testdata/released.txt"
+const releasedFile = "testdata/released.txt"
 
 var release = flag.Bool("release", false, "add the commands and flags of today to those that were released")
 
-// samples has a value for each type of flag. All releases accepted it.
-var samples = map[string]string{
+// sampleValues has a value for each type of flag. All releases accepted it.
+var sampleValues = map[string]string{
 	"bool": "true", "duration": "30s", "float64": "0.5", "form": "json", "int": "200", "int64": "-5", "size": "1MiB",
 	"string": "text", "stringSlice": "a:1,b:2", "time": "7d", "uint64": "1798104018612117",
 }
 
-// linesOf returns the lines of a command and of all below it.
-func linesOf(cmd *cobra.Command, name string) []string {
+// surfaceLines returns the lines of a command and of all below it.
+func surfaceLines(cmd *cobra.Command, name string) []string {
 	var lines []string
 	for _, alias := range append([]string{cmd.Name()}, cmd.Aliases...) {
 		path := strings.TrimSpace(name + " " + alias)
@@ -42,13 +42,13 @@ func linesOf(cmd *cobra.Command, name string) []string {
 				line += " -" + f.Shorthand
 			}
 			line += " " + f.Value.Type()
-			if _, ok := f.Annotations[inEnvironment]; ok {
-				line += " " + variable(f.Name)
+			if _, ok := f.Annotations[envAnnotation]; ok {
+				line += " " + envName(f.Name)
 			}
 			lines = append(lines, line)
 		})
 		for _, sub := range cmd.Commands() {
-			lines = append(lines, linesOf(sub, path)...)
+			lines = append(lines, surfaceLines(sub, path)...)
 		}
 	}
 	return lines
@@ -56,31 +56,31 @@ func linesOf(cmd *cobra.Command, name string) []string {
 
 // Scripts, systemd units and environment files may be older than the program. So each release accepts the
 // commands and flags of all earlier releases.
-func TestWhatWasReleasedIsTaken(t *testing.T) {
-	text, err := os.ReadFile(releasedLines)
+func TestWhatWasReleasedIsStillAccepted(t *testing.T) {
+	text, err := os.ReadFile(releasedFile)
 	if err != nil {
 		t.Fatal(err)
 	}
 	released := strings.Split(strings.TrimSpace(string(text)), "\n")
 	if *release {
-		released = append(released, linesOf((&program{}).root(), "")...)
+		released = append(released, surfaceLines((&program{}).root(), "")...)
 		slices.Sort(released)
 		released = slices.Compact(released)
-		if err := os.WriteFile(releasedLines, []byte(strings.Join(released, "\n")+"\n"), 0o644); err != nil {
+		if err := os.WriteFile(releasedFile, []byte(strings.Join(released, "\n")+"\n"), 0o644); err != nil {
 			t.Fatal(err)
 		}
 	}
 	for _, line := range released {
-		if err := takes(line); err != nil {
+		if err := checkAccepted(line); err != nil {
 			t.Errorf("%s: %v", line, err)
 		}
 	}
 }
 
 // These lines are from the documents of earlier releases, with the addresses and directories of this test.
-func TestLinesOfEarlierDocuments(t *testing.T) {
-	first := serve(t, nil, "--name", "peer1", "--data-dir", t.TempDir())
-	var others []*served
+func TestExamplesOfEarlierReleasesStillWork(t *testing.T) {
+	first := startNode(t, nil, "--name", "peer1", "--data-dir", t.TempDir())
+	var others []*testNode
 	for _, line := range []string{
 		"--name peer2 --data-dir DIR --join HOST:PORT",
 		"--name peer3 --host localhost --data-dir DIR --join HOST:PORT,localhost:1,localhost:2",
@@ -92,12 +92,12 @@ func TestLinesOfEarlierDocuments(t *testing.T) {
 			t.Fatal(err)
 		}
 		line = strings.NewReplacer("HOST:PORT", first.address, "DIR", t.TempDir(), "FILE", secret).Replace(line)
-		others = append(others, serve(t, nil, strings.Fields(line)...))
+		others = append(others, startNode(t, nil, strings.Fields(line)...))
 	}
 	for _, n := range others {
 		awaitReady(t, n)
 	}
-	first.at(t, "", "peers").expect(t, "peers", exitOK, "peer1\npeer2\npeer3\npeer4\n")
+	first.run(t, "", "peers").expect(t, "peers", exitOK, "peer1\npeer2\npeer3\npeer4\n")
 
 	const place = `^partition 383 \(ring version \d+\)\nprimary peer\d \(localhost:\d+\)\nin sync peer\d .*\ntarget peer\d .*\n$`
 	const ring = `^cluster [0-9a-f]{16}, ring version \d+, 1024 partitions in 3 copies, \d+ of them on the move\n` +
@@ -109,15 +109,15 @@ func TestLinesOfEarlierDocuments(t *testing.T) {
 		"ring --key greeting --json": `"partition": 383,\n`,
 		"status --json":              `^\{"cluster":.*\}\n$`,
 	} {
-		got := first.at(t, "", strings.Fields(line)...)
+		got := first.run(t, "", strings.Fields(line)...)
 		if got.status != exitOK || !regexp.MustCompile(want).MatchString(got.stdout) {
 			t.Errorf("dht %s: got exit status %d and %q, want %s", line, got.status, got.stdout+got.stderr, want)
 		}
 	}
 }
 
-// takes returns an error if the program does not accept a line of releasedLines today.
-func takes(line string) error {
+// checkAccepted returns an error if the program does not accept a line of releasedFile today.
+func checkAccepted(line string) error {
 	path, rest, hasFlag := strings.Cut(line, " --")
 	cmd, args, err := (&program{}).root().Find(strings.Fields(path)[1:])
 	if err != nil || len(args) > 0 {
@@ -132,20 +132,20 @@ func takes(line string) error {
 		return fmt.Errorf("there is no such flag: give it a row in retiredFlags")
 	}
 	for _, word := range words[1:] {
-		_, inEnv := f.Annotations[inEnvironment]
+		_, inEnv := f.Annotations[envAnnotation]
 		switch {
 		case strings.HasPrefix(word, "-"):
 			if word != "-"+f.Shorthand {
 				return fmt.Errorf("its short form is %q now", f.Shorthand)
 			}
 		case strings.HasPrefix(word, "DHT_"):
-			if !inEnv || word != variable(f.Name) {
+			if !inEnv || word != envName(f.Name) {
 				return fmt.Errorf("%s is not read", word)
 			}
 		case (word == "bool") != (f.NoOptDefVal != ""):
 			return fmt.Errorf("it was a %s, and is a %s", word, f.Value.Type())
 		default:
-			if err := f.Value.Set(samples[word]); err != nil {
+			if err := f.Value.Set(sampleValues[word]); err != nil {
 				return fmt.Errorf("it takes no %s any more: %w", word, err)
 			}
 		}

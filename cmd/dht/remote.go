@@ -20,21 +20,21 @@ type remote struct {
 	verbose bool          // errors show the request
 }
 
-// answerTimeout is the default of --timeout, longer than a node lets a request wait. Commands
+// defaultTimeout is the default of --timeout, longer than a node lets a request wait. Commands
 // that move data have none.
-const answerTimeout = time.Minute
+const defaultTimeout = time.Minute
 
-// group returns the flags. Commands without a time-out pass over DHT_TIMEOUT, which is for answers, not for a
+// flags returns the flags. Commands without a time-out pass over DHT_TIMEOUT, which is for answers, not for a
 // backup or a lock.
-func (r *remote) group(timeout time.Duration) flagGroup {
+func (r *remote) flags(timeout time.Duration) flagGroup {
 	variables := "DHT_ADDR, DHT_TIMEOUT"
 	if timeout == 0 {
 		variables = "DHT_ADDR"
 	}
-	g := newGroup("Node to talk to (or " + variables + " in the environment; DHT_TOKEN is your token)")
+	g := newFlagGroup("Node to talk to (or " + variables + " in the environment; DHT_TOKEN is your token)")
 	g.StringVar(&r.address, "addr", client.DefaultAddress, "`ADDRESS` host:port or https://host/path; separate several with commas")
 	g.DurationVar(&r.timeout, "timeout", timeout, "`TIME` how long to wait for the response; 0s: no limit")
-	g.fromEnvironment()
+	g.bindEnv()
 	g.BoolVar(&r.verbose, "verbose", false, "show the request behind an error")
 	if timeout == 0 {
 		g.Lookup("timeout").Annotations = nil
@@ -44,13 +44,13 @@ func (r *remote) group(timeout time.Duration) flagGroup {
 
 // addresses returns what --addr names, in the form that client.New takes.
 func (r *remote) addresses() (all []string, err error) {
-	for _, entry := range entriesOf(r.address) {
+	for _, entry := range splitList(r.address) {
 		scheme, rest := client.SplitAddress(entry)
 		host, path, _ := strings.Cut(rest, "/") // a proxy may have a node below a path
 		if isURL := path != "" || strings.Contains(entry, "://"); isURL {
-			host = completeAddress(host, urlPorts[scheme])
+			host = withDefaultHostPort(host, urlPorts[scheme])
 		} else {
-			host = completeAddress(host, usualPort)
+			host = withDefaultHostPort(host, defaultPort)
 		}
 		if err := httpapi.CheckAddress(host); err != nil {
 			return nil, fmt.Errorf("%w: %w--addr: %w", errUsage, errFlag, err)
@@ -67,25 +67,25 @@ func (r *remote) addresses() (all []string, err error) {
 }
 
 var (
-	usualHost, usualPort, _ = net.SplitHostPort(client.DefaultAddress)
-	urlPorts                = map[string]string{"http": "80", "https": "443"}
+	defaultHost, defaultPort, _ = net.SplitHostPort(client.DefaultAddress)
+	urlPorts                    = map[string]string{"http": "80", "https": "443"}
 )
 
-// completeAddress adds what people leave out: the host of this machine, or the port.
-func completeAddress(address, port string) string {
+// withDefaultHostPort adds what people leave out: the host of this machine, or the port.
+func withDefaultHostPort(address, port string) string {
 	switch {
-	case httpapi.CheckAddress(net.JoinHostPort(usualHost, address)) == nil:
-		return net.JoinHostPort(usualHost, address)
+	case httpapi.CheckAddress(net.JoinHostPort(defaultHost, address)) == nil:
+		return net.JoinHostPort(defaultHost, address)
 	case httpapi.CheckAddress(address+":"+port) == nil:
 		return address + ":" + port
 	case strings.HasPrefix(address, ":"):
-		return usualHost + address
+		return defaultHost + address
 	}
 	return address
 }
 
-// with calls body with a client of the node that the flags name.
-func (r *remote) with(ctx context.Context, body func(context.Context, *client.Client) error) error {
+// withClient calls body with a client of the node that the flags name.
+func (r *remote) withClient(ctx context.Context, body func(context.Context, *client.Client) error) error {
 	addresses, err := r.addresses()
 	if err != nil {
 		return err
@@ -105,24 +105,24 @@ func (r *remote) with(ctx context.Context, body func(context.Context, *client.Cl
 	return body(ctx, c)
 }
 
-// ask completes a command that asks one node. body is what the command does. own are its flags, without those
+// clientCommand completes a command that asks one node. body is what the command does. own are its flags, without those
 // that name the node.
-func (p *program) ask(
+func (p *program) clientCommand(
 	cmd *cobra.Command, timeout time.Duration, body func(context.Context, *client.Client, []string) error, own ...flagGroup,
 ) *cobra.Command {
 	var node remote
-	addGroups(cmd, append(own, node.group(timeout))...)
-	p.complete(cmd, &node)
-	cmd.RunE = p.do(func(cmd *cobra.Command, args []string) error {
-		return node.with(cmd.Context(), func(ctx context.Context, c *client.Client) error { return body(ctx, c, args) })
+	addFlagGroups(cmd, append(own, node.flags(timeout))...)
+	p.registerCompletion(cmd, &node)
+	cmd.RunE = p.runE(func(cmd *cobra.Command, args []string) error {
+		return node.withClient(cmd.Context(), func(ctx context.Context, c *client.Client) error { return body(ctx, c, args) })
 	})
 	return cmd
 }
 
-// waits returns what tells the user why a command does not go on.
-func (p *program) waits(progress *progress) func(error) {
+// retryReporter returns what tells the user why a command does not go on.
+func (p *program) retryReporter(progress *progress) func(error) {
 	return func(err error) {
-		progress.end()
-		fmt.Fprintln(&screen{to: p.stderr}, "dht: retrying for up to a minute:", describe(err, false))
+		progress.clear()
+		fmt.Fprintln(&terminalWriter{to: p.stderr}, "dht: retrying for up to a minute:", describeError(err, false))
 	}
 }

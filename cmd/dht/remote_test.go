@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-func TestAListOfNodesIsReadAsPeopleWriteIt(t *testing.T) {
+func TestAddressListAcceptsCommonSeparators(t *testing.T) {
 	for _, text := range []string{"a:1,b:2", " a:1 , b:2,", "a:1;b:2", "a:1 b:2", "\uFEFFa:1\r\nb:2\r\n", `"a:1","b:2"`} {
 		var f serveFlags
 		f.groups()
@@ -18,13 +18,13 @@ func TestAListOfNodesIsReadAsPeopleWriteIt(t *testing.T) {
 		}
 	}
 	for entry, want := range map[string]string{"b:9876": "b:9876", "peer1:b:9876": "b:9876", "[::1]:9876": "[::1]:9876"} {
-		if got, err := joinContact(entry); err != nil || got.Address != want {
+		if got, err := parseJoinContact(entry); err != nil || got.Address != want {
 			t.Errorf("%q is read as %q, %v", entry, got.Address, err)
 		}
 	}
 }
 
-func TestAnAddressMayBeAHostOrAPortAlone(t *testing.T) {
+func TestAddressDefaultsHostAndPort(t *testing.T) {
 	for text, want := range map[string]string{
 		"9877": "http://localhost:9877", ":9877": "http://localhost:9877", "peer1": "http://peer1:9876", "10.0.0.1": "http://10.0.0.1:9876",
 		"[::1]": "http://[::1]:9876", "https://dht.example.com/": "https://dht.example.com:443", "https://peer1:9876": "https://peer1:9876",

@@ -22,26 +22,26 @@ import (
 // restore is a run of dht restore.
 type restore struct {
 	*program
-	node  remote
-	what  client.Restoring
-	check bool
-	as    *outputForm
+	node    remote
+	options client.Restoring
+	check   bool
+	format  *outputFormat
 
-	count *counter
-	there int // keys that a dry run has found to be as in the backup
-	later int // keys that have a later value
+	count     *keyCounter
+	unchanged int // keys that a dry run has found to be as in the backup
+	newer     int // keys that have a later value
 }
 
 func restoreCommand(p *program) *cobra.Command {
-	r := restore{program: p, what: client.Restoring{Parallel: true}}
+	r := restore{program: p, options: client.Restoring{Parallel: true}}
 	var encoded encodedFlag
-	f := newGroup("Flags")
-	f.StringVar(&r.what.Prefix, "prefix", "", "restore only the keys that start with `PREFIX`")
+	f := newFlagGroup("Flags")
+	f.StringVar(&r.options.Prefix, "prefix", "", "restore only the keys that start with `PREFIX`")
 	encoded.addTo(f, "PREFIX")
-	f.BoolVar(&r.what.Overwrite, "overwrite", false, "also replace values that are newer than the backup")
-	f.BoolVar(&r.what.DryRun, "dry-run", false, "only report what would be written")
+	f.BoolVar(&r.options.Overwrite, "overwrite", false, "also replace values that are newer than the backup")
+	f.BoolVar(&r.options.DryRun, "dry-run", false, "only report what would be written")
 	f.BoolVar(&r.check, "check", false, "only verify and describe FILE; this needs no node")
-	r.as = f.output()
+	r.format = f.outputFlag()
 	cmd := &cobra.Command{
 		Use:   "restore FILE",
 		Short: "Restore a backup into the cluster",
@@ -54,12 +54,12 @@ after the backup comes back. Keys that are not in the backup stay. If FILE is da
 dht restore today.dht --prefix users/`,
 		Args: operands(1, 1),
 	}
-	addGroups(cmd, f, r.node.group(0))
+	addFlagGroups(cmd, f, r.node.flags(0))
 	for _, other := range []string{"prefix", "overwrite", "dry-run"} {
 		cmd.MarkFlagsMutuallyExclusive("check", other)
 	}
-	cmd.RunE = p.do(func(cmd *cobra.Command, args []string) (err error) {
-		if r.what.Prefix, err = encoded.decode(r.what.Prefix); err != nil {
+	cmd.RunE = p.runE(func(cmd *cobra.Command, args []string) (err error) {
+		if r.options.Prefix, err = encoded.decode(r.options.Prefix); err != nil {
 			return err
 		}
 		return r.run(cmd.Context(), args[0])
@@ -68,53 +68,53 @@ dht restore today.dht --prefix users/`,
 }
 
 func (r *restore) run(ctx context.Context, name string) error {
-	file, err := r.openWhole(name)
+	file, err := r.openSpooled(name)
 	if err != nil {
 		return err
 	}
 	defer file.close()
 	b, err := r.verify(file)
-	if file.full != nil {
-		return fmt.Errorf("cannot keep the backup while it is checked: %w; set TMPDIR to a directory with more space", file.full)
+	if file.spoolErr != nil {
+		return fmt.Errorf("cannot keep the backup while it is checked: %w; set TMPDIR to a directory with more space", file.spoolErr)
 	}
 	if err != nil {
 		return fmt.Errorf("%s: %w; nothing was written", name, err)
 	}
 	if r.check {
-		return r.describe(b)
+		return r.printSummary(b)
 	}
-	if !strings.HasPrefix(r.what.Prefix, b.Prefix) && !strings.HasPrefix(b.Prefix, r.what.Prefix) {
-		return fmt.Errorf("%s has only the keys%s, and so none%s; nothing was written", name, withPrefix(b.Prefix), withPrefix(r.what.Prefix))
+	if !strings.HasPrefix(r.options.Prefix, b.Prefix) && !strings.HasPrefix(b.Prefix, r.options.Prefix) {
+		return fmt.Errorf("%s has only the keys%s, and so none%s; nothing was written", name, prefixPhrase(b.Prefix), prefixPhrase(r.options.Prefix))
 	}
-	if !strings.HasPrefix(r.what.Prefix, b.Prefix) {
-		fmt.Fprintf(r.stderr, "dht: this backup has only the keys%s\n", withPrefix(b.Prefix))
+	if !strings.HasPrefix(r.options.Prefix, b.Prefix) {
+		fmt.Fprintf(r.stderr, "dht: this backup has only the keys%s\n", prefixPhrase(b.Prefix))
 	}
-	r.count = r.newCounter()
-	if strings.HasPrefix(b.Prefix, r.what.Prefix) {
-		r.count.of = b.Keys
+	r.count = r.newKeyCounter()
+	if strings.HasPrefix(b.Prefix, r.options.Prefix) {
+		r.count.total = b.Keys
 	} else { // nobody knows how many of the keys are wanted
-		r.count.share = shareRead(file.file)
+		r.count.fraction = fractionRead(file.file)
 	}
-	err = r.node.with(ctx, func(ctx context.Context, c *client.Client) error {
-		c.Waits = r.waits(r.count.progress)
-		return r.tally(c.Restore(ctx, b, r.what))
+	err = r.node.withClient(ctx, func(ctx context.Context, c *client.Client) error {
+		c.Waits = r.retryReporter(r.count.progress)
+		return r.tally(c.Restore(ctx, b, r.options))
 	})
-	r.count.progress.end()
+	r.count.progress.clear()
 	if err != nil {
 		return fmt.Errorf("%w; %s done: run this again for the rest", err, english.Count(r.count.keys, "key is", "keys are"))
 	}
 	if r.count.keys == 0 {
-		r.explainStar(r.what.Prefix, "restore FILE --prefix")
+		r.hintGlob(r.options.Prefix, "restore FILE --prefix")
 	}
-	return errors.Join(r.printCounts(), r.count.status())
+	return errors.Join(r.printCounts(), r.count.err())
 }
 
 // verify reads a backup to its end.
-func (r *restore) verify(file *rereadable) (*client.OpenedBackup, error) {
-	count := r.newCounter()
-	defer count.progress.end()
+func (r *restore) verify(file *spooledFile) (*client.OpenedBackup, error) {
+	count := r.newKeyCounter()
+	defer count.progress.clear()
 	if file.pipe == nil {
-		count.share = shareRead(file.file)
+		count.fraction = fractionRead(file.file)
 	}
 	file.onRead = func() {
 		if count.isDue() {
@@ -125,80 +125,80 @@ func (r *restore) verify(file *rereadable) (*client.OpenedBackup, error) {
 	return client.OpenBackup(file)
 }
 
-// describe prints what --check has found.
-func (r *restore) describe(b *client.OpenedBackup) error {
-	about := map[string]any{"cluster": b.Cluster, "time": b.Time, "keys": b.Keys}
-	of := "cluster"
+// printSummary prints what --check has found.
+func (r *restore) printSummary(b *client.OpenedBackup) error {
+	summary := map[string]any{"cluster": b.Cluster, "time": b.Time, "keys": b.Keys}
+	scope := "cluster"
 	if b.Prefix != "" {
-		about["prefix"] = strings.ReplaceAll(url.PathEscape(b.Prefix), "%2F", "/") // as --encoded takes it
-		of = "the keys" + withPrefix(b.Prefix) + " in cluster"
+		summary["prefix"] = strings.ReplaceAll(url.PathEscape(b.Prefix), "%2F", "/") // as --encoded takes it
+		scope = "the keys" + prefixPhrase(b.Prefix) + " in cluster"
 	}
-	return r.print(*r.as, about, "a complete backup of %s %s, started at %s: %s\n",
-		of, shortened(b.Cluster), b.Time.Format(time.RFC3339), countedKeys(b.Keys))
+	return r.print(*r.format, summary, "a complete backup of %s %s, started at %s: %s\n",
+		scope, truncate(b.Cluster), b.Time.Format(time.RFC3339), formatKeyCount(b.Keys))
 }
 
-// openWhole opens a file that is read twice. What comes from a pipe is kept in a temporary file meanwhile.
-func (r *restore) openWhole(name string) (*rereadable, error) {
-	in, err := r.open(name, "a backup")
+// openSpooled opens a file that is read twice. What comes from a pipe is kept in a temporary file meanwhile.
+func (r *restore) openSpooled(name string) (*spooledFile, error) {
+	in, err := r.openInput(name, "a backup")
 	if err != nil {
 		return nil, err
 	}
 	if file, ok := in.(*os.File); ok {
 		if info, err := file.Stat(); err != nil || info.Mode().IsRegular() {
-			return &rereadable{file: file}, nil
+			return &spooledFile{file: file}, nil
 		}
 	}
 	spool, err := os.CreateTemp("", "dht-restore-")
 	if err != nil {
 		return nil, errors.Join(err, in.Close())
 	}
-	return &rereadable{file: spool, pipe: in}, os.Remove(spool.Name()) // the open file stays
+	return &spooledFile{file: spool, pipe: in}, os.Remove(spool.Name()) // the open file stays
 }
 
 // tally counts what became of the keys.
-func (r *restore) tally(answers iter.Seq2[record.Answer, error]) error {
-	for a, err := range answers {
+func (r *restore) tally(results iter.Seq2[record.Answer, error]) error {
+	for result, err := range results {
 		if err != nil {
 			return err
 		}
 		r.count.add()
-		switch a.Status {
+		switch result.Status {
 		case http.StatusOK:
 		case http.StatusNotModified:
-			r.there++
+			r.unchanged++
 		case http.StatusPreconditionFailed:
-			r.later++
+			r.newer++
 		default:
-			r.count.failKey(&a)
+			r.count.failKey(&result)
 		}
 	}
 	return nil
 }
 
 func (r *restore) printCounts() error {
-	done := r.count.keys - r.there - r.later - r.count.failed
-	counts := map[string]int{"restored": done, "later": r.later, "failed": r.count.failed}
-	text := fmt.Sprintf("%s as in the backup, %d have a later value, %d failed\n", english.Count(done, "key is now", "keys are now"), r.later, r.count.failed)
-	if r.what.DryRun {
-		counts = map[string]int{"to_restore": done, "there": r.there, "later": r.later, "failed": r.count.failed}
+	done := r.count.keys - r.unchanged - r.newer - r.count.failed
+	counts := map[string]int{"restored": done, "later": r.newer, "failed": r.count.failed}
+	text := fmt.Sprintf("%s as in the backup, %d have a later value, %d failed\n", english.Count(done, "key is now", "keys are now"), r.newer, r.count.failed)
+	if r.options.DryRun {
+		counts = map[string]int{"to_restore": done, "there": r.unchanged, "later": r.newer, "failed": r.count.failed}
 		text = fmt.Sprintf("%s would be written; of the others %d are as in the backup, %d have a later value, %d failed\n",
-			countedKeys(done), r.there, r.later, r.count.failed)
+			formatKeyCount(done), r.unchanged, r.newer, r.count.failed)
 	}
-	return r.print(*r.as, counts, "%s", text)
+	return r.print(*r.format, counts, "%s", text)
 }
 
-// rereadable is a file, which may grow by what is read from a pipe. The pipe is read only as far as needed, so
+// spooledFile is a file, which may grow by what is read from a pipe. The pipe is read only as far as needed, so
 // input that is not a backup is refused before it fills the disk.
-type rereadable struct {
-	file *os.File
-	pipe io.ReadCloser // nil if file has everything
-	full error         // why file could not grow
+type spooledFile struct {
+	file     *os.File
+	pipe     io.ReadCloser // nil if file has everything
+	spoolErr error         // why file could not grow
 
 	onRead func() // nil: none
 }
 
 // Read implements io.Reader.
-func (r *rereadable) Read(p []byte) (int, error) {
+func (r *spooledFile) Read(p []byte) (int, error) {
 	if r.onRead != nil {
 		r.onRead()
 	}
@@ -207,18 +207,18 @@ func (r *rereadable) Read(p []byte) (int, error) {
 		return n, err
 	}
 	n, err = r.pipe.Read(p)
-	if _, r.full = r.file.Write(p[:n]); r.full != nil {
-		return 0, r.full
+	if _, r.spoolErr = r.file.Write(p[:n]); r.spoolErr != nil {
+		return 0, r.spoolErr
 	}
 	return n, err
 }
 
 // Seek implements io.Seeker, within what was read.
-func (r *rereadable) Seek(offset int64, whence int) (int64, error) {
+func (r *spooledFile) Seek(offset int64, whence int) (int64, error) {
 	return r.file.Seek(offset, whence)
 }
 
-func (r *rereadable) close() {
+func (r *spooledFile) close() {
 	r.file.Close()
 	if r.pipe != nil {
 		r.pipe.Close()

@@ -17,15 +17,15 @@ import (
 // ringCommand is a command of an earlier release. Scripts may call it, so its output stays the same. People
 // use dht status and dht where instead.
 func ringCommand(p *program) *cobra.Command {
-	flags := newGroup("Flags")
+	flags := newFlagGroup("Flags")
 	key := flags.String("key", "", "`KEY` show the replicas of this key instead")
 	asJSON := flags.Bool("json", false, "print JSON")
-	return p.ask(&cobra.Command{
+	return p.clientCommand(&cobra.Command{
 		Use:    "ring",
 		Short:  "Show the partition map; see also dht status and dht where",
 		Args:   operands(0, 0),
 		Hidden: true,
-	}, answerTimeout, func(ctx context.Context, c *client.Client, _ []string) error {
+	}, defaultTimeout, func(ctx context.Context, c *client.Client, _ []string) error {
 		if *key != "" {
 			place, err := c.Place(ctx, *key)
 			switch {
@@ -61,22 +61,22 @@ func printPlace(out io.Writer, place *client.Place) error {
 }
 
 func printRing(out io.Writer, ring *client.Ring) error {
-	primaries, copies, targets := map[string]int{}, map[string]int{}, map[string]int{}
-	away := make(map[string]string) // names by id
+	primaries, replicas, targets := map[string]int{}, map[string]int{}, map[string]int{}
+	down := make(map[string]string) // names by id
 	for _, peer := range ring.Peers {
 		if peer.Away() {
-			away[peer.ID] = peer.Name
+			down[peer.ID] = peer.Name
 		}
 	}
-	moving, unserved := 0, 0
-	var wanted []string // nodes that have what cannot be served
+	moving, unavailable := 0, 0
+	var needed []string // nodes that have what cannot be served
 	for _, row := range ring.Table {
 		primaries[row.Primary]++
 		var names []string
 		for _, id := range row.InSync {
-			copies[id]++
-			if away[id] != "" {
-				names = append(names, away[id])
+			replicas[id]++
+			if down[id] != "" {
+				names = append(names, down[id])
 			}
 		}
 		for _, id := range row.Target {
@@ -86,8 +86,8 @@ func printRing(out io.Writer, ring *client.Ring) error {
 			moving++
 		}
 		if len(names) == len(row.InSync) {
-			unserved++
-			wanted = append(wanted, names...)
+			unavailable++
+			needed = append(needed, names...)
 		}
 	}
 	fmt.Fprintf(out, "cluster %s, ring version %d, %d partitions in %d copies, %d of them on the move\n",
@@ -104,13 +104,13 @@ func printRing(out io.Writer, ring *client.Ring) error {
 			state += ", importing"
 		}
 		fmt.Fprintf(table, "%s\t%s\t%s\t%d\t%d\t%d\t%s\n", peer.Name, peer.Address, state,
-			primaries[peer.ID], copies[peer.ID], targets[peer.ID], peer.ID)
+			primaries[peer.ID], replicas[peer.ID], targets[peer.ID], peer.ID)
 	}
 	err := table.Flush()
-	if err == nil && unserved > 0 {
-		slices.Sort(wanted)
+	if err == nil && unavailable > 0 {
+		slices.Sort(needed)
 		_, err = fmt.Fprintf(out, "%d partitions cannot be served: only %s has them; start it again, or see dht forget\n",
-			unserved, strings.Join(slices.Compact(wanted), " or "))
+			unavailable, strings.Join(slices.Compact(needed), " or "))
 	}
 	return err
 }

@@ -23,21 +23,21 @@ func serveCommand(p *program) *cobra.Command {
 dht serve --name peer2 --port 9877 --data-dir data2 --join localhost:9876`,
 		Args: operands(0, 0),
 	}
-	addGroups(cmd, f.groups()...)
-	cmd.RunE = p.do(func(cmd *cobra.Command, _ []string) error {
-		p.output = newOutput()
-		p.stdout, p.stderr = outputWriter{p.output, p.stdout}, outputWriter{p.output, p.stderr}
+	addFlagGroups(cmd, f.groups()...)
+	cmd.RunE = p.runE(func(cmd *cobra.Command, _ []string) error {
+		p.output = newAsyncOutput()
+		p.stdout, p.stderr = asyncWriter{p.output, p.stdout}, asyncWriter{p.output, p.stderr}
 		cfg, err := f.config(p.stderr)
 		if err != nil {
 			return err
 		}
-		p.warnOfEmptyVariables(cfg)
-		warnOfUTF16(cfg)
+		p.warnEmptyAuthVariables(cfg)
+		warnUTF16Secret(cfg)
 		if cfg.CacheSize > 0 && cfg.DataDir == "" {
 			cfg.Logger.Warn("--cache-size has no effect without --data-dir: a node in memory has no block cache")
 			cfg.CacheSize = 0
 		}
-		return p.serve(untilStopped(cmd.Context()), cfg, f.shutdownTimeout)
+		return p.serve(shutdownContext(cmd.Context()), cfg, f.shutdownTimeout)
 	})
 	return cmd
 }
@@ -55,9 +55,9 @@ const (
 
 // serve runs a node until ctx ends or the node fails.
 func (p *program) serve(ctx context.Context, cfg node.Config, shutdownTimeout time.Duration) error {
-	p.writeNoCore()
+	p.disableCoreDumps()
 	defer runtime.KeepAlive(make([]byte, ballastBytes))
-	if _, chosen := p.lookup("GOGC"); !chosen {
+	if _, isSet := p.lookupEnv("GOGC"); !isSet {
 		debug.SetGCPercent(gcPercent)
 	}
 	n, err := node.Open(ctx, cfg)
@@ -74,16 +74,16 @@ func (p *program) serve(ctx context.Context, cfg node.Config, shutdownTimeout ti
 	}
 	fmt.Fprintf(p.stdout, "dht: %s serves %s://%s, %s\n", n.Name(), scheme, n.Address(), where)
 	service := p.systemdService()
-	go service.tellReady(ctx, n.Ready)
+	go service.notifyReady(ctx, n.Ready)
 	return waitAndClose(ctx, n, shutdownTimeout, func() {
 		fmt.Fprintf(p.stdout, "dht: %s stops\n", n.Name())
-		service.tellStopping(shutdownTimeout)
+		service.notifyStopping(shutdownTimeout)
 	})
 }
 
-// failedTimeout is how long a node that has failed may take to close. The other nodes take
+// failedCloseTimeout is how long a node that has failed may take to close. The other nodes take
 // its connections for a sign of life, so the process must end soon.
-const failedTimeout = 3 * time.Second
+const failedCloseTimeout = 3 * time.Second
 
 // runningNode is what waitAndClose needs of a node.Node.
 type runningNode interface {
@@ -93,14 +93,14 @@ type runningNode interface {
 }
 
 // waitAndClose waits until ctx ends or the node fails, and then closes the node. If ctx has ended, it calls
-// stopping first. It returns when the node is closed, or failedTimeout after a failure, with the reason of
+// stopping first. It returns when the node is closed, or failedCloseTimeout after a failure, with the reason of
 // the failure.
 func waitAndClose(ctx context.Context, n runningNode, shutdownTimeout time.Duration, stopping func()) error {
 	select {
 	case <-ctx.Done():
 		stopping()
 	case <-n.Done():
-		shutdownTimeout = min(shutdownTimeout, failedTimeout)
+		shutdownTimeout = min(shutdownTimeout, failedCloseTimeout)
 	}
 	closeCtx, cancel := context.WithTimeout(context.Background(), shutdownTimeout)
 	defer cancel()
@@ -115,7 +115,7 @@ func waitAndClose(ctx context.Context, n runningNode, shutdownTimeout time.Durat
 	select {
 	case err := <-closed:
 		return errors.Join(err, n.Wait())
-	case <-time.After(failedTimeout):
+	case <-time.After(failedCloseTimeout):
 		return n.Wait()
 	}
 }

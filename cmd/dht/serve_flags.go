@@ -30,15 +30,15 @@ const (
 type serveFlags struct {
 	node            node.Config
 	cluster         flagGroup
-	join            list
-	browserHosts    list
+	join            listFlag
+	browserHosts    listFlag
 	logLevel        string
 	shutdownTimeout time.Duration
 }
 
 func (f *serveFlags) groups() []flagGroup {
 	c := &f.node
-	identity := newGroup("Identity and address")
+	identity := newFlagGroup("Identity and address")
 	identity.StringVarP(&c.Name, "name", "n", node.MachineName, "`NAME` unique name in the cluster (default: the machine's name)")
 	identity.Lookup("name").DefValue = ""
 	identity.StringVarP(&c.Host, "host", "k", node.DefaultHost, "`HOST` where to listen, and where others reach this node")
@@ -52,15 +52,15 @@ func (f *serveFlags) groups() []flagGroup {
 	identity.StringSliceVar(&c.AllowOrigins, "allow-origin", nil, "`URL` such as https://app.example.com")
 	identity.Lookup("allow-origin").Hidden = true // the line above names it
 
-	data := newGroup("Data")
+	data := newFlagGroup("Data")
 	data.StringVar(&c.DataDir, "data-dir", "", "`DIR` data directory; without it, data is kept in memory only")
 	c.DiskReserve = node.DefaultDiskReserve
-	data.Var((*size)(&c.DiskReserve), "disk-reserve", "`SIZE` refuse new values below this free space; at most 1/8 of the disk")
-	data.Var((*size)(&c.RepairReserve), "repair-reserve", "`SIZE` free space above --disk-reserve that new replicas leave alone")
-	data.Var((*size)(&c.CacheSize), "cache-size", "`SIZE` block cache of the store (default: grows with the memory)")
-	data.Var(byteRate{(*size)(&c.BackgroundRate)}, "background-rate", "`SIZE` cap on transfers, backups and restores, in bytes a second")
+	data.Var((*sizeFlag)(&c.DiskReserve), "disk-reserve", "`SIZE` refuse new values below this free space; at most 1/8 of the disk")
+	data.Var((*sizeFlag)(&c.RepairReserve), "repair-reserve", "`SIZE` free space above --disk-reserve that new replicas leave alone")
+	data.Var((*sizeFlag)(&c.CacheSize), "cache-size", "`SIZE` block cache of the store (default: grows with the memory)")
+	data.Var(rateFlag{(*sizeFlag)(&c.BackgroundRate)}, "background-rate", "`SIZE` cap on transfers, backups and restores, in bytes a second")
 
-	cluster := newGroup("Cluster")
+	cluster := newFlagGroup("Cluster")
 	cluster.Var(&f.join, "join", "`ADDRESS` host:port of a node of the cluster to join; may be repeated")
 	cluster.StringVar(&c.SecretFile, "secret-file", "", "`FILE` cluster secret, which all nodes share; or DHT_SECRET")
 	cluster.StringVar(&c.Secret, "secret", "", "`TEXT` the secret itself")
@@ -85,37 +85,37 @@ func (f *serveFlags) groups() []flagGroup {
 		"`STATUS` HTTP status for a missing key: 200 or 404")
 	f.cluster = cluster
 
-	limits := newGroup("Limits and logs")
+	limits := newFlagGroup("Limits and logs")
 	c.Limits = c.Limits.WithDefaults()
-	limits.Var((*size)(&c.Limits.ValueBytes), "max-value", "`SIZE` maximum size of a value, up to 32MiB")
+	limits.Var((*sizeFlag)(&c.Limits.ValueBytes), "max-value", "`SIZE` maximum size of a value, up to 32MiB")
 	limits.DurationVar(&f.shutdownTimeout, "shutdown-timeout", 30*time.Second,
 		"`TIME` time to hand off to other nodes at shutdown")
 	limits.StringVar(&f.logLevel, "log-level", "info", "`LEVEL` debug, info, warn or error")
 
 	groups := []flagGroup{identity, data, cluster, limits}
 	for _, g := range groups {
-		g.fromEnvironment()
+		g.bindEnv()
 	}
 	return groups
 }
 
-// warnOfEmptyVariables logs a warning for each variable that should restrict access, but is empty. For
+// warnEmptyAuthVariables logs a warning for each variable that should restrict access, but is empty. For
 // example, DHT_SECRET="$(cat FILE)" is empty if the file does not exist. An empty variable counts as not set.
-func (p *program) warnOfEmptyVariables(cfg node.Config) {
+func (p *program) warnEmptyAuthVariables(cfg node.Config) {
 	nodes, clients := cfg.Secret+cfg.SecretFile+cfg.NodeCerts, cfg.Tokens+cfg.TLSCA
 	for flag, given := range map[string]string{
 		"secret": nodes, "secret-file": nodes, "node-certs": nodes, "tokens": clients, "tls-ca": clients,
 	} {
-		if value, set := p.lookup(variable(flag)); set && value == "" && given == "" {
+		if value, set := p.lookupEnv(envName(flag)); set && value == "" && given == "" {
 			cfg.Logger.Warn("a variable that should restrict access is empty, and has no effect: set it, or remove it",
-				"variable", variable(flag))
+				"variable", envName(flag))
 		}
 	}
 }
 
-// warnOfUTF16 logs a warning if the secret file is UTF-16, as Windows PowerShell writes it. Its bytes count as
+// warnUTF16Secret logs a warning if the secret file is UTF-16, as Windows PowerShell writes it. Its bytes count as
 // they are, because they always did. So nodes with the same text in UTF-8 refuse this one.
-func warnOfUTF16(cfg node.Config) {
+func warnUTF16Secret(cfg node.Config) {
 	if info, err := os.Stat(cfg.SecretFile); err != nil || !info.Mode().IsRegular() { // a pipe can be read only once
 		return
 	}
@@ -124,9 +124,9 @@ func warnOfUTF16(cfg node.Config) {
 		return // it shows when the node reads the file
 	}
 	defer file.Close()
-	var mark [2]byte
-	_, _ = file.Read(mark[:])
-	if start := string(mark[:]); start == "\xff\xfe" || start == "\xfe\xff" {
+	var bom [2]byte
+	_, _ = file.Read(bom[:])
+	if start := string(bom[:]); start == "\xff\xfe" || start == "\xfe\xff" {
 		cfg.Logger.Warn("the secret file is UTF-16, so it differs from the same secret in UTF-8: use exactly the same file on all nodes",
 			"file", cfg.SecretFile)
 	}
@@ -134,22 +134,22 @@ func warnOfUTF16(cfg node.Config) {
 
 // config returns the configuration of a node that logs to log, or every fault of the flags.
 func (f *serveFlags) config(log io.Writer) (node.Config, error) {
-	c, faults := f.node, f.faults()
-	c.Host, c.BrowserHosts = withoutBrackets(c.Host), f.browserHosts.entries
+	c, errs := f.node, f.validate()
+	c.Host, c.BrowserHosts = trimBrackets(c.Host), f.browserHosts.entries
 	for _, entry := range f.join.entries {
-		contact, err := joinContact(entry)
+		contact, err := parseJoinContact(entry)
 		if err != nil {
-			faults = append(faults, fmt.Errorf("--join: %w", err))
+			errs = append(errs, fmt.Errorf("--join: %w", err))
 		}
 		c.Join = append(c.Join, contact)
 	}
 	var level slog.Level
 	if err := level.UnmarshalText([]byte(f.logLevel)); err != nil {
-		faults = append(faults, fmt.Errorf("--log-level %q: give debug, info, warn or error", f.logLevel))
+		errs = append(errs, fmt.Errorf("--log-level %q: give debug, info, warn or error", f.logLevel))
 	}
 	c.Logger = slog.New(slog.NewTextHandler(log, &slog.HandlerOptions{Level: level}))
-	if len(faults) > 0 {
-		return c, fmt.Errorf("%w: %w", errUsage, errors.Join(faults...))
+	if len(errs) > 0 {
+		return c, fmt.Errorf("%w: %w", errUsage, errors.Join(errs...))
 	}
 	// These defaults are for a new cluster only. But a setting that the user has given must be the cluster's.
 	for flag, setting := range map[string]*int{"replicas": &c.Replicas, "partitions": &c.Partitions, "missing": &c.Missing} {
@@ -163,19 +163,19 @@ func (f *serveFlags) config(log io.Writer) (node.Config, error) {
 	return c, nil
 }
 
-// faults returns what is wrong with single flags.
-func (f *serveFlags) faults() (faults []error) {
+// validate returns what is wrong with single flags.
+func (f *serveFlags) validate() (errs []error) {
 	c := &f.node
 	check := func(ok bool, format string, args ...any) {
 		if !ok {
-			faults = append(faults, fmt.Errorf(format, args...))
+			errs = append(errs, fmt.Errorf(format, args...))
 		}
 	}
 	checkError := func(flag string, err error) { check(err == nil, "--%s: %w", flag, err) }
-	checkRange := func(flag string, value, least, most int) {
-		check(least <= value && value <= most, "--%s %d: give %d to %d", flag, value, least, most)
+	checkRange := func(flag string, value, low, high int) {
+		check(low <= value && value <= high, "--%s %d: give %d to %d", flag, value, low, high)
 	}
-	checkTime := func(flag string, d time.Duration) {
+	checkDuration := func(flag string, d time.Duration) {
 		check(d > 0, "--%s %v: give a duration above 0, such as 30s", flag, d)
 	}
 	checkName := func(flag, name string) {
@@ -185,7 +185,7 @@ func (f *serveFlags) faults() (faults []error) {
 	}
 	checkName("name", c.Name)
 	check(c.Name != "", "a node needs a name, unique in its cluster: give one, such as --name peer1")
-	check(httpapi.CheckAddress(net.JoinHostPort(withoutBrackets(c.Host), "1")) == nil,
+	check(httpapi.CheckAddress(net.JoinHostPort(trimBrackets(c.Host), "1")) == nil,
 		"--host %q: give a name or an IP address alone, without http:// and port", c.Host)
 	checkRange("port", c.Port, 0, 65535)
 	if c.Advertise != "" {
@@ -194,9 +194,9 @@ func (f *serveFlags) faults() (faults []error) {
 	checkName("zone", c.Zone)
 	checkRange("weight", c.Weight, 1, partition.MaxWeight)
 	check(c.CacheSize == 0 || c.CacheSize >= minCacheBytes,
-		"--cache-size %v: give 1MiB or more, or 0 to let it grow with the memory", (*size)(&c.CacheSize))
+		"--cache-size %v: give 1MiB or more, or 0 to let it grow with the memory", (*sizeFlag)(&c.CacheSize))
 	check(c.BackgroundRate == 0 || c.BackgroundRate >= minBackgroundRate,
-		"--background-rate %v: give 64KiB or more (bytes a second), or 0 for no cap", (*size)(&c.BackgroundRate))
+		"--background-rate %v: give 64KiB or more (bytes a second), or 0 for no cap", (*sizeFlag)(&c.BackgroundRate))
 	checkName("cluster", c.Cluster)
 	for _, name := range f.browserHosts.entries {
 		check(!strings.ContainsAny(name, ":/") && httpapi.CheckAddress(name+":1") == nil,
@@ -210,15 +210,15 @@ func (f *serveFlags) faults() (faults []error) {
 	checkRange("replicas", c.Replicas, 1, partition.MaxReplicas)
 	checkRange("partitions", c.Partitions, 1, partition.MaxPartitions)
 	check(c.Missing == http.StatusOK || c.Missing == http.StatusNotFound, "--missing %d: give 200 or 404", c.Missing)
-	checkTime("replace-after", c.ReplaceAfter)
-	checkTime("shutdown-timeout", f.shutdownTimeout)
+	checkDuration("replace-after", c.ReplaceAfter)
+	checkDuration("shutdown-timeout", f.shutdownTimeout)
 	check(c.Limits.ValueBytes >= 1 && c.Limits.ValueBytes <= maxValueBytes,
-		"--max-value %v: give 1 to 32MiB", (*size)(&c.Limits.ValueBytes))
-	return faults
+		"--max-value %v: give 1 to 32MiB", (*sizeFlag)(&c.Limits.ValueBytes))
+	return errs
 }
 
-// withoutBrackets returns a host without the brackets that an IPv6 address has in front of a port.
-func withoutBrackets(host string) string {
+// trimBrackets returns a host without the brackets that an IPv6 address has in front of a port.
+func trimBrackets(host string) string {
 	if inner, ok := strings.CutPrefix(host, "["); ok && strings.HasSuffix(inner, "]") {
 		return strings.TrimSuffix(inner, "]")
 	}

@@ -12,7 +12,7 @@ import (
 // and what it has begun to write or to clear away stays as it is.
 func interruptible(ctx context.Context) (context.Context, context.CancelFunc) {
 	ctx, cancel := signal.NotifyContext(ctx, syscall.SIGINT, syscall.SIGTERM)
-	context.AfterFunc(ctx, func() { time.AfterFunc(impatience, cancel) })
+	context.AfterFunc(ctx, func() { time.AfterFunc(forceExitDelay, cancel) })
 	return ctx, func() {
 		if ctx.Err() == nil { // else the same signal may come once more while the command clears away
 			cancel()
@@ -20,11 +20,11 @@ func interruptible(ctx context.Context) (context.Context, context.CancelFunc) {
 	}
 }
 
-// impatience is how long after the first signal Ctrl-C ends a process at once. What comes earlier is the same
+// forceExitDelay is how long after the first signal Ctrl-C ends a process at once. What comes earlier is the same
 // Ctrl-C once more: it goes to all processes of a terminal, and some of them pass it on.
-const impatience = time.Second
+const forceExitDelay = time.Second
 
-// untilStopped returns a context for a node. It ends when the node is told to stop.
+// shutdownContext returns a context for a node. It ends when the node is told to stop.
 //
 //	SIGTERM, SIGINT              the node stops in order. SIGTERM again changes nothing: "timeout" and others send it
 //	                             twice. Ctrl-C again, a second later, ends the process.
@@ -34,7 +34,7 @@ const impatience = time.Second
 //	SIGQUIT                      Go prints all goroutines. The process ends by SIGABRT, as in a crash.
 //	SIGTSTP, SIGCONT             the process stands still and goes on. The other nodes take over meanwhile.
 //	all others                   Go ignores them.
-func untilStopped(ctx context.Context) context.Context {
+func shutdownContext(ctx context.Context) context.Context {
 	signal.Ignore(syscall.SIGPIPE, syscall.SIGTTOU)
 	signals := make(chan os.Signal, 1)
 	signal.Notify(signals, syscall.SIGTERM, syscall.SIGINT)
@@ -47,9 +47,9 @@ func untilStopped(ctx context.Context) context.Context {
 	go func() {
 		<-signals
 		cancel()
-		began := time.Now()
+		start := time.Now()
 		for s := range signals {
-			if s == syscall.SIGINT && time.Since(began) > impatience {
+			if s == syscall.SIGINT && time.Since(start) > forceExitDelay {
 				os.Exit(exitError)
 			}
 		}

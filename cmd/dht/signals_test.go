@@ -8,7 +8,7 @@ import (
 )
 
 // timeout and others send a signal twice. A command that is clearing away must not be ended by that.
-func TestASignalThatComesTwiceInterruptsOnce(t *testing.T) {
+func TestDuplicateSignalInterruptsOnce(t *testing.T) {
 	other := make(chan os.Signal, 1)
 	signal.Notify(other, syscall.SIGUSR1)
 	defer signal.Stop(other)

@@ -12,11 +12,11 @@ import (
 )
 
 func statusCommand(p *program) *cobra.Command {
-	flags := newGroup("Flags")
-	as := flags.output()
-	asSent := flags.Bool("json", false, "print the node's response on one line; exit status 0 if there is one")
+	flags := newFlagGroup("Flags")
+	outFormat := flags.outputFlag()
+	raw := flags.Bool("json", false, "print the node's response on one line; exit status 0 if there is one")
 	flags.Lookup("json").Hidden = true // a flag of an earlier release; -o json has replaced it
-	return p.ask(&cobra.Command{
+	return p.clientCommand(&cobra.Command{
 		Use:     "status",
 		Aliases: []string{"info"},
 		Short:   "Show the health of the cluster and of its nodes",
@@ -25,23 +25,23 @@ primary, and COPIES counts its replicas.
 
 The exit status is 0 if the cluster is healthy, and 1 if it is not, or if no node responds.`,
 		Args: operands(0, 0),
-	}, answerTimeout, func(ctx context.Context, c *client.Client, _ []string) error {
+	}, defaultTimeout, func(ctx context.Context, c *client.Client, _ []string) error {
 		text, s, err := fetchStatus(ctx, c)
 		if err != nil {
 			return err
 		}
-		if *asSent {
+		if *raw {
 			_, err = fmt.Fprintf(p.stdout, "%s\n", text)
 			return err
 		}
-		if *as == outputJSON {
+		if *outFormat == outputJSON {
 			err = p.printJSON(text)
 		} else {
-			d := p.newPicture()
-			d.addSummary(s)
-			d.addNodes(s, nil)
-			d.addEvents(s)
-			err = d.printOn(p.stdout)
+			v := p.newStatusView()
+			v.addSummary(s)
+			v.addNodes(s, nil)
+			v.addEvents(s)
+			err = v.flushTo(p.stdout)
 		}
 		if err == nil && s.Health != node.Healthy {
 			err = exitStatus(exitError)

@@ -11,32 +11,32 @@ import (
 	"pipelinedht/cmd/internal/node"
 )
 
-func TestStatusForPeopleAndPrograms(t *testing.T) {
-	n := serve(t, []string{"DHT_NAME=peer1", "DHT_PARTITIONS=8", "DHT_REPLICAS=2"})
-	if ready := n.at(t, "", "ready", "--wait"); ready.status != exitOK {
+func TestStatusAsTextAndJSON(t *testing.T) {
+	n := startNode(t, []string{"DHT_NAME=peer1", "DHT_PARTITIONS=8", "DHT_REPLICAS=2"})
+	if ready := n.run(t, "", "ready", "--wait"); ready.status != exitOK {
 		t.Fatalf("dht ready --wait: %+v", ready)
 	}
-	status := n.at(t, "", "status")
+	status := n.run(t, "", "status")
 	for _, word := range []string{"healthy: ", "1 node, 8 partitions with 1 replica each (2 with more nodes)", "peer1", n.address, "up"} {
 		if status.status != exitOK || !strings.Contains(status.stdout, word) {
 			t.Errorf("dht status: exit status %d, no %q in\n%s", status.status, word, status.stdout)
 		}
 	}
-	if place := n.at(t, "", "where", "k"); !strings.Contains(place.stdout, "primary peer1 ("+n.address+"), followers none") {
+	if place := n.run(t, "", "where", "k"); !strings.Contains(place.stdout, "primary peer1 ("+n.address+"), followers none") {
 		t.Errorf("dht where k: got %q", place.stdout)
 	}
 	for _, args := range [][]string{{"where", "k", "-o", "json"}, {"status", "-o", "json"}} {
-		if got := n.at(t, "", args...); got.status != exitOK || !json.Valid([]byte(got.stdout)) {
-			t.Errorf("%s: got %+v, want JSON", quoted(args), got)
+		if got := n.run(t, "", args...); got.status != exitOK || !json.Valid([]byte(got.stdout)) {
+			t.Errorf("%s: got %+v, want JSON", commandLine(args), got)
 		}
 	}
-	n.at(t, "", "peers").expect(t, "dht peers", exitOK, "peer1\n")
-	n.at(t, "", "peers", "-o", "json").expect(t, "dht peers -o json", exitOK, "[\n  \"peer1\"\n]\n")
-	n.at(t, "", "leave").expect(t, "dht leave, alone", exitOK, "")
+	n.run(t, "", "peers").expect(t, "dht peers", exitOK, "peer1\n")
+	n.run(t, "", "peers", "-o", "json").expect(t, "dht peers -o json", exitOK, "[\n  \"peer1\"\n]\n")
+	n.run(t, "", "leave").expect(t, "dht leave, alone", exitOK, "")
 }
 
-// oneDown is a status as a node answers it, a second after another one.
-const oneDown = `{"cluster":"0000000000000001","name":"prod\u001b[0m","health":"degraded","summary":"all keys can be read","reasons":["b is down"],"partitions":8,"replicas":2,"lacking":{"1":8},
+// statusOneDown is a status as a node answers it, a second after another one.
+const statusOneDown = `{"cluster":"0000000000000001","name":"prod\u001b[0m","health":"degraded","summary":"all keys can be read","reasons":["b is down"],"partitions":8,"replicas":2,"lacking":{"1":8},
 	"keys":1200,"copying":{"copies":4,"bytes_left":5242880,"seconds_left":90},"latencies":[0.001,0.01],
 	"events":[{"at":"2026-01-01T12:00:00Z","name":"c","what":"has left","by":"ops (10.0.0.9)"}],
 	"usage":{"hot_keys":[{"key":"users/7","rate":120.4},{"key64":"AA==","rate":80}],
@@ -46,11 +46,11 @@ const oneDown = `{"cluster":"0000000000000001","name":"prod\u001b[0m","health":"
 	 "memory":{"used":2097152,"limit":1073741824},"requests":{"read":{"requests":300,"failed":0,"buckets":[290,8,2]},"write":{"requests":7,"failed":7,"buckets":[0,0,7]}}},
 	{"name":"b","id":"0000000000000002","state":"down","answers":false}]}`
 
-func TestStatusOfAClusterThatIsNotHealthy(t *testing.T) {
-	peer := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.Write([]byte(oneDown)) }))
+func TestStatusOfDegradedCluster(t *testing.T) {
+	peer := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.Write([]byte(statusOneDown)) }))
 	defer peer.Close()
 	address := "DHT_ADDR=" + strings.TrimPrefix(peer.URL, "http://")
-	got := command(t, "", []string{address}, "status")
+	got := runCLI(t, "", []string{address}, "status")
 	for _, want := range []string{"degraded: all keys can be read\n", "\ncluster prod", "\n  b is down\n", "4 replicas are still to be built (about 5.0M), which takes about 1m30s", "about 1200 keys\n", "ADDRESS        WEIGHT\n", ":9876  3\n", "c has left, requested by ops (10.0.0.9)\n", "4/8", "2.0M/1.0G", "118M", "53G 20%"} {
 		if got.status != exitError || !strings.Contains(got.stdout, want) {
 			t.Errorf("got exit status %d, no %q in\n%s", got.status, want, got.stdout)
@@ -66,7 +66,7 @@ func TestStatusOfAClusterThatIsNotHealthy(t *testing.T) {
 		coloured    bool
 	}{{[]string{address}, true}, {[]string{address, "NO_COLOR=1"}, false}} {
 		var shown bytes.Buffer
-		p := &program{stdout: &screen{to: &shown}, stderr: &shown, lookup: lookupIn(c.environment)}
+		p := &program{stdout: &terminalWriter{to: &shown}, stderr: &shown, lookupEnv: fakeEnv(c.environment)}
 		p.run(t.Context(), []string{"status"})
 		if coloured := strings.Contains(shown.String(), red+"b"); coloured != c.coloured || !strings.Contains(shown.String(), "prod%1B[0m") {
 			t.Errorf("with %q on a terminal: got %q", c.environment, &shown)
@@ -78,10 +78,10 @@ func TestStatusShowsZones(t *testing.T) {
 	s := &node.Status{Health: node.Healthy, Name: "prod", Notes: []string{"zone a is needed; start a node in a third zone"},
 		Nodes: []node.NodeStatus{{Name: "p", Zone: "a", State: node.NodeDown}, {Name: "q", Zone: "b", State: node.NodeDown}}}
 	show := func() string {
-		d := (&program{lookup: lookupIn(nil)}).newPicture()
-		d.addSummary(s)
-		d.addNodes(s, nil)
-		return d.drawn.String()
+		v := (&program{lookupEnv: fakeEnv(nil)}).newStatusView()
+		v.addSummary(s)
+		v.addNodes(s, nil)
+		return v.buf.String()
 	}
 	for _, want := range []string{"2 nodes in 2 zones\n  zone a is needed\n    start a node in a third zone\n", "NODE  ZONE  STATE", "p     a     down"} {
 		if got := show(); !strings.Contains(got, want) {

@@ -15,28 +15,28 @@ import (
 	"pipelinedht/cmd/internal/node"
 )
 
-// picture is the status of a cluster as people read it, with colours for a terminal.
-type picture struct {
-	drawn bytes.Buffer // with colours
-	text  io.Writer    // writes into drawn; on the way to a terminal, without control characters
+// statusView is the status of a cluster as people read it, with colours for a terminal.
+type statusView struct {
+	buf  bytes.Buffer // with colours
+	text io.Writer    // writes into drawn; on the way to a terminal, without control characters
 
 	coloured bool
-	page     page // how long its lines may be
+	layout   helpWriter // how long its lines may be
 }
 
-func (p *program) newPicture() *picture {
-	d := &picture{page: page{width: math.MaxInt}}
-	d.text = &d.drawn
-	if _, isTerminal := p.stdout.(*screen); isTerminal {
-		unwanted, _ := p.lookup("NO_COLOR")
-		d.text, d.coloured, d.page = &screen{to: &d.drawn}, unwanted == "", newPage(p.stdout)
+func (p *program) newStatusView() *statusView {
+	v := &statusView{layout: helpWriter{width: math.MaxInt}}
+	v.text = &v.buf
+	if _, isTerminal := p.stdout.(*terminalWriter); isTerminal {
+		noColor, _ := p.lookupEnv("NO_COLOR")
+		v.text, v.coloured, v.layout = &terminalWriter{to: &v.buf}, noColor == "", newHelpWriter(p.stdout)
 	}
-	return d
+	return v
 }
 
-// printOn prints the picture. A screen would make its colours harmless, so they go past it.
-func (d *picture) printOn(to io.Writer) error {
-	_, err := d.drawn.WriteTo(unfiltered(to))
+// flushTo prints the picture. A screen would make its colours harmless, so they go past it.
+func (v *statusView) flushTo(w io.Writer) error {
+	_, err := v.buf.WriteTo(unfiltered(w))
 	return err
 }
 
@@ -48,58 +48,58 @@ const (
 )
 
 // paint adds text in a colour; "" is the terminal's own.
-func (d *picture) paint(colour, text string) {
-	if colour != "" && d.coloured {
-		d.drawn.WriteString(colour)
-		defer d.drawn.WriteString("\x1b[0m")
+func (v *statusView) paint(colour, text string) {
+	if colour != "" && v.coloured {
+		v.buf.WriteString(colour)
+		defer v.buf.WriteString("\x1b[0m")
 	}
-	io.WriteString(d.text, text)
+	io.WriteString(v.text, text)
 }
 
 // addSummary says whether the cluster is healthy, and what the nodes say of it.
-func (d *picture) addSummary(s *node.Status) {
+func (v *statusView) addSummary(s *node.Status) {
 	colour := map[node.Health]string{node.Healthy: green, node.Degraded: yellow}[s.Health]
-	d.paint(cmp.Or(colour, red), string(s.Health))
+	v.paint(cmp.Or(colour, red), string(s.Health))
 	if s.Summary != "" { // nodes of the last release have none
-		io.WriteString(d.text, ": ")
-		d.addLines(len(s.Health)+len(": "), s.Summary)
+		io.WriteString(v.text, ": ")
+		v.addWrapped(len(s.Health)+len(": "), s.Summary)
 	} else {
-		fmt.Fprintln(d.text)
+		fmt.Fprintln(v.text)
 	}
 	for _, reason := range s.Reasons {
-		io.WriteString(d.text, "  ")
-		d.addLines(2, reason)
+		io.WriteString(v.text, "  ")
+		v.addWrapped(2, reason)
 	}
 	if c := s.Replicating; c != nil {
-		fmt.Fprintf(d.text, "  %s still to be built", english.Count(c.Replicas, "replica is", "replicas are"))
+		fmt.Fprintf(v.text, "  %s still to be built", english.Count(c.Replicas, "replica is", "replicas are"))
 		if c.BytesLeft > 0 {
-			fmt.Fprintf(d.text, " (about %s)", shortSize(uint64(c.BytesLeft)))
+			fmt.Fprintf(v.text, " (about %s)", formatSize(uint64(c.BytesLeft)))
 		}
 		if c.Stalled {
-			io.WriteString(d.text, ", with no progress lately")
+			io.WriteString(v.text, ", with no progress lately")
 		} else if c.SecondsLeft > 0 {
-			fmt.Fprintf(d.text, ", which takes about %v", time.Duration(c.SecondsLeft)*time.Second)
+			fmt.Fprintf(v.text, ", which takes about %v", time.Duration(c.SecondsLeft)*time.Second)
 		}
-		fmt.Fprintln(d.text)
+		fmt.Fprintln(v.text)
 	}
-	fmt.Fprintf(d.text, "cluster %s, %s", cmp.Or(s.Name, s.Cluster.String()), english.Count(len(s.Nodes), "node", "nodes"))
+	fmt.Fprintf(v.text, "cluster %s, %s", cmp.Or(s.Name, s.Cluster.String()), english.Count(len(s.Nodes), "node", "nodes"))
 	if zones := zonesOf(s); !zones[""] {
-		fmt.Fprintf(d.text, " in %s", english.Count(len(zones), "zone", "zones"))
+		fmt.Fprintf(v.text, " in %s", english.Count(len(zones), "zone", "zones"))
 	}
-	copies := min(s.Replicas, len(s.Nodes))
+	replicas := min(s.Replicas, len(s.Nodes))
 	if s.Partitions > 0 { // else the node has no place in a cluster
-		fmt.Fprintf(d.text, ", %d partitions with %s each", s.Partitions, english.Count(copies, "replica", "replicas"))
+		fmt.Fprintf(v.text, ", %d partitions with %s each", s.Partitions, english.Count(replicas, "replica", "replicas"))
 	}
-	if copies < s.Replicas {
-		fmt.Fprintf(d.text, " (%d with more nodes)", s.Replicas)
+	if replicas < s.Replicas {
+		fmt.Fprintf(v.text, " (%d with more nodes)", s.Replicas)
 	}
-	fmt.Fprintln(d.text)
+	fmt.Fprintln(v.text)
 	if s.Keys != nil && *s.Keys > 0 {
-		fmt.Fprintf(d.text, "  about %s\n", english.Count(int(*s.Keys), "key", "keys"))
+		fmt.Fprintf(v.text, "  about %s\n", english.Count(int(*s.Keys), "key", "keys"))
 	}
 	for _, note := range s.Notes {
-		io.WriteString(d.text, "  ")
-		d.addLines(2, note)
+		io.WriteString(v.text, "  ")
+		v.addWrapped(2, note)
 	}
 }
 
@@ -112,20 +112,20 @@ func zonesOf(s *node.Status) map[string]bool {
 	return zones
 }
 
-// addLines adds a text that begins in some column. "; " begins a new line in it.
-func (d *picture) addLines(column int, text string) {
+// addWrapped adds a text that begins in some column. "; " begins a new line in it.
+func (v *statusView) addWrapped(column int, text string) {
 	for i, part := range strings.Split(text, "; ") {
 		if i > 0 {
 			column = 4
-			io.WriteString(d.text, "    ")
+			io.WriteString(v.text, "    ")
 		}
-		fmt.Fprintln(d.text, d.page.fill(column, part))
+		fmt.Fprintln(v.text, v.layout.wrap(column, part))
 	}
 }
 
 // addNodes adds a line for each node. If before is an earlier status, the line has the load since then, and
 // another line has the load of all nodes together.
-func (d *picture) addNodes(s, before *node.Status) {
+func (v *statusView) addNodes(s, before *node.Status) {
 	nodes := slices.SortedFunc(slices.Values(s.Nodes), func(a, b node.NodeStatus) int { return compareNames(a.Name, b.Name) })
 	var text bytes.Buffer
 	table := tabwriter.NewWriter(&text, 0, 0, 2, ' ', 0)
@@ -146,12 +146,12 @@ func (d *picture) addNodes(s, before *node.Status) {
 	all := workload{known: true}
 	for i := range nodes {
 		n := &nodes[i]
-		data, free, memory := usageOf(n)
+		data, free, memory := formatUsage(n)
 		name := n.Name
 		if hasZones {
 			name += "\t" + cmp.Or(n.Zone, "-")
 		}
-		fmt.Fprintf(table, "%s\t%s\t", name, stateOf(n))
+		fmt.Fprintf(table, "%s\t%s\t", name, formatState(n))
 		if before != nil {
 			own := loadSince(before, n)
 			if n.NodeReport != nil {
@@ -159,7 +159,7 @@ func (d *picture) addNodes(s, before *node.Status) {
 			}
 			fmt.Fprintf(table, "%s\t%s\n", own.columns(s.Latencies), memory)
 		} else {
-			fmt.Fprintf(table, "%d\t%s\t%s\t%s\t%s\t%s", n.Primaries, copiesOf(n), data, free, memory, n.Address)
+			fmt.Fprintf(table, "%d\t%s\t%s\t%s\t%s\t%s", n.Primaries, formatReplicas(n), data, free, memory, n.Address)
 			if hasWeights {
 				fmt.Fprintf(table, "\t%d", n.Weight)
 			}
@@ -180,19 +180,19 @@ func (d *picture) addNodes(s, before *node.Status) {
 				colour = yellow
 			}
 		}
-		d.paint(colour, line)
+		v.paint(colour, line)
 	}
 }
 
 // addEvents adds what has happened to the nodes last.
-func (d *picture) addEvents(s *node.Status) {
+func (v *statusView) addEvents(s *node.Status) {
 	const shown = 5
 	for _, e := range s.Events[max(0, len(s.Events)-shown):] {
-		fmt.Fprintf(d.text, "%s  %s %s", e.At.Local().Format("2 Jan 15:04"), e.Name, e.What)
+		fmt.Fprintf(v.text, "%s  %s %s", e.At.Local().Format("2 Jan 15:04"), e.Name, e.What)
 		if e.By != "" {
-			fmt.Fprintf(d.text, ", requested by %s", e.By)
+			fmt.Fprintf(v.text, ", requested by %s", e.By)
 		}
-		fmt.Fprintln(d.text)
+		fmt.Fprintln(v.text)
 	}
 }
 
@@ -203,7 +203,7 @@ func compareNames(a, b string) int {
 	return cmp.Or(cmp.Compare(nameA, nameB), cmp.Compare(len(a), len(b)), cmp.Compare(a, b))
 }
 
-func stateOf(n *node.NodeStatus) string {
+func formatState(n *node.NodeStatus) string {
 	switch {
 	case n.State == node.NodeUp && !n.Answers:
 		return "no answer"
@@ -215,23 +215,23 @@ func stateOf(n *node.NodeStatus) string {
 	return string(n.State)
 }
 
-func copiesOf(n *node.NodeStatus) string {
+func formatReplicas(n *node.NodeStatus) string {
 	if n.ReplicaCount >= n.Target { // it hands some over
 		return fmt.Sprint(n.ReplicaCount)
 	}
 	return fmt.Sprintf("%d/%d", n.ReplicaCount, n.Target)
 }
 
-func usageOf(n *node.NodeStatus) (data, free, memory string) {
+func formatUsage(n *node.NodeStatus) (data, free, memory string) {
 	if n.NodeReport == nil {
 		return "-", "-", "-"
 	}
-	free, memory = "-", shortSize(n.Memory.Used)
+	free, memory = "-", formatSize(n.Memory.Used)
 	if n.Disk != nil && n.Disk.Total > 0 {
-		free = fmt.Sprintf("%s %d%%", shortSize(n.Disk.Free), 100*n.Disk.Free/n.Disk.Total)
+		free = fmt.Sprintf("%s %d%%", formatSize(n.Disk.Free), 100*n.Disk.Free/n.Disk.Total)
 	}
 	if n.Memory.Limit > 0 {
-		memory += "/" + shortSize(uint64(n.Memory.Limit))
+		memory += "/" + formatSize(uint64(n.Memory.Limit))
 	}
-	return shortSize(n.Stored), free, memory
+	return formatSize(n.Stored), free, memory
 }

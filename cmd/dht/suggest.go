@@ -94,7 +94,7 @@ func (p *program) suggest(ctx context.Context, line shell.Line) (kind string, ca
 		return wholeWords, nil
 	}
 	var out strings.Builder
-	inner := &program{stdout: &out, stderr: io.Discard, lookup: p.lookup, quotesCandidates: true}
+	inner := &program{stdout: &out, stderr: io.Discard, lookupEnv: p.lookupEnv, quotesCandidates: true}
 	inner.run(ctx, append([]string{cobra.ShellCompRequestCmd}, line.Words[1:]...))
 	typed, flag := line.Last(), ""
 	if name, _, hasValue := strings.Cut(typed, "="); hasValue && strings.HasPrefix(name, "-") {

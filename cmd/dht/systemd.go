@@ -18,11 +18,11 @@ import (
 type systemdService string
 
 func (p *program) systemdService() systemdService {
-	socket, _ := p.lookup("NOTIFY_SOCKET")
+	socket, _ := p.lookupEnv("NOTIFY_SOCKET")
 	return systemdService(socket)
 }
 
-func (s systemdService) tell(state string) {
+func (s systemdService) notify(state string) {
 	if s == "" {
 		return
 	}
@@ -32,29 +32,29 @@ func (s systemdService) tell(state string) {
 	}
 }
 
-// tellReady tells systemd when the node is ready. Until then "systemctl status" shows what the node waits
+// notifyReady tells systemd when the node is ready. Until then "systemctl status" shows what the node waits
 // for. A node that was told to leave its cluster waits for nothing, so it counts as started.
-func (s systemdService) tellReady(ctx context.Context, ready func() error) {
-	said := ""
+func (s systemdService) notifyReady(ctx context.Context, ready func() error) {
+	lastReason := ""
 	for s != "" && ctx.Err() == nil {
 		err := ready()
 		if err == nil || errors.Is(err, node.ErrLeft) {
-			s.tell("READY=1\nSTATUS=")
+			s.notify("READY=1\nSTATUS=")
 			return
 		}
-		if why := strings.TrimPrefix(err.Error(), partition.ErrUnavailable.Error()+": "); why != said {
-			said = why
-			s.tell("STATUS=" + strings.ReplaceAll(why, "\n", " "))
+		if reason := strings.TrimPrefix(err.Error(), partition.ErrUnavailable.Error()+": "); reason != lastReason {
+			lastReason = reason
+			s.notify("STATUS=" + strings.ReplaceAll(reason, "\n", " "))
 		}
 		time.Sleep(100 * time.Millisecond)
 	}
 }
 
-// closingTime is how long a node may need to close its files, after it has handed over to other nodes.
-const closingTime = 15 * time.Second
+// closeTimeout is how long a node may need to close its files, after it has handed over to other nodes.
+const closeTimeout = 15 * time.Second
 
-// tellStopping tells systemd that the node stops, and how long this may take. TimeoutStopSec in the unit fits
+// notifyStopping tells systemd that the node stops, and how long this may take. TimeoutStopSec in the unit fits
 // the default of --shutdown-timeout. Without this message, systemd would kill a node that has more time.
-func (s systemdService) tellStopping(timeout time.Duration) {
-	s.tell(fmt.Sprintf("STOPPING=1\nEXTEND_TIMEOUT_USEC=%d", (timeout + closingTime).Microseconds()))
+func (s systemdService) notifyStopping(timeout time.Duration) {
+	s.notify(fmt.Sprintf("STOPPING=1\nEXTEND_TIMEOUT_USEC=%d", (timeout + closeTimeout).Microseconds()))
 }

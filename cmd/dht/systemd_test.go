@@ -11,14 +11,14 @@ import (
 
 // systemd waits until a node has started, and the boot of the machine waits for systemd. A node that was told
 // to leave its cluster stays not ready until it gets another order. So it must count as started.
-func TestToSystemdANodeHasStartedThatHasLeftItsCluster(t *testing.T) {
+func TestSystemdIsNotifiedReadyAfterLeave(t *testing.T) {
 	socket := filepath.Join(t.TempDir(), "notify")
 	systemd, err := net.ListenPacket("unixgram", socket)
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer systemd.Close()
-	systemdService(socket).tellReady(t.Context(), func() error { return node.ErrLeft })
+	systemdService(socket).notifyReady(t.Context(), func() error { return node.ErrLeft })
 	systemd.SetReadDeadline(time.Now().Add(10 * time.Second))
 	text := make([]byte, 100)
 	n, _, err := systemd.ReadFrom(text)

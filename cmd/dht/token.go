@@ -28,16 +28,16 @@ A token without any listed permission has all of them.`,
 		Example: `dht token web read:users/ write:users/ >> tokens
 DHT_TOKEN=... dht get users/7`,
 		Args: operands(1, -1),
-		RunE: p.do(func(_ *cobra.Command, args []string) error {
+		RunE: p.runE(func(_ *cobra.Command, args []string) error {
 			token, line, err := httpapi.NewToken(args[0], args[1:])
 			if err != nil {
 				return fmt.Errorf("%w: %w", errUsage, err)
 			}
 			if isTerminal(p.stdout) {
-				p.sayOnTerminal("add this line to the nodes' tokens file:")
+				p.noticef("add this line to the nodes' tokens file:")
 			}
 			fmt.Fprintln(p.stdout, line)
-			p.sayOnTerminal("this is the token, which only the client may know:")
+			p.noticef("this is the token, which only the client may know:")
 			fmt.Fprintln(p.stderr, token)
 			return nil
 		}),

@@ -16,14 +16,14 @@ import (
 )
 
 const (
-	// topPause is the time between two pictures of dht top.
-	topPause = 2 * time.Second
+	// topInterval is the time between two pictures of dht top.
+	topInterval = 2 * time.Second
 	// topTimeout is how long one node may take to answer it. Then another one is asked.
 	topTimeout = 3 * time.Second
 )
 
 func topCommand(p *program) *cobra.Command {
-	return p.ask(&cobra.Command{
+	return p.clientCommand(&cobra.Command{
 		Use:   "top",
 		Short: "Show the load of each node, hot keys and clients, until Ctrl-C",
 		Long: `Show each node's throughput and p99 latency, until Ctrl-C. Below that are the hot keys, which get the most
@@ -35,40 +35,40 @@ requests, and the clients with the most connections.`,
 			return err
 		}
 		for before := s; ; {
-			if err := p.showTop(s, before, err); err != nil {
+			if err := p.printTopFrame(s, before, err); err != nil {
 				return err
 			}
 			select {
-			case <-time.After(topPause):
+			case <-time.After(topInterval):
 			case <-ctx.Done():
 				return nil
 			}
 			last := s
-			if s, err = anyStatus(ctx, c, last); err != nil {
+			if s, err = fetchStatusFromAny(ctx, c, last); err != nil {
 				s, before = last, last
 			} else {
-				before = earlierReports(s, last, before)
+				before = baselineReports(s, last, before)
 			}
 		}
 	})
 }
 
-// earlierReports returns the reports to compare s with. These are the ones in last. But in a large cluster
+// baselineReports returns the reports to compare s with. These are the ones in last. But in a large cluster
 // a node may have sent no new report. Then it is compared with before again, so its load stays the same.
-func earlierReports(s, last, before *node.Status) *node.Status {
+func baselineReports(s, last, before *node.Status) *node.Status {
 	earlier := new(node.Status)
 	for _, n := range s.Nodes {
-		was := reportIn(last, n.ID)
-		if was != nil && n.NodeReport != nil && was.At.Equal(n.At) {
-			was = reportIn(before, n.ID)
+		prev := findReport(last, n.ID)
+		if prev != nil && n.NodeReport != nil && prev.At.Equal(n.At) {
+			prev = findReport(before, n.ID)
 		}
-		earlier.Nodes = append(earlier.Nodes, node.NodeStatus{ID: n.ID, NodeReport: was})
+		earlier.Nodes = append(earlier.Nodes, node.NodeStatus{ID: n.ID, NodeReport: prev})
 	}
 	return earlier
 }
 
-// reportIn returns what a node has said of itself in a status, or nil.
-func reportIn(s *node.Status, id partition.NodeID) *node.NodeReport {
+// findReport returns what a node has said of itself in a status, or nil.
+func findReport(s *node.Status, id partition.NodeID) *node.NodeReport {
 	for _, n := range s.Nodes {
 		if n.ID == id {
 			return n.NodeReport
@@ -77,9 +77,9 @@ func reportIn(s *node.Status, id partition.NodeID) *node.NodeReport {
 	return nil
 }
 
-// anyStatus asks a node for the status of its cluster. If the node does not answer, anyStatus asks the nodes
+// fetchStatusFromAny asks a node for the status of its cluster. If the node does not answer, fetchStatusFromAny asks the nodes
 // that answered the last time.
-func anyStatus(ctx context.Context, c *client.Client, last *node.Status) (s *node.Status, err error) {
+func fetchStatusFromAny(ctx context.Context, c *client.Client, last *node.Status) (s *node.Status, err error) {
 	clients := []*client.Client{c}
 	for _, n := range last.Nodes {
 		if other := c.At(n.Address); n.Answers && other != nil {
@@ -87,8 +87,8 @@ func anyStatus(ctx context.Context, c *client.Client, last *node.Status) (s *nod
 		}
 	}
 	for _, c := range clients {
-		within, cancel := context.WithTimeout(ctx, topTimeout)
-		_, s, err = fetchStatus(within, c)
+		attemptCtx, cancel := context.WithTimeout(ctx, topTimeout)
+		_, s, err = fetchStatus(attemptCtx, c)
 		cancel()
 		if err == nil {
 			return s, nil
@@ -97,51 +97,51 @@ func anyStatus(ctx context.Context, c *client.Client, last *node.Status) (s *nod
 	return nil, err
 }
 
-// showTop shows one picture, with the load since before. On a terminal it takes the place of the picture
+// printTopFrame shows one picture, with the load since before. On a terminal it takes the place of the picture
 // before. fault is why s is not news; nil if it is.
-func (p *program) showTop(s, before *node.Status, fault error) error {
-	d := p.newPicture()
-	if fault != nil {
-		d.paint(red, fmt.Sprintf("no node responds, so this status is stale: %s\n", describe(fault, false)))
+func (p *program) printTopFrame(s, before *node.Status, staleErr error) error {
+	v := p.newStatusView()
+	if staleErr != nil {
+		v.paint(red, fmt.Sprintf("no node responds, so this status is stale: %s\n", describeError(staleErr, false)))
 	}
-	d.addSummary(s)
-	d.addNodes(s, before)
-	d.addUsage(&s.Usage)
-	d.drawn.WriteByte('\n')
-	if _, isTerminal := p.stdout.(*screen); isTerminal {
+	v.addSummary(s)
+	v.addNodes(s, before)
+	v.addUsage(&s.Usage)
+	v.buf.WriteByte('\n')
+	if _, isTerminal := p.stdout.(*terminalWriter); isTerminal {
 		// Each line ends by clearing what was there before, and the last one what is below.
-		text := strings.ReplaceAll(d.drawn.String(), "\n", "\x1b[K\n")
-		d.drawn.Reset()
-		d.drawn.WriteString("\x1b[H" + text + "\x1b[J")
+		text := strings.ReplaceAll(v.buf.String(), "\n", "\x1b[K\n")
+		v.buf.Reset()
+		v.buf.WriteString("\x1b[H" + text + "\x1b[J")
 	}
-	return d.printOn(p.stdout)
+	return v.flushTo(p.stdout)
 }
 
 // addUsage adds the keys with the most requests, and the clients with the most connections.
-func (d *picture) addUsage(u *httpapi.Usage) {
+func (v *statusView) addUsage(u *httpapi.Usage) {
 	var keys, clients []string
 	for _, k := range u.HotKeys {
 		key := httpapi.AppendLine(nil, []byte(cmp.Or(k.Key, string(k.Key64))))
-		keys = append(keys, fmt.Sprintf("%s %.0f/s", shortened(string(key)), k.Rate))
+		keys = append(keys, fmt.Sprintf("%s %.0f/s", truncate(string(key)), k.Rate))
 	}
 	for _, c := range u.Clients {
 		clients = append(clients, fmt.Sprintf("%s (%d)", strings.TrimSpace(c.Name+" "+c.Address), c.Connections))
 	}
-	d.addList("hot keys", keys)
-	d.addList("clients", clients)
+	v.addList("hot keys", keys)
+	v.addList("clients", clients)
 }
 
 // addList adds a line with as many of the entries as fit.
-func (d *picture) addList(title string, entries []string) {
+func (v *statusView) addList(title string, entries []string) {
 	line := title + ":"
 	for _, entry := range entries {
-		if len(line)+len(entry)+len(" ,") > d.page.width {
+		if len(line)+len(entry)+len(" ,") > v.layout.width {
 			break
 		}
 		line += " " + entry + ","
 	}
 	if entries != nil {
-		fmt.Fprintln(d.text, strings.TrimSuffix(line, ","))
+		fmt.Fprintln(v.text, strings.TrimSuffix(line, ","))
 	}
 }
 
@@ -153,18 +153,18 @@ type workload struct {
 
 type requestLoad struct {
 	rate, failed float64  // a second
-	answers      []uint64 // by latency, as in node.Status
+	buckets      []uint64 // by latency, as in node.Status
 }
 
 // loadSince returns what a node has done since an earlier status.
 func loadSince(before *node.Status, n *node.NodeStatus) workload {
-	was := reportIn(before, n.ID)
-	if n.NodeReport == nil || was == nil || !was.Started.Equal(n.Started) || !n.At.After(was.At) {
+	prev := findReport(before, n.ID)
+	if n.NodeReport == nil || prev == nil || !prev.Started.Equal(n.Started) || !n.At.After(prev.At) {
 		return workload{}
 	}
 	since := func(kind string) requestLoad {
-		now, then := cmp.Or(n.Requests[kind], new(httpapi.Load)), cmp.Or(was.Requests[kind], new(httpapi.Load))
-		seconds := n.At.Sub(was.At).Seconds()
+		now, then := cmp.Or(n.Requests[kind], new(httpapi.Load)), cmp.Or(prev.Requests[kind], new(httpapi.Load))
+		seconds := n.At.Sub(prev.At).Seconds()
 		l := requestLoad{
 			rate:   float64(now.Requests-then.Requests) / seconds,
 			failed: float64(now.Failed-then.Failed) / seconds,
@@ -173,7 +173,7 @@ func loadSince(before *node.Status, n *node.NodeStatus) workload {
 			if i < len(then.Buckets) {
 				count -= then.Buckets[i]
 			}
-			l.answers = append(l.answers, count)
+			l.buckets = append(l.buckets, count)
 		}
 		return l
 	}
@@ -190,11 +190,11 @@ func (l *workload) add(other *workload) {
 func (l *requestLoad) add(other *requestLoad) {
 	l.rate += other.rate
 	l.failed += other.failed
-	for i, count := range other.answers {
-		if i == len(l.answers) {
-			l.answers = append(l.answers, 0)
+	for i, count := range other.buckets {
+		if i == len(l.buckets) {
+			l.buckets = append(l.buckets, 0)
 		}
-		l.answers[i] += count
+		l.buckets[i] += count
 	}
 }
 
@@ -210,15 +210,15 @@ func (l *workload) columns(latencies []float64) string {
 // p99 returns the time within which 99 of 100 requests were answered.
 func (l *requestLoad) p99(latencies []float64) string {
 	all := uint64(0)
-	for _, count := range l.answers {
+	for _, count := range l.buckets {
 		all += count
 	}
 	if all == 0 {
 		return "-"
 	}
-	within := uint64(0)
+	attemptCtx := uint64(0)
 	for i, limit := range latencies {
-		if within += l.answers[i]; 100*within >= 99*all {
+		if attemptCtx += l.buckets[i]; 100*attemptCtx >= 99*all {
 			return "<" + time.Duration(limit*float64(time.Second)).String()
 		}
 	}

@@ -15,27 +15,27 @@ import (
 	"pipelinedht/httpapi"
 )
 
-const before = `{"nodes":[{"name":"a","id":"0000000000000001","started":"2026-01-01T00:00:00Z","at":"2026-01-02T00:00:00Z",
+const statusEarlier = `{"nodes":[{"name":"a","id":"0000000000000001","started":"2026-01-01T00:00:00Z","at":"2026-01-02T00:00:00Z",
 	"requests":{"read":{"requests":100,"buckets":[100,0,0]}}}]}`
 
-func TestTopShowsTheLoadSinceTheLastPicture(t *testing.T) {
+func TestTopShowsLoadSinceLastFrame(t *testing.T) {
 	now, last := new(node.Status), new(node.Status)
-	for text, into := range map[string]*node.Status{oneDown: now, before: last} {
+	for text, into := range map[string]*node.Status{statusOneDown: now, statusEarlier: last} {
 		if err := json.Unmarshal([]byte(text), into); err != nil {
 			t.Fatal(err)
 		}
 	}
-	d := (&program{lookup: lookupIn(nil)}).newPicture()
-	d.addNodes(now, last)
-	shown := d.drawn.String()
+	v := (&program{lookupEnv: fakeEnv(nil)}).newStatusView()
+	v.addNodes(now, last)
+	shown := v.buf.String()
 	for line := range strings.Lines(shown) {
 		if len(line) > 80 {
 			t.Errorf("too wide for a terminal: %s", line)
 		}
 	}
-	d.page.width = 40
-	d.addUsage(&now.Usage)
-	if got := strings.TrimPrefix(d.drawn.String(), shown); got != "hot keys: users/7 120/s, %00 80/s\nclients: web 10.0.0.5 (12)\n" {
+	v.layout.width = 40
+	v.addUsage(&now.Usage)
+	if got := strings.TrimPrefix(v.buf.String(), shown); got != "hot keys: users/7 120/s, %00 80/s\nclients: web 10.0.0.5 (12)\n" {
 		t.Errorf("who uses the cluster: got %q", got)
 	}
 	a := strings.Fields(strings.Split(shown, "\n")[1])
@@ -45,7 +45,7 @@ func TestTopShowsTheLoadSinceTheLastPicture(t *testing.T) {
 }
 
 // A node of a large cluster uses the reports of the others for some seconds. Their load must not vanish meanwhile.
-func TestTopKeepsTheLoadOfANodeWhoseReportIsNotNew(t *testing.T) {
+func TestTopKeepsLoadWhileReportIsCached(t *testing.T) {
 	status := func(second int64, requests uint64) *node.Status {
 		report := &node.NodeReport{At: time.Unix(second, 0), Requests: map[string]*httpapi.Load{"read": {Requests: requests}}}
 		return &node.Status{Nodes: []node.NodeStatus{{ID: 1, NodeReport: report}}}
@@ -56,7 +56,7 @@ func TestTopKeepsTheLoadOfANodeWhoseReportIsNotNew(t *testing.T) {
 		s    *node.Status
 		rate float64
 	}{{status(6, 600), 100}, {status(6, 600), 100}, {status(6, 600), 100}, {status(12, 900), 50}} {
-		before, last = earlierReports(c.s, last, before), c.s
+		before, last = baselineReports(c.s, last, before), c.s
 		if got := loadSince(before, &c.s.Nodes[0]).reads.rate; got != c.rate {
 			t.Errorf("picture %d: got %v reads a second, want %v", i+1, got, c.rate)
 		}
@@ -64,26 +64,26 @@ func TestTopKeepsTheLoadOfANodeWhoseReportIsNotNew(t *testing.T) {
 }
 
 // The first pictures of a large cluster have the load of the asked node alone. It must not count as the sum.
-func TestTopShowsNoSumOfSomeNodes(t *testing.T) {
+func TestTopOmitsPartialTotal(t *testing.T) {
 	status := func(second int64) *node.Status {
 		return &node.Status{Nodes: []node.NodeStatus{
 			{Name: "a", ID: 1, NodeReport: &node.NodeReport{At: time.Unix(second, 0)}},
 			{Name: "b", ID: 2, NodeReport: &node.NodeReport{At: time.Unix(0, 0)}},
 		}}
 	}
-	d := (&program{lookup: lookupIn(nil)}).newPicture()
-	d.addNodes(status(2), status(0))
-	if got := strings.Join(strings.Fields(strings.Split(d.drawn.String(), "\n")[3]), " "); got != "all - - - - -" {
+	v := (&program{lookupEnv: fakeEnv(nil)}).newStatusView()
+	v.addNodes(status(2), status(0))
+	if got := strings.Join(strings.Fields(strings.Split(v.buf.String(), "\n")[3]), " "); got != "all - - - - -" {
 		t.Errorf("got %q, want no sum", got)
 	}
 }
 
 // The node that dht top asks is gone after its first answer. That had the address of another one.
-func TestTopGoesOnWithAnotherNode(t *testing.T) {
+func TestTopFailsOverToAnotherNode(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	second := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
-		io.WriteString(w, strings.Replace(oneDown, "b is down", "the first node is down", 1))
+		io.WriteString(w, strings.Replace(statusOneDown, "b is down", "the first node is down", 1))
 		time.AfterFunc(100*time.Millisecond, cancel)
 	}))
 	defer second.Close()
@@ -93,11 +93,11 @@ func TestTopGoesOnWithAnotherNode(t *testing.T) {
 			panic(http.ErrAbortHandler)
 		}
 		gone = true
-		io.WriteString(w, strings.Replace(oneDown, "10.0.0.1:9876", strings.TrimPrefix(second.URL, "http://"), 1))
+		io.WriteString(w, strings.Replace(statusOneDown, "10.0.0.1:9876", strings.TrimPrefix(second.URL, "http://"), 1))
 	}))
 	defer first.Close()
 	var shown bytes.Buffer
-	p := &program{stdout: &screen{to: &shown}, stderr: &shown, lookup: lookupIn(nil)}
+	p := &program{stdout: &terminalWriter{to: &shown}, stderr: &shown, lookupEnv: fakeEnv(nil)}
 	status := p.run(ctx, []string{"top", "--addr", strings.TrimPrefix(first.URL, "http://")})
 	pictures := strings.Split(shown.String(), "\x1b[H")[1:]
 	if status != exitOK || len(pictures) != 2 || !strings.Contains(pictures[1], "the first node is down") {

@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-func TestCommandLinesThatAreWrong(t *testing.T) {
+func TestUsageErrors(t *testing.T) {
 	for _, c := range []struct {
 		name, line, words string
 		environment       []string
@@ -97,13 +97,13 @@ func TestCommandLinesThatAreWrong(t *testing.T) {
 		{"arguments for serve", "serve a", `unexpected argument "a"`, nil},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			args := words(c.line)
-			got := command(t, "", c.environment, args...)
+			args := splitArgs(c.line)
+			got := runCLI(t, "", c.environment, args...)
 			if got.status != exitUsage || got.stdout != "" {
-				t.Errorf("%s: got exit status %d and %q, want %d and nothing", quoted(args), got.status, got.stdout, exitUsage)
+				t.Errorf("%s: got exit status %d and %q, want %d and nothing", commandLine(args), got.status, got.stdout, exitUsage)
 			}
 			if !strings.Contains(got.stderr, c.words) || !strings.Contains(got.stderr, "--help") {
-				t.Errorf("%s: got %q, want %q and where to find help", quoted(args), got.stderr, c.words)
+				t.Errorf("%s: got %q, want %q and where to find help", commandLine(args), got.stderr, c.words)
 			}
 		})
 	}

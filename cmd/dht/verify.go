@@ -31,65 +31,65 @@ Exit status:
 const (
 	// verifyKeys are as many as are likely to be in partitions of all nodes. Each has verifyClients.
 	verifyKeys, verifyClients = 16, 3
-	// verifyPause is the longest pause of a client between two requests. So all clients together send about
+	// maxVerifyThinkTime is the longest pause of a client between two requests. So all clients together send about
 	// 500 requests a second.
-	verifyPause = 200 * time.Millisecond
-	// verifyPatience is for how long a client waits for an answer. A failover takes two seconds.
-	verifyPatience = 5 * time.Second
-	// verifyAfter is how long keys stay if they are not deleted at the end.
-	verifyAfter = 5 * time.Minute
-	// verifyRefresh is how often the addresses of the nodes are asked for: restarted ones may have others.
-	verifyRefresh = 5 * time.Second
+	maxVerifyThinkTime = 200 * time.Millisecond
+	// verifyTimeout is for how long a client waits for an answer. A failover takes two seconds.
+	verifyTimeout = 5 * time.Second
+	// verifyTTLMargin is how long keys stay if they are not deleted at the end.
+	verifyTTLMargin = 5 * time.Minute
+	// verifyRefreshInterval is how often the addresses of the nodes are asked for: restarted ones may have others.
+	verifyRefreshInterval = 5 * time.Second
 )
 
 func verifyCommand(p *program) *cobra.Command {
-	length := time.Minute
-	f := newGroup("Flags")
-	f.DurationVarP(&length, "time", "t", length, "`TIME` how long to send requests")
-	as := f.output()
-	return p.ask(&cobra.Command{
+	duration := time.Minute
+	f := newFlagGroup("Flags")
+	f.DurationVarP(&duration, "time", "t", duration, "`TIME` how long to send requests")
+	outFormat := f.outputFlag()
+	return p.clientCommand(&cobra.Command{
 		Use:     "verify",
 		Short:   "Check linearizability, during an upgrade for example",
 		Long:    verifyHelp,
 		Example: `dht verify --time 10m`,
 		Args:    operands(0, 0),
 	}, 0, func(ctx context.Context, c *client.Client, _ []string) error {
-		if length <= 0 {
-			return fmt.Errorf("%w: --time %v: give a duration, such as 1m", errUsage, length)
+		if duration <= 0 {
+			return fmt.Errorf("%w: --time %v: give a duration, such as 1m", errUsage, duration)
 		}
-		v, err := newVerification(ctx, c, length)
+		v, err := newVerification(ctx, c, duration)
 		if err != nil {
 			return err
 		}
 		fmt.Fprintf(p.stderr, "dht verify: %d clients use %d keys that start with %s through %s, for %v; Ctrl-C ends it early\n",
-			verifyKeys*verifyClients, verifyKeys, v.prefix, strings.Join(v.names(), ", "), length)
-		if n := v.leftOut.Load(); n > 0 {
+			verifyKeys*verifyClients, verifyKeys, v.prefix, strings.Join(v.names(), ", "), duration)
+		if n := v.skipped.Load(); n > 0 {
 			fmt.Fprintf(p.stderr, "dht verify: %d other nodes are not asked, since without TLS your token could be read on the way: "+
 				"name them, too, as in --addr HOST:PORT,HOST:PORT, or use https://\n", n)
 		}
 		progress := newProgress(p.stderr)
-		v.run(ctx, length, progress)
-		progress.end()
-		return v.printVerdict(p, *as)
+		v.run(ctx, duration, progress)
+		progress.clear()
+		return v.printVerdict(p, *outFormat)
 	}, f)
 }
 
 // verification is one run of dht verify.
 type verification struct {
 	prefix  string
-	live    time.Duration // of the keys, if they are not deleted
+	keyTTL  time.Duration // of the keys, if they are not deleted
 	history *lincheck.History
 
-	named   *client.Client // of the address that the user has named
+	seed    *client.Client // of the address that the user has named
 	nodes   atomic.Pointer[[]verifiedNode]
-	leftOut atomic.Int64 // nodes that are not asked, because others could read the token on the way
+	skipped atomic.Int64 // nodes that are not asked, because others could read the token on the way
 
-	mu      sync.Mutex
-	failed  int                       // requests that surely had no effect
-	lastErr error                     // of one that failed or had no answer
-	heard   [verifyKeys]time.Duration // when the last answer about a key came, as the history counts
-	pause   time.Duration             // the longest that there was no answer about a key
-	pauseAt time.Duration             // when it began
+	mu              sync.Mutex
+	failed          int                       // requests that surely had no effect
+	lastErr         error                     // of one that failed or had no answer
+	lastResponse    [verifyKeys]time.Duration // when the last answer about a key came, as the history counts
+	longestGap      time.Duration             // the longest that there was no answer about a key
+	longestGapStart time.Duration             // when it began
 }
 
 type verifiedNode struct {
@@ -98,16 +98,16 @@ type verifiedNode struct {
 }
 
 // newVerification finds out who the nodes are, and that this client may write.
-func newVerification(ctx context.Context, c *client.Client, length time.Duration) (*verification, error) {
+func newVerification(ctx context.Context, c *client.Client, duration time.Duration) (*verification, error) {
 	v := &verification{
 		prefix:  fmt.Sprintf("verify-%08x-", rand.Uint32()),
-		live:    (length + verifyAfter).Truncate(time.Second),
+		keyTTL:  (duration + verifyTTLMargin).Truncate(time.Second),
 		history: lincheck.NewHistory(),
-		named:   c,
+		seed:    c,
 	}
-	v.history.Lifetime = func(ttl time.Duration) (least, most time.Duration) {
-		const clocks = 100 // the clocks of two machines may differ by 1 %
-		return ttl - ttl/clocks, ttl + ttl/clocks + 5*time.Second
+	v.history.Lifetime = func(ttl time.Duration) (minLife, maxLife time.Duration) {
+		const driftDivisor = 100 // the clocks of two machines may differ by 1 %
+		return ttl - ttl/driftDivisor, ttl + ttl/driftDivisor + 5*time.Second
 	}
 	if err := v.findNodes(ctx, c); err != nil {
 		return nil, err
@@ -119,29 +119,29 @@ func newVerification(ctx context.Context, c *client.Client, length time.Duration
 // findNodes asks a node for the addresses of all nodes. The address that the user has named is used in any
 // case, because it may stand for several nodes.
 func (v *verification) findNodes(ctx context.Context, from *client.Client) error {
-	ctx, cancel := context.WithTimeout(ctx, verifyPatience)
+	ctx, cancel := context.WithTimeout(ctx, verifyTimeout)
 	defer cancel()
 	ring, err := from.Ring(ctx)
 	if err != nil {
 		return err
 	}
-	nodes, leftOut := []verifiedNode{{v.named.Address(), v.named}}, int64(0)
+	nodes, skipped := []verifiedNode{{v.seed.Address(), v.seed}}, int64(0)
 	for _, peer := range ring.Peers {
-		switch other := v.named.At(peer.Address); {
-		case strings.EqualFold(peer.Address, v.named.Address()):
+		switch other := v.seed.At(peer.Address); {
+		case strings.EqualFold(peer.Address, v.seed.Address()):
 			nodes[0].name = peer.Name
 		case other == nil:
-			leftOut++
+			skipped++
 		default:
 			nodes = append(nodes, verifiedNode{peer.Name, other})
 		}
 	}
-	v.leftOut.Store(leftOut)
+	v.skipped.Store(skipped)
 	v.nodes.Store(&nodes)
 	return nil
 }
 
-func (v *verification) anyNode() verifiedNode {
+func (v *verification) randomNode() verifiedNode {
 	nodes := *v.nodes.Load()
 	return nodes[rand.IntN(len(nodes))]
 }
@@ -156,48 +156,48 @@ func (v *verification) names() (names []string) {
 func (v *verification) key(i int) string { return v.prefix + strconv.Itoa(i) }
 
 // run makes clients use the keys until the time is over or ctx ends. Then it deletes the keys.
-func (v *verification) run(ctx context.Context, length time.Duration, progress *progress) {
-	ctx, cancel := context.WithTimeout(ctx, length)
+func (v *verification) run(ctx context.Context, duration time.Duration, progress *progress) {
+	ctx, cancel := context.WithTimeout(ctx, duration)
 	defer cancel()
 	var clients sync.WaitGroup
 	for i := range verifyKeys * verifyClients {
-		clients.Go(func() { v.use(ctx, i%verifyKeys, i/verifyKeys) })
+		clients.Go(func() { v.runClient(ctx, i%verifyKeys, i/verifyKeys) })
 	}
-	refresh, show := time.NewTicker(verifyRefresh), time.NewTicker(time.Second)
+	refresh, show := time.NewTicker(verifyRefreshInterval), time.NewTicker(time.Second)
 	defer refresh.Stop()
 	defer show.Stop()
 	for ctx.Err() == nil {
 		select {
 		case <-refresh.C:
-			_ = v.findNodes(ctx, v.anyNode().Client) // else the known ones are used
+			_ = v.findNodes(ctx, v.randomNode().Client) // else the known ones are used
 		case <-show.C:
 			if progress.terminal {
-				progress.show(v.progress(length))
+				progress.show(v.progress(duration))
 			}
 		case <-ctx.Done():
 		}
 	}
 	clients.Wait()
-	clearing, cancel := context.WithTimeout(context.WithoutCancel(ctx), verifyPatience)
+	cleanupCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), verifyTimeout)
 	defer cancel()
 	for i := range verifyKeys {
-		v.noteAnswer(i) // the last pause may still go on
-		node := v.anyNode()
-		_, _ = node.Delete(clearing, v.key(i), client.Condition{}) // else the key ends by itself
+		v.recordResponse(i) // the last pause may still go on
+		node := v.randomNode()
+		_, _ = node.Delete(cleanupCtx, v.key(i), client.Condition{}) // else the key ends by itself
 	}
 }
 
-func (v *verification) progress(length time.Duration) string {
+func (v *verification) progress(duration time.Duration) string {
 	all, unknown := v.history.Size()
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	return fmt.Sprintf("%.0f s of %.0f s: %d responses, %d requests failed; longest pause %.1f s",
-		v.history.Now().Seconds(), length.Seconds(), all-unknown, v.failed+unknown, v.pause.Seconds())
+		v.history.Now().Seconds(), duration.Seconds(), all-unknown, v.failed+unknown, v.longestGap.Seconds())
 }
 
-// use runs one client of a key. Each client of the key asks another node, so a node that hangs does not delay
+// runClient runs one client of a key. Each client of the key asks another node, so a node that hangs does not delay
 // them all.
-func (v *verification) use(ctx context.Context, key, client int) {
+func (v *verification) runClient(ctx context.Context, key, client int) {
 	rng := rand.New(rand.NewPCG(rand.Uint64(), 0))
 	id, tag := key*verifyClients+client, ""
 	for n := 0; ctx.Err() == nil; n++ {
@@ -207,41 +207,41 @@ func (v *verification) use(ctx context.Context, key, client int) {
 			in = lincheck.Input{Key: in.Key}
 		}
 		if in.TTL == 0 && in.Kind.Unconditional() == lincheck.Write {
-			in.TTL = v.live
+			in.TTL = v.keyTTL
 		}
 		nodes := *v.nodes.Load()
 		node := nodes[(key+client)%len(nodes)]
 		in.Node = node.name
 		called := v.history.Now()
-		out, err := askRegister(context.WithoutCancel(ctx), node.Client, in)
+		out, err := executeOperation(context.WithoutCancel(ctx), node.Client, in)
 		if err == nil || out.Unknown {
 			v.history.Record(id, in, out, called)
 		}
 		if err == nil {
-			v.noteAnswer(key)
+			v.recordResponse(key)
 			tag = out.Tag
 		} else {
-			v.noteFailure(err, out.Unknown)
+			v.recordFailure(err, out.Unknown)
 		}
 		select {
-		case <-time.After(time.Duration(rng.Int64N(int64(verifyPause)))):
+		case <-time.After(time.Duration(rng.Int64N(int64(maxVerifyThinkTime)))):
 		case <-ctx.Done():
 		}
 	}
 }
 
-// noteAnswer notes that there is an answer about a key again.
-func (v *verification) noteAnswer(key int) {
+// recordResponse notes that there is an answer about a key again.
+func (v *verification) recordResponse(key int) {
 	now := v.history.Now()
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	if pause := now - v.heard[key]; pause > v.pause {
-		v.pause, v.pauseAt = pause, v.heard[key]
+	if gap := now - v.lastResponse[key]; gap > v.longestGap {
+		v.longestGap, v.longestGapStart = gap, v.lastResponse[key]
 	}
-	v.heard[key] = now
+	v.lastResponse[key] = now
 }
 
-func (v *verification) noteFailure(err error, unknown bool) {
+func (v *verification) recordFailure(err error, unknown bool) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	v.lastErr = err
@@ -250,10 +250,10 @@ func (v *verification) noteFailure(err error, unknown bool) {
 	}
 }
 
-// askRegister sends a node an operation of package register, which judges the answers. An error means that
+// executeOperation sends a node an operation of package register, which judges the answers. An error means that
 // there is no answer. If out.Unknown is false then, the operation had no effect either.
-func askRegister(ctx context.Context, c *client.Client, in lincheck.Input) (out lincheck.Output, err error) {
-	ctx, cancel := context.WithTimeout(ctx, verifyPatience)
+func executeOperation(ctx context.Context, c *client.Client, in lincheck.Input) (out lincheck.Output, err error) {
+	ctx, cancel := context.WithTimeout(ctx, verifyTimeout)
 	defer cancel()
 	condition := client.Condition{IfAbsent: in.Kind == lincheck.Create}
 	if in.Tag != "" {
@@ -271,9 +271,9 @@ func askRegister(ctx context.Context, c *client.Client, in lincheck.Input) (out 
 	default:
 		out.Found, err = c.Delete(ctx, in.Key, condition)
 	}
-	var refused *client.Error
-	if errors.Is(err, client.ErrCondition) && errors.As(err, &refused) {
-		out, version, err = lincheck.Output{Refused: true}, refused.Version, nil
+	var clientErr *client.Error
+	if errors.Is(err, client.ErrCondition) && errors.As(err, &clientErr) {
+		out, version, err = lincheck.Output{Refused: true}, clientErr.Version, nil
 	}
 	if version != 0 {
 		out.Tag = strconv.Quote(strconv.FormatUint(uint64(version), 10))
@@ -283,29 +283,29 @@ func askRegister(ctx context.Context, c *client.Client, in lincheck.Input) (out 
 }
 
 // printVerdict judges what the clients were told.
-func (v *verification) printVerdict(p *program, as outputForm) error {
+func (v *verification) printVerdict(p *program, outFormat outputFormat) error {
 	all, unknown := v.history.Size()
 	if all == unknown {
 		return fmt.Errorf("no request got a response: %w", v.lastErr)
 	}
-	faults, err := v.history.Check()
+	errs, err := v.history.Check()
 	if err != nil {
 		return err
 	}
 	verdict, status := "linearizable", exitOK
-	for _, f := range faults {
+	for _, f := range errs {
 		if !f.Unsure {
 			verdict, status = "not linearizable", exitError
 		} else if status == exitOK {
-			verdict, status = "not sure", exitUnknown
+			verdict, status = "not sure", exitUnknownOutcome
 		}
 	}
-	if as == outputJSON {
+	if outFormat == outputJSON {
 		err = p.printJSON(map[string]any{
-			"verdict": verdict, "answers": all - unknown, "failed": v.failed, "unknown": unknown, "longest_pause_seconds": v.pause.Seconds(),
+			"verdict": verdict, "answers": all - unknown, "failed": v.failed, "unknown": unknown, "longest_pause_seconds": v.longestGap.Seconds(),
 		})
 	} else {
-		v.describe(p, verdict, faults)
+		v.printVerdictText(p, verdict, errs)
 	}
 	if err != nil || status == exitOK {
 		return err
@@ -313,8 +313,8 @@ func (v *verification) printVerdict(p *program, as outputForm) error {
 	return exitStatus(status)
 }
 
-// describe prints the verdict for people.
-func (v *verification) describe(p *program, verdict string, faults []lincheck.Fault) {
+// printVerdictText prints the verdict for people.
+func (v *verification) printVerdictText(p *program, verdict string, errs []lincheck.Fault) {
 	all, unknown := v.history.Size()
 	out := p.stdout
 	switch verdict {
@@ -322,10 +322,10 @@ func (v *verification) describe(p *program, verdict string, faults []lincheck.Fa
 		fmt.Fprintf(out, "linearizable: one order of all requests explains all %d responses\n", all-unknown)
 	case "not sure":
 		fmt.Fprintf(out, "not sure: too many requests got no response to check %d of %d keys; try again, for a shorter time\n",
-			len(faults), verifyKeys)
+			len(errs), verifyKeys)
 	default:
-		fmt.Fprintf(out, "NOT LINEARIZABLE: %d of %d keys had responses that cannot all be true, such as ", len(faults), verifyKeys)
-		for _, f := range faults {
+		fmt.Fprintf(out, "NOT LINEARIZABLE: %d of %d keys had responses that cannot all be true, such as ", len(errs), verifyKeys)
+		for _, f := range errs {
 			if !f.Unsure {
 				fmt.Fprintf(out, "%s:\n%s\n\n", f.Key, v.history.Explain(f.Key))
 				break
@@ -337,5 +337,5 @@ func (v *verification) describe(p *program, verdict string, faults []lincheck.Fa
 		fmt.Fprintf(out, "the last one that failed: %s\n", v.lastErr)
 	}
 	fmt.Fprintf(out, "the longest time that a key was unavailable: %.1f s, starting at %.1f s\n",
-		v.pause.Seconds(), v.pauseAt.Seconds())
+		v.longestGap.Seconds(), v.longestGapStart.Seconds())
 }

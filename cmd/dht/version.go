@@ -15,7 +15,7 @@ func versionCommand(p *program) *cobra.Command {
 		Use:   "version",
 		Short: "Print the version of this program",
 		Args:  operands(0, 0),
-		RunE: p.do(func(*cobra.Command, []string) error {
+		RunE: p.runE(func(*cobra.Command, []string) error {
 			_, err := fmt.Fprintln(p.stdout, "dht", version())
 			return err
 		}),
@@ -28,14 +28,14 @@ func versionCommand(p *program) *cobra.Command {
 func version() string {
 	release, commit := "development", "unknown"
 	if info, ok := debug.ReadBuildInfo(); ok {
-		release, commit = built(info)
+		release, commit = releaseAndCommit(info)
 	}
 	return fmt.Sprintf("%s (commit %.12s, %s, %s/%s)", release, commit, runtime.Version(), runtime.GOOS, runtime.GOARCH)
 }
 
-// built returns the release and the commit of a binary. "go install" with a git address stores this address
+// releaseAndCommit returns the release and the commit of a binary. "go install" with a git address stores this address
 // in Replace. The commit is then only in the version, as its last part: v0.0.0-20261224094922-a3f2710f1de5.
-func built(info *debug.BuildInfo) (release, commit string) {
+func releaseAndCommit(info *debug.BuildInfo) (release, commit string) {
 	release, commit = "development", "unknown"
 	if v := cmp.Or(info.Main.Replace, &info.Main).Version; v != "" && v != "(devel)" {
 		release = v

@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-func TestTheVersionNamesTheCommitHoweverTheProgramWasBuilt(t *testing.T) {
+func TestVersionFromBuildInfo(t *testing.T) {
 	const hash = "a3f2710f1de5"
 	commit := []debug.BuildSetting{{Key: "vcs.revision", Value: hash}}
 	for _, c := range []struct {
@@ -20,7 +20,7 @@ func TestTheVersionNamesTheCommitHoweverTheProgramWasBuilt(t *testing.T) {
 			Replace: &debug.Module{Path: "git.example.com/table.git", Version: "v0.0.0-20261224094922-" + hash},
 		}}},
 	} {
-		if release, commit := built(&c.info); release != c.release || commit != c.commit {
+		if release, commit := releaseAndCommit(&c.info); release != c.release || commit != c.commit {
 			t.Errorf("%s: got %s, %s; want %s, %s", c.how, release, commit, c.release, c.commit)
 		}
 	}

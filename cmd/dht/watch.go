@@ -12,14 +12,14 @@ import (
 )
 
 func watchCommand(p *program) *cobra.Command {
-	var of client.Watching
+	var watch client.Watching
 	var encoded encodedFlag
-	f := newGroup("Flags")
-	f.StringVar(&of.Prefix, "prefix", "", "watch all keys that start with `PREFIX`")
-	f.StringVar(&of.Since, "since", "", "`ID` resume after this synced event; now: print only new changes")
+	f := newFlagGroup("Flags")
+	f.StringVar(&watch.Prefix, "prefix", "", "watch all keys that start with `PREFIX`")
+	f.StringVar(&watch.Since, "since", "", "`ID` resume after this synced event; now: print only new changes")
 	encoded.addTo(f, "KEY or PREFIX")
-	as := f.output()
-	return p.ask(&cobra.Command{
+	outFormat := f.outputFlag()
+	return p.clientCommand(&cobra.Command{
 		Use:   "watch [KEY]",
 		Short: "Watch a key or a prefix, and print each change",
 		Long: `Print the value of KEY, and print it again after each change, until Ctrl-C. Without KEY and --prefix, watch all
@@ -35,29 +35,29 @@ dht watch --prefix users/ --since now`,
 			return fmt.Errorf("%w: give either KEY or --prefix", errUsage)
 		}
 		if len(args) == 1 {
-			of.Prefix = args[0]
+			watch.Prefix = args[0]
 		}
-		if of.Prefix, err = encoded.decode(of.Prefix); err != nil {
+		if watch.Prefix, err = encoded.decode(watch.Prefix); err != nil {
 			return err
 		}
-		c.Waits = p.waits(newProgress(p.stderr))
+		c.Waits = p.retryReporter(newProgress(p.stderr))
 		printed := false
-		for e, err := range c.Watch(ctx, of) {
+		for e, err := range c.Watch(ctx, watch) {
 			switch {
 			case ctx.Err() != nil:
 				return nil // Ctrl-C is the usual end
 			case err != nil:
 				return err
 			}
-			if isAboutKey := e.Kind == record.EventPut || e.Kind == record.EventDelete; isAboutKey && len(args) == 1 && e.Key != of.Prefix {
+			if isAboutKey := e.Kind == record.EventPut || e.Kind == record.EventDelete; isAboutKey && len(args) == 1 && e.Key != watch.Prefix {
 				continue
 			}
 			if e.Kind == record.EventSynced && !printed {
-				p.sayOnTerminal("waiting for changes, until Ctrl-C")
-				p.explainStar(of.Prefix, "watch --prefix")
+				p.noticef("waiting for changes, until Ctrl-C")
+				p.hintGlob(watch.Prefix, "watch --prefix")
 			}
 			printed = true
-			if _, err := p.stdout.Write(eventLine(&e, *as)); err != nil {
+			if _, err := p.stdout.Write(eventLine(&e, *outFormat)); err != nil {
 				return err
 			}
 		}
@@ -66,8 +66,8 @@ dht watch --prefix users/ --since now`,
 }
 
 // eventLine returns what is printed of an event.
-func eventLine(e *record.Event, as outputForm) []byte {
-	if as == outputJSON {
+func eventLine(e *record.Event, outFormat outputFormat) []byte {
+	if outFormat == outputJSON {
 		return jsonLine(e)
 	}
 	switch e.Kind {

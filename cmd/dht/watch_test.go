@@ -9,7 +9,7 @@ import (
 	"testing"
 )
 
-func TestAWatchThatIsInterruptedIsNoError(t *testing.T) {
+func TestWatchExitsCleanlyOnInterrupt(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	node := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path == "/db" {
@@ -19,7 +19,7 @@ func TestAWatchThatIsInterruptedIsNoError(t *testing.T) {
 	}))
 	defer node.Close()
 	var printed bytes.Buffer
-	p := &program{stdout: &printed, stderr: &printed, lookup: lookupIn(nil)}
+	p := &program{stdout: &printed, stderr: &printed, lookupEnv: fakeEnv(nil)}
 	if status := p.run(ctx, []string{"watch", "k", "--addr", strings.TrimPrefix(node.URL, "http://")}); status != exitOK || printed.Len() > 0 {
 		t.Errorf("got exit status %d and %q", status, &printed)
 	}

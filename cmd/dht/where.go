@@ -11,8 +11,8 @@ import (
 
 func whereCommand(p *program) *cobra.Command {
 	f := newKeyFlags(false)
-	as := f.output()
-	return f.ask(p, &cobra.Command{
+	outFormat := f.outputFlag()
+	return f.keyCommand(p, &cobra.Command{
 		Use:   "where KEY",
 		Short: "Show a key's partition and replicas",
 		Args:  operands(1, 1),
@@ -21,12 +21,12 @@ func whereCommand(p *program) *cobra.Command {
 		if err != nil {
 			return err
 		}
-		backups, zone := "", place.Primary.Zone
+		followers, zone := "", place.Primary.Zone
 		for _, peer := range place.InSync {
 			if peer.ID != place.Primary.ID {
-				backups += " " + peer.Name
+				followers += " " + peer.Name
 				if peer.Zone != "" {
-					backups += " (" + peer.Zone + ")"
+					followers += " (" + peer.Zone + ")"
 				}
 			}
 		}
@@ -37,7 +37,7 @@ func whereCommand(p *program) *cobra.Command {
 		if place.Primary.Away() {
 			down = "; " + place.Primary.Name + " is down"
 		}
-		return p.print(*as, place, "partition %d: primary %s (%s%s), followers%s%s\n", place.Partition,
-			place.Primary.Name, zone, place.Primary.Address, cmp.Or(backups, " none"), down)
+		return p.print(*outFormat, place, "partition %d: primary %s (%s%s), followers%s%s\n", place.Partition,
+			place.Primary.Name, zone, place.Primary.Address, cmp.Or(followers, " none"), down)
 	})
 }

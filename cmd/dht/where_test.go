@@ -7,21 +7,21 @@ import (
 	"testing"
 )
 
-func TestWhereNamesTheZones(t *testing.T) {
+func TestWhereShowsZones(t *testing.T) {
 	peer := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		io.WriteString(w, `{"partition":7,"primary":{"id":"1","name":"p","address":"h:1","zone":"a"},
 			"in_sync":[{"id":"1","name":"p","zone":"a"},{"id":"2","name":"q","zone":"b"},{"id":"3","name":"r"}]}`)
 	}))
 	defer peer.Close()
-	command(t, "", nil, "where", "k", "--addr", peer.Listener.Addr().String()).expect(t, "dht where", exitOK,
+	runCLI(t, "", nil, "where", "k", "--addr", peer.Listener.Addr().String()).expect(t, "dht where", exitOK,
 		"partition 7: primary p (a, h:1), followers q (b) r\n")
 }
 
-func TestWhereSaysThatThePrimaryIsDown(t *testing.T) {
+func TestWhereShowsDownPrimary(t *testing.T) {
 	peer := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		io.WriteString(w, `{"partition":7,"primary":{"id":"1","name":"p","address":"h:1","state":"down"},"in_sync":[{"id":"1"}]}`)
 	}))
 	defer peer.Close()
-	command(t, "", nil, "where", "k", "--addr", peer.Listener.Addr().String()).expect(t, "dht where", exitOK,
+	runCLI(t, "", nil, "where", "k", "--addr", peer.Listener.Addr().String()).expect(t, "dht where", exitOK,
 		"partition 7: primary p (h:1), followers none; p is down\n")
 }

@@ -12,11 +12,11 @@ type span struct{ from, until int64 }
 
 // Lifetime returns the shortest and the longest time that a value with a TTL may live, by the clock of the
 // clients.
-type Lifetime func(ttl time.Duration) (least, most time.Duration)
+type Lifetime func(ttl time.Duration) (minLife, maxLife time.Duration)
 
-// lifetime is for clocks that run at the same speed. A value may end late, because a node that has just
+// defaultLifetime is for clocks that run at the same speed. A value may end late, because a node that has just
 // started asks another node for the cluster's time. The slower the answer, the less exact is that time.
-func lifetime(ttl time.Duration) (least, most time.Duration) {
+func defaultLifetime(ttl time.Duration) (minLife, maxLife time.Duration) {
 	return ttl, ttl + ttl/1000 + 5*time.Second
 }
 
@@ -25,39 +25,39 @@ func lifetime(ttl time.Duration) (least, most time.Duration) {
 func (h *History) LostTime(from, until time.Duration) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	h.lost = append(h.lost, span{int64(from), int64(until)})
+	h.clockOutages = append(h.clockOutages, span{int64(from), int64(until)})
 }
 
-// lifeOf returns the life of the value that an operation writes or renews.
-func (h *History) lifeOf(op *porcupine.Operation) life {
-	l := h.Lifetime.of(op)
-	if l.ends == math.MaxInt64 {
+// expiryOf returns the life of the value that an operation writes or renews.
+func (h *History) expiryOf(op *porcupine.Operation) expiry {
+	l := h.Lifetime.expiryOf(op)
+	if l.latest == math.MaxInt64 {
 		return l
 	}
-	late := l.ends - l.mayEnd // the usual delay, and the duration of the operation
-	for _, s := range h.lost {
-		if op.Call < s.until && l.ends > s.from {
-			l.ends = max(l.ends, s.until+late)
+	late := l.latest - l.earliest // the usual delay, and the duration of the operation
+	for _, s := range h.clockOutages {
+		if op.Call < s.until && l.latest > s.from {
+			l.latest = max(l.latest, s.until+late)
 		}
 	}
 	return l
 }
 
-// life is when a value may end, and when it has certainly ended. Values without a TTL live for ever.
-type life struct{ mayEnd, ends int64 }
+// expiry is when a value may end, and when it has certainly ended. Values without a TTL live for ever.
+type expiry struct{ earliest, latest int64 }
 
-var forever = life{math.MaxInt64, math.MaxInt64}
+var never = expiry{math.MaxInt64, math.MaxInt64}
 
-// of returns the life of the value that an operation writes or renews, if nodes know the time.
-func (lifetime Lifetime) of(op *porcupine.Operation) life {
+// expiryOf returns the life of the value that an operation writes or renews, if nodes know the time.
+func (lifetime Lifetime) expiryOf(op *porcupine.Operation) expiry {
 	ttl := op.Input.(Input).TTL
 	if ttl == 0 {
-		return forever
+		return never
 	}
-	least, most := lifetime(ttl)
-	l := life{op.Call + int64(least), math.MaxInt64}
+	minLife, maxLife := lifetime(ttl)
+	l := expiry{op.Call + int64(minLife), math.MaxInt64}
 	if !op.Output.(Output).Unknown {
-		l.ends = op.Return + int64(most)
+		l.latest = op.Return + int64(maxLife)
 	}
 	return l
 }

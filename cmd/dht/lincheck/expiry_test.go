@@ -7,7 +7,7 @@ import (
 )
 
 // While no node knows the time, nothing ends. Afterwards what is over ends as soon as usual.
-func TestAValueEndsLateAfterATimeThatNoNodeKnew(t *testing.T) {
+func TestExpiryMayBeLateAfterClockOutage(t *testing.T) {
 	const lostUntil = 20 * time.Second
 	for seen, want := range map[time.Duration]int{lostUntil: 0, lostUntil + 4*time.Second: 0, lostUntil + 6*time.Second: 1} {
 		synctest.Test(t, func(t *testing.T) {

@@ -13,8 +13,8 @@ import (
 	"github.com/anishathalye/porcupine"
 )
 
-// toldBefore is how many answers before the wrong one Explain shows.
-const toldBefore = 5
+// contextLines is how many answers before the wrong one Explain shows.
+const contextLines = 5
 
 // Explain describes, for people, why the history of a key does not fit a register. It shows the first answer
 // that has no explanation, and the answers before it.
@@ -22,12 +22,12 @@ const toldBefore = 5
 // If a history fits a register, each beginning of it fits, too. In such a beginning, requests without an
 // answer may have taken effect or not. So Explain finds the first wrong answer by binary search.
 func (h *History) Explain(key string) string {
-	all := h.of(key)
+	all := h.operations(key)
 	slices.SortStableFunc(all, func(a, b porcupine.Operation) int { return cmp.Compare(a.Return, b.Return) })
-	wrong := sort.Search(len(all)-1, func(last int) bool { return h.isWrong(upTo(all, last)) })
+	wrong := sort.Search(len(all)-1, func(last int) bool { return h.isIllegal(historyUpTo(all, last)) })
 	var text strings.Builder
 	text.WriteString("  sent at     took    through: request -> answer\n")
-	for _, op := range relevant(all[:wrong], &all[wrong]) {
+	for _, op := range relevantOperations(all[:wrong], &all[wrong]) {
 		text.WriteString("  " + describe(&op) + "\n")
 	}
 	text.WriteString("> " + describe(&all[wrong]) + "\n\n")
@@ -35,8 +35,8 @@ func (h *History) Explain(key string) string {
 	return text.String()
 }
 
-// upTo returns the history as it was when the last of these answers came.
-func upTo(all []porcupine.Operation, last int) []porcupine.Operation {
+// historyUpTo returns the history as it was when the last of these answers came.
+func historyUpTo(all []porcupine.Operation, last int) []porcupine.Operation {
 	history := slices.Clone(all[:last+1])
 	for _, op := range all[last+1:] {
 		if op.Call < all[last].Return && op.Input.(Input).Kind != Read {
@@ -47,15 +47,15 @@ func upTo(all []porcupine.Operation, last int) []porcupine.Operation {
 	return history
 }
 
-func (h *History) isWrong(history []porcupine.Operation) bool {
-	const within = 5 * time.Second
-	events, err := prepare(history, h.lifeOf)
-	return err == nil && porcupine.CheckOperationsTimeout(model, events, within) == porcupine.Illegal
+func (h *History) isIllegal(history []porcupine.Operation) bool {
+	const timeout = 5 * time.Second
+	events, err := prepare(history, h.expiryOf)
+	return err == nil && porcupine.CheckOperationsTimeout(model, events, timeout) == porcupine.Illegal
 }
 
-// relevant returns the last answers before the wrong one, and the write of the value that it shows.
-func relevant(before []porcupine.Operation, wrong *porcupine.Operation) []porcupine.Operation {
-	from := max(0, len(before)-toldBefore)
+// relevantOperations returns the last answers before the wrong one, and the write of the value that it shows.
+func relevantOperations(before []porcupine.Operation, wrong *porcupine.Operation) []porcupine.Operation {
+	from := max(0, len(before)-contextLines)
 	shown := wrong.Output.(Output).Tag
 	for _, op := range before[:from] {
 		if in, out := op.Input.(Input), op.Output.(Output); in.Kind.Unconditional() == Write && !out.Refused && out.Tag == shown && shown != "" {
@@ -68,46 +68,46 @@ func relevant(before []porcupine.Operation, wrong *porcupine.Operation) []porcup
 // describe returns a line about one operation.
 func describe(op *porcupine.Operation) string {
 	in, out := op.Input.(Input), op.Output.(Output)
-	asked := in.Kind.Unconditional().String()
+	request := in.Kind.Unconditional().String()
 	if in.Value != "" {
-		asked += " " + strconv.Quote(in.Value)
+		request += " " + strconv.Quote(in.Value)
 	}
 	if in.Kind == Add {
-		asked += fmt.Sprintf(" %d", in.By)
+		request += fmt.Sprintf(" %d", in.By)
 	}
 	if in.TTL > 0 && in.TTL <= LongestTTL {
-		asked += fmt.Sprintf(" for %v", in.TTL)
+		request += fmt.Sprintf(" for %v", in.TTL)
 	}
 	if in.Tag != "" {
-		asked += " if it has version " + strings.Trim(in.Tag, `"`)
+		request += " if it has version " + strings.Trim(in.Tag, `"`)
 	}
 	if in.Kind == Create {
-		asked += " if there is no value"
+		request += " if there is no value"
 	}
 	version := "no value"
 	if out.Tag != "" {
 		version = "version " + strings.Trim(out.Tag, `"`)
 	}
-	answer := "done"
+	response := "done"
 	switch {
 	case out.Unknown:
-		answer = "no answer"
+		response = "no answer"
 	case out.Refused:
-		answer = "refused, there is " + version
+		response = "refused, there is " + version
 	case out.Value != "":
-		answer = strconv.Quote(out.Value) + ", " + version
+		response = strconv.Quote(out.Value) + ", " + version
 	case in.Kind == Read:
-		answer = version
+		response = version
 	case in.Kind.Unconditional() == Remove && !out.Found:
-		answer = "there was no value"
+		response = "there was no value"
 	case out.Tag != "":
-		answer = "done, " + version
+		response = "done, " + version
 	}
 	took := "-"
 	if op.Return != math.MaxInt64 {
 		took = time.Duration(op.Return - op.Call).Round(100 * time.Microsecond).String()
 	}
-	return fmt.Sprintf("%8.3f s %8s  %s: %s -> %s", time.Duration(op.Call).Seconds(), took, in.Node, asked, answer)
+	return fmt.Sprintf("%8.3f s %8s  %s: %s -> %s", time.Duration(op.Call).Seconds(), took, in.Node, request, response)
 }
 
 // reason explains in one sentence what is wrong with an answer, if this is possible.

@@ -9,15 +9,15 @@ import (
 )
 
 // What follows a wrong answer, and what is under way meanwhile, is not to blame for it.
-func TestTheFirstWrongAnswerIsTold(t *testing.T) {
+func TestExplainShowsFirstWrongResponse(t *testing.T) {
 	h := NewHistory()
 	h.byKey["register"] = []porcupine.Operation{
-		at(0, 1, Input{Kind: Write, Value: "a"}, Output{Tag: `"1"`}),
-		at(2, 9, Input{Kind: Write, Value: "c"}, Output{Tag: `"3"`}),
-		at(2, 3, Input{Kind: Write, Value: "b"}, Output{Tag: `"2"`}),
-		at(3, math.MaxInt64, Input{Kind: Remove}, Output{Unknown: true}),
-		at(4, 5, Input{Kind: Read, Node: "peer1"}, Output{Found: true, Value: "a", Tag: `"1"`}),
-		at(10, 11, Input{Kind: Read}, Output{Found: true, Value: "a", Tag: `"1"`}),
+		operation(0, 1, Input{Kind: Write, Value: "a"}, Output{Tag: `"1"`}),
+		operation(2, 9, Input{Kind: Write, Value: "c"}, Output{Tag: `"3"`}),
+		operation(2, 3, Input{Kind: Write, Value: "b"}, Output{Tag: `"2"`}),
+		operation(3, math.MaxInt64, Input{Kind: Remove}, Output{Unknown: true}),
+		operation(4, 5, Input{Kind: Read, Node: "peer1"}, Output{Found: true, Value: "a", Tag: `"1"`}),
+		operation(10, 11, Input{Kind: Read}, Output{Found: true, Value: "a", Tag: `"1"`}),
 	}
 	text := h.Explain("register")
 	_, wrong, _ := strings.Cut(text, "\n> ")

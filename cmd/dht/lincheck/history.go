@@ -25,22 +25,22 @@ type History struct {
 	// Lifetime may be replaced before the history is checked, if clocks run fast or slow.
 	Lifetime Lifetime
 
-	begun time.Time
+	start time.Time
 
-	mu      sync.Mutex
-	byKey   map[string][]porcupine.Operation
-	size    int
-	unknown int // operations whose outcome is not known
-	lost    []span
+	mu           sync.Mutex
+	byKey        map[string][]porcupine.Operation
+	size         int
+	unknown      int // operations whose outcome is not known
+	clockOutages []span
 }
 
 // NewHistory begins a history now.
 func NewHistory() *History {
-	return &History{Lifetime: lifetime, begun: time.Now(), byKey: make(map[string][]porcupine.Operation)}
+	return &History{Lifetime: defaultLifetime, start: time.Now(), byKey: make(map[string][]porcupine.Operation)}
 }
 
 // Now returns the time since the history began.
-func (h *History) Now() time.Duration { return time.Since(h.begun) }
+func (h *History) Now() time.Duration { return time.Since(h.start) }
 
 // Record adds an operation that began at called, a time of Now, and ends now. If its outcome is unknown, it
 // has no end, because it may take effect at any time, or never. A read without an answer has no information,
@@ -49,7 +49,7 @@ func (h *History) Record(client int, in Input, out Output, called time.Duration)
 	if out.Unknown && in.Kind == Read {
 		return
 	}
-	if in.inVain(out) {
+	if in.waitTimedOut(out) {
 		called += in.Wait
 	}
 	op := porcupine.Operation{ClientId: client, Input: in, Output: out, Call: int64(called), Return: int64(h.Now())}
@@ -77,8 +77,8 @@ func (h *History) Keys() []string {
 	return slices.Sorted(maps.Keys(h.byKey))
 }
 
-// of returns the history of a key so far.
-func (h *History) of(key string) []porcupine.Operation {
+// operations returns the history of a key so far.
+func (h *History) operations(key string) []porcupine.Operation {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	return slices.Clone(h.byKey[key])
@@ -100,14 +100,14 @@ func (f Fault) String() string {
 
 // Check checks the history of each key. It must be called when no operation is under way.
 func (h *History) Check() ([]Fault, error) {
-	const within = 60 * time.Second // for one key; a correct history takes milliseconds
+	const timeout = 60 * time.Second // for one key; a correct history takes milliseconds
 	var faults []Fault
 	for _, key := range h.Keys() {
-		events, err := prepare(h.of(key), h.lifeOf)
+		events, err := prepare(h.operations(key), h.expiryOf)
 		if err != nil {
 			return faults, err
 		}
-		if verdict := porcupine.CheckOperationsTimeout(model, events, within); verdict != porcupine.Ok {
+		if verdict := porcupine.CheckOperationsTimeout(model, events, timeout); verdict != porcupine.Ok {
 			faults = append(faults, Fault{Key: key, Unsure: verdict == porcupine.Unknown, history: h})
 		}
 	}
@@ -118,7 +118,7 @@ func (h *History) Check() ([]Fault, error) {
 func (h *History) Dump(w io.Writer) error {
 	out := json.NewEncoder(w)
 	for _, key := range h.Keys() {
-		for _, op := range h.of(key) {
+		for _, op := range h.operations(key) {
 			if err := out.Encode(op); err != nil {
 				return err
 			}

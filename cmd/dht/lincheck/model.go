@@ -35,34 +35,34 @@ import (
 type event struct {
 	Input
 	called, returned int64
-	life             life // life of the value that it writes or renews
+	expiry           expiry // life of the value that it writes or renews
 
-	versioned bool // it names a version
-	lower     int  // number of operations that name a lower version, which all come first
+	versioned     bool // it names a version
+	lowerVersions int  // number of operations that name a lower version, which all come first
 
 	// For open operations, the class of equal ones, and its position in the class, from 0; otherwise notOpen.
-	class, turn int
-	closed      int // number of operations in the history that are not open
+	class, position int
+	totalClosed     int // number of operations in the history that are not open
 }
 
 const notOpen = -1
 
-// progress is the state of the search. It has the register, and counts the operations that are in order so
+// searchState is the state of the search. It has the register, and counts the operations that are in order so
 // far.
-type progress struct {
+type searchState struct {
 	register
-	versioned int    // operations that name a version
-	closed    int    // operations that are not open
-	turns     string // open operations of each class, one byte each
-	lastOpen  bool   // the last operation was an open one
+	versioned  int    // operations that name a version
+	closed     int    // operations that are not open
+	openCounts string // open operations of each class, one byte each
+	lastOpen   bool   // the last operation was an open one
 }
 
 // model is the model with which porcupine checks the prepared history of one key.
 var model = porcupine.Model{
-	Init: func() any { return progress{} },
+	Init: func() any { return searchState{} },
 	Step: func(s, in, out any) (bool, any) {
-		from, e := s.(progress), in.(event)
-		if e.versioned && from.versioned < e.lower {
+		from, e := s.(searchState), in.(event)
+		if e.versioned && from.versioned < e.lowerVersions {
 			return false, from
 		}
 		ok, to := from.register.step(e, out.(Output))
@@ -72,18 +72,18 @@ var model = porcupine.Model{
 		return from.advance(e, to)
 	},
 	DescribeOperation: func(in, out any) string { return fmt.Sprintf("%+v -> %+v", in.(event).Input, out) },
-	DescribeState:     func(s any) string { return fmt.Sprintf("%+v", s.(progress).register) },
+	DescribeState:     func(s any) string { return fmt.Sprintf("%+v", s.(searchState).register) },
 }
 
 // advance returns the progress after an event, with the register in its new state. It returns false if the
 // search need not try this order, because it tries another one that is as good.
-func (p progress) advance(e event, to register) (bool, progress) {
+func (p searchState) advance(e event, to register) (bool, searchState) {
 	after := p
 	after.register, after.lastOpen = to, e.class != notOpen
 	if e.versioned {
 		after.versioned++
 	}
-	atEnd := p.closed == e.closed
+	atEnd := p.closed == e.totalClosed
 	overwrites := e.Kind == Write || e.Kind == Remove && e.class != notOpen
 	switch {
 	case p.lastOpen && overwrites && !atEnd:
@@ -94,14 +94,14 @@ func (p progress) advance(e event, to register) (bool, progress) {
 	case to == p.register && !atEnd:
 		return false, p
 	}
-	counts := []byte(p.turns)
+	counts := []byte(p.openCounts)
 	for len(counts) <= e.class {
 		counts = append(counts, 0)
 	}
-	if int(counts[e.class]) != e.turn {
+	if int(counts[e.class]) != e.position {
 		return false, p
 	}
 	counts[e.class]++
-	after.turns = string(counts)
+	after.openCounts = string(counts)
 	return true, after
 }

@@ -8,51 +8,51 @@ import (
 	"github.com/anishathalye/porcupine"
 )
 
-// at is an operation from one time to another.
-func at(called, returned int64, in Input, out Output) porcupine.Operation {
+// operation is an operation from one time to another.
+func operation(called, returned int64, in Input, out Output) porcupine.Operation {
 	in.Key = "register"
 	return porcupine.Operation{Call: called, Return: returned, Input: in, Output: out}
 }
 
-// soon is the Lifetime in these tests. Values vanish up to 10 ns after their time is over.
-func soon(ttl time.Duration) (least, most time.Duration) { return ttl, ttl + 10 }
+// testLifetime is the Lifetime in these tests. Values vanish up to 10 ns after their time is over.
+func testLifetime(ttl time.Duration) (minLife, maxLife time.Duration) { return ttl, ttl + 10 }
 
-// TestModelTellsRightHistoriesFromWrongOnes shows that the check bites.
-func TestModelTellsRightHistoriesFromWrongOnes(t *testing.T) {
+// TestModelAcceptsOnlyLinearizableHistories shows that the check bites.
+func TestModelAcceptsOnlyLinearizableHistories(t *testing.T) {
 	t.Parallel()
 	wrote := func(from, to int64, value, tag string) porcupine.Operation {
-		return at(from, to, Input{Kind: Write, Value: value}, Output{Tag: tag})
+		return operation(from, to, Input{Kind: Write, Value: value}, Output{Tag: tag})
 	}
 	saw := func(from, to int64, value, tag string) porcupine.Operation {
-		return at(from, to, Input{Kind: Read}, Output{Found: true, Value: value, Tag: tag})
+		return operation(from, to, Input{Kind: Read}, Output{Found: true, Value: value, Tag: tag})
 	}
 	missing := func(from, to int64) porcupine.Operation {
-		return at(from, to, Input{Kind: Read}, Output{})
+		return operation(from, to, Input{Kind: Read}, Output{})
 	}
 	unchanged := func(from, to int64) porcupine.Operation {
-		return at(from, to, Input{Kind: Read, Tag: "1"}, Output{Found: true, Tag: "1"})
+		return operation(from, to, Input{Kind: Read, Tag: "1"}, Output{Found: true, Tag: "1"})
 	}
 	removed := func(from, to int64, found bool) porcupine.Operation {
-		return at(from, to, Input{Kind: Remove}, Output{Found: found})
+		return operation(from, to, Input{Kind: Remove}, Output{Found: found})
 	}
-	replaced := func(demanded string, out Output) porcupine.Operation {
-		return at(4, 5, Input{Kind: Replace, Value: "c", Tag: demanded}, out)
+	replaced := func(ifTag string, out Output) porcupine.Operation {
+		return operation(4, 5, Input{Kind: Replace, Value: "c", Tag: ifTag}, out)
 	}
 	lost := func(in Input) porcupine.Operation {
-		return at(1, math.MaxInt64, in, Output{Unknown: true})
+		return operation(1, math.MaxInt64, in, Output{Unknown: true})
 	}
 	lostWrite := lost(Input{Kind: Write, Value: "b"})
 	lostCreate := lost(Input{Kind: Create, Value: "b"})
 	lostReplace := lost(Input{Kind: Replace, Value: "b", Tag: "1"})
-	brief := at(0, 1, Input{Kind: Write, Value: "a", TTL: 20}, Output{Tag: "1"}) // ends between 20 and 31
-	renewed := func(from, to int64, demanded string, out Output) porcupine.Operation {
-		return at(from, to, Input{Kind: Renew, Tag: demanded, TTL: 20}, out)
+	brief := operation(0, 1, Input{Kind: Write, Value: "a", TTL: 20}, Output{Tag: "1"}) // ends between 20 and 31
+	renewed := func(from, to int64, ifTag string, out Output) porcupine.Operation {
+		return operation(from, to, Input{Kind: Renew, Tag: ifTag, TTL: 20}, out)
 	}
 	created := func(from, to int64) porcupine.Operation {
-		return at(from, to, Input{Kind: Create, Value: "b"}, Output{Tag: "2"})
+		return operation(from, to, Input{Kind: Create, Value: "b"}, Output{Tag: "2"})
 	}
 	added := func(from, to int64, sum, tag string) porcupine.Operation {
-		return at(from, to, Input{Kind: Add, By: 1}, Output{Found: true, Value: sum, Tag: tag})
+		return operation(from, to, Input{Kind: Add, By: 1}, Output{Found: true, Value: sum, Tag: tag})
 	}
 	lostAdd := lost(Input{Kind: Add, By: 1})
 	for _, c := range []struct {
@@ -95,7 +95,7 @@ func TestModelTellsRightHistoriesFromWrongOnes(t *testing.T) {
 		{"refused, and told of a tag that is not there", []porcupine.Operation{wrote(0, 1, "a", "1"), replaced("0", Output{Refused: true, Tag: "2"})}, false},
 		{"refused, and told that a value is gone", []porcupine.Operation{wrote(0, 1, "a", "1"), replaced("0", Output{Refused: true})}, false},
 		{"created twice", []porcupine.Operation{
-			at(0, 1, Input{Kind: Create, Value: "a"}, Output{Tag: "1"}), created(2, 3),
+			operation(0, 1, Input{Kind: Create, Value: "a"}, Output{Tag: "1"}), created(2, 3),
 		}, false},
 		{"still the known version", []porcupine.Operation{wrote(0, 1, "a", "1"), unchanged(2, 3)}, true},
 		{"still the known version, but there is another one", []porcupine.Operation{wrote(0, 1, "a", "1"), wrote(2, 3, "b", "2"), unchanged(4, 5)}, false},
@@ -118,15 +118,15 @@ func TestModelTellsRightHistoriesFromWrongOnes(t *testing.T) {
 		{"unknown create after an expiry", []porcupine.Operation{brief, lostCreate, saw(21, 22, "b", "2")}, true},
 		{"unknown create before an expiry", []porcupine.Operation{brief, lostCreate, saw(18, 19, "b", "2")}, false},
 	} {
-		ops, err := rank(c.history, Lifetime(soon).of)
+		ops, err := rankByVersion(c.history, Lifetime(testLifetime).expiryOf)
 		if err != nil {
 			t.Fatalf("%s: %v", c.name, err)
 		}
-		for range 2 { // first unchanged, and then after sortOutOpen
+		for range 2 { // first unchanged, and then after classifyOpen
 			if got := porcupine.CheckOperations(model, ops); got != c.want {
 				t.Errorf("%s: linearizable: got %t, want %t", c.name, got, c.want)
 			}
-			sortOutOpen(ops)
+			classifyOpen(ops)
 		}
 	}
 }

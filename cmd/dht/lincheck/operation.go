@@ -46,9 +46,9 @@ type Input struct {
 	Node string // name of the node that gets the request, for people; may be empty
 }
 
-// inVain reports whether the request has waited without success. It was then carried out when the time was
+// waitTimedOut reports whether the request has waited without success. It was then carried out when the time was
 // over.
-func (in Input) inVain(out Output) bool {
+func (in Input) waitTimedOut(out Output) bool {
 	switch {
 	case in.Wait == 0 || out.Unknown:
 		return false

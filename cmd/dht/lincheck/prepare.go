@@ -13,54 +13,54 @@ import (
 )
 
 // prepare returns the operations of one key in the form that the model needs.
-func prepare(history []porcupine.Operation, lifeOf func(*porcupine.Operation) life) ([]porcupine.Operation, error) {
-	events, err := rank(history, lifeOf)
+func prepare(history []porcupine.Operation, expiryOf func(*porcupine.Operation) expiry) ([]porcupine.Operation, error) {
+	events, err := rankByVersion(history, expiryOf)
 	if err == nil {
-		sortOutOpen(events)
+		classifyOpen(events)
 	}
 	return events, err
 }
 
-// rank finds the operations that name a version, and counts for each how many name a lower one.
-func rank(history []porcupine.Operation, lifeOf func(*porcupine.Operation) life) ([]porcupine.Operation, error) {
-	told := make(map[string]bool) // tags that the writer got in its answer
+// rankByVersion finds the operations that name a version, and counts for each how many name a lower one.
+func rankByVersion(history []porcupine.Operation, expiryOf func(*porcupine.Operation) expiry) ([]porcupine.Operation, error) {
+	acked := make(map[string]bool) // tags that the writer got in its answer
 	for _, op := range history {
 		in, out := op.Input.(Input), op.Output.(Output)
 		if (in.Kind.Unconditional() == Write || in.Kind == Add) && !out.Unknown && !out.Refused && out.Tag != "" {
-			told[out.Tag] = true
+			acked[out.Tag] = true
 		}
 	}
 	events := slices.Clone(history)
 	versions := make([]uint64, 0, len(events))
-	of := make([]uint64, len(events))
+	versionOf := make([]uint64, len(events))
 	for i, op := range history {
 		in := op.Input.(Input)
-		tag := tagNamed(in, op.Output.(Output))
-		if told[tag] {
+		tag := observedTag(in, op.Output.(Output))
+		if acked[tag] {
 			version, err := strconv.ParseUint(strings.Trim(tag, `"`), 10, 64)
 			if err != nil {
 				return nil, fmt.Errorf("operation %+v: the ETag is no version: %w", op, err)
 			}
-			of[i], versions = version, append(versions, version)
+			versionOf[i], versions = version, append(versions, version)
 		}
 		events[i].Input = event{
-			Input: in, called: op.Call, returned: op.Return, life: lifeOf(&op),
-			versioned: told[tag], class: notOpen, closed: len(events),
+			Input: in, called: op.Call, returned: op.Return, expiry: expiryOf(&op),
+			versioned: acked[tag], class: notOpen, totalClosed: len(events),
 		}
 	}
 	slices.Sort(versions)
 	for i := range events {
 		if e := events[i].Input.(event); e.versioned {
-			e.lower, _ = slices.BinarySearch(versions, of[i])
+			e.lowerVersions, _ = slices.BinarySearch(versions, versionOf[i])
 			events[i].Input = e
 		}
 	}
 	return events, nil
 }
 
-// tagNamed returns the tag of the value that an operation left, saw or removed. It returns "" if there is
+// observedTag returns the tag of the value that an operation left, saw or removed. It returns "" if there is
 // none, or if it is not known.
-func tagNamed(in Input, out Output) string {
+func observedTag(in Input, out Output) string {
 	switch {
 	case out.Unknown:
 		return ""
@@ -70,11 +70,11 @@ func tagNamed(in Input, out Output) string {
 	return out.Tag
 }
 
-// unread is the value of all open writes. No operation has read their values, so they may be the same.
-const unread = "(never read)"
+// unreadValue is the value of all open writes. No operation has read their values, so they may be the same.
+const unreadValue = "(never read)"
 
-// sortOutOpen finds the open operations, and sets the class and turn of each.
-func sortOutOpen(events []porcupine.Operation) {
+// classifyOpen finds the open operations, and sets the class and turn of each.
+func classifyOpen(events []porcupine.Operation) {
 	read := firstReads(events)
 	var open []int
 	for i, op := range events {
@@ -89,35 +89,35 @@ func sortOutOpen(events []porcupine.Operation) {
 			continue
 		}
 		if writes {
-			e.Value = unread
+			e.Value = unreadValue
 			events[i].Input = e
 		}
 		open = append(open, i)
 	}
 	slices.SortStableFunc(open, func(a, b int) int { return cmp.Compare(events[a].Call, events[b].Call) })
-	type likeness struct {
+	type classKey struct {
 		kind  Kind
 		tag   string
 		by    int64
 		ttl   time.Duration
 		group int // a class has 255 operations at most, so that a byte counts them
 	}
-	classes, sizes := make(map[likeness]int), make(map[likeness]int)
+	classes, sizes := make(map[classKey]int), make(map[classKey]int)
 	for _, i := range open {
 		e := events[i].Input.(event)
-		which := likeness{kind: e.Kind, tag: e.Tag, by: e.By, ttl: e.TTL}
-		size := sizes[which]
-		sizes[which]++
-		which.group, e.turn = size/math.MaxUint8, size%math.MaxUint8
-		if _, known := classes[which]; !known {
-			classes[which] = len(classes)
+		key := classKey{kind: e.Kind, tag: e.Tag, by: e.By, ttl: e.TTL}
+		size := sizes[key]
+		sizes[key]++
+		key.group, e.position = size/math.MaxUint8, size%math.MaxUint8
+		if _, known := classes[key]; !known {
+			classes[key] = len(classes)
 		}
-		e.class = classes[which]
+		e.class = classes[key]
 		events[i].Input = e
 	}
 	for i := range events {
 		e := events[i].Input.(event)
-		e.closed = len(events) - len(open)
+		e.totalClosed = len(events) - len(open)
 		events[i].Input = e
 	}
 }

@@ -12,7 +12,7 @@ import (
 
 // All clients wait for one key whose node is delayed by a fault, and get their answers at the same time. Only
 // the versions tell the order of the writes, and which read saw which write.
-func TestAHeldUpKeyIsNotTooHardToJudge(t *testing.T) {
+func TestCheckScalesToManyOverlappingOperations(t *testing.T) {
 	h := NewHistory()
 	for i := range 30 {
 		in, out := Input{Kind: Read, Key: "k", Value: ""}, Output{Found: true}
@@ -34,9 +34,9 @@ func TestAHeldUpKeyIsNotTooHardToJudge(t *testing.T) {
 	}
 }
 
-// played is a random history of one register, whose operations overlap, with some whose outcome is unknown,
+// randomHistory is a random history of one register, whose operations overlap, with some whose outcome is unknown,
 // and values that expire; in every other one a word or two are wrong.
-func played(r *rand.Rand) []porcupine.Operation {
+func randomHistory(r *rand.Rand) []porcupine.Operation {
 	var s register
 	var history []porcupine.Operation
 	versions := 0
@@ -52,18 +52,18 @@ func played(r *rand.Rand) []porcupine.Operation {
 		if in.Kind == Renew || in.Value != "" && r.IntN(2) == 0 {
 			in.TTL = time.Duration(1 + r.IntN(60))
 		}
-		if 10*i > s.life.mayEnd {
+		if 10*i > s.expiry.earliest {
 			s = register{}
 		}
-		op := at(10*i-int64(r.IntN(30)), 10*i+int64(r.IntN(30)), in, Output{})
+		op := operation(10*i-int64(r.IntN(30)), 10*i+int64(r.IntN(30)), in, Output{})
 		out := Output{Unknown: in.Kind != Read && r.IntN(3) == 0}
 		if !out.Unknown || r.IntN(2) == 0 {
 			versions++
-			s, out = carried(s, in, out, fmt.Sprint(versions))
+			s, out = execute(s, in, out, fmt.Sprint(versions))
 			if in.Value != "" && !out.Refused || in.Kind == Renew && !out.Refused {
-				s.life.mayEnd = math.MaxInt64
+				s.expiry.earliest = math.MaxInt64
 				if in.TTL > 0 {
-					s.life.mayEnd = 10*i + int64(in.TTL)
+					s.expiry.earliest = 10*i + int64(in.TTL)
 				}
 			}
 		}
@@ -89,9 +89,9 @@ func played(r *rand.Rand) []porcupine.Operation {
 	return history
 }
 
-// carried returns what an operation leaves and answers, as a register would have it; tag is of what it
+// execute returns what an operation leaves and answers, as a register would have it; tag is of what it
 // writes.
-func carried(s register, in Input, out Output, tag string) (register, Output) {
+func execute(s register, in Input, out Output, tag string) (register, Output) {
 	holds := in.Kind == Create && !s.found || in.Kind != Create && s.found && (s.tag == in.Tag || in.Tag == "")
 	switch {
 	case in.Kind == Read:
@@ -112,7 +112,7 @@ func carried(s register, in Input, out Output, tag string) (register, Output) {
 }
 
 // What is known of operations of unknown outcome changes no verdict.
-func TestOpenOperationsAreJudgedAsWithoutTheShortCuts(t *testing.T) {
+func TestPruningOpenOperationsKeepsVerdict(t *testing.T) {
 	histories := 10000
 	if testing.Short() {
 		histories = 2000
@@ -121,12 +121,12 @@ func TestOpenOperationsAreJudgedAsWithoutTheShortCuts(t *testing.T) {
 	r := rand.New(rand.NewPCG(seed, 0))
 	verdicts := make(map[bool]int)
 	for i := range histories {
-		ops, err := rank(played(r), Lifetime(soon).of)
+		ops, err := rankByVersion(randomHistory(r), Lifetime(testLifetime).expiryOf)
 		if err != nil {
 			t.Fatal(err)
 		}
 		want := porcupine.CheckOperations(model, ops)
-		sortOutOpen(ops)
+		classifyOpen(ops)
 		if got := porcupine.CheckOperations(model, ops); got != want {
 			t.Fatalf("seed %d, history %d: settled %t, as it is %t: %+v", seed, i, got, want, ops)
 		}
@@ -138,7 +138,7 @@ func TestOpenOperationsAreJudgedAsWithoutTheShortCuts(t *testing.T) {
 }
 
 // Sixty operations on one key were lost with the nodes that they were sent to.
-func TestAKeyWithManyUnknownOutcomesIsNotTooHardToJudge(t *testing.T) {
+func TestCheckScalesToManyUnknownOutcomes(t *testing.T) {
 	h := NewHistory()
 	for i := range 60 {
 		h.Record(1, Input{Kind: []Kind{Write, Remove, Create}[i%3], Key: "k", Value: fmt.Sprint("lost ", i)}, Output{Unknown: true}, h.Now())

@@ -11,56 +11,56 @@ import (
 type register struct {
 	found      bool
 	value, tag string // tag is "" if it is not known
-	life       life   // of the value
-	// past is the earliest time at which the last value vanished. Later operations in the order have not
+	expiry     expiry // of the value
+	// expiredAt is the earliest time at which the last value vanished. Later operations in the order have not
 	// ended before this time.
-	past int64
+	expiredAt int64
 }
 
 // step reports whether the register may give that answer, and returns its state after the operation.
 func (r register) step(e event, out Output) (bool, register) {
-	if e.returned < r.past {
+	if e.returned < r.expiredAt {
 		return false, r
 	}
-	if r.found && (e.called > r.life.ends || e.returned >= r.life.mayEnd && needsNone(e.Kind, out)) {
-		r = register{past: max(r.past, r.life.mayEnd)}
+	if r.found && (e.called > r.expiry.latest || e.returned >= r.expiry.earliest && impliesAbsent(e.Kind, out)) {
+		r = register{expiredAt: max(r.expiredAt, r.expiry.earliest)}
 	}
-	none, written := register{past: r.past}, register{true, e.Value, out.Tag, e.life, r.past}
+	none, written := register{expiredAt: r.expiredAt}, register{true, e.Value, out.Tag, e.expiry, r.expiredAt}
 	switch e.Kind {
 	case Read:
 		if !out.Found {
 			return !r.found, r
 		}
 		if out.Tag == e.Tag { // the key still has that version, so the answer has no value
-			return r.mayHave(out.Tag), r.withTag(out.Tag)
+			return r.mayMatch(out.Tag), r.withTag(out.Tag)
 		}
-		return r.shows(out.Value, out.Tag), r.withTag(out.Tag)
+		return r.matches(out.Value, out.Tag), r.withTag(out.Tag)
 	case Write:
 		return true, written
 	case Add:
 		number, _ := strconv.ParseInt(r.value, 10, 64) // 0 if there is none
 		sum := strconv.FormatInt(number+e.By, 10)
-		return out.Unknown || out.Value == sum, register{true, sum, out.Tag, forever, r.past}
+		return out.Unknown || out.Value == sum, register{true, sum, out.Tag, never, r.expiredAt}
 	case Remove:
 		return out.Unknown || out.Found == r.found, none
 	case Create:
 		return r.stepIf(!r.found, r.found, out, written)
 	case Replace:
-		return r.stepIf(r.mayHave(e.Tag), r.mayLack(e.Tag), out, written)
+		return r.stepIf(r.mayMatch(e.Tag), r.mayMismatch(e.Tag), out, written)
 	case RemoveMatch:
-		return r.stepIf(r.mayHave(e.Tag), r.mayLack(e.Tag), out, none)
+		return r.stepIf(r.mayMatch(e.Tag), r.mayMismatch(e.Tag), out, none)
 	case Renew:
 		renewed := r.withTag(cmp.Or(out.Tag, r.tag))
-		renewed.life = e.life
-		mayHold := r.found && (e.Tag == "" || r.mayHave(e.Tag)) && (out.Unknown || r.mayHave(out.Tag))
-		return r.stepIf(mayHold, !r.found || e.Tag != "" && r.mayLack(e.Tag), out, renewed)
+		renewed.expiry = e.expiry
+		mayHold := r.found && (e.Tag == "" || r.mayMatch(e.Tag)) && (out.Unknown || r.mayMatch(out.Tag))
+		return r.stepIf(mayHold, !r.found || e.Tag != "" && r.mayMismatch(e.Tag), out, renewed)
 	}
 	panic(fmt.Sprintf("operation of no kind: %+v", e))
 }
 
-// needsNone reports whether an answer means that the key had no value when the operation took effect. A
+// impliesAbsent reports whether an answer means that the key had no value when the operation took effect. A
 // Create of unknown outcome can have an effect only then.
-func needsNone(kind Kind, out Output) bool {
+func impliesAbsent(kind Kind, out Output) bool {
 	switch kind {
 	case Read, Remove:
 		return !out.Unknown && !out.Found
@@ -86,7 +86,7 @@ func (r register) stepIf(mayHold, mayFail bool, out Output, next register) (bool
 	case !r.found:
 		return mayFail && out.Tag == "", r
 	}
-	return mayFail && r.shows(r.value, out.Tag), r.withTag(out.Tag)
+	return mayFail && r.matches(r.value, out.Tag), r.withTag(out.Tag)
 }
 
 func (r register) withTag(tag string) register {
@@ -94,10 +94,10 @@ func (r register) withTag(tag string) register {
 	return r
 }
 
-func (r register) shows(value, tag string) bool {
+func (r register) matches(value, tag string) bool {
 	return r.found && r.value == value && (r.tag == tag || r.tag == "")
 }
 
-func (r register) mayHave(tag string) bool { return r.found && (r.tag == tag || r.tag == "") }
+func (r register) mayMatch(tag string) bool { return r.found && (r.tag == tag || r.tag == "") }
 
-func (r register) mayLack(tag string) bool { return !r.found || r.tag != tag || r.tag == "" }
+func (r register) mayMismatch(tag string) bool { return !r.found || r.tag != tag || r.tag == "" }

@@ -13,47 +13,47 @@ import (
 )
 
 const (
-	dialTimeout   = 5 * time.Second
-	answerTimeout = 30 * time.Second       // for a server that has stopped answering
-	stopTimeout   = 2 * time.Second        // for the answers under way when a run is stopped
-	redialPause   = 100 * time.Millisecond // after a connection could not be made
+	dialTimeout    = 5 * time.Second
+	defaultTimeout = 30 * time.Second       // for a server that has stopped answering
+	stopTimeout    = 2 * time.Second        // for the answers under way when a run is stopped
+	redialBackoff  = 100 * time.Millisecond // after a connection could not be made
 )
 
 // client is one closed loop.
 type client struct {
 	*Load
-	target  Target
-	spread  *Zipf
-	random  *rand.Rand
-	speaker Codec
-	conn    *conn
-	key     []byte
+	target Target
+	zipf   *Zipf
+	rng    *rand.Rand
+	codec  Codec
+	conn   *conn
+	key    []byte
 
 	mu    sync.Mutex
 	tally Tally // since the last takeTally
 }
 
-func (l *Load) newClient(target Target, spread *Zipf) *client {
+func (l *Load) newClient(target Target, zipf *Zipf) *client {
 	return &client{
-		Load:    l,
-		target:  target,
-		spread:  spread,
-		random:  rand.New(rand.NewPCG(rand.Uint64(), rand.Uint64())),
-		speaker: speakerFor(l.Protocol, target.Keys, l.ValueBytes),
+		Load:   l,
+		target: target,
+		zipf:   zipf,
+		rng:    rand.New(rand.NewPCG(rand.Uint64(), rand.Uint64())),
+		codec:  newCodec(l.Protocol, target.Keys, l.ValueBytes),
 	}
 }
 
-// drive sends one request after another until end, or until ctx ends.
-func (c *client) drive(ctx context.Context, end time.Time) {
+// run sends one request after another until end, or until ctx ends.
+func (c *client) run(ctx context.Context, end time.Time) {
 	for sent := time.Now(); sent.Before(end); sent = time.Now() {
-		op, status, err := c.ask(ctx, sent)
+		op, status, err := c.sendNext(ctx, sent)
 		switch {
 		case err == nil || errors.Is(err, ErrClosing):
-			c.count(op, status, time.Since(sent), nil)
+			c.record(op, status, time.Since(sent), nil)
 		case ctx.Err() != nil:
 			return
 		default:
-			c.count(op, NoResponse, 0, err)
+			c.record(op, NoResponse, 0, err)
 		}
 		if err != nil && !c.redial(ctx, end) {
 			return
@@ -62,14 +62,14 @@ func (c *client) drive(ctx context.Context, end time.Time) {
 	}
 }
 
-// ask sends one request of the mix and reads its answer.
-func (c *client) ask(ctx context.Context, now time.Time) (op Op, status int, err error) {
+// sendNext sends one request of the mix and reads its answer.
+func (c *client) sendNext(ctx context.Context, now time.Time) (op Op, status int, err error) {
 	op = Put
-	if c.random.Float64() < c.Reads {
+	if c.rng.Float64() < c.Reads {
 		op = Get
 	}
-	c.key = c.target.Keys.Append(c.key[:0], c.spread.Choose(c.random))
-	status, err = c.conn.ask(ctx, now, op, c.key, c.random.Uint64())
+	c.key = c.target.Keys.Append(c.key[:0], c.zipf.Choose(c.rng))
+	status, err = c.conn.roundTrip(ctx, now, op, c.key, c.rng.Uint64())
 	return op, status, err
 }
 
@@ -77,24 +77,24 @@ func (c *client) ask(ctx context.Context, now time.Time) (op Op, status int, err
 func (c *client) redial(ctx context.Context, end time.Time) bool {
 	c.conn.Close()
 	for ctx.Err() == nil && time.Now().Before(end) {
-		fresh, err := dial(ctx, c.target.Address, c.TLS, c.speaker, c.Timeout)
+		fresh, err := dial(ctx, c.target.Address, c.TLS, c.codec, c.Timeout)
 		if err == nil {
 			c.conn = fresh
 			return true
 		}
-		c.count(Get, NoResponse, 0, err)
+		c.record(Get, NoResponse, 0, err)
 		select {
-		case <-time.After(redialPause):
+		case <-time.After(redialBackoff):
 		case <-ctx.Done():
 		}
 	}
 	return false
 }
 
-func (c *client) count(op Op, status int, took time.Duration, err error) {
+func (c *client) record(op Op, status int, latency time.Duration, err error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.tally.add(op, status, took, err)
+	c.tally.add(op, status, latency, err)
 }
 
 func (c *client) takeTally(into *Tally) {
@@ -107,27 +107,27 @@ func (c *client) takeTally(into *Tally) {
 // conn is one connection. It belongs to one goroutine.
 type conn struct {
 	net.Conn
-	reader  *bufio.Reader
-	speaker Codec
-	timeout time.Duration
-	renewAt time.Time   // when the next deadline has to be set
-	release func() bool // stops watching the context
+	reader        *bufio.Reader
+	codec         Codec
+	timeout       time.Duration
+	renewAt       time.Time   // when the next deadline has to be set
+	stopAfterFunc func() bool // stops watching the context
 }
 
 // dial connects to address. When ctx ends, the answer under way has stopTimeout left.
-func dial(ctx context.Context, address string, secured *tls.Config, speaker Codec, timeout time.Duration) (*conn, error) {
+func dial(ctx context.Context, address string, tlsConfig *tls.Config, codec Codec, timeout time.Duration) (*conn, error) {
 	dialer := net.Dialer{Timeout: dialTimeout}
 	connect := dialer.DialContext
-	if secured != nil {
-		connect = (&tls.Dialer{NetDialer: &dialer, Config: secured}).DialContext
+	if tlsConfig != nil {
+		connect = (&tls.Dialer{NetDialer: &dialer, Config: tlsConfig}).DialContext
 	}
 	nc, err := connect(ctx, "tcp", address)
 	if err != nil {
 		return nil, err
 	}
 	const buffer = 32 << 10
-	c := &conn{Conn: nc, reader: bufio.NewReaderSize(nc, buffer), speaker: speaker, timeout: cmp.Or(timeout, answerTimeout)}
-	c.release = context.AfterFunc(ctx, func() {
+	c := &conn{Conn: nc, reader: bufio.NewReaderSize(nc, buffer), codec: codec, timeout: cmp.Or(timeout, defaultTimeout)}
+	c.stopAfterFunc = context.AfterFunc(ctx, func() {
 		_ = nc.SetDeadline(time.Now().Add(stopTimeout)) // fails only if the connection is closed
 	})
 	return c, nil
@@ -135,12 +135,12 @@ func dial(ctx context.Context, address string, secured *tls.Config, speaker Code
 
 // Close implements net.Conn.
 func (c *conn) Close() error {
-	c.release()
+	c.stopAfterFunc()
 	return c.Conn.Close()
 }
 
-// ask sends one request and reads its answer. After any error, also ErrClosing, the connection is unusable.
-func (c *conn) ask(ctx context.Context, now time.Time, op Op, key []byte, stamp uint64) (status int, err error) {
+// roundTrip sends one request and reads its answer. After any error, also ErrClosing, the connection is unusable.
+func (c *conn) roundTrip(ctx context.Context, now time.Time, op Op, key []byte, nonce uint64) (status int, err error) {
 	if now.After(c.renewAt) {
 		// A new deadline for each request would cost as much as the rest of this function.
 		c.renewAt = now.Add(time.Second)
@@ -152,8 +152,8 @@ func (c *conn) ask(ctx context.Context, now time.Time, op Op, key []byte, stamp 
 	if err := ctx.Err(); err != nil {
 		return NoResponse, err
 	}
-	if _, err := c.Write(c.speaker.Request(op, key, stamp)); err != nil {
+	if _, err := c.Write(c.codec.Request(op, key, nonce)); err != nil {
 		return NoResponse, err
 	}
-	return c.speaker.Response(c.reader)
+	return c.codec.Response(c.reader)
 }

@@ -7,31 +7,31 @@ import (
 	"time"
 )
 
-// echo is a connection that always gives the same answer.
-type echo struct {
+// cannedConn is a connection that always gives the same answer.
+type cannedConn struct {
 	net.Conn
-	answer string
+	response string
 }
 
-func (e *echo) Write(p []byte) (int, error) { return len(p), nil }
+func (e *cannedConn) Write(p []byte) (int, error) { return len(p), nil }
 
-func (e *echo) Read(p []byte) (int, error) { return copy(p, e.answer), nil }
+func (e *cannedConn) Read(p []byte) (int, error) { return copy(p, e.response), nil }
 
-func (e *echo) SetDeadline(time.Time) error { return nil }
+func (e *cannedConn) SetDeadline(time.Time) error { return nil }
 
-func TestARequestAllocatesNothing(t *testing.T) {
+func TestRequestAllocatesNothing(t *testing.T) {
 	for name, keys := range map[string]Keys{"numbered": Numbered("k", 1000), "listed": Listed([]string{"a", "b"})} {
 		l := Load{Reads: 0.5, ValueBytes: 100, Skew: YCSBSkew}
 		c := l.newClient(Target{Keys: keys}, NewZipf(keys.Count(), l.Skew))
-		nc := &echo{answer: "HTTP/1.1 200 OK\r\nDate: Mon, 23 Nov 2026 01:00:36 GMT\r\nContent-Length: 5\r\n\r\nhello"}
-		c.conn = &conn{Conn: nc, reader: bufio.NewReader(nc), speaker: c.speaker}
+		nc := &cannedConn{response: "HTTP/1.1 200 OK\r\nDate: Mon, 23 Nov 2026 01:00:36 GMT\r\nContent-Length: 5\r\n\r\nhello"}
+		c.conn = &conn{Conn: nc, reader: bufio.NewReader(nc), codec: c.codec}
 		ctx := t.Context()
 		if got := testing.AllocsPerRun(1000, func() {
-			op, status, err := c.ask(ctx, time.Now())
+			op, status, err := c.sendNext(ctx, time.Now())
 			if err != nil {
 				t.Fatal(err)
 			}
-			c.count(op, status, 1, nil)
+			c.record(op, status, 1, nil)
 		}); got != 0 {
 			t.Errorf("%s keys: got %v allocations a request, want none", name, got)
 		}

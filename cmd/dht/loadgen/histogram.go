@@ -40,7 +40,7 @@ func (h *Histogram) Quantile(q float64) time.Duration {
 	for i, n := range h.buckets {
 		seen += n
 		if n > 0 && float64(seen) >= q*float64(h.count) {
-			return time.Duration(floorOf(i + 1))
+			return time.Duration(bucketFloor(i + 1))
 		}
 	}
 	return 0
@@ -52,8 +52,8 @@ func bucketOf(ns uint64) int {
 	return shift<<subBits + int(ns>>shift)
 }
 
-// floorOf returns the smallest latency of a bucket.
-func floorOf(bucket int) uint64 {
+// bucketFloor returns the smallest latency of a bucket.
+func bucketFloor(bucket int) uint64 {
 	shift := max(bucket>>subBits-1, 0)
 	return uint64(bucket-shift<<subBits) << shift
 }

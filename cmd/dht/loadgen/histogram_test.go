@@ -6,12 +6,12 @@ import (
 	"time"
 )
 
-func TestALatencyIsInItsBucket(t *testing.T) {
+func TestHistogramBucketBounds(t *testing.T) {
 	t.Parallel()
 	for shift := range 62 {
 		ns := uint64(1)<<shift + rand.Uint64N(uint64(1)<<shift)
 		b := bucketOf(ns)
-		if low, high := floorOf(b), floorOf(b+1); ns < low || ns >= high {
+		if low, high := bucketFloor(b), bucketFloor(b+1); ns < low || ns >= high {
 			t.Errorf("%d ns: bucket %d is from %d to before %d", ns, b, low, high)
 		} else if width := high - low; width > 1 && width > low/(1<<subBits) {
 			t.Errorf("%d ns: bucket %d is %d wide, want at most a %dth of %d", ns, b, width, 1<<subBits, low)
@@ -19,7 +19,7 @@ func TestALatencyIsInItsBucket(t *testing.T) {
 	}
 }
 
-func TestAQuantileIsKnownToThreePercent(t *testing.T) {
+func TestHistogramQuantileWithinThreePercent(t *testing.T) {
 	t.Parallel()
 	var one, two, all Histogram
 	for i := range 1000 {

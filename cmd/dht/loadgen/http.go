@@ -17,38 +17,38 @@ type HTTP struct {
 
 // NewCodec implements Dialect.
 func (h HTTP) NewCodec(keyBytes, valueBytes int) Codec {
-	return &httpSpeaker{token: h.Token, keyBytes: keyBytes, valueBytes: valueBytes}
+	return &httpCodec{token: h.Token, keyBytes: keyBytes, valueBytes: valueBytes}
 }
 
-type httpSpeaker struct {
+type httpCodec struct {
 	token                string
 	keyBytes, valueBytes int
-	requests             [ops]httpRequest
+	requests             [numOps]httpRequest
 }
 
 // httpRequest is a prepared request. Only its key and stamp are overwritten each time.
 type httpRequest struct {
-	bytes   []byte // nil if it is not prepared yet
-	keyAt   int
-	stampAt int // 0 if it has no value
+	bytes       []byte // nil if it is not prepared yet
+	keyOffset   int
+	nonceOffset int // 0 if it has no value
 }
 
 // Request implements Speaker.
-func (s *httpSpeaker) Request(op Op, key []byte, stamp uint64) []byte {
+func (s *httpCodec) Request(op Op, key []byte, nonce uint64) []byte {
 	r := &s.requests[op]
 	if r.bytes == nil {
 		r.prepare(op, s)
 	}
-	copy(r.bytes[r.keyAt:], key)
-	if r.stampAt > 0 {
-		binary.LittleEndian.PutUint64(r.bytes[r.stampAt:], stamp)
+	copy(r.bytes[r.keyOffset:], key)
+	if r.nonceOffset > 0 {
+		binary.LittleEndian.PutUint64(r.bytes[r.nonceOffset:], nonce)
 	}
 	return r.bytes
 }
 
-func (r *httpRequest) prepare(op Op, s *httpSpeaker) {
+func (r *httpRequest) prepare(op Op, s *httpCodec) {
 	r.bytes = append(r.bytes, op.String()+" /db/"...)
-	r.keyAt = len(r.bytes)
+	r.keyOffset = len(r.bytes)
 	r.bytes = append(r.bytes, make([]byte, s.keyBytes)...)
 	r.bytes = append(r.bytes, " HTTP/1.1\r\nHost: load\r\n"...)
 	if s.token != "" {
@@ -59,12 +59,12 @@ func (r *httpRequest) prepare(op Op, s *httpSpeaker) {
 		return
 	}
 	r.bytes = fmt.Appendf(r.bytes, "Content-Length: %d\r\n\r\n", s.valueBytes)
-	r.stampAt = len(r.bytes)
+	r.nonceOffset = len(r.bytes)
 	r.bytes = append(r.bytes, RandomValue(s.valueBytes)...)
 }
 
 // Response implements Speaker.
-func (s *httpSpeaker) Response(r *bufio.Reader) (int, error) { return ReadResponse(r) }
+func (s *httpCodec) Response(r *bufio.Reader) (int, error) { return ReadResponse(r) }
 
 // ReadResponse reads one answer of HTTP/1.1 to a request other than HEAD. It does the same as Speaker.Response.
 func ReadResponse(r *bufio.Reader) (status int, err error) { return ReadBody(r, nil) }
@@ -87,12 +87,12 @@ func ReadBody(r *bufio.Reader, body *bytes.Buffer) (status int, err error) {
 	switch {
 	case err != nil:
 		return 0, err
-	case length == inChunks:
+	case length == lengthChunked:
 		err = readChunks(r, body)
 	case length < 0:
 		err = errors.New("the answer has neither Content-Length nor chunks")
 	default:
-		err = read(r, length, body)
+		err = readN(r, length, body)
 	}
 	if err == nil && last {
 		err = ErrClosing
@@ -100,12 +100,12 @@ func ReadBody(r *bufio.Reader, body *bytes.Buffer) (status int, err error) {
 	return status, err
 }
 
-const inChunks = -2 // a special length; each chunk has its own
+const lengthChunked = -2 // a special length; each chunk has its own
 
 var (
-	contentLength  = []byte("content-length:")
-	transferCoding = []byte("transfer-encoding:")
-	connection     = []byte("connection:")
+	contentLength    = []byte("content-length:")
+	transferEncoding = []byte("transfer-encoding:")
+	connection       = []byte("connection:")
 )
 
 // readHeader returns the length of the body, or -1 without one. last reports whether the answer is the last
@@ -120,28 +120,28 @@ func readHeader(r *bufio.Reader) (length int, last bool, err error) {
 		if len(line) == 0 {
 			return length, last, nil
 		}
-		if digits, ok := field(line, contentLength); ok {
+		if digits, ok := headerValue(line, contentLength); ok {
 			if length, err = strconv.Atoi(string(digits)); err != nil || length < 0 {
 				return 0, false, fmt.Errorf("%q is no length", line)
 			}
-		} else if value, ok := field(line, connection); ok {
+		} else if value, ok := headerValue(line, connection); ok {
 			last = bytes.EqualFold(value, []byte("close"))
-		} else if value, ok := field(line, transferCoding); ok && bytes.EqualFold(value, []byte("chunked")) {
-			length = inChunks
+		} else if value, ok := headerValue(line, transferEncoding); ok && bytes.EqualFold(value, []byte("chunked")) {
+			length = lengthChunked
 		}
 	}
 }
 
-// field returns the value of a header line if the line has that name.
-func field(line, name []byte) (value []byte, ok bool) {
+// headerValue returns the value of a header line if the line has that name.
+func headerValue(line, name []byte) (value []byte, ok bool) {
 	if len(line) < len(name) || !bytes.EqualFold(line[:len(name)], name) {
 		return nil, false
 	}
 	return bytes.TrimSpace(line[len(name):]), true
 }
 
-// read moves n bytes to body. If body is nil, it drops them.
-func read(r *bufio.Reader, n int, body *bytes.Buffer) (err error) {
+// readN moves n bytes to body. If body is nil, it drops them.
+func readN(r *bufio.Reader, n int, body *bytes.Buffer) (err error) {
 	if body == nil {
 		_, err = r.Discard(n)
 	} else {
@@ -166,7 +166,7 @@ func readChunks(r *bufio.Reader, body *bytes.Buffer) error {
 			_, _, err := readHeader(r)
 			return err
 		}
-		if err := read(r, int(size), body); err != nil {
+		if err := readN(r, int(size), body); err != nil {
 			return err
 		}
 		if _, err := r.Discard(len("\r\n")); err != nil {

@@ -10,7 +10,7 @@ import (
 type Keys interface {
 	Count() int
 	// Append appends the key with that number. Several goroutines may call it at the same time.
-	Append(to []byte, number int) []byte
+	Append(dst []byte, number int) []byte
 }
 
 // Numbered returns the keys that consist of a prefix and a number of twelve digits.
@@ -23,13 +23,13 @@ type numbered struct {
 
 func (k numbered) Count() int { return k.count }
 
-func (k numbered) Append(to []byte, number int) []byte {
+func (k numbered) Append(dst []byte, number int) []byte {
 	var digits [12]byte
 	for i := range digits {
 		digits[len(digits)-1-i] = byte('0' + number%10)
 		number /= 10
 	}
-	return append(append(to, k.prefix...), digits[:]...)
+	return append(append(dst, k.prefix...), digits[:]...)
 }
 
 // Listed returns these keys.
@@ -37,11 +37,11 @@ func Listed(keys []string) Keys { return listed(keys) }
 
 type listed []string
 
-func (k listed) Count() int                          { return len(k) }
-func (k listed) Append(to []byte, number int) []byte { return append(to, k[number]...) }
+func (k listed) Count() int                           { return len(k) }
+func (k listed) Append(dst []byte, number int) []byte { return append(dst, k[number]...) }
 
-// checkKeys returns an error if a load cannot use the keys. It checks only the first one.
-func checkKeys(k Keys) error {
+// validateKeys returns an error if a load cannot use the keys. It checks only the first one.
+func validateKeys(k Keys) error {
 	if k == nil || k.Count() < 1 {
 		return errors.New("a load needs keys")
 	}

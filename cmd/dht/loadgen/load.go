@@ -62,7 +62,7 @@ func (r *Result) Rate() float64 { return float64(r.Done()) / r.Elapsed.Seconds()
 // an error. If a connection breaks, Run counts a failed request and connects again. It returns an error only
 // if it cannot connect at the beginning.
 func (l *Load) Run(ctx context.Context, d time.Duration) (*Result, error) {
-	if err := l.check(); err != nil {
+	if err := l.validate(); err != nil {
 		return nil, err
 	}
 	clients, err := l.connect(ctx)
@@ -79,7 +79,7 @@ func (l *Load) Run(ctx context.Context, d time.Duration) (*Result, error) {
 		total.Merge(&since)
 		return &since
 	}
-	begun := time.Now()
+	start := time.Now()
 	stopWatch := everySecond(func() {
 		if since := collect(); l.Watch != nil {
 			l.Watch(since)
@@ -87,10 +87,10 @@ func (l *Load) Run(ctx context.Context, d time.Duration) (*Result, error) {
 	})
 	var running sync.WaitGroup
 	for _, c := range clients {
-		running.Go(func() { c.drive(ctx, begun.Add(d)) })
+		running.Go(func() { c.run(ctx, start.Add(d)) })
 	}
 	running.Wait()
-	elapsed := time.Since(begun)
+	elapsed := time.Since(start)
 	stopWatch()
 	collect()
 	return &Result{total, elapsed}, nil
@@ -100,7 +100,7 @@ func (l *Load) Run(ctx context.Context, d time.Duration) (*Result, error) {
 // or clears it. Once a second it calls progress with the number of finished keys. It stops at the first key
 // that fails.
 func (l *Load) Each(ctx context.Context, op Op, progress func(done int)) error {
-	if err := l.check(); err != nil {
+	if err := l.validate(); err != nil {
 		return err
 	}
 	clients, err := l.connect(ctx)
@@ -116,7 +116,7 @@ func (l *Load) Each(ctx context.Context, op Op, progress func(done int)) error {
 		group.Go(func() error {
 			for n := next.Add(1); n <= int64(keys.Count()); n = next.Add(1) {
 				key := keys.Append(nil, int(n-1))
-				status, err := c.conn.ask(running, time.Now(), op, key, rand.Uint64())
+				status, err := c.conn.roundTrip(running, time.Now(), op, key, rand.Uint64())
 				switch {
 				case ctx.Err() != nil:
 					return ctx.Err() // the error of the connection may only say that its deadline has passed
@@ -133,7 +133,7 @@ func (l *Load) Each(ctx context.Context, op Op, progress func(done int)) error {
 	return group.Wait()
 }
 
-func (l *Load) check() error {
+func (l *Load) validate() error {
 	switch {
 	case len(l.Targets) == 0:
 		return errors.New("a load needs a target")
@@ -148,24 +148,24 @@ func (l *Load) check() error {
 	}
 	errs := make([]error, len(l.Targets))
 	for i, t := range l.Targets {
-		errs[i] = checkKeys(t.Keys)
+		errs[i] = validateKeys(t.Keys)
 	}
 	return cmp.Or(errs...)
 }
 
 // connect makes all clients. After an error it returns the clients that are connected.
 func (l *Load) connect(ctx context.Context) ([]*client, error) {
-	spreads := make(map[int]*Zipf) // by the number of keys
+	zipfs := make(map[int]*Zipf) // by the number of keys
 	var clients []*client
 	for i := range l.Connections {
 		target := l.Targets[i%len(l.Targets)]
 		count := target.Keys.Count()
-		if spreads[count] == nil {
-			spreads[count] = NewZipf(count, l.Skew)
+		if zipfs[count] == nil {
+			zipfs[count] = NewZipf(count, l.Skew)
 		}
-		c := l.newClient(target, spreads[count])
+		c := l.newClient(target, zipfs[count])
 		var err error
-		if c.conn, err = dial(ctx, target.Address, l.TLS, c.speaker, l.Timeout); err != nil {
+		if c.conn, err = dial(ctx, target.Address, l.TLS, c.codec, l.Timeout); err != nil {
 			return clients, err
 		}
 		clients = append(clients, c)
@@ -181,7 +181,7 @@ func closeAll(clients []*client) {
 
 // everySecond calls f once a second until stop is called. stop waits for the last call to return.
 func everySecond(f func()) (stop func()) {
-	over := make(chan struct{})
+	done := make(chan struct{})
 	var running sync.WaitGroup
 	running.Go(func() {
 		tick := time.NewTicker(time.Second)
@@ -190,13 +190,13 @@ func everySecond(f func()) (stop func()) {
 			select {
 			case <-tick.C:
 				f()
-			case <-over:
+			case <-done:
 				return
 			}
 		}
 	})
 	return func() {
-		close(over)
+		close(done)
 		running.Wait()
 	}
 }

@@ -14,8 +14,8 @@ import (
 	"time"
 )
 
-// enough is how long a load runs of which a few requests are wanted, on a busy machine too.
-const enough = 300 * time.Millisecond
+// testDuration is how long a load runs of which a few requests are wanted, on a busy machine too.
+const testDuration = 300 * time.Millisecond
 
 // serve starts a server that answers with h and returns its address.
 func serve(t *testing.T, h http.HandlerFunc) string {
@@ -25,15 +25,15 @@ func serve(t *testing.T, h http.HandlerFunc) string {
 	return server.Listener.Addr().String()
 }
 
-// table is a server's memory of what it was sent.
-type table struct {
+// fakeStore is a server's memory of what it was sent.
+type fakeStore struct {
 	mu     sync.Mutex
 	values map[string]string
 	puts   int
 	gets   int
 }
 
-func (s *table) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+func (s *fakeStore) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	body, _ := io.ReadAll(r.Body)
 	key := strings.TrimPrefix(r.URL.Path, "/db/")
 	s.mu.Lock()
@@ -50,18 +50,18 @@ func (s *table) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-func TestALoadSendsItsMixToAllTargets(t *testing.T) {
+func TestRunSendsMixToAllTargets(t *testing.T) {
 	t.Parallel()
-	var tables [2]table
+	var tables [2]fakeStore
 	var targets []Target
 	for i := range tables {
 		tables[i].values = make(map[string]string)
 		targets = append(targets, Target{serve(t, tables[i].ServeHTTP), Numbered("k", 10)})
 	}
 	l := Load{Targets: targets, Connections: 4, Reads: 0.5, ValueBytes: 2000, Skew: YCSBSkew}
-	result, err := l.Run(t.Context(), enough)
-	if err != nil || result.Failures() > 0 || result.Elapsed < enough {
-		t.Fatalf("got %+v failures in %v, %v, want none in %v", result.Failed, result.Elapsed, err, enough)
+	result, err := l.Run(t.Context(), testDuration)
+	if err != nil || result.Failures() > 0 || result.Elapsed < testDuration {
+		t.Fatalf("got %+v failures in %v, %v, want none in %v", result.Failed, result.Elapsed, err, testDuration)
 	}
 	if gets := tables[0].gets + tables[1].gets; result.Reads.Count() != gets || gets == 0 {
 		t.Errorf("got %d reads counted of %d", result.Reads.Count(), gets)
@@ -81,7 +81,7 @@ func TestALoadSendsItsMixToAllTargets(t *testing.T) {
 	}
 }
 
-func TestNoTwoValuesAreTheSame(t *testing.T) {
+func TestRunWritesDistinctValues(t *testing.T) {
 	t.Parallel()
 	var mu sync.Mutex
 	seen := make(map[string]bool)
@@ -94,7 +94,7 @@ func TestNoTwoValuesAreTheSame(t *testing.T) {
 		puts++
 	})
 	l := Load{Targets: []Target{{address, Numbered("k", 1)}}, Connections: 2, ValueBytes: StampBytes}
-	if _, err := l.Run(t.Context(), enough); err != nil {
+	if _, err := l.Run(t.Context(), testDuration); err != nil {
 		t.Fatal(err)
 	}
 	if len(seen) != puts || puts == 0 {
@@ -102,17 +102,17 @@ func TestNoTwoValuesAreTheSame(t *testing.T) {
 	}
 }
 
-func TestThinkTimeIsBetweenRequests(t *testing.T) {
+func TestRunObservesThinkTime(t *testing.T) {
 	t.Parallel()
 	var n atomic.Int64
 	address := serve(t, func(http.ResponseWriter, *http.Request) { n.Add(1) })
-	l := Load{Targets: []Target{{address, Numbered("k", 10)}}, Connections: 2, Reads: 1, Think: enough / 4}
-	if _, err := l.Run(t.Context(), enough); err != nil || n.Load() < 2 || n.Load() > 8 {
+	l := Load{Targets: []Target{{address, Numbered("k", 10)}}, Connections: 2, Reads: 1, Think: testDuration / 4}
+	if _, err := l.Run(t.Context(), testDuration); err != nil || n.Load() < 2 || n.Load() > 8 {
 		t.Errorf("got %d requests, %v, want at most 4 of each connection", n.Load(), err)
 	}
 }
 
-func TestRefusedRequestsAreCountedByStatus(t *testing.T) {
+func TestRunCountsFailuresByStatus(t *testing.T) {
 	t.Parallel()
 	var n atomic.Int64
 	address := serve(t, func(w http.ResponseWriter, _ *http.Request) {
@@ -121,7 +121,7 @@ func TestRefusedRequestsAreCountedByStatus(t *testing.T) {
 		}
 	})
 	l := Load{Targets: []Target{{address, Numbered("k", 10)}}, Connections: 1, Reads: 1}
-	result, err := l.Run(t.Context(), enough)
+	result, err := l.Run(t.Context(), testDuration)
 	if err != nil || result.Done() == 0 || result.Failed[http.StatusServiceUnavailable] != result.Failures() || result.Err != nil {
 		t.Fatalf("got %d done, failed %v, %v, %v", result.Done(), result.Failed, result.Err, err)
 	}
@@ -130,7 +130,7 @@ func TestRefusedRequestsAreCountedByStatus(t *testing.T) {
 	}
 }
 
-func TestABrokenConnectionIsAFailureAndAClosedOneIsNot(t *testing.T) {
+func TestRunCountsBrokenConnectionButNotGracefulClose(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
 		end   func(http.ResponseWriter)
@@ -146,7 +146,7 @@ func TestABrokenConnectionIsAFailureAndAClosedOneIsNot(t *testing.T) {
 			}
 		})
 		l := Load{Targets: []Target{{address, Numbered("k", 10)}}, Connections: 1, Reads: 1}
-		result, err := l.Run(t.Context(), enough)
+		result, err := l.Run(t.Context(), testDuration)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -159,7 +159,7 @@ func TestABrokenConnectionIsAFailureAndAClosedOneIsNot(t *testing.T) {
 	}
 }
 
-func TestStoppingReturnsWhatThereIs(t *testing.T) {
+func TestRunReturnsPartialResultOnCancel(t *testing.T) {
 	t.Parallel()
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
@@ -179,7 +179,7 @@ func TestStoppingReturnsWhatThereIs(t *testing.T) {
 	}
 }
 
-func TestStoppingDoesNotWaitForASilentServer(t *testing.T) {
+func TestRunCancelDoesNotWaitForHungServer(t *testing.T) {
 	t.Parallel()
 	ctx, cancel := context.WithCancel(t.Context())
 	release := make(chan struct{})
@@ -195,7 +195,7 @@ func TestStoppingDoesNotWaitForASilentServer(t *testing.T) {
 	}
 }
 
-func TestNobodyThereIsAnError(t *testing.T) {
+func TestRunFailsIfTargetIsUnreachable(t *testing.T) {
 	t.Parallel()
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -208,7 +208,7 @@ func TestNobodyThereIsAnError(t *testing.T) {
 	}
 }
 
-func TestLoadsThatCannotBe(t *testing.T) {
+func TestRunRejectsInvalidLoad(t *testing.T) {
 	t.Parallel()
 	good := func() Load {
 		return Load{Targets: []Target{{"127.0.0.1:1", Numbered("k", 1)}}, Connections: 1, ValueBytes: 8}
@@ -233,9 +233,9 @@ func TestLoadsThatCannotBe(t *testing.T) {
 	}
 }
 
-func TestEachDoesEveryKeyOnce(t *testing.T) {
+func TestEachVisitsEveryKeyOnce(t *testing.T) {
 	t.Parallel()
-	all := table{values: make(map[string]string)}
+	all := fakeStore{values: make(map[string]string)}
 	addresses := []string{serve(t, all.ServeHTTP), serve(t, all.ServeHTTP)}
 	for valueBytes, keys := range map[int]Keys{10: Numbered("k", 1003), 300 << 10: Numbered("l", 37)} {
 		l := Load{Connections: 5, ValueBytes: valueBytes, Targets: []Target{{addresses[0], keys}, {addresses[1], keys}}}
@@ -257,7 +257,7 @@ func TestEachDoesEveryKeyOnce(t *testing.T) {
 	}
 }
 
-func TestEachEndsWithTheFirstErrorOrWhenItIsStopped(t *testing.T) {
+func TestEachStopsOnFirstErrorOrCancel(t *testing.T) {
 	t.Parallel()
 	ctx, cancel := context.WithCancel(t.Context())
 	var n atomic.Int64

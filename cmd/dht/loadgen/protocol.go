@@ -15,10 +15,10 @@ const (
 	Get Op = iota
 	Put
 	Delete
-	ops // the number of operations
+	numOps // the number of operations
 )
 
-var opNames = [ops]string{Get: "GET", Put: "PUT", Delete: "DELETE"}
+var opNames = [numOps]string{Get: "GET", Put: "PUT", Delete: "DELETE"}
 
 // String returns the operation's name, which is also HTTP's method.
 func (o Op) String() string { return opNames[o] }
@@ -47,18 +47,18 @@ type Protocol interface {
 type Codec interface {
 	// Request returns the bytes that ask for op on key. They are valid until the next call. The value of a
 	// Put begins with stamp.
-	Request(op Op, key []byte, stamp uint64) []byte
+	Request(op Op, key []byte, nonce uint64) []byte
 
 	// Response reads the answer to one request, drops its body and returns its status. With ErrClosing the
 	// answer is complete, but there will be no other one. After any other error, the connection is unusable.
 	Response(r *bufio.Reader) (status int, err error)
 }
 
-func speakerFor(d Protocol, keys Keys, valueBytes int) Codec {
-	if d == nil {
-		d = HTTP{}
+func newCodec(protocol Protocol, keys Keys, valueBytes int) Codec {
+	if protocol == nil {
+		protocol = HTTP{}
 	}
-	return d.NewCodec(len(keys.Append(nil, 0)), valueBytes)
+	return protocol.NewCodec(len(keys.Append(nil, 0)), valueBytes)
 }
 
 // RandomValue returns n bytes that do not compress.

@@ -28,7 +28,7 @@ func (t *Tally) Latencies() *Histogram {
 	return &both
 }
 
-func (t *Tally) add(op Op, status int, took time.Duration, err error) {
+func (t *Tally) add(op Op, status int, latency time.Duration, err error) {
 	if err != nil {
 		t.Err = err
 	}
@@ -36,9 +36,9 @@ func (t *Tally) add(op Op, status int, took time.Duration, err error) {
 	case status != StatusOK:
 		t.fail(status, 1)
 	case op == Get:
-		t.Reads.Add(took)
+		t.Reads.Add(latency)
 	default:
-		t.Writes.Add(took)
+		t.Writes.Add(latency)
 	}
 }
 

@@ -39,11 +39,11 @@ func NewZipf(n int, skew float64) *Zipf {
 }
 
 // Choose returns a random number.
-func (z *Zipf) Choose(random *rand.Rand) int {
+func (z *Zipf) Choose(rng *rand.Rand) int {
 	if z.skew == 0 {
-		return random.IntN(z.n)
+		return rng.IntN(z.n)
 	}
-	u := random.Float64()
+	u := rng.Float64()
 	switch at := u * z.sum; {
 	case at < 1:
 		return 0

@@ -6,16 +6,16 @@ import (
 	"testing"
 )
 
-func TestKeysAreChosenByTheirRank(t *testing.T) {
+func TestZipfMatchesDistribution(t *testing.T) {
 	t.Parallel()
 	const draws = 400_000
 	for _, n := range []int{1, 2, 3, 100, 10_000, 100_000} {
 		for _, skew := range []float64{0, 0.5, YCSBSkew} {
-			random := rand.New(rand.NewPCG(1, 2))
+			rng := rand.New(rand.NewPCG(1, 2))
 			z := NewZipf(n, skew)
 			counts := make([]int, n)
 			for range draws {
-				counts[z.Choose(random)]++
+				counts[z.Choose(rng)]++
 			}
 			sum := 0.0
 			for k := range n {

@@ -10,7 +10,7 @@ import (
 
 var awkward = []string{"", "café", "it's", "$(echo x)", "a;b", "`id`", `"`, "#1", "~", "*", "[::1]:9876", `\`, `\';echo x;'`, "a  b", "!!", "=ls"}
 
-func TestShellsReadAQuotedWordLiterally(t *testing.T) {
+func TestQuoteIsLiteralInEveryShell(t *testing.T) {
 	for _, name := range []string{"sh", "bash", "zsh", "fish"} {
 		t.Run(name, func(t *testing.T) {
 			harness.Need(t, name)
@@ -25,7 +25,7 @@ func TestShellsReadAQuotedWordLiterally(t *testing.T) {
 	}
 }
 
-func TestAnOperandIsNoFlag(t *testing.T) {
+func TestOperandIsNeverParsedAsFlag(t *testing.T) {
 	for text, want := range map[string]string{"peer-1.example": "peer-1.example", "--all": "-- --all", "-;": "-- '-;'"} {
 		if got := Operand(text); got != want {
 			t.Errorf("%s: got %s, want %s", text, got, want)
