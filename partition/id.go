@@ -1,11 +1,8 @@
 package partition
 
 import (
-	"cmp"
 	"fmt"
-	"math/bits"
 	"strconv"
-	"time"
 
 	"github.com/cespare/xxhash/v2"
 )
@@ -87,48 +84,6 @@ type Epoch uint64
 // of another term are ignored.
 type Term uint64
 
-// Seq is the number of an entry in its partition: 1, 2, 3, without gaps. As a position it stands for this
-// entry and all entries before it.
-type Seq uint64
-
-// Stamp is the version of a record. It counts microseconds since 1970, and is higher than every earlier stamp
-// of its partition. Only imports may have lower ones. It is the record's ETag.
-type Stamp uint64
-
-// Time is a moment by the cluster's own clock, in microseconds. All nodes share this clock, and it does not
-// follow the time of day of any machine: see replica.clusterClock. 0 is no moment.
-type Time uint64
-
-// After returns the moment that comes d later, rounded up by at most a thousandth of d, and by 131 ms at most.
-//
-// The store indexes values by expiry, and a write removes the entry of the value that it has read before
-// (Entry.Ended). If writes of a key overlap, that may be an older value. The rounding gives such writes the
-// same entry, so none is left behind. It stays far below half a second, so that a TTL in whole seconds never
-// reads back longer than it was set.
-func (t Time) After(d time.Duration) Time {
-	end := uint64(t) + uint64((d+time.Microsecond-1)/time.Microsecond)
-	step := uint64(1) << min(max(0, bits.Len64(uint64(d/time.Microsecond))-11), 17)
-	return Time((end + step - 1) / step * step)
-}
-
-// Until returns the time from t to end. It is 0 or less if end has passed.
-func (t Time) Until(end Time) time.Duration { return time.Duration(end-t) * time.Microsecond }
-
-// EntryID names an entry of a partition for ever. Two logs that both have an entry with the same ID are equal
-// up to it.
-type EntryID struct {
-	Term Term
-	Seq  Seq
-}
-
-// Compare orders IDs by term, then by sequence: -1, 0 or +1.
-func (id EntryID) Compare(other EntryID) int {
-	return cmp.Or(cmp.Compare(id.Term, other.Term), cmp.Compare(id.Seq, other.Seq))
-}
-
-// String returns term and sequence, as in 7/300.
-func (id EntryID) String() string { return fmt.Sprintf("%d/%d", id.Term, id.Seq) }
-
 // OpID names a client's operation, so that a repeated one is recognised. The node that took the operation
 // from the client makes it from its own ID, its incarnation and a counter, which begins with 1. The zero OpID
 // names no operation.
@@ -136,37 +91,4 @@ type OpID struct {
 	Node        NodeID
 	Incarnation Incarnation
 	Counter     uint64
-}
-
-// Lane is a kind of connection between two nodes. Each pair of nodes has one connection for each lane, so
-// that large data do not delay small messages.
-type Lane uint8
-
-const (
-	Control Lane = iota // beacons, grants, acknowledgements
-	Small               // operations and entries of ordinary size
-	Bulk                // transfers and large values
-
-	Lanes = 3 // the number of lanes
-)
-
-// MaxBody returns the largest body, in bytes, of one message, call or reply on the lane.
-func (l Lane) MaxBody() int {
-	if l == Bulk {
-		return 64 << 20
-	}
-	return 1 << 20
-}
-
-// String returns the lane's name in handshakes and logs.
-func (l Lane) String() string {
-	switch l {
-	case Control:
-		return "control"
-	case Small:
-		return "small"
-	case Bulk:
-		return "bulk"
-	}
-	return fmt.Sprintf("lane %d", uint8(l))
 }

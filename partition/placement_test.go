@@ -3,7 +3,6 @@ package partition_test
 import (
 	"encoding/binary"
 	"fmt"
-	"iter"
 	"slices"
 	"testing"
 
@@ -32,50 +31,6 @@ func TestPlanMovesTheFewestCopiesOfAllTables(t *testing.T) {
 			}
 		}
 	})
-}
-
-// anyWorld draws a small map with random targets and in-sync sets. In some of them low nodes are frequent.
-// Sizes are sampled, because numbers drawn from a range are mostly low.
-func anyWorld(t *rapid.T, maxNodes, maxPartitions int) *world {
-	upTo := func(n int, label string) int {
-		return rapid.SampledFrom(slices.Collect(count(n))).Draw(t, label)
-	}
-	w := newWorld(upTo(maxNodes, "nodes"), upTo(maxPartitions, "partitions"), upTo(4, "replicas"))
-	for i := 1; i < len(w.Peers); i++ { // the first one stays eligible
-		w.Peers[i].State = rapid.SampledFrom([]partition.PeerState{partition.Active, partition.Active, partition.Active,
-			partition.Down, partition.Replaced, partition.Leaving}).Draw(t, "state")
-	}
-	skew := upTo(3, "skew")
-	set := func(label string) []partition.NodeID {
-		var ids []partition.NodeID
-		for range upTo(w.wanted()+1, label) - 1 {
-			i := upTo(len(w.Peers), "node")
-			for range skew - 1 {
-				i = min(i, upTo(len(w.Peers), "node"))
-			}
-			if id := w.Peers[i-1].ID; !slices.Contains(ids, id) {
-				ids = append(ids, id)
-			}
-		}
-		return ids
-	}
-	for p := range w.Table {
-		row := &w.Table[p]
-		row.Target = set("copies wanted")
-		row.InSync = sorted(set("copies in sync"))
-		if len(row.InSync) > 0 {
-			row.Primary = row.InSync[0]
-		}
-	}
-	return w
-}
-
-// count yields 1 to n.
-func count(n int) iter.Seq[int] {
-	return func(yield func(int) bool) {
-		for i := 1; i <= n && yield(i); i++ {
-		}
-	}
 }
 
 // After each change of a cluster, the plan is balanced and moves only as many copies as it must.
@@ -248,20 +203,6 @@ func BenchmarkPlan1000x65536(b *testing.B) {
 	for b.Loop() {
 		partition.Plan(&w.Map)
 	}
-}
-
-// size of a table.
-type size struct{ nodes, partitions, replicas int }
-
-func (s size) String() string {
-	return fmt.Sprintf("%d nodes, %d partitions, %d copies", s.nodes, s.partitions, s.replicas)
-}
-
-func (s size) settled() *world {
-	w := newWorld(s.nodes, s.partitions, s.replicas)
-	w.plan()
-	w.settle(every)
-	return w
 }
 
 var sizes = []size{
@@ -465,8 +406,6 @@ func TestPlanScattersTheCopiesOfANode(t *testing.T) {
 	w.Peers = slices.DeleteFunc(w.Peers, func(p partition.Peer) bool { return p.State == partition.Leaving })
 	t.Run("six leave at once", func(t *testing.T) { check(t, w) })
 }
-
-func sorted(ids []partition.NodeID) []partition.NodeID { return slices.Sorted(slices.Values(ids)) }
 
 // The largest tables go through joins, leaves and returns, many at the same time.
 func TestLongPlanOfLargestTables(t *testing.T) {

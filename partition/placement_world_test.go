@@ -2,6 +2,8 @@ package partition_test
 
 import (
 	"cmp"
+	"fmt"
+	"iter"
 	"slices"
 
 	"pgregory.net/rapid"
@@ -176,152 +178,62 @@ func (w *world) change(t *rapid.T) {
 	}
 }
 
-// The functions below find the best plan in the simplest way: they try everything.
-
-// choice is one way to fill a row. It has the nodes that count one more, and the price.
-type choice struct {
-	nodes []int
-	price int
-}
-
-// counts has how often each node was chosen.
-type counts [8]int8
-
-// cheapestEven makes one choice for each row, so that the counts of all nodes differ by at most one. It
-// returns the lowest price of such choices, or -1 if there are none.
-func cheapestEven(nodes int, rows [][]choice) int {
-	total := 0
-	for _, choices := range rows {
-		total += len(choices[0].nodes)
+// anyWorld draws a small map with random targets and in-sync sets. In some of them low nodes are frequent.
+// Sizes are sampled, because numbers drawn from a range are mostly low.
+func anyWorld(t *rapid.T, maxNodes, maxPartitions int) *world {
+	upTo := func(n int, label string) int {
+		return rapid.SampledFrom(slices.Collect(count(n))).Draw(t, label)
 	}
-	return cheapest(rows, (total+nodes-1)/nodes, func(at counts) int {
-		if int(slices.Min(at[:nodes])) < total/nodes {
-			return -1
-		}
-		return 0
-	})
-}
-
-// cheapest makes one choice for each row, so that no count is above full. It returns the lowest price of such
-// choices. This includes the price of the counts at the end, which is -1 if they are not allowed. It goes
-// through the rows, and keeps the lowest price for each combination of counts that is possible.
-func cheapest(rows [][]choice, full int, last func(counts) int) int {
-	prices := map[counts]int{{}: 0}
-	for _, choices := range rows {
-		next := map[counts]int{}
-		for at, price := range prices {
-			for _, c := range choices {
-				to, fits := at, true
-				for _, n := range c.nodes {
-					to[n]++
-					fits = fits && int(to[n]) <= full
-				}
-				if old, known := next[to]; fits && (!known || price+c.price < old) {
-					next[to] = price + c.price
-				}
+	w := newWorld(upTo(maxNodes, "nodes"), upTo(maxPartitions, "partitions"), upTo(4, "replicas"))
+	for i := 1; i < len(w.Peers); i++ { // the first one stays eligible
+		w.Peers[i].State = rapid.SampledFrom([]partition.PeerState{partition.Active, partition.Active, partition.Active,
+			partition.Down, partition.Replaced, partition.Leaving}).Draw(t, "state")
+	}
+	skew := upTo(3, "skew")
+	set := func(label string) []partition.NodeID {
+		var ids []partition.NodeID
+		for range upTo(w.wanted()+1, label) - 1 {
+			i := upTo(len(w.Peers), "node")
+			for range skew - 1 {
+				i = min(i, upTo(len(w.Peers), "node"))
+			}
+			if id := w.Peers[i-1].ID; !slices.Contains(ids, id) {
+				ids = append(ids, id)
 			}
 		}
-		prices = next
+		return ids
 	}
-	best := -1
-	for at, price := range prices {
-		if end := last(at); end >= 0 && (best < 0 || price+end < best) {
-			best = price + end
+	for p := range w.Table {
+		row := &w.Table[p]
+		row.Target = set("copies wanted")
+		row.InSync = sorted(set("copies in sync"))
+		if len(row.InSync) > 0 {
+			row.Primary = row.InSync[0]
 		}
 	}
-	return best
+	return w
 }
 
-// fewestMoves returns how many copies must move from the targets before to any balanced table.
-func fewestMoves(eligible []partition.NodeID, wanted int, before [][]partition.NodeID) int {
-	return cheapestEven(len(eligible), allChoices(eligible, wanted, before))
+// count yields 1 to n.
+func count(n int) iter.Seq[int] {
+	return func(yield func(int) bool) {
+		for i := 1; i <= n && yield(i); i++ {
+		}
+	}
 }
 
-// allChoices returns all ways to fill each row. The price is the number of copies that are not there before.
-func allChoices(eligible []partition.NodeID, wanted int, before [][]partition.NodeID) [][]choice {
-	var sets [][]int
-	for bits := range 1 << len(eligible) {
-		var set []int
-		for n := range eligible {
-			if bits>>n&1 == 1 {
-				set = append(set, n)
-			}
-		}
-		if len(set) == wanted {
-			sets = append(sets, set)
-		}
-	}
-	rows := make([][]choice, len(before))
-	for p := range before {
-		for _, set := range sets {
-			c := choice{nodes: set}
-			for _, n := range set {
-				if !slices.Contains(before[p], eligible[n]) {
-					c.price++
-				}
-			}
-			rows[p] = append(rows[p], c)
-		}
-	}
-	return rows
+// size of a table.
+type size struct{ nodes, partitions, replicas int }
+
+func (s size) String() string {
+	return fmt.Sprintf("%d nodes, %d partitions, %d copies", s.nodes, s.partitions, s.replicas)
 }
 
-// fewestHandovers returns how many handovers (see there) any balanced choice of primaries has for the copies
-// in targets. It returns -1 if no choice is balanced.
-func fewestHandovers(eligible []partition.NodeID, table []partition.Row, before, targets [][]partition.NodeID) int {
-	rows := make([][]choice, len(targets))
-	for p, target := range targets {
-		for i, id := range target {
-			first := slices.Concat([]partition.NodeID{id}, target[:i], target[i+1:])
-			c := choice{nodes: []int{slices.Index(eligible, id)}}
-			if handover(table[p].InSync, before[p], first) {
-				c.price = 1
-			}
-			rows[p] = append(rows[p], c)
-		}
-	}
-	return cheapestEven(len(eligible), rows)
+func (s size) settled() *world {
+	w := newWorld(s.nodes, s.partitions, s.replicas)
+	w.plan()
+	w.settle(every)
+	return w
 }
 
-// handovers counts the partitions whose preferred primary changes without need.
-func handovers(table []partition.Row, before, targets [][]partition.NodeID) int {
-	n := 0
-	for p := range targets {
-		if handover(table[p].InSync, before[p], targets[p]) {
-			n++
-		}
-	}
-	return n
-}
-
-// handover reports whether the preferred primary changes without need. Either the old one keeps its copy, or
-// the new one is not in sync although another copy is.
-func handover(inSync, before, target []partition.NodeID) bool {
-	if len(before) > 0 && slices.Contains(target, before[0]) {
-		return target[0] != before[0]
-	}
-	ready := func(id partition.NodeID) bool { return slices.Contains(inSync, id) }
-	return !ready(target[0]) && slices.ContainsFunc(target, ready)
-}
-
-// movesNeeded returns how many copies must move because of the counts alone. It adds up what nodes lack to
-// their share. Every table needs at least as many moves. Very small tables can need more, because a node may
-// have only one copy of a partition.
-func movesNeeded(eligible []partition.NodeID, wanted int, before [][]partition.NodeID) int {
-	count := map[partition.NodeID]int{}
-	for _, target := range before {
-		for _, id := range target {
-			count[id]++
-		}
-	}
-	floor, extra := wanted*len(before)/len(eligible), wanted*len(before)%len(eligible)
-	need := 0
-	for _, id := range eligible {
-		if count[id] < floor {
-			need += floor - count[id]
-		} else if count[id] > floor {
-			extra--
-		}
-	}
-	return need + max(extra, 0)
-}
+func sorted(ids []partition.NodeID) []partition.NodeID { return slices.Sorted(slices.Values(ids)) }

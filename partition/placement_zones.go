@@ -1,0 +1,279 @@
+package partition
+
+import (
+	"slices"
+	"sort"
+)
+
+// Copies and zones
+//
+// Each partition should have copies in as many zones as possible. The plan of the copies has three steps:
+//
+//  1. Each zone gets a quota of the copies (quotas).
+//  2. Each partition gets its zones (planZones).
+//  3. Each partition gets nodes in these zones (placement.plan, once for each zone).
+//
+// Steps 2 and 3 use the same algorithm (type flow). Step 2 gives each copy a zone. Step 3 gives it a node. If
+// zones do not count, all nodes are in one zone. Then only step 3 has a choice.
+//
+// # Quotas
+//
+// Example: 900 partitions have 3 copies each, on the nodes of three zones:
+//
+//	zone   nodes   quota    copies of a node   copies of a partition
+//	x      5       1,200    240                1 or 2
+//	y      4       960      240                1 or 2
+//	z      1       540      540                0 or 1
+//
+// With one copy of each partition, the node in z would have 900 copies. But its even share is 270, and no
+// node gets more than twice its even share. So 360 partitions have no copy in z.
+//
+// A zone with a quota of 1,200 has one copy of each partition, and a second copy of 300 partitions. With Q
+// partitions, each partition has floor(quota/Q) or ceil(quota/Q) copies in a zone. No other table with these
+// quotas has fewer copies that share a zone.
+
+// zone has the nodes that can fail together, and the copies on them.
+type zone struct {
+	placement        // of the copies in this zone; a node is an index in this zone
+	members    []int // by index in this zone: the index in planner.nodes
+	partitions []int // by index in the placement: the partition
+}
+
+// size returns the number of nodes.
+func (z *zone) size() int { return max(0, len(z.members)-1) }
+
+// shareOf returns how many of the zone's copies a member has at least.
+func (z *zone) shareOf(member, quota int) int {
+	if z.share != nil {
+		return z.share[member]
+	}
+	return quota / z.size()
+}
+
+// findZones puts the nodes into zones. If zones do not count, it puts all into one.
+func (p *planner) findZones(m *Map) {
+	names, zones := m.zones(), make(map[string]int)
+	p.zones, p.zone, p.member = make([]zone, 1), make([]int, len(p.nodes)), make([]int, len(p.nodes))
+	for n, id := range p.nodes {
+		if n == unassigned {
+			continue
+		}
+		z, known := zones[names[id]]
+		if !known {
+			z = len(p.zones)
+			zones[names[id]] = z
+			p.zones = append(p.zones, zone{placement: placement{nodes: []NodeID{unassigned}}, members: []int{unassigned}})
+		}
+		p.zone[n], p.member[n] = z, len(p.zones[z].members)
+		p.zones[z].nodes, p.zones[z].members = append(p.zones[z].nodes, id), append(p.zones[z].members, n)
+	}
+}
+
+// planCopies returns the nodes that will have copies, by partition.
+func (p *planner) planCopies() [][]int {
+	claims := p.zoneClaims()
+	quotas := p.quotas(claims)
+	if p.uneven {
+		for z := 1; z < len(p.zones); z++ {
+			p.zones[z].share = apportion(quotas[z], claims[z])
+		}
+	}
+	for i, zones := range p.planZones(quotas) {
+		for c, z := range zones {
+			if c == 0 || z != zones[c-1] {
+				p.addTo(z, i)
+			}
+			p.zones[z].copies[len(p.zones[z].copies)-1]++
+		}
+	}
+	copies := make([][]int, len(p.table))
+	for _, z := range p.zones[1:] {
+		for j, nodes := range z.plan(nil) {
+			for c, n := range nodes {
+				nodes[c] = z.members[n]
+			}
+			// The first copies take over first. Every other partition has the zones in reverse order. So if a
+			// zone is lost, all other zones take over its primaries.
+			if i := z.partitions[j]; i%2 == 0 {
+				copies[i] = append(copies[i], nodes...)
+			} else {
+				copies[i] = append(nodes, copies[i]...)
+			}
+		}
+	}
+	return copies
+}
+
+// addTo adds partition i to zone z, with no copies yet.
+func (p *planner) addTo(z, i int) {
+	within := func(nodes []int) []int {
+		var members []int
+		for _, n := range nodes {
+			if p.zone[n] == z {
+				members = append(members, p.member[n])
+			}
+		}
+		return members
+	}
+	first := unassigned
+	if p.zone[p.first[i]] == z {
+		first = p.member[p.first[i]]
+	}
+	p.zones[z].partitions = append(p.zones[z].partitions, i)
+	p.zones[z].add(0, within(p.target[i]), within(p.inSync[i]), first)
+}
+
+// planZones returns the zones of each partition's copies, ascending. A zone with two copies is there twice.
+func (p *planner) planZones(quotas []int) [][]int {
+	size := len(p.table)
+	var everywhere []int // the zones of the copies that every partition has
+	for z, quota := range quotas {
+		everywhere = append(everywhere, slices.Repeat([]int{z}, quota/size)...)
+	}
+	if len(everywhere) == p.copies[0] {
+		return slices.Repeat([][]int{everywhere}, size)
+	}
+
+	// The remaining copies are placed by the same flow as in step 3. Here each zone counts as one node.
+	others := placement{nodes: make([]NodeID, len(quotas)), share: make([]int, len(quotas))}
+	for z, quota := range quotas {
+		others.nodes[z], others.share[z] = NodeID(z), quota%size
+	}
+	// more returns the zones in which these nodes have an extra copy: one more than every partition has
+	// there.
+	more := func(nodes []int) []int {
+		var zones []int
+		for c, n := range nodes {
+			same := 1
+			for _, other := range nodes[:c] {
+				if p.zone[other] == p.zone[n] {
+					same++
+				}
+			}
+			if same == quotas[p.zone[n]]/size+1 {
+				zones = append(zones, p.zone[n])
+			}
+		}
+		return zones
+	}
+	for i := range p.table {
+		others.add(p.copies[i]-len(everywhere), more(p.target[i]), more(p.inSync[i]), p.zone[p.first[i]])
+	}
+	zones := others.plan(func(f *flow) { p.relieve(f, others.inSync, quotas) })
+	for i := range zones {
+		zones[i] = append(zones[i], everywhere...)
+		slices.Sort(zones[i])
+	}
+	return zones
+}
+
+// relieve chooses which copies leave a zone. It takes them from nodes that have too many. Suppose that it
+// took a copy from another node of the zone. That node would then need a copy from the node with too many. So
+// two copies would move instead of one.
+func (p *planner) relieve(f *flow, inSync [][]int, quotas []int) {
+	load := make([]int, len(p.nodes)) // by node: how many copies it has
+	for _, nodes := range p.target {
+		for _, n := range nodes {
+			load[n]++
+		}
+	}
+	// move takes copies from each node that has more than its share in its zone, plus above.
+	move := func(above int, mayGive func(i, n int) bool, to [][]int) {
+		var giver int
+		hasGiver := func(i, z int) bool {
+			at := slices.IndexFunc(p.target[i], func(n int) bool {
+				return p.zone[n] == z && load[n] > p.zones[z].shareOf(p.member[n], quotas[z])+above && mayGive(i, n)
+			})
+			if at >= 0 {
+				giver = p.target[i][at]
+			}
+			return at >= 0
+		}
+		f.moveDirectly(hasGiver, func(i int) int {
+			receiver := f.receiver(i, to[i])
+			if receiver != unassigned {
+				load[giver]--
+			}
+			return receiver
+		})
+	}
+	for _, to := range [][][]int{inSync, f.open} {
+		for _, above := range []int{1, 0} { // some nodes may keep one more
+			for _, mayGive := range p.givers() {
+				move(above, mayGive, to)
+			}
+		}
+	}
+}
+
+// zoneClaims returns the claims by zone and member. Their limits are at most twice the share that the nodes
+// would have without zones.
+func (p *planner) zoneClaims() [][]claim {
+	level, claims := waterFill(len(p.table)*p.copies[0], p.claims[1:]), make([][]claim, len(p.zones))
+	for z := 1; z < len(p.zones); z++ {
+		claims[z] = make([]claim, 1)
+		for _, n := range p.zones[z].members[1:] {
+			c := p.claims[n]
+			_, once := level.share(c, 1)
+			twice, _ := level.share(c, 2)
+			c.limit = max(once, twice)
+			claims[z] = append(claims[z], c)
+		}
+	}
+	return claims
+}
+
+// quotas returns how many copies each zone will have.
+//
+// The quotas grow in steps. In each step, the heaviest nodes get one copy more, and the others a part of one,
+// with two exceptions:
+//
+//   - A zone gets one more copy of a partition only when each other zone has as many copies of it, or is full.
+//   - A node at the limit of its claim gets nothing. A zone is full if all its nodes are at their limits.
+//
+// The copies that are left are too few for a whole last step. They go first to the zones that have them now.
+func (p *planner) quotas(claims [][]claim) []int {
+	size, total := len(p.table), len(p.table)*p.copies[0]
+	heaviest := slices.MaxFunc(p.claims, func(a, b claim) int { return a.weight - b.weight }).weight
+	levels, full := 1, make([]int, len(p.zones)) // after so many steps all nodes are at their limits
+	for z := 1; z < len(p.zones); z++ {
+		for _, c := range claims[z][1:] {
+			levels, full[z] = max(levels, (c.limit*heaviest+c.weight-1)/c.weight), full[z]+c.limit
+		}
+	}
+	quota := func(z, step int) int {
+		each, level, parts := step/levels, int64(step%levels), int64(0)
+		for _, c := range claims[z] {
+			parts += min(level*int64(c.weight), int64(c.limit*heaviest))
+		}
+		return min(max(int(parts/int64(heaviest)), each*size), (each+1)*size, full[z])
+	}
+	left := func(step int) int {
+		left := total
+		for z := range p.zones {
+			left -= quota(z, step)
+		}
+		return left
+	}
+	step := sort.Search(p.copies[0]*levels, func(step int) bool { return left(step+1) < 0 })
+
+	now, all := make([]int, len(p.zones)), make([]int, len(p.zones))
+	for _, nodes := range p.target {
+		for _, n := range nodes {
+			now[p.zone[n]]++
+		}
+	}
+	quotas := make([]int, len(p.zones))
+	for z := range quotas {
+		quotas[z], all[z] = quota(z, step), quota(z, step+1)
+	}
+	rest := left(step)
+	for _, limit := range [][]int{now, all} {
+		for z := range quotas {
+			more := max(0, min(rest, limit[z]-quotas[z], all[z]-quotas[z]))
+			quotas[z] += more
+			rest -= more
+		}
+	}
+	return quotas
+}
