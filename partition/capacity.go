@@ -63,7 +63,7 @@ func Shortfall(m *Map, spaces map[NodeID]Space, without ...NodeID) int64 {
 		return 0
 	}
 	size, partitions := (used+replicas-1)/replicas, int64(len(m.Table))
-	nodes, places := 0, int64(0)
+	nodes, slots := 0, int64(0)
 	for _, id := range eligible(m.Peers) {
 		if slices.Contains(without, id) {
 			continue
@@ -71,14 +71,14 @@ func Shortfall(m *Map, spaces map[NodeID]Space, without ...NodeID) int64 {
 		nodes++
 		switch s, known := spaces[id]; {
 		case known:
-			places += min(partitions, max(held[id], s.Capacity/size))
+			slots += min(partitions, max(held[id], s.Capacity/size))
 		case m.IsSilent(id):
-			places += targetsOf(m, id)
+			slots += targetsOf(m, id)
 		default:
-			places += partitions
+			slots += partitions
 		}
 	}
-	return size * max(0, partitions*int64(min(m.Settings.Replicas, nodes))-places)
+	return size * max(0, partitions*int64(min(m.Settings.Replicas, nodes))-slots)
 }
 
 // targetsOf counts the targets that have the node.

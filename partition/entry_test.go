@@ -6,7 +6,7 @@ import (
 	"pipelinedht/partition"
 )
 
-func TestLabelsOrderByTermThenSequence(t *testing.T) {
+func TestEntryIDsOrderByTermThenSequence(t *testing.T) {
 	ascending := []partition.EntryID{{}, {Seq: 1}, {Term: 1}, {Term: 1, Seq: 1}, {Term: 1, Seq: 9}, {Term: 2}, {Term: 2, Seq: 1}}
 	for i, a := range ascending {
 		for j, b := range ascending {

@@ -42,7 +42,7 @@ func TestOfSpreadsKeysEvenly(t *testing.T) {
 	}
 }
 
-func TestNodeIDReadsBackWhatItWrote(t *testing.T) {
+func TestNodeIDRoundTrip(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		id := partition.NodeID(rapid.Uint64().Draw(t, "id"))
 		if got, err := partition.ParseNodeID(id.String()); err != nil || got != id {

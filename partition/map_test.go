@@ -30,7 +30,7 @@ func TestPeerIsFoundByID(t *testing.T) {
 	}
 }
 
-func TestPeerNamedPrefersOneThatStays(t *testing.T) {
+func TestPeerNamedPrefersPeerThatIsNotLeaving(t *testing.T) {
 	const active, leaving = partition.Active, partition.Leaving
 	for _, x := range []struct {
 		name   string
@@ -56,7 +56,7 @@ func TestPeerNamedPrefersOneThatStays(t *testing.T) {
 	}
 }
 
-func TestWantedCopiesFollowThePeersThatStay(t *testing.T) {
+func TestWantedCopiesIgnoresLeavingPeers(t *testing.T) {
 	for _, x := range []struct {
 		states   []partition.PeerState
 		replicas int
@@ -83,7 +83,7 @@ func peersOf(n int, s partition.PeerState) []partition.PeerState {
 	return states
 }
 
-func TestRowIsSettledWhenItIsItsTarget(t *testing.T) {
+func TestRowIsSettledAtItsTarget(t *testing.T) {
 	ids := func(ids ...partition.NodeID) []partition.NodeID { return ids }
 	for _, x := range []struct {
 		name string
@@ -103,7 +103,7 @@ func TestRowIsSettledWhenItIsItsTarget(t *testing.T) {
 	}
 }
 
-func TestMapIsSettledWhenNothingIsOnItsWay(t *testing.T) {
+func TestMapIsSettledWhenNothingMoves(t *testing.T) {
 	settled := func() *partition.Map {
 		w := size{3, 8, 2}.settled()
 		return &w.Map
@@ -130,7 +130,7 @@ func TestMapIsSettledWhenNothingIsOnItsWay(t *testing.T) {
 	}
 }
 
-func TestHoldsCountsCopiesAndTargets(t *testing.T) {
+func TestHasCopiesCountsInSyncSetsAndTargets(t *testing.T) {
 	m := partition.Map{Table: []partition.Row{
 		{InSync: []partition.NodeID{1}, Target: []partition.NodeID{1}},
 		{InSync: []partition.NodeID{2}, Target: []partition.NodeID{3}},
@@ -142,7 +142,7 @@ func TestHoldsCountsCopiesAndTargets(t *testing.T) {
 	}
 }
 
-func TestMapReadsBackFromJSON(t *testing.T) {
+func TestMapJSONRoundTrip(t *testing.T) {
 	w := size{4, 8, 3}.settled()
 	w.Cluster, w.Version, w.Stamp, w.Departing = 1<<63, 7, 1<<60, 1<<62
 	for i := range w.Peers {

@@ -43,11 +43,11 @@ import (
 //
 // Shares can also be given. This is so when the nodes of the flow stand for zones.
 type flow struct {
-	places [][]int // by partition: the nodes that have its places, or unassigned
-	free   [][]int // by partition: the nodes for which a place costs nothing
-	open   [][]int // by partition: all nodes that may have a place
-	order  []int   // the partitions in random order; otherwise every plan would change the first ones
-	random *rand.Rand
+	slots    [][]int // by partition: the nodes that have its places, or unassigned
+	zeroCost [][]int // by partition: the nodes for which a place costs nothing
+	allowed  [][]int // by partition: all nodes that may have a place
+	order    []int   // the partitions in random order; otherwise every plan would change the first ones
+	random   *rand.Rand
 
 	count []int // by node: how many places it has
 	floor []int // by node: its share is floor+1 for extra nodes, and floor for all others
@@ -59,17 +59,17 @@ type flow struct {
 // newFlow begins with the present places. If share is nil, all nodes get the same share. The random numbers
 // depend only on the nodes' ids, so all nodes make the same plan. (Go promises that a seed gives the same
 // numbers in all releases.)
-func newFlow(nodes []NodeID, share []int, places, free, open [][]int) *flow {
+func newFlow(nodes []NodeID, share []int, slots, zeroCost, allowed [][]int) *flow {
 	seed := uint64(0)
 	for _, id := range nodes {
 		seed ^= uint64(id)
 	}
-	f := &flow{places: places, free: free, open: open, count: make([]int, len(nodes)), floor: share}
+	f := &flow{slots: slots, zeroCost: zeroCost, allowed: allowed, count: make([]int, len(nodes)), floor: share}
 	f.random = rand.New(rand.NewPCG(seed, uint64(len(nodes))))
-	f.order = f.random.Perm(len(places))
+	f.order = f.random.Perm(len(slots))
 
 	total := 0
-	for _, in := range places {
+	for _, in := range slots {
 		total += len(in)
 		for _, n := range in {
 			f.count[n]++
@@ -111,7 +111,7 @@ func (f *flow) balanced() bool {
 
 // move gives the place that from has in partition p to another node.
 func (f *flow) move(p, from, to int) {
-	f.places[p][slices.Index(f.places[p], from)] = to
+	f.slots[p][slices.Index(f.slots[p], from)] = to
 	f.count[from]--
 	f.count[to]++
 	if from != unassigned && f.count[from] == f.floor[from] {
@@ -125,18 +125,18 @@ func (f *flow) move(p, from, to int) {
 // receiver returns the node that should get a place in partition p. This is the node with the fewest places
 // that has a deficit and no place there. It returns unassigned if there is none.
 func (f *flow) receiver(p int, nodes []int) int {
-	const enough = 16 // the first plan makes very many choices, so we do not compare all of a thousand nodes
+	const maxCandidates = 16 // the first plan makes very many choices, so we do not compare all of a thousand nodes
 	best := unassigned
 	if len(nodes) == 0 {
 		return best
 	}
 	first := f.random.IntN(len(nodes)) // spreads the copies; otherwise equal nodes always come in the same order
 	for i := range nodes {
-		if i >= enough && best != unassigned {
+		if i >= maxCandidates && best != unassigned {
 			break
 		}
 		n := nodes[(first+i)%len(nodes)]
-		if f.hasDeficit(n) && (best == unassigned || f.count[n] < f.count[best]) && !slices.Contains(f.places[p], n) {
+		if f.hasDeficit(n) && (best == unassigned || f.count[n] < f.count[best]) && !slices.Contains(f.slots[p], n) {
 			best = n
 		}
 	}
@@ -144,18 +144,18 @@ func (f *flow) receiver(p int, nodes []int) int {
 }
 
 // moveDirectly moves places from nodes with an excess to nodes with a deficit as long as it can, one place of
-// each partition in turn. It takes a node's place only if mayGive allows this, and gives it to the node that
+// each partition in turn. It takes a node's place only if isDonor allows this, and gives it to the node that
 // receiver returns.
-func (f *flow) moveDirectly(mayGive func(p, node int) bool, receiver func(p int) int) {
+func (f *flow) moveDirectly(isDonor func(p, node int) bool, receiver func(p int) int) {
 	for moved := true; moved && !f.balanced(); {
 		moved = false
 		for _, p := range f.order {
-			i := slices.IndexFunc(f.places[p], func(n int) bool { return f.hasExcess(n) && mayGive(p, n) })
+			i := slices.IndexFunc(f.slots[p], func(n int) bool { return f.hasExcess(n) && isDonor(p, n) })
 			if i < 0 {
 				continue
 			}
 			if to := receiver(p); to != unassigned {
-				f.move(p, f.places[p][i], to)
+				f.move(p, f.slots[p][i], to)
 				moved = true
 			}
 		}
@@ -166,28 +166,28 @@ func (f *flow) moveDirectly(mayGive func(p, node int) bool, receiver func(p int)
 // or when no path costs less than limit.
 func (f *flow) augment(limit int) {
 	for f.cost < limit && !f.balanced() {
-		s := newSearch(f)
+		s := newPathSearch(f)
 		if !s.run() {
-			f.cost = s.lowest()
+			f.cost = s.minCost()
 			continue
 		}
 		for n := range f.count {
-			if f.hasDeficit(n) && s.cost[n] <= f.cost && s.isOpen(n) {
-				s.follow(n)
+			if f.hasDeficit(n) && s.cost[n] <= f.cost && s.isFeasible(n) {
+				s.applyPath(n)
 			}
 		}
 	}
 }
 
-// search finds the cheapest paths from the nodes with an excess to all other nodes. It uses the algorithm of
+// pathSearch finds the cheapest paths from the nodes with an excess to all other nodes. It uses the algorithm of
 // Bellman and Ford. Each round makes paths longer by at least one move, until no path gets cheaper. No cycle
 // of moves has a cost below 0, so there are at most as many rounds as nodes.
-type search struct {
+type pathSearch struct {
 	*flow
-	cost    []int // by node: the cost of the cheapest path to it that is known; math.MaxInt if there is none
-	last    []arc // by node: the last step of that path
-	cheaper bool  // a cost has fallen in this round
-	found   bool  // a path that costs flow.cost ends at a deficit
+	cost     []int // by node: the cost of the cheapest path to it that is known; math.MaxInt if there is none
+	last     []arc // by node: the last step of that path
+	improved bool  // a cost has fallen in this round
+	found    bool  // a path that costs flow.cost ends at a deficit
 }
 
 // arc is the last step of a path to a node. The node takes over the place of from in partition p.
@@ -198,8 +198,8 @@ const (
 	swap   = -2 // as p: no place moves, but from may have floor+1 places in place of this node
 )
 
-func newSearch(f *flow) *search {
-	s := &search{flow: f, cost: make([]int, len(f.count)), last: make([]arc, len(f.count))}
+func newPathSearch(f *flow) *pathSearch {
+	s := &pathSearch{flow: f, cost: make([]int, len(f.count)), last: make([]arc, len(f.count))}
 	for n := range s.cost {
 		s.cost[n] = math.MaxInt
 		if f.hasExcess(n) {
@@ -210,23 +210,23 @@ func newSearch(f *flow) *search {
 }
 
 // run finds the paths and reports whether one that costs flow.cost ends at a deficit.
-func (s *search) run() bool {
-	for s.cheaper = true; s.cheaper && !s.found; {
-		s.cheaper = false
-		dearest := slices.Max(s.cost[unassigned+1:])
-		for p := range s.places {
-			from, cost := s.giver(p)
+func (s *pathSearch) run() bool {
+	for s.improved = true; s.improved && !s.found; {
+		s.improved = false
+		maxCost := slices.Max(s.cost[unassigned+1:])
+		for p := range s.slots {
+			from, cost := s.cheapestDonor(p)
 			if cost == math.MaxInt {
 				continue
 			}
-			for _, n := range s.free[p] {
-				s.reach(n, arc{p, from}, cost)
+			for _, n := range s.zeroCost[p] {
+				s.relax(n, arc{p, from}, cost)
 			}
-			if cost+1 >= dearest {
+			if cost+1 >= maxCost {
 				continue
 			}
-			for _, n := range s.open[p] {
-				s.reach(n, arc{p, from}, cost+1)
+			for _, n := range s.allowed[p] {
+				s.relax(n, arc{p, from}, cost+1)
 			}
 		}
 		s.swapShares()
@@ -234,8 +234,8 @@ func (s *search) run() bool {
 	return s.found
 }
 
-// lowest returns the cost of the cheapest path to a deficit, or math.MaxInt if there is none.
-func (s *search) lowest() int {
+// minCost returns the cost of the cheapest path to a deficit, or math.MaxInt if there is none.
+func (s *pathSearch) minCost() int {
 	lowest := math.MaxInt
 	for n, cost := range s.cost {
 		if s.hasDeficit(n) {
@@ -245,16 +245,16 @@ func (s *search) lowest() int {
 	return lowest
 }
 
-// giver returns the node that can give up its place in partition p at the lowest cost. The cost includes the
+// cheapestDonor returns the node that can give up its place in partition p at the lowest cost. The cost includes the
 // path to the node.
-func (s *search) giver(p int) (node, cost int) {
+func (s *pathSearch) cheapestDonor(p int) (node, cost int) {
 	cost = math.MaxInt
-	for _, n := range s.places[p] {
+	for _, n := range s.slots[p] {
 		c := s.cost[n]
 		if c == math.MaxInt {
 			continue
 		}
-		if n != unassigned && !slices.Contains(s.free[p], n) {
+		if n != unassigned && !slices.Contains(s.zeroCost[p], n) {
 			c-- // it gets back what it paid
 		}
 		if c < cost {
@@ -264,19 +264,19 @@ func (s *search) giver(p int) (node, cost int) {
 	return node, cost
 }
 
-// reach notes a path to node n. It does nothing if a path with the same or a lower cost is known, or if the
+// relax notes a path to node n. It does nothing if a path with the same or a lower cost is known, or if the
 // node is in the partition already.
-func (s *search) reach(n int, last arc, cost int) {
-	if cost >= s.cost[n] || last.p != swap && slices.Contains(s.places[last.p], n) {
+func (s *pathSearch) relax(n int, last arc, cost int) {
+	if cost >= s.cost[n] || last.p != swap && slices.Contains(s.slots[last.p], n) {
 		return
 	}
-	s.cost[n], s.last[n], s.cheaper = cost, last, true
+	s.cost[n], s.last[n], s.improved = cost, last, true
 	s.found = s.found || cost <= s.flow.cost && s.hasDeficit(n)
 }
 
 // swapShares continues the paths to nodes that have floor places and may not have more. One of them may get a
 // place if a node with floor+1 places gives one away.
-func (s *search) swapShares() {
+func (s *pathSearch) swapShares() {
 	from := unassigned
 	for n, c := range s.cost {
 		if n != unassigned && s.count[n] == s.floor[n] && c != math.MaxInt && (from == unassigned || c < s.cost[from]) {
@@ -285,14 +285,14 @@ func (s *search) swapShares() {
 	}
 	for n := range s.cost {
 		if from != unassigned && n != unassigned && s.count[n] == s.floor[n]+1 {
-			s.reach(n, arc{swap, from}, s.cost[from])
+			s.relax(n, arc{swap, from}, s.cost[from])
 		}
 	}
 }
 
-// isOpen reports whether all steps of the path to node n are still possible. After a search, this is true for
+// isFeasible reports whether all steps of the path to node n are still possible. After a search, this is true for
 // the first path. The moves of that path can make other paths impossible.
-func (s *search) isOpen(n int) bool {
+func (s *pathSearch) isFeasible(n int) bool {
 	for {
 		a := s.last[n]
 		switch a.p {
@@ -303,7 +303,7 @@ func (s *search) isOpen(n int) bool {
 				return false
 			}
 		default:
-			if in := s.places[a.p]; !slices.Contains(in, a.from) || slices.Contains(in, n) {
+			if in := s.slots[a.p]; !slices.Contains(in, a.from) || slices.Contains(in, n) {
 				return false
 			}
 		}
@@ -311,8 +311,8 @@ func (s *search) isOpen(n int) bool {
 	}
 }
 
-// follow makes the moves of the path to node n.
-func (s *search) follow(n int) {
+// applyPath makes the moves of the path to node n.
+func (s *pathSearch) applyPath(n int) {
 	for a := s.last[n]; a.p != source; a = s.last[n] {
 		if a.p != swap {
 			s.move(a.p, a.from, n)

@@ -56,17 +56,17 @@ func Plan(m *Map) [][]NodeID {
 	if len(p.nodes) == 1 || m.Settings.Replicas <= 0 || len(targets) == 0 {
 		return targets
 	}
-	plan := p.planCopies
-	if !p.hasRoom() {
+	plan := p.planReplicas
+	if !p.hasCapacity() {
 		plan = p.ration
 	}
-	copies := plan()
-	for i, primary := range p.planPrimaries(copies) {
+	replicas := plan()
+	for i, primary := range p.planPrimaries(replicas) {
 		if len(primary) == 0 {
 			targets[i] = []NodeID{} // nil would be no list in JSON
 			continue
 		}
-		targets[i] = p.newTarget(i, primary[0], copies[i])
+		targets[i] = p.newTarget(i, primary[0], replicas[i])
 	}
 	return targets
 }
@@ -92,10 +92,10 @@ type placement struct {
 	share []int    // by node: how many copies it will have; nil: all nodes will have equally many
 
 	// By partition:
-	copies []int   // how many it will have
-	target [][]int // the nodes of the present target
-	inSync [][]int // the nodes of the in-sync set
-	first  []int   // the preferred primary of the present target
+	replicas  []int   // how many it will have
+	target    [][]int // the nodes of the present target
+	inSync    [][]int // the nodes of the in-sync set
+	preferred []int   // the preferred primary of the present target
 }
 
 // unassigned stands for the node of a copy or a role that no node has.
@@ -109,18 +109,18 @@ func newPlanner(m *Map) *planner {
 		p.index[id] = i
 	}
 	p.findZones(m)
-	copies := min(m.Settings.Replicas, len(p.nodes)-1)
+	replicas := min(m.Settings.Replicas, len(p.nodes)-1)
 	for i := range m.Table {
 		row := &m.Table[i]
 		p.primary[i] = p.index[row.Primary]
-		target, first := p.indices(row.Target), unassigned
-		if len(target) > copies { // the replication factor was lowered; the first ones stay if balance allows it
+		target, preferred := p.indices(row.Target), unassigned
+		if len(target) > replicas { // the replication factor was lowered; the first ones stay if balance allows it
 			target = p.indices(slices.Concat(inSyncAndUp(m, row), row.Target))
 		}
 		if len(row.Target) > 0 {
-			first = p.index[row.Target[0]]
+			preferred = p.index[row.Target[0]]
 		}
-		p.add(copies, target, p.indices(row.InSync), first)
+		p.add(replicas, target, p.indices(row.InSync), preferred)
 	}
 	p.findClaims(m)
 	return p
@@ -143,9 +143,9 @@ func (p *placement) all() []int {
 }
 
 // add adds a partition.
-func (p *placement) add(copies int, target, inSync []int, first int) {
-	p.copies, p.target = append(p.copies, copies), append(p.target, target)
-	p.inSync, p.first = append(p.inSync, inSync), append(p.first, first)
+func (p *placement) add(replicas int, target, inSync []int, preferred int) {
+	p.replicas, p.target = append(p.replicas, replicas), append(p.target, target)
+	p.inSync, p.preferred = append(p.inSync, inSync), append(p.preferred, preferred)
 }
 
 // eligible returns the ids of the peers that can get copies, ascending.
@@ -187,42 +187,42 @@ func (p *planner) indices(ids []NodeID) []int {
 //   - to give away copies that were not fetched yet. These are missing copies first, then copies that are not
 //     in sync. Backups come next. The copies of preferred primaries come last, because their role would have
 //     to move, too.
-func (p *placement) plan(begin func(*flow)) [][]int {
+func (p *placement) plan(firstMoves func(*flow)) [][]int {
 	all := p.all()
-	places, open, spare := make([][]int, len(p.copies)), make([][]int, len(p.copies)), make([][]int, len(p.copies))
+	slots, allowed, spare := make([][]int, len(p.replicas)), make([][]int, len(p.replicas)), make([][]int, len(p.replicas))
 	hasSpare := false
-	for i := range places {
-		places[i], open[i] = make([]int, p.copies[i]), all
-		spare[i] = p.target[i][copy(places[i], p.target[i]):] // what is left of places[i] is unassigned
+	for i := range slots {
+		slots[i], allowed[i] = make([]int, p.replicas[i]), all
+		spare[i] = p.target[i][copy(slots[i], p.target[i]):] // what is left of places[i] is unassigned
 		hasSpare = hasSpare || len(spare[i]) > 0
 	}
-	f := newFlow(p.nodes, p.share, places, p.target, open)
+	f := newFlow(p.nodes, p.share, slots, p.target, allowed)
 
 	moveTo := func(nodes [][]int) {
-		for _, mayGive := range p.givers() {
-			f.moveDirectly(mayGive, func(i int) int { return f.receiver(i, nodes[i]) })
+		for _, isDonor := range p.donorOrder() {
+			f.moveDirectly(isDonor, func(i int) int { return f.receiver(i, nodes[i]) })
 		}
 	}
 	if hasSpare { // some copies are too many for their zone, so there is a choice which of them stay
 		moveTo(spare)
 		f.augment(1)
 	}
-	if begin != nil {
-		begin(f)
+	if firstMoves != nil {
+		firstMoves(f)
 	}
 	moveTo(p.inSync)
-	moveTo(open)
+	moveTo(allowed)
 	f.augment(math.MaxInt)
-	return f.places
+	return f.slots
 }
 
-// givers returns the order in which copies are given away. Each function reports whether node n may give its
+// donorOrder returns the order in which copies are given away. Each function reports whether node n may give its
 // copy of partition i.
-func (p *placement) givers() []func(i, n int) bool {
+func (p *placement) donorOrder() []func(i, n int) bool {
 	return []func(i, n int) bool{
 		func(_, n int) bool { return n == unassigned },
 		func(i, n int) bool { return !slices.Contains(p.inSync[i], n) },
-		func(i, n int) bool { return n != p.first[i] },
+		func(i, n int) bool { return n != p.preferred[i] },
 		func(_, _ int) bool { return true },
 	}
 }
@@ -236,61 +236,61 @@ func (p *placement) givers() []func(i, n int) bool {
 //
 // With zones of different sizes, the nodes can have different numbers of copies. Then the choice may be less
 // balanced, but every partition has a preferred primary.
-func (p *planner) planPrimaries(copies [][]int) [][]int {
-	places, free := make([][]int, len(copies)), make([][]int, len(copies))
-	for i, nodes := range copies {
+func (p *planner) planPrimaries(replicas [][]int) [][]int {
+	slots, zeroCost := make([][]int, len(replicas)), make([][]int, len(replicas))
+	for i, nodes := range replicas {
 		if len(nodes) == 0 { // no node has room
 			continue
 		}
-		places[i] = []int{unassigned}
-		if first := p.first[i]; slices.Contains(nodes, first) {
-			places[i][0] = first
-			free[i] = p.first[i : i+1]
+		slots[i] = []int{unassigned}
+		if preferred := p.preferred[i]; slices.Contains(nodes, preferred) {
+			slots[i][0] = preferred
+			zeroCost[i] = p.preferred[i : i+1]
 			continue
 		}
 		for _, n := range nodes {
 			if slices.Contains(p.inSync[i], n) {
-				free[i] = append(free[i], n)
+				zeroCost[i] = append(zeroCost[i], n)
 			}
 		}
 	}
-	f := newFlow(p.nodes, p.primaryShares(copies), places, free, copies)
+	f := newFlow(p.nodes, p.primaryShares(replicas), slots, zeroCost, replicas)
 
 	// moveTo moves what it can to the listed nodes. It prefers the present primary.
 	moveTo := func(nodes [][]int) {
-		any := func(_, _ int) bool { return true }
-		f.moveDirectly(any, func(i int) int {
-			if now := p.primary[i]; f.hasDeficit(now) && slices.Contains(nodes[i], now) {
-				return now
+		anyDonor := func(_, _ int) bool { return true }
+		f.moveDirectly(anyDonor, func(i int) int {
+			if current := p.primary[i]; f.hasDeficit(current) && slices.Contains(nodes[i], current) {
+				return current
 			}
 			return f.receiver(i, nodes[i])
 		})
 	}
-	moveTo(free)
+	moveTo(zeroCost)
 	f.augment(1)
-	moveTo(copies)
+	moveTo(replicas)
 	f.augment(math.MaxInt)
-	for i, place := range f.places {
-		if slices.Contains(place, unassigned) { // all its copies are on nodes that have their share
-			f.move(i, unassigned, slices.MinFunc(copies[i], func(a, b int) int { return f.count[a] - f.count[b] }))
+	for i, slot := range f.slots {
+		if slices.Contains(slot, unassigned) { // all its copies are on nodes that have their share
+			f.move(i, unassigned, slices.MinFunc(replicas[i], func(a, b int) int { return f.count[a] - f.count[b] }))
 		}
 	}
-	return f.places
+	return f.slots
 }
 
 // newTarget returns the planned target of partition i. If the present target has the same nodes and the same
 // preferred primary, it returns the present slice.
-func (p *planner) newTarget(i, primary int, copies []int) []NodeID {
+func (p *planner) newTarget(i, primary int, replicas []int) []NodeID {
 	target := []NodeID{p.nodes[primary]}
-	for _, n := range copies {
+	for _, n := range replicas {
 		if n != primary {
 			target = append(target, p.nodes[n])
 		}
 	}
-	now := p.table[i].Target
-	isNew := func(id NodeID) bool { return !slices.Contains(now, id) }
-	if len(now) == len(target) && now[0] == target[0] && !slices.ContainsFunc(target, isNew) {
-		return now
+	current := p.table[i].Target
+	isNew := func(id NodeID) bool { return !slices.Contains(current, id) }
+	if len(current) == len(target) && current[0] == target[0] && !slices.ContainsFunc(target, isNew) {
+		return current
 	}
 	return target
 }

@@ -8,17 +8,17 @@ import (
 
 // This file is the oracle for placement: it finds the best table by brute force.
 
-// choice is one way to fill a row. It has the nodes that count one more, and the price.
+// choice is one way to fill a row. It has the nodes that count one more, and the cost.
 type choice struct {
 	nodes []int
-	price int
+	cost  int
 }
 
 // counts has how often each node was chosen.
 type counts [8]int8
 
 // cheapestEven makes one choice for each row, so that the counts of all nodes differ by at most one. It
-// returns the lowest price of such choices, or -1 if there are none.
+// returns the lowest cost of such choices, or -1 if there are none.
 func cheapestEven(nodes int, rows [][]choice) int {
 	total := 0
 	for _, choices := range rows {
@@ -32,31 +32,31 @@ func cheapestEven(nodes int, rows [][]choice) int {
 	})
 }
 
-// cheapest makes one choice for each row, so that no count is above full. It returns the lowest price of such
-// choices. This includes the price of the counts at the end, which is -1 if they are not allowed. It goes
-// through the rows, and keeps the lowest price for each combination of counts that is possible.
+// cheapest makes one choice for each row, so that no count is above full. It returns the lowest cost of such
+// choices. This includes the cost of the counts at the end, which is -1 if they are not allowed. It goes
+// through the rows, and keeps the lowest cost for each combination of counts that is possible.
 func cheapest(rows [][]choice, full int, last func(counts) int) int {
-	prices := map[counts]int{{}: 0}
+	costs := map[counts]int{{}: 0}
 	for _, choices := range rows {
 		next := map[counts]int{}
-		for at, price := range prices {
+		for at, cost := range costs {
 			for _, c := range choices {
 				to, fits := at, true
 				for _, n := range c.nodes {
 					to[n]++
 					fits = fits && int(to[n]) <= full
 				}
-				if old, known := next[to]; fits && (!known || price+c.price < old) {
-					next[to] = price + c.price
+				if old, known := next[to]; fits && (!known || cost+c.cost < old) {
+					next[to] = cost + c.cost
 				}
 			}
 		}
-		prices = next
+		costs = next
 	}
 	best := -1
-	for at, price := range prices {
-		if end := last(at); end >= 0 && (best < 0 || price+end < best) {
-			best = price + end
+	for at, cost := range costs {
+		if end := last(at); end >= 0 && (best < 0 || cost+end < best) {
+			best = cost + end
 		}
 	}
 	return best
@@ -67,7 +67,7 @@ func fewestMoves(eligible []partition.NodeID, wanted int, before [][]partition.N
 	return cheapestEven(len(eligible), allChoices(eligible, wanted, before))
 }
 
-// allChoices returns all ways to fill each row. The price is the number of copies that are not there before.
+// allChoices returns all ways to fill each row. The cost is the number of copies that are not there before.
 func allChoices(eligible []partition.NodeID, wanted int, before [][]partition.NodeID) [][]choice {
 	var sets [][]int
 	for bits := range 1 << len(eligible) {
@@ -87,7 +87,7 @@ func allChoices(eligible []partition.NodeID, wanted int, before [][]partition.No
 			c := choice{nodes: set}
 			for _, n := range set {
 				if !slices.Contains(before[p], eligible[n]) {
-					c.price++
+					c.cost++
 				}
 			}
 			rows[p] = append(rows[p], c)
@@ -105,7 +105,7 @@ func fewestHandovers(eligible []partition.NodeID, table []partition.Row, before,
 			first := slices.Concat([]partition.NodeID{id}, target[:i], target[i+1:])
 			c := choice{nodes: []int{slices.Index(eligible, id)}}
 			if handover(table[p].InSync, before[p], first) {
-				c.price = 1
+				c.cost = 1
 			}
 			rows[p] = append(rows[p], c)
 		}

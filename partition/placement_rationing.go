@@ -19,23 +19,23 @@ import (
 // rationing is a plan in the making.
 type rationing struct {
 	*planner
-	rows [][]int // by partition: the nodes that will have replicas
-	room []int   // by node: how many more replicas it may get; negative above its limit
+	rows     [][]int // by partition: the nodes that will have replicas
+	headroom []int   // by node: how many more replicas it may get; negative above its limit
 }
 
 // ration returns the nodes that will have replicas, by partition.
 func (p *planner) ration() [][]int {
-	r := rationing{planner: p, rows: make([][]int, len(p.table)), room: make([]int, len(p.nodes))}
+	r := rationing{planner: p, rows: make([][]int, len(p.table)), headroom: make([]int, len(p.nodes))}
 	for n, c := range p.claims {
-		r.room[n] = c.limit
+		r.headroom[n] = c.limit
 	}
 	for i := range r.rows {
-		r.keep(i)
+		r.keepExisting(i)
 	}
 	// The present target is asked first, so that transfers under way go on.
 	planned, all := func(i int) []int { return p.target[i] }, p.all()
 	candidates := []func(int) []int{planned, func(int) []int { return all }}
-	for have := range p.copies[0] {
+	for have := range p.replicas[0] {
 		for _, nodes := range candidates {
 			for i := range r.rows {
 				if len(r.rows[i]) == have {
@@ -55,14 +55,14 @@ func (p *planner) ration() [][]int {
 	return r.rows
 }
 
-// keep begins partition i with the replicas that exist. If there are too many, it prefers those in sync, and
+// keepExisting begins partition i with the replicas that exist. If there are too many, it prefers those in sync, and
 // then those of the present target.
-func (r *rationing) keep(i int) {
+func (r *rationing) keepExisting(i int) {
 	for _, existing := range [][]int{r.inSync[i], r.indices(r.table[i].Former)} {
 		for _, n := range slices.Concat(r.target[i], existing) {
-			if slices.Contains(existing, n) && !slices.Contains(r.rows[i], n) && len(r.rows[i]) < r.copies[i] {
+			if slices.Contains(existing, n) && !slices.Contains(r.rows[i], n) && len(r.rows[i]) < r.replicas[i] {
 				r.rows[i] = append(r.rows[i], n)
-				r.room[n]--
+				r.headroom[n]--
 			}
 		}
 	}
@@ -73,7 +73,7 @@ func (r *rationing) keep(i int) {
 func (r *rationing) add(i int, nodes []int) bool {
 	best, bestNeighbours := unassigned, 0
 	for _, n := range nodes {
-		if r.room[n] <= 0 || slices.Contains(r.rows[i], n) {
+		if r.headroom[n] <= 0 || slices.Contains(r.rows[i], n) {
 			continue
 		}
 		neighbours := 0
@@ -82,22 +82,22 @@ func (r *rationing) add(i int, nodes []int) bool {
 				neighbours++
 			}
 		}
-		if best == unassigned || cmp.Or(cmp.Compare(bestNeighbours, neighbours), cmp.Compare(r.room[n], r.room[best])) > 0 {
+		if best == unassigned || cmp.Or(cmp.Compare(bestNeighbours, neighbours), cmp.Compare(r.headroom[n], r.headroom[best])) > 0 {
 			best, bestNeighbours = n, neighbours
 		}
 	}
 	if best != unassigned {
 		r.rows[i] = append(r.rows[i], best)
-		r.room[best]--
+		r.headroom[best]--
 	}
 	return best != unassigned
 }
 
-// relocate moves one replica of partition i from a node above its limit, for which mayGive holds, to one of
+// relocate moves one replica of partition i from a node above its limit, for which isDonor holds, to one of
 // these nodes. It reports whether it could.
-func (r *rationing) relocate(i int, to []int, mayGive func(n int) bool) bool {
+func (r *rationing) relocate(i int, to []int, isDonor func(n int) bool) bool {
 	for at, n := range slices.Backward(r.rows[i]) { // replicas that are out of sync come last in the row
-		if r.room[n] >= 0 || !mayGive(n) {
+		if r.headroom[n] >= 0 || !isDonor(n) {
 			continue
 		}
 		was := r.rows[i]
@@ -106,7 +106,7 @@ func (r *rationing) relocate(i int, to []int, mayGive func(n int) bool) bool {
 			r.rows[i] = was
 			return false
 		}
-		r.room[n]++
+		r.headroom[n]++
 		return true
 	}
 	return false

@@ -9,7 +9,7 @@ import (
 	"pipelinedht/partition"
 )
 
-func TestPlanNeverGivesANodeMoreThanItHasRoomFor(t *testing.T) {
+func TestPlanRespectsReplicaLimits(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		w := newWorld(rapid.IntRange(2, 8).Draw(t, "nodes"), rapid.IntRange(1, 100).Draw(t, "partitions"), rapid.IntRange(1, 4).Draw(t, "replicas"))
 		w.plan()
@@ -19,14 +19,14 @@ func TestPlanNeverGivesANodeMoreThanItHasRoomFor(t *testing.T) {
 			w.drawZones(t, 3)
 			w.drawLimits(t)
 			w.plan()
-			w.checkRoom(t)
+			w.checkLimits(t)
 		}
 	})
 }
 
-// checkRoom fails if a node above its limit gets a replica, a partition loses one, or room is left that a
+// checkLimits fails if a node above its limit gets a replica, a partition loses one, or room is left that a
 // partition or a node above its limit needs.
-func (w *world) checkRoom(t failer) {
+func (w *world) checkLimits(t failer) {
 	t.Helper()
 	replicas, _ := w.load()
 	for p := range w.Table {

@@ -14,10 +14,10 @@ import (
 
 // Any table, also one that no plan makes, is balanced with the fewest moves. The test finds this number by
 // trying all tables.
-func TestPlanMovesTheFewestCopiesOfAllTables(t *testing.T) {
+func TestPlanMovesFewestReplicas(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		for range 20 { // tables that need a path of several moves are rare
-			w := anyWorld(t, 6, 8)
+			w := drawWorld(t, 6, 8)
 			before := w.targets()
 			w.plan()
 			w.checkBalance(t)
@@ -52,9 +52,9 @@ func TestPlanStaysBalancedThroughAnyHistory(t *testing.T) {
 	})
 }
 
-func TestPlanDependsOnNothingButTheMap(t *testing.T) {
+func TestPlanIsDeterministic(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		w := anyWorld(t, 8, 40)
+		w := drawWorld(t, 8, 40)
 		want := partition.Plan(&w.Map)
 		w.Peers = rapid.Permutation(w.Peers).Draw(t, "peers")
 		for i := range w.Peers {
@@ -67,9 +67,9 @@ func TestPlanDependsOnNothingButTheMap(t *testing.T) {
 	})
 }
 
-func TestPlanLeavesTheMapAlone(t *testing.T) {
+func TestPlanDoesNotModifyMap(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		w := anyWorld(t, 8, 40)
+		w := drawWorld(t, 8, 40)
 		before := fmt.Sprint(w.Map)
 		partition.Plan(&w.Map)
 		if after := fmt.Sprint(w.Map); after != before {
@@ -78,9 +78,9 @@ func TestPlanLeavesTheMapAlone(t *testing.T) {
 	})
 }
 
-func TestPlanOfItsOwnTargetsChangesNothing(t *testing.T) {
+func TestPlanIsIdempotent(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		w := anyWorld(t, 8, 40)
+		w := drawWorld(t, 8, 40)
 		if rapid.Bool().Draw(t, "with zones") {
 			w.drawZones(t, 5)
 		}
@@ -94,9 +94,9 @@ func TestPlanOfItsOwnTargetsChangesNothing(t *testing.T) {
 }
 
 // A table that no cluster writes does no harm.
-func TestPlanPutsUpWithAnyTable(t *testing.T) {
+func TestPlanToleratesMalformedTables(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		w := anyWorld(t, 8, 40)
+		w := drawWorld(t, 8, 40)
 		zones := rapid.Bool().Draw(t, "with zones")
 		if zones {
 			w.drawZones(t, 5)
@@ -117,14 +117,14 @@ func TestPlanPutsUpWithAnyTable(t *testing.T) {
 }
 
 // If single moves are not enough, the plan finds paths of several moves.
-func TestPlanFreesWhatIsStuck(t *testing.T) {
+func TestPlanFindsAugmentingPaths(t *testing.T) {
 	const a, b, c, d, e = 1, 2, 3, 4, 5
 	type table = [][]partition.NodeID
 	for _, x := range []struct {
-		name          string
-		nodes, copies int
-		before        table
-		moved         int
+		name            string
+		nodes, replicas int
+		before          table
+		moved           int
 	}{
 		{"the node that lacks a copy is in the row that lacks one", 3, 2, table{{a, b}, {a, b}, {c}}, 2},
 		{"every row lacks one", 3, 2, table{{a}, {b}, {c}}, 3},
@@ -132,7 +132,7 @@ func TestPlanFreesWhatIsStuck(t *testing.T) {
 		{"the right to one more must change hands", 5, 4, table{{b, e}, {e, b, c}, {a, e, c, b}, {}}, 7},
 	} {
 		t.Run(x.name, func(t *testing.T) {
-			w := &world{Map: partition.Map{Settings: partition.Settings{Replicas: x.copies}}}
+			w := &world{Map: partition.Map{Settings: partition.Settings{Replicas: x.replicas}}}
 			for _, id := range []partition.NodeID{a, b, c, d, e}[:x.nodes] {
 				w.Peers = append(w.Peers, partition.Peer{ID: id})
 			}
@@ -148,7 +148,7 @@ func TestPlanFreesWhatIsStuck(t *testing.T) {
 	}
 }
 
-func TestPlanCountsWhoMayHoldCopies(t *testing.T) {
+func TestPlanUsesOnlyEligiblePeers(t *testing.T) {
 	const active, down, replaced, leaving = partition.Active, partition.Down, partition.Replaced, partition.Leaving
 	for _, x := range []struct {
 		name   string
@@ -218,7 +218,7 @@ func TestPlanMovesOnlyToTheJoiner(t *testing.T) {
 			joiner := w.join()
 			w.plan()
 			w.checkBalance(t)
-			copies, primaries := 0, 0
+			replicas, primaries := 0, 0
 			for p, target := range w.targets() {
 				for _, id := range target {
 					if id != joiner && !slices.Contains(before[p], id) {
@@ -226,14 +226,14 @@ func TestPlanMovesOnlyToTheJoiner(t *testing.T) {
 					}
 				}
 				if slices.Contains(target, joiner) {
-					copies++
+					replicas++
 				}
 				if target[0] != before[p][0] {
 					primaries++
 				}
 			}
-			if want := w.wanted() * len(w.Table) / len(w.Peers); copies != want {
-				t.Errorf("joiner got %d copies, want its share, %d", copies, want)
+			if want := w.wanted() * len(w.Table) / len(w.Peers); replicas != want {
+				t.Errorf("joiner got %d copies, want its share, %d", replicas, want)
 			}
 			// A node that shares no partition with the joiner gives it a role through a third node, which is
 			// one more change.
@@ -244,7 +244,7 @@ func TestPlanMovesOnlyToTheJoiner(t *testing.T) {
 	}
 }
 
-func TestPlanMovesOnlyTheLeaversCopies(t *testing.T) {
+func TestPlanMovesOnlyTheLeaversReplicas(t *testing.T) {
 	for _, size := range sizes {
 		if size.nodes == 1 {
 			continue
@@ -270,7 +270,7 @@ func TestPlanMovesOnlyTheLeaversCopies(t *testing.T) {
 // Backups take over the primaries of a node that leaves, not nodes that must fetch the data first. With many
 // nodes a balanced choice may need an exception, because a node can be the backup of fewer of these
 // partitions than it must lead.
-func TestPlanPromotesCopiesThatExist(t *testing.T) {
+func TestPlanPromotesInSyncFollowers(t *testing.T) {
 	for _, size := range []size{{4, 1024, 3}, {5, 1024, 3}, {9, 1024, 3}, {30, 4096, 3}} {
 		t.Run(size.String(), func(t *testing.T) {
 			w := size.settled()
@@ -282,8 +282,8 @@ func TestPlanPromotesCopiesThatExist(t *testing.T) {
 					fetching++
 				}
 			}
-			if most := size.partitions / size.nodes / 50; fetching > most {
-				t.Errorf("%d preferred primaries have to fetch their copy, want at most %d", fetching, most)
+			if limit := size.partitions / size.nodes / 50; fetching > limit {
+				t.Errorf("%d preferred primaries have to fetch their copy, want at most %d", fetching, limit)
 			}
 		})
 	}
@@ -306,7 +306,7 @@ func TestPlanUndoesAJoin(t *testing.T) {
 }
 
 // A node that returns gets its copies back if they are still in sync.
-func TestPlanGivesAReturningNodeItsCopiesBack(t *testing.T) {
+func TestPlanGivesReturningNodeItsReplicasBack(t *testing.T) {
 	w := size{10, 1024, 3}.settled()
 	node := w.Peers[4].ID
 	w.set(node, partition.Replaced)
@@ -323,7 +323,7 @@ func TestPlanGivesAReturningNodeItsCopiesBack(t *testing.T) {
 
 // A joiner takes copies from nodes that have not fetched them yet. So after a leave and a join, little more
 // than the joiner's share is fetched.
-func TestPlanRedirectsCopiesOnTheirWay(t *testing.T) {
+func TestPlanRedirectsPendingMoves(t *testing.T) {
 	w := size{10, 1024, 3}.settled()
 	w.set(w.Peers[3].ID, partition.Leaving)
 	w.plan()
@@ -344,7 +344,7 @@ func TestPlanRedirectsCopiesOnTheirWay(t *testing.T) {
 }
 
 // If the preferred primary leaves after a take-over, the node that serves the partition keeps the role.
-func TestPlanKeepsThePresentPrimary(t *testing.T) {
+func TestPlanKeepsCurrentPrimary(t *testing.T) {
 	w := size{5, 1024, 3}.settled()
 	leaver := w.Peers[2].ID
 	want := map[int]partition.NodeID{}
@@ -369,7 +369,7 @@ func TestPlanKeepsThePresentPrimary(t *testing.T) {
 
 // Many nodes take over the load of a lost node, because each node shares partitions with nearly all others.
 // This is also true for nodes that joined at the same time or later.
-func TestPlanScattersTheCopiesOfANode(t *testing.T) {
+func TestPlanScattersReplicas(t *testing.T) {
 	check := func(t *testing.T, w *world) {
 		t.Helper()
 		shared := map[[2]partition.NodeID]int{}

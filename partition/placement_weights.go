@@ -18,9 +18,9 @@ import (
 
 // claim is what a node may ask of the replicas, or of the primaries.
 type claim struct {
-	weight int
-	limit  int
-	has    int // now; it only decides which nodes round up
+	weight  int
+	limit   int
+	current int // now; it only decides which nodes round up
 }
 
 // waterLevel is the share of one unit of weight, as the fraction amount/weight.
@@ -61,7 +61,7 @@ func apportion(total int, claims []claim) []int {
 		shares[n], total = floor, total-floor
 		switch {
 		case ceil == floor:
-		case claims[n].has >= ceil:
+		case claims[n].current >= ceil:
 			keeping = append(keeping, n)
 		default:
 			gaining = append(gaining, n)
@@ -83,7 +83,7 @@ func (p *planner) findClaims(m *Map) {
 	}
 	for _, nodes := range p.target {
 		for _, n := range nodes {
-			p.claims[n].has++
+			p.claims[n].current++
 		}
 	}
 	p.uneven = slices.ContainsFunc(p.claims[1:], func(c claim) bool {
@@ -91,18 +91,18 @@ func (p *planner) findClaims(m *Map) {
 	})
 }
 
-// hasRoom reports whether the limits allow all replicas.
-func (p *planner) hasRoom() bool {
-	places := 0
+// hasCapacity reports whether the limits allow all replicas.
+func (p *planner) hasCapacity() bool {
+	slots := 0
 	for _, c := range p.claims {
-		places += c.limit
+		slots += c.limit
 	}
-	return places >= len(p.table)*p.copies[0]
+	return slots >= len(p.table)*p.replicas[0]
 }
 
 // primaryShares returns for how many partitions each node should be the preferred primary, given their
 // replicas. nil means equally many.
-func (p *planner) primaryShares(copies [][]int) []int {
+func (p *planner) primaryShares(replicas [][]int) []int {
 	if !p.uneven {
 		return nil
 	}
@@ -110,12 +110,12 @@ func (p *planner) primaryShares(copies [][]int) []int {
 	for n := range claims {
 		claims[n].weight = p.claims[n].weight
 	}
-	for i, nodes := range copies {
+	for i, nodes := range replicas {
 		total += min(1, len(nodes))
 		for _, n := range nodes {
 			claims[n].limit++
-			if n == p.first[i] {
-				claims[n].has++
+			if n == p.preferred[i] {
+				claims[n].current++
 			}
 		}
 	}

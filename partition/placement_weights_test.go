@@ -29,12 +29,12 @@ func (w *world) limit(id partition.NodeID) int {
 	return w.LimitOf(p)
 }
 
-func (w *world) hasRoom() bool {
-	places := 0
+func (w *world) hasCapacity() bool {
+	slots := 0
 	for _, id := range w.eligible() {
-		places += w.limit(id)
+		slots += w.limit(id)
 	}
-	return places >= len(w.Table)*w.wanted()
+	return slots >= len(w.Table)*w.wanted()
 }
 
 // load counts the replicas and the primaries of each node in the targets.
@@ -79,7 +79,7 @@ func checkShares(t failer, of string, got map[partition.NodeID]int, want map[par
 	}
 }
 
-func (w *world) checkWhole(t failer) {
+func (w *world) checkComplete(t failer) {
 	t.Helper()
 	for p, target := range w.targets() {
 		if len(target) != w.wanted() || len(slices.Compact(sorted(target))) != len(target) {
@@ -103,7 +103,7 @@ func TestPlanFollowsWeightsThroughAnyHistory(t *testing.T) {
 			w.change(t)
 			w.drawWeights(t)
 			w.plan()
-			w.checkWhole(t)
+			w.checkComplete(t)
 			replicas, primaries := w.load()
 			checkShares(t, "replicas", replicas, w.fair(len(w.Table)*w.wanted(), w.eligible(), w.limit))
 			if want := w.fair(len(w.Table), w.eligible(), w.limit); slices.Min(slices.Collect(maps.Values(want))) >= 4 {
@@ -114,9 +114,9 @@ func TestPlanFollowsWeightsThroughAnyHistory(t *testing.T) {
 	})
 }
 
-func TestEqualWeightsChangeNoPlan(t *testing.T) {
+func TestPlanIgnoresEqualWeights(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		w := anyWorld(t, 8, 40)
+		w := drawWorld(t, 8, 40)
 		w.drawZones(t, 4)
 		want, weight := partition.Plan(&w.Map), rapid.IntRange(1, partition.MaxWeight).Draw(t, "weight")
 		for i := range w.Peers {
@@ -149,26 +149,26 @@ func TestPlanWithZonesKeepsWeightsAndLimits(t *testing.T) {
 			w.drawWeights(t)
 			w.drawLimits(t)
 			w.plan()
-			if !w.hasRoom() {
+			if !w.hasCapacity() {
 				continue
 			}
-			w.checkWhole(t)
+			w.checkComplete(t)
 			w.checkStable(t)
 			replicas, _ := w.load()
 			even := w.fair(len(w.Table)*w.wanted(), w.eligible(), w.limit)
-			most := func(id partition.NodeID) int {
+			maxReplicas := func(id partition.NodeID) int {
 				return min(w.limit(id), max(int(2*even[id]+1e-5), int(math.Ceil(even[id]-1e-5))))
 			}
 			for zone := range w.zones(w.eligible()) {
 				nodes := slices.DeleteFunc(w.eligible(), func(id partition.NodeID) bool { p, _ := w.Peer(id); return p.Zone != zone })
 				quota, full := 0, true
 				for _, id := range nodes {
-					if replicas[id] > most(id) {
-						t.Fatalf("node %v has %d replicas, want at most %d", id, replicas[id], most(id))
+					if replicas[id] > maxReplicas(id) {
+						t.Fatalf("node %v has %d replicas, want at most %d", id, replicas[id], maxReplicas(id))
 					}
-					quota, full = quota+replicas[id], full && replicas[id] == most(id)
+					quota, full = quota+replicas[id], full && replicas[id] == maxReplicas(id)
 				}
-				checkShares(t, "replicas", replicas, w.fair(quota, nodes, most))
+				checkShares(t, "replicas", replicas, w.fair(quota, nodes, maxReplicas))
 				for p, target := range w.targets() {
 					in := w.zones(target)
 					if !full && slices.Max(slices.Collect(maps.Values(in))) > in[zone]+1 {
@@ -182,7 +182,7 @@ func TestPlanWithZonesKeepsWeightsAndLimits(t *testing.T) {
 }
 
 // Zones are chosen before nodes, so with zones the balance can take a few moves.
-func TestALowerReplicationFactorCopiesNextToNothing(t *testing.T) {
+func TestPlanForLowerReplicationFactorMovesAlmostNothing(t *testing.T) {
 	for _, zones := range [][]int{nil, {2, 2, 2}} {
 		w := newWorld(6, 1024, 5)
 		w.setZones(zones...)

@@ -104,13 +104,13 @@ func (w *world) wanted() int { return min(w.Settings.Replicas, len(w.eligible())
 func (w *world) checkBalance(t failer) {
 	t.Helper()
 	nodes, wanted := w.eligible(), w.wanted()
-	copies, primaries := map[partition.NodeID]int{}, map[partition.NodeID]int{}
+	replicas, primaries := map[partition.NodeID]int{}, map[partition.NodeID]int{}
 	for p, target := range w.targets() {
 		if len(target) != wanted {
 			t.Fatalf("partition %d: got target %v, want %d copies", p, target, wanted)
 		}
 		for i, id := range target {
-			copies[id]++
+			replicas[id]++
 			if slices.Contains(target[:i], id) {
 				t.Fatalf("partition %d: got target %v, want different nodes", p, target)
 			}
@@ -121,7 +121,7 @@ func (w *world) checkBalance(t failer) {
 		of    string
 		by    map[partition.NodeID]int
 		total int
-	}{{"copies", copies, len(w.Table) * wanted}, {"primaries", primaries, len(w.Table)}} {
+	}{{"copies", replicas, len(w.Table) * wanted}, {"primaries", primaries, len(w.Table)}} {
 		sum, floor := 0, count.total/len(nodes)
 		for _, id := range nodes {
 			n := count.by[id]
@@ -178,9 +178,9 @@ func (w *world) change(t *rapid.T) {
 	}
 }
 
-// anyWorld draws a small map with random targets and in-sync sets. In some of them low nodes are frequent.
+// drawWorld draws a small map with random targets and in-sync sets. In some of them low nodes are frequent.
 // Sizes are sampled, because numbers drawn from a range are mostly low.
-func anyWorld(t *rapid.T, maxNodes, maxPartitions int) *world {
+func drawWorld(t *rapid.T, maxNodes, maxPartitions int) *world {
 	upTo := func(n int, label string) int {
 		return rapid.SampledFrom(slices.Collect(count(n))).Draw(t, label)
 	}

@@ -69,8 +69,8 @@ func (p *planner) findZones(m *Map) {
 	}
 }
 
-// planCopies returns the nodes that will have copies, by partition.
-func (p *planner) planCopies() [][]int {
+// planReplicas returns the nodes that will have copies, by partition.
+func (p *planner) planReplicas() [][]int {
 	claims := p.zoneClaims()
 	quotas := p.quotas(claims)
 	if p.uneven {
@@ -83,10 +83,10 @@ func (p *planner) planCopies() [][]int {
 			if c == 0 || z != zones[c-1] {
 				p.addTo(z, i)
 			}
-			p.zones[z].copies[len(p.zones[z].copies)-1]++
+			p.zones[z].replicas[len(p.zones[z].replicas)-1]++
 		}
 	}
-	copies := make([][]int, len(p.table))
+	replicas := make([][]int, len(p.table))
 	for _, z := range p.zones[1:] {
 		for j, nodes := range z.plan(nil) {
 			for c, n := range nodes {
@@ -95,13 +95,13 @@ func (p *planner) planCopies() [][]int {
 			// The first copies take over first. Every other partition has the zones in reverse order. So if a
 			// zone is lost, all other zones take over its primaries.
 			if i := z.partitions[j]; i%2 == 0 {
-				copies[i] = append(copies[i], nodes...)
+				replicas[i] = append(replicas[i], nodes...)
 			} else {
-				copies[i] = append(nodes, copies[i]...)
+				replicas[i] = append(nodes, replicas[i]...)
 			}
 		}
 	}
-	return copies
+	return replicas
 }
 
 // addTo adds partition i to zone z, with no copies yet.
@@ -115,29 +115,29 @@ func (p *planner) addTo(z, i int) {
 		}
 		return members
 	}
-	first := unassigned
-	if p.zone[p.first[i]] == z {
-		first = p.member[p.first[i]]
+	preferred := unassigned
+	if p.zone[p.preferred[i]] == z {
+		preferred = p.member[p.preferred[i]]
 	}
 	p.zones[z].partitions = append(p.zones[z].partitions, i)
-	p.zones[z].add(0, within(p.target[i]), within(p.inSync[i]), first)
+	p.zones[z].add(0, within(p.target[i]), within(p.inSync[i]), preferred)
 }
 
 // planZones returns the zones of each partition's copies, ascending. A zone with two copies is there twice.
 func (p *planner) planZones(quotas []int) [][]int {
-	size := len(p.table)
+	partitions := len(p.table)
 	var everywhere []int // the zones of the copies that every partition has
 	for z, quota := range quotas {
-		everywhere = append(everywhere, slices.Repeat([]int{z}, quota/size)...)
+		everywhere = append(everywhere, slices.Repeat([]int{z}, quota/partitions)...)
 	}
-	if len(everywhere) == p.copies[0] {
-		return slices.Repeat([][]int{everywhere}, size)
+	if len(everywhere) == p.replicas[0] {
+		return slices.Repeat([][]int{everywhere}, partitions)
 	}
 
 	// The remaining copies are placed by the same flow as in step 3. Here each zone counts as one node.
 	others := placement{nodes: make([]NodeID, len(quotas)), share: make([]int, len(quotas))}
 	for z, quota := range quotas {
-		others.nodes[z], others.share[z] = NodeID(z), quota%size
+		others.nodes[z], others.share[z] = NodeID(z), quota%partitions
 	}
 	// more returns the zones in which these nodes have an extra copy: one more than every partition has
 	// there.
@@ -150,14 +150,14 @@ func (p *planner) planZones(quotas []int) [][]int {
 					same++
 				}
 			}
-			if same == quotas[p.zone[n]]/size+1 {
+			if same == quotas[p.zone[n]]/partitions+1 {
 				zones = append(zones, p.zone[n])
 			}
 		}
 		return zones
 	}
 	for i := range p.table {
-		others.add(p.copies[i]-len(everywhere), more(p.target[i]), more(p.inSync[i]), p.zone[p.first[i]])
+		others.add(p.replicas[i]-len(everywhere), more(p.target[i]), more(p.inSync[i]), p.zone[p.preferred[i]])
 	}
 	zones := others.plan(func(f *flow) { p.relieve(f, others.inSync, quotas) })
 	for i := range zones {
@@ -178,29 +178,29 @@ func (p *planner) relieve(f *flow, inSync [][]int, quotas []int) {
 		}
 	}
 	// move takes copies from each node that has more than its share in its zone, plus above.
-	move := func(above int, mayGive func(i, n int) bool, to [][]int) {
-		var giver int
-		hasGiver := func(i, z int) bool {
+	move := func(above int, isDonor func(i, n int) bool, to [][]int) {
+		var donor int
+		hasDonor := func(i, z int) bool {
 			at := slices.IndexFunc(p.target[i], func(n int) bool {
-				return p.zone[n] == z && load[n] > p.zones[z].shareOf(p.member[n], quotas[z])+above && mayGive(i, n)
+				return p.zone[n] == z && load[n] > p.zones[z].shareOf(p.member[n], quotas[z])+above && isDonor(i, n)
 			})
 			if at >= 0 {
-				giver = p.target[i][at]
+				donor = p.target[i][at]
 			}
 			return at >= 0
 		}
-		f.moveDirectly(hasGiver, func(i int) int {
+		f.moveDirectly(hasDonor, func(i int) int {
 			receiver := f.receiver(i, to[i])
 			if receiver != unassigned {
-				load[giver]--
+				load[donor]--
 			}
 			return receiver
 		})
 	}
-	for _, to := range [][][]int{inSync, f.open} {
+	for _, to := range [][][]int{inSync, f.allowed} {
 		for _, above := range []int{1, 0} { // some nodes may keep one more
-			for _, mayGive := range p.givers() {
-				move(above, mayGive, to)
+			for _, isDonor := range p.donorOrder() {
+				move(above, isDonor, to)
 			}
 		}
 	}
@@ -209,7 +209,7 @@ func (p *planner) relieve(f *flow, inSync [][]int, quotas []int) {
 // zoneClaims returns the claims by zone and member. Their limits are at most twice the share that the nodes
 // would have without zones.
 func (p *planner) zoneClaims() [][]claim {
-	level, claims := waterFill(len(p.table)*p.copies[0], p.claims[1:]), make([][]claim, len(p.zones))
+	level, claims := waterFill(len(p.table)*p.replicas[0], p.claims[1:]), make([][]claim, len(p.zones))
 	for z := 1; z < len(p.zones); z++ {
 		claims[z] = make([]claim, 1)
 		for _, n := range p.zones[z].members[1:] {
@@ -233,7 +233,7 @@ func (p *planner) zoneClaims() [][]claim {
 //
 // The copies that are left are too few for a whole last step. They go first to the zones that have them now.
 func (p *planner) quotas(claims [][]claim) []int {
-	size, total := len(p.table), len(p.table)*p.copies[0]
+	partitions, total := len(p.table), len(p.table)*p.replicas[0]
 	heaviest := slices.MaxFunc(p.claims, func(a, b claim) int { return a.weight - b.weight }).weight
 	levels, full := 1, make([]int, len(p.zones)) // after so many steps all nodes are at their limits
 	for z := 1; z < len(p.zones); z++ {
@@ -246,29 +246,29 @@ func (p *planner) quotas(claims [][]claim) []int {
 		for _, c := range claims[z] {
 			parts += min(level*int64(c.weight), int64(c.limit*heaviest))
 		}
-		return min(max(int(parts/int64(heaviest)), each*size), (each+1)*size, full[z])
+		return min(max(int(parts/int64(heaviest)), each*partitions), (each+1)*partitions, full[z])
 	}
-	left := func(step int) int {
-		left := total
+	remaining := func(step int) int {
+		remaining := total
 		for z := range p.zones {
-			left -= quota(z, step)
+			remaining -= quota(z, step)
 		}
-		return left
+		return remaining
 	}
-	step := sort.Search(p.copies[0]*levels, func(step int) bool { return left(step+1) < 0 })
+	step := sort.Search(p.replicas[0]*levels, func(step int) bool { return remaining(step+1) < 0 })
 
-	now, all := make([]int, len(p.zones)), make([]int, len(p.zones))
+	current, all := make([]int, len(p.zones)), make([]int, len(p.zones))
 	for _, nodes := range p.target {
 		for _, n := range nodes {
-			now[p.zone[n]]++
+			current[p.zone[n]]++
 		}
 	}
 	quotas := make([]int, len(p.zones))
 	for z := range quotas {
 		quotas[z], all[z] = quota(z, step), quota(z, step+1)
 	}
-	rest := left(step)
-	for _, limit := range [][]int{now, all} {
+	rest := remaining(step)
+	for _, limit := range [][]int{current, all} {
 		for z := range quotas {
 			more := max(0, min(rest, limit[z]-quotas[z], all[z]-quotas[z]))
 			quotas[z] += more

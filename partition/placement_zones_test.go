@@ -23,8 +23,8 @@ func (w *world) setZones(sizes ...int) {
 }
 
 // drawZones puts each peer into any of at most so many zones.
-func (w *world) drawZones(t *rapid.T, most int) {
-	all := slices.Collect(count(most))
+func (w *world) drawZones(t *rapid.T, maxZones int) {
+	all := slices.Collect(count(maxZones))
 	all = all[:rapid.SampledFrom(all).Draw(t, "zones")]
 	for i := range w.Peers {
 		w.Peers[i].Zone = fmt.Sprint(rapid.SampledFrom(all).Draw(t, "zone"))
@@ -53,26 +53,26 @@ func (w *world) crowding(targets ...[]partition.NodeID) int {
 	return pairs
 }
 
-// mostCopies returns how many copies a node may have: twice its even share.
-func (w *world) mostCopies() int {
+// maxReplicas returns how many copies a node may have: twice its even share.
+func (w *world) maxReplicas() int {
 	nodes, total := len(w.eligible()), len(w.Table)*w.wanted()
 	return min(len(w.Table), max(2*total/nodes, (total+nodes-1)/nodes))
 }
 
-// leastCrowding returns the lowest crowding that any table can have. It gives out one copy after the other,
+// minCrowding returns the lowest crowding that any table can have. It gives out one copy after the other,
 // to the zone where it makes the fewest pairs.
-func (w *world) leastCrowding() int {
-	zones, copies, pairs := w.zones(w.eligible()), map[string]int{}, 0
+func (w *world) minCrowding() int {
+	zones, replicas, pairs := w.zones(w.eligible()), map[string]int{}, 0
 	names := slices.Sorted(maps.Keys(zones))
 	for range len(w.Table) * w.wanted() {
 		best := ""
 		for _, z := range names {
-			if copies[z] < zones[z]*w.mostCopies() && (best == "" || copies[z]/len(w.Table) < copies[best]/len(w.Table)) {
+			if replicas[z] < zones[z]*w.maxReplicas() && (best == "" || replicas[z]/len(w.Table) < replicas[best]/len(w.Table)) {
 				best = z
 			}
 		}
-		pairs += copies[best] / len(w.Table)
-		copies[best]++
+		pairs += replicas[best] / len(w.Table)
+		replicas[best]++
 	}
 	return pairs
 }
@@ -81,29 +81,29 @@ func (w *world) leastCrowding() int {
 // zone.
 func (w *world) checkZones(t failer) {
 	t.Helper()
-	copies, primaries := map[partition.NodeID]int{}, map[partition.NodeID]int{}
+	replicas, primaries := map[partition.NodeID]int{}, map[partition.NodeID]int{}
 	for p, target := range w.targets() {
 		if len(target) != w.wanted() || len(slices.Compact(sorted(target))) != len(target) {
 			t.Fatalf("partition %d: got target %v, want %d different nodes", p, target, w.wanted())
 		}
 		for _, id := range target {
-			copies[id]++
+			replicas[id]++
 		}
 		primaries[target[0]]++
 	}
-	if got, want := w.crowding(w.targets()...), w.leastCrowding(); got != want {
+	if got, want := w.crowding(w.targets()...), w.minCrowding(); got != want {
 		t.Fatalf("%d pairs of copies share a zone, want %d", got, want)
 	}
 	lowest, highest := map[string]int{}, map[string]int{}
 	for _, id := range w.eligible() {
 		p, _ := w.Peer(id)
-		if copies[id] > w.mostCopies() {
-			t.Fatalf("node %v has %d copies, want at most twice its even share, %d", id, copies[id], w.mostCopies())
+		if replicas[id] > w.maxReplicas() {
+			t.Fatalf("node %v has %d copies, want at most twice its even share, %d", id, replicas[id], w.maxReplicas())
 		}
-		if low, known := lowest[p.Zone]; !known || copies[id] < low {
-			lowest[p.Zone] = copies[id]
+		if low, known := lowest[p.Zone]; !known || replicas[id] < low {
+			lowest[p.Zone] = replicas[id]
 		}
-		highest[p.Zone] = max(highest[p.Zone], copies[id])
+		highest[p.Zone] = max(highest[p.Zone], replicas[id])
 		if highest[p.Zone] > lowest[p.Zone]+1 {
 			t.Fatalf("zone %s has nodes with %d and %d copies, want equally many", p.Zone, lowest[p.Zone], highest[p.Zone])
 		}
@@ -116,10 +116,10 @@ func (w *world) checkZones(t failer) {
 
 // Small tables are compared with all possible ones. No other table has copies in more zones. Of these tables,
 // none has a more even number of copies on the nodes. Of these, hardly any moves fewer copies.
-func TestPlanSpreadsOverZonesAsNoOtherTable(t *testing.T) {
-	const pair, square, move = 1_000_000, 1000, 1 // prices
+func TestPlanSpreadsOverZonesOptimally(t *testing.T) {
+	const pair, square, move = 1_000_000, 1000, 1 // costs
 	rapid.Check(t, func(t *rapid.T) {
-		w := anyWorld(t, 6, 4)
+		w := drawWorld(t, 6, 4)
 		w.drawZones(t, 4)
 		before := w.targets()
 		w.plan()
@@ -131,7 +131,7 @@ func TestPlanSpreadsOverZonesAsNoOtherTable(t *testing.T) {
 				for _, n := range c.nodes {
 					ids = append(ids, nodes[n])
 				}
-				choices[i].price = c.price*move + w.crowding(ids)*pair
+				choices[i].cost = c.cost*move + w.crowding(ids)*pair
 			}
 		}
 		squares := func(at counts) int {
@@ -146,8 +146,8 @@ func TestPlanSpreadsOverZonesAsNoOtherTable(t *testing.T) {
 			at[slices.Index(nodes, id)]++
 		}
 		got := w.crowding(after...)*pair + squares(at) + moved(before, after)*move
-		if want := cheapest(rows, w.mostCopies(), squares); got < want || got > want+2*move {
-			t.Fatalf("a plan with the price %d, want %d\npeers  %v\nbefore %v\nafter  %v", got, want, w.Peers, before, after)
+		if want := cheapest(rows, w.maxReplicas(), squares); got < want || got > want+2*move {
+			t.Fatalf("a plan with the cost %d, want %d\npeers  %v\nbefore %v\nafter  %v", got, want, w.Peers, before, after)
 		}
 		got = handovers(w.Table, before, after)
 		if want := fewestHandovers(nodes, w.Table, before, after); want >= 0 && got != want {
@@ -271,7 +271,7 @@ func TestPlanMovesOnlyToTheJoinerOfAZone(t *testing.T) {
 
 // One node is alone in its zone. It gets twice its even share, and other zones have the rest. The example in
 // zones.go has these numbers.
-func TestPlanLetsASmallZoneGiveWay(t *testing.T) {
+func TestPlanCapsQuotaOfSmallZone(t *testing.T) {
 	w := newWorld(10, 900, 3)
 	w.setZones(5, 4, 1)
 	w.plan()
@@ -289,7 +289,7 @@ func TestPlanLetsASmallZoneGiveWay(t *testing.T) {
 }
 
 // If a zone is lost, all others take over its primaries. The first copies of a target do this.
-func TestPlanSpreadsTheTakeOverOfAZone(t *testing.T) {
+func TestPlanSpreadsFailoverOfZone(t *testing.T) {
 	w := newWorld(9, 1024, 3)
 	w.setZones(3, 3, 3)
 	w.plan()

@@ -37,9 +37,9 @@ func positionOf(t *rapid.T, log []partition.EntryID, trimmed int) partition.Posi
 	return p
 }
 
-// TestCommonIsTheLastSharedEntry uses two logs that are equal up to some entry. It compares the result with a
+// TestPositionCommonIsLastSharedEntry uses two logs that are equal up to some entry. It compares the result with a
 // search through all entries.
-func TestCommonIsTheLastSharedEntry(t *testing.T) {
+func TestPositionCommonIsLastSharedEntry(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		shared := history(t, "shared", nil, 1)
 		// Two primaries never have the same term, so the terms after the fork differ.
@@ -62,7 +62,7 @@ func TestCommonIsTheLastSharedEntry(t *testing.T) {
 	})
 }
 
-func TestIDAtAnyPlaceOfALogThatWasCut(t *testing.T) {
+func TestPositionIDAtAfterTruncation(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		log := history(t, "log", nil, 1)
 		trimmed := rapid.IntRange(0, len(log)).Draw(t, "trimmed")
@@ -90,7 +90,7 @@ func TestIDAtAnyPlaceOfALogThatWasCut(t *testing.T) {
 }
 
 // Positions share Terms. So extending one must not change another.
-func TestExtendLeavesCopiesOfAPositionAlone(t *testing.T) {
+func TestPositionExtendDoesNotAliasTerms(t *testing.T) {
 	p := partition.Position{LogStart: 1}
 	p.Extend(&partition.LogRecord{ID: partition.EntryID{Term: 1, Seq: 1}, Stamp: 5})
 	q, r := p, p
@@ -109,9 +109,9 @@ func TestExtendLeavesCopiesOfAPositionAlone(t *testing.T) {
 	}
 }
 
-// TestLacksTellsWhatWasNeverInALog uses two logs with the same beginning. It asks one log for the entries of
+// TestPositionLacksDetectsDivergedEntries uses two logs with the same beginning. It asks one log for the entries of
 // the other one.
-func TestLacksTellsWhatWasNeverInALog(t *testing.T) {
+func TestPositionLacksDetectsDivergedEntries(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		shared := history(t, "shared", nil, 1)
 		log, other := history(t, "log", shared, 100), history(t, "other", shared, 200)

@@ -39,8 +39,8 @@ type Result struct {
 }
 
 // LeaveOut removes the value if it has more than most bytes.
-func (r *Result) LeaveOut(most int) error {
-	if len(r.Record.Value) <= most {
+func (r *Result) LeaveOut(maxBytes int) error {
+	if len(r.Record.Value) <= maxBytes {
 		return nil
 	}
 	r.Record.LeftOut = len(r.Record.Value)

@@ -6,7 +6,7 @@ import (
 	"pipelinedht/partition"
 )
 
-func TestAListingGoesOnRightBehindAFolder(t *testing.T) {
+func TestListingResumesAfterCommonPrefix(t *testing.T) {
 	for folder, want := range map[string]string{"a/": "a0", "a\xff": "b", "a\x80": "a\x81", "a\uFFFD": "a\xef\xbf\xbe", "\xff": ""} {
 		l := partition.Listing{Delimiter: []byte(folder[len(folder)-1:])}
 		if from, ok := l.Start([]byte(folder)); string(from) != want || ok != (want != "") {

@@ -20,10 +20,10 @@ type Time uint64
 // same entry, so none is left behind. It stays far below half a second, so that a TTL in whole seconds never
 // reads back longer than it was set.
 func (t Time) After(d time.Duration) Time {
-	end := uint64(t) + uint64((d+time.Microsecond-1)/time.Microsecond)
+	expiry := uint64(t) + uint64((d+time.Microsecond-1)/time.Microsecond)
 	step := uint64(1) << min(max(0, bits.Len64(uint64(d/time.Microsecond))-11), 17)
-	return Time((end + step - 1) / step * step)
+	return Time((expiry + step - 1) / step * step)
 }
 
 // Until returns the time from t to end. It is 0 or less if end has passed.
-func (t Time) Until(end Time) time.Duration { return time.Duration(end-t) * time.Microsecond }
+func (t Time) Until(expiry Time) time.Duration { return time.Duration(expiry-t) * time.Microsecond }

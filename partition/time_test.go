@@ -10,7 +10,7 @@ import (
 )
 
 // Clients see a TTL rounded to the nearest second, so an expiry must be late by much less than half a second.
-func TestAnExpiryIsNeverEarlyAndBarelyLate(t *testing.T) {
+func TestExpiryIsNeverEarlyAndBarelyLate(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		now := partition.Time(rapid.Uint64Range(1, 1<<52).Draw(t, "now"))
 		ttl := time.Duration(rapid.Int64Range(int64(time.Millisecond), int64(100*365*24*time.Hour)).Draw(t, "ttl"))

@@ -31,7 +31,7 @@ const (
 	MaxFields      = MaxMediaType + fieldHeaderLen + 1 // bytes that a value has more than its content
 )
 
-var errNoContent = errors.New("the fields at the end of a value cannot be read")
+var errMalformedValue = errors.New("the fields at the end of a value cannot be read")
 
 // Value returns the content as the table keeps it. It appends to c.Bytes.
 func (c Content) Value() []byte {
@@ -47,22 +47,22 @@ func (c Content) Value() []byte {
 func ContentOf(value []byte) (Content, error) {
 	end := len(value) - 1
 	if end < 0 {
-		return Content{}, errNoContent
+		return Content{}, errMalformedValue
 	}
 	var c Content
 	for range value[end] {
 		header := end - fieldHeaderLen
 		if header < 0 {
-			return Content{}, errNoContent
+			return Content{}, errMalformedValue
 		}
-		begin := header - int(binary.BigEndian.Uint16(value[header:]))
-		if begin < 0 {
-			return Content{}, errNoContent
+		start := header - int(binary.BigEndian.Uint16(value[header:]))
+		if start < 0 {
+			return Content{}, errMalformedValue
 		}
 		if value[header+2] == mediaTypeField {
-			c.MediaType = string(value[begin:header])
+			c.MediaType = string(value[start:header])
 		}
-		end = begin
+		end = start
 	}
 	c.Bytes = value[:end:end]
 	return c, nil

@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-func TestContentComesBackWithoutTheFieldsOfALaterRelease(t *testing.T) {
+func TestContentIgnoresUnknownFields(t *testing.T) {
 	for _, mediaType := range []string{"", "text/plain"} {
 		value := Content{Bytes: []byte("hello"), MediaType: mediaType}.Value()
 		fields := value[len(value)-1]
