@@ -1,5 +1,5 @@
-// Package merge makes one page of keys from several lists. It is used twice. A primary merges its partitions,
-// and the node that the client asked merges the answers of the primaries.
+// Package merge is a k-way merge of sorted key streams into one page of a listing. It runs at two levels: a
+// primary merges its partitions, and the node that serves the client merges the responses of the primaries.
 //
 // This package is implementation: it is not offered to other programs, and any release may change it.
 //
@@ -13,15 +13,14 @@ import (
 	"pipelinedht/partition"
 )
 
-// Page returns one page of several streams, in byte order. All of them begin at of.After.
+// Page merges streams into one page, in byte order. All streams must start at listing.After.
 //
-// Each stream has read everything up to some key. Page always takes the least key of all streams. If a stream
-// has no key left, refill must read more into it before a greater key is taken. If refill returns an error,
-// or is nil, the page ends there. So a page is complete up to its end, and the next page continues from there
-// in all partitions.
+// When a stream runs out of buffered items, no key beyond its After can be emitted until refill has read more
+// into it. If refill fails or is nil, the page ends there. So a page has no gaps, and a single key, Page.Next,
+// is the cursor for all partitions.
 //
-// readValue reads a value that was left out. False: the key was deleted meanwhile. If it is nil, the value
-// stays left out.
+// readValue, if not nil, fetches a value that a stream left out. It returns false if the key has been deleted
+// since, and the item is then dropped.
 func Page(
 	listing *partition.Listing, streams []*Stream, refill func(*Stream) error, readValue func(*partition.Listed) (found bool),
 ) partition.Page {
@@ -29,27 +28,27 @@ func Page(
 	return m.page()
 }
 
-// merger is a heap of streams. The least position comes first.
+// merger is a min-heap of streams, ordered by position.
 type merger struct {
 	listing    *partition.Listing
 	streams    []*Stream
-	skipPrefix []byte // the last common prefix. Other keys that begin with it are left out
+	skipPrefix []byte // the last common prefix emitted; further keys under it are skipped
 	refill     func(*Stream) error
 	readValue  func(*partition.Listed) (found bool)
 }
 
-// Stream is one part of a listing: a partition, or the whole answer of a primary.
+// Stream is one sorted input of a merge: a partition, or a primary's whole response.
 type Stream struct {
-	Items []partition.Listed // read, and not taken yet
-	After []byte             // everything up to here was read
+	Items []partition.Listed // read, but not yet merged
+	After []byte             // the source has been read up to this key
 	Done  bool               // nothing follows Items
 
-	// For a partition at its primary:
+	// Only for a partition at its primary:
 	Partition partition.ID
-	Ahead     int // how many keys are read next
+	Ahead     int // how many keys the next refill reads
 }
 
-// position is the key before which nothing is left to take from the stream.
+// position is a lower bound on the keys that the stream can still yield.
 func (s *Stream) position() []byte {
 	if len(s.Items) > 0 {
 		return s.Items[0].Key
@@ -61,7 +60,7 @@ func (m *merger) Len() int      { return len(m.streams) }
 func (m *merger) Swap(i, j int) { m.streams[i], m.streams[j] = m.streams[j], m.streams[i] }
 func (m *merger) Push(s any)    { m.streams = append(m.streams, s.(*Stream)) }
 
-// Less puts a stream that must be read on before an equal key.
+// Less breaks ties in favor of a stream that needs a refill.
 func (m *merger) Less(i, j int) bool {
 	a, b := m.streams[i], m.streams[j]
 	order := bytes.Compare(a.position(), b.position())
@@ -75,14 +74,13 @@ func (m *merger) Pop() any {
 }
 
 const (
-	// ItemBytes is about what an item takes in memory besides key and value.
+	// ItemBytes is the approximate memory overhead of an item, beyond its key and value.
 	ItemBytes = 96
-	// leftOutBytes is the size that counts for a value that is left out. Such a value must be read later, so
-	// a page has only a few of them.
+	// leftOutBytes is charged for a value that is left out. Each such value costs another read later, so a page
+	// should have only a few.
 	leftOutBytes = 256 << 10
 )
 
-// page returns the next page. All streams are at of.After.
 func (m *merger) page() (page partition.Page) {
 	heap.Init(m)
 	if common := m.listing.CommonPrefix(m.listing.After); len(common) == len(m.listing.After) {
@@ -114,7 +112,7 @@ func (m *merger) page() (page partition.Page) {
 	}
 }
 
-// next takes the least item. False: the first stream must be read on first, or no stream is left.
+// next pops the smallest item. It returns false if the first stream needs a refill, or no stream is left.
 func (m *merger) next() (item partition.Listed, ok bool) {
 	for len(m.streams) > 0 {
 		s := m.streams[0]
@@ -138,8 +136,8 @@ func (m *merger) next() (item partition.Listed, ok bool) {
 	return item, false
 }
 
-// skipCommonPrefix drops the first items of a stream if they begin with m.passed, and reports whether there were any.
-// If nothing else is left in the stream, it is read on after all keys that begin with m.passed.
+// skipCommonPrefix drops a stream's leading items under m.skipPrefix, and reports whether there were any. If that
+// empties the stream, it sets After to the prefix, so that the next refill seeks past all keys under it.
 func (m *merger) skipCommonPrefix(s *Stream) (dropped bool) {
 	if m.skipPrefix == nil {
 		return false

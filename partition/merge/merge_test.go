@@ -13,14 +13,14 @@ import (
 	"pipelinedht/partition"
 )
 
-// model are the keys of a model's partitions, sorted.
+// model holds the sorted keys of each partition.
 type model [][]string
 
-// read is what a primary does with one partition.
-func (k model) read(l *partition.Listing, s *Stream) {
+// read refills a stream from its partition, as a primary does.
+func (m model) read(l *partition.Listing, s *Stream) {
 	from, ok := l.Start(s.After)
 	s.Items, s.Done = nil, true
-	for _, key := range k[s.Partition] {
+	for _, key := range m[s.Partition] {
 		if !ok || key < string(from) || !strings.HasPrefix(key, string(l.Prefix)) {
 			continue
 		}
@@ -33,29 +33,29 @@ func (k model) read(l *partition.Listing, s *Stream) {
 	}
 }
 
-// scan is the answer of a primary. It ends the page after it has read on so many times.
-func (k model) scan(l *partition.Listing, ahead, maxRefills int) *Stream {
+// scan returns a primary's response. The page ends early after maxRefills refills.
+func (m model) scan(l *partition.Listing, ahead, maxRefills int) *Stream {
 	var streams []*Stream
 	refill := func(s *Stream) error {
 		if maxRefills--; maxRefills < 0 {
-			return errors.New("it has read enough")
+			return errors.New("too many refills")
 		}
-		k.read(l, s)
+		m.read(l, s)
 		return nil
 	}
 	for _, p := range l.Partitions {
 		s := &Stream{Partition: p, After: l.After, Ahead: ahead}
-		k.read(l, s)
+		m.read(l, s)
 		streams = append(streams, s)
 	}
 	page := Page(l, streams, refill, nil)
 	return &Stream{Items: page.Items, After: page.Next, Done: page.Next == nil}
 }
 
-// list returns what a listing should have.
-func (k model) list(l partition.Listing) []string {
+// list returns the expected result of a whole listing.
+func (m model) list(l partition.Listing) []string {
 	found := make(map[string]bool)
-	for _, part := range k {
+	for _, part := range m {
 		for _, key := range part {
 			after := string(l.After)
 			common := string(l.CommonPrefix([]byte(key)))
@@ -104,7 +104,7 @@ func TestPagesCoverWholeListing(t *testing.T) {
 						part.Partitions = append(part.Partitions, partition.ID(p))
 					}
 				}
-				responses = append(responses, keys.scan(&part, rapid.IntRange(1, 4).Draw(t, "ahead"), rapid.IntRange(0, 9).Draw(t, "readings")))
+				responses = append(responses, keys.scan(&part, rapid.IntRange(1, 4).Draw(t, "ahead"), rapid.IntRange(0, 9).Draw(t, "refills")))
 			}
 			page := Page(&l, responses, nil, nil)
 			if l.Limit > 0 && len(page.Items) > l.Limit {
@@ -130,7 +130,7 @@ func TestPagesCoverWholeListing(t *testing.T) {
 	})
 }
 
-// If a stream cannot be read on, the page ends where this stream ends, although others have more.
+// The page ends where the failed stream ends, even though other streams have more keys.
 func TestPageEndsAtFailedRefill(t *testing.T) {
 	items := func(keys ...string) (items []partition.Listed) {
 		for _, key := range keys {

@@ -11,13 +11,13 @@ import (
 	"pipelinedht/partition/wire"
 )
 
-// jitterPerWaiter is the time by which the pause before a new primary is asked grows with each client that waits
-// on this node. Example: 10,000 waiting clients ask the new primary within half a second. If all asked at the
-// same time, its beacons would be late.
+// jitterPerWaiter spreads the retries of long polls after a failover. The window grows by this much with each
+// waiter on this node, so 10,000 waiters reach the new primary over half a second. Arriving at once, they would
+// delay its heartbeats.
 const jitterPerWaiter = 50 * time.Microsecond
 
-// Await returns nil once a key is in the state that w describes, or was a moment ago, whichever node is its
-// primary. Errors: the error of ctx; partition.ErrUnavailable if no node can serve the key now.
+// Await blocks until the key is, or just was, in the state that w describes. It follows the key from primary to
+// primary. It fails with the error of ctx, or with partition.ErrUnavailable if no node can serve the key now.
 func (r *Router) Await(ctx context.Context, w *partition.Wait) error {
 	defer r.awaiters.Add(-1)
 	r.awaiters.Add(1)
@@ -37,7 +37,7 @@ func (r *Router) Await(ctx context.Context, w *partition.Wait) error {
 			return err
 		}
 		if time.Since(start) > maxBackoff && !errors.Is(err, wire.ErrNotSent) {
-			retry = r.newRetrier(ctx) // it has waited at the primary, so this attempt has not failed
+			retry = r.newRetrier(ctx) // the time spent waiting at the primary does not count towards the timeout
 		}
 		if !retry.shouldRetry(routes, p, err) {
 			return retry.finalError(partition.ErrUnavailable)

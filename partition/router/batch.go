@@ -9,9 +9,8 @@ import (
 	"pipelinedht/partition/rpc"
 )
 
-// Batch carries out operations on different keys, all at the same time, and returns when each has its answer.
-// The answers are the same as from Get or Write, but large values are left out. No answer keeps memory of the
-// store.
+// Batch executes operations on distinct keys concurrently, and returns when all are done. Each gets the result
+// that Get or Write would give, except that large values are left out. No result pins the store's memory.
 func (r *Router) Batch(ctx context.Context, requests []*partition.Request) {
 	retry := r.newRetrier(ctx)
 	routes, err := retry.routes()
@@ -43,7 +42,7 @@ func (r *Router) Batch(ctx context.Context, requests []*partition.Request) {
 	wg.Wait()
 }
 
-// executeOne carries out one operation of a batch by itself.
+// executeOne executes one operation of a batch with an RPC of its own.
 func (r *Router) executeOne(retry retrier, req *partition.Request, budget *rpc.Space) {
 	if !req.Read {
 		req.Outcome, _, req.Err = r.write(&retry, req.Op)
@@ -53,8 +52,7 @@ func (r *Router) executeOne(retry retrier, req *partition.Request, budget *rpc.S
 	budget.Keep(&req.Result)
 }
 
-// attemptBatch makes one attempt at operations that have the same primary. Each operation that fails is
-// then tried again alone.
+// attemptBatch sends operations that share a primary in one RPC. Those that fail are retried one by one.
 func (r *Router) attemptBatch(retry retrier, routes *Routes, requests []*partition.Request, budget *rpc.Space) {
 	for _, req := range requests {
 		if !req.Read {
@@ -83,7 +81,8 @@ func (r *Router) attemptBatch(retry retrier, routes *Routes, requests []*partiti
 	retries.Wait()
 }
 
-// retryOne tries an operation again alone after an attempt that failed. t knows when the operation began.
+// retryOne retries an operation whose attempt in a batch failed with req.Err. retry is a copy of the batch's
+// retrier, so the batch's deadline still applies.
 func (r *Router) retryOne(retry retrier, routes *Routes, req *partition.Request, budget *rpc.Space) {
 	p, err := routes.Of(req.Op.Key), req.Err
 	if req.Read {

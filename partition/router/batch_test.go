@@ -7,18 +7,18 @@ import (
 	"pipelinedht/partition"
 )
 
-// The first attempt travels with the batch and the others alone. They must know what the first one may have done.
+// The first attempt travels in the batch, the retries alone. They must remember that it may have been executed.
 func TestBatchWriteStaysAmbiguousAfterLostResponse(t *testing.T) {
 	for _, c := range []struct {
 		name     string
 		replies  []reply
 		want     error
-		attempts int // of the second sending
+		attempts int // Op.Attempt of the first retry
 	}{
-		{"lost, then answered", []reply{lost, done}, nil, 2},
-		{"lost, then refused to the end", []reply{lost, unavailable}, partition.ErrUnknown, 2},
+		{"lost, then success", []reply{lost, done}, nil, 2},
+		{"lost, then refused until the timeout", []reply{lost, unavailable}, partition.ErrUnknown, 2},
 		{"lost, then an old ID", []reply{lost, oldID, done}, partition.ErrUnknown, 2},
-		{"not sent, then refused to the end", []reply{notSent, unavailable}, partition.ErrUnavailable, 1},
+		{"not sent, then refused until the timeout", []reply{notSent, unavailable}, partition.ErrUnavailable, 1},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -31,9 +31,9 @@ func TestBatchWriteStaysAmbiguousAfterLostResponse(t *testing.T) {
 				if c.want == nil && (req.Err != nil || req.Outcome.Stamp != 9) {
 					t.Errorf("got %+v, %v, want the outcome", req.Outcome, req.Err)
 				}
-				// q.Op is the operation as it was in the batch.
-				if retries := net.sent[1].op; retries.ID != req.Op.ID || retries.Attempt != c.attempts {
-					t.Errorf("repeated as attempt %d of %v, want attempt %d of %v", retries.Attempt, retries.ID, c.attempts, req.Op.ID)
+				// req.Op is the operation as it was sent in the batch.
+				if second := net.sent[1].op; second.ID != req.Op.ID || second.Attempt != c.attempts {
+					t.Errorf("retried as attempt %d of %v, want attempt %d of %v", second.Attempt, second.ID, c.attempts, req.Op.ID)
 				}
 			})
 		})

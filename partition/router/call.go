@@ -12,31 +12,32 @@ import (
 	"pipelinedht/partition/wire"
 )
 
-// handoverGraceTicks is the number of ticks for which a call may still wait for a node that has handed the
-// partition over, or in a partition that is unserved. A running node answers within that time. A node that
-// was replaced because it failed does not answer at all.
+// handoverGraceTicks is how long a call may keep waiting after its node has handed the partition over, or the
+// partition has become unserved. A running node responds within that time. A node that has left the in-sync set
+// gets no grace: it has probably failed, and will never respond.
 const handoverGraceTicks = 3
 
-// callSet are the open requests to primaries on other nodes.
+// callSet tracks calls in flight, so that they can be cancelled when their primary changes.
 type callSet struct {
 	mu   sync.Mutex
 	open map[*inflightCall]struct{}
 }
 
-// inflightCall is an open request to a primary on another node.
+// inflightCall is an RPC to a remote primary that has not returned yet.
 type inflightCall struct {
 	partition  partition.ID
 	term       partition.Term
 	to         partition.NodeID
 	cancel     context.CancelFunc
-	start      time.Time // when the operation began
-	staleTicks int       // ticks since the map has another term, or the partition is unserved
+	start      time.Time // of the operation, not of this attempt
+	staleTicks int       // ticks since the term changed or the partition became unserved
 }
 
-// call makes one attempt at a request. If this node is the partition's primary, it answers. Otherwise ask
-// sends the request there and waits for the answer. Its callers repeat it, each by its own rules. The attempt
-// ends early when the map shows another primary. Errors: wire.ErrNotSent, surely nothing happened; the errors
-// that nodes send each other; any other error, anything may have happened.
+// call makes one attempt at req, locally if this node is the primary of p and over the network otherwise. A remote
+// attempt is cancelled when the map shows a new primary. Retrying is up to the caller.
+//
+// After wire.ErrNotSent, the request was certainly not executed. An error from the primary keeps its kind. After
+// any other error, the request may have been executed.
 func (r *Router) call(caller rpc.Caller, routes *Routes, p partition.ID, req rpc.Call) error {
 	row := &routes.Table[p]
 	if row.Primary == r.cfg.Self {
@@ -44,8 +45,8 @@ func (r *Router) call(caller rpc.Caller, routes *Routes, p partition.ID, req rpc
 	}
 	c := &inflightCall{partition: p, term: row.Term, to: row.Primary, start: caller.Begun}
 	switch req.(type) {
-	case *rpc.Poll: // about many partitions, so its feed decides when it ends
-	case *rpc.Await: // it may take hours
+	case *rpc.Poll: // spans many partitions, so its changefeed decides when to cancel it
+	case *rpc.Await: // may take hours, so it has no timeout
 		caller.Client, c.cancel = context.WithCancel(caller.Client)
 		r.longPolls.add(c)
 		defer r.longPolls.finish(c)
@@ -68,7 +69,7 @@ func (r *Router) call(caller rpc.Caller, routes *Routes, p partition.ID, req rpc
 	return err
 }
 
-// send sends a question to another node and returns the reply.
+// send sends a request to another node and returns the encoded response.
 func (r *Router) send(ctx context.Context, to partition.NodeID, req rpc.Call) ([]byte, error) {
 	head, rest := rpc.EncodeRequest(req)
 	if lane, longPoll := req.Lane(); !longPoll {
@@ -77,13 +78,13 @@ func (r *Router) send(ctx context.Context, to partition.NodeID, req rpc.Call) ([
 	return r.cfg.Net.Wait(ctx, to, append(head, rest...))
 }
 
-// pooledResponse is the reply that contains a value. Close gives its memory back.
+// pooledResponse owns the buffer that a large value aliases. Close returns the buffer to the pool.
 type pooledResponse struct{ buf []byte }
 
 // Close implements io.Closer.
-func (l *pooledResponse) Close() error {
-	wire.Release(l.buf)
-	l.buf = nil
+func (p *pooledResponse) Close() error {
+	wire.Release(p.buf)
+	p.buf = nil
 	return nil
 }
 
@@ -96,7 +97,7 @@ func (cs *callSet) add(c *inflightCall) {
 	cs.open[c] = struct{}{}
 }
 
-// finish ends a call and forgets it.
+// finish releases the call's context and removes it from the set.
 func (cs *callSet) finish(c *inflightCall) {
 	c.cancel()
 	cs.mu.Lock()
@@ -104,7 +105,7 @@ func (cs *callSet) finish(c *inflightCall) {
 	delete(cs.open, c)
 }
 
-// cancelStale ends the calls in partitions that have another term in m.
+// cancelStale cancels the calls whose partition has a different term in m.
 func (cs *callSet) cancelStale(m *partition.Map) {
 	cs.mu.Lock()
 	defer cs.mu.Unlock()
@@ -115,8 +116,8 @@ func (cs *callSet) cancelStale(m *partition.Map) {
 	}
 }
 
-// Tick ends calls to nodes that are not the primary any more, so that their operations continue at the new
-// primary. It also ends calls in partitions that are unserved. It is called every 100 ms.
+// Tick cancels calls to former primaries, so that their operations are retried at the new ones, and calls in
+// unserved partitions. It is called every 100 ms.
 func (r *Router) Tick() {
 	routes := r.routes.Load()
 	r.inflight.mu.Lock()

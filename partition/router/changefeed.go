@@ -14,32 +14,31 @@ import (
 	"pipelinedht/partition/rpc"
 )
 
-// A feed tells a client of the changes of the whole cluster. The node that the client is connected to polls
-// all primaries (rpc.Poll), each about its partitions, and passes on what they answer:
+// A changefeed streams the changes of the whole cluster to one client; users know it as a watch. The node that the
+// client is connected to polls every primary for its partitions (rpc.Poll) and forwards the responses:
 //
-//	client <── feed ──> poll to node 1   "partitions 0, 3, 6, ... after the entries 7/300, 7/12, ..."
-//	                └─> poll to node 2   "partitions 1, 4, 7, ... "
+//	client <── changefeed ──> poll to node 1   "partitions 0, 3, 6, ... after the entries 7/300, 7/12, ..."
+//	                      └─> poll to node 2   "partitions 1, 4, 7, ... "
 //
-// The node keeps only the feed's position in each log. So a client that reads slowly takes no memory, because
-// a primary is polled again only when its last answer is on the way to the client.
+// The node keeps only a cursor into each log. A primary is polled again only once its last response is on its way
+// to the client, so a slow client causes backpressure and not buffering.
 //
-// A client that connects again, to any node, cannot send a thousand positions. It sends one stamp that an
-// earlier feed has sent: the client has all changes up to this stamp. That is also a promise about later
-// writes. No partition may give such a stamp any more, whichever node becomes its primary, and however far
-// behind that node's clock is. So these stamps are closed in the map, which every later primary has
-// (fsm.Raft.CloseStamp). Each primary finds the position in its log from which all stamps are higher.
+// A client that reconnects, to any node, cannot send a thousand cursors. It sends a single timestamp instead, the
+// checkpoint up to which it has all changes. That works only if no partition ever again assigns a timestamp at or
+// below it, whichever node becomes its primary and however far that node's clock lags. So a checkpoint is always a
+// closed timestamp, recorded in the partition map, which every later primary has (fsm.Raft.CloseStamp). To resume,
+// each primary finds the position in its log after which all timestamps are higher.
 
-// changefeedBufferBytes is about how much memory the answers that wait for the client may take, for all primaries
-// together.
+// changefeedBufferBytes roughly limits the memory of the responses that wait for one client, over all primaries.
 const changefeedBufferBytes = 64 << 10
 
-// Feed passes the changes of the whole cluster to f, one or more at a time. It goes on until ctx ends, f
-// returns an error, or the node stops, and returns the reason. f may be slow. partition.ErrUnavailable before
-// the first event: some partition cannot be read.
+// Feed runs a changefeed: it passes the changes of the whole cluster to f, one or more at a time. f may be slow.
+// Feed runs until ctx is done, f fails or the node stops, and returns the reason. It returns
+// partition.ErrUnavailable before the first event if some partition cannot be read.
 //
-// It begins with the changes since of.Since, or with an EventReset for all keys. An EventSynced then says
-// that the feed is up to date. For each key the feed sends the latest state at least once, and never an older
-// state after a newer one.
+// It starts with the changes after spec.Since, or with an EventReset for all keys. An EventSynced then says that
+// the client has caught up. The latest state of each key is delivered at least once, and an older state never
+// follows a newer one.
 func (r *Router) Feed(ctx context.Context, spec partition.Feed, f func([]partition.Event) error) error {
 	retry := r.newRetrier(ctx)
 	routes, err := retry.routes()
@@ -47,7 +46,7 @@ func (r *Router) Feed(ctx context.Context, spec partition.Feed, f func([]partiti
 		return err
 	}
 	if r.closed.age() > checkpointInterval || spec.Since.Stamp > routes.Stamp {
-		r.closeStamp(ctx, time.Second) // if this is not possible now, the first checkpoint is an older one
+		r.closeStamp(ctx, time.Second) // if this fails, the first checkpoint is just an older one
 		routes = r.routes.Load()
 	}
 	cf := &changefeed{
@@ -75,43 +74,43 @@ func (r *Router) Feed(ctx context.Context, spec partition.Feed, f func([]partiti
 	return cf.run()
 }
 
-// changefeed is the feed of one client.
+// changefeed is the state of one call of Router.Feed.
 type changefeed struct {
 	r        *Router
 	spec     *partition.Feed
 	emit     func([]partition.Event) error
 	start    time.Time
-	resetAll bool // it begins with all keys that exist
-	synced   bool // it has sent everything that existed when it began
+	resetAll bool // the client cannot resume, and has to start by listing all keys
+	synced   bool // the client has caught up with the state at the start
 	parts    []partitionState
 
 	ctx          context.Context
 	cancel       context.CancelFunc
 	wg           sync.WaitGroup
-	polls        map[partition.NodeID]*openPoll // open polls, one to each primary
-	needsBackoff map[partition.NodeID]bool      // the last answer lacked partitions, so the next poll waits a bit
+	polls        map[partition.NodeID]*openPoll // at most one for each primary
+	needsBackoff map[partition.NodeID]bool      // the node's last poll failed or was partly refused
 	responses    chan *openPoll
 }
 
-// partitionState is the state of a feed in one partition.
+// partitionState is a changefeed's progress in one partition.
 type partitionState struct {
 	wanted bool
 	cursor rpc.Place
-	closed partition.Stamp // everything up to here was sent; 0: the primary has not answered yet
-	poll   *openPoll       // the open poll that asks for more; nil: none
+	closed partition.Stamp // all changes up to here were sent; 0 until the primary first responds
+	poll   *openPoll       // the poll that covers the partition, or nil
 }
 
-// openPoll is an open poll.
+// openPoll is a poll in flight, and then its result.
 type openPoll struct {
 	to     partition.NodeID
 	cancel context.CancelFunc
 	req    rpc.Poll
 	err    error
 
-	// For a poll with an ID, which waits until there is news:
-	closed atomic.Uint64      // a partition.Stamp: up to here the primary has nothing to tell
-	abort  context.CancelFunc // ends the poll with an error, so the feed polls again
-	missed bool               // the last rpc.Quiet has not named it; checkpoints.moving guards missed
+	// Only for a poll with an ID, which stays open until there is a change:
+	closed atomic.Uint64      // a partition.Stamp up to which the primary has seen no change
+	abort  context.CancelFunc // fails the poll, so that the changefeed polls again
+	missed bool               // absent from the last rpc.Progress response; guarded by checkpoints.advanceMu
 }
 
 func (f *changefeed) run() error {
@@ -147,8 +146,8 @@ func (f *changefeed) run() error {
 	}
 }
 
-// startPolls polls the primaries of all partitions that no open poll asks for. It replaces an open poll to the same
-// node. So there is one poll for each node, however often partitions move.
+// startPolls polls the primaries of all partitions that no open poll covers. A new poll replaces an open one to
+// the same node, so there is one poll per node however often partitions move.
 func (f *changefeed) startPolls(routes *Routes) {
 	due := make(map[partition.NodeID]*openPoll)
 	for i := range f.parts {
@@ -190,13 +189,13 @@ func (f *changefeed) startPolls(routes *Routes) {
 	}
 }
 
-// shouldPoll reports whether the feed wants more of a partition now. At first each primary is asked once, so that
-// the keys that exist when the feed begins come before later changes.
+// shouldPoll reports whether to poll a partition now. Until the changefeed is synced, a partition that has
+// responded is not polled again, so that the initial state comes before later changes.
 func (f *changefeed) shouldPoll(p *partitionState) bool {
 	return p.wanted && (f.synced || p.closed == 0)
 }
 
-// send sends a poll, and passes its answer to run.
+// send sends a poll in the background, and delivers its result to run.
 func (f *changefeed) send(routes *Routes, p *openPoll) {
 	ctx, cancel := context.WithCancel(f.ctx)
 	p.cancel = cancel
@@ -224,8 +223,8 @@ func (f *changefeed) send(routes *Routes, p *openPoll) {
 	})
 }
 
-// handleResponse passes a primary's answer to the client. It drops the answer for each partition that another poll has
-// asked for since, because that part may be older than what the client already has.
+// handleResponse forwards a primary's response to the client. It skips partitions that a newer poll has taken
+// over, because their part may be older than what the client already has.
 func (f *changefeed) handleResponse(routes *Routes, resp *openPoll) error {
 	if f.polls[resp.to] == resp {
 		delete(f.polls, resp.to)
@@ -248,7 +247,7 @@ func (f *changefeed) handleResponse(routes *Routes, resp *openPoll) error {
 		if resp.err != nil {
 			continue
 		}
-		if part.Moved || part.State == rpc.Complete { // else p.at may be a later one, from checkpoint
+		if part.Moved || part.State == rpc.Complete { // otherwise keep p.cursor, which checkpoint may have advanced
 			p.cursor = part.At
 		}
 		events = appendEvents(events, part, routes.Cluster)
@@ -274,7 +273,7 @@ func (f *changefeed) handleResponse(routes *Routes, resp *openPoll) error {
 	return f.emit(events)
 }
 
-// appendEvents appends the events for a primary's answer about one partition.
+// appendEvents appends the events for one partition of a response.
 func appendEvents(list []partition.Event, p *rpc.Part, cluster partition.ClusterID) []partition.Event {
 	if p.State == rpc.Cut {
 		return append(list, partition.Event{
@@ -295,14 +294,14 @@ func (f *changefeed) allResponded() bool {
 	return !slices.ContainsFunc(f.parts, func(p partitionState) bool { return p.wanted && p.closed == 0 })
 }
 
-// checkpoint returns the event that says up to which stamp the client has all changes.
+// checkpoint returns the event that reports the timestamp up to which the client has all changes.
 func (f *changefeed) checkpoint(routes *Routes) partition.Event {
 	upto := partition.Checkpoint{Cluster: routes.Cluster, Stamp: routes.Stamp}
 	for i := range f.parts {
 		p := &f.parts[i]
 		if p.poll != nil {
 			if closed := partition.Stamp(p.poll.closed.Load()); closed > p.closed {
-				p.closed, p.cursor = closed, rpc.Place{Kind: rpc.AfterStamp, Stamp: closed} // for the next primary
+				p.closed, p.cursor = closed, rpc.Place{Kind: rpc.AfterStamp, Stamp: closed} // where the next poll starts
 			}
 		}
 		if p.wanted {

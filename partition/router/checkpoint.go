@@ -9,21 +9,20 @@ import (
 	"pipelinedht/partition/rpc"
 )
 
-// checkpointInterval is how often a feed sends its checkpoint, and how often a stamp is closed for that. So
-// every feed sends something that often, and a broken connection is noticed.
+// checkpointInterval is how often a changefeed sends its checkpoint, and how often the closed timestamp advances
+// for it. The checkpoint doubles as a keepalive, by which a broken connection is detected.
 const checkpointInterval = 15 * time.Second
 
-// checkpoints moves the checkpoints of all feeds of this node forward. Two things are needed for that, and
-// both happen once for all feeds:
+// checkpoints advances the checkpoints of all changefeeds of this node. That takes two steps, each done once for
+// all of them:
 //
-//	the map closes a later stamp         a Raft command (Router.closeStamp)
-//	the primaries say which feeds have   one message to each primary (rpc.Quiet)
-//	all changes up to this stamp
+//  1. A Raft command closes a later timestamp in the map (Router.closeStamp).
+//  2. One message to each primary finds the polls that have seen no change up to there (rpc.Progress).
 //
-// So a feed without news costs nearly nothing, in a cluster of any size.
+// So an idle changefeed costs almost nothing, in a cluster of any size.
 type checkpoints struct {
-	advanceMu   sync.Mutex // held by advanceCheckpoints, because one attempt is enough for all feeds
-	lastAdvance time.Time  // when it last asked the primaries; moving guards it
+	advanceMu   sync.Mutex // held by advanceCheckpoints; one run serves all changefeeds
+	lastAdvance time.Time  // when the primaries were last queried; guarded by advanceMu
 
 	mu    sync.Mutex
 	polls map[*openPoll]struct{} // open polls with an ID
@@ -44,8 +43,8 @@ func (c *checkpoints) remove(p *openPoll) {
 	delete(c.polls, p)
 }
 
-// advanceCheckpoints closes a stamp, and asks all primaries which feeds have all changes up to there. It does
-// nothing if this happened a moment ago, or another call is about to do it.
+// advanceCheckpoints runs both steps. It skips a step that was done in the last half interval, and does nothing
+// while another call is running.
 func (r *Router) advanceCheckpoints(ctx context.Context) {
 	c := &r.checkpoints
 	if !c.advanceMu.TryLock() {
@@ -72,7 +71,8 @@ func (r *Router) advanceCheckpoints(ctx context.Context) {
 	wg.Wait()
 }
 
-// requestProgress asks a node which of the polls that wait there have nothing to tell.
+// requestProgress advances the closed timestamp of those polls at a node that have seen no change. It aborts a poll
+// that the node fails to report twice in a row.
 func (r *Router) requestProgress(ctx context.Context, to partition.NodeID, polls []*openPoll) {
 	req := &rpc.Quiet{Version: r.Map().Version}
 	for _, p := range polls {
@@ -90,7 +90,7 @@ func (r *Router) requestProgress(ctx context.Context, to partition.NodeID, polls
 		}
 	}
 	if err != nil {
-		return // if the node is gone, the map or the connection ends the polls
+		return // if the node has failed, a new map or the broken connection ends its polls
 	}
 	idle := make(map[uint64]bool, len(req.Polls))
 	for _, id := range req.Polls {
@@ -103,7 +103,7 @@ func (r *Router) requestProgress(ctx context.Context, to partition.NodeID, polls
 			p.missed = false
 		case p.missed:
 			p.abort()
-		default: // it may have just arrived, or its answer is on the way
+		default: // the poll may not have arrived yet, or its response may be on the way
 			p.missed = true
 		}
 	}

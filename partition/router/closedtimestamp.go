@@ -10,13 +10,13 @@ import (
 	"pipelinedht/partition"
 )
 
-// closedStamp is what this node knows of the stamps that the map closes.
+// closedStamp tracks how recently the closed timestamp in the partition map has advanced.
 type closedStamp struct {
-	advancedAt atomic.Pointer[time.Time] // when the map last closed a later one; nil: not since the start
+	advancedAt atomic.Pointer[time.Time] // nil if it has not since this Router started
 	closeMu    sync.Mutex
 }
 
-// age returns how long ago a stamp was closed. Changes of the time of day do not affect it.
+// age returns the time since the closed timestamp last advanced, by the monotonic clock.
 func (c *closedStamp) age() time.Duration {
 	if seen := c.advancedAt.Load(); seen != nil {
 		return time.Since(*seen)
@@ -24,11 +24,11 @@ func (c *closedStamp) age() time.Duration {
 	return math.MaxInt64
 }
 
-// NextStamp returns a stamp for the map to close. As a rule this is the time of day. If the clocks of other
-// nodes are ahead, the time of day may not be above the last closed stamp. Then it is the last closed stamp
-// plus one for each microsecond since it was closed, for at most checkpointInterval. That is above all stamps
-// that this node, and others whose clocks are behind, have given since, because they add only one for each
-// write.
+// NextStamp returns the next timestamp to close. Normally that is the trusted wall clock.
+//
+// If another node's clock is ahead, this node's may not have reached the last closed timestamp. NextStamp then
+// advances that timestamp by the microseconds since it was closed, up to checkpointInterval. This still covers all
+// timestamps that nodes with lagging clocks have assigned since, because they add only one for each write.
 func (r *Router) NextStamp() partition.Stamp {
 	next, last := partition.Stamp(r.cfg.TrustedWallClock().UnixMicro()), r.Map().Stamp
 	if next <= last {
@@ -37,8 +37,8 @@ func (r *Router) NextStamp() partition.Stamp {
 	return next
 }
 
-// closeStamp closes the stamps up to NextStamp. It does nothing while another call runs, because one attempt
-// is enough for all feeds.
+// closeStamp advances the closed timestamp to NextStamp. It does nothing while another call is running, because
+// one attempt serves all changefeeds.
 func (r *Router) closeStamp(ctx context.Context, timeout time.Duration) {
 	if !r.closed.closeMu.TryLock() {
 		return

@@ -11,11 +11,11 @@ import (
 	"pipelinedht/partition/rpc"
 )
 
-// Count counts the keys of a listing. It uses Partitions, Prefix and After. All primaries count at the same
-// time, in steps, and add gets the result of each step, one call at a time. Config.Timeout limits each step, and
-// only ctx limits the whole count.
+// Count counts the keys selected by l.Partitions, l.Prefix and l.After. All primaries count in parallel, in steps,
+// and add receives the result of each step. Calls of add do not overlap. Config.Timeout limits each step; only ctx
+// limits the whole count.
 //
-// Errors: errors.ErrUnsupported, the cluster has nodes that cannot count; partition.ErrUnavailable; that of add.
+// It fails with errors.ErrUnsupported below rpc.CountLevel, with partition.ErrUnavailable, or with add's error.
 func (r *Router) Count(ctx context.Context, l partition.Listing, add func(keys int) error) error {
 	retry := r.newRetrier(ctx)
 	routes, err := retry.routes()
@@ -51,7 +51,7 @@ func (r *Router) Count(ctx context.Context, l partition.Listing, add func(keys i
 	return group.Wait()
 }
 
-// countStep asks the present primary of the first partition. So a count goes on at the key where it was if
+// countStep sends req to the current primary of its first partition, so a count resumes at the same key when
 // partitions move.
 func (r *Router) countStep(ctx context.Context, req rpc.Count) (rpc.Count, error) {
 	retry := r.newRetrier(ctx)

@@ -15,14 +15,14 @@ import (
 	"pipelinedht/partition/wire"
 )
 
-// reply is one scripted answer to a call.
+// reply is the scripted result of one call.
 type reply struct {
 	body []byte
 	err  error
-	hang bool // until the call's context ends
+	hang bool // block until the call is cancelled
 }
 
-// scriptedNet is a Net that answers requests in order, the last reply again and again, and notes them.
+// scriptedNet is a Net that records requests and plays its replies in order. It repeats the last one forever.
 type scriptedNet struct {
 	mu      sync.Mutex
 	replies []reply
@@ -48,7 +48,7 @@ func (s *scriptedNet) Wait(ctx context.Context, to partition.NodeID, body []byte
 	return s.Call(ctx, to, partition.Small, body)
 }
 
-// next notes a request and returns the reply to it.
+// next records a request and returns the reply to it.
 func (s *scriptedNet) next(to partition.NodeID, lane partition.Lane, body []byte) (reply, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -75,7 +75,7 @@ func (r reply) play(ctx context.Context) ([]byte, error) {
 	return r.body, r.err
 }
 
-// mapWithPrimary returns a map of one partition with that primary. Its peers are the nodes 1 to 3.
+// mapWithPrimary returns a map with the nodes 1 to 3 and a single partition.
 func mapWithPrimary(version partition.Version, primary partition.NodeID) *partition.Map {
 	m := &partition.Map{Version: version, Settings: partition.Settings{Partitions: 1, Replicas: 1}}
 	for id := partition.NodeID(1); id <= 3; id++ {
@@ -88,8 +88,7 @@ func mapWithPrimary(version partition.Version, primary partition.NodeID) *partit
 	return m
 }
 
-// startRouter returns the Router of node 1, which is not primary of any partition; call stop. If m is nil, the map
-// does not show the node yet.
+// startRouter starts the Router of node 1, which has no local primary to call. If m is nil, the Router has no map yet.
 func startRouter(net Net, m *partition.Map) (r *Router, stop func()) {
 	ctx, cancel := context.WithCancel(context.Background())
 	r = New(ctx, Config{
@@ -124,13 +123,13 @@ var (
 	done        = replyWith(&rpc.Write{Outcome: partition.Outcome{Stamp: 9, Commit: 400}}, nil)
 )
 
-// replyWith is the reply of a node that has answered q, or refused it with err.
+// replyWith returns the response in req, or err, as a primary would send it.
 func replyWith(req rpc.Call, err error) reply {
 	head, rest := rpc.EncodeResponse(req, err)
 	return reply{body: append(head, rest...)}
 }
 
-// wantOnly checks that err is want, and none of the errors with another meaning.
+// wantOnly checks that err matches want and no other kind of error.
 func wantOnly(t *testing.T, err, want error) {
 	t.Helper()
 	for _, kind := range []error{partition.ErrUnavailable, partition.ErrNotPrimary, partition.ErrOldID, partition.ErrUnknown} {

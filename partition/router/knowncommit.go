@@ -7,23 +7,23 @@ import (
 	"pipelinedht/partition"
 )
 
-// knownCommit is the highest commit sequence that this node knows of one partition.
+// knownCommit is the highest commit sequence that this node has seen for one partition. It bounds how far back a
+// primary has to look to deduplicate a retried write.
 //
-// Every write from this node carries it as Op.MadeAfter, which says "this write is none of the entries up to
-// there". If the primary dies, the write is sent again to the next primary, which looks for the write's ID in
-// its log. The log has only the last few hundred entries. So the new primary can exclude a duplicate only if
-// its log reaches back to MadeAfter. Example: a log with the entries 900 to 1200 is enough for a write with
-// MadeAfter 950, but not for one with MadeAfter 100.
+// Every write carries it as Op.MadeAfter, which says "this write is none of the entries up to here". After a
+// failover the write is retried at the new primary, which looks for its ID in the log. The log is truncated, so
+// the primary can rule out a duplicate only if the log reaches back to MadeAfter. For example, a log with the
+// entries 900 to 1200 is enough for MadeAfter 950, but not for MadeAfter 100.
 //
-// So the sequence must be recent even if this node writes rarely. It comes with the answers to writes. In
-// addition, each primary tells all nodes the commit sequences of its partitions (replica.Commits).
+// So the sequence must be recent even on a node that rarely writes. It comes with each response to a write, and
+// primaries also broadcast the commit sequences of their partitions (replica.Commits).
 type knownCommit struct {
 	mu      sync.Mutex
-	resetAt partition.Version // Row.LostAt: at that ring version the partition's sequences went back
+	resetAt partition.Version // Row.LostAt: the ring version at which the sequence last went back
 	seq     partition.Seq
 }
 
-// get returns the highest known sequence since the partition was reset at resetAt.
+// get returns the highest sequence seen since the reset at resetAt, or 0.
 func (k *knownCommit) get(resetAt partition.Version) partition.Seq {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -33,7 +33,7 @@ func (k *knownCommit) get(resetAt partition.Version) partition.Seq {
 	return k.seq
 }
 
-// learn notes a sequence of the partition, as it is since resetAt.
+// learn records a sequence that was valid after the reset at resetAt. Those from before a later reset are ignored.
 func (k *knownCommit) learn(resetAt partition.Version, seq partition.Seq) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -45,15 +45,15 @@ func (k *knownCommit) learn(resetAt partition.Version, seq partition.Seq) {
 	}
 }
 
-// learnFrom notes the commit sequence that came with the end of a write.
+// learnFrom records the commit sequence in the response to a write.
 func (routes *Routes) learnFrom(p partition.ID, out *partition.Outcome, err error) {
 	if err == nil || errors.Is(err, partition.ErrOldID) {
 		routes.commits[p].learn(routes.Table[p].LostAt(), out.Commit)
 	}
 }
 
-// LearnCommit notes the commit sequence that a primary reports for a partition. by is the version of the
-// primary's map. If the partition was reset after that version, the report is ignored.
+// LearnCommit records the commit sequence that a primary has broadcast for a partition. ringVersion is that of the
+// primary's map. The report is ignored if the partition has been reset since.
 func (r *Router) LearnCommit(p partition.ID, ringVersion partition.Version, seq partition.Seq) {
 	routes := r.routes.Load()
 	if int(p) >= len(routes.commits) {

@@ -26,7 +26,7 @@ func TestKnownCommitIgnoresSequencesFromBeforeReset(t *testing.T) {
 	w.ambiguous = true
 
 	r.Adopt(&partition.Map{Version: 7, Table: []partition.Row{{ResetAt: 7}, {}}}, true)
-	learn(6, 600, 410) // from a node that does not know yet that partition 0 was reset
+	learn(6, 600, 410) // from a node that has not seen the reset of partition 0 yet
 	now := r.routes.Load()
 	first, second := &now.commits[0], &now.commits[1]
 	w.prepare(now, 0)
@@ -35,14 +35,14 @@ func TestKnownCommitIgnoresSequencesFromBeforeReset(t *testing.T) {
 			w.Op.MadeAfter, first.get(7), second.get(0))
 	}
 	learn(7, 3)
-	first.learn(0, 500) // the late answer to a write before the reset
+	first.learn(0, 500) // a late response to a write from before the reset
 	if got := first.get(7); got != 3 {
-		t.Errorf("the partition that began anew is at %d, want 3", got)
+		t.Errorf("the partition that was reset is at %d, want 3", got)
 	}
 }
 
-// A primary looks for an ID only among the entries after MadeAfter. If MadeAfter were raised when the write
-// may already have been carried out, the write could be carried out twice.
+// A primary looks for a duplicate only among the entries after MadeAfter. Raising it after an attempt that may have
+// been executed could apply the write twice.
 func TestMadeAfterRisesOnlyIfNoAttemptWasAmbiguous(t *testing.T) {
 	for _, c := range []struct {
 		name      string
@@ -53,7 +53,7 @@ func TestMadeAfterRisesOnlyIfNoAttemptWasAmbiguous(t *testing.T) {
 		{"not sent", []reply{notSent}, []int{1, 1}, []partition.Seq{300, 500}},
 		{"refused", []reply{unavailable}, []int{1, 1}, []partition.Seq{300, 500}},
 		{"lost", []reply{lost}, []int{1, 2}, []partition.Seq{300, 300}},
-		{"answered with nonsense", []reply{garbage}, []int{1, 2}, []partition.Seq{300, 300}},
+		{"malformed response", []reply{garbage}, []int{1, 2}, []partition.Seq{300, 300}},
 		{"unknown to the primary", []reply{unknown}, []int{1, 2}, []partition.Seq{300, 300}},
 		{"lost, then refused", []reply{lost, unavailable}, []int{1, 2, 3}, []partition.Seq{300, 300, 300}},
 	} {

@@ -10,8 +10,8 @@ import (
 	"pipelinedht/partition/rpc"
 )
 
-// List returns one page of a listing. It asks all primaries at the same time, and tries until each partition
-// has answered or the time is up. So no partition is ever left out. The errors are partition.ErrUnavailable.
+// List returns one page of a listing. It queries all primaries in parallel and retries until every partition has
+// responded, so a page never silently omits one. All errors wrap partition.ErrUnavailable.
 func (r *Router) List(ctx context.Context, l partition.Listing) (partition.Page, error) {
 	retry := r.newRetrier(ctx)
 	routes, err := retry.routes()
@@ -52,7 +52,7 @@ func (r *Router) List(ctx context.Context, l partition.Listing) (partition.Page,
 	return page, nil
 }
 
-// partitionsOf returns the partitions that a listing is about.
+// partitionsOf returns the partitions that a listing covers.
 func (r *Router) partitionsOf(routes *Routes, l *partition.Listing) (partitions []partition.ID, err error) {
 	if l.Partitions != nil {
 		return l.Partitions, routes.Has(l.Partitions...)
@@ -65,7 +65,7 @@ func (r *Router) partitionsOf(routes *Routes, l *partition.Listing) (partitions 
 	return partitions, nil
 }
 
-// listFromPrimaries asks the primaries of these partitions for a page, all at the same time.
+// listFromPrimaries fetches a page from each primary of the wanted partitions, in parallel.
 func (r *Router) listFromPrimaries(retry *retrier, routes *Routes, l *partition.Listing, wanted []partition.ID) []*rpc.List {
 	var responses []*rpc.List
 	var wg sync.WaitGroup
@@ -82,9 +82,9 @@ func (r *Router) listFromPrimaries(retry *retrier, routes *Routes, l *partition.
 	return responses
 }
 
-// shareOf returns the part of a listing that the primary of some partitions is asked for. Keys are spread by
-// chance. So the limit is a little higher than the primary's share, and a page is hardly ever short. Common
-// prefixes are not spread, because all primaries have them.
+// shareOf returns the request for the primary of some partitions. Keys are spread by hash, so a limit slightly
+// above the primary's proportional share hardly ever leaves the page short. With a delimiter the limit is not
+// divided, because every primary may have the same common prefixes.
 func shareOf(l *partition.Listing, partitions []partition.ID) partition.Listing {
 	part := *l
 	part.Partitions = partitions

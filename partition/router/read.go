@@ -7,9 +7,9 @@ import (
 	"pipelinedht/partition/rpc"
 )
 
-// Get reads a key, whichever node is its primary. It tries until there is an answer or the time is up
-// (Config.Timeout, or ctx). A value of more than most bytes is left out, and Record.LeftOut is then its
-// length. The caller closes the Result. The errors are partition.ErrUnavailable. Get does not keep key.
+// Get reads a key from its primary. It retries until Config.Timeout has passed or ctx is done. A value larger than
+// maxBytes is left out, and Record.LeftOut is its length. The caller must close the Result. All errors wrap
+// partition.ErrUnavailable. Get does not retain key.
 func (r *Router) Get(ctx context.Context, key []byte, maxBytes int) (partition.Result, error) {
 	retry := r.newRetrier(ctx)
 	return r.get(&retry, key, maxBytes)

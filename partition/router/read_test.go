@@ -17,7 +17,7 @@ func TestReadRetriesUntilSuccess(t *testing.T) {
 		lanes    []partition.Lane
 	}{
 		{"at once", 1 << 10, []reply{found}, []partition.Lane{partition.Small}},
-		{"after faults of all kinds", 1 << 10, []reply{lost, notSent, unavailable, garbage, found}, []partition.Lane{0: 1, 1, 1, 1, 1}},
+		{"after errors of all kinds", 1 << 10, []reply{lost, notSent, unavailable, garbage, found}, []partition.Lane{0: 1, 1, 1, 1, 1}},
 		{"when it may be large", 256 << 10, []reply{found}, []partition.Lane{partition.Bulk}},
 	} {
 		t.Run(c.name, func(t *testing.T) {

@@ -10,26 +10,25 @@ import (
 	"pipelinedht/partition"
 )
 
-// ErrNoPartition is partition.ErrUnavailable for a partition that the cluster does not have.
+// ErrNoPartition reports a partition ID that is out of range. It wraps partition.ErrUnavailable.
 var ErrNoPartition = fmt.Errorf("%w: there is no partition", partition.ErrUnavailable)
 
-// Routes is the newest map, with what this node knows of each partition in addition. Each new map comes with
-// new Routes, so readers need no lock.
+// Routes is a partition map together with what this node has learned about its partitions. Each new map replaces
+// the Routes as a whole, so readers need no lock.
 type Routes struct {
-	*partition.Map               // nil: there is none yet
-	Up             bool          // Map, or an earlier one, shows this node's present incarnation
-	commits        []knownCommit // of each partition; all Routes share them
-	next           chan struct{} // closed once there are newer Routes
+	*partition.Map               // nil before the first map
+	Up             bool          // this map or an earlier one shows this node's current incarnation
+	commits        []knownCommit // by partition; shared by all Routes
+	next           chan struct{} // closed when these Routes are replaced
 }
 
-// Routes returns the newest Routes.
+// Routes returns the latest Routes.
 func (r *Router) Routes() *Routes { return r.routes.Load() }
 
-// Map returns the map that operations use, nil before there is one.
+// Map returns the latest partition map, or nil before the first one.
 func (r *Router) Map() *partition.Map { return r.routes.Load().Map }
 
-// Adopt gives the Router a newer map. Config.Here must have that map already. up: the map, or an earlier one,
-// shows this node's present incarnation.
+// Adopt installs a newer map, which Config.Local must have already. up becomes Routes.Up.
 func (r *Router) Adopt(m *partition.Map, up bool) {
 	old := r.routes.Load()
 	routes := &Routes{Map: m, Up: up, commits: old.commits, next: make(chan struct{})}
@@ -45,7 +44,8 @@ func (r *Router) Adopt(m *partition.Map, up bool) {
 	close(old.next)
 }
 
-// WaitFor returns the first Routes for which ready returns true. False: ctx or the Router has ended before.
+// WaitFor blocks until ready accepts the latest Routes, and returns them. It returns false if ctx is done or the
+// Router stops first.
 func (r *Router) WaitFor(ctx context.Context, ready func(*Routes) bool) (*Routes, bool) {
 	for {
 		routes := r.routes.Load()
@@ -65,8 +65,8 @@ func (r *Router) WaitFor(ctx context.Context, ready func(*Routes) bool) (*Routes
 // Of returns the partition of a key.
 func (routes *Routes) Of(key []byte) partition.ID { return partition.Of(key, len(routes.Table)) }
 
-// Has returns ErrNoPartition unless the cluster has all these partitions. A client or an old node may ask for
-// any number.
+// Has returns ErrNoPartition unless all these partitions exist. The IDs come from clients and other nodes, so they
+// cannot be trusted.
 func (routes *Routes) Has(partitions ...partition.ID) error {
 	for _, p := range partitions {
 		if int(p) >= len(routes.Table) {
@@ -76,8 +76,8 @@ func (routes *Routes) Has(partitions ...partition.ID) error {
 	return nil
 }
 
-// checkLevel returns an error if the cluster still has a node that does not know the operation. The level never
-// falls, so no earlier attempt has been sent.
+// checkLevel fails if some node is too old to know the operation. The feature level never falls, so in that case
+// no earlier attempt has been sent either.
 func (routes *Routes) checkLevel(op *partition.Op) error {
 	if op.Kind != partition.OpAdd && !op.KeepEnd || routes.Level >= partition.AddLevel {
 		return nil
@@ -86,18 +86,16 @@ func (routes *Routes) checkLevel(op *partition.Op) error {
 	return fmt.Errorf("%w: node %s has an older release, which cannot do this: upgrade it first", partition.ErrUnavailable, oldest.Name)
 }
 
-// info says which map an operation used.
 func (routes *Routes) info(p partition.ID) partition.Info {
 	return partition.Info{Partition: p, Version: routes.Version}
 }
 
-// primaryName returns the name of a partition's primary.
 func (routes *Routes) primaryName(p partition.ID) string {
 	peer, _ := routes.Peer(routes.Table[p].Primary)
 	return peer.Name
 }
 
-// byPrimary groups partitions by their primary, and keeps their order.
+// byPrimary groups partitions by their primary, preserving their order.
 func (routes *Routes) byPrimary(partitions []partition.ID) map[partition.NodeID][]partition.ID {
 	groups := make(map[partition.NodeID][]partition.ID)
 	for _, p := range partitions {

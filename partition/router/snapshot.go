@@ -9,18 +9,18 @@ import (
 	"pipelinedht/partition/rpc"
 )
 
-// Snapshot calls f with all records that a partition had at one moment, in byte order, some at a time, and at
-// least once. f may take up to a minute. Before Snapshot reads a large value, it calls reserve to take memory
-// for it, and later release to give the memory back.
+// Snapshot passes a point-in-time snapshot of a partition to f, page by page, in key order. It calls f at least
+// once, and each call may take up to a minute. Before it reads a large value it calls reserve to account for the
+// memory, and release once f is done with the value.
 //
-// An error that wraps partition.ErrUnavailable: f has not received all records.
+// After an error that wraps partition.ErrUnavailable, f has not received all records.
 func (r *Router) Snapshot(
 	ctx context.Context, p partition.ID, reserve func(bytes int) (release func(), err error), f func(partition.Page) error,
 ) error {
 	return r.SnapshotOf(ctx, p, nil, reserve, f)
 }
 
-// snapshotPrefixLevel is the feature level from which on primaries know rpc.SnapshotPage.Prefix.
+// snapshotPrefixLevel is the first feature level at which primaries know rpc.SnapshotPage.Prefix.
 const snapshotPrefixLevel partition.Level = 4
 
 // SnapshotOf is Snapshot for the keys with a prefix.
@@ -31,7 +31,7 @@ func (r *Router) SnapshotOf(
 	if m := r.Map(); m != nil && m.Level >= snapshotPrefixLevel {
 		req.Prefix = prefix
 	}
-	isUnwanted := func(item partition.Listed) bool { return !bytes.HasPrefix(item.Key, prefix) } // below that level
+	isUnwanted := func(item partition.Listed) bool { return !bytes.HasPrefix(item.Key, prefix) } // older primaries send all keys
 	release := func() {}
 	defer func() { release() }()
 	for {
@@ -54,8 +54,8 @@ func (r *Router) SnapshotOf(
 	}
 }
 
-// readSnapshotPage asks the partition's primary for the next piece. Only the first request, which opens the view,
-// can be repeated.
+// readSnapshotPage fetches the next page from the partition's primary. Only the first request is retried: the
+// later ones depend on the view that it opened.
 func (r *Router) readSnapshotPage(ctx context.Context, req *rpc.SnapshotPage) (partition.ClusterID, error) {
 	retry := r.newRetrier(ctx)
 	for {

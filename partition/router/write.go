@@ -9,13 +9,13 @@ import (
 	"pipelinedht/partition/wire"
 )
 
-// Write carries out an operation exactly once, whichever node is its key's primary. It tries until the
-// outcome is known or the time is up (Config.Timeout, or ctx). It sets the operation's ID, Attempt, MadeAfter
-// and Term itself. Key and Value belong to the Router from then on. Errors:
+// Write executes an operation at the primary of its key, at most once. It retries until the outcome is known,
+// Config.Timeout has passed or ctx is done. It sets op's ID, Attempt, MadeAfter and Term, and takes ownership of
+// Key and Value. The errors are:
 //
 //   - partition.ErrUnavailable: nothing took effect, and nothing will.
-//   - partition.ErrNoSpace: the same, and it makes no sense to try again soon.
-//   - partition.ErrUnknown: the operation may have taken effect, or may do so later.
+//   - partition.ErrNoSpace: the same, and retrying soon is pointless.
+//   - partition.ErrUnknown: the operation may have taken effect, or may still do so.
 func (r *Router) Write(ctx context.Context, op partition.Op) (partition.Outcome, partition.Info, error) {
 	retry := r.newRetrier(ctx)
 	return r.write(&retry, op)
@@ -26,8 +26,8 @@ func (r *Router) write(retry *retrier, op partition.Op) (partition.Outcome, part
 	return w.run(retry)
 }
 
-// WriteNow is Write, but fails at once if no primary can carry the operation out now. The router must have
-// a map. That is always so, because only copies call WriteNow, and they exist only after the first map.
+// WriteNow is Write, but fails at once if the primary cannot execute the operation now. The Router must have a
+// map. Its callers work on replicas, which exist only after the first map.
 func (r *Router) WriteNow(ctx context.Context, op partition.Op) error {
 	routes, w, caller := r.routes.Load(), writeAttempts{r: r, Write: rpc.Write{Op: op}}, rpc.NewCaller(ctx)
 	for {
@@ -38,25 +38,25 @@ func (r *Router) WriteNow(ctx context.Context, op partition.Op) error {
 	}
 }
 
-// writeAttempts is one write with all its attempts.
+// writeAttempts is the state of one write across its attempts.
 //
-// The write must happen at most once, however often it is sent. An attempt can end in three ways:
+// The write must be applied at most once, however often it is sent. An attempt ends in one of three ways:
 //
-//   - an outcome;
-//   - an error that says that nothing took effect, such as partition.ErrNotPrimary. Then the write can be
-//     sent again as if for the first time;
-//   - any other error, such as a broken connection. The write may have been carried out, so it keeps its ID
-//     from then on. A primary that still has the ID in its log answers with the first outcome. If the log
-//     does not reach back far enough, the primary cannot know (see knownCommit). Then it refuses with
-//     partition.ErrOldID, and the outcome stays unknown.
+//   - With an outcome.
+//   - With an error that guarantees that nothing took effect, such as partition.ErrNotPrimary. The write can be
+//     sent again as if for the first time.
+//   - With an ambiguous error, such as a broken connection. The write may have been executed, so it keeps its ID
+//     from then on. A primary that has the ID in its log returns the original outcome. If its log does not reach
+//     back far enough to be sure (see knownCommit), it refuses with partition.ErrOldID, and the outcome stays
+//     unknown.
 type writeAttempts struct {
 	rpc.Write
 	r         *Router
-	ambiguous bool              // an attempt may have been carried out
-	resetAt   partition.Version // of the partition when Op.MadeAfter was set
+	ambiguous bool              // some attempt may have been executed
+	resetAt   partition.Version // the partition's Row.LostAt when Op.MadeAfter was set
 }
 
-// run makes attempts until the outcome is known or the time is up.
+// run retries until the outcome is known or the deadline has passed.
 func (w *writeAttempts) run(retry *retrier) (partition.Outcome, partition.Info, error) {
 	for {
 		routes, err := retry.routes()
@@ -99,19 +99,19 @@ func (w *writeAttempts) prepare(routes *Routes, p partition.ID) {
 	switch {
 	case !w.ambiguous:
 		op.Attempt, op.MadeAfter, w.resetAt = 1, routes.commits[p].get(row.LostAt()), row.LostAt()
-	case w.resetAt != row.LostAt(): // the partition's log has gone back, so the old sequence has no meaning
+	case w.resetAt != row.LostAt(): // the log has gone back, so the old sequence is meaningless
 		op.MadeAfter, w.resetAt = 0, row.LostAt()
 	}
 }
 
-// recordFailure notes how an attempt failed, and reports whether there must be no other attempt.
-func (w *writeAttempts) recordFailure(err error) bool {
+// recordFailure records how an attempt failed, and reports whether that rules out a retry.
+func (w *writeAttempts) recordFailure(err error) (final bool) {
 	if !hadNoEffect(err) {
 		w.ambiguous = true
 	}
 	switch {
 	case errors.Is(err, partition.ErrOldID) && !w.ambiguous:
-		w.Op.ID = partition.OpID{} // with a new ID the write can use the commit sequence of the refusal
+		w.Op.ID = partition.OpID{} // a new ID may use the commit sequence that came with the refusal
 		return false
 	case errors.Is(err, partition.ErrNoSpace):
 		return !w.ambiguous
@@ -119,7 +119,7 @@ func (w *writeAttempts) recordFailure(err error) bool {
 	return errors.Is(err, partition.ErrOldID)
 }
 
-// finalError returns the error of a write that is given up.
+// finalError returns the error with which the write gives up.
 func (w *writeAttempts) finalError(retry *retrier, last error) error {
 	retry.lastErr = last
 	if w.ambiguous {
@@ -128,7 +128,7 @@ func (w *writeAttempts) finalError(retry *retrier, last error) error {
 	return retry.finalError(partition.ErrUnavailable)
 }
 
-// hadNoEffect reports whether an attempt that ended with err surely took no effect and will take none.
+// hadNoEffect reports whether err guarantees that the attempt took no effect and never will.
 func hadNoEffect(err error) bool {
 	return !errors.Is(err, partition.ErrUnknown) &&
 		(errors.Is(err, wire.ErrNotSent) || errors.Is(err, partition.ErrNotPrimary) ||

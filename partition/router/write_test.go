@@ -12,8 +12,8 @@ func TestWriteRetriesApplyAtMostOnce(t *testing.T) {
 	for _, c := range []struct {
 		name      string
 		replies   []reply
-		want      error // nil: the write has an outcome
-		ids       []int // which ID each attempt has
+		want      error // nil if the write has an outcome
+		ids       []int // for each attempt, the number of its ID in order of first use
 		attempts  []int
 		madeAfter []partition.Seq
 	}{
@@ -21,18 +21,18 @@ func TestWriteRetriesApplyAtMostOnce(t *testing.T) {
 		{"not sent at first", []reply{notSent, done}, nil, []int{1, 1}, []int{1, 1}, []partition.Seq{0, 0}},
 		{"at the wrong node at first", []reply{notPrimary, done}, nil, []int{1, 1}, []int{1, 1}, []partition.Seq{0, 0}},
 		{"refused for the moment", []reply{unavailable, done}, nil, []int{1, 1}, []int{1, 1}, []partition.Seq{0, 0}},
-		{"lost, then answered", []reply{lost, done}, nil, []int{1, 1}, []int{1, 2}, []partition.Seq{0, 0}},
-		{"a reply that makes no sense, then answered", []reply{garbage, done}, nil, []int{1, 1}, []int{1, 2}, []partition.Seq{0, 0}},
-		{"unknown to the primary, then answered", []reply{unknown, done}, nil, []int{1, 1}, []int{1, 2}, []partition.Seq{0, 0}},
-		{"lost, refused, not sent, answered", []reply{lost, unavailable, notSent, done}, nil, []int{1, 1, 1, 1}, []int{1, 2, 3, 4}, []partition.Seq{0, 0, 0, 0}},
+		{"lost, then success", []reply{lost, done}, nil, []int{1, 1}, []int{1, 2}, []partition.Seq{0, 0}},
+		{"malformed response, then success", []reply{garbage, done}, nil, []int{1, 1}, []int{1, 2}, []partition.Seq{0, 0}},
+		{"unknown to the primary, then success", []reply{unknown, done}, nil, []int{1, 1}, []int{1, 2}, []partition.Seq{0, 0}},
+		{"lost, refused, not sent, success", []reply{lost, unavailable, notSent, done}, nil, []int{1, 1, 1, 1}, []int{1, 2, 3, 4}, []partition.Seq{0, 0, 0, 0}},
 		{"an old ID at first", []reply{oldID, done}, nil, []int{1, 2}, []int{1, 1}, []partition.Seq{0, 300}},
 		{"refused, then an old ID", []reply{unavailable, oldID, done}, nil, []int{1, 1, 2}, []int{1, 1, 1}, []partition.Seq{0, 0, 300}},
 		{"lost, then an old ID", []reply{lost, oldID, done}, partition.ErrUnknown, []int{1, 1}, []int{1, 2}, []partition.Seq{0, 0}},
 		{"an old ID, lost, old again", []reply{oldID, lost, oldID, done}, partition.ErrUnknown, []int{1, 2, 2}, []int{1, 1, 2}, []partition.Seq{0, 300, 300}},
-		{"refused to the end", []reply{unavailable}, partition.ErrUnavailable, nil, nil, nil},
-		{"not sent to the end", []reply{notSent}, partition.ErrUnavailable, nil, nil, nil},
-		{"lost, then refused to the end", []reply{lost, unavailable}, partition.ErrUnknown, nil, nil, nil},
-		{"no answer to the end", []reply{hang}, partition.ErrUnknown, nil, nil, nil},
+		{"refused until the timeout", []reply{unavailable}, partition.ErrUnavailable, nil, nil, nil},
+		{"not sent until the timeout", []reply{notSent}, partition.ErrUnavailable, nil, nil, nil},
+		{"lost, then refused until the timeout", []reply{lost, unavailable}, partition.ErrUnknown, nil, nil, nil},
+		{"no response until the timeout", []reply{hang}, partition.ErrUnknown, nil, nil, nil},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -70,11 +70,11 @@ func checkAttempts(t *testing.T, got []sentRequest, ids, attempts []int, madeAft
 			seen[s.op.ID] = len(seen) + 1
 		}
 		if seen[s.op.ID] != ids[i] || s.op.Attempt != attempts[i] || s.op.MadeAfter != madeAfter[i] {
-			t.Errorf("sending %d: ID %d, attempt %d, made after %d; want %d, %d, %d",
+			t.Errorf("request %d: ID %d, attempt %d, made after %d; want %d, %d, %d",
 				i, seen[s.op.ID], s.op.Attempt, s.op.MadeAfter, ids[i], attempts[i], madeAfter[i])
 		}
 		if s.op.ID.Node != 1 || s.op.ID.Incarnation != 1 || s.op.ID.Counter == 0 || s.op.Term != 1 {
-			t.Errorf("sending %d: %+v", i, s.op)
+			t.Errorf("request %d: %+v", i, s.op)
 		}
 	}
 }

@@ -5,7 +5,8 @@ import (
 	"pipelinedht/partition/wire"
 )
 
-// Await waits until a key is in some state. The answer has only the place in the queue of those who wait.
+// Await is a long poll that returns once a key is in a given state. The response carries only the client's place
+// in the queue of waiters.
 type Await struct{ *partition.Wait }
 
 func (q *Await) opcode() byte { return 'a' }

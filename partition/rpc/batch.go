@@ -8,15 +8,15 @@ import (
 )
 
 const (
-	// MaxBatchedValue is the size in bytes of the largest value that travels together with others.
+	// MaxBatchedValue is the size in bytes of the largest value that a batch carries.
 	MaxBatchedValue = 64 << 10
-	// maxBatchReadBytes is how many bytes of values are read together, from one node.
+	// maxBatchReadBytes limits the total size of the values that one node returns for a batch.
 	maxBatchReadBytes = 512 << 10
-	// MaxBatchRequests is how many operations travel together.
+	// MaxBatchRequests limits the number of operations in one Batch.
 	MaxBatchRequests = 1024
 )
 
-// Batch asks for many reads and writes. Each has its own outcome.
+// Batch carries many reads and writes to one node. It is not atomic: each operation has its own outcome.
 type Batch struct{ Requests []*partition.Request }
 
 func (q *Batch) opcode() byte { return 'b' }
@@ -24,7 +24,7 @@ func (q *Batch) opcode() byte { return 'b' }
 // Lane implements Call.
 func (q *Batch) Lane() (lane partition.Lane, longPoll bool) { return partition.Small, false }
 
-// request codes each request in the same way as a single Read or Write.
+// request codes each operation like a single Read or Write.
 func (q *Batch) request(c *wire.Coder) {
 	count := c.Count(len(q.Requests), 1)
 	if count > MaxBatchRequests {
@@ -77,10 +77,10 @@ func (q *Batch) response(c *wire.Coder) {
 	}
 }
 
-// Space limits the values that are read together for one batch at one node.
+// Space limits the total size of the values that one node reads for a batch. It is safe for concurrent use.
 type Space struct{ used atomic.Int64 } // bytes
 
-// Fit leaves a value out that is too large, or for which there is no space any more.
+// Fit charges the value to the budget, or leaves it out if it is too large or the budget is spent.
 func (s *Space) Fit(res *partition.Result) {
 	size := int64(len(res.Record.Value))
 	if size <= MaxBatchedValue {
@@ -92,7 +92,8 @@ func (s *Space) Fit(res *partition.Result) {
 	res.LeaveOut(0)
 }
 
-// Keep is Fit for a value that must wait for the other answers of the batch.
+// Keep is Fit for a value that is held until the rest of the batch is done. It copies the value, so that the
+// result does not pin the store's memory meanwhile.
 func (s *Space) Keep(res *partition.Result) {
 	s.Fit(res)
 	res.Detach(nil)

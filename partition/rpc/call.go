@@ -1,9 +1,9 @@
-// Package rpc has the requests that nodes send to the primaries of keys and partitions, and their encoding.
-// Each kind of request is a type, such as Read. It holds the question first, and later also the answer.
+// Package rpc defines the requests that nodes send to the primaries of partitions, and their wire format.
+// Each RPC is a type, such as Read, that holds both the request and, once it has returned, the response.
 //
 // This package is implementation: it is not offered to other programs, and any release may change it.
 //
-// It does not know who asks (package router) or who answers (package host).
+// It knows neither the sender (package router) nor the server (package host).
 package rpc
 
 import (
@@ -14,37 +14,36 @@ import (
 	"pipelinedht/partition/wire"
 )
 
-// Call is a request. It is implemented by a pointer to each type that newCall has a letter for.
+// Call is an RPC. newCall lists the implementations.
 type Call interface {
-	// Lane returns the lane on which the Call travels. waits: the answer may take minutes, so the Call does
-	// not count for the limit on open requests.
+	// Lane returns the lane on which the Call travels. A long poll may take minutes, so it does not count
+	// towards the limit on requests in flight.
 	Lane() (lane partition.Lane, longPoll bool)
-	// request and answer encode or decode the two messages: the question to the other node, and its answer.
-	// An answer is decoded into the Call that asked.
+	// request and response code the two messages. Each both encodes and decodes, depending on the Coder, so the
+	// two directions cannot drift apart. A response is decoded into the Call that holds its request.
 	request(c *wire.Coder)
 	response(c *wire.Coder)
-	// opcode is the first byte of the question.
+	// opcode is the first byte of the request.
 	opcode() byte
 }
 
-// Caller says for whom a Call is carried out.
+// Caller identifies the client request on whose behalf a Call is executed.
 type Caller struct {
-	Client context.Context // ends when the client does not wait for the answer any more
-	Begun  time.Time       // when the client asked
+	Client context.Context // cancelled when the client stops waiting
+	Begun  time.Time       // when the client's request arrived
 }
 
-// NewCaller returns the Caller of a request that begins now.
+// NewCaller returns the Caller of a request that starts now.
 func NewCaller(client context.Context) Caller { return Caller{Client: client, Begun: time.Now()} }
 
-// Within returns a context for one wait or call. It ends that long after the client asked. A request has no
-// such context from the start, because most reads on the primary wait for nothing, and a context with a timer
-// would be a tenth of their cost.
+// Within returns a context that expires timeout after the client's request arrived. It is made only where a
+// request has to wait: most reads on the primary never do, and a context with a timer would be a tenth of
+// their cost.
 func (c Caller) Within(timeout time.Duration) (context.Context, context.CancelFunc) {
 	return context.WithDeadline(c.Client, c.Begun.Add(timeout))
 }
 
-// newCall returns the empty Call whose question begins with that letter; nil: there is none.
-// Knows every kind of request.
+// newCall returns an empty Call for an opcode, or nil if the opcode is unknown.
 func newCall(opcode byte) Call {
 	switch opcode {
 	case 'r':
@@ -69,11 +68,10 @@ func newCall(opcode byte) Call {
 	return nil
 }
 
-// minBulkBytes is the size in bytes from which a question or answer travels on the Bulk lane, where it delays no
-// small ones.
+// minBulkBytes is the size from which a message travels on the Bulk lane, where it does not delay small ones.
 const minBulkBytes = 256 << 10
 
-// laneFor returns the lane for questions and answers of that size.
+// laneFor returns the lane for a message of that size.
 func laneFor(bytes int) partition.Lane {
 	if bytes >= minBulkBytes {
 		return partition.Bulk

@@ -5,72 +5,72 @@ import (
 	"pipelinedht/partition/wire"
 )
 
-// Poll is the question of a feed to a primary: what has changed in these partitions since a position in their
-// logs? If nothing has changed, the answer waits for the next change, or for a while.
+// Poll fetches, for a changefeed, the changes in some partitions since a cursor in each log. If Wait is set and
+// nothing has changed, the primary holds the response until the next change or a timeout.
 //
-// A log has no values. So the answer has the present value of each key that the log names. It is read in the
-// same way as for a client, so no feed sends a value that could be lost later. A key that was written ten
-// times since then comes once.
+// Logs hold no values, so the response has the current value of each key that the log names. The primary reads
+// it as it would for a client, so a changefeed never sends a value that could still be lost. A key that was
+// written ten times since the cursor appears once.
 type Poll struct {
-	Version partition.Version // the primary answers by this map or a newer one
+	Version partition.Version // the primary waits until it has at least this ring version
 	Wait    bool
-	// ID is random, or 0. A poll with an ID waits until there is news, however long that takes. Meanwhile
-	// the feed asks for it by Quiet. Only nodes of ProgressLevel know that.
+	// ID is random, or 0. A poll with an ID stays open until there is a change, however long that takes.
+	// Meanwhile Progress advances its checkpoint. It needs ProgressLevel.
 	ID     uint64
 	Prefix []byte
-	Bytes  int // about how much memory the answer may take
+	Bytes  int // approximate limit on the memory for the response
 	Parts  []Part
 
-	// Closed, in the answer, is a stamp below the stamps of all later changes in the partitions whose state
-	// is Complete. Only imports may have older stamps.
+	// Closed, in the response, is a closed timestamp: every later change in a Complete partition has a higher
+	// one. Only imports are exempt, since they keep their original timestamps.
 	Closed partition.Stamp
 }
 
-// Part is a partition in a poll, and in its answer.
+// Part is one partition's share of a Poll and of its response.
 type Part struct {
 	Partition partition.ID
-	At        Place // in the answer: the position that the answer reaches
+	At        Place // the response advances it
 
-	// In the answer:
+	// Response only:
 	Moved   bool // At has changed
 	State   PartState
 	Changes []Change
 }
 
-// hasUpdate reports whether an answer says more about the partition than that nothing has changed.
+// hasUpdate reports whether the response has more to say about the partition than "no change".
 func (p *Part) hasUpdate() bool { return p.Moved || p.State != Complete }
 
-// MoveTo sets the position that the answer reaches.
+// MoveTo advances the cursor to just after entry.
 func (p *Part) MoveTo(entry partition.EntryID) {
 	p.At, p.Moved = Place{Kind: AfterEntry, Entry: entry}, true
 }
 
-// PartState says how much of a partition's changes an answer has.
+// PartState says how many of a partition's changes a response has.
 type PartState uint8
 
 // States of a Part.
 const (
-	Complete PartState = iota // all changes that are committed
-	Partial                   // some, and there are more
-	Cut                       // the log is too short, so changes before the new position may be missing
-	Refused                   // nothing: the node cannot read the partition now
+	Complete PartState = iota // all committed changes
+	Partial                   // some; poll again for the rest
+	Cut                       // the log no longer reaches back to the cursor, so changes may be missing
+	Refused                   // none: the node cannot read the partition now
 )
 
-// Place is a feed's position in a partition's log.
+// Place is a changefeed's position in a partition's log.
 type Place struct {
 	Kind  CursorKind
-	Entry partition.EntryID // AfterEntry; zero: at the beginning
-	Stamp partition.Stamp   // AfterStamp
+	Entry partition.EntryID // for AfterEntry; zero is the start of the log
+	Stamp partition.Stamp   // for AfterStamp
 }
 
-// CursorKind says how a Place is given.
+// CursorKind says how a Cursor names its position.
 type CursorKind uint8
 
-// Kinds of places.
+// Kinds of cursors.
 const (
-	AtEnd      CursorKind = iota // where the log ends now
+	AtEnd      CursorKind = iota // at the current end of the log
 	AfterEntry                   // after an entry
-	AfterStamp                   // after everything that was written up to a closed stamp
+	AfterStamp                   // after all writes up to a closed timestamp
 )
 
 // Change is the latest state of a key.
@@ -127,7 +127,7 @@ func codeEntry(c *wire.Coder, id *partition.EntryID) {
 	wire.Number(c, &id.Seq)
 }
 
-// response codes only the partitions for which there is news.
+// response codes only the partitions that have an update.
 func (q *Poll) response(c *wire.Coder) {
 	wire.Number(c, &q.Closed)
 	updated := make([]int, 0, len(q.Parts))
@@ -146,7 +146,7 @@ func (q *Poll) response(c *wire.Coder) {
 	}
 }
 
-// code codes the answer for one partition.
+// code codes the response for one partition.
 func (p *Part) code(c *wire.Coder) {
 	moved, entry := p.Moved, p.At.Entry
 	wire.Byte(c, &p.State)

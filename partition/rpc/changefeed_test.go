@@ -7,7 +7,7 @@ import (
 	"pipelinedht/partition"
 )
 
-// The last release knows no polls with an ID, and no Quiet. So testdata has no samples of them.
+// testdata/release.txt has no samples of these messages: the release that wrote it does not know them.
 func TestPollWithIDAndProgressRoundTrip(t *testing.T) {
 	withID := samplePoll(0, Part{})
 	withID.ID = 1 << 63

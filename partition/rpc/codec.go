@@ -5,7 +5,8 @@ import (
 	"pipelinedht/partition/wire"
 )
 
-// EncodeRequest returns the message to the node that must answer. It has two parts, which arrive as one.
+// EncodeRequest encodes the request of call. The message is head followed by rest; it comes in two parts so that
+// a large value need not be copied.
 func EncodeRequest(call Call) (head, rest []byte) {
 	c := wire.Borrow(wire.Encoder(sizeHint(call, false)))
 	defer c.Return()
@@ -15,7 +16,7 @@ func EncodeRequest(call Call) (head, rest []byte) {
 	return c.Written()
 }
 
-// DecodeRequest reads what EncodeRequest returned. Keys and values are parts of body. Error: ErrMalformed.
+// DecodeRequest is the inverse of EncodeRequest. Keys and values alias body. The only error is ErrMalformed.
 func DecodeRequest(body []byte) (Call, error) {
 	c := wire.Borrow(wire.Decoder(body))
 	defer c.Return()
@@ -31,7 +32,7 @@ func DecodeRequest(body []byte) (Call, error) {
 	return call, nil
 }
 
-// EncodeResponse returns the message that is sent back: the answer in q, or err.
+// EncodeResponse encodes the response of call, or err if that is not nil.
 func EncodeResponse(call Call, err error) (head, rest []byte) {
 	c := wire.Borrow(wire.Encoder(sizeHint(call, true)))
 	defer c.Return()
@@ -39,7 +40,8 @@ func EncodeResponse(call Call, err error) (head, rest []byte) {
 	return c.Written()
 }
 
-// DecodeResponse reads what EncodeResponse returned into q. Keys and values are parts of body.
+// DecodeResponse decodes a response into call, or returns the error that was sent instead. Keys and values
+// alias body.
 func DecodeResponse(call Call, body []byte) (err error) {
 	c := wire.Borrow(wire.Decoder(body))
 	defer c.Return()
@@ -49,7 +51,7 @@ func DecodeResponse(call Call, body []byte) (err error) {
 	return err
 }
 
-// codeResponse codes an answer, or the error that takes its place.
+// codeResponse codes a response, or the error that takes its place.
 func codeResponse(c *wire.Coder, call Call, err *error) {
 	var commit *partition.Seq
 	if w, ok := call.(*Write); ok {
@@ -60,11 +62,11 @@ func codeResponse(c *wire.Coder, call Call, err *error) {
 	}
 }
 
-// overheadBytes is what most questions and answers take at most, besides keys and values.
+// overheadBytes is enough for everything but the keys and values of a typical message.
 const overheadBytes = 64
 
-// sizeHint returns how many bytes the question or the answer of q takes, about. A message with many keys and
-// values would otherwise be copied several times while it grows.
+// sizeHint estimates the encoded size of call's request or response. Without it, a message with many keys and
+// values would be copied several times as its buffer grows.
 func sizeHint(call Call, response bool) int {
 	bytes := overheadBytes
 	switch call := call.(type) {
@@ -88,12 +90,11 @@ func sizeHint(call Call, response bool) int {
 	return bytes
 }
 
-// minListedBytes is the least number of bytes that codeListed writes.
+// minListedBytes is the size of the smallest item that codeListed writes.
 const minListedBytes = 5
 
-// codeListed codes an item of a listing, a backup or a feed. The meaning of flag depends on which of them it
-// is.
-// Carries all fields of partition.Record.
+// codeListed codes an item of a listing, a snapshot or a changefeed. flag is IsPrefix in a listing, Deleted in a
+// changefeed, and unused in a snapshot.
 func codeListed(c *wire.Coder, flag *bool, item *partition.Listed) {
 	c.Flags(flag, &item.LeftOut)
 	c.Bytes(&item.Key)
@@ -102,7 +103,7 @@ func codeListed(c *wire.Coder, flag *bool, item *partition.Listed) {
 	c.Bytes(&item.Record.Value)
 }
 
-// listedSizeHint returns about how many bytes codeListed writes for all items.
+// listedSizeHint estimates how many bytes codeListed writes for all items.
 func listedSizeHint(items []partition.Listed) (bytes int) {
 	for i := range items {
 		bytes += len(items[i].Key) + len(items[i].Record.Value) + 24
@@ -110,7 +111,7 @@ func listedSizeHint(items []partition.Listed) (bytes int) {
 	return bytes
 }
 
-// codePartitions codes ascending numbers. Each is coded as its difference from the number before.
+// codePartitions codes ascending partition IDs, each as the difference from its predecessor.
 func codePartitions(c *wire.Coder, partitions *[]partition.ID) {
 	wire.List(c, partitions, 1)
 	last := partition.ID(0)
@@ -119,7 +120,7 @@ func codePartitions(c *wire.Coder, partitions *[]partition.ID) {
 		delta := *p - last
 		wire.Number(c, &delta)
 		last += delta
-		c.Check(last >= delta) // or the number is too large
+		c.Check(last >= delta) // overflow
 		if c.Reading() {
 			*p = last
 		}

@@ -24,7 +24,7 @@ func FuzzDecodeRequest(f *testing.F) {
 			return
 		}
 		if again, err := DecodeRequest(join(EncodeRequest(q))); err != nil || !reflect.DeepEqual(again, q) {
-			t.Errorf("%x is read as %+v, and that as %+v, %v", body, q, again, err)
+			t.Errorf("%x decodes as %+v, and that as %+v, %v", body, q, again, err)
 		}
 	})
 }
@@ -42,13 +42,13 @@ func FuzzDecodeResponse(f *testing.F) {
 			}
 			second := DecodeResponse(again, join(EncodeResponse(q, err)))
 			if fmt.Sprint(second) != fmt.Sprint(err) || !bytes.Equal(join(EncodeResponse(again, second)), join(EncodeResponse(q, err))) {
-				t.Errorf("%s: %x is read as %+v, %v, and that as %+v, %v", name, body, q, err, again, second)
+				t.Errorf("%s: %x decodes as %+v, %v, and that as %+v, %v", name, body, q, err, again, second)
 			}
 		}
 	})
 }
 
-// A message that is copied while it grows takes twice the memory and time.
+// A buffer that has to grow while a message is encoded doubles the memory and the time.
 func TestSizeHintFitsLargeMessages(t *testing.T) {
 	var items []partition.Listed
 	var ops []*partition.Request
@@ -67,7 +67,7 @@ func TestSizeHintFitsLargeMessages(t *testing.T) {
 		}
 		head, _ := encode(c.q)
 		if got := sizeHint(c.q, c.response); got < len(head) || got > 2*len(head) {
-			t.Errorf("%T: a message of %d bytes gets room for %d", c.q, len(head), got)
+			t.Errorf("%T: a message of %d bytes has a size hint of %d", c.q, len(head), got)
 		}
 	}
 }

@@ -9,8 +9,8 @@ import (
 	"testing"
 )
 
-// TestWireFormatMatchesLastRelease compares the messages with those of the last release, which are in
-// testdata/release.txt. Nodes of both releases work together while a cluster is upgraded.
+// Nodes of two releases work together during a rolling upgrade, so every message must match, byte for byte,
+// what the last release wrote to testdata/release.txt.
 func TestWireFormatMatchesLastRelease(t *testing.T) {
 	text, err := os.ReadFile("testdata/release.txt")
 	if err != nil {
@@ -24,12 +24,12 @@ func TestWireFormatMatchesLastRelease(t *testing.T) {
 			}
 		}
 	}
-	check := func(name string, body []byte, again func(sent []byte) (body []byte, err error)) {
+	check := func(name string, body []byte, reencode func(sent []byte) (body []byte, err error)) {
 		want, ok := sent[name]
 		if delete(sent, name); !ok || !bytes.Equal(body, want) {
 			t.Errorf("%s: %x is sent, the last release sends %x", name, body, want)
 		}
-		if body, err := again(want); err != nil || !bytes.Equal(body, want) {
+		if body, err := reencode(want); err != nil || !bytes.Equal(body, want) {
 			t.Errorf("%s: the last release's %x is taken for %x, %v", name, want, body, err)
 		}
 	}
@@ -42,9 +42,9 @@ func TestWireFormatMatchesLastRelease(t *testing.T) {
 			return join(EncodeRequest(q)), nil
 		})
 	}
-	for name, a := range sampleResponses() {
-		check(name+" answer", join(EncodeResponse(a.Call, a.err)), func(sent []byte) ([]byte, error) {
-			q := emptyCallLike(a.Call)
+	for name, resp := range sampleResponses() {
+		check(name+" answer", join(EncodeResponse(resp.Call, resp.err)), func(sent []byte) ([]byte, error) {
+			q := emptyCallLike(resp.Call)
 			err := DecodeResponse(q, sent)
 			if errors.Is(err, errMalformedResponse) {
 				return nil, err

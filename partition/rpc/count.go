@@ -5,22 +5,22 @@ import (
 	"pipelinedht/partition/wire"
 )
 
-// CountLevel is the feature level from which on nodes answer Count.
+// CountLevel is the first feature level at which nodes serve Count.
 const CountLevel partition.Level = 4
 
-// Count asks a primary to count the keys of some partitions, one partition after the other. The primary stops
-// after a certain amount of work, or at a partition that it cannot read. The caller asks again for the rest.
+// Count counts the keys of some partitions, one partition after the other. The primary stops after a bounded
+// amount of work, or at a partition that it cannot read. The caller then sends another Count for the rest.
 type Count struct {
 	Partitions []partition.ID // ascending
 	Prefix     []byte
 	After      []byte // only keys above it count
-	// Resume is the last key that was counted in the first unfinished partition; empty: none was. The answer
-	// replaces it.
+	// Resume is the last key counted in the first unfinished partition, or empty if there is none. The response
+	// advances it.
 	Resume []byte
 
-	// In the answer:
+	// Response only:
 	Keys     int
-	Finished int // how many of Partitions are counted to their end
+	Finished int // how many of Partitions were counted completely
 }
 
 func (q *Count) opcode() byte { return 'c' }

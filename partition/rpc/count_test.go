@@ -21,6 +21,6 @@ func TestCountRoundTrip(t *testing.T) {
 	}
 	resp.Finished = 3
 	if err := DecodeResponse(q, join(EncodeResponse(&resp, nil))); !errors.Is(err, errMalformedResponse) {
-		t.Errorf("more partitions are finished than were asked for: got %v", err)
+		t.Errorf("more partitions are finished than were requested: got %v", err)
 	}
 }

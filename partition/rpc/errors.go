@@ -9,14 +9,14 @@ import (
 	"pipelinedht/partition/wire"
 )
 
-// ErrMalformed is the answer to a message that is not a valid question.
+// ErrMalformed is the response to a request that cannot be decoded.
 var ErrMalformed = fmt.Errorf("%w: malformed request", partition.ErrUnavailable)
 
-// errMalformedResponse says that anything may have happened.
+// errMalformedResponse wraps ErrUnknown, because the request may have been executed.
 var errMalformedResponse = fmt.Errorf("%w: malformed reply", partition.ErrUnknown)
 
-// errorKinds are the errors that nodes send each other, by number. An error that is none of them is sent as
-// the first one, which promises nothing. An error that matches several is sent as the first of these.
+// errorKinds are the errors that nodes send each other, indexed by their code on the wire. An error is sent as the
+// first kind that it matches. If it matches none, it is sent as ErrUnknown, which promises nothing.
 var errorKinds = [...]error{
 	1: partition.ErrUnknown,
 	2: partition.ErrNoSpace, // before ErrUnavailable, because ErrNoSpace wraps that
@@ -25,10 +25,10 @@ var errorKinds = [...]error{
 	5: partition.ErrOldID,
 }
 
-// maxErrorText bounds the text of an error, in bytes.
+// maxErrorText limits the text of an error, in bytes.
 const maxErrorText = 512
 
-// remoteError is an error that another node has sent: one of errorKinds, with the text of that node.
+// remoteError is an error from another node: one of errorKinds, with that node's text.
 type remoteError struct {
 	kind error
 	text string
@@ -38,15 +38,15 @@ func (e *remoteError) Error() string { return e.text }
 
 func (e *remoteError) Unwrap() error { return e.kind }
 
-// codeError codes the first byte of an answer. It is 0, or the number of an error, whose text ends the
-// answer. Some errors of writes come with a commit sequence. commit is nil if the Call is not a write.
+// codeError codes the status byte that starts a response: 0 for success, or an index into errorKinds. An error is
+// followed by a commit sequence and its text, and nothing else. commit is nil unless the Call is a write.
 func codeError(c *wire.Coder, err *error, commit *partition.Seq) {
 	var kind byte
 	if *err != nil {
 		kind = kindOf(*err)
 	}
 	if wire.Byte(c, &kind); kind == 0 {
-		*err = nil // a caller may ask again with the same Call, which then has the last error
+		*err = nil // a Call that is retried still holds the error of the previous attempt
 		return
 	}
 	var none partition.Seq

@@ -9,8 +9,8 @@ import (
 	"pipelinedht/partition"
 )
 
-// An error from another node must never promise more than that node did. If "nothing took effect" came
-// without being sure, a write would be carried out twice.
+// A decoded error must never promise more than the sender did. A false "nothing took effect" would get a write
+// executed twice.
 func TestErrorKeepsKindAndText(t *testing.T) {
 	for _, c := range []struct {
 		name   string
@@ -47,7 +47,7 @@ func TestErrorKeepsKindAndText(t *testing.T) {
 func TestMalformedResponseIsUnknownOutcome(t *testing.T) {
 	for _, body := range [][]byte{nil, {}, {0}, {0, 0}, {1}, {9, 0}, {255, 255, 255}, append(join(EncodeResponse(new(Write), nil)), 0)} {
 		if err := DecodeResponse(new(Write), body); !errors.Is(err, partition.ErrUnknown) {
-			t.Errorf("answer %x: got %v", body, err)
+			t.Errorf("response %x: got %v", body, err)
 		}
 	}
 }

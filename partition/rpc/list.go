@@ -7,16 +7,16 @@ import (
 	"pipelinedht/partition/wire"
 )
 
-// List asks a primary for its part of a page.
+// List fetches one primary's share of a page of a listing.
 type List struct {
 	partition.Listing
 
-	Page    partition.Page // of all partitions except Refused
-	Refused []partition.ID // which the primary cannot read now
-	Why     error          // the reason; nil: none are refused
+	Page    partition.Page // covers all partitions but those in Refused
+	Refused []partition.ID // partitions that the primary cannot read now
+	Why     error          // the reason; nil if Refused is empty
 }
 
-// errRefused is List.Why if the primary is another node.
+// errRefused stands in for List.RefusedErr of a remote primary, which is not sent.
 var errRefused = fmt.Errorf("%w: some partitions cannot be read at present", partition.ErrUnavailable)
 
 func (q *List) opcode() byte { return 'l' }

@@ -5,17 +5,17 @@ import (
 	"pipelinedht/partition/wire"
 )
 
-// ProgressLevel is the level from which on polls may have an ID, and there is Quiet.
+// ProgressLevel is the first feature level at which nodes know Progress and Poll.ID.
 const ProgressLevel partition.Level = 2
 
-// Quiet asks a node which of the polls that wait there have nothing to tell. It takes one message for all
-// feeds of the asking node. Without it each feed would have to poll each primary again and again, only to
-// learn that its checkpoint may move forward.
+// Quiet finds out which of the polls that are open at a node have seen no change, and up to which timestamp. One
+// message serves all changefeeds of the sender. Without it, every idle changefeed would have to poll every
+// primary periodically, just to advance its checkpoint.
 type Quiet struct {
-	Version partition.Version // the primary answers by this map or a newer one
-	Polls   []uint64          // IDs; in the answer, those of the polls without news
+	Version partition.Version // the primary waits until it has at least this ring version
+	Polls   []uint64          // poll IDs; the response keeps those that have seen no change
 
-	// Closed, in the answer, is a stamp as in Poll, for the partitions of these polls.
+	// Closed, in the response, is as Poll.Closed, for the partitions of these polls.
 	Closed partition.Stamp
 }
 

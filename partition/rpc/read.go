@@ -5,7 +5,7 @@ import (
 	"pipelinedht/partition/wire"
 )
 
-// Read asks for the value of a key.
+// Read fetches the value of a key.
 type Read struct {
 	Key      []byte
 	MaxBytes int // a larger value is left out
@@ -27,8 +27,6 @@ func codeRead(c *wire.Coder, key *[]byte, maxBytes *int) {
 	c.Rest(key)
 }
 
-// codeResult codes what a read has found.
-// Carries all fields of partition.Record.
 func codeResult(c *wire.Coder, r *partition.Result) {
 	c.Flags(&r.Found)
 	wire.Number(c, &r.Record.Stamp)
@@ -37,8 +35,7 @@ func codeResult(c *wire.Coder, r *partition.Result) {
 	c.Rest(&r.Record.Value)
 }
 
-// DecodeRead is DecodeRequest for a Read. False: the body is something else. Unlike DecodeRequest it
-// allocates no memory.
+// DecodeRead is DecodeRequest for a Read, without allocations. It returns false if body is not a valid Read.
 func DecodeRead(body []byte) (q Read, ok bool) {
 	c := wire.Decoder(body)
 	var opcode byte
@@ -49,11 +46,11 @@ func DecodeRead(body []byte) (q Read, ok bool) {
 	return q, c.End() == nil
 }
 
-// EncodeFound is EncodeResponse for a Read, in one part.
-func EncodeFound(found *partition.Result) []byte {
-	c := wire.Encoder(len(found.Record.Value) + overheadBytes)
+// EncodeFound is EncodeResponse for a successful Read, in a single buffer.
+func EncodeFound(res *partition.Result) []byte {
+	c := wire.Encoder(len(res.Record.Value) + overheadBytes)
 	var noError byte
 	wire.Byte(&c, &noError)
-	codeResult(&c, found)
+	codeResult(&c, res)
 	return c.Whole()
 }

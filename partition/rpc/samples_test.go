@@ -48,7 +48,7 @@ func sampleBatch() []*partition.Request {
 	}
 }
 
-// sampleRequests returns samples of all kinds of questions.
+// sampleRequests returns requests by their names in testdata/release.txt.
 func sampleRequests() map[string]Call {
 	samples := map[string]Call{
 		"read":    &Read{Key: []byte("greeting"), MaxBytes: 65536},
@@ -68,13 +68,13 @@ func sampleRequests() map[string]Call {
 	return samples
 }
 
-// sampleResponse is a Call with its answer, or with an error in its place.
+// sampleResponse is a Call that holds a response, or the error that takes its place.
 type sampleResponse struct {
 	Call
 	err error
 }
 
-// sampleResponses returns samples of all kinds of answers.
+// sampleResponses returns responses by their names in testdata/release.txt, which adds " answer" to each.
 func sampleResponses() map[string]sampleResponse {
 	prefix := sampleItems[1]
 	prefix.IsPrefix = true
@@ -104,7 +104,7 @@ func sampleResponses() map[string]sampleResponse {
 	for i, out := range sampleOutcomes {
 		samples[fmt.Sprint("write ", i)] = sampleResponse{&Write{Outcome: out}, nil}
 	}
-	noSpace := &remoteError{partition.ErrNoSpace, "unavailable, nothing took effect: no disk space"} // only the kind has a meaning
+	noSpace := &remoteError{partition.ErrNoSpace, "unavailable, nothing took effect: no disk space"} // only the kind matters
 	for i, err := range []error{
 		partition.ErrUnknown, noSpace, fmt.Errorf("%w: too few copies", partition.ErrUnavailable), partition.ErrNotPrimary,
 		partition.ErrOldID, errors.New("something else"),
@@ -116,7 +116,7 @@ func sampleResponses() map[string]sampleResponse {
 
 func join(head, rest []byte) []byte { return slices.Concat(head, rest) }
 
-// emptyCallLike returns a Call like q that has no answer yet.
+// emptyCallLike returns a Call into which a response to q can be decoded.
 func emptyCallLike(q Call) Call {
 	switch q := q.(type) {
 	case *Batch:

@@ -5,20 +5,21 @@ import (
 	"pipelinedht/partition/wire"
 )
 
-// SnapshotPageBytes is the size of a Piece. It is small, so that a client's request waits for little work.
+// SnapshotPageBytes is the usual size of a SnapshotPage. It is small so that reading one delays clients' requests
+// very little.
 const SnapshotPageBytes = 64 << 10
 
-// SnapshotPage asks for the next records of a view that the primary has opened of a partition. Question and answer
-// use the same fields.
+// SnapshotPage fetches the next records of a view: a snapshot of a partition that the primary keeps open between
+// requests. The response updates View and After, so the same value can be sent again for the next page.
 type SnapshotPage struct {
 	Partition partition.ID
-	View      uint64 // a random number; 0: open a view, or, in the answer, it is read to its end
-	Prefix    []byte // of the keys in a view that is opened; needs level 4
-	After     []byte // the last key that was read
-	MaxBytes  int    // bytes
+	View      uint64 // random ID of the view. 0 opens one; in the response, 0 marks the last page
+	Prefix    []byte // restricts a new view to these keys; needs feature level 4
+	After     []byte // the last key read so far
+	MaxBytes  int
 
-	// In the answer:
-	Needs int // the next value alone needs so many bytes: ask again with this number as Most
+	// Response only:
+	Needs int // if not 0, the size of the next value, which exceeds MaxBytes: retry with this as MaxBytes
 	Items []partition.Listed
 }
 

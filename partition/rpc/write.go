@@ -5,11 +5,11 @@ import (
 	"pipelinedht/partition/wire"
 )
 
-// Write asks the primary to carry out an operation.
+// Write executes an operation at the primary of its key.
 type Write struct {
 	Op partition.Op
 
-	Outcome partition.Outcome // with partition.ErrOldID it has a commit sequence, too
+	Outcome partition.Outcome // its commit sequence is also set with partition.ErrOldID
 }
 
 func (q *Write) opcode() byte { return 'w' }
@@ -23,8 +23,6 @@ func (q *Write) request(c *wire.Coder) { codeOp(c, &q.Op) }
 
 func (q *Write) response(c *wire.Coder) { codeOutcome(c, q.Op.Kind, &q.Outcome) }
 
-// codeOp codes an operation.
-// Carries all fields of partition.Record.
 func codeOp(c *wire.Coder, op *partition.Op) {
 	hasStamps := op.Condition.IfStamp != nil
 	wire.Byte(c, &op.Kind)
@@ -76,7 +74,7 @@ func codeOutcome(c *wire.Coder, kind partition.OpKind, out *partition.Outcome) {
 	}
 }
 
-// DecodeWrite is DecodeRequest for a Write. False: the body is something else.
+// DecodeWrite is DecodeRequest for a Write. It returns false if body is not a valid Write.
 func DecodeWrite(body []byte) (q *Write, ok bool) {
 	if len(body) == 0 || body[0] != q.opcode() {
 		return nil, false

@@ -7,7 +7,7 @@ import (
 	"pipelinedht/partition"
 )
 
-// The last release knows no adds, so they have no samples of it.
+// testdata/release.txt has no sample of OpAdd: the release that wrote it does not know it.
 func TestWriteAddRoundTrip(t *testing.T) {
 	limit := int64(-3)
 	for _, add := range []partition.Add{{}, {By: 1 << 62, Max: &limit}, {By: -1 << 63, Min: &limit}, {By: 1, Max: new(int64), Min: &limit}} {
