@@ -25,7 +25,7 @@ func startWithSecretFile(t *testing.T, name, program, text string) *harness.Node
 	return harness.StartSpec(t, harness.Spec{Name: name, Program: program, Durable: true, Args: []string{"--secret-file", file, "--partitions", "4"}})
 }
 
-func TestAByteOrderMarkIsNoPartOfASecret(t *testing.T) {
+func TestSecretFileIgnoresBOM(t *testing.T) {
 	t.Parallel()
 	plain, marked := startWithSecretFile(t, "plain", "", plainSecret), startWithSecretFile(t, "marked", "", markedSecret)
 	must(t, marked.Join(plain.Contact()))
@@ -35,8 +35,8 @@ func TestAByteOrderMarkIsNoPartOfASecret(t *testing.T) {
 	}
 }
 
-// TestLongSecretsWithAMarkSurviveAnUpgrade starts from the last release that took the mark for a part of the secret.
-func TestLongSecretsWithAMarkSurviveAnUpgrade(t *testing.T) {
+// TestLongSecretWithBOMSurvivesUpgrade starts from the last release that took the mark for a part of the secret.
+func TestLongSecretWithBOMSurvivesUpgrade(t *testing.T) {
 	t.Parallel()
 	old := harness.BuildCommit(t, "329308d1a48a61e9252433f7f655deb6b75d5aa1")
 	var nodes []*harness.Node
@@ -54,7 +54,7 @@ func TestLongSecretsWithAMarkSurviveAnUpgrade(t *testing.T) {
 	}
 }
 
-func TestATokenMayComeFromWindows(t *testing.T) {
+func TestTokenIgnoresBOMAndCarriageReturn(t *testing.T) {
 	t.Parallel()
 	all := newTokens(t)
 	n := harness.StartSpec(t, harness.Spec{Name: "peer1", Token: all.of["admin"], Args: []string{"--tokens", all.file, "--partitions", "4"}})
@@ -68,7 +68,7 @@ func TestATokenMayComeFromWindows(t *testing.T) {
 	})
 }
 
-func TestCertificatesMayHaveByteOrderMarks(t *testing.T) {
+func TestCertificateFilesIgnoreBOM(t *testing.T) {
 	t.Parallel()
 	a, other := harness.NewCA(t), harness.NewCA(t)
 	a.Issue("node", time.Hour)
@@ -94,7 +94,7 @@ func TestCertificatesMayHaveByteOrderMarks(t *testing.T) {
 	}
 }
 
-func TestASecretFileWithoutAnEndIsRefused(t *testing.T) {
+func TestSecretFileHasSizeLimit(t *testing.T) {
 	t.Parallel()
 	r := harness.Exec(t, "", "serve", "--port", "0", "--secret-file", "/dev/zero")
 	if r.Exit == done || !strings.Contains(r.Stderr, "/dev/zero: it is larger than 64 MiB") {

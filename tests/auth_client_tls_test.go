@@ -24,7 +24,7 @@ func expectStatus(t *testing.T, what string, c *harness.Client, path string, wan
 	return a.Body
 }
 
-func TestClientsConnectByTLS(t *testing.T) {
+func TestClientTLSWithToken(t *testing.T) {
 	t.Parallel()
 	a := harness.NewCA(t)
 	a.Issue("node", 90*24*time.Hour)
@@ -63,7 +63,7 @@ func TestClientsConnectByTLS(t *testing.T) {
 }
 
 // A certificate shows who a client is, as a token does.
-func TestClientsShowCertificates(t *testing.T) {
+func TestClientCertificatesAuthenticateByMTLS(t *testing.T) {
 	t.Parallel()
 	a, others := harness.NewCA(t), harness.NewCA(t)
 	for _, name := range []string{"node", "web", "ops"} {
@@ -116,7 +116,7 @@ func TestClientsShowCertificates(t *testing.T) {
 	}
 }
 
-func TestClientsMustNotHaveTheAuthorityOfNodes(t *testing.T) {
+func TestClientCAMustDifferFromNodeCA(t *testing.T) {
 	t.Parallel()
 	a := harness.NewCA(t)
 	a.Issue("tls", time.Hour)
@@ -129,9 +129,9 @@ func TestClientsMustNotHaveTheAuthorityOfNodes(t *testing.T) {
 	expectUsage(t, serve(t, "peer1", "--tls-cert", a.File("ca.crt"), "--tls-key", a.File("tls.key")), "private key does not match")
 }
 
-// TestCertificatesAreReplacedUnderLoad replaces certificates while clients open a new connection for each
+// TestCertificateRotationUnderLoad replaces certificates while clients open a new connection for each
 // request.
-func TestCertificatesAreReplacedUnderLoad(t *testing.T) {
+func TestCertificateRotationUnderLoad(t *testing.T) {
 	t.Parallel()
 	a := harness.NewCA(t)
 	first := a.Issue("node", time.Hour)
@@ -191,8 +191,8 @@ func TestCertificatesAreReplacedUnderLoad(t *testing.T) {
 	}
 }
 
-// TestOnlyThisMachineMayDoWithoutTLS asks from an address that the network could have.
-func TestOnlyThisMachineMayDoWithoutTLS(t *testing.T) {
+// TestClientTLSIsRequiredExceptOnLoopback asks from an address that the network could have.
+func TestClientTLSIsRequiredExceptOnLoopback(t *testing.T) {
 	t.Parallel()
 	addresses, err := net.InterfaceAddrs()
 	must(t, err)

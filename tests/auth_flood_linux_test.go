@@ -12,9 +12,9 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// TestStrangersDoNotLockClientsOut opens 70 connections. Each asks for the console 200 times, and reads no
+// TestUnauthenticatedFloodDoesNotLockOutClients opens 70 connections. Each asks for the console 200 times, and reads no
 // answer. This is more than the node accepts. A client with a token must still get an answer.
-func TestStrangersDoNotLockClientsOut(t *testing.T) {
+func TestUnauthenticatedFloodDoesNotLockOutClients(t *testing.T) {
 	t.Parallel()
 	all := newTokens(t)
 	n := harness.StartSpec(t, harness.Spec{
@@ -58,9 +58,9 @@ func awaitNothingToDo(t *testing.T, n *harness.Node) {
 	})
 }
 
-// TestStrangersDoNotFillTheLog sends requests that any web page can make a browser send, and bytes that are
+// TestUnauthenticatedFloodDoesNotFillLog sends requests that any web page can make a browser send, and bytes that are
 // not TLS.
-func TestStrangersDoNotFillTheLog(t *testing.T) {
+func TestUnauthenticatedFloodDoesNotFillLog(t *testing.T) {
 	t.Parallel()
 	a := harness.NewCA(t)
 	a.Issue("node", 90*24*time.Hour)

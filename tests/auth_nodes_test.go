@@ -44,7 +44,7 @@ func containsAll(text string, words []string) bool {
 }
 
 // Clients without TLS need --plain, and nodes without the secret need --plain-nodes. These are two decisions.
-func TestPlainIsForClientsWhereTheyHaveTLS(t *testing.T) {
+func TestPlainFlagAdmitsNoNodeWithoutSecret(t *testing.T) {
 	t.Parallel()
 	a := harness.NewCA(t)
 	a.Issue("node", time.Hour)
@@ -63,7 +63,7 @@ func TestPlainIsForClientsWhereTheyHaveTLS(t *testing.T) {
 }
 
 // Some settings look safe, but let everybody in. The node warns about them when it starts.
-func TestANodeTellsOfDoorsThatSeemShut(t *testing.T) {
+func TestInsecureSettingsLogWarnings(t *testing.T) {
 	t.Parallel()
 	n := harness.StartSpec(t, harness.Spec{
 		Name: "peer1", Advertise: "node.example:9876", Env: []string{"DHT_SECRET=", "DHT_TOKENS="},
@@ -78,9 +78,9 @@ func TestANodeTellsOfDoorsThatSeemShut(t *testing.T) {
 	n.AwaitLog("tokens do not protect this node")
 }
 
-// TestTheAuthorityOfNodesLetsNoClientIn adds the authority of the nodes to --tls-ca while the node runs. The
+// TestNodeCAAuthenticatesNoClient adds the authority of the nodes to --tls-ca while the node runs. The
 // node must refuse this, because it could not tell the certificates of nodes and clients apart.
-func TestTheAuthorityOfNodesLetsNoClientIn(t *testing.T) {
+func TestNodeCAAuthenticatesNoClient(t *testing.T) {
 	t.Parallel()
 	nodes, clients, all := harness.NewCA(t), harness.NewCA(t), newTokens(t)
 	nodes.Issue("tls", time.Hour)

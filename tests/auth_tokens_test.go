@@ -40,8 +40,8 @@ func (all *tokens) as(t *testing.T, name string, n *harness.Node, args ...string
 	return harness.Shell(t, `export DHT_TOKEN="$1" DHT_ADDR="$2"; shift 2; "$0" "$@"`, append([]string{all.of[name], n.Address()}, args...)...)
 }
 
-// TestATokenIsWorthTheSameAtEachNode: the node that a client asks judges for all.
-func TestATokenIsWorthTheSameAtEachNode(t *testing.T) {
+// TestTokenPermissionsAreTheSameOnEveryNode: the node that a client asks judges for all.
+func TestTokenPermissionsAreTheSameOnEveryNode(t *testing.T) {
 	t.Parallel()
 	all := newTokens(t)
 	all.add(t, "web", "read:web/", "write:web/")
@@ -111,7 +111,7 @@ func TestATokenIsWorthTheSameAtEachNode(t *testing.T) {
 	harness.CheckPeers(t, nodes...)
 }
 
-func TestCommandsTakeTheirTokenFromTheEnvironment(t *testing.T) {
+func TestTokenIsReadFromEnvironmentByCLI(t *testing.T) {
 	t.Parallel()
 	all := newTokens(t)
 	n := harness.StartSpec(t, harness.Spec{Name: "peer1", Token: all.of["admin"], Args: []string{"--tokens", all.file}})
@@ -140,9 +140,9 @@ func TestCommandsTakeTheirTokenFromTheEnvironment(t *testing.T) {
 	harness.Await(t, 20*time.Second, "a token that is gone", get(faulty))
 }
 
-// TestATokenThatIsTakenOutIsGoneWhateverElseIsWrong replaces the line of a leaked token by a line with a
+// TestTokenRevocationWorksDespiteInvalidLine replaces the line of a leaked token by a line with a
 // mistake. The token's feed and its waiting request must end, too, although no key changes.
-func TestATokenThatIsTakenOutIsGoneWhateverElseIsWrong(t *testing.T) {
+func TestTokenRevocationWorksDespiteInvalidLine(t *testing.T) {
 	t.Parallel()
 	all := newTokens(t)
 	before, err := os.ReadFile(all.file)

@@ -18,7 +18,7 @@ import (
 // A backup is held up half-way. Meanwhile the node that it runs through is killed, and another one joins. The partitions that
 // are left have to be read elsewhere. All the while somebody writes two keys of one partition, one after the other, the first
 // and the last of it: the backup has both as they were at one moment.
-func TestABackupIsRestoredInAnotherCluster(t *testing.T) {
+func TestBackupSurvivesKillAndRestoresIntoAnotherCluster(t *testing.T) {
 	t.Parallel()
 	const partitions = 8
 	nodes := harness.Cluster(t, 3, "--partitions", strconv.Itoa(partitions))

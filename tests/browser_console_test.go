@@ -94,9 +94,9 @@ func (p *page) await(element, text string) {
 	})
 }
 
-// TestLongTheConsoleTellsOfALostNode kills a node while the page is open, and then the one that the page came
+// TestLongConsoleReportsNodeDown kills a node while the page is open, and then the one that the page came
 // from.
-func TestLongTheConsoleTellsOfALostNode(t *testing.T) {
+func TestLongConsoleReportsNodeDown(t *testing.T) {
 	t.Parallel()
 	nodes := harness.DurableCluster(t, 3)
 	harness.AwaitSettled(t, nodes)
@@ -160,8 +160,8 @@ func behindProxy(t *testing.T, n *harness.Node) string {
 	return server.URL + "/store/"
 }
 
-// TestLongAUserChangesKeysInTheConsole lets another client write meanwhile. The console is behind a proxy.
-func TestLongAUserChangesKeysInTheConsole(t *testing.T) {
+// TestLongConsoleEditsKeysAndDetectsConflicts lets another client write meanwhile. The console is behind a proxy.
+func TestLongConsoleEditsKeysAndDetectsConflicts(t *testing.T) {
 	t.Parallel()
 	n := harness.Start(t, "peer1")
 	const markup = "<img src=x onerror=alert(1)>"
@@ -222,8 +222,8 @@ func TestLongAUserChangesKeysInTheConsole(t *testing.T) {
 	expect("mine")
 }
 
-// TestLongTheConsoleAsksForAToken shows what a token may not do.
-func TestLongTheConsoleAsksForAToken(t *testing.T) {
+// TestLongConsolePromptsForToken shows what a token may not do.
+func TestLongConsolePromptsForToken(t *testing.T) {
 	t.Parallel()
 	all := newTokens(t)
 	all.add(t, "web", "read:web/")
@@ -277,8 +277,8 @@ func (p *page) answer(yes bool) {
 // rows is an expression for the text of the list, with a blank between two rows.
 const rows = `Array.from(list.children, row => row.innerText.replace(/\s/g, "")).join(" ")`
 
-// TestLongTheConsoleListsKeysAsTheyChange filters the list, and lets another client write meanwhile.
-func TestLongTheConsoleListsKeysAsTheyChange(t *testing.T) {
+// TestLongConsoleListsKeysAsTheyChange filters the list, and lets another client write meanwhile.
+func TestLongConsoleListsKeysAsTheyChange(t *testing.T) {
 	t.Parallel()
 	n := harness.Start(t, "peer1")
 	harness.Load(t, harness.Pairs{"usage": "1", "users/7": "Ada", "users/7/cart": "3", "users/7-b": "b", "users/8": "Bob", "zoo/1": "x"}, n)
@@ -321,8 +321,8 @@ func TestLongTheConsoleListsKeysAsTheyChange(t *testing.T) {
 	p.awaitTrue(rows + ` === "Uptoallkeys 7-a 7-b 8"`)
 }
 
-// TestLongTheConsoleEditsWhatItShows changes JSON, by the keyboard alone.
-func TestLongTheConsoleEditsWhatItShows(t *testing.T) {
+// TestLongConsoleEditsJSON changes JSON, by the keyboard alone.
+func TestLongConsoleEditsJSON(t *testing.T) {
 	t.Parallel()
 	n := harness.Start(t, "peer1")
 	must(t, n.Put("ada", `{"name":"Ada","id":12345678901234567890}`))
@@ -354,8 +354,8 @@ func TestLongTheConsoleEditsWhatItShows(t *testing.T) {
 	harness.Verify(t, harness.Pairs{"ada": `{"name":"Eve","id":12345678901234567890}`}, n)
 }
 
-// TestLongTheConsoleDeletesAFolder also copies a key as a command.
-func TestLongTheConsoleDeletesAFolder(t *testing.T) {
+// TestLongConsoleDeletesFolder also copies a key as a command.
+func TestLongConsoleDeletesFolder(t *testing.T) {
 	t.Parallel()
 	n := harness.Start(t, "peer1", "--partitions", "64")
 	pairs := harness.Pairs{"old's/7": "kept", "older": "kept"}
@@ -382,8 +382,8 @@ func TestLongTheConsoleDeletesAFolder(t *testing.T) {
 	p.awaitTrue(fmt.Sprintf("copied === %q", "curl 'http://"+n.Address()+"/db/old%27s/7'"))
 }
 
-// TestLongTheConsoleShowsPictures stores a file under its own name, and shows a picture that has no type.
-func TestLongTheConsoleShowsPictures(t *testing.T) {
+// TestLongConsoleShowsImages stores a file under its own name, and shows a picture that has no type.
+func TestLongConsoleShowsImages(t *testing.T) {
 	t.Parallel()
 	n := harness.Start(t, "peer1")
 	var picture bytes.Buffer
@@ -406,9 +406,9 @@ func TestLongTheConsoleShowsPictures(t *testing.T) {
 	harness.Verify(t, harness.Pairs{"pictures/untyped": picture.String(), "pictures/logo.png": picture.String()}, n)
 }
 
-// TestLongTheConsoleShowsWhatEachNodeHas looks at a cluster on narrow and wide screens. Then most nodes are
+// TestLongConsoleShowsNodesAndRing looks at a cluster on narrow and wide screens. Then most nodes are
 // lost.
-func TestLongTheConsoleShowsWhatEachNodeHas(t *testing.T) {
+func TestLongConsoleShowsNodesAndRing(t *testing.T) {
 	t.Parallel()
 	nodes := harness.Cluster(t, 4)
 	harness.AwaitSettled(t, nodes)
@@ -460,8 +460,8 @@ func TestLongTheConsoleShowsWhatEachNodeHas(t *testing.T) {
 	awaitFit()
 }
 
-// TestLongTheConsoleSaysWhoUsesTheCluster lets one key get most requests, and a node leave.
-func TestLongTheConsoleSaysWhoUsesTheCluster(t *testing.T) {
+// TestLongConsoleShowsHotKeysClientsAndEvents lets one key get most requests, and a node leave.
+func TestLongConsoleShowsHotKeysClientsAndEvents(t *testing.T) {
 	t.Parallel()
 	nodes := harness.Cluster(t, 2)
 	harness.AwaitSettled(t, nodes)

@@ -50,8 +50,8 @@ func otherSite(t *testing.T, page string, node func() string) string {
 	return site.URL
 }
 
-// TestLongPagesOfAllowedOriginsUseKeys opens the same page from an allowed origin and from another one.
-func TestLongPagesOfAllowedOriginsUseKeys(t *testing.T) {
+// TestLongCORSAdmitsOnlyAllowedOrigins opens the same page from an allowed origin and from another one.
+func TestLongCORSAdmitsOnlyAllowedOrigins(t *testing.T) {
 	t.Parallel()
 	const all = "written, read, refused with a reason, listed, followed, given a client, deleted."
 	for _, withTokens := range []bool{false, true} {

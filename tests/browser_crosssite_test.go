@@ -68,8 +68,8 @@ const paths = ["/db/script", "/db/style", "/db/image", "/db/page", "/db?prefix="
 })()
 </script>`
 
-// TestLongPagesOfOtherSitesReadNothing uses a node without tokens.
-func TestLongPagesOfOtherSitesReadNothing(t *testing.T) {
+// TestLongCrossSitePagesReadNothing uses a node without tokens.
+func TestLongCrossSitePagesReadNothing(t *testing.T) {
 	t.Parallel()
 	n := harness.Start(t, "peer1")
 	pairs := make(harness.Pairs)

@@ -19,8 +19,8 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// TestABrowserUsesTheNodeByTheNameThatItWasGiven is about the flag. The tests of httpapi have what browsers may do.
-func TestABrowserUsesTheNodeByTheNameThatItWasGiven(t *testing.T) {
+// TestBrowserHostFlagAllowsOnlyThatHost is about the flag. The tests of httpapi have what browsers may do.
+func TestBrowserHostFlagAllowsOnlyThatHost(t *testing.T) {
 	t.Parallel()
 	n := harness.Start(t, "peer1", "--browser-host", "node.example")
 	for host, want := range map[string]int{"node.example:9876": 200, "evil.example:9876": 403} {
@@ -110,9 +110,9 @@ func (b *balancer) await(t *testing.T, text string) (told []string) {
 	return told
 }
 
-// TestLongABrowserFollowsAFeed kills the node that a page's EventSource is connected to. The browser connects again, to
+// TestLongBrowserWatchResumesAfterKill kills the node that a page's EventSource is connected to. The browser connects again, to
 // another node, and says from where to go on.
-func TestLongABrowserFollowsAFeed(t *testing.T) {
+func TestLongBrowserWatchResumesAfterKill(t *testing.T) {
 	t.Parallel()
 	nodes := harness.DurableCluster(t, 3)
 	harness.AwaitSettled(t, nodes)
@@ -141,8 +141,8 @@ func TestLongABrowserFollowsAFeed(t *testing.T) {
 	}
 }
 
-// TestLongAPageGoesOnWhileNodesFail counts under a lock in a page, and kills the node that the page uses.
-func TestLongAPageGoesOnWhileNodesFail(t *testing.T) {
+// TestLongBrowserSDKFailsOver counts under a lock in a page, and kills the node that the page uses.
+func TestLongBrowserSDKFailsOver(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
 		name  string

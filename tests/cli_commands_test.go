@@ -50,7 +50,7 @@ func prints(t *testing.T, n *harness.Node, want string, args ...string) {
 	}
 }
 
-func TestCommandsForTheCluster(t *testing.T) {
+func TestCLIClusterCommands(t *testing.T) {
 	t.Parallel()
 	nodes := harness.StartAll(t, 2)
 	prints(t, nodes[0], "peer1\n", "peers")
@@ -86,8 +86,8 @@ func TestCommandsForTheCluster(t *testing.T) {
 	command(t, nodes[1], misused, "join", "garbage")
 }
 
-// TestAJobRunsOnOneMachineOrFails acts as a crontab on two machines. Only status 4 says that the other one has the job.
-func TestAJobRunsOnOneMachineOrFails(t *testing.T) {
+// TestCLILockDistinguishesHeldFromUnreachable acts as a crontab on two machines. Only status 4 says that the other one has the job.
+func TestCLILockDistinguishesHeldFromUnreachable(t *testing.T) {
 	t.Parallel()
 	n := harness.Start(t, "peer1")
 	awaitReadyz(t, n) // a new node holds requests for longer than the job waits
@@ -119,8 +119,8 @@ func behind(t *testing.T, n *harness.Node, answer func(w http.ResponseWriter, r 
 
 const loginPage = "<html><body>Please log in</body></html>"
 
-// TestWhatAProxyAnswersIsNoValue has a proxy that answers everything itself, as the login page of a hotel does.
-func TestWhatAProxyAnswersIsNoValue(t *testing.T) {
+// TestCLIRejectsResponsesOfProxy has a proxy that answers everything itself, as the login page of a hotel does.
+func TestCLIRejectsResponsesOfProxy(t *testing.T) {
 	t.Parallel()
 	n := harness.Start(t, "peer1")
 	for _, status := range []int{http.StatusOK, http.StatusForbidden, http.StatusBadGateway, http.StatusGatewayTimeout} {
@@ -143,8 +143,8 @@ func TestWhatAProxyAnswersIsNoValue(t *testing.T) {
 	}
 }
 
-// TestCommandsWorkBehindAProxy has one proxy that refuses %2F, as Apache does, and gives up soon.
-func TestCommandsWorkBehindAProxy(t *testing.T) {
+// TestCLIWorksBehindRestrictiveProxy has one proxy that refuses %2F, as Apache does, and gives up soon.
+func TestCLIWorksBehindRestrictiveProxy(t *testing.T) {
 	t.Parallel()
 	n := harness.Start(t, "peer1")
 	gaveUp := make(chan bool, 1)
@@ -188,8 +188,8 @@ func TestCommandsWorkBehindAProxy(t *testing.T) {
 	}
 }
 
-// TestANodeBelowAPathIsAsked has a proxy with other services. Its node is below /table.
-func TestANodeBelowAPathIsAsked(t *testing.T) {
+// TestCLIWorksBehindProxyPathPrefix has a proxy with other services. Its node is below /table.
+func TestCLIWorksBehindProxyPathPrefix(t *testing.T) {
 	t.Parallel()
 	n := harness.Start(t, "peer1")
 	address := behind(t, n, func(w http.ResponseWriter, r *http.Request) bool {
@@ -214,8 +214,8 @@ func TestANodeBelowAPathIsAsked(t *testing.T) {
 	}
 }
 
-// TestOwnDataIsImportedByTheLinesOfTheHelp runs these lines as people would.
-func TestOwnDataIsImportedByTheLinesOfTheHelp(t *testing.T) {
+// TestImportHelpExamplesRun runs these lines as people would.
+func TestImportHelpExamplesRun(t *testing.T) {
 	t.Parallel()
 	harness.Need(t, "jq", "python3")
 	n := harness.Start(t, "peer1")
@@ -233,8 +233,8 @@ func TestOwnDataIsImportedByTheLinesOfTheHelp(t *testing.T) {
 	}
 }
 
-// TestShellsFindTheCompletionsOfThePackages reads the file that the packages have for bash.
-func TestShellsFindTheCompletionsOfThePackages(t *testing.T) {
+// TestCompletionFileOfPackageLoadsInBash reads the file that the packages have for bash.
+func TestCompletionFileOfPackageLoadsInBash(t *testing.T) {
 	t.Parallel()
 	file, err := filepath.Abs("../deploy/completions/dht.bash")
 	must(t, err)

@@ -105,7 +105,7 @@ func startWithAwkwardKeys(t *testing.T, keys ...string) *harness.Node {
 	return n
 }
 
-func TestCompletionRunsNoName(t *testing.T) {
+func TestCompletionNeverExecutesNames(t *testing.T) {
 	t.Parallel()
 	awkward := []string{
 		"a b  c ", "bit's", `c"d"`, `d\e\`, "e`touch MARK`", "f;touch MARK;", "g!!", "h:=@x", "i*?[a]{b,c}", "j-$(touch MARK)=x", "ké ü",
@@ -142,8 +142,8 @@ func TestCompletionRunsNoName(t *testing.T) {
 	}
 }
 
-// TestSavedCompletionScriptsRunNoName uses cobra's script for bash, which earlier releases printed.
-func TestSavedCompletionScriptsRunNoName(t *testing.T) {
+// TestCompletionScriptOfEarlierReleaseNeverExecutesNames uses cobra's script for bash, which earlier releases printed.
+func TestCompletionScriptOfEarlierReleaseNeverExecutesNames(t *testing.T) {
 	t.Parallel()
 	n := startWithAwkwardKeys(t)
 	s := startSession(t, "bash", n)
@@ -157,8 +157,8 @@ func TestSavedCompletionScriptsRunNoName(t *testing.T) {
 	}
 }
 
-// TestCommandsSendNoControlsToATerminal runs the commands that print names of keys, nodes and zones.
-func TestCommandsSendNoControlsToATerminal(t *testing.T) {
+// TestCLIEscapesControlCharactersOnTerminal runs the commands that print names of keys, nodes and zones.
+func TestCLIEscapesControlCharactersOnTerminal(t *testing.T) {
 	t.Parallel()
 	n := harness.Start(t, "peer\u202e1", "--zone", "zone\u202e", "--partitions", "4")
 	must(t, n.Put("k\x9b\u202e", "v\x9b\u202e"))

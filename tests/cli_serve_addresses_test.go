@@ -12,7 +12,7 @@ import (
 
 // A supervisor restarts a node that has failed. With wrong settings it would do so for ever. So wrong
 // settings have an exit status of their own.
-func TestWrongSettingsHaveTheirExitStatus(t *testing.T) {
+func TestServeExitsWithUsageStatusOnInvalidSettings(t *testing.T) {
 	t.Parallel()
 	for _, host := range []string{"http://localhost", "localhost:9876", "[::1", "a b"} {
 		if r := harness.Exec(t, "", serve(t, "peer1", "--host", host)...); r.Exit != 2 {
@@ -29,7 +29,7 @@ func TestWrongSettingsHaveTheirExitStatus(t *testing.T) {
 }
 
 // People also write an IPv6 address without a port in brackets.
-func TestAHostMayHaveBrackets(t *testing.T) {
+func TestServeAcceptsHostInBrackets(t *testing.T) {
 	t.Parallel()
 	port := strconv.Itoa(harness.FreePort(t))
 	n := harness.StartSpec(t, harness.Spec{Name: "peer1", Args: []string{"--host", "[127.0.0.1]", "--advertise", "[127.0.0.1]:" + port}})
@@ -43,7 +43,7 @@ func TestAHostMayHaveBrackets(t *testing.T) {
 
 // If a node gets a message for another node, it answers that it is not this node. Otherwise the sender would
 // report "no node answers there", and people would search for a firewall.
-func TestANodeAnswersForAnotherOneAsANode(t *testing.T) {
+func TestMisdirectedPeerConnectionGets421(t *testing.T) {
 	t.Parallel()
 	n := harness.Start(t, "peer1")
 	hello := fmt.Sprintf(`{"from":{"cluster":"0000000000000001","node":"0000000000000002","address":%q},"kind":"visit","target":"0000000000000007"}`, n.Address())
@@ -54,7 +54,7 @@ func TestANodeAnswersForAnotherOneAsANode(t *testing.T) {
 }
 
 // localhost has an IPv4 and an IPv6 address, and some clients try only one of them.
-func TestLocalhostLeadsToTheNodeByBothAddresses(t *testing.T) {
+func TestServeListensOnIPv4AndIPv6Loopback(t *testing.T) {
 	t.Parallel()
 	n := harness.Start(t, "peer1")
 	for _, host := range []string{"127.0.0.1", "::1"} {

@@ -31,7 +31,7 @@ func serve(t *testing.T, name string, more ...string) []string {
 	return append([]string{"serve", "--name", name, "--port", strconv.Itoa(harness.FreePort(t))}, more...)
 }
 
-func TestServeBeyondLoopbackWantsASecretAndTokens(t *testing.T) {
+func TestServeBeyondLoopbackRequiresSecretAndTokens(t *testing.T) {
 	t.Parallel()
 	secret := []string{"--secret", "one of the tests"}
 	tokens := []string{"--tokens", newTokens(t).file}
@@ -51,7 +51,7 @@ func TestServeBeyondLoopbackWantsASecretAndTokens(t *testing.T) {
 }
 
 // Other users of a machine must not read what a node stores, nor its secret.
-func TestANodeKeepsItsFilesToItself(t *testing.T) {
+func TestServeKeepsFilesPrivate(t *testing.T) {
 	t.Parallel()
 	dir := harness.Dir(t, "files")
 	must(t, os.MkdirAll(filepath.Join(dir, "peer1"), 0o755))
@@ -73,7 +73,7 @@ func TestANodeKeepsItsFilesToItself(t *testing.T) {
 	}
 }
 
-func TestServeRefusesWhatAnotherNodeUses(t *testing.T) {
+func TestServeRejectsPortOrDataDirInUse(t *testing.T) {
 	t.Parallel()
 	n := harness.StartDurable(t, "peer1")
 	must(t, n.Put("k", "v"))
@@ -109,7 +109,7 @@ func formatMarker(t *testing.T, dir string) (marker, newer string) {
 	return marker, strings.TrimSuffix(marker, filepath.Ext(marker)) + ".999"
 }
 
-func TestServeRefusesAFileAsDataDirectory(t *testing.T) {
+func TestServeRejectsFileAsDataDir(t *testing.T) {
 	t.Parallel()
 	file := filepath.Join(harness.Dir(t, "data"), "file")
 	must(t, os.WriteFile(file, []byte("precious"), 0o600))

@@ -42,7 +42,7 @@ func (l *liar) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	_, _ = w.Write(answer.Body.Bytes())
 }
 
-func TestVerifyFindsANodeThatAnswersOldValues(t *testing.T) {
+func TestVerifyDetectsStaleReads(t *testing.T) {
 	t.Parallel()
 	nodes := harness.Cluster(t, 2)
 	honest := harness.Exec(t, "", "verify", "--time", "1s", "--addr", nodes[0].Address())

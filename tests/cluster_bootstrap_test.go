@@ -19,7 +19,7 @@ func awaitReadyz(t *testing.T, n *harness.Node) {
 	}))
 }
 
-func TestANodeToldToJoinIsNotReadyBeforeItIsInTheCluster(t *testing.T) {
+func TestBootstrapWithJoinFlagIsUnreadyUntilJoined(t *testing.T) {
 	t.Parallel()
 	first := harness.Start(t, "peer1")
 	second := harness.Start(t, "peer2", "--join", first.Address())

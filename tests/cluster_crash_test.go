@@ -15,10 +15,10 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// TestAllNodesEndAtOnce kills all nodes while clients write, and once stops them by SIGTERM. They come back
+// TestCrashOfAllNodesLosesNoAcknowledgedWrite kills all nodes while clients write, and once stops them by SIGTERM. They come back
 // with everything that they acknowledged, without anybody joining again, and after a kill in the roles that
 // they had.
-func TestAllNodesEndAtOnce(t *testing.T) {
+func TestCrashOfAllNodesLosesNoAcknowledgedWrite(t *testing.T) {
 	for _, count := range []int{1, size(4, 3)} {
 		t.Run(fmt.Sprint(count, " nodes"), func(t *testing.T) {
 			t.Parallel()
@@ -54,10 +54,10 @@ func TestAllNodesEndAtOnce(t *testing.T) {
 	}
 }
 
-// TestLongRottenTablesLoseNothing flips bits in the tables of a node that is down. It comes back, and other
+// TestLongBitRotInSSTablesLosesNoData flips bits in the tables of a node that is down. It comes back, and other
 // copies replace what is damaged; or it says what to do and ends, and then that is done. Nothing else is read
 // in place of lost data.
-func TestLongRottenTablesLoseNothing(t *testing.T) {
+func TestLongBitRotInSSTablesLosesNoData(t *testing.T) {
 	t.Parallel()
 	rng := harness.Rand(harness.Seed(t), 0)
 	nodes := harness.DurableCluster(t, 3)

@@ -7,10 +7,10 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// TestADirectoryIsPutBack takes a copy of one node's data directory, as a disk snapshot does, writes on, kills all nodes,
+// TestDiskRollbackLosesNoAcknowledgedWrite takes a copy of one node's data directory, as a disk snapshot does, writes on, kills all nodes,
 // and puts the copy back. That node then starts with only one other. What was acknowledged in between is on the disk of
 // the third, which comes last, and must be read again once it is there.
-func TestADirectoryIsPutBack(t *testing.T) {
+func TestDiskRollbackLosesNoAcknowledgedWrite(t *testing.T) {
 	t.Parallel()
 	nodes := harness.DurableCluster(t, 3, "--replicas", "2")
 	before := harness.Numbered("key", 300)

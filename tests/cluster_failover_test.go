@@ -9,8 +9,8 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// TestOneNodeIsLost kills or freezes a node. The clients of all others notice a pause and no error.
-func TestOneNodeIsLost(t *testing.T) {
+// TestFailoverAfterKillOrFreezeFailsNoRequest kills or freezes a node. The clients of all others notice a pause and no error.
+func TestFailoverAfterKillOrFreezeFailsNoRequest(t *testing.T) {
 	cases := []struct {
 		name   string
 		nodes  int
@@ -53,8 +53,8 @@ func TestOneNodeIsLost(t *testing.T) {
 	}
 }
 
-// TestANodeThatReturnsGetsWhatItMissed, and not everything.
-func TestANodeThatReturnsGetsWhatItMissed(t *testing.T) {
+// TestCatchUpSendsOnlyTheDelta, and not everything.
+func TestCatchUpSendsOnlyTheDelta(t *testing.T) {
 	t.Parallel()
 	stored := size(3000, 1000)
 	missed := stored / 20

@@ -33,7 +33,7 @@ func checkMembers(t *testing.T, pairs harness.Pairs, nodes ...*harness.Node) *ha
 	return ring
 }
 
-func TestNodesJoinOneAfterAnotherAndEveryKeyIsReadOnEach(t *testing.T) {
+func TestJoinMergesKeysAndBalancesReplicas(t *testing.T) {
 	t.Parallel()
 	nodes, all := startWithKeys(t, size(10, 4))
 	for i := range nodes {
@@ -63,7 +63,7 @@ func keysOf(all harness.Pairs, nodes []*harness.Node) []string {
 	})
 }
 
-func TestSameKeyOnBothSidesTheLaterWriteWins(t *testing.T) {
+func TestJoinResolvesConflictsByLastWrite(t *testing.T) {
 	t.Parallel()
 	nodes := harness.StartAll(t, 2)
 	must(t, nodes[0].Put("later at the cluster", "old"))
@@ -85,7 +85,7 @@ func TestSameKeyOnBothSidesTheLaterWriteWins(t *testing.T) {
 	}
 }
 
-func TestJoinListsAndTheJoinFlag(t *testing.T) {
+func TestJoinAcceptsContactListsAndFlag(t *testing.T) {
 	t.Parallel()
 	nodes, all := startWithKeys(t, 4)
 	// Contacts that cannot be used are passed over, and any separator is fine.
@@ -107,7 +107,7 @@ func TestJoinListsAndTheJoinFlag(t *testing.T) {
 	}
 }
 
-func TestJoinsThatCannotWorkGetAClearErrorAndChangeNothing(t *testing.T) {
+func TestJoinThatFailsChangesNothing(t *testing.T) {
 	t.Parallel()
 	nodes := harness.Cluster(t, 2)
 	alone := harness.Start(t, "peer1")
@@ -134,8 +134,8 @@ func TestJoinsThatCannotWorkGetAClearErrorAndChangeNothing(t *testing.T) {
 	must(t, alone.Put("still", "writable"))
 }
 
-// TestNodesBehindForwardedPorts join at the address that they advertise.
-func TestNodesBehindForwardedPorts(t *testing.T) {
+// TestJoinUsesAdvertisedAddress join at the address that they advertise.
+func TestJoinUsesAdvertisedAddress(t *testing.T) {
 	t.Parallel()
 	var nodes []*harness.Node
 	for _, name := range []string{"peer1", "peer2"} {

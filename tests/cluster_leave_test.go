@@ -6,7 +6,7 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-func TestLeaverKeepsWhatItListedAndTheRestHaveEverything(t *testing.T) {
+func TestLeaverKeepsItsKeysAndClusterKeepsAll(t *testing.T) {
 	t.Parallel()
 	nodes := harness.Cluster(t, 4)
 	pairs := harness.Numbered("key", 500)

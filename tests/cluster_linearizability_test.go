@@ -182,8 +182,8 @@ func (m *members) leave() {
 	}
 }
 
-// TestRegistersDuringJoinsAndLeaves has ten joins and ten leaves in random order.
-func TestRegistersDuringJoinsAndLeaves(t *testing.T) {
+// TestLinearizabilityDuringJoinsAndLeaves has ten joins and ten leaves in random order.
+func TestLinearizabilityDuringJoinsAndLeaves(t *testing.T) {
 	t.Parallel()
 	const fewest = 2 // members
 	nodes := harness.StartAll(t, 5)
@@ -205,10 +205,10 @@ func TestRegistersDuringJoinsAndLeaves(t *testing.T) {
 	m.judge()
 }
 
-// TestARollingRestartFailsNoRequest has clients that ask only nodes that are ready, like behind a load
+// TestTLSBetweenNodesIsEnabledByRollingRestart has clients that ask only nodes that are ready, like behind a load
 // balancer. The first round gives a cluster TLS that had none, while nodes and clients may still do without.
 // The second ends that.
-func TestARollingRestartFailsNoRequest(t *testing.T) {
+func TestTLSBetweenNodesIsEnabledByRollingRestart(t *testing.T) {
 	t.Parallel()
 	nodes := harness.DurableCluster(t, size(5, 3))
 	m := startMembers(t, slices.Clone(nodes), nil)
@@ -272,12 +272,12 @@ func pauseInTurn(t *testing.T, pause time.Duration, count int) (nodes []*harness
 	return nodes, m.judge().Version != before.Version
 }
 
-func TestPausesAboutAsLongAsALeaseFailNoRequest(t *testing.T) {
+func TestPauseOfLeaseLengthFailsNoRequest(t *testing.T) {
 	t.Parallel()
 	pauseInTurn(t, 1200*time.Millisecond, size(6, 2))
 }
 
-func TestShortPausesChangeNoMap(t *testing.T) {
+func TestPauseBelowFailureTimeoutKeepsPartitionMap(t *testing.T) {
 	t.Parallel()
 	// noticed is how long a node must have stood still for the others to act: they suspect it after one
 	// second of silence, and hear of it four times a second.

@@ -29,7 +29,7 @@ for i in $(seq 20); do curl -s -T value -w '%{http_code}\n' 127.0.0.1:9876/db/$i
 `
 
 // Beacons pass a path with a wrong MTU, and data do not.
-func TestOneNodeBehindAWrongMTUStopsNoWrites(t *testing.T) {
+func TestMTUBlackholeAtOneNodeBlocksNoWrites(t *testing.T) {
 	t.Parallel()
 	harness.Need(t, "ip", "nft", "curl")
 	harness.NeedPermission(t, "filter packets in a network of its own", "unshare", "--net", "nft", "list", "ruleset")

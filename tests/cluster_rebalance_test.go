@@ -13,9 +13,9 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// TestLongGoSourceTree loads the source of Go's standard library, some 7,000 files, and compares files all the
+// TestLongRebalanceKeepsGoSourceTreeReadable loads the source of Go's standard library, some 7,000 files, and compares files all the
 // time while two nodes join and two leave, and all files afterwards.
-func TestLongGoSourceTree(t *testing.T) {
+func TestLongRebalanceKeepsGoSourceTreeReadable(t *testing.T) {
 	t.Parallel()
 	seed := harness.Seed(t)
 	files := goSource(t)

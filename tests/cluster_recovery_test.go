@@ -39,8 +39,8 @@ func awaitUnready(t *testing.T, n *harness.Node, words string) {
 	})
 }
 
-// TestANodeThatLostItsDataTakesItsOldPlace: it comes back empty, under the same name and port.
-func TestANodeThatLostItsDataTakesItsOldPlace(t *testing.T) {
+// TestRejoinAfterDataLoss: it comes back empty, under the same name and port.
+func TestRejoinAfterDataLoss(t *testing.T) {
 	for _, kind := range []string{"in memory", "on disk"} {
 		t.Run(kind, func(t *testing.T) {
 			t.Parallel()
@@ -61,7 +61,7 @@ func TestANodeThatLostItsDataTakesItsOldPlace(t *testing.T) {
 	}
 }
 
-func TestOnlyCopiesOfADeadNodeWaitForAnOperator(t *testing.T) {
+func TestLossOfLastReplicaWaitsForOperator(t *testing.T) {
 	t.Parallel()
 	nodes := harness.DurableCluster(t, 3, "--replicas", "1")
 	pairs := harness.Numbered("key", 200)
@@ -92,9 +92,9 @@ func TestOnlyCopiesOfADeadNodeWaitForAnOperator(t *testing.T) {
 	harness.Verify(t, pairs, nodes...)
 }
 
-// TestOneNodeOfThreeThatIsLeftSaysSoAndIsRecovered loses two nodes in memory. The third one says what is
+// TestQuorumLossIsReportedAndRecovered loses two nodes in memory. The third one says what is
 // wrong, and goes on alone when it is told to.
-func TestOneNodeOfThreeThatIsLeftSaysSoAndIsRecovered(t *testing.T) {
+func TestQuorumLossIsReportedAndRecovered(t *testing.T) {
 	t.Parallel()
 	nodes := harness.Cluster(t, 3)
 	pairs := harness.Numbered("key", 200)
@@ -127,10 +127,10 @@ func recoverNode(t *testing.T, n *harness.Node, args ...string) harness.Result {
 	return harness.Exec(t, "", append([]string{"raft", "recover", "--addr", n.Address()}, args...)...)
 }
 
-// TestLongWhatIsLeftOfAClusterIsRecovered loses three nodes of five for a while. The two that are left are
+// TestLongRecoveredClusterFencesOldQuorum loses three nodes of five for a while. The two that are left are
 // recovered. When the three return, a majority of the old cluster, they do not form it again, but say so and
 // join the recovered ones.
-func TestLongWhatIsLeftOfAClusterIsRecovered(t *testing.T) {
+func TestLongRecoveredClusterFencesOldQuorum(t *testing.T) {
 	t.Parallel()
 	nodes := harness.DurableCluster(t, 5)
 	pairs := harness.Numbered("key", 300)

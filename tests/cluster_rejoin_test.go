@@ -16,9 +16,9 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// TestNodesThatRestartEmptyKeepTheHistoryLinearizable has clients at every port all the time. So a node gets
+// TestRejoinAfterEmptyRestartIsLinearizable has clients at every port all the time. So a node gets
 // requests from the moment that its port opens.
-func TestNodesThatRestartEmptyKeepTheHistoryLinearizable(t *testing.T) {
+func TestRejoinAfterEmptyRestartIsLinearizable(t *testing.T) {
 	t.Parallel()
 	nodes := harness.Cluster(t, 3, "--partitions", "64")
 	history := lincheck.NewHistory()
@@ -102,8 +102,8 @@ func awaitAllVote(t *testing.T, nodes []*harness.Node) {
 	})
 }
 
-// TestLongANodeRejoinsPeersOfTheLastRelease is an upgrade of a cluster in memory: each node restarts empty.
-func TestLongANodeRejoinsPeersOfTheLastRelease(t *testing.T) {
+// TestLongRejoinWorksWithPeersOfLastRelease is an upgrade of a cluster in memory: each node restarts empty.
+func TestLongRejoinWorksWithPeersOfLastRelease(t *testing.T) {
 	t.Parallel()
 	commits := releases(t)
 	old := harness.BuildCommit(t, commits[len(commits)-1])
@@ -126,8 +126,8 @@ func TestLongANodeRejoinsPeersOfTheLastRelease(t *testing.T) {
 	}
 }
 
-// TestLongTheDemoOfMakeRunEndsWithAWholeCluster runs the lines that the script prints.
-func TestLongTheDemoOfMakeRunEndsWithAWholeCluster(t *testing.T) {
+// TestLongMakeRunDemoEndsHealthy runs the lines that the script prints.
+func TestLongMakeRunDemoEndsHealthy(t *testing.T) {
 	t.Parallel()
 	dir, port := t.TempDir(), threeFreePorts(t)
 	out, err := os.Create(filepath.Join(dir, "output"))

@@ -65,7 +65,7 @@ func incompatible(before, after []string) (changes []string) {
 }
 
 // The test is quick, but like the other long tests of releases it needs their commits.
-func TestLongScriptClientsOfferWhatWasReleased(t *testing.T) {
+func TestLongSDKsOfferWhatWasReleased(t *testing.T) {
 	t.Parallel()
 	all := releases(t)
 	last := all[len(all)-1]
@@ -82,7 +82,7 @@ func TestLongScriptClientsOfferWhatWasReleased(t *testing.T) {
 	}
 }
 
-func TestLongIncompatibleChangesOfScriptClientsAreNoticed(t *testing.T) {
+func TestLongSDKCompatCheckDetectsBreakingChanges(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
 		client  scriptClient

@@ -50,7 +50,7 @@ func checkReleased(t *testing.T, list string, nodes ...*harness.Node) {
 	}
 }
 
-func TestANodeOpensWhatEachReleaseHasStored(t *testing.T) {
+func TestDataDirOfEachReleaseOpensStandalone(t *testing.T) {
 	t.Parallel()
 	for _, release := range released {
 		dir := unpack(t, release)
@@ -64,7 +64,7 @@ func TestANodeOpensWhatEachReleaseHasStored(t *testing.T) {
 
 // In the first release these flags had an effect only if the node began a cluster. So a member of a cluster
 // may have been started with any values.
-func TestANodeOfTheFirstReleaseStartsWithItsOldSettings(t *testing.T) {
+func TestLegacyDataDirToleratesMismatchedFlags(t *testing.T) {
 	t.Parallel()
 	n := harness.StartSpec(t, harness.Spec{
 		Name: "alone", Dir: unpack(t, "e3f02f1"), Durable: true, Args: []string{"--partitions", "16", "--replicas", "2"},
@@ -73,7 +73,7 @@ func TestANodeOfTheFirstReleaseStartsWithItsOldSettings(t *testing.T) {
 }
 
 // The first release took keys of up to 64 KiB.
-func TestOldKeysThatAreTooLongNowCanBeReadAndDeleted(t *testing.T) {
+func TestLegacyOversizedKeysCanBeReadAndDeleted(t *testing.T) {
 	t.Parallel()
 	n := harness.StartSpec(t, harness.Spec{Name: "alone", Dir: unpack(t, "e3f02f1"), Durable: true})
 	long := strings.Repeat("l", 10000)
@@ -94,7 +94,7 @@ func TestOldKeysThatAreTooLongNowCanBeReadAndDeleted(t *testing.T) {
 
 // One of the cluster's three nodes was down while keys were deleted and overwritten. It is started first, and
 // all nodes have other ports now. None is started with --zone, so each keeps the zone that it has stored.
-func TestAClusterOpensWhatEachReleaseHasStored(t *testing.T) {
+func TestDataDirsOfEachReleaseOpenAsCluster(t *testing.T) {
 	t.Parallel()
 	for i, release := range released {
 		dir := unpack(t, release)

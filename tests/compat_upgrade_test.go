@@ -85,7 +85,7 @@ func haveAuthors(t *testing.T, prefix string, nodes []*harness.Node) (having, al
 
 // A cluster gets the next release, one node after the other, while clients work. No node writes what the old
 // release cannot read before the last node has the new one; so there is a way back until then.
-func TestLongARollingUpgradeFailsNoRequest(t *testing.T) {
+func TestLongRollingUpgradeToNextRelease(t *testing.T) {
 	t.Parallel()
 	next := buildNextRelease(t)
 	nodes := harness.DurableCluster(t, 3)
@@ -154,7 +154,7 @@ func level(t *testing.T, n *harness.Node) int {
 
 // A cluster of an earlier release is upgraded to this one. Before all nodes have the new program, one returns to
 // the old one. In a cluster of the last release two return, so that it is rolled back completely.
-func TestLongAReleaseIsUpgradedWhileClientsWork(t *testing.T) {
+func TestLongRollingUpgradeFromEachRelease(t *testing.T) {
 	newest := level(t, harness.Start(t, "alone"))
 	all := releases(t)
 	for _, commit := range all {
@@ -195,7 +195,7 @@ func TestLongAReleaseIsUpgradedWhileClientsWork(t *testing.T) {
 
 // A cluster gets zones while it runs, one node after the other. The copies move once, when the last node has
 // told its zone.
-func TestLongNodesGetTheirZonesWhileClientsWork(t *testing.T) {
+func TestLongZonesAreAddedByRollingRestart(t *testing.T) {
 	t.Parallel()
 	settings := []string{"--replicas", "2", "--partitions", "64"}
 	nodes := harness.DurableCluster(t, 4, settings...)

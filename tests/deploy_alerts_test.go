@@ -141,7 +141,7 @@ type alertCase struct {
 	fires []string
 }
 
-func TestLongAlertsFireWhenTheyShouldAndOnlyThen(t *testing.T) {
+func TestLongAlertsFireExactlyWhenExpected(t *testing.T) {
 	t.Parallel()
 	harness.Need(t, "promtool")
 	seen := makeTroubles(t)

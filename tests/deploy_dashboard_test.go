@@ -11,7 +11,7 @@ import (
 // asked matches the route and the methods of the requests that a query of the dashboard counts.
 var asked = regexp.MustCompile(`route="([^"~]+)", method(=~|!~)"([A-Z|]+)"`)
 
-func TestTheDashboardCountsEachRequestInItsPlace(t *testing.T) {
+func TestDashboardClassifiesRequests(t *testing.T) {
 	t.Parallel()
 	text, err := os.ReadFile(filepath.Join(moduleRoot, "deploy/grafana.json"))
 	must(t, err)

@@ -107,7 +107,7 @@ func (e *elsewhere) run(name string, args ...string) string {
 
 // Users need only the address of the repository to install the program and to use the Go client. The test
 // runs the lines of docs/operations/install.md.
-func TestLongInstalledFromAGitAddress(t *testing.T) {
+func TestLongInstallFromGitAddress(t *testing.T) {
 	t.Parallel()
 	e := newElsewhere(t)
 	lines := matchIn(t, "docs/operations/install.md", "(?s)\n(mkdir x && .*?)\n```")

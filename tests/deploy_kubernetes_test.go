@@ -11,7 +11,7 @@ import (
 	"go.yaml.in/yaml/v3"
 )
 
-func TestKubernetesReplacesNoPodByItself(t *testing.T) {
+func TestKubernetesManifestDisablesAutomaticRollout(t *testing.T) {
 	t.Parallel()
 	text, err := os.ReadFile(filepath.Join(moduleRoot, "deploy/kubernetes.yaml"))
 	must(t, err)
@@ -56,7 +56,7 @@ exec*) grep -q up "$2" ;;
 esac
 `
 
-func TestARolloutStopsOnlyPodsThatTheClusterCanSpare(t *testing.T) {
+func TestKubernetesRolloutEvictsOnlyWhenSafe(t *testing.T) {
 	t.Parallel()
 	script, err := filepath.Abs(filepath.Join(moduleRoot, "deploy/kubernetes-rollout.sh"))
 	must(t, err)

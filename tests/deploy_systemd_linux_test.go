@@ -48,7 +48,7 @@ func awaitState(t *testing.T, socket *net.UnixConn, words string) {
 	}
 }
 
-func TestSystemdIsToldWhenANodeIsReadyAndWhenItStops(t *testing.T) {
+func TestSystemdIsNotifiedOfReadyAndStopping(t *testing.T) {
 	t.Parallel()
 	first := harness.NewNode(t, harness.Spec{Name: "peer1"})
 	port := harness.FreePort(t)
@@ -72,7 +72,7 @@ func TestSystemdIsToldWhenANodeIsReadyAndWhenItStops(t *testing.T) {
 }
 
 // The container image has no sleep(1), and Kubernetes cannot wait by itself before version 1.30.
-func TestAPodCanPauseBeforeItStops(t *testing.T) {
+func TestKubernetesPreStopHookRuns(t *testing.T) {
 	t.Parallel()
 	hook := matchIn(t, "deploy/kubernetes.yaml", `preStop: {exec: {command: \[/usr/bin/dht, (\w+), 5s\]}}`)
 	if r := harness.Exec(t, "", hook, "10ms"); r.Exit != 0 {
@@ -81,7 +81,7 @@ func TestAPodCanPauseBeforeItStops(t *testing.T) {
 }
 
 // The services of the compose file find each other. Names and ports are those of this machine.
-func TestTheServicesOfTheComposeFileAreOneCluster(t *testing.T) {
+func TestComposeServicesFormOneCluster(t *testing.T) {
 	t.Parallel()
 	text, err := os.ReadFile(filepath.Join(moduleRoot, "deploy/compose.yml"))
 	must(t, err)
@@ -116,7 +116,7 @@ func TestTheServicesOfTheComposeFileAreOneCluster(t *testing.T) {
 }
 
 // systemd before version 246 does not replace %l in the unit. So the node gets the name "%l".
-func TestANodeWithoutANameOfItsOwnHasThatOfTheMachine(t *testing.T) {
+func TestSystemdNodeNameDefaultsToHostname(t *testing.T) {
 	t.Parallel()
 	name := matchIn(t, "deploy/dht.service", `DHT_NAME=(\S+)`)
 	machine, err := os.Hostname()
@@ -134,7 +134,7 @@ func TestANodeWithoutANameOfItsOwnHasThatOfTheMachine(t *testing.T) {
 }
 
 // A package manager also calls the scripts of a package after an upgrade or a removal has failed.
-func TestPackagesKeepTheServiceRunning(t *testing.T) {
+func TestPackageScriptsKeepServiceRunning(t *testing.T) {
 	t.Parallel()
 	const restart, start = "deb-systemd-invoke restart dht.service", "deb-systemd-invoke start dht.service"
 	for _, c := range []struct{ script, args, want string }{
@@ -192,7 +192,7 @@ func unitFile(t *testing.T) string {
 }
 
 // systemd-analyze knows the words of a unit, and whether its program is there.
-func TestLongTheUnitIsOneThatSystemdUnderstands(t *testing.T) {
+func TestLongSystemdUnitIsValid(t *testing.T) {
 	t.Parallel()
 	harness.Need(t, "systemd-analyze")
 	if out, err := exec.Command("systemd-analyze", "verify", "--man=no", unitFile(t)).CombinedOutput(); err != nil || len(out) > 0 {
@@ -201,7 +201,7 @@ func TestLongTheUnitIsOneThatSystemdUnderstands(t *testing.T) {
 }
 
 // A node may wait for other nodes for ever. The machine must finish its boot without it.
-func TestLongAMachineBootsWhileItsNodeWaits(t *testing.T) {
+func TestLongSystemdUnitDoesNotBlockBoot(t *testing.T) {
 	t.Parallel()
 	harness.Need(t, "/lib/systemd/systemd")
 	file := unitFile(t)
@@ -225,7 +225,7 @@ func TestLongAMachineBootsWhileItsNodeWaits(t *testing.T) {
 }
 
 // An alert about a metric that no node has never fires.
-func TestAlertsAndDashboardNameMetricsThatExist(t *testing.T) {
+func TestAlertsAndDashboardUseExistingMetrics(t *testing.T) {
 	t.Parallel()
 	a := harness.NewCA(t)
 	a.Issue("node", time.Hour)
@@ -249,7 +249,7 @@ func TestAlertsAndDashboardNameMetricsThatExist(t *testing.T) {
 }
 
 // What make dist makes of these files, for this kind of machine.
-func TestLongARelease(t *testing.T) {
+func TestLongMakeDistBuildsPackages(t *testing.T) {
 	t.Parallel()
 	harness.Need(t, "git", "make", "dpkg-deb")
 	run := func(dir, name string, args ...string) string {
@@ -288,7 +288,7 @@ func TestLongARelease(t *testing.T) {
 
 // The unit tells systemd not to restart a node that has ended with the exit status for wrong settings. So a
 // crash must end the process in another way.
-func TestACrashDoesNotKeepSystemdFromARestart(t *testing.T) {
+func TestSystemdCanRestartAfterCrash(t *testing.T) {
 	t.Parallel()
 	const line = `"$0" serve --name peer1 --port "$1" & "$0" ready --wait --addr "localhost:$1" && kill -s "$2" $!; wait $!`
 	for _, crash := range []string{"QUIT", "SEGV"} { // Go's runtime ends the process in both cases

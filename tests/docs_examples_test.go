@@ -18,8 +18,8 @@ func (b codeBlock) runnable() bool {
 	return slices.Contains([]string{"console", "python", "js", "go"}, b.language)
 }
 
-// TestTheExamplesOfTheManualRun follows each page from top to bottom, with only the ports changed.
-func TestTheExamplesOfTheManualRun(t *testing.T) {
+// TestManualExamplesRun follows each page from top to bottom, with only the ports changed.
+func TestManualExamplesRun(t *testing.T) {
 	t.Parallel()
 	for _, name := range markdownFiles(t) {
 		blocks := slices.DeleteFunc(readPage(t, name).blocks, func(b codeBlock) bool { return !b.runnable() })

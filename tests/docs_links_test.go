@@ -110,7 +110,7 @@ func TestLinksBetweenPagesResolve(t *testing.T) {
 }
 
 // Messages, help texts, deployment files and comments name pages by their path in the repository.
-func TestLinksFromSourcesToTheManualResolve(t *testing.T) {
+func TestLinksFromSourcesToManualResolve(t *testing.T) {
 	t.Parallel()
 	found := 0
 	for _, name := range repositoryFiles(t) {
@@ -132,7 +132,7 @@ func TestLinksFromSourcesToTheManualResolve(t *testing.T) {
 	}
 }
 
-// The language decides whether TestTheExamplesOfTheManualRun runs a block.
+// The language decides whether TestManualExamplesRun runs a block.
 func TestCodeBlocksNameTheirLanguage(t *testing.T) {
 	t.Parallel()
 	for _, name := range markdownFiles(t) {

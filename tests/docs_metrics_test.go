@@ -35,7 +35,7 @@ func servedMetrics(exposition string) map[string]string {
 	return all
 }
 
-func TestTheMetricsReferenceMatchesANode(t *testing.T) {
+func TestMetricsReferenceMatchesNode(t *testing.T) {
 	t.Parallel()
 	// Some metrics exist only with a certificate, with an invalid file, or after a request.
 	a := harness.NewCA(t)

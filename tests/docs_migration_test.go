@@ -12,9 +12,9 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// TestLongDataComesOverFromEtcdAndConsul runs the lines of docs/guides/migration.md. etcdctl and consul are scripts that print
+// TestLongMigrationFromEtcdAndConsul runs the lines of docs/guides/migration.md. etcdctl and consul are scripts that print
 // what the real programs printed.
-func TestLongDataComesOverFromEtcdAndConsul(t *testing.T) {
+func TestLongMigrationFromEtcdAndConsul(t *testing.T) {
 	t.Parallel()
 	harness.Need(t, "jq")
 	n := harness.Start(t, "peer1")
@@ -46,7 +46,7 @@ func comesOver(t *testing.T, n *harness.Node, line string) {
 	}
 }
 
-func TestLongDataComesOverFromRedis(t *testing.T) {
+func TestLongMigrationFromRedis(t *testing.T) {
 	t.Parallel()
 	harness.Need(t, "redis-server", "redis-cli", "python3", "curl")
 	n := harness.Start(t, "peer1")

@@ -81,8 +81,8 @@ func runExample(t *testing.T, c cluster, setting string, line ...string) (string
 	return strings.Join(e.printed(), " "), err
 }
 
-// TestExamplesSayHowToUseThem to people who call them without arguments, or with wrong ones.
-func TestExamplesSayHowToUseThem(t *testing.T) {
+// TestExamplesPrintUsage to people who call them without arguments, or with wrong ones.
+func TestExamplesPrintUsage(t *testing.T) {
 	t.Parallel()
 	harness.Need(t, "curl", "python3")
 	for _, line := range []string{"cache.py", "cache.py key", "jobs.py", "jobs.py add", "jobs.py wrk", "cron-lock.sh", "cron-lock.sh name", "sessions.sh", "sessions.sh x y"} {
@@ -96,8 +96,8 @@ func TestExamplesSayHowToUseThem(t *testing.T) {
 	}
 }
 
-// TestTheCronLockEndsForThoseWhoReadItsOutput has a pipe, as of cron or of $(...). The pause before the next renewal is 20 s.
-func TestTheCronLockEndsForThoseWhoReadItsOutput(t *testing.T) {
+// TestExampleCronLockClosesItsOutput has a pipe, as of cron or of $(...). The pause before the next renewal is 20 s.
+func TestExampleCronLockClosesItsOutput(t *testing.T) {
 	t.Parallel()
 	harness.Need(t, "curl")
 	node := newScript(t, "200").nodes[0]
@@ -109,7 +109,7 @@ func TestTheCronLockEndsForThoseWhoReadItsOutput(t *testing.T) {
 	}
 }
 
-func TestLongExampleOfSessions(t *testing.T) {
+func TestLongExampleSessions(t *testing.T) {
 	atClusters(t, 1, "read:sessions/ write:sessions/", func(t *testing.T, c cluster) {
 		const idle = "IDLE=4s" // a busy machine takes a second to start a program
 		id, err := runExample(t, c, idle, "sessions.sh", "begin", "anna")
@@ -127,7 +127,7 @@ func TestLongExampleOfSessions(t *testing.T) {
 	})
 }
 
-func TestLongExampleOfALockAroundACronJob(t *testing.T) {
+func TestLongExampleCronLock(t *testing.T) {
 	atClusters(t, 1, "write:locks/", func(t *testing.T, c cluster) {
 		var machines []*example
 		for range 3 {
@@ -151,7 +151,7 @@ func TestLongExampleOfALockAroundACronJob(t *testing.T) {
 	})
 }
 
-func TestLongExampleOfACacheThatOneClientFills(t *testing.T) {
+func TestLongExampleCacheIsFilledOnce(t *testing.T) {
 	atClusters(t, 1, "read:cache/ write:cache/ read:filling/ write:filling/", func(t *testing.T, c cluster) {
 		asked := filepath.Join(harness.Dir(t, "example"), "asked")
 		var clients []*example
@@ -170,7 +170,7 @@ func TestLongExampleOfACacheThatOneClientFills(t *testing.T) {
 	})
 }
 
-func TestLongExampleOfAJobQueue(t *testing.T) {
+func TestLongExampleJobQueue(t *testing.T) {
 	atClusters(t, 1, "read:queue/ write:queue/", func(t *testing.T, c cluster) {
 		add := func(job string) {
 			if _, err := runExample(t, c, "", "jobs.py", "add", job); err != nil {
@@ -191,7 +191,7 @@ func TestLongExampleOfAJobQueue(t *testing.T) {
 	})
 }
 
-func TestLongExampleOfAConfigurationThatIsFollowed(t *testing.T) {
+func TestLongExampleConfigWatch(t *testing.T) {
 	atClusters(t, 3, "read:config/", func(t *testing.T, c cluster) {
 		nodes := c.nodes
 		must(t, nodes[0].Put("config/color", "red"))

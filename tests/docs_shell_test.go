@@ -139,7 +139,7 @@ func showsOutput(shown, printed string) bool {
 	return regexp.MustCompile(`^` + strings.ReplaceAll(pattern, `\.\.\.`, `.*`) + `$`).MatchString(normalize(printed))
 }
 
-func TestWhatAPageShowsIsComparedStrictly(t *testing.T) {
+func TestManualOutputIsComparedStrictly(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
 		shown, printed string

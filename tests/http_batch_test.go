@@ -12,9 +12,9 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// TestLinesOfABatchAreSingleOperations sends batches while nodes are killed and come back. Each line must
+// TestBatchLinesAreLinearizableAcrossKills sends batches while nodes are killed and come back. Each line must
 // take effect exactly once, or never. porcupine checks the history of each key.
-func TestLinesOfABatchAreSingleOperations(t *testing.T) {
+func TestBatchLinesAreLinearizableAcrossKills(t *testing.T) {
 	t.Parallel()
 	nodes := harness.DurableCluster(t, 3)
 	history, seed := lincheck.NewHistory(), harness.Seed(t)
@@ -76,8 +76,8 @@ func TestLinesOfABatchAreSingleOperations(t *testing.T) {
 	}
 }
 
-// TestAListingCanBeDeletedAndImported sends the lines of a listing back, as a user does with curl.
-func TestAListingCanBeDeletedAndImported(t *testing.T) {
+// TestBatchAcceptsListingForDeleteAndImport sends the lines of a listing back, as a user does with curl.
+func TestBatchAcceptsListingForDeleteAndImport(t *testing.T) {
 	t.Parallel()
 	nodes := harness.Cluster(t, 2)
 	n := nodes[0]

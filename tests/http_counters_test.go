@@ -16,7 +16,7 @@ import (
 )
 
 // A rate limiter lets exactly as many requests through as it should, whichever nodes its clients ask.
-func TestALimitHoldsThroughAllNodes(t *testing.T) {
+func TestCounterEnforcesRateLimitAcrossNodes(t *testing.T) {
 	t.Parallel()
 	const limit, clients, each = 100, 20, 8
 	nodes := harness.Cluster(t, 3)
@@ -48,7 +48,7 @@ func TestALimitHoldsThroughAllNodes(t *testing.T) {
 
 // Nodes are killed while 20 clients raise a counter. It then has each step that was answered, and at most
 // those besides whose outcome nobody was told.
-func TestACounterSurvivesItsNodes(t *testing.T) {
+func TestCounterSurvivesKills(t *testing.T) {
 	t.Parallel()
 	nodes := harness.DurableCluster(t, 3)
 	harness.AwaitSettled(t, nodes)
@@ -95,7 +95,7 @@ func TestACounterSurvivesItsNodes(t *testing.T) {
 
 // Clients name their cluster and go on while their node leaves it. Each step that the node has confirmed is in the
 // cluster, and from then on the node refuses them.
-func TestANodeThatHasLeftConfirmsNothingForItsCluster(t *testing.T) {
+func TestLeaverRejectsWritesForFormerCluster(t *testing.T) {
 	t.Parallel()
 	nodes := harness.Cluster(t, 3)
 	harness.AwaitSettled(t, nodes)

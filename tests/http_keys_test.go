@@ -16,8 +16,8 @@ import (
 // maxValue is the default size of the largest value, 16 MiB.
 const maxValue = 16 << 20
 
-// TestContractOfOneNode removes all keys before each part.
-func TestContractOfOneNode(t *testing.T) {
+// TestHTTPContractOfOneNode removes all keys before each part.
+func TestHTTPContractOfOneNode(t *testing.T) {
 	t.Parallel()
 	n := harness.Start(t, "peer1")
 	for _, part := range []struct {
@@ -216,7 +216,7 @@ func checkLonelyLeave(t *testing.T, n *harness.Node) {
 	harness.Verify(t, pairs, n)
 }
 
-func TestAnyKeyAndAnySizeThroughEveryNode(t *testing.T) {
+func TestKeysAndValuesRoundTripThroughEveryNode(t *testing.T) {
 	t.Parallel()
 	nodes := harness.Cluster(t, 3)
 	pairs := oddKeys()
@@ -238,7 +238,7 @@ func TestAnyKeyAndAnySizeThroughEveryNode(t *testing.T) {
 
 // The memory of a large value must not be used again before the value is sent. Here each byte says which
 // value it belongs to, while other values are written and read.
-func TestLargeValuesDoNotMix(t *testing.T) {
+func TestLargeValuesDoNotShareBuffers(t *testing.T) {
 	t.Parallel()
 	nodes := harness.Cluster(t, 3)
 	var clients sync.WaitGroup
@@ -273,7 +273,7 @@ func random(rng *rand.Rand, size int) []byte {
 }
 
 // The first node decides for the cluster. A client can choose the other answer for its request.
-func TestAClusterMayAnswerMissingKeysWith404(t *testing.T) {
+func TestMissingKeyStatusIsConfigurable(t *testing.T) {
 	t.Parallel()
 	first := harness.Start(t, "peer1", "--missing", "404")
 	second := harness.Start(t, "peer2")

@@ -13,11 +13,11 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// TestListingsMissAndDoubleNothing lists all keys again and again, while a node joins and another one is
+// TestListingHasNoGapsOrDuplicatesDuringJoinAndFailover lists all keys again and again, while a node joins and another one is
 // killed. The long form of the test also restarts the killed node, and the new one leaves. Other keys are
 // written and deleted meanwhile. Each key that exists all the time must be in every listing exactly once, and
 // in order.
-func TestListingsMissAndDoubleNothing(t *testing.T) {
+func TestListingHasNoGapsOrDuplicatesDuringJoinAndFailover(t *testing.T) {
 	t.Parallel()
 	nodes := harness.DurableCluster(t, 3)
 	standing := harness.Numbered("key", size(6000, 2000))
@@ -151,7 +151,7 @@ func (l *listers) stop(t *testing.T) {
 	}
 }
 
-func TestAListingIsTheSameThroughEveryNode(t *testing.T) {
+func TestListingIsTheSameThroughEveryNode(t *testing.T) {
 	t.Parallel()
 	nodes := harness.Cluster(t, 2)
 	large := strings.Repeat("0123456789", 30_000)

@@ -11,7 +11,7 @@ import (
 
 // Clients wait for keys through two nodes. Meanwhile a third node is killed, and a fourth one joins and
 // leaves. Each client must get the change that it waits for, and nothing else.
-func TestClientsWaitThroughEverythingThatHappensToNodes(t *testing.T) {
+func TestWaitByLongPollSurvivesFailoverJoinAndLeave(t *testing.T) {
 	t.Parallel()
 	nodes := harness.DurableCluster(t, 3)
 	more := harness.Start(t, "peer4")

@@ -7,7 +7,7 @@ import (
 )
 
 // A session is a value with a TTL. One request renews it and reads it. A value without a TTL stays.
-func TestSessionsAreRenewedAndKept(t *testing.T) {
+func TestSessionTTLIsRenewedOrRemoved(t *testing.T) {
 	t.Parallel()
 	nodes := harness.DurableCluster(t, 3)
 	const representation = "return=representation"

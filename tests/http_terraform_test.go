@@ -53,7 +53,7 @@ func (i *infraTool) apply(old, new string) {
 	i.expect("UNLOCK", stateAddress, i.whole(), 200, "")
 }
 
-func TestTerraformAndOpenTofuKeepTheirState(t *testing.T) {
+func TestTerraformBackendStoresAndLocksState(t *testing.T) {
 	t.Parallel()
 	nodes := harness.Cluster(t, 3)
 	anna, bert := &infraTool{t: t, nodes: nodes, id: "0da6d7ed-b51f"}, &infraTool{t: t, nodes: nodes, id: "b7055c10-971d"}

@@ -38,9 +38,9 @@ func primaryOf(t *testing.T, key string, nodes []*harness.Node) int {
 	return slices.IndexFunc(nodes, func(n *harness.Node) bool { return n.Name == place.Primary.Name })
 }
 
-// TestNoAnswerOfAKilledNodeLooksWhole kills a node that has sent only the beginning of each kind of long
+// TestTruncatedResponseOfKilledNodeIsDetectable kills a node that has sent only the beginning of each kind of long
 // answer.
-func TestNoAnswerOfAKilledNodeLooksWhole(t *testing.T) {
+func TestTruncatedResponseOfKilledNodeIsDetectable(t *testing.T) {
 	t.Parallel()
 	n := harness.Start(t, "peer1", "--partitions", "1")
 	loadLongKeys(t, n, 2500)
@@ -67,8 +67,8 @@ func TestNoAnswerOfAKilledNodeLooksWhole(t *testing.T) {
 	}
 }
 
-// TestABackupThroughAnOldProxyIsWhole kills the primary while another node passes on the primary's keys.
-func TestABackupThroughAnOldProxyIsWhole(t *testing.T) {
+// TestBackupThroughHTTP10ProxyIsNotTruncated kills the primary while another node passes on the primary's keys.
+func TestBackupThroughHTTP10ProxyIsNotTruncated(t *testing.T) {
 	t.Parallel()
 	nodes := harness.Cluster(t, 3, "--partitions", "1")
 	harness.AwaitSettled(t, nodes)
@@ -96,7 +96,7 @@ func TestABackupThroughAnOldProxyIsWhole(t *testing.T) {
 	}
 }
 
-func TestCurlAsksInHTTP10ByTLS(t *testing.T) {
+func TestClientTLSWorksWithCurlOverHTTP10(t *testing.T) {
 	t.Parallel()
 	harness.Need(t, "curl")
 	a := harness.NewCA(t)

@@ -10,7 +10,7 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-func TestATTLNeverReadsBackLongerThanItWasSet(t *testing.T) {
+func TestTTLNeverReadsBackLongerThanSet(t *testing.T) {
 	t.Parallel()
 	const days30, key = 30 * 24 * 3600, "/db/k"
 	first, second := harness.Start(t, "first", "--partitions", "4"), harness.Start(t, "second", "--partitions", "4")

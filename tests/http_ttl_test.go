@@ -12,7 +12,7 @@ import (
 
 // A lock is a key with a TTL that is written only if it is absent. No other client may get it before its time
 // is over. After that every client can get it, although the node that knew the end was killed meanwhile.
-func TestLocksAreGivenAwayWhenTheirTimeIsOver(t *testing.T) {
+func TestTTLOfLockExpiresNoEarlierAfterFailover(t *testing.T) {
 	t.Parallel()
 	const ttl = 4 * time.Second
 	nodes := harness.DurableCluster(t, 3)

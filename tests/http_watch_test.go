@@ -13,10 +13,10 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// TestAFeedGoesOnAtAnotherNode keeps a copy of the table by feeds alone, while clients write and the node of
+// TestWatchResumesOnAnotherNode keeps a copy of the table by feeds alone, while clients write and the node of
 // the feed is killed. In the long form of the test a node also joins and leaves, and the killed one comes
 // back. In the end the copy must be equal to the table.
-func TestAFeedGoesOnAtAnotherNode(t *testing.T) {
+func TestWatchResumesOnAnotherNode(t *testing.T) {
 	t.Parallel()
 	nodes := harness.DurableCluster(t, 3)
 	harness.Load(t, harness.Numbered("key", 500), nodes...)
@@ -90,9 +90,9 @@ func follow(t *testing.T, f *harness.Mirror, nodes ...*harness.Node) {
 	}()
 }
 
-// TestLongABrowserComesBackToANodeThatHadNoFeed opens a page while most nodes are down, so the node answers
+// TestLongBrowserWatchRetriesAfterQuorumLoss opens a page while most nodes are down, so the node answers
 // that it has no feed now. The browser must not give up.
-func TestLongABrowserComesBackToANodeThatHadNoFeed(t *testing.T) {
+func TestLongBrowserWatchRetriesAfterQuorumLoss(t *testing.T) {
 	t.Parallel()
 	nodes := harness.DurableCluster(t, 3)
 	harness.AwaitSettled(t, nodes)

@@ -82,9 +82,9 @@ func (d *smallDisk) fill(free int64) {
 	}
 }
 
-// TestLongANodeBelowItsReserveTakesNoValues fills a disk up to the reserve. The node gives its copies away,
+// TestLongDiskBelowReserveMakesNodeReadOnly fills a disk up to the reserve. The node gives its copies away,
 // and no client notices.
-func TestLongANodeBelowItsReserveTakesNoValues(t *testing.T) {
+func TestLongDiskBelowReserveMakesNodeReadOnly(t *testing.T) {
 	t.Parallel()
 	d := mountSmallDisk(t)
 	full := d.node("peer1", "--log-level", "debug")
@@ -117,9 +117,9 @@ func TestLongANodeBelowItsReserveTakesNoValues(t *testing.T) {
 	checkMembers(t, pairs.Union(w.verify(t, nodes)), nodes...)
 }
 
-// TestLongANodeWhoseDiskIsFullEndsAndComesBack fills a disk completely. The node ends and says why, the
+// TestLongDiskFullStopsNodeWithoutDataLoss fills a disk completely. The node ends and says why, the
 // others go on, and with free space it comes back.
-func TestLongANodeWhoseDiskIsFullEndsAndComesBack(t *testing.T) {
+func TestLongDiskFullStopsNodeWithoutDataLoss(t *testing.T) {
 	t.Parallel()
 	d := newSmallDisk(t)
 	full := d.node("peer1", "--disk-reserve", "0")
@@ -202,9 +202,9 @@ func deleteValues(t *testing.T, n *harness.Node, pairs harness.Pairs) (left harn
 	return pairs.Only(keys[:cut])
 }
 
-// TestDeletesMakeSpaceOnAFullDisk fills a disk until the node takes no more values. Then deletes are enough
+// TestDeletesFreeSpaceOnFullDisk fills a disk until the node takes no more values. Then deletes are enough
 // to make it take some again, without a restart and without anything else that is written.
-func TestDeletesMakeSpaceOnAFullDisk(t *testing.T) {
+func TestDeletesFreeSpaceOnFullDisk(t *testing.T) {
 	t.Parallel()
 	n := mountSmallDisk(t).node("peer1")
 	pairs, refused := putValues(t, n, size(400, 250))
@@ -219,9 +219,9 @@ func TestDeletesMakeSpaceOnAFullDisk(t *testing.T) {
 	harness.Await(t, 30*time.Second, "the node is ready", n.CheckReady)
 }
 
-// TestLongDeletedValuesLeaveTheDisk deletes values on a disk with much space. The space comes back although
+// TestLongDeletesReclaimDiskSpace deletes values on a disk with much space. The space comes back although
 // no one needs it.
-func TestLongDeletedValuesLeaveTheDisk(t *testing.T) {
+func TestLongDeletesReclaimDiskSpace(t *testing.T) {
 	t.Parallel()
 	const mib = 1 << 20
 	n := harness.StartDurable(t, "peer1")
@@ -240,9 +240,9 @@ func TestLongDeletedValuesLeaveTheDisk(t *testing.T) {
 	harness.VerifyValues(t, left, n)
 }
 
-// TestDeletesGiveMemoryBack deletes most values of a node in memory. The process becomes small again, and
+// TestDeletesReclaimMemory deletes most values of a node in memory. The process becomes small again, and
 // says so.
-func TestDeletesGiveMemoryBack(t *testing.T) {
+func TestDeletesReclaimMemory(t *testing.T) {
 	t.Parallel()
 	n := harness.Start(t, "peer1")
 	const valueBytes, mib = 8000, 1 << 20
@@ -279,9 +279,9 @@ func TestDeletesGiveMemoryBack(t *testing.T) {
 	})
 }
 
-// TestALimitOfTheSystemIsNotCalledDamage starts a node within limits that are too small for it. It says which
+// TestUlimitIsNotReportedAsCorruption starts a node within limits that are too small for it. It says which
 // one to raise, and once that is done everything is there.
-func TestALimitOfTheSystemIsNotCalledDamage(t *testing.T) {
+func TestUlimitIsNotReportedAsCorruption(t *testing.T) {
 	t.Parallel()
 	n := harness.StartDurable(t, "peer1")
 	must(t, n.Put("k", "v"))

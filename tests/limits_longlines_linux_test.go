@@ -102,7 +102,7 @@ func checkPeak(t *testing.T, what string, peak int) {
 	}
 }
 
-func TestImportAndRestoreRefuseALineWithoutAnEnd(t *testing.T) {
+func TestImportAndRestoreRejectUnboundedLine(t *testing.T) {
 	t.Parallel()
 	n := harness.Start(t, "peer1", "--partitions", "4")
 	records := func(w io.Writer) { writeLongLine(w, `{"key":"first","value":"v"}`+"\n"+`{"key":"k","value":"`) }
@@ -120,7 +120,7 @@ func TestImportAndRestoreRefuseALineWithoutAnEnd(t *testing.T) {
 	refusesLongLine(t, "not a complete backup", records, "sh", "-c", `ulimit -f 2048; exec "$0" restore -`, harness.Program())
 }
 
-func TestLongClientsRefuseAResponseWithoutAnEnd(t *testing.T) {
+func TestLongClientsRejectUnboundedResponse(t *testing.T) {
 	t.Parallel()
 	address := serveLongLines(t)
 	oneRecord := func(w io.Writer) { _, _ = io.WriteString(w, `{"key":"k","value":"v"}`) }
@@ -135,7 +135,7 @@ func TestLongClientsRefuseAResponseWithoutAnEnd(t *testing.T) {
 	})
 }
 
-func TestANodeRefusesABatchLineWithoutAnEnd(t *testing.T) {
+func TestBatchRejectsUnboundedLine(t *testing.T) {
 	t.Parallel()
 	n := harness.StartSpec(t, harness.Spec{Name: "peer1", Args: []string{"--max-value", "32MiB"}, Env: []string{memoryLimit}})
 	c, err := net.Dial("tcp", n.Address())
@@ -155,9 +155,9 @@ func TestANodeRefusesABatchLineWithoutAnEnd(t *testing.T) {
 	checkPeak(t, "the node", peakMiB(n.PID()))
 }
 
-// TestLongTheLongestRecordIsWithinTheLimit imports the largest value with every byte escaped, and restores it. Each
+// TestLongLineLimitAdmitsLargestRecord imports the largest value with every byte escaped, and restores it. Each
 // command needs a processor for many seconds, so the test does not run beside the others.
-func TestLongTheLongestRecordIsWithinTheLimit(t *testing.T) {
+func TestLongLineLimitAdmitsLargestRecord(t *testing.T) {
 	n := harness.Start(t, "peer1", "--max-value", "32MiB", "--partitions", "1")
 	key := strings.Repeat(`\u0001`, 4096)
 	line := `{"key":"` + key + `","value":"` + strings.Repeat(`\u0001`, 32<<20) + `"}`

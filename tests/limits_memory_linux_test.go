@@ -16,9 +16,9 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// TestANodeThatMayOpenNoMoreFiles serves the clients that are connected, and others as soon as there is room
+// TestFileDescriptorExhaustionIsSurvived serves the clients that are connected, and others as soon as there is room
 // again.
-func TestANodeThatMayOpenNoMoreFiles(t *testing.T) {
+func TestFileDescriptorExhaustionIsSurvived(t *testing.T) {
 	t.Parallel()
 	n := harness.Start(t, "peer1")
 	must(t, n.Put("k", "v")) // this connection stays
@@ -142,7 +142,7 @@ func untilServed(t *testing.T, request func() error) {
 	}))
 }
 
-func TestSlowReadersStayWithinTheMemoryLimit(t *testing.T) {
+func TestMemoryLimitHoldsWithSlowReaders(t *testing.T) {
 	cases := []slowReaders{
 		{limit: 256, nodes: 1, values: 12, readers: 150},
 		{limit: 512, nodes: 1, values: 20, readers: 150},
@@ -157,7 +157,7 @@ func TestSlowReadersStayWithinTheMemoryLimit(t *testing.T) {
 }
 
 // A node in memory is full before its process is killed. When keys are deleted it takes values again.
-func TestANodeInMemoryIsFullBeforeItsLimit(t *testing.T) {
+func TestMemoryLimitRejectsWritesBeforeOOM(t *testing.T) {
 	t.Parallel()
 	const limit = 128
 	n := harness.StartSpec(t, harness.Spec{
@@ -187,9 +187,9 @@ func TestANodeInMemoryIsFullBeforeItsLimit(t *testing.T) {
 	must(t, harness.Poll(time.Minute, func() error { return n.Put("again", value) }))
 }
 
-// TestLongACrowdStaysWithinTheMemoryLimit has thousands of clients that ask for something and then neither
+// TestLongMemoryLimitHoldsWithStalledClients has thousands of clients that ask for something and then neither
 // send nor read. Each may do so with any right.
-func TestLongACrowdStaysWithinTheMemoryLimit(t *testing.T) {
+func TestLongMemoryLimitHoldsWithStalledClients(t *testing.T) {
 	const limit = 128
 	for _, c := range []struct {
 		name, request string

@@ -23,8 +23,8 @@ func slowClient(t *testing.T, n *harness.Node, request string) net.Conn {
 	return c
 }
 
-// TestSlowUploadsWithoutALengthLeaveRoom: 16 of the largest size would take all memory for large values.
-func TestSlowUploadsWithoutALengthLeaveRoom(t *testing.T) {
+// TestSlowChunkedUploadsDoNotExhaustMemory: 16 of the largest size would take all memory for large values.
+func TestSlowChunkedUploadsDoNotExhaustMemory(t *testing.T) {
 	t.Parallel()
 	n := harness.Start(t, "peer1")
 	part := strings.Repeat("v", 100_000)
@@ -36,8 +36,8 @@ func TestSlowUploadsWithoutALengthLeaveRoom(t *testing.T) {
 	}
 }
 
-// TestALowMemoryLimitIsHeeded: a quarter of the limit is room for one large value.
-func TestALowMemoryLimitIsHeeded(t *testing.T) {
+// TestMemoryLimitBoundsConcurrentLargeValues: a quarter of the limit is room for one large value.
+func TestMemoryLimitBoundsConcurrentLargeValues(t *testing.T) {
 	t.Parallel()
 	n := harness.StartSpec(t, harness.Spec{Name: "peer1", Env: []string{"GOMEMLIMIT=64MiB"}})
 	n.AwaitLog("the memory limit is too low")
@@ -63,7 +63,7 @@ func TestALowMemoryLimitIsHeeded(t *testing.T) {
 
 // A full node is sent nothing, and others take its copies over. When most is deleted there, it gets rid of
 // it, too.
-func TestAFullNodeHearsOfDeletesInTheEnd(t *testing.T) {
+func TestFullNodeRecoversAfterDeletes(t *testing.T) {
 	t.Parallel()
 	full := harness.StartSpec(t, harness.Spec{Name: "peer1", Env: []string{"GOMEMLIMIT=256MiB"}}) // half of it is for records
 	nodes := []*harness.Node{full, harness.Start(t, "peer2"), harness.Start(t, "peer3")}

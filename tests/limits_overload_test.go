@@ -16,11 +16,11 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// TestACrowdChangesNoMap has far more clients than the nodes can serve, each on a connection of its own and
+// TestOverloadCausesNoFailover has far more clients than the nodes can serve, each on a connection of its own and
 // without pauses, with values of up to half a MiB. Requests may be refused; but each node goes on taking
 // writes, no answer is wrong, nothing acknowledged is lost, and the nodes hear from each other in time, so that
 // the map does not change.
-func TestACrowdChangesNoMap(t *testing.T) {
+func TestOverloadCausesNoFailover(t *testing.T) {
 	t.Parallel()
 	untilJudged(t, crowd)
 }
@@ -94,9 +94,9 @@ func crowd(t *testing.T) {
 	t.Errorf("ring version: got %d, want %d as before, because no node or disk has stood still", after.Version, before.Version)
 }
 
-// TestLongSilentClientsMakeRoom opens more connections than a node keeps. Those that have been silent for
+// TestLongConnectionLimitEvictsIdleConnections opens more connections than a node keeps. Those that have been silent for
 // longest are closed, and each request is served.
-func TestLongSilentClientsMakeRoom(t *testing.T) {
+func TestLongConnectionLimitEvictsIdleConnections(t *testing.T) {
 	const most = 4096 // that a node keeps
 	n := harness.Start(t, "peer1")
 	for i := range 2 * most {

@@ -20,7 +20,7 @@ trap 'kill -9 $!' EXIT
 "$0" ready --addr '[::1]'
 `
 
-func TestANodeStartsWhereNoNameCanBeLookedUp(t *testing.T) {
+func TestNodeStartsWithoutDNS(t *testing.T) {
 	t.Parallel()
 	harness.Need(t, "ip", "mount")
 	harness.NeedPermission(t, "make a network and mounts of its own", "unshare", "--net", "--mount", "ip", "link")

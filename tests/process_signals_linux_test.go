@@ -23,7 +23,7 @@ func serveAndStop(t *testing.T, n *harness.Node) {
 
 // A log whose reader has gone, is stuck, or never was there must not end or stop the node, nor its orderly
 // stop.
-func TestANodeNeedsNobodyWhoReadsItsLog(t *testing.T) {
+func TestLogWithoutReaderDoesNotBlockNode(t *testing.T) {
 	t.Parallel()
 	pipe := func(t *testing.T) (reader, writer *os.File) {
 		reader, writer, err := os.Pipe()
@@ -58,7 +58,7 @@ func TestANodeNeedsNobodyWhoReadsItsLog(t *testing.T) {
 }
 
 // What supervisors and log rotations send to a process that has no terminal does not end it.
-func TestSignalsThatAreNoReasonToStop(t *testing.T) {
+func TestSignalsOtherThanTermAndIntAreIgnored(t *testing.T) {
 	t.Parallel()
 	n := harness.StartSpec(t, harness.Spec{Name: "peer1", Prefix: []string{"setsid"}})
 	must(t, n.Put("k", "v"))
@@ -74,7 +74,7 @@ func TestSignalsThatAreNoReasonToStop(t *testing.T) {
 }
 
 // "timeout", and wrappers that pass on what the terminal has sent already, send the same signal twice.
-func TestASecondSignalDoesNotCutTheOrderlyStopShort(t *testing.T) {
+func TestGracefulShutdownSurvivesSecondSignal(t *testing.T) {
 	t.Parallel()
 	for _, s := range []syscall.Signal{syscall.SIGTERM, syscall.SIGINT} {
 		nodes := harness.Cluster(t, 2)
@@ -100,7 +100,7 @@ func terminal(t *testing.T) (screen *os.File, path string) {
 	return screen, fmt.Sprintf("/dev/pts/%d", number)
 }
 
-func TestANodeWhoseTerminalIsClosedStopsInOrder(t *testing.T) {
+func TestGracefulShutdownOnTerminalHangup(t *testing.T) {
 	t.Parallel()
 	screen, path := terminal(t)
 	onTerminal := func(ignoring string) []string {
@@ -119,7 +119,7 @@ func TestANodeWhoseTerminalIsClosedStopsInOrder(t *testing.T) {
 }
 
 // Client commands end as Unix commands do when their output is closed, or on Ctrl-C.
-func TestCommandsInPipes(t *testing.T) {
+func TestCLIHandlesClosedPipeAndInterrupt(t *testing.T) {
 	t.Parallel()
 	n := harness.Start(t, "peer1")
 	harness.Load(t, harness.Numbered("a rather long key, so that they fill more than a pipe: ", 2000), n)

@@ -20,9 +20,9 @@ func awaitReason(t *testing.T, n *harness.Node, words string) {
 	})
 }
 
-// TestLongANodeSaysThatAProxyStandsInBetween tells a node to join through nginx, which does not pass on what
+// TestLongProxyBetweenNodesIsReported tells a node to join through nginx, which does not pass on what
 // nodes say to each other. Sidecars in Kubernetes do the same.
-func TestLongANodeSaysThatAProxyStandsInBetween(t *testing.T) {
+func TestLongProxyBetweenNodesIsReported(t *testing.T) {
 	t.Parallel()
 	member := harness.Start(t, "peer1")
 	address := proxies[0].start(t, `server { listen 80; location / { proxy_pass http://10.0.0.1:9876; } }`, member.Address())
@@ -31,9 +31,9 @@ func TestLongANodeSaysThatAProxyStandsInBetween(t *testing.T) {
 	awaitReason(t, n, "an HTTP proxy stands in between")
 }
 
-// TestLongANodeSaysThatAnotherOneHasItsName restarts one of two machines with the same host name, as machines of
+// TestLongJoinReportsDuplicateNodeName restarts one of two machines with the same host name, as machines of
 // one template have. Meanwhile the other one takes its place.
-func TestLongANodeSaysThatAnotherOneHasItsName(t *testing.T) {
+func TestLongJoinReportsDuplicateNodeName(t *testing.T) {
 	t.Parallel()
 	nodes := harness.DurableCluster(t, 3, "--partitions", "8")
 	harness.AwaitSettled(t, nodes)

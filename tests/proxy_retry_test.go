@@ -43,7 +43,7 @@ func lossyProxy(t *testing.T, n *harness.Node) (address string, writes *atomic.I
 	return address, writes
 }
 
-func TestNginxRepeatsNoWriteOfACommand(t *testing.T) {
+func TestNginxRetriesNoCLIWrite(t *testing.T) {
 	t.Parallel()
 	address, writes := lossyProxy(t, harness.Start(t, "peer1", "--partitions", "4"))
 	for _, line := range []string{"put k v", "put new v --if-absent", "add n", "expire k 1h", "del k", "del new --if-present", "import -"} {
@@ -54,7 +54,7 @@ func TestNginxRepeatsNoWriteOfACommand(t *testing.T) {
 	}
 }
 
-func TestNginxRepeatsNoWriteOfAClient(t *testing.T) {
+func TestNginxRetriesNoSDKWrite(t *testing.T) {
 	t.Parallel()
 	inEachLanguage(t, allLanguages, nil, func(t *testing.T, s *speaker) {
 		address, writes := lossyProxy(t, harness.Start(t, "peer1", "--partitions", "4"))

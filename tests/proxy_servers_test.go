@@ -170,9 +170,9 @@ func (l *line) pass(c net.Conn) {
 	}
 }
 
-// TestLongClientsReachNodesThroughProxies does everything that clients do through each proxy, with its plain
+// TestLongProxiesSupportClientUseCases does everything that clients do through each proxy, with its plain
 // settings and with the ones in docs/operations/proxies.md.
-func TestLongClientsReachNodesThroughProxies(t *testing.T) {
+func TestLongProxiesSupportClientUseCases(t *testing.T) {
 	t.Parallel()
 	for _, p := range proxies {
 		t.Run(p.name, func(t *testing.T) {
@@ -202,11 +202,11 @@ func TestLongClientsReachNodesThroughProxies(t *testing.T) {
 	}
 }
 
-// TestLongNginxKnowsThatASnapshotIsNotWhole kills a node while nginx passes on a snapshot. This is either the
+// TestLongNginxDetectsTruncatedSnapshot kills a node while nginx passes on a snapshot. This is either the
 // node that sends the snapshot, or the primary behind that node. By default nginx speaks HTTP/1.0 to the
 // node. One case is missing, because nginx cannot detect it: HTTP/1.0 with TLS, and the node that sends is
 // killed.
-func TestLongNginxKnowsThatASnapshotIsNotWhole(t *testing.T) {
+func TestLongNginxDetectsTruncatedSnapshot(t *testing.T) {
 	t.Parallel()
 	a := harness.NewCA(t)
 	a.Issue("node", time.Hour)

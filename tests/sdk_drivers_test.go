@@ -191,8 +191,8 @@ func addresses(nodes []*harness.Node) (all []string) {
 	return all
 }
 
-// TestClientsUseEachMethod at a node that wants a token and TLS.
-func TestClientsUseEachMethod(t *testing.T) {
+// TestSDKMethods at a node that wants a token and TLS.
+func TestSDKMethods(t *testing.T) {
 	t.Parallel()
 	a := harness.NewCA(t)
 	a.Issue("node", time.Hour)
@@ -281,10 +281,10 @@ func TestClientsUseEachMethod(t *testing.T) {
 	})
 }
 
-// TestClientsOfAClusterThatLosesNodes kills the node that a client uses, and then the next one. Meanwhile the client
+// TestSDKFailsOverWhenNodesAreKilled kills the node that a client uses, and then the next one. Meanwhile the client
 // counts under a lock, follows its counter, lists keys, and reads and writes registers. All promises of docs/reference/clients.md
 // must hold.
-func TestClientsOfAClusterThatLosesNodes(t *testing.T) {
+func TestSDKFailsOverWhenNodesAreKilled(t *testing.T) {
 	t.Parallel()
 	inEachLanguage(t, allLanguages, nil, func(t *testing.T, s *speaker) {
 		nodes := harness.DurableCluster(t, 3)
@@ -307,9 +307,9 @@ func TestClientsOfAClusterThatLosesNodes(t *testing.T) {
 	})
 }
 
-// TestClientsOfAClusterThatANodeLeaves makes the node leave that a client uses. What the client writes and locks
+// TestSDKFailsOverWhenNodeLeaves makes the node leave that a client uses. What the client writes and locks
 // afterwards must be in the cluster, and not at this node.
-func TestClientsOfAClusterThatANodeLeaves(t *testing.T) {
+func TestSDKFailsOverWhenNodeLeaves(t *testing.T) {
 	t.Parallel()
 	inEachLanguage(t, allLanguages, nil, func(t *testing.T, s *speaker) {
 		nodes := harness.Cluster(t, 3)

@@ -173,8 +173,8 @@ func (s *script) requests() string {
 	return strings.Join(s.asked, ", ")
 }
 
-// TestClientsRepeatWhatTheyMay has all combinations of a request and what may become of it.
-func TestClientsRepeatWhatTheyMay(t *testing.T) {
+// TestSDKRetriesOnlyWhatIsSafe has all combinations of a request and what may become of it.
+func TestSDKRetriesOnlyWhatIsSafe(t *testing.T) {
 	t.Parallel()
 	const found = `{"key":"k","value":"v","version":7,"ttl":null}`
 	key := args{"key": "k"}
@@ -244,8 +244,8 @@ func TestClientsRepeatWhatTheyMay(t *testing.T) {
 	})
 }
 
-// TestClientsGoOnAtTheNextNode has nodes that do not run.
-func TestClientsGoOnAtTheNextNode(t *testing.T) {
+// TestSDKRetriesOnNextNode has nodes that do not run.
+func TestSDKRetriesOnNextNode(t *testing.T) {
 	t.Parallel()
 	inEachLanguage(t, allLanguages, nil, func(t *testing.T, s *speaker) {
 		dead := fmt.Sprintf("localhost:%d", harness.FreePort(t))
@@ -264,8 +264,8 @@ func TestClientsGoOnAtTheNextNode(t *testing.T) {
 	})
 }
 
-// TestClientsLeaveOutANodeThatHasLeft, since the others would never get what is written there.
-func TestClientsLeaveOutANodeThatHasLeft(t *testing.T) {
+// TestSDKSkipsNodeThatLeft, since the others would never get what is written there.
+func TestSDKSkipsNodeThatLeft(t *testing.T) {
 	t.Parallel()
 	inEachLanguage(t, allLanguages, nil, func(t *testing.T, s *speaker) {
 		nodes := newScript(t, "200", "503", "200")
@@ -281,8 +281,8 @@ func TestClientsLeaveOutANodeThatHasLeft(t *testing.T) {
 	})
 }
 
-// TestClientsFollowAllTheirNodes into another cluster, but not some of them, and never with a lock.
-func TestClientsFollowAllTheirNodes(t *testing.T) {
+// TestSDKFollowsAllNodesIntoAnotherCluster into another cluster, but not some of them, and never with a lock.
+func TestSDKFollowsAllNodesIntoAnotherCluster(t *testing.T) {
 	t.Parallel()
 	inEachLanguage(t, allLanguages, nil, func(t *testing.T, s *speaker) {
 		nodes := newScript(t, "200")
@@ -309,8 +309,8 @@ func TestClientsFollowAllTheirNodes(t *testing.T) {
 	})
 }
 
-// TestClientsListWithoutGaps has a page that breaks off.
-func TestClientsListWithoutGaps(t *testing.T) {
+// TestSDKRetriesTruncatedPage has a page that breaks off.
+func TestSDKRetriesTruncatedPage(t *testing.T) {
 	t.Parallel()
 	inEachLanguage(t, allLanguages, nil, func(t *testing.T, s *speaker) {
 		nodes := newScript(t,
@@ -326,8 +326,8 @@ func TestClientsListWithoutGaps(t *testing.T) {
 	})
 }
 
-// TestClientsFollowByTheRulesOfAFeed has feeds that break, and keys that are deleted meanwhile.
-func TestClientsFollowByTheRulesOfAFeed(t *testing.T) {
+// TestSDKWatchResumesAndAppliesResets has feeds that break, and keys that are deleted meanwhile.
+func TestSDKWatchResumesAndAppliesResets(t *testing.T) {
 	t.Parallel()
 	put := func(partition int, key string) string {
 		return fmt.Sprintf(`{"event":"put","partition":%d,"key":%q,"value":"v","etag":"7"}`+"\n", partition, key)
@@ -356,8 +356,8 @@ func TestClientsFollowByTheRulesOfAFeed(t *testing.T) {
 	})
 }
 
-// TestClientsForgetNoKeyAfterHalfAReset has a feed that breaks before it has sent all keys of a partition again.
-func TestClientsForgetNoKeyAfterHalfAReset(t *testing.T) {
+// TestSDKWatchKeepsKeysAfterInterruptedReset has a feed that breaks before it has sent all keys of a partition again.
+func TestSDKWatchKeepsKeysAfterInterruptedReset(t *testing.T) {
 	t.Parallel()
 	put := func(key string) string {
 		return fmt.Sprintf(`{"event":"put","partition":1,"key":%q,"value":"v","etag":"7"}`+"\n", key)
@@ -375,8 +375,8 @@ func TestClientsForgetNoKeyAfterHalfAReset(t *testing.T) {
 	})
 }
 
-// TestClientsCarryOutTheRestOfABatch has answers to some lines only.
-func TestClientsCarryOutTheRestOfABatch(t *testing.T) {
+// TestSDKRetriesRestOfBatch has answers to some lines only.
+func TestSDKRetriesRestOfBatch(t *testing.T) {
 	t.Parallel()
 	operation := func(op, key string) args { return args{"op": op, "key": key} }
 	inEachLanguage(t, scriptLanguages, nil, func(t *testing.T, s *speaker) {
@@ -398,8 +398,8 @@ func TestClientsCarryOutTheRestOfABatch(t *testing.T) {
 	})
 }
 
-// TestClientsRepeatABatchThatANodeRefused, and none that a proxy says it could not carry out: it may have been.
-func TestClientsRepeatABatchThatANodeRefused(t *testing.T) {
+// TestSDKRetriesBatchThatNodeRejected, and none that a proxy says it could not carry out: it may have been.
+func TestSDKRetriesBatchThatNodeRejected(t *testing.T) {
 	t.Parallel()
 	inEachLanguage(t, scriptLanguages, nil, func(t *testing.T, s *speaker) {
 		all := args{"operations": []args{{"op": "put", "key": "a"}}}
@@ -410,8 +410,8 @@ func TestClientsRepeatABatchThatANodeRefused(t *testing.T) {
 	})
 }
 
-// TestClientsKnowWhetherTheyHaveALock has answers that get lost, and locks that do.
-func TestClientsKnowWhetherTheyHaveALock(t *testing.T) {
+// TestSDKLockTracksOwnership has answers that get lost, and locks that do.
+func TestSDKLockTracksOwnership(t *testing.T) {
 	t.Parallel()
 	inEachLanguage(t, allLanguages, nil, func(t *testing.T, s *speaker) {
 		for _, c := range []struct {
@@ -455,8 +455,8 @@ func TestClientsKnowWhetherTheyHaveALock(t *testing.T) {
 	})
 }
 
-// TestNoClientSendsATokenWithoutTLS has an authority in the environment, as for the command dht.
-func TestNoClientSendsATokenWithoutTLS(t *testing.T) {
+// TestSDKSendsNoTokenWithoutTLS has an authority in the environment, as for the command dht.
+func TestSDKSendsNoTokenWithoutTLS(t *testing.T) {
 	t.Parallel()
 	env := []string{"DHT_TOKEN=secret", "DHT_CA=testdata/clients/no.crt"}
 	inEachLanguage(t, "node", env, func(t *testing.T, s *speaker) {
@@ -468,7 +468,7 @@ func TestNoClientSendsATokenWithoutTLS(t *testing.T) {
 	})
 }
 
-func TestClientsNoticeAChangeWithoutVersions(t *testing.T) {
+func TestSDKWaitDetectsChangeWithoutETag(t *testing.T) {
 	t.Parallel()
 	inEachLanguage(t, scriptLanguages, nil, func(t *testing.T, s *speaker) {
 		nodes := newScript(t, "298 old", "298 new")
@@ -477,8 +477,8 @@ func TestClientsNoticeAChangeWithoutVersions(t *testing.T) {
 	})
 }
 
-// TestClientsTakeNoLockWithoutAToken has a proxy that removes the version, which is the token of a lock.
-func TestClientsTakeNoLockWithoutAToken(t *testing.T) {
+// TestSDKLockRequiresFencingToken has a proxy that removes the version, which is the token of a lock.
+func TestSDKLockRequiresFencingToken(t *testing.T) {
 	t.Parallel()
 	inEachLanguage(t, allLanguages, nil, func(t *testing.T, s *speaker) {
 		nodes := newScript(t, "298 WRITTEN")
@@ -486,9 +486,9 @@ func TestClientsTakeNoLockWithoutAToken(t *testing.T) {
 	})
 }
 
-// TestClientsRenewALockThatTheyHaveWaitedFor has a lock that is free only when its time to live has passed since the
+// TestSDKLockIsRenewedAfterLongWait has a lock that is free only when its time to live has passed since the
 // client asked for it.
-func TestClientsRenewALockThatTheyHaveWaitedFor(t *testing.T) {
+func TestSDKLockIsRenewedAfterLongWait(t *testing.T) {
 	t.Parallel()
 	inEachLanguage(t, allLanguages, nil, func(t *testing.T, s *speaker) {
 		nodes := newScript(t, "LATE200", "200")
@@ -504,8 +504,8 @@ func TestClientsRenewALockThatTheyHaveWaitedFor(t *testing.T) {
 	})
 }
 
-// TestAPythonLockCanBeTakenAgain has a renewal that is answered after its block. It must not count for the next block.
-func TestAPythonLockCanBeTakenAgain(t *testing.T) {
+// TestSDKLockIsReusableInPython has a renewal that is answered after its block. It must not count for the next block.
+func TestSDKLockIsReusableInPython(t *testing.T) {
 	t.Parallel()
 	harness.Need(t, "python3")
 	cmd := exec.Command("python3", "-B", "testdata/clients/lockagain.py")
@@ -515,9 +515,9 @@ func TestAPythonLockCanBeTakenAgain(t *testing.T) {
 	}
 }
 
-// TestClientsTakeTimesOfAnyLength has 50 days. Timers of JavaScript and sockets of Python take 24 days at most, and then
+// TestSDKTimeoutDoesNotOverflow has 50 days. Timers of JavaScript and sockets of Python take 24 days at most, and then
 // pass over all bits of the milliseconds above the 32nd one.
-func TestClientsTakeTimesOfAnyLength(t *testing.T) {
+func TestSDKTimeoutDoesNotOverflow(t *testing.T) {
 	t.Parallel()
 	inEachLanguage(t, allLanguages, nil, func(t *testing.T, s *speaker) {
 		where := at{Nodes: newScript(t, "LATE200").nodes, Timeout: float64(1<<32)/1000 + 0.5}
@@ -526,7 +526,7 @@ func TestClientsTakeTimesOfAnyLength(t *testing.T) {
 }
 
 // JavaScript makes a text of everything, such as "[object Object]", and ignores options that do not exist.
-func TestTheJavaScriptClientRefusesWhatItDoesNotKnow(t *testing.T) {
+func TestSDKRejectsInvalidArgumentsInJavaScript(t *testing.T) {
 	harness.Need(t, "node")
 	client := filepath.Join(t.TempDir(), "dht.mjs")
 	text, err := os.ReadFile(filepath.Join(moduleRoot, "httpapi/files/dht.js"))

@@ -7,7 +7,7 @@ import (
 )
 
 // In a line of a batch, 0 means no expiry. In these clients that is no TTL, and 0 is a TTL that has run out.
-func TestClientsDoNotKeepAValueWhoseTTLIsZero(t *testing.T) {
+func TestSDKRejectsZeroTTLInBatch(t *testing.T) {
 	t.Parallel()
 	n := harness.Start(t, "peer1", "--partitions", "4")
 	inEachLanguage(t, scriptLanguages, nil, func(t *testing.T, s *speaker) {
