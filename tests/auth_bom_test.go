@@ -13,8 +13,8 @@ import (
 // These tests have secrets, tokens and certificates as editors on Windows save them.
 
 const (
-	plainSecret  = "the secret of this cluster\n"
-	markedSecret = "\uFEFFthe secret of this cluster\r\n"
+	plainSecret   = "the secret of this cluster\n"
+	secretWithBOM = "\uFEFFthe secret of this cluster\r\n"
 )
 
 // startWithSecretFile starts a node whose secret file has this text. The program "" is the one under test.
@@ -27,9 +27,9 @@ func startWithSecretFile(t *testing.T, name, program, text string) *harness.Node
 
 func TestSecretFileIgnoresBOM(t *testing.T) {
 	t.Parallel()
-	plain, marked := startWithSecretFile(t, "plain", "", plainSecret), startWithSecretFile(t, "marked", "", markedSecret)
-	must(t, marked.Join(plain.Contact()))
-	harness.CheckPeers(t, plain, marked)
+	plain, withBOM := startWithSecretFile(t, "plain", "", plainSecret), startWithSecretFile(t, "marked", "", secretWithBOM)
+	must(t, withBOM.Join(plain.Contact()))
+	harness.CheckPeers(t, plain, withBOM)
 	if err := startWithSecretFile(t, "other", "", "\uFEFFthe secret of another cluster").Join(plain.Contact()); err == nil {
 		t.Error("a node with another secret has joined")
 	}
@@ -41,7 +41,7 @@ func TestLongSecretWithBOMSurvivesUpgrade(t *testing.T) {
 	old := harness.BuildCommit(t, "329308d1a48a61e9252433f7f655deb6b75d5aa1")
 	var nodes []*harness.Node
 	for _, name := range []string{"peer1", "peer2", "peer3"} {
-		nodes = append(nodes, startWithSecretFile(t, name, old, markedSecret))
+		nodes = append(nodes, startWithSecretFile(t, name, old, secretWithBOM))
 	}
 	harness.JoinAll(t, nodes)
 	for _, n := range nodes {
@@ -56,40 +56,40 @@ func TestLongSecretWithBOMSurvivesUpgrade(t *testing.T) {
 
 func TestTokenIgnoresBOMAndCarriageReturn(t *testing.T) {
 	t.Parallel()
-	all := newTokens(t)
-	n := harness.StartSpec(t, harness.Spec{Name: "peer1", Token: all.of["admin"], Args: []string{"--tokens", all.file, "--partitions", "4"}})
-	saved := "\uFEFF" + all.of["admin"] + "\r"
-	all.of["saved"] = saved
-	if r := all.as(t, "saved", n, "put", "k", "v"); r.Exit != done {
+	tokens := newTokenFile(t)
+	n := harness.StartSpec(t, harness.Spec{Name: "peer1", Token: tokens.byName["admin"], Args: []string{"--tokens", tokens.path, "--partitions", "4"}})
+	saved := "\uFEFF" + tokens.byName["admin"] + "\r"
+	tokens.byName["saved"] = saved
+	if r := tokens.runAs(t, "saved", n, "put", "k", "v"); r.Exit != exitOK {
 		t.Errorf("dht put: %+v", r)
 	}
-	inEachLanguage(t, allLanguages, []string{"DHT_TOKEN=" + saved, "DHT_CA=\r", "DHT_CERT=\r"}, func(t *testing.T, s *speaker) {
-		s.expect(t, at{Nodes: []string{n.Address()}, Token: saved + "\n"}, "delete", args{"key": "none"}, "false")
+	inEachLanguage(t, allLanguages, []string{"DHT_TOKEN=" + saved, "DHT_CA=\r", "DHT_CERT=\r"}, func(t *testing.T, d *driver) {
+		d.expect(t, target{Nodes: []string{n.Address()}, Token: saved + "\n"}, "delete", args{"key": "none"}, "false")
 	})
 }
 
 func TestCertificateFilesIgnoreBOM(t *testing.T) {
 	t.Parallel()
-	a, other := harness.NewCA(t), harness.NewCA(t)
-	a.Issue("node", time.Hour)
-	a.Issue("web", time.Hour)
-	marked := func(file string) string {
+	ca, other := harness.NewCA(t), harness.NewCA(t)
+	ca.Issue("node", time.Hour)
+	ca.Issue("web", time.Hour)
+	withBOM := func(file string) string {
 		text, err := os.ReadFile(file)
 		must(t, err)
 		return "\uFEFF" + string(text)
 	}
-	a.Write("bundle.crt", []byte(marked(other.File("ca.crt"))+marked(a.File("ca.crt"))))
+	ca.Write("bundle.crt", []byte(withBOM(other.File("ca.crt"))+withBOM(ca.File("ca.crt"))))
 	for _, name := range []string{"web.crt", "web.key"} {
-		a.Write(name, []byte(marked(a.File(name))))
+		ca.Write(name, []byte(withBOM(ca.File(name))))
 	}
 	n := harness.NewNode(t, harness.Spec{Name: "peer1", Args: []string{
-		"--tls-cert", a.File("node.crt"), "--tls-key", a.File("node.key"), "--tls-ca", a.File("bundle.crt"), "--partitions", "4",
+		"--tls-cert", ca.File("node.crt"), "--tls-key", ca.File("node.key"), "--tls-ca", ca.File("bundle.crt"), "--partitions", "4",
 	}})
 	n.Launch(harness.FreePort(t))
 	n.AwaitLog("serves https://")
 	r := harness.Shell(t, `DHT_CA=$1 DHT_CERT=$2 DHT_KEY=$3 "$0" put k v --addr "$4"`,
-		a.File("bundle.crt\r"), a.File("web.crt\r"), a.File("web.key\r"), n.Address())
-	if r.Exit != done {
+		ca.File("bundle.crt\r"), ca.File("web.crt\r"), ca.File("web.key\r"), n.Address())
+	if r.Exit != exitOK {
 		t.Errorf("got %+v", r)
 	}
 }
@@ -97,7 +97,7 @@ func TestCertificateFilesIgnoreBOM(t *testing.T) {
 func TestSecretFileHasSizeLimit(t *testing.T) {
 	t.Parallel()
 	r := harness.Exec(t, "", "serve", "--port", "0", "--secret-file", "/dev/zero")
-	if r.Exit == done || !strings.Contains(r.Stderr, "/dev/zero: it is larger than 64 MiB") {
+	if r.Exit == exitOK || !strings.Contains(r.Stderr, "/dev/zero: it is larger than 64 MiB") {
 		t.Errorf("got %+v", r)
 	}
 }

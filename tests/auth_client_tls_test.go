@@ -17,22 +17,22 @@ import (
 
 func expectStatus(t *testing.T, what string, c *harness.Client, path string, want int) string {
 	t.Helper()
-	a, err := c.Do("GET", path, nil)
-	if a.Status != want {
-		t.Errorf("%s: GET %s: got %d %q, %v, want %d", what, path, a.Status, a.Body, err, want)
+	resp, err := c.Do("GET", path, nil)
+	if resp.Status != want {
+		t.Errorf("%s: GET %s: got %d %q, %v, want %d", what, path, resp.Status, resp.Body, err, want)
 	}
-	return a.Body
+	return resp.Body
 }
 
 func TestClientTLSWithToken(t *testing.T) {
 	t.Parallel()
-	a := harness.NewCA(t)
-	a.Issue("node", 90*24*time.Hour)
-	all := newTokens(t)
-	n := harness.StartSpec(t, harness.Spec{Name: "peer1", Token: all.of["admin"], Args: []string{
-		"--tokens", all.file, "--tls-cert", a.File("node.crt"), "--tls-key", a.File("node.key")}})
+	ca := harness.NewCA(t)
+	ca.Issue("node", 90*24*time.Hour)
+	tokens := newTokenFile(t)
+	n := harness.StartSpec(t, harness.Spec{Name: "peer1", Token: tokens.byName["admin"], Args: []string{
+		"--tokens", tokens.path, "--tls-cert", ca.File("node.crt"), "--tls-key", ca.File("node.key")}})
 	must(t, n.Put("k", "v")) // from this machine it also goes without
-	c := a.Client(n, "")
+	c := ca.Client(n, "")
 	expectStatus(t, "without a token", c, "/db/k", 401)
 	c.Token = n.Token
 	if got := expectStatus(t, "with a token", c, "/db/k", 200); got != "v" {
@@ -48,16 +48,16 @@ func TestClientTLSWithToken(t *testing.T) {
 	dht := `export DHT_TOKEN="$1" DHT_CA="$2" DHT_ADDR="$3"; shift 3; "$0" "$@"`
 	for _, address := range []string{n.Address(), "https://" + n.Address()} {
 		for _, line := range []string{"get k", "put k v", "where k", "bench -t 100ms --keys 10", "lock l -- true"} {
-			r := harness.Shell(t, dht, append([]string{n.Token, a.File("ca.crt"), address}, strings.Fields(line)...)...)
-			if r.Exit != done {
+			r := harness.Shell(t, dht, append([]string{n.Token, ca.File("ca.crt"), address}, strings.Fields(line)...)...)
+			if r.Exit != exitOK {
 				t.Errorf("dht %s at %s: got exit status %d and %q", line, address, r.Exit, r.Stderr)
 			}
 		}
 	}
-	if r := harness.Shell(t, dht, n.Token, "", "https://"+n.Address(), "get", "k"); r.Exit != faulty || !strings.Contains(r.Stderr, "certificate") {
+	if r := harness.Shell(t, dht, n.Token, "", "https://"+n.Address(), "get", "k"); r.Exit != exitFailure || !strings.Contains(r.Stderr, "certificate") {
 		t.Errorf("dht that does not know the authority: got exit status %d and %q", r.Exit, r.Stderr)
 	}
-	if r := harness.Shell(t, dht, n.Token, "no-such-file", n.Address(), "get", "k"); r.Exit != faulty || !strings.Contains(r.Stderr, "DHT_CA") {
+	if r := harness.Shell(t, dht, n.Token, "no-such-file", n.Address(), "get", "k"); r.Exit != exitFailure || !strings.Contains(r.Stderr, "DHT_CA") {
 		t.Errorf("dht without the file: got exit status %d and %q", r.Exit, r.Stderr)
 	}
 }
@@ -65,52 +65,52 @@ func TestClientTLSWithToken(t *testing.T) {
 // A certificate shows who a client is, as a token does.
 func TestClientCertificatesAuthenticateByMTLS(t *testing.T) {
 	t.Parallel()
-	a, others := harness.NewCA(t), harness.NewCA(t)
+	ca, others := harness.NewCA(t), harness.NewCA(t)
 	for _, name := range []string{"node", "web", "ops"} {
-		a.Issue(name, time.Hour)
+		ca.Issue(name, time.Hour)
 	}
 	others.Issue("web", time.Hour)
-	files := []string{"--tls-cert", a.File("node.crt"), "--tls-key", a.File("node.key"), "--tls-ca", a.File("ca.crt")}
+	files := []string{"--tls-cert", ca.File("node.crt"), "--tls-key", ca.File("node.key"), "--tls-ca", ca.File("ca.crt")}
 
 	n := harness.Start(t, "peer1", files...)
 	expectStatus(t, "a load balancer", n.Client, "/readyz", 200)
-	expectStatus(t, "no certificate", a.Client(n, ""), "/db/k", 401)
+	expectStatus(t, "no certificate", ca.Client(n, ""), "/db/k", 401)
 	expectStatus(t, "no TLS", n.Client, "/db/k", 401)
-	expectStatus(t, "a certificate", a.Client(n, "web"), "/db/k", 200)
-	stranger := a.Client(n, "")
-	if _, err := a.Client(n, "web").Do("POST", "/dht/leave", nil); err != nil {
+	expectStatus(t, "a certificate", ca.Client(n, "web"), "/db/k", 200)
+	anonymous := ca.Client(n, "")
+	if _, err := ca.Client(n, "web").Do("POST", "/dht/leave", nil); err != nil {
 		t.Errorf("a certificate is good for everything: %v", err)
 	}
 	r := harness.Shell(t, `export DHT_CA="$1" DHT_CERT="$2" DHT_KEY="$3" DHT_ADDR="$4"; "$0" put k v`,
-		a.File("ca.crt"), a.File("web.crt"), a.File("web.key"), n.Address())
-	if r.Exit != done {
+		ca.File("ca.crt"), ca.File("web.crt"), ca.File("web.key"), n.Address())
+	if r.Exit != exitOK {
 		t.Errorf("dht with a certificate: got exit status %d and %q", r.Exit, r.Stderr)
 	}
-	must(t, os.Rename(others.File("web.crt"), a.File("foreign.crt")))
-	must(t, os.Rename(others.File("web.key"), a.File("foreign.key")))
-	if answer, err := a.Client(n, "foreign").Do("GET", "/db/k", nil); err == nil || answer.Status != 0 {
-		t.Errorf("a certificate of another authority: got %d, %v, want no connection", answer.Status, err)
+	must(t, os.Rename(others.File("web.crt"), ca.File("foreign.crt")))
+	must(t, os.Rename(others.File("web.key"), ca.File("foreign.key")))
+	if resp, err := ca.Client(n, "foreign").Do("GET", "/db/k", nil); err == nil || resp.Status != 0 {
+		t.Errorf("a certificate of another authority: got %d, %v, want no connection", resp.Status, err)
 	}
-	expectStatus(t, "still no certificate", stranger, "/db/k", 401)
-	connected, authority := a.Client(n, "web"), a.Read("ca.crt")
+	expectStatus(t, "still no certificate", anonymous, "/db/k", 401)
+	connected, originalCA := ca.Client(n, "web"), ca.Read("ca.crt")
 	expectStatus(t, "a certificate", connected, "/db/k", 200)
-	a.Write("ca.crt", others.Read("ca.crt"))
+	ca.Write("ca.crt", others.Read("ca.crt"))
 	harness.Await(t, 20*time.Second, "the certificates of an authority that is gone count no more, on a connection that exists, too", func() error {
-		if answer, err := connected.Do("GET", "/db/k", nil); answer.Status != 401 {
-			return fmt.Errorf("got %d, %v", answer.Status, err)
+		if resp, err := connected.Do("GET", "/db/k", nil); resp.Status != 401 {
+			return fmt.Errorf("got %d, %v", resp.Status, err)
 		}
 		return nil
 	})
-	a.Write("ca.crt", authority)
+	ca.Write("ca.crt", originalCA)
 
-	all := newTokens(t)
-	text, err := os.ReadFile(all.file)
+	tokens := newTokenFile(t)
+	text, err := os.ReadFile(tokens.path)
 	must(t, err)
-	must(t, os.WriteFile(all.file, append(text, "web certificate read:\n"...), 0o600))
-	n = harness.Start(t, "peer2", append(files, "--tokens", all.file)...)
-	expectStatus(t, "a certificate with a right", a.Client(n, "web"), "/db/k", 200)
-	expectStatus(t, "a certificate without it", a.Client(n, "web"), "/metrics", 403)
-	unnamed := expectStatus(t, "a certificate that the file does not name", a.Client(n, "ops"), "/db/k", 401)
+	must(t, os.WriteFile(tokens.path, append(text, "web certificate read:\n"...), 0o600))
+	n = harness.Start(t, "peer2", append(files, "--tokens", tokens.path)...)
+	expectStatus(t, "a certificate with a right", ca.Client(n, "web"), "/db/k", 200)
+	expectStatus(t, "a certificate without it", ca.Client(n, "web"), "/metrics", 403)
+	unnamed := expectStatus(t, "a certificate that the file does not name", ca.Client(n, "ops"), "/db/k", 401)
 	if !strings.Contains(unnamed, `common name "ops"`) {
 		t.Errorf("a certificate that the file does not name: the answer does not say so: %q", unnamed)
 	}
@@ -118,31 +118,31 @@ func TestClientCertificatesAuthenticateByMTLS(t *testing.T) {
 
 func TestClientCAMustDifferFromNodeCA(t *testing.T) {
 	t.Parallel()
-	a := harness.NewCA(t)
-	a.Issue("tls", time.Hour)
-	expectUsage(t, serve(t, "peer1", "--node-certs", a.Dir, "--tls-cert", a.File("tls.crt"), "--tls-key", a.File("tls.key"),
-		"--tls-ca", a.File("ca.crt")), "any client could act as a node")
-	a.Write("both.crt", append(harness.NewCA(t).Read("ca.crt"), a.Read("ca.crt")...))
-	expectUsage(t, serve(t, "peer1", "--node-certs", a.Dir, "--tls-cert", a.File("tls.crt"), "--tls-key", a.File("tls.key"),
-		"--tls-ca", a.File("both.crt")), "any client could act as a node")
-	expectUsage(t, serve(t, "peer1", "--tls-cert", a.File("tls.crt")), "--tls-cert and --tls-key together")
-	expectUsage(t, serve(t, "peer1", "--tls-cert", a.File("ca.crt"), "--tls-key", a.File("tls.key")), "private key does not match")
+	ca := harness.NewCA(t)
+	ca.Issue("tls", time.Hour)
+	expectCLIError(t, serveArgs(t, "peer1", "--node-certs", ca.Dir, "--tls-cert", ca.File("tls.crt"), "--tls-key", ca.File("tls.key"),
+		"--tls-ca", ca.File("ca.crt")), "any client could act as a node")
+	ca.Write("both.crt", append(harness.NewCA(t).Read("ca.crt"), ca.Read("ca.crt")...))
+	expectCLIError(t, serveArgs(t, "peer1", "--node-certs", ca.Dir, "--tls-cert", ca.File("tls.crt"), "--tls-key", ca.File("tls.key"),
+		"--tls-ca", ca.File("both.crt")), "any client could act as a node")
+	expectCLIError(t, serveArgs(t, "peer1", "--tls-cert", ca.File("tls.crt")), "--tls-cert and --tls-key together")
+	expectCLIError(t, serveArgs(t, "peer1", "--tls-cert", ca.File("ca.crt"), "--tls-key", ca.File("tls.key")), "private key does not match")
 }
 
 // TestCertificateRotationUnderLoad replaces certificates while clients open a new connection for each
 // request.
 func TestCertificateRotationUnderLoad(t *testing.T) {
 	t.Parallel()
-	a := harness.NewCA(t)
-	first := a.Issue("node", time.Hour)
-	n := harness.Cluster(t, 2, "--tls-cert", a.File("node.crt"), "--tls-key", a.File("node.key"))[1] // nodes do without TLS
+	ca := harness.NewCA(t)
+	first := ca.Issue("node", time.Hour)
+	n := harness.Cluster(t, 2, "--tls-cert", ca.File("node.crt"), "--tls-key", ca.File("node.key"))[1] // nodes do without TLS
 	ctx, stop := context.WithCancel(context.Background())
 	var served atomic.Int64
 	clients := make(chan error)
 	for range 4 {
 		go func() {
 			for ctx.Err() == nil {
-				c := a.Client(n, "")
+				c := ca.Client(n, "")
 				err := c.Put("k", "v")
 				c.Close()
 				if err != nil {
@@ -170,13 +170,13 @@ func TestCertificateRotationUnderLoad(t *testing.T) {
 	must(t, shown(first)())
 	last := first
 	for range 3 {
-		last = a.Issue("node", time.Hour)
+		last = ca.Issue("node", time.Hour)
 		harness.Await(t, 20*time.Second, "the new certificate", shown(last))
 	}
-	a.Write("node.crt", []byte("no certificate"))
+	ca.Write("node.crt", []byte("no certificate"))
 	harness.Await(t, 20*time.Second, "the metrics say that the file is of no use", func() error {
-		answer, err := n.Do("GET", "/metrics", nil)
-		if err == nil && !strings.Contains(answer.Body, `dht_file_unusable{file="certificate"} 1`) {
+		resp, err := n.Do("GET", "/metrics", nil)
+		if err == nil && !strings.Contains(resp.Body, `dht_file_unusable{file="certificate"} 1`) {
 			err = fmt.Errorf("they do not")
 		}
 		return err
@@ -201,14 +201,14 @@ func TestClientTLSIsRequiredExceptOnLoopback(t *testing.T) {
 		if !ok || ip.IP.To4() == nil || !ip.IP.IsGlobalUnicast() {
 			continue
 		}
-		a := harness.NewCA(t)
-		a.Issue("node", time.Hour)
-		args := []string{"--insecure", "--tls-cert", a.File("node.crt"), "--tls-key", a.File("node.key")}
+		ca := harness.NewCA(t)
+		ca.Issue("node", time.Hour)
+		args := []string{"--insecure", "--tls-cert", ca.File("node.crt"), "--tls-key", ca.File("node.key")}
 		n := harness.StartSpec(t, harness.Spec{Name: "peer1", Host: ip.IP.String(), Args: args})
 		if text := expectStatus(t, "from the network", n.Client, "/db/k", 403); !strings.Contains(text, "https://") {
 			t.Errorf("the refusal says %q", text)
 		}
-		expectStatus(t, "from the network by TLS", a.Client(n, ""), "/db/k", 200)
+		expectStatus(t, "from the network by TLS", ca.Client(n, ""), "/db/k", 200)
 		expectStatus(t, "a load balancer", n.Client, "/readyz", 200)
 		_, port, _ := net.SplitHostPort(n.Address())
 		expectStatus(t, "by localhost", harness.NewClient("localhost:"+port), "/db/k", 200)

@@ -16,9 +16,9 @@ import (
 // answer. This is more than the node accepts. A client with a token must still get an answer.
 func TestUnauthenticatedFloodDoesNotLockOutClients(t *testing.T) {
 	t.Parallel()
-	all := newTokens(t)
+	tokens := newTokenFile(t)
 	n := harness.StartSpec(t, harness.Spec{
-		Name: "peer1", Token: all.of["admin"], Args: []string{"--tokens", all.file},
+		Name: "peer1", Token: tokens.byName["admin"], Args: []string{"--tokens", tokens.path},
 		Prefix: []string{"sh", "-c", `ulimit -n 512; exec "$@"`, "sh"},
 	})
 	must(t, n.Put("k", "v"))
@@ -31,7 +31,7 @@ func TestUnauthenticatedFloodDoesNotLockOutClients(t *testing.T) {
 		must(t, nc.SetWriteDeadline(time.Now().Add(50*time.Millisecond))) // the node stops reading
 		_, _ = io.WriteString(nc, request)
 	}
-	awaitNothingToDo(t, n)
+	awaitIdle(t, n)
 	n.Close() // the next request needs a connection
 	value, _, err := n.Get("k")
 	if err != nil || value != "v" {
@@ -39,8 +39,8 @@ func TestUnauthenticatedFloodDoesNotLockOutClients(t *testing.T) {
 	}
 }
 
-// awaitNothingToDo waits until a node uses no processor time. Then all its requests wait for their clients.
-func awaitNothingToDo(t *testing.T, n *harness.Node) {
+// awaitIdle waits until a node uses no processor time. Then all its requests wait for their clients.
+func awaitIdle(t *testing.T, n *harness.Node) {
 	t.Helper()
 	last, same := "", 0
 	harness.Await(t, time.Minute, "the node has nothing to do", func() error {
@@ -62,23 +62,23 @@ func awaitNothingToDo(t *testing.T, n *harness.Node) {
 // not TLS.
 func TestUnauthenticatedFloodDoesNotFillLog(t *testing.T) {
 	t.Parallel()
-	a := harness.NewCA(t)
-	a.Issue("node", 90*24*time.Hour)
-	all := newTokens(t)
+	ca := harness.NewCA(t)
+	ca.Issue("node", 90*24*time.Hour)
+	tokens := newTokenFile(t)
 	for what, args := range map[string][]string{
-		"with tokens": {"--tokens", all.file, "--tls-cert", a.File("node.crt"), "--tls-key", a.File("node.key")}, "without": nil,
+		"with tokens": {"--tokens", tokens.path, "--tls-cert", ca.File("node.crt"), "--tls-key", ca.File("node.key")}, "without": nil,
 	} {
-		n := harness.StartSpec(t, harness.Spec{Name: "peer1", Token: all.of["admin"], Args: args})
+		n := harness.StartSpec(t, harness.Spec{Name: "peer1", Token: tokens.byName["admin"], Args: args})
 		before := strings.Count(n.Log(), "\n")
-		stranger := harness.NewClient(n.Address())
-		t.Cleanup(stranger.Close)
+		anonymous := harness.NewClient(n.Address())
+		t.Cleanup(anonymous.Close)
 		for range 50 {
-			_, _ = stranger.Do("POST", "/dht/leave", nil, "Origin", "http://other.example")
+			_, _ = anonymous.Do("POST", "/dht/leave", nil, "Origin", "http://other.example")
 			for _, path := range []string{"/dht/leave", "/dht/join", "/dht/forget", "/dht/recover"} { // as images
-				_, _ = stranger.Do("GET", path, nil, "Referer", "http://other.example/", "User-Agent", "Mozilla/5.0")
+				_, _ = anonymous.Do("GET", path, nil, "Referer", "http://other.example/", "User-Agent", "Mozilla/5.0")
 			}
-			hangUp(t, n, "GET /ui HTTP/1.1\r\nHost: x\r\n\r\n")
-			hangUp(t, n, "\x16\x03\x01\x00\x05hello")
+			sendAndClose(t, n, "GET /ui HTTP/1.1\r\nHost: x\r\n\r\n")
+			sendAndClose(t, n, "\x16\x03\x01\x00\x05hello")
 		}
 		if lines := strings.Count(n.Log(), "\n") - before; lines > 10 {
 			t.Errorf("%s: 350 requests of strangers have %d lines in the log", what, lines)
@@ -87,8 +87,8 @@ func TestUnauthenticatedFloodDoesNotFillLog(t *testing.T) {
 	}
 }
 
-// hangUp sends a text on a new connection, and closes it without waiting for an answer.
-func hangUp(t *testing.T, n *harness.Node, text string) {
+// sendAndClose sends a text on a new connection, and closes it without waiting for an answer.
+func sendAndClose(t *testing.T, n *harness.Node, text string) {
 	t.Helper()
 	nc, err := net.Dial("tcp", n.Address())
 	must(t, err)

@@ -11,24 +11,24 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// expectNoNode starts a node that tries to join n. It waits until one line in the log of the new node
+// expectJoinRejected starts a node that tries to join n. It waits until one line in the log of the new node
 // contains all words, and so says why n refuses it. Then the test need not guess how long a refusal takes.
-func expectNoNode(t *testing.T, what string, n *harness.Node, args []string, words ...string) {
+func expectJoinRejected(t *testing.T, what string, n *harness.Node, args []string, words ...string) {
 	t.Helper()
-	stranger := harness.NewNode(t, harness.Spec{Name: "stranger", Args: append([]string{"--join", n.Address()}, args...)})
-	stranger.Launch(harness.FreePort(t))
+	joiner := harness.NewNode(t, harness.Spec{Name: "stranger", Args: append([]string{"--join", n.Address()}, args...)})
+	joiner.Launch(harness.FreePort(t))
 	harness.Await(t, 20*time.Second, what+" is told why it is not let in", func() error {
-		if err := stranger.CheckReady(); err == nil {
+		if err := joiner.CheckReady(); err == nil {
 			return harness.Stop(errors.New("it is ready"))
 		}
-		for line := range strings.Lines(stranger.Log()) {
+		for line := range strings.Lines(joiner.Log()) {
 			if containsAll(line, words) {
 				return nil
 			}
 		}
-		return errors.New(stranger.Log())
+		return errors.New(joiner.Log())
 	})
-	stranger.Kill()
+	joiner.Kill()
 	if names, err := n.Peers(); err != nil || len(names) != 1 {
 		t.Errorf("%s: the cluster has the peers %q, %v", what, names, err)
 	}
@@ -46,13 +46,13 @@ func containsAll(text string, words []string) bool {
 // Clients without TLS need --plain, and nodes without the secret need --plain-nodes. These are two decisions.
 func TestPlainFlagAdmitsNoNodeWithoutSecret(t *testing.T) {
 	t.Parallel()
-	a := harness.NewCA(t)
-	a.Issue("node", time.Hour)
-	a.Write("secret", []byte("a secret of the tests"))
-	secret, secured := []string{"--secret-file", a.File("secret")}, []string{"--tls-cert", a.File("node.crt"), "--tls-key", a.File("node.key")}
+	ca := harness.NewCA(t)
+	ca.Issue("node", time.Hour)
+	ca.Write("secret", []byte("a secret of the tests"))
+	secret, secured := []string{"--secret-file", ca.File("secret")}, []string{"--tls-cert", ca.File("node.crt"), "--tls-key", ca.File("node.key")}
 
 	n := harness.Start(t, "peer1", append(append(secured, secret...), "--plain")...)
-	expectNoNode(t, "a node without the secret", n, nil, "rejects this node", "--plain-nodes")
+	expectJoinRejected(t, "a node without the secret", n, nil, "rejects this node", "--plain-nodes")
 	n.AwaitLog("--plain-nodes")
 	expectStatus(t, "a client without TLS", n.Client, "/db/k", 200)
 
@@ -73,8 +73,8 @@ func TestInsecureSettingsLogWarnings(t *testing.T) {
 			n.AwaitLog(word)
 		}
 	}
-	all := newTokens(t)
-	n = harness.StartSpec(t, harness.Spec{Name: "peer1", Token: all.of["admin"], Args: []string{"--insecure", "--tokens", all.file}})
+	tokens := newTokenFile(t)
+	n = harness.StartSpec(t, harness.Spec{Name: "peer1", Token: tokens.byName["admin"], Args: []string{"--insecure", "--tokens", tokens.path}})
 	n.AwaitLog("tokens do not protect this node")
 }
 
@@ -82,16 +82,16 @@ func TestInsecureSettingsLogWarnings(t *testing.T) {
 // node must refuse this, because it could not tell the certificates of nodes and clients apart.
 func TestNodeCAAuthenticatesNoClient(t *testing.T) {
 	t.Parallel()
-	nodes, clients, all := harness.NewCA(t), harness.NewCA(t), newTokens(t)
+	nodes, clients, tokens := harness.NewCA(t), harness.NewCA(t), newTokenFile(t)
 	nodes.Issue("tls", time.Hour)
-	text, err := os.ReadFile(all.file)
+	text, err := os.ReadFile(tokens.path)
 	must(t, err)
-	must(t, os.WriteFile(all.file, append(text, "tls certificate read:\n"...), 0o600))
-	n := harness.StartSpec(t, harness.Spec{Name: "peer1", Token: all.of["admin"], Args: []string{"--tokens", all.file, "--node-certs", nodes.Dir,
+	must(t, os.WriteFile(tokens.path, append(text, "tls certificate read:\n"...), 0o600))
+	n := harness.StartSpec(t, harness.Spec{Name: "peer1", Token: tokens.byName["admin"], Args: []string{"--tokens", tokens.path, "--node-certs", nodes.Dir,
 		"--tls-cert", nodes.File("tls.crt"), "--tls-key", nodes.File("tls.key"), "--tls-ca", clients.File("ca.crt")}})
 	clients.Write("ca.crt", append(clients.Read("ca.crt"), nodes.Read("ca.crt")...))
 	harness.Await(t, 20*time.Second, "the status names the file", func() error {
-		if r := all.as(t, "admin", n, "status"); r.Exit == done || !strings.Contains(r.Stdout, "peer1 cannot use "+clients.File("ca.crt")) {
+		if r := tokens.runAs(t, "admin", n, "status"); r.Exit == exitOK || !strings.Contains(r.Stdout, "peer1 cannot use "+clients.File("ca.crt")) {
 			return fmt.Errorf("got exit status %d and %q", r.Exit, r.Stdout)
 		}
 		return nil
@@ -99,13 +99,13 @@ func TestNodeCAAuthenticatesNoClient(t *testing.T) {
 	// The door for clients reads the file by itself, perhaps a moment later. Until then TLS refuses the
 	// certificate.
 	harness.Await(t, 20*time.Second, "a node's certificate has no right", func() error {
-		switch a, err := nodes.Client(n, "tls").Do("GET", "/db/k", nil); a.Status {
+		switch resp, err := nodes.Client(n, "tls").Do("GET", "/db/k", nil); resp.Status {
 		case 401:
 			return nil
 		case 0:
 			return err
 		default:
-			t.Fatalf("a client with a node's certificate got %d", a.Status)
+			t.Fatalf("a client with a node's certificate got %d", resp.Status)
 			return nil
 		}
 	})

@@ -11,44 +11,44 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// tokens is a file of tokens, and the tokens by their names.
-type tokens struct {
-	file string
-	of   map[string]string
+// tokenFile is a file of tokens, and the tokens by their names.
+type tokenFile struct {
+	path   string
+	byName map[string]string
 }
 
-// newTokens returns a file with a token for admin, who may do everything.
-func newTokens(t *testing.T) *tokens {
+// newTokenFile returns a file with a token for admin, who may do everything.
+func newTokenFile(t *testing.T) *tokenFile {
 	t.Helper()
-	all := &tokens{filepath.Join(harness.Dir(t, "tokens"), "tokens"), make(map[string]string)}
-	all.add(t, "admin")
-	return all
+	tokens := &tokenFile{filepath.Join(harness.Dir(t, "tokens"), "tokens"), make(map[string]string)}
+	tokens.add(t, "admin")
+	return tokens
 }
 
 // add makes a token as the help of dht says.
-func (all *tokens) add(t *testing.T, name string, rights ...string) {
+func (tokens *tokenFile) add(t *testing.T, name string, permissions ...string) {
 	t.Helper()
-	r := harness.Shell(t, `file=$1; shift; "$0" token "$@" >> "$file"`, append([]string{all.file, name}, rights...)...)
-	if all.of[name] = strings.TrimSpace(r.Stderr); r.Exit != 0 || len(all.of[name]) != 26 {
+	r := harness.Shell(t, `file=$1; shift; "$0" token "$@" >> "$file"`, append([]string{tokens.path, name}, permissions...)...)
+	if tokens.byName[name] = strings.TrimSpace(r.Stderr); r.Exit != 0 || len(tokens.byName[name]) != 26 {
 		t.Fatalf("dht token: got exit status %d and %q", r.Exit, r.Stderr)
 	}
 }
 
-// as runs a command with a token.
-func (all *tokens) as(t *testing.T, name string, n *harness.Node, args ...string) harness.Result {
+// runAs runs a command with a token.
+func (tokens *tokenFile) runAs(t *testing.T, name string, n *harness.Node, args ...string) harness.Result {
 	t.Helper()
-	return harness.Shell(t, `export DHT_TOKEN="$1" DHT_ADDR="$2"; shift 2; "$0" "$@"`, append([]string{all.of[name], n.Address()}, args...)...)
+	return harness.Shell(t, `export DHT_TOKEN="$1" DHT_ADDR="$2"; shift 2; "$0" "$@"`, append([]string{tokens.byName[name], n.Address()}, args...)...)
 }
 
 // TestTokenPermissionsAreTheSameOnEveryNode: the node that a client asks judges for all.
 func TestTokenPermissionsAreTheSameOnEveryNode(t *testing.T) {
 	t.Parallel()
-	all := newTokens(t)
-	all.add(t, "web", "read:web/", "write:web/")
-	all.add(t, "reader", "read:")
+	tokens := newTokenFile(t)
+	tokens.add(t, "web", "read:web/", "write:web/")
+	tokens.add(t, "reader", "read:")
 	var nodes []*harness.Node
 	for _, name := range []string{"peer1", "peer2"} {
-		nodes = append(nodes, harness.StartSpec(t, harness.Spec{Name: name, Token: all.of["admin"], Args: []string{"--tokens", all.file}}))
+		nodes = append(nodes, harness.StartSpec(t, harness.Spec{Name: name, Token: tokens.byName["admin"], Args: []string{"--tokens", tokens.path}}))
 	}
 	must(t, nodes[1].Join(nodes[0].Contact()))
 	pairs := harness.Numbered("web/", 20).Union(harness.Numbered("other/", 20)) // each node is primary for some
@@ -59,23 +59,23 @@ func TestTokenPermissionsAreTheSameOnEveryNode(t *testing.T) {
 		client := func(name string) func(want int, method, path, body string, headers ...string) string {
 			c := harness.NewClient(n.Address())
 			t.Cleanup(c.Close)
-			c.Token = all.of[name]
+			c.Token = tokens.byName[name]
 			return func(want int, method, path, body string, headers ...string) string {
 				t.Helper()
-				a, err := c.Do(method, path, []byte(body), headers...)
-				if a.Status != want {
-					t.Errorf("%s: %s %s by %q: got %d %q, %v, want %d", n.Name, method, path, name, a.Status, a.Body, err, want)
+				resp, err := c.Do(method, path, []byte(body), headers...)
+				if resp.Status != want {
+					t.Errorf("%s: %s %s by %q: got %d %q, %v, want %d", n.Name, method, path, name, resp.Status, resp.Body, err, want)
 				}
-				return a.Body
+				return resp.Body
 			}
 		}
-		web, reader, stranger := client("web"), client("reader"), client("")
+		web, reader, anonymous := client("web"), client("reader"), client("")
 		for i, key := range pairs.Keys() {
 			allowed := 403
 			if strings.HasPrefix(key, "web/") {
 				allowed = 200
 			}
-			stranger(401, get, "/db/"+key, "")
+			anonymous(401, get, "/db/"+key, "")
 			web(allowed, get, "/db/"+key, "")
 			web(allowed, put, "/db/"+key, pairs[key])
 			web(allowed, get, "/db/"+key, "", "Prefer", "wait=1")
@@ -83,9 +83,9 @@ func TestTokenPermissionsAreTheSameOnEveryNode(t *testing.T) {
 			reader(403, put, "/db/"+key, "spoilt")
 			if i%10 == 0 {
 				line := fmt.Sprintf(`{"key":%q,"value":%q}`, key, pairs[key])
-				answer := web(200, "POST", "/db", line, "Content-Type", "application/x-ndjson")
-				if want := fmt.Sprintf(`{"status":%d`, allowed); !strings.HasPrefix(answer, want) {
-					t.Errorf("%s: %s in a batch: got %q, want %s", n.Name, key, answer, want)
+				result := web(200, "POST", "/db", line, "Content-Type", "application/x-ndjson")
+				if want := fmt.Sprintf(`{"status":%d`, allowed); !strings.HasPrefix(result, want) {
+					t.Errorf("%s: %s in a batch: got %q, want %s", n.Name, key, result, want)
 				}
 			}
 		}
@@ -95,16 +95,16 @@ func TestTokenPermissionsAreTheSameOnEveryNode(t *testing.T) {
 		web(403, get, "/db?prefix=we", "")
 		web(403, get, "/db?prefix=we&watch", "")
 		web(403, get, "/db", "")
-		stranger(401, "POST", "/dht/leave", "")
+		anonymous(401, "POST", "/dht/leave", "")
 		web(403, "POST", "/dht/leave", "")
 		for route, allowed := range map[string]int{
 			"/dht/peers": 200, "/dht/ring": 200, "/dht/status": 403, "/dht/raft": 403, "/metrics": 403, "/dht/leave": 403, "/dht/recover": 403,
 		} {
-			stranger(401, get, route, "")
+			anonymous(401, get, route, "")
 			web(allowed, get, route, "")
 		}
 		for _, route := range []string{"/", "/ui", "/healthz", "/readyz"} {
-			stranger(200, get, route, "")
+			anonymous(200, get, route, "")
 		}
 	}
 	harness.Verify(t, pairs, nodes...)
@@ -113,51 +113,51 @@ func TestTokenPermissionsAreTheSameOnEveryNode(t *testing.T) {
 
 func TestTokenIsReadFromEnvironmentByCLI(t *testing.T) {
 	t.Parallel()
-	all := newTokens(t)
-	n := harness.StartSpec(t, harness.Spec{Name: "peer1", Token: all.of["admin"], Args: []string{"--tokens", all.file}})
+	tokens := newTokenFile(t)
+	n := harness.StartSpec(t, harness.Spec{Name: "peer1", Token: tokens.byName["admin"], Args: []string{"--tokens", tokens.path}})
 	for _, line := range []string{"put k v", "get k", "keys", "export", "lock l -- true", "peers", "where k", "status", "leave", "bench -t 100ms --keys 10"} {
-		if r := all.as(t, "admin", n, strings.Fields(line)...); r.Exit != done {
+		if r := tokens.runAs(t, "admin", n, strings.Fields(line)...); r.Exit != exitOK {
 			t.Errorf("dht %s: got exit status %d and %q", line, r.Exit, r.Stderr)
 		}
-		if r := all.as(t, "stranger", n, strings.Fields(line)...); r.Exit != faulty || !strings.Contains(r.Stderr, "DHT_TOKEN") {
-			t.Errorf("dht %s without a token: got exit status %d and %q, want %d and what to set", line, r.Exit, r.Stderr, faulty)
+		if r := tokens.runAs(t, "stranger", n, strings.Fields(line)...); r.Exit != exitFailure || !strings.Contains(r.Stderr, "DHT_TOKEN") {
+			t.Errorf("dht %s without a token: got exit status %d and %q, want %d and what to set", line, r.Exit, r.Stderr, exitFailure)
 		}
 	}
 	// A token counts as soon as it is in the file, and no longer than that.
-	before, err := os.ReadFile(all.file)
+	before, err := os.ReadFile(tokens.path)
 	must(t, err)
-	all.add(t, "new", "read:")
+	tokens.add(t, "new", "read:")
 	get := func(want int) func() error {
 		return func() error {
-			if r := all.as(t, "new", n, "get", "k"); r.Exit != want {
+			if r := tokens.runAs(t, "new", n, "get", "k"); r.Exit != want {
 				return fmt.Errorf("got exit status %d and %q, want %d", r.Exit, r.Stderr, want)
 			}
 			return nil
 		}
 	}
-	harness.Await(t, 20*time.Second, "a new token", get(done))
-	must(t, os.WriteFile(all.file, before, 0o600))
-	harness.Await(t, 20*time.Second, "a token that is gone", get(faulty))
+	harness.Await(t, 20*time.Second, "a new token", get(exitOK))
+	must(t, os.WriteFile(tokens.path, before, 0o600))
+	harness.Await(t, 20*time.Second, "a token that is gone", get(exitFailure))
 }
 
 // TestTokenRevocationWorksDespiteInvalidLine replaces the line of a leaked token by a line with a
 // mistake. The token's feed and its waiting request must end, too, although no key changes.
 func TestTokenRevocationWorksDespiteInvalidLine(t *testing.T) {
 	t.Parallel()
-	all := newTokens(t)
-	before, err := os.ReadFile(all.file)
+	tokens := newTokenFile(t)
+	before, err := os.ReadFile(tokens.path)
 	must(t, err)
-	all.add(t, "leaked", "read:")
-	n := harness.StartSpec(t, harness.Spec{Name: "peer1", Token: all.of["admin"], Args: []string{"--tokens", all.file}})
+	tokens.add(t, "leaked", "read:")
+	n := harness.StartSpec(t, harness.Spec{Name: "peer1", Token: tokens.byName["admin"], Args: []string{"--tokens", tokens.path}})
 	leaked := harness.NewClient(n.Address())
 	t.Cleanup(leaked.Close)
-	leaked.Token = all.of["leaked"]
+	leaked.Token = tokens.byName["leaked"]
 	ended := make(chan harness.Response)
 	for path, headers := range map[string][]string{"/db?watch&since=now": nil, "/db/k": {"Prefer", "wait=600"}} {
 		expectStatus(t, "before", leaked, "/db/k", 200)
 		go func() {
-			a, _ := leaked.DoContext(t.Context(), "GET", path, nil, headers...)
-			ended <- a
+			resp, _ := leaked.DoContext(t.Context(), "GET", path, nil, headers...)
+			ended <- resp
 		}()
 	}
 	harness.Await(t, 10*time.Second, "a feed is open", func() error {
@@ -166,19 +166,19 @@ func TestTokenRevocationWorksDespiteInvalidLine(t *testing.T) {
 		}
 		return nil
 	})
-	must(t, os.WriteFile(all.file, append(before, "ops mistyped metrics\n"...), 0o600))
+	must(t, os.WriteFile(tokens.path, append(before, "ops mistyped metrics\n"...), 0o600))
 	for range 2 {
-		if a := <-ended; !strings.Contains(a.Body, "does not know the token") {
-			t.Errorf("it ended with %d %q", a.Status, a.Body)
+		if resp := <-ended; !strings.Contains(resp.Body, "does not know the token") {
+			t.Errorf("it ended with %d %q", resp.Status, resp.Body)
 		}
 	}
 	expectStatus(t, "a token that is gone", leaked, "/db/k", 401)
-	r := all.as(t, "admin", n, "status")
-	if want := "peer1 cannot use line 2 of " + all.file; r.Exit == done || !strings.Contains(r.Stdout, "degraded") || !strings.Contains(r.Stdout, want) {
+	r := tokens.runAs(t, "admin", n, "status")
+	if want := "peer1 cannot use line 2 of " + tokens.path; r.Exit == exitOK || !strings.Contains(r.Stdout, "degraded") || !strings.Contains(r.Stdout, want) {
 		t.Errorf("dht status: got exit status %d and %q, want %q", r.Exit, r.Stdout, want)
 	}
 	metrics := expectStatus(t, "the others", n.Client, "/metrics", 200)
-	for _, want := range []string{`dht_file_unusable{file="tokens"} 1`, fmt.Sprintf(`dht_file_fault_line{file="tokens",path=%q} 2`, all.file)} {
+	for _, want := range []string{`dht_file_unusable{file="tokens"} 1`, fmt.Sprintf(`dht_file_fault_line{file="tokens",path=%q} 2`, tokens.path)} {
 		if !strings.Contains(metrics, want) {
 			t.Errorf("no %q among the metrics", want)
 		}

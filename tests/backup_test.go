@@ -23,9 +23,9 @@ func TestBackupSurvivesKillAndRestoresIntoAnotherCluster(t *testing.T) {
 	const partitions = 8
 	nodes := harness.Cluster(t, 3, "--partitions", strconv.Itoa(partitions))
 	rng := harness.Rand(harness.Seed(t), 0)
-	pairs := harness.Pairs{"\x00\xff/%41": "\x00\xff\r\n", "ü": "", "large": string(random(rng, 2<<20))}
+	pairs := harness.Pairs{"\x00\xff/%41": "\x00\xff\r\n", "ü": "", "large": string(randomBytes(rng, 2<<20))}
 	for key := range harness.Numbered("key", 300) {
-		pairs[key] = string(random(rng, 20<<10))
+		pairs[key] = string(randomBytes(rng, 20<<10))
 	}
 	harness.Load(t, pairs, nodes...)
 	_, err := nodes[0].Do("PUT", "/db/session", []byte("anna"), "DHT-TTL", "1h", "Content-Type", "text/x-name")
@@ -85,11 +85,11 @@ func TestBackupSurvivesKillAndRestoresIntoAnotherCluster(t *testing.T) {
 		t.Fatalf("restore: got %+v, want %q", r, want)
 	}
 	harness.VerifyValues(t, pairs, other...)
-	a, err := other[1].Do("GET", "/db/session", nil)
+	resp, err := other[1].Do("GET", "/db/session", nil)
 	must(t, err)
-	left, _ := strconv.Atoi(a.Header.Get("DHT-TTL"))
-	if a.Body != "anna" || a.Header.Get("Content-Type") != "text/x-name" || left < 3000 || left > 3610 {
-		t.Errorf("a value with type and time to live: got %+v", a)
+	left, _ := strconv.Atoi(resp.Header.Get("DHT-TTL"))
+	if resp.Body != "anna" || resp.Header.Get("Content-Type") != "text/x-name" || left < 3000 || left > 3610 {
+		t.Errorf("a value with type and time to live: got %+v", resp)
 	}
 	firstValue, _, err := other[0].Get(first)
 	must(t, err)

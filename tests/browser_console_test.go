@@ -43,7 +43,7 @@ func openBrowser(t *testing.T) *page {
 	return &page{t, browser}
 }
 
-func (p *page) visit(address string) { p.t.Helper(); p.do(chromedp.Navigate(address)) }
+func (p *page) navigate(address string) { p.t.Helper(); p.do(chromedp.Navigate(address)) }
 
 // openPage opens a page in a browser, until the test ends. The test fails if the page has an error, or breaks
 // its Content-Security-Policy.
@@ -58,7 +58,7 @@ func openPage(t *testing.T, address string) *page {
 			}
 		}
 	}()
-	p.visit(address)
+	p.navigate(address)
 	return p
 }
 
@@ -133,18 +133,18 @@ func TestLongConsoleReportsNodeDown(t *testing.T) {
 	p.await("#verdict", "Healthy")
 }
 
-// behindProxy returns the address of a proxy that has the node below the path /store/. As Apache, it refuses
+// startConsoleProxy returns the address of a proxy that has the node below the path /store/. As Apache, it refuses
 // %2F in paths, and it changes the tags of answers.
-func behindProxy(t *testing.T, n *harness.Node) string {
+func startConsoleProxy(t *testing.T, n *harness.Node) string {
 	t.Helper()
 	proxy := &httputil.ReverseProxy{
 		Rewrite: func(r *httputil.ProxyRequest) {
 			r.SetURL(&url.URL{Scheme: "http", Host: n.Address()})
 			r.Out.Host = r.In.Host
 		},
-		ModifyResponse: func(answer *http.Response) error {
-			if tag := answer.Header.Get("ETag"); tag != "" {
-				answer.Header.Set("ETag", "W/"+strings.TrimSuffix(tag, `"`)+`-gzip"`)
+		ModifyResponse: func(resp *http.Response) error {
+			if tag := resp.Header.Get("ETag"); tag != "" {
+				resp.Header.Set("ETag", "W/"+strings.TrimSuffix(tag, `"`)+`-gzip"`)
 			}
 			return nil
 		},
@@ -175,7 +175,7 @@ func TestLongConsoleEditsKeysAndDetectsConflicts(t *testing.T) {
 		pairs["users/1"] = value
 		harness.Verify(t, pairs, n)
 	}
-	p := openPage(t, behindProxy(t, n)+"#keys/many%2F")
+	p := openPage(t, startConsoleProxy(t, n)+"#keys/many%2F")
 	p.await("#list", "199")
 	p.click("#more")
 	p.await("#list", "299")
@@ -225,16 +225,16 @@ func TestLongConsoleEditsKeysAndDetectsConflicts(t *testing.T) {
 // TestLongConsolePromptsForToken shows what a token may not do.
 func TestLongConsolePromptsForToken(t *testing.T) {
 	t.Parallel()
-	all := newTokens(t)
-	all.add(t, "web", "read:web/")
-	n := harness.StartSpec(t, harness.Spec{Name: "peer1", Token: all.of["admin"], Args: []string{"--tokens", all.file}})
+	tokens := newTokenFile(t)
+	tokens.add(t, "web", "read:web/")
+	n := harness.StartSpec(t, harness.Spec{Name: "peer1", Token: tokens.byName["admin"], Args: []string{"--tokens", tokens.path}})
 	must(t, n.Put("web/colour", "red"))
 	p := openPage(t, "http://"+n.Address()+"/ui")
 	p.await("#ask-token", "This node requires a token")
 	p.fill("[name=token]", "wrong")
 	p.click("#ask-token button")
 	p.await("#ask-token", "This node does not know that token")
-	p.fill("[name=token]", all.of["web"])
+	p.fill("[name=token]", tokens.byName["web"])
 	p.click("#ask-token button")
 	p.await("#limits", "it needs metrics")
 
@@ -268,14 +268,14 @@ func (p *page) awaitTrue(expression string) {
 	})
 }
 
-// answer lets the page's questions be answered. The last question is in the variable asked.
-func (p *page) answer(yes bool) {
+// stubConfirm lets the page's questions be answered. The last question is in the variable asked.
+func (p *page) stubConfirm(yes bool) {
 	p.t.Helper()
 	p.run(fmt.Sprintf("asked = ''; confirm = text => { asked = text; return %v }", yes))
 }
 
-// rows is an expression for the text of the list, with a blank between two rows.
-const rows = `Array.from(list.children, row => row.innerText.replace(/\s/g, "")).join(" ")`
+// listRows is an expression for the text of the list, with a blank between two rows.
+const listRows = `Array.from(list.children, row => row.innerText.replace(/\s/g, "")).join(" ")`
 
 // TestLongConsoleListsKeysAsTheyChange filters the list, and lets another client write meanwhile.
 func TestLongConsoleListsKeysAsTheyChange(t *testing.T) {
@@ -283,42 +283,42 @@ func TestLongConsoleListsKeysAsTheyChange(t *testing.T) {
 	n := harness.Start(t, "peer1")
 	harness.Load(t, harness.Pairs{"usage": "1", "users/7": "Ada", "users/7/cart": "3", "users/7-b": "b", "users/8": "Bob", "zoo/1": "x"}, n)
 	p := openPage(t, "http://"+n.Address()+"/ui#keys/")
-	p.awaitTrue(rows + ` === "usage users/› zoo/›"`)
+	p.awaitTrue(listRows + ` === "usage users/› zoo/›"`)
 
 	// The list follows the typing, and shows whole names. A key and its folder are one row.
 	p.fill("[name=prefix]", "us")
-	p.awaitTrue(rows + ` === "Uptoallkeys usage users/›"`)
+	p.awaitTrue(listRows + ` === "Uptoallkeys usage users/›"`)
 	p.click("#list .folder")
-	p.awaitTrue(rows + ` === "Uptoallkeys 7› 7-b 8"`)
+	p.awaitTrue(listRows + ` === "Uptoallkeys 7› 7-b 8"`)
 	p.fill("[name=prefix]", "users/7")
-	p.awaitTrue(rows + ` === "Uptousers/ 7› 7-b"`)
+	p.awaitTrue(listRows + ` === "Uptousers/ 7› 7-b"`)
 	p.click("#list li:nth-child(2) .key")
 	p.await("#text", "Ada")
 
 	// Rows that stay keep the focus.
 	p.run("list.querySelector('li:last-child a').focus()")
 	must(t, n.Put("users/7-a", "new"))
-	p.awaitTrue(rows + ` === "Uptousers/ 7› 7-a 7-b"`)
+	p.awaitTrue(listRows + ` === "Uptousers/ 7› 7-a 7-b"`)
 	p.awaitTrue(`document.activeElement.innerText.trim() === "7-b"`)
 	must(t, n.Put("users/7", "Ada Lovelace"))
 	p.await("#text", "Ada Lovelace")
 	must(t, n.Delete("users/7/cart"))
 	must(t, n.Delete("users/7"))
 	p.await("#told", "This key has no value")
-	p.awaitTrue(rows + ` === "Uptousers/ 7-a 7-b"`)
+	p.awaitTrue(listRows + ` === "Uptousers/ 7-a 7-b"`)
 
 	// The keyboard leads through the list, and Enter on a folder goes on in it.
 	p.fill("[name=prefix]", "")
-	p.awaitTrue(rows + ` === "usage users/› zoo/›"`)
+	p.awaitTrue(listRows + ` === "usage users/› zoo/›"`)
 	p.do(chromedp.SendKeys(chromedp.CSS("[name=prefix]"), kb.ArrowDown+kb.ArrowDown+kb.Enter))
-	p.awaitTrue(rows + ` === "Uptoallkeys 7-a 7-b 8"`)
+	p.awaitTrue(listRows + ` === "Uptoallkeys 7-a 7-b 8"`)
 	p.awaitTrue(`list.contains(document.activeElement)`)
 
 	// Without folders, each row has the whole key.
 	p.run(`browse.delimiter.value = ""; browse.delimiter.dispatchEvent(new Event("input", {bubbles: true}))`)
-	p.awaitTrue(rows + ` === "Uptoallkeys users/7-a users/7-b users/8"`)
+	p.awaitTrue(listRows + ` === "Uptoallkeys users/7-a users/7-b users/8"`)
 	p.run(`browse.delimiter.value = "/"; browse.delimiter.dispatchEvent(new Event("input", {bubbles: true}))`)
-	p.awaitTrue(rows + ` === "Uptoallkeys 7-a 7-b 8"`)
+	p.awaitTrue(listRows + ` === "Uptoallkeys 7-a 7-b 8"`)
 }
 
 // TestLongConsoleEditsJSON changes JSON, by the keyboard alone.
@@ -332,14 +332,14 @@ func TestLongConsoleEditsJSON(t *testing.T) {
 	p.click("#change")
 	p.awaitTrue(fmt.Sprintf("editor.text.value === %q", shown))
 
-	p.answer(false)
+	p.stubConfirm(false)
 	p.fill("[name=text]", `{"name": "Eve",}`)
 	p.click("[name=save]")
 	p.awaitTrue(`asked.startsWith("This is not valid JSON")`)
 	harness.Verify(t, harness.Pairs{"ada": `{"name":"Ada","id":12345678901234567890}`}, n)
 
 	// What was typed is still there after a look at the nodes. Escape asks before it throws the text away.
-	p.answer(false)
+	p.stubConfirm(false)
 	p.click("nav a:first-child")
 	p.await("#middle", "partitions")
 	p.click("nav a:last-child")
@@ -365,13 +365,13 @@ func TestLongConsoleDeletesFolder(t *testing.T) {
 	harness.Load(t, pairs, n)
 	p := openPage(t, "http://"+n.Address()+"/ui#keys/old%2F")
 	p.awaitTrue(`/^about [56],\d00 keys$/.test(byID("total").textContent)`)
-	p.answer(false)
+	p.stubConfirm(false)
 	p.click("#delete-all")
 	p.awaitTrue(`asked.startsWith("Delete 6,000 keys that begin with old/?")`)
 	harness.Verify(t, pairs, n)
-	p.answer(true)
+	p.stubConfirm(true)
 	p.click("#delete-all")
-	p.awaitTrue(rows + ` === "old's/› older"`)
+	p.awaitTrue(listRows + ` === "old's/› older"`)
 	harness.Verify(t, harness.Pairs{"old's/7": "kept", "older": "kept"}, n)
 
 	p.click("#list .folder")

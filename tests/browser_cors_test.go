@@ -10,8 +10,8 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// friendlyPage is a page of another site that works with keys. TOKEN is a header.
-const friendlyPage = `<!DOCTYPE html><body><p id=told>trying</p><script type=module>
+// corsPage is a page of another site that works with keys. TOKEN is a header.
+const corsPage = `<!DOCTYPE html><body><p id=told>trying</p><script type=module>
 const node = "http://NODE", headers = {TOKEN}
 const told = []
 const ask = (path, request = {}) => fetch(node + path, {...request, headers: {...headers, ...request.headers}})
@@ -39,9 +39,9 @@ for (const path of ["/dht/peers", "/dht/ring", "/dht/status", "/metrics", "/read
 document.getElementById("told").innerText = told.join(", ") + "."
 </script>`
 
-// otherSite returns the origin of a site with one page. NODE in the page becomes the address that node
+// startOtherSite returns the origin of a site with one page. NODE in the page becomes the address that node
 // returns.
-func otherSite(t *testing.T, page string, node func() string) string {
+func startOtherSite(t *testing.T, page string, node func() string) string {
 	t.Helper()
 	site := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		fmt.Fprint(w, strings.ReplaceAll(page, "NODE", node()))
@@ -59,20 +59,20 @@ func TestLongCORSAdmitsOnlyAllowedOrigins(t *testing.T) {
 			t.Parallel()
 			spec, token := harness.Spec{Name: "peer1"}, ""
 			if withTokens {
-				tokens := newTokens(t)
-				spec.Token, spec.Args = tokens.of["admin"], []string{"--tokens", tokens.file}
+				tokens := newTokenFile(t)
+				spec.Token, spec.Args = tokens.byName["admin"], []string{"--tokens", tokens.path}
 				token = `Authorization: "Bearer ` + spec.Token + `"`
 			}
 			var n *harness.Node
-			page, address := strings.ReplaceAll(friendlyPage, "TOKEN", token), func() string { return n.Address() }
-			friend, stranger := otherSite(t, page, address), otherSite(t, page, address)
-			spec.Args = append(spec.Args, "--allow-origin", friend)
+			page, address := strings.ReplaceAll(corsPage, "TOKEN", token), func() string { return n.Address() }
+			allowed, foreign := startOtherSite(t, page, address), startOtherSite(t, page, address)
+			spec.Args = append(spec.Args, "--allow-origin", allowed)
 			n = harness.StartSpec(t, spec)
 			must(t, n.Put("other", "v"))
 			p := openBrowser(t)
-			p.visit(friend)
+			p.navigate(allowed)
 			p.await("#told", all)
-			p.visit(stranger)
+			p.navigate(foreign)
 			p.await("#told", "broken: TypeError: Failed to fetch.")
 			harness.Verify(t, harness.Pairs{"other": "v"}, n)
 		})

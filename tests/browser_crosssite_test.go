@@ -10,9 +10,9 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// curiousPage is a page of another site. It tries every way in which a page can load something from another
+// crossSitePage is a page of another site. It tries every way in which a page can load something from another
 // site, and shows which ways worked. Each way ends with an event or with an error.
-const curiousPage = `<!DOCTYPE html><body><p id=got>trying</p><script>
+const crossSitePage = `<!DOCTYPE html><body><p id=got>trying</p><script>
 const node = "http://NODE", got = []
 const ended = element => new Promise(done => { element.onload = element.onerror = event => done(event.type === "load") })
 const add = (tag, attributes) => {
@@ -84,11 +84,11 @@ func TestLongCrossSitePagesReadNothing(t *testing.T) {
 		pairs[value[0]] = value[2]
 	}
 	other := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
-		fmt.Fprint(w, strings.ReplaceAll(curiousPage, "NODE", n.Address()))
+		fmt.Fprint(w, strings.ReplaceAll(crossSitePage, "NODE", n.Address()))
 	}))
 	t.Cleanup(other.Close)
 	p := openBrowser(t)
-	p.visit(other.URL)
+	p.navigate(other.URL)
 	p.await("#got", "got: nothing")
 	harness.Verify(t, pairs, n)
 }

@@ -24,23 +24,23 @@ func TestBrowserHostFlagAllowsOnlyThatHost(t *testing.T) {
 	t.Parallel()
 	n := harness.Start(t, "peer1", "--browser-host", "node.example")
 	for host, want := range map[string]int{"node.example:9876": 200, "evil.example:9876": 403} {
-		a, err := n.Raw("GET /db/k HTTP/1.1\r\nHost: "+host+"\r\nUser-Agent: Mozilla/5.0\r\nAccept-Language: en\r\n\r\n", false)
-		if err != nil || a.Status != want {
-			t.Errorf("a browser asks %s: got %d %q, %v, want %d", host, a.Status, a.Body, err, want)
+		resp, err := n.Raw("GET /db/k HTTP/1.1\r\nHost: "+host+"\r\nUser-Agent: Mozilla/5.0\r\nAccept-Language: en\r\n\r\n", false)
+		if err != nil || resp.Status != want {
+			t.Errorf("a browser asks %s: got %d %q, %v, want %d", host, resp.Status, resp.Body, err, want)
 		}
 	}
 }
 
-// followingPage has an EventSource, which connects again by itself. It passes on what it is told, in order.
-const followingPage = `<!DOCTYPE html><script>
+// watchPage has an EventSource, which connects again by itself. It passes on what it is told, in order.
+const watchPage = `<!DOCTYPE html><script>
 let sent = Promise.resolve()
 new EventSource("/db?watch&prefix=config/").onmessage = event => {
 	sent = sent.then(() => fetch("/told", {method: "POST", body: event.data}))
 }
 </script>`
 
-// speakingPage uses the JavaScript client as a test tells it to; see speaker. It may ask only its own address and those in %s.
-const speakingPage = `<!DOCTYPE html><meta http-equiv="Content-Security-Policy" content="connect-src 'self' %s">
+// driverPage uses the JavaScript client as a test tells it to; see speaker. It may ask only its own address and those in %s.
+const driverPage = `<!DOCTYPE html><meta http-equiv="Content-Security-Policy" content="connect-src 'self' %s">
 <script type="module">
 import { Table } from "/client/dht.js"
 import { answer } from "/driver.mjs"
@@ -52,42 +52,42 @@ globalThis.say = line => answer(Table, line, result => {
 
 // balancer is one address for several nodes, with pages beside them.
 type balancer struct {
-	node  atomic.Pointer[harness.Node] // that gets the requests now
-	spare *harness.Node                // gets them after the first that fails; nil: none
-	heard func(line []byte)            // gets what speakingPage says
-	named []string                     // nodes that speakingPage may ask
+	node         atomic.Pointer[harness.Node] // that gets the requests now
+	fallback     *harness.Node                // gets them after the first that fails; nil: none
+	onDriverLine func(line []byte)            // gets what driverPage says
+	directNodes  []string                     // nodes that driverPage may ask
 
-	mu    sync.Mutex
-	told  []string // by followingPage
-	since []string // Last-Event-ID of each request
+	mu           sync.Mutex
+	events       []string // by watchPage
+	lastEventIDs []string // Last-Event-ID of each request
 }
 
 // ServeHTTP implements http.Handler.
 func (b *balancer) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	switch r.URL.Path {
 	case "/page":
-		fmt.Fprint(w, followingPage)
+		fmt.Fprint(w, watchPage)
 	case "/speaker":
-		fmt.Fprintf(w, speakingPage, strings.Join(b.named, " "))
+		fmt.Fprintf(w, driverPage, strings.Join(b.directNodes, " "))
 	case "/driver.mjs":
 		http.ServeFile(w, r, "testdata/clients/driver.mjs")
 	case "/told":
 		event, _ := io.ReadAll(r.Body)
-		if b.heard != nil {
-			b.heard(event)
+		if b.onDriverLine != nil {
+			b.onDriverLine(event)
 			return
 		}
 		b.mu.Lock()
-		b.told = append(b.told, string(event))
+		b.events = append(b.events, string(event))
 		b.mu.Unlock()
 	default:
 		b.mu.Lock()
-		b.since = append(b.since, r.Header.Get("Last-Event-ID"))
+		b.lastEventIDs = append(b.lastEventIDs, r.Header.Get("Last-Event-ID"))
 		b.mu.Unlock()
 		proxy := httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "http", Host: b.node.Load().Address()})
-		if b.spare != nil {
+		if b.fallback != nil {
 			proxy.ErrorHandler = func(w http.ResponseWriter, _ *http.Request, _ error) {
-				b.node.Store(b.spare)
+				b.node.Store(b.fallback)
 				w.WriteHeader(http.StatusBadGateway)
 			}
 		}
@@ -96,18 +96,18 @@ func (b *balancer) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 }
 
 // await waits until the page is told something with this text, and returns all that it was told.
-func (b *balancer) await(t *testing.T, text string) (told []string) {
+func (b *balancer) await(t *testing.T, text string) (events []string) {
 	t.Helper()
 	harness.Await(t, time.Minute, "the page is told "+text, func() error {
 		b.mu.Lock()
 		defer b.mu.Unlock()
-		told = slices.Clone(b.told)
-		if !strings.Contains(strings.Join(told, "\n"), text) {
-			return fmt.Errorf("it was told %q, after requests with the ids %q", told, b.since)
+		events = slices.Clone(b.events)
+		if !strings.Contains(strings.Join(events, "\n"), text) {
+			return fmt.Errorf("it was told %q, after requests with the ids %q", events, b.lastEventIDs)
 		}
 		return nil
 	})
-	return told
+	return events
 }
 
 // TestLongBrowserWatchResumesAfterKill kills the node that a page's EventSource is connected to. The browser connects again, to
@@ -130,13 +130,13 @@ func TestLongBrowserWatchResumesAfterKill(t *testing.T) {
 	nodes[0].Kill()
 	front.node.Store(nodes[1])
 	must(t, nodes[2].Put("config/colour", "blue"))
-	told := front.await(t, `"value":"blue"`)
-	if all := strings.Join(told, "\n"); strings.Contains(all, `"event":"reset"`) || strings.Count(all, `"red"`) != 1 {
+	events := front.await(t, `"value":"blue"`)
+	if all := strings.Join(events, "\n"); strings.Contains(all, `"event":"reset"`) || strings.Count(all, `"red"`) != 1 {
 		t.Errorf("the feed began anew: the page was told\n%s", all)
 	}
 	front.mu.Lock()
 	defer front.mu.Unlock()
-	if last := front.since[len(front.since)-1]; last == "" || !strings.Contains(strings.Join(told, "\n"), last) {
+	if last := front.lastEventIDs[len(front.lastEventIDs)-1]; last == "" || !strings.Contains(strings.Join(events, "\n"), last) {
 		t.Errorf("the browser came back with the id %q", last)
 	}
 }
@@ -156,21 +156,21 @@ func TestLongBrowserSDKFailsOver(t *testing.T) {
 			nodes := harness.DurableCluster(t, 3, "--allow-origin", address.URL)
 			harness.AwaitSettled(t, nodes)
 			front.node.Store(nodes[0])
-			front.spare = nodes[1]
-			front.named = addresses(nodes[:c.nodes])
-			where := at{Nodes: append([]string{}, front.named...)}
+			front.fallback = nodes[1]
+			front.directNodes = addresses(nodes[:c.nodes])
+			dst := target{Nodes: append([]string{}, front.directNodes...)}
 
-			s := new(speaker)
-			front.heard = s.heard
+			d := new(driver)
+			front.onDriverLine = d.deliver
 			p := openPage(t, address.URL+"/speaker")
-			s.send = func(line []byte) error {
+			d.send = func(line []byte) error {
 				p.do(chromedp.Evaluate[chromedp.Void](fmt.Sprintf("say(%s); undefined", line)))
 				return nil
 			}
-			feed := s.begin(t, where, "follow", args{"prefix": "counter"})
-			count(t, s, where, 1)
+			feed := d.start(t, dst, "follow", args{"prefix": "counter"})
+			incrementUnderLock(t, d, dst, 1)
 			nodes[0].Kill()
-			count(t, s, where, 2)
+			incrementUnderLock(t, d, dst, 2)
 			awaitCounter(t, feed, 2)
 		})
 	}

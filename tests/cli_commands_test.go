@@ -20,32 +20,32 @@ import (
 
 // Exit statuses that scripts rely on.
 const (
-	done    = 0
-	faulty  = 1 // it did not work, nothing took effect
-	misused = 2 // the command line is wrong
-	missing = 3 // the key has no value
-	refused = 4 // the condition of a write did not hold, or others have a lock
+	exitOK              = 0
+	exitFailure         = 1 // it did not work, nothing took effect
+	exitUsage           = 2 // the command line is wrong
+	exitNotFound        = 3 // the key has no value
+	exitConditionFailed = 4 // the condition of a write did not hold, or others have a lock
 
-	notAsked = 125 // dht lock: no node has said who has the lock
+	exitLockUnknown = 125 // dht lock: no node has said who has the lock
 )
 
-// command runs a subcommand against a node and fails the test unless it ends with that status.
-func command(t *testing.T, n *harness.Node, status int, args ...string) harness.Result {
+// runCLI runs a subcommand against a node and fails the test unless it ends with that status.
+func runCLI(t *testing.T, n *harness.Node, status int, args ...string) harness.Result {
 	t.Helper()
 	r := harness.Exec(t, "", slices.Insert(slices.Clone(args), 1, "--addr", n.Address())...)
 	if r.Exit != status {
 		t.Errorf("dht %q: got exit status %d, want %d; it printed %q and %q", args, r.Exit, status, r.Stdout, r.Stderr)
 	}
-	if status != done && strings.TrimSpace(r.Stderr) == "" {
+	if status != exitOK && strings.TrimSpace(r.Stderr) == "" {
 		t.Errorf("dht %q: exit status %d, and nothing on the error output", args, status)
 	}
 	return r
 }
 
-// prints is command that must succeed and print exactly this.
-func prints(t *testing.T, n *harness.Node, want string, args ...string) {
+// expectOutput is command that must succeed and print exactly this.
+func expectOutput(t *testing.T, n *harness.Node, want string, args ...string) {
 	t.Helper()
-	if r := command(t, n, done, args...); r.Stdout != want {
+	if r := runCLI(t, n, exitOK, args...); r.Stdout != want {
 		t.Errorf("dht %q: printed %q, want %q", args, r.Stdout, want)
 	}
 }
@@ -53,37 +53,37 @@ func prints(t *testing.T, n *harness.Node, want string, args ...string) {
 func TestCLIClusterCommands(t *testing.T) {
 	t.Parallel()
 	nodes := harness.StartAll(t, 2)
-	prints(t, nodes[0], "peer1\n", "peers")
-	command(t, nodes[1], done, "join", nodes[0].Contact())
-	prints(t, nodes[0], "peer1\npeer2\n", "peers")
-	prints(t, nodes[1], "peer2\npeer1\n", "peers")
+	expectOutput(t, nodes[0], "peer1\n", "peers")
+	runCLI(t, nodes[1], exitOK, "join", nodes[0].Contact())
+	expectOutput(t, nodes[0], "peer1\npeer2\n", "peers")
+	expectOutput(t, nodes[1], "peer2\npeer1\n", "peers")
 	pairs := harness.Numbered("key", 50).Union(harness.Pairs{"two\r\nlines": "", "50%": ""})
 	harness.Load(t, pairs, nodes...)
 	var local []string
 	want := slices.Concat([]string{"50%25"}, harness.Numbered("key", 50).Keys(), []string{"two%0D%0Alines"})
 	for _, n := range nodes {
-		local = append(local, strings.Fields(command(t, n, done, "keys", "--local").Stdout)...)
-		prints(t, n, strings.Join(want, "\n")+"\n", "keys")
-		prints(t, n, "key-0040\nkey-0041\nkey-0042\nkey-0043\nkey-0044\nkey-0045\nkey-0046\nkey-0047\nkey-0048\nkey-0049\n", "keys", "key-004")
-		prints(t, n, "key-0007\tvalue 7 of key\n", "get", "-r", "key-0007")
+		local = append(local, strings.Fields(runCLI(t, n, exitOK, "keys", "--local").Stdout)...)
+		expectOutput(t, n, strings.Join(want, "\n")+"\n", "keys")
+		expectOutput(t, n, "key-0040\nkey-0041\nkey-0042\nkey-0043\nkey-0044\nkey-0045\nkey-0046\nkey-0047\nkey-0048\nkey-0049\n", "keys", "key-004")
+		expectOutput(t, n, "key-0007\tvalue 7 of key\n", "get", "-r", "key-0007")
 	}
 	if slices.Sort(local); !slices.Equal(local, want) {
 		t.Errorf("keys --local: got %q, want %q", local, want)
 	}
 	for _, args := range [][]string{{"where", "k"}, {"top", "--help"}} {
-		if r := command(t, nodes[0], done, args...); r.Stdout == "" {
+		if r := runCLI(t, nodes[0], exitOK, args...); r.Stdout == "" {
 			t.Errorf("dht %q printed nothing", args)
 		}
 	}
-	command(t, nodes[0], done, "leave", "peer2")
+	runCLI(t, nodes[0], exitOK, "leave", "peer2")
 	harness.CheckPeers(t, nodes[0])
 	harness.CheckPeers(t, nodes[1])
-	command(t, nodes[0], faulty, "leave", "peer2")
-	command(t, nodes[1], done, "join", nodes[0].Address())
-	prints(t, nodes[0], "peer1\npeer2\n", "peers")
-	command(t, nodes[1], done, "leave")
-	command(t, nodes[1], faulty, "join", "dead:"+deadAddress(t))
-	command(t, nodes[1], misused, "join", "garbage")
+	runCLI(t, nodes[0], exitFailure, "leave", "peer2")
+	runCLI(t, nodes[1], exitOK, "join", nodes[0].Address())
+	expectOutput(t, nodes[0], "peer1\npeer2\n", "peers")
+	runCLI(t, nodes[1], exitOK, "leave")
+	runCLI(t, nodes[1], exitFailure, "join", "dead:"+deadAddress(t))
+	runCLI(t, nodes[1], exitUsage, "join", "garbage")
 }
 
 // TestCLILockDistinguishesHeldFromUnreachable acts as a crontab on two machines. Only status 4 says that the other one has the job.
@@ -92,24 +92,24 @@ func TestCLILockDistinguishesHeldFromUnreachable(t *testing.T) {
 	n := harness.Start(t, "peer1")
 	awaitReadyz(t, n) // a new node holds requests for longer than the job waits
 	job := []string{"lock", "--timeout", "300ms", "nightly", "--", "echo", "done"}
-	prints(t, n, "done\n", job...)
-	command(t, n, done, "put", "nightly", "the other machine")
-	command(t, n, refused, job...)
+	expectOutput(t, n, "done\n", job...)
+	runCLI(t, n, exitOK, "put", "nightly", "the other machine")
+	runCLI(t, n, exitConditionFailed, job...)
 	must(t, n.Freeze())
-	command(t, n, notAsked, job...)
+	runCLI(t, n, exitLockUnknown, job...)
 	must(t, n.Thaw())
-	command(t, n, refused, job...)
+	runCLI(t, n, exitConditionFailed, job...)
 	n.Kill()
-	command(t, n, notAsked, job...)
+	runCLI(t, n, exitLockUnknown, job...)
 }
 
-// behind returns the address of a proxy in front of a node. If answer returns true, the proxy has answered itself.
-func behind(t *testing.T, n *harness.Node, answer func(w http.ResponseWriter, r *http.Request) bool) string {
+// startInterceptingProxy returns the address of a proxy in front of a node. If answer returns true, the proxy has answered itself.
+func startInterceptingProxy(t *testing.T, n *harness.Node, intercept func(w http.ResponseWriter, r *http.Request) bool) string {
 	t.Helper()
 	to := httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "http", Host: n.Address()})
 	to.ErrorLog = log.New(io.Discard, "", 0)
 	proxy := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if !answer(w, r) {
+		if !intercept(w, r) {
 			to.ServeHTTP(w, r)
 		}
 	}))
@@ -124,7 +124,7 @@ func TestCLIRejectsResponsesOfProxy(t *testing.T) {
 	t.Parallel()
 	n := harness.Start(t, "peer1")
 	for _, status := range []int{http.StatusOK, http.StatusForbidden, http.StatusBadGateway, http.StatusGatewayTimeout} {
-		address := behind(t, n, func(w http.ResponseWriter, _ *http.Request) bool {
+		address := startInterceptingProxy(t, n, func(w http.ResponseWriter, _ *http.Request) bool {
 			w.Header().Set("Content-Type", "text/html")
 			w.WriteHeader(status)
 			io.WriteString(w, loginPage)
@@ -136,7 +136,7 @@ func TestCLIRejectsResponsesOfProxy(t *testing.T) {
 		} {
 			command, rest, _ := strings.Cut(line, " ")
 			r := harness.Exec(t, "", append([]string{command, "--addr", address}, strings.Fields(rest)...)...)
-			if r.Exit == done || r.Exit == missing || r.Stdout != "" || strings.Contains(r.Stderr, "<html") {
+			if r.Exit == exitOK || r.Exit == exitNotFound || r.Stdout != "" || strings.Contains(r.Stderr, "<html") {
 				t.Errorf("a proxy answers %d, and dht %s: got %+v, want an error without the page", status, line, r)
 			}
 		}
@@ -148,7 +148,7 @@ func TestCLIWorksBehindRestrictiveProxy(t *testing.T) {
 	t.Parallel()
 	n := harness.Start(t, "peer1")
 	gaveUp := make(chan bool, 1)
-	address := behind(t, n, func(w http.ResponseWriter, r *http.Request) bool {
+	address := startInterceptingProxy(t, n, func(w http.ResponseWriter, r *http.Request) bool {
 		switch {
 		case strings.Contains(r.URL.EscapedPath(), "%2F"):
 			http.Error(w, loginPage, http.StatusNotFound)
@@ -166,7 +166,7 @@ func TestCLIWorksBehindRestrictiveProxy(t *testing.T) {
 	})
 	run := func(stdout string, args ...string) {
 		t.Helper()
-		if r := harness.Exec(t, "", append(args, "--addr", address)...); r.Exit != done || r.Stdout != stdout {
+		if r := harness.Exec(t, "", append(args, "--addr", address)...); r.Exit != exitOK || r.Stdout != stdout {
 			t.Errorf("dht %q: got %+v, want %q", args, r, stdout)
 		}
 	}
@@ -183,7 +183,7 @@ func TestCLIWorksBehindRestrictiveProxy(t *testing.T) {
 		return nil
 	})
 	must(t, n.Put("users/8", "late"))
-	if r := <-value; r.Exit != done || r.Stdout != "late" {
+	if r := <-value; r.Exit != exitOK || r.Stdout != "late" {
 		t.Errorf("dht get --wait: got %+v, want the value that came after the proxy gave up", r)
 	}
 }
@@ -192,7 +192,7 @@ func TestCLIWorksBehindRestrictiveProxy(t *testing.T) {
 func TestCLIWorksBehindProxyPathPrefix(t *testing.T) {
 	t.Parallel()
 	n := harness.Start(t, "peer1")
-	address := behind(t, n, func(w http.ResponseWriter, r *http.Request) bool {
+	address := startInterceptingProxy(t, n, func(w http.ResponseWriter, r *http.Request) bool {
 		path, isOurs := strings.CutPrefix(r.URL.EscapedPath(), "/table/")
 		if !isOurs {
 			http.NotFound(w, r)
@@ -208,7 +208,7 @@ func TestCLIWorksBehindProxyPathPrefix(t *testing.T) {
 		{"put a//b v", ""}, {"get a//b", "v"}, {"keys", "a//b\n"}, {"peers", "peer1\n"}, {"backup " + file, "1 key in"}, {"status", "healthy"},
 		{"watch a --timeout 300ms", ""}, {"verify -t 300ms", "linearizable"}, {"del -r a --yes", ""},
 	} {
-		if r := harness.Exec(t, "", append(strings.Fields(c.line), "--addr", address)...); r.Exit != done || !strings.HasPrefix(r.Stdout, c.want) {
+		if r := harness.Exec(t, "", append(strings.Fields(c.line), "--addr", address)...); r.Exit != exitOK || !strings.HasPrefix(r.Stdout, c.want) {
 			t.Errorf("dht %s: got %+v, want %q", c.line, r, c.want)
 		}
 	}
@@ -228,8 +228,8 @@ func TestImportHelpExamplesRun(t *testing.T) {
 		help := harness.Exec(t, "", "import", "--help").Stdout
 		_, rest, _ := strings.Cut(help, "  "+program+" ")
 		line, _, _ := strings.Cut(rest, "\n")
-		comesOver(t, n, program+" "+strings.Replace(line, "FILE", file, 1))
-		prints(t, n, c.want, "get", "people/1")
+		runShellAgainst(t, n, program+" "+strings.Replace(line, "FILE", file, 1))
+		expectOutput(t, n, c.want, "get", "people/1")
 	}
 }
 
@@ -239,7 +239,7 @@ func TestCompletionFileOfPackageLoadsInBash(t *testing.T) {
 	file, err := filepath.Abs("../deploy/completions/dht.bash")
 	must(t, err)
 	r := harness.Shell(t, `bash -c 'program=$0; dht() { "$program" "$@"; }; . "$1"; complete -p dht' "$0" "$1"`, file)
-	if r.Exit != done || !strings.Contains(r.Stdout, " dht\n") {
+	if r.Exit != exitOK || !strings.Contains(r.Stdout, " dht\n") {
 		t.Errorf("got %+v", r)
 	}
 }

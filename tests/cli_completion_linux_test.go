@@ -17,12 +17,12 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// session is an interactive shell on a terminal, in an empty directory.
-type session struct {
-	t     *testing.T
-	keys  *os.File // what is written here is typed
-	shown *harness.Buffer
-	dir   string
+// shellSession is an interactive shell on a terminal, in an empty directory.
+type shellSession struct {
+	t        *testing.T
+	keyboard *os.File // what is written here is typed
+	screen   *harness.Buffer
+	dir      string
 }
 
 // shellSetups say how to start each shell, and how it loads the completion that the packages install in
@@ -33,7 +33,7 @@ var shellSetups = map[string]struct{ command, setup string }{
 	"fish": {"fish --no-config -i", `source $PACKAGE/dht.fish; bind \t complete; bind \cg 'commandline -C 0' 'commandline -i "show "'`},
 }
 
-func startSession(t *testing.T, name string, n *harness.Node) *session {
+func startSession(t *testing.T, name string, n *harness.Node) *shellSession {
 	t.Helper()
 	harness.Need(t, name)
 	bin := harness.Dir(t, "bin")
@@ -41,12 +41,12 @@ func startSession(t *testing.T, name string, n *harness.Node) *session {
 	must(t, os.WriteFile(filepath.Join(bin, "show"), []byte("#!/bin/sh\nprintf '<%s>' \"$@\" >words.new; mv words.new words\n"), 0o700))
 	completions, err := filepath.Abs("../deploy/completions")
 	must(t, err)
-	keys, path := terminal(t)
+	keys, path := openTerminal(t)
 	must(t, unix.IoctlSetWinsize(int(keys.Fd()), unix.TIOCSWINSZ, &unix.Winsize{Row: 200, Col: 200}))
 	tty, err := os.OpenFile(path, os.O_RDWR|unix.O_NOCTTY, 0)
 	must(t, err)
 	defer tty.Close()
-	s := &session{t: t, keys: keys, shown: new(harness.Buffer), dir: harness.Dir(t, "session")}
+	s := &shellSession{t: t, keyboard: keys, screen: new(harness.Buffer), dir: harness.Dir(t, "session")}
 	command := strings.Fields(shellSetups[name].command)
 	cmd := exec.Command(command[0], command[1:]...)
 	cmd.Dir, cmd.Stdin, cmd.Stdout, cmd.Stderr = s.dir, tty, tty, tty
@@ -60,33 +60,33 @@ func startSession(t *testing.T, name string, n *harness.Node) *session {
 		_ = cmd.Process.Kill()
 		_ = cmd.Wait() // it was killed
 	})
-	go io.Copy(s.shown, keys)
+	go io.Copy(s.screen, keys)
 	s.run(shellSetups[name].setup)
 	return s
 }
 
 // run runs a line, and waits for its end.
-func (s *session) run(line string) {
+func (s *shellSession) run(line string) {
 	s.t.Helper()
 	s.words(line + "; show\n")
 }
 
 // words types keys that make the shell run show, and returns the words that show got.
-func (s *session) words(keys string) string {
+func (s *shellSession) words(keys string) string {
 	s.t.Helper()
-	_, err := s.keys.WriteString(keys)
+	_, err := s.keyboard.WriteString(keys)
 	must(s.t, err)
 	file := filepath.Join(s.dir, "words")
 	var words []byte
 	if err := harness.Poll(time.Minute, func() (err error) { words, err = os.ReadFile(file); return err }); err != nil {
-		s.t.Fatalf("typed %q, and the shell ran nothing: %q", keys, s.shown)
+		s.t.Fatalf("typed %q, and the shell ran nothing: %q", keys, s.screen)
 	}
 	must(s.t, os.Remove(file))
 	return string(words)
 }
 
 // expect types a line with tabs, and checks the words that the shell makes of it in the end.
-func (s *session) expect(typed string, want ...string) {
+func (s *shellSession) expect(typed string, want ...string) {
 	s.t.Helper()
 	if got := s.words(typed + "\a\n"); got != "<"+strings.Join(want, "><")+">" {
 		s.t.Errorf("typed %q: got %s, want %q", typed, got, want)
@@ -96,7 +96,7 @@ func (s *session) expect(typed string, want ...string) {
 	}
 }
 
-func startWithAwkwardKeys(t *testing.T, keys ...string) *harness.Node {
+func startWithShellSyntaxKeys(t *testing.T, keys ...string) *harness.Node {
 	t.Helper()
 	n := harness.Start(t, "p$(>MARK)", "--partitions", "4")
 	for _, key := range append(keys, "up/$(touch MARK)a", "up/$(touch MARK)b", "users/7", "--all", "bidi\u202e", "c1\x9b") {
@@ -111,7 +111,7 @@ func TestCompletionNeverExecutesNames(t *testing.T) {
 		"a b  c ", "bit's", `c"d"`, `d\e\`, "e`touch MARK`", "f;touch MARK;", "g!!", "h:=@x", "i*?[a]{b,c}", "j-$(touch MARK)=x", "ké ü",
 		`l\';touch MARK;'`, "n|&<>#~",
 	}
-	n := startWithAwkwardKeys(t, append(awkward, "q/'$(touch MARK)'", "r/!$(touch MARK)", "my dir/my file", "to:do:x y")...)
+	n := startWithShellSyntaxKeys(t, append(awkward, "q/'$(touch MARK)'", "r/!$(touch MARK)", "my dir/my file", "to:do:x y")...)
 	for name := range shellSetups {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -145,7 +145,7 @@ func TestCompletionNeverExecutesNames(t *testing.T) {
 // TestCompletionScriptOfEarlierReleaseNeverExecutesNames uses cobra's script for bash, which earlier releases printed.
 func TestCompletionScriptOfEarlierReleaseNeverExecutesNames(t *testing.T) {
 	t.Parallel()
-	n := startWithAwkwardKeys(t)
+	n := startWithShellSyntaxKeys(t)
 	s := startSession(t, "bash", n)
 	must(t, (&cobra.Command{Use: "dht"}).GenBashCompletionFileV2(filepath.Join(s.dir, "saved"), true))
 	s.run(". ./saved")
@@ -170,12 +170,12 @@ func TestCLIEscapesControlCharactersOnTerminal(t *testing.T) {
 		s.run(line)
 	}
 	harness.Await(t, time.Minute, "all output is there", func() error {
-		if !strings.Contains(s.shown.String(), "dht verify: ") {
-			return fmt.Errorf("got %s", s.shown)
+		if !strings.Contains(s.screen.String(), "dht verify: ") {
+			return fmt.Errorf("got %s", s.screen)
 		}
 		return nil
 	})
-	shown := s.shown.String()
+	shown := s.screen.String()
 	if strings.Contains(shown, "\x9b") || strings.Contains(shown, "\u202e") || !strings.Contains(shown, "k%9B%E2%80%AE\tv%9B%E2%80%AE") {
 		t.Errorf("got %q", shown)
 	}

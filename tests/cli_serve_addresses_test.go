@@ -15,13 +15,13 @@ import (
 func TestServeExitsWithUsageStatusOnInvalidSettings(t *testing.T) {
 	t.Parallel()
 	for _, host := range []string{"http://localhost", "localhost:9876", "[::1", "a b"} {
-		if r := harness.Exec(t, "", serve(t, "peer1", "--host", host)...); r.Exit != 2 {
+		if r := harness.Exec(t, "", serveArgs(t, "peer1", "--host", host)...); r.Exit != 2 {
 			t.Errorf("--host %q: got %+v, want exit status 2", host, r)
 		}
 	}
 	n := harness.StartDurable(t, "peer1")
 	must(t, n.Stop())
-	for _, line := range [][]string{serve(t, "peer2"), serve(t, "peer1", "--replicas", "2")} {
+	for _, line := range [][]string{serveArgs(t, "peer2"), serveArgs(t, "peer1", "--replicas", "2")} {
 		if r := harness.Exec(t, "", append(line, "--data-dir", n.DataDir)...); r.Exit != 2 {
 			t.Errorf("dht %q: got %+v, want exit status 2", line, r)
 		}
@@ -47,9 +47,9 @@ func TestMisdirectedPeerConnectionGets421(t *testing.T) {
 	t.Parallel()
 	n := harness.Start(t, "peer1")
 	hello := fmt.Sprintf(`{"from":{"cluster":"0000000000000001","node":"0000000000000002","address":%q},"kind":"visit","target":"0000000000000007"}`, n.Address())
-	answer, err := n.Do("GET", "/dht/peer", nil, "Connection", "Upgrade", "Upgrade", "pipelinedht", "Dht-Hello", hello)
-	if status := statusOf(t, answer, err); status != http.StatusMisdirectedRequest || answer.Header.Get("Upgrade") == "" {
-		t.Errorf("got %d %q with %v, want 421 and Upgrade, by which nodes know each other", status, answer.Body, answer.Header)
+	resp, err := n.Do("GET", "/dht/peer", nil, "Connection", "Upgrade", "Upgrade", "pipelinedht", "Dht-Hello", hello)
+	if status := statusOf(t, resp, err); status != http.StatusMisdirectedRequest || resp.Header.Get("Upgrade") == "" {
+		t.Errorf("got %d %q with %v, want 421 and Upgrade, by which nodes know each other", status, resp.Body, resp.Header)
 	}
 }
 

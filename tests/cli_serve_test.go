@@ -13,8 +13,8 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// expectUsage fails the test unless the command line ends with an error that contains one of the words.
-func expectUsage(t *testing.T, args []string, words ...string) {
+// expectCLIError fails the test unless the command line ends with an error that contains one of the words.
+func expectCLIError(t *testing.T, args []string, words ...string) {
 	t.Helper()
 	r := harness.Exec(t, "", args...)
 	if r.Exit <= 0 || strings.Contains(r.Stderr, "goroutine ") {
@@ -25,8 +25,8 @@ func expectUsage(t *testing.T, args []string, words ...string) {
 	}
 }
 
-// serve returns the command line of a node on a free port.
-func serve(t *testing.T, name string, more ...string) []string {
+// serveArgs returns the command line of a node on a free port.
+func serveArgs(t *testing.T, name string, more ...string) []string {
 	t.Helper()
 	return append([]string{"serve", "--name", name, "--port", strconv.Itoa(harness.FreePort(t))}, more...)
 }
@@ -34,18 +34,18 @@ func serve(t *testing.T, name string, more ...string) []string {
 func TestServeBeyondLoopbackRequiresSecretAndTokens(t *testing.T) {
 	t.Parallel()
 	secret := []string{"--secret", "one of the tests"}
-	tokens := []string{"--tokens", newTokens(t).file}
-	expectUsage(t, serve(t, "peer1", "--host", "0.0.0.0"), "--insecure")
-	expectUsage(t, serve(t, "peer1", append(tokens, "--host", "0.0.0.0")...), "all nodes --secret-file")
-	expectUsage(t, serve(t, "peer1", append(secret, "--host", "0.0.0.0")...), `"dht token admin >> tokens"`)
-	expectUsage(t, serve(t, "peer1", append(append(secret, tokens...), "--host", "0.0.0.0")...), "reach this node")
-	expectUsage(t, serve(t, "peer1", "--tokens", "no-such-file"), "no-such-file")
-	expectUsage(t, serve(t, "peer1", "--host", "0.0.0.0", "--insecure"), "reach this node")
+	tokens := []string{"--tokens", newTokenFile(t).path}
+	expectCLIError(t, serveArgs(t, "peer1", "--host", "0.0.0.0"), "--insecure")
+	expectCLIError(t, serveArgs(t, "peer1", append(tokens, "--host", "0.0.0.0")...), "all nodes --secret-file")
+	expectCLIError(t, serveArgs(t, "peer1", append(secret, "--host", "0.0.0.0")...), `"dht token admin >> tokens"`)
+	expectCLIError(t, serveArgs(t, "peer1", append(append(secret, tokens...), "--host", "0.0.0.0")...), "reach this node")
+	expectCLIError(t, serveArgs(t, "peer1", "--tokens", "no-such-file"), "no-such-file")
+	expectCLIError(t, serveArgs(t, "peer1", "--host", "0.0.0.0", "--insecure"), "reach this node")
 	addresses, err := net.InterfaceAddrs()
 	must(t, err)
 	for _, address := range addresses {
 		if ip, ok := address.(*net.IPNet); ok && ip.IP.IsGlobalUnicast() {
-			expectUsage(t, serve(t, "peer1", "--host", ip.IP.String()), "--insecure")
+			expectCLIError(t, serveArgs(t, "peer1", "--host", ip.IP.String()), "--insecure")
 		}
 	}
 }
@@ -77,9 +77,9 @@ func TestServeRejectsPortOrDataDirInUse(t *testing.T) {
 	t.Parallel()
 	n := harness.StartDurable(t, "peer1")
 	must(t, n.Put("k", "v"))
-	expectUsage(t, []string{"serve", "--name", "peer2", "--port", strconv.Itoa(n.Port)}, strconv.Itoa(n.Port))
-	expectUsage(t, serve(t, "peer1", "--data-dir", n.DataDir), n.DataDir)
-	expectUsage(t, serve(t, "peer2", "--data-dir", n.DataDir), n.DataDir)
+	expectCLIError(t, []string{"serve", "--name", "peer2", "--port", strconv.Itoa(n.Port)}, strconv.Itoa(n.Port))
+	expectCLIError(t, serveArgs(t, "peer1", "--data-dir", n.DataDir), n.DataDir)
+	expectCLIError(t, serveArgs(t, "peer2", "--data-dir", n.DataDir), n.DataDir)
 	harness.CheckPeers(t, n)
 	harness.Verify(t, harness.Pairs{"k": "v"}, n)
 	must(t, n.Stop())
@@ -87,7 +87,7 @@ func TestServeRejectsPortOrDataDirInUse(t *testing.T) {
 	// A data directory of a format that is not invented yet is left alone.
 	marker, newer := formatMarker(t, n.DataDir)
 	must(t, os.Rename(marker, newer))
-	expectUsage(t, serve(t, "peer1", "--data-dir", n.DataDir), "newer")
+	expectCLIError(t, serveArgs(t, "peer1", "--data-dir", n.DataDir), "newer")
 	must(t, os.Rename(newer, marker))
 	n.Restart()
 	harness.Verify(t, harness.Pairs{"k": "v"}, n)
@@ -113,8 +113,8 @@ func TestServeRejectsFileAsDataDir(t *testing.T) {
 	t.Parallel()
 	file := filepath.Join(harness.Dir(t, "data"), "file")
 	must(t, os.WriteFile(file, []byte("precious"), 0o600))
-	expectUsage(t, serve(t, "peer1", "--data-dir", file), file)
-	expectUsage(t, serve(t, "peer1", "--data-dir", filepath.Join(file, "below")), file)
+	expectCLIError(t, serveArgs(t, "peer1", "--data-dir", file), file)
+	expectCLIError(t, serveArgs(t, "peer1", "--data-dir", filepath.Join(file, "below")), file)
 	if got, err := os.ReadFile(file); err != nil || string(got) != "precious" {
 		t.Errorf("the file afterwards: got %q, %v, want it as it was", got, err)
 	}

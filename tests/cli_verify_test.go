@@ -12,34 +12,34 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// liar stands before a node. Of each key it remembers an early answer, and gives that again much later.
-type liar struct {
-	node *httputil.ReverseProxy
-	mu   sync.Mutex
-	told map[string]*httptest.ResponseRecorder // by path
-	asks map[string]int
+// staleProxy stands before a node. Of each key it remembers an early answer, and gives that again much later.
+type staleProxy struct {
+	node   *httputil.ReverseProxy
+	mu     sync.Mutex
+	cached map[string]*httptest.ResponseRecorder // by path
+	reads  map[string]int
 }
 
-func (l *liar) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+func (p *staleProxy) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if r.Method != http.MethodGet || !strings.HasPrefix(r.URL.Path, "/db/verify-") {
-		l.node.ServeHTTP(w, r)
+		p.node.ServeHTTP(w, r)
 		return
 	}
-	answer := httptest.NewRecorder()
-	l.node.ServeHTTP(answer, r)
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	const lieAfter = 5 // reads of a key
-	if l.asks[r.URL.Path]++; answer.Header().Get("ETag") != "" && l.told[r.URL.Path] == nil {
-		l.told[r.URL.Path] = answer
-	} else if old := l.told[r.URL.Path]; old != nil && l.asks[r.URL.Path] == lieAfter {
-		answer = old
+	resp := httptest.NewRecorder()
+	p.node.ServeHTTP(resp, r)
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	const staleRead = 5 // reads of a key
+	if p.reads[r.URL.Path]++; resp.Header().Get("ETag") != "" && p.cached[r.URL.Path] == nil {
+		p.cached[r.URL.Path] = resp
+	} else if old := p.cached[r.URL.Path]; old != nil && p.reads[r.URL.Path] == staleRead {
+		resp = old
 	}
-	for name, values := range answer.Header() {
+	for name, values := range resp.Header() {
 		w.Header()[name] = values
 	}
-	w.WriteHeader(answer.Code)
-	_, _ = w.Write(answer.Body.Bytes())
+	w.WriteHeader(resp.Code)
+	_, _ = w.Write(resp.Body.Bytes())
 }
 
 func TestVerifyDetectsStaleReads(t *testing.T) {
@@ -51,8 +51,8 @@ func TestVerifyDetectsStaleReads(t *testing.T) {
 	}
 	target, err := url.Parse("http://" + nodes[0].Address())
 	must(t, err)
-	proxy := httptest.NewServer(&liar{
-		node: httputil.NewSingleHostReverseProxy(target), told: make(map[string]*httptest.ResponseRecorder), asks: make(map[string]int),
+	proxy := httptest.NewServer(&staleProxy{
+		node: httputil.NewSingleHostReverseProxy(target), cached: make(map[string]*httptest.ResponseRecorder), reads: make(map[string]int),
 	})
 	defer proxy.Close()
 	caught := harness.Exec(t, "", "verify", "--time", "3s", "--addr", strings.TrimPrefix(proxy.URL, "http://"))

@@ -29,11 +29,11 @@ func TestBootstrapWithJoinFlagIsUnreadyUntilJoined(t *testing.T) {
 
 	second.Launch(second.Port) // there is no node yet at the address that it joins
 	must(t, harness.Poll(time.Minute, func() error {
-		a, err := second.Do("GET", "/readyz", nil)
+		resp, err := second.Do("GET", "/readyz", nil)
 		switch {
-		case a.Status == 200:
+		case resp.Status == 200:
 			return harness.Stop(errors.New("ready, and in no cluster"))
-		case !strings.Contains(a.Body, first.Address()):
+		case !strings.Contains(resp.Body, first.Address()):
 			return fmt.Errorf("/readyz does not say whom the node waits for: %w", err)
 		}
 		return nil

@@ -48,7 +48,7 @@ func TestCrashOfAllNodesLosesNoAcknowledgedWrite(t *testing.T) {
 				}
 				before = after
 				pairs = pairs.Union(w.verify(t, nodes))
-				checkMembers(t, pairs, nodes...)
+				checkCluster(t, pairs, nodes...)
 			}
 		})
 	}
@@ -81,7 +81,7 @@ func TestLongBitRotInSSTablesLosesNoData(t *testing.T) {
 		}
 		harness.Verify(t, pairs, nodes...)
 	}
-	checkMembers(t, pairs, nodes...)
+	checkCluster(t, pairs, nodes...)
 }
 
 // flipBits flips three bits in each file that matches.
@@ -154,7 +154,7 @@ type writers struct {
 type writer struct {
 	key          string
 	acknowledged int // the last number that was acknowledged
-	tried        int // the last number that was sent: it may be there or not
+	attempted    int // the last number that was sent: it may be there or not
 }
 
 func startWriters(nodes []*harness.Node, round int) *writers {
@@ -168,9 +168,9 @@ func startWriters(nodes []*harness.Node, round int) *writers {
 		one.key = fmt.Sprintf("counter-%d-%d", round, i)
 		w.running.Go(func() {
 			for turn := i; !w.stopped.Load(); turn++ {
-				one.tried++
-				if err := clients[turn%len(clients)].Put(one.key, strconv.Itoa(one.tried)); err == nil {
-					one.acknowledged = one.tried
+				one.attempted++
+				if err := clients[turn%len(clients)].Put(one.key, strconv.Itoa(one.attempted)); err == nil {
+					one.acknowledged = one.attempted
 					w.acks.Add(1)
 				}
 			}
@@ -206,8 +206,8 @@ func (w *writers) verify(t *testing.T, nodes []*harness.Node) harness.Pairs {
 		value, _, err := nodes[i%len(nodes)].Get(one.key)
 		must(t, err)
 		got, err := strconv.Atoi(value)
-		if err != nil || got < one.acknowledged || got > one.tried {
-			t.Errorf("%s: got %q, want a number from %d (acknowledged) to %d (tried)", one.key, value, one.acknowledged, one.tried)
+		if err != nil || got < one.acknowledged || got > one.attempted {
+			t.Errorf("%s: got %q, want a number from %d (acknowledged) to %d (tried)", one.key, value, one.acknowledged, one.attempted)
 		}
 		pairs[one.key] = value
 	}

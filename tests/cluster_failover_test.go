@@ -32,23 +32,23 @@ func TestFailoverAfterKillOrFreezeFailsNoRequest(t *testing.T) {
 			if !loss.leader {
 				victim = harness.Without(nodes, victim)[0]
 			}
-			m := startMembers(t, nodes, nil)
-			m.awaitTraffic()
-			m.stopsNodes.Store(true)
-			m.withdraw(victim)
+			w := startRegisterWorkload(t, nodes, nil)
+			w.awaitTraffic()
+			w.stopsNodes.Store(true)
+			w.withdraw(victim)
 			if loss.freeze {
 				must(t, victim.Freeze())
 			} else {
 				victim.Kill()
 			}
-			m.awaitTraffic()
+			w.awaitTraffic()
 			if loss.freeze {
 				must(t, victim.Thaw())
 			} else {
 				victim.Restart()
 			}
-			m.admit(victim)
-			m.judge()
+			w.admit(victim)
+			w.verify()
 		})
 	}
 }
@@ -73,11 +73,11 @@ func TestCatchUpSendsOnlyTheDelta(t *testing.T) {
 		pairs[key] = value + "again"
 		harness.Await(t, time.Minute, key+" can be written", func() error { return rest[i%2].Put(key, pairs[key]) })
 	}
-	before := sentBy(t, rest)
+	before := recordsSent(t, rest)
 	victim.Restart()
 	harness.AwaitSettled(t, nodes)
 	// What the victim has sent since its start is what it sent once it was primary again.
-	got := sentBy(t, nodes) - before
+	got := recordsSent(t, nodes) - before
 	t.Logf("of %d keys it missed %d; %v keys and entries were sent to it", stored, missed, got)
 	if got < float64(missed) || got > float64(3*missed) {
 		t.Errorf("got %v keys and entries sent, want %d, or a few more", got, missed)
@@ -85,8 +85,8 @@ func TestCatchUpSendsOnlyTheDelta(t *testing.T) {
 	harness.Verify(t, pairs, nodes...)
 }
 
-// sentBy returns how many records nodes have sent to other copies, in transfers and as they were written.
-func sentBy(t *testing.T, nodes []*harness.Node) (sum float64) {
+// recordsSent returns how many records nodes have sent to other copies, in transfers and as they were written.
+func recordsSent(t *testing.T, nodes []*harness.Node) (sum float64) {
 	t.Helper()
 	for _, n := range nodes {
 		for _, name := range []string{"dht_transfer_keys_total", "dht_entries_sent_total"} {

@@ -24,8 +24,8 @@ func startWithKeys(t *testing.T, count int) ([]*harness.Node, harness.Pairs) {
 	return nodes, all
 }
 
-// checkMembers fails the test unless the nodes are one settled cluster with these pairs.
-func checkMembers(t *testing.T, pairs harness.Pairs, nodes ...*harness.Node) *harness.Ring {
+// checkCluster fails the test unless the nodes are one settled cluster with these pairs.
+func checkCluster(t *testing.T, pairs harness.Pairs, nodes ...*harness.Node) *harness.Ring {
 	t.Helper()
 	ring := harness.AwaitSettled(t, nodes)
 	harness.CheckPeers(t, nodes...)
@@ -44,7 +44,7 @@ func TestJoinMergesKeysAndBalancesReplicas(t *testing.T) {
 		harness.CheckPeers(t, nodes[:i+1]...)
 		harness.Verify(t, all.Only(keysOf(all, nodes[:i+1])), nodes[:i+1]...)
 	}
-	ring := checkMembers(t, all, nodes...)
+	ring := checkCluster(t, all, nodes...)
 	for what, counts := range map[string]map[string]int{"primaries": ring.Primaries(), "copies": ring.Replicas()} {
 		all := make([]int, 0, len(counts))
 		for _, n := range counts {
@@ -71,17 +71,17 @@ func TestJoinResolvesConflictsByLastWrite(t *testing.T) {
 	must(t, nodes[0].Put("later at the cluster", "new"))
 	must(t, nodes[0].Put("later at the joiner", "old"))
 	must(t, nodes[1].Put("later at the joiner", "new"))
-	a, err := nodes[1].JoinBody(nodes[0].Contact())
+	resp, err := nodes[1].JoinBody(nodes[0].Contact())
 	must(t, err)
 	harness.Verify(t, harness.Pairs{"later at the cluster": "new", "later at the joiner": "new"}, nodes...)
 	lost := ""
-	for name, values := range a.Header {
+	for name, values := range resp.Header {
 		if strings.HasPrefix(name, "Dht-") && values[0] == "1" {
 			lost = name
 		}
 	}
 	if lost == "" {
-		t.Errorf("answer to the join: no DHT- header with the number of keys that lost, 1: %v", a.Header)
+		t.Errorf("answer to the join: no DHT- header with the number of keys that lost, 1: %v", resp.Header)
 	}
 }
 
@@ -96,7 +96,7 @@ func TestJoinAcceptsContactListsAndFlag(t *testing.T) {
 		must(t, err)
 	}
 	nodes = append(nodes, harness.Start(t, "peer5", "--join", nodes[0].Address()))
-	before := checkMembers(t, all, nodes...)
+	before := checkCluster(t, all, nodes...)
 
 	// A member that is asked to join its own cluster changes nothing.
 	must(t, nodes[2].Join(nodes[0].Contact()))
@@ -117,8 +117,8 @@ func TestJoinThatFailsChangesNothing(t *testing.T) {
 	before := harness.AwaitSettled(t, nodes)
 	refused := func(what string, n *harness.Node, contact string, status ...int) {
 		t.Helper()
-		a, err := n.JoinBody(contact)
-		expectRefusal(t, "join "+what, a, err, status...)
+		resp, err := n.JoinBody(contact)
+		expectRejection(t, "join "+what, resp, err, status...)
 	}
 	for _, n := range []*harness.Node{alone, nodes[1]} {
 		refused("to nobody", n, "dead:"+deadAddress(t), 400, 502, 503, 504)
@@ -127,10 +127,10 @@ func TestJoinThatFailsChangesNothing(t *testing.T) {
 	refused("to itself", alone, alone.Contact(), 400, 409)
 	refused("under a taken name", alone, nodes[1].Contact(), 409)
 	refused("of a member under a taken name", nodes[0], alone.Contact(), 409)
-	if after := checkMembers(t, pairs, nodes...); before.Cluster != after.Cluster {
+	if after := checkCluster(t, pairs, nodes...); before.Cluster != after.Cluster {
 		t.Errorf("cluster: got %s, want %s as before", after.Cluster, before.Cluster)
 	}
-	checkMembers(t, mine, alone)
+	checkCluster(t, mine, alone)
 	must(t, alone.Put("still", "writable"))
 }
 
@@ -141,21 +141,21 @@ func TestJoinUsesAdvertisedAddress(t *testing.T) {
 	for _, name := range []string{"peer1", "peer2"} {
 		address := fmt.Sprintf("127.0.0.1:%d", harness.FreePort(t))
 		n := harness.StartSpec(t, harness.Spec{Name: name, Advertise: address})
-		forward(t, address, n.Address())
+		forwardPort(t, address, n.Address())
 		nodes = append(nodes, n)
 	}
 	must(t, nodes[1].Join(nodes[0].Contact()))
 	pairs := harness.Numbered("key", 50)
 	harness.Load(t, pairs, nodes...)
-	for _, p := range checkMembers(t, pairs, nodes...).Peers {
+	for _, p := range checkCluster(t, pairs, nodes...).Peers {
 		if p.Address == nodes[0].Address() || p.Address == nodes[1].Address() {
 			t.Errorf("%s in the map: got the address %s, want the one that it advertises", p.Name, p.Address)
 		}
 	}
 }
 
-// forward carries connections at one address to another until the test ends.
-func forward(t *testing.T, from, to string) {
+// forwardPort carries connections at one address to another until the test ends.
+func forwardPort(t *testing.T, from, to string) {
 	t.Helper()
 	ln, err := net.Listen("tcp", from)
 	must(t, err)

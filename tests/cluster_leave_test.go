@@ -23,6 +23,6 @@ func TestLeaverKeepsItsKeysAndClusterKeepsAll(t *testing.T) {
 		nodes = harness.Without(nodes, leaver)
 		harness.CheckPeers(t, nodes...)
 		harness.Verify(t, pairs, nodes...)
-		checkMembers(t, pairs.Only(listed), leaver)
+		checkCluster(t, pairs.Only(listed), leaver)
 	}
 }

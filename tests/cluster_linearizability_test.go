@@ -15,7 +15,7 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// members are the nodes that are in the cluster now. Clients read and write registers through any of them,
+// registerWorkload are the nodes that are in the cluster now. Clients read and write registers through any of them,
 // and record what they are told. In the end porcupine checks that each key behaved like one register, and no
 // request may have failed.
 //
@@ -24,7 +24,7 @@ import (
 // leave began says nothing of the cluster. A write with such an answer arrives with the next join, unless
 // something later has overwritten it, so its outcome is unknown. Conditions are not sent to a leaver, since a
 // standalone node judges them by its own keys.
-type members struct {
+type registerWorkload struct {
 	t       *testing.T
 	rng     *rand.Rand // of the test's goroutine
 	history *lincheck.History
@@ -32,152 +32,152 @@ type members struct {
 	stopped context.Context
 	stop    func() // the clients, and waits for them; may be called again
 
-	mu  sync.RWMutex // held for reading during a request; guards the following
-	all []*stay
-	out []*harness.Node // not in the cluster; belongs to the test's goroutine
+	mu        sync.RWMutex // held for reading during a request; guards the following
+	members   []*member
+	outsiders []*harness.Node // not in the cluster; belongs to the test's goroutine
 
-	written    atomic.Int64 // writes that were acknowledged
-	stopsNodes atomic.Bool  // the test has stopped a node
+	ackedWrites atomic.Int64 // writes that were acknowledged
+	stopsNodes  atomic.Bool  // the test has stopped a node
 
-	faultsMu sync.Mutex
-	faults   []string // requests that failed
+	failuresMu sync.Mutex
+	failures   []string // requests that failed
 }
 
-// stay is one membership of a node.
-type stay struct {
+// member is one membership of a node.
+type member struct {
 	*harness.Node
-	// floor is the ring version when the leave began, 0 before. A client loads it after the answer, because
+	// leaveVersion is the ring version when the leave began, 0 before. A client loads it after the answer, because
 	// the leave may begin meanwhile.
-	floor atomic.Uint64
+	leaveVersion atomic.Uint64
 }
 
-// startMembers starts clients of a cluster. Nodes that are out may join later.
-func startMembers(t *testing.T, in, out []*harness.Node) *members {
+// startRegisterWorkload starts clients of a cluster. Nodes that are out may join later.
+func startRegisterWorkload(t *testing.T, in, out []*harness.Node) *registerWorkload {
 	t.Helper()
 	seed := harness.Seed(t)
-	m := &members{t: t, rng: harness.Rand(seed, 0), history: lincheck.NewHistory(), out: out}
+	w := &registerWorkload{t: t, rng: harness.Rand(seed, 0), history: lincheck.NewHistory(), outsiders: out}
 	for _, n := range in {
-		m.all = append(m.all, &stay{Node: n})
+		w.members = append(w.members, &member{Node: n})
 	}
 	var cancel context.CancelFunc
-	m.stopped, cancel = context.WithCancel(context.Background())
-	m.stop = func() { cancel(); m.running.Wait() }
-	t.Cleanup(m.stop)
+	w.stopped, cancel = context.WithCancel(context.Background())
+	w.stop = func() { cancel(); w.running.Wait() }
+	t.Cleanup(w.stop)
 	for id := range 8 {
 		rng := harness.Rand(seed, uint64(id)+1)
-		m.running.Go(func() { m.client(id, rng) })
+		w.running.Go(func() { w.runClient(id, rng) })
 	}
-	return m
+	return w
 }
 
-// client sends one request after another to random members.
-func (m *members) client(id int, rng *rand.Rand) {
+// runClient sends one request after another to random members.
+func (w *registerWorkload) runClient(id int, rng *rand.Rand) {
 	tags := make(map[string]string) // of each key, the last one seen
-	for n := 0; m.stopped.Err() == nil; n++ {
-		m.mu.RLock()
-		to := m.all[rng.IntN(len(m.all))]
+	for n := 0; w.stopped.Err() == nil; n++ {
+		w.mu.RLock()
+		to := w.members[rng.IntN(len(w.members))]
 		key := fmt.Sprintf("register-%02d", rng.IntN(registerKeys))
 		in := lincheck.Random(rng, key, tags[key], fmt.Sprintf("%d of client %d", n, id))
-		if to.floor.Load() > 0 { // it is leaving, and may judge the condition by what it keeps
+		if to.leaveVersion.Load() > 0 { // it is leaving, and may judge the condition by what it keeps
 			in = in.Unconditional()
 		}
-		called := m.history.Now()
-		reply, verdict, err := to.Send(in)
+		start := w.history.Now()
+		reply, outcome, err := to.Send(in)
 		out := reply.Output
-		if verdict == harness.Done && in.Kind == lincheck.Write {
-			m.written.Add(1)
+		if outcome == harness.Done && in.Kind == lincheck.Write {
+			w.ackedWrites.Add(1)
 		}
 		// A node that stops or leaves sends away who waits.
-		sentAway := in.Wait > 0 && verdict == harness.Failed && (m.stopsNodes.Load() || to.floor.Load() > 0)
-		if verdict != harness.Done && !sentAway {
-			m.faultsMu.Lock()
-			m.faults = append(m.faults, fmt.Sprintf("%v: through %s (leaving: %t): %+v: %v", m.history.Now(), to.Name, to.floor.Load() > 0, in, err))
-			m.faultsMu.Unlock()
+		drained := in.Wait > 0 && outcome == harness.Failed && (w.stopsNodes.Load() || to.leaveVersion.Load() > 0)
+		if outcome != harness.Done && !drained {
+			w.failuresMu.Lock()
+			w.failures = append(w.failures, fmt.Sprintf("%v: through %s (leaving: %t): %+v: %v", w.history.Now(), to.Name, to.leaveVersion.Load() > 0, in, err))
+			w.failuresMu.Unlock()
 		}
-		if verdict != harness.Done || reply.RingVersion < to.floor.Load() {
+		if outcome != harness.Done || reply.RingVersion < to.leaveVersion.Load() {
 			out = lincheck.Output{Unknown: true}
 			in = in.Unconditional() // a standalone node may have judged the condition
 		}
-		m.history.Record(id, in, out, called)
+		w.history.Record(id, in, out, start)
 		if out.Tag != "" {
 			tags[in.Key] = out.Tag
 		}
-		m.mu.RUnlock()
+		w.mu.RUnlock()
 	}
 }
 
 const registerKeys = 12
 
 // awaitTraffic waits until the clients have got enough answers since now, with acknowledged writes among them.
-func (m *members) awaitTraffic() {
-	m.t.Helper()
-	before, _ := m.history.Size()
-	want, written := before+size(1000, 300), m.written.Load()
-	harness.Await(m.t, 40*time.Second, "clients go on", func() error {
-		if n, _ := m.history.Size(); n < want {
+func (w *registerWorkload) awaitTraffic() {
+	w.t.Helper()
+	before, _ := w.history.Size()
+	want, written := before+size(1000, 300), w.ackedWrites.Load()
+	harness.Await(w.t, 40*time.Second, "clients go on", func() error {
+		if n, _ := w.history.Size(); n < want {
 			return fmt.Errorf("%d operations of %d", n, want)
 		}
-		if m.written.Load() == written {
+		if w.ackedWrites.Load() == written {
 			return errors.New("no write is acknowledged")
 		}
 		return nil
 	})
 }
 
-// judge stops the clients and checks that the members agree, that no request has failed, and what the clients
+// verify stops the clients and checks that the members agree, that no request has failed, and what the clients
 // saw.
-func (m *members) judge() *harness.Ring {
-	m.t.Helper()
-	m.awaitTraffic()
-	m.stop()
-	all, _ := m.history.Size()
-	m.t.Logf("%d operations on %d keys in %v", all, registerKeys, m.history.Now().Round(time.Millisecond))
+func (w *registerWorkload) verify() *harness.Ring {
+	w.t.Helper()
+	w.awaitTraffic()
+	w.stop()
+	all, _ := w.history.Size()
+	w.t.Logf("%d operations on %d keys in %v", all, registerKeys, w.history.Now().Round(time.Millisecond))
 	var nodes []*harness.Node
-	for _, one := range m.all {
+	for _, one := range w.members {
 		nodes = append(nodes, one.Node)
 	}
-	ring := harness.AwaitSettled(m.t, nodes)
-	harness.CheckPeers(m.t, nodes...)
-	if len(m.faults) > 0 {
-		m.t.Errorf("%d requests failed, such as %q", len(m.faults), m.faults[:min(10, len(m.faults))])
+	ring := harness.AwaitSettled(w.t, nodes)
+	harness.CheckPeers(w.t, nodes...)
+	if len(w.failures) > 0 {
+		w.t.Errorf("%d requests failed, such as %q", len(w.failures), w.failures[:min(10, len(w.failures))])
 	}
-	faults, err := m.history.Check()
-	must(m.t, err)
-	for _, fault := range faults {
-		m.t.Error(fault)
+	violations, err := w.history.Check()
+	must(w.t, err)
+	for _, violation := range violations {
+		w.t.Error(violation)
 	}
 	return ring
 }
 
 // join has a random node that is out join through a random member.
-func (m *members) join() {
-	m.t.Helper()
-	at := m.rng.IntN(len(m.out))
-	joiner := m.out[at]
-	must(m.t, joiner.Join(m.all[m.rng.IntN(len(m.all))].Contact()))
-	m.out = slices.Delete(m.out, at, at+1)
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	m.all = append(m.all, &stay{Node: joiner})
+func (w *registerWorkload) join() {
+	w.t.Helper()
+	at := w.rng.IntN(len(w.outsiders))
+	joiner := w.outsiders[at]
+	must(w.t, joiner.Join(w.members[w.rng.IntN(len(w.members))].Contact()))
+	w.outsiders = slices.Delete(w.outsiders, at, at+1)
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.members = append(w.members, &member{Node: joiner})
 }
 
 // leave has a random member leave.
-func (m *members) leave() {
-	m.t.Helper()
-	at := m.rng.IntN(len(m.all))
-	leaver := m.all[at]
+func (w *registerWorkload) leave() {
+	w.t.Helper()
+	at := w.rng.IntN(len(w.members))
+	leaver := w.members[at]
 	before, err := leaver.Ring()
-	must(m.t, err)
-	leaver.floor.Store(before.Version)
-	must(m.t, leaver.Leave())
-	m.mu.Lock()
-	m.all = slices.Delete(m.all, at, at+1)
-	m.mu.Unlock()
-	m.out = append(m.out, leaver.Node)
+	must(w.t, err)
+	leaver.leaveVersion.Store(before.Version)
+	must(w.t, leaver.Leave())
+	w.mu.Lock()
+	w.members = slices.Delete(w.members, at, at+1)
+	w.mu.Unlock()
+	w.outsiders = append(w.outsiders, leaver.Node)
 	after, err := leaver.Ring()
-	must(m.t, err)
+	must(w.t, err)
 	if after.Version >= before.Version {
-		m.t.Fatalf("%s alone is at ring version %d, not below %d: its answers cannot be told from the cluster's",
+		w.t.Fatalf("%s alone is at ring version %d, not below %d: its answers cannot be told from the cluster's",
 			leaver.Name, after.Version, before.Version)
 	}
 }
@@ -185,24 +185,24 @@ func (m *members) leave() {
 // TestLinearizabilityDuringJoinsAndLeaves has ten joins and ten leaves in random order.
 func TestLinearizabilityDuringJoinsAndLeaves(t *testing.T) {
 	t.Parallel()
-	const fewest = 2 // members
+	const minMembers = 2 // members
 	nodes := harness.StartAll(t, 5)
 	harness.JoinAll(t, nodes[:3])
-	m := startMembers(t, nodes[:3], slices.Clone(nodes[3:]))
+	w := startRegisterWorkload(t, nodes[:3], slices.Clone(nodes[3:]))
 	joins := size(10, 3)
 	for leaves := joins; joins+leaves > 0; {
-		m.awaitTraffic()
-		mayJoin := joins > 0 && len(m.out) > 0
-		mayLeave := leaves > 0 && len(m.all) > fewest
-		if mayJoin && (!mayLeave || m.rng.IntN(2) == 0) {
-			m.join()
+		w.awaitTraffic()
+		mayJoin := joins > 0 && len(w.outsiders) > 0
+		mayLeave := leaves > 0 && len(w.members) > minMembers
+		if mayJoin && (!mayLeave || w.rng.IntN(2) == 0) {
+			w.join()
 			joins--
 		} else {
-			m.leave()
+			w.leave()
 			leaves--
 		}
 	}
-	m.judge()
+	w.verify()
 }
 
 // TestTLSBetweenNodesIsEnabledByRollingRestart has clients that ask only nodes that are ready, like behind a load
@@ -211,17 +211,17 @@ func TestLinearizabilityDuringJoinsAndLeaves(t *testing.T) {
 func TestTLSBetweenNodesIsEnabledByRollingRestart(t *testing.T) {
 	t.Parallel()
 	nodes := harness.DurableCluster(t, size(5, 3))
-	m := startMembers(t, slices.Clone(nodes), nil)
-	a := harness.NewCA(t)
-	a.Issue("node", time.Hour)
-	a.Write("secret", []byte("a secret of the tests"))
-	secured := []string{"--secret-file", a.File("secret"), "--tls-cert", a.File("node.crt"), "--tls-key", a.File("node.key")}
+	w := startRegisterWorkload(t, slices.Clone(nodes), nil)
+	ca := harness.NewCA(t)
+	ca.Issue("node", time.Hour)
+	ca.Write("secret", []byte("a secret of the tests"))
+	secured := []string{"--secret-file", ca.File("secret"), "--tls-cert", ca.File("node.crt"), "--tls-key", ca.File("node.key")}
 	for _, args := range [][]string{append(slices.Clone(secured), "--plain", "--plain-nodes"), secured} {
 		for _, n := range nodes {
-			m.restart(n, args...)
+			w.restart(n, args...)
 		}
 	}
-	m.judge()
+	w.verify()
 }
 
 // restart stops a node in order and starts it again with other arguments. Clients use the other nodes meanwhile,
@@ -229,31 +229,31 @@ func TestTLSBetweenNodesIsEnabledByRollingRestart(t *testing.T) {
 //
 // Clients are withdrawn before the signal, as from a load balancer. HTTP/1.1 cannot close an idle connection without
 // a race, and a node drains for only half a second, which a stalled test process would miss.
-func (m *members) restart(n *harness.Node, args ...string) {
-	m.t.Helper()
-	m.awaitTraffic()
-	m.withdraw(n)
-	m.stopsNodes.Store(true)
-	must(m.t, n.Stop())
+func (w *registerWorkload) restart(n *harness.Node, args ...string) {
+	w.t.Helper()
+	w.awaitTraffic()
+	w.withdraw(n)
+	w.stopsNodes.Store(true)
+	must(w.t, n.Stop())
 	n.SetArgs(args...)
 	n.Restart()
-	m.admit(n)
+	w.admit(n)
 }
 
 // withdraw keeps clients from a node, and returns once those that have asked it have their answers.
-func (m *members) withdraw(n *harness.Node) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	m.all = slices.DeleteFunc(m.all, func(one *stay) bool { return one.Node == n })
+func (w *registerWorkload) withdraw(n *harness.Node) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.members = slices.DeleteFunc(w.members, func(one *member) bool { return one.Node == n })
 }
 
 // admit lets clients ask a node as soon as it has caught up.
-func (m *members) admit(n *harness.Node) {
-	m.t.Helper()
-	harness.Await(m.t, 40*time.Second, n.Name+" has caught up", n.CheckReady)
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	m.all = append(m.all, &stay{Node: n})
+func (w *registerWorkload) admit(n *harness.Node) {
+	w.t.Helper()
+	harness.Await(w.t, 40*time.Second, n.Name+" has caught up", n.CheckReady)
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.members = append(w.members, &member{Node: n})
 }
 
 // pauseInTurn freezes one node of a new cluster after another. Requests have to wait for it, and none may fail.
@@ -262,14 +262,14 @@ func pauseInTurn(t *testing.T, pause time.Duration, count int) (nodes []*harness
 	t.Helper()
 	nodes = harness.Cluster(t, 3)
 	before := harness.AwaitSettled(t, nodes)
-	m := startMembers(t, nodes, nil)
+	w := startRegisterWorkload(t, nodes, nil)
 	for i := range count {
-		m.awaitTraffic()
+		w.awaitTraffic()
 		must(t, nodes[i%3].Freeze())
 		<-time.After(pause)
 		must(t, nodes[i%3].Thaw())
 	}
-	return nodes, m.judge().Version != before.Version
+	return nodes, w.verify().Version != before.Version
 }
 
 func TestPauseOfLeaseLengthFailsNoRequest(t *testing.T) {
@@ -281,15 +281,15 @@ func TestPauseBelowFailureTimeoutKeepsPartitionMap(t *testing.T) {
 	t.Parallel()
 	// noticed is how long a node must have stood still for the others to act: they suspect it after one
 	// second of silence, and hear of it four times a second.
-	const noticed = 700 * time.Millisecond
-	untilJudged(t, func(t *testing.T) {
+	const detectablePause = 700 * time.Millisecond
+	retryIfInconclusive(t, func(t *testing.T) {
 		nodes, changed := pauseInTurn(t, 500*time.Millisecond, size(12, 3))
 		if !changed {
 			return
 		}
 		stall, err := harness.Longest("dht_longest_stall_seconds", nodes)
 		must(t, err)
-		if stall >= noticed {
+		if stall >= detectablePause {
 			t.Skipf("the map has changed, but the machine has stretched a pause to %v", stall)
 		}
 		t.Errorf("the map has changed, although no node stood still for more than %v", stall)

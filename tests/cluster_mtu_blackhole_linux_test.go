@@ -9,9 +9,9 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// wrongMTU runs three nodes in a network of their own, which loses all large packets to the third one. It prints
+// mtuBlackholeScript runs three nodes in a network of their own, which loses all large packets to the third one. It prints
 // what dht status says of that node, and the status of 20 writes.
-const wrongMTU = `
+const mtuBlackholeScript = `
 set -e
 ip link set lo up
 cd "$1"
@@ -34,7 +34,7 @@ func TestMTUBlackholeAtOneNodeBlocksNoWrites(t *testing.T) {
 	harness.Need(t, "ip", "nft", "curl")
 	harness.NeedPermission(t, "filter packets in a network of its own", "unshare", "--net", "nft", "list", "ruleset")
 	dir := harness.Dir(t, "wrong-mtu")
-	script := exec.Command("timeout", "120", "unshare", "--net", "bash", "-c", wrongMTU, "bash", dir, harness.Program())
+	script := exec.Command("timeout", "120", "unshare", "--net", "bash", "-c", mtuBlackholeScript, "bash", dir, harness.Program())
 	script.Stderr = os.Stderr
 	out, err := script.Output()
 	must(t, err)

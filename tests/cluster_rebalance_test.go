@@ -57,7 +57,7 @@ func TestLongRebalanceKeepsGoSourceTreeReadable(t *testing.T) {
 	if reads.Load() == 0 {
 		t.Error("no file was read meanwhile")
 	}
-	checkMembers(t, files, stayers...)
+	checkCluster(t, files, stayers...)
 }
 
 // goSource returns the files of the standard library of the Go installation, by path.

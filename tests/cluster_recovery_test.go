@@ -30,9 +30,9 @@ func expectExit(t *testing.T, r harness.Result, status int, words ...string) {
 func awaitUnready(t *testing.T, n *harness.Node, words string) {
 	t.Helper()
 	harness.Await(t, 30*time.Second, n.Name+" says "+words, func() error {
-		var refused *harness.StatusError
+		var statusErr *harness.StatusError
 		err := n.CheckReady()
-		if !errors.As(err, &refused) || refused.Status != http.StatusServiceUnavailable || !strings.Contains(refused.Body, words) {
+		if !errors.As(err, &statusErr) || statusErr.Status != http.StatusServiceUnavailable || !strings.Contains(statusErr.Body, words) {
 			return fmt.Errorf("it says: %v", err)
 		}
 		return nil
@@ -56,7 +56,7 @@ func TestRejoinAfterDataLoss(t *testing.T) {
 			nodes[2].Kill()
 			must(t, os.RemoveAll(nodes[2].DataDir))
 			nodes[2].Restart()
-			checkMembers(t, pairs, nodes...)
+			checkCluster(t, pairs, nodes...)
 		})
 	}
 }
@@ -72,18 +72,18 @@ func TestLossOfLastReplicaWaitsForOperator(t *testing.T) {
 	nodes[2].Kill()
 	must(t, os.RemoveAll(nodes[2].DataDir))
 	nodes[2].Restart()
-	answer, err := nodes[2].JoinBody(nodes[0].Contact())
+	resp, err := nodes[2].JoinBody(nodes[0].Contact())
 	must(t, err)
-	if waiting := answer.Header.Get("DHT-Partitions-Waiting"); waiting == "" || waiting == "0" {
+	if waiting := resp.Header.Get("DHT-Partitions-Waiting"); waiting == "" || waiting == "0" {
 		t.Errorf("the join says that %q partitions wait", waiting)
 	}
-	expectExit(t, harness.Exec(t, "", "status", "--addr", nodes[0].Address()), faulty, "failing: ", "peer3 has been down for ", "cannot be served: only peer3 (")
-	expectExit(t, command(t, nodes[0], faulty, "forget", nodes[2].Name), faulty, "--lose-data")
-	command(t, nodes[0], done, "forget", nodes[2].Name, "--lose-data")
+	expectExit(t, harness.Exec(t, "", "status", "--addr", nodes[0].Address()), exitFailure, "failing: ", "peer3 has been down for ", "cannot be served: only peer3 (")
+	expectExit(t, runCLI(t, nodes[0], exitFailure, "forget", nodes[2].Name), exitFailure, "--lose-data")
+	runCLI(t, nodes[0], exitOK, "forget", nodes[2].Name, "--lose-data")
 	for _, key := range lost {
 		delete(pairs, key)
 	}
-	checkMembers(t, pairs, nodes...)
+	checkCluster(t, pairs, nodes...)
 	harness.VerifyMissing(t, lost, nodes...)
 	for _, key := range lost {
 		pairs[key] = "new"
@@ -100,25 +100,25 @@ func TestQuorumLossIsReportedAndRecovered(t *testing.T) {
 	pairs := harness.Numbered("key", 200)
 	harness.Load(t, pairs, nodes...)
 	harness.AwaitSettled(t, nodes)
-	left, gone := nodes[0], nodes[1:]
-	expectExit(t, recoverNode(t, left, "--yes"), faulty, "nothing to recover")
+	survivor, gone := nodes[0], nodes[1:]
+	expectExit(t, recoverNode(t, survivor, "--yes"), exitFailure, "nothing to recover")
 	for _, n := range gone {
 		n.Kill()
 	}
-	remedies := []string{gone[0].Address(), gone[1].Address(), "start them again", "dht raft recover --addr " + left.Address()}
-	awaitUnready(t, left, remedies[3])
+	remedies := []string{gone[0].Address(), gone[1].Address(), "start them again", "dht raft recover --addr " + survivor.Address()}
+	awaitUnready(t, survivor, remedies[3])
 	key := pairs.Keys()[0]
 	for _, line := range [][]string{{"get", key}, {"put", key, "new"}, {"leave"}, {"forget", gone[0].Name}} {
-		expectExit(t, command(t, left, faulty, line...), faulty, remedies...)
+		expectExit(t, runCLI(t, survivor, exitFailure, line...), exitFailure, remedies...)
 	}
-	expectExit(t, harness.Exec(t, "", "status", "--addr", left.Address()), faulty, append(remedies, "failing: no key can be read or written", "has been down for")...)
-	expectExit(t, recoverNode(t, left), faulty, "--yes", "kept: ")
-	expectExit(t, recoverNode(t, left, "--yes"), done, "runs standalone")
+	expectExit(t, harness.Exec(t, "", "status", "--addr", survivor.Address()), exitFailure, append(remedies, "failing: no key can be read or written", "has been down for")...)
+	expectExit(t, recoverNode(t, survivor), exitFailure, "--yes", "kept: ")
+	expectExit(t, recoverNode(t, survivor, "--yes"), exitOK, "runs standalone")
 	for _, n := range gone {
 		n.Restart()
-		must(t, n.Join(left.Contact()))
+		must(t, n.Join(survivor.Contact()))
 	}
-	checkMembers(t, pairs, nodes...)
+	checkCluster(t, pairs, nodes...)
 }
 
 // recoverNode runs dht raft recover for a node.
@@ -141,20 +141,20 @@ func TestLongRecoveredClusterFencesOldQuorum(t *testing.T) {
 		delete(pairs, key)
 	}
 	ring := harness.AwaitSettled(t, nodes)
-	left, gone := nodes[:2], nodes[2:]
-	kept, lost := splitByCopies(t, pairs, ring, left)
+	survivors, gone := nodes[:2], nodes[2:]
+	kept, lost := splitByReplicas(t, pairs, ring, survivors)
 	for _, n := range gone {
 		n.Kill()
 	}
-	for _, n := range left {
+	for _, n := range survivors {
 		awaitUnready(t, n, "dht raft recover --addr")
-		expectExit(t, recoverNode(t, n, "--yes"), done)
+		expectExit(t, recoverNode(t, n, "--yes"), exitOK)
 	}
-	must(t, left[1].Join(left[0].Contact()))
-	if after := checkMembers(t, kept, left...); after.Cluster == ring.Cluster {
+	must(t, survivors[1].Join(survivors[0].Contact()))
+	if after := checkCluster(t, kept, survivors...); after.Cluster == ring.Cluster {
 		t.Errorf("the cluster's id is still %s", after.Cluster)
 	}
-	harness.VerifyMissing(t, append(lost, deleted...), left...)
+	harness.VerifyMissing(t, append(lost, deleted...), survivors...)
 
 	for _, n := range gone {
 		n.Launch(n.Port)
@@ -164,25 +164,25 @@ func TestLongRecoveredClusterFencesOldQuorum(t *testing.T) {
 		if _, _, err := n.Get(lost[0]); err == nil {
 			t.Errorf("%s serves", n.Name)
 		}
-		var refused *harness.StatusError
-		if err := n.Leave(); !errors.As(err, &refused) || refused.Status != http.StatusConflict {
+		var statusErr *harness.StatusError
+		if err := n.Leave(); !errors.As(err, &statusErr) || statusErr.Status != http.StatusConflict {
 			t.Errorf("%s is told to leave: %v, want it refused with 409", n.Name, err)
 		}
 	}
 	for i, key := range kept.Keys()[:10] {
 		pairs[key] = "written since"
-		must(t, left[i%2].Put(key, pairs[key]))
+		must(t, survivors[i%2].Put(key, pairs[key]))
 	}
 	for _, n := range gone {
-		expectExit(t, recoverNode(t, n, "--yes"), done)
-		must(t, n.Join(left[0].Contact()))
+		expectExit(t, recoverNode(t, n, "--yes"), exitOK)
+		must(t, n.Join(survivors[0].Contact()))
 	}
-	checkMembers(t, pairs, nodes...)
+	checkCluster(t, pairs, nodes...)
 	harness.VerifyMissing(t, deleted, nodes...)
 }
 
-// splitByCopies returns the pairs of which one of the nodes has a copy, and the keys of all other pairs.
-func splitByCopies(t *testing.T, pairs harness.Pairs, ring *harness.Ring, nodes []*harness.Node) (harness.Pairs, []string) {
+// splitByReplicas returns the pairs of which one of the nodes has a copy, and the keys of all other pairs.
+func splitByReplicas(t *testing.T, pairs harness.Pairs, ring *harness.Ring, nodes []*harness.Node) (harness.Pairs, []string) {
 	t.Helper()
 	kept, lost := make(harness.Pairs), []string(nil)
 	for key, value := range pairs {

@@ -22,10 +22,10 @@ func TestRejoinAfterEmptyRestartIsLinearizable(t *testing.T) {
 	t.Parallel()
 	nodes := harness.Cluster(t, 3, "--partitions", "64")
 	history := lincheck.NewHistory()
-	stop := useRegistersAt(t, history, nodes)
+	stop := startRegisterClients(t, history, nodes)
 	for i := range size(9, 2) {
 		n := nodes[i%len(nodes)]
-		awaitAllVote(t, nodes)
+		awaitAllVoters(t, nodes)
 		n.Kill()
 		n.SetArgs()
 		n.Restart()
@@ -33,7 +33,7 @@ func TestRejoinAfterEmptyRestartIsLinearizable(t *testing.T) {
 			must(t, n.Join(harness.Without(nodes, n)[0].Contact()))
 		}
 	}
-	awaitAllVote(t, nodes)
+	awaitAllVoters(t, nodes)
 	harness.CheckPeers(t, nodes...)
 	stop()
 	all, open := history.Size()
@@ -41,15 +41,15 @@ func TestRejoinAfterEmptyRestartIsLinearizable(t *testing.T) {
 	if all-open < 100 {
 		t.Errorf("only %d operations were answered", all-open)
 	}
-	faults, err := history.Check()
+	violations, err := history.Check()
 	must(t, err)
-	for _, fault := range faults {
-		t.Error(fault)
+	for _, violation := range violations {
+		t.Error(violation)
 	}
 }
 
-// useRegistersAt runs two clients at the address of each node, whether it runs or not, until stop is called.
-func useRegistersAt(t *testing.T, history *lincheck.History, nodes []*harness.Node) (stop func()) {
+// startRegisterClients runs two clients at the address of each node, whether it runs or not, until stop is called.
+func startRegisterClients(t *testing.T, history *lincheck.History, nodes []*harness.Node) (stop func()) {
 	seed := harness.Seed(t)
 	ctx, cancel := context.WithCancel(context.Background())
 	var running sync.WaitGroup
@@ -61,13 +61,13 @@ func useRegistersAt(t *testing.T, history *lincheck.History, nodes []*harness.No
 			for n := 0; ctx.Err() == nil; n++ {
 				key := fmt.Sprintf("register-%02d", rng.IntN(registerKeys))
 				in := lincheck.Random(rng, key, tags[key], fmt.Sprintf("%d of client %d", n, id))
-				called := history.Now()
-				reply, verdict, err := client.Send(in)
-				if verdict == harness.Odd {
+				start := history.Now()
+				reply, outcome, err := client.Send(in)
+				if outcome == harness.Odd {
 					t.Error(err)
 				}
-				if verdict != harness.Failed {
-					history.Record(id, in, reply.Output, called)
+				if outcome != harness.Failed {
+					history.Record(id, in, reply.Output, start)
 				}
 				if reply.Tag != "" {
 					tags[key] = reply.Tag
@@ -81,9 +81,9 @@ func useRegistersAt(t *testing.T, history *lincheck.History, nodes []*harness.No
 	return stop
 }
 
-// awaitAllVote waits until the cluster has settled and every node knows that all of them vote. Then it survives
+// awaitAllVoters waits until the cluster has settled and every node knows that all of them vote. Then it survives
 // the loss of any one.
-func awaitAllVote(t *testing.T, nodes []*harness.Node) {
+func awaitAllVoters(t *testing.T, nodes []*harness.Node) {
 	t.Helper()
 	ring := harness.AwaitSettled(t, nodes)
 	harness.Await(t, time.Minute, "all nodes vote", func() error {
@@ -114,7 +114,7 @@ func TestLongRejoinWorksWithPeersOfLastRelease(t *testing.T) {
 	pairs := harness.Numbered("key", 100)
 	harness.Load(t, pairs, harness.JoinAll(t, nodes)...)
 	for _, n := range nodes {
-		awaitAllVote(t, nodes)
+		awaitAllVoters(t, nodes)
 		n.Kill()
 		n.SetProgram("")
 		n.Restart()
@@ -122,7 +122,7 @@ func TestLongRejoinWorksWithPeersOfLastRelease(t *testing.T) {
 		if value, _, err := n.Get(key); err != nil || value != pairs[key] {
 			t.Errorf("the first read through %s: got %q, %v, want %q", n.Name, value, err, pairs[key])
 		}
-		checkMembers(t, pairs, nodes...)
+		checkCluster(t, pairs, nodes...)
 	}
 }
 
@@ -153,7 +153,7 @@ func TestLongMakeRunDemoEndsHealthy(t *testing.T) {
 			demo = append(demo, line)
 		}
 	}
-	expectExit(t, harness.Shell(t, "set -e; trap 'kill $!; wait' EXIT\n"+strings.Join(demo, "")), done, "hello", "healthy", "peer3")
+	expectExit(t, harness.Shell(t, "set -e; trap 'kill $!; wait' EXIT\n"+strings.Join(demo, "")), exitOK, "hello", "healthy", "peer3")
 	interrupt()
 	printed("stopped")
 	for p := port; p < port+3; p++ {

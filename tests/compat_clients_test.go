@@ -14,9 +14,9 @@ import (
 // scriptClient is the client for a language without a compiler to tell what a change breaks. (For Go there is
 // tests/apidiff.)
 type scriptClient struct {
-	file    string
-	surface []string // the command line that prints what programs can use of such a file
-	copy    string   // the name under which the language loads it
+	file       string
+	surface    []string // the command line that prints what programs can use of such a file
+	importName string   // the name under which the language loads it
 }
 
 var (
@@ -32,7 +32,7 @@ var (
 func (c scriptClient) facts(t *testing.T, source string) []string {
 	t.Helper()
 	harness.Need(t, c.surface[0])
-	file := filepath.Join(t.TempDir(), c.copy)
+	file := filepath.Join(t.TempDir(), c.importName)
 	must(t, os.WriteFile(file, []byte(source), 0o644))
 	out, err := exec.Command(c.surface[0], slices.Concat(c.surface[1:], []string{file})...).CombinedOutput()
 	if err != nil {

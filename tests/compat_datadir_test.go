@@ -13,36 +13,36 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// released are the releases whose stored data is in testdata. Each release's own program has written it, by
+// storedReleases are the releases whose stored data is in testdata. Each release's own program has written it, by
 // testdata/store.sh. Every later release must be able to open it.
-var released = []string{"e3f02f1", "5222bae", "43ef908", "329308d"}
+var storedReleases = []string{"e3f02f1", "5222bae", "43ef908", "329308d"}
 
 // firstWithZones is the first of them whose stored cluster has zones.
 const firstWithZones = "329308d"
 
-// unpack returns a directory with the data that a release has stored.
-func unpack(t *testing.T, release string) string {
+// unpackRelease returns a directory with the data that a release has stored.
+func unpackRelease(t *testing.T, release string) string {
 	t.Helper()
 	return harness.Unpack(t, filepath.Join("testdata", release+".tar.gz"))
 }
 
-// checkReleased checks every key in a list that testdata/store.sh has written: its value and its ETag, or
+// checkStoredKeys checks every key in a list that testdata/store.sh has written: its value and its ETag, or
 // that it is still deleted.
-func checkReleased(t *testing.T, list string, nodes ...*harness.Node) {
+func checkStoredKeys(t *testing.T, list string, nodes ...*harness.Node) {
 	t.Helper()
 	text, err := os.ReadFile(list)
 	must(t, err)
 	for i, line := range strings.Split(strings.TrimSuffix(string(text), "\n"), "\n") {
 		path, want, _ := strings.Cut(line, " ")
 		n := nodes[i%len(nodes)]
-		a, err := n.Do("GET", "/db/"+path, nil)
+		resp, err := n.Do("GET", "/db/"+path, nil)
 		if err != nil {
 			t.Errorf("%s: key %.40s: %v", n.Name, path, err)
 			continue
 		}
 		got := ""
-		if tag := a.Header.Get("ETag"); tag != "" {
-			got = fmt.Sprintf("%s %x", strings.Trim(tag, `"`), sha256.Sum256([]byte(a.Body)))
+		if tag := resp.Header.Get("ETag"); tag != "" {
+			got = fmt.Sprintf("%s %x", strings.Trim(tag, `"`), sha256.Sum256([]byte(resp.Body)))
 		}
 		if got != want {
 			t.Errorf("%s: key %.40s: got ETag and SHA-256 %q, want %q", n.Name, path, got, want)
@@ -52,13 +52,13 @@ func checkReleased(t *testing.T, list string, nodes ...*harness.Node) {
 
 func TestDataDirOfEachReleaseOpensStandalone(t *testing.T) {
 	t.Parallel()
-	for _, release := range released {
-		dir := unpack(t, release)
+	for _, release := range storedReleases {
+		dir := unpackRelease(t, release)
 		n := harness.StartSpec(t, harness.Spec{Name: "alone", Dir: dir, Durable: true})
-		checkReleased(t, filepath.Join(dir, "alone.txt"), n)
+		checkStoredKeys(t, filepath.Join(dir, "alone.txt"), n)
 		n.Kill()
 		n.Restart()
-		checkReleased(t, filepath.Join(dir, "alone.txt"), n)
+		checkStoredKeys(t, filepath.Join(dir, "alone.txt"), n)
 	}
 }
 
@@ -67,7 +67,7 @@ func TestDataDirOfEachReleaseOpensStandalone(t *testing.T) {
 func TestLegacyDataDirToleratesMismatchedFlags(t *testing.T) {
 	t.Parallel()
 	n := harness.StartSpec(t, harness.Spec{
-		Name: "alone", Dir: unpack(t, "e3f02f1"), Durable: true, Args: []string{"--partitions", "16", "--replicas", "2"},
+		Name: "alone", Dir: unpackRelease(t, "e3f02f1"), Durable: true, Args: []string{"--partitions", "16", "--replicas", "2"},
 	})
 	n.AwaitLog("the cluster has 8 partitions, not 16")
 }
@@ -75,17 +75,17 @@ func TestLegacyDataDirToleratesMismatchedFlags(t *testing.T) {
 // The first release took keys of up to 64 KiB.
 func TestLegacyOversizedKeysCanBeReadAndDeleted(t *testing.T) {
 	t.Parallel()
-	n := harness.StartSpec(t, harness.Spec{Name: "alone", Dir: unpack(t, "e3f02f1"), Durable: true})
+	n := harness.StartSpec(t, harness.Spec{Name: "alone", Dir: unpackRelease(t, "e3f02f1"), Durable: true})
 	long := strings.Repeat("l", 10000)
 	for _, listing := range []string{"/db", "/db?prefix=ll"} {
-		a, err := n.Do("GET", listing, nil)
+		resp, err := n.Do("GET", listing, nil)
 		must(t, err)
-		if !strings.Contains(a.Body, long) {
+		if !strings.Contains(resp.Body, long) {
 			t.Errorf("GET %s: the key of 10,000 bytes is missing", listing)
 		}
 	}
-	a, err := n.Do("PUT", "/db/"+long, []byte("again"))
-	expectRefusal(t, "a write of a key of 10,000 bytes", a, err, 414)
+	resp, err := n.Do("PUT", "/db/"+long, []byte("again"))
+	expectRejection(t, "a write of a key of 10,000 bytes", resp, err, 414)
 	must(t, n.Delete(long))
 	if _, found, err := n.Get(long); err != nil || found {
 		t.Errorf("the key after its deletion: found %v, error %v", found, err)
@@ -96,8 +96,8 @@ func TestLegacyOversizedKeysCanBeReadAndDeleted(t *testing.T) {
 // all nodes have other ports now. None is started with --zone, so each keeps the zone that it has stored.
 func TestDataDirsOfEachReleaseOpenAsCluster(t *testing.T) {
 	t.Parallel()
-	for i, release := range released {
-		dir := unpack(t, release)
+	for i, release := range storedReleases {
+		dir := unpackRelease(t, release)
 		var nodes []*harness.Node
 		var contacts []string
 		for _, name := range []string{"peer3", "peer2", "peer1"} {
@@ -113,7 +113,7 @@ func TestDataDirsOfEachReleaseOpenAsCluster(t *testing.T) {
 			awaitReadyz(t, n)
 		}
 		harness.CheckPeers(t, nodes...)
-		checkReleased(t, filepath.Join(dir, "cluster.txt"), nodes...)
+		checkStoredKeys(t, filepath.Join(dir, "cluster.txt"), nodes...)
 
 		var ring struct{ Peers []struct{ Name, Zone string } }
 		must(t, nodes[0].JSON("/dht/ring", &ring))
@@ -121,7 +121,7 @@ func TestDataDirsOfEachReleaseOpenAsCluster(t *testing.T) {
 		for _, p := range ring.Peers {
 			zones[p.Name] = p.Zone
 		}
-		if i >= slices.Index(released, firstWithZones) {
+		if i >= slices.Index(storedReleases, firstWithZones) {
 			want = map[string]string{"peer1": "zone1", "peer2": "zone2", "peer3": "zone3"}
 		}
 		if !maps.Equal(zones, want) {

@@ -13,7 +13,7 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// toldLines is a file with everything that nodes of earlier releases told programs. It has a line for each
+// releasedFieldsFile is a file with everything that nodes of earlier releases told programs. It has a line for each
 // field of an answer, and for each metric with its labels.
 //
 //	/dht/status nodes[].memory.used number
@@ -21,25 +21,25 @@ import (
 //
 // Before a release, go test ./tests -run WhatWasReleasedIsTold -release adds what is new. Lines are never
 // removed.
-const toldLines = "testdata/compat_fields.txt"
+const releasedFieldsFile = "testdata/compat_fields.txt"
 
-var release = flag.Bool("release", false, "add what nodes tell today to what was released")
+var releaseFlag = flag.Bool("release", false, "add what nodes tell today to what was released")
 
 var isNumber = regexp.MustCompile(`^\d+$`)
 
-// fields adds a line for each field of a JSON value.
-func fields(into map[string]bool, path string, value any) {
+// collectFields adds a line for each field of a JSON value.
+func collectFields(into map[string]bool, path string, value any) {
 	switch v := value.(type) {
 	case map[string]any:
 		for name, member := range v {
 			if isNumber.MatchString(name) {
 				name = "N" // a number of copies
 			}
-			fields(into, path+"."+name, member)
+			collectFields(into, path+"."+name, member)
 		}
 	case []any:
 		for _, element := range v {
-			fields(into, path+"[]", element)
+			collectFields(into, path+"[]", element)
 		}
 	case string:
 		into[path+" string"] = true
@@ -50,22 +50,22 @@ func fields(into map[string]bool, path string, value any) {
 	}
 }
 
-// told returns the lines for a running node. key is the one about which it is asked.
-func told(t *testing.T, n *harness.Node, key string) map[string]bool {
+// exposedFields returns the lines for a running node. key is the one about which it is asked.
+func exposedFields(t *testing.T, n *harness.Node, key string) map[string]bool {
 	t.Helper()
 	lines := make(map[string]bool)
 	for _, path := range []string{"/dht/status", "/dht/ring", "/dht/ring?key=k", "/dht/raft"} {
-		var answer any
-		must(t, n.JSON(strings.Replace(path, "=k", "="+key, 1), &answer))
+		var body any
+		must(t, n.JSON(strings.Replace(path, "=k", "="+key, 1), &body))
 		top := make(map[string]bool)
-		fields(top, "", answer)
+		collectFields(top, "", body)
 		for line := range top {
 			lines[path+" "+strings.TrimPrefix(line, ".")] = true
 		}
 	}
-	a, err := n.Do("GET", "/metrics", nil)
+	resp, err := n.Do("GET", "/metrics", nil)
 	must(t, err)
-	for _, series := range regexp.MustCompile(`(?m)^(dht_[a-z_]+)(\{.*\})? `).FindAllStringSubmatch(a.Body, -1) {
+	for _, series := range regexp.MustCompile(`(?m)^(dht_[a-z_]+)(\{.*\})? `).FindAllStringSubmatch(resp.Body, -1) {
 		var labels []string
 		for _, label := range regexp.MustCompile(`([a-z_]+)="`).FindAllStringSubmatch(series[2], -1) {
 			labels = append(labels, label[1])
@@ -84,12 +84,12 @@ func TestFieldsAndMetricsIncludeWhatWasReleased(t *testing.T) {
 	// Some fields depend on the moment, or on the node that leads the key. Each run must see the same ones.
 	harness.AwaitSettled(t, []*harness.Node{n, first})
 	harness.Load(t, harness.Numbered("key", 100), n)
-	led, err := n.Keys()
+	primaryKeys, err := n.Keys()
 	must(t, err)
-	command(t, n, done, "get", led[0])
-	command(t, n, done, "keys")
-	now := told(t, n, led[0])
-	text, err := os.ReadFile(toldLines)
+	runCLI(t, n, exitOK, "get", primaryKeys[0])
+	runCLI(t, n, exitOK, "keys")
+	now := exposedFields(t, n, primaryKeys[0])
+	text, err := os.ReadFile(releasedFieldsFile)
 	must(t, err)
 	released := make(map[string]bool)
 	for line := range strings.Lines(string(text)) {
@@ -98,8 +98,8 @@ func TestFieldsAndMetricsIncludeWhatWasReleased(t *testing.T) {
 		}
 		released[line] = true
 	}
-	if *release {
+	if *releaseFlag {
 		maps.Copy(released, now)
-		must(t, os.WriteFile(toldLines, []byte(strings.Join(slices.Sorted(maps.Keys(released)), "\n")+"\n"), 0o644))
+		must(t, os.WriteFile(releasedFieldsFile, []byte(strings.Join(slices.Sorted(maps.Keys(released)), "\n")+"\n"), 0o644))
 	}
 }

@@ -68,15 +68,15 @@ func buildNextRelease(t *testing.T) string {
 	return harness.BuildOverlay(t, list)
 }
 
-// haveAuthors writes keys and returns how many of them have the new field at their primary.
-func haveAuthors(t *testing.T, prefix string, nodes []*harness.Node) (having, all int) {
+// countAuthors writes keys and returns how many of them have the new field at their primary.
+func countAuthors(t *testing.T, prefix string, nodes []*harness.Node) (having, all int) {
 	t.Helper()
 	pairs := harness.Numbered(prefix, 30)
 	harness.Load(t, pairs, nodes...)
 	for key := range pairs {
-		a, err := nodes[primaryOf(t, key, nodes)].Do("GET", harness.KeyPath(key), nil)
+		resp, err := nodes[primaryOf(t, key, nodes)].Do("GET", harness.KeyPath(key), nil)
 		must(t, err)
-		if author := a.Header.Get("DHT-Author"); author != "" && author != "0000000000000000" {
+		if author := resp.Header.Get("DHT-Author"); author != "" && author != "0000000000000000" {
 			having++
 		}
 	}
@@ -89,22 +89,22 @@ func TestLongRollingUpgradeToNextRelease(t *testing.T) {
 	t.Parallel()
 	next := buildNextRelease(t)
 	nodes := harness.DurableCluster(t, 3)
-	w := startWork(t, nodes)
-	w.roll([]step{{0, next}, {1, next}, {1, ""}, {1, next}, {2, next}}, func(i int) {
-		if having, _ := haveAuthors(t, fmt.Sprint("before step ", i, ": "), nodes); having > 0 {
+	w := startMixedWorkload(t, nodes)
+	w.roll([]upgradeStep{{0, next}, {1, next}, {1, ""}, {1, next}, {2, next}}, func(i int) {
+		if having, _ := countAuthors(t, fmt.Sprint("before step ", i, ": "), nodes); having > 0 {
 			t.Fatalf("before step %d: %d keys have the new field, though an old node is there", i, having)
 		}
 	})
-	if having, all := haveAuthors(t, "at last: ", nodes); having != all {
+	if having, all := countAuthors(t, "at last: ", nodes); having != all {
 		t.Errorf("all nodes have the new release: %d of %d keys have the new field", having, all)
 	}
 
 	const refusal = "the cluster uses features of a newer release: start this node with the release of the others"
-	stranger := harness.Start(t, "peer4")
-	if err := stranger.Join(nodes[0].Contact()); err == nil || !strings.Contains(err.Error(), refusal) {
+	joiner := harness.Start(t, "peer4")
+	if err := joiner.Join(nodes[0].Contact()); err == nil || !strings.Contains(err.Error(), refusal) {
 		t.Errorf("a node of the old release joins: got %v, want %q", err, refusal)
 	}
-	w.judge()
+	w.verify()
 	old := nodes[2]
 	must(t, old.Stop())
 	old.SetProgram("")
@@ -116,14 +116,14 @@ func TestLongRollingUpgradeToNextRelease(t *testing.T) {
 	harness.CheckPeers(t, nodes...)
 }
 
-// step is one step of an upgrade: a node is restarted with another program.
-type step struct {
+// upgradeStep is one step of an upgrade: a node is restarted with another program.
+type upgradeStep struct {
 	node    int
 	program string // "": the one under test
 }
 
 // roll carries out the steps one after the other. It calls before ahead of each step.
-func (w *work) roll(steps []step, before func(i int)) {
+func (w *mixedWorkload) roll(steps []upgradeStep, before func(i int)) {
 	w.t.Helper()
 	for i, s := range steps {
 		before(i)
@@ -144,8 +144,8 @@ func releases(t *testing.T) (commits []string) {
 	return commits
 }
 
-// level returns the feature level that a node's cluster uses.
-func level(t *testing.T, n *harness.Node) int {
+// featureLevel returns the feature level that a node's cluster uses.
+func featureLevel(t *testing.T, n *harness.Node) int {
 	t.Helper()
 	var status struct{ Level int }
 	must(t, n.JSON("/dht/status", &status))
@@ -155,7 +155,7 @@ func level(t *testing.T, n *harness.Node) int {
 // A cluster of an earlier release is upgraded to this one. Before all nodes have the new program, one returns to
 // the old one. In a cluster of the last release two return, so that it is rolled back completely.
 func TestLongRollingUpgradeFromEachRelease(t *testing.T) {
-	newest := level(t, harness.Start(t, "alone"))
+	newest := featureLevel(t, harness.Start(t, "alone"))
 	all := releases(t)
 	for _, commit := range all {
 		t.Run(commit[:7], func(t *testing.T) {
@@ -171,24 +171,24 @@ func TestLongRollingUpgradeFromEachRelease(t *testing.T) {
 				spec.Name = fmt.Sprint("peer", i+1)
 				nodes = append(nodes, harness.StartSpec(t, spec))
 			}
-			first := level(t, nodes[0])
-			w := startWork(t, harness.JoinAll(t, nodes))
-			steps := []step{{0, ""}, {1, ""}, {1, old}, {1, ""}, {2, ""}}
+			first := featureLevel(t, nodes[0])
+			w := startMixedWorkload(t, harness.JoinAll(t, nodes))
+			steps := []upgradeStep{{0, ""}, {1, ""}, {1, old}, {1, ""}, {2, ""}}
 			if last {
-				steps = slices.Insert(steps, 3, step{0, old}, step{0, ""})
+				steps = slices.Insert(steps, 3, upgradeStep{0, old}, upgradeStep{0, ""})
 			}
 			w.roll(steps, func(i int) {
-				if now := level(t, nodes[i%3]); now != first {
+				if now := featureLevel(t, nodes[i%3]); now != first {
 					t.Fatalf("before step %d the cluster uses level %d, and a node has only %d", i, now, first)
 				}
 			})
 			harness.Await(t, time.Minute, "the cluster uses what is new", func() error {
-				if now := level(t, nodes[0]); now != newest {
+				if now := featureLevel(t, nodes[0]); now != newest {
 					return fmt.Errorf("level %d, want %d", now, newest)
 				}
 				return nil
 			})
-			w.judge()
+			w.verify()
 		})
 	}
 }
@@ -199,7 +199,7 @@ func TestLongZonesAreAddedByRollingRestart(t *testing.T) {
 	t.Parallel()
 	settings := []string{"--replicas", "2", "--partitions", "64"}
 	nodes := harness.DurableCluster(t, 4, settings...)
-	w := startWork(t, nodes)
+	w := startMixedWorkload(t, nodes)
 	targets := func(r *harness.Ring) (all [][]string) {
 		for _, row := range r.Table {
 			all = append(all, row.Target)
@@ -231,5 +231,5 @@ func TestLongZonesAreAddedByRollingRestart(t *testing.T) {
 	if err := harness.Start(t, "peer5", settings...).Join(nodes[0].Contact()); err == nil || !strings.Contains(err.Error(), "--zone") {
 		t.Errorf("a node without a zone joins: got %v, want the flag in it", err)
 	}
-	w.judge()
+	w.verify()
 }

@@ -7,77 +7,77 @@ import (
 )
 
 // alertCases returns nights in the life of a cluster. At first each cluster is healthy.
-func alertCases(t *testing.T, seen troubles) []alertCase {
-	return append(outages(seen), append(loads(t), disksAndFiles(t)...)...)
+func alertCases(t *testing.T, seen scrapes) []alertCase {
+	return append(outageCases(seen), append(requestCases(t), diskAndFileCases(t)...)...)
 }
 
-// outages are cases of nodes that are down or cut off.
-func outages(seen troubles) []alertCase {
+// outageCases are cases of nodes that are down or cut off.
+func outageCases(seen scrapes) []alertCase {
 	return []alertCase{
-		{"nothing happens", 2, func(history) {}, nil},
-		{"all nodes die", 2, func(h history) {
+		{"nothing happens", 2, func(metricHistory) {}, nil},
+		{"all nodes die", 2, func(h metricHistory) {
 			for _, name := range []string{"peer1", "peer2", "peer3"} {
-				h.end(name, 60)
+				h.markStale(name, 60)
 			}
 		}, []string{"DHTDown", "DHTNodeDown"}},
-		{"Prometheus knows no node any more", 2, func(h history) { clear(h) }, []string{"DHTDown"}},
-		{"one node dies", 2, func(h history) {
-			maps.Copy(h, join(seen.oneDead...))
-			h.end("peer3", 60)
+		{"Prometheus knows no node any more", 2, func(h metricHistory) { clear(h) }, []string{"DHTDown"}},
+		{"one node dies", 2, func(h metricHistory) {
+			maps.Copy(h, mergeHistories(seen.oneDead...))
+			h.markStale("peer3", 60)
 		}, []string{"DHTNodeDown", "DHTCopiesMissing"}},
-		{"the majority dies", 2, func(h history) {
-			maps.Copy(h, join(seen.twoDead...))
-			h.end("peer2", 60)
-			h.end("peer3", 60)
+		{"the majority dies", 2, func(h metricHistory) {
+			maps.Copy(h, mergeHistories(seen.twoDead...))
+			h.markStale("peer2", 60)
+			h.markStale("peer3", 60)
 		}, []string{"DHTDown", "DHTNodeDown", "DHTNodeNotReady"}},
-		{"a node is cut off, and the others have replaced it", 2, func(h history) {
+		{"a node is cut off, and the others have replaced it", 2, func(h metricHistory) {
 			maps.Copy(h, seen.twoDead[0])
 		}, []string{"DHTNodeNotReady"}},
 	}
 }
 
-// loads are cases about the requests of clients.
-func loads(t *testing.T) []alertCase {
+// requestCases are cases about the requests of clients.
+func requestCases(t *testing.T) []alertCase {
 	// slowPuts sets how many PUTs a minute there are, and how many of them take less than half a second.
-	slowPuts := func(h history, all, fast int) {
+	slowPuts := func(h metricHistory, all, fast int) {
 		for limit, count := range map[string]int{"0.1": fast, "0.5": fast, "1": all, "+Inf": all} {
 			h.set(t, "peer1", map[string]string{
-				fmt.Sprintf(`dht_http_request_seconds_bucket{method="PUT",route="/db/{key}",le=%q}`, limit): fmt.Sprintf("0+%dx%d", count, minutes),
+				fmt.Sprintf(`dht_http_request_seconds_bucket{method="PUT",route="/db/{key}",le=%q}`, limit): fmt.Sprintf("0+%dx%d", count, historyMinutes),
 			})
 		}
 		h.set(t, "peer1", map[string]string{
-			`dht_http_request_seconds_count{method="PUT",route="/db/{key}"}`: fmt.Sprintf("0+%dx%d", all, minutes),
+			`dht_http_request_seconds_count{method="PUT",route="/db/{key}"}`: fmt.Sprintf("0+%dx%d", all, historyMinutes),
 		})
 	}
 	return []alertCase{
-		{"one request in a hundred fails", 2, func(h history) {
-			h.requests(t, "200", "0+1000x600")
-			h.requests(t, "503", "0+11x600")
+		{"one request in a hundred fails", 2, func(h metricHistory) {
+			h.setPuts(t, "200", "0+1000x600")
+			h.setPuts(t, "503", "0+11x600")
 		}, []string{"DHTRequestsFail"}},
-		{"few clients, and each gets an error", 2, func(h history) { h.requests(t, "504", "0+1x600") }, []string{"DHTRequestsFail"}},
-		{"a quiet night: of a request a minute a few fail, and load balancers ask a node that stops", 10, func(h history) {
-			h.requests(t, "200", "0+1x600")
-			h.requests(t, "503", "0x100 1x3 2x200 3x2 4x3 5x300")
+		{"few clients, and each gets an error", 2, func(h metricHistory) { h.setPuts(t, "504", "0+1x600") }, []string{"DHTRequestsFail"}},
+		{"a quiet night: of a request a minute a few fail, and load balancers ask a node that stops", 10, func(h metricHistory) {
+			h.setPuts(t, "200", "0+1x600")
+			h.setPuts(t, "503", "0x100 1x3 2x200 3x2 4x3 5x300")
 			h.set(t, "peer1", map[string]string{`dht_http_requests_total{code="503",method="GET",route="/readyz"}`: "0+30x600"})
 			slowPuts(h, 1, 0)
 		}, nil},
-		{"half of the clients hang up while they wait for a key", 2, func(h history) {
-			h.requests(t, "200", "0+100x600")
-			h.requests(t, "499", "0+100x600")
+		{"half of the clients hang up while they wait for a key", 2, func(h metricHistory) {
+			h.setPuts(t, "200", "0+100x600")
+			h.setPuts(t, "499", "0+100x600")
 		}, nil},
-		{"a slow disk: most writes take a second", 2, func(h history) { slowPuts(h, 100, 20) }, []string{"DHTRequestsSlow"}},
-		{"one write in twenty is a large value over a slow line", 2, func(h history) { slowPuts(h, 100, 95) }, nil},
+		{"a slow disk: most writes take a second", 2, func(h metricHistory) { slowPuts(h, 100, 20) }, []string{"DHTRequestsSlow"}},
+		{"one write in twenty is a large value over a slow line", 2, func(h metricHistory) { slowPuts(h, 100, 95) }, nil},
 	}
 }
 
-// disksAndFiles are cases about the disk and the files of a single node. At first 50 GB of the disk are free.
-func disksAndFiles(t *testing.T) []alertCase {
+// diskAndFileCases are cases about the disk and the files of a single node. At first 50 GB of the disk are free.
+func diskAndFileCases(t *testing.T) []alertCase {
 	const fromFull = "50000000000"
 	single := func(alert, series, values string) alertCase {
-		return alertCase{series, 2, func(h history) { h.set(t, "peer3", map[string]string{series: values}) }, []string{alert}}
+		return alertCase{series, 2, func(h metricHistory) { h.set(t, "peer3", map[string]string{series: values}) }, []string{alert}}
 	}
 	return []alertCase{
-		{"a node joins, and copies 36 GB in five hours", 10, func(h history) {
+		{"a node joins, and copies 36 GB in five hours", 10, func(h metricHistory) {
 			h.set(t, "peer3", map[string]string{
 				"dht_ready":                     "0x300 1x300",
 				"dht_copies_to_get":             "900-3x300 0x300",
@@ -88,10 +88,10 @@ func disksAndFiles(t *testing.T) []alertCase {
 				h.set(t, other, map[string]string{"dht_partitions_lacking_copies": "900-3x300 0x300"})
 			}
 		}, nil},
-		{"a disk fills by 3 GB an hour", 10, func(h history) {
+		{"a disk fills by 3 GB an hour", 10, func(h metricHistory) {
 			h.set(t, "peer3", map[string]string{"dht_disk_free_bytes": fromFull + "-50000000x300 5000000000x300"})
 		}, []string{"DHTDiskFillsUp"}},
-		{"a copy does not get on", 2, func(h history) {
+		{"a copy does not get on", 2, func(h metricHistory) {
 			h.set(t, "peer3", map[string]string{"dht_ready": "0x600", "dht_copies_to_get": "7x600"})
 		}, []string{"DHTNodeNotReady"}},
 		single("DHTNodeFull", "dht_disk_read_only", "0x60 1x540"),

@@ -17,47 +17,47 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// history is the data that Prometheus has stored about a cluster. For each series it has one value a minute,
+// metricHistory is the data that Prometheus has stored about a cluster. For each series it has one value a minute,
 // in the notation of "promtool test rules". "1x30" is 31 times the same value, "0+5x30" rises by 5 each
 // minute, and "stale" means that the node no longer answers.
-type history map[string]string
+type metricHistory map[string]string
 
 // scrape returns the current metrics of a node, with the labels that Prometheus adds. In the history each
 // value stays the same.
-func scrape(t *testing.T, n *harness.Node) history {
+func scrape(t *testing.T, n *harness.Node) metricHistory {
 	t.Helper()
-	answer, err := n.Do("GET", "/metrics", nil)
+	resp, err := n.Do("GET", "/metrics", nil)
 	must(t, err)
-	h := history{inPrometheus("up", n.Name): lasting("1")}
-	for line := range strings.Lines(answer.Body) {
+	h := metricHistory{withTargetLabels("up", n.Name): constantSeries("1")}
+	for line := range strings.Lines(resp.Body) {
 		series, value, _ := strings.Cut(strings.TrimSpace(line), " ")
 		if isAboutKeys := !strings.Contains(series, "route=") || strings.Contains(series, `route="/db/{key}"`); isAboutKeys && strings.HasPrefix(series, "dht_") {
-			h[inPrometheus(series, n.Name)] = lasting(value)
+			h[withTargetLabels(series, n.Name)] = constantSeries(value)
 		}
 	}
 	return h
 }
 
-func inPrometheus(series, instance string) string {
+func withTargetLabels(series, instance string) string {
 	name, labels, _ := strings.Cut(strings.TrimSuffix(series, "}"), "{")
 	return strings.TrimSuffix(fmt.Sprintf(`%s{job="dht",instance=%q,%s`, name, instance, labels), ",") + "}"
 }
 
-// minutes is the length of each history.
-const minutes = 600
+// historyMinutes is the length of each history.
+const historyMinutes = 600
 
-func lasting(value string) string { return fmt.Sprintf("%sx%d", value, minutes) }
+func constantSeries(value string) string { return fmt.Sprintf("%sx%d", value, historyMinutes) }
 
 var labelValue = regexp.MustCompile(`"[^"]*"`)
 
 // set changes the values of series of a node, or adds series. A test with a series that no node has would
 // prove nothing. So the history must already have a series with the same name and the same labels. The values
 // of the labels may differ.
-func (h history) set(t *testing.T, instance string, series map[string]string) {
+func (h metricHistory) set(t *testing.T, instance string, series map[string]string) {
 	t.Helper()
 	shape := func(s string) string { return labelValue.ReplaceAllString(s, "") }
 	for name, values := range series {
-		name = inPrometheus(name, instance)
+		name = withTargetLabels(name, instance)
 		known := false
 		for existing := range h {
 			known = known || shape(existing) == shape(name)
@@ -69,36 +69,36 @@ func (h history) set(t *testing.T, instance string, series map[string]string) {
 	}
 }
 
-// requests sets the number of PUTs that peer1 has answered with this status code.
-func (h history) requests(t *testing.T, code string, values string) {
+// setPuts sets the number of PUTs that peer1 has answered with this status code.
+func (h metricHistory) setPuts(t *testing.T, code string, values string) {
 	t.Helper()
 	h.set(t, "peer1", map[string]string{fmt.Sprintf(`dht_http_requests_total{code=%q,method="PUT",route="/db/{key}"}`, code): values})
 }
 
-// end ends all series of a node after some minutes, as when its process ends.
-func (h history) end(instance string, after int) {
+// markStale ends all series of a node after some minutes, as when its process ends.
+func (h metricHistory) markStale(instance string, after int) {
 	for series, values := range h {
 		if strings.Contains(series, fmt.Sprintf("instance=%q", instance)) {
 			value, _, _ := strings.Cut(values, "x")
 			h[series] = fmt.Sprintf("%sx%d stale", value, after)
 		}
 	}
-	h[inPrometheus("up", instance)] = fmt.Sprintf("1x%d 0x%d", after, minutes-after)
+	h[withTargetLabels("up", instance)] = fmt.Sprintf("1x%d 0x%d", after, historyMinutes-after)
 }
 
-// troubles has the metrics of all running nodes, in each state that the alerts are about.
-type troubles struct{ healthy, oneDead, twoDead []history }
+// scrapes has the metrics of all running nodes, in each state that the alerts are about.
+type scrapes struct{ healthy, oneDead, twoDead []metricHistory }
 
-// makeTroubles starts three nodes, kills two of them one after the other, and scrapes the nodes in each
+// scrapeOutages starts three nodes, kills two of them one after the other, and scrapes the nodes in each
 // state.
-func makeTroubles(t *testing.T) (seen troubles) {
+func scrapeOutages(t *testing.T) (seen scrapes) {
 	t.Helper()
-	a := harness.NewCA(t)
-	a.Issue("node", 1000*time.Hour)
-	nodes := harness.DurableCluster(t, 3, "--tls-cert", a.File("node.crt"), "--tls-key", a.File("node.key"))
+	ca := harness.NewCA(t)
+	ca.Issue("node", 1000*time.Hour)
+	nodes := harness.DurableCluster(t, 3, "--tls-cert", ca.File("node.crt"), "--tls-key", ca.File("node.key"))
 	harness.AwaitSettled(t, nodes)
 	must(t, nodes[0].Put("k", "v"))
-	scrapeAll := func() (all []history) {
+	scrapeAll := func() (all []metricHistory) {
 		for _, n := range nodes {
 			if n.Running() {
 				all = append(all, scrape(t, n))
@@ -109,7 +109,7 @@ func makeTroubles(t *testing.T) (seen troubles) {
 	seen.healthy = scrapeAll()
 	await := func(series string) {
 		harness.Await(t, 30*time.Second, series, func() error {
-			if answer, err := nodes[0].Do("GET", "/metrics", nil); err != nil || !strings.Contains(answer.Body, "\n"+series+"\n") {
+			if resp, err := nodes[0].Do("GET", "/metrics", nil); err != nil || !strings.Contains(resp.Body, "\n"+series+"\n") {
 				return fmt.Errorf("not yet: %v", err)
 			}
 			return nil
@@ -124,9 +124,9 @@ func makeTroubles(t *testing.T) (seen troubles) {
 	return seen
 }
 
-// join merges histories into one.
-func join(parts ...history) history {
-	all := make(history)
+// mergeHistories merges histories into one.
+func mergeHistories(parts ...metricHistory) metricHistory {
+	all := make(metricHistory)
 	for _, part := range parts {
 		maps.Copy(all, part)
 	}
@@ -137,14 +137,14 @@ func join(parts ...history) history {
 type alertCase struct {
 	name  string
 	hours int // how much of the history counts
-	build func(h history)
+	build func(h metricHistory)
 	fires []string
 }
 
 func TestLongAlertsFireExactlyWhenExpected(t *testing.T) {
 	t.Parallel()
 	harness.Need(t, "promtool")
-	seen := makeTroubles(t)
+	seen := scrapeOutages(t)
 	rules, err := filepath.Abs(filepath.Join(moduleRoot, "deploy/alerts.yml"))
 	must(t, err)
 	file := struct {
@@ -152,9 +152,9 @@ func TestLongAlertsFireExactlyWhenExpected(t *testing.T) {
 		Tests     []any
 	}{RuleFiles: []string{rules}}
 	for _, c := range alertCases(t, seen) {
-		h := join(seen.healthy...)
+		h := mergeHistories(seen.healthy...)
 		c.build(h)
-		file.Tests = append(file.Tests, c.test(h))
+		file.Tests = append(file.Tests, c.promtoolTest(h))
 	}
 	text, err := yaml.Marshal(file)
 	must(t, err)
@@ -165,8 +165,8 @@ func TestLongAlertsFireExactlyWhenExpected(t *testing.T) {
 	}
 }
 
-// test returns the case in the format of promtool.
-func (c *alertCase) test(h history) any {
+// promtoolTest returns the case in the format of promtool.
+func (c *alertCase) promtoolTest(h metricHistory) any {
 	type series struct{ Series, Values string }
 	type sample struct {
 		Labels string

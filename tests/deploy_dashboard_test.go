@@ -8,8 +8,8 @@ import (
 	"testing"
 )
 
-// asked matches the route and the methods of the requests that a query of the dashboard counts.
-var asked = regexp.MustCompile(`route="([^"~]+)", method(=~|!~)"([A-Z|]+)"`)
+// requestSelector matches the route and the methods of the requests that a query of the dashboard counts.
+var requestSelector = regexp.MustCompile(`route="([^"~]+)", method(=~|!~)"([A-Z|]+)"`)
 
 func TestDashboardClassifiesRequests(t *testing.T) {
 	t.Parallel()
@@ -30,7 +30,7 @@ func TestDashboardClassifiesRequests(t *testing.T) {
 	seen := 0
 	for _, panel := range dashboard.Panels {
 		for _, target := range panel.Targets {
-			query := asked.FindStringSubmatch(target.Expr)
+			query := requestSelector.FindStringSubmatch(target.Expr)
 			if query == nil {
 				continue
 			}

@@ -35,47 +35,47 @@ func main() {
 // gitAddress is where that program's author finds the repository.
 const gitAddress = "git.example.com/team/table"
 
-// elsewhere stands for a machine that has Go and git, but no clone of the repository.
-type elsewhere struct {
+// freshMachine stands for a machine that has Go and git, but no clone of the repository.
+type freshMachine struct {
 	t   *testing.T
 	dir string
 	env []string
 }
 
-// newElsewhere commits the current source to a new repository. For git on that machine, an https address
+// newFreshMachine commits the current source to a new repository. For git on that machine, an https address
 // leads to this repository.
-func newElsewhere(t *testing.T) *elsewhere {
+func newFreshMachine(t *testing.T) *freshMachine {
 	t.Helper()
 	root, err := filepath.Abs(moduleRoot)
 	must(t, err)
-	e := &elsewhere{t: t, dir: harness.Dir(t, "install")}
+	m := &freshMachine{t: t, dir: harness.Dir(t, "install")}
 	// go get reads more modules than a build does. This fetches them, unless make lint has done so.
-	e.run("go", "-C", root, "mod", "tidy", "-diff")
-	modules := strings.TrimSpace(e.run("go", "env", "GOMODCACHE"))
-	e.env = []string{
-		"HOME=" + e.dir, "GIT_CONFIG_GLOBAL=" + filepath.Join(e.dir, "gitconfig"), "GIT_CONFIG_NOSYSTEM=1",
-		"GOCACHE=" + strings.TrimSpace(e.run("go", "env", "GOCACHE")), "GOMODCACHE=" + filepath.Join(e.dir, "modules"),
-		"GOBIN=" + filepath.Join(e.dir, "bin"), "GOWORK=off", "GOTOOLCHAIN=local",
+	m.run("go", "-C", root, "mod", "tidy", "-diff")
+	modules := strings.TrimSpace(m.run("go", "env", "GOMODCACHE"))
+	m.env = []string{
+		"HOME=" + m.dir, "GIT_CONFIG_GLOBAL=" + filepath.Join(m.dir, "gitconfig"), "GIT_CONFIG_NOSYSTEM=1",
+		"GOCACHE=" + strings.TrimSpace(m.run("go", "env", "GOCACHE")), "GOMODCACHE=" + filepath.Join(m.dir, "modules"),
+		"GOBIN=" + filepath.Join(m.dir, "bin"), "GOWORK=off", "GOTOOLCHAIN=local",
 		"GOPRIVATE=git.example.com", "GOPROXY=off", "GONOSUMDB=*", // no network: all other modules are in the cache
 		// The same flags as for the tests, so most packages are compiled already.
 		"CGO_ENABLED=0", "GOFLAGS=-modcacherw -trimpath -tags=pebblegozstd",
 	}
-	share(t, modules, filepath.Join(e.dir, "modules"))
-	share(t, filepath.Join(modules, "cache", "download"), filepath.Join(e.dir, "modules", "cache", "download"))
-	repository := filepath.Join(e.dir, "table.git")
-	e.run("git", "init", "--quiet", "--bare", "--initial-branch=main", repository)
+	linkEntries(t, modules, filepath.Join(m.dir, "modules"))
+	linkEntries(t, filepath.Join(modules, "cache", "download"), filepath.Join(m.dir, "modules", "cache", "download"))
+	repository := filepath.Join(m.dir, "table.git")
+	m.run("git", "init", "--quiet", "--bare", "--initial-branch=main", repository)
 	for _, line := range []string{"add --all", "-c user.name=x -c user.email=x@example.com commit --quiet --message=source"} {
-		e.run("git", append([]string{"--git-dir", repository, "--work-tree", root}, strings.Fields(line)...)...)
+		m.run("git", append([]string{"--git-dir", repository, "--work-tree", root}, strings.Fields(line)...)...)
 	}
 	for _, ending := range []string{".git", ""} { // Go tries both
-		e.run("git", "config", "--global", "--add", "url.file://"+repository+".insteadOf", "https://"+gitAddress+ending)
+		m.run("git", "config", "--global", "--add", "url.file://"+repository+".insteadOf", "https://"+gitAddress+ending)
 	}
-	return e
+	return m
 }
 
-// share fills a directory of modules with links to the entries of another one. New modules are then written
+// linkEntries fills a directory of modules with links to the entries of another one. New modules are then written
 // to the new directory only.
-func share(t *testing.T, from, to string) {
+func linkEntries(t *testing.T, from, to string) {
 	t.Helper()
 	must(t, os.MkdirAll(to, 0o755))
 	entries, err := os.ReadDir(from)
@@ -88,19 +88,19 @@ func share(t *testing.T, from, to string) {
 }
 
 // run runs a command line and returns its output. The working directory is the module x, once that exists.
-func (e *elsewhere) run(name string, args ...string) string {
-	e.t.Helper()
+func (m *freshMachine) run(name string, args ...string) string {
+	m.t.Helper()
 	cmd := exec.Command(name, args...)
-	cmd.Dir = filepath.Join(e.dir, "x")
+	cmd.Dir = filepath.Join(m.dir, "x")
 	if _, err := os.Stat(cmd.Dir); err != nil {
-		cmd.Dir = e.dir
+		cmd.Dir = m.dir
 	}
-	cmd.Env = append(os.Environ(), e.env...)
+	cmd.Env = append(os.Environ(), m.env...)
 	var stderr strings.Builder
 	cmd.Stderr = &stderr
 	out, err := cmd.Output()
 	if err != nil {
-		e.t.Fatalf("%s %s: %v\n%s", name, strings.Join(args, " "), err, &stderr)
+		m.t.Fatalf("%s %s: %v\n%s", name, strings.Join(args, " "), err, &stderr)
 	}
 	return string(out)
 }
@@ -109,18 +109,18 @@ func (e *elsewhere) run(name string, args ...string) string {
 // runs the lines of docs/operations/install.md.
 func TestLongInstallFromGitAddress(t *testing.T) {
 	t.Parallel()
-	e := newElsewhere(t)
+	m := newFreshMachine(t)
 	lines := matchIn(t, "docs/operations/install.md", "(?s)\n(mkdir x && .*?)\n```")
-	e.run("sh", "-ec", strings.ReplaceAll(lines, "HOST/REPO", gitAddress))
-	program := filepath.Join(e.dir, "bin", "dht")
-	if got := e.run(program, "version"); !regexp.MustCompile(`^dht v\S+-([0-9a-f]{12}) \(commit [0-9a-f]{12}, `).MatchString(got) {
+	m.run("sh", "-ec", strings.ReplaceAll(lines, "HOST/REPO", gitAddress))
+	program := filepath.Join(m.dir, "bin", "dht")
+	if got := m.run(program, "version"); !regexp.MustCompile(`^dht v\S+-([0-9a-f]{12}) \(commit [0-9a-f]{12}, `).MatchString(got) {
 		t.Errorf("dht version: got %q, want the commit", got)
 	}
 	n := harness.StartSpec(t, harness.Spec{Name: "peer1", Program: program})
 
-	e.run("go", "get", "pipelinedht/httpapi/client")
-	must(t, os.WriteFile(filepath.Join(e.dir, "x", "main.go"), []byte(clientProgram), 0o644))
-	if got, want := e.run("go", "run", ".", n.Address()), fmt.Sprintln("v", nil, nil); got != want {
+	m.run("go", "get", "pipelinedht/httpapi/client")
+	must(t, os.WriteFile(filepath.Join(m.dir, "x", "main.go"), []byte(clientProgram), 0o644))
+	if got, want := m.run("go", "run", ".", n.Address()), fmt.Sprintln("v", nil, nil); got != want {
 		t.Errorf("a program with the Go client: printed %q, want %q", got, want)
 	}
 }

@@ -19,8 +19,8 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// supervisor is systemd, as far as a unit with Type=notify sees it: a socket that takes states.
-func supervisor(t *testing.T) (*net.UnixConn, []string) {
+// listenAsSystemd is systemd, as far as a unit with Type=notify sees it: a socket that takes states.
+func listenAsSystemd(t *testing.T) (*net.UnixConn, []string) {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "notify")
 	socket, err := net.ListenUnixgram("unixgram", &net.UnixAddr{Name: path, Net: "unixgram"})
@@ -52,7 +52,7 @@ func TestSystemdIsNotifiedOfReadyAndStopping(t *testing.T) {
 	t.Parallel()
 	first := harness.NewNode(t, harness.Spec{Name: "peer1"})
 	port := harness.FreePort(t)
-	socket, env := supervisor(t)
+	socket, env := listenAsSystemd(t)
 	second := harness.NewNode(t, harness.Spec{Name: "peer2", Env: append(env, "DHT_SHUTDOWN_TIMEOUT=1m"),
 		Args: []string{"--join", fmt.Sprintf("localhost:%d", port)}})
 	second.Launch(harness.FreePort(t))
@@ -150,15 +150,15 @@ func TestPackageScriptsKeepServiceRunning(t *testing.T) {
 		{"preremove", "0", "systemctl disable --now dht.service"},
 		{"preremove", "1", ""},
 	} {
-		if got := packageScript(t, c.script, c.args); !strings.HasSuffix(got, c.want+"\n") || c.want == "" && got != "\n" {
+		if got := runPackageScript(t, c.script, c.args); !strings.HasSuffix(got, c.want+"\n") || c.want == "" && got != "\n" {
 			t.Errorf("%s %s: got the calls %q, want %q at the end", c.script, c.args, got, c.want)
 		}
 	}
 }
 
-// packageScript runs a script of the package like root on a machine with systemd. Stubs replace all programs
+// runPackageScript runs a script of the package like root on a machine with systemd. Stubs replace all programs
 // that would change this machine. It returns the calls of systemctl and deb-systemd-invoke, one a line.
-func packageScript(t *testing.T, name, args string) string {
+func runPackageScript(t *testing.T, name, args string) string {
 	t.Helper()
 	text, err := os.ReadFile(filepath.Join(moduleRoot, "deploy", name+".sh"))
 	must(t, err)
@@ -176,9 +176,9 @@ func packageScript(t *testing.T, name, args string) string {
 	if r := harness.Shell(t, `PATH="$1:$PATH" sh -e "$2" $3`, dir, script, args); r.Exit != 0 || r.Stderr != "" {
 		t.Errorf("%s %s: got %+v", name, args, r)
 	}
-	said, err := os.ReadFile(calls)
+	reported, err := os.ReadFile(calls)
 	must(t, err)
-	return string(said)
+	return string(reported)
 }
 
 // unitFile returns the path of a copy of the unit, in a directory of its own. The program in it exists.
@@ -227,11 +227,11 @@ func TestLongSystemdUnitDoesNotBlockBoot(t *testing.T) {
 // An alert about a metric that no node has never fires.
 func TestAlertsAndDashboardUseExistingMetrics(t *testing.T) {
 	t.Parallel()
-	a := harness.NewCA(t)
-	a.Issue("node", time.Hour)
-	n := harness.StartSpec(t, harness.Spec{Name: "peer1", Args: []string{"--tls-cert", a.File("node.crt"), "--tls-key", a.File("node.key")}})
+	ca := harness.NewCA(t)
+	ca.Issue("node", time.Hour)
+	n := harness.StartSpec(t, harness.Spec{Name: "peer1", Args: []string{"--tls-cert", ca.File("node.crt"), "--tls-key", ca.File("node.key")}})
 	must(t, n.Put("k", "v"))
-	answer, err := n.Do("GET", "/metrics", nil)
+	resp, err := n.Do("GET", "/metrics", nil)
 	must(t, err)
 	for _, file := range []string{"deploy/alerts.yml", "deploy/grafana.json"} {
 		text, err := os.ReadFile(filepath.Join(moduleRoot, file))
@@ -241,7 +241,7 @@ func TestAlertsAndDashboardUseExistingMetrics(t *testing.T) {
 			t.Errorf("%s names only the metrics %q", file, names)
 		}
 		for _, name := range names {
-			if !strings.Contains(answer.Body, "\n"+name+" ") && !strings.Contains(answer.Body, "\n"+name+"{") {
+			if !strings.Contains(resp.Body, "\n"+name+" ") && !strings.Contains(resp.Body, "\n"+name+"{") {
 				t.Errorf("%s: no node has the metric %s", file, name)
 			}
 		}

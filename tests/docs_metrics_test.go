@@ -22,7 +22,7 @@ var (
 
 // servedMetrics returns the type and the sorted labels of each metric, as in "histogram method route".
 func servedMetrics(exposition string) map[string]string {
-	all := make(map[string]string)
+	tokens := make(map[string]string)
 	for _, metric := range metricType.FindAllStringSubmatch(exposition, -1) {
 		words := []string{metric[2]}
 		for _, label := range labelName.FindAllStringSubmatch(metric[3], -1) {
@@ -30,28 +30,28 @@ func servedMetrics(exposition string) map[string]string {
 				words = append(words, label[1])
 			}
 		}
-		all[metric[1]] = strings.Join(words, " ")
+		tokens[metric[1]] = strings.Join(words, " ")
 	}
-	return all
+	return tokens
 }
 
 func TestMetricsReferenceMatchesNode(t *testing.T) {
 	t.Parallel()
 	// Some metrics exist only with a certificate, with an invalid file, or after a request.
-	a := harness.NewCA(t)
-	a.Issue("node", time.Hour)
-	all := newTokens(t)
-	n := harness.StartSpec(t, harness.Spec{Name: "peer1", Token: all.of["admin"], Args: []string{
-		"--tokens", all.file, "--tls-cert", a.File("node.crt"), "--tls-key", a.File("node.key")}})
+	ca := harness.NewCA(t)
+	ca.Issue("node", time.Hour)
+	tokens := newTokenFile(t)
+	n := harness.StartSpec(t, harness.Spec{Name: "peer1", Token: tokens.byName["admin"], Args: []string{
+		"--tokens", tokens.path, "--tls-cert", ca.File("node.crt"), "--tls-key", ca.File("node.key")}})
 	must(t, n.Put("k", "v"))
-	valid, err := os.ReadFile(all.file)
+	valid, err := os.ReadFile(tokens.path)
 	must(t, err)
-	a.Write("tokens", append(valid, "invalid\n"...))
-	must(t, os.Rename(a.File("tokens"), all.file))
+	ca.Write("tokens", append(valid, "invalid\n"...))
+	must(t, os.Rename(ca.File("tokens"), tokens.path))
 	var served map[string]string
 	harness.Await(t, time.Minute, "the node has seen the invalid line", func() error {
-		answer, err := n.Do("GET", "/metrics", nil)
-		if served = servedMetrics(answer.Body); served["dht_file_fault_line"] == "" {
+		resp, err := n.Do("GET", "/metrics", nil)
+		if served = servedMetrics(resp.Body); served["dht_file_fault_line"] == "" {
 			return fmt.Errorf("no dht_file_fault_line: %v", err)
 		}
 		return nil

@@ -30,18 +30,18 @@ func TestLongMigrationFromEtcdAndConsul(t *testing.T) {
 	must(t, err)
 	for line := range strings.Lines(string(page)) {
 		if strings.HasPrefix(line, "etcdctl ") || strings.HasPrefix(line, "consul ") {
-			comesOver(t, n, "PATH="+programs+":$PATH; "+line)
+			runShellAgainst(t, n, "PATH="+programs+":$PATH; "+line)
 		}
 	}
 	for key, value := range map[string]string{"config/a": "é 1", "config/b": "\xff\x00", "app/dir/": "", "app/x": "hello"} {
-		prints(t, n, value, "get", key)
+		expectOutput(t, n, value, "get", key)
 	}
 }
 
-// comesOver runs a line of a shell, in which dht talks to the node.
-func comesOver(t *testing.T, n *harness.Node, line string) {
+// runShellAgainst runs a line of a shell, in which dht talks to the node.
+func runShellAgainst(t *testing.T, n *harness.Node, line string) {
 	t.Helper()
-	if r := harness.Shell(t, `dht() { "$0" "$@" --addr `+n.Address()+`; }; `+line); r.Exit != done {
+	if r := harness.Shell(t, `dht() { "$0" "$@" --addr `+n.Address()+`; }; `+line); r.Exit != exitOK {
 		t.Fatalf("%s: exit status %d, and it printed %q and %q", line, r.Exit, r.Stdout, r.Stderr)
 	}
 }
@@ -67,12 +67,12 @@ rpush list x é x
 sadd set one
 `)
 	must(t, fill.Run())
-	comesOver(t, n, "python3 ../docs/examples/from_redis.py localhost:"+port+" | dht import -")
+	runShellAgainst(t, n, "python3 ../docs/examples/from_redis.py localhost:"+port+" | dht import -")
 	for key, value := range map[string]string{
 		"two\nlines": "1", "ends": "anna", "binary": "\xff\x00\r\n", "empty": "", "hash": `{"name": "Ada", "born": "1815"}`,
 		"board": `{"anna": "7", "bert": "9.5"}`, "list": `["x", "é", "x"]`, "set": `["one"]`,
 	} {
-		prints(t, n, value, "get", key)
+		expectOutput(t, n, value, "get", key)
 	}
 	if r := harness.Shell(t, "curl -sI "+n.Address()+"/db/ends"); !strings.Contains(strings.ToLower(r.Stdout), "dht-ttl: ") {
 		t.Errorf("the key has no time to live: %s", r.Stdout)

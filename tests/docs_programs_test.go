@@ -13,26 +13,26 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// cluster is where examples run.
-type cluster struct {
+// exampleCluster is where examples run.
+type exampleCluster struct {
 	nodes []*harness.Node
 	token string // that the examples have; "": all may do everything
 }
 
-// atClusters runs a test at nodes that trust everybody, and at nodes with tokens, where the example has one with these rights.
-func atClusters(t *testing.T, size int, rights string, test func(t *testing.T, c cluster)) {
+// withAndWithoutTokens runs a test at nodes that trust everybody, and at nodes with tokens, where the example has one with these rights.
+func withAndWithoutTokens(t *testing.T, size int, permissions string, test func(t *testing.T, c exampleCluster)) {
 	t.Parallel()
 	t.Run("without tokens", func(t *testing.T) {
 		t.Parallel()
-		test(t, cluster{nodes: harness.Cluster(t, size)})
+		test(t, exampleCluster{nodes: harness.Cluster(t, size)})
 	})
 	t.Run("with tokens", func(t *testing.T) {
 		t.Parallel()
-		all := newTokens(t)
-		all.add(t, "example", strings.Fields(rights)...)
-		c := cluster{token: all.of["example"]}
+		tokens := newTokenFile(t)
+		tokens.add(t, "example", strings.Fields(permissions)...)
+		c := exampleCluster{token: tokens.byName["example"]}
 		for i := range size {
-			n := harness.StartSpec(t, harness.Spec{Name: fmt.Sprintf("peer%d", i+1), Token: all.of["admin"], Args: []string{"--tokens", all.file}})
+			n := harness.StartSpec(t, harness.Spec{Name: fmt.Sprintf("peer%d", i+1), Token: tokens.byName["admin"], Args: []string{"--tokens", tokens.path}})
 			if c.nodes = append(c.nodes, n); i > 0 {
 				must(t, n.Join(c.nodes[0].Contact()))
 			}
@@ -48,7 +48,7 @@ type example struct {
 }
 
 // startExample starts one with the nodes of a cluster. setting is one more variable for its environment.
-func startExample(t *testing.T, c cluster, setting string, line ...string) *example {
+func startExample(t *testing.T, c exampleCluster, setting string, line ...string) *example {
 	t.Helper()
 	harness.Need(t, "curl", "python3")
 	output, err := os.CreateTemp(harness.Dir(t, "example"), "output-")
@@ -74,7 +74,7 @@ func (e *example) printed() []string {
 }
 
 // runExample runs one to its end and returns what it printed.
-func runExample(t *testing.T, c cluster, setting string, line ...string) (string, error) {
+func runExample(t *testing.T, c exampleCluster, setting string, line ...string) (string, error) {
 	t.Helper()
 	e := startExample(t, c, setting, line...)
 	err := e.Wait()
@@ -100,7 +100,7 @@ func TestExamplesPrintUsage(t *testing.T) {
 func TestExampleCronLockClosesItsOutput(t *testing.T) {
 	t.Parallel()
 	harness.Need(t, "curl")
-	node := newScript(t, "200").nodes[0]
+	node := newFakeCluster(t, "200").nodes[0]
 	cmd := exec.Command("../docs/examples/cron-lock.sh", "backup", "echo", "done")
 	cmd.Env = append(os.Environ(), "DHT_ADDR="+node)
 	cmd.WaitDelay = 10 * time.Second // after the end of the script
@@ -110,7 +110,7 @@ func TestExampleCronLockClosesItsOutput(t *testing.T) {
 }
 
 func TestLongExampleSessions(t *testing.T) {
-	atClusters(t, 1, "read:sessions/ write:sessions/", func(t *testing.T, c cluster) {
+	withAndWithoutTokens(t, 1, "read:sessions/ write:sessions/", func(t *testing.T, c exampleCluster) {
 		const idle = "IDLE=4s" // a busy machine takes a second to start a program
 		id, err := runExample(t, c, idle, "sessions.sh", "begin", "anna")
 		must(t, err)
@@ -128,7 +128,7 @@ func TestLongExampleSessions(t *testing.T) {
 }
 
 func TestLongExampleCronLock(t *testing.T) {
-	atClusters(t, 1, "write:locks/", func(t *testing.T, c cluster) {
+	withAndWithoutTokens(t, 1, "write:locks/", func(t *testing.T, c exampleCluster) {
 		var machines []*example
 		for range 3 {
 			machines = append(machines, startExample(t, c, "HOLD=3", "cron-lock.sh", "backup", "sh", "-c", "echo done; sleep 4"))
@@ -152,11 +152,11 @@ func TestLongExampleCronLock(t *testing.T) {
 }
 
 func TestLongExampleCacheIsFilledOnce(t *testing.T) {
-	atClusters(t, 1, "read:cache/ write:cache/ read:filling/ write:filling/", func(t *testing.T, c cluster) {
-		asked := filepath.Join(harness.Dir(t, "example"), "asked")
+	withAndWithoutTokens(t, 1, "read:cache/ write:cache/ read:filling/ write:filling/", func(t *testing.T, c exampleCluster) {
+		calls := filepath.Join(harness.Dir(t, "example"), "asked")
 		var clients []*example
 		for range 3 {
-			clients = append(clients, startExample(t, c, "", "cache.py", "weather", "sh", "-c", "echo 1 >>"+asked+"; sleep 1; echo rain"))
+			clients = append(clients, startExample(t, c, "", "cache.py", "weather", "sh", "-c", "echo 1 >>"+calls+"; sleep 1; echo rain"))
 		}
 		for _, client := range clients {
 			must(t, client.Wait())
@@ -164,14 +164,14 @@ func TestLongExampleCacheIsFilledOnce(t *testing.T) {
 				t.Errorf("a client got %q, want rain", got)
 			}
 		}
-		if times, err := os.ReadFile(asked); err != nil || string(times) != "1\n" {
+		if times, err := os.ReadFile(calls); err != nil || string(times) != "1\n" {
 			t.Errorf("the question was asked %d times, %v, want once", len(times)/2, err)
 		}
 	})
 }
 
 func TestLongExampleJobQueue(t *testing.T) {
-	atClusters(t, 1, "read:queue/ write:queue/", func(t *testing.T, c cluster) {
+	withAndWithoutTokens(t, 1, "read:queue/ write:queue/", func(t *testing.T, c exampleCluster) {
 		add := func(job string) {
 			if _, err := runExample(t, c, "", "jobs.py", "add", job); err != nil {
 				t.Errorf("add a job: %v", err)
@@ -192,7 +192,7 @@ func TestLongExampleJobQueue(t *testing.T) {
 }
 
 func TestLongExampleConfigWatch(t *testing.T) {
-	atClusters(t, 3, "read:config/", func(t *testing.T, c cluster) {
+	withAndWithoutTokens(t, 3, "read:config/", func(t *testing.T, c exampleCluster) {
 		nodes := c.nodes
 		must(t, nodes[0].Put("config/color", "red"))
 		e := startExample(t, c, "", "config.py")

@@ -34,14 +34,14 @@ func TestBatchLinesAreLinearizableAcrossKills(t *testing.T) {
 					}
 					all = append(all, in)
 				}
-				called := history.Now()
-				replies, verdicts, err := nodes[rng.IntN(len(nodes))].SendBatch(all)
+				start := history.Now()
+				replies, outcomes, err := nodes[rng.IntN(len(nodes))].SendBatch(all)
 				for i, in := range all {
-					switch verdicts[i] {
+					switch outcomes[i] {
 					case harness.Odd:
 						t.Errorf("%+v: %v", in, err)
 					case harness.Done, harness.Unknown:
-						history.Record(id, in, replies[i].Output, called)
+						history.Record(id, in, replies[i].Output, start)
 						tags[in.Key] = replies[i].Tag
 					}
 				}
@@ -69,10 +69,10 @@ func TestBatchLinesAreLinearizableAcrossKills(t *testing.T) {
 	stop()
 	all, unknown := history.Size()
 	t.Logf("%d operations, %d of unknown outcome", all, unknown)
-	faults, err := history.Check()
+	violations, err := history.Check()
 	must(t, err)
-	for _, fault := range faults {
-		t.Error(fault)
+	for _, violation := range violations {
+		t.Error(violation)
 	}
 }
 
@@ -89,17 +89,17 @@ func TestBatchAcceptsListingForDeleteAndImport(t *testing.T) {
 		must(t, err)
 	}
 	list := func(query string) string {
-		a, err := nodes[1].Do("GET", "/db?"+query, nil, "Accept", "application/x-ndjson")
+		resp, err := nodes[1].Do("GET", "/db?"+query, nil, "Accept", "application/x-ndjson")
 		must(t, err)
-		return a.Body
+		return resp.Body
 	}
 	post := func(query, body string) string {
-		a, err := n.Do("POST", "/db"+query, []byte(body), lines...)
+		resp, err := n.Do("POST", "/db"+query, []byte(body), lines...)
 		must(t, err)
-		if answers, sent := strings.Count(a.Body, "\n"), strings.Count(body, "\n"); answers != sent || strings.Count(a.Body, `{"status":200`) != sent {
-			t.Errorf("POST /db%s: %d answers to %d lines: %.300s", query, answers, sent, a.Body)
+		if results, sent := strings.Count(resp.Body, "\n"), strings.Count(body, "\n"); results != sent || strings.Count(resp.Body, `{"status":200`) != sent {
+			t.Errorf("POST /db%s: %d answers to %d lines: %.300s", query, results, sent, resp.Body)
 		}
-		return a.Body
+		return resp.Body
 	}
 	export := list("values")
 	if got := strings.Count(export, "\n"); got != len(pairs)+2 {
@@ -114,10 +114,10 @@ func TestBatchAcceptsListingForDeleteAndImport(t *testing.T) {
 	}
 	post("", export)
 	harness.VerifyValues(t, pairs, nodes...)
-	a, err := n.Do("GET", "/db/typed1", nil)
+	resp, err := n.Do("GET", "/db/typed1", nil)
 	must(t, err)
-	if a.Header.Get("Content-Type") != "image/png; x=\"\\\"\"" || !strings.HasPrefix(a.Header.Get("DHT-TTL"), "3") || a.Body != "\x00\xff" {
-		t.Errorf("got %q with %v", a.Body, a.Header)
+	if resp.Header.Get("Content-Type") != "image/png; x=\"\\\"\"" || !strings.HasPrefix(resp.Header.Get("DHT-TTL"), "3") || resp.Body != "\x00\xff" {
+		t.Errorf("got %q with %v", resp.Body, resp.Header)
 	}
 }
 

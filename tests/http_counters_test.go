@@ -26,11 +26,11 @@ func TestCounterEnforcesRateLimitAcrossNodes(t *testing.T) {
 	for i := range clients {
 		running.Go(func() {
 			for n := range each {
-				a, err := nodes[(i+n)%3].Do("POST", fmt.Sprintf("/db/limit/anna?add=1&max=%d&ttl=1h", limit), nil)
-				sum, notNumber := strconv.Atoi(a.Body)
+				resp, err := nodes[(i+n)%3].Do("POST", fmt.Sprintf("/db/limit/anna?add=1&max=%d&ttl=1h", limit), nil)
+				sum, notNumber := strconv.Atoi(resp.Body)
 				switch {
-				case notNumber != nil, err != nil && (a.Status != http.StatusPreconditionFailed || sum != limit):
-					t.Errorf("got %d %q, %v", a.Status, a.Body, err)
+				case notNumber != nil, err != nil && (resp.Status != http.StatusPreconditionFailed || sum != limit):
+					t.Errorf("got %d %q, %v", resp.Status, resp.Body, err)
 				case err == nil:
 					mu.Lock()
 					sums = append(sums, sum)
@@ -60,7 +60,7 @@ func TestCounterSurvivesKills(t *testing.T) {
 	for i := range 20 {
 		running.Go(func() {
 			for n := i; !over.Load(); n++ {
-				switch _, verdict, err := nodes[n%3].Send(lincheck.Input{Kind: lincheck.Add, Key: "hits", By: 1}); verdict {
+				switch _, outcome, err := nodes[n%3].Send(lincheck.Input{Kind: lincheck.Add, Key: "hits", By: 1}); outcome {
 				case harness.Done:
 					done.Add(1)
 				case harness.Unknown:
@@ -87,9 +87,9 @@ func TestCounterSurvivesKills(t *testing.T) {
 	running.Wait()
 	text, _, err := nodes[0].Get("hits")
 	must(t, err)
-	least := done.Load()
-	if sum, err := strconv.ParseInt(text, 10, 64); err != nil || sum < least || sum > least+unknown.Load() {
-		t.Errorf("the counter is %q after %d answers and %d unknown outcomes", text, least, unknown.Load())
+	acked := done.Load()
+	if sum, err := strconv.ParseInt(text, 10, 64); err != nil || sum < acked || sum > acked+unknown.Load() {
+		t.Errorf("the counter is %q after %d answers and %d unknown outcomes", text, acked, unknown.Load())
 	}
 }
 
@@ -100,20 +100,20 @@ func TestLeaverRejectsWritesForFormerCluster(t *testing.T) {
 	nodes := harness.Cluster(t, 3)
 	harness.AwaitSettled(t, nodes)
 	leaver, rest := nodes[2], nodes[:2]
-	a, err := leaver.Do("GET", "/readyz", nil)
+	resp, err := leaver.Do("GET", "/readyz", nil)
 	must(t, err)
-	cluster := a.Header.Get("DHT-Cluster")
+	cluster := resp.Header.Get("DHT-Cluster")
 	done := make([]int, 8)
 	var running sync.WaitGroup
 	for i := range done {
 		running.Go(func() {
 			for {
 				_, err := leaver.Do("POST", fmt.Sprintf("/db/steps-%d?add=1", i), nil, "DHT-Cluster", cluster)
-				var refused *harness.StatusError
+				var statusErr *harness.StatusError
 				switch {
 				case err == nil:
 					done[i]++
-				case errors.As(err, &refused) && refused.Status == http.StatusMisdirectedRequest:
+				case errors.As(err, &statusErr) && statusErr.Status == http.StatusMisdirectedRequest:
 					return
 				default:
 					t.Error(err)

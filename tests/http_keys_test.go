@@ -13,8 +13,8 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// maxValue is the default size of the largest value, 16 MiB.
-const maxValue = 16 << 20
+// maxValueSize is the default size of the largest value, 16 MiB.
+const maxValueSize = 16 << 20
 
 // TestHTTPContractOfOneNode removes all keys before each part.
 func TestHTTPContractOfOneNode(t *testing.T) {
@@ -36,7 +36,7 @@ func TestHTTPContractOfOneNode(t *testing.T) {
 		{"every byte string is a value", checkAnyValue},
 		{"a listing encodes what would break its lines", checkListing},
 		{"the map has an ETag and shows where a key is", checkRing},
-		{"a leave changes nothing", checkLonelyLeave},
+		{"a leave changes nothing", checkStandaloneLeave},
 	} {
 		t.Run(part.name, func(t *testing.T) {
 			clearKeys(t, n)
@@ -47,9 +47,9 @@ func TestHTTPContractOfOneNode(t *testing.T) {
 
 func checkReady(t *testing.T, n *harness.Node) {
 	t.Logf("ready in %v (promised: less than 500 ms)", n.ReadyIn)
-	a, err := n.Do("GET", "/", nil)
-	if err != nil || a.Status != 200 {
-		t.Errorf("GET /: got %d %q, %v, want 200", a.Status, a.Body, err)
+	resp, err := n.Do("GET", "/", nil)
+	if err != nil || resp.Status != 200 {
+		t.Errorf("GET /: got %d %q, %v, want 200", resp.Status, resp.Body, err)
 	}
 	for _, path := range []string{"/healthz", "/readyz", "/metrics"} {
 		_, err := n.Do("GET", path, nil)
@@ -60,23 +60,23 @@ func checkReady(t *testing.T, n *harness.Node) {
 
 func checkMissing(t *testing.T, n *harness.Node) {
 	path := harness.KeyPath("nothing")
-	a, err := n.Do("GET", path, nil)
+	resp, err := n.Do("GET", path, nil)
 	must(t, err)
-	if a.Status != 200 || a.Body != "" || a.Header.Get("DHT-Found") != "false" || a.Header.Get("ETag") != "" {
+	if resp.Status != 200 || resp.Body != "" || resp.Header.Get("DHT-Found") != "false" || resp.Header.Get("ETag") != "" {
 		t.Errorf("missing key: got %d %q, DHT-Found %q, ETag %q; want 200, no body, false, no ETag",
-			a.Status, a.Body, a.Header.Get("DHT-Found"), a.Header.Get("ETag"))
+			resp.Status, resp.Body, resp.Header.Get("DHT-Found"), resp.Header.Get("ETag"))
 	}
-	a, err = n.Do("GET", path, nil, "Prefer", "handling=strict")
-	if got := statusOf(t, a, err); got != 404 {
+	resp, err = n.Do("GET", path, nil, "Prefer", "handling=strict")
+	if got := statusOf(t, resp, err); got != 404 {
 		t.Errorf("missing key with Prefer: handling=strict: got %d, want 404", got)
 	}
 	must(t, n.Delete("nothing"))
 	must(t, n.Put("nothing", ""))
-	a, err = n.Do("GET", path, nil, "Prefer", "handling=strict")
+	resp, err = n.Do("GET", path, nil, "Prefer", "handling=strict")
 	must(t, err)
-	if a.Body != "" || a.Header.Get("DHT-Found") == "false" || a.Header.Get("ETag") == "" {
+	if resp.Body != "" || resp.Header.Get("DHT-Found") == "false" || resp.Header.Get("ETag") == "" {
 		t.Errorf("empty value: got %q, DHT-Found %q, ETag %q; want no body, found, an ETag",
-			a.Body, a.Header.Get("DHT-Found"), a.Header.Get("ETag"))
+			resp.Body, resp.Header.Get("DHT-Found"), resp.Header.Get("ETag"))
 	}
 }
 
@@ -117,9 +117,9 @@ func checkPostAndHead(t *testing.T, n *harness.Node) {
 
 func checkHeaders(t *testing.T, n *harness.Node) {
 	for _, method := range []string{"PUT", "GET", "HEAD", "DELETE"} {
-		a, err := n.Do(method, harness.KeyPath("k"), nil)
+		resp, err := n.Do(method, harness.KeyPath("k"), nil)
 		must(t, err)
-		if by, p, version, err := a.ServedBy(); by != n.Name || version == 0 || err != nil {
+		if by, p, version, err := resp.ServedBy(); by != n.Name || version == 0 || err != nil {
 			t.Errorf("%s of a key: served by %q, partition %d, ring version %d, %v", method, by, p, version, err)
 		}
 	}
@@ -160,45 +160,45 @@ func checkListing(t *testing.T, n *harness.Node) {
 		"a\r\nb": "a%0D%0Ab", "50%": "50%25", "nul\x00": "nul%00", "a b+c/d": "a b+c/d", "ü": "ü",
 	} {
 		must(t, n.Put(key, ""))
-		a, err := n.Do("GET", "/db", nil)
+		resp, err := n.Do("GET", "/db", nil)
 		must(t, err)
-		if a.Body != want+"\r\n" {
-			t.Errorf("listing of key %q: got %q, want %q", key, a.Body, want+"\r\n")
+		if resp.Body != want+"\r\n" {
+			t.Errorf("listing of key %q: got %q, want %q", key, resp.Body, want+"\r\n")
 		}
 		must(t, n.Delete(key))
 	}
 }
 
 func checkRing(t *testing.T, n *harness.Node) {
-	a, err := n.Do("GET", "/dht/ring", nil)
+	resp, err := n.Do("GET", "/dht/ring", nil)
 	must(t, err)
-	again, err := n.Do("GET", "/dht/ring", nil, "If-None-Match", a.Header.Get("ETag"))
+	again, err := n.Do("GET", "/dht/ring", nil, "If-None-Match", resp.Header.Get("ETag"))
 	if got := statusOf(t, again, err); got != 304 {
-		t.Errorf("GET /dht/ring with If-None-Match: %s: got %d, want 304", a.Header.Get("ETag"), got)
+		t.Errorf("GET /dht/ring with If-None-Match: %s: got %d, want 304", resp.Header.Get("ETag"), got)
 	}
 	key, err := n.Do("GET", harness.KeyPath("a/b"), nil)
 	must(t, err)
-	a, err = n.Do("GET", "/dht/ring?key=a%2Fb", nil)
+	resp, err = n.Do("GET", "/dht/ring?key=a%2Fb", nil)
 	must(t, err)
 	_, p, _, err := key.ServedBy()
 	must(t, err)
-	if want := fmt.Sprintf(`"partition":%d,`, p); !strings.Contains(strings.ReplaceAll(a.Body, " ", ""), want) {
-		t.Errorf("GET /dht/ring?key=a%%2Fb: got %s, want %s in it", a.Body, want)
+	if want := fmt.Sprintf(`"partition":%d,`, p); !strings.Contains(strings.ReplaceAll(resp.Body, " ", ""), want) {
+		t.Errorf("GET /dht/ring?key=a%%2Fb: got %s, want %s in it", resp.Body, want)
 	}
 	for path, fields := range map[string][]string{
 		"/dht/raft": {"state", "term", "leader"}, "/dht/ring": {"version", "peers", "table"}, "/dht/status": {"settled"},
 	} {
-		var answer map[string]any
-		must(t, n.JSON(path, &answer))
+		var body map[string]any
+		must(t, n.JSON(path, &body))
 		for _, field := range fields {
-			if _, ok := answer[field]; !ok {
+			if _, ok := body[field]; !ok {
 				t.Errorf("GET %s: no field %q", path, field)
 			}
 		}
 	}
 }
 
-func checkLonelyLeave(t *testing.T, n *harness.Node) {
+func checkStandaloneLeave(t *testing.T, n *harness.Node) {
 	pairs := harness.Numbered("key", 20)
 	harness.Load(t, pairs, n)
 	before, err := n.Ring()
@@ -223,9 +223,9 @@ func TestKeysAndValuesRoundTripThroughEveryNode(t *testing.T) {
 	harness.Load(t, pairs, nodes...)
 	harness.Verify(t, pairs, nodes...)
 	rng := harness.Rand(harness.Seed(t), 0)
-	sizes := []int{maxValue, 0, 65535, 1, 1 << 20, 2, maxValue - 1}
+	sizes := []int{maxValueSize, 0, 65535, 1, 1 << 20, 2, maxValueSize - 1}
 	for i, bytes := range sizes[:size(len(sizes), 4)] {
-		value := random(rng, bytes)
+		value := randomBytes(rng, bytes)
 		_, err := nodes[i%3].Do("PUT", harness.KeyPath("large"), value)
 		must(t, err)
 		got, err := nodes[(i+1)%3].Do("GET", harness.KeyPath("large"), nil)
@@ -264,7 +264,7 @@ func TestLargeValuesDoNotShareBuffers(t *testing.T) {
 	clients.Wait()
 }
 
-func random(rng *rand.Rand, size int) []byte {
+func randomBytes(rng *rand.Rand, size int) []byte {
 	value := make([]byte, size)
 	for i := range value {
 		value[i] = byte(rng.Uint32())
@@ -280,14 +280,14 @@ func TestMissingKeyStatusIsConfigurable(t *testing.T) {
 	must(t, second.Join(first.Contact()))
 	for handling, want := range map[string]int{"": 404, "handling=strict": 404, "handling=lenient": 200} {
 		for _, method := range []string{"GET", "DELETE"} {
-			a, err := second.Do(method, "/db/nothing", nil, "Prefer", handling)
-			if got := statusOf(t, a, err); got != want || a.Header.Get("DHT-Found") != "false" {
-				t.Errorf("%s with Prefer: %q: got %d, DHT-Found %q, want %d", method, handling, got, a.Header.Get("DHT-Found"), want)
+			resp, err := second.Do(method, "/db/nothing", nil, "Prefer", handling)
+			if got := statusOf(t, resp, err); got != want || resp.Header.Get("DHT-Found") != "false" {
+				t.Errorf("%s with Prefer: %q: got %d, DHT-Found %q, want %d", method, handling, got, resp.Header.Get("DHT-Found"), want)
 			}
 		}
 	}
-	command(t, second, missing, "get", "nothing")
-	command(t, second, done, "del", "nothing")
+	runCLI(t, second, exitNotFound, "get", "nothing")
+	runCLI(t, second, exitOK, "del", "nothing")
 	other := harness.Start(t, "peer3", "--missing", "200")
 	if err := other.Join(first.Contact()); err == nil || !strings.Contains(err.Error(), "--missing 404") {
 		t.Errorf("a node with --missing 200 joins: %v, want a word on the flag", err)

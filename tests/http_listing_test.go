@@ -20,10 +20,10 @@ import (
 func TestListingHasNoGapsOrDuplicatesDuringJoinAndFailover(t *testing.T) {
 	t.Parallel()
 	nodes := harness.DurableCluster(t, 3)
-	standing := harness.Numbered("key", size(6000, 2000))
-	harness.Load(t, standing, nodes...)
+	stable := harness.Numbered("key", size(6000, 2000))
+	harness.Load(t, stable, nodes...)
 	harness.AwaitSettled(t, nodes)
-	l := &listers{nodes: nodes, standing: standing.Keys()}
+	l := &listers{nodes: nodes, stableKeys: stable.Keys()}
 	l.start(t, l.stream, l.followPages)
 	l.await(t)
 
@@ -43,31 +43,31 @@ func TestListingHasNoGapsOrDuplicatesDuringJoinAndFailover(t *testing.T) {
 
 // listers are clients that list all keys again and again.
 type listers struct {
-	nodes    []*harness.Node
-	standing []string
-	stopped  atomic.Bool
-	running  sync.WaitGroup
+	nodes      []*harness.Node
+	stableKeys []string
+	stopped    atomic.Bool
+	running    sync.WaitGroup
 
-	mu     sync.Mutex
-	whole  map[string]int // complete listings
-	broken int
-	faults []string
+	mu        sync.Mutex
+	complete  map[string]int // complete listings
+	truncated int
+	failures  []string
 }
 
 func (l *listers) start(t *testing.T, kinds ...func(*harness.Node) ([]string, error)) {
-	l.whole = make(map[string]int)
+	l.complete = make(map[string]int)
 	for kind, list := range kinds {
 		l.running.Go(func() {
 			for i := 0; !l.stopped.Load(); i++ {
-				began := time.Now()
+				start := time.Now()
 				keys, err := list(l.nodes[i%len(l.nodes)])
-				l.judge(fmt.Sprint("kind ", kind), began, keys, err)
+				l.record(fmt.Sprint("kind ", kind), start, keys, err)
 			}
 		})
 	}
 	l.running.Go(func() { // other keys come and go
 		for i := 0; !l.stopped.Load(); i++ {
-			key := l.standing[i%len(l.standing)] + "-fleeting"
+			key := l.stableKeys[i%len(l.stableKeys)] + "-fleeting"
 			_ = l.nodes[0].Put(key, "v") // an error does not matter
 			_ = l.nodes[0].Delete(key)
 		}
@@ -77,21 +77,21 @@ func (l *listers) start(t *testing.T, kinds ...func(*harness.Node) ([]string, er
 
 // stream returns the whole listing in one answer.
 func (l *listers) stream(n *harness.Node) ([]string, error) {
-	a, err := n.Do("GET", "/db?prefix=key", nil)
-	return strings.Fields(a.Body), err
+	resp, err := n.Do("GET", "/db?prefix=key", nil)
+	return strings.Fields(resp.Body), err
 }
 
 // followPages reads the listing page by page, each from another node. It asks again for a page that fails.
 func (l *listers) followPages(n *harness.Node) (keys []string, err error) {
 	at := slices.Index(l.nodes, n)
 	for target := "/db?prefix=key&limit=300"; target != "" && !l.stopped.Load(); at++ {
-		a, err := l.nodes[at%len(l.nodes)].Do("GET", target, nil)
+		resp, err := l.nodes[at%len(l.nodes)].Do("GET", target, nil)
 		if err != nil {
 			time.Sleep(10 * time.Millisecond) // the node may be down
 			continue
 		}
-		keys = append(keys, strings.Fields(a.Body)...)
-		target = linked(a)
+		keys = append(keys, strings.Fields(resp.Body)...)
+		target = nextPage(resp)
 	}
 	if l.stopped.Load() {
 		return nil, fmt.Errorf("stopped")
@@ -99,26 +99,26 @@ func (l *listers) followPages(n *harness.Node) (keys []string, err error) {
 	return keys, nil
 }
 
-// linked returns the path of the next page, or "" after the last one.
-func linked(a harness.Response) string {
-	query, _, more := strings.Cut(strings.TrimPrefix(a.Header.Get("Link"), "<"), ">")
+// nextPage returns the path of the next page, or "" after the last one.
+func nextPage(resp harness.Response) string {
+	query, _, more := strings.Cut(strings.TrimPrefix(resp.Header.Get("Link"), "<"), ">")
 	if !more {
 		return ""
 	}
 	return "/db" + query
 }
 
-func (l *listers) judge(kind string, began time.Time, keys []string, err error) {
+func (l *listers) record(kind string, start time.Time, keys []string, err error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if err != nil {
-		l.broken++
+		l.truncated++
 		return
 	}
-	l.whole[kind]++
-	stood := slices.DeleteFunc(slices.Clone(keys), func(key string) bool { return strings.HasSuffix(key, "-fleeting") })
-	if !slices.Equal(stood, l.standing) || !slices.IsSorted(keys) || len(slices.Compact(slices.Clone(keys))) != len(keys) {
-		l.faults = append(l.faults, fmt.Sprintf("%s, begun %v ago: %d keys, of which %d of %d stood all the while", kind, time.Since(began), len(keys), len(stood), len(l.standing)))
+	l.complete[kind]++
+	stable := slices.DeleteFunc(slices.Clone(keys), func(key string) bool { return strings.HasSuffix(key, "-fleeting") })
+	if !slices.Equal(stable, l.stableKeys) || !slices.IsSorted(keys) || len(slices.Compact(slices.Clone(keys))) != len(keys) {
+		l.failures = append(l.failures, fmt.Sprintf("%s, begun %v ago: %d keys, of which %d of %d stood all the while", kind, time.Since(start), len(keys), len(stable), len(l.stableKeys)))
 	}
 }
 
@@ -128,7 +128,7 @@ func (l *listers) await(t *testing.T) {
 	count := func() map[string]int {
 		l.mu.Lock()
 		defer l.mu.Unlock()
-		return map[string]int{"kind 0": l.whole["kind 0"], "kind 1": l.whole["kind 1"]}
+		return map[string]int{"kind 0": l.complete["kind 0"], "kind 1": l.complete["kind 1"]}
 	}
 	before := count()
 	harness.Await(t, time.Minute, "all keys are listed", func() error {
@@ -145,9 +145,9 @@ func (l *listers) stop(t *testing.T) {
 	t.Helper()
 	l.stopped.Store(true)
 	l.running.Wait()
-	t.Logf("whole listings: %v; broken off: %d", l.whole, l.broken)
-	for _, fault := range l.faults[:min(len(l.faults), 5)] {
-		t.Error(fault)
+	t.Logf("whole listings: %v; broken off: %d", l.complete, l.truncated)
+	for _, failure := range l.failures[:min(len(l.failures), 5)] {
+		t.Error(failure)
 	}
 }
 
@@ -166,14 +166,14 @@ func TestListingIsTheSameThroughEveryNode(t *testing.T) {
 			"after=%FF%FF":                        "",
 			"prefix=" + strings.Repeat("k", 5000): "",
 		} {
-			if a, err := n.Do("GET", "/db?"+query, nil); err != nil || a.Body != want {
-				t.Errorf("GET /db?%.40s: got %q, %v, want %q", query, a.Body, err, want)
+			if resp, err := n.Do("GET", "/db?"+query, nil); err != nil || resp.Body != want {
+				t.Errorf("GET /db?%.40s: got %q, %v, want %q", query, resp.Body, err, want)
 			}
 		}
-		a, err := n.Do("GET", "/db?values", nil)
+		resp, err := n.Do("GET", "/db?values", nil)
 		must(t, err)
 		got := make(map[string]int)
-		for line := range strings.Lines(a.Body) {
+		for line := range strings.Lines(resp.Body) {
 			var r struct {
 				Key, Value, ETag string
 				Key64, Value64   []byte
@@ -192,11 +192,11 @@ func TestListingIsTheSameThroughEveryNode(t *testing.T) {
 		must(t, err)
 		_, p, _, err := one.ServedBy()
 		must(t, err)
-		a, err = n.Do("GET", fmt.Sprintf("/db?partition=%d", p), nil)
-		if must(t, err); a.Body != "b\r\n" {
-			t.Errorf("the keys of the partition of b: got %q", a.Body)
+		resp, err = n.Do("GET", fmt.Sprintf("/db?partition=%d", p), nil)
+		if must(t, err); resp.Body != "b\r\n" {
+			t.Errorf("the keys of the partition of b: got %q", resp.Body)
 		}
-		a, err = n.Do("GET", "/db?ttl=5", nil)
-		expectRefusal(t, "a parameter that there is not", a, err, 400)
+		resp, err = n.Do("GET", "/db?ttl=5", nil)
+		expectRejection(t, "a parameter that there is not", resp, err, 400)
 	}
 }

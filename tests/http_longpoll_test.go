@@ -18,11 +18,11 @@ func TestWaitByLongPollSurvivesFailoverJoinAndLeave(t *testing.T) {
 	harness.AwaitSettled(t, nodes)
 	const keys = 30 // some of them at each node
 	var waiting sync.WaitGroup
-	answers := make([]string, keys)
-	for i := range answers {
+	results := make([]string, keys)
+	for i := range results {
 		waiting.Go(func() {
-			a, err := nodes[i%2].Do("GET", fmt.Sprint("/db/", i), nil, "Prefer", "wait=30, handling=strict")
-			answers[i] = fmt.Sprint(a.Body, err)
+			resp, err := nodes[i%2].Do("GET", fmt.Sprint("/db/", i), nil, "Prefer", "wait=30, handling=strict")
+			results[i] = fmt.Sprint(resp.Body, err)
 		})
 	}
 	harness.Await(t, time.Minute, "all clients wait", func() error {
@@ -48,7 +48,7 @@ func TestWaitByLongPollSurvivesFailoverJoinAndLeave(t *testing.T) {
 	err := harness.EachKey(make([]string, keys), keys, func(i int, _ string) error { return nodes[i%2].Put(fmt.Sprint(i), fmt.Sprint("value ", i)) })
 	must(t, err)
 	waiting.Wait()
-	for i, got := range answers {
+	for i, got := range results {
 		if want := fmt.Sprintf("value %d<nil>", i); got != want {
 			t.Errorf("key %d: got %q, want %q", i, got, want)
 		}

@@ -15,19 +15,19 @@ func TestSessionTTLIsRenewedOrRemoved(t *testing.T) {
 		_, err := nodes[0].Do("PUT", "/db/"+key, []byte("anna"), "DHT-TTL", "2s")
 		must(t, err)
 	}
-	a, err := nodes[1].Do("PATCH", "/db/stays", nil, "DHT-TTL", "none", "Prefer", representation)
+	resp, err := nodes[1].Do("PATCH", "/db/stays", nil, "DHT-TTL", "none", "Prefer", representation)
 	must(t, err)
-	if ttl := a.Header.Get("DHT-TTL"); a.Body != "anna" || ttl != "" {
-		t.Errorf("without a TTL: got %q with DHT-TTL %q, want anna without", a.Body, ttl)
+	if ttl := resp.Header.Get("DHT-TTL"); resp.Body != "anna" || ttl != "" {
+		t.Errorf("without a TTL: got %q with DHT-TTL %q, want anna without", resp.Body, ttl)
 	}
-	a, err = nodes[2].Do("GET", "/db/ends", nil, "If-None-Match", "*", "Prefer", "wait=30") // until it has no value
+	resp, err = nodes[2].Do("GET", "/db/ends", nil, "If-None-Match", "*", "Prefer", "wait=30") // until it has no value
 	must(t, err)
-	if a.Header.Get("DHT-Found") != "false" {
-		t.Errorf("a value with a TTL of 2 s is there after 30 s: %q", a.Body)
+	if resp.Header.Get("DHT-Found") != "false" {
+		t.Errorf("a value with a TTL of 2 s is there after 30 s: %q", resp.Body)
 	}
-	a, err = nodes[2].Do("PATCH", "/db/stays", nil, "DHT-TTL", "1h", "Prefer", representation)
+	resp, err = nodes[2].Do("PATCH", "/db/stays", nil, "DHT-TTL", "1h", "Prefer", representation)
 	must(t, err)
-	if ttl := a.Header.Get("DHT-TTL"); a.Body != "anna" || ttl != "3600" {
-		t.Errorf("renewed: got %q with DHT-TTL %q, want anna with 3600", a.Body, ttl)
+	if ttl := resp.Header.Get("DHT-TTL"); resp.Body != "anna" || ttl != "3600" {
+		t.Errorf("renewed: got %q with DHT-TTL %q, want anna with 3600", resp.Body, ttl)
 	}
 }

@@ -99,11 +99,11 @@ func TestBackupThroughHTTP10ProxyIsNotTruncated(t *testing.T) {
 func TestClientTLSWorksWithCurlOverHTTP10(t *testing.T) {
 	t.Parallel()
 	harness.Need(t, "curl")
-	a := harness.NewCA(t)
-	a.Issue("node", time.Hour)
-	n := harness.Start(t, "peer1", "--tls-cert", a.File("node.crt"), "--tls-key", a.File("node.key"))
+	ca := harness.NewCA(t)
+	ca.Issue("node", time.Hour)
+	n := harness.Start(t, "peer1", "--tls-cert", ca.File("node.crt"), "--tls-key", ca.File("node.key"))
 	must(t, n.Put("k", "v"))
-	r := harness.Shell(t, `curl -sS --http1.0 --cacert "$1" "https://$2/db/k"`, a.File("ca.crt"), n.Address())
+	r := harness.Shell(t, `curl -sS --http1.0 --cacert "$1" "https://$2/db/k"`, ca.File("ca.crt"), n.Address())
 	if r.Exit != 0 || r.Stdout != "v" {
 		t.Errorf("got %+v, want v", r)
 	}

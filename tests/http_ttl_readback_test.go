@@ -16,9 +16,9 @@ func TestTTLNeverReadsBackLongerThanSet(t *testing.T) {
 	first, second := harness.Start(t, "first", "--partitions", "4"), harness.Start(t, "second", "--partitions", "4")
 	do := func(n *harness.Node, method, path, body string, headers ...string) harness.Response {
 		t.Helper()
-		a, err := n.Do(method, path, []byte(body), headers...)
+		resp, err := n.Do(method, path, []byte(body), headers...)
 		must(t, err)
-		return a
+		return resp
 	}
 	run := func(n *harness.Node, stdin string, args ...string) string {
 		t.Helper()
@@ -31,7 +31,7 @@ func TestTTLNeverReadsBackLongerThanSet(t *testing.T) {
 	ttlMember := regexp.MustCompile(`"ttl":(\d+)`)
 	check := func(n *harness.Node, after string) {
 		t.Helper()
-		for where, text := range map[string]string{
+		for dst, text := range map[string]string{
 			"header":  `"ttl":` + do(n, "GET", key, "").Header.Get("DHT-TTL"),
 			"listing": do(n, "GET", "/db?prefix=k&values", "").Body,
 			"batch":   do(n, "POST", "/db?op=get", `{"key":"k"}`, "Content-Type", "application/x-ndjson").Body,
@@ -41,7 +41,7 @@ func TestTTLNeverReadsBackLongerThanSet(t *testing.T) {
 				ttl, _ = strconv.Atoi(match[1])
 			}
 			if ttl > days30 || ttl < days30-600 { // the test may take its time
-				t.Errorf("%s after %s: got the TTL %d, want at most %d, and about as much", where, after, ttl, days30)
+				t.Errorf("%s after %s: got the TTL %d, want at most %d, and about as much", dst, after, ttl, days30)
 			}
 		}
 	}

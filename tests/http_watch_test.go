@@ -21,7 +21,7 @@ func TestWatchResumesOnAnotherNode(t *testing.T) {
 	nodes := harness.DurableCluster(t, 3)
 	harness.Load(t, harness.Numbered("key", 500), nodes...)
 	f := harness.NewMirror("key")
-	follow(t, f, nodes[2], nodes[0], nodes[1])
+	startWatch(t, f, nodes[2], nodes[0], nodes[1])
 	harness.Await(t, time.Minute, "the copy has all keys", func() error { return f.Compare(nodes[0].Client) })
 	awaitEvents := func(what string, more int) {
 		t.Helper()
@@ -76,9 +76,9 @@ func TestWatchResumesOnAnotherNode(t *testing.T) {
 	}
 }
 
-// follow keeps a copy up to date in the background until the test ends. When a feed breaks, it goes on at the
+// startWatch keeps a copy up to date in the background until the test ends. When a feed breaks, it goes on at the
 // next node.
-func follow(t *testing.T, f *harness.Mirror, nodes ...*harness.Node) {
+func startWatch(t *testing.T, f *harness.Mirror, nodes ...*harness.Node) {
 	ctx, cancel := context.WithCancel(context.Background())
 	done := make(chan struct{})
 	t.Cleanup(func() { cancel(); <-done })

@@ -114,7 +114,7 @@ func TestLongDiskBelowReserveMakesNodeReadOnly(t *testing.T) {
 	w.awaitAcknowledged(t, 200)
 	w.stop()
 	harness.AwaitSettled(t, nodes)
-	checkMembers(t, pairs.Union(w.verify(t, nodes)), nodes...)
+	checkCluster(t, pairs.Union(w.verify(t, nodes)), nodes...)
 }
 
 // TestLongDiskFullStopsNodeWithoutDataLoss fills a disk completely. The node ends and says why, the
@@ -154,11 +154,11 @@ func TestLongDiskFullStopsNodeWithoutDataLoss(t *testing.T) {
 	must(t, os.Remove(d.filler()))
 	full.Restart()
 	harness.AwaitSettled(t, nodes)
-	checkMembers(t, pairs.Union(w.verify(t, nodes)), nodes...)
+	checkCluster(t, pairs.Union(w.verify(t, nodes)), nodes...)
 }
 
-// sizeOf returns the bytes of all files in a directory.
-func sizeOf(dir string) (bytes int64, err error) {
+// dirSize returns the bytes of all files in a directory.
+func dirSize(dir string) (bytes int64, err error) {
 	err = filepath.WalkDir(dir, func(_ string, e fs.DirEntry, err error) error {
 		if err == nil && !e.IsDir() {
 			var info fs.FileInfo
@@ -231,7 +231,7 @@ func TestLongDeletesReclaimDiskSpace(t *testing.T) {
 	// After each search for garbage the store pauses 50 times as long as the search took. On a busy machine
 	// one search takes seconds, so this can take minutes, as docs/operations/troubleshooting.md says.
 	harness.Await(t, 5*time.Minute, "the files are small", func() error {
-		bytes, err := sizeOf(n.DataDir)
+		bytes, err := dirSize(n.DataDir)
 		if err == nil && bytes > 200*mib { // 50 MiB of values, and logs that are used again
 			err = fmt.Errorf("%d MiB for %d MiB of values", bytes/mib, len(left))
 		}
@@ -272,8 +272,8 @@ func TestDeletesReclaimMemory(t *testing.T) {
 			return err
 		}
 		process := (resident - shared) * int64(os.Getpagesize())
-		if said := status.Nodes[0].Stored; said > all/2 || process > all*3/4 {
-			return fmt.Errorf("%d MiB, and %d by the status; %d MiB of values were deleted", process/mib, said/mib, all/mib)
+		if reported := status.Nodes[0].Stored; reported > all/2 || process > all*3/4 {
+			return fmt.Errorf("%d MiB, and %d by the status; %d MiB of values were deleted", process/mib, reported/mib, all/mib)
 		}
 		return nil
 	})

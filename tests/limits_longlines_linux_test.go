@@ -53,8 +53,8 @@ func serveLongLines(t *testing.T) string {
 	return server.Listener.Addr().String()
 }
 
-// refusesLongLine runs a command line whose standard input is what write writes.
-func refusesLongLine(t *testing.T, want string, write func(io.Writer), line ...string) {
+// expectLongLineRejected runs a command line whose standard input is what write writes.
+func expectLongLineRejected(t *testing.T, want string, write func(io.Writer), line ...string) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
@@ -106,18 +106,18 @@ func TestImportAndRestoreRejectUnboundedLine(t *testing.T) {
 	t.Parallel()
 	n := harness.Start(t, "peer1", "--partitions", "4")
 	records := func(w io.Writer) { writeLongLine(w, `{"key":"first","value":"v"}`+"\n"+`{"key":"k","value":"`) }
-	refusesLongLine(t, "line 2: the line is "+overTheLimit, records, harness.Program(), "import", "-", "--addr", n.Address())
-	prints(t, n, "v", "get", "first")
+	expectLongLineRejected(t, "line 2: the line is "+overTheLimit, records, harness.Program(), "import", "-", "--addr", n.Address())
+	expectOutput(t, n, "v", "get", "first")
 	longKey := func(w io.Writer) { _, _ = io.WriteString(w, `{"key64":"`+strings.Repeat("A", 35<<20)+`","value":"v"}`) }
-	refusesLongLine(t, "line 1: key of 27525120 bytes", longKey, harness.Program(), "import", "-", "--addr", n.Address())
+	expectLongLineRejected(t, "line 1: key of 27525120 bytes", longKey, harness.Program(), "import", "-", "--addr", n.Address())
 	backup := func(w io.Writer) {
 		z, _ := zstd.NewWriter(w, zstd.WithEncoderLevel(zstd.SpeedFastest)) // fails only for wrong options
 		writeLongLine(z, `{"event":"backup","format":1,"partitions":1,"time":"2026-12-23T16:40:00Z"}`+"\n")
 		z.Close()
 	}
-	refusesLongLine(t, overTheLimit, backup, harness.Program(), "restore", "--check", "-")
+	expectLongLineRejected(t, overTheLimit, backup, harness.Program(), "restore", "--check", "-")
 	// A pipe is copied to a file, which may have a megabyte here.
-	refusesLongLine(t, "not a complete backup", records, "sh", "-c", `ulimit -f 2048; exec "$0" restore -`, harness.Program())
+	expectLongLineRejected(t, "not a complete backup", records, "sh", "-c", `ulimit -f 2048; exec "$0" restore -`, harness.Program())
 }
 
 func TestLongClientsRejectUnboundedResponse(t *testing.T) {
@@ -125,13 +125,13 @@ func TestLongClientsRejectUnboundedResponse(t *testing.T) {
 	address := serveLongLines(t)
 	oneRecord := func(w io.Writer) { _, _ = io.WriteString(w, `{"key":"k","value":"v"}`) }
 	for _, line := range []string{"get k", "add k", "del k", "keys", "keys --local", "watch", "status", "backup -", "import -"} {
-		refusesLongLine(t, overTheLimit, oneRecord, append([]string{harness.Program(), "--addr", address}, strings.Fields(line)...)...)
+		expectLongLineRejected(t, overTheLimit, oneRecord, append([]string{harness.Program(), "--addr", address}, strings.Fields(line)...)...)
 	}
-	inEachLanguage(t, scriptLanguages, nil, func(t *testing.T, s *speaker) {
-		where := at{Nodes: []string{address}, Timeout: 5}
-		s.expect(t, where, "get", args{"key": "k"}, "TableError")
-		s.expect(t, where, "follow", args{"prefix": ""}, "TableError")
-		s.expect(t, where, "delete", args{"key": "k"}, "Unknown")
+	inEachLanguage(t, scriptLanguages, nil, func(t *testing.T, d *driver) {
+		dst := target{Nodes: []string{address}, Timeout: 5}
+		d.expect(t, dst, "get", args{"key": "k"}, "TableError")
+		d.expect(t, dst, "follow", args{"prefix": ""}, "TableError")
+		d.expect(t, dst, "delete", args{"key": "k"}, "Unknown")
 	})
 }
 
@@ -146,9 +146,9 @@ func TestBatchRejectsUnboundedLine(t *testing.T) {
 	go writeLongLine(httputil.NewChunkedWriter(c), `{"key":"k","value":"`)
 	resp, err := http.ReadResponse(bufio.NewReader(c), nil)
 	must(t, err)
-	answers := bufio.NewReader(resp.Body)
+	results := bufio.NewReader(resp.Body)
 	for _, want := range []string{`^\{"status":413,"line":1,`, `^\{"status":413,"ended":true,.*line 1 is ` + overTheLimit} {
-		if got, err := answers.ReadString('\n'); !regexp.MustCompile(want).MatchString(got) {
+		if got, err := results.ReadString('\n'); !regexp.MustCompile(want).MatchString(got) {
 			t.Fatalf("got %q, %v, want %s", got, err, want)
 		}
 	}
@@ -161,10 +161,10 @@ func TestLongLineLimitAdmitsLargestRecord(t *testing.T) {
 	n := harness.Start(t, "peer1", "--max-value", "32MiB", "--partitions", "1")
 	key := strings.Repeat(`\u0001`, 4096)
 	line := `{"key":"` + key + `","value":"` + strings.Repeat(`\u0001`, 32<<20) + `"}`
-	if r := harness.Exec(t, line, "import", "-", "--addr", n.Address()); r.Exit != done {
+	if r := harness.Exec(t, line, "import", "-", "--addr", n.Address()); r.Exit != exitOK {
 		t.Fatalf("import: %+v", r)
 	}
-	if r := harness.Shell(t, `"$0" backup - --addr "$1" | "$0" restore - --overwrite --addr "$1"`, n.Address()); r.Exit != done {
+	if r := harness.Shell(t, `"$0" backup - --addr "$1" | "$0" restore - --overwrite --addr "$1"`, n.Address()); r.Exit != exitOK {
 		t.Errorf("backup and restore: %+v", r)
 	}
 	value, _, err := n.Get(strings.Repeat("\x01", 4096))

@@ -43,8 +43,8 @@ func TestFileDescriptorExhaustionIsSurvived(t *testing.T) {
 	harness.Await(t, 30*time.Second, "others are served again", func() error { return other.Put("k", "w") })
 }
 
-// mostMemory returns how many MiB a node's process had at most.
-func mostMemory(t *testing.T, n *harness.Node) (mib int) {
+// peakMemoryMiB returns how many MiB a node's process had at most.
+func peakMemoryMiB(t *testing.T, n *harness.Node) (mib int) {
 	t.Helper()
 	status, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", n.PID()))
 	must(t, err)
@@ -75,17 +75,17 @@ func (c slowReaders) run(t *testing.T) {
 			must(t, nodes[i].Join(nodes[0].Contact()))
 		}
 	}
-	asked := nodes[len(nodes)-1]
+	gateway := nodes[len(nodes)-1]
 	values := make([]string, c.values)
 	for i := range values {
 		value := make([]byte, 16<<20)
 		rand.NewChaCha8([32]byte{byte(i)}).Read(value)
 		values[i] = string(value)
-		untilServed(t, func() error { return asked.Put(fmt.Sprint("large", i), values[i]) })
+		retryWhileBusy(t, func() error { return gateway.Put(fmt.Sprint("large", i), values[i]) })
 	}
 	readers := make([]net.Conn, c.readers)
 	for i := range readers {
-		readers[i] = slowClient(t, asked, fmt.Sprintf("GET /db/large%d HTTP/1.1\r\nHost: x\r\n\r\n", i%c.values))
+		readers[i] = slowClient(t, gateway, fmt.Sprintf("GET /db/large%d HTTP/1.1\r\nHost: x\r\n\r\n", i%c.values))
 		must(t, readers[i].(*net.TCPConn).SetReadBuffer(64<<10))
 	}
 	served := 0
@@ -114,8 +114,8 @@ func (c slowReaders) run(t *testing.T) {
 		must(t, reader.Close())
 	}
 	for i, value := range values {
-		untilServed(t, func() error {
-			got, _, err := asked.Get(fmt.Sprint("large", i))
+		retryWhileBusy(t, func() error {
+			got, _, err := gateway.Get(fmt.Sprint("large", i))
 			if err == nil && got != value {
 				err = harness.Stop(fmt.Errorf("value %d: got %d bytes, which are others", i, len(got)))
 			}
@@ -123,19 +123,19 @@ func (c slowReaders) run(t *testing.T) {
 		})
 	}
 	for _, n := range nodes {
-		if most := mostMemory(t, n); most > c.limit*6/5 {
-			t.Errorf("%s took %d MiB, its limit is %d", n.Name, most, c.limit)
+		if peak := peakMemoryMiB(t, n); peak > c.limit*6/5 {
+			t.Errorf("%s took %d MiB, its limit is %d", n.Name, peak, c.limit)
 		}
 	}
 }
 
-// untilServed repeats a request until the answer is not 503 with a Retry-After.
-func untilServed(t *testing.T, request func() error) {
+// retryWhileBusy repeats a request until the answer is not 503 with a Retry-After.
+func retryWhileBusy(t *testing.T, request func() error) {
 	t.Helper()
 	must(t, harness.Poll(time.Minute, func() error {
 		err := request()
-		var refused *harness.StatusError
-		if err == nil || errors.As(err, &refused) && refused.Status == 503 && refused.Header.Get("Retry-After") != "" {
+		var statusErr *harness.StatusError
+		if err == nil || errors.As(err, &statusErr) && statusErr.Status == 503 && statusErr.Header.Get("Retry-After") != "" {
 			return err
 		}
 		return harness.Stop(err)
@@ -166,8 +166,8 @@ func TestMemoryLimitRejectsWritesBeforeOOM(t *testing.T) {
 	value := strings.Repeat("v", 1<<20)
 	stored := 0
 	for ; stored < limit; stored++ {
-		if a, err := n.Do("PUT", fmt.Sprint("/db/", stored), []byte(value)); err != nil {
-			expectRefusal(t, "a value for which there is no memory", a, err, 503)
+		if resp, err := n.Do("PUT", fmt.Sprint("/db/", stored), []byte(value)); err != nil {
+			expectRejection(t, "a value for which there is no memory", resp, err, 503)
 			break
 		}
 	}
@@ -180,8 +180,8 @@ func TestMemoryLimitRejectsWritesBeforeOOM(t *testing.T) {
 	if got, _, err := n.Get("0"); err != nil || got != value {
 		t.Errorf("a value that is there: %d bytes, %v", len(got), err)
 	}
-	if most := mostMemory(t, n); most > limit*6/5 {
-		t.Errorf("the node took %d MiB, its limit is %d", most, limit)
+	if peak := peakMemoryMiB(t, n); peak > limit*6/5 {
+		t.Errorf("the node took %d MiB, its limit is %d", peak, limit)
 	}
 	clearKeys(t, n)
 	must(t, harness.Poll(time.Minute, func() error { return n.Put("again", value) }))
@@ -219,8 +219,8 @@ func TestLongMemoryLimitHoldsWithStalledClients(t *testing.T) {
 				nc.Close()
 			}
 			harness.Await(t, 30*time.Second, "others are served", func() error { return n.Put("k", value) })
-			if most := mostMemory(t, n); most > limit*6/5 {
-				t.Errorf("the node took %d MiB, its limit is %d", most, limit)
+			if peak := peakMemoryMiB(t, n); peak > limit*6/5 {
+				t.Errorf("the node took %d MiB, its limit is %d", peak, limit)
 			}
 		})
 	}

@@ -46,8 +46,8 @@ func TestMemoryLimitBoundsConcurrentLargeValues(t *testing.T) {
 	slow := slowClient(t, n, "GET /db/k HTTP/1.1\r\nHost: x\r\n\r\n")
 	_, err := io.ReadFull(slow, make([]byte, 1))
 	must(t, err)
-	a, err := n.Do("GET", "/db/k", nil)
-	expectRefusal(t, "a second large value", a, err, 503)
+	resp, err := n.Do("GET", "/db/k", nil)
+	expectRejection(t, "a second large value", resp, err, 503)
 	known, err := n.Do("GET", "/db/k", nil, "If-None-Match", "*")
 	if err != nil || known.Status != 304 {
 		t.Errorf("a client that has the value already got %v, %v; want 304", known.Status, err)

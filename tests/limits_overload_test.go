@@ -22,10 +22,10 @@ import (
 // the map does not change.
 func TestOverloadCausesNoFailover(t *testing.T) {
 	t.Parallel()
-	untilJudged(t, crowd)
+	retryIfInconclusive(t, runOverload)
 }
 
-func crowd(t *testing.T) {
+func runOverload(t *testing.T) {
 	seed := harness.Seed(t)
 	nodes := harness.DurableCluster(t, 3)
 	before := harness.AwaitSettled(t, nodes)
@@ -41,13 +41,13 @@ func crowd(t *testing.T) {
 			rng, client := harness.Rand(seed, uint64(i)), harness.NewClient(nodes[i%3].Address())
 			defer client.Close()
 			for n := 0; time.Now().Before(end); n++ {
-				key, begins := fmt.Sprintf("client-%d-%d", i, n), fmt.Sprintf("%d.%d.", i, n)
+				key, prefix := fmt.Sprintf("client-%d-%d", i, n), fmt.Sprintf("%d.%d.", i, n)
 				length := []int{100, 100, 1000, 10_000, 100_000, len(padding)}[rng.IntN(6)]
-				_, verdict, err := client.Send(lincheck.Input{Kind: lincheck.Write, Key: key, Value: begins + padding[:length]})
-				switch verdict {
+				_, outcome, err := client.Send(lincheck.Input{Kind: lincheck.Write, Key: key, Value: prefix + padding[:length]})
+				switch outcome {
 				case harness.Done:
 					done[i%3].Add(1)
-					acked.Store(key, begins)
+					acked.Store(key, prefix)
 				case harness.Failed:
 					refused.Add(1)
 				case harness.Unknown:
@@ -97,12 +97,12 @@ func crowd(t *testing.T) {
 // TestLongConnectionLimitEvictsIdleConnections opens more connections than a node keeps. Those that have been silent for
 // longest are closed, and each request is served.
 func TestLongConnectionLimitEvictsIdleConnections(t *testing.T) {
-	const most = 4096 // that a node keeps
+	const maxConnections = 4096 // that a node keeps
 	n := harness.Start(t, "peer1")
-	for i := range 2 * most {
+	for i := range 2 * maxConnections {
 		c, err := net.Dial("tcp", n.Address())
 		if errors.Is(err, syscall.EMFILE) {
-			t.Skipf("the test may have only %d connections open, and needs %d", i, 2*most)
+			t.Skipf("the test may have only %d connections open, and needs %d", i, 2*maxConnections)
 		}
 		must(t, err)
 		defer c.Close()
@@ -112,7 +112,7 @@ func TestLongConnectionLimitEvictsIdleConnections(t *testing.T) {
 	harness.Verify(t, pairs, n)
 	harness.Await(t, 30*time.Second, "the oldest connections are closed", func() error {
 		open, err := n.Metric("dht_http_connections")
-		if err == nil && open > most {
+		if err == nil && open > maxConnections {
 			err = errors.New("too many are open")
 		}
 		return err

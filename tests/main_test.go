@@ -77,9 +77,9 @@ func size(long, short int) int {
 	return long
 }
 
-// untilJudged is for a test whose premise a busy machine can spoil. An attempt that finds it spoiled skips
+// retryIfInconclusive is for a test whose premise a busy machine can spoil. An attempt that finds it spoiled skips
 // itself, after it has checked all that holds regardless. If all attempts do, the test is skipped.
-func untilJudged(t *testing.T, attempt func(t *testing.T)) {
+func retryIfInconclusive(t *testing.T, attempt func(t *testing.T)) {
 	t.Helper()
 	attempts := size(3, 2)
 	for i := range attempts {
@@ -96,28 +96,28 @@ func untilJudged(t *testing.T, attempt func(t *testing.T)) {
 }
 
 // statusOf returns the status of an answer. An error of the contract is an answer, too.
-func statusOf(t *testing.T, a harness.Response, err error) int {
+func statusOf(t *testing.T, resp harness.Response, err error) int {
 	t.Helper()
-	var refused *harness.StatusError
-	if err != nil && !errors.As(err, &refused) {
+	var statusErr *harness.StatusError
+	if err != nil && !errors.As(err, &statusErr) {
 		t.Fatalf("no answer: %v", err)
 	}
-	return a.Status
+	return resp.Status
 }
 
-// expectRefusal fails the test unless the answer has one of these statuses, and one plain line that says what
+// expectRejection fails the test unless the answer has one of these statuses, and one plain line that says what
 // is wrong.
-func expectRefusal(t *testing.T, what string, a harness.Response, err error, status ...int) {
+func expectRejection(t *testing.T, what string, resp harness.Response, err error, status ...int) {
 	t.Helper()
-	if got := statusOf(t, a, err); !slices.Contains(status, got) {
-		t.Errorf("%s: got %d %q, want status %v", what, got, a.Body, status)
+	if got := statusOf(t, resp, err); !slices.Contains(status, got) {
+		t.Errorf("%s: got %d %q, want status %v", what, got, resp.Body, status)
 		return
 	}
-	line, ended := strings.CutSuffix(a.Body, "\n")
+	line, ended := strings.CutSuffix(resp.Body, "\n")
 	if line = strings.TrimSuffix(line, "\r"); !ended || len(line) < 10 || strings.ContainsAny(line, "\r\n") {
-		t.Errorf("%s: got %q, want one plain line that says what is wrong and what to do", what, a.Body)
+		t.Errorf("%s: got %q, want one plain line that says what is wrong and what to do", what, resp.Body)
 	}
-	if kind := a.Header.Get("Content-Type"); !strings.HasPrefix(kind, "text/plain") {
+	if kind := resp.Header.Get("Content-Type"); !strings.HasPrefix(kind, "text/plain") {
 		t.Errorf("%s: Content-Type: got %q, want text/plain", what, kind)
 	}
 }

@@ -7,9 +7,9 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// withoutNames starts a node where no name can be looked up, not even localhost. The network is its own, so
+// noDNSScript starts a node where no name can be looked up, not even localhost. The network is its own, so
 // nothing is asked outside of it.
-const withoutNames = `
+const noDNSScript = `
 set -e
 ip link set lo up
 mount --bind /dev/null /etc/hosts
@@ -24,7 +24,7 @@ func TestNodeStartsWithoutDNS(t *testing.T) {
 	t.Parallel()
 	harness.Need(t, "ip", "mount")
 	harness.NeedPermission(t, "make a network and mounts of its own", "unshare", "--net", "--mount", "ip", "link")
-	out, err := exec.Command("timeout", "60", "unshare", "--net", "--mount", "sh", "-c", withoutNames, harness.Program()).CombinedOutput()
+	out, err := exec.Command("timeout", "60", "unshare", "--net", "--mount", "sh", "-c", noDNSScript, harness.Program()).CombinedOutput()
 	if err != nil {
 		t.Errorf("%v:\n%s", err, out)
 	}

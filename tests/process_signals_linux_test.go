@@ -88,8 +88,8 @@ func TestGracefulShutdownSurvivesSecondSignal(t *testing.T) {
 	}
 }
 
-// terminal returns a new terminal, and the path of its other side, which a program runs on.
-func terminal(t *testing.T) (screen *os.File, path string) {
+// openTerminal returns a new terminal, and the path of its other side, which a program runs on.
+func openTerminal(t *testing.T) (screen *os.File, path string) {
 	t.Helper()
 	screen, err := os.OpenFile("/dev/ptmx", os.O_RDWR|unix.O_NOCTTY, 0)
 	must(t, err)
@@ -102,7 +102,7 @@ func terminal(t *testing.T) (screen *os.File, path string) {
 
 func TestGracefulShutdownOnTerminalHangup(t *testing.T) {
 	t.Parallel()
-	screen, path := terminal(t)
+	screen, path := openTerminal(t)
 	onTerminal := func(ignoring string) []string {
 		// The tests themselves may run under nohup, and all that they start would ignore the signal.
 		return []string{"env", "--default-signal=HUP", "sh", "-c", ignoring + `exec setsid --ctty "$@" <` + path + ` >` + path + ` 2>&1`, "sh"}
@@ -112,7 +112,7 @@ func TestGracefulShutdownOnTerminalHangup(t *testing.T) {
 	must(t, screen.Close())
 	must(t, n.WaitStopped())
 
-	screen, path = terminal(t)
+	screen, path = openTerminal(t)
 	n = harness.StartSpec(t, harness.Spec{Name: "peer1", Prefix: onTerminal("trap '' HUP; ")}) // as nohup does
 	must(t, screen.Close())
 	serveAndStop(t, n)

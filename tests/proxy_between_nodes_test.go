@@ -9,12 +9,12 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// awaitReason waits until a node is not ready and says so with these words.
-func awaitReason(t *testing.T, n *harness.Node, words string) {
+// awaitUnreadyReason waits until a node is not ready and says so with these words.
+func awaitUnreadyReason(t *testing.T, n *harness.Node, words string) {
 	t.Helper()
 	harness.Await(t, 30*time.Second, n.Name+" says why it is not ready", func() error {
-		if a, _ := n.Do("GET", "/readyz", nil); !strings.Contains(a.Body, words) {
-			return fmt.Errorf("it says %q, want %q", a.Body, words)
+		if resp, _ := n.Do("GET", "/readyz", nil); !strings.Contains(resp.Body, words) {
+			return fmt.Errorf("it says %q, want %q", resp.Body, words)
 		}
 		return nil
 	})
@@ -28,7 +28,7 @@ func TestLongProxyBetweenNodesIsReported(t *testing.T) {
 	address := proxies[0].start(t, `server { listen 80; location / { proxy_pass http://10.0.0.1:9876; } }`, member.Address())
 	n := harness.NewNode(t, harness.Spec{Name: "peer2"})
 	n.Launch(harness.FreePort(t), "--join", address)
-	awaitReason(t, n, "an HTTP proxy stands in between")
+	awaitUnreadyReason(t, n, "an HTTP proxy stands in between")
 }
 
 // TestLongJoinReportsDuplicateNodeName restarts one of two machines with the same host name, as machines of
@@ -39,9 +39,9 @@ func TestLongJoinReportsDuplicateNodeName(t *testing.T) {
 	harness.AwaitSettled(t, nodes)
 	same := harness.NewNode(t, harness.Spec{Name: nodes[2].Name})
 	same.Launch(harness.FreePort(t), "--join", nodes[0].Address())
-	awaitReason(t, same, "start this node under another --name")
+	awaitUnreadyReason(t, same, "start this node under another --name")
 	nodes[2].Kill()
 	same.AwaitReady()
 	nodes[2].Launch(nodes[2].Port)
-	awaitReason(t, nodes[2], "by another node with its name")
+	awaitUnreadyReason(t, nodes[2], "by another node with its name")
 }

@@ -13,9 +13,9 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// lossyProxy starts nginx with its defaults and two upstreams. Both lead to the node, and break the connection
+// startLossyProxy starts nginx with its defaults and two upstreams. Both lead to the node, and break the connection
 // after the node has executed a write. It returns the address of nginx, and the count of those writes.
-func lossyProxy(t *testing.T, n *harness.Node) (address string, writes *atomic.Int32) {
+func startLossyProxy(t *testing.T, n *harness.Node) (address string, writes *atomic.Int32) {
 	t.Helper()
 	harness.Need(t, "nginx")
 	writes = new(atomic.Int32)
@@ -45,7 +45,7 @@ func lossyProxy(t *testing.T, n *harness.Node) (address string, writes *atomic.I
 
 func TestNginxRetriesNoCLIWrite(t *testing.T) {
 	t.Parallel()
-	address, writes := lossyProxy(t, harness.Start(t, "peer1", "--partitions", "4"))
+	address, writes := startLossyProxy(t, harness.Start(t, "peer1", "--partitions", "4"))
 	for _, line := range []string{"put k v", "put new v --if-absent", "add n", "expire k 1h", "del k", "del new --if-present", "import -"} {
 		r := harness.Exec(t, `{"key":"i","value":"v"}`, append(strings.Fields(line), "--addr", address)...)
 		if got := writes.Swap(0); got != 1 || r.Exit != 5 {
@@ -56,8 +56,8 @@ func TestNginxRetriesNoCLIWrite(t *testing.T) {
 
 func TestNginxRetriesNoSDKWrite(t *testing.T) {
 	t.Parallel()
-	inEachLanguage(t, allLanguages, nil, func(t *testing.T, s *speaker) {
-		address, writes := lossyProxy(t, harness.Start(t, "peer1", "--partitions", "4"))
+	inEachLanguage(t, allLanguages, nil, func(t *testing.T, d *driver) {
+		address, writes := startLossyProxy(t, harness.Start(t, "peer1", "--partitions", "4"))
 		for _, c := range []struct {
 			call string
 			args args
@@ -65,7 +65,7 @@ func TestNginxRetriesNoSDKWrite(t *testing.T) {
 			{"put", args{"key": "k", "value": "v", "absent": true}}, {"add", args{"key": "n", "by": 1}}, {"renew", args{"key": "k", "ttl": 60}},
 			{"delete", args{"key": "k", "version": 7}}, {"delete", args{"key": "k"}},
 		} {
-			s.expect(t, at{Nodes: []string{address}}, c.call, c.args, "Unknown")
+			d.expect(t, target{Nodes: []string{address}}, c.call, c.args, "Unknown")
 			if got := writes.Swap(0); got != 1 {
 				t.Errorf("%v: %d writes, want one", c, got)
 			}

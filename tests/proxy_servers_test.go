@@ -20,21 +20,21 @@ import (
 
 // proxy is a program that passes requests on to nodes.
 type proxy struct {
-	name    string // in docs/operations/proxies.md
-	command string // DIR, FILE and PORT stand for its directory, its configuration, and the port where it listens
-	frame   string // the configuration around SETTINGS
-	plain   string // settings as on the first pages of its manual
-	path    string // where the plain settings serve the nodes
+	name        string // in docs/operations/proxies.md
+	command     string // DIR, FILE and PORT stand for its directory, its configuration, and the port where it listens
+	template    string // the configuration around SETTINGS
+	defaults    string // settings as on the first pages of its manual
+	defaultPath string // where the plain settings serve the nodes
 	// These uses do not work with the plain settings. With the settings in docs/operations/proxies.md all uses work,
 	// except the ones in never.
-	lacks, never []string
+	failsByDefault, unsupported []string
 }
 
 var proxies = []proxy{
 	{
 		name:    "nginx",
 		command: "nginx -p DIR -e DIR/errors -c FILE",
-		frame: `
+		template: `
 			daemon off; master_process off; pid DIR/pid; error_log DIR/errors;
 			events {}
 			http {
@@ -42,14 +42,14 @@ var proxies = []proxy{
 				client_body_temp_path DIR; proxy_temp_path DIR; fastcgi_temp_path DIR; uwsgi_temp_path DIR; scgi_temp_path DIR;
 				SETTINGS
 			}`,
-		plain: `server { listen 80; location /store/ { proxy_pass http://10.0.0.1:9876/; } }`,
-		path:  "/store",
-		lacks: []string{"large value", "long key", "odd keys", "talk", "console"},
+		defaults:       `server { listen 80; location /store/ { proxy_pass http://10.0.0.1:9876/; } }`,
+		defaultPath:    "/store",
+		failsByDefault: []string{"large value", "long key", "odd keys", "talk", "console"},
 	}, {
-		name:    "HAProxy",
-		command: "haproxy -db -f FILE",
-		frame:   "SETTINGS",
-		plain: `
+		name:     "HAProxy",
+		command:  "haproxy -db -f FILE",
+		template: "SETTINGS",
+		defaults: `
 			defaults
 				mode http
 				timeout connect 5s
@@ -60,11 +60,11 @@ var proxies = []proxy{
 				default_backend nodes
 			backend nodes
 				server one 10.0.0.1:9876 check`,
-		lacks: []string{"hang up"},
+		failsByDefault: []string{"hang up"},
 	}, {
 		name:    "Apache",
 		command: "apache2 -X -f FILE",
-		frame: `
+		template: `
 			ServerRoot /usr/lib/apache2
 			ServerName localhost
 			Listen 127.0.0.1:PORT
@@ -79,16 +79,16 @@ var proxies = []proxy{
 			LoadModule proxy_http_module modules/mod_proxy_http.so
 			AddOutputFilterByType DEFLATE text/html
 			SETTINGS`,
-		plain: `ProxyPass "/store/" "http://10.0.0.1:9876/"`,
-		path:  "/store",
-		lacks: []string{"long key", "odd keys", "console"},
-		never: []string{"hang up", "talk"},
+		defaults:       `ProxyPass "/store/" "http://10.0.0.1:9876/"`,
+		defaultPath:    "/store",
+		failsByDefault: []string{"long key", "odd keys", "console"},
+		unsupported:    []string{"hang up", "talk"},
 	}, {
-		name:    "Varnish",
-		command: "varnishd -F -j none -n DIR/work -a 127.0.0.1:PORT -f FILE",
-		frame:   "SETTINGS",
-		plain:   `vcl 4.1; backend default { .host = "10.0.0.1"; .port = "9876"; }`,
-		lacks:   []string{"wait", "hang up", "talk", "once"},
+		name:           "Varnish",
+		command:        "varnishd -F -j none -n DIR/work -a 127.0.0.1:PORT -f FILE",
+		template:       "SETTINGS",
+		defaults:       `vcl 4.1; backend default { .host = "10.0.0.1"; .port = "9876"; }`,
+		failsByDefault: []string{"wait", "hang up", "talk", "once"},
 	},
 }
 
@@ -103,7 +103,7 @@ func (p *proxy) start(t *testing.T, settings, node string) string {
 	address, file := "127.0.0.1:"+port, filepath.Join(dir, "configuration")
 	fill := strings.NewReplacer("DIR", dir, "FILE", file, "PORT", port, "listen 80", "listen "+address, "bind :80", "bind "+address,
 		"10.0.0.1:9876", node, "10.0.0.2:9876", node, `"10.0.0.1"`, `"127.0.0.1"`, `"9876"`, strconv.Quote(nodePort))
-	text := fill.Replace(strings.Replace(p.frame, "SETTINGS", settings, 1))
+	text := fill.Replace(strings.Replace(p.template, "SETTINGS", settings, 1))
 	must(t, os.WriteFile(file, []byte(text+"\n"), 0o600))
 	log, err := os.Create(filepath.Join(dir, "log"))
 	must(t, err)
@@ -120,33 +120,33 @@ func (p *proxy) documented(t *testing.T) string {
 	return matchIn(t, "docs/operations/proxies.md", "(?s)\n## "+regexp.QuoteMeta(p.name)+"\n.*?```\\w+\n(.*?)```")
 }
 
-// line passes bytes on between a proxy and a node. A request for /db/cut reaches no node: line closes its
+// tcpRelay passes bytes on between a proxy and a node. A request for /db/cut reaches no node: line closes its
 // connection, as if the node had died before it answered.
-type line struct {
+type tcpRelay struct {
 	net.Listener
 	node string
-	cut  atomic.Int32 // how many requests for /db/cut have come
+	cuts atomic.Int32 // how many requests for /db/cut have come
 }
 
-func startLine(t *testing.T, node string) *line {
+func startRelay(t *testing.T, node string) *tcpRelay {
 	t.Helper()
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	must(t, err)
 	t.Cleanup(func() { listener.Close() })
-	l := &line{Listener: listener, node: node}
+	l := &tcpRelay{Listener: listener, node: node}
 	go func() {
 		for {
 			c, err := l.Accept()
 			if err != nil {
 				return
 			}
-			go l.pass(c)
+			go l.relay(c)
 		}
 	}()
 	return l
 }
 
-func (l *line) pass(c net.Conn) {
+func (l *tcpRelay) relay(c net.Conn) {
 	defer c.Close()
 	node, err := net.Dial("tcp", l.node)
 	if err != nil {
@@ -161,7 +161,7 @@ func (l *line) pass(c net.Conn) {
 	for {
 		n, err := c.Read(buffer)
 		if bytes.Contains(buffer[:n], []byte(" /db/cut ")) {
-			l.cut.Add(1)
+			l.cuts.Add(1)
 			return
 		}
 		if _, failed := node.Write(buffer[:n]); err != nil || failed != nil {
@@ -178,19 +178,19 @@ func TestLongProxiesSupportClientUseCases(t *testing.T) {
 		t.Run(p.name, func(t *testing.T) {
 			t.Parallel()
 			n := harness.Start(t, "peer1", "--partitions", "4")
-			l := startLine(t, n.Address())
+			l := startRelay(t, n.Address())
 			for _, c := range []struct {
 				name, settings, path string
-				lacks                []string
+				failing              []string
 			}{
-				{"plain", p.plain, p.path, slices.Concat(p.lacks, p.never)},
-				{"documented", p.documented(t), "/store", p.never},
+				{"plain", p.defaults, p.defaultPath, slices.Concat(p.failsByDefault, p.unsupported)},
+				{"documented", p.documented(t), "/store", p.unsupported},
 			} {
-				w := &way{harness.NewClient(p.start(t, c.settings, l.Addr().String()) + c.path), n, l}
+				w := &proxyClient{harness.NewClient(p.start(t, c.settings, l.Addr().String()) + c.path), n, l}
 				defer w.Close()
 				harness.Await(t, 20*time.Second, "the proxy answers", func() error { _, err := w.Do("GET", "/healthz", nil); return err })
-				for _, use := range uses {
-					if slices.Contains(c.lacks, use.name) {
+				for _, use := range useCases {
+					if slices.Contains(c.failing, use.name) {
 						continue
 					}
 					if err := use.try(w); err != nil {
@@ -208,8 +208,8 @@ func TestLongProxiesSupportClientUseCases(t *testing.T) {
 // killed.
 func TestLongNginxDetectsTruncatedSnapshot(t *testing.T) {
 	t.Parallel()
-	a := harness.NewCA(t)
-	a.Issue("node", time.Hour)
+	ca := harness.NewCA(t)
+	ca.Issue("node", time.Hour)
 	for _, c := range []struct {
 		settings        string
 		killsThePrimary bool
@@ -219,12 +219,12 @@ func TestLongNginxDetectsTruncatedSnapshot(t *testing.T) {
 		{"proxy_pass https://NODE;", true},
 		{"proxy_pass https://NODE; proxy_http_version 1.1;", false},
 	} {
-		nodes := harness.Cluster(t, 3, "--partitions", "1", "--tls-cert", a.File("node.crt"), "--tls-key", a.File("node.key"))
+		nodes := harness.Cluster(t, 3, "--partitions", "1", "--tls-cert", ca.File("node.crt"), "--tls-key", ca.File("node.key"))
 		loadLongKeys(t, nodes[0], 6000)
 		primary := primaryOf(t, "k", nodes)
-		asked := nodes[(primary+1)%len(nodes)]
-		location := strings.ReplaceAll(c.settings, "NODE", asked.Address())
-		address := proxies[0].start(t, "server { listen 80; proxy_max_temp_file_size 0; location / { "+location+" } }", asked.Address())
+		gateway := nodes[(primary+1)%len(nodes)]
+		location := strings.ReplaceAll(c.settings, "NODE", gateway.Address())
+		address := proxies[0].start(t, "server { listen 80; proxy_max_temp_file_size 0; location / { "+location+" } }", gateway.Address())
 		var resp *http.Response
 		harness.Await(t, time.Minute, "nginx answers", func() (err error) {
 			resp, err = http.Get("http://" + address + "/db?partition=0&snapshot")
@@ -236,7 +236,7 @@ func TestLongNginxDetectsTruncatedSnapshot(t *testing.T) {
 		if c.killsThePrimary {
 			nodes[primary].Kill()
 		} else {
-			asked.Kill()
+			gateway.Kill()
 		}
 		if more, err := io.Copy(io.Discard, resp.Body); err == nil {
 			t.Errorf("%s (the primary was killed: %t): %d more bytes end as if that were all", c.settings, c.killsThePrimary, more)

@@ -18,18 +18,18 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// speaker is a program that uses the client of another language as tests tell it to (testdata/clients). Any goroutine
+// driver is a program that uses the client of another language as tests tell it to (testdata/clients). Any goroutine
 // may use it.
-type speaker struct {
-	send  func(line []byte) error
-	ended chan struct{} // closed when the program has ended
+type driver struct {
+	send   func(line []byte) error
+	exited chan struct{} // closed when the program has ended
 
 	mu    sync.Mutex
 	calls []*call // by id
 }
 
-// at says which nodes a call is for, and how.
-type at struct {
+// target says which nodes a call is for, and how.
+type target struct {
 	Nodes   []string `json:"nodes"`
 	Token   string   `json:"token,omitempty"`
 	Timeout float64  `json:"timeout,omitempty"` // seconds
@@ -40,14 +40,14 @@ type args map[string]any
 
 // call is one call of a client's method. A method such as follow has several results.
 type call struct {
-	name    string
-	speaker *speaker
-	id      int
-	said    chan said
+	name   string
+	driver *driver
+	id     int
+	lines  chan driverLine
 }
 
-// said is a line of a speaker.
-type said struct {
+// driverLine is a line of a speaker.
+type driverLine struct {
 	ID    int             `json:"id"`
 	Value json.RawMessage `json:"value"`
 	End   *string         `json:"end"` // the error; "": there was none
@@ -57,7 +57,7 @@ type said struct {
 const allLanguages, scriptLanguages = "go python3 node", "python3 node"
 
 // inEachLanguage runs a test with each client. It skips a language that this machine does not have, but not in CI.
-func inEachLanguage(t *testing.T, languages string, env []string, test func(t *testing.T, s *speaker)) {
+func inEachLanguage(t *testing.T, languages string, env []string, test func(t *testing.T, d *driver)) {
 	t.Helper()
 	folder := harness.Dir(t, "clients") // as if a user had fetched them
 	for from, to := range map[string]string{"dht.py": "dht.py", "dht.js": "dht.mjs"} {
@@ -75,22 +75,22 @@ func inEachLanguage(t *testing.T, languages string, env []string, test func(t *t
 			t.Parallel()
 			harness.Need(t, language)
 			if language == "go" {
-				must(t, compiled())
+				must(t, compileGoDriver())
 			}
-			test(t, startSpeaker(t, programs[language], append(env, "PYTHONPATH="+folder)))
+			test(t, startDriver(t, programs[language], append(env, "PYTHONPATH="+folder)))
 		})
 	}
 }
 
-// compiled compiles the program with the Go client, which the go command keeps. Otherwise all tests would do so together.
-var compiled = sync.OnceValue(func() error {
+// compileGoDriver compiles the program with the Go client, which the go command keeps. Otherwise all tests would do so together.
+var compileGoDriver = sync.OnceValue(func() error {
 	if out, err := exec.Command("go", "run", "./testdata/clients/driver.go").CombinedOutput(); err != nil {
 		return fmt.Errorf("%w\n%s", err, out)
 	}
 	return nil
 })
 
-func startSpeaker(t *testing.T, program, env []string) *speaker {
+func startDriver(t *testing.T, program, env []string) *driver {
 	t.Helper()
 	cmd := exec.Command(program[0], program[1:]...)
 	cmd.Env, cmd.Stderr = append(os.Environ(), env...), os.Stderr
@@ -99,51 +99,51 @@ func startSpeaker(t *testing.T, program, env []string) *speaker {
 	out, err := cmd.StdoutPipe()
 	must(t, err)
 	must(t, cmd.Start())
-	s := &speaker{ended: make(chan struct{}), send: func(line []byte) error {
+	d := &driver{exited: make(chan struct{}), send: func(line []byte) error {
 		_, err := in.Write(append(line, '\n'))
 		return err
 	}}
 	go func() {
-		defer close(s.ended)
+		defer close(d.exited)
 		for lines := bufio.NewReader(out); ; {
 			line, err := lines.ReadBytes('\n')
 			if err != nil {
 				return
 			}
-			s.heard(line)
+			d.deliver(line)
 		}
 	}()
 	t.Cleanup(func() {
 		_ = in.Close() // which ends a program that "go run" has started
 		_ = cmd.Process.Kill()
-		<-s.ended
+		<-d.exited
 		_ = cmd.Wait() // it was killed
 	})
-	return s
+	return d
 }
 
-// heard takes a line of the speaker.
-func (s *speaker) heard(line []byte) {
-	var one said
+// deliver takes a line of the speaker.
+func (d *driver) deliver(line []byte) {
+	var one driverLine
 	if err := json.Unmarshal(line, &one); err != nil {
 		panic(fmt.Sprintf("the speaker says %s: %v", line, err))
 	}
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.calls[one.ID].said <- one
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.calls[one.ID].lines <- one
 }
 
-// begin calls a method.
-func (s *speaker) begin(t *testing.T, where at, name string, with args) *call {
+// start calls a method.
+func (d *driver) start(t *testing.T, dst target, name string, with args) *call {
 	t.Helper()
 	const results = 10_000 // of a call that nobody listens to
-	s.mu.Lock()
-	c := &call{name, s, len(s.calls), make(chan said, results)}
-	s.calls = append(s.calls, c)
-	s.mu.Unlock()
-	line, err := json.Marshal(args{"id": c.id, "table": where, "call": name, "args": with})
+	d.mu.Lock()
+	c := &call{name, d, len(d.calls), make(chan driverLine, results)}
+	d.calls = append(d.calls, c)
+	d.mu.Unlock()
+	line, err := json.Marshal(args{"id": c.id, "table": dst, "call": name, "args": with})
 	must(t, err)
-	must(t, s.send(line))
+	must(t, d.send(line))
 	return c
 }
 
@@ -151,12 +151,12 @@ func (s *speaker) begin(t *testing.T, where at, name string, with args) *call {
 func (c *call) next(t *testing.T) (result, end string) {
 	t.Helper()
 	select {
-	case one := <-c.said:
+	case one := <-c.lines:
 		if one.End != nil {
 			return "", *one.End
 		}
 		return string(one.Value), ""
-	case <-c.speaker.ended:
+	case <-c.driver.exited:
 		t.Fatalf("%s: the program with the client has ended", c.name)
 	case <-time.After(time.Minute):
 		t.Fatalf("%s: no result for a minute", c.name)
@@ -165,9 +165,9 @@ func (c *call) next(t *testing.T) (result, end string) {
 }
 
 // do calls a method that has one result, and returns this result or the error.
-func (s *speaker) do(t *testing.T, where at, name string, with args) (result, end string) {
+func (d *driver) do(t *testing.T, dst target, name string, with args) (result, end string) {
 	t.Helper()
-	c := s.begin(t, where, name, with)
+	c := d.start(t, dst, name, with)
 	if result, end = c.next(t); result != "" {
 		_, end = c.next(t)
 	}
@@ -175,9 +175,9 @@ func (s *speaker) do(t *testing.T, where at, name string, with args) (result, en
 }
 
 // expect fails the test unless a call has this result, or this kind of error.
-func (s *speaker) expect(t *testing.T, where at, name string, with args, want string) {
+func (d *driver) expect(t *testing.T, dst target, name string, with args, want string) {
 	t.Helper()
-	result, end := s.do(t, where, name, with)
+	result, end := d.do(t, dst, name, with)
 	if kind, _, _ := strings.Cut(end, ":"); result+kind != want {
 		t.Errorf("%s %v: got %s %s, want %s", name, with, result, end, want)
 	}
@@ -194,23 +194,23 @@ func addresses(nodes []*harness.Node) (all []string) {
 // TestSDKMethods at a node that wants a token and TLS.
 func TestSDKMethods(t *testing.T) {
 	t.Parallel()
-	a := harness.NewCA(t)
-	a.Issue("node", time.Hour)
-	all := newTokens(t)
-	all.add(t, "web", "read:", "write:")
-	env := []string{"DHT_CA=" + a.File("ca.crt"), "NODE_EXTRA_CA_CERTS=" + a.File("ca.crt"), "DHT_TOKEN=" + all.of["web"]}
-	inEachLanguage(t, scriptLanguages, env, func(t *testing.T, s *speaker) {
-		n := harness.StartSpec(t, harness.Spec{Name: "peer1", Token: all.of["admin"], Args: []string{
-			"--tokens", all.file, "--tls-cert", a.File("node.crt"), "--tls-key", a.File("node.key")}})
-		where := at{Nodes: []string{"https://" + n.Address()}}
-		s.expect(t, at{Nodes: where.Nodes, Token: "wrong"}, "get", args{"key": "k"}, "TableError")
+	ca := harness.NewCA(t)
+	ca.Issue("node", time.Hour)
+	tokens := newTokenFile(t)
+	tokens.add(t, "web", "read:", "write:")
+	env := []string{"DHT_CA=" + ca.File("ca.crt"), "NODE_EXTRA_CA_CERTS=" + ca.File("ca.crt"), "DHT_TOKEN=" + tokens.byName["web"]}
+	inEachLanguage(t, scriptLanguages, env, func(t *testing.T, d *driver) {
+		n := harness.StartSpec(t, harness.Spec{Name: "peer1", Token: tokens.byName["admin"], Args: []string{
+			"--tokens", tokens.path, "--tls-cert", ca.File("node.crt"), "--tls-key", ca.File("node.key")}})
+		dst := target{Nodes: []string{"https://" + n.Address()}}
+		d.expect(t, target{Nodes: dst.Nodes, Token: "wrong"}, "get", args{"key": "k"}, "TableError")
 		expect := func(want, name string, with args) {
 			t.Helper()
-			s.expect(t, where, name, with, want)
+			d.expect(t, dst, name, with, want)
 		}
 		put := func(with args) (version json.RawMessage) {
 			t.Helper()
-			result, end := s.do(t, where, "put", with)
+			result, end := d.do(t, dst, "put", with)
 			if end != "" {
 				t.Fatalf("put %v: %s", with, end)
 			}
@@ -232,7 +232,7 @@ func TestSDKMethods(t *testing.T) {
 
 		seen := json.RawMessage(record("k", "v2", second, "900"))
 		expect(string(seen), "wait", args{"key": "k", "seen": seen, "timeout": 0})
-		waiting := s.begin(t, where, "wait", args{"key": "k", "seen": seen})
+		waiting := d.start(t, dst, "wait", args{"key": "k", "seen": seen})
 		expect("true", "delete", args{"key": "k", "version": second})
 		if got, end := waiting.next(t); got != "null" {
 			t.Errorf("wait for a delete: got %s %s, want null", got, end)
@@ -242,11 +242,11 @@ func TestSDKMethods(t *testing.T) {
 
 		expect("2", "add", args{"key": "hits", "by": 2, "max": 2, "ttl": 500})
 		expect("ConditionFailed", "add", args{"key": "hits", "by": 1, "max": 2})
-		if _, end := s.do(t, where, "add", args{"key": "hits", "by": -3, "min": 0}); !strings.Contains(end, "stays 2") {
+		if _, end := d.do(t, dst, "add", args{"key": "hits", "by": -3, "min": 0}); !strings.Contains(end, "stays 2") {
 			t.Errorf("add beyond a limit: got %s, want the number", end)
 		}
 		put(args{"key": "hits", "value": "many", "ttl": "keep"})
-		if got, end := s.do(t, where, "get", args{"key": "hits"}); !strings.Contains(got, "many") || strings.Contains(got, "null") {
+		if got, end := d.do(t, dst, "get", args{"key": "hits"}); !strings.Contains(got, "many") || strings.Contains(got, "null") {
 			t.Errorf("a value that keeps the time to live: got %s %s", got, end)
 		}
 		expect("TableError", "add", args{"key": "hits", "by": 1})
@@ -268,10 +268,10 @@ func TestSDKMethods(t *testing.T) {
 		for i := range 2500 {
 			operations = append(operations, args{"op": "put", "key": fmt.Sprintf("many/%d", i%2000), "value": strconv.Itoa(i)})
 		}
-		if results, end := s.do(t, where, "batch", args{"operations": operations}); strings.Count(results, ",") != 2499 || strings.Contains(results, `"`) {
+		if results, end := d.do(t, dst, "batch", args{"operations": operations}); strings.Count(results, ",") != 2499 || strings.Contains(results, `"`) {
 			t.Errorf("batch: got %.200s %s, want 2500 versions", results, end)
 		}
-		if keys, end := s.do(t, where, "keys", args{"prefix": "many/"}); strings.Count(keys, ",") != 1999 {
+		if keys, end := d.do(t, dst, "keys", args{"prefix": "many/"}); strings.Count(keys, ",") != 1999 {
 			t.Errorf("got %d keys %s, want 2000", strings.Count(keys, ",")+1, end)
 		}
 		expect(`["many/"]`, "keys", args{"prefix": "m", "delimiter": "/"})
@@ -286,24 +286,24 @@ func TestSDKMethods(t *testing.T) {
 // must hold.
 func TestSDKFailsOverWhenNodesAreKilled(t *testing.T) {
 	t.Parallel()
-	inEachLanguage(t, allLanguages, nil, func(t *testing.T, s *speaker) {
+	inEachLanguage(t, allLanguages, nil, func(t *testing.T, d *driver) {
 		nodes := harness.DurableCluster(t, 3)
 		harness.AwaitSettled(t, nodes)
-		where := at{Nodes: addresses(nodes)}
-		all := startUsers(t, s, where)
-		feed := s.begin(t, where, "follow", args{"prefix": "counter"})
+		dst := target{Nodes: addresses(nodes)}
+		all := startSDKWorkload(t, d, dst)
+		feed := d.start(t, dst, "follow", args{"prefix": "counter"})
 		counted := 0
 		for i := range size(3, 1) {
 			nodes[i].Kill()
 			for range 5 {
 				counted++
-				count(t, s, where, counted)
+				incrementUnderLock(t, d, dst, counted)
 			}
 			nodes[i].Restart()
 			harness.AwaitSettled(t, nodes)
 		}
 		awaitCounter(t, feed, counted)
-		all.judge()
+		all.verify()
 	})
 }
 
@@ -311,66 +311,66 @@ func TestSDKFailsOverWhenNodesAreKilled(t *testing.T) {
 // afterwards must be in the cluster, and not at this node.
 func TestSDKFailsOverWhenNodeLeaves(t *testing.T) {
 	t.Parallel()
-	inEachLanguage(t, allLanguages, nil, func(t *testing.T, s *speaker) {
+	inEachLanguage(t, allLanguages, nil, func(t *testing.T, d *driver) {
 		nodes := harness.Cluster(t, 3)
 		harness.AwaitSettled(t, nodes)
-		where := at{Nodes: addresses(nodes)}
-		all := startUsers(t, s, where)
-		count(t, s, where, 1)
+		dst := target{Nodes: addresses(nodes)}
+		all := startSDKWorkload(t, d, dst)
+		incrementUnderLock(t, d, dst, 1)
 		must(t, nodes[0].Leave())
-		count(t, s, where, 2)
+		incrementUnderLock(t, d, dst, 2)
 		if got, _, err := nodes[1].Get("counter"); err != nil || got != "2" {
 			t.Errorf("the cluster has the counter at %s, %v, want 2", got, err)
 		}
-		all.judge()
+		all.verify()
 	})
 }
 
-// users are goroutines that use the client of one language.
-type users struct {
+// sdkWorkload are goroutines that use the client of one language.
+type sdkWorkload struct {
 	t       *testing.T
-	speaker *speaker
-	where   at
+	driver  *driver
+	target  target
 	history *lincheck.History
 	running sync.WaitGroup
-	ended   context.Context
-	end     func()
+	stopped context.Context
+	stop    func()
 }
 
-const listed = 50 // keys that nobody changes
+const listedKeys = 50 // keys that nobody changes
 
-func startUsers(t *testing.T, s *speaker, where at) *users {
+func startSDKWorkload(t *testing.T, d *driver, dst target) *sdkWorkload {
 	t.Helper()
-	u := &users{t: t, speaker: s, where: where, history: lincheck.NewHistory()}
-	u.ended, u.end = context.WithCancel(context.Background())
-	for i := range listed {
-		if _, end := s.do(t, where, "put", args{"key": fmt.Sprintf("listed/%02d", i), "value": "v"}); end != "" {
+	w := &sdkWorkload{t: t, driver: d, target: dst, history: lincheck.NewHistory()}
+	w.stopped, w.stop = context.WithCancel(context.Background())
+	for i := range listedKeys {
+		if _, end := d.do(t, dst, "put", args{"key": fmt.Sprintf("listed/%02d", i), "value": "v"}); end != "" {
 			t.Fatalf("put: %s", end)
 		}
 	}
 	seed := harness.Seed(t)
 	for id := range 4 {
 		rng := harness.Rand(seed, uint64(id))
-		u.running.Go(func() {
+		w.running.Go(func() {
 			tags := make(map[string]string) // of each key, the last one seen
-			for n := 0; u.ended.Err() == nil; n++ {
+			for n := 0; w.stopped.Err() == nil; n++ {
 				key := []string{"register-1", "register-2", "register-3", "register-" + lincheck.Counter}[rng.IntN(4)]
 				in := lincheck.Random(rng, key, tags[key], fmt.Sprintf("%d of user %d", n, id))
 				if in.Kind != lincheck.Renew {
-					u.ask(id, in, tags)
+					w.execute(id, in, tags)
 				}
 				if n%20 == 0 {
-					u.list()
+					w.list()
 				}
 			}
 		})
 	}
-	t.Cleanup(func() { u.end(); u.running.Wait() })
-	return u
+	t.Cleanup(func() { w.stop(); w.running.Wait() })
+	return w
 }
 
-// ask carries out a request, and records what the client says.
-func (u *users) ask(id int, in lincheck.Input, tags map[string]string) {
+// execute carries out a request, and records what the client says.
+func (w *sdkWorkload) execute(id int, in lincheck.Input, tags map[string]string) {
 	in.TTL, in.Wait = 0, 0
 	with := args{"key": in.Key}
 	if in.Tag != "" && in.Kind != lincheck.Read {
@@ -390,14 +390,14 @@ func (u *users) ask(id int, in lincheck.Input, tags map[string]string) {
 	default:
 		in.Tag = "" // the client always gets the value
 	}
-	called := u.history.Now()
-	result, end := u.speaker.do(u.t, u.where, method, with)
+	start := w.history.Now()
+	result, end := w.driver.do(w.t, w.target, method, with)
 	out := lincheck.Output{Found: result != "false" && result != "null", Unknown: strings.HasPrefix(end, "Unknown")}
 	switch {
 	case strings.HasPrefix(end, "ConditionFailed"):
 		return // nothing has changed: otherwise a read shows a value that no write has written
 	case end != "" && (!out.Unknown || method == "get"):
-		u.t.Errorf("%s %v: %s", method, with, end)
+		w.t.Errorf("%s %v: %s", method, with, end)
 		return
 	case out.Unknown:
 	case method == "get" && out.Found:
@@ -406,7 +406,7 @@ func (u *users) ask(id int, in lincheck.Input, tags map[string]string) {
 			Version json.Number
 		}
 		if err := json.Unmarshal([]byte(result), &record); err != nil {
-			u.t.Errorf("get: got %s, %v", result, err)
+			w.t.Errorf("get: got %s, %v", result, err)
 		}
 		out.Value, out.Tag = record.Value, strconv.Quote(record.Version.String())
 	case method == "put":
@@ -414,28 +414,28 @@ func (u *users) ask(id int, in lincheck.Input, tags map[string]string) {
 	case method == "add":
 		out.Value = result
 	}
-	u.history.Record(id, in, out, called)
+	w.history.Record(id, in, out, start)
 	tags[in.Key] = out.Tag
 }
 
 // list expects each key that exists all the while exactly once.
-func (u *users) list() {
-	keys, end := u.speaker.do(u.t, u.where, "keys", args{"prefix": "listed/"})
-	if end != "" || strings.Count(keys, "listed/") != listed || !strings.HasPrefix(keys, `["listed/00","listed/01",`) {
-		u.t.Errorf("the list has %d keys, want %d: %s %s", strings.Count(keys, "listed/"), listed, keys, end)
+func (w *sdkWorkload) list() {
+	keys, end := w.driver.do(w.t, w.target, "keys", args{"prefix": "listed/"})
+	if end != "" || strings.Count(keys, "listed/") != listedKeys || !strings.HasPrefix(keys, `["listed/00","listed/01",`) {
+		w.t.Errorf("the list has %d keys, want %d: %s %s", strings.Count(keys, "listed/"), listedKeys, keys, end)
 	}
 }
 
-// judge ends the users, and checks what they were told.
-func (u *users) judge() {
-	u.end()
-	u.running.Wait()
-	all, unknown := u.history.Size()
-	u.t.Logf("%d operations, %d of unknown outcome", all, unknown)
-	faults, err := u.history.Check()
-	must(u.t, err)
-	for _, fault := range faults {
-		u.t.Error(fault)
+// verify ends the users, and checks what they were told.
+func (w *sdkWorkload) verify() {
+	w.stop()
+	w.running.Wait()
+	all, unknown := w.history.Size()
+	w.t.Logf("%d operations, %d of unknown outcome", all, unknown)
+	violations, err := w.history.Check()
+	must(w.t, err)
+	for _, violation := range violations {
+		w.t.Error(violation)
 	}
 }
 
@@ -452,15 +452,15 @@ func awaitCounter(t *testing.T, feed *call, want int) {
 	}
 }
 
-// count has a client read a counter and write the next number, under a lock.
-func count(t *testing.T, s *speaker, where at, next int) {
+// incrementUnderLock has a client read a counter and write the next number, under a lock.
+func incrementUnderLock(t *testing.T, d *driver, dst target, next int) {
 	t.Helper()
-	lock := s.begin(t, where, "lock", args{"key": "lock", "ttl": 20})
+	lock := d.start(t, dst, "lock", args{"key": "lock", "ttl": 20})
 	if _, end := lock.next(t); end != "" {
 		t.Fatalf("lock: %s", end)
 	}
 	counter := func() (n int) {
-		record, end := s.do(t, where, "get", args{"key": "counter"})
+		record, end := d.do(t, dst, "get", args{"key": "counter"})
 		if _, err := fmt.Sscanf(record, `{"key":"counter","value":"%d"`, &n); record != "null" && err != nil {
 			t.Fatalf("get: got %s %s", record, end)
 		}
@@ -470,12 +470,12 @@ func count(t *testing.T, s *speaker, where at, next int) {
 		t.Fatalf("the counter is %d, want %d", got, next-1)
 	}
 	for counter() < next { // again if a write had no effect after all
-		_, end := s.do(t, where, "put", args{"key": "counter", "value": strconv.Itoa(next)})
+		_, end := d.do(t, dst, "put", args{"key": "counter", "value": strconv.Itoa(next)})
 		if end != "" && !strings.HasPrefix(end, "Unknown") {
 			t.Fatalf("put: %s", end)
 		}
 	}
-	s.expect(t, where, "unlock", args{"id": lock.id}, "")
+	d.expect(t, dst, "unlock", args{"id": lock.id}, "")
 	if _, end := lock.next(t); end != "" {
 		t.Errorf("unlock: %s", end)
 	}

@@ -18,27 +18,27 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// script is two nodes, a and b, that answer as a test says. It shows which requests a client sends, and where.
-type script struct {
+// fakeCluster is two nodes, a and b, that answer as a test says. It shows which requests a client sends, and where.
+type fakeCluster struct {
 	nodes []string
 
-	mu      sync.Mutex
-	answers []string // see answer; the last one is repeated
-	asked   []string // "a POST /db/k", ...
-	written string   // the last value
-	left    string   // the nodes that have left the cluster
-	joined  string   // the cluster in which they are; "": each is alone
-	ended   chan struct{}
+	mu          sync.Mutex
+	script      []string // see answer; the last one is repeated
+	received    []string // "a POST /db/k", ...
+	lastWritten string   // the last value
+	left        string   // the nodes that have left the cluster
+	joined      string   // the cluster in which they are; "": each is alone
+	closed      chan struct{}
 }
 
-const lateBy = 1200 * time.Millisecond
+const lateDelay = 1200 * time.Millisecond
 
-func newScript(t *testing.T, answers ...string) *script {
+func newFakeCluster(t *testing.T, script ...string) *fakeCluster {
 	t.Helper()
-	s := &script{answers: answers, ended: make(chan struct{})}
+	f := &fakeCluster{script: script, closed: make(chan struct{})}
 	for _, name := range []string{"a", "b"} {
 		server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-			own, ready := s.clusterOf(name)
+			own, ready := f.clusterOf(name)
 			w.Header().Set("DHT-Cluster", own)
 			wanted := r.Header.Get("DHT-Cluster")
 			switch {
@@ -50,69 +50,69 @@ func newScript(t *testing.T, answers ...string) *script {
 				return
 			}
 			body, _ := io.ReadAll(r.Body)
-			s.answer(w, r, s.next(name, r, string(body)))
+			f.respond(w, r, f.next(name, r, string(body)))
 		}))
 		server.Config.SetKeepAlivesEnabled(false) // Go repeats reads by itself if a connection breaks that was used before
 		t.Cleanup(server.Close)
-		s.nodes = append(s.nodes, server.Listener.Addr().String())
+		f.nodes = append(f.nodes, server.Listener.Addr().String())
 	}
-	t.Cleanup(func() { close(s.ended) })
-	return s
+	t.Cleanup(func() { close(f.closed) })
+	return f
 }
 
 // clusterOf returns the cluster of a node, and how the node answers /readyz.
-func (s *script) clusterOf(name string) (id string, ready int) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
+func (f *fakeCluster) clusterOf(name string) (id string, ready int) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
 	switch {
-	case !strings.Contains(s.left, name):
+	case !strings.Contains(f.left, name):
 		return "c1", http.StatusOK
-	case s.joined != "":
-		return s.joined, http.StatusOK
+	case f.joined != "":
+		return f.joined, http.StatusOK
 	}
 	return "of " + name, http.StatusServiceUnavailable
 }
 
 // move makes some nodes leave the cluster, and join another one, unless that is "".
-func (s *script) move(nodes, joined string) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.left, s.joined = nodes, joined
+func (f *fakeCluster) move(nodes, joined string) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.left, f.joined = nodes, joined
 }
 
-// isOneDelete matches the batch by which clients delete a key.
-var isOneDelete = regexp.MustCompile(`^\{"op": ?"delete".*\n$`)
+// singleDeleteBatch matches the batch by which clients delete a key.
+var singleDeleteBatch = regexp.MustCompile(`^\{"op": ?"delete".*\n$`)
 
-// next notes a request and returns its answer.
-func (s *script) next(name string, r *http.Request, body string) string {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	method, answer := r.Method, s.answers[0]
-	if isOneDelete.MatchString(body) && !strings.Contains(answer, "{") {
+// next notes a request and returns its resp.
+func (f *fakeCluster) next(name string, r *http.Request, body string) string {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	method, resp := r.Method, f.script[0]
+	if singleDeleteBatch.MatchString(body) && !strings.Contains(resp, "{") {
 		method, body = "delete", ""
-		if answer == "200" {
-			answer = `200 {"status":200}`
+		if resp == "200" {
+			resp = `200 {"status":200}`
 		}
 	}
-	s.asked = append(s.asked, strings.TrimSpace(fmt.Sprintf("%s %s %s %s", name, method, r.URL, body)))
+	f.received = append(f.received, strings.TrimSpace(fmt.Sprintf("%s %s %s %s", name, method, r.URL, body)))
 	if method == http.MethodPost {
-		s.written = body
+		f.lastWritten = body
 	}
-	answer = strings.ReplaceAll(answer, "WRITTEN", s.written)
-	if len(s.answers) > 1 {
-		s.answers = s.answers[1:]
+	resp = strings.ReplaceAll(resp, "WRITTEN", f.lastWritten)
+	if len(f.script) > 1 {
+		f.script = f.script[1:]
 	}
-	return answer
+	return resp
 }
 
-// answer carries out one line of the script: "200 body". The body may begin with the <path> of the next page. After
+// respond carries out one line of the script: "200 body". The body may begin with the <path> of the next page. After
 // "BREAK" the connection breaks, and after "HANG" nothing more comes. An answer with "PROXY" in front of it is not from
-// a node, and a proxy has removed the tag of one with the status 298. An answer with "LATE" in front of it comes lateBy
+// a node, and a proxy has removed the tag of one with the status 298. An answer with "LATE" in front of it comes lateDelay
 // later.
-func (s *script) answer(w http.ResponseWriter, r *http.Request, line string) {
+func (f *fakeCluster) respond(w http.ResponseWriter, r *http.Request, line string) {
 	line, isLate := strings.CutPrefix(line, "LATE")
 	if isLate {
-		time.Sleep(lateBy)
+		time.Sleep(lateDelay)
 	}
 	line, isOfProxy := strings.CutPrefix(line, "PROXY")
 	line, breaks := strings.CutSuffix(line, "BREAK")
@@ -146,7 +146,7 @@ func (s *script) answer(w http.ResponseWriter, r *http.Request, line string) {
 	}
 	if hangs {
 		select {
-		case <-s.ended:
+		case <-f.closed:
 		case <-r.Context().Done():
 		}
 	}
@@ -156,21 +156,21 @@ func (s *script) answer(w http.ResponseWriter, r *http.Request, line string) {
 }
 
 // methods returns the methods of all requests: "a POST, b GET".
-func (s *script) methods() string {
-	s.mu.Lock()
-	defer s.mu.Unlock()
+func (f *fakeCluster) methods() string {
+	f.mu.Lock()
+	defer f.mu.Unlock()
 	var all []string
-	for _, request := range s.asked {
+	for _, request := range f.received {
 		all = append(all, strings.Join(strings.Fields(request)[:2], " "))
 	}
 	return strings.Join(all, ", ")
 }
 
 // requests returns what the nodes were asked.
-func (s *script) requests() string {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return strings.Join(s.asked, ", ")
+func (f *fakeCluster) requests() string {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return strings.Join(f.received, ", ")
 }
 
 // TestSDKRetriesOnlyWhatIsSafe has all combinations of a request and what may become of it.
@@ -181,13 +181,13 @@ func TestSDKRetriesOnlyWhatIsSafe(t *testing.T) {
 	put, absent := args{"key": "k", "value": "v"}, args{"key": "k", "value": "v", "absent": true}
 	hits := args{"key": "k", "by": -2, "min": 0, "max": 100, "ttl": 60}
 	renew, renewAny := args{"key": "k", "ttl": 5, "version": 7}, args{"key": "k", "ttl": 5}
-	inEachLanguage(t, allLanguages, nil, func(t *testing.T, s *speaker) {
+	inEachLanguage(t, allLanguages, nil, func(t *testing.T, d *driver) {
 		for _, c := range []struct {
-			call    string
-			args    args
-			answers string // separated by "|"
-			want    string
-			at      string // the nodes that are asked
+			call   string
+			args   args
+			script string // separated by "|"
+			want   string
+			order  string // the nodes that are asked
 		}{
 			{"get", key, "200 v", found, "a"},
 			{"get", key, "BREAK|200 v", found, "ab"},
@@ -228,17 +228,17 @@ func TestSDKRetriesOnlyWhatIsSafe(t *testing.T) {
 			{"renew", renew, "503|412", "ConditionFailed", "ab"},
 			{"renew", renewAny, "BREAK|200", "Unknown", "a"},
 		} {
-			nodes := newScript(t, strings.Split(c.answers, "|")...)
-			s.expect(t, at{Nodes: nodes.nodes, Timeout: 4}, c.call, c.args, c.want)
-			var asked string
-			for _, request := range nodes.asked {
-				asked += request[:1]
+			nodes := newFakeCluster(t, strings.Split(c.script, "|")...)
+			d.expect(t, target{Nodes: nodes.nodes, Timeout: 4}, c.call, c.args, c.want)
+			var order string
+			for _, request := range nodes.received {
+				order += request[:1]
 			}
 			if got := nodes.requests(); c.call == "add" && !regexp.MustCompile(`^a POST /db/k\?add=-2&min=0&max=100&ttl=`).MatchString(got) {
 				t.Errorf("got the requests %s", got)
 			}
-			if asked != c.at {
-				t.Errorf("%s after %s: the nodes were asked in the order %s, want %s", c.call, c.answers, asked, c.at)
+			if order != c.order {
+				t.Errorf("%s after %s: the nodes got requests in the order %s, want %s", c.call, c.script, order, c.order)
 			}
 		}
 	})
@@ -247,34 +247,34 @@ func TestSDKRetriesOnlyWhatIsSafe(t *testing.T) {
 // TestSDKRetriesOnNextNode has nodes that do not run.
 func TestSDKRetriesOnNextNode(t *testing.T) {
 	t.Parallel()
-	inEachLanguage(t, allLanguages, nil, func(t *testing.T, s *speaker) {
+	inEachLanguage(t, allLanguages, nil, func(t *testing.T, d *driver) {
 		dead := fmt.Sprintf("localhost:%d", harness.FreePort(t))
-		nodes := newScript(t, "412", "BREAK", "200")
-		where := at{Nodes: []string{dead, nodes.nodes[0], nodes.nodes[1]}}
+		nodes := newFakeCluster(t, "412", "BREAK", "200")
+		dst := target{Nodes: []string{dead, nodes.nodes[0], nodes.nodes[1]}}
 		// Nothing was sent to the first node, so the condition has surely failed.
-		s.expect(t, where, "put", args{"key": "k", "value": "v", "absent": true}, "ConditionFailed")
-		s.expect(t, where, "put", args{"key": "k", "value": "v"}, "Unknown")
-		s.expect(t, where, "delete", args{"key": "k"}, "true")
-		s.expect(t, at{Nodes: []string{nodes.nodes[1] + "/behind/a/proxy"}}, "delete", args{"key": "k"}, "true")
+		d.expect(t, dst, "put", args{"key": "k", "value": "v", "absent": true}, "ConditionFailed")
+		d.expect(t, dst, "put", args{"key": "k", "value": "v"}, "Unknown")
+		d.expect(t, dst, "delete", args{"key": "k"}, "true")
+		d.expect(t, target{Nodes: []string{nodes.nodes[1] + "/behind/a/proxy"}}, "delete", args{"key": "k"}, "true")
 		if want := "a POST /db/k v, a POST /db/k v, b delete /db, b delete /behind/a/proxy/db"; nodes.requests() != want {
 			t.Errorf("got the requests %s, want %s", nodes.requests(), want)
 		}
 		// If no node has ever answered, the addresses are probably wrong, and the user is told soon.
-		s.expect(t, at{Nodes: []string{dead}}, "get", args{"key": "k"}, "TableError")
+		d.expect(t, target{Nodes: []string{dead}}, "get", args{"key": "k"}, "TableError")
 	})
 }
 
 // TestSDKSkipsNodeThatLeft, since the others would never get what is written there.
 func TestSDKSkipsNodeThatLeft(t *testing.T) {
 	t.Parallel()
-	inEachLanguage(t, allLanguages, nil, func(t *testing.T, s *speaker) {
-		nodes := newScript(t, "200", "503", "200")
+	inEachLanguage(t, allLanguages, nil, func(t *testing.T, d *driver) {
+		nodes := newFakeCluster(t, "200", "503", "200")
 		nodes.move("a", "")
 		for range 2 {
-			s.expect(t, at{Nodes: nodes.nodes}, "put", args{"key": "k", "value": "v"}, "7")
+			d.expect(t, target{Nodes: nodes.nodes}, "put", args{"key": "k", "value": "v"}, "7")
 		}
 		nodes.move("b", "") // and a has joined again
-		s.expect(t, at{Nodes: nodes.nodes}, "put", args{"key": "k", "value": "v"}, "7")
+		d.expect(t, target{Nodes: nodes.nodes}, "put", args{"key": "k", "value": "v"}, "7")
 		if want := "b POST, b POST, b POST, a POST"; nodes.methods() != want {
 			t.Errorf("got the requests %s, want %s", nodes.methods(), want)
 		}
@@ -284,25 +284,25 @@ func TestSDKSkipsNodeThatLeft(t *testing.T) {
 // TestSDKFollowsAllNodesIntoAnotherCluster into another cluster, but not some of them, and never with a lock.
 func TestSDKFollowsAllNodesIntoAnotherCluster(t *testing.T) {
 	t.Parallel()
-	inEachLanguage(t, allLanguages, nil, func(t *testing.T, s *speaker) {
-		nodes := newScript(t, "200")
-		where := at{Nodes: nodes.nodes}
-		lock := s.begin(t, where, "lock", args{"key": "k", "ttl": 0.9})
+	inEachLanguage(t, allLanguages, nil, func(t *testing.T, d *driver) {
+		nodes := newFakeCluster(t, "200")
+		dst := target{Nodes: nodes.nodes}
+		lock := d.start(t, dst, "lock", args{"key": "k", "ttl": 0.9})
 		if token, end := lock.next(t); token != "7" {
 			t.Fatalf("got the token %s %s, want 7", token, end)
 		}
 		nodes.move("ab", "c2")
-		s.expect(t, where, "put", args{"key": "k", "value": "v"}, "7")
+		d.expect(t, dst, "put", args{"key": "k", "value": "v"}, "7")
 		held := "true"
-		for begun := time.Now(); held == "true" && time.Since(begun) < time.Minute; {
-			held, _ = s.do(t, where, "held", args{"id": lock.id})
+		for start := time.Now(); held == "true" && time.Since(start) < time.Minute; {
+			held, _ = d.do(t, dst, "held", args{"id": lock.id})
 		}
 		if held != "false" {
 			t.Error("the lock is held in the other cluster")
 		}
-		s.expect(t, where, "unlock", args{"id": lock.id}, "")
+		d.expect(t, dst, "unlock", args{"id": lock.id}, "")
 		nodes.move("ab", "")
-		result, end := s.do(t, where, "put", args{"key": "k", "value": "v"})
+		result, end := d.do(t, dst, "put", args{"key": "k", "value": "v"})
 		if result != "" || !strings.HasPrefix(end, "TableError") || !strings.Contains(end, "give other addresses") {
 			t.Errorf("all nodes are alone: put returns %s %s", result, end)
 		}
@@ -312,13 +312,13 @@ func TestSDKFollowsAllNodesIntoAnotherCluster(t *testing.T) {
 // TestSDKRetriesTruncatedPage has a page that breaks off.
 func TestSDKRetriesTruncatedPage(t *testing.T) {
 	t.Parallel()
-	inEachLanguage(t, allLanguages, nil, func(t *testing.T, s *speaker) {
-		nodes := newScript(t,
+	inEachLanguage(t, allLanguages, nil, func(t *testing.T, d *driver) {
+		nodes := newFakeCluster(t,
 			"200 </db?after=b&limit=1000>{\"key\":\"a\"}\n{\"key\":\"b\"}\n",
 			"200 <?after=d&limit=1000>{\"key\":\"c\"}\nBREAK",
 			"200 <?after=d&limit=1000>{\"key\":\"c\"}\n{\"key\":\"d\"}\n",
 			"200 {\"key\":\"e\"}\n")
-		s.expect(t, at{Nodes: nodes.nodes}, "keys", args{"prefix": ""}, `["a","b","c","d","e"]`)
+		d.expect(t, target{Nodes: nodes.nodes}, "keys", args{"prefix": ""}, `["a","b","c","d","e"]`)
 		want := "a GET /db?limit=1000, a GET /db?after=b&limit=1000, b GET /db?after=b&limit=1000, b GET /db?after=d&limit=1000"
 		if got := strings.ReplaceAll(nodes.requests(), "limit=10000", "limit=1000"); got != want {
 			t.Errorf("got the requests %s, want %s", got, want)
@@ -332,13 +332,13 @@ func TestSDKWatchResumesAndAppliesResets(t *testing.T) {
 	put := func(partition int, key string) string {
 		return fmt.Sprintf(`{"event":"put","partition":%d,"key":%q,"value":"v","etag":"7"}`+"\n", partition, key)
 	}
-	inEachLanguage(t, scriptLanguages, nil, func(t *testing.T, s *speaker) {
-		nodes := newScript(t,
+	inEachLanguage(t, scriptLanguages, nil, func(t *testing.T, d *driver) {
+		nodes := newFakeCluster(t,
 			"200 "+put(1, "a")+put(2, "b")+"BREAK",
 			"200 "+put(1, "a")+`{"event":"synced","id":"X-1"}`+"\n"+put(2, "c")+put(2, "c")+`{"event":"delete","partition":2,"key":"c"}`+"\n"+put(2, "d")+
 				`{"status":503,"detail":"the node stops"}`+"\n",
 			`200 {"event":"reset","partition":1}`+"\n"+put(1, "e")+`{"event":"synced","id":"X-2"}`+"\nHANG")
-		feed := s.begin(t, at{Nodes: nodes.nodes}, "follow", args{"prefix": ""})
+		feed := d.start(t, target{Nodes: nodes.nodes}, "follow", args{"prefix": ""})
 		for _, want := range []string{
 			`{"a":"v"}`, // b was deleted before the first feed was complete
 			`{"a":"v","c":"v"}`,
@@ -362,11 +362,11 @@ func TestSDKWatchKeepsKeysAfterInterruptedReset(t *testing.T) {
 	put := func(key string) string {
 		return fmt.Sprintf(`{"event":"put","partition":1,"key":%q,"value":"v","etag":"7"}`+"\n", key)
 	}
-	inEachLanguage(t, scriptLanguages, nil, func(t *testing.T, s *speaker) {
-		nodes := newScript(t,
+	inEachLanguage(t, scriptLanguages, nil, func(t *testing.T, d *driver) {
+		nodes := newFakeCluster(t,
 			"200 "+put("a")+put("b")+`{"event":"synced","id":"X-1"}`+"\n"+`{"event":"reset","partition":1}`+"\n"+put("a")+"BREAK",
 			"200 "+put("c")+`{"event":"synced","id":"X-2"}`+"\nHANG")
-		feed := s.begin(t, at{Nodes: nodes.nodes}, "follow", args{"prefix": ""})
+		feed := d.start(t, target{Nodes: nodes.nodes}, "follow", args{"prefix": ""})
 		for _, want := range []string{`{"a":"v","b":"v"}`, `{"a":"v","b":"v","c":"v"}`} {
 			if got, end := feed.next(t); got != want {
 				t.Fatalf("got %s %s, want %s", got, end, want)
@@ -379,8 +379,8 @@ func TestSDKWatchKeepsKeysAfterInterruptedReset(t *testing.T) {
 func TestSDKRetriesRestOfBatch(t *testing.T) {
 	t.Parallel()
 	operation := func(op, key string) args { return args{"op": op, "key": key} }
-	inEachLanguage(t, scriptLanguages, nil, func(t *testing.T, s *speaker) {
-		nodes := newScript(t,
+	inEachLanguage(t, scriptLanguages, nil, func(t *testing.T, d *driver) {
+		nodes := newFakeCluster(t,
 			`200 {"status":200,"etag":"5"}`+"\n"+`{"status":503,"line":2,"detail":"not now"}`+"\n"+`{"status":504,"line":3,"outcome":"unknown"}`+"\n"+
 				`{"status":412,"line":4}`+"\n"+`{"status":503,"line":5,"ended":true}`+"\n",
 			`200 {"status":200,"etag":"6"}`+"\n"+`{"status":200,"found":false}`+"\nBREAK",
@@ -388,11 +388,11 @@ func TestSDKRetriesRestOfBatch(t *testing.T) {
 			`200 {"status":200,"etag":"8"}`+"\n")
 		all := []args{operation("put", "a"), operation("put", "b"), operation("put", "c"), operation("put", "d"), operation("delete", "e"),
 			operation("put", "f"), operation("get", "g"), operation("put", "a"), operation("put", "c")}
-		s.expect(t, at{Nodes: nodes.nodes}, "batch", args{"operations": all},
+		d.expect(t, target{Nodes: nodes.nodes}, "batch", args{"operations": all},
 			`[5,6,"Unknown","ConditionFailed",false,"Unknown",{"key":"g","value":"v","version":7,"ttl":null},8,"TableError"]`)
 		// The second write of a must not overtake the first one, which might have to be sent again. The first write
 		// of c may still take effect, so the second one is not sent.
-		if n := len(nodes.asked); n != 4 {
+		if n := len(nodes.received); n != 4 {
 			t.Errorf("got %d requests, want 4", n)
 		}
 	})
@@ -401,11 +401,11 @@ func TestSDKRetriesRestOfBatch(t *testing.T) {
 // TestSDKRetriesBatchThatNodeRejected, and none that a proxy says it could not carry out: it may have been.
 func TestSDKRetriesBatchThatNodeRejected(t *testing.T) {
 	t.Parallel()
-	inEachLanguage(t, scriptLanguages, nil, func(t *testing.T, s *speaker) {
+	inEachLanguage(t, scriptLanguages, nil, func(t *testing.T, d *driver) {
 		all := args{"operations": []args{{"op": "put", "key": "a"}}}
 		for first, want := range map[string]string{"503": "[5]", "PROXY503": "Unknown"} {
-			nodes := newScript(t, first, `200 {"status":200,"etag":"5"}`+"\n")
-			s.expect(t, at{Nodes: nodes.nodes}, "batch", all, want)
+			nodes := newFakeCluster(t, first, `200 {"status":200,"etag":"5"}`+"\n")
+			d.expect(t, target{Nodes: nodes.nodes}, "batch", all, want)
 		}
 	})
 }
@@ -413,13 +413,13 @@ func TestSDKRetriesBatchThatNodeRejected(t *testing.T) {
 // TestSDKLockTracksOwnership has answers that get lost, and locks that do.
 func TestSDKLockTracksOwnership(t *testing.T) {
 	t.Parallel()
-	inEachLanguage(t, allLanguages, nil, func(t *testing.T, s *speaker) {
+	inEachLanguage(t, allLanguages, nil, func(t *testing.T, d *driver) {
 		for _, c := range []struct {
-			name, answers string
-			ttl           float64
-			held          bool
-			asked         string // the first requests
-			end           string
+			name, script string
+			ttl          float64
+			held         bool
+			requests     string // the first requests
+			end          string
 		}{
 			{"the answer to its write is lost", "BREAK|200 WRITTEN|200", 0.9, true, "a POST, b GET, b PATCH, b PATCH", ""},
 			{"it cannot be deleted", "200|BREAK", 30, true, "a POST", ""},
@@ -428,9 +428,9 @@ func TestSDKLockTracksOwnership(t *testing.T) {
 			{"no node renews it", "200|HANG", 0.9, false, "a POST, a PATCH, b PATCH", "LockLost"},
 		} {
 			t.Run(c.name, func(t *testing.T) {
-				nodes := newScript(t, strings.Split(c.answers, "|")...)
-				where := at{Nodes: nodes.nodes, Timeout: 1}
-				lock := s.begin(t, where, "lock", args{"key": "k", "ttl": c.ttl})
+				nodes := newFakeCluster(t, strings.Split(c.script, "|")...)
+				dst := target{Nodes: nodes.nodes, Timeout: 1}
+				lock := d.start(t, dst, "lock", args{"key": "k", "ttl": c.ttl})
 				if token, end := lock.next(t); token != "7" {
 					t.Fatalf("got the token %s %s, want 7", token, end)
 				}
@@ -438,17 +438,17 @@ func TestSDKLockTracksOwnership(t *testing.T) {
 				held, age := "true", 0.0
 				for held == "true" && age <= c.ttl && c.ttl < 1 {
 					age = time.Since(taken).Seconds()
-					held, _ = s.do(t, where, "held", args{"id": lock.id})
+					held, _ = d.do(t, dst, "held", args{"id": lock.id})
 				}
 				if held != strconv.FormatBool(c.held) {
 					t.Errorf("after %.1f s the lock is held: %s, want %v", age, held, c.held)
 				}
-				s.expect(t, where, "unlock", args{"id": lock.id}, "")
+				d.expect(t, dst, "unlock", args{"id": lock.id}, "")
 				if _, end := lock.next(t); !strings.HasPrefix(end, c.end) || c.end == "" && end != "" {
 					t.Errorf("the block ended with %q, want %q", end, c.end)
 				}
-				if got := nodes.methods(); !strings.HasPrefix(got, c.asked) {
-					t.Errorf("got the requests %s, want %s", got, c.asked)
+				if got := nodes.methods(); !strings.HasPrefix(got, c.requests) {
+					t.Errorf("got the requests %s, want %s", got, c.requests)
 				}
 			})
 		}
@@ -459,9 +459,9 @@ func TestSDKLockTracksOwnership(t *testing.T) {
 func TestSDKSendsNoTokenWithoutTLS(t *testing.T) {
 	t.Parallel()
 	env := []string{"DHT_TOKEN=secret", "DHT_CA=testdata/clients/no.crt"}
-	inEachLanguage(t, "node", env, func(t *testing.T, s *speaker) {
-		nodes := newScript(t, "200 v")
-		s.expect(t, at{Nodes: nodes.nodes[:1], Timeout: 1}, "get", args{"key": "k"}, "TableError")
+	inEachLanguage(t, "node", env, func(t *testing.T, d *driver) {
+		nodes := newFakeCluster(t, "200 v")
+		d.expect(t, target{Nodes: nodes.nodes[:1], Timeout: 1}, "get", args{"key": "k"}, "TableError")
 		if got := nodes.requests(); got != "" {
 			t.Errorf("a node got %s without TLS", got)
 		}
@@ -470,19 +470,19 @@ func TestSDKSendsNoTokenWithoutTLS(t *testing.T) {
 
 func TestSDKWaitDetectsChangeWithoutETag(t *testing.T) {
 	t.Parallel()
-	inEachLanguage(t, scriptLanguages, nil, func(t *testing.T, s *speaker) {
-		nodes := newScript(t, "298 old", "298 new")
+	inEachLanguage(t, scriptLanguages, nil, func(t *testing.T, d *driver) {
+		nodes := newFakeCluster(t, "298 old", "298 new")
 		seen := args{"key": "k", "value": "old", "version": 0, "ttl": nil}
-		s.expect(t, at{Nodes: nodes.nodes}, "wait", args{"key": "k", "seen": seen, "timeout": 5}, `{"key":"k","value":"new","version":0,"ttl":null}`)
+		d.expect(t, target{Nodes: nodes.nodes}, "wait", args{"key": "k", "seen": seen, "timeout": 5}, `{"key":"k","value":"new","version":0,"ttl":null}`)
 	})
 }
 
 // TestSDKLockRequiresFencingToken has a proxy that removes the version, which is the token of a lock.
 func TestSDKLockRequiresFencingToken(t *testing.T) {
 	t.Parallel()
-	inEachLanguage(t, allLanguages, nil, func(t *testing.T, s *speaker) {
-		nodes := newScript(t, "298 WRITTEN")
-		s.expect(t, at{Nodes: nodes.nodes}, "lock", args{"key": "k", "ttl": 5}, "Unknown")
+	inEachLanguage(t, allLanguages, nil, func(t *testing.T, d *driver) {
+		nodes := newFakeCluster(t, "298 WRITTEN")
+		d.expect(t, target{Nodes: nodes.nodes}, "lock", args{"key": "k", "ttl": 5}, "Unknown")
 	})
 }
 
@@ -490,17 +490,17 @@ func TestSDKLockRequiresFencingToken(t *testing.T) {
 // client asked for it.
 func TestSDKLockIsRenewedAfterLongWait(t *testing.T) {
 	t.Parallel()
-	inEachLanguage(t, allLanguages, nil, func(t *testing.T, s *speaker) {
-		nodes := newScript(t, "LATE200", "200")
-		where := at{Nodes: nodes.nodes}
-		lock := s.begin(t, where, "lock", args{"key": "k", "ttl": 1})
+	inEachLanguage(t, allLanguages, nil, func(t *testing.T, d *driver) {
+		nodes := newFakeCluster(t, "LATE200", "200")
+		dst := target{Nodes: nodes.nodes}
+		lock := d.start(t, dst, "lock", args{"key": "k", "ttl": 1})
 		if token, end := lock.next(t); token != "7" {
 			t.Fatalf("got the token %s %s, want 7", token, end)
 		}
 		if got, want := nodes.methods(), "a POST, a PATCH"; !strings.HasPrefix(got, want) {
 			t.Errorf("got the requests %s, want %s", got, want)
 		}
-		s.expect(t, where, "unlock", args{"id": lock.id}, "")
+		d.expect(t, dst, "unlock", args{"id": lock.id}, "")
 	})
 }
 
@@ -519,9 +519,9 @@ func TestSDKLockIsReusableInPython(t *testing.T) {
 // pass over all bits of the milliseconds above the 32nd one.
 func TestSDKTimeoutDoesNotOverflow(t *testing.T) {
 	t.Parallel()
-	inEachLanguage(t, allLanguages, nil, func(t *testing.T, s *speaker) {
-		where := at{Nodes: newScript(t, "LATE200").nodes, Timeout: float64(1<<32)/1000 + 0.5}
-		s.expect(t, where, "put", args{"key": "k", "value": "v"}, "7")
+	inEachLanguage(t, allLanguages, nil, func(t *testing.T, d *driver) {
+		dst := target{Nodes: newFakeCluster(t, "LATE200").nodes, Timeout: float64(1<<32)/1000 + 0.5}
+		d.expect(t, dst, "put", args{"key": "k", "value": "v"}, "7")
 	})
 }
 

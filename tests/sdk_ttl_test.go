@@ -10,9 +10,9 @@ import (
 func TestSDKRejectsZeroTTLInBatch(t *testing.T) {
 	t.Parallel()
 	n := harness.Start(t, "peer1", "--partitions", "4")
-	inEachLanguage(t, scriptLanguages, nil, func(t *testing.T, s *speaker) {
-		where := at{Nodes: []string{n.Address()}}
-		s.expect(t, where, "batch", args{"operations": []args{{"op": "put", "key": "k", "value": "v", "ttl": 0}}}, `["TableError"]`)
-		s.expect(t, where, "get", args{"key": "k"}, "null")
+	inEachLanguage(t, scriptLanguages, nil, func(t *testing.T, d *driver) {
+		dst := target{Nodes: []string{n.Address()}}
+		d.expect(t, dst, "batch", args{"operations": []args{{"op": "put", "key": "k", "value": "v", "ttl": 0}}}, `["TableError"]`)
+		d.expect(t, dst, "get", args{"key": "k"}, "null")
 	})
 }

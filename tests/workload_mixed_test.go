@@ -14,28 +14,28 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// work has clients that use everything while nodes are restarted: the registers of members, and also lists,
+// mixedWorkload has clients that use everything while nodes are restarted: the registers of members, and also lists,
 // batches, a feed and a lock. None of their requests may fail, and no write may be lost.
-type work struct {
-	*members
-	nodes []*harness.Node
-	kept  harness.Pairs   // these keys never change
-	feed  *harness.Mirror // of the registers
-	lock  clients.Lock
+type mixedWorkload struct {
+	*registerWorkload
+	nodes  []*harness.Node
+	stable harness.Pairs   // these keys never change
+	mirror *harness.Mirror // of the registers
+	lock   clients.Lock
 }
 
-// startWork starts the clients of a cluster.
-func startWork(t *testing.T, nodes []*harness.Node) *work {
+// startMixedWorkload starts the clients of a cluster.
+func startMixedWorkload(t *testing.T, nodes []*harness.Node) *mixedWorkload {
 	t.Helper()
-	w := &work{
-		nodes: nodes,
-		kept:  harness.Numbered("kept", 300),
-		feed:  harness.NewMirror("register-"),
-		lock:  clients.Lock{Key: "lock", TTL: 2 * time.Second, MinTTL: 2 * time.Second},
+	w := &mixedWorkload{
+		nodes:  nodes,
+		stable: harness.Numbered("kept", 300),
+		mirror: harness.NewMirror("register-"),
+		lock:   clients.Lock{Key: "lock", TTL: 2 * time.Second, MinTTL: 2 * time.Second},
 	}
-	harness.Load(t, w.kept, nodes...)
-	w.members = startMembers(t, slices.Clone(nodes), nil)
-	follow(t, w.feed, nodes...)
+	harness.Load(t, w.stable, nodes...)
+	w.registerWorkload = startRegisterWorkload(t, slices.Clone(nodes), nil)
+	startWatch(t, w.mirror, nodes...)
 	seed := harness.Seed(t)
 	for i, job := range []func(*rand.Rand){w.list, w.batch, w.useLock, w.useLock} {
 		rng := harness.Rand(seed, uint64(i)+100)
@@ -44,25 +44,25 @@ func startWork(t *testing.T, nodes []*harness.Node) *work {
 	return w
 }
 
-// ask sends a request to a random member, and notes a failure.
-func (w *work) ask(rng *rand.Rand, what string, request func(n *harness.Node) error) {
+// send sends a request to a random member, and notes a failure.
+func (w *mixedWorkload) send(rng *rand.Rand, what string, request func(n *harness.Node) error) {
 	w.mu.RLock()
 	defer w.mu.RUnlock()
-	n := w.all[rng.IntN(len(w.all))].Node
+	n := w.members[rng.IntN(len(w.members))].Node
 	if err := request(n); err != nil {
-		w.faultsMu.Lock()
-		defer w.faultsMu.Unlock()
-		w.faults = append(w.faults, fmt.Sprintf("%v: %s through %s: %v", w.history.Now(), what, n.Name, err))
+		w.failuresMu.Lock()
+		defer w.failuresMu.Unlock()
+		w.failures = append(w.failures, fmt.Sprintf("%v: %s through %s: %v", w.history.Now(), what, n.Name, err))
 	}
 }
 
 // list lists the keys that never change, again and again.
-func (w *work) list(rng *rand.Rand) {
-	want := strings.Join(w.kept.Keys(), "\n") + "\n"
+func (w *mixedWorkload) list(rng *rand.Rand) {
+	want := strings.Join(w.stable.Keys(), "\n") + "\n"
 	for w.stopped.Err() == nil {
-		w.ask(rng, "list", func(n *harness.Node) error {
-			a, err := n.Do("GET", "/db?prefix=kept-", nil)
-			if got := strings.ReplaceAll(a.Body, "\r", ""); err == nil && got != want {
+		w.send(rng, "list", func(n *harness.Node) error {
+			resp, err := n.Do("GET", "/db?prefix=kept-", nil)
+			if got := strings.ReplaceAll(resp.Body, "\r", ""); err == nil && got != want {
 				err = fmt.Errorf("got %d bytes, want %d: %q", len(got), len(want), got)
 			}
 			return err
@@ -72,7 +72,7 @@ func (w *work) list(rng *rand.Rand) {
 }
 
 // batch sends several requests for registers at once.
-func (w *work) batch(rng *rand.Rand) {
+func (w *mixedWorkload) batch(rng *rand.Rand) {
 	const client = 100
 	for n := 0; w.stopped.Err() == nil; n++ {
 		var all []lincheck.Input
@@ -83,15 +83,15 @@ func (w *work) batch(rng *rand.Rand) {
 				all = append(all, in)
 			}
 		}
-		w.ask(rng, "batch", func(n *harness.Node) error {
-			called := w.history.Now()
-			replies, verdicts, err := n.SendBatch(all)
+		w.send(rng, "batch", func(n *harness.Node) error {
+			start := w.history.Now()
+			replies, outcomes, err := n.SendBatch(all)
 			for i, in := range all {
-				if verdicts[i] != harness.Done {
+				if outcomes[i] != harness.Done {
 					replies[i].Output = lincheck.Output{Unknown: true}
-					err = fmt.Errorf("%+v: %v, %w", in, verdicts[i], err)
+					err = fmt.Errorf("%+v: %v, %w", in, outcomes[i], err)
 				}
-				w.history.Record(client+i, in, replies[i].Output, called)
+				w.history.Record(client+i, in, replies[i].Output, start)
 			}
 			return err
 		})
@@ -99,32 +99,32 @@ func (w *work) batch(rng *rand.Rand) {
 }
 
 // useLock takes the lock, and changes what it guards, again and again.
-func (w *work) useLock(rng *rand.Rand) {
+func (w *mixedWorkload) useLock(rng *rand.Rand) {
 	w.lock.Use(w.stopped, &clients.Client{Rand: rng, Send: func(
 		ctx context.Context, c *clients.Client, in lincheck.Input,
-	) (out lincheck.Output, verdict harness.Outcome) {
-		w.ask(c.Rand, "lock", func(n *harness.Node) error {
-			reply, how, err := harness.SendContext(ctx, w.history, 200, n.Client, in)
-			out, verdict = reply.Output, how
-			if how == harness.Failed && in.Wait > 0 {
+	) (out lincheck.Output, outcome harness.Outcome) {
+		w.send(c.Rand, "lock", func(n *harness.Node) error {
+			reply, sendOutcome, err := harness.SendContext(ctx, w.history, 200, n.Client, in)
+			out, outcome = reply.Output, sendOutcome
+			if sendOutcome == harness.Failed && in.Wait > 0 {
 				return nil // a node that stops ends the requests that wait
 			}
 			return err
 		})
-		return out, verdict
+		return out, outcome
 	}})
 }
 
-// judge is members.judge for everything that the clients did.
-func (w *work) judge() {
+// verify is members.judge for everything that the clients did.
+func (w *mixedWorkload) verify() {
 	t := w.t
 	t.Helper()
-	w.members.judge()
-	harness.VerifyValues(t, w.kept, w.nodes...)
+	w.registerWorkload.verify()
+	harness.VerifyValues(t, w.stable, w.nodes...)
 	wrong, summary := w.lock.Check()
 	t.Log(summary)
-	harness.Await(t, time.Minute, "the feed has told of all", func() error { return w.feed.Compare(w.nodes[0].Client) })
-	events, _, outOfOrder := w.feed.Received()
+	harness.Await(t, time.Minute, "the feed has told of all", func() error { return w.mirror.Compare(w.nodes[0].Client) })
+	events, _, outOfOrder := w.mirror.Received()
 	t.Logf("the feed had %d events", events)
 	for _, text := range append(wrong, outOfOrder...) {
 		t.Error(text)
