@@ -10,7 +10,7 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// These tests have secrets, tokens and certificates as editors on Windows save them.
+// Editors on Windows save secrets, tokens and certificates with a byte order mark (BOM) and CR LF.
 
 const (
 	plainSecret   = "the secret of this cluster\n"
@@ -35,7 +35,7 @@ func TestSecretFileIgnoresBOM(t *testing.T) {
 	}
 }
 
-// TestLongSecretWithBOMSurvivesUpgrade starts from the last release that took the mark for a part of the secret.
+// TestLongSecretWithBOMSurvivesUpgrade starts from the last release that treated the BOM as part of the secret.
 func TestLongSecretWithBOMSurvivesUpgrade(t *testing.T) {
 	t.Parallel()
 	old := harness.BuildCommit(t, "329308d1a48a61e9252433f7f655deb6b75d5aa1")

@@ -31,7 +31,7 @@ func TestClientTLSWithToken(t *testing.T) {
 	tokens := newTokenFile(t)
 	n := harness.StartSpec(t, harness.Spec{Name: "peer1", Token: tokens.byName["admin"], Args: []string{
 		"--tokens", tokens.path, "--tls-cert", ca.File("node.crt"), "--tls-key", ca.File("node.key")}})
-	must(t, n.Put("k", "v")) // from this machine it also goes without
+	must(t, n.Put("k", "v")) // loopback needs no TLS
 	c := ca.Client(n, "")
 	expectStatus(t, "without a token", c, "/db/k", 401)
 	c.Token = n.Token
@@ -55,14 +55,14 @@ func TestClientTLSWithToken(t *testing.T) {
 		}
 	}
 	if r := harness.Shell(t, dht, n.Token, "", "https://"+n.Address(), "get", "k"); r.Exit != exitFailure || !strings.Contains(r.Stderr, "certificate") {
-		t.Errorf("dht that does not know the authority: got exit status %d and %q", r.Exit, r.Stderr)
+		t.Errorf("dht that does not know the CA: got exit status %d and %q", r.Exit, r.Stderr)
 	}
 	if r := harness.Shell(t, dht, n.Token, "no-such-file", n.Address(), "get", "k"); r.Exit != exitFailure || !strings.Contains(r.Stderr, "DHT_CA") {
 		t.Errorf("dht without the file: got exit status %d and %q", r.Exit, r.Stderr)
 	}
 }
 
-// A certificate shows who a client is, as a token does.
+// A certificate identifies a client, as a token does.
 func TestClientCertificatesAuthenticateByMTLS(t *testing.T) {
 	t.Parallel()
 	ca, others := harness.NewCA(t), harness.NewCA(t)
@@ -89,13 +89,13 @@ func TestClientCertificatesAuthenticateByMTLS(t *testing.T) {
 	must(t, os.Rename(others.File("web.crt"), ca.File("foreign.crt")))
 	must(t, os.Rename(others.File("web.key"), ca.File("foreign.key")))
 	if resp, err := ca.Client(n, "foreign").Do("GET", "/db/k", nil); err == nil || resp.Status != 0 {
-		t.Errorf("a certificate of another authority: got %d, %v, want no connection", resp.Status, err)
+		t.Errorf("a certificate of another CA: got %d, %v, want no connection", resp.Status, err)
 	}
 	expectStatus(t, "still no certificate", anonymous, "/db/k", 401)
 	connected, originalCA := ca.Client(n, "web"), ca.Read("ca.crt")
 	expectStatus(t, "a certificate", connected, "/db/k", 200)
 	ca.Write("ca.crt", others.Read("ca.crt"))
-	harness.Await(t, 20*time.Second, "the certificates of an authority that is gone count no more, on a connection that exists, too", func() error {
+	harness.Await(t, 20*time.Second, "a removed CA is rejected on open connections too", func() error {
 		if resp, err := connected.Do("GET", "/db/k", nil); resp.Status != 401 {
 			return fmt.Errorf("got %d, %v", resp.Status, err)
 		}
@@ -108,11 +108,11 @@ func TestClientCertificatesAuthenticateByMTLS(t *testing.T) {
 	must(t, err)
 	must(t, os.WriteFile(tokens.path, append(text, "web certificate read:\n"...), 0o600))
 	n = harness.Start(t, "peer2", append(files, "--tokens", tokens.path)...)
-	expectStatus(t, "a certificate with a right", ca.Client(n, "web"), "/db/k", 200)
+	expectStatus(t, "a certificate with the permission", ca.Client(n, "web"), "/db/k", 200)
 	expectStatus(t, "a certificate without it", ca.Client(n, "web"), "/metrics", 403)
 	unnamed := expectStatus(t, "a certificate that the file does not name", ca.Client(n, "ops"), "/db/k", 401)
 	if !strings.Contains(unnamed, `common name "ops"`) {
-		t.Errorf("a certificate that the file does not name: the answer does not say so: %q", unnamed)
+		t.Errorf("a certificate that the file does not name: the response does not say so: %q", unnamed)
 	}
 }
 
@@ -129,13 +129,12 @@ func TestClientCAMustDifferFromNodeCA(t *testing.T) {
 	expectCLIError(t, serveArgs(t, "peer1", "--tls-cert", ca.File("ca.crt"), "--tls-key", ca.File("tls.key")), "private key does not match")
 }
 
-// TestCertificateRotationUnderLoad replaces certificates while clients open a new connection for each
-// request.
+// TestCertificateRotationUnderLoad replaces certificates while clients open a new connection for each request.
 func TestCertificateRotationUnderLoad(t *testing.T) {
 	t.Parallel()
 	ca := harness.NewCA(t)
 	first := ca.Issue("node", time.Hour)
-	n := harness.Cluster(t, 2, "--tls-cert", ca.File("node.crt"), "--tls-key", ca.File("node.key"))[1] // nodes do without TLS
+	n := harness.Cluster(t, 2, "--tls-cert", ca.File("node.crt"), "--tls-key", ca.File("node.key"))[1] // no TLS between the nodes
 	ctx, stop := context.WithCancel(context.Background())
 	var served atomic.Int64
 	clients := make(chan error)
@@ -174,7 +173,7 @@ func TestCertificateRotationUnderLoad(t *testing.T) {
 		harness.Await(t, 20*time.Second, "the new certificate", shown(last))
 	}
 	ca.Write("node.crt", []byte("no certificate"))
-	harness.Await(t, 20*time.Second, "the metrics say that the file is of no use", func() error {
+	harness.Await(t, 20*time.Second, "the metrics say that the file is unusable", func() error {
 		resp, err := n.Do("GET", "/metrics", nil)
 		if err == nil && !strings.Contains(resp.Body, `dht_file_unusable{file="certificate"} 1`) {
 			err = fmt.Errorf("they do not")
@@ -191,7 +190,7 @@ func TestCertificateRotationUnderLoad(t *testing.T) {
 	}
 }
 
-// TestClientTLSIsRequiredExceptOnLoopback asks from an address that the network could have.
+// TestClientTLSIsRequiredExceptOnLoopback connects to one of this machine's non-loopback addresses.
 func TestClientTLSIsRequiredExceptOnLoopback(t *testing.T) {
 	t.Parallel()
 	addresses, err := net.InterfaceAddrs()

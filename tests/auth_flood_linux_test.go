@@ -12,8 +12,8 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// TestUnauthenticatedFloodDoesNotLockOutClients opens 70 connections. Each asks for the console 200 times, and reads no
-// answer. This is more than the node accepts. A client with a token must still get an answer.
+// TestUnauthenticatedFloodDoesNotLockOutClients opens 70 connections, more than the node keeps. Each requests the
+// console 200 times and reads no response. A client with a token must still be served.
 func TestUnauthenticatedFloodDoesNotLockOutClients(t *testing.T) {
 	t.Parallel()
 	tokens := newTokenFile(t)
@@ -27,26 +27,26 @@ func TestUnauthenticatedFloodDoesNotLockOutClients(t *testing.T) {
 		nc, err := net.Dial("tcp", n.Address())
 		must(t, err)
 		t.Cleanup(func() { nc.Close() })
-		must(t, nc.(*net.TCPConn).SetReadBuffer(4<<10))                   // else the system reads much of it
+		must(t, nc.(*net.TCPConn).SetReadBuffer(4<<10))                   // or the kernel would buffer much of it
 		must(t, nc.SetWriteDeadline(time.Now().Add(50*time.Millisecond))) // the node stops reading
 		_, _ = io.WriteString(nc, request)
 	}
 	awaitIdle(t, n)
-	n.Close() // the next request needs a connection
+	n.Close() // forces a new connection
 	value, _, err := n.Get("k")
 	if err != nil || value != "v" {
 		t.Errorf("a client with a token: got %q, %v", value, err)
 	}
 }
 
-// awaitIdle waits until a node uses no processor time. Then all its requests wait for their clients.
+// awaitIdle waits until a node stops using CPU. Then all its requests are blocked on their clients.
 func awaitIdle(t *testing.T, n *harness.Node) {
 	t.Helper()
 	last, same := "", 0
-	harness.Await(t, time.Minute, "the node has nothing to do", func() error {
+	harness.Await(t, time.Minute, "the node is idle", func() error {
 		stat, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", n.PID()))
 		must(t, err)
-		used := fmt.Sprint(strings.Fields(string(stat))[13:15]) // by the program, and by the system for it
+		used := fmt.Sprint(strings.Fields(string(stat))[13:15]) // utime and stime
 		if same++; used != last {
 			last, same = used, 0
 		}
@@ -58,8 +58,8 @@ func awaitIdle(t *testing.T, n *harness.Node) {
 	})
 }
 
-// TestUnauthenticatedFloodDoesNotFillLog sends requests that any web page can make a browser send, and bytes that are
-// not TLS.
+// TestUnauthenticatedFloodDoesNotFillLog sends requests that any web page can make a browser send, and broken TLS
+// handshakes.
 func TestUnauthenticatedFloodDoesNotFillLog(t *testing.T) {
 	t.Parallel()
 	ca := harness.NewCA(t)
@@ -74,20 +74,20 @@ func TestUnauthenticatedFloodDoesNotFillLog(t *testing.T) {
 		t.Cleanup(anonymous.Close)
 		for range 50 {
 			_, _ = anonymous.Do("POST", "/dht/leave", nil, "Origin", "http://other.example")
-			for _, path := range []string{"/dht/leave", "/dht/join", "/dht/forget", "/dht/recover"} { // as images
+			for _, path := range []string{"/dht/leave", "/dht/join", "/dht/forget", "/dht/recover"} { // as an <img> would
 				_, _ = anonymous.Do("GET", path, nil, "Referer", "http://other.example/", "User-Agent", "Mozilla/5.0")
 			}
 			sendAndClose(t, n, "GET /ui HTTP/1.1\r\nHost: x\r\n\r\n")
 			sendAndClose(t, n, "\x16\x03\x01\x00\x05hello")
 		}
 		if lines := strings.Count(n.Log(), "\n") - before; lines > 10 {
-			t.Errorf("%s: 350 requests of strangers have %d lines in the log", what, lines)
+			t.Errorf("%s: 350 unauthenticated requests caused %d lines in the log", what, lines)
 		}
 		must(t, n.Stop())
 	}
 }
 
-// sendAndClose sends a text on a new connection, and closes it without waiting for an answer.
+// sendAndClose sends text on a new connection and closes it without waiting for a response.
 func sendAndClose(t *testing.T, n *harness.Node, text string) {
 	t.Helper()
 	nc, err := net.Dial("tcp", n.Address())

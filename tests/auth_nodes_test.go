@@ -11,13 +11,13 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// expectJoinRejected starts a node that tries to join n. It waits until one line in the log of the new node
-// contains all words, and so says why n refuses it. Then the test need not guess how long a refusal takes.
+// expectJoinRejected starts a node that tries to join n, and waits until one line of its log contains all words.
+// Waiting for the reason saves the test from guessing how long a rejection takes.
 func expectJoinRejected(t *testing.T, what string, n *harness.Node, args []string, words ...string) {
 	t.Helper()
 	joiner := harness.NewNode(t, harness.Spec{Name: "stranger", Args: append([]string{"--join", n.Address()}, args...)})
 	joiner.Launch(harness.FreePort(t))
-	harness.Await(t, 20*time.Second, what+" is told why it is not let in", func() error {
+	harness.Await(t, 20*time.Second, what+" logs why it is rejected", func() error {
 		if err := joiner.CheckReady(); err == nil {
 			return harness.Stop(errors.New("it is ready"))
 		}
@@ -43,7 +43,7 @@ func containsAll(text string, words []string) bool {
 	return true
 }
 
-// Clients without TLS need --plain, and nodes without the secret need --plain-nodes. These are two decisions.
+// Clients without TLS need --plain, and nodes without the secret need --plain-nodes. These are separate decisions.
 func TestPlainFlagAdmitsNoNodeWithoutSecret(t *testing.T) {
 	t.Parallel()
 	ca := harness.NewCA(t)
@@ -62,7 +62,7 @@ func TestPlainFlagAdmitsNoNodeWithoutSecret(t *testing.T) {
 	}
 }
 
-// Some settings look safe, but let everybody in. The node warns about them when it starts.
+// Some settings look safe but admit everybody. The node warns about them at startup.
 func TestInsecureSettingsLogWarnings(t *testing.T) {
 	t.Parallel()
 	n := harness.StartSpec(t, harness.Spec{
@@ -78,8 +78,8 @@ func TestInsecureSettingsLogWarnings(t *testing.T) {
 	n.AwaitLog("tokens do not protect this node")
 }
 
-// TestNodeCAAuthenticatesNoClient adds the authority of the nodes to --tls-ca while the node runs. The
-// node must refuse this, because it could not tell the certificates of nodes and clients apart.
+// TestNodeCAAuthenticatesNoClient adds the nodes' CA to --tls-ca while the node runs. The node must reject the file,
+// because it could no longer distinguish the certificates of nodes and clients.
 func TestNodeCAAuthenticatesNoClient(t *testing.T) {
 	t.Parallel()
 	nodes, clients, tokens := harness.NewCA(t), harness.NewCA(t), newTokenFile(t)
@@ -96,9 +96,8 @@ func TestNodeCAAuthenticatesNoClient(t *testing.T) {
 		}
 		return nil
 	})
-	// The door for clients reads the file by itself, perhaps a moment later. Until then TLS refuses the
-	// certificate.
-	harness.Await(t, 20*time.Second, "a node's certificate has no right", func() error {
+	// The client listener reloads the file on its own, perhaps a moment later. Until then the TLS handshake fails.
+	harness.Await(t, 20*time.Second, "a node's certificate has no permission", func() error {
 		switch resp, err := nodes.Client(n, "tls").Do("GET", "/db/k", nil); resp.Status {
 		case 401:
 			return nil

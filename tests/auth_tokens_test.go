@@ -11,13 +11,13 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// tokenFile is a file of tokens, and the tokens by their names.
+// tokenFile is a file for --tokens, and its tokens in plain text.
 type tokenFile struct {
 	path   string
 	byName map[string]string
 }
 
-// newTokenFile returns a file with a token for admin, who may do everything.
+// newTokenFile returns a file with one token, "admin", which has all permissions.
 func newTokenFile(t *testing.T) *tokenFile {
 	t.Helper()
 	tokens := &tokenFile{filepath.Join(harness.Dir(t, "tokens"), "tokens"), make(map[string]string)}
@@ -25,7 +25,7 @@ func newTokenFile(t *testing.T) *tokenFile {
 	return tokens
 }
 
-// add makes a token as the help of dht says.
+// add appends a token, as the help of dht token describes.
 func (tokens *tokenFile) add(t *testing.T, name string, permissions ...string) {
 	t.Helper()
 	r := harness.Shell(t, `file=$1; shift; "$0" token "$@" >> "$file"`, append([]string{tokens.path, name}, permissions...)...)
@@ -34,13 +34,13 @@ func (tokens *tokenFile) add(t *testing.T, name string, permissions ...string) {
 	}
 }
 
-// runAs runs a command with a token.
+// runAs runs a command with the named token.
 func (tokens *tokenFile) runAs(t *testing.T, name string, n *harness.Node, args ...string) harness.Result {
 	t.Helper()
 	return harness.Shell(t, `export DHT_TOKEN="$1" DHT_ADDR="$2"; shift 2; "$0" "$@"`, append([]string{tokens.byName[name], n.Address()}, args...)...)
 }
 
-// TestTokenPermissionsAreTheSameOnEveryNode: the node that a client asks judges for all.
+// The node that receives a request checks the permission, whichever node is the key's primary.
 func TestTokenPermissionsAreTheSameOnEveryNode(t *testing.T) {
 	t.Parallel()
 	tokens := newTokenFile(t)
@@ -123,7 +123,7 @@ func TestTokenIsReadFromEnvironmentByCLI(t *testing.T) {
 			t.Errorf("dht %s without a token: got exit status %d and %q, want %d and what to set", line, r.Exit, r.Stderr, exitFailure)
 		}
 	}
-	// A token counts as soon as it is in the file, and no longer than that.
+	// A token is valid exactly while it is in the file.
 	before, err := os.ReadFile(tokens.path)
 	must(t, err)
 	tokens.add(t, "new", "read:")
@@ -140,8 +140,8 @@ func TestTokenIsReadFromEnvironmentByCLI(t *testing.T) {
 	harness.Await(t, 20*time.Second, "a token that is gone", get(exitFailure))
 }
 
-// TestTokenRevocationWorksDespiteInvalidLine replaces the line of a leaked token by a line with a
-// mistake. The token's feed and its waiting request must end, too, although no key changes.
+// TestTokenRevocationWorksDespiteInvalidLine replaces the line of a leaked token by an invalid line. The token's watch
+// and long poll must end too, although no key changes.
 func TestTokenRevocationWorksDespiteInvalidLine(t *testing.T) {
 	t.Parallel()
 	tokens := newTokenFile(t)
@@ -160,9 +160,9 @@ func TestTokenRevocationWorksDespiteInvalidLine(t *testing.T) {
 			ended <- resp
 		}()
 	}
-	harness.Await(t, 10*time.Second, "a feed is open", func() error {
+	harness.Await(t, 10*time.Second, "a watch is open", func() error {
 		if feeds, err := n.Metric("dht_http_feeds"); err != nil || feeds != 1 {
-			return fmt.Errorf("%v feeds, %v", feeds, err)
+			return fmt.Errorf("%v watches, %v", feeds, err)
 		}
 		return nil
 	})

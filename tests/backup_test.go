@@ -15,9 +15,9 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// A backup is held up half-way. Meanwhile the node that it runs through is killed, and another one joins. The partitions that
-// are left have to be read elsewhere. All the while somebody writes two keys of one partition, one after the other, the first
-// and the last of it: the backup has both as they were at one moment.
+// TestBackupSurvivesKillAndRestoresIntoAnotherCluster stalls a backup halfway, kills the node that it reads
+// through, and joins another. The remaining partitions must be read elsewhere. Meanwhile a client writes the first
+// and the last key of one partition in turn, to show that each partition is a point-in-time snapshot.
 func TestBackupSurvivesKillAndRestoresIntoAnotherCluster(t *testing.T) {
 	t.Parallel()
 	const partitions = 8

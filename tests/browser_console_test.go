@@ -27,11 +27,11 @@ type page struct {
 	browser context.Context
 }
 
-// openBrowser opens an empty page in a browser, until the test ends.
+// openBrowser opens a blank page in Chromium, which runs until the test ends.
 func openBrowser(t *testing.T) *page {
 	t.Helper()
 	harness.Need(t, "chromium")
-	options := append(chromedp.DefaultExecAllocatorOptions[:], chromedp.NoSandbox, // as root it does not start without this
+	options := append(chromedp.DefaultExecAllocatorOptions[:], chromedp.NoSandbox, // required when running as root
 		chromedp.ExecPath("chromium"), chromedp.UserDataDir(harness.Dir(t, "browser")))
 	program, stop := chromedp.NewExecAllocator(t.Context(), options...)
 	t.Cleanup(stop)
@@ -45,8 +45,8 @@ func openBrowser(t *testing.T) *page {
 
 func (p *page) navigate(address string) { p.t.Helper(); p.do(chromedp.Navigate(address)) }
 
-// openPage opens a page in a browser, until the test ends. The test fails if the page has an error, or breaks
-// its Content-Security-Policy.
+// openPage opens an address in a new browser. The test fails if the page throws an exception or violates its
+// Content-Security-Policy.
 func openPage(t *testing.T, address string) *page {
 	t.Helper()
 	p := openBrowser(t)
@@ -62,7 +62,7 @@ func openPage(t *testing.T, address string) *page {
 	return p
 }
 
-// do carries out the actions of a user. It waits until the page has the elements for them.
+// do executes user actions. Each waits until its element exists.
 func (p *page) do(steps ...chromedp.Action[chromedp.Void]) {
 	p.t.Helper()
 	ctx, cancel := context.WithTimeout(p.browser, time.Minute)
@@ -73,10 +73,9 @@ func (p *page) do(steps ...chromedp.Action[chromedp.Void]) {
 	}
 }
 
-// click clicks on what a selector of CSS finds.
 func (p *page) click(on chromedp.CSS) { p.t.Helper(); p.do(chromedp.Click(on)) }
 
-// fill replaces what is in a field.
+// fill replaces the text of a field.
 func (p *page) fill(field chromedp.CSS, text string) {
 	p.t.Helper()
 	p.do(chromedp.Clear(field), chromedp.SendKeys(field, text))
@@ -94,8 +93,7 @@ func (p *page) await(element, text string) {
 	})
 }
 
-// TestLongConsoleReportsNodeDown kills a node while the page is open, and then the one that the page came
-// from.
+// TestLongConsoleReportsNodeDown kills nodes while the page is open, at last the one that served the page.
 func TestLongConsoleReportsNodeDown(t *testing.T) {
 	t.Parallel()
 	nodes := harness.DurableCluster(t, 3)
@@ -119,7 +117,7 @@ func TestLongConsoleReportsNodeDown(t *testing.T) {
 	nodes[2].Restart()
 	p.await("#verdict", "Healthy")
 
-	// An answer that breaks off does not count.
+	// A response whose body times out counts as no response.
 	p.do(chromedp.Evaluate[chromedp.Void](`json = Response.prototype.json
 		Response.prototype.json = async () => { throw new DOMException("signal timed out", "TimeoutError") }`))
 	p.await("#verdict", "No answer from peer1")
@@ -133,8 +131,8 @@ func TestLongConsoleReportsNodeDown(t *testing.T) {
 	p.await("#verdict", "Healthy")
 }
 
-// startConsoleProxy returns the address of a proxy that has the node below the path /store/. As Apache, it refuses
-// %2F in paths, and it changes the tags of answers.
+// startConsoleProxy returns the URL of a proxy that serves the node under /store/. Like Apache, it rejects %2F in
+// paths and rewrites ETags.
 func startConsoleProxy(t *testing.T, n *harness.Node) string {
 	t.Helper()
 	proxy := &httputil.ReverseProxy{
@@ -160,7 +158,7 @@ func startConsoleProxy(t *testing.T, n *harness.Node) string {
 	return server.URL + "/store/"
 }
 
-// TestLongConsoleEditsKeysAndDetectsConflicts lets another client write meanwhile. The console is behind a proxy.
+// TestLongConsoleEditsKeysAndDetectsConflicts uses the console through a proxy while another client writes.
 func TestLongConsoleEditsKeysAndDetectsConflicts(t *testing.T) {
 	t.Parallel()
 	n := harness.Start(t, "peer1")
@@ -222,7 +220,7 @@ func TestLongConsoleEditsKeysAndDetectsConflicts(t *testing.T) {
 	expect("mine")
 }
 
-// TestLongConsolePromptsForToken shows what a token may not do.
+// TestLongConsolePromptsForToken also checks that the console names each missing permission.
 func TestLongConsolePromptsForToken(t *testing.T) {
 	t.Parallel()
 	tokens := newTokenFile(t)
@@ -268,13 +266,13 @@ func (p *page) awaitTrue(expression string) {
 	})
 }
 
-// stubConfirm lets the page's questions be answered. The last question is in the variable asked.
-func (p *page) stubConfirm(yes bool) {
+// stubConfirm makes confirm() return accept. The page's variable "asked" holds the last prompt.
+func (p *page) stubConfirm(accept bool) {
 	p.t.Helper()
-	p.run(fmt.Sprintf("asked = ''; confirm = text => { asked = text; return %v }", yes))
+	p.run(fmt.Sprintf("asked = ''; confirm = text => { asked = text; return %v }", accept))
 }
 
-// listRows is an expression for the text of the list, with a blank between two rows.
+// listRows is a JavaScript expression for the text of the key list, with a space between rows.
 const listRows = `Array.from(list.children, row => row.innerText.replace(/\s/g, "")).join(" ")`
 
 // TestLongConsoleListsKeysAsTheyChange filters the list, and lets another client write meanwhile.
@@ -285,7 +283,7 @@ func TestLongConsoleListsKeysAsTheyChange(t *testing.T) {
 	p := openPage(t, "http://"+n.Address()+"/ui#keys/")
 	p.awaitTrue(listRows + ` === "usage users/› zoo/›"`)
 
-	// The list follows the typing, and shows whole names. A key and its folder are one row.
+	// The list is filtered while typing, and shows whole names. A key and its folder share a row.
 	p.fill("[name=prefix]", "us")
 	p.awaitTrue(listRows + ` === "Uptoallkeys usage users/›"`)
 	p.click("#list .folder")
@@ -307,7 +305,7 @@ func TestLongConsoleListsKeysAsTheyChange(t *testing.T) {
 	p.await("#told", "This key has no value")
 	p.awaitTrue(listRows + ` === "Uptousers/ 7-a 7-b"`)
 
-	// The keyboard leads through the list, and Enter on a folder goes on in it.
+	// The arrow keys move through the list, and Enter opens a folder.
 	p.fill("[name=prefix]", "")
 	p.awaitTrue(listRows + ` === "usage users/› zoo/›"`)
 	p.do(chromedp.SendKeys(chromedp.CSS("[name=prefix]"), kb.ArrowDown+kb.ArrowDown+kb.Enter))
@@ -321,7 +319,6 @@ func TestLongConsoleListsKeysAsTheyChange(t *testing.T) {
 	p.awaitTrue(listRows + ` === "Uptoallkeys 7-a 7-b 8"`)
 }
 
-// TestLongConsoleEditsJSON changes JSON, by the keyboard alone.
 func TestLongConsoleEditsJSON(t *testing.T) {
 	t.Parallel()
 	n := harness.Start(t, "peer1")
@@ -338,7 +335,7 @@ func TestLongConsoleEditsJSON(t *testing.T) {
 	p.awaitTrue(`asked.startsWith("This is not valid JSON")`)
 	harness.Verify(t, harness.Pairs{"ada": `{"name":"Ada","id":12345678901234567890}`}, n)
 
-	// What was typed is still there after a look at the nodes. Escape asks before it throws the text away.
+	// Unsaved text survives a switch to the nodes view. Escape prompts before discarding it.
 	p.stubConfirm(false)
 	p.click("nav a:first-child")
 	p.await("#middle", "partitions")
@@ -354,7 +351,7 @@ func TestLongConsoleEditsJSON(t *testing.T) {
 	harness.Verify(t, harness.Pairs{"ada": `{"name":"Eve","id":12345678901234567890}`}, n)
 }
 
-// TestLongConsoleDeletesFolder also copies a key as a command.
+// TestLongConsoleDeletesFolder also copies a key as a curl command.
 func TestLongConsoleDeletesFolder(t *testing.T) {
 	t.Parallel()
 	n := harness.Start(t, "peer1", "--partitions", "64")
@@ -382,7 +379,7 @@ func TestLongConsoleDeletesFolder(t *testing.T) {
 	p.awaitTrue(fmt.Sprintf("copied === %q", "curl 'http://"+n.Address()+"/db/old%27s/7'"))
 }
 
-// TestLongConsoleShowsImages stores a file under its own name, and shows a picture that has no type.
+// TestLongConsoleShowsImages shows an image that has no media type, and uploads a file under its own name.
 func TestLongConsoleShowsImages(t *testing.T) {
 	t.Parallel()
 	n := harness.Start(t, "peer1")
@@ -406,8 +403,7 @@ func TestLongConsoleShowsImages(t *testing.T) {
 	harness.Verify(t, harness.Pairs{"pictures/untyped": picture.String(), "pictures/logo.png": picture.String()}, n)
 }
 
-// TestLongConsoleShowsNodesAndRing looks at a cluster on narrow and wide screens. Then most nodes are
-// lost.
+// TestLongConsoleShowsNodesAndRing checks the layout on narrow and wide screens, before and after quorum loss.
 func TestLongConsoleShowsNodesAndRing(t *testing.T) {
 	t.Parallel()
 	nodes := harness.Cluster(t, 4)
@@ -426,7 +422,7 @@ func TestLongConsoleShowsNodesAndRing(t *testing.T) {
 	}
 	awaitFit()
 
-	// In a large cluster two answers may have the same counters of a node. Its load must not vanish then.
+	// In a large cluster two responses may carry the same counters for a node. Its load must not drop to zero.
 	p.awaitTrue(`[[0, 0], [6, 600], [6, 600], [12, 900]].map(([second, requests]) => countLoad({latencies: [1], nodes: [{
 		id: "x", started: "once", at: new Date(1000 * second).toISOString(), requests: {read: {requests, failed: 0, buckets: [requests, 0]}},
 	}]}).get("x")?.rate).join() === ",100,100,50"`)
@@ -460,7 +456,6 @@ func TestLongConsoleShowsNodesAndRing(t *testing.T) {
 	awaitFit()
 }
 
-// TestLongConsoleShowsHotKeysClientsAndEvents lets one key get most requests, and a node leave.
 func TestLongConsoleShowsHotKeysClientsAndEvents(t *testing.T) {
 	t.Parallel()
 	nodes := harness.Cluster(t, 2)
@@ -478,7 +473,7 @@ func TestLongConsoleShowsHotKeysClientsAndEvents(t *testing.T) {
 	p.await("#events", "peer2 has left")
 	p.await("#events", "asked by 127.0.0.1")
 
-	// The list changes every two seconds, and the focus stays.
+	// The list is refreshed every two seconds, and keeps the focus.
 	p.run(`document.querySelector("#hot-keys a").focus()`)
 	must(t, nodes[0].Put("users/7", "Ada Lovelace"))
 	p.awaitTrue(`document.activeElement.innerText === "users/7"`)

@@ -10,7 +10,7 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// corsPage is a page of another site that works with keys. TOKEN is a header.
+// corsPage uses keys from another origin. TOKEN is replaced by a header.
 const corsPage = `<!DOCTYPE html><body><p id=told>trying</p><script type=module>
 const node = "http://NODE", headers = {TOKEN}
 const told = []
@@ -39,8 +39,7 @@ for (const path of ["/dht/peers", "/dht/ring", "/dht/status", "/metrics", "/read
 document.getElementById("told").innerText = told.join(", ") + "."
 </script>`
 
-// startOtherSite returns the origin of a site with one page. NODE in the page becomes the address that node
-// returns.
+// startOtherSite serves one page and returns its origin. NODE in the page is replaced by the result of node.
 func startOtherSite(t *testing.T, page string, node func() string) string {
 	t.Helper()
 	site := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {

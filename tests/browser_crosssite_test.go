@@ -10,8 +10,7 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// crossSitePage is a page of another site. It tries every way in which a page can load something from another
-// site, and shows which ways worked. Each way ends with an event or with an error.
+// crossSitePage tries every way in which a page can load a resource from another site, and shows which ones worked.
 const crossSitePage = `<!DOCTYPE html><body><p id=got>trying</p><script>
 const node = "http://NODE", got = []
 const ended = element => new Promise(done => { element.onload = element.onerror = event => done(event.type === "load") })

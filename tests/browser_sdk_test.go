@@ -19,47 +19,47 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// TestBrowserHostFlagAllowsOnlyThatHost is about the flag. The tests of httpapi have what browsers may do.
+// TestBrowserHostFlagAllowsOnlyThatHost tests only the flag. Package httpapi tests the rules for browsers.
 func TestBrowserHostFlagAllowsOnlyThatHost(t *testing.T) {
 	t.Parallel()
 	n := harness.Start(t, "peer1", "--browser-host", "node.example")
 	for host, want := range map[string]int{"node.example:9876": 200, "evil.example:9876": 403} {
 		resp, err := n.Raw("GET /db/k HTTP/1.1\r\nHost: "+host+"\r\nUser-Agent: Mozilla/5.0\r\nAccept-Language: en\r\n\r\n", false)
 		if err != nil || resp.Status != want {
-			t.Errorf("a browser asks %s: got %d %q, %v, want %d", host, resp.Status, resp.Body, err, want)
+			t.Errorf("a browser requests %s: got %d %q, %v, want %d", host, resp.Status, resp.Body, err, want)
 		}
 	}
 }
 
-// watchPage has an EventSource, which connects again by itself. It passes on what it is told, in order.
+// watchPage opens an EventSource, which reconnects by itself, and posts each event back to the test, in order.
 const watchPage = `<!DOCTYPE html><script>
 let sent = Promise.resolve()
 new EventSource("/db?watch&prefix=config/").onmessage = event => {
-	sent = sent.then(() => fetch("/told", {method: "POST", body: event.data}))
+	sent = sent.then(() => fetch("/report", {method: "POST", body: event.data}))
 }
 </script>`
 
-// driverPage uses the JavaScript client as a test tells it to; see speaker. It may ask only its own address and those in %s.
+// driverPage is a driver for the JavaScript client. It may connect only to its own origin and the addresses in %s.
 const driverPage = `<!DOCTYPE html><meta http-equiv="Content-Security-Policy" content="connect-src 'self' %s">
 <script type="module">
 import { Table } from "/client/dht.js"
 import { answer } from "/driver.mjs"
 let sent = Promise.resolve()
 globalThis.say = line => answer(Table, line, result => {
-	sent = sent.then(() => fetch("/told", {method: "POST", body: JSON.stringify(result)}))
+	sent = sent.then(() => fetch("/report", {method: "POST", body: JSON.stringify(result)}))
 })
 </script>`
 
-// balancer is one address for several nodes, with pages beside them.
+// balancer is a load balancer in front of several nodes. It also serves the test pages.
 type balancer struct {
-	node         atomic.Pointer[harness.Node] // that gets the requests now
-	fallback     *harness.Node                // gets them after the first that fails; nil: none
-	onDriverLine func(line []byte)            // gets what driverPage says
-	directNodes  []string                     // nodes that driverPage may ask
+	node         atomic.Pointer[harness.Node] // the current backend
+	fallback     *harness.Node                // the backend after the first failed request; nil: none
+	onDriverLine func(line []byte)            // receives the output of driverPage
+	directNodes  []string                     // addresses that driverPage may connect to
 
 	mu           sync.Mutex
-	events       []string // by watchPage
-	lastEventIDs []string // Last-Event-ID of each request
+	events       []string // from watchPage
+	lastEventIDs []string // of each proxied request
 }
 
 // ServeHTTP implements http.Handler.
@@ -67,11 +67,11 @@ func (b *balancer) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	switch r.URL.Path {
 	case "/page":
 		fmt.Fprint(w, watchPage)
-	case "/speaker":
+	case "/driver":
 		fmt.Fprintf(w, driverPage, strings.Join(b.directNodes, " "))
 	case "/driver.mjs":
 		http.ServeFile(w, r, "testdata/clients/driver.mjs")
-	case "/told":
+	case "/report":
 		event, _ := io.ReadAll(r.Body)
 		if b.onDriverLine != nil {
 			b.onDriverLine(event)
@@ -95,23 +95,23 @@ func (b *balancer) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// await waits until the page is told something with this text, and returns all that it was told.
+// await waits until the page has received an event with this text, and returns all events so far.
 func (b *balancer) await(t *testing.T, text string) (events []string) {
 	t.Helper()
-	harness.Await(t, time.Minute, "the page is told "+text, func() error {
+	harness.Await(t, time.Minute, "the page receives "+text, func() error {
 		b.mu.Lock()
 		defer b.mu.Unlock()
 		events = slices.Clone(b.events)
 		if !strings.Contains(strings.Join(events, "\n"), text) {
-			return fmt.Errorf("it was told %q, after requests with the ids %q", events, b.lastEventIDs)
+			return fmt.Errorf("it received %q, after requests with the ids %q", events, b.lastEventIDs)
 		}
 		return nil
 	})
 	return events
 }
 
-// TestLongBrowserWatchResumesAfterKill kills the node that a page's EventSource is connected to. The browser connects again, to
-// another node, and says from where to go on.
+// TestLongBrowserWatchResumesAfterKill kills the node that a page's EventSource is connected to. The browser
+// reconnects to another node and resumes from its Last-Event-ID.
 func TestLongBrowserWatchResumesAfterKill(t *testing.T) {
 	t.Parallel()
 	nodes := harness.DurableCluster(t, 3)
@@ -132,7 +132,7 @@ func TestLongBrowserWatchResumesAfterKill(t *testing.T) {
 	must(t, nodes[2].Put("config/colour", "blue"))
 	events := front.await(t, `"value":"blue"`)
 	if all := strings.Join(events, "\n"); strings.Contains(all, `"event":"reset"`) || strings.Count(all, `"red"`) != 1 {
-		t.Errorf("the feed began anew: the page was told\n%s", all)
+		t.Errorf("the watch started over: the page received\n%s", all)
 	}
 	front.mu.Lock()
 	defer front.mu.Unlock()
@@ -141,12 +141,12 @@ func TestLongBrowserWatchResumesAfterKill(t *testing.T) {
 	}
 }
 
-// TestLongBrowserSDKFailsOver counts under a lock in a page, and kills the node that the page uses.
+// TestLongBrowserSDKFailsOver increments a counter under a lock from a page, and kills the node that the page uses.
 func TestLongBrowserSDKFailsOver(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
 		name  string
-		nodes int // that the page names; 0: it asks the address that it came from, which has several nodes behind it
+		nodes int // that the page connects to directly; 0: it uses the load balancer that served it
 	}{{"behind one address", 0}, {"that the page names", 2}} {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
@@ -162,16 +162,16 @@ func TestLongBrowserSDKFailsOver(t *testing.T) {
 
 			d := new(driver)
 			front.onDriverLine = d.deliver
-			p := openPage(t, address.URL+"/speaker")
+			p := openPage(t, address.URL+"/driver")
 			d.send = func(line []byte) error {
 				p.do(chromedp.Evaluate[chromedp.Void](fmt.Sprintf("say(%s); undefined", line)))
 				return nil
 			}
-			feed := d.start(t, dst, "follow", args{"prefix": "counter"})
+			watch := d.start(t, dst, "follow", args{"prefix": "counter"})
 			incrementUnderLock(t, d, dst, 1)
 			nodes[0].Kill()
 			incrementUnderLock(t, d, dst, 2)
-			awaitCounter(t, feed, 2)
+			awaitCounter(t, watch, 2)
 		})
 	}
 }

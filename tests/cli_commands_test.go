@@ -21,15 +21,15 @@ import (
 // Exit statuses that scripts rely on.
 const (
 	exitOK              = 0
-	exitFailure         = 1 // it did not work, nothing took effect
-	exitUsage           = 2 // the command line is wrong
+	exitFailure         = 1 // nothing took effect
+	exitUsage           = 2 // the command line is invalid
 	exitNotFound        = 3 // the key has no value
-	exitConditionFailed = 4 // the condition of a write did not hold, or others have a lock
+	exitConditionFailed = 4 // a conditional write failed, or another client holds the lock
 
-	exitLockUnknown = 125 // dht lock: no node has said who has the lock
+	exitLockUnknown = 125 // dht lock: no node has reported who holds the lock
 )
 
-// runCLI runs a subcommand against a node and fails the test unless it ends with that status.
+// runCLI runs a subcommand against a node and fails the test unless it exits with that status.
 func runCLI(t *testing.T, n *harness.Node, status int, args ...string) harness.Result {
 	t.Helper()
 	r := harness.Exec(t, "", slices.Insert(slices.Clone(args), 1, "--addr", n.Address())...)
@@ -42,7 +42,7 @@ func runCLI(t *testing.T, n *harness.Node, status int, args ...string) harness.R
 	return r
 }
 
-// expectOutput is command that must succeed and print exactly this.
+// expectOutput runs a subcommand that must succeed and print exactly want.
 func expectOutput(t *testing.T, n *harness.Node, want string, args ...string) {
 	t.Helper()
 	if r := runCLI(t, n, exitOK, args...); r.Stdout != want {
@@ -86,11 +86,12 @@ func TestCLIClusterCommands(t *testing.T) {
 	runCLI(t, nodes[1], exitUsage, "join", "garbage")
 }
 
-// TestCLILockDistinguishesHeldFromUnreachable acts as a crontab on two machines. Only status 4 says that the other one has the job.
+// TestCLILockDistinguishesHeldFromUnreachable acts as a cron job on two machines. Only exit status 4 means that the
+// other machine runs the job.
 func TestCLILockDistinguishesHeldFromUnreachable(t *testing.T) {
 	t.Parallel()
 	n := harness.Start(t, "peer1")
-	awaitReadyz(t, n) // a new node holds requests for longer than the job waits
+	awaitReadyz(t, n) // a node that is starting holds requests for longer than the job's timeout
 	job := []string{"lock", "--timeout", "300ms", "nightly", "--", "echo", "done"}
 	expectOutput(t, n, "done\n", job...)
 	runCLI(t, n, exitOK, "put", "nightly", "the other machine")
@@ -103,7 +104,7 @@ func TestCLILockDistinguishesHeldFromUnreachable(t *testing.T) {
 	runCLI(t, n, exitLockUnknown, job...)
 }
 
-// startInterceptingProxy returns the address of a proxy in front of a node. If answer returns true, the proxy has answered itself.
+// startInterceptingProxy returns the address of a proxy for n. It forwards a request unless intercept returns true.
 func startInterceptingProxy(t *testing.T, n *harness.Node, intercept func(w http.ResponseWriter, r *http.Request) bool) string {
 	t.Helper()
 	to := httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "http", Host: n.Address()})
@@ -119,7 +120,7 @@ func startInterceptingProxy(t *testing.T, n *harness.Node, intercept func(w http
 
 const loginPage = "<html><body>Please log in</body></html>"
 
-// TestCLIRejectsResponsesOfProxy has a proxy that answers everything itself, as the login page of a hotel does.
+// TestCLIRejectsResponsesOfProxy uses a proxy that responds to everything itself, like a captive portal.
 func TestCLIRejectsResponsesOfProxy(t *testing.T) {
 	t.Parallel()
 	n := harness.Start(t, "peer1")
@@ -137,13 +138,13 @@ func TestCLIRejectsResponsesOfProxy(t *testing.T) {
 			command, rest, _ := strings.Cut(line, " ")
 			r := harness.Exec(t, "", append([]string{command, "--addr", address}, strings.Fields(rest)...)...)
 			if r.Exit == exitOK || r.Exit == exitNotFound || r.Stdout != "" || strings.Contains(r.Stderr, "<html") {
-				t.Errorf("a proxy answers %d, and dht %s: got %+v, want an error without the page", status, line, r)
+				t.Errorf("a proxy responds with %d, and dht %s: got %+v, want an error without the page", status, line, r)
 			}
 		}
 	}
 }
 
-// TestCLIWorksBehindRestrictiveProxy has one proxy that refuses %2F, as Apache does, and gives up soon.
+// TestCLIWorksBehindRestrictiveProxy uses a proxy that rejects %2F, as Apache does, and times out long polls early.
 func TestCLIWorksBehindRestrictiveProxy(t *testing.T) {
 	t.Parallel()
 	n := harness.Start(t, "peer1")
@@ -156,7 +157,7 @@ func TestCLIWorksBehindRestrictiveProxy(t *testing.T) {
 		case strings.Contains(r.Header.Get("Prefer"), "wait="):
 			select {
 			case gaveUp <- true:
-				time.Sleep(1100 * time.Millisecond) // a proxy that gives up sooner is out of order
+				time.Sleep(1100 * time.Millisecond) // an earlier timeout would count as a broken proxy
 				http.Error(w, loginPage, http.StatusGatewayTimeout)
 				return true
 			default:
@@ -188,7 +189,7 @@ func TestCLIWorksBehindRestrictiveProxy(t *testing.T) {
 	}
 }
 
-// TestCLIWorksBehindProxyPathPrefix has a proxy with other services. Its node is below /table.
+// TestCLIWorksBehindProxyPathPrefix uses a proxy that serves the node under /table.
 func TestCLIWorksBehindProxyPathPrefix(t *testing.T) {
 	t.Parallel()
 	n := harness.Start(t, "peer1")
@@ -214,7 +215,7 @@ func TestCLIWorksBehindProxyPathPrefix(t *testing.T) {
 	}
 }
 
-// TestImportHelpExamplesRun runs these lines as people would.
+// TestImportHelpExamplesRun runs the pipelines that dht import --help shows.
 func TestImportHelpExamplesRun(t *testing.T) {
 	t.Parallel()
 	harness.Need(t, "jq", "python3")
@@ -233,7 +234,6 @@ func TestImportHelpExamplesRun(t *testing.T) {
 	}
 }
 
-// TestCompletionFileOfPackageLoadsInBash reads the file that the packages have for bash.
 func TestCompletionFileOfPackageLoadsInBash(t *testing.T) {
 	t.Parallel()
 	file, err := filepath.Abs("../deploy/completions/dht.bash")

@@ -25,8 +25,8 @@ type shellSession struct {
 	dir      string
 }
 
-// shellSetups say how to start each shell, and how it loads the completion that the packages install in
-// $PACKAGE. Ctrl-G puts "show " in front of the line, which then writes its words to a file.
+// shellSetups says how to start each shell and load the packaged completion from $PACKAGE. Ctrl-G prefixes the
+// line with "show ", a script that writes its arguments to a file.
 var shellSetups = map[string]struct{ command, setup string }{
 	"bash": {"bash --norc -i", `. /usr/share/bash-completion/bash_completion; . $PACKAGE/dht.bash; bind '"\C-g": "\C-ashow "'`},
 	"zsh":  {"zsh -f -i", `fpath=($PACKAGE $fpath); autoload compinit; compinit -uD; unsetopt automenu; bindkey -e; bindkey -s '^G' '^Ashow '`},
@@ -65,7 +65,7 @@ func startSession(t *testing.T, name string, n *harness.Node) *shellSession {
 	return s
 }
 
-// run runs a line, and waits for its end.
+// run runs a command line and waits until it has finished.
 func (s *shellSession) run(line string) {
 	s.t.Helper()
 	s.words(line + "; show\n")
@@ -85,7 +85,7 @@ func (s *shellSession) words(keys string) string {
 	return string(words)
 }
 
-// expect types a line with tabs, and checks the words that the shell makes of it in the end.
+// expect types a line with tabs, and checks the words that the shell parses from the completed line.
 func (s *shellSession) expect(typed string, want ...string) {
 	s.t.Helper()
 	if got := s.words(typed + "\a\n"); got != "<"+strings.Join(want, "><")+">" {
@@ -142,7 +142,7 @@ func TestCompletionNeverExecutesNames(t *testing.T) {
 	}
 }
 
-// TestCompletionScriptOfEarlierReleaseNeverExecutesNames uses cobra's script for bash, which earlier releases printed.
+// TestCompletionScriptOfEarlierReleaseNeverExecutesNames uses cobra's bash script, which those releases printed.
 func TestCompletionScriptOfEarlierReleaseNeverExecutesNames(t *testing.T) {
 	t.Parallel()
 	n := startWithShellSyntaxKeys(t)

@@ -10,8 +10,7 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// A supervisor restarts a node that has failed. With wrong settings it would do so for ever. So wrong
-// settings have an exit status of their own.
+// A supervisor would restart a misconfigured node for ever, so invalid settings have their own exit status.
 func TestServeExitsWithUsageStatusOnInvalidSettings(t *testing.T) {
 	t.Parallel()
 	for _, host := range []string{"http://localhost", "localhost:9876", "[::1", "a b"} {
@@ -28,7 +27,7 @@ func TestServeExitsWithUsageStatusOnInvalidSettings(t *testing.T) {
 	}
 }
 
-// People also write an IPv6 address without a port in brackets.
+// People write IPv6 addresses in brackets even without a port.
 func TestServeAcceptsHostInBrackets(t *testing.T) {
 	t.Parallel()
 	port := strconv.Itoa(harness.FreePort(t))
@@ -41,8 +40,8 @@ func TestServeAcceptsHostInBrackets(t *testing.T) {
 	}
 }
 
-// If a node gets a message for another node, it answers that it is not this node. Otherwise the sender would
-// report "no node answers there", and people would search for a firewall.
+// A node that gets a connection meant for another node must identify itself as a node. Otherwise the sender would
+// report that no node is there, and operators would look for a firewall.
 func TestMisdirectedPeerConnectionGets421(t *testing.T) {
 	t.Parallel()
 	n := harness.Start(t, "peer1")

@@ -13,7 +13,7 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// expectCLIError fails the test unless the command line ends with an error that contains one of the words.
+// expectCLIError fails the test unless the command fails, without a stack trace, and prints one of the words.
 func expectCLIError(t *testing.T, args []string, words ...string) {
 	t.Helper()
 	r := harness.Exec(t, "", args...)
@@ -84,7 +84,7 @@ func TestServeRejectsPortOrDataDirInUse(t *testing.T) {
 	harness.Verify(t, harness.Pairs{"k": "v"}, n)
 	must(t, n.Stop())
 
-	// A data directory of a format that is not invented yet is left alone.
+	// A data directory of a future format is left untouched.
 	marker, newer := formatMarker(t, n.DataDir)
 	must(t, os.Rename(marker, newer))
 	expectCLIError(t, serveArgs(t, "peer1", "--data-dir", n.DataDir), "newer")
@@ -93,8 +93,7 @@ func TestServeRejectsPortOrDataDirInUse(t *testing.T) {
 	harness.Verify(t, harness.Pairs{"k": "v"}, n)
 }
 
-// formatMarker returns the file whose name says the format of the store's files, and its name with a format
-// of the future.
+// formatMarker returns the file whose name holds the store's format version, and that name with a future version.
 func formatMarker(t *testing.T, dir string) (marker, newer string) {
 	t.Helper()
 	must(t, filepath.WalkDir(dir, func(path string, _ fs.DirEntry, err error) error {

@@ -12,7 +12,7 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// staleProxy stands before a node. Of each key it remembers an early answer, and gives that again much later.
+// staleProxy breaks linearizability: it caches an early response for each key, and replays it for one later read.
 type staleProxy struct {
 	node   *httputil.ReverseProxy
 	mu     sync.Mutex
@@ -29,7 +29,7 @@ func (p *staleProxy) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	p.node.ServeHTTP(resp, r)
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	const staleRead = 5 // reads of a key
+	const staleRead = 5 // which read of a key gets the cached response
 	if p.reads[r.URL.Path]++; resp.Header().Get("ETag") != "" && p.cached[r.URL.Path] == nil {
 		p.cached[r.URL.Path] = resp
 	} else if old := p.cached[r.URL.Path]; old != nil && p.reads[r.URL.Path] == staleRead {
@@ -45,9 +45,9 @@ func (p *staleProxy) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 func TestVerifyDetectsStaleReads(t *testing.T) {
 	t.Parallel()
 	nodes := harness.Cluster(t, 2)
-	honest := harness.Exec(t, "", "verify", "--time", "1s", "--addr", nodes[0].Address())
-	if honest.Exit != 0 || !strings.HasPrefix(honest.Stdout, "linearizable: ") {
-		t.Errorf("honest nodes: got %+v", honest)
+	direct := harness.Exec(t, "", "verify", "--time", "1s", "--addr", nodes[0].Address())
+	if direct.Exit != 0 || !strings.HasPrefix(direct.Stdout, "linearizable: ") {
+		t.Errorf("without the proxy: got %+v", direct)
 	}
 	target, err := url.Parse("http://" + nodes[0].Address())
 	must(t, err)
@@ -55,9 +55,9 @@ func TestVerifyDetectsStaleReads(t *testing.T) {
 		node: httputil.NewSingleHostReverseProxy(target), cached: make(map[string]*httptest.ResponseRecorder), reads: make(map[string]int),
 	})
 	defer proxy.Close()
-	caught := harness.Exec(t, "", "verify", "--time", "3s", "--addr", strings.TrimPrefix(proxy.URL, "http://"))
-	if caught.Exit != 1 || !strings.HasPrefix(caught.Stdout, "NOT LINEARIZABLE: ") || !strings.Contains(caught.Stdout, "\n> ") {
-		t.Errorf("with a liar: got %+v", caught)
+	stale := harness.Exec(t, "", "verify", "--time", "3s", "--addr", strings.TrimPrefix(proxy.URL, "http://"))
+	if stale.Exit != 1 || !strings.HasPrefix(stale.Stdout, "NOT LINEARIZABLE: ") || !strings.Contains(stale.Stdout, "\n> ") {
+		t.Errorf("with stale reads: got %+v", stale)
 	}
 	harness.VerifyListed(t, nil, nodes...)
 }

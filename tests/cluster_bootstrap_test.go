@@ -10,7 +10,7 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// awaitReadyz waits until a node says that it is ready, as a rolling restart does before it goes on.
+// awaitReadyz waits until /readyz returns 200, as a rolling restart does between two nodes.
 func awaitReadyz(t *testing.T, n *harness.Node) {
 	t.Helper()
 	must(t, harness.Poll(time.Minute, func() error {
@@ -27,7 +27,7 @@ func TestBootstrapWithJoinFlagIsUnreadyUntilJoined(t *testing.T) {
 	first.Kill()
 	second.Kill()
 
-	second.Launch(second.Port) // there is no node yet at the address that it joins
+	second.Launch(second.Port) // nothing listens at its --join address yet
 	must(t, harness.Poll(time.Minute, func() error {
 		resp, err := second.Do("GET", "/readyz", nil)
 		switch {
@@ -39,13 +39,13 @@ func TestBootstrapWithJoinFlagIsUnreadyUntilJoined(t *testing.T) {
 		return nil
 	}))
 	if _, err := second.Do("GET", "/db/key", nil); err == nil {
-		t.Error("a read through a node without a cluster: got an answer, want an error")
+		t.Error("a read through a node without a cluster: succeeded, want an error")
 	}
 	first.Restart()
 	awaitReadyz(t, second)
 	harness.CheckPeers(t, first, second)
 
-	// The cluster does not know yet that the old process is gone when its successor comes.
+	// A replacement arrives before the cluster has detected that the old process is gone.
 	third := harness.Start(t, "peer3", "--join", first.Address())
 	awaitReadyz(t, third)
 	must(t, first.Put("key", "value"))

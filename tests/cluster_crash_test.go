@@ -15,9 +15,8 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// TestCrashOfAllNodesLosesNoAcknowledgedWrite kills all nodes while clients write, and once stops them by SIGTERM. They come back
-// with everything that they acknowledged, without anybody joining again, and after a kill in the roles that
-// they had.
+// TestCrashOfAllNodesLosesNoAcknowledgedWrite kills all nodes while clients write; one round uses SIGTERM instead.
+// The nodes restart without a new join, and after a kill with the roles that they had.
 func TestCrashOfAllNodesLosesNoAcknowledgedWrite(t *testing.T) {
 	for _, count := range []int{1, size(4, 3)} {
 		t.Run(fmt.Sprint(count, " nodes"), func(t *testing.T) {
@@ -31,7 +30,7 @@ func TestCrashOfAllNodesLosesNoAcknowledgedWrite(t *testing.T) {
 				w := startWriters(nodes, round)
 				w.awaitAcknowledged(t, 200)
 				if round == 1 {
-					w.stop() // a node that stops waits for its requests, which wait for the other nodes
+					w.stop() // a stopping node would wait for its requests, and those for the other nodes
 					must(t, harness.Together(nodes, (*harness.Node).Stop))
 				} else {
 					for _, i := range rng.Perm(count) {
@@ -54,9 +53,8 @@ func TestCrashOfAllNodesLosesNoAcknowledgedWrite(t *testing.T) {
 	}
 }
 
-// TestLongBitRotInSSTablesLosesNoData flips bits in the tables of a node that is down. It comes back, and other
-// copies replace what is damaged; or it says what to do and ends, and then that is done. Nothing else is read
-// in place of lost data.
+// TestLongBitRotInSSTablesLosesNoData flips bits in the SSTables of a stopped node. Either it restarts and repairs
+// the damage from other replicas, or it exits with instructions, which the test follows. It never serves wrong data.
 func TestLongBitRotInSSTablesLosesNoData(t *testing.T) {
 	t.Parallel()
 	rng := harness.Rand(harness.Seed(t), 0)
@@ -66,7 +64,7 @@ func TestLongBitRotInSSTablesLosesNoData(t *testing.T) {
 	harness.AwaitSettled(t, nodes)
 	rotten := nodes[0]
 	rotten.Kill()
-	rotten.Restart() // so that there are tables
+	rotten.Restart() // flushes the WAL into SSTables
 	for range 3 {
 		harness.AwaitSettled(t, nodes)
 		rotten.Kill()
@@ -102,8 +100,7 @@ func flipBits(t *testing.T, rng *rand.Rand, pattern string) {
 	}
 }
 
-// expectSameRoles fails the test unless both maps are of one cluster and have the same copies in the same
-// roles.
+// expectSameRoles fails the test unless both maps are of one cluster and have the same replicas in the same roles.
 func expectSameRoles(t *testing.T, before, after *harness.Ring) {
 	t.Helper()
 	expectSameCluster(t, before, after)
@@ -114,10 +111,9 @@ func expectSameRoles(t *testing.T, before, after *harness.Ring) {
 	}
 }
 
-// expectSameCluster fails the test unless both maps are of one cluster, and each partition has as many
-// in-sync copies as before. After SIGTERM to all nodes the roles may be others: the last node to stop can be
-// alone for over a second. It then takes the others for lost, and partitions below their minimum are planned
-// without them.
+// expectSameCluster fails the test unless both maps are of one cluster and each in-sync set has kept its size. After
+// SIGTERM to all nodes the roles may differ: the last node to stop can be alone for over a second. It then marks the
+// others down, and partitions below their minimum are planned without them.
 func expectSameCluster(t *testing.T, before, after *harness.Ring) {
 	t.Helper()
 	if before.Cluster != after.Cluster || after.Version < before.Version {
@@ -126,7 +122,7 @@ func expectSameCluster(t *testing.T, before, after *harness.Ring) {
 	}
 	for p := range before.Table {
 		if got, want := len(after.Table[p].InSync), len(before.Table[p].InSync); got != want {
-			t.Fatalf("partition %d has %d in-sync copies, want %d as before", p, got, want)
+			t.Fatalf("partition %d has %d in-sync replicas, want %d as before", p, got, want)
 		}
 	}
 }
@@ -142,7 +138,7 @@ func restartAll(t *testing.T, nodes []*harness.Node, rng *rand.Rand) {
 	}
 }
 
-// writers are clients that count up, each in a key of its own, through all nodes in turn.
+// writers are clients that each count up in a key of their own, through all nodes in turn.
 type writers struct {
 	all     [6]writer
 	stopped atomic.Bool
@@ -150,11 +146,11 @@ type writers struct {
 	running sync.WaitGroup
 }
 
-// writer is one of them. Its numbers belong to its goroutine until stop returns.
+// writer is one of them. Its fields belong to its goroutine until stop returns.
 type writer struct {
 	key          string
 	acknowledged int // the last number that was acknowledged
-	attempted    int // the last number that was sent: it may be there or not
+	attempted    int // the last number that was sent, whatever the outcome
 }
 
 func startWriters(nodes []*harness.Node, round int) *writers {
@@ -179,7 +175,7 @@ func startWriters(nodes []*harness.Node, round int) *writers {
 	return w
 }
 
-// awaitAcknowledged waits until so many more writes are acknowledged.
+// awaitAcknowledged waits for that many more acknowledged writes.
 func (w *writers) awaitAcknowledged(t *testing.T, more int64) {
 	t.Helper()
 	want := w.acks.Load() + more
@@ -196,8 +192,8 @@ func (w *writers) stop() {
 	w.running.Wait()
 }
 
-// verify checks that every counter shows at least what was acknowledged and at most what was tried, and
-// returns all counters as they are.
+// verify checks that each counter is between its last acknowledged and its last attempted value, and returns the
+// current values.
 func (w *writers) verify(t *testing.T, nodes []*harness.Node) harness.Pairs {
 	t.Helper()
 	pairs := make(harness.Pairs)

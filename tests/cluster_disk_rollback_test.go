@@ -7,9 +7,9 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// TestDiskRollbackLosesNoAcknowledgedWrite takes a copy of one node's data directory, as a disk snapshot does, writes on, kills all nodes,
-// and puts the copy back. That node then starts with only one other. What was acknowledged in between is on the disk of
-// the third, which comes last, and must be read again once it is there.
+// TestDiskRollbackLosesNoAcknowledgedWrite snapshots one node's data directory, writes more, kills all nodes and
+// restores the snapshot. That node then starts with only one peer. Some of the later writes survive only on the third
+// node, which starts last. They must be readable once it is back.
 func TestDiskRollbackLosesNoAcknowledgedWrite(t *testing.T) {
 	t.Parallel()
 	nodes := harness.DurableCluster(t, 3, "--replicas", "2")
@@ -48,7 +48,7 @@ func TestDiskRollbackLosesNoAcknowledgedWrite(t *testing.T) {
 	nodes[1].AwaitReady()
 	ring, err := old.Ring()
 	must(t, err)
-	later := make(harness.Pairs) // once each partition takes writes, it has given the third node up
+	later := make(harness.Pairs) // once every partition accepts writes, the third node is out of all in-sync sets
 	for _, key := range harness.KeyOfEachPartition(ring.Settings.Partitions) {
 		later[key], pairs[key] = "later", "later"
 	}

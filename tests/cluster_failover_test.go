@@ -9,7 +9,7 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// TestFailoverAfterKillOrFreezeFailsNoRequest kills or freezes a node. The clients of all others notice a pause and no error.
+// TestFailoverAfterKillOrFreezeFailsNoRequest loses one node. Clients of the others see a delay, but no error.
 func TestFailoverAfterKillOrFreezeFailsNoRequest(t *testing.T) {
 	cases := []struct {
 		name   string
@@ -53,7 +53,6 @@ func TestFailoverAfterKillOrFreezeFailsNoRequest(t *testing.T) {
 	}
 }
 
-// TestCatchUpSendsOnlyTheDelta, and not everything.
 func TestCatchUpSendsOnlyTheDelta(t *testing.T) {
 	t.Parallel()
 	stored := size(3000, 1000)
@@ -76,7 +75,7 @@ func TestCatchUpSendsOnlyTheDelta(t *testing.T) {
 	before := recordsSent(t, rest)
 	victim.Restart()
 	harness.AwaitSettled(t, nodes)
-	// What the victim has sent since its start is what it sent once it was primary again.
+	// The victim's counters restarted with it, and count only what it has sent as a primary since.
 	got := recordsSent(t, nodes) - before
 	t.Logf("of %d keys it missed %d; %v keys and entries were sent to it", stored, missed, got)
 	if got < float64(missed) || got > float64(3*missed) {
@@ -85,7 +84,7 @@ func TestCatchUpSendsOnlyTheDelta(t *testing.T) {
 	harness.Verify(t, pairs, nodes...)
 }
 
-// recordsSent returns how many records nodes have sent to other copies, in transfers and as they were written.
+// recordsSent returns how many records the nodes have sent to other replicas, by transfer or by replication.
 func recordsSent(t *testing.T, nodes []*harness.Node) (sum float64) {
 	t.Helper()
 	for _, n := range nodes {

@@ -40,12 +40,12 @@ func TestJoinMergesKeysAndBalancesReplicas(t *testing.T) {
 		if i > 0 {
 			must(t, nodes[i].Join(nodes[i-1].Contact()))
 		}
-		// Right after the answer, not only once the cluster has settled.
+		// This must hold as soon as the join returns, not only once the cluster has settled.
 		harness.CheckPeers(t, nodes[:i+1]...)
 		harness.Verify(t, all.Only(keysOf(all, nodes[:i+1])), nodes[:i+1]...)
 	}
 	ring := checkCluster(t, all, nodes...)
-	for what, counts := range map[string]map[string]int{"primaries": ring.Primaries(), "copies": ring.Replicas()} {
+	for what, counts := range map[string]map[string]int{"primaries": ring.Primaries(), "replicas": ring.Replicas()} {
 		all := make([]int, 0, len(counts))
 		for _, n := range counts {
 			all = append(all, n)
@@ -81,14 +81,14 @@ func TestJoinResolvesConflictsByLastWrite(t *testing.T) {
 		}
 	}
 	if lost == "" {
-		t.Errorf("answer to the join: no DHT- header with the number of keys that lost, 1: %v", resp.Header)
+		t.Errorf("response to the join: no DHT- header with the number of keys that lost, 1: %v", resp.Header)
 	}
 }
 
 func TestJoinAcceptsContactListsAndFlag(t *testing.T) {
 	t.Parallel()
 	nodes, all := startWithKeys(t, 4)
-	// Contacts that cannot be used are passed over, and any separator is fine.
+	// Unusable contacts are skipped, and every separator is accepted.
 	for i, separator := range []string{"\r\n", ",", " "} {
 		joiner := nodes[i+1]
 		contacts := []string{"dead:" + deadAddress(t), joiner.Contact(), nodes[0].Contact(), ""}
@@ -98,7 +98,7 @@ func TestJoinAcceptsContactListsAndFlag(t *testing.T) {
 	nodes = append(nodes, harness.Start(t, "peer5", "--join", nodes[0].Address()))
 	before := checkCluster(t, all, nodes...)
 
-	// A member that is asked to join its own cluster changes nothing.
+	// Joining one's own cluster again is a no-op.
 	must(t, nodes[2].Join(nodes[0].Contact()))
 	_, err := nodes[0].Do("PUT", "/dht/join", []byte(nodes[2].Contact()+"\n"))
 	must(t, err)
@@ -134,7 +134,7 @@ func TestJoinThatFailsChangesNothing(t *testing.T) {
 	must(t, alone.Put("still", "writable"))
 }
 
-// TestJoinUsesAdvertisedAddress join at the address that they advertise.
+// TestJoinUsesAdvertisedAddress puts each node behind a forwarded port.
 func TestJoinUsesAdvertisedAddress(t *testing.T) {
 	t.Parallel()
 	var nodes []*harness.Node
@@ -154,7 +154,7 @@ func TestJoinUsesAdvertisedAddress(t *testing.T) {
 	}
 }
 
-// forwardPort carries connections at one address to another until the test ends.
+// forwardPort forwards TCP connections from one address to another until the test ends.
 func forwardPort(t *testing.T, from, to string) {
 	t.Helper()
 	ln, err := net.Listen("tcp", from)

@@ -15,43 +15,42 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// registerWorkload are the nodes that are in the cluster now. Clients read and write registers through any of them,
-// and record what they are told. In the end porcupine checks that each key behaved like one register, and no
-// request may have failed.
+// registerWorkload runs clients that read and write registers through the current members of a cluster, and records
+// the history. verify checks that every key was linearizable and that no request failed.
 //
-// A leaver is asked until its leave has ended. Its last answers may come from the standalone node that it has
-// become, whose ring versions begin again at 1: an answer with a lower version than the cluster had when the
-// leave began says nothing of the cluster. A write with such an answer arrives with the next join, unless
-// something later has overwritten it, so its outcome is unknown. Conditions are not sent to a leaver, since a
-// standalone node judges them by its own keys.
+// A leaver gets requests until its leave has returned. Its last responses may come from the standalone node that it
+// has become, whose ring versions restart at 1. So a response with a lower ring version than at the start of the leave
+// says nothing about the cluster. Such a write reaches the cluster with the next join unless it has been overwritten,
+// so its outcome is unknown. A leaver gets no conditional writes, because a standalone node evaluates them against its
+// own keys.
 type registerWorkload struct {
 	t       *testing.T
 	rng     *rand.Rand // of the test's goroutine
 	history *lincheck.History
 	running sync.WaitGroup
 	stopped context.Context
-	stop    func() // the clients, and waits for them; may be called again
+	stop    func() // stops the clients and waits for them; idempotent
 
-	mu        sync.RWMutex // held for reading during a request; guards the following
+	mu        sync.RWMutex // read-locked during each request; guards members
 	members   []*member
-	outsiders []*harness.Node // not in the cluster; belongs to the test's goroutine
+	outsiders []*harness.Node // may join later; owned by the test's goroutine
 
-	ackedWrites atomic.Int64 // writes that were acknowledged
-	stopsNodes  atomic.Bool  // the test has stopped a node
+	ackedWrites atomic.Int64
+	stopsNodes  atomic.Bool // the test has stopped a node
 
 	failuresMu sync.Mutex
-	failures   []string // requests that failed
+	failures   []string
 }
 
-// member is one membership of a node.
+// member is one membership of a node, from its join to its leave.
 type member struct {
 	*harness.Node
-	// leaveVersion is the ring version when the leave began, 0 before. A client loads it after the answer, because
-	// the leave may begin meanwhile.
+	// leaveVersion is the ring version at the start of the leave, and 0 before. Clients load it again after the
+	// response, because the leave may start during a request.
 	leaveVersion atomic.Uint64
 }
 
-// startRegisterWorkload starts clients of a cluster. Nodes that are out may join later.
+// startRegisterWorkload starts clients against the nodes in. The nodes out may join later.
 func startRegisterWorkload(t *testing.T, in, out []*harness.Node) *registerWorkload {
 	t.Helper()
 	seed := harness.Seed(t)
@@ -72,13 +71,13 @@ func startRegisterWorkload(t *testing.T, in, out []*harness.Node) *registerWorkl
 
 // runClient sends one request after another to random members.
 func (w *registerWorkload) runClient(id int, rng *rand.Rand) {
-	tags := make(map[string]string) // of each key, the last one seen
+	tags := make(map[string]string) // the last ETag seen for each key
 	for n := 0; w.stopped.Err() == nil; n++ {
 		w.mu.RLock()
 		to := w.members[rng.IntN(len(w.members))]
 		key := fmt.Sprintf("register-%02d", rng.IntN(registerKeys))
 		in := lincheck.Random(rng, key, tags[key], fmt.Sprintf("%d of client %d", n, id))
-		if to.leaveVersion.Load() > 0 { // it is leaving, and may judge the condition by what it keeps
+		if to.leaveVersion.Load() > 0 { // a leaver may evaluate the condition against the keys that it keeps
 			in = in.Unconditional()
 		}
 		start := w.history.Now()
@@ -87,7 +86,7 @@ func (w *registerWorkload) runClient(id int, rng *rand.Rand) {
 		if outcome == harness.Done && in.Kind == lincheck.Write {
 			w.ackedWrites.Add(1)
 		}
-		// A node that stops or leaves sends away who waits.
+		// A node that stops or leaves ends its long polls.
 		drained := in.Wait > 0 && outcome == harness.Failed && (w.stopsNodes.Load() || to.leaveVersion.Load() > 0)
 		if outcome != harness.Done && !drained {
 			w.failuresMu.Lock()
@@ -96,7 +95,7 @@ func (w *registerWorkload) runClient(id int, rng *rand.Rand) {
 		}
 		if outcome != harness.Done || reply.RingVersion < to.leaveVersion.Load() {
 			out = lincheck.Output{Unknown: true}
-			in = in.Unconditional() // a standalone node may have judged the condition
+			in = in.Unconditional() // a standalone node may have evaluated the condition
 		}
 		w.history.Record(id, in, out, start)
 		if out.Tag != "" {
@@ -108,12 +107,12 @@ func (w *registerWorkload) runClient(id int, rng *rand.Rand) {
 
 const registerKeys = 12
 
-// awaitTraffic waits until the clients have got enough answers since now, with acknowledged writes among them.
+// awaitTraffic waits until the clients have completed another round of operations, including a write.
 func (w *registerWorkload) awaitTraffic() {
 	w.t.Helper()
 	before, _ := w.history.Size()
 	want, written := before+size(1000, 300), w.ackedWrites.Load()
-	harness.Await(w.t, 40*time.Second, "clients go on", func() error {
+	harness.Await(w.t, 40*time.Second, "clients make progress", func() error {
 		if n, _ := w.history.Size(); n < want {
 			return fmt.Errorf("%d operations of %d", n, want)
 		}
@@ -124,8 +123,8 @@ func (w *registerWorkload) awaitTraffic() {
 	})
 }
 
-// verify stops the clients and checks that the members agree, that no request has failed, and what the clients
-// saw.
+// verify stops the clients. It checks that the members agree on the partition map, that no request has failed, and
+// that the history is linearizable.
 func (w *registerWorkload) verify() *harness.Ring {
 	w.t.Helper()
 	w.awaitTraffic()
@@ -149,7 +148,7 @@ func (w *registerWorkload) verify() *harness.Ring {
 	return ring
 }
 
-// join has a random node that is out join through a random member.
+// join joins a random outsider through a random member.
 func (w *registerWorkload) join() {
 	w.t.Helper()
 	at := w.rng.IntN(len(w.outsiders))
@@ -161,7 +160,7 @@ func (w *registerWorkload) join() {
 	w.members = append(w.members, &member{Node: joiner})
 }
 
-// leave has a random member leave.
+// leave makes a random member leave.
 func (w *registerWorkload) leave() {
 	w.t.Helper()
 	at := w.rng.IntN(len(w.members))
@@ -177,15 +176,14 @@ func (w *registerWorkload) leave() {
 	after, err := leaver.Ring()
 	must(w.t, err)
 	if after.Version >= before.Version {
-		w.t.Fatalf("%s alone is at ring version %d, not below %d: its answers cannot be told from the cluster's",
+		w.t.Fatalf("%s alone is at ring version %d, not below %d: its responses cannot be distinguished from the cluster's",
 			leaver.Name, after.Version, before.Version)
 	}
 }
 
-// TestLinearizabilityDuringJoinsAndLeaves has ten joins and ten leaves in random order.
 func TestLinearizabilityDuringJoinsAndLeaves(t *testing.T) {
 	t.Parallel()
-	const minMembers = 2 // members
+	const minMembers = 2
 	nodes := harness.StartAll(t, 5)
 	harness.JoinAll(t, nodes[:3])
 	w := startRegisterWorkload(t, nodes[:3], slices.Clone(nodes[3:]))
@@ -205,9 +203,9 @@ func TestLinearizabilityDuringJoinsAndLeaves(t *testing.T) {
 	w.verify()
 }
 
-// TestTLSBetweenNodesIsEnabledByRollingRestart has clients that ask only nodes that are ready, like behind a load
-// balancer. The first round gives a cluster TLS that had none, while nodes and clients may still do without.
-// The second ends that.
+// TestTLSBetweenNodesIsEnabledByRollingRestart adds a secret, and with it TLS between nodes, to a live cluster, and
+// TLS for clients too. The first round of restarts still admits plaintext, the second does not. Clients use only ready
+// nodes, as behind a load balancer, and no request may fail.
 func TestTLSBetweenNodesIsEnabledByRollingRestart(t *testing.T) {
 	t.Parallel()
 	nodes := harness.DurableCluster(t, size(5, 3))
@@ -224,8 +222,8 @@ func TestTLSBetweenNodesIsEnabledByRollingRestart(t *testing.T) {
 	w.verify()
 }
 
-// restart stops a node in order and starts it again with other arguments. Clients use the other nodes meanwhile,
-// and those forward to it until it has handed over.
+// restart stops a node gracefully and starts it with other arguments. Clients use the other nodes meanwhile, and
+// those forward to it until its handover is complete.
 //
 // Clients are withdrawn before the signal, as from a load balancer. HTTP/1.1 cannot close an idle connection without
 // a race, and a node drains for only half a second, which a stalled test process would miss.
@@ -240,14 +238,14 @@ func (w *registerWorkload) restart(n *harness.Node, args ...string) {
 	w.admit(n)
 }
 
-// withdraw keeps clients from a node, and returns once those that have asked it have their answers.
+// withdraw stops sending requests to a node, and returns once those in flight have completed.
 func (w *registerWorkload) withdraw(n *harness.Node) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.members = slices.DeleteFunc(w.members, func(one *member) bool { return one.Node == n })
 }
 
-// admit lets clients ask a node as soon as it has caught up.
+// admit resumes sending requests to a node once it is ready.
 func (w *registerWorkload) admit(n *harness.Node) {
 	w.t.Helper()
 	harness.Await(w.t, 40*time.Second, n.Name+" has caught up", n.CheckReady)
@@ -256,8 +254,8 @@ func (w *registerWorkload) admit(n *harness.Node) {
 	w.members = append(w.members, &member{Node: n})
 }
 
-// pauseInTurn freezes one node of a new cluster after another. Requests have to wait for it, and none may fail.
-// It reports whether the map has changed.
+// pauseInTurn freezes the nodes of a new cluster one after another. Requests must wait, not fail. It reports whether
+// the partition map has changed.
 func pauseInTurn(t *testing.T, pause time.Duration, count int) (nodes []*harness.Node, changed bool) {
 	t.Helper()
 	nodes = harness.Cluster(t, 3)
@@ -279,8 +277,8 @@ func TestPauseOfLeaseLengthFailsNoRequest(t *testing.T) {
 
 func TestPauseBelowFailureTimeoutKeepsPartitionMap(t *testing.T) {
 	t.Parallel()
-	// noticed is how long a node must have stood still for the others to act: they suspect it after one
-	// second of silence, and hear of it four times a second.
+	// Nodes send four heartbeats a second and suspect a peer after one second without any. So a pause of about this
+	// length can trigger a failover.
 	const detectablePause = 700 * time.Millisecond
 	retryIfInconclusive(t, func(t *testing.T) {
 		nodes, changed := pauseInTurn(t, 500*time.Millisecond, size(12, 3))
@@ -292,6 +290,6 @@ func TestPauseBelowFailureTimeoutKeepsPartitionMap(t *testing.T) {
 		if stall >= detectablePause {
 			t.Skipf("the map has changed, but the machine has stretched a pause to %v", stall)
 		}
-		t.Errorf("the map has changed, although no node stood still for more than %v", stall)
+		t.Errorf("the map has changed, although no node stalled for more than %v", stall)
 	})
 }

@@ -9,8 +9,8 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// mtuBlackholeScript runs three nodes in a network of their own, which loses all large packets to the third one. It prints
-// what dht status says of that node, and the status of 20 writes.
+// mtuBlackholeScript runs three nodes in a network namespace that drops all large packets to the third. It prints
+// what dht status reports about that node, and the status codes of 20 writes.
 const mtuBlackholeScript = `
 set -e
 ip link set lo up
@@ -28,7 +28,7 @@ head -c 2000 /dev/urandom >value
 for i in $(seq 20); do curl -s -T value -w '%{http_code}\n' 127.0.0.1:9876/db/$i; done
 `
 
-// Beacons pass a path with a wrong MTU, and data do not.
+// Heartbeats are small enough to pass an MTU black hole, and data is not: a gray failure.
 func TestMTUBlackholeAtOneNodeBlocksNoWrites(t *testing.T) {
 	t.Parallel()
 	harness.Need(t, "ip", "nft", "curl")

@@ -13,8 +13,8 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// TestLongRebalanceKeepsGoSourceTreeReadable loads the source of Go's standard library, some 7,000 files, and compares files all the
-// time while two nodes join and two leave, and all files afterwards.
+// TestLongRebalanceKeepsGoSourceTreeReadable loads Go's standard library, some 7,000 files. It reads files
+// continuously while two nodes join and two leave, and compares all of them afterwards.
 func TestLongRebalanceKeepsGoSourceTreeReadable(t *testing.T) {
 	t.Parallel()
 	seed := harness.Seed(t)

@@ -13,7 +13,7 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// expectExit fails the test unless a command ended with a status, and printed these words.
+// expectExit fails the test unless a command exited with status and printed these words.
 func expectExit(t *testing.T, r harness.Result, status int, words ...string) {
 	t.Helper()
 	if r.Exit != status {
@@ -26,7 +26,7 @@ func expectExit(t *testing.T, r harness.Result, status int, words ...string) {
 	}
 }
 
-// awaitUnready waits until the node answers GET /readyz with 503 and these words.
+// awaitUnready waits until /readyz returns 503 with these words.
 func awaitUnready(t *testing.T, n *harness.Node, words string) {
 	t.Helper()
 	harness.Await(t, 30*time.Second, n.Name+" says "+words, func() error {
@@ -39,7 +39,7 @@ func awaitUnready(t *testing.T, n *harness.Node, words string) {
 	})
 }
 
-// TestRejoinAfterDataLoss: it comes back empty, under the same name and port.
+// TestRejoinAfterDataLoss restarts a node empty, under the same name and port.
 func TestRejoinAfterDataLoss(t *testing.T) {
 	for _, kind := range []string{"in memory", "on disk"} {
 		t.Run(kind, func(t *testing.T) {
@@ -92,8 +92,8 @@ func TestLossOfLastReplicaWaitsForOperator(t *testing.T) {
 	harness.Verify(t, pairs, nodes...)
 }
 
-// TestQuorumLossIsReportedAndRecovered loses two nodes in memory. The third one says what is
-// wrong, and goes on alone when it is told to.
+// TestQuorumLossIsReportedAndRecovered kills two of three in-memory nodes. The survivor reports the problem and
+// the remedies, and runs standalone after dht raft recover.
 func TestQuorumLossIsReportedAndRecovered(t *testing.T) {
 	t.Parallel()
 	nodes := harness.Cluster(t, 3)
@@ -121,15 +121,14 @@ func TestQuorumLossIsReportedAndRecovered(t *testing.T) {
 	checkCluster(t, pairs, nodes...)
 }
 
-// recoverNode runs dht raft recover for a node.
 func recoverNode(t *testing.T, n *harness.Node, args ...string) harness.Result {
 	t.Helper()
 	return harness.Exec(t, "", append([]string{"raft", "recover", "--addr", n.Address()}, args...)...)
 }
 
-// TestLongRecoveredClusterFencesOldQuorum loses three nodes of five for a while. The two that are left are
-// recovered. When the three return, a majority of the old cluster, they do not form it again, but say so and
-// join the recovered ones.
+// TestLongRecoveredClusterFencesOldQuorum kills three of five nodes and recovers the other two. When the three
+// return they are a quorum of the old cluster. They must not revive it (split brain): they report what happened, and
+// can join the recovered cluster.
 func TestLongRecoveredClusterFencesOldQuorum(t *testing.T) {
 	t.Parallel()
 	nodes := harness.DurableCluster(t, 5)
@@ -166,7 +165,7 @@ func TestLongRecoveredClusterFencesOldQuorum(t *testing.T) {
 		}
 		var statusErr *harness.StatusError
 		if err := n.Leave(); !errors.As(err, &statusErr) || statusErr.Status != http.StatusConflict {
-			t.Errorf("%s is told to leave: %v, want it refused with 409", n.Name, err)
+			t.Errorf("%s leaves: got %v, want 409", n.Name, err)
 		}
 	}
 	for i, key := range kept.Keys()[:10] {
@@ -181,7 +180,7 @@ func TestLongRecoveredClusterFencesOldQuorum(t *testing.T) {
 	harness.VerifyMissing(t, deleted, nodes...)
 }
 
-// splitByReplicas returns the pairs of which one of the nodes has a copy, and the keys of all other pairs.
+// splitByReplicas returns the pairs that have a replica on one of the nodes, and the keys of all others.
 func splitByReplicas(t *testing.T, pairs harness.Pairs, ring *harness.Ring, nodes []*harness.Node) (harness.Pairs, []string) {
 	t.Helper()
 	kept, lost := make(harness.Pairs), []string(nil)
@@ -195,7 +194,7 @@ func splitByReplicas(t *testing.T, pairs harness.Pairs, ring *harness.Ring, node
 		}
 	}
 	if len(lost) == 0 {
-		t.Fatalf("every key has a copy on %v; ring version %d", harness.Names(nodes), ring.Version)
+		t.Fatalf("every key has a replica on %v; ring version %d", harness.Names(nodes), ring.Version)
 	}
 	return kept, lost
 }

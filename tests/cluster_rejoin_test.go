@@ -16,8 +16,8 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// TestRejoinAfterEmptyRestartIsLinearizable has clients at every port all the time. So a node gets
-// requests from the moment that its port opens.
+// TestRejoinAfterEmptyRestartIsLinearizable keeps clients on every port, so a restarted node gets requests from
+// the moment its port opens.
 func TestRejoinAfterEmptyRestartIsLinearizable(t *testing.T) {
 	t.Parallel()
 	nodes := harness.Cluster(t, 3, "--partitions", "64")
@@ -29,7 +29,7 @@ func TestRejoinAfterEmptyRestartIsLinearizable(t *testing.T) {
 		n.Kill()
 		n.SetArgs()
 		n.Restart()
-		if i%2 == 0 { // a script may still do what it had to do for earlier releases
+		if i%2 == 0 { // earlier releases needed this join, and scripts may still send it
 			must(t, n.Join(harness.Without(nodes, n)[0].Contact()))
 		}
 	}
@@ -39,7 +39,7 @@ func TestRejoinAfterEmptyRestartIsLinearizable(t *testing.T) {
 	all, open := history.Size()
 	t.Logf("%d operations, %d of them with an unknown outcome", all, open)
 	if all-open < 100 {
-		t.Errorf("only %d operations were answered", all-open)
+		t.Errorf("only %d operations have a known outcome", all-open)
 	}
 	violations, err := history.Check()
 	must(t, err)
@@ -48,7 +48,7 @@ func TestRejoinAfterEmptyRestartIsLinearizable(t *testing.T) {
 	}
 }
 
-// startRegisterClients runs two clients at the address of each node, whether it runs or not, until stop is called.
+// startRegisterClients runs two clients against each node's address, up or not, until stop is called.
 func startRegisterClients(t *testing.T, history *lincheck.History, nodes []*harness.Node) (stop func()) {
 	seed := harness.Seed(t)
 	ctx, cancel := context.WithCancel(context.Background())
@@ -57,7 +57,7 @@ func startRegisterClients(t *testing.T, history *lincheck.History, nodes []*harn
 		client, rng := harness.NewClient(nodes[id/2].Address()), harness.Rand(seed, uint64(id))
 		running.Go(func() {
 			defer client.Close()
-			tags := make(map[string]string) // of each key, the last one seen
+			tags := make(map[string]string) // the last ETag seen for each key
 			for n := 0; ctx.Err() == nil; n++ {
 				key := fmt.Sprintf("register-%02d", rng.IntN(registerKeys))
 				in := lincheck.Random(rng, key, tags[key], fmt.Sprintf("%d of client %d", n, id))
@@ -81,12 +81,12 @@ func startRegisterClients(t *testing.T, history *lincheck.History, nodes []*harn
 	return stop
 }
 
-// awaitAllVoters waits until the cluster has settled and every node knows that all of them vote. Then it survives
-// the loss of any one.
+// awaitAllVoters waits until the cluster has settled and every node lists all nodes as Raft voters. Only then
+// does the cluster survive the loss of any one.
 func awaitAllVoters(t *testing.T, nodes []*harness.Node) {
 	t.Helper()
 	ring := harness.AwaitSettled(t, nodes)
-	harness.Await(t, time.Minute, "all nodes vote", func() error {
+	harness.Await(t, time.Minute, "all nodes are voters", func() error {
 		for _, n := range nodes {
 			var raft struct{ Voters []string }
 			if err := n.JSON("/dht/raft", &raft); err != nil {
@@ -102,7 +102,7 @@ func awaitAllVoters(t *testing.T, nodes []*harness.Node) {
 	})
 }
 
-// TestLongRejoinWorksWithPeersOfLastRelease is an upgrade of a cluster in memory: each node restarts empty.
+// TestLongRejoinWorksWithPeersOfLastRelease upgrades an in-memory cluster, so each node restarts empty.
 func TestLongRejoinWorksWithPeersOfLastRelease(t *testing.T) {
 	t.Parallel()
 	commits := releases(t)
@@ -126,7 +126,7 @@ func TestLongRejoinWorksWithPeersOfLastRelease(t *testing.T) {
 	}
 }
 
-// TestLongMakeRunDemoEndsHealthy runs the lines that the script prints.
+// TestLongMakeRunDemoEndsHealthy runs the commands that the script of make run prints.
 func TestLongMakeRunDemoEndsHealthy(t *testing.T) {
 	t.Parallel()
 	dir, port := t.TempDir(), threeFreePorts(t)

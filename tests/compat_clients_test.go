@@ -11,12 +11,12 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// scriptClient is the client for a language without a compiler to tell what a change breaks. (For Go there is
+// scriptClient is the Python or JavaScript client, for which no compiler detects a breaking change. (For Go there is
 // tests/apidiff.)
 type scriptClient struct {
 	file       string
-	surface    []string // the command line that prints what programs can use of such a file
-	importName string   // the name under which the language loads it
+	surface    []string // the command line that prints the public API of such a file
+	importName string   // the file name under which the language loads it
 }
 
 var (
@@ -24,7 +24,7 @@ var (
 	javaScriptClient = scriptClient{"httpapi/files/dht.js", []string{"node", "testdata/clients/surface.mjs"}, "dht.mjs"}
 )
 
-// facts returns what programs can use of a client with this source, in lines such as these:
+// facts returns the public API of a client with this source, in lines such as these:
 //
 //	Table.put can be called
 //	Table.put takes value in place 2
@@ -64,7 +64,7 @@ func incompatible(before, after []string) (changes []string) {
 	return changes
 }
 
-// The test is quick, but like the other long tests of releases it needs their commits.
+// TestLongSDKsOfferWhatWasReleased is quick. It counts as long because it needs the commit of the last release.
 func TestLongSDKsOfferWhatWasReleased(t *testing.T) {
 	t.Parallel()
 	all := releases(t)
@@ -86,7 +86,7 @@ func TestLongSDKCompatCheckDetectsBreakingChanges(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
 		client  scriptClient
-		changes [][3]string // old text, new text, and what is noticed
+		changes [][3]string // old text, new text, and the expected report
 	}{
 		{pythonClient, [][3]string{
 			{"def delete(self, key: str, *,", "def delete(self, key: str, *, new: int = 0,", ""},

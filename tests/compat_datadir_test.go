@@ -13,8 +13,8 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// storedReleases are the releases whose stored data is in testdata. Each release's own program has written it, by
-// testdata/store.sh. Every later release must be able to open it.
+// storedReleases are the releases that have data directories in testdata, written with their own binaries by
+// testdata/store.sh. Every later release must be able to open them.
 var storedReleases = []string{"e3f02f1", "5222bae", "43ef908", "329308d"}
 
 // firstWithZones is the first of them whose stored cluster has zones.
@@ -62,8 +62,8 @@ func TestDataDirOfEachReleaseOpensStandalone(t *testing.T) {
 	}
 }
 
-// In the first release these flags had an effect only if the node began a cluster. So a member of a cluster
-// may have been started with any values.
+// In release e3f02f1 these flags mattered only on the node that bootstrapped a cluster. So other members may be
+// started with any values.
 func TestLegacyDataDirToleratesMismatchedFlags(t *testing.T) {
 	t.Parallel()
 	n := harness.StartSpec(t, harness.Spec{
@@ -72,7 +72,7 @@ func TestLegacyDataDirToleratesMismatchedFlags(t *testing.T) {
 	n.AwaitLog("the cluster has 8 partitions, not 16")
 }
 
-// The first release took keys of up to 64 KiB.
+// Release e3f02f1 accepted keys of up to 64 KiB.
 func TestLegacyOversizedKeysCanBeReadAndDeleted(t *testing.T) {
 	t.Parallel()
 	n := harness.StartSpec(t, harness.Spec{Name: "alone", Dir: unpackRelease(t, "e3f02f1"), Durable: true})
@@ -92,8 +92,8 @@ func TestLegacyOversizedKeysCanBeReadAndDeleted(t *testing.T) {
 	}
 }
 
-// One of the cluster's three nodes was down while keys were deleted and overwritten. It is started first, and
-// all nodes have other ports now. None is started with --zone, so each keeps the zone that it has stored.
+// One of the three nodes was down while keys were deleted and overwritten. It is started first, and all nodes have
+// new ports. None gets --zone, so each keeps its stored zone.
 func TestDataDirsOfEachReleaseOpenAsCluster(t *testing.T) {
 	t.Parallel()
 	for i, release := range storedReleases {

@@ -13,17 +13,16 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// releasedFieldsFile is a file with everything that nodes of earlier releases told programs. It has a line for each
-// field of an answer, and for each metric with its labels.
+// releasedFieldsFile lists what earlier releases exposed to programs: a line for each JSON field of a response, and
+// for each metric with its labels.
 //
 //	/dht/status nodes[].memory.used number
 //	/metrics dht_http_requests_total{code,method,route}
 //
-// Before a release, go test ./tests -run WhatWasReleasedIsTold -release adds what is new. Lines are never
-// removed.
+// Before a release, go test ./tests -run FieldsAndMetrics -release adds what is new. Lines are never removed.
 const releasedFieldsFile = "testdata/compat_fields.txt"
 
-var releaseFlag = flag.Bool("release", false, "add what nodes tell today to what was released")
+var releaseFlag = flag.Bool("release", false, "add today's fields and metrics to the released ones")
 
 var isNumber = regexp.MustCompile(`^\d+$`)
 
@@ -33,7 +32,7 @@ func collectFields(into map[string]bool, path string, value any) {
 	case map[string]any:
 		for name, member := range v {
 			if isNumber.MatchString(name) {
-				name = "N" // a number of copies
+				name = "N" // a replica count
 			}
 			collectFields(into, path+"."+name, member)
 		}
@@ -50,7 +49,7 @@ func collectFields(into map[string]bool, path string, value any) {
 	}
 }
 
-// exposedFields returns the lines for a running node. key is the one about which it is asked.
+// exposedFields returns those lines for a running node. key is used for /dht/ring?key=.
 func exposedFields(t *testing.T, n *harness.Node, key string) map[string]bool {
 	t.Helper()
 	lines := make(map[string]bool)
@@ -81,7 +80,7 @@ func TestFieldsAndMetricsIncludeWhatWasReleased(t *testing.T) {
 	n := harness.StartDurable(t, "peer1", "--cluster", "tests", "--zone", "a")
 	first := harness.Start(t, "peer2", "--cluster", "tests", "--zone", "b")
 	must(t, n.Join(first.Contact()))
-	// Some fields depend on the moment, or on the node that leads the key. Each run must see the same ones.
+	// Some fields depend on timing, or on which node is the key's primary. Every run must see the same ones.
 	harness.AwaitSettled(t, []*harness.Node{n, first})
 	harness.Load(t, harness.Numbered("key", 100), n)
 	primaryKeys, err := n.Keys()
@@ -94,7 +93,7 @@ func TestFieldsAndMetricsIncludeWhatWasReleased(t *testing.T) {
 	released := make(map[string]bool)
 	for line := range strings.Lines(string(text)) {
 		if line = strings.TrimSpace(line); !now[line] {
-			t.Errorf("nodes of a release told %s, and this one does not", line)
+			t.Errorf("a release exposed %s, and this build does not", line)
 		}
 		released[line] = true
 	}

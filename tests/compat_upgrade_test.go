@@ -14,11 +14,11 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// edit replaces a piece of the program's source, which must be there.
+// edit replaces text in the program's source. The text must be present.
 type edit struct{ file, old, new string }
 
-// nextRelease makes of this release the next one, as ARCHITECTURE.md says under "To add a field to a record":
-// records have a field more, the node whose primary has made them, and readers are told of it. It leaves out
+// nextRelease turns this release into a hypothetical next one, following "To add a field to a record" in
+// ARCHITECTURE.md: records gain the field Author, the primary that wrote them, and reads return it. It leaves out
 // transfers and joins, which the test does not need.
 var nextRelease = []edit{
 	{"partition/map.go", "const NewestLevel Level = ", "const NewestLevel Level = 1 + "},
@@ -83,8 +83,8 @@ func countAuthors(t *testing.T, prefix string, nodes []*harness.Node) (having, a
 	return having, len(pairs)
 }
 
-// A cluster gets the next release, one node after the other, while clients work. No node writes what the old
-// release cannot read before the last node has the new one; so there is a way back until then.
+// No node may write what the old release cannot read until the last node is upgraded, so that a rollback stays
+// possible. No request may fail meanwhile.
 func TestLongRollingUpgradeToNextRelease(t *testing.T) {
 	t.Parallel()
 	next := buildNextRelease(t)
@@ -116,13 +116,13 @@ func TestLongRollingUpgradeToNextRelease(t *testing.T) {
 	harness.CheckPeers(t, nodes...)
 }
 
-// upgradeStep is one step of an upgrade: a node is restarted with another program.
+// upgradeStep restarts one node with another binary.
 type upgradeStep struct {
 	node    int
 	program string // "": the one under test
 }
 
-// roll carries out the steps one after the other. It calls before ahead of each step.
+// roll executes the steps in order, and calls before ahead of each.
 func (w *mixedWorkload) roll(steps []upgradeStep, before func(i int)) {
 	w.t.Helper()
 	for i, s := range steps {
@@ -132,8 +132,7 @@ func (w *mixedWorkload) roll(steps []upgradeStep, before func(i int)) {
 	}
 }
 
-// releases returns the commits of releases that a cluster can be upgraded from. There is one for each feature
-// level, the newest.
+// releases returns the commits that a cluster can be upgraded from: the newest release of each feature level.
 func releases(t *testing.T) (commits []string) {
 	t.Helper()
 	text, err := os.ReadFile("testdata/releases.txt")
@@ -152,8 +151,8 @@ func featureLevel(t *testing.T, n *harness.Node) int {
 	return status.Level
 }
 
-// A cluster of an earlier release is upgraded to this one. Before all nodes have the new program, one returns to
-// the old one. In a cluster of the last release two return, so that it is rolled back completely.
+// A cluster of each earlier release is upgraded under load. Midway one node is rolled back. With the last release two
+// are, which rolls the cluster back completely.
 func TestLongRollingUpgradeFromEachRelease(t *testing.T) {
 	newest := featureLevel(t, harness.Start(t, "alone"))
 	all := releases(t)
@@ -163,7 +162,7 @@ func TestLongRollingUpgradeFromEachRelease(t *testing.T) {
 			old := harness.BuildCommit(t, commit)
 			last := commit == all[len(all)-1]
 			spec := harness.Spec{Durable: true, Program: old}
-			if !last { // the default number takes much more CPU, and one release with it is enough
+			if !last { // the default partition count costs much more CPU, and one release with it is enough
 				spec.Args = []string{"--partitions", "64"}
 			}
 			var nodes []*harness.Node
@@ -193,8 +192,7 @@ func TestLongRollingUpgradeFromEachRelease(t *testing.T) {
 	}
 }
 
-// A cluster gets zones while it runs, one node after the other. The copies move once, when the last node has
-// told its zone.
+// Zones are assigned to a live cluster node by node. Replicas move only once, when the last node has reported its zone.
 func TestLongZonesAreAddedByRollingRestart(t *testing.T) {
 	t.Parallel()
 	settings := []string{"--replicas", "2", "--partitions", "64"}
@@ -209,7 +207,7 @@ func TestLongZonesAreAddedByRollingRestart(t *testing.T) {
 	before := targets(harness.AwaitSettled(t, nodes))
 	for i, n := range nodes {
 		if now := targets(harness.AwaitSettled(t, nodes)); !reflect.DeepEqual(now, before) {
-			t.Fatalf("%d of 4 nodes have a zone, and copies have moved already", i)
+			t.Fatalf("%d of 4 nodes have a zone, and replicas have moved already", i)
 		}
 		w.restart(n, append(settings, "--zone", fmt.Sprint("zone", i/2))...)
 	}
@@ -217,7 +215,7 @@ func TestLongZonesAreAddedByRollingRestart(t *testing.T) {
 	must(t, err)
 	settled := harness.AwaitSettled(t, nodes)
 	if !reflect.DeepEqual(targets(settled), targets(planned)) {
-		t.Error("copies have moved twice")
+		t.Error("replicas have moved twice")
 	}
 	zones := make(map[string]int)
 	for _, p := range settled.Peers {
@@ -225,7 +223,7 @@ func TestLongZonesAreAddedByRollingRestart(t *testing.T) {
 	}
 	for i, row := range settled.Table {
 		if zones[row.InSync[0]] == zones[row.InSync[1]] {
-			t.Errorf("both copies of partition %d are in zone%d", i, zones[row.InSync[0]])
+			t.Errorf("both replicas of partition %d are in zone%d", i, zones[row.InSync[0]])
 		}
 	}
 	if err := harness.Start(t, "peer5", settings...).Join(nodes[0].Contact()); err == nil || !strings.Contains(err.Error(), "--zone") {

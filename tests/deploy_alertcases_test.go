@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-// alertCases returns nights in the life of a cluster. At first each cluster is healthy.
+// alertCases returns all scenarios. Each starts from a healthy cluster.
 func alertCases(t *testing.T, seen scrapes) []alertCase {
 	return append(outageCases(seen), append(requestCases(t), diskAndFileCases(t)...)...)
 }
@@ -25,7 +25,7 @@ func outageCases(seen scrapes) []alertCase {
 			maps.Copy(h, mergeHistories(seen.oneDead...))
 			h.markStale("peer3", 60)
 		}, []string{"DHTNodeDown", "DHTCopiesMissing"}},
-		{"the majority dies", 2, func(h metricHistory) {
+		{"quorum is lost", 2, func(h metricHistory) {
 			maps.Copy(h, mergeHistories(seen.twoDead...))
 			h.markStale("peer2", 60)
 			h.markStale("peer3", 60)
@@ -38,7 +38,7 @@ func outageCases(seen scrapes) []alertCase {
 
 // requestCases are cases about the requests of clients.
 func requestCases(t *testing.T) []alertCase {
-	// slowPuts sets how many PUTs a minute there are, and how many of them take less than half a second.
+	// slowPuts sets the number of PUTs per minute, and how many of them take less than half a second.
 	slowPuts := func(h metricHistory, all, fast int) {
 		for limit, count := range map[string]int{"0.1": fast, "0.5": fast, "1": all, "+Inf": all} {
 			h.set(t, "peer1", map[string]string{
@@ -55,7 +55,7 @@ func requestCases(t *testing.T) []alertCase {
 			h.setPuts(t, "503", "0+11x600")
 		}, []string{"DHTRequestsFail"}},
 		{"few clients, and each gets an error", 2, func(h metricHistory) { h.setPuts(t, "504", "0+1x600") }, []string{"DHTRequestsFail"}},
-		{"a quiet night: of a request a minute a few fail, and load balancers ask a node that stops", 10, func(h metricHistory) {
+		{"a quiet night: one request a minute, a few of which fail, and load balancers probe a stopping node", 10, func(h metricHistory) {
 			h.setPuts(t, "200", "0+1x600")
 			h.setPuts(t, "503", "0x100 1x3 2x200 3x2 4x3 5x300")
 			h.set(t, "peer1", map[string]string{`dht_http_requests_total{code="503",method="GET",route="/readyz"}`: "0+30x600"})
@@ -70,7 +70,7 @@ func requestCases(t *testing.T) []alertCase {
 	}
 }
 
-// diskAndFileCases are cases about the disk and the files of a single node. At first 50 GB of the disk are free.
+// diskAndFileCases are cases about the disk and the files of a single node. The disk starts with 50 GB free.
 func diskAndFileCases(t *testing.T) []alertCase {
 	const fromFull = "50000000000"
 	single := func(alert, series, values string) alertCase {
@@ -91,7 +91,7 @@ func diskAndFileCases(t *testing.T) []alertCase {
 		{"a disk fills by 3 GB an hour", 10, func(h metricHistory) {
 			h.set(t, "peer3", map[string]string{"dht_disk_free_bytes": fromFull + "-50000000x300 5000000000x300"})
 		}, []string{"DHTDiskFillsUp"}},
-		{"a copy does not get on", 2, func(h metricHistory) {
+		{"a replica transfer is stuck", 2, func(h metricHistory) {
 			h.set(t, "peer3", map[string]string{"dht_ready": "0x600", "dht_copies_to_get": "7x600"})
 		}, []string{"DHTNodeNotReady"}},
 		single("DHTNodeFull", "dht_disk_read_only", "0x60 1x540"),

@@ -17,13 +17,12 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// metricHistory is the data that Prometheus has stored about a cluster. For each series it has one value a minute,
-// in the notation of "promtool test rules". "1x30" is 31 times the same value, "0+5x30" rises by 5 each
-// minute, and "stale" means that the node no longer answers.
+// metricHistory is what Prometheus has stored about a cluster: for each series one value per minute, in the notation
+// of "promtool test rules". "1x30" is the same value 31 times, "0+5x30" rises by 5 each minute, and "stale" means
+// that scrapes fail.
 type metricHistory map[string]string
 
-// scrape returns the current metrics of a node, with the labels that Prometheus adds. In the history each
-// value stays the same.
+// scrape returns a history in which the current metrics of a node never change.
 func scrape(t *testing.T, n *harness.Node) metricHistory {
 	t.Helper()
 	resp, err := n.Do("GET", "/metrics", nil)
@@ -50,9 +49,8 @@ func constantSeries(value string) string { return fmt.Sprintf("%sx%d", value, hi
 
 var labelValue = regexp.MustCompile(`"[^"]*"`)
 
-// set changes the values of series of a node, or adds series. A test with a series that no node has would
-// prove nothing. So the history must already have a series with the same name and the same labels. The values
-// of the labels may differ.
+// set replaces or adds series of a node. A case with a series that no node exports would prove nothing, so the
+// history must already have one with the same name and label names. Label values may differ.
 func (h metricHistory) set(t *testing.T, instance string, series map[string]string) {
 	t.Helper()
 	shape := func(s string) string { return labelValue.ReplaceAllString(s, "") }
@@ -69,13 +67,13 @@ func (h metricHistory) set(t *testing.T, instance string, series map[string]stri
 	}
 }
 
-// setPuts sets the number of PUTs that peer1 has answered with this status code.
+// setPuts sets the count of PUTs with this status code on peer1.
 func (h metricHistory) setPuts(t *testing.T, code string, values string) {
 	t.Helper()
 	h.set(t, "peer1", map[string]string{fmt.Sprintf(`dht_http_requests_total{code=%q,method="PUT",route="/db/{key}"}`, code): values})
 }
 
-// markStale ends all series of a node after some minutes, as when its process ends.
+// markStale ends all series of a node after some minutes, as when its process exits.
 func (h metricHistory) markStale(instance string, after int) {
 	for series, values := range h {
 		if strings.Contains(series, fmt.Sprintf("instance=%q", instance)) {
@@ -86,11 +84,10 @@ func (h metricHistory) markStale(instance string, after int) {
 	h[withTargetLabels("up", instance)] = fmt.Sprintf("1x%d 0x%d", after, historyMinutes-after)
 }
 
-// scrapes has the metrics of all running nodes, in each state that the alerts are about.
+// scrapes holds the metrics of all running nodes in each state that the alerts are about.
 type scrapes struct{ healthy, oneDead, twoDead []metricHistory }
 
-// scrapeOutages starts three nodes, kills two of them one after the other, and scrapes the nodes in each
-// state.
+// scrapeOutages starts three nodes, kills two of them one after the other, and scrapes each state.
 func scrapeOutages(t *testing.T) (seen scrapes) {
 	t.Helper()
 	ca := harness.NewCA(t)
@@ -124,7 +121,6 @@ func scrapeOutages(t *testing.T) (seen scrapes) {
 	return seen
 }
 
-// mergeHistories merges histories into one.
 func mergeHistories(parts ...metricHistory) metricHistory {
 	all := make(metricHistory)
 	for _, part := range parts {
@@ -136,7 +132,7 @@ func mergeHistories(parts ...metricHistory) metricHistory {
 // alertCase is a history, and the alerts that must fire in it at some time. No other alert may fire.
 type alertCase struct {
 	name  string
-	hours int // how much of the history counts
+	hours int // how much of the history is evaluated
 	build func(h metricHistory)
 	fires []string
 }

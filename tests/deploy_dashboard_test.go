@@ -8,7 +8,7 @@ import (
 	"testing"
 )
 
-// requestSelector matches the route and the methods of the requests that a query of the dashboard counts.
+// requestSelector matches the route and the methods that a dashboard query selects.
 var requestSelector = regexp.MustCompile(`route="([^"~]+)", method(=~|!~)"([A-Z|]+)"`)
 
 func TestDashboardClassifiesRequests(t *testing.T) {
@@ -44,7 +44,7 @@ func TestDashboardClassifiesRequests(t *testing.T) {
 			}
 		}
 	}
-	if want := 6; seen != want { // four kinds of requests, and the times of two
+	if want := 6; seen != want { // rates of four kinds of requests, and latencies of two
 		t.Errorf("%d queries are about single kinds of requests, want %d", seen, want)
 	}
 }

@@ -42,8 +42,7 @@ type freshMachine struct {
 	env []string
 }
 
-// newFreshMachine commits the current source to a new repository. For git on that machine, an https address
-// leads to this repository.
+// newFreshMachine commits the current source to a new repository, and configures git to resolve gitAddress to it.
 func newFreshMachine(t *testing.T) *freshMachine {
 	t.Helper()
 	root, err := filepath.Abs(moduleRoot)
@@ -73,8 +72,8 @@ func newFreshMachine(t *testing.T) *freshMachine {
 	return m
 }
 
-// linkEntries fills a directory of modules with links to the entries of another one. New modules are then written
-// to the new directory only.
+// linkEntries fills a module cache directory with symlinks to the entries of another, so that new modules are written
+// only to the new one.
 func linkEntries(t *testing.T, from, to string) {
 	t.Helper()
 	must(t, os.MkdirAll(to, 0o755))
@@ -105,8 +104,8 @@ func (m *freshMachine) run(name string, args ...string) string {
 	return string(out)
 }
 
-// Users need only the address of the repository to install the program and to use the Go client. The test
-// runs the lines of docs/operations/install.md.
+// TestLongInstallFromGitAddress runs the commands of docs/operations/install.md. Users need only the address of the
+// repository to install the program and to use the Go client.
 func TestLongInstallFromGitAddress(t *testing.T) {
 	t.Parallel()
 	m := newFreshMachine(t)

@@ -19,7 +19,7 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// listenAsSystemd is systemd, as far as a unit with Type=notify sees it: a socket that takes states.
+// listenAsSystemd returns the notification socket of a Type=notify unit, and the environment that points to it.
 func listenAsSystemd(t *testing.T) (*net.UnixConn, []string) {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "notify")
@@ -30,7 +30,7 @@ func listenAsSystemd(t *testing.T) (*net.UnixConn, []string) {
 	return socket, []string{"NOTIFY_SOCKET=" + path}
 }
 
-// awaitState reads states until one contains the words. None before it may say that the node is ready.
+// awaitState reads notifications until one contains words. No earlier one may report READY=1.
 func awaitState(t *testing.T, socket *net.UnixConn, words string) {
 	t.Helper()
 	buf := make([]byte, 4096)
@@ -39,11 +39,11 @@ func awaitState(t *testing.T, socket *net.UnixConn, words string) {
 		state := string(buf[:n])
 		switch {
 		case err != nil:
-			t.Fatalf("wait until systemd is told %q: %v", words, err)
+			t.Fatalf("wait until systemd is notified of %q: %v", words, err)
 		case strings.Contains(state, words):
 			return
 		case strings.Contains(state, "READY=1"):
-			t.Fatalf("systemd was told %q before %q", state, words)
+			t.Fatalf("systemd was notified of %q before %q", state, words)
 		}
 	}
 }
@@ -63,12 +63,12 @@ func TestSystemdIsNotifiedOfReadyAndStopping(t *testing.T) {
 	first.Launch(port)
 	awaitState(t, socket, "READY=1")
 	check := matchIn(t, "deploy/Dockerfile", `HEALTHCHECK .* CMD \["/usr/bin/dht", "(.*)"\]`)
-	// In a container the check has the environment of the node.
+	// In a container the health check inherits the node's environment.
 	if r := harness.Shell(t, `DHT_PORT=$1 "$0" "$2"`, strconv.Itoa(second.Port), check); r.Exit != 0 {
 		t.Errorf("the health check of the container image, dht %s, at a node that is ready: got %+v", check, r)
 	}
 	must(t, second.Stop())
-	awaitState(t, socket, "STOPPING=1\nEXTEND_TIMEOUT_USEC=75000000") // a minute, and what closing takes
+	awaitState(t, socket, "STOPPING=1\nEXTEND_TIMEOUT_USEC=75000000") // the shutdown timeout, plus time to close
 }
 
 // The container image has no sleep(1), and Kubernetes cannot wait by itself before version 1.30.
@@ -80,7 +80,7 @@ func TestKubernetesPreStopHookRuns(t *testing.T) {
 	}
 }
 
-// The services of the compose file find each other. Names and ports are those of this machine.
+// The test maps the host names and ports of the Compose file to free ports of localhost.
 func TestComposeServicesFormOneCluster(t *testing.T) {
 	t.Parallel()
 	text, err := os.ReadFile(filepath.Join(moduleRoot, "deploy/compose.yml"))
@@ -115,7 +115,7 @@ func TestComposeServicesFormOneCluster(t *testing.T) {
 	harness.CheckPeers(t, nodes...)
 }
 
-// systemd before version 246 does not replace %l in the unit. So the node gets the name "%l".
+// systemd before version 246 does not expand %l in the unit, so the node is started with the name "%l".
 func TestSystemdNodeNameDefaultsToHostname(t *testing.T) {
 	t.Parallel()
 	name := matchIn(t, "deploy/dht.service", `DHT_NAME=(\S+)`)
@@ -156,8 +156,8 @@ func TestPackageScriptsKeepServiceRunning(t *testing.T) {
 	}
 }
 
-// runPackageScript runs a script of the package like root on a machine with systemd. Stubs replace all programs
-// that would change this machine. It returns the calls of systemctl and deb-systemd-invoke, one a line.
+// runPackageScript runs a maintainer script as root would on a machine with systemd. Stubs replace every program that
+// would change this machine. It returns the calls of systemctl and deb-systemd-invoke, one per line.
 func runPackageScript(t *testing.T, name, args string) string {
 	t.Helper()
 	text, err := os.ReadFile(filepath.Join(moduleRoot, "deploy", name+".sh"))
@@ -181,7 +181,7 @@ func runPackageScript(t *testing.T, name, args string) string {
 	return string(reported)
 }
 
-// unitFile returns the path of a copy of the unit, in a directory of its own. The program in it exists.
+// unitFile copies the unit to a directory of its own, with a program path that exists, and returns the copy.
 func unitFile(t *testing.T) string {
 	t.Helper()
 	unit, err := os.ReadFile(filepath.Join(moduleRoot, "deploy/dht.service"))
@@ -191,7 +191,6 @@ func unitFile(t *testing.T) string {
 	return file
 }
 
-// systemd-analyze knows the words of a unit, and whether its program is there.
 func TestLongSystemdUnitIsValid(t *testing.T) {
 	t.Parallel()
 	harness.Need(t, "systemd-analyze")
@@ -200,7 +199,7 @@ func TestLongSystemdUnitIsValid(t *testing.T) {
 	}
 }
 
-// A node may wait for other nodes for ever. The machine must finish its boot without it.
+// A node may wait for its peers indefinitely. The machine must finish booting without it.
 func TestLongSystemdUnitDoesNotBlockBoot(t *testing.T) {
 	t.Parallel()
 	harness.Need(t, "/lib/systemd/systemd")
@@ -224,7 +223,7 @@ func TestLongSystemdUnitDoesNotBlockBoot(t *testing.T) {
 	}
 }
 
-// An alert about a metric that no node has never fires.
+// An alert on a metric that no node exports would never fire.
 func TestAlertsAndDashboardUseExistingMetrics(t *testing.T) {
 	t.Parallel()
 	ca := harness.NewCA(t)
@@ -248,7 +247,7 @@ func TestAlertsAndDashboardUseExistingMetrics(t *testing.T) {
 	}
 }
 
-// What make dist makes of these files, for this kind of machine.
+// TestLongMakeDistBuildsPackages runs make dist on a tagged copy of the source, for this architecture only.
 func TestLongMakeDistBuildsPackages(t *testing.T) {
 	t.Parallel()
 	harness.Need(t, "git", "make", "dpkg-deb")
@@ -286,7 +285,7 @@ func TestLongMakeDistBuildsPackages(t *testing.T) {
 	}
 }
 
-// The unit tells systemd not to restart a node that has ended with the exit status for wrong settings. So a
+// The unit forbids a restart after the exit status for invalid settings, which is also Go's default for a crash. So a
 // crash must end the process in another way.
 func TestSystemdCanRestartAfterCrash(t *testing.T) {
 	t.Parallel()

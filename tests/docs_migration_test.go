@@ -12,8 +12,8 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// TestLongMigrationFromEtcdAndConsul runs the lines of docs/guides/migration.md. etcdctl and consul are scripts that print
-// what the real programs printed.
+// TestLongMigrationFromEtcdAndConsul runs the commands of docs/guides/migration.md. etcdctl and consul are stubs
+// that print recorded output of the real programs.
 func TestLongMigrationFromEtcdAndConsul(t *testing.T) {
 	t.Parallel()
 	harness.Need(t, "jq")
@@ -38,7 +38,7 @@ func TestLongMigrationFromEtcdAndConsul(t *testing.T) {
 	}
 }
 
-// runShellAgainst runs a line of a shell, in which dht talks to the node.
+// runShellAgainst runs a shell command line in which dht connects to the node.
 func runShellAgainst(t *testing.T, n *harness.Node, line string) {
 	t.Helper()
 	if r := harness.Shell(t, `dht() { "$0" "$@" --addr `+n.Address()+`; }; `+line); r.Exit != exitOK {
@@ -54,7 +54,7 @@ func TestLongMigrationFromRedis(t *testing.T) {
 	server := exec.Command("redis-server", "--bind", "127.0.0.1", "--port", port, "--save", "")
 	must(t, server.Start())
 	t.Cleanup(func() { server.Process.Kill(); server.Wait() })
-	harness.Await(t, 10*time.Second, "Redis answers", func() error { return exec.Command("redis-cli", "-p", port, "ping").Run() })
+	harness.Await(t, 10*time.Second, "Redis responds", func() error { return exec.Command("redis-cli", "-p", port, "ping").Run() })
 	fill := exec.Command("redis-cli", "-p", port)
 	fill.Stdin = strings.NewReader(`
 set "two\nlines" 1

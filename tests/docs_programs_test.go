@@ -13,13 +13,13 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// exampleCluster is where examples run.
+// exampleCluster is the cluster that a program of docs/examples runs against.
 type exampleCluster struct {
 	nodes []*harness.Node
-	token string // that the examples have; "": all may do everything
+	token string // for the example; "": the nodes require none
 }
 
-// withAndWithoutTokens runs a test at nodes that trust everybody, and at nodes with tokens, where the example has one with these rights.
+// withAndWithoutTokens runs a test twice: against open nodes, and with a token that has only these permissions.
 func withAndWithoutTokens(t *testing.T, size int, permissions string, test func(t *testing.T, c exampleCluster)) {
 	t.Parallel()
 	t.Run("without tokens", func(t *testing.T) {
@@ -41,13 +41,13 @@ func withAndWithoutTokens(t *testing.T, size int, permissions string, test func(
 	})
 }
 
-// example is a program of docs/examples that runs.
+// example is a running program of docs/examples.
 type example struct {
 	*exec.Cmd
-	output string // a file
+	output string // path of the file that receives its stdout
 }
 
-// startExample starts one with the nodes of a cluster. setting is one more variable for its environment.
+// startExample starts an example against a cluster. setting is an extra environment variable.
 func startExample(t *testing.T, c exampleCluster, setting string, line ...string) *example {
 	t.Helper()
 	harness.Need(t, "curl", "python3")
@@ -64,7 +64,7 @@ func startExample(t *testing.T, c exampleCluster, setting string, line ...string
 	return e
 }
 
-// printed returns the lines that it has printed so far.
+// printed returns the words that the example has printed so far.
 func (e *example) printed() []string {
 	text, err := os.ReadFile(e.output)
 	if err != nil {
@@ -73,7 +73,7 @@ func (e *example) printed() []string {
 	return strings.Fields(string(text))
 }
 
-// runExample runs one to its end and returns what it printed.
+// runExample runs an example to completion and returns its output.
 func runExample(t *testing.T, c exampleCluster, setting string, line ...string) (string, error) {
 	t.Helper()
 	e := startExample(t, c, setting, line...)
@@ -81,7 +81,7 @@ func runExample(t *testing.T, c exampleCluster, setting string, line ...string) 
 	return strings.Join(e.printed(), " "), err
 }
 
-// TestExamplesPrintUsage to people who call them without arguments, or with wrong ones.
+// TestExamplesPrintUsage calls the examples with missing or invalid arguments.
 func TestExamplesPrintUsage(t *testing.T) {
 	t.Parallel()
 	harness.Need(t, "curl", "python3")
@@ -96,7 +96,8 @@ func TestExamplesPrintUsage(t *testing.T) {
 	}
 }
 
-// TestExampleCronLockClosesItsOutput has a pipe, as of cron or of $(...). The pause before the next renewal is 20 s.
+// TestExampleCronLockClosesItsOutput reads the output through a pipe, as cron and $(...) do. The renewal loop
+// sleeps for 20 s, and must not keep the pipe open.
 func TestExampleCronLockClosesItsOutput(t *testing.T) {
 	t.Parallel()
 	harness.Need(t, "curl")
@@ -114,7 +115,7 @@ func TestLongExampleSessions(t *testing.T) {
 		const idle = "IDLE=4s" // a busy machine takes a second to start a program
 		id, err := runExample(t, c, idle, "sessions.sh", "begin", "anna")
 		must(t, err)
-		for range 3 { // each use keeps it
+		for range 3 { // each use renews the TTL
 			if user, err := runExample(t, c, idle, "sessions.sh", "user", id); err != nil || user != "anna" {
 				t.Errorf("got %q, %v, want anna", user, err)
 			}
@@ -153,7 +154,7 @@ func TestLongExampleCronLock(t *testing.T) {
 
 func TestLongExampleCacheIsFilledOnce(t *testing.T) {
 	withAndWithoutTokens(t, 1, "read:cache/ write:cache/ read:filling/ write:filling/", func(t *testing.T, c exampleCluster) {
-		calls := filepath.Join(harness.Dir(t, "example"), "asked")
+		calls := filepath.Join(harness.Dir(t, "example"), "calls")
 		var clients []*example
 		for range 3 {
 			clients = append(clients, startExample(t, c, "", "cache.py", "weather", "sh", "-c", "echo 1 >>"+calls+"; sleep 1; echo rain"))
@@ -165,7 +166,7 @@ func TestLongExampleCacheIsFilledOnce(t *testing.T) {
 			}
 		}
 		if times, err := os.ReadFile(calls); err != nil || string(times) != "1\n" {
-			t.Errorf("the question was asked %d times, %v, want once", len(times)/2, err)
+			t.Errorf("the value was computed %d times, %v, want once", len(times)/2, err)
 		}
 	})
 }
@@ -206,7 +207,7 @@ func TestLongExampleConfigWatch(t *testing.T) {
 			})
 		}
 		expect(`{"config/color": "red"}`)
-		nodes[0].Kill() // which it follows
+		nodes[0].Kill() // the node that it watches
 		must(t, harness.Poll(time.Minute, func() error { return nodes[1].Put("config/color", "blue") }))
 		must(t, harness.Poll(time.Minute, func() error { return nodes[1].Put("config/size", "9") }))
 		expect(`{"config/color": "blue", "config/size": "9"}`)

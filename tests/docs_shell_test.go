@@ -75,7 +75,7 @@ func (s *readerShell) write(name, text string) {
 // jobNotice is what bash says when a background job was killed.
 var jobNotice = regexp.MustCompile(`bash: line \d+: +\d+ (Killed|Terminated) .*\n`)
 
-// run runs a command, which must succeed. The result returns what it has printed so far.
+// run runs a command, which must succeed. The returned function reads what the command has printed so far.
 func (s *readerShell) run(command string) (printed func() string) {
 	s.t.Helper()
 	s.commands++
@@ -123,7 +123,7 @@ func (s *readerShell) replay(block string) {
 }
 
 var (
-	// varyingOutput matches what differs between runs: versions, cluster IDs, times, and the rest of a TTL.
+	// varyingOutput matches what differs between runs: versions, cluster IDs, times, and remaining TTLs.
 	varyingOutput = regexp.MustCompile(`\b[0-9a-f]{16}\b|\d{4}-\d\d-\d\dT[\d:]{8}Z|DHT-TTL: \d+`)
 	spaceAtEnd    = regexp.MustCompile(`(?m)[ \r]+$`)
 	omittedLines  = regexp.MustCompile(`(?m)^\\\.\\\.\\\.\n`)

@@ -12,8 +12,8 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// TestBatchLinesAreLinearizableAcrossKills sends batches while nodes are killed and come back. Each line must
-// take effect exactly once, or never. porcupine checks the history of each key.
+// TestBatchLinesAreLinearizableAcrossKills sends batches while nodes are killed and restarted. Each line must take
+// effect at most once, like a single operation.
 func TestBatchLinesAreLinearizableAcrossKills(t *testing.T) {
 	t.Parallel()
 	nodes := harness.DurableCluster(t, 3)
@@ -52,7 +52,7 @@ func TestBatchLinesAreLinearizableAcrossKills(t *testing.T) {
 	defer stop()
 	await := func() {
 		before, _ := history.Size()
-		harness.Await(t, 40*time.Second, "clients go on", func() error {
+		harness.Await(t, 40*time.Second, "clients make progress", func() error {
 			if n, _ := history.Size(); n < before+1000 {
 				return fmt.Errorf("%d operations", n-before)
 			}
@@ -76,7 +76,7 @@ func TestBatchLinesAreLinearizableAcrossKills(t *testing.T) {
 	}
 }
 
-// TestBatchAcceptsListingForDeleteAndImport sends the lines of a listing back, as a user does with curl.
+// TestBatchAcceptsListingForDeleteAndImport posts the lines of a listing back, as a user does with curl.
 func TestBatchAcceptsListingForDeleteAndImport(t *testing.T) {
 	t.Parallel()
 	nodes := harness.Cluster(t, 2)
@@ -97,7 +97,7 @@ func TestBatchAcceptsListingForDeleteAndImport(t *testing.T) {
 		resp, err := n.Do("POST", "/db"+query, []byte(body), lines...)
 		must(t, err)
 		if results, sent := strings.Count(resp.Body, "\n"), strings.Count(body, "\n"); results != sent || strings.Count(resp.Body, `{"status":200`) != sent {
-			t.Errorf("POST /db%s: %d answers to %d lines: %.300s", query, results, sent, resp.Body)
+			t.Errorf("POST /db%s: %d results for %d lines: %.300s", query, results, sent, resp.Body)
 		}
 		return resp.Body
 	}
@@ -121,7 +121,7 @@ func TestBatchAcceptsListingForDeleteAndImport(t *testing.T) {
 	}
 }
 
-// withoutTTL removes the seconds that values have left.
+// withoutTTL removes the remaining TTLs, which differ between two listings.
 func withoutTTL(lines string) string {
 	for {
 		before, after, found := strings.Cut(lines, `,"ttl":3`)

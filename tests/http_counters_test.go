@@ -15,7 +15,7 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// A rate limiter lets exactly as many requests through as it should, whichever nodes its clients ask.
+// A counter with a maximum admits exactly that many requests, whichever nodes the clients use.
 func TestCounterEnforcesRateLimitAcrossNodes(t *testing.T) {
 	t.Parallel()
 	const limit, clients, each = 100, 20, 8
@@ -46,8 +46,8 @@ func TestCounterEnforcesRateLimitAcrossNodes(t *testing.T) {
 	}
 }
 
-// Nodes are killed while 20 clients raise a counter. It then has each step that was answered, and at most
-// those besides whose outcome nobody was told.
+// Nodes are killed while 20 clients increment a counter. It must end at the number of acknowledged increments, plus
+// at most those with an unknown outcome.
 func TestCounterSurvivesKills(t *testing.T) {
 	t.Parallel()
 	nodes := harness.DurableCluster(t, 3)
@@ -73,9 +73,9 @@ func TestCounterSurvivesKills(t *testing.T) {
 	}
 	for i := range size(6, 2) {
 		before := done.Load()
-		harness.Await(t, time.Minute, "clients go on", func() error {
+		harness.Await(t, time.Minute, "clients make progress", func() error {
 			if n := done.Load() - before; n < 200 {
-				return fmt.Errorf("%d adds were answered", n)
+				return fmt.Errorf("%d adds were acknowledged", n)
 			}
 			return nil
 		})
@@ -89,12 +89,12 @@ func TestCounterSurvivesKills(t *testing.T) {
 	must(t, err)
 	acked := done.Load()
 	if sum, err := strconv.ParseInt(text, 10, 64); err != nil || sum < acked || sum > acked+unknown.Load() {
-		t.Errorf("the counter is %q after %d answers and %d unknown outcomes", text, acked, unknown.Load())
+		t.Errorf("the counter is %q after %d acknowledged adds and %d unknown outcomes", text, acked, unknown.Load())
 	}
 }
 
-// Clients name their cluster and go on while their node leaves it. Each step that the node has confirmed is in the
-// cluster, and from then on the node refuses them.
+// Clients send DHT-Cluster and keep writing while their node leaves that cluster. Every acknowledged write must be
+// in the cluster, and after the leave the node responds with 421.
 func TestLeaverRejectsWritesForFormerCluster(t *testing.T) {
 	t.Parallel()
 	nodes := harness.Cluster(t, 3)

@@ -13,10 +13,10 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// maxValueSize is the default size of the largest value, 16 MiB.
+// maxValueSize is the default of --max-value.
 const maxValueSize = 16 << 20
 
-// TestHTTPContractOfOneNode removes all keys before each part.
+// TestHTTPContractOfOneNode shares one node among its subtests, and deletes all keys before each.
 func TestHTTPContractOfOneNode(t *testing.T) {
 	t.Parallel()
 	n := harness.Start(t, "peer1")
@@ -29,10 +29,10 @@ func TestHTTPContractOfOneNode(t *testing.T) {
 			harness.CheckPeers(t, n)
 			harness.VerifyListed(t, nil, n)
 		}},
-		{"a missing key is told from an empty value", checkMissing},
+		{"a missing key differs from an empty value", checkMissing},
 		{"keys are put and deleted", checkPutAndDelete},
 		{"POST is PUT, and HEAD is GET without a body", checkPostAndHead},
-		{"answers name ring version, partition and server", checkHeaders},
+		{"responses name ring version, partition and server", checkHeaders},
 		{"every byte string is a value", checkAnyValue},
 		{"a listing encodes what would break its lines", checkListing},
 		{"the map has an ETag and shows where a key is", checkRing},
@@ -236,8 +236,8 @@ func TestKeysAndValuesRoundTripThroughEveryNode(t *testing.T) {
 	}
 }
 
-// The memory of a large value must not be used again before the value is sent. Here each byte says which
-// value it belongs to, while other values are written and read.
+// The buffer of a large value must not be reused before the value is sent. Each byte identifies its value, so a
+// buffer shared by concurrent reads and writes would show.
 func TestLargeValuesDoNotShareBuffers(t *testing.T) {
 	t.Parallel()
 	nodes := harness.Cluster(t, 3)
@@ -272,7 +272,7 @@ func randomBytes(rng *rand.Rand, size int) []byte {
 	return slices.Clip(value)
 }
 
-// The first node decides for the cluster. A client can choose the other answer for its request.
+// The node that bootstraps the cluster sets the default. A client can override it per request.
 func TestMissingKeyStatusIsConfigurable(t *testing.T) {
 	t.Parallel()
 	first := harness.Start(t, "peer1", "--missing", "404")

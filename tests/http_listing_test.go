@@ -13,10 +13,9 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// TestListingHasNoGapsOrDuplicatesDuringJoinAndFailover lists all keys again and again, while a node joins and another one is
-// killed. The long form of the test also restarts the killed node, and the new one leaves. Other keys are
-// written and deleted meanwhile. Each key that exists all the time must be in every listing exactly once, and
-// in order.
+// TestListingHasNoGapsOrDuplicatesDuringJoinAndFailover lists all keys in a loop while one node joins and another
+// is killed. The long form adds a restart and a leave. Other keys are written and deleted meanwhile. Each key that
+// exists throughout must be in every listing exactly once, in order.
 func TestListingHasNoGapsOrDuplicatesDuringJoinAndFailover(t *testing.T) {
 	t.Parallel()
 	nodes := harness.DurableCluster(t, 3)
@@ -41,7 +40,7 @@ func TestListingHasNoGapsOrDuplicatesDuringJoinAndFailover(t *testing.T) {
 	l.stop(t)
 }
 
-// listers are clients that list all keys again and again.
+// listers are clients that list all keys in a loop.
 type listers struct {
 	nodes      []*harness.Node
 	stableKeys []string
@@ -49,7 +48,7 @@ type listers struct {
 	running    sync.WaitGroup
 
 	mu        sync.Mutex
-	complete  map[string]int // complete listings
+	complete  map[string]int // count of listings, by kind
 	truncated int
 	failures  []string
 }
@@ -68,20 +67,20 @@ func (l *listers) start(t *testing.T, kinds ...func(*harness.Node) ([]string, er
 	l.running.Go(func() { // other keys come and go
 		for i := 0; !l.stopped.Load(); i++ {
 			key := l.stableKeys[i%len(l.stableKeys)] + "-fleeting"
-			_ = l.nodes[0].Put(key, "v") // an error does not matter
+			_ = l.nodes[0].Put(key, "v") // failures are harmless here
 			_ = l.nodes[0].Delete(key)
 		}
 	})
 	t.Cleanup(func() { l.stopped.Store(true); l.running.Wait() })
 }
 
-// stream returns the whole listing in one answer.
+// stream reads the whole listing in one response.
 func (l *listers) stream(n *harness.Node) ([]string, error) {
 	resp, err := n.Do("GET", "/db?prefix=key", nil)
 	return strings.Fields(resp.Body), err
 }
 
-// followPages reads the listing page by page, each from another node. It asks again for a page that fails.
+// followPages reads the listing page by page, each from another node, and retries a page that fails.
 func (l *listers) followPages(n *harness.Node) (keys []string, err error) {
 	at := slices.Index(l.nodes, n)
 	for target := "/db?prefix=key&limit=300"; target != "" && !l.stopped.Load(); at++ {
@@ -118,11 +117,11 @@ func (l *listers) record(kind string, start time.Time, keys []string, err error)
 	l.complete[kind]++
 	stable := slices.DeleteFunc(slices.Clone(keys), func(key string) bool { return strings.HasSuffix(key, "-fleeting") })
 	if !slices.Equal(stable, l.stableKeys) || !slices.IsSorted(keys) || len(slices.Compact(slices.Clone(keys))) != len(keys) {
-		l.failures = append(l.failures, fmt.Sprintf("%s, begun %v ago: %d keys, of which %d of %d stood all the while", kind, time.Since(start), len(keys), len(stable), len(l.stableKeys)))
+		l.failures = append(l.failures, fmt.Sprintf("%s, started %v ago: %d keys, with %d of the %d stable ones", kind, time.Since(start), len(keys), len(stable), len(l.stableKeys)))
 	}
 }
 
-// await waits until each lister has made a whole listing that began after the call.
+// await waits until each lister has completed a listing that started after the call.
 func (l *listers) await(t *testing.T) {
 	t.Helper()
 	count := func() map[string]int {
@@ -145,7 +144,7 @@ func (l *listers) stop(t *testing.T) {
 	t.Helper()
 	l.stopped.Store(true)
 	l.running.Wait()
-	t.Logf("whole listings: %v; broken off: %d", l.complete, l.truncated)
+	t.Logf("complete listings: %v; truncated: %d", l.complete, l.truncated)
 	for _, failure := range l.failures[:min(len(l.failures), 5)] {
 		t.Error(failure)
 	}
@@ -197,6 +196,6 @@ func TestListingIsTheSameThroughEveryNode(t *testing.T) {
 			t.Errorf("the keys of the partition of b: got %q", resp.Body)
 		}
 		resp, err = n.Do("GET", "/db?ttl=5", nil)
-		expectRejection(t, "a parameter that there is not", resp, err, 400)
+		expectRejection(t, "an unknown parameter", resp, err, 400)
 	}
 }

@@ -9,14 +9,14 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// Clients wait for keys through two nodes. Meanwhile a third node is killed, and a fourth one joins and
-// leaves. Each client must get the change that it waits for, and nothing else.
+// Clients long-poll keys through two nodes while a fourth node joins and the third is killed. The long form adds a
+// restart and a leave. Each client must get exactly the change that it waits for.
 func TestWaitByLongPollSurvivesFailoverJoinAndLeave(t *testing.T) {
 	t.Parallel()
 	nodes := harness.DurableCluster(t, 3)
 	more := harness.Start(t, "peer4")
 	harness.AwaitSettled(t, nodes)
-	const keys = 30 // some of them at each node
+	const keys = 30 // so that each node is primary for some
 	var waiting sync.WaitGroup
 	results := make([]string, keys)
 	for i := range results {

@@ -20,7 +20,7 @@ func TestSessionTTLIsRenewedOrRemoved(t *testing.T) {
 	if ttl := resp.Header.Get("DHT-TTL"); resp.Body != "anna" || ttl != "" {
 		t.Errorf("without a TTL: got %q with DHT-TTL %q, want anna without", resp.Body, ttl)
 	}
-	resp, err = nodes[2].Do("GET", "/db/ends", nil, "If-None-Match", "*", "Prefer", "wait=30") // until it has no value
+	resp, err = nodes[2].Do("GET", "/db/ends", nil, "If-None-Match", "*", "Prefer", "wait=30") // returns when the key has expired
 	must(t, err)
 	if resp.Header.Get("DHT-Found") != "false" {
 		t.Errorf("a value with a TTL of 2 s is there after 30 s: %q", resp.Body)

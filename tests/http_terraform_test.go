@@ -8,8 +8,8 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// terraformClient sends the requests that Terraform 1.11 and OpenTofu 1.11 send with their "http" backend, if state,
-// lock and unlock have the same address. Each request goes to another node, as a proxy in front of them may do.
+// terraformClient sends the requests of the "http" backend of Terraform 1.11 and OpenTofu 1.11, with one address for
+// state, lock and unlock. Each request goes to the next node, as behind a load balancer.
 type terraformClient struct {
 	t        *testing.T
 	nodes    []*harness.Node
@@ -19,7 +19,7 @@ type terraformClient struct {
 
 const stateAddress = "/db/tf/prod"
 
-// lockInfo is how the tool describes itself with LOCK and UNLOCK.
+// lockInfo is the body of LOCK and UNLOCK.
 func (c *terraformClient) lockInfo() string {
 	return fmt.Sprintf(`{"ID":%q,"Operation":"OperationTypeApply","Info":"","Who":"anna@build","Version":"1.11.5",`+
 		`"Created":"2026-12-24T14:02:18.559242928Z","Path":""}`, c.id)
@@ -30,7 +30,7 @@ func (c *terraformClient) forceUnlockInfo() string {
 	return fmt.Sprintf(`{"ID":%q,"Operation":"","Info":"","Who":"","Version":"","Created":"0001-01-01T00:00:00Z","Path":""}`, c.id)
 }
 
-// expect sends a request and checks its answer.
+// expect sends a request and checks its response.
 func (c *terraformClient) expect(method, target, body string, status int, want string) {
 	c.t.Helper()
 	c.requests++
@@ -44,7 +44,7 @@ func (c *terraformClient) expect(method, target, body string, status int, want s
 	}
 }
 
-// apply does what "apply" does. It finds the state old and leaves the state new.
+// apply sends the requests of "terraform apply". It expects the state old and writes the state new.
 func (c *terraformClient) apply(old, new string) {
 	c.t.Helper()
 	c.expect("LOCK", stateAddress, c.lockInfo(), 200, "")
@@ -60,7 +60,7 @@ func TestTerraformBackendStoresAndLocksState(t *testing.T) {
 	anna.apply("", `{"serial":1}`)
 	bert.apply(`{"serial":1}`, `{"serial":2}`)
 
-	// Two at once: the second one is told who has the lock. Anna's first LOCK got no answer.
+	// Contention: Bert learns who holds the lock. Anna retries her LOCK, as after a lost response.
 	for range 2 {
 		anna.expect("LOCK", stateAddress, anna.lockInfo(), 200, "")
 	}

@@ -18,8 +18,8 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// loadLongKeys writes long keys. Choose a number so that a list of them is several times longer than the part
-// of an unread answer that the node and the system can buffer.
+// loadLongKeys writes keys of 4 kB. Choose their number so that a listing is several times larger than what the
+// node and the kernel can buffer of an unread response.
 func loadLongKeys(t *testing.T, n *harness.Node, keys int) {
 	t.Helper()
 	var lines bytes.Buffer
@@ -38,8 +38,8 @@ func primaryOf(t *testing.T, key string, nodes []*harness.Node) int {
 	return slices.IndexFunc(nodes, func(n *harness.Node) bool { return n.Name == place.Primary.Name })
 }
 
-// TestTruncatedResponseOfKilledNodeIsDetectable kills a node that has sent only the beginning of each kind of long
-// answer.
+// TestTruncatedResponseOfKilledNodeIsDetectable kills a node in the middle of each kind of streamed response.
+// HTTP/1.0 has no framing, so only a connection reset shows the client that the response is incomplete.
 func TestTruncatedResponseOfKilledNodeIsDetectable(t *testing.T) {
 	t.Parallel()
 	n := harness.Start(t, "peer1", "--partitions", "1")
@@ -67,7 +67,7 @@ func TestTruncatedResponseOfKilledNodeIsDetectable(t *testing.T) {
 	}
 }
 
-// TestBackupThroughHTTP10ProxyIsNotTruncated kills the primary while another node passes on the primary's keys.
+// TestBackupThroughHTTP10ProxyIsNotTruncated kills the primary while another node relays its keys.
 func TestBackupThroughHTTP10ProxyIsNotTruncated(t *testing.T) {
 	t.Parallel()
 	nodes := harness.Cluster(t, 3, "--partitions", "1")

@@ -31,7 +31,7 @@ func TestTTLNeverReadsBackLongerThanSet(t *testing.T) {
 	ttlMember := regexp.MustCompile(`"ttl":(\d+)`)
 	check := func(n *harness.Node, after string) {
 		t.Helper()
-		for dst, text := range map[string]string{
+		for source, text := range map[string]string{
 			"header":  `"ttl":` + do(n, "GET", key, "").Header.Get("DHT-TTL"),
 			"listing": do(n, "GET", "/db?prefix=k&values", "").Body,
 			"batch":   do(n, "POST", "/db?op=get", `{"key":"k"}`, "Content-Type", "application/x-ndjson").Body,
@@ -40,8 +40,8 @@ func TestTTLNeverReadsBackLongerThanSet(t *testing.T) {
 			if match := ttlMember.FindStringSubmatch(text); match != nil {
 				ttl, _ = strconv.Atoi(match[1])
 			}
-			if ttl > days30 || ttl < days30-600 { // the test may take its time
-				t.Errorf("%s after %s: got the TTL %d, want at most %d, and about as much", dst, after, ttl, days30)
+			if ttl > days30 || ttl < days30-600 { // allows for a slow test
+				t.Errorf("%s after %s: got the TTL %d, want at most %d, and about as much", source, after, ttl, days30)
 			}
 		}
 	}

@@ -10,14 +10,14 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// A lock is a key with a TTL that is written only if it is absent. No other client may get it before its time
-// is over. After that every client can get it, although the node that knew the end was killed meanwhile.
+// A lock is a key with a TTL, written only if absent. No other client may acquire it before it expires, and any client
+// can afterwards, even if its primary was killed meanwhile.
 func TestTTLOfLockExpiresNoEarlierAfterFailover(t *testing.T) {
 	t.Parallel()
 	const ttl = 4 * time.Second
 	nodes := harness.DurableCluster(t, 3)
 	taken := make(map[string]time.Time)
-	for i := range 30 { // some of them at each node
+	for i := range 30 { // so that each node is primary for some
 		key := fmt.Sprint("lock-", i)
 		taken[key] = time.Now()
 		_, err := nodes[i%3].Do("PUT", harness.KeyPath(key), []byte("mine"), "If-None-Match", "*", "DHT-TTL", ttl.String())
@@ -28,13 +28,13 @@ func TestTTLOfLockExpiresNoEarlierAfterFailover(t *testing.T) {
 	err := harness.EachKey(slices.Sorted(maps.Keys(taken)), len(taken), func(i int, key string) error {
 		return harness.PollEvery(50*time.Millisecond, ttl+time.Minute, func() error {
 			_, err := rest[i%2].Do("PUT", harness.KeyPath(key), []byte("yours"), "If-None-Match", "*")
-			if err != nil { // an earlier attempt may have got the lock, and lost the answer
+			if err != nil { // an earlier attempt may have acquired the lock and lost the response
 				if value, _, failed := rest[i%2].Get(key); failed == nil && value == "yours" {
 					err = nil
 				}
 			}
 			if held := time.Since(taken[key]); err == nil && held < ttl {
-				return harness.Stop(fmt.Errorf("%s was given away after %v, and was taken for %v", key, held, ttl))
+				return harness.Stop(fmt.Errorf("%s was acquired again after %v, with a TTL of %v", key, held, ttl))
 			}
 			return err
 		})

@@ -13,21 +13,20 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// TestWatchResumesOnAnotherNode keeps a copy of the table by feeds alone, while clients write and the node of
-// the feed is killed. In the long form of the test a node also joins and leaves, and the killed one comes
-// back. In the end the copy must be equal to the table.
+// TestWatchResumesOnAnotherNode mirrors the table by a watch alone, while clients write and the watch's node is
+// killed. The long form also has a join, a restart and a leave. In the end the mirror must equal the table.
 func TestWatchResumesOnAnotherNode(t *testing.T) {
 	t.Parallel()
 	nodes := harness.DurableCluster(t, 3)
 	harness.Load(t, harness.Numbered("key", 500), nodes...)
-	f := harness.NewMirror("key")
-	startWatch(t, f, nodes[2], nodes[0], nodes[1])
-	harness.Await(t, time.Minute, "the copy has all keys", func() error { return f.Compare(nodes[0].Client) })
+	mirror := harness.NewMirror("key")
+	startWatch(t, mirror, nodes[2], nodes[0], nodes[1])
+	harness.Await(t, time.Minute, "the mirror has all keys", func() error { return mirror.Compare(nodes[0].Client) })
 	awaitEvents := func(what string, more int) {
 		t.Helper()
-		from, _, _ := f.Received()
+		from, _, _ := mirror.Received()
 		harness.Await(t, time.Minute, what, func() error {
-			if now, _, _ := f.Received(); now < from+more {
+			if now, _, _ := mirror.Received(); now < from+more {
 				return fmt.Errorf("%d events, want %d", now-from, more)
 			}
 			return nil
@@ -41,7 +40,7 @@ func TestWatchResumesOnAnotherNode(t *testing.T) {
 			for i := w; !stopped.Load(); i += 4 {
 				key := fmt.Sprintf("key-%04d", i%700)
 				if i%5 == 0 {
-					_ = nodes[i%2].Delete(key) // an error does not matter
+					_ = nodes[i%2].Delete(key) // failures are harmless here
 				} else {
 					_ = nodes[i%2].Put(key, fmt.Sprint("new ", i))
 				}
@@ -49,18 +48,18 @@ func TestWatchResumesOnAnotherNode(t *testing.T) {
 		})
 	}
 	t.Cleanup(func() { stopped.Store(true); writers.Wait() })
-	awaitEvents("changes are told", 100)
+	awaitEvents("changes arrive", 100)
 	nodes[2].Kill()
-	awaitEvents("changes are told through another node", 200)
+	awaitEvents("changes arrive through another node", 200)
 	checkNoResets := func() {
-		if _, resets, _ := f.Received(); resets > 0 {
+		if _, resets, _ := mirror.Received(); resets > 0 {
 			t.Errorf("%d partitions were sent again after a moment", resets)
 		}
 	}
 	if testing.Short() {
 		defer checkNoResets()
 	} else {
-		checkNoResets() // Partitions that move may be sent again.
+		checkNoResets() // now, because partitions that move may be resent
 		fourth := harness.Start(t, "peer4")
 		must(t, fourth.Join(nodes[0].Contact()))
 		nodes[2].Restart()
@@ -69,29 +68,28 @@ func TestWatchResumesOnAnotherNode(t *testing.T) {
 	}
 	stopped.Store(true)
 	writers.Wait()
-	harness.Await(t, time.Minute, "the copy is what a reader sees", func() error { return f.Compare(nodes[0].Client) })
-	_, _, wrong := f.Received()
+	harness.Await(t, time.Minute, "the mirror equals the table", func() error { return mirror.Compare(nodes[0].Client) })
+	_, _, wrong := mirror.Received()
 	for _, text := range wrong {
 		t.Error(text)
 	}
 }
 
-// startWatch keeps a copy up to date in the background until the test ends. When a feed breaks, it goes on at the
-// next node.
-func startWatch(t *testing.T, f *harness.Mirror, nodes ...*harness.Node) {
+// startWatch keeps a mirror up to date until the test ends. When the watch breaks, it resumes on the next node.
+func startWatch(t *testing.T, mirror *harness.Mirror, nodes ...*harness.Node) {
 	ctx, cancel := context.WithCancel(context.Background())
 	done := make(chan struct{})
 	t.Cleanup(func() { cancel(); <-done })
 	go func() {
 		defer close(done)
 		for i := 0; ctx.Err() == nil; i++ {
-			_ = f.Follow(ctx, nodes[i%len(nodes)].Client) // it breaks when the node is killed
+			_ = mirror.Follow(ctx, nodes[i%len(nodes)].Client) // it breaks when the node is killed
 		}
 	}()
 }
 
-// TestLongBrowserWatchRetriesAfterQuorumLoss opens a page while most nodes are down, so the node answers
-// that it has no feed now. The browser must not give up.
+// TestLongBrowserWatchRetriesAfterQuorumLoss opens a page during quorum loss, so the watch fails with 503. The
+// browser must keep retrying.
 func TestLongBrowserWatchRetriesAfterQuorumLoss(t *testing.T) {
 	t.Parallel()
 	nodes := harness.DurableCluster(t, 3)

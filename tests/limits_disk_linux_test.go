@@ -16,8 +16,8 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// smallDisk is a file system of which a test decides how much is free. Where it may not be mounted there is a
-// limit on the size of the node's files instead, which is like a full disk for every larger file.
+// smallDisk is a tmpfs whose free space the test controls. Without permission to mount, it falls back to a limit on
+// file size (ulimit -f), which acts like a full disk for every larger file.
 type smallDisk struct {
 	t       *testing.T
 	dir     string
@@ -34,12 +34,12 @@ func newSmallDisk(t *testing.T) *smallDisk {
 	}
 	must(t, err)
 	d.mounted = true
-	// It is registered before the node's own cleanup, so it runs after that.
+	// Registered before the node's cleanup, so it runs after it.
 	t.Cleanup(func() { must(t, unix.Unmount(d.dir, unix.MNT_DETACH)) })
 	return d
 }
 
-// mountSmallDisk is newSmallDisk for tests of free space, for which a limit on files is no substitute.
+// mountSmallDisk is newSmallDisk for tests that measure free space, for which the fallback is no substitute.
 func mountSmallDisk(t *testing.T) *smallDisk {
 	t.Helper()
 	d := newSmallDisk(t)
@@ -82,8 +82,8 @@ func (d *smallDisk) fill(free int64) {
 	}
 }
 
-// TestLongDiskBelowReserveMakesNodeReadOnly fills a disk up to the reserve. The node gives its copies away,
-// and no client notices.
+// TestLongDiskBelowReserveMakesNodeReadOnly fills a disk beyond its reserve. The node leaves all in-sync sets,
+// and writes continue.
 func TestLongDiskBelowReserveMakesNodeReadOnly(t *testing.T) {
 	t.Parallel()
 	d := mountSmallDisk(t)
@@ -102,7 +102,7 @@ func TestLongDiskBelowReserveMakesNodeReadOnly(t *testing.T) {
 		}
 		ring, err := nodes[1].Ring()
 		if err == nil && ring.Replicas()["peer1"] > 0 {
-			err = fmt.Errorf("it has %d copies", ring.Replicas()["peer1"])
+			err = fmt.Errorf("it has %d replicas", ring.Replicas()["peer1"])
 		}
 		return err
 	})
@@ -117,8 +117,8 @@ func TestLongDiskBelowReserveMakesNodeReadOnly(t *testing.T) {
 	checkCluster(t, pairs.Union(w.verify(t, nodes)), nodes...)
 }
 
-// TestLongDiskFullStopsNodeWithoutDataLoss fills a disk completely. The node ends and says why, the
-// others go on, and with free space it comes back.
+// TestLongDiskFullStopsNodeWithoutDataLoss fills a disk completely. The node exits and logs why, the others keep
+// serving, and the node restarts once there is space.
 func TestLongDiskFullStopsNodeWithoutDataLoss(t *testing.T) {
 	t.Parallel()
 	d := newSmallDisk(t)
@@ -133,14 +133,14 @@ func TestLongDiskFullStopsNodeWithoutDataLoss(t *testing.T) {
 	reason := unix.ENOSPC.Error()
 	if !d.mounted {
 		reason = unix.EFBIG.Error()
-		full.Kill() // the limit holds from the next start
+		full.Kill() // the limit applies from the next start
 		full.Launch(full.Port)
 	}
 	w := startWriters(nodes, 0)
-	large := strings.Repeat("large ", 20<<10) // so that the file of its log must grow
+	large := strings.Repeat("large ", 20<<10) // so that the WAL must grow
 	for i := 0; full.WaitExit(10*time.Millisecond) != nil; i++ {
 		if i == 3000 {
-			t.Fatalf("peer1 goes on with a full disk; its log:\n%s", full.Log())
+			t.Fatalf("peer1 keeps running with a full disk; its log:\n%s", full.Log())
 		}
 		if key := fmt.Sprint("large", i); others[i%2].Put(key, large) == nil {
 			pairs[key] = large
@@ -174,7 +174,7 @@ func dirSize(dir string) (bytes int64, err error) {
 	return bytes, err
 }
 
-// putValues puts values of 1 MiB that cannot be compressed, until there are so many or one is refused.
+// putValues writes up to count incompressible values of 1 MiB, and stops at the first error.
 func putValues(t *testing.T, n *harness.Node, count int) (pairs harness.Pairs, refused error) {
 	t.Helper()
 	random := harness.Rand(harness.Seed(t), 0)
@@ -193,7 +193,7 @@ func putValues(t *testing.T, n *harness.Node, count int) (pairs harness.Pairs, r
 	return pairs, nil
 }
 
-// deleteValues deletes most values, and returns those that are left.
+// deleteValues deletes seven eighths of the values, and returns the rest.
 func deleteValues(t *testing.T, n *harness.Node, pairs harness.Pairs) (left harness.Pairs) {
 	t.Helper()
 	keys := pairs.Keys()
@@ -202,8 +202,8 @@ func deleteValues(t *testing.T, n *harness.Node, pairs harness.Pairs) (left harn
 	return pairs.Only(keys[:cut])
 }
 
-// TestDeletesFreeSpaceOnFullDisk fills a disk until the node takes no more values. Then deletes are enough
-// to make it take some again, without a restart and without anything else that is written.
+// TestDeletesFreeSpaceOnFullDisk fills a disk until the node rejects writes. Deletes alone must make it writable
+// again, without a restart or other writes.
 func TestDeletesFreeSpaceOnFullDisk(t *testing.T) {
 	t.Parallel()
 	n := mountSmallDisk(t).node("peer1")
@@ -214,13 +214,11 @@ func TestDeletesFreeSpaceOnFullDisk(t *testing.T) {
 	left := deleteValues(t, n, pairs)
 	harness.Await(t, 30*time.Second, "the node takes values again", func() error { return n.Put("new", "value") })
 	harness.VerifyValues(t, left, n)
-	// While the store makes its files smaller it has old and new ones, so the disk may be nearly full for a
-	// moment again.
+	// A compaction keeps old and new files for a moment, so the disk may briefly be nearly full again.
 	harness.Await(t, 30*time.Second, "the node is ready", n.CheckReady)
 }
 
-// TestLongDeletesReclaimDiskSpace deletes values on a disk with much space. The space comes back although
-// no one needs it.
+// TestLongDeletesReclaimDiskSpace checks that space is reclaimed even without disk pressure.
 func TestLongDeletesReclaimDiskSpace(t *testing.T) {
 	t.Parallel()
 	const mib = 1 << 20
@@ -228,11 +226,11 @@ func TestLongDeletesReclaimDiskSpace(t *testing.T) {
 	pairs, err := putValues(t, n, 400)
 	must(t, err)
 	left := deleteValues(t, n, pairs)
-	// After each search for garbage the store pauses 50 times as long as the search took. On a busy machine
-	// one search takes seconds, so this can take minutes, as docs/operations/troubleshooting.md says.
+	// After each scan for garbage the store pauses 50 times as long as the scan took. On a busy machine a scan takes
+	// seconds, so this can take minutes (docs/operations/troubleshooting.md).
 	harness.Await(t, 5*time.Minute, "the files are small", func() error {
 		bytes, err := dirSize(n.DataDir)
-		if err == nil && bytes > 200*mib { // 50 MiB of values, and logs that are used again
+		if err == nil && bytes > 200*mib { // 50 MiB of values, plus recycled WAL files
 			err = fmt.Errorf("%d MiB for %d MiB of values", bytes/mib, len(left))
 		}
 		return err
@@ -240,8 +238,8 @@ func TestLongDeletesReclaimDiskSpace(t *testing.T) {
 	harness.VerifyValues(t, left, n)
 }
 
-// TestDeletesReclaimMemory deletes most values of a node in memory. The process becomes small again, and
-// says so.
+// TestDeletesReclaimMemory deletes most values of an in-memory node. Both its resident size and the size in its
+// status must shrink.
 func TestDeletesReclaimMemory(t *testing.T) {
 	t.Parallel()
 	n := harness.Start(t, "peer1")
@@ -250,13 +248,13 @@ func TestDeletesReclaimMemory(t *testing.T) {
 	value := strings.Repeat("x", valueBytes)
 	must(t, harness.EachKey(keys, 8, func(_ int, key string) error { return n.Put(key, value) }))
 	must(t, harness.EachKey(keys, 8, func(i int, key string) error {
-		if i%100 == 0 { // so that some are left everywhere
+		if i%100 == 0 { // survivors fragment the memory
 			return nil
 		}
 		return n.Delete(key)
 	}))
 	all := int64(len(keys) * valueBytes)
-	harness.Await(t, time.Minute, "the memory is given back", func() error {
+	harness.Await(t, time.Minute, "the memory is released", func() error {
 		var status struct {
 			Nodes []struct{ Stored int64 }
 		}
@@ -279,8 +277,8 @@ func TestDeletesReclaimMemory(t *testing.T) {
 	})
 }
 
-// TestUlimitIsNotReportedAsCorruption starts a node within limits that are too small for it. It says which
-// one to raise, and once that is done everything is there.
+// TestUlimitIsNotReportedAsCorruption starts a node under resource limits that are too low. It names the limit to
+// raise, and its data is intact afterwards.
 func TestUlimitIsNotReportedAsCorruption(t *testing.T) {
 	t.Parallel()
 	n := harness.StartDurable(t, "peer1")

@@ -29,7 +29,7 @@ const (
 	overTheLimit   = "longer than the limit of 193 MiB"
 )
 
-// writeLongLine writes start, and then a line of 1 GiB that does not end, or until the reader has had enough.
+// writeLongLine writes start and then 1 GiB without a newline, or less if the reader closes early.
 func writeLongLine(w io.Writer, start string) {
 	chunk := []byte(strings.Repeat("A", 1<<20))
 	_, err := io.WriteString(w, start)
@@ -38,7 +38,7 @@ func writeLongLine(w io.Writer, start string) {
 	}
 }
 
-// serveLongLines starts a server that answers every request for keys with such a line.
+// serveLongLines starts a fake node that responds to every request for keys with such a line.
 func serveLongLines(t *testing.T) string {
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		_, _ = io.Copy(io.Discard, r.Body)
@@ -53,7 +53,8 @@ func serveLongLines(t *testing.T) string {
 	return server.Listener.Addr().String()
 }
 
-// expectLongLineRejected runs a command line whose standard input is what write writes.
+// expectLongLineRejected runs a command with the output of write as its stdin. The command must fail with want, and
+// stay within its memory limit.
 func expectLongLineRejected(t *testing.T, want string, write func(io.Writer), line ...string) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
@@ -82,8 +83,8 @@ func expectLongLineRejected(t *testing.T, want string, write func(io.Writer), li
 
 var peakLine = regexp.MustCompile(`VmHWM:\s*(\d+) kB`)
 
-// peakMiB returns the most resident memory that a process has had; 0 if it has ended. The figure of wait4
-// would include the memory of the tests, from before the exec.
+// peakMiB returns the peak resident size of a process, or 0 if it has exited. The figure from wait4 would include
+// the memory of the test process, from before the exec.
 func peakMiB(pid int) int {
 	status, _ := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))
 	found := peakLine.FindSubmatch(status)
@@ -116,7 +117,7 @@ func TestImportAndRestoreRejectUnboundedLine(t *testing.T) {
 		z.Close()
 	}
 	expectLongLineRejected(t, overTheLimit, backup, harness.Program(), "restore", "--check", "-")
-	// A pipe is copied to a file, which may have a megabyte here.
+	// restore spools a pipe to a file, which ulimit caps at 1 MiB here.
 	expectLongLineRejected(t, "not a complete backup", records, "sh", "-c", `ulimit -f 2048; exec "$0" restore -`, harness.Program())
 }
 
@@ -155,8 +156,8 @@ func TestBatchRejectsUnboundedLine(t *testing.T) {
 	checkPeak(t, "the node", peakMiB(n.PID()))
 }
 
-// TestLongLineLimitAdmitsLargestRecord imports the largest value with every byte escaped, and restores it. Each
-// command needs a processor for many seconds, so the test does not run beside the others.
+// TestLongLineLimitAdmitsLargestRecord imports and restores the largest value with every byte escaped. Each
+// command needs a CPU for many seconds, so the test is not parallel.
 func TestLongLineLimitAdmitsLargestRecord(t *testing.T) {
 	n := harness.Start(t, "peer1", "--max-value", "32MiB", "--partitions", "1")
 	key := strings.Repeat(`\u0001`, 4096)

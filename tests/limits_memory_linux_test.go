@@ -16,12 +16,12 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// TestFileDescriptorExhaustionIsSurvived serves the clients that are connected, and others as soon as there is room
-// again.
+// TestFileDescriptorExhaustionIsSurvived checks that the node keeps serving open connections, and accepts new
+// ones as soon as descriptors are free.
 func TestFileDescriptorExhaustionIsSurvived(t *testing.T) {
 	t.Parallel()
 	n := harness.Start(t, "peer1")
-	must(t, n.Put("k", "v")) // this connection stays
+	must(t, n.Put("k", "v")) // this connection stays open
 	held, err := os.ReadDir(fmt.Sprintf("/proc/%d/fd", n.PID()))
 	must(t, err)
 	few := unix.Rlimit{Cur: uint64(len(held)) + 10, Max: uint64(len(held)) + 10}
@@ -43,7 +43,7 @@ func TestFileDescriptorExhaustionIsSurvived(t *testing.T) {
 	harness.Await(t, 30*time.Second, "others are served again", func() error { return other.Put("k", "w") })
 }
 
-// peakMemoryMiB returns how many MiB a node's process had at most.
+// peakMemoryMiB returns the peak resident size of a node's process.
 func peakMemoryMiB(t *testing.T, n *harness.Node) (mib int) {
 	t.Helper()
 	status, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", n.PID()))
@@ -54,15 +54,15 @@ func peakMemoryMiB(t *testing.T, n *harness.Node) (mib int) {
 	return mib >> 10
 }
 
-// slowReaders is a case of clients that ask for values of the largest size and do not read them.
+// slowReaders is a scenario in which clients request values of the maximum size and do not read them.
 type slowReaders struct {
 	limit           int // of each process, in MiB
-	nodes           int // the clients ask the last one, which is primary for a part of the keys
+	nodes           int // clients use the last one, which forwards some of the keys
 	values, readers int
 }
 
-// run checks that each reader gets the value or is told to come again, that others are served meanwhile, and
-// that no process takes more than its limit and a fifth.
+// run checks that each reader gets the value or a 503, that other clients are served meanwhile, and that no process
+// exceeds its limit by more than a fifth.
 func (c slowReaders) run(t *testing.T) {
 	t.Parallel()
 	var nodes []*harness.Node
@@ -129,7 +129,7 @@ func (c slowReaders) run(t *testing.T) {
 	}
 }
 
-// retryWhileBusy repeats a request until the answer is not 503 with a Retry-After.
+// retryWhileBusy retries a request for as long as it gets 503 with Retry-After.
 func retryWhileBusy(t *testing.T, request func() error) {
 	t.Helper()
 	must(t, harness.Poll(time.Minute, func() error {
@@ -156,7 +156,7 @@ func TestMemoryLimitHoldsWithSlowReaders(t *testing.T) {
 	}
 }
 
-// A node in memory is full before its process is killed. When keys are deleted it takes values again.
+// An in-memory node rejects writes before its process would be killed, and accepts them again after deletes.
 func TestMemoryLimitRejectsWritesBeforeOOM(t *testing.T) {
 	t.Parallel()
 	const limit = 128
@@ -187,19 +187,19 @@ func TestMemoryLimitRejectsWritesBeforeOOM(t *testing.T) {
 	must(t, harness.Poll(time.Minute, func() error { return n.Put("again", value) }))
 }
 
-// TestLongMemoryLimitHoldsWithStalledClients has thousands of clients that ask for something and then neither
-// send nor read. Each may do so with any right.
+// TestLongMemoryLimitHoldsWithStalledClients has thousands of clients that start a request and then neither send
+// nor read. Any permission is enough to do that.
 func TestLongMemoryLimitHoldsWithStalledClients(t *testing.T) {
 	const limit = 128
 	for _, c := range []struct {
 		name, request string
 		clients       int
 	}{
-		{"feeds", "GET /db?watch HTTP/1.1\r\nHost: x\r\n\r\n", 2000},
+		{"watches", "GET /db?watch HTTP/1.1\r\nHost: x\r\n\r\n", 2000},
 		{"listings", "GET /db?values HTTP/1.1\r\nHost: x\r\n\r\n", 4000},
 		{"batches", "POST /db HTTP/1.1\r\nHost: x\r\nContent-Type: application/x-ndjson\r\nContent-Length: 99999999\r\n\r\n" +
 			`{"op":"get","key":"` + strings.Repeat("k", 60_000), 4000},
-		{"waits", "GET /db/none HTTP/1.1\r\nHost: x\r\nPrefer: wait=60\r\n\r\n", 8000},
+		{"long polls", "GET /db/none HTTP/1.1\r\nHost: x\r\nPrefer: wait=60\r\n\r\n", 8000},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			n := harness.StartSpec(t, harness.Spec{
@@ -212,7 +212,7 @@ func TestLongMemoryLimitHoldsWithStalledClients(t *testing.T) {
 				nc, err := net.Dial("tcp", n.Address())
 				must(t, err)
 				must(t, nc.(*net.TCPConn).SetReadBuffer(4<<10))
-				io.WriteString(nc, c.request) // the node may have closed it, to make room
+				io.WriteString(nc, c.request) // may fail if the node has evicted the connection
 				crowd = append(crowd, nc)
 			}
 			for _, nc := range crowd {

@@ -11,7 +11,7 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// slowClient sends a request and then neither sends nor reads any more, until the test ends.
+// slowClient sends a request and then neither sends nor reads until the test ends.
 func slowClient(t *testing.T, n *harness.Node, request string) net.Conn {
 	t.Helper()
 	c, err := net.Dial("tcp", n.Address())
@@ -23,7 +23,7 @@ func slowClient(t *testing.T, n *harness.Node, request string) net.Conn {
 	return c
 }
 
-// TestSlowChunkedUploadsDoNotExhaustMemory: 16 of the largest size would take all memory for large values.
+// These uploads have no length. Reserving the maximum size for 16 of them would take all memory for large values.
 func TestSlowChunkedUploadsDoNotExhaustMemory(t *testing.T) {
 	t.Parallel()
 	n := harness.Start(t, "peer1")
@@ -36,7 +36,7 @@ func TestSlowChunkedUploadsDoNotExhaustMemory(t *testing.T) {
 	}
 }
 
-// TestMemoryLimitBoundsConcurrentLargeValues: a quarter of the limit is room for one large value.
+// Large values get a quarter of the memory limit, which here holds just one.
 func TestMemoryLimitBoundsConcurrentLargeValues(t *testing.T) {
 	t.Parallel()
 	n := harness.StartSpec(t, harness.Spec{Name: "peer1", Env: []string{"GOMEMLIMIT=64MiB"}})
@@ -61,8 +61,8 @@ func TestMemoryLimitBoundsConcurrentLargeValues(t *testing.T) {
 	})
 }
 
-// A full node is sent nothing, and others take its copies over. When most is deleted there, it gets rid of
-// it, too.
+// A full node receives no writes and drops out of the in-sync sets. It must still learn of later deletes, or it would
+// stay full for ever.
 func TestFullNodeRecoversAfterDeletes(t *testing.T) {
 	t.Parallel()
 	full := harness.StartSpec(t, harness.Spec{Name: "peer1", Env: []string{"GOMEMLIMIT=256MiB"}}) // half of it is for records
@@ -82,7 +82,7 @@ func TestFullNodeRecoversAfterDeletes(t *testing.T) {
 		put()
 		ring, err := nodes[1].Ring()
 		if err == nil && ring.Replicas()["peer1"] > 0 {
-			err = fmt.Errorf("after %d values it has %d copies", len(keys), ring.Replicas()["peer1"])
+			err = fmt.Errorf("after %d values it has %d replicas", len(keys), ring.Replicas()["peer1"])
 		}
 		return err
 	})

@@ -16,10 +16,9 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// TestOverloadCausesNoFailover has far more clients than the nodes can serve, each on a connection of its own and
-// without pauses, with values of up to half a MiB. Requests may be refused; but each node goes on taking
-// writes, no answer is wrong, nothing acknowledged is lost, and the nodes hear from each other in time, so that
-// the map does not change.
+// TestOverloadCausesNoFailover runs far more clients than the nodes can serve, each on its own connection, without
+// pauses, with values of up to 512 KiB. Requests may be rejected. But every node keeps accepting writes, no
+// acknowledged write is lost, and heartbeats arrive in time, so the partition map does not change.
 func TestOverloadCausesNoFailover(t *testing.T) {
 	t.Parallel()
 	retryIfInconclusive(t, runOverload)
@@ -30,7 +29,7 @@ func runOverload(t *testing.T) {
 	nodes := harness.DurableCluster(t, 3)
 	before := harness.AwaitSettled(t, nodes)
 	padding := strings.Repeat("v", 512<<10)
-	var acked sync.Map       // by key: how the last value that was acknowledged begins
+	var acked sync.Map       // key → prefix of its acknowledged value
 	var done [3]atomic.Int64 // by node
 	var refused, unknown atomic.Int64
 	var running sync.WaitGroup
@@ -85,19 +84,19 @@ func runOverload(t *testing.T) {
 	if after.Version == before.Version {
 		return
 	}
-	// A beacon every quarter of a second, and one second of silence until a node is suspected, leave 750 ms.
-	// On its way a beacon meets four goroutines that may all be kept from running for that long: two of the
-	// sender, two of the receiver. And a copy is rightly dropped if its disk takes a second for one batch.
+	// A heartbeat every 250 ms and suspicion after one second leave 750 ms of slack. A heartbeat passes through four
+	// goroutines, two on each side, and each of them may stall. And a replica is rightly dropped if its disk takes a
+	// second for one batch.
 	if stall >= 750*time.Millisecond/4 || batch >= time.Second {
 		t.Skip("the map has changed, but a node or a disk has stalled for long enough to be the cause")
 	}
-	t.Errorf("ring version: got %d, want %d as before, because no node or disk has stood still", after.Version, before.Version)
+	t.Errorf("ring version: got %d, want %d as before, because no node or disk has stalled", after.Version, before.Version)
 }
 
-// TestLongConnectionLimitEvictsIdleConnections opens more connections than a node keeps. Those that have been silent for
-// longest are closed, and each request is served.
+// TestLongConnectionLimitEvictsIdleConnections opens twice as many connections as a node keeps. The node closes
+// those that have been idle longest, and serves every request.
 func TestLongConnectionLimitEvictsIdleConnections(t *testing.T) {
-	const maxConnections = 4096 // that a node keeps
+	const maxConnections = 4096 // the node's limit
 	n := harness.Start(t, "peer1")
 	for i := range 2 * maxConnections {
 		c, err := net.Dial("tcp", n.Address())

@@ -9,7 +9,7 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// Transfers over loopback fill the memory of a node within a fraction of a second.
+// Transfers over loopback can fill a node's memory within a fraction of a second, so repair must stop in time.
 func TestRepairLeavesMemoryForClients(t *testing.T) {
 	if testing.Short() {
 		t.Skip("cmd/internal/node has the same in simulated time")

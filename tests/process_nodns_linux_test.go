@@ -7,8 +7,8 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// noDNSScript starts a node where no name can be looked up, not even localhost. The network is its own, so
-// nothing is asked outside of it.
+// noDNSScript starts a node where no name resolves, not even localhost. It runs in its own network namespace, so no
+// query leaves the machine.
 const noDNSScript = `
 set -e
 ip link set lo up

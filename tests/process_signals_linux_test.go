@@ -21,8 +21,7 @@ func serveAndStop(t *testing.T, n *harness.Node) {
 	must(t, n.Stop())
 }
 
-// A log whose reader has gone, is stuck, or never was there must not end or stop the node, nor its orderly
-// stop.
+// A log whose reader has gone, is stuck or never existed must not kill or block the node, nor its graceful shutdown.
 func TestLogWithoutReaderDoesNotBlockNode(t *testing.T) {
 	t.Parallel()
 	pipe := func(t *testing.T) (reader, writer *os.File) {
@@ -44,7 +43,7 @@ func TestLogWithoutReaderDoesNotBlockNode(t *testing.T) {
 		_, writer := pipe(t)
 		size, err := unix.FcntlInt(writer.Fd(), unix.F_GETPIPE_SZ, 0)
 		must(t, err)
-		_, err = writer.Write(make([]byte, size)) // no line has room any more
+		_, err = writer.Write(make([]byte, size)) // fills the pipe
 		must(t, err)
 		serveAndStop(t, harness.StartSpec(t, harness.Spec{Name: "peer1", Output: writer}))
 	})
@@ -57,7 +56,7 @@ func TestLogWithoutReaderDoesNotBlockNode(t *testing.T) {
 	}
 }
 
-// What supervisors and log rotations send to a process that has no terminal does not end it.
+// Supervisors and log rotation send such signals. Without a terminal, none of them stops the node.
 func TestSignalsOtherThanTermAndIntAreIgnored(t *testing.T) {
 	t.Parallel()
 	n := harness.StartSpec(t, harness.Spec{Name: "peer1", Prefix: []string{"setsid"}})
@@ -65,7 +64,7 @@ func TestSignalsOtherThanTermAndIntAreIgnored(t *testing.T) {
 	for _, s := range []syscall.Signal{syscall.SIGHUP, syscall.SIGUSR1, syscall.SIGUSR2, syscall.SIGPIPE, syscall.SIGALRM,
 		syscall.SIGTTOU, syscall.SIGWINCH, syscall.SIGCONT, syscall.SIGXFSZ} {
 		must(t, syscall.Kill(n.PID(), s))
-		time.Sleep(20 * time.Millisecond) // the process gets it
+		time.Sleep(20 * time.Millisecond) // lets the signal be delivered
 		if got, _, err := n.Get("k"); err != nil || got != "v" {
 			t.Fatalf("after %v: got %q, %v, want v", s, got, err)
 		}
@@ -73,7 +72,7 @@ func TestSignalsOtherThanTermAndIntAreIgnored(t *testing.T) {
 	must(t, n.Stop())
 }
 
-// "timeout", and wrappers that pass on what the terminal has sent already, send the same signal twice.
+// timeout(1), and wrappers that forward what the terminal has already sent, deliver the same signal twice.
 func TestGracefulShutdownSurvivesSecondSignal(t *testing.T) {
 	t.Parallel()
 	for _, s := range []syscall.Signal{syscall.SIGTERM, syscall.SIGINT} {
@@ -88,7 +87,7 @@ func TestGracefulShutdownSurvivesSecondSignal(t *testing.T) {
 	}
 }
 
-// openTerminal returns a new terminal, and the path of its other side, which a program runs on.
+// openTerminal opens a pseudo-terminal. It returns the master, and the path of the device that a program runs on.
 func openTerminal(t *testing.T) (screen *os.File, path string) {
 	t.Helper()
 	screen, err := os.OpenFile("/dev/ptmx", os.O_RDWR|unix.O_NOCTTY, 0)
@@ -104,7 +103,7 @@ func TestGracefulShutdownOnTerminalHangup(t *testing.T) {
 	t.Parallel()
 	screen, path := openTerminal(t)
 	onTerminal := func(ignoring string) []string {
-		// The tests themselves may run under nohup, and all that they start would ignore the signal.
+		// Under nohup the tests would pass an ignored SIGHUP on to the node.
 		return []string{"env", "--default-signal=HUP", "sh", "-c", ignoring + `exec setsid --ctty "$@" <` + path + ` >` + path + ` 2>&1`, "sh"}
 	}
 	n := harness.StartSpec(t, harness.Spec{Name: "peer1", Prefix: onTerminal("")})
@@ -118,7 +117,7 @@ func TestGracefulShutdownOnTerminalHangup(t *testing.T) {
 	serveAndStop(t, n)
 }
 
-// Client commands end as Unix commands do when their output is closed, or on Ctrl-C.
+// Client commands exit like other Unix commands when their output is closed, or on Ctrl-C.
 func TestCLIHandlesClosedPipeAndInterrupt(t *testing.T) {
 	t.Parallel()
 	n := harness.Start(t, "peer1")
@@ -128,7 +127,7 @@ func TestCLIHandlesClosedPipeAndInterrupt(t *testing.T) {
 			t.Errorf("%s: got exit status %d and %.80q, errors %q, want no error", line, r.Exit, r.Stdout, r.Stderr)
 		}
 	}
-	// One Ctrl-C is enough while the value is awaited.
+	// One Ctrl-C is enough while put reads its value from stdin.
 	interrupted := `sleep 1 | timeout --foreground --preserve-status -s INT 0.3 "$0" put k --addr "$1"`
 	if r := harness.Shell(t, interrupted, n.Address()); r.Exit != 128+int(syscall.SIGINT) {
 		t.Errorf("a put without its value, interrupted: got exit status %d and %q", r.Exit, r.Stderr)

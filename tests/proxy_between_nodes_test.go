@@ -9,7 +9,7 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// awaitUnreadyReason waits until a node is not ready and says so with these words.
+// awaitUnreadyReason waits until the response of /readyz contains these words.
 func awaitUnreadyReason(t *testing.T, n *harness.Node, words string) {
 	t.Helper()
 	harness.Await(t, 30*time.Second, n.Name+" says why it is not ready", func() error {
@@ -20,8 +20,8 @@ func awaitUnreadyReason(t *testing.T, n *harness.Node, words string) {
 	})
 }
 
-// TestLongProxyBetweenNodesIsReported tells a node to join through nginx, which does not pass on what
-// nodes say to each other. Sidecars in Kubernetes do the same.
+// TestLongProxyBetweenNodesIsReported joins through nginx, which does not forward the protocol between nodes.
+// Sidecars in Kubernetes behave alike.
 func TestLongProxyBetweenNodesIsReported(t *testing.T) {
 	t.Parallel()
 	member := harness.Start(t, "peer1")
@@ -31,8 +31,8 @@ func TestLongProxyBetweenNodesIsReported(t *testing.T) {
 	awaitUnreadyReason(t, n, "an HTTP proxy stands in between")
 }
 
-// TestLongJoinReportsDuplicateNodeName restarts one of two machines with the same host name, as machines of
-// one template have. Meanwhile the other one takes its place.
+// TestLongJoinReportsDuplicateNodeName has two machines with the same host name, as clones of one image have. While
+// the first is down, the second takes its place.
 func TestLongJoinReportsDuplicateNodeName(t *testing.T) {
 	t.Parallel()
 	nodes := harness.DurableCluster(t, 3, "--partitions", "8")

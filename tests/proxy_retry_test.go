@@ -14,7 +14,7 @@ import (
 )
 
 // startLossyProxy starts nginx with its defaults and two upstreams. Both lead to the node, and break the connection
-// after the node has executed a write. It returns the address of nginx, and the count of those writes.
+// after the node has executed a write. It returns the address of nginx and the count of those writes.
 func startLossyProxy(t *testing.T, n *harness.Node) (address string, writes *atomic.Int32) {
 	t.Helper()
 	harness.Need(t, "nginx")
@@ -35,7 +35,7 @@ func startLossyProxy(t *testing.T, n *harness.Node) (address string, writes *ato
 		server { listen 80; location / { proxy_pass http://dht; } }`, upstream.Listener.Addr().String())
 	c := harness.NewClient(address)
 	defer c.Close()
-	harness.Await(t, 20*time.Second, "nginx answers", c.CheckReady)
+	harness.Await(t, 20*time.Second, "nginx responds", c.CheckReady)
 	_, _ = c.Do("DELETE", "/db/k", nil) // 502
 	if got := writes.Swap(0); got != 2 {
 		t.Fatalf("nginx sent a DELETE %d times, so this test shows nothing", got)

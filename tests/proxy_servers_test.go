@@ -18,15 +18,15 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// proxy is a program that passes requests on to nodes.
+// proxy describes how to run a real reverse proxy.
 type proxy struct {
 	name        string // in docs/operations/proxies.md
 	command     string // DIR, FILE and PORT stand for its directory, its configuration, and the port where it listens
-	template    string // the configuration around SETTINGS
-	defaults    string // settings as on the first pages of its manual
-	defaultPath string // where the plain settings serve the nodes
-	// These uses do not work with the plain settings. With the settings in docs/operations/proxies.md all uses work,
-	// except the ones in never.
+	template    string // the configuration file, with SETTINGS as a placeholder
+	defaults    string // minimal settings, as at the start of its manual
+	defaultPath string // where those settings serve the node
+	// failsByDefault are the use cases that need the settings of docs/operations/proxies.md. unsupported are those
+	// that fail even then.
 	failsByDefault, unsupported []string
 }
 
@@ -44,7 +44,7 @@ var proxies = []proxy{
 			}`,
 		defaults:       `server { listen 80; location /store/ { proxy_pass http://10.0.0.1:9876/; } }`,
 		defaultPath:    "/store",
-		failsByDefault: []string{"large value", "long key", "odd keys", "talk", "console"},
+		failsByDefault: []string{"large value", "long key", "odd keys", "streamed batch", "console"},
 	}, {
 		name:     "HAProxy",
 		command:  "haproxy -db -f FILE",
@@ -82,13 +82,13 @@ var proxies = []proxy{
 		defaults:       `ProxyPass "/store/" "http://10.0.0.1:9876/"`,
 		defaultPath:    "/store",
 		failsByDefault: []string{"long key", "odd keys", "console"},
-		unsupported:    []string{"hang up", "talk"},
+		unsupported:    []string{"hang up", "streamed batch"},
 	}, {
 		name:           "Varnish",
 		command:        "varnishd -F -j none -n DIR/work -a 127.0.0.1:PORT -f FILE",
 		template:       "SETTINGS",
 		defaults:       `vcl 4.1; backend default { .host = "10.0.0.1"; .port = "9876"; }`,
-		failsByDefault: []string{"wait", "hang up", "talk", "once"},
+		failsByDefault: []string{"long poll", "hang up", "streamed batch", "no retry"},
 	},
 }
 
@@ -120,12 +120,12 @@ func (p *proxy) documented(t *testing.T) string {
 	return matchIn(t, "docs/operations/proxies.md", "(?s)\n## "+regexp.QuoteMeta(p.name)+"\n.*?```\\w+\n(.*?)```")
 }
 
-// tcpRelay passes bytes on between a proxy and a node. A request for /db/cut reaches no node: line closes its
-// connection, as if the node had died before it answered.
+// tcpRelay sits between a proxy and a node. On a request for /db/cut it closes the connection instead of forwarding,
+// as if the node had died before it responded.
 type tcpRelay struct {
 	net.Listener
 	node string
-	cuts atomic.Int32 // how many requests for /db/cut have come
+	cuts atomic.Int32 // count of requests for /db/cut
 }
 
 func startRelay(t *testing.T, node string) *tcpRelay {
@@ -170,8 +170,8 @@ func (l *tcpRelay) relay(c net.Conn) {
 	}
 }
 
-// TestLongProxiesSupportClientUseCases does everything that clients do through each proxy, with its plain
-// settings and with the ones in docs/operations/proxies.md.
+// TestLongProxiesSupportClientUseCases runs all use cases through each proxy, with minimal settings and with those
+// of docs/operations/proxies.md.
 func TestLongProxiesSupportClientUseCases(t *testing.T) {
 	t.Parallel()
 	for _, p := range proxies {
@@ -188,7 +188,7 @@ func TestLongProxiesSupportClientUseCases(t *testing.T) {
 			} {
 				w := &proxyClient{harness.NewClient(p.start(t, c.settings, l.Addr().String()) + c.path), n, l}
 				defer w.Close()
-				harness.Await(t, 20*time.Second, "the proxy answers", func() error { _, err := w.Do("GET", "/healthz", nil); return err })
+				harness.Await(t, 20*time.Second, "the proxy responds", func() error { _, err := w.Do("GET", "/healthz", nil); return err })
 				for _, use := range useCases {
 					if slices.Contains(c.failing, use.name) {
 						continue
@@ -202,10 +202,9 @@ func TestLongProxiesSupportClientUseCases(t *testing.T) {
 	}
 }
 
-// TestLongNginxDetectsTruncatedSnapshot kills a node while nginx passes on a snapshot. This is either the
-// node that sends the snapshot, or the primary behind that node. By default nginx speaks HTTP/1.0 to the
-// node. One case is missing, because nginx cannot detect it: HTTP/1.0 with TLS, and the node that sends is
-// killed.
+// TestLongNginxDetectsTruncatedSnapshot kills a node while nginx relays a snapshot: either the node that nginx is
+// connected to, or the primary behind it. By default nginx uses HTTP/1.0 upstream. One case is left out because nginx
+// cannot detect it: HTTP/1.0 over TLS when the connected node is killed.
 func TestLongNginxDetectsTruncatedSnapshot(t *testing.T) {
 	t.Parallel()
 	ca := harness.NewCA(t)
@@ -226,7 +225,7 @@ func TestLongNginxDetectsTruncatedSnapshot(t *testing.T) {
 		location := strings.ReplaceAll(c.settings, "NODE", gateway.Address())
 		address := proxies[0].start(t, "server { listen 80; proxy_max_temp_file_size 0; location / { "+location+" } }", gateway.Address())
 		var resp *http.Response
-		harness.Await(t, time.Minute, "nginx answers", func() (err error) {
+		harness.Await(t, time.Minute, "nginx responds", func() (err error) {
 			resp, err = http.Get("http://" + address + "/db?partition=0&snapshot")
 			return err
 		})

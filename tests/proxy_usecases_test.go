@@ -15,14 +15,14 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// proxyClient is how clients reach a node through a proxy.
+// proxyClient is a client that reaches a node through a proxy.
 type proxyClient struct {
-	*harness.Client // asks the proxy
+	*harness.Client // connects to the proxy
 	node            *harness.Node
 	relay           *tcpRelay
 }
 
-// pathlikeKeys look like paths that a program may shorten.
+// pathlikeKeys are keys that a proxy may normalize as paths.
 var pathlikeKeys = []string{"a//b", "/a", "a/", "a/../b", "./a", ".."}
 
 // useCases are what clients do with a node.
@@ -46,17 +46,17 @@ var useCases = []struct {
 	{"version", (*proxyClient).conditionalWrite},
 	{"pages", (*proxyClient).followLinks},
 	{"batch", (*proxyClient).sendBatch},
-	{"talk", (*proxyClient).streamBatch},
-	{"feed", (*proxyClient).watch},
-	{"wait", (*proxyClient).longPoll},
+	{"streamed batch", (*proxyClient).streamBatch},
+	{"watch", (*proxyClient).watch},
+	{"long poll", (*proxyClient).longPoll},
 	{"lock", (*proxyClient).lock},
 	{"hang up", (*proxyClient).hangUp},
-	{"once", (*proxyClient).writeOnce},
+	{"no retry", (*proxyClient).writeOnce},
 	{"backup", (*proxyClient).readSnapshots},
 	{"console", (*proxyClient).useConsole},
 }
 
-// roundTrip writes values to a path, and reads each one again. The key at the node must have it.
+// roundTrip writes each value to a path, reads it back, and checks that the node has it under key.
 func (c *proxyClient) roundTrip(path, key string, values ...string) error {
 	for _, value := range values {
 		if _, err := c.Do("PUT", path, []byte(value)); err != nil {
@@ -73,7 +73,7 @@ func (c *proxyClient) roundTrip(path, key string, values ...string) error {
 	return nil
 }
 
-// roundTripKeys writes each key. slash is how a slash in a key is written in the address.
+// roundTripKeys does a round trip for each key. slash is how a slash in a key is encoded in the URL.
 func (c *proxyClient) roundTripKeys(slash string, keys ...string) error {
 	var all []error
 	for _, key := range keys {
@@ -83,7 +83,7 @@ func (c *proxyClient) roundTripKeys(slash string, keys ...string) error {
 	return errors.Join(all...)
 }
 
-// conditionalWrite reads a value in compressed form, and writes it on the condition that it has not changed.
+// conditionalWrite reads a value with gzip, which makes proxies rewrite the ETag, and uses that ETag in conditions.
 func (c *proxyClient) conditionalWrite() error {
 	page := []byte("<p>" + strings.Repeat("text ", 1000))
 	if _, err := c.Do("PUT", "/db/page", page, "Content-Type", "text/html"); err != nil {
@@ -101,7 +101,7 @@ func (c *proxyClient) conditionalWrite() error {
 	return err
 }
 
-// followLinks reads a list by its pages.
+// followLinks reads a listing page by page.
 func (c *proxyClient) followLinks() error {
 	const keys = 25
 	for i := range keys {
@@ -115,7 +115,7 @@ func (c *proxyClient) followLinks() error {
 	}
 	listed := 0
 	for link := true; link; {
-		// The client adds its address, which may have a path.
+		// The link already has the proxy's path prefix, which c would add again.
 		resp, err := harness.NewClient(base.Host).Do("GET", base.RequestURI(), nil)
 		if err != nil {
 			return err
@@ -133,7 +133,7 @@ func (c *proxyClient) followLinks() error {
 	return nil
 }
 
-// sendBatch writes many keys by one request.
+// sendBatch writes many keys in one request.
 func (c *proxyClient) sendBatch() error {
 	const lines = 3000
 	var batch bytes.Buffer
@@ -142,17 +142,17 @@ func (c *proxyClient) sendBatch() error {
 	}
 	resp, err := c.Do("POST", "/db", batch.Bytes(), "Content-Type", "application/x-ndjson")
 	if done := strings.Count(resp.Body, `{"status":200`); err != nil || done != lines {
-		return fmt.Errorf("%d of %d lines were carried out, %v", done, lines, err)
+		return fmt.Errorf("%d of %d lines were executed, %v", done, lines, err)
 	}
 	return nil
 }
 
-// streamBatch sends a line of a batch only when it has the answer to the line before it.
+// streamBatch sends each line of a batch only after the result of the previous one, which needs full duplex.
 func (c *proxyClient) streamBatch() error {
 	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
 	defer cancel()
 	body, lines := io.Pipe()
-	defer context.AfterFunc(ctx, func() { lines.Close() })() // ends writes that nothing reads
+	defer context.AfterFunc(ctx, func() { lines.Close() })() // unblocks writes that nothing reads
 	defer lines.Close()
 	go func() { _, _ = io.WriteString(lines, `{"key":"talk","value":"1"}`+"\n") }()
 	req, err := http.NewRequestWithContext(ctx, "POST", "http://"+c.Address()+"/db", body)
@@ -177,7 +177,7 @@ func (c *proxyClient) streamBatch() error {
 	return nil
 }
 
-// watch waits for a change as a browser does.
+// watch waits for a change by server-sent events, as a browser does.
 func (c *proxyClient) watch() error {
 	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
 	defer cancel()
@@ -213,7 +213,7 @@ func (c *proxyClient) awaitLongPolls(count float64) error {
 	})
 }
 
-// longPoll waits for a key to change. Others can read the key meanwhile.
+// longPoll waits for a key to change. Other clients must be able to read the key meanwhile.
 func (c *proxyClient) longPoll() error {
 	if err := c.node.Put("awaited", "old"); err != nil {
 		return err
@@ -248,7 +248,7 @@ func (c *proxyClient) longPoll() error {
 	return nil
 }
 
-// lock takes a lock, renews it and gives it back.
+// lock acquires, renews and releases a lock.
 func (c *proxyClient) lock() error {
 	resp, err := c.Do("PUT", "/db/lock", []byte("anna"), "If-None-Match", "*", "Prefer", "wait=10", "DHT-TTL", "30s")
 	if err != nil {
@@ -262,7 +262,7 @@ func (c *proxyClient) lock() error {
 	return err
 }
 
-// sendAndClose gives up while it waits for a lock. The node must notice, or the lock would go to a client that is
+// hangUp disconnects while it waits for a lock. The node must notice, or it would grant the lock to a client that has
 // gone.
 func (c *proxyClient) hangUp() error {
 	if err := c.node.Put("taken", "bob"); err != nil {
@@ -278,22 +278,22 @@ func (c *proxyClient) hangUp() error {
 	return c.awaitLongPolls(0)
 }
 
-// writeOnce sends writes whose answers get lost. The proxy must not send them again.
+// writeOnce sends writes whose responses are lost. The proxy must not retry them.
 func (c *proxyClient) writeOnce() error {
 	for _, method := range []string{"PUT", "POST", "PATCH", "DELETE"} {
-		if _, err := c.Do("GET", "/db/value", nil); err != nil { // opens a connection that can be used again
+		if _, err := c.Do("GET", "/db/value", nil); err != nil { // proxies retry more readily on a reused connection
 			return err
 		}
 		c.relay.cuts.Store(0)
 		_, err := c.Do(method, "/db/cut", nil)
 		if times := c.relay.cuts.Load(); times != 1 || err == nil {
-			return fmt.Errorf("%s was sent %d times, and answered with %v", method, times, err)
+			return fmt.Errorf("%s was sent %d times, and ended with %v", method, times, err)
 		}
 	}
 	return nil
 }
 
-// readSnapshots reads what a backup consists of. The last line of each partition ends with a blank.
+// readSnapshots reads the partitions as a backup does. A complete snapshot ends with a space and a newline.
 func (c *proxyClient) readSnapshots() error {
 	for partition := range 4 {
 		resp, err := c.Do("GET", fmt.Sprintf("/db?partition=%d&snapshot", partition), nil)

@@ -18,17 +18,17 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// driver is a program that uses the client of another language as tests tell it to (testdata/clients). Any goroutine
-// may use it.
+// driver is a program from testdata/clients that calls the client of one language on behalf of a test. They exchange
+// lines of JSON. A driver is safe for concurrent use.
 type driver struct {
 	send   func(line []byte) error
-	exited chan struct{} // closed when the program has ended
+	exited chan struct{}
 
 	mu    sync.Mutex
 	calls []*call // by id
 }
 
-// target says which nodes a call is for, and how.
+// target configures the client that makes a call.
 type target struct {
 	Nodes   []string `json:"nodes"`
 	Token   string   `json:"token,omitempty"`
@@ -38,7 +38,7 @@ type target struct {
 // args are the arguments of a call.
 type args map[string]any
 
-// call is one call of a client's method. A method such as follow has several results.
+// call is one call of a client's method. A method such as follow yields several results.
 type call struct {
 	name   string
 	driver *driver
@@ -46,20 +46,20 @@ type call struct {
 	lines  chan driverLine
 }
 
-// driverLine is a line of a speaker.
+// driverLine is a line of a driver's output: a result, or the end of a call.
 type driverLine struct {
 	ID    int             `json:"id"`
 	Value json.RawMessage `json:"value"`
-	End   *string         `json:"end"` // the error; "": there was none
+	End   *string         `json:"end"` // set at the end: the error, or "" for success
 }
 
-// The languages of clients. The Go client has other methods for some things, and tests of its own for them.
+// The Go client has a different API for some features, and tests of its own for those.
 const allLanguages, scriptLanguages = "go python3 node", "python3 node"
 
-// inEachLanguage runs a test with each client. It skips a language that this machine does not have, but not in CI.
+// inEachLanguage runs a test with each client. A language that is not installed is skipped, except in CI.
 func inEachLanguage(t *testing.T, languages string, env []string, test func(t *testing.T, d *driver)) {
 	t.Helper()
-	folder := harness.Dir(t, "clients") // as if a user had fetched them
+	folder := harness.Dir(t, "clients") // as if a user had downloaded them
 	for from, to := range map[string]string{"dht.py": "dht.py", "dht.js": "dht.mjs"} {
 		text, err := os.ReadFile(filepath.Join("../httpapi/files", from))
 		must(t, err)
@@ -82,7 +82,7 @@ func inEachLanguage(t *testing.T, languages string, env []string, test func(t *t
 	}
 }
 
-// compileGoDriver compiles the program with the Go client, which the go command keeps. Otherwise all tests would do so together.
+// compileGoDriver warms the build cache once. Otherwise all parallel tests would compile the driver at once.
 var compileGoDriver = sync.OnceValue(func() error {
 	if out, err := exec.Command("go", "run", "./testdata/clients/driver.go").CombinedOutput(); err != nil {
 		return fmt.Errorf("%w\n%s", err, out)
@@ -114,7 +114,7 @@ func startDriver(t *testing.T, program, env []string) *driver {
 		}
 	}()
 	t.Cleanup(func() {
-		_ = in.Close() // which ends a program that "go run" has started
+		_ = in.Close() // ends the child of "go run", which Kill does not reach
 		_ = cmd.Process.Kill()
 		<-d.exited
 		_ = cmd.Wait() // it was killed
@@ -122,21 +122,21 @@ func startDriver(t *testing.T, program, env []string) *driver {
 	return d
 }
 
-// deliver takes a line of the speaker.
+// deliver routes a line of the driver's output to its call.
 func (d *driver) deliver(line []byte) {
 	var one driverLine
 	if err := json.Unmarshal(line, &one); err != nil {
-		panic(fmt.Sprintf("the speaker says %s: %v", line, err))
+		panic(fmt.Sprintf("the driver prints %s: %v", line, err))
 	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.calls[one.ID].lines <- one
 }
 
-// start calls a method.
+// start calls a method without waiting for a result.
 func (d *driver) start(t *testing.T, dst target, name string, with args) *call {
 	t.Helper()
-	const results = 10_000 // of a call that nobody listens to
+	const results = 10_000 // so that deliver does not block on a call that nobody reads
 	d.mu.Lock()
 	c := &call{name, d, len(d.calls), make(chan driverLine, results)}
 	d.calls = append(d.calls, c)
@@ -191,7 +191,7 @@ func addresses(nodes []*harness.Node) (all []string) {
 	return all
 }
 
-// TestSDKMethods at a node that wants a token and TLS.
+// TestSDKMethods calls every method against a node that requires a token and TLS.
 func TestSDKMethods(t *testing.T) {
 	t.Parallel()
 	ca := harness.NewCA(t)
@@ -251,7 +251,7 @@ func TestSDKMethods(t *testing.T) {
 		}
 		expect("TableError", "add", args{"key": "hits", "by": 1})
 
-		odd := json.RawMessage(`"a?&+ %\udcff"`) // which stands for the byte 0xff
+		odd := json.RawMessage(`"a?&+ %\udcff"`) // a lone surrogate stands for the byte 0xff
 		put(args{"key": odd, "value": "v"})
 		put(args{"key": "💀", "value": "v"})
 		for _, key := range []string{"a?&+ %\xff", "💀"} {
@@ -264,7 +264,7 @@ func TestSDKMethods(t *testing.T) {
 		expect("1", "count", args{"prefix": "a?&+ %"})
 		expect("0", "count", args{"prefix": "nobody"})
 
-		var operations []args // more than one request has
+		var operations []args // more than fit into one request
 		for i := range 2500 {
 			operations = append(operations, args{"op": "put", "key": fmt.Sprintf("many/%d", i%2000), "value": strconv.Itoa(i)})
 		}
@@ -282,8 +282,8 @@ func TestSDKMethods(t *testing.T) {
 }
 
 // TestSDKFailsOverWhenNodesAreKilled kills the node that a client uses, and then the next one. Meanwhile the client
-// counts under a lock, follows its counter, lists keys, and reads and writes registers. All promises of docs/reference/clients.md
-// must hold.
+// increments a counter under a lock, watches it, lists keys, and reads and writes registers. All guarantees of
+// docs/reference/clients.md must hold.
 func TestSDKFailsOverWhenNodesAreKilled(t *testing.T) {
 	t.Parallel()
 	inEachLanguage(t, allLanguages, nil, func(t *testing.T, d *driver) {
@@ -291,7 +291,7 @@ func TestSDKFailsOverWhenNodesAreKilled(t *testing.T) {
 		harness.AwaitSettled(t, nodes)
 		dst := target{Nodes: addresses(nodes)}
 		all := startSDKWorkload(t, d, dst)
-		feed := d.start(t, dst, "follow", args{"prefix": "counter"})
+		watch := d.start(t, dst, "follow", args{"prefix": "counter"})
 		counted := 0
 		for i := range size(3, 1) {
 			nodes[i].Kill()
@@ -302,13 +302,13 @@ func TestSDKFailsOverWhenNodesAreKilled(t *testing.T) {
 			nodes[i].Restart()
 			harness.AwaitSettled(t, nodes)
 		}
-		awaitCounter(t, feed, counted)
+		awaitCounter(t, watch, counted)
 		all.verify()
 	})
 }
 
-// TestSDKFailsOverWhenNodeLeaves makes the node leave that a client uses. What the client writes and locks
-// afterwards must be in the cluster, and not at this node.
+// TestSDKFailsOverWhenNodeLeaves makes the node that a client uses leave. Later writes and locks must go to the
+// cluster, not to that node.
 func TestSDKFailsOverWhenNodeLeaves(t *testing.T) {
 	t.Parallel()
 	inEachLanguage(t, allLanguages, nil, func(t *testing.T, d *driver) {
@@ -326,7 +326,7 @@ func TestSDKFailsOverWhenNodeLeaves(t *testing.T) {
 	})
 }
 
-// sdkWorkload are goroutines that use the client of one language.
+// sdkWorkload runs goroutines that use registers and listings through the client of one language.
 type sdkWorkload struct {
 	t       *testing.T
 	driver  *driver
@@ -352,7 +352,7 @@ func startSDKWorkload(t *testing.T, d *driver, dst target) *sdkWorkload {
 	for id := range 4 {
 		rng := harness.Rand(seed, uint64(id))
 		w.running.Go(func() {
-			tags := make(map[string]string) // of each key, the last one seen
+			tags := make(map[string]string) // the last ETag seen for each key
 			for n := 0; w.stopped.Err() == nil; n++ {
 				key := []string{"register-1", "register-2", "register-3", "register-" + lincheck.Counter}[rng.IntN(4)]
 				in := lincheck.Random(rng, key, tags[key], fmt.Sprintf("%d of user %d", n, id))
@@ -369,7 +369,7 @@ func startSDKWorkload(t *testing.T, d *driver, dst target) *sdkWorkload {
 	return w
 }
 
-// execute carries out a request, and records what the client says.
+// execute makes one call and records its result in the history.
 func (w *sdkWorkload) execute(id int, in lincheck.Input, tags map[string]string) {
 	in.TTL, in.Wait = 0, 0
 	with := args{"key": in.Key}
@@ -388,14 +388,14 @@ func (w *sdkWorkload) execute(id int, in lincheck.Input, tags map[string]string)
 	case lincheck.Add:
 		method, with["by"] = "add", in.By
 	default:
-		in.Tag = "" // the client always gets the value
+		in.Tag = "" // the client has no conditional read
 	}
 	start := w.history.Now()
 	result, end := w.driver.do(w.t, w.target, method, with)
 	out := lincheck.Output{Found: result != "false" && result != "null", Unknown: strings.HasPrefix(end, "Unknown")}
 	switch {
 	case strings.HasPrefix(end, "ConditionFailed"):
-		return // nothing has changed: otherwise a read shows a value that no write has written
+		return // not recorded: had it taken effect, a read would show a value that no write has written
 	case end != "" && (!out.Unknown || method == "get"):
 		w.t.Errorf("%s %v: %s", method, with, end)
 		return
@@ -418,7 +418,7 @@ func (w *sdkWorkload) execute(id int, in lincheck.Input, tags map[string]string)
 	tags[in.Key] = out.Tag
 }
 
-// list expects each key that exists all the while exactly once.
+// list expects each of the unchanged keys exactly once.
 func (w *sdkWorkload) list() {
 	keys, end := w.driver.do(w.t, w.target, "keys", args{"prefix": "listed/"})
 	if end != "" || strings.Count(keys, "listed/") != listedKeys || !strings.HasPrefix(keys, `["listed/00","listed/01",`) {
@@ -426,7 +426,7 @@ func (w *sdkWorkload) list() {
 	}
 }
 
-// verify ends the users, and checks what they were told.
+// verify stops the workload and checks that its history is linearizable.
 func (w *sdkWorkload) verify() {
 	w.stop()
 	w.running.Wait()
@@ -439,20 +439,20 @@ func (w *sdkWorkload) verify() {
 	}
 }
 
-// awaitCounter waits until a feed has a counter at a number. Before that, the counter must only rise.
-func awaitCounter(t *testing.T, feed *call, want int) {
+// awaitCounter waits until a watch shows the counter at want. The counter must never decrease.
+func awaitCounter(t *testing.T, watch *call, want int) {
 	t.Helper()
 	for last := 0; last < want; {
-		state, end := feed.next(t)
+		state, end := watch.next(t)
 		var now int
 		if _, err := fmt.Sscanf(state, `{"counter":"%d"}`, &now); state != "{}" && err != nil || now < last {
-			t.Fatalf("the feed says %s %s after %d", state, end, last)
+			t.Fatalf("the watch shows %s %s after %d", state, end, last)
 		}
 		last = now
 	}
 }
 
-// incrementUnderLock has a client read a counter and write the next number, under a lock.
+// incrementUnderLock has a client read the counter and write next, which must be one more.
 func incrementUnderLock(t *testing.T, d *driver, dst target, next int) {
 	t.Helper()
 	lock := d.start(t, dst, "lock", args{"key": "lock", "ttl": 20})
@@ -469,7 +469,7 @@ func incrementUnderLock(t *testing.T, d *driver, dst target, next int) {
 	if got := counter(); got != next-1 {
 		t.Fatalf("the counter is %d, want %d", got, next-1)
 	}
-	for counter() < next { // again if a write had no effect after all
+	for counter() < next { // retry if a write with an unknown outcome had no effect
 		_, end := d.do(t, dst, "put", args{"key": "counter", "value": strconv.Itoa(next)})
 		if end != "" && !strings.HasPrefix(end, "Unknown") {
 			t.Fatalf("put: %s", end)

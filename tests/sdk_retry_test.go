@@ -18,16 +18,16 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// fakeCluster is two nodes, a and b, that answer as a test says. It shows which requests a client sends, and where.
+// fakeCluster is two fake nodes, a and b, that respond from a script and record the requests that they receive.
 type fakeCluster struct {
 	nodes []string
 
 	mu          sync.Mutex
-	script      []string // see answer; the last one is repeated
+	script      []string // see respond; the last line repeats
 	received    []string // "a POST /db/k", ...
-	lastWritten string   // the last value
+	lastWritten string   // replaces WRITTEN in a response
 	left        string   // the nodes that have left the cluster
-	joined      string   // the cluster in which they are; "": each is alone
+	joined      string   // the cluster that those have joined; "": each is standalone
 	closed      chan struct{}
 }
 
@@ -52,7 +52,7 @@ func newFakeCluster(t *testing.T, script ...string) *fakeCluster {
 			body, _ := io.ReadAll(r.Body)
 			f.respond(w, r, f.next(name, r, string(body)))
 		}))
-		server.Config.SetKeepAlivesEnabled(false) // Go repeats reads by itself if a connection breaks that was used before
+		server.Config.SetKeepAlivesEnabled(false) // or Go's transport would itself retry reads on a reused connection
 		t.Cleanup(server.Close)
 		f.nodes = append(f.nodes, server.Listener.Addr().String())
 	}
@@ -60,7 +60,7 @@ func newFakeCluster(t *testing.T, script ...string) *fakeCluster {
 	return f
 }
 
-// clusterOf returns the cluster of a node, and how the node answers /readyz.
+// clusterOf returns the cluster ID of a node, and its status at /readyz.
 func (f *fakeCluster) clusterOf(name string) (id string, ready int) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -73,7 +73,7 @@ func (f *fakeCluster) clusterOf(name string) (id string, ready int) {
 	return "of " + name, http.StatusServiceUnavailable
 }
 
-// move makes some nodes leave the cluster, and join another one, unless that is "".
+// move makes nodes leave the cluster and join another one, or stay standalone if joined is "".
 func (f *fakeCluster) move(nodes, joined string) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -83,7 +83,7 @@ func (f *fakeCluster) move(nodes, joined string) {
 // singleDeleteBatch matches the batch by which clients delete a key.
 var singleDeleteBatch = regexp.MustCompile(`^\{"op": ?"delete".*\n$`)
 
-// next notes a request and returns its resp.
+// next records a request and returns the script's line for it.
 func (f *fakeCluster) next(name string, r *http.Request, body string) string {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -105,10 +105,13 @@ func (f *fakeCluster) next(name string, r *http.Request, body string) string {
 	return resp
 }
 
-// respond carries out one line of the script: "200 body". The body may begin with the <path> of the next page. After
-// "BREAK" the connection breaks, and after "HANG" nothing more comes. An answer with "PROXY" in front of it is not from
-// a node, and a proxy has removed the tag of one with the status 298. An answer with "LATE" in front of it comes lateDelay
-// later.
+// respond executes one line of the script, such as "200 body". The body may start with the <path> of the next page.
+// Status 298 is a success whose ETag a proxy has removed. Markers modify the response:
+//
+//	LATE   prefix: it comes after lateDelay
+//	PROXY  prefix: it comes from a proxy, not from a node
+//	BREAK  suffix: then the connection breaks
+//	HANG   suffix: then nothing more is sent
 func (f *fakeCluster) respond(w http.ResponseWriter, r *http.Request, line string) {
 	line, isLate := strings.CutPrefix(line, "LATE")
 	if isLate {
@@ -125,7 +128,7 @@ func (f *fakeCluster) respond(w http.ResponseWriter, r *http.Request, line strin
 		}
 		switch {
 		case isOfProxy:
-		case status == "503" && r.URL.Path == "/db": // as nodes refuse a batch
+		case status == "503" && r.URL.Path == "/db": // as nodes reject a batch
 			w.Header().Set("Content-Type", "text/plain; charset=utf-8")
 			w.Header().Set("Retry-After", "1")
 		default:
@@ -134,7 +137,7 @@ func (f *fakeCluster) respond(w http.ResponseWriter, r *http.Request, line strin
 		if !isOfProxy && status != "298" {
 			w.Header().Set("ETag", `W/"7-gzip"`)
 		}
-		if breaks { // as nodes do, answers say how long they are
+		if breaks { // nodes send a length, so the client can detect the truncation
 			w.Header().Set("Content-Length", strconv.Itoa(len(body)+1))
 		}
 		code, _ := strconv.Atoi(status)
@@ -166,14 +169,14 @@ func (f *fakeCluster) methods() string {
 	return strings.Join(all, ", ")
 }
 
-// requests returns what the nodes were asked.
+// requests returns all requests in full.
 func (f *fakeCluster) requests() string {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return strings.Join(f.received, ", ")
 }
 
-// TestSDKRetriesOnlyWhatIsSafe has all combinations of a request and what may become of it.
+// TestSDKRetriesOnlyWhatIsSafe combines each kind of request with each way in which it can fail.
 func TestSDKRetriesOnlyWhatIsSafe(t *testing.T) {
 	t.Parallel()
 	const found = `{"key":"k","value":"v","version":7,"ttl":null}`
@@ -187,7 +190,7 @@ func TestSDKRetriesOnlyWhatIsSafe(t *testing.T) {
 			args   args
 			script string // separated by "|"
 			want   string
-			order  string // the nodes that are asked
+			order  string // the nodes that get a request
 		}{
 			{"get", key, "200 v", found, "a"},
 			{"get", key, "BREAK|200 v", found, "ab"},
@@ -198,7 +201,7 @@ func TestSDKRetriesOnlyWhatIsSafe(t *testing.T) {
 			{"get", key, "PROXY200 Please log in|200 v", found, "ab"},
 			{"get", key, "PROXY503|200 v", found, "ab"},
 			{"put", put, "PROXY200 Please log in|200", "Unknown", "a"},
-			{"put", put, "PROXY503|200", "Unknown", "a"}, // Varnish and Envoy answer so when the connection to the node breaks
+			{"put", put, "PROXY503|200", "Unknown", "a"}, // Varnish and Envoy send 503 when the connection to the node breaks
 			{"put", put, "503|200", "7", "ab"},
 			{"put", put, "BREAK|200", "Unknown", "a"},
 			{"put", put, "502|200", "Unknown", "a"},
@@ -222,7 +225,7 @@ func TestSDKRetriesOnlyWhatIsSafe(t *testing.T) {
 			{"delete", key, `200 {"status":412}|200`, "ConditionFailed", "a"},
 			{"delete", key, `503|200 {"status":412}`, "Unknown", "ab"},
 			{"delete", key, `200 {"sta|200`, "Unknown", "a"},
-			{"delete", key, "405|200", "true", "aa"}, // no batches: by DELETE
+			{"delete", key, "405|200", "true", "aa"}, // no batch support: falls back to DELETE
 			{"delete", key, "PROXY301|200", "true", "aa"},
 			{"renew", renew, "BREAK|200", "null", "ab"},
 			{"renew", renew, "503|412", "ConditionFailed", "ab"},
@@ -244,14 +247,13 @@ func TestSDKRetriesOnlyWhatIsSafe(t *testing.T) {
 	})
 }
 
-// TestSDKRetriesOnNextNode has nodes that do not run.
 func TestSDKRetriesOnNextNode(t *testing.T) {
 	t.Parallel()
 	inEachLanguage(t, allLanguages, nil, func(t *testing.T, d *driver) {
 		dead := fmt.Sprintf("localhost:%d", harness.FreePort(t))
 		nodes := newFakeCluster(t, "412", "BREAK", "200")
 		dst := target{Nodes: []string{dead, nodes.nodes[0], nodes.nodes[1]}}
-		// Nothing was sent to the first node, so the condition has surely failed.
+		// Nothing was sent to the dead node, so the 412 is definite.
 		d.expect(t, dst, "put", args{"key": "k", "value": "v", "absent": true}, "ConditionFailed")
 		d.expect(t, dst, "put", args{"key": "k", "value": "v"}, "Unknown")
 		d.expect(t, dst, "delete", args{"key": "k"}, "true")
@@ -259,12 +261,12 @@ func TestSDKRetriesOnNextNode(t *testing.T) {
 		if want := "a POST /db/k v, a POST /db/k v, b delete /db, b delete /behind/a/proxy/db"; nodes.requests() != want {
 			t.Errorf("got the requests %s, want %s", nodes.requests(), want)
 		}
-		// If no node has ever answered, the addresses are probably wrong, and the user is told soon.
+		// If no node has ever responded, the addresses are probably wrong, and the client fails fast.
 		d.expect(t, target{Nodes: []string{dead}}, "get", args{"key": "k"}, "TableError")
 	})
 }
 
-// TestSDKSkipsNodeThatLeft, since the others would never get what is written there.
+// The cluster would never see a write to a node that has left it.
 func TestSDKSkipsNodeThatLeft(t *testing.T) {
 	t.Parallel()
 	inEachLanguage(t, allLanguages, nil, func(t *testing.T, d *driver) {
@@ -281,7 +283,7 @@ func TestSDKSkipsNodeThatLeft(t *testing.T) {
 	})
 }
 
-// TestSDKFollowsAllNodesIntoAnotherCluster into another cluster, but not some of them, and never with a lock.
+// A client follows its nodes into another cluster only if all of them move, and a lock does not move with it.
 func TestSDKFollowsAllNodesIntoAnotherCluster(t *testing.T) {
 	t.Parallel()
 	inEachLanguage(t, allLanguages, nil, func(t *testing.T, d *driver) {
@@ -309,7 +311,6 @@ func TestSDKFollowsAllNodesIntoAnotherCluster(t *testing.T) {
 	})
 }
 
-// TestSDKRetriesTruncatedPage has a page that breaks off.
 func TestSDKRetriesTruncatedPage(t *testing.T) {
 	t.Parallel()
 	inEachLanguage(t, allLanguages, nil, func(t *testing.T, d *driver) {
@@ -326,7 +327,7 @@ func TestSDKRetriesTruncatedPage(t *testing.T) {
 	})
 }
 
-// TestSDKWatchResumesAndAppliesResets has feeds that break, and keys that are deleted meanwhile.
+// TestSDKWatchResumesAndAppliesResets breaks the watch twice, and deletes keys meanwhile.
 func TestSDKWatchResumesAndAppliesResets(t *testing.T) {
 	t.Parallel()
 	put := func(partition int, key string) string {
@@ -338,15 +339,15 @@ func TestSDKWatchResumesAndAppliesResets(t *testing.T) {
 			"200 "+put(1, "a")+`{"event":"synced","id":"X-1"}`+"\n"+put(2, "c")+put(2, "c")+`{"event":"delete","partition":2,"key":"c"}`+"\n"+put(2, "d")+
 				`{"status":503,"detail":"the node stops"}`+"\n",
 			`200 {"event":"reset","partition":1}`+"\n"+put(1, "e")+`{"event":"synced","id":"X-2"}`+"\nHANG")
-		feed := d.start(t, target{Nodes: nodes.nodes}, "follow", args{"prefix": ""})
+		watch := d.start(t, target{Nodes: nodes.nodes}, "follow", args{"prefix": ""})
 		for _, want := range []string{
-			`{"a":"v"}`, // b was deleted before the first feed was complete
+			`{"a":"v"}`, // b was deleted before the initial sync completed
 			`{"a":"v","c":"v"}`,
 			`{"a":"v"}`,
 			`{"a":"v","d":"v"}`,
-			`{"d":"v","e":"v"}`, // a was in the partition that was sent again
+			`{"d":"v","e":"v"}`, // a was in the partition that was reset
 		} {
-			if got, end := feed.next(t); got != want {
+			if got, end := watch.next(t); got != want {
 				t.Fatalf("got %s %s, want %s", got, end, want)
 			}
 		}
@@ -356,7 +357,7 @@ func TestSDKWatchResumesAndAppliesResets(t *testing.T) {
 	})
 }
 
-// TestSDKWatchKeepsKeysAfterInterruptedReset has a feed that breaks before it has sent all keys of a partition again.
+// TestSDKWatchKeepsKeysAfterInterruptedReset breaks the watch before a partition has been resent in full.
 func TestSDKWatchKeepsKeysAfterInterruptedReset(t *testing.T) {
 	t.Parallel()
 	put := func(key string) string {
@@ -366,16 +367,16 @@ func TestSDKWatchKeepsKeysAfterInterruptedReset(t *testing.T) {
 		nodes := newFakeCluster(t,
 			"200 "+put("a")+put("b")+`{"event":"synced","id":"X-1"}`+"\n"+`{"event":"reset","partition":1}`+"\n"+put("a")+"BREAK",
 			"200 "+put("c")+`{"event":"synced","id":"X-2"}`+"\nHANG")
-		feed := d.start(t, target{Nodes: nodes.nodes}, "follow", args{"prefix": ""})
+		watch := d.start(t, target{Nodes: nodes.nodes}, "follow", args{"prefix": ""})
 		for _, want := range []string{`{"a":"v","b":"v"}`, `{"a":"v","b":"v","c":"v"}`} {
-			if got, end := feed.next(t); got != want {
+			if got, end := watch.next(t); got != want {
 				t.Fatalf("got %s %s, want %s", got, end, want)
 			}
 		}
 	})
 }
 
-// TestSDKRetriesRestOfBatch has answers to some lines only.
+// TestSDKRetriesRestOfBatch responds to only some lines of each attempt.
 func TestSDKRetriesRestOfBatch(t *testing.T) {
 	t.Parallel()
 	operation := func(op, key string) args { return args{"op": op, "key": key} }
@@ -390,15 +391,15 @@ func TestSDKRetriesRestOfBatch(t *testing.T) {
 			operation("put", "f"), operation("get", "g"), operation("put", "a"), operation("put", "c")}
 		d.expect(t, target{Nodes: nodes.nodes}, "batch", args{"operations": all},
 			`[5,6,"Unknown","ConditionFailed",false,"Unknown",{"key":"g","value":"v","version":7,"ttl":null},8,"TableError"]`)
-		// The second write of a must not overtake the first one, which might have to be sent again. The first write
-		// of c may still take effect, so the second one is not sent.
+		// The second write of a must not overtake the first, which might need a retry. The first write of c may still
+		// take effect, so the second is never sent.
 		if n := len(nodes.received); n != 4 {
 			t.Errorf("got %d requests, want 4", n)
 		}
 	})
 }
 
-// TestSDKRetriesBatchThatNodeRejected, and none that a proxy says it could not carry out: it may have been.
+// A 503 from a node means that nothing was executed. After a 503 from a proxy the outcome is unknown.
 func TestSDKRetriesBatchThatNodeRejected(t *testing.T) {
 	t.Parallel()
 	inEachLanguage(t, scriptLanguages, nil, func(t *testing.T, d *driver) {
@@ -410,7 +411,7 @@ func TestSDKRetriesBatchThatNodeRejected(t *testing.T) {
 	})
 }
 
-// TestSDKLockTracksOwnership has answers that get lost, and locks that do.
+// TestSDKLockTracksOwnership loses responses, and locks.
 func TestSDKLockTracksOwnership(t *testing.T) {
 	t.Parallel()
 	inEachLanguage(t, allLanguages, nil, func(t *testing.T, d *driver) {
@@ -421,7 +422,7 @@ func TestSDKLockTracksOwnership(t *testing.T) {
 			requests     string // the first requests
 			end          string
 		}{
-			{"the answer to its write is lost", "BREAK|200 WRITTEN|200", 0.9, true, "a POST, b GET, b PATCH, b PATCH", ""},
+			{"the response to its write is lost", "BREAK|200 WRITTEN|200", 0.9, true, "a POST, b GET, b PATCH, b PATCH", ""},
 			{"it cannot be deleted", "200|BREAK", 30, true, "a POST", ""},
 			{"it is for half a year", "BREAK|200 WRITTEN|200", 15e6, true, "a POST, b GET, b PATCH, b delete", ""},
 			{"another client has it", "200|412", 0.9, false, "a POST, a PATCH", "LockLost"},
@@ -455,7 +456,7 @@ func TestSDKLockTracksOwnership(t *testing.T) {
 	})
 }
 
-// TestSDKSendsNoTokenWithoutTLS has an authority in the environment, as for the command dht.
+// TestSDKSendsNoTokenWithoutTLS sets DHT_CA, which implies TLS as it does for the dht command.
 func TestSDKSendsNoTokenWithoutTLS(t *testing.T) {
 	t.Parallel()
 	env := []string{"DHT_TOKEN=secret", "DHT_CA=testdata/clients/no.crt"}
@@ -477,7 +478,7 @@ func TestSDKWaitDetectsChangeWithoutETag(t *testing.T) {
 	})
 }
 
-// TestSDKLockRequiresFencingToken has a proxy that removes the version, which is the token of a lock.
+// TestSDKLockRequiresFencingToken has a proxy strip the ETag, which is the lock's fencing token.
 func TestSDKLockRequiresFencingToken(t *testing.T) {
 	t.Parallel()
 	inEachLanguage(t, allLanguages, nil, func(t *testing.T, d *driver) {
@@ -486,8 +487,7 @@ func TestSDKLockRequiresFencingToken(t *testing.T) {
 	})
 }
 
-// TestSDKLockIsRenewedAfterLongWait has a lock that is free only when its time to live has passed since the
-// client asked for it.
+// TestSDKLockIsRenewedAfterLongWait grants the lock only when its TTL, counted from the request, has passed.
 func TestSDKLockIsRenewedAfterLongWait(t *testing.T) {
 	t.Parallel()
 	inEachLanguage(t, allLanguages, nil, func(t *testing.T, d *driver) {
@@ -504,7 +504,7 @@ func TestSDKLockIsRenewedAfterLongWait(t *testing.T) {
 	})
 }
 
-// TestSDKLockIsReusableInPython has a renewal that is answered after its block. It must not count for the next block.
+// TestSDKLockIsReusableInPython delays a renewal until after its with block. It must not count for the next block.
 func TestSDKLockIsReusableInPython(t *testing.T) {
 	t.Parallel()
 	harness.Need(t, "python3")
@@ -515,8 +515,8 @@ func TestSDKLockIsReusableInPython(t *testing.T) {
 	}
 }
 
-// TestSDKTimeoutDoesNotOverflow has 50 days. Timers of JavaScript and sockets of Python take 24 days at most, and then
-// pass over all bits of the milliseconds above the 32nd one.
+// TestSDKTimeoutDoesNotOverflow uses 50 days. JavaScript timers and Python sockets support at most 24 days, and
+// truncate larger numbers of milliseconds to 32 bits.
 func TestSDKTimeoutDoesNotOverflow(t *testing.T) {
 	t.Parallel()
 	inEachLanguage(t, allLanguages, nil, func(t *testing.T, d *driver) {
@@ -525,7 +525,7 @@ func TestSDKTimeoutDoesNotOverflow(t *testing.T) {
 	})
 }
 
-// JavaScript makes a text of everything, such as "[object Object]", and ignores options that do not exist.
+// JavaScript would turn any value into a string, such as "[object Object]", and ignore unknown options.
 func TestSDKRejectsInvalidArgumentsInJavaScript(t *testing.T) {
 	harness.Need(t, "node")
 	client := filepath.Join(t.TempDir(), "dht.mjs")

@@ -6,7 +6,7 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// In a line of a batch, 0 means no expiry. In these clients that is no TTL, and 0 is a TTL that has run out.
+// In a batch line, 0 means no expiry. The clients express that by omitting the TTL, so their 0 must not be sent.
 func TestSDKRejectsZeroTTLInBatch(t *testing.T) {
 	t.Parallel()
 	n := harness.Start(t, "peer1", "--partitions", "4")

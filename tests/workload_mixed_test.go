@@ -14,8 +14,8 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// mixedWorkload has clients that use everything while nodes are restarted: the registers of members, and also lists,
-// batches, a feed and a lock. None of their requests may fail, and no write may be lost.
+// mixedWorkload extends registerWorkload with listings, batches, a watch and a lock, for tests of rolling restarts.
+// No request may fail, and no write may be lost.
 type mixedWorkload struct {
 	*registerWorkload
 	nodes  []*harness.Node
@@ -24,7 +24,6 @@ type mixedWorkload struct {
 	lock   clients.Lock
 }
 
-// startMixedWorkload starts the clients of a cluster.
 func startMixedWorkload(t *testing.T, nodes []*harness.Node) *mixedWorkload {
 	t.Helper()
 	w := &mixedWorkload{
@@ -44,7 +43,7 @@ func startMixedWorkload(t *testing.T, nodes []*harness.Node) *mixedWorkload {
 	return w
 }
 
-// send sends a request to a random member, and notes a failure.
+// send sends a request to a random member, and records a failure.
 func (w *mixedWorkload) send(rng *rand.Rand, what string, request func(n *harness.Node) error) {
 	w.mu.RLock()
 	defer w.mu.RUnlock()
@@ -56,7 +55,7 @@ func (w *mixedWorkload) send(rng *rand.Rand, what string, request func(n *harnes
 	}
 }
 
-// list lists the keys that never change, again and again.
+// list lists the stable keys in a loop.
 func (w *mixedWorkload) list(rng *rand.Rand) {
 	want := strings.Join(w.stable.Keys(), "\n") + "\n"
 	for w.stopped.Err() == nil {
@@ -67,11 +66,11 @@ func (w *mixedWorkload) list(rng *rand.Rand) {
 			}
 			return err
 		})
-		time.Sleep(20 * time.Millisecond) // A list asks every partition, and other tests need the CPU too.
+		time.Sleep(20 * time.Millisecond) // a listing scans every partition, and other tests need the CPU too
 	}
 }
 
-// batch sends several requests for registers at once.
+// batch sends batches of register operations in a loop.
 func (w *mixedWorkload) batch(rng *rand.Rand) {
 	const client = 100
 	for n := 0; w.stopped.Err() == nil; n++ {
@@ -98,7 +97,7 @@ func (w *mixedWorkload) batch(rng *rand.Rand) {
 	}
 }
 
-// useLock takes the lock, and changes what it guards, again and again.
+// useLock acquires the lock and changes what it guards, in a loop.
 func (w *mixedWorkload) useLock(rng *rand.Rand) {
 	w.lock.Use(w.stopped, &clients.Client{Rand: rng, Send: func(
 		ctx context.Context, c *clients.Client, in lincheck.Input,
@@ -107,7 +106,7 @@ func (w *mixedWorkload) useLock(rng *rand.Rand) {
 			reply, sendOutcome, err := harness.SendContext(ctx, w.history, 200, n.Client, in)
 			out, outcome = reply.Output, sendOutcome
 			if sendOutcome == harness.Failed && in.Wait > 0 {
-				return nil // a node that stops ends the requests that wait
+				return nil // a stopping node ends its long polls
 			}
 			return err
 		})
@@ -115,7 +114,7 @@ func (w *mixedWorkload) useLock(rng *rand.Rand) {
 	}})
 }
 
-// verify is members.judge for everything that the clients did.
+// verify extends registerWorkload.verify to the other clients.
 func (w *mixedWorkload) verify() {
 	t := w.t
 	t.Helper()
@@ -123,9 +122,9 @@ func (w *mixedWorkload) verify() {
 	harness.VerifyValues(t, w.stable, w.nodes...)
 	wrong, summary := w.lock.Check()
 	t.Log(summary)
-	harness.Await(t, time.Minute, "the feed has told of all", func() error { return w.mirror.Compare(w.nodes[0].Client) })
+	harness.Await(t, time.Minute, "the mirror equals the table", func() error { return w.mirror.Compare(w.nodes[0].Client) })
 	events, _, outOfOrder := w.mirror.Received()
-	t.Logf("the feed had %d events", events)
+	t.Logf("the watch had %d events", events)
 	for _, text := range append(wrong, outOfOrder...) {
 		t.Error(text)
 	}
