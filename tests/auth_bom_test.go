@@ -3,7 +3,6 @@ package tests
 import (
 	"os"
 	"path/filepath"
-	"strings"
 	"testing"
 	"time"
 
@@ -90,14 +89,6 @@ func TestCertificateFilesIgnoreBOM(t *testing.T) {
 	r := harness.Shell(t, `DHT_CA=$1 DHT_CERT=$2 DHT_KEY=$3 "$0" put k v --addr "$4"`,
 		ca.File("bundle.crt\r"), ca.File("web.crt\r"), ca.File("web.key\r"), n.Address())
 	if r.Exit != exitOK {
-		t.Errorf("got %+v", r)
-	}
-}
-
-func TestSecretFileHasSizeLimit(t *testing.T) {
-	t.Parallel()
-	r := harness.Exec(t, "", "serve", "--port", "0", "--secret-file", "/dev/zero")
-	if r.Exit == exitOK || !strings.Contains(r.Stderr, "/dev/zero: it is larger than 64 MiB") {
 		t.Errorf("got %+v", r)
 	}
 }

@@ -219,3 +219,18 @@ func TestClientTLSIsRequiredExceptOnLoopback(t *testing.T) {
 	}
 	t.Skip("this machine has no address on a network")
 }
+
+func TestClientTLSWorksWithCurlOverHTTP10(t *testing.T) {
+	t.Parallel()
+	harness.Need(t, "curl")
+	ca := harness.NewCA(t)
+	ca.Issue("node", time.Hour)
+	n := harness.Start(t, "peer1", "--tls-cert", ca.File("node.crt"), "--tls-key", ca.File("node.key"))
+	must(t, n.Put("k", "v"))
+	r := harness.Shell(t, `curl -sS --http1.0 --cacert "$1" "https://$2/db/k"`, ca.File("ca.crt"), n.Address())
+	if r.Exit != 0 || r.Stdout != "v" {
+		t.Errorf("got %+v, want v", r)
+	}
+	harness.Shell(t, `curl -sS "https://$1/db/k"`, n.Address())
+	n.AwaitLog("does not trust this node's certificate")
+}

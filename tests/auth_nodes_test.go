@@ -109,3 +109,11 @@ func TestNodeCAAuthenticatesNoClient(t *testing.T) {
 		}
 	})
 }
+
+func TestSecretFileHasSizeLimit(t *testing.T) {
+	t.Parallel()
+	r := harness.Exec(t, "", "serve", "--port", "0", "--secret-file", "/dev/zero")
+	if r.Exit == exitOK || !strings.Contains(r.Stderr, "/dev/zero: it is larger than 64 MiB") {
+		t.Errorf("got %+v", r)
+	}
+}

@@ -91,3 +91,15 @@ func TestLongCrossSitePagesReadNothing(t *testing.T) {
 	p.await("#got", "got: nothing")
 	harness.Verify(t, pairs, n)
 }
+
+// TestBrowserHostFlagAllowsOnlyThatHost tests only the flag. Package httpapi tests the rules for browsers.
+func TestBrowserHostFlagAllowsOnlyThatHost(t *testing.T) {
+	t.Parallel()
+	n := harness.Start(t, "peer1", "--browser-host", "node.example")
+	for host, want := range map[string]int{"node.example:9876": 200, "evil.example:9876": 403} {
+		resp, err := n.Raw("GET /db/k HTTP/1.1\r\nHost: "+host+"\r\nUser-Agent: Mozilla/5.0\r\nAccept-Language: en\r\n\r\n", false)
+		if err != nil || resp.Status != want {
+			t.Errorf("a browser requests %s: got %d %q, %v, want %d", host, resp.Status, resp.Body, err, want)
+		}
+	}
+}

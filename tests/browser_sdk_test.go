@@ -19,18 +19,6 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// TestBrowserHostFlagAllowsOnlyThatHost tests only the flag. Package httpapi tests the rules for browsers.
-func TestBrowserHostFlagAllowsOnlyThatHost(t *testing.T) {
-	t.Parallel()
-	n := harness.Start(t, "peer1", "--browser-host", "node.example")
-	for host, want := range map[string]int{"node.example:9876": 200, "evil.example:9876": 403} {
-		resp, err := n.Raw("GET /db/k HTTP/1.1\r\nHost: "+host+"\r\nUser-Agent: Mozilla/5.0\r\nAccept-Language: en\r\n\r\n", false)
-		if err != nil || resp.Status != want {
-			t.Errorf("a browser requests %s: got %d %q, %v, want %d", host, resp.Status, resp.Body, err, want)
-		}
-	}
-}
-
 // watchPage opens an EventSource, which reconnects by itself, and posts each event back to the test, in order.
 const watchPage = `<!DOCTYPE html><script>
 let sent = Promise.resolve()
@@ -174,4 +162,24 @@ func TestLongBrowserSDKFailsOver(t *testing.T) {
 			awaitCounter(t, watch, 2)
 		})
 	}
+}
+
+// TestLongBrowserWatchRetriesAfterQuorumLoss opens a page during quorum loss, so the watch fails with 503. The
+// browser must keep retrying.
+func TestLongBrowserWatchRetriesAfterQuorumLoss(t *testing.T) {
+	t.Parallel()
+	nodes := harness.DurableCluster(t, 3)
+	harness.AwaitSettled(t, nodes)
+	must(t, nodes[0].Put("config/colour", "red"))
+	nodes[1].Kill()
+	nodes[2].Kill()
+	var front balancer
+	front.node.Store(nodes[0])
+	address := httptest.NewServer(&front)
+	t.Cleanup(address.Close)
+	openPage(t, address.URL+"/page")
+	front.await(t, `"status":503`)
+	nodes[1].Restart()
+	nodes[2].Restart()
+	front.await(t, `"value":"red"`)
 }

@@ -10,23 +10,6 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// A supervisor would restart a misconfigured node for ever, so invalid settings have their own exit status.
-func TestServeExitsWithUsageStatusOnInvalidSettings(t *testing.T) {
-	t.Parallel()
-	for _, host := range []string{"http://localhost", "localhost:9876", "[::1", "a b"} {
-		if r := harness.Exec(t, "", serveArgs(t, "peer1", "--host", host)...); r.Exit != 2 {
-			t.Errorf("--host %q: got %+v, want exit status 2", host, r)
-		}
-	}
-	n := harness.StartDurable(t, "peer1")
-	must(t, n.Stop())
-	for _, line := range [][]string{serveArgs(t, "peer2"), serveArgs(t, "peer1", "--replicas", "2")} {
-		if r := harness.Exec(t, "", append(line, "--data-dir", n.DataDir)...); r.Exit != 2 {
-			t.Errorf("dht %q: got %+v, want exit status 2", line, r)
-		}
-	}
-}
-
 // People write IPv6 addresses in brackets even without a port.
 func TestServeAcceptsHostInBrackets(t *testing.T) {
 	t.Parallel()

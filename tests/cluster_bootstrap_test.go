@@ -10,15 +10,6 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// awaitReadyz waits until /readyz returns 200, as a rolling restart does between two nodes.
-func awaitReadyz(t *testing.T, n *harness.Node) {
-	t.Helper()
-	must(t, harness.Poll(time.Minute, func() error {
-		_, err := n.Do("GET", "/readyz", nil)
-		return err
-	}))
-}
-
 func TestBootstrapWithJoinFlagIsUnreadyUntilJoined(t *testing.T) {
 	t.Parallel()
 	first := harness.Start(t, "peer1")

@@ -24,15 +24,6 @@ func startWithKeys(t *testing.T, count int) ([]*harness.Node, harness.Pairs) {
 	return nodes, all
 }
 
-// checkCluster fails the test unless the nodes are one settled cluster with these pairs.
-func checkCluster(t *testing.T, pairs harness.Pairs, nodes ...*harness.Node) *harness.Ring {
-	t.Helper()
-	ring := harness.AwaitSettled(t, nodes)
-	harness.CheckPeers(t, nodes...)
-	harness.Verify(t, pairs, nodes...)
-	return ring
-}
-
 func TestJoinMergesKeysAndBalancesReplicas(t *testing.T) {
 	t.Parallel()
 	nodes, all := startWithKeys(t, size(10, 4))
@@ -178,4 +169,19 @@ func forwardPort(t *testing.T, from, to string) {
 			}()
 		}
 	}()
+}
+
+// TestLongJoinReportsDuplicateNodeName has two machines with the same host name, as clones of one image have. While
+// the first is down, the second takes its place.
+func TestLongJoinReportsDuplicateNodeName(t *testing.T) {
+	t.Parallel()
+	nodes := harness.DurableCluster(t, 3, "--partitions", "8")
+	harness.AwaitSettled(t, nodes)
+	same := harness.NewNode(t, harness.Spec{Name: nodes[2].Name})
+	same.Launch(harness.FreePort(t), "--join", nodes[0].Address())
+	awaitUnreadyReason(t, same, "start this node under another --name")
+	nodes[2].Kill()
+	same.AwaitReady()
+	nodes[2].Launch(nodes[2].Port)
+	awaitUnreadyReason(t, nodes[2], "by another node with its name")
 }

@@ -2,64 +2,13 @@ package tests
 
 import (
 	"errors"
-	"fmt"
 	"net/http"
 	"os"
 	"slices"
-	"strings"
 	"testing"
-	"time"
 
 	"pipelinedht/tests/harness"
 )
-
-// expectExit fails the test unless a command exited with status and printed these words.
-func expectExit(t *testing.T, r harness.Result, status int, words ...string) {
-	t.Helper()
-	if r.Exit != status {
-		t.Fatalf("exit status %d, want %d; printed %q, %q", r.Exit, status, r.Stdout, r.Stderr)
-	}
-	for _, word := range words {
-		if !strings.Contains(r.Stdout+r.Stderr, word) {
-			t.Errorf("it printed %q, %q; want %q in it", r.Stdout, r.Stderr, word)
-		}
-	}
-}
-
-// awaitUnready waits until /readyz returns 503 with these words.
-func awaitUnready(t *testing.T, n *harness.Node, words string) {
-	t.Helper()
-	harness.Await(t, 30*time.Second, n.Name+" says "+words, func() error {
-		var statusErr *harness.StatusError
-		err := n.CheckReady()
-		if !errors.As(err, &statusErr) || statusErr.Status != http.StatusServiceUnavailable || !strings.Contains(statusErr.Body, words) {
-			return fmt.Errorf("it says: %v", err)
-		}
-		return nil
-	})
-}
-
-// TestRejoinAfterDataLoss restarts a node empty, under the same name and port.
-func TestRejoinAfterDataLoss(t *testing.T) {
-	for _, kind := range []string{"in memory", "on disk"} {
-		t.Run(kind, func(t *testing.T) {
-			t.Parallel()
-			var nodes []*harness.Node
-			if kind == "in memory" {
-				nodes = harness.Cluster(t, 3)
-			} else {
-				nodes = harness.DurableCluster(t, 3)
-			}
-			pairs := harness.Numbered("key", 200)
-			harness.Load(t, pairs, nodes...)
-			harness.AwaitSettled(t, nodes)
-			nodes[2].Kill()
-			must(t, os.RemoveAll(nodes[2].DataDir))
-			nodes[2].Restart()
-			checkCluster(t, pairs, nodes...)
-		})
-	}
-}
 
 func TestLossOfLastReplicaWaitsForOperator(t *testing.T) {
 	t.Parallel()

@@ -185,3 +185,27 @@ func (c *alertCase) promtoolTest(h metricHistory) any {
 		}},
 	}
 }
+
+// An alert on a metric that no node exports would never fire.
+func TestAlertsAndDashboardUseExistingMetrics(t *testing.T) {
+	t.Parallel()
+	ca := harness.NewCA(t)
+	ca.Issue("node", time.Hour)
+	n := harness.StartSpec(t, harness.Spec{Name: "peer1", Args: []string{"--tls-cert", ca.File("node.crt"), "--tls-key", ca.File("node.key")}})
+	must(t, n.Put("k", "v"))
+	resp, err := n.Do("GET", "/metrics", nil)
+	must(t, err)
+	for _, file := range []string{"deploy/alerts.yml", "deploy/grafana.json"} {
+		text, err := os.ReadFile(filepath.Join(moduleRoot, file))
+		must(t, err)
+		names := regexp.MustCompile(`\b(dht|process)_\w+`).FindAllString(string(text), -1)
+		if len(names) < 10 {
+			t.Errorf("%s names only the metrics %q", file, names)
+		}
+		for _, name := range names {
+			if !strings.Contains(resp.Body, "\n"+name+" ") && !strings.Contains(resp.Body, "\n"+name+"{") {
+				t.Errorf("%s: no node has the metric %s", file, name)
+			}
+		}
+	}
+}

@@ -9,6 +9,8 @@ import (
 	"testing"
 
 	"go.yaml.in/yaml/v3"
+
+	"pipelinedht/tests/harness"
 )
 
 func TestKubernetesManifestDisablesAutomaticRollout(t *testing.T) {
@@ -90,5 +92,14 @@ func TestKubernetesRolloutEvictsOnlyWhenSafe(t *testing.T) {
 				t.Errorf("evicted %q and said %q (%v), want %q and %q", evicted, output, failure, c.evicted, c.says)
 			}
 		})
+	}
+}
+
+// The container image has no sleep(1), and Kubernetes cannot wait by itself before version 1.30.
+func TestKubernetesPreStopHookRuns(t *testing.T) {
+	t.Parallel()
+	hook := matchIn(t, "deploy/kubernetes.yaml", `preStop: {exec: {command: \[/usr/bin/dht, (\w+), 5s\]}}`)
+	if r := harness.Exec(t, "", hook, "10ms"); r.Exit != 0 {
+		t.Errorf("dht %s: got %+v", hook, r)
 	}
 }

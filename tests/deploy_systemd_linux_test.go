@@ -6,15 +6,11 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"regexp"
-	"runtime"
 	"strconv"
 	"strings"
 	"syscall"
 	"testing"
 	"time"
-
-	"go.yaml.in/yaml/v3"
 
 	"pipelinedht/tests/harness"
 )
@@ -71,50 +67,6 @@ func TestSystemdIsNotifiedOfReadyAndStopping(t *testing.T) {
 	awaitState(t, socket, "STOPPING=1\nEXTEND_TIMEOUT_USEC=75000000") // the shutdown timeout, plus time to close
 }
 
-// The container image has no sleep(1), and Kubernetes cannot wait by itself before version 1.30.
-func TestKubernetesPreStopHookRuns(t *testing.T) {
-	t.Parallel()
-	hook := matchIn(t, "deploy/kubernetes.yaml", `preStop: {exec: {command: \[/usr/bin/dht, (\w+), 5s\]}}`)
-	if r := harness.Exec(t, "", hook, "10ms"); r.Exit != 0 {
-		t.Errorf("dht %s: got %+v", hook, r)
-	}
-}
-
-// The test maps the host names and ports of the Compose file to free ports of localhost.
-func TestComposeServicesFormOneCluster(t *testing.T) {
-	t.Parallel()
-	text, err := os.ReadFile(filepath.Join(moduleRoot, "deploy/compose.yml"))
-	must(t, err)
-	ports := make(map[string]int)
-	for _, address := range regexp.MustCompile(`peer\d:9876\b`).FindAllString(string(text), -1) {
-		if ports[address] == 0 {
-			ports[address] = harness.FreePort(t)
-		}
-		text = []byte(strings.ReplaceAll(string(text), address, fmt.Sprint("localhost:", ports[address])))
-	}
-	var file struct {
-		Services map[string]struct{ Environment map[string]string }
-	}
-	must(t, yaml.Unmarshal(text, &file))
-	var nodes []*harness.Node
-	for name, service := range file.Services {
-		var env []string
-		for variable, value := range service.Environment {
-			env = append(env, variable+"="+value)
-		}
-		n := harness.NewNode(t, harness.Spec{Name: name, Env: env})
-		n.Launch(ports[name+":9876"])
-		nodes = append(nodes, n)
-	}
-	for _, n := range nodes {
-		n.AwaitReady()
-	}
-	if len(nodes) != 3 {
-		t.Errorf("got %d services", len(nodes))
-	}
-	harness.CheckPeers(t, nodes...)
-}
-
 // systemd before version 246 does not expand %l in the unit, so the node is started with the name "%l".
 func TestSystemdNodeNameDefaultsToHostname(t *testing.T) {
 	t.Parallel()
@@ -131,54 +83,6 @@ func TestSystemdNodeNameDefaultsToHostname(t *testing.T) {
 	older.SetArgs("--name", name)
 	older.Restart()
 	harness.CheckPeers(t, older)
-}
-
-// A package manager also calls the scripts of a package after an upgrade or a removal has failed.
-func TestPackageScriptsKeepServiceRunning(t *testing.T) {
-	t.Parallel()
-	const restart, start = "deb-systemd-invoke restart dht.service", "deb-systemd-invoke start dht.service"
-	for _, c := range []struct{ script, args, want string }{
-		{"postinstall", "configure", restart},
-		{"postinstall", "configure 1.0.0", restart},
-		{"postinstall", "abort-upgrade 1.1.0", start},
-		{"postinstall", "abort-remove", start},
-		{"postinstall", "abort-deconfigure in-favour other 1.0", start},
-		{"postinstall", "1", "systemctl preset dht.service\nsystemctl daemon-reload\nsystemctl try-restart dht.service"},
-		{"postinstall", "2", "systemctl try-restart dht.service"},
-		{"preremove", "remove", "deb-systemd-invoke stop dht.service"},
-		{"preremove", "upgrade 1.1.0", ""},
-		{"preremove", "0", "systemctl disable --now dht.service"},
-		{"preremove", "1", ""},
-	} {
-		if got := runPackageScript(t, c.script, c.args); !strings.HasSuffix(got, c.want+"\n") || c.want == "" && got != "\n" {
-			t.Errorf("%s %s: got the calls %q, want %q at the end", c.script, c.args, got, c.want)
-		}
-	}
-}
-
-// runPackageScript runs a maintainer script as root would on a machine with systemd. Stubs replace every program that
-// would change this machine. It returns the calls of systemctl and deb-systemd-invoke, one per line.
-func runPackageScript(t *testing.T, name, args string) string {
-	t.Helper()
-	text, err := os.ReadFile(filepath.Join(moduleRoot, "deploy", name+".sh"))
-	must(t, err)
-	dir := t.TempDir()
-	script, calls := filepath.Join(dir, name), filepath.Join(dir, "calls")
-	must(t, os.WriteFile(script, []byte(strings.ReplaceAll(string(text), "/run/systemd/system", dir)), 0o600))
-	must(t, os.WriteFile(calls, []byte("\n"), 0o600))
-	for _, tool := range []string{"getent", "useradd", "chgrp", "chmod", "deb-systemd-helper", "deb-systemd-invoke", "systemctl"} {
-		stub := "#!/bin/sh\n"
-		if strings.Contains(tool, "system") && tool != "deb-systemd-helper" {
-			stub += `echo "` + tool + ` $*" >>` + calls
-		}
-		must(t, os.WriteFile(filepath.Join(dir, tool), []byte(stub), 0o700))
-	}
-	if r := harness.Shell(t, `PATH="$1:$PATH" sh -e "$2" $3`, dir, script, args); r.Exit != 0 || r.Stderr != "" {
-		t.Errorf("%s %s: got %+v", name, args, r)
-	}
-	reported, err := os.ReadFile(calls)
-	must(t, err)
-	return string(reported)
 }
 
 // unitFile copies the unit to a directory of its own, with a program path that exists, and returns the copy.
@@ -220,68 +124,6 @@ func TestLongSystemdUnitDoesNotBlockBoot(t *testing.T) {
 	target, _, _ = strings.Cut(target, "-> Unit ")
 	if !strings.Contains(target, "Wants: dht.service") || strings.Contains(target, "After: dht.service") {
 		t.Errorf("multi-user.target: want dht.service started, and not waited for:\n%s", target)
-	}
-}
-
-// An alert on a metric that no node exports would never fire.
-func TestAlertsAndDashboardUseExistingMetrics(t *testing.T) {
-	t.Parallel()
-	ca := harness.NewCA(t)
-	ca.Issue("node", time.Hour)
-	n := harness.StartSpec(t, harness.Spec{Name: "peer1", Args: []string{"--tls-cert", ca.File("node.crt"), "--tls-key", ca.File("node.key")}})
-	must(t, n.Put("k", "v"))
-	resp, err := n.Do("GET", "/metrics", nil)
-	must(t, err)
-	for _, file := range []string{"deploy/alerts.yml", "deploy/grafana.json"} {
-		text, err := os.ReadFile(filepath.Join(moduleRoot, file))
-		must(t, err)
-		names := regexp.MustCompile(`\b(dht|process)_\w+`).FindAllString(string(text), -1)
-		if len(names) < 10 {
-			t.Errorf("%s names only the metrics %q", file, names)
-		}
-		for _, name := range names {
-			if !strings.Contains(resp.Body, "\n"+name+" ") && !strings.Contains(resp.Body, "\n"+name+"{") {
-				t.Errorf("%s: no node has the metric %s", file, name)
-			}
-		}
-	}
-}
-
-// TestLongMakeDistBuildsPackages runs make dist on a tagged copy of the source, for this architecture only.
-func TestLongMakeDistBuildsPackages(t *testing.T) {
-	t.Parallel()
-	harness.Need(t, "git", "make", "dpkg-deb")
-	run := func(dir, name string, args ...string) string {
-		t.Helper()
-		cmd := exec.Command(name, args...)
-		cmd.Dir = dir
-		out, err := cmd.CombinedOutput()
-		if err != nil {
-			t.Fatalf("%s %q: %v\n%s", name, args, err, out)
-		}
-		return strings.TrimSpace(string(out))
-	}
-	checkout := filepath.Join(t.TempDir(), "checkout")
-	run(moduleRoot, "git", "init", "--quiet", checkout)
-	here := []string{"--git-dir", checkout + "/.git", "--work-tree", ".", "-c", "user.name=a test", "-c", "user.email=test@localhost"}
-	run(moduleRoot, "git", append(here, "add", "--all")...)
-	run(moduleRoot, "git", append(here, "commit", "--quiet", "--message=all")...)
-	run(checkout, "git", "reset", "--quiet", "--hard")
-	run(checkout, "git", "tag", "v1.8.7")
-	run(checkout, "make", "dist", "PLATFORMS=linux/"+runtime.GOARCH)
-	dist := filepath.Join(checkout, "dist")
-	files := run(dist, "sha256sum", "--check", "SHA256SUMS")
-	for _, kind := range []string{"dht-linux-", "dht_1.8.7_", "dht-1.8.7-1."} { // the program, deb and rpm
-		if !strings.Contains(files, kind) {
-			t.Errorf("no %s… in %q", kind, files)
-		}
-	}
-	if got := run(dist, "sh", "-c", "dpkg-deb --field *.deb Maintainer"); got != "a test <test@localhost>" {
-		t.Errorf("the package's maintainer is %q", got)
-	}
-	want := fmt.Sprintf("dht v1.8.7 (commit %.12s, ", run(checkout, "git", "rev-parse", "HEAD"))
-	if got := run(dist, "./dht-linux-"+runtime.GOARCH, "version"); !strings.HasPrefix(got, want) {
-		t.Errorf("version: got %q, want %q…", got, want)
 	}
 }
 

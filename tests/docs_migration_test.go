@@ -78,3 +78,22 @@ sadd set one
 		t.Errorf("the key has no time to live: %s", r.Stdout)
 	}
 }
+
+// TestImportHelpExamplesRun runs the pipelines that dht import --help shows.
+func TestImportHelpExamplesRun(t *testing.T) {
+	t.Parallel()
+	harness.Need(t, "jq", "python3")
+	n := harness.Start(t, "peer1")
+	file := filepath.Join(harness.Dir(t, "own"), "file")
+	for program, c := range map[string]struct{ data, want string }{
+		"jq":      {"[{\"id\":1,\n\"name\":\"Zoë\"}]", `{"id":1,"name":"Zoë"}`},
+		"python3": {"\uFEFFid,name\r\n1,\"says \"\"hi\"\",\nand goes\"\r\n", `{"id": "1", "name": "says \"hi\",\nand goes"}`},
+	} {
+		must(t, os.WriteFile(file, []byte(c.data), 0o600))
+		help := harness.Exec(t, "", "import", "--help").Stdout
+		_, rest, _ := strings.Cut(help, "  "+program+" ")
+		line, _, _ := strings.Cut(rest, "\n")
+		runShellAgainst(t, n, program+" "+strings.Replace(line, "FILE", file, 1))
+		expectOutput(t, n, c.want, "get", "people/1")
+	}
+}

@@ -3,7 +3,6 @@ package tests
 import (
 	"context"
 	"fmt"
-	"net/http/httptest"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -86,24 +85,4 @@ func startWatch(t *testing.T, mirror *harness.Mirror, nodes ...*harness.Node) {
 			_ = mirror.Follow(ctx, nodes[i%len(nodes)].Client) // it breaks when the node is killed
 		}
 	}()
-}
-
-// TestLongBrowserWatchRetriesAfterQuorumLoss opens a page during quorum loss, so the watch fails with 503. The
-// browser must keep retrying.
-func TestLongBrowserWatchRetriesAfterQuorumLoss(t *testing.T) {
-	t.Parallel()
-	nodes := harness.DurableCluster(t, 3)
-	harness.AwaitSettled(t, nodes)
-	must(t, nodes[0].Put("config/colour", "red"))
-	nodes[1].Kill()
-	nodes[2].Kill()
-	var front balancer
-	front.node.Store(nodes[0])
-	address := httptest.NewServer(&front)
-	t.Cleanup(address.Close)
-	openPage(t, address.URL+"/page")
-	front.await(t, `"status":503`)
-	nodes[1].Restart()
-	nodes[2].Restart()
-	front.await(t, `"value":"red"`)
 }

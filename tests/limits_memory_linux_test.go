@@ -11,37 +11,8 @@ import (
 	"testing"
 	"time"
 
-	"golang.org/x/sys/unix"
-
 	"pipelinedht/tests/harness"
 )
-
-// TestFileDescriptorExhaustionIsSurvived checks that the node keeps serving open connections, and accepts new
-// ones as soon as descriptors are free.
-func TestFileDescriptorExhaustionIsSurvived(t *testing.T) {
-	t.Parallel()
-	n := harness.Start(t, "peer1")
-	must(t, n.Put("k", "v")) // this connection stays open
-	held, err := os.ReadDir(fmt.Sprintf("/proc/%d/fd", n.PID()))
-	must(t, err)
-	few := unix.Rlimit{Cur: uint64(len(held)) + 10, Max: uint64(len(held)) + 10}
-	must(t, unix.Prlimit(n.PID(), unix.RLIMIT_NOFILE, &few, nil))
-	var crowd []net.Conn
-	for range 50 { // the kernel accepts them, the node cannot
-		c, err := net.Dial("tcp", n.Address())
-		must(t, err)
-		crowd = append(crowd, c)
-	}
-	for range 20 {
-		must(t, n.Put("k", "v"))
-	}
-	for _, c := range crowd {
-		c.Close()
-	}
-	other := harness.NewClient(n.Address())
-	defer other.Close()
-	harness.Await(t, 30*time.Second, "others are served again", func() error { return other.Put("k", "w") })
-}
 
 // peakMemoryMiB returns the peak resident size of a node's process.
 func peakMemoryMiB(t *testing.T, n *harness.Node) (mib int) {
@@ -224,4 +195,43 @@ func TestLongMemoryLimitHoldsWithStalledClients(t *testing.T) {
 			}
 		})
 	}
+}
+
+// TestDeletesReclaimMemory deletes most values of an in-memory node. Both its resident size and the size in its
+// status must shrink.
+func TestDeletesReclaimMemory(t *testing.T) {
+	t.Parallel()
+	n := harness.Start(t, "peer1")
+	const valueBytes, mib = 8000, 1 << 20
+	keys := harness.Numbered("key", size(25_000, 15_000)).Keys()
+	value := strings.Repeat("x", valueBytes)
+	must(t, harness.EachKey(keys, 8, func(_ int, key string) error { return n.Put(key, value) }))
+	must(t, harness.EachKey(keys, 8, func(i int, key string) error {
+		if i%100 == 0 { // survivors fragment the memory
+			return nil
+		}
+		return n.Delete(key)
+	}))
+	all := int64(len(keys) * valueBytes)
+	harness.Await(t, time.Minute, "the memory is released", func() error {
+		var status struct {
+			Nodes []struct{ Stored int64 }
+		}
+		if err := n.JSON("/dht/status", &status); err != nil {
+			return err
+		}
+		statm, err := os.ReadFile(fmt.Sprintf("/proc/%d/statm", n.PID()))
+		if err != nil {
+			return err
+		}
+		var virtual, resident, shared int64 // in pages
+		if _, err := fmt.Sscan(string(statm), &virtual, &resident, &shared); err != nil {
+			return err
+		}
+		process := (resident - shared) * int64(os.Getpagesize())
+		if reported := status.Nodes[0].Stored; reported > all/2 || process > all*3/4 {
+			return fmt.Errorf("%d MiB, and %d by the status; %d MiB of values were deleted", process/mib, reported/mib, all/mib)
+		}
+		return nil
+	})
 }

@@ -27,12 +27,14 @@ package tests
 import (
 	"errors"
 	"fmt"
+	"net/http"
 	"os"
 	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"pipelinedht/tests/harness"
 )
@@ -122,4 +124,54 @@ func clearKeys(t *testing.T, n *harness.Node) {
 	for _, key := range keys {
 		must(t, n.Delete(key))
 	}
+}
+
+// awaitUnreadyReason waits until the response of /readyz contains these words.
+func awaitUnreadyReason(t *testing.T, n *harness.Node, words string) {
+	t.Helper()
+	harness.Await(t, 30*time.Second, n.Name+" says why it is not ready", func() error {
+		if resp, _ := n.Do("GET", "/readyz", nil); !strings.Contains(resp.Body, words) {
+			return fmt.Errorf("it says %q, want %q", resp.Body, words)
+		}
+		return nil
+	})
+}
+
+// awaitUnready waits until /readyz returns 503 with these words.
+func awaitUnready(t *testing.T, n *harness.Node, words string) {
+	t.Helper()
+	harness.Await(t, 30*time.Second, n.Name+" says "+words, func() error {
+		var statusErr *harness.StatusError
+		err := n.CheckReady()
+		if !errors.As(err, &statusErr) || statusErr.Status != http.StatusServiceUnavailable || !strings.Contains(statusErr.Body, words) {
+			return fmt.Errorf("it says: %v", err)
+		}
+		return nil
+	})
+}
+
+// awaitReadyz waits until /readyz returns 200, as a rolling restart does between two nodes.
+func awaitReadyz(t *testing.T, n *harness.Node) {
+	t.Helper()
+	must(t, harness.Poll(time.Minute, func() error {
+		_, err := n.Do("GET", "/readyz", nil)
+		return err
+	}))
+}
+
+// checkCluster fails the test unless the nodes are one settled cluster with these pairs.
+func checkCluster(t *testing.T, pairs harness.Pairs, nodes ...*harness.Node) *harness.Ring {
+	t.Helper()
+	ring := harness.AwaitSettled(t, nodes)
+	harness.CheckPeers(t, nodes...)
+	harness.Verify(t, pairs, nodes...)
+	return ring
+}
+
+// primaryOf returns the index of the node that is the primary of a key.
+func primaryOf(t *testing.T, key string, nodes []*harness.Node) int {
+	t.Helper()
+	place, err := nodes[0].Place(key)
+	must(t, err)
+	return slices.IndexFunc(nodes, func(n *harness.Node) bool { return n.Name == place.Primary.Name })
 }

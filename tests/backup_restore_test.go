@@ -9,6 +9,7 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -98,5 +99,34 @@ func TestBackupSurvivesKillAndRestoresIntoAnotherCluster(t *testing.T) {
 	before, _ := strconv.Atoi(lastValue)
 	if firstValue != lastValue && firstValue != strconv.Itoa(before+1) {
 		t.Errorf("two keys that are written in turn have %s and %s: that never was", firstValue, lastValue)
+	}
+}
+
+// TestBackupThroughHTTP10ProxyIsNotTruncated kills the primary while another node relays its keys.
+func TestBackupThroughHTTP10ProxyIsNotTruncated(t *testing.T) {
+	t.Parallel()
+	nodes := harness.Cluster(t, 3, "--partitions", "1")
+	harness.AwaitSettled(t, nodes)
+	const keys = 2500
+	loadLongKeys(t, nodes[0], keys)
+	primary := primaryOf(t, "k", nodes)
+	proxy := harness.NewProxy(nodes[(primary+1)%len(nodes)].Address)
+	t.Cleanup(proxy.Close)
+	var killed atomic.Bool
+	kill := sync.OnceFunc(func() { nodes[primary].Kill(); killed.Store(true) })
+	proxy.Careless, proxy.Long = true, func(_, _ string) { kill() }
+	file := filepath.Join(harness.Dir(t, "backup"), "file")
+	front, closeFront := harness.HidePeers(proxy.Address())
+	defer closeFront()
+	r := harness.Exec(t, "", "backup", file, "--addr", front)
+	if !killed.Load() {
+		t.Error("the partition did not pass through the proxy")
+	}
+	if want := fmt.Sprintf("%d keys in ", keys); r.Exit != 0 || !strings.HasPrefix(r.Stdout, want) {
+		t.Errorf("backup: got %+v, want %s", r, want)
+	}
+	r = harness.Exec(t, "", "restore", "--check", file)
+	if want := fmt.Sprintf(": %d keys\n", keys); r.Exit != 0 || !strings.HasSuffix(r.Stdout, want) {
+		t.Errorf("check: got %+v, want %s", r, want)
 	}
 }

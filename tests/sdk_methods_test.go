@@ -1,0 +1,175 @@
+package tests
+
+import (
+	"encoding/json"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+
+	"pipelinedht/tests/harness"
+)
+
+// TestSDKMethods calls every method against a node that requires a token and TLS.
+func TestSDKMethods(t *testing.T) {
+	t.Parallel()
+	ca := harness.NewCA(t)
+	ca.Issue("node", time.Hour)
+	tokens := newTokenFile(t)
+	tokens.add(t, "web", "read:", "write:")
+	env := []string{"DHT_CA=" + ca.File("ca.crt"), "NODE_EXTRA_CA_CERTS=" + ca.File("ca.crt"), "DHT_TOKEN=" + tokens.byName["web"]}
+	inEachLanguage(t, scriptLanguages, env, func(t *testing.T, d *driver) {
+		n := harness.StartSpec(t, harness.Spec{Name: "peer1", Token: tokens.byName["admin"], Args: []string{
+			"--tokens", tokens.path, "--tls-cert", ca.File("node.crt"), "--tls-key", ca.File("node.key")}})
+		dst := target{Nodes: []string{"https://" + n.Address()}}
+		d.expect(t, target{Nodes: dst.Nodes, Token: "wrong"}, "get", args{"key": "k"}, "TableError")
+		expect := func(want, name string, with args) {
+			t.Helper()
+			d.expect(t, dst, name, with, want)
+		}
+		put := func(with args) (version json.RawMessage) {
+			t.Helper()
+			result, end := d.do(t, dst, "put", with)
+			if end != "" {
+				t.Fatalf("put %v: %s", with, end)
+			}
+			return json.RawMessage(result)
+		}
+		record := func(key, value string, version json.RawMessage, ttl string) string {
+			return fmt.Sprintf(`{"key":%q,"value":%q,"version":%s,"ttl":%s}`, key, value, version, ttl)
+		}
+
+		expect("null", "get", args{"key": "k"})
+		first := put(args{"key": "k", "value": "v1", "absent": true})
+		expect("ConditionFailed", "put", args{"key": "k", "value": "v2", "absent": true})
+		second := put(args{"key": "k", "value": "v2", "version": first, "ttl": 500})
+		expect("ConditionFailed", "put", args{"key": "k", "value": "v3", "version": first})
+		expect(record("k", "v2", second, "500"), "get", args{"key": "k"})
+		expect("null", "renew", args{"key": "k", "ttl": 900, "version": second})
+		expect(record("k", "v2", second, "900"), "get", args{"key": "k"})
+		expect("ConditionFailed", "delete", args{"key": "k", "version": first})
+
+		seen := json.RawMessage(record("k", "v2", second, "900"))
+		expect(string(seen), "wait", args{"key": "k", "seen": seen, "timeout": 0})
+		waiting := d.start(t, dst, "wait", args{"key": "k", "seen": seen})
+		expect("true", "delete", args{"key": "k", "version": second})
+		if got, end := waiting.next(t); got != "null" {
+			t.Errorf("wait for a delete: got %s %s, want null", got, end)
+		}
+		expect("false", "delete", args{"key": "k"})
+		expect("ConditionFailed", "renew", args{"key": "k", "ttl": 900})
+
+		expect("2", "add", args{"key": "hits", "by": 2, "max": 2, "ttl": 500})
+		expect("ConditionFailed", "add", args{"key": "hits", "by": 1, "max": 2})
+		if _, end := d.do(t, dst, "add", args{"key": "hits", "by": -3, "min": 0}); !strings.Contains(end, "stays 2") {
+			t.Errorf("add beyond a limit: got %s, want the number", end)
+		}
+		put(args{"key": "hits", "value": "many", "ttl": "keep"})
+		if got, end := d.do(t, dst, "get", args{"key": "hits"}); !strings.Contains(got, "many") || strings.Contains(got, "null") {
+			t.Errorf("a value that keeps the time to live: got %s %s", got, end)
+		}
+		expect("TableError", "add", args{"key": "hits", "by": 1})
+
+		odd := json.RawMessage(`"a?&+ %\udcff"`) // a lone surrogate stands for the byte 0xff
+		put(args{"key": odd, "value": "v"})
+		put(args{"key": "💀", "value": "v"})
+		for _, key := range []string{"a?&+ %\xff", "💀"} {
+			if got, _, err := n.Get(key); err != nil || got != "v" {
+				t.Errorf("the node has %q for the key %q, %v, want v", got, key, err)
+			}
+		}
+		expect(fmt.Sprintf("[%s]", odd), "keys", args{"prefix": "a?&+ %"})
+		expect("[]", "keys", args{"prefix": "a", "after": odd})
+		expect("1", "count", args{"prefix": "a?&+ %"})
+		expect("0", "count", args{"prefix": "nobody"})
+
+		var operations []args // more than fit into one request
+		for i := range 2500 {
+			operations = append(operations, args{"op": "put", "key": fmt.Sprintf("many/%d", i%2000), "value": strconv.Itoa(i)})
+		}
+		if results, end := d.do(t, dst, "batch", args{"operations": operations}); strings.Count(results, ",") != 2499 || strings.Contains(results, `"`) {
+			t.Errorf("batch: got %.200s %s, want 2500 versions", results, end)
+		}
+		if keys, end := d.do(t, dst, "keys", args{"prefix": "many/"}); strings.Count(keys, ",") != 1999 {
+			t.Errorf("got %d keys %s, want 2000", strings.Count(keys, ",")+1, end)
+		}
+		expect(`["many/"]`, "keys", args{"prefix": "m", "delimiter": "/"})
+		expect(`["many/10","many/100"]`, "keys", args{"prefix": "many/", "after": "many/1", "limit": 2})
+		last := put(args{"key": "many/1999", "value": "last"})
+		expect("["+record("many/1999", "last", last, "null")+"]", "records", args{"prefix": "many/1999"})
+	})
+}
+
+// In a batch line, 0 means no expiry. The clients express that by omitting the TTL, so their 0 must not be sent.
+func TestSDKRejectsZeroTTLInBatch(t *testing.T) {
+	t.Parallel()
+	n := harness.Start(t, "peer1", "--partitions", "4")
+	inEachLanguage(t, scriptLanguages, nil, func(t *testing.T, d *driver) {
+		dst := target{Nodes: []string{n.Address()}}
+		d.expect(t, dst, "batch", args{"operations": []args{{"op": "put", "key": "k", "value": "v", "ttl": 0}}}, `["TableError"]`)
+		d.expect(t, dst, "get", args{"key": "k"}, "null")
+	})
+}
+
+// TestSDKSendsNoTokenWithoutTLS sets DHT_CA, which implies TLS as it does for the dht command.
+func TestSDKSendsNoTokenWithoutTLS(t *testing.T) {
+	t.Parallel()
+	env := []string{"DHT_TOKEN=secret", "DHT_CA=testdata/clients/no.crt"}
+	inEachLanguage(t, "node", env, func(t *testing.T, d *driver) {
+		nodes := newFakeCluster(t, "200 v")
+		d.expect(t, target{Nodes: nodes.nodes[:1], Timeout: 1}, "get", args{"key": "k"}, "TableError")
+		if got := nodes.requests(); got != "" {
+			t.Errorf("a node got %s without TLS", got)
+		}
+	})
+}
+
+// TestSDKTimeoutDoesNotOverflow uses 50 days. JavaScript timers and Python sockets support at most 24 days, and
+// truncate larger numbers of milliseconds to 32 bits.
+func TestSDKTimeoutDoesNotOverflow(t *testing.T) {
+	t.Parallel()
+	inEachLanguage(t, allLanguages, nil, func(t *testing.T, d *driver) {
+		dst := target{Nodes: newFakeCluster(t, "LATE200").nodes, Timeout: float64(1<<32)/1000 + 0.5}
+		d.expect(t, dst, "put", args{"key": "k", "value": "v"}, "7")
+	})
+}
+
+// JavaScript would turn any value into a string, such as "[object Object]", and ignore unknown options.
+func TestSDKRejectsInvalidArgumentsInJavaScript(t *testing.T) {
+	harness.Need(t, "node")
+	client := filepath.Join(t.TempDir(), "dht.mjs")
+	text, err := os.ReadFile(filepath.Join(moduleRoot, "httpapi/files/dht.js"))
+	must(t, err)
+	must(t, os.WriteFile(client, text, 0o600))
+	program := fmt.Sprintf("import { Table } from %q; const table = new Table(%q)\n", client, deadAddress(t))
+	calls := []struct{ call, want string }{
+		{"put('k', {a: 1})", "JSON.stringify"},
+		{"put('k', Promise.resolve(1))", "JSON.stringify"},
+		{"put('k', null)", "JSON.stringify"},
+		{"put('k', 7)", "JSON.stringify"},
+		{"put('k', 'v', 30)", "30 is not an option"},
+		{"put('k', 'v', {TTL: 30})", "TTL is not an option"},
+		{"delete('k', 7)", "7 is not an option"},
+		{"renew('k', 30, {versoin: 7})", "versoin is not an option"},
+		{"wait('k', null, 5)", "5 is not an option"},
+		{"lock('k', () => 1, 60)", "60 is not an option"},
+		{"keys('k', 10).next()", "10 is not an option"},
+		{"records('k', {delimiter: '/'}).next()", "delimiter is not an option"},
+		{"follow('k', {ttl: 1}).next()", "ttl is not an option"},
+		{"batch([{op: 'put', key: 'k', value: '', tll: 3}])", "tll is not an option"},
+	}
+	for _, c := range calls {
+		program += fmt.Sprintf("try { await table.%s } catch (error) { console.log(error.message) }\n", c.call)
+	}
+	out, err := exec.Command("node", "--input-type=module", "-e", program).CombinedOutput()
+	lines := strings.Split(string(out), "\n")
+	for i, c := range calls {
+		if err != nil || len(lines) != len(calls)+1 || !strings.Contains(lines[i], c.want) {
+			t.Errorf("%s: got %v, %s, want %q in it", c.call, err, lines[min(i, len(lines)-1)], c.want)
+		}
+	}
+}

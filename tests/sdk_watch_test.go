@@ -1,0 +1,64 @@
+package tests
+
+import (
+	"fmt"
+	"testing"
+)
+
+// TestSDKWatchResumesAndAppliesResets breaks the watch twice, and deletes keys meanwhile.
+func TestSDKWatchResumesAndAppliesResets(t *testing.T) {
+	t.Parallel()
+	put := func(partition int, key string) string {
+		return fmt.Sprintf(`{"event":"put","partition":%d,"key":%q,"value":"v","etag":"7"}`+"\n", partition, key)
+	}
+	inEachLanguage(t, scriptLanguages, nil, func(t *testing.T, d *driver) {
+		nodes := newFakeCluster(t,
+			"200 "+put(1, "a")+put(2, "b")+"BREAK",
+			"200 "+put(1, "a")+`{"event":"synced","id":"X-1"}`+"\n"+put(2, "c")+put(2, "c")+`{"event":"delete","partition":2,"key":"c"}`+"\n"+put(2, "d")+
+				`{"status":503,"detail":"the node stops"}`+"\n",
+			`200 {"event":"reset","partition":1}`+"\n"+put(1, "e")+`{"event":"synced","id":"X-2"}`+"\nHANG")
+		watch := d.start(t, target{Nodes: nodes.nodes}, "follow", args{"prefix": ""})
+		for _, want := range []string{
+			`{"a":"v"}`, // b was deleted before the initial sync completed
+			`{"a":"v","c":"v"}`,
+			`{"a":"v"}`,
+			`{"a":"v","d":"v"}`,
+			`{"d":"v","e":"v"}`, // a was in the partition that was reset
+		} {
+			if got, end := watch.next(t); got != want {
+				t.Fatalf("got %s %s, want %s", got, end, want)
+			}
+		}
+		if want := "a GET /db?watch=true, b GET /db?watch=true, a GET /db?watch=true&since=X-1"; nodes.requests() != want {
+			t.Errorf("got the requests %s, want %s", nodes.requests(), want)
+		}
+	})
+}
+
+// TestSDKWatchKeepsKeysAfterInterruptedReset breaks the watch before a partition has been resent in full.
+func TestSDKWatchKeepsKeysAfterInterruptedReset(t *testing.T) {
+	t.Parallel()
+	put := func(key string) string {
+		return fmt.Sprintf(`{"event":"put","partition":1,"key":%q,"value":"v","etag":"7"}`+"\n", key)
+	}
+	inEachLanguage(t, scriptLanguages, nil, func(t *testing.T, d *driver) {
+		nodes := newFakeCluster(t,
+			"200 "+put("a")+put("b")+`{"event":"synced","id":"X-1"}`+"\n"+`{"event":"reset","partition":1}`+"\n"+put("a")+"BREAK",
+			"200 "+put("c")+`{"event":"synced","id":"X-2"}`+"\nHANG")
+		watch := d.start(t, target{Nodes: nodes.nodes}, "follow", args{"prefix": ""})
+		for _, want := range []string{`{"a":"v","b":"v"}`, `{"a":"v","b":"v","c":"v"}`} {
+			if got, end := watch.next(t); got != want {
+				t.Fatalf("got %s %s, want %s", got, end, want)
+			}
+		}
+	})
+}
+
+func TestSDKWaitDetectsChangeWithoutETag(t *testing.T) {
+	t.Parallel()
+	inEachLanguage(t, scriptLanguages, nil, func(t *testing.T, d *driver) {
+		nodes := newFakeCluster(t, "298 old", "298 new")
+		seen := args{"key": "k", "value": "old", "version": 0, "ttl": nil}
+		d.expect(t, target{Nodes: nodes.nodes}, "wait", args{"key": "k", "seen": seen, "timeout": 5}, `{"key":"k","value":"new","version":0,"ttl":null}`)
+	})
+}
