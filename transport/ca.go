@@ -12,18 +12,17 @@ import (
 	"pipelinedht/transport/reload"
 )
 
-// trustStore sign the certificates of nodes, and the certificates of clients.
+// trustStore holds a node's own certificate, and the certificate authorities (CAs) of nodes and of clients.
 //
-// A client's certificate must never count as a node's, however the two kinds of authorities are related:
+// A client's certificate must never authenticate a node, however the two kinds of CA are related:
 //
-//	company -> nodes                   ca.crt has "company". So a client could show the certificate
-//	        -> clients -> web          of "clients", which leads to "company", and would count as a node
+//	company -> nodes                   ca.crt has "company". A client could present the intermediate
+//	        -> clients -> web          "clients", which chains to "company", and would pass for a node
 //
-// The files do not show every such case. The authority of the nodes may have signed the clients' authority
-// later, and only the clients have that certificate. So the key decides. A certificate is not a node's if its
-// way to an authority of the nodes leads over a key of the clients' authorities.
+// The files do not reveal every such case: the nodes' CA may cross-sign the clients' CA later, and only the clients
+// have that certificate. So the key decides. A chain to a node CA is rejected if it contains the key of a client CA.
 type trustStore struct {
-	own                tls.Certificate // this node's, and the ones between it and its authority
+	own                tls.Certificate // with its intermediates
 	nodeCAs, clientCAs []*x509.Certificate
 }
 
@@ -33,13 +32,13 @@ var (
 		"of their own")
 )
 
-// verify returns nil if the first certificate is a node's. The ones between it and its authority may follow.
+// verify returns nil if the first certificate is a node's. Intermediates may follow it.
 func (a *trustStore) verify(certificates []*x509.Certificate) error {
 	_, err := a.nodeChain(certificates)
 	return err
 }
 
-// nodeChain returns the certificates that lead from a node's certificate to one of the nodes' authorities.
+// nodeChain returns a chain from the first certificate to a node CA that contains no key of a client CA.
 func (a *trustStore) nodeChain(certificates []*x509.Certificate) ([]*x509.Certificate, error) {
 	roots, intermediates := x509.NewCertPool(), x509.NewCertPool()
 	for _, authority := range a.nodeCAs {
@@ -62,8 +61,7 @@ func (a *trustStore) nodeChain(certificates []*x509.Certificate) ([]*x509.Certif
 	return nil, errClientCertificate
 }
 
-// ownChain is vouch for this node's own certificate. An error means that other nodes with the same
-// authorities would not accept it.
+// ownChain is nodeChain for this node's own certificate. An error means that nodes with the same CAs would reject it.
 func (a *trustStore) ownChain() ([]*x509.Certificate, error) {
 	certificates, err := x509.ParseCertificates(slices.Concat(a.own.Certificate...))
 	if err != nil || certificates == nil {
@@ -72,19 +70,19 @@ func (a *trustStore) ownChain() ([]*x509.Certificate, error) {
 	return a.nodeChain(certificates)
 }
 
-// containsKey reports whether one of these has the same key as c. All else may change when one is renewed.
+// containsKey reports whether one of the certificates has c's public key. All else may change in a renewal.
 func containsKey(certificates []*x509.Certificate, c *x509.Certificate) bool {
 	return slices.ContainsFunc(certificates, func(other *x509.Certificate) bool {
 		return bytes.Equal(other.RawSubjectPublicKeyInfo, c.RawSubjectPublicKeyInfo)
 	})
 }
 
-// clientCAChainsToNodeCA reports whether the nodes' authorities vouch for one of the clients', directly or over others
-// that are known here. Expired certificates count too, because they are renewed.
+// clientCAChainsToNodeCA reports whether a client CA is a node CA, or is signed by one, directly or through
+// intermediates that are known here. Expired certificates count too, because they get renewed.
 func (a *trustStore) clientCAChainsToNodeCA() bool {
 	own, _ := x509.ParseCertificates(slices.Concat(a.own.Certificate...))
 	known := slices.Concat(a.clientCAs, own)
-	below := slices.Clone(a.nodeCAs) // the nodes' authorities, and what they vouch for
+	below := slices.Clone(a.nodeCAs) // the node CAs, and all that chains to them
 	for i := 0; i < len(below); i++ {
 		if containsKey(a.clientCAs, below[i]) {
 			return true
@@ -98,13 +96,12 @@ func (a *trustStore) clientCAChainsToNodeCA() bool {
 	return false
 }
 
-// parseCertDir returns the keys from a certificate, its private key and the authorities of nodes, and also
-// of clients if they have some.
+// parseCertDir is the reload.Parser of tls.crt, tls.key, ca.crt and, if there is one, the file of client CAs.
 //
-// Later, a fault in one of the files does not stop the good parts of the others from counting, as long as
-// other nodes would accept this one. The node's former certificate stays until there is a good one, and so do
-// former authorities that it needs. If the node's own authority also becomes one of clients, the certificates
-// of nodes and clients cannot be told apart. Then the nodes go on as before, and IsNodes keeps clients out.
+// On a reload, an error in one file does not keep the valid parts of the others from taking effect, as long as other
+// nodes would still accept this one. The previous certificate stays until there is a valid new one, and so do the
+// previous CAs that it needs. If the node's own CA also becomes a client CA, the certificates of nodes and clients
+// cannot be told apart. Then the nodes go on as before, and IsNodes keeps those clients out.
 func parseCertDir(files []reload.File, prev **nodeKeys) (*nodeKeys, error) {
 	next, problem := readTrustStore(files, prev == nil)
 	if problem == nil {
@@ -135,8 +132,8 @@ func parseCertDir(files []reload.File, prev **nodeKeys) (*nodeKeys, error) {
 	return *prev, problem
 }
 
-// readTrustStore returns the usable content of the files, and what is wrong with them. At the start ca.crt
-// may have certificates that Go cannot read, as a system's bundles do.
+// readTrustStore returns the usable content of the files, and what is wrong with them. At startup ca.crt may include
+// certificates that Go cannot parse, as system bundles do.
 func readTrustStore(files []reload.File, atStartup bool) (*trustStore, error) {
 	a := new(trustStore)
 	var problem, err error
@@ -147,12 +144,12 @@ func readTrustStore(files []reload.File, atStartup bool) (*trustStore, error) {
 		problem = errors.Join(problem, err)
 	}
 	if len(files) > 3 {
-		a.clientCAs, _ = files[3].Certificates() // the part that serves the clients reports what is wrong there
+		a.clientCAs, _ = files[3].Certificates() // the server for clients reports errors in this file
 	}
 	return a, problem
 }
 
-// IsNodes reports whether an authority has signed this node's own certificate, directly or over others.
+// IsNodes reports whether a CA is in the chain of this node's own certificate, and so is a CA of nodes.
 func (c *Credentials) IsNodes(authority *x509.Certificate) bool {
 	if c == nil || c.cfg.CertDir == "" {
 		return false

@@ -11,8 +11,7 @@ import (
 	"pipelinedht/transport"
 )
 
-// TestCASharedWithClientsIsRejectedAtStartup tries the ways in which an authority of clients can also be
-// one of nodes.
+// These are the ways in which a client CA can also be a node CA.
 func TestCASharedWithClientsIsRejectedAtStartup(t *testing.T) {
 	company, other := newCA(t), newCA(t)
 	nodes, clients := company.sign(t, newCA(t)), company.sign(t, newCA(t))
@@ -22,7 +21,7 @@ func TestCASharedWithClientsIsRejectedAtStartup(t *testing.T) {
 		intermediates, nodes, clients []*testCA
 		good                          bool
 	}{
-		"apart":                       {company, nil, all(company), all(other, other), true},
+		"unrelated":                   {company, nil, all(company), all(other, other), true},
 		"the same":                    {company, nil, all(company), all(company), false},
 		"one of several":              {company, nil, all(other, company), all(newCA(t), company), false},
 		"renewed with the same key":   {company, nil, all(company), all(company.sign(t, company)), false},
@@ -39,11 +38,11 @@ func TestCASharedWithClientsIsRejectedAtStartup(t *testing.T) {
 	}
 }
 
-// TestClientCertificateNeverAuthenticatesNode changes the files while the nodes run.
+// The CA files change while the nodes run.
 func TestClientCertificateNeverAuthenticatesNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		company, clients := newCA(t), newCA(t)
-		crossed := company.sign(t, clients) // only clients have this one
+		crossed := company.sign(t, clients) // cross-signed; only clients have this certificate
 		network := newPipeNet()
 		all := func(a ...*testCA) []*testCA { return a }
 		var dirs []certDir
@@ -64,38 +63,38 @@ func TestClientCertificateNeverAuthenticatesNode(t *testing.T) {
 			expectConnectivity(t, nodes[0], nodes[1])
 			for _, pair := range [][2]*node{{client, nodes[0]}, {nodes[1], client}} {
 				if _, _, err := pair[0].Visit(t.Context(), pair[1].id.Address, nil); err == nil {
-					t.Errorf("%s: a client is a node", what)
+					t.Errorf("%s: a client was accepted as a node", what)
 				}
 			}
 			if err := credentials.Fault(); (err != nil) != wantErr {
-				t.Errorf("%s: the fault is %v", what, err)
+				t.Errorf("%s: Fault returns %v", what, err)
 			}
 		}
-		check("signed by the nodes' authority later", false)
+		check("cross-signed by the node CA later", false)
 		for _, c := range []struct {
 			what, file string
 			text       []byte
-			fault      bool
+			wantErr    bool
 		}{
 			{"both are in ca.crt", "ca.crt", pemOf(company, clients), true},
 			{"all is well again", "ca.crt", pemOf(company), false},
-			{"the clients' authority is below the nodes' one", "clients.crt", pemOf(crossed), true},
-			{"the nodes' authority is one of clients, too", "clients.crt", pemOf(clients, company.sign(t, company)), true},
-			{"the clients' authorities are gone", "clients.crt", nil, false},
+			{"the client CA is signed by the node CA", "clients.crt", pemOf(crossed), true},
+			{"the node CA is also a client CA", "clients.crt", pemOf(clients, company.sign(t, company)), true},
+			{"the client CAs are removed", "clients.crt", nil, false},
 		} {
 			for _, dir := range dirs {
 				dir.write(c.file, c.text)
 			}
-			time.Sleep(2 * time.Second) // of the simulated clock: the files are read again
-			check(c.what, c.fault)
+			time.Sleep(2 * time.Second) // simulated; the files are reloaded
+			check(c.what, c.wantErr)
 			if isNodes := credentials.IsNodes(company.Leaf); !isNodes || credentials.IsNodes(clients.Leaf) {
-				t.Errorf("%s: whose the authorities are is mixed up", c.what)
+				t.Errorf("%s: IsNodes confuses node and client CAs", c.what)
 			}
 		}
 	})
 }
 
-// TestCAIsRevokedDespiteInvalidKeyFile removes an authority while other files have mistakes.
+// A CA is removed from ca.crt while tls.key is half written.
 func TestCAIsRevokedDespiteInvalidKeyFile(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		good, leaked := newCA(t), newCA(t)
@@ -109,10 +108,10 @@ func TestCAIsRevokedDespiteInvalidKeyFile(t *testing.T) {
 		expectConnectivity(t, n, thief)
 		dir.write("ca.crt", pemOf(good))
 		dir.write("tls.key", []byte("half a k"))
-		time.Sleep(2 * time.Second) // of the simulated clock
+		time.Sleep(2 * time.Second) // simulated; the files are reloaded
 		expectConnectivity(t, n, friend)
 		if _, _, err := thief.Visit(t.Context(), n.id.Address, nil); err == nil {
-			t.Error("the authority still counts")
+			t.Error("the revoked CA is still accepted")
 		}
 	})
 }

@@ -12,7 +12,7 @@ import (
 
 // pendingCall is a request that waits for its reply.
 type pendingCall struct {
-	batch  uint64 // conn.batch when the request was appended; it is not sent before one more batch is taken
+	batch  uint64 // conn.batch when the request was queued; while they are equal, it has not been sent
 	result chan callResult
 }
 
@@ -21,12 +21,12 @@ type callResult struct {
 	err  error
 }
 
-// Send sends a message to the peer and never waits. If there is no connection yet, one is dialled and the
-// message waits for it. Send returns false if the message is certainly lost, because too much waits already,
-// the body exceeds Lane.MaxBody, or the Transport is closed. True does not promise that it arrives.
+// Send queues a one-way message for the peer, and never blocks. If there is no connection yet, one is dialled. Send
+// returns false if the message is certainly lost: the send queue is full, the body exceeds Lane.MaxBody, or the
+// Transport is closed. True does not guarantee delivery.
 //
-// The body may be in parts, which arrive as one. A part of up to wire.MaxCopied bytes is copied. A larger one
-// is sent without a copy, and must not change any more, even if sending fails.
+// The parts of the body arrive concatenated. A part of up to wire.MaxCopied bytes is copied. A larger one is not, and
+// must never be modified afterwards, even if sending fails.
 func (t *Transport) Send(to partition.NodeID, lane partition.Lane, body ...[]byte) bool {
 	if size := wire.Length(body); size > lane.MaxBody() {
 		t.cfg.Logger.Error("message larger than its lane allows, not sent", "to", to, "lane", lane, "bytes", size)
@@ -36,9 +36,9 @@ func (t *Transport) Send(to partition.NodeID, lane partition.Lane, body ...[]byt
 	return err == nil && c.send(frame{kind: frameMessage, parts: body}, 2*maxQueued[lane])
 }
 
-// Call sends a request to the peer and waits for the reply. If there is no connection, it waits until one is
-// dialled, for as long as ctx allows. The body is as with Send. The caller may keep the reply. Errors wrap
-// wire.ErrNotSent or wire.ErrLost, or are wire.ErrTooLarge.
+// Call sends a request to the peer and waits for the reply. If there is no connection, it waits for the dial, as long
+// as ctx allows. The body is as in Send. The caller may keep the reply. Errors wrap wire.ErrNotSent, wire.ErrLost or
+// wire.ErrTooLarge.
 func (t *Transport) Call(ctx context.Context, to partition.NodeID, lane partition.Lane, body ...[]byte) ([]byte, error) {
 	return t.roundTrip(ctx, frameRequest, to, lane, body...)
 }
@@ -55,16 +55,15 @@ func (t *Transport) roundTrip(ctx context.Context, kind frameKind, to partition.
 	return reply, nil
 }
 
-// Wait is Call, on the Small lane, for a request whose answer may take minutes. There may be thousands of
-// such requests. At the peer they do not count towards the limit on other requests, and Handler.Call's
-// context ends as soon as ctx does.
+// Wait is Call for a long poll, on the Small lane. Thousands may be open, for minutes each. At the peer they do not
+// count towards Config.RequestBytes, and Handler.Call's context is cancelled as soon as ctx is.
 func (t *Transport) Wait(ctx context.Context, to partition.NodeID, body []byte) ([]byte, error) {
 	return t.roundTrip(ctx, frameWait, to, partition.Small, body)
 }
 
-// Visit asks a question to the node at an address, in any cluster. It returns who the node is and its answer.
-// Both bodies are at most Control.MaxBody. Errors wrap wire.ErrNotSent or wire.ErrLost, and a *Refusal if the
-// node refused the visit.
+// Visit makes a one-shot RPC, on a connection of its own, to the node at an address, in any cluster. It returns the
+// node's identity and its reply. Both bodies are limited to Control.MaxBody. Errors are those of Call, and also wrap a
+// *Refusal if the node refused the handshake.
 func (t *Transport) Visit(ctx context.Context, address string, body []byte) (Identity, []byte, error) {
 	c := newConn(t, kindVisit, 0, true)
 	if !t.start(c, func() error { return t.dial(c, address) }) {
@@ -84,7 +83,7 @@ func (c *conn) call(ctx context.Context, kind frameKind, body ...[]byte) ([]byte
 	if wire.Length(body) > c.lane.MaxBody() {
 		return nil, fmt.Errorf("%w: %w", wire.ErrNotSent, wire.ErrTooLarge)
 	}
-	select { // a request that waits for the handshake can still be withdrawn
+	select { // not queued before the handshake, so that giving up until then is wire.ErrNotSent
 	case <-c.opened:
 	case <-c.ctx.Done():
 	case <-ctx.Done():
@@ -127,7 +126,7 @@ func (c *conn) queueRequest(f frame, call *pendingCall) error {
 	return nil
 }
 
-// deliverReply passes a reply on. It drops a reply for which no caller waits any more.
+// deliverReply passes a reply or rejection to its caller, or drops it if the caller has given up.
 func (c *conn) deliverReply(f frame) {
 	c.mu.Lock()
 	call := c.calls[f.callID]
@@ -148,12 +147,12 @@ func (c *conn) deliverReply(f frame) {
 	call.result <- r
 }
 
-// failCallsLocked ends the calls of a connection that is closed.
+// failCallsLocked fails the pending calls of a closed connection.
 func (c *conn) failCallsLocked(reason error) {
 	for _, call := range c.calls {
 		outcome := wire.ErrLost
 		if call.batch == c.batch {
-			outcome = wire.ErrNotSent // it still waits, and will not be written any more
+			outcome = wire.ErrNotSent // still queued, and never written now
 		}
 		call.result <- callResult{err: fmt.Errorf("%w: %w", outcome, reason)}
 	}

@@ -39,8 +39,7 @@ func TestConcurrentCallsGetTheirOwnReplies(t *testing.T) {
 	wg.Wait()
 }
 
-// A caller must not wait for a peer that reads nothing. If a frame is half written when the caller gives up,
-// all of it must arrive.
+// If a frame is half written when its caller gives up, all of it must still arrive.
 func TestCallTimesOutWhenPeerStopsReading(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network, b := newPipeNet(), newAddressBook()
@@ -104,7 +103,6 @@ func TestCallBodyIsLimitedByLane(t *testing.T) {
 	})
 }
 
-// If a caller gives up, the connection stays open.
 func TestCallCancelKeepsConnectionOpen(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network, b := newPipeNet(), newAddressBook()
@@ -159,7 +157,7 @@ func TestCallsInFlightAreLostWithConnection(t *testing.T) {
 		network.each(func(c *pipeConn) { c.Close() })
 		calls.Wait()
 		for range cap(ended) {
-			<-ended // by the handler's context
+			<-ended // the handler's context was cancelled
 		}
 		callee.stop()
 		_, err := caller.Call(t.Context(), 1, partition.Small, []byte("x"))
@@ -169,7 +167,7 @@ func TestCallsInFlightAreLostWithConnection(t *testing.T) {
 	})
 }
 
-// If a connection breaks, the calls that still wait to be written were not sent.
+// When a connection breaks, the requests that are still in its send queue were certainly not sent.
 func TestCallsStillQueuedFailAsNotSent(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network, b := newPipeNet(), newAddressBook()
@@ -224,7 +222,7 @@ func TestVisitReachesAnyCluster(t *testing.T) {
 func TestWaitBypassesRequestLimitAndPropagatesCancel(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network, b := newPipeNet(), newAddressBook()
-		var waiting sync.WaitGroup // handlers that have begun
+		var waiting sync.WaitGroup // for the handlers to start
 		gone, news := make(chan string, 100), make(chan struct{})
 		callee := startPiped(t, network, b, 1, 1, &handler{
 			call: func(ctx context.Context, _ partition.NodeID, _ partition.Lane, body []byte) []byte {
@@ -268,7 +266,7 @@ func TestWaitBypassesRequestLimitAndPropagatesCancel(t *testing.T) {
 		close(news)
 		callers.Wait()
 
-		// Without the connection no caller can get an answer, and both sides learn that.
+		// When the connection breaks, the caller gets an error and the handler is cancelled.
 		news = make(chan struct{})
 		waiting.Add(1)
 		callers.Go(func() {

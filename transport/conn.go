@@ -19,76 +19,75 @@ import (
 )
 
 const (
-	// keepAliveInterval is how often a connection sends a sign of life. All nodes must use the same value.
+	// keepAliveInterval must be the same on all nodes, because each derives its timeouts from it.
 	keepAliveInterval = time.Second
-	// readTimeoutTicks is after how many keep-alive intervals without a byte a connection is closed.
+	// readTimeoutTicks is how many keep-alive intervals may pass without a byte from the peer.
 	readTimeoutTicks = 3
-	// writeTimeoutTicks is the same if the other end does not read what is sent to it.
+	// writeTimeoutTicks is how many may pass while the peer does not read.
 	writeTimeoutTicks = 30
-	// minBytesPerSecond is the least speed of large data beyond that, in bytes a second, in either direction.
+	// minBytesPerSecond is the slowest network that is tolerated. Both timeouts grow with the data by this rate.
 	minBytesPerSecond = 64 << 10
 
-	// readBufferSize is the size of a connection's read buffer, for a hundred small frames by one system call.
+	// readBufferSize lets one system call read a hundred small frames.
 	readBufferSize = 16 << 10
 )
 
-// Kinds of connections besides those for the messages and calls of a lane, whose kind is the lane's name.
+// Kinds of connections. The kind of a lane's connection is the lane's name.
 const (
-	kindRaft  = "raft"  // bytes of Raft
-	kindVisit = "visit" // calls from a node of any cluster
+	kindRaft  = "raft"  // a byte stream for Raft
+	kindVisit = "visit" // a one-shot RPC from a node of any cluster
 )
 
-// maxQueued is how many bytes may wait to be written on a connection of each lane. A call that finds no room
-// fails, and its caller repeats it. The limit for messages is twice as high, so they still fit when calls have
-// filled the queue. Messages reach their limit only if the peer has stopped reading.
+// maxQueued limits the send queue of a connection, in bytes, by lane. A call that does not fit fails, and its caller
+// retries. Messages have no such caller, so their limit is twice as high: they still fit when calls have filled the
+// queue, and are dropped only if the peer has stopped reading.
 var maxQueued = [partition.Lanes]int{partition.Control: 8 << 20, partition.Small: 32 << 20, partition.Bulk: 256 << 20}
 
-// These are the reasons why a connection was closed, for logs and for the errors of Call.
+// Reasons for closing a connection. They show in logs and in the errors of Call.
 var (
 	errReplaced = errors.New("replaced by a newer connection")
 	errStale    = errors.New("the peer has restarted")
 	errDone     = errors.New("no longer needed")
 )
 
-// conn is a connection between two nodes, from before it is dialled, or from the handshake if the other side
-// dialled, until it is closed. The side that dialled sends messages and requests, the other one replies.
+// conn is a connection between two nodes. An outbound one exists, and queues messages, from before it is dialled; an
+// inbound one from the handshake on. The side that dialled sends messages and requests, and the other side replies.
 //
-// # Many frames, few system calls
+// # Write batching
 //
-// A write to a socket is a system call, which takes much longer than putting a small frame together. So many
-// frames share a write. A sender appends its frame to the waiting ones, and wakes the connection's writer.
-// The writer first lets all goroutines run that are ready to (runtime.Gosched), since these may have frames
-// to append, too. Then it writes all waiting frames. Example: 64 clients read through another node. Many of
-// their requests leave with one write and arrive with one read, and so do the replies.
+// A write system call takes much longer than encoding a small frame, so many frames share one. A sender enqueues its
+// frame and wakes the connection's writer. The writer first yields (runtime.Gosched), since other runnable goroutines
+// may have frames to enqueue too, and then writes the whole queue. If 64 clients read through another node, many of
+// their requests leave in one write and arrive in one read, and so do the replies.
 type conn struct {
 	t        *Transport
 	kind     string         // a lane's name, kindRaft or kindVisit
-	lane     partition.Lane // whose limits hold: Control for Raft and visits
+	lane     partition.Lane // whose limits apply: Control for Raft and visits
 	peer     partition.NodeID
 	outbound bool
 
-	ctx     context.Context // ends when the connection is closed; its cause says why
+	ctx     context.Context // cancelled by close, with the reason as its cause
 	cancel  context.CancelCauseFunc
 	opened  chan struct{} // closed after the handshake
-	stopped chan struct{} // closed when nothing is delivered any more
-	wake    chan struct{} // has a token when there may be something to write
+	stopped chan struct{} // closed once nothing more is delivered
+	wake    chan struct{} // wakes the writer
 
 	// The next fields come from the handshake. Transport.mu guards them until opened is closed.
-	remote     Identity // of the other end
-	matchesMap bool     // the map has the other end in that incarnation
-	serial     uint64   // the other end's number for this connection; 0 if this side has dialled
+	remote     Identity
+	matchesMap bool   // the partition map has the peer in that incarnation
+	serial     uint64 // the peer's hello.Serial; 0 if outbound
 
 	mu          sync.Mutex
 	closed      bool
 	nc          net.Conn // nil before opened is closed
-	pending     [][]byte // to be written; the last element is the connection's own memory, for the next frame
-	spare       []byte   // written, to be used again
-	queuedBytes int      // how many bytes wait or are being written
-	onWritten   []func() // to be called when the waiting frames are written, or will not be
-	batch       uint64   // how many times the writer has taken the waiting frames
+	pending     [][]byte // the send queue; the last element is the connection's own buffer, for the next frame
+	spare       []byte   // a written buffer, for reuse
+	queuedBytes int      // pending or being written
+	onWritten   []func() // called once the pending frames are written or dropped
+	batch       uint64   // how many batches the writer has taken
 	calls       map[uint64]*pendingCall
-	waits       map[uint64]context.CancelFunc // of the other end's Wait
-	lastCallID  atomic.Uint64                 // number of the last call
+	waits       map[uint64]context.CancelFunc // the peer's long polls, by call ID
+	lastCallID  atomic.Uint64
 }
 
 func newConn(t *Transport, kind string, peer partition.NodeID, outbound bool) *conn {
@@ -113,7 +112,7 @@ func laneByName(name string) (partition.Lane, bool) {
 	return partition.Control, false
 }
 
-// open makes a connection of nc, after the handshake. It returns false if it was closed meanwhile.
+// open attaches nc to c after the handshake. If c was closed meanwhile, it closes nc and returns false.
 func (c *conn) open(nc net.Conn) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -126,10 +125,10 @@ func (c *conn) open(nc net.Conn) bool {
 	return true
 }
 
-// close ends the connection for that reason, unless it is closed already. It does not wait for run. Nothing
-// is written after it. So if the writer has not yet taken a call, the call was certainly not sent.
+// close closes the connection, unless it is closed already. It does not wait for run. The writer takes no batch after
+// it, so a request that is still queued was certainly not sent.
 func (c *conn) close(reason error) {
-	c.t.detach(c) // first, so that a repeated call gets a new connection
+	c.t.detach(c) // first, so that a retry gets a new connection
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.closed {
@@ -143,7 +142,7 @@ func (c *conn) close(reason error) {
 	}
 }
 
-// run reads and writes frames until the connection is closed and nothing is delivered any more.
+// run reads and writes frames. It returns when the connection is closed and nothing more is delivered.
 func (c *conn) run() {
 	if c.kind == kindRaft {
 		c.t.streams.run(c)
@@ -154,7 +153,7 @@ func (c *conn) run() {
 	c.close(c.readLoop())
 	writer.Wait()
 	c.mu.Lock()
-	callbacks := c.onWritten // no more come, since c is closed
+	callbacks := c.onWritten // none are added now that c is closed
 	c.mu.Unlock()
 	callAll(callbacks)
 	reason, level := context.Cause(c.ctx), slog.LevelDebug
@@ -168,14 +167,14 @@ func (c *conn) run() {
 	}
 }
 
-// send passes a frame to the writer, and does not wait until it is written. It returns what append returns.
+// send is enqueue followed by flush. It does not wait for the write.
 func (c *conn) send(f frame, limit int) bool {
 	ok := c.enqueue(f, limit)
 	c.flush()
 	return ok
 }
 
-// flush wakes the writer, which writes all waiting frames.
+// flush wakes the writer if frames are queued.
 func (c *conn) flush() {
 	c.mu.Lock()
 	hasPending := c.queuedBytes > 0
@@ -185,14 +184,14 @@ func (c *conn) flush() {
 	}
 	select {
 	case c.wake <- struct{}{}:
-	default: // it is about to look
+	default: // a wake-up is already pending
 	}
 }
 
-// enqueue adds a frame to the waiting ones. It returns false if the connection is closed, or if more than
-// limit bytes would wait. But it always accepts one frame.
+// enqueue adds a frame to the send queue. It returns false if the connection is closed, or if the queue would exceed
+// limit bytes. An empty queue accepts a frame of any size.
 func (c *conn) enqueue(f frame, limit int) bool {
-	header := f.header() // with a checksum of the body, so not under the lock
+	header := f.header() // checksums the body, so not under the lock
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	ok := c.enqueueLocked(header, f.parts, limit)
@@ -221,7 +220,7 @@ func (c *conn) enqueueLocked(header [headerSize]byte, parts [][]byte, limit int)
 	return true
 }
 
-// writeLoop writes the waiting frames, and signs of life, until the connection is closed. It returns why.
+// writeLoop writes queued frames and keep-alives until the connection is closed or fails. It returns the reason.
 func (c *conn) writeLoop() error {
 	keepAlive := time.NewTimer(c.t.nextKeepAlive())
 	defer keepAlive.Stop()
@@ -247,8 +246,8 @@ func (c *conn) writeLoop() error {
 	}
 }
 
-// nextKeepAlive returns the time until all connections send a sign of life. They do it at the same moments.
-// So an idle node wakes up for it once a second, and not once for each connection.
+// nextKeepAlive returns the time until the next keep-alive. All connections send theirs at the same instants, so that
+// an idle node wakes up once a second, not once for each connection.
 func (t *Transport) nextKeepAlive() time.Duration {
 	return keepAliveInterval - time.Since(t.startedAt)%keepAliveInterval
 }
@@ -259,9 +258,9 @@ func callAll(callbacks []func()) {
 	}
 }
 
-// takeBatch returns the waiting frames, their size, 0 if there are none, and what to call when they are written.
+// takeBatch empties the send queue. It returns the frames, their size (0 if there are none) and their callbacks.
 func (c *conn) takeBatch() (batch net.Buffers, size int, callbacks []func()) {
-	runtime.Gosched() // see conn
+	runtime.Gosched() // see "Write batching" on conn
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.closed || c.queuedBytes == 0 {
@@ -274,7 +273,7 @@ func (c *conn) takeBatch() (batch net.Buffers, size int, callbacks []func()) {
 	return batch, c.queuedBytes, callbacks
 }
 
-// finishBatch notes that a batch is written. own is the connection's memory in it.
+// finishBatch accounts for a written batch, and keeps buf, the connection's own buffer in it, for reuse.
 func (c *conn) finishBatch(buf []byte, size int) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -284,13 +283,12 @@ func (c *conn) finishBatch(buf []byte, size int) {
 	c.queuedBytes -= size
 }
 
-// ioTimeout returns how long the other end may take to send or receive so many bytes, in keep-alive intervals
-// and the time that the slowest network takes.
+// ioTimeout returns so many keep-alive intervals, plus the time that the bytes take on the slowest tolerated network.
 func (t *Transport) ioTimeout(ticks, bytes int) time.Duration {
 	return time.Duration(ticks)*keepAliveInterval + time.Duration(bytes/minBytesPerSecond)*time.Second
 }
 
-// readLoop reads frames until the connection is closed. It returns the reason.
+// readLoop reads and dispatches frames until the connection is closed or fails. It returns the reason.
 func (c *conn) readLoop() error {
 	r := &deadlineReader{conn: c}
 	in := bufio.NewReaderSize(r, readBufferSize)
@@ -306,16 +304,16 @@ func (c *conn) readLoop() error {
 	}
 }
 
-// deadlineReader reads from the network, and gives up when the other end is silent.
+// deadlineReader reads from the network under the read timeout, and under the deadline of a large frame.
 type deadlineReader struct {
 	*conn
-	reserved      int64     // bytes of the large frame that is being read; 0 if there is none
-	frameDeadline time.Time // when that one must be here
+	reserved      int64     // frame memory held for the large frame being read; 0 if there is none
+	frameDeadline time.Time // when that frame must be complete
 }
 
 func (r *deadlineReader) Read(p []byte) (int, error) {
 	if !r.outbound {
-		r.flush() // the replies to what was read before
+		r.flush() // this read may block, so first send the replies that the reader has queued
 	}
 	deadline := time.Now().Add(r.t.ioTimeout(readTimeoutTicks, 0))
 	if r.reserved > 0 && r.frameDeadline.Before(deadline) {
@@ -325,8 +323,8 @@ func (r *deadlineReader) Read(p []byte) (int, error) {
 	return r.nc.Read(p)
 }
 
-// reserveMemory waits until there is memory for a large frame. A peer that sends the frame too slowly is cut
-// off, since others wait for that memory.
+// reserveMemory waits until there is memory for a large frame, and gives the frame a deadline: other connections wait
+// for that memory, so a slow sender must not hold it.
 func (r *deadlineReader) reserveMemory(size int) error {
 	r.flush() // as in Read
 	memory := min(int64(size), r.t.cfg.FrameBytes)

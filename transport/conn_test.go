@@ -24,7 +24,7 @@ func TestMessagesArriveInOrderOnEachLane(t *testing.T) {
 	for i := range perLane {
 		for lane := partition.Control; lane <= partition.Bulk; lane++ {
 			if !sender.Send(receiver.id.Node, lane, numbered(i)) {
-				t.Fatalf("message %d on %v was not taken", i, lane)
+				t.Fatalf("message %d on %v was not queued", i, lane)
 			}
 		}
 	}
@@ -54,12 +54,12 @@ func TestMessagesOfAllSizesArriveIntact(t *testing.T) {
 		}
 	}
 	if sender.Send(1, partition.Small, make([]byte, partition.Small.MaxBody()+1)) {
-		t.Error("a body above MaxBody was taken")
+		t.Error("a body above MaxBody was queued")
 	}
 }
 
-// TestReconnectPreservesMessageOrder breaks a connection while the handler still has a message of it, and
-// another one was read. No message of the next connection may overtake these two.
+// A connection breaks while one of its messages is in the handler and another is in the read buffer. No message of the
+// next connection may overtake these two.
 func TestReconnectPreservesMessageOrder(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network, b := newPipeNet(), newAddressBook()
@@ -75,7 +75,7 @@ func TestReconnectPreservesMessageOrder(t *testing.T) {
 			lost: func(partition.NodeID) { events <- "lost" },
 		})
 		two := startPiped(t, network, b, 2, 1, &handler{})
-		two.Send(1, partition.Small, []byte("first")) // both wait for the connection, and leave with one write
+		two.Send(1, partition.Small, []byte("first")) // both are queued for the dial, and leave in one write
 		two.Send(1, partition.Small, []byte("second"))
 		synctest.Wait()
 		network.each(func(c *pipeConn) { c.Close() })
@@ -127,7 +127,7 @@ func TestReadTimeoutClosesBlackholedConnection(t *testing.T) {
 		network.each(func(c *pipeConn) { c.blackhole.Store(true) })
 		_, err := two.Call(t.Context(), 1, partition.Small, nil)
 		if !errors.Is(err, wire.ErrLost) {
-			t.Errorf("call into the silence: error %v, want wire.ErrLost", err)
+			t.Errorf("call on a blackholed connection: error %v, want wire.ErrLost", err)
 		}
 		for range 2 {
 			if after := <-lost; after < 2*time.Second || after > 4*time.Second {
@@ -140,8 +140,7 @@ func TestReadTimeoutClosesBlackholedConnection(t *testing.T) {
 	})
 }
 
-// TestWriteTimeoutClosesConnectionToStuckReader uses a handler that hangs. The messages to it fill the pipe and the
-// buffer, and must not block a sender.
+// The receiver's handler hangs. Messages to it fill the pipe and the send queue, and must not block the sender.
 func TestWriteTimeoutClosesConnectionToStuckReader(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network, b := newPipeNet(), newAddressBook()
@@ -156,21 +155,21 @@ func TestWriteTimeoutClosesConnectionToStuckReader(t *testing.T) {
 			taken++
 		}
 		if taken == 100 {
-			t.Error("100 MiB were taken for an end that reads nothing")
+			t.Error("100 MiB were queued for a peer that reads nothing")
 		}
 		if _, err := two.Call(t.Context(), 1, partition.Small, make([]byte, 1<<20)); !errors.Is(err, wire.ErrNotSent) {
 			t.Errorf("call beyond the full buffer: error %v, want wire.ErrNotSent", err)
 		}
 		<-lost // after 30 s, and 1 s for each 64 KiB
 		if took, longest := time.Since(start), time.Duration(30+taken*16)*time.Second; took < 29*time.Second || took > longest+time.Second {
-			t.Errorf("cut off after %v, want at most %v", took, longest)
+			t.Errorf("closed after %v, want at most %v", took, longest)
 		}
 		close(release)
 	})
 }
 
-// Calls fill a connection when a node passes on the writes of many clients. A caller hears that its call was
-// not sent, and repeats it. A message has no such caller, so it must still find room.
+// Calls fill the send queue when a node forwards the writes of many clients. A caller learns that its request was not
+// sent, and retries. A message has no such caller, so it must still fit.
 func TestMessagesFitWhenCallsFillSendQueue(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network, b := newPipeNet(), newAddressBook()
@@ -200,8 +199,7 @@ func TestMessagesFitWhenCallsFillSendQueue(t *testing.T) {
 	})
 }
 
-// TestStalledLargeFrameTimesOut begins as many large frames as there is memory for. They stall, and are
-// cut off. Then another frame must arrive.
+// Slow senders hold all the frame memory. They must be disconnected, so that another large frame can arrive.
 func TestStalledLargeFrameTimesOut(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network, b := newPipeNet(), newAddressBook()
@@ -229,7 +227,7 @@ func TestStalledLargeFrameTimesOut(t *testing.T) {
 		synctest.Wait()
 		two := serveNode(t, b, network.listen("two:1"), 2, &handler{}, func(c *transport.Config) { c.Dial = network.dial })
 		const longest = (3 + size/(64<<10)) * time.Second
-		for len(ch) == 0 { // two gives up now and then, because one does not read
+		for len(ch) == 0 { // node two times out now and then, because node one does not read
 			two.Send(1, partition.Bulk, make([]byte, 1<<20))
 			time.Sleep(time.Second)
 		}
@@ -238,14 +236,13 @@ func TestStalledLargeFrameTimesOut(t *testing.T) {
 		}
 		for range cap(cutOff) {
 			if took := <-cutOff; took < longest || took > longest+2*time.Second {
-				t.Errorf("a stalling frame was cut off after %v, want %v", took, longest)
+				t.Errorf("a stalling frame timed out after %v, want %v", took, longest)
 			}
 		}
 	})
 }
 
-// The memory for large frames may be used up for a minute. The answers to earlier requests must not wait for
-// it.
+// Frame memory may be exhausted for a minute. Replies to earlier requests must not wait for it.
 func TestReplyDoesNotWaitForFrameMemory(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network := newPipeNet()
@@ -262,7 +259,7 @@ func TestReplyDoesNotWaitForFrameMemory(t *testing.T) {
 		start := time.Now()
 		go io.WriteString(c, rawFrame(2, 1, "k")+large)
 		if _, err := io.ReadFull(c, make([]byte, 17)); err != nil || time.Since(start) > 0 {
-			t.Errorf("an answer after %v, %v; want one at once", time.Since(start), err)
+			t.Errorf("a reply after %v, %v; want one at once", time.Since(start), err)
 		}
 	})
 }

@@ -13,35 +13,33 @@ import (
 	"pipelinedht/transport/reload"
 )
 
-// Credentials prove to other nodes that this one is a node, and judge theirs. Nil stands for nodes that trust
-// every connection.
+// Credentials authenticate nodes to each other by mutual TLS (mTLS). Nil means that every connection is trusted.
 //
-// Connections between nodes are TLS 1.3, in which each side shows a certificate. It comes from files, and is
-// good if the certificate authority of the nodes has signed it. Or each node makes it from the secret of the
-// cluster:
+// Connections between nodes use TLS 1.3, and both sides present a certificate. Either it comes from files, and is
+// accepted if the nodes' CA has signed it (ca.go). Or each node derives it from the cluster's secret (secret.go):
 //
 //	secret -> PBKDF2 -> private key -> certificate
 //
 // Then all nodes have the same key, and each accepts exactly that one.
 //
-// TLS signs what both sides have said in this connection, and encrypts what follows. So a third party that
-// passes on what two nodes say to each other can neither read it, nor change it, nor speak for one of them.
+// TLS binds the authentication to the connection, and encrypts what follows. So a man in the middle who relays the
+// handshake of two nodes can neither read nor alter their traffic, nor impersonate one of them.
 //
-// Everyone who connects sees the public key, and can try secrets against it on other machines. Each try takes
-// as long there as it takes us (pbkdf2Rounds), and a secret has at least minSecretLen bytes.
+// Anyone who connects sees the public key, and can guess secrets against it offline. That is why a guess is slow
+// (pbkdf2Rounds) and a secret has a minimum length (minSecretLen).
 //
-// Files are read again when they change, and checked before they are used. If the other side has shown a
-// certificate that is not accepted any more, the connection ends within seconds (secured.Read). Requests that
-// were under way on it are repeated on a new one.
+// Files are reloaded when they change, and validated before use. A connection whose peer's certificate is no longer
+// accepted is closed within seconds (tlsConn.Read). The requests in flight on it are retried on a new one.
 type Credentials struct {
 	cfg                 CredentialsConfig
 	keys                *reload.Files[*nodeKeys]
-	refusalLoggedMinute atomic.Int64 // the minute in which the log last reported a node without a secret
+	refusalLoggedMinute atomic.Int64 // Unix time in minutes; see logRefusal
 }
 
+// nodeKeys is one version of a node's credentials.
 type nodeKeys struct {
 	own tls.Certificate
-	// verify returns nil if the first certificate is a node's. Others that came with it may follow.
+	// verify returns nil if the first certificate is a node's. Intermediates may follow it.
 	verify func(certificates []*x509.Certificate) error
 	trust  *trustStore // nil if nodes have a secret
 }
@@ -49,22 +47,22 @@ type nodeKeys struct {
 // CredentialsConfig says where the credentials of a node come from. Set one of the first three fields.
 type CredentialsConfig struct {
 	Secret string
-	// SecretFile has secrets, one a line. The first is used, and all are accepted. So a secret can be changed
+	// SecretFile has one secret on each line. The first is used and all are accepted, so that a secret can be rotated
 	// node by node.
 	SecretFile string
-	// CertDir has tls.crt and tls.key, the node's own, and ca.crt, whose signatures make nodes.
+	// CertDir has the node's own tls.crt and tls.key, and ca.crt, the CAs that sign the certificates of nodes.
 	CertDir string
-	// ClientCA is the file with the authorities of clients, if they show certificates, too. No certificate of
-	// these authorities counts as a node's.
+	// ClientCA is the file with the CAs of client certificates, if there are any. A certificate from one of these CAs
+	// never authenticates a node.
 	ClientCA string
 
-	// Plain also allows connections without TLS, in both directions. Then everyone who reaches the port is
-	// taken for a node. It is the step from a cluster that trusts every connection to one that does not.
+	// Plain also allows connections without TLS, in both directions, so anyone who reaches the port passes for a node.
+	// It is for rolling out credentials in a cluster that had none.
 	Plain  bool
 	Logger *slog.Logger // may be nil
 }
 
-// NewCredentials reads and checks the credentials. If cfg names none it returns nil.
+// NewCredentials reads and validates the credentials. It returns nil if cfg names none.
 func NewCredentials(cfg CredentialsConfig) (*Credentials, error) {
 	if cfg.Secret == "" && cfg.SecretFile == "" && cfg.CertDir == "" {
 		return nil, nil
@@ -88,7 +86,7 @@ func NewCredentials(cfg CredentialsConfig) (*Credentials, error) {
 	return c, err
 }
 
-// Fault returns what is wrong with the files now, nil if nothing is.
+// Fault returns what is currently wrong with the files, or nil.
 func (c *Credentials) Fault() error {
 	if c == nil {
 		return nil
@@ -96,13 +94,12 @@ func (c *Credentials) Fault() error {
 	return c.keys.Fault()
 }
 
-// isAuthenticated reports whether a request has come from a node. With Plain, or without credentials, all have.
+// isAuthenticated reports whether a request comes from a node. With Plain, or without credentials, all do.
 func (c *Credentials) isAuthenticated(r *http.Request) bool {
 	return c == nil || c.cfg.Plain || r.TLS != nil && r.TLS.HandshakeComplete && r.TLS.NegotiatedProtocol == nodeProtocol
 }
 
-// logRefusal logs that a node without a secret was refused. Everyone can cause such a line, so there is at
-// most one a minute.
+// logRefusal logs that a node without a secret was refused, at most once a minute, since anyone can cause that line.
 func (c *Credentials) logRefusal(from string) {
 	if now := time.Now().Unix() / 60; c.refusalLoggedMinute.Swap(now) != now {
 		c.cfg.Logger.Warn("a node without the secret was refused: give it the secret; or, while you roll out the first secret, "+
@@ -110,7 +107,7 @@ func (c *Credentials) logRefusal(from string) {
 	}
 }
 
-// Expires returns when the node's own certificate ends; zero for one that was made from a secret.
+// Expires returns when the node's own certificate expires, or zero if it has none from CertDir.
 func (c *Credentials) Expires() time.Time {
 	if c == nil || c.cfg.CertDir == "" {
 		return time.Time{}

@@ -6,12 +6,14 @@ import (
 	"sync"
 )
 
-// dualListener accepts what comes to either of two addresses.
+// dualListener merges two listeners into one.
 type dualListener struct {
 	net.Listener // Addr is the address of the first
 	second       net.Listener
-	startOnce    sync.Once // with the first Accept, because without one no connection may stay behind
-	accepted     chan acceptResult
+	// startOnce starts the accept loops at the first Accept. If they ran earlier and Accept was never called, they
+	// would hold connections that nobody serves or closes.
+	startOnce sync.Once
+	accepted  chan acceptResult
 }
 
 type acceptResult struct {
@@ -19,7 +21,7 @@ type acceptResult struct {
 	err error
 }
 
-// Both returns a listener that accepts what comes to first or second.
+// Both returns a listener that accepts the connections of first and second.
 func Both(first, second net.Listener) net.Listener {
 	return &dualListener{Listener: first, second: second, accepted: make(chan acceptResult)}
 }
@@ -43,8 +45,8 @@ func (b *dualListener) acceptAll() {
 	}()
 }
 
-// Accept implements net.Listener. After Close it still returns the connections that were accepted before,
-// because a client may have sent a request there.
+// Accept implements net.Listener. After Close it still returns the connections that were accepted before, because
+// their clients may have sent a request.
 func (b *dualListener) Accept() (net.Conn, error) {
 	b.startOnce.Do(b.acceptAll)
 	a, open := <-b.accepted

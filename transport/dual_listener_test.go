@@ -22,8 +22,7 @@ func listenTwice(t *testing.T) (all []net.Listener) {
 	return all
 }
 
-// A node may fail after it has opened its port, before it serves. Then no caller may go on waiting for its
-// answer.
+// A node may fail after it has opened its port and before it serves. No client may be left waiting then.
 func TestBothCloseDropsUnacceptedConnections(t *testing.T) {
 	all := listenTwice(t)
 	both := transport.Both(all[0], all[1])

@@ -11,32 +11,32 @@ import (
 	"pipelinedht/partition/wire"
 )
 
-// A frame, integers big endian:
+// The format of a frame, with big-endian integers:
 //
 //	offset  size
 //	0       4     length of the body
 //	4       4     CRC-32C of everything from offset 8 to the end of the body
 //	8       1     kind
-//	9       8     number of the call on this connection, from 1; 0 where there is none
+//	9       8     call ID, counted from 1 on each connection; 0 if the frame belongs to no call
 //	17            body
 //
-// The side that dialled sends messages, requests and frameCancel. The other side sends the answers to
-// requests. Both send frameKeepAlive. Any other frame closes the connection, and so does a body longer than the
-// lane allows, before memory is allocated for it.
+// The side that dialled sends messages, requests and frameCancel. The other side sends replies and rejections. Both
+// send frameKeepAlive. Any other frame closes the connection. So does a body over the lane's limit, before memory is
+// allocated for it.
 const headerSize = 17
 
 type frameKind uint8
 
 const (
-	frameMessage   frameKind = iota + 1 // needs no answer
-	frameRequest                        // needs one of the next four as its answer, under the same number
-	frameReply                          // the request's answer
-	frameBusy                           // the request was not looked at
-	frameTooLarge                       // the reply is longer than the lane allows
-	frameLost                           // the reply did not fit into the buffer, so it was dropped
-	frameKeepAlive                      // a sign of life
-	frameWait                           // a request as Transport.Wait makes it
-	frameCancel                         // the caller does not wait for the answer under that number any more
+	frameMessage frameKind = iota + 1 // one-way
+	frameRequest                      // gets one of the next four in response, with the same call ID
+	frameReply
+	frameBusy     // the request was rejected without being executed
+	frameTooLarge // the reply exceeds the lane's limit
+	frameLost     // the reply was dropped because the send queue was full
+	frameKeepAlive
+	frameWait   // a long-poll request, from Transport.Wait
+	frameCancel // the caller of that frameWait has given up
 )
 
 var errFrame = errors.New("malformed frame")
@@ -47,12 +47,12 @@ type frame struct {
 	kind   frameKind
 	callID uint64
 	body   []byte   // of a frame that was read
-	parts  [][]byte // of the body, for a frame that will be sent
+	parts  [][]byte // the body of a frame to be sent
 
-	onWritten func() // called when nothing reads parts any more; may be nil
+	onWritten func() // called once the memory of parts may be reused; may be nil
 }
 
-// header returns what is written before the body.
+// header encodes the header of a frame to be sent.
 func (f frame) header() (h [headerSize]byte) {
 	h[8] = byte(f.kind)
 	binary.BigEndian.PutUint64(h[9:], f.callID)
@@ -65,8 +65,8 @@ func (f frame) header() (h [headerSize]byte) {
 	return h
 }
 
-// readFrame reads a frame whose body has at most limit bytes. It calls large before it allocates memory for a
-// body of more than wire.MaxCopied.
+// readFrame reads a frame whose body has at most limit bytes. It calls reserve before it allocates a body larger than
+// wire.MaxCopied.
 func readFrame(in *bufio.Reader, limit int, reserve func(size int) error) (f frame, err error) {
 	header, err := in.Peek(headerSize)
 	if err != nil {

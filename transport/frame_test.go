@@ -12,7 +12,7 @@ import (
 	"pipelinedht/partition"
 )
 
-// rawFrame makes a frame from the description of the format.
+// rawFrame encodes a frame from the documented format, independently of the package's encoder.
 func rawFrame(kind byte, id uint64, body string) string {
 	summed := string(binary.BigEndian.AppendUint64([]byte{kind}, id)) + body
 	head := binary.BigEndian.AppendUint32(nil, uint32(len(body)))
@@ -40,7 +40,7 @@ func TestMalformedFrameClosesConnection(t *testing.T) {
 				go io.WriteString(c, text)
 				io.Copy(io.Discard, c)
 				if took := time.Since(start); took > 0 {
-					t.Errorf("it was cut off after %v, want at once", took)
+					t.Errorf("closed after %v, want at once", took)
 				}
 				if len(ch) > 0 {
 					t.Error("a message came through")
@@ -50,7 +50,7 @@ func TestMalformedFrameClosesConnection(t *testing.T) {
 	}
 }
 
-// TestFrameFormat writes and reads frames by hand.
+// The frames are written and read by hand, which pins the wire format.
 func TestFrameFormat(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network := newPipeNet()

@@ -14,8 +14,7 @@ import (
 	"testing/iotest"
 )
 
-// FuzzFrames gives any bytes to the reader. The frames that it accepts must be exactly the beginning of the
-// stream.
+// The frames that readFrame accepts must encode to a prefix of its input.
 func FuzzFrames(f *testing.F) {
 	const limit = 4096
 	encode := func(frames ...frame) (stream []byte) {
@@ -50,8 +49,7 @@ func FuzzFrames(f *testing.F) {
 	})
 }
 
-// FuzzListener connects and sends any bytes. If they are not TLS, they must arrive unchanged. If they look
-// like TLS, none of them may arrive.
+// Bytes that are not TLS must arrive unchanged. If they look like TLS, none of them may arrive.
 func FuzzListener(f *testing.F) {
 	credentials, err := NewCredentials(CredentialsConfig{Secret: "the secret of a fuzzed node"})
 	if err != nil {
@@ -81,7 +79,7 @@ func FuzzListener(f *testing.F) {
 		a := &Accepted{Conn: server, listener: listener}
 		defer a.Close()
 		if a.ConnectionState().HandshakeComplete {
-			t.Errorf("%x was taken for a node", input)
+			t.Errorf("%x was accepted as a node", input)
 		}
 		got, _ := io.ReadAll(a)
 		if len(input) > 0 && input[0] == tlsHandshakeByte {
@@ -93,7 +91,7 @@ func FuzzListener(f *testing.F) {
 	})
 }
 
-// FuzzHello reads any hello. A good one says the same when it is written and read again.
+// A valid hello must survive a round trip.
 func FuzzHello(f *testing.F) {
 	read := func(text string) (hello, error) {
 		return parseHello(&http.Request{Header: http.Header{helloHeader: {text}}})
@@ -115,7 +113,7 @@ func FuzzHello(f *testing.F) {
 	})
 }
 
-// FuzzHandshakeResponse lets the side that was dialled answer with any bytes.
+// Whatever the other side responds, a failed handshake returns no identity and no long reason.
 func FuzzHandshakeResponse(f *testing.F) {
 	f.Add([]byte("HTTP/1.1 101 Switching Protocols\r\nUpgrade: pipelinedht/5\r\nDht-Hello: {\"node\":\"0000000000000002\"}\r\n\r\n"))
 	f.Add([]byte("HTTP/1.1 401 Unauthorized\r\nUpgrade: pipelinedht/5\r\nContent-Length: 9999\r\n\r\nno"))

@@ -17,50 +17,48 @@ import (
 	"pipelinedht/partition"
 )
 
-// A connection begins with a handshake, in which both sides say who they are. If the nodes have credentials,
-// the TLS handshake comes first. It proves that both sides are nodes, and protects all that follows (see
-// Credentials).
+// A connection starts with a handshake, in which both sides identify themselves. If the nodes have credentials, the
+// TLS handshake comes first. It authenticates both sides as nodes, and protects all that follows (see Credentials).
 //
-//	GET /dht/peer HTTP/1.1            with Upgrade: pipelinedht/5 and Dht-Hello: a hello in JSON
-//	  HTTP/1.1 101 Switching Protocols     with Dht-Hello: the Identity of the answering side
+//	GET /dht/peer HTTP/1.1               with Upgrade: pipelinedht/5 and Dht-Hello: a hello in JSON
+//	  HTTP/1.1 101 Switching Protocols   with Dht-Hello: the Identity of the accepting side
 //
-// Instead of the 101 the answering side may send a Refusal, as an HTTP error.
+// Instead of the 101, the accepting side may send a Refusal, as an HTTP error.
 const (
 	protocolName    = "pipelinedht"
 	protocolVersion = "5"
 	upgradeToken    = protocolName + "/" + protocolVersion
 	helloHeader     = "Dht-Hello"
 
-	// handshakeTimeout limits a handshake on each side. On the dialling side it includes the dialling.
+	// handshakeTimeout applies on each side. On the dialling side it includes the dial.
 	handshakeTimeout = 5 * time.Second
-	// maxHandshakeBytes limits how much of an answer the dialling side reads.
+	// maxHandshakeBytes limits how much of the response the dialling side reads.
 	maxHandshakeBytes = 16 << 10
-	// maxAddressLen is the length of the longest address, a DNS name of 255 bytes, a colon and a port.
+	// maxAddressLen allows for a DNS name of 255 bytes, a colon and a port.
 	maxAddressLen = 261
 )
 
-// Identity is what a node says of itself in a handshake.
+// Identity is what a node claims about itself in a handshake.
 type Identity struct {
 	Cluster     partition.ClusterID   `json:"cluster"`
 	Node        partition.NodeID      `json:"node"`
 	Incarnation partition.Incarnation `json:"incarnation"`
-	Address     string                `json:"address"` // host:port at which others reach it
+	Address     string                `json:"address"` // the advertised host:port
 }
 
+// hello is the dialling side's part of a handshake.
 type hello struct {
 	From   Identity         `json:"from"`
 	Kind   string           `json:"kind"`   // a lane's name, raft or visit
-	Target partition.NodeID `json:"target"` // the node that should answer; 0 for any node, in visits only
-	// Serial numbers the connections that a node dials. So a connection that was given up before it was
-	// answered cannot replace a later one.
+	Target partition.NodeID `json:"target"` // the node to connect to; 0 for any node, in visits only
+	// Serial numbers a node's dials, so that an abandoned dial that arrives late cannot replace a newer connection.
 	Serial uint64 `json:"serial"`
 }
 
-// Refusal is the answer of a node that refuses a handshake. Errors of Call and Visit may wrap it.
+// Refusal is the response of a node that rejects a handshake. Errors of Call and Visit may wrap it.
 type Refusal struct {
-	// Status is an HTTP status: 400 malformed, 401 another secret or none, 409 another cluster or an older
-	// incarnation of the same node, 421 not the node asked for, 426 another protocol version, 503 too many
-	// connections or closing.
+	// Status is an HTTP status: 400 malformed, 401 wrong or missing credentials, 409 another cluster or a stale
+	// incarnation, 421 not the target node, 426 another protocol version, 503 too many connections or closing.
 	Status int
 	Reason string // one sentence that says what is wrong and what to do
 }
@@ -71,7 +69,7 @@ func refuse(status int, format string, args ...any) *Refusal {
 	return &Refusal{status, fmt.Sprintf(format, args...)}
 }
 
-// Answer refuses a handshake. The header tells the dialling side that a node has answered.
+// Answer writes r as an HTTP response. Its Upgrade header shows the dialling side that it comes from a node.
 func (r *Refusal) Answer(w http.ResponseWriter) {
 	w.Header().Set("Upgrade", upgradeToken)
 	http.Error(w, r.Reason, r.Status)
@@ -80,12 +78,12 @@ func (r *Refusal) Answer(w http.ResponseWriter) {
 var (
 	errBusy   = refuse(http.StatusServiceUnavailable, "this node has too many connections or is closing: try again later")
 	errSecret = refuse(http.StatusUnauthorized, "wrong cluster secret or certificate: start all nodes with the same one")
-	// errNoNode means that the other end does not answer as a node does. Its answer is not passed on, because
-	// it is not meant for the user who caused the connection.
+	// errNoNode means that the other end is some other server. Its response is not passed on, because it is not meant
+	// for the user who caused the dial.
 	errNoNode = errors.New("no node answers there")
 )
 
-// dial opens c to a node at an address, which must be c.peer unless that is 0.
+// dial connects c to the node at an address, which must be c.peer unless that is 0.
 func (t *Transport) dial(c *conn, address string) error {
 	ctx, cancel := context.WithTimeout(c.ctx, handshakeTimeout)
 	defer cancel()
@@ -108,7 +106,7 @@ func (t *Transport) dial(c *conn, address string) error {
 	if err == nil {
 		err = t.recordIdentity(c, remote)
 	}
-	if rest, _ := in.Peek(in.Buffered()); len(rest) > 0 { // it was read with the answer, and belongs to the connection
+	if rest, _ := in.Peek(in.Buffered()); len(rest) > 0 { // bytes of the stream, read ahead with the response
 		nc = &rawConn{Conn: nc, peeked: rest}
 	}
 	if err == nil && !c.open(nc) {
@@ -121,7 +119,7 @@ func (t *Transport) dial(c *conn, address string) error {
 	return nil
 }
 
-// clientHandshake carries out the dialling side of a handshake.
+// clientHandshake performs the dialling side of a handshake, and returns the identity of the other side.
 func (t *Transport) clientHandshake(nc net.Conn, in *bufio.Reader, address string, h hello) (Identity, error) {
 	encoded, err := json.Marshal(h)
 	if err != nil {
@@ -135,7 +133,7 @@ func (t *Transport) clientHandshake(nc net.Conn, in *bufio.Reader, address strin
 	resp, err := http.ReadResponse(in, r)
 	switch {
 	case isAlert(err):
-		return Identity{}, errSecret // only now does TLS tell the dialling side that it was refused
+		return Identity{}, errSecret // in TLS 1.3 a client learns only at its first read that it was rejected
 	case err != nil:
 		return Identity{}, fmt.Errorf("%w: %w", errNoNode, err)
 	case !strings.HasPrefix(resp.Header.Get("Upgrade"), protocolName+"/"):
@@ -151,8 +149,8 @@ func (t *Transport) clientHandshake(nc net.Conn, in *bufio.Reader, address strin
 	return remote, nil
 }
 
-// ServeHTTP accepts the connections that other nodes dial. It needs an HTTP/1.1 server, and takes the
-// connection over from it. The handshake goes on after ServeHTTP has returned.
+// ServeHTTP accepts inbound connections from other nodes. It hijacks them, so it needs an HTTP/1.1 server. The
+// handshake continues after ServeHTTP has returned.
 func (t *Transport) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	h, refusal := t.readHello(r)
 	if refusal == nil && !t.acquireInbound() {
@@ -181,7 +179,7 @@ func (t *Transport) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}()
 }
 
-// readHello reads the request that begins a handshake.
+// readHello authenticates and validates the request of a handshake.
 func (t *Transport) readHello(r *http.Request) (h hello, refusal *Refusal) {
 	name, version, _ := strings.Cut(r.Header.Get("Upgrade"), "/")
 	switch {
@@ -230,9 +228,9 @@ func parseHello(r *http.Request) (h hello, err error) {
 	return h, nil
 }
 
-// Target returns the node that a handshake is for, and who claims to be dialling. So a process with several
-// Transports knows which one should serve it. For a visit, which any node may answer, node is 0. It is also 0
-// for a request that every Transport refuses.
+// Target returns the node that a handshake is for, and who claims to be dialling, so that a process with several
+// Transports can route it. node is 0 for a visit, which any node may serve, and for a request that every Transport
+// would refuse.
 func (c *Credentials) Target(r *http.Request) (node partition.NodeID, from Identity) {
 	if !c.isAuthenticated(r) {
 		return 0, Identity{}
@@ -244,8 +242,8 @@ func (c *Credentials) Target(r *http.Request) (node partition.NodeID, from Ident
 	return h.Target, h.From
 }
 
-// serveInbound carries out the answering side of a handshake, and then runs the connection until it is closed. An
-// error comes from the handshake.
+// serveInbound performs the accepting side of a handshake, and then runs the connection until it is closed. It returns
+// an error only if the handshake fails.
 func (t *Transport) serveInbound(nc net.Conn, h hello) error {
 	ctx, cancel := context.WithTimeout(t.ctx, handshakeTimeout)
 	defer cancel()
@@ -278,9 +276,9 @@ func (t *Transport) serveInbound(nc net.Conn, h hello) error {
 	return nil
 }
 
-// admit lets a node connect, unless it belongs to another cluster, is this node itself, or has a later
-// connection or incarnation. It waits until an earlier connection of the same peer and lane is done. So
-// nothing from that one is delivered after something from c.
+// admit registers an inbound connection, unless its node belongs to another cluster, is this node itself, or has a
+// later connection or incarnation. It closes an earlier connection of the same peer and lane and waits for it to stop,
+// so that messages stay in order.
 func (t *Transport) admit(ctx context.Context, c *conn, h hello) *Refusal {
 	switch self := t.cfg.Self; {
 	case h.Kind != kindVisit && h.From.Cluster != self.Cluster:

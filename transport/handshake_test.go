@@ -22,8 +22,7 @@ const (
 	goodHead = "GET " + transport.Path + " HTTP/1.1\r\nHost: x\r\nConnection: Upgrade\r\nUpgrade: pipelinedht/5\r\nDht-Hello: "
 )
 
-// sendHello writes the first request of a handshake and returns the answer's head. edits are pairs of texts. In
-// the request, the second one replaces the first one.
+// sendHello sends a handshake request and returns the response. edits are pairs of old and new text in the request.
 func sendHello(t testing.TB, c net.Conn, edits ...string) *http.Response {
 	t.Helper()
 	text := goodHead + goodHello + "\r\n\r\n"
@@ -41,8 +40,7 @@ func sendHello(t testing.TB, c net.Conn, edits ...string) *http.Response {
 	return resp
 }
 
-// clientHandshake makes a connection to node 1 by hand, without a secret. Its serial is 5, unless edits say
-// otherwise.
+// rawHandshake connects to node 1 by hand, without TLS. Its serial is 5, unless edits say otherwise.
 func rawHandshake(t testing.TB, network *pipeNet, address string, from partition.NodeID, lane partition.Lane, edits ...string) net.Conn {
 	t.Helper()
 	c, err := network.dial(t.Context(), address)
@@ -64,7 +62,7 @@ func rawHandshake(t testing.TB, network *pipeNet, address string, from partition
 	return c
 }
 
-// refusedConn is what clientHandshake returns if the node refused.
+// refusedConn is what rawHandshake returns if the node refused.
 type refusedConn struct {
 	net.Conn
 	status int
@@ -82,7 +80,7 @@ func TestHandshakeRefusalHasStatusAndReason(t *testing.T) {
 		reason         string
 	}{
 		{"another cluster", func(c *transport.Config) { c.Self.Cluster++ }, nil, 1, http.StatusConflict, "belongs to cluster"},
-		{"not the node asked for", nil, nil, 7, http.StatusMisdirectedRequest, "this is node 0000000000000001, not 0000000000000007"},
+		{"not the target node", nil, nil, 7, http.StatusMisdirectedRequest, "this is node 0000000000000001, not 0000000000000007"},
 		{"wrong secret", with(theirs), with(ours), 1, http.StatusUnauthorized, "wrong cluster secret"},
 		{"wrong secret and another cluster", func(c *transport.Config) { c.Self.Cluster++; c.Credentials = theirs }, with(ours), 1,
 			http.StatusUnauthorized, "wrong cluster secret"},
@@ -179,7 +177,7 @@ func TestHandshakeWithOlderSerialDoesNotReplaceConnection(t *testing.T) {
 		want := rawFrame(3, 1, "still here")
 		got := make([]byte, len(want))
 		if _, err := io.ReadFull(later, got); err != nil || string(got) != want {
-			t.Errorf("the later one answers %q, error %v", got, err)
+			t.Errorf("the later one replies %q, error %v", got, err)
 		}
 		if _, refused := rawHandshake(t, network, "one:1", 2, partition.Small, `"serial":1`, `"serial":6`).(refusedConn); refused {
 			t.Error("one still later was refused")
@@ -208,7 +206,7 @@ func TestTargetReturnsHandshakeTargetAndSender(t *testing.T) {
 			t.Errorf("target %s kind %s: %v from %v; want %v from %v", c.target, c.kind, node, from.Node, c.node, c.from)
 		}
 		if node, from := ours.Target(r); node != 0 || from.Node != 0 {
-			t.Errorf("who has not proved to be a node is believed to be %v, looking for %v", from.Node, node)
+			t.Errorf("an unauthenticated request counts as from %v, for %v", from.Node, node)
 		}
 	}
 }
@@ -217,7 +215,7 @@ func TestHandshakeWithoutHijackReturns505(t *testing.T) {
 	one := startNode(t, newAddressBook(), 1, &handler{}, nil)
 	r := httptest.NewRequest(http.MethodGet, transport.Path, nil)
 	r.Header = http.Header{"Upgrade": {"pipelinedht/5"}, "Dht-Hello": {goodHello}}
-	w := httptest.NewRecorder() // has no Hijack, like a stream of HTTP/2
+	w := httptest.NewRecorder() // has no Hijack, like an HTTP/2 stream
 	one.ServeHTTP(w, r)
 	if w.Code != http.StatusHTTPVersionNotSupported {
 		t.Errorf("status %d, want 505", w.Code)

@@ -14,10 +14,10 @@ import (
 	"pipelinedht/transport"
 )
 
-// handler is a Handler made of functions. A nil function does nothing.
+// handler is a Handler made of functions. With a nil function, a request is echoed and anything else is ignored.
 type handler struct {
 	message func(from partition.NodeID, inc partition.Incarnation, lane partition.Lane, body []byte)
-	atOnce  func(body []byte) bool // answers the request with its body
+	atOnce  func(body []byte) bool // true: CallAtOnce echoes the request
 	later   func(body []byte, reply func([][]byte)) bool
 	call    func(ctx context.Context, from partition.NodeID, lane partition.Lane, body []byte) []byte
 	sent    func() // called after each reply, if not nil
@@ -68,7 +68,7 @@ func (h *handler) Lost(peer partition.NodeID) {
 	}
 }
 
-// addressBook tells the nodes of a test each other's addresses, as the map would.
+// addressBook stands in for the partition map in Config.Resolve.
 type addressBook struct {
 	mu      sync.Mutex
 	entries map[partition.NodeID]transport.Identity
@@ -115,8 +115,7 @@ type node struct {
 	server    *http.Server
 }
 
-// startNode starts node number id on the loopback interface and puts it into the book. edit, if not nil,
-// changes its Config first.
+// startNode starts a node on the loopback interface and adds it to b. edit, if not nil, changes its Config first.
 func startNode(t testing.TB, b *addressBook, id partition.NodeID, h *handler, edit func(*transport.Config)) *node {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
@@ -156,7 +155,7 @@ func serveNode(t testing.TB, b *addressBook, l net.Listener, id partition.NodeID
 	return n
 }
 
-// stop ends the node like a killed process. It may be called twice.
+// stop stops the node as if its process were killed. It may be called twice.
 func (n *node) stop() {
 	n.server.Close()
 	n.Transport.Close()
@@ -179,7 +178,7 @@ func collect(size int) (*handler, <-chan received) {
 	}}, ch
 }
 
-// startPiped starts a node on a pipeNet.
+// startPiped starts a node on a pipeNet, with mutual TLS.
 func startPiped(t testing.TB, n *pipeNet, b *addressBook, id partition.NodeID, inc partition.Incarnation, h *handler) *node {
 	t.Helper()
 	l := n.listen(fmt.Sprintf("node%d:%d", id, inc))
@@ -190,7 +189,7 @@ func startPiped(t testing.TB, n *pipeNet, b *addressBook, id partition.NodeID, i
 	})
 }
 
-// startWithCredentials starts a node with its own credentials.
+// startWithCredentials starts a node on a pipeNet, with credentials of its own.
 func startWithCredentials(t testing.TB, network *pipeNet, b *addressBook, id partition.NodeID, cfg transport.CredentialsConfig) *node {
 	t.Helper()
 	c, err := transport.NewCredentials(cfg)
@@ -202,7 +201,7 @@ func startWithCredentials(t testing.TB, network *pipeNet, b *addressBook, id par
 	})
 }
 
-// expectConnectivity lets two nodes visit each other.
+// expectConnectivity checks that each of two nodes can open a new connection to the other.
 func expectConnectivity(t *testing.T, one, two *node) {
 	t.Helper()
 	for _, pair := range [][2]*node{{one, two}, {two, one}} {

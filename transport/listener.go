@@ -13,33 +13,33 @@ import (
 	"time"
 )
 
-// Listener tells apart what comes in at a node's one port, by the first byte, and for TLS by the hello:
+// Listener multiplexes a node's one port by the first byte of a connection, and for TLS by ALPN:
 //
-//	first byte   the hello asks for   it is
-//	a letter                          plain HTTP
-//	22           nodeProtocol         another node; Credentials judge it
-//	22           anything else        a client; Clients says how to go on
+//	first byte   ALPN            it is
+//	not 22                       plain HTTP
+//	22           nodeProtocol    another node, authenticated by Credentials (mutual TLS)
+//	22           anything else   a client, served with the TLS configuration from Clients
 //
-// All three speak HTTP then. Accept never waits for the first byte. The HTTP server has a goroutine for each
-// connection, and that one waits, from ConnectionState on. So a silent or slow connection does not delay the
-// others, and the server counts it from the beginning.
+// All three then speak HTTP. Accept never waits for the first byte: that happens in ConnectionState, on the HTTP
+// server's goroutine for the connection. So an idle or slow connection does not delay the others, and the server counts
+// it from the start.
 type Listener struct {
 	net.Listener
 	// Credentials are this node's. If they are nil, nodes connect without TLS.
 	Credentials *Credentials
-	// Clients returns the TLS settings for a client. If it is nil, clients connect without TLS.
+	// Clients returns the TLS configuration for a client. If it is nil, clients connect without TLS.
 	Clients func(*tls.ClientHelloInfo) (*tls.Config, error)
-	Logger  *slog.Logger // for lines that everyone can cause
+	Logger  *slog.Logger // for lines that anyone who reaches the port can cause
 
-	// handshakeMu is held by the one handshake that computes. One takes 0.3 ms, and everyone can begin thousands. If
-	// all could run, beacons to other nodes would wait, and this node would lose its primaries.
+	// handshakeMu lets only one TLS handshake use the CPU at a time. Each takes 0.3 ms, and anyone can start thousands.
+	// If all could run, they would delay the heartbeats to other nodes, and this node would lose its primaries.
 	handshakeMu sync.Mutex
 }
 
 const (
 	// tlsHandshakeByte is the first byte of a TLS connection.
 	tlsHandshakeByte = 22
-	// acceptTimeout limits the time to the first byte, and then a handshake of TLS.
+	// acceptTimeout limits the wait for the first byte and the TLS handshake, together.
 	acceptTimeout = 10 * time.Second
 )
 
@@ -54,7 +54,7 @@ func (l *Listener) Accept() (net.Conn, error) {
 	return &Accepted{Conn: nc, listener: l}, nil
 }
 
-// configFor returns the TLS settings for a node or a client, by its hello.
+// configFor returns the TLS configuration for a node or a client, by its ClientHello.
 func (l *Listener) configFor(hello *tls.ClientHelloInfo) (*tls.Config, error) {
 	switch {
 	case l.Credentials != nil && slices.Contains(hello.SupportedProtos, nodeProtocol):
@@ -68,17 +68,19 @@ func (l *Listener) configFor(hello *tls.ClientHelloInfo) (*tls.Config, error) {
 // Accepted is a connection that a Listener has accepted. net/http calls ConnectionState first and puts the
 // result into http.Request.TLS. Without TLS, HandshakeComplete is false there.
 type Accepted struct {
-	net.Conn // as it was accepted
+	net.Conn // below TLS
 	listener *Listener
 
-	// The HTTP server's goroutine for this connection sets these fields, and reads. All may write or close.
+	// Only the HTTP server's goroutine for this connection sets these fields and calls Read. Any may Write or Close.
 	sniffed bool
-	peeked  []byte // what was read to tell TLS from HTTP, until Read returns it
-	readErr error  // why there is nothing to read
+	peeked  []byte // the first byte of plain HTTP, until Read returns it
+	readErr error  // from sniff
 	tls     atomic.Pointer[tlsConn]
 }
 
-// ConnectionState waits for the first byte and carries out the handshake of TLS, if this is TLS.
+// ConnectionState returns the TLS state. Its first call blocks: it waits for the first byte, and performs the TLS
+// handshake if there is one. net/http offers no other hook that runs on the connection's own goroutine before it sets
+// Request.TLS.
 func (a *Accepted) ConnectionState() tls.ConnectionState {
 	if !a.sniffed {
 		a.sniffed = true
@@ -92,6 +94,7 @@ func (a *Accepted) ConnectionState() tls.ConnectionState {
 	return tls.ConnectionState{}
 }
 
+// sniff reads the first byte, and performs the TLS handshake if that byte starts one.
 func (a *Accepted) sniff() error {
 	first := make([]byte, 1)
 	if _, err := io.ReadFull(a.Conn, first); err != nil {
@@ -110,17 +113,16 @@ func (a *Accepted) sniff() error {
 	a.listener.handshakeMu.Unlock()
 	if err != nil {
 		if strings.HasSuffix(err.Error(), "tls: bad record MAC") {
-			// OpenSSL refuses a certificate before it encrypts what it sends. To Go this looks like a damaged
-			// record.
+			// OpenSSL sends its alert for a rejected certificate unencrypted. To Go that looks like a corrupt record.
 			err = errors.New("the client aborted the handshake, and probably does not trust this node's certificate")
 		}
 		a.listener.Logger.Warn("TLS connection refused", "from", a.RemoteAddr(), "error", err)
-		return io.EOF // so that the HTTP server says nothing more
+		return io.EOF // so that the HTTP server does not log it again
 	}
 	if s.ConnectionState().NegotiatedProtocol == nodeProtocol {
 		s.credentials = a.listener.Credentials
 	}
-	a.tls.Store(s) // only now, because a Close meanwhile must not write to it
+	a.tls.Store(s) // only now, because a concurrent Close must not write into the handshake
 	return nil
 }
 
@@ -145,8 +147,8 @@ func (a *Accepted) Write(p []byte) (int, error) {
 	return a.Conn.Write(p)
 }
 
-// CloseWrite tells the client that no more comes. net/http calls it before it closes a connection on which
-// the client still sends. Otherwise the client may lose the answer.
+// CloseWrite half-closes the connection. net/http calls it before it closes a connection on which the client is still
+// sending. Otherwise the client might get a reset and lose the response.
 func (a *Accepted) CloseWrite() error {
 	if s := a.tls.Load(); s != nil {
 		return s.CloseWrite()
@@ -162,12 +164,12 @@ func (a *Accepted) NetConn() net.Conn { return a.Conn }
 
 func (a *Accepted) Close() error {
 	if s := a.tls.Load(); s != nil {
-		return s.Conn.Close() // tells the client that this is the end
+		return s.Conn.Close() // sends close_notify, unlike tlsConn.Close
 	}
 	return a.Conn.Close()
 }
 
-// unwrapAccepted returns the connection without what only clients need.
+// unwrapAccepted strips the Accepted from a hijacked connection, since only HTTP clients need it.
 func unwrapAccepted(nc net.Conn) net.Conn {
 	a, ok := nc.(*Accepted)
 	if !ok {

@@ -10,8 +10,7 @@ import (
 	"pipelinedht/transport"
 )
 
-// TestListenerIsNotBlockedByStalledTLSHandshakes opens connections that say nothing, or only half of a hello, before a
-// good one.
+// Connections that send nothing, or only half a ClientHello, come before a good one.
 func TestListenerIsNotBlockedByStalledTLSHandshakes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network := newPipeNet()
@@ -30,7 +29,7 @@ func TestListenerIsNotBlockedByStalledTLSHandshakes(t *testing.T) {
 		}
 		expectConnectivity(t, one, two)
 		if took := time.Since(start); took > 0 { // simulated time
-			t.Errorf("they were held up for %v", took)
+			t.Errorf("the nodes were blocked for %v", took)
 		}
 		c, err := network.dial(t.Context(), one.id.Address)
 		if err != nil {
@@ -41,12 +40,11 @@ func TestListenerIsNotBlockedByStalledTLSHandshakes(t *testing.T) {
 		io.WriteString(c, "\x16\x03")
 		io.Copy(io.Discard, c)
 		if took := time.Since(start); took > 10*time.Second {
-			t.Errorf("half a hello is cut off after %v", took)
+			t.Errorf("half a ClientHello times out after %v", took)
 		}
 	})
 }
 
-// Clients speak plain HTTP at the same port.
 func TestListenerServesPlainHTTPBesideTLS(t *testing.T) {
 	b := newAddressBook()
 	one := startNode(t, b, 1, &handler{}, func(c *transport.Config) { c.Credentials = ours })

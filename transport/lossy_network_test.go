@@ -24,19 +24,19 @@ func newRand(t *testing.T) *rand.Rand {
 	if s == 0 {
 		s = rand.Uint64()
 	}
-	t.Logf("-seed=%d repeats the random choices", s)
+	t.Logf("-seed=%d reproduces the random choices", s)
 	return rand.New(rand.NewPCG(s, s))
 }
 
-// deliveryChecker checks what arrives at one node. The numbers of each sender and lane must rise, and each call that
-// is carried out must have been sent.
+// deliveryChecker checks that the messages of each sender and lane arrive at a node in order, and counts how often each
+// call is executed.
 type deliveryChecker struct {
 	t  *testing.T
 	mu sync.Mutex
 	// by sender and lane
 	last     map[string]uint64
 	messages int
-	// calls that came; their to is left out
+	// by call, with its field to left zero
 	executed map[pendingCall]int
 }
 
@@ -57,14 +57,13 @@ func (l *deliveryChecker) handler() *handler {
 			l.mu.Lock()
 			l.executed[pendingCall{from: from, number: binary.BigEndian.Uint64(body)}]++
 			l.mu.Unlock()
-			time.Sleep(time.Duration(body[7]) * time.Millisecond) // of the simulated clock
+			time.Sleep(time.Duration(body[7]) * time.Millisecond) // simulated
 			return body
 		},
 	}
 }
 
-// TestLossyNetworkKeepsOrderAndAtMostOnceDelivery runs four nodes for a simulated minute, over connections that are closed or fall
-// silent at random.
+// Four nodes run for a simulated minute, over connections that are closed or blackholed at random.
 func TestLossyNetworkKeepsOrderAndAtMostOnceDelivery(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		random := newRand(t)
@@ -104,8 +103,8 @@ func TestLossyNetworkKeepsOrderAndAtMostOnceDelivery(t *testing.T) {
 	})
 }
 
-// injectFaults closes one connection in ten, or makes it lose everything. Sometimes it lets all dials fail until the
-// next call.
+// injectFaults closes or blackholes one connection in ten. Sometimes it also makes all dials fail until it is called
+// again.
 func injectFaults(net *pipeNet, random *rand.Rand) {
 	net.refusing.Store(random.IntN(4) == 0)
 	dice := random.IntN(3)
@@ -135,13 +134,13 @@ func sendNumbers(ctx context.Context, from *node, to partition.NodeID) {
 	}
 }
 
-// outcomes keeps how calls ended.
+// outcomes records the result of each call.
 type outcomes struct {
 	mu     sync.Mutex
 	byCall map[pendingCall]error
 }
 
-// pendingCall names a call by its two nodes and its number.
+// call identifies a call by its two nodes and its number.
 type pendingCall struct {
 	from, to partition.NodeID
 	number   uint64
@@ -154,7 +153,7 @@ func (o *outcomes) callNumbers(ctx context.Context, from *node, to partition.Nod
 		reply, err := from.Call(callCtx, to, partition.Small, body)
 		cancel()
 		if err == nil && string(reply) != string(body) {
-			err = fmt.Errorf("answered %x", reply)
+			err = fmt.Errorf("wrong reply %x", reply)
 		}
 		o.mu.Lock()
 		o.byCall[pendingCall{from.id.Node, to, n}] = err
@@ -181,11 +180,11 @@ func (o *outcomes) check(t *testing.T, checkers map[partition.NodeID]*deliveryCh
 			wrong = true
 		}
 		if wrong {
-			t.Errorf("call %+v was carried out %d times and ended with error %v", c, times, err)
+			t.Errorf("call %+v was executed %d times and returned error %v", c, times, err)
 		}
 	}
 	t.Logf("%d calls done, %d lost, %d not sent", done, lost, notSent)
 	if done == 0 || lost == 0 || notSent == 0 {
-		t.Error("the test tries too little")
+		t.Error("the test did not produce every outcome")
 	}
 }

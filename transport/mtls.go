@@ -20,7 +20,8 @@ var (
 	errNoTLS    = refuse(http.StatusUnauthorized, "the node there connects without a secret: start all nodes with the same one")
 )
 
-// dial dials a node, and proves to be one, if there are credentials.
+// dial connects to a node, with mutual TLS (mTLS) if there are credentials. With Plain, it dials again without TLS if
+// the other side does not speak it.
 func (c *Credentials) dial(ctx context.Context, address string,
 	dial func(context.Context, string) (net.Conn, error)) (net.Conn, error) {
 	nc, err := dial(ctx, address)
@@ -45,12 +46,13 @@ func (c *Credentials) dial(ctx context.Context, address string,
 	return nil, err
 }
 
-// isAlert reports whether the other end of TLS has refused this one.
+// isAlert reports whether err is a TLS alert from the other end.
 func isAlert(err error) bool {
 	remote, ok := errors.AsType[*net.OpError](err)
 	return ok && remote.Op == "remote error"
 }
 
+// tlsConfig returns the configuration for both sides of a connection between nodes.
 func (c *Credentials) tlsConfig() *tls.Config {
 	keys := c.keys.Current()
 	return &tls.Config{
@@ -58,7 +60,7 @@ func (c *Credentials) tlsConfig() *tls.Config {
 		NextProtos:         []string{nodeProtocol},
 		Certificates:       []tls.Certificate{keys.own},
 		ClientAuth:         tls.RequireAnyClientCert,
-		InsecureSkipVerify: true, // of names; VerifyConnection judges the certificate, on both sides
+		InsecureSkipVerify: true, // host names do not matter; VerifyConnection checks the certificate, on both sides
 		VerifyConnection: func(s tls.ConnectionState) error {
 			if err := keys.verify(s.PeerCertificates); err != nil {
 				return fmt.Errorf("%w: %w", errNotANode, err)
@@ -66,27 +68,27 @@ func (c *Credentials) tlsConfig() *tls.Config {
 			return nil
 		},
 
-		SessionTicketsDisabled:      true, // each connection proves itself
-		DynamicRecordSizingDisabled: true, // no reader waits for the first bytes of a page
+		SessionTicketsDisabled:      true, // every connection presents its certificate
+		DynamicRecordSizingDisabled: true, // small first records only help browsers
 	}
 }
 
-// tlsConn is a connection with TLS.
+// tlsConn is a TLS connection. If the other side is a node, its certificate is verified again and again.
 type tlsConn struct {
 	*tls.Conn
 	raw         *rawConn
-	credentials *Credentials // they judge the other side; nil if that is a client
+	credentials *Credentials // verify the other side; nil if that is a client
 
 	// Only the reader uses these fields.
 	verifiedBy *nodeKeys
 	verifiedAt time.Time
 }
 
-// reverifyInterval is how long a certificate counts before it is judged again, because certificates expire.
+// reverifyInterval is how long a verification holds while the files are unchanged. Certificates expire.
 const reverifyInterval = time.Minute
 
-// Read implements net.Conn. It returns nothing from a node whose certificate is not accepted any more. Live
-// nodes always send something, so all such connections end soon.
+// Read implements net.Conn. It fails once the peer's certificate is no longer accepted. A live node always sends
+// something, so a revocation soon closes all its connections.
 func (s *tlsConn) Read(p []byte) (int, error) {
 	n, err := s.Conn.Read(p)
 	if s.credentials == nil || n == 0 {
@@ -101,15 +103,15 @@ func (s *tlsConn) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// Close implements net.Conn. It does not say goodbye in TLS, which might take 5 s. That is not needed,
-// because each frame says where it ends.
+// Close implements net.Conn. It sends no close_notify, which might block for 5 s. Frames carry their length, so
+// truncation is detected without it.
 func (s *tlsConn) Close() error { return s.raw.Close() }
 
-// rawConn is the connection that TLS or, after the handshake of two nodes, another protocol runs on.
+// rawConn is the connection below TLS, or below the frames. It replays bytes that were read ahead.
 type rawConn struct {
 	net.Conn
-	peeked      []byte      // what was read before that began
-	handshakeMu *sync.Mutex // held during a handshake, but not while it waits for the network; may be nil
+	peeked      []byte
+	handshakeMu *sync.Mutex // Listener.handshakeMu during a TLS handshake, else nil; released around network I/O
 }
 
 func (b *rawConn) Read(p []byte) (int, error) {

@@ -21,23 +21,22 @@ import (
 	"pipelinedht/transport"
 )
 
-// relay passes on what two nodes say to each other. It keeps a copy.
+// relay is a man in the middle. It forwards one connection and records its bytes.
 type relay struct {
 	mu       sync.Mutex
 	captured bytes.Buffer
-	upstream net.Conn // its end of the connection to the other node
+	upstream net.Conn // its connection to the target node
 }
 
-// TestMTLSRelayCannotReadOrInject puts an attacker between two nodes. Node 2 visits the
-// attacker, who passes everything on to node 1. So both nodes prove that they know the secret. Then the
-// attacker tries to speak for node 2.
+// Node 2 dials an attacker, who relays everything to node 1, so both nodes prove that they know the secret. Then the
+// attacker tries to impersonate node 2.
 func TestMTLSRelayCannotReadOrInject(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network := newPipeNet()
 		visits := make(chan string, 10)
 		visited := &handler{visit: func(_ context.Context, _ transport.Identity, body []byte) []byte {
 			visits <- string(body)
-			return []byte("the answer")
+			return []byte("the reply")
 		}}
 		startPiped(t, network, newAddressBook(), 1, 1, visited)
 		two := startPiped(t, network, newAddressBook(), 2, 1, &handler{})
@@ -45,27 +44,27 @@ func TestMTLSRelayCannotReadOrInject(t *testing.T) {
 		defer attacker.Close()
 		r := new(relay)
 		go r.run(t.Context(), network, attacker, "node1:1")
-		if _, reply, err := two.Visit(t.Context(), "attacker:1", []byte("the question")); err != nil || string(reply) != "the answer" {
+		if _, reply, err := two.Visit(t.Context(), "attacker:1", []byte("the request")); err != nil || string(reply) != "the reply" {
 			t.Fatalf("visit through the relay: %q, error %v", reply, err)
 		}
-		if got := <-visits; got != "the question" {
-			t.Fatalf("node 1 was asked %q", got)
+		if got := <-visits; got != "the request" {
+			t.Fatalf("node 1 received %q", got)
 		}
 		r.mu.Lock()
 		received, there := r.captured.String(), r.upstream
 		r.mu.Unlock()
-		if strings.Contains(received, "the question") || strings.Contains(received, "the answer") {
-			t.Error("the relay can read what the nodes say")
+		if strings.Contains(received, "the request") || strings.Contains(received, "the reply") {
+			t.Error("the relay can read the traffic")
 		}
-		go io.WriteString(there, rawFrame(2, 2, "a question by the attacker"))
+		go io.WriteString(there, rawFrame(2, 2, "a request of the attacker"))
 		synctest.Wait()
 		if len(visits) > 0 {
-			t.Errorf("the relay speaks for node 2: %q", <-visits)
+			t.Errorf("the relay impersonates node 2: %q", <-visits)
 		}
 	})
 }
 
-// run passes one connection on, and keeps the end at the other node open when the first one has hung up.
+// run relays one connection, and keeps the upstream side open after the dialling node has hung up.
 func (r *relay) run(ctx context.Context, network *pipeNet, l net.Listener, to string) {
 	from, err := l.Accept()
 	if err != nil {
@@ -98,7 +97,7 @@ func (r *relay) copy(to io.Writer, from io.Reader) {
 	}
 }
 
-// A node that dials an attacker must not send anything useful before the other side has proved to be a node.
+// A node that dials an attacker must send nothing useful before the other side is authenticated.
 func TestMTLSDialerVerifiesServer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network := newPipeNet()
@@ -120,13 +119,13 @@ func TestMTLSDialerVerifiesServer(t *testing.T) {
 			t.Errorf("error %v, want a refusal with 401", err)
 		}
 		if text := <-received; text != "" {
-			t.Errorf("the attacker was told %q", text)
+			t.Errorf("the attacker received %q", text)
 		}
 	})
 }
 
-// If a secret or certificate is not accepted any more, all connections that were made with it end. It does
-// not matter which side has dialled. Streams of Raft end, too. Then the nodes connect again.
+// When a secret or CA is revoked, all connections that were authenticated by it are closed, whichever side dialled,
+// and Raft's streams too. Nodes with the new credentials reconnect.
 func TestMTLSRevocationClosesOpenConnections(t *testing.T) {
 	for _, what := range []string{"secret", "certificate"} {
 		t.Run(what, func(t *testing.T) {
@@ -147,7 +146,7 @@ func TestMTLSRevocationClosesOpenConnections(t *testing.T) {
 				}
 				before, after := newCA(t), newCA(t)
 				network, b := newPipeNet(), newAddressBook()
-				var nodes []*node // the last one keeps what it has
+				var nodes []*node // the last one keeps the old credentials
 				for i, dir := range dirs {
 					nodes = append(nodes, startWithCredentials(t, network, b, partition.NodeID(i+1), write(dir, before, "the secret until today")))
 				}
@@ -171,7 +170,7 @@ func TestMTLSRevocationClosesOpenConnections(t *testing.T) {
 				for _, dir := range dirs[:2] {
 					write(dir, after, "the secret from today on")
 				}
-				time.Sleep(5 * time.Second) // of the simulated clock
+				time.Sleep(5 * time.Second) // simulated
 				if err := call(0, 1); err != nil {
 					t.Errorf("the nodes do not connect again: %v", err)
 				}
@@ -189,8 +188,7 @@ func TestMTLSRevocationClosesOpenConnections(t *testing.T) {
 	}
 }
 
-// A cluster without a secret gets one, node by node. Meanwhile its nodes allow connections with and without
-// it.
+// A cluster without TLS gets a secret, node by node. Meanwhile Plain allows connections with and without TLS.
 func TestMTLSRollsOutNodeByNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network, secret := newPipeNet(), "the secret from today on"
@@ -207,7 +205,7 @@ func TestMTLSRollsOutNodeByNode(t *testing.T) {
 	})
 }
 
-// TestMTLSBetweenNodesSurvivesCARotation replaces the certificate authority of a cluster.
+// Two nodes use mutual TLS with certificates from files, while their CA is replaced. In the end they expire.
 func TestMTLSBetweenNodesSurvivesCARotation(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network, before, after := newPipeNet(), newCA(t), newCA(t)
@@ -222,12 +220,12 @@ func TestMTLSBetweenNodesSurvivesCARotation(t *testing.T) {
 		strangers := t.TempDir()
 		newCA(t).write(t, strangers, before)
 		if _, err := transport.NewCredentials(transport.CredentialsConfig{CertDir: strangers}); err == nil {
-			t.Error("a node starts with a certificate that its own authority has not signed")
+			t.Error("a node starts with a certificate that its own CA has not signed")
 		}
 		change := func(issuer *testCA, trusted ...*testCA) {
 			for _, dir := range dirs {
 				issuer.write(t, dir, trusted...)
-				time.Sleep(2 * time.Second) // of the simulated clock: the files are read again
+				time.Sleep(2 * time.Second) // simulated; the files are reloaded
 				expectConnectivity(t, nodes[0], nodes[1])
 			}
 		}
@@ -240,7 +238,7 @@ func TestMTLSBetweenNodesSurvivesCARotation(t *testing.T) {
 		}
 		time.Sleep(2 * time.Hour)
 		if _, _, err := nodes[0].Visit(t.Context(), nodes[1].id.Address, nil); err == nil {
-			t.Error("certificates count after their time")
+			t.Error("expired certificates are accepted")
 		}
 	})
 }

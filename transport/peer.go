@@ -14,26 +14,25 @@ import (
 )
 
 const (
-	// minRedialInterval is the least time between the starts of two dials for the same lane of a peer.
+	// minRedialInterval is the minimum time between the starts of two dials for one lane of a peer.
 	minRedialInterval = 200 * time.Millisecond
-	// maxPeers is how many nodes a Transport remembers. Above that it forgets the ones without a connection.
+	// maxPeers limits Transport.peers. At the limit, the peers without a connection are evicted.
 	maxPeers = 4096
 )
 
 var errNoAddress = errors.New("no address is known for the peer")
 
-// peer is another node of the cluster. It has what that node said of itself, and the connections with it, one
-// a lane in each direction. Transport.mu guards it.
+// peer is another node of the cluster, with up to one connection for each lane and direction. Transport.mu guards it.
 type peer struct {
-	identity        Identity // what it said of itself last; zero if it said nothing yet
+	identity        Identity // from its latest handshake; zero before the first
 	outbound        [partition.Lanes]*conn
 	inbound         [partition.Lanes]*conn
 	nextDial        [partition.Lanes]time.Time
-	lastFailure     string // how the last dial failed, which is logged once; empty if it succeeded
-	droppedMessages bool   // the last dial for a lane has failed, so the messages that waited for it are lost
+	lastFailure     string // how the last dial failed, so that it is logged once; empty if it succeeded
+	droppedMessages bool   // the last dial for a lane failed, and with it the messages queued for it
 }
 
-// peerLocked returns the peer with that id, and adds it if it is new.
+// peerLocked returns the peer with that ID, and adds it if it is new.
 func (t *Transport) peerLocked(id partition.NodeID) *peer {
 	p := t.peers[id]
 	if p == nil {
@@ -47,7 +46,7 @@ func (t *Transport) peerLocked(id partition.NodeID) *peer {
 	return p
 }
 
-// dialPeer dials a connection to a peer, after a pause.
+// dialPeer waits for delay, looks up the peer's address, and dials it.
 func (t *Transport) dialPeer(c *conn, delay time.Duration) error {
 	select {
 	case <-time.After(delay):
@@ -62,15 +61,15 @@ func (t *Transport) dialPeer(c *conn, delay time.Duration) error {
 	return err
 }
 
-// logDialFailure says why a dial has failed, unless the one before failed in the same way. While a peer is cut
-// off, many dials fail each second. Network errors cannot be compared by their texts, which have a port.
+// logDialFailure logs a failed dial, unless the previous one failed in the same way: while a peer is unreachable, many
+// dials fail each second. Network errors count as one kind, because their texts differ by the local port.
 func (t *Transport) logDialFailure(id partition.NodeID, err error) {
 	failure, level := "", slog.LevelWarn
 	var netErr net.Error
 	var refusal *Refusal
 	switch {
 	case err == nil:
-	case errors.Is(err, syscall.ECONNREFUSED): // its process has ended, and the log of the peers says so
+	case errors.Is(err, syscall.ECONNREFUSED): // its process has exited, which is logged elsewhere
 		failure, level = "refused", slog.LevelDebug
 	case errors.As(err, &netErr): // it may be starting, or its machine is off
 		failure, level = "network", slog.LevelInfo
@@ -89,7 +88,7 @@ func (t *Transport) logDialFailure(id partition.NodeID, err error) {
 	}
 }
 
-// Heard returns the address that a peer gave in its latest handshake, and the incarnation that gave it.
+// Heard returns the address that a peer advertised in its latest handshake, and its incarnation then.
 func (t *Transport) Heard(peer partition.NodeID) (address string, inc partition.Incarnation, ok bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -100,7 +99,7 @@ func (t *Transport) Heard(peer partition.NodeID) (address string, inc partition.
 	return p.identity.Address, p.identity.Incarnation, true
 }
 
-// address returns where to dial a peer. The peer has said so, unless the map knows a later incarnation.
+// address returns where to dial a peer: at the address from its handshake, unless the map has a later incarnation.
 func (t *Transport) address(peer partition.NodeID) (string, bool) {
 	advertised, advertisedInc, ok := t.Heard(peer)
 	mapped, mappedInc, inMap := t.cfg.Resolve(peer)
@@ -110,11 +109,11 @@ func (t *Transport) address(peer partition.NodeID) (string, bool) {
 	return advertised, ok
 }
 
-// recordIdentity notes what the other end of c has said of itself. If that is a new incarnation of a peer, the
-// connections with earlier ones are closed. If it is an earlier one itself, recordIdentity returns errStale.
+// recordIdentity records the identity that the other end of c sent in the handshake, and closes the connections with
+// earlier incarnations of that peer. It returns errStale if a later incarnation is connected.
 //
-// An incarnation that a node claims counts only while it is connected, and never against the one that the map
-// has. Otherwise a node that claims one too high would keep the real one out for good.
+// A claimed incarnation counts only while it is connected, and never against the one in the map. Otherwise a node that
+// claims too high an incarnation would lock the real one out for good.
 func (t *Transport) recordIdentity(c *conn, id Identity) error {
 	_, inc, inMap := t.cfg.Resolve(id.Node)
 	t.mu.Lock()
@@ -136,13 +135,14 @@ func (t *Transport) recordIdentity(c *conn, id Identity) error {
 	return nil
 }
 
-// isStaleLocked reports whether a later incarnation of the node at the other end of c is connected.
+// isStaleLocked reports whether a later incarnation of c's peer is connected. The incarnation in the map is never
+// stale.
 func (t *Transport) isStaleLocked(c *conn) bool {
 	later := func(inc partition.Incarnation) bool { return inc > c.remote.Incarnation }
 	return !c.matchesMap && len(t.otherConnsLocked(c, later)) > 0
 }
 
-// otherConnsLocked returns the other connections with the same node as c, in any of its incarnations.
+// otherConnsLocked returns the open connections with the same node as c whose incarnations match.
 func (t *Transport) otherConnsLocked(c *conn, match func(partition.Incarnation) bool) (others []*conn) {
 	for other := range t.conns {
 		r := other.remote
@@ -153,8 +153,8 @@ func (t *Transport) otherConnsLocked(c *conn, match func(partition.Incarnation) 
 	return others
 }
 
-// claimLane makes an accepted connection the one for its peer and lane. If an earlier one still exists,
-// claimLane returns that and changes nothing. If there is a later one, ok is false.
+// claimLane registers c as the inbound connection for its peer and lane. If an earlier one is still registered,
+// claimLane returns it and changes nothing. If there is a later one, ok is false.
 func (t *Transport) claimLane(c *conn) (earlier *conn, ok bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -172,7 +172,7 @@ func (t *Transport) claimLane(c *conn) (earlier *conn, ok bool) {
 	return nil, true
 }
 
-// detach removes c, so that the next Send or Call dials a new connection.
+// detach unregisters an outbound connection, so that the next Send or Call dials a new one.
 func (t *Transport) detach(c *conn) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -181,7 +181,7 @@ func (t *Transport) detach(c *conn) {
 	}
 }
 
-// finish makes room for the next connection that the peer dials. Nothing is delivered from c any more.
+// finish unregisters c once nothing more is delivered from it. That frees its lane for the next inbound connection.
 func (t *Transport) finish(c *conn) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -192,7 +192,7 @@ func (t *Transport) finish(c *conn) {
 	close(c.stopped)
 }
 
-// outboundConn returns this node's connection to a peer for a lane. If there is none, it begins to dial one.
+// outboundConn returns the connection to a peer for a lane. If there is none, it starts a dial in the background.
 func (t *Transport) outboundConn(to partition.NodeID, lane partition.Lane) (*conn, error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -210,8 +210,8 @@ func (t *Transport) outboundConn(to partition.NodeID, lane partition.Lane) (*con
 	return c, nil
 }
 
-// dialLane is dialPeer for the connection of a lane. A failed dial loses the messages that waited for it.
-// Handler.Lost is called after the next successful dial, when they can be sent again.
+// dialLane is dialPeer for the connection of a lane. A failed dial drops the messages queued for it. Handler.Lost
+// reports that after the next successful dial, when they can be resent.
 func (t *Transport) dialLane(c *conn, delay time.Duration) error {
 	err := t.dialPeer(c, delay)
 	t.mu.Lock()

@@ -134,7 +134,7 @@ func TestRefusedDialIsReportedAndRetriedOnDemand(t *testing.T) {
 	})
 }
 
-// Messages that wait for a connection are lost if the dial fails.
+// Messages that are queued for a dial are lost if it fails.
 func TestFailedDialIsReportedAsLostOnReconnect(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network, b := newPipeNet(), newAddressBook()
@@ -159,10 +159,10 @@ func TestMessagesQueuedDuringDialArriveInOrder(t *testing.T) {
 		two := startPiped(t, network, b, 2, 1, &handler{})
 		for i := range cap(ch) {
 			if i == cap(ch)-1 {
-				synctest.Wait() // the connection is there now
+				synctest.Wait() // the last message finds the connection open
 			}
 			if !two.Send(1, partition.Small, numbered(i)) {
-				t.Fatalf("message %d was not taken", i)
+				t.Fatalf("message %d was not queued", i)
 			}
 		}
 		for i := range cap(ch) {
@@ -173,7 +173,7 @@ func TestMessagesQueuedDuringDialArriveInOrder(t *testing.T) {
 	})
 }
 
-// While a peer is cut off, its connections fail many times a second. The log says so once.
+// While a peer is unreachable, dials fail many times a second.
 func TestUnreachablePeerIsLoggedOnce(t *testing.T) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -196,7 +196,7 @@ func TestUnreachablePeerIsLoggedOnce(t *testing.T) {
 	}()
 	for range 5 {
 		if _, err := n.Call(t.Context(), 2, partition.Small, []byte("hello")); err == nil {
-			t.Fatal("a call got an answer")
+			t.Fatal("a call got a reply")
 		}
 	}
 	n.stop()

@@ -9,8 +9,7 @@ import (
 	"syscall"
 )
 
-// pipeNet is a network inside a synctest bubble. Its connections are made by net.Pipe. It can break
-// connections, and lose what is sent on them.
+// pipeNet is a network of net.Pipe connections, for use in a synctest bubble. It can close and blackhole them.
 type pipeNet struct {
 	mu        sync.Mutex
 	listeners map[string]*pipeListener
@@ -107,7 +106,7 @@ func (l *pipeListener) Close() error {
 type pipeConn struct {
 	net.Conn
 	net       *pipeNet
-	blackhole atomic.Bool // what is written vanishes
+	blackhole atomic.Bool // writes are discarded
 }
 
 func (c *pipeConn) Write(p []byte) (int, error) {

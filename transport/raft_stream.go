@@ -13,7 +13,7 @@ import (
 )
 
 // StreamLayer returns the connections for Raft's own transport, which carry bytes instead of frames. A
-// raft.ServerAddress is a NodeID as its String method writes it. Close closes them, and refuses others.
+// raft.ServerAddress is a NodeID in its String form. Closing the layer closes all its streams and refuses new ones.
 func (t *Transport) StreamLayer() raft.StreamLayer { return t.streams }
 
 type streamLayer struct {
@@ -43,7 +43,7 @@ func (l *streamLayer) Accept() (net.Conn, error) {
 	}
 }
 
-// Dial opens a stream to the node whose id the address is.
+// Dial opens a stream to a node. The address is the node's ID.
 func (l *streamLayer) Dial(address raft.ServerAddress, timeout time.Duration) (net.Conn, error) {
 	id, err := partition.ParseNodeID(string(address))
 	if err != nil {
@@ -64,7 +64,7 @@ func (l *streamLayer) Dial(address raft.ServerAddress, timeout time.Duration) (n
 	return raftStream{c.nc, c}, nil
 }
 
-// run is conn.run for a stream. It hands an accepted one to Accept, and waits until Raft or Close closes it.
+// run is conn.run for a stream. It hands an inbound one to Accept, and waits until Raft or Close closes it.
 func (l *streamLayer) run(c *conn) {
 	if !c.outbound {
 		select {

@@ -57,7 +57,7 @@ func startRaft(t testing.TB, n *node, members raft.Configuration) (*raft.Raft, *
 	return r, j
 }
 
-// TestRaftRecoversFromBrokenStreams breaks all connections of two Raft nodes. Then they must agree again.
+// All connections between two Raft nodes break. Then the nodes must commit again.
 func TestRaftRecoversFromBrokenStreams(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network, b := newPipeNet(), newAddressBook()
@@ -84,7 +84,7 @@ func TestRaftRecoversFromBrokenStreams(t *testing.T) {
 						r.Apply([]byte(entry), time.Second)
 					}
 				}
-				time.Sleep(100 * time.Millisecond) // of the simulated clock
+				time.Sleep(100 * time.Millisecond) // simulated
 			}
 		}
 		agree("first")

@@ -32,10 +32,10 @@ var errShortSecret = fmt.Errorf("a secret needs at least %d bytes: make one with
 var errTruncatedSecret = errors.New("the line is only the beginning of a former secret, so that secret still counts: " +
 	"complete the line, or end it with a newline")
 
-// secretFile reads the versions of one file of secrets. It guards against a file that is read in mid-write:
-// the beginning of a secret would be accepted as a weaker secret, and would cut the node off from its peers.
+// secretFile parses the successive versions of one file of secrets. It guards against a reload in mid-write: the
+// prefix of a secret would be accepted as a weaker secret, and would cut the node off from its peers.
 //
-// A secret needs no newline after it, so a cut is noticed only in a secret that the file had before.
+// The last line needs no newline, so truncation is detected only in a secret that the file had before.
 type secretFile struct {
 	current []string // the secrets in use
 }
@@ -53,7 +53,7 @@ func (s *secretFile) parse(files []reload.File, prev **nodeKeys) (*nodeKeys, err
 		}
 	}
 	keys, err := parseSecrets([]reload.File{file}, prev)
-	if prev == nil || keys != *prev { // otherwise the file has no usable secret, and the former ones stay
+	if prev == nil || keys != *prev { // otherwise the file has no usable secret, and the current ones stay
 		s.current = nil
 		for _, line := range lines {
 			s.current = append(s.current, strings.TrimSpace(line))
@@ -62,16 +62,15 @@ func (s *secretFile) parse(files []reload.File, prev **nodeKeys) (*nodeKeys, err
 	return keys, errors.Join(truncated, err)
 }
 
-// parseSecrets returns the keys from the secrets in a file, one a line. It skips lines that are not secrets. If
-// no good one is left, the former secrets still count. A node without any would be cut off from all others,
-// and users do not take a secret away without putting another in its place.
+// parseSecrets derives the keys from a file with one secret on each line. It reports and skips invalid lines. If no
+// valid one is left, the previous secrets stay: a node without any would be cut off from all others, and nobody
+// removes a secret without replacing it.
 func parseSecrets(files []reload.File, prev **nodeKeys) (*nodeKeys, error) {
 	var certificates []tls.Certificate
 	var errs []error
 	lineNo := 0
-	// Up to 329308d a byte-order mark is a part of the secret, and UTF-16 is bytes as any others. So a node
-	// still shows the key of its secret as written, which such nodes expect. It accepts the key with and
-	// without the mark.
+	// Releases up to 329308d treat a byte-order mark as part of the secret, and UTF-16 as plain bytes. So a node still
+	// presents the key of its secret as written, which they expect. It accepts the key with and without the mark.
 	var secrets []string
 	for line := range strings.Lines(files[0].Mark + string(files[0].Text)) {
 		lineNo++
@@ -123,7 +122,7 @@ func bomVariants(secrets []string) (certificates []tls.Certificate) {
 	return certificates
 }
 
-// deriveCertificate returns the certificate that all nodes with a secret have. Only its key counts.
+// deriveCertificate returns the self-signed certificate of a secret. Only its key matters.
 func deriveCertificate(secret string) (tls.Certificate, error) {
 	if len(secret) < minSecretLen {
 		return tls.Certificate{}, errShortSecret

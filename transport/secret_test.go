@@ -21,7 +21,7 @@ func TestSecretFileTruncatedInMidWriteKeepsSecret(t *testing.T) {
 			if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
 				t.Fatal(err)
 			}
-			time.Sleep(2 * time.Second) // of the simulated clock: the file is read again
+			time.Sleep(2 * time.Second) // simulated; the file is reloaded
 		}
 		network, b := newPipeNet(), newAddressBook()
 		write(secret + "\r\n")
@@ -33,11 +33,11 @@ func TestSecretFileTruncatedInMidWriteKeepsSecret(t *testing.T) {
 			expectConnectivity(t, one, two)
 		}
 		if _, _, err := short.Visit(t.Context(), one.id.Address, nil); err == nil {
-			t.Error("the beginning of the secret counts as a secret")
+			t.Error("a prefix of the secret is accepted")
 		}
 		write(beginning + "\n")
 		if _, _, err := short.Visit(t.Context(), one.id.Address, nil); err != nil {
-			t.Errorf("a complete line does not count: %v", err)
+			t.Errorf("a complete line is not accepted: %v", err)
 		}
 	})
 }
@@ -56,7 +56,7 @@ func TestSecretTooShortIsRejected(t *testing.T) {
 	}
 }
 
-// Earlier releases took the bytes of the file as they are. So a file from Windows in UTF-16 is a secret, too.
+// Earlier releases took the bytes of the file as they are, so these secrets must keep working.
 func TestSecretFileWithBOMOrUTF16IsStillAccepted(t *testing.T) {
 	for _, secret := range []string{"\uFEFFa secret with a mark", "\xff\xfea\x00 \x00s\x00e\x00c\x00r\x00e\x00t\x00"} {
 		file := filepath.Join(t.TempDir(), "secret")
@@ -69,7 +69,7 @@ func TestSecretFileWithBOMOrUTF16IsStillAccepted(t *testing.T) {
 	}
 }
 
-// TestSecretRotatesNodeByNode replaces the secret while two nodes connect all the time.
+// The two nodes must be able to connect after every step.
 func TestSecretRotatesNodeByNode(t *testing.T) {
 	const before, after = "the secret until today", "the secret from today on"
 	synctest.Test(t, func(t *testing.T) {
@@ -80,7 +80,7 @@ func TestSecretRotatesNodeByNode(t *testing.T) {
 			if err := os.WriteFile(file, []byte(strings.Join(secrets, "\n")), 0o600); err != nil {
 				t.Fatal(err)
 			}
-			time.Sleep(2 * time.Second) // of the simulated clock: the file is read again
+			time.Sleep(2 * time.Second) // simulated; the file is reloaded
 		}
 		for id := partition.NodeID(1); id <= 2; id++ {
 			file := filepath.Join(t.TempDir(), "secret")
@@ -96,14 +96,13 @@ func TestSecretRotatesNodeByNode(t *testing.T) {
 		}
 		late := startWithCredentials(t, network, newAddressBook(), 4, transport.CredentialsConfig{Secret: before})
 		if _, _, err := late.Visit(t.Context(), nodes[0].id.Address, nil); err == nil {
-			t.Error("the old secret still counts")
+			t.Error("the old secret is still accepted")
 		}
 		write(files[0], "too short")
 		expectConnectivity(t, nodes[0], nodes[1])
 	})
 }
 
-// TestSecretIsRevokedDespiteInvalidLine removes a secret while another line has a mistake.
 func TestSecretIsRevokedDespiteInvalidLine(t *testing.T) {
 	const good, leaked = "the secret that is left", "the secret that is known"
 	synctest.Test(t, func(t *testing.T) {
@@ -112,7 +111,7 @@ func TestSecretIsRevokedDespiteInvalidLine(t *testing.T) {
 			if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
 				t.Fatal(err)
 			}
-			time.Sleep(2 * time.Second) // of the simulated clock
+			time.Sleep(2 * time.Second) // simulated; the file is reloaded
 		}
 		write(leaked + "\n" + good)
 		network := newPipeNet()
@@ -125,7 +124,7 @@ func TestSecretIsRevokedDespiteInvalidLine(t *testing.T) {
 		write("mistyped\n" + good)
 		expectConnectivity(t, n, friend)
 		if _, _, err := thief.Visit(t.Context(), n.id.Address, nil); err == nil {
-			t.Error("the secret still counts")
+			t.Error("the revoked secret is still accepted")
 		}
 		write("") // a node without any secret would be cut off from all
 		expectConnectivity(t, n, friend)

@@ -8,14 +8,14 @@ import (
 	"pipelinedht/partition/wire"
 )
 
-// requestCost is what a request counts towards Config.RequestBytes, in addition to its body. It is about the
-// memory of a goroutine.
+// requestCost is what a request counts towards Config.RequestBytes besides its body: about the memory of a goroutine.
 const requestCost = 4 << 10
 
-// maxWaits is how many requests of Wait may be open on a connection. Each takes a few KB.
+// maxWaits limits the open long polls of a connection. Each takes a few KB.
 const maxWaits = 1 << 16
 
-// handle carries a request out, unless too many are under way already.
+// handle executes an inbound request: on the fast path if the handler takes it, otherwise in a new goroutine. Over
+// Config.RequestBytes it rejects what cannot be replied to immediately.
 func (c *conn) handle(f frame) {
 	t, cost := c.t, int64(len(f.body)+requestCost)
 	total := t.requestBytes.Add(cost)
@@ -42,8 +42,8 @@ func (c *conn) handle(f frame) {
 	})
 }
 
-// handleAtOnce passes a request to Handler.CallAtOnce, which saves a goroutine for it. isFull: only an answer
-// at once is possible. It returns false if the request was not taken. cost counts until there is an answer.
+// handleAtOnce offers a request to Handler.CallAtOnce, which saves a goroutine, and reports whether it was taken. If
+// isFull, the handler may not defer its reply. cost is released with the reply.
 func (c *conn) handleAtOnce(f frame, cost int64, isFull bool) bool {
 	var later func([][]byte)
 	if !isFull {
@@ -61,16 +61,17 @@ func (c *conn) handleAtOnce(f frame, cost int64, isFull bool) bool {
 	return taken
 }
 
-// callerKey is the key in a visit's context for the network address that the visit comes from.
+// callerKey is the context key for CallerAddress.
 type callerKey struct{}
 
-// CallerAddress returns the network address that a visit comes from, for the context that Handler.Visit gets.
-// The address that the visitor itself gives may be wrong.
+// CallerAddress returns the remote address of a visit's connection, given the context of Handler.Visit. The address
+// that the caller advertises in its Identity may be wrong.
 func CallerAddress(ctx context.Context) net.Addr {
 	address, _ := ctx.Value(callerKey{}).(net.Addr)
 	return address
 }
 
+// handleWait executes an inbound long poll in a new goroutine, which frameCancel can interrupt.
 func (c *conn) handleWait(f frame) {
 	ctx, cancel := context.WithCancel(c.ctx)
 	c.mu.Lock()
@@ -94,7 +95,7 @@ func (c *conn) handleWait(f frame) {
 	})
 }
 
-// cancelWait ends the context of a request of Wait. It returns false if that was done before.
+// cancelWait cancels and forgets a long poll. It returns false if that was done before.
 func (c *conn) cancelWait(id uint64) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -106,8 +107,8 @@ func (c *conn) cancelWait(id uint64) bool {
 	return ok
 }
 
-// queueReply appends the answer to a request. The caller, or the reader before it reads on, writes it. written
-// may be nil. It is called when nothing reads the body any more.
+// queueReply queues the reply to a request, or a rejection if the reply does not fit. The caller flushes; the reader
+// does so before its next read. onWritten, if not nil, is called once the body's memory may be reused.
 func (c *conn) queueReply(id uint64, onWritten func(), body ...[]byte) {
 	rejection := frameTooLarge
 	if wire.Length(body) <= c.lane.MaxBody() {
@@ -122,8 +123,8 @@ func (c *conn) queueReply(id uint64, onWritten func(), body ...[]byte) {
 	}
 }
 
-// queueRejection appends an answer without a body, for which there is always some room. A peer that goes on asking and
-// reads no answers is cut off.
+// queueRejection queues a response without a body, for which the queue has 1 MiB of headroom. A peer that fills even
+// that keeps sending requests without reading, and is disconnected.
 func (c *conn) queueRejection(f frame) {
 	if !c.enqueue(f, maxQueued[c.lane]+1<<20) {
 		c.close(errors.New("the peer does not read its replies"))

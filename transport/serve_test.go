@@ -18,8 +18,7 @@ import (
 	"pipelinedht/transport"
 )
 
-// In both directions there are more requests and replies than the pipe holds. Neither side may stop reading
-// because it cannot write.
+// In both directions there is more data than the pipe holds. Neither side may stop reading because it cannot write.
 func TestCallAtOnceWithLargeBodiesDoesNotDeadlock(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network, b := newPipeNet(), newAddressBook()
@@ -48,7 +47,7 @@ func TestCallAtOnceWithLargeBodiesDoesNotDeadlock(t *testing.T) {
 	})
 }
 
-// pausableConn reads nothing while deaf has an open channel.
+// pausableConn reads nothing while paused holds an open channel.
 type pausableConn struct {
 	net.Conn
 	paused *atomic.Pointer[chan struct{}]
@@ -61,7 +60,7 @@ func (c pausableConn) Read(p []byte) (int, error) {
 	return c.Conn.Read(p)
 }
 
-// A node counts the memory of a reply until the reply is written.
+// A node accounts for the memory of a reply until the reply is written.
 func TestSentCallbackRunsAfterReplyIsWritten(t *testing.T) {
 	for _, lost := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
@@ -110,7 +109,7 @@ func TestSentCallbackRunsAfterReplyIsWritten(t *testing.T) {
 	}
 }
 
-// TestRequestBytesLimitsRequestsInFlight holds replies back until the callee accepts no more requests.
+// The callee holds its replies back until it rejects further requests.
 func TestRequestBytesLimitsRequestsInFlight(t *testing.T) {
 	for name, newHandler := range map[string]func(release chan struct{}) *handler{
 		"with a goroutine for each": func(release chan struct{}) *handler {
@@ -119,7 +118,7 @@ func TestRequestBytesLimitsRequestsInFlight(t *testing.T) {
 				return nil
 			}}
 		},
-		"answered later": func(release chan struct{}) *handler {
+		"deferred reply": func(release chan struct{}) *handler {
 			return &handler{later: func(_ []byte, reply func([][]byte)) bool {
 				go func() {
 					<-release
@@ -164,7 +163,7 @@ func testRequestLimit(t *testing.T, newHandler func(release chan struct{}) *hand
 	})
 }
 
-// zeroCopyHandler answers with memory that it uses for something else as soon as Handler.Call's sent is called.
+// zeroCopyHandler replies with memory that it overwrites as soon as Handler.Call's sent is called.
 type zeroCopyHandler struct {
 	*handler
 	released atomic.Int64
@@ -178,8 +177,8 @@ func (l *zeroCopyHandler) Call(_ context.Context, _ partition.NodeID, _ partitio
 	}
 }
 
-// lateConn does not finish large writes in time, so the connection's writer goes on. It reads the data only
-// after it was closed. A real write that is under way at that moment can do the same.
+// lateConn is a connection whose large writes fail: the first times out, and later ones read their data only after
+// Close, as a real write that is in progress then may do.
 type lateConn struct {
 	net.Conn
 	tried   bool
@@ -229,13 +228,12 @@ func TestZeroCopyReplyIsHeldUntilWriteReturns(t *testing.T) {
 		caller.stop()
 		time.Sleep(5 * time.Second)
 		if n := l.released.Load(); n != 1 || listener.changed.Load() {
-			t.Errorf("the memory was given back %d times, too early: %t", n, listener.changed.Load())
+			t.Errorf("the memory was released %d times, too early: %t", n, listener.changed.Load())
 		}
 	})
 }
 
-// Large replies are not copied, and their memory is used again on both sides. So no reply may change on its
-// way.
+// Large replies are not copied, and both sides reuse their memory.
 func TestZeroCopyRepliesAreNotCorrupted(t *testing.T) {
 	b := newAddressBook()
 	callee := startNode(t, b, 1, &handler{}, func(c *transport.Config) { c.Handler = &zeroCopyHandler{handler: &handler{}} })

@@ -55,7 +55,7 @@ func (a *testCA) issue(t testing.TB, name string) tls.Certificate {
 	return tls.Certificate{Certificate: [][]byte{der}, PrivateKey: private, Leaf: leaf}
 }
 
-// write puts a certificate that a has issued into a directory, as a node reads it.
+// write issues a node's certificate into dir, laid out as CertDir, with trusted in its ca.crt.
 func (a *testCA) write(t testing.TB, dir string, trusted ...*testCA) {
 	t.Helper()
 	own := a.issue(t, "node")
@@ -78,8 +78,7 @@ func (a *testCA) write(t testing.TB, dir string, trusted ...*testCA) {
 	}
 }
 
-// sign returns a certificate for the key of another authority. So that authority can be below this one, or
-// have several certificates.
+// sign returns a certificate for the key of another CA, which makes that one an intermediate, or cross-signs it.
 func (a *testCA) sign(t testing.TB, other *testCA) *testCA {
 	t.Helper()
 	a.serial++
@@ -98,7 +97,7 @@ func (a *testCA) sign(t testing.TB, other *testCA) *testCA {
 	return &testCA{Certificate: tls.Certificate{Certificate: [][]byte{der}, PrivateKey: other.PrivateKey, Leaf: leaf}}
 }
 
-// pemOf returns the authorities' own certificates as a file has them.
+// pemOf returns the CAs' certificates in PEM form.
 func pemOf(all ...*testCA) (text []byte) {
 	for _, a := range all {
 		text = append(text, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: a.Leaf.Raw})...)
@@ -106,13 +105,13 @@ func pemOf(all ...*testCA) (text []byte) {
 	return text
 }
 
-// certDir is a directory with the certificate of a node, and the authorities of clients beside it.
+// certDir is a node's CertDir, with the client CAs in clients.crt.
 type certDir struct {
 	t   *testing.T
 	dir string
 }
 
-// newCertDir makes the directory. over has the certificates that lead from issuer to an authority of nodes.
+// newCertDir makes a certDir. intermediates is the chain from issuer to a node CA.
 func newCertDir(t *testing.T, issuer *testCA, intermediates []*testCA, nodes, clients []*testCA) certDir {
 	c := certDir{t, t.TempDir()}
 	issuer.write(t, c.dir, nodes...)

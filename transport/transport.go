@@ -1,40 +1,38 @@
-// Package transport connects nodes. It carries one-way messages and calls between the members of a cluster,
-// the byte streams of Raft, and visits, which are single questions to a node of any cluster. It knows node
-// ids and addresses, but not keys, partitions or the meaning of the bodies.
+// Package transport is the network layer between nodes. It carries one-way messages and RPCs between the members of a
+// cluster, Raft's byte streams, and visits. A visit is a one-shot RPC to an address, whatever cluster the node there
+// belongs to; discovery and joins use it. The package knows node IDs and addresses, but not keys, partitions or what
+// the bodies mean.
 //
 // # Connections
 //
-// Everything comes in at the node's one HTTP port. A connection begins as an HTTP/1.1 Upgrade request to
-// Path, in which both sides say who they are (handshake.go). Where nodes have credentials, TLS comes first.
-// From then on it carries frames (conn.go), or plain bytes for Raft.
+// Everything arrives at the node's one HTTP port (listener.go). If the nodes have credentials, a connection starts
+// with mutual TLS (mtls.go). Then comes an HTTP/1.1 Upgrade request to Path, in which both sides identify themselves
+// (handshake.go). After that the connection carries frames (frame.go), or plain bytes for Raft (raft_stream.go).
 //
-// A node dials a peer once for each Lane, when it first has something to send. Its messages and requests
-// travel on the connection that it dialled, and the replies come back on the same one. The peer's own
-// messages and requests travel on connections that the peer dials. So two nodes have up to six connections,
-// and the ones of Raft:
+// A node dials a peer once for each Lane, when it first has something to send. It sends messages and requests only on
+// its outbound connections, and a reply returns on the connection of its request. So two nodes have up to six
+// connections, plus those of Raft:
 //
-//	a -> b   control, small, bulk      a's beacons, messages, requests     b's replies
-//	b -> a   control, small, bulk      b's beacons, messages, requests     a's replies
+//	a -> b   control, small, bulk      a's heartbeats, messages, requests     b's replies
+//	b -> a   control, small, bulk      b's heartbeats, messages, requests     a's replies
 //
-// # What is promised
+// # Guarantees
 //
-// Messages of one sender on one lane arrive in the order sent, and none twice. When a connection breaks, any
-// number of the frames last sent are lost, and Handler.Lost says so. The next connection begins only when
-// nothing more is delivered from the old one, so no late message follows a newer one. Messages that wait for
-// a connection are lost if dialling it fails.
+// Messages of one sender on one lane arrive in order, and at most once. When a connection breaks, any number of the
+// frames last sent may be lost, and Handler.Lost reports it. The next connection delivers nothing until the old one
+// has stopped, so a late message never follows a newer one. Messages that are queued for a dial are lost if it fails.
 //
-// A call whose request was certainly not delivered ends with wire.ErrNotSent. A call whose fate is unknown
-// ends with wire.ErrLost. Requests are carried out at the same time, in no order. For a request that may take
-// minutes, use Wait.
+// A call fails with wire.ErrNotSent if its request was certainly not delivered, and with wire.ErrLost if the outcome
+// is unknown. Requests are executed concurrently, in no particular order. For a long poll, use Wait.
 //
-// A connection on which nothing arrives for three keep-alive intervals is closed. So is one whose other end
-// lives but takes nothing in for thirty.
+// A connection is closed if nothing arrives for three keep-alive intervals, or if the peer is alive but reads nothing
+// for thirty.
 //
 // # Goroutines
 //
-// Each connection has two goroutines. One reads, and calls Handler.Message and Handler.CallAtOnce. The other
-// one writes. So no other goroutine waits for the network. Each request that Handler.Call carries out has one
-// more. Close ends all of them and waits.
+// Each connection has a reader, which calls Handler.Message and Handler.CallAtOnce, and a writer. No other goroutine
+// blocks on the network. Each request that goes to Handler.Call gets a goroutine of its own. Close stops all of them
+// and waits.
 package transport
 
 import (
@@ -60,50 +58,53 @@ const Path = "/dht/peer"
 // ErrClosed accompanies wire.ErrNotSent or wire.ErrLost when the Transport was closed.
 var ErrClosed = errors.New("transport closed")
 
+// Config configures a Transport.
 type Config struct {
-	// Self is who this node is, in one membership of one cluster. Its Node and Cluster are not zero.
+	// Self identifies this node in one membership of one cluster. Its Node and Cluster must not be zero.
 	Self Identity
-	// Credentials are this node's. If they are nil, everyone who reaches the port may connect.
+	// Credentials enable mutual TLS. If they are nil, anyone who reaches the port may connect.
 	Credentials *Credentials
 	// Dial opens a connection to host:port. Nil means TCP.
 	Dial func(ctx context.Context, address string) (net.Conn, error)
-	// Resolve returns a peer's address from the map, and the incarnation that gave it. It must not block.
+	// Resolve returns a peer's address in the partition map, and the incarnation that advertised it. It must not
+	// block.
 	Resolve func(partition.NodeID) (address string, inc partition.Incarnation, ok bool)
 	Handler Handler      // required
 	Logger  *slog.Logger // may be nil
-	// RequestBytes limits the memory of the peers' requests that have no reply yet. Further ones are refused,
-	// and their senders get wire.ErrNotSent. Each counts 4 KiB and its body. One is always accepted. 0 means
-	// 256 MiB.
+	// RequestBytes limits the memory of inbound requests in flight. Each counts as its body plus 4 KiB. Requests over
+	// the limit are rejected, and their senders get wire.ErrNotSent, but a single request is always accepted.
+	// 0 means 256 MiB.
 	RequestBytes int64
-	// FrameBytes limits the memory of large frames that have not arrived completely. Connections with more
-	// wait. 0 means 256 MiB.
+	// FrameBytes limits the memory of large frames that are still being read. A connection that would exceed it
+	// waits. 0 means 256 MiB.
 	FrameBytes int64
 }
 
-// Handler gets what arrives at a Transport. Its methods are called from many goroutines. None may call Close,
-// which waits for them.
+// Handler receives what arrives at a Transport. Its methods are called concurrently. They must not call Close, which
+// waits for them.
 type Handler interface {
-	// Message takes a one-way message. Messages of one peer on one lane come in the order sent, one at a
-	// time. It must not block, because the connection waits for it. The handler may keep the body.
+	// Message receives a one-way message. Messages of one peer on one lane arrive in order, one at a time. It runs on
+	// the connection's reader, so it must not block. The handler may keep the body.
 	Message(from partition.NodeID, inc partition.Incarnation, lane partition.Lane, body []byte)
-	// CallAtOnce takes a request if that needs microseconds. It must not block, because the connection waits
-	// for it. It either returns the reply, or nil and passes the reply to later, which any goroutine may call
-	// and which does not block. With later nil, it takes only requests that it can answer at once. ctx and
-	// body are as with Call. False means that nothing has happened, and Call gets the request.
+	// CallAtOnce is the fast path for requests that take microseconds. It runs on the connection's reader, so it must
+	// not block. If it takes the request, it either returns the reply, or returns nil and passes the reply to later,
+	// which any goroutine may call and which does not block. If later is nil, it may take only requests that it can
+	// reply to immediately. If taken is false, nothing has happened, and the request goes to Call. ctx and body are
+	// as in Call.
 	CallAtOnce(ctx context.Context, lane partition.Lane, body []byte, later func(reply [][]byte)) (reply []byte, taken bool)
-	// Call answers a request. Each runs in a goroutine of its own, in no order, and may take its time. ctx
-	// ends when the connection is closed, and with it the way back to the caller. For a Wait it also ends
-	// with the caller's ctx. The handler may keep the body. The reply is in parts, as with Send. sent, unless
-	// nil, is called once nothing reads the reply any more. It must not block.
+	// Call executes a request, in a goroutine of its own, and may block. ctx is cancelled when the connection closes,
+	// since no reply can be sent then; for a Wait, also when the caller's ctx is. The handler may keep the body. The
+	// reply is in parts, as in Send. sent, if not nil, is called once the reply's memory may be reused. It must not
+	// block.
 	Call(ctx context.Context, from partition.NodeID, lane partition.Lane, body []byte) (reply [][]byte, sent func())
-	// Visit answers a question of a node that may belong to another cluster. Otherwise it is like Call.
+	// Visit executes a one-shot RPC from a node that may belong to another cluster. Otherwise it is like Call.
 	Visit(ctx context.Context, from Identity, body []byte) (reply []byte)
-	// Refused is called when no process listens at the peer's address. As far as one can tell, the peer's
-	// process is gone. Neither Refused nor Lost may block.
+	// Refused is called when a dial gets "connection refused", a strong hint that the peer's process is gone. It must
+	// not block.
 	Refused(peer partition.NodeID)
-	// Lost is called when a connection with the peer that carried messages or calls, to it or from it, is
-	// closed, and before anything is delivered from the one that follows. It is also called when a dial for
-	// a lane succeeds after a failed one, because the messages that waited for the failed dial are lost.
+	// Lost reports that messages to or from the peer may have been lost. It is called when a lane's connection has
+	// closed, before anything is delivered from the next one. It is also called when a dial for a lane succeeds after
+	// a failed one, which dropped the messages queued for it. It must not block.
 	Lost(peer partition.NodeID)
 }
 
@@ -111,22 +112,22 @@ type Handler interface {
 type Transport struct {
 	cfg          Config
 	startedAt    time.Time
-	ctx          context.Context // ends with Close
+	ctx          context.Context // cancelled by Close
 	cancel       context.CancelCauseFunc
 	wg           sync.WaitGroup // all goroutines
 	streams      *streamLayer
-	lastSerial   atomic.Uint64       // numbers them
-	requestBytes atomic.Int64        // bytes that count towards Config.RequestBytes
-	frameMemory  *semaphore.Weighted // of Config.FrameBytes
+	lastSerial   atomic.Uint64       // see hello.Serial
+	requestBytes atomic.Int64        // limited by Config.RequestBytes
+	frameMemory  *semaphore.Weighted // limited by Config.FrameBytes
 
-	mu      sync.Mutex // taken before conn.mu
+	mu      sync.Mutex // acquired before conn.mu
 	closed  bool
 	peers   map[partition.NodeID]*peer
 	conns   map[*conn]bool // all that Close has to close
-	inbound int            // connections that others dialled, from the handshake on
+	inbound int            // open inbound connections, including those still in the handshake
 }
 
-// New returns a Transport. Connections come with the first Send, Call or request to ServeHTTP.
+// New returns a Transport. It dials nothing until there is something to send.
 func New(cfg Config) *Transport {
 	if cfg.Dial == nil {
 		cfg.Dial = func(ctx context.Context, address string) (net.Conn, error) {
@@ -147,8 +148,8 @@ func New(cfg Config) *Transport {
 	return t
 }
 
-// Close closes all connections and waits until no Handler method runs and no goroutine is left. What is not
-// yet written is lost.
+// Close closes all connections and waits until no Handler method runs and no goroutine is left. Queued frames are
+// lost.
 func (t *Transport) Close() error {
 	t.mu.Lock()
 	t.closed = true
@@ -163,7 +164,7 @@ func (t *Transport) Close() error {
 	return nil
 }
 
-// start dials a connection and runs it, in a goroutine. It returns false if the Transport is closed.
+// start dials and runs a connection in a new goroutine. It returns false if the Transport is closed.
 func (t *Transport) start(c *conn, dial func() error) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -189,8 +190,8 @@ func (t *Transport) startLocked(c *conn, dial func() error) bool {
 // maxInbound limits the open inbound connections.
 const maxInbound = 8192
 
-// acquireInbound counts a connection that another node dials, until releaseInbound. It returns false if there are
-// too many, or if the Transport is closed.
+// acquireInbound counts an inbound connection until releaseInbound. It returns false if there are too many, or if the
+// Transport is closed.
 func (t *Transport) acquireInbound() bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()

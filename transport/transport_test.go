@@ -32,11 +32,11 @@ func TestCloseFailsCallsAndLeaksNoGoroutines(t *testing.T) {
 		two.Close()
 		for range cap(results) {
 			if err := <-results; !errors.Is(err, transport.ErrClosed) || !errors.Is(err, wire.ErrLost) {
-				t.Errorf("a call under way ended with %v, want wire.ErrLost and ErrClosed", err)
+				t.Errorf("a call in flight failed with %v, want wire.ErrLost and ErrClosed", err)
 			}
 		}
 		if two.Send(1, partition.Small, nil) {
-			t.Error("a closed transport took a message")
+			t.Error("a closed transport queued a message")
 		}
 		if _, err := two.Call(t.Context(), 1, partition.Small, nil); !errors.Is(err, transport.ErrClosed) || !errors.Is(err, wire.ErrNotSent) {
 			t.Errorf("call afterwards: error %v, want wire.ErrNotSent and ErrClosed", err)
@@ -50,7 +50,7 @@ func TestCloseFailsCallsAndLeaksNoGoroutines(t *testing.T) {
 	})
 }
 
-// waitForContext returns a handler that answers when the caller does not wait any more.
+// waitForContext returns a handler that blocks each request until its context is cancelled.
 func waitForContext() *handler {
 	return &handler{
 		call: func(ctx context.Context, _ partition.NodeID, _ partition.Lane, _ []byte) []byte {

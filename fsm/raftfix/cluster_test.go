@@ -15,14 +15,14 @@ import (
 	"pipelinedht/tests/pipenet"
 )
 
-// cluster is some Raft nodes in one process. They are called "a", "b", "c" and so on, and all are voters.
-// Their stores are in memory, and stay while a node is stopped.
+// cluster is a Raft group in one process. Its nodes are called "a", "b", "c" and so on, and all are voters. Their
+// stores are in memory, and survive a restart.
 type cluster struct {
 	t            *testing.T
 	net          *pipenet.Net
 	stores       map[raft.ServerID]*Store
 	up           map[raft.ServerID]*node
-	trailingLogs uint64 // entries that stay behind a snapshot
+	trailingLogs uint64 // for the nodes that are started from now on
 }
 
 type node struct {
@@ -88,7 +88,7 @@ func (c *cluster) stop(id raft.ServerID) {
 	delete(c.up, id)
 }
 
-// eventually fails the test if ok does not hold soon.
+// eventually fails the test if ok does not hold within d.
 func (c *cluster) eventually(d time.Duration, what string, ok func() bool) {
 	c.t.Helper()
 	for deadline := time.Now().Add(d); !ok(); time.Sleep(5 * time.Millisecond) {
@@ -101,10 +101,10 @@ func (c *cluster) eventually(d time.Duration, what string, ok func() bool) {
 	}
 }
 
-// leader returns the leader that a majority follows.
+// leader waits for a leader that a quorum follows.
 func (c *cluster) leader() (leader *node) {
 	c.t.Helper()
-	c.eventually(time.Minute, "a leader that a majority follows", func() bool {
+	c.eventually(time.Minute, "a leader that a quorum follows", func() bool {
 		for id, n := range c.up {
 			followers := 0
 			for _, other := range c.up {
@@ -132,17 +132,17 @@ func (c *cluster) others(except *node) (nodes []*node) {
 	return nodes
 }
 
-// write lets the leader commit some entries.
-func (c *cluster) write(by *node, entries ...string) {
+// write commits entries through a leader.
+func (c *cluster) write(leader *node, entries ...string) {
 	c.t.Helper()
 	for _, e := range entries {
-		if err := by.Apply([]byte(e), time.Second).Error(); err != nil {
+		if err := leader.Apply([]byte(e), time.Second).Error(); err != nil {
 			c.t.Fatalf("entry %q: %v", e, err)
 		}
 	}
 }
 
-// awaitConvergence fails the test if the nodes do not soon have applied the same entries.
+// awaitConvergence waits until all nodes have applied the same entries.
 func (c *cluster) awaitConvergence() {
 	c.t.Helper()
 	c.eventually(10*time.Second, "the same entries on all nodes", func() bool {
@@ -154,7 +154,7 @@ func (c *cluster) awaitConvergence() {
 	})
 }
 
-// snapshot lets a node take a snapshot. The node keeps no entry that the snapshot covers.
+// snapshot takes a snapshot on a node, once it has applied its whole log.
 func (c *cluster) snapshot(n *node) {
 	c.t.Helper()
 	c.eventually(time.Second, "all applied", func() bool { return n.AppliedIndex() == n.LastIndex() })
@@ -163,7 +163,7 @@ func (c *cluster) snapshot(n *node) {
 	}
 }
 
-// header returns the header of a call from a node.
+// header returns the header of an RPC from a node.
 func header(id raft.ServerID) raft.RPCHeader {
 	return raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: []byte(id), Addr: []byte(id)}
 }
@@ -172,8 +172,8 @@ func header(id raft.ServerID) raft.RPCHeader {
 type journal struct {
 	mu        sync.Mutex
 	entries   []string
-	regressed bool            // a snapshot had less than what was applied, or something else
-	held      <-chan struct{} // its snapshots are not written before it is closed; may be nil
+	regressed bool            // a restored snapshot lacked or changed an applied entry
+	held      <-chan struct{} // Persist blocks until it is closed; may be nil
 }
 
 func (j *journal) all() []string {

@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// Tests make the disk slow: see DHT_TEST_DISK in package node.
+// This failpoint lets tests slow the disk down: see DHT_TEST_DISK in package node.
 func init() {
 	afterWrite = func() {
 		text, _ := os.ReadFile(os.Getenv("DHT_TEST_DISK")) // without the file the disk is fast

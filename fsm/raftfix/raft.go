@@ -16,21 +16,21 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// Raft is a raft.Raft without the faults in the package comment.
+// Raft is a raft.Raft without the bugs in the package comment.
 type Raft struct {
 	*raft.Raft
 	transport *transport
 	lease     time.Duration
-	// snapshotLock has one element while Raft takes a snapshot, or installs one of the leader.
+	// snapshotLock holds a token while Raft takes a snapshot, or installs one from the leader.
 	snapshotLock chan struct{}
 	receiving    sync.WaitGroup
 }
 
-// Start starts a Raft node with the content of the store. The node's address in the configuration is its
-// conf.LocalID. Only streams knows where the node really listens, which may change. Closing streams must also
-// close the open ones. ErrDamaged means that log and snapshot do not fit together.
+// Start starts a Raft node from the content of the store. The node's address in the configuration is its conf.LocalID.
+// Only streams knows where the node really listens, which may change. Closing streams must also close the open ones.
+// ErrDamaged means that the log and the snapshot do not fit together.
 func Start(conf *raft.Config, machine raft.FSM, store *Store, streams raft.StreamLayer) (*Raft, error) {
-	store.started.Store(false) // what cannot be read is an error here, and fatal later
+	store.started.Store(false) // a failed read is an error here, and fatal later
 	store.startErr = nil
 	started := *conf
 	started.HeartbeatTimeout += time.Millisecond // see electSoleVoter
@@ -58,10 +58,9 @@ func Start(conf *raft.Config, machine raft.FSM, store *Store, streams raft.Strea
 	return r, nil
 }
 
-// electSoleVoter makes the only voter of a group stand for election at once. Otherwise Raft would wait for a
-// time-out to pass. Raft checks again when the time-out is shortened, so the node is started with one that is
-// longer by a millisecond. (A short time-out from the beginning would not work, because the leader's lease
-// cannot be longer than it, nor be changed later.)
+// electSoleVoter makes the only voter of a group stand for election at once, instead of after a timeout. Raft checks
+// its timeout again when that is shortened, so Start begins with one that is a millisecond too long. (A really short
+// timeout would not work: the leader's lease cannot be longer than it, and cannot be changed later.)
 func (r *Raft) electSoleVoter(conf *raft.Config) error {
 	if !slices.Equal(voters(r.Raft), []raft.ServerID{conf.LocalID}) {
 		return nil
@@ -74,13 +73,13 @@ func (r *Raft) electSoleVoter(conf *raft.Config) error {
 // Close stops Raft and waits for it. The store stays open.
 func (r *Raft) Close() error {
 	stopped := r.Shutdown()
-	err := r.transport.Close() // Raft waits for its calls under way, so they are broken off first
+	err := r.transport.Close() // Raft waits for its RPCs in flight, so abort them first
 	r.receiving.Wait()
 	return errors.Join(err, stopped.Error())
 }
 
-// LastReply returns when the server last replied to this node as leader, or zero if it never did. It also
-// returns the index of the last entry that the server had in its log then.
+// LastReply returns when the server last replied to this node as leader, or zero if it never did, and the last index of
+// its log at that time.
 func (r *Raft) LastReply(id raft.ServerID) (at time.Time, lastLog uint64) {
 	r.transport.mu.Lock()
 	defer r.transport.mu.Unlock()
@@ -90,10 +89,10 @@ func (r *Raft) LastReply(id raft.ServerID) (at time.Time, lastLog uint64) {
 	return at, lastLog
 }
 
-// Snapshot takes a snapshot, and cuts the log. Raft does this only when it is asked.
+// Snapshot takes a snapshot and compacts the log. Raft never does this by itself.
 //
-// Meanwhile no snapshot of the leader is installed. If a newer one came in between, Raft would take itself to
-// be where the older one ends.
+// Meanwhile no snapshot from the leader is installed. If a newer one came in between, Raft would afterwards take the
+// older one's index for its own.
 func (r *Raft) Snapshot() error {
 	r.snapshotLock <- struct{}{}
 	defer func() { <-r.snapshotLock }()
@@ -102,17 +101,17 @@ func (r *Raft) Snapshot() error {
 	select {
 	case err := <-done:
 		return err
-	case <-r.transport.closing: // after a failed write of the store, Raft never answers
+	case <-r.transport.closing: // after a failed write to the store, Raft never completes the future
 		return raft.ErrRaftShutdown
 	}
 }
 
-// HandOver asks Raft to hand the leadership over to the server, and does not wait for the result. False means
-// that nothing was done, because the server has taken no entry since it was last chosen.
+// HandOver starts a leadership transfer to the server, and does not wait for the result. It does nothing and returns
+// false if the server has not responded to an append since it was last chosen.
 //
-// To hand over, Raft first brings the server's log up to date by replication. If Raft is asked a second time
-// while the replication still waits for an answer, it takes no proposals before the answer comes. If it was
-// deposed meanwhile, it never takes any again, in whatever term it leads.
+// For a transfer, Raft first brings the server's log up to date. If a second transfer starts while that replication
+// still waits for a response, Raft accepts no proposals until the response comes. If it was deposed meanwhile, it never
+// accepts any again, in whatever term it leads.
 func (r *Raft) HandOver(id raft.ServerID) bool {
 	r.transport.mu.Lock()
 	f := r.transport.followerLocked(id)
@@ -132,8 +131,8 @@ const pruneInterval = 5 * time.Second
 
 var errBadSnapshotSize = errors.New("the snapshot is not whole or too large")
 
-// receive passes the other nodes' calls to Raft, until Close. It alters those that Raft would judge wrongly.
-// It also forgets servers that have left.
+// receive passes inbound RPCs to Raft until Close, and alters those that Raft would handle wrongly. It also prunes the
+// servers that have left.
 func (r *Raft) receive() {
 	var installing sync.WaitGroup
 	defer installing.Wait()
@@ -166,12 +165,12 @@ func (r *Raft) receive() {
 	}
 }
 
-// maxTermOrIndex is higher than terms and indexes can get. After the highest term of all, there is no election.
+// maxTermOrIndex is above any real term or index. After the term math.MaxUint64 there could be no election.
 const maxTermOrIndex = 1 << 62
 
 var errTermOrIndex = errors.New("there is no such term or index")
 
-// checkTermAndIndex refuses a call or an answer with an impossible term or index.
+// checkTermAndIndex rejects a request or response with an impossible term or index.
 func checkTermAndIndex(message any) error {
 	var highest uint64
 	switch m := message.(type) {
@@ -204,8 +203,8 @@ func (r *Raft) deliver(rpc raft.RPC) {
 	}
 }
 
-// install passes a snapshot to Raft once it has arrived completely, and only if it is new. An old one is the
-// late rest of a stream, after the leader has sent it again by another stream, and entries after it.
+// install passes a snapshot to Raft once it has arrived completely, and only if it is new. A stale one comes from a
+// stream that stalled, while the leader resent the snapshot, and entries after it, on another stream.
 func (r *Raft) install(rpc raft.RPC, c *raft.InstallSnapshotRequest) {
 	if c.Size > maxSnapshotSize {
 		rpc.Respond(nil, fmt.Errorf("%w: %d bytes", errBadSnapshotSize, c.Size))
@@ -235,19 +234,19 @@ func (r *Raft) install(rpc raft.RPC, c *raft.InstallSnapshotRequest) {
 	}
 }
 
-// trimApplied removes from a leader's call the entries that this node has applied. They were committed, so every
-// leader has the same ones. Raft would look them up, though a snapshot may have replaced them.
+// trimApplied removes from a request the entries that this node has applied. They were committed, so every leader has
+// the same ones. Raft would look them up, although a snapshot may have replaced them.
 func trimApplied(c *raft.AppendEntriesRequest, applied uint64) {
 	if c.PrevLogEntry > applied {
 		return
 	}
-	c.PrevLogEntry, c.PrevLogTerm = 0, 0 // compared with nothing
+	c.PrevLogEntry, c.PrevLogTerm = 0, 0 // skips the consistency check
 	for len(c.Entries) > 0 && c.Entries[0].Index <= applied {
 		c.Entries = c.Entries[1:]
 	}
 }
 
-// prepareVote removes the candidate's id from a call for a vote (see anyVoter).
+// prepareVote alters a vote request: see anyVoter and leaderLeaseExpired.
 func (r *Raft) prepareVote(c *raft.RequestVoteRequest) {
 	c.ID = nil
 	if r.leaderLeaseExpired() {
@@ -255,7 +254,7 @@ func (r *Raft) prepareVote(c *raft.RequestVoteRequest) {
 	}
 }
 
-// preparePreVote alters the call for a pre-vote, which a candidate makes first.
+// preparePreVote does the same for a pre-vote request.
 func (r *Raft) preparePreVote(c *raft.RequestPreVoteRequest) {
 	c.ID = r.anyVoter()
 	if leader, _ := r.LeaderWithID(); leader != "" && r.leaderLeaseExpired() {
@@ -263,14 +262,12 @@ func (r *Raft) preparePreVote(c *raft.RequestPreVoteRequest) {
 	}
 }
 
-// anyVoter returns a voter's id. It replaces the candidate's id in a call for a pre-vote, which must have
-// one.
+// anyVoter returns the ID of some voter. It replaces the candidate's ID in a pre-vote request, which must have one.
 //
-// Raft uses the id to refuse its vote to a candidate that does not vote in this node's configuration, even if
-// that configuration is old. After changes of the configuration that some nodes have not heard of, it might
-// be impossible to elect a leader. A vote is safe without that check (Ongaro, 2014, section 4.2.2). A removed
-// node does not disturb the others. It gets no pre-vote as long as there is a leader, and after that it lacks
-// the entry which removed it.
+// Raft uses the ID to reject a candidate that is no voter in this node's configuration, even if that configuration is
+// stale. After configuration changes that some nodes have missed, it might be impossible to elect a leader. A vote is
+// safe without that check (Ongaro, 2014, section 4.2.2). A removed node does not disrupt the others: it gets no
+// pre-vote while there is a leader, and after that it lacks the entry that removed it.
 func (r *Raft) anyVoter() []byte {
 	if ids := voters(r.Raft); len(ids) > 0 {
 		return []byte(ids[0])
@@ -278,31 +275,31 @@ func (r *Raft) anyVoter() []byte {
 	return nil
 }
 
-// leaderLeaseExpired reports whether this node has not heard its leader for as long as the leader's lease. If a
-// majority has not, the leader has lost its lease and steps down.
+// leaderLeaseExpired reports whether this node has not heard from its leader for as long as the leader's lease. If that
+// holds for a quorum, the leader has lost its lease and steps down.
 //
-// Raft refuses its vote as long as it follows a leader. It stops following only when its own time-out, of up
-// to twice HeartbeatTimeout, finds the leader silent. If two of five voters are dead, a candidate needs all
-// others, so the last of them to notice decides. That took up to 2.4 s. With leaderLeaseExpired the first
-// candidate is elected at once (Ongaro, 2014, section 4.2.3). To get Raft's vote, we alter the calls: a
-// pre-vote seems to be for the leader itself, and a vote for a node to which it hands over.
+// Raft refuses its vote as long as it follows a leader, and stops following only when its own timeout expires, after up
+// to twice HeartbeatTimeout. If two of five voters are dead, a candidate needs all the others, so it waits for the last
+// of them, up to 2.4 s. With leaderLeaseExpired the first candidate is elected at once (Ongaro, 2014, section 4.2.3).
+// To get Raft's vote, we alter the requests: a pre-vote seems to come from the leader itself, and a vote seems to be
+// part of a leadership transfer.
 func (r *Raft) leaderLeaseExpired() bool {
 	return r.State() != raft.Leader && time.Since(r.LastContact()) >= r.lease
 }
 
-// logRepeatInterval is how often the same message of Raft's is logged at its own level. In between it is logged at
-// Debug. A peer that is down causes two messages a second.
+// logRepeatInterval is how often one message of Raft's is logged at its own level. In between it is logged at Debug. A
+// peer that is down causes two messages a second.
 const logRepeatInterval = 30 * time.Second
 
-// logger is an hclog.Logger that writes to slog. Operators see only what is an error to Raft, and see it as a
-// warning. Errors that this node cannot survive come through the Store's fatal. A peer that does not answer
-// is not an error of this node.
+// logger is an hclog.Logger that writes to slog. Operators see only Raft's errors, and see them as warnings, since the
+// errors that this node cannot survive go to the Store's fatal. An unreachable peer is no error of this node.
 type logger struct {
 	hclog.Logger // a null logger, so methods that are not overridden do nothing
 	out          *slog.Logger
-	lastLogged   *sync.Map // text of a message -> time.Time; Raft's texts are constants, so few
+	lastLogged   *sync.Map // message -> time.Time; stays small, because Raft's messages are constants
 }
 
+// NewLogger returns a logger for raft.Config that writes to slog.
 func NewLogger(to *slog.Logger) hclog.Logger {
 	return &logger{Logger: hclog.NewNullLogger(), out: to, lastLogged: new(sync.Map)}
 }
@@ -330,7 +327,7 @@ func (l *logger) Log(level hclog.Level, msg string, args ...any) {
 		switch v := v.(type) {
 		case error:
 			if errors.Is(v, net.ErrClosed) || errors.Is(v, raft.ErrTransportShutdown) {
-				return // this node stops
+				return // this node is shutting down
 			}
 		case hclog.Format:
 			if len(v) > 0 {

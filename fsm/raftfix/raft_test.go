@@ -19,7 +19,7 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// Each test here fails without one of the repairs in the package comment.
+// Each test here fails without one of the fixes in the package comment.
 
 func TestAppendsAreNotPipelined(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
@@ -31,7 +31,7 @@ func TestAppendsAreNotPipelined(t *testing.T) {
 	})
 }
 
-// depose tells the leader of a successor in the next term.
+// depose sends the leader a heartbeat from a successor in the next term.
 func depose(t *testing.T, leader, successor *node) {
 	t.Helper()
 	heartbeat := raft.AppendEntriesRequest{RPCHeader: header(successor.id), Term: leader.CurrentTerm() + 1}
@@ -42,7 +42,7 @@ func depose(t *testing.T, leader, successor *node) {
 	}
 }
 
-// If the old leader appends an entry in its successor's term, the logs differ for ever.
+// If the old leader appends an entry in its successor's term, the logs diverge for ever.
 func TestDeposedLeaderAppendsNothing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := startCluster(t, 3)
@@ -100,8 +100,8 @@ func TestCommitIndexIsLimitedToLastNewEntry(t *testing.T) {
 	}
 }
 
-// A node may have an old configuration, in which the candidate is not a voter. Raft would refuse its vote. If
-// the vote is needed for a majority, no leader could be elected any more.
+// A node may have a stale configuration, in which the candidate is not a voter. Raft would refuse its vote. If the vote
+// is needed for a quorum, no leader could ever be elected.
 func TestVoteIgnoresStaleConfiguration(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := startCluster(t, 3)
@@ -156,7 +156,7 @@ func TestElectionDoesNotWaitForSlowestVoter(t *testing.T) {
 	})
 }
 
-// A node that does not hear the leader cannot depose it while the others hear it.
+// A node that is cut off from the leader cannot depose it while the others reach it.
 func TestLeaderWithQuorumIsNotDisrupted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := startCluster(t, 5)
@@ -181,11 +181,11 @@ func TestMaxTermIsRejected(t *testing.T) {
 			at := voter.transport.self
 			vote := raft.RequestVoteRequest{RPCHeader: header("a"), Term: last, LastLogTerm: last, LastLogIndex: last, LeadershipTransfer: true}
 			if err := from.transport.client(voter.id).RequestVote(voter.id, at, &vote, new(raft.RequestVoteResponse)); err == nil {
-				t.Errorf("%s answers a call for a vote in the last term", voter.id)
+				t.Errorf("%s accepts a vote request with the maximum term", voter.id)
 			}
 			entries := raft.AppendEntriesRequest{RPCHeader: header("a"), Term: last}
 			if err := from.transport.client(voter.id).AppendEntries(voter.id, at, &entries, new(raft.AppendEntriesResponse)); err == nil {
-				t.Errorf("%s answers an append in the last term", voter.id)
+				t.Errorf("%s accepts an append with the maximum term", voter.id)
 			}
 		}
 		c.write(c.leader(), "on")
@@ -264,7 +264,7 @@ func TestSnapshotFromLeaderReplacesLog(t *testing.T) {
 	}
 }
 
-// snapshotRequest returns the call with which a leader sends a snapshot of that size, up to that entry.
+// snapshotRequest returns the request with which a leader sends a snapshot of that size, up to that index.
 func snapshotRequest(from *node, size int, last uint64) *raft.InstallSnapshotRequest {
 	c := from.GetConfiguration()
 	return &raft.InstallSnapshotRequest{
@@ -274,8 +274,8 @@ func snapshotRequest(from *node, size int, last uint64) *raft.InstallSnapshotReq
 	}
 }
 
-// A snapshot may arrive late, because its stream stood still. In the meantime the leader has sent it again on
-// another stream, and the entries after it, too. Then the late snapshot must not replace them.
+// A snapshot may arrive late, because its stream stalled. Meanwhile the leader has resent it on another stream, and the
+// entries after it too. The late snapshot must not replace them.
 func TestStaleSnapshotIsNotInstalled(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := startCluster(t, 3)
@@ -290,7 +290,7 @@ func TestStaleSnapshotIsNotInstalled(t *testing.T) {
 		err := leader.transport.InstallSnapshot(follower.id, follower.transport.self,
 			snapshotRequest(leader, len(content), last), &resp, bytes.NewReader(content))
 		if now := follower.journal.all(); err != nil || !resp.Success || len(now) != 4 {
-			t.Errorf("answer %+v, %v; the follower has %v", resp, err, now)
+			t.Errorf("response %+v, %v; the follower has %v", resp, err, now)
 		}
 		c.write(leader, "5")
 		c.awaitConvergence()
@@ -329,12 +329,12 @@ func TestLocalSnapshotDoesNotReplaceNewerOne(t *testing.T) {
 	})
 }
 
-// fullStore is a store that keeps nothing more.
+// fullStore is a store whose disk is full.
 type fullStore struct{ *raft.InmemStore }
 
 func (fullStore) Set(_, _ []byte) error { return errors.New("no space") }
 
-// After a failed write, Raft never says what became of the snapshot.
+// After a failed write, Raft never completes the snapshot's future.
 func TestSnapshotReturnsOnCloseAfterStoreFailure(t *testing.T) {
 	c := startCluster(t, 1)
 	n := c.leader()
@@ -356,7 +356,7 @@ func TestSnapshotReturnsOnCloseAfterStoreFailure(t *testing.T) {
 	}
 }
 
-// stalledReader is a snapshot whose end does not come before release is closed.
+// stalledReader withholds its EOF until release is closed.
 type stalledReader struct {
 	start   io.Reader
 	release chan struct{}
@@ -430,7 +430,7 @@ func TestUncommittedEntryAfterSnapshotIsReplaced(t *testing.T) {
 	})
 }
 
-// If the chosen successor does not answer, the leader goes on leading.
+// If the target of a leadership transfer does not respond, the leader goes on leading.
 func TestHandoverToUnreachableVoterDoesNotBlockLeader(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := startCluster(t, 3)
@@ -452,7 +452,7 @@ func TestHandoverToUnreachableVoterDoesNotBlockLeader(t *testing.T) {
 	})
 }
 
-// A node that comes back after a while must not wait for the leader's next try.
+// A node that comes back after a while must not wait out the leader's backoff.
 func TestFollowerCatchesUpSoonAfterOutage(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := startCluster(t, 3)
@@ -517,7 +517,7 @@ func TestVoteRequestRetriesOnDeadStreams(t *testing.T) {
 		{"alive", 0, 0, 1, true},
 		{"all pooled streams dead", pooledStreams, 0, pooledStreams + 1, true},
 		{"nobody there", 99, 0, pooledStreams + 1, false},
-		{"out of reach", 99, rpcTimeout, 1, false},
+		{"unreachable", 99, rpcTimeout, 1, false},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			tries := 0
@@ -550,8 +550,8 @@ func TestSoleVoterIsElectedImmediately(t *testing.T) {
 
 var seed = flag.Uint64("seed", 0, "of the test of short logs; 0: a new one each time")
 
-// The nodes write, are cut off alone or in pairs, take snapshots and start again. They keep no entry that a
-// snapshot covers.
+// The nodes write, are partitioned alone or in pairs, take snapshots and restart. They keep no entry that a snapshot
+// covers.
 func TestNodesConvergeWithoutTrailingLogs(t *testing.T) {
 	seed := cmp.Or(*seed, rand.Uint64())
 	t.Logf("-seed %d", seed)
@@ -609,9 +609,9 @@ func TestLoggerDropsShutdownErrors(t *testing.T) {
 	log.Error("failed to decode incoming command", "error", raft.ErrTransportShutdown)
 	log.Error("failed to accept connection", "error", fmt.Errorf("accept: %w", net.ErrClosed))
 	if text.Len() > 0 {
-		t.Errorf("it says %s", &text)
+		t.Errorf("logged %s", &text)
 	}
 	if log.Error("failed to take a snapshot", "error", raft.ErrCantBootstrap); text.Len() == 0 {
-		t.Error("it says nothing of a fault")
+		t.Error("a real error was not logged")
 	}
 }

@@ -22,8 +22,8 @@ import (
 var (
 	// ErrLocked means that another process has the file open. Stop it first.
 	ErrLocked = errors.New("in use by another process")
-	// ErrDamaged means that Raft's stored data are damaged or partly gone. The node may have forgotten a
-	// vote, or entries that it acknowledged, so it must not go on under its id.
+	// ErrDamaged means that Raft's stored data is corrupt or incomplete. The node may have forgotten a vote, or entries
+	// that it acknowledged, so it must not go on under its ID.
 	ErrDamaged = errors.New("the Raft directory is damaged: where the cluster has other members, start the node " +
 		"under its name with an empty data directory and let it join them, else see dht raft recover --help")
 	// ErrNotFound is returned by Get if the key was never set.
@@ -33,16 +33,15 @@ var (
 )
 
 const (
-	// lockTimeout is how long another process may keep the file locked at start.
+	// lockTimeout is how long OpenStore waits for another process to unlock the file.
 	lockTimeout = time.Second
-	// A write may take watchdogTicks ticks of watchdogTick. One timer would not do, because time goes on while the
-	// process is stopped (SIGSTOP, a suspended machine), and a write must not count as hanging only because
-	// of that. Of the ticks that were missed meanwhile only one comes late.
+	// A write may take watchdogTicks ticks. A single timer would also run while the process is stopped (SIGSTOP, a
+	// suspended machine), and report a stall that is not the disk's. A ticker delivers only one of the missed ticks.
 	watchdogTick  = time.Second
 	watchdogTicks = 10
 )
 
-// These are Raft's names for its own values.
+// Raft's own keys in its StableStore.
 var (
 	keyTerm     = []byte("CurrentTerm")
 	keyVoteTerm = []byte("LastVoteTerm")
@@ -51,12 +50,12 @@ var (
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// Store keeps Raft's log, its vote and its newest snapshot, in a file or in memory. It implements all three
-// stores that Raft needs, and also keeps small values for the node.
+// Store keeps Raft's log, its vote and its newest snapshot, in a file or in memory. It implements raft.LogStore,
+// raft.StableStore and raft.SnapshotStore, and also keeps small values for the node.
 //
-// Neither raft-boltdb nor bbolt has checksums, so Store adds them. An entry has its checksum in Extensions,
-// and a value has it at the end. After a failed write or an unreadable entry Raft panics, or goes on. So
-// after Start the first failure goes to fatal, and the goroutine in which it happened ends there.
+// Neither raft-boltdb nor bbolt has checksums, so Store adds them: an entry has its checksum in Extensions, and a value
+// at its end. After a failed write or an unreadable entry, Raft would panic or carry on. So after Start a failure goes
+// to fatal, and its goroutine exits without returning to Raft.
 type Store struct {
 	inner interface {
 		raft.LogStore
@@ -65,16 +64,17 @@ type Store struct {
 	close    func() error
 	fatal    func(error)
 	started  atomic.Bool
-	startErr error // the last one before Start returned, because Raft's own errors do not wrap it
+	startErr error // the last failure during Start, because Raft's own errors do not wrap it
 	// term is Raft's current term. It changes here before Raft itself uses it.
 	term atomic.Uint64
 }
 
+// NewMemoryStore returns a Store for a node without a data directory.
 func NewMemoryStore(fatal func(error)) *Store {
 	return &Store{inner: raft.NewInmemStore(), close: func() error { return nil }, fatal: fatal}
 }
 
-// OpenStore opens or makes the file at path. Errors are ErrLocked, ErrDamaged and the file system's own.
+// OpenStore opens or creates the file at path. Errors are ErrLocked, ErrDamaged and the file system's own.
 func OpenStore(path string, fatal func(error)) (*Store, error) {
 	var db *raftboltdb.BoltStore
 	err := catchPanic(func() (err error) {
@@ -95,8 +95,8 @@ func OpenStore(path string, fatal func(error)) (*Store, error) {
 
 func (s *Store) Close() error { return s.close() }
 
-// catchPanic turns a panic into ErrDamaged. bbolt panics over damaged pages, and Raft over a missing entry. A file
-// that is shorter than it says causes a memory fault, which becomes a panic here.
+// catchPanic turns a panic into ErrDamaged. bbolt panics on a corrupt page, and Raft on a missing entry. A truncated
+// file causes a memory fault in bbolt's mapping, which becomes a panic here.
 func catchPanic(f func() error) (err error) {
 	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true))
 	defer func() {
@@ -107,22 +107,22 @@ func catchPanic(f func() error) (err error) {
 	return f()
 }
 
-// read reads from the file. For a value that was never stored the error is not a failure of the store.
+// read runs a read of the store. Any error but "not found" is a failure of the store.
 func (s *Store) read(op string, do func() error) error {
 	err := catchPanic(do)
 	switch {
 	case err == nil, errors.Is(err, raft.ErrLogNotFound):
 		return err
-	case err.Error() == ErrNotFound.Error(): // Raft's store in memory has its own error with that text
+	case err.Error() == ErrNotFound.Error(): // Raft's in-memory store has an error of its own with that text
 		return ErrNotFound
 	}
 	return s.fail(op, err)
 }
 
-// afterWrite is called after each write. Only programs with the build tag failpoints do something then.
+// afterWrite is a failpoint. It does nothing without the build tag failpoints.
 var afterWrite = func() {}
 
-// write writes to the file. It must not take longer than watchdogTicks.
+// write runs a write to the store, under the watchdog.
 func (s *Store) write(op string, do func() error) error {
 	done := make(chan struct{})
 	go s.watchdog(op, done)
@@ -157,7 +157,7 @@ func (s *Store) fail(op string, err error) error {
 	return err
 }
 
-// entryChecksum is the checksum of all fields that Raft uses.
+// entryChecksum covers all fields that Raft uses.
 func entryChecksum(l *raft.Log) []byte {
 	head := binary.BigEndian.AppendUint64(make([]byte, 0, 17), l.Index)
 	head = append(binary.BigEndian.AppendUint64(head, l.Term), byte(l.Type))
@@ -169,7 +169,7 @@ func (s *Store) StoreLog(l *raft.Log) error { return s.StoreLogs([]*raft.Log{l})
 func (s *Store) StoreLogs(entries []*raft.Log) error {
 	checked := make([]*raft.Log, len(entries))
 	for i, l := range entries {
-		entry := *l // Raft still uses the other one
+		entry := *l // Raft still uses the original
 		entry.Extensions = entryChecksum(l)
 		checked[i] = &entry
 	}
@@ -193,8 +193,8 @@ func (s *Store) FirstIndex() (uint64, error) { return s.inner.FirstIndex() }
 
 func (s *Store) LastIndex() (uint64, error) { return s.inner.LastIndex() }
 
-// DeleteRange deletes the entries of the range that exist. Raft may ask for others, because it compacts its
-// log beside the loop that may just have emptied it. Raft's own store in memory would lose count then.
+// DeleteRange deletes those entries of the range that exist. Raft may name others, because it compacts its log
+// concurrently with its main loop, which may just have emptied it. Raft's in-memory store would miscount then.
 func (s *Store) DeleteRange(from, to uint64) error {
 	return s.write("truncate", func() error {
 		first, last, err := s.indexRange()
@@ -205,7 +205,7 @@ func (s *Store) DeleteRange(from, to uint64) error {
 	})
 }
 
-// indexRange returns the first and the last entry of the log, 0 if it is empty.
+// indexRange returns the first and the last index of the log, or zeros if it is empty.
 func (s *Store) indexRange() (first, last uint64, err error) {
 	if first, err = s.inner.FirstIndex(); err == nil {
 		last, err = s.inner.LastIndex()
@@ -213,14 +213,13 @@ func (s *Store) indexRange() (first, last uint64, err error) {
 	return first, last, err
 }
 
-// IsMonotonic implements raft.MonotonicLogStore. It returns true, so Raft deletes the whole log when a
-// leader's snapshot replaces it. Otherwise Raft would keep the end of the log.
+// IsMonotonic implements raft.MonotonicLogStore. True makes Raft delete the whole log when a leader's snapshot replaces
+// it. Otherwise Raft would keep the tail.
 func (s *Store) IsMonotonic() bool { return true }
 
-// dropCovered does what IsMonotonic asks for if a crash came between the snapshot and the deletion. Entries
-// that are older than the snapshot may differ from what the cluster committed. This is the case if the log
-// lacks the snapshot's last entry, or has another one in its place. In the latter case nothing behind that
-// entry can be kept either.
+// dropCovered completes the deletion that IsMonotonic causes, if a crash came between the snapshot and the deletion.
+// That is the case if the log lacks the snapshot's last entry, or has another one in its place. The entries up to there
+// may differ from what the cluster committed. In the second case, the entries after it cannot be kept either.
 func (s *Store) dropCovered() error {
 	meta, _, err := s.snapshot()
 	if meta == nil {
@@ -293,18 +292,17 @@ func (s *Store) GetUint64(key []byte) (uint64, error) {
 	return binary.BigEndian.Uint64(v), nil
 }
 
-// keySnapshot is the key under which a Store keeps its one snapshot. The value is raft.SnapshotMeta as a line
-// of JSON, then the content.
+// keySnapshot is the key of a Store's only snapshot. The value is raft.SnapshotMeta as a line of JSON, then the content.
 //
-// So one checksum covers the snapshot and all that Raft knows of it, and a new snapshot replaces the old one
-// in one transaction. Raft's own stores do neither. This simple way is possible because our snapshots are
-// small. A snapshot of 65,536 partitions with seven copies has 4 MiB.
+// So one checksum covers the snapshot and its metadata, and a new snapshot replaces the old one in one transaction.
+// Raft's own stores do neither. This works because our snapshots are small: 4 MiB for 65,536 partitions with seven
+// replicas.
 var keySnapshot = []byte("snapshot")
 
-// maxSnapshotSize is the largest snapshot that a node takes from a leader, in bytes. It is held in memory.
+// maxSnapshotSize limits a snapshot from the leader, which is buffered in memory.
 const maxSnapshotSize = 64 << 20
 
-// snapshot returns what Create last stored, nil if nothing.
+// snapshot returns the stored snapshot, or nil if there is none.
 func (s *Store) snapshot() (*raft.SnapshotMeta, []byte, error) {
 	b, err := s.Get(keySnapshot)
 	if errors.Is(err, ErrNotFound) {
@@ -352,7 +350,7 @@ func (s *Store) Create(version raft.SnapshotVersion, index, term uint64,
 	}}, nil
 }
 
-// sink collects a snapshot, which is stored when it is closed.
+// sink buffers a snapshot, and stores it on Close.
 type sink struct {
 	store *Store // nil once closed or cancelled
 	meta  raft.SnapshotMeta

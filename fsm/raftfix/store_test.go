@@ -48,7 +48,7 @@ func populatedStore(t *testing.T) string {
 	return path
 }
 
-// startOnStore starts Raft on a store, and returns the error.
+// startOnStore starts and stops Raft on a store, and returns the error.
 func startOnStore(t *testing.T, path string) error {
 	t.Helper()
 	s, err := OpenStore(path, noFatal(t))
@@ -62,7 +62,6 @@ func startOnStore(t *testing.T, path string) error {
 	return errors.Join(err, s.Close())
 }
 
-// If one stored bit is flipped, the node notices it when it reads the data.
 func TestStoreDetectsBitFlips(t *testing.T) {
 	if err := startOnStore(t, populatedStore(t)); err != nil {
 		t.Fatalf("undamaged: %v", err)
@@ -133,7 +132,7 @@ func TestStoreLocksItsFile(t *testing.T) {
 	}
 }
 
-// failingStore is a store that fails, or hangs until the test ends it.
+// failingStore is a store that fails. If hang is set, a write first blocks until it is closed.
 type failingStore struct {
 	*raft.InmemStore
 	hang chan struct{}
@@ -161,7 +160,7 @@ func TestStoreWriteStallIsFatal(t *testing.T) {
 		}
 		time.Sleep(2 * time.Second)
 		if err := fatalErr.Load(); err == nil || !errors.Is(*err, errWriteStalled) {
-			t.Error("after 11 s nobody was told")
+			t.Error("fatal was not called after 11 s")
 		}
 		close(hang)
 	})
@@ -173,23 +172,23 @@ func TestStoreFailureCallsFatalAndNeverReturnsToRaft(t *testing.T) {
 		"read":  func(s *Store) error { return s.GetLog(1, new(raft.Log)) },
 		"write": func(s *Store) error { return s.StoreLog(&raft.Log{}) },
 	} {
-		fatalErr := 0
-		s := NewMemoryStore(func(error) { fatalErr++ })
+		fatalCalls := 0
+		s := NewMemoryStore(func(error) { fatalCalls++ })
 		s.inner = failingStore{InmemStore: raft.NewInmemStore()}
 		s.started.Store(true)
 		ended := make(chan struct{})
 		go func() {
 			defer close(ended)
-			t.Errorf("%s: Raft was told: %v", name, do(s))
+			t.Errorf("%s: returned to Raft: %v", name, do(s))
 		}()
 		<-ended
-		if fatalErr != 1 {
-			t.Errorf("%s: fatal was told %d times", name, fatalErr)
+		if fatalCalls != 1 {
+			t.Errorf("%s: fatal was called %d times", name, fatalCalls)
 		}
 	}
 }
 
-// Raft compacts its log outside of its main loop, which may have emptied the log just before.
+// Raft compacts its log outside its main loop, which may have emptied the log just before.
 func TestStoreDeleteRangeIgnoresMissingEntries(t *testing.T) {
 	s := NewMemoryStore(noFatal(t))
 	for i := uint64(1); i <= 10; i++ {

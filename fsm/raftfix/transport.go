@@ -14,51 +14,50 @@ import (
 )
 
 const (
-	// rpcTimeout limits one call from Raft to another node.
 	rpcTimeout = 3 * time.Second
 	// pooledStreams is how many idle streams to one node are kept.
 	pooledStreams = 2
-	// rpcsInFlight is how many calls to one node may be under way. With more than one Raft has pipelines.
+	// rpcsInFlight is 1 because with more, Raft pipelines its appends.
 	rpcsInFlight = 1
-	// replyTimeout is how long the replication to a silent node waits for a sign of life before it reports a
-	// failure. After a dozen failures Raft pauses for up to 10 s, and does not notice when the node returns.
-	// With one failure each 30 s it gets to such pauses only after minutes.
+	// replyTimeout is how long replication to an unreachable node waits for any reply from it, before it reports a
+	// failure to Raft. After a dozen failures Raft backs off for up to 10 s, and does not notice when the node returns.
+	// With one failure every 30 s, it takes minutes to get there.
 	replyTimeout = 30 * time.Second
 )
 
-// errDeposed means that this node's Raft has heard of a later term than the term of the call.
+// errDeposed means that this node's Raft has seen a later term than that of the request.
 var errDeposed = errors.New("deposed meanwhile")
 
-// transport is Raft's NetworkTransport, with checks on outgoing calls. Raft.receive checks the others.
+// transport is Raft's NetworkTransport, with checks on outbound RPCs. Raft.receive checks the inbound ones.
 type transport struct {
-	*raft.NetworkTransport // for what comes in
+	*raft.NetworkTransport // for inbound RPCs
 	newClient              func() *raft.NetworkTransport
 
 	self             raft.ServerAddress
 	store            *Store
 	nonvoterInterval time.Duration             // see throttleHeartbeat
 	raft             atomic.Pointer[raft.Raft] // nil until it has started
-	incoming         chan raft.RPC             // for Raft
+	incoming         chan raft.RPC             // Raft's Consumer
 	closing          chan struct{}             // closed by Close
 
 	mu        sync.Mutex // guards followers
 	followers map[raft.ServerID]*follower
 }
 
-// follower is what this node, as leader, knows of another server, and its connection to it. Raft also knows
-// the first two fields, but does not show them.
+// follower is what this node, as leader, knows of another server, and its client for that server. Raft also knows the
+// first two fields, but does not expose them.
 type follower struct {
-	repliedAt  time.Time     // of its last reply
-	lastLog    uint64        // index of the last entry in its log, from that reply
+	repliedAt  time.Time
+	lastLog    uint64        // its last index, from that reply
 	replied    chan struct{} // closed at the next reply
 	appendedAt time.Time     // its last reply to an append that was no heartbeat
-	chosenAt   time.Time     // when it was last asked to take the leadership
-	// client is for calls to this server alone. A NetworkTransport keeps idle streams for each server that it
-	// has called, and closes none before it closes all.
+	chosenAt   time.Time     // see Raft.HandOver
+	// client is for RPCs to this server alone. A NetworkTransport keeps idle streams to every server that it has
+	// called, and can only close all of them at once.
 	client *raft.NetworkTransport
 }
 
-// dialOnlyLayer is a StreamLayer that accepts nothing. Closing it does not close its streams.
+// dialOnlyLayer is a StreamLayer that accepts nothing. Closing it does not close the layer that it wraps.
 type dialOnlyLayer struct {
 	raft.StreamLayer
 	closed chan struct{}
@@ -108,8 +107,8 @@ func (t *transport) Close() error {
 	return t.NetworkTransport.Close()
 }
 
-// pruneFollowers forgets all servers except these, and closes the streams to the others. Raft may go on calling one
-// of them for a moment, so this has to be repeated. Calls to them that are under way end.
+// pruneFollowers forgets all servers except these, and closes the streams to the others, which fails their RPCs in
+// flight. Raft may go on calling a removed server for a moment, so this has to be repeated.
 func (t *transport) pruneFollowers(servers []raft.Server) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -117,7 +116,7 @@ func (t *transport) pruneFollowers(servers []raft.Server) {
 		if !slices.ContainsFunc(servers, func(s raft.Server) bool { return s.ID == id }) {
 			delete(t.followers, id)
 			close(f.replied)
-			f.client.Close() // first, so that it keeps no stream that comes back from a call
+			f.client.Close() // first, so that it does not pool a stream that an RPC returns
 			f.client.CloseStreams()
 		}
 	}
@@ -127,13 +126,13 @@ func (t *transport) LocalAddr() raft.ServerAddress { return t.self }
 
 func (t *transport) Consumer() <-chan raft.RPC { return t.incoming }
 
-// SetHeartbeatHandler does nothing, so heartbeats come in by Consumer, in line with all other calls. That has
-// a price. A follower that waits for its disk answers no heartbeat.
+// SetHeartbeatHandler does nothing, so heartbeats arrive through Consumer, in order with all other RPCs. The price is
+// that a follower that waits for its disk responds to no heartbeat.
 func (t *transport) SetHeartbeatHandler(func(raft.RPC)) {}
 
-// AppendEntries does not send the entries of a deposed leader, because its successor's may be among them. The
-// term rises before Raft replaces an entry. So if the term is still the old one after the reading, all
-// entries are the leader's own. A heartbeat fails at once. Entries are tried again when the node is heard.
+// AppendEntries does not send the entries of a deposed leader, because its successor's may be among them. The term
+// rises before Raft replaces an entry. So if the term is unchanged after the entries were read, all are the leader's
+// own. A failed heartbeat returns at once. Any other append is retried when the server next replies.
 func (t *transport) AppendEntries(id raft.ServerID, target raft.ServerAddress,
 	args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
 	heartbeat := isHeartbeat(args)
@@ -154,7 +153,7 @@ func (t *transport) AppendEntries(id raft.ServerID, target raft.ServerAddress,
 	return err
 }
 
-// voters returns the servers that vote by Raft's latest configuration.
+// voters returns the voters in Raft's latest configuration.
 func voters(r *raft.Raft) (ids []raft.ServerID) {
 	for _, s := range r.GetConfiguration().Configuration().Servers {
 		if s.Suffrage == raft.Voter {
@@ -164,8 +163,8 @@ func voters(r *raft.Raft) (ids []raft.ServerID) {
 	return ids
 }
 
-// canThrottle reports whether the leader keeps its lease without the server. A single voter sends all heartbeats,
-// because it needs the next voter from the first moment on.
+// canThrottle reports whether the leader keeps its lease without the server. A sole voter throttles nothing, because it
+// needs the next voter from the first moment on.
 func (t *transport) canThrottle(id raft.ServerID) bool {
 	r := t.raft.Load()
 	if r == nil {
@@ -175,11 +174,11 @@ func (t *transport) canThrottle(id raft.ServerID) bool {
 	return len(ids) > 1 && !slices.Contains(ids, id)
 }
 
-// throttleHeartbeat holds a heartbeat back until the server has not replied to anything for half the leader's lease.
+// throttleHeartbeat delays a heartbeat until half the leader's lease has passed since the server's last reply.
 //
-// Raft sends each server a heartbeat about every tenth of HeartbeatTimeout. The leader needs so many only
-// from voters. Any other server must hear its leader within HeartbeatTimeout, or it forgets who leads. A
-// silent server gets all heartbeats, so the leader notices at once that it is back.
+// Raft sends each server a heartbeat about every tenth of HeartbeatTimeout. The leader needs that many only for voters.
+// A non-voter merely has to hear from its leader within HeartbeatTimeout, or it forgets who leads. An unreachable
+// server gets all heartbeats, so the leader notices at once when it is back.
 func (t *transport) throttleHeartbeat(id raft.ServerID) {
 	for {
 		t.mu.Lock()
@@ -201,21 +200,21 @@ func isHeartbeat(args *raft.AppendEntriesRequest) bool {
 	return args.PrevLogEntry == 0 && args.PrevLogTerm == 0 && len(args.Entries) == 0 && args.LeaderCommitIndex == 0
 }
 
-// limitCommit makes a follower commit only the entries that it shares with the leader after this call (Ongaro
-// and Ousterhout, 2014, figure 2: "index of last new entry"). Raft's follower uses the end of its log
-// instead, which may come from another leader.
+// limitCommit makes a follower commit only the entries that it shares with the leader after this RPC (Ongaro and
+// Ousterhout, 2014, figure 2: "index of last new entry"). Raft's follower uses the end of its log instead, which may
+// come from another leader.
 func limitCommit(args *raft.AppendEntriesRequest) {
 	args.LeaderCommitIndex = min(args.LeaderCommitIndex, args.PrevLogEntry+uint64(len(args.Entries)))
 }
 
-// followerLocked returns what is known of a server. The first call for a server adds it.
+// followerLocked returns the state of a server, and adds it if it is new.
 func (t *transport) followerLocked(id raft.ServerID) *follower {
 	f := t.followers[id]
 	if f == nil {
 		f = &follower{replied: make(chan struct{}), client: t.newClient()}
 		select {
 		case <-t.closing:
-			f.client.Close() // a last call of Raft's, which fails
+			f.client.Close() // so that an RPC during shutdown fails
 		default:
 			t.followers[id] = f
 		}
@@ -282,9 +281,8 @@ func (t *transport) TimeoutNow(id raft.ServerID, target raft.ServerAddress,
 	return t.client(id).TimeoutNow(id, target, args, resp)
 }
 
-// retryOnDeadStreams repeats a call for a vote until it has gone past all pooled streams. Each of them may have
-// died while idle, and each failure discards one. It stops when a failure took some time, because then the
-// node cannot be reached.
+// retryOnDeadStreams retries a vote request until it is past all pooled streams. Each may have died while idle, and
+// each failure discards one. It stops after a slow failure, which means that the node is unreachable.
 func retryOnDeadStreams(call func() error) error {
 	start := time.Now()
 	err := call()

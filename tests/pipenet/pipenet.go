@@ -1,5 +1,5 @@
-// Package pipenet connects the Raft nodes of a test by pipes within the process, cuts them apart and slows
-// them down. It works with simulated time (testing/synctest).
+// Package pipenet is an in-process network for the Raft nodes of a test, with network partitions and latency. It works
+// in simulated time (testing/synctest).
 package pipenet
 
 import (
@@ -11,21 +11,21 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// ErrCut is what a call over a cut link ends with, in time.
+// ErrCut is the error of a dial over a cut link, once it has timed out.
 var ErrCut = errors.New("network cut")
 
 var errRefused = errors.New("connection refused")
 
 // Net is a network. Its nodes are known by their address.
 type Net struct {
-	mu    sync.Mutex // guards all of it
+	mu    sync.Mutex // guards all fields
 	nodes map[raft.ServerAddress]*streamLayer
 	cut   map[link]bool
 	conns map[*conn]struct{}
 	delay func() time.Duration // of a write; nil: none
 }
 
-// link is between two nodes, in alphabetical order.
+// link is a pair of nodes, in alphabetical order.
 type link [2]raft.ServerAddress
 
 func linkBetween(a, b raft.ServerAddress) link { return link{min(a, b), max(a, b)} }
@@ -35,7 +35,7 @@ func New() *Net {
 	return &Net{nodes: make(map[raft.ServerAddress]*streamLayer), cut: make(map[link]bool), conns: make(map[*conn]struct{})}
 }
 
-// Cut cuts the link between two nodes, and breaks the connections on it; or joins it again.
+// Cut cuts the link between two nodes and breaks its connections, or restores the link if cut is false.
 func (n *Net) Cut(a, b raft.ServerAddress, cut bool) {
 	n.mu.Lock()
 	n.cut[linkBetween(a, b)] = cut
@@ -51,7 +51,7 @@ func (n *Net) Cut(a, b raft.ServerAddress, cut bool) {
 	}
 }
 
-// Split cuts these nodes from all others.
+// Split partitions a group of nodes from all others.
 func (n *Net) Split(group ...raft.ServerAddress) { n.cutFromOthers(group, true) }
 
 // Join undoes Split.
@@ -77,7 +77,7 @@ func (n *Net) cutFromOthers(group []raft.ServerAddress, cut bool) {
 	}
 }
 
-// Heal joins all links.
+// Heal restores all links.
 func (n *Net) Heal() {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -91,7 +91,7 @@ func (n *Net) IsCut(a, b raft.ServerAddress) bool {
 	return n.cut[linkBetween(a, b)]
 }
 
-// Open returns how many connections with another node one node has not closed.
+// Open returns how many connections node holds open with other.
 func (n *Net) Open(node, other raft.ServerAddress) (count int) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -103,14 +103,14 @@ func (n *Net) Open(node, other raft.ServerAddress) (count int) {
 	return count
 }
 
-// Slow has each write take as long as delay says; nil: no time.
+// Slow delays each write by what delay returns. Nil removes the delay.
 func (n *Net) Slow(delay func() time.Duration) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.delay = delay
 }
 
-// Listen adds a node, or starts it again. Until its streams are closed it can be dialled.
+// Listen adds or restarts a node. It can be dialled until its StreamLayer is closed.
 func (n *Net) Listen(address raft.ServerAddress) raft.StreamLayer {
 	s := &streamLayer{net: n, self: address, accept: make(chan net.Conn), closed: make(chan struct{})}
 	n.mu.Lock()
@@ -137,7 +137,7 @@ func (s *streamLayer) Accept() (net.Conn, error) {
 	}
 }
 
-// Close also closes all connections, as the listener of package transport does.
+// Close also closes all connections, as the StreamLayer of package transport does.
 func (s *streamLayer) Close() error {
 	s.once.Do(func() { close(s.closed) })
 	s.net.mu.Lock()

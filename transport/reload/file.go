@@ -10,23 +10,24 @@ import (
 	"syscall"
 )
 
+// File is the content of one file, as a Parser gets it.
 type File struct {
 	Path string
 	Text []byte
-	Mark string // the byte-order mark in front of Text, which some editors and Windows write; "" if there is none
-	Err  error  // why there is no good text: the file is gone, or this program may not read it, or it is UTF-16
+	Mark string // the byte-order mark before Text, as Windows editors write it; "" if there is none
+	Err  error  // why Text is unusable: the file is gone, forbidden, too large or UTF-16
 }
 
 const byteOrderMark = "\uFEFF"
 
-// errUTF16 is the fault of a file that Windows PowerShell has written, for example.
+// errUTF16 is for files such as Windows PowerShell writes.
 var errUTF16 = errors.New("it is UTF-16, and must be UTF-8: iconv -f UTF-16 -t UTF-8 FILE converts it")
 
 func newFile(path string, text []byte) File {
 	if bytes.HasPrefix(text, []byte("\xff\xfe")) || bytes.HasPrefix(text, []byte("\xfe\xff")) {
 		return File{Path: path, Mark: string(text[:2]), Text: text[2:], Err: errUTF16}
 	}
-	// After "cat a.crt b.crt" a mark stands in the middle, and encoding/pem would skip the block behind it.
+	// "cat a.crt b.crt" leaves a mark in the middle, and encoding/pem would skip the block after it.
 	text = bytes.ReplaceAll(text, []byte("\n"+byteOrderMark+"-----BEGIN "), []byte("\n-----BEGIN "))
 	rest, hasBOM := bytes.CutPrefix(text, []byte(byteOrderMark))
 	if hasBOM {
@@ -42,7 +43,7 @@ type Fault struct {
 	Err  error
 }
 
-// Fault returns err as one about a line of the file; 0: about all of it.
+// Fault wraps err with the file's path and a line number, or 0 for the whole file.
 func (f *File) Fault(line int, err error) error { return &Fault{f.Path, line, err} }
 
 func (f *Fault) Error() string {
@@ -72,7 +73,7 @@ func readFile(path string) ([]byte, error) {
 	return text, err
 }
 
-// isGone reports whether the file was taken away from this program, by removing it or by its permissions.
+// isGone reports whether the file was taken away from this program, by removal or by its permissions.
 func isGone(err error) bool {
 	return errors.Is(err, fs.ErrNotExist) || errors.Is(err, fs.ErrPermission) || errors.Is(err, syscall.EISDIR) || errors.Is(err, syscall.ENOTDIR)
 }

@@ -9,7 +9,7 @@ import (
 )
 
 func TestFileWithBOMOrUTF16(t *testing.T) {
-	for stored, want := range map[string]struct{ text, fault string }{
+	for stored, want := range map[string]struct{ text, err string }{
 		"a\r\nb":                    {"a\r\nb", ""},
 		"\uFEFFa":                   {"a", ""},
 		"\xff\xfea\x00\r\x00\n\x00": {"", "iconv -f UTF-16 -t UTF-8"},
@@ -19,9 +19,9 @@ func TestFileWithBOMOrUTF16(t *testing.T) {
 			t.Fatal(err)
 		}
 		f, err := Open(slog.New(slog.DiscardHandler), func(files []File, _ *string) (string, error) { return string(files[0].Text), files[0].Err }, path)
-		if want.fault != "" {
-			if err == nil || !strings.Contains(err.Error(), want.fault) {
-				t.Errorf("%q: got %v, want %s", stored, err, want.fault)
+		if want.err != "" {
+			if err == nil || !strings.Contains(err.Error(), want.err) {
+				t.Errorf("%q: got %v, want %s", stored, err, want.err)
 			}
 		} else if err != nil || f.Current() != want.text {
 			t.Errorf("%q: got %q, %v, want %q", stored, f.Current(), err, want.text)

@@ -8,8 +8,8 @@ import (
 	"strings"
 )
 
-// Certificates returns the certificates in a file in PEM form, and what is wrong with the file. It may be
-// gone, have no certificate, or have one that cannot be read.
+// Certificates returns the valid certificates in a PEM file. The error says that the file is gone, has no certificate,
+// or has one that cannot be parsed.
 func (f *File) Certificates() (certificates []*x509.Certificate, errs error) {
 	if f.Err != nil {
 		return nil, f.Fault(0, f.Err)
@@ -44,11 +44,11 @@ func (f *File) Certificates() (certificates []*x509.Certificate, errs error) {
 	return certificates, errs
 }
 
-// errDamagedBlock is the fault of a line that begins or ends something damaged.
+// errDamagedBlock is for a PEM block that pem.Decode skips.
 var errDamagedBlock = errors.New("the certificate or key here is ignored, because a character or a line of it is wrong")
 
-// skippedLine returns the index of the first line that begins or ends a block, if pem.Decode has skipped one
-// in text, else -1. It skips damaged blocks without an error. A found block is the last one in text.
+// skippedLine returns the index of the first BEGIN or END line in text if pem.Decode has skipped a block there, and
+// otherwise -1. pem.Decode skips damaged blocks without an error. found says that text ends with a decoded block.
 func skippedLine(text []byte, found bool) int {
 	first, lines := -1, 0
 	for i, line := range bytes.Split(text, []byte("\n")) {

@@ -8,7 +8,7 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// pem.Decode skips a damaged certificate without an error. That must be told, and not look like a removal.
+// pem.Decode skips a damaged certificate without an error. That must be reported, and not look like a removal.
 func TestCertificatesReportsDamagedPEMBlock(t *testing.T) {
 	first := string(harness.NewCA(t).Read("ca.crt"))
 	second := string(harness.NewCA(t).Read("ca.crt"))
@@ -16,8 +16,8 @@ func TestCertificatesReportsDamagedPEMBlock(t *testing.T) {
 	const begin, end = "-----BEGIN CERTIFICATE-----\n", "-----END CERTIFICATE-----\n"
 	for what, c := range map[string]struct {
 		text  string
-		count int // certificates that can be read
-		line  int // of the fault; 0: none
+		count int // valid certificates
+		line  int // of the error; 0: none
 	}{
 		"two certificates":      {"of the north\n" + first + "\n" + second, 2, 0},
 		"a wrong character":     {strings.Replace(first, begin, begin+"!", 1) + second, 1, 1},
@@ -33,7 +33,7 @@ func TestCertificatesReportsDamagedPEMBlock(t *testing.T) {
 			line = fault.Line
 		}
 		if len(all) != c.count || line != c.line || (err == nil) != (c.line == 0) {
-			t.Errorf("%s: got %d certificates, %v, want %d, and a fault in line %d", what, len(all), err, c.count, c.line)
+			t.Errorf("%s: got %d certificates, %v, want %d, and an error in line %d", what, len(all), err, c.count, c.line)
 		}
 	}
 }

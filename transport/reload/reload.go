@@ -1,15 +1,15 @@
-// Package reload reads files again when they change. These are secrets, tokens and certificates, which are
-// replaced while a node runs.
+// Package reload reloads files when they change: the secrets, tokens and certificates that are rotated while a node
+// runs.
 //
 // This package is implementation: it is not offered to other programs, and any release may change it.
 //
-// What was taken out of a file must be gone, whatever else is wrong with it. Suppose that a user takes out a
-// token that others know, and mistypes the next line. Then the token must not go on working. So a file with a
-// fault is not ignored completely. The Parser, which knows the content, says what counts from then on, and
-// what is wrong. The log says it once, and Fault as long as it lasts.
+// Revocation must work whatever else is wrong with a file. If a user removes a leaked token and mistypes the next
+// line, the token must stop working. So an invalid file is not simply ignored. The Parser, which knows the content,
+// decides what is in effect from then on, and what is wrong. The error is logged once, and Files.Fault returns it for
+// as long as it lasts.
 //
-// The package does not watch the files. Each use checks whether the last reading is a second ago. The package
-// knows nothing of the content, except for the form of certificates.
+// The package does not watch the files: a use reads them again if the last read is over a second old. It knows nothing
+// of their content, except for PEM certificates.
 package reload
 
 import (
@@ -24,32 +24,32 @@ import (
 )
 
 const (
-	// checkInterval is how long files count as unchanged.
+	// checkInterval is how long files are assumed to be unchanged.
 	checkInterval = time.Second
-	// debounceDelay is how long files must stay unchanged before a change counts. An editor may still be writing
-	// them, and they are empty at first.
+	// debounceDelay is how long changed files must stay the same before they are parsed. An editor may have truncated
+	// them and still be writing.
 	debounceDelay = 100 * time.Millisecond
 )
 
-// Files are files that are used together, such as a certificate and its key. T is what they say. Any number
-// of goroutines may use them.
+// Files is a group of files that are used together, such as a certificate and its key. T is their parsed content. It
+// is safe for concurrent use.
 type Files[T any] struct {
 	paths  []string
 	parse  Parser[T]
 	logger *slog.Logger
 
 	value    atomic.Pointer[T]
-	lastRead atomic.Pointer[time.Time] // when the files were last read
-	lastErr  atomic.Pointer[error]     // what is wrong with them now
+	lastRead atomic.Pointer[time.Time]
+	lastErr  atomic.Pointer[error] // see Fault
 
 	mu       sync.Mutex // held while the files are read
-	files    []File     // that value was made of
-	parseErr error      // what was wrong with those
+	files    []File     // that value was parsed from
+	parseErr error      // from parsing those
 }
 
-// Parser returns what files say. If something is wrong with them it also returns an error. The result is then
-// what still counts, of these files and of what counted before. At the start before is nil, and an error
-// means that there is no result.
+// Parser parses files. If something is wrong with them, it returns an error together with the value that should be in
+// effect, made of their valid parts and of the value before. At startup before is nil, and an error means that there
+// is no value.
 type Parser[T any] func(files []File, prev *T) (T, error)
 
 // Open reads the files, and returns an error if anything is wrong with them.
@@ -58,7 +58,7 @@ func Open[T any](logger *slog.Logger, parse Parser[T], paths ...string) (*Files[
 	f.recordErr(nil)
 	files, err := f.read()
 	for _, file := range files {
-		if file.Err != nil && !errors.Is(file.Err, errUTF16) { // that is for parse to judge, since the text is there
+		if file.Err != nil && !errors.Is(file.Err, errUTF16) { // parse decides about UTF-16, since the text is there
 			err = errors.Join(err, file.Fault(0, file.Err))
 		}
 	}
@@ -71,8 +71,8 @@ func Open[T any](logger *slog.Logger, parse Parser[T], paths ...string) (*Files[
 	return f, err
 }
 
-// Current returns what the files say. Once a second one caller waits for the disk. The others get the known
-// value meanwhile, so a disk that hangs does not stop them.
+// Current returns the parsed content. Once a second, one caller waits for the disk. The others get the cached value
+// meanwhile, so a stalled disk does not block them.
 func (f *Files[T]) Current() T {
 	if f.isStale() && f.mu.TryLock() {
 		f.recordErr(f.update())
@@ -81,8 +81,8 @@ func (f *Files[T]) Current() T {
 	return *f.value.Load()
 }
 
-// Known returns what the files said at the last reading, and never waits for the disk. If that reading is a
-// second ago, the files are read again in the background. Use it in code that asks again soon.
+// Known returns the cached value, and never waits for the disk. If the value is stale, the files are reloaded in the
+// background. It suits callers that call again soon.
 func (f *Files[T]) Known() T {
 	if f.isStale() {
 		go f.Current()
@@ -92,13 +92,13 @@ func (f *Files[T]) Known() T {
 
 func (f *Files[T]) isStale() bool { return time.Since(*f.lastRead.Load()) > checkInterval }
 
-// Fault returns what is wrong with the files as they are now, nil if nothing is.
+// Fault returns what is currently wrong with the files, or nil.
 func (f *Files[T]) Fault() error {
 	f.Current()
 	return *f.lastErr.Load()
 }
 
-// recordErr keeps what is wrong, and logs it once. When nothing is wrong any more it logs that, too.
+// recordErr stores the result of a reload. It logs each new error once, and the recovery too.
 func (f *Files[T]) recordErr(err error) {
 	prev := f.lastErr.Swap(&err)
 	switch {
@@ -110,7 +110,7 @@ func (f *Files[T]) recordErr(err error) {
 	}
 }
 
-// update makes a new value of the files if they have changed. It returns what is wrong with them.
+// update parses the files again if they have changed. It returns what is wrong with them.
 func (f *Files[T]) update() error {
 	files, err := f.read()
 	if err != nil || slices.EqualFunc(files, f.files, File.equal) {
@@ -119,7 +119,7 @@ func (f *Files[T]) update() error {
 	time.Sleep(debounceDelay)
 	again, err := f.read()
 	if err != nil || !slices.EqualFunc(files, again, File.equal) {
-		return *f.lastErr.Load() // the files are being written, and the next reading finds them complete
+		return *f.lastErr.Load() // still being written; a later check finds them complete
 	}
 	value, err := f.parse(files, f.value.Load())
 	f.files, f.parseErr = files, err
@@ -127,7 +127,8 @@ func (f *Files[T]) update() error {
 	return err
 }
 
-// read reads the files. An error says nothing about them. The disk or the system is in trouble.
+// read reads the files. A file that is gone or too large has its File.Err set. An error means that the disk or the
+// system has failed, which says nothing about the files, and so revokes nothing.
 func (f *Files[T]) read() ([]File, error) {
 	now := time.Now()
 	f.lastRead.Store(&now)
@@ -139,7 +140,7 @@ func (f *Files[T]) read() ([]File, error) {
 		}
 		file := newFile(path, text)
 		if about := new(fs.PathError); errors.As(err, &about) {
-			file.Err = about.Err // File has the path itself
+			file.Err = about.Err // without the path, which Fault adds
 		}
 		files = append(files, file)
 	}

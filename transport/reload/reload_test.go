@@ -11,7 +11,7 @@ import (
 	"time"
 )
 
-// TestReloadTellsRemovedFileFromReadError tells a file that is gone from one that the system cannot read now.
+// Removing a file revokes its content. A transient read error must not.
 func TestReloadTellsRemovedFileFromReadError(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		path := filepath.Join(t.TempDir(), "file")
@@ -30,23 +30,23 @@ func TestReloadTellsRemovedFileFromReadError(t *testing.T) {
 			return "", files[0].Fault(0, errors.Join(files[0].Err, errors.New("nothing is there")))
 		}, path)
 		must(err)
-		expect := func(what, want, fault string) {
+		expect := func(what, want, wantErr string) {
 			t.Helper()
-			time.Sleep(2 * time.Second) // of the simulated clock
+			time.Sleep(2 * time.Second) // simulated
 			got, err := f.Current(), f.Fault()
-			if got != want || (err == nil) != (fault == "") || err != nil && !strings.Contains(err.Error(), fault) {
-				t.Errorf("%s: got %q, %v, want %q, %q", what, got, err, want, fault)
+			if got != want || (err == nil) != (wantErr == "") || err != nil && !strings.Contains(err.Error(), wantErr) {
+				t.Errorf("%s: got %q, %v, want %q, %q", what, got, err, want, wantErr)
 			}
 		}
 		must(os.Remove(path))
-		must(os.Symlink(path, path)) // the system says that there are too many links
+		must(os.Symlink(path, path)) // reading fails with ELOOP
 		expect("it cannot be read now", "first", "too many")
 		must(os.Remove(path))
 		expect("it is gone", "", "nothing is there")
 		must(os.WriteFile(path, []byte("second"), 0o600))
 		expect("it is there again", "second", "")
-		if _, after, fatalErr := strings.Cut(log.String(), "nothing is there"); !fatalErr || !strings.Contains(after, "the changed file is valid again") {
-			t.Errorf("the log ends with a fault that is mended:\n%s", log.String())
+		if _, after, found := strings.Cut(log.String(), "nothing is there"); !found || !strings.Contains(after, "the changed file is valid again") {
+			t.Errorf("the log does not report the recovery:\n%s", log.String())
 		}
 	})
 }

@@ -1,4 +1,3 @@
-// Package clock tells a node the time of day, though its machine's clock may be wrong.
 package clock
 
 import (
@@ -14,73 +13,75 @@ import (
 	"pipelinedht/partition/storage"
 )
 
-// Clock is the machine's time of day, as far as it can be believed. A machine without a battery starts in
-// 1970, or where it stopped, and one with a bad battery starts at any time. NTP mends that seconds or minutes
-// later. If the node believed such a clock at once, locks would live for years after a stop of all nodes, or
-// end too early. And versions would not tell which of two writes is the later one.
+// Clock is the trusted wall clock: the raw wall clock, as long as that is plausible. A machine without a battery boots
+// in 1970, or at the time when it stopped, and one with a bad battery boots at any time. NTP corrects that seconds or
+// minutes later. If the node trusted such a clock at once, locks would live for years after a restart of all nodes, or
+// expire early. And versions would not tell which of two writes is the later one.
 //
-// The store has the time when the node last ran, to within saveInterval. Since the start, the clock that
-// never jumps (steady) tells how much time has passed. The sum of both is the least time, because it
-// cannot be earlier now. The machine's time of day is
+// The store has the time when the node last ran, to within saveInterval. The monotonic clock tells how much has passed
+// since the start. Their sum is the floor, because it cannot be earlier now. Each trusted reading becomes the new
+// floor. The raw wall clock is
 //
-//	before the least time      wrong: the least time counts in its place
-//	up to maxDowntime after it right
-//	later                      right, unless the machine has just started, or the clock was just set: the node was off for long
+//	below the floor                 not trusted: Now returns the floor
+//	up to maxDowntime above it      trusted
+//	further ahead                   not trusted: Now returns the floor
 //
-// If the time of day goes back, that may be right, too, as it was wrong before. It counts after probation.
+// But the floor may be the one that is wrong. So a raw clock that has run without a step for probation is trusted
+// wherever it stands, unless it is before Earliest or outvoted (see Compare). And one that is far ahead is trusted when
+// AwaitSetting returns: the node was off for long.
 type Clock struct {
 	rawWall   func() time.Time
 	monotonic func() time.Duration
-	// lastTrusted is what the machine said when it was believed last, in nanoseconds since 1970. 0: Now must judge.
+	// lastTrusted is the last trusted reading, in Unix nanoseconds, for the fast path of Now. 0 forces an evaluation.
 	lastTrusted atomic.Int64
 
 	mu        sync.Mutex
-	known     bool          // least was learned; otherwise it is Earliest, which every node knows
-	floor     time.Time     // at the steady time at
-	floorAt   time.Duration //
-	lastRaw   time.Time     // what the machine has said last, at the steady time read
+	known     bool          // see IsKnown; if false, the floor derives from Earliest
+	floor     time.Time     // as of floorAt
+	floorAt   time.Duration // this and the other fields named ...At are on the monotonic clock
+	lastRaw   time.Time     // the raw wall clock at lastRawAt
 	lastRawAt time.Duration
-	steppedAt time.Duration // when its time of day was last set, or the node was started
-	// steppedBack is true if it was set back last. Then the time cannot be later than the node believes.
+	steppedAt time.Duration // when the raw wall clock last jumped, or the node started
+	// steppedBack is true if that jump was backwards. Then the real time is not later than the node assumes.
 	steppedBack bool
-	// outvoted is true if this clock is far ahead of all other nodes. Then it must be set to count again.
+	// outvoted is true if the raw wall clock is far ahead of all other nodes. It is not trusted until it is corrected.
 	outvoted bool
-	// waiting is true until AwaitSetting has ended. Until then the node may know only when it ran last.
+	// waiting is true until AwaitSetting returns. Until then the node may know only when it last ran.
 	waiting bool
 }
 
 const (
-	// metaKey is where the store's metadata has the time, in microseconds since 1970.
+	// metaKey is the key of the saved time in the store's metadata. The value is in Unix microseconds.
 	metaKey = "clock"
-	// saveInterval is how often it is written. Where the clock is never set, locks may live longer by that.
+	// saveInterval is how often the time is saved. If the clock is never set, locks may live longer by that much.
 	saveInterval = time.Minute
-	// evaluateInterval is how long a time that is believed counts for those that follow it.
+	// evaluateInterval is how long after a trusted reading the next ones are trusted without a check.
 	evaluateInterval = 10 * time.Millisecond
-	// maxDowntime is how long a node may have been off while its machine's clock is still believed at once.
+	// maxDowntime is how far above the floor the raw wall clock is trusted at once.
 	maxDowntime = 30 * 24 * time.Hour
-	// probation is how long a clock that was set must go on without a jump to be believed.
+	// probation is how long an implausible raw wall clock must run without a step to be trusted.
 	probation = 10 * time.Minute
-	// bootWindow is how long after its machine's start a node waits while the clock must be wrong. pollInterval
-	// is about how often it looks.
-	bootWindow, pollInterval = 2 * time.Minute, 200 * time.Millisecond
-	// compareInterval is about how long a node waits before it asks the others for their time again.
+	// bootWindow is how long after the machine's boot AwaitSetting waits at most. It is also the timeout of Compare.
+	bootWindow = 2 * time.Minute
+	// pollInterval is the mean time between the checks of AwaitSetting.
+	pollInterval = 200 * time.Millisecond
+	// compareInterval is the mean time between the queries of Compare.
 	compareInterval = time.Second
-	// maxVersionLead is how far versions may be ahead of the time, as after a restore.
+	// maxVersionLead is how far versions may be ahead of the real time, as after a restore.
 	maxVersionLead = 48 * time.Hour
 )
 
-// Earliest is before the first node ran. A clock that says less is wrong. Tests in simulated time change it.
+// Earliest is before any node ever ran, so a clock that says less is wrong. Tests in simulated time change it.
 var Earliest = time.Date(2020, time.January, 1, 0, 0, 0, 0, time.UTC)
 
-// New returns a clock that knows nothing but what the machine says. steady is a clock that never jumps, and
-// tells how long ago the machine was started.
+// New returns a Clock that has no floor yet but Earliest. monotonic returns the time since the machine booted.
 func New(rawWall func() time.Time, monotonic func() time.Duration) *Clock {
 	now := monotonic()
 	return &Clock{rawWall: rawWall, monotonic: monotonic, floor: Earliest, floorAt: now, lastRaw: rawWall(), lastRawAt: now, steppedAt: now, waiting: true}
 }
 
-// Open reads from the store which time has certainly passed. Revision 5222bae has not saved it, but versions
-// are times, too. generation has the node's copies.
+// Open reads the floor from the store. Release 5222bae did not save the time. Then the highest version among the
+// replicas of generation stands in for it, since versions are timestamps, but only if the raw wall clock is far behind.
 func (c *Clock) Open(store *storage.Store, generation storage.Generation) error {
 	text, found, err := store.Meta(metaKey)
 	if err != nil {
@@ -108,7 +109,7 @@ func (c *Clock) Open(store *storage.Store, generation storage.Generation) error 
 	return nil
 }
 
-// raiseFloor notes that it is later than t.
+// raiseFloor records that the real time is at least t.
 func (c *Clock) raiseFloor(t time.Time) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -118,8 +119,8 @@ func (c *Clock) raiseFloor(t time.Time) {
 	}
 }
 
-// Now returns the time of day. Every write asks for it, and reading the steady clock takes a system call. So
-// Now judges only a hundred times a second.
+// Now returns the trusted wall time. Every write calls it, and reading the monotonic clock takes a system call. So Now
+// evaluates a trusted raw clock only once in evaluateInterval.
 func (c *Clock) Now() time.Time {
 	t := c.rawWall()
 	if elapsed := t.UnixNano() - c.lastTrusted.Load(); elapsed < 0 || elapsed >= int64(evaluateInterval) {
@@ -128,13 +129,13 @@ func (c *Clock) Now() time.Time {
 	return t
 }
 
-// evaluate returns the time of day, and whether that is what the machine says.
+// evaluate returns the raw wall time and true if that is trusted, and otherwise the floor and false.
 func (c *Clock) evaluate() (t time.Time, trusted bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	raw, now := c.rawWall(), c.monotonic()
 	elapsed := now - c.lastRawAt
-	if step := raw.Sub(c.lastRaw) - elapsed; step.Abs() > time.Second+elapsed/8 { // two clocks do not run at quite the same speed
+	if step := raw.Sub(c.lastRaw) - elapsed; step.Abs() > time.Second+elapsed/8 { // allow for drift
 		c.steppedAt, c.steppedBack = now, step < 0
 	}
 	c.lastRaw, c.lastRawAt = raw, now
@@ -148,16 +149,16 @@ func (c *Clock) evaluate() (t time.Time, trusted bool) {
 	return raw, true
 }
 
-// IsKnown reports whether the clock was ever believed, or the store has told when the node ran last.
+// IsKnown reports whether the raw wall clock was ever trusted, or the store has said when the node last ran.
 func (c *Clock) IsKnown() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.known
 }
 
-// AwaitSetting waits until a clock that must be wrong is set, if the machine has just started. What is
-// written before that would end too early once the clock is set. If the clock is set back, nothing ends too
-// early, whether it is believed or not. notice gets the reason before the node waits.
+// AwaitSetting waits for an implausible raw wall clock to be set, by NTP for example, if the machine has just booted.
+// Values written before that would expire early once it is set. A step backwards also ends the wait: after one,
+// nothing expires early, whether the clock is trusted or not. onWait gets the reason before the wait.
 func (c *Clock) AwaitSetting(ctx context.Context, log *slog.Logger, onWait func(reason string)) {
 	t, trusted := c.evaluate()
 	if !trusted && c.monotonic() < bootWindow {
@@ -169,7 +170,7 @@ func (c *Clock) AwaitSetting(ctx context.Context, log *slog.Logger, onWait func(
 	for !trusted && !c.wasSteppedBack() && c.monotonic() < bootWindow && Pause(ctx, pollInterval) == nil {
 		_, trusted = c.evaluate()
 	}
-	c.raiseFloor(c.rawWall()) // if it is later than all that is known, the node was off for a long time
+	c.raiseFloor(c.rawWall()) // if it is still far ahead, the node was off for long
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.waiting = false
@@ -181,19 +182,19 @@ func (c *Clock) wasSteppedBack() bool {
 	return c.steppedBack
 }
 
-// IsWaiting reports whether the node still waits for its clock, so that others must not go by its time.
+// IsWaiting reports whether AwaitSetting has yet to return. Until then other nodes must not rely on this one's time.
 func (c *Clock) IsWaiting() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.waiting
 }
 
-// Compare checks the clock against the clocks of the other nodes. Without this check, one node whose clock is
-// years ahead would lift the versions of all keys by years. ask returns the latest time that another node
-// has, or 0, and whether every node that runs has told its time.
+// Compare checks the raw wall clock against the other nodes. Without it, one node whose clock is years ahead would lift
+// the versions of all keys by years. queryPeers returns the latest time of any other node, or 0, and whether every
+// running node has reported its time.
 //
-// Compare decides only when all have. Example: all nodes start after a power loss. The first one to answer
-// may be the only one whose clock is wrong.
+// Compare decides only when all have. If all nodes start after a power loss, the first to respond may be the only one
+// whose clock is wrong.
 func (c *Clock) Compare(ctx context.Context, log *slog.Logger, queryPeers func(context.Context) (latest partition.Stamp, complete bool)) {
 	latest, complete := queryPeers(ctx)
 	for start := c.monotonic(); !complete; latest, complete = queryPeers(ctx) {
@@ -210,14 +211,14 @@ func (c *Clock) Compare(ctx context.Context, log *slog.Logger, queryPeers func(c
 	}
 }
 
-// Keep saves the time, until ctx ends.
+// Keep saves the time periodically, as the floor for the next start, until ctx is cancelled.
 func (c *Clock) Keep(ctx context.Context, store *storage.Store) {
 	ticker := time.NewTicker(saveInterval)
 	defer ticker.Stop()
 	for !store.InMemory() {
 		text := strconv.AppendInt(nil, c.Now().UnixMicro(), 10)
 		if err := store.SetMeta(map[string][]byte{metaKey: text}); err != nil {
-			return // the store has failed, which ends the node
+			return // the store has failed, which stops the node
 		}
 		select {
 		case <-ticker.C:

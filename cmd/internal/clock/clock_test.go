@@ -10,10 +10,10 @@ import (
 const year = 365 * 24 * time.Hour
 
 func TestRawWallClockIsTrustedOnlyIfPlausible(t *testing.T) {
-	ran := time.Date(2026, time.December, 24, 10, 0, 0, 0, time.UTC) // last, as the store has it
+	ran := time.Date(2026, time.December, 24, 10, 0, 0, 0, time.UTC) // when the node last ran
 	for _, s := range []struct {
 		name    string
-		said    time.Duration // after ran
+		raw     time.Duration // the raw wall clock at the start, relative to ran
 		later   time.Duration // since the start
 		trusted bool
 	}{
@@ -26,20 +26,20 @@ func TestRawWallClockIsTrustedOnlyIfPlausible(t *testing.T) {
 		{"behind all nodes", -50 * year, probation, false},
 	} {
 		elapsed := time.Duration(0)
-		c := New(func() time.Time { return ran.Add(s.said + elapsed) }, func() time.Duration { return elapsed })
+		c := New(func() time.Time { return ran.Add(s.raw + elapsed) }, func() time.Duration { return elapsed })
 		c.raiseFloor(ran)
 		elapsed = s.later
 		want := ran.Add(elapsed)
 		if s.trusted {
-			want = want.Add(s.said)
+			want = want.Add(s.raw)
 		}
 		if got, trusted := c.evaluate(); !got.Equal(want) || trusted != s.trusted {
-			t.Errorf("%s: got %v, believed: %v; want %v, %v", s.name, got, trusted, want, s.trusted)
+			t.Errorf("%s: got %v, trusted: %v; want %v, %v", s.name, got, trusted, want, s.trusted)
 		}
 	}
 }
 
-// A machine was minutes ahead when its node ran, and starts with the same clock. Then it is set right.
+// A machine's clock was minutes ahead when its node last ran, and still is at boot. Then it is corrected.
 func TestStartupWaitEndsWhenClockStepsBack(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		start := time.Now()
@@ -60,7 +60,7 @@ func TestStartupWaitEndsWhenClockStepsBack(t *testing.T) {
 	})
 }
 
-// The steady clock takes a system call, which would be a twentieth of a write.
+// Reading the monotonic clock takes a system call, which would be a twentieth of the cost of a write.
 func TestNowRarelyReadsMonotonicClock(t *testing.T) {
 	elapsed, readings := time.Duration(0), 0
 	set := time.Duration(0)
@@ -72,11 +72,11 @@ func TestNowRarelyReadsMonotonicClock(t *testing.T) {
 		}
 	}
 	if readings > 100 {
-		t.Errorf("10,000 questions in a second read the steady clock %d times, want 100", readings)
+		t.Errorf("10,000 calls in a second read the monotonic clock %d times, want 100", readings)
 	}
 	for _, set = range []time.Duration{-year, 9 * year} {
 		if got := c.Now(); got.Sub(start.Add(elapsed)).Abs() > time.Second {
-			t.Errorf("set by %v, it is believed at once: %v", set, got)
+			t.Errorf("a step of %v is trusted at once: %v", set, got)
 		}
 	}
 }

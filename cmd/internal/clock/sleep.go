@@ -6,8 +6,7 @@ import (
 	"time"
 )
 
-// Pause waits for about d, between half of it and one and a half times as long. So nodes that wait for each
-// other do not stay in step. The error is ctx's.
+// Pause sleeps for Jitter(d). If ctx is cancelled first, it returns ctx's error.
 func Pause(ctx context.Context, d time.Duration) error {
 	select {
 	case <-time.After(Jitter(d)):
@@ -17,5 +16,5 @@ func Pause(ctx context.Context, d time.Duration) error {
 	}
 }
 
-// Jitter returns how long Pause waits.
+// Jitter returns a random duration from d/2 to 3d/2, so that nodes that poll or retry do not stay in lockstep.
 func Jitter(d time.Duration) time.Duration { return d/2 + rand.N(d) }

@@ -1,4 +1,4 @@
-// Package importer brings the data that a node had before into the cluster that it has joined.
+// Package importer merges the data that a node had before a join into the cluster that it has joined.
 package importer
 
 import (
@@ -17,53 +17,52 @@ import (
 )
 
 const (
-	// writers is how many records are on their way into the cluster at once.
+	// writers is how many records are written concurrently.
 	writers = 64
-	// maxBatchKeys and maxBatchBytes bound what is read ahead.
+	// maxBatchKeys and maxBatchBytes limit what is read ahead.
 	maxBatchKeys  = 1024
 	maxBatchBytes = 16 << 20
-	// maxEarlyBytes bounds the memory for keys that were imported early, because requests needed them. A key
-	// beyond this limit is imported again in its turn. Only its count may be wrong then.
+	// maxEarlyBytes limits the memory for remembering the keys that were imported on demand. A key over the limit is
+	// imported again in its turn, which can only make Counts wrong.
 	maxEarlyBytes = 64 << 20
-	// retryInterval is about how long the importer waits after a write that found no primary in time.
+	// retryInterval is the mean wait after a failed write, and between checks of an undecided Fate.
 	retryInterval = 500 * time.Millisecond
 )
 
-// Importer writes the records of an old generation into the current cluster, in the order of partition and
-// key.
+// Importer writes the records of an old generation into the current cluster, ordered by partition and key.
 //
-// A client must not read a key as missing only because the importer has not reached it yet. So a request
-// imports its key first (First), and the importer then passes it over.
+// A client must not read a key as missing only because the importer has not reached it yet. So a request imports its
+// key on demand (First), and the scan then skips it.
 //
-// Three rules ensure that no record is lost or comes back:
+// Three rules ensure that no record is lost or resurrected:
 //
-//   - Each record is written with its old version, or with S (Intent.Stamp) if that is lower. It replaces
-//     only older records. Whatever clients have written since the join has a version above S, and stays. So
-//     the importer may write a record twice.
-//   - Until the import is announced as done, deletes in the cluster leave tombstones with a version. These
-//     count as later writes, too.
+//   - Each record is written with its old version, or with S (Intent.Stamp) if that is lower, and replaces only older
+//     records. Whatever clients have written since the join has a version above S, and stays. So writing a record
+//     twice is harmless.
+//   - Until the import is announced as done, deletes in the cluster leave tombstones with a version. These count as
+//     later writes too.
 //   - The old generation is deleted only when the cluster has every record.
 type Importer struct {
 	Config
 	replicas map[partition.ID]storage.Replica // of the old generation
 
-	ctx context.Context // of the writes that First starts
-	wg  sync.WaitGroup  // of their goroutines
+	ctx context.Context // for the writes that First starts
+	wg  sync.WaitGroup  // their goroutines
 
 	mu         sync.Mutex
 	cursor     storage.Cursor           // the cluster has every record up to here
 	finished   chan struct{}            // closed once the cluster has every record
-	early      map[string]bool          // keys beyond done that the cluster has
-	earlyBytes int                      // bytes of the keys in early
-	inflight   map[string]chan struct{} // keys that are being written; closed when that ends
+	early      map[string]bool          // keys beyond cursor that the cluster has
+	earlyBytes int                      // total length of those keys
+	inflight   map[string]chan struct{} // keys being written; each channel is closed when its write returns
 	counts     Counts
 }
 
-// Counts is the progress of an import, in keys. After a crash it begins again.
+// Counts is the progress of an import, in keys. It restarts from zero after a crash.
 type Counts struct {
 	Imported int `json:"imported"` // in the cluster now
 	Replaced int `json:"replaced"` // values in the cluster that this node's later write or delete has replaced
-	Lost     int `json:"lost"`     // the cluster had a later write
+	Lost     int `json:"lost"`     // superseded by a later write in the cluster
 }
 
 type record struct {
@@ -72,19 +71,19 @@ type record struct {
 	value  partition.Record
 }
 
-// Config is what an importer needs. It knows the node by three functions only.
+// Config configures an Importer, which knows the node only by the three functions here.
 type Config struct {
 	Store  *storage.Store
 	Intent Intent
 	Write  func(context.Context, partition.Op) (partition.Outcome, partition.Info, error) // into the cluster
-	Now    func() time.Time                                                               // the time of day
+	Now    func() time.Time                                                               // the trusted wall clock
 	Fate   func(p partition.ID, since partition.Version) Fate
-	// timeout is how long a request may wait for the import of its key, or of all keys.
+	// Timeout is how long a request may wait for the import of its key, or of all keys.
 	Timeout time.Duration
 	Log     *slog.Logger
 }
 
-// New returns an importer that has not begun. ctx ends what it does for requests.
+// New returns an importer, which Run starts. ctx cancels the imports on demand.
 func New(ctx context.Context, cfg Config) (*Importer, error) {
 	replicas, err := cfg.Store.Replicas(cfg.Intent.From)
 	if err != nil {
@@ -104,8 +103,8 @@ func New(ctx context.Context, cfg Config) (*Importer, error) {
 	return im, nil
 }
 
-// Run imports everything. After it has returned nil, the importer writes nothing any more. It returns an
-// error only if ctx ends or the store fails.
+// Run imports everything. Once it has returned nil, the importer writes nothing more. It returns an error only if ctx
+// is cancelled or the store fails.
 func (im *Importer) Run(ctx context.Context) error {
 	for {
 		records, err := im.readBatch()
@@ -143,8 +142,8 @@ func (im *Importer) awaitFates(ctx context.Context, records []record) error {
 	return nil
 }
 
-// applyFate makes a record count as new if the cluster has given its partition up. It returns false while
-// that is undecided.
+// applyFate makes a record that came from this cluster count as new if the cluster has lost its partition. It returns
+// false while the Fate is undecided.
 func (im *Importer) applyFate(r *record) bool {
 	fromThisCluster := r.origin.Cluster == im.Intent.Cluster && r.value.Stamp <= r.origin.Stamp
 	if !fromThisCluster || !im.Intent.Announced || im.Intent.Version == 0 {
@@ -157,8 +156,8 @@ func (im *Importer) applyFate(r *record) bool {
 	return fate != Undecided
 }
 
-// readBatch returns the next records, none at the end. If a copy is damaged, read passes over the rest of this
-// copy. No other node has this data, and the node would fail at the same place after each start.
+// readBatch returns the next records, or none at the end. It skips the rest of a corrupt replica: no other node has
+// this data, and failing would only stop the node at the same place after each restart.
 func (im *Importer) readBatch() ([]record, error) {
 	for {
 		records, at, err := im.scan()
@@ -177,7 +176,7 @@ func (im *Importer) readBatch() ([]record, error) {
 	}
 }
 
-// scan returns the next records, and the partition in which it has met with an error.
+// scan returns the next records up to the first error, and the partition in which that occurred.
 func (im *Importer) scan() (records []record, at partition.ID, err error) {
 	size := 0
 	add := func(at storage.Cursor, origin partition.Origin, r partition.Record) bool {
@@ -205,7 +204,7 @@ func (im *Importer) writeAll(ctx context.Context, records []record) error {
 	return errors.Join(errs...)
 }
 
-// advance notes that the cluster has records, which are the next ones.
+// advance moves the cursor past a batch that has been imported.
 func (im *Importer) advance(records []record) {
 	im.mu.Lock()
 	defer im.mu.Unlock()
@@ -218,9 +217,9 @@ func (im *Importer) advance(records []record) {
 	}
 }
 
-// First imports a key before its turn, if the key has to be imported at all. The error is
-// partition.ErrUnavailable, because the caller's request has not begun. When ctx ends, the import goes on,
-// since it may have taken effect already.
+// First imports a key on demand, ahead of the scan, if it has to be imported at all. The error wraps
+// partition.ErrUnavailable, because the caller's request has not started. If ctx is cancelled, the write continues in
+// the background, since it may have taken effect already.
 func (im *Importer) First(ctx context.Context, key []byte) error {
 	p := partition.Of(key, im.Intent.Partitions)
 	c, ok := im.replicas[p]
@@ -267,11 +266,11 @@ func (im *Importer) writeKey(c storage.Replica, key []byte) error {
 		return err
 	}
 	r := record{pos: storage.Cursor{Partition: c.Partition, Key: key}, origin: c.Origin, value: value}
-	im.applyFate(&r) // if it is undecided, the request fails by itself, and says which nodes are down
+	im.applyFate(&r) // if it is undecided, the request fails anyway, and names the nodes that are down
 	return im.writeOnce(im.ctx, r)
 }
 
-// writeOnce writes a record, unless the cluster has it already. It waits for others that write the same key.
+// writeOnce writes a record, unless the cluster has it already. It waits for a concurrent write of the same key.
 func (im *Importer) writeOnce(ctx context.Context, r record) error {
 	if _, ok := im.op(r); !ok {
 		return nil
@@ -309,7 +308,7 @@ func (im *Importer) writeOnce(ctx context.Context, r record) error {
 	}
 	switch {
 	case op.Kind != partition.OpImport:
-	case outcome.Failed && outcome.Stamp != op.Stamp: // the same version comes from an earlier try
+	case outcome.Failed && outcome.Stamp != op.Stamp: // an equal version is from an earlier attempt
 		im.counts.Lost++
 	default:
 		im.counts.Imported++
@@ -332,8 +331,8 @@ func (im *Importer) isImportedLocked(at storage.Cursor) bool {
 	return im.cursor.Key != nil && bytes.Compare(at.Key, im.cursor.Key) <= 0
 }
 
-// op returns the operation that imports r. It returns false if r is not imported. Then the cluster had r
-// before, or r is the tombstone of a key that the cluster cannot have.
+// op returns the operation that imports r. It returns false if r is to be skipped: either the cluster had r before,
+// or r is a tombstone or expired, and the cluster cannot have its key.
 func (im *Importer) op(r record) (partition.Op, bool) {
 	now := partition.Time(im.Now().UnixMicro() + im.Intent.TimeAhead)
 	op := partition.ImportOf(r.pos.Key, &r.value, now)
@@ -344,12 +343,12 @@ func (im *Importer) op(r record) (partition.Op, bool) {
 	return op, op.Kind == partition.OpImport || im.Intent.Deletes
 }
 
-// writeWithRetry writes r until a primary has taken it, and the outcome is known. That may take long, but it
-// does not make the value live longer, because each try has the TTL that is left.
+// writeWithRetry retries until a primary has executed the write and the outcome is known. That may take long, but does
+// not extend the value's life, because each attempt carries the remaining TTL.
 func (im *Importer) writeWithRetry(ctx context.Context, r record) (partition.Op, partition.Outcome, error) {
 	for {
 		op, ok := im.op(r)
-		if !ok { // its TTL has ended meanwhile
+		if !ok { // it has expired meanwhile
 			return op, partition.Outcome{Failed: true}, nil
 		}
 		outcome, _, err := im.Write(ctx, op)
@@ -363,7 +362,7 @@ func (im *Importer) writeWithRetry(ctx context.Context, r record) (partition.Op,
 	}
 }
 
-// Finish notes that the cluster has everything. From now on requests import nothing.
+// Finish records that the cluster has everything. From then on requests import nothing.
 func (im *Importer) Finish() {
 	im.mu.Lock()
 	defer im.mu.Unlock()
@@ -400,5 +399,5 @@ func (im *Importer) Progress() Counts {
 	return im.counts
 }
 
-// Wait waits until no import of a single key is under way.
+// Wait waits until no import on demand is in flight.
 func (im *Importer) Wait() { im.wg.Wait() }

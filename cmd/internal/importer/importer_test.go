@@ -70,12 +70,12 @@ func entry(key string, stamp partition.Stamp, value string) partition.Entry {
 	return e
 }
 
-// sink takes what is imported.
+// sink stands in for the cluster, and records the imported operations.
 type sink struct {
 	mu       sync.Mutex
 	ops      []string
 	hasNewer bool          // the cluster has a later record of everything
-	hold     chan struct{} // if set, all writes but the ones to free wait until it is closed
+	hold     chan struct{} // if set, writes block until it is closed, except those to the key free
 	free     string
 }
 
@@ -122,11 +122,11 @@ func TestImportSelectsRecordsByOrigin(t *testing.T) {
 		into   partition.ClusterID
 		want   []string
 	}{
-		{"a standalone node brings its values, no later than S", partition.Origin{}, 1, anotherCluster,
+		{"a standalone node imports its values, no later than S", partition.Origin{}, 1, anotherCluster,
 			[]string{"put kept=v at 90", "put late=v at 500", "put own=v at 110"}},
-		{"into the cluster that it left a node brings what came after", kept, 2, formerCluster,
+		{"into the cluster that it left a node imports what came after", kept, 2, formerCluster,
 			[]string{"delete gone= at 120", "put late=v at 500", "put own=v at 110"}},
-		{"into another cluster a leaver brings all its values", kept, 2, anotherCluster,
+		{"into another cluster a leaver imports all its values", kept, 2, anotherCluster,
 			[]string{"put kept=v at 90", "put late=v at 500", "put own=v at 110"}},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
@@ -172,13 +172,13 @@ func TestImportOnDemandWritesKeyEarlyAndOnce(t *testing.T) {
 			t.Errorf("imported before their turn: got %q", got)
 		}
 		if err := im.First(t.Context(), []byte("not among them")); err != nil {
-			t.Errorf("bring a key that is not to be imported: %v", err)
+			t.Errorf("import a key that is not to be imported: %v", err)
 		}
-		// One that cannot be brought now is brought all the same.
+		// If the request gives up, the import of its key continues.
 		ctx, cancel := context.WithTimeout(t.Context(), 1)
 		defer cancel()
 		if err := im.First(ctx, []byte("key50")); !errors.Is(err, partition.ErrUnavailable) {
-			t.Errorf("bring a key that is held up: got %v, want ErrUnavailable", err)
+			t.Errorf("import a key that is held up: got %v, want ErrUnavailable", err)
 		}
 		close(s.hold)
 		if err := <-done; err != nil {
@@ -188,7 +188,7 @@ func TestImportOnDemandWritesKeyEarlyAndOnce(t *testing.T) {
 			t.Errorf("imported: counted %d, written %d, want 100 each", got, len(s.got()))
 		}
 		if err := im.First(t.Context(), []byte("key1")); err != nil || len(s.got()) != 100 {
-			t.Errorf("bring after the end: error %v, %d written", err, len(s.got()))
+			t.Errorf("import after the end: error %v, %d written", err, len(s.got()))
 		}
 	})
 }
