@@ -5,7 +5,7 @@ import (
 	"slices"
 )
 
-// LimitOf returns how many replicas the plan may give a peer. Without a limit that is one of each partition.
+// LimitOf returns how many replicas placement may give a peer. Without a limit that is one of each partition.
 func (m *Map) LimitOf(p Peer) int {
 	if p.Limited {
 		return min(p.Limit, len(m.Table))
@@ -20,9 +20,9 @@ func (m *Map) LacksRoom(row *Row) bool {
 	})
 }
 
-// IsExpendable reports whether a node has only a stale replica of a row, which a full node may discard. That takes
-// two in-sync replicas that are up, so no single failure makes the stale one the best that is left. For the same
-// reason they must not all be in one other zone.
+// IsExpendable reports whether a node holds a stale replica of the row that it may discard when its disk is full.
+// That takes two in-sync replicas that are up, so that no single failure leaves the stale one as the best. For the
+// same reason they must not all be in one other zone.
 func (m *Map) IsExpendable(row *Row, node NodeID) bool {
 	if !slices.Contains(row.Former, node) {
 		return false
@@ -31,23 +31,23 @@ func (m *Map) IsExpendable(row *Row, node NodeID) bool {
 	return len(up) >= 2 && len(zonesOf(up, zones)) >= min(2, len(zonesOf(append(up, node), zones)))
 }
 
-// Space is what a node has for replicas, in bytes.
+// Space is a node's disk space for replicas, in bytes.
 type Space struct {
 	// Used is what its in-sync replicas take.
 	Used int64 `json:"used"`
-	// Capacity is what all its replicas may take before they reach into the space that is kept for clients.
-	// Unlimited if the node knows no bound.
+	// Capacity is what all its replicas may take, excluding the space reserved for clients' writes. It is Unlimited
+	// if the node knows no bound.
 	Capacity int64 `json:"capacity"`
 }
 
 // Unlimited is the Space.Capacity of a node without a bound.
 const Unlimited = math.MaxInt64
 
-// Shortfall returns how many bytes the cluster would lack to give every partition its replicas without these
-// nodes; 0 if they would fit. To ask about another replication factor, pass a copy of the map that has it.
+// Shortfall returns how many bytes the cluster would lack to replicate every partition fully without the given
+// nodes; 0 if all would fit. To evaluate another replication factor, pass a copy of the map that has it.
 //
-// It is an estimate that takes all partitions to be of the mean size. A node that is down takes no further
-// replicas. Any other node that is not in spaces is taken to have room, so that missing reports refuse nothing.
+// The estimate assumes that all partitions have the mean size. Of the nodes that are not in spaces, those that are
+// down take no further replicas. The others are assumed to have room, so that a missing report refuses nothing.
 func Shortfall(m *Map, spaces map[NodeID]Space, without ...NodeID) int64 {
 	held := make(map[NodeID]int64)
 	for i := range m.Table {
@@ -81,7 +81,7 @@ func Shortfall(m *Map, spaces map[NodeID]Space, without ...NodeID) int64 {
 	return size * max(0, partitions*int64(min(m.Settings.Replicas, nodes))-slots)
 }
 
-// targetsOf counts the targets that have the node.
+// targetsOf counts the targets that contain the node.
 func targetsOf(m *Map, id NodeID) (count int64) {
 	for i := range m.Table {
 		if slices.Contains(m.Table[i].Target, id) {

@@ -6,17 +6,17 @@ import (
 	"strings"
 )
 
-// Feed says which changes a caller wants to get.
+// Feed describes a changefeed, which users know as a watch.
 type Feed struct {
-	Partitions []ID   // ascending; nil: all
-	Prefix     []byte // all keys begin with it
-	// Since is the last Checkpoint of an earlier feed. Zero: there was none.
+	Partitions []ID // ascending; nil: all
+	Prefix     []byte
+	// Since is the checkpoint to resume from; zero for a new changefeed.
 	Since Checkpoint
-	// FromNow: the caller wants only later changes, not the keys that exist already.
+	// FromNow skips the keys that exist already.
 	FromNow bool
 }
 
-// Checkpoint says that a feed has sent all changes of a cluster up to a closed stamp.
+// Checkpoint says that a changefeed has sent all changes of a cluster up to a closed timestamp.
 type Checkpoint struct {
 	Cluster ClusterID
 	Stamp   Stamp
@@ -50,16 +50,15 @@ const (
 	EventPut EventKind = iota + 1
 	// EventDelete: the key has no value.
 	EventDelete
-	// EventReset: changes of Event.Partition may be missing, or changes of all partitions if Event.All is
-	// set. Before the receiver takes the next event, it must list the keys there. They are in the cluster
+	// EventReset: changes of Event.Partition may have been missed, or of all partitions if Event.All is set. The
+	// receiver must list their keys before it takes the next event. The keys are those of the cluster
 	// Event.Checkpoint.Cluster.
 	EventReset
 	// EventSynced: everything up to Event.Checkpoint was sent.
 	EventSynced
 )
 
-// Event is a message of a feed. It has the latest state of a key, which an earlier event may have had, too,
-// or says how far the feed is.
+// Event is a message of a changefeed. It carries a key's latest state, possibly a duplicate, or reports progress.
 type Event struct {
 	Kind       EventKind
 	Partition  ID // of the key

@@ -4,13 +4,13 @@ import "context"
 
 type clientKey struct{}
 
-// ForClient returns a context for what a client has asked for. If that changes the cluster, all nodes then know
-// the client.
+// ForClient returns a context that names the client behind a request. If the request changes the cluster, the
+// cluster's history records that name.
 func ForClient(ctx context.Context, client string) context.Context {
 	return context.WithValue(ctx, clientKey{}, client)
 }
 
-// ClientOf returns the client that has asked for something; "" if a node does it by itself.
+// ClientOf returns the name given to ForClient; "" if a node acts on its own.
 func ClientOf(ctx context.Context) string {
 	client, _ := ctx.Value(clientKey{}).(string)
 	return client

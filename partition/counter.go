@@ -12,8 +12,8 @@ const MaxNumber = 64
 // ErrNoNumber is returned by Content.Number. Clients get it for Outcome.NoNumber.
 var ErrNoNumber = errors.New("the key's value is not a whole number of 64 bits")
 
-// Number returns the number that the content has in decimal digits. Blanks and line ends around it do not
-// count, and an empty content is 0. Error: ErrNoNumber.
+// Number parses the content as a decimal integer, ignoring surrounding white space. Empty content is 0. The only
+// error is ErrNoNumber.
 func (c Content) Number() (int64, error) {
 	digits := bytes.Trim(c.Bytes, " \t\r\n")
 	if len(c.Bytes) > MaxNumber || len(digits) > 0 && digits[0] == '+' {
@@ -29,16 +29,16 @@ func (c Content) Number() (int64, error) {
 	return n, nil
 }
 
-// Add is one step of a counter. It changes the number that is the content of a key.
+// Add is an atomic increment or decrement of a counter.
 type Add struct {
 	By  int64
-	Max *int64 // a step up must not lead above it; nil: no limit
-	Min *int64 // a step down must not lead below it; nil: no limit
+	Max *int64 // an increment must not exceed it; nil: no limit
+	Min *int64 // a decrement must not fall below it; nil: no limit
 }
 
-// To returns the sum of a number and the step. False: the sum is out of bounds, or has more than 64 bits.
+// To returns number + a.By. ok is false if the sum is out of bounds or overflows.
 func (a *Add) To(number int64) (sum int64, ok bool) {
-	sum = number + a.By // beyond 64 bits it goes on at the other end
+	sum = number + a.By // may wrap around
 	above := a.By > 0 && (sum < number || a.Max != nil && sum > *a.Max)
 	below := a.By < 0 && (sum > number || a.Min != nil && sum < *a.Min)
 	return sum, !above && !below

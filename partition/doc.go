@@ -1,76 +1,85 @@
-// Package partition has the types that all other packages use: numbers of nodes and partitions, peers, the
-// map and its table, entries, records and operations. It also has the pure functions on them, such as Of and
-// Plan.
+// Package partition has the types that all other packages share: IDs, peers, the partition map, log entries, records
+// and operations. It also has the pure functions on them, such as Of (key to partition) and Plan (placement).
 //
-// It uses no disk, network, clock or goroutine, and imports nothing of this module. A value does not change
-// after it is shared. For example, a change of the map makes a new Map. So readers need no lock.
+// It uses no disk, network, clock or goroutine, and imports nothing of this module. Values are immutable once
+// shared: a change of the map makes a new Map. So readers need no lock.
 //
 // # Glossary
 //
-// These words have the same meaning everywhere: in code, logs, metrics and documentation.
-//
-// Who:
+// Cluster:
 //
 //   - node: one process with its data. It has a name, and an ID that is never reused.
-//   - peer: a node that is in the map.
-//   - cluster: the nodes that share one map, which they agree on by Raft.
-//   - standalone: a node is standalone if it is a cluster of one.
-//   - incarnation: counts the starts of a node, from 1. Messages to an earlier incarnation are lost.
-//   - membership: the time that a node spends in one cluster, from a join to a leave. A node that joins
-//     another cluster begins a new one.
-//   - generation: the number of a membership of a node. The copies in the store belong to a generation. So
-//     the copies of the last membership can stay while the copies of the next one are made.
+//   - peer: a node that is in the partition map.
+//   - cluster: the nodes that agree on one partition map, by Raft. Raft replicates only this metadata, no keys. A
+//     standalone node is a cluster of one.
+//   - incarnation: a number that rises with each start of a node. Messages to an earlier incarnation are dropped.
+//   - membership: a node's time in one cluster, from a join to a leave.
+//   - generation: the number of a membership on its node. Stored replicas belong to a generation, so the old ones
+//     can stay while those of the next membership are built.
+//   - feature level: the newest format that a release can read. A cluster runs at the lowest level of its peers.
 //
-// Where the data are:
+// Placement:
 //
-//   - partition: one of Q equal slices of the hash space. Key k is in partition xxhash64(k) mod Q.
-//   - map: the peers, and for each partition its row, which has the primary, the in-sync set and the target.
-//     All nodes get the same maps, some later than others.
-//   - feature level: the number of the newest format that a release can read. The map has the lowest level of
-//     all peers.
-//   - ring version: counts the changes of the map. Of two maps the one with the higher version is newer.
-//   - target: the nodes that should have copies of a partition, the preferred primary first. While the target
-//     differs from the in-sync set, data move.
-//   - copy: the data and the log of one partition on one node.
-//   - primary: the copy that serves reads and orders writes.
-//   - in sync: a copy is in sync if it has every acknowledged write. The in-sync set is in the map. Only its
-//     copies may become primary.
-//   - backup: an in-sync copy that is not the primary.
-//   - learner: a copy that catches up, so that it can join the in-sync set.
-//   - incomplete copy: a copy that lacks data, because a transfer to it is not finished, or because it is
-//     damaged.
-//   - detached copy: a copy that has no place in the map any more. It is deleted when the primary agrees.
-//   - unserved: a partition is unserved if no node can serve it. An operator must start a node, or give up
-//     the data.
+//   - partition: a shard, one of Q. Key k is in partition xxhash64(k) mod Q.
+//   - partition map, or map: the peers, and a row for each partition with its primary, in-sync set and target. All
+//     nodes see the same sequence of maps, some later than others.
+//   - ring version: the version of the map. "Version" alone means that of a value.
+//   - target: the nodes that should hold a partition, the preferred primary first. Data moves until the in-sync set
+//     equals the target.
 //
-// What is written:
+// Replicas:
 //
-//   - record: the state of one key: value and stamp.
-//   - stamp: the version of a record, in microseconds since 1970. Each stamp is higher than all that the
-//     partition gave before. It is the record's ETag.
-//   - closed stamp: a stamp up to which no partition gives any stamps any more. The latest one is in the map.
-//     A feed can continue from a closed stamp.
-//   - tombstone: the record of a deleted key. With it, a joining node cannot bring an older value back.
-//   - end: the moment at which a value with a TTL (time to live) is gone, by the cluster's own clock.
-//   - entry: one write of a partition. The primary decides the order of the entries.
-//   - sequence: the number of an entry in its partition: 1, 2, 3, without gaps.
-//   - term: the time during which a partition has the same primary in the same incarnation. Its number is the
-//     ring version at which it began. Messages of an older term are ignored.
+//   - replica: the data and log of one partition on one node.
+//   - primary: the replica that serves reads and orders writes. "Leader" always means Raft's.
+//   - in-sync set: the replicas that have every acknowledged write, like Kafka's ISR. Only they may become primary.
+//   - follower: an in-sync replica other than the primary. A backup is a file.
+//   - learner: a replica that is catching up to join the in-sync set.
+//   - incomplete replica: one that lacks data, because of an unfinished transfer or damage.
+//   - detached replica: one that the map no longer lists. It is deleted when the primary agrees.
+//   - transfer: brings a replica up to date, by a snapshot or a delta, in chunks of usually 256 KiB.
+//   - unserved partition: no node can serve it until an operator starts a node or gives up the data.
+//
+// Data and log:
+//
+//   - record: the state of one key, a value or a tombstone. A tombstone keeps a joining node from resurrecting a
+//     deleted value.
+//   - timestamp: the version and ETag of a record, in microseconds since 1970. It rises strictly within a partition.
+//   - closed timestamp: no partition will assign a timestamp at or below it. The map has the latest one, and a
+//     changefeed can resume from it.
+//   - entry: one write in a partition's log. Its sequence numbers it: 1, 2, 3, without gaps.
+//   - term: the tenure of one primary in one incarnation, numbered by the ring version at which it began. Messages
+//     of an older term are ignored. Each partition has its own terms, which are not Raft's.
 //   - entry ID: term and sequence, such as 7/300. Two logs that both have the entry 7/300 are equal up to it.
-//   - epoch: the ring version at which a partition's primary, term or in-sync set changed last. A proposed
-//     change names the epoch on which it is based. If the partition has another epoch by then, the change has
-//     no effect.
-//   - operation ID: the name of one write of a client. With it a repeated request is recognised, and is not
-//     carried out twice.
+//   - epoch: the ring version at which a partition's primary, term or in-sync set last changed. A change of the
+//     partition is a compare-and-swap on its epoch.
+//   - operation ID: the idempotency key of a write, so that a retry is not executed twice.
 //
-// How roles change:
+// Failures and role changes:
 //
-//   - lease: the right of a primary to answer reads. Each backup grants it for 1.2 s at a time.
-//   - promise: with each lease, the backup promises not to take over for 1.6 s.
-//   - take-over: a backup becomes primary because the primary is silent.
-//   - hand-over: a primary gives its role to another copy, without a pause.
-//   - draining: a node is draining if it gives its roles to others, because it will stop soon or its disk is
-//     nearly full.
-//   - transfer: makes one copy equal to another one. It sends all data, or only the missing ones.
-//   - chunk: a part of a transfer, usually 256 KiB.
+//   - down: marked so in the map by the Raft leader.
+//   - suspect: this node has missed the peer's heartbeats.
+//   - unreachable: a connection or call to the peer fails.
+//   - lease: a primary's right to serve reads. Each follower grants it for 1.2 s at a time.
+//   - takeover delay: the 1.6 s after each lease grant in which the follower will not take over.
+//   - failover, or takeover: a follower replaces a primary that it suspects.
+//   - handover: a primary passes its role to another replica, without a pause.
+//   - draining: a node hands over its primaries, because it is about to stop or its disk is nearly full.
+//
+// The four clocks:
+//
+//   - monotonic: local, never jumps, and keeps running while the machine sleeps. Leases run on it.
+//   - raw wall: the machine's wall clock, which may be wrong and may jump.
+//   - trusted wall: the raw wall clock as far as it is plausible (cmd/internal/clock). Timestamps follow it.
+//   - TTL clock: shared by all nodes through heartbeats, and never goes back. Values expire by it (Time).
+//
+// # Released names
+//
+// Some exported names, JSON fields and metrics are older than these terms, and stay for compatibility:
+//
+//	Stamp                       timestamp
+//	Version                     ring version
+//	Copy, Copies, "copies"      replica
+//	Silent                      down
+//	Op.KeepEnd, Entry.Ended     "end" is expiry
+//	Feed                        changefeed; users call it a watch
 package partition

@@ -5,12 +5,12 @@ import (
 	"fmt"
 )
 
-// Seq is the number of an entry in its partition: 1, 2, 3, without gaps. As a position it stands for this
-// entry and all entries before it.
+// Seq is the sequence number of an entry in its partition: 1, 2, 3, without gaps. As a log position it includes all
+// earlier entries.
 type Seq uint64
 
-// EntryID names an entry of a partition for ever. Two logs that both have an entry with the same ID are equal
-// up to it.
+// EntryID identifies an entry of a partition. Two logs that have an entry with the same ID are equal up to it, as by
+// Raft's log matching property.
 type EntryID struct {
 	Term Term
 	Seq  Seq
@@ -33,18 +33,17 @@ const (
 	EntryTombstone                      // replaces the key's record by a tombstone
 )
 
-// Entry is one write of a partition, as the primary sends it to the copies.
+// Entry is one write of a partition, as the primary replicates it.
 type Entry struct {
 	LogRecord
 	Value   []byte // EntryPut only
-	Expires Time   // when the value ends; 0: never
-	// Ended is the end of the key's last value, if it is known. The store has a list of values by their end,
-	// and removes the last value from it. Otherwise a session that is renewed with each request would be in
-	// the list a thousand times.
+	Expires Time   // 0: never
+	// Ended is the expiry of the key's previous value, if known, so that the store can remove that value from its
+	// expiry index. Otherwise a session that is renewed with each request would be indexed a thousand times.
 	Ended Time
 }
 
-// State returns what the entry makes of its key. Carries all fields of partition.Record.
+// State returns the state of the key after the entry.
 func (e *Entry) State() KeyState {
 	s := KeyState{Key: e.Key}
 	switch e.Kind {
@@ -56,14 +55,14 @@ func (e *Entry) State() KeyState {
 	return s
 }
 
-// LogRecord is an entry without its value, as a copy's log keeps it.
+// LogRecord is an entry without its value, as a replica's log stores it.
 type LogRecord struct {
 	ID   EntryID
 	Kind EntryKind
-	// Import: Stamp is an old one. It was given by another cluster, or to the same value before. It does not
-	// count for the stamps of this partition.
+	// Import means that Stamp was assigned earlier, by another cluster or to the same value. It does not advance
+	// this partition's timestamps.
 	Import bool
-	// Existed is as in Outcome. A repeated operation gets its outcome from this field, Stamp and Kind.
+	// Existed is as in Outcome. The outcome of a retry is rebuilt from this field, Stamp and Kind.
 	Existed bool
 	Op      OpID  // the operation that made the entry
 	Sum     int64 // as in Outcome; 0 unless the operation was an OpAdd
@@ -74,5 +73,5 @@ type LogRecord struct {
 // EntryOverhead is what Size adds to the key and the value. The real overhead in a message is smaller.
 const EntryOverhead = 96
 
-// Size returns about how many bytes the entry takes in memory or in a message.
+// Size estimates how many bytes the entry takes in memory or in a message.
 func (e *Entry) Size() int { return len(e.Key) + len(e.Value) + EntryOverhead }

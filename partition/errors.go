@@ -5,18 +5,16 @@ import (
 	"fmt"
 )
 
-// Errors that nodes send each other. Each says whether the operation took effect. Wrap them, and add the
-// reason.
+// Errors that nodes send each other. Each says whether the operation took effect. Wrap them to add the reason.
 var (
-	// ErrUnavailable: nothing took effect, and nothing will. Try again later.
+	// ErrUnavailable: nothing took effect, and nothing will. Retry later.
 	ErrUnavailable = errors.New("unavailable, nothing took effect")
-	// ErrNoSpace is an ErrUnavailable that lasts until a disk has more space. Trying again does not help.
+	// ErrNoSpace is an ErrUnavailable that lasts until disk space is freed. A retry does not help.
 	ErrNoSpace = fmt.Errorf("%w: out of space", ErrUnavailable)
-	// ErrNodesMissing comes with ErrUnavailable or ErrUnknown. Trying again soon does not help, because an
-	// operator has to start the missing nodes or give them up.
+	// ErrNodesMissing accompanies ErrUnavailable or ErrUnknown. A retry does not help until an operator starts the
+	// missing nodes or gives them up.
 	ErrNodesMissing = errors.New("nodes are missing")
-	// ErrNotPrimary: nothing took effect, because this node is not the partition's primary. Look at a newer
-	// map.
+	// ErrNotPrimary: nothing took effect, because this node is not the partition's primary. Retry with a newer map.
 	ErrNotPrimary = errors.New("not the primary, nothing took effect")
 	// ErrOldID: this attempt did nothing, and the primary cannot tell whether an earlier one did. See
 	// Op.MadeAfter.

@@ -13,8 +13,8 @@ type ID uint32
 // Of returns the partition of key among q partitions: xxhash64(key) mod q.
 func Of(key []byte, q int) ID { return ID(xxhash.Sum64(key) % uint64(q)) }
 
-// NodeID names one node in one cluster. It is a random number that is made with the node's data, and it is
-// never reused. It is also the node's Raft ServerID. Zero is no node.
+// NodeID identifies a node in one cluster, and is also its Raft ServerID. It is random, created with the node's
+// data, and never reused. Zero is no node.
 type NodeID uint64
 
 // String returns the 16 hex digits that JSON, logs and Raft use.
@@ -39,7 +39,7 @@ func ParseNodeID(s string) (NodeID, error) {
 	return NodeID(v), nil
 }
 
-// ClusterID names a cluster. It is random; zero is no cluster.
+// ClusterID identifies a cluster. Zero is no cluster.
 type ClusterID uint64
 
 // String returns 16 hex digits.
@@ -65,28 +65,28 @@ func parseHex16(s string) (uint64, error) {
 	return strconv.ParseUint(s, 16, 64)
 }
 
-// MaxCount limits all numbers that only rise, such as incarnations, terms and stamps. At a million steps a
-// second, a number needs 146,000 years to get there. So a higher number is a fault or a lie. If it were
-// accepted, no higher number would be left for later steps.
+// MaxCount bounds all monotonic counters, such as incarnations, terms and timestamps. At a million steps a second it
+// takes 146,000 years to reach, so a higher number is corrupt or forged. Accepting one would leave no room for later
+// increments.
 const MaxCount = 1 << 62
 
-// Incarnation counts the starts of a node with one NodeID. It is 1 for the first start.
+// Incarnation tells the starts of one NodeID apart. It is 1 for the first, and rises with each, not always by one.
 type Incarnation uint64
 
-// Version is a ring version: it counts the changes of the map, from 1.
+// Version is a ring version: it counts the changes of the map, from 1. For the version of a value, see Stamp.
 type Version uint64
 
-// Epoch is the ring version at which a partition's primary, term or in-sync set changed last. A Change of the
-// partition has an effect only if it names the present epoch.
+// Epoch is the ring version at which a partition's primary, term or in-sync set last changed. A Change takes effect
+// only if it names the current epoch.
 type Epoch uint64
 
-// Term is the ring version at which a partition's primary got its role in its present incarnation. Messages
-// of another term are ignored.
+// Term is the ring version at which a partition's primary got its role in its current incarnation. Messages of
+// another term are ignored.
 type Term uint64
 
-// OpID names a client's operation, so that a repeated one is recognised. The node that took the operation
-// from the client makes it from its own ID, its incarnation and a counter, which begins with 1. The zero OpID
-// names no operation.
+// OpID is the idempotency key of a write, by which the primary recognises a retry. The node that received the write
+// from the client makes it from its own ID, its incarnation and a counter that starts at 1. The zero OpID is no
+// operation.
 type OpID struct {
 	Node        NodeID
 	Incarnation Incarnation

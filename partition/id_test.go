@@ -10,8 +10,8 @@ import (
 	"pipelinedht/partition"
 )
 
-// The partition of a key must never change, because nodes would not find stored data any more. The sums are
-// from the reference of xxhash64.
+// The partition of a key must never change, or nodes would no longer find their data. The sums are from the
+// reference implementation of xxhash64.
 func TestOfIsXXHash64ModuloQ(t *testing.T) {
 	for _, x := range []struct {
 		key string

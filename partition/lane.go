@@ -2,19 +2,19 @@ package partition
 
 import "fmt"
 
-// Lane is a kind of connection between two nodes. Each pair of nodes has one connection for each lane, so
-// that large data do not delay small messages.
+// Lane is a traffic class. Each pair of nodes has one connection for each lane, so that bulk data cannot block small
+// messages (head-of-line blocking).
 type Lane uint8
 
 const (
-	Control Lane = iota // beacons, grants, acknowledgements
+	Control Lane = iota // heartbeats, lease grants, acknowledgements
 	Small               // operations and entries of ordinary size
 	Bulk                // transfers and large values
 
 	Lanes = 3 // the number of lanes
 )
 
-// MaxBody returns the largest body, in bytes, of one message, call or reply on the lane.
+// MaxBody returns the maximum size in bytes of one message, request or response on the lane.
 func (l Lane) MaxBody() int {
 	if l == Bulk {
 		return 64 << 20

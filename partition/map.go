@@ -5,7 +5,7 @@ import (
 	"sort"
 )
 
-// Row is one partition in the table. Its slices are never edited in place.
+// Row is one partition's entry in the map. Its slices are never edited in place.
 type Row struct {
 	Epoch     Epoch    `json:"epoch"`
 	Term      Term     `json:"term"`
@@ -13,36 +13,36 @@ type Row struct {
 	InSync    []NodeID `json:"in_sync"` // Invariant: contains Primary; ascending
 	Target    []NodeID `json:"target"`  // preferred primary first
 	MinInSync int      `json:"min_in_sync"`
-	// ResetAt is the ring version at which the partition's data were given up. It started again without data
-	// then, and older copies are deleted. 0: never.
+	// ResetAt is the ring version at which the partition's data was given up and it restarted empty. Older replicas
+	// are deleted. 0: never.
 	ResetAt Version `json:"reset_at,omitempty"`
-	// Former are the replicas that have failed since the in-sync set was last complete, the latest first. They
-	// may lack the newest writes. If an operator gives the in-sync replicas up, they are asked in this order.
+	// Former lists the stale replicas that have failed since the in-sync set was last complete, the latest first. If
+	// an operator gives up the in-sync replicas, an unclean election tries them in this order.
 	Former []NodeID `json:"former,omitempty"`
 	// RolledBackAt is the ring version at which the partition last continued from a former replica. 0: never.
 	RolledBackAt Version `json:"rolled_back_at,omitempty"`
 	// GivenUp is the node whose writes an operator has last given up. It may still have them. 0: none.
 	GivenUp NodeID `json:"given_up,omitempty"`
-	// Unclean: the primary is a former replica (an unclean election), and has yet to confirm that its data are
-	// complete. It serves nothing before that.
+	// Unclean means that the primary is a former replica, chosen by an unclean election. It serves nothing until it
+	// has confirmed that its data is complete.
 	Unclean bool `json:"unclean,omitempty"`
 }
 
-// LostAt returns the ring version at which the partition last lost acknowledged writes by an operator's
-// command. Sequences from before that version have no meaning any more. 0: never.
+// LostAt returns the ring version at which an operator's command last discarded acknowledged writes of the
+// partition. Sequences from before that version are void. 0: never.
 func (r *Row) LostAt() Version { return max(r.ResetAt, r.RolledBackAt) }
 
-// HasCopy reports whether node is in the in-sync set or the target.
+// HasCopy reports whether node has a replica in the in-sync set or the target.
 func (r *Row) HasCopy(node NodeID) bool {
 	return slices.Contains(r.InSync, node) || slices.Contains(r.Target, node)
 }
 
-// HasData reports whether node has a replica that takes its space already: it is in sync, or has been.
+// HasData reports whether node already stores a replica, in sync or former.
 func (r *Row) HasData(node NodeID) bool {
 	return slices.Contains(r.InSync, node) || slices.Contains(r.Former, node)
 }
 
-// IsShort reports whether the partition refuses writes until it has another copy.
+// IsShort reports whether the in-sync set is below its minimum, so that the partition refuses writes.
 func (r *Row) IsShort() bool { return len(r.InSync) < r.MinInSync }
 
 // Settled reports whether the in-sync set is the target, and the primary the preferred one.
@@ -58,13 +58,13 @@ func (r *Row) Settled() bool {
 	return true
 }
 
-// Map is what Raft agrees on. A published Map is immutable.
+// Map is the partition map, the state that Raft replicates. A published Map is immutable.
 type Map struct {
 	Cluster   ClusterID `json:"cluster"`
 	Settings  Settings  `json:"settings"`
 	Version   Version   `json:"version"`
 	Level     Level     `json:"level"`               // in use: the lowest of the peers; it never falls
-	Stamp     Stamp     `json:"stamp"`               // closed: primaries give stamps above this one; it never falls
+	Stamp     Stamp     `json:"stamp"`               // closed timestamp: primaries assign higher ones; it never falls
 	Departing uint64    `json:"departing,omitempty"` // join with which the last node leaves the cluster; 0: none
 	Peers     []Peer    `json:"peers"`               // ascending by ID
 	Table     []Row     `json:"table"`               // indexed by ID
@@ -79,7 +79,7 @@ func (m *Map) Peer(id NodeID) (Peer, bool) {
 	return Peer{}, false
 }
 
-// HasPeer reports whether m has that node as a peer. m may be nil, which has no peers.
+// HasPeer reports whether the node is a peer. A nil map has no peers.
 func (m *Map) HasPeer(id NodeID) bool {
 	if m == nil {
 		return false
@@ -88,7 +88,7 @@ func (m *Map) HasPeer(id NodeID) bool {
 	return ok
 }
 
-// IsUpIn reports whether m has that node as a peer in this incarnation.
+// IsUpIn reports whether the node is a peer with this incarnation.
 func (m *Map) IsUpIn(id NodeID, i Incarnation) bool {
 	p, ok := m.Peer(id)
 	return ok && p.Incarnation == i
@@ -106,14 +106,14 @@ func (m *Map) PeerNamed(name string) (Peer, bool) {
 	return found, ok
 }
 
-// KeepsTombstones reports whether deletes leave tombstones. They do while a peer is importing, and always if
-// the cluster has no more peers than this number.
+// KeepsTombstones reports whether deletes leave tombstones. They do while a peer is importing, and always in a
+// cluster of at most the given number of peers.
 func (m *Map) KeepsTombstones(peers int) bool {
 	return len(m.Peers) <= peers || slices.ContainsFunc(m.Peers, func(p Peer) bool { return p.Importing })
 }
 
-// WantedCopies returns how many copies each partition should have. This is R, or the number of peers if there
-// are fewer. Peers that are leaving do not count; peers that are down do.
+// WantedCopies returns the effective replication factor: Settings.Replicas, or the number of peers if that is lower.
+// Leaving peers do not count; down peers do.
 func (m *Map) WantedCopies() int {
 	n := 0
 	for _, p := range m.Peers {
@@ -139,7 +139,7 @@ func (m *Map) Settled() bool {
 	return true
 }
 
-// HasCopies reports whether node is in any in-sync set or target.
+// HasCopies reports whether node has a replica in any in-sync set or target.
 func (m *Map) HasCopies(node NodeID) bool {
 	for i := range m.Table {
 		if m.Table[i].HasCopy(node) {
@@ -149,14 +149,14 @@ func (m *Map) HasCopies(node NodeID) bool {
 	return false
 }
 
-// IsSilent reports whether the peer does not answer at present, or has left the map.
+// IsSilent reports whether the map marks the peer as down, in any state, or no longer has it.
 func (m *Map) IsSilent(id NodeID) bool {
 	p, ok := m.Peer(id)
 	return !ok || p.State == Down || p.State == Replaced || p.Silent
 }
 
-// OnlyCopyOn returns the partitions whose acknowledged writes only that peer has. All other nodes in their
-// in-sync sets, if there are any, were removed and do not answer.
+// OnlyCopyOn returns the partitions whose only in-sync replica is on that peer, not counting peers that are both
+// leaving and down.
 func (m *Map) OnlyCopyOn(id NodeID) []ID {
 	lost := make(map[NodeID]bool)
 	for _, p := range m.Peers {
@@ -172,14 +172,14 @@ func (m *Map) OnlyCopyOn(id NodeID) []ID {
 	return only
 }
 
-// Change is a proposed new primary and in-sync set of one partition. It has an effect only if the partition's
-// epoch is still Epoch.
+// Change proposes a new primary and in-sync set for one partition. It is a compare-and-swap: it takes effect only if
+// the partition's epoch is still Epoch.
 type Change struct {
 	Partition ID       `json:"Partition"`
 	Epoch     Epoch    `json:"Epoch"`
 	Primary   NodeID   `json:"Primary"`
 	InSync    []NodeID `json:"InSync"`  // ascending
 	NewTerm   bool     `json:"NewTerm"` // begin a new term even if the primary stays
-	// Decline: the primary of a Row.Unclean has no complete replica, so the next former one is asked.
+	// Decline means that the primary of an unclean election is incomplete, so the next former replica is tried.
 	Decline bool `json:"Decline,omitempty"`
 }

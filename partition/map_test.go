@@ -41,7 +41,7 @@ func TestPeerNamedPrefersPeerThatIsNotLeaving(t *testing.T) {
 		{"one that stays", []partition.PeerState{active}, 10},
 		{"one that leaves", []partition.PeerState{leaving}, 10},
 		{"the name was taken over", []partition.PeerState{leaving, active}, 20},
-		{"the name was taken over, ids the other way", []partition.PeerState{active, leaving}, 10},
+		{"the name was taken over, IDs the other way", []partition.PeerState{active, leaving}, 10},
 	} {
 		m := partition.Map{Peers: peers(x.states...)}
 		for i := range m.Peers {
@@ -70,7 +70,7 @@ func TestWantedCopiesIgnoresLeavingPeers(t *testing.T) {
 	} {
 		m := partition.Map{Settings: partition.Settings{Replicas: x.replicas}, Peers: peers(x.states...)}
 		if got := m.WantedCopies(); got != x.want {
-			t.Errorf("peers %v, %d replicas: got %d copies wanted, want %d", x.states, x.replicas, got, x.want)
+			t.Errorf("peers %v, %d replicas: got %d replicas wanted, want %d", x.states, x.replicas, got, x.want)
 		}
 	}
 }
@@ -93,9 +93,9 @@ func TestRowIsSettledAtItsTarget(t *testing.T) {
 		{"no target yet", partition.Row{Primary: 1, InSync: ids(1)}, false},
 		{"as wanted", partition.Row{Primary: 2, InSync: ids(1, 2), Target: ids(2, 1)}, true},
 		{"another primary", partition.Row{Primary: 1, InSync: ids(1, 2), Target: ids(2, 1)}, false},
-		{"a copy is missing", partition.Row{Primary: 1, InSync: ids(1), Target: ids(1, 2)}, false},
-		{"a copy is left over", partition.Row{Primary: 1, InSync: ids(1, 2), Target: ids(1)}, false},
-		{"a copy is elsewhere", partition.Row{Primary: 1, InSync: ids(1, 2), Target: ids(1, 3)}, false},
+		{"a replica is missing", partition.Row{Primary: 1, InSync: ids(1), Target: ids(1, 2)}, false},
+		{"a replica is left over", partition.Row{Primary: 1, InSync: ids(1, 2), Target: ids(1)}, false},
+		{"a replica is elsewhere", partition.Row{Primary: 1, InSync: ids(1, 2), Target: ids(1, 3)}, false},
 	} {
 		if got := x.row.Settled(); got != x.want {
 			t.Errorf("%s: %+v: got settled %v, want %v", x.name, x.row, got, x.want)
@@ -117,7 +117,7 @@ func TestMapIsSettledWhenNothingMoves(t *testing.T) {
 		{"a peer is down", func(m *partition.Map) { m.Peers[0].State = partition.Down }, true},
 		{"a peer is leaving", func(m *partition.Map) { m.Peers[0].State = partition.Leaving }, false},
 		{"a peer is importing", func(m *partition.Map) { m.Peers[0].Importing = true }, false},
-		{"a copy is missing", func(m *partition.Map) { m.Table[7].InSync = m.Table[7].InSync[:1] }, false},
+		{"a replica is missing", func(m *partition.Map) { m.Table[7].InSync = m.Table[7].InSync[:1] }, false},
 	} {
 		m := settled()
 		x.change(m)
@@ -137,7 +137,7 @@ func TestHasCopiesCountsInSyncSetsAndTargets(t *testing.T) {
 	}}
 	for id, want := range map[partition.NodeID]bool{1: true, 2: true, 3: true, 4: false} {
 		if got := m.HasCopies(id); got != want {
-			t.Errorf("node %v: got holds %v, want %v", id, got, want)
+			t.Errorf("node %v: got %v, want %v", id, got, want)
 		}
 	}
 }

@@ -6,59 +6,57 @@ import (
 	"slices"
 )
 
-// flow assigns the places of partitions to nodes. Every node gets its share, and as few places as possible
-// move. The places of a partition are its copies, or its one role of preferred primary. This is a
-// minimum-cost flow from partitions to nodes. The method is the standard one, successive shortest paths
-// (Ahuja, Magnanti, Orlin: Network Flows, section 9.7).
+// flow assigns the slots of partitions to nodes, so that every node gets its share and as few slots as possible
+// move. A partition's slots are its replicas, or its one role of preferred primary. This is a minimum-cost flow from
+// partitions to nodes, solved by successive shortest paths (Ahuja, Magnanti, Orlin: Network Flows, section 9.7).
 //
 // # Excess and deficit
 //
-// At first all places are where they were. A node with more than its share has an excess, and a node with
-// less has a deficit. A place without a node is an excess, too. Each step takes one place from an excess to a
-// deficit. Most steps are one move: in one partition, a node with a deficit takes the place of a node with an
-// excess (moveDirectly).
+// All slots start where they were. A node with more than its share has an excess, and a node with less has a
+// deficit. An unassigned slot is an excess, too. Each step takes one slot from an excess to a deficit. Most steps
+// are one move: in one partition, a node with a deficit takes the slot of a node with an excess (moveDirectly).
 //
-// That is not possible if the node with the deficit is in all these partitions already, because no node may
-// be twice in a partition. Example: three partitions with two copies each, on the nodes a, b and c:
+// That is impossible if the node with the deficit is in all these partitions already, because no node may be in a
+// partition twice. Example: three partitions with two replicas each, on the nodes a, b and c:
 //
 //	a b    a b    c -
 //
-// The share is two. Only c has a deficit. Only the third partition lacks a copy, but c is there already. A
-// path of two moves helps (augment): a takes the place in the third partition, and c takes one of a's other
-// places:
+// The share is two. Only c has a deficit. Only the third partition lacks a replica, but c is there already. An
+// augmenting path of two moves helps (augment): a takes the slot in the third partition, and c takes one of a's
+// other slots:
 //
 //	c b    a b    c a
 //
 // # Costs
 //
-// A place costs 0 for the nodes that free lists, and 1 for all others. A node that gives a place up gets back
-// what it paid. Both moves above cost 1. We always follow the cheapest paths. Then the total, which is the
-// number of places that moved, is as low as possible. Later paths are never cheaper than earlier ones. So the
-// search for a path can stop at the first one that costs as much as the last.
+// A slot costs 0 on the nodes in zeroCost, and 1 on all others. A node that gives a slot up is refunded its cost.
+// Both moves above cost 1. Always following the cheapest paths minimises the total, which is the number of slots
+// that moved. Later paths are never cheaper than earlier ones, so a search can stop at the first path that costs as
+// much as the last.
 //
-// # The share
+// # Shares
 //
-// Ten places on three nodes make shares of 3, 3 and 4. Any node may get the 4. So a node with 4 has an excess
-// only while another node has 4, too, and a node with 3 has a deficit only while no node has 4.
+// Ten slots on three nodes make shares of 3, 3 and 4. Any node may get the 4. So a node with 4 has an excess only
+// while another node has 4, too, and a node with 3 has a deficit only while no node has 4.
 //
-// Shares can also be given. This is so when the nodes of the flow stand for zones.
+// The caller can also fix the shares: for weights, or when the nodes of the flow stand for zones.
 type flow struct {
-	slots    [][]int // by partition: the nodes that have its places, or unassigned
-	zeroCost [][]int // by partition: the nodes for which a place costs nothing
-	allowed  [][]int // by partition: all nodes that may have a place
+	slots    [][]int // by partition: the nodes that have its slots, or unassigned
+	zeroCost [][]int // by partition: the nodes for which a slot costs nothing
+	allowed  [][]int // by partition: all nodes that may have a slot
 	order    []int   // the partitions in random order; otherwise every plan would change the first ones
 	random   *rand.Rand
 
-	count []int // by node: how many places it has
+	count []int // by node: how many slots it has
 	floor []int // by node: its share is floor+1 for extra nodes, and floor for all others
 	extra int
 	above int // how many nodes have more than floor
 	cost  int // of the last path; no path is cheaper
 }
 
-// newFlow begins with the present places. If share is nil, all nodes get the same share. The random numbers
-// depend only on the nodes' ids, so all nodes make the same plan. (Go promises that a seed gives the same
-// numbers in all releases.)
+// newFlow starts from the current slots. If share is nil, all nodes get the same share. The random numbers depend
+// only on the nodes' IDs, so all nodes compute the same plan. (Go guarantees that a seed gives the same numbers in
+// all releases.)
 func newFlow(nodes []NodeID, share []int, slots, zeroCost, allowed [][]int) *flow {
 	seed := uint64(0)
 	for _, id := range nodes {
@@ -86,7 +84,7 @@ func newFlow(nodes []NodeID, share []int, slots, zeroCost, allowed [][]int) *flo
 	return f
 }
 
-// hasExcess reports whether the node must give a place away.
+// hasExcess reports whether the node must give a slot away.
 func (f *flow) hasExcess(n int) bool {
 	if n == unassigned {
 		return f.count[n] > 0
@@ -94,12 +92,12 @@ func (f *flow) hasExcess(n int) bool {
 	return f.count[n] > f.floor[n]+1 || f.count[n] == f.floor[n]+1 && f.above > f.extra
 }
 
-// hasDeficit reports whether the node must get another place.
+// hasDeficit reports whether the node must get another slot.
 func (f *flow) hasDeficit(n int) bool {
 	return n != unassigned && (f.count[n] < f.floor[n] || f.count[n] == f.floor[n] && f.above < f.extra)
 }
 
-// balanced reports whether every place is assigned and every node has its share.
+// balanced reports whether every slot is assigned and every node has its share.
 func (f *flow) balanced() bool {
 	for n := range f.count {
 		if f.hasExcess(n) {
@@ -109,7 +107,7 @@ func (f *flow) balanced() bool {
 	return true
 }
 
-// move gives the place that from has in partition p to another node.
+// move gives the slot that from has in partition p to another node.
 func (f *flow) move(p, from, to int) {
 	f.slots[p][slices.Index(f.slots[p], from)] = to
 	f.count[from]--
@@ -122,15 +120,15 @@ func (f *flow) move(p, from, to int) {
 	}
 }
 
-// receiver returns the node that should get a place in partition p. This is the node with the fewest places
-// that has a deficit and no place there. It returns unassigned if there is none.
+// receiver returns the least loaded node among those that have a deficit and are not yet in partition p, or
+// unassigned if there is none.
 func (f *flow) receiver(p int, nodes []int) int {
-	const maxCandidates = 16 // the first plan makes very many choices, so we do not compare all of a thousand nodes
+	const maxCandidates = 16 // the first plan makes very many choices, too many to compare a thousand nodes for each
 	best := unassigned
 	if len(nodes) == 0 {
 		return best
 	}
-	first := f.random.IntN(len(nodes)) // spreads the copies; otherwise equal nodes always come in the same order
+	first := f.random.IntN(len(nodes)) // spreads the replicas; otherwise equal nodes always come in the same order
 	for i := range nodes {
 		if i >= maxCandidates && best != unassigned {
 			break
@@ -143,9 +141,8 @@ func (f *flow) receiver(p int, nodes []int) int {
 	return best
 }
 
-// moveDirectly moves places from nodes with an excess to nodes with a deficit as long as it can, one place of
-// each partition in turn. It takes a node's place only if isDonor allows this, and gives it to the node that
-// receiver returns.
+// moveDirectly makes single moves from excesses to deficits while it can, one in each partition in turn. It takes a
+// slot only from a node for which isDonor holds, and gives it to the node that receiver returns.
 func (f *flow) moveDirectly(isDonor func(p, node int) bool, receiver func(p int) int) {
 	for moved := true; moved && !f.balanced(); {
 		moved = false
@@ -179,9 +176,9 @@ func (f *flow) augment(limit int) {
 	}
 }
 
-// pathSearch finds the cheapest paths from the nodes with an excess to all other nodes. It uses the algorithm of
-// Bellman and Ford. Each round makes paths longer by at least one move, until no path gets cheaper. No cycle
-// of moves has a cost below 0, so there are at most as many rounds as nodes.
+// pathSearch finds the cheapest paths from the nodes with an excess to all other nodes, by Bellman-Ford. Each round
+// extends the paths by at least one move, until none gets cheaper. There are no negative cycles, so it takes at most
+// as many rounds as there are nodes.
 type pathSearch struct {
 	*flow
 	cost     []int // by node: the cost of the cheapest path to it that is known; math.MaxInt if there is none
@@ -190,12 +187,12 @@ type pathSearch struct {
 	found    bool  // a path that costs flow.cost ends at a deficit
 }
 
-// arc is the last step of a path to a node. The node takes over the place of from in partition p.
+// arc is the last step of a path to a node. The node takes over the slot of from in partition p.
 type arc struct{ p, from int }
 
 const (
-	source = -1 // as p: the path begins here, because the node has an excess
-	swap   = -2 // as p: no place moves, but from may have floor+1 places in place of this node
+	source = -1 // as p: the path starts here, because the node has an excess
+	swap   = -2 // as p: no slot moves, but from may have floor+1 slots instead of this node
 )
 
 func newPathSearch(f *flow) *pathSearch {
@@ -245,7 +242,7 @@ func (s *pathSearch) minCost() int {
 	return lowest
 }
 
-// cheapestDonor returns the node that can give up its place in partition p at the lowest cost. The cost includes the
+// cheapestDonor returns the node that can give up its slot in partition p at the lowest cost. The cost includes the
 // path to the node.
 func (s *pathSearch) cheapestDonor(p int) (node, cost int) {
 	cost = math.MaxInt
@@ -255,7 +252,7 @@ func (s *pathSearch) cheapestDonor(p int) (node, cost int) {
 			continue
 		}
 		if n != unassigned && !slices.Contains(s.zeroCost[p], n) {
-			c-- // it gets back what it paid
+			c-- // the refund
 		}
 		if c < cost {
 			node, cost = n, c
@@ -264,8 +261,7 @@ func (s *pathSearch) cheapestDonor(p int) (node, cost int) {
 	return node, cost
 }
 
-// relax notes a path to node n. It does nothing if a path with the same or a lower cost is known, or if the
-// node is in the partition already.
+// relax records a path to node n, unless one that is as cheap is known, or the node is in the partition already.
 func (s *pathSearch) relax(n int, last arc, cost int) {
 	if cost >= s.cost[n] || last.p != swap && slices.Contains(s.slots[last.p], n) {
 		return
@@ -274,8 +270,8 @@ func (s *pathSearch) relax(n int, last arc, cost int) {
 	s.found = s.found || cost <= s.flow.cost && s.hasDeficit(n)
 }
 
-// swapShares continues the paths to nodes that have floor places and may not have more. One of them may get a
-// place if a node with floor+1 places gives one away.
+// swapShares continues the paths to nodes that have floor slots and may not have more. One of them may get a
+// slot if a node with floor+1 slots gives one away.
 func (s *pathSearch) swapShares() {
 	from := unassigned
 	for n, c := range s.cost {

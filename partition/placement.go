@@ -5,9 +5,9 @@ import (
 	"slices"
 )
 
-// Plan returns the target of every partition, indexed by ID: the nodes that should hold a copy of it, the
-// preferred primary first. It reads m.Settings.Replicas, the ids, states, zones, weights and limits of m.Peers,
-// in any order, and m.Table, and nothing else. A row whose target stays the same shares its slice.
+// Plan computes replica placement. It returns the target of every partition, indexed by ID: the nodes that should
+// hold a replica, the preferred primary first. It reads only m.Settings.Replicas, m.Table, and the IDs, states,
+// zones, weights and limits of m.Peers, in any order. A row whose target stays the same shares its slice.
 //
 // The plan uses the peers that are neither Leaving nor Replaced. If there are none, it uses the peers that
 // are Replaced. If there are none of these either, all targets are empty. With n peers, Q partitions and k =
@@ -15,37 +15,37 @@ import (
 //
 //   - Every target has k different nodes.
 //   - Every node is in floor(Qk/n) or ceil(Qk/n) targets, and first in floor(Q/n) or ceil(Q/n) of them.
-//   - No other such table moves fewer copies. A copy moves if its node was not in the partition's target.
-//   - For these copies, no other choice of primaries has fewer needless changes. A change is needless if the
-//     preferred primary keeps its copy. If it loses its copy, a change is needless if the next preferred
-//     primary is not in sync, but another copy is.
+//   - No other such table moves fewer replicas. A replica moves if its node was not in the partition's target.
+//   - For these replicas, no other choice of primaries has fewer needless changes. A change is needless if the
+//     preferred primary keeps its replica. If it loses its replica, a change is needless if the next preferred
+//     primary is not in sync, but another replica is.
 //
-// If the peers have zones (Map.HasZones), the copies of a partition are in as many zones as possible. This
-// comes before all else, but no node gets more than twice its even share of the copies. Then the nodes of a
-// zone have equally many copies, and the zones are as equal as this allows. Few copies move, but not always
-// the fewest. Primaries are even if the copies allow it. zones.go has the method.
+// If the peers have zones (Map.HasZones), the replicas of a partition span as many zones as possible. This comes
+// before all else, but no node gets more than twice its even share. Then the nodes of a zone have equally many
+// replicas, and the zones are as equal as this allows. Few replicas move, but not always the fewest. Primaries are
+// balanced if the replicas allow it. See placement_zones.go.
 //
-// If the peers have unequal weights or limits, a node's share takes the place of the even one: see shares.go.
-// If the limits do not allow k replicas of each partition, some targets are shorter: see ration.go.
+// With unequal weights or limits, a node's weighted share replaces the even one: see placement_weights.go. If the
+// limits do not allow k replicas of each partition, some targets are shorter: see placement_rationing.go.
 //
-// Among equally good tables the plan prefers copies that are in sync already and primaries that serve
-// already. It scatters the copies, so that a node shares partitions with many others. If the node is lost,
+// Among equally good tables the plan prefers replicas that are in sync already and primaries that serve
+// already. It scatters the replicas, so that a node shares partitions with many others. If the node is lost,
 // all of these take over a part of its load.
 //
 // # Example
 //
-// Four partitions have two copies each, on the nodes a, b and c. Node d joins:
+// Four partitions have two replicas each, on the nodes a, b and c. Node d joins:
 //
-//	partition    0    1    2    3     copies         primaries
+//	partition    0    1    2    3     replicas       primaries
 //	before       ab   bc   ca   ab    a3 b3 c2       a2 b1 c1
 //	after        da   bc   cd   ab    a2 b2 c2 d2    a1 b1 c1 d1
 //
-// Eight copies on four nodes are two for each. Nodes a and b have three, so each gives one to d. Two copies
-// move, and no equal distribution moves fewer. Both copies were backups (b in partition 0, a in partition 2),
+// Eight replicas on four nodes are two for each. Nodes a and b have three, so each gives one to d. Two replicas
+// move, and no equal distribution moves fewer. Both replicas were followers (b in partition 0, a in partition 2),
 // so no primary has changed yet. But each node must be first in one target, and a is first in two. So d takes
-// the role of a in partition 0, where it has a copy.
+// the role of a in partition 0, where it has a replica.
 //
-// # The same plan everywhere
+// # Determinism
 //
 // Every node computes the plan itself when it applies an entry of the Raft log. So all releases that can run
 // in one cluster must compute the same plan from the same map. TestPlanNeverChanges fails if the result
@@ -63,7 +63,7 @@ func Plan(m *Map) [][]NodeID {
 	replicas := plan()
 	for i, primary := range p.planPrimaries(replicas) {
 		if len(primary) == 0 {
-			targets[i] = []NodeID{} // nil would be no list in JSON
+			targets[i] = []NodeID{} // nil would be null in JSON
 			continue
 		}
 		targets[i] = p.newTarget(i, primary[0], replicas[i])
@@ -71,13 +71,12 @@ func Plan(m *Map) [][]NodeID {
 	return targets
 }
 
-// planner has the map in a form that is quick to compute with. A node is an index in nodes instead of a
-// NodeID.
+// planner holds the map in a form that is quick to compute with: a node is an index into nodes, not a NodeID.
 type planner struct {
-	placement // of all copies
+	placement // of all replicas
 	table     []Row
 	index     map[NodeID]int // the inverse of nodes; a lookup of any other node returns unassigned
-	primary   []int          // by partition: the present primary
+	primary   []int          // by partition: the current primary
 	zones     []zone         // from index 1
 	zone      []int          // by node: its zone
 	member    []int          // by node: its index in the zone
@@ -85,20 +84,19 @@ type planner struct {
 	uneven    bool           // the nodes differ in weight, or one has a limit
 }
 
-// placement says which nodes have copies, and how many copies there will be. Each zone has a placement of its
-// own.
+// placement is the input of one flow: where replicas are, and how many there should be. Each zone has its own.
 type placement struct {
-	nodes []NodeID // that may hold copies, ascending, from index 1; index 0 is unassigned
-	share []int    // by node: how many copies it will have; nil: all nodes will have equally many
+	nodes []NodeID // that may hold replicas, ascending, from index 1; index 0 is unassigned
+	share []int    // by node: how many replicas it will have; nil: all nodes will have equally many
 
 	// By partition:
 	replicas  []int   // how many it will have
-	target    [][]int // the nodes of the present target
+	target    [][]int // the nodes of the current target
 	inSync    [][]int // the nodes of the in-sync set
-	preferred []int   // the preferred primary of the present target
+	preferred []int   // the preferred primary of the current target
 }
 
-// unassigned stands for the node of a copy or a role that no node has.
+// unassigned stands for the node of a replica or a role that no node has.
 const unassigned = 0
 
 func newPlanner(m *Map) *planner {
@@ -126,14 +124,13 @@ func newPlanner(m *Map) *planner {
 	return p
 }
 
-// inSyncAndUp returns the nodes of a target that are in sync and answer.
+// inSyncAndUp returns the nodes of a row's target that are in sync and Active.
 func inSyncAndUp(m *Map, row *Row) []NodeID {
 	return slices.DeleteFunc(slices.Clone(row.Target), func(id NodeID) bool {
 		return !slices.Contains(row.InSync, id) || slices.ContainsFunc(m.Peers, func(p Peer) bool { return p.ID == id && p.State != Active })
 	})
 }
 
-// all returns all nodes.
 func (p *placement) all() []int {
 	all := make([]int, len(p.nodes)-1)
 	for i := range all {
@@ -142,13 +139,12 @@ func (p *placement) all() []int {
 	return all
 }
 
-// add adds a partition.
 func (p *placement) add(replicas int, target, inSync []int, preferred int) {
 	p.replicas, p.target = append(p.replicas, replicas), append(p.target, target)
 	p.inSync, p.preferred = append(p.inSync, inSync), append(p.preferred, preferred)
 }
 
-// eligible returns the ids of the peers that can get copies, ascending.
+// eligible returns the IDs of the peers that can get replicas, ascending.
 func eligible(peers []Peer) []NodeID {
 	var present, replaced []NodeID
 	for _, p := range peers {
@@ -166,7 +162,7 @@ func eligible(peers []Peer) []NodeID {
 	return slices.Compact(present)
 }
 
-// indices returns the indices of the ids that are in nodes, each once.
+// indices returns the indices of the IDs that are in nodes, each once.
 func (p *planner) indices(ids []NodeID) []int {
 	nodes := make([]int, 0, len(ids))
 	for _, id := range ids {
@@ -177,23 +173,19 @@ func (p *planner) indices(ids []NodeID) []int {
 	return nodes
 }
 
-// plan returns the nodes that will have copies, by partition. A copy costs nothing on a node of the present
+// plan returns the nodes that will have replicas, by partition. A replica costs nothing on a node of the current
 // target, and 1 on any other node.
 //
-// Many plans have the same cost. They differ in the copies that a node with too many gives away, and in the
-// nodes that get them. If begin is not nil, it makes the first moves that cost something. Then we prefer
-//
-//   - nodes whose copy is in sync already, such as one that was away and is back;
-//   - to give away copies that were not fetched yet. These are missing copies first, then copies that are not
-//     in sync. Backups come next. The copies of preferred primaries come last, because their role would have
-//     to move, too.
+// Many plans have the same cost. They differ in which replicas an overloaded node gives away, and in who gets them.
+// firstMoves, if not nil, makes the first moves that cost something. After that, replicas are given away in
+// donorOrder, preferably to nodes that are in sync already, such as one that was away and is back.
 func (p *placement) plan(firstMoves func(*flow)) [][]int {
 	all := p.all()
 	slots, allowed, spare := make([][]int, len(p.replicas)), make([][]int, len(p.replicas)), make([][]int, len(p.replicas))
 	hasSpare := false
 	for i := range slots {
 		slots[i], allowed[i] = make([]int, p.replicas[i]), all
-		spare[i] = p.target[i][copy(slots[i], p.target[i]):] // what is left of places[i] is unassigned
+		spare[i] = p.target[i][copy(slots[i], p.target[i]):] // the rest of slots[i] is unassigned
 		hasSpare = hasSpare || len(spare[i]) > 0
 	}
 	f := newFlow(p.nodes, p.share, slots, p.target, allowed)
@@ -203,7 +195,7 @@ func (p *placement) plan(firstMoves func(*flow)) [][]int {
 			f.moveDirectly(isDonor, func(i int) int { return f.receiver(i, nodes[i]) })
 		}
 	}
-	if hasSpare { // some copies are too many for their zone, so there is a choice which of them stay
+	if hasSpare { // some replicas are too many for their zone, so there is a choice which of them stay
 		moveTo(spare)
 		f.augment(1)
 	}
@@ -216,8 +208,9 @@ func (p *placement) plan(firstMoves func(*flow)) [][]int {
 	return f.slots
 }
 
-// donorOrder returns the order in which copies are given away. Each function reports whether node n may give its
-// copy of partition i.
+// donorOrder returns the order in which replicas are given away: unassigned ones, those that are not in sync yet,
+// followers, and last those of preferred primaries, whose role would have to move too. Each function reports whether
+// node n may give up its replica of partition i.
 func (p *placement) donorOrder() []func(i, n int) bool {
 	return []func(i, n int) bool{
 		func(_, n int) bool { return n == unassigned },
@@ -227,14 +220,14 @@ func (p *placement) donorOrder() []func(i, n int) bool {
 	}
 }
 
-// planPrimaries returns the preferred primary of each partition, one of its copies, in a slice of length 1.
+// planPrimaries returns the preferred primary of each partition, one of its replicas, in a slice of length 1.
 //
-// The role costs nothing on the node that has it, and 1 on any other node. If that node loses its copy, the
-// role costs nothing on copies that are in sync, because they can take over at once. There is always a
-// balanced choice, because the copies are balanced. If each of k copies had a k-th of the role, all nodes
-// would have equal shares. A flow that exists in fractions also exists in whole numbers.
+// The role costs nothing on the node that has it, and 1 on any other. If that node loses its replica, the role costs
+// nothing on in-sync replicas, because they can take over at once. A balanced choice always exists, because the
+// replicas are balanced: if each of k replicas had a k-th of the role, all nodes would have equal shares, and where
+// a fractional flow exists, so does an integral one.
 //
-// With zones of different sizes, the nodes can have different numbers of copies. Then the choice may be less
+// With zones of different sizes, the nodes can have different numbers of replicas. Then the choice may be less
 // balanced, but every partition has a preferred primary.
 func (p *planner) planPrimaries(replicas [][]int) [][]int {
 	slots, zeroCost := make([][]int, len(replicas)), make([][]int, len(replicas))
@@ -256,7 +249,7 @@ func (p *planner) planPrimaries(replicas [][]int) [][]int {
 	}
 	f := newFlow(p.nodes, p.primaryShares(replicas), slots, zeroCost, replicas)
 
-	// moveTo moves what it can to the listed nodes. It prefers the present primary.
+	// moveTo moves what it can to the listed nodes. It prefers the current primary.
 	moveTo := func(nodes [][]int) {
 		anyDonor := func(_, _ int) bool { return true }
 		f.moveDirectly(anyDonor, func(i int) int {
@@ -271,15 +264,15 @@ func (p *planner) planPrimaries(replicas [][]int) [][]int {
 	moveTo(replicas)
 	f.augment(math.MaxInt)
 	for i, slot := range f.slots {
-		if slices.Contains(slot, unassigned) { // all its copies are on nodes that have their share
+		if slices.Contains(slot, unassigned) { // all its replicas are on nodes that have their share
 			f.move(i, unassigned, slices.MinFunc(replicas[i], func(a, b int) int { return f.count[a] - f.count[b] }))
 		}
 	}
 	return f.slots
 }
 
-// newTarget returns the planned target of partition i. If the present target has the same nodes and the same
-// preferred primary, it returns the present slice.
+// newTarget returns the planned target of partition i. If the current target has the same nodes and the same
+// preferred primary, it returns the current slice.
 func (p *planner) newTarget(i, primary int, replicas []int) []NodeID {
 	target := []NodeID{p.nodes[primary]}
 	for _, n := range replicas {

@@ -8,7 +8,7 @@ import (
 
 // This file is the oracle for placement: it finds the best table by brute force.
 
-// choice is one way to fill a row. It has the nodes that count one more, and the cost.
+// choice is one way to fill a row: its nodes, and what it costs.
 type choice struct {
 	nodes []int
 	cost  int
@@ -32,9 +32,9 @@ func cheapestEven(nodes int, rows [][]choice) int {
 	})
 }
 
-// cheapest makes one choice for each row, so that no count is above full. It returns the lowest cost of such
-// choices. This includes the cost of the counts at the end, which is -1 if they are not allowed. It goes
-// through the rows, and keeps the lowest cost for each combination of counts that is possible.
+// cheapest returns the lowest cost of making one choice for each row, so that no count exceeds full. last adds a
+// cost for the final counts, or returns -1 to reject them. It is dynamic programming over the rows, which keeps the
+// lowest cost for each combination of counts.
 func cheapest(rows [][]choice, full int, last func(counts) int) int {
 	costs := map[counts]int{{}: 0}
 	for _, choices := range rows {
@@ -62,12 +62,12 @@ func cheapest(rows [][]choice, full int, last func(counts) int) int {
 	return best
 }
 
-// fewestMoves returns how many copies must move from the targets before to any balanced table.
+// fewestMoves returns how many replicas must move from the targets before to any balanced table.
 func fewestMoves(eligible []partition.NodeID, wanted int, before [][]partition.NodeID) int {
 	return cheapestEven(len(eligible), allChoices(eligible, wanted, before))
 }
 
-// allChoices returns all ways to fill each row. The cost is the number of copies that are not there before.
+// allChoices returns all ways to fill each row. The cost is the number of replicas that are not there before.
 func allChoices(eligible []partition.NodeID, wanted int, before [][]partition.NodeID) [][]choice {
 	var sets [][]int
 	for bits := range 1 << len(eligible) {
@@ -96,7 +96,7 @@ func allChoices(eligible []partition.NodeID, wanted int, before [][]partition.No
 	return rows
 }
 
-// fewestHandovers returns how many handovers (see there) any balanced choice of primaries has for the copies
+// fewestHandovers returns how many handovers (see there) any balanced choice of primaries has for the replicas
 // in targets. It returns -1 if no choice is balanced.
 func fewestHandovers(eligible []partition.NodeID, table []partition.Row, before, targets [][]partition.NodeID) int {
 	rows := make([][]choice, len(targets))
@@ -124,8 +124,8 @@ func handovers(table []partition.Row, before, targets [][]partition.NodeID) int 
 	return n
 }
 
-// handover reports whether the preferred primary changes without need. Either the old one keeps its copy, or
-// the new one is not in sync although another copy is.
+// handover reports whether the preferred primary changes without need. Either the old one keeps its replica, or
+// the new one is not in sync although another replica is.
 func handover(inSync, before, target []partition.NodeID) bool {
 	if len(before) > 0 && slices.Contains(target, before[0]) {
 		return target[0] != before[0]
@@ -134,9 +134,8 @@ func handover(inSync, before, target []partition.NodeID) bool {
 	return !ready(target[0]) && slices.ContainsFunc(target, ready)
 }
 
-// movesNeeded returns how many copies must move because of the counts alone. It adds up what nodes lack to
-// their share. Every table needs at least as many moves. Very small tables can need more, because a node may
-// have only one copy of a partition.
+// movesNeeded returns a lower bound of the moves: the sum of the nodes' deficits. Very small tables can need more,
+// because a node may have only one replica of a partition.
 func movesNeeded(eligible []partition.NodeID, wanted int, before [][]partition.NodeID) int {
 	count := map[partition.NodeID]int{}
 	for _, target := range before {

@@ -5,9 +5,9 @@ import (
 	"slices"
 )
 
-// Too little room
+// Placement without enough capacity
 //
-// If the limits of the nodes do not allow all replicas, balance is no aim any more. The plan rations the room:
+// If the nodes' limits do not allow all replicas, balance no longer matters. The plan rations what room there is:
 //
 //  1. Replicas that exist stay, also on a node that is above its limit.
 //  2. Partitions that lack replicas get new ones while there is room, those with the fewest first.
@@ -16,7 +16,7 @@ import (
 // So a target can be shorter than the replication factor (Map.LacksRoom). The next plan continues when a limit
 // rises or a node joins.
 
-// rationing is a plan in the making.
+// rationing is the state of ration.
 type rationing struct {
 	*planner
 	rows     [][]int // by partition: the nodes that will have replicas
@@ -32,7 +32,7 @@ func (p *planner) ration() [][]int {
 	for i := range r.rows {
 		r.keepExisting(i)
 	}
-	// The present target is asked first, so that transfers under way go on.
+	// The current target is tried first, so that running transfers continue.
 	planned, all := func(i int) []int { return p.target[i] }, p.all()
 	candidates := []func(int) []int{planned, func(int) []int { return all }}
 	for have := range p.replicas[0] {
@@ -55,8 +55,8 @@ func (p *planner) ration() [][]int {
 	return r.rows
 }
 
-// keepExisting begins partition i with the replicas that exist. If there are too many, it prefers those in sync, and
-// then those of the present target.
+// keepExisting starts partition i with the replicas that exist. If there are too many, it prefers those in sync, and
+// then those of the current target.
 func (r *rationing) keepExisting(i int) {
 	for _, existing := range [][]int{r.inSync[i], r.indices(r.table[i].Former)} {
 		for _, n := range slices.Concat(r.target[i], existing) {

@@ -24,8 +24,8 @@ func TestPlanRespectsReplicaLimits(t *testing.T) {
 	})
 }
 
-// checkLimits fails if a node above its limit gets a replica, a partition loses one, or room is left that a
-// partition or a node above its limit needs.
+// checkLimits fails if a node above its limit gets a replica, a partition loses one, or room stays unused that a
+// short partition or an overfull node needs.
 func (w *world) checkLimits(t failer) {
 	t.Helper()
 	replicas, _ := w.load()

@@ -12,8 +12,7 @@ import (
 	"pipelinedht/partition"
 )
 
-// Any table, also one that no plan makes, is balanced with the fewest moves. The test finds this number by
-// trying all tables.
+// Any table, even one that no plan produces, is balanced with the fewest moves, as found by brute force.
 func TestPlanMovesFewestReplicas(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		for range 20 { // tables that need a path of several moves are rare
@@ -23,7 +22,7 @@ func TestPlanMovesFewestReplicas(t *testing.T) {
 			w.checkBalance(t)
 			nodes, after := w.eligible(), w.targets()
 			if got, want := moved(before, after), fewestMoves(nodes, w.wanted(), before); got != want {
-				t.Fatalf("moved %d copies, want %d\nnodes  %v\nbefore %v\nafter  %v", got, want, nodes, before, after)
+				t.Fatalf("moved %d replicas, want %d\nnodes  %v\nbefore %v\nafter  %v", got, want, nodes, before, after)
 			}
 			got, want := handovers(w.Table, before, after), fewestHandovers(nodes, w.Table, before, after)
 			if got != want {
@@ -33,7 +32,7 @@ func TestPlanMovesFewestReplicas(t *testing.T) {
 	})
 }
 
-// After each change of a cluster, the plan is balanced and moves only as many copies as it must.
+// After each change of a cluster, the plan is balanced and moves only as many replicas as it must.
 func TestPlanStaysBalancedThroughAnyHistory(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		nodes := rapid.IntRange(1, 40).Draw(t, "nodes")
@@ -46,7 +45,7 @@ func TestPlanStaysBalancedThroughAnyHistory(t *testing.T) {
 			w.plan()
 			w.checkBalance(t)
 			if got, want := moved(before, w.targets()), movesNeeded(w.eligible(), w.wanted(), before); got != want {
-				t.Fatalf("moved %d copies, want %d", got, want)
+				t.Fatalf("moved %d replicas, want %d", got, want)
 			}
 		}
 	})
@@ -93,7 +92,6 @@ func TestPlanIsIdempotent(t *testing.T) {
 	})
 }
 
-// A table that no cluster writes does no harm.
 func TestPlanToleratesMalformedTables(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		w := drawWorld(t, 8, 40)
@@ -126,10 +124,10 @@ func TestPlanFindsAugmentingPaths(t *testing.T) {
 		before          table
 		moved           int
 	}{
-		{"the node that lacks a copy is in the row that lacks one", 3, 2, table{{a, b}, {a, b}, {c}}, 2},
+		{"the node that lacks a replica is in the row that lacks one", 3, 2, table{{a, b}, {a, b}, {c}}, 2},
 		{"every row lacks one", 3, 2, table{{a}, {b}, {c}}, 3},
 		{"one node has all", 3, 2, table{{a}, {a}, {a}}, 4},
-		{"the right to one more must change hands", 5, 4, table{{b, e}, {e, b, c}, {a, e, c, b}, {}}, 7},
+		{"the rounded-up share must move to another node", 5, 4, table{{b, e}, {e, b, c}, {a, e, c, b}, {}}, 7},
 	} {
 		t.Run(x.name, func(t *testing.T) {
 			w := &world{Map: partition.Map{Settings: partition.Settings{Replicas: x.replicas}}}
@@ -142,7 +140,7 @@ func TestPlanFindsAugmentingPaths(t *testing.T) {
 			w.plan()
 			w.checkBalance(t)
 			if got := moved(x.before, w.targets()); got != x.moved {
-				t.Errorf("%v became %v: moved %d copies, want %d", x.before, w.targets(), got, x.moved)
+				t.Errorf("%v became %v: moved %d replicas, want %d", x.before, w.targets(), got, x.moved)
 			}
 		})
 	}
@@ -153,11 +151,11 @@ func TestPlanUsesOnlyEligiblePeers(t *testing.T) {
 	for _, x := range []struct {
 		name   string
 		states []partition.PeerState // of the nodes 1, 2, ...
-		want   []partition.NodeID    // target of one partition with three copies, ascending
+		want   []partition.NodeID    // target of one partition with three replicas, ascending
 	}{
 		{"nobody", nil, nil},
 		{"a node alone", []partition.PeerState{active}, []partition.NodeID{1}},
-		{"fewer nodes than copies", []partition.PeerState{active, active}, []partition.NodeID{1, 2}},
+		{"fewer nodes than replicas", []partition.PeerState{active, active}, []partition.NodeID{1, 2}},
 		{"nodes that are down keep their places", []partition.PeerState{down, active, down}, []partition.NodeID{1, 2, 3}},
 		{"a replaced node has none", []partition.PeerState{active, replaced, active}, []partition.NodeID{1, 3}},
 		{"a leaving node has none", []partition.PeerState{active, active, leaving}, []partition.NodeID{1, 2}},
@@ -233,7 +231,7 @@ func TestPlanMovesOnlyToTheJoiner(t *testing.T) {
 				}
 			}
 			if want := w.wanted() * len(w.Table) / len(w.Peers); replicas != want {
-				t.Errorf("joiner got %d copies, want its share, %d", replicas, want)
+				t.Errorf("joiner got %d replicas, want its share, %d", replicas, want)
 			}
 			// A node that shares no partition with the joiner gives it a role through a third node, which is
 			// one more change.
@@ -267,9 +265,8 @@ func TestPlanMovesOnlyTheLeaversReplicas(t *testing.T) {
 	}
 }
 
-// Backups take over the primaries of a node that leaves, not nodes that must fetch the data first. With many
-// nodes a balanced choice may need an exception, because a node can be the backup of fewer of these
-// partitions than it must lead.
+// Followers take over the primaries of a leaving node, not nodes that must fetch the data first. With many nodes,
+// balance may need an exception, because a node can follow fewer of these partitions than it must lead.
 func TestPlanPromotesInSyncFollowers(t *testing.T) {
 	for _, size := range []size{{4, 1024, 3}, {5, 1024, 3}, {9, 1024, 3}, {30, 4096, 3}} {
 		t.Run(size.String(), func(t *testing.T) {
@@ -283,7 +280,7 @@ func TestPlanPromotesInSyncFollowers(t *testing.T) {
 				}
 			}
 			if limit := size.partitions / size.nodes / 50; fetching > limit {
-				t.Errorf("%d preferred primaries have to fetch their copy, want at most %d", fetching, limit)
+				t.Errorf("%d preferred primaries have to fetch their replica, want at most %d", fetching, limit)
 			}
 		})
 	}
@@ -300,12 +297,12 @@ func TestPlanUndoesAJoin(t *testing.T) {
 	w.checkBalance(t)
 	for p, target := range w.targets() {
 		if target[0] != before[p][0] || !slices.Equal(sorted(target), sorted(before[p])) {
-			t.Errorf("partition %d: %v became %v, want the same copies and primary", p, before[p], target)
+			t.Errorf("partition %d: %v became %v, want the same replicas and primary", p, before[p], target)
 		}
 	}
 }
 
-// A node that returns gets its copies back if they are still in sync.
+// A node that returns gets its replicas back if they are still in sync.
 func TestPlanGivesReturningNodeItsReplicasBack(t *testing.T) {
 	w := size{10, 1024, 3}.settled()
 	node := w.Peers[4].ID
@@ -316,12 +313,12 @@ func TestPlanGivesReturningNodeItsReplicasBack(t *testing.T) {
 	w.checkBalance(t)
 	for p, row := range w.Table {
 		if slices.Contains(row.Target, node) && !slices.Contains(row.InSync, node) {
-			t.Errorf("partition %d: copies are on %v, got target %v, want %v where it is", p, row.InSync, row.Target, node)
+			t.Errorf("partition %d: replicas are on %v, got target %v, want %v where it is", p, row.InSync, row.Target, node)
 		}
 	}
 }
 
-// A joiner takes copies from nodes that have not fetched them yet. So after a leave and a join, little more
+// A joiner takes replicas from nodes that have not fetched them yet. So after a leave and a join, little more
 // than the joiner's share is fetched.
 func TestPlanRedirectsPendingMoves(t *testing.T) {
 	w := size{10, 1024, 3}.settled()
@@ -339,11 +336,11 @@ func TestPlanRedirectsPendingMoves(t *testing.T) {
 		}
 	}
 	if share := 3 * 1024 / 10; fetched < share || fetched > share*5/4 {
-		t.Errorf("got %d copies to fetch, want the joiner's %d and at most a quarter more", fetched, share)
+		t.Errorf("got %d replicas to fetch, want the joiner's %d and at most a quarter more", fetched, share)
 	}
 }
 
-// If the preferred primary leaves after a take-over, the node that serves the partition keeps the role.
+// If the preferred primary leaves after a takeover, the node that serves the partition keeps the role.
 func TestPlanKeepsCurrentPrimary(t *testing.T) {
 	w := size{5, 1024, 3}.settled()
 	leaver := w.Peers[2].ID
@@ -410,7 +407,7 @@ func TestPlanScattersReplicas(t *testing.T) {
 // The largest tables go through joins, leaves and returns, many at the same time.
 func TestLongPlanOfLargestTables(t *testing.T) {
 	for _, replicas := range []int{2, 3} {
-		t.Run(fmt.Sprintf("%d copies", replicas), func(t *testing.T) {
+		t.Run(fmt.Sprintf("%d replicas", replicas), func(t *testing.T) {
 			w := newWorld(1000, 65536, replicas)
 			step := func(name string, change func()) {
 				change()
@@ -418,7 +415,7 @@ func TestLongPlanOfLargestTables(t *testing.T) {
 				w.plan()
 				w.checkBalance(t)
 				if got, want := moved(before, w.targets()), movesNeeded(w.eligible(), w.wanted(), before); got != want {
-					t.Errorf("%s: moved %d copies, want %d", name, got, want)
+					t.Errorf("%s: moved %d replicas, want %d", name, got, want)
 				}
 			}
 			step("the first plan", func() {})
@@ -446,9 +443,9 @@ func TestLongPlanOfLargestTables(t *testing.T) {
 	}
 }
 
-// TestPlanNeverChanges: nodes of different releases in one cluster must compute the same plan from the same
-// map. Otherwise their maps differ for ever. If this test fails, Plan has changed. Then keep the old plan,
-// too, and let the log say from which entry on the new one is used.
+// Nodes of different releases must compute the same plan from the same map, or their maps diverge for ever. If this
+// test fails, Plan has changed: keep the old algorithm too, and let the Raft log say from which entry on the new one
+// applies.
 func TestPlanNeverChanges(t *testing.T) {
 	w := newWorld(7, 512, 3)
 	for _, step := range []struct {
@@ -464,7 +461,7 @@ func TestPlanNeverChanges(t *testing.T) {
 			w.set(w.Peers[1].ID, partition.Leaving)
 			w.set(w.Peers[5].ID, partition.Leaving)
 		}, 0xe96b5872d7fffbbc},
-		{"one is replaced after a take-over", func() {
+		{"one is replaced after a takeover", func() {
 			for p := range w.Table {
 				w.Table[p].Primary = w.Table[p].InSync[p%3]
 			}
@@ -485,7 +482,7 @@ func TestPlanNeverChanges(t *testing.T) {
 	}
 }
 
-// sum hashes targets: each its length and ids, little endian.
+// sum hashes the length and IDs of each target.
 func sum(targets [][]partition.NodeID) uint64 {
 	var bytes []byte
 	for _, target := range targets {

@@ -16,11 +16,11 @@ import (
 //	limit     -      -     -     -     20
 //	share     100    90    45    45    20
 
-// claim is what a node may ask of the replicas, or of the primaries.
+// claim is a node's entitlement to replicas, or to primaries.
 type claim struct {
 	weight  int
 	limit   int
-	current int // now; it only decides which nodes round up
+	current int // only decides which nodes round up
 }
 
 // waterLevel is the share of one unit of weight, as the fraction amount/weight.
@@ -73,7 +73,7 @@ func apportion(total int, claims []claim) []int {
 	return shares
 }
 
-// findClaims reads the weights and limits of the nodes, and counts their present replicas.
+// findClaims reads the weights and limits of the nodes, and counts their current replicas.
 func (p *planner) findClaims(m *Map) {
 	p.claims = make([]claim, len(p.nodes))
 	for _, peer := range m.Peers {
@@ -91,7 +91,7 @@ func (p *planner) findClaims(m *Map) {
 	})
 }
 
-// hasCapacity reports whether the limits allow all replicas.
+// hasCapacity reports whether the limits leave room for all replicas.
 func (p *planner) hasCapacity() bool {
 	slots := 0
 	for _, c := range p.claims {

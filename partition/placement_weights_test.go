@@ -107,7 +107,7 @@ func TestPlanFollowsWeightsThroughAnyHistory(t *testing.T) {
 			replicas, primaries := w.load()
 			checkShares(t, "replicas", replicas, w.fair(len(w.Table)*w.wanted(), w.eligible(), w.limit))
 			if want := w.fair(len(w.Table), w.eligible(), w.limit); slices.Min(slices.Collect(maps.Values(want))) >= 4 {
-				checkShares(t, "primaries", primaries, want) // nodes with hardly a replica may not allow it
+				checkShares(t, "primaries", primaries, want) // nodes with hardly any replicas may prevent it
 			}
 			w.checkStable(t)
 		}

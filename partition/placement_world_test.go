@@ -17,7 +17,7 @@ type failer interface {
 	Fatalf(format string, args ...any)
 }
 
-// world is a map. Tests change it and make new plans.
+// world is a map that tests change and replan.
 type world struct {
 	partition.Map
 	lastID uint64
@@ -53,7 +53,7 @@ func (w *world) set(id partition.NodeID, s partition.PeerState) {
 	}
 }
 
-// plan makes a plan and takes over its targets.
+// plan replaces the targets by those of a new plan.
 func (w *world) plan() {
 	for p, target := range partition.Plan(&w.Map) {
 		w.Table[p].Target = target
@@ -99,15 +99,15 @@ func (w *world) eligible() []partition.NodeID {
 
 func (w *world) wanted() int { return min(w.Settings.Replicas, len(w.eligible())) }
 
-// checkBalance fails unless the targets are whole, of different eligible nodes, and balanced in primaries and
-// copies.
+// checkBalance fails unless each target is complete and has distinct eligible nodes, and both replicas and primaries
+// are balanced.
 func (w *world) checkBalance(t failer) {
 	t.Helper()
 	nodes, wanted := w.eligible(), w.wanted()
 	replicas, primaries := map[partition.NodeID]int{}, map[partition.NodeID]int{}
 	for p, target := range w.targets() {
 		if len(target) != wanted {
-			t.Fatalf("partition %d: got target %v, want %d copies", p, target, wanted)
+			t.Fatalf("partition %d: got target %v, want %d replicas", p, target, wanted)
 		}
 		for i, id := range target {
 			replicas[id]++
@@ -121,7 +121,7 @@ func (w *world) checkBalance(t failer) {
 		of    string
 		by    map[partition.NodeID]int
 		total int
-	}{{"copies", replicas, len(w.Table) * wanted}, {"primaries", primaries, len(w.Table)}} {
+	}{{"replicas", replicas, len(w.Table) * wanted}, {"primaries", primaries, len(w.Table)}} {
 		sum, floor := 0, count.total/len(nodes)
 		for _, id := range nodes {
 			n := count.by[id]
@@ -136,7 +136,7 @@ func (w *world) checkBalance(t failer) {
 	}
 }
 
-// moved counts the copies in targets that are not in before.
+// moved counts the replicas in targets that are not in before.
 func moved(before, targets [][]partition.NodeID) int {
 	n := 0
 	for p := range targets {
@@ -149,7 +149,7 @@ func moved(before, targets [][]partition.NodeID) int {
 	return n
 }
 
-// change makes one change to the peers that can happen in a cluster. Some copies may move in the meantime.
+// change makes one change to the peers that can happen in a cluster. Some replicas may move in the meantime.
 func (w *world) change(t *rapid.T) {
 	pick := func(label string) partition.NodeID {
 		return w.Peers[rapid.IntRange(0, len(w.Peers)-1).Draw(t, label)].ID
@@ -178,8 +178,8 @@ func (w *world) change(t *rapid.T) {
 	}
 }
 
-// drawWorld draws a small map with random targets and in-sync sets. In some of them low nodes are frequent.
-// Sizes are sampled, because numbers drawn from a range are mostly low.
+// drawWorld draws a small map with random targets and in-sync sets, in some of them skewed towards the first nodes.
+// Sizes are sampled, because rapid draws mostly low numbers from a range.
 func drawWorld(t *rapid.T, maxNodes, maxPartitions int) *world {
 	upTo := func(n int, label string) int {
 		return rapid.SampledFrom(slices.Collect(count(n))).Draw(t, label)
@@ -205,8 +205,8 @@ func drawWorld(t *rapid.T, maxNodes, maxPartitions int) *world {
 	}
 	for p := range w.Table {
 		row := &w.Table[p]
-		row.Target = set("copies wanted")
-		row.InSync = sorted(set("copies in sync"))
+		row.Target = set("replicas wanted")
+		row.InSync = sorted(set("replicas in sync"))
 		if len(row.InSync) > 0 {
 			row.Primary = row.InSync[0]
 		}
@@ -226,7 +226,7 @@ func count(n int) iter.Seq[int] {
 type size struct{ nodes, partitions, replicas int }
 
 func (s size) String() string {
-	return fmt.Sprintf("%d nodes, %d partitions, %d copies", s.nodes, s.partitions, s.replicas)
+	return fmt.Sprintf("%d nodes, %d partitions, %d replicas", s.nodes, s.partitions, s.replicas)
 }
 
 func (s size) settled() *world {

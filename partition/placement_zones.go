@@ -5,36 +5,36 @@ import (
 	"sort"
 )
 
-// Copies and zones
+// Zone-aware placement
 //
-// Each partition should have copies in as many zones as possible. The plan of the copies has three steps:
+// Each partition should have replicas in as many zones as possible. The plan of the replicas has three steps:
 //
-//  1. Each zone gets a quota of the copies (quotas).
+//  1. Each zone gets a quota of the replicas (quotas).
 //  2. Each partition gets its zones (planZones).
 //  3. Each partition gets nodes in these zones (placement.plan, once for each zone).
 //
-// Steps 2 and 3 use the same algorithm (type flow). Step 2 gives each copy a zone. Step 3 gives it a node. If
-// zones do not count, all nodes are in one zone. Then only step 3 has a choice.
+// Steps 2 and 3 use the same algorithm (flow): step 2 gives each replica a zone, and step 3 a node. Without zones,
+// all nodes are in one zone, and only step 3 has a choice.
 //
 // # Quotas
 //
-// Example: 900 partitions have 3 copies each, on the nodes of three zones:
+// Example: 900 partitions have 3 replicas each, on the nodes of three zones:
 //
-//	zone   nodes   quota    copies of a node   copies of a partition
+//	zone   nodes   quota    replicas per node  replicas per partition
 //	x      5       1,200    240                1 or 2
 //	y      4       960      240                1 or 2
 //	z      1       540      540                0 or 1
 //
-// With one copy of each partition, the node in z would have 900 copies. But its even share is 270, and no
-// node gets more than twice its even share. So 360 partitions have no copy in z.
+// With one replica of each partition, the node in z would have 900 replicas. But its even share is 270, and no
+// node gets more than twice its even share. So 360 partitions have no replica in z.
 //
-// A zone with a quota of 1,200 has one copy of each partition, and a second copy of 300 partitions. With Q
-// partitions, each partition has floor(quota/Q) or ceil(quota/Q) copies in a zone. No other table with these
-// quotas has fewer copies that share a zone.
+// A zone with a quota of 1,200 has one replica of each partition, and a second replica of 300 partitions. With Q
+// partitions, each partition has floor(quota/Q) or ceil(quota/Q) replicas in a zone. No other table with these
+// quotas has fewer replicas that share a zone.
 
-// zone has the nodes that can fail together, and the copies on them.
+// zone is a failure domain: its nodes, and the replicas on them.
 type zone struct {
-	placement        // of the copies in this zone; a node is an index in this zone
+	placement        // of the replicas in this zone; a node is an index in this zone
 	members    []int // by index in this zone: the index in planner.nodes
 	partitions []int // by index in the placement: the partition
 }
@@ -42,7 +42,7 @@ type zone struct {
 // size returns the number of nodes.
 func (z *zone) size() int { return max(0, len(z.members)-1) }
 
-// shareOf returns how many of the zone's copies a member has at least.
+// shareOf returns how many of the zone's replicas a member has at least.
 func (z *zone) shareOf(member, quota int) int {
 	if z.share != nil {
 		return z.share[member]
@@ -50,7 +50,7 @@ func (z *zone) shareOf(member, quota int) int {
 	return quota / z.size()
 }
 
-// findZones puts the nodes into zones. If zones do not count, it puts all into one.
+// findZones groups the nodes by zone; without zones, all into one.
 func (p *planner) findZones(m *Map) {
 	names, zones := m.zones(), make(map[string]int)
 	p.zones, p.zone, p.member = make([]zone, 1), make([]int, len(p.nodes)), make([]int, len(p.nodes))
@@ -69,7 +69,7 @@ func (p *planner) findZones(m *Map) {
 	}
 }
 
-// planReplicas returns the nodes that will have copies, by partition.
+// planReplicas returns the nodes that will have replicas, by partition.
 func (p *planner) planReplicas() [][]int {
 	claims := p.zoneClaims()
 	quotas := p.quotas(claims)
@@ -92,8 +92,8 @@ func (p *planner) planReplicas() [][]int {
 			for c, n := range nodes {
 				nodes[c] = z.members[n]
 			}
-			// The first copies take over first. Every other partition has the zones in reverse order. So if a
-			// zone is lost, all other zones take over its primaries.
+			// Followers take over in the order of the target. Every other partition has the zones in reverse order,
+			// so that the primaries of a lost zone are spread over all other zones.
 			if i := z.partitions[j]; i%2 == 0 {
 				replicas[i] = append(replicas[i], nodes...)
 			} else {
@@ -104,7 +104,7 @@ func (p *planner) planReplicas() [][]int {
 	return replicas
 }
 
-// addTo adds partition i to zone z, with no copies yet.
+// addTo adds partition i to zone z, with no replicas yet.
 func (p *planner) addTo(z, i int) {
 	within := func(nodes []int) []int {
 		var members []int
@@ -123,10 +123,10 @@ func (p *planner) addTo(z, i int) {
 	p.zones[z].add(0, within(p.target[i]), within(p.inSync[i]), preferred)
 }
 
-// planZones returns the zones of each partition's copies, ascending. A zone with two copies is there twice.
+// planZones returns the zones of each partition's replicas, ascending. A zone with two replicas is there twice.
 func (p *planner) planZones(quotas []int) [][]int {
 	partitions := len(p.table)
-	var everywhere []int // the zones of the copies that every partition has
+	var everywhere []int // the zones of the replicas that every partition has
 	for z, quota := range quotas {
 		everywhere = append(everywhere, slices.Repeat([]int{z}, quota/partitions)...)
 	}
@@ -134,12 +134,12 @@ func (p *planner) planZones(quotas []int) [][]int {
 		return slices.Repeat([][]int{everywhere}, partitions)
 	}
 
-	// The remaining copies are placed by the same flow as in step 3. Here each zone counts as one node.
+	// The remaining replicas are placed by the same flow as in step 3. Here each zone counts as one node.
 	others := placement{nodes: make([]NodeID, len(quotas)), share: make([]int, len(quotas))}
 	for z, quota := range quotas {
 		others.nodes[z], others.share[z] = NodeID(z), quota%partitions
 	}
-	// more returns the zones in which these nodes have an extra copy: one more than every partition has
+	// more returns the zones in which these nodes have an extra replica: one more than every partition has
 	// there.
 	more := func(nodes []int) []int {
 		var zones []int
@@ -167,17 +167,16 @@ func (p *planner) planZones(quotas []int) [][]int {
 	return zones
 }
 
-// relieve chooses which copies leave a zone. It takes them from nodes that have too many. Suppose that it
-// took a copy from another node of the zone. That node would then need a copy from the node with too many. So
-// two copies would move instead of one.
+// relieve chooses which replicas leave a zone, and takes them from overloaded nodes. Any other donor would then need
+// a replica from the overloaded node, so two replicas would move instead of one.
 func (p *planner) relieve(f *flow, inSync [][]int, quotas []int) {
-	load := make([]int, len(p.nodes)) // by node: how many copies it has
+	load := make([]int, len(p.nodes)) // by node: how many replicas it has
 	for _, nodes := range p.target {
 		for _, n := range nodes {
 			load[n]++
 		}
 	}
-	// move takes copies from each node that has more than its share in its zone, plus above.
+	// move takes replicas from each node that has more than its share in its zone, plus above.
 	move := func(above int, isDonor func(i, n int) bool, to [][]int) {
 		var donor int
 		hasDonor := func(i, z int) bool {
@@ -223,19 +222,19 @@ func (p *planner) zoneClaims() [][]claim {
 	return claims
 }
 
-// quotas returns how many copies each zone will have.
+// quotas returns how many replicas each zone will have.
 //
-// The quotas grow in steps. In each step, the heaviest nodes get one copy more, and the others a part of one,
+// The quotas grow in steps. In each step, the heaviest nodes get one replica more, and the others a part of one,
 // with two exceptions:
 //
-//   - A zone gets one more copy of a partition only when each other zone has as many copies of it, or is full.
+//   - A zone gets one more replica of a partition only when each other zone has as many replicas of it, or is full.
 //   - A node at the limit of its claim gets nothing. A zone is full if all its nodes are at their limits.
 //
-// The copies that are left are too few for a whole last step. They go first to the zones that have them now.
+// The replicas that are left are too few for a whole last step. They go first to the zones that have them now.
 func (p *planner) quotas(claims [][]claim) []int {
 	partitions, total := len(p.table), len(p.table)*p.replicas[0]
 	heaviest := slices.MaxFunc(p.claims, func(a, b claim) int { return a.weight - b.weight }).weight
-	levels, full := 1, make([]int, len(p.zones)) // after so many steps all nodes are at their limits
+	levels, full := 1, make([]int, len(p.zones)) // steps until all nodes are at their limits
 	for z := 1; z < len(p.zones); z++ {
 		for _, c := range claims[z][1:] {
 			levels, full[z] = max(levels, (c.limit*heaviest+c.weight-1)/c.weight), full[z]+c.limit

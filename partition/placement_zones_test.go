@@ -11,7 +11,7 @@ import (
 	"pipelinedht/partition"
 )
 
-// setZones puts the peers into zones in turn: so many into the first, so many into the second, and so on.
+// setZones assigns the peers to zones in order: sizes[0] peers to the first, and so on.
 func (w *world) setZones(sizes ...int) {
 	i := 0
 	for z, size := range sizes {
@@ -22,7 +22,7 @@ func (w *world) setZones(sizes ...int) {
 	}
 }
 
-// drawZones puts each peer into any of at most so many zones.
+// drawZones assigns each peer to a random one of at most maxZones zones.
 func (w *world) drawZones(t *rapid.T, maxZones int) {
 	all := slices.Collect(count(maxZones))
 	all = all[:rapid.SampledFrom(all).Draw(t, "zones")]
@@ -41,7 +41,7 @@ func (w *world) zones(nodes []partition.NodeID) map[string]int {
 	return zones
 }
 
-// crowding returns how many pairs of copies share a zone. Copies that are spread over more zones, and more
+// crowding returns how many pairs of replicas share a zone. Replicas that are spread over more zones, and more
 // evenly, have fewer such pairs.
 func (w *world) crowding(targets ...[]partition.NodeID) int {
 	pairs := 0
@@ -53,13 +53,13 @@ func (w *world) crowding(targets ...[]partition.NodeID) int {
 	return pairs
 }
 
-// maxReplicas returns how many copies a node may have: twice its even share.
+// maxReplicas returns how many replicas a node may have: twice its even share.
 func (w *world) maxReplicas() int {
 	nodes, total := len(w.eligible()), len(w.Table)*w.wanted()
 	return min(len(w.Table), max(2*total/nodes, (total+nodes-1)/nodes))
 }
 
-// minCrowding returns the lowest crowding that any table can have. It gives out one copy after the other,
+// minCrowding returns the lowest crowding that any table can have. It gives out one replica after the other,
 // to the zone where it makes the fewest pairs.
 func (w *world) minCrowding() int {
 	zones, replicas, pairs := w.zones(w.eligible()), map[string]int{}, 0
@@ -77,7 +77,7 @@ func (w *world) minCrowding() int {
 	return pairs
 }
 
-// checkZones fails unless the targets are whole, spread over zones as well as possible, and even inside each
+// checkZones fails unless the targets are complete, spread over zones as well as possible, and even inside each
 // zone.
 func (w *world) checkZones(t failer) {
 	t.Helper()
@@ -92,20 +92,20 @@ func (w *world) checkZones(t failer) {
 		primaries[target[0]]++
 	}
 	if got, want := w.crowding(w.targets()...), w.minCrowding(); got != want {
-		t.Fatalf("%d pairs of copies share a zone, want %d", got, want)
+		t.Fatalf("%d pairs of replicas share a zone, want %d", got, want)
 	}
 	lowest, highest := map[string]int{}, map[string]int{}
 	for _, id := range w.eligible() {
 		p, _ := w.Peer(id)
 		if replicas[id] > w.maxReplicas() {
-			t.Fatalf("node %v has %d copies, want at most twice its even share, %d", id, replicas[id], w.maxReplicas())
+			t.Fatalf("node %v has %d replicas, want at most twice its even share, %d", id, replicas[id], w.maxReplicas())
 		}
 		if low, known := lowest[p.Zone]; !known || replicas[id] < low {
 			lowest[p.Zone] = replicas[id]
 		}
 		highest[p.Zone] = max(highest[p.Zone], replicas[id])
 		if highest[p.Zone] > lowest[p.Zone]+1 {
-			t.Fatalf("zone %s has nodes with %d and %d copies, want equally many", p.Zone, lowest[p.Zone], highest[p.Zone])
+			t.Fatalf("zone %s has nodes with %d and %d replicas, want equally many", p.Zone, lowest[p.Zone], highest[p.Zone])
 		}
 		share := len(w.Table) / len(w.eligible())
 		if share >= 16 && (primaries[id] < share || primaries[id] > share+1) { // few partitions may not allow it
@@ -114,8 +114,8 @@ func (w *world) checkZones(t failer) {
 	}
 }
 
-// Small tables are compared with all possible ones. No other table has copies in more zones. Of these tables,
-// none has a more even number of copies on the nodes. Of these, hardly any moves fewer copies.
+// Small tables are compared with all possible ones. No other table has replicas in more zones. Of these tables,
+// none has a more even number of replicas on the nodes. Of these, hardly any moves fewer replicas.
 func TestPlanSpreadsOverZonesOptimally(t *testing.T) {
 	const pair, square, move = 1_000_000, 1000, 1 // costs
 	rapid.Check(t, func(t *rapid.T) {
@@ -186,8 +186,8 @@ func TestPlanSpreadsOverZonesThroughAnyHistory(t *testing.T) {
 	})
 }
 
-// checkFewMoves fails if a plan moves many more copies than the counts of the nodes need. It passes over a
-// change that needs other zones, because this moves copies, too.
+// checkFewMoves fails if a plan moves many more replicas than the nodes' counts require. It skips a plan that
+// changes the spread over zones, because that moves replicas too.
 func checkFewMoves(t failer, w *world, before [][]partition.NodeID) {
 	t.Helper()
 	if w.crowding(before...) != w.crowding(w.targets()...) {
@@ -207,11 +207,11 @@ func checkFewMoves(t failer, w *world, before [][]partition.NodeID) {
 		need += max(0, more)
 	}
 	if got := moved(before, w.targets()); got > need+need/2+16 {
-		t.Fatalf("moved %d copies, want about %d", got, need)
+		t.Fatalf("moved %d replicas, want about %d", got, need)
 	}
 }
 
-// When the last peer tells its zone, hardly any copies move but those that share a zone.
+// When the last peer reports its zone, hardly any replicas move but those that share a zone.
 func TestPlanMovesToZonesOnce(t *testing.T) {
 	for _, x := range []struct {
 		size
@@ -232,7 +232,7 @@ func TestPlanMovesToZonesOnce(t *testing.T) {
 			w.plan()
 			w.checkZones(t)
 			if got := moved(before, w.targets()); got > need+need/10 {
-				t.Errorf("moved %d copies, want %d", got, need)
+				t.Errorf("moved %d replicas, want %d", got, need)
 			}
 			w.settle(every)
 			if got := w.UnservedWithout(); len(x.zones) > 1 && len(got) > 0 || w.LackingZones() > 0 {
@@ -242,7 +242,7 @@ func TestPlanMovesToZonesOnce(t *testing.T) {
 	}
 }
 
-// A node that joins gets copies from others, and only as many as it should have.
+// A node that joins gets replicas from others, and only as many as it should have.
 func TestPlanMovesOnlyToTheJoinerOfAZone(t *testing.T) {
 	for _, zones := range [][]int{{3, 3, 3}, {5, 5}, {3, 3, 3, 3, 3}, {5, 5, 5, 5, 5, 5, 5, 5}} {
 		w := size{len(zones) * zones[0], 1024, 3}.settled()
@@ -264,13 +264,13 @@ func TestPlanMovesOnlyToTheJoinerOfAZone(t *testing.T) {
 			}
 		}
 		if all := moved(before, w.targets()); all > got+got/20 {
-			t.Errorf("zones %v: moved %d copies, want the joiner's %d", zones, all, got)
+			t.Errorf("zones %v: moved %d replicas, want the joiner's %d", zones, all, got)
 		}
 	}
 }
 
 // One node is alone in its zone. It gets twice its even share, and other zones have the rest. The example in
-// zones.go has these numbers.
+// placement_zones.go has these numbers.
 func TestPlanCapsQuotaOfSmallZone(t *testing.T) {
 	w := newWorld(10, 900, 3)
 	w.setZones(5, 4, 1)
@@ -278,7 +278,7 @@ func TestPlanCapsQuotaOfSmallZone(t *testing.T) {
 	w.settle(every)
 	w.checkZones(t)
 	if got, want := w.zones(slices.Concat(w.targets()...)), map[string]int{"0": 1200, "1": 960, "2": 540}; !maps.Equal(got, want) {
-		t.Errorf("the zones have %v copies, want %v", got, want)
+		t.Errorf("the zones have %v replicas, want %v", got, want)
 	}
 	if got := w.LackingZones(); got != 360 {
 		t.Errorf("%d partitions lack a zone, want 360", got)
@@ -288,7 +288,7 @@ func TestPlanCapsQuotaOfSmallZone(t *testing.T) {
 	}
 }
 
-// If a zone is lost, all others take over its primaries. The first copies of a target do this.
+// If a zone is lost, its primaries are spread over all other zones. The second node of a target takes over.
 func TestPlanSpreadsFailoverOfZone(t *testing.T) {
 	w := newWorld(9, 1024, 3)
 	w.setZones(3, 3, 3)
@@ -306,7 +306,7 @@ func TestPlanSpreadsFailoverOfZone(t *testing.T) {
 	}
 }
 
-// Three nodes have all their copies together, in 8 of 30 partitions. So they cannot be the primaries of nine.
+// Three nodes have all their replicas together, in 8 of 30 partitions. So they cannot be the primaries of nine.
 func TestPlanHasPrimariesWhereTheyCannotBeEven(t *testing.T) {
 	w := newWorld(10, 30, 3)
 	w.setZones(1, 9)
@@ -338,7 +338,7 @@ func TestPlanHasPrimariesWhereTheyCannotBeEven(t *testing.T) {
 		}
 	}
 	if n := moved(before, w.targets()); n != 0 {
-		t.Errorf("moved %d copies, want none: the test shows nothing", n)
+		t.Errorf("moved %d replicas, want none: the test shows nothing", n)
 	}
 }
 

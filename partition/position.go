@@ -2,14 +2,14 @@ package partition
 
 import "slices"
 
-// TermStart is the first sequence that a log has in a term.
+// TermStart is the first sequence of a term in a log, like an entry of Kafka's leader epoch cache.
 type TermStart struct {
 	Term  Term
 	First Seq
 }
 
-// Position describes the log of a copy without its records, and says what the copy's data lack. Example: a
-// log had five entries, the first two in term 2 and the others in term 7. The first entry was trimmed:
+// Position summarises a replica's log, and says what its data lacks. Example: a log had five entries, the first two
+// in term 2 and the others in term 7. The first entry was trimmed:
 //
 //	Last {7 5}   LogStart 2   Terms {2 1} {7 3}
 //
@@ -18,33 +18,32 @@ type TermStart struct {
 // Invariant: Terms is empty if and only if Last.Seq is 0. Otherwise its first element covers the entry before
 // History().LogStart (or 1, if there is none), its last one covers Last, and both terms and sequences rise.
 type Position struct {
-	Last     EntryID     // of the newest entry; zero for an empty copy
+	Last     EntryID     // of the newest entry; zero for an empty replica
 	LogStart Seq         // sequence of the oldest record in the log; Last.Seq+1 if the log is empty
 	Terms    []TermStart // see above
-	Stamp    Stamp       // the highest stamp given, imports excepted
+	Stamp    Stamp       // the highest timestamp assigned, imports excepted
 	Commit   Seq         // known to be committed; a lower bound
-	Missing  *Missing    // nil for a complete copy
+	Missing  *Missing    // nil for a complete replica
 	// Compacted is the part of the log before LogStart that is compacted by key. It is not sent to other nodes.
 	Compacted Compacted
 }
 
-// Compacted describes entries of which a log has only the keys, each once with the sequence of its last change.
-// That is enough to bring a replica up to date that has missed them. Logs are compacted from CapacityLevel on.
+// Compacted describes entries of which a log keeps only the keys, each once with the sequence of its last change.
+// That is enough to send a delta to a replica that has missed them. Logs are compacted from CapacityLevel on.
 type Compacted struct {
 	Entries Seq   // how many they are
 	Bytes   int64 // an upper bound of what their keys take; only the store counts it
 }
 
-// Missing says what the data of an incomplete copy lack. The reason is a transfer that is not finished, or
-// damage.
+// Missing says what an incomplete replica lacks, after an unfinished transfer or damage.
 type Missing struct {
 	Everything bool     // none of the data can be used
 	After      Seq      // the data may lack entries after this one; 0 with Everything
-	Keys       [][]byte // the data may have wrong records of these keys, whose entries were cut from the log
+	Keys       [][]byte // these keys may have wrong records, because their entries were truncated
 }
 
-// PositionAfter returns the position of a copy whose log is empty. The next entry follows last. If last is
-// zero, the next entry is the first one.
+// PositionAfter returns the position of an empty log whose next entry follows last. If last is zero, that is the
+// first entry.
 func PositionAfter(last EntryID) Position {
 	p := Position{Last: last, LogStart: last.Seq + 1}
 	if last.Seq > 0 {
@@ -53,8 +52,8 @@ func PositionAfter(last EntryID) Position {
 	return p
 }
 
-// Extend adds the next record. It returns false, and changes nothing, if the record's sequence does not
-// follow the last one, or if its term is lower.
+// Extend appends a record. It returns false, and changes nothing, if the record's sequence is not the next one or
+// its term is lower.
 func (p *Position) Extend(r *LogRecord) bool {
 	if r.ID.Seq != p.Last.Seq+1 || r.ID.Term < p.Last.Term {
 		return false
@@ -83,8 +82,8 @@ func (p *Position) History() Position {
 	return h
 }
 
-// Trim removes the compacted part, and the records up to upto, inclusive. upto must be in the log, or right
-// before it.
+// Trim drops a prefix of the log: the compacted part, and the records up to upto, inclusive. upto must be in the
+// log, or right before it.
 func (p *Position) Trim(upto Seq) {
 	p.LogStart, p.Compacted = upto+1, Compacted{}
 	for len(p.Terms) > 1 && p.Terms[1].First <= upto {
@@ -92,8 +91,8 @@ func (p *Position) Trim(upto Seq) {
 	}
 }
 
-// Cut removes the records after an entry. It returns false, and changes nothing, if the log neither has that
-// entry nor begins right after it.
+// Cut truncates the log after an entry. It returns false, and changes nothing, if the log neither has that entry nor
+// starts right after it.
 func (p *Position) Cut(after EntryID) bool {
 	if id, known := p.IDAt(after.Seq); !known || id != after {
 		return false

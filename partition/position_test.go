@@ -37,8 +37,7 @@ func positionOf(t *rapid.T, log []partition.EntryID, trimmed int) partition.Posi
 	return p
 }
 
-// TestPositionCommonIsLastSharedEntry uses two logs that are equal up to some entry. It compares the result with a
-// search through all entries.
+// Two logs diverge after some entry. The result is compared with a linear search.
 func TestPositionCommonIsLastSharedEntry(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		shared := history(t, "shared", nil, 1)
@@ -109,8 +108,7 @@ func TestPositionExtendDoesNotAliasTerms(t *testing.T) {
 	}
 }
 
-// TestPositionLacksDetectsDivergedEntries uses two logs with the same beginning. It asks one log for the entries of
-// the other one.
+// Two logs diverge after some entry. Each entry of one is looked up in the other.
 func TestPositionLacksDetectsDivergedEntries(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		shared := history(t, "shared", nil, 1)

@@ -2,15 +2,14 @@ package partition
 
 // Record is the state of one key: a value, or the tombstone of a deleted key.
 //
-// To add a field, change all functions whose comment says "Carries all fields of partition.Record".
-// ARCHITECTURE.md lists them.
+// ARCHITECTURE.md says how to add a field. The roundtrip_test.go files fail for each codec that drops it.
 type Record struct {
 	Stamp     Stamp
 	Tombstone bool
-	Expires   Time // when the value ends; 0: never
+	Expires   Time // 0: never
 	Value     []byte
-	// LeftOut is the length of the value in bytes if the value was left out; 0: Value has the value. Large
-	// values are left out because their readers must reserve memory first.
+	// LeftOut is the value's length in bytes if Value omits it, else 0. Large values are omitted because a reader
+	// must reserve memory first.
 	LeftOut int
 }
 
@@ -21,8 +20,8 @@ type KeyState struct {
 	Record
 }
 
-// Origin says which cluster a node's own copies came from when it joined another one, and the highest stamp
-// that they had there. Records with later stamps were written by the node alone.
+// Origin describes the data that a node brings when it joins another cluster: the cluster that it came from, and its
+// highest timestamp there. The node wrote records with later timestamps while it was standalone.
 type Origin struct {
 	Cluster ClusterID
 	Stamp   Stamp

@@ -5,40 +5,40 @@ import (
 	"time"
 )
 
-// Outcome of an operation that was carried out, or refused by its condition.
+// Outcome is the result of a write that was executed, or refused by its condition.
 type Outcome struct {
-	// Failed: the condition did not hold, an import found a later record, or an add would have led out of its
-	// bounds. Nothing was changed.
+	// Failed means that nothing was changed: the condition did not hold, an import found a later record, or an add
+	// would have exceeded its bounds.
 	Failed bool
-	// NoNumber: an OpAdd Failed because the key's value is not a number.
+	// NoNumber means that an OpAdd failed because the key's value is not a number.
 	NoNumber bool
-	// Existed: the key had a value before. For a put without a condition false can be wrong, because it does
-	// not read the key.
+	// Existed means that the key had a value before. An unconditional put does not read the key, so it may wrongly
+	// report false.
 	Existed bool
 	Stamp   Stamp // of the key's record after the operation (or as it is, if Failed); 0 if it has none
 	Commit  Seq   // a commit sequence of the partition, for MadeAfter of later operations
 	Sum     int64 // OpAdd only: the key's number after it (or as it is, if Failed)
 }
 
-// Info says which node answered an operation on a key, and which map it used.
+// Info says which node served an operation on a key, and with which map.
 type Info struct {
 	Partition ID
-	ServedBy  string  // name of the peer that answered as primary; empty if none did
+	ServedBy  string  // name of the primary that responded; empty if none did
 	Version   Version // ring version of the map that was used; 0 if not known
 	Commit    Seq     // as in Outcome
 }
 
-// Result is what a read of one key found. Record.Value may point into the store. So close the Result when the
-// value is not needed any more.
+// Result is the result of reading one key. Record.Value may point into the store, so close the Result when done with
+// the value.
 type Result struct {
 	Info
 	Found  bool          // false: the key has no value, and Record is zero
-	TTL    time.Duration // how long the value has still to live; 0: for ever
+	TTL    time.Duration // remaining; 0: no expiry
 	Record Record
 	Source io.Closer // keeps Record.Value valid until it is closed; nil if that is not necessary
 }
 
-// LeaveOut removes the value if it has more than most bytes.
+// LeaveOut omits the value if it is longer than maxBytes: see Record.LeftOut.
 func (r *Result) LeaveOut(maxBytes int) error {
 	if len(r.Record.Value) <= maxBytes {
 		return nil
@@ -47,9 +47,8 @@ func (r *Result) LeaveOut(maxBytes int) error {
 	return r.Close()
 }
 
-// Detach appends the value to values, and closes the Result. Record.Value is then a part of values. Use it
-// for a value that is kept for seconds, because an open Result keeps Pebble from deleting old memtables and
-// files.
+// Detach copies the value to the end of values, points Record.Value there, and releases the store's memory. Use it
+// for a value that is kept for seconds, because an open Result keeps Pebble from deleting old memtables and files.
 func (r *Result) Detach(values []byte) []byte {
 	from := len(values)
 	values = append(values, r.Record.Value...)
@@ -58,7 +57,7 @@ func (r *Result) Detach(values []byte) []byte {
 	return values
 }
 
-// Close gives the value back. The zero Result can be closed, too, and so can a closed one.
+// Close releases the value. It is safe on a zero or closed Result.
 func (r *Result) Close() error {
 	source := r.Source
 	r.Record.Value, r.Source = nil, nil

@@ -6,22 +6,22 @@ import (
 	"time"
 )
 
-// Listing says which keys a caller wants to list. They come in byte order, in pages. To get the next page,
-// the caller asks again with After. So no node has to remember a listing.
+// Listing is a paginated scan of keys in byte order. The caller passes the cursor back in After, so no node keeps
+// state between pages.
 type Listing struct {
-	Partitions []ID   // ascending; nil: all, or all of Own
-	Own        bool   // only partitions whose primary is the node that is asked
-	Prefix     []byte // all keys begin with it
-	// After is where the last page ended (Page.Next); empty: this is the first page. It is a key or a common
-	// prefix. The key need not exist. The keys that begin with the common prefix are left out.
+	Partitions []ID // ascending; nil: all, or all of Own
+	Own        bool // only the partitions of which the receiving node is primary
+	Prefix     []byte
+	// After is the cursor, Page.Next of the previous page; empty for the first page. It is a key, which need not
+	// exist, or a common prefix, whose keys are all skipped.
 	After []byte
-	// Delimiter groups keys, unless it is empty. All keys that are equal from the start to the first
-	// delimiter after Prefix are listed as one common prefix. Example: with the delimiter "/" and the prefix
-	// "a/", the keys a/b/1, a/b/2 and a/c are listed as a/b/ and a/c.
+	// Delimiter, if set, groups keys as in S3: keys that are equal up to the first delimiter after Prefix are listed
+	// as one common prefix. With the delimiter "/" and the prefix "a/", the keys a/b/1, a/b/2 and a/c are listed as
+	// a/b/ and a/c.
 	Delimiter []byte
 	Values    bool
 	Limit     int // keys and common prefixes in a page; 0: as many as Bytes allow
-	Bytes     int // of memory for a page, about
+	Bytes     int // approximate memory budget of a page
 }
 
 // Listed is a key with its record, or a common prefix.
@@ -30,15 +30,15 @@ type Listed struct {
 	IsPrefix bool
 	Record   Record        // without its value, unless Listing.Values
 	TTL      time.Duration // as in Result
-	// LeftOut: the value is too large for a page. Read it alone.
+	// LeftOut means that the value is too large for a page, and must be read separately.
 	LeftOut bool
 }
 
 // Page is a part of a listing.
 type Page struct {
 	Items []Listed
-	// Next is Listing.After of the next page; nil: this is the last one. A page ends after a certain amount
-	// of work. So even a page without keys may have a next one.
+	// Next is the cursor of the next page; nil for the last one. The work for a page is bounded, so even an empty
+	// page may have a successor.
 	Next    []byte
 	Cluster ClusterID // whose keys these are
 }
@@ -55,7 +55,8 @@ func (l *Listing) CommonPrefix(key []byte) []byte {
 	return key[:len(l.Prefix)+at+len(l.Delimiter)]
 }
 
-// Start returns the least key that may be listed after a cursor like l.After. False: there is none.
+// Start returns the inclusive lower bound of the scan after a cursor such as l.After. ok is false if no key can
+// follow.
 func (l *Listing) Start(after []byte) (from []byte, ok bool) {
 	if common := l.CommonPrefix(after); common != nil && len(common) == len(after) {
 		if from = prefixEnd(after); from == nil {
@@ -70,11 +71,11 @@ func (l *Listing) Start(after []byte) (from []byte, ok bool) {
 	return from, bytes.HasPrefix(from, l.Prefix)
 }
 
-// End returns the least key above all that may be listed; nil: there is none.
+// End returns the exclusive upper bound of the scan; nil if there is none.
 func (l *Listing) End() []byte { return prefixEnd(l.Prefix) }
 
-// prefixEnd returns the least key above all that begin with a prefix: a/b/ gives a/b0, since '0' follows '/'.
-// It returns nil if there is no such key.
+// prefixEnd returns the smallest key above all keys with the prefix: a/b/ gives a/b0, since '0' follows '/'. It
+// returns nil if there is no such key.
 func prefixEnd(prefix []byte) []byte {
 	for i, b := range slices.Backward(prefix) {
 		if b != 0xff {

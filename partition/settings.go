@@ -11,15 +11,15 @@ const (
 	MaxReplicas   = 7
 )
 
-// Settings of a cluster. Replicas and Strict can be changed; the others never change.
+// Settings are cluster-wide. Only Replicas and Strict can be changed.
 type Settings struct {
-	// Name of the cluster; "" by default. Nodes of a cluster with another name cannot join. So a test machine
-	// does not get into production by mistake.
+	// Name of the cluster; "" by default. A node with another cluster name cannot join, which keeps a test machine
+	// out of production.
 	Name       string `json:"name,omitempty"`
 	Partitions int    `json:"partitions"` // Q, 1 to MaxPartitions
-	Replicas   int    `json:"replicas"`   // R, copies wanted of each partition, 1 to MaxReplicas
+	Replicas   int    `json:"replicas"`   // R, the replication factor, 1 to MaxReplicas
 	Hash       string `json:"hash"`       // "xxhash64"
-	// Strict: a key without a value gets 404, not an empty answer.
+	// Strict makes a read of a missing key return 404, not an empty response.
 	Strict bool `json:"strict,omitempty"`
 
 	// FormerReplicas are the values of Replicas before its changes, and StrictChanged says that Strict has had

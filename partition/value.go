@@ -5,35 +5,34 @@ import (
 	"errors"
 )
 
-// Content is what a client stores under a key.
+// Content is what a client stores under a key: bytes and metadata.
 //
-// The copies know values only. The value of a Content is
+// Replicas store opaque values. A Content is encoded as
 //
-//	bytes | fields | how many fields (1 byte)
+//	bytes | fields | field count (1 byte)
 //
-// and a field is
+// and each field as
 //
-//	text | length of the text (2 bytes, big endian) | what it is (1 byte)
+//	text | length (2 bytes, big endian) | type (1 byte)
 //
-// So the fields are stored and transferred together with the bytes, without any further code. Fields that
-// this release does not know are ignored.
+// So metadata is stored and replicated with the bytes, without further code. Unknown field types are ignored.
 type Content struct {
 	Bytes     []byte
 	MediaType string // as the client gave it; "" for none
 }
 
-// mediaTypeField is the first kind of field. The number of a kind is never used for another one.
+// mediaTypeField is the first field type. Type numbers are never reused.
 const mediaTypeField = 1
 
 const (
 	fieldHeaderLen = 3
 	MaxMediaType   = 255                               // bytes of the longest Content-Type
-	MaxFields      = MaxMediaType + fieldHeaderLen + 1 // bytes that a value has more than its content
+	MaxFields      = MaxMediaType + fieldHeaderLen + 1 // maximum overhead of the encoding, in bytes
 )
 
 var errMalformedValue = errors.New("the fields at the end of a value cannot be read")
 
-// Value returns the content as the table keeps it. It appends to c.Bytes.
+// Value encodes the content. It appends to c.Bytes.
 func (c Content) Value() []byte {
 	if c.MediaType == "" {
 		return append(c.Bytes, 0)
@@ -42,8 +41,7 @@ func (c Content) Value() []byte {
 	return append(b, mediaTypeField, 1)
 }
 
-// ContentOf reads the result of Content.Value, also of a later release. The bytes of the content are a part of
-// value.
+// ContentOf decodes the result of Content.Value, also that of a later release. Content.Bytes aliases value.
 func ContentOf(value []byte) (Content, error) {
 	end := len(value) - 1
 	if end < 0 {

@@ -2,26 +2,25 @@ package partition
 
 import "slices"
 
-// Wait is a state of a key that a client waits for.
+// Wait is a long poll for a state of one key.
 type Wait struct {
 	Key []byte
-	// Absent: the client waits until the key has no value. Otherwise it waits until the key's stamp is none
-	// of those in Not. The stamp of a key without a value is 0. Examples: Not = [0] waits for any value. Not
-	// = [1700000000000000] waits until this version is replaced or deleted.
+	// Absent waits until the key has no value. Otherwise the wait ends when the key's version is not in Not, where 0
+	// stands for no value. So Not = [0] waits for any value, and Not = [1700000000000000] until that version is
+	// replaced or deleted.
 	Absent bool
 	Not    []Stamp
-	// Writes: the client will write then. Such clients are woken one at a time, in the order in which they
-	// came.
+	// Writes means that the client will write when woken, as when it acquires a lock. Such clients are woken one at
+	// a time, in FIFO order.
 	Writes bool
 
-	// Place is the client's place in that queue, at the primary of Term. A client may be woken, and find that
-	// its write came too late. Then it waits again with the same Wait, and gets its place back. The router
-	// and the primary set both fields.
+	// Place is the client's position in that queue, at the primary of Term. A woken client whose write loses the
+	// race waits again with the same Wait, and keeps its position. The router and the primary set both fields.
 	Place uint64
 	Term  Term
 }
 
-// Holds reports whether the client has waited for a key with this stamp; 0: a key without a value.
+// Holds reports whether a key with this version ends the wait; 0 stands for no value.
 func (w *Wait) Holds(stamp Stamp) bool {
 	if w.Absent {
 		return stamp == 0

@@ -2,8 +2,8 @@ package partition
 
 import "slices"
 
-// HasZones reports whether zones count for copies and voters. They do as soon as every peer that stays has
-// one.
+// HasZones reports whether replicas and voters are placed by zone. They are once every peer has a zone, apart from
+// those that are leaving.
 func (m *Map) HasZones() bool {
 	staying := 0
 	for _, p := range m.Peers {
@@ -18,7 +18,7 @@ func (m *Map) HasZones() bool {
 	return staying > 0
 }
 
-// zones returns the zone of each peer. It is empty if zones do not count.
+// zones returns the zone of each peer. It is empty unless HasZones.
 func (m *Map) zones() map[NodeID]string {
 	zones := make(map[NodeID]string)
 	if m.HasZones() {
@@ -29,7 +29,7 @@ func (m *Map) zones() map[NodeID]string {
 	return zones
 }
 
-// zonesOf returns the different zones of those nodes that have one.
+// zonesOf returns the distinct zones of the nodes, skipping nodes that are not in zones.
 func zonesOf(nodes []NodeID, zones map[NodeID]string) []string {
 	var in []string
 	for _, id := range nodes {
@@ -40,8 +40,8 @@ func zonesOf(nodes []NodeID, zones map[NodeID]string) []string {
 	return in
 }
 
-// UnservedWithout returns, by zone, how many partitions no node could serve if all nodes of that zone failed
-// at once. It has no entry for a zone that can fail without this, and is empty if zones do not count.
+// UnservedWithout returns, by zone, how many partitions would be unserved if that whole zone failed. Zones that can
+// fail safely have no entry. It is empty unless HasZones.
 func (m *Map) UnservedWithout() map[string]int {
 	zones, unserved := m.zones(), make(map[string]int)
 	for _, p := range m.Peers {
@@ -54,12 +54,12 @@ func (m *Map) UnservedWithout() map[string]int {
 			unserved[in[0]]++
 		}
 	}
-	delete(unserved, "") // only a peer that leaves can be without a zone
+	delete(unserved, "") // only a leaving peer can lack a zone
 	return unserved
 }
 
-// LackingZones returns how many partitions have targets in fewer zones than possible. The plan does this if a
-// zone has too few nodes for its copies. It returns 0 if zones do not count.
+// LackingZones returns how many targets span fewer zones than they could, which happens if a zone has too few nodes
+// for its share. It is 0 unless HasZones.
 func (m *Map) LackingZones() int {
 	zones, lacking := m.zones(), 0
 	all := len(zonesOf(eligible(m.Peers), zones))

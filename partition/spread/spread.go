@@ -1,8 +1,8 @@
 // Package spread measures over how many failure domains the replicas of a partition are spread. A failure
 // domain is a node, or a zone if the cluster has zones.
 //
-// A partition survives the loss of one domain only while its in-sync set spans two. Package replica keeps it
-// that way, and Raft's leader uses the same measure to see which silent peers hold a partition up.
+// A partition survives the loss of one domain only while its in-sync set spans two. Package replica maintains that,
+// and the Raft leader uses the same measure to see which unresponsive peers block a partition.
 //
 // This package is implementation: it is not offered to other programs, and any release may change it.
 package spread
@@ -13,7 +13,7 @@ import (
 	"pipelinedht/partition"
 )
 
-// Width says what a set of replicas spans. A greater one survives more.
+// Width is what a set of replicas spans. A greater width survives more.
 type Width uint8
 
 const (
@@ -33,7 +33,7 @@ func Of(m *partition.Map, nodes []partition.NodeID) Width {
 	first := ""
 	for _, id := range nodes {
 		switch p, _ := m.Peer(id); {
-		case p.Zone == "": // a peer that leaves may have none
+		case p.Zone == "": // a leaving peer may have none
 		case first == "":
 			first = p.Zone
 		case p.Zone != first:
@@ -43,13 +43,13 @@ func Of(m *partition.Map, nodes []partition.NodeID) Width {
 	return TwoNodes
 }
 
-// Up returns those nodes that are not down in the map. self is up, whatever the map says; 0: no such node.
+// Up returns the nodes that are not down in the map. self counts as up whatever the map says; pass 0 for none.
 func Up(m *partition.Map, nodes []partition.NodeID, self partition.NodeID) []partition.NodeID {
 	return slices.DeleteFunc(slices.Clone(nodes), func(id partition.NodeID) bool { return id != self && m.IsSilent(id) })
 }
 
-// Required returns what a partition's in-sync replicas must still span after a change that self proposes: as
-// much as now, without peers that are down, and no more than the placement gives.
+// Required returns the width that an in-sync set must keep after a change that self proposes: its current width
+// without down peers, but no more than that of the target.
 func Required(m *partition.Map, row *partition.Row, self partition.NodeID) Width {
 	if m.Level < partition.SpreadLevel {
 		return OneNode
