@@ -3,7 +3,6 @@ package client_test
 import (
 	"bytes"
 	"context"
-	"crypto/sha256"
 	"encoding/base64"
 	"errors"
 	"fmt"
@@ -16,10 +15,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/klauspost/compress/zstd"
-
 	"pipelinedht/httpapi/client"
-	"pipelinedht/httpapi/record"
 )
 
 const ringOfThree = `{"cluster":"c","settings":{"partitions":3},"peers":[]}`
@@ -161,127 +157,5 @@ func TestABackupSaysWhatItWaitsFor(t *testing.T) {
 	}
 	if _, err := c.Backup(ctx, io.Discard, func(int, int, int) {}); !errors.Is(err, context.Canceled) {
 		t.Errorf("got %v", err)
-	}
-}
-
-func TestEveryDamageOfABackupIsFound(t *testing.T) {
-	whole := backedUp(t, time.Now())
-	content := func(b *client.OpenedBackup) (text string) {
-		for o, err := range b.Operations(client.Restoring{}) {
-			text += fmt.Sprint(o.Key, o.Version, string(o.Value), o.Type, err)
-		}
-		return text
-	}
-	b, err := client.OpenBackup(bytes.NewReader(whole))
-	if err != nil {
-		t.Fatal(err)
-	}
-	want := content(b)
-	for at := range whole {
-		if _, err := client.OpenBackup(bytes.NewReader(whole[:at])); !errors.Is(err, client.ErrDamaged) {
-			t.Errorf("cut off at %d of %d: got %v", at, len(whole), err)
-		}
-		changed := bytes.Clone(whole)
-		changed[at] ^= 1 << (at % 8)
-		b, err := client.OpenBackup(bytes.NewReader(changed)) // some bits of a head mean nothing
-		if !errors.Is(err, client.ErrDamaged) && (err != nil || content(b) != want) {
-			t.Errorf("a bit changed at %d of %d: got %v", at, len(whole), err)
-		}
-	}
-	if _, err := client.OpenBackup(bytes.NewReader(append(bytes.Clone(whole), whole...))); !errors.Is(err, client.ErrDamaged) {
-		t.Errorf("one behind the other: got %v", err)
-	}
-}
-
-// fileOf returns a backup that has these lines, and an end with their hash.
-func fileOf(t *testing.T, lines []byte, keys int) io.ReadSeeker {
-	var file bytes.Buffer
-	z, err := zstd.NewWriter(&file, zstd.WithEncoderConcurrency(1))
-	if err != nil {
-		t.Fatal(err)
-	}
-	fmt.Fprintf(z, `%s{"event":"end","keys":%d,"sha256":"%x"}`+"\n", lines, keys, sha256.Sum256(lines))
-	if err := z.Close(); err != nil {
-		t.Fatal(err)
-	}
-	return bytes.NewReader(file.Bytes())
-}
-
-// FuzzBackup makes a file of any lines, whose hash is right.
-func FuzzBackup(f *testing.F) {
-	const head = `{"event":"backup","format":1,"partitions":2,"time":"2026-12-23T16:40:00Z"}` + "\n"
-	f.Add([]byte(head), 0)
-	f.Add([]byte(head+`{"event":"snapshot","partition":0,"time":"2026-12-23T16:40:00Z"}`+"\n"+`{"key":"k","value":"v","etag":"7","ttl":5}`+"\n"+
-		`{"event":"snapshot","partition":1,"time":"2026-12-23T16:40:00Z"}`+"\n"), 1)
-	f.Fuzz(func(t *testing.T, lines []byte, keys int) {
-		b, err := client.OpenBackup(fileOf(t, lines, keys))
-		if err != nil {
-			return
-		}
-		got := 0
-		for range b.Operations(client.Restoring{}) {
-			got++
-		}
-		if got > max(keys, 1) { // one is for an error
-			t.Errorf("a backup of %d keys has %d: %q", keys, got, lines)
-		}
-	})
-}
-
-// An operation is sent again if no node could carry it out, or if its outcome is unknown. The first attempt
-// may have written k0, so a later version has the value of the backup.
-func TestARestoreGoesOnUntilEachKeyHasAnAnswer(t *testing.T) {
-	lines := `{"event":"backup","format":1,"partitions":1,"time":"2026-12-23T16:40:00Z"}` + "\n" +
-		`{"event":"snapshot","partition":0,"time":"2026-12-23T16:40:00Z"}` + "\n"
-	for i := range 3 {
-		lines += fmt.Sprintf(`{"key":"k%d","value":"v","etag":"7"}`+"\n", i)
-	}
-	b, err := client.OpenBackup(fileOf(t, []byte(lines), 3))
-	if err != nil {
-		t.Fatal(err)
-	}
-	var sent []string
-	c := node(t, func(w http.ResponseWriter, r *http.Request) {
-		if r.URL.Path == "/dht/ring" {
-			io.WriteString(w, ringOfThree)
-			return
-		}
-		if r.URL.Path == "/readyz" {
-			return
-		}
-		if key, isGet := strings.CutPrefix(r.URL.Path, "/db/"); isGet {
-			io.WriteString(w, map[string]string{"k0": "v", "k2": "other"}[key])
-			return
-		}
-		body, _ := io.ReadAll(r.Body)
-		var keys string
-		for line := range bytes.Lines(body) {
-			o, err := record.ParseOperation(line)
-			if err != nil || o.Op != "restore" {
-				t.Errorf("got %s, %v", line, err)
-			}
-			keys += o.Key
-		}
-		sent = append(sent, keys)
-		switch len(sent) {
-		case 1:
-			panic(http.ErrAbortHandler)
-		case 2:
-			io.WriteString(w, `{"status":504,"outcome":"unknown","line":1,"detail":"d","key":"k0"}`+"\n"+`{"status":200}`+"\n")
-		case 3: // the node leaves its cluster
-			io.WriteString(w, `{"status":421,"line":1,"detail":"d","key":"k0"}`+"\n"+`{"status":412}`+"\n")
-		default:
-			io.WriteString(w, strings.Repeat(`{"status":412}`+"\n", strings.Count(keys, "k")))
-		}
-	})
-	var got []int
-	for a, err := range c.Restore(t.Context(), b, client.Restoring{}) {
-		if err != nil {
-			t.Fatal(err)
-		}
-		got = append(got, a.Status)
-	}
-	if fmt.Sprint(sent, got) != "[k0k1k2 k0k1k2 k0k2 k0] [200 412 200]" {
-		t.Errorf("sent %q, and got the answers %v", sent, got)
 	}
 }

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"io"
 	"math"
 	"net/http"
 	"slices"
@@ -231,17 +230,4 @@ func (c *Client) limit(ctx context.Context, call *call) time.Duration {
 		limit = min(limit, time.Until(end)/time.Duration(len(c.addresses)))
 	}
 	return limit + call.wait
-}
-
-// audible is the body of an answer. Each piece of it gives the node more time for the next one.
-type audible struct {
-	io.Reader
-	silence silence
-	limit   time.Duration
-}
-
-func (a audible) Read(p []byte) (int, error) {
-	n, err := a.Reader.Read(p)
-	a.silence.Reset(a.limit)
-	return n, err
 }

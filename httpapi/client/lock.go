@@ -13,10 +13,6 @@ import (
 // ErrLockLost is the cause when the context of a Lock ends because another client may have the lock now.
 var ErrLockLost = errors.New("the lock is lost")
 
-// retryPause is how long to wait after a request that failed, or that was answered at once although it was to
-// wait.
-const retryPause = time.Second
-
 // Lock is a key that exists while a client has the lock. It has a value with a TTL, which its owner renews.
 // Make one with Client.Lock.
 //
@@ -137,21 +133,5 @@ func (l *Lock) keep() {
 		default:
 			next = min(l.ttl/20, time.Until(last))
 		}
-	}
-}
-
-// isRefusal reports whether a node has refused a request for good, so that it makes no sense to repeat it.
-func isRefusal(err error) bool {
-	var answer *Error
-	return errors.Is(err, errMoved) || errors.As(err, &answer) && answer.Status/100 == 4 && answer.Status != http.StatusMisdirectedRequest && !errors.Is(err, ErrCondition)
-}
-
-// pause waits for d. It returns false if ctx ended before.
-func pause(ctx context.Context, d time.Duration) bool {
-	select {
-	case <-time.After(d):
-		return true
-	case <-ctx.Done():
-		return false
 	}
 }

@@ -1,23 +1,16 @@
 package client
 
 import (
-	"bufio"
 	"bytes"
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
-	"io"
 	"iter"
 	"net/http"
 	"strings"
 	"time"
 
-	"golang.org/x/sync/errgroup"
-
 	"pipelinedht/httpapi/record"
-	"pipelinedht/httpapi/record/lines"
-	"pipelinedht/partition"
 )
 
 // Restoring has the options of Restore.
@@ -89,16 +82,6 @@ func (what *Restoring) operation(r record.Record, snapshot *mark) (o record.Oper
 	return o, strings.HasPrefix(r.Key, what.Prefix) && (r.TTL == 0 || o.TTL > 0)
 }
 
-// parseRecord is record.Parse without Modified, which a restore does not need. So most lines can take the fast
-// path of a batch's lines.
-func parseRecord(line []byte) (record.Record, error) {
-	o, err := record.ParseOperation(bytes.Clone(line)) // the value may be a part of it
-	if err != nil {
-		return record.Parse(line) // which accepts the members of later releases
-	}
-	return o.Record, nil
-}
-
 // Restore writes the records of a backup into the cluster, and yields the answer to each key; see Batch. The
 // answers have the order of Operations, except that a key which has to be sent again is answered later. The
 // status is 412 if the key has a later value, which stays. In a dry run, the status is 304 if the key is the
@@ -152,159 +135,8 @@ func (c *Client) restoreInOrder(ctx context.Context, b *OpenedBackup, what Resto
 	return send()
 }
 
-// restoreInParallel is restoreInOrder for Restoring.Parallel.
-func (c *Client) restoreInParallel(ctx context.Context, b *OpenedBackup, what Restoring, report func([]record.Answer) error) error {
-	cluster, err := c.findPrimaries(ctx)
-	if err != nil {
-		return err
-	}
-	ctx, cancel := context.WithCancel(ctx)
-	group, ctx := errgroup.WithContext(ctx)
-	segments, answers := make(chan *spool), make(chan []record.Answer)
-	group.Go(func() error {
-		defer close(segments)
-		return b.split(ctx, segments)
-	})
-	for range min(streamsPerPrimary*len(cluster.primaries), maxStreams) {
-		r := restoration{Restoring: what, cluster: cluster, answers: answers, to: make(map[*primary]*restoreStream)}
-		group.Go(func() error { return r.run(ctx, segments) })
-	}
-	go func() {
-		err = group.Wait()
-		close(answers)
-	}()
-	defer func() {
-		cancel()
-		for range answers { // until nobody reads the file any more
-		}
-	}()
-	for some := range answers {
-		if err := report(some); err != nil {
-			return err
-		}
-	}
-	return err
-}
-
-// A segment is a run of records that one goroutine restores. It ends with a partition if it can, so that the
-// next one has another primary.
-const minSegment, maxSegment = 1 << 20, 256 << 20
-
-// split sends the records of the backup to segments. In a segment they follow the mark of their partition.
-func (b *OpenedBackup) split(ctx context.Context, segments chan<- *spool) error {
-	budget := newSpoolBudget("")
-	segment := &spool{budget: budget}
-	defer func() { segment.close() }()
-	send := func() error {
-		select {
-		case segments <- segment:
-			segment = &spool{budget: budget}
-			return nil
-		case <-ctx.Done():
-			return &Error{Request: "POST /db", Unknown: true, Err: context.Cause(ctx)}
-		}
-	}
-	var last *mark
-	err := b.records(func(line []byte, snapshot *mark) error {
-		if segment.full || segment.size >= maxSegment || snapshot != last && segment.size >= minSegment {
-			if err := send(); err != nil {
-				return err
-			}
-		}
-		if snapshot != last || segment.size == 0 {
-			last = snapshot
-			text, err := json.Marshal(snapshot)
-			if err != nil {
-				return err
-			}
-			segment.add(append(text, '\n'))
-		}
-		segment.add(line)
-		return nil
-	})
-	if err != nil {
-		return err
-	}
-	return send()
-}
-
 // restoredAtOnce is how many bytes of keys and values a goroutine collects before it sends them.
 const restoredAtOnce = 256 << 10
-
-// restoration is one goroutine of a parallel Restore.
-type restoration struct {
-	Restoring
-	cluster *primaries
-	answers chan<- []record.Answer
-
-	to           map[*primary]*restoreStream
-	lines, bytes int // that wait in all streams
-}
-
-// run restores segments until there are no more.
-func (r *restoration) run(ctx context.Context, segments <-chan *spool) error {
-	for segment := range segments {
-		if err := r.restore(ctx, segment); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-// restore restores a segment and closes it.
-func (r *restoration) restore(ctx context.Context, segment *spool) error {
-	defer segment.close()
-	var snapshot mark
-	for in := bufio.NewReaderSize(segment.reader(), 64<<10); ; {
-		line, err := lines.Read(in)
-		switch {
-		case err == io.EOF:
-			return r.send(ctx)
-		case err != nil:
-		case bytes.HasPrefix(line, []byte(markStart)):
-			err = json.Unmarshal(line, &snapshot)
-		default:
-			err = r.add(ctx, line, &snapshot)
-		}
-		if err != nil {
-			return err
-		}
-	}
-}
-
-// add puts a record into the stream to its primary, and sends all streams when enough waits.
-func (r *restoration) add(ctx context.Context, line []byte, snapshot *mark) error {
-	parsed, err := parseRecord(line)
-	o, wanted := r.operation(parsed, snapshot)
-	if err != nil || !wanted {
-		return err
-	}
-	to := r.cluster.of[partition.Of([]byte(o.Key), len(r.cluster.of))]
-	stream := r.to[to]
-	if stream == nil {
-		stream = &restoreStream{Restoring: r.Restoring, nodes: r.cluster.startingAt(to)}
-		r.to[to] = stream
-	}
-	stream.waiting = append(stream.waiting, o)
-	r.lines, r.bytes = r.lines+1, r.bytes+len(o.Key)+len(o.Value)
-	if r.bytes < restoredAtOnce && r.lines < partLines {
-		return nil
-	}
-	return r.send(ctx)
-}
-
-// send carries out the operations that wait, and passes their answers on. No request is open meanwhile, so the
-// caller of Restore may take its time.
-func (r *restoration) send(ctx context.Context) error {
-	r.lines, r.bytes = 0, 0
-	for _, stream := range r.to {
-		answers, err := stream.send(ctx)
-		if r.answers <- answers; err != nil {
-			return err
-		}
-	}
-	return nil
-}
 
 // restoreStream restores keys through one node at a time.
 type restoreStream struct {

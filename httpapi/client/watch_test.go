@@ -3,7 +3,6 @@ package client_test
 import (
 	"context"
 	"fmt"
-	"io"
 	"net/http"
 	"net/http/httptest"
 	"slices"
@@ -101,49 +100,6 @@ func TestWatchEndsWithARequestThatIsWrong(t *testing.T) {
 	}
 	if len(got) != 1 || got[0] == nil || !strings.Contains(got[0].Error(), "give now") {
 		t.Errorf("got %v, want one error with the node's word", got)
-	}
-}
-
-// A node that has left its cluster still answers, with the keys that it has kept.
-func TestLongRequestsLeaveOutANodeThatHasLeft(t *testing.T) {
-	left := node(t, func(w http.ResponseWriter, r *http.Request) {
-		w.Header().Set("DHT-Cluster", "own")
-		switch {
-		case r.URL.Path == "/readyz":
-			w.WriteHeader(http.StatusServiceUnavailable)
-		case r.Header.Get("DHT-Cluster") != "c1":
-			t.Errorf("the node that has left was asked for %s in %q", r.URL, r.Header.Get("DHT-Cluster"))
-		default:
-			w.WriteHeader(http.StatusMisdirectedRequest)
-		}
-	})
-	member := node(t, func(w http.ResponseWriter, r *http.Request) {
-		w.Header().Set("DHT-Cluster", "c1")
-		switch {
-		case r.URL.Path == "/readyz":
-		case r.URL.Path == "/dht/ring":
-			fmt.Fprint(w, `{"cluster":"c1","settings":{"partitions":1}}`)
-		case r.URL.Query().Has("snapshot"):
-			fmt.Fprintln(w, `{"event":"snapshot","partition":0,"cluster":"c1","time":"2026-12-23T16:40:00Z","end":" "} `)
-		default: // a feed that breaks off
-			fmt.Fprintln(w, `{"event":"put","partition":0,"key":"k","value":"v"}`)
-		}
-	})
-	c := client.New(left.Address(), member.Address())
-	var got []record.EventKind
-	for e, err := range c.Watch(t.Context(), client.Watching{}) {
-		if err != nil {
-			t.Fatal(err)
-		}
-		if got = append(got, e.Kind); len(got) == 3 {
-			break
-		}
-	}
-	if want := []record.EventKind{record.EventPut, record.EventReset, record.EventPut}; !slices.Equal(got, want) {
-		t.Errorf("got %q, want %q", got, want)
-	}
-	if _, err := c.Backup(t.Context(), io.Discard, nil); err != nil {
-		t.Error(err)
 	}
 }
 

@@ -1,0 +1,22 @@
+package client_test
+
+import (
+	"errors"
+	"io"
+	"net/http"
+	"testing"
+
+	"pipelinedht/httpapi/client"
+)
+
+// A part of a sum is another number.
+func TestASumThatIsCutOffIsUnknown(t *testing.T) {
+	c := node(t, func(w http.ResponseWriter, _ *http.Request) {
+		w.Header().Set("Content-Length", "4")
+		io.WriteString(w, "12")
+	})
+	sum, _, err := c.Add(t.Context(), "k", 1, client.AddOptions{})
+	if !errors.Is(err, client.ErrUnknown) {
+		t.Errorf("got %d, %v, want ErrUnknown", sum, err)
+	}
+}

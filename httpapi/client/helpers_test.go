@@ -1,0 +1,58 @@
+package client_test
+
+import (
+	"errors"
+	"io"
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"testing"
+
+	"pipelinedht/httpapi/client"
+)
+
+// node starts a server that answers every request with h, as a node, and returns a client of it.
+func node(t *testing.T, h http.HandlerFunc) *client.Client {
+	t.Helper()
+	return something(t, func(w http.ResponseWriter, r *http.Request) {
+		w.Header().Set("DHT-Served-By", "peer1")
+		h(w, r)
+	})
+}
+
+// something is like node, but for something else than a node.
+func something(t *testing.T, h http.HandlerFunc) *client.Client {
+	t.Helper()
+	server := httptest.NewServer(h)
+	t.Cleanup(server.Close)
+	c := client.New(strings.TrimPrefix(server.URL, "http://"))
+	t.Cleanup(c.Close)
+	return c
+}
+
+// heard is what a server was asked.
+type heard struct {
+	method, uri, body string
+	header            http.Header
+}
+
+// remember returns a handler that remembers the request and calls answer.
+func remember(into *heard, answer func(h http.Header, w io.Writer)) http.HandlerFunc {
+	return func(w http.ResponseWriter, r *http.Request) {
+		body, _ := io.ReadAll(r.Body)
+		*into = heard{r.Method, r.RequestURI, string(body), r.Header}
+		answer(w.Header(), w)
+	}
+}
+
+// expectKind fails the test unless err is of that kind, and not of the opposite one.
+func expectKind(t *testing.T, what string, err, want error) {
+	t.Helper()
+	var detail *client.Error
+	if !errors.As(err, &detail) || !errors.Is(err, want) {
+		t.Fatalf("%s: got %v, want a *client.Error that is %q", what, err, want)
+	}
+	if errors.Is(err, client.ErrUnknown) == errors.Is(err, client.ErrNotDone) {
+		t.Errorf("%s: %v is both unknown and not done, or neither", what, err)
+	}
+}

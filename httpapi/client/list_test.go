@@ -1,0 +1,86 @@
+package client_test
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"slices"
+	"testing"
+
+	"pipelinedht/httpapi/client"
+)
+
+func TestKeysAreReadFromThePlainListing(t *testing.T) {
+	var got heard
+	c := node(t, remember(&got, func(_ http.Header, w io.Writer) { io.WriteString(w, "a\r\n50%25\r\nx%0D%0Ay\r\n") }))
+	var keys []string
+	for key, err := range c.Keys(t.Context()) {
+		if err != nil {
+			t.Fatal(err)
+		}
+		keys = append(keys, key)
+	}
+	if want := []string{"a", "50%", "x\r\ny"}; !slices.Equal(keys, want) {
+		t.Errorf("got %q, want %q", keys, want)
+	}
+	for range c.Keys(t.Context()) {
+		break // the caller may stop early
+	}
+}
+
+func TestListingThatIsCutOffEndsWithAnError(t *testing.T) {
+	for name, text := range map[string]string{"between lines": "a\r\nb\r\n", "within a line": "a\r\nb"} {
+		c := node(t, func(w http.ResponseWriter, _ *http.Request) {
+			io.WriteString(w, text)
+			w.(http.Flusher).Flush()
+			panic(http.ErrAbortHandler)
+		})
+		var last error
+		for _, err := range c.Keys(t.Context()) {
+			last = err
+		}
+		if last == nil {
+			t.Errorf("%s: the listing ended as if it were whole", name)
+		}
+	}
+}
+
+func TestListFollowsThePages(t *testing.T) {
+	var asked []string
+	c := node(t, func(w http.ResponseWriter, r *http.Request) {
+		asked = append(asked, r.URL.Query().Get("after"))
+		if q := r.URL.Query(); q.Get("prefix") != "a&" || q.Get("values") != "true" || r.Header.Get("Accept") != "application/x-ndjson" {
+			t.Errorf("asked for %s", r.URL)
+		}
+		switch len(asked) {
+		case 1:
+			w.Header().Set("Link", `</db?after=a%26%3D&prefix=a%26>; rel="next"`)
+			io.WriteString(w, `{"key":"a&1","value":"v","etag":"7"}`+"\n"+`{"prefix":"a&="}`+"\n")
+		case 2:
+			w.Header().Set("Link", `</db?after=a%26b>; rel="next"`) // an empty page
+		case 3:
+			io.WriteString(w, `{"key64":"/w==","value64":"/w=="}`+"\n")
+		default:
+			w.WriteHeader(http.StatusServiceUnavailable)
+		}
+	})
+	list := func() (got []string, last error) {
+		for r, err := range c.List(t.Context(), client.Listing{Prefix: "a&", After: "a", Delimiter: "=", Values: true}) {
+			if last = err; err == nil {
+				got = append(got, fmt.Sprintf("%q %t %q %d", r.Key, r.IsPrefix, r.Value, r.Version))
+			}
+		}
+		return got, last
+	}
+	got, err := list()
+	if want := []string{`"a&1" false "v" 7`, `"a&=" true "" 0`, `"\xff" false "\xff" 0`}; err != nil || !slices.Equal(got, want) {
+		t.Errorf("got %s, %v, want %s", got, err, want)
+	}
+	if want := []string{"a", "a&=", "a&b"}; !slices.Equal(asked, want) {
+		t.Errorf("asked for what is after %q, want %q", asked, want)
+	}
+	if got, err = list(); !errors.Is(err, client.ErrNotDone) || len(got) > 0 {
+		t.Errorf("from a node that cannot read: got %s, %v", got, err)
+	}
+}

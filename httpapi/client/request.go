@@ -1,0 +1,183 @@
+package client
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net/http"
+	"net/http/httptrace"
+	"net/url"
+	"strconv"
+	"strings"
+	"time"
+
+	"pipelinedht/httpapi/record/lines"
+)
+
+// call is one request.
+type call struct {
+	method string
+	path   string // unescaped
+	query  string
+	header http.Header
+	body   []byte
+
+	wait       time.Duration // how long the node may wait before it answers, in whole seconds
+	idempotent bool          // this write has the same effect if it is sent twice
+
+	// For a batch of one line: the key that it deletes, and what finds the outcome in a successful response.
+	deletes string
+	outcome func(body []byte) error
+}
+
+// name returns what errors say about the request.
+func (c *call) name() string {
+	if c.deletes != "" {
+		return c.method + " " + c.target() + " (delete " + KeyPath(c.deletes) + ")"
+	}
+	return c.method + " " + c.target()
+}
+
+// key returns the one key that the call is about; "" if there is none.
+func (c *call) key() string {
+	if key, ok := strings.CutPrefix(c.path, keyPath); ok {
+		return key
+	}
+	return c.deletes
+}
+
+// changes reports whether the call may change something. If it does, its caller needs to know whether it took
+// effect.
+func (c *call) changes() bool { return c.method != http.MethodGet }
+
+// target returns the path as it is sent.
+func (c *call) target() string {
+	if key, ok := strings.CutPrefix(c.path, keyPath); ok {
+		return KeyPath(key)
+	}
+	return c.path
+}
+
+// isOfNode reports whether a node has sent an answer, and not something in front of it. Each answer about a
+// key has at least one of these headers. No other answer of a node to a Client is a page.
+func (c *call) isOfNode(h http.Header) bool {
+	if strings.HasPrefix(c.path, keyPath) {
+		return h.Get("DHT-Served-By") != "" || h.Get("ETag") != "" || h.Get("DHT-Found") != ""
+	}
+	return !strings.HasPrefix(h.Get("Content-Type"), "text/html")
+}
+
+// do sends a request, and returns the answer if it is a success. The caller closes its body.
+func (c *Client) do(ctx context.Context, call call) (*http.Response, error) {
+	if c.fault != nil && c.scheme == "https" {
+		return nil, call.fail(c.fault, false)
+	}
+	target := c.scheme + "://" + strings.Replace(c.address, "%", urlZone, 1) + call.target()
+	if call.query != "" {
+		target += "?" + call.query
+	}
+	var sent bool
+	trace := &httptrace.ClientTrace{GotConn: func(httptrace.GotConnInfo) { sent = true }}
+	req, err := http.NewRequestWithContext(httptrace.WithClientTrace(ctx, trace), call.method, target, bytes.NewReader(call.body))
+	if err != nil {
+		return nil, call.fail(err, false)
+	}
+	if call.header != nil {
+		req.Header = call.header.Clone()
+	}
+	if seconds := call.wait / time.Second; seconds > 0 {
+		req.Header.Add("Prefer", fmt.Sprintf("wait=%d", seconds))
+	}
+	if c.in != "" {
+		req.Header.Set("DHT-Cluster", c.in)
+	}
+	if c.background {
+		req.Header.Set("Priority", "u=7") // the lowest urgency of RFC 9218
+	}
+	if token := trimmed(c.Token); token != "" { // it may come straight from a file
+		req.Header.Set("Authorization", "Bearer "+token)
+	}
+	// A missing key is not an error here, even if --missing makes it one for the cluster.
+	req.Header.Add("Prefer", "handling=lenient")
+	const largeBody = 1 << 20
+	if len(call.body) >= largeBody {
+		req.Header.Set("Expect", "100-continue") // the node may refuse the value before it is sent
+	}
+	resp, err := c.http.Do(req)
+	if err != nil {
+		// net/http adds the method and the URL to the error. Error has them itself.
+		var wrapped *url.Error
+		if errors.As(err, &wrapped) {
+			err = wrapped.Err
+		}
+		return nil, call.fail(err, sent)
+	}
+	if resp.StatusCode/100 == 2 && call.isOfNode(resp.Header) {
+		return resp, nil
+	}
+	defer resp.Body.Close()
+	if resp.StatusCode/100 == 2 {
+		return nil, call.fail(errNoNode, true)
+	}
+	return nil, call.refused(resp)
+}
+
+// fetch returns body and headers of a successful answer.
+func (c *Client) fetch(ctx context.Context, call call) (body []byte, header http.Header, err error) {
+	call.wait = min(call.wait, time.Hour) // a node does not wait for longer, and does not understand longer times
+	err = c.somewhere(ctx, &call, func(node *Client, limit time.Duration) error {
+		ctx, silence := untilSilent(ctx, limit)
+		defer silence.end()
+		resp, err := node.do(ctx, call)
+		if err != nil {
+			return err
+		}
+		defer resp.Body.Close()
+		body, err = lines.ReadAll(audible{resp.Body, silence, limit})
+		header = resp.Header
+		// After a status of success, a change has taken effect. Most of these answers have no body. Only an
+		// Add has one, and a part of a sum is another number.
+		if err != nil && (!call.changes() || len(body) > 0 || errors.Is(err, lines.ErrTooLong)) {
+			return call.fail(fmt.Errorf("read the response: %w", err), true)
+		}
+		if call.outcome != nil {
+			return call.outcome(body)
+		}
+		return nil
+	})
+	if err != nil {
+		return nil, nil, err
+	}
+	if c.failover != nil && c.routes.learn(header) {
+		go c.readMap()
+	}
+	return body, header, nil
+}
+
+// readJSON returns what a path of the node shows.
+func readJSON[T any](ctx context.Context, c *Client, path, query string) (v T, err error) {
+	get := call{method: http.MethodGet, path: path, query: query, header: http.Header{"Accept": {"application/json"}}}
+	body, _, err := c.fetch(ctx, get)
+	if err != nil {
+		return v, err
+	}
+	err = json.Unmarshal(body, &v)
+	if err == nil && string(bytes.TrimSpace(body)) == "null" {
+		err = errNoNode
+	}
+	if err != nil {
+		return *new(T), get.fail(fmt.Errorf("read the response: %w", err), false)
+	}
+	return v, nil
+}
+
+// count reads a number from a header; 0 if there is none.
+func count(h http.Header, name string) int {
+	n, err := strconv.Atoi(h.Get(name))
+	if err != nil {
+		return 0
+	}
+	return n
+}

@@ -1,0 +1,96 @@
+package client
+
+import (
+	"bufio"
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"net/url"
+	"strconv"
+
+	"pipelinedht/httpapi/record/lines"
+)
+
+// snapshotResponse reads the records that a node sends of a partition. It returns io.EOF only if they are
+// complete.
+type snapshotResponse struct {
+	request   call
+	partition int
+	head      []byte // the first line
+	mark      mark   // what it says
+	keys      int    // that were read
+
+	body    io.Closer
+	in      *bufio.Reader
+	silence silence
+	line    int    // bytes since the end of the last line
+	tail    []byte // the last bytes
+	err     error  // of the last Read
+}
+
+// snapshot asks for the records that a partition has at one moment. The caller closes the response.
+func (c *Client) snapshot(ctx context.Context, p int, prefix string) (*snapshotResponse, error) {
+	s := &snapshotResponse{partition: p, request: call{method: http.MethodGet, path: "/db", query: "snapshot&partition=" + strconv.Itoa(p)}}
+	if prefix != "" {
+		s.request.query += "&prefix=" + url.QueryEscape(prefix)
+	}
+	ctx, s.silence = untilSilent(ctx, answerSilence)
+	resp, err := c.do(ctx, s.request)
+	if err != nil {
+		s.silence.end()
+		if refusal := new(Error); prefix != "" && errors.As(err, &refusal) && refusal.Status == http.StatusBadRequest {
+			refusal.Detail = "a node has an older release, which cannot back up a prefix: upgrade it first; it says: " + refusal.Detail
+		}
+		return nil, err
+	}
+	s.body, s.in = resp.Body, bufio.NewReader(resp.Body)
+	head, err := lines.Read(s.in)
+	if s.head = bytes.Clone(head); err == nil {
+		err = json.Unmarshal(s.head, &s.mark)
+	}
+	if err != nil {
+		s.close()
+		return nil, s.fail(err)
+	}
+	s.tail = bytes.Clone(head)
+	return s, nil
+}
+
+// Read implements io.Reader. It returns the lines after the first.
+func (s *snapshotResponse) Read(p []byte) (n int, err error) {
+	if s.err != nil {
+		return 0, s.err
+	}
+	s.silence.Reset(answerSilence)
+	n, s.err = s.in.Read(p)
+	s.silence.Stop() // the caller may be slow
+
+	read, ending := p[:n], len(s.mark.End)+1
+	s.keys += bytes.Count(read, []byte("\n"))
+	if s.line += n; bytes.IndexByte(read, '\n') >= 0 {
+		s.line = n - 1 - bytes.LastIndexByte(read, '\n')
+	}
+	s.tail = append(s.tail[max(len(s.tail)-ending, 0):], read[max(n-ending, 0):]...)
+	switch {
+	case s.line > lines.MaxBytes:
+		s.err = s.fail(fmt.Errorf("the line is %w", lines.ErrTooLong))
+	case s.err == io.EOF && !s.mark.endsWith(s.tail):
+		s.err = s.fail(io.ErrUnexpectedEOF)
+	case s.err != nil && s.err != io.EOF:
+		s.err = s.fail(s.err)
+	}
+	return n, s.err
+}
+
+func (s *snapshotResponse) fail(err error) error {
+	return s.request.fail(fmt.Errorf("read partition %d: %w", s.partition, err), false)
+}
+
+func (s *snapshotResponse) close() {
+	s.body.Close()
+	s.silence.end()
+}

@@ -1,0 +1,18 @@
+package client
+
+import (
+	"context"
+	"encoding/json"
+	"net/http"
+)
+
+// Ready returns nil if the node is ready for clients, and otherwise the reason.
+func (c *Client) Ready(ctx context.Context) error {
+	_, _, err := c.fetch(ctx, call{method: http.MethodGet, path: "/readyz"})
+	return err
+}
+
+// Status returns the status of the node, as JSON.
+func (c *Client) Status(ctx context.Context) (json.RawMessage, error) {
+	return readJSON[json.RawMessage](ctx, c, "/dht/status", "")
+}

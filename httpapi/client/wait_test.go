@@ -1,0 +1,27 @@
+package client_test
+
+import (
+	"io"
+	"net/http"
+	"testing"
+)
+
+func TestWaitAsksUntilThereIsSomethingNew(t *testing.T) {
+	asked := 0
+	c := node(t, func(w http.ResponseWriter, r *http.Request) {
+		asked++
+		if r.Header.Get("Prefer") != "wait=50" || r.Header.Get("If-None-Match") != `"7"` {
+			t.Errorf("asked with %v", r.Header)
+		}
+		if asked == 1 {
+			w.WriteHeader(304)
+			return
+		}
+		w.Header().Set("ETag", `"8"`)
+		io.WriteString(w, "new")
+	})
+	value, err := c.Wait(t.Context(), "k", 7)
+	if err != nil || string(value.Bytes) != "new" || value.Version != 8 || asked != 2 {
+		t.Errorf("got %+v, %v after %d requests", value, err, asked)
+	}
+}

@@ -1,0 +1,68 @@
+package record_test
+
+import (
+	"errors"
+	"strings"
+	"testing"
+
+	"pipelinedht/httpapi/record"
+)
+
+func TestLinesThatAreNoRecordsAreRefused(t *testing.T) {
+	for text, word := range map[string]string{
+		"": "not a record", `{"key":7}`: `"key" must be a string`, `{"value":"v"}`: `no "key"`,
+		`{"key":"k","etag":"x"}`: "etag", "{\"key\":\"\xff\"}": "iconv -f CP1252", `{"key64":"%"}`: "not base64",
+		`{'key':'k'}`: `not JSON from "'key'`, `{"key":"k",}`: "not JSON from", `{"key":"k"},`: `"," follows it`, `{"key":"k"}{"key":"l"}`: "--data-binary",
+		`{"key":"k","ttl":-1}`: "ttl -1",
+	} {
+		if r, err := record.Parse([]byte(text)); err == nil || !strings.Contains(err.Error(), word) {
+			t.Errorf("%q: got %+v, %v, want an error with %q", text, r, err, word)
+		}
+	}
+}
+
+// Such a text has no record on any line, or it is unclear how much of it would be carried out.
+func TestATextThatIsNotWrittenInLinesNamesTheCommandThatMendsIt(t *testing.T) {
+	for text, command := range map[string]string{
+		"[": "jq -c '.[]' FILE", `[{"key":"k","value":"v"}]`: "jq -c '.[]' FILE", `{`: "jq -c . FILE", `{"key":"k",`: "jq -c . FILE", "[1, 2]": "an array",
+		"\xff\xfe{\x00\"\x00": "iconv -f UTF-16", "\x00{\x00\"": "iconv -f UTF-16", "{\"key\":\"k\"}\r{\"key\":\"l\"}": `tr '\r' '\n'`,
+	} {
+		for _, mark := range []string{"", "\uFEFF"} {
+			_, err := record.ParseOperation([]byte(mark + text))
+			if !errors.Is(err, record.ErrNotLines) || !strings.Contains(err.Error(), command) {
+				t.Errorf("%q: got %v, want ErrNotLines with %q", mark+text, err, command)
+			}
+		}
+	}
+}
+
+func TestErrorsQuoteTheirInputBriefly(t *testing.T) {
+	long := strings.Repeat("1", 100_000)
+	for _, member := range []string{`"ttl":` + long, `"etag":"` + long + `"`, `"modified":"` + long + `"`, `"type":1}` + long} {
+		if _, err := record.Parse([]byte(`{"key":"k",` + member + "}")); err == nil || len(err.Error()) > 300 {
+			t.Errorf("%.20s: got %.400v", member, err)
+		}
+	}
+}
+
+func TestLinesAreReadAsWindowsSavesThem(t *testing.T) {
+	got, err := record.ParseOperation([]byte("\uFEFF{\"key\":\"k\",\"value\":\"v\"} \r\n"))
+	if err != nil || got.Key != "k" || string(got.Value) != "v" {
+		t.Errorf("got %+v, %v", got, err)
+	}
+}
+
+// encoding/json reads each half of a pair as U+FFFD. Two keys would become one.
+func TestTextThatCannotBeKeptIsRefused(t *testing.T) {
+	for text, half := range map[string]string{
+		`\udce4`: `\udce4`, `a\uD83D`: `\uD83D`, `\ud83d\ud83d\ude00`: `\ud83d`, `\\\udce4\n`: `\udce4`,
+		`\ud83d\ude00`: "", `\\udce4`: "", `\u00fc\"`: "", `\ufffd`: "",
+	} {
+		for _, line := range []string{`{"key":"` + text + `","value":"v"}`, `{"key":"k","value":"` + text + `"}`} {
+			_, err := record.ParseOperation([]byte(line))
+			if (err == nil) != (half == "") || err != nil && !strings.Contains(err.Error(), "unpaired surrogate, "+half) {
+				t.Errorf("%s: got %v, want the half %q", line, err, half)
+			}
+		}
+	}
+}

@@ -1,0 +1,99 @@
+package record
+
+import (
+	"bufio"
+	"encoding/base64"
+	"unicode/utf8"
+)
+
+// WriteMember writes a member of a JSON object: "name":"text", or "name64":"…" where text is not UTF-8.
+func WriteMember[T string | []byte](w *bufio.Writer, name string, text T) {
+	w.WriteByte('"')
+	w.WriteString(name)
+	if isUTF8(text) && !HasC1(text) {
+		w.WriteString(`":`)
+		WriteString(w, text)
+		return
+	}
+	w.WriteString(`64":`)
+	writeBase64(w, text)
+}
+
+func writeBase64[T string | []byte](w *bufio.Writer, text T) {
+	w.WriteByte('"')
+	const piece = 3 << 8 // three bytes make four characters, so only the last piece may need padding
+	for len(text) > 0 {
+		n := min(len(text), piece)
+		w.Write(base64.StdEncoding.AppendEncode(w.AvailableBuffer(), []byte(text[:n])))
+		text = text[n:]
+	}
+	w.WriteByte('"')
+}
+
+// isUTF8 is utf8.Valid without a copy.
+func isUTF8[T string | []byte](text T) bool {
+	switch text := any(text).(type) {
+	case string:
+		return utf8.ValidString(text)
+	case []byte:
+		return utf8.Valid(text)
+	}
+	return false
+}
+
+// isText reports whether a value is UTF-8 without control characters, except tabs, CR and LF.
+func isText(value []byte) bool {
+	for i, c := range value {
+		if c < ' ' && c != '\t' && c != '\n' && c != '\r' || c == 0xC2 && isC1(value, i) {
+			return false
+		}
+	}
+	return utf8.Valid(value)
+}
+
+// HasC1 reports whether a text has one of the control characters U+0080 to U+009F. Some of them begin
+// commands to a terminal.
+func HasC1[T string | []byte](text T) bool {
+	for i := range len(text) {
+		if text[i] == 0xC2 && isC1(text, i) {
+			return true
+		}
+	}
+	return false
+}
+
+// isC1 reports whether 0xC2, which is at i, begins such a character.
+func isC1[T string | []byte](text T, i int) bool { return i+1 < len(text) && text[i+1] < 0xA0 }
+
+// WriteString writes text, which is UTF-8, as a JSON string.
+func WriteString[T string | []byte](w *bufio.Writer, text T) {
+	const digits = "0123456789abcdef"
+	w.WriteByte('"')
+	for len(text) > 0 {
+		piece := text[:min(len(text), 1<<10)]
+		text = text[len(piece):]
+		buf, plain := w.AvailableBuffer(), 0 // buf has piece up to here
+		for i := range len(piece) {
+			c := piece[i]
+			if c >= ' ' && c != '"' && c != '\\' {
+				continue
+			}
+			buf = append(buf, piece[plain:i]...)
+			plain = i + 1
+			switch c {
+			case '"', '\\':
+				buf = append(buf, '\\', c)
+			case '\n':
+				buf = append(buf, '\\', 'n')
+			case '\r':
+				buf = append(buf, '\\', 'r')
+			case '\t':
+				buf = append(buf, '\\', 't')
+			default:
+				buf = append(buf, '\\', 'u', '0', '0', digits[c>>4], digits[c&15])
+			}
+		}
+		w.Write(append(buf, piece[plain:]...))
+	}
+	w.WriteByte('"')
+}

@@ -1,0 +1,56 @@
+package record_test
+
+import (
+	"bufio"
+	"bytes"
+	"reflect"
+	"strings"
+	"testing"
+	"time"
+
+	"pipelinedht/httpapi/record"
+)
+
+func TestAnAddComesBackAsItWasWritten(t *testing.T) {
+	least, by := int64(-1<<63), int64(0)
+	want := record.Operation{Op: "add", Record: record.Record{Key: "k", TTL: time.Minute}, By: &by, Min: &least}
+	var text bytes.Buffer
+	w := bufio.NewWriter(&text)
+	want.Write(w)
+	w.Flush()
+	if got, err := record.ParseOperation(text.Bytes()); err != nil || !reflect.DeepEqual(got, want) {
+		t.Errorf("%s: got %+v, %v", &text, got, err)
+	}
+}
+
+// A value whose time is over must not live for another second.
+func TestATimeToLiveThatIsOverIsRefused(t *testing.T) {
+	var text bytes.Buffer
+	w := bufio.NewWriter(&text)
+	o := record.Operation{Record: record.Record{Key: "k", Value: []byte("v"), TTL: -5 * time.Second}}
+	o.Write(w)
+	w.Flush()
+	if _, err := record.ParseOperation(text.Bytes()); err == nil || !strings.Contains(err.Error(), "invalid ttl") {
+		t.Errorf("%s: got %v", &text, err)
+	}
+}
+
+// A line in the plain form means the same as with a space in it, which has encoding/json read it.
+func FuzzPlainOperations(f *testing.F) {
+	for _, text := range []string{
+		`{"key":"k","value":"v"}`, `{"op":"get","key":"k"}`, `{"key":"ü","value":"","etag":"7","type":"a/b","modified":"x"}`,
+		`{"key":"k","value":"\u0041"}`, `{"key":"k","key":"l","value":"v","etag":"8","etag":"-1"}`, `{"key":"","value":"v"}`, `{"Key":"k"}`,
+		"{\"key\":\"k\",\"value\":\"\x01\"}", "{\"key\":\"\xff\"}", `{"key":"k",}`, `{"key":"k"}}`, `{"key":"k","ttl":7}`, `{}`, `{"event":"put","key":"k"}`,
+		`{"key":"k","value64":"/w=="}`, `{"key":"k","value64":""}`, `{"key":"k","value64":"/w"}`, `{"key":"k","value":"","value64":"/w=="}`,
+		`{"key":"k","value64":"/w==","value":"v"}`, `{"key":"k","value64":"/w==","value64":"AA=="}`,
+	} {
+		f.Add(text)
+	}
+	f.Fuzz(func(t *testing.T, text string) {
+		got, err := record.ParseOperation([]byte(text))
+		want, wantErr := record.ParseOperation([]byte(strings.Replace(text, "{", "{ ", 1)))
+		if !reflect.DeepEqual(got, want) || (err == nil) != (wantErr == nil) {
+			t.Errorf("%q: got %+v, %v, want %+v, %v", text, got, err, want, wantErr)
+		}
+	})
+}
