@@ -20,8 +20,8 @@ type AddOptions struct {
 // Add adds to the number that a key has, and returns the sum. A key without a value counts as 0. If the sum
 // would be beyond a limit, nothing changes. Then you get ErrCondition, and the number as it is. Other errors:
 // ErrNotDone, ErrUnknown.
-func (c *Client) Add(ctx context.Context, key string, by int64, options AddOptions) (sum int64, version Version, err error) {
-	query := "add=" + strconv.FormatInt(by, 10)
+func (c *Client) Add(ctx context.Context, key string, delta int64, options AddOptions) (sum int64, version Version, err error) {
+	query := "add=" + strconv.FormatInt(delta, 10)
 	if options.Min != nil {
 		query += "&min=" + strconv.FormatInt(*options.Min, 10)
 	}
@@ -33,11 +33,11 @@ func (c *Client) Add(ctx context.Context, key string, by int64, options AddOptio
 	}
 	add := call{method: http.MethodPost, path: keyPath + key, query: query}
 	body, h, err := c.fetch(ctx, add)
-	var failure *Error
-	if errors.Is(err, ErrCondition) && errors.As(err, &failure) {
-		if sum, numberErr := strconv.ParseInt(failure.Detail, 10, 64); numberErr == nil {
-			failure.Detail = fmt.Sprintf("the sum would pass its limit, so the counter stays %d", sum)
-			return sum, failure.Version, err
+	var reqErr *Error
+	if errors.Is(err, ErrCondition) && errors.As(err, &reqErr) {
+		if sum, numberErr := strconv.ParseInt(reqErr.Detail, 10, 64); numberErr == nil {
+			reqErr.Detail = fmt.Sprintf("the sum would pass its limit, so the counter stays %d", sum)
+			return sum, reqErr.Version, err
 		}
 	}
 	if err != nil {

@@ -10,8 +10,8 @@ import (
 )
 
 // A part of a sum is another number.
-func TestASumThatIsCutOffIsUnknown(t *testing.T) {
-	c := node(t, func(w http.ResponseWriter, _ *http.Request) {
+func TestAddWithTruncatedSumIsUnknown(t *testing.T) {
+	c := fakeNodeClient(t, func(w http.ResponseWriter, _ *http.Request) {
 		w.Header().Set("Content-Length", "4")
 		io.WriteString(w, "12")
 	})

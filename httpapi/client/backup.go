@@ -52,29 +52,29 @@ func (c *Client) BackupWith(ctx context.Context, w io.Writer, options BackupOpti
 		return 0, err
 	}
 	now := time.Now().UTC().Truncate(time.Second)
-	out.mark(&mark{
-		Event: "backup", Format: backupFormat, Cluster: cluster.cluster, Partitions: len(cluster.of), Prefix: []byte(options.Prefix), Time: &now,
+	out.writeMarker(&marker{
+		Event: "backup", Format: backupFormat, Cluster: cluster.cluster, Partitions: len(cluster.byPartition), Prefix: []byte(options.Prefix), Time: &now,
 	})
 
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	b := backup{BackupOptions: options, cluster: cluster, budget: newSpoolBudget(options.TempDir), turns: make(chan turn)}
+	b := backup{BackupOptions: options, cluster: cluster, budget: newSpoolBudget(options.TempDir), jobs: make(chan writeJob)}
 	go func() {
 		err = b.readAll(ctx)
-		close(b.turns)
+		close(b.jobs)
 	}()
 	done := 0
-	for t := range b.turns {
-		written, failure := t.write(out)
+	for job := range b.jobs {
+		written, writeErr := job.write(out)
 		if out.endLine(); out.err != nil {
 			cancel()
 		}
-		if failure == nil {
+		if writeErr == nil {
 			done, keys = done+1, keys+written
 		}
-		t.done <- failure
-		if failure == nil && options.Progress != nil {
-			options.Progress(done, len(cluster.of), keys)
+		job.done <- writeErr
+		if writeErr == nil && options.Progress != nil {
+			options.Progress(done, len(cluster.byPartition), keys)
 		}
 	}
 	switch {
@@ -83,7 +83,7 @@ func (c *Client) BackupWith(ctx context.Context, w io.Writer, options BackupOpti
 	case err != nil:
 		return 0, err
 	}
-	return keys, out.end(keys)
+	return keys, out.finish(keys)
 }
 
 // backup is the reading side of BackupWith.
@@ -91,11 +91,11 @@ type backup struct {
 	BackupOptions
 	cluster *primaries
 	budget  *spoolBudget
-	turns   chan turn
+	jobs    chan writeJob
 }
 
-// turn is a stream's request to write one partition.
-type turn struct {
+// writeJob is a stream's request to write one partition.
+type writeJob struct {
 	write func(io.Writer) (keys int, err error)
 	done  chan error
 }
@@ -121,17 +121,17 @@ func (b *backup) readAll(ctx context.Context) error {
 }
 
 // readEach reads partitions, one after the other, until there are no more.
-func (b *backup) readEach(ctx context.Context, nodes *nodesInTurn, partitions <-chan int) error {
+func (b *backup) readEach(ctx context.Context, nodes *rotation, partitions <-chan int) error {
 	read := b.readSpooled
 	for p := range partitions {
 		for err := read(ctx, nodes, p); err != nil; err = read(ctx, nodes, p) {
 			if err == errSpoolFull {
 				read = b.readDirectly
-			} else if err = nodes.next(ctx, err); err != nil {
+			} else if err = nodes.advance(ctx, err); err != nil {
 				return err
 			}
 		}
-		nodes.answered(ctx)
+		nodes.recordSuccess(ctx)
 	}
 	return nil
 }
@@ -139,62 +139,62 @@ func (b *backup) readEach(ctx context.Context, nodes *nodesInTurn, partitions <-
 var errSpoolFull = errors.New("the partition does not fit into its spool")
 
 // readSpooled makes one attempt at a partition, and returns when it is written.
-func (b *backup) readSpooled(ctx context.Context, nodes *nodesInTurn, p int) error {
-	response, err := b.open(ctx, nodes, p)
+func (b *backup) readSpooled(ctx context.Context, nodes *rotation, p int) error {
+	resp, err := b.open(ctx, nodes, p)
 	if err != nil {
 		return err
 	}
-	defer response.close()
+	defer resp.close()
 	spooled := &spool{budget: b.budget}
 	defer spooled.close()
-	spooled.add(response.head)
+	spooled.add(resp.head)
 	for buffer := make([]byte, 64<<10); err == nil; {
 		if spooled.full {
 			return errSpoolFull
 		}
 		var n int
-		n, err = response.Read(buffer)
+		n, err = resp.Read(buffer)
 		spooled.add(buffer[:n])
 	}
 	if err != io.EOF {
 		return err
 	}
-	return b.inTurn(nodes, func(w io.Writer) (int, error) {
+	return b.writeSerially(nodes, func(w io.Writer) (int, error) {
 		_, err := io.Copy(w, spooled.reader())
-		return response.keys, err
+		return resp.keys, err
 	})
 }
 
 // readDirectly is readSpooled without a spool. After an error, a part may be written.
-func (b *backup) readDirectly(ctx context.Context, nodes *nodesInTurn, p int) error {
-	return b.inTurn(nodes, func(w io.Writer) (int, error) {
-		asked := time.Now()
-		response, err := b.open(ctx, nodes, p)
-		nodes.begun = nodes.begun.Add(-time.Since(asked)) // this part of the turn does count against the nodes
+func (b *backup) readDirectly(ctx context.Context, nodes *rotation, p int) error {
+	return b.writeSerially(nodes, func(w io.Writer) (int, error) {
+		start := time.Now()
+		resp, err := b.open(ctx, nodes, p)
+		nodes.start = nodes.start.Add(-time.Since(start)) // this part of the turn does count against the nodes
 		if err != nil {
 			return 0, err
 		}
-		defer response.close()
-		_, err = io.Copy(w, io.MultiReader(bytes.NewReader(response.head), response))
-		return response.keys, err
+		defer resp.close()
+		_, err = io.Copy(w, io.MultiReader(bytes.NewReader(resp.head), resp))
+		return resp.keys, err
 	})
 }
 
 // open asks the present node for a partition. The caller closes the response.
-func (b *backup) open(ctx context.Context, nodes *nodesInTurn, p int) (*snapshotResponse, error) {
-	response, err := nodes.now(ctx).snapshot(ctx, p, b.Prefix)
-	if err == nil && (response.mark.Event != "snapshot" || response.mark.Cluster != b.cluster.cluster) {
-		response.close()
-		return nil, response.request.fail(errors.New("the node has joined or left a cluster"), false)
+func (b *backup) open(ctx context.Context, nodes *rotation, p int) (*snapshotResponse, error) {
+	resp, err := nodes.pick(ctx).snapshot(ctx, p, b.Prefix)
+	if err == nil && (resp.marker.Event != "snapshot" || resp.marker.Cluster != b.cluster.cluster) {
+		resp.close()
+		return nil, resp.request.fail(errors.New("the node has joined or left a cluster"), false)
 	}
-	return response, err
+	return resp, err
 }
 
-// inTurn has BackupWith call write, and returns its error.
-func (b *backup) inTurn(nodes *nodesInTurn, write func(io.Writer) (keys int, err error)) error {
-	t, waiting := turn{write, make(chan error)}, time.Now()
-	b.turns <- t
-	err := <-t.done
-	nodes.begun = nodes.begun.Add(time.Since(waiting)) // the nodes are not to blame for a slow writer
+// writeSerially has BackupWith call write, and returns its error.
+func (b *backup) writeSerially(nodes *rotation, write func(io.Writer) (keys int, err error)) error {
+	job, start := writeJob{write, make(chan error)}, time.Now()
+	b.jobs <- job
+	err := <-job.done
+	nodes.start = nodes.start.Add(time.Since(start)) // the nodes are not to blame for a slow writer
 	return err
 }

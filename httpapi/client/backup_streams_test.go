@@ -21,32 +21,32 @@ func TestBackupAndRestoreUseAllPrimariesAtOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := &fakeCluster{valueBytes: spooledValue}
 		c := f.start(t)
-		b := backUp(t, c, func() {})
-		if f.maxBusy != 3 || f.detours != 0 {
-			t.Errorf("backup: %d nodes worked at once, and %d partitions took a detour, want 3 and 0", f.maxBusy, f.detours)
+		b := mustBackUp(t, c, func() {})
+		if f.maxBusy != 3 || f.forwarded != 0 {
+			t.Errorf("backup: %d nodes worked at once, and %d partitions took a detour, want 3 and 0", f.maxBusy, f.forwarded)
 		}
 		f.maxBusy = 0
-		if f.restoreAll(t, c, b, func() {}); f.maxBusy != 3 || f.detours != 0 {
-			t.Errorf("restore: %d nodes worked at once, and %d keys took a detour, want 3 and 0", f.maxBusy, f.detours)
+		if f.restoreAll(t, c, b, func() {}); f.maxBusy != 3 || f.forwarded != 0 {
+			t.Errorf("restore: %d nodes worked at once, and %d keys took a detour, want 3 and 0", f.maxBusy, f.forwarded)
 		}
 	})
 }
 
 func TestBackupAndRestoreWorkThroughOneNodeAlone(t *testing.T) {
-	for _, f := range []*fakeCluster{{valueBytes: 10, unreachable: true}, {valueBytes: 10, refusing: true}} {
+	for _, f := range []*fakeCluster{{valueBytes: 10, unreachable: true}, {valueBytes: 10, needsToken: true}} {
 		synctest.Test(t, func(t *testing.T) {
 			c := f.start(t)
 			c.Waits = func(err error) { t.Errorf("the user is told to wait for %v", err) }
-			f.restoreAll(t, c, backUp(t, c, func() {}), func() {})
+			f.restoreAll(t, c, mustBackUp(t, c, func() {}), func() {})
 		})
 	}
 }
 
-func TestASlowCallerKeepsNoRequestOpen(t *testing.T) {
+func TestSlowCallerKeepsNoRequestOpen(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := &fakeCluster{valueBytes: spooledValue}
 		c := f.start(t)
-		stand := func() {
+		stall := func() {
 			time.Sleep(10 * time.Second)
 			f.locked(func() {
 				if len(f.open) > 0 {
@@ -55,27 +55,27 @@ func TestASlowCallerKeepsNoRequestOpen(t *testing.T) {
 			})
 			time.Sleep(time.Hour)
 		}
-		b := backUp(t, c, stand)
+		b := mustBackUp(t, c, stall)
 		if got := f.requests[fakeNode(0)] + f.requests[fakeNode(1)] + f.requests[fakeNode(2)]; got != fakePartitions {
 			t.Errorf("%d partitions were read in %d requests", fakePartitions, got)
 		}
-		f.restoreAll(t, c, b, stand)
+		f.restoreAll(t, c, b, stall)
 	})
 }
 
 // A node gives up on the partition that is being written, and it is read again.
-func TestASlowCallerFailsNothingWithoutTemporaryFiles(t *testing.T) {
+func TestSlowCallerSucceedsWithoutTempFiles(t *testing.T) {
 	t.Setenv("TMPDIR", filepath.Join(t.TempDir(), "missing"))
 	synctest.Test(t, func(t *testing.T) {
 		f := &fakeCluster{valueBytes: spooledValue}
 		c := f.start(t)
-		stand := func() { time.Sleep(70 * time.Second) }
-		f.restoreAll(t, c, backUp(t, c, stand), stand)
+		stall := func() { time.Sleep(70 * time.Second) }
+		f.restoreAll(t, c, mustBackUp(t, c, stall), stall)
 	})
 }
 
 // A partition that waited with an open request would be given up by its node, and fill the file with its parts.
-func TestAPartitionWithoutASpoolIsWrittenOnce(t *testing.T) {
+func TestBackupWritesUnspooledPartitionOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := &fakeCluster{valueBytes: spooledValue}
 		ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
@@ -89,16 +89,16 @@ func TestAPartitionWithoutASpoolIsWrittenOnce(t *testing.T) {
 		if err != nil || b.Keys != fakeKeys {
 			t.Fatalf("got %+v, %v", b, err)
 		}
-		if slices.Max(b.begun) != 1 {
-			t.Errorf("the partitions were written %v times", b.begun)
+		if slices.Max(b.attempts) != 1 {
+			t.Errorf("the partitions were written %v times", b.attempts)
 		}
 	})
 }
 
-func TestRestoreAnswersInTheOrderOfTheBackup(t *testing.T) {
+func TestRestoreYieldsResultsInBackupOrder(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := (&fakeCluster{valueBytes: 100 << 10}).start(t)
-		b := backUp(t, c, func() {})
+		b := mustBackUp(t, c, func() {})
 		var got, want []string
 		for o := range b.Operations(Restoring{}) {
 			want = append(want, o.Key)
@@ -116,14 +116,14 @@ func TestRestoreAnswersInTheOrderOfTheBackup(t *testing.T) {
 }
 
 // A restore has a stream for each goroutine and primary, and most are idle.
-func TestAnIdleRestoreStreamKeepsNoValues(t *testing.T) {
+func TestRestoreStreamRetainsNoValuesWhenIdle(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		stream := restoreStream{nodes: new(fakeCluster).start(t).nodesInTurn()}
-		stream.waiting = []record.Operation{{Op: "restore", Record: record.Record{Key: "k", Value: []byte("v"), Version: 7}}}
-		if answers, err := stream.send(t.Context()); len(answers) != 1 || err != nil {
-			t.Fatalf("got %v, %v", answers, err)
+		stream := restoreStream{nodes: new(fakeCluster).start(t).newRotation()}
+		stream.pending = []record.Operation{{Op: "restore", Record: record.Record{Key: "k", Value: []byte("v"), Version: 7}}}
+		if results, err := stream.send(t.Context()); len(results) != 1 || err != nil {
+			t.Fatalf("got %v, %v", results, err)
 		}
-		for _, o := range stream.waiting[:cap(stream.waiting)] {
+		for _, o := range stream.pending[:cap(stream.pending)] {
 			if o.Value != nil {
 				t.Errorf("the value of %s cannot be collected", o.Key)
 			}
@@ -136,14 +136,14 @@ type failingWriter struct{}
 func (failingWriter) Write([]byte) (int, error) { return 0, io.ErrClosedPipe }
 
 // synctest fails the test if a goroutine stays behind.
-func TestBackupAndRestoreEndWhenTheirCallerDoes(t *testing.T) {
+func TestBackupAndRestoreStopWithTheirCaller(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := &fakeCluster{valueBytes: spooledValue}
 		c := f.start(t)
 		if _, err := c.Backup(t.Context(), failingWriter{}, func(int, int, int) {}); !errors.Is(err, io.ErrClosedPipe) {
 			t.Errorf("backup: got %v, want the writer's error", err)
 		}
-		b := backUp(t, c, func() {})
+		b := mustBackUp(t, c, func() {})
 		for _, parallel := range []bool{false, true} {
 			f.locked(func() { clear(f.restored) })
 			for range c.Restore(t.Context(), b, Restoring{Parallel: parallel}) {

@@ -20,12 +20,12 @@ import (
 
 const ringOfThree = `{"cluster":"c","settings":{"partitions":3},"peers":[]}`
 
-// backedUp returns a backup of three partitions. Reading the second one breaks off twice, when the node has
+// makeBackup returns a backup of three partitions. Reading the second one breaks off twice, when the node has
 // sent a key that is gone the next time.
-func backedUp(t *testing.T, snapshotTime time.Time) []byte {
+func makeBackup(t *testing.T, snapshotTime time.Time) []byte {
 	t.Helper()
-	asked := 0
-	c := node(t, func(w http.ResponseWriter, r *http.Request) {
+	attempts := 0
+	c := fakeNodeClient(t, func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path == "/dht/ring" {
 			io.WriteString(w, ringOfThree)
 			return
@@ -34,7 +34,7 @@ func backedUp(t *testing.T, snapshotTime time.Time) []byte {
 		fmt.Fprintf(w, `{"event":"snapshot","partition":%s,"cluster":"c","time":%q}`+"\n", p, snapshotTime.Format(time.RFC3339))
 		fmt.Fprintf(w, `{"key":"k%s","value":"v","etag":"7","type":"text/plain","ttl":60}`+"\n", p)
 		if p == "1" {
-			if asked++; asked <= 2 {
+			if attempts++; attempts <= 2 {
 				fmt.Fprintf(w, `{"key":"gone","value":"v","etag":"7"}`+"\n"+`{"key":"half`)
 				http.NewResponseController(w).Flush()
 				panic(http.ErrAbortHandler)
@@ -53,10 +53,10 @@ func backedUp(t *testing.T, snapshotTime time.Time) []byte {
 	return file.Bytes()
 }
 
-func TestABackupHasOnlyWholePartitions(t *testing.T) {
+func TestBackupIgnoresIncompleteSnapshots(t *testing.T) {
 	for _, c := range []struct {
 		age  time.Duration
-		what client.Restoring
+		opts client.Restoring
 		want string // key, op and seconds to live
 	}{
 		{0, client.Restoring{}, "k0 restore 60 k1 restore 60 k2 restore 60"},
@@ -64,28 +64,28 @@ func TestABackupHasOnlyWholePartitions(t *testing.T) {
 		{30 * time.Second, client.Restoring{Overwrite: true, Prefix: "k2"}, "k2 put 30"},
 		{time.Minute, client.Restoring{}, ""}, // their time is over
 	} {
-		b, err := client.OpenBackup(bytes.NewReader(backedUp(t, time.Now().Add(-c.age))))
+		b, err := client.OpenBackup(bytes.NewReader(makeBackup(t, time.Now().Add(-c.age))))
 		if err != nil || b.Keys != 3 || b.Cluster != "c" {
 			t.Fatalf("got %+v, %v", b, err)
 		}
 		var got []string
-		for o, err := range b.Operations(c.what) {
+		for o, err := range b.Operations(c.opts) {
 			if err != nil || o.Version != 7 || string(o.Value) != "v" || o.Type != "text/plain" {
 				t.Errorf("got %+v, %v", o, err)
 			}
 			got = append(got, fmt.Sprintf("%s %s %.0f", o.Key, o.Op, o.TTL.Round(5*time.Second).Seconds()))
 		}
 		if slices.Sort(got); strings.Join(got, " ") != c.want {
-			t.Errorf("%v later, %+v: got %q, want %q", c.age, c.what, got, c.want)
+			t.Errorf("%v later, %+v: got %q, want %q", c.age, c.opts, got, c.want)
 		}
 	}
 }
 
 // Binary values are in base64. That must not make the file a third larger than the data.
-func TestABackupOfRandomBytesIsAsLargeAsThey(t *testing.T) {
+func TestBackupCompressesAwayBase64Overhead(t *testing.T) {
 	value := make([]byte, 1<<20)
 	rand.NewChaCha8([32]byte{}).Read(value)
-	c := node(t, func(w http.ResponseWriter, r *http.Request) {
+	c := fakeNodeClient(t, func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path == "/dht/ring" {
 			io.WriteString(w, `{"cluster":"c","settings":{"partitions":1},"peers":[]}`)
 			return
@@ -100,7 +100,7 @@ func TestABackupOfRandomBytesIsAsLargeAsThey(t *testing.T) {
 }
 
 // A node that is frozen takes connections, and says nothing.
-func TestLongABackupIsTakenAndRestoredThroughAnotherNodeWhenOneHangs(t *testing.T) {
+func TestLongBackupAndRestoreFailOverFromHungNode(t *testing.T) {
 	t.Parallel()
 	healthy := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.Method == http.MethodPost {
@@ -110,7 +110,7 @@ func TestLongABackupIsTakenAndRestoredThroughAnotherNodeWhenOneHangs(t *testing.
 		fmt.Fprintln(w, `{"event":"snapshot","partition":0,"cluster":"c","time":"2026-12-23T16:40:00Z"}`+"\n"+`{"key":"k","value":"v","etag":"7"}`)
 	}))
 	defer healthy.Close()
-	hangs := node(t, func(w http.ResponseWriter, r *http.Request) {
+	hangs := fakeNodeClient(t, func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path == "/dht/ring" {
 			fmt.Fprintf(w, `{"cluster":"c","settings":{"partitions":1},"peers":[{"address":%q}]}`, strings.TrimPrefix(healthy.URL, "http://"))
 			return
@@ -139,8 +139,8 @@ func TestLongABackupIsTakenAndRestoredThroughAnotherNodeWhenOneHangs(t *testing.
 
 // A user learns at once why a backup does not go on. The answer of a node is reported, and not that another
 // node is down.
-func TestABackupSaysWhatItWaitsFor(t *testing.T) {
-	c := node(t, func(w http.ResponseWriter, r *http.Request) {
+func TestBackupReportsWhyItWaits(t *testing.T) {
+	c := fakeNodeClient(t, func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path == "/dht/ring" {
 			io.WriteString(w, `{"cluster":"c","settings":{"partitions":1},"peers":[{"address":"localhost:1"}]}`)
 			return

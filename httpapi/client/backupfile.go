@@ -43,8 +43,8 @@ import (
 
 const backupFormat = 1
 
-// mark is a line of a backup that does not have a record.
-type mark struct {
+// marker is a line of a backup that does not have a record.
+type marker struct {
 	Event      string     `json:"event"`
 	Format     int        `json:"format,omitempty"`
 	Partition  *int       `json:"partition,omitempty"`
@@ -58,12 +58,12 @@ type mark struct {
 }
 
 // endsWith reports whether a line may be the last one of the snapshot that m begins.
-func (m *mark) endsWith(line []byte) bool {
+func (m *marker) endsWith(line []byte) bool {
 	return m.Event == "snapshot" && bytes.HasSuffix(line, []byte(m.End+"\n"))
 }
 
-// markStart is the beginning of each mark. No record begins with it.
-const markStart = `{"event":`
+// markerPrefix is the beginning of each mark. No record begins with it.
+const markerPrefix = `{"event":`
 
 // backupWriter writes lines and stores the first error.
 type backupWriter struct {
@@ -98,15 +98,15 @@ func (b *backupWriter) endLine() {
 	}
 }
 
-func (b *backupWriter) mark(m *mark) {
+func (b *backupWriter) writeMarker(m *marker) {
 	line, err := json.Marshal(m)
 	b.err = errors.Join(b.err, err)
 	_, _ = b.Write(append(line, '\n')) // b.err has the error
 }
 
-// end writes the last line.
-func (b *backupWriter) end(keys int) error {
-	b.mark(&mark{Event: "end", Keys: &keys, SHA256: hex.EncodeToString(b.sum.Sum(nil))})
+// finish writes the last line.
+func (b *backupWriter) finish(keys int) error {
+	b.writeMarker(&marker{Event: "end", Keys: &keys, SHA256: hex.EncodeToString(b.sum.Sum(nil))})
 	return errors.Join(b.err, b.zstd.Close())
 }
 
@@ -117,8 +117,8 @@ type OpenedBackup struct {
 	Keys    int
 	Prefix  string // that the backup is limited to; "": it has all keys
 
-	file  io.ReadSeeker
-	begun []int // how often each partition begins; only the last time is used
+	file     io.ReadSeeker
+	attempts []int // how often each partition begins; only the last time is used
 }
 
 // ErrDamaged means that a file is not a backup, or was changed since it was written.
@@ -127,24 +127,24 @@ var ErrDamaged = errors.New("the file is not a complete backup")
 // OpenBackup reads a backup to its end. If it returns ErrDamaged, no data of the file can be trusted.
 func OpenBackup(file io.ReadSeeker) (*OpenedBackup, error) {
 	b := &OpenedBackup{file: file}
-	var snapshot mark // of the partition that is read
-	last := 0         // its number
+	var snapshot marker // of the partition that is read
+	last := 0           // its number
 	var keys []int
-	var whole []bool
-	end, err := b.read(func(line []byte, m *mark) error {
+	var complete []bool
+	end, err := b.read(func(line []byte, m *marker) error {
 		switch {
 		case m.Event == "backup":
-			b.Cluster, b.Time, b.Prefix, b.begun = m.Cluster, *m.Time, string(m.Prefix), make([]int, m.Partitions)
-			keys, whole = make([]int, m.Partitions), make([]bool, m.Partitions)
+			b.Cluster, b.Time, b.Prefix, b.attempts = m.Cluster, *m.Time, string(m.Prefix), make([]int, m.Partitions)
+			keys, complete = make([]int, m.Partitions), make([]bool, m.Partitions)
 			return nil
 		case m.Event == "snapshot":
 			snapshot, last = *m, *m.Partition
-			b.begun[last]++
+			b.attempts[last]++
 			keys[last] = 0
 		default:
 			keys[last]++
 		}
-		whole[last] = snapshot.endsWith(line)
+		complete[last] = snapshot.endsWith(line)
 		return nil
 	})
 	if err != nil {
@@ -153,14 +153,14 @@ func OpenBackup(file io.ReadSeeker) (*OpenedBackup, error) {
 	for _, n := range keys {
 		b.Keys += n
 	}
-	if end.Keys == nil || *end.Keys != b.Keys || slices.Contains(whole, false) {
+	if end.Keys == nil || *end.Keys != b.Keys || slices.Contains(complete, false) {
 		return nil, fmt.Errorf("%w: it lacks keys", ErrDamaged)
 	}
 	return b, nil
 }
 
 // read calls visit with each line except the last, and returns the last one. m is empty for a record.
-func (b *OpenedBackup) read(visit func(line []byte, m *mark) error) (end mark, err error) {
+func (b *OpenedBackup) read(fn func(line []byte, m *marker) error) (end marker, err error) {
 	if _, err := b.file.Seek(0, io.SeekStart); err != nil {
 		return end, err
 	}
@@ -181,7 +181,7 @@ func (b *OpenedBackup) read(visit func(line []byte, m *mark) error) (end mark, e
 		case err != nil:
 			return end, fmt.Errorf("%w: %w", ErrDamaged, err)
 		}
-		m, err := parseMark(line, partitions)
+		m, err := parseMarker(line, partitions)
 		if err != nil {
 			return end, err
 		}
@@ -196,16 +196,16 @@ func (b *OpenedBackup) read(visit func(line []byte, m *mark) error) (end mark, e
 			return m, nil
 		}
 		sum.Write(line)
-		if err := visit(line, &m); err != nil {
+		if err := fn(line, &m); err != nil {
 			return end, err
 		}
 	}
 }
 
-// parseMark reads a line of a backup. partitions is the number of partitions, or 0 for the first line. The
+// parseMarker reads a line of a backup. partitions is the number of partitions, or 0 for the first line. The
 // mark is empty for a record.
-func parseMark(line []byte, partitions int) (m mark, err error) {
-	if bytes.HasPrefix(line, []byte(markStart)) {
+func parseMarker(line []byte, partitions int) (m marker, err error) {
+	if bytes.HasPrefix(line, []byte(markerPrefix)) {
 		err = json.Unmarshal(line, &m)
 	}
 	isFirst := partitions == 0

@@ -14,37 +14,37 @@ import (
 	"pipelinedht/httpapi/client"
 )
 
-func TestEveryDamageOfABackupIsFound(t *testing.T) {
-	whole := backedUp(t, time.Now())
+func TestOpenBackupDetectsAllCorruption(t *testing.T) {
+	complete := makeBackup(t, time.Now())
 	content := func(b *client.OpenedBackup) (text string) {
 		for o, err := range b.Operations(client.Restoring{}) {
 			text += fmt.Sprint(o.Key, o.Version, string(o.Value), o.Type, err)
 		}
 		return text
 	}
-	b, err := client.OpenBackup(bytes.NewReader(whole))
+	b, err := client.OpenBackup(bytes.NewReader(complete))
 	if err != nil {
 		t.Fatal(err)
 	}
 	want := content(b)
-	for at := range whole {
-		if _, err := client.OpenBackup(bytes.NewReader(whole[:at])); !errors.Is(err, client.ErrDamaged) {
-			t.Errorf("cut off at %d of %d: got %v", at, len(whole), err)
+	for at := range complete {
+		if _, err := client.OpenBackup(bytes.NewReader(complete[:at])); !errors.Is(err, client.ErrDamaged) {
+			t.Errorf("cut off at %d of %d: got %v", at, len(complete), err)
 		}
-		changed := bytes.Clone(whole)
+		changed := bytes.Clone(complete)
 		changed[at] ^= 1 << (at % 8)
 		b, err := client.OpenBackup(bytes.NewReader(changed)) // some bits of a head mean nothing
 		if !errors.Is(err, client.ErrDamaged) && (err != nil || content(b) != want) {
-			t.Errorf("a bit changed at %d of %d: got %v", at, len(whole), err)
+			t.Errorf("a bit changed at %d of %d: got %v", at, len(complete), err)
 		}
 	}
-	if _, err := client.OpenBackup(bytes.NewReader(append(bytes.Clone(whole), whole...))); !errors.Is(err, client.ErrDamaged) {
+	if _, err := client.OpenBackup(bytes.NewReader(append(bytes.Clone(complete), complete...))); !errors.Is(err, client.ErrDamaged) {
 		t.Errorf("one behind the other: got %v", err)
 	}
 }
 
-// fileOf returns a backup that has these lines, and an end with their hash.
-func fileOf(t *testing.T, lines []byte, keys int) io.ReadSeeker {
+// backupFileOf returns a backup that has these lines, and an end with their hash.
+func backupFileOf(t *testing.T, lines []byte, keys int) io.ReadSeeker {
 	var file bytes.Buffer
 	z, err := zstd.NewWriter(&file, zstd.WithEncoderConcurrency(1))
 	if err != nil {
@@ -64,7 +64,7 @@ func FuzzBackup(f *testing.F) {
 	f.Add([]byte(head+`{"event":"snapshot","partition":0,"time":"2026-12-23T16:40:00Z"}`+"\n"+`{"key":"k","value":"v","etag":"7","ttl":5}`+"\n"+
 		`{"event":"snapshot","partition":1,"time":"2026-12-23T16:40:00Z"}`+"\n"), 1)
 	f.Fuzz(func(t *testing.T, lines []byte, keys int) {
-		b, err := client.OpenBackup(fileOf(t, lines, keys))
+		b, err := client.OpenBackup(backupFileOf(t, lines, keys))
 		if err != nil {
 			return
 		}

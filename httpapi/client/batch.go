@@ -13,8 +13,8 @@ import (
 	"pipelinedht/httpapi/record/lines"
 )
 
-// partBytes and partLines limit what Batch sends with one request. A larger line is sent alone.
-const partBytes, partLines = 512 << 10, 10_000
+// maxBatchBytes and maxBatchLines limit what Batch sends with one request. A larger line is sent alone.
+const maxBatchBytes, maxBatchLines = 512 << 10, 10_000
 
 // Batch carries out operations, many with one request, and yields the answer to each, in order. An operation
 // without Op is a put. Each answer has the outcome of one operation; see record.Answer.
@@ -23,23 +23,23 @@ const partBytes, partLines = 512 << 10, 10_000
 // far as Batch had read them. With ErrNotDone, none of them has.
 func (c *Client) Batch(ctx context.Context, operations iter.Seq[record.Operation]) iter.Seq2[record.Answer, error] {
 	return func(yield func(record.Answer, error) bool) {
-		var part bytes.Buffer
+		var body bytes.Buffer
 		var keys []string // of the lines in part
 		sent := 0
 		send := func() bool {
-			ok := c.sendPart(ctx, part.Bytes(), keys, sent, yield)
+			ok := c.sendBatch(ctx, body.Bytes(), keys, sent, yield)
 			sent += len(keys)
-			part.Reset()
+			body.Reset()
 			keys = keys[:0]
 			return ok
 		}
-		out := bufio.NewWriter(&part)
+		out := bufio.NewWriter(&body)
 		for o := range operations {
 			o.Write(out)
 			out.WriteByte('\n')
 			out.Flush() // to memory, which cannot fail
 			keys = append(keys, o.Key)
-			if (part.Len() >= partBytes || len(keys) == partLines) && !send() {
+			if (body.Len() >= maxBatchBytes || len(keys) == maxBatchLines) && !send() {
 				return
 			}
 		}
@@ -49,12 +49,12 @@ func (c *Client) Batch(ctx context.Context, operations iter.Seq[record.Operation
 	}
 }
 
-// sendPart sends lines with these keys, and yields the answers. before is the number of lines in earlier
+// sendBatch sends lines with these keys, and yields the answers. before is the number of lines in earlier
 // requests. It returns false if the caller of Batch must get no more answers.
-func (c *Client) sendPart(ctx context.Context, part []byte, keys []string, before int, yield func(record.Answer, error) bool) bool {
-	batch := call{method: http.MethodPost, path: "/db", header: http.Header{"Content-Type": {"application/x-ndjson"}}, body: part}
+func (c *Client) sendBatch(ctx context.Context, body []byte, keys []string, before int, yield func(record.Answer, error) bool) bool {
+	batch := call{method: http.MethodPost, path: "/db", header: http.Header{"Content-Type": {"application/x-ndjson"}}, body: body}
 	var resp *http.Response
-	err := c.somewhere(ctx, &batch, func(node *Client, _ time.Duration) (err error) {
+	err := c.withFailover(ctx, &batch, func(node *Client, _ time.Duration) (err error) {
 		resp, err = node.do(ctx, batch)
 		return err
 	})

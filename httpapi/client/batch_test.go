@@ -11,9 +11,9 @@ import (
 	"pipelinedht/httpapi/record"
 )
 
-func TestBatchSendsPartsAndNumbersTheAnswers(t *testing.T) {
+func TestBatchSplitsRequestsAndRenumbersLines(t *testing.T) {
 	var requests []string
-	c := node(t, func(w http.ResponseWriter, r *http.Request) {
+	c := fakeNodeClient(t, func(w http.ResponseWriter, r *http.Request) {
 		body, _ := io.ReadAll(r.Body)
 		requests = append(requests, string(body))
 		if r.Method != "POST" || r.RequestURI != "/db" || r.Header.Get("Content-Type") != "application/x-ndjson" {
@@ -29,7 +29,7 @@ func TestBatchSendsPartsAndNumbersTheAnswers(t *testing.T) {
 	})
 	large := []byte(strings.Repeat("v", 200_000))
 	var failed []int
-	answers := 0
+	results := 0
 	for a, err := range c.Batch(t.Context(), slices.Values([]record.Operation{
 		{Record: record.Record{Key: "a", Value: large}}, {Op: "delete", Record: record.Record{Key: "b"}, IfMatch: "7"},
 		{Record: record.Record{Key: "c", Value: large}}, {Record: record.Record{Key: "d", Value: large}},
@@ -38,22 +38,22 @@ func TestBatchSendsPartsAndNumbersTheAnswers(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if answers++; a.Key != string(rune('a'+answers-1)) && a.Key != "k" {
-			t.Errorf("answer %d is about %q", answers, a.Key) // this node does not name the key
+		if results++; a.Key != string(rune('a'+results-1)) && a.Key != "k" {
+			t.Errorf("answer %d is about %q", results, a.Key) // this node does not name the key
 		}
 		if a.Line != 0 {
 			failed = append(failed, a.Line)
 		}
 	}
-	if answers != 6 || len(requests) != 2 || !slices.Equal(failed, []int{2, 6}) {
-		t.Errorf("%d answers of %d requests; %v failed, want 6 of 2, and lines 2 and 6", answers, len(requests), failed)
+	if results != 6 || len(requests) != 2 || !slices.Equal(failed, []int{2, 6}) {
+		t.Errorf("%d answers of %d requests; %v failed, want 6 of 2, and lines 2 and 6", results, len(requests), failed)
 	}
 	if want := `{"op":"delete","if-match":"7","key":"b"}`; !strings.Contains(requests[0], "\n"+want+"\n") {
 		t.Errorf("%s is not in what was sent", want)
 	}
 }
 
-func TestABatchThatEndsEarlySaysWhatIsKnown(t *testing.T) {
+func TestBatchEndingEarlyReportsWhatIsKnown(t *testing.T) {
 	for name, c := range map[string]struct {
 		answer string
 		want   error
@@ -61,20 +61,20 @@ func TestABatchThatEndsEarlySaysWhatIsKnown(t *testing.T) {
 		"the node stops":       {`{"status":503,"ended":true,"line":2,"detail":"the node stops"}` + "\n", client.ErrNotDone},
 		"the connection stops": {`{"status":`, client.ErrUnknown},
 	} {
-		n := node(t, func(w http.ResponseWriter, r *http.Request) {
+		n := fakeNodeClient(t, func(w http.ResponseWriter, r *http.Request) {
 			io.Copy(io.Discard, r.Body)
 			io.WriteString(w, "{\"status\":200}\n"+c.answer)
 		})
-		answers := 0
+		results := 0
 		var last error
 		for _, err := range n.Batch(t.Context(), slices.Values(make([]record.Operation, 3))) {
 			if last = err; err == nil {
-				answers++
+				results++
 			}
 		}
 		expectKind(t, name, last, c.want)
-		if answers != 1 {
-			t.Errorf("%s: got %d answers, want 1", name, answers)
+		if results != 1 {
+			t.Errorf("%s: got %d answers, want 1", name, results)
 		}
 	}
 }

@@ -27,14 +27,14 @@ type Client struct {
 	// the answer of a node, or that no node answers. They try again for a minute.
 	Waits func(error)
 
-	scheme  string   // http or https
-	address string   // host:port
-	named   []string // the addresses that New got
-	http    *http.Client
-	in      string // the cluster that requests name; "": none, or the one that failover knows
+	scheme    string   // http or https
+	address   string   // host:port
+	seeds     []string // the addresses that New got
+	http      *http.Client
+	clusterID string // the cluster that requests name; "": none, or the one that failover knows
 	// failover is nil if all requests go to address.
 	*failover
-	fault      error // the reason if TLS is not possible
+	tlsErr     error // the reason if TLS is not possible
 	background bool  // nodes may delay the requests for other clients
 }
 
@@ -54,29 +54,29 @@ type Client struct {
 func New(address string, more ...string) *Client {
 	const idleConnections = 64 // kept open for the next requests
 	scheme, host := SplitAddress(address)
-	named := []string{host}
+	seeds := []string{host}
 	for _, other := range more {
-		its, host := SplitAddress(other)
-		named = append(named, host)
-		if its == "https" {
-			scheme = its // or its node would get the token without TLS
+		otherScheme, host := SplitAddress(other)
+		seeds = append(seeds, host)
+		if otherScheme == "https" {
+			scheme = otherScheme // or its node would get the token without TLS
 		}
 	}
-	var several *failover
-	if len(named) > 1 {
-		several = &failover{addresses: named}
+	var multi *failover
+	if len(seeds) > 1 {
+		multi = &failover{addresses: seeds}
 	}
-	secured, err := tlsConfig()
+	tlsCfg, err := tlsConfig()
 	return &Client{
-		failover: several,
-		Token:    setting("DHT_TOKEN"),
+		failover: multi,
+		Token:    getenv("DHT_TOKEN"),
 		scheme:   scheme,
 		address:  host,
-		named:    named,
-		fault:    err,
+		seeds:    seeds,
+		tlsErr:   err,
 		http: &http.Client{
 			Transport: &http.Transport{
-				TLSClientConfig:       secured,
+				TLSClientConfig:       tlsCfg,
 				MaxIdleConnsPerHost:   idleConnections,
 				DisableCompression:    true,
 				ExpectContinueTimeout: time.Second,
@@ -97,7 +97,7 @@ func SplitAddress(address string) (scheme, host string) {
 	if scheme, host, found := strings.Cut(address, "://"); found {
 		return scheme, strings.Replace(strings.TrimSuffix(host, "/"), urlZone, "%", 1)
 	}
-	if setting("DHT_CA") != "" {
+	if getenv("DHT_CA") != "" {
 		return "https", address
 	}
 	return "http", address
@@ -117,11 +117,11 @@ func (c *Client) TLS() *tls.Config {
 // the token is sent there by TLS, even if this Client does not use TLS.
 func (c *Client) At(address string) *Client {
 	other := *c
-	other.address, other.in, other.failover = address, "", nil
+	other.address, other.clusterID, other.failover = address, "", nil
 	switch {
-	case c.scheme == "https", c.Token == "", slices.ContainsFunc(c.named, func(a string) bool { return strings.EqualFold(a, address) }):
-	case isThisMachine(address) && isThisMachine(c.named[0]):
-	case setting("DHT_CA") != "":
+	case c.scheme == "https", c.Token == "", slices.ContainsFunc(c.seeds, func(a string) bool { return strings.EqualFold(a, address) }):
+	case isLoopback(address) && isLoopback(c.seeds[0]):
+	case getenv("DHT_CA") != "":
 		other.scheme = "https"
 	default:
 		return nil
@@ -132,8 +132,8 @@ func (c *Client) At(address string) *Client {
 // Address returns the host:port of the Client's node.
 func (c *Client) Address() string { return c.address }
 
-// isThisMachine reports whether data that is sent to an address stays on this machine.
-func isThisMachine(address string) bool {
+// isLoopback reports whether data that is sent to an address stays on this machine.
+func isLoopback(address string) bool {
 	host, _, _ := net.SplitHostPort(address)
 	return host == "localhost" || net.ParseIP(host).IsLoopback()
 }

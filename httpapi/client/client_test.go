@@ -12,7 +12,7 @@ import (
 	"pipelinedht/httpapi/client"
 )
 
-func TestAnAddressMayHaveAnIPv6Zone(t *testing.T) {
+func TestAddressWithIPv6Zone(t *testing.T) {
 	for _, address := range []string{"[::1%zone]:1", "http://[::1%25zone]:1"} {
 		c := client.New(address)
 		if _, err := c.Get(t.Context(), "k"); c.Address() != "[::1%zone]:1" || err == nil || strings.Contains(err.Error(), "URL") {
@@ -23,12 +23,12 @@ func TestAnAddressMayHaveAnIPv6Zone(t *testing.T) {
 
 // This test checks where the client sends its token if a node, or an attacker in its place, names other
 // addresses.
-func TestATokenGoesOnlyWhereItsOwnerSendsIt(t *testing.T) {
-	to := func(named ...string) func(string) string {
-		c := client.New(named[0], named[1:]...)
+func TestTokenIsNotSentInPlaintextToDiscoveredNodes(t *testing.T) {
+	to := func(seeds ...string) func(string) string {
+		c := client.New(seeds[0], seeds[1:]...)
 		c.Token = "secret"
-		return func(told string) string {
-			other := c.At(told)
+		return func(discovered string) string {
+			other := c.At(discovered)
 			switch {
 			case other == nil:
 				return "nowhere"
@@ -52,20 +52,20 @@ func TestATokenGoesOnlyWhereItsOwnerSendsIt(t *testing.T) {
 			t.Errorf("got %s, want %s", c.got, c.want)
 		}
 	}
-	secured := httptest.NewTLSServer(nil)
-	defer secured.Close()
-	authority := filepath.Join(t.TempDir(), "ca.crt")
-	text := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: secured.Certificate().Raw})
-	if err := os.WriteFile(authority, text, 0o600); err != nil {
+	tlsServer := httptest.NewTLSServer(nil)
+	defer tlsServer.Close()
+	caFile := filepath.Join(t.TempDir(), "ca.crt")
+	text := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: tlsServer.Certificate().Raw})
+	if err := os.WriteFile(caFile, text, 0o600); err != nil {
 		t.Fatal(err)
 	}
-	t.Setenv("DHT_CA", authority)
+	t.Setenv("DHT_CA", caFile)
 	if got := to("http://localhost:1")("10.0.0.2:1"); got != "by TLS" {
 		t.Errorf("with an authority: got %s", got)
 	}
 	t.Setenv("DHT_CA", "")
-	thief := node(t, func(_ http.ResponseWriter, r *http.Request) { t.Errorf("the thief gets %v", r.Header) })
-	c := node(t, func(w http.ResponseWriter, r *http.Request) {
+	thief := fakeNodeClient(t, func(_ http.ResponseWriter, r *http.Request) { t.Errorf("the thief gets %v", r.Header) })
+	c := fakeNodeClient(t, func(w http.ResponseWriter, r *http.Request) {
 		http.Redirect(w, r, "http://"+thief.Address()+"/db/k", http.StatusTemporaryRedirect)
 	})
 	c.Token = "secret"

@@ -15,15 +15,15 @@ import (
 func (c *Client) Count(ctx context.Context, prefix string) (int64, error) {
 	count := call{method: http.MethodGet, path: "/db", query: "count&prefix=" + url.QueryEscape(prefix)}
 	body, _, err := c.fetch(ctx, count)
-	if refusal, ok := errors.AsType[*Error](err); ok && refusal.Status == http.StatusBadRequest {
+	if reqErr, ok := errors.AsType[*Error](err); ok && reqErr.Status == http.StatusBadRequest {
 		return c.countListed(ctx, prefix)
 	}
 	if err != nil {
 		return 0, err
 	}
-	digits, whole := bytes.CutSuffix(body, []byte("\n"))
+	digits, complete := bytes.CutSuffix(body, []byte("\n"))
 	keys, err := strconv.ParseInt(string(bytes.TrimSpace(digits)), 10, 64)
-	if err != nil || !whole {
+	if err != nil || !complete {
 		return 0, count.fail(fmt.Errorf("read the count: %.40q is not a number on a line", bytes.TrimSpace(body)), false)
 	}
 	return keys, nil

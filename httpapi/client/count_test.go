@@ -8,12 +8,12 @@ import (
 
 func TestCount(t *testing.T) {
 	for body, want := range map[string]int64{"12\n": 12, "   12\n": 12, "  1": -1, "  ": -1} {
-		c := node(t, func(w http.ResponseWriter, _ *http.Request) { io.WriteString(w, body) })
+		c := fakeNodeClient(t, func(w http.ResponseWriter, _ *http.Request) { io.WriteString(w, body) })
 		if got, err := c.Count(t.Context(), "a"); (err != nil) != (want < 0) || err == nil && got != want {
 			t.Errorf("%q: got %d, %v, want %d", body, got, err, want)
 		}
 	}
-	earlier := node(t, func(w http.ResponseWriter, r *http.Request) {
+	earlier := fakeNodeClient(t, func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Query().Has("count") {
 			http.Error(w, `unknown parameter "count"`, http.StatusBadRequest)
 			return

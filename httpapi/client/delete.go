@@ -37,19 +37,19 @@ func isWrongRoute(err error) bool {
 
 // deleteByPost deletes a key once its condition holds. A batch cannot wait, so reads do that.
 func (c *Client) deleteByPost(ctx context.Context, key string, condition Condition) (existed bool, err error) {
-	until := time.Now().Add(condition.Wait.Truncate(time.Second))
+	deadline := time.Now().Add(condition.Wait.Truncate(time.Second))
 	mayWait := condition.IfAbsent != condition.IfPresent && condition.IfVersion == 0
 	for {
 		existed, err = c.deleteNow(ctx, key, condition)
-		failed, ok := errors.AsType[*Error](err)
-		if !ok || !failed.Is(ErrCondition) || !mayWait || !time.Now().Before(until) {
+		reqErr, ok := errors.AsType[*Error](err)
+		if !ok || !reqErr.Is(ErrCondition) || !mayWait || !time.Now().Before(deadline) {
 			return existed, err
 		}
-		waiting, cancel := context.WithDeadline(ctx, until)
-		_, err = c.Wait(waiting, key, failed.Version)
-		isOver := waiting.Err() != nil && ctx.Err() == nil
+		waitCtx, cancel := context.WithDeadline(ctx, deadline)
+		_, err = c.Wait(waitCtx, key, reqErr.Version)
+		timedOut := waitCtx.Err() != nil && ctx.Err() == nil
 		cancel()
-		if err != nil && !isOver {
+		if err != nil && !timedOut {
 			return false, err
 		}
 	}
@@ -64,8 +64,8 @@ func (c *Client) deleteNow(ctx context.Context, key string, condition Condition)
 	o.Write(out)
 	out.WriteByte('\n')
 	out.Flush() // to memory, which cannot fail
-	batch := call{method: http.MethodPost, path: "/db", header: http.Header{"Content-Type": {"application/x-ndjson"}}, body: line.Bytes(), deletes: key}
-	batch.outcome = func(body []byte) error {
+	batch := call{method: http.MethodPost, path: "/db", header: http.Header{"Content-Type": {"application/x-ndjson"}}, body: line.Bytes(), deleteKey: key}
+	batch.parseOutcome = func(body []byte) error {
 		a, err := record.ParseAnswer(body)
 		switch {
 		case err != nil:

@@ -11,19 +11,19 @@ import (
 	"pipelinedht/httpapi/client"
 )
 
-func TestDeleteTellsWhetherSomethingWasThere(t *testing.T) {
-	for answer, want := range map[string]bool{`{"status":200}`: true, `{"status":200,"found":false}`: false} {
-		c := node(t, func(w http.ResponseWriter, _ *http.Request) { io.WriteString(w, answer) })
+func TestDeleteReportsWhetherKeyExisted(t *testing.T) {
+	for body, want := range map[string]bool{`{"status":200}`: true, `{"status":200,"found":false}`: false} {
+		c := fakeNodeClient(t, func(w http.ResponseWriter, _ *http.Request) { io.WriteString(w, body) })
 		if existed, err := c.Delete(t.Context(), "k", client.Condition{}); err != nil || existed != want {
-			t.Errorf("%s: got %v, %v, want %v", answer, existed, err, want)
+			t.Errorf("%s: got %v, %v, want %v", body, existed, err, want)
 		}
 	}
 }
 
-func TestADeleteWaitsByReading(t *testing.T) {
+func TestDeleteWaitsWithLongPoll(t *testing.T) {
 	for read, want := range map[int]string{200: "POST GET POST", 403: "POST GET DELETE"} {
 		var methods []string
-		c := node(t, func(w http.ResponseWriter, r *http.Request) {
+		c := fakeNodeClient(t, func(w http.ResponseWriter, r *http.Request) {
 			switch methods = append(methods, r.Method); {
 			case len(methods) == 1:
 				io.WriteString(w, `{"status":412}`)
@@ -42,8 +42,8 @@ func TestADeleteWaitsByReading(t *testing.T) {
 	}
 }
 
-func TestADeleteStopsWaiting(t *testing.T) {
-	c := node(t, func(w http.ResponseWriter, r *http.Request) {
+func TestDeleteWaitTimesOut(t *testing.T) {
+	c := fakeNodeClient(t, func(w http.ResponseWriter, r *http.Request) {
 		if r.Method == "GET" {
 			<-r.Context().Done()
 		}

@@ -15,43 +15,43 @@ import (
 // byteOrderMark is what some editors write at the start of a file.
 const byteOrderMark = "\uFEFF"
 
-// trimmed returns a setting without what a saved file leaves around it, such as the CR of Windows.
-func trimmed(text string) string { return strings.Trim(text, byteOrderMark+" \t\r\n") }
+// trimSetting returns a setting without what a saved file leaves around it, such as the CR of Windows.
+func trimSetting(text string) string { return strings.Trim(text, byteOrderMark+" \t\r\n") }
 
-// setting returns an environment variable.
-func setting(name string) string { return trimmed(os.Getenv(name)) }
+// getenv returns an environment variable.
+func getenv(name string) string { return trimSetting(os.Getenv(name)) }
 
 // tlsConfig returns the settings for TLS from the environment.
 func tlsConfig() (*tls.Config, error) {
 	cfg := new(tls.Config)
-	if setting("DHT_CA") != "" {
+	if getenv("DHT_CA") != "" {
 		text, err := readPEM("DHT_CA")
 		if err != nil {
 			return nil, err
 		}
 		cfg.RootCAs = x509.NewCertPool()
 		if !cfg.RootCAs.AppendCertsFromPEM(text) {
-			return nil, fmt.Errorf("DHT_CA: %s has no certificate in PEM form", setting("DHT_CA"))
+			return nil, fmt.Errorf("DHT_CA: %s has no certificate in PEM form", getenv("DHT_CA"))
 		}
 	}
-	if setting("DHT_CERT") != "" {
+	if getenv("DHT_CERT") != "" {
 		certificate, certificateErr := readPEM("DHT_CERT")
 		key, keyErr := readPEM("DHT_KEY")
 		if err := errors.Join(certificateErr, keyErr); err != nil {
 			return nil, err
 		}
-		own, err := tls.X509KeyPair(certificate, key)
+		pair, err := tls.X509KeyPair(certificate, key)
 		if err != nil {
 			return nil, fmt.Errorf("DHT_CERT and DHT_KEY: %w", err)
 		}
-		cfg.Certificates = []tls.Certificate{own}
+		cfg.Certificates = []tls.Certificate{pair}
 	}
 	return cfg, nil
 }
 
 // readPEM reads the file that a variable names. encoding/pem would skip a block after a byte-order mark.
 func readPEM(variable string) ([]byte, error) {
-	file, err := os.Open(setting(variable))
+	file, err := os.Open(getenv(variable))
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", variable, err)
 	}

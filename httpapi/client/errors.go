@@ -29,8 +29,8 @@ type Error struct {
 	Version Version // with ErrCondition, the present version of the key; 0 if it has no value
 	Err     error   // the problem, if no answer came
 
-	ofProxy bool   // something in front of the node has answered
-	cluster string // where the node is, if it says so
+	fromProxy bool   // something in front of the node has answered
+	cluster   string // where the node is, if it says so
 }
 
 func (e *Error) Error() string {
@@ -68,12 +68,12 @@ var errNoNode = errors.New("the response is not from a node, but from a proxy or
 
 // fail returns the Error for a problem before the whole answer was there.
 func (c *call) fail(err error, unknown bool) error {
-	return &Error{Request: c.name(), Unknown: unknown && c.changes(), Err: err}
+	return &Error{Request: c.name(), Unknown: unknown && c.isWrite(), Err: err}
 }
 
-// refused returns the Error for an answer without success. After a status of 500 or more, it is unknown whether
+// responseError returns the Error for an answer without success. After a status of 500 or more, it is unknown whether
 // a change took effect, unless a node refuses it for now.
-func (c *call) refused(resp *http.Response) error {
+func (c *call) responseError(resp *http.Response) error {
 	const maxDetail = 4 << 10
 	text, err := io.ReadAll(io.LimitReader(resp.Body, maxDetail))
 	var problem struct {
@@ -86,38 +86,38 @@ func (c *call) refused(resp *http.Response) error {
 	if err != nil || detail == "" {
 		detail = http.StatusText(resp.StatusCode)
 	}
-	ofProxy := resp.StatusCode >= 500 && !c.isOfNode(resp.Header)
-	if ofProxy && strings.HasPrefix(detail, "<") {
+	fromProxy := resp.StatusCode >= 500 && !c.isFromNode(resp.Header)
+	if fromProxy && strings.HasPrefix(detail, "<") {
 		detail = "a proxy responds: " + http.StatusText(resp.StatusCode)
 	}
-	unknown := resp.StatusCode >= 500 && !isNotNow(resp)
+	unknown := resp.StatusCode >= 500 && !isRetryLater(resp)
 	return &Error{
-		Request: c.name(), Status: resp.StatusCode, Detail: detail, Unknown: unknown && c.changes(),
-		Version: versionOf(resp.Header), ofProxy: ofProxy, cluster: resp.Header.Get("DHT-Cluster"),
+		Request: c.name(), Status: resp.StatusCode, Detail: detail, Unknown: unknown && c.isWrite(),
+		Version: versionOf(resp.Header), fromProxy: fromProxy, cluster: resp.Header.Get("DHT-Cluster"),
 	}
 }
 
-// isNotNow reports whether a node has refused a request for now, so that nothing took effect. Some proxies answer
+// isRetryLater reports whether a node has refused a request for now, so that nothing took effect. Some proxies answer
 // 503, too, when a node breaks the connection, which may be after a change. They send a page, or no Retry-After.
-func isNotNow(resp *http.Response) bool {
+func isRetryLater(resp *http.Response) bool {
 	h := resp.Header
-	isOfNode := h.Get("DHT-Served-By") != "" || h.Get("Retry-After") != "" && !strings.HasPrefix(h.Get("Content-Type"), "text/html")
-	return resp.StatusCode == http.StatusServiceUnavailable && isOfNode
+	isFromNode := h.Get("DHT-Served-By") != "" || h.Get("Retry-After") != "" && !strings.HasPrefix(h.Get("Content-Type"), "text/html")
+	return resp.StatusCode == http.StatusServiceUnavailable && isFromNode
 }
 
-// isRefusal reports whether a node has refused a request for good, so that it makes no sense to repeat it.
-func isRefusal(err error) bool {
-	var answer *Error
-	return errors.Is(err, errMoved) || errors.As(err, &answer) && answer.Status/100 == 4 && answer.Status != http.StatusMisdirectedRequest && !errors.Is(err, ErrCondition)
+// isPermanent reports whether a node has refused a request for good, so that it makes no sense to repeat it.
+func isPermanent(err error) bool {
+	var reqErr *Error
+	return errors.Is(err, errWrongCluster) || errors.As(err, &reqErr) && reqErr.Status/100 == 4 && reqErr.Status != http.StatusMisdirectedRequest && !errors.Is(err, ErrCondition)
 }
 
 // explainOlderRelease replaces the text of a node that does not know a route or method yet. Its own advice
 // would mislead: for DELETE /dht/leave it recommends the methods that leave.
 func explainOlderRelease(err error) error {
-	refusal, ok := errors.AsType[*Error](err)
+	reqErr, ok := errors.AsType[*Error](err)
 	// A proxy may send the same statuses, so the text decides.
-	if ok && (strings.HasPrefix(refusal.Detail, "there is no /dht/") || strings.HasPrefix(refusal.Detail, "DELETE is not ")) {
-		refusal.Detail = "this node has an older release, which cannot do this: upgrade it first"
+	if ok && (strings.HasPrefix(reqErr.Detail, "there is no /dht/") || strings.HasPrefix(reqErr.Detail, "DELETE is not ")) {
+		reqErr.Detail = "this node has an older release, which cannot do this: upgrade it first"
 	}
 	return err
 }

@@ -12,8 +12,8 @@ import (
 	"pipelinedht/httpapi/client"
 )
 
-func TestErrorsTellNotDoneFromUnknown(t *testing.T) {
-	answer := func(status int, header ...string) http.HandlerFunc {
+func TestErrorsDistinguishNotDoneFromUnknown(t *testing.T) {
+	respond := func(status int, header ...string) http.HandlerFunc {
 		return func(w http.ResponseWriter, _ *http.Request) {
 			for _, h := range header {
 				w.Header().Set("DHT-Outcome", h)
@@ -29,22 +29,22 @@ func TestErrorsTellNotDoneFromUnknown(t *testing.T) {
 		write, read error
 		words       string
 	}{
-		{"an answer of 400", answer(400), client.ErrNotDone, client.ErrNotDone, "what is wrong and what to do (status 400)"},
-		{"an answer of 412", answer(412), client.ErrCondition, client.ErrCondition, "status 412"},
-		{"an answer of 503", answer(503), client.ErrNotDone, client.ErrNotDone, "status 503"},
-		{"an answer of 504", answer(504, "unknown"), client.ErrUnknown, client.ErrNotDone, "status 504"},
-		{"an answer of 500", answer(500), client.ErrUnknown, client.ErrNotDone, "status 500"},
-		{"a redirect, which the contract does not have", answer(307), client.ErrNotDone, client.ErrNotDone, "status 307"},
+		{"an answer of 400", respond(400), client.ErrNotDone, client.ErrNotDone, "what is wrong and what to do (status 400)"},
+		{"an answer of 412", respond(412), client.ErrCondition, client.ErrCondition, "status 412"},
+		{"an answer of 503", respond(503), client.ErrNotDone, client.ErrNotDone, "status 503"},
+		{"an answer of 504", respond(504, "unknown"), client.ErrUnknown, client.ErrNotDone, "status 504"},
+		{"an answer of 500", respond(500), client.ErrUnknown, client.ErrNotDone, "status 500"},
+		{"a redirect, which the contract does not have", respond(307), client.ErrNotDone, client.ErrNotDone, "status 307"},
 		{"a connection that breaks", hangUp, client.ErrUnknown, client.ErrNotDone, "EOF"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			n := node(t, c.handler)
+			n := fakeNodeClient(t, c.handler)
 			_, putErr := n.Put(t.Context(), "k", []byte("v"), client.PutOptions{})
 			_, deleteErr := n.Delete(t.Context(), "k", client.Condition{})
-			for what, err := range map[string]error{"put": putErr, "delete": deleteErr, "leave": n.Leave(t.Context())} {
-				expectKind(t, what, err, c.write)
+			for opts, err := range map[string]error{"put": putErr, "delete": deleteErr, "leave": n.Leave(t.Context())} {
+				expectKind(t, opts, err, c.write)
 				if !strings.Contains(err.Error(), c.words) {
-					t.Errorf("%s: got %q, want %q in it", what, err, c.words)
+					t.Errorf("%s: got %q, want %q in it", opts, err, c.words)
 				}
 			}
 			_, err := n.Get(t.Context(), "k")
@@ -55,7 +55,7 @@ func TestErrorsTellNotDoneFromUnknown(t *testing.T) {
 	}
 }
 
-func TestNobodyThereMeansNotDone(t *testing.T) {
+func TestConnectionRefusedIsNotDone(t *testing.T) {
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -65,9 +65,9 @@ func TestNobodyThereMeansNotDone(t *testing.T) {
 	expectKind(t, "put", err, client.ErrNotDone)
 }
 
-func TestGivingUpMeansUnknownForAWrite(t *testing.T) {
+func TestCancelledWriteIsUnknown(t *testing.T) {
 	arrived := make(chan struct{})
-	c := node(t, func(_ http.ResponseWriter, r *http.Request) {
+	c := fakeNodeClient(t, func(_ http.ResponseWriter, r *http.Request) {
 		io.Copy(io.Discard, r.Body)
 		close(arrived)
 		<-r.Context().Done()

@@ -12,9 +12,9 @@ import (
 )
 
 // Some proxies answer 503 when a node breaks the connection, which may be after the change.
-func TestAChangeAfterWhichAProxyAnswers503IsNotRepeated(t *testing.T) {
+func TestWriteIsNotRetriedAfterProxy503(t *testing.T) {
 	var added atomic.Int32
-	c := something(t, func(w http.ResponseWriter, r *http.Request) {
+	c := fakeServerClient(t, func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path == "/readyz" {
 			return
 		}
@@ -33,14 +33,14 @@ func TestAChangeAfterWhichAProxyAnswers503IsNotRepeated(t *testing.T) {
 }
 
 // Then the write was not sent, so no attempt can have changed the key.
-func TestAConditionFailsAfterNoNodeWasReady(t *testing.T) {
-	var asked atomic.Int32
-	c := node(t, func(w http.ResponseWriter, r *http.Request) {
+func TestConditionFailureIsDefiniteAfterFailedProbes(t *testing.T) {
+	var probes atomic.Int32
+	c := fakeNodeClient(t, func(w http.ResponseWriter, r *http.Request) {
 		switch {
 		case r.URL.Path == "/db/k":
 			w.WriteHeader(412)
-		case asked.Add(1) <= 2:
-			w.Header().Set("DHT-Cluster", fmt.Sprint(asked.Load()))
+		case probes.Add(1) <= 2:
+			w.Header().Set("DHT-Cluster", fmt.Sprint(probes.Load()))
 			w.WriteHeader(503)
 		}
 	})

@@ -24,14 +24,14 @@ import (
 type fakeCluster struct {
 	valueBytes  int
 	unreachable bool // all nodes but the first
-	refusing    bool // they want a token, which a proxy in front of the first one adds
+	needsToken  bool // they want a token, which a proxy in front of the first one adds
 
-	mu       sync.Mutex
-	requests map[string]int // for partitions and batches, by node
-	detours  int            // partitions and keys that came to another node than their primary
-	open     map[string]int // of these requests
-	maxBusy  int            // nodes with an open request at one time
-	restored map[string]int
+	mu        sync.Mutex
+	requests  map[string]int // for partitions and batches, by node
+	forwarded int            // partitions and keys that came to another node than their primary
+	open      map[string]int // of these requests
+	maxBusy   int            // nodes with an open request at one time
+	restored  map[string]int
 }
 
 const fakePartitions, fakeKeys = 6, 24
@@ -88,7 +88,7 @@ func (f *fakeCluster) locked(do func()) {
 
 func (f *fakeCluster) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	w.Header().Set("DHT-Cluster", "c")
-	if f.refusing && r.Host != fakeNode(0) && r.URL.Path != "/readyz" {
+	if f.needsToken && r.Host != fakeNode(0) && r.URL.Path != "/readyz" {
 		w.WriteHeader(http.StatusUnauthorized)
 		return
 	}
@@ -122,15 +122,15 @@ func (f *fakeCluster) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-func (f *fakeCluster) noteNode(r *http.Request, p int) {
+func (f *fakeCluster) countForwarded(r *http.Request, p int) {
 	if r.Host != fakeNode(p) {
-		f.locked(func() { f.detours++ })
+		f.locked(func() { f.forwarded++ })
 	}
 }
 
 func (f *fakeCluster) serveSnapshot(w http.ResponseWriter, r *http.Request) {
 	p, _ := strconv.Atoi(r.URL.Query().Get("partition"))
-	f.noteNode(r, p)
+	f.countForwarded(r, p)
 	fmt.Fprintf(w, `{"event":"snapshot","partition":%d,"cluster":"c","time":"2026-12-23T16:40:00Z","end":" "}`, p)
 	for i, n := 0, 0; n < fakeKeys/fakePartitions; i++ {
 		if key := fmt.Sprint("key", i); int(partition.Of([]byte(key), fakePartitions)) == p {
@@ -149,15 +149,15 @@ func (f *fakeCluster) serveBatch(w http.ResponseWriter, r *http.Request) {
 		if err == nil && len(o.Value) == f.valueBytes && r.Header.Get("Priority") == "u=7" {
 			f.locked(func() { f.restored[o.Key]++ })
 		}
-		f.noteNode(r, int(partition.Of([]byte(o.Key), fakePartitions)))
+		f.countForwarded(r, int(partition.Of([]byte(o.Key), fakePartitions)))
 		io.WriteString(w, `{"status":200}`+"\n")
 	}
 }
 
-// backUp makes a backup and checks that it is complete. Its writer calls stand before the first bytes.
-func backUp(t *testing.T, c *Client, stand func()) *OpenedBackup {
+// mustBackUp makes a backup and checks that it is complete. Its writer calls stand before the first bytes.
+func mustBackUp(t *testing.T, c *Client, stall func()) *OpenedBackup {
 	t.Helper()
-	file := &slowWriter{stand: sync.OnceFunc(stand)}
+	file := &slowWriter{stall: sync.OnceFunc(stall)}
 	if keys, err := c.Backup(t.Context(), file, func(int, int, int) {}); err != nil || keys != fakeKeys {
 		t.Fatalf("backup: got %d keys, %v", keys, err)
 	}
@@ -169,29 +169,29 @@ func backUp(t *testing.T, c *Client, stand func()) *OpenedBackup {
 }
 
 type slowWriter struct {
-	stand   func()
+	stall   func()
 	written []byte
 }
 
 func (w *slowWriter) Write(p []byte) (int, error) {
-	w.stand()
+	w.stall()
 	w.written = append(w.written, p...)
 	return len(p), nil
 }
 
 // restoreAll restores a backup, and checks that each key is written once. It calls stand after the first answer.
-func (f *fakeCluster) restoreAll(t *testing.T, c *Client, b *OpenedBackup, stand func()) {
+func (f *fakeCluster) restoreAll(t *testing.T, c *Client, b *OpenedBackup, stall func()) {
 	t.Helper()
-	stand = sync.OnceFunc(stand)
-	answers := 0
+	stall = sync.OnceFunc(stall)
+	results := 0
 	for a, err := range c.Restore(t.Context(), b, Restoring{Parallel: true}) {
-		if answers++; err != nil || a.Status != http.StatusOK {
+		if results++; err != nil || a.Status != http.StatusOK {
 			t.Fatalf("restore: got %+v, %v", a, err)
 		}
-		stand()
+		stall()
 	}
-	if answers != fakeKeys || len(f.restored) != fakeKeys {
-		t.Errorf("%d answers, and %d keys restored as background work, want %d", answers, len(f.restored), fakeKeys)
+	if results != fakeKeys || len(f.restored) != fakeKeys {
+		t.Errorf("%d answers, and %d keys restored as background work, want %d", results, len(f.restored), fakeKeys)
 	}
 	for key, times := range f.restored {
 		if times != 1 {

@@ -11,17 +11,17 @@ import (
 	"pipelinedht/httpapi/client"
 )
 
-// node starts a server that answers every request with h, as a node, and returns a client of it.
-func node(t *testing.T, h http.HandlerFunc) *client.Client {
+// fakeNodeClient starts a server that answers every request with h, as a node, and returns a client of it.
+func fakeNodeClient(t *testing.T, h http.HandlerFunc) *client.Client {
 	t.Helper()
-	return something(t, func(w http.ResponseWriter, r *http.Request) {
+	return fakeServerClient(t, func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("DHT-Served-By", "peer1")
 		h(w, r)
 	})
 }
 
-// something is like node, but for something else than a node.
-func something(t *testing.T, h http.HandlerFunc) *client.Client {
+// fakeServerClient is like node, but for something else than a node.
+func fakeServerClient(t *testing.T, h http.HandlerFunc) *client.Client {
 	t.Helper()
 	server := httptest.NewServer(h)
 	t.Cleanup(server.Close)
@@ -30,29 +30,29 @@ func something(t *testing.T, h http.HandlerFunc) *client.Client {
 	return c
 }
 
-// heard is what a server was asked.
-type heard struct {
+// recordedRequest is what a server was asked.
+type recordedRequest struct {
 	method, uri, body string
 	header            http.Header
 }
 
-// remember returns a handler that remembers the request and calls answer.
-func remember(into *heard, answer func(h http.Header, w io.Writer)) http.HandlerFunc {
+// recordRequest returns a handler that remembers the request and calls answer.
+func recordRequest(into *recordedRequest, respond func(h http.Header, w io.Writer)) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		body, _ := io.ReadAll(r.Body)
-		*into = heard{r.Method, r.RequestURI, string(body), r.Header}
-		answer(w.Header(), w)
+		*into = recordedRequest{r.Method, r.RequestURI, string(body), r.Header}
+		respond(w.Header(), w)
 	}
 }
 
 // expectKind fails the test unless err is of that kind, and not of the opposite one.
-func expectKind(t *testing.T, what string, err, want error) {
+func expectKind(t *testing.T, opts string, err, want error) {
 	t.Helper()
 	var detail *client.Error
 	if !errors.As(err, &detail) || !errors.Is(err, want) {
-		t.Fatalf("%s: got %v, want a *client.Error that is %q", what, err, want)
+		t.Fatalf("%s: got %v, want a *client.Error that is %q", opts, err, want)
 	}
 	if errors.Is(err, client.ErrUnknown) == errors.Is(err, client.ErrNotDone) {
-		t.Errorf("%s: %v is both unknown and not done, or neither", what, err)
+		t.Errorf("%s: %v is both unknown and not done, or neither", opts, err)
 	}
 }

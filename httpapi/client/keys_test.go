@@ -10,9 +10,9 @@ import (
 	"pipelinedht/httpapi/record"
 )
 
-func TestKeysAreEncodedWhole(t *testing.T) {
-	var got heard
-	c := node(t, remember(&got, func(http.Header, io.Writer) {}))
+func TestKeyPathEncoding(t *testing.T) {
+	var got recordedRequest
+	c := fakeNodeClient(t, recordRequest(&got, func(http.Header, io.Writer) {}))
 	for key, want := range map[string]string{
 		"k": "/db/k", "..": "/db/..", "?#": "/db/%3F%23", "100%": "/db/100%25", "a+b c": "/db/a+b%20c",
 		"\x00\xff": "/db/%00%FF", "ü": "/db/%C3%BC",
@@ -27,8 +27,8 @@ func TestKeysAreEncodedWhole(t *testing.T) {
 }
 
 func TestGet(t *testing.T) {
-	var got heard
-	c := node(t, remember(&got, func(h http.Header, w io.Writer) {
+	var got recordedRequest
+	c := fakeNodeClient(t, recordRequest(&got, func(h http.Header, w io.Writer) {
 		h.Set("ETag", `"1234"`)
 		h.Set("Content-Type", "text/plain")
 		io.WriteString(w, "the value")
@@ -37,21 +37,21 @@ func TestGet(t *testing.T) {
 	if err != nil || !value.Found || string(value.Bytes) != "the value" || value.Version != 1234 || value.MediaType != "text/plain" || got.method != "GET" {
 		t.Errorf("got %+v, %v by a %s", value, err, got.method)
 	}
-	c = node(t, remember(&got, func(h http.Header, _ io.Writer) { h.Set("DHT-Found", "false") }))
+	c = fakeNodeClient(t, recordRequest(&got, func(h http.Header, _ io.Writer) { h.Set("DHT-Found", "false") }))
 	if value, err := c.Get(t.Context(), "k"); err != nil || value.Found || value.Bytes != nil || value.Version != 0 {
 		t.Errorf("a missing key: got %+v, %v", value, err)
 	}
 }
 
 // Proxies that compress change the tag of an answer, and some remove it.
-func TestAVersionComesThroughProxies(t *testing.T) {
+func TestVersionSurvivesProxyETagRewrites(t *testing.T) {
 	for tag, want := range map[string]string{
 		`"17"`: `"17"`, `W/"17"`: `"17"`, `"17-gzip"`: `"17"`, `"17;br"`: `"17"`, `W/"17:gzip"`: `"17"`,
 		// No value has this version, so a write with it never replaces one that its client has not seen.
 		"": `"18446744073709551615"`, `"5d41402abc4b2a76"`: `"18446744073709551615"`,
 	} {
-		var got heard
-		c := node(t, remember(&got, func(h http.Header, _ io.Writer) { h.Set("ETag", tag) }))
+		var got recordedRequest
+		c := fakeNodeClient(t, recordRequest(&got, func(h http.Header, _ io.Writer) { h.Set("ETag", tag) }))
 		value, err := c.Get(t.Context(), "k")
 		if err != nil {
 			t.Fatal(err)
@@ -65,7 +65,7 @@ func TestAVersionComesThroughProxies(t *testing.T) {
 	}
 }
 
-func TestWritesAreSentWithTheirCondition(t *testing.T) {
+func TestConditionalWritesSendTheirCondition(t *testing.T) {
 	for _, c := range []struct {
 		name          string
 		condition     client.Condition
@@ -78,8 +78,8 @@ func TestWritesAreSentWithTheirCondition(t *testing.T) {
 		{"a version there, which is something", client.Condition{IfPresent: true, IfVersion: 17}, `"17"`, ""},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			var got heard
-			n := node(t, remember(&got, func(h http.Header, _ io.Writer) { h.Set("ETag", `"18"`) }))
+			var got recordedRequest
+			n := fakeNodeClient(t, recordRequest(&got, func(h http.Header, _ io.Writer) { h.Set("ETag", `"18"`) }))
 			version, err := n.Put(t.Context(), "k", []byte("v"), client.PutOptions{Condition: c.condition, MediaType: "text/plain"})
 			if err != nil || version != 18 || got.method != "POST" || got.body != "v" || got.header.Get("Content-Type") != "text/plain" {
 				t.Errorf("put: got version %d, %v by %+v", version, err, got)
@@ -88,7 +88,7 @@ func TestWritesAreSentWithTheirCondition(t *testing.T) {
 				t.Errorf("got If-Match %q and If-None-Match %q, want %q and %q",
 					got.header.Get("If-Match"), got.header.Get("If-None-Match"), c.match, c.noneOf)
 			}
-			n = node(t, remember(&got, func(_ http.Header, w io.Writer) { io.WriteString(w, `{"status":200}`) }))
+			n = fakeNodeClient(t, recordRequest(&got, func(_ http.Header, w io.Writer) { io.WriteString(w, `{"status":200}`) }))
 			_, err = n.Delete(t.Context(), "k", c.condition)
 			o, _ := record.ParseOperation([]byte(got.body))
 			if err != nil || got.method != "POST" || o.Op != "delete" || o.Key != "k" || o.IfMatch != c.match || o.IfNoneMatch != c.noneOf {
@@ -98,9 +98,9 @@ func TestWritesAreSentWithTheirCondition(t *testing.T) {
 	}
 }
 
-func TestRenewNeedsAValue(t *testing.T) {
-	var got heard
-	c := node(t, remember(&got, func(http.Header, io.Writer) {}))
+func TestRenewRequiresExistingKey(t *testing.T) {
+	var got recordedRequest
+	c := fakeNodeClient(t, recordRequest(&got, func(http.Header, io.Writer) {}))
 	err := c.Renew(t.Context(), "k", 90*time.Second, client.Condition{IfVersion: 17})
 	if err != nil || got.method != "PATCH" || got.header.Get("DHT-TTL") != "1m30s" || got.header.Get("If-Match") != `"17"` {
 		t.Errorf("got %v by %+v", err, got)

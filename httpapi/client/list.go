@@ -27,8 +27,8 @@ type Listing struct {
 	Values    bool // yield the values, too
 }
 
-// listedAtOnce is how many keys List asks for at a time.
-const listedAtOnce = 10_000
+// listPageSize is how many keys List asks for at a time.
+const listPageSize = 10_000
 
 // List yields the keys of the whole cluster in byte order, with their versions. A key that exists during the
 // whole listing comes exactly once. An error is the last item. To go on after an error, list again After the
@@ -61,7 +61,7 @@ func (c *Client) List(ctx context.Context, l Listing) iter.Seq2[record.Record, e
 
 // call returns the request for the next page.
 func (l *Listing) call() call {
-	query := url.Values{"limit": {strconv.Itoa(listedAtOnce)}}
+	query := url.Values{"limit": {strconv.Itoa(listPageSize)}}
 	for name, text := range map[string]string{"prefix": l.Prefix, "after": l.After, "delimiter": l.Delimiter} {
 		if text != "" {
 			query.Set(name, text)

@@ -11,9 +11,9 @@ import (
 	"pipelinedht/httpapi/client"
 )
 
-func TestKeysAreReadFromThePlainListing(t *testing.T) {
-	var got heard
-	c := node(t, remember(&got, func(_ http.Header, w io.Writer) { io.WriteString(w, "a\r\n50%25\r\nx%0D%0Ay\r\n") }))
+func TestKeysParsesPlainListing(t *testing.T) {
+	var got recordedRequest
+	c := fakeNodeClient(t, recordRequest(&got, func(_ http.Header, w io.Writer) { io.WriteString(w, "a\r\n50%25\r\nx%0D%0Ay\r\n") }))
 	var keys []string
 	for key, err := range c.Keys(t.Context()) {
 		if err != nil {
@@ -29,9 +29,9 @@ func TestKeysAreReadFromThePlainListing(t *testing.T) {
 	}
 }
 
-func TestListingThatIsCutOffEndsWithAnError(t *testing.T) {
+func TestKeysFailsOnTruncatedListing(t *testing.T) {
 	for name, text := range map[string]string{"between lines": "a\r\nb\r\n", "within a line": "a\r\nb"} {
-		c := node(t, func(w http.ResponseWriter, _ *http.Request) {
+		c := fakeNodeClient(t, func(w http.ResponseWriter, _ *http.Request) {
 			io.WriteString(w, text)
 			w.(http.Flusher).Flush()
 			panic(http.ErrAbortHandler)
@@ -46,14 +46,14 @@ func TestListingThatIsCutOffEndsWithAnError(t *testing.T) {
 	}
 }
 
-func TestListFollowsThePages(t *testing.T) {
-	var asked []string
-	c := node(t, func(w http.ResponseWriter, r *http.Request) {
-		asked = append(asked, r.URL.Query().Get("after"))
+func TestListPagination(t *testing.T) {
+	var cursors []string
+	c := fakeNodeClient(t, func(w http.ResponseWriter, r *http.Request) {
+		cursors = append(cursors, r.URL.Query().Get("after"))
 		if q := r.URL.Query(); q.Get("prefix") != "a&" || q.Get("values") != "true" || r.Header.Get("Accept") != "application/x-ndjson" {
 			t.Errorf("asked for %s", r.URL)
 		}
-		switch len(asked) {
+		switch len(cursors) {
 		case 1:
 			w.Header().Set("Link", `</db?after=a%26%3D&prefix=a%26>; rel="next"`)
 			io.WriteString(w, `{"key":"a&1","value":"v","etag":"7"}`+"\n"+`{"prefix":"a&="}`+"\n")
@@ -77,8 +77,8 @@ func TestListFollowsThePages(t *testing.T) {
 	if want := []string{`"a&1" false "v" 7`, `"a&=" true "" 0`, `"\xff" false "\xff" 0`}; err != nil || !slices.Equal(got, want) {
 		t.Errorf("got %s, %v, want %s", got, err, want)
 	}
-	if want := []string{"a", "a&=", "a&b"}; !slices.Equal(asked, want) {
-		t.Errorf("asked for what is after %q, want %q", asked, want)
+	if want := []string{"a", "a&=", "a&b"}; !slices.Equal(cursors, want) {
+		t.Errorf("asked for what is after %q, want %q", cursors, want)
 	}
 	if got, err = list(); !errors.Is(err, client.ErrNotDone) || len(got) > 0 {
 		t.Errorf("from a node that cannot read: got %s, %v", got, err)

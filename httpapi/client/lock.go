@@ -19,15 +19,15 @@ var ErrLockLost = errors.New("the lock is lost")
 // If an owner is delayed, it may lose its lock without noticing. So pass Token to the service that the lock
 // protects. That service must refuse all tokens below the highest one that it has seen.
 type Lock struct {
-	client *Client
-	key    string
-	ttl    time.Duration
-	token  Version
-	until  time.Time // until then, no other client gets the lock
+	client     *Client
+	key        string
+	ttl        time.Duration
+	token      Version
+	validUntil time.Time // until then, no other client gets the lock
 
 	ctx    context.Context
 	cancel context.CancelCauseFunc
-	ended  chan struct{} // closed when the lock is not renewed any more
+	done   chan struct{} // closed when the lock is not renewed any more
 }
 
 // Token returns a number that is higher than the token of any earlier owner.
@@ -45,29 +45,29 @@ func (c *Client) Lock(ctx context.Context, key string, ttl time.Duration) (*Lock
 	// who has the lock.
 	host, _ := os.Hostname()
 	owner := fmt.Sprintf("%s %d %s", host, os.Getpid(), rand.Text())
-	l := &Lock{key: key, ttl: ttl, ended: make(chan struct{})}
-	options := PutOptions{TTL: ttl, Condition: Condition{IfAbsent: true, Wait: waitTime}}
+	l := &Lock{key: key, ttl: ttl, done: make(chan struct{})}
+	options := PutOptions{TTL: ttl, Condition: Condition{IfAbsent: true, Wait: longPollTimeout}}
 	for {
 		// In another cluster, another client may have the lock.
-		own, err := c.inOneCluster(ctx)
+		pinned, err := c.pinCluster(ctx)
 		if err != nil {
-			if isRefusal(err) || !pause(ctx, retryPause) {
+			if isPermanent(err) || !sleep(ctx, retryInterval) {
 				return nil, err
 			}
 			continue
 		}
-		l.client = own
-		begun := time.Now()
-		token, err := own.Put(ctx, key, []byte(owner), options)
+		l.client = pinned
+		start := time.Now()
+		token, err := pinned.Put(ctx, key, []byte(owner), options)
 		switch {
 		case err == nil:
-		case errors.Is(err, ErrCondition) && time.Since(begun) >= retryPause:
+		case errors.Is(err, ErrCondition) && time.Since(start) >= retryInterval:
 			continue // another client has had it during the whole wait
-		case isRefusal(err) || !pause(ctx, retryPause):
+		case isPermanent(err) || !sleep(ctx, retryInterval):
 			return nil, err
 		default:
-			begun = time.Now()
-			if value, err := own.Get(ctx, key); err == nil && string(value.Bytes) == owner {
+			start = time.Now()
+			if value, err := pinned.Get(ctx, key); err == nil && string(value.Bytes) == owner {
 				token = value.Version
 			}
 		}
@@ -80,10 +80,10 @@ func (c *Client) Lock(ctx context.Context, key string, ttl time.Duration) (*Lock
 		}
 		// The lock may be as old as the request, which may have waited. If an answer was lost, it may be even
 		// older.
-		l.token, l.until = token, begun.Add(ttl)
-		if (err == nil && time.Since(begun) < ttl/4) || l.renew(ctx, time.Now().Add(ttl)) == nil {
+		l.token, l.validUntil = token, start.Add(ttl)
+		if (err == nil && time.Since(start) < ttl/4) || l.renew(ctx, time.Now().Add(ttl)) == nil {
 			l.ctx, l.cancel = context.WithCancelCause(ctx)
-			go l.keep()
+			go l.keepAlive()
 			return l, nil
 		}
 	}
@@ -92,27 +92,27 @@ func (c *Client) Lock(ctx context.Context, key string, ttl time.Duration) (*Lock
 // Unlock releases the lock. It returns ErrCondition if the lock was lost before.
 func (l *Lock) Unlock(ctx context.Context) error {
 	l.cancel(nil)
-	<-l.ended
+	<-l.done
 	_, err := l.client.Delete(ctx, l.key, Condition{IfVersion: l.token})
 	return err
 }
 
 // renew makes the lock last for ttl from now on. It gives up at the deadline.
 func (l *Lock) renew(ctx context.Context, deadline time.Time) error {
-	begun := time.Now()
+	start := time.Now()
 	ctx, cancel := context.WithDeadline(ctx, deadline)
 	defer cancel()
 	err := l.client.Renew(ctx, l.key, l.ttl, Condition{IfVersion: l.token})
 	if err == nil {
-		l.until = begun.Add(l.ttl)
+		l.validUntil = start.Add(l.ttl)
 	}
 	return err
 }
 
-// keep renews the lock until its context ends. If it cannot renew the lock, it ends the context before
+// keepAlive renews the lock until its context ends. If it cannot renew the lock, it ends the context before
 // another client can get the lock.
-func (l *Lock) keep() {
-	defer close(l.ended)
+func (l *Lock) keepAlive() {
+	defer close(l.done)
 	next := l.ttl / 3
 	for {
 		select {
@@ -120,18 +120,18 @@ func (l *Lock) keep() {
 		case <-l.ctx.Done():
 			return
 		}
-		last := l.until.Add(-l.ttl / 10)
-		err := l.renew(l.ctx, last)
+		deadline := l.validUntil.Add(-l.ttl / 10)
+		err := l.renew(l.ctx, deadline)
 		switch {
 		case l.ctx.Err() != nil:
 			return
 		case err == nil:
 			next = l.ttl / 3
-		case errors.Is(err, ErrCondition) || !time.Now().Before(last):
+		case errors.Is(err, ErrCondition) || !time.Now().Before(deadline):
 			l.cancel(fmt.Errorf("%w: %w", ErrLockLost, err))
 			return
 		default:
-			next = min(l.ttl/20, time.Until(last))
+			next = min(l.ttl/20, time.Until(deadline))
 		}
 	}
 }

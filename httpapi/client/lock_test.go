@@ -15,11 +15,11 @@ import (
 
 // lockNode is a node with one key and no TTLs. It waits for nothing.
 type lockNode struct {
-	mu      sync.Mutex
-	value   string // empty means none
-	version int
-	renewed int
-	lose    int // so many answers to a put are lost, after it took effect
+	mu            sync.Mutex
+	value         string // empty means none
+	version       int
+	renewed       int
+	dropResponses int // so many answers to a put are lost, after it took effect
 }
 
 func (n *lockNode) ServeHTTP(w http.ResponseWriter, r *http.Request) {
@@ -40,8 +40,8 @@ func (n *lockNode) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	case r.Method == "POST":
 		n.value, n.version = string(body), n.version+1
 		w.Header().Set("ETag", fmt.Sprintf("%q", fmt.Sprint(n.version)))
-		if n.lose > 0 {
-			n.lose--
+		if n.dropResponses > 0 {
+			n.dropResponses--
 			panic(http.ErrAbortHandler)
 		}
 	case r.Method == "PATCH":
@@ -57,9 +57,9 @@ func (n *lockNode) read() (value string, renewed int) {
 	return n.value, n.renewed
 }
 
-func TestALockIsRenewedUntilItIsLostOrGivenBack(t *testing.T) {
+func TestLockIsRenewedUntilLostOrReleased(t *testing.T) {
 	n := &lockNode{}
-	c := node(t, n.ServeHTTP)
+	c := fakeNodeClient(t, n.ServeHTTP)
 	lock, err := c.Lock(t.Context(), "lock", 60*time.Millisecond)
 	if err != nil || lock.Token() != 1 {
 		t.Fatalf("lock: %+v, %v", lock, err)
@@ -90,9 +90,9 @@ func TestALockIsRenewedUntilItIsLostOrGivenBack(t *testing.T) {
 	}
 }
 
-func TestALockIsKnownAgainAfterTheAnswerWasLost(t *testing.T) {
-	n := &lockNode{lose: 1}
-	lock, err := node(t, n.ServeHTTP).Lock(t.Context(), "lock", time.Minute)
+func TestLockSurvivesLostResponse(t *testing.T) {
+	n := &lockNode{dropResponses: 1}
+	lock, err := fakeNodeClient(t, n.ServeHTTP).Lock(t.Context(), "lock", time.Minute)
 	if err != nil || lock.Token() != 1 {
 		t.Fatalf("lock: %+v, %v", lock, err)
 	}
@@ -101,16 +101,16 @@ func TestALockIsKnownAgainAfterTheAnswerWasLost(t *testing.T) {
 	}
 }
 
-func TestALockThatANodeRefusesIsAnError(t *testing.T) {
-	c := node(t, func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(414) })
+func TestLockFailsOnPermanentError(t *testing.T) {
+	c := fakeNodeClient(t, func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(414) })
 	if _, err := c.Lock(t.Context(), "lock", time.Minute); !errors.Is(err, client.ErrNotDone) {
 		t.Errorf("lock: %v", err)
 	}
 }
 
 // Without its version, the lock could not be renewed, and its token would lock out all later owners.
-func TestALockWithoutAVersionIsAnError(t *testing.T) {
-	c := node(t, func(http.ResponseWriter, *http.Request) {})
+func TestLockFailsWithoutFencingToken(t *testing.T) {
+	c := fakeNodeClient(t, func(http.ResponseWriter, *http.Request) {})
 	if lock, err := c.Lock(t.Context(), "lock", time.Minute); err == nil {
 		t.Errorf("got a lock with the token %d", lock.Token())
 	}

@@ -31,10 +31,10 @@ func (c *Client) Join(ctx context.Context, contacts []string) (JoinReport, error
 	}
 	return JoinReport{
 		AlreadyMember: h.Get("DHT-Already-Member") == "true",
-		Imported:      count(h, "DHT-Imported"),
-		Replaced:      count(h, "DHT-Import-Replaced"),
-		Lost:          count(h, "DHT-Import-Lost"),
-		Waiting:       count(h, "DHT-Partitions-Waiting"),
+		Imported:      headerInt(h, "DHT-Imported"),
+		Replaced:      headerInt(h, "DHT-Import-Replaced"),
+		Lost:          headerInt(h, "DHT-Import-Lost"),
+		Waiting:       headerInt(h, "DHT-Partitions-Waiting"),
 	}, nil
 }
 
@@ -84,7 +84,7 @@ func (c *Client) Forget(ctx context.Context, name string, loseData bool) (Forget
 	shortfall, _ := strconv.ParseInt(h.Get("DHT-Shortfall"), 10, 64) // older releases do not send it
 	return ForgetReport{
 		Shortfall: shortfall,
-		Lost:      count(h, "DHT-Partitions-Lost"), RolledBack: count(h, "DHT-Partitions-Rolled-Back"), Gone: h.Get("DHT-Peer-Gone") == "true",
+		Lost:      headerInt(h, "DHT-Partitions-Lost"), RolledBack: headerInt(h, "DHT-Partitions-Rolled-Back"), Gone: h.Get("DHT-Peer-Gone") == "true",
 	}, nil
 }
 

@@ -10,8 +10,8 @@ import (
 )
 
 func TestMembership(t *testing.T) {
-	var got heard
-	c := node(t, remember(&got, func(h http.Header, w io.Writer) {
+	var got recordedRequest
+	c := fakeNodeClient(t, recordRequest(&got, func(h http.Header, w io.Writer) {
 		h.Set("DHT-Imported", "12")
 		h.Set("DHT-Import-Replaced", "4")
 		h.Set("DHT-Import-Lost", "3")
@@ -27,11 +27,11 @@ func TestMembership(t *testing.T) {
 	if err := c.StandAlone(t.Context()); err != nil || got.method+got.uri != "POST/dht/leave?alone=true" {
 		t.Errorf("stand alone: got %v by %s %s", err, got.method, got.uri)
 	}
-	c = node(t, remember(&got, func(h http.Header, w io.Writer) { h.Set("DHT-Already-Member", "true") }))
+	c = fakeNodeClient(t, recordRequest(&got, func(h http.Header, w io.Writer) { h.Set("DHT-Already-Member", "true") }))
 	if report, err := c.Join(t.Context(), []string{"peer1:a:1"}); err != nil || !report.AlreadyMember {
 		t.Errorf("join of a member: got %+v, %v", report, err)
 	}
-	c = node(t, remember(&got, func(h http.Header, w io.Writer) {
+	c = fakeNodeClient(t, recordRequest(&got, func(h http.Header, w io.Writer) {
 		h.Set("DHT-Partitions-Lost", "3")
 		h.Set("DHT-Peer-Gone", "true")
 	}))
@@ -41,11 +41,11 @@ func TestMembership(t *testing.T) {
 			t.Errorf("forget: got %+v, %v by %s with the body %q, want %+v by %s", report, err, got.uri, got.body, want, uri)
 		}
 	}
-	c = node(t, remember(&got, func(_ http.Header, w io.Writer) { io.WriteString(w, `["peer2","peer1"]`) }))
+	c = fakeNodeClient(t, recordRequest(&got, func(_ http.Header, w io.Writer) { io.WriteString(w, `["peer2","peer1"]`) }))
 	if names, err := c.Peers(t.Context()); err != nil || !slices.Equal(names, []string{"peer2", "peer1"}) {
 		t.Errorf("peers: got %q, %v", names, err)
 	}
-	c = node(t, func(w http.ResponseWriter, _ *http.Request) {
+	c = fakeNodeClient(t, func(w http.ResponseWriter, _ *http.Request) {
 		w.WriteHeader(503)
 		io.WriteString(w, `{"type":"about:blank","detail":"no map yet"}`)
 	})

@@ -21,10 +21,10 @@ const (
 // primaries are the primaries of a cluster when a backup or restore begins. Any node serves any partition, so
 // it only costs a hop if they change.
 type primaries struct {
-	cluster   string
-	primaries []*primary
-	of        []*primary // by partition
-	nodes     *nodesInTurn
+	cluster     string
+	primaries   []*primary
+	byPartition []*primary // by partition
+	nodes       *rotation
 }
 
 // primary is a node with the partitions that it is primary of.
@@ -36,15 +36,15 @@ type primary struct {
 // findPrimaries reads the ring, and finds out which primaries the Client can reach. From behind a proxy or NAT
 // it may reach none.
 func (c *Client) findPrimaries(ctx context.Context) (*primaries, error) {
-	nodes := c.nodesInTurn()
-	ring, err := nodes.begin(ctx)
+	nodes := c.newRotation()
+	ring, err := nodes.discover(ctx)
 	if err != nil {
 		return nil, err
 	}
 	if n := ring.Settings.Partitions; n < 1 || n > partition.MaxPartitions {
 		return nil, &Error{Request: "GET /dht/ring", Err: errNoNode}
 	}
-	nodes.Waits = oneAtATime(c.Waits)
+	nodes.Waits = throttle(c.Waits)
 	ps := &primaries{cluster: ring.Cluster, nodes: nodes}
 	byID := make(map[string]*primary)
 	for p := range ring.Settings.Partitions {
@@ -57,14 +57,14 @@ func (c *Client) findPrimaries(ctx context.Context) (*primaries, error) {
 			ps.primaries = append(ps.primaries, byID[id])
 		}
 		byID[id].partitions = append(byID[id].partitions, p)
-		ps.of = append(ps.of, byID[id])
+		ps.byPartition = append(ps.byPartition, byID[id])
 	}
 	var probes sync.WaitGroup
 	for _, peer := range ring.Peers {
 		if node, to := c.At(peer.Address), byID[peer.ID]; node != nil && to != nil && !peer.Away() {
 			delete(byID, peer.ID)
 			probes.Go(func() {
-				if node.servesIn(ctx, ring.Cluster) {
+				if node.isUsable(ctx, ring.Cluster) {
 					to.address = peer.Address
 				}
 			})
@@ -74,10 +74,10 @@ func (c *Client) findPrimaries(ctx context.Context) (*primaries, error) {
 	return ps, nil
 }
 
-// servesIn reports whether the node is ready in a cluster, and accepts this Client. It does not if the Client
+// isUsable reports whether the node is ready in a cluster, and accepts this Client. It does not if the Client
 // relies on a proxy to add its token.
-func (c *Client) servesIn(ctx context.Context, cluster string) bool {
-	if its, err := c.readyIn(ctx); err != nil || its != cluster {
+func (c *Client) isUsable(ctx context.Context, cluster string) bool {
+	if id, err := c.probeReady(ctx); err != nil || id != cluster {
 		return false
 	}
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
@@ -86,21 +86,21 @@ func (c *Client) servesIn(ctx context.Context, cluster string) bool {
 	return err == nil
 }
 
-// startingAt returns a nodesInTurn for one goroutine, which begins at a primary.
-func (ps *primaries) startingAt(first *primary) *nodesInTurn {
-	n := ps.nodes.nodesInTurn()
-	n.addresses, n.known, n.leftOut = ps.nodes.addresses, true, ps.nodes.leftOut
+// startingAt returns a newRotation for one goroutine, which begins at a primary.
+func (ps *primaries) startingAt(first *primary) *rotation {
+	n := ps.nodes.newRotation()
+	n.addresses, n.addressesFresh, n.skippedInsecure = ps.nodes.addresses, true, ps.nodes.skippedInsecure
 	n.cluster.Store(ps.nodes.cluster.Load())
-	n.turn.Store(ps.nodes.turn.Load())
+	n.current.Store(ps.nodes.current.Load())
 	if i := slices.Index(n.addresses, first.address); i >= 0 {
-		n.turn.Store(uint32(i))
+		n.current.Store(uint32(i))
 	}
 	return n
 }
 
-// oneAtATime returns a Client.Waits for several goroutines. They mostly wait for the same reason, so it passes
-// on only the first call within answerSilence.
-func oneAtATime(waits func(error)) func(error) {
+// throttle returns a Client.Waits for several goroutines. They mostly wait for the same reason, so it passes
+// on only the first call within idleTimeout.
+func throttle(waits func(error)) func(error) {
 	if waits == nil {
 		return nil
 	}
@@ -109,7 +109,7 @@ func oneAtATime(waits func(error)) func(error) {
 	return func(err error) {
 		mu.Lock()
 		defer mu.Unlock()
-		if time.Since(last) >= answerSilence {
+		if time.Since(last) >= idleTimeout {
 			last = time.Now()
 			waits(err)
 		}

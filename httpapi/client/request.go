@@ -28,14 +28,14 @@ type call struct {
 	idempotent bool          // this write has the same effect if it is sent twice
 
 	// For a batch of one line: the key that it deletes, and what finds the outcome in a successful response.
-	deletes string
-	outcome func(body []byte) error
+	deleteKey    string
+	parseOutcome func(body []byte) error
 }
 
 // name returns what errors say about the request.
 func (c *call) name() string {
-	if c.deletes != "" {
-		return c.method + " " + c.target() + " (delete " + KeyPath(c.deletes) + ")"
+	if c.deleteKey != "" {
+		return c.method + " " + c.target() + " (delete " + KeyPath(c.deleteKey) + ")"
 	}
 	return c.method + " " + c.target()
 }
@@ -45,12 +45,12 @@ func (c *call) key() string {
 	if key, ok := strings.CutPrefix(c.path, keyPath); ok {
 		return key
 	}
-	return c.deletes
+	return c.deleteKey
 }
 
-// changes reports whether the call may change something. If it does, its caller needs to know whether it took
+// isWrite reports whether the call may change something. If it does, its caller needs to know whether it took
 // effect.
-func (c *call) changes() bool { return c.method != http.MethodGet }
+func (c *call) isWrite() bool { return c.method != http.MethodGet }
 
 // target returns the path as it is sent.
 func (c *call) target() string {
@@ -60,9 +60,9 @@ func (c *call) target() string {
 	return c.path
 }
 
-// isOfNode reports whether a node has sent an answer, and not something in front of it. Each answer about a
+// isFromNode reports whether a node has sent an answer, and not something in front of it. Each answer about a
 // key has at least one of these headers. No other answer of a node to a Client is a page.
-func (c *call) isOfNode(h http.Header) bool {
+func (c *call) isFromNode(h http.Header) bool {
 	if strings.HasPrefix(c.path, keyPath) {
 		return h.Get("DHT-Served-By") != "" || h.Get("ETag") != "" || h.Get("DHT-Found") != ""
 	}
@@ -71,8 +71,8 @@ func (c *call) isOfNode(h http.Header) bool {
 
 // do sends a request, and returns the answer if it is a success. The caller closes its body.
 func (c *Client) do(ctx context.Context, call call) (*http.Response, error) {
-	if c.fault != nil && c.scheme == "https" {
-		return nil, call.fail(c.fault, false)
+	if c.tlsErr != nil && c.scheme == "https" {
+		return nil, call.fail(c.tlsErr, false)
 	}
 	target := c.scheme + "://" + strings.Replace(c.address, "%", urlZone, 1) + call.target()
 	if call.query != "" {
@@ -90,13 +90,13 @@ func (c *Client) do(ctx context.Context, call call) (*http.Response, error) {
 	if seconds := call.wait / time.Second; seconds > 0 {
 		req.Header.Add("Prefer", fmt.Sprintf("wait=%d", seconds))
 	}
-	if c.in != "" {
-		req.Header.Set("DHT-Cluster", c.in)
+	if c.clusterID != "" {
+		req.Header.Set("DHT-Cluster", c.clusterID)
 	}
 	if c.background {
 		req.Header.Set("Priority", "u=7") // the lowest urgency of RFC 9218
 	}
-	if token := trimmed(c.Token); token != "" { // it may come straight from a file
+	if token := trimSetting(c.Token); token != "" { // it may come straight from a file
 		req.Header.Set("Authorization", "Bearer "+token)
 	}
 	// A missing key is not an error here, even if --missing makes it one for the cluster.
@@ -114,36 +114,36 @@ func (c *Client) do(ctx context.Context, call call) (*http.Response, error) {
 		}
 		return nil, call.fail(err, sent)
 	}
-	if resp.StatusCode/100 == 2 && call.isOfNode(resp.Header) {
+	if resp.StatusCode/100 == 2 && call.isFromNode(resp.Header) {
 		return resp, nil
 	}
 	defer resp.Body.Close()
 	if resp.StatusCode/100 == 2 {
 		return nil, call.fail(errNoNode, true)
 	}
-	return nil, call.refused(resp)
+	return nil, call.responseError(resp)
 }
 
 // fetch returns body and headers of a successful answer.
 func (c *Client) fetch(ctx context.Context, call call) (body []byte, header http.Header, err error) {
 	call.wait = min(call.wait, time.Hour) // a node does not wait for longer, and does not understand longer times
-	err = c.somewhere(ctx, &call, func(node *Client, limit time.Duration) error {
-		ctx, silence := untilSilent(ctx, limit)
-		defer silence.end()
+	err = c.withFailover(ctx, &call, func(node *Client, timeout time.Duration) error {
+		ctx, idle := withIdleTimeout(ctx, timeout)
+		defer idle.stop()
 		resp, err := node.do(ctx, call)
 		if err != nil {
 			return err
 		}
 		defer resp.Body.Close()
-		body, err = lines.ReadAll(audible{resp.Body, silence, limit})
+		body, err = lines.ReadAll(idleReader{resp.Body, idle, timeout})
 		header = resp.Header
 		// After a status of success, a change has taken effect. Most of these answers have no body. Only an
 		// Add has one, and a part of a sum is another number.
-		if err != nil && (!call.changes() || len(body) > 0 || errors.Is(err, lines.ErrTooLong)) {
+		if err != nil && (!call.isWrite() || len(body) > 0 || errors.Is(err, lines.ErrTooLong)) {
 			return call.fail(fmt.Errorf("read the response: %w", err), true)
 		}
-		if call.outcome != nil {
-			return call.outcome(body)
+		if call.parseOutcome != nil {
+			return call.parseOutcome(body)
 		}
 		return nil
 	})
@@ -151,7 +151,7 @@ func (c *Client) fetch(ctx context.Context, call call) (body []byte, header http
 		return nil, nil, err
 	}
 	if c.failover != nil && c.routes.learn(header) {
-		go c.readMap()
+		go c.refreshRoutes()
 	}
 	return body, header, nil
 }
@@ -173,8 +173,8 @@ func readJSON[T any](ctx context.Context, c *Client, path, query string) (v T, e
 	return v, nil
 }
 
-// count reads a number from a header; 0 if there is none.
-func count(h http.Header, name string) int {
+// headerInt reads a number from a header; 0 if there is none.
+func headerInt(h http.Header, name string) int {
 	n, err := strconv.Atoi(h.Get(name))
 	if err != nil {
 		return 0

@@ -12,8 +12,8 @@ import (
 )
 
 // A proxy, the page of a hotel's network or a wrong port may answer anything with 200.
-func TestAPageOfSomethingElseIsNoAnswer(t *testing.T) {
-	c := something(t, func(w http.ResponseWriter, _ *http.Request) {
+func TestResponseFromNonNodeIsAnError(t *testing.T) {
+	c := fakeServerClient(t, func(w http.ResponseWriter, _ *http.Request) {
 		w.Header().Set("Content-Type", "text/html")
 		io.WriteString(w, "<html>Please log in")
 	})
@@ -26,19 +26,19 @@ func TestAPageOfSomethingElseIsNoAnswer(t *testing.T) {
 	if _, err := c.Delete(t.Context(), "k", client.Condition{}); !errors.Is(err, client.ErrUnknown) {
 		t.Errorf("delete: got %v", err)
 	}
-	var refusal error
+	var reqErr error
 	for key, err := range c.Keys(t.Context()) {
-		if refusal = err; err == nil {
+		if reqErr = err; err == nil {
 			t.Errorf("keys: got %q", key)
 		}
 	}
-	if refusal == nil {
+	if reqErr == nil {
 		t.Error("keys: the list ends without an error")
 	}
 	if err := c.Ready(t.Context()); err == nil {
 		t.Error("it is ready")
 	}
-	c = something(t, func(w http.ResponseWriter, _ *http.Request) {
+	c = fakeServerClient(t, func(w http.ResponseWriter, _ *http.Request) {
 		w.WriteHeader(502)
 		io.WriteString(w, "<html>"+strings.Repeat("<br>", 100))
 	})
@@ -48,18 +48,18 @@ func TestAPageOfSomethingElseIsNoAnswer(t *testing.T) {
 }
 
 // A node does not understand a time of more than 32 bits, and would not wait at all.
-func TestARequestMayWaitForAnyTime(t *testing.T) {
-	var got heard
-	c := node(t, remember(&got, func(http.Header, io.Writer) {}))
+func TestWaitPreferenceIsCappedAtOneHour(t *testing.T) {
+	var got recordedRequest
+	c := fakeNodeClient(t, recordRequest(&got, func(http.Header, io.Writer) {}))
 	condition := client.Condition{IfAbsent: true, Wait: math.MaxInt64}
 	if _, err := c.Put(t.Context(), "k", nil, client.PutOptions{Condition: condition}); err != nil || got.header.Get("Prefer") != "wait=3600" {
 		t.Errorf("got %v, and asked for %q", err, got.header.Get("Prefer"))
 	}
 }
 
-func TestLargeValuesAreNotSentInVain(t *testing.T) {
+func TestLargeBodyUsesExpectContinue(t *testing.T) {
 	var sent int64
-	c := node(t, func(w http.ResponseWriter, r *http.Request) {
+	c := fakeNodeClient(t, func(w http.ResponseWriter, r *http.Request) {
 		if r.Header.Get("Expect") != "100-continue" {
 			sent, _ = io.Copy(io.Discard, r.Body)
 		}

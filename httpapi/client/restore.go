@@ -31,14 +31,14 @@ var errStop = errors.New("stopped")
 
 // Operations yields the operations that restore the backup. It leaves out values whose time to live has ended
 // since the backup. An error is the last item.
-func (b *OpenedBackup) Operations(what Restoring) iter.Seq2[record.Operation, error] {
+func (b *OpenedBackup) Operations(opts Restoring) iter.Seq2[record.Operation, error] {
 	return func(yield func(record.Operation, error) bool) {
-		err := b.records(func(line []byte, snapshot *mark) error {
+		err := b.records(func(line []byte, snapshot *marker) error {
 			r, err := record.Parse(line)
 			if err != nil {
 				return err
 			}
-			if o, wanted := what.operation(r, snapshot); wanted && !yield(o, nil) {
+			if o, wanted := opts.operation(r, snapshot); wanted && !yield(o, nil) {
 				return errStop
 			}
 			return nil
@@ -51,19 +51,19 @@ func (b *OpenedBackup) Operations(what Restoring) iter.Seq2[record.Operation, er
 
 // records calls visit with each record of the complete partitions, and with the mark that begins its
 // partition.
-func (b *OpenedBackup) records(visit func(line []byte, snapshot *mark) error) error {
-	begun := make([]int, len(b.begun))
-	var snapshot *mark // nil in an incomplete partition
-	_, err := b.read(func(line []byte, m *mark) error {
+func (b *OpenedBackup) records(fn func(line []byte, snapshot *marker) error) error {
+	attempts := make([]int, len(b.attempts))
+	var snapshot *marker // nil in an incomplete partition
+	_, err := b.read(func(line []byte, m *marker) error {
 		switch {
 		case m.Event == "snapshot":
 			snapshot = nil
-			if begun[*m.Partition]++; begun[*m.Partition] == b.begun[*m.Partition] {
-				own := *m
-				snapshot = &own
+			if attempts[*m.Partition]++; attempts[*m.Partition] == b.attempts[*m.Partition] {
+				clone := *m
+				snapshot = &clone
 			}
 		case m.Event == "" && snapshot != nil:
-			return visit(line, snapshot)
+			return fn(line, snapshot)
 		}
 		return nil
 	})
@@ -71,15 +71,15 @@ func (b *OpenedBackup) records(visit func(line []byte, snapshot *mark) error) er
 }
 
 // operation returns the operation that restores a record, and whether it is wanted.
-func (what *Restoring) operation(r record.Record, snapshot *mark) (o record.Operation, wanted bool) {
+func (opts *Restoring) operation(r record.Record, snapshot *marker) (o record.Operation, wanted bool) {
 	o = record.Operation{Record: r, Op: "restore"}
-	if what.Overwrite {
+	if opts.Overwrite {
 		o.Op = "put"
 	}
 	if r.TTL != 0 {
 		o.TTL -= max(0, time.Since(*snapshot.Time))
 	}
-	return o, strings.HasPrefix(r.Key, what.Prefix) && (r.TTL == 0 || o.TTL > 0)
+	return o, strings.HasPrefix(r.Key, opts.Prefix) && (r.TTL == 0 || o.TTL > 0)
 }
 
 // Restore writes the records of a backup into the cluster, and yields the answer to each key; see Batch. The
@@ -87,16 +87,16 @@ func (what *Restoring) operation(r record.Record, snapshot *mark) (o record.Oper
 // status is 412 if the key has a later value, which stays. In a dry run, the status is 304 if the key is the
 // same as in the backup, and 200 if it would be written. If a node fails, another one goes on. An error is
 // the last item. The caller may then call Restore again, because records that are restored already stay.
-func (c *Client) Restore(ctx context.Context, b *OpenedBackup, what Restoring) iter.Seq2[record.Answer, error] {
+func (c *Client) Restore(ctx context.Context, b *OpenedBackup, opts Restoring) iter.Seq2[record.Answer, error] {
 	return func(yield func(record.Answer, error) bool) {
-		own := *c
-		own.background = true
-		restore := own.restoreInOrder
-		if what.Parallel {
-			restore = own.restoreInParallel
+		clone := *c
+		clone.background = true
+		restore := clone.restoreInOrder
+		if opts.Parallel {
+			restore = clone.restoreInParallel
 		}
-		err := restore(ctx, b, what, func(answers []record.Answer) error {
-			for _, a := range answers {
+		err := restore(ctx, b, opts, func(results []record.Answer) error {
+			for _, a := range results {
 				if !yield(a, nil) {
 					return errStop
 				}
@@ -110,22 +110,22 @@ func (c *Client) Restore(ctx context.Context, b *OpenedBackup, what Restoring) i
 }
 
 // restoreInOrder restores through one node at a time. It ends at the first error of report.
-func (c *Client) restoreInOrder(ctx context.Context, b *OpenedBackup, what Restoring, report func([]record.Answer) error) error {
-	stream := restoreStream{Restoring: what, nodes: c.nodesInTurn()}
-	if _, err := stream.nodes.begin(ctx); err != nil {
+func (c *Client) restoreInOrder(ctx context.Context, b *OpenedBackup, opts Restoring, report func([]record.Answer) error) error {
+	stream := restoreStream{Restoring: opts, nodes: c.newRotation()}
+	if _, err := stream.nodes.discover(ctx); err != nil {
 		return err
 	}
 	send := func() error {
-		answers, err := stream.send(ctx)
-		return cmp.Or(report(answers), err)
+		results, err := stream.send(ctx)
+		return cmp.Or(report(results), err)
 	}
 	size := 0
-	for o, err := range b.Operations(what) {
+	for o, err := range b.Operations(opts) {
 		if err != nil {
 			return err
 		}
-		stream.waiting = append(stream.waiting, o)
-		if size += len(o.Key) + len(o.Value); size >= restoredAtOnce || len(stream.waiting) == partLines {
+		stream.pending = append(stream.pending, o)
+		if size += len(o.Key) + len(o.Value); size >= restoreBatchBytes || len(stream.pending) == maxBatchLines {
 			if err := send(); err != nil {
 				return err
 			}
@@ -135,20 +135,20 @@ func (c *Client) restoreInOrder(ctx context.Context, b *OpenedBackup, what Resto
 	return send()
 }
 
-// restoredAtOnce is how many bytes of keys and values a goroutine collects before it sends them.
-const restoredAtOnce = 256 << 10
+// restoreBatchBytes is how many bytes of keys and values a goroutine collects before it sends them.
+const restoreBatchBytes = 256 << 10
 
 // restoreStream restores keys through one node at a time.
 type restoreStream struct {
 	Restoring
-	nodes   *nodesInTurn
-	waiting []record.Operation // without an answer so far
-	again   bool               // some were sent before, and may have taken effect
+	nodes    *rotation
+	pending  []record.Operation // without an answer so far
+	retrying bool               // some were sent before, and may have taken effect
 }
 
 // requests yields the operations for the nodes.
 func (r *restoreStream) requests(yield func(record.Operation) bool) {
-	for _, o := range r.waiting {
+	for _, o := range r.pending {
 		if r.DryRun {
 			o = record.Operation{Op: "get", Record: record.Record{Key: o.Key}}
 		}
@@ -161,47 +161,47 @@ func (r *restoreStream) requests(yield func(record.Operation) bool) {
 // send carries out the waiting operations, and returns their answers; after an error, only some. If the outcome
 // of an operation is unknown, or no node could carry it out, send repeats it. This is safe, because restoring a
 // key twice has the same effect as once.
-func (r *restoreStream) send(ctx context.Context) (answers []record.Answer, err error) {
-	answers = make([]record.Answer, 0, len(r.waiting))
-	for r.again = false; len(r.waiting) > 0 && err == nil; r.again = true {
-		if answers, err = r.try(ctx, answers); err != nil {
-			err = r.nodes.next(ctx, err)
+func (r *restoreStream) send(ctx context.Context) (results []record.Answer, err error) {
+	results = make([]record.Answer, 0, len(r.pending))
+	for r.retrying = false; len(r.pending) > 0 && err == nil; r.retrying = true {
+		if results, err = r.attempt(ctx, results); err != nil {
+			err = r.nodes.advance(ctx, err)
 		}
 	}
-	return answers, err
+	return results, err
 }
 
-// try sends the waiting operations to the present node, and appends their answers. It keeps the operations that
+// attempt sends the waiting operations to the present node, and appends their answers. It keeps the operations that
 // have to be sent again.
-func (r *restoreStream) try(ctx context.Context, answers []record.Answer) (_ []record.Answer, failure error) {
-	ctx, silence := untilSilent(ctx, answerSilence)
-	defer silence.end()
-	var again []record.Operation
-	answered := 0
-	for a, err := range r.nodes.now(ctx).Batch(ctx, r.requests) {
-		silence.Reset(answerSilence)
+func (r *restoreStream) attempt(ctx context.Context, results []record.Answer) (_ []record.Answer, lastErr error) {
+	ctx, idle := withIdleTimeout(ctx, idleTimeout)
+	defer idle.stop()
+	var retries []record.Operation
+	received := 0
+	for a, err := range r.nodes.pick(ctx).Batch(ctx, r.requests) {
+		idle.Reset(idleTimeout)
 		if err != nil {
-			failure = err
+			lastErr = err
 			break
 		}
-		o := r.waiting[answered]
-		answered++
+		o := r.pending[received]
+		received++
 		if a.Status >= http.StatusInternalServerError || a.Status == http.StatusMisdirectedRequest {
-			failure = &Error{Request: "POST /db", Status: a.Status, Detail: a.Detail}
-			again = append(again, o)
+			lastErr = &Error{Request: "POST /db", Status: a.Status, Detail: a.Detail}
+			retries = append(retries, o)
 		} else {
-			answers = append(answers, r.judge(ctx, &o, a))
+			results = append(results, r.interpret(ctx, &o, a))
 		}
 	}
-	if answered > len(again) {
-		r.nodes.answered(ctx)
+	if received > len(retries) {
+		r.nodes.recordSuccess(ctx)
 	}
-	r.waiting = append(again, r.waiting[answered:]...) // in a new array: the old one would keep the values
-	return answers, failure
+	r.pending = append(retries, r.pending[received:]...) // in a new array: the old one would keep the values
+	return results, lastErr
 }
 
-// judge returns the answer that the caller of Restore gets for an operation.
-func (r *restoreStream) judge(ctx context.Context, o *record.Operation, a record.Answer) record.Answer {
+// interpret returns the answer that the caller of Restore gets for an operation.
+func (r *restoreStream) interpret(ctx context.Context, o *record.Operation, a record.Answer) record.Answer {
 	switch {
 	case r.DryRun && a.Status == http.StatusOK:
 		if a.Value = nil; r.Overwrite || a.Version < o.Version {
@@ -210,10 +210,10 @@ func (r *restoreStream) judge(ctx context.Context, o *record.Operation, a record
 		if a.Status = http.StatusPreconditionFailed; a.Version == o.Version {
 			a.Status = http.StatusNotModified
 		}
-	case r.again && a.Status == http.StatusPreconditionFailed:
+	case r.retrying && a.Status == http.StatusPreconditionFailed:
 		// The first attempt may have written the later value. If a key was deleted, it gets a new version
 		// when it is restored.
-		v, err := r.nodes.now(ctx).Get(ctx, o.Key)
+		v, err := r.nodes.pick(ctx).Get(ctx, o.Key)
 		if err == nil && v.Found && bytes.Equal(v.Bytes, o.Value) {
 			a.Status, a.Detail = http.StatusOK, ""
 		}

@@ -15,33 +15,33 @@ import (
 )
 
 // restoreInParallel is restoreInOrder for Restoring.Parallel.
-func (c *Client) restoreInParallel(ctx context.Context, b *OpenedBackup, what Restoring, report func([]record.Answer) error) error {
+func (c *Client) restoreInParallel(ctx context.Context, b *OpenedBackup, opts Restoring, report func([]record.Answer) error) error {
 	cluster, err := c.findPrimaries(ctx)
 	if err != nil {
 		return err
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	group, ctx := errgroup.WithContext(ctx)
-	segments, answers := make(chan *spool), make(chan []record.Answer)
+	segments, results := make(chan *spool), make(chan []record.Answer)
 	group.Go(func() error {
 		defer close(segments)
 		return b.split(ctx, segments)
 	})
 	for range min(streamsPerPrimary*len(cluster.primaries), maxStreams) {
-		r := restoration{Restoring: what, cluster: cluster, answers: answers, to: make(map[*primary]*restoreStream)}
+		r := restoreWorker{Restoring: opts, cluster: cluster, results: results, streams: make(map[*primary]*restoreStream)}
 		group.Go(func() error { return r.run(ctx, segments) })
 	}
 	go func() {
 		err = group.Wait()
-		close(answers)
+		close(results)
 	}()
 	defer func() {
 		cancel()
-		for range answers { // until nobody reads the file any more
+		for range results { // until nobody reads the file any more
 		}
 	}()
-	for some := range answers {
-		if err := report(some); err != nil {
+	for batch := range results {
+		if err := report(batch); err != nil {
 			return err
 		}
 	}
@@ -66,8 +66,8 @@ func (b *OpenedBackup) split(ctx context.Context, segments chan<- *spool) error 
 			return &Error{Request: "POST /db", Unknown: true, Err: context.Cause(ctx)}
 		}
 	}
-	var last *mark
-	err := b.records(func(line []byte, snapshot *mark) error {
+	var last *marker
+	err := b.records(func(line []byte, snapshot *marker) error {
 		if segment.full || segment.size >= maxSegment || snapshot != last && segment.size >= minSegment {
 			if err := send(); err != nil {
 				return err
@@ -90,18 +90,18 @@ func (b *OpenedBackup) split(ctx context.Context, segments chan<- *spool) error 
 	return send()
 }
 
-// restoration is one goroutine of a parallel Restore.
-type restoration struct {
+// restoreWorker is one goroutine of a parallel Restore.
+type restoreWorker struct {
 	Restoring
 	cluster *primaries
-	answers chan<- []record.Answer
+	results chan<- []record.Answer
 
-	to           map[*primary]*restoreStream
+	streams      map[*primary]*restoreStream
 	lines, bytes int // that wait in all streams
 }
 
 // run restores segments until there are no more.
-func (r *restoration) run(ctx context.Context, segments <-chan *spool) error {
+func (r *restoreWorker) run(ctx context.Context, segments <-chan *spool) error {
 	for segment := range segments {
 		if err := r.restore(ctx, segment); err != nil {
 			return err
@@ -111,16 +111,16 @@ func (r *restoration) run(ctx context.Context, segments <-chan *spool) error {
 }
 
 // restore restores a segment and closes it.
-func (r *restoration) restore(ctx context.Context, segment *spool) error {
+func (r *restoreWorker) restore(ctx context.Context, segment *spool) error {
 	defer segment.close()
-	var snapshot mark
+	var snapshot marker
 	for in := bufio.NewReaderSize(segment.reader(), 64<<10); ; {
 		line, err := lines.Read(in)
 		switch {
 		case err == io.EOF:
 			return r.send(ctx)
 		case err != nil:
-		case bytes.HasPrefix(line, []byte(markStart)):
+		case bytes.HasPrefix(line, []byte(markerPrefix)):
 			err = json.Unmarshal(line, &snapshot)
 		default:
 			err = r.add(ctx, line, &snapshot)
@@ -132,21 +132,21 @@ func (r *restoration) restore(ctx context.Context, segment *spool) error {
 }
 
 // add puts a record into the stream to its primary, and sends all streams when enough waits.
-func (r *restoration) add(ctx context.Context, line []byte, snapshot *mark) error {
+func (r *restoreWorker) add(ctx context.Context, line []byte, snapshot *marker) error {
 	parsed, err := parseRecord(line)
 	o, wanted := r.operation(parsed, snapshot)
 	if err != nil || !wanted {
 		return err
 	}
-	to := r.cluster.of[partition.Of([]byte(o.Key), len(r.cluster.of))]
-	stream := r.to[to]
+	to := r.cluster.byPartition[partition.Of([]byte(o.Key), len(r.cluster.byPartition))]
+	stream := r.streams[to]
 	if stream == nil {
 		stream = &restoreStream{Restoring: r.Restoring, nodes: r.cluster.startingAt(to)}
-		r.to[to] = stream
+		r.streams[to] = stream
 	}
-	stream.waiting = append(stream.waiting, o)
+	stream.pending = append(stream.pending, o)
 	r.lines, r.bytes = r.lines+1, r.bytes+len(o.Key)+len(o.Value)
-	if r.bytes < restoredAtOnce && r.lines < partLines {
+	if r.bytes < restoreBatchBytes && r.lines < maxBatchLines {
 		return nil
 	}
 	return r.send(ctx)
@@ -154,11 +154,11 @@ func (r *restoration) add(ctx context.Context, line []byte, snapshot *mark) erro
 
 // send carries out the operations that wait, and passes their answers on. No request is open meanwhile, so the
 // caller of Restore may take its time.
-func (r *restoration) send(ctx context.Context) error {
+func (r *restoreWorker) send(ctx context.Context) error {
 	r.lines, r.bytes = 0, 0
-	for _, stream := range r.to {
-		answers, err := stream.send(ctx)
-		if r.answers <- answers; err != nil {
+	for _, stream := range r.streams {
+		results, err := stream.send(ctx)
+		if r.results <- results; err != nil {
 			return err
 		}
 	}

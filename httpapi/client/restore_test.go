@@ -14,18 +14,18 @@ import (
 
 // An operation is sent again if no node could carry it out, or if its outcome is unknown. The first attempt
 // may have written k0, so a later version has the value of the backup.
-func TestARestoreGoesOnUntilEachKeyHasAnAnswer(t *testing.T) {
+func TestRestoreRetriesUntilEveryKeyHasAResult(t *testing.T) {
 	lines := `{"event":"backup","format":1,"partitions":1,"time":"2026-12-23T16:40:00Z"}` + "\n" +
 		`{"event":"snapshot","partition":0,"time":"2026-12-23T16:40:00Z"}` + "\n"
 	for i := range 3 {
 		lines += fmt.Sprintf(`{"key":"k%d","value":"v","etag":"7"}`+"\n", i)
 	}
-	b, err := client.OpenBackup(fileOf(t, []byte(lines), 3))
+	b, err := client.OpenBackup(backupFileOf(t, []byte(lines), 3))
 	if err != nil {
 		t.Fatal(err)
 	}
 	var sent []string
-	c := node(t, func(w http.ResponseWriter, r *http.Request) {
+	c := fakeNodeClient(t, func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path == "/dht/ring" {
 			io.WriteString(w, ringOfThree)
 			return

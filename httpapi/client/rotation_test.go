@@ -12,8 +12,8 @@ import (
 )
 
 // A node that has left its cluster still answers, with the keys that it has kept.
-func TestLongRequestsLeaveOutANodeThatHasLeft(t *testing.T) {
-	left := node(t, func(w http.ResponseWriter, r *http.Request) {
+func TestLongWatchAndBackupSkipNodeThatHasLeft(t *testing.T) {
+	left := fakeNodeClient(t, func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("DHT-Cluster", "own")
 		switch {
 		case r.URL.Path == "/readyz":
@@ -24,7 +24,7 @@ func TestLongRequestsLeaveOutANodeThatHasLeft(t *testing.T) {
 			w.WriteHeader(http.StatusMisdirectedRequest)
 		}
 	})
-	member := node(t, func(w http.ResponseWriter, r *http.Request) {
+	member := fakeNodeClient(t, func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("DHT-Cluster", "c1")
 		switch {
 		case r.URL.Path == "/readyz":

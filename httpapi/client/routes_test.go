@@ -17,24 +17,24 @@ import (
 // member is a node of a cluster with one partition.
 type member struct {
 	*client.Client
-	asked atomic.Int32 // requests for keys
-	fails atomic.Bool
-	left  atomic.Bool
-	hangs atomic.Bool
+	requests atomic.Int32 // requests for keys
+	fails    atomic.Bool
+	left     atomic.Bool
+	hangs    atomic.Bool
 }
 
-// members starts nodes. The primary is nodes[*primary]. The map names all of them, unless it is secret.
-func members(t *testing.T, count int, primary *atomic.Int32, secret bool) (nodes []*member) {
+// startMembers starts nodes. The primary is nodes[*primary]. The map names all of them, unless it is secret.
+func startMembers(t *testing.T, count int, primary *atomic.Int32, ringForbidden bool) (nodes []*member) {
 	t.Helper()
 	for range count {
 		m := new(member)
-		m.Client = something(t, func(w http.ResponseWriter, r *http.Request) {
+		m.Client = fakeServerClient(t, func(w http.ResponseWriter, r *http.Request) {
 			w.Header().Set("DHT-Cluster", "c1")
 			switch {
 			case m.fails.Load():
 				panic(http.ErrAbortHandler)
 			case r.URL.Path == "/readyz":
-			case r.URL.Path == "/dht/ring" && secret:
+			case r.URL.Path == "/dht/ring" && ringForbidden:
 				w.WriteHeader(http.StatusForbidden)
 			case r.URL.Path == "/dht/ring":
 				peers := ""
@@ -48,7 +48,7 @@ func members(t *testing.T, count int, primary *atomic.Int32, secret bool) (nodes
 			case m.hangs.Load():
 				<-r.Context().Done()
 			default:
-				m.asked.Add(1)
+				m.requests.Add(1)
 				w.Header().Set("DHT-Served-By", fmt.Sprintf("peer%d; partition=0; ring=1", primary.Load()))
 			}
 		})
@@ -57,47 +57,47 @@ func members(t *testing.T, count int, primary *atomic.Int32, secret bool) (nodes
 	return nodes
 }
 
-// directly sends requests until this node gets all of them.
-func directly(t *testing.T, c *client.Client, nodes []*member, want int) {
+// awaitDirectRoute sends requests until this node gets all of them.
+func awaitDirectRoute(t *testing.T, c *client.Client, nodes []*member, want int) {
 	t.Helper()
 	for range 100_000 {
-		before := nodes[want].asked.Load()
+		before := nodes[want].requests.Load()
 		for range 3 {
 			if _, err := c.Put(t.Context(), "k", nil, client.PutOptions{}); err != nil {
 				t.Fatal(err)
 			}
 		}
-		if nodes[want].asked.Load() == before+3 {
+		if nodes[want].requests.Load() == before+3 {
 			return
 		}
 	}
 	t.Fatalf("the client does not ask node %d", want)
 }
 
-func TestRequestsGoStraightToThePrimary(t *testing.T) {
+func TestRoutesLeadStraightToPrimary(t *testing.T) {
 	var primary atomic.Int32
 	primary.Store(2)
-	nodes := members(t, 3, &primary, false)
+	nodes := startMembers(t, 3, &primary, false)
 	c := client.New(nodes[0].Address(), nodes[1].Address())
-	directly(t, c, nodes, 2) // which was not named
+	awaitDirectRoute(t, c, nodes, 2) // which was not named
 
 	primary.Store(1) // which each answer tells
-	directly(t, c, nodes, 1)
+	awaitDirectRoute(t, c, nodes, 1)
 
 	primary.Store(2)
-	directly(t, c, nodes, 2)
+	awaitDirectRoute(t, c, nodes, 2)
 	nodes[2].left.Store(true)
 	primary.Store(0)
-	directly(t, c, nodes, 0)
+	awaitDirectRoute(t, c, nodes, 0)
 
 	primary.Store(1)
-	directly(t, c, nodes, 1)
+	awaitDirectRoute(t, c, nodes, 1)
 	nodes[1].fails.Store(true)
 	if _, err := c.Get(t.Context(), "k"); err != nil {
 		t.Errorf("get from a primary that fails: %v", err)
 	}
 	primary.Store(0)
-	directly(t, c, nodes, 0)
+	awaitDirectRoute(t, c, nodes, 0)
 	nodes[0].fails.Store(true)
 	if _, err := c.Put(t.Context(), "k", nil, client.PutOptions{}); !errors.Is(err, client.ErrUnknown) {
 		t.Errorf("put at a primary that fails: got %v, want that this is unknown", err)
@@ -105,20 +105,20 @@ func TestRequestsGoStraightToThePrimary(t *testing.T) {
 }
 
 // A primary that is frozen holds up the requests that it has, and no later ones.
-func TestRequestsGoRoundAPrimaryThatHangs(t *testing.T) {
+func TestRoutesAvoidHungPrimary(t *testing.T) {
 	var primary atomic.Int32
 	primary.Store(1)
-	nodes := members(t, 2, &primary, false)
+	nodes := startMembers(t, 2, &primary, false)
 	c := client.New(nodes[0].Address(), nodes[1].Address())
-	directly(t, c, nodes, 1)
+	awaitDirectRoute(t, c, nodes, 1)
 	nodes[1].hangs.Store(true)
 	ctx, cancel := context.WithCancel(t.Context())
 	done := make(chan error)
-	var asking sync.WaitGroup
-	defer asking.Wait()
+	var wg sync.WaitGroup
+	defer wg.Wait()
 	defer cancel()
 	for {
-		asking.Go(func() {
+		wg.Go(func() {
 			_, err := c.Put(ctx, "k", nil, client.PutOptions{})
 			select {
 			case done <- err:
@@ -137,52 +137,52 @@ func TestRequestsGoRoundAPrimaryThatHangs(t *testing.T) {
 }
 
 // A token may have no right to read the map.
-func TestRequestsGoOnWithoutTheMap(t *testing.T) {
+func TestRoutesAreOptionalIfRingIsForbidden(t *testing.T) {
 	var primary atomic.Int32
 	primary.Store(1)
-	nodes := members(t, 2, &primary, true)
+	nodes := startMembers(t, 2, &primary, true)
 	c := client.New(nodes[0].Address(), nodes[1].Address())
 	for range 1000 {
 		if _, err := c.Get(t.Context(), "k"); err != nil {
 			t.Fatal(err)
 		}
 	}
-	asked := []int32{nodes[0].asked.Load(), nodes[1].asked.Load()}
+	asked := []int32{nodes[0].requests.Load(), nodes[1].requests.Load()}
 	if !slices.Equal(asked, []int32{1000, 0}) {
 		t.Errorf("the nodes were asked %v times, want 1000 and 0", asked)
 	}
 }
 
 // The map is read while all nodes that the Client knows go over to another cluster.
-func TestRequestsDoNotFollowAnOldMap(t *testing.T) {
+func TestRoutesIgnoreRingOfFormerCluster(t *testing.T) {
 	var cluster atomic.Value
 	cluster.Store("c1")
 	var old *client.Client
-	answer := func(w http.ResponseWriter, r *http.Request) {
-		own := cluster.Load().(string)
-		w.Header().Set("DHT-Cluster", own)
+	handler := func(w http.ResponseWriter, r *http.Request) {
+		clone := cluster.Load().(string)
+		w.Header().Set("DHT-Cluster", clone)
 		switch wanted := r.Header.Get("DHT-Cluster"); {
 		case r.URL.Path == "/dht/ring":
-			fmt.Fprintf(w, `{"cluster":%q,"peers":[{"id":"1","name":"old","address":%q}],"table":[{"primary":"1"}]}`, own, old.Address())
-		case wanted != "" && wanted != own:
+			fmt.Fprintf(w, `{"cluster":%q,"peers":[{"id":"1","name":"old","address":%q}],"table":[{"primary":"1"}]}`, clone, old.Address())
+		case wanted != "" && wanted != clone:
 			w.WriteHeader(http.StatusMisdirectedRequest)
 		default:
 			w.Header().Set("DHT-Served-By", "new; partition=0; ring=1")
 		}
 	}
-	asked, goOn := make(chan bool), make(chan bool)
+	asked, resume := make(chan bool), make(chan bool)
 	var writes atomic.Int32
-	old = something(t, func(w http.ResponseWriter, r *http.Request) {
+	old = fakeServerClient(t, func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("DHT-Cluster", "c1")
 		if r.URL.Path == "/readyz" {
 			asked <- true
-			<-goOn
+			<-resume
 			return
 		}
 		writes.Add(1)
 		w.Header().Set("DHT-Served-By", "old; partition=0; ring=1")
 	})
-	c := client.New(something(t, answer).Address(), something(t, answer).Address())
+	c := client.New(fakeServerClient(t, handler).Address(), fakeServerClient(t, handler).Address())
 	put := func(times int) {
 		for range times {
 			if _, err := c.Put(t.Context(), "k", nil, client.PutOptions{}); err != nil {
@@ -194,7 +194,7 @@ func TestRequestsDoNotFollowAnOldMap(t *testing.T) {
 	<-asked
 	cluster.Store("c2")
 	put(1)
-	close(goOn)
+	close(resume)
 	put(1000)
 	if n := writes.Load(); n > 0 {
 		t.Errorf("%d writes went to the old cluster", n)
@@ -202,10 +202,10 @@ func TestRequestsDoNotFollowAnOldMap(t *testing.T) {
 }
 
 // Something in front of the nodes may send any header.
-func TestAnAnswerMayNameAnyPartition(t *testing.T) {
+func TestRoutesIgnoreInvalidServedByHeader(t *testing.T) {
 	var odd atomic.Bool
 	var c *client.Client
-	c = something(t, func(w http.ResponseWriter, r *http.Request) {
+	c = fakeServerClient(t, func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("DHT-Cluster", "c1")
 		w.Header().Set("DHT-Served-By", "peer; partition=0; ring=1")
 		if r.URL.Path == "/dht/ring" {
@@ -215,9 +215,9 @@ func TestAnAnswerMayNameAnyPartition(t *testing.T) {
 			w.Header().Set("DHT-Served-By", "peer; partition=-1; ring=1")
 		}
 	})
-	several := client.New(c.Address(), c.Address())
+	multi := client.New(c.Address(), c.Address())
 	for range 1000 {
-		if _, err := several.Get(t.Context(), "k"); err != nil {
+		if _, err := multi.Get(t.Context(), "k"); err != nil {
 			t.Fatal(err)
 		}
 	}

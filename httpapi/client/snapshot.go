@@ -21,15 +21,15 @@ type snapshotResponse struct {
 	request   call
 	partition int
 	head      []byte // the first line
-	mark      mark   // what it says
+	marker    marker // what it says
 	keys      int    // that were read
 
-	body    io.Closer
-	in      *bufio.Reader
-	silence silence
-	line    int    // bytes since the end of the last line
-	tail    []byte // the last bytes
-	err     error  // of the last Read
+	body      io.Closer
+	in        *bufio.Reader
+	idle      idleTimer
+	lineBytes int    // bytes since the end of the last line
+	tail      []byte // the last bytes
+	err       error  // of the last Read
 }
 
 // snapshot asks for the records that a partition has at one moment. The caller closes the response.
@@ -38,19 +38,19 @@ func (c *Client) snapshot(ctx context.Context, p int, prefix string) (*snapshotR
 	if prefix != "" {
 		s.request.query += "&prefix=" + url.QueryEscape(prefix)
 	}
-	ctx, s.silence = untilSilent(ctx, answerSilence)
+	ctx, s.idle = withIdleTimeout(ctx, idleTimeout)
 	resp, err := c.do(ctx, s.request)
 	if err != nil {
-		s.silence.end()
-		if refusal := new(Error); prefix != "" && errors.As(err, &refusal) && refusal.Status == http.StatusBadRequest {
-			refusal.Detail = "a node has an older release, which cannot back up a prefix: upgrade it first; it says: " + refusal.Detail
+		s.idle.stop()
+		if reqErr := new(Error); prefix != "" && errors.As(err, &reqErr) && reqErr.Status == http.StatusBadRequest {
+			reqErr.Detail = "a node has an older release, which cannot back up a prefix: upgrade it first; it says: " + reqErr.Detail
 		}
 		return nil, err
 	}
 	s.body, s.in = resp.Body, bufio.NewReader(resp.Body)
 	head, err := lines.Read(s.in)
 	if s.head = bytes.Clone(head); err == nil {
-		err = json.Unmarshal(s.head, &s.mark)
+		err = json.Unmarshal(s.head, &s.marker)
 	}
 	if err != nil {
 		s.close()
@@ -65,20 +65,20 @@ func (s *snapshotResponse) Read(p []byte) (n int, err error) {
 	if s.err != nil {
 		return 0, s.err
 	}
-	s.silence.Reset(answerSilence)
+	s.idle.Reset(idleTimeout)
 	n, s.err = s.in.Read(p)
-	s.silence.Stop() // the caller may be slow
+	s.idle.Stop() // the caller may be slow
 
-	read, ending := p[:n], len(s.mark.End)+1
+	read, ending := p[:n], len(s.marker.End)+1
 	s.keys += bytes.Count(read, []byte("\n"))
-	if s.line += n; bytes.IndexByte(read, '\n') >= 0 {
-		s.line = n - 1 - bytes.LastIndexByte(read, '\n')
+	if s.lineBytes += n; bytes.IndexByte(read, '\n') >= 0 {
+		s.lineBytes = n - 1 - bytes.LastIndexByte(read, '\n')
 	}
 	s.tail = append(s.tail[max(len(s.tail)-ending, 0):], read[max(n-ending, 0):]...)
 	switch {
-	case s.line > lines.MaxBytes:
+	case s.lineBytes > lines.MaxBytes:
 		s.err = s.fail(fmt.Errorf("the line is %w", lines.ErrTooLong))
-	case s.err == io.EOF && !s.mark.endsWith(s.tail):
+	case s.err == io.EOF && !s.marker.endsWith(s.tail):
 		s.err = s.fail(io.ErrUnexpectedEOF)
 	case s.err != nil && s.err != io.EOF:
 		s.err = s.fail(s.err)
@@ -92,5 +92,5 @@ func (s *snapshotResponse) fail(err error) error {
 
 func (s *snapshotResponse) close() {
 	s.body.Close()
-	s.silence.end()
+	s.idle.stop()
 }

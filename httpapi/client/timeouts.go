@@ -8,21 +8,21 @@ import (
 )
 
 const (
-	// patience is the time without an answer of any node after which the caller gives up.
-	patience = time.Minute
-	// turnPause is the pause between a failed request and the next node.
-	turnPause = 200 * time.Millisecond
-	// answerSilence is how long a node may send nothing in the middle of its answer. A node that hangs does
+	// retryTimeout is the time without an answer of any node after which the caller gives up.
+	retryTimeout = time.Minute
+	// failoverBackoff is the pause between a failed request and the next node.
+	failoverBackoff = 200 * time.Millisecond
+	// idleTimeout is how long a node may send nothing in the middle of its answer. A node that hangs does
 	// not close its connections.
-	answerSilence = 15 * time.Second
+	idleTimeout = 15 * time.Second
 )
 
-// retryPause is how long to wait after a request that failed, or that was answered at once although it was to
+// retryInterval is how long to wait after a request that failed, or that was answered at once although it was to
 // wait.
-const retryPause = time.Second
+const retryInterval = time.Second
 
-// pause waits for d. It returns false if ctx ended before.
-func pause(ctx context.Context, d time.Duration) bool {
+// sleep waits for d. It returns false if ctx ended before.
+func sleep(ctx context.Context, d time.Duration) bool {
 	select {
 	case <-time.After(d):
 		return true
@@ -31,34 +31,34 @@ func pause(ctx context.Context, d time.Duration) bool {
 	}
 }
 
-// silence is a timer that ends a request when a node sends nothing.
-type silence struct {
+// idleTimer is a timer that ends a request when a node sends nothing.
+type idleTimer struct {
 	*time.Timer
 	cancel context.CancelCauseFunc
 }
 
-var errSilent = errors.New("the node does not respond")
+var errIdle = errors.New("the node does not respond")
 
-// untilSilent returns a context that ends after d, unless the timer is reset before.
-func untilSilent(ctx context.Context, d time.Duration) (context.Context, silence) {
+// withIdleTimeout returns a context that ends after d, unless the timer is reset before.
+func withIdleTimeout(ctx context.Context, d time.Duration) (context.Context, idleTimer) {
 	ctx, cancel := context.WithCancelCause(ctx)
-	return ctx, silence{time.AfterFunc(d, func() { cancel(errSilent) }), cancel}
+	return ctx, idleTimer{time.AfterFunc(d, func() { cancel(errIdle) }), cancel}
 }
 
-func (s silence) end() {
+func (s idleTimer) stop() {
 	s.Stop()
 	s.cancel(nil)
 }
 
-// audible is the body of an answer. Each piece of it gives the node more time for the next one.
-type audible struct {
+// idleReader is the body of an answer. Each piece of it gives the node more time for the next one.
+type idleReader struct {
 	io.Reader
-	silence silence
-	limit   time.Duration
+	timer   idleTimer
+	timeout time.Duration
 }
 
-func (a audible) Read(p []byte) (int, error) {
+func (a idleReader) Read(p []byte) (int, error) {
 	n, err := a.Reader.Read(p)
-	a.silence.Reset(a.limit)
+	a.timer.Reset(a.timeout)
 	return n, err
 }

@@ -6,14 +6,14 @@ import (
 	"testing"
 )
 
-func TestWaitAsksUntilThereIsSomethingNew(t *testing.T) {
-	asked := 0
-	c := node(t, func(w http.ResponseWriter, r *http.Request) {
-		asked++
+func TestWaitPollsUntilVersionChanges(t *testing.T) {
+	requests := 0
+	c := fakeNodeClient(t, func(w http.ResponseWriter, r *http.Request) {
+		requests++
 		if r.Header.Get("Prefer") != "wait=50" || r.Header.Get("If-None-Match") != `"7"` {
 			t.Errorf("asked with %v", r.Header)
 		}
-		if asked == 1 {
+		if requests == 1 {
 			w.WriteHeader(304)
 			return
 		}
@@ -21,7 +21,7 @@ func TestWaitAsksUntilThereIsSomethingNew(t *testing.T) {
 		io.WriteString(w, "new")
 	})
 	value, err := c.Wait(t.Context(), "k", 7)
-	if err != nil || string(value.Bytes) != "new" || value.Version != 8 || asked != 2 {
-		t.Errorf("got %+v, %v after %d requests", value, err, asked)
+	if err != nil || string(value.Bytes) != "new" || value.Version != 8 || requests != 2 {
+		t.Errorf("got %+v, %v after %d requests", value, err, requests)
 	}
 }

@@ -20,21 +20,21 @@ type Watching struct {
 	Since  string // ID of an EventSynced, or "now"; if empty, the feed begins with all existing keys
 }
 
-// watchSilence is how long a feed may be silent. A node sends at least one line every 15 s.
-const watchSilence = 45 * time.Second
+// watchIdleTimeout is how long a feed may be silent. A node sends at least one line every 15 s.
+const watchIdleTimeout = 45 * time.Second
 
 // Watch yields the changes in the cluster, as docs/guides/watch.md describes, until ctx ends. If the feed breaks,
 // because the node has stopped or failed, Watch goes on through another node of the cluster. An error is the
 // last item. It means that the request is wrong, or that no node has answered for a minute.
 func (c *Client) Watch(ctx context.Context, w Watching) iter.Seq2[record.Event, error] {
 	return func(yield func(record.Event, error) bool) {
-		f := follower{nodesInTurn: c.nodesInTurn(), since: w.Since}
+		f := watcher{rotation: c.newRotation(), since: w.Since}
 		for {
-			more, err := f.follow(ctx, w.Prefix, yield)
+			more, err := f.stream(ctx, w.Prefix, yield)
 			if !more {
 				return
 			}
-			if err = f.next(ctx, err); err != nil {
+			if err = f.advance(ctx, err); err != nil {
 				yield(record.Event{}, err)
 				return
 			}
@@ -42,18 +42,18 @@ func (c *Client) Watch(ctx context.Context, w Watching) iter.Seq2[record.Event, 
 	}
 }
 
-// follower is a feed that outlives its connections.
-type follower struct {
-	*nodesInTurn
-	since string
-	begun bool // a node has sent a part of the feed
+// watcher is a feed that outlives its connections.
+type watcher struct {
+	*rotation
+	since   string
+	started bool // a node has sent a part of the feed
 }
 
-// follow yields the events of one node. If the feed ends, it returns true and the reason. It returns false if
+// stream yields the events of one node. If the feed ends, it returns true and the reason. It returns false if
 // the caller of Watch does not want more events.
-func (f *follower) follow(ctx context.Context, prefix string, yield func(record.Event, error) bool) (more bool, err error) {
-	ctx, silence := untilSilent(ctx, watchSilence)
-	defer silence.end()
+func (f *watcher) stream(ctx context.Context, prefix string, yield func(record.Event, error) bool) (more bool, err error) {
+	ctx, idle := withIdleTimeout(ctx, watchIdleTimeout)
+	defer idle.stop()
 	query := url.Values{"watch": {"true"}, "prefix": {prefix}}
 	if f.since != "" {
 		query.Set("since", f.since)
@@ -61,27 +61,27 @@ func (f *follower) follow(ctx context.Context, prefix string, yield func(record.
 	request := call{
 		method: http.MethodGet, path: "/db", query: query.Encode(), header: http.Header{"Accept": {"application/x-ndjson"}},
 	}
-	resp, err := f.now(ctx).do(ctx, request)
+	resp, err := f.pick(ctx).do(ctx, request)
 	if err != nil {
 		return true, err
 	}
 	defer resp.Body.Close()
-	f.answered(ctx)
-	if f.begun && f.since == "" {
+	f.recordSuccess(ctx)
+	if f.started && f.since == "" {
 		// This node begins with all keys, and does not know that the caller has seen some of them.
 		if !yield(record.Event{Kind: record.EventReset, Partition: -1}, nil) {
 			return false, nil
 		}
 	}
-	f.begun = true
+	f.started = true
 	in := bufio.NewReader(resp.Body)
 	for {
 		line, err := lines.Read(in)
 		if err != nil {
 			return true, request.fail(fmt.Errorf("the watch broke off: %w", err), false)
 		}
-		f.answered(ctx)
-		silence.Reset(watchSilence)
+		f.recordSuccess(ctx)
+		idle.Reset(watchIdleTimeout)
 		e, err := record.ParseEvent(line)
 		switch {
 		case err != nil:

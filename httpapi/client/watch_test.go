@@ -14,7 +14,7 @@ import (
 )
 
 // A feed breaks off, and goes on at the other node of the ring, from the last id.
-func TestWatchGoesOnAtAnotherNode(t *testing.T) {
+func TestWatchResumesAtAnotherNode(t *testing.T) {
 	var second *httptest.Server
 	first := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path == "/dht/ring" {
@@ -60,14 +60,14 @@ func TestWatchGoesOnAtAnotherNode(t *testing.T) {
 
 // A feed that breaks before its first id begins again. Keys that were deleted meanwhile do not come again, so the
 // reader must be told to forget what it has.
-func TestWatchBeginsAgainWithAReset(t *testing.T) {
-	feeds := 0
+func TestWatchRestartsWithReset(t *testing.T) {
+	watches := 0
 	s := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path == "/dht/ring" {
 			fmt.Fprint(w, `{}`)
 			return
 		}
-		if feeds++; feeds == 1 {
+		if watches++; watches == 1 {
 			fmt.Fprintln(w, `{"event":"put","partition":0,"key":"deleted","value":"v"}`)
 			return
 		}
@@ -89,7 +89,7 @@ func TestWatchBeginsAgainWithAReset(t *testing.T) {
 	}
 }
 
-func TestWatchEndsWithARequestThatIsWrong(t *testing.T) {
+func TestWatchFailsOnBadRequest(t *testing.T) {
 	s := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		http.Error(w, "since=x: give now", http.StatusBadRequest)
 	}))
@@ -105,14 +105,14 @@ func TestWatchEndsWithARequestThatIsWrong(t *testing.T) {
 
 // The second node knows the changes since the last id, so it would not send the keys that the first one has not sent
 // again.
-func TestWatchBeginsAgainAfterHalfAReset(t *testing.T) {
-	var asked []string
-	n := node(t, func(w http.ResponseWriter, r *http.Request) {
+func TestWatchRestartsAfterInterruptedReset(t *testing.T) {
+	var sinces []string
+	n := fakeNodeClient(t, func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path != "/db" {
 			fmt.Fprint(w, `{}`)
 			return
 		}
-		asked = append(asked, r.URL.Query().Get("since"))
+		sinces = append(sinces, r.URL.Query().Get("since"))
 		fmt.Fprintln(w, `{"event":"synced","id":"c1-7"}`)
 		fmt.Fprintln(w, `{"event":"reset","partition":0}`)
 	})
@@ -125,7 +125,7 @@ func TestWatchBeginsAgainAfterHalfAReset(t *testing.T) {
 			break
 		}
 	}
-	if want := []string{"now", ""}; !slices.Equal(asked, want) {
-		t.Errorf("the feeds began at %q, want %q", asked, want)
+	if want := []string{"now", ""}; !slices.Equal(sinces, want) {
+		t.Errorf("the feeds began at %q, want %q", sinces, want)
 	}
 }

@@ -38,28 +38,28 @@ func unmarshal(text []byte, into any) error {
 			"put other keys and values in key64 and value64, in base64")
 	}
 	err := json.Unmarshal(text, into)
-	var wrong *json.UnmarshalTypeError
+	var typeErr *json.UnmarshalTypeError
 	switch {
 	case err == nil:
-		if half := halfCharacter(text); half != "" {
+		if surrogate := unpairedSurrogate(text); surrogate != "" {
 			return fmt.Errorf("the line has an unpaired surrogate, %s, which UTF-8 cannot encode: "+
-				"put the bytes of this key or value in key64 or value64, in base64", half)
+				"put the bytes of this key or value in key64 or value64, in base64", surrogate)
 		}
 		return nil
-	case !errors.As(err, &wrong) || wrong.Field == "":
-		return explain(text, err)
+	case !errors.As(err, &typeErr) || typeErr.Field == "":
+		return diagnose(text, err)
 	}
 	kind := "a string"
-	if wrong.Type.Kind() == reflect.Int64 {
+	if typeErr.Type.Kind() == reflect.Int64 {
 		kind = "an integer"
 	}
-	name := wrong.Field[strings.LastIndexByte(wrong.Field, '.')+1:]
-	return fmt.Errorf("the line is not a record: %q must be %s, not %.80s", name, kind, wrong.Value)
+	name := typeErr.Field[strings.LastIndexByte(typeErr.Field, '.')+1:]
+	return fmt.Errorf("the line is not a record: %q must be %s, not %.80s", name, kind, typeErr.Value)
 }
 
-// explain returns the error for a line that is no JSON object with the members of a record. err is what
+// diagnose returns the error for a line that is no JSON object with the members of a record. err is what
 // encoding/json says.
-func explain(text []byte, err error) error {
+func diagnose(text []byte, err error) error {
 	text = bytes.TrimSpace(text)
 	switch {
 	case isUTF16(text):
@@ -81,19 +81,19 @@ func explain(text []byte, err error) error {
 	case errors.As(err, &syntax):
 		return fmt.Errorf("the line is not a record, because it is not JSON from %.20q on", text[max(syntax.Offset-1, 0):])
 	}
-	behind := text[first.InputOffset():]
-	endsAsOnOldMacs := bytes.HasPrefix(behind, []byte("\r"))
-	behind = bytes.TrimSpace(behind)
+	trailing := text[first.InputOffset():]
+	bareCR := bytes.HasPrefix(trailing, []byte("\r"))
+	trailing = bytes.TrimSpace(trailing)
 	switch {
-	case len(behind) == 0:
+	case len(trailing) == 0:
 		return fmt.Errorf("the line is not a record, because its key64, prefix64 or value64 is not base64: %w", err)
-	case endsAsOnOldMacs:
+	case bareCR:
 		return fmt.Errorf("%w, but the lines end with CR alone: tr '\\r' '\\n' <FILE converts them", ErrNotLines)
-	case bytes.HasPrefix(behind, []byte("{")):
+	case bytes.HasPrefix(trailing, []byte("{")):
 		return errors.New("the line has several records: put each on a line of its own. " +
 			"If curl sends the file, use --data-binary, because -d removes the newlines")
 	}
-	return fmt.Errorf("the line is not a record, because %.20q follows it: remove that", behind)
+	return fmt.Errorf("the line is not a record, because %.20q follows it: remove that", trailing)
 }
 
 // isUTF16 reports whether a line is from a text in UTF-16. It has zeros, which no JSON has, or begins with
@@ -102,12 +102,12 @@ func isUTF16(text []byte) bool {
 	return bytes.IndexByte(text, 0) >= 0 || bytes.HasPrefix(text, []byte("\xff\xfe")) || bytes.HasPrefix(text, []byte("\xfe\xff"))
 }
 
-// halfCharacter returns an escape such as \udce4 that is one half of a pair without the other; "" if there is
+// unpairedSurrogate returns an escape such as \udce4 that is one half of a pair without the other; "" if there is
 // none. text is valid JSON.
 //
 // Python writes file names that are not UTF-8 in this way. encoding/json replaces each half by U+FFFD, and so
 // the names of two files would become one key.
-func halfCharacter(text []byte) string {
+func unpairedSurrogate(text []byte) string {
 	for {
 		i := bytes.IndexByte(text, '\\')
 		if i < 0 {

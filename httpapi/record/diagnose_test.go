@@ -8,7 +8,7 @@ import (
 	"pipelinedht/httpapi/record"
 )
 
-func TestLinesThatAreNoRecordsAreRefused(t *testing.T) {
+func TestParseRejectsInvalidLines(t *testing.T) {
 	for text, word := range map[string]string{
 		"": "not a record", `{"key":7}`: `"key" must be a string`, `{"value":"v"}`: `no "key"`,
 		`{"key":"k","etag":"x"}`: "etag", "{\"key\":\"\xff\"}": "iconv -f CP1252", `{"key64":"%"}`: "not base64",
@@ -22,7 +22,7 @@ func TestLinesThatAreNoRecordsAreRefused(t *testing.T) {
 }
 
 // Such a text has no record on any line, or it is unclear how much of it would be carried out.
-func TestATextThatIsNotWrittenInLinesNamesTheCommandThatMendsIt(t *testing.T) {
+func TestErrNotLinesSuggestsAFix(t *testing.T) {
 	for text, command := range map[string]string{
 		"[": "jq -c '.[]' FILE", `[{"key":"k","value":"v"}]`: "jq -c '.[]' FILE", `{`: "jq -c . FILE", `{"key":"k",`: "jq -c . FILE", "[1, 2]": "an array",
 		"\xff\xfe{\x00\"\x00": "iconv -f UTF-16", "\x00{\x00\"": "iconv -f UTF-16", "{\"key\":\"k\"}\r{\"key\":\"l\"}": `tr '\r' '\n'`,
@@ -45,7 +45,7 @@ func TestErrorsQuoteTheirInputBriefly(t *testing.T) {
 	}
 }
 
-func TestLinesAreReadAsWindowsSavesThem(t *testing.T) {
+func TestParseAcceptsBOMAndCRLF(t *testing.T) {
 	got, err := record.ParseOperation([]byte("\uFEFF{\"key\":\"k\",\"value\":\"v\"} \r\n"))
 	if err != nil || got.Key != "k" || string(got.Value) != "v" {
 		t.Errorf("got %+v, %v", got, err)
@@ -53,15 +53,15 @@ func TestLinesAreReadAsWindowsSavesThem(t *testing.T) {
 }
 
 // encoding/json reads each half of a pair as U+FFFD. Two keys would become one.
-func TestTextThatCannotBeKeptIsRefused(t *testing.T) {
-	for text, half := range map[string]string{
+func TestParseRejectsUnpairedSurrogates(t *testing.T) {
+	for text, surrogate := range map[string]string{
 		`\udce4`: `\udce4`, `a\uD83D`: `\uD83D`, `\ud83d\ud83d\ude00`: `\ud83d`, `\\\udce4\n`: `\udce4`,
 		`\ud83d\ude00`: "", `\\udce4`: "", `\u00fc\"`: "", `\ufffd`: "",
 	} {
 		for _, line := range []string{`{"key":"` + text + `","value":"v"}`, `{"key":"k","value":"` + text + `"}`} {
 			_, err := record.ParseOperation([]byte(line))
-			if (err == nil) != (half == "") || err != nil && !strings.Contains(err.Error(), "unpaired surrogate, "+half) {
-				t.Errorf("%s: got %v, want the half %q", line, err, half)
+			if (err == nil) != (surrogate == "") || err != nil && !strings.Contains(err.Error(), "unpaired surrogate, "+surrogate) {
+				t.Errorf("%s: got %v, want the half %q", line, err, surrogate)
 			}
 		}
 	}

@@ -21,9 +21,9 @@ func WriteMember[T string | []byte](w *bufio.Writer, name string, text T) {
 
 func writeBase64[T string | []byte](w *bufio.Writer, text T) {
 	w.WriteByte('"')
-	const piece = 3 << 8 // three bytes make four characters, so only the last piece may need padding
+	const chunk = 3 << 8 // three bytes make four characters, so only the last piece may need padding
 	for len(text) > 0 {
-		n := min(len(text), piece)
+		n := min(len(text), chunk)
 		w.Write(base64.StdEncoding.AppendEncode(w.AvailableBuffer(), []byte(text[:n])))
 		text = text[n:]
 	}
@@ -70,15 +70,15 @@ func WriteString[T string | []byte](w *bufio.Writer, text T) {
 	const digits = "0123456789abcdef"
 	w.WriteByte('"')
 	for len(text) > 0 {
-		piece := text[:min(len(text), 1<<10)]
-		text = text[len(piece):]
+		chunk := text[:min(len(text), 1<<10)]
+		text = text[len(chunk):]
 		buf, plain := w.AvailableBuffer(), 0 // buf has piece up to here
-		for i := range len(piece) {
-			c := piece[i]
+		for i := range len(chunk) {
+			c := chunk[i]
 			if c >= ' ' && c != '"' && c != '\\' {
 				continue
 			}
-			buf = append(buf, piece[plain:i]...)
+			buf = append(buf, chunk[plain:i]...)
 			plain = i + 1
 			switch c {
 			case '"', '\\':
@@ -93,7 +93,7 @@ func WriteString[T string | []byte](w *bufio.Writer, text T) {
 				buf = append(buf, '\\', 'u', '0', '0', digits[c>>4], digits[c&15])
 			}
 		}
-		w.Write(append(buf, piece[plain:]...))
+		w.Write(append(buf, chunk[plain:]...))
 	}
 	w.WriteByte('"')
 }

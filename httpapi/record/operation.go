@@ -118,7 +118,7 @@ func members(text []byte) iter.Seq[string] {
 			case '}', ']':
 				depth--
 			case '"':
-				begin := i
+				start := i
 				for i++; text[i] != '"'; i++ {
 					if text[i] == '\\' {
 						i++
@@ -126,7 +126,7 @@ func members(text []byte) iter.Seq[string] {
 				}
 				var name string
 				isName := depth == 1 && bytes.HasPrefix(bytes.TrimLeft(text[i+1:], " \t\r\n"), []byte(":"))
-				if isName && json.Unmarshal(text[begin:i+1], &name) == nil && !yield(name) {
+				if isName && json.Unmarshal(text[start:i+1], &name) == nil && !yield(name) {
 					return
 				}
 			}

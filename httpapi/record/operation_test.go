@@ -11,9 +11,9 @@ import (
 	"pipelinedht/httpapi/record"
 )
 
-func TestAnAddComesBackAsItWasWritten(t *testing.T) {
-	least, by := int64(-1<<63), int64(0)
-	want := record.Operation{Op: "add", Record: record.Record{Key: "k", TTL: time.Minute}, By: &by, Min: &least}
+func TestOperationAddRoundTrip(t *testing.T) {
+	lowest, by := int64(-1<<63), int64(0)
+	want := record.Operation{Op: "add", Record: record.Record{Key: "k", TTL: time.Minute}, By: &by, Min: &lowest}
 	var text bytes.Buffer
 	w := bufio.NewWriter(&text)
 	want.Write(w)
@@ -24,7 +24,7 @@ func TestAnAddComesBackAsItWasWritten(t *testing.T) {
 }
 
 // A value whose time is over must not live for another second.
-func TestATimeToLiveThatIsOverIsRefused(t *testing.T) {
+func TestOperationWithExpiredTTLIsRejected(t *testing.T) {
 	var text bytes.Buffer
 	w := bufio.NewWriter(&text)
 	o := record.Operation{Record: record.Record{Key: "k", Value: []byte("v"), TTL: -5 * time.Second}}

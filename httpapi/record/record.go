@@ -110,8 +110,8 @@ type text []byte
 
 // UnmarshalText implements encoding.TextUnmarshaler.
 func (t *text) UnmarshalText(from []byte) error {
-	const room = 32 // for fields behind the value, such as its media type
-	*t = append(make([]byte, 0, len(from)+room), from...)
+	const spare = 32 // for fields behind the value, such as its media type
+	*t = append(make([]byte, 0, len(from)+spare), from...)
 	return nil
 }
 

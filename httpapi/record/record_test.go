@@ -23,7 +23,7 @@ func line(t *testing.T, r record.Record) string {
 	return text.String()
 }
 
-func FuzzRecordsAreReadBack(f *testing.F) {
+func FuzzRecordRoundTrip(f *testing.F) {
 	for _, text := range []string{"", "plain", "\"\\\n\r\t\x00\x7f</&", "ü\u2028\U0001F600", "\xff\x00", strings.Repeat("ü", 1000), strings.Repeat("\xfe", 1999)} {
 		f.Add(text, []byte(text), uint64(7), int64(1_700_000_000))
 	}
@@ -42,7 +42,7 @@ func FuzzRecordsAreReadBack(f *testing.F) {
 	})
 }
 
-func TestLinesOfOtherReleasesAreRead(t *testing.T) {
+func TestParseIgnoresUnknownMembers(t *testing.T) {
 	got, err := record.Parse([]byte(` {"event":"put", "type":"text/plain", "ttl":27, "value":"v", "key":"k"}` + "\r\n"))
 	if err != nil || got.Key != "k" || string(got.Value) != "v" {
 		t.Errorf("got %+v, %v", got, err)

@@ -9,7 +9,7 @@ import (
 	"testing/iotest"
 )
 
-func TestLinesComeAsTheyAre(t *testing.T) {
+func TestReadReturnsLinesUnchanged(t *testing.T) {
 	want := []string{"a\n", strings.Repeat("b", 15) + "\n", strings.Repeat("c", 16) + "\n", strings.Repeat("de", 50) + "\n", strings.Repeat("f", 32)}
 	in := bufio.NewReaderSize(strings.NewReader(strings.Join(want, "")), 16)
 	for i := range want {
@@ -19,7 +19,7 @@ func TestLinesComeAsTheyAre(t *testing.T) {
 	}
 }
 
-func TestABodyComesWithItsError(t *testing.T) {
+func TestReadAllReturnsDataWithError(t *testing.T) {
 	for _, size := range []int{0, 1, 1 << 20, 2<<20 + 1} {
 		want := strings.Repeat("abc", size)[:size]
 		got, err := ReadAll(io.MultiReader(strings.NewReader(want), iotest.ErrReader(io.ErrUnexpectedEOF)))
@@ -34,7 +34,7 @@ type endless struct{}
 
 func (endless) Read(p []byte) (int, error) { return len(p), nil }
 
-func TestTheLimitIsExact(t *testing.T) {
+func TestMaxBytesIsExact(t *testing.T) {
 	line := func(in io.Reader) ([]byte, error) { return Read(bufio.NewReaderSize(in, 64<<10)) }
 	for name, read := range map[string]func(io.Reader) ([]byte, error){"line": line, "body": ReadAll} {
 		sized := func(n int64) io.Reader {
