@@ -103,17 +103,17 @@ func (a *trustStore) clientCAChainsToNodeCA() bool {
 // previous CAs that it needs. If the node's own CA also becomes a client CA, the certificates of nodes and clients
 // cannot be told apart. Then the nodes go on as before, and IsNodes keeps those clients out.
 func parseCertDir(files []reload.File, prev **nodeKeys) (*nodeKeys, error) {
-	next, problem := readTrustStore(files, prev == nil)
-	if problem == nil {
+	next, fileErr := readTrustStore(files, prev == nil)
+	if fileErr == nil {
 		if _, err := next.ownChain(); err != nil {
-			problem = files[0].Fault(0, fmt.Errorf("no other node would accept it: %w", err))
+			fileErr = files[0].Fault(0, fmt.Errorf("no other node would accept it: %w", err))
 		}
 	}
 	if next.clientCAChainsToNodeCA() {
-		problem = files[3].Fault(0, errSharedCA)
+		fileErr = files[3].Fault(0, errSharedCA)
 	}
 	if prev == nil {
-		return &nodeKeys{next.own, next.verify, next}, problem
+		return &nodeKeys{next.own, next.verify, next}, fileErr
 	}
 	old := (*prev).trust
 	if next.nodeCAs == nil {
@@ -126,27 +126,27 @@ func parseCertDir(files []reload.File, prev **nodeKeys) (*nodeKeys, error) {
 		next, {old.own, next.nodeCAs, next.clientCAs}, {next.own, next.nodeCAs, old.clientCAs}, {old.own, next.nodeCAs, old.clientCAs},
 	} {
 		if _, err := a.ownChain(); err == nil {
-			return &nodeKeys{a.own, a.verify, a}, problem
+			return &nodeKeys{a.own, a.verify, a}, fileErr
 		}
 	}
-	return *prev, problem
+	return *prev, fileErr
 }
 
 // readTrustStore returns the usable content of the files, and what is wrong with them. At startup ca.crt may include
 // certificates that Go cannot parse, as system bundles do.
 func readTrustStore(files []reload.File, atStartup bool) (*trustStore, error) {
 	a := new(trustStore)
-	var problem, err error
-	if a.own, problem = tls.X509KeyPair(files[0].Text, files[1].Text); problem != nil {
-		problem = files[0].Fault(0, fmt.Errorf("tls.crt and tls.key: %w", cmp.Or(files[0].Err, files[1].Err, problem)))
+	var fileErr, err error
+	if a.own, fileErr = tls.X509KeyPair(files[0].Text, files[1].Text); fileErr != nil {
+		fileErr = files[0].Fault(0, fmt.Errorf("tls.crt and tls.key: %w", cmp.Or(files[0].Err, files[1].Err, fileErr)))
 	}
 	if a.nodeCAs, err = files[2].Certificates(); !atStartup || a.nodeCAs == nil {
-		problem = errors.Join(problem, err)
+		fileErr = errors.Join(fileErr, err)
 	}
 	if len(files) > 3 {
 		a.clientCAs, _ = files[3].Certificates() // the server for clients reports errors in this file
 	}
-	return a, problem
+	return a, fileErr
 }
 
 // IsNodes reports whether a CA is in the chain of this node's own certificate, and so is a CA of nodes.

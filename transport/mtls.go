@@ -11,7 +11,7 @@ import (
 	"time"
 )
 
-// nodeProtocol is the ALPN protocol by which nodes are told from clients. It is also the salt of the key that is
+// nodeProtocol is the ALPN protocol that distinguishes nodes from clients. It is also the salt of the key that is
 // derived from a secret, so it cannot change.
 const nodeProtocol = "pipelinedht-node"
 
@@ -73,7 +73,7 @@ func (c *Credentials) tlsConfig() *tls.Config {
 	}
 }
 
-// tlsConn is a TLS connection. If the other side is a node, its certificate is verified again and again.
+// tlsConn is a TLS connection. If the other side is a node, its certificate is reverified while the connection lasts.
 type tlsConn struct {
 	*tls.Conn
 	raw         *rawConn

@@ -51,12 +51,12 @@ func TestMTLSRelayCannotReadOrInject(t *testing.T) {
 			t.Fatalf("node 1 received %q", got)
 		}
 		r.mu.Lock()
-		received, there := r.captured.String(), r.upstream
+		received, upstream := r.captured.String(), r.upstream
 		r.mu.Unlock()
 		if strings.Contains(received, "the request") || strings.Contains(received, "the reply") {
 			t.Error("the relay can read the traffic")
 		}
-		go io.WriteString(there, rawFrame(2, 2, "a request of the attacker"))
+		go io.WriteString(upstream, rawFrame(2, 2, "a request of the attacker"))
 		synctest.Wait()
 		if len(visits) > 0 {
 			t.Errorf("the relay impersonates node 2: %q", <-visits)
@@ -70,15 +70,15 @@ func (r *relay) run(ctx context.Context, network *pipeNet, l net.Listener, to st
 	if err != nil {
 		return
 	}
-	there, err := network.dial(ctx, to)
+	upstream, err := network.dial(ctx, to)
 	if err != nil {
 		return
 	}
 	r.mu.Lock()
-	r.upstream = there
+	r.upstream = upstream
 	r.mu.Unlock()
-	go r.copy(from, there)
-	r.copy(there, from)
+	go r.copy(from, upstream)
+	r.copy(upstream, from)
 }
 
 func (r *relay) copy(to io.Writer, from io.Reader) {

@@ -5,7 +5,7 @@
 //
 // Revocation must work whatever else is wrong with a file. If a user removes a leaked token and mistypes the next
 // line, the token must stop working. So an invalid file is not simply ignored. The Parser, which knows the content,
-// decides what is in effect from then on, and what is wrong. The error is logged once, and Files.Fault returns it for
+// decides what is in effect from then on, and what is wrong. The error is logged once, and Files.Err returns it for
 // as long as it lasts.
 //
 // The package does not watch the files: a use reads them again if the last read is over a second old. It knows nothing
@@ -40,7 +40,7 @@ type Files[T any] struct {
 
 	value    atomic.Pointer[T]
 	lastRead atomic.Pointer[time.Time]
-	lastErr  atomic.Pointer[error] // see Fault
+	lastErr  atomic.Pointer[error] // of the last reload
 
 	mu       sync.Mutex // held while the files are read
 	files    []File     // that value was parsed from
@@ -139,8 +139,8 @@ func (f *Files[T]) read() ([]File, error) {
 			return nil, err
 		}
 		file := newFile(path, text)
-		if about := new(fs.PathError); errors.As(err, &about) {
-			file.Err = about.Err // without the path, which Fault adds
+		if pathErr := new(fs.PathError); errors.As(err, &pathErr) {
+			file.Err = pathErr.Err // without the path, which File has already
 		}
 		files = append(files, file)
 	}

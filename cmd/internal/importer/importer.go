@@ -32,7 +32,7 @@ const (
 // Importer writes the records of an old generation into the current cluster, ordered by partition and key.
 //
 // A client must not read a key as missing only because the importer has not reached it yet. So a request imports its
-// key on demand (First), and the scan then skips it.
+// key on demand (ImportKey), and the scan then skips it.
 //
 // Three rules ensure that no record is lost or resurrected:
 //
@@ -46,7 +46,7 @@ type Importer struct {
 	Config
 	replicas map[partition.ID]storage.Replica // of the old generation
 
-	ctx context.Context // for the writes that First starts
+	ctx context.Context // for the imports on demand
 	wg  sync.WaitGroup  // their goroutines
 
 	mu         sync.Mutex

@@ -1,0 +1,117 @@
+// Package joinrpc is the RPC protocol between nodes that may be in different clusters, for discovery and joins. Each
+// RPC is one Request and one Response in JSON, on a connection of its own (transport.Transport.Visit). This package has
+// the messages and the client; packages node and member serve them.
+//
+//	kind     sent by                                  meaning
+//	info     joiners, and members that miss a peer    describe yourself and your cluster
+//	add      joiners                                  make me a peer
+//	abort    joiners that give up                     never make me a peer for this join
+//	follow   the bootstrapper of a second cluster     join the first one, as I do
+package joinrpc
+
+import (
+	"encoding/json"
+	"time"
+
+	"pipelinedht/partition"
+)
+
+const (
+	// DecisionTimeout is how long a member waits for its cluster's decision before it responds with Unknown.
+	DecisionTimeout = 10 * time.Second
+	// Timeout limits an RPC. It is longer than DecisionTimeout, so that the member's Unknown still arrives.
+	Timeout = DecisionTimeout + 2*time.Second
+	// InfoTimeout limits the GetInfo requests that go to many nodes at once.
+	InfoTimeout = time.Second
+	// callbackTimeout limits Client.CallBack.
+	callbackTimeout = 3 * time.Second
+)
+
+// Request is a request of any Kind. Nodes of different releases exchange it, so its JSON form must stay compatible.
+type Request struct {
+	Kind Kind `json:"kind"`
+	// Cluster is the cluster that the request is about. With GetInfo, it is the cluster whose peer the caller is
+	// looking for, or 0.
+	Cluster partition.ClusterID `json:"cluster,omitempty"`
+	// Invites is true if the caller is in Cluster, and has the callee among its --join addresses.
+	Invites bool `json:"invites,omitempty"`
+	// Report is true if the caller wants the node's status: see Info.Report.
+	Report bool `json:"report,omitempty"`
+	// CallbackAddress is the caller's advertised address. With GetInfo, the callee checks that it can reach it.
+	CallbackAddress string          `json:"back,omitempty"`
+	JoinID          uint64          `json:"join_id,omitempty"` // identifies one join across retries
+	Peer            *partition.Peer `json:"peer,omitempty"`    // Add
+	Contact         string          `json:"contact,omitempty"` // Follow
+	Stamp           partition.Stamp `json:"stamp,omitempty"`   // Add: the joiner imports with this version at most
+	By              string          `json:"by,omitempty"`      // see partition.ClientOf
+}
+
+// Kind is the opcode of a Request.
+type Kind string
+
+const (
+	GetInfo Kind = "info"   // describe the node and its cluster
+	Add     Kind = "add"    // add Peer to the cluster, once for this JoinID
+	Abort   Kind = "abort"  // never add a peer under this JoinID
+	Follow  Kind = "follow" // join the cluster of the node at Contact
+)
+
+// Response is the response to a Request. A missing response means the same as Unknown.
+type Response struct {
+	Result Result `json:"result"`
+	Text   string `json:"text,omitempty"` // for the user, if Result is not Done
+	Info   *Info  `json:"info,omitempty"` // GetInfo
+}
+
+// Result is the outcome of a Request.
+type Result string
+
+const (
+	Done      Result = "done"
+	Added     Result = "added"     // Abort: too late, the peer is in
+	Aborted   Result = "aborted"   // Add: too late, the join was aborted
+	Refused   Result = "refused"   // retrying is useless until an operator changes something
+	Departing Result = "departing" // the cluster is about to join another one; retry later
+	Moved     Result = "moved"     // this node is not, or no longer, in that cluster
+	Unknown   Result = "unknown"   // it may or may not take effect; retry
+)
+
+// Info is what a node reports about itself and its cluster. It may be staler than what other nodes know.
+type Info struct {
+	Node     partition.NodeID    `json:"node"`
+	Name     string              `json:"name"`
+	Cluster  partition.ClusterID `json:"cluster"`
+	Settings partition.Settings  `json:"settings"`
+	Version  partition.Version   `json:"version"` // the ring version that its replicas use
+	Settled  bool                `json:"settled"` // that map is settled, except for peers that are down
+	// Departing is true if the cluster's last node is about to join another one, and admits no other nodes.
+	Departing bool `json:"departing,omitempty"`
+	// Joining is the address of the node that this one is about to join, or queries first, if any.
+	Joining string `json:"joining,omitempty"`
+	// Waiting is true if the node is in discovery: it stands alone, serves no clients and looks for a cluster.
+	Waiting bool `json:"waiting,omitempty"`
+	// Bootstraps is true if this node bootstraps a cluster when discovery finds none.
+	Bootstraps bool `json:"begins,omitempty"`
+	// Left is true if the node left its cluster on request, and has stood alone since.
+	Left bool `json:"left,omitempty"`
+	// Follows is true if only --join has put the node into its cluster, so that it may be sent to another one.
+	Follows   bool `json:"follows,omitempty"`
+	HasLeader bool `json:"led"` // the cluster has a Raft leader, so it can admit nodes
+	// Lost names the missing nodes without which there is no quorum; "" if there is a leader, or soon will be.
+	Lost  string           `json:"lost,omitempty"`
+	Peers []partition.Peer `json:"peers"`
+	// Unreached says why this node cannot reach Request.CallbackAddress; "" if it can, or need not.
+	Unreached string `json:"unreached,omitempty"`
+	// Recovered lists the clusters that were abandoned by a recovery with this node's data.
+	Recovered []partition.ClusterID `json:"recovered,omitempty"`
+	// Stamp is the timestamp of host.Host.NextStamp, or an estimate of it until the replicas are open. A joiner imports
+	// its records with this version at most. Members compare their clocks with it.
+	Stamp partition.Stamp `json:"stamp"`
+	// ClockWaits is true while the node waits for its wall clock to be set. Stamp may be old then.
+	ClockWaits bool `json:"clock_waits,omitempty"`
+
+	// If Request.Report is set, the response has only Node and these fields.
+	Report  json.RawMessage                    `json:"report,omitempty"` // the node's status
+	Ready   bool                               `json:"ready,omitempty"`  // it is ready and has no corrupt replica
+	DownFor map[partition.NodeID]time.Duration `json:"down_for,omitempty"`
+}

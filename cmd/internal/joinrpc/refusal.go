@@ -1,0 +1,38 @@
+package joinrpc
+
+import (
+	"errors"
+	"net/http"
+
+	"pipelinedht/transport"
+)
+
+// refusalStatus returns the HTTP status of a refused handshake, or 0 for any other error.
+func refusalStatus(err error) int {
+	if refusal, ok := errors.AsType[*transport.Refusal](err); ok {
+		return refusal.Status
+	}
+	return 0
+}
+
+// IsBusy reports whether a node has refused the handshake only temporarily.
+func IsBusy(err error) bool { return refusalStatus(err) == http.StatusServiceUnavailable }
+
+// IsSuperseded reports whether a node of this node's cluster knows a later incarnation of this node.
+func IsSuperseded(err error) bool { return refusalStatus(err) == http.StatusConflict }
+
+// RefusalOf explains a permanently refused handshake to the user. It returns "" for any other error.
+func RefusalOf(err error) string {
+	switch refusalStatus(err) {
+	case http.StatusUnauthorized:
+		return "wrong cluster secret, or a certificate that has expired or is from another CA: start both nodes with the same secret, " +
+			"or with valid certificates from the same CA; while a cluster gets its first secret, start those that have it with --plain-nodes"
+	case http.StatusUpgradeRequired:
+		return "another version of the protocol between nodes, or an HTTP proxy stands in between: run the same release on both, " +
+			"and let nodes reach each other directly"
+	case http.StatusConflict:
+		return "another process runs with a copy of this node's data directory, and the cluster works with that one: stop one of the two; " +
+			"to make the copy a node of its own, start it with an empty data directory and another --name"
+	}
+	return ""
+}
