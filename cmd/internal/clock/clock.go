@@ -211,7 +211,7 @@ func (c *Clock) Compare(ctx context.Context, log *slog.Logger, queryPeers func(c
 	}
 }
 
-// Keep saves the time periodically, as the floor for the next start, until ctx is cancelled.
+// Keep stores the time, as the floor for the next start, once in saveInterval until ctx is cancelled.
 func (c *Clock) Keep(ctx context.Context, store *storage.Store) {
 	ticker := time.NewTicker(saveInterval)
 	defer ticker.Stop()

@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// Pause sleeps for Jitter(d). If ctx is cancelled first, it returns ctx's error.
+// Pause sleeps for a random time from d/2 to 3d/2. If ctx is cancelled first, it returns ctx's error.
 func Pause(ctx context.Context, d time.Duration) error {
 	select {
 	case <-time.After(Jitter(d)):
