@@ -53,13 +53,13 @@ dht add limit/anna --max 100 --ttl 60s   # rate limit: 100 a minute`,
 	})
 }
 
-// escapeNegativeNumber moves the number of "dht add KEY -2" behind "--", because it is no flag.
+// escapeNegativeNumber moves the number in "dht add KEY -2" behind "--", so that it is not parsed as a flag.
 func escapeNegativeNumber(root *cobra.Command, args []string) []string {
 	cmd, _, err := root.Find(args)
 	if err != nil || cmd.Name() != "add" {
 		return args
 	}
-	words := 0 // add and KEY
+	words := 0 // seen so far, of "add" and KEY
 	for i, arg := range args {
 		_, parseErr := strconv.Atoi(arg)
 		switch {

@@ -21,7 +21,7 @@ func TestAddUpdatesCounterWithinBounds(t *testing.T) {
 		{"get hits", exitOK, "0"},
 		{"add limit --ttl 60s", exitOK, "1\n"},
 		{"add -- -5 -1", exitOK, "-1\n"},
-		{"add -5 -1", exitUsage, ""}, // a key that begins with '-' goes behind "--"
+		{"add -5 -1", exitUsage, ""}, // a key that starts with '-' must follow "--"
 		{"add --min -2", exitUsage, ""},
 		{"add hits two", exitUsage, ""},
 		{"put word two", exitOK, ""},

@@ -8,17 +8,16 @@ import (
 	"time"
 )
 
-// asyncOutput writes what a node prints, in the background. If a pipe is not read, a node that waits for it would
-// stand still at the next line of its log. Lines for which there is no room are counted and left out.
+// asyncOutput writes a node's output in the background. Otherwise a pipe that nobody reads would block the node at
+// its next log line. When the queue is full, lines are dropped and counted.
 type asyncOutput struct {
 	writes  chan func()
 	dropped atomic.Int64 // lines since the last one that was written
 }
 
 const (
-	// maxQueuedLines may wait to be written.
 	maxQueuedLines = 1024
-	// flushTimeout is how long the last lines of a process may take.
+	// flushTimeout bounds how long an exiting process waits for its last lines.
 	flushTimeout = time.Second
 )
 
@@ -32,13 +31,13 @@ func newAsyncOutput() *asyncOutput {
 	return o
 }
 
-// asyncWriter is an io.Writer for whole lines.
+// asyncWriter queues writes to one stream. Each Write must consist of whole lines.
 type asyncWriter struct {
 	*asyncOutput
 	to io.Writer
 }
 
-// Write never fails and never waits.
+// Write never fails and never blocks.
 func (w asyncWriter) Write(line []byte) (int, error) {
 	line = bytes.Clone(line)
 	select {
@@ -46,7 +45,7 @@ func (w asyncWriter) Write(line []byte) (int, error) {
 		if n := w.dropped.Swap(0); n > 0 {
 			fmt.Fprintf(w.to, "dht: %d lines were dropped here, because the output was not read in time\n", n)
 		}
-		_, _ = w.to.Write(line) // there is no other place to report it
+		_, _ = w.to.Write(line) // there is nowhere to report the error
 	}:
 	default:
 		w.dropped.Add(1)
@@ -54,7 +53,7 @@ func (w asyncWriter) Write(line []byte) (int, error) {
 	return len(line), nil
 }
 
-// flush waits until everything is written, but not for long.
+// flush waits until the queue is written, for at most flushTimeout.
 func (o *asyncOutput) flush() {
 	timeout := time.After(flushTimeout)
 	written := make(chan struct{})

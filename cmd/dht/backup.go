@@ -58,7 +58,7 @@ dht restore --check today.dht`,
 			}
 			return write(p.stdout)
 		}
-		options.TempDir = filepath.Dir(args[0]) // it has room for a backup, and TMPDIR may be memory
+		options.TempDir = filepath.Dir(args[0]) // it has space for a backup, while TMPDIR may be a tmpfs
 		size, err := writeFileAtomic(args[0], write)
 		if err != nil {
 			return err
@@ -68,8 +68,8 @@ dht restore --check today.dht`,
 	}, f)
 }
 
-// writeFileAtomic calls write to fill a file. The file gets its name when all of it is on disk. Only its owner may
-// read it.
+// writeFileAtomic calls write to fill a temporary file, syncs it and renames it to name. Only the owner can read
+// the file.
 func writeFileAtomic(name string, write func(io.Writer) error) (size int64, err error) {
 	if info, err := os.Stat(name); err == nil && !info.Mode().IsRegular() {
 		return 0, fmt.Errorf("%w: %s is not a regular file: give another name, or - for standard output", errUsage, name)
@@ -77,12 +77,12 @@ func writeFileAtomic(name string, write func(io.Writer) error) (size int64, err 
 	dir := filepath.Dir(name)
 	f, err := os.CreateTemp(dir, "."+filepath.Base(name)+"-")
 	if pathErr := new(fs.PathError); errors.As(err, &pathErr) {
-		pathErr.Path = dir // the user does not know the file's name
+		pathErr.Path = dir // the temporary name means nothing to the user
 	}
 	if err != nil {
 		return 0, err
 	}
-	defer os.Remove(f.Name()) // unless it has its name by then
+	defer os.Remove(f.Name()) // no effect after the rename
 	defer f.Close()
 	if err := write(f); err != nil {
 		return 0, err

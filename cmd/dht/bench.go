@@ -31,12 +31,12 @@ Latencies count requests that succeeded. All others are counted as errors, by st
 
 const (
 	defaultBenchKeys      = 10_000
-	defaultBenchDataBytes = 256 << 20 // of all values, unless --keys is given
-	maxConnections        = 4096      // what one node takes by default
+	defaultBenchDataBytes = 256 << 20 // caps the default of --keys for large values
+	maxConnections        = 4096      // a node's default limit
 	maxBenchKeys          = 1_000_000_000
 )
 
-// benchPrefix matches the prefix of the keys that dht bench uses. No other keys begin with it.
+// benchPrefix matches the key prefix of a run. The check keeps --remove away from all other keys.
 var benchPrefix = regexp.MustCompile(`^bench-[0-9a-f]{12}$`)
 
 // bench is one run of dht bench.
@@ -45,7 +45,7 @@ type bench struct {
 	node        remote
 	duration    time.Duration
 	connections int
-	readPercent int // percent
+	readPercent int
 	valueSize   sizeFlag
 	keys        int
 	zipf        float64
@@ -53,7 +53,7 @@ type bench struct {
 	progress    bool
 	remove      string
 
-	prefix    string // of its keys, with a '-' behind
+	prefix    string // keys start with prefix + "-"
 	client    *client.Client
 	ring      *client.Ring
 	addresses []string // of the nodes that get requests
@@ -106,7 +106,7 @@ func (b *bench) group() flagGroup {
 	return g
 }
 
-// validate completes the flags, or says which of them is wrong.
+// validate sets the default of --keys, and returns a usage error for the first invalid flag.
 func (b *bench) validate(flags *pflag.FlagSet) error {
 	if !flags.Changed("keys") {
 		b.keys = max(1, min(defaultBenchKeys, defaultBenchDataBytes/max(int(b.valueSize), 1)))
@@ -138,10 +138,10 @@ func (b *bench) validate(flags *pflag.FlagSet) error {
 	return nil
 }
 
-// cleanupTimeout bounds the removal of the keys after an interruption.
+// cleanupTimeout bounds the removal of the keys after a run.
 const cleanupTimeout = 2 * time.Minute
 
-// findNodes asks a node which nodes there are, and chooses those that get requests.
+// findNodes fetches the partition map and chooses the nodes that get requests.
 func (b *bench) findNodes(ctx context.Context, c *client.Client) (err error) {
 	if strings.Contains(c.Address(), "/") {
 		return fmt.Errorf("%w: --addr: dht bench needs the address of a node itself, without the path of a proxy", errUsage)
@@ -161,7 +161,7 @@ func (b *bench) findNodes(ctx context.Context, c *client.Client) (err error) {
 	return nil
 }
 
-// run puts the keys, drives the load, prints the figures and removes the keys.
+// run preloads the keys, generates the load, prints the results and removes the keys.
 func (b *bench) run(ctx context.Context) error {
 	b.printPlan()
 	result, err := b.measure(ctx)
@@ -171,7 +171,7 @@ func (b *bench) run(ctx context.Context) error {
 	if ctx.Err() != nil {
 		b.noticef("removing the keys; Ctrl-C leaves them")
 	}
-	// What was begun is cleared away, interrupted or not.
+	// Clean up even after an interrupt.
 	cleanupCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), cleanupTimeout)
 	defer cancel()
 	if removeErr := b.removeKeys(cleanupCtx); removeErr != nil {
@@ -182,7 +182,7 @@ func (b *bench) run(ctx context.Context) error {
 	return err
 }
 
-// load returns the load that the flags ask for.
+// load returns the load that the flags describe.
 func (b *bench) load() *loadgen.Load {
 	l := &loadgen.Load{
 		Protocol:    loadgen.HTTP{Token: b.client.Token},
@@ -199,7 +199,7 @@ func (b *bench) load() *loadgen.Load {
 	return l
 }
 
-// measure puts the keys for the reads, and then drives the load.
+// measure preloads the keys if there will be reads, and then generates the load.
 func (b *bench) measure(ctx context.Context) (*loadgen.Result, error) {
 	if b.readPercent > 0 {
 		if err := b.forEachKey(ctx, loadgen.Put, "put"); err != nil {
@@ -223,14 +223,14 @@ func (b *bench) measure(ctx context.Context) (*loadgen.Result, error) {
 	return l.Run(ctx, b.duration)
 }
 
-// primaryKeys are the keys of which a node is primary. Clients that know all nodes ask in the same way.
+// primaryKeys restricts Keys to those whose primary is one node, as a partition-aware client routes them.
 type primaryKeys struct {
 	loadgen.Keys
 	ring   *client.Ring
-	nodeID string // its id
+	nodeID string
 }
 
-// Append adds the node's next key behind a number.
+// Append appends the first key of this node at or after number, wrapping around.
 func (k primaryKeys) Append(dst []byte, number int) []byte {
 	for next := range k.Count() {
 		key := k.Keys.Append(dst, (number+next)%k.Count())
@@ -246,7 +246,7 @@ func (b *bench) removeKeys(ctx context.Context) error {
 	return b.forEachKey(ctx, loadgen.Delete, "removed")
 }
 
-// forEachKey carries one operation out on all keys.
+// forEachKey executes op on every key. done is the verb for the progress line.
 func (b *bench) forEachKey(ctx context.Context, op loadgen.Op, done string) error {
 	line := newProgress(b.program.stderr)
 	defer line.clear()
@@ -262,12 +262,12 @@ func (b *bench) cleanupCommand() string {
 	return fmt.Sprintf("dht bench --addr %s --remove %s --keys %d", shell.Quote(b.node.address), b.prefix, b.keys)
 }
 
-// noticef prints a line for people, not for scripts.
+// noticef prints a line on standard error, so that standard output has only the results.
 func (b *bench) noticef(format string, args ...any) {
 	fmt.Fprintf(b.program.stderr, "dht bench: "+format+"\n", args...)
 }
 
-// printPlan says what is going to happen, and how to undo it by hand.
+// printPlan describes the run, and how to clean up after it by hand.
 func (b *bench) printPlan() {
 	distribution := "uniform"
 	if b.zipf > 0 {
@@ -311,7 +311,7 @@ func (b *bench) print(r *loadgen.Result) {
 	}
 }
 
-// statusName is how a failure is told.
+// statusName returns the label of a status in the error counts.
 func statusName(status int) string {
 	if status == loadgen.NoResponse {
 		return "no answer"
@@ -319,7 +319,7 @@ func statusName(status int) string {
 	return strings.TrimSpace(fmt.Sprintf("%d %s", status, http.StatusText(status)))
 }
 
-// formatProgress is a second's figures on one line.
+// formatProgress formats the results of one second as a line.
 func formatProgress(t *loadgen.Tally) string {
 	return fmt.Sprintf("%d requests/s, p99 %.2f ms, %d errors", t.Done(), milliseconds(t.Latencies().Quantile(0.99)), t.Failures())
 }

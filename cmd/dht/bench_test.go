@@ -60,7 +60,7 @@ func TestBenchPrintsPartialResultsOnInterrupt(t *testing.T) {
 	}
 	interrupt()
 	if status := <-ended; status != exitOK || benchRows(stdout.String()) != "GET PUT all" {
-		t.Errorf("got exit status %d, %s\n%s, want the figures so far", status, stdout.String(), stderr.String())
+		t.Errorf("got exit status %d, %s\n%s, want partial results", status, stdout.String(), stderr.String())
 	}
 	n.run(t, "", "keys").expect(t, "dht keys", exitOK, "")
 }
@@ -99,6 +99,6 @@ func TestBenchReportsFailedPreload(t *testing.T) {
 	}
 	n = &testNode{address: "localhost:1"}
 	if got := n.run(t, "", "bench"); got.status != exitError || got.stdout != "" {
-		t.Errorf("nobody there: got exit status %d, %q", got.status, got.stdout)
+		t.Errorf("unreachable node: got exit status %d, %q", got.status, got.stdout)
 	}
 }

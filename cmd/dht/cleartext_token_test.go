@@ -16,13 +16,13 @@ import (
 	"pipelinedht/httpapi/client"
 )
 
-// twoNodes are two servers that act as nodes. The user names the first one, and its answers name the second
-// one. The address of the second one is not known to be this machine, so others could read what is sent
-// there. The first one breaks off long answers, so commands continue at the second one.
+// twoNodes are two fake nodes. The user names the seed, whose partition map names the other one. That address is
+// not a loopback address, so a token sent there without TLS counts as leaked. Both abort listings, watches and
+// status requests, which makes commands try the other node. The fourth abort calls interrupt.
 type twoNodes struct {
 	seed, discovered string // host:port
 	aborted          atomic.Int64
-	leaked           atomic.Int64 // requests with a token to the second
+	leaked           atomic.Int64 // requests with a token at the discovered node
 }
 
 func newTwoNodes(t *testing.T, interrupt func()) *twoNodes {
@@ -75,13 +75,13 @@ func TestTokenIsNotSentInCleartextToDiscoveredNodes(t *testing.T) {
 			return printed.String()
 		}
 		if text := run(n.seed); n.leaked.Load() > 0 || !strings.Contains(text, c.says) {
-			t.Errorf("dht %s: %d requests with the token could be read; it says %q, want %q", c.line, n.leaked.Load(), text, c.says)
+			t.Errorf("dht %s: %d requests leaked the token; it says %q, want %q", c.line, n.leaked.Load(), text, c.says)
 		}
 		ctx, cancel = context.WithCancel(t.Context())
 		defer cancel()
 		n = newTwoNodes(t, cancel)
 		if text := run(n.seed + "," + n.discovered); n.leaked.Load() == 0 || c.says != "" && strings.Contains(text, c.says) {
-			t.Errorf("dht %s: the second node is not asked, though the user names it: %q", c.line, text)
+			t.Errorf("dht %s: the second node got no request, though --addr names it: %q", c.line, text)
 		}
 	}
 }
@@ -91,9 +91,9 @@ func TestTokenIsNotSentInCleartextByTop(t *testing.T) {
 	n := newTwoNodes(t, func() {})
 	last := &node.Status{Nodes: []node.NodeStatus{{Address: n.seed, Answers: true}, {Address: n.discovered, Answers: true}}}
 	if _, err := fetchStatusFromAny(t.Context(), client.New(n.seed), last); err == nil || n.leaked.Load() > 0 {
-		t.Errorf("%d requests with the token could be read, error %v", n.leaked.Load(), err)
+		t.Errorf("%d requests leaked the token, error %v", n.leaked.Load(), err)
 	}
 	if _, _ = fetchStatusFromAny(t.Context(), client.New(n.seed, n.discovered), last); n.leaked.Load() == 0 {
-		t.Error("the node that the user names is not asked")
+		t.Error("the second node got no request, though the client was given its address")
 	}
 }

@@ -16,19 +16,19 @@ import (
 )
 
 const (
-	// completionTimeout is how long a shell waits for a node that completes a word.
+	// completionTimeout bounds how long a shell waits for the node.
 	completionTimeout = time.Second
-	// maxCompletions is how many words a shell shows at most.
+	// maxCompletions limits the keys that are offered.
 	maxCompletions = 100
 )
 
-// loadCommands has how to load what "dht completion SHELL" prints.
+// loadCommands has, for each shell, the command that loads its completion script.
 var loadCommands = map[string]string{
 	"bash": "source <(dht completion bash)", "zsh": "source <(dht completion zsh)", "fish": "dht completion fish | source",
 	"powershell": "dht completion powershell | Out-String | Invoke-Expression",
 }
 
-// setupCompletion says in our words what the commands do that cobra has for shells.
+// setupCompletion adds cobra's completion commands, with our help texts and scripts.
 func setupCompletion(root *cobra.Command) {
 	root.InitDefaultCompletionCmd()
 	all, _, _ := root.Find([]string{"completion"})
@@ -41,12 +41,12 @@ func setupCompletion(root *cobra.Command) {
 	}
 }
 
-// completers has what shells complete, by the name of a command's first operand.
+// completers maps the name of a command's first operand to the function that completes it.
 var completers = map[string]func(ctx context.Context, c *client.Client, typed string) []string{
 	"KEY": completeKeys, "PREFIX": completeKeys, "NAME": completePeers,
 }
 
-// registerCompletion makes a shell ask the node for the operands of a command.
+// registerCompletion completes the operands of cmd by querying the node.
 func (p *program) registerCompletion(cmd *cobra.Command, node *remote) {
 	_, operand, _ := strings.Cut(cmd.Use, " ")
 	operand, _, _ = strings.Cut(operand, " ")
@@ -67,7 +67,7 @@ func (p *program) registerCompletion(cmd *cobra.Command, node *remote) {
 		_ = node.withClient(cmd.Context(), func(ctx context.Context, c *client.Client) error {
 			found = candidates(ctx, c, typed)
 			return nil
-		}) // without an answer nothing is completed
+		}) // on an error there are no candidates
 		if slices.ContainsFunc(found, func(word string) bool { return strings.HasSuffix(word, keyDelimiter) }) {
 			directive |= cobra.ShellCompDirectiveNoSpace
 		}
@@ -75,14 +75,15 @@ func (p *program) registerCompletion(cmd *cobra.Command, node *remote) {
 	}
 }
 
-// safeCandidates returns the words that are safe to offer to a shell. Other people have chosen them.
+// safeCandidates returns the candidates that are safe to offer to a shell. Keys and node names are untrusted:
+// other people chose them.
 func (p *program) safeCandidates(candidates []string) (safe []string) {
 	for _, word := range candidates {
 		switch {
 		case strings.HasPrefix(word, "-"): // it would be a flag, such as --all or --addr=HOST
 		case !isTerminalSafe(word): // the shell would pass it on to the terminal
 		case p.quotesCandidates:
-			safe = append(safe, url.PathEscape(word)) // for suggest, because cobra trims spaces
+			safe = append(safe, url.PathEscape(word)) // suggest decodes it; cobra would trim spaces
 		case shell.IsPlain(word): // for cobra's scripts: PowerShell's, and those saved from earlier releases
 			safe = append(safe, word)
 		}
@@ -90,10 +91,10 @@ func (p *program) safeCandidates(candidates []string) (safe []string) {
 	return safe
 }
 
-// keyDelimiter ends what keys have in common, as in the paths of files.
+// keyDelimiter separates the levels of a key, as in a file path.
 const keyDelimiter = "/"
 
-// completeKeys returns how the keys go on that begin with what was typed, up to the next delimiter.
+// completeKeys returns the keys that start with typed, each cut after its next delimiter.
 func completeKeys(ctx context.Context, c *client.Client, typed string) (keys []string) {
 	for r, err := range c.List(ctx, client.Listing{Prefix: typed, Delimiter: keyDelimiter}) {
 		if err != nil || len(keys) == maxCompletions {
@@ -106,8 +107,8 @@ func completeKeys(ctx context.Context, c *client.Client, typed string) (keys []s
 	return keys
 }
 
-// completePeers returns the names of peers.
+// completePeers returns the names of the cluster's nodes.
 func completePeers(ctx context.Context, c *client.Client, _ string) []string {
-	names, _ := c.Peers(ctx) // without an answer nothing is completed
+	names, _ := c.Peers(ctx) // on an error there are no candidates
 	return names
 }

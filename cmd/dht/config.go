@@ -57,7 +57,7 @@ dht config missing 404`,
 	}, flags)
 }
 
-// configOperands checks the number of operands. Other programs have "config set" and "config get".
+// configOperands checks the number of operands, with a hint for the "config set" and "config get" of other programs.
 func configOperands(cmd *cobra.Command, args []string) error {
 	if len(args) > 1 && (args[0] == "set" || args[0] == "get") {
 		if _, err := parseSetting(args[1:]); err != nil {
@@ -68,7 +68,7 @@ func configOperands(cmd *cobra.Command, args []string) error {
 	return operands(0, 2)(cmd, args)
 }
 
-// parseSetting checks the operands of dht config, and returns the change that they ask for, if any.
+// parseSetting validates the operands of dht config, and returns the requested change, if any.
 func parseSetting(args []string) (change client.SettingsChange, err error) {
 	if len(args) == 0 {
 		return change, nil
@@ -80,7 +80,7 @@ func parseSetting(args []string) (change client.SettingsChange, err error) {
 	case len(args) == 1:
 		return change, nil
 	}
-	value, _ := strconv.Atoi(args[1]) // what is no number is out of range, too
+	value, _ := strconv.Atoi(args[1]) // 0 on an error, which is out of range too
 	switch name {
 	case "replicas":
 		if value < 1 || value > partition.MaxReplicas {
@@ -100,7 +100,7 @@ func settingValues(s *client.Settings) map[string]any {
 	return map[string]any{"cluster": s.Cluster, "partitions": s.Partitions, "replicas": s.Replicas, "missing": s.Missing}
 }
 
-// printSettings prints all settings, the value of the one in args alone, or the outcome of its change.
+// printSettings prints all settings, the value of one, or the result of a change, by the number of operands.
 func (p *program) printSettings(s *client.Settings, args []string) (err error) {
 	switch len(args) {
 	case 0:

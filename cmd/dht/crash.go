@@ -5,16 +5,14 @@ import (
 	"syscall"
 )
 
-// By default a Go program that panics ends with exit status 2, which is our exitUsage. A supervisor would
-// then take the crash of a node for a wrong setting, and never restart it. A script would believe that its
-// put had changed nothing. So a crash ends the process by SIGABRT instead. Crashes are: a panic in any
-// goroutine, an error of Go's runtime such as too little memory, and SIGQUIT. Go also prints the stacks of
-// all goroutines.
-
-// tracebackCrash is Go's name for this mode, also in the environment variable GOTRACEBACK.
+// tracebackCrash is the GOTRACEBACK level at which Go prints all goroutines and raises SIGABRT.
 const tracebackCrash = "crash"
 
-// abortOnCrash makes the process end by SIGABRT when it crashes.
+// abortOnCrash makes a crash end the process with SIGABRT. That covers a panic in any goroutine, a fatal runtime
+// error such as out of memory, and SIGQUIT.
+//
+// By default a crashed Go program exits with status 2, which is our exitUsage. A supervisor would take a node's
+// crash for a wrong setting and never restart it, and a script would believe that its put had no effect.
 func abortOnCrash() { debug.SetTraceback(tracebackCrash) }
 
 // disableCoreDumps prevents a core file when a node crashes. A core file contains secrets and values, takes
@@ -27,8 +25,8 @@ func (p *program) disableCoreDumps() {
 	}
 	var limit syscall.Rlimit
 	if err := syscall.Getrlimit(syscall.RLIMIT_CORE, &limit); err == nil {
-		// No core file is that small. With 0, Linux would still pass the memory to a program, such as apport,
-		// if core_pattern names one. With 1 it does not.
+		// The limit is 1 byte, not 0: with 0, Linux still pipes the dump to a program that core_pattern names, such
+		// as apport.
 		limit.Cur = min(1, limit.Max)
 		_ = syscall.Setrlimit(syscall.RLIMIT_CORE, &limit) // a limit within Max is always accepted
 	}

@@ -9,7 +9,7 @@ import (
 	"testing"
 )
 
-// The test runs itself once more, as a process that panics in a goroutine.
+// A crash must not look like exitUsage. The test re-executes itself as a process that panics in a goroutine.
 func TestPanicAbortsWithoutCoreDump(t *testing.T) {
 	const variable = "DHTTEST_PANICS"
 	if os.Getenv(variable) != "" {

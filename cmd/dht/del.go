@@ -93,7 +93,7 @@ func (d *del) run(ctx context.Context, args []string) error {
 	})
 }
 
-// deletePrefix deletes all keys with a prefix, if the user agrees. It reports whether there were any.
+// deletePrefix deletes all keys with a prefix, after confirmation. It reports whether there were any.
 func (d *del) deletePrefix(ctx context.Context, c *client.Client, prefix string) (existed bool, err error) {
 	count := d.newKeyCounter()
 	defer count.progress.clear()

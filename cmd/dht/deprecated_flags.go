@@ -6,11 +6,11 @@ import (
 	"github.com/spf13/pflag"
 )
 
-// deprecatedFlags are flags of dht serve that only earlier releases used. Command lines, systemd units and
-// environment files with these flags still work. A flag is accepted with any value, and the node prints once
-// what applies instead. The help does not show these flags.
+// deprecatedFlags are flags of dht serve that earlier releases had and that have no effect any more. They are
+// hidden, but accepted with any value, so that old command lines, systemd units and environment files keep
+// working. The node prints once what applies instead.
 //
-// To retire a flag, move it here. TestWhatWasReleasedIsStillAccepted fails if a released flag is in neither place.
+// To deprecate a flag, move it here. TestWhatWasReleasedIsStillAccepted fails if a released flag disappears.
 var deprecatedFlags = []struct{ name, instead string }{
 	{"answer-timeout", "a client has 2 minutes to read a small response, and 10 s for each 256 KiB of a large one"},
 	{"body-timeout", "a client has 1 minute to send a small request, and 10 s for each 256 KiB of a large value"},
@@ -31,10 +31,10 @@ var deprecatedFlags = []struct{ name, instead string }{
 	{"stall", "a client has 10 s for each 256 KiB of a large value"},
 }
 
-// deprecatedAnnotation is the annotation that marks such a flag. Its value says what applies instead.
-const deprecatedAnnotation = "retired"
+// deprecatedAnnotation marks a deprecated flag. Its value says what applies instead.
+const deprecatedAnnotation = "deprecated"
 
-// addDeprecatedFlags adds the retired flags to the flags of dht serve.
+// addDeprecatedFlags adds deprecatedFlags to the flags of dht serve.
 func addDeprecatedFlags(flags *pflag.FlagSet) {
 	for _, f := range deprecatedFlags {
 		flags.String(f.name, "", "")
@@ -44,7 +44,7 @@ func addDeprecatedFlags(flags *pflag.FlagSet) {
 	}
 }
 
-// warnDeprecatedFlags prints for each retired flag that is set what applies instead.
+// warnDeprecatedFlags prints a warning for each deprecated flag that is set.
 func (p *program) warnDeprecatedFlags(flags *pflag.FlagSet) {
 	flags.Visit(func(f *pflag.Flag) {
 		for _, instead := range f.Annotations[deprecatedAnnotation] {

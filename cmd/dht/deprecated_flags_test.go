@@ -34,6 +34,6 @@ func TestDeprecatedFlagsAreAcceptedWithWarning(t *testing.T) {
 		t.Errorf("without such flags: the node says %s", n.stderr)
 	}
 	if help := runCLI(t, "", nil, "serve", "--help").stdout; strings.Contains(help, "--max-key") {
-		t.Errorf("the help has flags without a meaning:\n%s", help)
+		t.Errorf("the help has deprecated flags:\n%s", help)
 	}
 }

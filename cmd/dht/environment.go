@@ -16,17 +16,17 @@ import (
 // envAnnotation marks a flag that is also read from the environment.
 const envAnnotation = "environment"
 
-// envName returns the name that a flag has in the environment: --data-dir is DHT_DATA_DIR.
+// envName returns the environment variable of a flag: DHT_DATA_DIR for data-dir.
 func envName(flag string) string {
 	return "DHT_" + strings.ToUpper(strings.ReplaceAll(flag, "-", "_"))
 }
 
-// bindEnv lets users set all flags of the group in the environment, too.
+// bindEnv makes the flags that the group has so far readable from the environment.
 func (g flagGroup) bindEnv() {
 	g.VisitAll(func(f *pflag.Flag) { f.Annotations = map[string][]string{envAnnotation: nil} })
 }
 
-// readEnvironment sets the flags that the command line did not. An empty variable counts as none.
+// readEnvironment sets the flags that the command line left unset. An empty variable counts as unset.
 func (p *program) readEnvironment(flags *pflag.FlagSet) error {
 	var firstErr error
 	flags.VisitAll(func(f *pflag.Flag) {
@@ -39,7 +39,7 @@ func (p *program) readEnvironment(flags *pflag.FlagSet) error {
 			value = p.localNodeAddress()
 		}
 		if value == "" || f.Name == "port" && strings.HasPrefix(value, "tcp://") {
-			return // Kubernetes sets DHT_PORT=tcp://10.96.0.1:9876 in each container where there is a service named dht
+			return // Kubernetes injects DHT_PORT=tcp://10.96.0.1:9876 if there is a service named dht
 		}
 		if value = p.trimEnvValue(f, value); value == "" {
 			return
@@ -53,17 +53,17 @@ func (p *program) readEnvironment(flags *pflag.FlagSet) error {
 	return firstErr
 }
 
-// trimEnvValue returns the value of a variable without what a file may leave around it: the CR of Windows, spaces,
-// and a byte-order mark.
+// trimEnvValue strips what an environment file may leave around a value: a carriage return, spaces and a
+// byte-order mark (BOM).
 //
-// Earlier releases took paths as they are, and kept quotes, which "docker run --env-file" passes on. What
-// worked then still counts, and the user is told.
+// Earlier releases used paths verbatim, and kept the quotes that "docker run --env-file" passes on. Such values
+// keep their meaning, with a warning.
 func (p *program) trimEnvValue(f *pflag.Flag, value string) string {
 	trimmed := strings.TrimSpace(value)
 	if f.Value.Type() != "string" || f.Name == "addr" || trimmed == "" {
 		return strings.TrimPrefix(trimmed, "\uFEFF")
 	}
-	// A mark stays, because it may be a part of a name or a secret.
+	// A BOM stays, because it may already be part of a name or a secret.
 	if f.Name == "secret" || f.Name != "data-dir" && !exists(value) {
 		value = trimmed
 	}
@@ -78,9 +78,8 @@ func exists(path string) bool {
 	return err == nil
 }
 
-// localNodeAddress returns the address of the node that shares the environment of this command, as in a container.
-// The health check of the image gives no --addr. The address is "" if DHT_PORT does not name the port. Port 0
-// stands for any free port.
+// localNodeAddress derives the default of --addr from DHT_PORT, for a command that shares a node's environment.
+// The container image's health check relies on it. It returns "" if DHT_PORT is unset, invalid or 0 (any free port).
 func (p *program) localNodeAddress() string {
 	port, _ := p.lookupEnv(envName("port"))
 	port = strings.TrimSpace(port)

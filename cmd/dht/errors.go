@@ -15,8 +15,8 @@ import (
 	"pipelinedht/httpapi/client"
 )
 
-// describeError returns the text of an error for people: what happened, and what to do. A client.Error has the
-// request and the status for programs. People see them if they ask for them (--verbose).
+// describeError returns an error message for people: what happened, and what to do. The request and the HTTP
+// status of a client.Error appear only with --verbose.
 func describeError(err error, verbose bool) string {
 	text := strings.TrimPrefix(err.Error(), errUsage.Error()+": ")
 	var reqErr *client.Error
@@ -50,19 +50,19 @@ func describeFileError(e *fs.PathError) string {
 	return fmt.Sprintf("cannot %s %s: %v", e.Op, e.Path, e.Err)
 }
 
-// describeRequestError says why a request failed. The kinds of error that a node writes in front are for programs.
+// describeRequestError says why a request failed. It drops the error kinds that a node prepends for programs.
 func describeRequestError(e *client.Error) string {
 	text := strings.TrimPrefix(e.Detail, httpapi.ErrConflict.Error()+": ")
 	text = strings.TrimPrefix(text, httpapi.ErrNoPeer.Error()+": ")
 	switch {
 	case e.Status == 0:
 		text = describeConnError(e.Err)
-	case e.Status == http.StatusUnauthorized && strings.HasPrefix(text, "send a token"): // with curl, for example
+	case e.Status == http.StatusUnauthorized && strings.HasPrefix(text, "send a token"): // the node's own advice is for curl
 		_, permission, _ := strings.Cut(text, ": this needs ")
 		text = fmt.Sprintf("this cluster requires a token. Set DHT_TOKEN to one with the permission %s", permission)
-	case strings.HasPrefix(text, "<"): // a page for browsers
+	case strings.HasPrefix(text, "<"): // an HTML error page
 		text = fmt.Sprintf("a proxy responds with %q: give the address of the node itself with --addr", http.StatusText(e.Status))
-	case strings.Contains(text, "HTTP request to an HTTPS server"): // Go's server says so
+	case strings.Contains(text, "HTTP request to an HTTPS server"): // the text of net/http
 		text = "this node speaks https: write --addr https://HOST:PORT"
 	case e.Status == http.StatusRequestEntityTooLarge && strings.HasPrefix(text, "value"):
 		text += ". For larger values, start all nodes with --max-value SIZE, up to 32MiB"
@@ -73,7 +73,7 @@ func describeRequestError(e *client.Error) string {
 	return text
 }
 
-// describeConnError says why no answer came.
+// describeConnError says why there was no response.
 func describeConnError(err error) string {
 	var unknownHost *net.DNSError
 	var untrusted *tls.CertificateVerificationError
@@ -96,7 +96,7 @@ func describeConnError(err error) string {
 	return err.Error()
 }
 
-// httpStatus returns the HTTP status that a request failed with; 0 if a node has not refused it.
+// httpStatus returns the HTTP status that a request failed with, or 0 if err is not an error response.
 func httpStatus(err error) int {
 	var reqErr *client.Error
 	if errors.As(err, &reqErr) {

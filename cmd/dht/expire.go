@@ -11,8 +11,8 @@ import (
 	"pipelinedht/httpapi/client"
 )
 
-// expireCommand is for a value that stays the same. dht put --ttl would write it again, and replace what
-// others have written meanwhile.
+// expireCommand changes only the TTL. dht put --ttl would rewrite the value, and could overwrite a concurrent
+// write.
 func expireCommand(p *program) *cobra.Command {
 	return newKeyFlags(false).keyCommand(p, &cobra.Command{
 		Use:   "expire KEY TIME",

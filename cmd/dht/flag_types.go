@@ -13,17 +13,17 @@ import (
 	"pipelinedht/httpapi"
 )
 
-// sizeFlag is a flag's number of bytes: 4096, 64KiB or 64k, 16MiB or 16Mi, 1TiB. MB is refused, because
-// it has two meanings: a million bytes, and 1024 times 1024.
+// sizeFlag is a number of bytes: 4096, 64KiB or 64k, 16MiB or 16Mi, 1TiB. MB is rejected as ambiguous: it may be
+// decimal or binary.
 type sizeFlag int
 
-// sizeUnits are the suffixes with which sizes are printed, the largest first.
+// sizeUnits are the units for printing sizes, largest first.
 var sizeUnits = []struct {
 	suffix string
 	bytes  int
 }{{"GiB", 1 << 30}, {"MiB", 1 << 20}, {"KiB", 1 << 10}}
 
-// maxSize keeps a size times its unit within an int.
+// maxSize is the largest size. It is low enough that applying a unit cannot overflow.
 const maxSize = 1 << 50
 
 // sizePattern matches a number, the first letter of its unit, and the rest of the unit.
@@ -69,7 +69,7 @@ type rateFlag struct{ *sizeFlag }
 // Set implements pflag.Value.
 func (r rateFlag) Set(text string) error { return r.sizeFlag.Set(strings.TrimSuffix(text, "/s")) }
 
-// ttlFlag is a flag with what DHT-TTL may have over HTTP.
+// ttlFlag is a TTL with the syntax of the DHT-TTL header.
 type ttlFlag time.Duration
 
 // String implements pflag.Value.
@@ -85,7 +85,7 @@ func (t *ttlFlag) Set(text string) error {
 // Type implements pflag.Value.
 func (t *ttlFlag) Type() string { return "time" }
 
-// encodedFlag is the flag --encoded: what names a key, or how keys begin, is percent-encoded.
+// encodedFlag is the flag --encoded: keys and prefixes on the command line are percent-encoded.
 type encodedFlag bool
 
 func (e *encodedFlag) addTo(g flagGroup, what string) {
@@ -104,10 +104,10 @@ func (e encodedFlag) decode(text string) (string, error) {
 	return decoded, nil
 }
 
-// listFlag is a flag with several names or addresses. It may be repeated.
+// listFlag is a repeatable flag whose value is a list of names or addresses.
 type listFlag struct {
 	entries []string
-	changed bool // else entries are the default
+	changed bool // false while entries is the default
 }
 
 // String implements pflag.Value.
@@ -125,7 +125,7 @@ func (l *listFlag) Set(text string) error {
 // Type implements pflag.Value.
 func (l *listFlag) Type() string { return "stringSlice" }
 
-// splitList splits a list as people write it, or save it in a file: "a:1, b:2", or an entry on each line.
+// splitList splits a list at commas, semicolons, quotes and white space, so that a pasted line or a file works.
 func splitList(text string) []string {
 	return strings.FieldsFunc(text, func(r rune) bool {
 		const byteOrderMark = '\uFEFF'

@@ -9,7 +9,7 @@ import (
 	"github.com/spf13/pflag"
 )
 
-// flagGroup is a part of a command's flags, under a heading of its own in the help.
+// flagGroup is a subset of a command's flags with its own heading in the help.
 type flagGroup struct {
 	title string
 	*pflag.FlagSet
@@ -19,7 +19,7 @@ func newFlagGroup(title string) flagGroup {
 	return flagGroup{title, pflag.NewFlagSet(title, pflag.ContinueOnError)}
 }
 
-// addFlagGroups gives cmd the flags of all groups, and a help that shows them in that order.
+// addFlagGroups adds the groups' flags to cmd. Its help shows the groups in this order.
 func addFlagGroups(cmd *cobra.Command, groups ...flagGroup) {
 	for _, g := range groups {
 		cmd.Flags().AddFlagSet(g.FlagSet)
@@ -31,9 +31,9 @@ func addFlagGroups(cmd *cobra.Command, groups ...flagGroup) {
 	cmd.SetHelpFunc(func(cmd *cobra.Command, _ []string) { printHelp(cmd, groups) })
 }
 
-// rejectEmptyFlags refuses flags with an empty value, as in --data-dir "$DIR" if DIR is not set. The node would
-// keep its data in memory. With an empty --join it would begin a cluster of its own. And dht put with an
-// empty --file would take the value from standard input.
+// rejectEmptyFlags rejects flags with an empty value, which usually comes from an unset shell variable. Treating
+// them as absent would be dangerous: with --data-dir "$DIR" the node would keep its data in memory, with --join it
+// would bootstrap a cluster of its own, and with --file dht put would read standard input.
 func rejectEmptyFlags(flags *pflag.FlagSet) error {
 	var empty []error
 	flags.Visit(func(f *pflag.Flag) {
@@ -47,7 +47,7 @@ func rejectEmptyFlags(flags *pflag.FlagSet) error {
 	return nil
 }
 
-// takesValue reports whether arg is a flag that has its value in the next argument.
+// takesValue reports whether arg is a flag that takes the next argument as its value.
 func takesValue(flags *pflag.FlagSet, arg string) bool {
 	var f *pflag.Flag
 	if name, isLong := strings.CutPrefix(arg, "--"); isLong {

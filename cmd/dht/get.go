@@ -97,7 +97,7 @@ func (g *get) run(ctx context.Context, args []string) error {
 	})
 }
 
-// print prints a value, or writes it into a file.
+// print writes a value to standard output or to --file.
 func (g *get) print(key string, value *client.Value) (err error) {
 	text := value.Bytes
 	if *g.format == outputJSON {
@@ -109,14 +109,14 @@ func (g *get) print(key string, value *client.Value) (err error) {
 		return os.WriteFile(g.file, text, 0o666)
 	}
 	_, err = g.stdout.Write(text)
-	if terminal, ok := g.stdout.(*terminalWriter); ok && terminal.last != '\n' { // else the prompt would stand behind the value
+	if terminal, ok := g.stdout.(*terminalWriter); ok && terminal.last != '\n' { // start the prompt on a new line
 		_, newlineErr := terminal.Write([]byte("\n"))
 		err = errors.Join(err, newlineErr)
 	}
 	return err
 }
 
-// read reads a key. If it has no value, read waits for one.
+// read reads a key. With --wait, it waits for a missing key to get a value.
 func (g *get) read(ctx context.Context, c *client.Client, key string) (client.Value, error) {
 	value, err := c.Get(ctx, key)
 	if g.wait <= 0 || err == nil && value.Found {

@@ -15,24 +15,24 @@ import (
 const exitHelp = "Exit status: 0 success; 1 error, no effect but what it names; 2 wrong usage; 3 key not found; " +
 	"4 condition failed; 5 outcome unknown: read before you retry."
 
-// helpWidth is the longest line of a help text. A narrow terminal has shorter ones.
+// helpWidth is the maximum line length of the help. A narrow terminal lowers it.
 const helpWidth = 100
 
-// helpWriter is where the help of a command is printed.
+// helpWriter lays out help text.
 type helpWriter struct {
 	out   io.Writer
-	width int // of its longest line
+	width int // maximum line length
 }
 
 func newHelpWriter(out io.Writer) helpWriter {
 	width := helpWidth
 	if columns := terminalWidth(out); columns > 0 {
-		width = min(width, max(columns-1, 40)) // some terminals begin a new line after the last column
+		width = min(width, max(columns-1, 40)) // some terminals wrap at the last column
 	}
 	return helpWriter{out, width}
 }
 
-// section prints a heading and what stands below it.
+// section prints a heading, with indented lines below it.
 func (h helpWriter) section(title string, lines ...string) {
 	fmt.Fprintf(h.out, "\n%s:\n", h.wrap(0, title))
 	for _, line := range lines {
@@ -40,10 +40,10 @@ func (h helpWriter) section(title string, lines ...string) {
 	}
 }
 
-// itemPrefix is what stands in front of the text of an item in a list or table: "  - ", "  1. ", or "  word  ".
+// itemPrefix matches the indentation and marker of a list item or table row: "  - ", "  1. " or "  word  ".
 var itemPrefix = regexp.MustCompile(`^ +(- |\d+\. |\S.*?  +)?`)
 
-// text prints paragraphs, and lists and tables with blanks in front.
+// text reflows and prints paragraphs. Indented lines are list items or table rows, and get a hanging indent.
 func (h helpWriter) text(text string) {
 	head, words := "", ""
 	flush := func() {
@@ -74,7 +74,7 @@ func (h helpWriter) text(text string) {
 	flush()
 }
 
-// wrap breaks a text that begins in some column into lines. They all begin there.
+// wrap word-wraps text that starts at column, and indents the following lines to that column.
 func (h helpWriter) wrap(column int, text string) string {
 	var wrapped strings.Builder
 	col := column
@@ -124,7 +124,7 @@ func printHelp(cmd *cobra.Command, flags []flagGroup) {
 	}
 }
 
-// commands prints a line for each command below cmd.
+// commands prints a line for each subcommand of cmd.
 func (h helpWriter) commands(cmd *cobra.Command) {
 	groups := cmd.Groups()
 	if len(groups) == 0 && cmd.HasAvailableSubCommands() {
@@ -142,7 +142,7 @@ func (h helpWriter) commands(cmd *cobra.Command) {
 	}
 }
 
-// flagColumn is the width of a flag with the name of its value.
+// flagColumn is the width of the column with each flag and the name of its value.
 const flagColumn = len("--shutdown-timeout TIME")
 
 // flags prints a heading and each flag of a group:
@@ -171,7 +171,7 @@ func (h helpWriter) flags(g flagGroup) {
 	}
 }
 
-// defaultSuffix returns the note on a flag's default; "" where that is none.
+// defaultSuffix returns " (default X)" for a flag, or "" if its default is the zero value.
 func defaultSuffix(f *pflag.Flag) string {
 	switch f.DefValue {
 	case "", "0", "0s", "[]", "false":
@@ -180,7 +180,7 @@ func defaultSuffix(f *pflag.Flag) string {
 	return fmt.Sprintf(" (default %s)", strings.Replace(f.DefValue, "m0s", "m", 1))
 }
 
-// helpCommand finds a page by the command, or by a word in it: dht help locks.
+// helpCommand shows the help of a command, or lists the commands whose help has a word: dht help locks.
 func helpCommand(p *program) *cobra.Command {
 	return &cobra.Command{
 		Use:   "help [COMMAND | WORD]",

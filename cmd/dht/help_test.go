@@ -10,7 +10,7 @@ func TestHelpFitsTerminalWidth(t *testing.T) {
 	for _, line := range []string{"", "serve", "get", "lock", "token", "raft recover", "forget", "verify", "config", "leave"} {
 		got := n.runOnTerminal(t, "", append(strings.Fields(line), "--help")...)
 		for text := range strings.Lines(got.stdout) {
-			if len(text) > 80 && !strings.Contains(text, "  dht ") && !strings.HasPrefix(text, "Node to talk to") { // a line to copy stays whole
+			if len(text) > 80 && !strings.Contains(text, "  dht ") && !strings.HasPrefix(text, "Node to talk to") { // examples are not wrapped
 				t.Errorf("dht %s --help: %d columns: %s", line, len(text), text)
 			}
 		}
@@ -67,7 +67,7 @@ func TestHelpNamesFlagsAndExitStatuses(t *testing.T) {
 			t.Errorf("dht %s --help: got exit status %d, no %q or no exit statuses in\n%s", line, got.status, words, got.stdout)
 		}
 	}
-	for _, line := range []string{"backup", "verify", "lock"} { // their work is not over with an answer
+	for _, line := range []string{"backup", "verify", "lock"} { // they outlast a single request
 		if got := runCLI(t, "", nil, line, "--help"); strings.Contains(got.stdout, "DHT_TIMEOUT") {
 			t.Errorf("dht %s --help names DHT_TIMEOUT", line)
 		}

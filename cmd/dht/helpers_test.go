@@ -13,13 +13,13 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// cliResult is what one command line did.
+// cliResult is the outcome of one command line.
 type cliResult struct {
 	status         int
 	stdout, stderr string
 }
 
-// runCLI runs a command line to its end, with an environment of "NAME=value" entries alone.
+// runCLI runs a command line in this process. It sees only the "NAME=value" entries in environment.
 func runCLI(t *testing.T, stdin string, environment []string, args ...string) cliResult {
 	t.Helper()
 	var stdout, stderr bytes.Buffer
@@ -39,7 +39,7 @@ func fakeEnv(environment []string) func(string) (string, bool) {
 	}
 }
 
-// expect fails the test unless the command ended with that status and printed exactly that.
+// expect fails the test unless the command exited with that status and printed exactly stdout.
 func (r cliResult) expect(t *testing.T, what string, status int, stdout string) {
 	t.Helper()
 	if r.status != status || r.stdout != stdout {
@@ -61,45 +61,45 @@ var startLine = regexp.MustCompile(`serves http://(\S+),`)
 func startNode(t *testing.T, environment []string, args ...string) *testNode {
 	t.Helper()
 	ctx, cancel := context.WithCancel(context.Background())
-	s := &testNode{stdout: new(harness.Buffer), stderr: new(harness.Buffer)}
-	p := &program{stdin: strings.NewReader(""), stdout: s.stdout, stderr: s.stderr, lookupEnv: fakeEnv(environment)}
+	n := &testNode{stdout: new(harness.Buffer), stderr: new(harness.Buffer)}
+	p := &program{stdin: strings.NewReader(""), stdout: n.stdout, stderr: n.stderr, lookupEnv: fakeEnv(environment)}
 	ended := make(chan int, 1)
 	go func() { ended <- p.run(ctx, append([]string{"serve", "--port", "0"}, args...)) }()
-	s.stop = sync.OnceValue(func() int {
+	n.stop = sync.OnceValue(func() int {
 		cancel()
 		return <-ended
 	})
-	t.Cleanup(func() { s.stop() })
+	t.Cleanup(func() { n.stop() })
 	deadline := time.Now().Add(20 * time.Second)
 	for {
-		if line := startLine.FindStringSubmatch(s.stdout.String()); line != nil {
-			s.address = line[1]
-			return s
+		if line := startLine.FindStringSubmatch(n.stdout.String()); line != nil {
+			n.address = line[1]
+			return n
 		}
 		select {
 		case status := <-ended:
 			ended <- status // for stop, which would wait for ever
-			t.Fatalf("dht serve %q ended with %d: %s", args, status, s.stderr)
+			t.Fatalf("dht serve %q ended with %d: %s", args, status, n.stderr)
 		case <-time.After(time.Until(deadline)):
-			t.Fatalf("dht serve %q says nothing: %s", args, s.stderr)
+			t.Fatalf("dht serve %q says nothing: %s", args, n.stderr)
 		case <-time.After(5 * time.Millisecond):
 		}
 	}
 }
 
 // run runs a command against the node.
-func (s *testNode) run(t *testing.T, stdin string, args ...string) cliResult {
+func (n *testNode) run(t *testing.T, stdin string, args ...string) cliResult {
 	t.Helper()
-	return runCLI(t, stdin, []string{"DHT_ADDR=" + s.address}, args...)
+	return runCLI(t, stdin, []string{"DHT_ADDR=" + n.address}, args...)
 }
 
 // runOnTerminal runs a command at a terminal. stdin is what its user types.
-func (s *testNode) runOnTerminal(t *testing.T, stdin string, args ...string) cliResult {
+func (n *testNode) runOnTerminal(t *testing.T, stdin string, args ...string) cliResult {
 	t.Helper()
 	var stdout, stderr bytes.Buffer
 	p := &program{
 		stdin: &terminalReader{strings.NewReader(stdin)}, stdout: &terminalWriter{to: &stdout}, stderr: &terminalWriter{to: &stderr},
-		lookupEnv: fakeEnv([]string{"DHT_ADDR=" + s.address}),
+		lookupEnv: fakeEnv([]string{"DHT_ADDR=" + n.address}),
 	}
 	status := p.run(t.Context(), args)
 	return cliResult{status, stdout.String(), stderr.String()}
@@ -108,7 +108,7 @@ func (s *testNode) runOnTerminal(t *testing.T, stdin string, args ...string) cli
 // commandLine returns a command line for messages.
 func commandLine(args []string) string { return fmt.Sprintf("dht %q", args) }
 
-// splitArgs splits a line at blanks outside of single quotes.
+// splitArgs splits a line at spaces outside single quotes.
 func splitArgs(line string) []string {
 	var all []string
 	for i, part := range strings.Split(line, "'") {
@@ -121,7 +121,7 @@ func splitArgs(line string) []string {
 	return all
 }
 
-// awaitReady waits until the node answers a read.
+// awaitReady waits until the node serves a read.
 func awaitReady(t *testing.T, n *testNode) {
 	t.Helper()
 	deadline := time.Now().Add(20 * time.Second)
@@ -130,5 +130,5 @@ func awaitReady(t *testing.T, n *testNode) {
 			return
 		}
 	}
-	t.Fatal("the node does not get ready")
+	t.Fatal("the node did not become ready")
 }

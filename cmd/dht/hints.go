@@ -12,10 +12,10 @@ import (
 	"pipelinedht/cmd/internal/shell"
 )
 
-// redisOptions are what may stand behind SET KEY VALUE in Redis, and the flags for it.
+// redisOptions maps the options of Redis's SET to the flags of dht put.
 var redisOptions = map[string]string{"EX": "--ttl 30s", "PX": "--ttl 30s", "NX": "--if-absent", "XX": "--if-present"}
 
-// foreignCommands says what to type here instead of a command of Redis, etcd, Consul or a shell.
+// foreignCommands maps commands of Redis, etcd, Consul and other tools to their equivalents here.
 var foreignCommands = map[string]string{
 	"ttl":       "dht get KEY -o json shows the TTL in seconds",
 	"pexpire":   "dht expire KEY 30s",
@@ -50,8 +50,7 @@ var foreignCommands = map[string]string{
 	"run":       "dht serve --data-dir DIR",
 }
 
-// unknownCommand returns the error for a command that does not exist below parent, with what its user may
-// have meant.
+// unknownCommand returns the error for a name that is not a subcommand of parent, with a suggestion if there is one.
 func unknownCommand(parent *cobra.Command, name string) error {
 	text := fmt.Sprintf("there is no command %q", truncate(name))
 	if instead := foreignCommands[strings.ToLower(name)]; instead != "" {
@@ -69,15 +68,15 @@ func unknownCommand(parent *cobra.Command, name string) error {
 	return errors.New(text)
 }
 
-// closestName returns the name that is most like a mistyped one; "" if none is. cobra compares names of commands,
-// so it gets commands with these names.
+// closestName returns the name that is closest to a mistyped one, or "" if none is close. cobra offers its edit
+// distance only for commands, so the names are wrapped in dummy commands.
 func closestName(typed string, names []string) string {
 	parent := new(cobra.Command)
 	for _, name := range names {
 		parent.AddCommand(&cobra.Command{Use: name, Run: func(*cobra.Command, []string) {}})
 	}
 	for distance := range min(3, len(typed)) {
-		parent.SuggestionsMinimumDistance = distance // letters that are wrong
+		parent.SuggestionsMinimumDistance = distance
 		if found := parent.SuggestionsFor(typed); len(found) > 0 {
 			return found[0]
 		}
@@ -85,14 +84,14 @@ func closestName(typed string, names []string) string {
 	return ""
 }
 
-// emptyPrefixCommands are what to type where a command with an empty prefix is another one.
+// emptyPrefixCommands maps a command that takes a prefix to its form for all keys, where that differs.
 var emptyPrefixCommands = map[string]string{
 	"del -r": "del --all", "get -r": "get -r ''", "watch --prefix": "watch",
 	"backup FILE --prefix": "backup FILE", "restore FILE --prefix": "restore FILE",
 }
 
-// hintGlob says what to type if a star was meant as a pattern, as in Redis. Keys may have a star, so call
-// it only if there is no such key. command takes a prefix.
+// hintGlob suggests command, which takes a prefix, if typed looks like a glob pattern as in Redis. A star is legal
+// in keys, so call it only after nothing was found.
 func (p *program) hintGlob(typed, command string) {
 	prefix, _, hasStar := strings.Cut(typed, "*")
 	if !hasStar {
@@ -109,7 +108,7 @@ func (p *program) hintGlob(typed, command string) {
 	fmt.Fprintf(&terminalWriter{to: p.stderr}, "dht: a star is an ordinary character here. Type: dht %s\n", command)
 }
 
-// hintDashes says how to give a command what begins with '-' and is no flag, if args have such a thing.
+// hintDashes explains "--" if an argument starts with '-' and may have been meant as an operand.
 func (p *program) hintDashes(cmd *cobra.Command, args []string) {
 	_, operands, _ := strings.Cut(cmd.Use, " ")
 	dashed := slices.ContainsFunc(args, func(arg string) bool { return strings.HasPrefix(arg, "-") && arg != "-" })

@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-// People who know Redis or a shell take a star for a pattern.
+// Users of Redis or a shell expect a star to be a wildcard.
 func TestHintForGlobPattern(t *testing.T) {
 	n := startNode(t, nil, "--name", "peer1")
 	n.run(t, "", "put", "users:7", "Ada").expect(t, "put", exitOK, "")

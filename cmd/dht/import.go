@@ -23,11 +23,11 @@ import (
 // importer is a run of dht import.
 type importer struct {
 	in    *bufio.Reader
-	count *keyCounter // of answers, and of lines that cannot be sent
+	count *keyCounter // counts results, and lines that cannot be sent
 
-	linesRead  int   // lines
-	pending    []int // the lines that were sent and are not answered yet
-	lastAcked  int   // the last line that was
+	linesRead  int
+	pending    []int // numbers of the lines that were sent and have no result yet
+	lastAcked  int   // number of the last line with a result
 	sawInvalid bool  // a line was not a record
 	readErr    error
 }
@@ -35,10 +35,10 @@ type importer struct {
 // maxKeyBytes is the longest key that any release has stored.
 const maxKeyBytes = 64 << 10
 
-// lookaheadBytes is how far an import looks for a record behind a first line that is none.
+// lookaheadBytes is how far an import searches for a record if the first line is not one.
 const lookaheadBytes = 64 << 10
 
-// These make records of objects and tables that people have. They say what the key is.
+// These commands convert users' own JSON and CSV files to records. The help and the errors suggest them.
 const (
 	convertArrayCommand = `jq -c '.[] | {key: "people/\(.id)", value: tojson}' FILE | dht import -`
 	convertLinesCommand = `jq -c '{key: "people/\(.id)", value: tojson}' FILE | dht import -`
@@ -97,21 +97,21 @@ at most 193 MiB. You can run an interrupted import again.`,
 	}, f)
 }
 
-// rejectCompressed returns an error if the lines are compressed. It names the command that takes them.
+// rejectCompressed returns an error, with the command to use instead, if the input is compressed.
 func (i *importer) rejectCompressed() error {
 	for magic, command := range map[string]string{
 		"\x28\xb5\x2f\xfd": "dht restore FILE, if dht backup has written it, or zstd -dc FILE | dht import -",
 		"\x1f\x8b":         "gzip -dc FILE | dht import -",
 	} {
-		if start, _ := i.in.Peek(len(magic)); string(start) == magic { // a shorter file is read below
+		if start, _ := i.in.Peek(len(magic)); string(start) == magic { // an error means a short file, or recurs on the first read
 			return fmt.Errorf("nothing was written: the file is compressed. Use %s", command)
 		}
 	}
 	return nil
 }
 
-// rejectOtherFormat returns an error if a first line that is not a record shows that the whole file has another
-// format. The error says how to make records of it. After a title or a comment the result is nil.
+// rejectOtherFormat is called if the first line is not a record. If the whole file has another format, it returns
+// an error that says how to convert it. For a mere title or comment line it returns nil.
 func (i *importer) rejectOtherFormat(line []byte, parseErr error) error {
 	start, _ := utf8.DecodeRune(bytes.TrimLeft(line, "\uFEFF \t\""))
 	switch {
@@ -120,7 +120,7 @@ func (i *importer) rejectOtherFormat(line []byte, parseErr error) error {
 	case errors.Is(parseErr, record.ErrNotLines):
 		return parseErr
 	case unicode.IsLetter(start) || unicode.IsDigit(start):
-		if rest, _ := i.in.Peek(lookaheadBytes); !recordStart.Match(rest) { // less at the end of the file
+		if rest, _ := i.in.Peek(lookaheadBytes); !recordStart.Match(rest) { // a short peek at the end of the file is fine
 			return fmt.Errorf("%w\nIf this is a table (CSV), say which column is the key:\n  %s", record.ErrNotLines, convertCSVCommand)
 		}
 	}
@@ -129,7 +129,7 @@ func (i *importer) rejectOtherFormat(line []byte, parseErr error) error {
 
 var recordStart = regexp.MustCompile(`(?m)^[\s\x{FEFF}]*\{`)
 
-// run sends all lines. After an error some were not tried, or it is unknown whether they took effect.
+// run sends all lines. After an error, the lines after lastAcked were not sent or have an unknown outcome.
 func (i *importer) run(ctx context.Context, c *client.Client) error {
 	for result, err := range c.Batch(ctx, i.operations) {
 		if err != nil {
@@ -144,7 +144,7 @@ func (i *importer) run(ctx context.Context, c *client.Client) error {
 	return i.readErr
 }
 
-// operations yields what the lines say.
+// operations parses the input and yields an operation for each record. It counts invalid lines as failures.
 func (i *importer) operations(yield func(record.Operation) bool) {
 	for i.readErr == nil {
 		line, err := lines.Read(i.in)
@@ -160,7 +160,7 @@ func (i *importer) operations(yield func(record.Operation) bool) {
 			switch {
 			case i.readErr != nil:
 				return
-			case len(op.Key) > maxKeyBytes || len(op.Value) > maxValueBytes: // sending it would take several times its size
+			case len(op.Key) > maxKeyBytes || len(op.Value) > maxValueBytes: // encoding it would take several times its size in memory
 				i.count.add()
 				i.count.fail(fmt.Sprint("line ", i.linesRead),
 					fmt.Sprintf("key of %d bytes, value of %d bytes: no node accepts a record that large", len(op.Key), len(op.Value)))

@@ -15,7 +15,7 @@ func TestImportContinuesAfterTitleLine(t *testing.T) {
 	}
 }
 
-// People bring files that editors, spreadsheets and other programs have saved.
+// Users import files that editors, spreadsheets and other programs have saved.
 func TestImportAcceptsOrRejectsWholeFileByFormat(t *testing.T) {
 	const clean = "{\"key\":\"a\",\"value\":\"1\"}\n{\"key\":\"b\",\"value\":\"2\"}\n"
 	n := startNode(t, nil, "--name", "peer1")

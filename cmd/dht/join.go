@@ -28,7 +28,7 @@ its keys are merged into the new one. The command returns when rebalancing is do
 			if err != nil {
 				return fmt.Errorf("%w: %w", errUsage, err)
 			}
-			peers[i] = cmp.Or(contact.Name, "peer") + ":" + contact.Address // the node asks for names itself
+			peers[i] = cmp.Or(contact.Name, "peer") + ":" + contact.Address // any name will do: the node looks up the real one
 		}
 		p.noticef("waiting until rebalancing is done")
 		report, err := c.Join(ctx, peers)
@@ -53,7 +53,7 @@ its keys are merged into the new one. The command returns when rebalancing is do
 	}, flags)
 }
 
-// parseJoinContact reads an entry of --join: host:port, or name:host:port as in a join list.
+// parseJoinContact parses an entry of --join or an operand of dht join: host:port or name:host:port.
 func parseJoinContact(entry string) (httpapi.Contact, error) {
 	if err := httpapi.CheckAddress(entry); err == nil {
 		return httpapi.Contact{Address: entry}, nil

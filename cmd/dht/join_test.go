@@ -6,8 +6,8 @@ import (
 	"testing"
 )
 
-// When all nodes have new addresses, dht join tells one of them where the others are. The answer must not
-// sound as if this had not helped.
+// After all nodes have changed addresses, dht join gives a member the addresses of the others. The message must
+// not suggest that this had no effect.
 func TestJoinReportsExistingMembership(t *testing.T) {
 	t.Parallel()
 	member := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {

@@ -14,7 +14,7 @@ type keyFlags struct {
 	flagGroup
 	node    remote
 	encoded encodedFlag
-	// Conditions of a write.
+	// Conditions of a conditional write.
 	ifAbsent, ifPresent bool
 	ifVersion           uint64
 }
@@ -31,7 +31,7 @@ func newKeyFlags(writes bool) *keyFlags {
 	return f
 }
 
-// addTo gives cmd the flags, when all of them are defined.
+// addTo adds the flags to cmd. Call it after defining the command's own.
 func (f *keyFlags) addTo(cmd *cobra.Command, p *program) {
 	addFlagGroups(cmd, f.flagGroup, f.node.flags(defaultTimeout))
 	p.registerCompletion(cmd, &f.node)
@@ -40,8 +40,8 @@ func (f *keyFlags) addTo(cmd *cobra.Command, p *program) {
 	}
 }
 
-// keyCommand completes a command that asks a node about one key. body is what the command does, with the operands
-// behind the key.
+// keyCommand is clientCommand for a command whose first operand is a key. body gets the decoded key and the
+// remaining operands.
 func (f *keyFlags) keyCommand(
 	p *program, cmd *cobra.Command, body func(ctx context.Context, c *client.Client, key string, rest []string) error,
 ) *cobra.Command {
@@ -54,7 +54,7 @@ func (f *keyFlags) keyCommand(
 	}, f.flagGroup)
 }
 
-// key returns the key that arg names. It checks the conditions, too.
+// key decodes and validates a key operand. It also validates --if-version.
 func (f *keyFlags) key(arg string) (string, error) {
 	if version := f.Lookup("if-version"); version != nil && version.Changed && f.ifVersion == 0 {
 		return "", fmt.Errorf("%w: --if-version 0: no value has this version; for a key without a value, use --if-absent", errUsage)
@@ -66,7 +66,7 @@ func (f *keyFlags) key(arg string) (string, error) {
 	return key, err
 }
 
-// keys returns the keys that args name.
+// keys calls key for each operand.
 func (f *keyFlags) keys(args []string) ([]string, error) {
 	var keys []string
 	for _, arg := range args {

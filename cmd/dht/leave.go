@@ -55,7 +55,7 @@ dht leave --cancel peer3`,
 	}, flags)
 }
 
-// cancelLeave takes back the leave of the client's node.
+// cancelLeave cancels the leave of the node that c talks to.
 func (p *program) cancelLeave(ctx context.Context, c *client.Client) error {
 	if err := c.CancelLeave(ctx); err != nil {
 		return err
@@ -70,10 +70,10 @@ func (p *program) cancelLeave(ctx context.Context, c *client.Client) error {
 	return err
 }
 
-// stallPollInterval is how often dht leave asks the node whether its leave has stalled.
+// stallPollInterval is how often dht leave checks whether the leave has stalled.
 const stallPollInterval = time.Second
 
-// reportStalls tells the user each time that the node's leave begins to wait for space, until stop is called.
+// reportStalls prints a message each time the node's leave stalls for lack of space, until stop is called.
 func (p *program) reportStalls(ctx context.Context, c *client.Client) (stop func()) {
 	ctx, cancel := context.WithCancel(ctx)
 	var polling sync.WaitGroup
@@ -101,8 +101,8 @@ func (p *program) reportStalls(ctx context.Context, c *client.Client) (stop func
 	}
 }
 
-// clientForNode returns a client for another node of the cluster, by its name. cancel says that its leave is to be
-// cancelled, so the errors give other advice.
+// clientForNode returns a client for the cluster member with that name. cancel is the flag --cancel, which changes
+// the advice in errors.
 func clientForNode(ctx context.Context, c *client.Client, name string, cancel bool) (*client.Client, error) {
 	ring, err := c.Ring(ctx)
 	if err != nil {

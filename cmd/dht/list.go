@@ -12,8 +12,8 @@ import (
 	"pipelinedht/httpapi/record"
 )
 
-// list prints the keys of the cluster that begin with the argument, if there is one. command is for messages.
-// Only dht keys lists no values.
+// list prints the keys with the prefix args[0], or all keys if args is empty. It serves dht keys, get -r and
+// export: command says which, and all but keys print the values too.
 func (p *program) list(ctx context.Context, c *client.Client, command string, args []string, encoded encodedFlag, outFormat outputFormat) (err error) {
 	l := client.Listing{Values: command != "keys"}
 	if len(args) > 0 {
@@ -29,7 +29,7 @@ func (p *program) list(ctx context.Context, c *client.Client, command string, ar
 	return withPrefixHint(err, l.Prefix, command)
 }
 
-// withPrefixHint adds advice to the error of a client that may not read all keys.
+// withPrefixHint suggests a prefix if the token lacks the permission to read all keys.
 func withPrefixHint(err error, prefix, command string) error {
 	if httpStatus(err) == http.StatusForbidden && prefix == "" {
 		return fmt.Errorf("%w. Give a prefix that you may read, as in: dht %s users/", err, command)
@@ -40,7 +40,7 @@ func withPrefixHint(err error, prefix, command string) error {
 // printRecords prints a line for each record, and returns how many there were.
 func (p *program) printRecords(outFormat outputFormat, records iter.Seq2[record.Record, error]) (printed int, err error) {
 	count := p.newKeyCounter()
-	count.progress.terminal = count.progress.terminal && !isTerminal(p.stdout) // which shows the lines themselves
+	count.progress.terminal = count.progress.terminal && !isTerminal(p.stdout) // the records show the progress
 	defer count.progress.clear()
 	out := bufio.NewWriter(p.stdout)
 	for r, err := range records {
@@ -57,7 +57,7 @@ func (p *program) printRecords(outFormat outputFormat, records iter.Seq2[record.
 			}
 			out.Write(line)
 		}
-		if err := out.WriteByte('\n'); err != nil { // also that of the writes before
+		if err := out.WriteByte('\n'); err != nil { // bufio's errors are sticky, so this covers the writes above
 			return count.keys, err
 		}
 		count.add()

@@ -18,13 +18,13 @@ import (
 )
 
 const (
-	exitUnavailable = 125 // no node could be asked; timeout(1) and env(1) report their own failures by it, too
-	exitNotStarted  = 127 // COMMAND cannot be started; as shells say it
-	exitSignalled   = 128 // and the number of the signal that has ended COMMAND
+	exitUnavailable = 125 // no node responded; timeout(1) and env(1) also use 125 for their own failures
+	exitNotStarted  = 127 // COMMAND cannot be started, as in a shell
+	exitSignalled   = 128 // plus the number of the signal that ended COMMAND
 
-	// killDelay is how long COMMAND may take to end once the lock is lost. Then it is killed.
+	// killDelay is the time between SIGTERM and SIGKILL for COMMAND after the lock is lost.
 	killDelay = 5 * time.Second
-	// unlockTimeout is how long to try to give the lock back. If that fails its time will be over.
+	// unlockTimeout bounds the release of the lock. If that fails, the lock expires.
 	unlockTimeout = 5 * time.Second
 )
 
@@ -48,7 +48,7 @@ The exit status is that of COMMAND, or
 		Example: `dht lock nightly -- ./report.sh
 dht lock nightly --timeout 1s -- ./report.sh   # on several machines: one runs it`,
 		Args:                  operands(2, -1),
-		DisableFlagsInUseLine: true, // they do not go behind COMMAND
+		DisableFlagsInUseLine: true, // flags must not follow COMMAND
 	}
 	addFlagGroups(cmd, f.flagGroup, f.node.flags(0))
 	p.registerCompletion(cmd, &f.node)
@@ -64,7 +64,7 @@ dht lock nightly --timeout 1s -- ./report.sh   # on several machines: one runs i
 		}
 		timeout := f.node.timeout
 		if timeout > 0 {
-			f.node.timeout = 0 // there is none for COMMAND
+			f.node.timeout = 0 // --timeout limits the wait for the lock, not COMMAND
 		}
 		return f.node.withClient(cmd.Context(), func(ctx context.Context, c *client.Client) error {
 			waiter := lockWaiter{program: p, client: c, key: key}
@@ -78,26 +78,24 @@ dht lock nightly --timeout 1s -- ./report.sh   # on several machines: one runs i
 	return cmd
 }
 
-// lockWaiter waits for a lock, and finds out why there is none: others have it, or no node answers.
+// lockWaiter waits for a lock, and finds out why it is not granted: others hold it, or no node responds.
 //
-// Client.Lock does not tell the two apart, because its request waits at the node until the lock is free. So
-// the queue reads the key, whose value says who has the lock.
+// Client.Lock cannot distinguish the two, because it long-polls until the lock is free. So the waiter also polls
+// the key, which has a value while the lock is held.
 type lockWaiter struct {
 	*program
 	client *client.Client
 	key    string
-	held   bool // others have had the lock while this one waited
+	held   bool // a poll has seen the lock held
 }
 
 const (
-	// lockPollInterval is the time between two looks at the lock.
 	lockPollInterval = 5 * time.Second
-	// lockPollTimeout is how long a node may take to say who has the lock.
-	lockPollTimeout = 3 * time.Second
+	lockPollTimeout  = 3 * time.Second
 )
 
-// acquire waits for the lock until waiting ends, or patience is over (0: never). The lock outlives waiting,
-// which ends with the first signal: from then on signals are for COMMAND.
+// acquire waits for the lock until waitCtx is done or timeout has passed (0: no limit). The lock outlives waitCtx,
+// which the first signal cancels: once the lock is held, signals are for COMMAND.
 func (w *lockWaiter) acquire(waitCtx context.Context, ttl, timeout time.Duration) (*client.Lock, error) {
 	ctx, cancel := context.WithCancel(context.WithoutCancel(waitCtx))
 	stop := context.AfterFunc(waitCtx, cancel)
@@ -131,8 +129,8 @@ func (w *lockWaiter) acquire(waitCtx context.Context, ttl, timeout time.Duration
 	return nil, exitStatus(exitConditionFailed)
 }
 
-// reportWait tells the user what the lock waits for, whenever that changes. A lock that comes within a second needs no
-// word.
+// reportWait prints why the lock is not granted, each time the reason changes. It prints nothing during the first
+// second.
 func (w *lockWaiter) reportWait(ctx context.Context) {
 	wasHeld, wasFailing := false, false
 	for wait := time.Second; ; wait = lockPollInterval {
@@ -156,7 +154,7 @@ func (w *lockWaiter) reportWait(ctx context.Context) {
 	}
 }
 
-// poll finds out whether others have the lock. An error means that no node has said it.
+// poll reads the key and records whether the lock is held.
 func (w *lockWaiter) poll(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, lockPollTimeout)
 	defer cancel()
@@ -167,7 +165,7 @@ func (w *lockWaiter) poll(ctx context.Context) error {
 	return err
 }
 
-// runLocked runs a command until it ends or the lock is lost, and gives the lock back.
+// runLocked runs a command until it exits or the lock is lost, and releases the lock.
 func (p *program) runLocked(lock *client.Lock, argv []string) error {
 	cmd := exec.CommandContext(lock.Context(), argv[0], argv[1:]...)
 	cmd.Stdin, cmd.Stdout, cmd.Stderr = p.stdin, unfiltered(p.stdout), unfiltered(p.stderr)
@@ -202,8 +200,8 @@ func (p *program) runLocked(lock *client.Lock, argv []string) error {
 	return exitStatus(status)
 }
 
-// runWithSignals runs a command and passes signals on to it. Ctrl-C and Ctrl-\ are not passed on: a terminal
-// sends them to the command, too, and many commands take a second one for impatience.
+// runWithSignals runs a command and forwards signals to it. With a terminal, Ctrl-C and Ctrl-\ are not forwarded:
+// the command gets them directly, and many commands take a second one as a demand to quit at once.
 func runWithSignals(cmd *exec.Cmd) error {
 	fromTerminal := []os.Signal{syscall.SIGINT, syscall.SIGQUIT}
 	signals, done := make(chan os.Signal, 8), make(chan struct{})
@@ -223,7 +221,7 @@ func runWithSignals(cmd *exec.Cmd) error {
 			select {
 			case s := <-signals:
 				if !hasTerminal || !slices.Contains(fromTerminal, s) {
-					_ = cmd.Process.Signal(s) // it may have ended
+					_ = cmd.Process.Signal(s) // it may have exited
 				}
 			case <-done:
 				return

@@ -23,13 +23,13 @@ func TestLockRunsCommandAndReturnsItsStatus(t *testing.T) {
 	n.run(t, "", "lock", "k", "true").expect(t, "a command without --", exitUsage, "")
 
 	n.run(t, "", "put", "k", "somebody else's").expect(t, "put", exitOK, "")
-	n.run(t, "", "lock", "--timeout", "100ms", "k", "--", "true").expect(t, "a lock that others have", exitConditionFailed, "")
+	n.run(t, "", "lock", "--timeout", "100ms", "k", "--", "true").expect(t, "a lock that others hold", exitConditionFailed, "")
 	n.run(t, "", "get", "k").expect(t, "the others' lock", exitOK, "somebody else's")
 }
 
-// In a crontab, status 4 says that another machine does the work. If no node answers, no machine does it.
+// In a crontab, status 4 means that another machine does the work. If no node responds, none does.
 func TestLockDistinguishesUnreachableFromHeld(t *testing.T) {
-	hung, err := net.Listen("tcp", "localhost:0") // accepts connections, and never answers
+	hung, err := net.Listen("tcp", "localhost:0") // accepts connections and never responds
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -64,30 +64,29 @@ func TestLockReportsWhyItWaits(t *testing.T) {
 	}
 }
 
-// startLocked starts a command that needs a lock, and waits until the command has made its file. The channel gets
-// the result.
-func (s *testNode) startLocked(t *testing.T, script string) <-chan cliResult {
+// startLocked runs script under dht lock, and waits until it has created the file "$1". The channel gets the result.
+func (n *testNode) startLocked(t *testing.T, script string) <-chan cliResult {
 	t.Helper()
 	file, result := filepath.Join(t.TempDir(), "runs"), make(chan cliResult, 1)
 	go func() {
-		result <- s.run(t, "", "lock", "--ttl", "1s", "k", "--", "sh", "-c", script, "sh", file)
+		result <- n.run(t, "", "lock", "--ttl", "1s", "k", "--", "sh", "-c", script, "sh", file)
 	}()
 	for deadline := time.Now().Add(20 * time.Second); ; time.Sleep(5 * time.Millisecond) {
 		if _, err := os.Stat(file); err == nil {
 			return result
 		}
 		if time.Now().After(deadline) {
-			t.Fatal("the command does not begin")
+			t.Fatal("the command did not start")
 		}
 	}
 }
 
 func TestLockLossTerminatesCommand(t *testing.T) {
 	n := startNode(t, nil, "--name", "peer1")
-	result := n.startLocked(t, `trap 'echo told; exit 0' TERM; touch "$1"; while :; do sleep 0.01; done`)
+	result := n.startLocked(t, `trap 'echo signalled; exit 0' TERM; touch "$1"; while :; do sleep 0.01; done`)
 	n.run(t, "", "del", "k").expect(t, "del", exitOK, "")
 	got := <-result
-	got.expect(t, "the command whose lock was lost", exitError, "told\n")
+	got.expect(t, "the command whose lock was lost", exitError, "signalled\n")
 	if !strings.Contains(got.stderr, "the lock is lost") {
 		t.Errorf("it printed %q", got.stderr)
 	}
@@ -95,9 +94,9 @@ func TestLockLossTerminatesCommand(t *testing.T) {
 
 func TestLockForwardsSignals(t *testing.T) {
 	n := startNode(t, nil, "--name", "peer1")
-	result := n.startLocked(t, `trap 'echo told; exit 3' USR1; touch "$1"; while :; do sleep 0.01; done`)
+	result := n.startLocked(t, `trap 'echo signalled; exit 3' USR1; touch "$1"; while :; do sleep 0.01; done`)
 	if err := syscall.Kill(os.Getpid(), syscall.SIGUSR1); err != nil {
 		t.Fatal(err)
 	}
-	(<-result).expect(t, "the command that was told", 3, "told\n")
+	(<-result).expect(t, "a command that got SIGUSR1", 3, "signalled\n")
 }

@@ -1,15 +1,18 @@
-// Command dht is a node of the distributed hash table (dht serve), and the tool
-// to talk to one (all other subcommands). Its files:
+// Command dht runs a node of the key-value store (dht serve) and is its command-line client (all other commands).
 //
-//	main, remote                            a command line, and the node that it is about
-//	flags, retired                          flags, their types and variables
-//	errors, help                            what is said about a command line, or about an error
-//	completion, suggest, shells/            shell completion
-//	terminal                                input and output of people
-//	key, put, list, lock, import, backup    commands for keys
-//	membership, config, status, top, ring   commands for the cluster
-//	serve, process                          a node, and what surrounds its process
-//	bench, verify, tools                    all others
+// Each command is in the file of its name: get.go, put.go, join.go, raft_recover.go. They share:
+//
+//	main                                the command tree and the exit statuses
+//	flags, flag_types, key_flags        flag groups, flag values, and the flags of the commands for keys
+//	environment                         DHT_* variables
+//	remote                              --addr, --timeout, and the client for them
+//	errors, usage, hints                error messages, and suggestions of what to type instead
+//	output, list, status_view           results as text or JSON
+//	terminal, progress                  escaping, prompts and progress bars
+//	help, completion, suggest, shells/  help and shell completion
+//
+// The process of a node is set up by serve_flags, deprecated_flags, signals, crash, async_output and systemd.
+// Package loadgen is the engine of dht bench, and package lincheck that of dht verify.
 package main
 
 import (
@@ -31,28 +34,28 @@ import (
 // Exit statuses, for scripts.
 const (
 	exitOK              = 0
-	exitError           = 1 // it did not work; nothing took effect but what the message names
+	exitError           = 1 // failure; nothing took effect except what the message names
 	exitUsage           = 2 // the command line is wrong
 	exitNotFound        = 3 // the key has no value
 	exitConditionFailed = 4 // the condition of a write did not hold
 	exitUnknownOutcome  = 5 // the write may or may not have taken effect
 )
 
-// program is one run of the command, with what it takes from its surroundings.
+// program is one invocation of dht, with its streams and environment. Tests supply their own.
 type program struct {
 	stdin     io.Reader
 	stdout    io.Writer
 	stderr    io.Writer
-	lookupEnv func(name string) (value string, ok bool) // in the environment
-	output    *asyncOutput                              // of a node; nil: of a command that waits for its readers
+	lookupEnv func(name string) (value string, ok bool)
+	output    *asyncOutput // set by dht serve; other commands write synchronously
 
-	parsed           bool // the command line was understood: errors after that are no usage errors
+	parsed           bool // the command line was accepted, so later errors are usage errors only if marked
 	quotesCandidates bool // completions go to one of our scripts, which quote any word
 }
 
 func main() {
 	abortOnCrash()
-	signal.Ignore(syscall.SIGXFSZ) // a write beyond the limit on a file's size returns an error instead
+	signal.Ignore(syscall.SIGXFSZ) // a write beyond the file size limit then returns an error
 	p := &program{stdin: os.Stdin, stdout: os.Stdout, stderr: os.Stderr, lookupEnv: os.LookupEnv}
 	if isTerminal(os.Stdin) {
 		p.stdin = &terminalReader{os.Stdin}
@@ -66,7 +69,7 @@ func main() {
 	os.Exit(p.run(context.Background(), os.Args[1:]))
 }
 
-// run carries out one command line, prints its error, if any, and returns the exit status.
+// run executes one command line, prints its error, if any, and returns the exit status.
 func (p *program) run(ctx context.Context, args []string) int {
 	root := p.root()
 	args = escapeNegativeNumber(root, args)
@@ -90,7 +93,7 @@ func (p *program) run(ctx context.Context, args []string) int {
 	}
 	verbose, _ := cmd.Flags().GetBool("verbose") // not every command has it
 	text := describeError(err, verbose)
-	if isTerminal(p.stderr) && len(text) > 2*helpWidth { // an answer that names several ways out
+	if isTerminal(p.stderr) && len(text) > 2*helpWidth { // a long message that lists several remedies
 		text = strings.ReplaceAll(text, "; ", "\n  ")
 	}
 	fmt.Fprintln(&terminalWriter{to: p.stderr}, "dht:", text)
@@ -107,7 +110,7 @@ func (p *program) run(ctx context.Context, args []string) int {
 	return status
 }
 
-// exitStatus is an error whose text has been printed already.
+// exitStatus is an error that only sets the exit status. Any message has been printed already.
 type exitStatus int
 
 func (e exitStatus) Error() string { return fmt.Sprintf("exit status %d", int(e)) }
@@ -125,9 +128,9 @@ func (p *program) exitCode(err error) int {
 	return exitError
 }
 
-func init() { cobra.EnableCommandSorting = false } // what newcomers need comes first
+func init() { cobra.EnableCommandSorting = false } // the help lists commands as root adds them, the common ones first
 
-// root returns the command with all subcommands.
+// root builds the command tree.
 func (p *program) root() *cobra.Command {
 	root := &cobra.Command{
 		Use: "dht",
@@ -170,7 +173,8 @@ Start with: dht serve --data-dir data`,
 	return root
 }
 
-// runE wraps the body of a command: from here on its line is understood.
+// runE wraps the body of a command for cobra. It first completes the parsing of the command line: it rejects empty
+// flags, reads the environment and warns of deprecated flags.
 func (p *program) runE(body func(cmd *cobra.Command, args []string) error) func(*cobra.Command, []string) error {
 	return func(cmd *cobra.Command, args []string) error {
 		if err := rejectEmptyFlags(cmd.Flags()); err != nil {

@@ -27,10 +27,10 @@ func manualCommand(p *program) *cobra.Command {
 	}
 }
 
-// writeManual adds the help of a command, and of those below it.
+// writeManual appends the help of cmd and its subcommands to the man page.
 func writeManual(page *bytes.Buffer, cmd *cobra.Command) {
 	var help bytes.Buffer
-	cmd.SetOut(&terminalWriter{to: &help}) // as wide as a terminal
+	cmd.SetOut(&terminalWriter{to: &help}) // wrap as for a terminal
 	_ = cmd.Help()                         // to memory, which cannot fail
 	text, _, _ := strings.Cut(help.String(), "\nExit status: 0 success")
 	fmt.Fprintf(page, ".SH %s\n.in 0\n.nf\n%s\n.fi\n", strings.ToUpper(cmd.CommandPath()), escapeRoff(text))
@@ -41,7 +41,7 @@ func writeManual(page *bytes.Buffer, cmd *cobra.Command) {
 	}
 }
 
-// escapeRoff escapes what has a meaning for man.
+// escapeRoff escapes the characters that are markup in a man page.
 func escapeRoff(text string) string {
 	text = strings.NewReplacer(`\`, `\e`, "-", `\-`, "\n.", "\n\\&.", "\n'", "\n\\&'").Replace("\n" + text)
 	return strings.TrimSpace(text)

@@ -11,7 +11,7 @@ import (
 	"pipelinedht/cmd/internal/english"
 )
 
-// outputFormat is the flag -o.
+// outputFormat is the value of --output (-o).
 type outputFormat string
 
 const (
@@ -19,7 +19,7 @@ const (
 	outputJSON outputFormat = "json"
 )
 
-// outputFlag adds that flag to a group.
+// outputFlag adds --output to the group.
 func (g flagGroup) outputFlag() *outputFormat {
 	o := outputText
 	g.VarP(&o, "output", "o", "`FORM` output format: text or json")
@@ -40,7 +40,7 @@ func (o *outputFormat) Set(text string) error {
 // Type implements pflag.Value.
 func (o *outputFormat) Type() string { return "form" }
 
-// print prints a result: v for programs, or else a text for people.
+// print prints a result: v as JSON, or the formatted text.
 func (p *program) print(outFormat outputFormat, v any, format string, args ...any) error {
 	if outFormat == outputJSON {
 		return p.printJSON(v)
@@ -59,7 +59,7 @@ func (p *program) printJSON(v any) error {
 	return err
 }
 
-// formatSize writes a number of bytes as df -h does: 3.9K, 146M.
+// formatSize formats a number of bytes as df -h does: 3.9K, 146M.
 func formatSize(bytes uint64) string {
 	for _, unit := range sizeUnits {
 		if n := float64(bytes) / float64(unit.bytes); n >= 10 {
@@ -81,7 +81,7 @@ func jsonLine(r interface{ Write(*bufio.Writer) }) []byte {
 	return line.Bytes()
 }
 
-// truncate returns a text of one line that may be long, such as a key, for messages.
+// truncate shortens a text, such as a key, for use in a message.
 func truncate(text string) string {
 	const maxLen = 80
 	if len(text) <= maxLen {

@@ -7,9 +7,8 @@ import (
 	"github.com/spf13/cobra"
 )
 
-// pauseCommand does the same as sleep(1), because the container image has no other program than dht.
-// deploy/kubernetes.yaml uses it. Before version 1.30 Kubernetes itself cannot wait before it stops a
-// container.
+// pauseCommand stands in for sleep(1), which the container image lacks. deploy/kubernetes.yaml uses it to delay
+// the stop of a container, which Kubernetes cannot do by itself before version 1.30.
 func pauseCommand(p *program) *cobra.Command {
 	return &cobra.Command{
 		Use:    "pause TIME",

@@ -12,11 +12,11 @@ import (
 	"pipelinedht/httpapi/record"
 )
 
-// progress is a line that tells how it goes. On a terminal each overwrites the one before.
+// progress is a status line. On a terminal each update overwrites the last one.
 type progress struct {
 	to       io.Writer
 	terminal bool
-	shown    atomic.Bool // a client may say from another goroutine what it waits for
+	shown    atomic.Bool // atomic because the client's retry callback clears the line from another goroutine
 }
 
 func newProgress(to io.Writer) *progress { return &progress{to: to, terminal: isTerminal(to)} }
@@ -30,21 +30,21 @@ func (p *progress) show(text string) {
 	fmt.Fprintln(p.to, text)
 }
 
-// clear clears the line.
+// clear erases the line.
 func (p *progress) clear() {
 	if p.terminal && p.shown.Load() {
 		fmt.Fprint(unfiltered(p.to), "\r\x1b[K")
 	}
 }
 
-// keyCounter counts keys. On a terminal it tells once a second how many are done, with a bar and the time left if
-// it knows how much remains.
+// keyCounter counts processed keys and failures. On a terminal it shows the count once a second, with a bar and
+// the time left if total or fraction is set.
 type keyCounter struct {
 	progress *progress
 	keys     int
-	failed   int            // of them
-	total    int            // all keys; 0: not known
-	fraction func() float64 // of the work that is done, from 0 to 1, if of is not known; nil: neither is
+	failed   int            // included in keys
+	total    int            // 0 if unknown
+	fraction func() float64 // of the work done, from 0 to 1; used if total is unknown; may be nil
 
 	start, lastShown time.Time
 }
@@ -61,14 +61,14 @@ func (c *keyCounter) add() {
 	}
 }
 
-// isDue reports whether it is time for show.
+// isDue reports whether the line should be updated.
 func (c *keyCounter) isDue() bool {
 	return c.progress.terminal && time.Since(c.lastShown) >= time.Second
 }
 
 func (c *keyCounter) show(text string) {
 	c.lastShown = time.Now()
-	columns := terminalWidth(c.progress.to) - 1 // some terminals wrap at the last one, and \r returns only to the last row
+	columns := terminalWidth(c.progress.to) - 1 // some terminals wrap at the last column, which defeats \r
 	switch elapsed := c.lastShown.Sub(c.start); {
 	case c.total > 0:
 		text = progressBar(float64(c.keys)/float64(c.total), elapsed, text, columns)
@@ -87,7 +87,7 @@ func progressBar(fraction float64, elapsed time.Duration, text string, columns i
 	const width, widest = 20, len("100 %, 10h59m left, 1000000000 keys")
 	fraction = min(fraction, 1)
 	line := fmt.Sprintf("%3d %%, ", int(100*fraction))
-	if fraction >= 0.001 { // or the estimate says nothing
+	if fraction >= 0.001 { // below that an estimate is meaningless
 		line += formatTimeLeft(time.Duration(float64(elapsed)*(1-fraction)/fraction)) + " left, "
 	}
 	if line += text; columns < width+len("[] ")+widest {
@@ -98,7 +98,7 @@ func progressBar(fraction float64, elapsed time.Duration, text string, columns i
 	return "[" + bar[:width] + "] " + line
 }
 
-// formatTimeLeft writes an estimate with no more digits than are worth reading.
+// formatTimeLeft rounds an estimate to seconds, or from ten minutes on to minutes.
 func formatTimeLeft(d time.Duration) string {
 	if d < 10*time.Minute {
 		return max(d.Round(time.Second), time.Second).String()
@@ -106,8 +106,8 @@ func formatTimeLeft(d time.Duration) string {
 	return strings.TrimSuffix(d.Round(time.Minute).String(), "0s")
 }
 
-// fractionRead returns a counter.share that says how much of a file was read. It returns nil for other streams,
-// whose length is not known.
+// fractionRead returns a keyCounter.fraction that follows the offset of a regular file. It returns nil for other
+// streams, whose length is unknown.
 func fractionRead(stream io.Reader) func() float64 {
 	file, isFile := stream.(*os.File)
 	if !isFile {
@@ -123,7 +123,7 @@ func fractionRead(stream io.Reader) func() float64 {
 	}
 }
 
-// fail says what is wrong with something, of the first few that fail. The others go on.
+// fail counts a failure, and prints it if it is one of the first few.
 func (c *keyCounter) fail(what, detail string) {
 	const maxShown = 10
 	if c.failed <= maxShown {
@@ -136,12 +136,12 @@ func (c *keyCounter) fail(what, detail string) {
 	}
 }
 
-// failKey is fail for a key.
+// failKey calls fail for a result of a batch.
 func (c *keyCounter) failKey(result *record.Answer) {
 	c.fail(truncate(string(httpapi.AppendLine(nil, []byte(result.Key)))), result.Detail)
 }
 
-// err returns the error for what has failed, nil if nothing has.
+// err returns an exitStatus if anything has failed, and otherwise nil.
 func (c *keyCounter) err() error {
 	if c.failed == 0 {
 		return nil

@@ -68,29 +68,29 @@ dht put session/7 anna --ttl 30m`,
 	return cmd
 }
 
-// rejectFlagAsValue finds the command that args name. It refuses a put with a flag in the place of VALUE, as in "dht
-// put k $V": with -f/etc/hostname the command would store that file, and with -h nothing. A flag that takes
-// the next argument may stand there, as in "dht put k --file f": a value alone is never two arguments.
+// rejectFlagAsValue finds the command that args name, and rejects a put with a flag in the place of VALUE. In
+// "dht put k $V", a V of -f/etc/hostname would store that file, and -h would store nothing. A flag that takes the
+// next argument is allowed there, as in "dht put k --file f", because a value is never two arguments.
 func rejectFlagAsValue(root *cobra.Command, args []string) (*cobra.Command, error) {
 	cmd, args, err := root.Find(args)
 	if err != nil || cmd.Name() != "put" {
-		return cmd, nil // Execute says what is wrong
+		return cmd, nil // Execute reports the error
 	}
 	flags := cmd.Flags()
-	flags.SetInterspersed(false) // stops behind the key
+	flags.SetInterspersed(false) // stop parsing at KEY
 	defer flags.SetInterspersed(true)
 	value := ""
 	if err := flags.Parse(args); err == nil && flags.ArgsLenAtDash() < 0 {
 		value = flags.Arg(1)
 	}
-	behind := value == "--" && flags.NArg() > 2 // the value stands behind it
-	if len(value) < 2 || value[0] != '-' || behind || takesValue(flags, value) {
+	escaped := value == "--" && flags.NArg() > 2 // the value follows "--"
+	if len(value) < 2 || value[0] != '-' || escaped || takesValue(flags, value) {
 		return cmd, nil
 	}
 	return cmd, fmt.Errorf("VALUE %q looks like a flag: put flags before KEY", truncate(value))
 }
 
-// readValue returns the value to put: the argument if there is one, else the content of the file.
+// readValue returns the value to put: the operand if there is one, else the content of file or standard input.
 func (p *program) readValue(arg []string, file string) ([]byte, error) {
 	switch {
 	case len(arg) > 0 && file != "":
@@ -106,7 +106,7 @@ func (p *program) readValue(arg []string, file string) ([]byte, error) {
 		return nil, err
 	}
 	defer in.Close()
-	value, err := io.ReadAll(io.LimitReader(in, maxValueBytes+1)) // /dev/zero has no end, and a disk image fills the memory
+	value, err := io.ReadAll(io.LimitReader(in, maxValueBytes+1)) // the input may be endless, or larger than memory
 	if err == nil && len(value) > maxValueBytes {
 		err = fmt.Errorf("the value is larger than %d MiB, which no node accepts", maxValueBytes>>20)
 	}

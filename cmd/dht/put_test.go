@@ -70,7 +70,7 @@ func TestPutNeverParsesValueAsFlag(t *testing.T) {
 		"--", "--addr", "--no-such-flag", "-x y"} {
 		for _, behind := range [][]string{nil, {"--if-present"}, {"--timeout", "5s"}} {
 			if value == "--" && behind != nil {
-				break // what stands behind it is the value
+				break // the argument after "--" would be the value
 			}
 			args := append([]string{"put", "k", value}, behind...)
 			got := n.run(t, "not this", args...)

@@ -21,7 +21,7 @@ func raftCommand(p *program) *cobra.Command {
 		Use:                   "raft COMMAND",
 		Short:                 "Recover a cluster from quorum loss",
 		DisableFlagsInUseLine: true,
-		FParseErrWhitelist:    cobra.FParseErrWhitelist{UnknownFlags: true}, // they are for the command that was mistyped
+		FParseErrWhitelist:    cobra.FParseErrWhitelist{UnknownFlags: true}, // report a mistyped subcommand, not its flags
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if len(args) > 0 {
 				return unknownCommand(cmd, args[0])
@@ -81,7 +81,7 @@ func recoverCommand(p *program) *cobra.Command {
 	return cmd
 }
 
-// recover makes a node stand alone, after it has said what it would keep.
+// recover shows what a node would keep and, after confirmation, makes it a cluster of its own.
 func (p *program) recover(ctx context.Context, c *client.Client, yes bool) error {
 	plan, err := c.Recovery(ctx)
 	if err != nil {

@@ -12,7 +12,7 @@ import (
 	"github.com/spf13/pflag"
 )
 
-// These tests compare names and defaults with the manual. The descriptions are the manual's own.
+// These tests compare the names and defaults in docs/reference with the program. Descriptions are not compared.
 
 // referenceRows returns the cells of each table row of a page whose first cell starts with prefix.
 func referenceRows(t *testing.T, page, prefix string) [][]string {
@@ -30,7 +30,7 @@ func referenceRows(t *testing.T, page, prefix string) [][]string {
 	return rows
 }
 
-// codeSpans returns what a cell has in backquotes.
+// codeSpans returns the backquoted parts of a cell.
 func codeSpans(cell string) []string {
 	var all []string
 	for _, code := range regexp.MustCompile("`([^`]*)`").FindAllStringSubmatch(cell, -1) {

@@ -30,7 +30,7 @@ var sampleValues = map[string]string{
 	"string": "text", "stringSlice": "a:1,b:2", "time": "7d", "uint64": "1798104018612117",
 }
 
-// surfaceLines returns the lines of a command and of all below it.
+// surfaceLines returns the lines of releasedFile for cmd and its subcommands.
 func surfaceLines(cmd *cobra.Command, name string) []string {
 	var lines []string
 	for _, alias := range append([]string{cmd.Name()}, cmd.Aliases...) {
@@ -77,7 +77,7 @@ func TestWhatWasReleasedIsStillAccepted(t *testing.T) {
 	}
 }
 
-// These lines are from the documents of earlier releases, with the addresses and directories of this test.
+// These command lines are from the docs of earlier releases, with the addresses and directories of this test.
 func TestExamplesOfEarlierReleasesStillWork(t *testing.T) {
 	first := startNode(t, nil, "--name", "peer1", "--data-dir", t.TempDir())
 	var others []*testNode
@@ -129,7 +129,7 @@ func checkAccepted(line string) error {
 	words := strings.Fields(rest)
 	f := cmd.Flags().Lookup(words[0])
 	if f == nil {
-		return fmt.Errorf("there is no such flag: give it a row in retiredFlags")
+		return fmt.Errorf("there is no such flag: give it a row in deprecatedFlags")
 	}
 	for _, word := range words[1:] {
 		_, inEnv := f.Annotations[envAnnotation]

@@ -15,17 +15,17 @@ import (
 
 // remote is the node that a command talks to.
 type remote struct {
-	address string        // one or several, with commas between them
+	address string        // --addr: one address or a list
 	timeout time.Duration // 0: none
 	verbose bool          // errors show the request
 }
 
-// defaultTimeout is the default of --timeout, longer than a node lets a request wait. Commands
-// that move data have none.
+// defaultTimeout is the default of --timeout. It is longer than a node lets a request wait. Commands that move
+// data have no timeout by default.
 const defaultTimeout = time.Minute
 
-// flags returns the flags. Commands without a time-out pass over DHT_TIMEOUT, which is for answers, not for a
-// backup or a lock.
+// flags returns the flags that select the node, with timeout as the default of --timeout. If that is 0, the command
+// ignores DHT_TIMEOUT: the variable is meant for single requests, and must not cut a backup or a lock short.
 func (r *remote) flags(timeout time.Duration) flagGroup {
 	variables := "DHT_ADDR, DHT_TIMEOUT"
 	if timeout == 0 {
@@ -42,11 +42,11 @@ func (r *remote) flags(timeout time.Duration) flagGroup {
 	return g
 }
 
-// addresses returns what --addr names, in the form that client.New takes.
+// addresses returns the entries of --addr as URLs for client.New.
 func (r *remote) addresses() (all []string, err error) {
 	for _, entry := range splitList(r.address) {
 		scheme, rest := client.SplitAddress(entry)
-		host, path, _ := strings.Cut(rest, "/") // a proxy may have a node below a path
+		host, path, _ := strings.Cut(rest, "/") // a proxy may serve a node under a path
 		if isURL := path != "" || strings.Contains(entry, "://"); isURL {
 			host = withDefaultHostPort(host, urlPorts[scheme])
 		} else {
@@ -71,7 +71,7 @@ var (
 	urlPorts                    = map[string]string{"http": "80", "https": "443"}
 )
 
-// withDefaultHostPort adds what people leave out: the host of this machine, or the port.
+// withDefaultHostPort completes an address that is only a port or only a host.
 func withDefaultHostPort(address, port string) string {
 	switch {
 	case httpapi.CheckAddress(net.JoinHostPort(defaultHost, address)) == nil:
@@ -84,7 +84,7 @@ func withDefaultHostPort(address, port string) string {
 	return address
 }
 
-// withClient calls body with a client of the node that the flags name.
+// withClient calls body with a client for the node, and a context that --timeout or a signal cancels.
 func (r *remote) withClient(ctx context.Context, body func(context.Context, *client.Client) error) error {
 	addresses, err := r.addresses()
 	if err != nil {
@@ -105,8 +105,8 @@ func (r *remote) withClient(ctx context.Context, body func(context.Context, *cli
 	return body(ctx, c)
 }
 
-// clientCommand completes a command that asks one node. body is what the command does. own are its flags, without those
-// that name the node.
+// clientCommand sets cmd up as a command that talks to a node, and returns it. It adds the flag groups in own, the
+// flags of remote and shell completion, and makes body the command's action.
 func (p *program) clientCommand(
 	cmd *cobra.Command, timeout time.Duration, body func(context.Context, *client.Client, []string) error, own ...flagGroup,
 ) *cobra.Command {
@@ -119,7 +119,7 @@ func (p *program) clientCommand(
 	return cmd
 }
 
-// retryReporter returns what tells the user why a command does not go on.
+// retryReporter returns a callback for Client.Waits that prints why a command is retrying.
 func (p *program) retryReporter(progress *progress) func(error) {
 	return func(err error) {
 		progress.clear()

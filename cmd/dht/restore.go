@@ -28,8 +28,8 @@ type restore struct {
 	format  *outputFormat
 
 	count     *keyCounter
-	unchanged int // keys that a dry run has found to be as in the backup
-	newer     int // keys that have a later value
+	unchanged int // keys that already equal the backup; only a dry run finds them
+	newer     int // keys written after the backup
 }
 
 func restoreCommand(p *program) *cobra.Command {
@@ -92,7 +92,7 @@ func (r *restore) run(ctx context.Context, name string) error {
 	r.count = r.newKeyCounter()
 	if strings.HasPrefix(b.Prefix, r.options.Prefix) {
 		r.count.total = b.Keys
-	} else { // nobody knows how many of the keys are wanted
+	} else { // the number of keys with the prefix is unknown
 		r.count.fraction = fractionRead(file.file)
 	}
 	err = r.node.withClient(ctx, func(ctx context.Context, c *client.Client) error {
@@ -109,7 +109,7 @@ func (r *restore) run(ctx context.Context, name string) error {
 	return errors.Join(r.printCounts(), r.count.err())
 }
 
-// verify reads a backup to its end.
+// verify reads the whole backup and checks it, so that nothing is written from a damaged one.
 func (r *restore) verify(file *spooledFile) (*client.OpenedBackup, error) {
 	count := r.newKeyCounter()
 	defer count.progress.clear()
@@ -125,7 +125,7 @@ func (r *restore) verify(file *spooledFile) (*client.OpenedBackup, error) {
 	return client.OpenBackup(file)
 }
 
-// printSummary prints what --check has found.
+// printSummary prints the result of --check.
 func (r *restore) printSummary(b *client.OpenedBackup) error {
 	summary := map[string]any{"cluster": b.Cluster, "time": b.Time, "keys": b.Keys}
 	scope := "cluster"
@@ -137,7 +137,7 @@ func (r *restore) printSummary(b *client.OpenedBackup) error {
 		scope, truncate(b.Cluster), b.Time.Format(time.RFC3339), formatKeyCount(b.Keys))
 }
 
-// openSpooled opens a file that is read twice. What comes from a pipe is kept in a temporary file meanwhile.
+// openSpooled opens the backup so that it can be read twice. A pipe is spooled to a temporary file.
 func (r *restore) openSpooled(name string) (*spooledFile, error) {
 	in, err := r.openInput(name, "a backup")
 	if err != nil {
@@ -152,10 +152,10 @@ func (r *restore) openSpooled(name string) (*spooledFile, error) {
 	if err != nil {
 		return nil, errors.Join(err, in.Close())
 	}
-	return &spooledFile{file: spool, pipe: in}, os.Remove(spool.Name()) // the open file stays
+	return &spooledFile{file: spool, pipe: in}, os.Remove(spool.Name()) // the file lives on while it is open
 }
 
-// tally counts what became of the keys.
+// tally counts the results by outcome.
 func (r *restore) tally(results iter.Seq2[record.Answer, error]) error {
 	for result, err := range results {
 		if err != nil {
@@ -187,14 +187,14 @@ func (r *restore) printCounts() error {
 	return r.print(*r.format, counts, "%s", text)
 }
 
-// spooledFile is a file, which may grow by what is read from a pipe. The pipe is read only as far as needed, so
-// input that is not a backup is refused before it fills the disk.
+// spooledFile is a seekable reader of a regular file, or of a pipe that it appends to a temporary file. The pipe is
+// read only on demand, so input that is not a backup is rejected before it fills the disk.
 type spooledFile struct {
 	file     *os.File
 	pipe     io.ReadCloser // nil if file has everything
-	spoolErr error         // why file could not grow
+	spoolErr error         // of the last append to file
 
-	onRead func() // nil: none
+	onRead func() // called before each read, for progress; may be nil
 }
 
 // Read implements io.Reader.

@@ -56,7 +56,7 @@ func TestRestoreHonoursPrefixOverwriteAndDryRun(t *testing.T) {
 	}
 }
 
-// The first release took longer keys than this one takes for new values.
+// Release e3f02f1 accepted longer keys than are allowed for new values today.
 func TestRestoreAndImportAcceptLongLegacyKeys(t *testing.T) {
 	n := startNode(t, nil, "--name", "peer1", "--partitions", "2")
 	key := strings.Repeat("k", 5000)

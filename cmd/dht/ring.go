@@ -14,8 +14,8 @@ import (
 	"pipelinedht/httpapi/client"
 )
 
-// ringCommand is a command of an earlier release. Scripts may call it, so its output stays the same. People
-// use dht status and dht where instead.
+// ringCommand is kept, hidden and with unchanged output, for scripts written for earlier releases. dht status and
+// dht where replace it.
 func ringCommand(p *program) *cobra.Command {
 	flags := newFlagGroup("Flags")
 	key := flags.String("key", "", "`KEY` show the replicas of this key instead")
@@ -69,7 +69,7 @@ func printRing(out io.Writer, ring *client.Ring) error {
 		}
 	}
 	moving, unavailable := 0, 0
-	var needed []string // nodes that have what cannot be served
+	var needed []string // the down nodes that hold the unavailable partitions
 	for _, row := range ring.Table {
 		primaries[row.Primary]++
 		var names []string

@@ -42,18 +42,17 @@ dht serve --name peer2 --port 9877 --data-dir data2 --join localhost:9876`,
 	return cmd
 }
 
-// Go's garbage collector runs each time the heap has grown by gcPercent. By default it waits until the heap
-// has doubled, so half of it is garbage. But most of ours is caches and indexes, which stay, and cost little
-// to walk through.
+// GC tuning. Go's default, GOGC=100, lets the heap double between collections. A node's heap is mostly long-lived
+// caches and indexes that are cheap to scan, so a lower gcPercent saves much memory for little CPU.
 //
-// A node with little data would then collect all the time. So ballastBytes count as heap. They are never read
-// or written, so they take no memory themselves.
+// A node with little data would then collect constantly, so a ballast inflates the heap. It is never touched, and
+// so takes no physical memory.
 const (
 	gcPercent    = 40
 	ballastBytes = 32 << 20
 )
 
-// serve runs a node until ctx ends or the node fails.
+// serve runs a node until ctx is done or the node fails.
 func (p *program) serve(ctx context.Context, cfg node.Config, shutdownTimeout time.Duration) error {
 	p.disableCoreDumps()
 	defer runtime.KeepAlive(make([]byte, ballastBytes))
@@ -81,8 +80,8 @@ func (p *program) serve(ctx context.Context, cfg node.Config, shutdownTimeout ti
 	})
 }
 
-// failedCloseTimeout is how long a node that has failed may take to close. The other nodes take
-// its connections for a sign of life, so the process must end soon.
+// failedCloseTimeout bounds the close of a failed node. Its peers take its open connections as a sign of life, so
+// the process must exit soon.
 const failedCloseTimeout = 3 * time.Second
 
 // runningNode is what waitAndClose needs of a node.Node.
@@ -92,8 +91,8 @@ type runningNode interface {
 	Close(ctx context.Context) error
 }
 
-// waitAndClose waits until ctx ends or the node fails, and then closes the node. If ctx has ended, it calls
-// stopping first. It returns when the node is closed, or failedCloseTimeout after a failure, with the reason of
+// waitAndClose waits until ctx is done or the node fails, and then closes the node. In the first case it calls
+// stopping before. It returns when the node is closed, or failedCloseTimeout after a failure, with the cause of
 // the failure.
 func waitAndClose(ctx context.Context, n runningNode, shutdownTimeout time.Duration, stopping func()) error {
 	select {
@@ -111,7 +110,7 @@ func waitAndClose(ctx context.Context, n runningNode, shutdownTimeout time.Durat
 		return errors.Join(err, n.Wait())
 	case <-n.Done():
 	}
-	// A node that has failed may hang in a system call, because a disk does not answer. Do not wait for that.
+	// A failed node may hang in a system call on a stuck disk. Do not wait for that.
 	select {
 	case err := <-closed:
 		return errors.Join(err, n.Wait())

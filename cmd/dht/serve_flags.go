@@ -16,17 +16,17 @@ import (
 	"pipelinedht/partition"
 )
 
-// maxValueBytes is the upper limit of --max-value. A primary keeps up to 32 MiB of writes that its copies do
-// not have yet, and must be able to send them in one message (host.maxPartitionBytes).
+// maxValueBytes is the upper limit of --max-value. A primary buffers up to 32 MiB of unreplicated writes, and must
+// be able to send them in one message (host.maxPartitionBytes).
 const maxValueBytes = 32 << 20
 
-// The lower limits of --cache-size and --background-rate. A smaller number has most likely lost its unit.
+// The lower limits of --cache-size and --background-rate. A smaller number probably lacks its unit.
 const (
 	minCacheBytes     = 1 << 20
 	minBackgroundRate = 64 << 10
 )
 
-// serveFlags are the flags of dht serve, as they are written.
+// serveFlags are the flags of dht serve, before validation.
 type serveFlags struct {
 	node            node.Config
 	cluster         flagGroup
@@ -50,7 +50,7 @@ func (f *serveFlags) groups() []flagGroup {
 	identity.Var(&f.browserHosts, "browser-host",
 		"`NAME` another host name for browsers; CORS: --allow-origin URL")
 	identity.StringSliceVar(&c.AllowOrigins, "allow-origin", nil, "`URL` such as https://app.example.com")
-	identity.Lookup("allow-origin").Hidden = true // the line above names it
+	identity.Lookup("allow-origin").Hidden = true // the help of --browser-host mentions it
 
 	data := newFlagGroup("Data")
 	data.StringVar(&c.DataDir, "data-dir", "", "`DIR` data directory; without it, data is kept in memory only")
@@ -64,12 +64,12 @@ func (f *serveFlags) groups() []flagGroup {
 	cluster.Var(&f.join, "join", "`ADDRESS` host:port of a node of the cluster to join; may be repeated")
 	cluster.StringVar(&c.SecretFile, "secret-file", "", "`FILE` cluster secret, which all nodes share; or DHT_SECRET")
 	cluster.StringVar(&c.Secret, "secret", "", "`TEXT` the secret itself")
-	cluster.Lookup("secret").Hidden = true // others can see it in the list of processes
+	cluster.Lookup("secret").Hidden = true // a secret on the command line shows in ps
 	cluster.StringVar(&c.NodeCerts, "node-certs", "", "`DIR` mTLS between nodes instead: tls.crt, tls.key and ca.crt")
 	cluster.StringVar(&c.Tokens, "tokens", "", "`FILE` clients' tokens and permissions; see 'dht token'")
 	cluster.StringVar(&c.TLSCert, "tls-cert", "", "`FILE` TLS certificate shown to clients; its key: --tls-key FILE")
 	cluster.StringVar(&c.TLSKey, "tls-key", "", "`FILE` key of --tls-cert")
-	cluster.Lookup("tls-key").Hidden = true // it has no line of its own
+	cluster.Lookup("tls-key").Hidden = true // the help of --tls-cert mentions it
 	cluster.StringVar(&c.TLSCA, "tls-ca", "", "`FILE` CA of client certificates (mTLS), which replace tokens")
 	cluster.BoolVar(&c.Plain, "plain", false, "also serve clients without TLS, while you roll out --tls-cert")
 	cluster.BoolVar(&c.PlainNodes, "plain-nodes", false, "admit nodes without the secret, while you roll out the first")
@@ -113,15 +113,15 @@ func (p *program) warnEmptyAuthVariables(cfg node.Config) {
 	}
 }
 
-// warnUTF16Secret logs a warning if the secret file is UTF-16, as Windows PowerShell writes it. Its bytes count as
-// they are, because they always did. So nodes with the same text in UTF-8 refuse this one.
+// warnUTF16Secret logs a warning if the secret file is UTF-16, as Windows PowerShell writes it. For compatibility
+// the secret is the file's raw bytes, so nodes with the same text in UTF-8 reject this one.
 func warnUTF16Secret(cfg node.Config) {
 	if info, err := os.Stat(cfg.SecretFile); err != nil || !info.Mode().IsRegular() { // a pipe can be read only once
 		return
 	}
 	file, err := os.Open(cfg.SecretFile)
 	if err != nil {
-		return // it shows when the node reads the file
+		return // the node reports it when it reads the file
 	}
 	defer file.Close()
 	var bom [2]byte
@@ -132,7 +132,7 @@ func warnUTF16Secret(cfg node.Config) {
 	}
 }
 
-// config returns the configuration of a node that logs to log, or every fault of the flags.
+// config returns the configuration of a node that logs to log, or an error that lists every invalid flag.
 func (f *serveFlags) config(log io.Writer) (node.Config, error) {
 	c, errs := f.node, f.validate()
 	c.Host, c.BrowserHosts = trimBrackets(c.Host), f.browserHosts.entries
@@ -151,19 +151,19 @@ func (f *serveFlags) config(log io.Writer) (node.Config, error) {
 	if len(errs) > 0 {
 		return c, fmt.Errorf("%w: %w", errUsage, errors.Join(errs...))
 	}
-	// These defaults are for a new cluster only. But a setting that the user has given must be the cluster's.
+	// The defaults apply only at bootstrap, while an explicit setting must match the cluster's. 0 means unset.
 	for flag, setting := range map[string]*int{"replicas": &c.Replicas, "partitions": &c.Partitions, "missing": &c.Missing} {
 		if !f.cluster.Changed(flag) {
 			*setting = 0
 		}
 	}
 	if c.DiskReserve == 0 {
-		c.DiskReserve = -1 // what node.Config calls none
+		c.DiskReserve = -1 // in node.Config, 0 is the default and -1 is none
 	}
 	return c, nil
 }
 
-// validate returns what is wrong with single flags.
+// validate returns an error for each invalid flag.
 func (f *serveFlags) validate() (errs []error) {
 	c := &f.node
 	check := func(ok bool, format string, args ...any) {
@@ -217,7 +217,7 @@ func (f *serveFlags) validate() (errs []error) {
 	return errs
 }
 
-// trimBrackets returns a host without the brackets that an IPv6 address has in front of a port.
+// trimBrackets removes the brackets around an IPv6 address.
 func trimBrackets(host string) string {
 	if inner, ok := strings.CutPrefix(host, "["); ok && strings.HasSuffix(inner, "]") {
 		return strings.TrimSuffix(inner, "]")

@@ -15,18 +15,18 @@ import (
 type hungNode struct {
 	failed  chan struct{} // closed when it fails
 	err     error
-	release chan struct{} // closed when nothing hangs any more
+	release chan struct{} // closed to let Close return
 }
 
-func (s *hungNode) Done() <-chan struct{} { return s.failed }
+func (n *hungNode) Done() <-chan struct{} { return n.failed }
 
-func (s *hungNode) Wait() error {
-	<-s.failed
-	return s.err
+func (n *hungNode) Wait() error {
+	<-n.failed
+	return n.err
 }
 
-func (s *hungNode) Close(context.Context) error {
-	<-s.release
+func (n *hungNode) Close(context.Context) error {
+	<-n.release
 	return nil
 }
 
@@ -34,8 +34,8 @@ func TestServeExitsAfterFailureIfCloseHangs(t *testing.T) {
 	const never = time.Duration(1<<63 - 1)
 	for _, tt := range []struct {
 		name            string
-		stopped, failed time.Duration // when it is told to stop, and when it fails
-		want            time.Duration // when the process ends
+		stopped, failed time.Duration // when it gets the signal, and when it fails
+		want            time.Duration // when the process exits
 		stdout          string
 	}{
 		{"while it serves", never, time.Minute, time.Minute + failedCloseTimeout, ""},

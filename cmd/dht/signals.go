@@ -8,31 +8,31 @@ import (
 	"time"
 )
 
-// interruptible returns a context that ends with SIGINT or SIGTERM. A second signal ends the process at once,
-// and what it has begun to write or to clear away stays as it is.
+// interruptible returns a context that SIGINT or SIGTERM cancels. Another signal, after forceExitDelay, kills the
+// process without cleanup.
 func interruptible(ctx context.Context) (context.Context, context.CancelFunc) {
 	ctx, cancel := signal.NotifyContext(ctx, syscall.SIGINT, syscall.SIGTERM)
 	context.AfterFunc(ctx, func() { time.AfterFunc(forceExitDelay, cancel) })
 	return ctx, func() {
-		if ctx.Err() == nil { // else the same signal may come once more while the command clears away
+		if ctx.Err() == nil { // after a signal keep the handler, since a duplicate may arrive during cleanup
 			cancel()
 		}
 	}
 }
 
-// forceExitDelay is how long after the first signal Ctrl-C ends a process at once. What comes earlier is the same
-// Ctrl-C once more: it goes to all processes of a terminal, and some of them pass it on.
+// forceExitDelay is how long after the first signal a second one kills the process. An earlier one is taken for a
+// duplicate: Ctrl-C goes to the whole process group, and some of its processes forward it.
 const forceExitDelay = time.Second
 
-// shutdownContext returns a context for a node. It ends when the node is told to stop.
+// shutdownContext installs a node's signal handling, and returns a context that is cancelled to shut it down.
 //
-//	SIGTERM, SIGINT              the node stops in order. SIGTERM again changes nothing: "timeout" and others send it
-//	                             twice. Ctrl-C again, a second later, ends the process.
-//	SIGHUP                       its terminal was closed: the same. Without a terminal, or with nohup, nothing happens:
-//	                             other programs then open their log files again, and a node has none.
-//	SIGPIPE, SIGTTOU, SIGXFSZ    ignored: the write that they are about returns an error.
-//	SIGQUIT                      Go prints all goroutines. The process ends by SIGABRT, as in a crash.
-//	SIGTSTP, SIGCONT             the process stands still and goes on. The other nodes take over meanwhile.
+//	SIGTERM, SIGINT              graceful shutdown. A second SIGTERM is ignored, since timeout(1) and others send
+//	                             two. A second SIGINT, after forceExitDelay, exits at once.
+//	SIGHUP                       graceful shutdown if the terminal was closed. Ignored under nohup, and without a
+//	                             terminal: there it means "reopen your log files", and a node has none.
+//	SIGPIPE, SIGTTOU, SIGXFSZ    ignored, so that a write cannot kill or suspend the node.
+//	SIGQUIT                      Go prints all goroutines and raises SIGABRT, as in a crash.
+//	SIGTSTP, SIGCONT             the process is suspended and resumed. Its partitions fail over meanwhile.
 //	all others                   Go ignores them.
 func shutdownContext(ctx context.Context) context.Context {
 	signal.Ignore(syscall.SIGPIPE, syscall.SIGTTOU)

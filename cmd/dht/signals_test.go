@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-// timeout and others send a signal twice. A command that is clearing away must not be ended by that.
+// timeout(1) and others send a signal twice. The duplicate must not kill a command during its cleanup.
 func TestDuplicateSignalInterruptsOnce(t *testing.T) {
 	other := make(chan os.Signal, 1)
 	signal.Notify(other, syscall.SIGUSR1)
@@ -19,7 +19,7 @@ func TestDuplicateSignalInterruptsOnce(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		<-other // signals come in the order of their numbers, so SIGINT has come, too
+		<-other // signals are delivered in numerical order, so SIGINT has arrived too
 		<-ctx.Done()
 		stop()
 	}

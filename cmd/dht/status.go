@@ -50,7 +50,7 @@ The exit status is 0 if the cluster is healthy, and 1 if it is not, or if no nod
 	}, flags)
 }
 
-// fetchStatus asks a node how its cluster is.
+// fetchStatus returns the cluster's status, both raw and parsed.
 func fetchStatus(ctx context.Context, c *client.Client) (json.RawMessage, *node.Status, error) {
 	text, err := c.Status(ctx)
 	if err != nil {

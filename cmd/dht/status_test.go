@@ -35,7 +35,7 @@ func TestStatusAsTextAndJSON(t *testing.T) {
 	n.run(t, "", "leave").expect(t, "dht leave, alone", exitOK, "")
 }
 
-// statusOneDown is a status as a node answers it, a second after another one.
+// statusOneDown is a node's status response, one second after statusEarlier.
 const statusOneDown = `{"cluster":"0000000000000001","name":"prod\u001b[0m","health":"degraded","summary":"all keys can be read","reasons":["b is down"],"partitions":8,"replicas":2,"lacking":{"1":8},
 	"keys":1200,"copying":{"copies":4,"bytes_left":5242880,"seconds_left":90},"latencies":[0.001,0.01],
 	"events":[{"at":"2026-01-01T12:00:00Z","name":"c","what":"has left","by":"ops (10.0.0.9)"}],
@@ -94,6 +94,6 @@ func TestStatusShowsZones(t *testing.T) {
 	}
 	s.Nodes[0].Zone, s.Notes = "", nil
 	if got := show(); strings.Contains(strings.ToLower(got), "zone") {
-		t.Errorf("a cluster without zones hears of them:\n%s", got)
+		t.Errorf("the status of a cluster without zones mentions them:\n%s", got)
 	}
 }

@@ -15,13 +15,13 @@ import (
 	"pipelinedht/cmd/internal/node"
 )
 
-// statusView is the status of a cluster as people read it, with colours for a terminal.
+// statusView renders a cluster's status as text, for dht status and dht top.
 type statusView struct {
-	buf  bytes.Buffer // with colours
-	text io.Writer    // writes into drawn; on the way to a terminal, without control characters
+	buf  bytes.Buffer // the output, including colour codes
+	text io.Writer    // writes to buf; for a terminal it escapes control characters
 
 	coloured bool
-	layout   helpWriter // how long its lines may be
+	layout   helpWriter // for wrapping lines
 }
 
 func (p *program) newStatusView() *statusView {
@@ -34,20 +34,20 @@ func (p *program) newStatusView() *statusView {
 	return v
 }
 
-// flushTo prints the picture. A screen would make its colours harmless, so they go past it.
+// flushTo writes the view to w. It bypasses a terminalWriter, which would escape the colour codes.
 func (v *statusView) flushTo(w io.Writer) error {
 	_, err := v.buf.WriteTo(unfiltered(w))
 	return err
 }
 
-// Colours of a terminal.
+// ANSI colour codes.
 const (
 	red    = "\x1b[31m"
 	green  = "\x1b[32m"
 	yellow = "\x1b[33m"
 )
 
-// paint adds text in a colour; "" is the terminal's own.
+// paint adds text in a colour; "" is the default colour.
 func (v *statusView) paint(colour, text string) {
 	if colour != "" && v.coloured {
 		v.buf.WriteString(colour)
@@ -56,11 +56,11 @@ func (v *statusView) paint(colour, text string) {
 	io.WriteString(v.text, text)
 }
 
-// addSummary says whether the cluster is healthy, and what the nodes say of it.
+// addSummary adds the cluster's health with its reasons, the progress of re-replication, and its size.
 func (v *statusView) addSummary(s *node.Status) {
 	colour := map[node.Health]string{node.Healthy: green, node.Degraded: yellow}[s.Health]
 	v.paint(cmp.Or(colour, red), string(s.Health))
-	if s.Summary != "" { // nodes of the last release have none
+	if s.Summary != "" { // older releases send none
 		io.WriteString(v.text, ": ")
 		v.addWrapped(len(s.Health)+len(": "), s.Summary)
 	} else {
@@ -87,7 +87,7 @@ func (v *statusView) addSummary(s *node.Status) {
 		fmt.Fprintf(v.text, " in %s", english.Count(len(zones), "zone", "zones"))
 	}
 	replicas := min(s.Replicas, len(s.Nodes))
-	if s.Partitions > 0 { // else the node has no place in a cluster
+	if s.Partitions > 0 { // 0 if the node is not a member of a cluster
 		fmt.Fprintf(v.text, ", %d partitions with %s each", s.Partitions, english.Count(replicas, "replica", "replicas"))
 	}
 	if replicas < s.Replicas {
@@ -112,7 +112,7 @@ func zonesOf(s *node.Status) map[string]bool {
 	return zones
 }
 
-// addWrapped adds a text that begins in some column. "; " begins a new line in it.
+// addWrapped adds word-wrapped text that starts at column. Each "; " starts a new, indented line.
 func (v *statusView) addWrapped(column int, text string) {
 	for i, part := range strings.Split(text, "; ") {
 		if i > 0 {
@@ -123,8 +123,8 @@ func (v *statusView) addWrapped(column int, text string) {
 	}
 }
 
-// addNodes adds a line for each node. If before is an earlier status, the line has the load since then, and
-// another line has the load of all nodes together.
+// addNodes adds the table of nodes. For dht top, before is an earlier status: the columns then show the load since
+// that status, and a last row has the total.
 func (v *statusView) addNodes(s, before *node.Status) {
 	nodes := slices.SortedFunc(slices.Values(s.Nodes), func(a, b node.NodeStatus) int { return compareNames(a.Name, b.Name) })
 	var text bytes.Buffer
@@ -140,7 +140,7 @@ func (v *statusView) addNodes(s, before *node.Status) {
 		columns += "\tWEIGHT" // last, so that the other columns keep their places
 	}
 	if before != nil {
-		columns = "READS/S\tP99\tWRITES/S\tP99\tFAILED/S\tMEMORY" // all together would not fit into a terminal
+		columns = "READS/S\tP99\tWRITES/S\tP99\tFAILED/S\tMEMORY" // instead of the others, to fit a terminal
 	}
 	fmt.Fprintf(table, "%s\tSTATE\t%s\n", title, columns)
 	all := workload{known: true}
@@ -184,7 +184,7 @@ func (v *statusView) addNodes(s, before *node.Status) {
 	}
 }
 
-// addEvents adds what has happened to the nodes last.
+// addEvents adds the latest membership events.
 func (v *statusView) addEvents(s *node.Status) {
 	const shown = 5
 	for _, e := range s.Events[max(0, len(s.Events)-shown):] {
@@ -216,7 +216,7 @@ func formatState(n *node.NodeStatus) string {
 }
 
 func formatReplicas(n *node.NodeStatus) string {
-	if n.ReplicaCount >= n.Target { // it hands some over
+	if n.ReplicaCount >= n.Target { // any surplus is about to be dropped
 		return fmt.Sprint(n.ReplicaCount)
 	}
 	return fmt.Sprintf("%d/%d", n.ReplicaCount, n.Target)

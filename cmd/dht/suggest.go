@@ -34,7 +34,7 @@ func useOwnScript(cmd *cobra.Command) {
 	}
 }
 
-// suggestCommand prints the kind of the candidates, and then one candidate on each line.
+// suggestCommand prints the kind of the candidates, and then one candidate per line.
 //
 //	dht __suggest bash DESCRIPTIONS LINE TAIL COMP_TYPE    TAIL is the end of LINE that readline replaces
 //	dht __suggest zsh  DESCRIPTIONS LINE
@@ -77,8 +77,8 @@ const (
 // candidate is a word that can replace the one that is being typed.
 type candidate struct{ word, description string }
 
-// forReadline returns the text that readline puts after head. If it only lists the candidates, which
-// COMP_TYPE says, a description may follow.
+// forReadline returns the text that readline inserts after head. If COMP_TYPE says that it only lists the
+// candidates, the description is included.
 func (c candidate) forReadline(head shell.Line, compType string) string {
 	const onlyLists = "63" // '?'
 	text := head.Continue(strings.TrimPrefix(c.word, head.Last()))
@@ -88,7 +88,7 @@ func (c candidate) forReadline(head shell.Line, compType string) string {
 	return text
 }
 
-// suggest asks cobra, which knows the commands and flags, how the last word of a line can go on.
+// suggest completes the last word of line by running cobra's completion, which knows the commands and flags.
 func (p *program) suggest(ctx context.Context, line shell.Line) (kind string, candidates []candidate) {
 	if len(line.Words) < 2 {
 		return wholeWords, nil

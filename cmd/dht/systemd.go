@@ -12,9 +12,8 @@ import (
 	"pipelinedht/partition"
 )
 
-// systemdService tells systemd the state of this process, as sd_notify(3) does. The unit needs Type=notify.
-// The value is the path of systemd's socket, or "" if systemd has not started the process. Errors are
-// ignored, because there is no one to report them to.
+// systemdService reports the state of this process to systemd, as sd_notify(3) does. The unit needs Type=notify.
+// The value is the path of systemd's socket, or "" outside systemd. Notifications are best effort.
 type systemdService string
 
 func (p *program) systemdService() systemdService {
@@ -32,8 +31,8 @@ func (s systemdService) notify(state string) {
 	}
 }
 
-// notifyReady tells systemd when the node is ready. Until then "systemctl status" shows what the node waits
-// for. A node that was told to leave its cluster waits for nothing, so it counts as started.
+// notifyReady polls ready and sends READY=1 once it succeeds. Until then "systemctl status" shows what the node
+// waits for. A node that has left its cluster never becomes ready by itself, so it counts as started.
 func (s systemdService) notifyReady(ctx context.Context, ready func() error) {
 	lastReason := ""
 	for s != "" && ctx.Err() == nil {
@@ -50,11 +49,11 @@ func (s systemdService) notifyReady(ctx context.Context, ready func() error) {
 	}
 }
 
-// closeTimeout is how long a node may need to close its files, after it has handed over to other nodes.
+// closeTimeout is the time that a node gets to close its files after the handover.
 const closeTimeout = 15 * time.Second
 
-// notifyStopping tells systemd that the node stops, and how long this may take. TimeoutStopSec in the unit fits
-// the default of --shutdown-timeout. Without this message, systemd would kill a node that has more time.
+// notifyStopping sends STOPPING=1 and extends systemd's stop timeout. The unit's TimeoutStopSec fits only the
+// default --shutdown-timeout, so systemd would otherwise kill a node that has a longer one.
 func (s systemdService) notifyStopping(timeout time.Duration) {
 	s.notify(fmt.Sprintf("STOPPING=1\nEXTEND_TIMEOUT_USEC=%d", (timeout + closeTimeout).Microseconds()))
 }

@@ -9,8 +9,8 @@ import (
 	"pipelinedht/cmd/internal/node"
 )
 
-// systemd waits until a node has started, and the boot of the machine waits for systemd. A node that was told
-// to leave its cluster stays not ready until it gets another order. So it must count as started.
+// The machine's boot waits for READY=1. A node that has left its cluster stays unready until an operator acts, so
+// it must count as started.
 func TestSystemdIsNotifiedReadyAfterLeave(t *testing.T) {
 	socket := filepath.Join(t.TempDir(), "notify")
 	systemd, err := net.ListenPacket("unixgram", socket)
@@ -23,6 +23,6 @@ func TestSystemdIsNotifiedReadyAfterLeave(t *testing.T) {
 	text := make([]byte, 100)
 	n, _, err := systemd.ReadFrom(text)
 	if got := string(text[:n]); err != nil || got != "READY=1\nSTATUS=" {
-		t.Errorf("systemd was told %q, %v, want READY=1", got, err)
+		t.Errorf("systemd got %q, %v, want READY=1", got, err)
 	}
 }

@@ -15,9 +15,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// terminalWriter is a terminal that shows text. Others may have written this text, as a value or as a node's answer.
-// Terminals take control characters for commands, and bidirectional controls reorder a line. So a screen shows
-// them as %XX, and also bytes that are not UTF-8. Scripts and files get every byte as it is.
+// terminalWriter escapes untrusted text, such as values and nodes' responses, on its way to a terminal. Control
+// characters are commands there, and bidirectional controls reorder a line. Both are written as %XX, as is
+// invalid UTF-8. Pipes and files are not wrapped in it, and get every byte unchanged.
 type terminalWriter struct {
 	to      io.Writer
 	last    byte   // of the last Write
@@ -25,9 +25,9 @@ type terminalWriter struct {
 }
 
 // Write implements io.Writer.
-func (s *terminalWriter) Write(text []byte) (int, error) {
+func (w *terminalWriter) Write(text []byte) (int, error) {
 	var shown []byte
-	rest := append(s.partial, text...)
+	rest := append(w.partial, text...)
 	for len(rest) > 0 && utf8.FullRune(rest) {
 		r, size := utf8.DecodeRune(rest)
 		if isUnsafe(r) || r == utf8.RuneError && size == 1 {
@@ -39,27 +39,27 @@ func (s *terminalWriter) Write(text []byte) (int, error) {
 		}
 		rest = rest[size:]
 	}
-	s.partial = bytes.Clone(rest)
+	w.partial = bytes.Clone(rest)
 	if len(text) > 0 {
-		s.last = text[len(text)-1]
+		w.last = text[len(text)-1]
 	}
-	if _, err := s.to.Write(shown); err != nil {
+	if _, err := w.to.Write(shown); err != nil {
 		return 0, err
 	}
 	return len(text), nil
 }
 
-// isUnsafe reports whether a character can change what a terminal does, or how it shows other text.
+// isUnsafe reports whether r can control a terminal, or change how it shows other text.
 func isUnsafe(r rune) bool {
 	return unicode.IsControl(r) && r != '\n' && r != '\t' || r > unicode.MaxLatin1 && unicode.In(r, unicode.Bidi_Control, unicode.Zl, unicode.Zp)
 }
 
-// isTerminalSafe reports whether a screen leaves a word unchanged, and on one line.
+// isTerminalSafe reports whether word fits on one line and needs no escaping.
 func isTerminalSafe(word string) bool {
 	return utf8.ValidString(word) && !strings.ContainsFunc(word, isUnsafe) && !strings.ContainsAny(word, "\n\t")
 }
 
-// unfiltered returns the terminal behind a screen, for our own control sequences. Other streams stay.
+// unfiltered unwraps a terminalWriter, for our own control sequences. It returns other streams unchanged.
 func unfiltered(stream io.Writer) io.Writer {
 	if terminal, ok := stream.(*terminalWriter); ok {
 		return terminal.to
@@ -67,10 +67,10 @@ func unfiltered(stream io.Writer) io.Writer {
 	return stream
 }
 
-// terminalReader is a terminal whose user types the input.
+// terminalReader marks an input stream as interactive.
 type terminalReader struct{ io.Reader }
 
-// terminalWidth returns the width of the terminal that a stream leads to; 0 if it leads to none.
+// terminalWidth returns the number of columns of a terminal, or 0 if stream is not one.
 func terminalWidth(stream any) int {
 	const defaultWidth = 80
 	switch stream := stream.(type) {
@@ -93,7 +93,6 @@ func terminalWidth(stream any) int {
 
 func isTerminal(stream any) bool { return terminalWidth(stream) > 0 }
 
-// isPipe reports whether another program writes what comes from a stream.
 func isPipe(stream any) bool {
 	file, isFile := stream.(*os.File)
 	if !isFile {
@@ -103,15 +102,14 @@ func isPipe(stream any) bool {
 	return err == nil && info.Mode()&os.ModeNamedPipe != 0
 }
 
-// noticef prints a line for people. Scripts do not get it.
+// noticef prints a line on standard error, but only if that is a terminal.
 func (p *program) noticef(format string, args ...any) {
 	if isTerminal(p.stderr) {
 		fmt.Fprintf(p.stderr, "dht: "+format+"\n", args...)
 	}
 }
 
-// openInput opens a file, or standard input if its name is '-'. If what comes from there has to be typed, it says
-// so.
+// openInput opens a file, or standard input if name is "-". On a terminal it prompts the user to type what.
 func (p *program) openInput(name, what string) (io.ReadCloser, error) {
 	if name != "-" {
 		return os.Open(name)
@@ -122,8 +120,7 @@ func (p *program) openInput(name, what string) (io.ReadCloser, error) {
 	return io.NopCloser(p.stdin), nil
 }
 
-// confirm asks for an answer on a terminal. If another one comes, or there is no terminal, it returns an
-// error.
+// confirm shows prompt and returns an error unless the user types want. Without a terminal it always fails.
 func (p *program) confirm(prompt, want string) error {
 	if !isTerminal(p.stdin) {
 		return errors.New("nothing was changed: add --yes to do it")

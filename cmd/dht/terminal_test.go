@@ -8,7 +8,7 @@ import (
 	"testing"
 )
 
-// A value, or the answer of a node, may contain commands for terminals.
+// A value or a node's response may contain terminal control sequences.
 func TestTerminalEscapesControlSequences(t *testing.T) {
 	evil := "\x1b]0;title\a\x1b[2J\rcaf\u00e9 \u00a3 \u009b31m\x7f\tb \x9b2J \u202egnp.exe \u2066\u2028 \xe2\x80 \u05d0\n"
 	want := "%1B]0;title%07%1B[2J%0Dcaf\u00e9 \u00a3 %C2%9B31m%7F\tb %9B2J %E2%80%AEgnp.exe %E2%81%A6%E2%80%A8 %E2%80 \u05d0\n"
@@ -28,7 +28,7 @@ func TestTerminalEscapesControlSequences(t *testing.T) {
 		t.Errorf("an error of a node: got %q", got.stderr)
 	}
 
-	// A terminal gets it a piece at a time, too.
+	// A character may be split across writes.
 	shown.Reset()
 	terminal := &terminalWriter{to: &shown}
 	for _, c := range []byte(evil) {

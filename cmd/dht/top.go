@@ -16,9 +16,9 @@ import (
 )
 
 const (
-	// topInterval is the time between two pictures of dht top.
+	// topInterval is the time between two frames of dht top.
 	topInterval = 2 * time.Second
-	// topTimeout is how long one node may take to answer it. Then another one is asked.
+	// topTimeout is how long dht top waits for one node before it tries another.
 	topTimeout = 3 * time.Second
 )
 
@@ -53,8 +53,8 @@ requests, and the clients with the most connections.`,
 	})
 }
 
-// baselineReports returns the reports to compare s with. These are the ones in last. But in a large cluster
-// a node may have sent no new report. Then it is compared with before again, so its load stays the same.
+// baselineReports returns the reports to compute the rates of s against, normally those in last. In a large
+// cluster a node's report may be unchanged since last. It then keeps its baseline in before, and so its rates.
 func baselineReports(s, last, before *node.Status) *node.Status {
 	earlier := new(node.Status)
 	for _, n := range s.Nodes {
@@ -67,7 +67,7 @@ func baselineReports(s, last, before *node.Status) *node.Status {
 	return earlier
 }
 
-// findReport returns what a node has said of itself in a status, or nil.
+// findReport returns a node's own report in s, or nil.
 func findReport(s *node.Status, id partition.NodeID) *node.NodeReport {
 	for _, n := range s.Nodes {
 		if n.ID == id {
@@ -77,8 +77,7 @@ func findReport(s *node.Status, id partition.NodeID) *node.NodeReport {
 	return nil
 }
 
-// fetchStatusFromAny asks a node for the status of its cluster. If the node does not answer, fetchStatusFromAny asks the nodes
-// that answered the last time.
+// fetchStatusFromAny fetches the status through c. If that fails, it tries the nodes that responded in last.
 func fetchStatusFromAny(ctx context.Context, c *client.Client, last *node.Status) (s *node.Status, err error) {
 	clients := []*client.Client{c}
 	for _, n := range last.Nodes {
@@ -97,8 +96,8 @@ func fetchStatusFromAny(ctx context.Context, c *client.Client, last *node.Status
 	return nil, err
 }
 
-// printTopFrame shows one picture, with the load since before. On a terminal it takes the place of the picture
-// before. fault is why s is not news; nil if it is.
+// printTopFrame prints one frame, with the load since before. On a terminal it replaces the previous frame.
+// staleErr is set if s is an old status, because no new one could be fetched.
 func (p *program) printTopFrame(s, before *node.Status, staleErr error) error {
 	v := p.newStatusView()
 	if staleErr != nil {
@@ -109,7 +108,7 @@ func (p *program) printTopFrame(s, before *node.Status, staleErr error) error {
 	v.addUsage(&s.Usage)
 	v.buf.WriteByte('\n')
 	if _, isTerminal := p.stdout.(*terminalWriter); isTerminal {
-		// Each line ends by clearing what was there before, and the last one what is below.
+		// Redraw in place: move to the top, erase the rest of each line, and erase everything below.
 		text := strings.ReplaceAll(v.buf.String(), "\n", "\x1b[K\n")
 		v.buf.Reset()
 		v.buf.WriteString("\x1b[H" + text + "\x1b[J")
@@ -117,7 +116,7 @@ func (p *program) printTopFrame(s, before *node.Status, staleErr error) error {
 	return v.flushTo(p.stdout)
 }
 
-// addUsage adds the keys with the most requests, and the clients with the most connections.
+// addUsage adds the hot keys, and the clients with the most connections.
 func (v *statusView) addUsage(u *httpapi.Usage) {
 	var keys, clients []string
 	for _, k := range u.HotKeys {
@@ -145,18 +144,18 @@ func (v *statusView) addList(title string, entries []string) {
 	}
 }
 
-// workload is what a node, or several, have done between two looks at them.
+// workload is the load of one or more nodes between two reports.
 type workload struct {
 	known         bool
 	reads, writes requestLoad
 }
 
 type requestLoad struct {
-	rate, failed float64  // a second
-	buckets      []uint64 // by latency, as in node.Status
+	rate, failed float64  // per second
+	buckets      []uint64 // request counts, for the bounds in node.Status.Latencies
 }
 
-// loadSince returns what a node has done since an earlier status.
+// loadSince returns a node's load since an earlier status. It is unknown after a restart or without a new report.
 func loadSince(before *node.Status, n *node.NodeStatus) workload {
 	prev := findReport(before, n.ID)
 	if n.NodeReport == nil || prev == nil || !prev.Started.Equal(n.Started) || !n.At.After(prev.At) {
@@ -198,7 +197,7 @@ func (l *requestLoad) add(other *requestLoad) {
 	}
 }
 
-// columns returns the load for a table.
+// columns formats the load as tab-separated cells.
 func (l *workload) columns(latencies []float64) string {
 	if !l.known {
 		return "-\t-\t-\t-\t-"
@@ -207,7 +206,7 @@ func (l *workload) columns(latencies []float64) string {
 		l.reads.rate, l.reads.p99(latencies), l.writes.rate, l.writes.p99(latencies), l.reads.failed+l.writes.failed)
 }
 
-// p99 returns the time within which 99 of 100 requests were answered.
+// p99 formats the upper bound of the bucket that contains the 99th percentile.
 func (l *requestLoad) p99(latencies []float64) string {
 	all := uint64(0)
 	for _, count := range l.buckets {

@@ -36,7 +36,7 @@ func TestTopShowsLoadSinceLastFrame(t *testing.T) {
 	v.layout.width = 40
 	v.addUsage(&now.Usage)
 	if got := strings.TrimPrefix(v.buf.String(), shown); got != "hot keys: users/7 120/s, %00 80/s\nclients: web 10.0.0.5 (12)\n" {
-		t.Errorf("who uses the cluster: got %q", got)
+		t.Errorf("hot keys and clients:got %q", got)
 	}
 	a := strings.Fields(strings.Split(shown, "\n")[1])
 	if got := strings.Join(a[2:], " "); got != "200 <10ms 7 longer 7 2.0M/1.0G" {
@@ -44,7 +44,7 @@ func TestTopShowsLoadSinceLastFrame(t *testing.T) {
 	}
 }
 
-// A node of a large cluster uses the reports of the others for some seconds. Their load must not vanish meanwhile.
+// In a large cluster a node caches the others' reports for some seconds. Their load must not vanish meanwhile.
 func TestTopKeepsLoadWhileReportIsCached(t *testing.T) {
 	status := func(second int64, requests uint64) *node.Status {
 		report := &node.NodeReport{At: time.Unix(second, 0), Requests: map[string]*httpapi.Load{"read": {Requests: requests}}}
@@ -58,12 +58,12 @@ func TestTopKeepsLoadWhileReportIsCached(t *testing.T) {
 	}{{status(6, 600), 100}, {status(6, 600), 100}, {status(6, 600), 100}, {status(12, 900), 50}} {
 		before, last = baselineReports(c.s, last, before), c.s
 		if got := loadSince(before, &c.s.Nodes[0]).reads.rate; got != c.rate {
-			t.Errorf("picture %d: got %v reads a second, want %v", i+1, got, c.rate)
+			t.Errorf("frame %d: got %v reads a second, want %v", i+1, got, c.rate)
 		}
 	}
 }
 
-// The first pictures of a large cluster have the load of the asked node alone. It must not count as the sum.
+// The first frames of a large cluster have only the load of the queried node. That must not pass for the total.
 func TestTopOmitsPartialTotal(t *testing.T) {
 	status := func(second int64) *node.Status {
 		return &node.Status{Nodes: []node.NodeStatus{
@@ -78,7 +78,7 @@ func TestTopOmitsPartialTotal(t *testing.T) {
 	}
 }
 
-// The node that dht top asks is gone after its first answer. That had the address of another one.
+// The node at --addr fails after its first response, which had the address of another node.
 func TestTopFailsOverToAnotherNode(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
@@ -99,8 +99,8 @@ func TestTopFailsOverToAnotherNode(t *testing.T) {
 	var shown bytes.Buffer
 	p := &program{stdout: &terminalWriter{to: &shown}, stderr: &shown, lookupEnv: fakeEnv(nil)}
 	status := p.run(ctx, []string{"top", "--addr", strings.TrimPrefix(first.URL, "http://")})
-	pictures := strings.Split(shown.String(), "\x1b[H")[1:]
-	if status != exitOK || len(pictures) != 2 || !strings.Contains(pictures[1], "the first node is down") {
-		t.Errorf("got exit status %d and %d pictures:\n%s", status, len(pictures), &shown)
+	frames := strings.Split(shown.String(), "\x1b[H")[1:]
+	if status != exitOK || len(frames) != 2 || !strings.Contains(frames[1], "the first node is down") {
+		t.Errorf("got exit status %d and %d frames:\n%s", status, len(frames), &shown)
 	}
 }

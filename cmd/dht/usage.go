@@ -13,15 +13,15 @@ import (
 	"pipelinedht/cmd/internal/shell"
 )
 
-// errUsage marks errors about the command line that show only when the command runs.
+// errUsage marks usage errors that are detected after parsing, in the body of a command.
 var errUsage = errors.New("wrong usage")
 
-// errFlag marks errors that are surely about a flag, and not about a key that begins with '-'. It has no
-// text.
+// errFlag marks errors that are certainly about a flag, not about a key that starts with '-'. They get no hint
+// about "--". Its text is empty, so it does not show in the message.
 var errFlag = errors.New("")
 
-// operands checks how many operands a command gets. most is -1 if there is no limit. The errors use the names
-// that the command's Use has for them.
+// operands returns a check of the number of operands. A maxArgs of -1 means no limit. Errors name the operands as
+// cmd.Use does.
 func operands(minArgs, maxArgs int) cobra.PositionalArgs {
 	return func(cmd *cobra.Command, args []string) error {
 		names := slices.DeleteFunc(strings.Fields(cmd.Use)[1:], func(word string) bool { return word == "--" })
@@ -45,13 +45,13 @@ func operands(minArgs, maxArgs int) cobra.PositionalArgs {
 	}
 }
 
-// singleWordOperands are the first operands of commands for which quotes never help.
+// singleWordOperands are first operands that never contain spaces, so quoting is not suggested for them.
 var singleWordOperands = []string{"NAME", "SETTING"}
 
-// foreignAddressFlags are the flags for the address in the clients of other stores.
+// foreignAddressFlags are what the clients of other stores have instead of --addr.
 var foreignAddressFlags = []string{"host", "port", "p", "endpoints", "http-addr"}
 
-// describeFlagError says what is wrong with a flag, without the names of Go's functions.
+// describeFlagError rewrites an error of pflag for users, with a hint where there is one.
 func describeFlagError(cmd *cobra.Command, err error) error {
 	var unknown *pflag.NotExistError
 	var empty *pflag.ValueRequiredError
@@ -81,12 +81,12 @@ func describeFlagError(cmd *cobra.Command, err error) error {
 	return err
 }
 
-// invalidValue says what a flag takes instead of its value.
+// invalidValue returns an error that says what the flag expects.
 func invalidValue(e *pflag.InvalidValueError) error {
 	wanted := map[string]string{
 		"int": "a whole number", "int64": "a whole number", "uint64": "a whole number", "float64": "a number", "bool": "true or false", "duration": "a duration, such as 30s or 5m",
 	}[e.GetFlag().Value.Type()]
-	if wanted == "" { // our own types say it themselves
+	if wanted == "" { // our own flag types return readable errors
 		return fmt.Errorf("%q: %.200s", truncate(e.GetValue()), e.Unwrap())
 	}
 	return fmt.Errorf("%q: give %s", truncate(e.GetValue()), wanted)
@@ -101,10 +101,10 @@ func flagNames(cmd *cobra.Command) (names []string) {
 	return names
 }
 
-// exclusiveFlags is what cobra says of flags that exclude each other, with all that were given at the end.
+// exclusiveFlags matches cobra's error for mutually exclusive flags, and captures those that were given.
 var exclusiveFlags = regexp.MustCompile(`none of the others can be; \[(.*)\] were all set`)
 
-// describeUsageError returns err, which cobra has found in a command line, in plain words.
+// describeUsageError rewrites cobra's errors for mutually exclusive flags and unknown commands.
 func describeUsageError(root *cobra.Command, args []string, err error) error {
 	if names := exclusiveFlags.FindStringSubmatch(err.Error()); names != nil {
 		return fmt.Errorf("%wgive only one of --%s", errFlag, strings.ReplaceAll(names[1], " ", " and --"))

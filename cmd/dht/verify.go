@@ -29,16 +29,15 @@ Exit status:
   5  too many requests got no response to decide`
 
 const (
-	// verifyKeys are as many as are likely to be in partitions of all nodes. Each has verifyClients.
+	// verifyKeys are enough that each node probably has one. Each key has verifyClients clients.
 	verifyKeys, verifyClients = 16, 3
-	// maxVerifyThinkTime is the longest pause of a client between two requests. So all clients together send about
-	// 500 requests a second.
+	// maxVerifyThinkTime bounds a client's random delay between requests. It makes about 500 requests a second in all.
 	maxVerifyThinkTime = 200 * time.Millisecond
-	// verifyTimeout is for how long a client waits for an answer. A failover takes two seconds.
+	// verifyTimeout bounds each request. A failover takes two seconds.
 	verifyTimeout = 5 * time.Second
-	// verifyTTLMargin is how long keys stay if they are not deleted at the end.
+	// verifyTTLMargin is added to the run's duration for the keys' TTL, in case they are not deleted at the end.
 	verifyTTLMargin = 5 * time.Minute
-	// verifyRefreshInterval is how often the addresses of the nodes are asked for: restarted ones may have others.
+	// verifyRefreshInterval is how often the nodes' addresses are fetched. A restarted node may have a new one.
 	verifyRefreshInterval = 5 * time.Second
 )
 
@@ -77,19 +76,19 @@ func verifyCommand(p *program) *cobra.Command {
 // verification is one run of dht verify.
 type verification struct {
 	prefix  string
-	keyTTL  time.Duration // of the keys, if they are not deleted
+	keyTTL  time.Duration
 	history *lincheck.History
 
-	seed    *client.Client // of the address that the user has named
+	seed    *client.Client // for --addr
 	nodes   atomic.Pointer[[]verifiedNode]
-	skipped atomic.Int64 // nodes that are not asked, because others could read the token on the way
+	skipped atomic.Int64 // nodes that get no requests, because the token would travel in cleartext
 
 	mu              sync.Mutex
-	failed          int                       // requests that surely had no effect
-	lastErr         error                     // of one that failed or had no answer
-	lastResponse    [verifyKeys]time.Duration // when the last answer about a key came, as the history counts
-	longestGap      time.Duration             // the longest that there was no answer about a key
-	longestGapStart time.Duration             // when it began
+	failed          int                       // requests that certainly had no effect
+	lastErr         error                     // of a request that failed or had an unknown outcome
+	lastResponse    [verifyKeys]time.Duration // for each key, on the history's clock
+	longestGap      time.Duration             // the longest time without a response for one key
+	longestGapStart time.Duration
 }
 
 type verifiedNode struct {
@@ -97,7 +96,7 @@ type verifiedNode struct {
 	*client.Client
 }
 
-// newVerification finds out who the nodes are, and that this client may write.
+// newVerification discovers the nodes, and checks that the client has the permission to write.
 func newVerification(ctx context.Context, c *client.Client, duration time.Duration) (*verification, error) {
 	v := &verification{
 		prefix:  fmt.Sprintf("verify-%08x-", rand.Uint32()),
@@ -106,7 +105,7 @@ func newVerification(ctx context.Context, c *client.Client, duration time.Durati
 		seed:    c,
 	}
 	v.history.Lifetime = func(ttl time.Duration) (minLife, maxLife time.Duration) {
-		const driftDivisor = 100 // the clocks of two machines may differ by 1 %
+		const driftDivisor = 100 // the clock rates of two machines may differ by 1 %
 		return ttl - ttl/driftDivisor, ttl + ttl/driftDivisor + 5*time.Second
 	}
 	if err := v.findNodes(ctx, c); err != nil {
@@ -116,8 +115,8 @@ func newVerification(ctx context.Context, c *client.Client, duration time.Durati
 	return v, err
 }
 
-// findNodes asks a node for the addresses of all nodes. The address that the user has named is used in any
-// case, because it may stand for several nodes.
+// findNodes fetches the addresses of all nodes. The address in --addr is always used too, because it may be a load
+// balancer.
 func (v *verification) findNodes(ctx context.Context, from *client.Client) error {
 	ctx, cancel := context.WithTimeout(ctx, verifyTimeout)
 	defer cancel()
@@ -155,7 +154,7 @@ func (v *verification) names() (names []string) {
 
 func (v *verification) key(i int) string { return v.prefix + strconv.Itoa(i) }
 
-// run makes clients use the keys until the time is over or ctx ends. Then it deletes the keys.
+// run runs the clients until duration has passed or ctx is done. Then it deletes the keys.
 func (v *verification) run(ctx context.Context, duration time.Duration, progress *progress) {
 	ctx, cancel := context.WithTimeout(ctx, duration)
 	defer cancel()
@@ -169,7 +168,7 @@ func (v *verification) run(ctx context.Context, duration time.Duration, progress
 	for ctx.Err() == nil {
 		select {
 		case <-refresh.C:
-			_ = v.findNodes(ctx, v.randomNode().Client) // else the known ones are used
+			_ = v.findNodes(ctx, v.randomNode().Client) // on an error the known addresses stay
 		case <-show.C:
 			if progress.terminal {
 				progress.show(v.progress(duration))
@@ -181,9 +180,9 @@ func (v *verification) run(ctx context.Context, duration time.Duration, progress
 	cleanupCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), verifyTimeout)
 	defer cancel()
 	for i := range verifyKeys {
-		v.recordResponse(i) // the last pause may still go on
+		v.recordResponse(i) // count a gap that is still open
 		node := v.randomNode()
-		_, _ = node.Delete(cleanupCtx, v.key(i), client.Condition{}) // else the key ends by itself
+		_, _ = node.Delete(cleanupCtx, v.key(i), client.Condition{}) // on an error the key expires
 	}
 }
 
@@ -195,15 +194,15 @@ func (v *verification) progress(duration time.Duration) string {
 		v.history.Now().Seconds(), duration.Seconds(), all-unknown, v.failed+unknown, v.longestGap.Seconds())
 }
 
-// runClient runs one client of a key. Each client of the key asks another node, so a node that hangs does not delay
-// them all.
+// runClient runs one client of a key. The clients of a key use different nodes, so that one hung node does not
+// block them all.
 func (v *verification) runClient(ctx context.Context, key, client int) {
 	rng := rand.New(rand.NewPCG(rand.Uint64(), 0))
 	id, tag := key*verifyClients+client, ""
 	for n := 0; ctx.Err() == nil; n++ {
 		in := lincheck.Random(rng, v.key(key), tag, fmt.Sprintf("%d-%d", id, n))
 		in.Wait = 0
-		if in.Kind == lincheck.Read || in.Kind == lincheck.Renew { // a renewal does not say which version it was
+		if in.Kind == lincheck.Read || in.Kind == lincheck.Renew { // plain reads instead: a renewal returns no version
 			in = lincheck.Input{Key: in.Key}
 		}
 		if in.TTL == 0 && in.Kind.Unconditional() == lincheck.Write {
@@ -230,7 +229,7 @@ func (v *verification) runClient(ctx context.Context, key, client int) {
 	}
 }
 
-// recordResponse notes that there is an answer about a key again.
+// recordResponse ends the current gap between two responses for a key.
 func (v *verification) recordResponse(key int) {
 	now := v.history.Now()
 	v.mu.Lock()
@@ -250,8 +249,8 @@ func (v *verification) recordFailure(err error, unknown bool) {
 	}
 }
 
-// executeOperation sends a node an operation of package register, which judges the answers. An error means that
-// there is no answer. If out.Unknown is false then, the operation had no effect either.
+// executeOperation sends an operation to a node, and translates the response for lincheck. After an error, the
+// operation had no effect unless out.Unknown is set.
 func executeOperation(ctx context.Context, c *client.Client, in lincheck.Input) (out lincheck.Output, err error) {
 	ctx, cancel := context.WithTimeout(ctx, verifyTimeout)
 	defer cancel()
@@ -282,18 +281,18 @@ func executeOperation(ctx context.Context, c *client.Client, in lincheck.Input) 
 	return out, err
 }
 
-// printVerdict judges what the clients were told.
+// printVerdict checks the history and prints the result. The error carries the exit status.
 func (v *verification) printVerdict(p *program, outFormat outputFormat) error {
 	all, unknown := v.history.Size()
 	if all == unknown {
 		return fmt.Errorf("no request got a response: %w", v.lastErr)
 	}
-	errs, err := v.history.Check()
+	violations, err := v.history.Check()
 	if err != nil {
 		return err
 	}
 	verdict, status := "linearizable", exitOK
-	for _, f := range errs {
+	for _, f := range violations {
 		if !f.Unsure {
 			verdict, status = "not linearizable", exitError
 		} else if status == exitOK {
@@ -305,7 +304,7 @@ func (v *verification) printVerdict(p *program, outFormat outputFormat) error {
 			"verdict": verdict, "answers": all - unknown, "failed": v.failed, "unknown": unknown, "longest_pause_seconds": v.longestGap.Seconds(),
 		})
 	} else {
-		v.printVerdictText(p, verdict, errs)
+		v.printVerdictText(p, verdict, violations)
 	}
 	if err != nil || status == exitOK {
 		return err
@@ -313,8 +312,7 @@ func (v *verification) printVerdict(p *program, outFormat outputFormat) error {
 	return exitStatus(status)
 }
 
-// printVerdictText prints the verdict for people.
-func (v *verification) printVerdictText(p *program, verdict string, errs []lincheck.Fault) {
+func (v *verification) printVerdictText(p *program, verdict string, violations []lincheck.Fault) {
 	all, unknown := v.history.Size()
 	out := p.stdout
 	switch verdict {
@@ -322,10 +320,10 @@ func (v *verification) printVerdictText(p *program, verdict string, errs []linch
 		fmt.Fprintf(out, "linearizable: one order of all requests explains all %d responses\n", all-unknown)
 	case "not sure":
 		fmt.Fprintf(out, "not sure: too many requests got no response to check %d of %d keys; try again, for a shorter time\n",
-			len(errs), verifyKeys)
+			len(violations), verifyKeys)
 	default:
-		fmt.Fprintf(out, "NOT LINEARIZABLE: %d of %d keys had responses that cannot all be true, such as ", len(errs), verifyKeys)
-		for _, f := range errs {
+		fmt.Fprintf(out, "NOT LINEARIZABLE: %d of %d keys had responses that cannot all be true, such as ", len(violations), verifyKeys)
+		for _, f := range violations {
 			if !f.Unsure {
 				fmt.Fprintf(out, "%s:\n%s\n\n", f.Key, v.history.Explain(f.Key))
 				break

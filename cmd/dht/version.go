@@ -22,9 +22,8 @@ func versionCommand(p *program) *cobra.Command {
 	}
 }
 
-// version says which release and commit this program was built from, and for what. Go notes both in each
-// binary. Between two releases the version has the commit's time and number:
-// v1.0.1-0.20270102150405-0123456789ab.
+// version returns the release, commit and platform of this binary, from Go's build information. Between releases
+// it is a pseudo-version: v1.0.1-0.20270102150405-0123456789ab.
 func version() string {
 	release, commit := "development", "unknown"
 	if info, ok := debug.ReadBuildInfo(); ok {
@@ -33,8 +32,8 @@ func version() string {
 	return fmt.Sprintf("%s (commit %.12s, %s, %s/%s)", release, commit, runtime.Version(), runtime.GOOS, runtime.GOARCH)
 }
 
-// releaseAndCommit returns the release and the commit of a binary. "go install" with a git address stores this address
-// in Replace. The commit is then only in the version, as its last part: v0.0.0-20261224094922-a3f2710f1de5.
+// releaseAndCommit extracts both from build information. A binary that was installed from a git address has its
+// version in Replace, and its commit only as the last part of that: v0.0.0-20261224094922-a3f2710f1de5.
 func releaseAndCommit(info *debug.BuildInfo) (release, commit string) {
 	release, commit = "development", "unknown"
 	if v := cmp.Or(info.Main.Replace, &info.Main).Version; v != "" && v != "(devel)" {

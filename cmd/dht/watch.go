@@ -45,7 +45,7 @@ dht watch --prefix users/ --since now`,
 		for e, err := range c.Watch(ctx, watch) {
 			switch {
 			case ctx.Err() != nil:
-				return nil // Ctrl-C is the usual end
+				return nil // Ctrl-C is the normal way to stop
 			case err != nil:
 				return err
 			}
@@ -65,7 +65,7 @@ dht watch --prefix users/ --since now`,
 	}, f)
 }
 
-// eventLine returns what is printed of an event.
+// eventLine formats an event. As text, only puts and deletes have a line.
 func eventLine(e *record.Event, outFormat outputFormat) []byte {
 	if outFormat == outputJSON {
 		return jsonLine(e)

@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// While no node knows the time, nothing ends. Afterwards what is over ends as soon as usual.
+// Nothing has to expire while no node knows the time. Afterwards, overdue values expire within the usual delay.
 func TestExpiryMayBeLateAfterClockOutage(t *testing.T) {
 	const lostUntil = 20 * time.Second
 	for seen, want := range map[time.Duration]int{lostUntil: 0, lostUntil + 4*time.Second: 0, lostUntil + 6*time.Second: 1} {
@@ -16,9 +16,9 @@ func TestExpiryMayBeLateAfterClockOutage(t *testing.T) {
 			h.LostTime(time.Second, lostUntil)
 			time.Sleep(seen)
 			h.Record(2, Input{Kind: Read, Key: "k"}, Output{Found: true, Value: "a", Tag: "1"}, h.Now())
-			faults, err := h.Check()
-			if err != nil || len(faults) != want {
-				t.Errorf("seen after %v: got %v, %v, want %d faults", seen, faults, err, want)
+			violations, err := h.Check()
+			if err != nil || len(violations) != want {
+				t.Errorf("seen after %v: got %v, %v, want %d violations", seen, violations, err, want)
 			}
 		})
 	}

@@ -13,14 +13,14 @@ import (
 	"github.com/anishathalye/porcupine"
 )
 
-// contextLines is how many answers before the wrong one Explain shows.
+// contextLines is how many responses Explain shows before the wrong one.
 const contextLines = 5
 
-// Explain describes, for people, why the history of a key does not fit a register. It shows the first answer
-// that has no explanation, and the answers before it.
+// Explain describes, for people, why the history of a key is not linearizable. It shows the first response that
+// no order explains, and the responses before it.
 //
-// If a history fits a register, each beginning of it fits, too. In such a beginning, requests without an
-// answer may have taken effect or not. So Explain finds the first wrong answer by binary search.
+// Every prefix of a linearizable history is linearizable, if its pending requests count as unknown outcomes. So
+// Explain finds the first wrong response by binary search.
 func (h *History) Explain(key string) string {
 	all := h.operations(key)
 	slices.SortStableFunc(all, func(a, b porcupine.Operation) int { return cmp.Compare(a.Return, b.Return) })
@@ -35,7 +35,7 @@ func (h *History) Explain(key string) string {
 	return text.String()
 }
 
-// historyUpTo returns the history as it was when the last of these answers came.
+// historyUpTo returns the history as it was when all[last] returned. all is sorted by return time.
 func historyUpTo(all []porcupine.Operation, last int) []porcupine.Operation {
 	history := slices.Clone(all[:last+1])
 	for _, op := range all[last+1:] {
@@ -53,7 +53,7 @@ func (h *History) isIllegal(history []porcupine.Operation) bool {
 	return err == nil && porcupine.CheckOperationsTimeout(model, events, timeout) == porcupine.Illegal
 }
 
-// relevantOperations returns the last answers before the wrong one, and the write of the value that it shows.
+// relevantOperations returns the last operations before the wrong one, and the write of the value that it saw.
 func relevantOperations(before []porcupine.Operation, wrong *porcupine.Operation) []porcupine.Operation {
 	from := max(0, len(before)-contextLines)
 	shown := wrong.Output.(Output).Tag
@@ -65,7 +65,7 @@ func relevantOperations(before []porcupine.Operation, wrong *porcupine.Operation
 	return before[from:]
 }
 
-// describe returns a line about one operation.
+// describe formats one operation as a line.
 func describe(op *porcupine.Operation) string {
 	in, out := op.Input.(Input), op.Output.(Output)
 	request := in.Kind.Unconditional().String()
@@ -110,7 +110,7 @@ func describe(op *porcupine.Operation) string {
 	return fmt.Sprintf("%8.3f s %8s  %s: %s -> %s", time.Duration(op.Call).Seconds(), took, in.Node, request, response)
 }
 
-// reason explains in one sentence what is wrong with an answer, if this is possible.
+// reason says in one sentence what is wrong with a response. It recognizes stale reads.
 func reason(before []porcupine.Operation, wrong *porcupine.Operation) string {
 	shown, latest := wrong.Output.(Output).Tag, ""
 	for _, op := range before {
@@ -125,7 +125,7 @@ func reason(before []porcupine.Operation, wrong *porcupine.Operation) string {
 	return "No order of the requests explains the last answer."
 }
 
-// isLater reports whether a tag stands for a later version than another one.
+// isLater reports whether tag has a higher version than the other one.
 func isLater(tag, than string) bool {
 	a, b := strings.Trim(tag, `"`), strings.Trim(than, `"`)
 	return len(a) > len(b) || len(a) == len(b) && a > b

@@ -8,7 +8,7 @@ import (
 	"github.com/anishathalye/porcupine"
 )
 
-// What follows a wrong answer, and what is under way meanwhile, is not to blame for it.
+// Operations that are concurrent with the wrong response, or follow it, must not be blamed.
 func TestExplainShowsFirstWrongResponse(t *testing.T) {
 	h := NewHistory()
 	h.byKey["register"] = []porcupine.Operation{

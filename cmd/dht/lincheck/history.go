@@ -1,8 +1,12 @@
-// Package lincheck checks that the keys of a hash table are linearizable registers.
+// Package lincheck is a linearizability checker for histories of key-value operations, built on Porcupine.
+// dht verify and the cluster tests record what their clients send and receive in a History, and Check treats each
+// key as an independent register. The package sends no requests, and knows nothing of HTTP or the cluster.
 //
-//	history.go  what clients asked and were told, and the check of it
-//	model.go    the register that histories are checked against
-//	explain.go  what is wrong with a history, in words
+//	operation.go, random.go  requests and responses, and a random workload
+//	history.go               recording and checking
+//	register.go, expiry.go   the sequential specification of one key, with TTLs
+//	model.go, prepare.go     the Porcupine model, and the pruning that keeps its search fast
+//	explain.go               a readable account of a violation
 //
 // This package is implementation: it is not offered to other programs, and any release may change it.
 package lincheck
@@ -20,7 +24,7 @@ import (
 	"github.com/anishathalye/porcupine"
 )
 
-// History has the requests of clients and their answers. It is safe for concurrent use.
+// History records the operations of clients. It is safe for concurrent use.
 type History struct {
 	// Lifetime may be replaced before the history is checked, if clocks run fast or slow.
 	Lifetime Lifetime
@@ -34,17 +38,17 @@ type History struct {
 	clockOutages []span
 }
 
-// NewHistory begins a history now.
+// NewHistory returns an empty history, whose clock starts now.
 func NewHistory() *History {
 	return &History{Lifetime: defaultLifetime, start: time.Now(), byKey: make(map[string][]porcupine.Operation)}
 }
 
-// Now returns the time since the history began.
+// Now returns the time on the history's clock.
 func (h *History) Now() time.Duration { return time.Since(h.start) }
 
-// Record adds an operation that began at called, a time of Now, and ends now. If its outcome is unknown, it
-// has no end, because it may take effect at any time, or never. A read without an answer has no information,
-// and is not recorded.
+// Record adds an operation that returns now. called is the value of Now when it was sent. An operation with an
+// unknown outcome never returns, because it may take effect at any time, or never. A read without a response has
+// no information, and is not recorded.
 func (h *History) Record(client int, in Input, out Output, called time.Duration) {
 	if out.Unknown && in.Kind == Read {
 		return
@@ -84,10 +88,10 @@ func (h *History) operations(key string) []porcupine.Operation {
 	return slices.Clone(h.byKey[key])
 }
 
-// Fault is a key whose history does not fit a register, or was too hard to check.
+// Fault is a key whose history is not linearizable, or could not be checked in time.
 type Fault struct {
 	Key     string
-	Unsure  bool // too hard to check
+	Unsure  bool // the check timed out
 	history *History
 }
 
@@ -98,20 +102,20 @@ func (f Fault) String() string {
 	return fmt.Sprintf("%s: no register can have this history:\n%s", f.Key, f.history.Explain(f.Key))
 }
 
-// Check checks the history of each key. It must be called when no operation is under way.
+// Check checks the history of each key. No operation may be in flight.
 func (h *History) Check() ([]Fault, error) {
 	const timeout = 60 * time.Second // for one key; a correct history takes milliseconds
-	var faults []Fault
+	var violations []Fault
 	for _, key := range h.Keys() {
 		events, err := prepare(h.operations(key), h.expiryOf)
 		if err != nil {
-			return faults, err
+			return violations, err
 		}
 		if verdict := porcupine.CheckOperationsTimeout(model, events, timeout); verdict != porcupine.Ok {
-			faults = append(faults, Fault{Key: key, Unsure: verdict == porcupine.Unknown, history: h})
+			violations = append(violations, Fault{Key: key, Unsure: verdict == porcupine.Unknown, history: h})
 		}
 	}
-	return faults, nil
+	return violations, nil
 }
 
 // Dump writes every operation as a line of JSON, key by key.

@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// Who waits for a change, and is told in the end that there was none, is told so of the end.
+// A long poll that times out reports the state at its end, so it must not miss a write during the wait.
 func TestTimedOutWaitLinearizesAtItsEnd(t *testing.T) {
 	for changed, want := range map[bool]int{false: 0, true: 1} {
 		synctest.Test(t, func(t *testing.T) {
@@ -19,9 +19,9 @@ func TestTimedOutWaitLinearizesAtItsEnd(t *testing.T) {
 			}
 			time.Sleep(time.Second)
 			h.Record(2, Input{Kind: Read, Key: "k", Tag: "1", Wait: 2 * time.Second}, Output{Found: true, Tag: "1"}, start)
-			faults, err := h.Check()
-			if err != nil || len(faults) != want {
-				t.Errorf("changed: %t: got %v, %v, want %d faults", changed, faults, err, want)
+			violations, err := h.Check()
+			if err != nil || len(violations) != want {
+				t.Errorf("changed: %t: got %v, %v, want %d violations", changed, violations, err, want)
 			}
 		})
 	}

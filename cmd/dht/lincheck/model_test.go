@@ -8,16 +8,15 @@ import (
 	"github.com/anishathalye/porcupine"
 )
 
-// operation is an operation from one time to another.
+// operation returns an operation with these call and return times.
 func operation(called, returned int64, in Input, out Output) porcupine.Operation {
 	in.Key = "register"
 	return porcupine.Operation{Call: called, Return: returned, Input: in, Output: out}
 }
 
-// testLifetime is the Lifetime in these tests. Values vanish up to 10 ns after their time is over.
+// testLifetime lets values expire up to 10 ns late.
 func testLifetime(ttl time.Duration) (minLife, maxLife time.Duration) { return ttl, ttl + 10 }
 
-// TestModelAcceptsOnlyLinearizableHistories shows that the check bites.
 func TestModelAcceptsOnlyLinearizableHistories(t *testing.T) {
 	t.Parallel()
 	wrote := func(from, to int64, value, tag string) porcupine.Operation {
@@ -44,7 +43,7 @@ func TestModelAcceptsOnlyLinearizableHistories(t *testing.T) {
 	lostWrite := lost(Input{Kind: Write, Value: "b"})
 	lostCreate := lost(Input{Kind: Create, Value: "b"})
 	lostReplace := lost(Input{Kind: Replace, Value: "b", Tag: "1"})
-	brief := operation(0, 1, Input{Kind: Write, Value: "a", TTL: 20}, Output{Tag: "1"}) // ends between 20 and 31
+	brief := operation(0, 1, Input{Kind: Write, Value: "a", TTL: 20}, Output{Tag: "1"}) // expires between 20 and 31
 	renewed := func(from, to int64, ifTag string, out Output) porcupine.Operation {
 		return operation(from, to, Input{Kind: Renew, Tag: ifTag, TTL: 20}, out)
 	}
@@ -92,8 +91,8 @@ func TestModelAcceptsOnlyLinearizableHistories(t *testing.T) {
 		{"replaced under a wrong tag", []porcupine.Operation{wrote(0, 1, "a", "1"), replaced("0", Output{Tag: "3"})}, false},
 		{"refused under the right tag", []porcupine.Operation{wrote(0, 1, "a", "1"), replaced("1", Output{Refused: true, Tag: "1"})}, false},
 		{"refused under a wrong tag", []porcupine.Operation{wrote(0, 1, "a", "1"), replaced("0", Output{Refused: true, Tag: "1"})}, true},
-		{"refused, and told of a tag that is not there", []porcupine.Operation{wrote(0, 1, "a", "1"), replaced("0", Output{Refused: true, Tag: "2"})}, false},
-		{"refused, and told that a value is gone", []porcupine.Operation{wrote(0, 1, "a", "1"), replaced("0", Output{Refused: true})}, false},
+		{"refused with a tag that the key does not have", []porcupine.Operation{wrote(0, 1, "a", "1"), replaced("0", Output{Refused: true, Tag: "2"})}, false},
+		{"refused as missing though there is a value", []porcupine.Operation{wrote(0, 1, "a", "1"), replaced("0", Output{Refused: true})}, false},
 		{"created twice", []porcupine.Operation{
 			operation(0, 1, Input{Kind: Create, Value: "a"}, Output{Tag: "1"}), created(2, 3),
 		}, false},
@@ -113,8 +112,8 @@ func TestModelAcceptsOnlyLinearizableHistories(t *testing.T) {
 		{"nothing left to renew", []porcupine.Operation{brief, renewed(21, 22, "", Output{Refused: true})}, true},
 		{"nothing to renew too early", []porcupine.Operation{brief, renewed(2, 3, "", Output{Refused: true})}, false},
 		{"unknown renewal that happened", []porcupine.Operation{brief, lost(Input{Kind: Renew, TTL: 90}), saw(80, 81, "a", "1")}, true},
-		{"lock given away when its time was over", []porcupine.Operation{brief, created(19, 21)}, true},
-		{"lock given away too early", []porcupine.Operation{brief, created(18, 19)}, false},
+		{"lock granted again after its expiry", []porcupine.Operation{brief, created(19, 21)}, true},
+		{"lock granted again too early", []porcupine.Operation{brief, created(18, 19)}, false},
 		{"unknown create after an expiry", []porcupine.Operation{brief, lostCreate, saw(21, 22, "b", "2")}, true},
 		{"unknown create before an expiry", []porcupine.Operation{brief, lostCreate, saw(18, 19, "b", "2")}, false},
 	} {

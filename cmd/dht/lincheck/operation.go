@@ -7,13 +7,13 @@ type Kind uint8
 
 const (
 	Read        Kind = iota
-	Write            // a value that no other operation writes
-	Remove           // the key
+	Write            // each must have a unique value
+	Remove           // delete the key
 	Create           // Write if the key has no value
 	Replace          // Write if the key's value has a certain ETag
 	RemoveMatch      // Remove if the key's value has a certain ETag
-	Renew            // give the key's value another TTL; with a Tag if it has that ETag
-	Add              // add to the number that is the key's value; only for counters
+	Renew            // set the value's TTL; with a Tag, only if it has that ETag
+	Add              // add to a counter
 )
 
 func (k Kind) String() string {
@@ -37,17 +37,17 @@ type Input struct {
 	Key   string
 	Value string // Write, Create, Replace
 	By    int64  // Add
-	// For Replace, RemoveMatch and Renew, the ETag that the value must have; for Read, the known one.
+	// Tag is the required ETag for Replace, RemoveMatch and Renew, and the ETag that the client knows for Read.
 	Tag string
-	TTL time.Duration // for Write, Create, Replace and Renew, the time to live; 0 means for ever
-	// Wait is how long the request may wait. A Create waits until the key has no value. A Read waits until
-	// the key has a value, or, with a Tag, another version. 0 means no wait.
+	TTL time.Duration // for Write, Create, Replace and Renew; 0 means no expiry
+	// Wait makes the request a long poll with this timeout. A Create waits until the key has no value. A Read
+	// waits until the key has a value or, with a Tag, another version.
 	Wait time.Duration
-	Node string // name of the node that gets the request, for people; may be empty
+	Node string // name of the node that gets the request, for Explain; may be empty
 }
 
-// waitTimedOut reports whether the request has waited without success. It was then carried out when the time was
-// over.
+// waitTimedOut reports whether the request was a long poll that timed out. Such a request took effect after the
+// whole wait.
 func (in Input) waitTimedOut(out Output) bool {
 	switch {
 	case in.Wait == 0 || out.Unknown:
@@ -60,15 +60,15 @@ func (in Input) waitTimedOut(out Output) bool {
 	return out.Refused
 }
 
-// Unconditional returns the same without its condition.
+// Unconditional returns the request without its condition.
 func (in Input) Unconditional() Input {
 	in.Kind, in.Tag = in.Kind.Unconditional(), ""
 	return in
 }
 
-// Output is the answer to the client.
+// Output is the response to an Input.
 type Output struct {
-	Unknown bool   // no answer, or one without an outcome, so the operation may have taken effect
+	Unknown bool   // unknown outcome: the operation may or may not have taken effect
 	Refused bool   // the condition did not hold
 	Found   bool   // for Read, the key has a value; for Remove, it had one
 	Value   string // Read; for Add, the sum

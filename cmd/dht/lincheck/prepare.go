@@ -12,7 +12,7 @@ import (
 	"github.com/anishathalye/porcupine"
 )
 
-// prepare returns the operations of one key in the form that the model needs.
+// prepare replaces the Input of each operation of one key with an event. See model.go for the reasoning.
 func prepare(history []porcupine.Operation, expiryOf func(*porcupine.Operation) expiry) ([]porcupine.Operation, error) {
 	events, err := rankByVersion(history, expiryOf)
 	if err == nil {
@@ -21,9 +21,9 @@ func prepare(history []porcupine.Operation, expiryOf func(*porcupine.Operation) 
 	return events, err
 }
 
-// rankByVersion finds the operations that name a version, and counts for each how many name a lower one.
+// rankByVersion makes the events, and counts for each versioned one how many observe a lower version.
 func rankByVersion(history []porcupine.Operation, expiryOf func(*porcupine.Operation) expiry) ([]porcupine.Operation, error) {
-	acked := make(map[string]bool) // tags that the writer got in its answer
+	acked := make(map[string]bool) // tags that were returned to their writer
 	for _, op := range history {
 		in, out := op.Input.(Input), op.Output.(Output)
 		if (in.Kind.Unconditional() == Write || in.Kind == Add) && !out.Unknown && !out.Refused && out.Tag != "" {
@@ -58,8 +58,8 @@ func rankByVersion(history []porcupine.Operation, expiryOf func(*porcupine.Opera
 	return events, nil
 }
 
-// observedTag returns the tag of the value that an operation left, saw or removed. It returns "" if there is
-// none, or if it is not known.
+// observedTag returns the tag of the value that an operation wrote, saw or removed, or "" if there is none or it
+// is unknown.
 func observedTag(in Input, out Output) string {
 	switch {
 	case out.Unknown:
@@ -70,10 +70,10 @@ func observedTag(in Input, out Output) string {
 	return out.Tag
 }
 
-// unreadValue is the value of all open writes. No operation has read their values, so they may be the same.
+// unreadValue replaces the values of all open writes. Nothing has read them, so they are interchangeable.
 const unreadValue = "(never read)"
 
-// classifyOpen finds the open operations, and sets the class and turn of each.
+// classifyOpen finds the open operations, and sets the class and position of each.
 func classifyOpen(events []porcupine.Operation) {
 	read := firstReads(events)
 	var open []int
@@ -100,7 +100,7 @@ func classifyOpen(events []porcupine.Operation) {
 		tag   string
 		by    int64
 		ttl   time.Duration
-		group int // a class has 255 operations at most, so that a byte counts them
+		group int // splits large classes, so that a byte can count each
 	}
 	classes, sizes := make(map[classKey]int), make(map[classKey]int)
 	for _, i := range open {

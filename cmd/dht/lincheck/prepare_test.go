@@ -10,8 +10,8 @@ import (
 	"github.com/anishathalye/porcupine"
 )
 
-// All clients wait for one key whose node is delayed by a fault, and get their answers at the same time. Only
-// the versions tell the order of the writes, and which read saw which write.
+// All clients wait for one key on a stalled node, and get their responses at the same time. Only the versions
+// give the order of the writes, and which read saw which write.
 func TestCheckScalesToManyOverlappingOperations(t *testing.T) {
 	h := NewHistory()
 	for i := range 30 {
@@ -28,14 +28,14 @@ func TestCheckScalesToManyOverlappingOperations(t *testing.T) {
 		h.Record(i, in, out, 0)
 	}
 	h.Record(0, Input{Kind: Read, Key: "k"}, Output{}, h.Now())
-	faults, err := h.Check()
-	if err != nil || len(faults) > 0 {
-		t.Fatalf("judged to be wrong: %v, %v", faults, err)
+	violations, err := h.Check()
+	if err != nil || len(violations) > 0 {
+		t.Fatalf("got %v, %v, want a linearizable history", violations, err)
 	}
 }
 
-// randomHistory is a random history of one register, whose operations overlap, with some whose outcome is unknown,
-// and values that expire; in every other one a word or two are wrong.
+// randomHistory returns a history of one register with overlapping operations, unknown outcomes and TTLs. Some
+// responses are then corrupted, so that many histories are not linearizable.
 func randomHistory(r *rand.Rand) []porcupine.Operation {
 	var s register
 	var history []porcupine.Operation
@@ -89,8 +89,7 @@ func randomHistory(r *rand.Rand) []porcupine.Operation {
 	return history
 }
 
-// execute returns what an operation leaves and answers, as a register would have it; tag is of what it
-// writes.
+// execute is a reference register: it returns the state after an operation, and the response. A write gets tag.
 func execute(s register, in Input, out Output, tag string) (register, Output) {
 	holds := in.Kind == Create && !s.found || in.Kind != Create && s.found && (s.tag == in.Tag || in.Tag == "")
 	switch {
@@ -111,7 +110,7 @@ func execute(s register, in Input, out Output, tag string) (register, Output) {
 	return register{}, out
 }
 
-// What is known of operations of unknown outcome changes no verdict.
+// The search must reach the same verdict with and without classifyOpen.
 func TestPruningOpenOperationsKeepsVerdict(t *testing.T) {
 	histories := 10000
 	if testing.Short() {
@@ -128,12 +127,12 @@ func TestPruningOpenOperationsKeepsVerdict(t *testing.T) {
 		want := porcupine.CheckOperations(model, ops)
 		classifyOpen(ops)
 		if got := porcupine.CheckOperations(model, ops); got != want {
-			t.Fatalf("seed %d, history %d: settled %t, as it is %t: %+v", seed, i, got, want, ops)
+			t.Fatalf("seed %d, history %d: got %t with pruning, %t without: %+v", seed, i, got, want, ops)
 		}
 		verdicts[want]++
 	}
 	if verdicts[true] < histories/20 || verdicts[false] < histories/20 {
-		t.Errorf("%d histories of registers, %d others: want some of both", verdicts[true], verdicts[false])
+		t.Errorf("%d linearizable histories, %d others: want some of both", verdicts[true], verdicts[false])
 	}
 }
 
@@ -146,12 +145,12 @@ func TestCheckScalesToManyUnknownOutcomes(t *testing.T) {
 		h.Record(2, Input{Kind: Write, Key: "k", Value: value}, Output{Tag: tag}, h.Now())
 		h.Record(2, Input{Kind: Read, Key: "k"}, Output{Found: true, Value: value, Tag: tag}, h.Now())
 	}
-	faults, err := h.Check()
-	if err != nil || len(faults) > 0 {
-		t.Fatalf("judged to be wrong: %v, %v", faults, err)
+	violations, err := h.Check()
+	if err != nil || len(violations) > 0 {
+		t.Fatalf("got %v, %v, want a linearizable history", violations, err)
 	}
 	h.Record(2, Input{Kind: Read, Key: "k"}, Output{Found: true, Value: "value 58", Tag: "59"}, h.Now())
-	if faults, err = h.Check(); err != nil || len(faults) != 1 || faults[0].Unsure {
-		t.Errorf("a stale read: got %v, %v", faults, err)
+	if violations, err = h.Check(); err != nil || len(violations) != 1 || violations[0].Unsure {
+		t.Errorf("a stale read: got %v, %v", violations, err)
 	}
 }

@@ -9,8 +9,8 @@ import (
 // LongestTTL is the longest TTL of a Random input.
 const LongestTTL = 2 * time.Second
 
-// Counter is the end of the keys that are counters. Their values are sums, and sums repeat. The check needs a
-// value of its own for each write, so nothing writes a counter except Add and Remove.
+// Counter is the suffix of keys that are counters. Their values are sums, which repeat. The check needs a unique
+// value for each write, so only Add and Remove may change a counter.
 const Counter = "counter"
 
 // Random returns a random next request for a key. tag is the last tag that the client has seen, or "". value

@@ -6,18 +6,18 @@ import (
 	"strconv"
 )
 
-// register is the state of one key. Every value is written once, except the sums of a counter. So if an ETag
-// is unknown, because the answer to the write was lost, the first answer that shows the value has it.
+// register is the state of one key. Every value is written once, except the sums of a counter. So if an ETag is
+// unknown because the response to the write was lost, the first response that shows the value supplies it.
 type register struct {
 	found      bool
 	value, tag string // tag is "" if it is not known
 	expiry     expiry // of the value
-	// expiredAt is the earliest time at which the last value vanished. Later operations in the order have not
-	// ended before this time.
+	// expiredAt is the earliest time at which the last value can have expired. No operation later in the order
+	// may have returned before it.
 	expiredAt int64
 }
 
-// step reports whether the register may give that answer, and returns its state after the operation.
+// step reports whether the register can give that response, and returns its state after the operation.
 func (r register) step(e event, out Output) (bool, register) {
 	if e.returned < r.expiredAt {
 		return false, r
@@ -31,7 +31,7 @@ func (r register) step(e event, out Output) (bool, register) {
 		if !out.Found {
 			return !r.found, r
 		}
-		if out.Tag == e.Tag { // the key still has that version, so the answer has no value
+		if out.Tag == e.Tag { // not modified, so the response has no value
 			return r.mayMatch(out.Tag), r.withTag(out.Tag)
 		}
 		return r.matches(out.Value, out.Tag), r.withTag(out.Tag)
@@ -58,7 +58,7 @@ func (r register) step(e event, out Output) (bool, register) {
 	panic(fmt.Sprintf("operation of no kind: %+v", e))
 }
 
-// impliesAbsent reports whether an answer means that the key had no value when the operation took effect. A
+// impliesAbsent reports whether a response means that the key had no value when the operation took effect. A
 // Create of unknown outcome can have an effect only then.
 func impliesAbsent(kind Kind, out Output) bool {
 	switch kind {

@@ -14,12 +14,12 @@ import (
 
 const (
 	dialTimeout    = 5 * time.Second
-	defaultTimeout = 30 * time.Second       // for a server that has stopped answering
-	stopTimeout    = 2 * time.Second        // for the answers under way when a run is stopped
-	redialBackoff  = 100 * time.Millisecond // after a connection could not be made
+	defaultTimeout = 30 * time.Second       // for a response
+	stopTimeout    = 2 * time.Second        // for the responses in flight when a run is cancelled
+	redialBackoff  = 100 * time.Millisecond // after a failed dial
 )
 
-// client is one closed loop.
+// client is one closed loop, with one connection at a time.
 type client struct {
 	*Load
 	target Target
@@ -43,7 +43,7 @@ func (l *Load) newClient(target Target, zipf *Zipf) *client {
 	}
 }
 
-// run sends one request after another until end, or until ctx ends.
+// run sends one request after another until end, or until ctx is done.
 func (c *client) run(ctx context.Context, end time.Time) {
 	for sent := time.Now(); sent.Before(end); sent = time.Now() {
 		op, status, err := c.sendNext(ctx, sent)
@@ -62,7 +62,7 @@ func (c *client) run(ctx context.Context, end time.Time) {
 	}
 }
 
-// sendNext sends one request of the mix and reads its answer.
+// sendNext sends one request of the mix and reads its response.
 func (c *client) sendNext(ctx context.Context, now time.Time) (op Op, status int, err error) {
 	op = Put
 	if c.rng.Float64() < c.Reads {
@@ -73,7 +73,7 @@ func (c *client) sendNext(ctx context.Context, now time.Time) (op Op, status int
 	return op, status, err
 }
 
-// redial connects again. It returns false if there is no time left.
+// redial reconnects. It returns false if the run ends first.
 func (c *client) redial(ctx context.Context, end time.Time) bool {
 	c.conn.Close()
 	for ctx.Err() == nil && time.Now().Before(end) {
@@ -114,7 +114,7 @@ type conn struct {
 	stopAfterFunc func() bool // stops watching the context
 }
 
-// dial connects to address. When ctx ends, the answer under way has stopTimeout left.
+// dial connects to address. When ctx is done, the response in flight has stopTimeout left.
 func dial(ctx context.Context, address string, tlsConfig *tls.Config, codec Codec, timeout time.Duration) (*conn, error) {
 	dialer := net.Dialer{Timeout: dialTimeout}
 	connect := dialer.DialContext
@@ -139,7 +139,7 @@ func (c *conn) Close() error {
 	return c.Conn.Close()
 }
 
-// roundTrip sends one request and reads its answer. After any error, also ErrClosing, the connection is unusable.
+// roundTrip sends one request and reads its response. Any error, even ErrClosing, leaves the connection unusable.
 func (c *conn) roundTrip(ctx context.Context, now time.Time, op Op, key []byte, nonce uint64) (status int, err error) {
 	if now.After(c.renewAt) {
 		// A new deadline for each request would cost as much as the rest of this function.
@@ -148,7 +148,7 @@ func (c *conn) roundTrip(ctx context.Context, now time.Time, op Op, key []byte, 
 			return NoResponse, err
 		}
 	}
-	// This check comes after SetDeadline. If ctx ends later, its earlier deadline replaces this one.
+	// This check must follow SetDeadline, which could otherwise overwrite the short deadline of a cancellation.
 	if err := ctx.Err(); err != nil {
 		return NoResponse, err
 	}

@@ -7,17 +7,17 @@ import (
 	"time"
 )
 
-// cannedConn is a connection that always gives the same answer.
+// cannedConn is a connection that always returns the same response.
 type cannedConn struct {
 	net.Conn
 	response string
 }
 
-func (e *cannedConn) Write(p []byte) (int, error) { return len(p), nil }
+func (c *cannedConn) Write(p []byte) (int, error) { return len(p), nil }
 
-func (e *cannedConn) Read(p []byte) (int, error) { return copy(p, e.response), nil }
+func (c *cannedConn) Read(p []byte) (int, error) { return copy(p, c.response), nil }
 
-func (e *cannedConn) SetDeadline(time.Time) error { return nil }
+func (c *cannedConn) SetDeadline(time.Time) error { return nil }
 
 func TestRequestAllocatesNothing(t *testing.T) {
 	for name, keys := range map[string]Keys{"numbered": Numbered("k", 1000), "listed": Listed([]string{"a", "b"})} {

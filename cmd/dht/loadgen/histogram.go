@@ -5,8 +5,8 @@ import (
 	"time"
 )
 
-// Histogram counts latencies in buckets. Buckets for longer latencies are wider. Each power of two of
-// nanoseconds has 32 buckets, so a quantile is accurate to 3 %.
+// Histogram counts latencies in log-linear buckets. Each power of two of nanoseconds has 32 buckets, so a quantile
+// is accurate to 3 %.
 type Histogram struct {
 	count   int
 	buckets [(64 - subBits) << subBits]uint64
@@ -20,7 +20,7 @@ func (h *Histogram) Add(d time.Duration) {
 	h.buckets[bucketOf(uint64(max(d, 0)))]++
 }
 
-// Merge adds all that another one has counted.
+// Merge adds the counts of other.
 func (h *Histogram) Merge(other *Histogram) {
 	if other.count == 0 {
 		return
@@ -34,7 +34,7 @@ func (h *Histogram) Merge(other *Histogram) {
 // Count returns how many latencies there are.
 func (h *Histogram) Count() int { return h.count }
 
-// Quantile returns the latency that a share q of all latencies is below. It returns 0 if there are none.
+// Quantile returns the upper bound of the bucket with the q-quantile, or 0 if the histogram is empty.
 func (h *Histogram) Quantile(q float64) time.Duration {
 	var seen uint64
 	for i, n := range h.buckets {

@@ -10,12 +10,12 @@ import (
 	"strconv"
 )
 
-// HTTP is the hash table's own dialect: GET, PUT and DELETE of /db/{key} over HTTP/1.1.
+// HTTP is the store's own Protocol: GET, PUT and DELETE of /db/{key} over HTTP/1.1.
 type HTTP struct {
-	Token string // of the client; "": none
+	Token string // bearer token; "" for none
 }
 
-// NewCodec implements Dialect.
+// NewCodec implements Protocol.
 func (h HTTP) NewCodec(keyBytes, valueBytes int) Codec {
 	return &httpCodec{token: h.Token, keyBytes: keyBytes, valueBytes: valueBytes}
 }
@@ -26,18 +26,18 @@ type httpCodec struct {
 	requests             [numOps]httpRequest
 }
 
-// httpRequest is a prepared request. Only its key and stamp are overwritten each time.
+// httpRequest is a preformatted request. Only its key and nonce are overwritten each time.
 type httpRequest struct {
 	bytes       []byte // nil if it is not prepared yet
 	keyOffset   int
 	nonceOffset int // 0 if it has no value
 }
 
-// Request implements Speaker.
-func (s *httpCodec) Request(op Op, key []byte, nonce uint64) []byte {
-	r := &s.requests[op]
+// Request implements Codec.
+func (c *httpCodec) Request(op Op, key []byte, nonce uint64) []byte {
+	r := &c.requests[op]
 	if r.bytes == nil {
-		r.prepare(op, s)
+		r.prepare(op, c)
 	}
 	copy(r.bytes[r.keyOffset:], key)
 	if r.nonceOffset > 0 {
@@ -46,31 +46,30 @@ func (s *httpCodec) Request(op Op, key []byte, nonce uint64) []byte {
 	return r.bytes
 }
 
-func (r *httpRequest) prepare(op Op, s *httpCodec) {
+func (r *httpRequest) prepare(op Op, c *httpCodec) {
 	r.bytes = append(r.bytes, op.String()+" /db/"...)
 	r.keyOffset = len(r.bytes)
-	r.bytes = append(r.bytes, make([]byte, s.keyBytes)...)
+	r.bytes = append(r.bytes, make([]byte, c.keyBytes)...)
 	r.bytes = append(r.bytes, " HTTP/1.1\r\nHost: load\r\n"...)
-	if s.token != "" {
-		r.bytes = append(r.bytes, "Authorization: Bearer "+s.token+"\r\n"...)
+	if c.token != "" {
+		r.bytes = append(r.bytes, "Authorization: Bearer "+c.token+"\r\n"...)
 	}
 	if op != Put {
 		r.bytes = append(r.bytes, "\r\n"...)
 		return
 	}
-	r.bytes = fmt.Appendf(r.bytes, "Content-Length: %d\r\n\r\n", s.valueBytes)
+	r.bytes = fmt.Appendf(r.bytes, "Content-Length: %d\r\n\r\n", c.valueBytes)
 	r.nonceOffset = len(r.bytes)
-	r.bytes = append(r.bytes, RandomValue(s.valueBytes)...)
+	r.bytes = append(r.bytes, RandomValue(c.valueBytes)...)
 }
 
-// Response implements Speaker.
-func (s *httpCodec) Response(r *bufio.Reader) (int, error) { return ReadResponse(r) }
+// Response implements Codec.
+func (c *httpCodec) Response(r *bufio.Reader) (int, error) { return ReadResponse(r) }
 
-// ReadResponse reads one answer of HTTP/1.1 to a request other than HEAD. It does the same as Speaker.Response.
+// ReadResponse reads one HTTP/1.1 response to a request other than HEAD, as Codec.Response specifies.
 func ReadResponse(r *bufio.Reader) (status int, err error) { return ReadBody(r, nil) }
 
-// ReadBody is like ReadResponse, but appends the body of the answer to body. If body is nil, it drops the
-// bytes.
+// ReadBody is like ReadResponse, but appends the response body to body. If body is nil, it discards the bytes.
 func ReadBody(r *bufio.Reader, body *bytes.Buffer) (status int, err error) {
 	const before, digits = len("HTTP/1.1 "), 3
 	line, err := r.ReadSlice('\n')
@@ -100,7 +99,7 @@ func ReadBody(r *bufio.Reader, body *bytes.Buffer) (status int, err error) {
 	return status, err
 }
 
-const lengthChunked = -2 // a special length; each chunk has its own
+const lengthChunked = -2 // readHeader's length for Transfer-Encoding: chunked
 
 var (
 	contentLength    = []byte("content-length:")
@@ -108,8 +107,8 @@ var (
 	connection       = []byte("connection:")
 )
 
-// readHeader returns the length of the body, or -1 without one. last reports whether the answer is the last
-// one of the connection.
+// readHeader returns the length of the body, lengthChunked, or -1 if the header gives neither. last reports
+// Connection: close.
 func readHeader(r *bufio.Reader) (length int, last bool, err error) {
 	for length = -1; ; {
 		line, err := r.ReadSlice('\n')
@@ -140,7 +139,7 @@ func headerValue(line, name []byte) (value []byte, ok bool) {
 	return bytes.TrimSpace(line[len(name):]), true
 }
 
-// readN moves n bytes to body. If body is nil, it drops them.
+// readN copies n bytes to body, or discards them if body is nil.
 func readN(r *bufio.Reader, n int, body *bytes.Buffer) (err error) {
 	if body == nil {
 		_, err = r.Discard(n)
@@ -150,7 +149,7 @@ func readN(r *bufio.Reader, n int, body *bytes.Buffer) (err error) {
 	return err
 }
 
-// readChunks reads a body that comes in chunks, and the header lines behind it.
+// readChunks reads a chunked body and its trailer.
 func readChunks(r *bufio.Reader, body *bytes.Buffer) error {
 	for {
 		line, err := r.ReadSlice('\n')

@@ -37,15 +37,15 @@ func TestReadResponseReportsConnectionClose(t *testing.T) {
 func TestReadResponseRejectsMalformedInput(t *testing.T) {
 	t.Parallel()
 	for name, response := range map[string]string{
-		"nothing":             "",
-		"a short line":        "HTTP/1.1\r\n\r\n",
-		"no number":           "HTTP/1.1 abc no\r\n\r\n",
-		"no length":           "HTTP/1.1 200 OK\r\n\r\n",
-		"a negative length":   "HTTP/1.1 200 OK\r\nContent-Length: -2\r\n\r\n",
-		"a body cut short":    "HTTP/1.1 200 OK\r\nContent-Length: 5\r\n\r\nhel",
-		"a chunk of no size":  "HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\nxyz\r\n",
-		"a header cut short":  "HTTP/1.1 200 OK\r\nContent-Len",
-		"chunks without ends": "HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n5\r\nhello\r\n",
+		"nothing":            "",
+		"a short line":       "HTTP/1.1\r\n\r\n",
+		"no number":          "HTTP/1.1 abc no\r\n\r\n",
+		"no length":          "HTTP/1.1 200 OK\r\n\r\n",
+		"a negative length":  "HTTP/1.1 200 OK\r\nContent-Length: -2\r\n\r\n",
+		"a body cut short":   "HTTP/1.1 200 OK\r\nContent-Length: 5\r\n\r\nhel",
+		"a chunk of no size": "HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\nxyz\r\n",
+		"a header cut short": "HTTP/1.1 200 OK\r\nContent-Len",
+		"no final chunk":     "HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n5\r\nhello\r\n",
 	} {
 		status, err := ReadResponse(bufio.NewReader(strings.NewReader(response)))
 		if err == nil || errors.Is(err, ErrClosing) {

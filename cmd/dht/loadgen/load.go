@@ -1,15 +1,13 @@
-// Package loadgen drives servers in a closed loop over raw connections. Each connection sends its next request
-// when it has the answer to the last one.
+// Package loadgen is the closed-loop load generator of dht bench and tests/bench: each connection sends its next
+// request when it has the response to the last one.
+//
+// The generator often shares a machine with the server that it measures, so it must be cheap. It writes to raw
+// connections. Each connection formats its requests once, and then overwrites only the key and the start of the
+// value. A request allocates nothing, and only the status and the length of a response are parsed.
+//
+// Of the store, the package knows only the URL path of a key. Other servers are measured through another Protocol.
 //
 // This package is implementation: it is not offered to other programs, and any release may change it.
-//
-// The generator runs on the same machine as the server that it measures, so it must be cheap. A connection
-// prepares its requests once, and then overwrites only key and value. A request allocates nothing. The
-// generator reads only the status and the length of an answer.
-//
-// The only thing that the package knows of the hash table is the path of a key, and only for HTTP. Each other
-// protocol has its own Dialect. Only one goroutine at a time may use a Load. Its methods wait for all
-// goroutines that they start.
 package loadgen
 
 import (
@@ -26,19 +24,20 @@ import (
 	"golang.org/x/sync/errgroup"
 )
 
-// Load is a number of clients in a closed loop.
+// Load describes a workload. Only one goroutine at a time may use it. Its methods wait for all goroutines that they
+// start.
 type Load struct {
 	Targets     []Target
 	Protocol    Protocol    // nil means HTTP
 	TLS         *tls.Config // nil means no TLS
-	Connections int         // assigned to the targets in turn
-	Reads       float64     // share of Gets, from 0 to 1; all other requests are Puts
+	Connections int         // assigned to the targets round-robin
+	Reads       float64     // fraction of Gets, from 0 to 1; all other requests are Puts
 	ValueBytes  int         // length of the values, at least StampBytes
 	// Skew is the exponent of the Zipf distribution of the keys. It is below 1, and 0 means a uniform
 	// distribution. With a skew, the first key of a target is the most popular one.
 	Skew    float64
-	Think   time.Duration // from an answer to the next request
-	Timeout time.Duration // for an answer; 0: 30 s
+	Think   time.Duration // think time between a response and the next request
+	Timeout time.Duration // for a response; 0 means 30 s
 	// Watch, if set, is called once a second with the results since the last call.
 	Watch func(*Tally)
 }
@@ -49,18 +48,18 @@ type Target struct {
 	Keys    Keys
 }
 
-// Result is the result of a load.
+// Result is the outcome of Run.
 type Result struct {
 	Tally
-	Elapsed time.Duration // from the first request to the last answer
+	Elapsed time.Duration // from the first request to the last response
 }
 
 // Rate returns the number of successful requests per second.
 func (r *Result) Rate() float64 { return float64(r.Done()) / r.Elapsed.Seconds() }
 
-// Run drives the load for d and returns the result. If ctx ends first, it returns the result so far, without
-// an error. If a connection breaks, Run counts a failed request and connects again. It returns an error only
-// if it cannot connect at the beginning.
+// Run generates the load for d. If ctx is done first, it returns the result so far, without an error. If a
+// connection breaks, Run counts a failed request and reconnects. It returns an error only if the Load is invalid
+// or the initial connections fail.
 func (l *Load) Run(ctx context.Context, d time.Duration) (*Result, error) {
 	if err := l.validate(); err != nil {
 		return nil, err
@@ -96,9 +95,8 @@ func (l *Load) Run(ctx context.Context, d time.Duration) (*Result, error) {
 	return &Result{total, elapsed}, nil
 }
 
-// Each carries out one operation on every key of the first target, through all targets. So it fills a table,
-// or clears it. Once a second it calls progress with the number of finished keys. It stops at the first key
-// that fails.
+// Each executes op once on every key of the first target, through all targets, to preload or delete the keys. Once
+// a second it calls progress with the number of finished keys. It stops at the first failure.
 func (l *Load) Each(ctx context.Context, op Op, progress func(done int)) error {
 	if err := l.validate(); err != nil {
 		return err
@@ -153,7 +151,7 @@ func (l *Load) validate() error {
 	return cmp.Or(errs...)
 }
 
-// connect makes all clients. After an error it returns the clients that are connected.
+// connect creates all clients. After an error it returns those that are connected, for the caller to close.
 func (l *Load) connect(ctx context.Context) ([]*client, error) {
 	zipfs := make(map[int]*Zipf) // by the number of keys
 	var clients []*client

@@ -14,10 +14,10 @@ import (
 	"time"
 )
 
-// testDuration is how long a load runs of which a few requests are wanted, on a busy machine too.
+// testDuration is long enough for a few requests, even on a busy machine.
 const testDuration = 300 * time.Millisecond
 
-// serve starts a server that answers with h and returns its address.
+// serve starts a server with the handler h, and returns its address.
 func serve(t *testing.T, h http.HandlerFunc) string {
 	t.Helper()
 	server := httptest.NewServer(h)
@@ -25,7 +25,7 @@ func serve(t *testing.T, h http.HandlerFunc) string {
 	return server.Listener.Addr().String()
 }
 
-// fakeStore is a server's memory of what it was sent.
+// fakeStore is an in-memory server that counts its requests.
 type fakeStore struct {
 	mu     sync.Mutex
 	values map[string]string
@@ -214,15 +214,15 @@ func TestRunRejectsInvalidLoad(t *testing.T) {
 		return Load{Targets: []Target{{"127.0.0.1:1", Numbered("k", 1)}}, Connections: 1, ValueBytes: 8}
 	}
 	for name, change := range map[string]func(*Load){
-		"no target":              func(l *Load) { l.Targets = nil },
-		"no keys":                func(l *Load) { l.Targets[0].Keys = Numbered("k", 0) },
-		"an empty key":           func(l *Load) { l.Targets[0].Keys = Listed([]string{""}) },
-		"a key to be escaped":    func(l *Load) { l.Targets[0].Keys = Listed([]string{"a/b"}) },
-		"no connection":          func(l *Load) { l.Connections = 0 },
-		"a value without stamp":  func(l *Load) { l.ValueBytes = 7 },
-		"more reads than all":    func(l *Load) { l.Reads = 1.1 },
-		"a skew beyond the sum":  func(l *Load) { l.Skew = 1 },
-		"a skew towards the end": func(l *Load) { l.Skew = -0.1 },
+		"no target":               func(l *Load) { l.Targets = nil },
+		"no keys":                 func(l *Load) { l.Targets[0].Keys = Numbered("k", 0) },
+		"an empty key":            func(l *Load) { l.Targets[0].Keys = Listed([]string{""}) },
+		"a key to be escaped":     func(l *Load) { l.Targets[0].Keys = Listed([]string{"a/b"}) },
+		"no connection":           func(l *Load) { l.Connections = 0 },
+		"a value without nonce":   func(l *Load) { l.ValueBytes = 7 },
+		"a read fraction above 1": func(l *Load) { l.Reads = 1.1 },
+		"a skew of 1":             func(l *Load) { l.Skew = 1 },
+		"a negative skew":         func(l *Load) { l.Skew = -0.1 },
 	} {
 		l := good()
 		change(&l)

@@ -23,34 +23,33 @@ var opNames = [numOps]string{Get: "GET", Put: "PUT", Delete: "DELETE"}
 // String returns the operation's name, which is also HTTP's method.
 func (o Op) String() string { return opNames[o] }
 
-// StampBytes is the number of bytes at the start of a value that differ from one Put to the next.
+// StampBytes is the length of the nonce at the start of a value, which makes each Put different.
 const StampBytes = 8
 
-// Every Dialect uses the status numbers of HTTP.
+// Every Protocol reports outcomes as HTTP status codes.
 const (
 	StatusOK   = 200 // success
 	NoResponse = 0   // the connection broke, or could not be made
 )
 
-// ErrClosing comes with the last answer before a server closes its connection in the normal way.
+// ErrClosing accompanies the last response before a server closes its connection gracefully.
 var ErrClosing = errors.New("the server closes the connection after this answer")
 
-// Protocol is a protocol of requests and answers.
+// Protocol is a wire protocol in which each request has one response.
 type Protocol interface {
-	// NewCodec returns a Speaker for one client, with keys and values of exactly these lengths. Only one
-	// goroutine may use it.
+	// NewCodec returns a Codec for one client, with keys and values of exactly these lengths. Only one goroutine
+	// may use it.
 	NewCodec(keyBytes, valueBytes int) Codec
 }
 
-// Codec prepares the requests of one client and reads the answers. It must be cheap, so it allocates only
-// at the first request of each Op.
+// Codec encodes the requests of one client and decodes the responses. It must be cheap, so it allocates only for
+// the first request of each Op.
 type Codec interface {
-	// Request returns the bytes that ask for op on key. They are valid until the next call. The value of a
-	// Put begins with stamp.
+	// Request encodes op on key. The bytes are valid until the next call. The value of a Put starts with nonce.
 	Request(op Op, key []byte, nonce uint64) []byte
 
-	// Response reads the answer to one request, drops its body and returns its status. With ErrClosing the
-	// answer is complete, but there will be no other one. After any other error, the connection is unusable.
+	// Response reads one response, discards its body and returns its status. With ErrClosing the response is
+	// complete, but it is the last one. After any other error, the connection is unusable.
 	Response(r *bufio.Reader) (status int, err error)
 }
 

@@ -4,7 +4,7 @@ import "time"
 
 // Tally has the results of requests.
 type Tally struct {
-	Reads, Writes Histogram   // latencies of the requests that were answered with StatusOK
+	Reads, Writes Histogram   // latencies of the requests that got StatusOK
 	Failed        map[int]int // number of all other requests, by status
 	Err           error       // the last error that broke a connection
 }

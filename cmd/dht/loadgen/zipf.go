@@ -5,14 +5,13 @@ import (
 	"math/rand/v2"
 )
 
-// YCSBSkew is the exponent that the Yahoo! Cloud Serving Benchmark uses if a few keys are much more popular
-// than all others.
+// YCSBSkew is the Zipf exponent of the Yahoo! Cloud Serving Benchmark.
 const YCSBSkew = 0.99
 
-// Zipf chooses numbers below n. The probability of number k is proportional to 1/(k+1)^skew. With skew 0 all
-// numbers have the same probability. The method is from Gray et al., "Quickly generating billion-record
-// synthetic databases" (SIGMOD 1994). It is exact for the first two numbers. For the others it uses a power
-// law instead of the sum. A Zipf does not change.
+// Zipf chooses numbers below n. The probability of number k is proportional to 1/(k+1)^skew, so skew 0 is uniform.
+// The method is from Gray et al., "Quickly generating billion-record synthetic databases" (SIGMOD 1994). It is
+// exact for the first two numbers, and approximates the others by a power law. A Zipf is immutable, so clients
+// can share it.
 type Zipf struct {
 	n           int
 	skew        float64

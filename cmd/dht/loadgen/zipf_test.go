@@ -36,7 +36,7 @@ func TestZipfMatchesDistribution(t *testing.T) {
 	}
 }
 
-// expectShare allows for chance, and for the method's power law.
+// expectShare allows for sampling noise, and for the method's approximation.
 func expectShare(t *testing.T, n int, skew float64, what string, got, want float64) {
 	t.Helper()
 	if math.Abs(got-want) > 0.05*want+0.002 {

@@ -39,7 +39,7 @@ type Line struct {
 	// Expands means that the shell would expand a part of the last word, so its value is not known.
 	Expands bool
 
-	quote byte // that is open at the cursor; 0 if none is
+	quote byte // the quote character that is open at the cursor, or 0
 }
 
 // Split reads a command line up to the cursor.
@@ -62,7 +62,7 @@ func Split(text string) Line {
 		case l.quote == 0 && (c == '\'' || c == '"'):
 			l.quote = c
 		case c == '\\' && i+1 == len(text): // an escape that is not finished yet
-		case c == '\\' && text[i+1] == '\n': // the line goes on
+		case c == '\\' && text[i+1] == '\n': // a line continuation
 			i++
 			continue
 		case c == '\\' && (l.quote == 0 || strings.IndexByte("$`\"\\", text[i+1]) >= 0):
@@ -81,10 +81,10 @@ func Split(text string) Line {
 // Last returns the word that is being typed.
 func (l Line) Last() string { return l.Words[len(l.Words)-1] }
 
-// Continue returns what bash's readline has to insert after l, so that the last word goes on with text.
+// Continue returns what bash's readline must insert after l to append text to the last word.
 //
-// Among several candidates readline inserts their common prefix. So each character is quoted by itself, and
-// every prefix of the result is as harmless as the whole.
+// With several candidates readline inserts their common prefix. So each character is quoted by itself, and every
+// prefix of the result is as safe as the whole.
 func (l Line) Continue(text string) string {
 	if l.quote == 0 {
 		var quoted strings.Builder
