@@ -116,21 +116,16 @@ func printRecovery(w io.Writer, r *node.Recovery) {
 	fmt.Fprintf(w, "kept: %d of %d partitions\n", r.Partitions-len(r.Missing), r.Partitions)
 	if len(r.Stale) > 0 {
 		fmt.Fprintf(w, "kept but out of sync, so values may be old and deleted keys may come back: %s: %s\n",
-			english.Count(len(r.Stale), "partition", "partitions"), firstPartitions(r.Stale))
+			english.Count(len(r.Stale), "partition", "partitions"), listPartitions(r.Stale))
 	}
 	if len(r.Missing) > 0 {
 		fmt.Fprintf(w, "not kept, so they come from other nodes or are lost: %d partitions: %s\n",
-			len(r.Missing), firstPartitions(r.Missing))
+			len(r.Missing), listPartitions(r.Missing))
 	}
 	fmt.Fprintf(w, "This node leaves the cluster %s for good. What may be lost: dht raft recover --help\n", r.Cluster)
 }
 
-// firstPartitions lists the first few of many partitions. GET /dht/recover has all of them.
-func firstPartitions(ids []partition.ID) string {
-	const shown = 8
-	list := strings.Trim(fmt.Sprint(ids[:min(len(ids), shown)]), "[]")
-	if len(ids) > shown {
-		list += " ..."
-	}
-	return list
+// listPartitions lists the first few partitions. GET /dht/recover has all of them.
+func listPartitions(ids []partition.ID) string {
+	return english.List(ids, func(id partition.ID) string { return fmt.Sprint(id) })
 }
