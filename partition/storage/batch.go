@@ -9,32 +9,32 @@ import (
 	"pipelinedht/partition/wire"
 )
 
-// Batch is a change of the store that happens completely or not at all. Its methods only collect. If one of
-// them does not fit, Commit returns its error and nothing is written. Keys, values and records passed to them
-// are copied, except for values of more than SegmentBytes. Those must not change before Reset.
+// Batch is an atomic change of the store. Its methods only collect changes. If one of them is invalid, Commit returns
+// its error and writes nothing. Keys, values and records are copied, except for values longer than SegmentBytes: those
+// must not be modified before Reset.
 //
-// After Commit, empty the Batch with Reset and use it again. It keeps its buffer of up to 16 MiB.
+// After Commit, call Reset to reuse the Batch and its buffer.
 type Batch struct {
 	store *Store
 	b     *pebble.Batch
-	err   error // the first
+	err   error // the first error
 
 	staged []stagedReplica
 	bySlot map[Slot]int // index in staged
 
-	segmentedLens map[string]int // by key, how many bytes in pieces the value has that the batch has written
+	segmentedLens map[string]int // segmentedLen of the values that this batch has written, by segment key prefix
 
-	// large holds the values that a store in memory does not copy. In b, each belongs to a merge, in this
-	// order. The merge has the record without the value.
+	// large holds the large values for the memory engine by reference, which saves a copy. Each belongs to a merge
+	// operation in b, in order. The merge carries the record without the value.
 	large      [][]byte
 	largeBytes int
 
-	// These have the buffers for keys and values.
+	// Scratch buffers for encoding.
 	key   []byte
 	value wire.Coder
 }
 
-// stagedReplica is where a copy will stand once the batch is committed.
+// stagedReplica is the position that a replica will have once the batch is committed.
 type stagedReplica struct {
 	slot    Slot
 	pos     partition.Position
@@ -42,8 +42,8 @@ type stagedReplica struct {
 }
 
 const (
-	// maxRetainedBatchBytes is the largest buffer, in bytes, that Reset keeps. Growing a new one for large values
-	// would cost more than filling it.
+	// maxRetainedBatchBytes is the largest buffer that Reset retains. With large values, growing a new buffer costs
+	// more than filling it.
 	maxRetainedBatchBytes = 16 << 20
 	// batchHeaderLen is the length of a Pebble batch's header: 8 bytes of sequence number, 4 bytes of count.
 	batchHeaderLen = 12
@@ -57,20 +57,19 @@ func (s *Store) NewBatch() *Batch {
 // Empty reports whether the batch has nothing to commit.
 func (b *Batch) Empty() bool { return b.b.Empty() && b.err == nil }
 
-// Size returns how many bytes the batch has collected. Pebble takes batches of up to 4 GiB; split long
-// before.
+// Size returns the bytes collected so far. Pebble's limit for a batch is 4 GiB; stay far below it.
 func (b *Batch) Size() int { return b.b.Len() + b.largeBytes }
 
 // Reset empties the batch for reuse.
 func (b *Batch) Reset() {
 	buf := b.b.Repr()
-	b.b.Reset() // by itself it keeps a buffer of up to 1 MiB
+	b.b.Reset() // retains a buffer of only up to 1 MiB
 	if cap(buf) <= maxRetainedBatchBytes {
 		clear(buf[:batchHeaderLen])
 		_ = b.b.SetRepr(buf[:batchHeaderLen]) // fails only without a header
 	}
 	b.err = nil
-	clear(b.staged) // so that what the positions refer to can be freed
+	clear(b.staged) // release what the positions point to
 	b.staged = b.staged[:0]
 	clear(b.bySlot)
 	clear(b.segmentedLens)
@@ -78,8 +77,8 @@ func (b *Batch) Reset() {
 	b.large, b.largeBytes = b.large[:0], 0
 }
 
-// Commit makes the changes, durably if there is a directory. After any error except ErrFailed nothing was
-// changed. After ErrFailed that is not known.
+// Commit applies the changes, durably if the store is on disk. After ErrFailed the outcome is unknown. After any other
+// error nothing was changed.
 func (b *Batch) Commit() error { return b.commit(true) }
 
 func (b *Batch) commit(durable bool) error {
@@ -93,7 +92,7 @@ func (b *Batch) commit(durable bool) error {
 	if err := s.engine.apply(b.b, b.large, durable); err != nil {
 		s.failure.fail(fmt.Errorf("commit: %w", err))
 	}
-	// Pebble does not hear of failed writes, see failStop.
+	// failStopFS hides write errors from Pebble, so a nil from apply proves nothing.
 	if err := s.failure.err(); err != nil {
 		return err
 	}
@@ -101,8 +100,8 @@ func (b *Batch) commit(durable bool) error {
 	return nil
 }
 
-// Append adds the entry after the last one to a copy's data and log. commit is the sequence up to which the
-// partition is known to be committed.
+// Append applies the next entry to a replica's data and appends it to its log. commit is the partition's commit
+// sequence, as far as the caller knows.
 func (b *Batch) Append(s Slot, e *partition.Entry, commit partition.Seq) {
 	c := b.stage(s)
 	if c == nil || !b.appendLog(c, &e.LogRecord, commit) {
@@ -118,7 +117,7 @@ func (b *Batch) Append(s Slot, e *partition.Entry, commit partition.Seq) {
 	}
 }
 
-// appendLog adds the log record after the last one.
+// appendLog appends a log record. It rejects the batch and returns false unless the record follows the last one.
 func (b *Batch) appendLog(c *stagedReplica, r *partition.LogRecord, commit partition.Seq) bool {
 	if !c.pos.Extend(r) {
 		b.reject(c.slot, fmt.Errorf("entry %s after %s: %w", r.ID, c.pos.Last, ErrLogMismatch))
@@ -129,8 +128,8 @@ func (b *Batch) appendLog(c *stagedReplica, r *partition.LogRecord, commit parti
 	return true
 }
 
-// Trim deletes the compacted part of a log, and the records up to and including upto. Trim many at a time: 64
-// cost hardly more than one.
+// Trim deletes the compacted part of a log, and the records up to and including upto. It is a range delete, so trim
+// many records at a time: 64 cost hardly more than one.
 func (b *Batch) Trim(s Slot, upto partition.Seq) {
 	c := b.stage(s)
 	if c == nil || upto < c.pos.History().LogStart {
@@ -148,7 +147,7 @@ func (b *Batch) Trim(s Slot, upto partition.Seq) {
 	b.putBase(s, &c.pos)
 }
 
-// SetCommit notes up to which sequence a copy's partition is known to be committed.
+// SetCommit raises a replica's commit sequence.
 func (b *Batch) SetCommit(s Slot, commit partition.Seq) {
 	if c := b.stage(s); c != nil {
 		c.pos.Commit = max(c.pos.Commit, commit)
@@ -156,8 +155,8 @@ func (b *Batch) SetCommit(s Slot, commit partition.Seq) {
 	}
 }
 
-// Drop deletes a copy, with its data, its log and its entry in the directory. Commit the batch before you
-// Create the partition again.
+// Drop deletes a replica: its data, its log and its catalog entry. Commit the batch before you Create the partition
+// again.
 func (b *Batch) Drop(g Generation, p partition.ID, s Slot) {
 	c := b.stage(s)
 	if c == nil {
@@ -177,9 +176,9 @@ func (b *Batch) Drop(g Generation, p partition.ID, s Slot) {
 	c.dropped = true
 }
 
-// Begin takes in the head of a transfer. It cuts the log and adds the head's records. With Reset the copy
-// must be a new one. The values follow with Put. Until then SetMissing, which the caller calls in the same
-// batch, keeps the copy out of use.
+// Begin applies the head of a transfer: it truncates the log after h.After and appends the head's records. For a
+// snapshot (h.Reset) the replica must be newly created. The values follow with Put. The caller must call SetMissing in
+// the same batch, so that the replica is not used until they have arrived.
 func (b *Batch) Begin(s Slot, h *partition.TransferHead) {
 	c := b.stage(s)
 	if c == nil {
@@ -195,7 +194,7 @@ func (b *Batch) Begin(s Slot, h *partition.TransferHead) {
 		if h.After.Seq < last.Seq {
 			b.deleteLog(s, h.After.Seq+1, last.Seq)
 		}
-	case h.Since.Seq > 0 || c.pos.Missing != nil: // this transfer skips records, or an unfinished one has
+	case h.Since.Seq > 0 || c.pos.Missing != nil: // this transfer skips records, or an unfinished one did
 		b.deleteCompacted(s, c.pos.Compacted)
 		b.deleteLog(s, 0, last.Seq)
 		c.pos.Restart(h.After)
@@ -216,7 +215,7 @@ func (b *Batch) Begin(s Slot, h *partition.TransferHead) {
 	}
 }
 
-// Put writes a key's state, without a log record. If it is not Found, the key's record is deleted.
+// Put writes a key's state without a log record. If the state is not Found, the key's record is deleted.
 func (b *Batch) Put(s Slot, k partition.KeyState) {
 	switch {
 	case b.stage(s) == nil:
@@ -227,8 +226,8 @@ func (b *Batch) Put(s Slot, k partition.KeyState) {
 	}
 }
 
-// SetMissing says which data a copy lacks. Nil means that it is complete. m is kept and must not be changed
-// any more.
+// SetMissing records which data a replica lacks; nil means that it is complete. The store retains m, so the caller
+// must not modify it.
 func (b *Batch) SetMissing(s Slot, m *partition.Missing) {
 	c := b.stage(s)
 	if c == nil {
@@ -242,7 +241,7 @@ func (b *Batch) SetMissing(s Slot, m *partition.Missing) {
 	c.pos.Missing = m
 }
 
-// stage returns the staged state of a copy, valid until the next call. It returns nil if the batch is refused.
+// stage returns the staged state of a replica, valid until the next call. It returns nil if the batch has an error.
 func (b *Batch) stage(s Slot) *stagedReplica {
 	if b.err != nil {
 		return nil
@@ -266,7 +265,7 @@ func (b *Batch) stage(s Slot) *stagedReplica {
 	return c
 }
 
-// reject marks the batch, so that it cannot be committed.
+// reject makes Commit fail with err.
 func (b *Batch) reject(s Slot, err error) { b.recordErr(fmt.Errorf("slot %d: %w", s, err)) }
 
 func (b *Batch) recordErr(err error) {
@@ -275,14 +274,14 @@ func (b *Batch) recordErr(err error) {
 	}
 }
 
-// The functions below write to the buffer that the engine gets.
+// The methods below encode changes into the Pebble batch.
 
 func (b *Batch) set(key, value []byte) { b.recordErr(b.b.Set(key, value, nil)) }
 
 func (b *Batch) deleteKey(key []byte) { b.recordErr(b.b.Delete(key, nil)) }
 
-// putData writes a key's record. It writes the value straight into the buffer, or by reference if it is
-// large. A value does not change the list of tombstones, so an ordinary write need not touch it.
+// putData writes a key's record, straight into the batch's buffer. A put leaves the tombstone index alone, even if it
+// replaces a tombstone, so that ordinary writes do not pay for the index.
 func (b *Batch) putData(s Slot, key []byte, rec *partition.Record) {
 	if rec.LeftOut != 0 {
 		b.reject(s, fmt.Errorf("key %q: %w: its value was left out", key, ErrLogMismatch))
@@ -322,7 +321,7 @@ func (b *Batch) deleteData(s Slot, key []byte) {
 	b.putSegments(s, key, new(partition.Record))
 }
 
-// deleteLog deletes the log records from first to last.
+// deleteLog deletes the log records from first to last, inclusive.
 func (b *Batch) deleteLog(s Slot, first, last partition.Seq) {
 	b.recordErr(b.b.DeleteRange(appendLogKey(nil, s, first), appendLogKey(nil, s, last+1), nil))
 }

@@ -10,33 +10,33 @@ import (
 	"pipelinedht/partition/storage"
 )
 
-// invalidChanges are done to a copy of partition 0 whose log goes from 2 to 3/5, with
-// term 3 from 4 on, beside an empty copy of partition 1.
+// invalidChanges are applied to two replicas. slot is partition 0, whose log has the entries 2 to 5, with term 3 from
+// entry 4 on. empty is partition 1.
 var invalidChanges = map[string]struct {
 	do   func(b *storage.Batch, slot, empty storage.Slot)
 	want error
 }{
 	"a gap":             {func(b *storage.Batch, slot, empty storage.Slot) { b.Append(slot, put(3, 7, "a", ""), 0) }, storage.ErrLogMismatch},
 	"an entry twice":    {func(b *storage.Batch, slot, empty storage.Slot) { b.Append(slot, put(3, 5, "a", ""), 0) }, storage.ErrLogMismatch},
-	"a term that falls": {func(b *storage.Batch, slot, empty storage.Slot) { b.Append(slot, put(2, 6, "a", ""), 0) }, storage.ErrLogMismatch},
-	"an entry of no kind": {func(b *storage.Batch, slot, empty storage.Slot) {
+	"a decreasing term": {func(b *storage.Batch, slot, empty storage.Slot) { b.Append(slot, put(2, 6, "a", ""), 0) }, storage.ErrLogMismatch},
+	"an entry without a kind": {func(b *storage.Batch, slot, empty storage.Slot) {
 		b.Append(slot, &partition.Entry{LogRecord: partition.LogRecord{ID: entryID(3, 6)}}, 0)
 	}, storage.ErrLogMismatch},
-	"a trim beyond the end":     {func(b *storage.Batch, slot, empty storage.Slot) { b.Trim(slot, 6) }, storage.ErrLogMismatch},
-	"a slot never made":         {func(b *storage.Batch, slot, empty storage.Slot) { b.Append(99, put(3, 1, "a", ""), 0) }, storage.ErrNoReplica},
-	"a drop of another's entry": {func(b *storage.Batch, slot, empty storage.Slot) { b.Drop(1, 0, empty) }, storage.ErrNoReplica},
-	"a drop twice":              {func(b *storage.Batch, slot, empty storage.Slot) { b.Drop(1, 1, empty); b.Drop(1, 1, empty) }, storage.ErrNoReplica},
-	"an entry for what dropped": {func(b *storage.Batch, slot, empty storage.Slot) {
+	"a trim beyond the end":      {func(b *storage.Batch, slot, empty storage.Slot) { b.Trim(slot, 6) }, storage.ErrLogMismatch},
+	"an unknown slot":            {func(b *storage.Batch, slot, empty storage.Slot) { b.Append(99, put(3, 1, "a", ""), 0) }, storage.ErrNoReplica},
+	"a drop with the wrong slot": {func(b *storage.Batch, slot, empty storage.Slot) { b.Drop(1, 0, empty) }, storage.ErrNoReplica},
+	"a drop twice":               {func(b *storage.Batch, slot, empty storage.Slot) { b.Drop(1, 1, empty); b.Drop(1, 1, empty) }, storage.ErrNoReplica},
+	"an entry after a drop": {func(b *storage.Batch, slot, empty storage.Slot) {
 		b.Drop(1, 0, slot)
 		b.Append(slot, put(3, 6, "a", ""), 0)
 	}, storage.ErrNoReplica},
-	"a cut at another's label": {func(b *storage.Batch, slot, empty storage.Slot) {
+	"a truncation at the wrong term": {func(b *storage.Batch, slot, empty storage.Slot) {
 		b.Begin(slot, &partition.TransferHead{After: entryID(3, 3), Position: positionAt(3, 3)})
 	}, storage.ErrLogMismatch},
-	"a cut before the log": {func(b *storage.Batch, slot, empty storage.Slot) {
+	"a truncation before the log": {func(b *storage.Batch, slot, empty storage.Slot) {
 		b.Begin(slot, &partition.TransferHead{Position: positionAt(0, 0)})
 	}, storage.ErrLogMismatch},
-	"a cut beyond the log": {func(b *storage.Batch, slot, empty storage.Slot) {
+	"a truncation beyond the log": {func(b *storage.Batch, slot, empty storage.Slot) {
 		b.Begin(slot, &partition.TransferHead{After: entryID(3, 6), Position: positionAt(3, 6)})
 	}, storage.ErrLogMismatch},
 	"a head without its records": {func(b *storage.Batch, slot, empty storage.Slot) {
@@ -58,7 +58,7 @@ func TestInvalidChangeRejectsWholeBatch(t *testing.T) {
 	for name, c := range invalidChanges {
 		b := s.NewBatch()
 		b.Append(slot, put(3, 6, "a", "new"), 0)
-		b.Reset() // forgets also where the copy would stand
+		b.Reset() // must also discard the staged position
 		b.Put(empty, partition.KeyState{Key: []byte("beside"), Found: true})
 		c.do(b, slot, empty)
 		if err := b.Commit(); !errors.Is(err, c.want) {
@@ -70,10 +70,10 @@ func TestInvalidChangeRejectsWholeBatch(t *testing.T) {
 		}
 	}
 	if after := dumpReplica(t, s, slot); after != before {
-		t.Errorf("copy holds\n%safter refusals, before\n%s", after, before)
+		t.Errorf("replica holds\n%safter refusals, before\n%s", after, before)
 	}
 	if after := describe(position(t, s, 1, slot)); after != posBefore {
-		t.Errorf("copy stands at %s after refusals, before %s", after, posBefore)
+		t.Errorf("replica is at %s after refusals, before %s", after, posBefore)
 	}
 	if after := dumpReplica(t, s, empty); after != "" {
 		t.Errorf("a refused batch left\n%s", after)
@@ -87,7 +87,7 @@ func TestBatchIsReusableAfterReset(t *testing.T) {
 	for seq := range partition.Seq(30) {
 		size := 10
 		if seq%10 == 3 {
-			size = 9 << 20 // as large as to go past the memtable
+			size = 9 << 20 // large enough to bypass the memtable
 		}
 		b.Append(slot, put(1, seq+1, string(rune('a'+seq%26)), string(make([]byte, size))), seq)
 		if b.Size() < size || b.Empty() {
@@ -103,21 +103,21 @@ func TestBatchIsReusableAfterReset(t *testing.T) {
 	}
 }
 
-// transferSteps follow each other on one copy.
+// transferSteps are applied to one replica, in order.
 var transferSteps = []struct {
 	name     string
-	recreate bool // a new copy takes its place first
+	recreate bool // drop and create the replica first
 	do       func(b *storage.Batch, slot storage.Slot)
 	position string
 	state    string
 }{
-	{"the copy as it is", false, func(b *storage.Batch, slot storage.Slot) {
+	{"the initial replica", false, func(b *storage.Batch, slot storage.Slot) {
 		b.Append(slot, put(2, 1, "a", "1"), 0)
 		b.Append(slot, put(2, 2, "b", "2"), 1)
 		b.Append(slot, put(3, 3, "c", "3"), 1)
 	}, "log 1 to 3/3 terms [{2 1} {3 3}] stamp 1003 commit 1",
 		"\"a\"@1001 = \"1\"\n\"b\"@1002 = \"2\"\n\"c\"@1003 = \"3\"\n2/1 \"a\"\n2/2 \"b\"\n3/3 \"c\"\n"},
-	{"the log is cut after the common point and goes on", false, func(b *storage.Batch, slot storage.Slot) {
+	{"the log is truncated after the common point and extended", false, func(b *storage.Batch, slot storage.Slot) {
 		b.Begin(slot, &partition.TransferHead{
 			After:   entryID(2, 2),
 			Records: []partition.LogRecord{logRecord(4, 3, "d"), logRecord(4, 4, "b")},
@@ -127,7 +127,7 @@ var transferSteps = []struct {
 		b.SetMissing(slot, &partition.Missing{After: 2, Keys: [][]byte{[]byte("c")}})
 	}, "log 1 to 4/4 terms [{2 1} {4 3}] stamp 2000 commit 3 missing everything=false after=2 keys=[\"c\"]",
 		"\"a\"@1001 = \"1\"\n\"b\"@1002 = \"2\"\n\"c\"@1003 = \"3\"\n2/1 \"a\"\n2/2 \"b\"\n4/3 \"d\"\n4/4 \"b\"\n"},
-	{"the values come", false, func(b *storage.Batch, slot storage.Slot) {
+	{"the values arrive", false, func(b *storage.Batch, slot storage.Slot) {
 		b.Put(slot, partition.KeyState{Key: []byte("b"), Found: true, Record: partition.Record{Stamp: 1004, Tombstone: true}})
 		b.Put(slot, partition.KeyState{Key: []byte("c")})
 		b.Put(slot, partition.KeyState{Key: []byte("d"), Found: true, Record: partition.Record{Stamp: 1003, Value: []byte("4")}})
@@ -145,7 +145,7 @@ var transferSteps = []struct {
 		b.SetMissing(slot, &partition.Missing{Everything: true})
 	}, "log 51 to 8/52 terms [{6 50} {8 52}] stamp 1500 commit 51 missing everything=true after=0 keys=[]",
 		"\"x\"@1051 = \"5\"\n6/51 \"x\"\n8/52 \"y\"\n"},
-	{"it is cut short and another begins, whose log is empty", true, func(b *storage.Batch, slot storage.Slot) {
+	{"it is interrupted and another begins, whose log is empty", true, func(b *storage.Batch, slot storage.Slot) {
 		b.Begin(slot, &partition.TransferHead{
 			Reset: true, After: entryID(8, 60),
 			Position: partition.Position{Last: entryID(8, 60), LogStart: 61, Stamp: 1600, Commit: 60,
@@ -153,7 +153,7 @@ var transferSteps = []struct {
 		})
 		b.Put(slot, partition.KeyState{Key: []byte("z"), Found: true, Record: partition.Record{Stamp: 1060}})
 	}, "log 61 to 8/60 terms [{8 60}] stamp 1600 commit 60", "\"z\"@1060 = \"\"\n"},
-	{"the copy goes on by itself", false, func(b *storage.Batch, slot storage.Slot) { b.Append(slot, put(9, 61, "a", "6"), 60) },
+	{"an append after the transfer", false, func(b *storage.Batch, slot storage.Slot) { b.Append(slot, put(9, 61, "a", "6"), 60) },
 		"log 61 to 9/61 terms [{8 60} {9 61}] stamp 1600 commit 60", "\"a\"@1061 = \"6\"\n\"z\"@1060 = \"\"\n9/61 \"a\"\n"},
 	{"an empty snapshot", true, func(b *storage.Batch, slot storage.Slot) {
 		b.Begin(slot, &partition.TransferHead{Reset: true, Position: partition.Position{LogStart: 1}})

@@ -10,7 +10,7 @@ import (
 	"pipelinedht/partition/storage"
 )
 
-// bench is a store with many copies, written round robin.
+// bench is a store with many replicas, written round robin.
 type bench struct {
 	b     *testing.B
 	store *storage.Store
@@ -43,7 +43,7 @@ func (w *bench) append(batch *storage.Batch) {
 	i := w.next % benchReplicas
 	w.next++
 	w.last[i]++
-	binary.BigEndian.PutUint64(w.key[:], w.next*0x9e3779b97f4a7c15) // spread
+	binary.BigEndian.PutUint64(w.key[:], w.next*0x9e3779b97f4a7c15) // scatter the keys
 	binary.BigEndian.PutUint64(w.key[8:], w.next)
 	w.entry.ID = partition.EntryID{Term: 1, Seq: w.last[i]}
 	w.entry.Stamp, w.entry.Key = partition.Stamp(w.next), w.key[:]

@@ -8,22 +8,23 @@ import (
 	"pipelinedht/partition/wire"
 )
 
-// Generation is one membership of the node in a cluster. They count from 1.
+// The catalog maps a generation and a partition to the slot of the replica.
+// Generation numbers the node's memberships in clusters, from 1.
 type Generation uint64
 
-// Replica is one entry of a generation's directory, and where that copy stands.
+// Replica is a catalog entry, together with the replica's position.
 type Replica struct {
 	Partition partition.ID
 	Slot      Slot
-	Origin    partition.Origin // zero for a copy that began in this generation
+	Origin    partition.Origin // zero if the replica was created in this generation
 	Position  partition.Position
 }
 
-// code codes the entry without its partition, which is in the key.
-func (e *Replica) code(r *wire.Coder) {
-	wire.Number(r, &e.Slot)
-	wire.Number(r, &e.Origin.Cluster)
-	wire.Number(r, &e.Origin.Stamp)
+// code encodes or decodes the entry. The partition is in the key, and the position is not part of the catalog.
+func (e *Replica) code(c *wire.Coder) {
+	wire.Number(c, &e.Slot)
+	wire.Number(c, &e.Origin.Cluster)
+	wire.Number(c, &e.Origin.Stamp)
 }
 
 func (b *Batch) putCatalogEntry(g Generation, e *Replica) {
@@ -33,14 +34,14 @@ func (b *Batch) putCatalogEntry(g Generation, e *Replica) {
 }
 
 func decodeCatalogEntry(p partition.ID, buf []byte) (Replica, error) {
-	e, r := Replica{Partition: p}, wire.Decoder(buf)
-	if e.code(&r); r.End() != nil {
+	e, c := Replica{Partition: p}, wire.Decoder(buf)
+	if e.code(&c); c.End() != nil {
 		return e, corruptStoreError("directory entry %x", buf)
 	}
 	return e, nil
 }
 
-// catalogEntry looks a copy up. Its Position is left out.
+// catalogEntry looks up a replica, without its Position.
 func (s *Store) catalogEntry(g Generation, p partition.ID) (r Replica, found bool, err error) {
 	v, found, err := s.nodeValue(appendCatalogKey(nil, g, p))
 	if err != nil || !found {
@@ -50,8 +51,7 @@ func (s *Store) catalogEntry(g Generation, p partition.ID) (r Replica, found boo
 	return r, err == nil, err
 }
 
-// catalogEntries returns the directory of a generation from a partition on, ascending by partition. Positions are
-// left out.
+// catalogEntries returns a generation's replicas from a partition on, ascending, without their Positions.
 func (s *Store) catalogEntries(g Generation, from partition.ID) ([]Replica, error) {
 	var all []Replica
 	err := s.scan(appendCatalogKey(nil, g, from), appendCatalogKey(nil, g+1, 0), func(k, v []byte) (bool, error) {
@@ -65,8 +65,8 @@ func (s *Store) catalogEntries(g Generation, from partition.ID) ([]Replica, erro
 	return all, err
 }
 
-// Replicas returns the directory of a generation with the copies' positions, ascending by partition. A copy
-// whose base or log is damaged is listed as one that lacks everything.
+// Replicas returns a generation's replicas with their positions, ascending by partition. A replica whose base record
+// or log is corrupt is reported as missing everything.
 func (s *Store) Replicas(g Generation) ([]Replica, error) {
 	replicas, err := s.catalogEntries(g, 0)
 	for i := range replicas {
@@ -85,8 +85,8 @@ func (s *Store) Replicas(g Generation) ([]Replica, error) {
 	return replicas, nil
 }
 
-// Create makes an empty copy and returns its slot. Create does not fsync. The copy becomes durable with the
-// next Commit, or not at all. ErrExists means that there is one already.
+// Create creates an empty replica and returns its slot, or ErrExists. It does not fsync: the replica becomes durable
+// with the next Commit, and may be lost in a crash before that.
 func (s *Store) Create(g Generation, p partition.ID) (Slot, error) {
 	s.catalogMu.Lock()
 	defer s.catalogMu.Unlock()
@@ -110,16 +110,15 @@ func (s *Store) Create(g Generation, p partition.ID) (Slot, error) {
 	return slot, nil
 }
 
-// MoveReplicas ends one generation and begins the next, in one durable batch. The copies named in moves go to
-// generation to, with the given origins. All other copies of from are dropped. meta is written, and a nil
-// value in it deletes.
+// MoveReplicas ends one generation and starts the next, in one durable batch. The replicas named in moves go to
+// generation to, with the given origins. All other replicas of from are dropped. meta is written as by SetMeta.
 //
-// A copy keeps its slot and data, but not its log, because entry IDs have a meaning only within one cluster,
-// and terms start again in the next. So the copy then stands at its old sequence, under term 0, which no
-// cluster gives, with an empty log. Another node can only copy all of it.
+// A replica keeps its slot and data but loses its log, because entry IDs are meaningful only within one cluster, and
+// terms start again in the next. It stays at its old sequence, with an empty log, under term 0, which no cluster
+// assigns. Another node can therefore get it only as a snapshot.
 //
-// If it returns ErrNoReplica, ErrIncomplete or ErrExists, a copy to be moved does not exist, is incomplete, or
-// is in generation to already. Then nothing was changed.
+// If a replica to be moved does not exist (ErrNoReplica), is incomplete (ErrIncomplete) or is already in generation
+// to (ErrExists), nothing is changed.
 func (s *Store) MoveReplicas(from, to Generation, moves map[partition.ID]partition.Origin, meta map[string][]byte) error {
 	s.catalogMu.Lock()
 	defer s.catalogMu.Unlock()
@@ -165,8 +164,8 @@ func (b *Batch) moveReplicas(from, to Generation, moves map[partition.ID]partiti
 	return b.err
 }
 
-// ForgetStamps sets the stamps in the origins of some copies of a generation to 0, durably. After that,
-// nothing in these copies counts as known in the cluster that they came from.
+// ForgetStamps durably sets Origin.Stamp to 0 for the matching replicas of a generation. After that, none of their
+// records counts as already known to the cluster that they came from.
 func (s *Store) ForgetStamps(g Generation, match func(partition.ID) bool) error {
 	s.catalogMu.Lock()
 	defer s.catalogMu.Unlock()
@@ -184,7 +183,7 @@ func (s *Store) ForgetStamps(g Generation, match func(partition.ID) bool) error 
 	return b.Commit()
 }
 
-// resetLog deletes the log of a complete copy, which then stands under term 0.
+// resetLog deletes the log of a complete replica and sets its term to 0. See MoveReplicas.
 func (b *Batch) resetLog(s Slot) {
 	r := b.stage(s)
 	if r == nil {
@@ -205,8 +204,7 @@ func (b *Batch) resetLog(s Slot) {
 	b.putBase(s, &r.pos)
 }
 
-// DropGeneration deletes all copies of a generation and writes meta (a nil value deletes), in one durable
-// batch.
+// DropGeneration deletes all replicas of a generation and writes meta as SetMeta does, in one durable batch.
 func (s *Store) DropGeneration(g Generation, meta map[string][]byte) error {
 	s.catalogMu.Lock()
 	defer s.catalogMu.Unlock()

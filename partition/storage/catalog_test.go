@@ -12,7 +12,7 @@ import (
 	"pipelinedht/partition/storage"
 )
 
-// dumpCatalog prints the copies of a generation, one line each.
+// dumpCatalog prints the replicas of a generation, one line each.
 func dumpCatalog(t testing.TB, s *storage.Store, g storage.Generation) string {
 	t.Helper()
 	replicas, err := s.Replicas(g)
@@ -61,7 +61,7 @@ func TestCatalogKeepsGenerationsApart(t *testing.T) {
 	closeStore(t, s)
 }
 
-// fillGeneration gives generation 1 copies of partitions 0 to 3; the last one is empty.
+// fillGeneration creates the partitions 0 to 3 in generation 1. The last one stays empty.
 func fillGeneration(t testing.TB, s *storage.Store) (slots []storage.Slot) {
 	for p := range partition.ID(4) {
 		slots = append(slots, create(t, s, 1, p))
@@ -100,10 +100,10 @@ func TestMoveReplicasToNextGeneration(t *testing.T) {
 		}
 		got := dumpReplica(t, s, slots[0])
 		if want := "\"0-0\"@1001 = \"v\"\n\"0-1\"@1006 deleted\n\"0-2\"@1003 = \"v\"\n\"0-3\"@1004 = \"v\"\n\"0-4\"@1005 = \"v\"\n"; got != want {
-			t.Errorf("kept copy holds\n%swant\n%s", got, want)
+			t.Errorf("kept replica holds\n%swant\n%s", got, want)
 		}
 		if got := dumpReplica(t, s, slots[1]); got != "" {
-			t.Errorf("copy not kept still holds\n%s", got)
+			t.Errorf("replica not kept still holds\n%s", got)
 		}
 		if v, _, err := s.Meta("generation"); err != nil || string(v) != "\x02" {
 			t.Errorf("metadata: %q, %v", v, err)
@@ -129,11 +129,11 @@ func TestMoveReplicasChangesNothingOnError(t *testing.T) {
 		keep partition.ID
 		want error
 	}{
-		"no such replica":      {2, 9, storage.ErrNoReplica},
-		"taken already":        {2, 1, storage.ErrExists},
-		"not whole":            {2, 2, storage.ErrIncomplete},
-		"into the same":        {1, 0, storage.ErrExists},
-		"not whole, elsewhere": {3, 2, storage.ErrIncomplete},
+		"no such replica":       {2, 9, storage.ErrNoReplica},
+		"already in the target": {2, 1, storage.ErrExists},
+		"incomplete":            {2, 2, storage.ErrIncomplete},
+		"into the same":         {1, 0, storage.ErrExists},
+		"incomplete, elsewhere": {3, 2, storage.ErrIncomplete},
 	} {
 		moves := map[partition.ID]partition.Origin{0: {}, c.keep: {}}
 		err := s.MoveReplicas(1, c.to, moves, map[string][]byte{"moved": {1}})
@@ -142,7 +142,7 @@ func TestMoveReplicasChangesNothingOnError(t *testing.T) {
 		}
 	}
 	if after := dumpCatalog(t, s, 1) + dumpCatalog(t, s, 2); after != before {
-		t.Errorf("copies are\n%sbefore\n%s", after, before)
+		t.Errorf("replicas are\n%sbefore\n%s", after, before)
 	}
 	if _, found, err := s.Meta("moved"); found || err != nil {
 		t.Errorf("metadata written: %t, %v", found, err)
@@ -167,7 +167,7 @@ func TestDropGeneration(t *testing.T) {
 		}
 	}
 	if got := dumpReplica(t, s, kept); !strings.Contains(got, "kept") {
-		t.Errorf("another generation's copy holds %q", got)
+		t.Errorf("another generation's replica holds %q", got)
 	}
 	closeStore(t, s)
 	for _, line := range strings.Split(strings.TrimSpace(dumpDB(t, fs)), "\n") {
@@ -192,7 +192,7 @@ func TestDropDeletesReplica(t *testing.T) {
 		}
 		again := create(t, s, 1, 0)
 		if got := describe(position(t, s, 1, again)); again == slot || got != "log 1 to 0/0 terms [] stamp 0 commit 0" {
-			t.Errorf("begun anew in slot %d after %d at %s", again, slot, got)
+			t.Errorf("recreated in slot %d after %d at %s", again, slot, got)
 		}
 	})
 }

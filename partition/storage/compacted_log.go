@@ -13,22 +13,22 @@ import (
 
 // The compacted part of a log
 //
-// While a replica of a partition is away, the others compact their logs by key in place of trimming them. They
-// keep each changed key once, with the sequence of its last change. So a hot counter costs one record, however
-// long the replica is away, and all other readers of a log still find a short one.
+// While a replica of a partition is away, the others compact their logs by key instead of trimming them, as Kafka
+// does. They keep each changed key once, with the sequence of its last change. A hot counter thus costs one record,
+// however long the replica is away, and the log proper stays short for all other readers.
 
 const (
-	// compactedDivisor bounds the compacted keys to that part of their replica's data. Beyond it so much has
-	// changed that a snapshot costs little more. A disk that is 70 % full grows to 79 % at most.
+	// The compacted part is limited to 1/compactedDivisor of its replica's data. Beyond that, so much has changed that
+	// a snapshot costs little more. A disk that is 70 % full grows to 79 % at most.
 	compactedDivisor = 8
-	// minCompactedLimit is what even the smallest replica may keep, in bytes.
+	// minCompactedLimit is the limit for small replicas, in bytes.
 	minCompactedLimit = 16 << 10
-	// compactedOverhead is about what a compacted key takes beside its own bytes.
+	// compactedOverhead is the approximate size of a compacted entry without its key.
 	compactedOverhead = 8
 )
 
-// Compact is Trim, but keeps the keys of the records, which must be committed to the store. If the compacted part
-// has outgrown its bound, and is not pinned, Compact gives it up.
+// Compact is like Trim, but moves the records' keys to the compacted part. The records must have been written by an
+// earlier batch. If the compacted part is over its limit and not pinned, Compact trims instead, which discards it.
 func (b *Batch) Compact(s Slot, upto partition.Seq, pinned bool) {
 	c := b.stage(s)
 	if c == nil || upto < c.pos.LogStart {
@@ -47,7 +47,7 @@ func (b *Batch) Compact(s Slot, upto partition.Seq, pinned bool) {
 		next++
 		return next <= upto
 	})
-	if err != nil || next <= upto { // a damaged log costs a snapshot, and must not fail the writes beside it
+	if err != nil || next <= upto { // a corrupt log costs a snapshot, but must not fail the batch's other writes
 		b.Trim(s, upto)
 		return
 	}
@@ -62,15 +62,15 @@ func (b *Batch) Compact(s Slot, upto partition.Seq, pinned bool) {
 	b.putBase(s, &c.pos)
 }
 
-// measurement is the real size of a compacted part. Compacted.Bytes counts a key again with each Compact.
+// measurement corrects Compacted.Bytes, which is an upper bound: it counts a key again with each Compact.
 type measurement struct {
-	logStart  partition.Seq // where the part begins, which tells it from a later one
-	overcount int64         // Compacted.Bytes less the real size
+	logStart  partition.Seq // where the measured part starts, which distinguishes it from a later one
+	overcount int64         // Compacted.Bytes minus the real size
 	overLimit bool
 }
 
-// BoundCompacted finds the compacted parts that have outgrown their bound, which the next Compact then gives up.
-// It reads the disk. Call it every few seconds.
+// BoundCompacted marks the compacted parts that are over their limit, so that the next Compact discards them. It reads
+// from disk. Call it every few seconds.
 func (s *Store) BoundCompacted() {
 	for slot, pos := range s.positions.largeCompacted() {
 		_, size := s.Usage(slot)
@@ -83,13 +83,14 @@ func (s *Store) BoundCompacted() {
 			stored += int64(len(key) + compactedOverhead)
 			return true, nil
 		})
-		// Near the bound it would have to be measured again and again.
+		// Three quarters count as over the limit: closer to it, the part would be measured again and again.
 		m = measurement{pos.History().LogStart, pos.Compacted.Bytes - stored, err != nil || stored > limit*3/4}
 		s.positions.setMeasurement(slot, m)
 	}
 }
 
-// largeCompacted returns the positions whose compacted part may be above its bound.
+// largeCompacted returns the positions whose compacted part may be over its limit. It also deletes the measurements of
+// all other replicas.
 func (p *positionCache) largeCompacted() map[Slot]partition.Position {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -103,7 +104,7 @@ func (p *positionCache) largeCompacted() map[Slot]partition.Position {
 	return large
 }
 
-// measurement returns the last one of a replica's present compacted part; zero if there is none.
+// measurement returns the last measurement of a replica's current compacted part, or zero if there is none.
 func (p *positionCache) measurement(s Slot) measurement {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -122,15 +123,13 @@ func (p *positionCache) setMeasurement(s Slot, m measurement) {
 	p.measured[s] = m
 }
 
-// deleteCompacted deletes the compacted keys of a replica, if it has any.
 func (b *Batch) deleteCompacted(s Slot, part partition.Compacted) {
 	if part.Entries > 0 {
 		b.recordErr(b.b.DeleteRange(appendPrefix(nil, s, kindCompacted), appendPrefix(nil, s, kindCompacted+1), nil))
 	}
 }
 
-// Compacted returns up to most compacted keys that have changed since an entry, ascending, from the one behind
-// after on.
+// Compacted returns up to limit compacted keys above after that have changed after entry since, ascending.
 func (v *View) Compacted(s Slot, since partition.Seq, after []byte, limit int) (keys [][]byte, err error) {
 	err = v.scanKind(s, kindCompacted, KeyAfter(after), nil, func(key, value []byte) (bool, error) {
 		seq, n := binary.Uvarint(value)
@@ -145,7 +144,7 @@ func (v *View) Compacted(s Slot, since partition.Seq, after []byte, limit int) (
 	return keys, err
 }
 
-// codeCompacted codes the end of a base record, which is empty unless the log has a compacted part.
+// codeCompacted encodes or decodes the tail of a base record, which is empty unless the log has a compacted part.
 func codeCompacted(c *wire.Coder, pos *partition.Position) {
 	if !c.Optional(pos.Compacted.Entries > 0) {
 		return

@@ -8,30 +8,29 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// compactionFile is a table that a compaction writes. Nothing refers to it before the compaction succeeds. So
-// Pebble may hear that there is no room for it. Pebble then removes what it wrote, and tries again later.
+// compactionFile is a table that a compaction is writing. It is the one file whose out-of-space errors Pebble gets to
+// see (compare failStopFS). That is safe because nothing refers to the table until the compaction succeeds: Pebble
+// removes it and retries later.
 //
-// A compaction must never take the last space. The log and the flushes need it, and so do deletes, which make
-// space.
+// A compaction must never use up the last free space. The WAL and flushes need it, and so do the deletes that would
+// free space.
 type compactionFile struct {
 	failStopFile
 	checkSpace     func() error
-	uncheckedBytes int // bytes written since checkSpace was asked
+	uncheckedBytes int // written since the last checkSpace
 }
 
 const (
-	// compactionCategory is the category of their files in Pebble.
+	// compactionCategory is how Pebble labels the output files of compactions.
 	compactionCategory vfs.DiskWriteCategory = "pebble-compaction"
-	// A compaction leaves as much space free as all memtables need, or on a small disk this share.
+	// A compaction leaves enough space free to flush all memtables. On a small disk that is a fraction of the disk.
 	compactionHeadroom        = memTables * memTableBytes
 	compactionHeadroomDivisor = memTableDiskShare / memTables
-	// spaceCheckBytes is how many bytes of a table are written between two checks of the free space. Less than
-	// that may always be written. So on a full disk a compaction succeeds if it has only deletes and what
-	// they delete.
+	// spaceCheckBytes is how much is written to a table between two checks of the free space. A smaller table is never
+	// checked. So even on a full disk a compaction succeeds if its input is only deletes and the data that they delete.
 	spaceCheckBytes = 1 << 20
 )
 
-// errNoCompactionSpace is what a compaction fails with.
 var errNoCompactionSpace = errors.New("no space for a compaction")
 
 func (f failStop) createForCompaction(name string, c vfs.DiskWriteCategory) (vfs.File, error) {
@@ -40,7 +39,7 @@ func (f failStop) createForCompaction(name string, c vfs.DiskWriteCategory) (vfs
 		if err == nil && usage.AvailBytes < min(compactionHeadroom, usage.TotalBytes/compactionHeadroomDivisor) {
 			return errNoCompactionSpace
 		}
-		return nil // if that is not known, the write will tell
+		return nil // if the free space is unknown, the write itself will fail
 	}
 	file, err := f.openForWrite(func() (vfs.File, error) { return f.FS.Create(name, c) })
 	return &compactionFile{failStopFile: file.(failStopFile), checkSpace: checkSpace}, err

@@ -11,7 +11,7 @@ import (
 	"pipelinedht/partition/storage"
 )
 
-// A compaction for which there is no room is put off. The store goes on, and deletes make the room.
+// A compaction that runs out of space is postponed. The store keeps working, and deletes free the space.
 func TestCompactionOutOfSpaceDoesNotFailStore(t *testing.T) {
 	fs := vfs.NewMem()
 	free := func(bytes uint64) {
@@ -31,7 +31,8 @@ func TestCompactionOutOfSpaceDoesNotFailStore(t *testing.T) {
 	}
 	for i := range values {
 		if i == values*3/4 {
-			// What follows is too little for a compaction of Pebble's own, which would be tried again and again, before ours.
+			// Compact now, so that the rest is too little for an automatic compaction. Pebble would retry that one
+			// forever, ahead of ours.
 			if err := s.Reclaim(t.Context(), true); err != nil {
 				t.Fatal(err)
 			}
@@ -48,7 +49,7 @@ func TestCompactionOutOfSpaceDoesNotFailStore(t *testing.T) {
 	for i := range values {
 		add(remove(1, last+1, key(i), false))
 	}
-	const tries, logs = 100_000, 6 * 16 << 20 // logs are used again
+	const tries, logs = 100_000, 6 * 16 << 20 // WALs are recycled, not removed
 	disk, _ := s.Sizes()
 	for i := 0; i < tries && disk > logs; i++ {
 		if err := s.Reclaim(t.Context(), true); err != nil {

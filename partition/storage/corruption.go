@@ -6,8 +6,7 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 )
 
-// asCorruption reports whether an error of Pebble means that a file is damaged. what names the file, if it is
-// known.
+// asCorruption reports whether a Pebble error means that a file is corrupt. cause names the file, if it is known.
 func asCorruption(err error) (cause error, corrupt bool) {
 	if info := pebble.ExtractDataCorruptionInfo(err); info != nil {
 		return fmt.Errorf("%s: %w", info.Path, info.Details), true
@@ -15,12 +14,11 @@ func asCorruption(err error) (cause error, corrupt bool) {
 	return err, pebble.IsCorruptionError(err)
 }
 
-// SlotRange is all slots from First to Last.
+// SlotRange is the slots from First to Last, inclusive.
 type SlotRange struct{ First, Last Slot }
 
-// DamagedSlots returns the slots that may have records in a table that was found damaged since the last call.
-// A read has found the damage, or a compaction, of which no caller would hear otherwise. Verify tells which
-// of the slots are damaged.
+// DamagedSlots returns the slots that overlap the tables found corrupt since the last call. It is the only way to learn
+// of corruption that a compaction has run into. Use Verify to find out which of the slots are affected.
 func (s *Store) DamagedSlots() []SlotRange {
 	f := s.failure
 	f.mu.Lock()
@@ -30,8 +28,8 @@ func (s *Store) DamagedSlots() []SlotRange {
 	return slots
 }
 
-// tableDamaged notes a damaged table. Pebble reports it again whenever it reads there. After a failure, as on
-// a full disk, a table that was never written looks damaged.
+// tableDamaged records and logs a corrupt table once; Pebble reports it on every read. Reports after a failure are
+// ignored, because a table whose writes were dropped, as on a full disk, looks corrupt too.
 func (f *failure) tableDamaged(info pebble.DataCorruptionInfo) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -48,10 +46,10 @@ func (f *failure) tableDamaged(info pebble.DataCorruptionInfo) {
 	}
 	f.corruptSlots = append(f.corruptSlots, r)
 	f.log.Error("a file of the store is damaged and cannot be compacted any more, so in the long run: "+remedy,
-		"file", info.Path, "error", info.Details.Error()) // the error itself would log a stack
+		"file", info.Path, "error", info.Details.Error()) // the error value would log a stack trace
 }
 
-// Verify reads all of a copy, with its log. ErrCorrupt means that it is damaged.
+// Verify reads a whole replica, including its log, and returns ErrCorrupt if a checksum does not match.
 func (r reader) Verify(s Slot) error {
 	return r.scan(appendPrefix(nil, s, 0), appendPrefix(nil, s, kindEnd), func(k, v []byte) (bool, error) {
 		var err error

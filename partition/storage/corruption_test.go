@@ -59,7 +59,7 @@ func TestChecksumDetectsEveryBitFlipInDataRecord(t *testing.T) {
 	}
 }
 
-// Who asks how large a value is does not read it, so damage in it does no harm yet.
+// A reader that leaves the value out is not affected by corruption in it.
 func TestCorruptLargeValueFailsOnlyReadsOfTheValue(t *testing.T) {
 	fs := vfs.NewMem()
 	s := openNoCleanup(t, fs)
@@ -68,7 +68,7 @@ func TestCorruptLargeValueFailsOnlyReadsOfTheValue(t *testing.T) {
 	rand.NewChaCha8([32]byte{}).Read(value)
 	commit(t, s, func(b *storage.Batch) { b.Append(slot, put(1, 1, "k", string(value)), 0) })
 	closeStore(t, s)
-	closeStore(t, openNoCleanup(t, fs)) // replays the log into a table
+	closeStore(t, openNoCleanup(t, fs)) // replays the WAL into a table
 	corruptTable(t, fs)
 	s = open(t, fs)
 	rec, found, closer, err := s.Get(slot, []byte("k"), len(value)-1)
@@ -85,7 +85,7 @@ func TestCorruptLargeValueFailsOnlyReadsOfTheValue(t *testing.T) {
 	}
 }
 
-// In memory such a value stays whole, but for damage it is the same.
+// In memory a large value is not segmented, but corruption has the same effect.
 func TestCorruptLargeValueInMemoryFailsOnlyReadsOfTheValue(t *testing.T) {
 	s, err := storage.Open(inMemory())
 	if err != nil {
@@ -102,9 +102,9 @@ func TestCorruptLargeValueInMemoryFailsOnlyReadsOfTheValue(t *testing.T) {
 	}
 	rec, closer, err := read(1 << 20)
 	if err != nil || string(rec.Value) != string(entry.Value) || rec.Stamp != entry.Stamp || rec.Expires != 7 {
-		t.Fatalf("got %d bytes of version %d that end at %d, %v", len(rec.Value), rec.Stamp, rec.Expires, err)
+		t.Fatalf("got %d bytes of version %d that expire at %d, %v", len(rec.Value), rec.Stamp, rec.Expires, err)
 	}
-	rec.Value[1<<19] ^= 1 // it is the store's own memory
+	rec.Value[1<<19] ^= 1 // the value aliases the store's memory
 	closer.Close()
 	if rec, closer, err := read(1<<20 - 1); err != nil || rec.LeftOut != 1<<20 || rec.Value != nil || rec.Stamp != entry.Stamp {
 		t.Errorf("without the value: got %+v, %v", rec, err)
@@ -119,27 +119,27 @@ func TestCorruptLargeValueInMemoryFailsOnlyReadsOfTheValue(t *testing.T) {
 	}
 }
 
-// A copy whose own records are damaged is listed as useless, so that the node
-// starts and fetches it again; the others are not touched by it.
+// A replica with a corrupt base, missing or log record is listed as missing everything, so that the node starts and
+// fetches it again. Other replicas are not affected.
 func TestCorruptReplicaCanBeReplaced(t *testing.T) {
 	for name, c := range map[string]struct {
 		suffix string
 		change func(v []byte) []byte
 	}{
-		"base cut short":           {"\x00\x01\x01", func(v []byte) []byte { return v[:len(v)-1] }},
-		"base of no entry":         {"\x00\x01\x01", func(v []byte) []byte { v[0] = 0; return v }},
-		"missing of unknown flags": {"\x00\x01\x02", func(v []byte) []byte { v[0] = 4; return v }},
-		"missing cut in a key":     {"\x00\x01\x02", func(v []byte) []byte { return v[:len(v)-1] }},
-		"log record cut short":     {"\x03\x00\x00\x00\x00\x00\x00\x00\x04", func(v []byte) []byte { return v[:5] }},
-		"log record of no kind":    {"\x03\x00\x00\x00\x00\x00\x00\x00\x04", func(v []byte) []byte { v[0] = 0; return v }},
-		"log with a falling term":  {"\x03\x00\x00\x00\x00\x00\x00\x00\x04", func(v []byte) []byte { v[2] = 1; return v }},
+		"base cut short":             {"\x00\x01\x01", func(v []byte) []byte { return v[:len(v)-1] }},
+		"base of no entry":           {"\x00\x01\x01", func(v []byte) []byte { v[0] = 0; return v }},
+		"missing of unknown flags":   {"\x00\x01\x02", func(v []byte) []byte { v[0] = 4; return v }},
+		"missing cut in a key":       {"\x00\x01\x02", func(v []byte) []byte { return v[:len(v)-1] }},
+		"log record cut short":       {"\x03\x00\x00\x00\x00\x00\x00\x00\x04", func(v []byte) []byte { return v[:5] }},
+		"log record of no kind":      {"\x03\x00\x00\x00\x00\x00\x00\x00\x04", func(v []byte) []byte { v[0] = 0; return v }},
+		"log with a decreasing term": {"\x03\x00\x00\x00\x00\x00\x00\x00\x04", func(v []byte) []byte { v[2] = 1; return v }},
 	} {
 		t.Run(name, func(t *testing.T) {
 			fs := vfs.NewMem()
 			s := openNoCleanup(t, fs)
 			slots := fillGeneration(t, s)
 			commit(t, s, func(b *storage.Batch) { b.SetMissing(slots[0], &partition.Missing{Keys: [][]byte{[]byte("key")}}) })
-			// Damage slot 1 only: the other copies' log is cut away.
+			// Trim the other logs, so that only slot 1 has a key with the suffix.
 			commit(t, s, func(b *storage.Batch) {
 				for _, slot := range slots[1:3] {
 					b.Trim(slot, 5)
@@ -155,23 +155,23 @@ func TestCorruptReplicaCanBeReplaced(t *testing.T) {
 				t.Fatal(err)
 			}
 			if m := replicas[0].Position.Missing; m == nil || !m.Everything {
-				t.Errorf("damaged copy: %s, want everything missing", describe(replicas[0].Position))
+				t.Errorf("corrupt replica: %s, want everything missing", describe(replicas[0].Position))
 			}
 			if got := describe(replicas[1].Position); got != healthy {
-				t.Errorf("another copy: %s, want %s", got, healthy)
+				t.Errorf("another replica: %s, want %s", got, healthy)
 			}
 			checkReplaceable(t, s, slots[0])
 		})
 	}
 }
 
-// checkReplaceable replaces the damaged copy in slot, of partition 0 in generation 1.
+// checkReplaceable replaces the corrupt replica in slot, which is partition 0 of generation 1.
 func checkReplaceable(t *testing.T, s *storage.Store, slot storage.Slot) {
 	t.Helper()
 	b := s.NewBatch()
 	b.Append(slot, put(12, 6, "k", "v"), 0)
 	if err := b.Commit(); !errors.Is(err, storage.ErrLogMismatch) {
-		t.Errorf("appended to a damaged copy: %v", err)
+		t.Errorf("appended to a corrupt replica: %v", err)
 	}
 	commit(t, s, func(b *storage.Batch) { b.Drop(1, 0, slot) })
 	slot = create(t, s, 1, 0)
@@ -183,18 +183,17 @@ func checkReplaceable(t *testing.T, s *storage.Store, slot storage.Slot) {
 		b.Put(slot, partition.KeyState{Key: []byte("k"), Found: true})
 	})
 	if got, want := describe(position(t, s, 1, slot)), "log 4 to 3/3 terms [{3 3}] stamp 0 commit 0"; got != want {
-		t.Errorf("taken in anew: %s, want %s", got, want)
+		t.Errorf("after the replacement: %s, want %s", got, want)
 	}
 	if got, want := dumpReplica(t, s, slot), "\"k\"@0 = \"\"\n"; got != want {
-		t.Errorf("taken in anew: holds %s, want %s", got, want)
+		t.Errorf("after the replacement: holds %s, want %s", got, want)
 	}
 	if err := s.DropGeneration(1, nil); err != nil {
 		t.Error(err)
 	}
 }
 
-// Damage below Pebble's own checksums is reported in the same way, and so is a part of a table that the disk
-// cannot read.
+// A mismatch of Pebble's block checksums is reported as ErrCorrupt too, and so is an unreadable sector.
 func TestCorruptTableIsDetected(t *testing.T) {
 	for name, corrupt := range map[string]func(*testing.T, *vfs.MemFS) vfs.FS{
 		"a flipped bit": func(t *testing.T, fs *vfs.MemFS) vfs.FS { corruptTable(t, fs); return fs },
@@ -204,7 +203,7 @@ func TestCorruptTableIsDetected(t *testing.T) {
 	}
 }
 
-// withBadSector returns the files with one byte in the middle of the largest table that cannot be read.
+// withBadSector wraps fs so that a byte in the middle of the largest table cannot be read.
 func withBadSector(t *testing.T, fs *vfs.MemFS) vfs.FS {
 	t.Helper()
 	const block = 4000
@@ -229,14 +228,14 @@ func checkCorruptionDetected(t *testing.T, corrupt func(*testing.T, *vfs.MemFS) 
 	slot := create(t, s, 1, 0)
 	commit(t, s, func(b *storage.Batch) {
 		noise := rand.NewChaCha8([32]byte{})
-		value := make([]byte, 4000) // in their records, a block each, and not to be compressed
+		value := make([]byte, 4000) // inline, one block each, incompressible
 		for seq := range partition.Seq(8) {
 			noise.Read(value)
 			b.Append(slot, put(1, seq+1, fmt.Sprint(seq), string(value)), 0)
 		}
 	})
 	closeStore(t, s)
-	closeStore(t, openNoCleanup(t, fs)) // replays the log into a table
+	closeStore(t, openNoCleanup(t, fs)) // replays the WAL into a table
 	o := options(corrupt(t, fs))
 	var log harness.Buffer
 	o.Logger = slog.New(slog.NewTextHandler(&log, nil))
@@ -259,25 +258,25 @@ func checkCorruptionDetected(t *testing.T, corrupt func(*testing.T, *vfs.MemFS) 
 		closer.Close()
 	}
 	if corruptKeys != 1 {
-		t.Errorf("%d keys are damaged, want 1", corruptKeys)
+		t.Errorf("%d keys are corrupt, want 1", corruptKeys)
 	}
 	if err := s.Keys(slot, nil, func([]byte, partition.Record) bool { return true }); !errors.Is(err, storage.ErrCorrupt) {
 		t.Errorf("listing: %v, want %v", err, storage.ErrCorrupt)
 	}
 	if err := s.Verify(slot); !errors.Is(err, storage.ErrCorrupt) {
-		t.Errorf("read through: %v, want %v", err, storage.ErrCorrupt)
+		t.Errorf("Verify: %v, want %v", err, storage.ErrCorrupt)
 	}
 	if r := s.DamagedSlots(); len(r) != 1 || slot < r[0].First || slot > r[0].Last {
-		t.Errorf("suspects: %v, want slot %d among them", r, slot)
+		t.Errorf("DamagedSlots: %v, want slot %d among them", r, slot)
 	}
 	if r := s.DamagedSlots(); len(r) > 0 {
-		t.Errorf("suspects, asked again: %v", r)
+		t.Errorf("DamagedSlots, second call: %v", r)
 	}
 	other := create(t, s, 1, 1)
 	if err := s.Verify(other); err != nil {
-		t.Errorf("another copy: %v", err)
+		t.Errorf("another replica: %v", err)
 	}
-	// Compactions, of which this takes some, run into the damage too; writing goes on.
+	// These writes cause compactions, which run into the corruption too. Writes must still succeed.
 	for seq := range partition.Seq(320) {
 		commit(t, s, func(b *storage.Batch) {
 			b.Append(slot, put(1, 9+seq, fmt.Sprint(8+seq), strings.Repeat("new", 100<<10)), 0)
@@ -320,8 +319,8 @@ const fixtureKeys = 120
 
 func fixtureValue(i int) string { return strings.Repeat(fmt.Sprint("value", i, " "), 1+i%40) }
 
-// killedStore makes a store whose process was killed. It has one copy with the keys "0" to fixtureKeys-1: the
-// first half is in a table, the others are in the log.
+// killedStore returns the files of a store whose process was killed. It has one replica with the keys "0" to
+// fixtureKeys-1. The first half is in a table, the rest in the WAL.
 func killedStore(t *testing.T) (fs *vfs.MemFS, slot storage.Slot) {
 	t.Helper()
 	fs = crashableFS(t)
@@ -330,7 +329,7 @@ func killedStore(t *testing.T) (fs *vfs.MemFS, slot storage.Slot) {
 	for i := range fixtureKeys {
 		if i == fixtureKeys/2 {
 			closeStore(t, s)
-			s = openNoCleanup(t, fs) // makes a table of the log
+			s = openNoCleanup(t, fs) // replays the WAL into a table
 		}
 		commit(t, s, func(b *storage.Batch) {
 			b.Append(slot, put(1, partition.Seq(i+1), fmt.Sprint(i), fixtureValue(i)), 0)
@@ -341,8 +340,8 @@ func killedStore(t *testing.T) (fs *vfs.MemFS, slot storage.Slot) {
 	return left, slot
 }
 
-// checkReads opens a store that may be damaged. It must be refused, or give every key its value or an error. It
-// reports whether damage was noticed, and how many entries the copy has.
+// checkReads opens a store that may be corrupt. Open must fail, or each key must yield its value or an error. It
+// reports whether corruption was detected, and how many entries the replica has.
 func checkReads(t *testing.T, what string, fs vfs.FS, slot storage.Slot) (detected bool, entries int) {
 	t.Helper()
 	s, err := storage.Open(options(fs))
@@ -358,7 +357,7 @@ func checkReads(t *testing.T, what string, fs vfs.FS, slot storage.Slot) (detect
 		return true, 0
 	}
 	if len(replicas) != 1 {
-		t.Errorf("%s: %d copies, want 1", what, len(replicas))
+		t.Errorf("%s: %d replicas, want 1", what, len(replicas))
 		return false, 0
 	}
 	entries = int(replicas[0].Position.Last.Seq)
@@ -374,12 +373,12 @@ func checkReads(t *testing.T, what string, fs vfs.FS, slot storage.Slot) (detect
 	return detected, entries
 }
 
-// Whichever bit of a table or a log is flipped: nothing else is read in a value's place. What is in tables is
-// not gone without an error. A log may end earlier (see the package's documentation).
+// Whichever bit of a table or WAL is flipped, no read returns a wrong value, and nothing in a table is lost without an
+// error. The tail of the WAL may be lost (see doc.go).
 func TestBitFlipNeverYieldsWrongValue(t *testing.T) {
 	pristine, slot := killedStore(t)
-	if detected, entries := checkReads(t, "undamaged", cloneDir(t, pristine), slot); detected || entries != fixtureKeys {
-		t.Fatalf("undamaged: noticed %t, %d entries", detected, entries)
+	if detected, entries := checkReads(t, "intact", cloneDir(t, pristine), slot); detected || entries != fixtureKeys {
+		t.Fatalf("intact: detected %t, %d entries", detected, entries)
 	}
 	forEachSeed(t, func(t *testing.T, rng *rand.Rand) {
 		for _, name := range listFiles(t, pristine) {
@@ -407,7 +406,7 @@ func TestMissingFileIsDetected(t *testing.T) {
 	pristine, slot := killedStore(t)
 	for _, name := range listFiles(t, pristine) {
 		if strings.HasSuffix(name, ".log") || strings.HasPrefix(name, "MANIFEST") {
-			continue // the newest is needed, but which one that is nothing else knows
+			continue // the newest is needed, but nothing records which one that is
 		}
 		fs := cloneDir(t, pristine)
 		if err := fs.Remove(fs.PathJoin(dir, name)); err != nil {
@@ -438,7 +437,7 @@ func listFiles(t *testing.T, fs vfs.FS) []string {
 	return names
 }
 
-// fileBuffer returns a file's bytes, to be changed in place.
+// fileBuffer returns a file's bytes, to be modified in place.
 func fileBuffer(t *testing.T, fs *vfs.MemFS, name string) []byte {
 	t.Helper()
 	buf, err := fs.UnsafeGetFileDataBuffer(fs.PathJoin(dir, name))

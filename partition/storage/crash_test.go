@@ -15,12 +15,9 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// What happens to a store when the power goes, or the disk fails, at any of its operations on the file
-// system.
-
 var historiesFlag = flag.Int("histories", 8, "random histories in crash and fault tests; 2 at most with -short")
 
-// forEachSeed runs f with random numbers from consecutive seeds, and says which.
+// forEachSeed runs f with consecutive seeds, and logs the one that fails.
 func forEachSeed(t *testing.T, f func(t *testing.T, rng *rand.Rand)) {
 	first, runs := harness.Seed(t), *historiesFlag
 	if testing.Short() && runs > 2 {
@@ -34,14 +31,14 @@ func forEachSeed(t *testing.T, f func(t *testing.T, rng *rand.Rand)) {
 	}
 }
 
-// stateLog is what a store held, change by change.
+// stateLog records the expected state of a store after each change.
 type stateLog struct {
 	mu      sync.Mutex
 	states  []string
-	durable int // states before this one are superseded for good
+	durable int // index of the last durable state; a crash must not go back further
 }
 
-// plan adds the state that a change leads to.
+// plan adds the state that the next change leads to.
 func (p *stateLog) plan(state string) (index int) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -49,15 +46,14 @@ func (p *stateLog) plan(state string) (index int) {
 	return len(p.states) - 1
 }
 
-// markDurable says that the state of that index is durable.
 func (p *stateLog) markDurable(index int) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.durable = index
 }
 
-// possibleStates calls crash and returns the states that it may leave: one from the last
-// that was durable before the call to the last that was planned after it.
+// possibleStates calls crash and returns the states that it may leave: from the last that was durable before the call
+// to the last that was planned when it returned.
 func (p *stateLog) possibleStates(crash func()) []string {
 	p.mu.Lock()
 	durable := p.durable
@@ -68,7 +64,7 @@ func (p *stateLog) possibleStates(crash func()) []string {
 	return slices.Clone(p.states[durable:])
 }
 
-// run makes changes until one fails or n are made, and keeps p current.
+// run makes n changes, or fewer if one fails, and records their states.
 func (p *stateLog) run(w *workload, n int) error {
 	p.plan(w.model.dump())
 	index, durable := 0, true
@@ -84,9 +80,9 @@ func (p *stateLog) run(w *workload, n int) error {
 	return nil
 }
 
-// runWorkload opens a store, makes random changes, opens it again, which makes a table of its log, and makes
-// more. failed is called with a store that refused a change.
-func runWorkload(t *testing.T, o storage.Options, rng *rand.Rand, p *stateLog, failed func(*storage.Store, error)) error {
+// runWorkload opens a store, makes random changes, reopens it, which replays the WAL into a table, and makes more.
+// onError is called if a change fails.
+func runWorkload(t *testing.T, o storage.Options, rng *rand.Rand, p *stateLog, onError func(*storage.Store, error)) error {
 	var w *workload
 	o.SegmentBytes = 1 << 10 // half of the values are larger
 	for range 2 {
@@ -99,7 +95,7 @@ func runWorkload(t *testing.T, o storage.Options, rng *rand.Rand, p *stateLog, f
 		}
 		w.use(s)
 		if err = p.run(w, 30); err != nil {
-			failed(s, err)
+			onError(s, err)
 		}
 		if err = errors.Join(err, s.Close()); err != nil {
 			return err
@@ -108,14 +104,14 @@ func runWorkload(t *testing.T, o storage.Options, rng *rand.Rand, p *stateLog, f
 	return nil
 }
 
-// checkRecovery opens what a crash left, twice, and compares it with what is allowed.
+// checkRecovery opens a crashed store twice. Both times it must be in the same one of the possible states.
 func checkRecovery(t *testing.T, fs vfs.FS, possible []string) {
 	t.Helper()
 	var first string
 	for again := range 2 {
 		s, err := storage.Open(options(fs))
 		if errors.Is(err, storage.ErrUnfinished) && len(possible) == 1 {
-			return // within the first Open
+			return // crashed during the first Open
 		}
 		if err != nil {
 			t.Fatal(err)
@@ -132,13 +128,13 @@ func checkRecovery(t *testing.T, fs vfs.FS, possible []string) {
 	}
 }
 
-// Whenever the power goes, every change that was reported done is there, and the one under way is there whole
-// or not at all.
+// Power is lost before each write to the file system in turn. Every acknowledged change survives, and the one in
+// flight is atomic.
 func TestCrashLosesNoCommittedBatch(t *testing.T) {
 	forEachSeed(t, func(t *testing.T, rng *rand.Rand) {
 		type crash struct {
-			fs       vfs.FS   // what the disk has then
-			possible []string // what that may mean
+			fs       vfs.FS   // the disk after the crash
+			possible []string // the states that it may hold
 		}
 		mem := crashableFS(t)
 		var p stateLog
@@ -154,7 +150,7 @@ func TestCrashLosesNoCommittedBatch(t *testing.T) {
 			defer mu.Unlock()
 			var c crash
 			c.possible = p.possibleStates(func() {
-				unsynced := hook.IntN(2) * hook.IntN(101) // percent that reaches the disk all the same
+				unsynced := hook.IntN(2) * hook.IntN(101) // percentage of unsynced data that survives
 				c.fs = mem.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: unsynced, RNG: hook})
 			})
 			crashes = append(crashes, c)

@@ -7,39 +7,35 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 )
 
-// engine keeps keys and values, on disk or in memory. It takes its changes as Pebble's batches. Such a batch
-// is only a buffer with changes one after another. memoryEngine is a simple example.
+// engine is an ordered key-value store: diskEngine or memoryEngine. Both take their changes as a pebble.Batch, which is
+// just a buffer of encoded operations.
 type engine interface {
-	source // the reads: see view.go
+	source
 	newBatch() *pebble.Batch
-	// apply makes the changes of a batch. Readers of a slot see all or none of them. If durable, they are on
-	// disk when it returns nil. After an error it is not known what was done. large has the values of its
-	// merges, see Batch.
+	// apply applies a batch, atomically for the readers of each slot. If durable is set, the batch is on disk when
+	// apply returns nil. After an error the outcome is unknown. large is Batch.large.
 	apply(b *pebble.Batch, large [][]byte, durable bool) error
-	// view returns what a slot holds now, until it is closed.
+	// view returns a snapshot of a slot, valid until it is closed.
 	view(s Slot) (source, io.Closer)
-	// sizes is Store.Sizes, and space is Store.Space.
+	// close closes the engine. On disk, all applied changes are kept.
+	close() error
+
+	// These implement the methods of Store with the same names.
 	sizes() (disk, memory uint64)
 	space() (free, total uint64, err error)
-	// usage is Store.Usage.
 	usage(s Slot) usage
-	// reclaim is Store.Reclaim.
 	reclaim(ctx context.Context, lowSpace bool) error
-	// close ends all use. All applied changes are kept on disk.
-	close() error
 }
 
-// source answers reads. It is an engine, or the content of one at some moment.
+// source is the read side of an engine, or of a snapshot of one.
 type source interface {
-	// get returns the value of a key. It is valid until closer is closed, which is never nil.
+	// get returns the value of a key, valid until closer is closed. closer is never nil.
 	get(key []byte) (val []byte, closer io.Closer, found bool, err error)
-	// scan calls f with the keys from lower on and below upper, ascending, and their values, as they stood
-	// when it was called, until f returns false. All keys are of one slot. Both slices are valid only during
-	// the call.
+	// scan calls f with the keys in [lower, upper) and their values, ascending, until f returns false. It sees a
+	// snapshot as of the call. The range must lie within one slot. k and v are valid only during the call of f.
 	scan(lower, upper []byte, f func(k, v []byte) (more bool, err error)) error
 }
 
-// noCloser is a closer that does nothing.
 type noCloser struct{}
 
 func (noCloser) Close() error { return nil }

@@ -19,7 +19,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs/atomicfs"
 )
 
-// diskEngine is the engine of a store with a directory: Pebble.
+// diskEngine is the engine on Pebble.
 type diskEngine struct {
 	pebbleSource
 	db    *pebble.DB
@@ -27,7 +27,7 @@ type diskEngine struct {
 	dir   string
 	fs    vfs.FS
 
-	// For reclaim: the bytes written since its last call, and the garbage made since its last flush.
+	// Inputs of reclaim: bytes written since its last call, and garbage created since its last flush.
 	written, unflushedGarbage atomic.Int64
 
 	usageCache    usageCache
@@ -38,7 +38,7 @@ type diskEngine struct {
 	lastInventory *inventory
 }
 
-// openDisk opens the database in a directory, or makes one.
+// openDisk opens the database in o.Dir, or creates one.
 func openDisk(o Options, f *failure) (*diskEngine, error) {
 	exists, err := checkDirectory(o.FS, o.Dir)
 	if err != nil {
@@ -57,12 +57,12 @@ func openDisk(o Options, f *failure) (*diskEngine, error) {
 	return d, nil
 }
 
-// openError says what an error of Pebble's Open means. exists is what checkDirectory returned.
+// openError translates an error of pebble.Open. exists is the result of checkDirectory.
 func openError(err error, exists bool) error {
 	cause, corrupt := asCorruption(err)
 	switch {
 	case errors.Is(err, fs.ErrNotExist) && !exists:
-		// The marker of the first manifest reached the disk, but not the manifest's name.
+		// The marker of the first manifest reached the disk, but the manifest's directory entry did not.
 		return fmt.Errorf("%w (%w)", ErrUnfinished, err)
 	case errors.Is(err, fs.ErrNotExist):
 		return corruptStoreError("a file is missing: %w", err)
@@ -72,8 +72,8 @@ func openError(err error, exists bool) error {
 	return err
 }
 
-// checkDirectory finds, before anything is changed, what Pebble would not say clearly. exists reports whether
-// a database was completed there once.
+// checkDirectory detects the problems that Pebble would report obscurely or not at all, before anything is written.
+// exists reports whether a database was ever fully created there.
 func checkDirectory(fsys vfs.FS, dir string) (exists bool, err error) {
 	info, err := fsys.Stat(dir)
 	switch {
@@ -95,7 +95,7 @@ func checkDirectory(fsys vfs.FS, dir string) (exists bool, err error) {
 	if version > uint64(pebble.FormatNewest) {
 		return false, fmt.Errorf("%w (files of format %d, this version knows %d)", ErrNewerFormat, version, pebble.FormatNewest)
 	}
-	// Without this marker Pebble would begin a new database among the files of the old one.
+	// Without this marker Pebble would create a new database among the files of the old one.
 	manifest, err := atomicfs.ReadMarker(fsys, dir, "manifest")
 	if err == nil && manifest == "" {
 		err = corruptStoreError("the marker of the manifest is missing")
@@ -105,7 +105,7 @@ func checkDirectory(fsys vfs.FS, dir string) (exists bool, err error) {
 
 func (d *diskEngine) newBatch() *pebble.Batch { return d.db.NewBatch() }
 
-// get reads a key from the cache, or else from Pebble.
+// get serves data records through the record cache.
 func (d *diskEngine) get(key []byte) (val []byte, closer io.Closer, found bool, err error) {
 	if key[slotLen] != kindData {
 		return d.pebbleSource.get(key)
@@ -122,7 +122,7 @@ func (d *diskEngine) get(key []byte) (val []byte, closer io.Closer, found bool, 
 
 func (d *diskEngine) apply(b *pebble.Batch, _ [][]byte, durable bool) error {
 	d.written.Add(int64(b.Len()))
-	changed := changesIn(b) // before the commit, because Pebble keeps the content of a large batch for itself
+	changed := changesIn(b) // before the commit, because Pebble takes over the buffer of a large batch
 	err := b.Commit(&pebble.WriteOptions{Sync: durable})
 	d.cache.forget(changed.records)
 	d.usageCache.record(changed.slots)
@@ -130,12 +130,12 @@ func (d *diskEngine) apply(b *pebble.Batch, _ [][]byte, durable bool) error {
 	return err
 }
 
-// changes is what a batch does to the data of replicas.
+// changes summarizes a batch for the record cache, the usage cache and reclaim.
 type changes struct {
-	// records has the hashes of the keys whose records change. It leaves out copies that are deleted
-	// completely, because their slots are never read again.
+	// records has the hashes of the changed data keys. It omits dropped replicas, because their slots are never read
+	// again.
 	records []uint64
-	slots   []slotChange // a slot may be there more than once
+	slots   []slotChange // a slot may appear more than once
 	garbage int64        // see garbageOf
 }
 
@@ -185,7 +185,7 @@ func (d *diskEngine) view(Slot) (source, io.Closer) {
 
 func (d *diskEngine) sizes() (disk, memory uint64) {
 	m := d.db.Metrics()
-	// Pebble counts its present log file with the size that the file had when it was opened.
+	// Pebble counts the live WAL with the size that the file had when it was opened.
 	grown := max(m.WAL.Size, m.WAL.PhysicalSize) - m.WAL.PhysicalSize
 	return m.DiskSpaceUsage() + grown, m.MemTable.Size + uint64(max(m.BlockCache.Size, 0))
 }

@@ -16,7 +16,8 @@ import (
 	"pipelinedht/partition/storage/memory"
 )
 
-// memoryEngine is the engine of a store without a directory. It has an ordered map for each slot.
+// memoryEngine is the engine of a store without a directory. It has an ordered map for each slot, whose keys omit the
+// slot prefix.
 type memoryEngine struct {
 	arena memory.Arena
 	limit uint64 // Options.Memory; math.MaxUint64 if there is no limit
@@ -60,7 +61,7 @@ func (e *memoryEngine) scan(lower, upper []byte, f func(k, v []byte) (more bool,
 func (e *memoryEngine) view(s Slot) (source, io.Closer) {
 	m := e.slot(s)
 	if m == nil {
-		m = memory.New(&e.arena) // an empty one
+		m = memory.New(&e.arena) // the slot is empty
 	}
 	snap := slotSnapshot{s, m.Snapshot()}
 	return snap, snap
@@ -104,8 +105,8 @@ func (e *memoryEngine) apply(b *pebble.Batch, large [][]byte, _ bool) error {
 	return nil
 }
 
-// lock returns the map of a slot, and makes it if it is missing. The map stays locked until unlockChanged, so
-// that others see all changes of a batch at once.
+// lock returns the map of a slot, creating it if necessary. The map stays locked until unlockChanged, so that readers
+// see the batch atomically.
 func (e *memoryEngine) lock(s Slot) *memory.Map {
 	if m := e.changed[s]; m != nil {
 		return m
@@ -122,7 +123,7 @@ func (e *memoryEngine) lock(s Slot) *memory.Map {
 	return m
 }
 
-// unlockChanged ends the changes of a batch, and drops the maps that have become empty.
+// unlockChanged unlocks the maps that a batch has changed, and removes those that have become empty.
 func (e *memoryEngine) unlockChanged() {
 	for s, m := range e.changed {
 		empty := m.Empty()
@@ -145,8 +146,8 @@ func (e *memoryEngine) space() (free, total uint64, err error) {
 	return e.limit - min(e.limit, uint64(e.arena.ResidentBytes())), e.limit, nil
 }
 
-// reclaim moves the few records that deletes have left in a chunk, so that its memory can be given back. It
-// does so in small steps, because readers and writers of a map wait meanwhile.
+// reclaim defragments the arena, so that the chunks that deletes have left sparse can be released. It works in small
+// steps, because each step blocks the readers and writers of a map.
 func (e *memoryEngine) reclaim(ctx context.Context, _ bool) error {
 	if !e.arena.MarkSparse() {
 		return nil
@@ -169,7 +170,7 @@ func (e *memoryEngine) reclaim(ctx context.Context, _ bool) error {
 			}
 		}
 	}
-	debug.FreeOSMemory() // the maps have become smaller, too; by itself the runtime takes minutes
+	debug.FreeOSMemory() // the trees on the heap have shrunk too, and the runtime would take minutes to release that
 	return nil
 }
 
@@ -187,7 +188,7 @@ func (e *memoryEngine) close() error {
 	return nil
 }
 
-// slotSnapshot is what a slot's map held.
+// slotSnapshot adapts the snapshot of a slot's map to source.
 type slotSnapshot struct {
 	slot Slot
 	snap *memory.Snapshot
@@ -216,7 +217,6 @@ func (s slotSnapshot) scan(lower, upper []byte, f func(k, v []byte) (more bool, 
 	return err
 }
 
-// Close ends the snapshot.
 func (s slotSnapshot) Close() error {
 	s.snap.Close()
 	return nil

@@ -5,51 +5,50 @@ import (
 	"fmt"
 )
 
-// Errors of this package. They come wrapped with the directory, or the slot and key, that they are about.
+// Errors of this package. They are wrapped with the directory, or the slot and key, that they concern.
 var (
 	// ErrLocked is returned by Open if another process, or another Store of this one, has the directory open.
 	ErrLocked = errors.New("another dht serve runs on this directory: stop it, or choose another directory")
-	// ErrNewerFormat is returned by Open if a newer version of the program wrote the store. Nothing was
-	// changed.
+	// ErrNewerFormat is returned by Open if a newer release wrote the store. Nothing was changed.
 	ErrNewerFormat = errors.New("written by a newer version of this program: run that version, or choose another directory")
 	// ErrNotDirectory is returned by Open if the path, or a part of it, is a file.
 	ErrNotDirectory = errors.New("a file stands where the directory should be: move it away, or choose another directory")
-	// ErrNotStore is returned by Open if another program made the database there.
+	// ErrNotStore is returned by Open if another program created the database.
 	ErrNotStore = errors.New("the database in this directory was not made by this program: choose another directory")
-	// ErrUnfinished is returned by Open if the machine went down within the very first Open, so nothing was
-	// ever stored.
+	// ErrUnfinished is returned by Open if the machine crashed during the very first Open. Nothing was ever stored.
 	ErrUnfinished = errors.New("the first start in this directory was cut short, before anything was stored: empty it and start again")
-	// ErrCorrupt is returned by everything that reads. The stored data fail their checksum or make no sense.
-	// Replace the copy by another node's.
+	// ErrCorrupt is returned by any read whose data fail their checksum or cannot be decoded. Replace the replica from
+	// another node.
 	ErrCorrupt = errors.New("stored data are damaged")
-	// ErrFailed is returned by every call once a write has failed. It is not known how much of the last
-	// batches is durable. End the process and start again.
+	// ErrFailed is returned by every call once a write has failed. It is unknown which of the last batches are durable.
+	// Restart the process.
 	ErrFailed = errors.New("store has failed and is closed to all use: restart the node")
-	// ErrExists is returned by Create and MoveReplicas if the generation has a replica of that partition already.
+	// ErrExists is returned by Create and MoveReplicas.
 	ErrExists = errors.New("the generation has a replica of that partition already")
-	// ErrNoReplica means that the slot has no copy, or the generation has no copy of that partition.
+	// ErrNoReplica means that the slot has no replica, or that the generation has none of that partition.
 	ErrNoReplica = errors.New("no such replica")
-	// ErrIncomplete is returned by MoveReplicas, because an incomplete copy cannot be kept.
+	// ErrIncomplete is returned by MoveReplicas, which can keep only complete replicas.
 	ErrIncomplete = errors.New("the replica is incomplete")
-	// ErrLogMismatch is returned by Commit if an entry does not follow on what the copy has. Nothing was written.
+	// ErrLogMismatch is returned by Commit if a change is malformed or does not fit the replica's log, as with a gap in
+	// the sequences. Nothing was written.
 	ErrLogMismatch = errors.New("does not follow on the replica's log")
 )
 
-// remedy is the advice for damage that makes the whole store unusable.
+// remedy is the advice to the operator for corruption that makes the whole store unusable.
 const remedy = "start the node under its name with an empty directory; if other nodes have its data, let it join them, " +
 	"else restore a backup (dht restore)"
 
-// corruptStoreError returns an ErrCorrupt that says what to do about the whole store.
+// corruptStoreError returns an ErrCorrupt for the whole store, with the remedy.
 func corruptStoreError(format string, args ...any) error {
 	return fmt.Errorf("%w: %w; %s", ErrCorrupt, fmt.Errorf(format, args...), remedy)
 }
 
-// readError says where reading failed.
+// readError adds the slot and key to an error, and translates Pebble's corruption errors to ErrCorrupt.
 func readError(s Slot, key []byte, err error) error {
 	cause, corrupt := asCorruption(err)
 	switch {
 	case corrupt && s == nodeSlot:
-		return corruptStoreError("key %q: %w", key, cause) // without its directory no copy is found
+		return corruptStoreError("key %q: %w", key, cause) // without the catalog no replica can be found
 	case corrupt:
 		err = fmt.Errorf("%w: %w", ErrCorrupt, cause)
 	}

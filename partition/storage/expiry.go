@@ -7,9 +7,9 @@ import (
 	"pipelinedht/partition"
 )
 
-// Expiries calls f with the keys whose value ends at from or later, and before to, the earliest first, until f
-// returns false or an error. Some of these keys are gone by now, or have another value. A key is valid only
-// during the call.
+// Expiries scans the expiry index. It calls f with the keys that expire in [from, to), earliest first, until f returns
+// false or an error. The index may be stale: some keys have since been deleted or overwritten. key is valid only during
+// the call of f.
 func (r reader) Expiries(s Slot, from, to partition.Time, f func(at partition.Time, key []byte) (more bool, err error)) error {
 	return r.scan(appendExpiryKey(nil, s, from, nil), appendExpiryKey(nil, s, to, nil), func(k, _ []byte) (bool, error) {
 		if len(k) < prefixLen+8 {
@@ -19,8 +19,7 @@ func (r reader) Expiries(s Slot, from, to partition.Time, f func(at partition.Ti
 	})
 }
 
-// ForgetExpiry removes a key's value from the list of expiries, because it is gone or now expires at another
-// time.
+// ForgetExpiry deletes an entry of the expiry index, for a value that is gone or now expires at another time.
 func (b *Batch) ForgetExpiry(s Slot, at partition.Time, key []byte) {
 	b.deleteSized(appendExpiryKey(b.key[:0], s, at, key), 0)
 }

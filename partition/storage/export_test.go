@@ -15,7 +15,7 @@ func (s *Store) Walked(slot Slot) (entries uint64, err error) {
 	return it.Stats().InternalStats.PointCount, it.Close()
 }
 
-// Flush makes a table of the memtable.
+// Flush flushes the memtable.
 func (s *Store) Flush() error { return s.engine.(*diskEngine).db.Flush() }
 
 // Compacting returns how many bytes the running compactions have written.

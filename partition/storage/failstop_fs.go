@@ -12,25 +12,24 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// failStop is the file system that Pebble gets. After the first failed write nothing changes on disk any
-// more.
+// failStop is the file system that Pebble gets. After the first failed write, nothing on disk changes any more.
 //
-// Pebble cannot handle a failure. It panics, or logs a fatal line after which it must not go on, or it writes
-// again behind a write of which it is not known how much is on disk. So Pebble does not hear of failures:
+// Pebble cannot recover from a write error. It panics, or logs a fatal error after which it must not continue, or
+// appends behind a write that may be only partly on disk. So write errors are hidden from Pebble:
 //
-//	a write or fsync fails     -> failure.fail; Pebble is told that it succeeded
-//	any change after that      -> dropped; Pebble is told that it succeeded
+//	a write or fsync fails     -> failure.fail; Pebble sees success
+//	any change after that      -> dropped; Pebble sees success
 //
-// This is safe since Batch.Commit checks for a failure after Pebble returns, and every read checks before.
+// This is safe because Batch.Commit checks for a failure after Pebble returns, and every read checks before it starts.
 // The files stay as they were at that moment, as if the process had been killed.
 //
-// Compactions without room are the exception, see compactionFile.
+// The exception is a compaction that runs out of space; see compactionFile.
 type failStop struct {
 	vfs.FS
 	failure *failure
 }
 
-// openForWrite opens a file for writing. After a failure it returns one whose content is dropped.
+// openForWrite wraps the file that open returns. After a failure it returns a dummy that discards all writes.
 func (f failStop) openForWrite(open func() (vfs.File, error)) (vfs.File, error) {
 	var inner vfs.File
 	f.failure.tryWrite(func() (err error) { inner, err = open(); return err })
@@ -42,8 +41,8 @@ func (f failStop) openForWrite(open func() (vfs.File, error)) (vfs.File, error) 
 
 func (f failStop) Create(name string, c vfs.DiskWriteCategory) (vfs.File, error) {
 	if strings.HasPrefix(f.PathBase(name), "marker.") {
-		// A marker names the newest manifest. Pebble makes both durable at once, so a power cut could leave
-		// the marker without the manifest, and the store could not be opened.
+		// A marker names the current manifest. Pebble syncs both directory entries at once, so a power loss could
+		// leave the marker without the manifest, and the store could not be opened.
 		f.failure.tryWrite(func() error { return syncDir(f.FS, f.PathDir(name)) })
 	}
 	if c == compactionCategory {
@@ -52,7 +51,6 @@ func (f failStop) Create(name string, c vfs.DiskWriteCategory) (vfs.File, error)
 	return f.openForWrite(func() (vfs.File, error) { return preallocateIfWAL(name)(f.FS.Create(name, c)) })
 }
 
-// Open opens a file to be read.
 func (f failStop) Open(name string, o ...vfs.OpenOption) (vfs.File, error) {
 	file, err := f.FS.Open(name, o...)
 	if err != nil {
@@ -61,8 +59,8 @@ func (f failStop) Open(name string, o ...vfs.OpenOption) (vfs.File, error) {
 	return readFile{file}, nil
 }
 
-// readFile is a file open for reading. If the disk cannot read a part of a table, that counts as damage,
-// because another node has the copy.
+// readFile is a file open for reading. It reports an unreadable sector of a table as corruption rather than as a
+// failure of the store, because the affected replicas can be replaced from other nodes.
 type readFile struct{ vfs.File }
 
 // ReadAt is used by Pebble only to read tables.
@@ -74,7 +72,7 @@ func (f readFile) ReadAt(p []byte, off int64) (int, error) {
 	return n, err
 }
 
-// syncDir makes the names in a directory durable.
+// syncDir fsyncs a directory.
 func syncDir(fsys vfs.FS, dir string) error {
 	d, err := fsys.OpenDir(dir)
 	if err != nil {
@@ -105,14 +103,14 @@ func (f failStop) Rename(old, name string) error {
 	return nil
 }
 
-// MkdirAll gives access to the directory only to its owner, whatever Pebble asks for, because all users could
-// read Pebble's files.
+// MkdirAll restricts the directory to its owner, whatever mode Pebble passes, because Pebble's files are
+// world-readable.
 func (f failStop) MkdirAll(dir string, _ os.FileMode) error {
 	f.failure.tryWrite(func() error { return f.FS.MkdirAll(dir, 0o700) })
 	return nil
 }
 
-// Remove is for files that are not needed any more, so it does no harm if it fails.
+// Remove passes its error on instead of failing the store: an obsolete file that stays does no harm.
 func (f failStop) Remove(name string) error {
 	if f.failure.err() != nil {
 		return nil
@@ -128,10 +126,9 @@ func (f failStop) RemoveAll(name string) error {
 	return f.FS.RemoveAll(name)
 }
 
-// Lock is the function Lock.
 func (f failStop) Lock(name string) (io.Closer, error) { return Lock(f.FS, name) }
 
-// Unwrap serves vfs.Root.
+// Unwrap is used by vfs.Root.
 func (f failStop) Unwrap() vfs.FS { return f.FS }
 
 // failStopFile is a file open for writing, or a directory.
@@ -150,7 +147,7 @@ func (f failStopFile) WriteAt(p []byte, off int64) (int, error) {
 	return len(p), nil
 }
 
-// Preallocate is only a hint, which some file systems refuse.
+// Preallocate does not fail the store: it is only a hint, which some file systems refuse.
 func (f failStopFile) Preallocate(off, length int64) error {
 	if f.failure.err() != nil {
 		return nil

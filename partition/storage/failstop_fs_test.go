@@ -18,12 +18,12 @@ import (
 	"pipelinedht/partition/storage"
 )
 
-// faultInjector fails changes of a file system.
+// faultInjector is an errorfs.Injector that fails the writes that fail selects.
 type faultInjector struct {
-	writes   atomic.Int64 // that came through
+	writes   atomic.Int64 // attempted so far
 	fail     func(n int64, op errorfs.Op) bool
 	err      error
-	injected atomic.Bool // one has failed
+	injected atomic.Bool // at least one write has failed
 }
 
 func (f *faultInjector) MaybeError(op errorfs.Op) error {
@@ -39,9 +39,8 @@ func (f *faultInjector) MaybeError(op errorfs.Op) error {
 
 func (f *faultInjector) String() string { return "faults" }
 
-// Whichever write or fsync fails, once or from then on: a change that was reported done is there when the
-// disk works again, and the others are there whole or not at all. A store that reported an error does nothing
-// any more.
+// Whichever write or fsync fails, once or permanently, every acknowledged change is there when the disk works again,
+// and the others are atomic. A store that has reported an error refuses all further calls.
 func TestFailedWriteNeverLosesDataSilently(t *testing.T) {
 	outcomes := map[string]int{}
 	forEachSeed(t, func(t *testing.T, rng *rand.Rand) {
@@ -59,7 +58,7 @@ func TestFailedWriteNeverLosesDataSilently(t *testing.T) {
 	}
 }
 
-// failAt has an operation fail; reached: there is such an operation.
+// failAt runs a workload in which write number at fails. reached reports whether there were that many writes.
 func failAt(t *testing.T, at int64, rng, history *rand.Rand) (reached bool, outcome string) {
 	t.Helper()
 	mem, permanent := crashableFS(t), rng.IntN(2) == 0
@@ -88,11 +87,11 @@ func failAt(t *testing.T, at int64, rng, history *rand.Rand) (reached bool, outc
 	return f.injected.Load(), outcome
 }
 
-// checkFailStopped checks that a store is closed to use after err.
+// checkFailStopped checks that Fatal was called once, and that err and all further calls are ErrFailed.
 func checkFailStopped(t *testing.T, s *storage.Store, err error, fatal []error) {
 	t.Helper()
 	if len(fatal) != 1 || !errors.Is(fatal[0], storage.ErrFailed) {
-		t.Fatalf("fatal was told %v", fatal)
+		t.Fatalf("Fatal was called with %v", fatal)
 	}
 	v := s.View(1)
 	defer v.Close()

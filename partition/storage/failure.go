@@ -11,16 +11,17 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 )
 
-// failure ends all use of a store after the first failed write. It is also Pebble's Logger and EventListener.
+// failure is the latch that makes a store fail-stop: once a write has failed, every call returns ErrFailed. It is also
+// Pebble's Logger and receives Pebble's events.
 type failure struct {
 	log      *slog.Logger
 	location string
-	cause    atomic.Pointer[error]       // the first; nil while the store works
+	cause    atomic.Pointer[error]       // the first error; nil while the store works
 	fatal    atomic.Pointer[func(error)] // Options.Fatal, once the store is open; may be nil
 	stall    writeStall
 
 	mu            sync.Mutex      // guards the following
-	corruptTables map[string]bool // tables that were found damaged, by path
+	corruptTables map[string]bool // by path
 	corruptSlots  []SlotRange     // for the next call of Store.DamagedSlots
 }
 
@@ -40,18 +41,18 @@ func (f *failure) orCause(err error) error {
 	return err
 }
 
-// fail closes the store to all use. Only the first cause counts.
+// fail stops the store for good. Only the first cause is kept.
 func (f *failure) fail(cause error) {
 	if !f.cause.CompareAndSwap(nil, &cause) {
 		return
 	}
-	f.log.Error("store failed", "dir", f.location, "error", cause.Error()) // the error itself may log a stack of 10 KB
+	f.log.Error("store failed", "dir", f.location, "error", cause.Error()) // the error value may log 10 KB of stack trace
 	if fatal := f.fatal.Load(); fatal != nil {
 		(*fatal)(f.err())
 	}
 }
 
-// tryWrite makes a change of the disk, if none has failed before. If this one fails, so does the store.
+// tryWrite runs a change of the disk, unless the store has failed. An error fails the store.
 func (f *failure) tryWrite(change func() error) {
 	if f.cause.Load() != nil {
 		return
@@ -62,8 +63,8 @@ func (f *failure) tryWrite(change func() error) {
 	f.stall.diskOps.Add(1)
 }
 
-// backgroundError judges an error of a flush or a compaction. A damaged table does not end the store.
-// tableDamaged has noted it, and reads of it return ErrCorrupt. A compaction without room waits for some. Any
+// backgroundError handles an error of a flush or compaction. Two kinds do not fail the store: a corrupt table, which
+// tableDamaged has recorded and whose reads return ErrCorrupt, and a compaction out of space, which Pebble retries. Any
 // other error means that the disk cannot be read.
 func (f *failure) backgroundError(err error) {
 	if !pebble.IsCorruptionError(err) && !errors.Is(err, errNoCompactionSpace) {
@@ -71,18 +72,18 @@ func (f *failure) backgroundError(err error) {
 	}
 }
 
-// Infof is part of pebble.Logger.
+// Infof implements pebble.Logger.
 func (f *failure) Infof(format string, args ...any) {
 	if f.log.Enabled(context.Background(), slog.LevelDebug) {
 		f.log.Debug(fmt.Sprintf(format, args...))
 	}
 }
 
-// Errorf is part of pebble.Logger.
+// Errorf implements pebble.Logger.
 func (f *failure) Errorf(format string, args ...any) {
 	f.log.Error(fmt.Sprintf(format, args...), "dir", f.location)
 }
 
-// Fatalf is part of pebble.Logger. Pebble expects that it does not return. Here it does, but from then on
-// nothing is written or answered.
+// Fatalf implements pebble.Logger. Pebble expects it not to return. Returning is safe here, because a failed store
+// neither writes nor serves reads.
 func (f *failure) Fatalf(format string, args ...any) { f.fail(fmt.Errorf(format, args...)) }

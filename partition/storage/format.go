@@ -10,15 +10,16 @@ import (
 	"pipelinedht/partition/wire"
 )
 
-// This file encodes keys and values. doc.go has the formats byte by byte.
+// This file encodes keys and values; doc.go specifies the formats. A function named codeX both encodes and decodes,
+// depending on its wire.Coder.
 
-// Slot begins the keys of one copy. Slots count from 1, and no slot is ever used for a second copy.
+// Slot is the key prefix of one replica. Slots count from 1 and are never reused.
 type Slot uint64
 
-// nodeSlot begins the keys that belong to the node and not to a copy.
+// nodeSlot is the prefix of the node's own keys.
 const nodeSlot Slot = 0
 
-// Kinds are the byte after the slot. These are for nodeSlot.
+// The kind is the byte after the slot. These are the kinds of nodeSlot.
 const (
 	kindFormat   = 1
 	kindNextSlot = 2
@@ -28,7 +29,7 @@ const (
 	kindMedium   = 6
 )
 
-// These kinds are for copies.
+// These are the kinds of a replica's slot.
 const (
 	kindCompacted  = 0 // next to the log, because both change with every write
 	kindBase       = 1
@@ -38,7 +39,7 @@ const (
 	kindTombstones = 5
 	kindExpiries   = 6
 	kindSegments   = 7
-	kindEnd        = 8 // above all others
+	kindEnd        = 8 // exclusive upper bound of all kinds
 )
 
 const (
@@ -54,7 +55,7 @@ func appendPrefix(buf []byte, s Slot, kind byte) []byte {
 	return append(binary.BigEndian.AppendUint64(buf, uint64(s)), kind)
 }
 
-// appendKey returns the key under which kind (data or tombstones) has an entry for a user's key.
+// appendKey appends the engine's key for a user's key under a kind.
 func appendKey(buf []byte, s Slot, kind byte, key []byte) []byte {
 	return append(appendPrefix(buf, s, kind), key...)
 }
@@ -68,23 +69,20 @@ func appendCatalogKey(buf []byte, g Generation, p partition.ID) []byte {
 	return binary.BigEndian.AppendUint32(buf, uint32(p))
 }
 
-// appendSegmentKey returns the key of a piece of a value.
 func appendSegmentKey(buf []byte, s Slot, key []byte, index int) []byte {
 	return binary.BigEndian.AppendUint32(appendKey(buf, s, kindSegments, key), uint32(index))
 }
 
-// appendExpiryKey returns the key under which the list of expiries has a user's key whose value ends at that
-// time.
+// appendExpiryKey appends a key of the expiry index, which sorts by time.
 func appendExpiryKey(buf []byte, s Slot, at partition.Time, key []byte) []byte {
 	return append(binary.BigEndian.AppendUint64(appendPrefix(buf, s, kindExpiries), uint64(at)), key...)
 }
 
-// keyBuffers lends buffers for keys to look up, so that a Get allocates nothing.
+// keyBuffers pools the buffers for lookup keys, so that a Get does not allocate.
 var keyBuffers = sync.Pool{New: func() any { return new([]byte) }}
 
-// codeBase codes the base record of a copy. When it is read, pos is where the copy stands if its log has
-// nothing after the base. Stamp and commit are bounds for the whole copy, so they stay valid whatever part of
-// the log is trimmed later.
+// codeBase codes a replica's base record. Decoding yields the position that the replica has if its log is empty. Stamp
+// and Commit cover the whole replica, so they stay valid whatever part of the log is trimmed later.
 func codeBase(c *wire.Coder, pos *partition.Position) {
 	var before partition.EntryID
 	if !c.Reading() {
@@ -102,7 +100,7 @@ func codeBase(c *wire.Coder, pos *partition.Position) {
 	codeCompacted(c, pos)
 }
 
-// codeMissing codes what a copy lacks. When it is read, its keys are parts of the input.
+// codeMissing codes what a replica lacks. Decoded keys alias the input.
 func codeMissing(c *wire.Coder, m *partition.Missing) {
 	flags := wire.Flags(m.Everything)
 	wire.Byte(c, &flags)
@@ -117,7 +115,7 @@ func codeMissing(c *wire.Coder, m *partition.Missing) {
 	c.Check(flags <= 1)
 }
 
-// codeLogRecord codes a log record without its sequence. When it is read, its key is a part of the input.
+// codeLogRecord codes a log record without its sequence, which is in the key. The decoded Key aliases the input.
 func codeLogRecord(c *wire.Coder, r *partition.LogRecord, commit *partition.Seq) {
 	flags := wire.Flags(r.Import, r.Existed, r.Sum != 0)
 	wire.Byte(c, &r.Kind)
@@ -138,7 +136,7 @@ func codeLogRecord(c *wire.Coder, r *partition.LogRecord, commit *partition.Seq)
 	c.Check(r.Kind != 0 && r.Kind <= partition.EntryTombstone && flags <= 7)
 }
 
-// dataHeaderLen is the least length of a data record before its value.
+// dataHeaderLen is the fixed part of a data record: checksum, timestamp and flags.
 const dataHeaderLen = 4 + 8 + 1
 
 // Flags of a data record.
@@ -151,14 +149,13 @@ const (
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// checksumLen is the length of the checksum in front of a value that has its own.
 const checksumLen = 4
 
-// isSummed reports whether a record's value has a checksum of its own.
+// isSummed reports whether a record's value has its own checksum. That happens only in memory: on disk such a value
+// has been moved to segments before the record is encoded.
 func isSummed(rec *partition.Record) bool { return len(rec.Value) > PieceBytes }
 
-// dataLen returns how many bytes a data record takes, without a value that has a checksum of its own.
-// Carries all fields of partition.Record.
+// dataLen returns the encoded length of a data record, not counting a value that has its own checksum.
 func dataLen(rec *partition.Record) int {
 	n := dataHeaderLen
 	if rec.Expires != 0 {
@@ -174,7 +171,6 @@ func dataLen(rec *partition.Record) int {
 }
 
 // putData encodes a data record into buf, which has dataLen bytes.
-// Carries all fields of partition.Record.
 func putData(buf []byte, rec *partition.Record) {
 	binary.BigEndian.PutUint64(buf[4:], uint64(rec.Stamp))
 	buf[12] = wire.Flags(rec.Tombstone, rec.Expires != 0, rec.LeftOut != 0, isSummed(rec))
@@ -194,9 +190,8 @@ func putData(buf []byte, rec *partition.Record) {
 	binary.BigEndian.PutUint32(buf, crc32.Checksum(buf[4:], castagnoli))
 }
 
-// decodeData checks and decodes a data record, whose value is a part of buf. A value that has a checksum of
-// its own is left out, and not read, if it has more than most bytes.
-// Carries all fields of partition.Record.
+// decodeData verifies and decodes a data record. The value aliases buf. A value that has its own checksum is left out,
+// and not verified, if it is longer than maxValueLen.
 func decodeData(buf []byte, maxValueLen int) (partition.Record, error) {
 	head, summed := buf, len(buf) >= dataHeaderLen && buf[12]&summedFlag != 0
 	if summed {
@@ -234,8 +229,7 @@ func decodeData(buf []byte, maxValueLen int) (partition.Record, error) {
 	return rec, nil
 }
 
-// verifyChecksum checks a record that begins with the checksum of all that follows it, and has at least so many
-// bytes.
+// verifyChecksum checks that buf has at least minLen bytes and starts with the CRC-32C of the rest.
 func verifyChecksum(buf []byte, minLen int) error {
 	if len(buf) < minLen {
 		return fmt.Errorf("%w: data record of %d bytes", ErrCorrupt, len(buf))

@@ -43,8 +43,7 @@ func TestLogRecordRoundTrip(t *testing.T) {
 	}
 }
 
-// The bytes on disk, as doc.go lays them out. A change here is a change of the
-// format version.
+// The bytes on disk, as doc.go specifies them. A change here needs a new format version.
 func TestLayoutOnDisk(t *testing.T) {
 	fs := vfs.NewMem()
 	s := openNoCleanup(t, fs)
@@ -67,23 +66,23 @@ func TestLayoutOnDisk(t *testing.T) {
 	closeStore(t, s)
 
 	want := strings.Join([]string{
-		// Slot 0: format, next slot, directory, metadata.
+		// Slot 0: format, next slot, catalog, metadata.
 		"0000000000000000" + "01 -> 01",
 		"0000000000000000" + "02 -> 02",
 		"0000000000000000" + "03" + "0000000000000008" + "00000102 -> 01" + "00" + "00",
 		"0000000000000000" + "04" + "6e616d65 -> 7065657231",
-		// Slot 1. Base: sequence, term, stamp, commit.
+		// Slot 1. Base: sequence, term, timestamp, commit.
 		"0000000000000001" + "01 -> 01" + "05" + "ec07" + "02",
 		// Missing: flags, after, number of keys, keys.
 		"0000000000000001" + "02 -> 01" + "09" + "02" + "026531" + "00",
-		// Log: kind, flags, term, node, incarnation, counter, stamp, commit, key.
+		// Log: kind, flags, term, node, incarnation, counter, timestamp, commit, key.
 		"0000000000000001" + "03" + "0000000000000002 -> 01" + "03" + "05" + "a8cf9aadcaf4a8d1a101" + "b2e302" + "c3858706" + "88ef99abc5e88c9111" + "01" + "6b",
 		"0000000000000001" + "03" + "0000000000000003 -> 03" + "02" + "06" + "00" + "00" + "00" + "eb07" + "02" + "74",
 		"0000000000000001" + "03" + "0000000000000004 -> 02" + "02" + "06" + "00" + "00" + "00" + "ec07" + "02" + "676f6e65",
-		// Data: CRC-32C, stamp, flags, value.
+		// Data: CRC-32C, timestamp, flags, value.
 		"0000000000000001" + "04" + "6b -> 6c633b5f" + "1122334455667788" + "00" + "76616c7565",
 		"0000000000000001" + "04" + "74 -> 710c9f0d" + "00000000000003eb" + "01",
-		// Tombstones.
+		// Tombstone index.
 		"0000000000000001" + "05" + "74 -> ",
 		"",
 	}, "\n")

@@ -28,7 +28,7 @@ func open(t testing.TB, fs vfs.FS) *storage.Store {
 	return s
 }
 
-// openNoCleanup opens a store that the test closes.
+// openNoCleanup opens a store that the test must close.
 func openNoCleanup(t testing.TB, fs vfs.FS) *storage.Store {
 	t.Helper()
 	s, err := storage.Open(options(fs))
@@ -38,7 +38,7 @@ func openNoCleanup(t testing.TB, fs vfs.FS) *storage.Store {
 	return s
 }
 
-// crashableFS returns a file system in memory, with the directory, that can lose what was not synced.
+// crashableFS returns an in-memory file system that can lose unsynced data. It already has the store's directory.
 func crashableFS(t testing.TB) *vfs.MemFS {
 	t.Helper()
 	fs := vfs.NewCrashableMem()
@@ -52,7 +52,7 @@ func options(fs vfs.FS) storage.Options {
 	return storage.Options{Dir: dir, FS: fs, Logger: slog.New(slog.DiscardHandler)}
 }
 
-// inMemory are the options of a store without a directory.
+// inMemory returns the options of a store without a directory.
 func inMemory() storage.Options {
 	return storage.Options{Logger: slog.New(slog.DiscardHandler)}
 }
@@ -128,7 +128,7 @@ type replicaReader interface {
 	Tombstones(storage.Slot, []byte, func([]byte) bool) error
 }
 
-// fullValue returns the value of a record that Keys has shown, also if it was left out there.
+// fullValue returns the value of a record from Keys. If it was left out, it is read with Get, at and below its size.
 func fullValue(t rapid.TB, s replicaReader, slot storage.Slot, key []byte, r partition.Record) []byte {
 	t.Helper()
 	if r.LeftOut == 0 {
@@ -147,7 +147,7 @@ func fullValue(t rapid.TB, s replicaReader, slot storage.Slot, key []byte, r par
 	return bytes.Clone(rec.Value)
 }
 
-// dumpReplica prints a copy's data and log, one line each.
+// dumpReplica prints a replica's records and log entries, one line each.
 func dumpReplica(t testing.TB, s replicaReader, slot storage.Slot) string {
 	t.Helper()
 	var out strings.Builder
@@ -173,8 +173,7 @@ func dumpReplica(t testing.TB, s replicaReader, slot storage.Slot) string {
 	return out.String()
 }
 
-// position returns where the copy stands, as the directory of g and a view of
-// the store agree.
+// position returns a replica's position, after checking that the cached one equals the stored one.
 func position(t testing.TB, s *storage.Store, g storage.Generation, slot storage.Slot) partition.Position {
 	t.Helper()
 	v := s.View(slot)
@@ -190,7 +189,7 @@ func position(t testing.TB, s *storage.Store, g storage.Generation, slot storage
 	for _, c := range replicas {
 		if c.Slot == slot {
 			if got, want := describe(c.Position), describe(read); got != want {
-				t.Fatalf("position in the directory: %s\nposition as stored: %s", got, want)
+				t.Fatalf("cached position: %s\nstored position: %s", got, want)
 			}
 			return read
 		}
@@ -199,7 +198,7 @@ func position(t testing.TB, s *storage.Store, g storage.Generation, slot storage
 	return read
 }
 
-// describe prints a position. The first term begins at the base of the log: where it really began is not kept.
+// describe prints a position. The first term is cut off at the log's base, because its real start is not stored.
 func describe(p partition.Position) string {
 	terms := slices.Clone(p.Terms)
 	if len(terms) > 0 {
@@ -212,7 +211,7 @@ func describe(p partition.Position) string {
 	return s
 }
 
-// dumpDB prints what a closed store's database holds, key and value in hex.
+// dumpDB prints all keys and values of a closed store, in hex.
 func dumpDB(t testing.TB, fs vfs.FS) string {
 	t.Helper()
 	var out strings.Builder
@@ -244,7 +243,7 @@ func withPebble(t testing.TB, fs vfs.FS, f func(db *pebble.DB)) {
 	}
 }
 
-// overwrite changes the value of the one key that ends in suffix.
+// overwrite changes the value of the last key that ends in suffix, in a closed store.
 func overwrite(t testing.TB, fs vfs.FS, suffix []byte, change func(v []byte) []byte) {
 	t.Helper()
 	withPebble(t, fs, func(db *pebble.DB) {
@@ -275,7 +274,7 @@ func (discardLogger) Fatalf(format string, args ...any) {
 	panic(fmt.Sprintf(format, args...))
 }
 
-// positionAt returns the position that a transfer to that label says it leads to.
+// positionAt returns the target position for the head of a transfer.
 func positionAt(term partition.Term, seq partition.Seq) partition.Position {
 	return partition.Position{Last: entryID(term, seq), Terms: []partition.TermStart{{Term: 1, First: 1}}}
 }

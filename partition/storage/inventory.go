@@ -5,27 +5,27 @@ import (
 	"github.com/cockroachdb/pebble/v2/sstable"
 )
 
-// inventory is what the tables hold at one moment. It is not changed once it is made.
+// inventory is an immutable summary of all tables at one moment. Usage and reclaim estimate from it.
 type inventory struct {
 	version int64 // diskEngine.tablesChanged
 	tables  map[pebble.TableNum]*tableContent
 	bySlot  map[Slot]usage
-	// The sizes of all tables before and after compression, and all records and pieces that they store.
+	// The size of all tables before and after compression, and the totals of their records and segments.
 	rawBytes, diskBytes int64
 	records, segments   usage
 }
 
-// tableContent is what a table's properties say.
+// tableContent summarizes one table, from its properties.
 type tableContent struct {
 	entries           int64
 	tallies           []tally
 	records, segments entryCount // of all slots
-	// rawBytes is the size of its keys and values before compression. recordBytes and segmentBytes are the
-	// average size of one such entry.
+	// rawBytes is the size of the table's keys and values before compression. recordBytes and segmentBytes are the
+	// average size of one record and of one segment.
 	rawBytes, recordBytes, segmentBytes int64
 }
 
-// inventory returns what the tables hold. It reads the properties of the tables that it has not seen yet.
+// inventory returns the current inventory. It reads the properties only of tables that are new since the last call.
 func (d *diskEngine) inventory() *inventory {
 	d.inventoryMu.Lock()
 	defer d.inventoryMu.Unlock()
@@ -46,7 +46,7 @@ func (d *diskEngine) inventory() *inventory {
 			if content == nil {
 				p, err := d.readProperties(t)
 				if err != nil {
-					continue // a compaction has just replaced the table, or it is damaged, which its readers report
+					continue // a compaction has just replaced the table, or it is corrupt, which its readers report
 				}
 				content = contentOf(t, &p)
 			}
@@ -59,7 +59,7 @@ func (d *diskEngine) inventory() *inventory {
 	return next
 }
 
-// otherEntryBytes is about the size of a log record, a delete, or an entry of an index.
+// otherEntryBytes is the approximate size of a log record, a delete or an index entry.
 const otherEntryBytes = 48
 
 func contentOf(t *pebble.SSTableInfo, p *sstable.Properties) *tableContent {
@@ -68,8 +68,8 @@ func contentOf(t *pebble.SSTableInfo, p *sstable.Properties) *tableContent {
 		c.records, c.segments = c.records.plus(t.records), c.segments.plus(t.segments)
 	}
 	records, segments := c.records.sets, c.segments.sets
-	// Pebble does not show values to the collector, so the table's bytes are divided by a guess. The sum is
-	// right however it is made, and keys are hashed, so all slots have much the same mix.
+	// Pebble does not show values to the collector, so the split between records and segments is a guess. The sum is
+	// right in any case, and since keys are hashed to partitions, all slots have much the same mix.
 	data := max(c.rawBytes-(int64(p.NumEntries)-records-segments)*otherEntryBytes, 0)
 	inSegments := min(segments*PieceBytes, max(data-records*otherEntryBytes, 0))
 	c.recordBytes, c.segmentBytes = (data-inSegments)/max(records, 1), inSegments/max(segments, 1)

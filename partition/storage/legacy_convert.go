@@ -14,19 +14,18 @@ import (
 	"pipelinedht/partition/legacy"
 )
 
-// ErrNoSpace is returned by ConvertLegacy if the disk has no room for a second store. Nothing was changed.
+// ErrNoSpace is returned by ConvertLegacy if the disk has no space for a second store. Nothing was changed.
 var ErrNoSpace = errors.New("too little disk space: the old files are kept, so the data need as much space again; " +
 	"nothing was changed: free some, or move the data directory to a larger disk")
 
-// converter copies a store of the first release into a new one. Both have the same keys, so each key is
-// written again with its value in the present format. Keys refer to each other only by slots, generations and
-// stamps, which stay the same.
+// converter copies a store in the legacy format into a new one. The keys are the same in both formats, so only the
+// values are re-encoded. Records refer to each other only by slots, generations and timestamps, which do not change.
 type converter struct {
 	src         source
 	dst         *Store
 	b           *Batch
 	convertMeta func(name string, value []byte) ([]byte, error)
-	replicas    []DamagedReplica // all that the directory has, without an error
+	replicas    []DamagedReplica // all replicas in the catalog, with Err unset
 
 	log        *slog.Logger
 	lastReport time.Time
@@ -34,26 +33,23 @@ type converter struct {
 }
 
 const (
-	// convertBatchBytes is how many bytes are written at a time, and progressInterval is how often the log says how far
-	// it is.
 	convertBatchBytes = 4 << 20
 	progressInterval  = 10 * time.Second
 )
 
-// DamagedReplica is a copy that ConvertLegacy could not read to its end. The new store has it as one that lacks
-// everything, so its node gets it again from another node.
+// DamagedReplica is a replica that ConvertLegacy could not read completely. The new store marks it as missing
+// everything, so that the node fetches it from another node.
 type DamagedReplica struct {
 	Generation Generation
 	Partition  partition.ID
-	Err        error // what is wrong with it
+	Err        error
 
 	slot Slot
 }
 
-// ConvertLegacy makes a store in o.Dir from a store of the first release. Both are in o.FS, which must be
-// given. It only reads the old one, and returns ErrLocked if that is in use. meta converts a piece of
-// metadata. If it returns nil, the piece is left out. If other nodes do not have the damaged copies, the
-// caller must not use the new store.
+// ConvertLegacy creates a store in o.Dir from the legacy store in the directory from. Both are in o.FS, which must be
+// set. The old store is only read; ErrLocked means that it is in use. convertMeta converts one metadata value, or
+// returns nil to omit it. The caller must not use the new store unless other nodes have the damaged replicas.
 func ConvertLegacy(
 	from string, o Options, convertMeta func(name string, value []byte) ([]byte, error),
 ) (damaged []DamagedReplica, err error) {
@@ -66,7 +62,7 @@ func ConvertLegacy(
 	f := &failure{log: o.Logger, location: from}
 	src, err := pebble.Open(from, &pebble.Options{
 		FS: failStop{o.FS, f}, ReadOnly: true, Logger: f,
-		// Pebble would take damage for a failure of the whole store. The reads return it, too.
+		// By default Pebble treats corruption as fatal. The reads return the error anyway.
 		EventListener: &pebble.EventListener{DataCorruption: func(pebble.DataCorruptionInfo) {}},
 	})
 	if err != nil {
@@ -82,8 +78,8 @@ func ConvertLegacy(
 	return c.run()
 }
 
-// run converts the node's own keys, and then one copy after the other, so that damage in one does not stop
-// the others.
+// run converts the node's own keys, and then one replica at a time, so that corruption in one does not affect the
+// others.
 func (c *converter) run() (damaged []DamagedReplica, err error) {
 	if err := c.convertSlot(nodeSlot); err != nil {
 		if errors.Is(err, legacy.ErrDamaged) {
@@ -105,7 +101,6 @@ func (c *converter) run() (damaged []DamagedReplica, err error) {
 	return damaged, c.commitIfAbove(0, true)
 }
 
-// convertSlot converts all keys of a slot.
 func (c *converter) convertSlot(s Slot) error {
 	return c.src.scan(appendPrefix(nil, s, 0), appendPrefix(nil, s+1, 0), func(k, v []byte) (bool, error) {
 		if err := c.convertKey(k, v); err != nil {
@@ -115,7 +110,7 @@ func (c *converter) convertSlot(s Slot) error {
 	})
 }
 
-// markIncomplete makes a copy one that lacks everything.
+// markIncomplete discards what was converted of a replica and marks it as missing everything.
 func (c *converter) markIncomplete(s Slot) {
 	c.b.recordErr(c.b.b.DeleteRange(appendPrefix(nil, s, kindBase), appendPrefix(nil, s, kindEnd), nil))
 	empty := partition.PositionAfter(partition.EntryID{})
@@ -123,7 +118,7 @@ func (c *converter) markIncomplete(s Slot) {
 	c.b.putMissing(s, &partition.Missing{Everything: true})
 }
 
-// checkConversionSpace returns ErrNoSpace unless the disk has room for a copy of a directory, and some more for
+// checkConversionSpace returns ErrNoSpace unless the disk has space for a copy of the directory, plus an eighth for
 // compactions.
 func checkConversionSpace(fsys vfs.FS, dir string) error {
 	names, err := fsys.List(dir)
@@ -144,7 +139,7 @@ func checkConversionSpace(fsys vfs.FS, dir string) error {
 	return err
 }
 
-// commitIfAbove commits the collected changes if they have more than so many bytes.
+// commitIfAbove commits the batch if it is larger than maxBytes, and logs the progress now and then.
 func (c *converter) commitIfAbove(maxBytes int, durable bool) error {
 	if c.b.Size() <= maxBytes {
 		return nil
@@ -159,7 +154,6 @@ func (c *converter) commitIfAbove(maxBytes int, durable bool) error {
 	return err
 }
 
-// convertKey converts a key and its value.
 func (c *converter) convertKey(k, v []byte) error {
 	if len(k) < prefixLen {
 		return ErrNotStore
@@ -194,7 +188,7 @@ func (c *converter) convertKey(k, v []byte) error {
 		if rec, err := legacy.Data(v); err == nil {
 			c.b.putData(s, rest, &rec)
 		} else {
-			c.b.set(k, v) // it stays damaged, and its copy will be replaced
+			c.b.set(k, v) // it stays corrupt, and its replica will be replaced
 		}
 	case kindTombstones:
 		c.b.set(k, nil)
@@ -204,7 +198,7 @@ func (c *converter) convertKey(k, v []byte) error {
 	return c.b.err
 }
 
-// convertNodeKey converts a key that belongs to the node itself.
+// convertNodeKey converts a key of nodeSlot.
 func (c *converter) convertNodeKey(kind byte, rest, v []byte) error {
 	switch kind {
 	case kindFormat: // the new store has its own

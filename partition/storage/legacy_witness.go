@@ -14,13 +14,15 @@ import (
 	"pipelinedht/partition/legacy"
 )
 
-// errNoWitness is returned by Open for a store that IsLegacy did not recognise.
+// The witness is a marker file of the legacy format. Its name records how many bytes of the newest WAL and manifest
+// were durable, which distinguishes corruption from a torn write.
+// errNoWitness is returned by Open for a legacy store that IsLegacy did not recognize.
 var errNoWitness = errors.New("the first release made this store, but one of its files is missing, marker.witness.*: " +
 	"copy the directory here again, with all files; if the very first start was cut short, there is no such file, and " +
 	"nothing was ever stored")
 
-// IsLegacy reports whether the first release has stored anything in a directory. Only that release makes a
-// marker of this name, and it makes it before anything else.
+// IsLegacy reports whether a directory has a store in the legacy format. Only that release creates a witness, and it
+// does so before it stores anything.
 func IsLegacy(fsys vfs.FS, dir string) (bool, error) {
 	witness, err := atomicfs.ReadMarker(fsys, dir, "witness")
 	if errors.Is(err, fs.ErrNotExist) {
@@ -29,8 +31,8 @@ func IsLegacy(fsys vfs.FS, dir string) (bool, error) {
 	return witness != "", err
 }
 
-// checkWitness returns ErrCorrupt if the newest log or manifest lacks what the first release knew to be
-// durable. Pebble would not notice.
+// checkWitness returns ErrCorrupt if the newest WAL or manifest is shorter than the witness says. Pebble would not
+// notice.
 func checkWitness(fsys vfs.FS, dir string) error {
 	text, err := atomicfs.ReadMarker(fsys, dir, "witness")
 	if err != nil {
@@ -55,7 +57,7 @@ func checkWitness(fsys vfs.FS, dir string) error {
 			marker = name
 		}
 	}
-	if err == nil && newest <= log.Number { // Pebble checks older logs itself
+	if err == nil && newest <= log.Number { // Pebble checks older WALs itself
 		end := func(file []byte) int { return legacy.LogEnd(file, log.Number) }
 		err = checkExtent(fsys, fsys.PathJoin(dir, fmt.Sprintf("%06d.log", log.Number)), log, end)
 	}
@@ -69,8 +71,8 @@ func checkWitness(fsys vfs.FS, dir string) error {
 		"what is lost", ErrCorrupt, err, remedy, marker, strings.TrimSuffix(marker, text)+legacy.NoWitness)
 }
 
-// checkExtent returns legacy.ErrDamaged if a file is gone, or damaged before the end of what was
-// durable. end returns where it is damaged.
+// checkExtent returns legacy.ErrDamaged if a file is missing, or corrupt within its durable extent. end returns the
+// length of the file's valid prefix.
 func checkExtent(fsys vfs.FS, path string, durable legacy.Extent, end func(file []byte) int) error {
 	if durable.Bytes == 0 {
 		return nil

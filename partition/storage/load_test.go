@@ -13,7 +13,7 @@ import (
 	"pipelinedht/partition/storage/storagetest"
 )
 
-// keyBytes is the length of a key of nthKey with a prefix of two bytes.
+// keyBytes is the length of an nthKey with a two-byte prefix.
 const keyBytes = 10
 
 func nthKey(prefix string, i int) []byte { return fmt.Appendf(nil, "%s%08d", prefix, i) }
@@ -98,14 +98,14 @@ func (m *measuredStore) reclaim(lowSpace bool) {
 	}
 }
 
-// settle moves everything to the last level, where it is on a node that has run for long.
+// settle compacts everything into the last level, as on a node that has run for a long time.
 func (m *measuredStore) settle() {
 	m.reclaim(true)
 	m.restart()
 }
 
-// reclaimTo calls Reclaim until the tables are that small. Pebble estimates range deletes, and removes files,
-// in the background.
+// reclaimTo calls Reclaim until the tables take at most limit bytes. It has to poll, because Pebble estimates range
+// deletes and removes files in the background.
 func (m *measuredStore) reclaimTo(limit int64) {
 	m.t.Helper()
 	var size int64

@@ -10,9 +10,10 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// Lock locks a file until it is closed. It returns ErrLocked if another process or Store has the lock. Every
-// error counts as that, except for errors about the file itself. If another process has the lock we get
-// EAGAIN or EACCES. If this one has it, we get an error without a type.
+// Lock locks a file until the result is closed. It returns ErrLocked if another process or Store holds the lock.
+//
+// Pebble has no error type for that: it returns EAGAIN or EACCES if another process holds the lock, and an untyped
+// error if this one does. So every error counts as ErrLocked, except for path errors and other errnos.
 func Lock(fsys vfs.FS, name string) (io.Closer, error) {
 	l, err := fsys.Lock(name)
 	var pathErr *fs.PathError

@@ -16,8 +16,7 @@ import (
 	"pipelinedht/partition/storage"
 )
 
-// holdEnv makes this test binary another process that has the named directory
-// open until its standard input ends.
+// holdEnv turns this test binary into a process that keeps the named directory open until its standard input ends.
 const holdEnv = "STORAGE_TEST_HOLD"
 
 func TestMain(m *testing.M) {
@@ -37,7 +36,7 @@ func TestMain(m *testing.M) {
 	}
 }
 
-// holdInOtherProcess has another process open dir until release is called, which waits for it.
+// holdInOtherProcess starts a process that opens dir. release makes it exit, and waits for that.
 func holdInOtherProcess(t *testing.T, dir string) (release func()) {
 	t.Helper()
 	other := exec.Command(os.Args[0])

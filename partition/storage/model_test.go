@@ -16,20 +16,20 @@ import (
 	"pipelinedht/partition/storage"
 )
 
-// model is what a store should hold, kept in maps.
+// model is the reference implementation of a store, on Go's maps.
 type model struct {
 	replicas map[storage.Generation]map[partition.ID]*modelReplica
 	meta     map[string]string
-	slots    storage.Slot // given so far
+	slots    storage.Slot // the last slot assigned
 }
 
-// modelReplica remembers every label since the copy began, trimmed or not.
+// modelReplica remembers the ID of every entry since the replica was created, trimmed or not.
 type modelReplica struct {
 	slot   storage.Slot
 	origin partition.Origin
 
-	base   partition.TermStart // term of the label before labels, and its first sequence
-	before partition.Seq       // sequence of that label; 0: none
+	base   partition.TermStart // term of the entry before ids, and that term's first sequence
+	before partition.Seq       // sequence of the entry before ids; 0 if there is none
 	ids    []partition.EntryID
 	start  partition.Seq // of the log
 
@@ -136,9 +136,8 @@ func (c *modelReplica) moved(origin partition.Origin) *modelReplica {
 	return m
 }
 
-// dump prints a copy.
 func (c *modelReplica) dump(out *strings.Builder, g storage.Generation, p partition.ID) {
-	fmt.Fprintf(out, "copy %d/%d slot %d origin %v %s\n", g, p, c.slot, c.origin, describe(c.position()))
+	fmt.Fprintf(out, "replica %d/%d slot %d origin %v %s\n", g, p, c.slot, c.origin, describe(c.position()))
 	for _, key := range slices.Sorted(maps.Keys(c.data)) {
 		dumpKey(out, []byte(key), c.data[key])
 	}
@@ -156,12 +155,11 @@ func dumpKey(out *strings.Builder, key []byte, r partition.Record) {
 	fmt.Fprintf(out, "%x: %d %t %d bytes %08x\n", key, r.Stamp, r.Tombstone, len(r.Value), crc32.ChecksumIEEE(r.Value))
 }
 
-// generations bounds those that the tests use, and metaNames the metadata.
+// The tests use the generations below this one, and only the metadata in metaNames.
 const generations = 5
 
 var metaNames = []string{"", "a", "generation"}
 
-// dumpReplicas prints all copies of the model.
 func (m *model) dumpReplicas() string {
 	var out strings.Builder
 	for g := range storage.Generation(generations) {
@@ -183,13 +181,13 @@ func (m *model) dump() string {
 	return m.dumpReplicas() + out.String()
 }
 
-// dumpReplicas prints the copies in a directory, as a store or a view has them.
+// dumpReplicas prints the replicas in a catalog, as read from a store or from views.
 func dumpReplicas(t rapid.TB, from replicaReader, catalog map[storage.Generation][]storage.Replica) string {
 	t.Helper()
 	var out strings.Builder
 	for g := range storage.Generation(generations) {
 		for _, c := range catalog[g] {
-			fmt.Fprintf(&out, "copy %d/%d slot %d origin %v %s\n", g, c.Partition, c.Slot, c.Origin, describe(c.Position))
+			fmt.Fprintf(&out, "replica %d/%d slot %d origin %v %s\n", g, c.Partition, c.Slot, c.Origin, describe(c.Position))
 			err := from.Keys(c.Slot, nil, func(key []byte, r partition.Record) bool {
 				r.Value = fullValue(t, from, c.Slot, key, r)
 				dumpKey(&out, key, r)
@@ -246,8 +244,8 @@ func catalogs(t rapid.TB, s *storage.Store) map[storage.Generation][]storage.Rep
 	return all
 }
 
-// Any sequence of changes leaves what the model says, with and without closing
-// in between, and views stay what they were.
+// After any sequence of changes and restarts the store equals the model, and each view equals the model as of its
+// creation.
 func TestStoreMatchesModel(t *testing.T) {
 	rapid.Check(t, func(r *rapid.T) {
 		o := options(vfs.NewMem())
@@ -299,8 +297,7 @@ func TestStoreMatchesModel(t *testing.T) {
 	})
 }
 
-// oldViews are views of all copies with the directory and the picture of when they
-// were opened.
+// oldViews holds a view of each replica, with the catalog and the model's dump from when they were opened.
 type oldViews struct {
 	views   map[storage.Slot]*storage.View
 	catalog map[storage.Generation][]storage.Replica
@@ -317,7 +314,7 @@ func viewAll(r *rapid.T, w *workload) oldViews {
 	return old
 }
 
-// Get, Keys, Log and Tombstones are those of the slot's view.
+// Get, Keys, Log and Tombstones delegate to the slot's view.
 func (o oldViews) Get(s storage.Slot, key []byte, maxValueLen int) (partition.Record, bool, io.Closer, error) {
 	return o.views[s].Get(s, key, maxValueLen)
 }

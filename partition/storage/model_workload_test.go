@@ -21,8 +21,8 @@ type workload struct {
 	maxValue int
 	clock    partition.Stamp
 	term     partition.Term
-	// planned is called once the model has a change and before the store is told
-	// of it; durable: the change must survive once the store's call has returned.
+	// planned is called after a change is applied to the model and before it is applied to the store. durable says
+	// whether it must survive a crash once the store's call has returned.
 	planned func(durable bool)
 }
 
@@ -41,10 +41,10 @@ func newWorkload(t rapid.TB, s *storage.Store, maxValue int, pick func(n int) in
 	return w
 }
 
-// use goes on with another opening of the same store.
+// use continues with the reopened store.
 func (w *workload) use(s *storage.Store) { w.store, w.batch = s, s.NewBatch() }
 
-// step makes one change; an error is the store's, and the model has the change.
+// step makes one random change. If the store returns an error, the model still has the change.
 func (w *workload) step() error {
 	switch g := storage.Generation(w.pick(generations)); w.pick(16) {
 	case 0, 1, 2:
@@ -70,7 +70,7 @@ func (w *workload) step() error {
 	}
 }
 
-// all returns the copies in a fixed order.
+// all returns the replicas in a fixed order.
 func (w *workload) all() (all []*modelReplica) {
 	for g := range storage.Generation(generations) {
 		for _, p := range slices.Sorted(maps.Keys(w.model.replicas[g])) {
@@ -94,7 +94,7 @@ func (w *workload) create(g storage.Generation, p partition.ID) error {
 	return err
 }
 
-// commit commits the batch that fill made.
+// commit commits and resets the workload's batch.
 func (w *workload) commit() error {
 	defer w.batch.Reset()
 	if w.batch.Empty() {
@@ -167,7 +167,7 @@ func (w *workload) nextTerm(after partition.Term) partition.Term {
 	return w.term
 }
 
-// entry returns one that may follow on last.
+// entry returns a random entry that may follow last.
 func (w *workload) entry(last partition.EntryID) *partition.Entry {
 	e := &partition.Entry{LogRecord: partition.LogRecord{
 		ID:      partition.EntryID{Term: w.nextTerm(last.Term), Seq: last.Seq + 1},
@@ -200,7 +200,7 @@ func (w *workload) transfer() error {
 	} else {
 		span := c.last().Seq - (c.start - 1)
 		h.After = c.idAt(c.start - 1 + partition.Seq(w.pick(int(span)+1)))
-		w.term++ // the records are not those that were cut
+		w.term++ // the new records must differ from the truncated ones
 	}
 	h.Position.Stamp, h.Position.Commit, h.Position.Last = w.stamp(), h.After.Seq, h.After
 	for range w.pick(4) {
@@ -258,7 +258,7 @@ func (w *workload) setMeta() error {
 	return w.store.SetMeta(change)
 }
 
-// move re-homes some whole copies that have no namesake and drops the others.
+// move moves some complete replicas that the target generation does not have yet, and drops the others.
 func (w *workload) move(from, to storage.Generation) error {
 	if from == to {
 		return nil

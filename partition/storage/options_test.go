@@ -18,7 +18,7 @@ func (m *measuredStore) getAtRandom(keys, gets int) {
 	}
 }
 
-// With a cache of next to nothing, as 32 MiB are beside 100 GB.
+// The cache is tiny here, as 32 MiB are for a store of 100 GB.
 func TestGetReadsFewBytesWithUncachedIndex(t *testing.T) {
 	const keys, gets = 24_000, 1000
 	m := newMeasured(t)

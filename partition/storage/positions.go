@@ -10,8 +10,8 @@ import (
 	"pipelinedht/partition/wire"
 )
 
-// positionCache remembers where the copies stand, so that a write need not read its copy's log. A position is
-// read at its first use, and changes with each commit.
+// positionCache caches the position of each replica, so that a write need not read the replica's log. A position is
+// loaded on first use and updated by each commit.
 type positionCache struct {
 	reader        reader
 	hasTombstones sync.Map // Slot to bool: see mayHaveTombstones
@@ -21,10 +21,10 @@ type positionCache struct {
 	measured map[Slot]measurement // see BoundCompacted
 }
 
-// get returns where a copy stands, or ErrNoReplica if there is none.
+// get returns the position of a replica, or ErrNoReplica.
 func (p *positionCache) get(s Slot) (partition.Position, error) {
-	// The log (some hundred records, once for each copy) is read with the lock held. Otherwise a commit could
-	// fall between reading and remembering.
+	// The log is read with the lock held, or a commit could come between reading the position and caching it. That
+	// is a few hundred records, once for each replica.
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if pos, ok := p.bySlot[s]; ok {
@@ -37,8 +37,8 @@ func (p *positionCache) get(s Slot) (partition.Position, error) {
 	return pos, err
 }
 
-// getOrIncomplete is get, but a damaged copy gets the position of a copy that lacks everything. So it can be
-// dropped. damage says what is wrong with it.
+// getOrIncomplete is like get, but gives a corrupt replica the position of one that is missing everything, so that it
+// can be dropped. corruption says what is wrong with it.
 func (p *positionCache) getOrIncomplete(s Slot) (pos partition.Position, corruption, err error) {
 	pos, err = p.get(s)
 	if !errors.Is(err, ErrCorrupt) && !errors.Is(err, ErrNoReplica) {
@@ -52,7 +52,7 @@ func (p *positionCache) getOrIncomplete(s Slot) (pos partition.Position, corrupt
 	return pos, err, nil
 }
 
-// set notes the new positions after a commit.
+// set records the new positions after a commit.
 func (p *positionCache) set(staged []stagedReplica) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -66,13 +66,13 @@ func (p *positionCache) set(staged []stagedReplica) {
 	}
 }
 
-// position reads where a copy stands, from its base, its log and what it lacks.
+// position computes a replica's position from its base record, its missing record and its log.
 func (r reader) position(s Slot) (partition.Position, error) {
 	var pos partition.Position
 	var missing *partition.Missing
 	known := false
 	err := r.scan(appendPrefix(nil, s, kindBase), appendPrefix(nil, s, kindLog), func(k, v []byte) (bool, error) {
-		c := wire.Decoder(bytes.Clone(v)) // the keys of missing stay
+		c := wire.Decoder(bytes.Clone(v)) // the keys of missing alias the buffer
 		if k[prefixLen-1] == kindBase {
 			known = true
 			codeBase(&c, &pos)

@@ -19,7 +19,7 @@ func TestPositionFollowsTheLog(t *testing.T) {
 		do   func(b *storage.Batch)
 		want string
 	}{
-		{"an empty copy", func(*storage.Batch) {}, "log 1 to 0/0 terms [] stamp 0 commit 0"},
+		{"an empty replica", func(*storage.Batch) {}, "log 1 to 0/0 terms [] stamp 0 commit 0"},
 		{"entries of three terms", func(b *storage.Batch) {
 			b.Append(slot, put(2, 1, "a", ""), 0)
 			b.Append(slot, put(2, 2, "b", ""), 1)
@@ -27,7 +27,7 @@ func TestPositionFollowsTheLog(t *testing.T) {
 			b.Append(slot, put(4, 4, "d", ""), 3)
 			b.Append(slot, put(7, 5, "e", ""), 3)
 		}, "log 1 to 7/5 terms [{2 1} {4 3} {7 5}] stamp 1005 commit 3"},
-		{"an import does not raise the stamp", func(b *storage.Batch) { b.Append(slot, imported, 5) },
+		{"an import does not raise the timestamp", func(b *storage.Batch) { b.Append(slot, imported, 5) },
 			"log 1 to 7/6 terms [{2 1} {4 3} {7 5}] stamp 1005 commit 5"},
 		{"a commit without an entry", func(b *storage.Batch) { b.SetCommit(slot, 6); b.SetCommit(slot, 4) },
 			"log 1 to 7/6 terms [{2 1} {4 3} {7 5}] stamp 1005 commit 6"},

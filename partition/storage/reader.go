@@ -11,13 +11,13 @@ import (
 	"pipelinedht/partition/wire"
 )
 
-// reader reads copies, from the present state (Store) or from a View.
+// reader has the read methods that Store and View share.
 type reader struct {
 	from    source
 	failure *failure
 }
 
-// nodeValue reads one of the node's own keys. The result is the caller's.
+// nodeValue returns a copy of the value of a key in nodeSlot.
 func (r reader) nodeValue(key []byte) ([]byte, bool, error) {
 	if err := r.failure.err(); err != nil {
 		return nil, false, err
@@ -33,7 +33,7 @@ func (r reader) nodeValue(key []byte) ([]byte, bool, error) {
 	return append([]byte{}, v...), true, nil
 }
 
-// scan is source.scan.
+// scan is source.scan, unless the store has failed.
 func (r reader) scan(lower, upper []byte, f func(k, v []byte) (more bool, err error)) error {
 	if err := r.failure.err(); err != nil {
 		return err
@@ -41,9 +41,9 @@ func (r reader) scan(lower, upper []byte, f func(k, v []byte) (more bool, err er
 	return r.from.scan(lower, upper, f)
 }
 
-// Get reads the record of key, live or tombstone. A value of more than most bytes may be left out, and then
-// takes no memory. The record's value is valid until closer is closed, which must happen in every case.
-// closer is never nil. ErrCorrupt means that the record is damaged.
+// Get reads the record of key, live or tombstone. A value longer than maxValueLen may be left out (Record.LeftOut), and
+// then takes no memory. The value is valid until closer is closed. closer is never nil and must always be closed.
+// ErrCorrupt means that the record is corrupt.
 func (r reader) Get(s Slot, key []byte, maxValueLen int) (rec partition.Record, found bool, closer io.Closer, err error) {
 	rec, found, closer, err = r.getRecord(s, key, maxValueLen)
 	if rec.LeftOut == 0 || rec.LeftOut > maxValueLen {
@@ -61,7 +61,7 @@ func (r reader) Get(s Slot, key []byte, maxValueLen int) (rec partition.Record, 
 	return rec, found, noCloser{}, nil
 }
 
-// getRecord reads the data record of a key, without the pieces of its value.
+// getRecord reads the data record of a key, without the segments of its value.
 func (r reader) getRecord(s Slot, key []byte, maxValueLen int) (rec partition.Record, found bool, closer io.Closer, err error) {
 	if err := r.failure.err(); err != nil {
 		return partition.Record{}, false, noCloser{}, err
@@ -82,13 +82,13 @@ func (r reader) getRecord(s Slot, key []byte, maxValueLen int) (rec partition.Re
 	return partition.Record{}, false, noCloser{}, err
 }
 
-// Get is reader.Get, also while the value is being replaced by another one.
+// Get is reader.Get, made safe against a concurrent overwrite of a segmented value.
 func (s *Store) Get(slot Slot, key []byte, maxValueLen int) (rec partition.Record, found bool, closer io.Closer, err error) {
 	rec, found, closer, err = s.reader.Get(slot, key, maxValueLen)
 	if !errors.Is(err, ErrCorrupt) {
 		return rec, found, closer, err
 	}
-	// Between two pieces the value may have been replaced by another one. In a view nothing changes.
+	// An overwrite between the reads of two segments looks like corruption. Retry in a view, where nothing changes.
 	v := s.View(slot)
 	if rec, found, closer, err = v.Get(slot, key, maxValueLen); found {
 		return rec, found, bothClosers{closer, v}, err
@@ -101,15 +101,15 @@ type bothClosers struct{ first, second io.Closer }
 
 func (c bothClosers) Close() error { return errors.Join(c.first.Close(), c.second.Close()) }
 
-// Keys calls f with the keys from one on, ascending, and their records, live and tombstones, as they stood
-// when Keys was called, until f returns false. Large values are left out. Key and record are valid only
-// during the call. ErrCorrupt means that a record is damaged. f has then seen the keys before it.
+// Keys calls f with the records, live and tombstones, whose key is at least from, ascending, until f returns false. It
+// sees a snapshot as of the call. Large values are left out. key and rec are valid only during the call of f. It stops
+// at a corrupt record with ErrCorrupt.
 func (r reader) Keys(s Slot, from []byte, f func(key []byte, rec partition.Record) bool) error {
 	return r.KeysBetween(s, from, nil, f)
 }
 
-// KeysBetween is Keys for the keys below to; nil: all. Stopping in f would cost more: to find the first key
-// beyond the range, Pebble walks all deleted keys in front of it, and reads its block.
+// KeysBetween is Keys for the range [from, to); a nil to means no bound. That is cheaper than stopping in f: to find
+// the first key beyond the range, Pebble would step over all deleted keys before it, and read its block.
 func (r reader) KeysBetween(s Slot, from, to []byte, f func(key []byte, rec partition.Record) bool) error {
 	return r.scanKind(s, kindData, from, to, func(key, v []byte) (bool, error) {
 		rec, err := decodeData(v, 0)
@@ -120,7 +120,7 @@ func (r reader) KeysBetween(s Slot, from, to []byte, f func(key []byte, rec part
 	})
 }
 
-// KeyAfter returns the lowest key above one, or the lowest of all if that is empty.
+// KeyAfter returns the successor of key. For an empty key it returns nil, the lowest of all.
 func KeyAfter(key []byte) []byte {
 	if len(key) == 0 {
 		return nil
@@ -128,7 +128,7 @@ func KeyAfter(key []byte) []byte {
 	return append(bytes.Clone(key), 0)
 }
 
-// scanKind calls f with the entries of a kind, from a key on and below to; nil: to the last one.
+// scanKind calls f with the entries of one kind in [from, to), without their prefix. A nil to means no bound.
 func (r reader) scanKind(s Slot, kind byte, from, to []byte, f func(key, v []byte) (more bool, err error)) error {
 	upper := appendPrefix(nil, s, kind+1)
 	if to != nil {

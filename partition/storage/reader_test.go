@@ -50,7 +50,7 @@ func TestKeysResumeAndStop(t *testing.T) {
 	}
 }
 
-// valueOf reads one key, tombstones and missing keys as "-".
+// valueOf returns the value of a key, or "-" for a tombstone or a missing key.
 func valueOf(t testing.TB, s *storage.Store, slot storage.Slot, key string) string {
 	t.Helper()
 	r, found, closer, err := s.Get(slot, []byte(key), math.MaxInt)
@@ -114,17 +114,17 @@ func TestReadsSeeTransferredData(t *testing.T) {
 		commit(t, s, func(b *storage.Batch) {
 			b.Append(slot, put(1, 1, "kept", "old"), 0)
 			b.Append(slot, put(1, 2, "gone", "old"), 0)
-			b.Append(other, put(1, 1, "kept", "of another copy"), 0)
+			b.Append(other, put(1, 1, "kept", "of another replica"), 0)
 		})
 		expect := func(when, key, want string) {
 			t.Helper()
-			for range 2 { // the second time out of the cache
+			for range 2 { // the second read hits the cache
 				if got := valueOf(t, s, slot, key); got != want {
 					t.Errorf("%s: %s: got %q, want %q", when, key, got, want)
 				}
 			}
-			if got := valueOf(t, s, other, "kept"); got != "of another copy" {
-				t.Errorf("%s: the other copy: got %q", when, got)
+			if got := valueOf(t, s, other, "kept"); got != "of another replica" {
+				t.Errorf("%s: the other replica: got %q", when, got)
 			}
 		}
 		expect("before", "kept", "old")
@@ -136,15 +136,14 @@ func TestReadsSeeTransferredData(t *testing.T) {
 			b.Begin(slot, &partition.TransferHead{Reset: true, After: partition.EntryID{Term: 2, Seq: 9}, Position: at})
 			b.Put(slot, partition.KeyState{Key: []byte("kept"), Found: true, Record: partition.Record{Stamp: 5000, Value: []byte("new")}})
 		})
-		expect("after the whole copy", "kept", "new")
-		expect("after the whole copy", "gone", "-")
+		expect("after the snapshot", "kept", "new")
+		expect("after the snapshot", "gone", "-")
 		commit(t, s, func(b *storage.Batch) { b.Put(slot, partition.KeyState{Key: []byte("kept")}) })
 		expect("after the delete", "kept", "-")
 	})
 }
 
-// Pebble keeps the content of a large batch for itself, so what it changes must be
-// known otherwise.
+// Pebble takes over the buffer of a large batch, so the keys to invalidate must be collected before the commit.
 func TestReadsSeeLargeCommit(t *testing.T) {
 	forEachEngine(t, func(t *testing.T, s *storage.Store) {
 		slot := create(t, s, 1, 0)
@@ -171,7 +170,7 @@ func TestReadsSeeLargeCommit(t *testing.T) {
 	})
 }
 
-// Another value may take a key's place between the reading of the record and that of the value.
+// A key may be overwritten between the read of its record and the reads of its segments.
 func TestLargeValueReadIsAtomicUnderOverwrites(t *testing.T) {
 	forEachEngine(t, func(t *testing.T, s *storage.Store) {
 		slot := create(t, s, 1, 0)

@@ -11,60 +11,60 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 )
 
-// Pebble gives back the space of deleted and overwritten data once enough is written afterwards. Without such
-// writes it never does. The deletes stay in the memtable, or in a small table of level 0, and all that they
-// delete stays on the disk. So reclaim estimates the garbage, in bytes before compression, and acts on it:
+// Pebble frees the space of deleted and overwritten data only as a side effect of later writes. On an idle node the
+// deletes stay in the memtable, or in a small table of level 0, and all that they delete stays on disk. So reclaim
+// estimates the garbage, in bytes before compression, and acts on it:
 //
-//	garbage made in the memtable  >= 1/8 of the store, or maxUnflushedGarbage  -> flush
-//	garbage in a range of keys    >= 1/4 of that range                  -> compact it
+//	garbage created by the memtable  >= 1/8 of the store, or maxUnflushedGarbage  -> flush
+//	garbage in a key range           >= 1/4 of that range                         -> compact it
 //
-// So for each byte that comes back at most three others are written again.
+// This bounds the write amplification: at most three bytes are rewritten for each byte that is freed.
 const (
 	flushDivisor, compactDivisor = 8, 4
-	// lowSpaceDivisor takes the place of compactDivisor if space is short, and then any garbage is flushed.
+	// lowSpaceDivisor replaces compactDivisor when space is low. Then any amount of garbage is flushed, too.
 	lowSpaceDivisor = 1024
 	// Less than minGarbageBytes is not worth any work.
 	minGarbageBytes     = 256 << 10
 	maxUnflushedGarbage = 64 << 20
-	// deleteWeight is how many bytes a deleted key counts beyond its own, because scans have to step over it.
+	// deleteWeight is the extra bytes that a deleted key counts as, because scans have to step over it.
 	deleteWeight = 512
-	// overwriteDivisor is the part of the levels above the last one that counts as garbage. Writes do not say what
-	// they replace. So a range is compacted when half of it may be overwritten.
+	// A write does not say what it replaces, so 1/overwriteDivisor of the levels above the last one counts as garbage.
+	// A range is thus compacted when half of it may have been overwritten.
 	overwriteDivisor = 2
-	// busyBytes is how many bytes are written between two calls of reclaim while Pebble flushes and compacts enough
-	// to take care of overwritten data.
+	// With more than busyBytes written between two calls of reclaim, Pebble's own flushes and compactions take care of
+	// overwritten data.
 	busyBytes = 8 << 20
-	// longTrimRecords is the number of log records from which on they have probably left the memtable.
+	// A trim of longTrimRecords or more probably deletes records that have left the memtable.
 	longTrimRecords = 4096
-	// One compaction of reclaim rewrites maxStepBytes bytes of the last level, and needs as much space until it
-	// ends. On a small disk it rewrites stepDivisor of what is free.
+	// One compaction by reclaim rewrites maxStepBytes of the last level, and needs as much space until it finishes. On
+	// a small disk it rewrites 1/stepDivisor of the free space.
 	maxStepBytes = 256 << 20
 	stepDivisor  = 16
 )
 
-// sizeSampling says that one delete in so many reads what it deletes. A batch is filled by the one goroutine
-// that all writes wait for, and in a large store a read goes to the disk.
+// One in sizeSampling deletes reads the value that it deletes, to learn its size. Reading all would be too slow: one
+// goroutine fills the batch while all writes wait, and in a large store a read goes to disk.
 const sizeSampling = 16
 
-// deleteSized deletes a key whose value has that size. Pebble and reclaim both decide by these sizes what is
-// worth compacting. A wrong one does no other harm.
+// deleteSized deletes a key whose value has the given size. Pebble and reclaim use the size only to decide what is
+// worth compacting, so it may be wrong.
 func (b *Batch) deleteSized(key []byte, size int) {
 	b.recordErr(b.b.DeleteSized(key, uint32(size), nil))
 }
 
-// deleteSampled deletes a key whose value has an unknown size. A sampled delete stands for the others, so the
-// sum of many is right.
+// deleteSampled deletes a key whose value has an unknown size. A sampled delete is weighted to stand for the others,
+// so that the sum over many is right.
 func (b *Batch) deleteSampled(key []byte) {
 	size := 0
 	if xxhash.Sum64(key)%sizeSampling == 0 && !b.store.InMemory() {
-		value, closer, _, _ := b.store.from.get(key) // a damaged value must be deleted, too
+		value, closer, _, _ := b.store.from.get(key) // ignore the error: a corrupt value must be deleted too
 		size = len(value) * sizeSampling
 		closer.Close()
 	}
 	b.deleteSized(key, size)
 }
 
-// garbageOf estimates how much garbage one change of a batch makes.
+// garbageOf estimates the bytes of garbage that one operation of a batch creates.
 func garbageOf(op pebble.InternalKeyKind, key, value []byte) int64 {
 	switch kind := key[slotLen]; {
 	case op == pebble.InternalKeyKindDeleteSized:
@@ -76,7 +76,7 @@ func garbageOf(op pebble.InternalKeyKind, key, value []byte) int64 {
 	case op != pebble.InternalKeyKindRangeDelete:
 		return 0
 	case kind != kindLog:
-		return maxUnflushedGarbage // once it is flushed, Pebble knows how much it is
+		return maxUnflushedGarbage // force a flush, after which Pebble estimates the real amount
 	}
 	if records := binary.BigEndian.Uint64(value[prefixLen:]) - binary.BigEndian.Uint64(key[prefixLen:]); records >= longTrimRecords {
 		return int64(records) * otherEntryBytes
@@ -100,7 +100,7 @@ func (d *diskEngine) reclaim(ctx context.Context, lowSpace bool) error {
 	start := []byte{0}
 	for _, r := range ranges {
 		if r.garbage > r.bytes/divisor && (lowSpace || r.garbage >= minGarbageBytes) {
-			// A range without room is left for later. The next one may need less.
+			// If space runs out, the range is left for later. The next one may need less.
 			if err := d.db.Compact(ctx, start, r.end, false); err != nil && !errors.Is(err, errNoCompactionSpace) {
 				return err
 			}
@@ -110,15 +110,14 @@ func (d *diskEngine) reclaim(ctx context.Context, lowSpace bool) error {
 	return nil
 }
 
-// flushGarbage flushes the memtable if that is worth it.
+// flushGarbage flushes the memtable if it deletes enough to be worth it.
 func (d *diskEngine) flushGarbage(lowSpace bool, written int64) error {
 	garbage := d.unflushedGarbage.Load()
 	threshold := min(max(d.inventory().rawBytes/flushDivisor, minGarbageBytes), maxUnflushedGarbage)
 	if written > busyBytes {
 		threshold = maxUnflushedGarbage
 	}
-	// If space is short there may be no room for compactions, and too many flushes without them would make
-	// commits wait.
+	// When space is low, compactions may be failing, and too many flushes without them would cause a write stall.
 	if garbage < threshold && !(lowSpace && garbage+written > 0) || d.db.Metrics().Levels[0].Sublevels >= l0Limit/2 {
 		return nil
 	}
@@ -126,15 +125,15 @@ func (d *diskEngine) flushGarbage(lowSpace bool, written int64) error {
 	return d.db.Flush()
 }
 
-// keyRange is what one compaction of reclaim takes in: some tables of the last level, and all above them. It
-// begins where the one before it ends.
+// keyRange is the input of one compaction by reclaim: some tables of the last level, and everything above them. It
+// starts at the end of the previous range.
 type keyRange struct {
 	end            []byte
-	lastLevel      int64 // bytes there, at least 1
+	lastLevel      int64 // bytes in the last level, at least 1
 	bytes, garbage int64 // in all levels
 }
 
-// rangesWithGarbage divides all keys into ranges, and the tables above the last level among them.
+// rangesWithGarbage splits the key space into ranges, and attributes the tables above the last level to them.
 func (d *diskEngine) rangesWithGarbage(withOverwritten bool) ([]keyRange, error) {
 	tables, err := d.db.SSTables()
 	if err != nil {
@@ -149,8 +148,8 @@ func (d *diskEngine) rangesWithGarbage(withOverwritten bool) ([]keyRange, error)
 	all, views := d.inventory(), d.db.Metrics().Snapshots
 	for _, t := range slices.Concat(tables[:last]...) {
 		content := all.tables[t.FileNum]
-		// A compaction keeps what an open view can see, and takes the deletes to the last level, where nothing
-		// would compact them again.
+		// Skip tables that are newer than an open view. A compaction would keep what the view can see and move the
+		// deletes to the last level, where nothing would compact them again.
 		if content == nil || views.Count > 0 && views.EarliestSeqNum <= t.LargestSeqNum {
 			continue
 		}
@@ -163,7 +162,7 @@ func (d *diskEngine) rangesWithGarbage(withOverwritten bool) ([]keyRange, error)
 	return ranges, nil
 }
 
-// rangesOf makes ranges of about step bytes on disk, and of one table at least.
+// rangesOf groups the tables of the last level into ranges of about step bytes on disk, with at least one table each.
 func rangesOf(lastLevel []pebble.SSTableInfo, step uint64) []keyRange {
 	var ranges []keyRange
 	raw, onDisk := int64(1), uint64(0)
@@ -177,13 +176,13 @@ func rangesOf(lastLevel []pebble.SSTableInfo, step uint64) []keyRange {
 	return append(ranges, keyRange{end: bytes.Repeat([]byte{0xff}, prefixLen), lastLevel: raw, bytes: raw})
 }
 
-// rangeOf returns the index of the range that has a key.
+// rangeOf returns the index of the range that contains key.
 func rangeOf(ranges []keyRange, key []byte) int {
 	i, _ := slices.BinarySearchFunc(ranges, key, func(r keyRange, key []byte) int { return bytes.Compare(r.end, key) })
 	return i
 }
 
-// spread divides a table among the ranges that it spans, by their size.
+// spread distributes a table's bytes and garbage over the ranges that it spans, in proportion to their size.
 func spread(ranges []keyRange, bytes, garbage int64) {
 	var total int64
 	for _, r := range ranges {
@@ -196,8 +195,8 @@ func spread(ranges []keyRange, bytes, garbage int64) {
 	}
 }
 
-// deletedBy estimates the garbage that the deletes of single keys in a table leave below it. A delete that has
-// lost its size may still have an older value below it, which counts as an average one.
+// deletedBy estimates the garbage that a table's point deletes leave in lower levels. A delete that has lost its size
+// may still shadow an older value, which is counted with the average size.
 func (v *inventory) deletedBy(c *tableContent) int64 {
 	below := func(in entryCount, all usage) int64 {
 		return in.sizedBytes + (in.deletes-in.sized)*(all.bytes/max(all.keys, 1))
@@ -205,7 +204,7 @@ func (v *inventory) deletedBy(c *tableContent) int64 {
 	return below(c.records, v.records) + below(c.segments, v.segments) + c.records.deletes*deleteWeight
 }
 
-// compression returns how many bytes of keys and values one byte of a table holds.
+// compression returns the compression ratio of all tables, at least 1.
 func (v *inventory) compression() float64 {
 	return max(1, float64(v.rawBytes)/float64(max(v.diskBytes, 1)))
 }

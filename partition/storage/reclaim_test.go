@@ -71,7 +71,7 @@ func TestReclaimFreesTrimmedLog(t *testing.T) {
 	m.reclaimTo(20_000)
 }
 
-// A compaction keeps what a view can see. In the last level nothing would come back for it.
+// A compaction keeps what a view can see. Once that is in the last level, nothing would compact it again.
 func TestReclaimWaitsForOpenView(t *testing.T) {
 	m := newMeasured(t)
 	m.load("a/", 20_000, 20)
@@ -100,7 +100,7 @@ func TestReclaimDoesNotRewriteLargeValuesForSmallWrites(t *testing.T) {
 	}
 }
 
-// The deletes free few bytes, but every scan would walk them.
+// The deletes free few bytes, but every scan would step over them.
 func TestReclaimCompactsMassDelete(t *testing.T) {
 	const jobs = 20_000
 	m := newMeasured(t)
@@ -114,7 +114,7 @@ func TestReclaimCompactsMassDelete(t *testing.T) {
 	}
 }
 
-// onCreate calls a function whenever a compaction begins a table.
+// onCreate calls a function whenever a compaction creates a table.
 type onCreate struct {
 	vfs.FS
 	call func()
@@ -127,7 +127,7 @@ func (f onCreate) Create(name string, c vfs.DiskWriteCategory) (vfs.File, error)
 	return f.FS.Create(name, c)
 }
 
-// Of the disk's 30 % that are free, an eighth of the disk is the reserve. Below that, clients are refused.
+// 30 % of the disk are free. Clients are refused once less than the reserve is left, an eighth of the disk.
 func TestReclaimStaysOutOfReserveOnDisk70PercentFull(t *testing.T) {
 	if testing.Short() {
 		t.Skip("writes 90 MiB several times")
@@ -152,6 +152,6 @@ func TestReclaimStaysOutOfReserveOnDisk70PercentFull(t *testing.T) {
 	m.unload("b/", values/3)
 	m.reclaimTo(values * size * 3 / 4)
 	if peak.Load() == 0 || peak.Load() > available {
-		t.Errorf("compactions took %d bytes at once, and there is room for %d", peak.Load(), available)
+		t.Errorf("compactions took %d bytes at once, want at most %d", peak.Load(), available)
 	}
 }

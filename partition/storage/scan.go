@@ -15,10 +15,10 @@ type Cursor struct {
 	Key       []byte
 }
 
-// Scan calls f with every record beyond after, live and tombstones, of all copies of a generation, by
-// partition and then key, until f returns false. at is the record's position, from which another Scan can go
-// on. origin is its copy's. The key and the value, however large, are valid only during the call. Do not
-// write to these copies meanwhile. Errors are those that Keys returns, for the partition at.
+// Scan calls f with all records of a generation after the cursor, live and tombstones, ordered by partition and key,
+// until f returns false. f gets the record's cursor, from which another Scan can resume, and its replica's origin.
+// Values are never left out. Key and value are valid only during the call of f. Do not write to these replicas
+// meanwhile. An error is one of Keys, and concerns the partition at.
 func (s *Store) Scan(
 	g Generation, after Cursor, f func(at Cursor, origin partition.Origin, rec partition.Record) bool,
 ) (at partition.ID, err error) {

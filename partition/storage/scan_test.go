@@ -42,7 +42,7 @@ func TestScanResumesFromCursor(t *testing.T) {
 			}
 		}
 		if strings.Join(got, "\n") != strings.Join(want, "\n") {
-			t.Errorf("in pieces of %d: %q, want %q", pageSize, got, want)
+			t.Errorf("in pages of %d: %q, want %q", pageSize, got, want)
 		}
 	}
 }

@@ -13,18 +13,18 @@ import (
 	"pipelinedht/partition"
 )
 
-// segmentHeaderLen is the length of what precedes a piece of a value: the checksum of all that follows, and the
-// stamp.
+// On disk, a large value is stored in several segments, and a medium value in one. doc.go says why.
+// segmentHeaderLen is the length of a segment's checksum and timestamp.
 const segmentHeaderLen = 4 + 8
 
-// putSegment encodes a piece of a value into buf, which has room for it and its header.
+// putSegment encodes a segment with its header into buf.
 func putSegment(buf []byte, stamp partition.Stamp, segment []byte) {
 	binary.BigEndian.PutUint64(buf[4:], uint64(stamp))
 	copy(buf[segmentHeaderLen:], segment)
 	binary.BigEndian.PutUint32(buf, crc32.Checksum(buf[4:], castagnoli))
 }
 
-// decodeSegment checks a piece of a value, and returns it as a part of buf.
+// decodeSegment verifies a segment's checksum and timestamp, and returns its bytes, which alias buf.
 func decodeSegment(buf []byte, want partition.Stamp) ([]byte, error) {
 	if err := verifyChecksum(buf, segmentHeaderLen); err != nil {
 		return nil, err
@@ -35,36 +35,34 @@ func decodeSegment(buf []byte, want partition.Stamp) ([]byte, error) {
 	return buf[segmentHeaderLen:], nil
 }
 
-// On disk, large values are kept in pieces, and medium ones in one piece. doc.go says why. A write that
-// replaces such a value deletes its pieces. Most writes replace small values and must not pay for it.
+// segmentedKeys is a filter for the keys that may have segments. A write must delete the segments of the value that it
+// replaces, but most writes replace small values and must not pay for that.
 //
-// segmentedKeys tells which writes have to. It has a bit for each of a million groups of keys. The bit is set if a
-// key of the group has, or had, such a value. Example: with 10,000 large values one write to a small value in a
-// hundred looks for pieces in vain.
+// Keys are hashed into a million groups. A group's bit is set if one of its keys has, or ever had, segments. With
+// 10,000 large values, for example, one in a hundred writes of other keys is a false positive.
 //
-// For a large value the write reads the old record, which says how many pieces there are. A store may have
-// so many medium values that all their bits are set. So their one piece is deleted without reading.
+// On a hit for large values, the write reads the old record to learn the number of segments. A store may have so many
+// medium values that all their bits are set, so their single segment is deleted blindly.
 type segmentedKeys struct {
-	kind byte // under which nodeSlot lists the groups
+	kind byte // under which the set bits are stored in nodeSlot
 	bits [1 << keyGroupBits / 64]atomic.Uint64
 }
 
 const (
 	keyGroupBits = 20
-	// segmentOverhead is the most that a piece takes in a batch in addition to its bytes and the key.
+	// segmentOverhead bounds the bytes that a segment takes in a batch beyond its data and key.
 	segmentOverhead = 64
 	// maxValueBytes is longer than any value.
 	maxValueBytes = 64 << 20
 )
 
-// keyGroup returns the group of a key.
 func keyGroup(key []byte) uint32 { return uint32(xxhash.Sum64(key) >> (64 - keyGroupBits)) }
 
 func (p *segmentedKeys) add(group uint32) { p.bits[group/64].Or(1 << (group % 64)) }
 
 func (p *segmentedKeys) has(group uint32) bool { return p.bits[group/64].Load()&(1<<(group%64)) != 0 }
 
-// load sets the bits when the store is opened.
+// load reads the stored bits.
 func (p *segmentedKeys) load(from source) error {
 	return from.scan(appendPrefix(nil, nodeSlot, p.kind), appendPrefix(nil, nodeSlot, p.kind+1), func(k, _ []byte) (bool, error) {
 		group := k[prefixLen:]
@@ -76,17 +74,17 @@ func (p *segmentedKeys) load(from source) error {
 	})
 }
 
-// putSegments writes the value of a record in pieces, unless it is small, and deletes the remaining pieces of
-// the old value.
+// putSegments writes a record's value in segments, unless it is small, and deletes the old value's segments that are
+// not overwritten.
 func (b *Batch) putSegments(s Slot, key []byte, rec *partition.Record) {
 	group, index := keyGroup(key), 0
 	if size := b.store.segmentBytes; len(rec.Value) > b.store.maxInlineBytes {
 		keys := &b.store.medium
 		if len(rec.Value) > size {
 			keys = &b.store.large
-			b.grow(len(rec.Value) + (len(rec.Value)/size+8)*(len(key)+segmentOverhead)) // with the record, and what follows
+			b.grow(len(rec.Value) + (len(rec.Value)/size+8)*(len(key)+segmentOverhead)) // with slack for the record and what follows
 		}
-		// The group is written each time, because the batch that wrote it before may not have been committed.
+		// Store the bit even if it is set in memory: the batch that set it may never have been committed.
 		b.set(binary.BigEndian.AppendUint32(appendPrefix(b.key[:0], nodeSlot, keys.kind), group), nil)
 		keys.add(group)
 		for segment := range slices.Chunk(rec.Value, size) {
@@ -114,7 +112,8 @@ func (b *Batch) putSegments(s Slot, key []byte, rec *partition.Record) {
 	}
 }
 
-// segmentedLen returns how many bytes the value of a key has in pieces, with what the batch has changed so far.
+// segmentedLen returns the length of a key's value if it is stored in segments, else 0. It sees the batch's own writes.
+// For a corrupt record it returns the maximum, so that all possible segments are deleted.
 func (b *Batch) segmentedLen(s Slot, key []byte, id string) int {
 	if n, ok := b.segmentedLens[id]; ok {
 		return n
@@ -135,15 +134,15 @@ func (s *Store) numSegments(bytes int) int {
 	return (bytes-1)/s.segmentBytes + 1
 }
 
-// grow makes room for n bytes in the buffer. Pebble would double the buffer until they fit, which takes
-// up to twice the memory.
+// grow extends the batch's buffer to take exactly n more bytes. Pebble would double it until they fit, which takes up to
+// twice the memory.
 func (b *Batch) grow(n int) {
 	if buf := b.b.Repr(); len(buf)+n > cap(buf) {
 		b.recordErr(b.b.SetRepr(append(make([]byte, 0, len(buf)+n), buf...)))
 	}
 }
 
-// appendSegment appends a piece of the value that a key has in that version.
+// appendSegment reads a segment of the key's value with the given timestamp, and appends it to value.
 func (r reader) appendSegment(value []byte, s Slot, key []byte, index int, stamp partition.Stamp) ([]byte, error) {
 	buf, closer, found, err := r.from.get(appendSegmentKey(nil, s, key, index))
 	defer closer.Close()

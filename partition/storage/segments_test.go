@@ -10,7 +10,7 @@ import (
 	"pipelinedht/partition/storage"
 )
 
-// What replaces a large value deletes its pieces, also where the store was opened again in between.
+// Replacing a large value deletes its segments, also after a restart.
 func TestReplacedLargeValueLeavesNoSegments(t *testing.T) {
 	const segmentPrefix = "\n" + "0000000000000001" + "07" // of slot 1
 	fs := vfs.NewMem()
@@ -23,7 +23,7 @@ func TestReplacedLargeValueLeavesNoSegments(t *testing.T) {
 	})
 	closeStore(t, s)
 	if n := strings.Count(dumpDB(t, fs), segmentPrefix); n != 15 {
-		t.Fatalf("three values have %d pieces, want 15", n)
+		t.Fatalf("three values have %d segments, want 15", n)
 	}
 	s = openNoCleanup(t, fs)
 	commit(t, s, func(b *storage.Batch) {
@@ -33,7 +33,7 @@ func TestReplacedLargeValueLeavesNoSegments(t *testing.T) {
 	})
 	closeStore(t, s)
 	if n := strings.Count(dumpDB(t, fs), segmentPrefix); n != 2 {
-		t.Errorf("%d pieces are left, want 2", n)
+		t.Errorf("%d segments are left, want 2", n)
 	}
 }
 
@@ -60,7 +60,7 @@ func TestReplacedMediumValueLeavesNoSegment(t *testing.T) {
 	})
 	closeStore(t, s)
 	if n := strings.Count(dumpDB(t, fs), segmentPrefix); n != 1 {
-		t.Errorf("%d pieces are left, want 1", n)
+		t.Errorf("%d segments are left, want 1", n)
 	}
 }
 

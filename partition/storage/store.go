@@ -17,41 +17,36 @@ import (
 	"pipelinedht/partition/wire"
 )
 
-// formatVersion is the version of the formats in doc.go. A program reads its own version and all earlier
-// ones.
+// formatVersion is the version of the formats in doc.go. A release reads its own version and all earlier ones.
 const formatVersion = 1
 
-// SegmentBytes is the size of the pieces in which large values are kept on disk, see doc.go. Get may leave a
-// value out if it is longer than that, or on disk longer than a sixteenth of it.
+// PieceBytes is the size of the segments in which large values are stored on disk; see doc.go. Get may leave out a
+// value that is longer than this or, on disk, longer than a sixteenth of it.
 const PieceBytes = 64 << 10
 
-// inlineDivisor is that sixteenth. A longer value would fill a data block by itself.
+// A value stays inline, in its record, up to 1/inlineDivisor of a segment. A longer one would fill a data block.
 const inlineDivisor = PieceBytes / dataBlockBytes
 
-// Options of a Store.
+// Options configures a Store.
 type Options struct {
-	// Dir has the database. It is made if missing. If Dir is empty, everything is in memory, and gone with
-	// Close.
+	// Dir is the database directory, which is created if missing. If Dir is empty, the store is in memory.
 	Dir string
 	// FS is the file system that Dir is in. Nil means the operating system's.
 	FS vfs.FS
 	// Logger gets errors, and at debug level what Pebble does. Nil means slog.Default().
 	Logger *slog.Logger
-	// Fatal, if not nil, is called once if the store fails after Open, with an error that is ErrFailed. It
-	// should end the process soon. It runs with locks held, so it must not call the Store or wait for a call
-	// of it.
+	// Fatal, if not nil, is called once with an ErrFailed if the store fails after Open. It should terminate the process
+	// soon. It runs with locks held, so it must neither call the Store nor wait for such a call.
 	Fatal func(error)
-	// Memory limits what a store on disk keeps of its latest reads and writes, in bytes. These are blocks of
-	// tables, and memtables. 0 means 96 MiB. Without a directory it limits the memory of all records, as
-	// Space says, and 0 means no limit.
+	// Memory is the budget in bytes for the block cache and the memtables; 0 means 96 MiB. For a store in memory it is
+	// the capacity that Space reports, and 0 means no limit.
 	Memory int64
 	// CacheBytes, if not 0, is the size of the block cache. Memory then sizes only the memtables.
 	CacheBytes int64
 	// OpenFiles limits the files that a store on disk keeps open. 0 means 512, enough for some 10 GB. A read of
 	// a table that is not open costs several times as much.
 	OpenFiles int
-	// SegmentBytes is the size of pieces of large values on disk. 0 means the constant SegmentBytes. Tests use
-	// smaller ones.
+	// SegmentBytes overrides the constant of the same name, so that tests can use small values. 0 means the default.
 	SegmentBytes int
 }
 
@@ -60,19 +55,18 @@ type Store struct {
 	reader
 	engine         engine
 	positions      positionCache
-	segmentBytes   int // Options.SegmentBytes; math.MaxInt in memory, where large values stay whole
-	maxInlineBytes int // the longest value that stays in its record
-	// large and medium are the keys with a value of several pieces, and of one. On disk only.
+	segmentBytes   int // math.MaxInt in memory, where values are never segmented
+	maxInlineBytes int // the longest value that is stored in its record
+	// large and medium filter the keys with several segments, and with one. They are empty in memory.
 	large, medium segmentedKeys
 
-	// catalogMu is held from reading the directory until a write that depends on it is done. It guards
-	// nextSlot.
+	// catalogMu is held from reading the catalog until the write that depends on it is done. It guards nextSlot.
 	catalogMu sync.Mutex
 	nextSlot  Slot
 }
 
-// Open opens the store in o.Dir, or makes one there. Errors say what to do: ErrLocked, ErrNotDirectory,
-// ErrNewerFormat, ErrNotStore, ErrUnfinished, ErrCorrupt, or what the file system says.
+// Open opens the store in o.Dir, or creates one. It fails with ErrLocked, ErrNotDirectory, ErrNewerFormat, ErrNotStore,
+// ErrUnfinished, ErrCorrupt or an error of the file system.
 func Open(o Options) (*Store, error) {
 	if o.Logger == nil {
 		o.Logger = slog.Default()
@@ -93,7 +87,7 @@ func Open(o Options) (*Store, error) {
 	}
 	if err = s.failure.orCause(err); err != nil {
 		if s.engine != nil {
-			s.engine.close() // its error is the one we have, or follows from it
+			s.engine.close() // its error is err, or follows from it
 		}
 		return nil, fmt.Errorf("open store in %s: %w", s.failure.location, err)
 	}
@@ -112,13 +106,13 @@ func (s *Store) openDisk(o Options) error {
 	if err != nil || !created {
 		return err
 	}
-	// Pebble begins the first log of a new database in its oldest format, which does not say how much was
-	// made durable. A damaged bit anywhere in it would look like its end. A flush begins another log.
+	// Pebble writes the first WAL of a new database in its oldest format, which has no sync offsets. A flipped bit
+	// anywhere in it would look like its end. A flush starts a new WAL.
 	return d.db.Flush()
 }
 
-// attach checks which program made e's database and reads the node's counters, or writes them into a new one.
-// made reports whether it was new.
+// attach makes e the store's engine. It checks the format version and loads the node's counters and filters, or
+// initializes an empty database and reports that as created.
 func (s *Store) attach(e engine) (created bool, err error) {
 	s.engine, s.from = e, e
 	s.positions = positionCache{reader: s.reader, bySlot: make(map[Slot]partition.Position)}
@@ -179,7 +173,7 @@ func (s *Store) initialize() error {
 	return b.Commit()
 }
 
-// Meta returns a piece of the node's metadata, or false if there is none under that name.
+// Meta returns the node's metadata with that name, or false if there is none.
 func (s *Store) Meta(name string) ([]byte, bool, error) {
 	return s.nodeValue(append(appendPrefix(nil, nodeSlot, kindMeta), name...))
 }
@@ -191,8 +185,8 @@ func (s *Store) SetMeta(meta map[string][]byte) error {
 	return b.Commit()
 }
 
-// Probe writes a few meaningless bytes and returns once the disk has stored them. If there is no space it
-// does nothing, because it would otherwise end a node that is only read.
+// Probe tests the disk: it writes a few bytes to the WAL and waits for the fsync. On a full disk it does nothing,
+// because the failed write would stop a node that can still serve reads.
 func (s *Store) Probe() error {
 	d, onDisk := s.engine.(*diskEngine)
 	if free, _, err := s.Space(); onDisk && err == nil && free > 1<<20 && s.failure.err() == nil {
@@ -209,19 +203,17 @@ func (s *Store) InMemory() bool {
 	return inMemory
 }
 
-// Sizes returns the bytes that the files take, and the bytes of memory that the store has from the system.
-// That memory is for caches, or without a directory for all records. Deleted records count until their memory
-// is given back.
+// Sizes returns the bytes that the store uses on disk and in memory. The memory is that of the caches or, without a
+// directory, of all records. Deleted records count until their memory is released.
 func (s *Store) Sizes() (disk, memory uint64) { return s.engine.sizes() }
 
-// Space returns the bytes that this process may still write to the disk that the directory is on, and the
-// disk's size. Without a directory it is the same for Options.Memory, and without a limit both are
-// math.MaxUint64.
+// Space returns the available and the total bytes of the disk. For a store in memory they refer to Options.Memory. Both
+// are math.MaxUint64 if there is no known limit.
 func (s *Store) Space() (free, total uint64, err error) { return s.engine.space() }
 
-// Reclaim gives back the disk space or memory of deleted and overwritten data, if there is enough to be worth
-// the work. If space is short, any amount is worth it. It may take minutes, and ends early with ctx. Call it
-// every few seconds, from one goroutine. A call that finds nothing to do reads no data.
+// Reclaim frees the disk space or memory of deleted and overwritten data, if there is enough to be worth the work. With
+// lowSpace, any amount is worth it. It may take minutes, and returns early when ctx is done. Call it every few seconds,
+// from one goroutine. A call that finds nothing to do reads no data.
 func (s *Store) Reclaim(ctx context.Context, lowSpace bool) error {
 	if err := s.failure.err(); err != nil {
 		return err
@@ -232,8 +224,8 @@ func (s *Store) Reclaim(ctx context.Context, lowSpace bool) error {
 	return nil
 }
 
-// Close ends the store. All views and batches must be out of use. All committed changes are kept if there is
-// a directory. After a failure it returns ErrFailed.
+// Close closes the store. No view or batch may be in use. A store on disk keeps all committed changes. After a failure
+// Close returns ErrFailed.
 func (s *Store) Close() error {
 	closeErr := s.engine.close()
 	if err := s.failure.err(); err != nil {

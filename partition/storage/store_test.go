@@ -75,7 +75,7 @@ func TestOpenRefusesUnusableDirectory(t *testing.T) {
 
 func TestOpenInitializesEmptyDatabase(t *testing.T) {
 	fs := vfs.NewMem()
-	withPebble(t, fs, func(*pebble.DB) {}) // as a crash within the first Open leaves it
+	withPebble(t, fs, func(*pebble.DB) {}) // as a crash during the first Open leaves it
 	s := open(t, fs)
 	create(t, s, 1, 0)
 }
@@ -84,7 +84,7 @@ func TestGetReturnsCommittedRecords(t *testing.T) {
 	s := open(t, vfs.NewMem())
 	slot := create(t, s, 1, 3)
 	other := create(t, s, 1, 4)
-	keys := []string{"a", "\x00", "with/slash and blank", strings.Repeat("\xff", 4<<10), "empty value", "deleted", "buried"}
+	keys := []string{"a", "\x00", "with/slash and space", strings.Repeat("\xff", 4<<10), "empty value", "deleted", "tombstoned"}
 	values := []string{"1", "nul", "", strings.Repeat("v", 16<<20), "", "x", "x"}
 	commit(t, s, func(b *storage.Batch) {
 		for i, k := range keys {
@@ -92,8 +92,8 @@ func TestGetReturnsCommittedRecords(t *testing.T) {
 		}
 		n := partition.Seq(len(keys))
 		b.Append(slot, remove(1, n+1, "deleted", false), n)
-		b.Append(slot, remove(1, n+2, "buried", true), n)
-		b.Append(other, put(1, 1, "a", "of another copy"), 0)
+		b.Append(slot, remove(1, n+2, "tombstoned", true), n)
+		b.Append(other, put(1, 1, "a", "of another replica"), 0)
 	})
 	for i, k := range keys {
 		r, found, closer, err := s.Get(slot, []byte(k), math.MaxInt)
@@ -104,7 +104,7 @@ func TestGetReturnsCommittedRecords(t *testing.T) {
 			if found {
 				t.Errorf("%q is still there: %+v", k, r)
 			}
-		case k == "buried":
+		case k == "tombstoned":
 			if !found || !r.Tombstone || len(r.Value) != 0 || r.Stamp != 1009 {
 				t.Errorf("%q: %+v, found %t, want a tombstone at 1009", k, r, found)
 			}
@@ -115,12 +115,12 @@ func TestGetReturnsCommittedRecords(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if got, want := dumpReplica(t, s, other), "\"a\"@1001 = \"of another copy\"\n1/1 \"a\"\n"; got != want {
-		t.Errorf("other copy holds %s, want %s", got, want)
+	if got, want := dumpReplica(t, s, other), "\"a\"@1001 = \"of another replica\"\n1/1 \"a\"\n"; got != want {
+		t.Errorf("other replica holds %s, want %s", got, want)
 	}
 }
 
-// A store leaves nothing running: a bubble ends only when its goroutines have.
+// A synctest bubble ends only when all its goroutines have exited.
 func TestCloseLeaksNoGoroutines(t *testing.T) {
 	for name, o := range map[string]storage.Options{
 		"on disk":   options(vfs.NewMem()),
@@ -213,7 +213,7 @@ func TestSizeOnDiskIncludesWAL(t *testing.T) {
 	}
 }
 
-// A node that is only read lives on where others have filled the disk to the last byte.
+// A node that only serves reads must survive when others fill its disk to the last byte.
 func TestProbeIsSkippedOnFullDisk(t *testing.T) {
 	fs := vfs.NewMem()
 	var none bool

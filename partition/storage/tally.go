@@ -11,14 +11,14 @@ import (
 	"pipelinedht/partition/wire"
 )
 
-// Pebble counts a table's entries, but not by replica, and not apart from log records and indexes. So each
-// table gets a property with a tally for each slot. Usage and reclaim work from these, without reading any
-// data. Earlier releases ignore the property, and write tables without it.
+// Pebble counts a table's entries, but not by replica, and it mixes data with log records and indexes. So each table
+// gets a user property with a tally for each slot. Usage and reclaim work from these without reading any data. Earlier
+// releases ignore the property, and write tables without it.
 
-// tallyProperty is the name of the property. Its value is the tallies, one after the other.
+// tallyProperty is the name of the table property. Its value is the list of tallies.
 const tallyProperty = "pipelinedht.tallies"
 
-// tally counts what one table has of one slot.
+// tally counts the entries of one slot in one table.
 type tally struct {
 	slot       Slot
 	records    entryCount // of kindData
@@ -29,8 +29,8 @@ type tally struct {
 // entryCount counts a table's entries of one kind.
 type entryCount struct {
 	sets, deletes int64
-	// A delete has a size until a compaction has dropped the entry that it deletes. Those of earlier releases
-	// never have one.
+	// sized counts the deletes that carry the size of their value, and sizedBytes sums these sizes. A delete loses its
+	// size once a compaction has dropped the value. Deletes written by earlier releases never have one.
 	sized, sizedBytes int64
 }
 
@@ -69,7 +69,7 @@ func (e *entryCount) add(kind pebble.InternalKeyKind, value []byte) {
 	}
 }
 
-// tallyCollector makes the property while Pebble writes a table.
+// tallyCollector computes the property while Pebble writes a table.
 type tallyCollector struct{ tallies []tally }
 
 func newTallyCollector() pebble.BlockPropertyCollector { return new(tallyCollector) }
@@ -114,8 +114,8 @@ func (*tallyCollector) AddCollectedWithSuffixReplacement(_, _, _ []byte) error {
 	return errors.ErrUnsupported
 }
 
-// readProperties reads the properties of one table. Pebble offers only those of all tables in a range of
-// keys, and a new table may span them all.
+// readProperties reads the properties of one table. Pebble's API returns them only for all tables in a key range, and a
+// new table may overlap every other one.
 func (d *diskEngine) readProperties(t *pebble.SSTableInfo) (p sstable.Properties, err error) {
 	file, err := d.fs.Open(d.fs.PathJoin(d.dir, fmt.Sprintf("%s.sst", t.BackingSSTNum)))
 	if err != nil {
@@ -134,16 +134,17 @@ func (d *diskEngine) readProperties(t *pebble.SSTableInfo) (p sstable.Properties
 	return r.ReadPropertiesBlock(context.Background(), nil)
 }
 
-// keepOpen is a file that its reader does not close. A reader that fails to open would not.
+// keepOpen ignores Close, so that readProperties alone closes the file. An sstable.Reader would close it too, but not
+// if it fails to open.
 type keepOpen struct{ sstable.ReadableFile }
 
 func (keepOpen) Close() error { return nil }
 
-// talliesOf returns the tallies of a table. For a table of an earlier release it takes all entries for
-// records, and spreads them evenly over the slots that the table spans.
+// talliesOf returns the tallies of a table. For a table of an earlier release it estimates: all entries count as
+// records, spread evenly over the slots that the table spans.
 func talliesOf(t *pebble.SSTableInfo, p *sstable.Properties) (tallies []tally) {
 	if property := p.UserProperties[tallyProperty]; property != "" {
-		in := wire.Decoder([]byte(property[1:])) // Pebble puts the collector's number first
+		in := wire.Decoder([]byte(property[1:])) // Pebble prefixes the collector's ID
 		if codeTallies(&in, &tallies); in.End() == nil {
 			return tallies
 		}
@@ -162,5 +163,5 @@ func talliesOf(t *pebble.SSTableInfo, p *sstable.Properties) (tallies []tally) {
 	return tallies
 }
 
-// maxSpannedSlots bounds the memory for the tallies of one such table.
+// maxSpannedSlots bounds the estimated tallies of one table, and so their memory.
 const maxSpannedSlots = 1 << 16

@@ -1,7 +1,7 @@
 package storage
 
-// Tombstones calls f with the keys above after (all, if after is empty) whose record is a tombstone,
-// ascending, until f returns false. It does not read the other keys. A key is valid only during the call.
+// Tombstones calls f with the keys above after (all, if after is empty) whose record is a tombstone, ascending, until
+// f returns false. It uses the tombstone index and skips stale entries. key is valid only during the call of f.
 func (r reader) Tombstones(s Slot, after []byte, f func(key []byte) bool) error {
 	return r.scanKind(s, kindTombstones, KeyAfter(after), nil, func(key, _ []byte) (bool, error) {
 		rec, found, closer, err := r.Get(s, key, 0)
@@ -13,8 +13,8 @@ func (r reader) Tombstones(s Slot, after []byte, f func(key []byte) bool) error 
 	})
 }
 
-// mayHaveTombstones reports whether a replica's list of tombstones may have entries. Most never have any. Then a
-// delete need not delete from that list too, which would be a third of its writes, and which each sweep would walk.
+// mayHaveTombstones reports whether a replica's tombstone index may have entries. Most never have any, and then a
+// delete skips the index. That saves a third of its writes, and Pebble tombstones that each sweep would step over.
 func (s *Store) mayHaveTombstones(slot Slot) bool {
 	if has, known := s.positions.hasTombstones.Load(slot); known {
 		return has.(bool)

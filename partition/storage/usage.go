@@ -5,13 +5,13 @@ import (
 	"time"
 )
 
-// Usage estimates a replica's live keys, and the bytes of these keys and their values before compression.
-// Keys that have expired count until they are deleted. Calling it for all replicas every few seconds is
-// cheap at any size, but a single call may read the disk for some tens of milliseconds.
+// Usage estimates the number of a replica's live keys, and the uncompressed bytes of these keys and their values.
+// Expired keys count until they are deleted. Calling it for all replicas every few seconds is cheap at any size, but a
+// single call may read from disk for some tens of milliseconds.
 //
-// In memory the numbers are exact, apart from keys that have or recently had a tombstone. A small store on
-// disk counts: its numbers are off by at most an eighth, and exact ten seconds after the last write. A large
-// one goes by the tallies of its tables. It misses the memtable, and counts an overwritten key again until a
+// In memory the numbers are exact, apart from keys that have or recently had a tombstone. A small store on disk is
+// counted key by key: its numbers are off by at most an eighth, and exact ten seconds after the last write. A large one
+// is estimated from the tallies of its tables. That misses the memtable, and counts an overwritten key twice until a
 // compaction has dropped the old value, which typically adds a tenth.
 func (s *Store) Usage(slot Slot) (keys, bytes int64) {
 	if s.failure.err() != nil {
@@ -37,12 +37,12 @@ func (e *memoryEngine) usage(s Slot) usage {
 }
 
 const (
-	// A replica is counted key by key if all tables together are below maxCountedStoreBytes, or if its own part of
-	// them is below maxCountedReplicaBytes. The memtable would be too much of it to leave out.
+	// A replica is counted key by key if all tables together are below maxCountedStoreBytes, or if its own part is
+	// below maxCountedReplicaBytes. At these sizes the memtable is too large a part to ignore.
 	maxCountedStoreBytes   = 64 << 20
 	maxCountedReplicaBytes = 64 << 10
-	// A count is repeated once the changes since then amount to this share of it, or after recountInterval
-	// if there were any.
+	// A replica is counted again once the changes exceed 1/recountDivisor of the last count, or after recountInterval if
+	// there were any.
 	recountDivisor  = 8
 	recountInterval = 10 * time.Second
 )
@@ -67,13 +67,13 @@ func (d *diskEngine) usage(s Slot) usage {
 		return true, err
 	})
 	if err != nil {
-		u = estimate // whoever reads the damaged record will report it
+		u = estimate // the reader of the corrupt record will report it
 	}
 	d.usageCache.set(s, u)
 	return u
 }
 
-// usageCache remembers the last count of each small replica, and how much has changed since.
+// usageCache holds the last count of each small replica, and how much has changed since.
 type usageCache struct {
 	mu     sync.Mutex
 	bySlot map[Slot]*usageCount
@@ -97,7 +97,7 @@ func (c *usageCache) get(s Slot) (u usage, fresh bool) {
 	if c.bySlot == nil {
 		c.bySlot = make(map[Slot]*usageCount)
 	}
-	c.bySlot[s] = new(usageCount) // from now on, so that no change during the count is missed
+	c.bySlot[s] = new(usageCount) // track changes from now on, so that none during the count is missed
 	return usage{}, false
 }
 

@@ -37,12 +37,12 @@ func TestViewIsIsolatedFromLaterCommits(t *testing.T) {
 		closer.Close()
 		commit(t, s, func(b *storage.Batch) { b.Drop(1, 0, slot) })
 		if got := dumpReplica(t, v, slot); !strings.Contains(got, "old") {
-			t.Errorf("view of a dropped copy shows %q", got)
+			t.Errorf("view of a dropped replica shows %q", got)
 		}
 		now := s.View(slot)
 		defer now.Close()
 		if _, err := now.Position(slot); !errors.Is(err, storage.ErrNoReplica) {
-			t.Errorf("position of a dropped copy: %v", err)
+			t.Errorf("position of a dropped replica: %v", err)
 		}
 	})
 }

@@ -6,23 +6,23 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// preallocatedWAL is the file of a log, with zeros beyond the log's end.
+// preallocatedWAL is a WAL file that is filled with zeros ahead of the writes.
 //
-// An fsync of a file that has grown also writes the file's new size, and takes 200 to 250 us instead of 130.
-// So the file grows by 256 KiB at a time, enough for dozens of small batches. This makes PUTs on disk 12 to
-// 24 % faster. Pebble does the same for logs that it uses again, but not for the first ones after a start.
-// Any bytes may follow a log, so readers need not know.
+// An fsync of a file that has grown must also write the new size, and takes 200 to 250 us instead of 130. So the file
+// grows by 256 KiB at a time, enough for dozens of small batches. This makes PUTs on disk 12 to 24 % faster. Pebble
+// gets the same effect by recycling WALs, but has none to recycle after a start. Readers ignore what follows the last
+// record.
 type preallocatedWAL struct {
 	vfs.File
-	written int64 // bytes of the log
-	size    int64 // bytes of the file
+	written int64 // length of the WAL
+	size    int64 // length of the file, zeros included
 }
 
-// zeros are never changed.
+// zeros is read-only.
 var zeros [256 << 10]byte
 
-// preallocateIfWAL wraps a function that opens a file. If the file is a log that will be written from its start,
-// the result is an preallocatedWAL.
+// preallocateIfWAL returns a wrapper for the result of opening a file that will be written from its start. It turns a
+// WAL into a preallocatedWAL.
 func preallocateIfWAL(name string) func(vfs.File, error) (vfs.File, error) {
 	return func(file vfs.File, err error) (vfs.File, error) {
 		if err != nil || !strings.HasSuffix(name, ".log") {
@@ -30,14 +30,13 @@ func preallocateIfWAL(name string) func(vfs.File, error) (vfs.File, error) {
 		}
 		w := &preallocatedWAL{File: file}
 		if info, err := file.Stat(); err == nil {
-			w.size = info.Size() // not 0 if Pebble uses the file again
+			w.size = info.Size() // not 0 if the file is recycled
 		}
 		return w, nil
 	}
 }
 
-// Write writes to the log. If there is no room for zeros, there may still be some for the log, so we do
-// without them.
+// Write ignores an error in preallocating: a disk without space for the zeros may still have some for the WAL.
 func (w *preallocatedWAL) Write(p []byte) (int, error) {
 	n, err := w.File.Write(p)
 	w.written += int64(n)

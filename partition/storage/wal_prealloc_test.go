@@ -12,7 +12,7 @@ import (
 	"pipelinedht/partition/storage"
 )
 
-// commitMany makes small changes of a store, one by one, and has their fsyncs counted.
+// commitMany resets the counters and commits that many small batches.
 func commitMany(t *testing.T, s *storage.Store, syncs *walSyncs, commits int) {
 	t.Helper()
 	slot := create(t, s, 1, 7)
@@ -22,8 +22,7 @@ func commitMany(t *testing.T, s *storage.Store, syncs *walSyncs, commits int) {
 	}
 }
 
-// walSyncs counts the fsyncs of logs on a file system, and those of them that find the
-// file of another size than the last one did.
+// walSyncs counts the fsyncs of WALs, and those before which the file's size has changed.
 type walSyncs struct {
 	fs         vfs.FS
 	size       int64
@@ -57,7 +56,6 @@ func TestWALPreallocationKeepsFileSizeStableAcrossFsyncs(t *testing.T) {
 	}
 }
 
-// Zeros for which there is no room are done without.
 func TestWALIsWrittenWhenPreallocationFails(t *testing.T) {
 	const commits = 100
 	mem := vfs.NewMem()

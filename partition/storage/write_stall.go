@@ -7,10 +7,10 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 )
 
-// writeStall tracks whether Pebble holds commits back, because its flushes or compactions are behind the writes.
+// writeStall tracks whether Pebble is blocking commits because its flushes or compactions have fallen behind.
 type writeStall struct {
-	current atomic.Pointer[stallInfo] // nil: commits do not wait
-	diskOps atomic.Uint64             // changes of the disk that have finished
+	current atomic.Pointer[stallInfo] // nil if there is no stall
+	diskOps atomic.Uint64             // completed writes, fsyncs and other changes of the disk
 }
 
 type stallInfo struct {
@@ -18,7 +18,6 @@ type stallInfo struct {
 	reason string
 }
 
-// stallLogThreshold is the length from which on a write stall is logged.
 const stallLogThreshold = time.Second
 
 func (f *failure) stallBegins(info pebble.WriteStallBeginInfo) {
@@ -32,8 +31,8 @@ func (f *failure) stallEnds() {
 	}
 }
 
-// StallProgress is 0 unless commits wait for flushes or compactions. Then it rises for as long as the disk works,
-// which tells a write stall from a disk that hangs. It never waits.
+// StallProgress is 0 unless there is a write stall. During one it increases for as long as the disk makes progress,
+// which distinguishes the stall from a hung disk. It never blocks.
 func (s *Store) StallProgress() uint64 {
 	if s.failure.stall.current.Load() == nil {
 		return 0

@@ -12,43 +12,41 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Arena is memory for records, from the operating system. The zero Arena is empty and ready to use.
+// Arena is a slab allocator for records, on memory mapped from the operating system. The zero Arena is ready to use.
 //
 // It is divided into chunks:
 //
-//	small records   1 MiB of slots of one size: 16, 32, 48 ... bytes, from 256 on in steps of an eighth
-//	large records   a chunk for each
+//	small records   1 MiB of slots of one size class: 16, 32, 48 ... bytes, from 256 on in steps of an eighth
+//	large records   one chunk each
 //
-// A slot that is freed is used for the next record of its size. A chunk without records is used again for
-// records of any size that fits. Its memory goes back to the operating system, except for the last few MiB.
-// Its addresses are kept, because a hole between others would cost the kernel an entry, and a process gets
-// only some 65,000.
+// A freed slot is reused for the next record of its class, and an empty chunk for any class. The memory of empty chunks
+// is released to the operating system, except for a few MiB. They stay mapped, because each hole would split a mapping
+// in two, and the kernel allows a process only some 65,000 (vm.max_map_count).
 //
-// Deletes leave chunks with a few records each. Thin finds such chunks, Map.Defragment takes their records out, and
-// then their memory is given back.
+// Deletes leave sparse chunks behind. MarkSparse finds them, and Map.Defragment empties them.
 type Arena struct {
-	// table has the chunks by number, the first one nil. It only grows.
+	// table has the chunks by number; the first is nil. It only grows.
 	table         atomic.Pointer[[]*chunk]
-	residentBytes atomic.Int64 // bytes of memory that the operating system has given for them
+	residentBytes atomic.Int64 // sum over all chunks
 
 	mu            sync.Mutex       // guards the following fields, and all chunks except their bytes
 	partial       [][]*chunk       // chunks with a free slot, by index in slotSizes
-	unused        map[int][]*chunk // chunks without a record, by their size
-	retainedBytes int              // bytes of unused chunks whose memory was kept
-	detached      []*node          // trees that no map has, with records to be dropped
-	freeing       bool             // collect runs
-	closing       atomic.Bool      // collect need not pause
-	freeWG        sync.WaitGroup   // ends when collect does
+	unused        map[int][]*chunk // empty chunks, by their length
+	retainedBytes int              // bytes of unused chunks that are still resident
+	detached      []*node          // trees that belong to no map, with records to be freed
+	freeing       bool             // freeDetached is running
+	closing       atomic.Bool      // freeDetached need not pause
+	freeWG        sync.WaitGroup   // waits for freeDetached
 }
 
 const (
 	chunkBytes = 1 << 20
-	// maxRetainedBytes bounds Arena.kept. New memory comes page by page when it is first written, which takes several
-	// times as long as the writing.
+	// maxRetainedBytes bounds the memory that empty chunks retain. Retaining some pays, because the page faults on
+	// fresh memory take several times as long as writing it.
 	maxRetainedBytes = 16 << 20
 )
 
-// slotSizes are the sizes of slots. A record leaves at most 15 bytes or an eighth of its slot unused.
+// slotSizes are the size classes. A record wastes at most 15 bytes or an eighth of its slot.
 var slotSizes = func() (sizes []int) {
 	for size := 16; size <= 32<<10; size += max(16, 1<<bits.Len(uint(size))/16) {
 		sizes = append(sizes, size)
@@ -56,23 +54,23 @@ var slotSizes = func() (sizes []int) {
 	return sizes
 }()
 
-// chunk is a range of addresses.
+// chunk is one memory mapping.
 type chunk struct {
 	bytes         []byte
 	number        uint32
-	slotSize      int    // of its slots; 0 if the chunk is for one large record
-	live          int    // slots that have a record
-	highWater     int    // bytes from the start on that have been slots
-	freeList      uint32 // offset of a free slot, plus one; 0 if there is none below carved
-	retained      bool   // it has no record, but still has its memory
-	residentBytes int    // bytes from the start on that the operating system has given memory for
-	// sparse means that the chunk takes no more records, and that its records should move out.
+	slotSize      int    // 0 if the chunk holds one large record
+	live          int    // slots in use
+	highWater     int    // bytes from the start that have been handed out as slots
+	freeList      uint32 // offset of the first free slot, plus one; 0 if there is none below highWater
+	retained      bool   // empty, but still resident
+	residentBytes int    // bytes from the start that are backed by memory
+	// sparse means that the chunk takes no new records, and that its records should move out.
 	sparse atomic.Bool
-	// refCount of a large record, and 1 for the map that has it.
+	// refCount counts the readers of a large record, plus 1 for the map that has it.
 	refCount atomic.Int32
 }
 
-// ref is the position of a record: the number of its chunk, 32 bits, and its offset there. 0 means no record.
+// ref locates a record: the chunk's number in the upper 32 bits, the offset in the lower. 0 means no record.
 type ref uint64
 
 // A record is, in little-endian,
@@ -95,7 +93,7 @@ func (a *Arena) key(r ref) []byte {
 	return b[headerLen : headerLen+binary.LittleEndian.Uint32(b)]
 }
 
-// version returns the version of the map when a record was made.
+// version returns the version that the map had when the record was created.
 func (a *Arena) version(r ref) uint32 {
 	_, b := a.at(r)
 	return binary.LittleEndian.Uint32(b[8:])
@@ -109,11 +107,11 @@ func (a *Arena) record(r ref) (key, val []byte) {
 	return b[:k:k], b[k:]
 }
 
-// ResidentBytes returns the bytes of memory that the arena has from the operating system. The memory of removed
-// records counts until it is given back.
+// ResidentBytes returns the memory that the arena has from the operating system. The memory of freed records counts
+// until it is released.
 func (a *Arena) ResidentBytes() int64 { return a.residentBytes.Load() }
 
-// put makes a record. An error means that the machine is out of memory.
+// put creates a record whose value is the concatenation of val. An error means that the machine is out of memory.
 func (a *Arena) put(key []byte, val [][]byte, version uint32) (ref, error) {
 	size := 0
 	for _, part := range val {
@@ -134,13 +132,13 @@ func (a *Arena) put(key []byte, val [][]byte, version uint32) (ref, error) {
 	return r, nil
 }
 
-// alloc finds room for n bytes.
+// alloc allocates at least n bytes.
 func (a *Arena) alloc(n int) (ref, []byte, error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	class, _ := slices.BinarySearch(slotSizes, n)
 	if class == len(slotSizes) {
-		step := 1 << (bits.Len(uint(n)) - 4) // an eighth or less, so that others can use the chunk again
+		step := 1 << (bits.Len(uint(n)) - 4) // round up by at most an eighth, so that similar records can reuse the chunk
 		c, err := a.allocChunk((n + step - 1) / step * step)
 		if err != nil {
 			return 0, nil, err
@@ -171,7 +169,7 @@ func (a *Arena) alloc(n int) (ref, []byte, error) {
 	return ref(c.number)<<32 | ref(at), c.bytes[at : at+c.slotSize], nil
 }
 
-// markResident notes that the first n bytes of a chunk are written to.
+// markResident records that the first n bytes of a chunk are about to be written.
 func (a *Arena) markResident(c *chunk, n int) {
 	if n > c.residentBytes {
 		a.residentBytes.Add(int64(n - c.residentBytes))
@@ -193,7 +191,7 @@ func (c *chunk) allocSlot() (at int) {
 
 func (c *chunk) full() bool { return c.freeList == 0 && c.highWater+c.slotSize > chunkBytes }
 
-// allocChunk returns a chunk of n bytes without a record.
+// allocChunk returns an empty chunk of n bytes, reused or newly mapped.
 func (a *Arena) allocChunk(n int) (*chunk, error) {
 	if unused := a.unused[n]; len(unused) > 0 {
 		c := unused[len(unused)-1]
@@ -218,7 +216,7 @@ func (a *Arena) allocChunk(n int) (*chunk, error) {
 	return c, nil
 }
 
-// free ends the use of a record by its map.
+// free frees a record. A large one stays until its last reader is done.
 func (a *Arena) free(r ref) {
 	c, b := a.at(r)
 	if c.slotSize == 0 {
@@ -243,7 +241,7 @@ func (a *Arena) free(r ref) {
 	}
 }
 
-// retire puts a chunk without records among the unused ones.
+// retire makes an empty chunk available for reuse.
 func (a *Arena) retire(c *chunk) {
 	c.highWater, c.freeList = 0, 0
 	if c.retained = a.retainedBytes+len(c.bytes) <= maxRetainedBytes; c.retained {
@@ -257,7 +255,7 @@ func (a *Arena) retire(c *chunk) {
 	a.unused[len(c.bytes)] = append(a.unused[len(c.bytes)], c)
 }
 
-// releaseMemory returns the memory to the operating system and keeps the addresses.
+// releaseMemory returns a chunk's memory to the operating system, but keeps the mapping.
 func (a *Arena) releaseMemory(c *chunk) {
 	a.residentBytes.Add(-int64(c.residentBytes))
 	c.residentBytes = 0
@@ -266,11 +264,11 @@ func (a *Arena) releaseMemory(c *chunk) {
 	}
 }
 
-// loan is a value while it is read, and its closer.
+// loan keeps a value valid while it is read. A small value is copied, and a large one is pinned.
 type loan struct {
-	copied []byte // of a small one, so that its record may go
+	copied []byte
 	arena  *Arena
-	large  *chunk // it stays until the loan is closed; nil for a small value
+	large  *chunk // nil for a small value
 }
 
 var loans = sync.Pool{New: func() any { return new(loan) }}
@@ -288,7 +286,7 @@ func (a *Arena) lend(r ref) (val []byte, closer io.Closer) {
 	return l.copied, l
 }
 
-// Close ends the reading.
+// Close invalidates the value.
 func (l *loan) Close() error {
 	if l.large != nil {
 		l.arena.unref(l.large)
@@ -298,7 +296,7 @@ func (l *loan) Close() error {
 	return nil
 }
 
-// unref ends the use of a large record by one reader, or by its map.
+// unref drops a reference to a large record, and retires its chunk after the last one.
 func (a *Arena) unref(c *chunk) {
 	switch n := c.refCount.Add(-1); {
 	case n < 0:
@@ -311,7 +309,7 @@ func (a *Arena) unref(c *chunk) {
 	a.retire(c)
 }
 
-// Close gives back the memory of all chunks without a record. No map may be used any more.
+// Close releases the memory of all empty chunks. No map may be used afterwards.
 func (a *Arena) Close() {
 	a.closing.Store(true)
 	a.freeWG.Wait()

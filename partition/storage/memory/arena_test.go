@@ -5,9 +5,9 @@ import (
 	"testing"
 )
 
-const maxSlotBytes = 32 << 10 // bytes of the largest slot
+const maxSlotBytes = 32 << 10
 
-// Bytes returns the bytes that records take, with what they leave unused of their slots.
+// Bytes returns the bytes allocated to records, including the unused rest of their slots.
 func (a *Arena) Bytes() (n int64) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -30,8 +30,7 @@ func put(t *testing.T, a *Arena, size int) ref {
 	return r
 }
 
-// Room that records leave is used again, for others of their size or, where a chunk has become empty, of any
-// size.
+// A freed slot is reused for its size class, and an empty chunk for any class.
 func TestArenaReusesFreedSlotsAndChunks(t *testing.T) {
 	a := new(Arena)
 	fill := func(n, size int) (all []ref) {
@@ -84,7 +83,7 @@ func TestSizeClassesWasteAtMostAnEighth(t *testing.T) {
 	}
 }
 
-// A large record is not copied for who reads it, but stays until then.
+// A large record is not copied for its reader, so it must outlive an overwrite.
 func TestLargeRecordIsPinnedWhileRead(t *testing.T) {
 	a := new(Arena)
 	m := New(a)
@@ -110,7 +109,7 @@ func TestLargeRecordIsPinnedWhileRead(t *testing.T) {
 	}
 }
 
-// Of the memory that records leave some is kept for the next ones, and the rest given back.
+// Some freed memory is retained for reuse, and the rest is released.
 func TestRetainedMemoryIsBounded(t *testing.T) {
 	a := new(Arena)
 	const size = 3 << 20
@@ -122,12 +121,12 @@ func TestRetainedMemoryIsBounded(t *testing.T) {
 		a.free(r)
 	}
 	if a.retainedBytes > maxRetainedBytes || a.retainedBytes < maxRetainedBytes-size {
-		t.Errorf("%d bytes are kept, want about %d", a.retainedBytes, maxRetainedBytes)
+		t.Errorf("%d bytes are retained, want about %d", a.retainedBytes, maxRetainedBytes)
 	}
 	for range all {
 		put(t, a, size)
 	}
 	if a.retainedBytes != 0 || len(*a.table.Load())-1 != len(all) {
-		t.Errorf("%d bytes count as kept that are in use; %d chunks for %d records", a.retainedBytes, len(*a.table.Load())-1, len(all))
+		t.Errorf("%d bytes count as retained that are in use; %d chunks for %d records", a.retainedBytes, len(*a.table.Load())-1, len(all))
 	}
 }

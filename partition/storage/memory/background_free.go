@@ -2,15 +2,14 @@ package memory
 
 import "time"
 
-// Walking through the million records of a copy that was moved away takes a second, and clients would wait
-// for it. So a map gives up a whole tree at once, and its records are dropped in the background: 256, a pause
-// of 1 ms, and so on.
+// Freeing the million records of a dropped replica takes a second, during which clients would wait. So a map detaches
+// the whole tree at once, and its records are freed in the background: freeBatch records every freeInterval.
 const (
 	freeBatch    = 256
 	freeInterval = time.Millisecond
 )
 
-// freeTree drops the records below n in the background. No map has them any more.
+// freeTree frees the records below n in the background. No map or snapshot may refer to them.
 func (a *Arena) freeTree(n *node) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -21,7 +20,7 @@ func (a *Arena) freeTree(n *node) {
 	}
 }
 
-// freeDetached drops the records of detached trees until there are none.
+// freeDetached frees the records of detached trees until none is left.
 func (a *Arena) freeDetached() {
 	dropped := 0
 	for {

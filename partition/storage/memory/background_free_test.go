@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// fillAndClear returns a map that had so many records.
+// fillAndClear fills a new map and deletes all its records. bytes is the arena's size before the delete.
 func fillAndClear(t *testing.T, a *Arena, records int) (m *Map, bytes int64) {
 	t.Helper()
 	m = New(a)
@@ -35,7 +35,7 @@ func TestDetachedTreeIsFreedInBatches(t *testing.T) {
 		for i := range int64(batches) {
 			synctest.Wait()
 			if got, want := a.Bytes(), all-all/batches*(i+1); got != want {
-				t.Errorf("after %d pauses: %d bytes, want %d", i, got, want)
+				t.Errorf("after %d batches: %d bytes, want %d", i, got, want)
 			}
 			time.Sleep(freeInterval)
 		}

@@ -12,7 +12,7 @@ const (
 
 func benchKey(buf []byte, i uint64) (key []byte, m int) {
 	i %= benchKeys
-	binary.BigEndian.PutUint64(buf, i*0x9e3779b97f4a7c15) // spread
+	binary.BigEndian.PutUint64(buf, i*0x9e3779b97f4a7c15) // scatter the keys
 	binary.BigEndian.PutUint64(buf[8:], i)
 	return buf, int(i % benchMaps)
 }
@@ -49,7 +49,7 @@ func BenchmarkSet(b *testing.B) {
 	}
 }
 
-// BenchmarkGet reads them.
+// BenchmarkGet reads records of 129 bytes.
 func BenchmarkGet(b *testing.B) {
 	all := benchMap(b)
 	buf := make([]byte, 16)

@@ -8,23 +8,23 @@ import (
 )
 
 const (
-	// maxFanout is how many records a leaf has at most, and how many kids another node.
+	// maxFanout is the maximum number of records in a leaf, and of children in an inner node.
 	maxFanout = 64
-	// minFanout is how many a node should have. A node with fewer is merged with a neighbour that has room.
+	// A node with fewer than minFanout is merged with a sibling, if they fit into one.
 	minFanout = maxFanout / 4
 )
 
-// tree is a B+tree of records by key. A copy of the struct is a snapshot if the original gets a higher
-// version.
+// tree is a copy-on-write B+tree of records, ordered by key. To take a snapshot, copy the struct and increment the
+// version of the original.
 type tree struct {
 	arena   *Arena
 	root    *node  // nil if the tree is empty
 	version uint32 // of the nodes that may be changed in place
-	// records counts them, and bytes their keys and values.
+	// The number of records, and the bytes of their keys and values.
 	records, bytes int64
 }
 
-// account adds a record to the tree's numbers, or with sign -1 takes it out. 0 is no record.
+// account adds a record to the tree's totals or, with sign -1, subtracts it. It ignores the zero ref.
 func (t *tree) account(r ref, sign int64) {
 	if r != 0 {
 		key, val := t.arena.record(r)
@@ -33,26 +33,26 @@ func (t *tree) account(r ref, sign int64) {
 	}
 }
 
-// node is a leaf, or has kids.
+// node is a leaf or an inner node.
 //
-// A search must touch as few records as possible. The records of a large map are hardly ever in the
-// processor's caches, and a look at one costs more than the search within all nodes. So a node stores four
-// bytes of each key, its head. The head follows the prefix that all keys of the node share. Only if heads are
-// equal are records compared. Example:
+// A search must touch as few records as possible. In a large map they are hardly ever in the CPU's caches, and one
+// cache miss costs more than the search within all nodes. So a node stores an abbreviated key for each record, its
+// head: the four bytes after the prefix that all keys of the node share. Records are compared only if their heads are
+// equal. Example:
 //
 //	prefix "user/"   heads "0012" "0013" "7"   refs of user/00121, user/00135, user/7
 //
-// Invariant: refs ascend by key. A leaf has its records there, another node the first record below each of
-// its kids. Only a new root may be empty.
+// Invariant: refs ascend by key. In a leaf they are its records, in an inner node the first record below each child.
+// Only a new root may be empty.
 type node struct {
 	version  uint32
-	prefix   []byte // of all keys; never changed in place
+	prefix   []byte // common to all keys; never modified in place
 	heads    []uint32
 	refs     []ref
 	children []*node // nil for a leaf
 }
 
-// headOf returns the first four bytes of rest as a number, with zeros where there are fewer.
+// headOf returns the first four bytes of rest as a number, padded with zeros.
 func headOf(rest []byte) uint32 {
 	if len(rest) >= 4 {
 		return binary.BigEndian.Uint32(rest)
@@ -83,7 +83,7 @@ func (n *node) search(a *Arena, key []byte) (i int, found bool) {
 	return i + off, found
 }
 
-// searchChild returns the index of the kid that key is in, or belongs in.
+// searchChild returns the index of the child that key belongs in.
 func (n *node) searchChild(a *Arena, key []byte) int {
 	i, found := n.search(a, key)
 	if !found && i > 0 {
@@ -106,8 +106,8 @@ func (t *tree) find(key []byte) ref {
 	return 0
 }
 
-// ascend calls f with the records below n whose keys are from lower on and below upper, until f returns
-// false, which it passes on. A nil bound is none.
+// ascend calls f with the records below n whose keys are in [lower, upper). It stops and returns false if f does. A nil
+// bound means no bound.
 func (t *tree) ascend(n *node, lower, upper []byte, f func(ref) bool) bool {
 	if n == nil {
 		return true
@@ -133,7 +133,7 @@ func (t *tree) ascend(n *node, lower, upper []byte, f func(ref) bool) bool {
 	return true
 }
 
-// mutable returns n if it may be changed, else a copy of it.
+// mutable returns n if no snapshot shares it, else a copy.
 func (t *tree) mutable(n *node) *node {
 	if n.version == t.version {
 		return n
@@ -141,7 +141,7 @@ func (t *tree) mutable(n *node) *node {
 	return &node{t.version, n.prefix, slices.Clone(n.heads), slices.Clone(n.refs), slices.Clone(n.children)}
 }
 
-// put makes r the record of its key, and returns the former one, or 0 if there was none.
+// put inserts r under its key, and returns the record that it replaces, or 0.
 func (t *tree) put(key []byte, r ref) (old ref) {
 	if t.root == nil {
 		t.root = &node{version: t.version}
@@ -159,7 +159,7 @@ func (t *tree) put(key []byte, r ref) (old ref) {
 	return old
 }
 
-// putBelow is put for the subtree n. If n had no room, it gave its upper part to right.
+// putBelow is put for the subtree n. If n had to be split, right is its new sibling.
 func (t *tree) putBelow(n *node, key []byte, r ref) (old ref, right *node) {
 	if n.children == nil {
 		i, found := n.search(t.arena, key)
@@ -180,7 +180,7 @@ func (t *tree) putBelow(n *node, key []byte, r ref) (old ref, right *node) {
 	return old, right
 }
 
-// insert puts a record, or a kid with its first one, at i of n, which is split if it is full.
+// insert inserts a record, or a child with its first record, at index i of n. It splits n if that is full.
 func (t *tree) insert(n *node, i int, r ref, child *node) (right *node) {
 	if len(n.refs) < maxFanout {
 		n.insert(t.arena, i, r, child)
@@ -188,7 +188,7 @@ func (t *tree) insert(n *node, i int, r ref, child *node) (right *node) {
 	}
 	at := maxFanout / 2
 	if i == maxFanout {
-		at = maxFanout // keys that come in ascending order leave full nodes behind
+		at = maxFanout // ascending inserts then leave full nodes behind
 	}
 	right = n.split(t.arena, at)
 	if i > at || at == maxFanout {
@@ -199,7 +199,7 @@ func (t *tree) insert(n *node, i int, r ref, child *node) (right *node) {
 	return right
 }
 
-// remove takes out the record of a key that exists, and returns it.
+// remove removes and returns the record of key, which must exist.
 func (t *tree) remove(key []byte) (old ref) {
 	t.root = t.mutable(t.root)
 	old = t.removeBelow(t.root, key)
@@ -213,7 +213,7 @@ func (t *tree) remove(key []byte) (old ref) {
 	return old
 }
 
-// removeBelow is remove for the subtree n, which may be empty after it.
+// removeBelow is remove for the subtree n, which may become empty.
 func (t *tree) removeBelow(n *node, key []byte) (old ref) {
 	if n.children == nil {
 		i, _ := n.search(t.arena, key)
@@ -235,8 +235,7 @@ func (t *tree) removeBelow(n *node, key []byte) (old ref) {
 	return old
 }
 
-// merge makes one node of the kids at i and i+1 if one of them has few records and the other one has room for
-// them, and some to spare.
+// merge joins the children at i and i+1 if one of them is underfull and the result has space to spare.
 func (t *tree) merge(n *node, i int) {
 	if i < 0 || i+1 >= len(n.children) {
 		return
@@ -251,7 +250,7 @@ func (t *tree) merge(n *node, i int) {
 	n.delete(i + 1)
 }
 
-// insert puts a record, or a kid with its first one, at i.
+// insert inserts a record, or a child with its first record, at index i.
 func (n *node) insert(a *Arena, i int, r ref, child *node) {
 	key := a.key(r)
 	if len(n.refs) == 0 {
@@ -265,7 +264,7 @@ func (n *node) insert(a *Arena, i int, r ref, child *node) {
 	}
 }
 
-// replace puts a record in the place of the one at i, which may have been freed.
+// replace replaces the record at i. It does not read the old one, which may have been freed.
 func (n *node) replace(a *Arena, i int, r ref) {
 	if n.refs[i] == r {
 		return
@@ -276,7 +275,6 @@ func (n *node) replace(a *Arena, i int, r ref) {
 	n.heads[i] = headOf(key[len(n.prefix):])
 }
 
-// delete takes out what is at i.
 func (n *node) delete(i int) {
 	n.heads = slices.Delete(n.heads, i, i+1)
 	n.refs = slices.Delete(n.refs, i, i+1)
@@ -285,7 +283,7 @@ func (n *node) delete(i int) {
 	}
 }
 
-// split moves what is at i and behind it to a new node.
+// split moves the entries from i on to a new node.
 func (n *node) split(a *Arena, i int) (right *node) {
 	right = &node{version: n.version, prefix: n.prefix, heads: slices.Clone(n.heads[i:]), refs: slices.Clone(n.refs[i:])}
 	n.heads, n.refs = n.heads[:i], n.refs[:i]
@@ -299,7 +297,7 @@ func (n *node) split(a *Arena, i int) (right *node) {
 	return right
 }
 
-// join moves all of right, the node after n, to the end of n.
+// join appends the entries of right, the next sibling, to n.
 func (n *node) join(a *Arena, right *node) {
 	n.shortenPrefix(a, right.prefix)
 	n.refs = append(n.refs, right.refs...)
@@ -308,7 +306,7 @@ func (n *node) join(a *Arena, right *node) {
 	n.setHeads(a)
 }
 
-// shortenPrefix shortens the prefix until key has it, too.
+// shortenPrefix shortens the prefix until key shares it.
 func (n *node) shortenPrefix(a *Arena, key []byte) {
 	if !bytes.HasPrefix(key, n.prefix) {
 		n.prefix = n.prefix[:commonLen(n.prefix, key)]
@@ -334,7 +332,7 @@ func (n *node) setHeads(a *Arena) {
 	}
 }
 
-// commonLen returns how many bytes two keys have in common at the start.
+// commonLen returns the length of the common prefix.
 func commonLen(x, y []byte) int {
 	for i := range min(len(x), len(y)) {
 		if x[i] != y[i] {
@@ -356,8 +354,7 @@ func (n *node) walk(f func(ref)) {
 	}
 }
 
-// allBetween reports whether all keys of a tree, which is not empty, are from lower on and below upper. Nil
-// means no bound.
+// allBetween reports whether all keys of a non-empty tree are in [lower, upper). A nil bound means no bound.
 func (t *tree) allBetween(lower, upper []byte) bool {
 	last := t.root
 	for last.children != nil {

@@ -6,17 +6,14 @@ import (
 )
 
 const (
-	// sparseDivisor is the limit for thin chunks. A chunk is thin if its records take no more than this part of
-	// its slots, one half.
+	// A chunk is sparse if at most 1/sparseDivisor of its slots are in use.
 	sparseDivisor = 2
-	// minDefragBytes is the least number of bytes that moving records must give back. It must also be an eighth
-	// of all.
+	// Defragmenting must release at least minDefragBytes, and an eighth of the arena, to be worth the work.
 	minDefragBytes = 8 << 20
 )
 
-// MarkSparse finds the chunks that deletes have left with few records, and lets them take no more. It returns false
-// if there are too few to be worth the work. Otherwise Map.Defragment moves their records, and then their memory is
-// given back.
+// MarkSparse marks the chunks that deletes have left sparse, so that they take no new records. It returns false, and
+// marks none, if too little would be gained. Otherwise call Map.Defragment on all maps to empty these chunks.
 func (a *Arena) MarkSparse() bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -41,17 +38,16 @@ func (a *Arena) MarkSparse() bool {
 	return true
 }
 
-// inSparseChunk reports whether a record should move to another chunk.
 func (a *Arena) inSparseChunk(r ref) bool {
 	c, _ := a.at(r)
 	return c.sparse.Load()
 }
 
-// defragBatch is how many records Move looks at while readers wait, which takes some 50 us.
+// defragBatch is how many records one call of Defragment examines. Readers wait meanwhile, for some 50 us.
 const defragBatch = 256
 
-// Defragment moves records out of thin chunks (see Arena.MarkSparse), for a few keys from lower on. next is the key to go
-// on from, or nil at the end. An error means that the machine is out of memory. Nothing is lost then.
+// Defragment moves records out of sparse chunks (see Arena.MarkSparse), for a few keys from lower on. next is the key
+// to resume from, or nil at the end. An error means that the machine is out of memory; nothing is lost then.
 func (m *Map) Defragment(lower []byte) (next []byte, err error) {
 	m.Lock()
 	defer m.Unlock()

@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-// Of the memory that deleted records had, nearly all comes back, although a few are left in every chunk.
+// Nearly all memory of deleted records is released, although every chunk has a few survivors.
 func TestDefragmentReleasesMemoryAfterDeletes(t *testing.T) {
 	a := new(Arena)
 	defer a.Close()
@@ -22,7 +22,7 @@ func TestDefragmentReleasesMemoryAfterDeletes(t *testing.T) {
 	m.Unlock()
 	full := a.ResidentBytes()
 	if a.MarkSparse() {
-		t.Error("records are to be moved although nothing was deleted")
+		t.Error("chunks are sparse although nothing was deleted")
 	}
 	m.Lock()
 	for i := range records {
@@ -35,11 +35,11 @@ func TestDefragmentReleasesMemoryAfterDeletes(t *testing.T) {
 		t.Fatal("the records that are left are not in every chunk")
 	}
 	if !a.MarkSparse() {
-		t.Fatal("no records are to be moved")
+		t.Fatal("no chunks are sparse")
 	}
 	defragmentAll(t, m)
 	if got := a.ResidentBytes(); got > maxRetainedBytes+full/left*2 {
-		t.Errorf("%d of %d bytes are still held for %d", got, full, a.Bytes())
+		t.Errorf("%d of %d bytes are still resident for %d", got, full, a.Bytes())
 	}
 	for i := 0; i < records; i += left {
 		if _, closer := m.Get(key(i)); closer == nil {
@@ -47,6 +47,6 @@ func TestDefragmentReleasesMemoryAfterDeletes(t *testing.T) {
 		}
 	}
 	if a.MarkSparse() {
-		t.Error("records are to be moved again")
+		t.Error("chunks are still sparse")
 	}
 }

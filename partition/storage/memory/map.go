@@ -2,21 +2,20 @@
 //
 // This package is implementation: it is not offered to other programs, and any release may change it.
 //
-// On the heap, a node with ten million records would make the garbage collector walk ten million objects, and
-// the runtime would hold as much memory again in reserve.
+// On the heap, ten million records would be ten million objects for the garbage collector to walk, and the runtime
+// would hold as much memory again in reserve.
 //
 //	Map       8 shards, chosen by the first byte of the key
-//	shard     B+tree; its nodes are on Go's heap, one for about 40 records
-//	Arena     memory from the operating system, shared by many maps; has the records, key and value together
+//	shard     copy-on-write B+tree; its nodes are on Go's heap, one for about 40 records
+//	Arena     slab allocator on mapped memory, shared by many maps; holds the records, key and value together
+//	Snapshot  shares the tree nodes with its map, which from then on copies a node before it modifies it
 //
-// Deletes leave chunks of the Arena nearly empty. Arena.MarkSparse and Map.Defragment give their memory back.
-//
-// A Snapshot shares the tree's nodes with its map. From then on the map copies a node before it changes it.
+// Deletes leave chunks of the Arena nearly empty. Arena.MarkSparse and Map.Defragment release their memory.
 //
 // The package does not know what the bytes mean.
 //
-// Concurrency: any number of goroutines may read a Map and take snapshots of it. Changes are made between
-// Lock and Unlock, and others see them all at once.
+// Concurrency: any number of goroutines may read a Map and take snapshots of it. Changes are made between Lock and
+// Unlock, and readers see them atomically.
 package memory
 
 import (
@@ -25,23 +24,23 @@ import (
 	"sync"
 )
 
-// Map is an ordered map. New makes one.
+// Map is an ordered map. Create one with New.
 type Map struct {
 	arena *Arena
 
 	mu     sync.RWMutex // guards the following
 	shards shards
-	// version is raised by each Snapshot. Nodes and records with the present version are in no snapshot.
+	// version is incremented by each Snapshot. Nodes and records with the current version are in no snapshot.
 	version uint32
 	open    []uint32  // versions of the open snapshots, ascending
 	removed []removed // ascending by version
 }
 
-// removed is a record, or a whole tree of them, that the map does not have any more. A snapshot may still
-// have it if its version is lower than this one.
+// removed is a record, or a whole tree, that has left the map but is not freed yet. A snapshot with a lower version may
+// still refer to it.
 type removed struct {
 	record  ref
-	tree    *node // if not nil, then instead of record
+	tree    *node // if not nil, record is unused
 	version uint32
 }
 
@@ -54,13 +53,12 @@ func New(a *Arena) *Map {
 	return m
 }
 
-// shards are the trees of a map, in the order of their keys. There is one for the keys that begin with 0, one
-// for 1, and so on, and the last one is for all others. The store's keys begin with their kind (1 to 5). With
-// all kinds in one tree its upper nodes could not tell keys apart by their first bytes, and a write would
-// take 4 to 8 % longer.
+// shards are the trees of a map, in key order: one for the keys that start with 0, one for 1, and so on, and the last
+// for all others. The store's keys start with their kind. With all kinds in one tree, its upper nodes could not
+// distinguish keys by their heads, and a write would take 4 to 8 % longer.
 type shards [8]tree
 
-// shardOf returns the index of a key's tree. It never falls as keys ascend.
+// shardOf returns the index of a key's tree. It is monotonic in the key.
 func shardOf(key []byte) int {
 	if len(key) == 0 {
 		return 0
@@ -68,7 +66,7 @@ func shardOf(key []byte) int {
 	return min(int(key[0]), len(shards{})-1)
 }
 
-// between returns the trees that may have keys from lower on and below upper. Nil means no bound.
+// between returns the trees that may have keys in [lower, upper). A nil bound means no bound.
 func (s *shards) between(lower, upper []byte) []tree {
 	first, last := shardOf(lower), len(s)-1
 	if upper != nil {
@@ -77,14 +75,14 @@ func (s *shards) between(lower, upper []byte) []tree {
 	return s[first:max(first, last+1)]
 }
 
-// Lock begins changes. Readers see them after Unlock.
+// Lock starts a series of changes, and blocks readers until Unlock.
 func (m *Map) Lock() { m.mu.Lock() }
 
-// Unlock ends changes.
+// Unlock makes the changes visible.
 func (m *Map) Unlock() { m.mu.Unlock() }
 
-// Set gives key a value, which may be in parts, between Lock and Unlock. Key and value are copied. An error
-// means that the machine is out of memory. Then nothing was changed.
+// Set sets key to the concatenation of val, and copies both. The map must be locked. An error means that the machine
+// is out of memory; nothing is changed then.
 func (m *Map) Set(key []byte, val ...[]byte) error {
 	r, err := m.arena.put(key, val, m.version)
 	if err != nil {
@@ -96,15 +94,15 @@ func (m *Map) Set(key []byte, val ...[]byte) error {
 	return nil
 }
 
-// Delete removes key, if it exists. Call it between Lock and Unlock.
+// Delete removes key, if it exists. The map must be locked.
 func (m *Map) Delete(key []byte) {
 	if t := &m.shards[shardOf(key)]; t.find(key) != 0 {
 		m.remove(t.remove(key))
 	}
 }
 
-// DeleteRange removes the keys from lower on and below upper, between Lock and Unlock. Nil means no bound.
-// Removing all keys of a large shard takes no time, because its records are freed later (see Arena.free).
+// DeleteRange removes the keys in [lower, upper). A nil bound means no bound. The map must be locked. Removing all keys
+// of a large shard is instant, because its records are freed in the background (see Arena.freeTree).
 func (m *Map) DeleteRange(lower, upper []byte) {
 	trees := m.shards.between(lower, upper)
 	for i := range trees {
@@ -126,7 +124,7 @@ func (m *Map) DeleteRange(lower, upper []byte) {
 	m.freeRemoved()
 }
 
-// remove frees a record that was in a tree, now or once no snapshot has it.
+// remove frees a record that has left its tree, now or once no snapshot refers to it.
 func (m *Map) remove(r ref) {
 	if len(m.open) == 0 || m.arena.version(r) == m.version {
 		m.arena.free(r)
@@ -150,13 +148,13 @@ func (m *Map) freeRemoved() {
 	}
 }
 
-// Empty reports whether there is no key, between Lock and Unlock.
+// Empty reports whether the map has no keys. The map must be locked.
 func (m *Map) Empty() bool {
 	return !slices.ContainsFunc(m.shards[:], func(t tree) bool { return t.root != nil })
 }
 
-// Size returns the number of keys that begin with a byte below 7, and the bytes of these keys and their
-// values.
+// Size returns the number of keys that start with the byte first, which must be below 7, and the bytes of these keys
+// and their values.
 func (m *Map) Size(first byte) (records, bytes int64) {
 	m.mu.RLock()
 	defer m.mu.RUnlock()

@@ -11,7 +11,7 @@ import (
 	"pgregory.net/rapid"
 )
 
-// Whatever is done to a map, it holds what Go's own map says, its snapshots stay as they were, and its trees keep their
+// After any sequence of operations a map equals Go's own map, its snapshots are unchanged, and its trees keep their
 // invariants.
 func TestMapMatchesModel(t *testing.T) {
 	rapid.Check(t, func(r *rapid.T) {
@@ -35,16 +35,16 @@ func TestMapMatchesModel(t *testing.T) {
 	})
 }
 
-// mapMachine is a map and what it should hold.
+// mapMachine is the state machine for rapid: a map and its model.
 type mapMachine struct {
 	arena     *Arena
 	m         *Map
 	model     map[string]string
-	keys      int // how many there may be
+	keys      int // size of the key space
 	snapshots []modelSnapshot
 }
 
-// modelSnapshot is a snapshot with what it should hold.
+// modelSnapshot is a snapshot and its expected content.
 type modelSnapshot struct {
 	*Snapshot
 	model map[string]string
@@ -58,7 +58,7 @@ func (w *mapMachine) key(r *rapid.T) []byte {
 	return keyOf(n)
 }
 
-// keyOf returns one of many keys. Some begin alike, and there are some for each shard.
+// keyOf returns the nth key. Some keys share a prefix, and every shard gets some.
 func keyOf(n int) []byte {
 	return fmt.Appendf(nil, "%c%s%d", n%9, strings.Repeat("abc", n%7*n%5), n)
 }
@@ -72,7 +72,7 @@ func (w *mapMachine) set(r *rapid.T, key, val []byte) {
 
 // Set sets one key, now and then to something large.
 func (w *mapMachine) Set(r *rapid.T) {
-	maxLen := rapid.SampledFrom([]int{20, 500, 70_000}).Draw(r, "most")
+	maxLen := rapid.SampledFrom([]int{20, 500, 70_000}).Draw(r, "maxLen")
 	val := bytes.Repeat([]byte{rapid.Byte().Draw(r, "byte")}, rapid.IntRange(0, maxLen).Draw(r, "bytes"))
 	w.m.Lock()
 	defer w.m.Unlock()
@@ -113,7 +113,7 @@ func within(k string, lower, upper []byte) bool {
 	return k >= string(lower) && (upper == nil || k < string(upper))
 }
 
-// Defragment moves all records, but for those in full chunks, as if the chunks were thin.
+// Defragment marks all chunks with a free slot as sparse, and moves their records.
 func (w *mapMachine) Defragment(r *rapid.T) {
 	w.arena.mu.Lock()
 	for i, chunks := range w.arena.partial {
@@ -179,7 +179,7 @@ func (s modelSnapshot) check(r *rapid.T, lower, upper []byte) {
 	}
 }
 
-// Check looks at the map and at the shape of its trees.
+// Check compares the map with the model, and checks the invariants of its trees.
 func (w *mapMachine) Check(r *rapid.T) {
 	key := w.key(r)
 	val, closer := w.m.Get(key)
@@ -199,10 +199,10 @@ func (w *mapMachine) Check(r *rapid.T) {
 	}
 }
 
-// check checks the invariants of what is below n and returns its depth.
+// check checks the invariants of the subtree n, and returns its depth.
 func (t *tree) check(r *rapid.T, n *node) int {
 	if len(n.refs) == 0 || len(n.refs) > maxFanout || n.children != nil && len(n.children) != len(n.refs) {
-		r.Fatalf("a node with %d records and %d kids", len(n.refs), len(n.children))
+		r.Fatalf("a node with %d records and %d children", len(n.refs), len(n.children))
 	}
 	for i, rec := range n.refs {
 		key := t.arena.key(rec)
@@ -213,10 +213,10 @@ func (t *tree) check(r *rapid.T, n *node) int {
 	depth := 0
 	for i, child := range n.children {
 		if child.refs[0] != n.refs[i] {
-			r.Fatalf("a kid that begins with %q instead of %q", t.arena.key(child.refs[0]), t.arena.key(n.refs[i]))
+			r.Fatalf("a child that begins with %q instead of %q", t.arena.key(child.refs[0]), t.arena.key(n.refs[i]))
 		}
 		if d := t.check(r, child); i > 0 && d != depth {
-			r.Fatalf("kids of depth %d and %d", depth, d)
+			r.Fatalf("children of depth %d and %d", depth, d)
 		} else {
 			depth = d
 		}

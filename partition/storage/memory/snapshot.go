@@ -2,15 +2,14 @@ package memory
 
 import "slices"
 
-// Snapshot is the content of a map at one moment. It costs the memory of what the map has overwritten or
-// removed since.
+// Snapshot is the content of a map at one moment. It pins the records that the map overwrites or removes later.
 type Snapshot struct {
 	m       *Map
 	shards  shards
 	version uint32
 }
 
-// Snapshot returns the map's present content. Close it after use.
+// Snapshot returns the map's current content. Close it after use.
 func (m *Map) Snapshot() *Snapshot {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -33,8 +32,8 @@ func (s *Snapshot) Get(key []byte) (val []byte, found bool) {
 	return val, true
 }
 
-// Ascend calls f with the keys from lower on and below upper and their values, until f returns false. A nil
-// bound is none. Both slices are valid until the snapshot is closed.
+// Ascend calls f with the keys in [lower, upper) and their values, until f returns false. A nil bound means no bound.
+// key and val are valid until the snapshot is closed.
 func (s *Snapshot) Ascend(lower, upper []byte, f func(key, val []byte) bool) {
 	trees := s.shards.between(lower, upper)
 	for i := range trees {
@@ -45,7 +44,7 @@ func (s *Snapshot) Ascend(lower, upper []byte, f func(key, val []byte) bool) {
 	}
 }
 
-// Close ends the snapshot. It must not be used any more.
+// Close releases the snapshot. It panics if called twice.
 func (s *Snapshot) Close() {
 	m := s.m
 	m.mu.Lock()

@@ -2,7 +2,7 @@ package memory
 
 import "testing"
 
-// Of a key that is overwritten again and again a snapshot keeps one value only, its own.
+// However often a key is overwritten, a snapshot pins only the one value that it sees.
 func TestSnapshotPinsOnlyItsOwnRecords(t *testing.T) {
 	const size = 1000
 	m := New(new(Arena))
@@ -32,7 +32,7 @@ func TestSnapshotPinsOnlyItsOwnRecords(t *testing.T) {
 	}
 }
 
-// Ascend stops when f says so, also between two shards.
+// Ascend stops when f returns false, also between two shards.
 func TestAscendStops(t *testing.T) {
 	m := New(new(Arena))
 	m.Lock()

@@ -1,4 +1,4 @@
-// Package storagetest helps tests to measure what a store costs.
+// Package storagetest helps tests to measure a store's I/O.
 //
 // This package is implementation: it is not offered to other programs, and any release may change it.
 package storagetest
@@ -10,15 +10,15 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// CountingFS counts the I/O on a store's tables. Reads that the block cache answers do not reach it, and
-// neither do reads of the memtable. The write-ahead log is not counted.
+// CountingFS counts the I/O on a store's tables. It does not count the WAL, and does not see reads that the block
+// cache or the memtable serves.
 type CountingFS struct {
 	vfs.FS
 	Opens, Reads            atomic.Int64
 	BytesRead, BytesWritten atomic.Int64
 }
 
-// Open opens a file for reading.
+// Open implements vfs.FS.
 func (c *CountingFS) Open(name string, o ...vfs.OpenOption) (vfs.File, error) {
 	file, err := c.FS.Open(name, o...)
 	if err != nil || !isTable(name) {
@@ -28,7 +28,7 @@ func (c *CountingFS) Open(name string, o ...vfs.OpenOption) (vfs.File, error) {
 	return countingFile{file, c}, nil
 }
 
-// Create makes a file for writing.
+// Create implements vfs.FS.
 func (c *CountingFS) Create(name string, category vfs.DiskWriteCategory) (vfs.File, error) {
 	file, err := c.FS.Create(name, category)
 	if err != nil || !isTable(name) {
