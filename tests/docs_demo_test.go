@@ -3,11 +3,13 @@ package tests
 import (
 	"errors"
 	"fmt"
+	"math/rand/v2"
 	"net"
 	"os"
 	"path/filepath"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -17,7 +19,7 @@ import (
 // TestLongMakeRunDemoEndsHealthy runs the commands that the script of make run prints.
 func TestLongMakeRunDemoEndsHealthy(t *testing.T) {
 	t.Parallel()
-	dir, port := t.TempDir(), threeFreePorts(t)
+	dir, port := t.TempDir(), consecutivePorts(t)[0]
 	out, err := os.Create(filepath.Join(dir, "output"))
 	must(t, err)
 	defer out.Close()
@@ -54,17 +56,29 @@ func TestLongMakeRunDemoEndsHealthy(t *testing.T) {
 	}
 }
 
-// threeFreePorts returns the first of three free ports in a row.
-func threeFreePorts(t *testing.T) int {
+// Ports in a row come from below the range of harness.FreePort. That reserves single ports, so a parallel test could
+// be given the neighbours.
+const firstBlockPort, portBlocks = 10_000, 600
+
+// Blocks are handed out in turn. The random start separates test processes that share a machine.
+var (
+	firstPortBlock = rand.IntN(portBlocks)
+	usedPortBlocks atomic.Int32
+)
+
+// consecutivePorts returns three free ports in a row, as make run needs them. No other test gets them.
+func consecutivePorts(t *testing.T) [3]int {
+	t.Helper()
 	isFree := func(port int) bool {
-		l, err := net.Listen("tcp", fmt.Sprint("localhost:", port))
+		l, err := net.Listen("tcp", fmt.Sprintf("localhost:%d", port))
 		return err == nil && l.Close() == nil
 	}
-	for range 100 {
-		if first := harness.FreePort(t); isFree(first+1) && isFree(first+2) {
-			return first
+	for range portBlocks {
+		port := firstBlockPort + 3*((firstPortBlock+int(usedPortBlocks.Add(1)))%portBlocks)
+		if isFree(port) && isFree(port+1) && isFree(port+2) {
+			return [3]int{port, port + 1, port + 2}
 		}
 	}
-	t.Fatal("there are no three free ports in a row")
-	return 0
+	t.Fatal("no three free ports in a row")
+	return [3]int{}
 }

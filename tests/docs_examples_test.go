@@ -2,7 +2,6 @@ package tests
 
 import (
 	"fmt"
-	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -61,22 +60,6 @@ func shellFor(t *testing.T, name string) *readerShell {
 	}
 	port := harness.Start(t, "peer1").Port
 	return newReaderShell(t, [3]int{port, port, port})
-}
-
-// consecutivePorts returns three free ports in a row, as make run needs them.
-func consecutivePorts(t *testing.T) [3]int {
-	t.Helper()
-	isFree := func(port int) bool {
-		l, err := net.Listen("tcp", fmt.Sprintf("localhost:%d", port))
-		return err == nil && l.Close() == nil
-	}
-	for range 100 {
-		if port := harness.FreePort(t); isFree(port+1) && isFree(port+2) {
-			return [3]int{port, port + 1, port + 2}
-		}
-	}
-	t.Fatal("no three free ports in a row")
-	return [3]int{}
 }
 
 func runBlock(t *testing.T, s *readerShell, block codeBlock) {
