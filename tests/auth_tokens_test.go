@@ -166,7 +166,9 @@ func TestTokenRevocationWorksDespiteInvalidLine(t *testing.T) {
 		}
 		return nil
 	})
-	must(t, os.WriteFile(tokens.path, append(before, "ops mistyped metrics\n"...), 0o600))
+	// By rename, or the node could read the file while it is empty, and revoke the token for that reason.
+	must(t, os.WriteFile(tokens.path+".new", append(before, "ops mistyped metrics\n"...), 0o600))
+	must(t, os.Rename(tokens.path+".new", tokens.path))
 	for range 2 {
 		if resp := <-ended; !strings.Contains(resp.Body, "does not know the token") {
 			t.Errorf("it ended with %d %q", resp.Status, resp.Body)

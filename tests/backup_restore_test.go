@@ -35,6 +35,7 @@ func TestBackupSurvivesKillAndRestoresIntoAnotherCluster(t *testing.T) {
 	for i := 1; harness.PartitionOf(first, partitions) != harness.PartitionOf(last, partitions); i++ {
 		last = fmt.Sprint("~", i)
 	}
+	harness.Load(t, harness.Pairs{first: "0", last: "0"}, nodes...) // the backup may start before the writer does
 	ctx, stop := context.WithCancel(t.Context())
 	var running sync.WaitGroup
 	defer running.Wait()
@@ -42,7 +43,10 @@ func TestBackupSurvivesKillAndRestoresIntoAnotherCluster(t *testing.T) {
 	running.Go(func() {
 		for n := 0; ctx.Err() == nil; n++ {
 			for _, key := range []string{first, last} {
-				for nodes[1].Put(key, strconv.Itoa(n)) != nil && ctx.Err() == nil {
+				for nodes[1].Put(key, strconv.Itoa(n)) != nil {
+					if ctx.Err() != nil {
+						return // last must not overtake a first that has failed
+					}
 				}
 			}
 		}

@@ -1,6 +1,7 @@
 package tests
 
 import (
+	"path/filepath"
 	"syscall"
 	"testing"
 
@@ -17,9 +18,9 @@ func TestCLIHandlesClosedPipeAndInterrupt(t *testing.T) {
 			t.Errorf("%s: got exit status %d and %.80q, errors %q, want no error", line, r.Exit, r.Stdout, r.Stderr)
 		}
 	}
-	// One Ctrl-C is enough while put reads its value from stdin.
-	interrupted := `sleep 1 | timeout --foreground --preserve-status -s INT 0.3 "$0" put k --addr "$1"`
-	if r := harness.Shell(t, interrupted, n.Address()); r.Exit != 128+int(syscall.SIGINT) {
+	// One Ctrl-C is enough while put reads its value from stdin. A FIFO that is also open for writing never ends.
+	interrupted := `mkfifo "$2" && timeout --foreground --preserve-status -s INT 0.3 "$0" put k --addr "$1" <>"$2"`
+	if r := harness.Shell(t, interrupted, n.Address(), filepath.Join(t.TempDir(), "stdin")); r.Exit != 128+int(syscall.SIGINT) {
 		t.Errorf("a put without its value, interrupted: got exit status %d and %q", r.Exit, r.Stderr)
 	}
 }

@@ -45,9 +45,15 @@ func TestLeaverRejectsWritesForFormerCluster(t *testing.T) {
 	done := make([]int, 8)
 	var running sync.WaitGroup
 	for i := range done {
+		add := func() error {
+			_, err := leaver.Do("POST", fmt.Sprintf("/db/steps-%d?add=1", i), nil, "DHT-Cluster", cluster)
+			return err
+		}
+		must(t, add()) // so that the key exists, however late the goroutine runs
+		done[i] = 1
 		running.Go(func() {
 			for {
-				_, err := leaver.Do("POST", fmt.Sprintf("/db/steps-%d?add=1", i), nil, "DHT-Cluster", cluster)
+				err := add()
 				var statusErr *harness.StatusError
 				switch {
 				case err == nil:

@@ -130,17 +130,34 @@ func TestLongExampleSessions(t *testing.T) {
 
 func TestLongExampleCronLock(t *testing.T) {
 	withAndWithoutTokens(t, 1, "write:locks/", func(t *testing.T, c exampleCluster) {
+		// The job outlasts the TTL, and then runs on until the other machines have given up, however late they start.
+		release := filepath.Join(t.TempDir(), "release")
+		const job = `echo done; sleep 4; while test -d "${0%/*}" && ! test -e "$0"; do sleep 0.05; done`
 		var machines []*example
+		exits := make(chan error, 3)
 		for range 3 {
-			machines = append(machines, startExample(t, c, "HOLD=3", "cron-lock.sh", "backup", "sh", "-c", "echo done; sleep 4"))
+			m := startExample(t, c, "HOLD=3", "cron-lock.sh", "backup", "sh", "-c", job, release)
+			machines = append(machines, m)
+			go func() { exits <- m.Wait() }()
 		}
-		var all []string
-		for _, m := range machines {
-			must(t, m.Wait())
-			all = append(all, m.printed()...)
+		jobs := func() (started int) {
+			for _, m := range machines {
+				started += len(m.printed())
+			}
+			return started
 		}
-		if len(all) != 1 {
-			t.Errorf("the job ran on %d machines, want one", len(all))
+		harness.Await(t, time.Minute, "each machine has given up or runs the job", func() error {
+			if exited, started := len(exits), jobs(); exited+started < len(machines) {
+				return fmt.Errorf("%d have exited, %d run the job", exited, started)
+			}
+			return nil
+		})
+		must(t, os.WriteFile(release, nil, 0o600))
+		for range machines {
+			must(t, <-exits)
+		}
+		if got := jobs(); got != 1 {
+			t.Errorf("the job ran on %d machines, want one", got)
 		}
 		if after, err := runExample(t, c, "", "cron-lock.sh", "backup", "echo", "done"); err != nil || after != "done" {
 			t.Errorf("the next time: got %q, %v", after, err)
