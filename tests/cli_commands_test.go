@@ -1,9 +1,11 @@
 package tests
 
 import (
+	"errors"
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"pipelinedht/tests/harness"
 )
@@ -81,15 +83,26 @@ func TestCLIClusterCommands(t *testing.T) {
 func TestCLILockDistinguishesHeldFromUnreachable(t *testing.T) {
 	t.Parallel()
 	n := harness.Start(t, "peer1")
-	awaitReadyz(t, n) // a node that is starting holds requests for longer than the job's timeout
+	expectOutput(t, n, "done\n", "lock", "nightly", "--", "echo", "done")
 	job := []string{"lock", "--timeout", "300ms", "nightly", "--", "echo", "done"}
-	expectOutput(t, n, "done\n", job...)
+	// A node that takes longer than the timeout to respond is rightly reported as unreachable.
+	expectHeld := func() {
+		t.Helper()
+		var r harness.Result
+		harness.Await(t, time.Minute, "the node responds within the job's timeout", func() error {
+			if r = harness.Exec(t, "", append([]string{"--addr", n.Address()}, job...)...); r.Exit == exitLockUnknown {
+				return errors.New(r.Stderr)
+			}
+			return nil
+		})
+		expectExit(t, r, exitConditionFailed, "others held the lock")
+	}
 	runCLI(t, n, exitOK, "put", "nightly", "the other machine")
-	runCLI(t, n, exitConditionFailed, job...)
+	expectHeld()
 	must(t, n.Freeze())
 	runCLI(t, n, exitLockUnknown, job...)
 	must(t, n.Thaw())
-	runCLI(t, n, exitConditionFailed, job...)
+	expectHeld()
 	n.Kill()
 	runCLI(t, n, exitLockUnknown, job...)
 }

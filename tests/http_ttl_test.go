@@ -60,16 +60,26 @@ func TestSessionTTLIsRenewedOrRemoved(t *testing.T) {
 	t.Parallel()
 	nodes := harness.DurableCluster(t, 3)
 	const representation = "return=representation"
-	for _, key := range []string{"ends", "stays"} {
-		_, err := nodes[0].Do("PUT", "/db/"+key, []byte("anna"), "DHT-TTL", "2s")
+	const sessionTTL = 2 * time.Second
+	login := func(key string) {
+		_, err := nodes[0].Do("PUT", "/db/"+key, []byte("anna"), "DHT-TTL", sessionTTL.String())
 		must(t, err)
 	}
-	resp, err := nodes[1].Do("PATCH", "/db/stays", nil, "DHT-TTL", "none", "Prefer", representation)
-	must(t, err)
+	var resp harness.Response
+	harness.Await(t, time.Minute, "a session loses its TTL before it expires", func() (err error) {
+		start := time.Now()
+		login("stays")
+		resp, err = nodes[1].Do("PATCH", "/db/stays", nil, "DHT-TTL", "none", "Prefer", representation)
+		if err != nil && time.Since(start) < sessionTTL {
+			return harness.Stop(err)
+		}
+		return err
+	})
+	login("ends") // written second, so it expires after "stays" would have
 	if ttl := resp.Header.Get("DHT-TTL"); resp.Body != "anna" || ttl != "" {
 		t.Errorf("without a TTL: got %q with DHT-TTL %q, want anna without", resp.Body, ttl)
 	}
-	resp, err = nodes[2].Do("GET", "/db/ends", nil, "If-None-Match", "*", "Prefer", "wait=30") // returns when the key has expired
+	resp, err := nodes[2].Do("GET", "/db/ends", nil, "If-None-Match", "*", "Prefer", "wait=30") // returns when the key has expired
 	must(t, err)
 	if resp.Header.Get("DHT-Found") != "false" {
 		t.Errorf("a value with a TTL of 2 s is there after 30 s: %q", resp.Body)

@@ -75,6 +75,13 @@ func (f *fakeCluster) move(nodes, joined string) {
 	f.left, f.joined = nodes, joined
 }
 
+// setScript replaces the responses that are still to come.
+func (f *fakeCluster) setScript(script ...string) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.script = script
+}
+
 // singleDeleteBatch matches the batch by which clients delete a key.
 var singleDeleteBatch = regexp.MustCompile(`^\{"op": ?"delete".*\n$`)
 

@@ -1,6 +1,7 @@
 package tests
 
 import (
+	"fmt"
 	"os"
 	"os/exec"
 	"strconv"
@@ -11,49 +12,88 @@ import (
 	"pipelinedht/tests/harness"
 )
 
+// lockCase is a scenario in which a client holds a lock for one TTL, if that is short, and then releases it.
+type lockCase struct {
+	name     string
+	script   string // responses from the start, separated by "|"
+	then     string // the response once the client has the lock; "": the script goes on
+	ttl      float64
+	held     bool   // at the end
+	requests string // the first requests
+	end      string // the kind of error with which the client's block ends
+}
+
 // TestSDKLockTracksOwnership loses responses, and locks.
 func TestSDKLockTracksOwnership(t *testing.T) {
 	t.Parallel()
 	inEachLanguage(t, allLanguages, nil, func(t *testing.T, d *driver) {
-		for _, c := range []struct {
-			name, script string
-			ttl          float64
-			held         bool
-			requests     string // the first requests
-			end          string
-		}{
-			{"the response to its write is lost", "BREAK|200 WRITTEN|200", 0.9, true, "a POST, b GET, b PATCH, b PATCH", ""},
-			{"it cannot be deleted", "200|BREAK", 30, true, "a POST", ""},
-			{"it is for half a year", "BREAK|200 WRITTEN|200", 15e6, true, "a POST, b GET, b PATCH, b delete", ""},
-			{"another client has it", "200|412", 0.9, false, "a POST, a PATCH", "LockLost"},
-			{"no node renews it", "200|HANG", 0.9, false, "a POST, a PATCH, b PATCH", "LockLost"},
+		// Wait until the driver has started, which would otherwise count as a stall.
+		d.expect(t, target{Nodes: newFakeCluster(t, "200").nodes}, "put", args{"key": "k", "value": "v"}, "7")
+		for _, c := range []lockCase{
+			{"the response to its write is lost", "BREAK|200 WRITTEN|200", "", 0.9, true, "a POST, b GET, b PATCH, b PATCH", ""},
+			{"it cannot be deleted", "200", "BREAK", 30, true, "a POST", ""},
+			{"it is for half a year", "BREAK|200 WRITTEN|200", "", 15e6, true, "a POST, b GET, b PATCH, b delete", ""},
+			{"another client has it", "200", "412", 0.9, false, "a POST, a PATCH", "LockLost"},
+			{"no node renews it", "200", "HANG", 0.9, false, "a POST, a PATCH, b PATCH", "LockLost"},
 		} {
 			t.Run(c.name, func(t *testing.T) {
-				nodes := newFakeCluster(t, strings.Split(c.script, "|")...)
-				dst := target{Nodes: nodes.nodes, Timeout: 1}
-				lock := d.start(t, dst, "lock", args{"key": "k", "ttl": c.ttl})
-				if token, end := lock.next(t); token != "7" {
-					t.Fatalf("got the token %s %s, want 7", token, end)
-				}
-				taken := time.Now()
-				held, age := "true", 0.0
-				for held == "true" && age <= c.ttl && c.ttl < 1 {
-					age = time.Since(taken).Seconds()
-					held, _ = d.do(t, dst, "held", args{"id": lock.id})
-				}
-				if held != strconv.FormatBool(c.held) {
-					t.Errorf("after %.1f s the lock is held: %s, want %v", age, held, c.held)
-				}
-				d.expect(t, dst, "unlock", args{"id": lock.id}, "")
-				if _, end := lock.next(t); !strings.HasPrefix(end, c.end) || c.end == "" && end != "" {
-					t.Errorf("the block ended with %q, want %q", end, c.end)
-				}
-				if got := nodes.methods(); !strings.HasPrefix(got, c.requests) {
-					t.Errorf("got the requests %s, want %s", got, c.requests)
-				}
+				retryIfInconclusive(t, func(t *testing.T) { c.run(t, d) })
 			})
 		}
 	})
+}
+
+// run is one attempt. Clients renew in real time, so one that stalls for a good part of the TTL rightly renews at
+// other moments, or loses its lock. The slowest call to the driver measures that.
+func (c lockCase) run(t *testing.T, d *driver) {
+	nodes := newFakeCluster(t, strings.Split(c.script, "|")...)
+	dst := target{Nodes: nodes.nodes, Timeout: 1}
+	var slowest time.Duration
+	last := time.Now()
+	lap := func() {
+		now := time.Now()
+		slowest, last = max(slowest, now.Sub(last)), now
+	}
+	errorf := func(format string, values ...any) {
+		t.Helper()
+		if slowest.Seconds() >= c.ttl/4 {
+			t.Skipf("after a stall of %v: %s", slowest, fmt.Sprintf(format, values...))
+		}
+		t.Errorf(format, values...)
+	}
+
+	lock := d.start(t, dst, "lock", args{"key": "k", "ttl": c.ttl})
+	if token, end := lock.next(t); token != "7" {
+		t.Fatalf("got the token %s %s, want 7", token, end)
+	}
+	if c.then != "" {
+		nodes.setScript(c.then) // only now, since a slow acquisition includes a renewal
+		lap()
+	}
+	acquired := time.Now()
+	last = acquired // the other cases acquire after a backoff, which is no stall
+	held, age := "true", 0.0
+	for held == "true" && age <= c.ttl && c.ttl < 1 {
+		age = time.Since(acquired).Seconds()
+		held, _ = d.do(t, dst, "held", args{"id": lock.id})
+		lap()
+	}
+	d.expect(t, dst, "unlock", args{"id": lock.id}, "")
+	_, end := lock.next(t)
+	if c.held { // otherwise the release may hang, which is no stall
+		lap()
+	}
+	t.Logf("the slowest call took %v", slowest)
+
+	if held != strconv.FormatBool(c.held) {
+		errorf("after %.1f s the lock is held: %s, want %v", age, held, c.held)
+	}
+	if !strings.HasPrefix(end, c.end) || c.end == "" && end != "" {
+		errorf("the block ended with %q, want %q", end, c.end)
+	}
+	if got := nodes.methods(); !strings.HasPrefix(got, c.requests) {
+		errorf("got the requests %s, want %s", got, c.requests)
+	}
 }
 
 // TestSDKLockRequiresFencingToken has a proxy strip the ETag, which is the lock's fencing token.

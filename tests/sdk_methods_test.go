@@ -43,18 +43,32 @@ func TestSDKMethods(t *testing.T) {
 			return fmt.Sprintf(`{"key":%q,"value":%q,"version":%s,"ttl":%s}`, key, value, version, ttl)
 		}
 
+		// expectTTL calls a method that returns k with the value v2. Its TTL has counted down since setAt.
+		expectTTL := func(version json.RawMessage, ttl int, setAt time.Time, name string, with args) {
+			t.Helper()
+			got, end := d.do(t, dst, name, with)
+			for elapsed := range int(time.Since(setAt).Seconds()) + 1 {
+				if got == record("k", "v2", version, strconv.Itoa(ttl-elapsed)) {
+					return
+				}
+			}
+			t.Errorf("%s %v: got %s %s, want version %s with the rest of %d s", name, with, got, end, version, ttl)
+		}
+
 		expect("null", "get", args{"key": "k"})
 		first := put(args{"key": "k", "value": "v1", "absent": true})
 		expect("ConditionFailed", "put", args{"key": "k", "value": "v2", "absent": true})
+		setAt := time.Now()
 		second := put(args{"key": "k", "value": "v2", "version": first, "ttl": 500})
 		expect("ConditionFailed", "put", args{"key": "k", "value": "v3", "version": first})
-		expect(record("k", "v2", second, "500"), "get", args{"key": "k"})
+		expectTTL(second, 500, setAt, "get", args{"key": "k"})
+		setAt = time.Now()
 		expect("null", "renew", args{"key": "k", "ttl": 900, "version": second})
-		expect(record("k", "v2", second, "900"), "get", args{"key": "k"})
+		expectTTL(second, 900, setAt, "get", args{"key": "k"})
 		expect("ConditionFailed", "delete", args{"key": "k", "version": first})
 
 		seen := json.RawMessage(record("k", "v2", second, "900"))
-		expect(string(seen), "wait", args{"key": "k", "seen": seen, "timeout": 0})
+		expectTTL(second, 900, setAt, "wait", args{"key": "k", "seen": seen, "timeout": 0})
 		waiting := d.start(t, dst, "wait", args{"key": "k", "seen": seen})
 		expect("true", "delete", args{"key": "k", "version": second})
 		if got, end := waiting.next(t); got != "null" {
