@@ -11,6 +11,10 @@ import (
 	"pipelinedht/tests/harness"
 )
 
+// A kill during a join is tested at every step of the protocol, in simulated time:
+//
+//	grep -r 'func Test.*Join.*AnyStep' cmd/internal/node
+
 // startWithKeys starts nodes, each with keys of its own, and returns all pairs.
 func startWithKeys(t *testing.T, count int) ([]*harness.Node, harness.Pairs) {
 	t.Helper()
