@@ -1,16 +1,14 @@
-// Package legacy reads what the first release (17 December, e3f02f1) has stored. It has that release's
-// formats (this file) and its plan of the copies (plan.go). No other package knows them. The package takes
-// bytes and returns values of this release. Its callers open the files: storage.ConvertLegacy,
-// fsm.ConvertFirst, and node.convertDirectory, which calls both.
+// Package legacy decodes the legacy format, that of release e3f02f1. It has that release's encodings (this file) and
+// its placement algorithm (plan.go), which no other package knows. It takes bytes and returns current types; its
+// callers in storage and fsm open the files.
 //
 // This package is implementation: it is not offered to other programs, and any release may change it.
 //
-// The first release had the same keys in its store, the same commands in Raft's log and the same rules. It
-// wrote other bytes: fixed numbers instead of varints, and binary commands instead of JSON. Two things were
-// missing:
+// That release had the same keys in its store, the same commands in the Raft log and the same rules. Only the
+// encoding differed: fixed-width numbers instead of varints, and binary commands instead of JSON. It lacked two things:
 //
-//   - Values had no fields behind them (a media type).
-//   - Maps had no feature level.
+//   - Values had no trailing fields (a media type).
+//   - Partition maps had no feature level.
 package legacy
 
 import (
@@ -26,15 +24,15 @@ import (
 	"pipelinedht/partition/wire"
 )
 
-// ErrDamaged means that the bytes fail their checksum, or make no sense.
+// ErrDamaged means that the bytes fail their checksum or cannot be decoded.
 var ErrDamaged = errors.New("damaged data of the first release")
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// reader also reads the numbers of a fixed length, 8 bytes, that the first release had.
+// reader adds the legacy format's fixed-width numbers (8 bytes, big-endian) to wire.Reader.
 type reader struct{ wire.Reader }
 
-func readerOf(b []byte) *reader { return &reader{wire.NewReader(b)} }
+func newReader(b []byte) *reader { return &reader{wire.NewReader(b)} }
 
 func (r *reader) fixed() (n uint64) {
 	for range 8 {
@@ -45,7 +43,7 @@ func (r *reader) fixed() (n uint64) {
 
 func (r *reader) node() partition.NodeID { return partition.NodeID(r.fixed()) }
 
-// end returns an error unless all has been read, without a fault.
+// end returns ErrDamaged if the input was malformed or has bytes left over.
 func (r *reader) end(what string) error {
 	if r.End() != nil {
 		return fmt.Errorf("%w: %s", ErrDamaged, what)
@@ -55,26 +53,26 @@ func (r *reader) end(what string) error {
 
 // # The store
 //
-// The keys are the ones of package storage, with kinds 1 to 5. These functions read the values.
+// The keys are those of package storage, with kinds 1 to 5. These functions decode the values.
 
-// Number reads a counter of the node, either the version of the format or the next slot.
+// Number decodes one of the node's counters: the format version or the next slot.
 func Number(v []byte) (uint64, error) {
-	r := readerOf(v)
+	r := newReader(v)
 	n := r.fixed()
 	return n, r.end("a counter")
 }
 
-// DirectoryEntry reads where a copy is, and where it came from.
-func DirectoryEntry(v []byte) (slot uint64, origin partition.Origin, err error) {
-	r := readerOf(v)
+// CatalogEntry decodes a replica's slot and origin.
+func CatalogEntry(v []byte) (slot uint64, origin partition.Origin, err error) {
+	r := newReader(v)
 	slot = r.fixed()
 	origin = partition.Origin{Cluster: partition.ClusterID(r.fixed()), Stamp: partition.Stamp(r.fixed())}
 	return slot, origin, r.end("an entry of the directory")
 }
 
-// Base reads where a copy's log begins.
+// Base decodes a replica's base record, which says where its log starts.
 func Base(v []byte) (partition.Position, error) {
-	r := readerOf(v)
+	r := newReader(v)
 	last := partition.EntryID{Seq: partition.Seq(r.fixed()), Term: partition.Term(r.fixed())}
 	r.fixed() // the first sequence of that term
 	pos := partition.PositionAfter(last)
@@ -82,9 +80,9 @@ func Base(v []byte) (partition.Position, error) {
 	return pos, r.end("a base record")
 }
 
-// Missing reads what a copy lacks.
+// Missing decodes what an incomplete replica lacks.
 func Missing(v []byte) (*partition.Missing, error) {
-	r := readerOf(v)
+	r := newReader(v)
 	m := &partition.Missing{Everything: r.Byte() == 1, After: partition.Seq(r.fixed())}
 	rest := bytes.Clone(r.Rest())
 	for len(rest) >= 4 && int64(binary.BigEndian.Uint32(rest)) <= int64(len(rest)-4) {
@@ -97,9 +95,9 @@ func Missing(v []byte) (*partition.Missing, error) {
 	return m, r.end("the mark of an incomplete copy")
 }
 
-// LogRecord reads the log record of sequence seq. Its key is a part of v.
+// LogRecord decodes the log record with sequence seq. Its key aliases v.
 func LogRecord(seq partition.Seq, v []byte) (rec partition.LogRecord, commit partition.Seq, err error) {
-	r := readerOf(v)
+	r := newReader(v)
 	term, flags := partition.Term(r.fixed()), r.Byte()
 	rec = partition.LogRecord{
 		ID:      partition.EntryID{Term: term, Seq: seq},
@@ -117,23 +115,23 @@ func LogRecord(seq partition.Seq, v []byte) (rec partition.LogRecord, commit par
 	return rec, commit, r.end("a log record")
 }
 
-// Data reads a key's record.
+// Data decodes a data record.
 func Data(v []byte) (rec partition.Record, err error) {
 	if len(v) < 4 || binary.BigEndian.Uint32(v) != crc32.Checksum(v[4:], castagnoli) {
 		return rec, fmt.Errorf("%w: a data record of %d bytes fails its checksum", ErrDamaged, len(v))
 	}
-	r := readerOf(v[4:])
+	r := newReader(v[4:])
 	rec.Stamp, rec.Tombstone = partition.Stamp(r.fixed()), r.Byte() == 1
 	if !rec.Tombstone {
-		rec.Value = append(bytes.Clone(r.Rest()), 0) // no fields, see httpapi.content
+		rec.Value = append(bytes.Clone(r.Rest()), 0) // no trailing fields; see partition.Content
 	}
 	return rec, r.end("a data record")
 }
 
 // # The node
 
-// renamed gives the fields of the node's state, which is JSON, the names that they have in this release.
-var renamed = strings.NewReplacer(
+// jsonRenames maps the legacy JSON names in the node's state to the current ones.
+var jsonRenames = strings.NewReplacer(
 	`"latest":`, `"last_generation":`,
 	`"life":`, `"membership":`,
 	`"risen":`, `"has_raft":`,
@@ -144,8 +142,8 @@ var renamed = strings.NewReplacer(
 	`"marked":`, `"announced":`,
 )
 
-// NodeState returns the node's state as this release writes it, except for its format.
-func NodeState(text []byte) []byte { return []byte(renamed.Replace(string(text))) }
+// NodeState converts the node's state to the current JSON names. It leaves the format number alone.
+func NodeState(text []byte) []byte { return []byte(jsonRenames.Replace(string(text))) }
 
 // # Raft
 //
@@ -156,10 +154,10 @@ func openEnvelope(b []byte) (*reader, error) {
 	if n < 1 || crc32.Checksum(b[:n], castagnoli) != binary.BigEndian.Uint32(b[n:]) || b[0] != 1 {
 		return nil, fmt.Errorf("%w: %d bytes of Raft's", ErrDamaged, len(b))
 	}
-	return readerOf(b[1:n]), nil
+	return newReader(b[1:n]), nil
 }
 
-// Owner reads whose Raft directory it is.
+// Owner decodes the cluster and node that a Raft directory belongs to.
 func Owner(b []byte) (cluster partition.ClusterID, node partition.NodeID, err error) {
 	r, err := openEnvelope(b)
 	if err != nil {
@@ -169,11 +167,11 @@ func Owner(b []byte) (cluster partition.ClusterID, node partition.NodeID, err er
 	return cluster, node, r.end("the owner of a Raft directory")
 }
 
-// Level is the feature level that the peers of a converted cluster have at first. It never changes, because
-// different releases may convert the nodes of one cluster, and all must get the same log.
+// Level is the initial feature level of the peers of a converted cluster. It must never change, because different
+// releases may convert the nodes of one cluster, and all must produce the same log.
 const Level partition.Level = 1
 
-// Command is an entry of Raft's log.
+// Command is an entry of the Raft log.
 type Command struct {
 	Proposer    partition.NodeID
 	Incarnation partition.Incarnation
@@ -182,7 +180,7 @@ type Command struct {
 	Fields      map[string]any // of the command in fsm
 }
 
-// ReadCommand reads an entry of Raft's log.
+// ReadCommand decodes an entry of the Raft log.
 func ReadCommand(b []byte) (c Command, err error) {
 	r, err := openEnvelope(b)
 	if err != nil {
@@ -194,7 +192,7 @@ func ReadCommand(b []byte) (c Command, err error) {
 	return c, r.end(fmt.Sprintf("a command of kind %d", kind))
 }
 
-// commands has the name in fsm of each kind of command, and its fields in the order of writing.
+// commands has, for each kind of command, its name in fsm and then its fields in encoding order.
 var commands = [...][]string{
 	1:  {"bootstrap", "Cluster", "Settings", "Name", "Address", "Level"},
 	2:  {"add peer", "ID", "JoinID", "Stamp", "Name", "Address", "Level"},
@@ -229,7 +227,7 @@ func (r *reader) command(kind byte) (string, map[string]any) {
 			f[name] = string(r.Bytes())
 		case "Level":
 			f[name] = Level
-		case "Settings": // the stamp stood among them
+		case "Settings": // the timestamp was encoded between the settings
 			s := partition.Settings{Partitions: int(r.Uint()), Replicas: int(r.Uint())}
 			f["Stamp"], s.Hash = r.Uint(), string(r.Bytes())
 			f[name] = s
@@ -244,7 +242,7 @@ func (r *reader) command(kind byte) (string, map[string]any) {
 	return commands[kind][0], f
 }
 
-// changes reads the nodes that are named, and then the changes, which name them by their index.
+// changes decodes a list of nodes, and then the changes, which refer to the nodes by index.
 func (r *reader) changes() []partition.Change {
 	nodes := r.ids()
 	changes := make([]partition.Change, r.Count(1))
@@ -278,14 +276,14 @@ func (r *reader) oneOf(nodes []partition.NodeID) partition.NodeID {
 }
 
 func (r *reader) someOf(nodes []partition.NodeID) []partition.NodeID {
-	some := make([]partition.NodeID, r.Count(1))
-	for i := range some {
-		some[i] = r.oneOf(nodes)
+	ids := make([]partition.NodeID, r.Count(1))
+	for i := range ids {
+		ids[i] = r.oneOf(nodes)
 	}
-	return some
+	return ids
 }
 
-// State is a snapshot of all that Raft's log has decided. As JSON it is a snapshot of this release.
+// State is a snapshot of the Raft state machine. Encoded as JSON, it is a snapshot in the current format.
 type State struct {
 	Map    *partition.Map            `json:"Map"` // nil if there is no cluster yet
 	Last   map[partition.NodeID]Last `json:"Last"`
@@ -300,7 +298,7 @@ type Last struct {
 	Result      uint8                 `json:"Result"`
 }
 
-// ReadState reads a snapshot. Before its envelope stand 4 bytes, a checksum of what Raft knows of it.
+// ReadState decodes a snapshot. Its envelope is preceded by a 4-byte checksum of the Raft metadata.
 func ReadState(b []byte) (*State, error) {
 	r, err := openEnvelope(b[min(4, len(b)):])
 	if err != nil {
@@ -351,7 +349,7 @@ func (r *reader) readMap(s *State) *partition.Map {
 	return m
 }
 
-// peer reads a peer, and its last command into s.
+// peer decodes a peer, and stores its last command in s.
 func (r *reader) peer(s *State) (partition.Peer, partition.NodeID) {
 	p := partition.Peer{
 		ID:          r.node(),
@@ -371,9 +369,11 @@ func (r *reader) peer(s *State) (partition.Peer, partition.NodeID) {
 	return p, p.ID
 }
 
-// Pebble takes the first damaged chunk of its newest log, or of its list of tables (the manifest), for the
-// place where a crash cut the file off. So damage there takes back writes without an error. The first release
-// knew better. It wrote down, as a witness, how much of both files was durable, and did not start with less.
+// # The witness
+//
+// Pebble takes the first corrupt chunk of its newest WAL or manifest for a torn write, so corruption there loses writes
+// without an error. The legacy release guarded against that: it recorded in a marker file, the witness, how much of
+// both files was durable, and refused to start with less.
 
 // Extent is how many bytes of a numbered file were durable.
 type Extent struct {
@@ -384,49 +384,49 @@ type Extent struct {
 // NoWitness is a witness that claims nothing.
 const NoWitness = "0-0-0-0"
 
-// Witness reads what the marker of that name says about the newest log and the newest manifest.
-func Witness(text string) (log, manifest Extent, err error) {
-	n, err := fmt.Sscanf(text, "%d-%d-%d-%d", &log.Number, &log.Bytes, &manifest.Number, &manifest.Bytes)
+// Witness parses the value of the witness marker: the durable extents of the newest WAL and the newest manifest.
+func Witness(text string) (wal, manifest Extent, err error) {
+	n, err := fmt.Sscanf(text, "%d-%d-%d-%d", &wal.Number, &wal.Bytes, &manifest.Number, &manifest.Bytes)
 	if n != 4 {
-		return log, manifest, fmt.Errorf("%w: the witness %q: %w", ErrDamaged, text, err)
+		return wal, manifest, fmt.Errorf("%w: the witness %q: %w", ErrDamaged, text, err)
 	}
-	return log, manifest, nil
+	return wal, manifest, nil
 }
 
-// Both files are blocks with chunks in them. At the end of a block, where no header fits any more, there are
-// zeros. A chunk is, in little-endian numbers,
+// Both files consist of blocks of chunks. The end of a block is padded with zeros if no header fits there. A chunk is,
+// with little-endian numbers,
 //
 //	crc 4 | length 2 | encoding 1 | payload                              in a manifest
-//	crc 4 | length 2 | encoding 1 | log number 4 | synced 8 | payload    in a log
+//	crc 4 | length 2 | encoding 1 | WAL number 4 | synced 8 | payload    in a WAL
 //
-// where crc is of all from encoding on, and length is that of the payload. The encoding is one of four
-// numbers. A log that was closed ends with an empty chunk that has the next log's number.
+// where crc covers everything from encoding on, and length is that of the payload. The encoding is one of four
+// consecutive numbers. A closed WAL ends with an empty chunk that has the next WAL's number.
 const (
 	blockBytes       = 32 << 10
 	manifestHeader   = 7
 	manifestEncoding = 1
-	logHeader        = 19
-	logEncoding      = 9
+	walHeader        = 19
+	walEncoding      = 9
 	endEncoding      = 5
 	endLen           = 11
 )
 
-// ManifestEnd returns the offset of the first damaged chunk of a manifest, or its end.
+// ManifestEnd returns the offset of the first corrupt chunk of a manifest, or its length.
 func ManifestEnd(file []byte) int {
 	return chunksEnd(file, manifestHeader, manifestEncoding, func([]byte) bool { return true })
 }
 
-// LogEnd returns the offset of the first damaged chunk of the log with that number, or its end.
-func LogEnd(file []byte, number uint64) int {
+// WALEnd returns the offset of the first corrupt chunk of the WAL with that number, or its length.
+func WALEnd(file []byte, number uint64) int {
 	numberAt := func(chunk []byte) uint32 { return binary.LittleEndian.Uint32(chunk[manifestHeader:]) }
-	at := chunksEnd(file, logHeader, logEncoding, func(chunk []byte) bool { return numberAt(chunk) == uint32(number) })
+	at := chunksEnd(file, walHeader, walEncoding, func(chunk []byte) bool { return numberAt(chunk) == uint32(number) })
 	if at+endLen <= len(file) && file[at+6] == endEncoding && numberAt(file[at:]) == uint32(number)+1 {
 		return len(file)
 	}
 	return at
 }
 
-// chunksEnd returns the offset of the first chunk that fails its checksum, or is not of this file.
+// chunksEnd returns the offset of the first chunk that fails its checksum or does not belong to this file.
 func chunksEnd(file []byte, header int, encoding byte, belongs func(chunk []byte) bool) (at int) {
 	for at < len(file) {
 		block := (at/blockBytes + 1) * blockBytes

@@ -8,12 +8,12 @@ import (
 	"pipelinedht/partition"
 )
 
-// snapshot is what the first release wrote after 541 starts of one node with 8 partitions: the file state.bin.
+// snapshot is the file state.bin that e3f02f1 wrote after 541 starts of one node with 8 partitions.
 const snapshot = "9e7eb61e01018071545eef21a1d308030878786861736836349d0400000000000000000001bfef583cfac1acd201610f6c6f63616c" +
 	"686f73743a34333439339d04000000000000000000009d049d0401009d049d040001000100019d049d040001000100019d049d0400010001" +
 	"00019d049d040001000100019d049d040001000100019d049d040001000100019d049d040001000100019d049d040001000100010000d93266f6"
 
-func TestReadStateReadsASnapshotOfTheFirstRelease(t *testing.T) {
+func TestReadStateDecodesLegacySnapshot(t *testing.T) {
 	b, err := hex.DecodeString(snapshot)
 	if err != nil {
 		t.Fatal(err)
@@ -45,19 +45,19 @@ func TestReadStateReadsASnapshotOfTheFirstRelease(t *testing.T) {
 	}
 }
 
-// Whatever a damaged file has, it is an error and no panic.
+// No input makes a decoder panic.
 func FuzzFormats(f *testing.F) {
 	b, _ := hex.DecodeString(snapshot)
 	f.Add(b[5 : len(b)-4])
 	f.Fuzz(func(_ *testing.T, b []byte) {
-		readerOf(b).readMap(&State{Last: make(map[partition.NodeID]Last)})
+		newReader(b).readMap(&State{Last: make(map[partition.NodeID]Last)})
 		for kind := range byte(13) {
-			readerOf(b).command(kind)
+			newReader(b).command(kind)
 		}
 		LogRecord(1, b)
 		Missing(b)
 		Base(b)
-		DirectoryEntry(b)
+		CatalogEntry(b)
 		NodeState(b)
 	})
 }

@@ -9,26 +9,26 @@ import (
 	"pipelinedht/partition"
 )
 
-// Plan is the first release's version of partition.Plan. It follows the same rules, but finds other targets.
+// Plan is the legacy release's partition.Plan. It follows the same rules, but finds other targets.
 //
-// A node that goes on from a log of the first release carries its commands out again. The map must come out
-// as it was, because later commands rely on it. Examples are the peer on which a given-up partition began
-// again, and the version of the map at that moment. So for these commands this code plans the copies. It
-// decides as that release did, in the same order, with the same random numbers. Do not improve it.
+// A node that starts from a legacy Raft log replays its commands. The map must come out exactly as it did then, because
+// later commands depend on it: for example on the peer where a given-up partition was recreated, and on the ring
+// version at that moment. So those commands are planned with this frozen code, which makes the same decisions in the
+// same order with the same random numbers. Do not improve it.
 func Plan(m *partition.Map) [][]partition.NodeID {
-	ids := planned(m.Peers)
-	copies := min(m.Settings.Replicas, len(ids))
-	if copies <= 0 || len(m.Table) == 0 {
+	ids := eligiblePeers(m.Peers)
+	replicas := min(m.Settings.Replicas, len(ids))
+	if replicas <= 0 || len(m.Table) == 0 {
 		return make([][]partition.NodeID, len(m.Table))
 	}
-	b := newBoard(m, ids, copies)
-	b.planCopies()
+	b := newPlanner(m, ids, replicas)
+	b.planReplicas()
 	b.planPrimaries()
 	return b.targets()
 }
 
-// planned returns the peers that copies are planned for, ascending.
-func planned(peers []partition.Peer) []partition.NodeID {
+// eligiblePeers returns the peers that replicas are placed on, ascending.
+func eligiblePeers(peers []partition.Peer) []partition.NodeID {
 	var present, replaced []partition.NodeID
 	for _, p := range peers {
 		switch p.State {
@@ -45,37 +45,37 @@ func planned(peers []partition.Peer) []partition.NodeID {
 	return slices.Compact(present)
 }
 
-// node is the place of a NodeID in the ascending order of those that copies are planned for.
+// node is the index of a NodeID among the eligible peers.
 type node int
 
-// nobody stands for no node. In an assignment it marks a hole.
-const nobody node = -1
+// noNode marks an unfilled place in an assignment, a hole.
+const noNode node = -1
 
-// dice is a source of numbers that look random (splitmix64).
-type dice uint64
+// prng is a deterministic pseudorandom generator (splitmix64).
+type prng uint64
 
-func (d *dice) roll() uint64 {
-	*d += 0x9e3779b97f4a7c15
-	z := uint64(*d)
+func (rng *prng) next() uint64 {
+	*rng += 0x9e3779b97f4a7c15
+	z := uint64(*rng)
 	z = (z ^ z>>30) * 0xbf58476d1ce4e5b9
 	z = (z ^ z>>27) * 0x94d049bb133111eb
 	return z ^ z>>31
 }
 
-// below returns a number from 0 to n-1.
-func (d *dice) below(n int) int { return int(d.roll() >> 32 * uint64(n) >> 32) }
+// intn returns a number from 0 to n-1.
+func (rng *prng) intn(n int) int { return int(rng.next() >> 32 * uint64(n) >> 32) }
 
-// board is a map in dense numbers, while targets are planned on it.
-type board struct {
+// planner is the working state of Plan: the partition map with dense node indexes. A row is a partition.
+type planner struct {
 	table []partition.Row
 	ids   []partition.NodeID // by node
-	seed  dice
+	seed  prng
 
-	copies    *assignment // as many places a row as copies are wanted
-	primaries *assignment // one place a row
-	led       []node      // by row, the preferred primary that the previous target had
-	spare     []spot      // copies in sync outside the previous target
-	unready   bool        // some copy of the previous target is not in sync
+	replicas     *assignment // one place for each replica of a row
+	primaries    *assignment // one place for each row
+	oldPrimary   []node      // by row, the preferred primary of the previous target
+	spare        []spot      // in-sync replicas outside the previous target
+	anyOutOfSync bool        // some replica of the previous target is not in sync
 }
 
 // spot is a node in a row.
@@ -84,59 +84,59 @@ type spot struct {
 	node node
 }
 
-func newBoard(m *partition.Map, ids []partition.NodeID, copies int) *board {
-	b := &board{table: m.Table, ids: ids, led: make([]node, len(m.Table))}
+func newPlanner(m *partition.Map, ids []partition.NodeID, replicas int) *planner {
+	b := &planner{table: m.Table, ids: ids, oldPrimary: make([]node, len(m.Table))}
 	for _, id := range ids {
-		b.seed = dice(b.seed.roll() ^ uint64(id))
+		b.seed = prng(b.seed.next() ^ uint64(id))
 	}
 	held := make([][]node, len(m.Table))
 	for p := range held {
-		held[p] = b.readRow(p, copies)
+		held[p] = b.readRow(p, replicas)
 	}
-	b.copies = newAssignment(held, len(ids), b.seed)
+	b.replicas = newAssignment(held, len(ids), b.seed)
 	return b
 }
 
-// readRow returns the places of a row, with its previous target in them.
-func (b *board) readRow(p, copies int) (row []node) {
+// readRow returns the places of a row, filled with its previous target.
+func (b *planner) readRow(p, replicas int) (row []node) {
 	target, inSync := b.table[p].Target, b.table[p].InSync
-	b.led[p] = nobody
+	b.oldPrimary[p] = noNode
 	for i, id := range target {
 		n := b.find(id)
-		if n == nobody || len(row) == copies || slices.Contains(row, n) {
+		if n == noNode || len(row) == replicas || slices.Contains(row, n) {
 			continue
 		}
 		row = append(row, n)
 		if i == 0 {
-			b.led[p] = n
+			b.oldPrimary[p] = n
 		}
-		b.unready = b.unready || !slices.Contains(inSync, id)
+		b.anyOutOfSync = b.anyOutOfSync || !slices.Contains(inSync, id)
 	}
 	for _, id := range inSync {
-		if n := b.find(id); n != nobody && !slices.Contains(target, id) {
+		if n := b.find(id); n != noNode && !slices.Contains(target, id) {
 			b.spare = append(b.spare, spot{p, n})
 		}
 	}
-	for len(row) < copies {
-		row = append(row, nobody)
+	for len(row) < replicas {
+		row = append(row, noNode)
 	}
 	return row
 }
 
-func (b *board) find(id partition.NodeID) node {
+func (b *planner) find(id partition.NodeID) node {
 	if n, ok := slices.BinarySearch(b.ids, id); ok {
 		return node(n)
 	}
-	return nobody
+	return noNode
 }
 
-// targets returns the plan in NodeIDs. A target with the same nodes and primary stays as it was.
-func (b *board) targets() [][]partition.NodeID {
+// targets returns the plan as NodeIDs. A target with the same nodes and primary keeps its order.
+func (b *planner) targets() [][]partition.NodeID {
 	targets := make([][]partition.NodeID, len(b.table))
 	for p := range targets {
 		primary := b.primaries.held[p][0]
 		target := []partition.NodeID{b.ids[primary]}
-		for _, n := range b.copies.held[p] {
+		for _, n := range b.replicas.held[p] {
 			if n != primary {
 				target = append(target, b.ids[n])
 			}
@@ -151,112 +151,112 @@ func (b *board) targets() [][]partition.NodeID {
 	return targets
 }
 
-// planCopies gives every partition its copies.
-func (b *board) planCopies() {
-	a := b.copies
+// planReplicas places the replicas of all partitions.
+func (b *planner) planReplicas() {
+	a := b.replicas
 	all := slices.Clone(a.load.order)
 	for _, row := range a.held {
-		a.free, a.open = append(a.free, slices.Clone(row)), append(a.open, all)
+		a.free, a.allowed = append(a.free, slices.Clone(row)), append(a.allowed, all)
 	}
-	a.choose = func(p int) node { return a.load.lightest(a.held[p], &a.dice) }
+	a.choose = func(p int) node { return a.load.lightest(a.held[p], &a.rng) }
 
 	b.useSpare()
 	a.fill()
-	for b.unready && a.shed(b.ready) { // what does not exist yet costs nothing to move
+	for b.anyOutOfSync && a.shed(b.inSync) { // a replica that does not exist yet costs nothing to move
 	}
-	for a.shed(func(p int, n node) bool { return b.led[p] == n }) { // backups first
+	for a.shed(func(p int, n node) bool { return b.oldPrimary[p] == n }) { // move followers before primaries
 	}
 	a.balance()
 }
 
-// useSpare gives places to copies that exist. It takes holes, or places of nodes that give, first the places
-// of nodes whose own copy does not exist.
-func (b *board) useSpare() {
+// useSpare gives places to replicas that already exist. It fills holes, or takes places from overloaded nodes,
+// preferably from those whose own replica is not in sync.
+func (b *planner) useSpare() {
 	if len(b.spare) == 0 {
 		return
 	}
-	a := b.copies
-	order := newScan(len(b.spare), &a.dice)
+	a := b.replicas
+	order := newPermutation(len(b.spare), &a.rng)
 	for i, more := order.start, true; more; i, more = order.next(i) {
 		p, to := b.spare[i].row, b.spare[i].node
 		row := a.held[p]
-		if slices.Contains(row, to) || !a.load.takes(to) {
+		if slices.Contains(row, to) || !a.load.hasCapacity(to) {
 			continue
 		}
-		if slices.Contains(row, nobody) {
-			a.replace(p, nobody, to)
+		if slices.Contains(row, noNode) {
+			a.replace(p, noNode, to)
 			continue
 		}
-		from := nobody
+		from := noNode
 		for _, n := range row {
-			if a.load.gives(n) && (from == nobody || !b.ready(p, n)) {
+			if a.load.overloaded(n) && (from == noNode || !b.inSync(p, n)) {
 				from = n
 			}
 		}
-		if from != nobody {
+		if from != noNode {
 			a.replace(p, from, to)
 		}
 	}
 }
 
-// ready reports whether the node's copy of the partition is in sync.
-func (b *board) ready(p int, n node) bool { return slices.Contains(b.table[p].InSync, b.ids[n]) }
+// inSync reports whether the node's replica of the partition is in sync.
+func (b *planner) inSync(p int, n node) bool { return slices.Contains(b.table[p].InSync, b.ids[n]) }
 
-// planPrimaries gives every partition its preferred primary, one of its copies. Where the former one is gone,
-// the role costs nothing on a copy in sync, or on any copy if none is.
-func (b *board) planPrimaries() {
+// planPrimaries chooses each partition's preferred primary among its replicas. If the previous one is gone, the role
+// costs nothing on an in-sync replica, or on any replica if none is in sync.
+func (b *planner) planPrimaries() {
 	held, free := make([][]node, len(b.table)), make([][]node, len(b.table))
-	for p, row := range b.copies.held {
-		if slices.Contains(row, b.led[p]) {
-			free[p] = b.led[p : p+1]
+	for p, row := range b.replicas.held {
+		if slices.Contains(row, b.oldPrimary[p]) {
+			free[p] = b.oldPrimary[p : p+1]
 		} else {
-			b.led[p] = nobody
-			free[p] = slices.DeleteFunc(slices.Clone(row), func(n node) bool { return !b.ready(p, n) })
+			b.oldPrimary[p] = noNode
+			free[p] = slices.DeleteFunc(slices.Clone(row), func(n node) bool { return !b.inSync(p, n) })
 		}
 		if len(free[p]) == 0 {
 			free[p] = row
 		}
-		held[p] = []node{b.led[p]}
+		held[p] = []node{b.oldPrimary[p]}
 	}
 	a := newAssignment(held, len(b.ids), b.seed)
-	b.primaries, a.free, a.open = a, free, b.copies.held
+	b.primaries, a.free, a.allowed = a, free, b.replicas.held
 	a.choose = func(p int) node { return b.candidate(p, free[p]) }
 	a.fill()
 	for a.holes > 0 && a.augment(0) {
 	}
-	a.least = 1
-	a.choose = func(p int) node { return b.candidate(p, a.open[p]) }
+	a.minPrice = 1
+	a.choose = func(p int) node { return b.candidate(p, a.allowed[p]) }
 	a.fill()
 	a.balance()
 }
 
-// candidate returns which of some copies of a partition should become its preferred primary.
-func (b *board) candidate(p int, copies []node) node {
-	l, best := b.primaries.load, nobody
-	for _, n := range copies {
+// candidate returns which of the given replicas should become the partition's preferred primary.
+func (b *planner) candidate(p int, replicas []node) node {
+	l, best := b.primaries.load, noNode
+	for _, n := range replicas {
 		switch {
-		case n == b.primaries.held[p][0] || !l.takes(n):
+		case n == b.primaries.held[p][0] || !l.hasCapacity(n):
 		case b.ids[n] == b.table[p].Primary:
 			return n
-		case best == nobody || l.count[n] < l.count[best]:
+		case best == noNode || l.count[n] < l.count[best]:
 			best = n
 		}
 	}
 	return best
 }
 
-// load counts the places that each node holds. In the end extra nodes hold floor+1, and the others floor.
+// load counts the places that each node holds. When balanced, extra nodes hold floor+1, and the others floor.
 type load struct {
 	floor, extra int
 	count        []int  // by node
-	order        []node // the nodes by rising count
+	order        []node // the nodes by ascending count
 }
 
 func newLoad(held [][]node, nodes int) *load {
 	places := len(held) * len(held[0])
 	l := &load{floor: places / nodes, extra: places % nodes, count: make([]int, nodes)}
 	for _, n := range slices.Concat(held...) {
-		if n != nobody {
+		if n != noNode {
 			l.count[n]++
 		}
 	}
@@ -267,7 +267,7 @@ func newLoad(held [][]node, nodes int) *load {
 	return l
 }
 
-// less returns how many nodes hold less than c.
+// less returns how many nodes hold fewer than c places.
 func (l *load) less(c int) int {
 	return sort.Search(len(l.order), func(i int) bool { return l.count[l.order[i]] >= c })
 }
@@ -275,35 +275,35 @@ func (l *load) less(c int) int {
 // above returns how many nodes hold more than floor.
 func (l *load) above() int { return len(l.count) - l.less(l.floor+1) }
 
-// gives reports whether the node holds more than it may keep.
-func (l *load) gives(n node) bool {
+// overloaded reports whether the node holds more than its share.
+func (l *load) overloaded(n node) bool {
 	c := l.count[n]
 	return c > l.floor+1 || c == l.floor+1 && l.above() > l.extra
 }
 
-// takes reports whether the node may have one more.
-func (l *load) takes(n node) bool {
+// hasCapacity reports whether the node may take one more place.
+func (l *load) hasCapacity(n node) bool {
 	c := l.count[n]
 	return c < l.floor || c == l.floor && l.above() < l.extra
 }
 
-// lightest returns a node outside row that takes. Of these it chooses one that holds least, by the dice. It
-// returns nobody if no node takes.
-func (l *load) lightest(row []node, d *dice) node {
+// lightest returns a least loaded node outside row that has capacity, with ties broken at random. It returns noNode if
+// there is none.
+func (l *load) lightest(row []node, rng *prng) node {
 	equal := l.less(l.count[l.order[0]] + 1)
-	first := d.below(equal)
+	first := rng.intn(equal)
 	for i := range l.order {
 		if i < equal {
 			i = (first + i) % equal
 		}
 		switch n := l.order[i]; {
-		case !l.takes(n):
-			return nobody
+		case !l.hasCapacity(n):
+			return noNode
 		case !slices.Contains(row, n):
 			return n
 		}
 	}
-	return nobody
+	return noNode
 }
 
 func (l *load) add(n node) {
@@ -316,40 +316,40 @@ func (l *load) remove(n node) {
 	l.count[n]--
 }
 
-// swap puts the node at index to of order, and the one there in its place.
+// swap exchanges the node with the one at index to of order.
 func (l *load) swap(n node, to int) {
 	l.order[slices.Index(l.order, n)], l.order[to] = l.order[to], n
 }
 
-// assignment gives the places of rows to nodes. No node gets two places of one row, and all nodes get equally
-// many, to within one. What a row holds at first costs nothing. A new node costs 1, unless free has it.
+// assignment assigns the places of rows to nodes. No node gets two places of one row, and all nodes get equally many,
+// to within one. A node costs 1 in a row, unless free has it for that row.
 type assignment struct {
-	held  [][]node // by row
-	free  [][]node // by row, the nodes that cost nothing there
-	open  [][]node // by row, the nodes that may be there
-	holes int
-	load  *load
-	dice  dice
-	scan  scan
+	held     [][]node // by row
+	free     [][]node // by row, the nodes that cost nothing there
+	allowed  [][]node // by row, the nodes that are allowed there
+	holes    int
+	load     *load
+	rng      prng
+	rowOrder permutation
 
-	choose func(p int) node // the node to take a place in the row; nobody if there is none
-	least  int              // no chain of moves that frees what is stuck costs less than this
+	choose   func(p int) node // picks the node for a place in the row, or noNode
+	minPrice int              // lower bound for the cost of the next augmenting path
 }
 
-func newAssignment(held [][]node, nodes int, d dice) *assignment {
-	a := &assignment{held: held, load: newLoad(held, nodes), dice: d}
+func newAssignment(held [][]node, nodes int, rng prng) *assignment {
+	a := &assignment{held: held, load: newLoad(held, nodes), rng: rng}
 	for _, n := range slices.Concat(held...) {
-		if n == nobody {
+		if n == noNode {
 			a.holes++
 		}
 	}
-	a.scan = newScan(len(held), &a.dice)
+	a.rowOrder = newPermutation(len(held), &a.rng)
 	return a
 }
 
-// replace gives the place of from in row p to a node. If from is nobody, it fills a hole.
+// replace gives the place of from in row p to a node. If from is noNode, it fills a hole.
 func (a *assignment) replace(p int, from, to node) {
-	if from == nobody {
+	if from == noNode {
 		a.holes--
 	} else {
 		a.load.remove(from)
@@ -358,15 +358,15 @@ func (a *assignment) replace(p int, from, to node) {
 	a.load.add(to)
 }
 
-// fill fills holes with nodes that take, first places first.
+// fill fills holes with nodes that have capacity, the first place of all rows first.
 func (a *assignment) fill() {
 	for i := range a.held[0] {
-		for p, more := a.scan.start, true; more && a.holes > 0; p, more = a.scan.next(p) {
-			if a.held[p][i] != nobody {
+		for p, more := a.rowOrder.start, true; more && a.holes > 0; p, more = a.rowOrder.next(p) {
+			if a.held[p][i] != noNode {
 				continue
 			}
-			if n := a.choose(p); n != nobody {
-				a.replace(p, nobody, n)
+			if n := a.choose(p); n != noNode {
+				a.replace(p, noNode, n)
 			}
 		}
 	}
@@ -376,29 +376,31 @@ func (a *assignment) fill() {
 func (a *assignment) balance() {
 	for a.shed(func(int, node) bool { return false }) {
 	}
-	a.least = 1
+	a.minPrice = 1
 	for a.augment(math.MaxInt) {
 	}
 }
 
-// anyGives reports whether there is a node that gives. The one that holds most does, if any.
-func (a *assignment) anyGives() bool { return a.load.gives(a.load.order[len(a.load.order)-1]) }
+// anyOverloaded reports whether any node is overloaded. If one is, so is the most loaded.
+func (a *assignment) anyOverloaded() bool {
+	return a.load.overloaded(a.load.order[len(a.load.order)-1])
+}
 
-// shed moves places from nodes that give to nodes that take, one a row, and reports whether it moved any. A
-// node that keeps a row gives no place there.
+// shed moves places from overloaded nodes to nodes with capacity, at most one for each row, and reports whether it moved
+// any. It skips the places for which keeps is true.
 func (a *assignment) shed(keeps func(p int, n node) bool) bool {
 	moved := false
-	for p, more := a.scan.start, true; more && a.anyGives(); p, more = a.scan.next(p) {
-		from := nobody
+	for p, more := a.rowOrder.start, true; more && a.anyOverloaded(); p, more = a.rowOrder.next(p) {
+		from := noNode
 		for _, n := range a.held[p] {
-			if n != nobody && a.load.gives(n) && !keeps(p, n) && (from == nobody || a.load.count[n] > a.load.count[from]) {
+			if n != noNode && a.load.overloaded(n) && !keeps(p, n) && (from == noNode || a.load.count[n] > a.load.count[from]) {
 				from = n
 			}
 		}
-		if from == nobody {
+		if from == noNode {
 			continue
 		}
-		if to := a.choose(p); to != nobody {
+		if to := a.choose(p); to != noNode {
 			a.replace(p, from, to)
 			moved = true
 		}
@@ -406,11 +408,11 @@ func (a *assignment) shed(keeps func(p int, n node) bool) bool {
 	return moved
 }
 
-// scan is an order of the rows that looks random.
-type scan struct{ rows, start, stride int }
+// permutation is a pseudorandom order of the rows.
+type permutation struct{ rows, start, stride int }
 
-func newScan(rows int, d *dice) scan {
-	s := scan{rows: rows, start: d.below(rows), stride: 1 + d.below(rows)}
+func newPermutation(rows int, rng *prng) permutation {
+	s := permutation{rows: rows, start: rng.intn(rows), stride: 1 + rng.intn(rows)}
 	for gcd(s.stride, rows) != 1 {
 		s.stride++
 	}
@@ -418,7 +420,7 @@ func newScan(rows int, d *dice) scan {
 }
 
 // next returns the row after p; more is false once all were seen.
-func (s scan) next(p int) (_ int, more bool) {
+func (s permutation) next(p int) (_ int, more bool) {
 	p = (p + s.stride) % s.rows
 	return p, p != s.start
 }
@@ -430,21 +432,20 @@ func gcd(a, b int) int {
 	return a
 }
 
-// search looks for the cheapest chain of moves (Bellman and Ford). A node enters a row where a place is free
-// or a node gives one up. Another node leaves a row that this node is in, and a third one enters that row,
-// and so on to a node that takes.
+// search finds the cheapest augmenting path, a chain of moves, by Bellman-Ford. A node enters a row that has a hole or
+// an overloaded node. In exchange it leaves another row, which a second node enters, and so on up to a node that has
+// capacity.
 type search struct {
 	*assignment
-	price []int // by node, the price of the cheapest chain found to it
-	via   []hop // by node, the last move of that chain
-	best  int   // price of the cheapest chain to a node that takes
+	price []int // by node, the price of the cheapest path found to it
+	via   []hop // by node, the last move of that path
+	best  int   // price of the cheapest path to a node with capacity
 	again bool  // a price fell in this round
-	tries int   // how many more rows may be looked at to follow chains again
+	tries int   // how many more rows may be examined to reuse a path
 }
 
-// hop is a move. The node that it belongs to comes into row in the place of from. If from is nobody, it fills
-// a hole, where the chain starts. With noRow either the chain starts here and from is nobody, or the node
-// loses to from the right to one more than floor.
+// hop is a move: its node replaces from in row. If from is noNode, it fills a hole, where the path starts. With noRow,
+// either the path starts here and from is noNode, or the node cedes to from its allowance of one more than floor.
 type hop struct {
 	row  int
 	from node
@@ -452,31 +453,31 @@ type hop struct {
 
 const (
 	noRow     = -1
-	unreached = math.MaxInt // price of a node that no chain leads to
+	unreached = math.MaxInt // price of a node that no path leads to
 )
 
-// augment fills holes, or relieves nodes that give, by the cheapest chains of moves if they cost at most
-// most, and reports whether it did.
-func (a *assignment) augment(most int) bool {
-	if a.holes == 0 && !a.anyGives() {
+// augment fills holes, or relieves overloaded nodes, along the cheapest paths if they cost at most maxPrice. It reports
+// whether it did.
+func (a *assignment) augment(maxPrice int) bool {
+	if a.holes == 0 && !a.anyOverloaded() {
 		return false
 	}
 	s := &search{assignment: a, best: unreached, again: true, tries: len(a.held)}
-	for n := range a.load.count { // chains start at nodes that give, and at the holes
-		s.price, s.via = append(s.price, unreached), append(s.via, hop{noRow, nobody})
-		if a.load.gives(node(n)) {
+	for n := range a.load.count { // paths start at overloaded nodes and at holes
+		s.price, s.via = append(s.price, unreached), append(s.via, hop{noRow, noNode})
+		if a.load.overloaded(node(n)) {
 			s.price[n] = 0
 		}
 	}
-	for s.again && s.best > a.least {
+	for s.again && s.best > a.minPrice {
 		s.again = false
 		for p := range a.held {
-			s.pass(p)
+			s.relaxRow(p)
 		}
-		s.passExtra()
+		s.relaxExtra()
 	}
-	a.least = max(a.least, s.best)
-	if s.best > most || s.best == unreached {
+	a.minPrice = max(a.minPrice, s.best)
+	if s.best > maxPrice || s.best == unreached {
 		return false
 	}
 	done := false
@@ -488,10 +489,10 @@ func (a *assignment) augment(most int) bool {
 	return done
 }
 
-// follow makes the moves of the chain to end, as often as they can be made, and reports whether it made them.
+// follow makes the moves of the path to end, as often as possible, and reports whether it made any.
 func (s *search) follow(end node) (done bool) {
-	for s.load.takes(end) && s.prepare(end) {
-		for n := end; n != nobody; n = s.via[n].from {
+	for s.load.hasCapacity(end) && s.prepare(end) {
+		for n := end; n != noNode; n = s.via[n].from {
 			if h := s.via[n]; h.row != noRow {
 				s.replace(h.row, h.from, n)
 			}
@@ -501,20 +502,20 @@ func (s *search) follow(end node) (done bool) {
 	return done
 }
 
-// prepare finds a row for each move of the chain to n, and reports whether the chain is still possible.
+// prepare finds a row for each move of the path to n, and reports whether the path is still possible.
 func (s *search) prepare(n node) bool {
 	for {
 		h := &s.via[n]
 		switch {
-		case h.row == noRow && h.from == nobody:
-			return s.load.gives(n)
+		case h.row == noRow && h.from == noNode:
+			return s.load.overloaded(n)
 		case h.row == noRow:
 			if s.load.count[n] != s.load.floor+1 || s.load.count[h.from] != s.load.floor {
 				return false
 			}
 		default:
 			price := s.price[n]
-			if h.from != nobody {
+			if h.from != noNode {
 				price -= s.price[h.from]
 			}
 			for !s.movable(h.row, h.from, n, price) {
@@ -524,7 +525,7 @@ func (s *search) prepare(n node) bool {
 				h.row++
 				s.tries--
 			}
-			if h.from == nobody {
+			if h.from == noNode {
 				return true
 			}
 		}
@@ -532,28 +533,27 @@ func (s *search) prepare(n node) bool {
 	}
 }
 
-// movable reports whether from can make room in row p for to, at that price.
+// movable reports whether to can replace from in row p for at most that price.
 func (s *search) movable(p int, from, to node, price int) bool {
 	row := s.held[p]
-	return slices.Contains(row, from) && !slices.Contains(row, to) && slices.Contains(s.open[p], to) &&
+	return slices.Contains(row, from) && !slices.Contains(row, to) && slices.Contains(s.allowed[p], to) &&
 		s.cost(p, to)-s.cost(p, from) <= price
 }
 
 // cost returns the price of the node in row p; a hole costs nothing.
 func (s *search) cost(p int, n node) int {
-	if n == nobody || slices.Contains(s.free[p], n) {
+	if n == noNode || slices.Contains(s.free[p], n) {
 		return 0
 	}
 	return 1
 }
 
-// pass finds the cheapest chain that makes room in row p, and prolongs it to all nodes that may come into the
-// row instead of the one that leaves.
-func (s *search) pass(p int) {
-	price, h := unreached, hop{p, nobody}
+// relaxRow finds the cheapest path that vacates a place in row p, and extends it to all nodes that may take that place.
+func (s *search) relaxRow(p int) {
+	price, h := unreached, hop{p, noNode}
 	for _, n := range s.held[p] {
 		c := 0
-		if n != nobody {
+		if n != noNode {
 			if c = s.price[n]; c == unreached {
 				continue
 			}
@@ -567,25 +567,25 @@ func (s *search) pass(p int) {
 		return
 	}
 	for _, n := range s.free[p] {
-		if n != nobody {
+		if n != noNode {
 			s.reach(n, price, h)
 		}
 	}
-	for _, n := range s.open[p] {
+	for _, n := range s.allowed[p] {
 		s.reach(n, price+1, h)
 	}
 }
 
-// passExtra handles a node that would come to hold more than floor although enough nodes already do. It
-// prolongs chains from this node to those nodes, because one of them must then give.
-func (s *search) passExtra() {
-	cheapest := nobody
+// relaxExtra handles a node that would exceed floor although enough nodes already do. One of those must then give up a
+// place, so it extends the path from this node to them.
+func (s *search) relaxExtra() {
+	cheapest := noNode
 	for n, price := range s.price {
-		if s.load.count[n] == s.load.floor && price != unreached && (cheapest == nobody || price < s.price[cheapest]) {
+		if s.load.count[n] == s.load.floor && price != unreached && (cheapest == noNode || price < s.price[cheapest]) {
 			cheapest = node(n)
 		}
 	}
-	if cheapest == nobody {
+	if cheapest == noNode {
 		return
 	}
 	for n := range s.price {
@@ -595,13 +595,13 @@ func (s *search) passExtra() {
 	}
 }
 
-// reach notes a chain to a node that is not in the row yet, if it is the cheapest so far.
+// reach records a path to a node that is not in the row yet, if it is the cheapest so far.
 func (s *search) reach(n node, price int, h hop) {
 	if price >= s.price[n] || h.row != noRow && slices.Contains(s.held[h.row], n) {
 		return
 	}
 	s.price[n], s.via[n], s.again = price, h, true
-	if price < s.best && s.load.takes(n) {
+	if price < s.best && s.load.hasCapacity(n) {
 		s.best = price
 	}
 }

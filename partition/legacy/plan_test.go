@@ -9,8 +9,8 @@ import (
 	"pipelinedht/partition"
 )
 
-// The sums are those of the first release's own Plan, for the same maps.
-func TestPlanIsThatOfTheFirstRelease(t *testing.T) {
+// The hashes are those of the placements that e3f02f1 computes for the same maps.
+func TestPlanMatchesLegacyRelease(t *testing.T) {
 	m := &partition.Map{Settings: partition.Settings{Replicas: 3}, Table: make([]partition.Row, 512)}
 	id := func(i int) partition.NodeID { return partition.NodeID(uint64(i) * 0x9e3779b97f4a7c15) }
 	for i := range 7 {
@@ -24,7 +24,7 @@ func TestPlanIsThatOfTheFirstRelease(t *testing.T) {
 		{"the first plan", func() {}, 0xd1b846d77e4a0d6},
 		{"two join", func() { m.Peers = append(m.Peers, partition.Peer{ID: id(20)}, partition.Peer{ID: id(21)}) }, 0xf26a1270e68edd5e},
 		{"one leaves, one is replaced", func() { m.Peers[0].State, m.Peers[3].State = partition.Leaving, partition.Replaced }, 0x76efa41c89eb20f7},
-		{"that one returns, and every other copy is there", func() {
+		{"that one returns, and half of the rows lack a replica", func() {
 			m.Peers[3].State = partition.Active
 			for i := range m.Table {
 				m.Table[i].InSync, m.Table[i].Primary = m.Table[i].Target[i%2:], m.Table[i].Target[i%3]

@@ -209,7 +209,7 @@ func (c *converter) convertNodeKey(kind byte, rest, v []byte) error {
 		}
 		c.b.putNumber(kindNextSlot, next)
 	case kindCatalog:
-		slot, origin, err := legacy.DirectoryEntry(v)
+		slot, origin, err := legacy.CatalogEntry(v)
 		if err != nil || len(rest) != catalogKeyLen-prefixLen {
 			return errors.Join(err, ErrNotStore)
 		}

@@ -46,7 +46,7 @@ func checkWitness(fsys vfs.FS, dir string) error {
 	if err != nil {
 		return err
 	}
-	log, manifest, err := legacy.Witness(text)
+	wal, manifest, err := legacy.Witness(text)
 	newest, marker := uint64(0), ""
 	for _, name := range names {
 		if digits, isLog := strings.CutSuffix(name, ".log"); isLog {
@@ -57,9 +57,9 @@ func checkWitness(fsys vfs.FS, dir string) error {
 			marker = name
 		}
 	}
-	if err == nil && newest <= log.Number { // Pebble checks older WALs itself
-		end := func(file []byte) int { return legacy.LogEnd(file, log.Number) }
-		err = checkExtent(fsys, fsys.PathJoin(dir, fmt.Sprintf("%06d.log", log.Number)), log, end)
+	if err == nil && newest <= wal.Number { // Pebble checks older WALs itself
+		end := func(file []byte) int { return legacy.WALEnd(file, wal.Number) }
+		err = checkExtent(fsys, fsys.PathJoin(dir, fmt.Sprintf("%06d.log", wal.Number)), wal, end)
 	}
 	if err == nil && current == fmt.Sprintf("MANIFEST-%06d", manifest.Number) {
 		err = checkExtent(fsys, fsys.PathJoin(dir, current), manifest, legacy.ManifestEnd)
