@@ -8,9 +8,8 @@ import (
 	"testing"
 )
 
-// TestEveryPrefixIsMalformed writes one of each value, reads it back, and then checks that no shorter input
-// passes.
-func TestEveryPrefixIsMalformed(t *testing.T) {
+// One value of each type survives a round trip, and no truncated or extended input is accepted.
+func TestReaderRejectsTruncatedInput(t *testing.T) {
 	var c Coder
 	largest, single, key, yes, no := uint64(math.MaxUint64), byte(7), []byte("key"), true, false
 	Number(&c, &largest)
@@ -55,8 +54,8 @@ func TestEveryPrefixIsMalformed(t *testing.T) {
 	}
 }
 
-// TestLengthsAreNotBelieved checks that a length beyond the input is a fault, not an allocation.
-func TestLengthsAreNotBelieved(t *testing.T) {
+// A length beyond the input must be an error, not an allocation.
+func TestReaderRejectsLengthBeyondInput(t *testing.T) {
 	w := append(binary.AppendUvarint(nil, 1<<60), 1)
 	for name, read := range map[string]func(*Reader){
 		"list":  func(r *Reader) { r.Count(1) },
@@ -64,7 +63,7 @@ func TestLengthsAreNotBelieved(t *testing.T) {
 	} {
 		r := NewReader(w)
 		if read(&r); r.End() == nil {
-			t.Errorf("%s of 2^60 elements in one byte was taken", name)
+			t.Errorf("%s of 2^60 elements in one byte was accepted", name)
 		}
 	}
 }
