@@ -11,15 +11,15 @@ import (
 	"time"
 )
 
-// AddOptions are the options of an Add. The zero AddOptions are for a plain counter.
+// AddOptions configures Add. The zero value is an unbounded counter that never expires.
 type AddOptions struct {
-	Min, Max *int64        // limits of the sum; nil: none
-	TTL      time.Duration // time to live if the key has no value yet; 0 means for ever
+	Min, Max *int64        // bounds of the sum; nil for none
+	TTL      time.Duration // applies only if Add creates the key; 0 means no expiry
 }
 
-// Add adds to the number that a key has, and returns the sum. A key without a value counts as 0. If the sum
-// would be beyond a limit, nothing changes. Then you get ErrCondition, and the number as it is. Other errors:
-// ErrNotDone, ErrUnknown.
+// Add atomically adds delta to the counter at key, and returns the sum and the new version. A missing key counts
+// as 0. If the sum would be out of bounds, nothing changes, and Add returns the current count with ErrCondition.
+// The other errors are ErrNotDone and ErrUnknown.
 func (c *Client) Add(ctx context.Context, key string, delta int64, options AddOptions) (sum int64, version Version, err error) {
 	query := "add=" + strconv.FormatInt(delta, 10)
 	if options.Min != nil {

@@ -9,7 +9,7 @@ import (
 	"pipelinedht/httpapi/client"
 )
 
-// A part of a sum is another number.
+// A truncated sum would parse as a different number.
 func TestAddWithTruncatedSumIsUnknown(t *testing.T) {
 	c := fakeNodeClient(t, func(w http.ResponseWriter, _ *http.Request) {
 		w.Header().Set("Content-Length", "4")

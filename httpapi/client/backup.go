@@ -10,33 +10,34 @@ import (
 	"golang.org/x/sync/errgroup"
 )
 
-// A backup reads from all primaries at once, but its file has one partition after the other. So each partition
-// goes into a spool first, as fast as its node sends it:
+// A backup reads from all primaries in parallel, but its file holds one partition after the other. So each
+// partition goes into a spool first, as fast as its node sends it:
 //
 //	primary 1  ->  spool  \
 //	primary 2  ->  spool  ->  one at a time: checksum, compression  ->  the caller's writer
 //	primary 3  ->  spool  /
 //
-// A stream asks for its next partition only when the last one is written. So while the caller's writer stands,
-// no request is open, and no node keeps a snapshot for it.
+// A stream requests its next partition only once the last one is written. So while the caller's writer is stalled,
+// no request is open, and no node holds a snapshot for it.
 //
-// If a partition does not fit into its spool, the stream drops it. From then on it waits for its turn first, and
-// reads straight into the caller's writer. This leaves the spools' budget to as many streams as it is enough for.
+// If a partition does not fit into its spool, the stream discards it and stops spooling. From then on it waits for
+// the writer first, and reads straight into it. That leaves the spool budget to as many streams as it can serve.
 
-// BackupOptions are the options of BackupWith. The zero BackupOptions are for all keys.
+// BackupOptions configures BackupWith. The zero value backs up all keys.
 type BackupOptions struct {
-	// Prefix limits the backup to the keys that begin with it. The nodes read no others, and the Client needs
-	// no permission for them.
+	// Prefix limits the backup to the keys that start with it. The nodes read no other keys, and the Client
+	// needs no permission for them.
 	Prefix string
-	// TempDir is where partitions wait until it is their turn to be written. Together they take at most 5 % of
-	// its free space, and 4 GiB. "": os.TempDir. If that is too little, the backup is only slower.
+	// TempDir is where partitions are spooled until they are written; the default is os.TempDir. The spools take
+	// at most 5 % of its free space, and at most 4 GiB. Too little space only slows the backup down.
 	TempDir string
-	// Progress, if not nil, is called after each partition.
+	// Progress, if not nil, is called after each partition with the partitions done, their total, and the keys so far.
 	Progress func(partitions, of, keys int)
 }
 
-// Backup writes all data of the cluster to w, in the form that OpenBackup reads, and returns the number of
-// keys. If a node fails, it goes on through another one. It calls progress after each partition. w may be slow.
+// Backup writes all data of the cluster to w, in the format that OpenBackup reads, and returns the number of keys.
+// Each partition is a point-in-time snapshot. If a node fails, Backup continues through another one. w may be
+// slow. For progress, see BackupOptions.Progress.
 func (c *Client) Backup(ctx context.Context, w io.Writer, progress func(partitions, of, keys int)) (keys int, err error) {
 	return c.BackupWith(ctx, w, BackupOptions{Progress: progress})
 }
@@ -94,13 +95,13 @@ type backup struct {
 	jobs    chan writeJob
 }
 
-// writeJob is a stream's request to write one partition.
+// writeJob is a stream's request to write one partition to the file.
 type writeJob struct {
 	write func(io.Writer) (keys int, err error)
 	done  chan error
 }
 
-// readAll reads all partitions, and returns when all are written or one has failed for good.
+// readAll returns when all partitions are written, or one has failed for good.
 func (b *backup) readAll(ctx context.Context) error {
 	unread := make(map[*primary]chan int)
 	for _, node := range b.cluster.primaries {
@@ -112,7 +113,7 @@ func (b *backup) readAll(ctx context.Context) error {
 	}
 	streams, ctx := errgroup.WithContext(ctx)
 	streams.SetLimit(maxStreams)
-	for range streamsPerPrimary { // each primary gets one before any gets two
+	for range streamsPerPrimary { // every primary gets one stream before any gets two
 		for _, node := range b.cluster.primaries {
 			streams.Go(func() error { return b.readEach(ctx, b.cluster.startingAt(node), unread[node]) })
 		}
@@ -120,7 +121,7 @@ func (b *backup) readAll(ctx context.Context) error {
 	return streams.Wait()
 }
 
-// readEach reads partitions, one after the other, until there are no more.
+// readEach is one stream. It reads partitions one after the other, and retries each at other nodes.
 func (b *backup) readEach(ctx context.Context, nodes *rotation, partitions <-chan int) error {
 	read := b.readSpooled
 	for p := range partitions {
@@ -138,7 +139,7 @@ func (b *backup) readEach(ctx context.Context, nodes *rotation, partitions <-cha
 
 var errSpoolFull = errors.New("the partition does not fit into its spool")
 
-// readSpooled makes one attempt at a partition, and returns when it is written.
+// readSpooled makes one attempt at a partition, and returns when it has been written.
 func (b *backup) readSpooled(ctx context.Context, nodes *rotation, p int) error {
 	resp, err := b.open(ctx, nodes, p)
 	if err != nil {
@@ -165,12 +166,12 @@ func (b *backup) readSpooled(ctx context.Context, nodes *rotation, p int) error 
 	})
 }
 
-// readDirectly is readSpooled without a spool. After an error, a part may be written.
+// readDirectly is readSpooled without a spool. After an error, part of the partition may be in the file.
 func (b *backup) readDirectly(ctx context.Context, nodes *rotation, p int) error {
 	return b.writeSerially(nodes, func(w io.Writer) (int, error) {
 		start := time.Now()
 		resp, err := b.open(ctx, nodes, p)
-		nodes.start = nodes.start.Add(-time.Since(start)) // this part of the turn does count against the nodes
+		nodes.start = nodes.start.Add(-time.Since(start)) // writeSerially exempts the whole job, but this part does count
 		if err != nil {
 			return 0, err
 		}
@@ -180,7 +181,7 @@ func (b *backup) readDirectly(ctx context.Context, nodes *rotation, p int) error
 	})
 }
 
-// open asks the present node for a partition. The caller closes the response.
+// open requests a partition's snapshot from the current node. The caller closes the response.
 func (b *backup) open(ctx context.Context, nodes *rotation, p int) (*snapshotResponse, error) {
 	resp, err := nodes.pick(ctx).snapshot(ctx, p, b.Prefix)
 	if err == nil && (resp.marker.Event != "snapshot" || resp.marker.Cluster != b.cluster.cluster) {
@@ -190,11 +191,11 @@ func (b *backup) open(ctx context.Context, nodes *rotation, p int) (*snapshotRes
 	return resp, err
 }
 
-// writeSerially has BackupWith call write, and returns its error.
+// writeSerially runs write on the goroutine of BackupWith, which owns the file, and returns its error.
 func (b *backup) writeSerially(nodes *rotation, write func(io.Writer) (keys int, err error)) error {
 	job, start := writeJob{write, make(chan error)}, time.Now()
 	b.jobs <- job
 	err := <-job.done
-	nodes.start = nodes.start.Add(time.Since(start)) // the nodes are not to blame for a slow writer
+	nodes.start = nodes.start.Add(time.Since(start)) // a slow writer does not count towards retryTimeout
 	return err
 }

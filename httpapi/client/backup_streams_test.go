@@ -14,7 +14,7 @@ import (
 	"pipelinedht/httpapi/record"
 )
 
-// With values of this size, a partition needs a spool's file.
+// spooledValue is large enough that a partition spills to its spool's file.
 const spooledValue = 700 << 10
 
 func TestBackupAndRestoreUseAllPrimariesAtOnce(t *testing.T) {
@@ -23,11 +23,11 @@ func TestBackupAndRestoreUseAllPrimariesAtOnce(t *testing.T) {
 		c := f.start(t)
 		b := mustBackUp(t, c, func() {})
 		if f.maxBusy != 3 || f.forwarded != 0 {
-			t.Errorf("backup: %d nodes worked at once, and %d partitions took a detour, want 3 and 0", f.maxBusy, f.forwarded)
+			t.Errorf("backup: %d nodes worked at once, and %d partitions were forwarded, want 3 and 0", f.maxBusy, f.forwarded)
 		}
 		f.maxBusy = 0
 		if f.restoreAll(t, c, b, func() {}); f.maxBusy != 3 || f.forwarded != 0 {
-			t.Errorf("restore: %d nodes worked at once, and %d keys took a detour, want 3 and 0", f.maxBusy, f.forwarded)
+			t.Errorf("restore: %d nodes worked at once, and %d keys were forwarded, want 3 and 0", f.maxBusy, f.forwarded)
 		}
 	})
 }
@@ -36,7 +36,7 @@ func TestBackupAndRestoreWorkThroughOneNodeAlone(t *testing.T) {
 	for _, f := range []*fakeCluster{{valueBytes: 10, unreachable: true}, {valueBytes: 10, needsToken: true}} {
 		synctest.Test(t, func(t *testing.T) {
 			c := f.start(t)
-			c.Waits = func(err error) { t.Errorf("the user is told to wait for %v", err) }
+			c.Waits = func(err error) { t.Errorf("Waits was called with %v", err) }
 			f.restoreAll(t, c, mustBackUp(t, c, func() {}), func() {})
 		})
 	}
@@ -50,7 +50,7 @@ func TestSlowCallerKeepsNoRequestOpen(t *testing.T) {
 			time.Sleep(10 * time.Second)
 			f.locked(func() {
 				if len(f.open) > 0 {
-					t.Errorf("while the caller stands, these nodes have open requests: %v", f.open)
+					t.Errorf("while the caller is stalled, these nodes have open requests: %v", f.open)
 				}
 			})
 			time.Sleep(time.Hour)
@@ -63,7 +63,7 @@ func TestSlowCallerKeepsNoRequestOpen(t *testing.T) {
 	})
 }
 
-// A node gives up on the partition that is being written, and it is read again.
+// The node times out on the partition that is being written, and the backup reads it again.
 func TestSlowCallerSucceedsWithoutTempFiles(t *testing.T) {
 	t.Setenv("TMPDIR", filepath.Join(t.TempDir(), "missing"))
 	synctest.Test(t, func(t *testing.T) {
@@ -74,7 +74,8 @@ func TestSlowCallerSucceedsWithoutTempFiles(t *testing.T) {
 	})
 }
 
-// A partition that waited with an open request would be given up by its node, and fill the file with its parts.
+// If a stream waited for the writer with its request open, the node would time out, and the file would fill up with
+// incomplete snapshots.
 func TestBackupWritesUnspooledPartitionOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := &fakeCluster{valueBytes: spooledValue}
@@ -115,7 +116,7 @@ func TestRestoreYieldsResultsInBackupOrder(t *testing.T) {
 	})
 }
 
-// A restore has a stream for each goroutine and primary, and most are idle.
+// A parallel restore has a stream for each worker and primary, and most of them are idle.
 func TestRestoreStreamRetainsNoValuesWhenIdle(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		stream := restoreStream{nodes: new(fakeCluster).start(t).newRotation()}
@@ -135,7 +136,7 @@ type failingWriter struct{}
 
 func (failingWriter) Write([]byte) (int, error) { return 0, io.ErrClosedPipe }
 
-// synctest fails the test if a goroutine stays behind.
+// synctest fails the test if a goroutine leaks.
 func TestBackupAndRestoreStopWithTheirCaller(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := &fakeCluster{valueBytes: spooledValue}
@@ -152,7 +153,7 @@ func TestBackupAndRestoreStopWithTheirCaller(t *testing.T) {
 			time.Sleep(time.Minute)
 			f.locked(func() {
 				if len(f.restored) == fakeKeys {
-					t.Errorf("the restore has gone on (parallel: %v)", parallel)
+					t.Errorf("the restore has continued (parallel: %v)", parallel)
 				}
 			})
 		}

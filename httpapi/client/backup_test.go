@@ -20,8 +20,8 @@ import (
 
 const ringOfThree = `{"cluster":"c","settings":{"partitions":3},"peers":[]}`
 
-// makeBackup returns a backup of three partitions. Reading the second one breaks off twice, when the node has
-// sent a key that is gone the next time.
+// makeBackup returns a backup of three partitions. The snapshot of the second breaks off twice, after a key that
+// the final attempt does not have.
 func makeBackup(t *testing.T, snapshotTime time.Time) []byte {
 	t.Helper()
 	attempts := 0
@@ -60,9 +60,9 @@ func TestBackupIgnoresIncompleteSnapshots(t *testing.T) {
 		want string // key, op and seconds to live
 	}{
 		{0, client.Restoring{}, "k0 restore 60 k1 restore 60 k2 restore 60"},
-		{-time.Hour, client.Restoring{Prefix: "k1"}, "k1 restore 60"}, // the clock of the machine was ahead
+		{-time.Hour, client.Restoring{Prefix: "k1"}, "k1 restore 60"}, // the node's clock was ahead
 		{30 * time.Second, client.Restoring{Overwrite: true, Prefix: "k2"}, "k2 put 30"},
-		{time.Minute, client.Restoring{}, ""}, // their time is over
+		{time.Minute, client.Restoring{}, ""}, // all have expired
 	} {
 		b, err := client.OpenBackup(bytes.NewReader(makeBackup(t, time.Now().Add(-c.age))))
 		if err != nil || b.Keys != 3 || b.Cluster != "c" {
@@ -99,7 +99,7 @@ func TestBackupCompressesAwayBase64Overhead(t *testing.T) {
 	}
 }
 
-// A node that is frozen takes connections, and says nothing.
+// A hung node accepts connections but never responds.
 func TestLongBackupAndRestoreFailOverFromHungNode(t *testing.T) {
 	t.Parallel()
 	healthy := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -110,16 +110,16 @@ func TestLongBackupAndRestoreFailOverFromHungNode(t *testing.T) {
 		fmt.Fprintln(w, `{"event":"snapshot","partition":0,"cluster":"c","time":"2026-12-23T16:40:00Z"}`+"\n"+`{"key":"k","value":"v","etag":"7"}`)
 	}))
 	defer healthy.Close()
-	hangs := fakeNodeClient(t, func(w http.ResponseWriter, r *http.Request) {
+	hung := fakeNodeClient(t, func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path == "/dht/ring" {
 			fmt.Fprintf(w, `{"cluster":"c","settings":{"partitions":1},"peers":[{"address":%q}]}`, strings.TrimPrefix(healthy.URL, "http://"))
 			return
 		}
-		io.Copy(io.Discard, r.Body) // then net/http notices when the client hangs up
+		io.Copy(io.Discard, r.Body) // only then does net/http notice that the client hangs up
 		<-r.Context().Done()
 	})
 	var file bytes.Buffer
-	if keys, err := hangs.Backup(t.Context(), &file, func(int, int, int) {}); err != nil || keys != 1 {
+	if keys, err := hung.Backup(t.Context(), &file, func(int, int, int) {}); err != nil || keys != 1 {
 		t.Fatalf("backup: got %d keys, %v", keys, err)
 	}
 	b, err := client.OpenBackup(bytes.NewReader(file.Bytes()))
@@ -127,7 +127,7 @@ func TestLongBackupAndRestoreFailOverFromHungNode(t *testing.T) {
 		t.Fatal(err)
 	}
 	restored := 0
-	for a, err := range hangs.Restore(t.Context(), b, client.Restoring{}) {
+	for a, err := range hung.Restore(t.Context(), b, client.Restoring{}) {
 		if restored++; err != nil || a.Status != http.StatusOK {
 			t.Errorf("restore: got %+v, %v", a, err)
 		}
@@ -137,20 +137,20 @@ func TestLongBackupAndRestoreFailOverFromHungNode(t *testing.T) {
 	}
 }
 
-// A user learns at once why a backup does not go on. The answer of a node is reported, and not that another
-// node is down.
+// The user learns at once why a backup is held up. A node's error is reported in preference to the connection error
+// of another node.
 func TestBackupReportsWhyItWaits(t *testing.T) {
 	c := fakeNodeClient(t, func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path == "/dht/ring" {
 			io.WriteString(w, `{"cluster":"c","settings":{"partitions":1},"peers":[{"address":"localhost:1"}]}`)
 			return
 		}
-		http.Error(w, "no majority", http.StatusServiceUnavailable)
+		http.Error(w, "no quorum", http.StatusServiceUnavailable)
 	})
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
 	c.Waits = func(err error) {
-		if !strings.Contains(err.Error(), "no majority") {
+		if !strings.Contains(err.Error(), "no quorum") {
 			t.Errorf("got %v", err)
 		}
 		cancel()

@@ -19,7 +19,7 @@ import (
 	"pipelinedht/partition"
 )
 
-// A backup is a file of lines, compressed by zstd:
+// A backup file is newline-delimited JSON, compressed with zstd:
 //
 //	{"event":"backup","format":1,"cluster":"6b28aaaff93e8e9e","partitions":1024,"time":"2026-12-23T16:40:00Z"}
 //	{"event":"snapshot","partition":0,"cluster":"6b28aaaff93e8e9e","time":"2026-12-23T16:40:00Z","end":" "}
@@ -27,23 +27,23 @@ import (
 //	...
 //	{"event":"end","keys":12345,"sha256":"…of all lines before"}
 //
-// Each partition has the records of one moment. If reading it breaks off, the file has it again from its
-// beginning. The incomplete part before is then ignored. The partitions may come in any order.
+// Each partition is a point-in-time snapshot, and partitions may come in any order. If reading one breaks off, it
+// is written again from its start, and readers ignore the incomplete attempt.
 //
-// If only the keys with a prefix were backed up, the first line has it in "prefix64". Releases that do not know
-// this member restore such a file correctly, because a restore never deletes a key.
+// A backup of a key prefix has it in "prefix64" on the first line. Releases that do not know this member still
+// restore such a file correctly, because a restore never deletes a key.
 //
-// The node adds a blank to the last line of a partition, and "end" announces this. So the file itself shows
-// that each partition is complete, even if a proxy has taken a broken connection for the end of an answer.
-// Releases before this one announce no end, and their partitions are taken for complete.
+// The node appends a space to the last line of a snapshot, and announces that in "end". So the file itself proves
+// that each partition is complete, even if a proxy has passed off a broken connection as the end of a response.
+// Older releases announce no end, and their snapshots are assumed to be complete.
 //
-// POST /db ignores lines with an event. So if necessary it takes a backup without any change:
+// POST /db ignores the marker lines, so in an emergency it accepts a backup as it is:
 //
 //	zstd -dc FILE | curl ...
 
 const backupFormat = 1
 
-// marker is a line of a backup that does not have a record.
+// marker is a line of a backup that is not a record.
 type marker struct {
 	Event      string     `json:"event"`
 	Format     int        `json:"format,omitempty"`
@@ -54,28 +54,28 @@ type marker struct {
 	Keys       *int       `json:"keys,omitempty"`
 	SHA256     string     `json:"sha256,omitempty"`
 	Time       *time.Time `json:"time,omitempty"`
-	End        string     `json:"end,omitempty"` // the end of the last line of a snapshot
+	End        string     `json:"end,omitempty"` // the suffix of the snapshot's last line
 }
 
-// endsWith reports whether a line may be the last one of the snapshot that m begins.
+// endsWith reports whether line may be the last one of the snapshot that m starts.
 func (m *marker) endsWith(line []byte) bool {
 	return m.Event == "snapshot" && bytes.HasSuffix(line, []byte(m.End+"\n"))
 }
 
-// markerPrefix is the beginning of each mark. No record begins with it.
+// markerPrefix starts every marker, and no record.
 const markerPrefix = `{"event":`
 
-// backupWriter writes lines and stores the first error.
+// backupWriter checksums and compresses a backup file. Its first error is sticky.
 type backupWriter struct {
 	zstd   *zstd.Encoder
 	sum    hash.Hash
-	inLine bool // the last byte was not the end of a line
+	inLine bool // the last byte written was not a newline
 	err    error
 }
 
 func newBackupWriter(w io.Writer) (*backupWriter, error) {
-	// Binary values are in base64, which makes them a third longer and has no repetitions. Only this option
-	// removes the extra third.
+	// Binary values are in base64, which is a third longer and has no repeats for zstd to match. Only entropy
+	// coding of the literals wins that third back.
 	literals := zstd.WithAllLitEntropyCompression(true)
 	z, err := zstd.NewWriter(w, zstd.WithEncoderConcurrency(1), zstd.WithEncoderLevel(zstd.SpeedFastest), literals)
 	return &backupWriter{zstd: z, sum: sha256.New()}, err
@@ -91,7 +91,7 @@ func (b *backupWriter) Write(text []byte) (int, error) {
 	return len(text), b.err
 }
 
-// endLine ends a line that has broken off.
+// endLine terminates a line that has broken off.
 func (b *backupWriter) endLine() {
 	if b.inLine {
 		_, _ = b.Write([]byte("\n")) // b.err has the error
@@ -104,31 +104,32 @@ func (b *backupWriter) writeMarker(m *marker) {
 	_, _ = b.Write(append(line, '\n')) // b.err has the error
 }
 
-// finish writes the last line.
+// finish writes the trailer and flushes the file.
 func (b *backupWriter) finish(keys int) error {
 	b.writeMarker(&marker{Event: "end", Keys: &keys, SHA256: hex.EncodeToString(b.sum.Sum(nil))})
 	return errors.Join(b.err, b.zstd.Close())
 }
 
-// OpenedBackup is a backup that was read to its end and is complete.
+// OpenedBackup is a backup that OpenBackup has verified. Pass it to Client.Restore.
 type OpenedBackup struct {
-	Cluster string    // the cluster that it was made of
-	Time    time.Time // when the backup began
+	Cluster string    // ID of the cluster that was backed up
+	Time    time.Time // when the backup started
 	Keys    int
-	Prefix  string // that the backup is limited to; "": it has all keys
+	Prefix  string // the BackupOptions.Prefix; empty for a full backup
 
 	file     io.ReadSeeker
-	attempts []int // how often each partition begins; only the last time is used
+	attempts []int // how many snapshots the file has of each partition; only the last one counts
 }
 
-// ErrDamaged means that a file is not a backup, or was changed since it was written.
+// ErrDamaged means that a file is not a backup, or is truncated or corrupt.
 var ErrDamaged = errors.New("the file is not a complete backup")
 
-// OpenBackup reads a backup to its end. If it returns ErrDamaged, no data of the file can be trusted.
+// OpenBackup reads a whole backup and verifies its checksum and completeness. After ErrDamaged, nothing in the
+// file can be trusted. A restore reads file again, so it must stay open.
 func OpenBackup(file io.ReadSeeker) (*OpenedBackup, error) {
 	b := &OpenedBackup{file: file}
-	var snapshot marker // of the partition that is read
-	last := 0           // its number
+	var snapshot marker // of the current partition
+	last := 0           // the current partition
 	var keys []int
 	var complete []bool
 	end, err := b.read(func(line []byte, m *marker) error {
@@ -159,12 +160,12 @@ func OpenBackup(file io.ReadSeeker) (*OpenedBackup, error) {
 	return b, nil
 }
 
-// read calls visit with each line except the last, and returns the last one. m is empty for a record.
+// read calls fn with each line but the trailer, which it verifies and returns. m is empty for a record.
 func (b *OpenedBackup) read(fn func(line []byte, m *marker) error) (end marker, err error) {
 	if _, err := b.file.Seek(0, io.SeekStart); err != nil {
 		return end, err
 	}
-	const window = 8 << 20 // limits the memory, even if the head is damaged
+	const window = 8 << 20 // limits the memory even if the frame header is corrupt
 	z, err := zstd.NewReader(b.file, zstd.WithDecoderConcurrency(1), zstd.WithDecoderMaxWindow(window))
 	if err != nil {
 		return end, err
@@ -202,8 +203,8 @@ func (b *OpenedBackup) read(fn func(line []byte, m *marker) error) (end marker, 
 	}
 }
 
-// parseMarker reads a line of a backup. partitions is the number of partitions, or 0 for the first line. The
-// mark is empty for a record.
+// parseMarker parses a line of a backup, and returns an empty marker for a record. partitions is the number of
+// partitions, or 0 for the first line.
 func parseMarker(line []byte, partitions int) (m marker, err error) {
 	if bytes.HasPrefix(line, []byte(markerPrefix)) {
 		err = json.Unmarshal(line, &m)
@@ -211,7 +212,7 @@ func parseMarker(line []byte, partitions int) (m marker, err error) {
 	isFirst := partitions == 0
 	switch {
 	case err != nil:
-		return m, fmt.Errorf("%w: %.200s", ErrDamaged, err) // it may repeat the line
+		return m, fmt.Errorf("%w: %.200s", ErrDamaged, err) // err may quote the whole line
 	case isFirst && m.Event == "backup" && m.Format > backupFormat:
 		return m, fmt.Errorf("the backup has format %d, and this release reads up to %d: use a newer release", m.Format, backupFormat)
 	case isFirst != (m.Event == "backup"), isFirst && (m.Partitions < 1 || m.Partitions > partition.MaxPartitions || m.Time == nil),

@@ -33,7 +33,7 @@ func TestOpenBackupDetectsAllCorruption(t *testing.T) {
 		}
 		changed := bytes.Clone(complete)
 		changed[at] ^= 1 << (at % 8)
-		b, err := client.OpenBackup(bytes.NewReader(changed)) // some bits of a head mean nothing
+		b, err := client.OpenBackup(bytes.NewReader(changed)) // some bits of the frame header are unused
 		if !errors.Is(err, client.ErrDamaged) && (err != nil || content(b) != want) {
 			t.Errorf("a bit changed at %d of %d: got %v", at, len(complete), err)
 		}
@@ -43,7 +43,7 @@ func TestOpenBackupDetectsAllCorruption(t *testing.T) {
 	}
 }
 
-// backupFileOf returns a backup that has these lines, and an end with their hash.
+// backupFileOf returns a backup file of these lines, with a valid trailer.
 func backupFileOf(t *testing.T, lines []byte, keys int) io.ReadSeeker {
 	var file bytes.Buffer
 	z, err := zstd.NewWriter(&file, zstd.WithEncoderConcurrency(1))
@@ -57,7 +57,7 @@ func backupFileOf(t *testing.T, lines []byte, keys int) io.ReadSeeker {
 	return bytes.NewReader(file.Bytes())
 }
 
-// FuzzBackup makes a file of any lines, whose hash is right.
+// FuzzBackup opens files with arbitrary lines and a valid checksum.
 func FuzzBackup(f *testing.F) {
 	const head = `{"event":"backup","format":1,"partitions":2,"time":"2026-12-23T16:40:00Z"}` + "\n"
 	f.Add([]byte(head), 0)
@@ -72,7 +72,7 @@ func FuzzBackup(f *testing.F) {
 		for range b.Operations(client.Restoring{}) {
 			got++
 		}
-		if got > max(keys, 1) { // one is for an error
+		if got > max(keys, 1) { // an error counts as one item
 			t.Errorf("a backup of %d keys has %d: %q", keys, got, lines)
 		}
 	})

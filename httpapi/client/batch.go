@@ -13,18 +13,18 @@ import (
 	"pipelinedht/httpapi/record/lines"
 )
 
-// maxBatchBytes and maxBatchLines limit what Batch sends with one request. A larger line is sent alone.
+// Batch sends a request as soon as it has reached one of these limits.
 const maxBatchBytes, maxBatchLines = 512 << 10, 10_000
 
-// Batch carries out operations, many with one request, and yields the answer to each, in order. An operation
-// without Op is a put. Each answer has the outcome of one operation; see record.Answer.
+// Batch executes operations, many per request, and yields the result of each in order. An operation without Op is
+// a put. A batch is not atomic: each operation succeeds or fails on its own, as its record.Answer reports.
 //
-// An error is the last item. With ErrUnknown, the operations after the last answer may have taken effect, as
-// far as Batch had read them. With ErrNotDone, none of them has.
+// An error ends the sequence. With ErrUnknown, the operations that Batch had consumed but not yet yielded a result
+// for may have taken effect. With ErrNotDone, none of them has.
 func (c *Client) Batch(ctx context.Context, operations iter.Seq[record.Operation]) iter.Seq2[record.Answer, error] {
 	return func(yield func(record.Answer, error) bool) {
 		var body bytes.Buffer
-		var keys []string // of the lines in part
+		var keys []string // of the lines in body
 		sent := 0
 		send := func() bool {
 			ok := c.sendBatch(ctx, body.Bytes(), keys, sent, yield)
@@ -49,8 +49,8 @@ func (c *Client) Batch(ctx context.Context, operations iter.Seq[record.Operation
 	}
 }
 
-// sendBatch sends lines with these keys, and yields the answers. before is the number of lines in earlier
-// requests. It returns false if the caller of Batch must get no more answers.
+// sendBatch sends one request, whose lines have these keys, and yields the results. before is the number of lines
+// in earlier requests. It returns false if the sequence must end.
 func (c *Client) sendBatch(ctx context.Context, body []byte, keys []string, before int, yield func(record.Answer, error) bool) bool {
 	batch := call{method: http.MethodPost, path: "/db", header: http.Header{"Content-Type": {"application/x-ndjson"}}, body: body}
 	var resp *http.Response
@@ -82,12 +82,12 @@ func (c *Client) sendBatch(ctx context.Context, body []byte, keys []string, befo
 			a.Line += before
 		}
 		if a.Key == "" {
-			a.Key = key // if a line is too long, the node does not read its key
+			a.Key = key // the node does not parse a line that is too long
 		}
 		if !yield(a, nil) {
 			return false
 		}
 	}
-	_, _ = in.Discard(1) // read to the end of the answer, so that the connection can be used again
+	_, _ = in.Discard(1) // reach EOF, so that the connection can be reused
 	return true
 }

@@ -39,14 +39,14 @@ func TestBatchSplitsRequestsAndRenumbersLines(t *testing.T) {
 			t.Fatal(err)
 		}
 		if results++; a.Key != string(rune('a'+results-1)) && a.Key != "k" {
-			t.Errorf("answer %d is about %q", results, a.Key) // this node does not name the key
+			t.Errorf("result %d is about %q", results, a.Key) // this node does not name the key
 		}
 		if a.Line != 0 {
 			failed = append(failed, a.Line)
 		}
 	}
 	if results != 6 || len(requests) != 2 || !slices.Equal(failed, []int{2, 6}) {
-		t.Errorf("%d answers of %d requests; %v failed, want 6 of 2, and lines 2 and 6", results, len(requests), failed)
+		t.Errorf("%d results from %d requests; %v failed, want 6 of 2, and lines 2 and 6", results, len(requests), failed)
 	}
 	if want := `{"op":"delete","if-match":"7","key":"b"}`; !strings.Contains(requests[0], "\n"+want+"\n") {
 		t.Errorf("%s is not in what was sent", want)
@@ -55,15 +55,15 @@ func TestBatchSplitsRequestsAndRenumbersLines(t *testing.T) {
 
 func TestBatchEndingEarlyReportsWhatIsKnown(t *testing.T) {
 	for name, c := range map[string]struct {
-		answer string
-		want   error
+		body string
+		want error
 	}{
 		"the node stops":       {`{"status":503,"ended":true,"line":2,"detail":"the node stops"}` + "\n", client.ErrNotDone},
 		"the connection stops": {`{"status":`, client.ErrUnknown},
 	} {
 		n := fakeNodeClient(t, func(w http.ResponseWriter, r *http.Request) {
 			io.Copy(io.Discard, r.Body)
-			io.WriteString(w, "{\"status\":200}\n"+c.answer)
+			io.WriteString(w, "{\"status\":200}\n"+c.body)
 		})
 		results := 0
 		var last error
@@ -74,7 +74,7 @@ func TestBatchEndingEarlyReportsWhatIsKnown(t *testing.T) {
 		}
 		expectKind(t, name, last, c.want)
 		if results != 1 {
-			t.Errorf("%s: got %d answers, want 1", name, results)
+			t.Errorf("%s: got %d results, want 1", name, results)
 		}
 	}
 }

@@ -1,10 +1,23 @@
-// Package client talks to a node of the hash table over HTTP.
+// Package client is the Go client of PipelineDHT's HTTP API.
 //
-// One address is enough, because any node serves every key. With several, a Client goes on at the next node
-// when one fails, and soon asks the primary of each key itself, which saves the nodes work. It repeats a
-// write only if the write surely had no effect. Otherwise its caller learns that this is unknown, and decides
-// what to do. With one address, a Client repeats a request only in Wait and Lock. Any number of goroutines
-// may use a Client.
+//	c := client.New("node1:9876", "node2:9876")
+//	defer c.Close()
+//	version, err := c.Put(ctx, "greeting", []byte("hello"), client.PutOptions{})
+//	value, err := c.Get(ctx, "greeting")
+//
+// Reads and writes are linearizable per key. A [Condition] makes a write conditional, as in compare-and-swap.
+//
+// # Failover
+//
+// One address is enough, because any node serves every key. Given several, a [Client] fails over to the next node
+// when one fails. It also learns the primaries and sends requests straight to them, which saves a hop.
+//
+// # Errors and retries
+//
+// A failed request returns an [*Error] that says whether it may have taken effect: see [ErrNotDone] and
+// [ErrUnknown]. A Client retries a write only if it certainly had no effect, or is idempotent. Otherwise it returns
+// ErrUnknown and leaves the decision to its caller. With a single address, only the long-running methods retry:
+// Wait, Lock, Watch, Backup and Restore.
 package client
 
 import (
@@ -16,50 +29,50 @@ import (
 	"time"
 )
 
-// DefaultAddress is where a node listens unless told otherwise.
+// DefaultAddress is where a node listens by default.
 const DefaultAddress = "localhost:9876"
 
-// Client of one node. Make one with New.
+// Client sends requests to a cluster. Create one with New. It is safe for concurrent use.
 type Client struct {
-	// Token identifies the client to nodes that need a token. New takes it from DHT_TOKEN in the environment.
+	// Token is the bearer token, for nodes that require one. New takes it from the environment variable DHT_TOKEN.
 	Token string
-	// Waits, if not nil, is called with the reason when Watch, Backup or Restore cannot go on. The reason is
-	// the answer of a node, or that no node answers. They try again for a minute.
+	// Waits, if not nil, is called when Watch, Backup or Restore is held up, with the reason: a node's error, or
+	// that no node responds. They keep retrying for a minute.
 	Waits func(error)
 
 	scheme    string   // http or https
 	address   string   // host:port
-	seeds     []string // the addresses that New got
+	seeds     []string // the addresses passed to New
 	http      *http.Client
-	clusterID string // the cluster that requests name; "": none, or the one that failover knows
+	clusterID string // sent in DHT-Cluster; if empty, failover supplies it, or none is sent
 	// failover is nil if all requests go to address.
 	*failover
-	tlsErr     error // the reason if TLS is not possible
-	background bool  // nodes may delay the requests for other clients
+	tlsErr     error // why the TLS settings could not be loaded
+	background bool  // send requests with low priority
 }
 
-// New returns a Client of the node at address, which is host:port, or a URL such as https://host:port. The
-// Client connects when it is first used. With more addresses of the same cluster, requests for keys go on at
-// the next node when one fails.
+// New returns a Client for the node at address, which is host:port or a URL such as https://host:port. It does not
+// connect until the first request. Given more addresses in the same cluster, requests for keys fail over between
+// them.
 //
-// With several addresses, and in Watch, Backup and Restore, the Client also asks other nodes of the cluster,
-// whose addresses it learns. Without TLS, others on the network could read the token. So the Client sends it
-// only to addresses that are given here. To use more nodes, give more addresses, or use https://. If one
-// address is a URL with https://, the Client uses TLS for all of them.
+// With several addresses, and in Watch, Backup and Restore, the Client also uses nodes that it discovers in the
+// cluster. Without TLS the token travels in plaintext, so the Client then sends it only to the addresses given
+// here. To use more nodes, list them or use https://. If any address has https://, TLS is used for all.
 //
-// The environment has the settings for TLS. DHT_CA is a file with the authority that signs the nodes'
-// certificates. Without it, the authorities of the system are used. With DHT_CA, host:port stands for
-// https://host:port. DHT_CERT and DHT_KEY are files with the client's own certificate and key, if nodes need
-// one.
+// TLS is configured by environment variables:
+//
+//   - DHT_CA is a file with the CA that signs the nodes' certificates; the default is the system's CAs. If it is
+//     set, host:port means https://host:port.
+//   - DHT_CERT and DHT_KEY are files with the client's certificate and key, for mutual TLS.
 func New(address string, more ...string) *Client {
-	const idleConnections = 64 // kept open for the next requests
+	const idleConnections = 64 // per node
 	scheme, host := SplitAddress(address)
 	seeds := []string{host}
 	for _, other := range more {
 		otherScheme, host := SplitAddress(other)
 		seeds = append(seeds, host)
 		if otherScheme == "https" {
-			scheme = otherScheme // or its node would get the token without TLS
+			scheme = otherScheme // otherwise that node would get the token in plaintext
 		}
 	}
 	var multi *failover
@@ -88,11 +101,10 @@ func New(address string, more ...string) *Client {
 	}
 }
 
-// urlZone stands in a URL for the "%" in front of an IPv6 zone, as in http://[fe80::1%25eth0]:9876 (RFC
-// 6874).
+// urlZone is how a URL escapes the "%" before an IPv6 zone, as in http://[fe80::1%25eth0]:9876 (RFC 6874).
 const urlZone = "%25"
 
-// SplitAddress returns the scheme and the host:port of an address in the form that New takes.
+// SplitAddress splits an address, as New accepts it, into its scheme and host:port.
 func SplitAddress(address string) (scheme, host string) {
 	if scheme, host, found := strings.Cut(address, "://"); found {
 		return scheme, strings.Replace(strings.TrimSuffix(host, "/"), urlZone, "%", 1)
@@ -103,8 +115,7 @@ func SplitAddress(address string) (scheme, host string) {
 	return "http", address
 }
 
-// TLS returns the settings with which the Client connects to nodes. It returns nil if the Client does not use
-// TLS.
+// TLS returns a copy of the Client's TLS configuration, or nil if it does not use TLS.
 func (c *Client) TLS() *tls.Config {
 	if c.scheme != "https" {
 		return nil
@@ -112,9 +123,9 @@ func (c *Client) TLS() *tls.Config {
 	return c.http.Transport.(*http.Transport).TLSClientConfig.Clone()
 }
 
-// At returns a Client like this one for another node, at an address that a node has reported. It returns nil
-// if others could read the token on the way there, unless New got this address from its caller. With DHT_CA,
-// the token is sent there by TLS, even if this Client does not use TLS.
+// At returns a Client with the same settings for a single other node, whose address the cluster has reported. It
+// returns nil if that would send the token in plaintext to an address that was not passed to New, unless both nodes
+// are on this machine. With DHT_CA set, it uses TLS for such an address instead, even if c does not.
 func (c *Client) At(address string) *Client {
 	other := *c
 	other.address, other.clusterID, other.failover = address, "", nil
@@ -129,14 +140,14 @@ func (c *Client) At(address string) *Client {
 	return &other
 }
 
-// Address returns the host:port of the Client's node.
+// Address returns the host:port of the Client's node, or of the first one if it has several.
 func (c *Client) Address() string { return c.address }
 
-// isLoopback reports whether data that is sent to an address stays on this machine.
+// isLoopback reports whether traffic to address stays on this machine.
 func isLoopback(address string) bool {
 	host, _, _ := net.SplitHostPort(address)
 	return host == "localhost" || net.ParseIP(host).IsLoopback()
 }
 
-// Close closes the idle connections. The Client may be used again.
+// Close closes idle connections. The Client remains usable.
 func (c *Client) Close() { c.http.CloseIdleConnections() }

@@ -21,8 +21,7 @@ func TestAddressWithIPv6Zone(t *testing.T) {
 	}
 }
 
-// This test checks where the client sends its token if a node, or an attacker in its place, names other
-// addresses.
+// The ring may come from an attacker in a node's place, so its addresses must not get the token in plaintext.
 func TestTokenIsNotSentInPlaintextToDiscoveredNodes(t *testing.T) {
 	to := func(seeds ...string) func(string) string {
 		c := client.New(seeds[0], seeds[1:]...)
@@ -43,7 +42,7 @@ func TestTokenIsNotSentInPlaintextToDiscoveredNodes(t *testing.T) {
 		{to("localhost:1")("node2:1"), "nowhere"},
 		{to("localhost:1")("127.0.0.1:2"), "readable"}, // on this machine
 		{to("10.0.0.1:1")("10.0.0.1:1"), "readable"},
-		{to("10.0.0.1:1")("localhost:2"), "nowhere"}, // who listens there is not of that cluster
+		{to("10.0.0.1:1")("localhost:2"), "nowhere"}, // a local port is not part of a remote cluster
 		{to("10.0.0.1:1", "Node2:1")("node2:1"), "readable"},
 		{to("https://localhost:1")("10.0.0.2:1"), "by TLS"},
 		{to("10.0.0.1:1", "https://10.0.0.2:1")("10.0.0.2:1"), "by TLS"},
@@ -61,7 +60,7 @@ func TestTokenIsNotSentInPlaintextToDiscoveredNodes(t *testing.T) {
 	}
 	t.Setenv("DHT_CA", caFile)
 	if got := to("http://localhost:1")("10.0.0.2:1"); got != "by TLS" {
-		t.Errorf("with an authority: got %s", got)
+		t.Errorf("with a CA: got %s", got)
 	}
 	t.Setenv("DHT_CA", "")
 	thief := fakeNodeClient(t, func(_ http.ResponseWriter, r *http.Request) { t.Errorf("the thief gets %v", r.Header) })
@@ -70,6 +69,6 @@ func TestTokenIsNotSentInPlaintextToDiscoveredNodes(t *testing.T) {
 	})
 	c.Token = "secret"
 	if _, err := c.Get(t.Context(), "k"); err == nil {
-		t.Error("a redirect counts as an answer")
+		t.Error("a redirect counts as success")
 	}
 }

@@ -10,8 +10,8 @@ import (
 	"strconv"
 )
 
-// Count returns how many keys begin with prefix. The primaries count them, so no keys are sent. A key that exists
-// during the whole count is counted exactly once.
+// Count returns how many keys start with prefix. The primaries count them, so no keys are transferred. The count is
+// not a snapshot, but a key that exists throughout is counted exactly once.
 func (c *Client) Count(ctx context.Context, prefix string) (int64, error) {
 	count := call{method: http.MethodGet, path: "/db", query: "count&prefix=" + url.QueryEscape(prefix)}
 	body, _, err := c.fetch(ctx, count)
@@ -29,7 +29,7 @@ func (c *Client) Count(ctx context.Context, prefix string) (int64, error) {
 	return keys, nil
 }
 
-// countListed is Count for a node of an earlier release, which does not know the parameter.
+// countListed is the fallback for a node of an older release, which does not know the count parameter.
 func (c *Client) countListed(ctx context.Context, prefix string) (keys int64, err error) {
 	for _, err := range c.List(ctx, Listing{Prefix: prefix}) {
 		if err != nil {

@@ -11,11 +11,12 @@ import (
 	"pipelinedht/httpapi/record"
 )
 
-// Proxies such as nginx send a PUT or DELETE again if a node breaks the connection. The second one could undo
-// another client's write, or report a failed condition after the first one took effect. They do not repeat a
-// POST. So a put is a POST, and a delete is a batch of one line, which all nodes since 5222bae understand.
+// Proxies such as nginx retry a PUT or DELETE if a node breaks the connection. The retry could undo another
+// client's write, or report a failed condition although the first attempt took effect. They do not retry a POST.
+// So a put is a POST, and a delete is a batch of one line, which all releases since 5222bae understand.
 
-// Delete removes a key and reports whether it held something. Errors: ErrCondition, ErrNotDone, ErrUnknown.
+// Delete removes a key if condition holds, and reports whether the key existed. A missing key is not an error. The
+// errors are ErrCondition, ErrNotDone and ErrUnknown.
 func (c *Client) Delete(ctx context.Context, key string, condition Condition) (existed bool, err error) {
 	existed, err = c.deleteByPost(ctx, key, condition)
 	if !isWrongRoute(err) {
@@ -28,14 +29,14 @@ func (c *Client) Delete(ctx context.Context, key string, condition Condition) (e
 	return h.Get("DHT-Found") != "false", nil
 }
 
-// isWrongRoute reports whether a request had no effect, and another route may work. The node may have no
-// batches, a proxy may pass on only the paths of keys, or the token may not read.
+// isWrongRoute reports whether a batch was rejected where a plain DELETE may work: the node has no batches, a proxy
+// forwards only the paths of keys, or the token has no read permission.
 func isWrongRoute(err error) bool {
 	e, ok := errors.AsType[*Error](err)
 	return ok && (e.Status/100 == 3 || e.Status >= http.StatusForbidden && e.Status <= http.StatusMethodNotAllowed)
 }
 
-// deleteByPost deletes a key once its condition holds. A batch cannot wait, so reads do that.
+// deleteByPost deletes a key once its condition holds. A batch cannot wait, so Condition.Wait is done by long polls.
 func (c *Client) deleteByPost(ctx context.Context, key string, condition Condition) (existed bool, err error) {
 	deadline := time.Now().Add(condition.Wait.Truncate(time.Second))
 	mayWait := condition.IfAbsent != condition.IfPresent && condition.IfVersion == 0
@@ -55,7 +56,7 @@ func (c *Client) deleteByPost(ctx context.Context, key string, condition Conditi
 	}
 }
 
-// deleteNow sends the batch.
+// deleteNow makes one attempt, as a batch of one line.
 func (c *Client) deleteNow(ctx context.Context, key string, condition Condition) (existed bool, err error) {
 	h := condition.header()
 	o := record.Operation{Op: "delete", Record: record.Record{Key: key}, IfMatch: h.Get("If-Match"), IfNoneMatch: h.Get("If-None-Match")}

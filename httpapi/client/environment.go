@@ -15,13 +15,12 @@ import (
 // byteOrderMark is what some editors write at the start of a file.
 const byteOrderMark = "\uFEFF"
 
-// trimSetting returns a setting without what a saved file leaves around it, such as the CR of Windows.
+// trimSetting strips what a file leaves around a value: white space, the CR of Windows, a byte-order mark.
 func trimSetting(text string) string { return strings.Trim(text, byteOrderMark+" \t\r\n") }
 
-// getenv returns an environment variable.
 func getenv(name string) string { return trimSetting(os.Getenv(name)) }
 
-// tlsConfig returns the settings for TLS from the environment.
+// tlsConfig builds the TLS configuration from the environment.
 func tlsConfig() (*tls.Config, error) {
 	cfg := new(tls.Config)
 	if getenv("DHT_CA") != "" {
@@ -49,7 +48,8 @@ func tlsConfig() (*tls.Config, error) {
 	return cfg, nil
 }
 
-// readPEM reads the file that a variable names. encoding/pem would skip a block after a byte-order mark.
+// readPEM reads the file that an environment variable names. It removes byte-order marks, because encoding/pem
+// would silently skip the block after one.
 func readPEM(variable string) ([]byte, error) {
 	file, err := os.Open(getenv(variable))
 	if err != nil {

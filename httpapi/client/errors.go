@@ -9,28 +9,28 @@ import (
 	"strings"
 )
 
-// Every error of a Client is an *Error. errors.Is tells which of these it is.
+// A failed request returns an *Error. Use errors.Is to classify it: it matches either ErrNotDone or ErrUnknown.
 var (
-	// ErrNotDone means that nothing took effect, and nothing will. It is safe to try again. All reads that
-	// fail have this error.
+	// ErrNotDone means that nothing took effect, and nothing will, so it is safe to retry. Every failed read
+	// matches it.
 	ErrNotDone = errors.New("nothing took effect")
-	// ErrUnknown means that the request may have taken effect, or may still do so. Read before you try again.
+	// ErrUnknown means that the request may have taken effect, or may still do so. Read the key before you retry.
 	ErrUnknown = errors.New("outcome unknown")
-	// ErrCondition means that the condition of a write did not hold. Nothing took effect.
+	// ErrCondition means that the condition of a write did not hold. Such an error also matches ErrNotDone.
 	ErrCondition = errors.New("condition failed")
 )
 
 // Error describes a request that failed.
 type Error struct {
 	Request string  // method and path
-	Status  int     // HTTP status; 0 if no answer came
-	Detail  string  // the text of the node
+	Status  int     // HTTP status; 0 if there was no response
+	Detail  string  // the node's error message
 	Unknown bool    // the request may have taken effect
-	Version Version // with ErrCondition, the present version of the key; 0 if it has no value
-	Err     error   // the problem, if no answer came
+	Version Version // with ErrCondition, the key's current version; 0 if it does not exist
+	Err     error   // the cause, if there was no usable response
 
-	fromProxy bool   // something in front of the node has answered
-	cluster   string // where the node is, if it says so
+	fromProxy bool   // the response came from a proxy, not from a node
+	cluster   string // the node's cluster ID, if it sent one
 }
 
 func (e *Error) Error() string {
@@ -63,23 +63,24 @@ func (e *Error) Is(target error) bool {
 	return false
 }
 
-// errNoNode means that something in front of a node has answered with a page of its own.
+// errNoNode means that a proxy or another server has responded with content of its own.
 var errNoNode = errors.New("the response is not from a node, but from a proxy or another server: check the address")
 
-// fail returns the Error for a problem before the whole answer was there.
+// fail returns the Error for a call that got no usable response. unknown says that the request may have reached
+// a node.
 func (c *call) fail(err error, unknown bool) error {
 	return &Error{Request: c.name(), Unknown: unknown && c.isWrite(), Err: err}
 }
 
-// responseError returns the Error for an answer without success. After a status of 500 or more, it is unknown whether
-// a change took effect, unless a node refuses it for now.
+// responseError returns the Error for a response other than 2xx. After a 5xx the outcome of a write is unknown,
+// unless it is a node's own 503.
 func (c *call) responseError(resp *http.Response) error {
 	const maxDetail = 4 << 10
 	text, err := io.ReadAll(io.LimitReader(resp.Body, maxDetail))
 	var problem struct {
 		Detail string `json:"detail"`
 	}
-	if json.Unmarshal(text, &problem) != nil { // not one in JSON
+	if json.Unmarshal(text, &problem) != nil { // plain text
 		problem.Detail = string(text)
 	}
 	detail := strings.TrimSpace(problem.Detail)
@@ -97,22 +98,22 @@ func (c *call) responseError(resp *http.Response) error {
 	}
 }
 
-// isRetryLater reports whether a node has refused a request for now, so that nothing took effect. Some proxies answer
-// 503, too, when a node breaks the connection, which may be after a change. They send a page, or no Retry-After.
+// isRetryLater reports whether resp is a node's own 503, which guarantees that nothing took effect. Some proxies
+// also send 503 when a node breaks the connection, possibly after the write. Theirs is HTML or has no Retry-After.
 func isRetryLater(resp *http.Response) bool {
 	h := resp.Header
 	isFromNode := h.Get("DHT-Served-By") != "" || h.Get("Retry-After") != "" && !strings.HasPrefix(h.Get("Content-Type"), "text/html")
 	return resp.StatusCode == http.StatusServiceUnavailable && isFromNode
 }
 
-// isPermanent reports whether a node has refused a request for good, so that it makes no sense to repeat it.
+// isPermanent reports whether retrying after err is pointless.
 func isPermanent(err error) bool {
 	var reqErr *Error
 	return errors.Is(err, errWrongCluster) || errors.As(err, &reqErr) && reqErr.Status/100 == 4 && reqErr.Status != http.StatusMisdirectedRequest && !errors.Is(err, ErrCondition)
 }
 
-// explainOlderRelease replaces the text of a node that does not know a route or method yet. Its own advice
-// would mislead: for DELETE /dht/leave it recommends the methods that leave.
+// explainOlderRelease replaces the message of a node that does not know a route or method yet. Its own advice
+// would mislead: for DELETE /dht/leave it recommends the methods that start a leave.
 func explainOlderRelease(err error) error {
 	reqErr, ok := errors.AsType[*Error](err)
 	// A proxy may send the same statuses, so the text decides.

@@ -29,11 +29,11 @@ func TestErrorsDistinguishNotDoneFromUnknown(t *testing.T) {
 		write, read error
 		words       string
 	}{
-		{"an answer of 400", respond(400), client.ErrNotDone, client.ErrNotDone, "what is wrong and what to do (status 400)"},
-		{"an answer of 412", respond(412), client.ErrCondition, client.ErrCondition, "status 412"},
-		{"an answer of 503", respond(503), client.ErrNotDone, client.ErrNotDone, "status 503"},
-		{"an answer of 504", respond(504, "unknown"), client.ErrUnknown, client.ErrNotDone, "status 504"},
-		{"an answer of 500", respond(500), client.ErrUnknown, client.ErrNotDone, "status 500"},
+		{"status 400", respond(400), client.ErrNotDone, client.ErrNotDone, "what is wrong and what to do (status 400)"},
+		{"status 412", respond(412), client.ErrCondition, client.ErrCondition, "status 412"},
+		{"status 503", respond(503), client.ErrNotDone, client.ErrNotDone, "status 503"},
+		{"status 504", respond(504, "unknown"), client.ErrUnknown, client.ErrNotDone, "status 504"},
+		{"status 500", respond(500), client.ErrUnknown, client.ErrNotDone, "status 500"},
 		{"a redirect, which the contract does not have", respond(307), client.ErrNotDone, client.ErrNotDone, "status 307"},
 		{"a connection that breaks", hangUp, client.ErrUnknown, client.ErrNotDone, "EOF"},
 	} {
@@ -41,10 +41,10 @@ func TestErrorsDistinguishNotDoneFromUnknown(t *testing.T) {
 			n := fakeNodeClient(t, c.handler)
 			_, putErr := n.Put(t.Context(), "k", []byte("v"), client.PutOptions{})
 			_, deleteErr := n.Delete(t.Context(), "k", client.Condition{})
-			for opts, err := range map[string]error{"put": putErr, "delete": deleteErr, "leave": n.Leave(t.Context())} {
-				expectKind(t, opts, err, c.write)
+			for op, err := range map[string]error{"put": putErr, "delete": deleteErr, "leave": n.Leave(t.Context())} {
+				expectKind(t, op, err, c.write)
 				if !strings.Contains(err.Error(), c.words) {
-					t.Errorf("%s: got %q, want %q in it", opts, err, c.words)
+					t.Errorf("%s: got %q, want %q in it", op, err, c.words)
 				}
 			}
 			_, err := n.Get(t.Context(), "k")

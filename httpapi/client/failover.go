@@ -14,60 +14,59 @@ import (
 	"pipelinedht/httpapi/record/lines"
 )
 
-// A Client with several addresses goes on at the next one when a node fails. Who may repeat what:
+// A Client with several addresses fails over to the next one when a node fails. Whether it retries the request
+// there depends on the request and on the failure:
 //
-//	the request            no answer, or 500 and more    503 or 421 of a node,      other answers
-//	                                                     or never sent
-//	reads; renewals of     next node                     next node                  end
-//	a certain version
-//	other writes           end: ErrUnknown               next node                  end
+//	request                       no response, or 5xx    never sent, or a node's 503 or 421    other status
+//	read, or renewal by version   retry                  retry                                 fail
+//	any other write               fail: ErrUnknown       retry                                 fail
 //
-// After a 503, a proxy may still have brought the request to a node. So if a repeated write meets a condition
-// that does not hold, the first attempt may have changed the key. That is ErrUnknown, too.
+// A proxy that returns a 503 may have delivered the request to another node before. So if a retried write fails
+// its condition, the first attempt may have changed the key. That is ErrUnknown, too.
 //
-// Each request names the cluster that it is for. A node that has left this cluster answers 421 and does
-// nothing. Otherwise it would carry the request out alone, and the cluster would never know.
+// Each request names its cluster. A node that has left that cluster responds with 421 and does nothing. Otherwise
+// it would execute the request on its own, and the cluster would never know.
 //
 // Requests about one node, such as Leave and Status, always go to the first address.
 
-// failover says which node is asked. All requests of a Client share it.
+// failover tracks which node to use. All requests of a Client share it.
 type failover struct {
-	addresses []string               // of the nodes
-	current   atomic.Uint32          // which of them is asked
-	cluster   atomic.Pointer[string] // the ID of the cluster; nil: not known yet
+	addresses []string
+	current   atomic.Uint32          // index into addresses, modulo its length
+	cluster   atomic.Pointer[string] // the cluster ID; nil until it is known
 	routes    routes
 }
 
-// anyCluster is what a request names if its client does not know the cluster. The answer then has the ID.
+// anyCluster is sent in DHT-Cluster while the cluster is unknown. The response then carries its ID.
 var anyCluster = "*"
 
-// noTimeout is the limit of requests that end with their context only.
+// noTimeout leaves it to the context to end a request.
 const noTimeout = time.Duration(math.MaxInt64)
 
-// isForAnyNode reports whether each node would give the same answer.
+// isForAnyNode reports whether every node would give the same response.
 func (c *call) isForAnyNode() bool {
 	return strings.HasPrefix(c.path, keyPath) || c.path == "/db" && (c.query != "" || c.isWrite())
 }
 
-// isRetryable reports whether the call may be sent again although it may have taken effect.
+// isRetryable reports whether the call may be sent again even if it may have taken effect.
 func (c *call) isRetryable() bool { return c.idempotent || !c.isWrite() }
 
-// withFailover calls attempt with a Client of one node, and then perhaps of the next ones. An attempt ends when
-// its node says nothing for longer than limit.
+// withFailover calls attempt for one node after another, until one succeeds or a retry is ruled out. It starts at
+// the key's primary if that is known. attempt should give up when the node sends nothing for timeout.
 func (c *Client) withFailover(ctx context.Context, call *call, attempt func(node *Client, timeout time.Duration) error) error {
 	if c.failover == nil || !call.isForAnyNode() {
 		return attempt(c, noTimeout)
 	}
-	t := retryState{call: call, start: time.Now()}
+	state := retryState{call: call, start: time.Now()}
 	if primary := c.routes.primaryOf(call.key()); primary != nil && primary.clusterID == c.targetCluster() {
-		// If the primary hangs, this request has to wait for it. But later ones need not.
+		// If the primary hangs, this request has to wait for it, but later ones avoid it.
 		slow := time.AfterFunc(slowPrimaryTimeout+call.wait, func() { primary.unreachable.Store(true) })
 		err := attempt(primary.Client, c.attemptTimeout(ctx, call))
 		slow.Stop()
 		if err == nil {
 			return nil
 		}
-		retry, healthy := t.evaluate(ctx, err)
+		retry, healthy := state.evaluate(ctx, err)
 		if !healthy {
 			primary.unreachable.Store(true)
 		}
@@ -77,16 +76,16 @@ func (c *Client) withFailover(ctx context.Context, call *call, attempt func(node
 	}
 	for attempts := 1; ; attempts++ {
 		current := c.current.Load()
-		err := c.ensureCluster(ctx, &t)
+		err := c.ensureCluster(ctx, &state)
 		if err == nil {
 			err = attempt(c.currentNode(), c.attemptTimeout(ctx, call))
 		}
 		if err == nil {
 			return nil
 		}
-		retry, healthy := t.evaluate(ctx, err)
+		retry, healthy := state.evaluate(ctx, err)
 		if !healthy {
-			c.current.CompareAndSwap(current, current+1) // unless another request has done it
+			c.current.CompareAndSwap(current, current+1) // unless another request has already moved on
 		}
 		if !retry || attempts%len(c.addresses) == 0 && !sleep(ctx, failoverBackoff) {
 			return err
@@ -94,67 +93,68 @@ func (c *Client) withFailover(ctx context.Context, call *call, attempt func(node
 	}
 }
 
-// retryState is a call that one node after another is asked to carry out.
+// retryState is the history of one call across its attempts.
 type retryState struct {
 	*call
 	start          time.Time
-	mayHaveArrived bool // an earlier attempt may have got to a node
-	misdirected    int  // so many nodes were in another cluster
+	mayHaveArrived bool // an earlier attempt may have reached a node
+	misdirected    int  // how many nodes responded that they are in another cluster
 }
 
-// evaluate reports whether the next node may be asked after an error, and whether this node is well.
-func (t *retryState) evaluate(ctx context.Context, err error) (retry, healthy bool) {
+// evaluate records a failed attempt. It reports whether to retry at the next node, and whether later requests may
+// keep using this one.
+func (state *retryState) evaluate(ctx context.Context, err error) (retry, healthy bool) {
 	var reqErr *Error
 	if !errors.As(err, &reqErr) || errors.Is(err, errWrongCluster) || errors.Is(err, lines.ErrTooLong) {
 		return false, true
 	}
-	if reqErr.Status == http.StatusPreconditionFailed && t.mayHaveArrived && !t.isRetryable() {
+	if reqErr.Status == http.StatusPreconditionFailed && state.mayHaveArrived && !state.isRetryable() {
 		reqErr.Unknown = true
 		reqErr.Detail += "; an earlier attempt may have changed it"
 	}
 	if reqErr.Status == http.StatusMisdirectedRequest {
-		t.misdirected++
+		state.misdirected++
 	} else if reqErr.Status/100 == 3 || reqErr.Status/100 == 4 {
 		return false, true
 	}
-	wasSent := reqErr.Request == t.name() // and not only GET /readyz
-	t.mayHaveArrived = t.mayHaveArrived || wasSent && reqErr.Status != 0
-	retry = (!reqErr.Unknown || t.isRetryable()) && ctx.Err() == nil && time.Since(t.start) <= retryTimeout+t.wait
+	wasSent := reqErr.Request == state.name() // otherwise only the probe, GET /readyz, has failed
+	state.mayHaveArrived = state.mayHaveArrived || wasSent && reqErr.Status != 0
+	retry = (!reqErr.Unknown || state.isRetryable()) && ctx.Err() == nil && time.Since(state.start) <= retryTimeout+state.wait
 	return retry, errors.Is(ctx.Err(), context.Canceled)
 }
 
-// currentNode returns a Client of the node whose turn it is. Its requests name the cluster.
+// currentNode returns a Client for the current node alone. Its requests name the cluster.
 func (c *Client) currentNode() *Client {
 	node := c.At(c.addresses[int(c.current.Load())%len(c.addresses)])
 	node.clusterID = c.targetCluster()
 	return node
 }
 
-// targetCluster returns the cluster that requests are for.
+// targetCluster returns the ID of the cluster that requests are for, or anyCluster.
 func (c *Client) targetCluster() string {
 	return cmp.Or(c.clusterID, *cmp.Or(c.cluster.Load(), &anyCluster))
 }
 
-// ensureCluster makes sure that the Client knows the cluster in which the call is to be carried out.
-func (c *Client) ensureCluster(ctx context.Context, t *retryState) error {
-	isKnown := c.clusterID != "" || c.cluster.Load() != nil || len(c.addresses) == 1 // a single node is the choice of the user
-	if isKnown && t.misdirected < len(c.addresses) {
+// ensureCluster finds the cluster in which to execute the call, if that is unknown or every node has rejected it.
+func (c *Client) ensureCluster(ctx context.Context, state *retryState) error {
+	isKnown := c.clusterID != "" || c.cluster.Load() != nil || len(c.addresses) == 1 // a single node is the user's explicit choice
+	if isKnown && state.misdirected < len(c.addresses) {
 		return nil
 	}
 	if c.clusterID != "" {
-		return &Error{Request: t.name(), Err: errWrongCluster}
+		return &Error{Request: state.name(), Err: errWrongCluster}
 	}
-	t.misdirected = 0
-	if err := c.findCluster(ctx); t.isWrite() || errors.Is(err, errWrongCluster) {
+	state.misdirected = 0
+	if err := c.findCluster(ctx); state.isWrite() || errors.Is(err, errWrongCluster) {
 		return err
 	}
-	return nil // any node may have the value, also if none is ready
+	return nil // a read may succeed even if no node is ready
 }
 
-// errWrongCluster means that a Client cannot go on, since its nodes are in other clusters.
+// errWrongCluster means that none of a Client's nodes is in its cluster any more.
 var errWrongCluster = errors.New("no given node is in the cluster of your earlier requests: give other addresses")
 
-// pinCluster returns a Client whose requests are for the present cluster, whatever becomes of the nodes.
+// pinCluster returns a Client that is bound to the current cluster, even if its nodes later move to another one.
 func (c *Client) pinCluster(ctx context.Context) (*Client, error) {
 	clone := *c
 	if c.failover == nil {
@@ -172,9 +172,8 @@ func (c *Client) pinCluster(ctx context.Context) (*Client, error) {
 	return &clone, nil
 }
 
-// findCluster asks the nodes in which cluster they are. The Client takes the cluster of the first ready node,
-// because a node that has left is not ready. If the Client knows a cluster already, it changes to another one
-// only if all nodes name that one.
+// findCluster probes the nodes for their cluster. At first the Client adopts the cluster of the first ready node,
+// since a node that has left is not ready. Once it knows a cluster, it switches only if all nodes name the same one.
 func (c *Client) findCluster(ctx context.Context) (err error) {
 	known := c.cluster.Load()
 	var ids []string
@@ -192,7 +191,7 @@ func (c *Client) findCluster(ctx context.Context) (err error) {
 	slices.Sort(ids)
 	ids = slices.Compact(ids)
 	switch {
-	case ids[0] == "": // a node does not answer
+	case ids[0] == "": // some node is unreachable
 		return err
 	case len(ids) == 1:
 		c.cluster.Store(&ids[0])
@@ -204,8 +203,8 @@ func (c *Client) findCluster(ctx context.Context) (err error) {
 	return err
 }
 
-// probeReady returns the cluster of a node, and an error if the node is not ready. Without an answer, the
-// cluster is "".
+// probeReady returns a node's cluster ID, and an error if the node is not ready. The ID is empty if there was no
+// response.
 func (c *Client) probeReady(ctx context.Context) (cluster string, err error) {
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
@@ -216,13 +215,14 @@ func (c *Client) probeReady(ctx context.Context) (cluster string, err error) {
 		return cmp.Or(header.Get("DHT-Cluster"), anyCluster), nil
 	case !errors.As(err, &reqErr) || reqErr.Status == 0:
 		return "", err
-	case reqErr.Status/100 == 4: // a proxy keeps the question from the node
+	case reqErr.Status/100 == 4: // a proxy blocks /readyz
 		return anyCluster, nil
 	}
 	return cmp.Or(reqErr.cluster, anyCluster), err
 }
 
-// attemptTimeout returns how long a node may say nothing. If a call can be repeated, there must be time for all nodes.
+// attemptTimeout returns the idle timeout of one attempt. A retryable call leaves time to try every node before
+// the deadline of ctx. Any other call waits long, because giving up would make its outcome unknown.
 func (c *Client) attemptTimeout(ctx context.Context, call *call) time.Duration {
 	if !call.isRetryable() {
 		return retryTimeout + call.wait

@@ -11,7 +11,7 @@ import (
 	"pipelinedht/httpapi/client"
 )
 
-// Some proxies answer 503 when a node breaks the connection, which may be after the change.
+// Some proxies send 503 when a node breaks the connection, possibly after the write took effect.
 func TestWriteIsNotRetriedAfterProxy503(t *testing.T) {
 	var added atomic.Int32
 	c := fakeServerClient(t, func(w http.ResponseWriter, r *http.Request) {
@@ -32,7 +32,7 @@ func TestWriteIsNotRetriedAfterProxy503(t *testing.T) {
 	}
 }
 
-// Then the write was not sent, so no attempt can have changed the key.
+// While only the probes fail, the write is not sent, so no earlier attempt can have changed the key.
 func TestConditionFailureIsDefiniteAfterFailedProbes(t *testing.T) {
 	var probes atomic.Int32
 	c := fakeNodeClient(t, func(w http.ResponseWriter, r *http.Request) {

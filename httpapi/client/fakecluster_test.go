@@ -19,18 +19,18 @@ import (
 	"pipelinedht/partition"
 )
 
-// fakeCluster is three nodes behind pipes, in simulated time. Each is primary of two partitions. As real nodes do,
-// they give a client a minute to read on.
+// fakeCluster is three nodes behind pipes, in simulated time. Each is the primary of two partitions. Like real
+// nodes, they have a write timeout of one minute.
 type fakeCluster struct {
 	valueBytes  int
 	unreachable bool // all nodes but the first
-	needsToken  bool // they want a token, which a proxy in front of the first one adds
+	needsToken  bool // all nodes but the first, which is behind a proxy that adds it
 
 	mu        sync.Mutex
-	requests  map[string]int // for partitions and batches, by node
-	forwarded int            // partitions and keys that came to another node than their primary
-	open      map[string]int // of these requests
-	maxBusy   int            // nodes with an open request at one time
+	requests  map[string]int // snapshot and batch requests, by node
+	forwarded int            // partitions and keys sent to a node other than their primary
+	open      map[string]int // open requests, by node
+	maxBusy   int            // peak number of nodes with an open request
 	restored  map[string]int
 }
 
@@ -154,7 +154,7 @@ func (f *fakeCluster) serveBatch(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// mustBackUp makes a backup and checks that it is complete. Its writer calls stand before the first bytes.
+// mustBackUp makes a backup and checks that it is complete. Its writer calls stall before the first write.
 func mustBackUp(t *testing.T, c *Client, stall func()) *OpenedBackup {
 	t.Helper()
 	file := &slowWriter{stall: sync.OnceFunc(stall)}
@@ -179,7 +179,7 @@ func (w *slowWriter) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// restoreAll restores a backup, and checks that each key is written once. It calls stand after the first answer.
+// restoreAll restores a backup and checks that each key is written once. It calls stall after the first result.
 func (f *fakeCluster) restoreAll(t *testing.T, c *Client, b *OpenedBackup, stall func()) {
 	t.Helper()
 	stall = sync.OnceFunc(stall)
@@ -191,7 +191,7 @@ func (f *fakeCluster) restoreAll(t *testing.T, c *Client, b *OpenedBackup, stall
 		stall()
 	}
 	if results != fakeKeys || len(f.restored) != fakeKeys {
-		t.Errorf("%d answers, and %d keys restored as background work, want %d", results, len(f.restored), fakeKeys)
+		t.Errorf("%d results, and %d keys restored as background work, want %d", results, len(f.restored), fakeKeys)
 	}
 	for key, times := range f.restored {
 		if times != 1 {

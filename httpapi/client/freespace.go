@@ -4,7 +4,7 @@ package client
 
 import "syscall"
 
-// freeSpace returns how many bytes can still be written to the file system of dir; 0 if that is unknown.
+// freeSpace returns the available bytes in the file system of dir, or 0 if that is unknown.
 func freeSpace(dir string) int64 {
 	var fs syscall.Statfs_t
 	if syscall.Statfs(dir, &fs) != nil {

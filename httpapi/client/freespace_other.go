@@ -2,5 +2,5 @@
 
 package client
 
-// freeSpace is unknown on this system, so spools get no files.
+// freeSpace is unknown on this system, so spools stay in memory.
 func freeSpace(string) int64 { return 0 }

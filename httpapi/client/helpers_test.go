@@ -11,7 +11,7 @@ import (
 	"pipelinedht/httpapi/client"
 )
 
-// fakeNodeClient starts a server that answers every request with h, as a node, and returns a client of it.
+// fakeNodeClient starts a server that serves h with a node's header, and returns a client for it.
 func fakeNodeClient(t *testing.T, h http.HandlerFunc) *client.Client {
 	t.Helper()
 	return fakeServerClient(t, func(w http.ResponseWriter, r *http.Request) {
@@ -20,7 +20,7 @@ func fakeNodeClient(t *testing.T, h http.HandlerFunc) *client.Client {
 	})
 }
 
-// fakeServerClient is like node, but for something else than a node.
+// fakeServerClient is fakeNodeClient without the header, like a proxy that responds by itself.
 func fakeServerClient(t *testing.T, h http.HandlerFunc) *client.Client {
 	t.Helper()
 	server := httptest.NewServer(h)
@@ -30,13 +30,12 @@ func fakeServerClient(t *testing.T, h http.HandlerFunc) *client.Client {
 	return c
 }
 
-// recordedRequest is what a server was asked.
 type recordedRequest struct {
 	method, uri, body string
 	header            http.Header
 }
 
-// recordRequest returns a handler that remembers the request and calls answer.
+// recordRequest returns a handler that stores the request and calls respond.
 func recordRequest(into *recordedRequest, respond func(h http.Header, w io.Writer)) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		body, _ := io.ReadAll(r.Body)
@@ -46,13 +45,13 @@ func recordRequest(into *recordedRequest, respond func(h http.Header, w io.Write
 }
 
 // expectKind fails the test unless err is of that kind, and not of the opposite one.
-func expectKind(t *testing.T, opts string, err, want error) {
+func expectKind(t *testing.T, op string, err, want error) {
 	t.Helper()
 	var detail *client.Error
 	if !errors.As(err, &detail) || !errors.Is(err, want) {
-		t.Fatalf("%s: got %v, want a *client.Error that is %q", opts, err, want)
+		t.Fatalf("%s: got %v, want a *client.Error that is %q", op, err, want)
 	}
 	if errors.Is(err, client.ErrUnknown) == errors.Is(err, client.ErrNotDone) {
-		t.Errorf("%s: %v is both unknown and not done, or neither", opts, err)
+		t.Errorf("%s: %v is both unknown and not done, or neither", op, err)
 	}
 }

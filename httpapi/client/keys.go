@@ -12,14 +12,13 @@ import (
 	"pipelinedht/httpapi/record"
 )
 
-// keyPath is in front of every key.
+// keyPath is the path prefix of all keys.
 const keyPath = "/db/"
 
-// KeyPath returns the path of a key in a URL, such as /db/users/7. It percent-encodes what would have another
-// meaning there.
+// KeyPath returns the percent-encoded URL path of a key, such as /db/users/7.
 //
-// A "/" stays as it is, because some proxies refuse %2F. Beside another "/", or beside "." or "..", it
-// becomes %2F. Otherwise programs on the way would shorten the path, and it would lead to another key.
+// A "/" in the key is normally left as it is, because some proxies reject %2F. Next to another "/", or to a "." or
+// ".." segment, it becomes %2F: otherwise a proxy could normalize the path into that of another key.
 func KeyPath(key string) string {
 	parts := strings.Split(key, "/")
 	isPlain := func(part string) bool { return part != "" && part != "." && part != ".." }
@@ -35,38 +34,38 @@ func KeyPath(key string) string {
 	return path
 }
 
-// Version of a value. Two values of a key never have the same version. 0 is no version.
+// Version identifies a value; it is the value's ETag. A key never has the same version twice. 0 means none.
 type Version uint64
 
-// noVersion is the version of a value that came without an ETag, because something in front of the node has
-// removed it. No value has this version. With 0, a write on the condition of this version would replace any
-// value.
+// noVersion stands in for the version of a value whose ETag a proxy has removed. No value has it, so a write
+// conditional on it fails. With 0, that write would be unconditional.
 const noVersion = ^Version(0)
 
 // tag returns the ETag for v.
 func (v Version) tag() string { return `"` + strconv.FormatUint(uint64(v), 10) + `"` }
 
-// versionOf reads the ETag of an answer; 0 if there is none.
+// versionOf returns the version in a response's ETag, or 0.
 func versionOf(h http.Header) Version {
 	v, _ := record.VersionOf(h.Get("ETag"))
 	return Version(v)
 }
 
-// Value is what a key holds. Found is false if it holds nothing.
+// Value is the result of a read. Found is false if the key does not exist.
 type Value struct {
 	Found     bool
 	Bytes     []byte
-	MediaType string // as it was given with the value; without one, application/octet-stream
+	MediaType string // as it was written; application/octet-stream by default
 	Version   Version
-	TTL       time.Duration // time that the value has left to live, in whole seconds; 0 means for ever
+	TTL       time.Duration // remaining time to live, in whole seconds; 0 means no expiry
 }
 
-// Condition of a write. The node checks it in one step with the write. The zero Condition always holds.
+// Condition makes a write conditional. The primary checks it atomically with the write, which fails with
+// ErrCondition if it does not hold. The zero Condition always holds.
 type Condition struct {
-	IfAbsent  bool    // the key must hold nothing
-	IfPresent bool    // the key must hold something
-	IfVersion Version // the key must hold this version; 0: any
-	// Wait is how long the node waits for IfAbsent or IfPresent to hold, in whole seconds.
+	IfAbsent  bool    // the key must not exist
+	IfPresent bool    // the key must exist
+	IfVersion Version // if not 0, the key must have this version (compare-and-swap)
+	// Wait is how long to block until IfAbsent or IfPresent holds, in whole seconds.
 	Wait time.Duration
 }
 
@@ -75,7 +74,7 @@ func (c Condition) header() http.Header {
 	if c.IfAbsent {
 		h.Set("If-None-Match", "*")
 	}
-	// A request has only one If-Match. A version includes the condition that there is a value.
+	// A request has only one If-Match, but a version implies that the key exists.
 	if c.IfVersion != 0 {
 		h.Set("If-Match", c.IfVersion.tag())
 	} else if c.IfPresent {
@@ -84,10 +83,10 @@ func (c Condition) header() http.Header {
 	return h
 }
 
-// Get reads a key.
+// Get reads a key. A missing key is not an error: Value.Found is false.
 func (c *Client) Get(ctx context.Context, key string) (Value, error) { return c.get(ctx, key, nil, 0) }
 
-// get reads a key by a request with these headers, which may wait. Carries all fields of partition.Record.
+// get reads a key with extra request headers. If wait is not 0, it is a long poll.
 func (c *Client) get(ctx context.Context, key string, header http.Header, wait time.Duration) (Value, error) {
 	body, h, err := c.fetch(ctx, call{method: http.MethodGet, path: keyPath + key, header: header, wait: wait})
 	if err != nil {
@@ -103,16 +102,15 @@ func (c *Client) get(ctx context.Context, key string, header http.Header, wait t
 	}, nil
 }
 
-// PutOptions are the options of a Put. The zero PutOptions are for a plain put.
+// PutOptions configures Put. The zero value is an unconditional write that never expires.
 type PutOptions struct {
 	Condition
-	MediaType string        // media type of the value, such as "text/plain"; empty for plain bytes
-	TTL       time.Duration // time to live; 0 means for ever
-	KeepTTL   bool          // the value ends when the one before it would have ended; TTL is ignored
+	MediaType string        // such as "text/plain"; empty for plain bytes
+	TTL       time.Duration // time to live; 0 means no expiry
+	KeepTTL   bool          // keep the expiry of the previous value; TTL is ignored
 }
 
-// Put sets a key's value and returns its new version. Errors: ErrCondition, ErrNotDone, ErrUnknown.
-// Carries all fields of partition.Record.
+// Put sets a key's value and returns its new version. The errors are ErrCondition, ErrNotDone and ErrUnknown.
 func (c *Client) Put(ctx context.Context, key string, value []byte, options PutOptions) (Version, error) {
 	header := options.header()
 	if options.MediaType != "" {
@@ -123,7 +121,7 @@ func (c *Client) Put(ctx context.Context, key string, value []byte, options PutO
 	} else if options.TTL != 0 {
 		header.Set("DHT-TTL", options.TTL.String())
 	}
-	// Not PUT, which proxies repeat; see delete.go.
+	// Not PUT, which proxies retry; see delete.go.
 	_, h, err := c.fetch(ctx, call{method: http.MethodPost, path: keyPath + key, header: header, body: value, wait: options.Wait})
 	if err != nil {
 		return 0, err
@@ -131,8 +129,9 @@ func (c *Client) Put(ctx context.Context, key string, value []byte, options PutO
 	return cmp.Or(versionOf(h), noVersion), nil
 }
 
-// Renew gives a value a new time to live; 0: it stays for ever. Its bytes and its version stay the same. Errors:
-// ErrCondition, also if the key has no value; ErrNotDone; ErrUnknown.
+// Renew sets a key's time to live, or removes its expiry if ttl is 0. The value and its version do not change. It
+// fails with ErrCondition if condition does not hold or the key does not exist. The other errors are ErrNotDone
+// and ErrUnknown.
 func (c *Client) Renew(ctx context.Context, key string, ttl time.Duration, condition Condition) error {
 	condition.IfPresent = true
 	header := condition.header()

@@ -16,12 +16,12 @@ func TestKeyPathEncoding(t *testing.T) {
 	for key, want := range map[string]string{
 		"k": "/db/k", "..": "/db/..", "?#": "/db/%3F%23", "100%": "/db/100%25", "a+b c": "/db/a+b%20c",
 		"\x00\xff": "/db/%00%FF", "ü": "/db/%C3%BC",
-		// Some proxies refuse %2F. Others shorten a path with //, /./ or /../ in it.
+		// Some proxies reject %2F. Others normalize a path with //, /./ or /../ in it.
 		"a/b": "/db/a/b", "a/b/": "/db/a/b/", "a/.b/..c/...": "/db/a/.b/..c/...", "/": "/db/%2F", "/a": "/db/%2Fa", "//": "/db/%2F%2F",
 		"a//b/c": "/db/a%2F%2Fb/c", "a//": "/db/a%2F%2F", "a/./b": "/db/a%2F.%2Fb", "../a/b": "/db/..%2Fa/b", "a/b/..": "/db/a/b%2F..",
 	} {
 		if _, err := c.Get(t.Context(), key); err != nil || got.uri != want {
-			t.Errorf("key %q: asked for %q, %v, want %q", key, got.uri, err, want)
+			t.Errorf("key %q: requested %q, %v, want %q", key, got.uri, err, want)
 		}
 	}
 }
@@ -43,11 +43,11 @@ func TestGet(t *testing.T) {
 	}
 }
 
-// Proxies that compress change the tag of an answer, and some remove it.
+// Proxies that compress a response change its ETag, and some remove it.
 func TestVersionSurvivesProxyETagRewrites(t *testing.T) {
 	for tag, want := range map[string]string{
 		`"17"`: `"17"`, `W/"17"`: `"17"`, `"17-gzip"`: `"17"`, `"17;br"`: `"17"`, `W/"17:gzip"`: `"17"`,
-		// No value has this version, so a write with it never replaces one that its client has not seen.
+		// No value has this version, so the write cannot replace one that the client has not seen.
 		"": `"18446744073709551615"`, `"5d41402abc4b2a76"`: `"18446744073709551615"`,
 	} {
 		var got recordedRequest

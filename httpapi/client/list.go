@@ -17,24 +17,24 @@ import (
 	"pipelinedht/httpapi/record/lines"
 )
 
-// Listing says which keys List yields. The zero Listing means all keys of the cluster.
+// Listing selects the keys that List yields. The zero value selects all keys of the cluster.
 type Listing struct {
-	Prefix string // that the keys begin with
-	After  string // list only keys after this one, which need not exist
-	// Delimiter, if not empty, groups keys. All keys that have it behind Prefix, and are equal up to it, are
-	// yielded as one common prefix (Record.IsPrefix).
+	Prefix string // only keys that start with it
+	After  string // only keys after this one, which need not exist
+	// Delimiter, if not empty, rolls keys up like directories. Keys that are equal up to the first Delimiter
+	// after Prefix are yielded as one common prefix (record.Record.IsPrefix).
 	Delimiter string
-	Values    bool // yield the values, too
+	Values    bool // include the values
 }
 
-// listPageSize is how many keys List asks for at a time.
+// listPageSize is how many keys List requests at a time.
 const listPageSize = 10_000
 
-// List yields the keys of the whole cluster in byte order, with their versions. A key that exists during the
-// whole listing comes exactly once. An error is the last item. To go on after an error, list again After the
-// last key.
+// List yields the keys of the whole cluster in byte order, with their versions. A listing is not a snapshot, but a
+// key that exists throughout is yielded exactly once. An error ends the sequence; to resume, list again with After
+// set to the last key.
 //
-// The caller may be slow, because List has read a whole page before it yields the page's first key.
+// List paginates by itself. It reads a whole page before it yields from it, so the caller may be slow.
 func (c *Client) List(ctx context.Context, l Listing) iter.Seq2[record.Record, error] {
 	return func(yield func(record.Record, error) bool) {
 		for more := true; more; {
@@ -74,7 +74,7 @@ func (l *Listing) call() call {
 	return call{method: http.MethodGet, path: "/db", query: query.Encode(), header: header}
 }
 
-// nextPage returns the key after which the next page begins. It returns false if there is no next page.
+// nextPage returns the cursor of the next page from the Link header, or false on the last page.
 func nextPage(h http.Header) (after string, more bool) {
 	_, target, _ := strings.Cut(h.Get("Link"), "<")
 	target, _, more = strings.Cut(target, ">")
@@ -85,7 +85,8 @@ func nextPage(h http.Header) (after string, more bool) {
 	return u.Query().Get("after"), true
 }
 
-// Keys streams the keys of which the node is primary, in byte order. An error is the last item.
+// Keys yields, in byte order, only the keys for which this node is the primary. List covers the whole cluster.
+// An error ends the sequence.
 func (c *Client) Keys(ctx context.Context) iter.Seq2[string, error] {
 	return func(yield func(string, error) bool) {
 		listing := call{method: http.MethodGet, path: "/db"}

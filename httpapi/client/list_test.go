@@ -51,7 +51,7 @@ func TestListPagination(t *testing.T) {
 	c := fakeNodeClient(t, func(w http.ResponseWriter, r *http.Request) {
 		cursors = append(cursors, r.URL.Query().Get("after"))
 		if q := r.URL.Query(); q.Get("prefix") != "a&" || q.Get("values") != "true" || r.Header.Get("Accept") != "application/x-ndjson" {
-			t.Errorf("asked for %s", r.URL)
+			t.Errorf("unexpected request %s", r.URL)
 		}
 		switch len(cursors) {
 		case 1:
@@ -78,7 +78,7 @@ func TestListPagination(t *testing.T) {
 		t.Errorf("got %s, %v, want %s", got, err, want)
 	}
 	if want := []string{"a", "a&=", "a&b"}; !slices.Equal(cursors, want) {
-		t.Errorf("asked for what is after %q, want %q", cursors, want)
+		t.Errorf("got the cursors %q, want %q", cursors, want)
 	}
 	if got, err = list(); !errors.Is(err, client.ErrNotDone) || len(got) > 0 {
 		t.Errorf("from a node that cannot read: got %s, %v", got, err)

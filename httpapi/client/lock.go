@@ -10,45 +10,45 @@ import (
 	"time"
 )
 
-// ErrLockLost is the cause when the context of a Lock ends because another client may have the lock now.
+// ErrLockLost is the context.Cause of a Lock's context when another client may hold the lock now.
 var ErrLockLost = errors.New("the lock is lost")
 
-// Lock is a key that exists while a client has the lock. It has a value with a TTL, which its owner renews.
-// Make one with Client.Lock.
+// Lock is a distributed lock: a key with a TTL, which its holder renews in the background. Acquire one with
+// Client.Lock.
 //
-// If an owner is delayed, it may lose its lock without noticing. So pass Token to the service that the lock
-// protects. That service must refuse all tokens below the highest one that it has seen.
+// A holder that is paused can lose the lock without noticing. So pass Token to the resource that the lock protects,
+// which must reject tokens lower than the highest it has seen.
 type Lock struct {
 	client     *Client
 	key        string
 	ttl        time.Duration
 	token      Version
-	validUntil time.Time // until then, no other client gets the lock
+	validUntil time.Time // no other client can acquire the lock before then
 
 	ctx    context.Context
 	cancel context.CancelCauseFunc
-	done   chan struct{} // closed when the lock is not renewed any more
+	done   chan struct{} // closed when keepAlive has returned
 }
 
-// Token returns a number that is higher than the token of any earlier owner.
+// Token returns the fencing token, which is higher than that of any earlier holder.
 func (l *Lock) Token() Version { return l.token }
 
-// Context ends when the lock is lost, and its cause is then ErrLockLost. It also ends when the lock is
-// unlocked, and when the context of Client.Lock ends.
+// Context returns a context that is cancelled when the lock is lost, with ErrLockLost as its cause. It is also
+// cancelled by Unlock, and with the context passed to Client.Lock.
 func (l *Lock) Context() context.Context { return l.ctx }
 
-// Lock waits until a key has no value, and takes the lock. The client that has waited for the longest time is
-// the first. The lock is renewed until Unlock or the end of ctx. If it was not renewed for ttl, other clients
-// can get it. While the node does not serve, Lock tries again until ctx ends.
+// Lock blocks until key does not exist, and acquires the lock. Waiters are served in order of arrival. The lock is
+// renewed until Unlock is called or ctx is done, and expires if it is not renewed for ttl. While the cluster is
+// unavailable, Lock retries until ctx is done.
 func (c *Client) Lock(ctx context.Context, key string, ttl time.Duration) (*Lock, error) {
-	// The value is unique. So if the answer is lost, this caller recognizes its lock. It also shows people
-	// who has the lock.
+	// The value is unique, so that this caller recognizes its lock if the response is lost. It also shows
+	// operators who holds the lock.
 	host, _ := os.Hostname()
 	owner := fmt.Sprintf("%s %d %s", host, os.Getpid(), rand.Text())
 	l := &Lock{key: key, ttl: ttl, done: make(chan struct{})}
 	options := PutOptions{TTL: ttl, Condition: Condition{IfAbsent: true, Wait: longPollTimeout}}
 	for {
-		// In another cluster, another client may have the lock.
+		// A lock means nothing in another cluster, where another client may hold it.
 		pinned, err := c.pinCluster(ctx)
 		if err != nil {
 			if isPermanent(err) || !sleep(ctx, retryInterval) {
@@ -62,7 +62,7 @@ func (c *Client) Lock(ctx context.Context, key string, ttl time.Duration) (*Lock
 		switch {
 		case err == nil:
 		case errors.Is(err, ErrCondition) && time.Since(start) >= retryInterval:
-			continue // another client has had it during the whole wait
+			continue // another client held it throughout the long poll
 		case isPermanent(err) || !sleep(ctx, retryInterval):
 			return nil, err
 		default:
@@ -74,12 +74,12 @@ func (c *Client) Lock(ctx context.Context, key string, ttl time.Duration) (*Lock
 		switch token {
 		case 0:
 			continue
-		case noVersion: // as a token, it would be higher than any later one
+		case noVersion: // as a fencing token, it would be higher than all later ones
 			put := call{method: http.MethodPost, path: keyPath + key}
 			return nil, put.fail(errors.New("a lock needs the ETag as its fencing token, but a proxy removes it"), true)
 		}
-		// The lock may be as old as the request, which may have waited. If an answer was lost, it may be even
-		// older.
+		// The TTL may have started as early as the request, which may have waited long, or even earlier if a
+		// response was lost. Unless the lock is certainly fresh, renew it before returning it.
 		l.token, l.validUntil = token, start.Add(ttl)
 		if (err == nil && time.Since(start) < ttl/4) || l.renew(ctx, time.Now().Add(ttl)) == nil {
 			l.ctx, l.cancel = context.WithCancelCause(ctx)
@@ -89,7 +89,7 @@ func (c *Client) Lock(ctx context.Context, key string, ttl time.Duration) (*Lock
 	}
 }
 
-// Unlock releases the lock. It returns ErrCondition if the lock was lost before.
+// Unlock releases the lock. It returns ErrCondition if the lock had already been lost.
 func (l *Lock) Unlock(ctx context.Context) error {
 	l.cancel(nil)
 	<-l.done
@@ -97,7 +97,7 @@ func (l *Lock) Unlock(ctx context.Context) error {
 	return err
 }
 
-// renew makes the lock last for ttl from now on. It gives up at the deadline.
+// renew extends the lock to ttl from now. It gives up at the deadline.
 func (l *Lock) renew(ctx context.Context, deadline time.Time) error {
 	start := time.Now()
 	ctx, cancel := context.WithDeadline(ctx, deadline)
@@ -109,8 +109,8 @@ func (l *Lock) renew(ctx context.Context, deadline time.Time) error {
 	return err
 }
 
-// keepAlive renews the lock until its context ends. If it cannot renew the lock, it ends the context before
-// another client can get the lock.
+// keepAlive renews the lock until its context is done. If renewals fail, it cancels the context a tenth of the TTL
+// before another client can acquire the lock.
 func (l *Lock) keepAlive() {
 	defer close(l.done)
 	next := l.ttl / 3

@@ -13,13 +13,13 @@ import (
 	"pipelinedht/httpapi/client"
 )
 
-// lockNode is a node with one key and no TTLs. It waits for nothing.
+// lockNode is a node with one key, no TTLs and no long polls.
 type lockNode struct {
 	mu            sync.Mutex
-	value         string // empty means none
+	value         string // empty if the key does not exist
 	version       int
 	renewed       int
-	dropResponses int // so many answers to a put are lost, after it took effect
+	dropResponses int // how many puts lose their response after taking effect
 }
 
 func (n *lockNode) ServeHTTP(w http.ResponseWriter, r *http.Request) {
@@ -31,7 +31,7 @@ func (n *lockNode) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 	match := r.Header.Get("If-Match")
 	switch {
-	case r.URL.Path == "/db": // as the first release, which has no batches
+	case r.URL.Path == "/db": // like release e3f02f1, which has no batches
 		w.WriteHeader(http.StatusMethodNotAllowed)
 	case r.Method == "GET":
 		io.WriteString(w, n.value)
@@ -108,7 +108,7 @@ func TestLockFailsOnPermanentError(t *testing.T) {
 	}
 }
 
-// Without its version, the lock could not be renewed, and its token would lock out all later owners.
+// Without its version the lock could not be renewed, and its fencing token would lock out all later holders.
 func TestLockFailsWithoutFencingToken(t *testing.T) {
 	c := fakeNodeClient(t, func(http.ResponseWriter, *http.Request) {})
 	if lock, err := c.Lock(t.Context(), "lock", time.Minute); err == nil {

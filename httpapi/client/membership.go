@@ -8,22 +8,22 @@ import (
 	"strings"
 )
 
-// Peers returns the names of all peers. The node's own name is the first, and the others are sorted.
+// Peers returns the names of all peers: first the node's own, then the others, sorted.
 func (c *Client) Peers(ctx context.Context) ([]string, error) {
 	return readJSON[[]string](ctx, c, "/dht/peers", "")
 }
 
-// JoinReport says what a join did.
+// JoinReport is the result of Join. A joining node imports its own keys into the cluster, and the later write wins.
 type JoinReport struct {
-	AlreadyMember bool `json:"already_member"` // a contact was a peer already, and nothing changed
-	Imported      int  `json:"imported"`       // keys that the node brought and that are in the cluster now
-	Replaced      int  `json:"replaced"`       // cluster values with a later write or delete on the node
-	Lost          int  `json:"lost"`           // keys of the node with a later write in the cluster
-	Waiting       int  `json:"waiting"`        // partitions without any peer that is up and has their data
+	AlreadyMember bool `json:"already_member"` // a contact was already a peer, so nothing changed
+	Imported      int  `json:"imported"`       // keys that the node brought into the cluster
+	Replaced      int  `json:"replaced"`       // cluster values superseded by a later write or delete on the node
+	Lost          int  `json:"lost"`           // keys of the node superseded by a later write in the cluster
+	Waiting       int  `json:"waiting"`        // partitions whose data is on no peer that is up
 }
 
-// Join makes the node join the cluster of the first usable contact. Contacts are name:host:port. It returns
-// when all data is in place, however long that takes.
+// Join makes the node join the cluster of the first usable contact. Contacts have the form name:host:port. Join
+// returns when all data is in place, however long that takes.
 func (c *Client) Join(ctx context.Context, contacts []string) (JoinReport, error) {
 	_, h, err := c.fetch(ctx, call{method: http.MethodPost, path: "/dht/join", body: []byte(strings.Join(contacts, "\r\n"))})
 	if err != nil {
@@ -38,22 +38,22 @@ func (c *Client) Join(ctx context.Context, contacts []string) (JoinReport, error
 	}, nil
 }
 
-// Leave makes the node leave its cluster. It returns when the others have all data and the node stands alone,
-// however long that takes.
+// Leave decommissions the node. It returns when the other nodes have all its data and it is on its own, however
+// long that takes.
 func (c *Client) Leave(ctx context.Context) error {
 	_, _, err := c.fetch(ctx, call{method: http.MethodPost, path: "/dht/leave"})
 	return err
 }
 
-// StandAlone is like Leave, but for a node that will be used alone. So the node is ready afterwards. The node
-// may have left its cluster before.
+// StandAlone is Leave for a node that will be used on its own: unlike after Leave, the node is then ready. It also
+// works on a node that has already left.
 func (c *Client) StandAlone(ctx context.Context) error {
 	_, _, err := c.fetch(ctx, call{method: http.MethodPost, path: "/dht/leave", query: "alone=true"})
 	return err
 }
 
-// CancelLeave takes back the leave that is under way at the node, which is then a full member again. The Leave
-// that waits for it returns an error.
+// CancelLeave aborts the node's leave in progress, and makes it a full member again. The pending Leave returns an
+// error.
 func (c *Client) CancelLeave(ctx context.Context) error {
 	_, _, err := c.fetch(ctx, call{method: http.MethodDelete, path: "/dht/leave"})
 	return explainOlderRelease(err)
@@ -62,7 +62,7 @@ func (c *Client) CancelLeave(ctx context.Context) error {
 // ForgetReport is the result of Forget.
 type ForgetReport struct {
 	Lost int  `json:"lost"` // partitions whose data is lost
-	Gone bool `json:"gone"` // it is removed; otherwise it is removed when its copies are on other nodes
+	Gone bool `json:"gone"` // the peer is removed; if false, it will be once its replicas have moved
 	// RolledBack counts the partitions that continue from an older replica, and may lack the latest writes.
 	RolledBack int `json:"rolled_back"`
 	// Shortfall estimates the bytes that the remaining nodes lack for the peer's replicas. Their repair waits
@@ -70,8 +70,8 @@ type ForgetReport struct {
 	Shortfall int64 `json:"shortfall,omitempty"`
 }
 
-// Forget removes a peer that is gone for good from the node's cluster, by name or id. With loseData it does
-// so even if only that peer has some data, which is then lost.
+// Forget removes a permanently failed peer, given by name or ID, from the node's cluster. With loseData it does so
+// even if the peer has the only replica of some data, which is then lost.
 func (c *Client) Forget(ctx context.Context, name string, loseData bool) (ForgetReport, error) {
 	request := call{method: http.MethodPost, path: "/dht/forget", body: []byte(name)}
 	if loseData {
@@ -88,12 +88,14 @@ func (c *Client) Forget(ctx context.Context, name string, loseData bool) (Forget
 	}, nil
 }
 
-// Recovery returns, as JSON, what the node would keep of a cluster that has lost its majority for ever.
+// Recovery previews Recover. It returns, as JSON, what the node would keep of a cluster that has lost its quorum
+// for good.
 func (c *Client) Recovery(ctx context.Context) (json.RawMessage, error) {
 	return readJSON[json.RawMessage](ctx, c, "/dht/recover", "")
 }
 
-// Recover makes the node give that cluster up. It returns when the node stands alone.
+// Recover makes the node abandon a cluster that has lost its quorum for good. It returns when the node is on its
+// own. This can lose writes; see Recovery.
 func (c *Client) Recover(ctx context.Context) error {
 	_, _, err := c.fetch(ctx, call{method: http.MethodPost, path: "/dht/recover"})
 	return err

@@ -11,30 +11,30 @@ import (
 )
 
 const (
-	// streamsPerPrimary is how many requests Backup and Restore keep open at a primary, so that it has work
+	// streamsPerPrimary is how many requests Backup and Restore keep open at a primary, so that it stays busy
 	// while one of them waits for the disk or the client.
 	streamsPerPrimary = 2
-	// maxStreams limits them in all, and with them the memory and the temporary files.
+	// maxStreams limits their total, and with it the memory and the temporary files.
 	maxStreams = 16
 )
 
-// primaries are the primaries of a cluster when a backup or restore begins. Any node serves any partition, so
-// it only costs a hop if they change.
+// primaries are the primaries of a cluster at the start of a backup or restore. They are not kept up to date: any
+// node serves any partition, so a change only costs a hop.
 type primaries struct {
 	cluster     string
 	primaries   []*primary
-	byPartition []*primary // by partition
+	byPartition []*primary
 	nodes       *rotation
 }
 
-// primary is a node with the partitions that it is primary of.
+// primary is a node and the partitions that it is the primary of.
 type primary struct {
-	address    string // "": the Client cannot reach it, and goes through another node
+	address    string // empty if the Client cannot reach it and has to go through another node
 	partitions []int
 }
 
-// findPrimaries reads the ring, and finds out which primaries the Client can reach. From behind a proxy or NAT
-// it may reach none.
+// findPrimaries reads the ring and probes which primaries the Client can reach. From behind a proxy or NAT, it may
+// reach none.
 func (c *Client) findPrimaries(ctx context.Context) (*primaries, error) {
 	nodes := c.newRotation()
 	ring, err := nodes.discover(ctx)
@@ -74,8 +74,8 @@ func (c *Client) findPrimaries(ctx context.Context) (*primaries, error) {
 	return ps, nil
 }
 
-// isUsable reports whether the node is ready in a cluster, and accepts this Client. It does not if the Client
-// relies on a proxy to add its token.
+// isUsable reports whether the node is ready, is in that cluster, and accepts this Client's credentials. It will
+// not if the Client relies on a proxy to add its token.
 func (c *Client) isUsable(ctx context.Context, cluster string) bool {
 	if id, err := c.probeReady(ctx); err != nil || id != cluster {
 		return false
@@ -86,7 +86,7 @@ func (c *Client) isUsable(ctx context.Context, cluster string) bool {
 	return err == nil
 }
 
-// startingAt returns a newRotation for one goroutine, which begins at a primary.
+// startingAt returns a rotation, for use by one goroutine, that starts at a primary.
 func (ps *primaries) startingAt(first *primary) *rotation {
 	n := ps.nodes.newRotation()
 	n.addresses, n.addressesFresh, n.skippedInsecure = ps.nodes.addresses, true, ps.nodes.skippedInsecure
@@ -98,8 +98,8 @@ func (ps *primaries) startingAt(first *primary) *rotation {
 	return n
 }
 
-// throttle returns a Client.Waits for several goroutines. They mostly wait for the same reason, so it passes
-// on only the first call within idleTimeout.
+// throttle wraps a Client.Waits for use by several goroutines. They are mostly held up for the same reason, so it
+// passes on at most one call per idleTimeout.
 func throttle(waits func(error)) func(error) {
 	if waits == nil {
 		return nil

@@ -22,7 +22,7 @@ import (
 // they are.
 type (
 	releasedClient interface {
-		Add(ctx context.Context, key string, delta int64, options client.AddOptions) (sum int64, version client.Version, err error)
+		Add(ctx context.Context, key string, by int64, options client.AddOptions) (sum int64, version client.Version, err error)
 		Address() string
 		At(address string) *client.Client
 		Backup(ctx context.Context, w io.Writer, progress func(partitions, of, keys int)) (keys int, err error)
@@ -44,7 +44,7 @@ type (
 		Recover(ctx context.Context) error
 		Recovery(ctx context.Context) (json.RawMessage, error)
 		Renew(ctx context.Context, key string, ttl time.Duration, condition client.Condition) error
-		Restore(ctx context.Context, b *client.OpenedBackup, opts client.Restoring) iter.Seq2[record.Answer, error]
+		Restore(ctx context.Context, b *client.OpenedBackup, what client.Restoring) iter.Seq2[record.Answer, error]
 		Ring(ctx context.Context) (*client.Ring, error)
 		Status(ctx context.Context) (json.RawMessage, error)
 		TLS() *tls.Config
@@ -57,7 +57,7 @@ type (
 		Unlock(ctx context.Context) error
 	}
 	releasedBackup interface {
-		Operations(opts client.Restoring) iter.Seq2[record.Operation, error]
+		Operations(what client.Restoring) iter.Seq2[record.Operation, error]
 	}
 	releasedError interface {
 		error

@@ -16,7 +16,7 @@ import (
 	"pipelinedht/httpapi/record/lines"
 )
 
-// call is one request.
+// call describes one HTTP request.
 type call struct {
 	method string
 	path   string // unescaped
@@ -24,15 +24,15 @@ type call struct {
 	header http.Header
 	body   []byte
 
-	wait       time.Duration // how long the node may wait before it answers, in whole seconds
-	idempotent bool          // this write has the same effect if it is sent twice
+	wait       time.Duration // how long the node may hold the response (long poll), in whole seconds
+	idempotent bool          // sending this write twice has the same effect as once
 
-	// For a batch of one line: the key that it deletes, and what finds the outcome in a successful response.
+	// Only for a delete that is sent as a batch: its key, and how to get its outcome from a 2xx response.
 	deleteKey    string
 	parseOutcome func(body []byte) error
 }
 
-// name returns what errors say about the request.
+// name identifies the request in errors.
 func (c *call) name() string {
 	if c.deleteKey != "" {
 		return c.method + " " + c.target() + " (delete " + KeyPath(c.deleteKey) + ")"
@@ -40,7 +40,7 @@ func (c *call) name() string {
 	return c.method + " " + c.target()
 }
 
-// key returns the one key that the call is about; "" if there is none.
+// key returns the single key that the call is about, or "".
 func (c *call) key() string {
 	if key, ok := strings.CutPrefix(c.path, keyPath); ok {
 		return key
@@ -48,11 +48,10 @@ func (c *call) key() string {
 	return c.deleteKey
 }
 
-// isWrite reports whether the call may change something. If it does, its caller needs to know whether it took
-// effect.
+// isWrite reports whether the call may change something, so that its outcome can be unknown.
 func (c *call) isWrite() bool { return c.method != http.MethodGet }
 
-// target returns the path as it is sent.
+// target returns the escaped path.
 func (c *call) target() string {
 	if key, ok := strings.CutPrefix(c.path, keyPath); ok {
 		return KeyPath(key)
@@ -60,8 +59,8 @@ func (c *call) target() string {
 	return c.path
 }
 
-// isFromNode reports whether a node has sent an answer, and not something in front of it. Each answer about a
-// key has at least one of these headers. No other answer of a node to a Client is a page.
+// isFromNode reports whether a response comes from a node and not from a proxy. A node's response about a key has
+// at least one of these headers, and its other responses to a Client are never HTML.
 func (c *call) isFromNode(h http.Header) bool {
 	if strings.HasPrefix(c.path, keyPath) {
 		return h.Get("DHT-Served-By") != "" || h.Get("ETag") != "" || h.Get("DHT-Found") != ""
@@ -69,7 +68,7 @@ func (c *call) isFromNode(h http.Header) bool {
 	return !strings.HasPrefix(h.Get("Content-Type"), "text/html")
 }
 
-// do sends a request, and returns the answer if it is a success. The caller closes its body.
+// do sends a request once, to c's own node, and returns the response if it is a 2xx. The caller closes its body.
 func (c *Client) do(ctx context.Context, call call) (*http.Response, error) {
 	if c.tlsErr != nil && c.scheme == "https" {
 		return nil, call.fail(c.tlsErr, false)
@@ -99,15 +98,15 @@ func (c *Client) do(ctx context.Context, call call) (*http.Response, error) {
 	if token := trimSetting(c.Token); token != "" { // it may come straight from a file
 		req.Header.Set("Authorization", "Bearer "+token)
 	}
-	// A missing key is not an error here, even if --missing makes it one for the cluster.
+	// Get 200 for a missing key, even if the cluster's --missing is 404.
 	req.Header.Add("Prefer", "handling=lenient")
 	const largeBody = 1 << 20
 	if len(call.body) >= largeBody {
-		req.Header.Set("Expect", "100-continue") // the node may refuse the value before it is sent
+		req.Header.Set("Expect", "100-continue") // lets the node reject the value before it is sent
 	}
 	resp, err := c.http.Do(req)
 	if err != nil {
-		// net/http adds the method and the URL to the error. Error has them itself.
+		// net/http adds the method and the URL, which Error already has.
 		var wrapped *url.Error
 		if errors.As(err, &wrapped) {
 			err = wrapped.Err
@@ -124,9 +123,9 @@ func (c *Client) do(ctx context.Context, call call) (*http.Response, error) {
 	return nil, call.responseError(resp)
 }
 
-// fetch returns body and headers of a successful answer.
+// fetch sends a request, with failover, and returns the body and header of a successful response.
 func (c *Client) fetch(ctx context.Context, call call) (body []byte, header http.Header, err error) {
-	call.wait = min(call.wait, time.Hour) // a node does not wait for longer, and does not understand longer times
+	call.wait = min(call.wait, time.Hour) // a node waits no longer, and ignores a number that is too large
 	err = c.withFailover(ctx, &call, func(node *Client, timeout time.Duration) error {
 		ctx, idle := withIdleTimeout(ctx, timeout)
 		defer idle.stop()
@@ -137,8 +136,8 @@ func (c *Client) fetch(ctx context.Context, call call) (body []byte, header http
 		defer resp.Body.Close()
 		body, err = lines.ReadAll(idleReader{resp.Body, idle, timeout})
 		header = resp.Header
-		// After a status of success, a change has taken effect. Most of these answers have no body. Only an
-		// Add has one, and a part of a sum is another number.
+		// A 2xx proves that a write took effect, so failing to read its body, which is usually empty, is no error.
+		// A partial body is one, though: the truncated sum of an Add would be a wrong number.
 		if err != nil && (!call.isWrite() || len(body) > 0 || errors.Is(err, lines.ErrTooLong)) {
 			return call.fail(fmt.Errorf("read the response: %w", err), true)
 		}
@@ -156,7 +155,7 @@ func (c *Client) fetch(ctx context.Context, call call) (body []byte, header http
 	return body, header, nil
 }
 
-// readJSON returns what a path of the node shows.
+// readJSON gets a path and decodes the JSON response.
 func readJSON[T any](ctx context.Context, c *Client, path, query string) (v T, err error) {
 	get := call{method: http.MethodGet, path: path, query: query, header: http.Header{"Accept": {"application/json"}}}
 	body, _, err := c.fetch(ctx, get)
@@ -173,7 +172,7 @@ func readJSON[T any](ctx context.Context, c *Client, path, query string) (v T, e
 	return v, nil
 }
 
-// headerInt reads a number from a header; 0 if there is none.
+// headerInt returns the number in a header, or 0.
 func headerInt(h http.Header, name string) int {
 	n, err := strconv.Atoi(h.Get(name))
 	if err != nil {

@@ -11,7 +11,7 @@ import (
 	"pipelinedht/httpapi/client"
 )
 
-// A proxy, the page of a hotel's network or a wrong port may answer anything with 200.
+// A proxy, a captive portal or a server on the wrong port may respond to anything with 200.
 func TestResponseFromNonNodeIsAnError(t *testing.T) {
 	c := fakeServerClient(t, func(w http.ResponseWriter, _ *http.Request) {
 		w.Header().Set("Content-Type", "text/html")
@@ -47,13 +47,13 @@ func TestResponseFromNonNodeIsAnError(t *testing.T) {
 	}
 }
 
-// A node does not understand a time of more than 32 bits, and would not wait at all.
+// A node ignores a number of more than 32 bits, and would not wait at all.
 func TestWaitPreferenceIsCappedAtOneHour(t *testing.T) {
 	var got recordedRequest
 	c := fakeNodeClient(t, recordRequest(&got, func(http.Header, io.Writer) {}))
 	condition := client.Condition{IfAbsent: true, Wait: math.MaxInt64}
 	if _, err := c.Put(t.Context(), "k", nil, client.PutOptions{Condition: condition}); err != nil || got.header.Get("Prefer") != "wait=3600" {
-		t.Errorf("got %v, and asked for %q", err, got.header.Get("Prefer"))
+		t.Errorf("got %v, and sent Prefer: %q", err, got.header.Get("Prefer"))
 	}
 }
 

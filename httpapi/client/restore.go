@@ -13,24 +13,24 @@ import (
 	"pipelinedht/httpapi/record"
 )
 
-// Restoring has the options of Restore.
+// Restoring configures Restore. The zero value restores all keys, except those that have a later version.
 type Restoring struct {
-	Prefix string // of the keys; "" for all
+	Prefix string // only keys that start with it
 	// Overwrite writes a key even if it has a later version.
 	Overwrite bool
-	// DryRun only reads the keys from the nodes, and writes nothing.
+	// DryRun compares the keys with the cluster, and writes nothing.
 	DryRun bool
-	// Parallel writes to all primaries at once, and yields the answers in any order. A backup has one partition
-	// after the other, so Restore then reads ahead, into temporary files in os.TempDir. They take at most 5 % of
-	// its free space, and 4 GiB. Without them it is only slower.
+	// Parallel writes to all primaries at once, and yields the results in any order. A backup holds one partition
+	// after the other, so Restore then reads ahead into temporary files in os.TempDir. They take at most 5 % of
+	// its free space, and at most 4 GiB. Too little space only slows the restore down.
 	Parallel bool
 }
 
-// errStop ends the reading of a backup.
+// errStop aborts the reading of a backup when the caller stops iterating.
 var errStop = errors.New("stopped")
 
-// Operations yields the operations that restore the backup. It leaves out values whose time to live has ended
-// since the backup. An error is the last item.
+// Operations yields the operations that restore the backup. TTLs are reduced by the age of the backup, and values
+// that have expired since are skipped. An error ends the sequence.
 func (b *OpenedBackup) Operations(opts Restoring) iter.Seq2[record.Operation, error] {
 	return func(yield func(record.Operation, error) bool) {
 		err := b.records(func(line []byte, snapshot *marker) error {
@@ -49,11 +49,10 @@ func (b *OpenedBackup) Operations(opts Restoring) iter.Seq2[record.Operation, er
 	}
 }
 
-// records calls visit with each record of the complete partitions, and with the mark that begins its
-// partition.
+// records calls fn with each record of the complete snapshots, and with the marker of its snapshot.
 func (b *OpenedBackup) records(fn func(line []byte, snapshot *marker) error) error {
 	attempts := make([]int, len(b.attempts))
-	var snapshot *marker // nil in an incomplete partition
+	var snapshot *marker // nil within an incomplete snapshot
 	_, err := b.read(func(line []byte, m *marker) error {
 		switch {
 		case m.Event == "snapshot":
@@ -82,11 +81,15 @@ func (opts *Restoring) operation(r record.Record, snapshot *marker) (o record.Op
 	return o, strings.HasPrefix(r.Key, opts.Prefix) && (r.TTL == 0 || o.TTL > 0)
 }
 
-// Restore writes the records of a backup into the cluster, and yields the answer to each key; see Batch. The
-// answers have the order of Operations, except that a key which has to be sent again is answered later. The
-// status is 412 if the key has a later value, which stays. In a dry run, the status is 304 if the key is the
-// same as in the backup, and 200 if it would be written. If a node fails, another one goes on. An error is
-// the last item. The caller may then call Restore again, because records that are restored already stay.
+// Restore writes the records of a backup into the cluster and, like Batch, yields a result for each key. Results
+// come in the order of Operations, except that a key that has to be retried comes later. Their Status is:
+//
+//   - 200 if the key was written or, in a dry run, would be.
+//   - 412 if the key has a later version, which is kept.
+//   - 304, only in a dry run, if the key has the same version as in the backup.
+//
+// If a node fails, Restore continues through another one. An error ends the sequence. Keys that were restored by
+// then stay, and it is safe to call Restore again.
 func (c *Client) Restore(ctx context.Context, b *OpenedBackup, opts Restoring) iter.Seq2[record.Answer, error] {
 	return func(yield func(record.Answer, error) bool) {
 		clone := *c
@@ -109,7 +112,7 @@ func (c *Client) Restore(ctx context.Context, b *OpenedBackup, opts Restoring) i
 	}
 }
 
-// restoreInOrder restores through one node at a time. It ends at the first error of report.
+// restoreInOrder restores through one node at a time. It stops at the first error from report.
 func (c *Client) restoreInOrder(ctx context.Context, b *OpenedBackup, opts Restoring, report func([]record.Answer) error) error {
 	stream := restoreStream{Restoring: opts, nodes: c.newRotation()}
 	if _, err := stream.nodes.discover(ctx); err != nil {
@@ -135,18 +138,18 @@ func (c *Client) restoreInOrder(ctx context.Context, b *OpenedBackup, opts Resto
 	return send()
 }
 
-// restoreBatchBytes is how many bytes of keys and values a goroutine collects before it sends them.
+// restoreBatchBytes is how many bytes of keys and values are collected for one request.
 const restoreBatchBytes = 256 << 10
 
-// restoreStream restores keys through one node at a time.
+// restoreStream restores keys through one node at a time, with retries.
 type restoreStream struct {
 	Restoring
 	nodes    *rotation
-	pending  []record.Operation // without an answer so far
-	retrying bool               // some were sent before, and may have taken effect
+	pending  []record.Operation // operations that have no result yet
+	retrying bool               // some of pending were sent before, and may have taken effect
 }
 
-// requests yields the operations for the nodes.
+// requests yields the pending operations, as reads in a dry run.
 func (r *restoreStream) requests(yield func(record.Operation) bool) {
 	for _, o := range r.pending {
 		if r.DryRun {
@@ -158,9 +161,8 @@ func (r *restoreStream) requests(yield func(record.Operation) bool) {
 	}
 }
 
-// send carries out the waiting operations, and returns their answers; after an error, only some. If the outcome
-// of an operation is unknown, or no node could carry it out, send repeats it. This is safe, because restoring a
-// key twice has the same effect as once.
+// send executes the pending operations and returns their results; after an error, only some of them. It retries
+// operations whose outcome is unknown or that no node could execute. That is safe because a restore is idempotent.
 func (r *restoreStream) send(ctx context.Context) (results []record.Answer, err error) {
 	results = make([]record.Answer, 0, len(r.pending))
 	for r.retrying = false; len(r.pending) > 0 && err == nil; r.retrying = true {
@@ -171,8 +173,8 @@ func (r *restoreStream) send(ctx context.Context) (results []record.Answer, err 
 	return results, err
 }
 
-// attempt sends the waiting operations to the present node, and appends their answers. It keeps the operations that
-// have to be sent again.
+// attempt sends the pending operations to the current node and appends their results. Those to be retried stay
+// pending.
 func (r *restoreStream) attempt(ctx context.Context, results []record.Answer) (_ []record.Answer, lastErr error) {
 	ctx, idle := withIdleTimeout(ctx, idleTimeout)
 	defer idle.stop()
@@ -196,11 +198,11 @@ func (r *restoreStream) attempt(ctx context.Context, results []record.Answer) (_
 	if received > len(retries) {
 		r.nodes.recordSuccess(ctx)
 	}
-	r.pending = append(retries, r.pending[received:]...) // in a new array: the old one would keep the values
+	r.pending = append(retries, r.pending[received:]...) // a new array, since the old one would retain the values
 	return results, lastErr
 }
 
-// interpret returns the answer that the caller of Restore gets for an operation.
+// interpret turns a node's result into the one that Restore yields.
 func (r *restoreStream) interpret(ctx context.Context, o *record.Operation, a record.Answer) record.Answer {
 	switch {
 	case r.DryRun && a.Status == http.StatusOK:
@@ -211,8 +213,8 @@ func (r *restoreStream) interpret(ctx context.Context, o *record.Operation, a re
 			a.Status = http.StatusNotModified
 		}
 	case r.retrying && a.Status == http.StatusPreconditionFailed:
-		// The first attempt may have written the later value. If a key was deleted, it gets a new version
-		// when it is restored.
+		// The later version may be from our own first attempt, since restoring a deleted key gives it a new
+		// version. If the value is ours, report success.
 		v, err := r.nodes.pick(ctx).Get(ctx, o.Key)
 		if err == nil && v.Found && bytes.Equal(v.Bytes, o.Value) {
 			a.Status, a.Detail = http.StatusOK, ""

@@ -14,7 +14,8 @@ import (
 	"pipelinedht/partition"
 )
 
-// restoreInParallel is restoreInOrder for Restoring.Parallel.
+// restoreInParallel implements Restoring.Parallel. One goroutine splits the file into segments, and workers send
+// their records to the primaries.
 func (c *Client) restoreInParallel(ctx context.Context, b *OpenedBackup, opts Restoring, report func([]record.Answer) error) error {
 	cluster, err := c.findPrimaries(ctx)
 	if err != nil {
@@ -37,7 +38,7 @@ func (c *Client) restoreInParallel(ctx context.Context, b *OpenedBackup, opts Re
 	}()
 	defer func() {
 		cancel()
-		for range results { // until nobody reads the file any more
+		for range results { // wait until no goroutine reads the file any more
 		}
 	}()
 	for batch := range results {
@@ -48,11 +49,11 @@ func (c *Client) restoreInParallel(ctx context.Context, b *OpenedBackup, opts Re
 	return err
 }
 
-// A segment is a run of records that one goroutine restores. It ends with a partition if it can, so that the
-// next one has another primary.
+// A segment is a run of records that one worker restores. These are its size limits, in bytes. Where possible it
+// ends at a partition boundary, so that the next segment goes to another primary.
 const minSegment, maxSegment = 1 << 20, 256 << 20
 
-// split sends the records of the backup to segments. In a segment they follow the mark of their partition.
+// split cuts the backup into segments. Within a segment, records follow the marker of their snapshot.
 func (b *OpenedBackup) split(ctx context.Context, segments chan<- *spool) error {
 	budget := newSpoolBudget("")
 	segment := &spool{budget: budget}
@@ -97,7 +98,7 @@ type restoreWorker struct {
 	results chan<- []record.Answer
 
 	streams      map[*primary]*restoreStream
-	lines, bytes int // that wait in all streams
+	lines, bytes int // pending in all streams together
 }
 
 // run restores segments until there are no more.
@@ -131,7 +132,7 @@ func (r *restoreWorker) restore(ctx context.Context, segment *spool) error {
 	}
 }
 
-// add puts a record into the stream to its primary, and sends all streams when enough waits.
+// add queues a record for its primary, and sends all streams once enough is pending.
 func (r *restoreWorker) add(ctx context.Context, line []byte, snapshot *marker) error {
 	parsed, err := parseRecord(line)
 	o, wanted := r.operation(parsed, snapshot)
@@ -152,8 +153,8 @@ func (r *restoreWorker) add(ctx context.Context, line []byte, snapshot *marker) 
 	return r.send(ctx)
 }
 
-// send carries out the operations that wait, and passes their answers on. No request is open meanwhile, so the
-// caller of Restore may take its time.
+// send executes the pending operations and passes their results on. No request is open while it does the latter,
+// so the caller of Restore may be slow.
 func (r *restoreWorker) send(ctx context.Context) error {
 	r.lines, r.bytes = 0, 0
 	for _, stream := range r.streams {
@@ -165,12 +166,12 @@ func (r *restoreWorker) send(ctx context.Context) error {
 	return nil
 }
 
-// parseRecord is record.Parse without Modified, which a restore does not need. So most lines can take the fast
-// path of a batch's lines.
+// parseRecord is record.Parse without Modified, which a restore does not need. That lets most lines take the fast
+// path of record.ParseOperation.
 func parseRecord(line []byte) (record.Record, error) {
-	o, err := record.ParseOperation(bytes.Clone(line)) // the value may be a part of it
+	o, err := record.ParseOperation(bytes.Clone(line)) // the value may alias its input
 	if err != nil {
-		return record.Parse(line) // which accepts the members of later releases
+		return record.Parse(line) // which ignores unknown members from later releases
 	}
 	return o.Record, nil
 }

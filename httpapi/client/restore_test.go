@@ -12,8 +12,8 @@ import (
 	"pipelinedht/httpapi/record"
 )
 
-// An operation is sent again if no node could carry it out, or if its outcome is unknown. The first attempt
-// may have written k0, so a later version has the value of the backup.
+// An operation is retried if no node could execute it, or if its outcome is unknown. k0 then gets a 412 but has
+// the backup's value, so the first attempt may have written it, and it counts as restored.
 func TestRestoreRetriesUntilEveryKeyHasAResult(t *testing.T) {
 	lines := `{"event":"backup","format":1,"partitions":1,"time":"2026-12-23T16:40:00Z"}` + "\n" +
 		`{"event":"snapshot","partition":0,"time":"2026-12-23T16:40:00Z"}` + "\n"
@@ -66,6 +66,6 @@ func TestRestoreRetriesUntilEveryKeyHasAResult(t *testing.T) {
 		got = append(got, a.Status)
 	}
 	if fmt.Sprint(sent, got) != "[k0k1k2 k0k1k2 k0k2 k0] [200 412 200]" {
-		t.Errorf("sent %q, and got the answers %v", sent, got)
+		t.Errorf("sent %q, and got the statuses %v", sent, got)
 	}
 }

@@ -9,16 +9,16 @@ import (
 	"time"
 )
 
-// rotation is a Client for requests that may take longer than a node runs. If one node fails, the next one
-// goes on, also at addresses that New did not get.
+// rotation is the failover of one long-running operation, such as a watch or a backup. If a node fails, it moves on
+// to the next, including nodes that it has discovered in the ring. It is not safe for concurrent use.
 type rotation struct {
 	*Client
-	retryState            // begun at the first failure since a node has answered
-	skippedInsecure bool  // there are more nodes, but the token could be read on the way there
-	addressesFresh  bool  // the addresses are up to date, because no node has failed since they were read
-	failures        int   // failed requests since the last answer
-	reason          error // the error of one of them
-	notified        bool  // Client.Waits has been called since then
+	retryState            // its start is the first failure since the last success
+	skippedInsecure bool  // some nodes are not used, because they would get the token in plaintext
+	addressesFresh  bool  // no node has failed since the addresses were read
+	failures        int   // failed requests since the last success
+	reason          error // the most informative of their errors
+	notified        bool  // Client.Waits has been called since the last success
 }
 
 var errSkippedInsecure = errors.New("other nodes are not asked, since without TLS your token could be read on the way: name them, too, or use https://")
@@ -29,90 +29,90 @@ func (c *Client) newRotation() *rotation {
 	return &rotation{Client: &clone, retryState: retryState{call: &call{idempotent: true}, start: time.Now()}}
 }
 
-// pick returns a Client of the node whose turn it is.
-func (n *rotation) pick(ctx context.Context) *Client {
-	_ = n.ensureCluster(ctx, &n.retryState) // the node says itself if it is in another cluster
-	return n.currentNode()
+// pick returns a Client for the current node.
+func (r *rotation) pick(ctx context.Context) *Client {
+	_ = r.ensureCluster(ctx, &r.retryState) // a node in another cluster will reject the request itself
+	return r.currentNode()
 }
 
-// discover returns the ring. It fails soon if none of the nodes that the user has named answers.
-func (n *rotation) discover(ctx context.Context) (ring *Ring, err error) {
-	for range n.addresses {
+// discover reads the ring and learns its addresses. It tries each seed once, so wrong addresses fail fast.
+func (r *rotation) discover(ctx context.Context) (ring *Ring, err error) {
+	for range r.addresses {
 		callCtx, idle := withIdleTimeout(ctx, idleTimeout)
-		ring, err = n.pick(ctx).Ring(callCtx)
+		ring, err = r.pick(ctx).Ring(callCtx)
 		idle.stop()
 		if err == nil {
-			n.learn(ring)
+			r.learn(ring)
 			return ring, nil
 		}
-		n.current.Add(1)
+		r.current.Add(1)
 	}
 	return nil, err
 }
 
-// recordSuccess notes that the present node works. After a failure it asks this node for the addresses of all
-// nodes, because nodes that have restarted may have new ones.
-func (n *rotation) recordSuccess(ctx context.Context) {
-	n.failures, n.reason, n.notified = 0, nil, false
-	if n.addressesFresh {
+// recordSuccess records that the current node works. After a failure it also refreshes the addresses, because nodes
+// that have restarted may have new ones.
+func (r *rotation) recordSuccess(ctx context.Context) {
+	r.failures, r.reason, r.notified = 0, nil, false
+	if r.addressesFresh {
 		return
 	}
-	n.addressesFresh = true
+	r.addressesFresh = true
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
-	if ring, err := n.currentNode().Ring(ctx); err == nil { // otherwise go on with the known addresses
-		n.learn(ring)
+	if ring, err := r.currentNode().Ring(ctx); err == nil { // otherwise keep the known addresses
+		r.learn(ring)
 	}
 }
 
-// learn takes the cluster and its addresses from the ring of the present node.
-func (n *rotation) learn(ring *Ring) {
-	if ring.Cluster != "" && n.cluster.Load() == nil {
-		n.cluster.Store(&ring.Cluster)
+// learn takes the cluster ID and the addresses from the current node's ring.
+func (r *rotation) learn(ring *Ring) {
+	if ring.Cluster != "" && r.cluster.Load() == nil {
+		r.cluster.Store(&ring.Cluster)
 	}
-	address := n.currentNode().Address()
-	n.addressesFresh, n.addresses, n.skippedInsecure = true, slices.Clone(n.seeds), false
+	address := r.currentNode().Address()
+	r.addressesFresh, r.addresses, r.skippedInsecure = true, slices.Clone(r.seeds), false
 	for _, p := range ring.Peers {
 		switch {
-		case slices.ContainsFunc(n.addresses, func(a string) bool { return strings.EqualFold(a, p.Address) }):
-		case n.At(p.Address) == nil:
-			n.skippedInsecure = true
+		case slices.ContainsFunc(r.addresses, func(a string) bool { return strings.EqualFold(a, p.Address) }):
+		case r.At(p.Address) == nil:
+			r.skippedInsecure = true
 		default:
-			n.addresses = append(n.addresses, p.Address)
+			r.addresses = append(r.addresses, p.Address)
 		}
 	}
-	if i := slices.Index(n.addresses, address); i >= 0 {
-		n.current.Store(uint32(i)) // stay at this node
+	if i := slices.Index(r.addresses, address); i >= 0 {
+		r.current.Store(uint32(i)) // stay at this node
 	}
 }
 
-// advance moves on to the next node after an error. It returns an error if another attempt makes no sense.
-func (n *rotation) advance(ctx context.Context, err error) error {
-	if n.failures == 0 {
-		n.start = time.Now() // the time before was spent on a long response, or by a slow caller
+// advance moves on to the next node after err, and backs off. It returns an error if retrying is pointless.
+func (r *rotation) advance(ctx context.Context, err error) error {
+	if r.failures == 0 {
+		r.start = time.Now() // time spent on a long response, or by a slow caller, does not count
 	}
 	var reqErr *Error
 	responded := errors.As(err, &reqErr) && reqErr.Status != 0
-	if responded || n.reason == nil {
-		n.reason = err // an answer says more than the error of a node that does not answer
+	if responded || r.reason == nil {
+		r.reason = err // a node's response says more than a connection error
 	}
-	if retry, _ := n.evaluate(ctx, err); !retry {
+	if retry, _ := r.evaluate(ctx, err); !retry {
 		if ctx.Err() != nil {
 			return err
 		}
-		return n.reason
+		return r.reason
 	}
-	n.addressesFresh = false
-	n.current.Add(1)
-	n.failures++
-	if !n.notified && (responded || n.failures == len(n.addresses)) && n.Waits != nil {
-		n.notified = true
-		if n.skippedInsecure {
-			n.Waits(fmt.Errorf("%w; %w", n.reason, errSkippedInsecure))
+	r.addressesFresh = false
+	r.current.Add(1)
+	r.failures++
+	if !r.notified && (responded || r.failures == len(r.addresses)) && r.Waits != nil {
+		r.notified = true
+		if r.skippedInsecure {
+			r.Waits(fmt.Errorf("%w; %w", r.reason, errSkippedInsecure))
 		} else {
-			n.Waits(n.reason)
+			r.Waits(r.reason)
 		}
 	}
-	sleep(ctx, failoverBackoff) // if ctx has ended, the next request returns the error
+	sleep(ctx, failoverBackoff) // if ctx is done, the next request reports that
 	return nil
 }

@@ -11,7 +11,7 @@ import (
 	"pipelinedht/httpapi/record"
 )
 
-// A node that has left its cluster still answers, with the keys that it has kept.
+// A node that has left its cluster still responds, with the keys that it has kept.
 func TestLongWatchAndBackupSkipNodeThatHasLeft(t *testing.T) {
 	left := fakeNodeClient(t, func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("DHT-Cluster", "own")
@@ -19,7 +19,7 @@ func TestLongWatchAndBackupSkipNodeThatHasLeft(t *testing.T) {
 		case r.URL.Path == "/readyz":
 			w.WriteHeader(http.StatusServiceUnavailable)
 		case r.Header.Get("DHT-Cluster") != "c1":
-			t.Errorf("the node that has left was asked for %s in %q", r.URL, r.Header.Get("DHT-Cluster"))
+			t.Errorf("the node that has left got a request for %s in %q", r.URL, r.Header.Get("DHT-Cluster"))
 		default:
 			w.WriteHeader(http.StatusMisdirectedRequest)
 		}
@@ -32,7 +32,7 @@ func TestLongWatchAndBackupSkipNodeThatHasLeft(t *testing.T) {
 			fmt.Fprint(w, `{"cluster":"c1","settings":{"partitions":1}}`)
 		case r.URL.Query().Has("snapshot"):
 			fmt.Fprintln(w, `{"event":"snapshot","partition":0,"cluster":"c1","time":"2026-12-23T16:40:00Z","end":" "} `)
-		default: // a feed that breaks off
+		default: // a watch that breaks off
 			fmt.Fprintln(w, `{"event":"put","partition":0,"key":"k","value":"v"}`)
 		}
 	})

@@ -12,42 +12,41 @@ import (
 	"pipelinedht/partition"
 )
 
-// routes lead a request to the primary of its key. Another node would have to ask the primary, and a GET
-// would cost the nodes half as much again.
+// routes lets a Client send a request straight to the primary of its key. Any other node has to forward it, which
+// makes a GET about 50 % more expensive for the cluster.
 //
-// The addresses of the nodes are in the map of the cluster. A Client reads this map only after some requests,
-// so programs that send a few are not slowed down. Each answer names the node that was the primary, so the
-// routes stay true when a partition moves. If a node does not answer, requests for its keys go through the
-// nodes that New got.
+// The addresses come from the ring. A Client reads it only after refreshThreshold requests, so that short-lived
+// programs do not pay for it. Each response names the primary that served it, which keeps the routes current as
+// partitions move. If a primary is unreachable, requests for its keys go through the seeds.
 type routes struct {
-	known       atomic.Pointer[knownNodes] // nil: none so far
-	forwarded   atomic.Int32               // answers by nodes to which no route leads
-	mu          sync.Mutex                 // held while the map is read
-	lastRefresh time.Time                  // when it was read
+	known       atomic.Pointer[knownNodes] // nil until the ring has been read
+	forwarded   atomic.Int32               // responses from primaries to which there is no route
+	mu          sync.Mutex                 // held during a refresh
+	lastRefresh time.Time                  // guarded by mu
 }
 
-// knownNodes are the nodes that the Client can reach by itself.
+// knownNodes are the nodes that the Client can reach directly.
 type knownNodes struct {
 	byName    map[string]*knownNode
-	primaries []atomic.Pointer[knownNode] // by partition; nil: go through another node
+	primaries []atomic.Pointer[knownNode] // by partition; nil if there is no route
 }
 
 type knownNode struct {
 	*Client
-	unreachable atomic.Bool // it has failed, and is left out until the map is read again
+	unreachable atomic.Bool // not used until the next refresh
 }
 
 const (
-	// refreshThreshold is how many answers come through another node before the map is read.
+	// refreshThreshold is how many forwarded requests trigger a refresh.
 	refreshThreshold = 100
-	// slowPrimaryTimeout is how long a primary may take for an answer. Then requests go through other nodes, which
-	// know whether there is another primary.
+	// slowPrimaryTimeout is how long a primary may take before later requests go through other nodes, which
+	// will know of a failover.
 	slowPrimaryTimeout = 2 * time.Second
-	// minRefreshInterval is how long a node that does not answer is left out at least.
+	// minRefreshInterval limits how often the ring is read, and so how often an unreachable node is tried again.
 	minRefreshInterval = time.Minute
 )
 
-// primaryOf returns the primary of a key, or nil if no route leads there.
+// primaryOf returns the primary of a key, or nil if there is no route to it.
 func (r *routes) primaryOf(key string) *knownNode {
 	nodes := r.known.Load()
 	if key == "" || nodes == nil {
@@ -60,7 +59,7 @@ func (r *routes) primaryOf(key string) *knownNode {
 	return node
 }
 
-// learn takes the primary from an answer about a key. It reports whether it is time to read the map.
+// learn updates a route from the DHT-Served-By header of a response. It reports whether a refresh is due.
 func (r *routes) learn(h http.Header) (refresh bool) {
 	name, rest, _ := strings.Cut(h.Get("DHT-Served-By"), "; partition=")
 	number, _, isServed := strings.Cut(rest, ";")
@@ -80,8 +79,8 @@ func (r *routes) learn(h http.Header) (refresh bool) {
 	return r.forwarded.Add(1) == refreshThreshold
 }
 
-// refreshRoutes reads the addresses of the nodes, and keeps those that answer and are in the same cluster. A node
-// gets the Client's token only as At allows.
+// refreshRoutes reads the ring, and keeps the nodes that are ready and in the same cluster. A node gets the
+// Client's token only if At allows it.
 func (c *Client) refreshRoutes() {
 	r := &c.routes
 	r.mu.Lock()
@@ -95,7 +94,7 @@ func (c *Client) refreshRoutes() {
 	defer cancel()
 	ring, err := c.currentNode().Ring(ctx)
 	if cluster := c.cluster.Load(); err != nil || cluster == nil || ring.Cluster != *cluster || len(ring.Table) == 0 {
-		return // for example, the token may have no right to the map
+		return // for example, the token may have no permission to read the ring
 	}
 	nodes := &knownNodes{make(map[string]*knownNode), make([]atomic.Pointer[knownNode], len(ring.Table))}
 	byID := make(map[string]*knownNode)
@@ -113,7 +112,7 @@ func (c *Client) refreshRoutes() {
 	for p, row := range ring.Table {
 		nodes.primaries[p].Store(byID[row.Primary])
 	}
-	if c.targetCluster() == ring.Cluster { // otherwise all nodes have gone to another one meanwhile
+	if c.targetCluster() == ring.Cluster { // otherwise the seeds have moved to another cluster meanwhile
 		r.known.Store(nodes)
 	}
 }

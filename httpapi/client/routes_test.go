@@ -17,13 +17,13 @@ import (
 // member is a node of a cluster with one partition.
 type member struct {
 	*client.Client
-	requests atomic.Int32 // requests for keys
+	requests atomic.Int32 // for keys
 	fails    atomic.Bool
 	left     atomic.Bool
 	hangs    atomic.Bool
 }
 
-// startMembers starts nodes. The primary is nodes[*primary]. The map names all of them, unless it is secret.
+// startMembers starts the nodes of a cluster whose primary is nodes[*primary].
 func startMembers(t *testing.T, count int, primary *atomic.Int32, ringForbidden bool) (nodes []*member) {
 	t.Helper()
 	for range count {
@@ -57,7 +57,7 @@ func startMembers(t *testing.T, count int, primary *atomic.Int32, ringForbidden 
 	return nodes
 }
 
-// awaitDirectRoute sends requests until this node gets all of them.
+// awaitDirectRoute sends requests until nodes[want] gets all of them.
 func awaitDirectRoute(t *testing.T, c *client.Client, nodes []*member, want int) {
 	t.Helper()
 	for range 100_000 {
@@ -71,7 +71,7 @@ func awaitDirectRoute(t *testing.T, c *client.Client, nodes []*member, want int)
 			return
 		}
 	}
-	t.Fatalf("the client does not ask node %d", want)
+	t.Fatalf("the client does not route to node %d", want)
 }
 
 func TestRoutesLeadStraightToPrimary(t *testing.T) {
@@ -79,9 +79,9 @@ func TestRoutesLeadStraightToPrimary(t *testing.T) {
 	primary.Store(2)
 	nodes := startMembers(t, 3, &primary, false)
 	c := client.New(nodes[0].Address(), nodes[1].Address())
-	awaitDirectRoute(t, c, nodes, 2) // which was not named
+	awaitDirectRoute(t, c, nodes, 2) // not a seed
 
-	primary.Store(1) // which each answer tells
+	primary.Store(1) // learned from the responses
 	awaitDirectRoute(t, c, nodes, 1)
 
 	primary.Store(2)
@@ -104,7 +104,7 @@ func TestRoutesLeadStraightToPrimary(t *testing.T) {
 	}
 }
 
-// A primary that is frozen holds up the requests that it has, and no later ones.
+// A hung primary holds up the requests that it already has, but no later ones.
 func TestRoutesAvoidHungPrimary(t *testing.T) {
 	var primary atomic.Int32
 	primary.Store(1)
@@ -136,7 +136,7 @@ func TestRoutesAvoidHungPrimary(t *testing.T) {
 	}
 }
 
-// A token may have no right to read the map.
+// A token may have no permission to read the ring.
 func TestRoutesAreOptionalIfRingIsForbidden(t *testing.T) {
 	var primary atomic.Int32
 	primary.Store(1)
@@ -147,35 +147,35 @@ func TestRoutesAreOptionalIfRingIsForbidden(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	asked := []int32{nodes[0].requests.Load(), nodes[1].requests.Load()}
-	if !slices.Equal(asked, []int32{1000, 0}) {
-		t.Errorf("the nodes were asked %v times, want 1000 and 0", asked)
+	got := []int32{nodes[0].requests.Load(), nodes[1].requests.Load()}
+	if !slices.Equal(got, []int32{1000, 0}) {
+		t.Errorf("the nodes got %v requests, want 1000 and 0", got)
 	}
 }
 
-// The map is read while all nodes that the Client knows go over to another cluster.
+// During a refresh, all seeds move to another cluster.
 func TestRoutesIgnoreRingOfFormerCluster(t *testing.T) {
 	var cluster atomic.Value
 	cluster.Store("c1")
 	var old *client.Client
 	handler := func(w http.ResponseWriter, r *http.Request) {
-		clone := cluster.Load().(string)
-		w.Header().Set("DHT-Cluster", clone)
+		id := cluster.Load().(string)
+		w.Header().Set("DHT-Cluster", id)
 		switch wanted := r.Header.Get("DHT-Cluster"); {
 		case r.URL.Path == "/dht/ring":
-			fmt.Fprintf(w, `{"cluster":%q,"peers":[{"id":"1","name":"old","address":%q}],"table":[{"primary":"1"}]}`, clone, old.Address())
-		case wanted != "" && wanted != clone:
+			fmt.Fprintf(w, `{"cluster":%q,"peers":[{"id":"1","name":"old","address":%q}],"table":[{"primary":"1"}]}`, id, old.Address())
+		case wanted != "" && wanted != id:
 			w.WriteHeader(http.StatusMisdirectedRequest)
 		default:
 			w.Header().Set("DHT-Served-By", "new; partition=0; ring=1")
 		}
 	}
-	asked, resume := make(chan bool), make(chan bool)
+	probed, resume := make(chan bool), make(chan bool)
 	var writes atomic.Int32
 	old = fakeServerClient(t, func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("DHT-Cluster", "c1")
 		if r.URL.Path == "/readyz" {
-			asked <- true
+			probed <- true
 			<-resume
 			return
 		}
@@ -191,7 +191,7 @@ func TestRoutesIgnoreRingOfFormerCluster(t *testing.T) {
 		}
 	}
 	put(100)
-	<-asked
+	<-probed
 	cluster.Store("c2")
 	put(1)
 	close(resume)
@@ -201,7 +201,7 @@ func TestRoutesIgnoreRingOfFormerCluster(t *testing.T) {
 	}
 }
 
-// Something in front of the nodes may send any header.
+// A proxy may send any header.
 func TestRoutesIgnoreInvalidServedByHeader(t *testing.T) {
 	var odd atomic.Bool
 	var c *client.Client

@@ -9,17 +9,17 @@ import (
 	"strconv"
 )
 
-// Settings are the settings of a cluster.
+// Settings is the configuration of a cluster.
 type Settings struct {
-	Cluster    string `json:"cluster"` // its name; often none
+	Cluster    string `json:"cluster"` // its name; often empty
 	Partitions int    `json:"partitions"`
-	Replicas   int    `json:"replicas"` // of each partition, if there are as many nodes
+	Replicas   int    `json:"replicas"` // the replication factor, given enough nodes
 	Missing    int    `json:"missing"`  // HTTP status for a missing key: 200 or 404
-	// Notes say what follows from a change, for people. Only Configure returns them.
+	// Notes explain the consequences of a change, for humans. Only Configure returns them.
 	Notes []string `json:"notes,omitempty"`
 }
 
-// SettingsChange has new values for a cluster's settings. A field that is 0 stays as it is.
+// SettingsChange holds new values for a cluster's settings. A field that is 0 is left unchanged.
 type SettingsChange struct {
 	Replicas int // 1 to 7
 	Missing  int // 200 or 404

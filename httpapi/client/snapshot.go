@@ -15,24 +15,23 @@ import (
 	"pipelinedht/httpapi/record/lines"
 )
 
-// snapshotResponse reads the records that a node sends of a partition. It returns io.EOF only if they are
-// complete.
+// snapshotResponse reads a partition's snapshot from a node. It returns io.EOF only if the snapshot is complete.
 type snapshotResponse struct {
 	request   call
 	partition int
 	head      []byte // the first line
-	marker    marker // what it says
-	keys      int    // that were read
+	marker    marker // head, parsed
+	keys      int    // records read so far
 
 	body      io.Closer
 	in        *bufio.Reader
 	idle      idleTimer
-	lineBytes int    // bytes since the end of the last line
-	tail      []byte // the last bytes
+	lineBytes int    // length of the current line so far
+	tail      []byte // the last bytes read, to check against marker.End
 	err       error  // of the last Read
 }
 
-// snapshot asks for the records that a partition has at one moment. The caller closes the response.
+// snapshot requests a point-in-time snapshot of a partition. The caller closes the response.
 func (c *Client) snapshot(ctx context.Context, p int, prefix string) (*snapshotResponse, error) {
 	s := &snapshotResponse{partition: p, request: call{method: http.MethodGet, path: "/db", query: "snapshot&partition=" + strconv.Itoa(p)}}
 	if prefix != "" {
@@ -67,7 +66,7 @@ func (s *snapshotResponse) Read(p []byte) (n int, err error) {
 	}
 	s.idle.Reset(idleTimeout)
 	n, s.err = s.in.Read(p)
-	s.idle.Stop() // the caller may be slow
+	s.idle.Stop() // time spent by a slow caller does not count
 
 	read, ending := p[:n], len(s.marker.End)+1
 	s.keys += bytes.Count(read, []byte("\n"))

@@ -9,10 +9,10 @@ import (
 )
 
 const (
-	// The spools of a backup or restore take at most 1/spoolShare of the free space, and maxSpooled bytes. Their
-	// file system may also have the backup's file or a node's data, or be memory.
+	// The spools of a backup or restore take at most 1/spoolShare of the free space, and at most maxSpooled
+	// bytes. Their file system may also hold the backup file or a node's data, or be backed by memory.
 	spoolShare, maxSpooled = 20, 4 << 30
-	// spoolMemory is how many bytes a spool collects in memory before it writes them to its file.
+	// spoolMemory is how many bytes a spool buffers before it writes to its file.
 	spoolMemory = 2 << 20
 )
 
@@ -25,12 +25,12 @@ type spoolBudget struct {
 	used int64
 }
 
-// newSpoolBudget returns a budget for files in dir; "": os.TempDir.
+// newSpoolBudget returns a budget for files in dir, or in os.TempDir if dir is empty.
 func newSpoolBudget(dir string) *spoolBudget {
 	return &spoolBudget{dir: cmp.Or(dir, os.TempDir()), free: freeSpace}
 }
 
-// reserve takes n bytes if they are left. It asks for the free space each time, because others write too.
+// reserve takes n bytes if they are available. It checks the free space each time, because others write too.
 func (b *spoolBudget) reserve(n int64) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -47,18 +47,18 @@ func (b *spoolBudget) release(n int64) {
 	b.used -= n
 }
 
-// spool keeps bytes between two sides of which either may be slow: a few in memory, and more in a temporary file.
+// spool decouples a producer from a consumer. It buffers bytes in memory, and spills them to a temporary file.
 type spool struct {
 	budget *spoolBudget
 
 	size     int64
-	file     *os.File // has the first size-len(tail) bytes
-	reserved int64    // of the budget
+	file     *os.File // holds the first size-len(tail) bytes
+	reserved int64    // bytes taken from the budget
 	tail     []byte
-	full     bool // the file cannot be made or cannot grow, so the caller must stop adding
+	full     bool // the file cannot be created or grow, so the caller must stop adding
 }
 
-// add appends bytes.
+// add appends p. It never loses bytes: what does not fit into the file stays in memory.
 func (s *spool) add(p []byte) {
 	s.size, s.tail = s.size+int64(len(p)), append(s.tail, p...)
 	if len(s.tail) < spoolMemory || s.full {
@@ -78,7 +78,7 @@ func (s *spool) writeTail() (err error) {
 		if s.file, err = os.CreateTemp(s.budget.dir, ".dht-spool-"); err != nil {
 			return err
 		}
-		// The open file stays, and nothing is left behind however the process ends.
+		// Unlink the open file, so that nothing is left behind however the process ends.
 		if err := os.Remove(s.file.Name()); err != nil {
 			return err
 		}
@@ -87,7 +87,7 @@ func (s *spool) writeTail() (err error) {
 	return err
 }
 
-// reader returns all that was added.
+// reader returns everything that was added.
 func (s *spool) reader() io.Reader {
 	if s.file == nil {
 		return bytes.NewReader(s.tail)
@@ -95,11 +95,11 @@ func (s *spool) reader() io.Reader {
 	return io.MultiReader(io.NewSectionReader(s.file, 0, s.size-int64(len(s.tail))), bytes.NewReader(s.tail))
 }
 
-// close frees the file.
+// close deletes the file and returns its space to the budget.
 func (s *spool) close() {
 	if s.file != nil {
 		s.file.Close()
-		os.Remove(s.file.Name()) // on systems that remove no open file
+		os.Remove(s.file.Name()) // for systems that cannot unlink an open file
 	}
 	s.budget.release(s.reserved)
 }

@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-// fakeDisk has the spools of one budget, and other files.
+// fakeDisk holds the spools of one budget, and other files.
 type fakeDisk struct {
 	size, others int64
 	spools       []*spool

@@ -6,7 +6,7 @@ import (
 	"net/http"
 )
 
-// Ready returns nil if the node is ready for clients, and otherwise the reason.
+// Ready returns nil if the node is ready for clients (GET /readyz), and otherwise the reason.
 func (c *Client) Ready(ctx context.Context) error {
 	_, _, err := c.fetch(ctx, call{method: http.MethodGet, path: "/readyz"})
 	return err

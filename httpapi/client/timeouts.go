@@ -8,20 +8,19 @@ import (
 )
 
 const (
-	// retryTimeout is the time without an answer of any node after which the caller gives up.
+	// retryTimeout is how long a Client keeps retrying while no node serves it.
 	retryTimeout = time.Minute
-	// failoverBackoff is the pause between a failed request and the next node.
+	// failoverBackoff is the wait after a failed attempt, or after a failed round of all nodes.
 	failoverBackoff = 200 * time.Millisecond
-	// idleTimeout is how long a node may send nothing in the middle of its answer. A node that hangs does
-	// not close its connections.
+	// idleTimeout is how long a node may send nothing in the middle of a response. It is needed because a hung
+	// node does not close its connections.
 	idleTimeout = 15 * time.Second
 )
 
-// retryInterval is how long to wait after a request that failed, or that was answered at once although it was to
-// wait.
+// retryInterval is the wait after a long poll that has failed or returned at once. It prevents a busy loop.
 const retryInterval = time.Second
 
-// sleep waits for d. It returns false if ctx ended before.
+// sleep waits for d. It returns false if ctx is done first.
 func sleep(ctx context.Context, d time.Duration) bool {
 	select {
 	case <-time.After(d):
@@ -31,7 +30,7 @@ func sleep(ctx context.Context, d time.Duration) bool {
 	}
 }
 
-// idleTimer is a timer that ends a request when a node sends nothing.
+// idleTimer cancels a request when the node sends nothing.
 type idleTimer struct {
 	*time.Timer
 	cancel context.CancelCauseFunc
@@ -39,26 +38,26 @@ type idleTimer struct {
 
 var errIdle = errors.New("the node does not respond")
 
-// withIdleTimeout returns a context that ends after d, unless the timer is reset before.
+// withIdleTimeout returns a context that is cancelled after d, unless the timer is reset first.
 func withIdleTimeout(ctx context.Context, d time.Duration) (context.Context, idleTimer) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	return ctx, idleTimer{time.AfterFunc(d, func() { cancel(errIdle) }), cancel}
 }
 
-func (s idleTimer) stop() {
-	s.Stop()
-	s.cancel(nil)
+func (t idleTimer) stop() {
+	t.Stop()
+	t.cancel(nil)
 }
 
-// idleReader is the body of an answer. Each piece of it gives the node more time for the next one.
+// idleReader wraps a response body, and resets the idle timer on every read.
 type idleReader struct {
 	io.Reader
 	timer   idleTimer
 	timeout time.Duration
 }
 
-func (a idleReader) Read(p []byte) (int, error) {
-	n, err := a.Reader.Read(p)
-	a.timer.Reset(a.timeout)
+func (r idleReader) Read(p []byte) (int, error) {
+	n, err := r.Reader.Read(p)
+	r.timer.Reset(r.timeout)
 	return n, err
 }

@@ -7,12 +7,11 @@ import (
 	"time"
 )
 
-// longPollTimeout is how long one request waits if the caller wants to wait longer. Many proxies end a request after
-// a minute.
+// longPollTimeout is how long one long poll lasts. Many proxies cut a request off after a minute.
 const longPollTimeout = 50 * time.Second
 
-// Wait reads a key as soon as it does not have that version any more. With version 0 it reads the key as soon
-// as the key has a value. It repeats its request until ctx ends.
+// Wait blocks until key no longer has the given version, and returns its value; Value.Found is false if the key was
+// deleted. With version 0 it blocks until the key exists. It repeats its long poll until ctx is done.
 func (c *Client) Wait(ctx context.Context, key string, version Version) (Value, error) {
 	for {
 		header := make(http.Header)
@@ -26,7 +25,7 @@ func (c *Client) Wait(ctx context.Context, key string, version Version) (Value, 
 		if !unchanged && (err != nil || value.Found || version != 0) {
 			return value, err
 		}
-		// A proxy may have answered, or does not support waiting.
+		// A proxy that does not support long polls may respond at once.
 		if time.Since(start) < retryInterval && !sleep(ctx, retryInterval) {
 			return Value{}, &Error{Request: "GET " + KeyPath(key), Err: context.Cause(ctx)}
 		}

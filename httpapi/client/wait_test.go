@@ -11,7 +11,7 @@ func TestWaitPollsUntilVersionChanges(t *testing.T) {
 	c := fakeNodeClient(t, func(w http.ResponseWriter, r *http.Request) {
 		requests++
 		if r.Header.Get("Prefer") != "wait=50" || r.Header.Get("If-None-Match") != `"7"` {
-			t.Errorf("asked with %v", r.Header)
+			t.Errorf("unexpected header %v", r.Header)
 		}
 		if requests == 1 {
 			w.WriteHeader(304)

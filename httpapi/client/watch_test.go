@@ -13,7 +13,7 @@ import (
 	"pipelinedht/httpapi/record"
 )
 
-// A feed breaks off, and goes on at the other node of the ring, from the last id.
+// The watch breaks off, and resumes from the last ID at a node that it found in the ring.
 func TestWatchResumesAtAnotherNode(t *testing.T) {
 	var second *httptest.Server
 	first := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -22,7 +22,7 @@ func TestWatchResumesAtAnotherNode(t *testing.T) {
 			return
 		}
 		if got := r.URL.Query().Get("since"); got != "" {
-			t.Errorf("the first node was asked for changes since %q", got)
+			t.Errorf("the first node got since = %q", got)
 		}
 		fmt.Fprintln(w, `{"event":"put","partition":0,"key":"k","value":"v"}`)
 		fmt.Fprintln(w, `{"event":"synced","id":"c1-7"}`)
@@ -35,7 +35,7 @@ func TestWatchResumesAtAnotherNode(t *testing.T) {
 			return
 		}
 		if got := r.URL.Query(); got.Get("since") != "c1-7" || got.Get("prefix") != "k&" {
-			t.Errorf("the second node was asked for %v", got)
+			t.Errorf("the second node got the query %v", got)
 		}
 		fmt.Fprintln(w, `{"event":"delete","partition":0,"key":"k"}`)
 	}))
@@ -58,8 +58,8 @@ func TestWatchResumesAtAnotherNode(t *testing.T) {
 	}
 }
 
-// A feed that breaks before its first id begins again. Keys that were deleted meanwhile do not come again, so the
-// reader must be told to forget what it has.
+// A watch that breaks before its first ID starts over. Keys that were deleted meanwhile are not sent again, so the
+// caller needs a reset to drop them.
 func TestWatchRestartsWithReset(t *testing.T) {
 	watches := 0
 	s := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -99,12 +99,11 @@ func TestWatchFailsOnBadRequest(t *testing.T) {
 		got = append(got, err)
 	}
 	if len(got) != 1 || got[0] == nil || !strings.Contains(got[0].Error(), "give now") {
-		t.Errorf("got %v, want one error with the node's word", got)
+		t.Errorf("got %v, want one error with the node's message", got)
 	}
 }
 
-// The second node knows the changes since the last id, so it would not send the keys that the first one has not sent
-// again.
+// Resuming from the last ID would lose the keys that the interrupted reset had not resent yet.
 func TestWatchRestartsAfterInterruptedReset(t *testing.T) {
 	var sinces []string
 	n := fakeNodeClient(t, func(w http.ResponseWriter, r *http.Request) {
@@ -121,11 +120,11 @@ func TestWatchRestartsAfterInterruptedReset(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if events++; events == 4 { // the third one is a reset of all keys
+		if events++; events == 4 { // the third is a reset of all keys
 			break
 		}
 	}
 	if want := []string{"now", ""}; !slices.Equal(sinces, want) {
-		t.Errorf("the feeds began at %q, want %q", sinces, want)
+		t.Errorf("the watches started at %q, want %q", sinces, want)
 	}
 }

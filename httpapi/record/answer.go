@@ -7,21 +7,21 @@ import (
 	"strings"
 )
 
-// Answer is the answer of a batch to one line.
+// Answer is the result of one operation of a batch: one line of the response.
 type Answer struct {
-	Status  int    // the status that a request for this key alone would get
+	Status  int    // the HTTP status that a request for this key alone would get
 	Unknown bool   // the operation may have taken effect
-	Missing bool   // the key has no value, or a delete found none
-	Line    int    // number of the line, from 1; 0 after a success
-	Detail  string // what went wrong
-	// Ended means that neither this line nor any line behind it was tried. It is the last answer.
+	Missing bool   // a get or delete found no such key
+	Line    int    // the operation's line in the request, from 1; 0 on success
+	Detail  string // the error message
+	// Ended means that the batch was aborted: neither this operation nor any later one was attempted.
 	Ended bool
-	// Record is the result of a get. For other operations it has only the Version. If they failed, this is
-	// the present version of the key.
+	// Record is the result of a get. Other operations set only Version: the new one, or on failure the key's
+	// current one.
 	Record
 }
 
-// Write writes the line, without its end.
+// Write writes a as one line of JSON, without the newline. A write error sticks in w.
 func (a *Answer) Write(w *bufio.Writer) {
 	w.WriteString(`{"status":`)
 	w.WriteString(strconv.Itoa(a.Status))
@@ -50,7 +50,7 @@ func (a *Answer) Write(w *bufio.Writer) {
 	w.WriteByte('}')
 }
 
-// ParseAnswer reads a line of the answer to a batch.
+// ParseAnswer parses a line of the response to a batch.
 func ParseAnswer(text []byte) (Answer, error) {
 	var l struct {
 		line
@@ -71,7 +71,7 @@ func ParseAnswer(text []byte) (Answer, error) {
 		Status: l.Status, Unknown: l.Outcome == "unknown", Missing: l.Found != nil && !*l.Found, Line: l.Line, Detail: l.Detail,
 		Ended: l.Ended,
 	}
-	a.Record, _ = l.record() // usually it has no key, which is no error here
+	a.Record, _ = l.record() // a missing key is normal here
 	var err error
 	a.Version, err = l.version()
 	return a, err

@@ -14,23 +14,23 @@ import (
 	"unicode/utf8"
 )
 
-// People bring lines that editors, spreadsheets and other programs have saved. If it is clear what such a
-// line means, it is read. Otherwise the error names the cause, and the command that mends the file. This file
-// is the one place for that.
+// Users import files saved by editors, spreadsheets and other programs. A line whose meaning is clear is accepted.
+// Otherwise the error names the cause and, where there is one, the command that fixes the file. All such diagnosis
+// is in this file.
 
-// ErrNotLines means that a text does not have one record on each line, so its other lines are no better. If
-// the first line has this error, none of the text may be carried out.
+// ErrNotLines means that the input as a whole is not one record per line; it may be a JSON array, indented JSON or
+// UTF-16. If the first line fails with this error, none of the input must be executed.
 var ErrNotLines = errors.New(notARecord)
 
 const notARecord = `the line is not a record: it must be an object such as {"key":"k","value":"v"}`
 
-// arrayStart tells an array that may have records from a title such as "[INFO] keys".
+// arrayStart distinguishes a JSON array that may hold records from a title such as "[INFO] keys".
 var arrayStart = regexp.MustCompile(`^\[\s*($|[{\["])`)
 
 // byteOrderMark is what Windows and spreadsheets write in front of UTF-8.
 const byteOrderMark = "\uFEFF"
 
-// unmarshal decodes a line. Its errors are for the person who wrote it.
+// unmarshal is json.Unmarshal with errors that tell the user how to fix the line.
 func unmarshal(text []byte, into any) error {
 	text = bytes.TrimPrefix(text, []byte(byteOrderMark))
 	if !utf8.Valid(text) && !isUTF16(text) {
@@ -57,8 +57,7 @@ func unmarshal(text []byte, into any) error {
 	return fmt.Errorf("the line is not a record: %q must be %s, not %.80s", name, kind, typeErr.Value)
 }
 
-// diagnose returns the error for a line that is no JSON object with the members of a record. err is what
-// encoding/json says.
+// diagnose explains why text is not a JSON object with the members of a record. err is from encoding/json.
 func diagnose(text []byte, err error) error {
 	text = bytes.TrimSpace(text)
 	switch {
@@ -96,17 +95,16 @@ func diagnose(text []byte, err error) error {
 	return fmt.Errorf("the line is not a record, because %.20q follows it: remove that", trailing)
 }
 
-// isUTF16 reports whether a line is from a text in UTF-16. It has zeros, which no JSON has, or begins with
-// its mark.
+// isUTF16 reports whether a line has a UTF-16 byte-order mark or a NUL byte, which JSON in UTF-8 never has.
 func isUTF16(text []byte) bool {
 	return bytes.IndexByte(text, 0) >= 0 || bytes.HasPrefix(text, []byte("\xff\xfe")) || bytes.HasPrefix(text, []byte("\xfe\xff"))
 }
 
-// unpairedSurrogate returns an escape such as \udce4 that is one half of a pair without the other; "" if there is
-// none. text is valid JSON.
+// unpairedSurrogate returns the first escape, such as \udce4, that is half of a surrogate pair, or "". text must be
+// valid JSON.
 //
-// Python writes file names that are not UTF-8 in this way. encoding/json replaces each half by U+FFFD, and so
-// the names of two files would become one key.
+// Python writes file names that are not UTF-8 this way. encoding/json would replace each such escape by U+FFFD,
+// so the names of two files could become the same key.
 func unpairedSurrogate(text []byte) string {
 	for {
 		i := bytes.IndexByte(text, '\\')
@@ -131,7 +129,7 @@ func unpairedSurrogate(text []byte) string {
 // escapeLength is the length of an escape such as \udce4.
 const escapeLength = 6
 
-// escapedUnit returns the number of such an escape at the beginning of text; 0 if there is none.
+// escapedUnit returns the UTF-16 code unit of the \u escape at the start of text, or 0 if there is none.
 func escapedUnit(text []byte) rune {
 	if !bytes.HasPrefix(text, []byte(`\u`)) || len(text) < escapeLength {
 		return 0

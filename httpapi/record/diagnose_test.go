@@ -21,7 +21,7 @@ func TestParseRejectsInvalidLines(t *testing.T) {
 	}
 }
 
-// Such a text has no record on any line, or it is unclear how much of it would be carried out.
+// In these inputs no line is a record, or it is unclear how much would be executed.
 func TestErrNotLinesSuggestsAFix(t *testing.T) {
 	for text, command := range map[string]string{
 		"[": "jq -c '.[]' FILE", `[{"key":"k","value":"v"}]`: "jq -c '.[]' FILE", `{`: "jq -c . FILE", `{"key":"k",`: "jq -c . FILE", "[1, 2]": "an array",
@@ -52,7 +52,7 @@ func TestParseAcceptsBOMAndCRLF(t *testing.T) {
 	}
 }
 
-// encoding/json reads each half of a pair as U+FFFD. Two keys would become one.
+// encoding/json decodes an unpaired surrogate as U+FFFD, so two keys would become one.
 func TestParseRejectsUnpairedSurrogates(t *testing.T) {
 	for text, surrogate := range map[string]string{
 		`\udce4`: `\udce4`, `a\uD83D`: `\uD83D`, `\ud83d\ud83d\ude00`: `\ud83d`, `\\\udce4\n`: `\udce4`,
@@ -61,7 +61,7 @@ func TestParseRejectsUnpairedSurrogates(t *testing.T) {
 		for _, line := range []string{`{"key":"` + text + `","value":"v"}`, `{"key":"k","value":"` + text + `"}`} {
 			_, err := record.ParseOperation([]byte(line))
 			if (err == nil) != (surrogate == "") || err != nil && !strings.Contains(err.Error(), "unpaired surrogate, "+surrogate) {
-				t.Errorf("%s: got %v, want the half %q", line, err, surrogate)
+				t.Errorf("%s: got %v, want the surrogate %q", line, err, surrogate)
 			}
 		}
 	}

@@ -5,16 +5,15 @@ import (
 	"strings"
 )
 
-// VersionOf returns the version in an entity tag, with or without its quotes. ok is false if no node has made
-// the tag.
+// VersionOf returns the version in an ETag, with or without its quotes. ok is false if the tag is not a node's.
 //
-// Proxies that compress an answer change its tag:
+// Proxies that compress a response change its ETag:
 //
 //	"1797526490977938"        as the node sends it
 //	W/"1797526490977938"      nginx, Varnish
-//	"1797526490977938-gzip"   Apache; others put ";" or ":" in front of the name
+//	"1797526490977938-gzip"   Apache; others separate the suffix with ";" or ":"
 //
-// A version stands for one value only. So whatever a proxy has added, the tag still names this value.
+// A version identifies exactly one value, so the tag still names that value whatever a proxy has added.
 func VersionOf(tag string) (version uint64, ok bool) {
 	tag = strings.Trim(strings.TrimPrefix(tag, "W/"), `"`)
 	end := strings.IndexFunc(tag, func(c rune) bool { return c < '0' || c > '9' })
@@ -22,7 +21,7 @@ func VersionOf(tag string) (version uint64, ok bool) {
 	if end >= 0 {
 		digits = tag[:end]
 		if c := tag[end] | 0x20; c >= 'a' && c <= 'z' {
-			return 0, false // such as a hash in hexadecimal digits
+			return 0, false // for example, a hash in hexadecimal
 		}
 	}
 	version, err := strconv.ParseUint(digits, 10, 64)

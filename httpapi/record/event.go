@@ -6,27 +6,32 @@ import (
 	"strconv"
 )
 
-// Event is a line of a feed. It has the record of a key and the kind of its change, or it is about the feed
-// itself.
+// Event is one line of a watch. It reports the change of a key, or the state of the watch itself.
 //
 //	{"event":"put","partition":7,"key":"users/7","value":"hello","etag":"1797…","modified":"2026-12-17T14:00:00Z"}
 //	{"event":"delete","partition":7,"key":"users/7"}
 //	{"event":"reset","partition":7}
 //	{"event":"synced","id":"5f3759df00c0ffee-1797526490977938"}
 //
-// If the node has to end a feed, the last line has the reason:
+// If the node has to end a watch, the last line gives the reason:
 //
 //	{"status":503,"detail":"the node stops"}
 type Event struct {
 	Kind      EventKind
-	Partition int    // of the key; EventReset: -1 stands for all
-	ID        string // for EventSynced, the position from which the feed can go on
-	Record           // EventPut; EventDelete has a Key only
-	Status    int    // for EventEnd, the status of HTTP
+	Partition int    // of the key, or of an EventReset, where -1 means all
+	ID        string // for EventSynced, the checkpoint from which a watch can resume
+	Record           // for EventPut; EventDelete has only Key
+	Status    int    // for EventEnd, the HTTP status
 	Detail    string // for EventEnd, the reason
 }
 
-// EventKind is the kind of a line in a feed.
+// EventKind is the kind of an Event:
+//
+//   - EventPut and EventDelete give the latest state of a key.
+//   - EventReset means that changes may have been missed, and that the keys of the partition, or all keys, are
+//     sent again. Those that have not come by the next EventSynced no longer exist.
+//   - EventSynced means that the watch has caught up, and carries the ID to resume from.
+//   - EventEnd means that the node is ending the watch.
 type EventKind string
 
 // The kinds of events. A line without "event" is an EventEnd.
@@ -38,7 +43,7 @@ const (
 	EventEnd    EventKind = ""
 )
 
-// Write writes the line, without its end. If writing fails, w stores the error.
+// Write writes e as one line of JSON, without the newline. A write error sticks in w.
 func (e *Event) Write(w *bufio.Writer) {
 	if e.Kind == EventEnd {
 		w.WriteString(`{"status":`)
@@ -66,7 +71,7 @@ func (e *Event) Write(w *bufio.Writer) {
 	w.WriteByte('}')
 }
 
-// ParseEvent reads a line of a feed.
+// ParseEvent parses a line of a watch.
 func ParseEvent(text []byte) (Event, error) {
 	var l struct {
 		Event     EventKind `json:"event"`

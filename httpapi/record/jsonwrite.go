@@ -6,7 +6,8 @@ import (
 	"unicode/utf8"
 )
 
-// WriteMember writes a member of a JSON object: "name":"text", or "name64":"…" where text is not UTF-8.
+// WriteMember writes a member of a JSON object as "name":"text". If text is not UTF-8 or has a C1 control
+// character, it writes "name64" with text in base64 instead.
 func WriteMember[T string | []byte](w *bufio.Writer, name string, text T) {
 	w.WriteByte('"')
 	w.WriteString(name)
@@ -21,7 +22,7 @@ func WriteMember[T string | []byte](w *bufio.Writer, name string, text T) {
 
 func writeBase64[T string | []byte](w *bufio.Writer, text T) {
 	w.WriteByte('"')
-	const chunk = 3 << 8 // three bytes make four characters, so only the last piece may need padding
+	const chunk = 3 << 8 // a multiple of 3, so that only the last chunk needs padding
 	for len(text) > 0 {
 		n := min(len(text), chunk)
 		w.Write(base64.StdEncoding.AppendEncode(w.AvailableBuffer(), []byte(text[:n])))
@@ -30,7 +31,7 @@ func writeBase64[T string | []byte](w *bufio.Writer, text T) {
 	w.WriteByte('"')
 }
 
-// isUTF8 is utf8.Valid without a copy.
+// isUTF8 is utf8.Valid without converting, and so copying, text.
 func isUTF8[T string | []byte](text T) bool {
 	switch text := any(text).(type) {
 	case string:
@@ -41,7 +42,7 @@ func isUTF8[T string | []byte](text T) bool {
 	return false
 }
 
-// isText reports whether a value is UTF-8 without control characters, except tabs, CR and LF.
+// isText reports whether value is UTF-8 with no control characters but tab, CR and LF.
 func isText(value []byte) bool {
 	for i, c := range value {
 		if c < ' ' && c != '\t' && c != '\n' && c != '\r' || c == 0xC2 && isC1(value, i) {
@@ -51,8 +52,8 @@ func isText(value []byte) bool {
 	return utf8.Valid(value)
 }
 
-// HasC1 reports whether a text has one of the control characters U+0080 to U+009F. Some of them begin
-// commands to a terminal.
+// HasC1 reports whether text has a C1 control character, U+0080 to U+009F. Some of these start terminal escape
+// sequences.
 func HasC1[T string | []byte](text T) bool {
 	for i := range len(text) {
 		if text[i] == 0xC2 && isC1(text, i) {
@@ -62,17 +63,17 @@ func HasC1[T string | []byte](text T) bool {
 	return false
 }
 
-// isC1 reports whether 0xC2, which is at i, begins such a character.
+// isC1 reports whether the byte 0xC2 at i starts a C1 control character.
 func isC1[T string | []byte](text T, i int) bool { return i+1 < len(text) && text[i+1] < 0xA0 }
 
-// WriteString writes text, which is UTF-8, as a JSON string.
+// WriteString writes text, which must be UTF-8, as a JSON string.
 func WriteString[T string | []byte](w *bufio.Writer, text T) {
 	const digits = "0123456789abcdef"
 	w.WriteByte('"')
 	for len(text) > 0 {
 		chunk := text[:min(len(text), 1<<10)]
 		text = text[len(chunk):]
-		buf, plain := w.AvailableBuffer(), 0 // buf has piece up to here
+		buf, plain := w.AvailableBuffer(), 0 // buf holds chunk[:plain], escaped
 		for i := range len(chunk) {
 			c := chunk[i]
 			if c >= ' ' && c != '"' && c != '\\' {

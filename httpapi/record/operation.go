@@ -11,25 +11,25 @@ import (
 	"unicode/utf8"
 )
 
-// Operation is a line of a batch. It has a record, and the operation on it.
+// Operation is one line of a batch request: a record and what to do with it.
 //
 //	{"op":"put","if-match":"1795…","key":"users/7","value":"hello"}
 //	{"op":"add","key":"hits","by":1,"max":100}
 type Operation struct {
 	Record
-	Op string // "put", "add", "delete", "get" or "restore"; "": the line does not say it
-	// For "add", what to add, and the bounds of the sum; nil: the line does not say it.
+	Op string // "put", "add", "delete", "get" or "restore"; empty if the line has none
+	// For "add": the increment and the bounds of the sum; nil if the line has none.
 	By, Min, Max *int64
-	// "*" or versions, as in the header of HTTP; quotes around a single one may be left out
+	// IfMatch is "*" or versions, as in the HTTP header. A single version needs no quotes.
 	IfMatch     string
 	IfNoneMatch string // "*"
-	Event       string // event of a line from a feed, such as "put" or "delete"
+	Event       string // set if the line comes from a watch or a backup, for example to "put" or "delete"
 }
 
-// IsOfNoKey reports whether the line comes from a feed and has no key. A batch ignores such lines.
+// IsOfNoKey reports whether the line is an event that has no key, such as "synced". A batch ignores such lines.
 func (o *Operation) IsOfNoKey() bool { return o.Event != "" && o.Event != "put" && o.Event != "delete" }
 
-// Write writes the line, without its end.
+// Write writes o as one line of JSON, without the newline. A write error sticks in w.
 func (o *Operation) Write(w *bufio.Writer) {
 	w.WriteByte('{')
 	for _, member := range []struct{ name, text string }{{"op", o.Op}, {"if-match", o.IfMatch}, {"if-none-match", o.IfNoneMatch}} {
@@ -48,7 +48,7 @@ func (o *Operation) Write(w *bufio.Writer) {
 		}
 	}
 	r := o.Record
-	if r.TTL < 0 { // the time is over, so the node must refuse the value
+	if r.TTL < 0 { // already expired, so make the node reject the value
 		w.WriteString(`,"ttl":-1`)
 		r.TTL = 0
 	}
@@ -56,10 +56,10 @@ func (o *Operation) Write(w *bufio.Writer) {
 	w.WriteByte('}')
 }
 
-// ParseOperation reads a line of a batch. Its errors are for the person who wrote the line. Modified is
-// ignored, and Version is used only if Op is "restore". If a line of a feed has no key, only Event is set.
+// ParseOperation parses a line of a batch request. Its errors are meant for the user who wrote the line. Modified
+// is ignored, and Version matters only if Op is "restore". For an event without a key, only Event is set.
 //
-// The value may be a part of text, with room for one more byte.
+// The value may alias text, and has the capacity for one more byte.
 func ParseOperation(text []byte) (Operation, error) {
 	if o, ok := parsePlain(bytes.TrimSpace(text)); ok {
 		return o, nil
@@ -90,12 +90,11 @@ func ParseOperation(text []byte) (Operation, error) {
 	return o, err
 }
 
-// checkMembers refuses a line with an unknown member, such as "if_match" instead of "if-match". Otherwise the
-// write would be carried out without its condition. text is a JSON object. Members that only feeds and
-// answers to batches have are allowed.
+// checkMembers rejects a line with an unknown member, such as "if_match" for "if-match", which would otherwise be
+// executed without its condition. It allows the members of events and batch results. text must be a JSON object.
 func checkMembers(text []byte) error {
 	for name := range members(text) {
-		switch strings.ToLower(name) { // encoding/json takes capitals, too
+		switch strings.ToLower(name) { // encoding/json ignores case
 		case "key", "key64", "value", "value64", "op", "type", "ttl", "if-match", "if-none-match", "by", "min", "max",
 			"prefix", "prefix64", "etag", "modified",
 			"event", "partition", "id", "status", "found", "line", "detail", "outcome", "ended":
@@ -106,8 +105,8 @@ func checkMembers(text []byte) error {
 	return nil
 }
 
-// members yields the names of an object's members. text is valid JSON. The values may be large, so they are
-// not copied.
+// members yields the member names of an object without copying the values, which may be large. text must be valid
+// JSON.
 func members(text []byte) iter.Seq[string] {
 	return func(yield func(string) bool) {
 		depth := 0
@@ -134,9 +133,9 @@ func members(text []byte) iter.Seq[string] {
 	}
 }
 
-// parsePlain reads a line in the most common form, which has only strings without escapes, and no spaces
-// between them. It takes a fifth of the time of encoding/json, which reads all other lines.
-// FuzzPlainOperations checks that both give the same result.
+// parsePlain is the fast path for the most common lines: only strings without escapes, and no white space between
+// them. It takes a fifth of the time of encoding/json, which parses all other lines. FuzzPlainOperations checks that
+// the two agree.
 func parsePlain(text []byte) (o Operation, ok bool) {
 	rest, ok := bytes.CutPrefix(text, []byte("{"))
 	for ok {
@@ -155,7 +154,7 @@ func parsePlain(text []byte) (o Operation, ok bool) {
 		case "value64":
 			decoded := make([]byte, base64.StdEncoding.DecodedLen(len(value)))
 			n, err := base64.StdEncoding.Decode(decoded, value)
-			if err != nil || o.Value != nil { // the long way has the message, and knows which of two values counts
+			if err != nil || o.Value != nil { // the slow path has the error message, and knows which of two values wins
 				return o, false
 			}
 			o.Value = decoded[:n]
@@ -178,7 +177,7 @@ func parsePlain(text []byte) (o Operation, ok bool) {
 	return o, false
 }
 
-// cutString cuts a JSON string off text, if it has no escapes.
+// cutString cuts a JSON string without escapes off the start of text.
 func cutString(text []byte) (s, rest []byte, ok bool) {
 	rest, ok = bytes.CutPrefix(text, []byte(`"`))
 	end := bytes.IndexByte(rest, '"')

@@ -23,7 +23,7 @@ func TestOperationAddRoundTrip(t *testing.T) {
 	}
 }
 
-// A value whose time is over must not live for another second.
+// Rounding must not give an expired value another second.
 func TestOperationWithExpiredTTLIsRejected(t *testing.T) {
 	var text bytes.Buffer
 	w := bufio.NewWriter(&text)
@@ -35,7 +35,7 @@ func TestOperationWithExpiredTTLIsRejected(t *testing.T) {
 	}
 }
 
-// A line in the plain form means the same as with a space in it, which has encoding/json read it.
+// The fast path must agree with encoding/json, which parses the line once it has a space in it.
 func FuzzPlainOperations(f *testing.F) {
 	for _, text := range []string{
 		`{"key":"k","value":"v"}`, `{"op":"get","key":"k"}`, `{"key":"ü","value":"","etag":"7","type":"a/b","modified":"x"}`,

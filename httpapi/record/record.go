@@ -1,17 +1,18 @@
-// Package record has the format for many records. Each record is one line of JSON.
+// Package record is the newline-delimited JSON (NDJSON) format of listings, batches, watches and backups. Each
+// record is one line:
 //
 //	{"key":"users/7","value":"hello","etag":"1797526490977938","type":"text/plain","ttl":27,"modified":"2026-12-17T14:00:00Z"}
 //
-// Keys and values that are not UTF-8 are in key64 and value64, in base64. So are texts with C1 control
-// characters, because JSON does not escape them, and some terminals execute them. Values with other control
-// characters are in value64, too, because in JSON they would take six times as many bytes.
+// Keys and values that are not UTF-8 go into key64 and value64, in base64. So does text with C1 control characters,
+// which JSON does not escape and some terminals execute. Values with other control characters also use value64,
+// because JSON would take six bytes for each.
 //
-// A listing may also have lines that stand for many keys:
+// A listing with a delimiter also has lines for common prefixes:
 //
 //	{"prefix":"users/"}
 //
-// A batch takes the same lines, together with the operation for each (Operation). It answers with one line
-// for each (Answer).
+// [Operation] and [Answer] extend a record into a line of a batch request and of its response, and [Event] into a
+// line of a watch.
 //
 // The package does not know HTTP. It reads or writes one line at a time.
 package record
@@ -26,19 +27,19 @@ import (
 	"time"
 )
 
-// Record is the content of one line.
+// Record is a key with its value and metadata. Fields that the line does not have are zero.
 type Record struct {
 	Key      string
 	IsPrefix bool          // Key is a common prefix, and the line has nothing else
-	Value    []byte        // nil if the line has none
-	Version  uint64        // of the value, its ETag; 0: the line has none
-	Modified time.Time     // zero if the line has none
-	Type     string        // media type of the value; "": the line has none
-	TTL      time.Duration // time that the value has left to live, in whole seconds; 0 means for ever
+	Value    []byte        // nil if the line has none, as opposed to an empty value
+	Version  uint64        // the value's ETag
+	Modified time.Time     // when the value was written
+	Type     string        // the value's media type
+	TTL      time.Duration // remaining time to live, in whole seconds; 0 means no expiry
 }
 
-// Write writes the line, without its end. It needs no extra memory for a large value. If writing fails, w
-// stores the error.
+// Write writes r as one line of JSON, without the newline. It streams a large value without copying it. A write
+// error sticks in w.
 func (r *Record) Write(w *bufio.Writer) {
 	w.WriteByte('{')
 	if r.IsPrefix {
@@ -51,8 +52,7 @@ func (r *Record) Write(w *bufio.Writer) {
 	w.WriteByte('}')
 }
 
-// writeRest writes all members except the key, each with a comma in front.
-// Carries all fields of partition.Record.
+// writeRest writes all members but the key, each preceded by a comma.
 func (r *Record) writeRest(w *bufio.Writer) {
 	switch {
 	case r.Value == nil:
@@ -83,14 +83,13 @@ func (r *Record) writeRest(w *bufio.Writer) {
 	}
 }
 
-// Seconds returns a time to live in whole seconds, as clients get it. It rounds to the nearest second. Values
-// live a little longer than clients asked for, so rounding up would make 31 of 30. The result is at least 1,
-// because 0 would mean for ever.
+// Seconds rounds a time to live to the nearest second, as clients see it. Rounding up would turn 30 into 31, because
+// values live slightly longer than requested. The result is at least 1, because 0 would mean no expiry.
 func Seconds(ttl time.Duration) int64 {
 	return int64(max(ttl.Round(time.Second), time.Second) / time.Second)
 }
 
-// line has the members that Parse reads. It ignores all others, because a later release may send more.
+// line holds the members that Parse reads. Others are ignored, because a later release may send more.
 type line struct {
 	Prefix   *string `json:"prefix"`
 	Prefix64 []byte  `json:"prefix64"`
@@ -100,22 +99,22 @@ type line struct {
 	Value64  []byte  `json:"value64"`
 	Type     string  `json:"type"`
 	TTL      int64   `json:"ttl"`
-	// These are raw, because they may have any value in lines where they are not used.
+	// These are raw because a line that does not use them may have anything there.
 	ETag     json.RawMessage `json:"etag"`
 	Modified json.RawMessage `json:"modified"`
 }
 
-// text is a JSON string as bytes. With this type, a large string is not copied twice.
+// text decodes a JSON string into bytes, which saves a second copy of a large value.
 type text []byte
 
 // UnmarshalText implements encoding.TextUnmarshaler.
 func (t *text) UnmarshalText(from []byte) error {
-	const spare = 32 // for fields behind the value, such as its media type
+	const spare = 32 // for the metadata that is appended to a stored value, such as its media type
 	*t = append(make([]byte, 0, len(from)+spare), from...)
 	return nil
 }
 
-// Parse reads a line. Its errors are for the person who wrote it.
+// Parse parses one line. Its errors are meant for the user who wrote it.
 func Parse(text []byte) (Record, error) {
 	var l line
 	if err := unmarshal(text, &l); err != nil {
@@ -134,9 +133,7 @@ func Parse(text []byte) (Record, error) {
 	return r, nil
 }
 
-// record returns the content of the line, without its version and time. After an error it returns the valid
-// part.
-// Carries all fields of partition.Record.
+// record converts the line, except for its version and modification time. With an error it returns the valid part.
 func (l *line) record() (Record, error) {
 	r := Record{Value: l.Value, Type: l.Type}
 	ttl := time.Duration(l.TTL) * time.Second

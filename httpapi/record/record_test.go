@@ -15,7 +15,7 @@ import (
 func line(t *testing.T, r record.Record) string {
 	t.Helper()
 	var text bytes.Buffer
-	w := bufio.NewWriterSize(&text, 16) // smaller than what is written at a time
+	w := bufio.NewWriterSize(&text, 16) // smaller than a single write
 	r.Write(w)
 	if err := w.Flush(); err != nil {
 		t.Fatal(err)
@@ -36,7 +36,7 @@ func FuzzRecordRoundTrip(f *testing.F) {
 			text := line(t, want)
 			got, err := record.Parse([]byte(text))
 			if err != nil || !reflect.DeepEqual(got, want) || !json.Valid([]byte(text)) || strings.ContainsAny(text, "\r\n") {
-				t.Errorf("%q is read back as %+v, %v; want %+v", text, got, err, want)
+				t.Errorf("%q parses as %+v, %v; want %+v", text, got, err, want)
 			}
 		}
 	})

@@ -1,5 +1,5 @@
-// Package lines reads lines and whole bodies up to one limit, so that input without an end cannot fill the
-// memory. It is implementation, and not offered to other programs.
+// Package lines reads lines and whole bodies up to a size limit, so that endless input cannot exhaust memory. It is
+// implementation, and not offered to other programs.
 package lines
 
 import (
@@ -9,14 +9,14 @@ import (
 	"io"
 )
 
-// MaxBytes is the limit. JSON may write each byte of the largest value as \u0000. The key and the other members
-// fit into the rest. dht.py and dht.js have the same number.
+// MaxBytes is the limit. It fits the largest value with every byte escaped as \u0000, plus the key and the other
+// members. dht.py and dht.js use the same number.
 const MaxBytes = 6*(32<<20) + 1<<20
 
-// ErrTooLong means that input has passed MaxBytes. The rest was not read.
+// ErrTooLong means that the input exceeds MaxBytes. The rest was not read.
 var ErrTooLong = fmt.Errorf("longer than the limit of %d MiB", MaxBytes>>20)
 
-// Read is like in.ReadBytes('\n'), but the line is valid only until the next use of in.
+// Read is in.ReadBytes('\n') with the limit. The line is valid only until the next read from in.
 func Read(in *bufio.Reader) ([]byte, error) {
 	line, err := in.ReadSlice('\n')
 	if err != bufio.ErrBufferFull {
@@ -31,7 +31,7 @@ func Read(in *bufio.Reader) ([]byte, error) {
 	return nil, fmt.Errorf("the line is %w", ErrTooLong)
 }
 
-// ReadAll is like io.ReadAll.
+// ReadAll is io.ReadAll with the limit.
 func ReadAll(in io.Reader) ([]byte, error) {
 	const chunkBytes = 1 << 20
 	var all chunks
@@ -50,13 +50,13 @@ func ReadAll(in io.Reader) ([]byte, error) {
 	}
 }
 
-// chunks collects input. A slice that grows would take twice the limit before the input is refused.
+// chunks collects input. A growing slice would take up to twice the limit before the input is rejected.
 type chunks struct {
 	all  [][]byte
 	size int
 }
 
-// add reports whether the input is still within the limit.
+// add appends a chunk, and reports whether the input is still within the limit.
 func (c *chunks) add(chunk []byte) bool {
 	c.all, c.size = append(c.all, chunk), c.size+len(chunk)
 	return c.size <= MaxBytes

@@ -29,7 +29,7 @@ func TestReadAllReturnsDataWithError(t *testing.T) {
 	}
 }
 
-// endless yields whatever the buffer has, which is zeros here.
+// endless never ends. It leaves the buffer as it is, which here means zeros.
 type endless struct{}
 
 func (endless) Read(p []byte) (int, error) { return len(p), nil }
