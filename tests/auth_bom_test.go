@@ -49,7 +49,7 @@ func TestLongSecretWithBOMSurvivesUpgrade(t *testing.T) {
 		n.Launch(n.Port)
 		n.AwaitReady()
 		harness.AwaitSettled(t, nodes)
-		harness.Load(t, harness.Numbered(n.Name, 20), nodes...)
+		harness.Load(t, harness.NumberedPairs(n.Name, 20), nodes...)
 	}
 }
 

@@ -19,7 +19,7 @@ func expectJoinRejected(t *testing.T, what string, n *harness.Node, args []strin
 	joiner.Launch(harness.FreePort(t))
 	harness.Await(t, 20*time.Second, what+" logs why it is rejected", func() error {
 		if err := joiner.CheckReady(); err == nil {
-			return harness.Stop(errors.New("it is ready"))
+			return harness.Permanent(errors.New("it is ready"))
 		}
 		for line := range strings.Lines(joiner.Log()) {
 			if containsAll(line, words) {

@@ -51,7 +51,7 @@ func TestTokenPermissionsAreTheSameOnEveryNode(t *testing.T) {
 		nodes = append(nodes, harness.StartSpec(t, harness.Spec{Name: name, Token: tokens.byName["admin"], Args: []string{"--tokens", tokens.path}}))
 	}
 	must(t, nodes[1].Join(nodes[0].Contact()))
-	pairs := harness.Numbered("web/", 20).Union(harness.Numbered("other/", 20)) // each node is primary for some
+	pairs := harness.NumberedPairs("web/", 20).Union(harness.NumberedPairs("other/", 20)) // each node is primary for some
 	harness.Load(t, pairs, nodes...)
 
 	const get, put = "GET", "PUT"

@@ -25,7 +25,7 @@ func TestBackupSurvivesKillAndRestoresIntoAnotherCluster(t *testing.T) {
 	nodes := harness.Cluster(t, 3, "--partitions", strconv.Itoa(partitions))
 	rng := harness.Rand(harness.Seed(t), 0)
 	pairs := harness.Pairs{"\x00\xff/%41": "\x00\xff\r\n", "ü": "", "large": string(randomBytes(rng, 2<<20))}
-	for key := range harness.Numbered("key", 300) {
+	for key := range harness.NumberedPairs("key", 300) {
 		pairs[key] = string(randomBytes(rng, 20<<10))
 	}
 	harness.Load(t, pairs, nodes...)
@@ -118,7 +118,7 @@ func TestBackupThroughHTTP10ProxyIsNotTruncated(t *testing.T) {
 	t.Cleanup(proxy.Close)
 	var killed atomic.Bool
 	kill := sync.OnceFunc(func() { nodes[primary].Kill(); killed.Store(true) })
-	proxy.Careless, proxy.Long = true, func(_, _ string) { kill() }
+	proxy.IgnoreReset, proxy.OnLongResponse = true, func(_, _ string) { kill() }
 	file := filepath.Join(harness.Dir(t, "backup"), "file")
 	front, closeFront := harness.HidePeers(proxy.Address())
 	defer closeFront()

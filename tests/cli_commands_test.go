@@ -49,10 +49,10 @@ func TestCLIClusterCommands(t *testing.T) {
 	runCLI(t, nodes[1], exitOK, "join", nodes[0].Contact())
 	expectOutput(t, nodes[0], "peer1\npeer2\n", "peers")
 	expectOutput(t, nodes[1], "peer2\npeer1\n", "peers")
-	pairs := harness.Numbered("key", 50).Union(harness.Pairs{"two\r\nlines": "", "50%": ""})
+	pairs := harness.NumberedPairs("key", 50).Union(harness.Pairs{"two\r\nlines": "", "50%": ""})
 	harness.Load(t, pairs, nodes...)
 	var local []string
-	want := slices.Concat([]string{"50%25"}, harness.Numbered("key", 50).Keys(), []string{"two%0D%0Alines"})
+	want := slices.Concat([]string{"50%25"}, harness.NumberedPairs("key", 50).Keys(), []string{"two%0D%0Alines"})
 	for _, n := range nodes {
 		local = append(local, strings.Fields(runCLI(t, n, exitOK, "keys", "--local").Stdout)...)
 		expectOutput(t, n, strings.Join(want, "\n")+"\n", "keys")

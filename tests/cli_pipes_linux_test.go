@@ -12,7 +12,7 @@ import (
 func TestCLIHandlesClosedPipeAndInterrupt(t *testing.T) {
 	t.Parallel()
 	n := harness.Start(t, "peer1")
-	harness.Load(t, harness.Numbered("a rather long key, so that they fill more than a pipe: ", 2000), n)
+	harness.Load(t, harness.NumberedPairs("a rather long key, so that they fill more than a pipe: ", 2000), n)
 	for _, line := range []string{`"$0" keys --addr "$1" | head -n1`, `"$0" status -o json --addr "$1" | head -c1`} {
 		if r := harness.Shell(t, line, n.Address()); r.Exit != 0 || r.Stdout == "" || r.Stderr != "" {
 			t.Errorf("%s: got exit status %d and %.80q, errors %q, want no error", line, r.Exit, r.Stdout, r.Stderr)

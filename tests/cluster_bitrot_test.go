@@ -16,7 +16,7 @@ func TestLongBitRotInSSTablesLosesNoData(t *testing.T) {
 	t.Parallel()
 	rng := harness.Rand(harness.Seed(t), 0)
 	nodes := harness.DurableCluster(t, 3)
-	pairs := harness.Numbered("key", 300)
+	pairs := harness.NumberedPairs("key", 300)
 	harness.Load(t, pairs, nodes...)
 	harness.AwaitSettled(t, nodes)
 	rotten := nodes[0]

@@ -23,7 +23,7 @@ func TestBootstrapWithJoinFlagIsUnreadyUntilJoined(t *testing.T) {
 		resp, err := second.Do("GET", "/readyz", nil)
 		switch {
 		case resp.Status == 200:
-			return harness.Stop(errors.New("ready, and in no cluster"))
+			return harness.Permanent(errors.New("ready, and in no cluster"))
 		case !strings.Contains(resp.Body, first.Address()):
 			return fmt.Errorf("/readyz does not say whom the node waits for: %w", err)
 		}

@@ -17,7 +17,7 @@ func TestCrashOfAllNodesLosesNoAcknowledgedWrite(t *testing.T) {
 			t.Parallel()
 			rng := harness.Rand(harness.Seed(t), 0)
 			nodes := harness.DurableCluster(t, count)
-			pairs := harness.Numbered("key", 300)
+			pairs := harness.NumberedPairs("key", 300)
 			harness.Load(t, pairs, nodes...)
 			before := harness.AwaitSettled(t, nodes)
 			for round := range size(4, 2) {
@@ -25,7 +25,7 @@ func TestCrashOfAllNodesLosesNoAcknowledgedWrite(t *testing.T) {
 				w.awaitAcknowledged(t, 200)
 				if round == 1 {
 					w.stop() // a stopping node would wait for its requests, and those for the other nodes
-					must(t, harness.Together(nodes, (*harness.Node).Stop))
+					must(t, harness.Concurrently(nodes, (*harness.Node).Stop))
 				} else {
 					for _, i := range rng.Perm(count) {
 						nodes[i].Kill()

@@ -13,7 +13,7 @@ import (
 func TestDiskRollbackLosesNoAcknowledgedWrite(t *testing.T) {
 	t.Parallel()
 	nodes := harness.DurableCluster(t, 3, "--replicas", "2")
-	before := harness.Numbered("key", 300)
+	before := harness.NumberedPairs("key", 300)
 	harness.Load(t, before, nodes...)
 	harness.AwaitSettled(t, nodes)
 
@@ -26,7 +26,7 @@ func TestDiskRollbackLosesNoAcknowledgedWrite(t *testing.T) {
 	old.Restart() // the snapshot does not know of this start
 	harness.AwaitSettled(t, nodes)
 
-	pairs := before.Union(harness.Numbered("new", 600))
+	pairs := before.Union(harness.NumberedPairs("new", 600))
 	for _, key := range before.Keys()[:100] {
 		pairs[key] = "changed " + key
 	}

@@ -21,7 +21,7 @@ func startWithKeys(t *testing.T, count int) ([]*harness.Node, harness.Pairs) {
 	nodes := harness.StartAll(t, count)
 	all := make(harness.Pairs)
 	for _, n := range nodes {
-		mine := harness.Numbered("key-of-"+n.Name, 50)
+		mine := harness.NumberedPairs("key-of-"+n.Name, 50)
 		harness.Load(t, mine, n)
 		all = all.Union(mine)
 	}
@@ -37,7 +37,7 @@ func TestJoinMergesKeysAndBalancesReplicas(t *testing.T) {
 		}
 		// This must hold as soon as the join returns, not only once the cluster has settled.
 		harness.CheckPeers(t, nodes[:i+1]...)
-		harness.Verify(t, all.Only(keysOf(all, nodes[:i+1])), nodes[:i+1]...)
+		harness.Verify(t, all.Subset(keysOf(all, nodes[:i+1])), nodes[:i+1]...)
 	}
 	ring := checkCluster(t, all, nodes...)
 	for what, counts := range map[string]map[string]int{"primaries": ring.Primaries(), "replicas": ring.Replicas()} {
@@ -106,7 +106,7 @@ func TestJoinThatFailsChangesNothing(t *testing.T) {
 	t.Parallel()
 	nodes := harness.Cluster(t, 2)
 	alone := harness.Start(t, "peer1")
-	pairs, mine := harness.Numbered("key", 100), harness.Numbered("mine", 100)
+	pairs, mine := harness.NumberedPairs("key", 100), harness.NumberedPairs("mine", 100)
 	harness.Load(t, pairs, nodes...)
 	harness.Load(t, mine, alone)
 	before := harness.AwaitSettled(t, nodes)
@@ -140,7 +140,7 @@ func TestJoinUsesAdvertisedAddress(t *testing.T) {
 		nodes = append(nodes, n)
 	}
 	must(t, nodes[1].Join(nodes[0].Contact()))
-	pairs := harness.Numbered("key", 50)
+	pairs := harness.NumberedPairs("key", 50)
 	harness.Load(t, pairs, nodes...)
 	for _, p := range checkCluster(t, pairs, nodes...).Peers {
 		if p.Address == nodes[0].Address() || p.Address == nodes[1].Address() {

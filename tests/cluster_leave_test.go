@@ -14,7 +14,7 @@ import (
 func TestLeaverKeepsItsKeysAndClusterKeepsAll(t *testing.T) {
 	t.Parallel()
 	nodes := harness.Cluster(t, 4)
-	pairs := harness.Numbered("key", 500)
+	pairs := harness.NumberedPairs("key", 500)
 	harness.Load(t, pairs, nodes...)
 	// The first node is likely to lead Raft, the last one is not: both must be able to leave.
 	for i, leaver := range []*harness.Node{nodes[3], nodes[0], nodes[1]} {
@@ -28,7 +28,7 @@ func TestLeaverKeepsItsKeysAndClusterKeepsAll(t *testing.T) {
 		nodes = harness.Without(nodes, leaver)
 		harness.CheckPeers(t, nodes...)
 		harness.Verify(t, pairs, nodes...)
-		checkCluster(t, pairs.Only(listed), leaver)
+		checkCluster(t, pairs.Subset(listed), leaver)
 	}
 }
 

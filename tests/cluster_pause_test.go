@@ -38,7 +38,7 @@ func TestPauseBelowFailureTimeoutKeepsPartitionMap(t *testing.T) {
 		if !changed {
 			return
 		}
-		stall, err := harness.Longest("dht_longest_stall_seconds", nodes)
+		stall, err := harness.MaxDurationMetric("dht_longest_stall_seconds", nodes)
 		must(t, err)
 		if stall >= detectablePause {
 			t.Skipf("the map has changed, but the machine has stretched a pause to %v", stall)

@@ -13,7 +13,7 @@ import (
 func TestLossOfLastReplicaWaitsForOperator(t *testing.T) {
 	t.Parallel()
 	nodes := harness.DurableCluster(t, 3, "--replicas", "1")
-	pairs := harness.Numbered("key", 200)
+	pairs := harness.NumberedPairs("key", 200)
 	harness.Load(t, pairs, nodes...)
 	harness.AwaitSettled(t, nodes)
 	lost, err := nodes[2].Keys()
@@ -46,7 +46,7 @@ func TestLossOfLastReplicaWaitsForOperator(t *testing.T) {
 func TestQuorumLossIsReportedAndRecovered(t *testing.T) {
 	t.Parallel()
 	nodes := harness.Cluster(t, 3)
-	pairs := harness.Numbered("key", 200)
+	pairs := harness.NumberedPairs("key", 200)
 	harness.Load(t, pairs, nodes...)
 	harness.AwaitSettled(t, nodes)
 	survivor, gone := nodes[0], nodes[1:]
@@ -81,7 +81,7 @@ func recoverNode(t *testing.T, n *harness.Node, args ...string) harness.Result {
 func TestLongRecoveredClusterFencesOldQuorum(t *testing.T) {
 	t.Parallel()
 	nodes := harness.DurableCluster(t, 5)
-	pairs := harness.Numbered("key", 300)
+	pairs := harness.NumberedPairs("key", 300)
 	harness.Load(t, pairs, nodes...)
 	deleted := pairs.Keys()[:50]
 	for _, key := range deleted {
@@ -134,9 +134,9 @@ func splitByReplicas(t *testing.T, pairs harness.Pairs, ring *harness.Ring, node
 	t.Helper()
 	kept, lost := make(harness.Pairs), []string(nil)
 	for key, value := range pairs {
-		place, err := nodes[0].Place(key)
+		place, err := nodes[0].Placement(key)
 		must(t, err)
-		if slices.ContainsFunc(nodes, func(n *harness.Node) bool { return place.Has(n.Name) }) {
+		if slices.ContainsFunc(nodes, func(n *harness.Node) bool { return place.InSyncOn(n.Name) }) {
 			kept[key] = value
 		} else {
 			lost = append(lost, key)

@@ -108,7 +108,7 @@ func TestLongRejoinWorksWithPeersOfLastRelease(t *testing.T) {
 	for _, name := range []string{"peer1", "peer2", "peer3"} {
 		nodes = append(nodes, harness.StartSpec(t, harness.Spec{Name: name, Program: old}))
 	}
-	pairs := harness.Numbered("key", 100)
+	pairs := harness.NumberedPairs("key", 100)
 	harness.Load(t, pairs, harness.JoinAll(t, nodes)...)
 	for _, n := range nodes {
 		awaitAllVoters(t, nodes)
@@ -134,7 +134,7 @@ func TestRejoinAfterDataLoss(t *testing.T) {
 			} else {
 				nodes = harness.DurableCluster(t, 3)
 			}
-			pairs := harness.Numbered("key", 200)
+			pairs := harness.NumberedPairs("key", 200)
 			harness.Load(t, pairs, nodes...)
 			harness.AwaitSettled(t, nodes)
 			nodes[2].Kill()

@@ -82,7 +82,7 @@ func TestFieldsAndMetricsIncludeWhatWasReleased(t *testing.T) {
 	must(t, n.Join(first.Contact()))
 	// Some fields depend on timing, or on which node is the key's primary. Every run must see the same ones.
 	harness.AwaitSettled(t, []*harness.Node{n, first})
-	harness.Load(t, harness.Numbered("key", 100), n)
+	harness.Load(t, harness.NumberedPairs("key", 100), n)
 	primaryKeys, err := n.Keys()
 	must(t, err)
 	runCLI(t, n, exitOK, "get", primaryKeys[0])

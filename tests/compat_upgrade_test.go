@@ -70,7 +70,7 @@ func buildNextRelease(t *testing.T) string {
 // countAuthors writes keys and returns how many of them have the new field at their primary.
 func countAuthors(t *testing.T, prefix string, nodes []*harness.Node) (having, all int) {
 	t.Helper()
-	pairs := harness.Numbered(prefix, 30)
+	pairs := harness.NumberedPairs(prefix, 30)
 	harness.Load(t, pairs, nodes...)
 	for key := range pairs {
 		resp, err := nodes[primaryOf(t, key, nodes)].Do("GET", harness.KeyPath(key), nil)

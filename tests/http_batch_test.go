@@ -82,7 +82,7 @@ func TestBatchAcceptsListingForDeleteAndImport(t *testing.T) {
 	nodes := harness.Cluster(t, 2)
 	n := nodes[0]
 	lines := []string{"Content-Type", "application/x-ndjson"}
-	pairs := oddKeys().Union(harness.Numbered("plain", 600))
+	pairs := oddKeys().Union(harness.NumberedPairs("plain", 600))
 	harness.Load(t, pairs, nodes...)
 	for i, mediaType := range []string{"text/plain", "image/png; x=\"\\\"\""} {
 		_, err := n.Do("PUT", fmt.Sprintf("/db/typed%d?ttl=1h", i), []byte("\x00\xff"), "Content-Type", mediaType)

@@ -46,7 +46,7 @@ func TestHTTPContractOfOneNode(t *testing.T) {
 }
 
 func checkReady(t *testing.T, n *harness.Node) {
-	t.Logf("ready in %v (promised: less than 500 ms)", n.ReadyIn)
+	t.Logf("ready in %v (promised: less than 500 ms)", n.StartupTime)
 	resp, err := n.Do("GET", "/", nil)
 	if err != nil || resp.Status != 200 {
 		t.Errorf("GET /: got %d %q, %v, want 200", resp.Status, resp.Body, err)
@@ -81,7 +81,7 @@ func checkMissing(t *testing.T, n *harness.Node) {
 }
 
 func checkPutAndDelete(t *testing.T, n *harness.Node) {
-	pairs := harness.Numbered("key", 100)
+	pairs := harness.NumberedPairs("key", 100)
 	harness.Load(t, pairs, n)
 	harness.Verify(t, pairs, n)
 	deleted := pairs.Keys()[:50]
@@ -199,7 +199,7 @@ func checkRing(t *testing.T, n *harness.Node) {
 }
 
 func checkStandaloneLeave(t *testing.T, n *harness.Node) {
-	pairs := harness.Numbered("key", 20)
+	pairs := harness.NumberedPairs("key", 20)
 	harness.Load(t, pairs, n)
 	before, err := n.Ring()
 	must(t, err)

@@ -19,7 +19,7 @@ import (
 func TestListingHasNoGapsOrDuplicatesDuringJoinAndFailover(t *testing.T) {
 	t.Parallel()
 	nodes := harness.DurableCluster(t, 3)
-	stable := harness.Numbered("key", size(6000, 2000))
+	stable := harness.NumberedPairs("key", size(6000, 2000))
 	harness.Load(t, stable, nodes...)
 	harness.AwaitSettled(t, nodes)
 	l := &listers{nodes: nodes, stableKeys: stable.Keys()}

@@ -37,7 +37,7 @@ func TestTTLOfLockExpiresNoEarlierAfterFailover(t *testing.T) {
 				}
 			}
 			if held := time.Since(taken[key]); err == nil && held < ttl {
-				return harness.Stop(fmt.Errorf("%s was acquired again after %v, with a TTL of %v", key, held, ttl))
+				return harness.Permanent(fmt.Errorf("%s was acquired again after %v, with a TTL of %v", key, held, ttl))
 			}
 			return err
 		})
@@ -71,7 +71,7 @@ func TestSessionTTLIsRenewedOrRemoved(t *testing.T) {
 		login("stays")
 		resp, err = nodes[1].Do("PATCH", "/db/stays", nil, "DHT-TTL", "none", "Prefer", representation)
 		if err != nil && time.Since(start) < sessionTTL {
-			return harness.Stop(err)
+			return harness.Permanent(err)
 		}
 		return err
 	})

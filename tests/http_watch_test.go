@@ -17,7 +17,7 @@ import (
 func TestWatchResumesOnAnotherNode(t *testing.T) {
 	t.Parallel()
 	nodes := harness.DurableCluster(t, 3)
-	harness.Load(t, harness.Numbered("key", 500), nodes...)
+	harness.Load(t, harness.NumberedPairs("key", 500), nodes...)
 	mirror := harness.NewMirror("key")
 	startWatch(t, mirror, nodes[2], nodes[0], nodes[1])
 	harness.Await(t, time.Minute, "the mirror has all keys", func() error { return mirror.Compare(nodes[0].Client) })

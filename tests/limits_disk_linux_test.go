@@ -90,7 +90,7 @@ func TestLongDiskBelowReserveMakesNodeReadOnly(t *testing.T) {
 	full := d.node("peer1", "--log-level", "debug")
 	nodes := []*harness.Node{full, harness.StartDurable(t, "peer2"), harness.StartDurable(t, "peer3")}
 	harness.JoinAll(t, nodes)
-	pairs := harness.Numbered("key", 200)
+	pairs := harness.NumberedPairs("key", 200)
 	harness.Load(t, pairs, nodes...)
 	harness.AwaitSettled(t, nodes)
 	w := startWriters(nodes, 0)
@@ -126,7 +126,7 @@ func TestLongDiskFullStopsNodeWithoutDataLoss(t *testing.T) {
 	others := []*harness.Node{harness.StartDurable(t, "peer2"), harness.StartDurable(t, "peer3")}
 	nodes := append([]*harness.Node{full}, others...)
 	harness.JoinAll(t, nodes)
-	pairs := harness.Numbered("key", 200)
+	pairs := harness.NumberedPairs("key", 200)
 	harness.Load(t, pairs, nodes...)
 	harness.AwaitSettled(t, nodes)
 	d.fill(0)
@@ -199,7 +199,7 @@ func deleteValues(t *testing.T, n *harness.Node, pairs harness.Pairs) (left harn
 	keys := pairs.Keys()
 	cut := len(keys) / 8
 	must(t, harness.EachKey(keys[cut:], 4, func(_ int, key string) error { return n.Delete(key) }))
-	return pairs.Only(keys[:cut])
+	return pairs.Subset(keys[:cut])
 }
 
 // TestDeletesFreeSpaceOnFullDisk fills a disk until the node rejects writes. Deletes alone must make it writable

@@ -88,7 +88,7 @@ func (c slowReaders) run(t *testing.T) {
 		retryWhileBusy(t, func() error {
 			got, _, err := gateway.Get(fmt.Sprint("large", i))
 			if err == nil && got != value {
-				err = harness.Stop(fmt.Errorf("value %d: got %d bytes, which are others", i, len(got)))
+				err = harness.Permanent(fmt.Errorf("value %d: got %d bytes, which are others", i, len(got)))
 			}
 			return err
 		})
@@ -109,7 +109,7 @@ func retryWhileBusy(t *testing.T, request func() error) {
 		if err == nil || errors.As(err, &statusErr) && statusErr.Status == 503 && statusErr.Header.Get("Retry-After") != "" {
 			return err
 		}
-		return harness.Stop(err)
+		return harness.Permanent(err)
 	}))
 }
 
@@ -177,7 +177,7 @@ func TestLongMemoryLimitHoldsWithStalledClients(t *testing.T) {
 				Name: "peer1", Env: []string{fmt.Sprintf("GOMEMLIMIT=%dMiB", limit)}, Args: []string{"--max-value", "1MiB"},
 			})
 			value := strings.Repeat("v", 1000)
-			harness.Load(t, harness.Numbered(value, 1000), n)
+			harness.Load(t, harness.NumberedPairs(value, 1000), n)
 			var crowd []net.Conn
 			for range c.clients {
 				nc, err := net.Dial("tcp", n.Address())
@@ -203,7 +203,7 @@ func TestDeletesReclaimMemory(t *testing.T) {
 	t.Parallel()
 	n := harness.Start(t, "peer1")
 	const valueBytes, mib = 8000, 1 << 20
-	keys := harness.Numbered("key", size(25_000, 15_000)).Keys()
+	keys := harness.NumberedPairs("key", size(25_000, 15_000)).Keys()
 	value := strings.Repeat("x", valueBytes)
 	must(t, harness.EachKey(keys, 8, func(_ int, key string) error { return n.Put(key, value) }))
 	must(t, harness.EachKey(keys, 8, func(i int, key string) error {

@@ -65,9 +65,9 @@ func runOverload(t *testing.T) {
 		}
 	}
 	after := harness.AwaitSettled(t, nodes)
-	stall, err := harness.Longest("dht_longest_stall_seconds", nodes)
+	stall, err := harness.MaxDurationMetric("dht_longest_stall_seconds", nodes)
 	must(t, err)
-	batch, err := harness.Longest("dht_longest_batch_seconds", nodes)
+	batch, err := harness.MaxDurationMetric("dht_longest_batch_seconds", nodes)
 	must(t, err)
 	t.Logf("%d changes of the map; the longest stall took %v, the longest batch %v", after.Version-before.Version, stall, batch)
 	var keys []string
@@ -106,7 +106,7 @@ func TestLongConnectionLimitEvictsIdleConnections(t *testing.T) {
 		must(t, err)
 		defer c.Close()
 	}
-	pairs := harness.Numbered("key", 100)
+	pairs := harness.NumberedPairs("key", 100)
 	harness.Load(t, pairs, n)
 	harness.Verify(t, pairs, n)
 	harness.Await(t, 30*time.Second, "the oldest connections are closed", func() error {

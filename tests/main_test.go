@@ -171,7 +171,7 @@ func checkCluster(t *testing.T, pairs harness.Pairs, nodes ...*harness.Node) *ha
 // primaryOf returns the index of the node that is the primary of a key.
 func primaryOf(t *testing.T, key string, nodes []*harness.Node) int {
 	t.Helper()
-	place, err := nodes[0].Place(key)
+	place, err := nodes[0].Placement(key)
 	must(t, err)
 	return slices.IndexFunc(nodes, func(n *harness.Node) bool { return n.Name == place.Primary.Name })
 }

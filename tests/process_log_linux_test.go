@@ -12,7 +12,7 @@ import (
 // serveAndStop writes and reads through a node, and stops it.
 func serveAndStop(t *testing.T, n *harness.Node) {
 	t.Helper()
-	pairs := harness.Numbered("key", 50)
+	pairs := harness.NumberedPairs("key", 50)
 	harness.Load(t, pairs, n)
 	harness.Verify(t, pairs, n)
 	must(t, n.Stop())

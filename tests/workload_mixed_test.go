@@ -28,7 +28,7 @@ func startMixedWorkload(t *testing.T, nodes []*harness.Node) *mixedWorkload {
 	t.Helper()
 	w := &mixedWorkload{
 		nodes:  nodes,
-		stable: harness.Numbered("kept", 300),
+		stable: harness.NumberedPairs("kept", 300),
 		mirror: harness.NewMirror("register-"),
 		lock:   clients.Lock{Key: "lock", TTL: 2 * time.Second, MinTTL: 2 * time.Second},
 	}

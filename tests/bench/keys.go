@@ -60,7 +60,7 @@ func measureBackup(b *bench) {
 	run := func(args ...string) func() error {
 		return func() error {
 			begun := time.Now()
-			if r := harness.ExecWithin(b, time.Hour, "", append(args, file, "--addr", all[0].address)...); r.Exit != 0 {
+			if r := harness.ExecWithTimeout(b, time.Hour, "", append(args, file, "--addr", all[0].address)...); r.Exit != 0 {
 				b.Fatalf("%v: %+v", args, r)
 			}
 			took = append(took, time.Since(begun))

@@ -69,7 +69,7 @@ func (s *sized) sleep(d time.Duration) {
 func (s *sized) await(what string, try func() error) error {
 	err := harness.PollEvery(s.time/8, s.timeout, func() error {
 		if err := s.ctx.Err(); err != nil {
-			return harness.Stop(err)
+			return harness.Permanent(err)
 		}
 		return try()
 	})
@@ -84,7 +84,7 @@ func (s *sized) awaitSettled(nodes []*harness.Node) error {
 	return s.await("the cluster has settled", func() error {
 		for _, n := range nodes {
 			if !n.Running() {
-				return harness.Stop(fmt.Errorf("%s has ended", n.Name))
+				return harness.Permanent(fmt.Errorf("%s has ended", n.Name))
 			}
 		}
 		_, err := harness.Settled(nodes)

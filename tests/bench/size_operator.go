@@ -183,7 +183,7 @@ func (o *operation) rollingRestart(name string) {
 
 // replace kills the primary of the counter, and starts an empty node under its name at another port.
 func (o *operation) replace() {
-	place, err := o.nodes[0].Place(counterKey)
+	place, err := o.nodes[0].Placement(counterKey)
 	o.must(err)
 	victim := o.nodes[slices.IndexFunc(o.nodes, func(n *harness.Node) bool { return n.Name == place.Primary.Name })]
 	survivor := harness.Without(o.nodes, victim)[0]

@@ -250,7 +250,7 @@ func (s *scene) killForAWhile(victims ...*member) {
 // random pauses.
 func (s *scene) stopOrKill(nodes ...*member) (atOnce bool) {
 	if s.rng.IntN(2) == 0 {
-		s.must(harness.Together(nodes, s.stop))
+		s.must(harness.Concurrently(nodes, s.stop))
 		return true
 	}
 	for _, m := range nodes {
@@ -285,7 +285,7 @@ func (s *scene) awaitWrites(members ...*member) {
 			in := lincheck.Input{Kind: lincheck.Write, Key: key, Value: fmt.Sprintf("at %v", s.history.Now())}
 			_, _, err := harness.Send(s.history, faultClient+i, members[i%len(members)].Client, in)
 			if err != nil && (inVain.Load() || s.givesUp && strings.Contains(err.Error(), giveUpAdvice)) {
-				return harness.Stop(err)
+				return harness.Permanent(err)
 			}
 			return err
 		})

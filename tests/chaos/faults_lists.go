@@ -38,8 +38,8 @@ func (s *scene) interrupt(newReader func(address string) *reader, strike func(..
 	proxy := harness.NewProxy(s.takeTurns())
 	defer proxy.Close()
 	long := make(chan longAnswer)
-	proxy.Careless = s.careless
-	proxy.Long = func(node, path string) {
+	proxy.IgnoreReset = s.careless
+	proxy.OnLongResponse = func(node, path string) {
 		select {
 		case long <- longAnswer{node, path}:
 		default:

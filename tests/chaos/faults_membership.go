@@ -33,7 +33,7 @@ var membershipFaults = []fault{
 			s.withdraw(m)
 			changes = append(changes, func() error { return s.askToJoin(joiner) }, func() error { return s.leave(m) })
 		}
-		s.must(harness.Together(changes, func(change func() error) error { return change() }))
+		s.must(harness.Concurrently(changes, func(change func() error) error { return change() }))
 		for _, m := range joiners {
 			s.admit(m)
 		}

@@ -26,7 +26,7 @@ var partitionFaults = []fault{
 		primary, key := t.copies[0], t.key("register")
 		s.net.set(rule{hold: true}, s.around(primary)...)
 		s.must(primary.Freeze())
-		t.await(primary.Name+" is replaced", func(p *harness.Place) bool { return p.Primary.Name != primary.Name })
+		t.await(primary.Name+" is replaced", func(p *harness.Placement) bool { return p.Primary.Name != primary.Name })
 		t.write(t.witness.Client, key, "without "+primary.Name)
 		s.must(primary.Thaw())
 		defer t.repeat(primary, func(client *harness.Client, _ int) { t.read(client, key) })()
@@ -74,8 +74,8 @@ var partitionFaults = []fault{
 		s.net.set(rule{hold: true, kinds: onlyRaft}, toThem...)
 		s.net.set(rule{cut: true}, both(names(late), names(primary, other))...)
 		defer t.repeat(primary, t.writeNew)()
-		t.await(late.Name+" takes over, or is dropped", func(p *harness.Place) bool {
-			return p.Primary.Name == late.Name || !p.Has(late.Name)
+		t.await(late.Name+" takes over, or is dropped", func(p *harness.Placement) bool {
+			return p.Primary.Name == late.Name || !p.InSyncOn(late.Name)
 		})
 		t.awaitServed()
 		t.readAll()
@@ -105,7 +105,7 @@ func (s *scene) restartUnheard() {
 	t.write(former.Client, key, "by the former primary")
 	s.net.set(rule{cut: true, kinds: onlyRaft}, s.around(former)...)
 	s.must(former.Freeze())
-	t.await(former.Name+" is replaced", func(p *harness.Place) bool { return p.Primary.Name != former.Name })
+	t.await(former.Name+" is replaced", func(p *harness.Placement) bool { return p.Primary.Name != former.Name })
 	t.write(heir.Client, key, "by its heir")
 
 	// The heir hears from one node only. So it learns the changes of the map, but cannot propose any.
@@ -119,7 +119,7 @@ func (s *scene) restartUnheard() {
 	s.kill(heir)
 	s.must(heir.launch(heir.Port))
 	s.must(harness.Poll(shownWithin, func() error {
-		_, err := heir.Place(t.place)
+		_, err := heir.Placement(t.place)
 		return err
 	}))
 
@@ -213,9 +213,9 @@ func (t *target) key(prefix string) string {
 }
 
 // await waits until the row of the partition in the witness's map is as wanted.
-func (t *target) await(what string, shows func(*harness.Place) bool) {
+func (t *target) await(what string, shows func(*harness.Placement) bool) {
 	err := harness.Poll(shownWithin, func() error {
-		place, err := t.witness.Place(t.place)
+		place, err := t.witness.Placement(t.place)
 		if err == nil && !shows(place) {
 			err = fmt.Errorf("partition %d: %+v", t.partition, place)
 		}
@@ -237,14 +237,14 @@ func (t *target) awaitServed() {
 // drop cuts a copy off until the map has it out of sync.
 func (t *target) drop(m *member) {
 	t.net.set(rule{cut: true}, t.around(m)...)
-	t.await(m.Name+" is dropped", func(p *harness.Place) bool { return !p.Has(m.Name) })
+	t.await(m.Name+" is dropped", func(p *harness.Placement) bool { return !p.InSyncOn(m.Name) })
 }
 
 // bringBack connects a copy again, and waits until the map has it in sync. Some ways keep their rules.
 func (t *target) bringBack(m *member, but ...way) {
 	ways := slices.DeleteFunc(t.around(m), func(w way) bool { return slices.Contains(but, w) })
 	t.net.set(rule{}, ways...)
-	t.await(m.Name+" is back", func(p *harness.Place) bool { return p.Has(m.Name) })
+	t.await(m.Name+" is back", func(p *harness.Placement) bool { return p.InSyncOn(m.Name) })
 }
 
 // repeat calls f every 2 ms, with a client of a node, until stop is called. stop waits for the last call. At

@@ -31,10 +31,10 @@ const missedAdds = 1000
 // never pause. With its data it needs what was written meanwhile. Without, it needs its partitions once.
 func (s *scene) restartBesideHotKey() {
 	s.must(s.awaitSettled())
-	place, err := s.any().Place(hotCounter)
+	place, err := s.any().Placement(hotCounter)
 	s.must(err)
 	all := s.shuffled()
-	victim := all[slices.IndexFunc(all, func(m *member) bool { return place.Has(m.Name) })]
+	victim := all[slices.IndexFunc(all, func(m *member) bool { return place.InSyncOn(m.Name) })]
 	others := s.well(victim)
 	written := s.once.size()
 	s.stopOrKill(victim)
@@ -111,7 +111,7 @@ func (s *scene) awaitRoomLeft(senders ...*member) {
 		for _, m := range s.well() {
 			refuses, err := m.Metric("dht_disk_read_only")
 			if s.must(err); refuses > 0 {
-				return harness.Stop(fmt.Errorf("%s is full after %d MiB were moved", m.Name, (sent-first)>>20))
+				return harness.Permanent(fmt.Errorf("%s is full after %d MiB were moved", m.Name, (sent-first)>>20))
 			}
 		}
 		if now := s.transferred(senders); now != sent {

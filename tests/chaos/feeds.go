@@ -43,7 +43,7 @@ func (r *run) awaitTold() bool {
 			written = append(written, key)
 		}
 	}
-	err := harness.PollEvery(100*time.Millisecond, sameWithin, func() error { return r.traffic.copies[0].Lacks(written) })
+	err := harness.PollEvery(100*time.Millisecond, sameWithin, func() error { return r.traffic.copies[0].CheckContains(written) })
 	if err != nil {
 		r.violation("those who watch were not told everything: %v", err)
 	}

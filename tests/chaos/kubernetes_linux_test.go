@@ -196,7 +196,7 @@ func (k *kubernetes) awaitReady() {
 			clusters[ring.Cluster] = p.Name
 		}
 		if len(clusters) > 1 {
-			return harness.Stop(fmt.Errorf("pods are ready in different clusters: %v", clusters))
+			return harness.Permanent(fmt.Errorf("pods are ready in different clusters: %v", clusters))
 		}
 		return errors.Join(waits...)
 	})
@@ -230,10 +230,10 @@ func TestLongPodsFindEachOtherByTheNameOfTheirService(t *testing.T) {
 				harness.CheckPeers(t, k.nodes()...)
 			}
 			startAll()
-			pairs := harness.Numbered("key", 100)
+			pairs := harness.NumberedPairs("key", 100)
 			harness.Load(t, pairs, k.nodes()...)
 			if policy == "Parallel" {
-				harness.Must(t, harness.Together(k.nodes(), (*harness.Node).Stop))
+				harness.Must(t, harness.Concurrently(k.nodes(), (*harness.Node).Stop))
 				startAll()
 			}
 			for i := len(volumes) - 1; i >= 0; i-- {

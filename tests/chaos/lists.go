@@ -43,7 +43,7 @@ func (s *scene) readAgain(over context.Context, r *reader) error {
 	for over.Err() == nil || complete == 0 {
 		called, written := s.history.Now(), s.once.all()
 		records, err := r.read()
-		var damaged harness.DamagedError
+		var damaged harness.CorruptError
 		switch {
 		case errors.As(err, &damaged):
 			return err

@@ -89,7 +89,7 @@ func (s *scene) anyone() func() string {
 // use reads and writes registers until ctx ends. The error is an answer that the contract does not have.
 func (u *repeater) use(ctx context.Context, proxy *harness.Proxy) error {
 	defer proxy.Close()
-	proxy.Tries, proxy.Try = tries, u.try
+	proxy.MaxAttempts, proxy.BeforeAttempt = tries, u.try
 	u.client = harness.NewClient(proxy.Address())
 	defer u.client.Close()
 	tags := make(map[string]string)
@@ -108,7 +108,7 @@ func (u *repeater) use(ctx context.Context, proxy *harness.Proxy) error {
 	return nil
 }
 
-// try implements harness.Proxy.Try. The client waits meanwhile.
+// try implements harness.Proxy.BeforeAttempt. The client waits meanwhile.
 func (u *repeater) try(try int, body []byte) (send []byte, wait time.Duration) {
 	u.made.Store(int32(try))
 	if wait = patience; u.loses && u.rng.IntN(losesOneIn) == 0 {

@@ -31,7 +31,7 @@ func TestEachTryIsInTheHistory(t *testing.T) {
 	defer proxy.Close()
 	h := lincheck.NewHistory()
 	u := &repeater{history: h, rng: rand.New(rand.NewPCG(1, 1)), client: harness.NewClient(proxy.Address())}
-	proxy.Tries, proxy.Try = tries, u.try
+	proxy.MaxAttempts, proxy.BeforeAttempt = tries, u.try
 	in := lincheck.Input{Kind: lincheck.Write, Key: "k", Value: "mine, " + firstTry}
 	called := h.Now()
 	if _, verdict, err := u.ask(in); verdict != harness.Done {

@@ -48,7 +48,7 @@ func (r *run) fill() error {
 	if err := r.traffic.putAll(ballast(int(lacking), func(string) bool { return true })); err != nil {
 		return err
 	}
-	return harness.Together(c.members, func(m *member) error {
+	return harness.Concurrently(c.members, func(m *member) error {
 		return harness.PollEvery(askAgain, shownWithin, func() error { // its figures lag
 			stored, space, err := m.space()
 			if used := stored / space; err == nil && (used < fullness-0.07 || used > fullness+0.07) {

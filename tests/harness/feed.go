@@ -139,8 +139,8 @@ func (c *Mirror) Received() (events, resets int, wrong []string) {
 	return c.told, c.resets, c.wrong
 }
 
-// Lacks returns an error if the copy does not have all of these keys.
-func (c *Mirror) Lacks(keys []string) error {
+// CheckContains returns an error if the copy does not have all of these keys.
+func (c *Mirror) CheckContains(keys []string) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, key := range keys {

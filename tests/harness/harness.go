@@ -70,8 +70,8 @@ type stop struct{ error }
 
 func (s stop) Unwrap() error { return s.error }
 
-// Stop marks an error after which it is useless to poll on.
-func Stop(err error) error { return stop{err} }
+// Permanent marks an error after which it is useless to poll on.
+func Permanent(err error) error { return stop{err} }
 
 // Poll calls try until it returns nil. It returns the last error when the time is up, and at once an error
 // that is marked by Stop.
@@ -107,9 +107,9 @@ func Await(t T, within time.Duration, what string, try func() error) {
 	}
 }
 
-// Together calls f for all elements at the same time and waits for all. It returns the first error, in the
+// Concurrently calls f for all elements at the same time and waits for all. It returns the first error, in the
 // order of the elements.
-func Together[E any](all []E, f func(E) error) error {
+func Concurrently[E any](all []E, f func(E) error) error {
 	errs := make([]error, len(all))
 	var running sync.WaitGroup
 	for i, one := range all {

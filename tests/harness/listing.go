@@ -21,8 +21,8 @@ type Record struct{ Key, Value, ETag string }
 // backupWithin is how long dht backup may take. It tries for a minute while no node answers.
 const backupWithin = 3 * time.Minute
 
-// DamagedError says that an answer ended like a complete one, but cannot be complete.
-type DamagedError struct{ error }
+// CorruptError says that an answer ended like a complete one, but cannot be complete.
+type CorruptError struct{ error }
 
 // List returns all keys with a prefix and their values, in the order of the answer.
 func (c *Client) List(prefix string) ([]Record, error) {
@@ -34,7 +34,7 @@ func (c *Client) List(prefix string) ([]Record, error) {
 	for line := range strings.Lines(a.Body) {
 		var r Record
 		if err := json.Unmarshal([]byte(line), &r); err != nil {
-			return nil, DamagedError{fmt.Errorf("the list has ended well with the line %q: %w", abridged(line), err)}
+			return nil, CorruptError{fmt.Errorf("the list has ended well with the line %q: %w", abridged(line), err)}
 		}
 		all = append(all, r)
 	}
@@ -100,7 +100,7 @@ func readBackup(name string) ([]Record, error) {
 		}
 		switch {
 		case err != nil:
-			return nil, DamagedError{fmt.Errorf("dht backup ended with status 0, and wrote a damaged file: %w", err)}
+			return nil, CorruptError{fmt.Errorf("dht backup ended with status 0, and wrote a damaged file: %w", err)}
 		case one.Event == "":
 			latest = append(latest, one.Record)
 		case one.Event == "snapshot":

@@ -42,10 +42,10 @@ type Spec struct {
 // Node is one node, running or not. Its Client talks to the address of its last start.
 type Node struct {
 	*Client
-	Name    string
-	Port    int
-	DataDir string        // "": in memory
-	ReadyIn time.Duration // from the last start to the first answer to GET /
+	Name        string
+	Port        int
+	DataDir     string        // "": in memory
+	StartupTime time.Duration // from the last start to the first answer to GET /
 
 	t       T
 	spec    Spec
@@ -167,10 +167,10 @@ func (n *Node) WaitReady(within time.Duration) error {
 	begun := time.Now()
 	err := Poll(within, func() error {
 		if !n.process.running() {
-			return Stop(fmt.Errorf("exited before it was ready: %v", n.process.err))
+			return Permanent(fmt.Errorf("exited before it was ready: %v", n.process.err))
 		}
 		_, err := n.Do("GET", "/", nil)
-		n.ReadyIn = time.Since(begun)
+		n.StartupTime = time.Since(begun)
 		return err
 	})
 	if err != nil {
@@ -243,7 +243,7 @@ func (n *Node) AwaitLog(text string) {
 		case strings.Contains(n.Log(), text):
 			return nil
 		case ended:
-			return Stop(errors.New("the node has ended without that line"))
+			return Permanent(errors.New("the node has ended without that line"))
 		}
 		return errors.New("the line is missing")
 	})

@@ -19,8 +19,8 @@ const (
 // Pairs is what a cluster should hold: values by key.
 type Pairs map[string]string
 
-// Numbered returns pairs whose keys begin with prefix.
-func Numbered(prefix string, count int) Pairs {
+// NumberedPairs returns pairs whose keys begin with prefix.
+func NumberedPairs(prefix string, count int) Pairs {
 	pairs := make(Pairs, count)
 	for i := range count {
 		pairs[fmt.Sprintf("%s-%04d", prefix, i)] = fmt.Sprintf("value %d of %s", i, prefix)
@@ -38,8 +38,8 @@ func (p Pairs) Union(other Pairs) Pairs {
 	return all
 }
 
-// Only returns the pairs of some keys.
-func (p Pairs) Only(keys []string) Pairs {
+// Subset returns the pairs of some keys.
+func (p Pairs) Subset(keys []string) Pairs {
 	some := make(Pairs, len(keys))
 	for _, key := range keys {
 		some[key] = p[key]
@@ -120,7 +120,7 @@ func VerifyMissing(t T, keys []string, nodes ...*Node) {
 // verify reads all keys from all nodes and fails the test with what check says.
 func verify(t T, keys []string, nodes []*Node, check func(key, got string, found bool) error) {
 	t.Helper()
-	err := Together(nodes, func(n *Node) error {
+	err := Concurrently(nodes, func(n *Node) error {
 		err := EachKey(keys, workers, func(_ int, key string) error {
 			got, found, err := n.Get(key)
 			if err != nil {

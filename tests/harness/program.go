@@ -175,11 +175,11 @@ const execTimeout = 60 * time.Second
 // Exec runs the binary with args and stdin until it ends.
 func Exec(t T, stdin string, args ...string) Result {
 	t.Helper()
-	return ExecWithin(t, execTimeout, stdin, args...)
+	return ExecWithTimeout(t, execTimeout, stdin, args...)
 }
 
-// ExecWithin is Exec for a command that may take longer.
-func ExecWithin(t T, within time.Duration, stdin string, args ...string) Result {
+// ExecWithTimeout is Exec for a command that may take longer.
+func ExecWithTimeout(t T, within time.Duration, stdin string, args ...string) Result {
 	t.Helper()
 	return execute(t, within, stdin, program, args...)
 }

@@ -20,15 +20,15 @@ import (
 type Proxy struct {
 	// Careless: the proxy also takes a reset for the end of an answer. Then no node can tell a client that
 	// something is missing. nginx does the same if it connects to the node by TLS.
-	Careless bool
+	IgnoreReset bool
 	// Long, unless nil, is called in the middle of each long answer.
-	Long func(node, path string)
-	// Tries is how often the proxy sends a request until a node answers, like proxy_next_upstream of nginx. 0
+	OnLongResponse func(node, path string)
+	// MaxAttempts is how often the proxy sends a request until a node answers, like proxy_next_upstream of nginx. 0
 	// means once. The client gets no answer if none of the tries does.
-	Tries int
+	MaxAttempts int
 	// Try, unless nil, is called before each try. They are counted from 1. It returns what the proxy sends as
 	// the body, and for how long it waits for the whole answer.
-	Try func(try int, body []byte) (send []byte, patience time.Duration)
+	BeforeAttempt func(try int, body []byte) (send []byte, patience time.Duration)
 
 	next   func() string
 	server *httptest.Server
@@ -56,7 +56,7 @@ func (p *Proxy) Close() {
 // ServeHTTP implements http.Handler.
 func (p *Proxy) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	body, err := io.ReadAll(r.Body)
-	for try := 1; err == nil && try <= max(p.Tries, 1); try++ {
+	for try := 1; err == nil && try <= max(p.MaxAttempts, 1); try++ {
 		if p.try(w, r, body, try) {
 			return
 		}
@@ -67,8 +67,8 @@ func (p *Proxy) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 // try sends the request to a node and passes the answer on. It returns false if there is none.
 func (p *Proxy) try(w http.ResponseWriter, r *http.Request, body []byte, try int) bool {
 	ctx := r.Context()
-	if p.Try != nil {
-		send, patience := p.Try(try, body)
+	if p.BeforeAttempt != nil {
+		send, patience := p.BeforeAttempt(try, body)
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, patience)
 		defer cancel()
@@ -84,12 +84,12 @@ func (p *Proxy) try(w http.ResponseWriter, r *http.Request, body []byte, try int
 	w.WriteHeader(answer.StatusCode)
 	_, err = io.CopyN(w, answer.Body, longAnswer)
 	if err == nil {
-		if p.Long != nil {
-			p.Long(node, path)
+		if p.OnLongResponse != nil {
+			p.OnLongResponse(node, path)
 		}
 		_, err = io.Copy(w, answer.Body)
 	}
-	if err != nil && err != io.EOF && !p.Careless {
+	if err != nil && err != io.EOF && !p.IgnoreReset {
 		panic(http.ErrAbortHandler) // the client learns that something is missing
 	}
 	return true

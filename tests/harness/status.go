@@ -48,8 +48,8 @@ func (c *Client) Metric(name string) (sum float64, err error) {
 	return sum, nil
 }
 
-// Longest returns the highest value among the nodes of a metric in seconds.
-func Longest(metric string, nodes []*Node) (longest time.Duration, err error) {
+// MaxDurationMetric returns the highest value among the nodes of a metric in seconds.
+func MaxDurationMetric(metric string, nodes []*Node) (longest time.Duration, err error) {
 	for _, n := range nodes {
 		seconds, err := n.Metric(metric)
 		if err != nil {
@@ -103,20 +103,20 @@ func (c *Client) Ring() (*Ring, error) {
 	return r, nil
 }
 
-// Place is where the copies of one key are, as GET /dht/ring?key=K prints it.
-type Place struct {
+// Placement is where the copies of one key are, as GET /dht/ring?key=K prints it.
+type Placement struct {
 	Primary RingPeer
 	InSync  []RingPeer `json:"in_sync"`
 }
 
-// Place returns where the copies of a key are, by the node's map.
-func (c *Client) Place(key string) (*Place, error) {
-	p := new(Place)
+// Placement returns where the copies of a key are, by the node's map.
+func (c *Client) Placement(key string) (*Placement, error) {
+	p := new(Placement)
 	return p, c.JSON("/dht/ring?key="+url.QueryEscape(key), p)
 }
 
-// Has reports whether the node of that name has a copy in sync.
-func (p *Place) Has(name string) bool {
+// InSyncOn reports whether the node of that name has a copy in sync.
+func (p *Placement) InSyncOn(name string) bool {
 	return slices.ContainsFunc(p.InSync, func(peer RingPeer) bool { return peer.Name == name })
 }
 
