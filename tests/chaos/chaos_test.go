@@ -115,23 +115,3 @@ func shapesOf(seed uint64) []shape {
 	}
 	return []shape{s, sized}
 }
-
-// shapeOf returns the shape for a seed. Sizes, zones, storage, network and last faults take turns. So a few
-// runs with consecutive seeds have all of them.
-func shapeOf(seed uint64) shape {
-	last, zoned, nodes := (seed+seed/3)%3, seed/2%2 == 1, []int{3, 5, 7}[seed%3]
-	if zoned {
-		nodes += 2
-	}
-	return shape{
-		last:       &grayFaults[last],
-		nodes:      nodes,
-		zoned:      zoned,
-		told:       zoned && seed/4%2 == 0,
-		unequal:    !zoned && harness.Rand(seed, 3).IntN(3) == 0,
-		durable:    seed%2 == 0 || last == slowDisk,
-		partitions: []int{1024, 1024, 256, 64}[harness.Rand(seed, 1).IntN(4)],
-		proxied:    seed/6%3 > 0 || last == lostPackets,
-		together:   harness.Rand(seed, 2).IntN(2) == 0,
-	}
-}

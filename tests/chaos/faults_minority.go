@@ -26,11 +26,6 @@ var minorityFaults = []fault{
 
 func canCutZone(c *cluster) bool { return hasProxies(c) && canLoseZone(c) }
 
-// border returns both ways between the victims and all other members.
-func (s *scene) border(victims ...*member) []way {
-	return both(names(victims...), names(s.well(victims...)...))
-}
-
 // flapAndDie cuts the victims off until they find the others silent. The line is then back for just long enough
 // that their proposals reach Raft, and they die.
 func (s *scene) flapAndDie(victims ...*member) {

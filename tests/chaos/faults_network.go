@@ -79,3 +79,8 @@ func (s *scene) broken() rule {
 	}
 	return rule{hold: true}
 }
+
+// border returns both ways between the victims and all other members.
+func (s *scene) border(victims ...*member) []way {
+	return both(names(victims...), names(s.well(victims...)...))
+}

@@ -116,10 +116,3 @@ func (s *scene) cancelLeave() {
 		s.must(s.awaitSettled())
 	}
 }
-
-// beginLeave asks the node to leave, once. The channel gets the result.
-func (m *member) beginLeave() <-chan error {
-	client, ended := m.Client, make(chan error, 1)
-	go func() { ended <- client.Leave() }()
-	return ended
-}

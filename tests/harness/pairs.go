@@ -4,9 +4,6 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"strings"
-	"sync"
-	"sync/atomic"
 )
 
 const (
@@ -56,32 +53,6 @@ func Load(t T, pairs Pairs, nodes ...*Node) {
 	if err != nil {
 		t.Fatalf("load %d keys: %v", len(pairs), err)
 	}
-}
-
-// EachKey calls f for all keys, with their index, from several goroutines. It returns one error that names
-// some of the keys that went wrong.
-func EachKey(keys []string, goroutines int, f func(i int, key string) error) error {
-	var next atomic.Int64
-	var mu sync.Mutex // guards faults
-	var faults []string
-	var running sync.WaitGroup
-	for range goroutines {
-		running.Go(func() {
-			for i := int(next.Add(1)) - 1; i < len(keys); i = int(next.Add(1)) - 1 {
-				if err := f(i, keys[i]); err != nil {
-					mu.Lock()
-					faults = append(faults, err.Error())
-					mu.Unlock()
-				}
-			}
-		})
-	}
-	running.Wait()
-	if len(faults) == 0 {
-		return nil
-	}
-	shown := strings.Join(faults[:min(len(faults), shownFaults)], "\n\t")
-	return fmt.Errorf("%d of %d keys, such as:\n\t%s", len(faults), len(keys), shown)
 }
 
 // Verify fails the test unless every pair can be read from every node, and all nodes together list exactly

@@ -1,9 +1,6 @@
 package harness
 
 import (
-	"bytes"
-	"context"
-	"errors"
 	"flag"
 	"fmt"
 	"io/fs"
@@ -11,7 +8,6 @@ import (
 	"os/exec"
 	"path/filepath"
 	"strings"
-	"time"
 )
 
 // program is the path of the binary under test. Main and BuildProgram set it before any test runs.
@@ -150,62 +146,4 @@ func ModuleRoot() (string, error) {
 		return "", fmt.Errorf("find the module: %w", err)
 	}
 	return filepath.Dir(strings.TrimSpace(string(out))), nil
-}
-
-// environment is this process's environment, without the variables that configure a node.
-func environment() []string {
-	var env []string
-	for _, kv := range os.Environ() {
-		if !strings.HasPrefix(kv, "DHT_") && !strings.HasPrefix(kv, "GOGC=") {
-			env = append(env, kv)
-		}
-	}
-	return append(env, "GORACE=halt_on_error=1")
-}
-
-// Result is what a command line did.
-type Result struct {
-	Exit           int // exit status; -1: it was killed
-	Stdout, Stderr string
-}
-
-// execTimeout is longer than any command of a test takes.
-const execTimeout = 60 * time.Second
-
-// Exec runs the binary with args and stdin until it ends.
-func Exec(t T, stdin string, args ...string) Result {
-	t.Helper()
-	return ExecWithTimeout(t, execTimeout, stdin, args...)
-}
-
-// ExecWithTimeout is Exec for a command that may take longer.
-func ExecWithTimeout(t T, within time.Duration, stdin string, args ...string) Result {
-	t.Helper()
-	return execute(t, within, stdin, program, args...)
-}
-
-// Shell runs a line of sh, in which "$0" is the binary, until it ends.
-func Shell(t T, line string, args ...string) Result {
-	t.Helper()
-	return execute(t, execTimeout, "", "sh", append([]string{"-c", line, program}, args...)...)
-}
-
-func execute(t T, within time.Duration, stdin, name string, args ...string) Result {
-	t.Helper()
-	ctx, cancel := context.WithTimeout(context.Background(), within)
-	defer cancel()
-	cmd := exec.CommandContext(ctx, name, args...)
-	var stdout, stderr bytes.Buffer
-	cmd.Stdin, cmd.Stdout, cmd.Stderr = strings.NewReader(stdin), &stdout, &stderr
-	cmd.Env = environment()
-	cmd.SysProcAttr = dieWithParent()
-	err := cmd.Run()
-	var exit *exec.ExitError
-	if err != nil && !errors.As(err, &exit) {
-		t.Fatalf("%s %s: %v", name, strings.Join(args, " "), err)
-	}
-	if ctx.Err() != nil {
-		t.Fatalf("%s %s: still running after %v\n%s%s", name, strings.Join(args, " "), within, &stdout, &stderr)
-	}
-	return Result{Exit: cmd.ProcessState.ExitCode(), Stdout: stdout.String(), Stderr: stderr.String()}
 }

@@ -1,0 +1,97 @@
+package harness
+
+import (
+	"bytes"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net/http"
+	"strconv"
+	"strings"
+	"time"
+
+	"pipelinedht/cmd/dht/lincheck"
+)
+
+// SendBatch sends requests in one batch, and judges each answer. Replies have no RingVersion. The error is nil
+// only if all are Done. See CanBatch.
+func (c *Client) SendBatch(all []lincheck.Input) ([]Reply, []Outcome, error) {
+	var lines bytes.Buffer
+	for _, in := range all {
+		line := map[string]any{"op": "get", "key": in.Key}
+		switch in.Kind.Unconditional() {
+		case lincheck.Write:
+			line["op"], line["value"] = "put", in.Value
+		case lincheck.Add:
+			line["op"], line["by"] = "add", in.By
+		case lincheck.Remove:
+			line["op"] = "delete"
+		}
+		if in.Kind == lincheck.Create {
+			line["if-none-match"] = "*"
+		} else if in.Tag != "" {
+			line["if-match"] = in.Tag
+		}
+		if in.TTL != 0 {
+			line["ttl"] = in.TTL / time.Second
+		}
+		if err := json.NewEncoder(&lines).Encode(line); err != nil {
+			return nil, nil, err
+		}
+	}
+	a, err := c.Do("POST", "/db", lines.Bytes(), "Content-Type", "application/x-ndjson")
+	replies, verdicts := make([]Reply, len(all)), make([]Outcome, len(all))
+	if err != nil {
+		for i, in := range all {
+			replies[i], verdicts[i], _ = judge(in, a, err)
+		}
+		return replies, verdicts, err
+	}
+	answers := json.NewDecoder(strings.NewReader(a.Body))
+	var failures []error
+	for i, in := range all {
+		if verdicts[i], err = replies[i].readLine(in, answers); err != nil {
+			failures = append(failures, fmt.Errorf("answer %d of %d to a batch: %w", i+1, len(all), err))
+		}
+	}
+	return replies, verdicts, errors.Join(failures...)
+}
+
+// CanBatch reports whether a line of a batch can say what in does. Lines do not renew, wait, or tell which
+// version is known.
+func CanBatch(in lincheck.Input) bool {
+	return in.Kind != lincheck.Renew && in.Wait == 0 && (in.Kind != lincheck.Read || in.Tag == "")
+}
+
+// readLine reads the answer to one line of a batch. The error is nil with Done only.
+func (r *Reply) readLine(in lincheck.Input, from *json.Decoder) (Outcome, error) {
+	var line struct {
+		Status  int
+		Detail  string
+		Outcome string
+		Found   *bool
+		Value   string
+		ETag    string
+	}
+	if err := from.Decode(&line); err != nil {
+		return Odd, err
+	}
+	switch line.Status {
+	case http.StatusOK, http.StatusPreconditionFailed:
+	case http.StatusServiceUnavailable, http.StatusFailedDependency:
+		return Failed, fmt.Errorf("%d %s", line.Status, line.Detail)
+	default:
+		if r.Unknown = true; line.Status == http.StatusGatewayTimeout && line.Outcome == "unknown" {
+			return Unknown, fmt.Errorf("%d %s", line.Status, line.Detail)
+		}
+		return Odd, fmt.Errorf("%+v", line)
+	}
+	r.Output = lincheck.Output{Refused: line.Status != http.StatusOK, Found: line.Found == nil, Value: line.Value}
+	if line.ETag != "" {
+		r.Tag = strconv.Quote(line.ETag)
+	}
+	if contradicts(in, r.Output) {
+		return Odd, fmt.Errorf("%v of %s: contradictory answer: %+v", in.Kind, in.Key, line)
+	}
+	return Done, nil
+}

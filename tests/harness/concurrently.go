@@ -1,0 +1,51 @@
+package harness
+
+import (
+	"fmt"
+	"strings"
+	"sync"
+	"sync/atomic"
+)
+
+// Concurrently calls f for all elements at the same time and waits for all. It returns the first error, in the
+// order of the elements.
+func Concurrently[E any](all []E, f func(E) error) error {
+	errs := make([]error, len(all))
+	var running sync.WaitGroup
+	for i, one := range all {
+		running.Go(func() { errs[i] = f(one) })
+	}
+	running.Wait()
+	for _, err := range errs {
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// EachKey calls f for all keys, with their index, from several goroutines. It returns one error that names
+// some of the keys that went wrong.
+func EachKey(keys []string, goroutines int, f func(i int, key string) error) error {
+	var next atomic.Int64
+	var mu sync.Mutex // guards faults
+	var faults []string
+	var running sync.WaitGroup
+	for range goroutines {
+		running.Go(func() {
+			for i := int(next.Add(1)) - 1; i < len(keys); i = int(next.Add(1)) - 1 {
+				if err := f(i, keys[i]); err != nil {
+					mu.Lock()
+					faults = append(faults, err.Error())
+					mu.Unlock()
+				}
+			}
+		})
+	}
+	running.Wait()
+	if len(faults) == 0 {
+		return nil
+	}
+	shown := strings.Join(faults[:min(len(faults), shownFaults)], "\n\t")
+	return fmt.Errorf("%d of %d keys, such as:\n\t%s", len(faults), len(keys), shown)
+}

@@ -1,0 +1,37 @@
+package harness
+
+import (
+	"context"
+	"time"
+
+	"pipelinedht/cmd/dht/lincheck"
+)
+
+// Send has a client ask a node, and records what it is told. Clients are numbered. Each third one sends
+// batches, of one line.
+func Send(h *lincheck.History, client int, to *Client, in lincheck.Input) (Reply, Outcome, error) {
+	return SendContext(context.Background(), h, client, to, in)
+}
+
+// Recorder is a lincheck.History, or stands before one.
+type Recorder interface {
+	Now() time.Duration
+	Record(client int, in lincheck.Input, out lincheck.Output, called time.Duration)
+}
+
+// SendContext is Ask for a client that hangs up when ctx ends.
+func SendContext(
+	ctx context.Context, h Recorder, client int, to *Client, in lincheck.Input,
+) (reply Reply, verdict Outcome, err error) {
+	called := h.Now()
+	if client%3 == 2 && CanBatch(in) {
+		replies, verdicts, failed := to.SendBatch([]lincheck.Input{in})
+		reply, verdict, err = replies[0], verdicts[0], failed
+	} else {
+		reply, verdict, err = to.SendContext(ctx, in)
+	}
+	if verdict != Failed {
+		h.Record(client, in, reply.Output, called)
+	}
+	return reply, verdict, err
+}

@@ -1,0 +1,82 @@
+package harness
+
+import (
+	"errors"
+	"os"
+	"os/exec"
+	"strings"
+	"syscall"
+	"time"
+)
+
+// Process is one run of a program. A goroutine waits for its end; then exited is closed, and err may be read.
+type Process struct {
+	cmd    *exec.Cmd
+	exited chan struct{}
+	err    error
+}
+
+// StartProcess runs a command line. What it prints goes to log; env is added to the test's environment.
+func StartProcess(line, env []string, log *os.File) (*Process, error) {
+	p := &Process{cmd: exec.Command(line[0], line[1:]...), exited: make(chan struct{})}
+	p.cmd.Stdout, p.cmd.Stderr = log, log
+	p.cmd.Env = append(environment(), env...)
+	p.cmd.SysProcAttr = dieWithParent()
+	if err := p.cmd.Start(); err != nil {
+		return nil, err
+	}
+	go func() {
+		p.err = p.cmd.Wait()
+		close(p.exited)
+	}()
+	return p, nil
+}
+
+func (p *Process) running() bool {
+	select {
+	case <-p.exited:
+		return false
+	default:
+		return true
+	}
+}
+
+// signal sends a signal. It is no error if the process has ended.
+func (p *Process) signal(sig os.Signal) error {
+	if err := p.cmd.Process.Signal(sig); err != nil && !errors.Is(err, os.ErrProcessDone) {
+		return err
+	}
+	return nil
+}
+
+// waitFor reports whether the process ended within d.
+func (p *Process) waitFor(d time.Duration) bool {
+	timer := time.NewTimer(d)
+	defer timer.Stop()
+	select {
+	case <-p.exited:
+		return true
+	case <-timer.C:
+		return false
+	}
+}
+
+// PID returns the id of the process.
+func (p *Process) PID() int { return p.cmd.Process.Pid }
+
+// Kill ends the process like kill -9 and waits for it.
+func (p *Process) Kill() {
+	_ = p.signal(syscall.SIGKILL) // an error means that it has ended already
+	<-p.exited
+}
+
+// environment is this process's environment, without the variables that configure a node.
+func environment() []string {
+	var env []string
+	for _, kv := range os.Environ() {
+		if !strings.HasPrefix(kv, "DHT_") && !strings.HasPrefix(kv, "GOGC=") {
+			env = append(env, kv)
+		}
+	}
+	return append(env, "GORACE=halt_on_error=1")
+}
