@@ -41,21 +41,21 @@ func TestMain(m *testing.M) { harness.Main(m) }
 
 // TestChaos begins one run after another until the time has passed. There is at least one.
 func TestChaos(t *testing.T) {
-	seed, lasting := harness.Seed(t), *runFlag
-	switches := ""
+	seed, duration := harness.Seed(t), *runFlag
+	failpointProgram := ""
 	if testing.Short() {
-		lasting = 10 * time.Second
+		duration = 10 * time.Second
 	} else {
-		switches = harness.Build(t, "failpoints")
+		failpointProgram = harness.Build(t, "failpoints")
 	}
 	var all []*report
-	begun, failures, last := time.Now(), 0, seed
-	for i := uint64(0); i == 0 || time.Since(begun) < *timeFlag && failures < 5; i++ {
+	start, failures, last := time.Now(), 0, seed
+	for i := uint64(0); i == 0 || time.Since(start) < *timeFlag && failures < 5; i++ {
 		for _, s := range shapesOf(seed + i) {
-			s.switches = switches
+			s.failpointProgram = failpointProgram
 			r := newReport(seed+i, s)
 			name := strings.TrimSpace(fmt.Sprint(r.Seed, " ", s.size))
-			if !t.Run(name, func(t *testing.T) { oneRun(t, r, s, lasting) }) {
+			if !t.Run(name, func(t *testing.T) { executeRun(t, r, s, duration) }) {
 				failures++
 			}
 			if r.Took == 0 {
@@ -78,22 +78,22 @@ func TestChaos(t *testing.T) {
 		harness.Must(t, err)
 		t.Logf("%d runs in %s:", len(all), *reportFlag)
 	}
-	t.Logf("\n%s", tables(all))
+	t.Logf("\n%s", summaryTables(all))
 }
 
-func oneRun(t *testing.T, into *report, s shape, lasting time.Duration) {
-	begun := time.Now()
-	defer func() { into.Took = time.Since(begun) }()
-	r := newRun(t, into, s)
-	r.log("%s, %d partitions, started in %v", r.shape(), r.Partitions, time.Since(begun).Round(time.Millisecond))
-	if err := errors.Join(r.traffic.load(loaded), r.fill()); err != nil {
+func executeRun(t *testing.T, rep *report, s shape, duration time.Duration) {
+	start := time.Now()
+	defer func() { rep.Took = time.Since(start) }()
+	r := newRun(t, rep, s)
+	r.log("%s, %d partitions, started in %v", r.shape(), r.Partitions, time.Since(start).Round(time.Millisecond))
+	if err := errors.Join(r.workload.preload(preloadedKeys), r.fill()); err != nil {
 		r.violation("before any fault: %v", err)
 	}
-	if r.faults(lasting, *faultFlag) {
-		r.judge()
+	if r.injectFaults(duration, *faultFlag) {
+		r.check()
 	}
 	if t.Failed() {
-		r.keep()
+		r.saveArtifacts()
 	}
 }
 
@@ -101,17 +101,17 @@ func oneRun(t *testing.T, into *report, s shape, lasting time.Duration) {
 func shapesOf(seed uint64) []shape {
 	s := shapeOf(seed)
 	if testing.Short() {
-		s.nodes, s.partitions, s.last = 3, 64, nil // a cluster takes a minute to settle after some of the last faults
+		s.nodes, s.partitions, s.lastFault = 3, 64, nil // a cluster takes a minute to settle after some of the last faults
 	}
 	if *faultFlag != "" {
-		s.last = nil
+		s.lastFault = nil
 	}
 	if !*sizesFlag || seed%2 == 1 {
 		return []shape{s}
 	}
-	sized := shape{size: large, nodes: 3 + 2*int(seed/4%2), durable: seed/4%3 > 0, partitions: 64, proxied: s.proxied, together: s.together}
+	sized := shape{size: large, nodes: 3 + 2*int(seed/4%2), durable: seed/4%3 > 0, partitions: 64, proxied: s.proxied, startTogether: s.startTogether}
 	if seed%4 == 2 {
-		sized.size, sized.nodes, sized.durable, sized.env = full, 4+int(seed/4%2), false, []string{fullLimit}
+		sized.size, sized.nodes, sized.durable, sized.env = full, 4+int(seed/4%2), false, []string{fullMemoryLimit}
 	}
 	return []shape{s, sized}
 }

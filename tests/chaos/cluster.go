@@ -16,14 +16,14 @@ const replicas = 3
 
 // A cluster may take so long on a busy machine. If it takes longer, the run has failed.
 const (
-	changeWithin = 120 * time.Second // a join or leave
-	readyWithin  = 60 * time.Second
-	settleWithin = 120 * time.Second
+	changeTimeout = 120 * time.Second // a join or leave
+	readyTimeout  = 60 * time.Second
+	settleTimeout = 120 * time.Second
 )
 
-// askAgain is the pause after a join or leave that did not work. For example, the other nodes may not know
+// retryInterval is the pause after a join or leave that did not work. For example, the other nodes may not know
 // yet that the former node of that name is dead.
-const askAgain = 250 * time.Millisecond
+const retryInterval = 250 * time.Millisecond
 
 // cluster has the nodes of a run, which are real processes. Only the goroutine of the run causes faults.
 // Clients use the members from any goroutine.
@@ -34,20 +34,20 @@ type cluster struct {
 	members  []*member // in the cluster, dead or alive
 	launched []*member // all nodes that there ever were
 
-	net    *proxies // between the nodes; nil: it cannot fail
-	joined func(*member)
+	net    *network // between the nodes; nil: it cannot fail
+	onJoin func(*member)
 }
 
 // startCluster starts the nodes and joins them. joined is called for each member, now and later.
-func startCluster(t harness.T, s shape, dir string, joined func(*member)) *cluster {
+func startCluster(t harness.T, s shape, dir string, onJoin func(*member)) *cluster {
 	t.Helper()
-	c := &cluster{shape: s, t: t, dir: dir, joined: joined}
+	c := &cluster{shape: s, t: t, dir: dir, onJoin: onJoin}
 	if s.proxied {
-		c.net = newProxies()
+		c.net = newNetwork()
 		t.Cleanup(c.net.close)
 	}
-	if s.together {
-		c.startTogether()
+	if s.startTogether {
+		c.bootstrap()
 		return c
 	}
 	for range s.nodes {
@@ -60,8 +60,8 @@ func startCluster(t harness.T, s shape, dir string, joined func(*member)) *clust
 	return c
 }
 
-// startTogether starts all nodes at once, like a supervisor. Each gets the addresses of all.
-func (c *cluster) startTogether() {
+// bootstrap starts all nodes at once, like a supervisor. Each gets the addresses of all.
+func (c *cluster) bootstrap() {
 	c.t.Helper()
 	nodes, ports := make([]*member, c.nodes), make([]int, c.nodes)
 	var contacts []string
@@ -73,8 +73,8 @@ func (c *cluster) startTogether() {
 		harness.Must(c.t, m.launch(ports[i], contacts...))
 	}
 	for _, m := range nodes {
-		harness.Must(c.t, m.WaitReady(readyWithin))
-		m.well.Store(true)
+		harness.Must(c.t, m.WaitReady(readyTimeout))
+		m.healthy.Store(true)
 		c.admit(m)
 	}
 }
@@ -93,8 +93,8 @@ func (c *cluster) startNode() *member {
 	c.t.Helper()
 	m := c.newNode()
 	harness.Must(c.t, m.launch(harness.FreePort(c.t)))
-	harness.Must(c.t, m.WaitReady(readyWithin))
-	m.well.Store(true)
+	harness.Must(c.t, m.WaitReady(readyTimeout))
+	m.healthy.Store(true)
 	return m
 }
 
@@ -102,8 +102,8 @@ func (c *cluster) startNode() *member {
 func (c *cluster) newNode() *member {
 	c.t.Helper()
 	m := &member{weight: 1}
-	if c.unequal {
-		m.weight += len(c.launched) % heaviest
+	if c.weighted {
+		m.weight += len(c.launched) % maxWeight
 	}
 	if c.zoned {
 		m.zone = string(rune('a' + len(c.launched)%zones))
@@ -111,21 +111,21 @@ func (c *cluster) newNode() *member {
 	c.launched = append(c.launched, m)
 	spec := harness.Spec{
 		Name: fmt.Sprintf("peer%d", len(c.launched)), Dir: c.dir, Durable: c.durable, Program: c.program, Env: c.env,
-		Args: c.args(m, c.told),
+		Args: c.args(m, c.zonesConfigured),
 	}
 	if c.net != nil {
 		spec.Advertise = fmt.Sprintf("127.0.0.1:%d", harness.FreePort(c.t))
-		m.proxy = c.net.open(spec.Name, spec.Advertise)
+		m.proxy = c.net.newProxy(spec.Name, spec.Advertise)
 	}
 	m.Node = harness.NewNode(c.t, spec)
-	m.anybody = m.newClient()
+	m.sharedClient = m.newClient()
 	return m
 }
 
 // args returns the flags with which a node is started each time. told: they have its zone.
-func (c *cluster) args(m *member, told bool) []string {
+func (c *cluster) args(m *member, withZone bool) []string {
 	args := []string{"--partitions", strconv.Itoa(c.partitions)}
-	if told {
+	if withZone {
 		args = append(args, "--zone", m.zone)
 	}
 	if m.weight != 1 {
@@ -140,25 +140,25 @@ func (c *cluster) args(m *member, told bool) []string {
 // admit makes a node that has joined a member that clients may ask.
 func (c *cluster) admit(m *member) {
 	c.members = append(c.members, m)
-	m.allow(true)
-	if c.joined != nil {
-		c.joined(m)
+	m.setAllowed(true)
+	if c.onJoin != nil {
+		c.onJoin(m)
 	}
 }
 
 // join makes a standalone node a member. It repeats the request until it works, because a fault or another
 // change can interrupt a join.
 func (c *cluster) join(m *member) error {
-	err := c.askToJoin(m)
+	err := c.requestJoin(m)
 	if err == nil {
 		c.admit(m)
 	}
 	return err
 }
 
-func (c *cluster) askToJoin(m *member) error {
-	err := harness.PollEvery(askAgain, changeWithin, func() error {
-		return m.Join(contacts(c.well(m)...)...)
+func (c *cluster) requestJoin(m *member) error {
+	err := harness.PollEvery(retryInterval, changeTimeout, func() error {
+		return m.Join(contacts(c.healthy(m)...)...)
 	})
 	if err != nil {
 		return fmt.Errorf("%s joins: %w", m.Name, err)
@@ -169,13 +169,13 @@ func (c *cluster) askToJoin(m *member) error {
 // withdraw keeps clients away from a member that is about to leave, because its later answers say nothing
 // about the cluster. It returns when all clients that wait for the member have their answers.
 func (c *cluster) withdraw(m *member) {
-	m.allow(false)
+	m.setAllowed(false)
 	c.members = slices.DeleteFunc(c.members, func(other *member) bool { return other == m })
 }
 
 // leave makes a withdrawn member leave. It repeats the request until the node is standalone.
 func (c *cluster) leave(m *member) error {
-	if err := harness.PollEvery(askAgain, changeWithin, m.Leave); err != nil {
+	if err := harness.PollEvery(retryInterval, changeTimeout, m.Leave); err != nil {
 		return fmt.Errorf("%s leaves: %w", m.Name, err)
 	}
 	return nil
@@ -202,14 +202,14 @@ func (c *cluster) stop(m *member) error {
 // --join or by request.
 func (c *cluster) restart(rng *rand.Rand, nodes ...*member) error {
 	var flags []string
-	var alone []*member   // until they are asked to join
-	if rng.IntN(2) == 0 { // a node with its data does not need them, and they must not disturb it
-		flags = joinFlags(contacts(c.well()...)...)
+	var standalone []*member // until they are asked to join
+	if rng.IntN(2) == 0 {    // a node with its data does not need them, and they must not disturb it
+		flags = joinFlags(contacts(c.healthy()...)...)
 	} else {
-		alone = slices.DeleteFunc(slices.Clone(nodes), (*member).hasData)
+		standalone = slices.DeleteFunc(slices.Clone(nodes), (*member).hasData)
 	}
-	for _, m := range alone {
-		m.allow(false) // what it answers before it has joined is not of this cluster
+	for _, m := range standalone {
+		m.setAllowed(false) // what it answers before it has joined is not of this cluster
 	}
 	for _, i := range rng.Perm(len(nodes)) {
 		if err := nodes[i].launch(nodes[i].Port, flags...); err != nil {
@@ -217,23 +217,23 @@ func (c *cluster) restart(rng *rand.Rand, nodes ...*member) error {
 		}
 	}
 	for _, m := range nodes {
-		if err := m.WaitReady(readyWithin); err != nil {
+		if err := m.WaitReady(readyTimeout); err != nil {
 			return err
 		}
-		if slices.Contains(alone, m) {
-			if err := c.askToJoin(m); err != nil {
+		if slices.Contains(standalone, m) {
+			if err := c.requestJoin(m); err != nil {
 				return err
 			}
-			m.allow(slices.Contains(c.members, m))
+			m.setAllowed(slices.Contains(c.members, m))
 		}
 		m.endFault()
 	}
 	return nil
 }
 
-// moveAll starts all members again on other ports. All of them have ended. They find each other only by
+// restartOnNewPorts starts all members again on other ports. All of them have ended. They find each other only by
 // --join.
-func (c *cluster) moveAll() error {
+func (c *cluster) restartOnNewPorts() error {
 	ports := make([]int, len(c.members))
 	var flags []string
 	for i, m := range c.members {
@@ -246,26 +246,26 @@ func (c *cluster) moveAll() error {
 		}
 	}
 	for _, m := range c.members {
-		if err := m.WaitReady(readyWithin); err != nil {
+		if err := m.WaitReady(readyTimeout); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// down returns the members that do not run.
-func (c *cluster) down() []*member {
+// stopped returns the members that do not run.
+func (c *cluster) stopped() []*member {
 	return slices.DeleteFunc(slices.Clone(c.members), func(m *member) bool { return m.Running() })
 }
 
-// well returns the members that have no fault now, except some.
-func (c *cluster) well(but ...*member) []*member {
-	return slices.DeleteFunc(slices.Clone(c.members), func(m *member) bool { return !m.well.Load() || slices.Contains(but, m) })
+// healthy returns the members that have no fault now, except some.
+func (c *cluster) healthy(except ...*member) []*member {
+	return slices.DeleteFunc(slices.Clone(c.members), func(m *member) bool { return !m.healthy.Load() || slices.Contains(except, m) })
 }
 
 // leader returns the member that leads Raft. It asks the members without a fault.
 func (c *cluster) leader() (*member, error) {
-	for _, m := range c.well() {
+	for _, m := range c.healthy() {
 		if status, err := m.Raft(); err == nil && status.State == "leader" {
 			return m, nil
 		}
@@ -276,13 +276,13 @@ func (c *cluster) leader() (*member, error) {
 // awaitSettled waits until every member shows the same settled map. The map must have exactly the members,
 // all active, and the right number of them must vote in Raft.
 func (c *cluster) awaitSettled() error {
-	if err := harness.PollEvery(200*time.Millisecond, settleWithin, c.settled); err != nil {
+	if err := harness.PollEvery(200*time.Millisecond, settleTimeout, c.checkSettled); err != nil {
 		return fmt.Errorf("the cluster does not settle: %w", err)
 	}
 	return nil
 }
 
-func (c *cluster) settled() error {
+func (c *cluster) checkSettled() error {
 	nodes := make([]*harness.Node, len(c.members))
 	for i, m := range c.members {
 		nodes[i] = m.Node
@@ -307,8 +307,8 @@ func (c *cluster) settled() error {
 	if len(raft.Voters) != want {
 		return fmt.Errorf("%d nodes vote in Raft, want %d", len(raft.Voters), want)
 	}
-	if c.told && canLoseZone(c) {
-		return c.spread(ring, raft.Voters)
+	if c.zonesConfigured && canLoseZone(c) {
+		return c.checkZoneSpread(ring, raft.Voters)
 	}
 	return nil
 }

@@ -12,27 +12,27 @@ import (
 // would not be a mistake of the cluster. Only nodes without data directories, or with wiped ones, lose
 // copies.
 type fault struct {
-	name   string
-	can    func(*cluster) bool // whether the cluster allows it now; nil: always
-	happen func(*scene)        // ends early by scene.must
+	name         string
+	precondition func(*cluster) bool // whether the cluster allows it now; nil: always
+	inject       func(*scene)        // ends early by scene.must
 }
 
-// faults returns the faults that can happen now and whose name contains a text.
-func faults(c *cluster, named string) []fault {
+// possibleFaults returns the faults that can happen now and whose name contains a text.
+func possibleFaults(c *cluster, nameFilter string) []fault {
 	all := slices.Concat(
-		processFaults, zoneFaults, networkFaults, minorityFaults, partitionFaults, membershipFaults, listFaults, clockFaults,
+		processFaults, zoneFaults, networkFaults, minorityFaults, replicationFaults, membershipFaults, listingFaults, clockFaults,
 		settingFaults, sizeFaults, grayFaults[:])
 	if isFull(c) { // many of the others need a leave to succeed
 		all = slices.Concat(processFaults, sizeFaults)
 	}
-	return slices.DeleteFunc(all, func(f fault) bool { return !strings.Contains(f.name, named) || !f.isPossible(c) })
+	return slices.DeleteFunc(all, func(f fault) bool { return !strings.Contains(f.name, nameFilter) || !f.isPossible(c) })
 }
 
-func (f fault) isPossible(c *cluster) bool { return f.can == nil || f.can(c) }
+func (f fault) isPossible(c *cluster) bool { return f.precondition == nil || f.precondition(c) }
 
 // Conditions of faults.
-func durable(c *cluster) bool    { return c.durable }
-func fiveNodes(c *cluster) bool  { return len(c.members) >= 5 }
-func hasProxies(c *cluster) bool { return c.net != nil }
+func isDurable(c *cluster) bool    { return c.durable }
+func hasFiveNodes(c *cluster) bool { return len(c.members) >= 5 }
+func hasProxies(c *cluster) bool   { return c.net != nil }
 
-func hasSwitches(c *cluster) bool { return c.durable && c.switches != "" }
+func hasFailpoints(c *cluster) bool { return c.durable && c.failpointProgram != "" }

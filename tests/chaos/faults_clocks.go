@@ -15,47 +15,47 @@ import (
 // No clock is ahead by minutes. The nodes may really have been off for some minutes, so they believe such a
 // clock, and it is right that values end early.
 var clockFaults = []fault{
-	{"stop all, their clocks are minutes behind at boot", hasSwitches, func(s *scene) {
-		s.bootAtWrongTime(-s.between(2*time.Minute, time.Hour))
+	{"stop all, their clocks are minutes behind at boot", hasFailpoints, func(s *scene) {
+		s.bootAtWrongTime(-s.randDuration(2*time.Minute, time.Hour))
 	}},
-	{"stop all, their clocks are years behind at boot", hasSwitches, func(s *scene) {
-		s.bootAtWrongTime(-s.between(year, 50*year))
+	{"stop all, their clocks are years behind at boot", hasFailpoints, func(s *scene) {
+		s.bootAtWrongTime(-s.randDuration(year, 50*year))
 	}},
-	{"stop all, their clocks are years ahead at boot", hasSwitches, func(s *scene) {
-		s.bootAtWrongTime(s.between(year, 50*year))
+	{"stop all, their clocks are years ahead at boot", hasFailpoints, func(s *scene) {
+		s.bootAtWrongTime(s.randDuration(year, 50*year))
 	}},
 }
 
 const year = 365 * 24 * time.Hour
 
-// longestSession is the longest lifetime of a session. Some sessions end while the nodes are down, others
+// maxSessionTTL is the longest lifetime of a session. Some sessions end while the nodes are down, others
 // after the clocks are right.
-const longestSession = 25 * time.Second
+const maxSessionTTL = 25 * time.Second
 
 // bootAtWrongTime stops all nodes, and starts them with clocks that are wrong by off, until they are
 // corrected. Sessions must end neither too early nor too late.
-func (s *scene) bootAtWrongTime(off time.Duration) {
+func (s *scene) bootAtWrongTime(offset time.Duration) {
 	all := s.shuffled()
-	defer afflict(all...)()
-	sessions := s.beginSessions(all)
-	from, rightAfter := s.history.Now(), s.between(5*time.Second, 15*time.Second).Round(time.Second)
+	defer markFaulty(all...)()
+	sessions := s.createSessions(all)
+	from, correctedAfter := s.history.Now(), s.randDuration(5*time.Second, 15*time.Second).Round(time.Second)
 	s.stopOrKill(all...)
-	s.wait(0, 2*lockTTL)
-	wrong := fmt.Sprintf("DHT_TEST_CLOCK=%v,%v", off.Round(time.Second), rightAfter)
-	s.log("%s", wrong)
-	s.must(s.restartWith(wrong, all...))
-	s.history.LostTime(from, s.history.Now()+rightAfter)
-	s.watchSessions(append(sessions, s.beginSessions(all)...))
+	s.sleep(0, 2*lockTTL)
+	env := fmt.Sprintf("DHT_TEST_CLOCK=%v,%v", offset.Round(time.Second), correctedAfter)
+	s.log("%s", env)
+	s.must(s.restartWithFailpoint(env, all...))
+	s.history.LostTime(from, s.history.Now()+correctedAfter)
+	s.awaitExpiry(append(sessions, s.createSessions(all)...))
 }
 
-// beginSessions writes registers that end after some seconds each, and returns their keys.
-func (s *scene) beginSessions(members []*member) []string {
+// createSessions writes registers that end after some seconds each, and returns their keys.
+func (s *scene) createSessions(members []*member) []string {
 	var keys []string
 	round := s.rng.Uint32()
 	for i := range 20 {
 		in := lincheck.Input{
 			Kind: lincheck.Write, Key: fmt.Sprintf("session-%08x-%d", round, i), Value: fmt.Sprint("session ", i),
-			TTL: s.between(time.Second, longestSession).Round(time.Second),
+			TTL: s.randDuration(time.Second, maxSessionTTL).Round(time.Second),
 		}
 		keys = append(keys, in.Key)
 		_, _, _ = harness.Send(s.history, faultClient, members[i%len(members)].Client, in)
@@ -63,15 +63,15 @@ func (s *scene) beginSessions(members []*member) []string {
 	return keys
 }
 
-// watchSessions reads the keys again and again until none has a value. The history judges when each has
+// awaitExpiry reads the keys again and again until none has a value. The history judges when each has
 // ended.
-func (s *scene) watchSessions(keys []string) {
-	s.must(harness.PollEvery(200*time.Millisecond, 2*longestSession, func() error {
+func (s *scene) awaitExpiry(keys []string) {
+	s.must(harness.PollEvery(200*time.Millisecond, 2*maxSessionTTL, func() error {
 		left := 0
 		for i, key := range keys {
 			in := lincheck.Input{Kind: lincheck.Read, Key: key}
-			out, verdict, _ := harness.Send(s.history, faultClient+1+i, s.members[i%len(s.members)].Client, in)
-			if verdict != harness.Done || out.Found {
+			out, outcome, _ := harness.Send(s.history, faultClient+1+i, s.members[i%len(s.members)].Client, in)
+			if outcome != harness.Done || out.Found {
 				left++
 			}
 		}

@@ -12,26 +12,26 @@ import (
 // membershipFaults are joins and leaves, alone, several at once, and in the middle of other faults.
 var membershipFaults = []fault{
 	{"join, then leave", nil, func(s *scene) {
-		s.must(s.join(s.newcomer()))
-		s.wait(0, time.Second)
-		s.dismiss(s.any())
+		s.must(s.join(s.startJoiner()))
+		s.sleep(0, time.Second)
+		s.decommission(s.randomMember())
 	}},
 	{"leave, then join again", nil, func(s *scene) {
-		leaver := s.any()
+		leaver := s.randomMember()
 		s.withdraw(leaver)
-		s.leaveAndReturn(leaver)
+		s.leaveAndRejoin(leaver)
 	}},
-	{"leave, then restart, then join again", durable, (*scene).restartLeaver},
+	{"leave, then restart, then join again", isDurable, (*scene).restartLeaver},
 	{"joins and leaves at once", nil, func(s *scene) { // up to almost half of the nodes
 		leavers := s.shuffled()
 		leavers = leavers[:1+s.rng.IntN((len(leavers)-1)/2)]
 		var joiners []*member
 		var changes []func() error
 		for _, m := range leavers {
-			joiner := s.newcomer()
+			joiner := s.startJoiner()
 			joiners = append(joiners, joiner)
 			s.withdraw(m)
-			changes = append(changes, func() error { return s.askToJoin(joiner) }, func() error { return s.leave(m) })
+			changes = append(changes, func() error { return s.requestJoin(joiner) }, func() error { return s.leave(m) })
 		}
 		s.must(harness.Concurrently(changes, func(change func() error) error { return change() }))
 		for _, m := range joiners {
@@ -41,34 +41,34 @@ var membershipFaults = []fault{
 			s.must(s.stop(m))
 		}
 	}},
-	{"leave while another is dead", fiveNodes, func(s *scene) {
-		dead := s.any()
-		leaver := s.any(dead)
+	{"leave while another is dead", hasFiveNodes, func(s *scene) {
+		dead := s.randomMember()
+		leaver := s.randomMember(dead)
 		s.kill(dead)
-		s.wait(0, 2*time.Second)
+		s.sleep(0, 2*time.Second)
 		s.withdraw(leaver)
 		s.must(s.leave(leaver))
 		s.must(s.restart(s.rng, dead))
-		s.leaveAndReturn(leaver)
+		s.leaveAndRejoin(leaver)
 	}},
 	{"join while another is dead", nil, func(s *scene) {
-		joiner, dead := s.newcomer(), s.any()
+		joiner, dead := s.startJoiner(), s.randomMember()
 		s.kill(dead)
-		s.wait(0, 2*time.Second)
+		s.sleep(0, 2*time.Second)
 		s.must(s.join(joiner))
 		s.must(s.restart(s.rng, dead))
-		s.dismiss(s.any())
+		s.decommission(s.randomMember())
 	}},
 	killDuringJoin("kill the joiner in the middle", func(_ *scene, joiner, _ *member) *member { return joiner }),
 	killDuringJoin("kill the joiner's contact in the middle", func(_ *scene, _, contact *member) *member { return contact }),
-	killDuringJoin("kill Raft's leader in the middle of a join", func(s *scene, _, _ *member) *member { return s.mustLead() }),
+	killDuringJoin("kill Raft's leader in the middle of a join", func(s *scene, _, _ *member) *member { return s.mustLeader() }),
 	killDuringLeave("kill the leaver in the middle", func(_ *scene, leaver *member) *member { return leaver }),
-	killDuringLeave("kill another in the middle of a leave", func(s *scene, _ *member) *member { return s.any() }),
+	killDuringLeave("kill another in the middle of a leave", func(s *scene, _ *member) *member { return s.randomMember() }),
 	killDuringLeave("kill Raft's leader in the middle of a leave", func(s *scene, leaver *member) *member {
 		if status, err := leaver.Raft(); err != nil || status.State == "leader" {
 			return leaver // withdrawn, so it is no member any more
 		}
-		return s.mustLead()
+		return s.mustLeader()
 	}),
 }
 
@@ -76,59 +76,59 @@ var membershipFaults = []fault{
 // node must stay not ready until it is told to join again. Then a load balancer that believes its /readyz
 // sends no client there too early.
 func (s *scene) restartLeaver() {
-	leaver := s.any()
+	leaver := s.randomMember()
 	s.withdraw(leaver)
 	s.must(s.leave(leaver))
-	stop := s.balance(leaver)
+	stop := s.startLoadBalancer(leaver)
 	defer stop()
 	for range 1 + s.rng.IntN(3) {
-		s.wait(0, 2*time.Second)
+		s.sleep(0, 2*time.Second)
 		if s.rng.IntN(2) == 0 {
 			s.kill(leaver)
 		} else {
 			s.must(s.stop(leaver))
 		}
-		s.wait(0, time.Second)
+		s.sleep(0, time.Second)
 		s.must(s.restart(s.rng, leaver))
 	}
-	s.wait(0, 2*time.Second)
-	s.give(leaver)
-	s.must(s.askToJoin(leaver))
+	s.sleep(0, 2*time.Second)
+	s.seedKeys(leaver)
+	s.must(s.requestJoin(leaver))
 	stop()
 	s.admit(leaver)
 }
 
-// balance acts as a load balancer until stop is called. It sends clients to a node while /readyz answers 200.
-func (s *scene) balance(m *member) (stop func()) {
-	const checkEvery = 20 * time.Millisecond
+// startLoadBalancer acts as a load balancer until stop is called. It sends clients to a node while /readyz answers 200.
+func (s *scene) startLoadBalancer(m *member) (stop func()) {
+	const probeInterval = 20 * time.Millisecond
 	ctx, cancel := context.WithCancel(context.Background())
-	var running sync.WaitGroup
-	running.Go(func() {
+	var wg sync.WaitGroup
+	wg.Go(func() {
 		for allowed := false; ctx.Err() == nil; {
-			if ready := s.careless || m.anybody.CheckReady() == nil; ready != allowed {
-				m.allow(ready)
+			if ready := s.faultyEnv || m.sharedClient.CheckReady() == nil; ready != allowed {
+				m.setAllowed(ready)
 				allowed = ready
 			}
-			<-time.After(checkEvery)
+			<-time.After(probeInterval)
 		}
 	})
 	return func() {
 		cancel()
-		running.Wait()
+		wg.Wait()
 	}
 }
 
 // killDuringJoin kills a node in the middle of a join. If the join did not work, it must work afterwards.
 func killDuringJoin(name string, victim func(s *scene, joiner, contact *member) *member) fault {
 	return fault{name, nil, func(s *scene) {
-		joiner, contact := s.startNode(), s.any()
+		joiner, contact := s.startNode(), s.randomMember()
 		if s.durable { // otherwise its keys may die with it
-			s.give(joiner)
+			s.seedKeys(joiner)
 		}
 		client := joiner.Client
 		s.killDuring(func() error { return client.Join(contact.Contact()) }, victim(s, joiner, contact))
 		s.must(s.join(joiner))
-		s.dismiss(s.any())
+		s.decommission(s.randomMember())
 	}}
 }
 
@@ -136,9 +136,9 @@ func killDuringJoin(name string, victim func(s *scene, joiner, contact *member) 
 // and then the member comes back. Without data directories dead nodes come back empty. Then they must not be
 // a majority of the nodes that stay.
 func killDuringLeave(name string, victim func(s *scene, leaver *member) *member) fault {
-	can := func(c *cluster) bool { return durable(c) || fiveNodes(c) }
-	return fault{name, can, func(s *scene) {
-		leaver := s.any()
+	precondition := func(c *cluster) bool { return isDurable(c) || hasFiveNodes(c) }
+	return fault{name, precondition, func(s *scene) {
+		leaver := s.randomMember()
 		s.withdraw(leaver)
 		dead := victim(s, leaver)
 		client := leaver.Client
@@ -147,48 +147,48 @@ func killDuringLeave(name string, victim func(s *scene, leaver *member) *member)
 			s.must(s.join(leaver)) // it came back empty, and restart has let it join again
 			return
 		}
-		s.leaveAndReturn(leaver)
+		s.leaveAndRejoin(leaver)
 	}}
 }
 
 // killDuring begins a request, kills the victim after a while and starts it again. The request may succeed or
 // fail.
 func (s *scene) killDuring(request func() error, victim *member) {
-	ended := make(chan error, 1)
-	go func() { ended <- request() }()
-	s.wait(0, 400*time.Millisecond)
+	result := make(chan error, 1)
+	go func() { result <- request() }()
+	s.sleep(0, 400*time.Millisecond)
 	s.kill(victim)
-	s.wait(0, time.Second)
+	s.sleep(0, time.Second)
 	err := s.restart(s.rng, victim)
-	s.log("%s was killed; the request that was cut: %v", victim.Name, <-ended)
+	s.log("%s was killed; the request that was cut: %v", victim.Name, <-result)
 	s.must(err)
 }
 
-// leaveAndReturn makes a withdrawn member leave, if it has not left yet. The standalone node gets some keys,
+// leaveAndRejoin makes a withdrawn member leave, if it has not left yet. The standalone node gets some keys,
 // and joins again.
-func (s *scene) leaveAndReturn(leaver *member) {
+func (s *scene) leaveAndRejoin(leaver *member) {
 	s.must(s.leave(leaver))
-	s.wait(0, time.Second)
-	s.give(leaver)
+	s.sleep(0, time.Second)
+	s.seedKeys(leaver)
 	s.must(s.join(leaver))
 }
 
-// dismiss makes a member leave, and ends its process.
-func (s *scene) dismiss(leaver *member) {
+// decommission makes a member leave, and ends its process.
+func (s *scene) decommission(leaver *member) {
 	s.withdraw(leaver)
 	s.must(s.leave(leaver))
 	s.must(s.stop(leaver))
 }
 
-// newcomer starts a standalone node that has some keys.
-func (s *scene) newcomer() *member {
+// startJoiner starts a standalone node that has some keys.
+func (s *scene) startJoiner() *member {
 	m := s.startNode()
-	s.give(m)
+	s.seedKeys(m)
 	return m
 }
 
-// give writes keys to a standalone node. They must be in the cluster after its join.
-func (s *scene) give(m *member) {
+// seedKeys writes keys to a standalone node. They must be in the cluster after its join.
+func (s *scene) seedKeys(m *member) {
 	round := s.rng.Uint32()
 	for i := range 30 {
 		_, err := s.once.put(m.Client, fmt.Sprintf(oncePrefix+"%s-%08x-%d", m.Name, round, i))

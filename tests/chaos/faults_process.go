@@ -12,79 +12,79 @@ import (
 var processFaults = []fault{
 	{"kill one", nil, func(s *scene) {
 		if s.rng.IntN(2) == 0 { // it comes back before the others have noticed
-			victim := s.any()
+			victim := s.randomMember()
 			s.kill(victim)
-			s.wait(0, 500*time.Millisecond)
+			s.sleep(0, 500*time.Millisecond)
 			s.must(s.restart(s.rng, victim))
 			return
 		}
-		s.killForAWhile(s.any())
+		s.killForAWhile(s.randomMember())
 	}},
-	{"kill Raft's leader", nil, func(s *scene) { s.killForAWhile(s.mustLead()) }},
-	{"kill two at once", fiveNodes, func(s *scene) { // as many as may die of three copies
-		first := s.any()
-		s.killForAWhile(first, s.any(first))
+	{"kill Raft's leader", nil, func(s *scene) { s.killForAWhile(s.mustLeader()) }},
+	{"kill two at once", hasFiveNodes, func(s *scene) { // as many as may die of three copies
+		first := s.randomMember()
+		s.killForAWhile(first, s.randomMember(first))
 	}},
-	{"kill all at once", durable, func(s *scene) {
+	{"kill all at once", isDurable, func(s *scene) {
 		all := s.shuffled()
 		s.kill(all...)
-		s.wait(0, time.Second)
+		s.sleep(0, time.Second)
 		s.must(s.restart(s.rng, all...))
 	}},
-	{"kill a majority", durable, func(s *scene) { // for a while the map cannot change
+	{"kill a majority", isDurable, func(s *scene) { // for a while the map cannot change
 		all := s.shuffled()
-		defer afflict(all...)() // those that live wait for the dead
+		defer markFaulty(all...)() // those that live wait for the dead
 		victims := all[:len(all)/2+1]
 		s.kill(victims...)
-		s.wait(0, 4*time.Second)
+		s.sleep(0, 4*time.Second)
 		s.must(s.restart(s.rng, victims...))
 	}},
-	{"kill one again and again", durable, func(s *scene) { // soon after each start
-		victim := s.any()
+	{"kill one again and again", isDurable, func(s *scene) { // soon after each start
+		victim := s.randomMember()
 		for range 4 {
 			s.kill(victim)
-			s.wait(0, 300*time.Millisecond)
+			s.sleep(0, 300*time.Millisecond)
 			s.must(victim.launch(victim.Port))
-			s.wait(0, 2*time.Second)
+			s.sleep(0, 2*time.Second)
 		}
 		s.kill(victim)
 		s.must(s.restart(s.rng, victim))
 	}},
-	{"freeze one", nil, func(s *scene) { s.freeze(s.any()) }},
-	{"freeze Raft's leader", nil, func(s *scene) { s.freeze(s.mustLead()) }},
+	{"freeze one", nil, func(s *scene) { s.freeze(s.randomMember()) }},
+	{"freeze Raft's leader", nil, func(s *scene) { s.freeze(s.mustLeader()) }},
 	{"freeze all at once", nil, func(s *scene) { // like a machine that is suspended
 		all := s.shuffled()
-		defer afflict(all...)()
+		defer markFaulty(all...)()
 		for _, m := range all {
 			s.must(m.Freeze())
 		}
-		s.wait(500*time.Millisecond, 6*time.Second)
+		s.sleep(500*time.Millisecond, 6*time.Second)
 		for _, m := range s.shuffled() {
 			s.must(m.Thaw())
-			s.wait(0, 300*time.Millisecond)
+			s.sleep(0, 300*time.Millisecond)
 		}
 	}},
-	{"kill one while another is frozen", fiveNodes, func(s *scene) {
-		dead := s.any()
-		frozen := s.any(dead)
-		defer afflict(frozen)()
+	{"kill one while another is frozen", hasFiveNodes, func(s *scene) {
+		dead := s.randomMember()
+		frozen := s.randomMember(dead)
+		defer markFaulty(frozen)()
 		s.must(frozen.Freeze())
-		s.wait(0, 3*time.Second)
+		s.sleep(0, 3*time.Second)
 		s.kill(dead)
-		s.wait(0, 4*time.Second)
+		s.sleep(0, 4*time.Second)
 		s.must(frozen.Thaw())
 		s.must(s.restart(s.rng, dead))
 	}},
 	{"stop one (SIGTERM)", nil, func(s *scene) {
-		victim := s.any()
+		victim := s.randomMember()
 		s.must(s.stop(victim))
-		s.awaitOthers()
-		s.wait(0, 4*time.Second)
+		s.awaitFailover()
+		s.sleep(0, 4*time.Second)
 		s.must(s.restart(s.rng, victim))
 	}},
-	{"stop all, a majority comes back first", durable, func(s *scene) {
+	{"stop all, a majority comes back first", isDurable, func(s *scene) {
 		all := s.shuffled()
-		defer afflict(all...)() // those that are back wait for the others
+		defer markFaulty(all...)() // those that are back wait for the others
 		first := s.shuffled()[:len(all)/2+1]
 		if s.stopOrKill(all...) {
 			s.must(s.restart(s.rng, first...))
@@ -96,31 +96,31 @@ var processFaults = []fault{
 				s.must(m.launch(m.Port))
 			}
 		}
-		s.wait(0, 4*time.Second)
-		s.must(s.restart(s.rng, s.down()...))
+		s.sleep(0, 4*time.Second)
+		s.must(s.restart(s.rng, s.stopped()...))
 		for _, m := range first {
-			s.must(m.WaitReady(readyWithin))
+			s.must(m.WaitReady(readyTimeout))
 		}
 	}},
 	{"stop all, they come back at new addresses", func(c *cluster) bool { return c.durable && c.net == nil }, func(s *scene) {
 		all := s.shuffled()
-		defer afflict(all...)()
+		defer markFaulty(all...)()
 		s.stopOrKill(all...)
-		s.must(s.moveAll())
+		s.must(s.restartOnNewPorts())
 	}},
-	{"put a directory back", durable, func(s *scene) { // as it was some time ago
-		victim := s.any()
-		s.must(s.copyData(victim))
-		s.wait(0, 5*time.Second)
+	{"put a directory back", isDurable, func(s *scene) { // as it was some time ago
+		victim := s.randomMember()
+		s.must(s.snapshotDataDir(victim))
+		s.sleep(0, 5*time.Second)
 		down := []*member{victim}
 		if s.rng.IntN(2) == 0 {
 			down = s.shuffled()
 		}
 		s.kill(down...)
-		s.must(victim.putDataBack())
+		s.must(victim.rollBackDataDir())
 		s.must(s.restart(s.rng, down...))
 	}},
-	{"rolling restart (SIGTERM)", durable, func(s *scene) {
+	{"rolling restart (SIGTERM)", isDurable, func(s *scene) {
 		for _, m := range slices.Clone(s.members) {
 			s.must(s.stop(m))
 			s.must(s.restart(s.rng, m))
@@ -132,8 +132,8 @@ var processFaults = []fault{
 // the victims again.
 func (s *scene) killForAWhile(victims ...*member) {
 	s.kill(victims...)
-	s.awaitOthers()
-	s.wait(0, 4*time.Second)
+	s.awaitFailover()
+	s.sleep(0, 4*time.Second)
 	s.must(s.restart(s.rng, victims...))
 }
 
@@ -151,16 +151,16 @@ func (s *scene) stopOrKill(nodes ...*member) (atOnce bool) {
 			s.must(s.stop(m))
 		}
 		if s.rng.IntN(2) == 0 {
-			s.wait(0, 5*time.Second)
+			s.sleep(0, 5*time.Second)
 		}
 	}
 	return false
 }
 
-// copyData copies the data directory of a node while the node is frozen. So the copy is like a snapshot of
+// snapshotDataDir copies the data directory of a node while the node is frozen. So the copy is like a snapshot of
 // its disk.
-func (s *scene) copyData(m *member) error {
-	defer afflict(m)()
+func (s *scene) snapshotDataDir(m *member) error {
+	defer markFaulty(m)()
 	if err := m.Freeze(); err != nil {
 		return err
 	}
@@ -169,12 +169,12 @@ func (s *scene) copyData(m *member) error {
 
 // freeze stops the victims for up to ten seconds, which is longer than their leases last.
 func (s *scene) freeze(victims ...*member) {
-	defer afflict(victims...)()
+	defer markFaulty(victims...)()
 	for _, m := range victims {
 		s.must(m.Freeze())
 	}
-	s.wait(4*time.Second, 10*time.Second)
-	s.awaitOthers()
+	s.sleep(4*time.Second, 10*time.Second)
+	s.awaitFailover()
 	for _, m := range victims {
 		s.must(m.Thaw())
 	}

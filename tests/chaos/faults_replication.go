@@ -8,68 +8,68 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// partitionFaults hit the copies of one partition. Each comes at the moment for which the copy protocol has a
+// replicationFaults hit the copies of one partition. Each comes at the moment for which the copy protocol has a
 // rule. If nodes leave out this rule, clients get a wrong answer: see planted_test.go.
-var partitionFaults = []fault{
+var replicationFaults = []fault{
 	{"freeze a primary, which hears nothing when it goes on", hasProxies, func(s *scene) {
 		// Another copy has taken over meanwhile and has a new value. So the old primary must not answer reads
 		// any more.
-		t := s.pickTarget(func(leader *member, copies []*member) bool { return leader != copies[0] })
+		t := s.pickTarget(func(leader *member, replicas []*member) bool { return leader != replicas[0] })
 		if t == nil {
 			return
 		}
-		defer afflict(t.copies...)()
-		primary, key := t.copies[0], t.key("register")
-		s.net.set(rule{hold: true}, s.around(primary)...)
+		defer markFaulty(t.replicas...)()
+		primary, key := t.replicas[0], t.newKey("register")
+		s.net.set(rule{hold: true}, s.routesAround(primary)...)
 		s.must(primary.Freeze())
 		t.await(primary.Name+" is replaced", func(p *harness.Placement) bool { return p.Primary.Name != primary.Name })
 		t.write(t.witness.Client, key, "without "+primary.Name)
 		s.must(primary.Thaw())
-		defer t.repeat(primary, func(client *harness.Client, _ int) { t.read(client, key) })()
-		s.wait(2*time.Second, 4*time.Second)
+		defer t.startLoop(primary, func(client *harness.Client, _ int) { t.read(client, key) })()
+		s.sleep(2*time.Second, 4*time.Second)
 		s.net.heal()
 	}},
-	{"cut two copies off as the third comes back", fiveWithProxies, func(s *scene) {
+	{"cut two copies off as the third comes back", hasFiveWithProxies, func(s *scene) {
 		// The third comes back behind a slow connection. When it counts as in sync, the two others are cut
 		// off. So it must have everything that was acknowledged.
-		t := s.pickTarget(raftStays)
+		t := s.pickTarget(leaderIsNoReplica)
 		if t == nil {
 			return
 		}
-		defer afflict(t.copies...)()
-		primary, other, late := t.copies[0], t.copies[1], t.copies[2]
+		defer markFaulty(t.replicas...)()
+		primary, other, late := t.replicas[0], t.replicas[1], t.replicas[2]
 		t.drop(late)
-		defer t.repeat(primary, t.writeNew)()
-		slow := way{primary.Name, late.Name}
-		s.net.set(rule{delay: 500 * time.Millisecond, kinds: allButRaft}, slow)
-		t.bringBack(late, slow)
+		defer t.startLoop(primary, t.writeNew)()
+		slow := route{primary.Name, late.Name}
+		s.net.set(rule{delay: 500 * time.Millisecond, filter: allButRaft}, slow)
+		t.reconnect(late, slow)
 		rest := slices.DeleteFunc(slices.Clone(s.members), func(m *member) bool { return m == primary || m == other })
-		s.net.set(rule{cut: true}, both(names(primary, other), names(rest...))...)
+		s.net.set(rule{cut: true}, routesBetween(names(primary, other), names(rest...))...)
 		t.awaitServed()
 		t.readAll()
 		s.net.heal()
 	}},
-	{"cut a copy off that its primary does not know to be back", fiveWithProxies, func(s *scene) {
+	{"cut a copy off that its primary does not know to be back", hasFiveWithProxies, func(s *scene) {
 		// By the map the copy is in sync and may take over. So the primary must not acknowledge anything
 		// without it, though Raft has not told it yet.
-		t := s.pickTarget(raftStays)
+		t := s.pickTarget(leaderIsNoReplica)
 		if t == nil {
 			return
 		}
-		defer afflict(t.copies...)()
-		primary, other, late := t.copies[0], t.copies[1], t.copies[2]
+		defer markFaulty(t.replicas...)()
+		primary, other, late := t.replicas[0], t.replicas[1], t.replicas[2]
 		t.drop(late)
-		var toThem []way
+		var toReplicas []route
 		for _, m := range s.members {
-			if !slices.Contains(t.copies, m) {
-				toThem = append(toThem, way{m.Name, primary.Name}, way{m.Name, other.Name})
+			if !slices.Contains(t.replicas, m) {
+				toReplicas = append(toReplicas, route{m.Name, primary.Name}, route{m.Name, other.Name})
 			}
 		}
-		s.net.set(rule{delay: 350 * time.Millisecond, kinds: onlyRaft}, toThem...)
-		t.bringBack(late)
-		s.net.set(rule{hold: true, kinds: onlyRaft}, toThem...)
-		s.net.set(rule{cut: true}, both(names(late), names(primary, other))...)
-		defer t.repeat(primary, t.writeNew)()
+		s.net.set(rule{delay: 350 * time.Millisecond, filter: onlyRaft}, toReplicas...)
+		t.reconnect(late)
+		s.net.set(rule{hold: true, filter: onlyRaft}, toReplicas...)
+		s.net.set(rule{cut: true}, routesBetween(names(late), names(primary, other))...)
+		defer t.startLoop(primary, t.writeNew)()
 		t.await(late.Name+" takes over, or is dropped", func(p *harness.Placement) bool {
 			return p.Primary.Name == late.Name || !p.InSyncOn(late.Name)
 		})
@@ -78,63 +78,65 @@ var partitionFaults = []fault{
 		s.net.heal()
 	}},
 	{"restart a new primary that Raft does not hear, thaw the old one", func(c *cluster) bool { return hasProxies(c) && c.durable },
-		func(s *scene) { s.restartUnheard() }},
+		func(s *scene) { s.restartSuccessorWithoutRaft() }},
 }
 
-func fiveWithProxies(c *cluster) bool { return hasProxies(c) && len(c.well()) >= 5 }
+func hasFiveWithProxies(c *cluster) bool { return hasProxies(c) && len(c.healthy()) >= 5 }
 
-// raftStays: Raft's leader is none of the copies.
-func raftStays(leader *member, copies []*member) bool { return !slices.Contains(copies, leader) }
+// leaderIsNoReplica: Raft's leader is none of the copies.
+func leaderIsNoReplica(leader *member, replicas []*member) bool {
+	return !slices.Contains(replicas, leader)
+}
 
-// restartUnheard freezes a primary, and another copy takes over. Then it restarts the new primary, which
+// restartSuccessorWithoutRaft freezes a primary, and another copy takes over. Then it restarts the new primary, which
 // cannot reach Raft's leader after that. Meanwhile the old primary goes on. The new one must not grant it a
 // lease before the map shows the new start, because only then it knows again that it took over.
-func (s *scene) restartUnheard() {
+func (s *scene) restartSuccessorWithoutRaft() {
 	t := s.pickTarget(func(*member, []*member) bool { return true })
 	if t == nil {
 		return
 	}
-	defer afflict(t.copies...)()
-	former, heir := t.copies[0], t.copies[1]
-	t.witness = s.leadWithout(former, heir)
-	key := t.key("register")
+	defer markFaulty(t.replicas...)()
+	former, successor := t.replicas[0], t.replicas[1]
+	t.witness = s.moveLeaderOff(former, successor)
+	key := t.newKey("register")
 	t.write(former.Client, key, "by the former primary")
-	s.net.set(rule{cut: true, kinds: onlyRaft}, s.around(former)...)
+	s.net.set(rule{cut: true, filter: onlyRaft}, s.routesAround(former)...)
 	s.must(former.Freeze())
 	t.await(former.Name+" is replaced", func(p *harness.Placement) bool { return p.Primary.Name != former.Name })
-	t.write(heir.Client, key, "by its heir")
+	t.write(successor.Client, key, "by its heir")
 
 	// The heir hears from one node only. So it learns the changes of the map, but cannot propose any.
-	var ways []way
+	var routes []route
 	for _, other := range s.members {
-		if other != heir && other != former {
-			ways = append(ways, both(names(heir), names(other))...)
+		if other != successor && other != former {
+			routes = append(routes, routesBetween(names(successor), names(other))...)
 		}
 	}
-	s.net.set(rule{cut: true, kinds: allButRaft}, ways...)
-	s.kill(heir)
-	s.must(heir.launch(heir.Port))
-	s.must(harness.Poll(shownWithin, func() error {
-		_, err := heir.Placement(t.place)
+	s.net.set(rule{cut: true, filter: allButRaft}, routes...)
+	s.kill(successor)
+	s.must(successor.launch(successor.Port))
+	s.must(harness.Poll(mapChangeTimeout, func() error {
+		_, err := successor.Placement(t.probeKey)
 		return err
 	}))
 
 	s.must(former.Thaw())
-	defer t.repeat(former, func(client *harness.Client, _ int) { t.read(client, key) })()
-	s.wait(2*time.Second, 4*time.Second)
+	defer t.startLoop(former, func(client *harness.Client, _ int) { t.read(client, key) })()
+	s.sleep(2*time.Second, 4*time.Second)
 	s.net.heal()
-	s.must(heir.WaitReady(shownWithin))
+	s.must(successor.WaitReady(mapChangeTimeout))
 }
 
-// leadWithout cuts Raft's connections around its leader until none of these nodes is the leader. It returns
+// moveLeaderOff cuts Raft's connections around its leader until none of these nodes is the leader. It returns
 // the new leader.
-func (s *scene) leadWithout(these ...*member) *member {
+func (s *scene) moveLeaderOff(excluded ...*member) *member {
 	for {
 		leader := s.awaitLeader(s.members)
-		if !slices.Contains(these, leader) {
+		if !slices.Contains(excluded, leader) {
 			return leader
 		}
-		s.net.set(rule{cut: true, kinds: onlyRaft}, s.around(leader)...)
+		s.net.set(rule{cut: true, filter: onlyRaft}, s.routesAround(leader)...)
 		s.awaitLeader(slices.DeleteFunc(slices.Clone(s.members), func(m *member) bool { return m == leader }))
 		s.net.heal()
 	}
@@ -142,7 +144,7 @@ func (s *scene) leadWithout(these ...*member) *member {
 
 // awaitLeader waits until one of the members says that it leads Raft.
 func (s *scene) awaitLeader(members []*member) (leader *member) {
-	s.must(harness.Poll(shownWithin, func() error {
+	s.must(harness.Poll(mapChangeTimeout, func() error {
 		for _, m := range members {
 			if status, err := m.Raft(); err == nil && status.State == "leader" {
 				leader = m

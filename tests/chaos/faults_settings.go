@@ -9,26 +9,26 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// heaviest is the highest weight that a node gets.
-const heaviest = 3
+// maxWeight is the highest weight that a node gets.
+const maxWeight = 3
 
 // settingFaults are operators who change their minds.
 var settingFaults = []fault{
-	{"restart one with another weight", canWeigh, func(s *scene) {
-		victim := s.any()
+	{"restart one with another weight", canCheckWeights, func(s *scene) {
+		victim := s.randomMember()
 		s.must(s.stop(victim))
-		victim.weight = (victim.weight+s.rng.IntN(heaviest-1))%heaviest + 1
-		victim.SetArgs(s.args(victim, s.told)...)
+		victim.weight = (victim.weight+s.rng.IntN(maxWeight-1))%maxWeight + 1
+		victim.SetArgs(s.args(victim, s.zonesConfigured)...)
 		s.must(s.restart(s.rng, victim))
-		s.must(harness.PollEvery(askAgain, settleWithin, func() error { return errors.Join(s.cluster.settled(), s.sharedByWeight()) }))
+		s.must(harness.PollEvery(retryInterval, settleTimeout, func() error { return errors.Join(s.cluster.checkSettled(), s.checkWeightedShares()) }))
 	}},
 	{"more replicas, then fewer", nil, func(s *scene) {
 		s.must(s.awaitSettled())
 		more := replicas + 1 + s.rng.IntN(2)
 		s.setReplicas(more)
 		if s.rng.IntN(2) == 0 { // while the new replicas are made
-			s.wait(0, time.Second)
-			s.killForAWhile(s.any())
+			s.sleep(0, time.Second)
+			s.killForAWhile(s.randomMember())
 		}
 		s.awaitReplicas(more)
 		s.setReplicas(replicas)
@@ -38,7 +38,7 @@ var settingFaults = []fault{
 		s.must(s.awaitSettled())
 		fewer := 1 + s.rng.IntN(replicas-1)
 		s.setReplicas(fewer)
-		if s.wait(0, time.Second); s.rng.IntN(2) == 0 {
+		if s.sleep(0, time.Second); s.rng.IntN(2) == 0 {
 			s.awaitReplicas(fewer)
 		}
 		s.setReplicas(replicas)
@@ -47,13 +47,13 @@ var settingFaults = []fault{
 	{"cancel a leave", nil, (*scene).cancelLeave},
 }
 
-// canWeigh reports whether weights alone decide the shares. Zones come before them, and with few partitions a
+// canCheckWeights reports whether weights alone decide the shares. Zones come before them, and with few partitions a
 // light node may have too few replicas for its share of the primaries.
-func canWeigh(c *cluster) bool { return !c.zoned && c.partitions >= 16*len(c.members) }
+func canCheckWeights(c *cluster) bool { return !c.zoned && c.partitions >= 16*len(c.members) }
 
-// sharedByWeight returns an error unless each member is primary for its share of the partitions, give or take
+// checkWeightedShares returns an error unless each member is primary for its share of the partitions, give or take
 // one.
-func (c *cluster) sharedByWeight() error {
+func (c *cluster) checkWeightedShares() error {
 	ring, err := c.members[0].Ring()
 	if err != nil {
 		return err
@@ -73,13 +73,13 @@ func (c *cluster) sharedByWeight() error {
 // setReplicas changes the replication factor. That is safe to repeat.
 func (s *scene) setReplicas(count int) {
 	s.log("%d replicas", count)
-	s.must(harness.PollEvery(askAgain, changeWithin, func() error { return s.any().SetReplicas(count) }))
+	s.must(harness.PollEvery(retryInterval, changeTimeout, func() error { return s.randomMember().SetReplicas(count) }))
 }
 
 // awaitReplicas waits until each partition has so many replicas in sync, or one on each node.
 func (s *scene) awaitReplicas(count int) {
-	s.must(harness.PollEvery(askAgain, settleWithin, func() error {
-		ring, err := s.any().Ring()
+	s.must(harness.PollEvery(retryInterval, settleTimeout, func() error {
+		ring, err := s.randomMember().Ring()
 		if err != nil {
 			return err
 		}
@@ -88,28 +88,28 @@ func (s *scene) awaitReplicas(count int) {
 				return fmt.Errorf("ring version %d: partition %d has %d replicas in sync, want %d", ring.Version, p, len(row.InSync), want)
 			}
 		}
-		return s.cluster.settled()
+		return s.cluster.checkSettled()
 	}))
 }
 
 // cancelLeave takes a leave back at a random moment. Either the node stays and the leave fails, or the cancel
 // comes too late.
 func (s *scene) cancelLeave() {
-	leaver := s.any()
+	leaver := s.randomMember()
 	s.withdraw(leaver)
-	ended := leaver.beginLeave()
-	s.wait(0, 300*time.Millisecond)
-	refused := leaver.CancelLeave()
-	for refused != nil && len(ended) == 0 { // the leave may not have begun yet
-		s.wait(0, 20*time.Millisecond)
-		refused = leaver.CancelLeave()
+	result := leaver.startLeave()
+	s.sleep(0, 300*time.Millisecond)
+	cancelErr := leaver.CancelLeave()
+	for cancelErr != nil && len(result) == 0 { // the leave may not have begun yet
+		s.sleep(0, 20*time.Millisecond)
+		cancelErr = leaver.CancelLeave()
 	}
-	left := <-ended
-	s.log("the cancel: %v; the leave: %v", refused, left)
+	leaveErr := <-result
+	s.log("the cancel: %v; the leave: %v", cancelErr, leaveErr)
 	switch {
-	case refused != nil:
-		s.leaveAndReturn(leaver)
-	case left == nil:
+	case cancelErr != nil:
+		s.leaveAndRejoin(leaver)
+	case leaveErr == nil:
 		s.must(fmt.Errorf("%s has confirmed both the cancel and the leave", leaver.Name))
 	default:
 		s.admit(leaver)

@@ -13,11 +13,11 @@ import (
 // sizeFaults show what only a cluster with much data shows: catch-up converges, and repair causes no outage.
 // Each has the size in its name.
 var sizeFaults = []fault{
-	{"restart a replica of the large partition", isLarge, (*scene).restartBesideHotKey},
+	{"restart a replica of the large partition", isLarge, (*scene).restartHotKeyReplica},
 	{"kill one, nearly full", isFull, func(s *scene) {
-		victim := s.any()
+		victim := s.randomMember()
 		s.kill(victim)
-		s.awaitRoomLeft()
+		s.awaitRepairWithinCapacity()
 		s.must(s.restart(s.rng, victim))
 	}},
 	{"leave, nearly full", isFull, (*scene).leaveFullCluster},
@@ -27,15 +27,15 @@ var sizeFaults = []fault{
 // its replicas are there.
 const missedAdds = 1000
 
-// restartBesideHotKey keeps a replica of the hot counter away for a while. It must catch up though the writes
+// restartHotKeyReplica keeps a replica of the hot counter away for a while. It must catch up though the writes
 // never pause. With its data it needs what was written meanwhile. Without, it needs its partitions once.
-func (s *scene) restartBesideHotKey() {
+func (s *scene) restartHotKeyReplica() {
 	s.must(s.awaitSettled())
-	place, err := s.any().Placement(hotCounter)
+	place, err := s.randomMember().Placement(hotCounter)
 	s.must(err)
 	all := s.shuffled()
 	victim := all[slices.IndexFunc(all, func(m *member) bool { return place.InSyncOn(m.Name) })]
-	others := s.well(victim)
+	others := s.healthy(victim)
 	written := s.once.size()
 	s.stopOrKill(victim)
 	s.awaitAdds(missedAdds)
@@ -44,21 +44,21 @@ func (s *scene) restartBesideHotKey() {
 	s.must(s.awaitSettled())
 	s.awaitAdds(1)
 
-	most := 3*(s.once.size()-written) + largePartition/4 // the fourth is for the small writes of other clients
+	limit := 3*(s.once.size()-written) + largePartitionBytes/4 // the fourth is for the small writes of other clients
 	if !s.durable {
-		most += s.once.size() * 6 / 5
+		limit += s.once.size() * 6 / 5
 	}
 	sent := s.transferred(others) - before
 	s.log("%s has caught up with %d kB", victim.Name, sent>>10)
-	if sent > most {
-		s.must(fmt.Errorf("%s was sent %d MiB to catch up, want %d MiB at most", victim.Name, sent>>20, most>>20))
+	if sent > limit {
+		s.must(fmt.Errorf("%s was sent %d MiB to catch up, want %d MiB at most", victim.Name, sent>>20, limit>>20))
 	}
 }
 
 // awaitAdds waits until the hot counter has risen by so much. It may rise slowly, but must not stand still.
 func (s *scene) awaitAdds(count int64) {
 	for sum, end := s.hot.sum(), s.hot.sum()+count; sum < end; sum = s.hot.sum() {
-		s.must(harness.Poll(servedWithin, func() error {
+		s.must(harness.Poll(failoverTimeout, func() error {
 			if s.hot.sum() == sum {
 				return fmt.Errorf("the hot counter stands at %d", sum)
 			}
@@ -80,14 +80,14 @@ func (s *scene) transferred(members []*member) (bytes int) {
 // leaveFullCluster asks a member to leave whose replicas hardly fit on the others. The leave may be refused,
 // wait for room or end, but clients must be able to write.
 func (s *scene) leaveFullCluster() {
-	leaver := s.any()
+	leaver := s.randomMember()
 	s.withdraw(leaver)
-	ended := leaver.beginLeave()
-	s.awaitRoomLeft(leaver)
-	if len(ended) == 0 {
+	result := leaver.startLeave()
+	s.awaitRepairWithinCapacity(leaver)
+	if len(result) == 0 {
 		s.log("the leave waits, and is cancelled: %v", leaver.CancelLeave())
 	}
-	err := <-ended
+	err := <-result
 	s.log("the leave: %v", err)
 	var refusal *harness.StatusError
 	switch {
@@ -100,17 +100,17 @@ func (s *scene) leaveFullCluster() {
 	}
 }
 
-// awaitRoomLeft waits until replicas move no more, from the members without a fault and from other senders. No
+// awaitRepairWithinCapacity waits until replicas move no more, from the members without a fault and from other senders. No
 // member may run out of space meanwhile, and then each partition must take writes.
-func (s *scene) awaitRoomLeft(senders ...*member) {
+func (s *scene) awaitRepairWithinCapacity(senders ...*member) {
 	const quiet = 2 * replaceAfter
-	senders = append(senders, s.well()...)
+	senders = append(senders, s.healthy()...)
 	first := s.transferred(senders)
 	sent, movedAt := first, time.Now()
-	s.must(harness.PollEvery(2*askAgain, settleWithin, func() error {
-		for _, m := range s.well() {
-			refuses, err := m.Metric("dht_disk_read_only")
-			if s.must(err); refuses > 0 {
+	s.must(harness.PollEvery(2*retryInterval, settleTimeout, func() error {
+		for _, m := range s.healthy() {
+			readOnly, err := m.Metric("dht_disk_read_only")
+			if s.must(err); readOnly > 0 {
 				return harness.Permanent(fmt.Errorf("%s is full after %d MiB were moved", m.Name, (sent-first)>>20))
 			}
 		}
@@ -123,5 +123,5 @@ func (s *scene) awaitRoomLeft(senders ...*member) {
 		return nil
 	}))
 	s.log("%d MiB were moved", (sent-first)>>20)
-	s.awaitWrites(s.well()...)
+	s.awaitWrites(s.healthy()...)
 }

@@ -15,7 +15,7 @@ const zones = 3
 // zoneFaults lose a whole zone at once. The two others have copies of everything, and most of Raft's voters.
 // So they must serve every key while the zone is missing.
 var zoneFaults = []fault{
-	{"tell the nodes their zones, one after another", func(c *cluster) bool { return c.zoned && !c.told && !c.careless }, func(s *scene) {
+	{"tell the nodes their zones, one after another", func(c *cluster) bool { return c.zoned && !c.zonesConfigured && !c.faultyEnv }, func(s *scene) {
 		for _, m := range s.shuffled() {
 			s.must(s.stop(m))
 			m.SetArgs(s.args(m, true)...)
@@ -24,13 +24,13 @@ var zoneFaults = []fault{
 				s.must(s.awaitSettled())
 			}
 		}
-		s.told = true
+		s.zonesConfigured = true
 	}},
-	{"kill a zone", canLoseZone, func(s *scene) { s.killForAWhile(s.anyZone()...) }},
+	{"kill a zone", canLoseZone, func(s *scene) { s.killForAWhile(s.randomZone()...) }},
 	{"kill a zone, whose disks are lost", func(c *cluster) bool { return c.durable && canLoseZone(c) }, (*scene).wipeZone},
-	{"freeze a zone", canLoseZone, func(s *scene) { s.freeze(s.anyZone()...) }},
+	{"freeze a zone", canLoseZone, func(s *scene) { s.freeze(s.randomZone()...) }},
 	{"cut a zone off", canCutZone, func(s *scene) {
-		s.isolate(s.anyZone()...)
+		s.isolate(s.randomZone()...)
 	}},
 }
 
@@ -38,7 +38,7 @@ var zoneFaults = []fault{
 // more than twice its even share of the copies, and then a small zone cannot have a copy of everything. Up to
 // five nodes vote in Raft, and each zone must have less than half of them.
 func canLoseZone(c *cluster) bool {
-	if !c.told && !c.careless {
+	if !c.zonesConfigured && !c.faultyEnv {
 		return false
 	}
 	sizes, voters := make(map[string]int), 0
@@ -54,9 +54,9 @@ func canLoseZone(c *cluster) bool {
 	return len(sizes) == zones && voters >= min(len(c.members), 5)
 }
 
-// anyZone returns the members in a random zone.
-func (s *scene) anyZone() []*member {
-	zone := s.any().zone
+// randomZone returns the members in a random zone.
+func (s *scene) randomZone() []*member {
+	zone := s.randomMember().zone
 	return slices.DeleteFunc(slices.Clone(s.members), func(m *member) bool { return m.zone != zone })
 }
 
@@ -64,20 +64,20 @@ func (s *scene) anyZone() []*member {
 func (s *scene) wipeZone() {
 	s.must(s.awaitSettled()) // each key has a copy in each zone
 	s.settled = true
-	victims := s.anyZone()
+	victims := s.randomZone()
 	s.kill(victims...)
 	for _, m := range victims {
 		s.must(os.RemoveAll(m.DataDir))
 	}
-	s.awaitOthers()
-	s.wait(0, 4*time.Second)
+	s.awaitFailover()
+	s.sleep(0, 4*time.Second)
 	s.must(s.restart(s.rng, victims...))
 	s.must(s.awaitSettled()) // the next fault may take the copies that are left
 }
 
-// spread returns an error if the loss of one zone would take two copies of a partition, or half of Raft's
+// checkZoneSpread returns an error if the loss of one zone would take two copies of a partition, or half of Raft's
 // voters.
-func (c *cluster) spread(ring *harness.Ring, voters []string) error {
+func (c *cluster) checkZoneSpread(ring *harness.Ring, voters []string) error {
 	zone, names := make(map[string]string), ring.Names()
 	for id, name := range names {
 		for _, m := range c.members {

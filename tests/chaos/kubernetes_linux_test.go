@@ -24,21 +24,21 @@ import (
 // address, and the arguments from the file. A name service knows the pods by the name of the file's headless
 // service.
 type kubernetes struct {
-	t       *testing.T
-	network string // the beginning of the pods' addresses
-	args    []string
-	service struct { // the headless one
-		name          string
-		tellsNotReady bool
+	t        *testing.T
+	ipPrefix string // the beginning of the pods' addresses
+	args     []string
+	service  struct { // the headless one
+		name            string
+		publishNotReady bool
 	}
 	secrets string // directory
 	token   string
 
-	mu         sync.Mutex // guards the following
-	pods       []*pod
-	started    int
-	answer     []netip.Addr // of the name service, until it looks again
-	answeredAt time.Time
+	mu       sync.Mutex // guards the following
+	pods     []*pod
+	started  int
+	cached   []netip.Addr // of the name service, until it looks again
+	cachedAt time.Time
 }
 
 type pod struct {
@@ -47,8 +47,8 @@ type pod struct {
 	ready bool // by the last probe
 }
 
-// dnsCache is how long CoreDNS repeats an answer, with its defaults.
-const dnsCache = 5 * time.Second
+// dnsCacheTTL is how long CoreDNS repeats an answer, with its defaults.
+const dnsCacheTTL = 5 * time.Second
 
 // object is what the test needs of one document in the file.
 type object struct {
@@ -64,11 +64,11 @@ type object struct {
 }
 
 func newKubernetes(t *testing.T, network string) *kubernetes {
-	k := &kubernetes{t: t, network: network, secrets: t.TempDir()}
+	k := &kubernetes{t: t, ipPrefix: network, secrets: t.TempDir()}
 	file, err := os.Open("../../deploy/kubernetes.yaml")
 	harness.Must(t, err)
 	defer file.Close()
-	tellsNotReady := make(map[string]bool)
+	publishNotReady := make(map[string]bool)
 	for documents := yaml.NewDecoder(file); ; {
 		var o object
 		if documents.Decode(&o) != nil {
@@ -76,7 +76,7 @@ func newKubernetes(t *testing.T, network string) *kubernetes {
 		}
 		switch o.Kind {
 		case "Service":
-			tellsNotReady[o.Metadata.Name] = o.Spec.PublishNotReadyAddresses
+			publishNotReady[o.Metadata.Name] = o.Spec.PublishNotReadyAddresses
 		case "StatefulSet":
 			k.args, k.service.name = o.Spec.Template.Spec.Containers[0].Args, o.Spec.ServiceName
 		}
@@ -84,22 +84,22 @@ func newKubernetes(t *testing.T, network string) *kubernetes {
 	if len(k.args) == 0 || k.args[0] != "serve" {
 		t.Fatalf("arguments of the StatefulSet: got %q, want those of dht serve", k.args)
 	}
-	k.service.tellsNotReady = tellsNotReady[k.service.name]
+	k.service.publishNotReady = publishNotReady[k.service.name]
 
-	made := harness.Exec(t, "", "token", "admin")
-	k.token = strings.TrimSpace(made.Stderr)
-	harness.Must(t, os.WriteFile(filepath.Join(k.secrets, "tokens"), []byte(made.Stdout), 0o600))
+	result := harness.Exec(t, "", "token", "admin")
+	k.token = strings.TrimSpace(result.Stderr)
+	harness.Must(t, os.WriteFile(filepath.Join(k.secrets, "tokens"), []byte(result.Stdout), 0o600))
 	harness.Must(t, os.WriteFile(filepath.Join(k.secrets, "secret"), []byte("the secret of these pods"), 0o600))
 
 	socket, err := net.ListenPacket("udp4", network+"1:53")
 	harness.Must(t, err)
 	t.Cleanup(func() { socket.Close() })
-	go k.serveNames(socket)
+	go k.serveDNS(socket)
 	return k
 }
 
-// serveNames answers until the socket is closed.
-func (k *kubernetes) serveNames(socket net.PacketConn) {
+// serveDNS answers until the socket is closed.
+func (k *kubernetes) serveDNS(socket net.PacketConn) {
 	buf := make([]byte, 512)
 	for {
 		n, from, err := socket.ReadFrom(buf)
@@ -118,13 +118,13 @@ func (k *kubernetes) serveNames(socket net.PacketConn) {
 		} else if q.Type == dnsmessage.TypeA {
 			for _, ip := range k.addresses() {
 				m.Answers = append(m.Answers, dnsmessage.Resource{
-					Header: dnsmessage.ResourceHeader{Name: q.Name, Class: q.Class, TTL: uint32(dnsCache.Seconds())},
+					Header: dnsmessage.ResourceHeader{Name: q.Name, Class: q.Class, TTL: uint32(dnsCacheTTL.Seconds())},
 					Body:   &dnsmessage.AResource{A: ip.As4()},
 				})
 			}
 		}
-		if answer, err := m.Pack(); err == nil {
-			_, _ = socket.WriteTo(answer, from) // without an answer, a client asks again
+		if resp, err := m.Pack(); err == nil {
+			_, _ = socket.WriteTo(resp, from) // without an answer, a client asks again
 		}
 	}
 }
@@ -133,16 +133,16 @@ func (k *kubernetes) serveNames(socket net.PacketConn) {
 func (k *kubernetes) addresses() []netip.Addr {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	if time.Since(k.answeredAt) > dnsCache {
-		k.answer, k.answeredAt = nil, time.Now()
+	if time.Since(k.cachedAt) > dnsCacheTTL {
+		k.cached, k.cachedAt = nil, time.Now()
 		for _, p := range k.pods {
-			if p.ready || k.service.tellsNotReady {
-				k.answer = append(k.answer, p.ip)
+			if p.ready || k.service.publishNotReady {
+				k.cached = append(k.cached, p.ip)
 			}
 		}
-		rand.Shuffle(len(k.answer), func(i, j int) { k.answer[i], k.answer[j] = k.answer[j], k.answer[i] })
+		rand.Shuffle(len(k.cached), func(i, j int) { k.cached[i], k.cached[j] = k.cached[j], k.cached[i] })
 	}
-	return slices.Clone(k.answer)
+	return slices.Clone(k.cached)
 }
 
 // start starts the pod with this number. It replaces the last one, and has its volume, but a new address.
@@ -152,11 +152,11 @@ func (k *kubernetes) start(number int, volume string) {
 	k.mu.Lock()
 	k.pods = slices.DeleteFunc(k.pods, func(p *pod) bool { return p.Name == name })
 	k.started++
-	ip := fmt.Sprint(k.network, 1+k.started)
+	ip := fmt.Sprint(k.ipPrefix, 1+k.started)
 	k.mu.Unlock()
 	p := &pod{ip: netip.MustParseAddr(ip)}
 	resolver := filepath.Join(k.t.TempDir(), "resolv.conf")
-	text := fmt.Sprintf("nameserver %s1\nsearch default.svc.cluster.local svc.cluster.local cluster.local\noptions ndots:5\n", k.network)
+	text := fmt.Sprintf("nameserver %s1\nsearch default.svc.cluster.local svc.cluster.local cluster.local\noptions ndots:5\n", k.ipPrefix)
 	harness.Must(k.t, os.WriteFile(resolver, []byte(text), 0o644))
 	mount := `mount --bind "$0" /etc/resolv.conf && exec "$@"`
 	// The pods are on one machine, so none may listen on all its addresses.
@@ -178,7 +178,7 @@ func (k *kubernetes) start(number int, volume string) {
 func (k *kubernetes) awaitReady() {
 	k.t.Helper()
 	harness.Await(k.t, 90*time.Second, "all pods are ready", func() error {
-		var waits []error
+		var errs []error
 		clusters := make(map[string]string)
 		for _, p := range k.pods {
 			err := p.CheckReady()
@@ -186,7 +186,7 @@ func (k *kubernetes) awaitReady() {
 			p.ready = err == nil
 			k.mu.Unlock()
 			if err != nil {
-				waits = append(waits, fmt.Errorf("%s: %w", p.Name, err))
+				errs = append(errs, fmt.Errorf("%s: %w", p.Name, err))
 				continue
 			}
 			ring, err := p.Ring()
@@ -198,7 +198,7 @@ func (k *kubernetes) awaitReady() {
 		if len(clusters) > 1 {
 			return harness.Permanent(fmt.Errorf("pods are ready in different clusters: %v", clusters))
 		}
-		return errors.Join(waits...)
+		return errors.Join(errs...)
 	})
 }
 
@@ -211,7 +211,7 @@ func (k *kubernetes) nodes() (all []*harness.Node) {
 
 // The test starts the pods in both ways that a StatefulSet has. Then all of them fail, and are updated one
 // after the other.
-func TestLongPodsFindEachOtherByTheNameOfTheirService(t *testing.T) {
+func TestLongKubernetesPodsBootstrapByHeadlessService(t *testing.T) {
 	harness.Need(t, "mount")
 	harness.NeedPermission(t, "make mounts of its own", "unshare", "--mount", "true")
 	for i, policy := range []string{"Parallel", "OrderedReady"} {

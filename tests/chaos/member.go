@@ -33,25 +33,25 @@ func names(members ...*member) []string {
 // member is one node, over all its starts.
 type member struct {
 	*harness.Node
-	at      atomic.Pointer[string] // host:port where the process listens since its last start
-	anybody *harness.Client        // for clients that ask any node
-	proxy   *proxy                 // in front of the node; nil: none
-	zone    string                 // where the node is, whether it knows it or not; "": the cluster has no zones
-	weight  int
+	listenAddr   atomic.Pointer[string] // host:port where the process listens since its last start
+	sharedClient *harness.Client        // for clients that ask any node
+	proxy        *proxy                 // in front of the node; nil: none
+	zone         string                 // where the node is, whether it knows it or not; "": the cluster has no zones
+	weight       int
 
-	well   atomic.Bool  // it has no fault now
-	faults atomic.Int64 // that it has had
+	healthy    atomic.Bool  // it has no fault now
+	faultCount atomic.Int64 // that it has had
 
-	using  sync.RWMutex    // held for reading while a client waits for an answer
-	stay   context.Context // clients may ask until it ends; guarded by using
-	hangUp func()          // ends stay
+	inUse         sync.RWMutex    // held for reading while a client waits for an answer
+	allowed       context.Context // clients may ask until it ends; guarded by using
+	cancelAllowed func()          // ends stay
 }
 
 // newClient returns a client of the node, with its own connections. After each restart it finds the node at
 // its new port.
 func (m *member) newClient() *harness.Client {
 	dial := func(ctx context.Context, network, _ string) (net.Conn, error) {
-		return new(net.Dialer).DialContext(ctx, network, *m.at.Load()) // not through the proxy
+		return new(net.Dialer).DialContext(ctx, network, *m.listenAddr.Load()) // not through the proxy
 	}
 	return harness.NewClientVia(dial, m.Name)
 }
@@ -60,7 +60,7 @@ func (m *member) newClient() *harness.Client {
 func (m *member) launch(port int, flags ...string) error {
 	m.Launch(port, flags...)
 	address := m.Address()
-	m.at.Store(&address)
+	m.listenAddr.Store(&address)
 	if m.proxy == nil {
 		return nil
 	}
@@ -69,49 +69,49 @@ func (m *member) launch(port int, flags ...string) error {
 
 // beginFault notes that the node is about to have a fault. Then requests through it may fail.
 func (m *member) beginFault() {
-	m.faults.Add(1)
-	m.well.Store(false)
+	m.faultCount.Add(1)
+	m.healthy.Store(false)
 }
 
 // endFault notes that the node is well again.
-func (m *member) endFault() { m.well.Store(true) }
+func (m *member) endFault() { m.healthy.Store(true) }
 
-// watch returns a function that reports whether the node has had no fault since watch was called.
-func (m *member) watch() (unharmed func() bool) {
-	before, well := m.faults.Load(), m.well.Load()
-	return func() bool { return well && m.well.Load() && m.faults.Load() == before }
+// trackHealth returns a function that reports whether the node has had no fault since watch was called.
+func (m *member) trackHealth() (stayedHealthy func() bool) {
+	before, healthy := m.faultCount.Load(), m.healthy.Load()
+	return func() bool { return healthy && m.healthy.Load() && m.faultCount.Load() == before }
 }
 
-// allow says whether clients may ask the node. It returns when all clients that wait for the node have their
+// setAllowed says whether clients may ask the node. It returns when all clients that wait for the node have their
 // answers, or have given up.
-func (m *member) allow(allowed bool) {
-	if m.hangUp != nil {
-		m.hangUp()
+func (m *member) setAllowed(allowed bool) {
+	if m.cancelAllowed != nil {
+		m.cancelAllowed()
 	}
-	m.using.Lock()
-	defer m.using.Unlock()
-	m.stay, m.hangUp = context.WithCancel(context.Background())
+	m.inUse.Lock()
+	defer m.inUse.Unlock()
+	m.allowed, m.cancelAllowed = context.WithCancel(context.Background())
 	if !allowed {
-		m.hangUp()
+		m.cancelAllowed()
 	}
 }
 
-// tryUse reports whether a client may ask the node. The client then calls done when it has its answer.
-func (m *member) tryUse() (done func(), ok bool) {
-	if !m.using.TryRLock() {
+// tryAcquire reports whether a client may ask the node. The client then calls done when it has its answer.
+func (m *member) tryAcquire() (done func(), ok bool) {
+	if !m.inUse.TryRLock() {
 		return nil, false
 	}
-	if m.stay == nil || m.stay.Err() != nil {
-		m.using.RUnlock()
+	if m.allowed == nil || m.allowed.Err() != nil {
+		m.inUse.RUnlock()
 		return nil, false
 	}
-	return m.using.RUnlock, true
+	return m.inUse.RUnlock, true
 }
 
-// use is tryUse that waits until the node may be asked. False: ctx has ended.
-func (m *member) use(ctx context.Context) (done func(), ok bool) {
+// acquire is tryAcquire that waits until the node may be asked. False: ctx has ended.
+func (m *member) acquire(ctx context.Context) (done func(), ok bool) {
 	for ctx.Err() == nil {
-		if done, ok := m.tryUse(); ok {
+		if done, ok := m.tryAcquire(); ok {
 			return done, true
 		}
 		select {
@@ -128,8 +128,8 @@ func (m *member) hasData() bool {
 	return err == nil
 }
 
-// putDataBack replaces the node's data directory by the copy that was made of it.
-func (m *member) putDataBack() error {
+// rollBackDataDir replaces the node's data directory by the copy that was made of it.
+func (m *member) rollBackDataDir() error {
 	return errors.Join(os.RemoveAll(m.DataDir), os.Rename(m.DataDir+".copy", m.DataDir))
 }
 
@@ -140,9 +140,9 @@ func (m *member) disconnect() {
 	}
 }
 
-// beginLeave asks the node to leave, once. The channel gets the result.
-func (m *member) beginLeave() <-chan error {
-	client, ended := m.Client, make(chan error, 1)
-	go func() { ended <- client.Leave() }()
-	return ended
+// startLeave asks the node to leave, once. The channel gets the result.
+func (m *member) startLeave() <-chan error {
+	client, result := m.Client, make(chan error, 1)
+	go func() { result <- client.Leave() }()
+	return result
 }

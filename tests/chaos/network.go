@@ -5,20 +5,20 @@ import (
 	"time"
 )
 
-// way is a direction between two nodes, which are given by name.
-type way struct{ from, to string }
+// route is a direction between two nodes, which are given by name.
+type route struct{ from, to string }
 
-// both returns the two ways between each of the ones and each of the others.
-func both(ones, others []string) []way {
-	var ways []way
-	for _, a := range ones {
+// routesBetween returns the two ways between each of the ones and each of the others.
+func routesBetween(as, others []string) []route {
+	var routes []route
+	for _, a := range as {
 		for _, b := range others {
 			if a != b {
-				ways = append(ways, way{a, b}, way{b, a})
+				routes = append(routes, route{a, b}, route{b, a})
 			}
 		}
 	}
-	return ways
+	return routes
 }
 
 // rule says what happens to the data that go one way. The zero value lets everything pass.
@@ -29,58 +29,58 @@ type rule struct {
 	// loses: everything that is longer than a small packet is lost. This happens in a tunnel if the sender
 	// does not learn the tunnel's limit. The sender repeats the packet, which is lost each time. So nothing
 	// that follows on the same connection arrives either.
-	loses bool
-	kinds kinds
+	dropLarge bool
+	filter    connFilter
 }
 
-// kinds says to which connections a rule applies.
-type kinds uint8
+// connFilter says to which connections a rule applies.
+type connFilter uint8
 
 const (
-	everything kinds = iota
-	onlyRaft         // Raft's streams
-	allButRaft       // all other connections
+	allConns   connFilter = iota
+	onlyRaft              // Raft's streams
+	allButRaft            // all other connections
 )
 
-func (r rule) concerns(kind string) bool {
-	return r.kinds == everything || (r.kinds == onlyRaft) == (kind == "raft")
+func (r rule) appliesTo(kind string) bool {
+	return r.filter == allConns || (r.filter == onlyRaft) == (kind == "raft")
 }
 
-// proxies has one TCP proxy in front of each node. The node advertises the proxy's address.
+// network has one TCP proxy in front of each node. The node advertises the proxy's address.
 //
 // A connection between nodes begins with an HTTP request. Its header Dht-Hello names the caller and the kind
 // of connection, in JSON. So a proxy can apply rules by pair, direction and kind. It does not need to know
 // more of the protocol.
-type proxies struct {
+type network struct {
 	mu      sync.Mutex // guards the following
-	rules   map[way]rule
+	rules   map[route]rule
 	changed chan struct{}     // closed and replaced when rules change
 	names   map[string]string // of nodes, by address
-	all     []*proxy
+	proxies []*proxy
 	links   map[*link]struct{} // nil: closed
 
 	running sync.WaitGroup
 }
 
-func newProxies() *proxies {
-	return &proxies{
-		rules: make(map[way]rule), changed: make(chan struct{}),
+func newNetwork() *network {
+	return &network{
+		rules: make(map[route]rule), changed: make(chan struct{}),
 		names: make(map[string]string), links: make(map[*link]struct{}),
 	}
 }
 
 // set replaces the rules of these ways.
-func (n *proxies) set(r rule, ways ...way) {
+func (n *network) set(r rule, routes ...route) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	for _, w := range ways {
-		n.rules[w] = r
+	for _, rt := range routes {
+		n.rules[rt] = r
 	}
 	n.applyLocked()
 }
 
 // heal lets everything pass again.
-func (n *proxies) heal() {
+func (n *network) heal() {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	clear(n.rules)
@@ -88,19 +88,19 @@ func (n *proxies) heal() {
 }
 
 // applyLocked closes the connections that are cut, and wakes those that wait.
-func (n *proxies) applyLocked() {
+func (n *network) applyLocked() {
 	close(n.changed)
 	n.changed = make(chan struct{})
 	for l := range n.links {
-		if n.cutLocked(l) {
+		if n.isCutLocked(l) {
 			l.close()
 		}
 	}
 }
 
-func (n *proxies) cutLocked(l *link) bool {
-	for _, w := range []way{{l.from, l.to}, {l.to, l.from}} {
-		if r := n.rules[w]; r.cut && r.concerns(l.kind) {
+func (n *network) isCutLocked(l *link) bool {
+	for _, rt := range []route{{l.from, l.to}, {l.to, l.from}} {
+		if r := n.rules[rt]; r.cut && r.appliesTo(l.kind) {
 			return true
 		}
 	}
@@ -109,49 +109,49 @@ func (n *proxies) cutLocked(l *link) bool {
 
 // rule returns the rule for a way and a kind of connection. The channel is closed when the rule may have
 // changed.
-func (n *proxies) rule(w way, kind string) (rule, <-chan struct{}) {
+func (n *network) rule(rt route, kind string) (rule, <-chan struct{}) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	r := n.rules[w]
-	if !r.concerns(kind) {
+	r := n.rules[rt]
+	if !r.appliesTo(kind) {
 		r = rule{}
 	}
 	return r, n.changed
 }
 
-// enter adds a new link, unless it is cut.
-func (n *proxies) enter(l *link) bool {
+// addLink adds a new link, unless it is cut.
+func (n *network) addLink(l *link) bool {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	l.from = n.names[l.caller]
-	if n.links == nil || n.cutLocked(l) {
+	if n.links == nil || n.isCutLocked(l) {
 		return false
 	}
 	n.links[l] = struct{}{}
 	return true
 }
 
-func (n *proxies) leave(l *link) {
+func (n *network) removeLink(l *link) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	delete(n.links, l)
 }
 
-// open makes a proxy at an address (host:port) for a node that does not run yet. The proxy refuses
+// newProxy makes a proxy at an address (host:port) for a node that does not run yet. The proxy refuses
 // connections until serve is called.
-func (n *proxies) open(name, address string) *proxy {
+func (n *network) newProxy(name, address string) *proxy {
 	p := &proxy{network: n, name: name, address: address}
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.names[address] = name
-	n.all = append(n.all, p)
+	n.proxies = append(n.proxies, p)
 	return p
 }
 
 // close closes every connection and waits until nothing is carried any more.
-func (n *proxies) close() {
+func (n *network) close() {
 	n.mu.Lock()
-	all, links := n.all, n.links
+	all, links := n.proxies, n.links
 	n.links = nil
 	n.mu.Unlock()
 	for _, p := range all {

@@ -8,15 +8,15 @@ import (
 
 // link is one connection from one node to another.
 type link struct {
-	network *proxies
+	network *network
 	caller  string // the address that the calling node advertises
 	from    string // its name; "": not known, and no rule concerns it
 	to      string
 	kind    string
 	in, out net.Conn // of from, and of to
 
-	once  sync.Once
-	ended chan struct{} // closed by close
+	once   sync.Once
+	closed chan struct{} // closed by close
 }
 
 // chunk is bytes on their way.
@@ -28,23 +28,23 @@ type chunk struct {
 // close ends the connection on both sides at once.
 func (l *link) close() {
 	l.once.Do(func() {
-		close(l.ended)
+		close(l.closed)
 		abort(l.in)
 		abort(l.out)
 	})
 }
 
-// carry carries both directions until both have ended. begun is what was read already.
-func (l *link) carry(begun []byte) {
-	const chunks = 64 // on their way in one direction; if there are more, the sender must wait, as on every connection
-	var running sync.WaitGroup
-	there, back := make(chan chunk, chunks), make(chan chunk, chunks)
-	there <- chunk{begun, time.Now()}
-	running.Go(func() { l.receive(l.in, there) })
-	running.Go(func() { l.receive(l.out, back) })
-	running.Go(func() { l.send(l.out, way{l.from, l.to}, there) })
-	running.Go(func() { l.send(l.in, way{l.to, l.from}, back) })
-	running.Wait()
+// forward carries both directions until both have ended. begun is what was read already.
+func (l *link) forward(head []byte) {
+	const maxInflight = 64 // on their way in one direction; if there are more, the sender must wait, as on every connection
+	var wg sync.WaitGroup
+	outbound, inbound := make(chan chunk, maxInflight), make(chan chunk, maxInflight)
+	outbound <- chunk{head, time.Now()}
+	wg.Go(func() { l.receive(l.in, outbound) })
+	wg.Go(func() { l.receive(l.out, inbound) })
+	wg.Go(func() { l.send(l.out, route{l.from, l.to}, outbound) })
+	wg.Go(func() { l.send(l.in, route{l.to, l.from}, inbound) })
+	wg.Wait()
 }
 
 // receive reads what one side sends until it ends.
@@ -66,22 +66,22 @@ func (l *link) push(to chan<- chunk, c chunk) bool {
 	select {
 	case to <- c:
 		return true
-	case <-l.ended:
+	case <-l.closed:
 		return false
 	}
 }
 
 // send passes on the data that go one way, as the rules allow. The end of the connection goes the same way.
 // So during a hold a node does not learn that the other side has closed.
-func (l *link) send(dst net.Conn, w way, from <-chan chunk) {
+func (l *link) send(dst net.Conn, rt route, from <-chan chunk) {
 	for {
 		var c chunk
 		select {
 		case c = <-from:
-		case <-l.ended:
+		case <-l.closed:
 			return
 		}
-		if !l.pass(w, c) {
+		if !l.awaitDelivery(rt, c) {
 			return
 		}
 		if c.data == nil {
@@ -98,15 +98,15 @@ func (l *link) send(dst net.Conn, w way, from <-chan chunk) {
 	}
 }
 
-// smallPacket is the length of the longest packet that still arrives if a rule loses the others. In tunnels a
+// pathMTU is the length of the longest packet that still arrives if a rule loses the others. In tunnels a
 // packet has between 1,280 and 1,480 bytes at most.
-const smallPacket = 1280
+const pathMTU = 1280
 
-// pass waits until a chunk may arrive. False: the connection has ended.
-func (l *link) pass(w way, c chunk) bool {
+// awaitDelivery waits until a chunk may arrive. False: the connection has ended.
+func (l *link) awaitDelivery(rt route, c chunk) bool {
 	for {
-		rule, changed := l.network.rule(w, l.kind)
-		held := rule.hold || rule.loses && len(c.data) > smallPacket
+		rule, changed := l.network.rule(rt, l.kind)
+		held := rule.hold || rule.dropLarge && len(c.data) > pathMTU
 		wait := time.Until(c.at.Add(rule.delay))
 		if !held && wait <= 0 {
 			return true
@@ -119,7 +119,7 @@ func (l *link) pass(w way, c chunk) bool {
 		case <-due:
 			return true
 		case <-changed:
-		case <-l.ended:
+		case <-l.closed:
 			return false
 		}
 	}

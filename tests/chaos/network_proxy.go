@@ -14,7 +14,7 @@ import (
 
 // proxy stands in front of one node. It keeps its address while the node does not run.
 type proxy struct {
-	network *proxies
+	network *network
 	name    string
 	address string // that the node advertises
 
@@ -37,7 +37,7 @@ func (p *proxy) serve(target string) error {
 			if err != nil {
 				return // refuse closed it
 			}
-			p.network.running.Go(func() { p.carry(nc, target) })
+			p.network.running.Go(func() { p.forward(nc, target) })
 		}
 	})
 	return nil
@@ -53,14 +53,14 @@ func (p *proxy) refuse() {
 	}
 }
 
-// greetWithin is how long a caller may take for its first request, and how long the proxy may take to connect
+// handshakeTimeout is how long a caller may take for its first request, and how long the proxy may take to connect
 // to its node.
-const greetWithin = 5 * time.Second
+const handshakeTimeout = 5 * time.Second
 
-// carry carries one connection until it ends.
-func (p *proxy) carry(in net.Conn, target string) {
+// forward carries one connection until it ends.
+func (p *proxy) forward(in net.Conn, target string) {
 	defer in.Close()
-	begun, r, err := readRequest(in)
+	head, r, err := readRequest(in)
 	if err != nil {
 		return
 	}
@@ -71,27 +71,27 @@ func (p *proxy) carry(in net.Conn, target string) {
 	json.Unmarshal([]byte(r.Header.Get("Dht-Hello")), &hello) // in any other request the caller is not known
 	l := &link{
 		network: p.network, caller: hello.From.Address, to: p.name, kind: hello.Kind,
-		ended: make(chan struct{}), in: in,
+		closed: make(chan struct{}), in: in,
 	}
-	if l.out, err = net.DialTimeout("tcp", target, greetWithin); err != nil {
+	if l.out, err = net.DialTimeout("tcp", target, handshakeTimeout); err != nil {
 		abort(in)
 		return
 	}
 	defer l.close()
-	if !p.network.enter(l) {
+	if !p.network.addLink(l) {
 		return
 	}
-	defer p.network.leave(l)
-	l.carry(begun)
+	defer p.network.removeLink(l)
+	l.forward(head)
 }
 
 // readRequest reads the request that begins a connection. It also returns everything that it has read.
 func readRequest(in net.Conn) ([]byte, *http.Request, error) {
-	in.SetReadDeadline(time.Now().Add(greetWithin))
+	in.SetReadDeadline(time.Now().Add(handshakeTimeout))
 	defer in.SetReadDeadline(time.Time{})
-	var begun bytes.Buffer
-	r, err := http.ReadRequest(bufio.NewReader(io.TeeReader(io.LimitReader(in, 16<<10), &begun)))
-	return begun.Bytes(), r, err
+	var head bytes.Buffer
+	r, err := http.ReadRequest(bufio.NewReader(io.TeeReader(io.LimitReader(in, 16<<10), &head)))
+	return head.Bytes(), r, err
 }
 
 // abort closes a connection so that the other side's next write fails.

@@ -15,15 +15,15 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// soon is how long something may take that must happen. silence is how long a test waits for something that
+// echoTimeout is how long something may take that must happen. silence is how long a test waits for something that
 // must not happen.
 const (
-	soon    = 10 * time.Second
-	silence = 50 * time.Millisecond
+	echoTimeout = 10 * time.Second
+	quietPeriod = 50 * time.Millisecond
 )
 
-// echo starts a node that sends back what it gets.
-func echo(t *testing.T) string {
+// startEchoNode starts a node that sends back what it gets.
+func startEchoNode(t *testing.T) string {
 	t.Helper()
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -48,8 +48,8 @@ func echo(t *testing.T) string {
 	return ln.Addr().String()
 }
 
-// call connects like a node with that address.
-func call(t *testing.T, p *proxy, from *proxy, kind string) net.Conn {
+// dialAsPeer connects like a node with that address.
+func dialAsPeer(t *testing.T, p *proxy, from *proxy, kind string) net.Conn {
 	t.Helper()
 	nc, err := net.Dial("tcp", p.address)
 	if err != nil {
@@ -60,18 +60,18 @@ func call(t *testing.T, p *proxy, from *proxy, kind string) net.Conn {
 	return nc
 }
 
-// returns reports whether a byte that is sent comes back within a time.
-func returns(t *testing.T, nc net.Conn, within time.Duration) (bool, error) {
+// ping reports whether a byte that is sent comes back within a time.
+func ping(t *testing.T, nc net.Conn, timeout time.Duration) (bool, error) {
 	t.Helper()
 	if _, err := nc.Write([]byte{1}); err != nil {
 		return false, err
 	}
-	return comes(t, nc, within)
+	return awaitEcho(t, nc, timeout)
 }
 
-func comes(t *testing.T, nc net.Conn, within time.Duration) (bool, error) {
+func awaitEcho(t *testing.T, nc net.Conn, timeout time.Duration) (bool, error) {
 	t.Helper()
-	nc.SetReadDeadline(time.Now().Add(within))
+	nc.SetReadDeadline(time.Now().Add(timeout))
 	_, err := nc.Read(make([]byte, 1))
 	if errors.Is(err, os.ErrDeadlineExceeded) {
 		return false, nil
@@ -79,121 +79,121 @@ func comes(t *testing.T, nc net.Conn, within time.Duration) (bool, error) {
 	return err == nil, err
 }
 
-func expect(t *testing.T, what string, got bool, err error, want bool) {
+func expectEcho(t *testing.T, what string, got bool, err error, want bool) {
 	t.Helper()
 	if got != want || err != nil {
 		t.Fatalf("%s: got an echo: %t, %v; want %t and the connection open", what, got, err, want)
 	}
 }
 
-func pair(t *testing.T) (n *proxies, a, b *proxy) {
+func startProxyPair(t *testing.T) (n *network, a, b *proxy) {
 	t.Helper()
-	n = newProxies()
+	n = newNetwork()
 	t.Cleanup(n.close)
-	return n, serving(t, n, "a"), serving(t, n, "b")
+	return n, startProxy(t, n, "a"), startProxy(t, n, "b")
 }
 
-// serving returns a proxy. If another process has taken its port in the meantime, it tries the next one.
-func serving(t *testing.T, n *proxies, name string) *proxy {
+// startProxy returns a proxy. If another process has taken its port in the meantime, it tries the next one.
+func startProxy(t *testing.T, n *network, name string) *proxy {
 	t.Helper()
-	to := echo(t)
-	for tries := 5; ; tries-- {
-		p := n.open(name, fmt.Sprintf("127.0.0.1:%d", harness.FreePort(t)))
+	to := startEchoNode(t)
+	for attempts := 5; ; attempts-- {
+		p := n.newProxy(name, fmt.Sprintf("127.0.0.1:%d", harness.FreePort(t)))
 		switch err := p.serve(to); {
 		case err == nil:
 			return p
-		case tries == 1 || !errors.Is(err, syscall.EADDRINUSE):
+		case attempts == 1 || !errors.Is(err, syscall.EADDRINUSE):
 			t.Fatal(err)
 		}
 	}
 }
 
-func TestHeldBytesArriveWhenTheNetworkHeals(t *testing.T) {
+func TestNetworkHoldDeliversAfterHeal(t *testing.T) {
 	t.Parallel()
-	for _, way := range []way{{"a", "b"}, {"b", "a"}} {
-		n, a, b := pair(t)
-		nc := call(t, b, a, "small")
-		got, err := returns(t, nc, soon)
-		expect(t, "whole", got, err, true)
-		n.set(rule{hold: true}, way)
-		got, err = returns(t, nc, silence)
-		expect(t, fmt.Sprintf("%v held", way), got, err, false)
+	for _, rt := range []route{{"a", "b"}, {"b", "a"}} {
+		n, a, b := startProxyPair(t)
+		nc := dialAsPeer(t, b, a, "small")
+		got, err := ping(t, nc, echoTimeout)
+		expectEcho(t, "whole", got, err, true)
+		n.set(rule{hold: true}, rt)
+		got, err = ping(t, nc, quietPeriod)
+		expectEcho(t, fmt.Sprintf("%v held", rt), got, err, false)
 		n.heal()
-		got, err = comes(t, nc, soon)
-		expect(t, "healed", got, err, true)
+		got, err = awaitEcho(t, nc, echoTimeout)
+		expectEcho(t, "healed", got, err, true)
 	}
 }
 
-func TestACutEndsConnectionsOfItsPairAndKindOnly(t *testing.T) {
+func TestNetworkCutClosesOnlyMatchingConnections(t *testing.T) {
 	t.Parallel()
-	n, a, b := pair(t)
-	raft, small, other := call(t, b, a, "raft"), call(t, b, a, "small"), call(t, a, b, "raft")
+	n, a, b := startProxyPair(t)
+	raft, small, other := dialAsPeer(t, b, a, "raft"), dialAsPeer(t, b, a, "small"), dialAsPeer(t, a, b, "raft")
 	for _, nc := range []net.Conn{raft, small, other} {
-		got, err := returns(t, nc, soon)
-		expect(t, "whole", got, err, true)
+		got, err := ping(t, nc, echoTimeout)
+		expectEcho(t, "whole", got, err, true)
 	}
-	n.set(rule{cut: true, kinds: allButRaft}, way{"b", "a"})
-	if got, err := comes(t, small, soon); err == nil {
+	n.set(rule{cut: true, filter: allButRaft}, route{"b", "a"})
+	if got, err := awaitEcho(t, small, echoTimeout); err == nil {
 		t.Fatalf("a connection that is cut: got an echo: %t; want it closed", got)
 	}
-	if got, err := comes(t, call(t, b, a, "small"), soon); err == nil {
+	if got, err := awaitEcho(t, dialAsPeer(t, b, a, "small"), echoTimeout); err == nil {
 		t.Fatalf("a connection made while they are cut: got an echo: %t; want it closed", got)
 	}
 	for _, nc := range []net.Conn{raft, other} {
-		got, err := returns(t, nc, soon)
-		expect(t, "another kind", got, err, true)
+		got, err := ping(t, nc, echoTimeout)
+		expectEcho(t, "another kind", got, err, true)
 	}
 	n.heal()
-	got, err := returns(t, call(t, b, a, "small"), soon)
-	expect(t, "healed", got, err, true)
+	got, err := ping(t, dialAsPeer(t, b, a, "small"), echoTimeout)
+	expectEcho(t, "healed", got, err, true)
 }
 
-func TestDelayedBytesAreLate(t *testing.T) {
+func TestNetworkDelayAppliesInBothDirections(t *testing.T) {
 	t.Parallel()
-	n, a, b := pair(t)
-	nc := call(t, b, a, "small")
+	n, a, b := startProxyPair(t)
+	nc := dialAsPeer(t, b, a, "small")
 	const delay = 30 * time.Millisecond
-	n.set(rule{delay: delay}, both([]string{"a"}, []string{"b"})...)
-	begun := time.Now()
-	got, err := returns(t, nc, soon)
-	expect(t, "delayed", got, err, true)
-	if took := time.Since(begun); took < 2*delay {
+	n.set(rule{delay: delay}, routesBetween([]string{"a"}, []string{"b"})...)
+	start := time.Now()
+	got, err := ping(t, nc, echoTimeout)
+	expectEcho(t, "delayed", got, err, true)
+	if took := time.Since(start); took < 2*delay {
 		t.Errorf("there and back in %v, want at least twice %v", took, delay)
 	}
 }
 
-func TestOnlySmallPacketsArrive(t *testing.T) {
+func TestNetworkMTUBlackholePassesOnlySmallPackets(t *testing.T) {
 	t.Parallel()
-	n, a, b := pair(t)
-	small, large := call(t, b, a, "small"), call(t, b, a, "bulk")
-	n.set(rule{loses: true}, way{"a", "b"})
+	n, a, b := startProxyPair(t)
+	small, large := dialAsPeer(t, b, a, "small"), dialAsPeer(t, b, a, "bulk")
+	n.set(rule{dropLarge: true}, route{"a", "b"})
 	for range 3 {
-		got, err := returns(t, small, soon)
-		expect(t, "small", got, err, true)
+		got, err := ping(t, small, echoTimeout)
+		expectEcho(t, "small", got, err, true)
 	}
-	if _, err := large.Write(make([]byte, 2*smallPacket)); err != nil {
+	if _, err := large.Write(make([]byte, 2*pathMTU)); err != nil {
 		t.Fatal(err)
 	}
-	got, err := comes(t, large, silence)
-	expect(t, "large", got, err, false)
-	got, err = returns(t, large, silence)
-	expect(t, "small, behind a large one", got, err, false)
+	got, err := awaitEcho(t, large, quietPeriod)
+	expectEcho(t, "large", got, err, false)
+	got, err = ping(t, large, quietPeriod)
+	expectEcho(t, "small, behind a large one", got, err, false)
 	n.heal()
-	got, err = comes(t, large, soon)
-	expect(t, "healed", got, err, true)
+	got, err = awaitEcho(t, large, echoTimeout)
+	expectEcho(t, "healed", got, err, true)
 }
 
-func TestAProxyRefusesWhileItsNodeIsAway(t *testing.T) {
+func TestProxyRefusesWhileNodeIsStopped(t *testing.T) {
 	t.Parallel()
-	_, a, b := pair(t)
+	_, a, b := startProxyPair(t)
 	b.refuse()
 	if nc, err := net.Dial("tcp", b.address); err == nil {
 		nc.Close()
 		t.Fatal("connected to a node that is away")
 	}
-	if err := b.serve(echo(t)); err != nil {
+	if err := b.serve(startEchoNode(t)); err != nil {
 		t.Fatal(err)
 	}
-	got, err := returns(t, call(t, b, a, "small"), soon)
-	expect(t, "back", got, err, true)
+	got, err := ping(t, dialAsPeer(t, b, a, "small"), echoTimeout)
+	expectEcho(t, "back", got, err, true)
 }

@@ -11,9 +11,9 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// mostTries is how often a fault may happen until it shows something wrong. Mostly the first one does, and a test
+// maxInjections is how often a fault may happen until it shows something wrong. Mostly the first one does, and a test
 // ends there. If only one in three did, a test would still fail by chance less than once in 100,000 runs.
-const mostTries = 30
+const maxInjections = 30
 
 // TestLongPlantedFaultsAreCaught runs nodes that ignore one rule of the copy protocol. The answers that
 // clients get during a fault must show it. docs/testing.md says why the other rules are not here.
@@ -30,77 +30,77 @@ func TestLongPlantedFaultsAreCaught(t *testing.T) {
 		{"forget unknown", shape{nodes: 5}, "cut a copy off that its primary does not know"},
 	} {
 		t.Run(p.rule, func(t *testing.T) {
-			p.shape.proxied, p.shape.together, p.shape.partitions = true, true, 64
+			p.shape.proxied, p.shape.startTogether, p.shape.partitions = true, true, 64
 			p.shape.program, p.shape.env = program, []string{"DHT_FAILPOINT=" + p.rule}
 			r := newRun(t, &report{Seed: seed}, p.shape)
-			r.traffic.stop() // the fault has clients of its own
-			for range mostTries {
-				if !r.settle() || !r.fault(faults(r.cluster, p.fault)[0], true) {
-					r.keep()
+			r.workload.stop() // the fault has clients of its own
+			for range maxInjections {
+				if !r.settle() || !r.inject(possibleFaults(r.cluster, p.fault)[0], true) {
+					r.saveArtifacts()
 					return
 				}
-				wrong, err := r.traffic.history.Check()
+				violations, err := r.workload.history.Check()
 				harness.Must(t, err)
-				wrong = slices.DeleteFunc(wrong, func(f lincheck.Fault) bool { return f.Unsure })
-				if len(wrong) > 0 {
-					r.log("caught: %v", wrong[0])
+				violations = slices.DeleteFunc(violations, func(f lincheck.Fault) bool { return f.Unsure })
+				if len(violations) > 0 {
+					r.log("caught: %v", violations[0])
 					return
 				}
 			}
-			t.Errorf("not caught by %d faults", mostTries)
+			t.Errorf("not caught by %d faults", maxInjections)
 		})
 	}
 }
 
-// TestLongAPlantedMinorityIsCaught runs nodes that drop their peers on their own word. No answer is wrong then,
+// TestLongPlantedDropByMinorityIsCaught runs nodes that drop their peers on their own word. No answer is wrong then,
 // but a node that flaps and dies takes its partitions with it.
-func TestLongAPlantedMinorityIsCaught(t *testing.T) {
-	seed, of := harness.Seed(t), &fakeTest{T: t}
-	defer of.end()
-	r := newRun(of, &report{Seed: seed}, shape{
-		nodes: 3, partitions: 64, durable: true, proxied: true, together: true, zoned: true, told: true, givesUp: true,
+func TestLongPlantedDropByMinorityIsCaught(t *testing.T) {
+	seed, fake := harness.Seed(t), &fakeTest{T: t}
+	defer fake.runCleanups()
+	r := newRun(fake, &report{Seed: seed}, shape{
+		nodes: 3, partitions: 64, durable: true, proxied: true, startTogether: true, zoned: true, zonesConfigured: true, failOnDataLoss: true,
 		program: harness.Build(t, "failpoints"), env: []string{"DHT_FAILPOINT=drop anyone"},
 	})
 	t.Cleanup(func() { os.RemoveAll(r.dir) })
-	for tries := mostTries; tries > 0 && r.settle() && r.fault(faults(r.cluster, "a zone flaps, then dies")[0], true); tries-- {
+	for remaining := maxInjections; remaining > 0 && r.settle() && r.inject(possibleFaults(r.cluster, "a zone flaps, then dies")[0], true); remaining-- {
 	}
-	if got := fmt.Sprint(r.Violations); !strings.Contains(got, giveUpAdvice) {
+	if got := fmt.Sprint(r.Violations); !strings.Contains(got, dataLossAdvice) {
 		t.Fatalf("not caught by %d faults: want a partition that only the dead node has, got %.500s", len(r.Faults), got)
 	}
 	t.Logf("caught by fault %d: %.500s", len(r.Faults), r.Violations[0])
 }
 
-// TestLongCarelessHelpersAreCaught uses a load balancer that sends clients to a node that has left, a proxy
+// TestLongFaultyEnvironmentIsCaught uses a load balancer that sends clients to a node that has left, a proxy
 // that takes each answer for complete, and an operator who does not tell the nodes their zones. The judge
 // must notice this. Otherwise the faults with these helpers would prove nothing.
-func TestLongCarelessHelpersAreCaught(t *testing.T) {
+func TestLongFaultyEnvironmentIsCaught(t *testing.T) {
 	seed := harness.Seed(t)
 	for _, p := range []struct {
-		fault string
-		tries int
-		shape shape
+		fault     string
+		remaining int
+		shape     shape
 	}{
 		{"leave, then restart", 1, shape{nodes: 3, partitions: 64}},
-		{"kill one in the middle of a list", mostTries, shape{nodes: 3, partitions: 64}},
-		{"kill a zone, whose disks are lost", mostTries, shape{nodes: 9, partitions: 512, zoned: true, together: true, givesUp: true}},
+		{"kill one in the middle of a list", maxInjections, shape{nodes: 3, partitions: 64}},
+		{"kill a zone, whose disks are lost", maxInjections, shape{nodes: 9, partitions: 512, zoned: true, startTogether: true, failOnDataLoss: true}},
 	} {
 		t.Run(p.fault, func(t *testing.T) {
 			t.Parallel()
-			of := &fakeTest{T: t}
-			defer of.end()
-			p.shape.durable, p.shape.careless = true, true
-			r := newRun(of, &report{Seed: seed}, p.shape)
+			fake := &fakeTest{T: t}
+			defer fake.runCleanups()
+			p.shape.durable, p.shape.faultyEnv = true, true
+			r := newRun(fake, &report{Seed: seed}, p.shape)
 			t.Cleanup(func() { os.RemoveAll(r.dir) })
-			harness.Must(t, r.traffic.load(loaded))
-			for tries := p.tries; tries > 0 && r.settle() && r.fault(faults(r.cluster, p.fault)[0], true); tries-- {
+			harness.Must(t, r.workload.preload(preloadedKeys))
+			for remaining := p.remaining; remaining > 0 && r.settle() && r.inject(possibleFaults(r.cluster, p.fault)[0], true); remaining-- {
 			}
-			r.traffic.stop()
-			wrong, err := r.traffic.history.Check()
+			r.workload.stop()
+			violations, err := r.workload.history.Check()
 			harness.Must(t, err)
-			if len(wrong) == 0 && len(r.Violations) == 0 {
-				t.Fatalf("not caught by %d faults", p.tries)
+			if len(violations) == 0 && len(r.Violations) == 0 {
+				t.Fatalf("not caught by %d faults", p.remaining)
 			}
-			t.Logf("caught: %.500s", fmt.Sprint(r.Violations, wrong))
+			t.Logf("caught: %.500s", fmt.Sprint(r.Violations, violations))
 		})
 	}
 }

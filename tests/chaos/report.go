@@ -97,9 +97,9 @@ func readReports(path string) ([]*report, error) {
 	return all, nil
 }
 
-// tables returns two tables in Markdown. The first one has the runs by cluster, the second one the faults by
+// summaryTables returns two tables in Markdown. The first one has the runs by cluster, the second one the faults by
 // name.
-func tables(all []*report) string {
+func summaryTables(all []*report) string {
 	var w strings.Builder
 	fmt.Fprintln(&w, "| cluster | runs | time | faults | requests | failed | unknown | registers | written once | violations |")
 	fmt.Fprintln(&w, "| --- | --- | --- | --- | --- | --- | --- | --- | --- | --- |")

@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-func TestRunsOfAFileAreSummedUp(t *testing.T) {
+func TestReportSummarizesSavedRuns(t *testing.T) {
 	t.Parallel()
 	path := filepath.Join(t.TempDir(), "runs.jsonl")
 	fault := func(settled bool, failed int) faultReport {
@@ -28,7 +28,7 @@ func TestRunsOfAFileAreSummedUp(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	text := tables(runs)
+	text := summaryTables(runs)
 	for _, line := range []string{
 		"| 3 nodes, disk, direct | 2 | 2m0s | 3 | 203 | 2 | 1 | 10 | 20 | 1 |",
 		"| 5 nodes in 3 zones, memory, proxies | 1 | 1m0s | 0 | 7 | 0 | 0 | 0 | 0 | 0 |",

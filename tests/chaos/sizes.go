@@ -18,11 +18,11 @@ const (
 )
 
 const (
-	// largePartition is about the size of each partition in a cluster of 60 GB.
-	largePartition = 58 << 20
-	// fullness is the part of its space that each node of a full cluster uses, of half of fullLimit.
-	fullness  = 0.7
-	fullLimit = "GOMEMLIMIT=256MiB"
+	// largePartitionBytes is about the size of each partition in a cluster of 60 GB.
+	largePartitionBytes = 58 << 20
+	// targetUsage is the part of its space that each node of a full cluster uses, of half of fullMemoryLimit.
+	targetUsage     = 0.7
+	fullMemoryLimit = "GOMEMLIMIT=256MiB"
 	// replaceAfter is how long a full cluster waits for a dead node before it repairs.
 	replaceAfter = 5 * time.Second
 )
@@ -35,7 +35,7 @@ func (r *run) fill() error {
 	c := r.cluster
 	if isLarge(c) {
 		hotPartition := harness.PartitionOf(hotCounter, c.partitions)
-		return r.traffic.putAll(ballast(largePartition, func(key string) bool { return harness.PartitionOf(key, c.partitions) == hotPartition }))
+		return r.workload.putAll(ballastKeys(largePartitionBytes, func(key string) bool { return harness.PartitionOf(key, c.partitions) == hotPartition }))
 	}
 	if !isFull(c) {
 		return nil
@@ -44,25 +44,25 @@ func (r *run) fill() error {
 	if err != nil {
 		return err
 	}
-	lacking := (fullness*space - stored) * float64(len(c.members)) / replicas
-	if err := r.traffic.putAll(ballast(int(lacking), func(string) bool { return true })); err != nil {
+	missing := (targetUsage*space - stored) * float64(len(c.members)) / replicas
+	if err := r.workload.putAll(ballastKeys(int(missing), func(string) bool { return true })); err != nil {
 		return err
 	}
 	return harness.Concurrently(c.members, func(m *member) error {
-		return harness.PollEvery(askAgain, shownWithin, func() error { // its figures lag
+		return harness.PollEvery(retryInterval, mapChangeTimeout, func() error { // its figures lag
 			stored, space, err := m.space()
-			if used := stored / space; err == nil && (used < fullness-0.07 || used > fullness+0.07) {
-				err = fmt.Errorf("rejected: %s uses %.2f of its space, want %.2f", m.Name, used, fullness)
+			if used := stored / space; err == nil && (used < targetUsage-0.07 || used > targetUsage+0.07) {
+				err = fmt.Errorf("rejected: %s uses %.2f of its space, want %.2f", m.Name, used, targetUsage)
 			}
 			return err
 		})
 	})
 }
 
-// ballast returns keys that suit, whose values have so many bytes together.
-func ballast(bytes int, suits func(key string) bool) (keys []string) {
-	for n := 0; len(keys) < bytes/ballastValue; n++ {
-		if key := fmt.Sprint(ballastPrefix, n); suits(key) {
+// ballastKeys returns keys that suit, whose values have so many bytes together.
+func ballastKeys(bytes int, accept func(key string) bool) (keys []string) {
+	for n := 0; len(keys) < bytes/ballastValueBytes; n++ {
+		if key := fmt.Sprint(ballastPrefix, n); accept(key) {
 			keys = append(keys, key)
 		}
 	}

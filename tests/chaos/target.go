@@ -11,23 +11,23 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// shownWithin is how long the map may take to show the effect of a fault.
-const shownWithin = 60 * time.Second
+// mapChangeTimeout is how long the map may take to show the effect of a fault.
+const mapChangeTimeout = 60 * time.Second
 
 // target is the partition that a fault is made for.
 type target struct {
 	*scene
-	copies    []*member // the primary first, then in the order in which they may take over
+	replicas  []*member // the primary first, then in the order in which they may take over
 	witness   *member   // is asked for the map
 	partition int
-	place     string // a key of the partition that no client writes
-	mark      uint32 // makes the keys of this fault unique
-	keys      int    // made so far
+	probeKey  string // a key of the partition that no client writes
+	nonce     uint32 // makes the keys of this fault unique
+	nextKey   int    // made so far
 }
 
 // pickTarget returns a random partition whose copies suit; nil: there is none.
-func (s *scene) pickTarget(suits func(leader *member, copies []*member) bool) *target {
-	leader := s.mustLead()
+func (s *scene) pickTarget(accept func(leader *member, replicas []*member) bool) *target {
+	leader := s.mustLeader()
 	ring, err := leader.Ring()
 	s.must(err)
 	if err := ring.Unsettled(); err != nil {
@@ -35,18 +35,18 @@ func (s *scene) pickTarget(suits func(leader *member, copies []*member) bool) *t
 		return nil
 	}
 	members, ids := make(map[string]*member), ring.Names()
-	for _, m := range s.well() {
+	for _, m := range s.healthy() {
 		members[m.Name] = m
 	}
 	for _, partition := range s.rng.Perm(len(ring.Table)) {
-		t := &target{scene: s, witness: leader, partition: partition, mark: s.rng.Uint32()}
+		t := &target{scene: s, witness: leader, partition: partition, nonce: s.rng.Uint32()}
 		for _, id := range ring.Table[partition].Target {
 			if m := members[ids[id]]; m != nil {
-				t.copies = append(t.copies, m)
+				t.replicas = append(t.replicas, m)
 			}
 		}
-		if len(t.copies) == replicas && suits(leader, t.copies) {
-			t.place = t.key("place")
+		if len(t.replicas) == replicas && accept(leader, t.replicas) {
+			t.probeKey = t.newKey("place")
 			return t
 		}
 	}
@@ -54,11 +54,11 @@ func (s *scene) pickTarget(suits func(leader *member, copies []*member) bool) *t
 	return nil
 }
 
-// key makes up a key of the partition. Only one goroutine at a time may call it.
-func (t *target) key(prefix string) string {
+// newKey makes up a key of the partition. Only one goroutine at a time may call it.
+func (t *target) newKey(prefix string) string {
 	for {
-		key := fmt.Sprintf("%s-%08x-%d", prefix, t.mark, t.keys)
-		t.keys++
+		key := fmt.Sprintf("%s-%08x-%d", prefix, t.nonce, t.nextKey)
+		t.nextKey++
 		if harness.PartitionOf(key, t.partitions) == t.partition {
 			return key
 		}
@@ -66,10 +66,10 @@ func (t *target) key(prefix string) string {
 }
 
 // await waits until the row of the partition in the witness's map is as wanted.
-func (t *target) await(what string, shows func(*harness.Placement) bool) {
-	err := harness.Poll(shownWithin, func() error {
-		place, err := t.witness.Placement(t.place)
-		if err == nil && !shows(place) {
+func (t *target) await(what string, cond func(*harness.Placement) bool) {
+	err := harness.Poll(mapChangeTimeout, func() error {
+		place, err := t.witness.Placement(t.probeKey)
+		if err == nil && !cond(place) {
 			err = fmt.Errorf("partition %d: %+v", t.partition, place)
 		}
 		return err
@@ -81,31 +81,31 @@ func (t *target) await(what string, shows func(*harness.Placement) bool) {
 
 // awaitServed waits until a read of the partition is answered through the witness.
 func (t *target) awaitServed() {
-	t.must(harness.PollEvery(20*time.Millisecond, servedWithin, func() error {
-		_, _, err := t.witness.Get(t.place)
+	t.must(harness.PollEvery(20*time.Millisecond, failoverTimeout, func() error {
+		_, _, err := t.witness.Get(t.probeKey)
 		return err
 	}))
 }
 
 // drop cuts a copy off until the map has it out of sync.
 func (t *target) drop(m *member) {
-	t.net.set(rule{cut: true}, t.around(m)...)
+	t.net.set(rule{cut: true}, t.routesAround(m)...)
 	t.await(m.Name+" is dropped", func(p *harness.Placement) bool { return !p.InSyncOn(m.Name) })
 }
 
-// bringBack connects a copy again, and waits until the map has it in sync. Some ways keep their rules.
-func (t *target) bringBack(m *member, but ...way) {
-	ways := slices.DeleteFunc(t.around(m), func(w way) bool { return slices.Contains(but, w) })
-	t.net.set(rule{}, ways...)
+// reconnect connects a copy again, and waits until the map has it in sync. Some ways keep their rules.
+func (t *target) reconnect(m *member, except ...route) {
+	routes := slices.DeleteFunc(t.routesAround(m), func(rt route) bool { return slices.Contains(except, rt) })
+	t.net.set(rule{}, routes...)
 	t.await(m.Name+" is back", func(p *harness.Placement) bool { return p.InSyncOn(m.Name) })
 }
 
-// repeat calls f every 2 ms, with a client of a node, until stop is called. stop waits for the last call. At
+// startLoop calls f every 2 ms, with a client of a node, until stop is called. stop waits for the last call. At
 // this rate a copy that is half a second behind lacks some hundred writes.
-func (t *target) repeat(through *member, f func(client *harness.Client, n int)) (stop func()) {
-	var running sync.WaitGroup
+func (t *target) startLoop(through *member, f func(client *harness.Client, n int)) (stop func()) {
+	var wg sync.WaitGroup
 	client, stopped := through.newClient(), make(chan struct{})
-	running.Go(func() {
+	wg.Go(func() {
 		defer client.Close()
 		for n := 0; ; n++ {
 			select {
@@ -118,20 +118,20 @@ func (t *target) repeat(through *member, f func(client *harness.Client, n int)) 
 	})
 	return func() {
 		close(stopped)
-		running.Wait()
+		wg.Wait()
 	}
 }
 
 // writeNew writes a new register of the partition.
 func (t *target) writeNew(client *harness.Client, n int) {
-	t.write(client, t.key("register"), fmt.Sprint(n))
+	t.write(client, t.newKey("register"), fmt.Sprint(n))
 }
 
 // readAll reads all registers of this fault through the witness. Call it before the network is whole again.
 // After that, a copy that comes back can write again what the others have lost.
 func (t *target) readAll() {
 	keys := slices.DeleteFunc(t.history.Keys(), func(key string) bool {
-		return !strings.HasPrefix(key, fmt.Sprintf("register-%08x-", t.mark))
+		return !strings.HasPrefix(key, fmt.Sprintf("register-%08x-", t.nonce))
 	})
 	t.must(harness.EachKey(keys, 8, func(_ int, key string) error {
 		t.read(t.witness.Client, key)

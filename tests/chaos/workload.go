@@ -13,170 +13,170 @@ import (
 )
 
 const (
-	// pause is the longest time between two requests of a client. Without it, the clients would take the
+	// maxThinkTime is the longest time between two requests of a client. Without it, the clients would take the
 	// machine from the nodes.
-	pause = 16 * time.Millisecond
-	// failedPause follows a request that failed.
-	failedPause = 50 * time.Millisecond
-	// anyClient is the number, in the history, of the first client that asks any node.
-	anyClient  = 500_000
-	lockTTL    = 2 * time.Second
-	lockOwners = 3 // clients that want each lock
-	waitedKeys = 3 // at a time
-	// toldWithin is how long after a change all clients that wait for it must be told.
-	toldWithin = 60 * time.Second
+	maxThinkTime = 16 * time.Millisecond
+	// failureBackoff follows a request that failed.
+	failureBackoff = 50 * time.Millisecond
+	// roamingClient is the number, in the history, of the first client that asks any node.
+	roamingClient  = 500_000
+	lockTTL        = 2 * time.Second
+	clientsPerLock = 3 // clients that want each lock
+	waitedKeys     = 3 // at a time
+	// notifyTimeout is how long after a change all clients that wait for it must be told.
+	notifyTimeout = 60 * time.Second
 )
 
-// traffic has the clients of a run. Each kind has its own file, here or in package clients. The file says
+// workload has the clients of a run. Each kind has its own file, here or in package clients. The file says
 // what they do, and judges the answers that they got.
-type traffic struct {
+type workload struct {
 	history *lincheck.History
-	once    *once
-	hot     *hot
+	once    *writeOnceKeys
+	hot     *hotKeys
 	locks   []*clients.Lock
 	waits   *clients.Waits
-	copies  []*harness.Mirror
+	mirrors []*harness.Mirror
 
-	seed    uint64
-	sparing bool // clients write no large values, which would fill the nodes
-	ctx     context.Context
-	cancel  context.CancelFunc
-	running sync.WaitGroup
+	seed            uint64
+	smallValuesOnly bool // clients write no large values, which would fill the nodes
+	ctx             context.Context
+	cancel          context.CancelFunc
+	running         sync.WaitGroup
 
-	mu      sync.Mutex // guards the following
-	members []*member
-	count   counts
-	odd     []string // answers that the contract does not have
-	samples []string // of failures through nodes without a fault
+	mu              sync.Mutex // guards the following
+	members         []*member
+	count           counts
+	invalid         []string // answers that the contract does not have
+	healthyFailures []string // of failures through nodes without a fault
 }
 
 // counts has the outcomes of requests.
 type counts struct {
 	done, failed, unknown int
-	failedWell            int // of failed and unknown: through nodes without a fault
+	failedHealthy         int // of failed and unknown: through nodes without a fault
 }
 
-func newTraffic(seed uint64) *traffic {
-	t := &traffic{
+func newWorkload(seed uint64) *workload {
+	w := &workload{
 		history: lincheck.NewHistory(),
-		once:    &once{fates: make(map[string]fate)},
-		hot:     newHot(),
+		once:    &writeOnceKeys{outcomes: make(map[string]writeOutcome)},
+		hot:     newHotKeys(),
 		locks:   []*clients.Lock{{Key: "lock-1", TTL: lockTTL, MinTTL: lockTTL}, {Key: "lock-2", TTL: lockTTL, MinTTL: lockTTL}},
-		waits:   &clients.Waits{Within: toldWithin},
-		copies:  []*harness.Mirror{harness.NewMirror(oncePrefix), harness.NewMirror(registerPrefix)},
+		waits:   &clients.Waits{Within: notifyTimeout},
+		mirrors: []*harness.Mirror{harness.NewMirror(oncePrefix), harness.NewMirror(registerPrefix)},
 		seed:    seed,
 	}
-	t.ctx, t.cancel = context.WithCancel(context.Background())
-	return t
+	w.ctx, w.cancel = context.WithCancel(context.Background())
+	return w
 }
 
 // add starts the clients of one more node. It must not be called after stop.
-func (t *traffic) add(m *member) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
+func (w *workload) add(m *member) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
 	for j := range clientsPerNode {
-		id := len(t.members)*clientsPerNode + j
-		t.running.Go(func() { t.useRegisters(id, m) })
+		id := len(w.members)*clientsPerNode + j
+		w.running.Go(func() { w.runRegisterClient(id, m) })
 	}
-	t.members = append(t.members, m)
+	w.members = append(w.members, m)
 }
 
 // start starts the clients that ask any node. There must be one.
-func (t *traffic) start() {
+func (w *workload) start() {
 	var next uint64
 	run := func(count int, use func(context.Context, *clients.Client)) {
 		for range count {
 			next++
-			c := &clients.Client{Rand: harness.Rand(t.seed, 2000+next), Send: t.ask}
-			t.running.Go(func() { use(t.ctx, c) })
+			c := &clients.Client{Rand: harness.Rand(w.seed, 2000+next), Send: w.send}
+			w.running.Go(func() { use(w.ctx, c) })
 		}
 	}
-	run(onceWriters, t.writeKeys)
-	run(waitedKeys, t.waits.Use)
-	for _, lock := range t.locks {
-		run(lockOwners, lock.Use)
+	run(onceWriters, w.writeKeys)
+	run(waitedKeys, w.waits.Use)
+	for _, lock := range w.locks {
+		run(clientsPerLock, lock.Use)
 	}
-	for _, copied := range t.copies {
-		run(1, func(ctx context.Context, c *clients.Client) { t.follow(ctx, copied, c.Rand) })
+	for _, mirror := range w.mirrors {
+		run(1, func(ctx context.Context, c *clients.Client) { w.runWatcher(ctx, mirror, c.Rand) })
 	}
-	run(adders, t.addToCounter)
-	run(1, t.writeSkewed)
+	run(adders, w.addToCounter)
+	run(1, w.writeSkewed)
 }
 
 // stop stops the clients and waits for them. It may be called again.
-func (t *traffic) stop() {
-	t.cancel()
-	t.running.Wait()
+func (w *workload) stop() {
+	w.cancel()
+	w.running.Wait()
 }
 
-// counted returns the outcomes of all requests so far.
-func (t *traffic) counted() counts {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	return t.count
+// totals returns the outcomes of all requests so far.
+func (w *workload) totals() counts {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.count
 }
 
-// note counts an answer. unharmed: the node had no fault from the call to the answer.
-func (t *traffic) note(m *member, unharmed bool, v harness.Outcome, err error) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
+// record counts an answer. unharmed: the node had no fault from the call to the answer.
+func (w *workload) record(m *member, stayedHealthy bool, outcome harness.Outcome, err error) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
 	add := func(to *[]string) {
 		if len(*to) < 40 {
-			*to = append(*to, fmt.Sprintf("%v: through %s: %v: %v", t.history.Now(), m.Name, v, err))
+			*to = append(*to, fmt.Sprintf("%v: through %s: %v: %v", w.history.Now(), m.Name, outcome, err))
 		}
 	}
-	switch v {
+	switch outcome {
 	case harness.Done:
-		t.count.done++
+		w.count.done++
 		return
 	case harness.Failed:
-		t.count.failed++
+		w.count.failed++
 	case harness.Odd:
-		add(&t.odd)
+		add(&w.invalid)
 		fallthrough
 	default:
-		t.count.unknown++
+		w.count.unknown++
 	}
-	if unharmed {
-		t.count.failedWell++
-		add(&t.samples)
+	if stayedHealthy {
+		w.count.failedHealthy++
+		add(&w.healthyFailures)
 	}
 }
 
-// rest is the pause of a client after a request.
-func rest(rng *rand.Rand, v harness.Outcome) {
-	d := time.Duration(rng.Int64N(int64(pause)))
-	if v != harness.Done {
-		d = failedPause
+// think is the pause of a client after a request.
+func think(rng *rand.Rand, outcome harness.Outcome) {
+	d := time.Duration(rng.Int64N(int64(maxThinkTime)))
+	if outcome != harness.Done {
+		d = failureBackoff
 	}
 	<-time.After(d)
 }
 
-// visit calls f with a random node, if clients may ask it now. stay ends when the node is about to leave.
+// withRandomMember calls f with a random node, if clients may ask it now. stay ends when the node is about to leave.
 // Then f must not wait for an answer any more.
-func (t *traffic) visit(rng *rand.Rand, f func(stay context.Context, m *member)) {
-	t.mu.Lock()
-	m := t.members[rng.IntN(len(t.members))]
-	t.mu.Unlock()
-	if done, ok := m.tryUse(); ok {
+func (w *workload) withRandomMember(rng *rand.Rand, f func(allowed context.Context, m *member)) {
+	w.mu.Lock()
+	m := w.members[rng.IntN(len(w.members))]
+	w.mu.Unlock()
+	if done, ok := m.tryAcquire(); ok {
 		defer done()
-		f(m.stay, m)
+		f(m.allowed, m)
 	}
 }
 
-// ask implements clients.Client.
-func (t *traffic) ask(ctx context.Context, c *clients.Client, in lincheck.Input) (out lincheck.Output, v harness.Outcome) {
-	v = harness.Failed
-	t.visit(c.Rand, func(stay context.Context, m *member) {
-		ctx, hangUp := context.WithCancel(ctx)
-		defer hangUp()
-		defer context.AfterFunc(stay, hangUp)()
-		unharmed := m.watch()
-		reply, verdict, err := harness.SendContext(ctx, t.history, anyClient+c.Rand.IntN(100), m.anybody, in)
-		if out, v = reply.Output, verdict; ctx.Err() == nil {
-			t.note(m, unharmed(), verdict, err)
+// send implements clients.Client.
+func (w *workload) send(ctx context.Context, c *clients.Client, in lincheck.Input) (out lincheck.Output, outcome harness.Outcome) {
+	outcome = harness.Failed
+	w.withRandomMember(c.Rand, func(allowed context.Context, m *member) {
+		ctx, cancel := context.WithCancel(ctx)
+		defer cancel()
+		defer context.AfterFunc(allowed, cancel)()
+		stayedHealthy := m.trackHealth()
+		reply, got, err := harness.SendContext(ctx, w.history, roamingClient+c.Rand.IntN(100), m.sharedClient, in)
+		if out, outcome = reply.Output, got; ctx.Err() == nil {
+			w.record(m, stayedHealthy(), got, err)
 		}
 	})
-	rest(c.Rand, v)
-	return out, v
+	think(c.Rand, outcome)
+	return out, outcome
 }

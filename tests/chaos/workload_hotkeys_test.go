@@ -6,16 +6,16 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-func TestLostAndDoubledWritesOfHotKeysAreCaught(t *testing.T) {
-	h, key := newHot(), skewedKey(0)
-	h.noteAdd(0, "2", harness.Done)
-	h.noteAdd(0, "1", harness.Done)
-	h.noteAdd(2, "", harness.Unknown)
-	h.noteAdd(2, "", harness.Failed)
-	h.noteWrite(key, "overwritten", harness.Done)
-	h.noteWrite(key, "late", harness.Unknown)
-	h.noteWrite(key, "last", harness.Done)
-	h.noteWrite(key, "refused", harness.Failed)
+func TestHotKeysDetectLostAndDuplicateWrites(t *testing.T) {
+	h, key := newHotKeys(), skewedKey(0)
+	h.recordAdd(0, "2", harness.Done)
+	h.recordAdd(0, "1", harness.Done)
+	h.recordAdd(2, "", harness.Unknown)
+	h.recordAdd(2, "", harness.Failed)
+	h.recordWrite(key, "overwritten", harness.Done)
+	h.recordWrite(key, "late", harness.Unknown)
+	h.recordWrite(key, "last", harness.Done)
+	h.recordWrite(key, "refused", harness.Failed)
 	for _, c := range []struct {
 		key, value string
 		possible   bool
@@ -27,9 +27,9 @@ func TestLostAndDoubledWritesOfHotKeysAreCaught(t *testing.T) {
 			t.Errorf("%s is %q: got %v, want possible: %t", c.key, c.value, err, c.possible)
 		}
 	}
-	h.noteAdd(0, "2", harness.Done) // given twice
-	h.noteAdd(4, "3", harness.Done) // below an earlier sum
-	if len(h.wrong) != 2 {
-		t.Errorf("wrong sums: got %q, want the last two", h.wrong)
+	h.recordAdd(0, "2", harness.Done) // given twice
+	h.recordAdd(4, "3", harness.Done) // below an earlier sum
+	if len(h.badSums) != 2 {
+		t.Errorf("wrong sums: got %q, want the last two", h.badSums)
 	}
 }

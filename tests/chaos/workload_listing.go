@@ -14,7 +14,7 @@ import (
 
 // reader is a client that reads all keys with their values.
 type reader struct {
-	what  string // it reads
+	kind  string // it reads
 	query string // a part of the query of its longest requests
 	read  func() ([]harness.Record, error)
 }
@@ -34,71 +34,71 @@ func (s *scene) newBackup(address string) *reader {
 	}}
 }
 
-// readAgain reads everything again and again until the fault is over and at least one answer was complete.
+// readRepeatedly reads everything again and again until the fault is over and at least one answer was complete.
 // The error says what is wrong with an answer that the client took for complete.
-func (s *scene) readAgain(over context.Context, r *reader) error {
-	begun := time.Now()
-	complete, broken := 0, 0
-	defer func() { s.log("%d times a %s was complete, %d times it broke off", complete, r.what, broken) }()
-	for over.Err() == nil || complete == 0 {
-		called, written := s.history.Now(), s.once.all()
+func (s *scene) readRepeatedly(ctx context.Context, r *reader) error {
+	start := time.Now()
+	complete, truncated := 0, 0
+	defer func() { s.log("%d times a %s was complete, %d times it broke off", complete, r.kind, truncated) }()
+	for ctx.Err() == nil || complete == 0 {
+		called, written := s.history.Now(), s.once.snapshot()
 		records, err := r.read()
-		var damaged harness.CorruptError
+		var corrupt harness.CorruptError
 		switch {
-		case errors.As(err, &damaged):
+		case errors.As(err, &corrupt):
 			return err
 		case err == nil:
 			complete++
-			if err := s.judgeComplete(r, called, written, records); err != nil {
+			if err := s.checkComplete(r, called, written, records); err != nil {
 				return err
 			}
-		case time.Since(begun) > readWithin:
-			return fmt.Errorf("no complete %s in %v: %w", r.what, readWithin, err)
+		case time.Since(start) > fullReadTimeout:
+			return fmt.Errorf("no complete %s in %v: %w", r.kind, fullReadTimeout, err)
 		default:
-			broken++
-			<-time.After(failedPause)
+			truncated++
+			<-time.After(failureBackoff)
 		}
 	}
 	return nil
 }
 
-// judgeComplete checks an answer that a client took for complete. written has the keys that are written once,
+// checkComplete checks an answer that a client took for complete. written has the keys that are written once,
 // with what was known of them when the client began. For each register the history notes a read.
-func (s *scene) judgeComplete(r *reader, called time.Duration, written map[string]fate, records []harness.Record) error {
-	there := make(map[string]harness.Record)
-	var wrong []string
-	for _, one := range records {
-		if _, twice := there[one.Key]; twice {
-			wrong = append(wrong, one.Key+" is there twice")
+func (s *scene) checkComplete(r *reader, called time.Duration, written map[string]writeOutcome, records []harness.Record) error {
+	byKey := make(map[string]harness.Record)
+	var violations []string
+	for _, rec := range records {
+		if _, duplicates := byKey[rec.Key]; duplicates {
+			violations = append(violations, rec.Key+" is there twice")
 		}
-		if there[one.Key] = one; isWrittenOnce(one.Key) && one.Value != valueOf(one.Key) {
-			wrong = append(wrong, one.Key+" has another value than was written")
+		if byKey[rec.Key] = rec; isWrittenOnce(rec.Key) && rec.Value != valueOf(rec.Key) {
+			violations = append(violations, rec.Key+" has another value than was written")
 		}
 	}
-	for key, fate := range written {
-		if _, found := there[key]; fate == acknowledged && !found {
-			wrong = append(wrong, key+" is missing")
+	for key, outcome := range written {
+		if _, found := byKey[key]; outcome == acknowledged && !found {
+			violations = append(violations, key+" is missing")
 		}
-		delete(there, key)
+		delete(byKey, key)
 	}
 	for _, key := range s.history.Keys() {
-		if _, found := there[key]; !found {
-			there[key] = harness.Record{}
+		if _, found := byKey[key]; !found {
+			byKey[key] = harness.Record{}
 		}
 	}
-	for key, one := range there {
+	for key, rec := range byKey {
 		if !isRegister(key) {
 			continue // hot, or written meanwhile
 		}
-		out := lincheck.Output{Found: one.ETag != "", Value: one.Value}
+		out := lincheck.Output{Found: rec.ETag != "", Value: rec.Value}
 		if out.Found {
-			out.Tag = strconv.Quote(one.ETag)
+			out.Tag = strconv.Quote(rec.ETag)
 		}
-		s.history.Record(faultClient, lincheck.Input{Kind: lincheck.Read, Key: key, Node: "a " + r.what}, out, called)
+		s.history.Record(faultClient, lincheck.Input{Kind: lincheck.Read, Key: key, Node: "a " + r.kind}, out, called)
 	}
-	if len(wrong) > 0 {
-		slices.Sort(wrong)
-		return fmt.Errorf("a %s of %d keys ended well, but %d are wrong: %.300q", r.what, len(records), len(wrong), wrong)
+	if len(violations) > 0 {
+		slices.Sort(violations)
+		return fmt.Errorf("a %s of %d keys ended well, but %d are wrong: %.300q", r.kind, len(records), len(violations), violations)
 	}
 	return nil
 }

@@ -33,120 +33,120 @@ import (
 // outcome of all others is unknown. Each try writes a value of its own, so the history can tell them apart.
 
 const (
-	tries = 3 // of a request
-	// patience is how long the proxy waits for an answer. For one try in losesOneIn it waits for no more than
+	maxAttempts = 3 // of a request
+	// attemptTimeout is how long the proxy waits for an answer. For one try in shortTimeoutOneIn it waits for no more than
 	// briefly. Then the node gets the request, but its answer is often lost.
-	patience    = 2 * time.Second
-	losesOneIn  = 8
-	briefly     = 2 * time.Millisecond
-	repeatUsers = 3
-	// repeatClient is the number, in the history, of the first client behind such a proxy.
-	repeatClient = 1_500_000
+	attemptTimeout    = 2 * time.Second
+	shortTimeoutOneIn = 8
+	maxShortTimeout   = 2 * time.Millisecond
+	retryClients      = 3
+	// firstRetryClient is the number, in the history, of the first client behind such a proxy.
+	firstRetryClient = 1_500_000
 )
 
-// repeater is a client behind a proxy of its own that repeats requests.
-type repeater struct {
-	history *lincheck.History
-	id      int
-	rng     *rand.Rand
-	client  *harness.Client
-	loses   bool         // its proxy gives up some tries early
-	made    atomic.Int32 // tries of the present request
-	total   int          // tries after the first ones
+// retryClient is a client behind a proxy of its own that repeats requests.
+type retryClient struct {
+	history       *lincheck.History
+	id            int
+	rng           *rand.Rand
+	client        *harness.Client
+	shortTimeouts bool         // its proxy gives up some tries early
+	attempts      atomic.Int32 // tries of the present request
+	retries       int          // tries after the first ones
 }
 
-// repeat lets clients use registers behind proxies that repeat requests, while something else happens.
-func (s *scene) repeat(meanwhile func()) {
-	over, end := context.WithCancel(context.Background())
-	wrong := make([]error, repeatUsers)
-	users := make([]*repeater, repeatUsers)
-	var running sync.WaitGroup
-	for i := range users {
-		u := &repeater{history: s.history, id: repeatClient + i, loses: true, rng: rand.New(rand.NewPCG(s.rng.Uint64(), 1))}
-		users[i] = u
-		proxy := harness.NewProxy(s.anyone())
-		running.Go(func() { wrong[i] = u.use(over, proxy) })
+// withRetryingProxies lets clients use registers behind proxies that repeat requests, while something else happens.
+func (s *scene) withRetryingProxies(during func()) {
+	ctx, cancel := context.WithCancel(context.Background())
+	errs := make([]error, retryClients)
+	clients := make([]*retryClient, retryClients)
+	var wg sync.WaitGroup
+	for i := range clients {
+		c := &retryClient{history: s.history, id: firstRetryClient + i, shortTimeouts: true, rng: rand.New(rand.NewPCG(s.rng.Uint64(), 1))}
+		clients[i] = c
+		proxy := harness.NewProxy(s.randomRouter())
+		wg.Go(func() { errs[i] = c.run(ctx, proxy) })
 	}
-	defer running.Wait()
-	defer end()
-	meanwhile()
-	end()
-	running.Wait()
-	again := 0
-	for _, u := range users {
-		again += u.total
+	defer wg.Wait()
+	defer cancel()
+	during()
+	cancel()
+	wg.Wait()
+	retries := 0
+	for _, c := range clients {
+		retries += c.retries
 	}
-	s.log("%d times a request was sent again", again)
-	s.must(errors.Join(wrong...))
+	s.log("%d times a request was sent again", retries)
+	s.must(errors.Join(errs...))
 }
 
-// anyone returns a function that returns the address of a random member, which may have a fault.
-func (s *scene) anyone() func() string {
+// randomRouter returns a function that returns the address of a random member, which may have a fault.
+func (s *scene) randomRouter() func() string {
 	rng, members := rand.New(rand.NewPCG(s.rng.Uint64(), 2)), s.shuffled()
-	return func() string { return *members[rng.IntN(len(members))].at.Load() }
+	return func() string { return *members[rng.IntN(len(members))].listenAddr.Load() }
 }
 
-// use reads and writes registers until ctx ends. The error is an answer that the contract does not have.
-func (u *repeater) use(ctx context.Context, proxy *harness.Proxy) error {
+// run reads and writes registers until ctx ends. The error is an answer that the contract does not have.
+func (c *retryClient) run(ctx context.Context, proxy *harness.Proxy) error {
 	defer proxy.Close()
-	proxy.MaxAttempts, proxy.BeforeAttempt = tries, u.try
-	u.client = harness.NewClient(proxy.Address())
-	defer u.client.Close()
+	proxy.MaxAttempts, proxy.BeforeAttempt = maxAttempts, c.beforeAttempt
+	c.client = harness.NewClient(proxy.Address())
+	defer c.client.Close()
 	tags := make(map[string]string)
 	for n := 0; ctx.Err() == nil; n++ {
-		key := registerAt(u.history.Now(), u.rng)
-		in := lincheck.Random(u.rng, key, tags[key], fmt.Sprintf("%d of client %d, %s", n, u.id, firstTry))
-		out, verdict, err := u.ask(in)
-		if verdict == harness.Odd {
+		key := registerAt(c.history.Now(), c.rng)
+		in := lincheck.Random(c.rng, key, tags[key], fmt.Sprintf("%d of client %d, %s", n, c.id, firstAttemptTag))
+		out, outcome, err := c.send(in)
+		if outcome == harness.Odd {
 			return err
 		}
 		if out.Tag != "" {
 			tags[key] = out.Tag
 		}
-		rest(u.rng, verdict)
+		think(c.rng, outcome)
 	}
 	return nil
 }
 
-// try implements harness.Proxy.BeforeAttempt. The client waits meanwhile.
-func (u *repeater) try(try int, body []byte) (send []byte, wait time.Duration) {
-	u.made.Store(int32(try))
-	if wait = patience; u.loses && u.rng.IntN(losesOneIn) == 0 {
-		wait = time.Duration(u.rng.Int64N(int64(briefly)))
+// beforeAttempt implements harness.Proxy.BeforeAttempt. The client waits meanwhile.
+func (c *retryClient) beforeAttempt(attempt int, body []byte) (send []byte, wait time.Duration) {
+	c.attempts.Store(int32(attempt))
+	if wait = attemptTimeout; c.shortTimeouts && c.rng.IntN(shortTimeoutOneIn) == 0 {
+		wait = time.Duration(c.rng.Int64N(int64(maxShortTimeout)))
 	}
-	return []byte(ofTry(string(body), try)), wait
+	return []byte(tagAttempt(string(body), attempt)), wait
 }
 
-// ask sends a request, and records all tries of the proxy.
-func (u *repeater) ask(in lincheck.Input) (harness.Reply, harness.Outcome, error) {
-	u.made.Store(0)
-	called := u.history.Now()
-	reply, verdict, err := harness.SendContext(context.Background(), lastTry{u}, u.id, u.client, in)
-	for try := 1; try < int(u.made.Load()); try++ {
-		u.total++
+// send sends a request, and records all tries of the proxy.
+func (c *retryClient) send(in lincheck.Input) (harness.Reply, harness.Outcome, error) {
+	c.attempts.Store(0)
+	called := c.history.Now()
+	reply, outcome, err := harness.SendContext(context.Background(), lastAttempt{c}, c.id, c.client, in)
+	for attempt := 1; attempt < int(c.attempts.Load()); attempt++ {
+		c.retries++
 		earlier := in
-		earlier.Value = ofTry(in.Value, try)
-		u.history.Record(u.id, earlier, lincheck.Output{Unknown: true}, called)
+		earlier.Value = tagAttempt(in.Value, attempt)
+		c.history.Record(c.id, earlier, lincheck.Output{Unknown: true}, called)
 	}
-	return reply, verdict, err
+	return reply, outcome, err
 }
 
-// lastTry records an answer as the answer to the last try.
-type lastTry struct{ *repeater }
+// lastAttempt records an answer as the answer to the last try.
+type lastAttempt struct{ *retryClient }
 
 // Now implements harness.Recorder.
-func (l lastTry) Now() time.Duration { return l.history.Now() }
+func (l lastAttempt) Now() time.Duration { return l.history.Now() }
 
 // Record implements harness.Recorder.
-func (l lastTry) Record(client int, in lincheck.Input, out lincheck.Output, called time.Duration) {
-	in.Value = ofTry(in.Value, int(l.made.Load()))
+func (l lastAttempt) Record(client int, in lincheck.Input, out lincheck.Output, called time.Duration) {
+	in.Value = tagAttempt(in.Value, int(l.attempts.Load()))
 	l.history.Record(client, in, out, called)
 }
 
-// firstTry stands in each value that a repeater writes.
-const firstTry = "try 1"
+// firstAttemptTag stands in each value that a repeater writes.
+const firstAttemptTag = "try 1"
 
-// ofTry returns the value, or a body that contains it, as the proxy sends it with a try.
-func ofTry(text string, try int) string {
-	return strings.Replace(text, firstTry, fmt.Sprint("try ", try), 1)
+// tagAttempt returns the value, or a body that contains it, as the proxy sends it with a try.
+func tagAttempt(text string, attempt int) string {
+	return strings.Replace(text, firstAttemptTag, fmt.Sprint("try ", attempt), 1)
 }

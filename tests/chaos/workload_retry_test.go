@@ -13,9 +13,9 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// TestEachTryIsInTheHistory has a node that carries out two tries, and answers only the second one. Between
+// TestProxyRetryRecordsEveryAttempt has a node that carries out two tries, and answers only the second one. Between
 // them another client writes, so the first try's value was there for a moment and came back.
-func TestEachTryIsInTheHistory(t *testing.T) {
+func TestProxyRetryRecordsEveryAttempt(t *testing.T) {
 	t.Parallel()
 	var got []string
 	node := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -30,12 +30,12 @@ func TestEachTryIsInTheHistory(t *testing.T) {
 	proxy := harness.NewProxy(node.Listener.Addr().String)
 	defer proxy.Close()
 	h := lincheck.NewHistory()
-	u := &repeater{history: h, rng: rand.New(rand.NewPCG(1, 1)), client: harness.NewClient(proxy.Address())}
-	proxy.MaxAttempts, proxy.BeforeAttempt = tries, u.try
-	in := lincheck.Input{Kind: lincheck.Write, Key: "k", Value: "mine, " + firstTry}
+	c := &retryClient{history: h, rng: rand.New(rand.NewPCG(1, 1)), client: harness.NewClient(proxy.Address())}
+	proxy.MaxAttempts, proxy.BeforeAttempt = maxAttempts, c.beforeAttempt
+	in := lincheck.Input{Kind: lincheck.Write, Key: "k", Value: "mine, " + firstAttemptTag}
 	called := h.Now()
-	if _, verdict, err := u.ask(in); verdict != harness.Done {
-		t.Fatal(verdict, err)
+	if _, outcome, err := c.send(in); outcome != harness.Done {
+		t.Fatal(outcome, err)
 	}
 	if want := []string{"mine, try 1", "mine, try 2"}; !slices.Equal(got, want) {
 		t.Errorf("the node got %q, want %q", got, want)
@@ -47,7 +47,7 @@ func TestEachTryIsInTheHistory(t *testing.T) {
 		}
 		h.Record(1, lincheck.Input{Kind: lincheck.Read, Key: "k"}, lincheck.Output{Found: true, Value: value, Tag: tag}, called)
 	}
-	if faults, err := h.Check(); err != nil || len(faults) > 0 {
-		t.Errorf("the history is wrong: %v, %v", faults, err)
+	if violations, err := h.Check(); err != nil || len(violations) > 0 {
+		t.Errorf("the history is wrong: %v, %v", violations, err)
 	}
 }

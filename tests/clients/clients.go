@@ -30,14 +30,14 @@ func (c *Client) do(in lincheck.Input) (lincheck.Output, harness.Outcome) {
 	return c.Send(context.Background(), c, in)
 }
 
-// another returns a client for another goroutine.
-func (c *Client) another() *Client {
+// fork returns a client for another goroutine.
+func (c *Client) fork() *Client {
 	return &Client{Rand: rand.New(rand.NewPCG(c.Rand.Uint64(), 0)), Send: c.Send}
 }
 
-// upTo returns a random time.
-func (c *Client) upTo(longest time.Duration) time.Duration {
-	return time.Duration(c.Rand.Int64N(int64(longest)))
+// randDuration returns a random time.
+func (c *Client) randDuration(limit time.Duration) time.Duration {
+	return time.Duration(c.Rand.Int64N(int64(limit)))
 }
 
 // sleep lets some time pass, or less if ctx ends.

@@ -21,25 +21,25 @@ type Lock struct {
 	// clocks run fast.
 	TTL, MinTTL time.Duration
 
-	mu      sync.Mutex
-	latest  uint64 // the highest token that the counter has seen
-	changes int    // of the counter
-	refused int    // changes by owners that had lost the lock
-	wrong   []string
+	mu         sync.Mutex
+	maxToken   uint64 // the highest token that the counter has seen
+	updates    int    // of the counter
+	fenced     int    // changes by owners that had lost the lock
+	violations []string
 }
 
-// change is what an owner does to the counter. No other client can have got the lock before until.
-func (l *Lock) change(token uint64, until time.Time) {
+// update is what an owner does to the counter. No other client can have got the lock before until.
+func (l *Lock) update(token uint64, heldUntil time.Time) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	switch {
-	case token >= l.latest:
-		l.latest = token
-		l.changes++
-	case time.Now().Before(until):
-		l.wrong = append(l.wrong, fmt.Sprintf("%s: its owner has token %d, and one with %d was there before its time was over", l.Key, token, l.latest))
+	case token >= l.maxToken:
+		l.maxToken = token
+		l.updates++
+	case time.Now().Before(heldUntil):
+		l.violations = append(l.violations, fmt.Sprintf("%s: its owner has token %d, and one with %d was there before its time was over", l.Key, token, l.maxToken))
 	default:
-		l.refused++
+		l.fenced++
 	}
 }
 
@@ -47,43 +47,43 @@ func (l *Lock) change(token uint64, until time.Time) {
 func (l *Lock) Use(ctx context.Context, c *Client) {
 	name := c.Rand.Uint64()
 	for n := 0; ctx.Err() == nil; n++ {
-		begun := time.Now()
-		out, verdict := c.do(lincheck.Input{
+		start := time.Now()
+		out, outcome := c.do(lincheck.Input{
 			Kind: lincheck.Create, Key: l.Key, Value: fmt.Sprintf("%x %d", name, n), TTL: l.TTL, Wait: 5 * time.Second,
 		})
-		if verdict == harness.Done && !out.Refused {
-			l.own(ctx, c, out.Tag, begun.Add(l.MinTTL))
+		if outcome == harness.Done && !out.Refused {
+			l.hold(ctx, c, out.Tag, start.Add(l.MinTTL))
 		}
 	}
 }
 
-// own is what an owner does. In the end it gives the lock back, or is held up for so long that it loses it.
-func (l *Lock) own(ctx context.Context, c *Client, tag string, until time.Time) {
+// hold is what an owner does. In the end it gives the lock back, or is held up for so long that it loses it.
+func (l *Lock) hold(ctx context.Context, c *Client, tag string, heldUntil time.Time) {
 	token, _ := strconv.ParseUint(strings.Trim(tag, `"`), 10, 64)
 	for {
-		l.change(token, until)
+		l.update(token, heldUntil)
 		switch c.Rand.IntN(4) {
 		case 0:
 			c.do(lincheck.Input{Kind: lincheck.RemoveMatch, Key: l.Key, Tag: tag})
 			return
 		case 1:
-			sleep(ctx, l.TTL+c.upTo(l.TTL))
-			l.change(token, until)
+			sleep(ctx, l.TTL+c.randDuration(l.TTL))
+			l.update(token, heldUntil)
 			return
 		}
-		begun := time.Now()
-		out, verdict := c.do(lincheck.Input{Kind: lincheck.Renew, Key: l.Key, Tag: tag, TTL: l.TTL})
-		if verdict == harness.Done && out.Refused {
+		start := time.Now()
+		out, outcome := c.do(lincheck.Input{Kind: lincheck.Renew, Key: l.Key, Tag: tag, TTL: l.TTL})
+		if outcome == harness.Done && out.Refused {
 			return // it was held up
 		}
-		if verdict == harness.Done {
-			until = begun.Add(l.MinTTL)
+		if outcome == harness.Done {
+			heldUntil = start.Add(l.MinTTL)
 		}
 		sleep(ctx, l.TTL/4)
 	}
 }
 
 // Check returns what was wrong, and what has happened. Call it when no client uses the lock any more.
-func (l *Lock) Check() (wrong []string, summary string) {
-	return l.wrong, fmt.Sprintf("%s: the counter was changed %d times, and %d changes by former owners were refused", l.Key, l.changes, l.refused)
+func (l *Lock) Check() (violations []string, summary string) {
+	return l.violations, fmt.Sprintf("%s: the counter was changed %d times, and %d changes by former owners were refused", l.Key, l.updates, l.fenced)
 }

@@ -19,12 +19,12 @@ type Waits struct {
 	Within time.Duration
 
 	mu        sync.Mutex
-	times     []time.Duration
-	forgotten []string // keys with a change that a waiting client was not told
+	latencies []time.Duration
+	missed    []string // keys with a change that a waiting client was not told
 }
 
-// waiters is how many clients wait for a key.
-const waiters = 3
+// waitersPerKey is how many clients wait for a key.
+const waitersPerKey = 3
 
 // Use has clients wait for one key after another until ctx ends.
 func (w *Waits) Use(ctx context.Context, c *Client) {
@@ -47,81 +47,81 @@ func (w *Waits) round(ctx context.Context, c *Client, key string) {
 		first.TTL = lincheck.LongestTTL // which is the change
 	}
 	if kind > 0 {
-		out, verdict := c.do(first)
-		if verdict != harness.Done {
+		out, outcome := c.do(first)
+		if outcome != harness.Done {
 			return
 		}
 		wait.Tag = out.Tag
 	}
-	waiting, giveUp := context.WithCancel(context.Background())
-	var running sync.WaitGroup
-	defer running.Wait()
-	defer giveUp()
-	told := make([]time.Time, waiters)
-	for i := range told {
-		one := c.another()
-		running.Go(func() { told[i] = one.await(waiting, wait) })
+	waitCtx, cancel := context.WithCancel(context.Background())
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	defer cancel()
+	notified := make([]time.Time, waitersPerKey)
+	for i := range notified {
+		waiter := c.fork()
+		wg.Go(func() { notified[i] = waiter.awaitChange(waitCtx, wait) })
 	}
-	sleep(ctx, c.upTo(3*time.Second))
-	if kind != 2 && !c.insist(change, w.Within) {
+	sleep(ctx, c.randDuration(3*time.Second))
+	if kind != 2 && !c.retryWrite(change, w.Within) {
 		return // the cluster is stuck
 	}
 	changed := time.Now()
 	if kind == 2 {
 		changed = changed.Add(first.TTL)
 	}
-	defer time.AfterFunc(time.Until(changed)+w.Within, giveUp).Stop()
-	running.Wait()
-	w.note(key, changed, told)
+	defer time.AfterFunc(time.Until(changed)+w.Within, cancel).Stop()
+	wg.Wait()
+	w.record(key, changed, notified)
 }
 
-// await asks until the answer is not in vain, and returns when that came. Zero: ctx has ended before.
-func (c *Client) await(ctx context.Context, in lincheck.Input) time.Time {
+// awaitChange asks until the answer is not in vain, and returns when that came. Zero: ctx has ended before.
+func (c *Client) awaitChange(ctx context.Context, in lincheck.Input) time.Time {
 	for ctx.Err() == nil {
-		out, verdict := c.Send(ctx, c, in)
-		if verdict == harness.Done && (out.Found || in.Tag != "") && out.Tag != in.Tag {
+		out, outcome := c.Send(ctx, c, in)
+		if outcome == harness.Done && (out.Found || in.Tag != "") && out.Tag != in.Tag {
 			return time.Now()
 		}
 	}
 	return time.Time{}
 }
 
-// insist carries out a write, as often as it takes. False: that did not work for so long.
-func (c *Client) insist(in lincheck.Input, within time.Duration) bool {
+// retryWrite carries out a write, as often as it takes. False: that did not work for so long.
+func (c *Client) retryWrite(in lincheck.Input, timeout time.Duration) bool {
 	value := in.Value
-	for begun := time.Now(); time.Since(begun) < within; {
-		if _, verdict := c.do(in); verdict == harness.Done {
+	for start := time.Now(); time.Since(start) < timeout; {
+		if _, outcome := c.do(in); outcome == harness.Done {
 			return true
 		}
 		if value != "" {
-			in.Value = fmt.Sprintf("%s after %v", value, time.Since(begun)) // no two writes have the same
+			in.Value = fmt.Sprintf("%s after %v", value, time.Since(start)) // no two writes have the same
 		}
 	}
 	return false
 }
 
-// note notes when clients were told of a change.
-func (w *Waits) note(key string, changed time.Time, told []time.Time) {
+// record notes when clients were told of a change.
+func (w *Waits) record(key string, changed time.Time, notified []time.Time) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	for _, at := range told {
+	for _, at := range notified {
 		if at.IsZero() {
-			w.forgotten = append(w.forgotten, key)
+			w.missed = append(w.missed, key)
 		} else {
-			w.times = append(w.times, max(0, at.Sub(changed)))
+			w.latencies = append(w.latencies, max(0, at.Sub(changed)))
 		}
 	}
 }
 
 // Check returns what was wrong, and what has happened. Call it when no client waits any more.
-func (w *Waits) Check() (wrong []string, summary string) {
-	for _, key := range w.forgotten {
-		wrong = append(wrong, fmt.Sprintf("%s has changed, and somebody who waits for it was not told within %v", key, w.Within))
+func (w *Waits) Check() (violations []string, summary string) {
+	for _, key := range w.missed {
+		violations = append(violations, fmt.Sprintf("%s has changed, and somebody who waits for it was not told within %v", key, w.Within))
 	}
-	if len(w.times) == 0 {
-		return wrong, "nobody has waited for a key"
+	if len(w.latencies) == 0 {
+		return violations, "nobody has waited for a key"
 	}
-	slices.Sort(w.times)
-	return wrong, fmt.Sprintf("%d times somebody was told of a change: median %v, last %v after it", len(w.times),
-		w.times[len(w.times)/2].Round(time.Millisecond), w.times[len(w.times)-1].Round(time.Millisecond))
+	slices.Sort(w.latencies)
+	return violations, fmt.Sprintf("%d times somebody was told of a change: median %v, last %v after it", len(w.latencies),
+		w.latencies[len(w.latencies)/2].Round(time.Millisecond), w.latencies[len(w.latencies)-1].Round(time.Millisecond))
 }

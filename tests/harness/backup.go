@@ -13,8 +13,8 @@ import (
 	"github.com/klauspost/compress/zstd"
 )
 
-// backupWithin is how long dht backup may take. It tries for a minute while no node answers.
-const backupWithin = 3 * time.Minute
+// backupTimeout is how long dht backup may take. It tries for a minute while no node answers.
+const backupTimeout = 3 * time.Minute
 
 // Backup runs dht backup, and returns the records in its file. dht backup asks the node at address, a
 // host:port, first. The file is in dir, and is removed.
@@ -24,22 +24,22 @@ func Backup(address, dir string) ([]Record, error) {
 		return nil, err
 	}
 	defer os.RemoveAll(work)
-	said, err := os.Create(filepath.Join(work, "output"))
+	output, err := os.Create(filepath.Join(work, "output"))
 	if err != nil {
 		return nil, err
 	}
-	defer said.Close()
+	defer output.Close()
 	name := filepath.Join(work, "backup.zst")
-	p, err := StartProcess([]string{program, "backup", "--addr", address, name}, nil, said)
+	p, err := StartProcess([]string{program, "backup", "--addr", address, name}, nil, output)
 	if err != nil {
 		return nil, err
 	}
-	if !p.waitFor(backupWithin) {
+	if !p.waitFor(backupTimeout) {
 		p.Kill()
-		return nil, fmt.Errorf("dht backup: still running after %v", backupWithin)
+		return nil, fmt.Errorf("dht backup: still running after %v", backupTimeout)
 	}
 	if p.err != nil {
-		text, err := os.ReadFile(said.Name())
+		text, err := os.ReadFile(output.Name())
 		return nil, errors.Join(fmt.Errorf("dht backup: %w: %s", p.err, text), err)
 	}
 	return readBackup(name)
@@ -65,24 +65,24 @@ func readBackup(name string) ([]Record, error) {
 		if err == io.EOF {
 			return append(all, latest...), nil
 		}
-		var one struct {
+		var rec struct {
 			Record
 			Event     string
 			Partition int
 		}
 		if err == nil {
-			err = json.Unmarshal(line, &one)
+			err = json.Unmarshal(line, &rec)
 		}
 		switch {
 		case err != nil:
 			return nil, CorruptError{fmt.Errorf("dht backup ended with status 0, and wrote a damaged file: %w", err)}
-		case one.Event == "":
-			latest = append(latest, one.Record)
-		case one.Event == "snapshot":
-			if one.Partition != partition {
+		case rec.Event == "":
+			latest = append(latest, rec.Record)
+		case rec.Event == "snapshot":
+			if rec.Partition != partition {
 				all = append(all, latest...)
 			}
-			partition, latest = one.Partition, nil
+			partition, latest = rec.Partition, nil
 		}
 	}
 }

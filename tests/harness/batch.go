@@ -15,9 +15,9 @@ import (
 
 // SendBatch sends requests in one batch, and judges each answer. Replies have no RingVersion. The error is nil
 // only if all are Done. See CanBatch.
-func (c *Client) SendBatch(all []lincheck.Input) ([]Reply, []Outcome, error) {
+func (c *Client) SendBatch(inputs []lincheck.Input) ([]Reply, []Outcome, error) {
 	var lines bytes.Buffer
-	for _, in := range all {
+	for _, in := range inputs {
 		line := map[string]any{"op": "get", "key": in.Key}
 		switch in.Kind.Unconditional() {
 		case lincheck.Write:
@@ -39,22 +39,22 @@ func (c *Client) SendBatch(all []lincheck.Input) ([]Reply, []Outcome, error) {
 			return nil, nil, err
 		}
 	}
-	a, err := c.Do("POST", "/db", lines.Bytes(), "Content-Type", "application/x-ndjson")
-	replies, verdicts := make([]Reply, len(all)), make([]Outcome, len(all))
+	resp, err := c.Do("POST", "/db", lines.Bytes(), "Content-Type", "application/x-ndjson")
+	replies, outcomes := make([]Reply, len(inputs)), make([]Outcome, len(inputs))
 	if err != nil {
-		for i, in := range all {
-			replies[i], verdicts[i], _ = judge(in, a, err)
+		for i, in := range inputs {
+			replies[i], outcomes[i], _ = classify(in, resp, err)
 		}
-		return replies, verdicts, err
+		return replies, outcomes, err
 	}
-	answers := json.NewDecoder(strings.NewReader(a.Body))
+	dec := json.NewDecoder(strings.NewReader(resp.Body))
 	var failures []error
-	for i, in := range all {
-		if verdicts[i], err = replies[i].readLine(in, answers); err != nil {
-			failures = append(failures, fmt.Errorf("answer %d of %d to a batch: %w", i+1, len(all), err))
+	for i, in := range inputs {
+		if outcomes[i], err = replies[i].readLine(in, dec); err != nil {
+			failures = append(failures, fmt.Errorf("answer %d of %d to a batch: %w", i+1, len(inputs), err))
 		}
 	}
-	return replies, verdicts, errors.Join(failures...)
+	return replies, outcomes, errors.Join(failures...)
 }
 
 // CanBatch reports whether a line of a batch can say what in does. Lines do not renew, wait, or tell which
@@ -64,7 +64,7 @@ func CanBatch(in lincheck.Input) bool {
 }
 
 // readLine reads the answer to one line of a batch. The error is nil with Done only.
-func (r *Reply) readLine(in lincheck.Input, from *json.Decoder) (Outcome, error) {
+func (r *Reply) readLine(in lincheck.Input, dec *json.Decoder) (Outcome, error) {
 	var line struct {
 		Status  int
 		Detail  string
@@ -73,7 +73,7 @@ func (r *Reply) readLine(in lincheck.Input, from *json.Decoder) (Outcome, error)
 		Value   string
 		ETag    string
 	}
-	if err := from.Decode(&line); err != nil {
+	if err := dec.Decode(&line); err != nil {
 		return Odd, err
 	}
 	switch line.Status {

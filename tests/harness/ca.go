@@ -25,72 +25,72 @@ type CA struct {
 // NewCA returns an authority with a directory that goes with the test.
 func NewCA(t T) *CA {
 	t.Helper()
-	a := &CA{t: t, Dir: Dir(t, "certificates")}
-	a.cert = a.Issue("ca", time.Hour)
-	return a
+	ca := &CA{t: t, Dir: Dir(t, "certificates")}
+	ca.cert = ca.Issue("ca", time.Hour)
+	return ca
 }
 
 // File returns the path of a file.
-func (a *CA) File(name string) string { return filepath.Join(a.Dir, name) }
+func (ca *CA) File(name string) string { return filepath.Join(ca.Dir, name) }
 
 // Issue writes a certificate for localhost, and its key. The first one is the authority's own.
-func (a *CA) Issue(name string, lasts time.Duration) *x509.Certificate {
-	a.t.Helper()
+func (ca *CA) Issue(name string, validity time.Duration) *x509.Certificate {
+	ca.t.Helper()
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
-	Must(a.t, err)
+	Must(ca.t, err)
 	template := &x509.Certificate{
 		SerialNumber: big.NewInt(time.Now().UnixNano()), Subject: pkix.Name{CommonName: name},
-		NotBefore: time.Now().Add(-time.Hour), NotAfter: time.Now().Add(lasts),
-		DNSNames: []string{"localhost"}, IsCA: a.cert == nil, BasicConstraintsValid: true,
+		NotBefore: time.Now().Add(-time.Hour), NotAfter: time.Now().Add(validity),
+		DNSNames: []string{"localhost"}, IsCA: ca.cert == nil, BasicConstraintsValid: true,
 	}
-	parent := a.cert
+	parent := ca.cert
 	if parent == nil {
-		parent, a.key = template, key
+		parent, ca.key = template, key
 	}
-	der, err := x509.CreateCertificate(rand.Reader, template, parent, key.Public(), a.key)
-	Must(a.t, err)
-	secret, err := x509.MarshalPKCS8PrivateKey(key)
-	Must(a.t, err)
-	a.Write(name+".key", pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: secret}))
-	a.Write(name+".crt", pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der}))
+	der, err := x509.CreateCertificate(rand.Reader, template, parent, key.Public(), ca.key)
+	Must(ca.t, err)
+	keyDER, err := x509.MarshalPKCS8PrivateKey(key)
+	Must(ca.t, err)
+	ca.Write(name+".key", pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: keyDER}))
+	ca.Write(name+".crt", pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der}))
 	cert, err := x509.ParseCertificate(der)
-	Must(a.t, err)
+	Must(ca.t, err)
 	return cert
 }
 
 // Write replaces a file in one step.
-func (a *CA) Write(name string, text []byte) {
-	a.t.Helper()
-	Must(a.t, os.WriteFile(a.File(name)+".new", text, 0o600))
-	Must(a.t, os.Rename(a.File(name)+".new", a.File(name)))
+func (ca *CA) Write(name string, text []byte) {
+	ca.t.Helper()
+	Must(ca.t, os.WriteFile(ca.File(name)+".new", text, 0o600))
+	Must(ca.t, os.Rename(ca.File(name)+".new", ca.File(name)))
 }
 
 // Read returns the text of a file.
-func (a *CA) Read(name string) []byte {
-	a.t.Helper()
-	text, err := os.ReadFile(a.File(name))
-	Must(a.t, err)
+func (ca *CA) Read(name string) []byte {
+	ca.t.Helper()
+	text, err := os.ReadFile(ca.File(name))
+	Must(ca.t, err)
 	return text
 }
 
 // TLS returns how to connect to a node with a certificate of the authority. own is the name of the client's
 // certificate; "": it has none.
-func (a *CA) TLS(own string) *tls.Config {
-	a.t.Helper()
+func (ca *CA) TLS(certName string) *tls.Config {
+	ca.t.Helper()
 	cfg := &tls.Config{RootCAs: x509.NewCertPool(), ServerName: "localhost"}
-	cfg.RootCAs.AddCert(a.cert)
-	if own != "" {
-		pair, err := tls.LoadX509KeyPair(a.File(own+".crt"), a.File(own+".key"))
-		Must(a.t, err)
+	cfg.RootCAs.AddCert(ca.cert)
+	if certName != "" {
+		pair, err := tls.LoadX509KeyPair(ca.File(certName+".crt"), ca.File(certName+".key"))
+		Must(ca.t, err)
 		cfg.Certificates = []tls.Certificate{pair}
 	}
 	return cfg
 }
 
 // Client returns a client of a node that connects by TLS, with own as for TLS.
-func (a *CA) Client(n *Node, own string) *Client {
-	a.t.Helper()
-	c := NewClientVia((&tls.Dialer{Config: a.TLS(own)}).DialContext, n.Address())
-	a.t.Cleanup(c.Close)
+func (ca *CA) Client(n *Node, certName string) *Client {
+	ca.t.Helper()
+	c := NewClientVia((&tls.Dialer{Config: ca.TLS(certName)}).DialContext, n.Address())
+	ca.t.Cleanup(c.Close)
 	return c
 }

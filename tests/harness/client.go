@@ -88,19 +88,19 @@ func (c *Client) Do(method, path string, body []byte, headers ...string) (Respon
 	return c.do(requestTimeout, method, path, body, headers)
 }
 
-func (c *Client) do(within time.Duration, method, path string, body []byte, headers []string) (Response, error) {
-	ctx, cancel := context.WithTimeout(context.Background(), within)
+func (c *Client) do(timeout time.Duration, method, path string, body []byte, headers []string) (Response, error) {
+	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()
 	return c.DoContext(ctx, method, path, body, headers...)
 }
 
 // DoContext is Do for a request that may wait: until ctx ends.
 func (c *Client) DoContext(ctx context.Context, method, path string, body []byte, headers ...string) (Response, error) {
-	resp, err := c.begin(ctx, method, path, body, headers)
+	resp, err := c.roundTrip(ctx, method, path, body, headers)
 	if err != nil {
 		return Response{}, err
 	}
-	a, err := readAnswer(resp)
+	a, err := readResponse(resp)
 	if err != nil {
 		return a, fmt.Errorf("%s %s: %w", method, path, err)
 	}
@@ -110,8 +110,8 @@ func (c *Client) DoContext(ctx context.Context, method, path string, body []byte
 	return a, nil
 }
 
-// begin sends a request. The caller reads the body of the answer and closes it.
-func (c *Client) begin(ctx context.Context, method, path string, body []byte, headers []string) (*http.Response, error) {
+// roundTrip sends a request. The caller reads the body of the answer and closes it.
+func (c *Client) roundTrip(ctx context.Context, method, path string, body []byte, headers []string) (*http.Response, error) {
 	var reader io.Reader
 	if body != nil {
 		reader = bytes.NewReader(body)
@@ -129,7 +129,7 @@ func (c *Client) begin(ctx context.Context, method, path string, body []byte, he
 	return c.http.Do(req)
 }
 
-func readAnswer(resp *http.Response) (Response, error) {
+func readResponse(resp *http.Response) (Response, error) {
 	defer resp.Body.Close()
 	body, err := io.ReadAll(resp.Body)
 	if err != nil {
@@ -161,7 +161,7 @@ func (c *Client) Raw(request string, hangUp bool) (Response, error) {
 	if err != nil {
 		return Response{}, fmt.Errorf("read the answer: %w", err)
 	}
-	return readAnswer(resp)
+	return readResponse(resp)
 }
 
 // KeyPath returns the path of a key. Every byte but letters, digits, '-', '_' and '~' is percent-encoded.
@@ -228,7 +228,7 @@ func (c *Client) lines(path string) ([]string, error) {
 	}
 	body, ok := strings.CutSuffix(a.Body, "\r\n")
 	if !ok {
-		return nil, fmt.Errorf("GET %s: the last line does not end in CR LF: %q", path, abridged(a.Body))
+		return nil, fmt.Errorf("GET %s: the last line does not end in CR LF: %q", path, abbreviate(a.Body))
 	}
 	return strings.Split(body, "\r\n"), nil
 }
@@ -271,10 +271,10 @@ func (c *Client) CheckReady() error {
 	return err
 }
 
-func abridged(s string) string {
-	const most = 60
-	if len(s) <= most {
+func abbreviate(s string) string {
+	const maxLen = 60
+	if len(s) <= maxLen {
 		return s
 	}
-	return fmt.Sprintf("%s… (%d bytes)", s[:most], len(s))
+	return fmt.Sprintf("%s… (%d bytes)", s[:maxLen], len(s))
 }

@@ -7,9 +7,9 @@ import (
 	"time"
 )
 
-// settleWithin is how long a cluster may take to settle after a change. With the data of these tests it takes
+// settleTimeout is how long a cluster may take to settle after a change. With the data of these tests it takes
 // a tenth.
-const settleWithin = 60 * time.Second
+const settleTimeout = 60 * time.Second
 
 // StartAll starts standalone nodes named peer1, peer2 and so on.
 func StartAll(t T, count int, args ...string) []*Node {
@@ -54,7 +54,7 @@ func JoinAll(t T, nodes []*Node) []*Node {
 func AwaitSettled(t T, nodes []*Node) *Ring {
 	t.Helper()
 	var ring *Ring
-	err := PollEvery(50*time.Millisecond, settleWithin, func() (err error) {
+	err := PollEvery(50*time.Millisecond, settleTimeout, func() (err error) {
 		ring, err = Settled(nodes) // a map of 1024 partitions takes some milliseconds
 		return err
 	})
@@ -96,15 +96,15 @@ func Settled(nodes []*Node) (*Ring, error) {
 
 // Leader returns the node that leads Raft.
 func Leader(nodes []*Node) (*Node, error) {
-	var said []string
+	var states []string
 	for _, n := range nodes {
 		status, err := n.Raft()
 		if err == nil && status.State == "leader" {
 			return n, nil
 		}
-		said = append(said, fmt.Sprintf("%s: %s %v", n.Name, status.State, err))
+		states = append(states, fmt.Sprintf("%s: %s %v", n.Name, status.State, err))
 	}
-	return nil, fmt.Errorf("nobody leads Raft: %s", strings.Join(said, ", "))
+	return nil, fmt.Errorf("nobody leads Raft: %s", strings.Join(states, ", "))
 }
 
 // Names returns the nodes' names, sorted.
@@ -131,6 +131,6 @@ func CheckPeers(t T, nodes ...*Node) {
 }
 
 // Without returns all nodes except some.
-func Without(nodes []*Node, these ...*Node) []*Node {
-	return slices.DeleteFunc(slices.Clone(nodes), func(n *Node) bool { return slices.Contains(these, n) })
+func Without(nodes []*Node, excluded ...*Node) []*Node {
+	return slices.DeleteFunc(slices.Clone(nodes), func(n *Node) bool { return slices.Contains(excluded, n) })
 }

@@ -9,13 +9,13 @@ import (
 
 // Concurrently calls f for all elements at the same time and waits for all. It returns the first error, in the
 // order of the elements.
-func Concurrently[E any](all []E, f func(E) error) error {
-	errs := make([]error, len(all))
-	var running sync.WaitGroup
-	for i, one := range all {
-		running.Go(func() { errs[i] = f(one) })
+func Concurrently[E any](items []E, f func(E) error) error {
+	errs := make([]error, len(items))
+	var wg sync.WaitGroup
+	for i, item := range items {
+		wg.Go(func() { errs[i] = f(item) })
 	}
-	running.Wait()
+	wg.Wait()
 	for _, err := range errs {
 		if err != nil {
 			return err
@@ -29,23 +29,23 @@ func Concurrently[E any](all []E, f func(E) error) error {
 func EachKey(keys []string, goroutines int, f func(i int, key string) error) error {
 	var next atomic.Int64
 	var mu sync.Mutex // guards faults
-	var faults []string
-	var running sync.WaitGroup
+	var failures []string
+	var wg sync.WaitGroup
 	for range goroutines {
-		running.Go(func() {
+		wg.Go(func() {
 			for i := int(next.Add(1)) - 1; i < len(keys); i = int(next.Add(1)) - 1 {
 				if err := f(i, keys[i]); err != nil {
 					mu.Lock()
-					faults = append(faults, err.Error())
+					failures = append(failures, err.Error())
 					mu.Unlock()
 				}
 			}
 		})
 	}
-	running.Wait()
-	if len(faults) == 0 {
+	wg.Wait()
+	if len(failures) == 0 {
 		return nil
 	}
-	shown := strings.Join(faults[:min(len(faults), shownFaults)], "\n\t")
-	return fmt.Errorf("%d of %d keys, such as:\n\t%s", len(faults), len(keys), shown)
+	shown := strings.Join(failures[:min(len(failures), maxShownKeys)], "\n\t")
+	return fmt.Errorf("%d of %d keys, such as:\n\t%s", len(failures), len(keys), shown)
 }

@@ -25,9 +25,9 @@ func Exec(t T, stdin string, args ...string) Result {
 }
 
 // ExecWithTimeout is Exec for a command that may take longer.
-func ExecWithTimeout(t T, within time.Duration, stdin string, args ...string) Result {
+func ExecWithTimeout(t T, timeout time.Duration, stdin string, args ...string) Result {
 	t.Helper()
-	return execute(t, within, stdin, program, args...)
+	return execute(t, timeout, stdin, program, args...)
 }
 
 // Shell runs a line of sh, in which "$0" is the binary, until it ends.
@@ -36,9 +36,9 @@ func Shell(t T, line string, args ...string) Result {
 	return execute(t, execTimeout, "", "sh", append([]string{"-c", line, program}, args...)...)
 }
 
-func execute(t T, within time.Duration, stdin, name string, args ...string) Result {
+func execute(t T, timeout time.Duration, stdin, name string, args ...string) Result {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(context.Background(), within)
+	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, name, args...)
 	var stdout, stderr bytes.Buffer
@@ -51,7 +51,7 @@ func execute(t T, within time.Duration, stdin, name string, args ...string) Resu
 		t.Fatalf("%s %s: %v", name, strings.Join(args, " "), err)
 	}
 	if ctx.Err() != nil {
-		t.Fatalf("%s %s: still running after %v\n%s%s", name, strings.Join(args, " "), within, &stdout, &stderr)
+		t.Fatalf("%s %s: still running after %v\n%s%s", name, strings.Join(args, " "), timeout, &stdout, &stderr)
 	}
 	return Result{Exit: cmd.ProcessState.ExitCode(), Stdout: stdout.String(), Stderr: stderr.String()}
 }

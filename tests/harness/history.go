@@ -22,16 +22,16 @@ type Recorder interface {
 // SendContext is Ask for a client that hangs up when ctx ends.
 func SendContext(
 	ctx context.Context, h Recorder, client int, to *Client, in lincheck.Input,
-) (reply Reply, verdict Outcome, err error) {
+) (reply Reply, outcome Outcome, err error) {
 	called := h.Now()
 	if client%3 == 2 && CanBatch(in) {
-		replies, verdicts, failed := to.SendBatch([]lincheck.Input{in})
-		reply, verdict, err = replies[0], verdicts[0], failed
+		replies, outcomes, batchErr := to.SendBatch([]lincheck.Input{in})
+		reply, outcome, err = replies[0], outcomes[0], batchErr
 	} else {
-		reply, verdict, err = to.SendContext(ctx, in)
+		reply, outcome, err = to.SendContext(ctx, in)
 	}
-	if verdict != Failed {
+	if outcome != Failed {
 		h.Record(client, in, reply.Output, called)
 	}
-	return reply, verdict, err
+	return reply, outcome, err
 }

@@ -15,15 +15,15 @@ type CorruptError struct{ error }
 
 // List returns all keys with a prefix and their values, in the order of the answer.
 func (c *Client) List(prefix string) ([]Record, error) {
-	a, err := c.Do("GET", "/db?values&prefix="+url.QueryEscape(prefix), nil)
+	resp, err := c.Do("GET", "/db?values&prefix="+url.QueryEscape(prefix), nil)
 	if err != nil {
 		return nil, err
 	}
 	var all []Record
-	for line := range strings.Lines(a.Body) {
+	for line := range strings.Lines(resp.Body) {
 		var r Record
 		if err := json.Unmarshal([]byte(line), &r); err != nil {
-			return nil, CorruptError{fmt.Errorf("the list has ended well with the line %q: %w", abridged(line), err)}
+			return nil, CorruptError{fmt.Errorf("the list has ended well with the line %q: %w", abbreviate(line), err)}
 		}
 		all = append(all, r)
 	}

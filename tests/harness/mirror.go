@@ -13,8 +13,8 @@ import (
 	"time"
 )
 
-// silence is how long a feed may say nothing. A node tells something every 15 seconds.
-const silence = 25 * time.Second
+// watchIdleTimeout is how long a feed may say nothing. A node tells something every 15 seconds.
+const watchIdleTimeout = 25 * time.Second
 
 // Mirror is a copy of all keys with a prefix, which is kept by feeds alone: by the rules in docs/guides/watch.md. One
 // goroutine follows the feeds; others may look at the copy meanwhile.
@@ -26,36 +26,38 @@ type Mirror struct {
 	prefix string
 	since  string // where the next feed can go on
 
-	mu     sync.Mutex // guards the following
-	keys   map[string]copied
-	told   int
-	resets int
-	wrong  []string
+	mu         sync.Mutex // guards the following
+	keys       map[string]mirrorEntry
+	events     int
+	resets     int
+	violations []string
 }
 
-type copied struct {
+type mirrorEntry struct {
 	Record
 	partition int
-	marked    bool // there was a reset since
+	stale     bool // there was a reset since
 	deleted   bool // the key has no value; ETag names the last one
 }
 
 // NewMirror returns a copy that has no keys yet.
-func NewMirror(prefix string) *Mirror { return &Mirror{prefix: prefix, keys: make(map[string]copied)} }
+func NewMirror(prefix string) *Mirror {
+	return &Mirror{prefix: prefix, keys: make(map[string]mirrorEntry)}
+}
 
 // Follow follows a feed of the client's node until it breaks, or ctx ends, and returns why. The next call
 // goes on from there, with any node of the cluster.
-func (c *Mirror) Follow(ctx context.Context, from *Client) error {
+func (m *Mirror) Follow(ctx context.Context, from *Client) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	timer := time.AfterFunc(silence, cancel)
+	timer := time.AfterFunc(watchIdleTimeout, cancel)
 	defer timer.Stop()
-	c.unmark()
-	path := "/db?watch&prefix=" + url.QueryEscape(c.prefix)
-	if c.since != "" {
-		path += "&since=" + c.since
+	m.clearStale()
+	path := "/db?watch&prefix=" + url.QueryEscape(m.prefix)
+	if m.since != "" {
+		path += "&since=" + m.since
 	}
-	resp, err := from.begin(ctx, "GET", path, nil, nil)
+	resp, err := from.roundTrip(ctx, "GET", path, nil, nil)
 	if err != nil {
 		return err
 	}
@@ -69,7 +71,7 @@ func (c *Mirror) Follow(ctx context.Context, from *Client) error {
 		if err != nil {
 			return err
 		}
-		timer.Reset(silence)
+		timer.Reset(watchIdleTimeout)
 		var e event
 		if err := json.Unmarshal(line, &e); err != nil {
 			return err
@@ -77,18 +79,18 @@ func (c *Mirror) Follow(ctx context.Context, from *Client) error {
 		if e.Event == "" {
 			return fmt.Errorf("the feed has ended: %s", line)
 		}
-		c.take(&e)
+		m.apply(&e)
 	}
 }
 
-// unmark takes back the marks of a reset after which the feed broke. The next feed sends what has changed
+// clearStale takes back the marks of a reset after which the feed broke. The next feed sends what has changed
 // since the last id, or has a reset of its own.
-func (c *Mirror) unmark() {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	for key, one := range c.keys {
-		one.marked = false
-		c.keys[key] = one
+func (m *Mirror) clearStale() {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	for key, entry := range m.keys {
+		entry.stale = false
+		m.keys[key] = entry
 	}
 }
 
@@ -100,51 +102,51 @@ type event struct {
 	ID        string
 }
 
-func (c *Mirror) take(e *event) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.told++
-	before := c.keys[e.Key]
+func (m *Mirror) apply(e *event) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.events++
+	before := m.keys[e.Key]
 	switch e.Event {
 	case "put":
-		if !before.marked && version(e.ETag) < version(before.ETag) && !c.Brought {
-			c.wrong = append(c.wrong, fmt.Sprintf("%s: told of version %s after %s", e.Key, e.ETag, before.ETag))
+		if !before.stale && parseVersion(e.ETag) < parseVersion(before.ETag) && !m.Brought {
+			m.violations = append(m.violations, fmt.Sprintf("%s: told of version %s after %s", e.Key, e.ETag, before.ETag))
 		}
-		c.keys[e.Key] = copied{Record: e.Record, partition: *e.Partition}
+		m.keys[e.Key] = mirrorEntry{Record: e.Record, partition: *e.Partition}
 	case "delete":
-		c.keys[e.Key] = copied{Record: Record{Key: e.Key, ETag: before.ETag}, partition: *e.Partition, deleted: true}
+		m.keys[e.Key] = mirrorEntry{Record: Record{Key: e.Key, ETag: before.ETag}, partition: *e.Partition, deleted: true}
 	case "reset":
-		c.resets++
-		for key, one := range c.keys {
-			if e.Partition == nil || *e.Partition == one.partition {
-				one.marked = true
-				c.keys[key] = one
+		m.resets++
+		for key, entry := range m.keys {
+			if e.Partition == nil || *e.Partition == entry.partition {
+				entry.stale = true
+				m.keys[key] = entry
 			}
 		}
 	case "synced":
-		c.since = e.ID
-		maps.DeleteFunc(c.keys, func(_ string, one copied) bool { return one.marked })
+		m.since = e.ID
+		maps.DeleteFunc(m.keys, func(_ string, entry mirrorEntry) bool { return entry.stale })
 	}
 }
 
-func version(etag string) uint64 {
+func parseVersion(etag string) uint64 {
 	n, _ := strconv.ParseUint(etag, 10, 64) // "": none, which is below all
 	return n
 }
 
 // Received returns how many events there were, how many of them were resets, and what was told in a wrong order.
-func (c *Mirror) Received() (events, resets int, wrong []string) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	return c.told, c.resets, c.wrong
+func (m *Mirror) Received() (events, resets int, violations []string) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.events, m.resets, m.violations
 }
 
 // CheckContains returns an error if the copy does not have all of these keys.
-func (c *Mirror) CheckContains(keys []string) error {
-	c.mu.Lock()
-	defer c.mu.Unlock()
+func (m *Mirror) CheckContains(keys []string) error {
+	m.mu.Lock()
+	defer m.mu.Unlock()
 	for _, key := range keys {
-		if one, there := c.keys[key]; !there || one.deleted {
+		if entry, ok := m.keys[key]; !ok || entry.deleted {
 			return fmt.Errorf("the copy lacks %s", key)
 		}
 	}
@@ -152,8 +154,8 @@ func (c *Mirror) CheckContains(keys []string) error {
 }
 
 // Compare returns how the copy differs from what a node lists.
-func (c *Mirror) Compare(n *Client) error {
-	listed, err := n.List(c.prefix)
+func (m *Mirror) Compare(n *Client) error {
+	listed, err := n.List(m.prefix)
 	if err != nil {
 		return err
 	}
@@ -161,11 +163,11 @@ func (c *Mirror) Compare(n *Client) error {
 	for _, r := range listed {
 		table[r.Key] = r
 	}
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	for key, one := range c.keys {
-		if want, there := table[key]; there == one.deleted || there && one.Record != want {
-			return fmt.Errorf("the copy has %+v, the table %+v", one, want)
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	for key, entry := range m.keys {
+		if want, ok := table[key]; ok == entry.deleted || ok && entry.Record != want {
+			return fmt.Errorf("the copy has %+v, the table %+v", entry, want)
 		}
 		delete(table, key)
 	}

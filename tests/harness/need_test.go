@@ -5,16 +5,16 @@ import (
 	"testing"
 )
 
-// ending records how a test ends.
-type ending struct {
+// outcomeRecorder records how a test ends.
+type outcomeRecorder struct {
 	*testing.T
-	how string
+	outcome string
 }
 
-func (e *ending) Skipf(string, ...any)  { e.how = "skips"; runtime.Goexit() }
-func (e *ending) Fatalf(string, ...any) { e.how = "fails"; runtime.Goexit() }
+func (rec *outcomeRecorder) Skipf(string, ...any)  { rec.outcome = "skips"; runtime.Goexit() }
+func (rec *outcomeRecorder) Fatalf(string, ...any) { rec.outcome = "fails"; runtime.Goexit() }
 
-func TestAMissingProgramFailsOnlyInCI(t *testing.T) {
+func TestNeedFailsOnlyInCI(t *testing.T) {
 	for _, c := range []struct {
 		name          string
 		need          func(Skipper)
@@ -28,13 +28,13 @@ func TestAMissingProgramFailsOnlyInCI(t *testing.T) {
 	} {
 		for ci, want := range map[string]string{"": c.locally, "1": c.inCI} {
 			t.Setenv("CI", ci)
-			e, done := &ending{T: t, how: "runs"}, make(chan struct{})
+			rec, done := &outcomeRecorder{T: t, outcome: "runs"}, make(chan struct{})
 			go func() {
 				defer close(done)
-				c.need(e)
+				c.need(rec)
 			}()
-			if <-done; e.how != want {
-				t.Errorf("%s, CI=%q: the test %s, want: it %s", c.name, ci, e.how, want)
+			if <-done; rec.outcome != want {
+				t.Errorf("%s, CI=%q: the test %s, want: it %s", c.name, ci, rec.outcome, want)
 			}
 		}
 	}

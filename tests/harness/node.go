@@ -14,13 +14,13 @@ import (
 )
 
 const (
-	// readyWithin is how long a node may take to answer GET /. The half second that is promised is printed
+	// readyTimeout is how long a node may take to answer GET /. The half second that is promised is printed
 	// and not asserted, because other work runs on the same machine.
-	readyWithin = 20 * time.Second
-	// exitWithin is how long a node may take to stop after SIGTERM.
-	exitWithin = 40 * time.Second
-	// logTail is how many last lines of a node's log a failing test shows.
-	logTail = 40
+	readyTimeout = 20 * time.Second
+	// exitTimeout is how long a node may take to stop after SIGTERM.
+	exitTimeout = 40 * time.Second
+	// logTailLines is how many last lines of a node's log a failing test shows.
+	logTailLines = 40
 )
 
 // Spec says how a node is started.
@@ -68,11 +68,11 @@ func StartDurable(t T, name string, args ...string) *Node {
 func StartSpec(t T, spec Spec) *Node {
 	t.Helper()
 	n := NewNode(t, spec)
-	const tries = 5 // another process may take a port first
+	const maxAttempts = 5 // another process may take a port first
 	var err error
-	for range tries {
+	for range maxAttempts {
 		n.Launch(FreePort(t))
-		err = n.WaitReady(readyWithin)
+		err = n.WaitReady(readyTimeout)
 		if err == nil {
 			return n
 		}
@@ -98,7 +98,7 @@ func NewNode(t T, spec Spec) *Node {
 	log, err := os.Create(filepath.Join(dir, spec.Name+".log"))
 	Must(t, err)
 	n.log = log
-	t.Cleanup(n.end)
+	t.Cleanup(n.cleanup)
 	return n
 }
 
@@ -133,7 +133,7 @@ func (n *Node) SetEnv(env ...string) { n.spec.Env = env }
 
 // Launch starts the node's process on a port and does not wait for it. more are arguments for this start
 // only.
-func (n *Node) Launch(port int, more ...string) {
+func (n *Node) Launch(port int, extraArgs ...string) {
 	n.t.Helper()
 	if n.Client != nil {
 		n.Client.Close()
@@ -147,7 +147,7 @@ func (n *Node) Launch(port int, more ...string) {
 			args = append(args, flag[0], flag[1])
 		}
 	}
-	line := slices.Concat(n.spec.Prefix, []string{cmp.Or(n.spec.Program, program)}, args, n.spec.Args, more)
+	line := slices.Concat(n.spec.Prefix, []string{cmp.Or(n.spec.Program, program)}, args, n.spec.Args, extraArgs)
 	p, err := StartProcess(line, n.spec.Env, cmp.Or(n.spec.Output, n.log))
 	if err != nil {
 		n.t.Fatalf("start %s: %v", n.Name, err)
@@ -158,18 +158,18 @@ func (n *Node) Launch(port int, more ...string) {
 // AwaitReady waits until the launched node answers GET / with 200.
 func (n *Node) AwaitReady() {
 	n.t.Helper()
-	Must(n.t, n.WaitReady(readyWithin))
+	Must(n.t, n.WaitReady(readyTimeout))
 }
 
 // WaitReady is AwaitReady for every goroutine and any time.
-func (n *Node) WaitReady(within time.Duration) error {
-	begun := time.Now()
-	err := Poll(within, func() error {
+func (n *Node) WaitReady(timeout time.Duration) error {
+	start := time.Now()
+	err := Poll(timeout, func() error {
 		if !n.process.running() {
 			return Permanent(fmt.Errorf("exited before it was ready: %v", n.process.err))
 		}
 		_, err := n.Do("GET", "/", nil)
-		n.StartupTime = time.Since(begun)
+		n.StartupTime = time.Since(start)
 		return err
 	})
 	if err != nil {
@@ -211,9 +211,9 @@ func (n *Node) Stop() error {
 
 // WaitStopped waits until a node that was asked to stop has ended with exit status 0.
 func (n *Node) WaitStopped() error {
-	if !n.process.waitFor(exitWithin) {
+	if !n.process.waitFor(exitTimeout) {
 		_ = n.process.signal(syscall.SIGQUIT) // it prints its goroutines
-		return fmt.Errorf("%s: still running %v after it was asked to stop; its goroutines are in its log", n.Name, exitWithin)
+		return fmt.Errorf("%s: still running %v after it was asked to stop; its goroutines are in its log", n.Name, exitTimeout)
 	}
 	if n.process.err != nil {
 		return fmt.Errorf("%s: exit after it was asked to stop: %w", n.Name, n.process.err)
@@ -222,9 +222,9 @@ func (n *Node) WaitStopped() error {
 }
 
 // WaitExit waits until the node's process has ended by itself, with an exit status other than 0.
-func (n *Node) WaitExit(within time.Duration) error {
-	if !n.process.waitFor(within) {
-		return fmt.Errorf("%s: still running after %v", n.Name, within)
+func (n *Node) WaitExit(timeout time.Duration) error {
+	if !n.process.waitFor(timeout) {
+		return fmt.Errorf("%s: still running after %v", n.Name, timeout)
 	}
 	if n.process.err == nil {
 		return errors.New(n.Name + ": ended with exit status 0")
@@ -236,12 +236,12 @@ func (n *Node) WaitExit(within time.Duration) error {
 // closed the connection, so a test that reads the log once may come too early.
 func (n *Node) AwaitLog(text string) {
 	n.t.Helper()
-	Await(n.t, readyWithin, fmt.Sprintf("the log of %s says %q", n.Name, text), func() error {
-		ended := !n.process.running()
+	Await(n.t, readyTimeout, fmt.Sprintf("the log of %s says %q", n.Name, text), func() error {
+		exited := !n.process.running()
 		switch {
 		case strings.Contains(n.Log(), text):
 			return nil
-		case ended:
+		case exited:
 			return Permanent(errors.New("the node has ended without that line"))
 		}
 		return errors.New("the line is missing")
@@ -265,12 +265,12 @@ func (n *Node) Dump(dir string) error {
 		return nil
 	}
 	for _, path := range []string{"/dht/status", "/dht/ring", "/dht/raft", "/readyz", "/metrics"} {
-		a, err := n.do(2*time.Second, "GET", path, nil, nil)
-		if err != nil && a.Status == 0 {
-			a.Body = err.Error() + "\n"
+		resp, err := n.do(2*time.Second, "GET", path, nil, nil)
+		if err != nil && resp.Status == 0 {
+			resp.Body = err.Error() + "\n"
 		}
 		name := filepath.Join(dir, n.Name+strings.ReplaceAll(path, "/", "-")+".txt")
-		if err := os.WriteFile(name, []byte(a.Body), 0o644); err != nil {
+		if err := os.WriteFile(name, []byte(resp.Body), 0o644); err != nil {
 			return err
 		}
 	}
@@ -278,12 +278,12 @@ func (n *Node) Dump(dir string) error {
 	if err := n.process.signal(syscall.SIGQUIT); err != nil {
 		return err
 	}
-	n.process.waitFor(exitWithin)
+	n.process.waitFor(exitTimeout)
 	return nil
 }
 
-// end is the node's cleanup: it kills the process and reads its log.
-func (n *Node) end() {
+// cleanup is the node's cleanup: it kills the process and reads its log.
+func (n *Node) cleanup() {
 	if n.process != nil {
 		if n.t.Failed() && n.process.running() {
 			n.t.Logf("%s at the end:%s", n.Name, n.describe())
@@ -299,8 +299,8 @@ func (n *Node) end() {
 		}
 	}
 	if n.t.Failed() {
-		said, _, _ := strings.Cut(log, "SIGQUIT: quit") // the goroutines come after it
-		lines := strings.Split(strings.TrimRight(said, "\n"), "\n")
-		n.t.Logf("end of the log of %s:\n%s", n.Name, strings.Join(lines[max(0, len(lines)-logTail):], "\n"))
+		beforeDump, _, _ := strings.Cut(log, "SIGQUIT: quit") // the goroutines come after it
+		lines := strings.Split(strings.TrimRight(beforeDump, "\n"), "\n")
+		n.t.Logf("end of the log of %s:\n%s", n.Name, strings.Join(lines[max(0, len(lines)-logTailLines):], "\n"))
 	}
 }

@@ -7,10 +7,10 @@ import (
 )
 
 const (
-	// workers is how many requests are under way to one node.
-	workers = 8
-	// shownFaults is how many wrong keys a failing test lists at most.
-	shownFaults = 10
+	// workersPerNode is how many requests are under way to one node.
+	workersPerNode = 8
+	// maxShownKeys is how many wrong keys a failing test lists at most.
+	maxShownKeys = 10
 )
 
 // Pairs is what a cluster should hold: values by key.
@@ -47,7 +47,7 @@ func (p Pairs) Subset(keys []string) Pairs {
 // Load puts all pairs, each through one of the nodes.
 func Load(t T, pairs Pairs, nodes ...*Node) {
 	t.Helper()
-	err := EachKey(pairs.Keys(), workers, func(i int, key string) error {
+	err := EachKey(pairs.Keys(), workersPerNode, func(i int, key string) error {
 		return nodes[i%len(nodes)].Put(key, pairs[key])
 	})
 	if err != nil {
@@ -69,9 +69,9 @@ func VerifyValues(t T, pairs Pairs, nodes ...*Node) {
 	verify(t, pairs.Keys(), nodes, func(key, got string, found bool) error {
 		switch want := pairs[key]; {
 		case !found:
-			return fmt.Errorf("%q: not found, want %q", key, abridged(want))
+			return fmt.Errorf("%q: not found, want %q", key, abbreviate(want))
 		case got != want:
-			return fmt.Errorf("%q: got %q, want %q", key, abridged(got), abridged(want))
+			return fmt.Errorf("%q: got %q, want %q", key, abbreviate(got), abbreviate(want))
 		}
 		return nil
 	})
@@ -82,7 +82,7 @@ func VerifyMissing(t T, keys []string, nodes ...*Node) {
 	t.Helper()
 	verify(t, keys, nodes, func(key, got string, found bool) error {
 		if found {
-			return fmt.Errorf("%q: got %q, want it missing", key, abridged(got))
+			return fmt.Errorf("%q: got %q, want it missing", key, abbreviate(got))
 		}
 		return nil
 	})
@@ -92,7 +92,7 @@ func VerifyMissing(t T, keys []string, nodes ...*Node) {
 func verify(t T, keys []string, nodes []*Node, check func(key, got string, found bool) error) {
 	t.Helper()
 	err := Concurrently(nodes, func(n *Node) error {
-		err := EachKey(keys, workers, func(_ int, key string) error {
+		err := EachKey(keys, workersPerNode, func(_ int, key string) error {
 			got, found, err := n.Get(key)
 			if err != nil {
 				return err
@@ -135,6 +135,6 @@ func VerifyListed(t T, want []string, nodes ...*Node) {
 	}
 	if len(missing)+len(extra) > 0 {
 		t.Fatalf("keys listed by %v: %d missing: %.200q; %d unwanted or listed twice: %.200q",
-			Names(nodes), len(missing), missing[:min(len(missing), shownFaults)], len(extra), extra[:min(len(extra), shownFaults)])
+			Names(nodes), len(missing), missing[:min(len(missing), maxShownKeys)], len(extra), extra[:min(len(extra), maxShownKeys)])
 	}
 }

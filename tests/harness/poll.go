@@ -6,44 +6,44 @@ import (
 	"time"
 )
 
-// stop wraps an error that ends a Poll at once.
-type stop struct{ error }
+// permanentError wraps an error that ends a Poll at once.
+type permanentError struct{ error }
 
-func (s stop) Unwrap() error { return s.error }
+func (e permanentError) Unwrap() error { return e.error }
 
 // Permanent marks an error after which it is useless to poll on.
-func Permanent(err error) error { return stop{err} }
+func Permanent(err error) error { return permanentError{err} }
 
 // Poll calls try until it returns nil. It returns the last error when the time is up, and at once an error
 // that is marked by Stop.
-func Poll(within time.Duration, try func() error) error {
-	return PollEvery(10*time.Millisecond, within, try)
+func Poll(timeout time.Duration, try func() error) error {
+	return PollEvery(10*time.Millisecond, timeout, try)
 }
 
 // PollEvery is Poll with a pause of its own, for questions that cost more.
-func PollEvery(pause, within time.Duration, try func() error) error {
-	deadline := time.Now().Add(within)
-	ticker := time.NewTicker(pause)
+func PollEvery(interval, timeout time.Duration, try func() error) error {
+	deadline := time.Now().Add(timeout)
+	ticker := time.NewTicker(interval)
 	defer ticker.Stop()
 	for {
 		err := try()
-		var last stop
+		var permanent permanentError
 		switch {
 		case err == nil:
 			return nil
-		case errors.As(err, &last):
-			return last.error
+		case errors.As(err, &permanent):
+			return permanent.error
 		case time.Now().After(deadline):
-			return fmt.Errorf("after %v still: %w", within, err)
+			return fmt.Errorf("after %v still: %w", timeout, err)
 		}
 		<-ticker.C
 	}
 }
 
 // Await is Poll that fails the test. what completes the sentence "wait until …".
-func Await(t T, within time.Duration, what string, try func() error) {
+func Await(t T, timeout time.Duration, what string, try func() error) {
 	t.Helper()
-	if err := Poll(within, try); err != nil {
+	if err := Poll(timeout, try); err != nil {
 		t.Fatalf("wait until %s: %v", what, err)
 	}
 }

@@ -10,21 +10,21 @@ import (
 // Ports are below the range that the kernel gives to outgoing connections (32768 and up on Linux). So a node
 // that was down finds its port free, and a connection to a dead node's port cannot be connected to itself.
 const (
-	lowestPort  = 12000
-	highestPort = 32000
+	minPort = 12000
+	maxPort = 32000
 )
 
-// given are the ports that FreePort has returned.
-var given sync.Map
+// usedPorts are the ports that FreePort has returned.
+var usedPorts sync.Map
 
 // FreePort returns a free port of localhost that it has not returned before. Another process
 // may take it before it is used: Start then tries another one.
 func FreePort(t T) int {
 	t.Helper()
-	const tries = 200
-	for range tries {
-		port := lowestPort + rand.IntN(highestPort-lowestPort)
-		if _, taken := given.LoadOrStore(port, true); taken {
+	const maxAttempts = 200
+	for range maxAttempts {
+		port := minPort + rand.IntN(maxPort-minPort)
+		if _, taken := usedPorts.LoadOrStore(port, true); taken {
 			continue
 		}
 		if l, err := net.Listen("tcp", fmt.Sprintf("localhost:%d", port)); err == nil {
@@ -32,6 +32,6 @@ func FreePort(t T) int {
 			return port
 		}
 	}
-	t.Fatalf("no free port between %d and %d in %d tries", lowestPort, highestPort, tries)
+	t.Fatalf("no free port between %d and %d in %d tries", minPort, maxPort, maxAttempts)
 	return 0
 }

@@ -58,7 +58,7 @@ func Build(t T, tags ...string) string {
 // BuildCommit builds the program of an earlier commit. The files of this checkout do not change.
 func BuildCommit(t T, commit string) string {
 	t.Helper()
-	root := cloneWith(t, commit)
+	root := requireCommit(t, commit)
 	dir := Dir(t, "commit")
 	archive := filepath.Join(dir, "source.tar")
 	for _, line := range [][]string{{"git", "-C", root, "archive", "-o", archive, commit}, {"tar", "-xf", archive, "-C", dir}} {
@@ -74,15 +74,15 @@ func BuildCommit(t T, commit string) string {
 // FileOfCommit returns a file as it was in an earlier commit. Its path begins at the root of the module.
 func FileOfCommit(t T, commit, path string) string {
 	t.Helper()
-	out, err := exec.Command("git", "-C", cloneWith(t, commit), "show", commit+":"+path).CombinedOutput()
+	out, err := exec.Command("git", "-C", requireCommit(t, commit), "show", commit+":"+path).CombinedOutput()
 	if err != nil {
 		t.Fatalf("git show %s:%s: %v\n%s", commit, path, err, out)
 	}
 	return string(out)
 }
 
-// cloneWith returns the root of the module. It ends the test if the clone lacks the commit.
-func cloneWith(t T, commit string) string {
+// requireCommit returns the root of the module. It ends the test if the clone lacks the commit.
+func requireCommit(t T, commit string) string {
 	t.Helper()
 	root, err := ModuleRoot()
 	Must(t, err)
@@ -103,7 +103,7 @@ func BuildOverlay(t T, overlay string) string {
 
 // build builds the module in dir, or this one if dir is "".
 func build(to, dir, overlay string, tags ...string) error {
-	if err := readSources(); err != nil {
+	if err := trackSources(); err != nil {
 		return err
 	}
 	tags = append(tags, "pebblegozstd") // as in the Makefile
@@ -124,9 +124,9 @@ func build(to, dir, overlay string, tags ...string) error {
 	return nil
 }
 
-// readSources looks at every directory of the module. So the go command runs a test again when a file of the
+// trackSources looks at every directory of the module. So the go command runs a test again when a file of the
 // program has changed; from the imports of the tests it could not know that.
-func readSources() error {
+func trackSources() error {
 	root, err := ModuleRoot()
 	if err != nil {
 		return err

@@ -28,14 +28,14 @@ type Proxy struct {
 	MaxAttempts int
 	// Try, unless nil, is called before each try. They are counted from 1. It returns what the proxy sends as
 	// the body, and for how long it waits for the whole answer.
-	BeforeAttempt func(try int, body []byte) (send []byte, patience time.Duration)
+	BeforeAttempt func(attempt int, body []byte) (send []byte, timeout time.Duration)
 
 	next   func() string
 	server *httptest.Server
 }
 
-// longAnswer is the length from which an answer counts as long.
-const longAnswer = 1 << 20
+// longResponseBytes is the length from which an answer counts as long.
+const longResponseBytes = 1 << 20
 
 // NewProxy starts a proxy that sends each request to the node at the address that next returns. Close it.
 func NewProxy(next func() string) *Proxy {
@@ -56,38 +56,38 @@ func (p *Proxy) Close() {
 // ServeHTTP implements http.Handler.
 func (p *Proxy) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	body, err := io.ReadAll(r.Body)
-	for try := 1; err == nil && try <= max(p.MaxAttempts, 1); try++ {
-		if p.try(w, r, body, try) {
+	for attempt := 1; err == nil && attempt <= max(p.MaxAttempts, 1); attempt++ {
+		if p.attempt(w, r, body, attempt) {
 			return
 		}
 	}
 	panic(http.ErrAbortHandler) // the client's connection ends without an answer
 }
 
-// try sends the request to a node and passes the answer on. It returns false if there is none.
-func (p *Proxy) try(w http.ResponseWriter, r *http.Request, body []byte, try int) bool {
+// attempt sends the request to a node and passes the answer on. It returns false if there is none.
+func (p *Proxy) attempt(w http.ResponseWriter, r *http.Request, body []byte, attempt int) bool {
 	ctx := r.Context()
 	if p.BeforeAttempt != nil {
-		send, patience := p.BeforeAttempt(try, body)
+		send, timeout := p.BeforeAttempt(attempt, body)
 		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeout(ctx, patience)
+		ctx, cancel = context.WithTimeout(ctx, timeout)
 		defer cancel()
 		body = send
 	}
 	node, path := p.next(), r.URL.RequestURI()
-	answer, err := SendHTTP10(ctx, node, r.Method, path, r.Header, body)
+	resp, err := SendHTTP10(ctx, node, r.Method, path, r.Header, body)
 	if err != nil {
 		return false
 	}
-	defer answer.Body.Close()
-	maps.Copy(w.Header(), answer.Header)
-	w.WriteHeader(answer.StatusCode)
-	_, err = io.CopyN(w, answer.Body, longAnswer)
+	defer resp.Body.Close()
+	maps.Copy(w.Header(), resp.Header)
+	w.WriteHeader(resp.StatusCode)
+	_, err = io.CopyN(w, resp.Body, longResponseBytes)
 	if err == nil {
 		if p.OnLongResponse != nil {
 			p.OnLongResponse(node, path)
 		}
-		_, err = io.Copy(w, answer.Body)
+		_, err = io.Copy(w, resp.Body)
 	}
 	if err != nil && err != io.EOF && !p.IgnoreReset {
 		panic(http.ErrAbortHandler) // the client learns that something is missing
@@ -107,29 +107,29 @@ func SendHTTP10(
 	}
 	const window = 128 << 10
 	_ = nc.(*net.TCPConn).SetReadBuffer(window)
-	c := connection{nc, context.AfterFunc(ctx, func() { nc.Close() })}
+	c := contextConn{nc, context.AfterFunc(ctx, func() { nc.Close() })}
 	_, _ = fmt.Fprintf(nc, "%s %s HTTP/1.0\r\nHost: %s\r\nContent-Length: %d\r\n", method, path, address, len(body))
 	_ = header.WriteSubset(nc, map[string]bool{"Connection": true, "Content-Length": true, "Host": true})
 	_, _ = fmt.Fprintf(nc, "\r\n%s", body) // after an error there may still be an answer
-	answer, err := http.ReadResponse(bufio.NewReader(nc), &http.Request{Method: method})
+	resp, err := http.ReadResponse(bufio.NewReader(nc), &http.Request{Method: method})
 	if err != nil {
 		c.Close()
 		return nil, err
 	}
-	answer.Body = struct {
+	resp.Body = struct {
 		io.Reader
 		io.Closer
-	}{answer.Body, c}
-	return answer, nil
+	}{resp.Body, c}
+	return resp, nil
 }
 
-// connection ends with a context.
-type connection struct {
+// contextConn ends with a context.
+type contextConn struct {
 	net.Conn
 	stop func() bool // ends the wait for the context
 }
 
-func (c connection) Close() error {
+func (c contextConn) Close() error {
 	c.stop()
 	return c.Conn.Close()
 }

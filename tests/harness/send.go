@@ -39,7 +39,7 @@ func (c *Client) Send(in lincheck.Input) (Reply, Outcome, error) {
 func (c *Client) SendContext(ctx context.Context, in lincheck.Input) (Reply, Outcome, error) {
 	ctx, cancel := context.WithTimeout(ctx, in.Wait+requestTimeout)
 	defer cancel()
-	var a Response
+	var resp Response
 	var err error
 	path := KeyPath(in.Key)
 	var headers []string
@@ -60,50 +60,50 @@ func (c *Client) SendContext(ctx context.Context, in lincheck.Input) (Reply, Out
 	}
 	switch in.Kind.Unconditional() {
 	case lincheck.Read:
-		a, err = c.DoContext(ctx, "GET", path, nil, headers...)
+		resp, err = c.DoContext(ctx, "GET", path, nil, headers...)
 	case lincheck.Write:
-		a, err = c.DoContext(ctx, "PUT", path, []byte(in.Value), headers...)
+		resp, err = c.DoContext(ctx, "PUT", path, []byte(in.Value), headers...)
 	case lincheck.Renew:
-		a, err = c.DoContext(ctx, "PATCH", path, nil, headers...)
+		resp, err = c.DoContext(ctx, "PATCH", path, nil, headers...)
 	case lincheck.Add:
-		a, err = c.DoContext(ctx, "POST", fmt.Sprintf("%s?add=%d", path, in.By), nil, headers...)
+		resp, err = c.DoContext(ctx, "POST", fmt.Sprintf("%s?add=%d", path, in.By), nil, headers...)
 	default:
-		a, err = c.DoContext(ctx, "DELETE", path, nil, headers...)
+		resp, err = c.DoContext(ctx, "DELETE", path, nil, headers...)
 	}
-	return judge(in, a, err)
+	return classify(in, resp, err)
 }
 
-func judge(in lincheck.Input, a Response, err error) (Reply, Outcome, error) {
+func classify(in lincheck.Input, resp Response, err error) (Reply, Outcome, error) {
 	var status *StatusError
 	var network *net.OpError
 	refusal := http.StatusPreconditionFailed
 	if in.Kind == lincheck.Renew && in.Tag == "" {
 		refusal = http.StatusNotFound
 	}
-	refused := a.Status == refusal
+	refused := resp.Status == refusal
 	switch {
 	case err == nil, refused && errors.As(err, &status):
 	case errors.As(err, &network) && network.Op == "dial":
 		return Reply{}, Failed, err
-	case !errors.As(err, &status), a.Status == http.StatusGatewayTimeout:
+	case !errors.As(err, &status), resp.Status == http.StatusGatewayTimeout:
 		return Reply{Output: lincheck.Output{Unknown: true}}, Unknown, err
-	case a.Status == http.StatusServiceUnavailable:
+	case resp.Status == http.StatusServiceUnavailable:
 		return Reply{}, Failed, err
 	default:
 		return Reply{Output: lincheck.Output{Unknown: true}}, Odd, err
 	}
 	out := lincheck.Output{
 		Refused: refused,
-		Found:   a.Header.Get("DHT-Found") != "false",
-		Tag:     a.Header.Get("ETag"),
+		Found:   resp.Header.Get("DHT-Found") != "false",
+		Tag:     resp.Header.Get("ETag"),
 	}
 	if in.Kind == lincheck.Read || in.Kind == lincheck.Add {
-		out.Value = a.Body
+		out.Value = resp.Body
 	}
-	_, _, version, err := a.ServedBy()
+	_, _, version, err := resp.ServedBy()
 	if err != nil || contradicts(in, out) {
 		return Reply{Output: lincheck.Output{Unknown: true}}, Odd, fmt.Errorf("%v of %s: contradictory answer: DHT-Found %q, ETag %q, %d bytes, %v",
-			in.Kind, in.Key, a.Header.Get("DHT-Found"), a.Header.Get("ETag"), len(a.Body), err)
+			in.Kind, in.Key, resp.Header.Get("DHT-Found"), resp.Header.Get("ETag"), len(resp.Body), err)
 	}
 	return Reply{out, version}, Done, nil
 }

@@ -11,7 +11,7 @@ import (
 )
 
 // A test cannot know whether its request goes alone or as a line of a batch, so both must fail alike.
-func TestAFailureHasItsReasonAloneAndInABatch(t *testing.T) {
+func TestSendReportsSameFailureAloneAndInBatch(t *testing.T) {
 	const reason = "nodes are missing"
 	for status, want := range map[int]Outcome{http.StatusServiceUnavailable: Failed, http.StatusGatewayTimeout: Unknown} {
 		node := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {

@@ -10,11 +10,11 @@ import (
 
 // JSON reads an answer of the node into a value.
 func (c *Client) JSON(path string, into any) error {
-	a, err := c.Do("GET", path, nil)
+	resp, err := c.Do("GET", path, nil)
 	if err != nil {
 		return err
 	}
-	if err := json.Unmarshal([]byte(a.Body), into); err != nil {
+	if err := json.Unmarshal([]byte(resp.Body), into); err != nil {
 		return fmt.Errorf("GET %s: %w", path, err)
 	}
 	return nil
@@ -22,12 +22,12 @@ func (c *Client) JSON(path string, into any) error {
 
 // Metric returns the sum of a metric's series in the node's /metrics.
 func (c *Client) Metric(name string) (sum float64, err error) {
-	a, err := c.Do("GET", "/metrics", nil)
+	resp, err := c.Do("GET", "/metrics", nil)
 	if err != nil {
 		return 0, err
 	}
 	found := false
-	for line := range strings.Lines(a.Body) {
+	for line := range strings.Lines(resp.Body) {
 		rest, ok := strings.CutPrefix(strings.TrimSpace(line), name)
 		if !ok || rest == "" || rest[0] != ' ' && rest[0] != '{' {
 			continue
@@ -69,9 +69,9 @@ func (c *Client) Raft() (s RaftStatus, err error) { return s, c.JSON("/dht/raft"
 func (n *Node) describe() string {
 	var text strings.Builder
 	for _, path := range []string{"/readyz", "/dht/raft"} {
-		a, err := n.do(2*time.Second, "GET", path, nil, nil)
-		fmt.Fprintf(&text, "\n%s: %d %s", path, a.Status, strings.TrimSpace(a.Body))
-		if err != nil && a.Status == 0 {
+		resp, err := n.do(2*time.Second, "GET", path, nil, nil)
+		fmt.Fprintf(&text, "\n%s: %d %s", path, resp.Status, strings.TrimSpace(resp.Body))
+		if err != nil && resp.Status == 0 {
 			fmt.Fprintf(&text, "%v", err)
 		}
 	}

@@ -22,10 +22,10 @@ type graph struct {
 }
 
 // add adds the files of a package.
-func (g *graph) add(positions *token.FileSet, files []*ast.File) {
+func (g *graph) add(fset *token.FileSet, files []*ast.File) {
 	// Without an importer the check is fast and has errors. It still resolves the package's own names.
 	info := &types.Info{Defs: make(map[*ast.Ident]types.Object), Uses: make(map[*ast.Ident]types.Object)}
-	_, _ = (&types.Config{Error: func(error) {}}).Check("", positions, files, info)
+	_, _ = (&types.Config{Error: func(error) {}}).Check("", fset, files, info)
 	for _, file := range files {
 		ast.Inspect(file, func(node ast.Node) bool {
 			switch decl := node.(type) {

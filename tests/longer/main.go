@@ -53,9 +53,9 @@ func longerTests(dir string) ([]string, error) {
 	if err != nil {
 		return nil, err
 	}
-	positions, packages := token.NewFileSet(), make(map[string][]*ast.File)
+	fset, packages := token.NewFileSet(), make(map[string][]*ast.File)
 	for _, path := range paths {
-		file, err := parser.ParseFile(positions, path, nil, parser.SkipObjectResolution)
+		file, err := parser.ParseFile(fset, path, nil, parser.SkipObjectResolution)
 		if err != nil {
 			return nil, err
 		}
@@ -63,7 +63,7 @@ func longerTests(dir string) ([]string, error) {
 	}
 	g := graph{users: make(map[symbol][]symbol)}
 	for _, files := range packages {
-		g.add(positions, files)
+		g.add(fset, files)
 	}
 	reached := g.reach(symbol{name: "testing.Short"})
 	var tests []string

@@ -2,7 +2,7 @@ package main
 
 import "testing"
 
-func TestOnlyTestsWithALongerFormAreSelected(t *testing.T) {
+func TestSelectionHasOnlyTestsWithLongerForm(t *testing.T) {
 	const want = "-run ^(TestAsks|TestCalls|TestHasMethod|TestHasTable|TestIndirect|TestLongOnly)$ testdata/mixed"
 	if got, err := selection([]string{"testdata/mixed", "testdata/short"}); got != want || err != nil {
 		t.Errorf("got %q, %v; want %q", got, err, want)
