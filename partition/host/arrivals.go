@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"pipelinedht/partition"
+	"pipelinedht/partition/health"
 	"pipelinedht/partition/replica"
 )
 
@@ -45,12 +46,12 @@ func (as *arrivals) add(a arrivedChunk) {
 func (as *arrivals) admit(a arrivedChunk) {
 	if admits := as.cfg.Admits; admits != nil {
 		bytes := chunkSize(a.chunk)
-		as.core.do(func(core *replica.Node, _ time.Duration) { bytes += core.UnstoredChunkBytes() })
+		as.core.do(func(core *replica.Node, _ health.Instant) { bytes += core.UnstoredChunkBytes() })
 		if !admits(as.router.Map(), a.chunk.Partition, bytes) {
 			return
 		}
 	}
-	as.core.do(func(core *replica.Node, now time.Duration) { core.Receive(a.from, a.inc, a.chunk, now) })
+	as.core.do(func(core *replica.Node, now health.Instant) { core.Receive(a.from, a.inc, a.chunk, now) })
 }
 
 // run passes the chunks to the core in their order, until ctx ends.

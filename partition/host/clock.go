@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"pipelinedht/partition"
+	"pipelinedht/partition/health"
 	"pipelinedht/partition/replica"
 	"pipelinedht/partition/storage"
 )
@@ -18,10 +19,10 @@ import (
 // of day jumps ahead, the leases are given up. After an ordinary correction of the time, that costs one message
 // to each other node.
 type leaseClock struct {
-	clock func() time.Duration // Config.MonotonicClock
-	wall  func() time.Time     // Config.RawWallClock
-	ahead atomic.Int64         // ns: the time of day less the clock, at the last reading
-	stops atomic.Int64         // how often the clock seemed to have stood still
+	clock func() health.Instant // Config.MonotonicClock
+	wall  func() time.Time      // Config.RawWallClock
+	ahead atomic.Int64          // ns: the time of day less the clock, at the last reading
+	stops atomic.Int64          // how often the clock seemed to have stood still
 }
 
 // stopped is by how much the time of day must jump ahead. The leases of Config end 0.4 s before the promises
@@ -29,13 +30,13 @@ type leaseClock struct {
 const stopped = 100 * time.Millisecond
 
 func newLeaseClock(cfg *Config) *leaseClock {
-	c := &leaseClock{clock: cfg.MonotonicClock, wall: cfg.RawWallClock}
+	c := &leaseClock{clock: func() health.Instant { return health.Instant(cfg.MonotonicClock()) }, wall: cfg.RawWallClock}
 	c.ahead.Store(c.wall().UnixNano() - int64(c.clock()))
 	return c
 }
 
 // read returns the time by the clock.
-func (c *leaseClock) read() time.Duration {
+func (c *leaseClock) read() health.Instant {
 	before := c.ahead.Load()
 	now := c.clock()
 	ahead := c.wall().UnixNano() - int64(now)
@@ -127,7 +128,7 @@ func (ct *clusterTime) save(now partition.Time) {
 		return
 	}
 	set := false
-	ct.core.do(func(core *replica.Node, now time.Duration) {
+	ct.core.do(func(core *replica.Node, now health.Instant) {
 		set = core.WallClockSet(partition.Time(timeOfDay+ct.saved-timeError), now)
 	})
 	if set {

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"pipelinedht/partition"
+	"pipelinedht/partition/health"
 	"pipelinedht/partition/replica"
 	"pipelinedht/partition/storage"
 	"pipelinedht/partition/wire"
@@ -105,7 +106,7 @@ func (c *committer) probe() error {
 	began := time.Now()
 	err := c.timed(c.cfg.Store.Probe)
 	took := time.Since(began)
-	c.core.do(func(core *replica.Node, now time.Duration) { core.StoreProbed(took, now) })
+	c.core.do(func(core *replica.Node, now health.Instant) { core.StoreProbed(took, now) })
 	return err
 }
 
@@ -144,7 +145,7 @@ func (c *committer) round() error {
 		return err
 	}
 	c.stored(c.queue[:n])
-	c.core.do(func(core *replica.Node, now time.Duration) { core.Stored(c.queue[:n], now) })
+	c.core.do(func(core *replica.Node, now health.Instant) { core.Stored(c.queue[:n], now) })
 	clear(c.queue[:n]) // so that their values can be freed
 	if c.queue = c.queue[n:]; len(c.queue) == 0 {
 		c.queue = nil
@@ -281,6 +282,9 @@ func (h *Host) passOn(ready replica.Ready) {
 	}
 	if len(ready.Changes) > 0 {
 		h.changes.push(ready.Changes)
+	}
+	if len(ready.Dropped) > 0 {
+		h.drops.push(ready.Dropped)
 	}
 	if ready.Messages {
 		wake(h.sender.woken)

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"pipelinedht/partition"
+	"pipelinedht/partition/health"
 	"pipelinedht/partition/replica"
 	"pipelinedht/partition/router"
 	"pipelinedht/partition/storage"
@@ -89,7 +90,7 @@ func (cs *copies) retire(p partition.ID, slot storage.Slot, err error) {
 		return
 	}
 	isNew := false
-	cs.core.do(func(core *replica.Node, _ time.Duration) { isNew = core.Damaged(p) })
+	cs.core.do(func(core *replica.Node, _ health.Instant) { isNew = core.Damaged(p) })
 	if isNew {
 		cs.damages.Add(1)
 		cs.cfg.Logger.Error("a replica is damaged: it is fetched again from another node, unless it is the only one in sync",

@@ -5,9 +5,9 @@ import (
 	"maps"
 	"slices"
 	"sync"
-	"time"
 
 	"pipelinedht/partition"
+	"pipelinedht/partition/health"
 	"pipelinedht/partition/replica"
 	"pipelinedht/partition/router"
 	"pipelinedht/partition/rpc"
@@ -18,8 +18,8 @@ import (
 // go through do, and most questions through look. Others, such as propose and checkRead, take mu themselves.
 type lockedCore struct {
 	cfg    *Config
-	clock  func() time.Duration // of leases
-	leases *leaseClock          // the same one
+	clock  func() health.Instant // of leases
+	leases *leaseClock           // the same one
 	// timeAtStart returns the cluster's time for a node that starts now, from the machine's time of day.
 	timeAtStart func() partition.Time
 	// deliver passes the core's output to the parts of the Host that do the work. It must not wait. It is
@@ -29,12 +29,11 @@ type lockedCore struct {
 	// mu guards the fields below, and all that the core tells of its commits (watcher). It is held for
 	// microseconds, and never during I/O or a wait. So the callbacks that run under it must not block:
 	// deliver, waiter.then and the watchers.
-	mu    sync.Mutex
-	core  *replica.Node
-	ended error // the reason why the Host accepts nothing any more; nil while it runs
-	stops int64 // leaseClock.stops that the core knows of
-	// stopped are the times of the last ones, the newest first.
-	stopped [3]time.Duration
+	mu      sync.Mutex
+	core    *replica.Node
+	ended   error // the reason why the Host accepts nothing any more; nil while it runs
+	stops   int64 // leaseClock.stops that the core knows of
+	stalls  health.ClockStalls
 	waiters waiters
 	watched watched
 }
@@ -53,7 +52,7 @@ func newLockedCore(cfg *Config, found []storage.Replica, ahead int64, deliver fu
 	leases := newLeaseClock(cfg)
 	return &lockedCore{
 		cfg: cfg, timeAtStart: timeAtStart, clock: leases.read, leases: leases, deliver: deliver,
-		core:    replica.New(protocol, positions, cfg.MonotonicClock()),
+		core:    replica.New(protocol, positions, leases.clock()),
 		waiters: waiters{open: make(map[replica.Ticket]*waiter)},
 		watched: make(watched),
 	}
@@ -61,7 +60,7 @@ func newLockedCore(cfg *Config, found []storage.Replica, ahead int64, deliver fu
 
 // do gives the core one input, and then passes on the core's output. False: the Host has ended and the core
 // got nothing. The clock is read under the lock, so for the core it never goes back.
-func (c *lockedCore) do(input func(core *replica.Node, now time.Duration)) bool {
+func (c *lockedCore) do(input func(core *replica.Node, now health.Instant)) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.ended != nil {
@@ -79,16 +78,10 @@ func (c *lockedCore) do(input func(core *replica.Node, now time.Duration)) bool 
 func (c *lockedCore) noteStopsLocked() {
 	if stops := c.leases.stops.Load(); stops != c.stops {
 		c.stops = stops
-		copy(c.stopped[1:], c.stopped[:])
-		c.stopped[0] = c.leases.clock()
-		c.core.LoseLeases(c.timeAtStart(), c.stopped[0])
+		now := c.leases.clock()
+		c.stalls.Record(now)
+		c.core.LoseLeases(c.timeAtStart(), now)
 	}
-}
-
-// oftenStops reports whether the clock has stood still three times in ten minutes.
-func (c *lockedCore) oftenStops() bool {
-	third := c.stopped[len(c.stopped)-1]
-	return third != 0 && c.leases.clock()-third < 10*time.Minute
 }
 
 // look calls f with the core, for questions that cause no output. It returns the error of f, or the reason
@@ -148,7 +141,7 @@ func (c *lockedCore) writes() []replica.Write {
 
 // jobDone gives the core the result of a job.
 func (c *lockedCore) jobDone(job replica.Job, result replica.JobResult) {
-	c.do(func(core *replica.Node, now time.Duration) { core.JobDone(job, result, now) })
+	c.do(func(core *replica.Node, now health.Instant) { core.JobDone(job, result, now) })
 }
 
 // checkRead returns nil if a value that was read after at was loaded may be answered. It returns
@@ -168,7 +161,7 @@ func (c *lockedCore) checkRead(at *router.Routes, p partition.ID, key []byte) er
 
 // pending returns the keys in the range from from to last that have an open write. With an error, nothing
 // that was read of the other keys before now may be shown.
-func (c *lockedCore) pending(at *router.Routes, p partition.ID, from, last []byte, now time.Duration) (keys [][]byte, err error) {
+func (c *lockedCore) pending(at *router.Routes, p partition.ID, from, last []byte, now health.Instant) (keys [][]byte, err error) {
 	err = c.look(func(core *replica.Node) error {
 		// The check needs a key without an open write. No key is empty, so the empty one is such a key.
 		if err := core.CheckRead(p, at.Table[p].Term, nil, now); err != nil {
@@ -199,7 +192,7 @@ func (c *lockedCore) awaitRead(by rpc.Caller, at *router.Routes, p partition.ID,
 // propose passes an operation to the core. If the core accepts it, propose returns a waiter for the answer.
 // Without a waiter nothing took effect, and the outcome or the error is the answer.
 func (c *lockedCore) propose(by rpc.Caller, p partition.ID, op *partition.Op, seen replica.Seen) (*waiter, partition.Outcome, error) {
-	var now time.Duration // zero: the time of the last tick, enough if the outcome needs no lease
+	var now health.Instant // zero: the time of the last tick, enough if the outcome needs no lease
 	if op.NeedsRecord() || op.TTL != 0 {
 		now = c.clock()
 	}
@@ -219,7 +212,7 @@ func (c *lockedCore) wall() partition.Stamp {
 // proposeLocked is propose without dispatchLocked, which the caller must call. answered counts the operations
 // that still wait for an answer.
 func (c *lockedCore) proposeLocked(
-	by rpc.Caller, p partition.ID, op *partition.Op, seen replica.Seen, now time.Duration, wall partition.Stamp, answered *sync.WaitGroup,
+	by rpc.Caller, p partition.ID, op *partition.Op, seen replica.Seen, now health.Instant, wall partition.Stamp, answered *sync.WaitGroup,
 ) (*waiter, partition.Outcome, error) {
 	if c.ended != nil {
 		return nil, partition.Outcome{}, c.ended

@@ -24,6 +24,7 @@
 //	rescue.go      rescuer      writes records again that the cluster has lost and this node still has
 //	expiry.go      expirer      removes values whose time to live has ended
 //	               sweeper      removes tombstones that are not needed any more
+//	health.go                   publishes which nodes are slow, and logs why replicas were dropped
 //
 //	copies.go      copies       the copies in the store
 //	core.go        lockedCore   the core with its lock, and the operations that wait for its answers
@@ -44,6 +45,7 @@
 //	Host.watchMap         takes in new maps
 //	Host.tick             tells the core the time, 10 times a second, and ends what has waited for too long
 //	expirer.forgetEnds    forgets the ends of values that were replaced or renewed
+//	Host.logOwnHealth, Host.logDrops
 //	sweeper.sweep
 //	copies.scrub          looks for further damage where some was found
 //	copies.boundLogs      keeps the compacted logs within their bounds

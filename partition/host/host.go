@@ -12,6 +12,7 @@ import (
 	"golang.org/x/sync/semaphore"
 
 	"pipelinedht/partition"
+	"pipelinedht/partition/health"
 	"pipelinedht/partition/replica"
 	"pipelinedht/partition/router"
 	"pipelinedht/partition/storage"
@@ -24,10 +25,10 @@ import (
 type Host struct {
 	*router.Router // for requests of clients; it calls Host.Execute, too
 	*copies
-	pacer   *pacer
-	totals  totals
-	slow    replica.SlowReason // what logSpeed has logged last
-	replies *replyMemory
+	pacer    *pacer
+	totals   totals
+	degraded degradedNodes
+	replies  *replyMemory
 
 	// These answer for the partitions of which this node is the primary.
 	primary  *primary
@@ -40,6 +41,7 @@ type Host struct {
 	sender    *sender
 	committer *committer
 	changes   *queue[[]partition.Change]
+	drops     *queue[[]replica.DroppedReplica]
 	transfers *transfers
 	arrivals  *arrivals
 	rescuer   *rescuer
@@ -90,6 +92,7 @@ func (h *Host) start() {
 	h.sender = &sender{h.core, h.cfg.Net, &h.totals, make(chan struct{}, 1)}
 	h.committer = newCommitter(h.copies, h.fail)
 	h.changes = newQueue[[]partition.Change]()
+	h.drops = newQueue[[]replica.DroppedReplica]()
 	h.transfers = &transfers{
 		copies: h.copies, pacer: h.pacer, totals: &h.totals, open: make(map[uint64]*transfer),
 		chunked: newQueue[replica.Job](), recovery: newQueue[replica.Job](),
@@ -101,7 +104,7 @@ func (h *Host) start() {
 		h.sender.run, h.committer.run, h.proposeChanges, h.watchMap, h.pacer.run, h.rescuer.run, expirer.run,
 		h.transfers.runChunked, h.transfers.runRecovery, h.transfers.runRecovery, h.arrivals.run,
 		every(tickEvery, h.tick), every(forgetEvery, expirer.forgetEnds), every(sweepEvery, sweeper.sweep),
-		every(scrubEvery, h.scrub), every(boundEvery, h.boundLogs), every(speedEvery, h.logSpeed),
+		every(scrubEvery, h.scrub), every(boundEvery, h.boundLogs), h.logOwnHealth, h.logDrops,
 	} {
 		h.wg.Go(func() { run(h.ctx) })
 	}
@@ -149,9 +152,10 @@ const tickEvery = 100 * time.Millisecond
 
 // tick tells all parts that time passes, and ends what has waited for too long.
 func (h *Host) tick(context.Context) {
-	h.core.do(func(core *replica.Node, now time.Duration) {
+	h.core.do(func(core *replica.Node, now health.Instant) {
 		h.totals.countTick(now)
 		core.Tick(now)
+		h.degraded.update(h.core.degradedLocked(now))
 	})
 	h.Tick()
 	h.core.endWaits(func(w *waiter) bool {
@@ -184,7 +188,7 @@ func (h *Host) adoptMap() {
 	if m == nil {
 		return
 	}
-	h.core.do(func(core *replica.Node, now time.Duration) {
+	h.core.do(func(core *replica.Node, now health.Instant) {
 		old := h.Routes()
 		if old.Map == nil {
 			h.begin(len(m.Table))
@@ -218,7 +222,7 @@ func (h *Host) proposeChanges(ctx context.Context) {
 			pause.Wait(ctx, nil)
 		}
 		h.adoptMap()
-		h.core.do(func(core *replica.Node, now time.Duration) { core.Resolved(now) })
+		h.core.do(func(core *replica.Node, now health.Instant) { core.Resolved(now) })
 	}
 }
 
@@ -235,11 +239,11 @@ func (h *Host) closeStamp(ctx context.Context, s partition.Stamp) error {
 // leave the in-sync sets, so that no operation has to wait for this node. It returns when it can do no more,
 // or with ctx's error. The Host still serves.
 func (h *Host) Withdraw(ctx context.Context) error {
-	h.core.do(func(core *replica.Node, now time.Duration) { core.Withdraw(now) })
+	h.core.do(func(core *replica.Node, now health.Instant) { core.Withdraw(now) })
 	var pause router.Backoff
 	for {
 		done := false
-		running := h.core.do(func(core *replica.Node, now time.Duration) { done = core.Withdrawn(now) })
+		running := h.core.do(func(core *replica.Node, now health.Instant) { done = core.Withdrawn(now) })
 		if done || !running {
 			return nil
 		}
@@ -252,7 +256,7 @@ func (h *Host) Withdraw(ctx context.Context) error {
 // SetFull says whether the disk is nearly full. If it is, this node gives up the roles that others can take,
 // and accepts no new values.
 func (h *Host) SetFull(full bool) {
-	h.core.do(func(core *replica.Node, now time.Duration) { core.SetFull(full, now) })
+	h.core.do(func(core *replica.Node, now health.Instant) { core.SetFull(full, now) })
 }
 
 // TimeAhead returns by how many microseconds the cluster's time is ahead of this machine's time of day, as

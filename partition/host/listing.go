@@ -10,6 +10,7 @@ import (
 	"golang.org/x/sync/semaphore"
 
 	"pipelinedht/partition"
+	"pipelinedht/partition/health"
 	"pipelinedht/partition/merge"
 	"pipelinedht/partition/replica"
 	"pipelinedht/partition/router"
@@ -163,7 +164,7 @@ type reading struct {
 }
 
 // confirm puts a reading into the stream when it is sure that it may be shown. The store was read before now.
-func (ls *listings) confirm(by rpc.Caller, at *router.Routes, l *partition.Listing, s *merge.Stream, read reading, now time.Duration) error {
+func (ls *listings) confirm(by rpc.Caller, at *router.Routes, l *partition.Listing, s *merge.Stream, read reading, now health.Instant) error {
 	if read.none {
 		s.Items, s.Done = nil, true
 		return nil

@@ -9,6 +9,7 @@ import (
 	"golang.org/x/sync/semaphore"
 
 	"pipelinedht/partition"
+	"pipelinedht/partition/health"
 	"pipelinedht/partition/replica"
 	"pipelinedht/partition/router"
 	"pipelinedht/partition/rpc"
@@ -210,15 +211,15 @@ func (h *Host) Message(from partition.NodeID, inc partition.Incarnation, lane pa
 			h.LearnCommit(c.Partition, m.Version, c.Seq)
 		}
 	}
-	h.core.do(func(core *replica.Node, now time.Duration) { core.Receive(from, inc, m, now) })
+	h.core.do(func(core *replica.Node, now health.Instant) { core.Receive(from, inc, m, now) })
 }
 
 // Refused tells the Host that a peer's address refused a connection, so its process is gone.
 func (h *Host) Refused(peer partition.NodeID) {
-	h.core.do(func(core *replica.Node, now time.Duration) { core.Refused(peer, now) })
+	h.core.do(func(core *replica.Node, now health.Instant) { core.Refused(peer, now) })
 }
 
 // Lost tells the Host that a connection to a peer broke, so messages may be lost.
 func (h *Host) Lost(peer partition.NodeID) {
-	h.core.do(func(core *replica.Node, now time.Duration) { core.Lost(peer, now) })
+	h.core.do(func(core *replica.Node, now health.Instant) { core.Lost(peer, now) })
 }

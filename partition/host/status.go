@@ -1,13 +1,12 @@
 package host
 
 import (
-	"context"
 	"slices"
 	"sync/atomic"
 	"time"
 
 	"pipelinedht/partition"
-	"pipelinedht/partition/replica"
+	"pipelinedht/partition/health"
 )
 
 // Status says what this node's copies do, for operators. It has nothing that the map already says.
@@ -20,9 +19,7 @@ type Status struct {
 	Waiting      int              // operations that wait for other copies
 	WaitingBytes int64            // their bytes
 	LongestBatch time.Duration    // the longest time that the store needed for one batch of writes
-	// Slow are the nodes that take writes badly, as far as this one knows, and why.
-	Slow   map[partition.NodeID]replica.SlowReason
-	Totals Totals // since the process joined its cluster or was started
+	Totals       Totals           // since the process joined its cluster or was started
 }
 
 // TransferStatus is the transfer of one copy to another node.
@@ -45,29 +42,9 @@ func (h *Host) Status() Status {
 	h.core.mu.Lock()
 	defer h.core.mu.Unlock()
 	copies := h.core.core.Status()
-	s.Serving, s.Damaged, s.Slow, s.LongestBatch = copies.Serving, copies.Damaged, copies.Slow, copies.LongestBatch
-	if h.core.oftenStops() {
-		s.Slow[h.cfg.Self] = replica.BadClock
-	}
+	s.Serving, s.Damaged, s.LongestBatch = copies.Serving, copies.Damaged, copies.LongestBatch
 	s.Waiting, s.WaitingBytes = len(h.core.waiters.open), h.core.waiters.bytes
 	return s
-}
-
-// speedEvery is how often the host looks whether its node has become slow.
-const speedEvery = time.Second
-
-// logSpeed logs when this node becomes slow, and when it is fast again.
-func (h *Host) logSpeed(context.Context) {
-	now := h.Status().Slow[h.cfg.Self]
-	switch now {
-	case h.slow:
-		return
-	case 0:
-		h.cfg.Logger.Info("this node takes writes in time again")
-	default:
-		h.cfg.Logger.Warn("this node takes writes badly, so the others write without it as far as they can: see dht status", "because_of", now)
-	}
-	h.slow = now
 }
 
 // Totals are what a Host has done since Open.
@@ -84,7 +61,9 @@ type totals struct {
 	entriesSent, transferKeys, transferBytes, takenOver atomic.Int64
 
 	longestStall atomic.Int64
-	lastTick     time.Duration // only countTick uses it; 0: there was none
+	// Only countTick uses these.
+	lastTick health.Instant       // zero before the first one
+	pauses   health.PauseDetector // without a threshold: every gap counts for longestStall
 }
 
 func (t *totals) read() Totals {
@@ -110,9 +89,10 @@ func (t *totals) countTakenOver(self partition.NodeID, old, now *partition.Map) 
 }
 
 // countTick notes the time since the last tick.
-func (t *totals) countTick(now time.Duration) {
+func (t *totals) countTick(now health.Instant) {
 	if t.lastTick != 0 {
-		t.longestStall.Store(max(t.longestStall.Load(), (now - t.lastTick).Milliseconds()))
+		t.pauses.Observe(t.lastTick, now)
+		t.longestStall.Store(t.pauses.Longest().Milliseconds())
 	}
 	t.lastTick = now
 }

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"pipelinedht/partition"
+	"pipelinedht/partition/health"
 )
 
 // All nodes share one clock for the expiry of values, because the times of day of two machines differ by
@@ -35,25 +36,25 @@ type ttlClock struct {
 	own bool
 	// stood: this node's clock stood still before then, and the others have not told the time since. 0: it is
 	// right.
-	stood time.Duration
+	stood health.Instant
 }
 
 // at returns the time, which may be behind if the clock has stood still; 0: it is not known.
-func (c *ttlClock) at(now time.Duration) partition.Time {
+func (c *ttlClock) at(now health.Instant) partition.Time {
 	if !c.known {
 		return 0
 	}
-	return partition.Time((c.ahead + now) / time.Microsecond)
+	return partition.Time((c.ahead + time.Duration(now)) / time.Microsecond)
 }
 
 // end returns when a value with this TTL ends that is written now.
-func (c *ttlClock) end(ttl, now time.Duration) partition.Time {
+func (c *ttlClock) end(ttl time.Duration, now health.Instant) partition.Time {
 	return c.at(now).After(ttl + c.doubt)
 }
 
 // set adopts the time of another node.
-func (c *ttlClock) set(t partition.Time, now time.Duration) {
-	c.known, c.ahead = true, time.Duration(t)*time.Microsecond-now
+func (c *ttlClock) set(t partition.Time, now health.Instant) {
+	c.known, c.ahead = true, time.Duration(t)*time.Microsecond-time.Duration(now)
 }
 
 // timePatience is how long a node that does not know the time asks a silent peer before it uses its own. It
@@ -74,10 +75,10 @@ func (n *Node) askTime() {
 			continue
 		}
 		p := n.peer(n.m.Peers[i].ID)
-		if p.beaconSent != n.now {
+		if p.health.LastHeartbeat() != n.now {
 			p.sendBeacon()
 		}
-		asked = asked && (p.timeless || p.isLost() && (p.gone || n.now-p.unanswered > timePatience))
+		asked = asked && (p.timeless || p.health.IsSuspectFor(timePatience, n.now))
 	}
 	if n.clock.known {
 		n.endStood()
@@ -85,7 +86,7 @@ func (n *Node) askTime() {
 	}
 	serves := func(c *localCopy) bool { return c != nil && c.inSync() }
 	if asked && slices.ContainsFunc(n.copies, serves) || Failpoint(ownTime) {
-		n.clock = ttlClock{known: true, ahead: time.Duration(n.cfg.Time)*time.Microsecond - n.timeFrom, own: n.hadEntries}
+		n.clock = ttlClock{known: true, ahead: time.Duration(n.cfg.Time)*time.Microsecond - time.Duration(n.timeFrom), own: n.hadEntries}
 	}
 }
 
@@ -94,7 +95,7 @@ func (n *Node) askTime() {
 func (n *Node) endStood() {
 	for i := range n.m.Peers {
 		if id := n.m.Peers[i].ID; id != n.cfg.Self {
-			if p := n.peer(id); p.told <= n.clock.stood && !p.timeless && !p.isLost() {
+			if p := n.peer(id); p.told <= n.clock.stood && !p.timeless && !p.health.IsSuspect(n.now) {
 				return
 			}
 		}
@@ -112,9 +113,9 @@ const (
 // WallClockSet says that the machine's time of day was set ahead since the start, and makes t the cluster's
 // time. The change is believed only if the cluster's time comes from this node, because no other node knew
 // it. Without the change, values would live longer by the error of the time of day.
-func (n *Node) WallClockSet(t partition.Time, now time.Duration) (believed bool) {
+func (n *Node) WallClockSet(t partition.Time, now health.Instant) (believed bool) {
 	n.setTime(now)
-	if !n.clock.own || now-n.started > settingTime || t < n.clock.at(now).After(setBy) {
+	if !n.clock.own || now.Sub(n.started) > settingTime || t < n.clock.at(now).After(setBy) {
 		return false
 	}
 	n.clock.set(t, now)
@@ -124,7 +125,7 @@ func (n *Node) WallClockSet(t partition.Time, now time.Duration) (believed bool)
 
 // hearTime notes the time that the peer tells; 0: the peer does not know it. asked is when this node asked
 // for it; 0: it did not ask.
-func (p *peer) hearTime(t partition.Time, asked time.Duration) {
+func (p *peer) hearTime(t partition.Time, asked health.Instant) {
 	c, now := &p.node.clock, p.node.now
 	p.timeless = t == 0
 	p.told = max(p.told, asked)
@@ -137,9 +138,9 @@ func (p *peer) hearTime(t partition.Time, asked time.Duration) {
 		c.set(t, now)
 	case !c.known && t != 0 && asked != 0:
 		c.set(t, now)
-		p.setDoubt(now - asked)
+		p.setDoubt(now.Sub(asked))
 	}
-	switch roundTrip := now - asked; {
+	switch roundTrip := now.Sub(asked); {
 	case c.stood != 0 && asked > c.stood:
 		p.setDoubt(max(p.doubt, roundTrip))
 		p.node.endStood()
@@ -159,7 +160,7 @@ func (p *peer) setDoubt(doubt time.Duration) {
 
 // Time returns the time by which values expire; 0: this node does not know it yet, or its clock has stood
 // still.
-func (n *Node) Time(now time.Duration) partition.Time {
+func (n *Node) Time(now health.Instant) partition.Time {
 	if n.clock.stood != 0 {
 		return 0
 	}

@@ -5,40 +5,41 @@ import (
 	"time"
 
 	"pipelinedht/partition"
+	"pipelinedht/partition/health"
 )
 
 // All nodes were off for two hours. They start with clocks that go on where they stopped. NTP sets the clock of
 // node 2 first, and the clock of node 1 a second later.
 func TestClocksThatAreSetOneAfterTheOther(t *testing.T) {
 	const off = 2 * time.Hour
-	right := func(now time.Duration) partition.Time {
-		return partition.Time((1_000_000*time.Second + now) / time.Microsecond)
+	right := func(now health.Instant) partition.Time {
+		return partition.Time(time.Duration(now.Add(1_000_000*time.Second)) / time.Microsecond)
 	}
 	cfg := DefaultConfig(1, 1)
-	cfg.Time = right(start - off)
+	cfg.Time = right(start.Add(-off))
 	stored := partition.Position{
 		Last: partition.EntryID{Term: 9, Seq: 1}, Commit: 1, LogStart: 1, Terms: []partition.TermStart{{Term: 9, First: 1}},
 	}
 	n := New(cfg, map[partition.ID]partition.Position{0: stored}, start)
 	n.SetMap(inSync(1, 2), start)
 	now := start
-	for ; !n.clock.known; now += tick {
+	for ; !n.clock.known; now = now.Add(tick) {
 		n.Receive(2, 1, &Heartbeat{Version: 10, Sent: now}, now) // node 2 does not know the time either
 		n.Tick(now)
 	}
 	saved, wrong := time.Duration(0), off
 	saveTime := func() { // as package host does it
-		timeOfDay := right(now - wrong)
+		timeOfDay := right(now.Add(-wrong))
 		ahead := time.Duration(int64(n.Time(now))-int64(timeOfDay)) * time.Microsecond
 		if (ahead-saved).Abs() > 100*time.Millisecond && !n.WallClockSet(timeOfDay.After(saved), now) {
 			saved = ahead
 		}
 	}
 	saveTime()
-	now += time.Second
+	now = now.Add(time.Second)
 	n.Receive(2, 1, &Heartbeat{Version: 10, Sent: now, Time: right(now)}, now)
 	saveTime()
-	now += time.Second
+	now = now.Add(time.Second)
 	wrong = 0
 	saveTime()
 	if ahead := right(now).Until(n.Time(now)); ahead > time.Minute {
@@ -52,14 +53,16 @@ func TestAClockThatHasStoodStillIsNotTrusted(t *testing.T) {
 	const paused = time.Hour
 	n := New(DefaultConfig(1, 1), nil, start)
 	n.SetMap(inSync(1, 2), start)
-	n.clock.set(partition.Time(start/time.Microsecond), start)
-	right := func(now time.Duration) partition.Time { return partition.Time((now + paused) / time.Microsecond) }
+	n.clock.set(partition.Time(time.Duration(start)/time.Microsecond), start)
+	right := func(now health.Instant) partition.Time {
+		return partition.Time(time.Duration(now.Add(paused)) / time.Microsecond)
+	}
 	n.LoseLeases(0, start)
 	n.Receive(2, 1, &LeaseGrant{Version: 10, Sent: start, Time: n.clock.at(start)}, start) // it waited for an hour, too
 	if got := n.Time(start); got != 0 {
 		t.Errorf("after the pause the node trusts its time, %d", got)
 	}
-	now := start + tick
+	now := start.Add(tick)
 	n.Tick(now)
 	n.Receive(2, 1, &LeaseGrant{Version: 10, Sent: now, Time: right(now)}, now)
 	if got := n.Time(now); got != right(now) {
@@ -71,14 +74,16 @@ func TestAClockThatHasStoodStillIsNotTrusted(t *testing.T) {
 // the same peer settles that. Otherwise all values would live longer for as long as the node runs.
 func TestASlowReplyLengthensTTLsOnlyUntilAPromptOne(t *testing.T) {
 	const delay, ttl = 3 * time.Second, 10 * time.Second
-	right := func(now time.Duration) partition.Time { return partition.Time((now + time.Hour) / time.Microsecond) }
+	right := func(now health.Instant) partition.Time {
+		return partition.Time(time.Duration(now.Add(time.Hour)) / time.Microsecond)
+	}
 	n := New(DefaultConfig(1, 1), nil, start)
 	n.SetMap(inSync(1, 2, 3), start)
-	now := start + delay
+	now := start.Add(delay)
 	late := func() time.Duration { return right(now).Until(n.clock.end(ttl, now)) - ttl }
 	n.Receive(2, 1, &LeaseGrant{Version: 10, Sent: start, Time: right(start)}, now)
-	n.Receive(3, 1, &LeaseGrant{Version: 10, Sent: now, Time: right(start)}, now)             // it is behind, too
-	n.Receive(2, 1, &LeaseGrant{Version: 10, Sent: now + time.Hour, Time: right(start)}, now) // for an earlier process
+	n.Receive(3, 1, &LeaseGrant{Version: 10, Sent: now, Time: right(start)}, now)                // it is behind, too
+	n.Receive(2, 1, &LeaseGrant{Version: 10, Sent: now.Add(time.Hour), Time: right(start)}, now) // for an earlier process
 	if late() < 0 {
 		t.Errorf("a value would expire %v early", -late())
 	}

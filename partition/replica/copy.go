@@ -2,9 +2,9 @@ package replica
 
 import (
 	"slices"
-	"time"
 
 	"pipelinedht/partition"
+	"pipelinedht/partition/health"
 )
 
 // localCopy is this node's copy of one partition. It is primary, backup or learner, as its row in the map
@@ -25,14 +25,14 @@ type localCopy struct {
 
 	// damaged: a read of the copy failed, or it was incomplete when the node started. See Node.Damaged.
 	damaged    bool
-	damageTold time.Duration // when the primary was last told
+	damageTold health.Instant // when the primary was last told
 
 	// detached is the ring version since which the map has no place for this copy; 0: it has one. A detached
 	// copy takes part in nothing.
 	detached    partition.Version
-	askedToDrop time.Duration
+	askedToDrop health.Instant
 
-	termSeen   time.Duration     // when this node first saw the row's term
+	termSeen   health.Instant    // when this node first saw the row's term
 	rescuing   bool              // records that only this copy has are being written again: see mustStay
 	rescued    partition.EntryID // log.Last when that was done
 	givenUp    partition.Term    // a term that its primary gave up
@@ -270,7 +270,7 @@ func (c *localCopy) tellDamage() {
 		}
 		return
 	}
-	if c.damageTold == 0 || n.now-c.damageTold >= n.cfg.ResendInterval {
+	if c.damageTold == 0 || n.now.Sub(c.damageTold) >= n.cfg.ResendInterval {
 		c.damageTold = n.now
 		n.out.send(c.row.Primary, partition.Small, &Report{
 			Partition: c.id, Term: c.row.Term, Last: c.log.Last, NeedsAll: true,
@@ -292,7 +292,7 @@ func (c *localCopy) askToDrop() {
 	if slices.Contains(c.row.Former, n.cfg.Self) || c.row.GivenUp == n.cfg.Self {
 		return // the partition may have to continue from this replica, or it has the only copy of some writes
 	}
-	if c.askedToDrop == 0 || n.now-c.askedToDrop >= n.cfg.ResendInterval {
+	if c.askedToDrop == 0 || n.now.Sub(c.askedToDrop) >= n.cfg.ResendInterval {
 		c.askedToDrop = n.now
 		n.out.send(c.row.Primary, partition.Small, &Detached{Partition: c.id, Term: c.row.Term, Since: c.detached})
 	}

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"pipelinedht/partition"
+	"pipelinedht/partition/health"
 )
 
 // givenUp returns the map after m in which the partition's data were given up at version v, with an empty copy on node at.
@@ -142,7 +143,7 @@ func TestADamagedPrimaryGivesItsTermUpToAnotherCopy(t *testing.T) {
 	if !steppedDown {
 		t.Error("the other copy was not told to take over")
 	}
-	for now := start; now < start+time.Minute; now += 50 * time.Millisecond {
+	for now := start; now < start.Add(time.Minute); now = now.Add(50 * time.Millisecond) {
 		n.Tick(now)
 	}
 	if r := n.Ready(); len(r.Changes) > 0 {
@@ -153,8 +154,8 @@ func TestADamagedPrimaryGivesItsTermUpToAnotherCopy(t *testing.T) {
 func TestADamagedLastCopyServesWhatCanBeRead(t *testing.T) {
 	n := served(onePartition(1))
 	n.Damaged(0)
-	n.Tick(start + time.Second)
-	if err := n.CheckRead(0, 10, []byte("k"), start+time.Second); err != nil {
+	n.Tick(start.Add(time.Second))
+	if err := n.CheckRead(0, 10, []byte("k"), start.Add(time.Second)); err != nil {
 		t.Errorf("a read: %v", err)
 	}
 }
@@ -168,7 +169,7 @@ func TestADamagedCopyThatBecomesTheLastServesAgain(t *testing.T) {
 	alone.Version, alone.Table = 11, []partition.Row{m.Table[0]}
 	alone.Table[0].InSync, alone.Table[0].Epoch = m.Table[0].Target[:1], 11
 	n.SetMap(&alone, start)
-	n.Tick(start + 50*time.Millisecond)
+	n.Tick(start.Add(50 * time.Millisecond))
 	if c := n.Ready().Changes; len(c) != 1 || !c[0].NewTerm {
 		t.Fatalf("proposed %+v, want a new term", c)
 	}
@@ -177,8 +178,8 @@ func TestADamagedCopyThatBecomesTheLastServesAgain(t *testing.T) {
 	again.Table[0].Epoch, again.Table[0].Term = 12, 12
 	n.SetMap(&again, start)
 	n.Resolved(start)
-	n.Tick(start + 100*time.Millisecond)
-	if err := n.CheckRead(0, 12, []byte("k"), start+100*time.Millisecond); err != nil {
+	n.Tick(start.Add(100 * time.Millisecond))
+	if err := n.CheckRead(0, 12, []byte("k"), start.Add(100*time.Millisecond)); err != nil {
 		t.Errorf("a read in the new term: %v", err)
 	}
 }
@@ -194,7 +195,7 @@ func TestADamagedFollowerIsDroppedAndGivenTheWholeCopy(t *testing.T) {
 	m.Version, m.Table[0].Epoch = 11, 11
 	n.SetMap(m, start)
 	n.Resolved(start)
-	n.Tick(start + time.Second)
+	n.Tick(start.Add(time.Second))
 	for _, job := range n.Ready().Jobs {
 		if job.Kind == JobTransfer && job.To == 2 && job.Reset {
 			return
@@ -280,15 +281,15 @@ func TestADamagedCopyIsReplacedWithAllThatItWasSent(t *testing.T) {
 	dropped.Version, dropped.Table[0].Epoch = 11, 11
 	n.SetMap(dropped, start)
 	n.Resolved(start)
-	transfers := func(now time.Duration) bool {
+	transfers := func(now health.Instant) bool {
 		n.Tick(now)
 		return slices.ContainsFunc(n.Ready().Jobs, func(j Job) bool { return j.Kind == JobTransfer })
 	}
-	if transfers(start + time.Second) {
+	if transfers(start.Add(time.Second)) {
 		t.Error("a transfer begins without the entry that the primary has yet to store")
 	}
-	n.Stored(lagging, start+time.Second)
-	if !transfers(start + time.Second + tick) {
+	n.Stored(lagging, start.Add(time.Second))
+	if !transfers(start.Add(time.Second).Add(tick)) {
 		t.Error("no transfer begins when the entry is stored")
 	}
 }
@@ -297,7 +298,7 @@ func TestADamagedLastCopyIsNotServedAsAnEmptyOne(t *testing.T) {
 	damaged := partition.Position{LogStart: 1, Missing: &partition.Missing{Everything: true}}
 	n := New(DefaultConfig(1, 1), map[partition.ID]partition.Position{0: damaged}, start)
 	n.SetMap(onePartition(1), start)
-	for now := start; now < start+time.Minute; now += 50 * time.Millisecond {
+	for now := start; now < start.Add(time.Minute); now = now.Add(50 * time.Millisecond) {
 		n.Tick(now)
 		if err := n.CheckRead(0, 10, []byte("k"), now); err == nil {
 			t.Fatalf("after %v a read may be answered", now-start)
@@ -337,8 +338,8 @@ func TestALogKeepsWhatIsYoung(t *testing.T) {
 	if upto := f.write(1000, start); upto != 0 {
 		t.Errorf("at first: cut up to %d, want all kept", upto)
 	}
-	f.write(1, start+f.n.cfg.LogRetention)
-	if upto := f.write(1, start+2*f.n.cfg.LogRetention); upto != 1402-256 {
+	f.write(1, start.Add(f.n.cfg.LogRetention))
+	if upto := f.write(1, start.Add(2*f.n.cfg.LogRetention)); upto != 1402-256 {
 		t.Errorf("4 s later: cut up to %d, want %d", upto, 1402-256)
 	}
 }
@@ -357,9 +358,9 @@ func TestALogReachesBackForFeeds(t *testing.T) {
 		f := filler{T: t, n: afterOthers()}
 		f.n.cfg.MaxChangefeedRecords = c.records
 		f.write(1000, start)
-		f.write(1, start+c.after/2)
-		f.n.feedSeen = start + c.after - time.Minute
-		if upto := f.write(1, start+c.after); upto != c.want {
+		f.write(1, start.Add(c.after/2))
+		f.n.feedSeen = start.Add(c.after).Add(-time.Minute)
+		if upto := f.write(1, start.Add(c.after)); upto != c.want {
 			t.Errorf("%d records, after %v: cut up to %d, want %d", c.records, c.after, upto, c.want)
 		}
 	}

@@ -55,7 +55,7 @@ func TestANodeFarAwayGetsThroughToAPartitionThatIsWrittenFast(t *testing.T) {
 		t.Errorf("repeated: %t, %+v, %v, want the first outcome", accepted, out, err)
 	}
 	for range 2 {
-		now += n.cfg.LogRetention
+		now = now.Add(n.cfg.LogRetention)
 		f.write(1000, now)
 	}
 	op.ID.Counter, op.Attempt = 3, 1
@@ -191,7 +191,7 @@ func TestAPrimaryTellsAllPeersHowFarItsPartitionsAre(t *testing.T) {
 		if c.lost {
 			n.Lost(5, now)
 		}
-		now += n.cfg.HeartbeatInterval
+		now = now.Add(n.cfg.HeartbeatInterval)
 		n.Tick(now)
 		to, got := toldOf(n)
 		if c.want == 0 {
@@ -219,13 +219,13 @@ func TestNobodyIsToldOfWhatIsNotCommitted(t *testing.T) {
 		}
 	}
 	writes := n.Writes(0)
-	now += n.cfg.HeartbeatInterval
+	now = now.Add(n.cfg.HeartbeatInterval)
 	n.Tick(now)
 	if _, got := toldOf(n); got != nil {
 		t.Errorf("before it is stored: told %+v, want nothing", got)
 	}
 	n.Stored(writes, now)
-	now += n.cfg.HeartbeatInterval
+	now = now.Add(n.cfg.HeartbeatInterval)
 	n.Tick(now)
 	if _, got := toldOf(n); got == nil || got.Partitions[0].Seq != 100 {
 		t.Errorf("then: told %+v, want all 100", got)
@@ -241,7 +241,7 @@ func TestANewCopysLogReachesBackToWhatAllHaveHeardOf(t *testing.T) {
 		n, now, heard := served(m), start, partition.Seq(0)
 		f := filler{T: t, n: n}
 		for i := range 4000 {
-			now += tick
+			now = now.Add(tick)
 			if i%pause == 0 {
 				f.write(1, now)
 			}

@@ -21,14 +21,16 @@
 //	progress.go     progress: another copy as the primary sees it
 //	transfer.go     how a copy that lacks something catches up, at both ends
 //	lease.go        peer: the leases and promises between two nodes
-//	reach.go        reach: how the network carries data to another node
-//	speed.go        speed: whether this node takes writes badly, and what follows from that
+//	probe.go        the large messages that show whether data reach a peer
 //	failover.go     how a backup takes over; how writes are rescued that an old disk image lacks
 //	clock.go        the time by which values expire, which the nodes share
-//	reconfigure.go  the changes that a primary proposes: grow, hand over, drop
+//	reconfigure.go  the changes that a primary proposes: grow, hand over, shrink
+//	drop_follower.go  when a follower is dropped from the in-sync set, and why
 //	spread.go       when the in-sync set may shrink to one node or zone, and what happens if it may not
 //	messages.go     what nodes say to each other, and how it is encoded
 //	failpoints.go     rules that tests can leave out, to show that they notice
+//
+// Package health decides whether a node has failed or is slow. This package feeds it, and acts on its verdicts.
 //
 // The words are those of the glossary in package partition.
 package replica

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"pipelinedht/partition"
+	"pipelinedht/partition/health"
 )
 
 // Take-over
@@ -39,11 +40,11 @@ func (c *localCopy) considerTakeOver() {
 		return
 	}
 	// By then this node must know which others have failed together with the primary.
-	if n.now >= due-n.cfg.SuspectTimeout-n.cfg.HeartbeatInterval/2 {
+	if n.now >= due.Add(-n.cfg.SuspectTimeout-n.cfg.HeartbeatInterval/2) {
 		c.probeInSync()
 		n.busy = n.now // to take over in time
 	}
-	if c.takingOver || n.now < due || n.now < due+time.Duration(c.turn())*n.cfg.TakeoverStagger || !c.mayTakeOver() {
+	if c.takingOver || n.now < due || n.now < due.Add(time.Duration(c.turn())*n.cfg.TakeoverStagger) || !c.mayTakeOver() {
 		return
 	}
 	c.takingOver = true
@@ -53,20 +54,29 @@ func (c *localCopy) considerTakeOver() {
 			Partition: c.id, Epoch: c.row.Epoch, Primary: n.cfg.Self, InSync: without(c.row.InSync, old.id),
 		},
 		copy: c, from: old, urgent: true, made: n.now,
+		drops: []DroppedReplica{{Peer: old.id, WasPrimary: true, Reason: c.takeoverReason(old)}},
 	})
+}
+
+// takeoverReason returns why this follower takes over from its primary.
+func (c *localCopy) takeoverReason(old *peer) health.Reason {
+	if c.givenUp == c.row.Term {
+		return health.SteppedDown
+	}
+	return old.health.TakeoverReason(c.node.now)
 }
 
 // promisedUntil returns the time until which a promise keeps this node from taking over from the copy's
 // primary. In a new term the primary has the time of one promise to ask for it.
-func (c *localCopy) promisedUntil(old *peer) time.Duration {
+func (c *localCopy) promisedUntil(old *peer) health.Instant {
 	n := c.node
 	until := old.promiseUntil
 	if old.promiseVersion < partition.Version(c.row.Term) {
-		until = c.termSeen + n.cfg.TakeoverDelay
+		until = c.termSeen.Add(n.cfg.TakeoverDelay)
 	}
-	until = max(until, n.started+n.cfg.TakeoverDelay)
+	until = max(until, n.started.Add(n.cfg.TakeoverDelay))
 	if Failpoint(takeEarly) {
-		until -= n.cfg.TakeoverDelay / 2
+		until = until.Add(-n.cfg.TakeoverDelay / 2)
 	}
 	return until
 }
@@ -79,7 +89,7 @@ func (c *localCopy) probeInSync() {
 		if id == n.cfg.Self || id == c.row.Primary {
 			continue
 		}
-		if p := n.peer(id); n.now-p.beaconSent >= n.cfg.HeartbeatInterval {
+		if p := n.peer(id); n.now.Sub(p.health.LastHeartbeat()) >= n.cfg.HeartbeatInterval {
 			p.sendBeacon()
 		}
 	}
@@ -90,14 +100,14 @@ func (c *localCopy) probeInSync() {
 func (c *localCopy) turn() int {
 	n := c.node
 	turn := 0
-	if n.full || n.speed.isSlow() || n.m.IsSilent(n.cfg.Self) {
+	if n.full || n.health.IsSlow() || n.m.IsSilent(n.cfg.Self) {
 		turn = len(c.row.InSync)
 	}
 	for _, id := range slices.Concat(c.candidates(), without(c.row.InSync, c.row.Target...)) {
 		if id == n.cfg.Self {
 			break
 		}
-		if id != c.row.Primary && slices.Contains(c.row.InSync, id) && !n.peer(id).isLost() {
+		if id != c.row.Primary && slices.Contains(c.row.InSync, id) && !n.peer(id).health.IsSuspect(n.now) {
 			turn++
 		}
 	}
@@ -111,17 +121,17 @@ type deposed struct {
 	id    partition.NodeID
 	inc   partition.Incarnation
 	pause time.Duration // 0 the first time
-	until time.Duration
+	until health.Instant
 }
 
 func (d *deposed) note(n *Node, id partition.NodeID) {
 	p, _ := n.m.Peer(id)
-	if d.id == id && d.inc == p.Incarnation && n.now-d.until < n.cfg.SlowCooldown {
+	if d.id == id && d.inc == p.Incarnation && n.now.Sub(d.until) < n.cfg.SlowCooldown {
 		d.pause = min(2*max(d.pause, n.cfg.TakeoverDelay), n.cfg.SlowCooldown)
 	} else {
 		*d = deposed{id: id, inc: p.Incarnation}
 	}
-	d.until = n.now + d.pause
+	d.until = n.now.Add(d.pause)
 }
 
 // waits reports whether the node must not get the partition back yet.
@@ -155,8 +165,8 @@ func without(ids []partition.NodeID, gone ...partition.NodeID) []partition.NodeI
 
 // rescues describes the copies of a node that have entries which the cluster has lost.
 type rescues struct {
-	proof   time.Duration // when a copy last had committed entries that the cluster lacks; 0: never
-	running int           // jobs
+	proof   health.Instant // when a copy last had committed entries that the cluster lacks; 0: never
+	running int            // jobs
 }
 
 // proofHolds is how long entries count as lost because another copy has the proof. Without this limit,
@@ -181,8 +191,8 @@ func (c *localCopy) mustStay(log *partition.Position) bool {
 	if committed, ok := c.log.IDAt(c.log.Commit); ok && log.Lacks(committed) {
 		n.rescues.proof = n.now
 	}
-	if n.rescues.proof == 0 || n.now-n.rescues.proof > proofHolds {
-		return n.now-c.termSeen < n.cfg.TakeoverDelay
+	if n.rescues.proof == 0 || n.now.Sub(n.rescues.proof) > proofHolds {
+		return n.now.Sub(c.termSeen) < n.cfg.TakeoverDelay
 	}
 	if !c.rescuing {
 		c.rescuing = true

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"pipelinedht/partition"
+	"pipelinedht/partition/health"
 )
 
 // lastInLine returns node 1 with a copy of its only partition. Node 2 is the primary, and node 3 may take over before 1.
@@ -19,10 +20,10 @@ func lastInLine() *Node {
 
 // play lets time pass for node 1, until end. Until silent the others answer its beacons, and node 2 sends its
 // own if it is the primary. play returns the first proposal of node 1, and its time.
-func play(n *Node, isPrimary bool, silent, end time.Duration) (change partition.Change, at time.Duration) {
-	for now := n.now; now < end; now += tick {
+func play(n *Node, isPrimary bool, silent, end health.Instant) (change partition.Change, at health.Instant) {
+	for now := n.now; now < end; now = now.Add(tick) {
 		alive := now <= silent
-		if isPrimary && alive && (now-start)%n.cfg.HeartbeatInterval == 0 {
+		if isPrimary && alive && now.Sub(start)%n.cfg.HeartbeatInterval == 0 {
 			n.Receive(2, 1, &Heartbeat{Version: 10, Sent: now}, now)
 		}
 		n.Tick(now)
@@ -45,16 +46,16 @@ func play(n *Node, isPrimary bool, silent, end time.Duration) (change partition.
 func TestACopyThatWentWithThePrimaryIsNotWaitedFor(t *testing.T) {
 	for _, idle := range []time.Duration{2 * time.Second, 20 * time.Second} {
 		n := lastInLine()
-		lastBeacon := start + idle
-		change, at := play(n, true, lastBeacon, start+time.Minute)
-		if due := lastBeacon + n.cfg.TakeoverDelay; change.Primary != 1 || at < due || at >= due+tick {
-			t.Fatalf("after %v: proposed %+v at %v, want itself as primary in [%v, %v)", idle, change, at, due, due+tick)
+		lastBeacon := start.Add(idle)
+		change, at := play(n, true, lastBeacon, start.Add(time.Minute))
+		if due := lastBeacon.Add(n.cfg.TakeoverDelay); change.Primary != 1 || at < due || at >= due.Add(tick) {
+			t.Fatalf("after %v: proposed %+v at %v, want itself as primary in [%v, %v)", idle, change, at, due, due.Add(tick))
 		}
 		taken := inSync(1, 2, 3)
 		taken.Table[0].InSync = []partition.NodeID{1, 3}
 		taken.Version, taken.Table[0].Epoch, taken.Table[0].Term = 11, 11, 11
-		n.SetMap(taken, at+time.Millisecond)
-		n.Resolved(at + time.Millisecond)
+		n.SetMap(taken, at.Add(time.Millisecond))
+		n.Resolved(at.Add(time.Millisecond))
 		if r := n.Ready(); len(r.Changes) != 1 || !slices.Equal(r.Changes[0].InSync, []partition.NodeID{1}) {
 			t.Errorf("after %v: when it leads it proposes %+v, want the set without node 3, at once", idle, r.Changes)
 		}
@@ -66,14 +67,14 @@ func TestACopyThatWasAskedLongAgoIsNotLost(t *testing.T) {
 	n := lastInLine()
 	n.peer(3).sendBeacon()
 	n.Ready() // and is lost
-	if _, at := play(n, true, start+time.Hour, start+20*time.Second); at != 0 {
+	if _, at := play(n, true, start.Add(time.Hour), start.Add(20*time.Second)); at != 0 {
 		t.Fatalf("proposed something at %v, beside a primary that lives", at)
 	}
 	given := inSync(1, 2, 3)
 	given.Table[0].InSync = []partition.NodeID{1, 3}
 	given.Version, given.Table[0].Epoch, given.Table[0].Term = 11, 11, 11
 	n.SetMap(given, n.now)
-	n.Tick(n.now + tick)
+	n.Tick(n.now.Add(tick))
 	if r := n.Ready(); len(r.Changes) > 0 {
 		t.Errorf("proposed %+v before node 3 could say anything", r.Changes)
 	}
@@ -81,10 +82,10 @@ func TestACopyThatWasAskedLongAgoIsNotLost(t *testing.T) {
 
 func TestAPrimaryDropsASilentCopyInTime(t *testing.T) {
 	n := served(inSync(1, 2))
-	lastBeacon := start + 20*time.Second
-	change, at := play(n, false, lastBeacon, start+time.Minute)
-	if due := lastBeacon + n.cfg.SuspectTimeout; len(change.InSync) != 1 || at <= due || at > due+tick {
-		t.Errorf("proposed %+v at %v, want the set without the copy in (%v, %v]", change, at, due, due+tick)
+	lastBeacon := start.Add(20 * time.Second)
+	change, at := play(n, false, lastBeacon, start.Add(time.Minute))
+	if due := lastBeacon.Add(n.cfg.SuspectTimeout); len(change.InSync) != 1 || at <= due || at > due.Add(tick) {
+		t.Errorf("proposed %+v at %v, want the set without the copy in (%v, %v]", change, at, due, due.Add(tick))
 	}
 }
 
@@ -93,10 +94,10 @@ func TestABackupTakesOverWhenItsPromiseIsOver(t *testing.T) {
 	m := inSync(1, 2)
 	m.Table[0].Primary = 2
 	n.SetMap(m, start)
-	lastBeacon := start + 20*time.Second
-	change, at := play(n, true, lastBeacon, start+time.Minute)
-	if due := lastBeacon + n.cfg.TakeoverDelay; change.Primary != 1 || at < due || at >= due+tick {
-		t.Errorf("proposed %+v at %v, want itself as primary in [%v, %v)", change, at, due, due+tick)
+	lastBeacon := start.Add(20 * time.Second)
+	change, at := play(n, true, lastBeacon, start.Add(time.Minute))
+	if due := lastBeacon.Add(n.cfg.TakeoverDelay); change.Primary != 1 || at < due || at >= due.Add(tick) {
+		t.Errorf("proposed %+v at %v, want itself as primary in [%v, %v)", change, at, due, due.Add(tick))
 	}
 }
 

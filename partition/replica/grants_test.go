@@ -19,9 +19,9 @@ func hasMessage[M Message](messages []Outbound) bool {
 // The follower's promise runs from the arrival of the heartbeat, however long the grant travels.
 func TestALateGrantDoesNotMakeALeaseLonger(t *testing.T) {
 	n := served(inSync(1, 2))
-	sent := start + n.cfg.HeartbeatInterval
-	end := sent + n.cfg.LeaseDuration
-	n.Receive(2, 1, &LeaseGrant{Version: 10, Sent: sent, Taken: 9}, end-time.Millisecond)
+	sent := start.Add(n.cfg.HeartbeatInterval)
+	end := sent.Add(n.cfg.LeaseDuration)
+	n.Receive(2, 1, &LeaseGrant{Version: 10, Sent: sent, Taken: 9}, end.Add(-time.Millisecond))
 	if err := n.CheckRead(0, 10, []byte("k"), end-1); err != nil {
 		t.Errorf("while the lease runs: %v", err)
 	}
@@ -56,7 +56,7 @@ func TestAFollowerGrantsNothingWhileItProposesToTakeOver(t *testing.T) {
 		t.Fatal("no grant at first")
 	}
 	for len(n.Ready().Changes) == 0 {
-		if now += tick; now > start+time.Minute {
+		if now = now.Add(tick); now > start.Add(time.Minute) {
 			t.Fatal("the follower of a silent primary proposes nothing")
 		}
 		n.Tick(now)

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"pipelinedht/partition"
+	"pipelinedht/partition/health"
 )
 
 // pair is a primary and its backup with the normal settings, and a network whose speed the test chooses.
@@ -14,7 +15,7 @@ import (
 type pair struct {
 	*testing.T
 	primary, backup *Node
-	now             time.Duration
+	now             health.Instant
 	// rates are the bytes a second that the lanes to the backup carry; 0: any number.
 	rates   [partition.Lanes]int
 	queues  [partition.Lanes][]travelling
@@ -27,7 +28,7 @@ type pair struct {
 
 type travelling struct {
 	message Message
-	arrives time.Duration
+	arrives health.Instant
 }
 
 func newPair(t *testing.T, partitions int) *pair {
@@ -58,8 +59,8 @@ func (p *pair) put(bytes int) {
 // let lets time pass, in steps of a millisecond.
 func (p *pair) let(d time.Duration) {
 	p.Helper()
-	for end := p.now + d; p.now < end; p.now += time.Millisecond {
-		if p.now%(100*time.Millisecond) == 0 {
+	for end := p.now.Add(d); p.now < end; p.now = p.now.Add(time.Millisecond) {
+		if time.Duration(p.now)%(100*time.Millisecond) == 0 {
 			p.primary.Tick(p.now)
 			p.backup.Tick(p.now)
 		}
@@ -106,7 +107,7 @@ func (p *pair) carry(out Outbound) {
 			}
 			for _, e := range a.Entries {
 				if rate := p.rates[out.Lane]; rate > 0 {
-					arrives += time.Duration(e.Size()) * time.Second / time.Duration(rate)
+					arrives = arrives.Add(time.Duration(e.Size()) * time.Second / time.Duration(rate))
 				}
 			}
 		}

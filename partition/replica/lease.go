@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"pipelinedht/partition"
+	"pipelinedht/partition/health"
 )
 
 // Leases and promises
@@ -37,9 +38,8 @@ import (
 // change the map, so it could not drop a copy that fails. Therefore a node that is down leads no partition that
 // another node can lead:
 //
-//   - The others answer its beacons without a lease (refuses), as soon as they know that large messages to it get
-//     lost, and otherwise after 15 s. So if only Raft's connections fail for a moment, no request has to wait.
-//     When their last promises have run out, the others take over.
+//   - The others soon respond to its heartbeats without a lease (health.Peer.DeniesLease). When their takeover
+//     delays have run out, they take over.
 //   - No primary hands over to it, and it takes over only if no other copy does.
 //   - It drops no copy that answers, although it has no leases. Otherwise it could remain alone with the data.
 //     It may not know that it is down, because it gets no new maps. So an answer without a lease must be enough
@@ -48,32 +48,27 @@ import (
 // The node is no longer down when the leader hears it, or when it has started again. Then it catches up, and gets
 // back what it should lead.
 
-// peer is another node: the leases and promises between it and this one, and its state as it reports it.
+// peer is another node: the leases between it and this one, and its health.
 type peer struct {
 	node *Node // this one
 	id   partition.NodeID
 	inc  partition.Incarnation // the highest that this node knows
-	gone bool                  // its address has refused a connection since its last message
 
-	stopping time.Duration // when it said that it will stop, in this incarnation; 0: it has not
-	full     bool          // its disk is nearly full
-	stuck    bool          // its store accepts nothing
-	timeless bool          // it does not know the cluster's time
-	told     time.Duration // when this node sent the last question that it has answered with the time
-	doubt    time.Duration // how much later its time may be than it has told; see ttlClock.doubt
+	health *health.Peer // whether it works
+
+	timeless bool           // it does not know the cluster's time
+	told     health.Instant // when this node sent the last question that it has answered with the time
+	doubt    time.Duration  // how much later its time may be than it has told; see ttlClock.doubt
 
 	// The lease that it grants this node, for terms up to leaseVersion.
-	leaseSent    time.Duration // of the Beacon that it answers
-	leaseUntil   time.Duration
+	leaseSent    health.Instant // of the Beacon that it answers
+	leaseUntil   health.Instant
 	leaseVersion partition.Version // 0: it refuses
-	granted      time.Duration     // when the last Grant that counted arrived, with a lease or without
 
 	// The promise that this node made to the peer, for terms up to promiseVersion.
 	// Invariant: on a common clock a lease at the peer ends before promiseUntil here.
-	promiseUntil   time.Duration
+	promiseUntil   health.Instant
 	promiseVersion partition.Version
-
-	down time.Duration // since when its beacons arrive although it is down; 0: it is not down
 
 	// takingOver counts this node's proposals to take over from the peer whose outcome is unknown.
 	// Invariant: while it is above 0 nothing is granted.
@@ -82,14 +77,11 @@ type peer struct {
 	// have led.
 	tookOverAt partition.Version
 
-	beaconSent    time.Duration     // the last one
-	beaconVersion partition.Version // the version that it named
-	unanswered    time.Duration     // the first beacon since the peer's last message; 0: none
+	heartbeatVersion partition.Version // the ring version that the last heartbeat named
 
-	reach
-	ackedAt  time.Duration // when it last acknowledged anything
-	inFlight int           // bytes of entries sent to it and not acknowledged
-	blocked  []*progress   // copies that wait until inFlight is below Config.MaxInflightBytes
+	ackedAt  health.Instant // when it last acknowledged anything
+	inFlight int            // bytes of entries sent to it and not acknowledged
+	blocked  []*progress    // copies that wait until inFlight is below Config.MaxInflightBytes
 }
 
 // peer returns the state that this node keeps of another node. The first call makes it.
@@ -97,21 +89,14 @@ func (n *Node) peer(id partition.NodeID) *peer {
 	p := n.peers[id]
 	if p == nil {
 		// A grant for an earlier beacon does not count, because that beacon was not sent by this process.
-		p = &peer{node: n, id: id, granted: n.now, leaseSent: n.now}
+		p = &peer{node: n, id: id, health: n.health.AddPeer(id, n.now), leaseSent: n.now}
 		n.peers[id] = p
 	}
 	return p
 }
 
 // isDraining reports whether the peer must get no new role and lose its present ones: see "Draining".
-func (p *peer) isDraining() bool { return p.stopping != 0 || p.full }
-
-func (p *peer) noteDraining(stopping, full bool) {
-	if stopping && p.stopping == 0 {
-		p.stopping = p.node.now
-	}
-	p.full = full
-}
+func (p *peer) isDraining() bool { return p.health.Draining() != health.OK }
 
 // leases reports whether the peer's lease to this node runs for a term.
 func (p *peer) leases(term partition.Term) bool {
@@ -126,7 +111,7 @@ func (n *Node) sendHeartbeats() {
 			continue
 		}
 		for _, pr := range c.primary.others {
-			if pr.beaconSent != n.now || pr.beaconVersion != n.m.Version {
+			if pr.health.LastHeartbeat() != n.now || pr.heartbeatVersion != n.m.Version {
 				pr.sendBeacon()
 			}
 		}
@@ -136,15 +121,10 @@ func (n *Node) sendHeartbeats() {
 
 func (p *peer) sendBeacon() {
 	n := p.node
-	if p.unanswered == 0 || !p.isAsked() {
-		p.unanswered = n.now
-	} else {
+	if overdue := p.health.OnHeartbeatSent(n.now); overdue {
 		n.busy = n.now // a lost message must be noticed in time
 	}
-	if p.ungranted == 0 {
-		p.ungranted = n.now
-	}
-	p.beaconSent, p.beaconVersion = n.now, n.m.Version
+	p.heartbeatVersion = n.m.Version
 	n.out.send(p.id, partition.Control, p.beacon())
 }
 
@@ -153,38 +133,27 @@ func (p *peer) beacon() *Heartbeat {
 	n := p.node
 	return &Heartbeat{
 		Version: n.m.Version, Sent: n.now, Time: n.clock.at(n.now),
-		Stopping: n.stopping, Full: n.full, Slow: n.speed.isSlow(), Late: p.late, Latency: n.storing.took.pace(),
+		Stopping: n.stopping, Full: n.full, Slow: n.health.IsSlow(), Late: p.health.HasBadPath(), Latency: n.health.DiskLatency(),
 	}
-}
-
-// isAsked reports whether the peer gets beacons regularly.
-func (p *peer) isAsked() bool { return p.node.now-p.beaconSent <= p.node.cfg.SuspectTimeout/2 }
-
-// isLost reports whether the peer's process is gone, or has sent nothing for Config.SuspectTimeout although it got
-// beacons all the time.
-func (p *peer) isLost() bool {
-	n := p.node
-	return p.gone || p.unanswered != 0 && p.isAsked() && n.now-max(p.unanswered, n.resumed) > n.cfg.SuspectTimeout
 }
 
 // onBeacon makes a promise and grants a lease.
 func (p *peer) onBeacon(b *Heartbeat) {
 	n := p.node
-	p.noteDraining(b.Stopping, b.Full)
-	p.noteSpeed(b.Slow, b.Late, b.Latency)
+	p.health.OnReport(health.Report{Stopping: b.Stopping, Full: b.Full, Slow: b.Slow, BadPath: b.Late, Disk: b.Latency}, n.now)
 	p.hearTime(b.Time, 0)
 	if p.takingOver > 0 {
 		return
 	}
 	g := &LeaseGrant{
 		Version: b.Version, Sent: b.Sent, Taken: max(p.tookOverAt, n.upAt), Time: n.clock.at(n.now),
-		Stopping: n.stopping, Full: n.full, Stuck: n.storing.isStuck(n),
-		Slow: n.speed.isSlow(), Late: p.late, Latency: n.storing.took.pace(),
+		Stopping: n.stopping, Full: n.full, Stuck: n.health.IsDiskStuck(n.now),
+		Slow: n.health.IsSlow(), Late: p.health.HasBadPath(), Latency: n.health.DiskLatency(),
 	}
 	if p.refuses(b) {
 		g.Version = 0
 	} else {
-		p.promiseUntil = n.now + n.cfg.TakeoverDelay
+		p.promiseUntil = n.now.Add(n.cfg.TakeoverDelay)
 		p.promiseVersion = max(p.promiseVersion, b.Version)
 	}
 	n.out.send(p.id, partition.Control, g)
@@ -194,24 +163,16 @@ func (p *peer) onBeacon(b *Heartbeat) {
 // node that is down itself could not take over.
 func (p *peer) refuses(b *Heartbeat) bool {
 	n := p.node
-	if !n.m.IsSilent(p.id) || b.Version > n.m.Version || n.m.IsSilent(n.cfg.Self) {
-		p.down = 0
-		return false
-	}
-	if p.down == 0 {
-		p.down = n.now
-	}
-	return p.isUnreached() || n.now-p.down > 3*n.cfg.SlowTimeout
+	down := n.m.IsSilent(p.id) && b.Version <= n.m.Version && !n.m.IsSilent(n.cfg.Self)
+	return p.health.DeniesLease(down, n.now)
 }
 
 // onGrant notes a lease.
 func (p *peer) onGrant(g *LeaseGrant) {
 	n := p.node
-	p.noteDraining(g.Stopping, g.Full)
-	p.noteSpeed(g.Slow, g.Late, g.Latency)
-	p.stuck = g.Stuck
+	p.health.OnReport(health.Report{Stopping: g.Stopping, Full: g.Full, Slow: g.Slow, BadPath: g.Late, Disk: g.Latency}, n.now)
 	p.hearTime(g.Time, g.Sent)
-	p.noteReply(g.Sent)
+	p.health.OnResponse(g.Sent, g.Stuck, n.now)
 	if n.m.Version < g.Taken {
 		p.leaseUntil = 0 // the peer has taken over from this node, which may have stood still meanwhile
 		return
@@ -219,14 +180,14 @@ func (p *peer) onGrant(g *LeaseGrant) {
 	if g.Sent < p.leaseSent || g.Sent > n.now {
 		return
 	}
-	p.leaseSent, p.leaseUntil, p.leaseVersion = g.Sent, g.Sent+n.cfg.LeaseDuration, g.Version
-	p.granted = n.now
+	p.leaseSent, p.leaseUntil, p.leaseVersion = g.Sent, g.Sent.Add(n.cfg.LeaseDuration), g.Version
+	p.health.OnGrant(n.now)
 }
 
 // LoseLeases says that the clock may have stood still, so that the leases may have run out. This node reads
 // nothing until the others have answered a new beacon. Its own promises do no harm, because they last longer.
 // t is what Config.Time would be at a start now. The old value does not have the time that was lost.
-func (n *Node) LoseLeases(t partition.Time, now time.Duration) {
+func (n *Node) LoseLeases(t partition.Time, now health.Instant) {
 	n.cfg.Time, n.timeFrom = t, now
 	for _, p := range n.peers {
 		p.leaseUntil, p.leaseSent = 0, n.now+1 // answers to earlier beacons do not count

@@ -8,7 +8,7 @@ import (
 // Another copy may be primary by then.
 func TestNobodyReadsAfterALeaseIsOver(t *testing.T) {
 	n := served(inSync(1, 2))
-	end := start + n.cfg.LeaseDuration
+	end := start.Add(n.cfg.LeaseDuration)
 	if err := n.CheckRead(0, 10, []byte("k"), end-1); err != nil {
 		t.Errorf("while the lease runs: %v", err)
 	}
@@ -45,7 +45,7 @@ func TestAGrantForAnEarlierProcessIsNoLease(t *testing.T) {
 	n.LoseLeases(0, start)
 	n.SetMap(inSync(1, 2), start)
 	n.Receive(2, 1, &Report{Term: 10}, start)
-	n.Receive(2, 1, &LeaseGrant{Version: 10, Sent: start - time.Second, Taken: 9}, start)
+	n.Receive(2, 1, &LeaseGrant{Version: 10, Sent: start.Add(-time.Second), Taken: 9}, start)
 	if err := n.CheckRead(0, 10, []byte("k"), start); err != errNoLease {
 		t.Errorf("got %v, want %v", err, errNoLease)
 	}

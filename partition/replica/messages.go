@@ -2,9 +2,9 @@ package replica
 
 import (
 	"fmt"
-	"time"
 
 	"pipelinedht/partition"
+	"pipelinedht/partition/health"
 	"pipelinedht/partition/wire"
 )
 
@@ -44,14 +44,14 @@ type copyMessage interface {
 
 // Heartbeat asks the receiver for a Grant, four times a second.
 type Heartbeat struct {
-	Version  partition.Version // of the sender's map
-	Sent     time.Duration     // on the sender's clock; the Grant repeats it
-	Time     partition.Time    // the cluster's time; 0: the sender does not know it
-	Stopping bool              // the sender will stop soon: see Node.Withdraw
-	Full     bool              // the sender's disk is nearly full: see Node.SetFull
-	Slow     bool              // the sender takes writes badly: see "Slow nodes"
-	Late     bool              // the receiver's network does, as the sender sees it
-	Latency  LatencyBucket     // of the sender's store
+	Version  partition.Version    // of the sender's map
+	Sent     health.Instant       // on the sender's clock; the Grant repeats it
+	Time     partition.Time       // the cluster's time; 0: the sender does not know it
+	Stopping bool                 // the sender will stop soon: see Node.Withdraw
+	Full     bool                 // the sender's disk is nearly full: see Node.SetFull
+	Slow     bool                 // the sender takes writes badly: see "Slow nodes"
+	Late     bool                 // the receiver's network does, as the sender sees it
+	Latency  health.LatencyBucket // of the sender's store
 }
 
 func (m *Heartbeat) code(c *wire.Coder) {
@@ -66,18 +66,18 @@ func (m *Heartbeat) code(c *wire.Coder) {
 // arrival. It covers terms up to Version. For the receiver it is a lease.
 type LeaseGrant struct {
 	Version partition.Version // of the Beacon
-	Sent    time.Duration     // of the Beacon
+	Sent    health.Instant    // of the Beacon
 	// Taken is the last ring version at which the sender took a partition from the receiver, or the version
 	// of the sender's own PeerUp if that is later. The grant counts only if the receiver has a map of that
 	// version. With an older map it might not know yet that it has lost a partition.
 	Taken    partition.Version
-	Time     partition.Time // as in Beacon
-	Stopping bool           // as in Beacon
-	Full     bool           // as in Beacon
-	Stuck    bool           // the store has accepted nothing for Config.SuspectTimeout, but had work
-	Slow     bool           // as in Beacon
-	Late     bool           // as in Beacon
-	Latency  LatencyBucket  // as in Beacon
+	Time     partition.Time       // as in Beacon
+	Stopping bool                 // as in Beacon
+	Full     bool                 // as in Beacon
+	Stuck    bool                 // the store has accepted nothing for Config.SuspectTimeout, but had work
+	Slow     bool                 // as in Beacon
+	Late     bool                 // as in Beacon
+	Latency  health.LatencyBucket // as in Beacon
 }
 
 func (m *LeaseGrant) code(c *wire.Coder) {
@@ -424,7 +424,7 @@ func newMessage(k kind) Message {
 }
 
 // codeHealth codes the last byte of Beacon and Grant: five booleans and the Pace.
-func codeHealth(c *wire.Coder, pace *LatencyBucket, bits ...*bool) {
+func codeHealth(c *wire.Coder, pace *health.LatencyBucket, bits ...*bool) {
 	b := byte(*pace) << 5
 	for i, bit := range bits {
 		if *bit {
@@ -434,7 +434,7 @@ func codeHealth(c *wire.Coder, pace *LatencyBucket, bits ...*bool) {
 	if wire.Byte(c, &b); !c.Reading() {
 		return
 	}
-	*pace = LatencyBucket(b >> 5)
+	*pace = health.LatencyBucket(b >> 5)
 	for i, bit := range bits {
 		*bit = b&(1<<i) != 0
 	}

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"pipelinedht/partition"
+	"pipelinedht/partition/health"
 	"pipelinedht/partition/wire"
 )
 
@@ -21,10 +22,10 @@ func messages() []Message {
 	counted := partition.LogRecord{ID: partition.EntryID{Term: 7, Seq: 302}, Kind: partition.EntryPut, Sum: -42, Key: []byte("hits")}
 	return append(released(),
 		&AppendBatch{Appends: []Append{{Partition: 1, Term: 2, Entries: []partition.Entry{{LogRecord: counted, Value: []byte("-42")}}}}},
-		&Heartbeat{Version: 1, Sent: time.Hour, Slow: true, Latency: 5},
-		&Heartbeat{Version: 1, Sent: time.Hour, Late: true, Latency: 2},
-		&LeaseGrant{Version: 1, Sent: time.Hour, Taken: 3, Stuck: true, Slow: true, Latency: 7},
-		&LeaseGrant{Version: 1, Sent: time.Hour, Taken: 3, Late: true},
+		&Heartbeat{Version: 1, Sent: health.Instant(time.Hour), Slow: true, Latency: 5},
+		&Heartbeat{Version: 1, Sent: health.Instant(time.Hour), Late: true, Latency: 2},
+		&LeaseGrant{Version: 1, Sent: health.Instant(time.Hour), Taken: 3, Stuck: true, Slow: true, Latency: 7},
+		&LeaseGrant{Version: 1, Sent: health.Instant(time.Hour), Taken: 3, Late: true},
 		&Suspect{Partition: 1, Term: 2},
 		&Chunk{Partition: 1, Term: 7, Transfer: 3, Values: []partition.KeyState{}, Head: &partition.TransferHead{
 			Since: partition.EntryID{Term: 5, Seq: 9}, After: partition.EntryID{Term: 7, Seq: 301},
@@ -52,13 +53,13 @@ func released() []Message {
 		{Key: []byte("session"), Found: true, Record: partition.Record{Stamp: 5, Expires: 1797526574215, Value: []byte("anna")}},
 	}
 	return []Message{
-		&Heartbeat{Version: 1, Sent: time.Hour, Time: 1797526574215},
-		&Heartbeat{Version: 1, Sent: time.Hour, Stopping: true},
-		&Heartbeat{Version: 1, Sent: time.Hour, Full: true},
-		&LeaseGrant{Version: 1, Sent: time.Hour, Taken: 3, Time: 1797526574215},
-		&LeaseGrant{Version: 1, Sent: time.Hour, Taken: 3, Stopping: true},
-		&LeaseGrant{Version: 1, Sent: time.Hour, Taken: 3, Full: true},
-		&LeaseGrant{Version: 1, Sent: time.Hour, Taken: 3, Stuck: true},
+		&Heartbeat{Version: 1, Sent: health.Instant(time.Hour), Time: 1797526574215},
+		&Heartbeat{Version: 1, Sent: health.Instant(time.Hour), Stopping: true},
+		&Heartbeat{Version: 1, Sent: health.Instant(time.Hour), Full: true},
+		&LeaseGrant{Version: 1, Sent: health.Instant(time.Hour), Taken: 3, Time: 1797526574215},
+		&LeaseGrant{Version: 1, Sent: health.Instant(time.Hour), Taken: 3, Stopping: true},
+		&LeaseGrant{Version: 1, Sent: health.Instant(time.Hour), Taken: 3, Full: true},
+		&LeaseGrant{Version: 1, Sent: health.Instant(time.Hour), Taken: 3, Stuck: true},
 		&Query{Partition: 65535, Term: 9, Number: 7, Log: position},
 		&Report{
 			Partition: 1, Term: 2, Number: 8, Last: record.ID, Commit: 298,

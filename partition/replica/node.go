@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"pipelinedht/partition"
+	"pipelinedht/partition/health"
 )
 
 // Config of a Node; see Normal. The caller passes the reading of a clock as now, and all durations are on
@@ -17,13 +18,9 @@ type Config struct {
 	LeaseDuration     time.Duration // how long a grant lets its receiver read, from the beacon's sending; 1.2 s
 	// TakeoverDelay is the take-over time: how long after the last beacon of its primary a backup must not take
 	// over; 1.6 s.
-	TakeoverDelay        time.Duration
-	SuspectTimeout       time.Duration // without a grant, or with a store that hangs: the primary drops the copy; 1 s
-	AckTimeout           time.Duration // without an acknowledgement, though the node works: the same; 5 s
-	ProbeInterval        time.Duration // between the large messages that show whether data arrive; 2 s
-	ProbeBytes           int           // of such a message: more than any network sends as one packet; 10 KiB
-	SlowTimeout          time.Duration // ten times as slow as the others, for so long: the node counts as slow; 5 s
-	SlowCooldown         time.Duration // of normal times before a slow node counts as fast again; doubles; 1 min
+	TakeoverDelay time.Duration
+	health.Thresholds
+	ProbeBytes           int           // of a probe: more than any network sends as one packet; 10 KiB
 	MinNetworkRate       int           // bytes a second that a slow network carries to each node; 512 KiB
 	ResendInterval       time.Duration // before something unanswered is sent again; 500 ms
 	TakeoverStagger      time.Duration // between the copies that may take over; 200 ms
@@ -53,12 +50,8 @@ func DefaultConfig(self partition.NodeID, inc partition.Incarnation) Config {
 		HeartbeatInterval:    250 * time.Millisecond,
 		LeaseDuration:        1200 * time.Millisecond,
 		TakeoverDelay:        1600 * time.Millisecond,
-		SuspectTimeout:       time.Second,
-		AckTimeout:           5 * time.Second,
-		ProbeInterval:        2 * time.Second,
+		Thresholds:           health.DefaultThresholds(),
 		ProbeBytes:           10 << 10,
-		SlowTimeout:          5 * time.Second,
-		SlowCooldown:         time.Minute,
 		MinNetworkRate:       512 << 10,
 		ResendInterval:       500 * time.Millisecond,
 		TakeoverStagger:      200 * time.Millisecond,
@@ -78,16 +71,13 @@ func DefaultConfig(self partition.NodeID, inc partition.Incarnation) Config {
 type Node struct {
 	cfg     Config
 	m       *partition.Map // nil before SetMap
-	now     time.Duration
-	started time.Duration
+	now     health.Instant
+	started health.Instant
 	// timeFrom is when the time of day was Config.Time.
-	timeFrom time.Duration
-	// resumed is when this process continued after a pause. The silence of others counts from then on,
-	// because a paused node hears no messages.
-	resumed time.Duration
+	timeFrom health.Instant
 	// feedSeen is when the map's stamp was last raised for feeds, which happens every 15 s while there are
 	// feeds; 0: never.
-	feedSeen time.Duration
+	feedSeen health.Instant
 
 	// up: the map shows this node's own start (PeerUp), at ring version upAt. Before that, the node may have
 	// forgotten a later map. So it grants, acknowledges, answers, proposes and deletes nothing.
@@ -104,6 +94,7 @@ type Node struct {
 	deleting map[partition.ID]int                // deletions of a partition's copy that are not stored yet
 	peers    map[partition.NodeID]*peer          // all that this node has ever heard of
 
+	health     *health.Monitor // the failure detectors
 	succession succession
 
 	out       output
@@ -114,43 +105,38 @@ type Node struct {
 	chunkBytes int
 	rescues    rescues
 
-	nextHeartbeat time.Duration
-	busy          time.Duration // when there was last work other than beacons, or a silent peer; see isIdle
-	noted         time.Duration // when noteCommits ran last
-	tellAll       bool          // see tellCommits
-	storing       storing
-	speed         speed
+	nextHeartbeat health.Instant
+	busy          health.Instant // when there was last work other than beacons, or a silent peer; see isIdle
+	noted         health.Instant // when noteCommits ran last
+	tellAll       bool           // see tellCommits
 }
 
 // New returns the state of a node that was started at now with these copies in its store. The node does
 // nothing before SetMap shows its PeerUp.
-func New(cfg Config, copies map[partition.ID]partition.Position, now time.Duration) *Node {
+func New(cfg Config, copies map[partition.ID]partition.Position, now health.Instant) *Node {
 	hadEntries := false
 	for _, c := range copies {
 		hadEntries = hadEntries || c.Last.Seq > 0
 	}
 	return &Node{
-		cfg: cfg, now: now, started: now, timeFrom: now, resumed: now,
+		cfg: cfg, now: now, started: now, timeFrom: now,
 		found: copies, hadEntries: hadEntries,
 		deleting:  make(map[partition.ID]int),
 		peers:     make(map[partition.NodeID]*peer),
 		out:       output{appends: make(map[line]*appendsTo), acks: make(map[partition.NodeID]*AckBatch)},
-		speed:     speed{judged: now},
+		health:    health.NewMonitor(cfg.Self, cfg.Thresholds, now),
 		transfers: transfers{running: make(map[uint64]*transfer)},
 	}
 }
 
-// setTime notes the time. Ticks come every 100 ms, so a much longer time between two inputs was a pause of
-// this process.
-func (n *Node) setTime(now time.Duration) {
-	if now-n.now > n.cfg.SuspectTimeout/2 {
-		n.resumed = now
-	}
+// setTime records the time of an input.
+func (n *Node) setTime(now health.Instant) {
+	n.health.Advance(n.now, now)
 	n.now = max(n.now, now)
 }
 
 // SetMap adopts a newer map. It ignores an older one.
-func (n *Node) SetMap(m *partition.Map, now time.Duration) {
+func (n *Node) SetMap(m *partition.Map, now health.Instant) {
 	n.setTime(now)
 	if n.m != nil && m.Version <= n.m.Version {
 		return
@@ -169,7 +155,8 @@ func (n *Node) SetMap(m *partition.Map, now time.Duration) {
 		n.copies = make([]*localCopy, len(m.Table))
 	}
 	if old == nil || !slices.Equal(old.Peers, m.Peers) {
-		n.tellAll, n.speed.local = true, localPeers(m, n.cfg.Self)
+		n.tellAll = true
+		n.health.SetPeers(m)
 	}
 	for i := range m.Table {
 		id, row := partition.ID(i), &m.Table[i]
@@ -221,7 +208,7 @@ func (n *Node) copy(id partition.ID) *localCopy {
 }
 
 // Receive handles a message of another node, from that incarnation. It keeps the message and its byte slices.
-func (n *Node) Receive(from partition.NodeID, inc partition.Incarnation, m Message, now time.Duration) {
+func (n *Node) Receive(from partition.NodeID, inc partition.Incarnation, m Message, now health.Instant) {
 	n.setTime(now)
 	if !n.up {
 		if b, ok := m.(*Heartbeat); ok && Failpoint(grantBeforeUp) {
@@ -237,12 +224,13 @@ func (n *Node) Receive(from partition.NodeID, inc partition.Incarnation, m Messa
 	p := n.peer(from)
 	if inc > p.inc { // messages to the earlier one are lost
 		restarted := p.inc != 0
-		p.inc, p.stopping, p.reach = inc, 0, reach{woke: n.now}
+		p.inc = inc
+		p.health.OnRestart(n.now)
 		if restarted {
 			p.probeCopies(true)
 		}
 	}
-	p.noteSign()
+	p.health.OnMessage(n.now)
 	switch m := m.(type) {
 	case *Heartbeat:
 		p.onBeacon(m)
@@ -277,15 +265,15 @@ func (n *Node) receive(from partition.NodeID, m copyMessage) {
 }
 
 // Refused says that a peer's address refuses connections, so its process is gone.
-func (n *Node) Refused(peer partition.NodeID, now time.Duration) {
+func (n *Node) Refused(peer partition.NodeID, now health.Instant) {
 	n.setTime(now)
 	if n.m.HasPeer(peer) {
-		n.peer(peer).gone = true
+		n.peer(peer).health.OnRefused()
 	}
 }
 
 // Lost says that messages to a peer or from it may be lost, as when a connection has broken.
-func (n *Node) Lost(peer partition.NodeID, now time.Duration) {
+func (n *Node) Lost(peer partition.NodeID, now health.Instant) {
 	n.setTime(now)
 	if n.m.HasPeer(peer) {
 		n.tellAll = true
@@ -295,7 +283,7 @@ func (n *Node) Lost(peer partition.NodeID, now time.Duration) {
 }
 
 // Tick tells the Node the time. Call it every 100 ms.
-func (n *Node) Tick(now time.Duration) {
+func (n *Node) Tick(now health.Instant) {
 	n.setTime(now)
 	n.changes.ticked = true
 	if !n.up {
@@ -303,9 +291,9 @@ func (n *Node) Tick(now time.Duration) {
 	}
 	beacons := now >= n.nextHeartbeat
 	if beacons {
-		n.nextHeartbeat = now + n.cfg.HeartbeatInterval
+		n.nextHeartbeat = now.Add(n.cfg.HeartbeatInterval)
 		n.sendHeartbeats()
-		n.speed.probePeers(n)
+		n.probePeers()
 		n.tellCommits()
 	}
 	if beacons || !n.isIdle() {
@@ -317,7 +305,12 @@ func (n *Node) Tick(now time.Duration) {
 	}
 	n.transfers.startWaiting(n.cfg.MaxTransfers) // one may have become urgent
 	n.noteCommits()
-	n.speed.judge(n)
+	switch changed := n.health.Evaluate(n.m, n.now); {
+	case changed && n.health.IsSlow():
+		n.giveRolesUp()
+	case changed:
+		n.sendHeartbeats() // they say that it is fast again
+	}
 }
 
 // idleAfter is the time without work after which a node is idle. Copies rarely wait longer than that for
@@ -326,7 +319,7 @@ const idleAfter = 2 * time.Second
 
 // isIdle reports whether it is enough to tick the copies with every beacon, not ten times a second. A node
 // may have a thousand copies, and without this their ticks took a fifth of the CPU of an unused cluster.
-func (n *Node) isIdle() bool { return n.now-n.busy >= idleAfter }
+func (n *Node) isIdle() bool { return n.now.Sub(n.busy) >= idleAfter }
 
 // Ready returns the work that must be done at once, and forgets it.
 func (n *Node) Ready() Ready {
@@ -353,21 +346,18 @@ func (n *Node) Messages() []Outbound {
 
 // Writes returns the writes that must be stored durably, and forgets them. One loop stores all of them in
 // their order, and calls Stored.
-func (n *Node) Writes(now time.Duration) []Write {
+func (n *Node) Writes(now health.Instant) []Write {
 	n.setTime(now)
-	if n.storing.writes == 0 {
-		n.storing.since = n.now
-	}
 	writes := n.out.writes
 	n.out.writes = nil
-	n.storing.writes += len(writes)
+	n.health.OnWritesStarted(len(writes), n.now)
 	return writes
 }
 
 // Stored says that writes are durable.
-func (n *Node) Stored(writes []Write, now time.Duration) {
+func (n *Node) Stored(writes []Write, now health.Instant) {
 	n.setTime(now)
-	n.storing.stored(n, writes)
+	n.health.OnStored(batchOf(writes), n.now)
 	for i := range writes {
 		w := &writes[i]
 		if w.Chunk != nil {
@@ -381,12 +371,30 @@ func (n *Node) Stored(writes []Write, now time.Duration) {
 	}
 }
 
+func batchOf(writes []Write) health.Batch {
+	b := health.Batch{Writes: len(writes)}
+	for i := range writes {
+		b.HasChunk = b.HasChunk || writes[i].Chunk != nil
+		for j := range writes[i].Entries {
+			b.Bytes += writes[i].Entries[j].Size()
+		}
+	}
+	return b
+}
+
+// StoreProbed says how long the store has taken for a batch that the Node does not know of. So a node without
+// writes knows how fast its disk is, too.
+func (n *Node) StoreProbed(took time.Duration, now health.Instant) {
+	n.setTime(now)
+	n.health.OnDiskSample(took, n.now)
+}
+
 // UnstoredChunkBytes returns the size of the chunks that will soon take space in the store.
 func (n *Node) UnstoredChunkBytes() int { return n.chunkBytes }
 
 // Resolved says that the outcome of the last Changes is known, and that SetMap was called with a map that
 // shows it.
-func (n *Node) Resolved(now time.Duration) {
+func (n *Node) Resolved(now health.Instant) {
 	n.setTime(now)
 	done := n.changes.underWay
 	n.changes.underWay = nil
@@ -396,7 +404,7 @@ func (n *Node) Resolved(now time.Duration) {
 }
 
 // JobDone handles the result of a Job.
-func (n *Node) JobDone(job Job, result JobResult, now time.Duration) {
+func (n *Node) JobDone(job Job, result JobResult, now health.Instant) {
 	n.setTime(now)
 	if job.Kind == JobRescue {
 		n.rescued(job.Partition)
@@ -446,7 +454,7 @@ func (n *Node) Applied(id partition.ID) partition.Seq {
 // ErrUnavailable, or ErrOldID, with the commit sequence for a new ID in out. wall is the time in microseconds
 // since 1970. Propose keeps op's slices.
 func (n *Node) Propose(
-	t Ticket, op *partition.Op, seen Seen, now time.Duration, wall partition.Stamp,
+	t Ticket, op *partition.Op, seen Seen, now health.Instant, wall partition.Stamp,
 ) (accepted bool, out partition.Outcome, err error) {
 	n.setTime(now)
 	if !n.up {
@@ -468,7 +476,7 @@ func (n *Node) Propose(
 // now, the value that was read is committed. If this node serves the term now, with leases, no other term was
 // served in between. A term that began after the reading says nothing about the value. That is why the caller
 // passes the term.
-func (n *Node) CheckRead(id partition.ID, term partition.Term, key []byte, now time.Duration) error {
+func (n *Node) CheckRead(id partition.ID, term partition.Term, key []byte, now health.Instant) error {
 	n.setTime(now)
 	p, err := n.serving(id, term)
 	if err != nil {
@@ -479,7 +487,7 @@ func (n *Node) CheckRead(id partition.ID, term partition.Term, key []byte, now t
 
 // AwaitRead asks for an Answer for t. It comes with the record that the key's newest open write makes, or
 // with ErrRetry. AwaitRead returns ErrRetry if no write is open any more, and CheckRead's errors.
-func (n *Node) AwaitRead(t Ticket, id partition.ID, term partition.Term, key []byte, now time.Duration) error {
+func (n *Node) AwaitRead(t Ticket, id partition.ID, term partition.Term, key []byte, now health.Instant) error {
 	n.setTime(now)
 	p, err := n.serving(id, term)
 	if err != nil {
@@ -529,7 +537,7 @@ func (n *Node) Unwatch(id partition.ID) {
 // Closed returns the state of a partition's log, for a feed, and a closed stamp. Every entry after log.Commit
 // has a later stamp, or is an import. term and errors are as in CheckRead.
 func (n *Node) Closed(
-	id partition.ID, term partition.Term, now time.Duration,
+	id partition.ID, term partition.Term, now health.Instant,
 ) (log partition.Position, closed partition.Stamp, err error) {
 	n.setTime(now)
 	p, err := n.serving(id, term)
@@ -558,14 +566,14 @@ func (n *Node) Damaged(id partition.ID) bool {
 
 // Withdraw begins to give up this node's roles, because it will stop soon. It still serves meanwhile. It
 // stays in the in-sync sets that would be too small without it.
-func (n *Node) Withdraw(now time.Duration) {
+func (n *Node) Withdraw(now health.Instant) {
 	n.setTime(now)
 	n.stopping = true
 	n.giveRolesUp()
 }
 
 // Withdrawn reports whether the node can stop now, because a longer wait would not help any partition.
-func (n *Node) Withdrawn(now time.Duration) bool {
+func (n *Node) Withdrawn(now health.Instant) bool {
 	n.setTime(now)
 	return !n.up || !slices.ContainsFunc(n.copies, func(c *localCopy) bool {
 		return c != nil && c.inSync() && !c.canStopWithout()
@@ -574,7 +582,7 @@ func (n *Node) Withdrawn(now time.Duration) bool {
 
 // SetFull says whether this node's disk is nearly full. The caller must make sure that this does not change
 // often.
-func (n *Node) SetFull(full bool, now time.Duration) {
+func (n *Node) SetFull(full bool, now health.Instant) {
 	n.setTime(now)
 	if n.full != full {
 		n.full = full
@@ -582,19 +590,22 @@ func (n *Node) SetFull(full bool, now time.Duration) {
 	}
 }
 
-// Status is what a node says of its copies, and of slow nodes.
+// DegradedNodes returns the nodes with a slow disk or network, this one included; nil if there are none.
+func (n *Node) DegradedNodes() map[partition.NodeID]health.Reason {
+	return n.health.DegradedNodes(n.m, n.now)
+}
+
+// Status is what a node reports of its replicas.
 type Status struct {
 	Serving int // partitions that it serves as primary
 	Damaged int // copies that are damaged and not being replaced yet
-	// Slow are the nodes that take writes badly, this one included, as far as this one knows.
-	Slow map[partition.NodeID]SlowReason
 	// LongestBatch is the longest time that its store has taken for one batch of writes.
 	LongestBatch time.Duration
 }
 
 // Status returns the present state.
 func (n *Node) Status() (s Status) {
-	s.Slow, s.LongestBatch = n.speed.slowNodes(n), n.storing.longest
+	s.LongestBatch = n.health.LongestBatch()
 	for _, c := range n.copies {
 		if c != nil && c.damaged {
 			s.Damaged++

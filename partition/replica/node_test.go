@@ -6,18 +6,19 @@ import (
 	"time"
 
 	"pipelinedht/partition"
+	"pipelinedht/partition/health"
 )
 
 // When a primary's process continues after a pause, the other copies get time to answer, whatever the first
 // input is.
 func TestNobodyIsDroppedAfterAPauseOfThePrimary(t *testing.T) {
 	const pause = 1300 * time.Millisecond // more than Silence, less than Promise
-	inputs := map[string]func(n *Node, now time.Duration){
-		"a tick":            func(*Node, time.Duration) {},
-		"a beacon":          func(n *Node, now time.Duration) { n.Receive(3, 1, &Heartbeat{Version: 10}, now) },
-		"a finished write":  func(n *Node, now time.Duration) { n.Stored(nil, now) },
-		"a read":            func(n *Node, now time.Duration) { n.CheckRead(0, 10, nil, now) },
-		"a lost connection": func(n *Node, now time.Duration) { n.Lost(4, now) },
+	inputs := map[string]func(n *Node, now health.Instant){
+		"a tick":            func(*Node, health.Instant) {},
+		"a beacon":          func(n *Node, now health.Instant) { n.Receive(3, 1, &Heartbeat{Version: 10}, now) },
+		"a finished write":  func(n *Node, now health.Instant) { n.Stored(nil, now) },
+		"a read":            func(n *Node, now health.Instant) { n.CheckRead(0, 10, nil, now) },
+		"a lost connection": func(n *Node, now health.Instant) { n.Lost(4, now) },
 	}
 	for first, input := range inputs {
 		t.Run(first, func(t *testing.T) {
@@ -35,16 +36,16 @@ func TestNobodyIsDroppedAfterAPauseOfThePrimary(t *testing.T) {
 				n.Receive(id, 1, &Report{Term: 10}, now)
 			}
 			for range 20 {
-				now += 50 * time.Millisecond
+				now = now.Add(50 * time.Millisecond)
 				hear()
 				n.Tick(now)
 			}
 			if err := n.CheckRead(0, 10, nil, now); err != nil {
 				t.Fatalf("before the pause: %v", err)
 			}
-			now += pause
+			now = now.Add(pause)
 			input(n, now)
-			now += time.Millisecond
+			now = now.Add(time.Millisecond)
 			n.Tick(now)
 			if r := n.Ready(); len(r.Changes) > 0 {
 				t.Errorf("after a pause of %v: proposes %+v", pause, r.Changes)

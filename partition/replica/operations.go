@@ -184,7 +184,7 @@ func (p *primary) checkCopies(op *partition.Op, seen *Seen) error {
 	}
 	var full []partition.NodeID
 	for _, pr := range p.others {
-		if pr.full && pr.inSync() {
+		if pr.health.IsFull() && pr.inSync() {
 			full = append(full, pr.id)
 		}
 	}

@@ -52,7 +52,7 @@ func putIfAbsent(counter uint64) *partition.Op {
 // A condition that fails writes nothing, so it is a read. Without a lease, a new primary may have deleted the key.
 func TestAFailedConditionNeedsALease(t *testing.T) {
 	n := served(inSync(1, 2))
-	seen, end := Seen{Read: true, Found: true, Record: partition.Record{Stamp: 5}}, start+n.cfg.LeaseDuration
+	seen, end := Seen{Read: true, Found: true, Record: partition.Record{Stamp: 5}}, start.Add(n.cfg.LeaseDuration)
 	if _, out, err := n.Propose(1, putIfAbsent(1), seen, end-1, 1000); err != nil || !out.Failed {
 		t.Errorf("while the lease runs: got %+v, %v, want that the condition fails", out, err)
 	}
@@ -77,7 +77,7 @@ func TestWhatHasWaitedForAnEntryNeedsALease(t *testing.T) {
 			if !wait(n) {
 				t.Fatalf("%s does not wait for the entry", name)
 			}
-			n.Receive(2, 1, &AckBatch{Acks: []Ack{{Term: 10, Seq: 1}}}, start+after)
+			n.Receive(2, 1, &AckBatch{Acks: []Ack{{Term: 10, Seq: 1}}}, start.Add(after))
 			if a := answerFor(t, n, 2); a.Err != want || want == nil && !a.Outcome.Failed && !a.Record.Found {
 				t.Errorf("%s, committed after %v: got %+v, want error %v", name, after, a, want)
 			}

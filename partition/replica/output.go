@@ -17,8 +17,11 @@ type Ready struct {
 	// Committed has the new committed entries of partitions that are watched (Node.Watch), in the order of
 	// each log.
 	Committed []CommittedEntry
-	Messages  bool // Node.Messages has something
-	Writes    bool // Node.Writes has something
+	// Dropped has the replicas that this node has had removed from in-sync sets, once for each partition. It is
+	// only for the log.
+	Dropped  []DroppedReplica
+	Messages bool // Node.Messages has something
+	Writes   bool // Node.Writes has something
 }
 
 // CommittedEntry is an entry that was committed. It is shared, so it must not be changed.

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"pipelinedht/partition"
+	"pipelinedht/partition/health"
 )
 
 // primary is the state of a copy that is primary, in one term. Phases:
@@ -24,11 +25,11 @@ import (
 type primary struct {
 	*localCopy
 	phase phase
-	began time.Duration
+	began health.Instant
 	// dropAfter is the time when every promise has run out that this node had made when the term began.
 	// Before that, a silent in-sync copy may be the former primary, which still answers reads. So recovery
 	// must not continue without it.
-	dropAfter time.Duration
+	dropAfter health.Instant
 
 	others []*progress // all other copies that have a place, ascending by ID
 	// required are the copies that must acknowledge every entry and grant a lease: the in-sync copies, and
@@ -45,11 +46,11 @@ type primary struct {
 	unsent  bool // it is in Node.unsent
 	watched bool // see Node.Watch
 
-	fetchSent    time.Duration // when the last Fetch was sent
-	stepDownSent time.Duration // when the last StepDown was sent
-	commitTold   partition.Seq // the last commit sequence that was sent to all peers
-	unnoted      time.Duration // when the last entry was made that noteCommits has not reported; 0: none
-	noted        time.Duration // when noteCommits last reported entries of this partition; 0: not yet
+	fetchSent    health.Instant // when the last Fetch was sent
+	stepDownSent health.Instant // when the last StepDown was sent
+	commitTold   partition.Seq  // the last commit sequence that was sent to all peers
+	unnoted      health.Instant // when the last entry was made that noteCommits has not reported; 0: none
+	noted        health.Instant // when noteCommits last reported entries of this partition; 0: not yet
 }
 
 type phase uint8
@@ -66,7 +67,7 @@ func (c *localCopy) beginPrimary() {
 	p := &primary{localCopy: c, began: n.now, dropAfter: n.now, pending: make(map[string]partition.Seq)}
 	c.primary = p
 	for _, id := range without(c.row.InSync, n.cfg.Self) {
-		p.dropAfter = max(p.dropAfter, n.peer(id).promiseUntil, n.started+n.cfg.TakeoverDelay)
+		p.dropAfter = max(p.dropAfter, n.peer(id).promiseUntil, n.started.Add(n.cfg.TakeoverDelay))
 	}
 	p.updateOthers()
 	p.recover()
@@ -185,11 +186,11 @@ func (p *primary) tick() {
 	}
 	p.forDedupe.note(n.cfg.LogRetention, n.now, p.log.Last.Seq) // before the next transfer there may be no write
 	p.recover()
-	if p.proposed != nil && Failpoint(forgetUnknown) && n.now-p.proposed.made > n.cfg.ResendInterval {
+	if p.proposed != nil && Failpoint(forgetUnknown) && n.now.Sub(p.proposed.made) > n.cfg.ResendInterval {
 		p.proposed = nil
 		p.updateOthers()
 	}
-	if p.phase != steppedDown && p.isCutOff() || p.phase == steppedDown && n.now-p.stepDownSent >= n.cfg.ResendInterval {
+	if p.phase != steppedDown && p.isCutOff() || p.phase == steppedDown && n.now.Sub(p.stepDownSent) >= n.cfg.ResendInterval {
 		p.stepDown()
 	}
 	p.reconfigure()
@@ -199,11 +200,11 @@ func (p *primary) tick() {
 // answer, or this node may not propose it. Perhaps another replica has better connections.
 func (p *primary) isCutOff() bool {
 	n := p.node
-	if p.proposed != nil && n.now-p.proposed.made > n.cfg.TakeoverDelay {
+	if p.proposed != nil && n.now.Sub(p.proposed.made) > n.cfg.TakeoverDelay {
 		// Any open proposal holds up the recovery, and the next proposal, which would drop a silent replica.
-		return p.proposed.forced || p.phase == recovering || slices.ContainsFunc(p.required, (*progress).isSilent)
+		return p.proposed.forced || p.phase == recovering || slices.ContainsFunc(p.required, (*progress).hasFailed)
 	}
-	return p.isStranded() && n.now-p.blockedSince > n.cfg.TakeoverDelay
+	return p.isStranded() && n.now.Sub(p.blockedSince) > n.cfg.TakeoverDelay
 }
 
 // recover continues recovery as far as possible now.
@@ -246,7 +247,7 @@ func (p *primary) recover() {
 // fetch asks the copy with the longest log for the entries that are missing here.
 func (p *primary) fetch(pr *progress) {
 	n := p.node
-	if p.fetchSent == 0 || n.now-p.fetchSent >= n.cfg.ResendInterval {
+	if p.fetchSent == 0 || n.now.Sub(p.fetchSent) >= n.cfg.ResendInterval {
 		p.fetchSent = n.now
 		pr.expectAnswer() // without an answer for Config.AckTimeout the copy is dropped
 		n.out.send(pr.id, partition.Small, &Fetch{Partition: p.id, Term: p.row.Term, After: p.log.Last})
@@ -279,7 +280,7 @@ func (p *primary) stepDown() {
 	p.phase, p.stepDownSent = steppedDown, p.node.now
 	for _, pr := range p.others {
 		// A learner that hears of it supports a take-over. One that this node hears has no reason to.
-		if pr.inSync() || !pr.isGranting() {
+		if pr.inSync() || !pr.health.IsGranting(p.node.now) {
 			p.node.out.send(pr.id, partition.Control, &StepDown{Partition: p.id, Term: p.row.Term})
 		}
 	}
@@ -353,7 +354,7 @@ const noteAfter = time.Second
 // It does so for all partitions together, every second, because each time costs an fsync on each node, for
 // which writes must wait.
 func (n *Node) noteCommits() {
-	if n.now-n.noted < noteAfter {
+	if n.now.Sub(n.noted) < noteAfter {
 		return
 	}
 	n.noted = n.now
@@ -366,7 +367,7 @@ func (n *Node) noteCommits() {
 
 func (p *primary) noteCommit() {
 	last := p.log.Last
-	if p.unnoted == 0 || p.phase != serving || p.log.Commit < last.Seq || p.node.now-p.unnoted < noteAfter {
+	if p.unnoted == 0 || p.phase != serving || p.log.Commit < last.Seq || p.node.now.Sub(p.unnoted) < noteAfter {
 		return
 	}
 	p.unnoted, p.noted = 0, p.node.now
@@ -380,7 +381,7 @@ func (p *primary) noteCommit() {
 
 // noteAgain repeats what noteCommits has just sent. It may be lost, because a connection has broken.
 func (p *primary) noteAgain() {
-	if p.noted != 0 && p.node.now-p.noted < 2*noteAfter {
+	if p.noted != 0 && p.node.now.Sub(p.noted) < 2*noteAfter {
 		p.unnoted = p.noted
 	}
 }

@@ -78,7 +78,7 @@ func TestCommitsOfAllPartitionsAreNotedTogether(t *testing.T) {
 	n := served(m)
 	times, noted := 0, make(map[partition.ID]bool)
 	for tick := range 100 { // 10 s: one write every 100 ms, each in another partition
-		now := start + time.Duration(tick)*100*time.Millisecond
+		now := start.Add(time.Duration(tick) * 100 * time.Millisecond)
 		if tick < partitions {
 			op := putOp(uint64(tick + 1))
 			for i := 0; partition.Of(op.Key, partitions) != partition.ID(tick); i++ {
@@ -112,7 +112,7 @@ func TestACommitIsNotedAgainWhenAConnectionBreaks(t *testing.T) {
 	n.Stored(n.Writes(0), now)
 	notes := func(ticks int) (count int) {
 		for range ticks {
-			now += 100 * time.Millisecond
+			now = now.Add(100 * time.Millisecond)
 			n.Tick(now)
 			writes := n.Writes(0)
 			count += len(writes)

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"pipelinedht/partition"
+	"pipelinedht/partition/health"
 )
 
 // progress is another copy of a partition as its primary sees it. States:
@@ -47,13 +48,12 @@ type progress struct {
 	lane      partition.Lane
 	isBlocked bool // it is in peer.blocked
 
-	asked   time.Duration // when the last message was sent that needs an answer
-	waiting time.Duration // since when an answer is missing; 0: no answer is missing
-	resent  time.Duration // live: when entries last counted as lost
-	// owed is since when the copy has entries to acknowledge and has acknowledged none of them; 0: it has
-	// none. It goes on when a connection breaks, because a copy that answers every question may still get no
-	// entry.
-	owed time.Duration
+	asked   health.Instant // when the last message was sent that needs an answer
+	waiting health.Instant // since when an answer is missing; 0: no answer is missing
+	resent  health.Instant // live: when entries last counted as lost
+	// unackedSince is zero if everything is acknowledged. It goes on when a connection breaks, because a replica
+	// that responds to every query may still get no entry.
+	unackedSince health.Instant
 	// ahead is how many bytes may delay the next acknowledgement. At first these are the bytes that were under
 	// way to the node when the wait began. It does not fall during the wait, although peer.inFlight does.
 	ahead int
@@ -167,7 +167,7 @@ func (pr *progress) onReport(m *Report) {
 	case pr.inSync() && p.log.Last.Seq < m.Commit: // the same for this node's disk
 		p.damaged = true
 	}
-	if !pr.leases(p.row.Term) && n.now-pr.beaconSent >= n.cfg.HeartbeatInterval/5 {
+	if !pr.leases(p.row.Term) && n.now.Sub(pr.health.LastHeartbeat()) >= n.cfg.HeartbeatInterval/5 {
 		pr.sendBeacon() // it has just started, and need not wait for the next turn
 	}
 	pr.continueFrom(m)
@@ -236,16 +236,18 @@ func (pr *progress) catchUp() {
 // goLive begins to send entries to the copy, which has everything up to seq.
 func (pr *progress) goLive(seq partition.Seq) {
 	if seq > pr.acked || seq >= pr.primary.log.Last.Seq {
-		pr.owed = 0
+		pr.unackedSince = 0
 	}
 	pr.state, pr.acked, pr.sent, pr.waiting = live, seq, seq, 0
 }
 
 // isCatchingUp reports whether the replica is a learner that will be in sync after its transfer.
-func (pr *progress) isCatchingUp() bool { return pr.transfer != nil && !pr.inSync() && !pr.isSilent() }
+func (pr *progress) isCatchingUp() bool { return pr.transfer != nil && !pr.inSync() && !pr.hasFailed() }
 
 // isIdle reports whether the copy must get nothing, because its disk is full and no write waits for it.
-func (pr *progress) isIdle() bool { return pr.full && !slices.Contains(pr.primary.required, pr) }
+func (pr *progress) isIdle() bool {
+	return pr.health.IsFull() && !slices.Contains(pr.primary.required, pr)
+}
 
 // tick repeats messages that may have been lost. It repeats nothing to a lost node. Otherwise all entries in
 // memory would be encoded twice a second for no receiver.
@@ -256,16 +258,16 @@ func (pr *progress) tick() {
 		return
 	}
 	if pr.state == live {
-		if pr.owed != 0 && n.now-max(pr.owed, pr.ackedAt) >= resend {
+		if pr.unackedSince != 0 && n.now.Sub(max(pr.unackedSince, pr.ackedAt)) >= resend {
 			pr.ahead = max(pr.ahead, pr.inFlight) // nothing arrives, so later bytes may delay the entries, too
 		}
-		if pr.acked < pr.sent && pr.isOverdue(max(pr.waiting, pr.resent), resend, 4*resend) && !pr.isLost() {
+		if pr.acked < pr.sent && pr.isOverdue(max(pr.waiting, pr.resent), resend, 4*resend) && !pr.health.IsSuspect(n.now) {
 			pr.resend(pr.acked)
 		}
 		pr.releaseTransfer()
 		return
 	}
-	if n.now-pr.asked < resend {
+	if n.now.Sub(pr.asked) < resend {
 		return
 	}
 	switch pr.state {
@@ -283,10 +285,10 @@ func (pr *progress) tick() {
 // isOverdue reports whether what was sent since then counts as lost, after patience without an
 // acknowledgement. If the node acknowledges other messages meanwhile, this takes up to most, because the node
 // may be working through a queue.
-func (pr *progress) isOverdue(since, patience, most time.Duration) bool {
+func (pr *progress) isOverdue(since health.Instant, patience, most time.Duration) bool {
 	now := pr.primary.node.now
-	waited := now - since - pr.transit()
-	return waited >= patience && (now-pr.ackedAt >= patience || waited >= most)
+	waited := now.Sub(since) - pr.transit()
+	return waited >= patience && (now.Sub(pr.ackedAt) >= patience || waited >= most)
 }
 
 // transit returns how long a slow network may need for what the copy has to acknowledge next. Large values of
@@ -294,7 +296,7 @@ func (pr *progress) isOverdue(since, patience, most time.Duration) bool {
 // wait for them.
 func (pr *progress) transit() time.Duration {
 	bytes, w := pr.inFlight, &pr.primary.window
-	if pr.owed != 0 {
+	if pr.unackedSince != 0 {
 		bytes = max(bytes, pr.ahead)
 	}
 	if pr.acked >= w.base.Seq && pr.acked < w.last() {
@@ -334,8 +336,8 @@ func (pr *progress) sendEntries(large **AppendBatch) {
 		pr.flights = append(pr.flights, flight{pr.sent, bytes, bytes - len(entries)*partition.EntryOverhead})
 		pr.inFlight += bytes
 		pr.expectAnswer()
-		if pr.owed == 0 {
-			pr.owed, pr.ahead = pr.asked, 0
+		if pr.unackedSince == 0 {
+			pr.unackedSince, pr.ahead = pr.asked, 0
 		}
 		if len(pr.flights) == 1 {
 			pr.ahead = max(pr.ahead, pr.inFlight)
@@ -416,14 +418,14 @@ func (pr *progress) onAck(m *Ack) {
 	}
 	acked := max(pr.acked, min(m.Seq, pr.sent))
 	if pr.landed(acked) >= n.cfg.ProbeBytes {
-		pr.noteArrival()
+		pr.health.OnLargeAck(n.now)
 	}
 	if acked > pr.acked {
-		pr.acked, pr.owed, pr.ahead = acked, n.now, pr.inFlight
+		pr.acked, pr.unackedSince, pr.ahead = acked, n.now, pr.inFlight
 	}
 	pr.ackedAt = n.now
 	if pr.waiting = n.now; pr.acked >= pr.sent {
-		pr.waiting, pr.owed = 0, 0
+		pr.waiting, pr.unackedSince = 0, 0
 	}
 	if len(pr.flights) == 0 && pr.sent < p.window.last() {
 		p.hasEntries() // entries may wait to switch lanes
@@ -436,39 +438,16 @@ func (pr *progress) onAck(m *Ack) {
 	}
 }
 
-// isSilent reports whether service should continue without the copy, because its node grants nothing, its
-// store hangs, or data do not reach it. A slow acknowledgement does not mean that the copy is silent. There
-// is a queue, and with much work the other copies would have one just as long.
-func (pr *progress) isSilent() bool {
-	n := pr.primary.node
-	if pr.isLost() {
-		return true
-	}
-	from := max(n.resumed, pr.primary.began)
-	since := func(t time.Duration) time.Duration { return n.now - max(t, from) }
-	if since(max(pr.granted, pr.ackedAt)) > n.cfg.SuspectTimeout || since(pr.granted) > 2*n.cfg.SuspectTimeout {
-		return true
-	}
-	late := n.cfg.AckTimeout + pr.transit()
-	if pr.isDeaf() || since(pr.owed) > late && pr.misses(pr.owed) {
-		return true
-	}
-	if pr.waiting == 0 || pr.state == transferring {
-		return false
-	}
-	return pr.stuck && since(max(pr.waiting, pr.ackedAt)) > n.cfg.SuspectTimeout || since(pr.waiting) > late && pr.misses(pr.waiting)
-}
-
 // isResponsive reports whether a learner acknowledges and grants at present, so that no write has to wait for
 // it when it is counted. The grants of a process that is gone stay valid for a while, and do not show that it
 // runs.
 func (pr *progress) isResponsive() bool {
 	n := pr.primary.node
-	return !pr.isSilent() && pr.leases(pr.primary.row.Term) && (pr.waiting == 0 || n.now-pr.waiting < n.cfg.HeartbeatInterval)
+	return !pr.hasFailed() && pr.leases(pr.primary.row.Term) && (pr.waiting == 0 || n.now.Sub(pr.waiting) < n.cfg.HeartbeatInterval)
 }
 
 // canLead reports whether the copy is in sync and may become primary soon.
 func (pr *progress) canLead() bool {
 	isDown := pr.primary.node.m.IsSilent(pr.id)
-	return pr.inSync() && !isDown && !pr.isDraining() && !pr.needsAll && !pr.isSilent()
+	return pr.inSync() && !isDown && !pr.isDraining() && !pr.needsAll && !pr.hasFailed()
 }

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"pipelinedht/partition"
+	"pipelinedht/partition/health"
 )
 
 // A message that is too large for its lane would be lost, and all writes of the node would wait until it is
@@ -70,7 +71,7 @@ func TestEntriesAreNotRepeatedToALostNode(t *testing.T) {
 	}
 	now := start
 	sent := func(d time.Duration) (times int) {
-		for until := now + d; now < until; now += 50 * time.Millisecond {
+		for until := now.Add(d); now < until; now = now.Add(50 * time.Millisecond) {
 			n.Tick(now)
 			for _, out := range n.Messages() {
 				if _, ok := out.Message.(*AppendBatch); ok && out.To == 2 {
@@ -97,8 +98,8 @@ func TestAFullLearnerIsFedNothingUntilItHasSpace(t *testing.T) {
 	n := served(onePartition(1, 2))
 	n.Receive(2, 1, &LeaseGrant{Version: 10, Sent: start, Taken: 9, Full: true}, start)
 	n.Receive(2, 1, &Report{Term: 10, Number: 1}, start)
-	begun := func(from, to time.Duration) bool {
-		for now := from; now < to; now += 50 * time.Millisecond {
+	begun := func(from, to health.Instant) bool {
+		for now := from; now < to; now = now.Add(50 * time.Millisecond) {
 			n.Tick(now)
 			messages := n.Messages()
 			if r := n.Ready(); len(r.Changes)+len(r.Jobs)+len(messages) > 0 {
@@ -109,11 +110,11 @@ func TestAFullLearnerIsFedNothingUntilItHasSpace(t *testing.T) {
 	}
 	n.Messages()
 	n.Ready()
-	if begun(start, start+5*time.Second) {
+	if begun(start, start.Add(5*time.Second)) {
 		t.Error("the full learner is fed or grown")
 	}
-	n.Receive(2, 1, &LeaseGrant{Version: 10, Sent: start, Taken: 9}, start+5*time.Second)
-	if !begun(start+5*time.Second, start+10*time.Second) {
+	n.Receive(2, 1, &LeaseGrant{Version: 10, Sent: start, Taken: 9}, start.Add(5*time.Second))
+	if !begun(start.Add(5*time.Second), start.Add(10*time.Second)) {
 		t.Error("a learner with space again is left alone")
 	}
 }
@@ -135,11 +136,11 @@ func TestANewCopyGetsAShortLog(t *testing.T) {
 	n, _ := withCopiesToMake(1)
 	f := filler{T: t, n: n}
 	f.write(200, start)
-	n.Tick(start + n.cfg.LogRetention)
-	f.write(35, start+n.cfg.LogRetention)
-	n.Tick(start + 2*n.cfg.LogRetention)
+	n.Tick(start.Add(n.cfg.LogRetention))
+	f.write(35, start.Add(n.cfg.LogRetention))
+	n.Tick(start.Add(2 * n.cfg.LogRetention))
 	n.Ready()
-	n.Receive(2, 1, &Report{Term: 10, Number: n.copies[0].primary.progress(2).number}, start+2*n.cfg.LogRetention)
+	n.Receive(2, 1, &Report{Term: 10, Number: n.copies[0].primary.progress(2).number}, start.Add(2*n.cfg.LogRetention))
 	jobs := n.Ready().Jobs
 	if len(jobs) != 1 || !jobs[0].Reset || jobs[0].Tail != 200 {
 		t.Errorf("of 235 entries the last 35 are young: began %+v, want a transfer of the whole copy, with the log after entry 200", jobs)
@@ -180,7 +181,7 @@ func TestAQueuedTransferBeginsWhenWritesComeToWaitForIt(t *testing.T) {
 		t.Fatalf("began %+v", jobs)
 	}
 	m.Table[5].MinInSync = 2
-	n.Tick(start + tick)
+	n.Tick(start.Add(tick))
 	if jobs := transfersBegun(n); len(jobs) != 1 || jobs[0].Partition != 5 || !jobs[0].Urgent {
 		t.Errorf("began %+v, want an urgent transfer of partition 5", jobs)
 	}

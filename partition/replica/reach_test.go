@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"pipelinedht/partition"
+	"pipelinedht/partition/health"
 )
 
 // One value that takes 13 s on an ordinary slow line (16 MiB over 10 Mbit/s) is no fault of any node. Here it is
@@ -33,7 +34,7 @@ func TestAValueThatTakesLongIsNoFault(t *testing.T) {
 			for w.now < began+2*time.Minute {
 				w.let(t, 500*time.Millisecond)
 				for _, n := range w.nodes {
-					if s := n.core.speed.trouble; s != 0 {
+					if s := n.core.DegradedNodes()[n.id]; s != health.OK {
 						t.Fatalf("%v: node %d says of itself that it is slow: %v", w.now-began, n.id, s)
 					}
 				}
@@ -66,7 +67,7 @@ func TestAnotherNodesLargeRequestsAreNoFault(t *testing.T) {
 		for w.now < end {
 			w.let(t, 100*time.Millisecond)
 			for _, n := range w.nodes {
-				if n.core.speed.isSlow() {
+				if n.core.health.IsSlow() {
 					t.Fatalf("seed %d: node %d says after %v that it takes writes badly", w.seed, n.id, w.now-end+30*time.Second)
 				}
 			}
@@ -89,9 +90,8 @@ func TestASlowNodeAndTheLastReleaseDoNotPassRolesToAndFro(t *testing.T) {
 				w.released[n.id] = true
 			}
 		}
-		slow.core.speed.trouble = SlowDisk // as its comparison with the other new nodes says
-		slow.core.speed.times = 1
-		slow.core.speed.until = slow.core.now + time.Minute
+		slow.lag = 700 * time.Millisecond
+		w.until(t, "slow", slow.core.health.IsSlow)
 		version := w.authority.latest().Version
 		w.let(t, 20*time.Second)
 		if now := w.authority.latest().Version; now > version+10 {
@@ -102,32 +102,29 @@ func TestASlowNodeAndTheLastReleaseDoNotPassRolesToAndFro(t *testing.T) {
 
 // A disk that stores 125 MB/s needs 130 ms for a value of 16 MiB. Nodes without such values need 2 ms for a batch.
 func TestADiskWithLargeValuesIsNotSlow(t *testing.T) {
-	w := withSpareCopies(t, 3001)
-	w.quiet = true
-	n := w.nodes[0].core
-	n.storing = storing{}
-	batch := []Write{{Entries: []partition.Entry{{Value: make([]byte, 16<<20)}}}}
+	m, now := health.NewMonitor(1, health.DefaultThresholds(), start), start
+	batch := batchOf([]Write{{Entries: []partition.Entry{{Value: make([]byte, 16<<20)}}}})
 	for range 5 {
-		n.storing.writes, n.storing.since = 1, n.now
-		n.setTime(n.now + 130*time.Millisecond)
-		n.storing.stored(n, batch)
+		m.OnWritesStarted(1, now)
+		now = now.Add(130 * time.Millisecond)
+		m.OnStored(batch, now)
 	}
-	if pace := n.storing.took.pace(); pace >= slowStore {
-		t.Errorf("the disk counts as slow: pace %d", pace)
+	if latency := m.DiskLatency(); latency != 0 {
+		t.Errorf("large batches count for the disk: latency bucket %d", latency)
 	}
 }
 
-// While a node gets copies, the test of its disk waits behind them, too.
+// While a node receives transfers, the probe of its disk waits behind them, too.
 func TestADiskThatGetsCopiesIsNotSlow(t *testing.T) {
-	n := withSpareCopies(t, 3001).nodes[0].core
-	n.storing = storing{}
+	m, now := health.NewMonitor(1, health.DefaultThresholds(), start), start
 	for range 5 {
-		n.storing.writes, n.storing.since = 1, n.now
-		n.storing.stored(n, []Write{{Chunk: &Chunk{}}})
-		n.StoreProbed(300*time.Millisecond, n.now+300*time.Millisecond)
+		m.OnWritesStarted(1, now)
+		m.OnStored(batchOf([]Write{{Chunk: &Chunk{}}}), now)
+		now = now.Add(300 * time.Millisecond)
+		m.OnDiskSample(300*time.Millisecond, now)
 	}
-	if pace := n.storing.took.pace(); pace >= slowStore {
-		t.Errorf("the disk counts as slow: pace %d", pace)
+	if latency := m.DiskLatency(); latency != 0 {
+		t.Errorf("probes behind chunks count for the disk: latency bucket %d", latency)
 	}
 }
 
@@ -138,22 +135,20 @@ func TestAnOperationBetweenTicksDoesNotMakeTheDiskSlow(t *testing.T) {
 	n := w.node(row.Primary).core
 	w.quiet = true
 	w.let(t, 5*time.Second)
-	n.storing = storing{}
 	for i := range uint64(5) {
-		tick := n.now + time.Second
+		tick := n.now.Add(time.Second)
 		n.Tick(tick)
-		n.Writes(0)
-		n.storing.writes = 0
-		began := tick + 60*time.Millisecond
+		n.Stored(n.Writes(tick), tick)
+		began := tick.Add(60 * time.Millisecond)
 		op := partition.Op{Key: []byte(w.truth.keys[0][0]), Kind: partition.OpPut, Term: row.Term}
 		op.ID = partition.OpID{Node: 77, Incarnation: 1, Counter: i + 1}
 		op.MadeAfter = n.copies[0].log.Commit
 		if accepted, _, err := n.Propose(Ticket(1000+i), &op, Seen{}, 0, 1); !accepted { // as package host does it
 			t.Fatal(err)
 		}
-		n.Stored(n.Writes(began), began+time.Millisecond)
+		n.Stored(n.Writes(began), began.Add(time.Millisecond))
 	}
-	if pace := n.storing.took.pace(); pace > 1 {
+	if pace := n.health.DiskLatency(); pace > 1 {
 		t.Errorf("a disk that takes 1 ms has pace %d", pace)
 	}
 }
@@ -184,7 +179,7 @@ func TestALargeValueMovesOverASlowLine(t *testing.T) {
 		for w.now < began+2*time.Minute && !w.settled() {
 			w.let(t, 100*time.Millisecond)
 			for _, n := range w.nodes {
-				if n.core.speed.isSlow() {
+				if n.core.health.IsSlow() {
 					slow++
 				}
 			}
@@ -212,9 +207,9 @@ func TestABackupThatWaitsForRaftIsNotSlow(t *testing.T) {
 		for range 300 {
 			w.let(t, 100*time.Millisecond)
 			for _, n := range w.nodes {
-				if n.core.speed.isSlow() && !slices.Contains(seen, n.id) {
+				if n.core.health.IsSlow() && !slices.Contains(seen, n.id) {
 					seen = append(seen, n.id)
-					t.Errorf("seed %d: node %d is slow: %v; old primary %d", w.seed, n.id, n.core.speed.trouble, old.id)
+					t.Errorf("seed %d: node %d is slow: %v; old primary %d", w.seed, n.id, n.core.DegradedNodes()[n.id], old.id)
 				}
 			}
 		}
@@ -306,13 +301,13 @@ func TestANodeThatIsDownLeadsNothing(t *testing.T) {
 				t.Errorf("seed %d: node %d is down, and leads %d partitions", w.seed, down, leads)
 			}
 			another := w.node(w.authority.latest().Table[0].Primary).core
-			if got := another.Status().Slow[down]; got != BadNetwork {
+			if got := another.DegradedNodes()[down]; got != health.SlowNetwork {
 				t.Errorf("seed %d: node %d is down, but its beacons arrive: status has %q", w.seed, down, got)
 			}
 			w.node(down).hearsNoMaps = false
 			w.authority.setState(down, partition.Active)
 			w.until(t, "settled again", w.settled)
-			if got := another.Status().Slow; len(got) > 0 {
+			if got := another.DegradedNodes(); len(got) > 0 {
 				t.Errorf("seed %d: all nodes work again, but status has %v", w.seed, got)
 			}
 		}
@@ -354,11 +349,11 @@ func TestASilentNetworkIsNotAGoodOne(t *testing.T) {
 			}
 		}
 		paths(w.narrow)
-		w.until(t, "slow", bad.core.speed.isSlow)
+		w.until(t, "slow", bad.core.health.IsSlow)
 		paths(w.cuts)
 		for range 200 {
 			w.let(t, 100*time.Millisecond)
-			if !bad.core.speed.isSlow() {
+			if !bad.core.health.IsSlow() {
 				t.Fatalf("seed %d: the node hears nobody, and says that its network is good", w.seed)
 			}
 		}
@@ -366,7 +361,7 @@ func TestASilentNetworkIsNotAGoodOne(t *testing.T) {
 		w.let(t, time.Second)
 		clear(w.narrow)
 		w.until(t, "settled again", w.settled)
-		if times := bad.core.speed.times; times > 1 {
+		if times := bad.core.health.SlowEpisodes(); times > 1 {
 			t.Errorf("seed %d: the network was bad once, but the node counted as slow %d times", w.seed, times)
 		}
 	}

@@ -2,10 +2,9 @@ package replica
 
 import (
 	"slices"
-	"time"
 
 	"pipelinedht/partition"
-	"pipelinedht/partition/spread"
+	"pipelinedht/partition/health"
 )
 
 // Changes of the in-sync set
@@ -22,7 +21,7 @@ import (
 // Another one, where node 3 dies in the middle of a write. Times are since then:
 //
 //	0.00 s  in sync 1 2 3   the entry is on 1 and 2, and waits: 3 must acknowledge it, too (advanceCommit)
-//	1.00 s                  3 granted nothing for Config.SuspectTimeout (isSilent), so 1 2 is proposed (dropSilent)
+//	1.00 s                  3 has granted nothing for SuspectTimeout, so 1 2 is proposed (drop_follower.go)
 //	1.02 s  in sync 1 2     the map has it (resolved). The entry is committed, and the client gets an answer
 //
 // If the process of 3 is gone, its address refuses connections, and the cluster does not wait for the first
@@ -40,7 +39,8 @@ type proposal struct {
 	// once a tick, because each change of the map costs every node some work.
 	urgent bool
 	forced bool // service cannot continue without it, because a copy that must acknowledge is silent
-	made   time.Duration
+	made   health.Instant
+	drops  []DroppedReplica // the replicas that it removes from the set because of their health
 }
 
 // names reports whether the proposed in-sync set has id.
@@ -77,6 +77,7 @@ func (cs *changes) take() (list []partition.Change) {
 
 // resolved continues when the outcome of a proposal is known and the map shows it.
 func (p *proposal) resolved(n *Node) {
+	p.reportDrops(n)
 	if p.from != nil {
 		// The take-over may have failed, and another node may be primary by now. So only the present map
 		// counts.
@@ -105,7 +106,6 @@ func (p *primary) proposeChange(to partition.NodeID, inSync []partition.NodeID, 
 
 // reconfigure proposes the next step, if there is one and none is under way.
 func (p *primary) reconfigure() {
-	n := p.node
 	switch {
 	case p.proposed != nil:
 	case p.row.Unclean:
@@ -113,10 +113,10 @@ func (p *primary) reconfigure() {
 	case p.isUnfit():
 	case p.phase == steppedDown:
 		// A stranded primary would only keep the followers from taking over.
-		if gone := p.droppable(); len(gone) > 0 || !p.isStranded() {
-			p.proposeChange(n.cfg.Self, without(p.row.InSync, gone...), proposal{change: partition.Change{NewTerm: true}, urgent: true})
+		if drops := p.droppable(); len(drops) > 0 || !p.isStranded() {
+			p.proposeWithout(drops, proposal{change: partition.Change{NewTerm: true}, urgent: true})
 		}
-	case p.dropSilent():
+	case p.dropFailed():
 	case p.isBlocked():
 		p.grow()
 	case p.phase == serving:
@@ -131,77 +131,6 @@ func (p *primary) confirm() {
 		declines := p.log.Missing != nil || p.log.Last.Seq == 0 || p.damaged && len(p.row.Former) > 0
 		p.proposeChange(p.node.cfg.Self, p.row.InSync, proposal{change: partition.Change{NewTerm: true, Decline: declines}, urgent: true})
 	}
-}
-
-// dropSilent proposes the set without copies that are silent or damaged, as far as it may (spread.go). A node
-// that stops does not drop silent copies: see "Draining" below.
-func (p *primary) dropSilent() bool {
-	if p.phase == recovering && p.node.now < p.dropAfter {
-		return false
-	}
-	uncounted := false
-	for _, pr := range p.others {
-		if pr.counted && (pr.isDraining() || pr.isTooSlow() || pr.isSilent()) {
-			pr.counted, uncounted = false, true
-		}
-	}
-	if uncounted {
-		p.updateOthers()
-	}
-	return p.dropFromSet(p.droppable(), proposal{forced: true})
-}
-
-// dropFromSet proposes the in-sync set without some copies. It returns false if that changes nothing.
-func (p *primary) dropFromSet(gone []partition.NodeID, as proposal) bool {
-	if len(gone) > 0 {
-		p.proposeChange(p.node.cfg.Self, without(p.row.InSync, gone...), as)
-	}
-	return len(gone) > 0
-}
-
-// dropSlow proposes the set without a slow copy, if there are enough copies without it.
-func (p *primary) dropSlow() bool {
-	for _, pr := range p.others {
-		if pr.isTooSlow() && pr.inSync() {
-			return p.dropFromSet([]partition.NodeID{pr.id}, proposal{})
-		}
-	}
-	return false
-}
-
-// isTooSlow reports whether the copy is slow and the partition has enough copies without it. Copies that will
-// leave the set do not count. Otherwise nothing could move to a slow node, and no other one could leave.
-func (pr *progress) isTooSlow() bool {
-	p := pr.primary
-	if !pr.slow || p.isBlocked() {
-		return false
-	}
-	stay := slices.DeleteFunc(without(p.row.InSync, pr.id), func(id partition.NodeID) bool { return !slices.Contains(p.row.Target, id) })
-	// A slow copy is better than none when a disk or a zone fails.
-	return len(stay) >= max(p.row.MinInSync, 2) && spread.Of(p.node.m, stay) >= spread.Of(p.node.m, p.row.Target)
-}
-
-// dropDraining proposes the set without copies whose nodes will stop soon or are full, as far as the minimum
-// allows.
-func (p *primary) dropDraining() bool {
-	n := p.node
-	if n.isDraining() {
-		return false
-	}
-	var gone []partition.NodeID
-	for _, pr := range p.others {
-		waits := !pr.full && n.now-pr.stopping < n.cfg.HeartbeatInterval
-		if pr.isDraining() && !waits && pr.inSync() && p.worksWithout(append(slices.Clip(gone), pr.id)...) {
-			gone = append(gone, pr.id)
-		}
-	}
-	return p.dropFromSet(gone, proposal{urgent: true})
-}
-
-// worksWithout reports whether the in-sync set still takes writes, in as many zones, without some replicas.
-func (c *localCopy) worksWithout(ids ...partition.NodeID) bool {
-	set := without(c.row.InSync, ids...)
-	return len(set) >= c.row.MinInSync && c.keepsZones(set)
 }
 
 // growGap is how many entries a learner may lack to be counted.
@@ -245,7 +174,7 @@ func (p *primary) grow() bool {
 // handOver proposes another copy as primary, if that one should lead. The old primary stays in the set. As long
 // as it may not have seen the change, its acknowledgement and its lease are needed.
 func (p *primary) handOver() bool {
-	if !p.node.isDraining() && !p.node.speed.isSlow() && slices.ContainsFunc(p.others, (*progress).isCatchingUp) {
+	if !p.node.isDraining() && !p.node.health.IsSlow() && slices.ContainsFunc(p.others, (*progress).isCatchingUp) {
 		return false // the next primary would begin the transfer again, and may lack the compacted log for a delta
 	}
 	next := p.successor()
@@ -260,7 +189,7 @@ func (p *primary) handOver() bool {
 func (p *primary) successor() *progress {
 	n := p.node
 	leaves := n.isDraining()
-	if !leaves && !n.speed.isSlow() && slices.Index(p.row.Target, n.cfg.Self) == 0 {
+	if !leaves && !n.health.IsSlow() && slices.Index(p.row.Target, n.cfg.Self) == 0 {
 		return nil // the usual case, in every tick
 	}
 	candidates := p.candidates()
@@ -271,7 +200,7 @@ func (p *primary) successor() *progress {
 	retires := false // this node should lead, and is slow
 	for _, id := range candidates {
 		if id == n.cfg.Self {
-			if !leaves && !n.speed.isSlow() {
+			if !leaves && !n.health.IsSlow() {
 				return nil
 			}
 			retires = !leaves
@@ -281,9 +210,9 @@ func (p *primary) successor() *progress {
 		switch {
 		case pr == nil || pr.state != live || !pr.canLead() || !pr.leases(p.row.Term):
 		case !leaves && p.deposed.waits(n, id):
-		case retires && pr.pace == 0: // the first releases do not know that this node is slow, and would hand back
+		case retires && pr.health.DiskLatency() == 0: // the first releases do not know that this node is slow, and would hand back
 			return nil
-		case !pr.slow:
+		case !pr.health.IsSlow():
 			return pr
 		case slow == nil:
 			slow = pr
@@ -310,7 +239,7 @@ func (p *primary) shrink() bool {
 	})
 	for _, id := range p.row.Target {
 		peer, ok := p.node.m.Peer(id)
-		awaited := !ok || peer.State == partition.Active && !(len(stay) >= 2 && p.keepsZones(stay) && p.node.peer(id).slow)
+		awaited := !ok || peer.State == partition.Active && !(len(stay) >= 2 && p.keepsZones(stay) && p.node.peer(id).health.IsSlow())
 		if !slices.Contains(stay, id) && (!leaves || awaited || len(stay) < p.row.MinInSync) {
 			return false
 		}
@@ -354,6 +283,6 @@ func (c *localCopy) canStopWithout() bool {
 	n := c.node
 	p := n.peer(c.row.Primary)
 	now, _ := n.m.Peer(p.id)
-	primaryStops := p.stopping != 0 && now.Incarnation <= p.inc // otherwise it has been started again since
-	return primaryStops || p.gone || n.m.IsSilent(p.id) || !c.worksWithout(n.cfg.Self)
+	primaryStops := p.health.StoppingSince() != 0 && now.Incarnation <= p.inc // otherwise it has been started again since
+	return primaryStops || p.health.IsUnreachable() || n.m.IsSilent(p.id) || !c.worksWithout(n.cfg.Self)
 }

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"pipelinedht/partition"
+	"pipelinedht/partition/health"
 )
 
 // Urgent changes are proposed at once, and the others with them, or with the next tick.
@@ -27,7 +28,7 @@ func TestChangesThatCanWaitAreProposedTogether(t *testing.T) {
 	propose(false)
 	propose(false)
 	expect("before the tick", 0)
-	n.Tick(start + tick)
+	n.Tick(start.Add(tick))
 	expect("after the tick", 2)
 	propose(false)
 	propose(true)
@@ -46,7 +47,7 @@ func TestACopyThatIsGoneIsNotLetBackForItsLastGrants(t *testing.T) {
 		dropped := make(map[partition.ID]bool)
 		for end := w.now + 2*DefaultConfig(1, 1).LeaseDuration; w.now < end; {
 			for _, n := range w.nodes[1:] {
-				n.input(func(now time.Duration) { n.core.Refused(victim.id, now) })
+				n.input(func(now health.Instant) { n.core.Refused(victim.id, now) })
 			}
 			if err := w.runUntil(w.now + 10*time.Millisecond); err != nil {
 				t.Fatal(err)
@@ -81,9 +82,9 @@ func TestAFullFollowerIsDroppedAsFarAsTheMinimumAllows(t *testing.T) {
 		m.Table[0].MinInSync = minimum
 		n := served(m)
 		n.Receive(2, 1, &LeaseGrant{Version: 10, Sent: start, Taken: 9, Full: true}, start)
-		n.Tick(start + 50*time.Millisecond)
+		n.Tick(start.Add(50 * time.Millisecond))
 		r := n.Ready()
-		accepted, _, err := n.Propose(1, putOp(1), Seen{}, start+50*time.Millisecond, 1000)
+		accepted, _, err := n.Propose(1, putOp(1), Seen{}, start.Add(50*time.Millisecond), 1000)
 		if want == nil {
 			if len(r.Changes) > 0 || accepted || !errors.Is(err, partition.ErrNoSpace) {
 				t.Errorf("minimum %d: proposed %+v, a put %t, %v; want nothing and ErrNoSpace", minimum, r.Changes, accepted, err)
@@ -171,8 +172,8 @@ func TestAnUncleanPrimaryServesNothingAndSaysWhetherItsReplicaIsComplete(t *test
 			t.Errorf("%s: proposed %+v", name, r.Changes)
 		}
 		n.Resolved(start) // and it has failed
-		n.Tick(start + tick)
-		if n.CheckRead(0, 10, []byte("k"), start+tick) == nil {
+		n.Tick(start.Add(tick))
+		if n.CheckRead(0, 10, []byte("k"), start.Add(tick)) == nil {
 			t.Errorf("%s: a read may be answered", name)
 		}
 	}
@@ -184,7 +185,7 @@ func TestAFormerReplicaIsNotDeleted(t *testing.T) {
 		m.Table[0].InSync, m.Table[0].Target, m.Table[0].Former = []partition.NodeID{1}, []partition.NodeID{1, 2}, former
 		n := New(DefaultConfig(3, 1), map[partition.ID]partition.Position{0: {LogStart: 1}}, start)
 		n.SetMap(m, start)
-		n.Tick(start + tick)
+		n.Tick(start.Add(tick))
 		asks := slices.ContainsFunc(n.Messages(), func(out Outbound) bool { _, ok := out.Message.(*Detached); return ok })
 		if asks != (former == nil) {
 			t.Errorf("former replicas %v: node 3 asks whether it may delete its replica: %v", former, asks)
@@ -199,7 +200,7 @@ func TestNoCompleteReplicaIsGivenUpForOneThatIsDown(t *testing.T) {
 		m.Table[0].InSync, m.Table[0].Target = []partition.NodeID{1, 2, 3, 4}, []partition.NodeID{1, 2, 5}
 		m.Peers[2].State, m.Peers[4].State = state, partition.Down
 		n := served(m)
-		n.Tick(start + tick)
+		n.Tick(start.Add(tick))
 		if got := n.Ready().Changes; len(got) != want {
 			t.Errorf("node 3 is %v: proposed %+v, want %d changes", state, got, want)
 		}

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"pipelinedht/partition"
+	"pipelinedht/partition/health"
 )
 
 // How much of a log is kept
@@ -65,7 +66,7 @@ type retention struct {
 
 // moment is where the log ended at some time.
 type moment struct {
-	at   time.Duration
+	at   health.Instant
 	last partition.Seq
 }
 
@@ -73,7 +74,7 @@ type moment struct {
 // keys, 4 KiB, that is 32 MiB, which fits in a message.
 const maxLog = 8192
 
-func (r *retention) begin(log *partition.Position, now time.Duration) {
+func (r *retention) begin(log *partition.Position, now health.Instant) {
 	r.older, r.newer = moment{now, log.LogStart - 1}, moment{now, log.Last.Seq}
 }
 
@@ -83,14 +84,14 @@ func (c *localCopy) beginRetention() {
 }
 
 // note notes last, where the log ends now, unless it has done so within the time keep.
-func (r *retention) note(keep, now time.Duration, last partition.Seq) {
-	if now-r.newer.at >= keep {
+func (r *retention) note(keep time.Duration, now health.Instant, last partition.Seq) {
+	if now.Sub(r.newer.at) >= keep {
 		r.older, r.newer = r.newer, moment{now, last}
 	}
 }
 
 // youngAfter returns a sequence up to which no record is younger than keep. last is where the log ends now.
-func (r *retention) youngAfter(keep, now time.Duration, last partition.Seq) partition.Seq {
+func (r *retention) youngAfter(keep time.Duration, now health.Instant, last partition.Seq) partition.Seq {
 	r.note(keep, now, last)
 	return r.older.last
 }
@@ -129,7 +130,7 @@ func (c *localCopy) trimPoint(least partition.Seq) partition.Seq {
 	}
 	upto = min(upto, c.log.Commit, last-min(last, least))
 	sent := c.forFeeds.youngAfter(cfg.ChangefeedRetention, now, last) // feeds have it, or start again
-	if hasFeeds := c.node.feedSeen != 0 && now-c.node.feedSeen < cfg.ChangefeedRetention; hasFeeds {
+	if hasFeeds := c.node.feedSeen != 0 && now.Sub(c.node.feedSeen) < cfg.ChangefeedRetention; hasFeeds {
 		share := partition.Seq(min(cfg.MaxChangefeedRecords/len(c.node.copies), maxLog/2))
 		upto = min(upto, max(sent, last-min(last, share)))
 	}

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"pipelinedht/partition"
+	"pipelinedht/partition/health"
 )
 
 // playCatchUp plays a history in which clients never pause, and a transfer takes longer than log and window last.
@@ -122,7 +123,7 @@ func TestASnapshotGoesOnAfterAHiccup(t *testing.T) {
 			receiver := w.node(row.Target[2])
 			clear(w.truth.snapshots)
 			w.damageCopy(receiver, 0)
-			receiver.input(func(time.Duration) { receiver.core.Damaged(0) })
+			receiver.input(func(health.Instant) { receiver.core.Damaged(0) })
 			w.until(t, "the snapshot is under way", func() bool {
 				tr := w.node(row.Primary).core.copy(0).primary.progress(receiver.id).transfer
 				return tr != nil && tr.isUnderWay()

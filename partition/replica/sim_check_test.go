@@ -77,7 +77,7 @@ func (w *world) checkNode(n *simNode) {
 		if p == nil || g.core == nil || now >= p.leaseUntil || p.leaseVersion == 0 {
 			continue
 		}
-		started := g.clock()-g.core.started < g.core.cfg.TakeoverDelay
+		started := g.clock().Sub(g.core.started) < g.core.cfg.TakeoverDelay
 		if q := g.core.peers[n.id]; !started && (q == nil || g.clock() >= q.promiseUntil) {
 			t.fail("invariant 5: node %d has a lease from node %d that no promise backs", n.id, g.id)
 		}

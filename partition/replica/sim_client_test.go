@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"pipelinedht/partition"
+	"pipelinedht/partition/health"
 )
 
 // simClient does one operation after another. It sends and repeats each one like a node does for its clients.
@@ -246,8 +247,8 @@ func (n *simNode) propose(op partition.Op, seen Seen, done func(partition.Outcom
 	var accepted bool
 	var out partition.Outcome
 	var err error
-	n.input(func(now time.Duration) {
-		accepted, out, err = n.core.Propose(t, &op, seen, now, partition.Stamp(n.clock()/time.Microsecond))
+	n.input(func(now health.Instant) {
+		accepted, out, err = n.core.Propose(t, &op, seen, now, partition.Stamp(time.Duration(n.clock())/time.Microsecond))
 	})
 	if accepted {
 		return

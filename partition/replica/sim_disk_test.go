@@ -5,9 +5,9 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"time"
 
 	"pipelinedht/partition"
+	"pipelinedht/partition/health"
 )
 
 // diskCopy is a copy in the store.
@@ -188,7 +188,7 @@ func (n *simNode) do(job Job) {
 			}
 		}
 	}
-	n.input(func(now time.Duration) { n.core.JobDone(job, r, now) })
+	n.input(func(now health.Instant) { n.core.JobDone(job, r, now) })
 }
 
 func (n *simNode) build(job Job) (*Chunk, error) {
@@ -297,7 +297,7 @@ func (w *world) damageAtStart(n *simNode) {
 func (w *world) damageRunning(n *simNode) {
 	if id := partition.ID(w.rng.IntN(simPartitions)); n.core != nil && w.damageCopy(n, id) {
 		w.truth.damaged++
-		n.input(func(now time.Duration) { n.core.Damaged(id) })
+		n.input(func(now health.Instant) { n.core.Damaged(id) })
 	}
 }
 
@@ -307,6 +307,6 @@ func (n *simNode) unreadable(id partition.ID) bool {
 	if d == nil || !d.damaged {
 		return false
 	}
-	n.input(func(now time.Duration) { n.core.Damaged(id) })
+	n.input(func(now health.Instant) { n.core.Damaged(id) })
 	return true
 }

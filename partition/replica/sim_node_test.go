@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"pipelinedht/partition"
+	"pipelinedht/partition/health"
 )
 
 // simTime is the cluster's time at the beginning, in microseconds.
@@ -45,12 +46,12 @@ type simNode struct {
 }
 
 // clock returns the node's own time. Clocks differ by hours, and run up to 2 % fast or slow.
-func (n *simNode) clock() time.Duration {
+func (n *simNode) clock() health.Instant {
 	now := n.w.now
 	if n.stoppedAt != 0 {
 		now = n.stoppedAt
 	}
-	return n.offset + time.Duration(float64(now)*n.rate)
+	return health.Instant(n.offset + time.Duration(float64(now)*n.rate))
 }
 
 func (n *simNode) config() Config {
@@ -113,7 +114,7 @@ func (n *simNode) startClock() {
 	if n.stoppedAt != 0 {
 		n.offset -= time.Duration(float64(n.w.now-n.stoppedAt) * n.rate)
 		n.stoppedAt = 0
-		n.input(func(now time.Duration) { n.core.LoseLeases(partition.Time(simTime+n.w.now/time.Microsecond), now) })
+		n.input(func(now health.Instant) { n.core.LoseLeases(partition.Time(simTime+n.w.now/time.Microsecond), now) })
 	}
 }
 
@@ -185,7 +186,7 @@ func (n *simNode) probeStore(life int) {
 		if n.life != life {
 			return
 		}
-		n.whenAwake(func() { n.input(func(now time.Duration) { n.core.StoreProbed(took, now) }) })
+		n.whenAwake(func() { n.input(func(now health.Instant) { n.core.StoreProbed(took, now) }) })
 		n.w.after(5*time.Second, func() { n.probeStore(life) }) // as package host does
 	})
 }
@@ -197,7 +198,8 @@ func (n *simNode) expireAll(life int) {
 	}
 	n.whenAwake(func() {
 		now := n.core.Time(n.clock())
-		for id, d := range n.disk {
+		for _, id := range slices.Sorted(maps.Keys(n.disk)) { // the same seed, the same history
+			d := n.disk[id]
 			if n.w.quiet || d.damaged || now == 0 {
 				continue
 			}
@@ -229,7 +231,7 @@ func (n *simNode) whenAwake(fn func()) {
 }
 
 // input gives the core an input and does what it returns.
-func (n *simNode) input(step func(now time.Duration)) {
+func (n *simNode) input(step func(now health.Instant)) {
 	if n.core == nil {
 		return
 	}
@@ -323,7 +325,7 @@ func (n *simNode) store() {
 				if n.life == life {
 					n.whenAwake(func() {
 						n.storing = false
-						n.input(func(now time.Duration) { n.core.Stored(writes, now) })
+						n.input(func(now health.Instant) { n.core.Stored(writes, now) })
 					})
 				}
 			})
@@ -401,7 +403,7 @@ func (n *simNode) learn() {
 			if !w.idle {
 				if w.authority.reaches(n) && !n.hearsNoMaps {
 					n.mapIndex = min(latest, n.mapIndex+1+w.rng.IntN(3))
-					n.input(func(now time.Duration) { n.core.SetMap(w.authority.maps[n.mapIndex], now) })
+					n.input(func(now health.Instant) { n.core.SetMap(w.authority.maps[n.mapIndex], now) })
 				}
 			}
 			n.learn()

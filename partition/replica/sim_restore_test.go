@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"pipelinedht/partition"
+	"pipelinedht/partition/health"
 )
 
 // restore is a fault of some histories: all nodes are killed, and one of them starts with an old state of its
@@ -100,7 +101,7 @@ func (n *simNode) rescue(job Job) {
 			return
 		}
 		if len(keys) == 0 {
-			n.input(func(now time.Duration) { n.core.JobDone(job, JobResult{}, now) })
+			n.input(func(now health.Instant) { n.core.JobDone(job, JobResult{}, now) })
 			return
 		}
 		rec, row := d.data[keys[0]], n.w.authority.latest().Table[job.Partition]

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"pipelinedht/partition"
+	"pipelinedht/partition/health"
 )
 
 // A world is a simulated cluster. Its network loses, doubles, delays and reorders messages. Its nodes crash,
@@ -190,7 +191,7 @@ func (w *world) run(faultTime, calmTime time.Duration) error {
 		if n.core != nil && n.core.stopping {
 			n.crash()
 		}
-		n.input(func(now time.Duration) { n.core.SetFull(false, now) })
+		n.input(func(now health.Instant) { n.core.SetFull(false, now) })
 		if n.core == nil && !n.dead {
 			n.start()
 		}
@@ -297,7 +298,7 @@ func (w *world) disturb() {
 		w.logf("the disk of node %d takes %v longer for %v", n.id, n.lag, d)
 		w.after(d, func() { n.lag = 0 })
 	case 15:
-		w.authority.closeStamp(partition.Stamp(n.clock() / time.Microsecond))
+		w.authority.closeStamp(partition.Stamp(time.Duration(n.clock()) / time.Microsecond))
 	case 14:
 		w.fill(n)
 	case 13:
@@ -337,7 +338,7 @@ func (w *world) disturb() {
 	case 9:
 		if n.core != nil {
 			peer := w.nodes[w.rng.IntN(len(w.nodes))].id
-			n.input(func(now time.Duration) { n.core.Lost(peer, now) })
+			n.input(func(now health.Instant) { n.core.Lost(peer, now) })
 		}
 	}
 }
@@ -349,10 +350,10 @@ func (w *world) fill(n *simNode) {
 	}
 	d, life := time.Duration(w.rng.IntN(5000))*time.Millisecond, n.life
 	w.logf("node %d is full for %v", n.id, d)
-	n.input(func(now time.Duration) { n.core.SetFull(true, now) })
+	n.input(func(now health.Instant) { n.core.SetFull(true, now) })
 	w.after(d, func() {
 		if n.life == life {
-			n.input(func(now time.Duration) { n.core.SetFull(false, now) })
+			n.input(func(now health.Instant) { n.core.SetFull(false, now) })
 		}
 	})
 }
@@ -368,7 +369,7 @@ func (w *world) breakConnections() {
 	w.broken++
 	for _, n := range w.nodes {
 		for _, m := range w.nodes {
-			n.input(func(now time.Duration) { n.core.Lost(m.id, now) })
+			n.input(func(now health.Instant) { n.core.Lost(m.id, now) })
 		}
 	}
 }
@@ -412,7 +413,7 @@ func (w *world) jams(from *simNode, line simLine, size int) bool {
 	life := from.life
 	w.after(simBreak, func() {
 		if from.life == life {
-			from.whenAwake(func() { from.input(func(now time.Duration) { from.core.Lost(line.to, now) }) })
+			from.whenAwake(func() { from.input(func(now health.Instant) { from.core.Lost(line.to, now) }) })
 		}
 	})
 	return true
@@ -485,7 +486,7 @@ func (w *world) carry(from *simNode, out Outbound) {
 			}
 		}
 		to.whenAwake(func() {
-			to.input(func(now time.Duration) { to.core.Receive(from.id, inc, m, now) })
+			to.input(func(now health.Instant) { to.core.Receive(from.id, inc, m, now) })
 		})
 	}
 	w.after(delay, deliver)

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"pipelinedht/partition"
+	"pipelinedht/partition/health"
 )
 
 // rolesOf returns how many partitions a node leads, and of how many it has a copy in sync.
@@ -143,17 +144,16 @@ func TestAFewSlowBatchesDoNotMakeANodeSlow(t *testing.T) {
 		w.quiet = true
 		w.let(t, 5*time.Second)
 		n := w.nodes[0].core
-		n.storing = storing{}
 		for range 3 {
 			n.StoreProbed(300*time.Millisecond, n.now)
 		}
 		for range 300 {
 			if getsCopies {
-				n.storing.writes++
-				n.storing.stored(n, []Write{{Chunk: &Chunk{}}})
+				n.health.OnWritesStarted(1, n.now)
+				n.health.OnStored(health.Batch{Writes: 1, HasChunk: true}, n.now)
 			}
 			w.let(t, 100*time.Millisecond)
-			if n.speed.isSlow() {
+			if n.health.IsSlow() {
 				t.Fatalf("gets copies %v: after three slow batches the node counts as slow", getsCopies)
 			}
 		}

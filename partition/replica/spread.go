@@ -2,9 +2,9 @@ package replica
 
 import (
 	"slices"
-	"time"
 
 	"pipelinedht/partition"
+	"pipelinedht/partition/health"
 	"pipelinedht/partition/spread"
 )
 
@@ -67,43 +67,19 @@ func (c *localCopy) breaksTie(set []partition.NodeID) bool {
 	if c.blockedSince == 0 {
 		c.blockedSince = n.now
 	}
-	if n.now-c.blockedSince < n.cfg.AckTimeout || c.requiredSpread() == spread.TwoZones ||
+	if n.now.Sub(c.blockedSince) < n.cfg.AckTimeout || c.requiredSpread() == spread.TwoZones ||
 		len(spread.Up(n.m, c.row.InSync, n.cfg.Self)) > 2 || len(c.spares(set)) > 0 {
 		return false
 	}
 	hasOthers := false
 	for _, p := range n.m.Peers {
 		if !slices.Contains(c.row.InSync, p.ID) && !n.m.IsSilent(p.ID) {
-			if hasOthers = true; n.peer(p.ID).granted > c.blockedSince {
+			if hasOthers = true; n.peer(p.ID).health.LastGrant() > c.blockedSince {
 				return true
 			}
 		}
 	}
 	return !hasOthers
-}
-
-// droppable returns the in-sync replicas that have failed and may be dropped now. If others have failed that may
-// not, the primary is blocked.
-func (p *primary) droppable() []partition.NodeID {
-	var damaged, failed []partition.NodeID
-	admitted := true // each of them says that it has failed
-	for _, pr := range p.others {
-		switch {
-		case !pr.inSync():
-		case pr.state == known && pr.needsAll:
-			damaged, failed = append(damaged, pr.id), append(failed, pr.id)
-		case pr.isSilent() && !p.node.stopping:
-			failed, admitted = append(failed, pr.id), admitted && pr.stuck
-		}
-	}
-	if len(failed) > len(damaged) {
-		set := without(p.row.InSync, failed...)
-		if !(p.keepsSpread(set) || admitted && p.keepsZones(set) || p.breaksTie(set)) {
-			return damaged
-		}
-	}
-	p.blockedSince = 0
-	return failed
 }
 
 // isBlocked reports whether the primary has to wait for a silent replica that it may not drop.
@@ -120,13 +96,9 @@ func (p *primary) isStranded() bool {
 
 // heardOf returns those nodes that answer this one, itself included.
 func (n *Node) heardOf(ids []partition.NodeID) []partition.NodeID {
-	return slices.DeleteFunc(slices.Clone(ids), func(id partition.NodeID) bool { return id != n.cfg.Self && !n.peer(id).isGranting() })
-}
-
-// isGranting reports whether the peer has answered a beacon within Config.SuspectTimeout.
-func (p *peer) isGranting() bool {
-	n := p.node
-	return !p.gone && n.now-max(p.granted, n.resumed) <= n.cfg.SuspectTimeout
+	return slices.DeleteFunc(slices.Clone(ids), func(id partition.NodeID) bool {
+		return id != n.cfg.Self && !n.peer(id).health.IsGranting(n.now)
+	})
 }
 
 // mayTakeOver reports whether this follower may drop its primary. Followers that it does not hear do not count,
@@ -140,7 +112,7 @@ func (c *localCopy) mayTakeOver() bool {
 	}
 	for id, at := range c.suspects {
 		seconded := c.keepsSpread(append(slices.Clip(set), id)) && (isShort || c.keepsZones(set))
-		if n.now-at <= 2*n.cfg.ResendInterval && (id == c.row.Primary || seconded) {
+		if n.now.Sub(at) <= 2*n.cfg.ResendInterval && (id == c.row.Primary || seconded) {
 			return true
 		}
 	}
@@ -150,7 +122,7 @@ func (c *localCopy) mayTakeOver() bool {
 // suspectPrimary tells the followers that the primary has failed. They may need a second opinion.
 func (c *localCopy) suspectPrimary() {
 	n := c.node
-	if n.m.Level < partition.SpreadLevel || c.suspectSent != 0 && n.now-c.suspectSent < n.cfg.ResendInterval {
+	if n.m.Level < partition.SpreadLevel || c.suspectSent != 0 && n.now.Sub(c.suspectSent) < n.cfg.ResendInterval {
 		return
 	}
 	c.suspectSent = n.now
@@ -162,14 +134,14 @@ func (c *localCopy) suspectPrimary() {
 // onSuspect notes a second opinion.
 func (c *localCopy) onSuspect(from partition.NodeID) {
 	if c.suspects == nil {
-		c.suspects = make(map[partition.NodeID]time.Duration)
+		c.suspects = make(map[partition.NodeID]health.Instant)
 	}
 	c.suspects[from] = c.node.now
 }
 
 // opinions is what a replica knows, in one term, when its partition waits for a second opinion.
 type opinions struct {
-	blockedSince time.Duration                      // since when it would drop a replica, and may not; 0: it would not
-	suspects     map[partition.NodeID]time.Duration // when each node last sent Suspect
-	suspectSent  time.Duration                      // when this node did
+	blockedSince health.Instant                      // since when it would drop a replica, and may not; 0: it would not
+	suspects     map[partition.NodeID]health.Instant // when each node last sent Suspect
+	suspectSent  health.Instant                      // when this node did
 }

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"pipelinedht/partition"
+	"pipelinedht/partition/health"
 )
 
 // spreadWorld is a settled cluster without faults. All its partitions have the first nodes as their target. zones
@@ -129,7 +130,7 @@ func TestWritesNeedTwoZonesUntilOneIsDown(t *testing.T) {
 		"cut off":  func(w *world, n *simNode) { w.cut(n.id, 1, 2) },
 		"slow":     func(w *world, n *simNode) { n.lag = 700 * time.Millisecond },
 		"stopping": func(w *world, n *simNode) { n.input(n.core.Withdraw) },
-		"full":     func(w *world, n *simNode) { n.input(func(now time.Duration) { n.core.SetFull(true, now) }) },
+		"full":     func(w *world, n *simNode) { n.input(func(now health.Instant) { n.core.SetFull(true, now) }) },
 	} {
 		t.Run(name, func(t *testing.T) {
 			w := spreadWorld(t, "aab", 3)

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"pipelinedht/partition"
+	"pipelinedht/partition/health"
 )
 
 // ledByNode1 is a map whose partitions all have the target 1 2 3, as the plan makes them for three nodes.
@@ -16,10 +17,10 @@ func ledByNode1(partitions int, level partition.Level) *partition.Map {
 }
 
 // takenOver returns the partitions that a node proposes first to take over from node 1, and when it does.
-func takenOver(self partition.NodeID, m *partition.Map) (ids []partition.ID, at time.Duration) {
+func takenOver(self partition.NodeID, m *partition.Map) (ids []partition.ID, at health.Instant) {
 	n := New(DefaultConfig(self, 1), nil, start)
 	n.SetMap(m, start)
-	for at = start; len(ids) == 0 && at < start+time.Minute; at += tick {
+	for at = start; len(ids) == 0 && at < start.Add(time.Minute); at = at.Add(tick) {
 		n.Tick(at)
 		r := n.Ready()
 		for _, change := range r.Changes {

@@ -5,9 +5,10 @@ import (
 	"time"
 
 	"pipelinedht/partition"
+	"pipelinedht/partition/health"
 )
 
-const start = 100 * time.Second
+const start = health.Instant(100 * time.Second)
 
 const tick = 50 * time.Millisecond
 
@@ -56,7 +57,7 @@ type filler struct {
 }
 
 // write makes entries, and returns up to where the log was cut meanwhile; 0: nowhere.
-func (f *filler) write(entries int, now time.Duration) (trimmed partition.Seq) {
+func (f *filler) write(entries int, now health.Instant) (trimmed partition.Seq) {
 	f.Helper()
 	for range entries {
 		f.written++

@@ -2,9 +2,9 @@ package replica
 
 import (
 	"slices"
-	"time"
 
 	"pipelinedht/partition"
+	"pipelinedht/partition/health"
 )
 
 // How a copy catches up
@@ -46,7 +46,7 @@ type transfer struct {
 	acked    int               // chunks that are durable at the receiver
 	total    int               // 0 until the last one is built
 	unacked  []*Chunk          // sent, and not durable yet
-	resent   time.Duration     // when these were last sent again
+	resent   health.Instant    // when these were last sent again
 }
 
 // isUrgent reports whether the transfer must not be slowed for the sake of clients. They wait for it, or it carries
@@ -237,11 +237,11 @@ func (pr *progress) onChunkAck(m *ChunkAck) {
 	}
 	for ; t.acked <= m.Index; t.acked++ {
 		if t.unacked[0].size() >= n.cfg.ProbeBytes {
-			pr.noteArrival()
+			pr.health.OnLargeAck(n.now)
 		}
 		t.unacked = slices.Delete(t.unacked, 0, 1)
 	}
-	pr.waiting, pr.ackedAt, pr.owed = n.now, n.now, 0
+	pr.waiting, pr.ackedAt, pr.unackedSince = n.now, n.now, 0
 	if t.total == 0 || t.acked < t.total {
 		t.buildNext()
 		return
@@ -256,7 +256,7 @@ func (pr *progress) releaseTransfer() {
 	if pr.transfer == nil || pr.state == transferring {
 		return
 	}
-	if pr.state != live || pr.sent == pr.primary.window.last() || pr.isLost() {
+	if pr.state != live || pr.sent == pr.primary.window.last() || pr.health.IsSuspect(pr.node.now) {
 		pr.stopTransfer()
 	}
 }
@@ -270,7 +270,7 @@ func (t *transfer) tick() {
 	pr, cfg := t.to, &t.to.primary.node.cfg
 	switch {
 	case len(t.unacked) == 0 || !pr.isOverdue(max(pr.waiting, t.resent), 2*cfg.ResendInterval, cfg.AckTimeout):
-	case !t.isUnderWay() || pr.isLost() || pr.isOverdue(pr.waiting, 2*cfg.AckTimeout, 2*cfg.AckTimeout):
+	case !t.isUnderWay() || pr.health.IsSuspect(pr.node.now) || pr.isOverdue(pr.waiting, 2*cfg.AckTimeout, 2*cfg.AckTimeout):
 		pr.probe()
 	default:
 		t.resend()

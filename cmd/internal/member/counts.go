@@ -116,7 +116,7 @@ func (ms *Member) WithoutSlow(m *partition.Map) *partition.Map {
 	if h == nil || m == nil {
 		return m
 	}
-	slow := h.Status().Slow
+	slow := h.DegradedNodes()
 	if len(slow) == 0 {
 		return m
 	}

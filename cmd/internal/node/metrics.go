@@ -8,8 +8,8 @@ import (
 	"pipelinedht/cmd/internal/limits"
 	"pipelinedht/cmd/internal/member"
 	"pipelinedht/partition"
+	"pipelinedht/partition/health"
 	"pipelinedht/partition/host"
-	"pipelinedht/partition/replica"
 )
 
 // newRegistry returns a registry with the node's own metrics; httpapi adds its own. deploy/alerts.yml and
@@ -139,16 +139,18 @@ func (c metrics) collectReplicas(s sender) {
 
 func (c metrics) collectCopies(s sender) {
 	var copies host.Status
-	if h := c.n.membership().Host(); h != nil {
-		copies = h.Status()
+	var slow health.Reason
+	ms := c.n.membership()
+	if h := ms.Host(); h != nil {
+		copies, slow = h.Status(), h.DegradedNodes()[ms.Record.Node]
 	}
 	s.gauge("dht_longest_stall_seconds", "Longest stall of the process: it was paused, or too busy.",
 		float64(copies.Totals.LongestStall)/1000)
 	s.gauge("dht_longest_batch_seconds", "Longest time that the store took to commit one batch of writes.",
 		copies.LongestBatch.Seconds())
-	for _, why := range []replica.SlowReason{replica.SlowDisk, replica.BadNetwork, replica.BadClock} {
+	for _, why := range []health.Reason{health.SlowDisk, health.SlowNetwork, health.ClockStall} {
 		s.flag("dht_slow", "1 if this node is degraded by a slow disk, a bad network or a jumping clock.",
-			copies.Slow[c.n.membership().Record.Node] == why, prometheus.Labels{"why": why.String()})
+			slow == why, prometheus.Labels{"why": why.SlowComponent()})
 	}
 	s.count("dht_copies_found_damaged_total", "Replicas on this node that were found damaged.", int64(copies.Damages))
 	s.count("dht_entries_sent_total", "Log entries sent to followers.", copies.Totals.EntriesSent)

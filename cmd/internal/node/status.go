@@ -18,8 +18,8 @@ import (
 	"pipelinedht/httpapi"
 	"pipelinedht/partition"
 	"pipelinedht/partition/admin"
+	"pipelinedht/partition/health"
 	"pipelinedht/partition/host"
-	"pipelinedht/partition/replica"
 )
 
 // Peers returns the names of all peers: this node's own first, the others sorted.
@@ -200,7 +200,7 @@ type NodeReport struct {
 	Usage       *httpapi.Usage           `json:"usage,omitempty"` // only on the way to other nodes
 	Transfers   []host.TransferStatus    `json:"transfers"`       // of copies to other nodes, under way
 
-	seenSlow map[partition.NodeID]replica.SlowReason // host.Status.Slow
+	seenSlow map[partition.NodeID]health.Reason // host.Host.DegradedNodes
 }
 
 // Kinds of NodeReport.Storage.
@@ -245,7 +245,7 @@ func (n *Node) askAll(ctx context.Context) *Status {
 	for i := range s.Nodes {
 		node := &s.Nodes[i]
 		node.NodeReport, node.Answers = heard[node.ID], heard[node.ID] != nil
-		node.slow = own.seenSlow[node.ID].String()
+		node.slow = own.seenSlow[node.ID].SlowComponent()
 		if node.Answers && node.Slow != "" {
 			node.slow = node.Slow
 		}
@@ -357,8 +357,8 @@ func (n *Node) report() *NodeReport {
 	}
 	if h := n.membership().Host(); h != nil {
 		copies := h.Status()
-		r.Damaged, r.Transfers, r.seenSlow = copies.Damaged, copies.Transfers, copies.Slow
-		r.Slow = r.seenSlow[n.membership().Record.Node].String()
+		r.Damaged, r.Transfers, r.seenSlow = copies.Damaged, copies.Transfers, h.DegradedNodes()
+		r.Slow = r.seenSlow[n.membership().Record.Node].SlowComponent()
 	}
 	return r
 }

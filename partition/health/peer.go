@@ -1,0 +1,189 @@
+package health
+
+import (
+	"time"
+
+	"pipelinedht/partition"
+)
+
+// Peer is what a Monitor knows of another node.
+type Peer struct {
+	monitor *Monitor
+	id      partition.NodeID
+
+	refused         bool    // its address has refused a connection since its last message
+	heartbeatAt     Instant // when it was last sent a heartbeat
+	unansweredSince Instant // the first heartbeat since its last message; zero if there was none
+	grantedAt       Instant // when the last grant that counted arrived, with a lease or without
+	downSince       Instant // since when its heartbeats arrive although it is down; zero if it is not down
+	path            path
+
+	// What it reports of itself.
+	stoppingSince Instant // zero if this incarnation has not said that it will stop
+	full          bool
+	stuck         bool
+	speed         reportedSpeed
+}
+
+type reportedSpeed struct {
+	at        Instant
+	slow      bool
+	disk      LatencyBucket
+	complains bool // that the path to this node is bad
+}
+
+// Report is what every heartbeat and lease grant says of its sender.
+type Report struct {
+	Stopping bool
+	Full     bool
+	Slow     bool
+	BadPath  bool // the sender finds the receiver's network bad
+	Disk     LatencyBucket
+}
+
+// OnRestart forgets what held only for the peer's previous incarnation.
+func (p *Peer) OnRestart(now Instant) {
+	p.stoppingSince, p.path, p.speed = 0, path{wokeAt: now}, reportedSpeed{}
+}
+
+// OnRefused records that the peer's address refuses connections, so its process is gone.
+func (p *Peer) OnRefused() { p.refused = true }
+
+// OnMessage records that the peer has sent anything at all.
+func (p *Peer) OnMessage(now Instant) {
+	p.endQuiet(now)
+	p.refused, p.unansweredSince = false, 0
+}
+
+// OnReport records what a heartbeat or lease grant says of the peer.
+func (p *Peer) OnReport(r Report, now Instant) {
+	if r.Stopping && p.stoppingSince == 0 {
+		p.stoppingSince = now
+	}
+	p.full = r.Full
+	p.speed = reportedSpeed{at: now, slow: r.Slow, disk: r.Disk, complains: r.BadPath}
+}
+
+// OnHeartbeatSent records a heartbeat to the peer. It reports whether an earlier one still has no response.
+func (p *Peer) OnHeartbeatSent(now Instant) (overdue bool) {
+	if overdue = p.unansweredSince != 0 && p.getsHeartbeats(now); !overdue {
+		p.unansweredSince = now
+	}
+	if p.path.ungrantedSince == 0 {
+		p.path.ungrantedSince = now
+	}
+	p.heartbeatAt = now
+	return overdue
+}
+
+// OnResponse records the response to the heartbeat that was sent at sent, even if it is too old to be a lease.
+func (p *Peer) OnResponse(sent Instant, diskStuck bool, now Instant) {
+	p.stuck = diskStuck
+	p.measurePath(sent, now)
+}
+
+// OnGrant records a response that counts: it is the newest, and this node has the map that it presumes.
+func (p *Peer) OnGrant(now Instant) { p.grantedAt = now }
+
+// LastHeartbeat returns when the peer was last sent a heartbeat.
+func (p *Peer) LastHeartbeat() Instant { return p.heartbeatAt }
+
+// LastGrant returns the time of the last OnGrant, or of AddPeer.
+func (p *Peer) LastGrant() Instant { return p.grantedAt }
+
+// getsHeartbeats reports whether the peer is sent heartbeats regularly. If not, its silence means nothing.
+func (p *Peer) getsHeartbeats(now Instant) bool {
+	return now.Sub(p.heartbeatAt) <= p.monitor.limits.SuspectTimeout/2
+}
+
+// Liveness returns Unreachable if the peer's process is gone, NoHeartbeat if it has sent nothing for SuspectTimeout
+// although it got heartbeats all the time, and otherwise OK.
+func (p *Peer) Liveness(now Instant) Reason {
+	m := p.monitor
+	switch {
+	case p.refused:
+		return Unreachable
+	case p.unansweredSince != 0 && p.getsHeartbeats(now) && m.awakeSince(p.unansweredSince, now) > m.limits.SuspectTimeout:
+		return NoHeartbeat
+	}
+	return OK
+}
+
+// IsSuspect reports whether Liveness has a reason.
+func (p *Peer) IsSuspect(now Instant) bool { return p.Liveness(now) != OK }
+
+// IsSuspectFor is IsSuspect for a caller that waits longer, unless the peer's process is known to be gone.
+func (p *Peer) IsSuspectFor(timeout time.Duration, now Instant) bool {
+	return p.IsSuspect(now) && (p.refused || now.Sub(p.unansweredSince) > timeout)
+}
+
+// IsUnreachable reports whether the peer's address has refused a connection since its last message.
+func (p *Peer) IsUnreachable() bool { return p.refused }
+
+// IsGranting reports whether the peer has responded to a heartbeat within SuspectTimeout.
+func (p *Peer) IsGranting(now Instant) bool {
+	return !p.refused && p.monitor.awakeSince(p.grantedAt, now) <= p.monitor.limits.SuspectTimeout
+}
+
+// DeniesLease is called for each heartbeat of the peer. down says whether the map has it as down. DeniesLease reports
+// whether the peer must lose its partitions for that: as soon as large messages to it are known to get lost, and
+// otherwise after three times SlowTimeout. So if only Raft's connections fail for a moment, no request has to wait.
+func (p *Peer) DeniesLease(down bool, now Instant) bool {
+	if !down {
+		p.downSince = 0
+		return false
+	}
+	if p.downSince == 0 {
+		p.downSince = now
+	}
+	return p.losesProbes(now) || now.Sub(p.downSince) > 3*p.monitor.limits.SlowTimeout
+}
+
+// TakeoverReason returns why the takeover delay has run out for a peer that is primary.
+func (p *Peer) TakeoverReason(now Instant) Reason {
+	switch {
+	case p.refused:
+		return Unreachable
+	case p.downSince != 0 && now.Sub(p.speed.at) <= p.monitor.limits.SuspectTimeout:
+		return MarkedDown
+	}
+	return NoHeartbeat
+}
+
+// Draining returns DiskFull or Stopping if the peer must get no new role and lose its present ones; otherwise OK.
+func (p *Peer) Draining() Reason {
+	switch {
+	case p.full:
+		return DiskFull
+	case p.stoppingSince != 0:
+		return Stopping
+	}
+	return OK
+}
+
+// IsFull reports whether the peer says that its disk is nearly full.
+func (p *Peer) IsFull() bool { return p.full }
+
+// StoppingSince returns when the peer first said that it will stop; zero if it has not.
+func (p *Peer) StoppingSince() Instant { return p.stoppingSince }
+
+// IsDiskStuck reports whether the peer says that its store finishes no write.
+func (p *Peer) IsDiskStuck() bool { return p.stuck }
+
+// IsSlow reports whether the peer says that it is slow.
+func (p *Peer) IsSlow() bool { return p.speed.slow }
+
+// SlowReason returns why the peer says that it is slow; OK if it does not. It sends no reason, but the latency of
+// its disk tells.
+func (p *Peer) SlowReason() Reason {
+	switch {
+	case !p.speed.slow:
+		return OK
+	case p.speed.disk >= minSlowDisk:
+		return SlowDisk
+	}
+	return SlowNetwork
+}
+
+// DiskLatency returns what the peer reports of its store. The first releases report nothing.
+func (p *Peer) DiskLatency() LatencyBucket { return p.speed.disk }

@@ -1,0 +1,93 @@
+package host
+
+import (
+	"context"
+	"maps"
+	"time"
+
+	"pipelinedht/partition"
+	"pipelinedht/partition/health"
+	"pipelinedht/partition/notify"
+	"pipelinedht/partition/replica"
+)
+
+// degradedNodes publishes which nodes are slow.
+type degradedNodes struct {
+	last    map[partition.NodeID]health.Reason // at the last tick; lockedCore.mu guards it
+	changed notify.Signal
+}
+
+func (d *degradedNodes) update(nodes map[partition.NodeID]health.Reason) {
+	if !maps.Equal(nodes, d.last) {
+		d.last = nodes
+		d.changed.Fire()
+	}
+}
+
+// DegradedNodes returns the nodes with a slow disk, network or clock (gray failure), this one included.
+func (h *Host) DegradedNodes() map[partition.NodeID]health.Reason {
+	h.core.mu.Lock()
+	defer h.core.mu.Unlock()
+	return h.core.degradedLocked(h.core.leases.clock())
+}
+
+// DegradedChanged returns a channel that is closed within a tick when DegradedNodes changes.
+func (h *Host) DegradedChanged() <-chan struct{} { return h.degraded.changed.Next() }
+
+// degradedLocked adds this node's clock to what the core knows.
+func (c *lockedCore) degradedLocked(now health.Instant) map[partition.NodeID]health.Reason {
+	nodes := c.core.DegradedNodes()
+	if c.stalls.AreFrequent(now) {
+		if nodes == nil {
+			nodes = make(map[partition.NodeID]health.Reason)
+		}
+		nodes[c.cfg.Self] = health.ClockStall
+	}
+	return nodes
+}
+
+// logOwnHealth logs when this node becomes slow, and when it is fast again, until ctx ends.
+func (h *Host) logOwnHealth(ctx context.Context) {
+	for logged := health.OK; ; {
+		changed := h.DegradedChanged()
+		reason := h.DegradedNodes()[h.cfg.Self]
+		switch reason {
+		case logged:
+		case health.OK:
+			h.cfg.Logger.Info("this node takes writes in time again")
+		default:
+			h.cfg.Logger.Warn("this node takes writes badly, so the others write without it as far as they can: see dht status",
+				"because_of", reason.SlowComponent())
+		}
+		logged = reason
+		select {
+		case <-changed:
+		case <-ctx.Done():
+			return
+		}
+	}
+}
+
+// dropLogInterval is how long a line on a dropped replica stands for all others of that peer and reason. One failure
+// drops a peer from hundreds of partitions, by several proposals.
+const dropLogInterval = 10 * time.Second
+
+// logDrops logs why this node has dropped followers and taken over from primaries, until ctx ends. That is no fault
+// of this node, so it is no warning.
+func (h *Host) logDrops(ctx context.Context) {
+	logged := make(map[replica.DroppedReplica]time.Time)
+	for drops := range h.drops.all(ctx) {
+		maps.DeleteFunc(logged, func(_ replica.DroppedReplica, at time.Time) bool { return time.Since(at) >= dropLogInterval })
+		for _, d := range drops {
+			if _, recent := logged[d]; recent {
+				continue
+			}
+			logged[d] = time.Now()
+			msg := "dropped a follower from in-sync sets"
+			if d.WasPrimary {
+				msg = "took partitions over from their primary"
+			}
+			h.cfg.Logger.Info(msg, "peer", d.Peer, "state", d.Reason.State(), "reason", d.Reason)
+		}
+	}
+}

@@ -1,0 +1,49 @@
+// Package notify wakes goroutines that wait for some state to change, so that they need not poll it.
+//
+// This package is implementation: it is not offered to other programs, and any release may change it.
+package notify
+
+import (
+	"context"
+	"sync"
+)
+
+// Signal tells any number of waiters that something has happened. A waiter first takes the channel, then checks the
+// state, and then waits. So it misses nothing. The zero value is ready for use.
+type Signal struct {
+	mu sync.Mutex
+	ch chan struct{} // Fire closes and forgets it; nil while no goroutine waits
+}
+
+// Next returns a channel that is closed at the next Fire.
+func (s *Signal) Next() <-chan struct{} {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.ch == nil {
+		s.ch = make(chan struct{})
+	}
+	return s.ch
+}
+
+// Fire wakes all waiters. It never blocks.
+func (s *Signal) Fire() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.ch != nil {
+		close(s.ch)
+		s.ch = nil
+	}
+}
+
+// Until returns a context that ends with ctx, and also when fired is closed.
+func Until(ctx context.Context, fired <-chan struct{}) (context.Context, context.CancelFunc) {
+	ctx, cancel := context.WithCancel(ctx)
+	go func() {
+		select {
+		case <-fired:
+			cancel()
+		case <-ctx.Done():
+		}
+	}()
+	return ctx, cancel
+}

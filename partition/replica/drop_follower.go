@@ -1,0 +1,158 @@
+package replica
+
+import (
+	"slices"
+
+	"pipelinedht/partition"
+	"pipelinedht/partition/health"
+	"pipelinedht/partition/spread"
+)
+
+// A write waits for every replica in the in-sync set. So the primary proposes the set without a follower that is
+// not healthy. Package health gives the reason, and this file decides whether the partition can do without it:
+//
+//	state of the follower   dropped by     unless
+//	suspect, or damaged     dropFailed     the set would shrink to one failure domain on this node's word (spread.go)
+//	degraded                dropSlow       too few replicas or zones would remain
+//	draining                dropDraining   the same, or this node drains too
+
+// DroppedReplica is a replica that leaves the in-sync set because of its health.
+type DroppedReplica struct {
+	Peer       partition.NodeID
+	WasPrimary bool // this node takes over from it
+	Reason     health.Reason
+}
+
+// failure returns why the partition should go on without the replica; health.OK if it should wait for it.
+func (pr *progress) failure() health.Reason {
+	f := health.Follower{TermStart: pr.primary.began, AckedAt: pr.ackedAt, UnackedSince: pr.unackedSince, Transit: pr.transit()}
+	if pr.state != transferring { // a transfer has timeouts of its own
+		f.WaitingSince = pr.waiting
+	}
+	return pr.health.CheckFollower(f, pr.node.now)
+}
+
+func (pr *progress) hasFailed() bool { return pr.failure() != health.OK }
+
+// dropFailed proposes the set without followers that are suspect or damaged, as far as it may.
+func (p *primary) dropFailed() bool {
+	if p.phase == recovering && p.node.now < p.dropAfter {
+		return false
+	}
+	uncounted := false
+	for _, pr := range p.others {
+		if pr.counted && (pr.isDraining() || pr.isTooSlow() || pr.hasFailed()) {
+			pr.counted, uncounted = false, true
+		}
+	}
+	if uncounted {
+		p.updateOthers()
+	}
+	return p.drop(p.droppable(), proposal{forced: true})
+}
+
+// droppable returns the followers that have failed and may be dropped now. If others have failed that may not, the
+// primary is blocked. A node that stops drops only damaged ones: see "Draining" in reconfigure.go.
+func (p *primary) droppable() []DroppedReplica {
+	var damaged, failed []DroppedReplica
+	admitted := true // each of them says that it has failed
+	for _, pr := range p.others {
+		switch {
+		case !pr.inSync():
+		case pr.state == known && pr.needsAll:
+			d := DroppedReplica{Peer: pr.id, Reason: health.Damaged}
+			damaged, failed = append(damaged, d), append(failed, d)
+		case !p.node.stopping:
+			if reason := pr.failure(); reason != health.OK {
+				failed = append(failed, DroppedReplica{Peer: pr.id, Reason: reason})
+				admitted = admitted && pr.health.IsDiskStuck()
+			}
+		}
+	}
+	if len(failed) > len(damaged) {
+		set := without(p.row.InSync, peersOf(failed)...)
+		if !(p.keepsSpread(set) || admitted && p.keepsZones(set) || p.breaksTie(set)) {
+			return damaged
+		}
+	}
+	p.blockedSince = 0
+	return failed
+}
+
+// dropSlow proposes the set without a slow follower, if there are enough replicas without it.
+func (p *primary) dropSlow() bool {
+	for _, pr := range p.others {
+		if pr.isTooSlow() && pr.inSync() {
+			return p.drop([]DroppedReplica{{Peer: pr.id, Reason: pr.health.SlowReason()}}, proposal{})
+		}
+	}
+	return false
+}
+
+// isTooSlow reports whether the replica is slow and the partition has enough replicas without it. Those that will
+// leave the set do not count. Otherwise nothing could move to a slow node, and no other one could leave.
+func (pr *progress) isTooSlow() bool {
+	p := pr.primary
+	if !pr.health.IsSlow() || p.isBlocked() {
+		return false
+	}
+	stay := slices.DeleteFunc(without(p.row.InSync, pr.id), func(id partition.NodeID) bool { return !slices.Contains(p.row.Target, id) })
+	// A slow replica is better than none when a disk or a zone fails.
+	return len(stay) >= max(p.row.MinInSync, 2) && spread.Of(p.node.m, stay) >= spread.Of(p.node.m, p.row.Target)
+}
+
+// dropDraining proposes the set without followers whose nodes will stop soon or are full, as far as the minimum
+// allows.
+func (p *primary) dropDraining() bool {
+	n := p.node
+	if n.isDraining() {
+		return false
+	}
+	var drops []DroppedReplica
+	for _, pr := range p.others {
+		reason := pr.health.Draining()
+		// This node may be about to be stopped, too.
+		waits := reason == health.Stopping && n.now.Sub(pr.health.StoppingSince()) < n.cfg.HeartbeatInterval
+		if reason != health.OK && !waits && pr.inSync() && p.worksWithout(append(peersOf(drops), pr.id)...) {
+			drops = append(drops, DroppedReplica{Peer: pr.id, Reason: reason})
+		}
+	}
+	return p.drop(drops, proposal{urgent: true})
+}
+
+// worksWithout reports whether the in-sync set still takes writes, in as many zones, without some replicas.
+func (c *localCopy) worksWithout(ids ...partition.NodeID) bool {
+	set := without(c.row.InSync, ids...)
+	return len(set) >= c.row.MinInSync && c.keepsZones(set)
+}
+
+// drop is proposeWithout if there is a follower to drop, and reports whether there is.
+func (p *primary) drop(drops []DroppedReplica, as proposal) bool {
+	if len(drops) > 0 {
+		p.proposeWithout(drops, as)
+	}
+	return len(drops) > 0
+}
+
+// proposeWithout proposes the in-sync set without some followers.
+func (p *primary) proposeWithout(drops []DroppedReplica, as proposal) {
+	as.drops = drops
+	p.proposeChange(p.node.cfg.Self, without(p.row.InSync, peersOf(drops)...), as)
+}
+
+// reportDrops puts those drops of a resolved proposal into Ready that the map shows. It may have lost to another one.
+func (p *proposal) reportDrops(n *Node) {
+	row := &n.m.Table[p.change.Partition]
+	for _, d := range p.drops {
+		if row.Primary == n.cfg.Self && !slices.Contains(row.InSync, d.Peer) {
+			n.out.ready.Dropped = append(n.out.ready.Dropped, d)
+		}
+	}
+}
+
+func peersOf(drops []DroppedReplica) (ids []partition.NodeID) {
+	for _, d := range drops {
+		ids = append(ids, d.Peer)
+	}
+	return ids
+}
