@@ -10,10 +10,10 @@ import (
 	"net/http"
 	"strconv"
 	"strings"
-	"time"
 
 	"pipelinedht/httpapi/record"
 	"pipelinedht/partition"
+	"pipelinedht/partition/kv"
 )
 
 // POST /db carries out many operations, one per line. The server takes the lines that have arrived, passes
@@ -23,68 +23,47 @@ import (
 // Lines that are carried out together have different keys. If a line's key is among them already, the line
 // waits until they are done. So the lines of a key take effect in their order.
 
-const (
-	// linesTogether is how many lines are carried out at once. Each linesPerPlace of them count as one
-	// request.
-	linesTogether, linesPerPlace = 256, 16
+// linesTogether is how many lines are executed as one group.
+const linesTogether = 256
 
-	// maxUncertain is how many keys may have a write of unknown outcome before the batch ends.
-	maxUncertain = 4096
+const ndjson = "application/x-ndjson"
 
-	// maxAhead is how far a restored version may be ahead of this node's clock; see limitRestore.
-	maxAhead = 24 * time.Hour
-
-	ndjson = "application/x-ndjson"
-)
-
-// batches has what all batches share.
+// batches handles POST /db.
 type batches struct {
-	table   Table
-	access  *Access
-	room    *capacity
-	keys    *keys // reads large values
-	hot     *hotKeys
-	drained context.Context
+	service *kv.Service
+	keys    *keys
 }
 
 // batch is one request with many operations.
 type batch struct {
-	*batches
-	r       *http.Request
+	service *kv.Service
+	ops     *kv.Batch
 	ctx     context.Context
-	op      string // the operation of lines that do not name one
-	minimal bool   // only gets and failures are answered
+	op      string // of lines that do not name one
+	minimal bool   // only gets and failures have a result line
 	strict  bool   // a missing key is a failure
-	bulk    bool   // the client has given it the lowest priority
 
 	lines   *batchLines
 	answers *batchAnswers
-	tried   int // number of the last line that was carried out
-	// uncertain has the keys with a write of unknown outcome. Later lines with these keys are not tried.
-	uncertain map[string]bool
+	tried   int // number of the last line that was executed
 }
 
-// batchLine is one line of a batch. It is not tried if err or passed is set. passed means that the line asks
-// for nothing.
+// batchLine is one line of a batch. It is not executed if Err or passed is set.
 type batchLine struct {
-	number  int // from 1
-	key     string
-	request partition.Request
-	passed  bool
-	err     error
+	kv.BatchOp
+	number int  // from 1
+	passed bool // the line asks for nothing, like the first line of a snapshot
 }
-
-var (
-	errTTL        = errors.New("the ttl is more than 100 years: give 0 for no expiry")
-	errBatchStops = fmt.Errorf("%w: this node is shutting down: continue on another node", partition.ErrUnavailable)
-)
 
 // serve answers POST /db.
 func (s *batches) serve(w http.ResponseWriter, r *http.Request) error {
+	opts := kv.BatchOptions{
+		Background: r.Header.Get("Priority") == "u=7", // RFC 9218 reserves this urgency for background tasks
+		Reserved:   true,                              // by batchLines
+	}
 	b := &batch{
-		batches: s, r: r, ctx: r.Context(), uncertain: make(map[string]bool),
+		service: s.service, ops: s.service.NewBatch(callerOf(s.service, r), opts), ctx: r.Context(),
 		minimal: preference(r.Header, "return") == "minimal", strict: s.keys.missingIsError(preference(r.Header, "handling")),
-		bulk: r.Header.Get("Priority") == "u=7", // RFC 9218 reserves this urgency for background tasks
 	}
 	var err error
 	if b.op, err = batchOp(r); err != nil {
@@ -95,18 +74,18 @@ func (s *batches) serve(w http.ResponseWriter, r *http.Request) error {
 	if b.minimal {
 		w.Header().Set("Preference-Applied", "return=minimal")
 	}
-	b.answers = newBatchAnswers(s.room, w)
+	b.answers = newBatchAnswers(s.service, w)
 	defer b.answers.close()
-	body := &batchBody{body: r.Body, control: http.NewResponseController(w), stopping: s.drained}
-	b.lines = newBatchLines(s.room, body, r, b.parse)
-	defer b.lines.release()
+	body := &batchBody{body: r.Body, control: http.NewResponseController(w), stopping: s.service.Draining()}
+	b.lines = newBatchLines(s.service, body, r, b.parse)
+	defer b.lines.memory.Release()
 	for {
 		together, err := b.lines.next(b.answers.waits())
 		if err == io.EOF {
 			return nil
 		}
-		if err == nil && b.tried == 0 && errors.Is(together[0].err, record.ErrNotLines) {
-			err = together[0].err // an array, for example: a part of it would be carried out
+		if err == nil && b.tried == 0 && errors.Is(together[0].Err, record.ErrNotLines) {
+			err = together[0].Err // an array, for example: a part of it would be carried out
 		}
 		if err == nil {
 			err = b.carryOut(together)
@@ -155,14 +134,10 @@ func (b *batch) parse(text []byte) (line batchLine) {
 	o, err := record.ParseOperation(text)
 	line.passed = o.IsOfNoKey()
 	if err == nil && !line.passed {
-		line.request, err = b.request(&o)
+		err = b.request(&o, &line.BatchOp)
 	}
-	if line.request.Op.Key != nil {
-		line.key = o.Key
-	}
-	var f *fault
-	if line.err = err; err != nil && !errors.As(err, &f) {
-		line.err = &fault{status: http.StatusBadRequest, err: err}
+	if line.Err = err; err != nil && !hasStatus(err) {
+		line.Err = &fault{status: http.StatusBadRequest, err: err}
 	}
 	return line
 }
@@ -175,63 +150,56 @@ func (b *batch) opOf(o *record.Operation) string {
 	return cmp.Or(o.Op, b.op)
 }
 
-// request returns an operation as a request to the Table. Carries all fields of partition.Record.
-func (b *batch) request(o *record.Operation) (q partition.Request, err error) {
+// request fills in q from a parsed line. It checks the service's limits as it goes, so that a line with several
+// errors always reports the same one.
+func (b *batch) request(o *record.Operation, q *kv.BatchOp) (err error) {
 	op := b.opOf(o)
-	// A record with a version exists somewhere, for example in a backup, and may be older than the limit.
-	tooLong := checkLength(o.Key, op == opAdd || op == opPut && o.Version == 0)
-	if len(o.Key) > maxOldKey {
-		return q, tooLong // without the key, which the answer would repeat
+	q.Existing = o.Version != 0
+	badKey := kv.CheckKey(o.Key, op == opAdd || op == opPut && !q.Existing)
+	if len(o.Key) > kv.MaxLegacyKey {
+		return badKey // without the key, which the result would repeat
 	}
-	q.Op.Key = []byte(o.Key)
+	q.Key = o.Key
 	switch err := checkOp(op); {
 	case err != nil:
-		return q, err
+		return err
 	case o.IsPrefix:
-		return q, errors.New("a prefix stands for many keys: list them without a delimiter")
-	case o.Key == "":
-		return q, errors.New("empty key")
-	case op != opAdd && (o.By != nil || o.Min != nil || o.Max != nil):
-		return q, errors.New(`by, min and max are for an add, which needs "op":"add"`)
-	case tooLong != nil:
-		return q, tooLong
+		return errors.New("a prefix stands for many keys: list them without a delimiter")
+	case o.Key != "" && op != opAdd && (o.By != nil || o.Min != nil || o.Max != nil):
+		return errors.New(`by, min and max are for an add, which needs "op":"add"`)
+	case badKey != nil:
+		return badKey
 	}
 	if o.IfMatch != "" || o.IfNoneMatch != "" {
 		if op == opGet || op == opRestore {
-			return q, fmt.Errorf("a %s takes no condition", op)
+			return fmt.Errorf("a %s takes no condition", op)
 		}
 		if q.Op.Condition, err = writeCondition(conditionHeader(o)); err != nil {
-			return q, err
+			return err
 		}
 	}
 	switch op {
 	case opGet:
 		q.Read = true
-		return q, nil
+		return nil
 	case opDelete:
 		q.Op.Kind = partition.OpDelete
-		return q, nil
+		return nil
 	case opAdd:
-		return q, addIn(o, &q.Op)
+		return addIn(o, &q.Op)
 	case opPut:
 		q.Op.Kind = partition.OpPut
 	case opRestore:
 		q.Op.Kind, q.Op.Stamp = partition.OpRestore, partition.Stamp(o.Version)
 		if o.Version == 0 {
-			return q, errors.New(`a restore needs the "etag" that the value had`)
+			return errors.New(`a restore needs the "etag" that the value had`)
 		}
 	}
-	c := partition.Content{Bytes: o.Value, MediaType: withoutC1(o.Type)}
-	switch {
-	case o.Value == nil:
-		return q, errors.New(`the line has no "value": list with &values, or delete with "op":"delete"`)
-	case len(o.Value) > b.room.limits.ValueBytes:
-		return q, faultf(http.StatusRequestEntityTooLarge, "value of %d bytes: at most %d are allowed", len(o.Value), b.room.limits.ValueBytes)
-	case o.TTL > maxTTL:
-		return q, errTTL
+	if o.Value == nil {
+		return errors.New(`the line has no "value": list with &values, or delete with "op":"delete"`)
 	}
-	q.Op.Value, q.Op.TTL = c.Value(), o.TTL
-	return q, checkMediaType(o.Type)
+	q.Content, q.Op.TTL = partition.Content{Bytes: o.Value, MediaType: withoutC1(o.Type)}, o.TTL
+	return cmp.Or(b.service.CheckValueSize(len(o.Value)), kv.CheckTTL(o.TTL), kv.CheckMediaType(o.Type))
 }
 
 // addIn fills in the operation for a line with an add.
@@ -241,11 +209,9 @@ func addIn(o *record.Operation, op *partition.Op) error {
 		return errors.New(`an add needs the number that it adds, such as "by":1`)
 	case o.Value != nil || o.Type != "":
 		return errors.New("an add takes no value and no type")
-	case o.TTL > maxTTL:
-		return errTTL
 	}
 	op.Kind, op.TTL, op.Add = partition.OpAdd, o.TTL, partition.Add{By: *o.By, Min: o.Min, Max: o.Max}
-	return checkBounds(o.Min, o.Max)
+	return cmp.Or(kv.CheckTTL(op.TTL), kv.CheckBounds(op.Add))
 }
 
 // conditionHeader returns the conditions of a line as the headers of a single request. In headers, versions
@@ -266,43 +232,22 @@ func conditionHeader(o *record.Operation) http.Header {
 // carryOut carries out lines with different keys, all at the same time, and answers them. If it returns an
 // error, it has tried none.
 func (b *batch) carryOut(together []batchLine) error {
-	if b.tried > 0 && b.drained.Err() != nil {
-		return errBatchStops
-	}
-	if len(b.uncertain) >= maxUncertain {
-		return fmt.Errorf("%w: too many writes had an unknown outcome", partition.ErrUnavailable)
+	if err := b.ops.Err(); err != nil { // before it waits for memory
+		return err
 	}
 	if err := b.answers.reserve(b.ctx); err != nil {
 		return err
 	}
-	requests := make([]*partition.Request, 0, len(together))
+	ops := make([]*kv.BatchOp, 0, len(together))
 	for i := range together {
-		line := &together[i]
-		if b.uncertain[line.key] {
-			line.err = faultf(http.StatusFailedDependency,
-				"not tried: the outcome of an earlier line for this key is unknown; read the key before you retry")
-		}
-		if line.err == nil && !line.passed {
-			line.err = b.allow(line)
-		}
-		if line.err == nil && !line.passed {
-			line.request.Background = b.bulk || line.request.Op.Kind == partition.OpRestore
-			if line.request.Op.Kind == partition.OpRestore {
-				b.limitRestore(&line.request.Op)
-			}
-			b.hot.note(line.key)
-			requests = append(requests, &line.request)
+		if line := &together[i]; !line.passed || line.Err != nil {
+			ops = append(ops, &line.BatchOp)
 		}
 	}
-	if len(requests) > 0 {
-		places := min(1+len(requests)/linesPerPlace, b.room.limits.Requests)
-		if err := b.acquire(places); err != nil {
-			return err
-		}
-		b.table.Batch(b.ctx, requests)
-		b.room.requests.Release(int64(places))
+	if err := b.ops.Execute(b.ctx, ops); err != nil {
+		return err
 	}
-	b.lines.release()
+	b.lines.memory.Release()
 	b.tried = together[len(together)-1].number
 	for i := range together {
 		b.answer(&together[i])
@@ -313,84 +258,37 @@ func (b *batch) carryOut(together []batchLine) error {
 	return b.answers.out.Flush()
 }
 
-// allow returns nil if the client has the right to a line's operation.
-func (b *batch) allow(line *batchLine) error {
-	if b.access == nil {
-		return nil
-	}
-	need := writeKeys
-	if line.request.Read {
-		need = readKeys
-	}
-	return b.access.allow(b.r, need, line.key)
-}
-
-// limitRestore makes sure that a restore does not change the versions of keys that its client has no right
-// to. All keys of a partition take their versions from one sequence. So if a restored version is in the
-// future, all later versions of the partition are above it. Example: a client may write users/, and restores
-// 60 keys there with versions of tomorrow. In a small table every partition has one of these keys, so all
-// keys get versions of tomorrow from then on. Later values from a backup or from a joining node then lose
-// against them.
-//
-// So a version in the future is kept only if the client may write all keys, and only up to maxAhead.
-// Otherwise the value is put with a new version, and only if the key has no value, because the versions do
-// not tell which of two values is the later one.
-func (b *batch) limitRestore(op *partition.Op) {
-	ahead := maxAhead
-	if b.access.allow(b.r, writeKeys, "") != nil {
-		op.Condition.IfAbsent, ahead = true, 0
-	}
-	if op.Stamp > partition.Stamp(time.Now().Add(ahead).UnixMicro()) {
-		op.Kind, op.Stamp, op.Condition.IfAbsent = partition.OpPut, 0, true
-	}
-}
-
-// acquire takes slots for requests. A batch that has not begun is refused like any other request. A batch
-// that has begun waits without a time-out, and its client cannot send more until then.
-func (b *batch) acquire(places int) error {
-	if b.tried == 0 {
-		return acquire(b.ctx, b.room.requests, places)
-	}
-	return b.room.requests.Acquire(b.ctx, int64(places))
-}
-
 // answer writes the answer to a line, also if the line was not carried out.
 func (b *batch) answer(line *batchLine) {
-	q := &line.request
-	defer q.Result.Close()
+	defer line.Result.Close()
 	a := record.Answer{Status: http.StatusOK}
-	err := line.err
+	err := line.Err
 	switch {
 	case err != nil || line.passed:
-	case q.Read:
-		if q.Err == nil && q.Result.Record.LeftOut > 0 {
-			b.answerLarge(line)
-			return
-		}
-		err = b.found(&a, &q.Result, q.Err)
-	case q.Err != nil:
-		err = writeError(q.Err)
+	case !line.Read:
+		err = b.written(&a, &line.Request)
+	case line.Result.Record.LeftOut > 0:
+		b.answerLarge(line)
+		return
 	default:
-		err = b.written(&a, q)
+		err = b.found(&a, &line.Result)
 	}
 	b.write(line, &a, err)
 }
 
-// answerLarge reads a large value and writes it as the answer.
+// answerLarge reads a large value and writes it as the result.
 func (b *batch) answerLarge(line *batchLine) {
-	result, release, err := b.keys.read(b.ctx, line.key, anyVersion)
-	defer release()
-	defer result.Close()
+	value, err := b.ops.ReadLarge(b.ctx, &line.BatchOp)
+	defer value.Close()
 	a := record.Answer{Status: http.StatusOK}
-	err = b.found(&a, &result, err)
+	if err == nil {
+		err = b.found(&a, &value.Result)
+	}
 	b.answers.pass(func() { b.write(line, &a, err) })
 }
 
-// found fills in the answer to a get. Carries all fields of partition.Record.
-func (b *batch) found(a *record.Answer, result *partition.Result, err error) error {
-	if err != nil {
-		return err
-	}
+// found fills in the result of a get.
+func (b *batch) found(a *record.Answer, result *partition.Result) error {
 	if !result.Found {
 		return b.missing(a)
 	}
@@ -437,12 +335,10 @@ func (b *batch) write(line *batchLine, a *record.Answer, err error) {
 	if err != nil {
 		a.Status, a.Detail = explain(err)
 		a.Line = line.number
-		if a.Unknown = a.Status == http.StatusGatewayTimeout; a.Unknown {
-			b.uncertain[line.key] = true
-		}
+		a.Unknown = a.Status == http.StatusGatewayTimeout
 	}
-	if err != nil || line.request.Read {
-		a.Key = line.key
+	if err != nil || line.Read {
+		a.Key = line.Key
 	} else if b.minimal {
 		return
 	}

@@ -14,13 +14,14 @@ import (
 	"time"
 
 	"pipelinedht/httpapi/record/lines"
+	"pipelinedht/partition/kv"
 )
 
 // A batch is read and answered at the same time. But most clients read the answers only after they have sent
 // all lines. If the server waited for such a client to read, both would wait for ever. So up to maxAnswers
 // bytes of answers wait in memory. Beyond that, the server ends the batch.
 //
-// Long lines, and waiting answers beyond smallValue, take memory from Limits.LargeBytes. While they do, the
+// Long lines, and waiting answers beyond kv.SmallValue, take memory from Limits.LargeBytes. While they do, the
 // client must send or read pieceBytes within pieceTimeout.
 
 const (
@@ -34,11 +35,11 @@ const (
 
 // batchLines reads the lines of a batch.
 type batchLines struct {
-	room  *capacity
-	ctx   context.Context
-	parse func(text []byte) batchLine
-	body  *batchBody
-	in    *bufio.Reader // in front of body
+	limits kv.Limits
+	ctx    context.Context
+	parse  func(text []byte) batchLine
+	body   *batchBody
+	in     *bufio.Reader // in front of body
 	// The client has given the length, so it sends all lines without waiting for an answer.
 	sized bool
 	ended bool // the buffer has the rest of the body
@@ -49,18 +50,18 @@ type batchLines struct {
 	lines  []batchLine     // what next returned
 	keys   map[string]bool // of these
 	kept   *batchLine      // was read, but is returned next time
-	taken  int             // memory for long lines
+	memory kv.Reservation  // for long lines
 	// refusedAt is the length so far of a line that was refused before its end; 0 if there is none.
 	refusedAt int
 }
 
-func newBatchLines(room *capacity, body *batchBody, r *http.Request, parse func([]byte) batchLine) *batchLines {
-	size := smallValue
+func newBatchLines(service *kv.Service, body *batchBody, r *http.Request, parse func([]byte) batchLine) *batchLines {
+	size := kv.SmallValue
 	if r.ContentLength >= 0 {
-		size = int(min(r.ContentLength+1, smallValue)) // one byte more shows where the body ends
+		size = int(min(r.ContentLength+1, kv.SmallValue)) // one byte more shows where the body ends
 	}
 	return &batchLines{
-		room: room, ctx: r.Context(), parse: parse, body: body, in: bufio.NewReaderSize(body, size), sized: r.ContentLength >= 0,
+		limits: service.Limits(), memory: service.NewReservation(), ctx: r.Context(), parse: parse, body: body, in: bufio.NewReaderSize(body, size), sized: r.ContentLength >= 0,
 		keys: make(map[string]bool),
 	}
 }
@@ -90,13 +91,13 @@ func (l *batchLines) next(hurry bool) ([]batchLine, error) {
 			continue
 		}
 		last := &l.lines[len(l.lines)-1]
-		if l.keys[last.key] {
+		if l.keys[last.Key] {
 			kept := *last
 			l.kept, *last = &kept, batchLine{}
 			l.lines = l.lines[:len(l.lines)-1]
 			break
 		}
-		l.keys[last.key] = last.key != "" // lines without one do nothing
+		l.keys[last.Key] = last.Key != "" // lines without one do nothing
 	}
 	return l.lines, nil
 }
@@ -121,8 +122,8 @@ func (l *batchLines) read() (some bool, err error) {
 	if text = bytes.TrimSpace(text); len(text) == 0 && refused == nil {
 		return false, nil
 	}
-	line := batchLine{err: refused}
-	if refused == nil {
+	var line batchLine
+	if line.Err = refused; refused == nil {
 		line = l.parse(text)
 	}
 	line.number = l.number
@@ -158,17 +159,17 @@ func (l *batchLines) over() bool {
 func (l *batchLines) readLong(start []byte) (text []byte, refused, err error) {
 	// In JSON a value may be a few times as long. In our own listings, large values take up to twice their
 	// length.
-	limit := min(3*l.room.limits.ValueBytes+smallValue, l.room.limits.LargeBytes)
+	limit := min(3*l.limits.ValueBytes+kv.SmallValue, l.limits.LargeBytes)
 	l.body.hurry = true
 	text = start
 	taken := 0
 	for err = bufio.ErrBufferFull; err == bufio.ErrBufferFull; {
 		if size := min(2*len(text), limit); len(text) >= taken {
-			if refused = acquire(l.ctx, l.room.memory, size-taken); refused != nil {
+			if refused = l.memory.Grow(l.ctx, size-taken); refused != nil {
 				l.refusedAt = len(text)
 				return nil, refused, nil
 			}
-			l.taken, taken = l.taken+size-taken, size
+			taken = size
 			text = append(make([]byte, 0, size), text...)
 		}
 		var piece []byte
@@ -198,12 +199,6 @@ func (l *batchLines) skipRefused() error {
 		}
 	}
 	return nil
-}
-
-// release returns the memory for long lines.
-func (l *batchLines) release() {
-	l.room.memory.Release(int64(l.taken))
-	l.taken = 0
 }
 
 // discard skips the rest of the lines, so that the client gets to read the answers. The client has
@@ -257,7 +252,7 @@ func (b *batchBody) Read(p []byte) (n int, err error) {
 		_ = b.control.SetReadDeadline(time.Time{})
 		b.err = io.EOF
 	case errors.Is(err, os.ErrDeadlineExceeded) && b.stopping.Err() != nil:
-		b.err = errBatchStops
+		b.err = kv.ErrBatchDrained
 	case errors.Is(err, os.ErrDeadlineExceeded):
 		b.err = faultf(http.StatusRequestTimeout, "the lines came too slowly")
 	case err != nil:
@@ -269,13 +264,12 @@ func (b *batchBody) Read(p []byte) (n int, err error) {
 // batchAnswers sends the answers of a batch. The answers to a short batch are sent together at its end.
 // Otherwise a goroutine sends them. Only the goroutine that carries out the batch calls the other methods.
 type batchAnswers struct {
-	room    *capacity
 	w       http.ResponseWriter
 	control *http.ResponseController
-	out     *bufio.Writer // where answers are written; in front of Write
-	taken   int           // memory for what waits
-	sent    chan struct{} // closed when the goroutine has ended; nil if none was started
-	whole   bool          // what is written next is the whole answer
+	out     *bufio.Writer  // where answers are written; in front of Write
+	memory  kv.Reservation // for what waits
+	sent    chan struct{}  // closed when the goroutine has ended; nil if none was started
+	whole   bool           // what is written next is the whole answer
 
 	mu      sync.Mutex
 	changed sync.Cond
@@ -286,8 +280,8 @@ type batchAnswers struct {
 	err     error // of the connection
 }
 
-func newBatchAnswers(room *capacity, w http.ResponseWriter) *batchAnswers {
-	a := &batchAnswers{room: room, w: w, control: http.NewResponseController(w)}
+func newBatchAnswers(service *kv.Service, w http.ResponseWriter) *batchAnswers {
+	a := &batchAnswers{memory: service.NewReservation(), w: w, control: http.NewResponseController(w)}
 	a.changed.L = &a.mu
 	a.out = bufio.NewWriterSize(a, listingBuffer)
 	return a
@@ -330,7 +324,7 @@ func (a *batchAnswers) extend() {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	timeout := answerTimeout
-	if a.passing || a.closed && a.taken > 0 {
+	if a.passing || a.closed && a.memory.Bytes() > 0 {
 		timeout = pieceTimeout
 	}
 	_ = a.control.SetWriteDeadline(time.Now().Add(timeout))
@@ -348,7 +342,7 @@ func (a *batchAnswers) Write(text []byte) (int, error) {
 	}
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	for a.passing && a.err == nil && len(a.waiting)+a.sending > smallValue {
+	for a.passing && a.err == nil && len(a.waiting)+a.sending > kv.SmallValue {
 		a.changed.Wait()
 	}
 	if a.err != nil {
@@ -369,16 +363,14 @@ func (a *batchAnswers) reserve(ctx context.Context) error {
 		return faultf(http.StatusRequestEntityTooLarge,
 			"%d MiB of results are unread: read them while you send, or ask only for failures with Prefer: return=minimal", maxAnswers>>20)
 	}
-	for err == nil && size > smallValue+a.taken {
-		if err = acquire(ctx, a.room.memory, answersStep); err == nil {
-			a.taken += answersStep
-		}
+	for err == nil && size > kv.SmallValue+a.memory.Bytes() {
+		err = a.memory.Grow(ctx, answersStep)
 	}
 	return err
 }
 
 // waits reports whether the waiting answers use memory of Limits.LargeBytes.
-func (a *batchAnswers) waits() bool { return a.taken > 0 }
+func (a *batchAnswers) waits() bool { return a.memory.Bytes() > 0 }
 
 // pass calls write for an answer of any size. Meanwhile Write waits for the client to read, so that the
 // answer does not pile up in memory.
@@ -409,5 +401,5 @@ func (a *batchAnswers) close() {
 	a.mu.Unlock()
 	a.extend()
 	<-a.sent
-	a.room.memory.Release(int64(a.taken))
+	a.memory.Release()
 }

@@ -15,6 +15,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"pipelinedht/partition/kv"
 )
 
 // connections has the connections of all clients.
@@ -54,7 +56,7 @@ type clientConn struct {
 	// if it is not waiting.
 	unread, unsent atomic.Int64
 
-	shown atomic.Pointer[token] // by the last request; nil if there was none
+	identity kv.Identity
 
 	connected context.Context // ends when the client hangs up, and not when a deadline for reading passes
 	hungUp    context.CancelFunc
@@ -84,8 +86,12 @@ func (c *clientConn) enter(state http.ConnState) {
 
 func (c *clientConn) is(state http.ConnState) bool { return c.state.Load() == int32(state) }
 
-// ConnectionState is called by net/http before it reads anything, in its goroutine for the connection. Here
-// the fast path answers the requests that it understands.
+// ConnectionState looks like a getter, but its first call runs the whole fast path, and returns only when the
+// connection has ended or a request needs net/http.
+//
+// It is the only hook that net/http calls in the connection's own goroutine before it sets a deadline or reads a
+// byte. Accept and ConnState run in the accept loop, which must not block, and in the first Read the header timeout
+// would already be running. This way net/http still owns the goroutine, recovers panics, and closes the connection.
 func (c *clientConn) ConnectionState() tls.ConnectionState {
 	if c.secured == nil {
 		c.secured = new(tls.ConnectionState)

@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"pipelinedht/partition"
+	"pipelinedht/partition/kv"
 )
 
 // POST /db/K?add=N adds N to the number that is the value of K, and answers with the sum. So a counter needs
@@ -24,46 +25,47 @@ const (
 )
 
 // add carries out POST with ?add=N. A Content-Type is ignored, because some clients send one with each POST.
-func (k *keys) add(w http.ResponseWriter, r *http.Request, key string, query url.Values) error {
+func (k *keys) add(w http.ResponseWriter, r *http.Request, key *kv.Key, query url.Values) error {
 	if r.Method == http.MethodPut {
 		return faultf(http.StatusBadRequest, "%s needs POST, because proxies may retry a PUT", addQuery)
 	}
 	if r.ContentLength != 0 {
 		return faultf(http.StatusBadRequest, "an add takes no body: leave the body out, or the parameter %s", addQuery)
 	}
-	op := partition.Op{Kind: partition.OpAdd, Key: []byte(key)}
+	var add partition.Add
+	opts := kv.WriteOptions{LockID: lockIDOf(r), Poll: k.longPoll(w, r)}
 	by, err := numberIn(query, addQuery)
 	if err == nil {
-		op.Add.Min, err = numberIn(query, minQuery)
+		add.Min, err = numberIn(query, minQuery)
 	}
 	if err == nil {
-		op.Add.Max, err = numberIn(query, maxQuery)
+		add.Max, err = numberIn(query, maxQuery)
 	}
 	if err == nil {
-		op.Add.By, err = *by, checkBounds(op.Add.Min, op.Add.Max)
+		add.By, err = *by, kv.CheckBounds(add)
 	}
 	if err == nil {
-		op.TTL, _, err = ttlOf(r, "")
+		opts.TTL, _, err = ttlOf(r, "")
 	}
 	if err == nil {
-		op.Condition, err = writeCondition(r.Header)
+		opts.Condition, err = writeCondition(r.Header)
 	}
 	if err != nil {
 		return err
 	}
-	outcome, info, err := k.carryOut(w, r, op, waitEnd(r))
-	k.describe(w, key, info)
+	result, err := key.Add(r.Context(), add, opts)
+	k.describe(w, key.Name(), result.Info)
 	if err != nil {
 		return err
 	}
-	if outcome.Stamp != 0 {
-		setHeader(w, "ETag", tagOf(uint64(outcome.Stamp)))
+	if result.Stamp != 0 {
+		setHeader(w, "ETag", tagOf(uint64(result.Stamp)))
 	}
-	if err := addFault(&outcome); err != nil {
+	if err := addFault(&result.Outcome); err != nil {
 		return err
 	}
 	w.Header().Set("Content-Type", "text/plain; charset=utf-8")
-	writeValue(w, r, strconv.AppendInt(nil, outcome.Sum, 10))
+	writeValue(w, r, strconv.AppendInt(nil, result.Sum, 10))
 	return nil
 }
 
@@ -78,14 +80,6 @@ func numberIn(query url.Values, name string) (*int64, error) {
 		return nil, faultf(http.StatusBadRequest, "%s=%s: give a 64-bit integer, such as %[1]s=1 or %[1]s=-1", name, shorten(text))
 	}
 	return &n, nil
-}
-
-// checkBounds refuses bounds between which there is no number.
-func checkBounds(least, most *int64) error {
-	if least != nil && most != nil && *least > *most {
-		return faultf(http.StatusBadRequest, "%s is %d, and %s is only %d: no number is between them", minQuery, *least, maxQuery, *most)
-	}
-	return nil
 }
 
 // addFault returns why an add was not carried out, nil if it was.

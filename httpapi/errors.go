@@ -1,6 +1,7 @@
 package httpapi
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -11,19 +12,7 @@ import (
 	"unicode"
 
 	"pipelinedht/partition"
-	"pipelinedht/partition/admin"
-)
-
-// Errors of a Cluster. The user reads the text behind them.
-var (
-	// ErrJoin means that the join list is not usable (400). Nothing changed. The user has to correct the
-	// list.
-	ErrJoin = admin.ErrJoin
-	// ErrConflict means that the state of the cluster forbids the request, for example because a name is
-	// taken (409). Nothing changed. The text says what to do.
-	ErrConflict = admin.ErrConflict
-	// ErrNoPeer means that no peer has that name (404). Nothing changed.
-	ErrNoPeer = admin.ErrNoPeer
+	"pipelinedht/partition/kv"
 )
 
 // fault is an error with the status of its answer.
@@ -51,8 +40,22 @@ var errSeeConsole = faultf(http.StatusSeeOther, "see the console")
 // errNoValue is the answer for a key without a value, if that is an error.
 var errNoValue = faultf(http.StatusNotFound, "the key has no value")
 
-// statuses is the only table from errors to statuses. The first match is used, and its advice is added to the
-// text.
+// codeStatuses maps the refusals of the service layer to statuses.
+var codeStatuses = map[kv.Code]int{
+	kv.Invalid:          http.StatusBadRequest,
+	kv.Unauthenticated:  http.StatusUnauthorized,
+	kv.PermissionDenied: http.StatusForbidden,
+	kv.KeyTooLong:       http.StatusRequestURITooLong,
+	kv.ValueTooLarge:    http.StatusRequestEntityTooLarge,
+	kv.WrongCluster:     http.StatusMisdirectedRequest,
+	kv.Locked:           http.StatusLocked,
+	kv.NotLockHolder:    http.StatusConflict,
+	kv.Skipped:          http.StatusFailedDependency,
+	kv.SlowReader:       http.StatusRequestTimeout,
+	kv.Unsupported:      http.StatusNotImplemented,
+}
+
+// statuses maps all other errors to statuses. The first match is used, and its advice is appended to the text.
 var statuses = []struct {
 	err    error
 	status int
@@ -77,6 +80,9 @@ func explain(err error) (status int, detail string) {
 	if errors.As(err, &f) {
 		return f.status, f.Error()
 	}
+	if refusal, ok := errors.AsType[*kv.Error](err); ok {
+		return cmp.Or(codeStatuses[refusal.Code], http.StatusInternalServerError), refusal.Error()
+	}
 	for _, s := range statuses {
 		if errors.Is(err, s.err) {
 			return s.status, err.Error() + s.advice
@@ -85,15 +91,11 @@ func explain(err error) (status int, detail string) {
 	return http.StatusInternalServerError, err.Error()
 }
 
-// writeError returns err unchanged if it says that nothing took effect, or that the outcome is unknown. All
-// other errors become partition.ErrUnknown.
-func writeError(err error) error {
-	for _, clear := range []error{partition.ErrUnknown, partition.ErrUnavailable, partition.ErrNotPrimary, partition.ErrOldID} {
-		if errors.Is(err, clear) {
-			return err
-		}
-	}
-	return fmt.Errorf("%w: %w", partition.ErrUnknown, err)
+// hasStatus reports whether err says with which status it is to be reported.
+func hasStatus(err error) bool {
+	_, isHTTP := errors.AsType[*fault](err)
+	_, isRefusal := errors.AsType[*kv.Error](err)
+	return isHTTP || isRefusal
 }
 
 // problem is the body of an error in JSON (RFC 9457).
@@ -128,9 +130,8 @@ func fail(w http.ResponseWriter, r *http.Request, err error) int {
 			h["Www-Authenticate"] = []string{`Basic realm="dht", charset="UTF-8"`, "Bearer"}
 		}
 	case http.StatusMisdirectedRequest:
-		var other *misdirected
-		if errors.As(err, &other) {
-			setHeader(w, clusterHeader, other.present.String())
+		if wrong, ok := errors.AsType[*kv.WrongClusterError](err); ok {
+			setHeader(w, clusterHeader, wrong.Current.String())
 		}
 	case http.StatusRequestEntityTooLarge, http.StatusRequestURITooLong:
 		// Otherwise net/http would wait for the rest of the body before it answers.

@@ -13,6 +13,8 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"pipelinedht/partition/kv"
 )
 
 // fastPath answers plain requests for keys, without net/http. Most of the cost of a GET is to read the
@@ -292,7 +294,7 @@ func (f *fastPath) parseHead(text []byte) form {
 	length := 0
 	if given := header["Content-Length"]; given != nil {
 		n, err := strconv.ParseUint(given[0], 10, 31)
-		if err != nil || n > smallValue {
+		if err != nil || n > kv.SmallValue {
 			return strange
 		}
 		length = int(n)

@@ -11,10 +11,10 @@ import (
 	"strconv"
 	"strings"
 	"time"
-	"unicode/utf8"
 
 	"pipelinedht/httpapi/record"
 	"pipelinedht/partition"
+	"pipelinedht/partition/kv"
 )
 
 // This file reads the headers of requests. They have conditions on the version (If-Match, If-None-Match), the
@@ -211,15 +211,6 @@ func preference(h http.Header, name string) string {
 	return ""
 }
 
-// waitEnd returns when the wait of a request is over, the zero time if it does not wait. A request that waits
-// several times, as LOCK may, has one end for all of them.
-func waitEnd(r *http.Request) time.Time {
-	if patience := preferredWait(r.Header); patience > 0 {
-		return time.Now().Add(patience)
-	}
-	return time.Time{}
-}
-
 // preferredWait returns how long a request is willing to wait, and 0 if it does not wait. As the RFC says, a
 // value that cannot be parsed is ignored.
 func preferredWait(h http.Header) time.Duration {
@@ -243,8 +234,6 @@ const (
 	ttlQuery  = "ttl"
 	noTTL     = "none" // with PATCH: the value is to live for ever
 	keepTTL   = "keep" // with PUT and POST: the new value ends when the present one would
-	// maxTTL is about 100 years.
-	maxTTL = 100 * 365 * 24 * time.Hour
 )
 
 // ttlOf returns the time to live that a request gives its value, 0 if it gives none. Instead of a time it may
@@ -280,7 +269,7 @@ func ParseTTL(text string) (time.Duration, error) {
 	if _, notNumber := strconv.ParseFloat(number, 64); notNumber == nil {
 		ttl, err = time.ParseDuration(number + unit)
 	}
-	if err != nil || ttl < time.Millisecond || ttl > maxTTL/times {
+	if err != nil || ttl < time.Millisecond || ttl > kv.MaxTTL/times {
 		return 0, errors.New("give the TTL in seconds or as in 30s, 15m, 24h and 7d, up to 100 years; " +
 			"leave it out for no expiry")
 	}
@@ -368,7 +357,7 @@ func mediaTypeOf(h http.Header) (string, error) {
 	case strings.HasPrefix(mediaType, "multipart/form-data"): // a value with lines of the form
 		return "", faultf(http.StatusUnsupportedMediaType, "multipart forms are not supported: send the value as the body, with curl -T FILE or --data-binary @FILE")
 	}
-	return withoutC1(mediaType), checkMediaType(mediaType)
+	return withoutC1(mediaType), kv.CheckMediaType(mediaType)
 }
 
 // withoutC1 replaces the control characters U+0080 to U+009F, which some terminals execute. HTTP allows them
@@ -380,17 +369,6 @@ func withoutC1(mediaType string) string {
 		}
 		return r
 	}, mediaType)
-}
-
-// checkMediaType refuses a Content-Type that is too long, or that an answer could not have.
-func checkMediaType(mediaType string) error {
-	switch {
-	case !utf8.ValidString(mediaType) || strings.ContainsFunc(mediaType, func(r rune) bool { return r < ' ' && r != '\t' || r == 0x7f }):
-		return faultf(http.StatusBadRequest, "Content-Type: it is not UTF-8, or has control characters")
-	case len(mediaType) > partition.MaxMediaType:
-		return faultf(http.StatusBadRequest, "Content-Type of %d bytes: at most %d are allowed", len(mediaType), partition.MaxMediaType)
-	}
-	return nil
 }
 
 // describeContent sets the headers with a value's media type, its restrictions in browsers, and the time of

@@ -9,6 +9,7 @@ import (
 
 	"pipelinedht/httpapi/ui"
 	"pipelinedht/partition"
+	"pipelinedht/partition/kv"
 )
 
 // A node explains itself to clients that know nothing but its address. These pages name no peer, so they need
@@ -90,7 +91,7 @@ func (s *Server) health(check func() error) handler {
 		switch {
 		case err == nil:
 			return nil
-		case s.access.allow(r, anyToken, "") != nil:
+		case s.authorize(r, kv.AnyToken, "") != nil:
 			return faultf(http.StatusServiceUnavailable, "not ready: send a token to learn why")
 		case fromBrowser(r.Header) && !s.isOwnName(hostOf(r.Host)):
 			return faultf(http.StatusServiceUnavailable, "not ready: use the address of the node itself to learn why")

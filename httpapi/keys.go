@@ -2,71 +2,22 @@ package httpapi
 
 import (
 	"cmp"
-	"context"
 	"net/http"
 	"net/url"
 	"strconv"
 	"strings"
-	"time"
 
 	"pipelinedht/partition"
+	"pipelinedht/partition/kv"
 )
 
-// Table is the hash table behind /db. It has all keys of the cluster, whichever node is asked. It returns
-// errors of package partition, wrapped with details that a user understands. It has its own time limit for
-// each call. Each call is carried out in one cluster, for which CheckCluster has returned nil.
-//
-// The Info in a result is filled in as far as it is known, also with an error.
-type Table interface {
-	// Get reads one key. The caller closes the Result, also after an error. If a value has more than most
-	// bytes, the Result does not have it; see Record.LeftOut.
-	//
-	// Any error means that nothing was read.
-	Get(ctx context.Context, key []byte, most int) (partition.Result, error)
-
-	// Write carries out one operation. The caller sets Kind, Key, Value and Condition, and does not change
-	// Key and Value afterwards.
-	//
-	// After partition.ErrUnavailable, ErrNotPrimary and ErrOldID nothing took effect. After any other error
-	// the operation may have taken effect.
-	Write(ctx context.Context, op partition.Op) (partition.Outcome, partition.Info, error)
-
-	// Batch carries out operations on different keys, all at the same time. It sets the same answers as Get
-	// and Write would give. But it leaves out values that are too large to be read together.
-	Batch(ctx context.Context, requests []*partition.Request)
-
-	// Await returns nil once a key is in the awaited state, or was a moment ago. The caller then makes an
-	// ordinary Get or Write. Await may wait until ctx ends. It returns the error of ctx, or
-	// partition.ErrUnavailable.
-	Await(ctx context.Context, w *partition.Wait) error
-
-	// List returns a page of a listing. The caller sets Bytes.
-	//
-	// Any error means that nothing was read. A page is never short because a partition could not be read.
-	List(ctx context.Context, l partition.Listing) (partition.Page, error)
-
-	// Snapshot calls f with all records that a partition had at one moment. It calls f at least once, and
-	// each time with a few records. f may wait for the network. Before Snapshot reads a large value, it calls
-	// reserve to take memory for it. It calls release when f has returned.
-	//
-	// After an error, f has not got all records.
-	Snapshot(ctx context.Context, p partition.ID, reserve func(bytes int) (release func(), err error), f func(partition.Page) error) error
-
-	// Feed passes the changes in the whole cluster to f, a few events at a time, until ctx ends or f returns
-	// an error. It returns the reason for its end. f may wait for the network. partition.Event says what f
-	// has to do.
-	//
-	// An error before the first event means that the feed did not begin.
-	Feed(ctx context.Context, of partition.Feed, f func([]partition.Event) error) error
-}
-
-// keys answers the requests for one key.
+// keys handles the requests for one key.
 type keys struct {
 	node    string // name of this node
-	table   Table
+	service *kv.Service
 	cluster Cluster
 	room    *capacity
-	waits   *waits
+	clients *connections
 }
 
 // keyPrefix is in front of every key in a path.
@@ -82,31 +33,31 @@ func keyIn(u *url.URL) (key string, ok bool) {
 	return strings.CutPrefix(u.Path, keyPrefix)
 }
 
-// serve answers a request for one key.
-func (k *keys) serve(w http.ResponseWriter, r *http.Request, key string) error {
-	if key == "" {
+// serve handles a request for one key.
+func (k *keys) serve(w http.ResponseWriter, r *http.Request, name string) error {
+	key, err := k.service.Key(callerOf(k.service, r), name, neededFor(keyRoute, r.Method))
+	if err != nil {
+		return err
+	}
+	if name == "" {
 		return faultf(http.StatusBadRequest, "empty key: write it after %s, percent-encoded; /db alone lists the keys", keyPrefix)
 	}
-	var err error
-	if r.Header["Dht-Cluster"] != nil {
-		r, err = forCluster(w, r, k.cluster)
+	if r, err = expectCluster(w, r, k.service); err == nil {
+		err = k.serveMethod(w, r, &key)
 	}
-	if err == nil {
-		err = k.serveMethod(w, r, key)
-	}
-	if err != nil && w.Header()[servedBy] == nil {
-		k.describe(w, key, partition.Info{}) // without the header, the request did not reach the table
+	if err != nil && w.Header()[servedBy] == nil { // the request did not reach the table
+		k.describe(w, name, partition.Info{})
 	}
 	return err
 }
 
-func (k *keys) serveMethod(w http.ResponseWriter, r *http.Request, key string) error {
+func (k *keys) serveMethod(w http.ResponseWriter, r *http.Request, key *kv.Key) error {
 	query, err := parametersOf(r, keyParameters[r.Method]...)
 	if err != nil {
 		return err
 	}
-	isNew := r.Method == http.MethodPut || r.Method == http.MethodPost
-	if err := checkLength(key, isNew); err != nil {
+	mayCreate := r.Method == http.MethodPut || r.Method == http.MethodPost
+	if err := kv.CheckKey(key.Name(), mayCreate); err != nil { // before the body is read
 		return err
 	}
 	switch r.Method {
@@ -135,19 +86,6 @@ func (k *keys) serveMethod(w http.ResponseWriter, r *http.Request, key string) e
 // keyMethods are the methods of requests for one key.
 const keyMethods = "GET, HEAD, PUT, POST, PATCH, DELETE, LOCK, UNLOCK"
 
-// checkLength refuses a key that is too long. The first release accepted longer keys than this one accepts
-// for new values.
-func checkLength(key string, isNew bool) error {
-	most := maxOldKey
-	if isNew {
-		most = maxKey
-	}
-	if len(key) > most {
-		return faultf(http.StatusRequestURITooLong, "key of %d bytes: at most %d are allowed", len(key), most)
-	}
-	return nil
-}
-
 // servedBy is the header that names the node that answered for a key. It is a variable, because staticcheck
 // takes a constant for a mistyped name.
 var servedBy = "DHT-Served-By"
@@ -173,8 +111,8 @@ func (k *keys) describe(w http.ResponseWriter, key string, info partition.Info) 
 // setHeader sets a header without a change of its name. Header.Set would send Etag and Dht-Found.
 func setHeader(w http.ResponseWriter, name, value string) { w.Header()[name] = []string{value} }
 
-// get reads the key. Carries all fields of partition.Record.
-func (k *keys) get(w http.ResponseWriter, r *http.Request, key string) error {
+// get handles GET and HEAD.
+func (k *keys) get(w http.ResponseWriter, r *http.Request, key *kv.Key) error {
 	match, noneMatch, err := conditions(r.Header)
 	if err != nil {
 		return err
@@ -186,21 +124,14 @@ func (k *keys) get(w http.ResponseWriter, r *http.Request, key string) error {
 		return noneMatch.given && noneMatch.matches(true, uint64(stamp))
 	}
 	wanted := func(stamp partition.Stamp) bool { return !fails(true, stamp) && !isKnown(stamp) }
-	var result partition.Result
-	release := nothing
-	if until := waitEnd(r); until.IsZero() {
-		result, release, err = k.read(r.Context(), key, wanted)
+	var result kv.Value
+	if poll := k.longPoll(w, r); poll == nil {
+		result, err = key.Get(r.Context(), wanted)
 	} else {
-		err = k.waits.carryOut(w, r, readWait(key, &noneMatch), until, 0, func() (found partition.Stamp, done bool, err error) {
-			result.Close()
-			release()
-			result, release, err = k.read(r.Context(), key, wanted)
-			return result.Record.Stamp, false, err
-		})
+		result, err = key.GetWhen(r.Context(), readWait(&noneMatch), poll, wanted)
 	}
-	defer release()
 	defer result.Close()
-	k.describe(w, key, result.Info)
+	k.describe(w, key.Name(), result.Info)
 	if err != nil {
 		return err
 	}
@@ -233,47 +164,12 @@ func sendRecord(w http.ResponseWriter, r *http.Request, rec *partition.Record) e
 	return nil
 }
 
-// read gets a key from the table. wanted reports whether the client gets the value of that version. If it
-// does not, a large value is left out of the result. The caller calls release when it has sent the value.
-//
-// The size of a large value is known only when its record is read. So the first read leaves the value out.
-// Then read takes memory of that size, and reads again. If the value has grown meanwhile, read doubles the
-// memory, up to the size of the largest value. So it ends even if the value grows all the time.
-func (k *keys) read(ctx context.Context, key string, wanted func(partition.Stamp) bool) (result partition.Result, release func(), err error) {
-	release = nothing
-	result, err = k.readOnce(ctx, key, smallValue)
-	for least := 0; err == nil && result.Record.LeftOut != 0 && wanted(result.Record.Stamp); {
-		size := max(result.Record.LeftOut, least)
-		result.Close()
-		release()
-		if err := acquire(ctx, k.room.memory, size); err != nil {
-			return partition.Result{Info: result.Info}, nothing, err
-		}
-		release = func() { k.room.memory.Release(int64(size)) }
-		result, err = k.readOnce(ctx, key, size)
-		least = min(2*size, k.room.limits.ValueBytes+partition.MaxFields)
-	}
-	return result, release, err
-}
-
-// anyVersion is for reads that want the value of any version.
-func anyVersion(partition.Stamp) bool { return true }
-
-// readOnce reads a key. A value of more than most bytes is left out.
-func (k *keys) readOnce(ctx context.Context, key string, most int) (partition.Result, error) {
-	if err := acquire(ctx, k.room.requests, 1); err != nil {
-		return partition.Result{}, err
-	}
-	defer k.room.requests.Release(1)
-	return k.table.Get(ctx, []byte(key), most)
-}
-
 // writeValue answers with a value. The answer to HEAD has only its length.
 func writeValue(w http.ResponseWriter, r *http.Request, value []byte) {
 	setHeader(w, "Content-Length", strconv.Itoa(len(value)))
 	switch {
 	case r.Method == http.MethodHead:
-	case len(value) > smallValue:
+	case len(value) > kv.SmallValue:
 		writeLarge(w, value)
 	default:
 		w.Write(value)
@@ -307,168 +203,129 @@ func (k *keys) missingIsError(handling string) bool {
 	return m != nil && m.Settings.Strict
 }
 
-// put stores the body. All checks that do not need the body are made before it is read. Carries all fields of
-// partition.Record.
-func (k *keys) put(w http.ResponseWriter, r *http.Request, key string) error {
+// put handles PUT and POST. It makes all checks that do not need the body before it reads the body.
+func (k *keys) put(w http.ResponseWriter, r *http.Request, key *kv.Key) error {
 	if r.Header["Content-Range"] != nil {
 		// RFC 9110, section 14.5. Otherwise a part of a value would be stored as the whole value.
 		return faultf(http.StatusBadRequest, "Content-Range: a value is written whole, not in parts")
 	}
-	op := partition.Op{Kind: partition.OpPut, Key: []byte(key)}
+	opts := kv.WriteOptions{LockID: lockIDOf(r), Reserved: true}
 	var err error
-	if op.TTL, op.KeepEnd, err = ttlOf(r, keepTTL); err != nil {
+	if opts.TTL, opts.KeepTTL, err = ttlOf(r, keepTTL); err != nil {
 		return err
 	}
 	mediaType, err := mediaTypeOf(r.Header)
 	if err != nil {
 		return err
 	}
-	if op.Condition, err = writeCondition(r.Header); err != nil {
+	if opts.Condition, err = writeCondition(r.Header); err != nil {
 		return err
 	}
-	body, release, err := k.room.readBody(w, r, k.room.limits.ValueBytes, "value")
+	body, release, err := k.room.readBody(w, r, k.service.Limits().ValueBytes, "value")
 	defer release()
 	if err != nil {
 		return err
 	}
-	op.Value = partition.Content{Bytes: body, MediaType: mediaType}.Value()
-	return k.write(w, r, op)
+	opts.Poll = k.longPoll(w, r)
+	result, err := key.Put(r.Context(), partition.Content{Bytes: body, MediaType: mediaType}, opts)
+	return k.answerWrite(w, key.Name(), &result, err)
 }
 
-// renew gives the value a new time to live, or takes its time to live away. The value and its ETag stay the
-// same.
-func (k *keys) renew(w http.ResponseWriter, r *http.Request, key string) error {
-	ttl, forEver, err := ttlOf(r, noTTL)
+// renew handles PATCH, which sets or removes the TTL. The value and its ETag stay the same.
+func (k *keys) renew(w http.ResponseWriter, r *http.Request, key *kv.Key) error {
+	ttl, forever, err := ttlOf(r, noTTL)
 	if err != nil {
 		return err
 	}
-	if ttl == 0 && !forEver || r.ContentLength != 0 {
+	if ttl == 0 && !forever || r.ContentLength != 0 {
 		return faultf(http.StatusBadRequest, "PATCH changes the TTL: it needs %s and takes no body; PUT sets a value", ttlHeader)
 	}
 	condition, err := writeCondition(r.Header)
 	if err != nil {
 		return err
 	}
-	op := partition.Op{Kind: partition.OpRenew, Key: []byte(key), Condition: condition, TTL: ttl}
+	opts := kv.WriteOptions{Condition: condition, TTL: ttl, Poll: k.longPoll(w, r)}
 	if preference(r.Header, "return") == "representation" {
-		return k.renewAndRead(w, r, op)
+		return k.renewAndRead(w, r, key, opts)
 	}
-	return k.write(w, r, op)
+	_, err = k.renewOnce(w, r, key, opts)
+	return err
 }
 
-// renewAndRead renews a value and answers with it, as if both were one step. If there was another write
-// between the two, the value that was renewed is gone, so renewAndRead starts again.
-func (k *keys) renewAndRead(w http.ResponseWriter, r *http.Request, op partition.Op) error {
-	key := string(op.Key)
-	if err := k.waits.access.allow(r, readKeys, key); err != nil {
+// renewOnce renews a value, sets the response's headers, and returns the value's version.
+func (k *keys) renewOnce(w http.ResponseWriter, r *http.Request, key *kv.Key, opts kv.WriteOptions) (partition.Stamp, error) {
+	result, refused := key.Renew(r.Context(), opts)
+	err := k.answerWrite(w, key.Name(), &result, refused)
+	if refused == nil && result.Failed && opts.Condition.Always() {
+		err = faultf(http.StatusNotFound, "the key has no value, so there is nothing to renew")
+	}
+	return result.Stamp, err
+}
+
+// renewAndRead renews a value and responds with it, as if both were one step. If another write comes between the
+// two, the renewed value is gone, so renewAndRead starts again.
+func (k *keys) renewAndRead(w http.ResponseWriter, r *http.Request, key *kv.Key, opts kv.WriteOptions) error {
+	if err := key.Authorize(kv.ReadKeys); err != nil { // before the renewal takes effect
 		return err
 	}
-	for until := waitEnd(r); ; {
-		outcome, info, err := k.carryOut(w, r, op, until)
-		if err := k.answerWrite(w, r, &op, outcome, info, err); err != nil {
+	for {
+		renewed, err := k.renewOnce(w, r, key, opts)
+		if err != nil {
 			return err
 		}
-		isRenewed := func(stamp partition.Stamp) bool { return stamp == outcome.Stamp }
-		sent, err := k.sendRenewed(w, r, key, isRenewed)
+		sent, err := sendRenewed(w, r, key, renewed)
 		if err != nil {
 			return faultf(http.StatusGatewayTimeout, "the value has its new %s, but could not be read: %w", ttlHeader, err)
 		}
 		if sent {
 			return nil
 		}
-		// These are about the value that is gone.
+		// These describe the value that is gone.
 		delete(w.Header(), "ETag")
 		delete(w.Header(), ttlHeader)
 	}
 }
 
-// sendRenewed answers with the value of a key, if it is still the one that was renewed.
-func (k *keys) sendRenewed(
-	w http.ResponseWriter, r *http.Request, key string, isRenewed func(partition.Stamp) bool,
-) (sent bool, err error) {
-	result, release, err := k.read(r.Context(), key, isRenewed)
-	defer release()
-	defer result.Close()
-	if err != nil || !isRenewed(result.Record.Stamp) {
+// sendRenewed responds with the key's value, if it still has the version that was renewed.
+func sendRenewed(w http.ResponseWriter, r *http.Request, key *kv.Key, renewed partition.Stamp) (sent bool, err error) {
+	value, err := key.Get(r.Context(), func(stamp partition.Stamp) bool { return stamp == renewed })
+	defer value.Close()
+	if err != nil || value.Record.Stamp != renewed {
 		return false, err
 	}
 	w.Header().Add("Preference-Applied", "return=representation")
-	return true, sendRecord(w, r, &result.Record)
+	return true, sendRecord(w, r, &value.Record)
 }
 
-// delete removes the key. A body is ignored.
-func (k *keys) delete(w http.ResponseWriter, r *http.Request, key string) error {
+// delete handles DELETE. A body is ignored.
+func (k *keys) delete(w http.ResponseWriter, r *http.Request, key *kv.Key) error {
 	condition, err := writeCondition(r.Header)
 	if err != nil {
 		return err
 	}
-	return k.write(w, r, partition.Op{Kind: partition.OpDelete, Key: []byte(key), Condition: condition})
+	result, err := key.Delete(r.Context(), kv.WriteOptions{Condition: condition, LockID: lockIDOf(r), Poll: k.longPoll(w, r)})
+	if err != nil || result.Failed {
+		return k.answerWrite(w, key.Name(), &result, err)
+	}
+	k.describe(w, key.Name(), result.Info) // and no ETag, since there is no value
+	if !result.Existed {
+		return k.answerMissing(w, r)
+	}
+	return nil
 }
 
-// carryOut passes a write to the table. If until is not zero, and the write has a condition that may hold
-// later, it first waits for that, until then.
-func (k *keys) carryOut(
-	w http.ResponseWriter, r *http.Request, op partition.Op, until time.Time,
-) (outcome partition.Outcome, info partition.Info, err error) {
-	if !until.IsZero() {
-		if wait := writeWait(&op); wait != nil {
-			err = k.waits.carryOut(w, r, wait, until, len(op.Value), func() (found partition.Stamp, done bool, err error) {
-				outcome, info, err = k.carryOut(w, r, op, time.Time{})
-				return outcome.Stamp, !outcome.Failed, err
-			})
-			return outcome, info, err
-		}
-	}
-	begun := time.Now()
-	if id := lockIDOf(r); id != "" {
-		outcome, info, err = k.writeAsHolder(r.Context(), op, id)
-	} else {
-		outcome, info, err = k.writeOnce(r.Context(), op)
-	}
-	if err == nil && !outcome.Failed && op.TTL > 0 && op.Kind != partition.OpAdd { // an add may have left the end as it was
-		// Less, because it may have been carried out at once, and answered late.
-		setTTL(w, max(op.TTL-time.Since(begun), 1))
-	}
-	return outcome, info, err
-}
-
-func (k *keys) writeOnce(ctx context.Context, op partition.Op) (partition.Outcome, partition.Info, error) {
-	if err := acquire(ctx, k.room.requests, 1); err != nil {
-		return partition.Outcome{}, partition.Info{}, err
-	}
-	defer k.room.requests.Release(1)
-	outcome, info, err := k.table.Write(ctx, op)
-	if err != nil {
-		err = writeError(err)
-	}
-	return outcome, info, err
-}
-
-// write carries out a PUT, PATCH or DELETE, and answers with its outcome.
-func (k *keys) write(w http.ResponseWriter, r *http.Request, op partition.Op) error {
-	outcome, info, err := k.carryOut(w, r, op, waitEnd(r))
-	return k.answerWrite(w, r, &op, outcome, info, err)
-}
-
-// answerWrite answers with the result of a write.
-func (k *keys) answerWrite(
-	w http.ResponseWriter, r *http.Request, op *partition.Op, outcome partition.Outcome, info partition.Info, err error,
-) error {
-	k.describe(w, string(op.Key), info)
+// answerWrite sets the headers for the result of a write, and returns the error to respond with, if any.
+func (k *keys) answerWrite(w http.ResponseWriter, key string, result *kv.WriteResult, err error) error {
+	k.describe(w, key, result.Info)
 	if err != nil {
 		return err
 	}
-	deleted := op.Kind == partition.OpDelete && !outcome.Failed
-	if outcome.Stamp != 0 && !deleted {
-		setHeader(w, "ETag", tagOf(uint64(outcome.Stamp)))
+	setTTL(w, result.TTL)
+	if result.Stamp != 0 {
+		setHeader(w, "ETag", tagOf(uint64(result.Stamp)))
 	}
-	switch {
-	case outcome.Failed && op.Kind == partition.OpRenew && op.Condition.Always():
-		return faultf(http.StatusNotFound, "the key has no value, so there is nothing to renew")
-	case outcome.Failed:
-		return conditionFailed(outcome.Stamp)
-	case deleted && !outcome.Existed:
-		return k.answerMissing(w, r)
+	if result.Failed {
+		return conditionFailed(result.Stamp)
 	}
 	return nil
 }

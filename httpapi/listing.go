@@ -2,6 +2,7 @@ package httpapi
 
 import (
 	"bufio"
+	"cmp"
 	"context"
 	"encoding/base64"
 	"fmt"
@@ -11,10 +12,9 @@ import (
 	"time"
 	"unicode/utf8"
 
-	"golang.org/x/sync/semaphore"
-
 	"pipelinedht/httpapi/record"
 	"pipelinedht/partition"
+	"pipelinedht/partition/kv"
 )
 
 // GET /db lists the keys of which this node is primary. With parameters it lists the keys of the whole
@@ -39,35 +39,11 @@ const (
 	formJSON
 )
 
-const (
-	// defaultLimit and maxLimit limit the number of keys and common prefixes on a page.
-	defaultLimit, maxLimit = 1000, 10_000
+// defaultLimit is the number of keys and common prefixes on a page, unless the client sets one.
+const defaultLimit = 1000
 
-	// largePage is how many bytes a page takes. Each page asks all partitions, so a long listing is faster
-	// with larger pages. A client that reads slowly holds its page in memory all the time. So only largePages
-	// clients have a large page at a time, and the others have pages of smallValue bytes.
-	largePage, largePages = 2 << 20, 32
-
-	// pagesAtOnce is how many pages the Table makes at a time. They take no slots of Limits.Requests, because
-	// a hundred listings would leave none to other requests.
-	pagesAtOnce = 32
-)
-
-// lists answers GET /db, except feeds.
-type lists struct {
-	table      Table
-	room       *capacity
-	keys       *keys               // reads large values
-	pages      *semaphore.Weighted // pages that the Table works on
-	largePages *semaphore.Weighted // clients with large pages
-	counts     *semaphore.Weighted // counts under way
-}
-
-func newLists(cfg *Config, room *capacity, keys *keys) *lists {
-	return &lists{
-		cfg.Table, room, keys, semaphore.NewWeighted(pagesAtOnce), semaphore.NewWeighted(largePages), semaphore.NewWeighted(countsAtOnce),
-	}
-}
+// lists handles GET /db, except for watches.
+type lists struct{ service *kv.Service }
 
 // serve answers GET /db with a list.
 func (s *lists) serve(w http.ResponseWriter, r *http.Request, q *listQuery) error {
@@ -83,56 +59,31 @@ func (s *lists) serve(w http.ResponseWriter, r *http.Request, q *listQuery) erro
 		form = formArray
 	}
 	waitWithoutEnd(w)
-	size, release := largePage, nothing // a count keeps no page for its client, and countsAtOnce limits it
-	if !q.count {
-		size, release = s.pageBytes()
-	}
-	defer release()
-	// The first page may be held back, and then takes up to heldPages times its bytes until the client has
-	// read it.
-	l.Bytes = max(size/heldPages, smallValue)
-	out := listingWriter{lists: s, ctx: r.Context(), form: form, values: l.Values, client: pacedWriter{w: w, room: heldPages * l.Bytes}}
-	out.buf = bufio.NewWriterSize(&out.client, listingBuffer)
-	out.behind = "\n"
 	w.Header().Add("Vary", "Accept")
+	out := listingWriter{ctx: r.Context(), form: form, values: l.Values, behind: "\n", client: pacedWriter{w: w}}
+	out.buf = bufio.NewWriterSize(&out.client, listingBuffer)
 	if q.count {
 		return s.serveCount(w, r, l, &out)
 	}
-	if form != formJSON && l.Limit == 0 {
-		return s.serveWhole(w, r, l, size, &out)
+	paged := form == formJSON || l.Limit > 0
+	if paged {
+		l.Limit = cmp.Or(l.Limit, defaultLimit)
 	}
-	return s.servePage(w, r, l, &out)
+	scan, err := s.service.Scan(callerOf(s.service, r), l)
+	if err != nil {
+		return err
+	}
+	defer scan.Close()
+	out.loader, out.client.room = scan.Loader, kv.EncodedPageFactor*scan.PageBytes()
+	if paged {
+		return servePage(w, r, scan, &out)
+	}
+	return serveWhole(w, r, scan, &out)
 }
 
-// pageBytes returns the size of pages that a client may have until it calls release.
-func (s *lists) pageBytes() (bytes int, release func()) {
-	if !s.largePages.TryAcquire(1) {
-		return smallValue, nothing
-	}
-	return largePage, func() { s.largePages.Release(1) }
-}
-
-// readPage reads a page from the table. If no slot is free in time, a client that has nothing yet gets an
-// error. A client that has a part of the listing waits, because the server could report an error only by
-// cutting it off.
-func (s *lists) readPage(ctx context.Context, l partition.Listing, first bool) (partition.Page, error) {
-	take := s.pages.Acquire
-	if first {
-		take = func(ctx context.Context, _ int64) error { return acquire(ctx, s.pages, 1) }
-	}
-	if err := take(ctx, 1); err != nil {
-		return partition.Page{}, err
-	}
-	defer s.pages.Release(1)
-	return s.table.List(ctx, l)
-}
-
-// servePage answers with one page. The header Link leads to the next page.
-func (s *lists) servePage(w http.ResponseWriter, r *http.Request, l partition.Listing, out *listingWriter) error {
-	if l.Limit == 0 {
-		l.Limit = defaultLimit
-	}
-	page, err := s.readPage(r.Context(), l, true)
+// servePage responds with one page. The header Link leads to the next page.
+func servePage(w http.ResponseWriter, r *http.Request, scan *kv.Scan, out *listingWriter) error {
+	page, err := scan.Next(r.Context())
 	if err != nil {
 		return err
 	}
@@ -154,20 +105,20 @@ func (s *lists) servePage(w http.ResponseWriter, r *http.Request, l partition.Li
 	return out.end(err)
 }
 
-// serveWhole streams the whole listing. All pages but the first have up to size bytes.
-func (s *lists) serveWhole(w http.ResponseWriter, r *http.Request, l partition.Listing, size int, out *listingWriter) error {
+// serveWhole streams the whole listing.
+func serveWhole(w http.ResponseWriter, r *http.Request, scan *kv.Scan, out *listingWriter) error {
 	w.Header().Set("Content-Type", out.contentType())
 	if r.Method == http.MethodHead {
 		return nil
 	}
-	page, err := s.readPage(r.Context(), l, true)
+	page, err := scan.Next(r.Context())
 	if err != nil {
 		return err
 	}
 	if page.Next != nil {
 		// The listing is longer than a page, so it gets no Content-Length. If the server held its beginning
 		// back, each slow reader would take the memory of several pages.
-		out.client.room, l.Bytes = 0, size
+		out.client.room = 0
 	}
 	if out.form == formArray {
 		out.buf.WriteByte('[')
@@ -176,12 +127,7 @@ func (s *lists) serveWhole(w http.ResponseWriter, r *http.Request, l partition.L
 		if err := out.items(page.Items); err != nil || page.Next == nil {
 			return out.end(err)
 		}
-		cluster := page.Cluster
-		l.After = page.Next
-		if page, err = s.readPage(r.Context(), l, false); err == nil && page.Cluster != cluster {
-			err = errMoved
-		}
-		if err != nil {
+		if page, err = scan.Next(r.Context()); err != nil {
 			return out.end(err)
 		}
 	}
@@ -190,35 +136,25 @@ func (s *lists) serveWhole(w http.ResponseWriter, r *http.Request, l partition.L
 // serveSnapshot streams all records that a partition had at one moment. The first line has the number of the
 // partition and the time.
 func (s *lists) serveSnapshot(w http.ResponseWriter, r *http.Request, l *partition.Listing) error {
-	if !s.largePages.TryAcquire(1) {
-		return fmt.Errorf("%w: this node has reached its limit of large listings", partition.ErrUnavailable)
+	snapshot, err := s.service.Snapshot(callerOf(s.service, r), l.Partitions[0], l.Prefix)
+	if err != nil {
+		return err
 	}
-	defer s.largePages.Release(1)
+	defer snapshot.Close()
 	waitWithoutEnd(w)
 	out := listingWriter{
-		lists: s, ctx: r.Context(), form: formLines, values: true, before: "\n",
+		loader: snapshot.Loader, ctx: r.Context(), form: formLines, values: true, before: "\n",
 		// A short snapshot gets a length. A long one would take much memory, and its last line shows that it
 		// is complete.
-		client: pacedWriter{w: w, room: smallValue},
+		client: pacedWriter{w: w, room: kv.SmallValue},
 	}
 	out.buf = bufio.NewWriterSize(&out.client, listingBuffer)
 	w.Header().Set("Content-Type", out.contentType())
 	if r.Method == http.MethodHead {
 		return nil
 	}
-	reserve := func(bytes int) (func(), error) {
-		size := int64(min(bytes, s.room.limits.LargeBytes))
-		if err := s.room.memory.Acquire(r.Context(), size); err != nil {
-			return nothing, err
-		}
-		out.client.hurry(true)
-		return func() {
-			out.client.hurry(false)
-			s.room.memory.Release(size)
-		}, nil
-	}
 	begun := false
-	err := snapshot(r.Context(), s.table, l, reserve, func(page partition.Page) error {
+	err = snapshot.Read(r.Context(), out.client.hurry, func(page partition.Page) error {
 		if !begun {
 			begun = true
 			fmt.Fprintf(out.buf, `{"event":"snapshot","partition":%d,"cluster":%q,"time":%q,"end":%q}`,
@@ -242,7 +178,7 @@ const snapshotEnd = " "
 
 // listingWriter writes a listing in one of its forms.
 type listingWriter struct {
-	lists  *lists
+	loader kv.Loader
 	ctx    context.Context
 	form   listForm
 	values bool
@@ -359,41 +295,35 @@ func writeKey(w *bufio.Writer, key []byte) {
 // record writes before, and then the record of an item. If the key was deleted since the page was made, it
 // writes nothing and returns false.
 func (o *listingWriter) record(before string, item *partition.Listed) (written bool, err error) {
-	return o.load(item, func(r *record.Record) {
-		o.buf.WriteString(before)
-		r.Write(o.buf)
+	err = o.loader.Load(o.ctx, item, func(e kv.Entry) error {
+		return o.withRecord(&e, func(r *record.Record) {
+			written = true
+			o.buf.WriteString(before)
+			r.Write(o.buf)
+		})
 	})
+	return written, err
 }
 
-// load calls write with the record of an item. It reads a large value only now, and keeps it in memory only
-// until write returns. If the key was deleted since the page was made, load returns false. Carries all fields
-// of partition.Record.
-func (o *listingWriter) load(item *partition.Listed, write func(*record.Record)) (found bool, err error) {
-	line := record.Record{Key: string(item.Key), IsPrefix: item.IsPrefix}
-	if !item.IsPrefix {
-		r, ttl := item.Record, item.TTL
-		if item.LeftOut {
-			result, release, err := o.lists.keys.read(o.ctx, line.Key, anyVersion)
-			defer release()
-			defer result.Close()
-			if err != nil || !result.Found {
-				return false, err
-			}
-			r, ttl = result.Record, result.TTL
-			o.client.hurry(true)
-			defer o.client.hurry(false)
-		}
-		line.Version, line.Modified, line.TTL = uint64(r.Stamp), modified(r.Stamp), ttl
+// withRecord calls write with the record of an entry.
+func (o *listingWriter) withRecord(e *kv.Entry, write func(*record.Record)) error {
+	if e.Large {
+		o.client.hurry(true)
+		defer o.client.hurry(false)
+	}
+	line := record.Record{Key: string(e.Key), IsPrefix: e.IsPrefix}
+	if !e.IsPrefix {
+		line.Version, line.Modified, line.TTL = uint64(e.Record.Stamp), modified(e.Record.Stamp), e.TTL
 		if o.values {
-			c, err := partition.ContentOf(r.Value)
+			c, err := partition.ContentOf(e.Record.Value)
 			if err != nil {
-				return false, err
+				return err
 			}
 			line.Value, line.Type = c.Bytes, c.MediaType
 		}
 	}
 	write(&line)
-	return true, nil
+	return nil
 }
 
 // end sends the rest. If an error comes before the first byte, end returns it, and the client gets it as its
@@ -442,10 +372,6 @@ type pacedWriter struct {
 	hurried bool
 	left    int // until the next deadline
 }
-
-// heldPages is how many times the bytes of a page a listing holds back at most. In JSON a page is longer than
-// in memory.
-const heldPages = 2
 
 func (p *pacedWriter) hurry(on bool) { p.hurried, p.left = on, 0 }
 

@@ -72,7 +72,6 @@ func parseListQuery(query string, ring *partition.Map) (l listQuery, err error) 
 		case "limit":
 			l.Limit, err = strconv.Atoi(text)
 			ok = err == nil && l.Limit > 0
-			l.Limit = min(l.Limit, maxLimit)
 		case "partition":
 			var p uint64
 			p, err = strconv.ParseUint(text, 10, 32)

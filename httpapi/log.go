@@ -10,17 +10,19 @@ import (
 	"net/http"
 	"sync"
 	"time"
+
+	"pipelinedht/partition/kv"
 )
 
 // auditor logs the requests to change the membership.
 type auditor struct {
-	access *Access
-	log    *slog.Logger
-	sparse *slog.Logger // for requests that change nothing
+	service *kv.Service
+	log     *slog.Logger
+	sparse  *slog.Logger // for requests that change nothing
 }
 
-func newAuditor(access *Access, logger *slog.Logger) *auditor {
-	return &auditor{access, logger, Sparse(logger)}
+func newAuditor(service *kv.Service, logger *slog.Logger) *auditor {
+	return &auditor{service, logger, Sparse(logger)}
 }
 
 // note logs a request to change the membership, with the client's name and address, and its outcome. body
@@ -30,7 +32,7 @@ func (a *auditor) note(r *http.Request, body string, err error) {
 	if err != nil {
 		level, outcome = slog.LevelWarn, err.Error()
 	}
-	client, to, ctx := a.access.nameOf(r), a.log, r.Context()
+	client, to, ctx := a.service.NameOf(callerOf(a.service, r)), a.log, r.Context()
 	if !mayChange(r, err) {
 		to = a.sparse
 		if client != "" { // several machines may have the same token
@@ -44,7 +46,7 @@ func (a *auditor) note(r *http.Request, body string, err error) {
 // clientOf returns a client's name and address, as far as they are known.
 func (a *auditor) clientOf(r *http.Request) string {
 	address := hostOf(r.RemoteAddr)
-	if name := a.access.nameOf(r); name != "" {
+	if name := a.service.NameOf(callerOf(a.service, r)); name != "" {
 		return fmt.Sprintf("%s (%s)", name, address)
 	}
 	return address

@@ -2,19 +2,14 @@ package httpapi
 
 import (
 	"context"
-	"errors"
 	"fmt"
-	"net"
 	"net/http"
-	"net/netip"
 	"strconv"
 	"strings"
 	"time"
-	"unicode"
-	"unicode/utf8"
 
 	"pipelinedht/partition"
-	"pipelinedht/partition/admin"
+	"pipelinedht/partition/kv"
 )
 
 // Cluster is this node among its peers, behind /dht.
@@ -79,12 +74,6 @@ type LeaveCanceler interface {
 	// changed) and ErrUnknown.
 	CancelLeave(ctx context.Context) error
 }
-
-// JoinReport is the result of a join.
-type JoinReport = admin.JoinReport
-
-// ForgetReport is the result of Forget.
-type ForgetReport = admin.ForgetReport
 
 // members answers the requests about the cluster and its nodes.
 type members struct {
@@ -231,8 +220,8 @@ func (s *members) showRing(w http.ResponseWriter, r *http.Request) error {
 		return err
 	}
 	key := query.Get("key")
-	if query.Has("key") && (key == "" || len(key) > maxOldKey) {
-		return faultf(http.StatusBadRequest, "the key in the query has %d bytes: give 1 to %d", len(key), maxOldKey)
+	if query.Has("key") && (key == "" || len(key) > kv.MaxLegacyKey) {
+		return faultf(http.StatusBadRequest, "the key in the query has %d bytes: give 1 to %d", len(key), kv.MaxLegacyKey)
 	}
 	m, err := s.cluster.AwaitRing(r.Context())
 	if err != nil {
@@ -280,61 +269,6 @@ func placeOf(m *partition.Map, key []byte) place {
 		InSync:    peers(row.InSync...),
 		Target:    peers(row.Target...),
 	}
-}
-
-// Contact is one entry of a join list, which names a peer of the cluster to join.
-type Contact = admin.Contact
-
-// MaxName is the longest name of a node, in bytes.
-const MaxName = 64
-
-// CheckName returns nil if the name of a node is valid. Join lists and lists with one name per line have
-// names in them, so a name must not have any of their separators.
-func CheckName(name string) error {
-	switch {
-	case name == "":
-		return errors.New("a node needs a name, unique in its cluster")
-	case len(name) > MaxName:
-		return fmt.Errorf("name %q has %d bytes: at most %d are allowed", shorten(name), len(name), MaxName)
-	case !utf8.ValidString(name):
-		return fmt.Errorf("name %q is not UTF-8", name)
-	}
-	for _, r := range name {
-		if r == ':' || r == ',' || unicode.IsSpace(r) || unicode.IsControl(r) {
-			return fmt.Errorf("name %q has a %q: a name has no colon, comma, space or control character", name, r)
-		}
-	}
-	return nil
-}
-
-// CheckAddress returns nil if an address is host:port. It does not look the host up.
-func CheckAddress(address string) error {
-	host, port, err := net.SplitHostPort(address)
-	if err != nil {
-		var detail *net.AddrError
-		if errors.As(err, &detail) && detail.Err == "too many colons in address" {
-			return fmt.Errorf("address %q has too many colons: give host:port, an IPv6 host in brackets as in [::1]:9876", shorten(address))
-		}
-		return fmt.Errorf("address %q is not host:port", shorten(address))
-	}
-	if number, err := strconv.ParseUint(port, 10, 16); err != nil || number == 0 {
-		return fmt.Errorf("address %q has the port %q: give a number from 1 to 65535", shorten(address), shorten(port))
-	}
-	if host == "" {
-		return fmt.Errorf("address %q has no host: give host:port", shorten(address))
-	}
-	if strings.Contains(host, ":") {
-		if _, err := netip.ParseAddr(host); err != nil {
-			return fmt.Errorf("address %q has no valid IPv6 host in its brackets", shorten(address))
-		}
-		return nil
-	}
-	for _, r := range host {
-		if !unicode.IsLetter(r) && !unicode.IsDigit(r) && r != '.' && r != '-' && r != '_' {
-			return fmt.Errorf("address %q has a %q in its host: give host:port, no URL", shorten(address), r)
-		}
-	}
-	return nil
 }
 
 // ParseContacts reads a join list. Its entries are name:host:port, separated by CR LF, LF, commas or blanks.

@@ -1,8 +1,9 @@
-// Package httpapi is the HTTP side of a node. It parses requests, calls a Table or a Cluster, and writes
-// their answers. docs/reference/http.md describes what clients see.
+// Package httpapi is a node's HTTP server. It parses requests, calls the service layer (partition/kv) or the
+// Cluster, and formats their results. docs/reference/http.md describes what clients see.
 //
-// The package does not know copies, Raft or connections between nodes. Its only state is counters and limits.
-// net/http runs one goroutine for each connection. Any goroutine may call any exported method.
+// Permissions, admission control and the limits on keys and values are not here, but in the service layer. The
+// package does not know replicas, Raft or the connections between nodes. Its only state is its connections and
+// metrics. net/http runs one goroutine for each connection. All exported methods are safe for concurrent use.
 package httpapi
 
 import (
@@ -21,6 +22,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 
 	"pipelinedht/partition"
+	"pipelinedht/partition/kv"
 )
 
 // PeerPath is where nodes connect to each other, by an HTTP/1.1 Upgrade.
@@ -29,8 +31,11 @@ const PeerPath = "/dht/peer"
 // Config of a Server.
 type Config struct {
 	Name    string // of this node
-	Table   Table
 	Cluster Cluster
+	// Service executes the requests for keys. If it is nil, the Server makes its own from Table, Access and Limits,
+	// which are otherwise ignored. Drain, Shutdown and Close drain it.
+	Service *kv.Service
+	Table   Table
 	// Peer answers the requests to PeerPath and hijacks their connections. If it is nil, the route does not
 	// exist.
 	Peer http.Handler
@@ -51,7 +56,7 @@ type Server struct {
 	cluster Cluster
 	hosts   []string // Config.BrowserHosts
 	origins origins
-	access  *Access
+	service *kv.Service
 
 	http    *http.Server
 	router  *mux.Router // every route but /db/{key}
@@ -59,20 +64,16 @@ type Server struct {
 	clients *connections
 	room    *capacity
 	audit   *auditor
-	hot     hotKeys
 
-	// These answer the requests. Each has the limits for its kind of request.
+	// The handlers.
 	keys    *keys
 	lists   *lists
 	feeds   *feeds
 	batches *batches
 	members *members
 
-	// drained ends with Drain. Then every answer ends its connection, and no request waits for a key.
-	drained context.Context
-	drain   context.CancelFunc
-	base    context.Context         // of every request
-	cancel  context.CancelCauseFunc // ends base
+	base   context.Context         // of every request
+	cancel context.CancelCauseFunc // ends base
 
 	mu       sync.Mutex
 	listener net.Listener  // nil before Serve
@@ -84,7 +85,9 @@ var errClosed = errors.New("the node is stopping")
 
 // New returns a Server that has not started yet. Tests may use its ServeHTTP without Serve.
 func New(cfg Config) *Server {
-	cfg.Limits = cfg.Limits.WithDefaults()
+	if cfg.Service == nil {
+		cfg.Service = kv.New(kv.Config{Table: cfg.Table, Cluster: cfg.Cluster, Access: cfg.Access, Limits: cfg.Limits})
+	}
 	if cfg.Registry == nil {
 		cfg.Registry = prometheus.NewRegistry()
 	}
@@ -96,19 +99,18 @@ func New(cfg Config) *Server {
 		cluster: cfg.Cluster,
 		hosts:   cfg.BrowserHosts,
 		origins: newOrigins(cfg.AllowOrigins),
-		access:  cfg.Access,
-		clients: newConnections(cfg.Limits.Connections),
-		room:    newCapacity(cfg.Limits),
-		audit:   newAuditor(cfg.Access, cfg.Logger),
+		service: cfg.Service,
+		clients: newConnections(cfg.Service.Limits().Connections),
+		room:    newCapacity(cfg.Service),
+		audit:   newAuditor(cfg.Service, cfg.Logger),
 	}
 	s.metrics = newMetrics(cfg.Registry, s.clients)
 	s.base, s.cancel = context.WithCancelCause(context.Background())
-	s.drained, s.drain = context.WithCancel(s.base)
 
-	s.keys = &keys{cfg.Name, cfg.Table, cfg.Cluster, s.room, newWaits(&cfg, s.clients, s.drained)}
-	s.lists = newLists(&cfg, s.room, s.keys)
-	s.feeds = newFeeds(&cfg, s.lists, s.drained, s.metrics.feeds)
-	s.batches = &batches{cfg.Table, cfg.Access, s.room, s.keys, &s.hot, s.drained}
+	s.keys = &keys{cfg.Name, s.service, cfg.Cluster, s.room, s.clients}
+	s.lists = &lists{s.service}
+	s.feeds = &feeds{s.service, s.metrics.feeds}
+	s.batches = &batches{s.service, s.keys}
 	s.members = &members{cfg.Cluster, s.room}
 	s.router = s.routes(cfg.Registry, cfg.Peer)
 	s.http = &http.Server{
@@ -163,7 +165,7 @@ func (s *Server) routes(registry *prometheus.Registry, peer http.Handler) *mux.R
 	route := func(path string, h handler, methods ...string) {
 		router.Path(path).HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			prefix := "" // of a listing; a query with two prefixes is refused later
-			if s.access != nil {
+			if s.service.Authenticates() {
 				prefix = r.URL.Query().Get("prefix")
 			}
 			s.answer(w, r, path, prefix, onlyFor(methods, h))
@@ -214,7 +216,7 @@ func (s *Server) routes(registry *prometheus.Registry, peer http.Handler) *mux.R
 
 // serveTable answers the requests for many keys.
 func (s *Server) serveTable(w http.ResponseWriter, r *http.Request) error {
-	r, err := forCluster(w, r, s.cluster)
+	r, err := expectCluster(w, r, s.service)
 	if err != nil {
 		return err
 	}
@@ -336,19 +338,19 @@ func (s *Server) answer(w http.ResponseWriter, r *http.Request, route, about str
 	}()
 	w.Header()["Cache-Control"] = noStore
 	w.Header()["X-Content-Type-Options"] = noSniff
-	if s.drained.Err() != nil || endsUnclearly(r) {
+	if s.service.Draining().Err() != nil || endsUnclearly(r) {
 		w.Header().Set("Connection", "close")
 	}
 	need := neededFor(route, r.Method)
 	var err error
-	if need == manageMembers {
+	if need == kv.Membership {
 		body := &start{ReadCloser: r.Body}
 		r = r.WithContext(partition.ForClient(r.Context(), s.audit.clientOf(r)))
 		r.Body = body
 		defer func() { s.audit.note(r, string(body.text), err) }()
 	}
 	isBrowser := fromBrowser(r.Header)
-	if isBrowser || s.access != nil {
+	if isBrowser || s.service.Authenticates() {
 		w.Header()["Cross-Origin-Resource-Policy"] = sameOriginOnly
 	}
 	isAllowed := s.origins != nil && s.origins.allow(w, r, route)
@@ -361,13 +363,10 @@ func (s *Server) answer(w http.ResponseWriter, r *http.Request, route, about str
 		w.Header()[securityPolicy] = unframed
 		err = s.checkBrowser(r, isAllowed)
 	}
-	if err == nil {
-		err = s.access.allow(r, need, about)
+	if err == nil && route != keyRoute { // for a key, this is the first step of keys.serve
+		err = s.authorize(r, need, about)
 	}
 	if err == nil {
-		if route == keyRoute {
-			s.hot.note(about)
-		}
 		err = h(w, r)
 	}
 	if err != nil {
@@ -399,7 +398,7 @@ func (s *Server) Serve(ln net.Listener) error {
 
 // Drain makes every answer from now on end its connection, ends all feeds, and answers all requests that wait
 // for a key. Clients then connect to other nodes before Shutdown.
-func (s *Server) Drain() { s.drain() }
+func (s *Server) Drain() { s.service.Drain() }
 
 // Shutdown accepts no more connections and waits until the requests under way are answered. When ctx ends, it
 // cuts off the remaining ones. It returns when no handler runs any more. Connections that Config.Peer has
@@ -432,6 +431,7 @@ func (s *Server) stopListening() error {
 // Close cuts off every request under way and returns when no handler runs any more.
 func (s *Server) Close() error {
 	s.cancel(errClosed)
+	s.Drain()
 	err := s.http.Close()
 	return errors.Join(err, s.clients.end(context.Background()))
 }

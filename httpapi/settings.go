@@ -6,7 +6,6 @@ import (
 	"strconv"
 
 	"pipelinedht/partition"
-	"pipelinedht/partition/admin"
 )
 
 // Configurer is a Cluster whose settings can be changed while it runs.
@@ -16,20 +15,6 @@ type Configurer interface {
 	//
 	// Errors: ErrConflict, and partition's ErrUnavailable (nothing changed) and ErrUnknown.
 	Configure(ctx context.Context, change SettingsChange) (SettingsReport, error)
-}
-
-// SettingsChange has new values for a cluster's settings. A field that is 0 stays as it is.
-type SettingsChange = admin.SettingsChange
-
-// SettingsReport is the result of Configure.
-type SettingsReport = admin.SettingsReport
-
-// MissingStatus returns the HTTP status for a missing key in a cluster with these settings.
-func MissingStatus(s partition.Settings) int {
-	if s.Strict {
-		return http.StatusNotFound
-	}
-	return http.StatusOK
 }
 
 // settingsBody is the response of /dht/config. Its fields are named after the flags of dht serve.

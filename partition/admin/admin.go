@@ -58,3 +58,11 @@ type SettingsReport struct {
 	Settings partition.Settings // after the change
 	Notes    []string           // what follows from the change, for people
 }
+
+// MissingStatus returns the setting "missing", which is the HTTP status for a key without a value.
+func MissingStatus(s partition.Settings) int {
+	if s.Strict {
+		return 404
+	}
+	return 200
+}

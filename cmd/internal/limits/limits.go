@@ -18,8 +18,8 @@ import (
 	"syscall"
 	"time"
 
-	"pipelinedht/httpapi"
 	"pipelinedht/partition"
+	"pipelinedht/partition/kv"
 	"pipelinedht/partition/storage"
 )
 
@@ -224,7 +224,7 @@ const connectionBytes, waitingBytes = 64 << 10, 24 << 10
 
 // ForClients returns what clients may use up at most, with the memory and open files that the process may
 // have. limits is what they get where there is enough.
-func (m Memory) ForClients(limits httpapi.Limits, log *slog.Logger) httpapi.Limits {
+func (m Memory) ForClients(limits kv.Limits, log *slog.Logger) kv.Limits {
 	within := func(wanted int, most int64) int { return int(max(min(int64(wanted), most), 1)) } // 0 would stand for the default
 	limits.LargeBytes = within(limits.LargeBytes, m.Clients)
 	limits.Connections = within(limits.Connections, m.limit/4/connectionBytes)

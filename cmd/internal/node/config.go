@@ -15,10 +15,10 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
-	"pipelinedht/httpapi"
 	"pipelinedht/partition"
 	"pipelinedht/partition/admin"
 	"pipelinedht/partition/host"
+	"pipelinedht/partition/kv"
 )
 
 // Defaults of Config's fields.
@@ -40,7 +40,7 @@ const keyTimeout = 30 * time.Second
 
 // Config of a Node. Zero means the default, where there is one.
 type Config struct {
-	Name string // required; see httpapi.CheckName
+	Name string // required; see admin.CheckName
 	Host string // to listen on; DefaultHost
 	Port int    // 0: any free one
 	// Advertise is the host:port at which others reach this node, if the node listens elsewhere. It is needed
@@ -71,7 +71,7 @@ type Config struct {
 	SecretFile string // the same, one or more
 	NodeCerts  string // directory with the node's certificate
 
-	// Files for clients; "": none. See httpapi.OpenCertificate and httpapi.Access.
+	// Files for clients; "": none. See kv.OpenCertificate and kv.Access.
 	TLSCert, TLSKey string // the node's certificate
 	TLSCA           string // who signs the certificates of clients
 	Tokens          string // what each client may do
@@ -94,8 +94,8 @@ type Config struct {
 	// second. 0: no cap.
 	BackgroundRate int
 
-	Limits httpapi.Limits // of the HTTP server
-	Logger *slog.Logger   // slog.Default()
+	Limits kv.Limits    // on clients
+	Logger *slog.Logger // slog.Default()
 
 	// For tests.
 	Listener       net.Listener                                                 // instead of one on Host and Port
@@ -180,7 +180,7 @@ func (c Config) realName(stored string) (string, error) {
 	}
 	host, err := os.Hostname()
 	name, _, _ := strings.Cut(host, ".")
-	if err = cmp.Or(err, httpapi.CheckName(name)); err != nil {
+	if err = cmp.Or(err, admin.CheckName(name)); err != nil {
 		return "", fmt.Errorf("%w: the host name is not a valid node name: give one with --name: %w", ErrConfig, err)
 	}
 	return name, nil

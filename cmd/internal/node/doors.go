@@ -17,6 +17,7 @@ import (
 
 	"pipelinedht/cmd/internal/clock"
 	"pipelinedht/httpapi"
+	"pipelinedht/partition/kv"
 	"pipelinedht/transport"
 	"pipelinedht/transport/reload"
 )
@@ -25,8 +26,8 @@ import (
 // own, which say who may come in. Only --insecure is about both. It counts where a door has no such flags.
 type doors struct {
 	credentials *transport.Credentials // tell who is a node; nil if any program may be one
-	certificate *httpapi.Certificate   // that clients see; nil if they connect without TLS
-	access      *httpapi.Access        // what clients may do
+	certificate *kv.Certificate        // that clients see; nil if they connect without TLS
+	access      *kv.Access             // what clients may do
 
 	log      *slog.Logger
 	readable map[string]bool // whether every user of this machine can read a file that must stay secret
@@ -56,15 +57,15 @@ func openDoors(c *Config, log *slog.Logger) (d doors, err error) {
 	c.warnOfOpenDoors(log)
 	d.warnOfReaders()
 	if c.TLSCert != "" {
-		if d.certificate, err = httpapi.OpenCertificate(c.TLSCert, c.TLSKey, c.TLSCA, d.credentials.IsNodes, log); err != nil {
+		if d.certificate, err = kv.OpenCertificate(c.TLSCert, c.TLSKey, c.TLSCA, d.credentials.IsNodes, log); err != nil {
 			return d, fmt.Errorf("TLS for clients: %w", err)
 		}
 	}
-	access := httpapi.AccessConfig{Tokens: c.Tokens, TLSOnly: c.TLSCert != "" && !c.Plain, Logger: log}
+	access := kv.AccessConfig{Tokens: c.Tokens, TLSOnly: c.TLSCert != "" && !c.Plain, Logger: log}
 	if c.TLSCA != "" {
 		access.Certificate = d.certificate
 	}
-	if d.access, err = httpapi.OpenAccess(access); err != nil {
+	if d.access, err = kv.OpenAccess(access); err != nil {
 		return d, fmt.Errorf("tokens: %w", err)
 	}
 	return d, nil

@@ -17,6 +17,7 @@ import (
 	"pipelinedht/cmd/internal/member"
 	"pipelinedht/httpapi"
 	"pipelinedht/partition"
+	"pipelinedht/partition/kv"
 	"pipelinedht/partition/storage"
 	"pipelinedht/transport"
 )
@@ -161,16 +162,15 @@ func (n *Node) open(ctx context.Context) error {
 	if s.Leave != nil {
 		ms.KeepOnly(s.Leave.Keep)
 	}
+	service := kv.New(kv.Config{Table: n, Cluster: heldCluster{n}, Access: n.access, Limits: n.memory.ForClients(n.cfg.Limits, n.log)})
 	n.server = httpapi.New(httpapi.Config{
 		Name:         n.cfg.Name,
-		Table:        n,
+		Service:      service,
 		Cluster:      heldCluster{n},
 		Peer:         http.HandlerFunc(n.servePeer),
 		BrowserHosts: n.cfg.BrowserHosts,
 		AllowOrigins: n.cfg.AllowOrigins,
-		Access:       n.access,
 		Registry:     newRegistry(n),
-		Limits:       n.memory.ForClients(n.cfg.Limits, n.log),
 		Logger:       n.log,
 	})
 	return nil

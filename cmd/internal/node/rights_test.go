@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"pipelinedht/httpapi"
+	"pipelinedht/partition/kv"
 )
 
 // restored is the value that restorers bring back, as a table has what comes by HTTP: with a last byte for
@@ -29,7 +29,7 @@ func (c *cluster) restorers() (with func(*Config), restore func(client, key stri
 	tokens := make(map[string]string)
 	var file strings.Builder
 	for name, rights := range map[string][]string{"web": {"read:users/", "write:users/"}, "admin": nil} {
-		token, line, err := httpapi.NewToken(name, rights)
+		token, line, err := kv.NewToken(name, rights)
 		if err != nil {
 			c.t.Fatal(err)
 		}

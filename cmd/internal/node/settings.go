@@ -12,7 +12,6 @@ import (
 	"pipelinedht/cmd/internal/joinrpc"
 	"pipelinedht/cmd/internal/member"
 	"pipelinedht/fsm"
-	"pipelinedht/httpapi"
 	"pipelinedht/partition"
 	"pipelinedht/partition/admin"
 	"pipelinedht/partition/storage"
@@ -105,7 +104,7 @@ func (c Config) checkSettings(s partition.Settings) error {
 	}
 	if c.Missing != 0 && !s.HadStrict(c.Missing == http.StatusNotFound) {
 		faults = append(faults, fmt.Errorf("the cluster answers %d for a missing key, not %d: give --missing %[1]d, or "+
-			"leave it out (dht config changes the setting)", httpapi.MissingStatus(s), c.Missing))
+			"leave it out (dht config changes the setting)", admin.MissingStatus(s), c.Missing))
 	}
 	return errors.Join(faults...)
 }
@@ -115,7 +114,7 @@ func (c Config) outdatedFlags(s partition.Settings) (given, holds string) {
 	if c.Replicas != 0 && c.Replicas != s.Replicas && s.HadReplicas(c.Replicas) {
 		given, holds = fmt.Sprintf("--replicas %d ", c.Replicas), fmt.Sprintf("--replicas %d ", s.Replicas)
 	}
-	if missing := httpapi.MissingStatus(s); c.Missing != 0 && c.Missing != missing {
+	if missing := admin.MissingStatus(s); c.Missing != 0 && c.Missing != missing {
 		given, holds = given+fmt.Sprintf("--missing %d", c.Missing), holds+fmt.Sprintf("--missing %d", missing)
 	}
 	return strings.TrimSpace(given), strings.TrimSpace(holds)
@@ -191,7 +190,7 @@ func (n *Node) followSettings(ctx context.Context, ms *member.Member) {
 			return
 		}
 		last = m.Settings
-		n.log.Info("the cluster's settings have changed", "replicas", last.Replicas, "missing", httpapi.MissingStatus(last))
+		n.log.Info("the cluster's settings have changed", "replicas", last.Replicas, "missing", admin.MissingStatus(last))
 		err = storeSettings(n.store, storedSettings{ms.Record.Generation, m.Version, last})
 	}
 	n.fail(err)

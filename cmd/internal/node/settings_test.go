@@ -12,7 +12,6 @@ import (
 	"time"
 
 	"pipelinedht/fsm"
-	"pipelinedht/httpapi"
 	"pipelinedht/partition"
 	"pipelinedht/partition/admin"
 	"pipelinedht/tests/harness"
@@ -71,7 +70,7 @@ func (c *cluster) awaitNoStrayReplicas(names ...string) {
 func (c *cluster) expectSettings(replicas, missing int, names ...string) {
 	c.t.Helper()
 	for _, name := range names {
-		if s := c.node(name).Ring().Settings; s.Replicas != replicas || httpapi.MissingStatus(s) != missing {
+		if s := c.node(name).Ring().Settings; s.Replicas != replicas || admin.MissingStatus(s) != missing {
 			c.t.Errorf("settings of %s: got %+v, want %d replicas and status %d", name, s, replicas, missing)
 		}
 	}

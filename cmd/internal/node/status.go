@@ -15,11 +15,11 @@ import (
 	"pipelinedht/cmd/internal/limits"
 	"pipelinedht/cmd/internal/member"
 	"pipelinedht/fsm"
-	"pipelinedht/httpapi"
 	"pipelinedht/partition"
 	"pipelinedht/partition/admin"
 	"pipelinedht/partition/health"
 	"pipelinedht/partition/host"
+	"pipelinedht/partition/kv"
 )
 
 // Peers returns the names of all peers: this node's own first, the others sorted.
@@ -138,10 +138,10 @@ type Status struct {
 	Shortfalls  []Shortfall         `json:"shortfalls,omitempty"`    // nodes and zones whose loss would not fit
 	Keys        *int64              `json:"keys,omitempty"`          // of the cluster, estimated
 	Replicating *Replicating        `json:"copying,omitempty"`
-	Usage       httpapi.Usage       `json:"usage"`            // of all nodes
+	Usage       kv.Usage            `json:"usage"`            // of all nodes
 	Events      []fsm.Event         `json:"events,omitempty"` // what has happened to the nodes; the newest one comes last
 	Nodes       []NodeStatus        `json:"nodes"`            // by name
-	Latencies   []float64           `json:"latencies"`        // in seconds: what httpapi.Load.Buckets are about
+	Latencies   []float64           `json:"latencies"`        // in seconds: what kv.Load.Buckets are about
 }
 
 // NodeStatus is what the map says of one node, and what the node says of itself.
@@ -181,24 +181,24 @@ const (
 
 // NodeReport is what a node says of itself.
 type NodeReport struct {
-	At          time.Time                `json:"at"` // by its own clock
-	Started     time.Time                `json:"started"`
-	Serving     bool                     `json:"serving"`               // it answers requests for keys, at least for some
-	NotReady    string                   `json:"not_ready,omitempty"`   // why /readyz answers 503
-	CatchingUp  bool                     `json:"catching_up,omitempty"` // only because its copies are on their way
-	Import      *importer.Counts         `json:"import,omitempty"`      // of what it brought to the cluster
-	Damaged     int                      `json:"damaged"`               // copies that are damaged or incomplete, and not being replaced yet
-	Slow        string                   `json:"slow,omitempty"`        // why it takes writes badly: disk, network or clock
-	Storage     string                   `json:"storage,omitempty"`     // onDisk or inMemory; old releases do not say it
-	Stored      uint64                   `json:"stored"`                // bytes that the data take there
-	Disk        *limits.Space            `json:"disk,omitempty"`        // in memory: the space for records, if the process has a limit
-	Replicas    *ReplicaReport           `json:"replicas,omitempty"`    // older releases do not say it
-	Memory      limits.Use               `json:"memory"`
-	Unusable    []fileFault              `json:"unusable,omitempty"` // files of secrets, tokens and certificates, or lines of them
-	Requests    map[string]*httpapi.Load `json:"requests"`
-	Connections int                      `json:"connections"`     // of clients
-	Usage       *httpapi.Usage           `json:"usage,omitempty"` // only on the way to other nodes
-	Transfers   []host.TransferStatus    `json:"transfers"`       // of copies to other nodes, under way
+	At          time.Time             `json:"at"` // by its own clock
+	Started     time.Time             `json:"started"`
+	Serving     bool                  `json:"serving"`               // it answers requests for keys, at least for some
+	NotReady    string                `json:"not_ready,omitempty"`   // why /readyz answers 503
+	CatchingUp  bool                  `json:"catching_up,omitempty"` // only because its copies are on their way
+	Import      *importer.Counts      `json:"import,omitempty"`      // of what it brought to the cluster
+	Damaged     int                   `json:"damaged"`               // copies that are damaged or incomplete, and not being replaced yet
+	Slow        string                `json:"slow,omitempty"`        // why it takes writes badly: disk, network or clock
+	Storage     string                `json:"storage,omitempty"`     // onDisk or inMemory; old releases do not say it
+	Stored      uint64                `json:"stored"`                // bytes that the data take there
+	Disk        *limits.Space         `json:"disk,omitempty"`        // in memory: the space for records, if the process has a limit
+	Replicas    *ReplicaReport        `json:"replicas,omitempty"`    // older releases do not say it
+	Memory      limits.Use            `json:"memory"`
+	Unusable    []fileFault           `json:"unusable,omitempty"` // files of secrets, tokens and certificates, or lines of them
+	Requests    map[string]*kv.Load   `json:"requests"`
+	Connections int                   `json:"connections"`     // of clients
+	Usage       *kv.Usage             `json:"usage,omitempty"` // only on the way to other nodes
+	Transfers   []host.TransferStatus `json:"transfers"`       // of copies to other nodes, under way
 
 	seenSlow map[partition.NodeID]health.Reason // host.Host.DegradedNodes
 }
@@ -226,7 +226,7 @@ func (n *Node) Status(ctx context.Context, mayRead func(key string) bool) any {
 func (n *Node) askAll(ctx context.Context) *Status {
 	ms, own := n.membership(), n.report()
 	s := &Status{Cluster: ms.Record.Cluster, AnsweredBy: n.cfg.Name, Health: Failing, Reasons: []string{}, Lacking: map[int]int{},
-		Latencies: httpapi.LatencyBuckets}
+		Latencies: kv.LatencyBuckets}
 	m := ms.Quorum.Map()
 	if m == nil || ms.IsOver() || !m.HasPeer(ms.Record.Node) {
 		s.Summary, s.Reasons = noKey+" through "+n.cfg.Name, append(s.Reasons, n.cfg.Name+": "+own.NotReady)

@@ -11,11 +11,11 @@ import (
 
 	"pipelinedht/cmd/internal/importer"
 	"pipelinedht/cmd/internal/member"
-	"pipelinedht/httpapi"
 	"pipelinedht/partition"
+	"pipelinedht/partition/kv"
 )
 
-// table carries out requests for keys, for httpapi.Table. They go to the node's current membership. If the
+// table carries out requests for keys, for kv.Table. They go to the node's current membership. If the
 // node still has to import a key into the cluster, it does that first.
 type table struct {
 	gate      *gate
@@ -42,7 +42,7 @@ func (t *table) Write(ctx context.Context, op partition.Op) (partition.Outcome, 
 	return ms.Host().Write(ctx, op)
 }
 
-// Batch carries out operations on different keys, for httpapi.Table. If this node still has to import any of
+// Batch carries out operations on different keys, for kv.Table. If this node still has to import any of
 // the keys into the cluster, it does that first.
 func (t *table) Batch(ctx context.Context, requests []*partition.Request) {
 	ms, err := t.enter(ctx, nil)
@@ -66,7 +66,7 @@ func (t *table) Batch(ctx context.Context, requests []*partition.Request) {
 	}
 }
 
-// Await waits for a key, for httpapi.Table. A join or leave does not wait until Await returns. Await then
+// Await waits for a key, for kv.Table. A join or leave does not wait until Await returns. Await then
 // goes on waiting in the other cluster.
 func (t *table) Await(ctx context.Context, w *partition.Wait) error {
 	for {
@@ -88,7 +88,7 @@ func (t *table) Await(ctx context.Context, w *partition.Wait) error {
 	}
 }
 
-// List returns a page of a listing, for httpapi.Table. If this node still has to import keys into the
+// List returns a page of a listing, for kv.Table. If this node still has to import keys into the
 // cluster, it does that first. Otherwise a client would take a page without them for a complete one.
 func (t *table) List(ctx context.Context, l partition.Listing) (partition.Page, error) {
 	ms, err := t.enter(ctx, nil)
@@ -104,7 +104,7 @@ func (t *table) List(ctx context.Context, l partition.Listing) (partition.Page, 
 	return ms.Host().List(ctx, l)
 }
 
-// Count counts the keys of a listing, for httpapi. It may take minutes, so a join or leave does not wait for it.
+// Count counts the keys of a listing, for kv.KeyCounter. It may take minutes, so a join or leave does not wait for it.
 func (t *table) Count(ctx context.Context, l partition.Listing, add func(keys int) error) error {
 	ms, err := t.enterImported(ctx)
 	if err != nil {
@@ -127,7 +127,7 @@ func (t *table) enterImported(ctx context.Context) (*member.Member, error) {
 	return ms, err
 }
 
-// Snapshot reads a partition as it stood at one moment, for httpapi.Table. A join or leave ends it.
+// Snapshot reads a partition as it stood at one moment, for kv.Table. A join or leave ends it.
 func (t *table) Snapshot(
 	ctx context.Context, p partition.ID, reserve func(bytes int) (func(), error), f func(partition.Page) error,
 ) error {
@@ -145,7 +145,7 @@ func (t *table) SnapshotOf(
 	return ms.Host().SnapshotOf(ctx, p, prefix, reserve, f)
 }
 
-// Feed tells of changes, for httpapi.Table. A join or leave ends it.
+// Feed tells of changes, for kv.Table. A join or leave ends it.
 func (t *table) Feed(ctx context.Context, of partition.Feed, f func([]partition.Event) error) error {
 	ms, err := t.enter(ctx, nil)
 	if err != nil {
@@ -165,7 +165,7 @@ func (t *table) enter(ctx context.Context, key []byte) (*member.Member, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := httpapi.CheckCluster(ctx, ms.Record.Cluster); err != nil {
+	if err := kv.CheckCluster(ctx, ms.Record.Cluster); err != nil {
 		t.gate.leave()
 		return nil, err
 	}

@@ -1,0 +1,73 @@
+package admin
+
+import (
+	"errors"
+	"fmt"
+	"net"
+	"net/netip"
+	"strconv"
+	"strings"
+	"unicode"
+	"unicode/utf8"
+)
+
+// MaxName is the longest name of a node, in bytes.
+const MaxName = 64
+
+// CheckName returns nil if the name of a node is valid. Join lists and lists with one name per line have
+// names in them, so a name must not have any of their separators.
+func CheckName(name string) error {
+	switch {
+	case name == "":
+		return errors.New("a node needs a name, unique in its cluster")
+	case len(name) > MaxName:
+		return fmt.Errorf("name %q has %d bytes: at most %d are allowed", shorten(name), len(name), MaxName)
+	case !utf8.ValidString(name):
+		return fmt.Errorf("name %q is not UTF-8", name)
+	}
+	for _, r := range name {
+		if r == ':' || r == ',' || unicode.IsSpace(r) || unicode.IsControl(r) {
+			return fmt.Errorf("name %q has a %q: a name has no colon, comma, space or control character", name, r)
+		}
+	}
+	return nil
+}
+
+// CheckAddress returns nil if an address is host:port. It does not look the host up.
+func CheckAddress(address string) error {
+	host, port, err := net.SplitHostPort(address)
+	if err != nil {
+		var detail *net.AddrError
+		if errors.As(err, &detail) && detail.Err == "too many colons in address" {
+			return fmt.Errorf("address %q has too many colons: give host:port, an IPv6 host in brackets as in [::1]:9876", shorten(address))
+		}
+		return fmt.Errorf("address %q is not host:port", shorten(address))
+	}
+	if number, err := strconv.ParseUint(port, 10, 16); err != nil || number == 0 {
+		return fmt.Errorf("address %q has the port %q: give a number from 1 to 65535", shorten(address), shorten(port))
+	}
+	if host == "" {
+		return fmt.Errorf("address %q has no host: give host:port", shorten(address))
+	}
+	if strings.Contains(host, ":") {
+		if _, err := netip.ParseAddr(host); err != nil {
+			return fmt.Errorf("address %q has no valid IPv6 host in its brackets", shorten(address))
+		}
+		return nil
+	}
+	for _, r := range host {
+		if !unicode.IsLetter(r) && !unicode.IsDigit(r) && r != '.' && r != '-' && r != '_' {
+			return fmt.Errorf("address %q has a %q in its host: give host:port, no URL", shorten(address), r)
+		}
+	}
+	return nil
+}
+
+// shorten truncates a user's text so that it fits into an error message.
+func shorten(s string) string {
+	const maxLen = 80
+	if len(s) > maxLen {
+		return s[:maxLen] + "..."
+	}
+	return s
+}

@@ -1,0 +1,187 @@
+package kv
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"pipelinedht/partition"
+)
+
+const (
+	// opsPerSlot is how many operations of a batch count as one request towards Limits.Requests.
+	opsPerSlot = 16
+	// maxUncertain is how many keys may have a write of unknown outcome before the batch ends.
+	maxUncertain = 4096
+	// maxRestoreLead is how far a restored version may be ahead of this node's clock; see limitRestore.
+	maxRestoreLead = 24 * time.Hour
+)
+
+// ErrBatchDrained ends a batch after Service.Drain.
+var ErrBatchDrained = fmt.Errorf("%w: this node is shutting down: continue on another node", partition.ErrUnavailable)
+
+var errSkipped = errorf(Skipped, "not tried: the outcome of an earlier line for this key is unknown; read the key before you retry")
+
+// Batch is a stream of independent operations from one client. It is not atomic. The protocol passes the
+// operations to Execute in groups, so a batch of any length needs memory for one group. A Batch is not safe for
+// concurrent use.
+type Batch struct {
+	service *Service
+	caller  Caller
+	opts    BatchOptions
+	started bool // a group has been executed
+
+	// uncertain has the keys with a write of unknown outcome. That write may still arrive and overtake a later one,
+	// so later operations on these keys are skipped.
+	uncertain map[string]bool
+}
+
+// BatchOptions are the options of a Batch.
+type BatchOptions struct {
+	Background bool // the node may delay the batch in favour of other clients
+	Reserved   bool // the protocol holds a Reservation for large values; otherwise Execute takes one
+}
+
+// BatchOp is one operation of a Batch: a read, put, add, delete or restore.
+type BatchOp struct {
+	Key     string
+	Content partition.Content // of a put or restore
+	// Existing says that a put is of a record that exists somewhere, such as in a backup. Its key may be as long as
+	// MaxLegacyKey.
+	Existing bool
+
+	// Request has the rest of the operation, and receives its result. Execute fills in Op.Key and Op.Value. An
+	// operation whose Err is set already, such as one that could not be parsed, is not executed.
+	partition.Request
+}
+
+// NewBatch starts a batch. Permissions are checked for each operation.
+func (s *Service) NewBatch(c Caller, opts BatchOptions) *Batch {
+	return &Batch{service: s, caller: c, opts: opts, uncertain: make(map[string]bool)}
+}
+
+// Err returns why the batch cannot continue, or nil if it can.
+func (b *Batch) Err() error {
+	switch {
+	case b.started && b.service.draining.Err() != nil:
+		return ErrBatchDrained
+	case len(b.uncertain) >= maxUncertain:
+		return fmt.Errorf("%w: too many writes had an unknown outcome", partition.ErrUnavailable)
+	}
+	return nil
+}
+
+// Execute executes a group of operations on distinct keys concurrently. If it returns an error, it has executed
+// none. Otherwise each operation has its result or its Err, and the caller closes each Result.
+//
+// A read may have Result.Record.LeftOut set. ReadLarge then gets its value.
+func (b *Batch) Execute(ctx context.Context, ops []*BatchOp) error {
+	if err := b.Err(); err != nil {
+		return err
+	}
+	s := b.service
+	requests, largeBytes := make([]*partition.Request, 0, len(ops)), 0
+	for _, op := range ops {
+		if b.uncertain[op.Key] {
+			op.Err = errSkipped
+		}
+		if op.Err == nil {
+			op.Err = b.check(op)
+		}
+		if op.Err != nil {
+			continue
+		}
+		if len(op.Content.Bytes) > SmallValue && !b.opts.Reserved {
+			largeBytes += len(op.Content.Bytes)
+		}
+		s.hot.record(op.Key)
+		requests = append(requests, b.prepare(op))
+	}
+	if largeBytes > 0 {
+		memory := s.NewReservation()
+		defer memory.Release()
+		if err := memory.Grow(ctx, min(largeBytes, s.limits.LargeBytes)); err != nil {
+			return err
+		}
+	}
+	if len(requests) > 0 {
+		slots := min(1+len(requests)/opsPerSlot, s.limits.Requests)
+		if err := admitStream(ctx, s.requests, slots, b.started); err != nil {
+			return err
+		}
+		s.table.Batch(ctx, requests)
+		s.requests.Release(int64(slots))
+	}
+	b.started = true
+	for _, req := range requests {
+		if req.Err != nil && !req.Read {
+			req.Err = writeError(req.Err)
+		}
+		if errors.Is(req.Err, partition.ErrUnknown) {
+			b.uncertain[string(req.Op.Key)] = true
+		}
+	}
+	return nil
+}
+
+// ReadLarge reads the value that Execute has left out. The caller closes it, even after an error.
+func (b *Batch) ReadLarge(ctx context.Context, op *BatchOp) (Value, error) {
+	if op.Result.Record.LeftOut == 0 { // so Execute has checked the permission
+		return Value{}, errorf(Invalid, "no value was left out")
+	}
+	return b.service.read(ctx, op.Key, nil)
+}
+
+// check enforces the permission and the limits of one operation.
+func (b *Batch) check(op *BatchOp) error {
+	s := b.service
+	if op.Read {
+		return cmp.Or(CheckKey(op.Key, false), s.Authorize(b.caller, ReadKeys, op.Key))
+	}
+	kind := op.Op.Kind
+	if kind != partition.OpPut && kind != partition.OpAdd && kind != partition.OpDelete && kind != partition.OpRestore {
+		return errorf(Invalid, "a batch cannot execute operations of kind %d", kind)
+	}
+	return cmp.Or(
+		CheckKey(op.Key, kind == partition.OpAdd || kind == partition.OpPut && !op.Existing),
+		s.CheckValueSize(len(op.Content.Bytes)),
+		CheckMediaType(op.Content.MediaType),
+		CheckTTL(op.Op.TTL),
+		CheckBounds(op.Op.Add),
+		s.Authorize(b.caller, WriteKeys, op.Key),
+	)
+}
+
+// prepare completes the request of an operation for the Table.
+func (b *Batch) prepare(op *BatchOp) *partition.Request {
+	isRestore := op.Op.Kind == partition.OpRestore
+	op.Op.Key, op.Background = []byte(op.Key), b.opts.Background || isRestore
+	if op.Op.Kind == partition.OpPut || isRestore {
+		op.Op.Value = op.Content.Value()
+	}
+	if isRestore {
+		b.limitRestore(&op.Op)
+	}
+	return &op.Request
+}
+
+// limitRestore keeps a restore from changing the versions of keys that its client may not write. All keys of a
+// partition take their versions from one sequence, so after a version in the future is restored, all later
+// versions of the partition are above it. Example: a client may write users/, and restores 60 keys there with
+// versions of tomorrow. In a small table every partition has one of these keys, so all keys get versions of
+// tomorrow from then on. Later values from a backup or from a joining node then lose against them.
+//
+// So a version in the future is kept only if the client may write all keys, and only up to maxRestoreLead.
+// Otherwise the value is put with a new version, and only if the key has no value, because the versions do not
+// tell which of two values is the later one.
+func (b *Batch) limitRestore(op *partition.Op) {
+	lead := maxRestoreLead
+	if b.service.Authorize(b.caller, WriteKeys, "") != nil {
+		op.Condition.IfAbsent, lead = true, 0
+	}
+	if op.Stamp > partition.Stamp(time.Now().Add(lead).UnixMicro()) {
+		op.Kind, op.Stamp, op.Condition.IfAbsent = partition.OpPut, 0, true
+	}
+}

@@ -1,0 +1,58 @@
+package kv
+
+import (
+	"context"
+	"fmt"
+
+	"pipelinedht/partition"
+)
+
+// A node that leaves its cluster continues standalone, and may join another cluster. A client of this node would
+// then write where the other clients do not look, and two clients could hold the same lock. So a request may name
+// the cluster that it expects. In any other cluster it is refused, and has no effect.
+//
+// A node does not change clusters during a call of its Table. So it is enough that the Table calls CheckCluster
+// with the cluster in which it is about to execute the call.
+
+// clusterKey is the context key of the partition.ClusterID that a request expects.
+type clusterKey struct{}
+
+// ClusterID returns the node's current cluster, or 0 if the node has just started and does not know it yet.
+func (s *Service) ClusterID() partition.ClusterID {
+	if m := s.cluster.Ring(); m != nil {
+		return m.Cluster
+	}
+	return 0
+}
+
+// ExpectCluster returns a context whose operations fail with WrongCluster in any other cluster than expected. It
+// fails at once if the node is in another one now.
+func (s *Service) ExpectCluster(ctx context.Context, expected partition.ClusterID) (context.Context, error) {
+	ctx = context.WithValue(ctx, clusterKey{}, expected)
+	if current := s.ClusterID(); current != 0 {
+		return ctx, CheckCluster(ctx, current)
+	}
+	return ctx, nil
+}
+
+// CheckCluster returns an error if ctx belongs to a request that expects another cluster than the current one.
+func CheckCluster(ctx context.Context, current partition.ClusterID) error {
+	expected, ok := ctx.Value(clusterKey{}).(partition.ClusterID)
+	if !ok || expected == current {
+		return nil
+	}
+	return &Error{WrongCluster, &WrongClusterError{expected, current}}
+}
+
+// WrongClusterError has the details of WrongCluster.
+type WrongClusterError struct{ Expected, Current partition.ClusterID }
+
+func (e *WrongClusterError) Error() string {
+	return fmt.Sprintf("%v: the request is for the cluster %s, and this node is in the cluster %s. It may have left the first one. "+
+		"Send the request to another node of that cluster, or start over in this one", partition.ErrUnavailable, e.Expected, e.Current)
+}
+
+func (*WrongClusterError) Unwrap() error { return partition.ErrUnavailable }
+
+// errClusterChanged ends a scan or watch, which would otherwise mix the keys of two clusters.
+var errClusterChanged = fmt.Errorf("%w: the node has joined or left a cluster", partition.ErrUnavailable)

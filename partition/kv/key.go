@@ -1,0 +1,181 @@
+package kv
+
+import (
+	"cmp"
+	"context"
+	"time"
+
+	"pipelinedht/partition"
+)
+
+// Key is a caller's handle on one key, for one request. The permission is checked when the handle is made, so that
+// a protocol learns of a refusal before it reads a value from the network. A method that needs another permission
+// checks that one too.
+type Key struct {
+	service *Service
+	caller  Caller
+	name    string
+	granted [numPermissions]bool
+}
+
+// Key starts a request for one key. need is ReadKeys or WriteKeys. It returns a value, to spare the hot path an
+// allocation.
+func (s *Service) Key(c Caller, name string, need Permission) (Key, error) {
+	k := Key{service: s, caller: c, name: name}
+	err := k.Authorize(need)
+	if err == nil {
+		s.hot.record(name)
+	}
+	return k, err
+}
+
+// Name returns the key itself.
+func (k *Key) Name() string { return k.name }
+
+// Authorize checks a further permission for the key, ahead of the operation that needs it.
+func (k *Key) Authorize(need Permission) error {
+	if k.granted[need] {
+		return nil
+	}
+	err := k.service.Authorize(k.caller, need, k.name)
+	k.granted[need] = err == nil
+	return err
+}
+
+// check is the first step of every operation.
+func (k *Key) check(need Permission, mayCreate bool) error {
+	return cmp.Or(k.Authorize(need), CheckKey(k.name, mayCreate))
+}
+
+// Get reads the key. The caller closes the Value, even after an error.
+//
+// wanted reports whether the client needs the value of a version; nil means that it always does. If it does not, as
+// in a conditional read, a large value is left out.
+func (k *Key) Get(ctx context.Context, wanted func(partition.Stamp) bool) (Value, error) {
+	if err := k.check(ReadKeys, false); err != nil {
+		return Value{}, err
+	}
+	return k.service.read(ctx, k.name, wanted)
+}
+
+// GetWhen is Get as a long poll: it first waits until the key is in a state, of which it uses Absent and Not.
+func (k *Key) GetWhen(ctx context.Context, state partition.Wait, poll *LongPoll, wanted func(partition.Stamp) bool) (v Value, err error) {
+	if err := k.check(ReadKeys, false); err != nil {
+		return Value{}, err
+	}
+	wait := &partition.Wait{Key: []byte(k.name), Absent: state.Absent, Not: state.Not}
+	err = k.longPoll(ctx, poll, wait, 0, func() (found partition.Stamp, done bool, err error) {
+		v.Close()
+		v, err = k.service.read(ctx, k.name, wanted)
+		return v.Record.Stamp, false, err
+	})
+	return v, err
+}
+
+// WriteOptions are the options of a write. The zero value is an unconditional write without expiry.
+type WriteOptions struct {
+	Condition partition.Condition
+	TTL       time.Duration // 0: no expiry
+	KeepTTL   bool          // for Put without a TTL: the new value expires when the current one would
+
+	// LockID, if not empty, refuses the write while the key's lock is held under another ID; see writeAsHolder.
+	LockID string
+	// Poll, if not nil, makes a write with IfAbsent or IfPresent wait until its condition holds.
+	Poll *LongPoll
+	// Reserved says that the protocol holds a Reservation for the value. Otherwise Put takes one.
+	Reserved bool
+}
+
+// WriteResult is the result of a write. A condition that does not hold is no error, but Outcome.Failed.
+type WriteResult struct {
+	partition.Outcome
+	Info partition.Info // as far as it is known, even with an error
+	TTL  time.Duration  // what is left of the TTL that the write has set; 0 if it has set none
+}
+
+// Put sets the value. It may append to content.Bytes, which the caller does not change afterwards.
+func (k *Key) Put(ctx context.Context, content partition.Content, opts WriteOptions) (WriteResult, error) {
+	s := k.service
+	if err := cmp.Or(k.check(WriteKeys, true), s.CheckValueSize(len(content.Bytes)), CheckMediaType(content.MediaType)); err != nil {
+		return WriteResult{}, err
+	}
+	if len(content.Bytes) > SmallValue && !opts.Reserved {
+		memory := s.NewReservation()
+		defer memory.Release()
+		if err := memory.Grow(ctx, len(content.Bytes)); err != nil {
+			return WriteResult{}, err
+		}
+	}
+	return k.write(ctx, partition.Op{Kind: partition.OpPut, Key: []byte(k.name), Value: content.Value(), KeepEnd: opts.KeepTTL}, opts)
+}
+
+// Add adds to the number that is the key's value, atomically. A key without a value counts as 0.
+func (k *Key) Add(ctx context.Context, add partition.Add, opts WriteOptions) (WriteResult, error) {
+	if err := cmp.Or(k.check(WriteKeys, true), CheckBounds(add)); err != nil {
+		return WriteResult{}, err
+	}
+	return k.write(ctx, partition.Op{Kind: partition.OpAdd, Key: []byte(k.name), Add: add}, opts)
+}
+
+// Renew sets the TTL to opts.TTL. The value and its version stay the same.
+func (k *Key) Renew(ctx context.Context, opts WriteOptions) (WriteResult, error) {
+	if err := k.check(WriteKeys, false); err != nil {
+		return WriteResult{}, err
+	}
+	return k.write(ctx, partition.Op{Kind: partition.OpRenew, Key: []byte(k.name)}, opts)
+}
+
+// Delete removes the value.
+func (k *Key) Delete(ctx context.Context, opts WriteOptions) (WriteResult, error) {
+	if err := k.check(WriteKeys, false); err != nil {
+		return WriteResult{}, err
+	}
+	return k.write(ctx, partition.Op{Kind: partition.OpDelete, Key: []byte(k.name)}, opts)
+}
+
+// write executes op, which is on the key or on its lock, as a long poll if opts ask for one.
+func (k *Key) write(ctx context.Context, op partition.Op, opts WriteOptions) (result WriteResult, err error) {
+	if err := CheckTTL(opts.TTL); err != nil {
+		return result, err
+	}
+	op.Condition, op.TTL = opts.Condition, opts.TTL
+	var wait *partition.Wait
+	if opts.Poll != nil {
+		wait = writeWait(&op)
+	}
+	if wait == nil {
+		return k.service.write(ctx, op, opts.LockID)
+	}
+	err = k.longPoll(ctx, opts.Poll, wait, len(op.Value), func() (found partition.Stamp, done bool, err error) {
+		result, err = k.service.write(ctx, op, opts.LockID)
+		return result.Stamp, !result.Failed, err
+	})
+	return result, err
+}
+
+func (s *Service) write(ctx context.Context, op partition.Op, lockID string) (result WriteResult, err error) {
+	start := time.Now()
+	if lockID != "" {
+		result, err = s.writeAsHolder(ctx, op, lockID)
+	} else {
+		result, err = s.writeOnce(ctx, op)
+	}
+	if err == nil && !result.Failed && op.TTL > 0 && op.Kind != partition.OpAdd { // an add may have kept the old expiry
+		// The write may have been executed at once and acknowledged late, so the whole call counts against the TTL.
+		result.TTL = max(op.TTL-time.Since(start), 1)
+	}
+	return result, err
+}
+
+// writeOnce is Table.Write within Limits.Requests.
+func (s *Service) writeOnce(ctx context.Context, op partition.Op) (WriteResult, error) {
+	if err := Admit(ctx, s.requests, 1); err != nil {
+		return WriteResult{}, err
+	}
+	defer s.requests.Release(1)
+	outcome, info, err := s.table.Write(ctx, op)
+	if err != nil {
+		err = writeError(err)
+	}
+	return WriteResult{Outcome: outcome, Info: info}, err
+}

@@ -1,0 +1,195 @@
+package kv
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"encoding/json"
+	"time"
+
+	"pipelinedht/partition"
+)
+
+// These are the advisory locks that Terraform and OpenTofu use. The lock of a key K is another key, K.lock, whose
+// value names the owner. It stops only those writes of K that name a lock; see writeAsHolder.
+//
+// Two owners are the same if their bytes are equal, or if they are JSON with the same "ID". Terraform and OpenTofu
+// make a new ID for each lock. To break a lock, OpenTofu sends the ID alone, and Terraform sends no owner.
+//
+// Lock and Unlock need the permission to write K. That always includes K.lock, because permissions are for
+// prefixes, and every prefix of K is a prefix of K.lock.
+
+const (
+	// LockSuffix turns a key into the key of its lock.
+	LockSuffix = ".lock"
+	// MaxLockOwner is how many bytes the value of a lock may have.
+	MaxLockOwner = SmallValue
+)
+
+var (
+	errLocked     = errorf(Locked, "another client holds the lock: nothing was changed")
+	errWrongOwner = errorf(NotLockHolder, "the body does not name the lock's holder: nothing was changed; UNLOCK without a body removes any lock")
+	// errLockLost does not name the holder, because the client may lack the permission to read the lock.
+	errLockLost = errorf(NotLockHolder, "another client holds the lock of this key now: nothing was changed; "+
+		"acquire the lock again, and read the key before you write")
+)
+
+// HeldLock is a lock as it was read.
+type HeldLock struct {
+	partition.Result // without the value
+	Owner            partition.Content
+}
+
+// LockResult is the result of Lock.
+type LockResult struct {
+	WriteResult
+	Key    string    // that Info is about
+	Holder *HeldLock // with the error Locked, if the caller may read the lock and it names an owner
+}
+
+// Lock acquires the key's lock, or fails with Locked. With a poll it waits for the lock first.
+//
+// A client that got no response retries. So a Lock by the holder succeeds, and sets the lock's TTL.
+func (k *Key) Lock(ctx context.Context, owner partition.Content, ttl time.Duration, poll *LongPoll) (LockResult, error) {
+	lockKey := k.name + LockSuffix
+	err := cmp.Or(k.check(WriteKeys, false), CheckKey(lockKey, true), checkOwner(owner.Bytes), CheckMediaType(owner.MediaType))
+	if err != nil {
+		return LockResult{Key: k.name}, err
+	}
+	acquire := partition.Op{Kind: partition.OpPut, Key: []byte(lockKey), Value: owner.Value()}
+	op, condition := acquire, partition.Condition{IfAbsent: true}
+	// Before a Lock waits, it checks whether its client holds the lock already. It does not try to acquire the
+	// lock, because others may have waited for longer.
+	for try := poll == nil; ; try = true {
+		if try {
+			result, err := k.write(ctx, op, WriteOptions{Condition: condition, TTL: ttl, Poll: poll})
+			if err != nil || !result.Failed {
+				return LockResult{WriteResult: result, Key: lockKey}, err
+			}
+		}
+		held, err := k.service.readLock(ctx, lockKey)
+		switch {
+		case err != nil:
+			return LockResult{Key: k.name}, err
+		case held.Found && held.hasID(owner.Bytes):
+			op, condition = partition.Op{Kind: partition.OpRenew, Key: acquire.Key}, held.unchanged()
+		case held.Found && try:
+			result := LockResult{WriteResult: WriteResult{Info: held.Info}, Key: lockKey}
+			if k.service.Authorize(k.caller, ReadKeys, lockKey) == nil && len(held.Owner.Bytes) > 0 {
+				result.Holder = &held
+			}
+			return result, errLocked
+		default: // there is no lock, or it is worth waiting for
+			op, condition = acquire, partition.Condition{IfAbsent: true}
+		}
+	}
+}
+
+// Unlock releases the key's lock if owner holds it, or if owner is empty. A lock that does not exist is no error,
+// because an earlier attempt, whose response was lost, may have released it. The result's Existed tells.
+func (k *Key) Unlock(ctx context.Context, owner []byte) (WriteResult, error) {
+	if err := cmp.Or(k.check(WriteKeys, false), checkOwner(owner)); err != nil {
+		return WriteResult{}, err
+	}
+	lockKey := k.name + LockSuffix
+	op := partition.Op{Kind: partition.OpDelete, Key: []byte(lockKey)}
+	for {
+		if len(owner) > 0 {
+			held, err := k.service.readLock(ctx, lockKey)
+			if err == nil && held.Found && !bytes.Equal(held.Owner.Bytes, owner) && !held.hasID(owner) {
+				err = errWrongOwner
+			}
+			if err != nil || !held.Found {
+				return WriteResult{Info: held.Info}, err
+			}
+			op.Condition = held.unchanged()
+		}
+		result, err := k.service.writeOnce(ctx, op)
+		if err != nil || !result.Failed { // otherwise the lock was written since it was read
+			return result, err
+		}
+	}
+}
+
+func checkOwner(owner []byte) error {
+	if len(owner) > MaxLockOwner {
+		return errorf(ValueTooLarge, "lock of %d bytes: at most %d are allowed", len(owner), MaxLockOwner)
+	}
+	return nil
+}
+
+// writeAsHolder executes a write unless the key's lock is held under another ID.
+//
+// The key and its lock may be in different partitions, so no single operation can check one and write the other.
+// Instead the write is a compare-and-swap on the version that the key had before the lock was checked. So however
+// late it arrives, it never replaces what a later holder has written. It can still arrive after the next holder
+// has acquired the lock, and before that holder's first write.
+func (s *Service) writeAsHolder(ctx context.Context, op partition.Op, id string) (WriteResult, error) {
+	requested := op.Condition
+	for {
+		before, err := s.readOnce(ctx, string(op.Key), 0)
+		found, stamp := before.Found, before.Record.Stamp
+		before.Close()
+		if err != nil {
+			return WriteResult{Info: before.Info}, err
+		}
+		held, err := s.readLock(ctx, string(op.Key)+LockSuffix)
+		if err == nil && held.Found && !held.isHeldBy(id) {
+			err = errLockLost
+		}
+		if err != nil {
+			return WriteResult{Info: before.Info}, err
+		}
+		switch {
+		case !requested.Holds(found, stamp):
+			// This matches nothing. The write still goes to the primary, because a refused add returns the number.
+			op.Condition = partition.Condition{IfStamp: []partition.Stamp{}}
+		case found:
+			op.Condition = partition.Condition{IfStamp: []partition.Stamp{stamp}}
+		default:
+			op.Condition = partition.Condition{IfAbsent: true}
+		}
+		result, err := s.writeOnce(ctx, op)
+		if err != nil || !result.Failed || result.Stamp == stamp { // otherwise the key was written since it was read
+			return result, err
+		}
+	}
+}
+
+// readLock reads a lock. If the key has a larger value than Lock can write, Owner is empty.
+func (s *Service) readLock(ctx context.Context, lockKey string) (l HeldLock, err error) {
+	l.Result, err = s.readOnce(ctx, lockKey, MaxLockOwner+partition.MaxFields)
+	defer l.Close()
+	if err == nil && l.Found && l.Record.LeftOut == 0 {
+		l.Owner, err = partition.ContentOf(bytes.Clone(l.Record.Value))
+	}
+	l.Record.Value = nil // it may belong to the store
+	return l, err
+}
+
+// hasID reports whether the lock and owner have the same ID.
+func (l *HeldLock) hasID(owner []byte) bool {
+	id := lockIDOf(owner)
+	return id != "" && id == lockIDOf(l.Owner.Bytes)
+}
+
+// isHeldBy reports whether id is the ID of the lock, or its whole value.
+func (l *HeldLock) isHeldBy(id string) bool {
+	return id == lockIDOf(l.Owner.Bytes) || id == string(l.Owner.Bytes)
+}
+
+// unchanged is the condition that the lock is still the one that was read.
+func (l *HeldLock) unchanged() partition.Condition {
+	return partition.Condition{IfStamp: []partition.Stamp{l.Record.Stamp}}
+}
+
+// lockIDOf returns the "ID" of an owner, or "" if it has none.
+func lockIDOf(owner []byte) string {
+	var info struct {
+		ID string `json:"ID"`
+	}
+	if json.Unmarshal(owner, &info) != nil {
+		return ""
+	}
+	return info.ID
+}

@@ -1,0 +1,48 @@
+package kv
+
+import (
+	"context"
+
+	"pipelinedht/partition"
+)
+
+// Value is the result of a read. A large one counts towards Limits.LargeBytes until it is closed.
+type Value struct {
+	partition.Result
+	memory Reservation
+}
+
+// Close releases the value. Record.Value is invalid afterwards.
+func (v *Value) Close() {
+	v.Result.Close()
+	v.memory.Release()
+}
+
+// read gets a key from the Table, in two steps if its value is large. wanted is as for Key.Get.
+//
+// The size of a value is known only once its record has been read. So the first read leaves a large value out.
+// Then read reserves memory of that size, and reads again. If the value has grown meanwhile, read doubles the
+// reservation, up to the size of the largest value. So it terminates even if the value keeps growing.
+func (s *Service) read(ctx context.Context, key string, wanted func(partition.Stamp) bool) (v Value, err error) {
+	v.memory = s.NewReservation()
+	v.Result, err = s.readOnce(ctx, key, SmallValue)
+	for minSize := 0; err == nil && v.Record.LeftOut != 0 && (wanted == nil || wanted(v.Record.Stamp)); {
+		size := max(v.Record.LeftOut, minSize)
+		v.Close()
+		if err := v.memory.Grow(ctx, size); err != nil {
+			return Value{Result: partition.Result{Info: v.Info}}, err
+		}
+		v.Result, err = s.readOnce(ctx, key, size)
+		minSize = min(2*size, s.limits.ValueBytes+partition.MaxFields)
+	}
+	return v, err
+}
+
+// readOnce is Table.Get within Limits.Requests.
+func (s *Service) readOnce(ctx context.Context, key string, maxBytes int) (partition.Result, error) {
+	if err := Admit(ctx, s.requests, 1); err != nil {
+		return partition.Result{}, err
+	}
+	defer s.requests.Release(1)
+	return s.table.Get(ctx, []byte(key), maxBytes)
+}

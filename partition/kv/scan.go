@@ -1,0 +1,155 @@
+package kv
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"pipelinedht/partition"
+)
+
+const (
+	// MaxPageKeys caps Listing.Limit.
+	MaxPageKeys = 10_000
+
+	// largePageBytes is the size of a page. Each page is a request to all partitions, so a long listing is faster
+	// with larger pages. But a slow reader holds its page in memory all the time. So only maxLargeScans scans have
+	// large pages at a time, and the others have pages of SmallValue bytes.
+	largePageBytes, maxLargeScans = 2 << 20, 32
+
+	// maxPages is how many pages the Table works on at a time. They take no slots of Limits.Requests, because a
+	// hundred listings would leave none for other requests.
+	maxPages = 32
+
+	// maxCounts limits the counts in progress. Each keeps all primaries busy, and listings queue behind it.
+	maxCounts = 8
+
+	// EncodedPageFactor is how many times its size in memory a page may take once a protocol has encoded it. The
+	// first page of a Scan is smaller by this factor, so that a protocol can buffer it whole.
+	EncodedPageFactor = 2
+)
+
+// Scan lists keys in byte order, page by page. The Table keeps nothing between two pages, so a listing of any
+// length needs memory for one page. A Scan is not safe for concurrent use.
+type Scan struct {
+	Loader
+	listing   partition.Listing // of the next page
+	pageBytes int
+	large     bool                // it holds one of Service.largeScans
+	started   bool                // a page has been read
+	cluster   partition.ClusterID // of that page
+}
+
+// Scan starts a listing, and chooses l.Bytes. The caller closes the Scan.
+func (s *Service) Scan(c Caller, l partition.Listing) (*Scan, error) {
+	if err := s.Authorize(c, ReadKeys, string(l.Prefix)); err != nil {
+		return nil, err
+	}
+	sc := s.newScan(l)
+	sc.listing.Limit = min(l.Limit, MaxPageKeys)
+	sc.listing.Bytes = max(sc.pageBytes/EncodedPageFactor, SmallValue)
+	return sc, nil
+}
+
+// newScan returns a Scan with large pages if there are not too many of those.
+func (s *Service) newScan(l partition.Listing) *Scan {
+	sc := &Scan{Loader: Loader{s}, listing: l, pageBytes: SmallValue}
+	if s.largeScans.TryAcquire(1) {
+		sc.large, sc.pageBytes = true, largePageBytes
+	}
+	sc.listing.Bytes = sc.pageBytes
+	return sc
+}
+
+// PageBytes returns roughly how much memory the next page takes.
+func (sc *Scan) PageBytes() int { return sc.listing.Bytes }
+
+// Next returns the next page. The last page is the one whose Next is nil.
+func (sc *Scan) Next(ctx context.Context) (partition.Page, error) {
+	page, err := sc.service.readPage(ctx, sc.listing, sc.started)
+	if err != nil {
+		return page, err
+	}
+	if sc.started && page.Cluster != sc.cluster {
+		return page, errClusterChanged
+	}
+	sc.started, sc.cluster = true, page.Cluster
+	sc.listing.After, sc.listing.Bytes = page.Next, sc.pageBytes
+	return page, nil
+}
+
+// Close ends the Scan.
+func (sc *Scan) Close() {
+	if sc.large {
+		sc.large = false
+		sc.service.largeScans.Release(1)
+	}
+}
+
+// readPage is Table.List within maxPages. started is as for admitStream.
+func (s *Service) readPage(ctx context.Context, l partition.Listing, started bool) (partition.Page, error) {
+	if err := admitStream(ctx, s.pages, 1, started); err != nil {
+		return partition.Page{}, err
+	}
+	defer s.pages.Release(1)
+	return s.table.List(ctx, l)
+}
+
+// Count counts the keys of a listing, and passes each partial count to add, one call at a time.
+func (s *Service) Count(ctx context.Context, c Caller, l partition.Listing, add func(keys int) error) error {
+	if err := s.Authorize(c, ReadKeys, string(l.Prefix)); err != nil {
+		return err
+	}
+	if err := Admit(ctx, s.counts, 1); err != nil {
+		return err
+	}
+	defer s.counts.Release(1)
+	// A count holds no page while its client reads, and maxCounts limits it. So it is not one of largeScans.
+	l.Bytes = largePageBytes / EncodedPageFactor
+	if counter, ok := s.table.(KeyCounter); ok {
+		if err := counter.Count(ctx, l, add); !errors.Is(err, errors.ErrUnsupported) {
+			return err
+		}
+	}
+	// The cluster has nodes of an earlier release, so count by listing.
+	sc := Scan{Loader: Loader{s}, listing: l, pageBytes: l.Bytes}
+	for {
+		page, err := sc.Next(ctx)
+		if err == nil {
+			err = add(len(page.Items))
+		}
+		if err != nil || page.Next == nil {
+			return err
+		}
+	}
+}
+
+// Entry is an item of a page or of a watch, with its value if values were requested.
+type Entry struct {
+	Key      []byte
+	IsPrefix bool // Key is a common prefix, and the other fields are zero
+	Record   partition.Record
+	TTL      time.Duration
+	// Large says that the value counts towards Limits.LargeBytes, so a slow client should be given less time.
+	Large bool
+}
+
+// Loader reads the large values that pages leave out. It comes with a Scan or Snapshot, and is for their items only.
+type Loader struct{ service *Service }
+
+// Load calls f with an item of a page. A large value is read only now, and is valid only until f returns. If its
+// key was deleted since the page was read, Load does not call f.
+func (l Loader) Load(ctx context.Context, item *partition.Listed, f func(Entry) error) error {
+	if item.IsPrefix {
+		return f(Entry{Key: item.Key, IsPrefix: true})
+	}
+	if !item.LeftOut {
+		return f(Entry{Key: item.Key, Record: item.Record, TTL: item.TTL})
+	}
+	v, err := l.service.read(ctx, string(item.Key), nil)
+	defer v.Close()
+	if err != nil || !v.Found {
+		return err
+	}
+	return f(Entry{Key: item.Key, Record: v.Record, TTL: v.TTL, Large: true})
+}

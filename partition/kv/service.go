@@ -1,0 +1,96 @@
+package kv
+
+import (
+	"context"
+	"time"
+
+	"golang.org/x/sync/semaphore"
+
+	"pipelinedht/partition"
+)
+
+// Config of a Service.
+type Config struct {
+	Table   Table
+	Cluster Cluster
+	Access  *Access // nil allows everything to all clients
+	Limits  Limits
+}
+
+// Cluster is what a Service needs to know about the node's cluster.
+type Cluster interface {
+	// Ring returns the partition map that this node uses, or nil before it has one.
+	Ring() *partition.Map
+}
+
+// Service executes the requests of all clients of one node. It is safe for concurrent use.
+type Service struct {
+	table   Table
+	cluster Cluster
+	access  *Access
+	limits  Limits
+	hot     hotKeys
+
+	// What all clients share; see limits.go.
+	requests    *semaphore.Weighted // calls of the Table for single keys and batches
+	memory      *semaphore.Weighted // bytes of large values that are being received or sent
+	pollMemory  *semaphore.Weighted // bytes of long polls
+	woken       *semaphore.Weighted // long polls that have been woken, while they execute
+	pages       *semaphore.Weighted // pages that the Table is working on
+	largeScans  *semaphore.Weighted // scans with large pages, and snapshots
+	counts      *semaphore.Weighted // counts in progress
+	watchMemory *semaphore.Weighted // bytes of watches
+
+	draining context.Context
+	drain    context.CancelFunc
+}
+
+// New returns a Service. It starts no goroutines.
+func New(cfg Config) *Service {
+	limits := cfg.Limits.WithDefaults()
+	s := &Service{
+		table:   cfg.Table,
+		cluster: cfg.Cluster,
+		access:  cfg.Access,
+		limits:  limits,
+
+		requests:    semaphore.NewWeighted(int64(limits.Requests)),
+		memory:      semaphore.NewWeighted(int64(limits.LargeBytes + partition.MaxFields)), // so that the largest value fits
+		pollMemory:  semaphore.NewWeighted(int64(limits.Waiting) * minPollBytes),
+		woken:       semaphore.NewWeighted(maxWoken),
+		pages:       semaphore.NewWeighted(maxPages),
+		largeScans:  semaphore.NewWeighted(maxLargeScans),
+		counts:      semaphore.NewWeighted(maxCounts),
+		watchMemory: semaphore.NewWeighted(int64(limits.LargeBytes)),
+	}
+	s.draining, s.drain = context.WithCancel(context.Background())
+	return s
+}
+
+// Limits returns the limits in force, with defaults filled in.
+func (s *Service) Limits() Limits { return s.limits }
+
+// Authenticates reports whether the Service looks at its Callers at all. If not, a protocol can save the work of
+// describing them.
+func (s *Service) Authenticates() bool { return s.access != nil }
+
+// Authorize returns nil if the caller has a permission. Otherwise the error says what it lacks. key is the key, or
+// the prefix of all keys, that the request is about.
+//
+// The operations on keys call it themselves. A protocol calls it for its other requests, such as administration.
+func (s *Service) Authorize(c Caller, need Permission, key string) error {
+	return s.access.authorize(c, need, key)
+}
+
+// NameOf returns the name of the caller's token or certificate, or "" if it has presented none that is known.
+func (s *Service) NameOf(c Caller) string { return s.access.nameOf(c) }
+
+// HotKeys returns the estimated requests per second of the keys that get the most.
+func (s *Service) HotKeys() map[string]float64 { return s.hot.rates(time.Now()) }
+
+// Drain ends all watches and long polls, and stops batches after their current operations, so that their clients
+// move to other nodes before this one stops. Short requests are still served.
+func (s *Service) Drain() { s.drain() }
+
+// Draining returns a context that is done once Drain has been called.
+func (s *Service) Draining() context.Context { return s.draining }

@@ -1,0 +1,55 @@
+package kv
+
+import (
+	"context"
+	"fmt"
+
+	"pipelinedht/partition"
+)
+
+// Snapshot reads the records that one partition had at one moment. Backups are made of these.
+type Snapshot struct {
+	Loader
+	partition partition.ID
+	prefix    []byte
+}
+
+// Snapshot admits a snapshot of the keys with a prefix in one partition. The caller closes it, once.
+func (s *Service) Snapshot(c Caller, p partition.ID, prefix []byte) (*Snapshot, error) {
+	if err := s.Authorize(c, ReadKeys, string(prefix)); err != nil {
+		return nil, err
+	}
+	if !s.largeScans.TryAcquire(1) {
+		return nil, fmt.Errorf("%w: this node has reached its limit of large listings", partition.ErrUnavailable)
+	}
+	return &Snapshot{Loader{s}, p, prefix}, nil
+}
+
+// Read calls f with all records, a few at a time, and at least once. After an error, f has not received all.
+//
+// onLarge is called with true when the snapshot starts to hold memory for a large value, and with false when it
+// stops. Meanwhile a slow client should be given less time.
+func (sn *Snapshot) Read(ctx context.Context, onLarge func(bool), f func(partition.Page) error) error {
+	s := sn.service
+	reserve := func(bytes int) (release func(), err error) {
+		size := int64(min(bytes, s.limits.LargeBytes))
+		if err := s.memory.Acquire(ctx, size); err != nil {
+			return func() {}, err
+		}
+		onLarge(true)
+		return func() {
+			onLarge(false)
+			s.memory.Release(size)
+		}, nil
+	}
+	if len(sn.prefix) == 0 {
+		return s.table.Snapshot(ctx, sn.partition, reserve, f)
+	}
+	if table, ok := s.table.(PrefixSnapshotter); ok {
+		return table.SnapshotOf(ctx, sn.partition, sn.prefix, reserve, f)
+	}
+	return errorf(Unsupported, "this server takes no prefix for a snapshot: leave it out")
+}
+
+// Close ends the Snapshot.
+func (sn *Snapshot) Close() { sn.service.largeScans.Release(1) }

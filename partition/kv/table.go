@@ -1,0 +1,70 @@
+package kv
+
+import (
+	"context"
+
+	"pipelinedht/partition"
+)
+
+// Table is the key space of the whole cluster, whichever node is called. It checks no permissions and admits
+// every call: that is the job of the Service above it.
+//
+// It returns errors of package partition, wrapped with details that a user understands, and has its own timeout
+// for each call. Each call is executed in one cluster, for which CheckCluster has returned nil. The Info in a
+// result is filled in as far as it is known, even with an error.
+//
+// Table is released as httpapi.Table, so it gains no methods. New operations are optional interfaces.
+type Table interface {
+	// Get reads one key. The caller closes the Result, even after an error. A value of more than maxBytes is left
+	// out; see Record.LeftOut.
+	//
+	// Any error means that nothing was read.
+	Get(ctx context.Context, key []byte, maxBytes int) (partition.Result, error)
+
+	// Write executes one operation. The caller sets Kind, Key, Value and Condition, and does not change Key and
+	// Value afterwards.
+	//
+	// After partition.ErrUnavailable, ErrNotPrimary and ErrOldID nothing took effect. After any other error the
+	// operation may have taken effect.
+	Write(ctx context.Context, op partition.Op) (partition.Outcome, partition.Info, error)
+
+	// Batch executes operations on distinct keys concurrently. It sets the same results as Get and Write would
+	// return, but leaves out values that are too large to be read together.
+	Batch(ctx context.Context, requests []*partition.Request)
+
+	// Await returns nil once a key is in the awaited state, or was a moment ago. The caller then makes an ordinary
+	// Get or Write. Await may block until ctx is done. It returns the error of ctx, or partition.ErrUnavailable.
+	Await(ctx context.Context, w *partition.Wait) error
+
+	// List returns a page of a listing. The caller sets Bytes.
+	//
+	// Any error means that nothing was read. A page is never short because a partition could not be read.
+	List(ctx context.Context, l partition.Listing) (partition.Page, error)
+
+	// Snapshot calls f with all records that a partition had at one moment. It calls f at least once, each time
+	// with a few records. f may block on the network. Before Snapshot reads a large value, it calls reserve to take
+	// memory for it. It calls release when f has returned.
+	//
+	// After an error, f has not received all records.
+	Snapshot(ctx context.Context, p partition.ID, reserve func(bytes int) (release func(), err error), f func(partition.Page) error) error
+
+	// Feed is the changefeed of the whole cluster. It passes changes to f, a few events at a time, until ctx is
+	// done or f returns an error, and returns why it ended. f may block on the network. partition.Event says what f
+	// has to do.
+	//
+	// An error before the first event means that the changefeed did not start.
+	Feed(ctx context.Context, of partition.Feed, f func([]partition.Event) error) error
+}
+
+// KeyCounter is a Table that can count keys without listing them.
+type KeyCounter interface {
+	// Count counts the keys of a listing, and passes each partial count to add, one call at a time. If it cannot
+	// count in this cluster, it returns errors.ErrUnsupported before the first call.
+	Count(ctx context.Context, l partition.Listing, add func(keys int) error) error
+}
+
+// PrefixSnapshotter is a Table that can take a snapshot of a part of a partition.
+type PrefixSnapshotter interface {
+	// SnapshotOf is Table.Snapshot for the keys with a prefix.
+	SnapshotOf(ctx context.Context, p partition.ID, prefix []byte, reserve func(bytes int) (release func(), err error), f func(partition.Page) error) error
+}

@@ -1,0 +1,242 @@
+package kv
+
+import (
+	"bytes"
+	"cmp"
+	"crypto/rand"
+	"crypto/sha256"
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"log/slog"
+	"maps"
+	"reflect"
+	"slices"
+	"strings"
+
+	"pipelinedht/partition/admin"
+	"pipelinedht/transport/reload"
+)
+
+// token is one line of the tokens file, whose format Access describes.
+type token struct {
+	name string
+	hash [sha256.Size]byte
+	// permissions has the key prefixes for ReadKeys and WriteKeys, and the empty prefix for other permissions.
+	permissions map[Permission][]string
+}
+
+// acl is the content of the tokens file.
+type acl struct {
+	tokens         map[[8]byte]*token // by the first bytes of their hashes
+	certificates   map[string]*token  // by common name
+	anyCertificate *token             // for every client with a valid certificate; may be nil
+	anonymous      *token             // for every client; may be nil
+}
+
+// What may stand in place of a token's hash.
+const (
+	forAnonymous   = "-"
+	forCertificate = "certificate"
+)
+
+// maxFaults is how many errors in one file are reported at once.
+const maxFaults = 10
+
+// allows reports whether the token has a permission for a key, or for all keys with a prefix.
+func (t *token) allows(need Permission, key string) bool {
+	if need == AnyToken {
+		return true
+	}
+	return slices.ContainsFunc(t.permissions[need], func(prefix string) bool { return strings.HasPrefix(key, prefix) })
+}
+
+// denialHint returns the end of an error message, which says what the client may read or write instead. It
+// returns "" for other permissions.
+func (t *token) denialHint(need Permission, key string) (text string) {
+	if need != ReadKeys && need != WriteKeys {
+		return ""
+	}
+	if key == "" {
+		text = ", which is for all keys"
+	}
+	prefixes := t.permissions[need]
+	if prefixes == nil {
+		return text
+	}
+	const maxShown = 10
+	var shown []string
+	for _, prefix := range prefixes[:min(len(prefixes), maxShown)] {
+		shown = append(shown, need.describe(prefix))
+	}
+	return text + ", and has only " + strings.Join(shown, " ")
+}
+
+// parseACL parses the tokens file. Its valid lines are used even if others are invalid. previous is the acl in
+// force, and nil at startup.
+func parseACL(files []reload.File, previous **acl) (*acl, error) {
+	a := &acl{tokens: make(map[[8]byte]*token), certificates: make(map[string]*token)}
+	file, number := &files[0], 0
+	var faults []error
+	for line := range bytes.Lines(file.Text) {
+		number++
+		mayBeTruncated := previous != nil && !bytes.HasSuffix(line, []byte("\n"))
+		// Files that were joined by cat may have a byte-order mark on any line.
+		line, _, _ = bytes.Cut(bytes.TrimPrefix(line, []byte("\uFEFF")), []byte("#"))
+		fields := strings.Fields(string(line))
+		if len(fields) == 0 {
+			continue
+		}
+		t, err := parseToken(fields)
+		switch {
+		case err != nil:
+		case mayBeTruncated:
+			err = a.addUnterminated(t, fields[1], *previous)
+		default:
+			err = a.add(t, fields[1])
+		}
+		if err != nil && len(faults) < maxFaults {
+			faults = append(faults, file.Fault(number, err))
+		}
+	}
+	switch {
+	case file.Err != nil:
+		return a, file.Fault(0, file.Err)
+	case a.isEmpty() && faults == nil:
+		return a, file.Fault(0, errors.New(`it has no tokens: "dht token NAME" makes one and prints the line for it`))
+	}
+	return a, errors.Join(faults...)
+}
+
+func parseToken(fields []string) (*token, error) {
+	t := &token{name: fields[0], permissions: make(map[Permission][]string)}
+	if err := admin.CheckName(t.name); err != nil {
+		return nil, err
+	}
+	if len(fields) < 3 {
+		return nil, errors.New(`write the name, the token's hash and its permissions, as "dht token" prints them`)
+	}
+	if fields[1] != forAnonymous && fields[1] != forCertificate {
+		hash, err := hex.DecodeString(fields[1])
+		if err != nil || len(hash) != len(t.hash) {
+			return nil, errors.New("the second field is not a SHA-256 hash in hexadecimal")
+		}
+		copy(t.hash[:], hash)
+	}
+	for _, field := range fields[2:] {
+		p, prefix, err := parsePermission(field)
+		if err != nil {
+			return nil, err
+		}
+		t.permissions[p] = append(t.permissions[p], prefix)
+	}
+	return t, nil
+}
+
+func (a *acl) isEmpty() bool {
+	return len(a.tokens)+len(a.certificates) == 0 && a.anonymous == nil && a.anyCertificate == nil
+}
+
+// add adds a line, whose second field is credential. If two lines for the same clients differ in their
+// permissions, neither is used, because one of them may be meant to revoke a permission.
+func (a *acl) add(t *token, credential string) error {
+	if other := a.sameClients(t, credential); other != nil {
+		if !maps.EqualFunc(other.permissions, t.permissions, slices.Equal) {
+			other.permissions = nil
+		}
+		return errors.New("another line is for the same clients")
+	}
+	switch credential {
+	case forAnonymous:
+		a.anonymous = t
+	case forCertificate:
+		a.certificates[t.name] = t
+	default:
+		a.tokens[[8]byte(t.hash[:])] = t
+	}
+	return nil
+}
+
+// sameClients returns the line that is for the same clients as t, or nil.
+func (a *acl) sameClients(t *token, credential string) *token {
+	switch credential {
+	case forAnonymous:
+		return a.anonymous
+	case forCertificate:
+		return a.certificates[t.name]
+	}
+	return a.tokens[[8]byte(t.hash[:])]
+}
+
+var errUnterminated = errors.New("the line may be cut off, so it adds no permissions: end it with a newline")
+
+// addUnterminated adds a last line that has no newline. Its writer may have stopped in the middle, and
+// "write:users/" truncated to "write:" is a permission for all keys. So the line grants only what its clients had
+// before.
+func (a *acl) addUnterminated(t *token, credential string, previous *acl) error {
+	old := previous.sameClients(t, credential)
+	if old == nil {
+		return errUnterminated
+	}
+	var err error
+	if t.intersect(old) {
+		err = errUnterminated
+	}
+	return cmp.Or(a.add(t, credential), err)
+}
+
+// intersect removes from t what other does not grant, and reports whether there was any such thing.
+func (t *token) intersect(other *token) (narrowed bool) {
+	both := make(map[Permission][]string)
+	for p, prefixes := range t.permissions {
+		for _, prefix := range prefixes {
+			if other.allows(p, prefix) {
+				both[p] = append(both[p], prefix)
+				continue
+			}
+			narrowed = true
+			for _, longer := range other.permissions[p] {
+				if strings.HasPrefix(longer, prefix) {
+					both[p] = append(both[p], longer)
+				}
+			}
+		}
+	}
+	t.permissions = both
+	return narrowed
+}
+
+// warnOfEmptyToken warns of a line with the hash of the empty string, which a script writes if its variable is not
+// set. Access.authenticate never accepts that token. The line is no error, because earlier releases start with it.
+func (a *acl) warnOfEmptyToken(logger *slog.Logger, path string) {
+	empty := sha256.Sum256(nil)
+	if t := a.tokens[[8]byte(empty[:])]; t != nil {
+		logger.Warn(`a line of the tokens file has the hash of an empty token, and lets no client in: replace it with "dht token NAME"`,
+			"file", path, "name", t.name)
+	}
+}
+
+// NewToken generates a token, and its line for the tokens file. Without permissions, the token gets all of them.
+// NewToken parses the line before it returns it, to verify that the line grants exactly what was requested.
+func NewToken(name string, permissions []string) (text, line string, err error) {
+	if len(permissions) == 0 {
+		permissions = []string{"read:", "write:", "membership", "metrics"}
+	}
+	text = rand.Text() // 130 bits
+	hash := sha256.Sum256([]byte(text))
+	want, err := parseToken(append([]string{name, hex.EncodeToString(hash[:])}, permissions...))
+	if err != nil {
+		return "", "", err
+	}
+	line = name + " " + hex.EncodeToString(hash[:])
+	for _, permission := range permissions {
+		p, prefix, _ := parsePermission(permission)
+		// Escaped, because "#" would start a comment, and a space another permission.
+		line += " " + permissionNames[p] + escapePrefix(prefix)
+	}
+	parsed, err := parseACL([]reload.File{{Path: "this line", Text: []byte(line)}}, nil)
+	if got := parsed.tokens[[8]byte(hash[:])]; err != nil || !reflect.DeepEqual(got, want) {
+		return "", "", fmt.Errorf("the name %q would not be read as it is written: a name has no '#'", name)
+	}
+	return text, line, nil
+}

@@ -1,0 +1,72 @@
+package kv
+
+import (
+	"strings"
+	"time"
+	"unicode/utf8"
+
+	"pipelinedht/partition"
+)
+
+const (
+	// MaxKey is how many bytes a new key may have. A replication log holds the keys of its entries, and the first
+	// chunk of a transfer holds the whole log (maxLog in partition/replica). Longer keys would need a shorter log.
+	MaxKey = 4 << 10
+	// MaxLegacyKey is the limit for keys that release e3f02f1 has stored. They can be read, deleted and restored.
+	// A log holds only a few of them, so it stays short enough.
+	MaxLegacyKey = 64 << 10
+	// MaxTTL is about 100 years.
+	MaxTTL = 100 * 365 * 24 * time.Hour
+)
+
+var errEmptyKey = errorf(Invalid, "empty key")
+
+// CheckKey refuses a key that is empty or too long. mayCreate says that the operation may create the key.
+func CheckKey(key string, mayCreate bool) error {
+	limit := MaxLegacyKey
+	if mayCreate {
+		limit = MaxKey
+	}
+	switch {
+	case key == "":
+		return errEmptyKey
+	case len(key) > limit:
+		return errorf(KeyTooLong, "key of %d bytes: at most %d are allowed", len(key), limit)
+	}
+	return nil
+}
+
+// CheckValueSize refuses a value of more than Limits.ValueBytes.
+func (s *Service) CheckValueSize(bytes int) error {
+	if bytes > s.limits.ValueBytes {
+		return errorf(ValueTooLarge, "value of %d bytes: at most %d are allowed", bytes, s.limits.ValueBytes)
+	}
+	return nil
+}
+
+// CheckMediaType refuses a media type that is too long, or that could not be sent back in a header.
+func CheckMediaType(mediaType string) error {
+	switch {
+	case !utf8.ValidString(mediaType) || strings.ContainsFunc(mediaType, func(r rune) bool { return r < ' ' && r != '\t' || r == 0x7f }):
+		return errorf(Invalid, "Content-Type: it is not UTF-8, or has control characters")
+	case len(mediaType) > partition.MaxMediaType:
+		return errorf(Invalid, "Content-Type of %d bytes: at most %d are allowed", len(mediaType), partition.MaxMediaType)
+	}
+	return nil
+}
+
+// CheckTTL refuses a TTL of more than MaxTTL.
+func CheckTTL(ttl time.Duration) error {
+	if ttl > MaxTTL {
+		return errorf(Invalid, "the ttl is more than 100 years: give 0 for no expiry")
+	}
+	return nil
+}
+
+// CheckBounds refuses an add whose min is above its max.
+func CheckBounds(add partition.Add) error {
+	if add.Min != nil && add.Max != nil && *add.Min > *add.Max {
+		return errorf(Invalid, "min is %d, and max is only %d: no number is between them", *add.Min, *add.Max)
+	}
+	return nil
+}
