@@ -1,11 +1,10 @@
-// Apidiff fails if the Go packages that are offered to other programs have changed incompatibly since a
-// release. make lint runs it:
+// Apidiff fails if the public Go packages have changed incompatibly since a release. make lint runs it:
 //
 //	go -C tests/apidiff run . COMMIT
 //
-// The rules are those of golang.org/x/exp/apidiff. By them an interface that others can implement, such as
-// httpapi.Table, may gain no method. There are two exceptions: partition.NewestLevel may have another value,
-// and a type may move to another package if it leaves an alias behind.
+// The rules are those of golang.org/x/exp/apidiff. For example, an interface that others can implement, such as
+// httpapi.Table, must not gain a method. There are two exceptions: the value of partition.NewestLevel may change, and
+// a type may move to another package if it leaves an alias behind.
 package main
 
 import (
@@ -25,10 +24,10 @@ import (
 
 const (
 	module     = "pipelinedht"
-	moduleRoot = "../.." // seen from this directory
+	moduleRoot = "../.." // relative to this directory
 )
 
-// offered are the packages that other programs may import.
+// offered lists the public packages, which other programs may import.
 var offered = []string{"./fsm", "./httpapi", "./httpapi/client", "./httpapi/record", "./partition", "./transport"}
 
 func main() {

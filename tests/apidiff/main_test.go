@@ -51,7 +51,7 @@ func TestOnlyIncompatibleChangesAreReported(t *testing.T) {
 	for _, c := range []struct {
 		name   string
 		change []string
-		want   string // the beginning of the one line; "": none
+		want   string // prefix of the single expected line; "": none
 	}{
 		{"a new field", []string{"Op struct{", "Op struct{ Value string;"}, ""},
 		{"the next level", []string{"= 3, 3", "= 4, 3"}, ""},

@@ -1,20 +1,19 @@
-// Package chaos breaks clusters of real processes while clients use them. Then it judges the answers that the
-// clients got.
+// Package chaos tests clusters of real processes in the style of Jepsen: it injects faults under client load, and then
+// checks the recorded history. A fault is what the test injects; a violation is what the checker finds.
 //
-//	cluster.go   the nodes of a run, and which of them clients may ask
-//	proxies.go   a network between the nodes that can be cut, held up and slowed down
-//	traffic.go   the clients. Each kind has its own file, with its judge: registers.go, once.go, hot.go,
-//	             feeds.go, and the files of package clients. lists.go has clients that read everything during
-//	             some faults
-//	sizes.go     clusters with a large partition, and nearly full ones
-//	repeats.go   clients behind a proxy that repeats requests
-//	faults*.go   what goes wrong
-//	run.go       a run: clients, one fault after another; judge.go: the judgement
-//	report.go    what runs did and found, as tables
-//	kubernetes_linux_test.go   the pods of deploy/kubernetes.yaml
+//	run.go                    one run: start a cluster and its clients, inject one fault after another
+//	check.go                  the checks at the end of a run
+//	shape.go, sizes.go        the kinds of clusters, among them large and nearly full ones
+//	cluster.go, member.go     the nodes, and which of them clients may use
+//	network*.go               proxies between the nodes that cut, hold and delay traffic
+//	workload*.go              the clients, each kind with its checker; package clients has two more
+//	faults*.go                the faults; scene.go and target.go have the helpers that they share
+//	report.go                 the results, as JSON and as tables
+//	planted_test.go           shows that the checks catch planted bugs
+//	kubernetes_linux_test.go  runs the pods of deploy/kubernetes.yaml
 //
-// A run is one cluster from its start to its end. The seed decides everything in it, except the scheduling of
-// the processes. docs/testing.md says how to use this package.
+// The seed determines everything in a run except the scheduling of the processes. docs/testing.md says how to use
+// this package.
 package chaos
 
 import (
@@ -30,8 +29,8 @@ import (
 )
 
 var (
-	timeFlag   = flag.Duration("chaos.time", time.Second, "begin another run until this has passed")
-	runFlag    = flag.Duration("chaos.run", 40*time.Second, "begin another fault in a run until this has passed")
+	timeFlag   = flag.Duration("chaos.time", time.Second, "start another run until this has passed")
+	runFlag    = flag.Duration("chaos.run", 40*time.Second, "inject another fault in a run until this has passed")
 	faultFlag  = flag.String("chaos.fault", "", "only faults whose name contains this")
 	sizesFlag  = flag.Bool("chaos.sizes", false, "give every other seed a second run, in a cluster with much data")
 	reportFlag = flag.String("chaos.report", "", "file to which each run is appended; the tables at the end are of all runs in it")
@@ -39,7 +38,7 @@ var (
 
 func TestMain(m *testing.M) { harness.Main(m) }
 
-// TestChaos begins one run after another until the time has passed. There is at least one.
+// TestChaos executes runs with consecutive seeds, until -chaos.time has passed or five have failed.
 func TestChaos(t *testing.T) {
 	seed, duration := harness.Seed(t), *runFlag
 	failpointProgram := ""
@@ -59,7 +58,7 @@ func TestChaos(t *testing.T) {
 				failures++
 			}
 			if r.Took == 0 {
-				continue // -run has left it out
+				continue // filtered out by -run
 			}
 			all = append(all, r)
 			if *reportFlag != "" {
@@ -97,11 +96,11 @@ func executeRun(t *testing.T, rep *report, s shape, duration time.Duration) {
 	}
 }
 
-// shapesOf returns the shapes of the runs for a seed, as the flags want them.
+// shapesOf returns the shapes of the runs for a seed, adjusted for the flags.
 func shapesOf(seed uint64) []shape {
 	s := shapeOf(seed)
 	if testing.Short() {
-		s.nodes, s.partitions, s.lastFault = 3, 64, nil // a cluster takes a minute to settle after some of the last faults
+		s.nodes, s.partitions, s.lastFault = 3, 64, nil // settling after a gray fault can take a minute
 	}
 	if *faultFlag != "" {
 		s.lastFault = nil

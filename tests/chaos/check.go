@@ -10,10 +10,10 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// checkerClient is the number, in the history, of the first client of the judge.
+// checkerClient is the first of the client ids in the history that the final checks use.
 const checkerClient = 2_000_000
 
-// check stops the traffic. Then it checks the answers that clients got, and the values that are there.
+// check stops the workload. Then it checks the responses that clients got, and the final state of every key.
 func (r *run) check() {
 	h := r.workload.history
 	for i, m := range r.cluster.members {
@@ -23,7 +23,7 @@ func (r *run) check() {
 		}
 	}
 	r.workload.stop()
-	<-time.After(max(lincheck.LongestTTL, lockTTL)) // after this, no value ends by itself
+	<-time.After(max(lincheck.LongestTTL, lockTTL)) // no key expires during the final reads
 	for _, lock := range r.workload.locks {
 		r.recordResult(lock.Check())
 	}
@@ -34,18 +34,18 @@ func (r *run) check() {
 	r.checkHotKeys()
 	r.checkRegisters(listed)
 	for _, text := range r.workload.invalid {
-		r.violation("an answer that the contract does not have: %s", text)
+		r.violation("a response violates the API contract: %s", text)
 	}
 	for _, sample := range r.workload.healthyFailures {
-		r.log("failed though the node had no fault: %s", sample)
+		r.log("failed through a healthy node: %s", sample)
 	}
 	count := r.workload.totals()
 	r.Done, r.Failed, r.Unknown, r.Registers = count.done, count.failed, count.unknown, len(h.Keys())
-	r.log("%d requests answered, %d failed, %d unknown; %d through nodes without a fault; %d keys written once",
+	r.log("%d requests done, %d failed, %d unknown; %d through healthy nodes; %d keys written once",
 		r.Done, r.Failed, r.Unknown, count.failedHealthy, r.Once)
 }
 
-// recordResult notes what one kind of clients has found.
+// recordResult records the result of a workload's Check.
 func (r *run) recordResult(violations []string, summary string) {
 	for _, text := range violations {
 		r.violation("%s", text)
@@ -53,7 +53,7 @@ func (r *run) recordResult(violations []string, summary string) {
 	r.log("%s", summary)
 }
 
-// listKeys returns the node that lists each key. Two nodes must not list the same key.
+// listKeys returns the name of the node that lists each key. A key that two nodes list is a violation.
 func (r *run) listKeys() map[string]string {
 	listedBy := make(map[string]string)
 	var duplicates []string
@@ -73,7 +73,7 @@ func (r *run) listKeys() map[string]string {
 	return listedBy
 }
 
-// readThroughAll calls read for all keys and members, and notes what went wrong.
+// readThroughAll calls read for every key and member. Errors are violations.
 func (r *run) readThroughAll(keys []string, read func(i int, m *member, key string) error) {
 	members := r.cluster.members
 	errs := make([]error, len(members))
@@ -91,7 +91,7 @@ func (r *run) readThroughAll(keys []string, read func(i int, m *member, key stri
 	}
 }
 
-// keysViolation notes all keys with the same thing wrong as one violation.
+// keysViolation records one violation for all these keys, if there are any.
 func (r *run) keysViolation(what string, keys []string) {
 	if len(keys) > 0 {
 		slices.Sort(keys)

@@ -11,34 +11,34 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// replicas is how many copies each partition has. It is the default.
+// replicas is the replication factor, which is the server's default.
 const replicas = 3
 
-// A cluster may take so long on a busy machine. If it takes longer, the run has failed.
+// A run fails if one of these is exceeded. They are generous, because the machine may be busy.
 const (
 	changeTimeout = 120 * time.Second // a join or leave
 	readyTimeout  = 60 * time.Second
 	settleTimeout = 120 * time.Second
 )
 
-// retryInterval is the pause after a join or leave that did not work. For example, the other nodes may not know
-// yet that the former node of that name is dead.
+// retryInterval is the wait before retrying a request such as a join or leave. For example, a join fails until the
+// other nodes know that the former node of that name is down.
 const retryInterval = 250 * time.Millisecond
 
-// cluster has the nodes of a run, which are real processes. Only the goroutine of the run causes faults.
-// Clients use the members from any goroutine.
+// cluster manages the processes of a run. Only the run's goroutine injects faults; clients use the members from any
+// goroutine.
 type cluster struct {
 	shape
 	t        harness.T
-	dir      string    // of logs and data
-	members  []*member // in the cluster, dead or alive
-	launched []*member // all nodes that there ever were
+	dir      string    // for logs and data
+	members  []*member // the current members, running or not
+	launched []*member // every node that was ever started
 
-	net    *network // between the nodes; nil: it cannot fail
+	net    *network // nil: the nodes connect directly, so there are no network faults
 	onJoin func(*member)
 }
 
-// startCluster starts the nodes and joins them. joined is called for each member, now and later.
+// startCluster starts the nodes and joins them. onJoin is called for each new member, now and later.
 func startCluster(t harness.T, s shape, dir string, onJoin func(*member)) *cluster {
 	t.Helper()
 	c := &cluster{shape: s, t: t, dir: dir, onJoin: onJoin}
@@ -60,7 +60,7 @@ func startCluster(t harness.T, s shape, dir string, onJoin func(*member)) *clust
 	return c
 }
 
-// bootstrap starts all nodes at once, like a supervisor. Each gets the addresses of all.
+// bootstrap starts all nodes at once, as a supervisor would, each with --join for all of them.
 func (c *cluster) bootstrap() {
 	c.t.Helper()
 	nodes, ports := make([]*member, c.nodes), make([]int, c.nodes)
@@ -79,7 +79,7 @@ func (c *cluster) bootstrap() {
 	}
 }
 
-// joinFlags returns the flags with which a node is started to join one of these.
+// joinFlags returns a --join flag for each contact.
 func joinFlags(contacts ...string) []string {
 	var flags []string
 	for _, contact := range contacts {
@@ -88,7 +88,7 @@ func joinFlags(contacts ...string) []string {
 	return flags
 }
 
-// startNode starts another node, which is standalone.
+// startNode starts a new standalone node.
 func (c *cluster) startNode() *member {
 	c.t.Helper()
 	m := c.newNode()
@@ -98,7 +98,7 @@ func (c *cluster) startNode() *member {
 	return m
 }
 
-// newNode returns another node, which does not run yet.
+// newNode returns a new node that has not been started.
 func (c *cluster) newNode() *member {
 	c.t.Helper()
 	m := &member{weight: 1}
@@ -122,7 +122,7 @@ func (c *cluster) newNode() *member {
 	return m
 }
 
-// args returns the flags with which a node is started each time. told: they have its zone.
+// args returns the flags for every start of a node.
 func (c *cluster) args(m *member, withZone bool) []string {
 	args := []string{"--partitions", strconv.Itoa(c.partitions)}
 	if withZone {
@@ -137,7 +137,7 @@ func (c *cluster) args(m *member, withZone bool) []string {
 	return args
 }
 
-// admit makes a node that has joined a member that clients may ask.
+// admit adds a node that has joined to the members, and opens it to clients.
 func (c *cluster) admit(m *member) {
 	c.members = append(c.members, m)
 	m.setAllowed(true)
@@ -146,8 +146,8 @@ func (c *cluster) admit(m *member) {
 	}
 }
 
-// join makes a standalone node a member. It repeats the request until it works, because a fault or another
-// change can interrupt a join.
+// join makes a standalone node a member. It retries, because a fault or another membership change can interrupt a
+// join.
 func (c *cluster) join(m *member) error {
 	err := c.requestJoin(m)
 	if err == nil {
@@ -166,14 +166,14 @@ func (c *cluster) requestJoin(m *member) error {
 	return nil
 }
 
-// withdraw keeps clients away from a member that is about to leave, because its later answers say nothing
-// about the cluster. It returns when all clients that wait for the member have their answers.
+// withdraw closes a member to clients before it leaves, because a standalone node's responses do not belong in the
+// cluster's history. It waits for the requests in flight.
 func (c *cluster) withdraw(m *member) {
 	m.setAllowed(false)
 	c.members = slices.DeleteFunc(c.members, func(other *member) bool { return other == m })
 }
 
-// leave makes a withdrawn member leave. It repeats the request until the node is standalone.
+// leave makes a withdrawn member leave. It retries until the node is standalone.
 func (c *cluster) leave(m *member) error {
 	if err := harness.PollEvery(retryInterval, changeTimeout, m.Leave); err != nil {
 		return fmt.Errorf("%s leaves: %w", m.Name, err)
@@ -181,7 +181,7 @@ func (c *cluster) leave(m *member) error {
 	return nil
 }
 
-// kill ends nodes like kill -9.
+// kill sends SIGKILL to the nodes and waits for them to exit.
 func (c *cluster) kill(nodes ...*member) {
 	for _, m := range nodes {
 		m.beginFault()
@@ -190,26 +190,25 @@ func (c *cluster) kill(nodes ...*member) {
 	}
 }
 
-// stop ends a node with SIGTERM, and returns when it has ended.
+// stop sends SIGTERM to a node and waits for it to exit.
 func (c *cluster) stop(m *member) error {
 	m.beginFault()
 	defer m.disconnect()
 	return m.Stop()
 }
 
-// restart starts nodes again that have ended, in random order. It returns when each is a member and ready. A
-// node without its data comes back empty. Then it joins under its old name and replaces the dead node, by
-// --join or by request.
+// restart starts stopped nodes in random order, and returns when each is a member and ready. A node without its data
+// comes back empty and rejoins under its old name, by --join or by request, which replaces the dead node.
 func (c *cluster) restart(rng *rand.Rand, nodes ...*member) error {
 	var flags []string
-	var standalone []*member // until they are asked to join
-	if rng.IntN(2) == 0 {    // a node with its data does not need them, and they must not disturb it
+	var standalone []*member // until they get a join request
+	if rng.IntN(2) == 0 {    // a node that has its data must ignore --join
 		flags = joinFlags(contacts(c.healthy()...)...)
 	} else {
 		standalone = slices.DeleteFunc(slices.Clone(nodes), (*member).hasData)
 	}
 	for _, m := range standalone {
-		m.setAllowed(false) // what it answers before it has joined is not of this cluster
+		m.setAllowed(false) // until it has joined, its responses are not the cluster's
 	}
 	for _, i := range rng.Perm(len(nodes)) {
 		if err := nodes[i].launch(nodes[i].Port, flags...); err != nil {
@@ -231,8 +230,7 @@ func (c *cluster) restart(rng *rand.Rand, nodes ...*member) error {
 	return nil
 }
 
-// restartOnNewPorts starts all members again on other ports. All of them have ended. They find each other only by
-// --join.
+// restartOnNewPorts starts all members, which must be stopped, on new ports. They can find each other only by --join.
 func (c *cluster) restartOnNewPorts() error {
 	ports := make([]int, len(c.members))
 	var flags []string
@@ -253,28 +251,28 @@ func (c *cluster) restartOnNewPorts() error {
 	return nil
 }
 
-// stopped returns the members that do not run.
+// stopped returns the members whose process has exited.
 func (c *cluster) stopped() []*member {
 	return slices.DeleteFunc(slices.Clone(c.members), func(m *member) bool { return m.Running() })
 }
 
-// healthy returns the members that have no fault now, except some.
+// healthy returns the members that no fault affects now, leaving out except.
 func (c *cluster) healthy(except ...*member) []*member {
 	return slices.DeleteFunc(slices.Clone(c.members), func(m *member) bool { return !m.healthy.Load() || slices.Contains(except, m) })
 }
 
-// leader returns the member that leads Raft. It asks the members without a fault.
+// leader returns the Raft leader, if it is among the healthy members.
 func (c *cluster) leader() (*member, error) {
 	for _, m := range c.healthy() {
 		if status, err := m.Raft(); err == nil && status.State == "leader" {
 			return m, nil
 		}
 	}
-	return nil, errors.New("no member without a fault leads Raft")
+	return nil, errors.New("no healthy member is the Raft leader")
 }
 
-// awaitSettled waits until every member shows the same settled map. The map must have exactly the members,
-// all active, and the right number of them must vote in Raft.
+// awaitSettled waits until all members agree on a settled partition map that lists exactly them, all active, and Raft
+// has the right number of voters. Where the loss of a zone must be survivable, it checks the zone spread too.
 func (c *cluster) awaitSettled() error {
 	if err := harness.PollEvery(200*time.Millisecond, settleTimeout, c.checkSettled); err != nil {
 		return fmt.Errorf("the cluster does not settle: %w", err)
@@ -300,7 +298,7 @@ func (c *cluster) checkSettled() error {
 	if err != nil {
 		return err
 	}
-	want := min(len(nodes), 5) // 5 nodes vote at most, and an odd number of them
+	want := min(len(nodes), 5) // at most five voters, and never four
 	if want == 4 {
 		want = 3
 	}
@@ -313,7 +311,7 @@ func (c *cluster) checkSettled() error {
 	return nil
 }
 
-// dump writes the status of all running nodes to files in the cluster's directory, and ends the nodes.
+// dump saves the status and the goroutines of all running nodes in the cluster's directory. The nodes exit.
 func (c *cluster) dump() error {
 	var errs []error
 	for _, m := range c.launched {

@@ -5,19 +5,18 @@ import (
 	"strings"
 )
 
-// fault is something that goes wrong for a while. Afterwards every process runs again and the network is
-// whole. But the cluster may still be busy with the consequences.
+// fault is a failure that a run injects for a while. When inject returns, every process runs again and the network is
+// healed, but the cluster may still be recovering.
 //
-// No fault may destroy all copies of a partition, because acknowledged writes would be lost then, and this
-// would not be a mistake of the cluster. Only nodes without data directories, or with wiped ones, lose
-// copies.
+// No fault may destroy all replicas of a partition: acknowledged writes would be lost, and the cluster would not be to
+// blame. Replicas are destroyed only on nodes that have no data directory, or whose directory is wiped.
 type fault struct {
 	name         string
-	precondition func(*cluster) bool // whether the cluster allows it now; nil: always
-	inject       func(*scene)        // ends early by scene.must
+	precondition func(*cluster) bool // nil: always possible
+	inject       func(*scene)        // scene.must aborts it
 }
 
-// possibleFaults returns the faults that can happen now and whose name contains a text.
+// possibleFaults returns the faults whose precondition holds and whose name contains nameFilter.
 func possibleFaults(c *cluster, nameFilter string) []fault {
 	all := slices.Concat(
 		processFaults, zoneFaults, networkFaults, minorityFaults, replicationFaults, membershipFaults, listingFaults, clockFaults,
@@ -30,7 +29,7 @@ func possibleFaults(c *cluster, nameFilter string) []fault {
 
 func (f fault) isPossible(c *cluster) bool { return f.precondition == nil || f.precondition(c) }
 
-// Conditions of faults.
+// Preconditions of faults.
 func isDurable(c *cluster) bool    { return c.durable }
 func hasFiveNodes(c *cluster) bool { return len(c.members) >= 5 }
 func hasProxies(c *cluster) bool   { return c.net != nil }

@@ -8,12 +8,11 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// clockFaults start all nodes on machines that do not know the time of day. Some seconds later it is
-// corrected, as NTP does. As long as one node runs, the others learn the time from it, and the time of day
-// does not matter.
+// clockFaults restart all nodes with a wrong wall clock, which is corrected some seconds later, as by NTP. All nodes
+// must stop: while one runs, the others take the time from it and their wall clocks do not matter.
 //
-// No clock is ahead by minutes. The nodes may really have been off for some minutes, so they believe such a
-// clock, and it is right that values end early.
+// No clock is minutes ahead. The nodes could really have been down for that long, so they trust such a clock, and keys
+// would rightly expire early.
 var clockFaults = []fault{
 	{"stop all, their clocks are minutes behind at boot", hasFailpoints, func(s *scene) {
 		s.bootAtWrongTime(-s.randDuration(2*time.Minute, time.Hour))
@@ -28,12 +27,12 @@ var clockFaults = []fault{
 
 const year = 365 * 24 * time.Hour
 
-// maxSessionTTL is the longest lifetime of a session. Some sessions end while the nodes are down, others
-// after the clocks are right.
+// maxSessionTTL is chosen so that some sessions expire while the nodes are down, and others after the clocks have been
+// corrected.
 const maxSessionTTL = 25 * time.Second
 
-// bootAtWrongTime stops all nodes, and starts them with clocks that are wrong by off, until they are
-// corrected. Sessions must end neither too early nor too late.
+// bootAtWrongTime restarts all nodes with wall clocks that are wrong by offset for some seconds. Sessions must expire
+// neither early nor late.
 func (s *scene) bootAtWrongTime(offset time.Duration) {
 	all := s.shuffled()
 	defer markFaulty(all...)()
@@ -48,7 +47,7 @@ func (s *scene) bootAtWrongTime(offset time.Duration) {
 	s.awaitExpiry(append(sessions, s.createSessions(all)...))
 }
 
-// createSessions writes registers that end after some seconds each, and returns their keys.
+// createSessions writes registers with random TTLs, and returns their keys.
 func (s *scene) createSessions(members []*member) []string {
 	var keys []string
 	round := s.rng.Uint32()
@@ -63,8 +62,8 @@ func (s *scene) createSessions(members []*member) []string {
 	return keys
 }
 
-// awaitExpiry reads the keys again and again until none has a value. The history judges when each has
-// ended.
+// awaitExpiry polls the keys until all have expired. The reads go into the history, whose check verifies the expiry
+// times.
 func (s *scene) awaitExpiry(keys []string) {
 	s.must(harness.PollEvery(200*time.Millisecond, 2*maxSessionTTL, func() error {
 		left := 0
@@ -76,7 +75,7 @@ func (s *scene) awaitExpiry(keys []string) {
 			}
 		}
 		if left > 0 {
-			return fmt.Errorf("%d of %d sessions have not ended", left, len(keys))
+			return fmt.Errorf("%d of %d sessions have not expired", left, len(keys))
 		}
 		return nil
 	}))

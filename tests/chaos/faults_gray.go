@@ -12,7 +12,7 @@ const (
 	proxyRetries
 )
 
-// grayFaults are those in which nothing is down, but something works badly. Each run ends with one of them.
+// grayFaults are gray failures: nothing is down, but something is degraded. Each run ends with one of them.
 var grayFaults = [...]fault{
 	mtuBlackhole: {"lose large packets between two nodes", hasProxies, func(s *scene) {
 		t := s.pickTarget(func(*member, []*member) bool { return true })
@@ -23,7 +23,7 @@ var grayFaults = [...]fault{
 		defer markFaulty(primary, follower)()
 		routes := routesBetween(names(primary), names(follower))
 		s.net.set(rule{dropLarge: true}, routes[:1+s.rng.IntN(2)]...)
-		s.fillPartition(t.partition) // the others go on without one of the two
+		s.fillPartition(t.partition) // succeeds only if the partition drops one of the two
 		s.sleep(4*time.Second, 10*time.Second)
 		s.net.heal()
 	}},
@@ -42,7 +42,7 @@ var grayFaults = [...]fault{
 	proxyRetries: {"a proxy repeats requests", nil, func(s *scene) {
 		s.withRetryingProxies(func() {
 			if s.sleep(2*time.Second, 5*time.Second); s.rng.IntN(2) == 0 {
-				s.freeze(s.randomMember()) // so that tries take effect late
+				s.freeze(s.randomMember()) // so that abandoned attempts take effect late
 			}
 		})
 	}},

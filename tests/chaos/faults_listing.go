@@ -12,9 +12,8 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// listingFaults hit a node in the middle of a long answer, while a client reads all keys through a proxy that
-// speaks HTTP/1.0 to the nodes. The client may learn that keys are missing. But what it takes for complete
-// must be complete.
+// listingFaults hit a node in the middle of a long response, while a client reads all keys through a proxy that speaks
+// HTTP/1.0 to the nodes. The read may fail, but a result that looks complete must be complete.
 var listingFaults = []fault{
 	{"kill one in the middle of a list", nil, func(s *scene) { s.interruptRead(s.newLister, s.killForAWhile) }},
 	{"kill one in the middle of a backup", nil, func(s *scene) { s.interruptRead(s.newBackup, s.killForAWhile) }},
@@ -23,16 +22,16 @@ var listingFaults = []fault{
 }
 
 const (
-	// fillBytes is how many bytes of values one partition gets, so that a backup reads it for a while.
-	// Each value has at least minFillValueBytes bytes, so there are not too many keys.
+	// fillBytes is how much fillPartition writes, so that a backup of the partition takes a while. It uses only
+	// values of at least minFillValueBytes, to keep the number of keys small.
 	fillBytes         = 2 << 20
 	minFillValueBytes = 8 << 10
-	// fullReadTimeout is how long a reader may take until it has everything for the first time.
+	// fullReadTimeout is how long a reader may take to get one complete result.
 	fullReadTimeout = 3 * time.Minute
 )
 
-// interruptRead strikes a node that is in the middle of an answer, or another one, while a client reads
-// everything again and again.
+// interruptRead injects a fault in the middle of a long response, while a client reads all keys repeatedly. The victim
+// is usually the node that is responding.
 func (s *scene) interruptRead(newReader func(address string) *reader, inject func(...*member)) {
 	s.fillPartition(s.rng.IntN(s.partitions))
 	proxy := harness.NewProxy(s.roundRobin())
@@ -55,7 +54,7 @@ func (s *scene) interruptRead(newReader func(address string) *reader, inject fun
 	victim, err := s.awaitLongResponse(long, r.query)
 	s.must(err)
 	s.sleep(0, 50*time.Millisecond)
-	if s.rng.IntN(4) == 0 { // the node that answers goes on, but cannot get the keys of another node
+	if s.rng.IntN(4) == 0 { // the responding node survives, but cannot fetch the victim's keys
 		victim = s.randomMember(victim)
 	}
 	inject(victim)
@@ -64,7 +63,7 @@ func (s *scene) interruptRead(newReader func(address string) *reader, inject fun
 	s.must(readErr)
 }
 
-// fillPartition writes long values into a partition.
+// fillPartition writes fillBytes of large values into a partition.
 func (s *scene) fillPartition(partition int) {
 	start, round := time.Now(), s.rng.Uint32()
 	for n, left := 0, fillBytes; left > 0; n++ {
@@ -81,7 +80,7 @@ func (s *scene) fillPartition(partition int) {
 	}
 }
 
-// roundRobin returns a function that returns the address of the next member without a fault.
+// roundRobin returns a function that returns the address of the next healthy member.
 func (s *scene) roundRobin() func() string {
 	members := slices.Clone(s.members)
 	var turn atomic.Uint32
@@ -96,13 +95,13 @@ func (s *scene) roundRobin() func() string {
 	}
 }
 
-// longResponse is an answer that has just become long.
+// longResponse is a call of harness.Proxy.OnLongResponse.
 type longResponse struct {
-	node string // its address
-	path string // of the request, with its query
+	node string // host:port
+	path string // with the query
 }
 
-// awaitLongResponse waits until a node is in the middle of a long answer to such a request, and returns the node.
+// awaitLongResponse returns a node that is in the middle of a long response to a request that contains query.
 func (s *scene) awaitLongResponse(long <-chan longResponse, query string) (*member, error) {
 	timeout := time.After(fullReadTimeout)
 	for {
@@ -114,7 +113,7 @@ func (s *scene) awaitLongResponse(long <-chan longResponse, query string) (*memb
 				}
 			}
 		case <-timeout:
-			return nil, fmt.Errorf("no answer to a request with %q has become long in %v", query, fullReadTimeout)
+			return nil, fmt.Errorf("no response to a request with %q has become long in %v", query, fullReadTimeout)
 		}
 	}
 }

@@ -9,7 +9,7 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// membershipFaults are joins and leaves, alone, several at once, and in the middle of other faults.
+// membershipFaults are joins and leaves: alone, concurrent, and combined with other faults.
 var membershipFaults = []fault{
 	{"join, then leave", nil, func(s *scene) {
 		s.must(s.join(s.startJoiner()))
@@ -66,15 +66,15 @@ var membershipFaults = []fault{
 	killDuringLeave("kill another in the middle of a leave", func(s *scene, _ *member) *member { return s.randomMember() }),
 	killDuringLeave("kill Raft's leader in the middle of a leave", func(s *scene, leaver *member) *member {
 		if status, err := leaver.Raft(); err != nil || status.State == "leader" {
-			return leaver // withdrawn, so it is no member any more
+			return leaver // it is withdrawn, so mustLeader would not find it
 		}
 		return s.mustLeader()
 	}),
 }
 
-// restartLeaver makes a member leave, and restarts it some times while the others go on. Without --join the
-// node must stay not ready until it is told to join again. Then a load balancer that believes its /readyz
-// sends no client there too early.
+// restartLeaver makes a member leave, and restarts it a few times while the cluster keeps running. Without --join the
+// node must stay unready until it has rejoined. Otherwise a load balancer that trusts /readyz would send clients to
+// a standalone node.
 func (s *scene) restartLeaver() {
 	leaver := s.randomMember()
 	s.withdraw(leaver)
@@ -98,7 +98,7 @@ func (s *scene) restartLeaver() {
 	s.admit(leaver)
 }
 
-// startLoadBalancer acts as a load balancer until stop is called. It sends clients to a node while /readyz answers 200.
+// startLoadBalancer opens a node to clients whenever its /readyz returns 200, until stop is called.
 func (s *scene) startLoadBalancer(m *member) (stop func()) {
 	const probeInterval = 20 * time.Millisecond
 	ctx, cancel := context.WithCancel(context.Background())
@@ -118,7 +118,7 @@ func (s *scene) startLoadBalancer(m *member) (stop func()) {
 	}
 }
 
-// killDuringJoin kills a node in the middle of a join. If the join did not work, it must work afterwards.
+// killDuringJoin returns a fault that kills a node in the middle of a join. A retry of the join must succeed.
 func killDuringJoin(name string, victim func(s *scene, joiner, contact *member) *member) fault {
 	return fault{name, nil, func(s *scene) {
 		joiner, contact := s.startNode(), s.randomMember()
@@ -132,9 +132,9 @@ func killDuringJoin(name string, victim func(s *scene, joiner, contact *member) 
 	}}
 }
 
-// killDuringLeave kills a node in the middle of a leave. If the leave did not work, it must work afterwards,
-// and then the member comes back. Without data directories dead nodes come back empty. Then they must not be
-// a majority of the nodes that stay.
+// killDuringLeave returns a fault that kills a node in the middle of a leave. A retry of the leave must succeed, and
+// then the leaver rejoins. Without data directories it needs five nodes: killed nodes come back empty, so they must
+// not be a majority of those that stay.
 func killDuringLeave(name string, victim func(s *scene, leaver *member) *member) fault {
 	precondition := func(c *cluster) bool { return isDurable(c) || hasFiveNodes(c) }
 	return fault{name, precondition, func(s *scene) {
@@ -144,15 +144,14 @@ func killDuringLeave(name string, victim func(s *scene, leaver *member) *member)
 		client := leaver.Client
 		s.killDuring(client.Leave, dead)
 		if dead == leaver && !s.durable {
-			s.must(s.join(leaver)) // it came back empty, and restart has let it join again
+			s.must(s.join(leaver)) // it came back empty, and restart has rejoined it
 			return
 		}
 		s.leaveAndRejoin(leaver)
 	}}
 }
 
-// killDuring begins a request, kills the victim after a while and starts it again. The request may succeed or
-// fail.
+// killDuring starts a request, kills the victim shortly afterwards and restarts it. The request may succeed or fail.
 func (s *scene) killDuring(request func() error, victim *member) {
 	result := make(chan error, 1)
 	go func() { result <- request() }()
@@ -160,12 +159,12 @@ func (s *scene) killDuring(request func() error, victim *member) {
 	s.kill(victim)
 	s.sleep(0, time.Second)
 	err := s.restart(s.rng, victim)
-	s.log("%s was killed; the request that was cut: %v", victim.Name, <-result)
+	s.log("%s was killed; the interrupted request: %v", victim.Name, <-result)
 	s.must(err)
 }
 
-// leaveAndRejoin makes a withdrawn member leave, if it has not left yet. The standalone node gets some keys,
-// and joins again.
+// leaveAndRejoin makes a withdrawn member leave, unless it has left already. The standalone node gets some keys and
+// rejoins.
 func (s *scene) leaveAndRejoin(leaver *member) {
 	s.must(s.leave(leaver))
 	s.sleep(0, time.Second)
@@ -173,7 +172,7 @@ func (s *scene) leaveAndRejoin(leaver *member) {
 	s.must(s.join(leaver))
 }
 
-// decommission makes a member leave, and ends its process.
+// decommission makes a member leave, and stops its process.
 func (s *scene) decommission(leaver *member) {
 	s.withdraw(leaver)
 	s.must(s.leave(leaver))

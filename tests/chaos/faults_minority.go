@@ -5,8 +5,8 @@ import (
 	"time"
 )
 
-// minorityFaults hit the links of one node, or of one zone. They last until the others have served every
-// partition, so a cluster that only recovers afterwards does not pass.
+// minorityFaults hit the links of one node or one zone. They last until the other nodes have served every partition,
+// so a cluster that recovers only after the fault does not pass.
 var minorityFaults = []fault{
 	{"one node flaps, then dies", hasProxies, func(s *scene) { s.flapAndDie(s.randomMember()) }},
 	{"Raft's leader flaps, then dies", hasProxies, func(s *scene) { s.flapAndDie(s.mustLeader()) }},
@@ -26,8 +26,8 @@ var minorityFaults = []fault{
 
 func canCutZone(c *cluster) bool { return hasProxies(c) && canLoseZone(c) }
 
-// flapAndDie cuts the victims off until they find the others silent. The line is then back for just long enough
-// that their proposals reach Raft, and they die.
+// flapAndDie isolates the victims until they suspect the other nodes. It then heals the network for just long enough
+// that their proposals to drop those nodes reach Raft, and kills the victims.
 func (s *scene) flapAndDie(victims ...*member) {
 	defer markFaulty(victims...)()
 	s.net.set(rule{hold: true}, s.routesAcross(victims...)...)
@@ -48,7 +48,7 @@ func (s *scene) flap(victims ...*member) {
 	})
 }
 
-// stutter freezes the victims for about as long as a lease, again and again.
+// stutter repeatedly freezes the victims for about the length of a lease.
 func (s *scene) stutter(victims ...*member) {
 	defer markFaulty(victims...)()
 	s.repeatUntilServed(4, func() {
@@ -63,13 +63,13 @@ func (s *scene) stutter(victims ...*member) {
 	})
 }
 
-// holdOneWay holds what the victims send to the others, or what they get from them.
+// holdOneWay is an asymmetric partition: it holds the victims' outbound traffic if sent, else their inbound traffic.
 func (s *scene) holdOneWay(sent bool, victims ...*member) {
 	routes := slices.DeleteFunc(s.routesAcross(victims...), func(w route) bool { return slices.Contains(names(victims...), w.from) != sent })
 	s.disturbUntilServed(rule{hold: true}, routes, victims...)
 }
 
-// cutData cuts all but Raft's connections, so Raft's leader never says that the victims are down.
+// cutData cuts all connections but Raft's, so the Raft leader never marks the victims down.
 func (s *scene) cutData(victims ...*member) {
 	r := s.cutOrHold()
 	r.filter = allButRaft
@@ -84,8 +84,8 @@ func (s *scene) disturbUntilServed(r rule, routes []route, victims ...*member) {
 	s.net.heal()
 }
 
-// repeatUntilServed repeats a fault at least so many times, and until the others have served every partition.
-// They are asked from the second time on.
+// repeatUntilServed repeats round at least the given number of times, and until the healthy nodes have served every
+// partition. That check starts after the first round.
 func (s *scene) repeatUntilServed(times int, round func()) {
 	round()
 	failure := make(chan any, 1)
@@ -93,7 +93,7 @@ func (s *scene) repeatUntilServed(times int, round func()) {
 		defer func() { failure <- recover() }()
 		s.awaitFailover()
 	}()
-	for i := 1; i < times || len(failure) == 0; i++ { // awaitFailover gives up in the end
+	for i := 1; i < times || len(failure) == 0; i++ { // awaitFailover has a timeout
 		round()
 	}
 	if f := <-failure; f != nil {

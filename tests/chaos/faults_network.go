@@ -13,7 +13,7 @@ var networkFaults = []fault{
 			s.isolate(victims...)
 			return
 		}
-		others := s.healthy(victims...) // they may wait for copies that are all among the victims
+		others := s.healthy(victims...) // affected too: a partition may have all its replicas on the victims
 		s.disturb(s.cutOrHold(), routesBetween(names(victims...), names(others...)), s.members...)
 	}},
 	{"kill one while another is cut off", func(c *cluster) bool { return hasProxies(c) && hasFiveNodes(c) }, func(s *scene) {
@@ -52,7 +52,7 @@ var networkFaults = []fault{
 	}},
 }
 
-// disturb puts a rule on some ways for a while. Requests through the afflicted nodes may fail meanwhile.
+// disturb applies a rule to some routes for a while. Requests through the affected nodes may fail meanwhile.
 func (s *scene) disturb(r rule, routes []route, affected ...*member) {
 	defer markFaulty(affected...)()
 	s.net.set(r, routes...)
@@ -60,7 +60,7 @@ func (s *scene) disturb(r rule, routes []route, affected ...*member) {
 	s.net.heal()
 }
 
-// isolate cuts victims off from the others, which have copies of everything and take over.
+// isolate cuts the victims off from the other nodes, which must have a replica of every partition and take over.
 func (s *scene) isolate(victims ...*member) {
 	defer markFaulty(victims...)()
 	s.net.set(s.cutOrHold(), s.routesAcross(victims...)...)
@@ -69,10 +69,10 @@ func (s *scene) isolate(victims ...*member) {
 	s.net.heal()
 }
 
-// routesAround returns both ways between a node and all others.
+// routesAround returns the routes between a node and all other members, in both directions.
 func (s *scene) routesAround(m *member) []route { return routesBetween(names(m), names(s.members...)) }
 
-// cutOrHold returns a random rule with which connections do not work.
+// cutOrHold returns one of the two rules that block all traffic, at random.
 func (s *scene) cutOrHold() rule {
 	if s.rng.IntN(2) == 0 {
 		return rule{cut: true}
@@ -80,7 +80,7 @@ func (s *scene) cutOrHold() rule {
 	return rule{hold: true}
 }
 
-// routesAcross returns both ways between the victims and all other members.
+// routesAcross returns the routes between the victims and the other healthy members, in both directions.
 func (s *scene) routesAcross(victims ...*member) []route {
 	return routesBetween(names(victims...), names(s.healthy(victims...)...))
 }

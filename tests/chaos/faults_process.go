@@ -11,7 +11,7 @@ import (
 
 var processFaults = []fault{
 	{"kill one", nil, func(s *scene) {
-		if s.rng.IntN(2) == 0 { // it comes back before the others have noticed
+		if s.rng.IntN(2) == 0 { // it restarts before the others notice
 			victim := s.randomMember()
 			s.kill(victim)
 			s.sleep(0, 500*time.Millisecond)
@@ -21,7 +21,7 @@ var processFaults = []fault{
 		s.killForAWhile(s.randomMember())
 	}},
 	{"kill Raft's leader", nil, func(s *scene) { s.killForAWhile(s.mustLeader()) }},
-	{"kill two at once", hasFiveNodes, func(s *scene) { // as many as may die of three copies
+	{"kill two at once", hasFiveNodes, func(s *scene) { // the most that three replicas can survive
 		first := s.randomMember()
 		s.killForAWhile(first, s.randomMember(first))
 	}},
@@ -31,15 +31,15 @@ var processFaults = []fault{
 		s.sleep(0, time.Second)
 		s.must(s.restart(s.rng, all...))
 	}},
-	{"kill a majority", isDurable, func(s *scene) { // for a while the map cannot change
+	{"kill a majority", isDurable, func(s *scene) { // quorum loss: the partition map cannot change meanwhile
 		all := s.shuffled()
-		defer markFaulty(all...)() // those that live wait for the dead
+		defer markFaulty(all...)() // requests through the survivors may fail too
 		victims := all[:len(all)/2+1]
 		s.kill(victims...)
 		s.sleep(0, 4*time.Second)
 		s.must(s.restart(s.rng, victims...))
 	}},
-	{"kill one again and again", isDurable, func(s *scene) { // soon after each start
+	{"kill one again and again", isDurable, func(s *scene) { // a crash loop
 		victim := s.randomMember()
 		for range 4 {
 			s.kill(victim)
@@ -52,7 +52,7 @@ var processFaults = []fault{
 	}},
 	{"freeze one", nil, func(s *scene) { s.freeze(s.randomMember()) }},
 	{"freeze Raft's leader", nil, func(s *scene) { s.freeze(s.mustLeader()) }},
-	{"freeze all at once", nil, func(s *scene) { // like a machine that is suspended
+	{"freeze all at once", nil, func(s *scene) { // like a suspended machine
 		all := s.shuffled()
 		defer markFaulty(all...)()
 		for _, m := range all {
@@ -84,14 +84,14 @@ var processFaults = []fault{
 	}},
 	{"stop all, a majority comes back first", isDurable, func(s *scene) {
 		all := s.shuffled()
-		defer markFaulty(all...)() // those that are back wait for the others
+		defer markFaulty(all...)() // requests through the first ones may fail too
 		first := s.shuffled()[:len(all)/2+1]
 		if s.stopOrKill(all...) {
 			s.must(s.restart(s.rng, first...))
-			if len(all)-len(first) < replicas { // each partition has a copy that is back
+			if len(all)-len(first) < replicas { // every partition has a running replica
 				s.awaitWrites(first...)
 			}
-		} else { // the last ones to stop may have the newest data alone
+		} else { // only the last ones to stop may have the newest data
 			for _, m := range first {
 				s.must(m.launch(m.Port))
 			}
@@ -108,7 +108,7 @@ var processFaults = []fault{
 		s.stopOrKill(all...)
 		s.must(s.restartOnNewPorts())
 	}},
-	{"put a directory back", isDurable, func(s *scene) { // as it was some time ago
+	{"put a directory back", isDurable, func(s *scene) { // a disk rollback by some seconds
 		victim := s.randomMember()
 		s.must(s.snapshotDataDir(victim))
 		s.sleep(0, 5*time.Second)
@@ -128,8 +128,7 @@ var processFaults = []fault{
 	}},
 }
 
-// killForAWhile kills the victims and waits until others serve their partitions. Some time later it starts
-// the victims again.
+// killForAWhile kills the victims, waits for the failover, and restarts them some time later.
 func (s *scene) killForAWhile(victims ...*member) {
 	s.kill(victims...)
 	s.awaitFailover()
@@ -137,8 +136,8 @@ func (s *scene) killForAWhile(victims ...*member) {
 	s.must(s.restart(s.rng, victims...))
 }
 
-// stopOrKill ends nodes. Either all get SIGTERM at once, or each in this order gets SIGTERM or kill -9, with
-// random pauses.
+// stopOrKill terminates the nodes in one of two ways, at random: SIGTERM to all at once, or SIGTERM or SIGKILL to one
+// after another, with random gaps.
 func (s *scene) stopOrKill(nodes ...*member) (atOnce bool) {
 	if s.rng.IntN(2) == 0 {
 		s.must(harness.Concurrently(nodes, s.stop))
@@ -157,8 +156,7 @@ func (s *scene) stopOrKill(nodes ...*member) (atOnce bool) {
 	return false
 }
 
-// snapshotDataDir copies the data directory of a node while the node is frozen. So the copy is like a snapshot of
-// its disk.
+// snapshotDataDir copies a node's data directory while the node is frozen, so that the copy is crash-consistent.
 func (s *scene) snapshotDataDir(m *member) error {
 	defer markFaulty(m)()
 	if err := m.Freeze(); err != nil {
@@ -167,7 +165,7 @@ func (s *scene) snapshotDataDir(m *member) error {
 	return errors.Join(os.CopyFS(m.DataDir+".copy", os.DirFS(m.DataDir)), m.Thaw())
 }
 
-// freeze stops the victims for up to ten seconds, which is longer than their leases last.
+// freeze pauses the victims for longer than their leases last, and until the others have taken over.
 func (s *scene) freeze(victims ...*member) {
 	defer markFaulty(victims...)()
 	for _, m := range victims {

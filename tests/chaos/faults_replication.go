@@ -8,12 +8,11 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// replicationFaults hit the copies of one partition. Each comes at the moment for which the copy protocol has a
-// rule. If nodes leave out this rule, clients get a wrong answer: see planted_test.go.
+// replicationFaults target the replicas of one partition. Each is timed to exercise one rule of the replication
+// protocol. Without that rule clients would see a violation, as planted_test.go shows.
 var replicationFaults = []fault{
 	{"freeze a primary, which hears nothing when it goes on", hasProxies, func(s *scene) {
-		// Another copy has taken over meanwhile and has a new value. So the old primary must not answer reads
-		// any more.
+		// Another replica has taken over meanwhile and has a newer value, so the old primary must not serve reads.
 		t := s.pickTarget(func(leader *member, replicas []*member) bool { return leader != replicas[0] })
 		if t == nil {
 			return
@@ -30,8 +29,8 @@ var replicationFaults = []fault{
 		s.net.heal()
 	}},
 	{"cut two copies off as the third comes back", hasFiveWithProxies, func(s *scene) {
-		// The third comes back behind a slow connection. When it counts as in sync, the two others are cut
-		// off. So it must have everything that was acknowledged.
+		// The third replica rejoins over a slow link. As soon as it is in sync, the other two are cut off, so it must
+		// have every acknowledged write by then.
 		t := s.pickTarget(leaderIsNoReplica)
 		if t == nil {
 			return
@@ -50,8 +49,8 @@ var replicationFaults = []fault{
 		s.net.heal()
 	}},
 	{"cut a copy off that its primary does not know to be back", hasFiveWithProxies, func(s *scene) {
-		// By the map the copy is in sync and may take over. So the primary must not acknowledge anything
-		// without it, though Raft has not told it yet.
+		// The map has the replica in sync, so it may take over. The primary must therefore acknowledge nothing
+		// without it, although it has not yet learned of the change from Raft.
 		t := s.pickTarget(leaderIsNoReplica)
 		if t == nil {
 			return
@@ -83,14 +82,14 @@ var replicationFaults = []fault{
 
 func hasFiveWithProxies(c *cluster) bool { return hasProxies(c) && len(c.healthy()) >= 5 }
 
-// leaderIsNoReplica: Raft's leader is none of the copies.
+// leaderIsNoReplica accepts a partition whose replicas can be cut off without a Raft election.
 func leaderIsNoReplica(leader *member, replicas []*member) bool {
 	return !slices.Contains(replicas, leader)
 }
 
-// restartSuccessorWithoutRaft freezes a primary, and another copy takes over. Then it restarts the new primary, which
-// cannot reach Raft's leader after that. Meanwhile the old primary goes on. The new one must not grant it a
-// lease before the map shows the new start, because only then it knows again that it took over.
+// restartSuccessorWithoutRaft freezes a primary until a successor takes over. It then restarts the successor, which
+// cannot reach the Raft leader, and thaws the former primary. The successor must not grant it a lease before the map
+// shows the successor's restart, because only then does the successor know again that it took over.
 func (s *scene) restartSuccessorWithoutRaft() {
 	t := s.pickTarget(func(*member, []*member) bool { return true })
 	if t == nil {
@@ -104,9 +103,9 @@ func (s *scene) restartSuccessorWithoutRaft() {
 	s.net.set(rule{cut: true, filter: onlyRaft}, s.routesAround(former)...)
 	s.must(former.Freeze())
 	t.await(former.Name+" is replaced", func(p *harness.Placement) bool { return p.Primary.Name != former.Name })
-	t.write(successor.Client, key, "by its heir")
+	t.write(successor.Client, key, "by its successor")
 
-	// The heir hears from one node only. So it learns the changes of the map, but cannot propose any.
+	// Only Raft's streams reach the successor, so it learns of changes to the map, but cannot propose any.
 	var routes []route
 	for _, other := range s.members {
 		if other != successor && other != former {
@@ -128,8 +127,7 @@ func (s *scene) restartSuccessorWithoutRaft() {
 	s.must(successor.WaitReady(mapChangeTimeout))
 }
 
-// moveLeaderOff cuts Raft's connections around its leader until none of these nodes is the leader. It returns
-// the new leader.
+// moveLeaderOff forces Raft elections until the leader is none of the excluded nodes, and returns the leader.
 func (s *scene) moveLeaderOff(excluded ...*member) *member {
 	for {
 		leader := s.awaitLeader(s.members)
@@ -142,7 +140,7 @@ func (s *scene) moveLeaderOff(excluded ...*member) *member {
 	}
 }
 
-// awaitLeader waits until one of the members says that it leads Raft.
+// awaitLeader waits until one of the members reports that it is the Raft leader.
 func (s *scene) awaitLeader(members []*member) (leader *member) {
 	s.must(harness.Poll(mapChangeTimeout, func() error {
 		for _, m := range members {
@@ -151,7 +149,7 @@ func (s *scene) awaitLeader(members []*member) (leader *member) {
 				return nil
 			}
 		}
-		return errors.New("no member leads Raft")
+		return errors.New("no member is the Raft leader")
 	}))
 	return leader
 }

@@ -9,10 +9,9 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// maxWeight is the highest weight that a node gets.
 const maxWeight = 3
 
-// settingFaults are operators who change their minds.
+// settingFaults are changes by an operator: weights, the replication factor, and a cancelled leave.
 var settingFaults = []fault{
 	{"restart one with another weight", canCheckWeights, func(s *scene) {
 		victim := s.randomMember()
@@ -26,7 +25,7 @@ var settingFaults = []fault{
 		s.must(s.awaitSettled())
 		more := replicas + 1 + s.rng.IntN(2)
 		s.setReplicas(more)
-		if s.rng.IntN(2) == 0 { // while the new replicas are made
+		if s.rng.IntN(2) == 0 { // while the new replicas are being created
 			s.sleep(0, time.Second)
 			s.killForAWhile(s.randomMember())
 		}
@@ -42,13 +41,13 @@ var settingFaults = []fault{
 			s.awaitReplicas(fewer)
 		}
 		s.setReplicas(replicas)
-		s.awaitReplicas(replicas) // the next fault counts on all of them
+		s.awaitReplicas(replicas) // the next fault relies on the full replication factor
 	}},
 	{"cancel a leave", nil, (*scene).cancelLeave},
 }
 
-// canCheckWeights reports whether weights alone decide the shares. Zones come before them, and with few partitions a
-// light node may have too few replicas for its share of the primaries.
+// canCheckWeights reports whether weights alone determine the nodes' shares. Zones take precedence over weights, and
+// with few partitions a light node may have too few replicas for its share of the primaries.
 func canCheckWeights(c *cluster) bool { return !c.zoned && c.partitions >= 16*len(c.members) }
 
 // checkWeightedShares returns an error unless each member is primary for its share of the partitions, give or take
@@ -70,13 +69,13 @@ func (c *cluster) checkWeightedShares() error {
 	return nil
 }
 
-// setReplicas changes the replication factor. That is safe to repeat.
+// setReplicas changes the replication factor. The request is idempotent, so it is retried.
 func (s *scene) setReplicas(count int) {
 	s.log("%d replicas", count)
 	s.must(harness.PollEvery(retryInterval, changeTimeout, func() error { return s.randomMember().SetReplicas(count) }))
 }
 
-// awaitReplicas waits until each partition has so many replicas in sync, or one on each node.
+// awaitReplicas waits until the cluster has settled with count in-sync replicas per partition, or one on each node.
 func (s *scene) awaitReplicas(count int) {
 	s.must(harness.PollEvery(retryInterval, settleTimeout, func() error {
 		ring, err := s.randomMember().Ring()
@@ -92,15 +91,15 @@ func (s *scene) awaitReplicas(count int) {
 	}))
 }
 
-// cancelLeave takes a leave back at a random moment. Either the node stays and the leave fails, or the cancel
-// comes too late.
+// cancelLeave cancels a leave at a random moment. Either the cancel succeeds and the leave fails, or the cancel comes
+// too late. They must not both succeed.
 func (s *scene) cancelLeave() {
 	leaver := s.randomMember()
 	s.withdraw(leaver)
 	result := leaver.startLeave()
 	s.sleep(0, 300*time.Millisecond)
 	cancelErr := leaver.CancelLeave()
-	for cancelErr != nil && len(result) == 0 { // the leave may not have begun yet
+	for cancelErr != nil && len(result) == 0 { // the leave may not have started yet
 		s.sleep(0, 20*time.Millisecond)
 		cancelErr = leaver.CancelLeave()
 	}

@@ -10,8 +10,8 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// sizeFaults show what only a cluster with much data shows: catch-up converges, and repair causes no outage.
-// Each has the size in its name.
+// sizeFaults need a cluster with much data. They check that catch-up converges and that repair causes no outage. Each
+// has its size in its name, by which run.pickFault prefers it.
 var sizeFaults = []fault{
 	{"restart a replica of the large partition", isLarge, (*scene).restartHotKeyReplica},
 	{"kill one, nearly full", isFull, func(s *scene) {
@@ -23,12 +23,12 @@ var sizeFaults = []fault{
 	{"leave, nearly full", isFull, (*scene).leaveFullCluster},
 }
 
-// missedAdds is how many adds to the hot counter a node misses. A partition's log has fewer entries while all
-// its replicas are there.
+// missedAdds is how many adds to the hot counter the stopped replica misses. That is more than a partition's log holds
+// while all its replicas are up.
 const missedAdds = 1000
 
-// restartHotKeyReplica keeps a replica of the hot counter away for a while. It must catch up though the writes
-// never pause. With its data it needs what was written meanwhile. Without, it needs its partitions once.
+// restartHotKeyReplica stops a replica of the hot counter for a while. It must catch up although the writes never
+// pause, and within a budget: about the delta if it has kept its data, and otherwise each of its partitions once.
 func (s *scene) restartHotKeyReplica() {
 	s.must(s.awaitSettled())
 	place, err := s.randomMember().Placement(hotCounter)
@@ -44,7 +44,7 @@ func (s *scene) restartHotKeyReplica() {
 	s.must(s.awaitSettled())
 	s.awaitAdds(1)
 
-	limit := 3*(s.once.size()-written) + largePartitionBytes/4 // the fourth is for the small writes of other clients
+	limit := 3*(s.once.size()-written) + largePartitionBytes/4 // the quarter allows for other clients' small writes
 	if !s.durable {
 		limit += s.once.size() * 6 / 5
 	}
@@ -55,19 +55,19 @@ func (s *scene) restartHotKeyReplica() {
 	}
 }
 
-// awaitAdds waits until the hot counter has risen by so much. It may rise slowly, but must not stand still.
+// awaitAdds waits until the hot counter has risen by count. It may rise slowly, but must not stall.
 func (s *scene) awaitAdds(count int64) {
 	for sum, end := s.hot.sum(), s.hot.sum()+count; sum < end; sum = s.hot.sum() {
 		s.must(harness.Poll(failoverTimeout, func() error {
 			if s.hot.sum() == sum {
-				return fmt.Errorf("the hot counter stands at %d", sum)
+				return fmt.Errorf("the hot counter has stalled at %d", sum)
 			}
 			return nil
 		}))
 	}
 }
 
-// transferred returns how many bytes the members have sent in transfers since their starts.
+// transferred returns the bytes that the members have sent in transfers since they started.
 func (s *scene) transferred(members []*member) (bytes int) {
 	for _, m := range members {
 		sent, err := m.Metric("dht_transfer_bytes_total")
@@ -77,8 +77,8 @@ func (s *scene) transferred(members []*member) (bytes int) {
 	return bytes
 }
 
-// leaveFullCluster asks a member to leave whose replicas hardly fit on the others. The leave may be refused,
-// wait for room or end, but clients must be able to write.
+// leaveFullCluster makes a member leave whose replicas barely fit on the others. The leave may be rejected, wait for
+// space or complete, but clients must be able to write.
 func (s *scene) leaveFullCluster() {
 	leaver := s.randomMember()
 	s.withdraw(leaver)
@@ -100,8 +100,8 @@ func (s *scene) leaveFullCluster() {
 	}
 }
 
-// awaitRepairWithinCapacity waits until replicas move no more, from the members without a fault and from other senders. No
-// member may run out of space meanwhile, and then each partition must take writes.
+// awaitRepairWithinCapacity waits until the healthy members and the additional senders have stopped transferring
+// replicas. No member may run out of space meanwhile, and afterwards every partition must accept writes.
 func (s *scene) awaitRepairWithinCapacity(senders ...*member) {
 	const quiet = 2 * replaceAfter
 	senders = append(senders, s.healthy()...)

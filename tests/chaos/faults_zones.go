@@ -9,18 +9,18 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// zones is in how many zones the nodes are: as many as there are copies of each partition.
+// zones is the number of zones in a zoned cluster. It equals the replication factor.
 const zones = 3
 
-// zoneFaults lose a whole zone at once. The two others have copies of everything, and most of Raft's voters.
-// So they must serve every key while the zone is missing.
+// zoneFaults hit a whole zone at once. The other two have replicas of every partition and a Raft quorum, so they must
+// serve every key meanwhile.
 var zoneFaults = []fault{
 	{"tell the nodes their zones, one after another", func(c *cluster) bool { return c.zoned && !c.zonesConfigured && !c.faultyEnv }, func(s *scene) {
 		for _, m := range s.shuffled() {
 			s.must(s.stop(m))
 			m.SetArgs(s.args(m, true)...)
 			s.must(s.restart(s.rng, m))
-			if !s.durable { // it has lost its copies
+			if !s.durable { // it has lost its replicas
 				s.must(s.awaitSettled())
 			}
 		}
@@ -34,9 +34,9 @@ var zoneFaults = []fault{
 	}},
 }
 
-// canLoseZone reports whether any zone may fail. Joins and leaves can make zones too unequal: a node holds no
-// more than twice its even share of the copies, and then a small zone cannot have a copy of everything. Up to
-// five nodes vote in Raft, and each zone must have less than half of them.
+// canLoseZone reports whether the cluster must survive the loss of any zone. Joins and leaves can unbalance the zones
+// too much for that. A node holds at most twice its even share of the replicas, so a small zone cannot have a replica
+// of every partition. And each zone must have fewer than half of Raft's voters, of which there are up to five.
 func canLoseZone(c *cluster) bool {
 	if !c.zonesConfigured && !c.faultyEnv {
 		return false
@@ -62,7 +62,7 @@ func (s *scene) randomZone() []*member {
 
 // wipeZone kills all nodes of a zone, which come back with empty disks.
 func (s *scene) wipeZone() {
-	s.must(s.awaitSettled()) // each key has a copy in each zone
+	s.must(s.awaitSettled()) // so that every partition has a replica in each zone
 	s.settled = true
 	victims := s.randomZone()
 	s.kill(victims...)
@@ -72,11 +72,11 @@ func (s *scene) wipeZone() {
 	s.awaitFailover()
 	s.sleep(0, 4*time.Second)
 	s.must(s.restart(s.rng, victims...))
-	s.must(s.awaitSettled()) // the next fault may take the copies that are left
+	s.must(s.awaitSettled()) // the next fault could destroy the remaining replicas
 }
 
-// checkZoneSpread returns an error if the loss of one zone would take two copies of a partition, or half of Raft's
-// voters.
+// checkZoneSpread returns an error if the loss of one zone would cost a partition more replicas than necessary, or
+// Raft its quorum.
 func (c *cluster) checkZoneSpread(ring *harness.Ring, voters []string) error {
 	zone, names := make(map[string]string), ring.Names()
 	for id, name := range names {
@@ -92,7 +92,7 @@ func (c *cluster) checkZoneSpread(ring *harness.Ring, voters []string) error {
 			in[zone[id]] = true
 		}
 		if want := min(zones, ring.Settings.Replicas); len(in) < want {
-			return fmt.Errorf("ring version %d: the copies of partition %d are in %d zones, want %d", ring.Version, p, len(in), want)
+			return fmt.Errorf("ring version %d: the replicas of partition %d are in %d zones, want %d", ring.Version, p, len(in), want)
 		}
 	}
 	votes := make(map[string]int)

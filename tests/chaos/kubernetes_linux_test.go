@@ -20,14 +20,13 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// kubernetes runs the pods of deploy/kubernetes.yaml in the same way as Kubernetes. Each pod has its own
-// address, and the arguments from the file. A name service knows the pods by the name of the file's headless
-// service.
+// kubernetes runs the pods of deploy/kubernetes.yaml as Kubernetes would. Each pod has its own IP address and the
+// manifest's arguments. A DNS server resolves the name of the headless service to the pods.
 type kubernetes struct {
 	t        *testing.T
-	ipPrefix string // the beginning of the pods' addresses
+	ipPrefix string // of the pods' addresses; host 1 is the DNS server
 	args     []string
-	service  struct { // the headless one
+	service  struct { // the headless service
 		name            string
 		publishNotReady bool
 	}
@@ -37,20 +36,20 @@ type kubernetes struct {
 	mu       sync.Mutex // guards the following
 	pods     []*pod
 	started  int
-	cached   []netip.Addr // of the name service, until it looks again
+	cached   []netip.Addr // the DNS answer, for dnsCacheTTL
 	cachedAt time.Time
 }
 
 type pod struct {
 	*harness.Node
 	ip    netip.Addr
-	ready bool // by the last probe
+	ready bool // as of the last readiness probe
 }
 
-// dnsCacheTTL is how long CoreDNS repeats an answer, with its defaults.
+// dnsCacheTTL is how long CoreDNS caches an answer by default.
 const dnsCacheTTL = 5 * time.Second
 
-// object is what the test needs of one document in the file.
+// object is the part of a Kubernetes object that the test needs.
 type object struct {
 	Kind     string
 	Metadata struct{ Name string }
@@ -63,8 +62,8 @@ type object struct {
 	}
 }
 
-func newKubernetes(t *testing.T, network string) *kubernetes {
-	k := &kubernetes{t: t, ipPrefix: network, secrets: t.TempDir()}
+func newKubernetes(t *testing.T, ipPrefix string) *kubernetes {
+	k := &kubernetes{t: t, ipPrefix: ipPrefix, secrets: t.TempDir()}
 	file, err := os.Open("../../deploy/kubernetes.yaml")
 	harness.Must(t, err)
 	defer file.Close()
@@ -72,7 +71,7 @@ func newKubernetes(t *testing.T, network string) *kubernetes {
 	for documents := yaml.NewDecoder(file); ; {
 		var o object
 		if documents.Decode(&o) != nil {
-			break // a file that cannot be read has no StatefulSet
+			break // the end of the file; after a syntax error, the check below fails
 		}
 		switch o.Kind {
 		case "Service":
@@ -91,14 +90,14 @@ func newKubernetes(t *testing.T, network string) *kubernetes {
 	harness.Must(t, os.WriteFile(filepath.Join(k.secrets, "tokens"), []byte(result.Stdout), 0o600))
 	harness.Must(t, os.WriteFile(filepath.Join(k.secrets, "secret"), []byte("the secret of these pods"), 0o600))
 
-	socket, err := net.ListenPacket("udp4", network+"1:53")
+	socket, err := net.ListenPacket("udp4", ipPrefix+"1:53")
 	harness.Must(t, err)
 	t.Cleanup(func() { socket.Close() })
 	go k.serveDNS(socket)
 	return k
 }
 
-// serveDNS answers until the socket is closed.
+// serveDNS serves queries until the socket is closed.
 func (k *kubernetes) serveDNS(socket net.PacketConn) {
 	buf := make([]byte, 512)
 	for {
@@ -124,12 +123,12 @@ func (k *kubernetes) serveDNS(socket net.PacketConn) {
 			}
 		}
 		if resp, err := m.Pack(); err == nil {
-			_, _ = socket.WriteTo(resp, from) // without an answer, a client asks again
+			_, _ = socket.WriteTo(resp, from) // the resolver retries if this is lost
 		}
 	}
 }
 
-// addresses returns the addresses for the service's name. These are the pods that are ready, or all.
+// addresses resolves the service's name: to the ready pods, or to all if the service publishes unready ones.
 func (k *kubernetes) addresses() []netip.Addr {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -145,7 +144,7 @@ func (k *kubernetes) addresses() []netip.Addr {
 	return slices.Clone(k.cached)
 }
 
-// start starts the pod with this number. It replaces the last one, and has its volume, but a new address.
+// start starts the pod with this ordinal. It replaces the previous one, with the same volume but a new address.
 func (k *kubernetes) start(number int, volume string) {
 	k.t.Helper()
 	name := fmt.Sprint("dht-", number)
@@ -159,7 +158,7 @@ func (k *kubernetes) start(number int, volume string) {
 	text := fmt.Sprintf("nameserver %s1\nsearch default.svc.cluster.local svc.cluster.local cluster.local\noptions ndots:5\n", k.ipPrefix)
 	harness.Must(k.t, os.WriteFile(resolver, []byte(text), 0o644))
 	mount := `mount --bind "$0" /etc/resolv.conf && exec "$@"`
-	// The pods are on one machine, so none may listen on all its addresses.
+	// The pods share one machine, so none may listen on 0.0.0.0.
 	args := strings.NewReplacer("$(POD_NAME)", name, "$(POD_IP)", ip, "0.0.0.0", ip, "/etc/dht", k.secrets, "=/data", "="+volume)
 	spec := harness.Spec{
 		Name: name, Host: ip, Token: k.token, Prefix: []string{"unshare", "--mount", "sh", "-c", mount, resolver},
@@ -174,7 +173,7 @@ func (k *kubernetes) start(number int, volume string) {
 	p.Launch(9876)
 }
 
-// awaitReady probes the pods until all are ready. At no time may two be ready in different clusters.
+// awaitReady probes the pods until all are ready. Two pods that are ready in different clusters are a split brain.
 func (k *kubernetes) awaitReady() {
 	k.t.Helper()
 	harness.Await(k.t, 90*time.Second, "all pods are ready", func() error {
@@ -209,8 +208,8 @@ func (k *kubernetes) nodes() (all []*harness.Node) {
 	return all
 }
 
-// The test starts the pods in both ways that a StatefulSet has. Then all of them fail, and are updated one
-// after the other.
+// The test starts the pods under each of a StatefulSet's pod management policies. With Parallel it then restarts all
+// of them at once. Last comes a rolling update.
 func TestLongKubernetesPodsBootstrapByHeadlessService(t *testing.T) {
 	harness.Need(t, "mount")
 	harness.NeedPermission(t, "make mounts of its own", "unshare", "--mount", "true")

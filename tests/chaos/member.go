@@ -12,7 +12,7 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// contacts returns the entries of members in a join list.
+// contacts returns the members' entries for a join list.
 func contacts(members ...*member) []string {
 	var contacts []string
 	for _, m := range members {
@@ -21,7 +21,6 @@ func contacts(members ...*member) []string {
 	return contacts
 }
 
-// names returns the names of members.
 func names(members ...*member) []string {
 	names := make([]string, len(members))
 	for i, m := range members {
@@ -30,33 +29,32 @@ func names(members ...*member) []string {
 	return names
 }
 
-// member is one node, over all its starts.
+// member is one node, across its restarts.
 type member struct {
 	*harness.Node
-	listenAddr   atomic.Pointer[string] // host:port where the process listens since its last start
-	sharedClient *harness.Client        // for clients that ask any node
+	listenAddr   atomic.Pointer[string] // host:port of its last start
+	sharedClient *harness.Client        // for the clients that pick a random node
 	proxy        *proxy                 // in front of the node; nil: none
-	zone         string                 // where the node is, whether it knows it or not; "": the cluster has no zones
+	zone         string                 // its real zone, even if it is not configured; "": no zones
 	weight       int
 
-	healthy    atomic.Bool  // it has no fault now
-	faultCount atomic.Int64 // that it has had
+	healthy    atomic.Bool  // no fault affects it now
+	faultCount atomic.Int64 // faults that have affected it
 
-	inUse         sync.RWMutex    // held for reading while a client waits for an answer
-	allowed       context.Context // clients may ask until it ends; guarded by using
-	cancelAllowed func()          // ends stay
+	inUse         sync.RWMutex    // read-locked during each client request
+	allowed       context.Context // clients may use the node until it is done; guarded by inUse
+	cancelAllowed func()          // cancels allowed
 }
 
-// newClient returns a client of the node, with its own connections. After each restart it finds the node at
-// its new port.
+// newClient returns a client with its own connections, which follows the node to a new port after a restart.
 func (m *member) newClient() *harness.Client {
 	dial := func(ctx context.Context, network, _ string) (net.Conn, error) {
-		return new(net.Dialer).DialContext(ctx, network, *m.listenAddr.Load()) // not through the proxy
+		return new(net.Dialer).DialContext(ctx, network, *m.listenAddr.Load()) // bypasses the proxy
 	}
 	return harness.NewClientVia(dial, m.Name)
 }
 
-// launch starts the node's process, and waits for nothing.
+// launch starts the node's process and does not wait for it.
 func (m *member) launch(port int, flags ...string) error {
 	m.Launch(port, flags...)
 	address := m.Address()
@@ -64,26 +62,26 @@ func (m *member) launch(port int, flags ...string) error {
 	if m.proxy == nil {
 		return nil
 	}
-	return m.proxy.serve(address) // others can reach it
+	return m.proxy.serve(address) // makes it reachable for the other nodes
 }
 
-// beginFault notes that the node is about to have a fault. Then requests through it may fail.
+// beginFault marks the node as affected by a fault. Requests through it may fail until endFault.
 func (m *member) beginFault() {
 	m.faultCount.Add(1)
 	m.healthy.Store(false)
 }
 
-// endFault notes that the node is well again.
+// endFault marks the node as healthy.
 func (m *member) endFault() { m.healthy.Store(true) }
 
-// trackHealth returns a function that reports whether the node has had no fault since watch was called.
+// trackHealth returns a function that reports whether the node has been healthy ever since this call.
 func (m *member) trackHealth() (stayedHealthy func() bool) {
 	before, healthy := m.faultCount.Load(), m.healthy.Load()
 	return func() bool { return healthy && m.healthy.Load() && m.faultCount.Load() == before }
 }
 
-// setAllowed says whether clients may ask the node. It returns when all clients that wait for the node have their
-// answers, or have given up.
+// setAllowed opens or closes the node to clients. It cancels long polls and watches, and waits for the requests in
+// flight.
 func (m *member) setAllowed(allowed bool) {
 	if m.cancelAllowed != nil {
 		m.cancelAllowed()
@@ -96,7 +94,7 @@ func (m *member) setAllowed(allowed bool) {
 	}
 }
 
-// tryAcquire reports whether a client may ask the node. The client then calls done when it has its answer.
+// tryAcquire reports whether the node is open to clients. If so, call done after the request.
 func (m *member) tryAcquire() (done func(), ok bool) {
 	if !m.inUse.TryRLock() {
 		return nil, false
@@ -108,7 +106,7 @@ func (m *member) tryAcquire() (done func(), ok bool) {
 	return m.inUse.RUnlock, true
 }
 
-// acquire is tryAcquire that waits until the node may be asked. False: ctx has ended.
+// acquire is like tryAcquire, but waits for the node to open. It fails when ctx is done.
 func (m *member) acquire(ctx context.Context) (done func(), ok bool) {
 	for ctx.Err() == nil {
 		if done, ok := m.tryAcquire(); ok {
@@ -122,25 +120,25 @@ func (m *member) acquire(ctx context.Context) (done func(), ok bool) {
 	return nil, false
 }
 
-// hasData reports whether the node's next start finds what it has stored.
+// hasData reports whether the node has a data directory to restart from.
 func (m *member) hasData() bool {
 	_, err := os.Stat(m.DataDir)
 	return err == nil
 }
 
-// rollBackDataDir replaces the node's data directory by the copy that was made of it.
+// rollBackDataDir replaces the node's data directory with the copy that snapshotDataDir made.
 func (m *member) rollBackDataDir() error {
 	return errors.Join(os.RemoveAll(m.DataDir), os.Rename(m.DataDir+".copy", m.DataDir))
 }
 
-// disconnect makes the proxy refuse connections of other nodes, as the system does if there is no proxy.
+// disconnect makes the proxy refuse connections, as the kernel would for a stopped node without a proxy.
 func (m *member) disconnect() {
 	if m.proxy != nil {
 		m.proxy.refuse()
 	}
 }
 
-// startLeave asks the node to leave, once. The channel gets the result.
+// startLeave sends one leave request in the background. The channel receives its result.
 func (m *member) startLeave() <-chan error {
 	client, result := m.Client, make(chan error, 1)
 	go func() { result <- client.Leave() }()

@@ -5,14 +5,14 @@ import (
 	"time"
 )
 
-// route is a direction between two nodes, which are given by name.
+// route is one direction between two nodes, by name.
 type route struct{ from, to string }
 
-// routesBetween returns the two ways between each of the ones and each of the others.
-func routesBetween(as, others []string) []route {
+// routesBetween returns the routes between two groups of nodes, in both directions.
+func routesBetween(left, right []string) []route {
 	var routes []route
-	for _, a := range as {
-		for _, b := range others {
+	for _, a := range left {
+		for _, b := range right {
 			if a != b {
 				routes = append(routes, route{a, b}, route{b, a})
 			}
@@ -21,19 +21,18 @@ func routesBetween(as, others []string) []route {
 	return routes
 }
 
-// rule says what happens to the data that go one way. The zero value lets everything pass.
+// rule says what happens to the traffic on a route. The zero value lets everything pass.
 type rule struct {
-	cut   bool          // connections that use the way are closed, and new ones, too
-	hold  bool          // nothing passes, but the connections stay open; the data arrive when the hold ends
-	delay time.Duration // everything takes so long
-	// loses: everything that is longer than a small packet is lost. This happens in a tunnel if the sender
-	// does not learn the tunnel's limit. The sender repeats the packet, which is lost each time. So nothing
-	// that follows on the same connection arrives either.
+	cut   bool          // reset existing and new connections
+	hold  bool          // keep connections open, but deliver nothing until the hold is lifted
+	delay time.Duration // added latency
+	// dropLarge is an MTU black hole, as in a tunnel where path MTU discovery fails. A packet above pathMTU is lost
+	// on every retransmission, so nothing that follows it on the same connection arrives either.
 	dropLarge bool
 	filter    connFilter
 }
 
-// connFilter says to which connections a rule applies.
+// connFilter selects the connections to which a rule applies.
 type connFilter uint8
 
 const (
@@ -46,18 +45,17 @@ func (r rule) appliesTo(kind string) bool {
 	return r.filter == allConns || (r.filter == onlyRaft) == (kind == "raft")
 }
 
-// network has one TCP proxy in front of each node. The node advertises the proxy's address.
+// network injects faults between the nodes. It puts a TCP proxy in front of each, whose address the node advertises.
 //
-// A connection between nodes begins with an HTTP request. Its header Dht-Hello names the caller and the kind
-// of connection, in JSON. So a proxy can apply rules by pair, direction and kind. It does not need to know
-// more of the protocol.
+// A connection between nodes starts with an HTTP request, whose Dht-Hello header names the caller and the kind of
+// connection in JSON. That is all that a proxy needs of the protocol to apply rules by pair, direction and kind.
 type network struct {
 	mu      sync.Mutex // guards the following
 	rules   map[route]rule
 	changed chan struct{}     // closed and replaced when rules change
-	names   map[string]string // of nodes, by address
+	names   map[string]string // node names by advertised address
 	proxies []*proxy
-	links   map[*link]struct{} // nil: closed
+	links   map[*link]struct{} // nil after close
 
 	running sync.WaitGroup
 }
@@ -69,7 +67,7 @@ func newNetwork() *network {
 	}
 }
 
-// set replaces the rules of these ways.
+// set replaces the rules of these routes.
 func (n *network) set(r rule, routes ...route) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -79,7 +77,7 @@ func (n *network) set(r rule, routes ...route) {
 	n.applyLocked()
 }
 
-// heal lets everything pass again.
+// heal removes all rules.
 func (n *network) heal() {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -87,7 +85,7 @@ func (n *network) heal() {
 	n.applyLocked()
 }
 
-// applyLocked closes the connections that are cut, and wakes those that wait.
+// applyLocked closes the links that are now cut, and wakes those that are holding or delaying data.
 func (n *network) applyLocked() {
 	close(n.changed)
 	n.changed = make(chan struct{})
@@ -107,8 +105,7 @@ func (n *network) isCutLocked(l *link) bool {
 	return false
 }
 
-// rule returns the rule for a way and a kind of connection. The channel is closed when the rule may have
-// changed.
+// rule returns the rule for a route and a kind of connection. The channel is closed when the rule may have changed.
 func (n *network) rule(rt route, kind string) (rule, <-chan struct{}) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -119,7 +116,7 @@ func (n *network) rule(rt route, kind string) (rule, <-chan struct{}) {
 	return r, n.changed
 }
 
-// addLink adds a new link, unless it is cut.
+// addLink registers a new link. It returns false if the link is cut or the network is closed.
 func (n *network) addLink(l *link) bool {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -137,8 +134,8 @@ func (n *network) removeLink(l *link) {
 	delete(n.links, l)
 }
 
-// newProxy makes a proxy at an address (host:port) for a node that does not run yet. The proxy refuses
-// connections until serve is called.
+// newProxy returns a proxy at address (host:port) for a node that has not started. The proxy refuses connections until
+// serve is called.
 func (n *network) newProxy(name, address string) *proxy {
 	p := &proxy{network: n, name: name, address: address}
 	n.mu.Lock()
@@ -148,7 +145,7 @@ func (n *network) newProxy(name, address string) *proxy {
 	return p
 }
 
-// close closes every connection and waits until nothing is carried any more.
+// close closes all proxies and links, and waits for their goroutines.
 func (n *network) close() {
 	n.mu.Lock()
 	all, links := n.proxies, n.links

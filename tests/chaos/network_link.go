@@ -6,26 +6,26 @@ import (
 	"time"
 )
 
-// link is one connection from one node to another.
+// link is a proxied connection from one node to another.
 type link struct {
 	network *network
 	caller  string // the address that the calling node advertises
-	from    string // its name; "": not known, and no rule concerns it
+	from    string // the caller's name; "": unknown, so no rule applies
 	to      string
 	kind    string
-	in, out net.Conn // of from, and of to
+	in, out net.Conn // in is the caller's side
 
 	once   sync.Once
 	closed chan struct{} // closed by close
 }
 
-// chunk is bytes on their way.
+// chunk is the result of one read, waiting for delivery.
 type chunk struct {
 	data []byte // nil: the sender has closed its side
 	at   time.Time
 }
 
-// close ends the connection on both sides at once.
+// close resets both sides of the connection.
 func (l *link) close() {
 	l.once.Do(func() {
 		close(l.closed)
@@ -34,9 +34,9 @@ func (l *link) close() {
 	})
 }
 
-// forward carries both directions until both have ended. begun is what was read already.
+// forward copies both directions until both are closed. head is what has been read from the caller already.
 func (l *link) forward(head []byte) {
-	const maxInflight = 64 // on their way in one direction; if there are more, the sender must wait, as on every connection
+	const maxInflight = 64 // chunks per direction; beyond that, the sender sees backpressure
 	var wg sync.WaitGroup
 	outbound, inbound := make(chan chunk, maxInflight), make(chan chunk, maxInflight)
 	outbound <- chunk{head, time.Now()}
@@ -47,7 +47,7 @@ func (l *link) forward(head []byte) {
 	wg.Wait()
 }
 
-// receive reads what one side sends until it ends.
+// receive queues what one side sends, until it closes.
 func (l *link) receive(src net.Conn, to chan<- chunk) {
 	for {
 		buf := make([]byte, 32<<10)
@@ -71,8 +71,8 @@ func (l *link) push(to chan<- chunk, c chunk) bool {
 	}
 }
 
-// send passes on the data that go one way, as the rules allow. The end of the connection goes the same way.
-// So during a hold a node does not learn that the other side has closed.
+// send delivers the chunks of one direction as the rules allow. EOF is subject to the rules too, so during a hold a
+// node does not learn that the other side has closed.
 func (l *link) send(dst net.Conn, rt route, from <-chan chunk) {
 	for {
 		var c chunk
@@ -98,11 +98,10 @@ func (l *link) send(dst net.Conn, rt route, from <-chan chunk) {
 	}
 }
 
-// pathMTU is the length of the longest packet that still arrives if a rule loses the others. In tunnels a
-// packet has between 1,280 and 1,480 bytes at most.
+// pathMTU is the largest packet that passes under rule.dropLarge. Tunnels have an MTU between 1,280 and 1,480 bytes.
 const pathMTU = 1280
 
-// awaitDelivery waits until a chunk may arrive. False: the connection has ended.
+// awaitDelivery waits until the rules let a chunk pass. It returns false if the link is closed first.
 func (l *link) awaitDelivery(rt route, c chunk) bool {
 	for {
 		rule, changed := l.network.rule(rt, l.kind)

@@ -12,7 +12,7 @@ import (
 	"time"
 )
 
-// proxy stands in front of one node. It keeps its address while the node does not run.
+// proxy is the TCP proxy in front of one node. It keeps its address across the node's restarts.
 type proxy struct {
 	network *network
 	name    string
@@ -22,7 +22,7 @@ type proxy struct {
 	ln net.Listener
 }
 
-// serve carries connections to the node at target from now on.
+// serve starts forwarding connections to target, the node's real address.
 func (p *proxy) serve(target string) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -35,7 +35,7 @@ func (p *proxy) serve(target string) error {
 		for {
 			nc, err := ln.Accept()
 			if err != nil {
-				return // refuse closed it
+				return // closed by refuse
 			}
 			p.network.running.Go(func() { p.forward(nc, target) })
 		}
@@ -43,7 +43,7 @@ func (p *proxy) serve(target string) error {
 	return nil
 }
 
-// refuse makes the proxy refuse new connections, as if no process listened there.
+// refuse closes the listener, so that new connections are refused.
 func (p *proxy) refuse() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -53,11 +53,10 @@ func (p *proxy) refuse() {
 	}
 }
 
-// handshakeTimeout is how long a caller may take for its first request, and how long the proxy may take to connect
-// to its node.
+// handshakeTimeout bounds both the caller's first request and the proxy's dial to its node.
 const handshakeTimeout = 5 * time.Second
 
-// forward carries one connection until it ends.
+// forward proxies one connection until it is closed.
 func (p *proxy) forward(in net.Conn, target string) {
 	defer in.Close()
 	head, r, err := readRequest(in)
@@ -68,7 +67,7 @@ func (p *proxy) forward(in net.Conn, target string) {
 		Kind string
 		From struct{ Address string }
 	}
-	json.Unmarshal([]byte(r.Header.Get("Dht-Hello")), &hello) // in any other request the caller is not known
+	json.Unmarshal([]byte(r.Header.Get("Dht-Hello")), &hello) // without the header, the caller stays unknown
 	l := &link{
 		network: p.network, caller: hello.From.Address, to: p.name, kind: hello.Kind,
 		closed: make(chan struct{}), in: in,
@@ -85,7 +84,7 @@ func (p *proxy) forward(in net.Conn, target string) {
 	l.forward(head)
 }
 
-// readRequest reads the request that begins a connection. It also returns everything that it has read.
+// readRequest parses the first request of a connection. It also returns the raw bytes that it has consumed.
 func readRequest(in net.Conn) ([]byte, *http.Request, error) {
 	in.SetReadDeadline(time.Now().Add(handshakeTimeout))
 	defer in.SetReadDeadline(time.Time{})
@@ -94,7 +93,7 @@ func readRequest(in net.Conn) ([]byte, *http.Request, error) {
 	return head.Bytes(), r, err
 }
 
-// abort closes a connection so that the other side's next write fails.
+// abort closes a connection with a TCP reset.
 func abort(nc net.Conn) {
 	if tcp, ok := nc.(*net.TCPConn); ok {
 		tcp.SetLinger(0)

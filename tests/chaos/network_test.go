@@ -15,14 +15,13 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// echoTimeout is how long something may take that must happen. silence is how long a test waits for something that
-// must not happen.
+// echoTimeout is how long a test waits for an echo that must arrive, and quietPeriod for one that must not.
 const (
 	echoTimeout = 10 * time.Second
 	quietPeriod = 50 * time.Millisecond
 )
 
-// startEchoNode starts a node that sends back what it gets.
+// startEchoNode starts a fake node that echoes everything after the first request, and returns its address.
 func startEchoNode(t *testing.T) string {
 	t.Helper()
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
@@ -48,7 +47,7 @@ func startEchoNode(t *testing.T) string {
 	return ln.Addr().String()
 }
 
-// dialAsPeer connects like a node with that address.
+// dialAsPeer connects to p with the handshake of the node behind from.
 func dialAsPeer(t *testing.T, p *proxy, from *proxy, kind string) net.Conn {
 	t.Helper()
 	nc, err := net.Dial("tcp", p.address)
@@ -60,7 +59,7 @@ func dialAsPeer(t *testing.T, p *proxy, from *proxy, kind string) net.Conn {
 	return nc
 }
 
-// ping reports whether a byte that is sent comes back within a time.
+// ping sends a byte and reports whether it is echoed within the timeout.
 func ping(t *testing.T, nc net.Conn, timeout time.Duration) (bool, error) {
 	t.Helper()
 	if _, err := nc.Write([]byte{1}); err != nil {
@@ -93,7 +92,7 @@ func startProxyPair(t *testing.T) (n *network, a, b *proxy) {
 	return n, startProxy(t, n, "a"), startProxy(t, n, "b")
 }
 
-// startProxy returns a proxy. If another process has taken its port in the meantime, it tries the next one.
+// startProxy starts a proxy in front of an echo node. It retries if another process has taken the port.
 func startProxy(t *testing.T, n *network, name string) *proxy {
 	t.Helper()
 	to := startEchoNode(t)
@@ -114,7 +113,7 @@ func TestNetworkHoldDeliversAfterHeal(t *testing.T) {
 		n, a, b := startProxyPair(t)
 		nc := dialAsPeer(t, b, a, "small")
 		got, err := ping(t, nc, echoTimeout)
-		expectEcho(t, "whole", got, err, true)
+		expectEcho(t, "no rule", got, err, true)
 		n.set(rule{hold: true}, rt)
 		got, err = ping(t, nc, quietPeriod)
 		expectEcho(t, fmt.Sprintf("%v held", rt), got, err, false)
@@ -130,7 +129,7 @@ func TestNetworkCutClosesOnlyMatchingConnections(t *testing.T) {
 	raft, small, other := dialAsPeer(t, b, a, "raft"), dialAsPeer(t, b, a, "small"), dialAsPeer(t, a, b, "raft")
 	for _, nc := range []net.Conn{raft, small, other} {
 		got, err := ping(t, nc, echoTimeout)
-		expectEcho(t, "whole", got, err, true)
+		expectEcho(t, "no rule", got, err, true)
 	}
 	n.set(rule{cut: true, filter: allButRaft}, route{"b", "a"})
 	if got, err := awaitEcho(t, small, echoTimeout); err == nil {
@@ -158,7 +157,7 @@ func TestNetworkDelayAppliesInBothDirections(t *testing.T) {
 	got, err := ping(t, nc, echoTimeout)
 	expectEcho(t, "delayed", got, err, true)
 	if took := time.Since(start); took < 2*delay {
-		t.Errorf("there and back in %v, want at least twice %v", took, delay)
+		t.Errorf("round trip in %v, want at least twice %v", took, delay)
 	}
 }
 
@@ -189,7 +188,7 @@ func TestProxyRefusesWhileNodeIsStopped(t *testing.T) {
 	b.refuse()
 	if nc, err := net.Dial("tcp", b.address); err == nil {
 		nc.Close()
-		t.Fatal("connected to a node that is away")
+		t.Fatal("connected to a stopped node")
 	}
 	if err := b.serve(startEchoNode(t)); err != nil {
 		t.Fatal(err)

@@ -11,19 +11,19 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// maxInjections is how often a fault may happen until it shows something wrong. Mostly the first one does, and a test
-// ends there. If only one in three did, a test would still fail by chance less than once in 100,000 runs.
+// maxInjections is how often a test injects its fault before it gives up on seeing a violation. The first injection
+// usually shows one. Even at one in three, a test would fail by chance less than once in 100,000 runs.
 const maxInjections = 30
 
-// TestLongPlantedFaultsAreCaught runs nodes that ignore one rule of the copy protocol. The answers that
-// clients get during a fault must show it. docs/testing.md says why the other rules are not here.
+// TestLongPlantedFaultsAreCaught runs nodes with one rule of the replication protocol disabled. The history of the
+// matching fault must show a violation. docs/testing.md says why the other rules are not here.
 func TestLongPlantedFaultsAreCaught(t *testing.T) {
 	seed := harness.Seed(t)
 	program := harness.Build(t, "failpoints")
 	for _, p := range []struct {
 		rule  string
 		shape shape
-		fault string // the beginning of its name
+		fault string // a part of its name
 	}{
 		{"read without lease", shape{nodes: 3}, "freeze a primary, which hears nothing"},
 		{"grow uncounted", shape{nodes: 5}, "cut two copies off"},
@@ -33,7 +33,7 @@ func TestLongPlantedFaultsAreCaught(t *testing.T) {
 			p.shape.proxied, p.shape.startTogether, p.shape.partitions = true, true, 64
 			p.shape.program, p.shape.env = program, []string{"DHT_FAILPOINT=" + p.rule}
 			r := newRun(t, &report{Seed: seed}, p.shape)
-			r.workload.stop() // the fault has clients of its own
+			r.workload.stop() // the fault has its own clients
 			for range maxInjections {
 				if !r.settle() || !r.inject(possibleFaults(r.cluster, p.fault)[0], true) {
 					r.saveArtifacts()
@@ -52,8 +52,8 @@ func TestLongPlantedFaultsAreCaught(t *testing.T) {
 	}
 }
 
-// TestLongPlantedDropByMinorityIsCaught runs nodes that drop their peers on their own word. No answer is wrong then,
-// but a node that flaps and dies takes its partitions with it.
+// TestLongPlantedDropByMinorityIsCaught runs nodes that drop followers on their own suspicion alone. The history stays
+// linearizable, but a node that flaps and dies leaves its partitions unavailable.
 func TestLongPlantedDropByMinorityIsCaught(t *testing.T) {
 	seed, fake := harness.Seed(t), &fakeTest{T: t}
 	defer fake.runCleanups()
@@ -70,9 +70,9 @@ func TestLongPlantedDropByMinorityIsCaught(t *testing.T) {
 	t.Logf("caught by fault %d: %.500s", len(r.Faults), r.Violations[0])
 }
 
-// TestLongFaultyEnvironmentIsCaught uses a load balancer that sends clients to a node that has left, a proxy
-// that takes each answer for complete, and an operator who does not tell the nodes their zones. The judge
-// must notice this. Otherwise the faults with these helpers would prove nothing.
+// TestLongFaultyEnvironmentIsCaught runs correct nodes with a load balancer that ignores /readyz, a proxy that hides
+// truncation, or an operator who configures no zones. The checks must notice each. Otherwise the faults that involve
+// them would prove nothing.
 func TestLongFaultyEnvironmentIsCaught(t *testing.T) {
 	seed := harness.Seed(t)
 	for _, p := range []struct {

@@ -10,7 +10,7 @@ import (
 	"time"
 )
 
-// report says what happened in one run. make chaos appends each report to bin/chaos.jsonl, as a line of JSON.
+// report is the result of one run. make chaos appends it to bin/chaos.jsonl, with the field names as JSON keys.
 type report struct {
 	Seed       uint64
 	Nodes      int
@@ -22,10 +22,10 @@ type report struct {
 	Took       time.Duration
 
 	Faults     []faultReport
-	Done       int // requests that were answered
+	Done       int // requests that were executed
 	Failed     int // requests that certainly had no effect: 503, or no connection
 	Unknown    int // requests that may have had an effect: 504, or a connection that broke
-	Registers  int // keys whose history was judged
+	Registers  int // keys whose history was checked
 	Once       int // keys that were written once and acknowledged
 	Violations []string
 }
@@ -33,11 +33,11 @@ type report struct {
 type faultReport struct {
 	Name       string
 	Settled    bool          // the cluster was settled when the fault began
-	Took       time.Duration // until it had ended
-	FailedWell int           // requests that failed through nodes without a fault
+	Took       time.Duration // from injection until the fault was lifted
+	FailedWell int           // requests that failed through healthy nodes
 }
 
-// newReport returns the report of a run that has not begun.
+// newReport returns the empty report of a run.
 func newReport(seed uint64, s shape) *report {
 	r := &report{Seed: seed, Nodes: s.nodes, Storage: "memory", Network: "direct", Partitions: s.partitions, Size: s.size}
 	if s.zoned {
@@ -52,7 +52,7 @@ func newReport(seed uint64, s shape) *report {
 	return r
 }
 
-// shape returns what kind of cluster it was.
+// shape describes the run's cluster. The summary groups runs by it.
 func (r *report) shape() string {
 	nodes := fmt.Sprintf("%d nodes", r.Nodes)
 	if r.Zones > 0 {
@@ -97,8 +97,7 @@ func readReports(path string) ([]*report, error) {
 	return all, nil
 }
 
-// summaryTables returns two tables in Markdown. The first one has the runs by cluster, the second one the faults by
-// name.
+// summaryTables returns two Markdown tables: the runs by kind of cluster, and the faults by name.
 func summaryTables(all []*report) string {
 	var w strings.Builder
 	fmt.Fprintln(&w, "| cluster | runs | time | faults | requests | failed | unknown | registers | written once | violations |")
@@ -139,7 +138,7 @@ func writeSum(w *strings.Builder, name string, all []*report) {
 		len(sum.Faults), sum.Done+sum.Failed+sum.Unknown, sum.Failed, sum.Unknown, sum.Registers, sum.Once, len(sum.Violations))
 }
 
-// writeFault counts failed requests only for faults that began in a settled cluster.
+// writeFault writes one row of the fault table. Failed requests count only if the cluster was settled beforehand.
 func writeFault(w *strings.Builder, name string, all []faultReport) {
 	var failed []int
 	for _, f := range all {

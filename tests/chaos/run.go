@@ -16,18 +16,18 @@ import (
 )
 
 const (
-	clientsPerNode = 3 // that use registers
-	// preloadedKeys is how many keys are written once before the first fault.
+	clientsPerNode = 3 // register clients
+	// preloadedKeys is the number of write-once keys before the first fault.
 	preloadedKeys = 2000
-	// minResponses is how many requests must be answered before each fault and after the last one. If this takes
-	// longer than trafficTimeout, the run proves nothing and is rejected.
+	// minResponses is how many requests must complete before each fault and after the last. If that takes longer
+	// than trafficTimeout, the run proves nothing and is rejected.
 	minResponses   = 300
 	trafficTimeout = 30 * time.Second
 )
 
 var keepFlag = flag.String("chaos.keep", "", "directory where failing runs keep logs, data and history; \"\": that for temporary files")
 
-// run is one cluster with its clients and its faults, from the start to the judgement.
+// run is one cluster with its workload and faults, from the start to the final check.
 type run struct {
 	*report
 	t        harness.T
@@ -43,7 +43,7 @@ func newRun(t harness.T, r *report, s shape) *run {
 	rn := &run{report: r, t: t, dir: runDir(t, r.Seed), rng: harness.Rand(r.Seed, 0), workload: newWorkload(r.Seed)}
 	rn.workload.smallValuesOnly = s.size == full
 	if s.size == large {
-		rn.workload.mirrors = nil // nodes keep longer logs while anybody watches, and those would hide a bad catch-up
+		rn.workload.mirrors = nil // nodes keep longer logs for watchers, which would hide a bad catch-up
 	}
 	rn.cluster = startCluster(t, s, rn.dir, rn.workload.add)
 	rn.workload.start()
@@ -51,8 +51,8 @@ func newRun(t harness.T, r *report, s shape) *run {
 	return rn
 }
 
-// injectFaults makes one fault happen after another until the time has passed. It reports whether the cluster
-// recovered from all.
+// injectFaults injects one random fault after another for the duration, and then the shape's last fault. It reports
+// whether the cluster recovered from all of them.
 func (r *run) injectFaults(duration time.Duration, nameFilter string) bool {
 	start, settled := time.Now(), true
 	if !r.settle() {
@@ -70,8 +70,8 @@ func (r *run) injectFaults(duration time.Duration, nameFilter string) bool {
 		if !r.inject(r.pickFault(candidates), settled) {
 			return false
 		}
-		// A killed node without a data directory has lost its copies. The next fault must wait until they are
-		// made again.
+		// A killed node without a data directory has lost its replicas, so the next fault must wait for the repair.
+		// With data directories, one fault in three hits a cluster that is still recovering.
 		settled = !r.cluster.durable || r.rng.IntN(3) > 0
 		if settled && !(r.settle() && r.awaitMirror()) {
 			return false
@@ -85,8 +85,8 @@ func (r *run) injectFaults(duration time.Duration, nameFilter string) bool {
 	return r.settle() && r.awaitTraffic("after the last fault")
 }
 
-// pickFault returns a random fault of these. In a cluster with zones, or with much data, the first one and half of
-// the others concern that.
+// pickFault returns a random candidate. In a cluster with zones or with much data, the first fault and half of the
+// others are among those made for it.
 func (r *run) pickFault(candidates []fault) fault {
 	topic := cmp.Or(string(r.cluster.size), "zone")
 	preferred := slices.DeleteFunc(slices.Clone(candidates), func(f fault) bool { return !strings.Contains(f.name, topic) })
@@ -96,7 +96,7 @@ func (r *run) pickFault(candidates []fault) fault {
 	return candidates[r.rng.IntN(len(candidates))]
 }
 
-// inject makes one fault happen, and reports whether it ended as it should.
+// inject injects one fault and adds it to the report. It returns false if scene.must aborted the fault.
 func (r *run) inject(f fault, settled bool) (ok bool) {
 	start, before := time.Now(), r.workload.totals()
 	s := &scene{
@@ -122,7 +122,7 @@ func (r *run) inject(f fault, settled bool) (ok bool) {
 	return true
 }
 
-// settle waits until the cluster has recovered.
+// settle waits until the cluster has recovered. A timeout is a violation.
 func (r *run) settle() bool {
 	start := time.Now()
 	if err := r.cluster.awaitSettled(); err != nil {
@@ -133,7 +133,7 @@ func (r *run) settle() bool {
 	return true
 }
 
-// awaitTraffic waits until enough requests are answered.
+// awaitTraffic rejects the run unless the workload is making progress.
 func (r *run) awaitTraffic(when string) bool {
 	err := awaitResponses(func() int { return r.workload.totals().done })
 	if err != nil {
@@ -142,18 +142,18 @@ func (r *run) awaitTraffic(when string) bool {
 	return err == nil
 }
 
-// awaitResponses waits until enough more requests are answered.
+// awaitResponses waits until the count has risen by minResponses.
 func awaitResponses(responses func() int) error {
 	from := responses()
 	return harness.PollEvery(50*time.Millisecond, trafficTimeout, func() error {
 		if n := responses() - from; n < minResponses {
-			return fmt.Errorf("%d requests answered", n)
+			return fmt.Errorf("%d requests done", n)
 		}
 		return nil
 	})
 }
 
-// violation notes a fact that must not be true.
+// violation records a violation and fails the test.
 func (r *run) violation(format string, args ...any) {
 	text := fmt.Sprintf(format, args...)
 	r.Violations = append(r.Violations, text)
@@ -168,7 +168,7 @@ func (r *run) log(format string, args ...any) {
 // logTime returns the time in the format of the nodes' logs.
 func logTime() string { return time.Now().Format("15:04:05.000") }
 
-// runDir returns a directory that stays if the run fails.
+// runDir returns a directory for a run's artifacts. It is removed unless the run fails.
 func runDir(t harness.T, seed uint64) string {
 	t.Helper()
 	if *keepFlag != "" {
@@ -194,6 +194,6 @@ func (r *run) saveArtifacts() {
 		f.Close()
 	}
 	if err = errors.Join(err, r.cluster.dump()); err != nil {
-		r.log("keep the evidence: %v", err)
+		r.log("save the artifacts: %v", err)
 	}
 }

@@ -12,8 +12,8 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// fakeTest stands for the test of a run that must fail. The run's failure does not fail the real test, which
-// looks at the messages.
+// fakeTest is the harness.T of a run that is expected to fail. It captures the failure and the log, so that the real
+// test can inspect them.
 type fakeTest struct {
 	harness.T
 	failed   bool
@@ -32,7 +32,7 @@ func (t *fakeTest) Errorf(format string, args ...any) {
 	t.Logf(format, args...)
 }
 
-// runCleanups runs the functions that run at the end of a test.
+// runCleanups runs the cleanups in reverse order, as package testing does.
 func (t *fakeTest) runCleanups() {
 	for i := len(t.cleanups) - 1; i >= 0; i-- {
 		t.cleanups[i]()
@@ -44,10 +44,10 @@ func TestRunFailsWithTooLittleTraffic(t *testing.T) {
 		fake := &fakeTest{T: t}
 		r := &run{report: new(report), t: fake, workload: newWorkload(1)}
 		if r.awaitTraffic("before a fault") {
-			t.Error("it goes on")
+			t.Error("the run continues without traffic")
 		}
 		if !fake.failed || len(r.Violations) != 1 || !strings.Contains(fake.output.String(), "rejected: too little traffic before a fault") {
-			t.Errorf("failed: %t; violations %q; it says %q", fake.failed, r.Violations, fake.output.String())
+			t.Errorf("failed: %t; violations %q; log %q", fake.failed, r.Violations, fake.output.String())
 		}
 	})
 }
@@ -59,11 +59,11 @@ func TestRunKeepsArtifactsOnFailure(t *testing.T) {
 	t.Cleanup(func() { os.RemoveAll(r.dir) })
 	r.awaitTraffic("before the end")
 	r.workload.stop()
-	r.violation("something that must not be")
+	r.violation("a planted violation")
 	r.saveArtifacts()
 	fake.runCleanups()
 	if output := fake.output.String(); !strings.Contains(output, "repeat with SEED=4711; logs, data and history are in "+r.dir) {
-		t.Errorf("it does not say how to repeat it, and where the evidence is: %s", output)
+		t.Errorf("the log lacks the seed or the artifacts' directory: %s", output)
 	}
 	history, err := os.ReadFile(filepath.Join(r.dir, "history.json"))
 	all, _ := r.workload.history.Size()

@@ -12,7 +12,7 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// scene is where a fault happens.
+// scene is what a fault acts on: the cluster, and the state of the workload.
 type scene struct {
 	*cluster
 	rng     *rand.Rand
@@ -24,27 +24,27 @@ type scene struct {
 }
 
 const (
-	// failoverTimeout is how long the partitions of a lost node may give no answers. The promise is seconds.
-	// make bench measures them. Here the limit is higher, because other work runs on the same machine.
+	// failoverTimeout is how long the partitions of a lost node may be unavailable. The documented time is seconds,
+	// and make bench measures it. This limit is generous, because the machine may be busy.
 	failoverTimeout = 60 * time.Second
-	// dataLossAdvice is in the refusal of a write to a partition that only dead nodes have.
+	// dataLossAdvice appears in the error for a write to a partition whose in-sync replicas are all down.
 	dataLossAdvice = "dht forget --lose-data"
-	// faultClient is the number, in the history, of the first client of a fault.
+	// faultClient is the first of the client ids in the history that faults use.
 	faultClient = 1_000_000
 )
 
-// faultFailure is the panic of must.
+// faultFailure is the value with which must panics.
 type faultFailure struct{ error }
 
-// must ends the fault if something did not work that has to work in spite of the fault. The caller of happen
-// recovers.
+// must aborts the fault if a step fails that has to work despite the fault. run.inject recovers the panic and records
+// a violation.
 func (s *scene) must(err error) {
 	if err != nil {
 		panic(faultFailure{err})
 	}
 }
 
-// randomMember returns a random member without a fault, except some.
+// randomMember returns a random healthy member that is not in except.
 func (s *scene) randomMember(except ...*member) *member {
 	healthy := s.healthy(except...)
 	return healthy[s.rng.IntN(len(healthy))]
@@ -57,22 +57,22 @@ func (s *scene) shuffled() []*member {
 	return all
 }
 
-// mustLeader returns the member that leads Raft.
+// mustLeader returns the Raft leader.
 func (s *scene) mustLeader() *member {
 	leader, err := s.leader()
 	s.must(err)
 	return leader
 }
 
-// randDuration returns a random time of at least low and less than high.
+// randDuration returns a random duration in [low, high).
 func (s *scene) randDuration(low, high time.Duration) time.Duration {
 	return low + time.Duration(s.rng.Int64N(int64(high-low)))
 }
 
-// sleep lets a random time pass.
+// sleep sleeps for a random duration in [low, high).
 func (s *scene) sleep(low, high time.Duration) { <-time.After(s.randDuration(low, high)) }
 
-// markFaulty notes that members are about to have a fault. recovered notes that it is over.
+// markFaulty marks the members as affected by a fault until endFault is called.
 func markFaulty(members ...*member) (endFault func()) {
 	for _, m := range members {
 		m.beginFault()
@@ -84,8 +84,8 @@ func markFaulty(members ...*member) (endFault func()) {
 	}
 }
 
-// awaitFailover waits until the members without a fault serve everything. It does nothing if the cluster had
-// not settled before the fault, because then other members may have the only copies of a partition.
+// awaitFailover waits until every partition accepts writes through the healthy members. It does nothing if the cluster
+// was not settled before the fault, because then the victims may have a partition's only replicas.
 func (s *scene) awaitFailover() {
 	if s.settled {
 		start := time.Now()
@@ -94,8 +94,8 @@ func (s *scene) awaitFailover() {
 	}
 }
 
-// awaitWrites waits until each partition takes writes through the members. When it has waited in vain for
-// one, it asks each of the others only once.
+// awaitWrites waits until every partition accepts a write through the members. Once one partition has failed, the
+// others get no retries, so that the timeouts do not add up.
 func (s *scene) awaitWrites(members ...*member) {
 	var gaveUp atomic.Bool
 	s.must(harness.EachKey(harness.KeyOfEachPartition(s.partitions), 8, func(i int, key string) error {
@@ -114,7 +114,7 @@ func (s *scene) awaitWrites(members ...*member) {
 	}))
 }
 
-// restartWithFailpoint is restart with a variable that makes the clocks or disks of these nodes bad.
+// restartWithFailpoint restarts nodes with the failpoint binary and an environment variable, for this start only.
 func (s *scene) restartWithFailpoint(variable string, nodes ...*member) error {
 	for _, m := range nodes {
 		m.SetProgram(s.failpointProgram)

@@ -7,25 +7,25 @@ type shape struct {
 	nodes            int
 	durable          bool // with data directories
 	zoned            bool // the nodes are in three zones
-	zonesConfigured  bool // each node is started with its zone; in a zoned cluster without this, a fault changes it
+	zonesConfigured  bool // nodes start with --zone; a zoned cluster may get this later, by a fault
 	weighted         bool // the nodes have different weights
 	partitions       int
 	size             size
-	lastFault        *fault   // a fault with which the run ends, if it can happen; nil: none
-	proxied          bool     // the network between the nodes can fail
-	startTogether    bool     // all nodes start at once, each with --join of all; else one after the other joins by request
+	lastFault        *fault   // ends the run if it is possible; nil: none
+	proxied          bool     // the nodes connect through a network that can inject faults
+	startTogether    bool     // bootstrap by --join; otherwise one node after another joins by request
 	program          string   // a binary from harness.Build; "": the one under test
 	env              []string // of every node
-	failpointProgram string   // a binary with the build tag failpoints, whose clock and disk can be bad; "": there is none
-	// careless: the load balancer sends clients also to nodes that are not ready. The proxy that clients ask
-	// takes each answer for complete. Zones fail though the nodes do not know them.
+	failpointProgram string   // a binary with the build tag failpoints, for clock and disk faults; "": none
+	// faultyEnv plants bugs in the environment: the load balancer ignores /readyz, the clients' proxy hides
+	// truncation, and zones fail although the nodes were not configured with them.
 	faultyEnv bool
-	// failOnDataLoss: a fault does not wait for a partition of which a node says that only dead nodes have it.
+	// failOnDataLoss aborts a fault at the first dataLossAdvice, instead of retrying until the timeout.
 	failOnDataLoss bool
 }
 
-// shapeOf returns the shape for a seed. Sizes, zones, storage, network and last faults take turns. So a few
-// runs with consecutive seeds have all of them.
+// shapeOf returns the shape for a seed. Node counts, zones, storage, network and last faults rotate, so a few
+// consecutive seeds cover all of them.
 func shapeOf(seed uint64) shape {
 	last, zoned, nodes := (seed+seed/3)%3, seed/2%2 == 1, []int{3, 5, 7}[seed%3]
 	if zoned {

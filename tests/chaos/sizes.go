@@ -11,16 +11,16 @@ import (
 type size string
 
 const (
-	// large: the partition of the hot counter is so large that a transfer of it is slow beside the writes.
+	// large makes the hot counter's partition so large that its transfer is slow compared with the writes.
 	large size = "large partition"
-	// full: the nodes keep their data in memory, and have too little room for the replicas of a lost node.
+	// full fills in-memory nodes so far that they have no space for the replicas of a lost node.
 	full size = "nearly full"
 )
 
 const (
 	// largePartitionBytes is about the size of each partition in a cluster of 60 GB.
 	largePartitionBytes = 58 << 20
-	// targetUsage is the part of its space that each node of a full cluster uses, of half of fullMemoryLimit.
+	// targetUsage is the fraction of its space that each node of a full cluster uses. Its space is half its memory limit.
 	targetUsage     = 0.7
 	fullMemoryLimit = "GOMEMLIMIT=256MiB"
 	// replaceAfter is how long a full cluster waits for a dead node before it repairs.
@@ -49,7 +49,7 @@ func (r *run) fill() error {
 		return err
 	}
 	return harness.Concurrently(c.members, func(m *member) error {
-		return harness.PollEvery(retryInterval, mapChangeTimeout, func() error { // its figures lag
+		return harness.PollEvery(retryInterval, mapChangeTimeout, func() error { // the metrics lag
 			stored, space, err := m.space()
 			if used := stored / space; err == nil && (used < targetUsage-0.07 || used > targetUsage+0.07) {
 				err = fmt.Errorf("rejected: %s uses %.2f of its space, want %.2f", m.Name, used, targetUsage)
@@ -59,7 +59,7 @@ func (r *run) fill() error {
 	})
 }
 
-// ballastKeys returns keys that suit, whose values have so many bytes together.
+// ballastKeys returns keys that pass accept and whose values add up to about this many bytes.
 func ballastKeys(bytes int, accept func(key string) bool) (keys []string) {
 	for n := 0; len(keys) < bytes/ballastValueBytes; n++ {
 		if key := fmt.Sprint(ballastPrefix, n); accept(key) {
@@ -69,7 +69,7 @@ func ballastKeys(bytes int, accept func(key string) bool) (keys []string) {
 	return keys
 }
 
-// space returns how many bytes a node has stored, and how many it has room for in all.
+// space returns the bytes that a node has stored, and its capacity.
 func (m *member) space() (stored, all float64, err error) {
 	if stored, err = m.Metric("dht_stored_bytes"); err != nil {
 		return 0, 0, err

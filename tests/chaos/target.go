@@ -14,18 +14,18 @@ import (
 // mapChangeTimeout is how long the map may take to show the effect of a fault.
 const mapChangeTimeout = 60 * time.Second
 
-// target is the partition that a fault is made for.
+// target is the partition at which a fault aims.
 type target struct {
 	*scene
 	replicas  []*member // the primary first, then in the order in which they may take over
-	witness   *member   // is asked for the map
+	witness   *member   // its view of the map counts
 	partition int
 	probeKey  string // a key of the partition that no client writes
 	nonce     uint32 // makes the keys of this fault unique
-	nextKey   int    // made so far
+	nextKey   int    // counter for newKey
 }
 
-// pickTarget returns a random partition whose copies suit; nil: there is none.
+// pickTarget returns a random partition whose replicas pass accept, or nil if there is none or the map is unsettled.
 func (s *scene) pickTarget(accept func(leader *member, replicas []*member) bool) *target {
 	leader := s.mustLeader()
 	ring, err := leader.Ring()
@@ -50,11 +50,11 @@ func (s *scene) pickTarget(accept func(leader *member, replicas []*member) bool)
 			return t
 		}
 	}
-	s.log("no partition's copies suit")
+	s.log("no partition has suitable replicas")
 	return nil
 }
 
-// newKey makes up a key of the partition. Only one goroutine at a time may call it.
+// newKey returns a new key in the partition. It is not safe for concurrent use.
 func (t *target) newKey(prefix string) string {
 	for {
 		key := fmt.Sprintf("%s-%08x-%d", prefix, t.nonce, t.nextKey)
@@ -65,7 +65,7 @@ func (t *target) newKey(prefix string) string {
 	}
 }
 
-// await waits until the row of the partition in the witness's map is as wanted.
+// await waits until the partition's placement in the witness's map satisfies cond.
 func (t *target) await(what string, cond func(*harness.Placement) bool) {
 	err := harness.Poll(mapChangeTimeout, func() error {
 		place, err := t.witness.Placement(t.probeKey)
@@ -79,7 +79,7 @@ func (t *target) await(what string, cond func(*harness.Placement) bool) {
 	}
 }
 
-// awaitServed waits until a read of the partition is answered through the witness.
+// awaitServed waits until a read of the partition succeeds through the witness.
 func (t *target) awaitServed() {
 	t.must(harness.PollEvery(20*time.Millisecond, failoverTimeout, func() error {
 		_, _, err := t.witness.Get(t.probeKey)
@@ -87,21 +87,21 @@ func (t *target) awaitServed() {
 	}))
 }
 
-// drop cuts a copy off until the map has it out of sync.
+// drop cuts a replica off, and waits until it has left the in-sync set.
 func (t *target) drop(m *member) {
 	t.net.set(rule{cut: true}, t.routesAround(m)...)
 	t.await(m.Name+" is dropped", func(p *harness.Placement) bool { return !p.InSyncOn(m.Name) })
 }
 
-// reconnect connects a copy again, and waits until the map has it in sync. Some ways keep their rules.
+// reconnect heals a replica's routes other than except, and waits until it is back in the in-sync set.
 func (t *target) reconnect(m *member, except ...route) {
 	routes := slices.DeleteFunc(t.routesAround(m), func(rt route) bool { return slices.Contains(except, rt) })
 	t.net.set(rule{}, routes...)
 	t.await(m.Name+" is back", func(p *harness.Placement) bool { return p.InSyncOn(m.Name) })
 }
 
-// startLoop calls f every 2 ms, with a client of a node, until stop is called. stop waits for the last call. At
-// this rate a copy that is half a second behind lacks some hundred writes.
+// startLoop calls f every 2 ms with a client of a node, until stop is called; stop waits for the last call. At this
+// rate, a replica that lags by half a second lacks a few hundred writes.
 func (t *target) startLoop(through *member, f func(client *harness.Client, n int)) (stop func()) {
 	var wg sync.WaitGroup
 	client, stopped := through.newClient(), make(chan struct{})
@@ -127,8 +127,8 @@ func (t *target) writeNew(client *harness.Client, n int) {
 	t.write(client, t.newKey("register"), fmt.Sprint(n))
 }
 
-// readAll reads all registers of this fault through the witness. Call it before the network is whole again.
-// After that, a copy that comes back can write again what the others have lost.
+// readAll reads all registers of this fault through the witness. Call it before the network heals: afterwards a
+// returning replica could restore what the others have lost, and hide the loss.
 func (t *target) readAll() {
 	keys := slices.DeleteFunc(t.history.Keys(), func(key string) bool {
 		return !strings.HasPrefix(key, fmt.Sprintf("register-%08x-", t.nonce))
@@ -139,7 +139,7 @@ func (t *target) readAll() {
 	}))
 }
 
-// write writes a register, and the history notes what became of it.
+// write writes a register. The outcome goes into the history, which is checked later.
 func (t *target) write(client *harness.Client, key, value string) {
 	_, _, _ = harness.Send(t.history, faultClient, client, lincheck.Input{Kind: lincheck.Write, Key: key, Value: value})
 }

@@ -13,22 +13,22 @@ import (
 )
 
 const (
-	// maxThinkTime is the longest time between two requests of a client. Without it, the clients would take the
-	// machine from the nodes.
+	// maxThinkTime bounds a client's random pause between requests. Without it the clients would starve the nodes
+	// of CPU.
 	maxThinkTime = 16 * time.Millisecond
-	// failureBackoff follows a request that failed.
+	// failureBackoff replaces the think time after a failed request.
 	failureBackoff = 50 * time.Millisecond
-	// roamingClient is the number, in the history, of the first client that asks any node.
+	// roamingClient is the first of the client ids in the history for clients that pick a random node.
 	roamingClient  = 500_000
 	lockTTL        = 2 * time.Second
-	clientsPerLock = 3 // clients that want each lock
-	waitedKeys     = 3 // at a time
-	// notifyTimeout is how long after a change all clients that wait for it must be told.
+	clientsPerLock = 3
+	waitedKeys     = 3 // keys that are long-polled at a time
+	// notifyTimeout is how soon after a change all its waiters must be notified.
 	notifyTimeout = 60 * time.Second
 )
 
-// workload has the clients of a run. Each kind has its own file, here or in package clients. The file says
-// what they do, and judges the answers that they got.
+// workload runs all clients of a run. Each kind of client is in its own file, together with its checker: here in
+// workload_*.go, or in package clients.
 type workload struct {
 	history *lincheck.History
 	once    *writeOnceKeys
@@ -38,7 +38,7 @@ type workload struct {
 	mirrors []*harness.Mirror
 
 	seed            uint64
-	smallValuesOnly bool // clients write no large values, which would fill the nodes
+	smallValuesOnly bool // large values would fill a nearly full cluster
 	ctx             context.Context
 	cancel          context.CancelFunc
 	running         sync.WaitGroup
@@ -46,14 +46,14 @@ type workload struct {
 	mu              sync.Mutex // guards the following
 	members         []*member
 	count           counts
-	invalid         []string // answers that the contract does not have
-	healthyFailures []string // of failures through nodes without a fault
+	invalid         []string // samples of responses that violate the API contract
+	healthyFailures []string // samples of failures through healthy nodes
 }
 
-// counts has the outcomes of requests.
+// counts tallies requests by outcome.
 type counts struct {
 	done, failed, unknown int
-	failedHealthy         int // of failed and unknown: through nodes without a fault
+	failedHealthy         int // the part of failed and unknown that went through healthy nodes
 }
 
 func newWorkload(seed uint64) *workload {
@@ -70,7 +70,7 @@ func newWorkload(seed uint64) *workload {
 	return w
 }
 
-// add starts the clients of one more node. It must not be called after stop.
+// add starts the register clients of a new member. It must not be called after stop.
 func (w *workload) add(m *member) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -81,7 +81,7 @@ func (w *workload) add(m *member) {
 	w.members = append(w.members, m)
 }
 
-// start starts the clients that ask any node. There must be one.
+// start starts the clients that pick a random node. At least one member must have been added.
 func (w *workload) start() {
 	var next uint64
 	run := func(count int, use func(context.Context, *clients.Client)) {
@@ -103,7 +103,7 @@ func (w *workload) start() {
 	run(1, w.writeSkewed)
 }
 
-// stop stops the clients and waits for them. It may be called again.
+// stop stops the clients and waits for them. It is idempotent.
 func (w *workload) stop() {
 	w.cancel()
 	w.running.Wait()
@@ -116,7 +116,7 @@ func (w *workload) totals() counts {
 	return w.count
 }
 
-// record counts an answer. unharmed: the node had no fault from the call to the answer.
+// record counts the outcome of a request. stayedHealthy says that no fault affected the node during the request.
 func (w *workload) record(m *member, stayedHealthy bool, outcome harness.Outcome, err error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -143,7 +143,7 @@ func (w *workload) record(m *member, stayedHealthy bool, outcome harness.Outcome
 	}
 }
 
-// think is the pause of a client after a request.
+// think pauses a client after a request.
 func think(rng *rand.Rand, outcome harness.Outcome) {
 	d := time.Duration(rng.Int64N(int64(maxThinkTime)))
 	if outcome != harness.Done {
@@ -152,8 +152,8 @@ func think(rng *rand.Rand, outcome harness.Outcome) {
 	<-time.After(d)
 }
 
-// withRandomMember calls f with a random node, if clients may ask it now. stay ends when the node is about to leave.
-// Then f must not wait for an answer any more.
+// withRandomMember picks a random node, and calls f if it is open to clients. allowed is cancelled when the node is
+// about to leave; f must then abandon any long poll or watch.
 func (w *workload) withRandomMember(rng *rand.Rand, f func(allowed context.Context, m *member)) {
 	w.mu.Lock()
 	m := w.members[rng.IntN(len(w.members))]
@@ -164,7 +164,7 @@ func (w *workload) withRandomMember(rng *rand.Rand, f func(allowed context.Conte
 	}
 }
 
-// send implements clients.Client.
+// send implements clients.Client.Send.
 func (w *workload) send(ctx context.Context, c *clients.Client, in lincheck.Input) (out lincheck.Output, outcome harness.Outcome) {
 	outcome = harness.Failed
 	w.withRandomMember(c.Rand, func(allowed context.Context, m *member) {

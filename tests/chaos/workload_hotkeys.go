@@ -23,12 +23,12 @@ const (
 	skewedKeys = 500
 )
 
-// hotKeys has the keys that are written from the start of a run to its end. Their histories would be too long for
-// the check of registers, so they have simpler checks of their own. It is safe for concurrent use.
+// hotKeys checks the keys that are written throughout a run. Their histories would be too long for the linearizability
+// checker, so they get simpler checks. It is safe for concurrent use.
 type hotKeys struct {
 	mu      sync.Mutex
-	sums    map[int64]bool // that adds were answered with
-	maxSum  int64          // of sums
+	sums    map[int64]bool // returned by acknowledged adds
+	maxSum  int64          // the maximum of sums
 	unknown int64          // adds that may have taken effect
 	badSums []string
 
@@ -40,14 +40,14 @@ func newHotKeys() *hotKeys {
 	return &hotKeys{sums: make(map[int64]bool), latest: make(map[string]string), pending: make(map[string][]string)}
 }
 
-// sum returns the highest sum that an add was answered with.
+// sum returns the highest sum that an add has returned.
 func (h *hotKeys) sum() int64 {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	return h.maxSum
 }
 
-// recordAdd notes the outcome of an add. before is what sum returned before it was sent.
+// recordAdd records the outcome of an add. before is what sum returned before the add was sent.
 func (h *hotKeys) recordAdd(before int64, body string, outcome harness.Outcome) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -64,7 +64,7 @@ func (h *hotKeys) recordAdd(before int64, body string, outcome harness.Outcome) 
 	}
 }
 
-// recordWrite notes the outcome of a write to a skewed key.
+// recordWrite records the outcome of a write to a skewed key.
 func (h *hotKeys) recordWrite(key, value string, outcome harness.Outcome) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -77,7 +77,7 @@ func (h *hotKeys) recordWrite(key, value string, outcome harness.Outcome) {
 	}
 }
 
-// check returns an error if a hot key cannot have this value after the last write; "" stands for none.
+// check returns an error unless value is a possible final value of a hot key. "" means missing.
 func (h *hotKeys) check(key, value string) error {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -92,7 +92,7 @@ func (h *hotKeys) check(key, value string) error {
 	return nil
 }
 
-// sendHot sends a request through a random node, and pauses.
+// sendHot sends a request through a random node without recording it in the history, and then pauses.
 func (w *workload) sendHot(rng *rand.Rand, in lincheck.Input) (body string, outcome harness.Outcome) {
 	outcome = harness.Failed
 	w.withRandomMember(rng, func(_ context.Context, m *member) {
@@ -105,7 +105,7 @@ func (w *workload) sendHot(rng *rand.Rand, in lincheck.Input) (body string, outc
 	return body, outcome
 }
 
-// addToCounter adds 1 to the hot counter again and again, until ctx ends.
+// addToCounter keeps adding 1 to the hot counter until ctx is done.
 func (w *workload) addToCounter(ctx context.Context, c *clients.Client) {
 	for ctx.Err() == nil {
 		before := w.hot.sum()
@@ -114,7 +114,7 @@ func (w *workload) addToCounter(ctx context.Context, c *clients.Client) {
 	}
 }
 
-// writeSkewed overwrites keys with a Zipfian distribution until ctx ends. Only one client may do so.
+// writeSkewed overwrites keys with a Zipfian distribution until ctx is done. The check assumes a single writer.
 func (w *workload) writeSkewed(ctx context.Context, c *clients.Client) {
 	ranks := rand.NewZipf(c.Rand, 1.1, 1, skewedKeys-1)
 	for n := 0; ctx.Err() == nil; n++ {
@@ -126,10 +126,10 @@ func (w *workload) writeSkewed(ctx context.Context, c *clients.Client) {
 
 func skewedKey(rank int) string { return fmt.Sprintf("%s%03d", hotPrefix, rank) }
 
-// checkHotKeys checks the sums that adds were answered with, and reads the hot keys through every node.
+// checkHotKeys checks the sums that the adds returned, and reads the hot keys through every node.
 func (r *run) checkHotKeys() {
 	h := r.workload.hot
-	r.keysViolation("adds with a sum that was given twice, or is too low", h.badSums)
+	r.keysViolation("adds that returned a duplicate or too low a sum", h.badSums)
 	keys := []string{hotCounter}
 	for rank := range skewedKeys {
 		keys = append(keys, skewedKey(rank))

@@ -27,7 +27,7 @@ func TestHotKeysDetectLostAndDuplicateWrites(t *testing.T) {
 			t.Errorf("%s is %q: got %v, want possible: %t", c.key, c.value, err, c.possible)
 		}
 	}
-	h.recordAdd(0, "2", harness.Done) // given twice
+	h.recordAdd(0, "2", harness.Done) // a duplicate sum
 	h.recordAdd(4, "3", harness.Done) // below an earlier sum
 	if len(h.badSums) != 2 {
 		t.Errorf("wrong sums: got %q, want the last two", h.badSums)

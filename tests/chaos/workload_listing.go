@@ -14,8 +14,8 @@ import (
 
 // reader is a client that reads all keys with their values.
 type reader struct {
-	kind  string // it reads
-	query string // a part of the query of its longest requests
+	kind  string // "list" or "backup"
+	query string // identifies its long requests, as a part of their query
 	read  func() ([]harness.Record, error)
 }
 
@@ -25,7 +25,7 @@ func (s *scene) newLister(address string) *reader {
 	return &reader{"list", "values", func() ([]harness.Record, error) { return client.List("") }}
 }
 
-// newBackup returns a client that runs dht backup, only through that address.
+// newBackup returns a client that runs dht backup, and keeps it from bypassing address.
 func (s *scene) newBackup(address string) *reader {
 	return &reader{"backup", "snapshot", func() ([]harness.Record, error) {
 		front, stop := harness.HidePeers(address)
@@ -34,12 +34,12 @@ func (s *scene) newBackup(address string) *reader {
 	}}
 }
 
-// readRepeatedly reads everything again and again until the fault is over and at least one answer was complete.
-// The error says what is wrong with an answer that the client took for complete.
+// readRepeatedly reads all keys in a loop, until ctx is done and at least one result was complete. It returns an error
+// if a result that looked complete is wrong, or if none completes in time.
 func (s *scene) readRepeatedly(ctx context.Context, r *reader) error {
 	start := time.Now()
 	complete, truncated := 0, 0
-	defer func() { s.log("%d times a %s was complete, %d times it broke off", complete, r.kind, truncated) }()
+	defer func() { s.log("%d times a %s was complete, %d times it was truncated", complete, r.kind, truncated) }()
 	for ctx.Err() == nil || complete == 0 {
 		called, written := s.history.Now(), s.once.snapshot()
 		records, err := r.read()
@@ -62,8 +62,8 @@ func (s *scene) readRepeatedly(ctx context.Context, r *reader) error {
 	return nil
 }
 
-// checkComplete checks an answer that a client took for complete. written has the keys that are written once,
-// with what was known of them when the client began. For each register the history notes a read.
+// checkComplete checks a result that looked complete. written has the outcomes of the write-once keys as of the start
+// of the read. Each register goes into the history as a read.
 func (s *scene) checkComplete(r *reader, called time.Duration, written map[string]writeOutcome, records []harness.Record) error {
 	byKey := make(map[string]harness.Record)
 	var violations []string
@@ -98,7 +98,7 @@ func (s *scene) checkComplete(r *reader, called time.Duration, written map[strin
 	}
 	if len(violations) > 0 {
 		slices.Sort(violations)
-		return fmt.Errorf("a %s of %d keys ended well, but %d are wrong: %.300q", r.kind, len(records), len(violations), violations)
+		return fmt.Errorf("a %s of %d keys looked complete, but %d are wrong: %.300q", r.kind, len(records), len(violations), violations)
 	}
 	return nil
 }

@@ -13,16 +13,16 @@ import (
 
 const (
 	registerPrefix = "register-"
-	// Clients use so many registers at a time, for one window. Then they use new ones, because each operation
-	// of unknown outcome makes a history harder to judge.
+	// Clients move on to new registers after each window, because every operation of unknown outcome makes a key's
+	// history more expensive to check.
 	registersPerWindow = 6
 	registerWindow     = 8 * time.Second
 )
 
-// isRegister reports whether the history must know a key.
+// isRegister reports whether a key's operations are recorded in the history.
 func isRegister(key string) bool { return !isWrittenOnce(key) && !strings.HasPrefix(key, hotPrefix) }
 
-// registerAt returns a random key of those that are used at a time. One of them is a counter.
+// registerAt returns a random register of the current window. One register in each window is a counter.
 func registerAt(now time.Duration, rng *rand.Rand) string {
 	name := lincheck.Counter
 	if i := rng.IntN(registersPerWindow); i > 0 {
@@ -31,12 +31,12 @@ func registerAt(now time.Duration, rng *rand.Rand) string {
 	return fmt.Sprintf("%s%04d-%s", registerPrefix, now/registerWindow, name)
 }
 
-// runRegisterClient reads and writes registers through one node until the traffic stops.
+// runRegisterClient reads and writes registers through one node until the workload stops.
 func (w *workload) runRegisterClient(id int, m *member) {
 	rng := harness.Rand(w.seed, 1000+uint64(id))
 	client := m.newClient()
 	defer client.Close()
-	tags := make(map[string]string) // of each key, the last one seen
+	tags := make(map[string]string) // the last ETag seen for each key
 	for n := 0; ; n++ {
 		done, ok := m.acquire(w.ctx)
 		if !ok {
@@ -55,8 +55,8 @@ func (w *workload) runRegisterClient(id int, m *member) {
 	}
 }
 
-// checkRegisters reads every register through every node. Then it checks the histories, which also have these
-// reads.
+// checkRegisters reads every register through every node. Then it checks the histories, these reads included, for
+// linearizability.
 func (r *run) checkRegisters(listed map[string]string) {
 	h := r.workload.history
 	keys := h.Keys()

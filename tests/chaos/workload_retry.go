@@ -14,48 +14,48 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// Repeated requests
+// Retries by a proxy
 //
-// If a node does not answer in time, or its connection breaks, a proxy such as nginx sends the request to the
-// next node (proxy_next_upstream). The first node may have carried it out all the same, or does so later. So
-// one request of a client can have more than one effect:
+// If a node does not respond in time, or its connection breaks, a proxy such as nginx retries the request at the next
+// node (proxy_next_upstream). The first node may have executed it all the same, or may do so later. So one client
+// request can have more than one effect:
 //
-//   - A PUT or DELETE without a condition takes effect up to once for each try. A late try can replace what
-//     another client has written since, even after the client has its answer.
-//   - With If-Match or If-None-Match at most one try takes effect. The client may get 412 all the same, because
-//     the last try finds what an earlier one has written.
-//   - A batch is like many requests, one for each line.
-//   - 503 says only that the last try had no effect.
+//   - An unconditional PUT or DELETE takes effect up to once per attempt. A late attempt can overwrite what another
+//     client has written since, even after the first client has its response.
+//   - With If-Match or If-None-Match, at most one attempt takes effect. The client may still get 412, because the
+//     last attempt finds what an earlier one wrote.
+//   - A batch behaves like one request per line.
+//   - 503 means only that the last attempt had no effect.
 //
-// nginx repeats POST and PATCH only if it is told to (non_idempotent). The proxy here always does.
+// nginx retries POST and PATCH only if configured to (non_idempotent). The proxy here always does.
 //
-// So the history has each try as a request of its own. The last try has the answer that the client got. The
-// outcome of all others is unknown. Each try writes a value of its own, so the history can tell them apart.
+// So the history records each attempt as a separate operation. The last one has the response that the client got, and
+// the outcome of the others is unknown. Each attempt writes a distinct value, so the checker can tell them apart.
 
 const (
-	maxAttempts = 3 // of a request
-	// attemptTimeout is how long the proxy waits for an answer. For one try in shortTimeoutOneIn it waits for no more than
-	// briefly. Then the node gets the request, but its answer is often lost.
+	maxAttempts = 3 // per request
+	// attemptTimeout is how long the proxy waits for a response. One attempt in shortTimeoutOneIn gets less than
+	// maxShortTimeout instead, so that the node receives the request, but its response is often lost.
 	attemptTimeout    = 2 * time.Second
 	shortTimeoutOneIn = 8
 	maxShortTimeout   = 2 * time.Millisecond
 	retryClients      = 3
-	// firstRetryClient is the number, in the history, of the first client behind such a proxy.
+	// firstRetryClient is the first of the client ids in the history for retry clients.
 	firstRetryClient = 1_500_000
 )
 
-// retryClient is a client behind a proxy of its own that repeats requests.
+// retryClient is a register client behind its own retrying proxy.
 type retryClient struct {
 	history       *lincheck.History
 	id            int
 	rng           *rand.Rand
 	client        *harness.Client
-	shortTimeouts bool         // its proxy gives up some tries early
-	attempts      atomic.Int32 // tries of the present request
-	retries       int          // tries after the first ones
+	shortTimeouts bool         // its proxy abandons some attempts early
+	attempts      atomic.Int32 // of the current request
+	retries       int          // over all requests
 }
 
-// withRetryingProxies lets clients use registers behind proxies that repeat requests, while something else happens.
+// withRetryingProxies runs retry clients for as long as during runs.
 func (s *scene) withRetryingProxies(during func()) {
 	ctx, cancel := context.WithCancel(context.Background())
 	errs := make([]error, retryClients)
@@ -76,17 +76,17 @@ func (s *scene) withRetryingProxies(during func()) {
 	for _, c := range clients {
 		retries += c.retries
 	}
-	s.log("%d times a request was sent again", retries)
+	s.log("the proxies made %d retries", retries)
 	s.must(errors.Join(errs...))
 }
 
-// randomRouter returns a function that returns the address of a random member, which may have a fault.
+// randomRouter returns a function that returns the address of a random member, healthy or not.
 func (s *scene) randomRouter() func() string {
 	rng, members := rand.New(rand.NewPCG(s.rng.Uint64(), 2)), s.shuffled()
 	return func() string { return *members[rng.IntN(len(members))].listenAddr.Load() }
 }
 
-// run reads and writes registers until ctx ends. The error is an answer that the contract does not have.
+// run reads and writes registers until ctx is done. It fails if a response violates the API contract.
 func (c *retryClient) run(ctx context.Context, proxy *harness.Proxy) error {
 	defer proxy.Close()
 	proxy.MaxAttempts, proxy.BeforeAttempt = maxAttempts, c.beforeAttempt
@@ -108,7 +108,7 @@ func (c *retryClient) run(ctx context.Context, proxy *harness.Proxy) error {
 	return nil
 }
 
-// beforeAttempt implements harness.Proxy.BeforeAttempt. The client waits meanwhile.
+// beforeAttempt implements harness.Proxy.BeforeAttempt. It may use rng, because the client is blocked meanwhile.
 func (c *retryClient) beforeAttempt(attempt int, body []byte) (send []byte, wait time.Duration) {
 	c.attempts.Store(int32(attempt))
 	if wait = attemptTimeout; c.shortTimeouts && c.rng.IntN(shortTimeoutOneIn) == 0 {
@@ -117,7 +117,7 @@ func (c *retryClient) beforeAttempt(attempt int, body []byte) (send []byte, wait
 	return []byte(tagAttempt(string(body), attempt)), wait
 }
 
-// send sends a request, and records all tries of the proxy.
+// send sends a request, and records every attempt of the proxy in the history.
 func (c *retryClient) send(in lincheck.Input) (harness.Reply, harness.Outcome, error) {
 	c.attempts.Store(0)
 	called := c.history.Now()
@@ -131,7 +131,7 @@ func (c *retryClient) send(in lincheck.Input) (harness.Reply, harness.Outcome, e
 	return reply, outcome, err
 }
 
-// lastAttempt records an answer as the answer to the last try.
+// lastAttempt is a harness.Recorder that attributes the response to the proxy's last attempt.
 type lastAttempt struct{ *retryClient }
 
 // Now implements harness.Recorder.
@@ -143,10 +143,10 @@ func (l lastAttempt) Record(client int, in lincheck.Input, out lincheck.Output, 
 	l.history.Record(client, in, out, called)
 }
 
-// firstAttemptTag stands in each value that a repeater writes.
+// firstAttemptTag is part of every value that a retryClient writes. The proxy rewrites it for each retry.
 const firstAttemptTag = "try 1"
 
-// tagAttempt returns the value, or a body that contains it, as the proxy sends it with a try.
+// tagAttempt returns a value, or a body that contains it, as the proxy sends it in the given attempt.
 func tagAttempt(text string, attempt int) string {
 	return strings.Replace(text, firstAttemptTag, fmt.Sprint("try ", attempt), 1)
 }

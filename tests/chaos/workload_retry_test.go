@@ -13,8 +13,8 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// TestProxyRetryRecordsEveryAttempt has a node that carries out two tries, and answers only the second one. Between
-// them another client writes, so the first try's value was there for a moment and came back.
+// TestProxyRetryRecordsEveryAttempt uses a node that executes two attempts, but responds only to the second. Another
+// client writes in between, so the history is linearizable only if it has both attempts.
 func TestProxyRetryRecordsEveryAttempt(t *testing.T) {
 	t.Parallel()
 	var got []string
@@ -48,6 +48,6 @@ func TestProxyRetryRecordsEveryAttempt(t *testing.T) {
 		h.Record(1, lincheck.Input{Kind: lincheck.Read, Key: "k"}, lincheck.Output{Found: true, Value: value, Tag: tag}, called)
 	}
 	if violations, err := h.Check(); err != nil || len(violations) > 0 {
-		t.Errorf("the history is wrong: %v, %v", violations, err)
+		t.Errorf("the history is not linearizable: %v, %v", violations, err)
 	}
 }

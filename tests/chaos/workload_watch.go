@@ -13,26 +13,26 @@ import (
 const (
 	// maxWatchDuration is how long a client watches before it closes the connection.
 	maxWatchDuration = 10 * time.Second
-	// mirrorTimeout is how long a client's copy may differ from the table after the last write.
+	// mirrorTimeout is how long a mirror may lag behind the last write.
 	mirrorTimeout = 60 * time.Second
 )
 
-// runWatcher updates a client's copy by one feed after another, each from another node, until ctx ends. Between
-// two feeds there is a pause.
+// runWatcher maintains a mirror until ctx is done. It watches through a random node for a while, pauses, and resumes
+// through another.
 func (w *workload) runWatcher(ctx context.Context, mirror *harness.Mirror, rng *rand.Rand) {
 	for ctx.Err() == nil {
 		w.withRandomMember(rng, func(allowed context.Context, m *member) {
 			ctx, cancel := context.WithTimeout(ctx, time.Duration(rng.Int64N(int64(maxWatchDuration))))
 			defer cancel()
 			defer context.AfterFunc(allowed, cancel)()
-			_ = mirror.Follow(ctx, m.sharedClient) // it breaks when the node is killed, or is about to leave
+			_ = mirror.Follow(ctx, m.sharedClient) // breaks when the node is killed or about to leave
 		})
 		<-time.After(time.Duration(rng.Int64N(int64(maxWatchDuration / 4))))
 	}
 }
 
-// awaitMirror waits until the clients who watch know every key that was written once until now. Judged in the
-// end only, a feed could leave out a change, and a later reset could make up for it.
+// awaitMirror waits until the mirror has every write-once key that has been acknowledged so far. A check at the end of
+// the run alone is not enough: a watch could miss a change, and a later reset would hide that.
 func (r *run) awaitMirror() bool {
 	if len(r.workload.mirrors) == 0 {
 		return true
@@ -45,12 +45,12 @@ func (r *run) awaitMirror() bool {
 	}
 	err := harness.PollEvery(100*time.Millisecond, mirrorTimeout, func() error { return r.workload.mirrors[0].CheckContains(written) })
 	if err != nil {
-		r.violation("those who watch were not told everything: %v", err)
+		r.violation("a watcher has missed keys: %v", err)
 	}
 	return err == nil
 }
 
-// checkMirrors checks that each client's copy is in the end what a reader sees. No feed may have told an older
+// checkMirrors checks that each mirror converges to what a reader sees, and that no watch has delivered an older
 // version of a key after a newer one.
 func (r *run) checkMirrors() {
 	ctx, cancel := context.WithCancel(context.Background())
@@ -61,12 +61,12 @@ func (r *run) checkMirrors() {
 		wg.Go(func() { r.workload.runWatcher(ctx, mirror, harness.Rand(r.Seed, uint64(3000+i))) })
 		err := harness.PollEvery(100*time.Millisecond, mirrorTimeout, func() error { return mirror.Compare(r.cluster.members[0].Client) })
 		if err != nil {
-			r.violation("those who watch do not know what a reader sees: %v", err)
+			r.violation("a mirror differs from the listing: %v", err)
 		}
 		events, resets, violations := mirror.Received()
 		for _, text := range violations {
-			r.violation("a feed: %s", text)
+			r.violation("a watch: %s", text)
 		}
-		r.log("a feed has told %d events, %d of them resets", events, resets)
+		r.log("a watcher received %d events, %d of them resets", events, resets)
 	}
 }

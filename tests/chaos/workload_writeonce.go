@@ -16,10 +16,10 @@ import (
 
 const (
 	oncePrefix = "once-"
-	// Ballast is written once too, to give a cluster its size. No client watches it.
+	// Ballast keys are write-once keys that give a cluster its size. No client watches them.
 	ballastPrefix     = "ballast-"
 	ballastValueBytes = 60 << 10
-	// onceWriters is how many clients write keys once.
+	// onceWriters is the number of clients that write write-once keys.
 	onceWriters = 2
 )
 
@@ -27,37 +27,37 @@ func isWrittenOnce(key string) bool {
 	return strings.HasPrefix(key, oncePrefix) || strings.HasPrefix(key, ballastPrefix)
 }
 
-// writeOutcome says whether a key that was written once must be there.
+// writeOutcome says whether a write-once key must exist.
 type writeOutcome uint8
 
 const (
-	acknowledged  writeOutcome = iota // it must be there, with its value
-	indeterminate                     // it may be there, with its value
-	rejected                          // the write surely failed: it must not be there
+	acknowledged  writeOutcome = iota // it must exist, with its value
+	indeterminate                     // it may exist, with its value
+	rejected                          // it must not exist
 )
 
-// writeOnceKeys has the keys that were written once each. It is safe for concurrent use.
+// writeOnceKeys tracks the keys that are written exactly once. It is safe for concurrent use.
 type writeOnceKeys struct {
 	mu       sync.Mutex
 	outcomes map[string]writeOutcome
-	bytes    int // of the values that may be there
+	bytes    int // of the values that may exist
 }
 
-// size returns how many bytes of values may be there.
+// size returns the total size of the values that may exist.
 func (o *writeOnceKeys) size() int {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	return o.bytes
 }
 
-// snapshot returns what is known of each key.
+// snapshot returns a copy of the outcomes so far.
 func (o *writeOnceKeys) snapshot() map[string]writeOutcome {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	return maps.Clone(o.outcomes)
 }
 
-// put writes the key's value and notes what is known of it. The error is nil with harness.Done only.
+// put writes the key's value and records the outcome. The error is nil only with harness.Done.
 func (o *writeOnceKeys) put(to *harness.Client, key string) (harness.Outcome, error) {
 	value := valueOf(key)
 	_, outcome, err := to.Send(lincheck.Input{Kind: lincheck.Write, Key: key, Value: value})
@@ -77,8 +77,8 @@ func (o *writeOnceKeys) put(to *harness.Client, key string) (harness.Outcome, er
 	return outcome, err
 }
 
-// valueOf returns the only value that is ever written to a key. Most values are short. A few have up to half
-// a megabyte, because nodes send large values on other connections.
+// valueOf returns the only value that is ever written to a key. Most values are short. A few have up to 512 KiB,
+// because nodes send large values over separate connections.
 func valueOf(key string) string {
 	h := fnv.New32a()
 	h.Write([]byte(key))
@@ -96,7 +96,7 @@ func valueOf(key string) string {
 	return strings.Repeat(text, size/len(text)+1)
 }
 
-// writeKeys writes one key after another, each through another node, until ctx ends.
+// writeKeys writes one new key after another, each through a random node, until ctx is done.
 func (w *workload) writeKeys(ctx context.Context, c *clients.Client) {
 	name := c.Rand.Uint64()
 	for n := 0; ctx.Err() == nil; n++ {
@@ -114,7 +114,7 @@ func (w *workload) writeKeys(ctx context.Context, c *clients.Client) {
 	}
 }
 
-// preload is putAll with so many keys.
+// preload is putAll with count new keys.
 func (w *workload) preload(count int) error {
 	keys := make([]string, count)
 	for i := range keys {
@@ -123,7 +123,7 @@ func (w *workload) preload(count int) error {
 	return w.putAll(keys)
 }
 
-// putAll writes keys once, through all nodes, before any of them has had a fault.
+// putAll writes write-once keys, round robin through the nodes. Call it before the first fault.
 func (w *workload) putAll(keys []string) error {
 	w.mu.Lock()
 	members := slices.Clone(w.members)
@@ -134,8 +134,8 @@ func (w *workload) putAll(keys []string) error {
 	})
 }
 
-// checkWriteOnce checks, in the listings and through every node, that all acknowledged keys are there. Keys whose
-// write certainly failed must not be there.
+// checkWriteOnce checks, in the listings and through every node, that every acknowledged key exists and that no
+// rejected one does.
 func (r *run) checkWriteOnce(listed map[string]string) {
 	outcomes := r.workload.once.snapshot()
 	var unlisted, phantom []string
@@ -161,7 +161,7 @@ func (r *run) checkWriteOnce(listed map[string]string) {
 		case err != nil:
 			return err
 		case found != (listed[key] != ""):
-			return fmt.Errorf("%s (fate %d): found %t, listed by %q", key, outcomes[key], found, listed[key])
+			return fmt.Errorf("%s (outcome %d): found %t, listed by %q", key, outcomes[key], found, listed[key])
 		case found && value != valueOf(key):
 			return fmt.Errorf("%s: got %d bytes, want the %d that were written", key, len(value), len(valueOf(key)))
 		}

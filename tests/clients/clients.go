@@ -1,11 +1,10 @@
-// Package clients has clients that do with the table what people do with it, and judge whether it works. The
-// same ones use clusters of real processes (tests/chaos) and of simulated ones (cmd/internal/node), while
-// nodes come, go and fail.
+// Package clients has workloads that use the store as applications do, each with its checker. They run under faults,
+// against both real processes (tests/chaos) and simulated nodes (cmd/internal/node).
 //
-//	locks.go  clients take a lock and change something that it guards
-//	waits.go  clients wait for keys that others change
+//	locks.go  clients contend for a lock and update a resource that is guarded by its fencing token
+//	waits.go  clients long-poll for keys that others change
 //
-// What they are told of single keys is in a lincheck.History, which is judged by itself.
+// Every operation also goes into a lincheck.History, which the caller checks for linearizability.
 package clients
 
 import (
@@ -17,15 +16,15 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// Client is one of them. It belongs to one goroutine.
+// Client is one client of a workload. It belongs to one goroutine.
 type Client struct {
 	Rand *rand.Rand
-	// Send has any node carry out in, has the history note what came of it, and pauses if that was nothing. It
-	// may be called from any goroutine, but with this Client from its own only.
+	// Send executes in through any node, records it in the history, and backs off after a failure. It must be safe
+	// for concurrent use by different clients.
 	Send func(ctx context.Context, c *Client, in lincheck.Input) (lincheck.Output, harness.Outcome)
 }
 
-// do is Ask for a client that does not hang up.
+// do is Send without cancellation.
 func (c *Client) do(in lincheck.Input) (lincheck.Output, harness.Outcome) {
 	return c.Send(context.Background(), c, in)
 }
@@ -35,12 +34,12 @@ func (c *Client) fork() *Client {
 	return &Client{Rand: rand.New(rand.NewPCG(c.Rand.Uint64(), 0)), Send: c.Send}
 }
 
-// randDuration returns a random time.
+// randDuration returns a random duration in [0, limit).
 func (c *Client) randDuration(limit time.Duration) time.Duration {
 	return time.Duration(c.Rand.Int64N(int64(limit)))
 }
 
-// sleep lets some time pass, or less if ctx ends.
+// sleep returns after d, or when ctx is done.
 func sleep(ctx context.Context, d time.Duration) {
 	select {
 	case <-time.After(d):

@@ -12,23 +12,22 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// Lock is a key that exists while a client has the lock, and a counter that it guards. The history of the key
-// shows whether the lock was given away too early. The counter shows whether its ETag is a token that keeps
-// former owners out.
+// Lock is the lock workload: a key that exists while a client holds the lock, and a counter that the lock guards.
+// The key's history shows whether the lock expired early. The counter shows whether the ETag works as a fencing token.
 type Lock struct {
 	Key string
-	// TTL is how long a client has the lock without renewing it. Only Least of it is sure, such as where
-	// clocks run fast.
+	// TTL is how long the lock lasts without renewal. A holder relies only on MinTTL, which is shorter if the
+	// nodes' clocks may run fast.
 	TTL, MinTTL time.Duration
 
 	mu         sync.Mutex
-	maxToken   uint64 // the highest token that the counter has seen
-	updates    int    // of the counter
-	fenced     int    // changes by owners that had lost the lock
+	maxToken   uint64 // the highest fencing token that the counter has seen
+	updates    int    // accepted by the counter
+	fenced     int    // updates rejected because the holder had lost the lock
 	violations []string
 }
 
-// update is what an owner does to the counter. No other client can have got the lock before until.
+// update writes to the counter with a fencing token. Being fenced before heldUntil is a violation.
 func (l *Lock) update(token uint64, heldUntil time.Time) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -37,13 +36,13 @@ func (l *Lock) update(token uint64, heldUntil time.Time) {
 		l.maxToken = token
 		l.updates++
 	case time.Now().Before(heldUntil):
-		l.violations = append(l.violations, fmt.Sprintf("%s: its owner has token %d, and one with %d was there before its time was over", l.Key, token, l.maxToken))
+		l.violations = append(l.violations, fmt.Sprintf("%s: the holder of token %d was fenced by token %d before its TTL was over", l.Key, token, l.maxToken))
 	default:
 		l.fenced++
 	}
 }
 
-// Use has a client take the lock again and again until ctx ends.
+// Run makes a client acquire the lock repeatedly until ctx is done.
 func (l *Lock) Use(ctx context.Context, c *Client) {
 	name := c.Rand.Uint64()
 	for n := 0; ctx.Err() == nil; n++ {
@@ -57,7 +56,7 @@ func (l *Lock) Use(ctx context.Context, c *Client) {
 	}
 }
 
-// hold is what an owner does. In the end it gives the lock back, or is held up for so long that it loses it.
+// hold updates the counter and renews the lock, until it either releases the lock or stalls past its TTL.
 func (l *Lock) hold(ctx context.Context, c *Client, tag string, heldUntil time.Time) {
 	token, _ := strconv.ParseUint(strings.Trim(tag, `"`), 10, 64)
 	for {
@@ -74,7 +73,7 @@ func (l *Lock) hold(ctx context.Context, c *Client, tag string, heldUntil time.T
 		start := time.Now()
 		out, outcome := c.do(lincheck.Input{Kind: lincheck.Renew, Key: l.Key, Tag: tag, TTL: l.TTL})
 		if outcome == harness.Done && out.Refused {
-			return // it was held up
+			return // the lock has expired
 		}
 		if outcome == harness.Done {
 			heldUntil = start.Add(l.MinTTL)
@@ -83,7 +82,7 @@ func (l *Lock) hold(ctx context.Context, c *Client, tag string, heldUntil time.T
 	}
 }
 
-// Check returns what was wrong, and what has happened. Call it when no client uses the lock any more.
+// Check returns the violations and a summary. Call it after all clients have returned.
 func (l *Lock) Check() (violations []string, summary string) {
-	return l.violations, fmt.Sprintf("%s: the counter was changed %d times, and %d changes by former owners were refused", l.Key, l.updates, l.fenced)
+	return l.violations, fmt.Sprintf("%s: the counter accepted %d updates, and fenced %d by former holders", l.Key, l.updates, l.fenced)
 }

@@ -11,22 +11,21 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// Waits is how soon clients were told of changes for which they waited. The history of the keys shows whether
-// they were told what is true.
+// Waits is the long-poll workload. It checks that every waiter is notified of a change, and measures how soon. The
+// keys' histories show whether the notifications were correct.
 type Waits struct {
-	// Within is how long after a change those who wait for it must know. It is longer than any fault and its
-	// consequences.
+	// NotifyTimeout is how soon after a change every waiter must be notified. It must exceed any fault and the
+	// recovery from it.
 	Within time.Duration
 
 	mu        sync.Mutex
 	latencies []time.Duration
-	missed    []string // keys with a change that a waiting client was not told
+	missed    []string // a key for each waiter that was not notified
 }
 
-// waitersPerKey is how many clients wait for a key.
 const waitersPerKey = 3
 
-// Use has clients wait for one key after another until ctx ends.
+// Run executes one round after another, each on a new key, until ctx is done.
 func (w *Waits) Use(ctx context.Context, c *Client) {
 	name := c.Rand.Uint64()
 	for n := 0; ctx.Err() == nil; n++ {
@@ -34,19 +33,21 @@ func (w *Waits) Use(ctx context.Context, c *Client) {
 	}
 }
 
-// round has clients wait until a key has a value, or another one, or none any more, and then makes that true.
+// round starts waiters on a key, and then creates it, deletes it, lets it expire or overwrites it.
 func (w *Waits) round(ctx context.Context, c *Client, key string) {
-	wait := lincheck.Input{Kind: lincheck.Read, Key: key, Wait: 2 * w.Within} // else they would know when their time is over
+	// The long poll outlasts the deadline. Otherwise a forgotten waiter would see the change when its poll times out.
+	wait := lincheck.Input{Kind: lincheck.Read, Key: key, Wait: 2 * w.Within}
 	change := lincheck.Input{Kind: lincheck.Write, Key: key, Value: "changed"}
 	first := lincheck.Input{Kind: lincheck.Write, Key: key, Value: "first"}
+	const create, remove, expire = 0, 1, 2 // 3 overwrites
 	kind := c.Rand.IntN(4)
 	switch kind {
-	case 1:
+	case remove:
 		change.Kind, change.Value = lincheck.Remove, ""
-	case 2:
-		first.TTL = lincheck.LongestTTL // which is the change
+	case expire:
+		first.TTL = lincheck.LongestTTL // the expiry is the change
 	}
-	if kind > 0 {
+	if kind != create {
 		out, outcome := c.do(first)
 		if outcome != harness.Done {
 			return
@@ -63,11 +64,11 @@ func (w *Waits) round(ctx context.Context, c *Client, key string) {
 		wg.Go(func() { notified[i] = waiter.awaitChange(waitCtx, wait) })
 	}
 	sleep(ctx, c.randDuration(3*time.Second))
-	if kind != 2 && !c.retryWrite(change, w.Within) {
+	if kind != expire && !c.retryWrite(change, w.Within) {
 		return // the cluster is stuck
 	}
 	changed := time.Now()
-	if kind == 2 {
+	if kind == expire {
 		changed = changed.Add(first.TTL)
 	}
 	defer time.AfterFunc(time.Until(changed)+w.Within, cancel).Stop()
@@ -75,7 +76,7 @@ func (w *Waits) round(ctx context.Context, c *Client, key string) {
 	w.record(key, changed, notified)
 }
 
-// awaitChange asks until the answer is not in vain, and returns when that came. Zero: ctx has ended before.
+// awaitChange long-polls until it sees a change, and returns the time. It returns zero if ctx is done first.
 func (c *Client) awaitChange(ctx context.Context, in lincheck.Input) time.Time {
 	for ctx.Err() == nil {
 		out, outcome := c.Send(ctx, c, in)
@@ -86,7 +87,7 @@ func (c *Client) awaitChange(ctx context.Context, in lincheck.Input) time.Time {
 	return time.Time{}
 }
 
-// retryWrite carries out a write, as often as it takes. False: that did not work for so long.
+// retryWrite retries a write until it is acknowledged, and reports whether it was within the timeout.
 func (c *Client) retryWrite(in lincheck.Input, timeout time.Duration) bool {
 	value := in.Value
 	for start := time.Now(); time.Since(start) < timeout; {
@@ -94,13 +95,13 @@ func (c *Client) retryWrite(in lincheck.Input, timeout time.Duration) bool {
 			return true
 		}
 		if value != "" {
-			in.Value = fmt.Sprintf("%s after %v", value, time.Since(start)) // no two writes have the same
+			in.Value = fmt.Sprintf("%s after %v", value, time.Since(start)) // the checker needs unique values
 		}
 	}
 	return false
 }
 
-// record notes when clients were told of a change.
+// record adds the latency of each waiter. A zero time means that the waiter was not notified.
 func (w *Waits) record(key string, changed time.Time, notified []time.Time) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -113,15 +114,15 @@ func (w *Waits) record(key string, changed time.Time, notified []time.Time) {
 	}
 }
 
-// Check returns what was wrong, and what has happened. Call it when no client waits any more.
+// Check returns the violations and a summary. Call it after all clients have returned.
 func (w *Waits) Check() (violations []string, summary string) {
 	for _, key := range w.missed {
-		violations = append(violations, fmt.Sprintf("%s has changed, and somebody who waits for it was not told within %v", key, w.Within))
+		violations = append(violations, fmt.Sprintf("%s has changed, and a waiter was not notified within %v", key, w.Within))
 	}
 	if len(w.latencies) == 0 {
-		return violations, "nobody has waited for a key"
+		return violations, "no waiter was notified"
 	}
 	slices.Sort(w.latencies)
-	return violations, fmt.Sprintf("%d times somebody was told of a change: median %v, last %v after it", len(w.latencies),
+	return violations, fmt.Sprintf("%d waiters were notified: median latency %v, max %v", len(w.latencies),
 		w.latencies[len(w.latencies)/2].Round(time.Millisecond), w.latencies[len(w.latencies)-1].Round(time.Millisecond))
 }

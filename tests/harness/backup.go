@@ -13,11 +13,11 @@ import (
 	"github.com/klauspost/compress/zstd"
 )
 
-// backupTimeout is how long dht backup may take. It tries for a minute while no node answers.
+// backupTimeout bounds dht backup, which retries for a minute while no node responds.
 const backupTimeout = 3 * time.Minute
 
-// Backup runs dht backup, and returns the records in its file. dht backup asks the node at address, a
-// host:port, first. The file is in dir, and is removed.
+// Backup runs dht backup against the node at address (host:port), and returns the records that it wrote. The file
+// is created below dir and removed afterwards.
 func Backup(address, dir string) ([]Record, error) {
 	work, err := os.MkdirTemp(dir, "backup-")
 	if err != nil {
@@ -45,8 +45,8 @@ func Backup(address, dir string) ([]Record, error) {
 	return readBackup(name)
 }
 
-// readBackup returns the records of a backup. A partition may begin several times. Then only the last time
-// counts.
+// readBackup returns the records of a backup file. A partition's snapshot may restart several times, and only the
+// last one counts.
 func readBackup(name string) ([]Record, error) {
 	file, err := os.Open(name)
 	if err != nil {
@@ -58,7 +58,7 @@ func readBackup(name string) ([]Record, error) {
 		return nil, err
 	}
 	defer z.Close()
-	var all, latest []Record // latest has the records of the current partition
+	var all, latest []Record // latest holds the current partition
 	partition := -1
 	for in := bufio.NewReader(z); ; {
 		line, err := in.ReadBytes('\n')
@@ -75,7 +75,7 @@ func readBackup(name string) ([]Record, error) {
 		}
 		switch {
 		case err != nil:
-			return nil, CorruptError{fmt.Errorf("dht backup ended with status 0, and wrote a damaged file: %w", err)}
+			return nil, CorruptError{fmt.Errorf("dht backup exited with status 0, but wrote a corrupt file: %w", err)}
 		case rec.Event == "":
 			latest = append(latest, rec.Record)
 		case rec.Event == "snapshot":

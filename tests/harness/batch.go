@@ -13,8 +13,8 @@ import (
 	"pipelinedht/cmd/dht/lincheck"
 )
 
-// SendBatch sends requests in one batch, and judges each answer. Replies have no RingVersion. The error is nil
-// only if all are Done. See CanBatch.
+// SendBatch sends the operations as one batch and classifies each result. Every input must pass CanBatch. The
+// replies have no RingVersion. The error is nil only if all outcomes are Done.
 func (c *Client) SendBatch(inputs []lincheck.Input) ([]Reply, []Outcome, error) {
 	var lines bytes.Buffer
 	for _, in := range inputs {
@@ -51,19 +51,19 @@ func (c *Client) SendBatch(inputs []lincheck.Input) ([]Reply, []Outcome, error) 
 	var failures []error
 	for i, in := range inputs {
 		if outcomes[i], err = replies[i].readLine(in, dec); err != nil {
-			failures = append(failures, fmt.Errorf("answer %d of %d to a batch: %w", i+1, len(inputs), err))
+			failures = append(failures, fmt.Errorf("result %d of %d in a batch: %w", i+1, len(inputs), err))
 		}
 	}
 	return replies, outcomes, errors.Join(failures...)
 }
 
-// CanBatch reports whether a line of a batch can say what in does. Lines do not renew, wait, or tell which
-// version is known.
+// CanBatch reports whether in can be expressed as a batch line. Batches have no renewal, long poll or conditional
+// read.
 func CanBatch(in lincheck.Input) bool {
 	return in.Kind != lincheck.Renew && in.Wait == 0 && (in.Kind != lincheck.Read || in.Tag == "")
 }
 
-// readLine reads the answer to one line of a batch. The error is nil with Done only.
+// readLine decodes the result of one batch line. The error is nil only with Done.
 func (r *Reply) readLine(in lincheck.Input, dec *json.Decoder) (Outcome, error) {
 	var line struct {
 		Status  int
@@ -91,7 +91,7 @@ func (r *Reply) readLine(in lincheck.Input, dec *json.Decoder) (Outcome, error) 
 		r.Tag = strconv.Quote(line.ETag)
 	}
 	if contradicts(in, r.Output) {
-		return Odd, fmt.Errorf("%v of %s: contradictory answer: %+v", in.Kind, in.Key, line)
+		return Odd, fmt.Errorf("%v of %s: contradictory response: %+v", in.Kind, in.Key, line)
 	}
 	return Done, nil
 }

@@ -5,7 +5,7 @@ import (
 	"sync"
 )
 
-// Buffer is what a program or a logger writes, while a test reads it.
+// Buffer collects the output of a program or a logger. It is safe for concurrent use.
 type Buffer struct {
 	mu   sync.Mutex
 	text strings.Builder

@@ -14,7 +14,7 @@ import (
 	"time"
 )
 
-// CA signs certificates, and has them in files: NAME.crt and NAME.key, and its own in ca.crt.
+// CA is a certificate authority for tests. It keeps NAME.crt and NAME.key in Dir; its own are named "ca".
 type CA struct {
 	Dir  string
 	t    T
@@ -22,7 +22,7 @@ type CA struct {
 	key  *ecdsa.PrivateKey
 }
 
-// NewCA returns an authority with a directory that goes with the test.
+// NewCA returns a CA in a directory that is removed with the test.
 func NewCA(t T) *CA {
 	t.Helper()
 	ca := &CA{t: t, Dir: Dir(t, "certificates")}
@@ -30,10 +30,10 @@ func NewCA(t T) *CA {
 	return ca
 }
 
-// File returns the path of a file.
+// File returns the path of a file in the CA's directory.
 func (ca *CA) File(name string) string { return filepath.Join(ca.Dir, name) }
 
-// Issue writes a certificate for localhost, and its key. The first one is the authority's own.
+// Issue writes a certificate for localhost, and its key. The first one issued is the CA's own, self-signed.
 func (ca *CA) Issue(name string, validity time.Duration) *x509.Certificate {
 	ca.t.Helper()
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
@@ -58,14 +58,14 @@ func (ca *CA) Issue(name string, validity time.Duration) *x509.Certificate {
 	return cert
 }
 
-// Write replaces a file in one step.
+// Write atomically replaces a file in the CA's directory.
 func (ca *CA) Write(name string, text []byte) {
 	ca.t.Helper()
 	Must(ca.t, os.WriteFile(ca.File(name)+".new", text, 0o600))
 	Must(ca.t, os.Rename(ca.File(name)+".new", ca.File(name)))
 }
 
-// Read returns the text of a file.
+// Read returns the contents of a file in the CA's directory.
 func (ca *CA) Read(name string) []byte {
 	ca.t.Helper()
 	text, err := os.ReadFile(ca.File(name))
@@ -73,8 +73,7 @@ func (ca *CA) Read(name string) []byte {
 	return text
 }
 
-// TLS returns how to connect to a node with a certificate of the authority. own is the name of the client's
-// certificate; "": it has none.
+// TLS returns a client configuration that trusts the CA. It presents the certificate certName, unless that is empty.
 func (ca *CA) TLS(certName string) *tls.Config {
 	ca.t.Helper()
 	cfg := &tls.Config{RootCAs: x509.NewCertPool(), ServerName: "localhost"}
@@ -87,7 +86,7 @@ func (ca *CA) TLS(certName string) *tls.Config {
 	return cfg
 }
 
-// Client returns a client of a node that connects by TLS, with own as for TLS.
+// Client returns a client that connects to n with the configuration TLS(certName).
 func (ca *CA) Client(n *Node, certName string) *Client {
 	ca.t.Helper()
 	c := NewClientVia((&tls.Dialer{Config: ca.TLS(certName)}).DialContext, n.Address())

@@ -15,14 +15,14 @@ import (
 )
 
 const (
-	// requestTimeout is longer than any answer is promised to take: a request that takes longer hangs.
+	// requestTimeout exceeds every documented response time, so a request that reaches it hangs.
 	requestTimeout = 35 * time.Second
 	// changeTimeout bounds a join or a leave, which move data.
 	changeTimeout = 90 * time.Second
 )
 
-// Client talks to one address, over connections of its own. It follows no redirects, since the contract has
-// none.
+// Client is an HTTP client for one address, with its own connection pool. It follows no redirects, since the API
+// has none.
 type Client struct {
 	Token     string // sent with each request; "": none
 	address   string // host:port
@@ -36,7 +36,7 @@ type Dial func(ctx context.Context, network, address string) (net.Conn, error)
 // NewClient returns a client of the node at host:port.
 func NewClient(address string) *Client { return NewClientVia(nil, address) }
 
-// NewClientVia is NewClient with another way to connect; nil: the usual one.
+// NewClientVia is NewClient with a custom dialer. nil means the default.
 func NewClientVia(dial Dial, address string) *Client {
 	transport := &http.Transport{MaxIdleConnsPerHost: 64, DisableCompression: true, DialContext: dial}
 	return &Client{
@@ -55,16 +55,16 @@ func (c *Client) Address() string { return c.address }
 // Close closes the client's idle connections.
 func (c *Client) Close() { c.transport.CloseIdleConnections() }
 
-// Response is a whole HTTP response.
+// Response is an HTTP response whose body has been read.
 type Response struct {
 	Status int
 	Header http.Header
 	Body   string
 }
 
-// ServedBy returns who answered for a key, the key's partition, and the version of the map that was used.
-func (a *Response) ServedBy() (node string, partition int, version uint64, err error) {
-	text := a.Header.Get("DHT-Served-By")
+// ServedBy parses DHT-Served-By: the node that served the key, the key's partition, and the ring version.
+func (res *Response) ServedBy() (node string, partition int, version uint64, err error) {
+	text := res.Header.Get("DHT-Served-By")
 	node, rest, _ := strings.Cut(text, "; ")
 	if _, err := fmt.Sscanf(rest, "partition=%d; ring=%d", &partition, &version); err != nil {
 		return "", 0, 0, fmt.Errorf("DHT-Served-By: %q: %w", text, err)
@@ -72,7 +72,7 @@ func (a *Response) ServedBy() (node string, partition int, version uint64, err e
 	return node, partition, version, nil
 }
 
-// StatusError is an answer other than 2xx and 304.
+// StatusError is a response other than 2xx and 304.
 type StatusError struct {
 	Method, Path string
 	Response
@@ -82,8 +82,8 @@ func (e *StatusError) Error() string {
 	return fmt.Sprintf("%s %s: %d %s", e.Method, e.Path, e.Status, strings.TrimSpace(e.Body))
 }
 
-// Do sends one request. The path is already encoded; headers are pairs of name and value. If the node answers
-// with an error, err is a *StatusError, and the answer is filled too.
+// Do sends one request. The path is already encoded; headers are pairs of name and value. For an error status, err
+// is a *StatusError and the response is returned too.
 func (c *Client) Do(method, path string, body []byte, headers ...string) (Response, error) {
 	return c.do(requestTimeout, method, path, body, headers)
 }
@@ -94,23 +94,23 @@ func (c *Client) do(timeout time.Duration, method, path string, body []byte, hea
 	return c.DoContext(ctx, method, path, body, headers...)
 }
 
-// DoContext is Do for a request that may wait: until ctx ends.
+// DoContext is Do with ctx in place of the default timeout.
 func (c *Client) DoContext(ctx context.Context, method, path string, body []byte, headers ...string) (Response, error) {
 	resp, err := c.roundTrip(ctx, method, path, body, headers)
 	if err != nil {
 		return Response{}, err
 	}
-	a, err := readResponse(resp)
+	res, err := readResponse(resp)
 	if err != nil {
-		return a, fmt.Errorf("%s %s: %w", method, path, err)
+		return res, fmt.Errorf("%s %s: %w", method, path, err)
 	}
-	if a.Status/100 != 2 && a.Status != http.StatusNotModified {
-		return a, &StatusError{Method: method, Path: path, Response: a}
+	if res.Status/100 != 2 && res.Status != http.StatusNotModified {
+		return res, &StatusError{Method: method, Path: path, Response: res}
 	}
-	return a, nil
+	return res, nil
 }
 
-// roundTrip sends a request. The caller reads the body of the answer and closes it.
+// roundTrip sends a request. The caller must close the response body.
 func (c *Client) roundTrip(ctx context.Context, method, path string, body []byte, headers []string) (*http.Response, error) {
 	var reader io.Reader
 	if body != nil {
@@ -133,13 +133,13 @@ func readResponse(resp *http.Response) (Response, error) {
 	defer resp.Body.Close()
 	body, err := io.ReadAll(resp.Body)
 	if err != nil {
-		err = fmt.Errorf("read the body of the answer: %w", err)
+		err = fmt.Errorf("read the response body: %w", err)
 	}
 	return Response{Status: resp.StatusCode, Header: resp.Header, Body: string(body)}, err
 }
 
-// Raw sends exactly these bytes on a new connection and reads the answer. With hangUp it closes its side
-// after them, like a client that has died.
+// Raw sends exactly these bytes on a new connection and reads the response. With hangUp it half-closes the
+// connection after sending, like a client that has died.
 func (c *Client) Raw(request string, hangUp bool) (Response, error) {
 	conn, err := net.Dial("tcp", c.address)
 	if err != nil {
@@ -159,7 +159,7 @@ func (c *Client) Raw(request string, hangUp bool) (Response, error) {
 	}
 	resp, err := http.ReadResponse(bufio.NewReader(conn), nil)
 	if err != nil {
-		return Response{}, fmt.Errorf("read the answer: %w", err)
+		return Response{}, fmt.Errorf("read the response: %w", err)
 	}
 	return readResponse(resp)
 }
@@ -181,16 +181,16 @@ func KeyPath(key string) string {
 
 // Get reads a key.
 func (c *Client) Get(key string) (value string, found bool, err error) {
-	a, err := c.Do("GET", KeyPath(key), nil)
+	res, err := c.Do("GET", KeyPath(key), nil)
 	if err != nil {
 		return "", false, err
 	}
-	found = a.Header.Get("DHT-Found") != "false"
-	if found != (a.Header.Get("ETag") != "") || !found && a.Body != "" {
-		return "", false, fmt.Errorf("GET %s: contradictory answer: DHT-Found %q, ETag %q, %d bytes",
-			KeyPath(key), a.Header.Get("DHT-Found"), a.Header.Get("ETag"), len(a.Body))
+	found = res.Header.Get("DHT-Found") != "false"
+	if found != (res.Header.Get("ETag") != "") || !found && res.Body != "" {
+		return "", false, fmt.Errorf("GET %s: contradictory response: DHT-Found %q, ETag %q, %d bytes",
+			KeyPath(key), res.Header.Get("DHT-Found"), res.Header.Get("ETag"), len(res.Body))
 	}
-	return a.Body, found, nil
+	return res.Body, found, nil
 }
 
 // Put writes a key.
@@ -222,13 +222,13 @@ func (c *Client) Keys() ([]string, error) {
 
 // lines returns the lines of a listing. Each must end in CR LF.
 func (c *Client) lines(path string) ([]string, error) {
-	a, err := c.Do("GET", path, nil)
-	if err != nil || a.Body == "" {
+	res, err := c.Do("GET", path, nil)
+	if err != nil || res.Body == "" {
 		return nil, err
 	}
-	body, ok := strings.CutSuffix(a.Body, "\r\n")
+	body, ok := strings.CutSuffix(res.Body, "\r\n")
 	if !ok {
-		return nil, fmt.Errorf("GET %s: the last line does not end in CR LF: %q", path, abbreviate(a.Body))
+		return nil, fmt.Errorf("GET %s: the last line does not end in CR LF: %q", path, abbreviate(res.Body))
 	}
 	return strings.Split(body, "\r\n"), nil
 }
@@ -236,7 +236,7 @@ func (c *Client) lines(path string) ([]string, error) {
 // Peers returns the names that the node lists, in its order.
 func (c *Client) Peers() ([]string, error) { return c.lines("/dht/peers") }
 
-// Join has the node join a cluster by way of the contacts (name:host:port), which it tries in their order.
+// Join makes the node join a cluster through the contacts (name:host:port), which it tries in order.
 func (c *Client) Join(contacts ...string) error {
 	_, err := c.JoinBody(strings.Join(contacts, "\r\n"))
 	return err
@@ -247,13 +247,13 @@ func (c *Client) JoinBody(body string) (Response, error) {
 	return c.do(changeTimeout, "POST", "/dht/join", []byte(body), nil)
 }
 
-// Leave has the node leave its cluster.
+// Leave makes the node leave its cluster.
 func (c *Client) Leave() error {
 	_, err := c.do(changeTimeout, "POST", "/dht/leave", nil, nil)
 	return err
 }
 
-// CancelLeave takes the node's leave back.
+// CancelLeave cancels a leave that is in progress.
 func (c *Client) CancelLeave() error {
 	_, err := c.Do("DELETE", "/dht/leave", nil)
 	return err

@@ -7,8 +7,7 @@ import (
 	"time"
 )
 
-// settleTimeout is how long a cluster may take to settle after a change. With the data of these tests it takes
-// a tenth.
+// settleTimeout is how long a cluster may take to settle after a change: about ten times what these tests need.
 const settleTimeout = 60 * time.Second
 
 // StartAll starts standalone nodes named peer1, peer2 and so on.
@@ -17,7 +16,7 @@ func StartAll(t T, count int, args ...string) []*Node {
 	return startAll(t, count, Spec{Args: args})
 }
 
-// Cluster starts nodes and has each join the first, one after another.
+// Cluster is StartAll followed by JoinAll.
 func Cluster(t T, count int, args ...string) []*Node {
 	t.Helper()
 	return JoinAll(t, startAll(t, count, Spec{Args: args}))
@@ -39,7 +38,7 @@ func startAll(t T, count int, spec Spec) []*Node {
 	return nodes
 }
 
-// JoinAll has all nodes join the first, one after another, and returns them.
+// JoinAll joins all nodes to the first, one after another, and returns them.
 func JoinAll(t T, nodes []*Node) []*Node {
 	t.Helper()
 	for i, n := range nodes[1:] {
@@ -50,12 +49,12 @@ func JoinAll(t T, nodes []*Node) []*Node {
 	return nodes
 }
 
-// AwaitSettled waits until every node shows the same settled map, of exactly these nodes, and returns it.
+// AwaitSettled polls Settled until it succeeds, and returns the partition map.
 func AwaitSettled(t T, nodes []*Node) *Ring {
 	t.Helper()
 	var ring *Ring
 	err := PollEvery(50*time.Millisecond, settleTimeout, func() (err error) {
-		ring, err = Settled(nodes) // a map of 1024 partitions takes some milliseconds
+		ring, err = Settled(nodes) // expensive: a map of 1024 partitions takes some milliseconds
 		return err
 	})
 	if err != nil {
@@ -64,8 +63,8 @@ func AwaitSettled(t T, nodes []*Node) *Ring {
 	return ring
 }
 
-// Settled returns the map that all nodes show, or says what keeps them from showing one settled map of
-// exactly these nodes.
+// Settled returns the partition map if all nodes agree on it, it lists exactly these nodes, and it is settled (see
+// Ring.Unsettled). Otherwise the error says what is missing.
 func Settled(nodes []*Node) (*Ring, error) {
 	var first *Ring
 	for _, n := range nodes {
@@ -74,7 +73,7 @@ func Settled(nodes []*Node) (*Ring, error) {
 			return nil, err
 		}
 		if first == nil {
-			if first = ring; first.Unsettled() != nil { // asking the others would only take CPU from them
+			if first = ring; first.Unsettled() != nil { // querying the others would only take CPU from them
 				return nil, first.Unsettled()
 			}
 		}
@@ -94,7 +93,7 @@ func Settled(nodes []*Node) (*Ring, error) {
 	return first, nil
 }
 
-// Leader returns the node that leads Raft.
+// Leader returns the Raft leader.
 func Leader(nodes []*Node) (*Node, error) {
 	var states []string
 	for _, n := range nodes {
@@ -104,7 +103,7 @@ func Leader(nodes []*Node) (*Node, error) {
 		}
 		states = append(states, fmt.Sprintf("%s: %s %v", n.Name, status.State, err))
 	}
-	return nil, fmt.Errorf("nobody leads Raft: %s", strings.Join(states, ", "))
+	return nil, fmt.Errorf("no Raft leader: %s", strings.Join(states, ", "))
 }
 
 // Names returns the nodes' names, sorted.
@@ -130,7 +129,7 @@ func CheckPeers(t T, nodes ...*Node) {
 	}
 }
 
-// Without returns all nodes except some.
+// Without returns a new slice of the nodes that are not excluded.
 func Without(nodes []*Node, excluded ...*Node) []*Node {
 	return slices.DeleteFunc(slices.Clone(nodes), func(n *Node) bool { return slices.Contains(excluded, n) })
 }

@@ -7,8 +7,8 @@ import (
 	"sync/atomic"
 )
 
-// Concurrently calls f for all elements at the same time and waits for all. It returns the first error, in the
-// order of the elements.
+// Concurrently calls f for each item in its own goroutine and waits for all. It returns the first error in the
+// order of the items.
 func Concurrently[E any](items []E, f func(E) error) error {
 	errs := make([]error, len(items))
 	var wg sync.WaitGroup
@@ -24,11 +24,11 @@ func Concurrently[E any](items []E, f func(E) error) error {
 	return nil
 }
 
-// EachKey calls f for all keys, with their index, from several goroutines. It returns one error that names
-// some of the keys that went wrong.
+// EachKey calls f for each key and its index, from a pool of goroutines. The error counts the failures and quotes
+// the first few.
 func EachKey(keys []string, goroutines int, f func(i int, key string) error) error {
 	var next atomic.Int64
-	var mu sync.Mutex // guards faults
+	var mu sync.Mutex // guards failures
 	var failures []string
 	var wg sync.WaitGroup
 	for range goroutines {

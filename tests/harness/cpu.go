@@ -5,8 +5,7 @@ import (
 	"time"
 )
 
-// CPUTime returns the processor time that this process has used. On a busy machine it says more than the time
-// that has passed.
+// CPUTime returns the CPU time that this process has used. Unlike elapsed time, it is meaningful on a busy machine.
 func CPUTime() time.Duration {
 	var u syscall.Rusage
 	if syscall.Getrusage(syscall.RUSAGE_SELF, &u) != nil {

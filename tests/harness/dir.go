@@ -32,7 +32,7 @@ func Dir(t T, purpose string) string {
 	return dir
 }
 
-// Unpack returns a new directory with the files of a tar.gz.
+// Unpack extracts a tar.gz into a new Dir, and returns its path.
 func Unpack(t T, archive string) string {
 	t.Helper()
 	file, err := os.Open(archive)

@@ -9,7 +9,7 @@ import (
 	"time"
 )
 
-// Result is what a command line did.
+// Result is the exit status and output of a command.
 type Result struct {
 	Exit           int // exit status; -1: it was killed
 	Stdout, Stderr string
@@ -18,7 +18,7 @@ type Result struct {
 // execTimeout is longer than any command of a test takes.
 const execTimeout = 60 * time.Second
 
-// Exec runs the binary with args and stdin until it ends.
+// Exec runs the binary with args and stdin, and waits for it to exit.
 func Exec(t T, stdin string, args ...string) Result {
 	t.Helper()
 	return ExecWithTimeout(t, execTimeout, stdin, args...)
@@ -30,7 +30,7 @@ func ExecWithTimeout(t T, timeout time.Duration, stdin string, args ...string) R
 	return execute(t, timeout, stdin, program, args...)
 }
 
-// Shell runs a line of sh, in which "$0" is the binary, until it ends.
+// Shell runs a line of sh, in which "$0" is the binary, and waits for it to exit.
 func Shell(t T, line string, args ...string) Result {
 	t.Helper()
 	return execute(t, execTimeout, "", "sh", append([]string{"-c", line, program}, args...)...)

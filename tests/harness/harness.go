@@ -1,24 +1,26 @@
 // Package harness starts real nodes from the built binary and talks to them as any user would: by command
 // line, by signal and over HTTP.
 //
-//	program.go  builds and runs the binary
-//	need.go     skips a test that lacks a program or a permission
-//	node.go     one node: start, stop, kill, freeze, its log
-//	client.go   requests to one node
-//	proxy.go    a proxy between clients and nodes
-//	listing.go  whole lists and backups
-//	feed.go     a copy of the table that feeds keep
-//	status.go   what a node says of its cluster: map, Raft, metrics
-//	cluster.go  several nodes that join, and when they have settled
-//	pairs.go    keys with the values that they should have
-//	ask.go      requests for registers, whose history package register checks
+//	program.go, exec.go    build the binary; run its commands
+//	node.go, process.go    one node: start, stop, kill, freeze, its log
+//	cluster.go             join nodes and wait until they have settled
+//	client.go              HTTP requests to one node
+//	status.go, ring.go     a node's metrics, Raft state and partition map
+//	pairs.go               load keys and verify them
+//	send.go, batch.go      operations on registers, and their outcomes
+//	history.go             record those for the linearizability checker, cmd/dht/lincheck
+//	listing.go, backup.go  read all keys
+//	mirror.go              a client-side cache that is maintained by watches
+//	proxy.go               a reverse proxy between clients and nodes
+//	ca.go                  certificates
+//	poll.go                wait for a condition
+//	need.go                skip a test that lacks a program or a permission
 //
-// The harness imports nothing of the program under test, so a test sees only what a user can see. It does not
-// know what is right: the tests judge. The one thing that it judges itself is that no node's log shows a
-// panic, a data race or a fatal error.
+// The harness imports nothing of the server, so a test sees only what a user can see. Assertions belong to the tests,
+// with one exception: the harness fails any test in which a node logs a panic, a data race or a fatal error.
 //
-// Nodes and clients may be used from any goroutine. A function that takes a T may end the test, so only the
-// test's own goroutine may call it.
+// Nodes and clients may be used from any goroutine. A function that takes a T may call Fatalf, so only the test's own
+// goroutine may call it.
 //
 // Environment:
 //
@@ -29,7 +31,7 @@
 //	DHTTEST_KEEP    a directory for logs and data, which stay there
 package harness
 
-// T is what the harness needs of a test. A *testing.T has it, and so has the program in tests/bench.
+// T is the part of *testing.T that the harness needs. The program in tests/bench implements it too.
 type T interface {
 	Helper()
 	Name() string
@@ -40,7 +42,7 @@ type T interface {
 	Fatalf(format string, args ...any)
 }
 
-// Must ends the test if something goes wrong that the test only prepares.
+// Must fails the test at once if err is not nil. It is meant for setup, where the error needs no context.
 func Must(t T, err error) {
 	t.Helper()
 	if err != nil {

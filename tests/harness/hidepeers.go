@@ -10,10 +10,11 @@ import (
 	"net/url"
 )
 
-// HidePeers starts a proxy in front of an address. Its ring has no peers, so clients cannot go around it.
+// HidePeers starts a reverse proxy for address that removes the peers from /dht/ring, so that clients cannot
+// discover the nodes and bypass it.
 func HidePeers(address string) (front string, stop func()) {
 	proxy := httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "http", Host: address})
-	proxy.ErrorLog = log.New(io.Discard, "", 0) // tests break responses off on purpose
+	proxy.ErrorLog = log.New(io.Discard, "", 0) // tests truncate responses on purpose
 	proxy.ModifyResponse = func(resp *http.Response) error {
 		if resp.Request.URL.Path != "/dht/ring" {
 			return nil

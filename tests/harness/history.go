@@ -7,19 +7,19 @@ import (
 	"pipelinedht/cmd/dht/lincheck"
 )
 
-// Send has a client ask a node, and records what it is told. Clients are numbered. Each third one sends
-// batches, of one line.
+// Send executes an operation for the numbered client and records it in h, unless it certainly had no effect. Every
+// third client sends batches of one line, so that the batch endpoint is checked too.
 func Send(h *lincheck.History, client int, to *Client, in lincheck.Input) (Reply, Outcome, error) {
 	return SendContext(context.Background(), h, client, to, in)
 }
 
-// Recorder is a lincheck.History, or stands before one.
+// Recorder is a lincheck.History or a wrapper around one.
 type Recorder interface {
 	Now() time.Duration
 	Record(client int, in lincheck.Input, out lincheck.Output, called time.Duration)
 }
 
-// SendContext is Ask for a client that hangs up when ctx ends.
+// SendContext is Send for a client that disconnects when ctx is done.
 func SendContext(
 	ctx context.Context, h Recorder, client int, to *Client, in lincheck.Input,
 ) (reply Reply, outcome Outcome, err error) {

@@ -13,18 +13,18 @@ import (
 	"time"
 )
 
-// watchIdleTimeout is how long a feed may say nothing. A node tells something every 15 seconds.
+// watchIdleTimeout is how long a watch may be idle. A node sends a line at least every 15 seconds.
 const watchIdleTimeout = 25 * time.Second
 
-// Mirror is a copy of all keys with a prefix, which is kept by feeds alone: by the rules in docs/guides/watch.md. One
-// goroutine follows the feeds; others may look at the copy meanwhile.
+// Mirror is a client-side cache of all keys with a prefix, maintained by watches alone, as docs/guides/watch.md
+// describes. One goroutine calls Follow; others may inspect the mirror meanwhile.
 type Mirror struct {
-	// Brought: nodes that join may bring older versions of keys that were deleted, so any order is right. Set
-	// it before Follow.
+	// AllowOlderVersions turns off the check that versions only rise, because a joining node may bring older
+	// versions of deleted keys. Set it before Follow.
 	Brought bool
 
 	prefix string
-	since  string // where the next feed can go on
+	since  string // the resume token for the next watch
 
 	mu         sync.Mutex // guards the following
 	keys       map[string]mirrorEntry
@@ -36,17 +36,17 @@ type Mirror struct {
 type mirrorEntry struct {
 	Record
 	partition int
-	stale     bool // there was a reset since
-	deleted   bool // the key has no value; ETag names the last one
+	stale     bool // not sent again since the last reset; removed at the next "synced"
+	deleted   bool // ETag is that of the last value
 }
 
-// NewMirror returns a copy that has no keys yet.
+// NewMirror returns an empty mirror.
 func NewMirror(prefix string) *Mirror {
 	return &Mirror{prefix: prefix, keys: make(map[string]mirrorEntry)}
 }
 
-// Follow follows a feed of the client's node until it breaks, or ctx ends, and returns why. The next call
-// goes on from there, with any node of the cluster.
+// Follow watches through the client's node until the watch breaks or ctx is done, and returns the reason. The next
+// call resumes from there, at any node of the cluster.
 func (m *Mirror) Follow(ctx context.Context, from *Client) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -77,14 +77,14 @@ func (m *Mirror) Follow(ctx context.Context, from *Client) error {
 			return err
 		}
 		if e.Event == "" {
-			return fmt.Errorf("the feed has ended: %s", line)
+			return fmt.Errorf("the watch has ended: %s", line)
 		}
 		m.apply(&e)
 	}
 }
 
-// clearStale takes back the marks of a reset after which the feed broke. The next feed sends what has changed
-// since the last id, or has a reset of its own.
+// clearStale undoes a reset that was interrupted before its "synced". The next watch sends the changes since the
+// last resume token, or starts its own reset.
 func (m *Mirror) clearStale() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -94,7 +94,7 @@ func (m *Mirror) clearStale() {
 	}
 }
 
-// event is one line of a feed.
+// event is one line of a watch.
 type event struct {
 	Record
 	Event     string
@@ -110,7 +110,7 @@ func (m *Mirror) apply(e *event) {
 	switch e.Event {
 	case "put":
 		if !before.stale && parseVersion(e.ETag) < parseVersion(before.ETag) && !m.Brought {
-			m.violations = append(m.violations, fmt.Sprintf("%s: told of version %s after %s", e.Key, e.ETag, before.ETag))
+			m.violations = append(m.violations, fmt.Sprintf("%s: received version %s after %s", e.Key, e.ETag, before.ETag))
 		}
 		m.keys[e.Key] = mirrorEntry{Record: e.Record, partition: *e.Partition}
 	case "delete":
@@ -130,30 +130,30 @@ func (m *Mirror) apply(e *event) {
 }
 
 func parseVersion(etag string) uint64 {
-	n, _ := strconv.ParseUint(etag, 10, 64) // "": none, which is below all
+	n, _ := strconv.ParseUint(etag, 10, 64) // "" gives 0, which is below every version
 	return n
 }
 
-// Received returns how many events there were, how many of them were resets, and what was told in a wrong order.
+// Received returns the number of events, how many of them were resets, and the events that came out of order.
 func (m *Mirror) Received() (events, resets int, violations []string) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return m.events, m.resets, m.violations
 }
 
-// CheckContains returns an error if the copy does not have all of these keys.
+// CheckContains returns an error unless the mirror has all these keys.
 func (m *Mirror) CheckContains(keys []string) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	for _, key := range keys {
 		if entry, ok := m.keys[key]; !ok || entry.deleted {
-			return fmt.Errorf("the copy lacks %s", key)
+			return fmt.Errorf("the mirror lacks %s", key)
 		}
 	}
 	return nil
 }
 
-// Compare returns how the copy differs from what a node lists.
+// Compare returns an error if the mirror differs from the node's listing.
 func (m *Mirror) Compare(n *Client) error {
 	listed, err := n.List(m.prefix)
 	if err != nil {
@@ -167,12 +167,12 @@ func (m *Mirror) Compare(n *Client) error {
 	defer m.mu.Unlock()
 	for key, entry := range m.keys {
 		if want, ok := table[key]; ok == entry.deleted || ok && entry.Record != want {
-			return fmt.Errorf("the copy has %+v, the table %+v", entry, want)
+			return fmt.Errorf("the mirror has %+v, the listing %+v", entry, want)
 		}
 		delete(table, key)
 	}
 	for _, missing := range table {
-		return fmt.Errorf("the copy lacks %+v", missing)
+		return fmt.Errorf("the mirror lacks %+v", missing)
 	}
 	return nil
 }

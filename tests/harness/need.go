@@ -28,9 +28,9 @@ func Need(t Skipper, programs ...string) {
 	}
 }
 
-// NeedPermission skips the test, also in CI, if the probe fails. The probe is a command line that does what
-// the machine may forbid; to completes the sentence "not permitted to …". Name the programs that the probe
-// starts in turn in a call of Need before, or a missing one passes for a missing permission.
+// NeedPermission skips the test, even in CI, if the probe fails. The probe is a command that attempts what the
+// machine may forbid; to completes the sentence "not permitted to …". Call Need first for any program that the
+// probe itself starts, or a missing program is mistaken for a missing permission.
 func NeedPermission(t Skipper, to string, probe ...string) {
 	t.Helper()
 	Need(t, probe[0])

@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-// outcomeRecorder records how a test ends.
+// outcomeRecorder records whether a test is skipped or fails, without affecting the real test.
 type outcomeRecorder struct {
 	*testing.T
 	outcome string

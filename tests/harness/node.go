@@ -14,28 +14,28 @@ import (
 )
 
 const (
-	// readyTimeout is how long a node may take to answer GET /. The half second that is promised is printed
-	// and not asserted, because other work runs on the same machine.
+	// readyTimeout is how long a node may take to serve GET /. The documented half second is reported but not
+	// asserted, because the machine may be busy.
 	readyTimeout = 20 * time.Second
 	// exitTimeout is how long a node may take to stop after SIGTERM.
 	exitTimeout = 40 * time.Second
-	// logTailLines is how many last lines of a node's log a failing test shows.
+	// logTailLines is how much of each node's log a failing test prints.
 	logTailLines = 40
 )
 
-// Spec says how a node is started.
+// Spec describes how to start a node.
 type Spec struct {
 	Name      string
-	Dir       string   // for its log, and for its data if it is durable; "": a directory that goes with the test
+	Dir       string   // for its log and data; "": a new one from Dir
 	Durable   bool     // with a data directory
-	Host      string   // that it listens on; "": localhost
-	Prefix    []string // a command line that runs the binary; nil: none
-	Output    *os.File // what it prints goes here; nil: to its log
-	Advertise string   // host:port that other nodes are told; "": its own
-	Token     string   // that its Client shows; "": none
+	Host      string   // to listen on; "": localhost
+	Prefix    []string // a wrapper command that runs the binary, such as unshare; nil: none
+	Output    *os.File // for stdout and stderr; nil: its log
+	Advertise string   // host:port at which other nodes reach it; "": its own
+	Token     string   // sent by its Client; "": none
 	Program   string   // a binary from Build; "": the one under test
-	Env       []string // in addition to the test's own environment without DHT_…
-	Args      []string // in addition to what follows from the other fields
+	Env       []string // added to the test's environment, from which DHT_… is removed
+	Args      []string // added to the flags that follow from the other fields
 }
 
 // Node is one node, running or not. Its Client talks to the address of its last start.
@@ -44,7 +44,7 @@ type Node struct {
 	Name        string
 	Port        int
 	DataDir     string        // "": in memory
-	StartupTime time.Duration // from the last start to the first answer to GET /
+	StartupTime time.Duration // from the last start until it served GET /
 
 	t       T
 	spec    Spec
@@ -52,7 +52,7 @@ type Node struct {
 	process *Process
 }
 
-// Start starts a node with a name, a port and args, and waits until it is ready. The node ends with the test.
+// Start starts a node on a free port and waits until it is ready. The node is killed at the end of the test.
 func Start(t T, name string, args ...string) *Node {
 	t.Helper()
 	return StartSpec(t, Spec{Name: name, Args: args})
@@ -64,7 +64,7 @@ func StartDurable(t T, name string, args ...string) *Node {
 	return StartSpec(t, Spec{Name: name, Durable: true, Args: args})
 }
 
-// StartSpec is Start for every kind of node.
+// StartSpec is Start with a full Spec.
 func StartSpec(t T, spec Spec) *Node {
 	t.Helper()
 	n := NewNode(t, spec)
@@ -84,7 +84,7 @@ func StartSpec(t T, spec Spec) *Node {
 	return nil
 }
 
-// NewNode returns a node that has not run yet: Launch starts it. It ends with the test.
+// NewNode returns a node that has not run yet: Launch starts it. It is killed at the end of the test.
 func NewNode(t T, spec Spec) *Node {
 	t.Helper()
 	n := &Node{Name: spec.Name, t: t, spec: spec}
@@ -102,10 +102,10 @@ func NewNode(t T, spec Spec) *Node {
 	return n
 }
 
-// Contact returns the node's entry of a join list.
+// Contact returns the node's entry in a join list: name:host:port.
 func (n *Node) Contact() string { return n.ContactAt(n.Port) }
 
-// ContactAt returns the same for a start on that port.
+// ContactAt returns what Contact will be once the node is started on port.
 func (n *Node) ContactAt(port int) string {
 	return n.Name + ":" + cmp.Or(n.spec.Advertise, n.addressAt(port))
 }
@@ -131,8 +131,7 @@ func (n *Node) SetProgram(path string) { n.spec.Program = path }
 // SetEnv replaces Spec.Env for the next starts.
 func (n *Node) SetEnv(env ...string) { n.spec.Env = env }
 
-// Launch starts the node's process on a port and does not wait for it. more are arguments for this start
-// only.
+// Launch starts the node's process on a port and does not wait for it. extraArgs apply to this start only.
 func (n *Node) Launch(port int, extraArgs ...string) {
 	n.t.Helper()
 	if n.Client != nil {
@@ -155,13 +154,13 @@ func (n *Node) Launch(port int, extraArgs ...string) {
 	n.process = p
 }
 
-// AwaitReady waits until the launched node answers GET / with 200.
+// AwaitReady waits until the launched node responds to GET / with 200.
 func (n *Node) AwaitReady() {
 	n.t.Helper()
 	Must(n.t, n.WaitReady(readyTimeout))
 }
 
-// WaitReady is AwaitReady for every goroutine and any time.
+// WaitReady is AwaitReady with a timeout and an error result, so any goroutine may call it.
 func (n *Node) WaitReady(timeout time.Duration) error {
 	start := time.Now()
 	err := Poll(timeout, func() error {
@@ -178,22 +177,22 @@ func (n *Node) WaitReady(timeout time.Duration) error {
 	return nil
 }
 
-// Running reports whether the node's process runs.
+// Running reports whether the node's process has not exited. A frozen node counts as running.
 func (n *Node) Running() bool { return n.process.running() }
 
-// PID returns the id of the process of the node's last start.
+// PID returns the process id of the node's last start.
 func (n *Node) PID() int { return n.process.PID() }
 
-// Kill ends the node like kill -9.
+// Kill sends SIGKILL and waits for the process to exit.
 func (n *Node) Kill() { n.process.Kill() }
 
 // Freeze stops the node's process where it stands, until Thaw. Its connections stay open.
 func (n *Node) Freeze() error { return n.signal(syscall.SIGSTOP) }
 
-// Thaw lets a frozen process go on.
+// Thaw resumes a frozen node.
 func (n *Node) Thaw() error { return n.signal(syscall.SIGCONT) }
 
-// signal sends a signal to the node's process. A process that has ended gets none.
+// signal signals the node's process. It is no error if the process has exited.
 func (n *Node) signal(sig syscall.Signal) error {
 	if err := n.process.signal(sig); err != nil {
 		return fmt.Errorf("%v to %s: %w", sig, n.Name, err)
@@ -201,7 +200,7 @@ func (n *Node) signal(sig syscall.Signal) error {
 	return nil
 }
 
-// Stop asks the node to stop, by SIGTERM, and waits until it has ended with exit status 0.
+// Stop sends SIGTERM and waits until the node has exited with status 0.
 func (n *Node) Stop() error {
 	if err := n.signal(syscall.SIGTERM); err != nil {
 		return err
@@ -209,10 +208,10 @@ func (n *Node) Stop() error {
 	return n.WaitStopped()
 }
 
-// WaitStopped waits until a node that was asked to stop has ended with exit status 0.
+// WaitStopped waits until a node that is shutting down has exited with status 0.
 func (n *Node) WaitStopped() error {
 	if !n.process.waitFor(exitTimeout) {
-		_ = n.process.signal(syscall.SIGQUIT) // it prints its goroutines
+		_ = n.process.signal(syscall.SIGQUIT) // dumps its goroutines
 		return fmt.Errorf("%s: still running %v after it was asked to stop; its goroutines are in its log", n.Name, exitTimeout)
 	}
 	if n.process.err != nil {
@@ -221,19 +220,19 @@ func (n *Node) WaitStopped() error {
 	return nil
 }
 
-// WaitExit waits until the node's process has ended by itself, with an exit status other than 0.
+// WaitExit waits until the node has exited by itself, with a non-zero status.
 func (n *Node) WaitExit(timeout time.Duration) error {
 	if !n.process.waitFor(timeout) {
 		return fmt.Errorf("%s: still running after %v", n.Name, timeout)
 	}
 	if n.process.err == nil {
-		return errors.New(n.Name + ": ended with exit status 0")
+		return errors.New(n.Name + ": exited with status 0")
 	}
 	return nil
 }
 
-// AwaitLog waits until the node has printed text. A node often writes a line only after it has answered or
-// closed the connection, so a test that reads the log once may come too early.
+// AwaitLog waits until the node has printed text. A node often logs only after it has responded or closed the
+// connection, so reading the log once would be a race.
 func (n *Node) AwaitLog(text string) {
 	n.t.Helper()
 	Await(n.t, readyTimeout, fmt.Sprintf("the log of %s says %q", n.Name, text), func() error {
@@ -242,7 +241,7 @@ func (n *Node) AwaitLog(text string) {
 		case strings.Contains(n.Log(), text):
 			return nil
 		case exited:
-			return Permanent(errors.New("the node has ended without that line"))
+			return Permanent(errors.New("the node has exited without that line"))
 		}
 		return errors.New("the line is missing")
 	})
@@ -257,9 +256,9 @@ func (n *Node) Log() string {
 	return string(text)
 }
 
-// Dump writes what the node says of itself to files in dir, and then ends it by SIGQUIT, so that its
-// goroutines are in its log. A node that does not run leaves nothing. It is for a test that failed, and for
-// every goroutine.
+// Dump saves the node's status endpoints to files in dir, and then sends SIGQUIT, which terminates it with a
+// goroutine dump in its log. It does nothing if the node has exited. It is meant for failed tests, and any goroutine
+// may call it.
 func (n *Node) Dump(dir string) error {
 	if !n.process.running() {
 		return nil
@@ -282,7 +281,7 @@ func (n *Node) Dump(dir string) error {
 	return nil
 }
 
-// cleanup is the node's cleanup: it kills the process and reads its log.
+// cleanup kills the process and checks its log for crashes. If the test has failed, it prints diagnostics.
 func (n *Node) cleanup() {
 	if n.process != nil {
 		if n.t.Failed() && n.process.running() {

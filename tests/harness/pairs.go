@@ -7,9 +7,9 @@ import (
 )
 
 const (
-	// workersPerNode is how many requests are under way to one node.
+	// workersPerNode is the number of concurrent requests to one node.
 	workersPerNode = 8
-	// maxShownKeys is how many wrong keys a failing test lists at most.
+	// maxShownKeys limits how many bad keys a failing test lists.
 	maxShownKeys = 10
 )
 
@@ -28,14 +28,14 @@ func NumberedPairs(prefix string, count int) Pairs {
 // Keys returns the keys, sorted.
 func (p Pairs) Keys() []string { return slices.Sorted(maps.Keys(p)) }
 
-// Union returns the pairs of both. Where both have a key, the value of other counts.
+// Union returns the pairs of both. On a conflict, other wins.
 func (p Pairs) Union(other Pairs) Pairs {
 	all := maps.Clone(p)
 	maps.Copy(all, other)
 	return all
 }
 
-// Subset returns the pairs of some keys.
+// Subset returns the pairs with these keys.
 func (p Pairs) Subset(keys []string) Pairs {
 	some := make(Pairs, len(keys))
 	for _, key := range keys {
@@ -44,7 +44,7 @@ func (p Pairs) Subset(keys []string) Pairs {
 	return some
 }
 
-// Load puts all pairs, each through one of the nodes.
+// Load writes all pairs, round robin through the nodes.
 func Load(t T, pairs Pairs, nodes ...*Node) {
 	t.Helper()
 	err := EachKey(pairs.Keys(), workersPerNode, func(i int, key string) error {
@@ -77,7 +77,7 @@ func VerifyValues(t T, pairs Pairs, nodes ...*Node) {
 	})
 }
 
-// VerifyMissing fails the test unless every node says that none of the keys is there.
+// VerifyMissing fails the test unless every key is missing on every node.
 func VerifyMissing(t T, keys []string, nodes ...*Node) {
 	t.Helper()
 	verify(t, keys, nodes, func(key, got string, found bool) error {
@@ -88,7 +88,7 @@ func VerifyMissing(t T, keys []string, nodes ...*Node) {
 	})
 }
 
-// verify reads all keys from all nodes and fails the test with what check says.
+// verify reads all keys from all nodes, and fails the test if check returns an error.
 func verify(t T, keys []string, nodes []*Node, check func(key, got string, found bool) error) {
 	t.Helper()
 	err := Concurrently(nodes, func(n *Node) error {
@@ -112,7 +112,7 @@ func verify(t T, keys []string, nodes []*Node, check func(key, got string, found
 // VerifyListed fails the test unless the nodes together list exactly these keys, each once.
 func VerifyListed(t T, want []string, nodes ...*Node) {
 	t.Helper()
-	count := make(map[string]int) // listed, less wanted
+	count := make(map[string]int) // times listed minus times wanted
 	for _, key := range want {
 		count[key]--
 	}

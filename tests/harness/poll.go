@@ -6,21 +6,19 @@ import (
 	"time"
 )
 
-// permanentError wraps an error that ends a Poll at once.
 type permanentError struct{ error }
 
 func (e permanentError) Unwrap() error { return e.error }
 
-// Permanent marks an error after which it is useless to poll on.
+// Permanent wraps an error so that Poll returns it without retrying.
 func Permanent(err error) error { return permanentError{err} }
 
-// Poll calls try until it returns nil. It returns the last error when the time is up, and at once an error
-// that is marked by Stop.
+// Poll calls try until it returns nil or a Permanent error. After the timeout it returns the last error.
 func Poll(timeout time.Duration, try func() error) error {
 	return PollEvery(10*time.Millisecond, timeout, try)
 }
 
-// PollEvery is Poll with a pause of its own, for questions that cost more.
+// PollEvery is Poll with a custom interval, for expensive checks.
 func PollEvery(interval, timeout time.Duration, try func() error) error {
 	deadline := time.Now().Add(timeout)
 	ticker := time.NewTicker(interval)

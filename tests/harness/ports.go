@@ -7,8 +7,8 @@ import (
 	"sync"
 )
 
-// Ports are below the range that the kernel gives to outgoing connections (32768 and up on Linux). So a node
-// that was down finds its port free, and a connection to a dead node's port cannot be connected to itself.
+// Ports are below the kernel's ephemeral range (32768 and up on Linux). So a restarted node finds its port free, and
+// dialing a dead node's port cannot end in a TCP self-connection.
 const (
 	minPort = 12000
 	maxPort = 32000
@@ -17,8 +17,8 @@ const (
 // usedPorts are the ports that FreePort has returned.
 var usedPorts sync.Map
 
-// FreePort returns a free port of localhost that it has not returned before. Another process
-// may take it before it is used: Start then tries another one.
+// FreePort returns a free port on localhost that it has not returned before. Another process may take the port before
+// it is used; Start then retries with a new one.
 func FreePort(t T) int {
 	t.Helper()
 	const maxAttempts = 200

@@ -9,14 +9,14 @@ import (
 	"time"
 )
 
-// Process is one run of a program. A goroutine waits for its end; then exited is closed, and err may be read.
+// Process is a child process. err may be read once exited is closed.
 type Process struct {
 	cmd    *exec.Cmd
 	exited chan struct{}
 	err    error
 }
 
-// StartProcess runs a command line. What it prints goes to log; env is added to the test's environment.
+// StartProcess starts a command line. Its output goes to log; env is added to the test's environment.
 func StartProcess(line, env []string, log *os.File) (*Process, error) {
 	p := &Process{cmd: exec.Command(line[0], line[1:]...), exited: make(chan struct{})}
 	p.cmd.Stdout, p.cmd.Stderr = log, log
@@ -41,7 +41,7 @@ func (p *Process) running() bool {
 	}
 }
 
-// signal sends a signal. It is no error if the process has ended.
+// signal sends a signal. It is no error if the process has exited.
 func (p *Process) signal(sig os.Signal) error {
 	if err := p.cmd.Process.Signal(sig); err != nil && !errors.Is(err, os.ErrProcessDone) {
 		return err
@@ -49,7 +49,7 @@ func (p *Process) signal(sig os.Signal) error {
 	return nil
 }
 
-// waitFor reports whether the process ended within d.
+// waitFor reports whether the process exited within d.
 func (p *Process) waitFor(d time.Duration) bool {
 	timer := time.NewTimer(d)
 	defer timer.Stop()
@@ -64,9 +64,9 @@ func (p *Process) waitFor(d time.Duration) bool {
 // PID returns the id of the process.
 func (p *Process) PID() int { return p.cmd.Process.Pid }
 
-// Kill ends the process like kill -9 and waits for it.
+// Kill sends SIGKILL and waits for the process to exit.
 func (p *Process) Kill() {
-	_ = p.signal(syscall.SIGKILL) // an error means that it has ended already
+	_ = p.signal(syscall.SIGKILL) // an error means that it has exited already
 	<-p.exited
 }
 

@@ -2,5 +2,5 @@ package harness
 
 import "syscall"
 
-// dieWithParent has the kernel kill a node when the test's process has ended, however it ended.
+// dieWithParent makes the kernel kill the child when the test process exits, even by a crash.
 func dieWithParent() *syscall.SysProcAttr { return &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL} }

@@ -4,5 +4,5 @@ package harness
 
 import "syscall"
 
-// dieWithParent exists on Linux only. Elsewhere a node outlives a test's process that is killed.
+// dieWithParent needs Linux. Elsewhere a node outlives a test process that is killed.
 func dieWithParent() *syscall.SysProcAttr { return nil }

@@ -10,10 +10,10 @@ import (
 	"strings"
 )
 
-// program is the path of the binary under test. Main and BuildProgram set it before any test runs.
+// program is the path of the binary under test. UseProgram sets it before any test runs.
 var program string
 
-// Main is the body of a package's TestMain: it builds the binary, runs the tests and ends the process.
+// Main is the body of a package's TestMain: it builds the binary, runs the tests and exits.
 func Main(m interface{ Run() int }) {
 	flag.Parse()
 	os.Exit(run(m))
@@ -33,10 +33,10 @@ func run(m interface{ Run() int }) int {
 	return m.Run()
 }
 
-// UseProgram has all nodes run this binary; "" builds one in dir.
+// UseProgram selects the binary under test. If path is empty, it builds one in dir.
 func UseProgram(path, dir string) error {
 	if program = path; program != "" {
-		// The go command notes which files a test looks at, and runs it again when one of them has changed.
+		// The test cache tracks the files that a test looks at, so this makes a new binary invalidate it.
 		_, err := os.Stat(program)
 		return err
 	}
@@ -55,7 +55,7 @@ func Build(t T, tags ...string) string {
 	return to
 }
 
-// BuildCommit builds the program of an earlier commit. The files of this checkout do not change.
+// BuildCommit builds the binary of an earlier commit, without touching the working tree.
 func BuildCommit(t T, commit string) string {
 	t.Helper()
 	root := requireCommit(t, commit)
@@ -71,7 +71,7 @@ func BuildCommit(t T, commit string) string {
 	return to
 }
 
-// FileOfCommit returns a file as it was in an earlier commit. Its path begins at the root of the module.
+// FileOfCommit returns a file as it was in an earlier commit. The path is relative to the module root.
 func FileOfCommit(t T, commit, path string) string {
 	t.Helper()
 	out, err := exec.Command("git", "-C", requireCommit(t, commit), "show", commit+":"+path).CombinedOutput()
@@ -81,7 +81,7 @@ func FileOfCommit(t T, commit, path string) string {
 	return string(out)
 }
 
-// requireCommit returns the root of the module. It ends the test if the clone lacks the commit.
+// requireCommit fails the test if the clone lacks the commit. It returns the module root.
 func requireCommit(t T, commit string) string {
 	t.Helper()
 	root, err := ModuleRoot()
@@ -92,8 +92,7 @@ func requireCommit(t T, commit string) string {
 	return root
 }
 
-// BuildOverlay is Build with other files in place of some; see "go help build". It is given the file that
-// lists them.
+// BuildOverlay is Build with some source files replaced. overlay is the file for -overlay; see "go help build".
 func BuildOverlay(t T, overlay string) string {
 	t.Helper()
 	to := filepath.Join(Dir(t, "binary"), "dht")
@@ -124,8 +123,8 @@ func build(to, dir, overlay string, tags ...string) error {
 	return nil
 }
 
-// trackSources looks at every directory of the module. So the go command runs a test again when a file of the
-// program has changed; from the imports of the tests it could not know that.
+// trackSources reads every directory of the module, so that any change to the server invalidates the test cache.
+// The go command cannot see that dependency, because the tests do not import the server.
 func trackSources() error {
 	root, err := ModuleRoot()
 	if err != nil {

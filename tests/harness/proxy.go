@@ -12,29 +12,28 @@ import (
 	"time"
 )
 
-// Proxy is a proxy that clients ask in place of the nodes. Like nginx by default, it speaks HTTP/1.0 to the
-// nodes. In HTTP/1.0 an answer without a length ends with its connection, so the proxy takes each such end for
-// the end of a complete answer. Only a reset of the connection tells the proxy that something is missing.
+// Proxy is a reverse proxy between clients and nodes. Like nginx by default, it speaks HTTP/1.0 to the nodes. There
+// a response without a length ends when its connection closes, so a truncated response looks complete unless the
+// connection is reset.
 //
 // Set the fields before the first request.
 type Proxy struct {
-	// Careless: the proxy also takes a reset for the end of an answer. Then no node can tell a client that
-	// something is missing. nginx does the same if it connects to the node by TLS.
+	// IgnoreReset makes the proxy treat even a reset as the end of a complete response. Then a node has no way to
+	// signal truncation. nginx behaves like this when it connects to the node by TLS.
 	IgnoreReset bool
-	// Long, unless nil, is called in the middle of each long answer.
+	// OnLongResponse, if set, is called when longResponseBytes of a response have been forwarded.
 	OnLongResponse func(node, path string)
-	// MaxAttempts is how often the proxy sends a request until a node answers, like proxy_next_upstream of nginx. 0
-	// means once. The client gets no answer if none of the tries does.
+	// MaxAttempts is how often the proxy sends a request until a node responds, like nginx's proxy_next_upstream.
+	// 0 means once. If all attempts fail, the client's connection is aborted.
 	MaxAttempts int
-	// Try, unless nil, is called before each try. They are counted from 1. It returns what the proxy sends as
-	// the body, and for how long it waits for the whole answer.
+	// BeforeAttempt, if set, is called before each attempt, counted from 1. It returns the body to send and the
+	// timeout for the whole response.
 	BeforeAttempt func(attempt int, body []byte) (send []byte, timeout time.Duration)
 
 	next   func() string
 	server *httptest.Server
 }
 
-// longResponseBytes is the length from which an answer counts as long.
 const longResponseBytes = 1 << 20
 
 // NewProxy starts a proxy that sends each request to the node at the address that next returns. Close it.
@@ -44,10 +43,10 @@ func NewProxy(next func() string) *Proxy {
 	return p
 }
 
-// Address returns the host:port that clients ask.
+// Address returns the proxy's host:port.
 func (p *Proxy) Address() string { return p.server.Listener.Addr().String() }
 
-// Close ends all connections and waits until no request is under way.
+// Close closes all connections and waits for the requests in flight.
 func (p *Proxy) Close() {
 	p.server.CloseClientConnections()
 	p.server.Close()
@@ -61,10 +60,10 @@ func (p *Proxy) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 			return
 		}
 	}
-	panic(http.ErrAbortHandler) // the client's connection ends without an answer
+	panic(http.ErrAbortHandler) // aborts the client's connection without a response
 }
 
-// attempt sends the request to a node and passes the answer on. It returns false if there is none.
+// attempt sends the request to a node and forwards the response. It returns false if there was none.
 func (p *Proxy) attempt(w http.ResponseWriter, r *http.Request, body []byte, attempt int) bool {
 	ctx := r.Context()
 	if p.BeforeAttempt != nil {
@@ -90,14 +89,14 @@ func (p *Proxy) attempt(w http.ResponseWriter, r *http.Request, body []byte, att
 		_, err = io.Copy(w, resp.Body)
 	}
 	if err != nil && err != io.EOF && !p.IgnoreReset {
-		panic(http.ErrAbortHandler) // the client learns that something is missing
+		panic(http.ErrAbortHandler) // passes the truncation on to the client
 	}
 	return true
 }
 
-// SendHTTP10 sends a request in HTTP/1.0 on a new connection, and returns the beginning of the answer. Closing
-// the answer's body closes the connection, and so does the end of ctx. The receive window is small, so most of
-// a long answer stays at the node.
+// SendHTTP10 sends an HTTP/1.0 request on a new connection, and returns once the response headers have arrived. The
+// connection is closed with the body, or when ctx is done. The receive window is small, so most of a long response
+// stays at the node until it is read.
 func SendHTTP10(
 	ctx context.Context, address, method, path string, header http.Header, body []byte,
 ) (*http.Response, error) {
@@ -110,7 +109,7 @@ func SendHTTP10(
 	c := contextConn{nc, context.AfterFunc(ctx, func() { nc.Close() })}
 	_, _ = fmt.Fprintf(nc, "%s %s HTTP/1.0\r\nHost: %s\r\nContent-Length: %d\r\n", method, path, address, len(body))
 	_ = header.WriteSubset(nc, map[string]bool{"Connection": true, "Content-Length": true, "Host": true})
-	_, _ = fmt.Fprintf(nc, "\r\n%s", body) // after an error there may still be an answer
+	_, _ = fmt.Fprintf(nc, "\r\n%s", body) // the node may respond even if a write fails
 	resp, err := http.ReadResponse(bufio.NewReader(nc), &http.Request{Method: method})
 	if err != nil {
 		c.Close()
@@ -123,10 +122,10 @@ func SendHTTP10(
 	return resp, nil
 }
 
-// contextConn ends with a context.
+// contextConn is a connection that is also closed when a context is done.
 type contextConn struct {
 	net.Conn
-	stop func() bool // ends the wait for the context
+	stop func() bool // from context.AfterFunc
 }
 
 func (c contextConn) Close() error {

@@ -8,7 +8,7 @@ import (
 	"github.com/cespare/xxhash/v2"
 )
 
-// Ring is the cluster's map, as GET /dht/ring prints it.
+// Ring is the partition map, as GET /dht/ring returns it.
 type Ring struct {
 	Cluster  string
 	Version  uint64
@@ -23,14 +23,14 @@ type RingPeer struct {
 	Importing                bool
 }
 
-// RingRow is one partition in the map. Copies are node ids.
+// RingRow is one partition in the map. Its replicas are given by node id.
 type RingRow struct {
 	Primary string
 	InSync  []string `json:"in_sync"`
 	Target  []string // preferred primary first
 }
 
-// Ring returns the node's map.
+// Ring returns the node's partition map.
 func (c *Client) Ring() (*Ring, error) {
 	r := new(Ring)
 	if err := c.JSON("/dht/ring", r); err != nil {
@@ -42,25 +42,25 @@ func (c *Client) Ring() (*Ring, error) {
 	return r, nil
 }
 
-// Placement is where the copies of one key are, as GET /dht/ring?key=K prints it.
+// Placement lists the replicas of one key, as GET /dht/ring?key=K returns them.
 type Placement struct {
 	Primary RingPeer
 	InSync  []RingPeer `json:"in_sync"`
 }
 
-// Placement returns where the copies of a key are, by the node's map.
+// Placement returns the replicas of a key according to the node's map.
 func (c *Client) Placement(key string) (*Placement, error) {
 	p := new(Placement)
 	return p, c.JSON("/dht/ring?key="+url.QueryEscape(key), p)
 }
 
-// InSyncOn reports whether the node of that name has a copy in sync.
+// InSyncOn reports whether the named node is in the in-sync set.
 func (p *Placement) InSyncOn(name string) bool {
 	return slices.ContainsFunc(p.InSync, func(peer RingPeer) bool { return peer.Name == name })
 }
 
-// Unsettled says what in the map is not as it should be. It returns nil if every in-sync set is its target,
-// every primary is the preferred one, and no peer is joining or leaving.
+// Unsettled returns nil if the map is settled: every in-sync set is at its target, every primary is the preferred
+// one, and no peer is joining or leaving. Otherwise it returns the first deviation.
 func (r *Ring) Unsettled() error {
 	for _, p := range r.Peers {
 		if p.Importing || p.State == "leaving" {
@@ -86,12 +86,12 @@ func (r *Ring) Names() map[string]string {
 	return names
 }
 
-// Primaries returns for how many partitions each peer is primary, by name.
+// Primaries returns the number of partitions that each peer is primary for, by name.
 func (r *Ring) Primaries() map[string]int {
 	return r.count(func(row RingRow) []string { return []string{row.Primary} })
 }
 
-// Replicas returns how many copies each peer has in sync, by name.
+// Replicas returns the number of in-sync replicas on each peer, by name.
 func (r *Ring) Replicas() map[string]int {
 	return r.count(func(row RingRow) []string { return row.InSync })
 }
@@ -109,7 +109,7 @@ func (r *Ring) count(of func(RingRow) []string) map[string]int {
 	return counts
 }
 
-// KeyOfEachPartition returns a key of each of so many partitions.
+// KeyOfEachPartition returns one key per partition, indexed by partition.
 func KeyOfEachPartition(partitions int) []string {
 	keys := make([]string, partitions)
 	for n, missing := 0, partitions; missing > 0; n++ {
@@ -122,7 +122,7 @@ func KeyOfEachPartition(partitions int) []string {
 	return keys
 }
 
-// PartitionOf returns the partition of a key, out of so many.
+// PartitionOf returns the partition of a key. It must match the server's hash.
 func PartitionOf(key string, partitions int) int {
 	return int(xxhash.Sum64String(key) % uint64(partitions))
 }

@@ -10,7 +10,7 @@ import (
 
 var seedFlag = flag.Uint64("seed", 0, "seed of random tests; 0: DHTTEST_SEED, or else a new one")
 
-// Seed returns the seed of this run and prints it. With -seed a run that failed can be repeated.
+// Seed returns the seed of this run and logs it, so that a failure can be reproduced with -seed.
 func Seed(t T) uint64 {
 	t.Helper()
 	seed := *seedFlag

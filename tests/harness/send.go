@@ -11,31 +11,30 @@ import (
 	"pipelinedht/cmd/dht/lincheck"
 )
 
-// Outcome says how a request ended.
+// Outcome classifies the result of a request, like Jepsen's ok, fail and info.
 type Outcome uint8
 
 const (
-	Done    Outcome = iota // carried out, or refused by its condition
-	Failed                 // surely without effect: 503, or no connection
-	Unknown                // 504, or a connection that broke after the request was sent
-	Odd                    // an answer that the contract does not have
+	Done    Outcome = iota // executed, or its condition failed
+	Failed                 // certainly had no effect: 503, or no connection
+	Unknown                // may have taken effect: 504, or the connection broke after the request was sent
+	Odd                    // the response violates the API contract
 )
 
-func (v Outcome) String() string { return [...]string{"done", "failed", "unknown", "odd"}[v] }
+func (v Outcome) String() string { return [...]string{"done", "failed", "unknown", "invalid"}[v] }
 
-// Reply is what a client is told of a register.
+// Reply is the result of an operation on a register.
 type Reply struct {
 	lincheck.Output
-	RingVersion uint64 // of the map by which the node answered
+	RingVersion uint64 // with which the node served the request
 }
 
-// Send sends the request that in describes and judges the answer. The error says what was wrong; it is nil
-// with Done only.
+// Send executes an operation and classifies the response. The error is nil only with Done.
 func (c *Client) Send(in lincheck.Input) (Reply, Outcome, error) {
 	return c.SendContext(context.Background(), in)
 }
 
-// SendContext is Ask for a client that hangs up when ctx ends.
+// SendContext is Send for a client that disconnects when ctx is done.
 func (c *Client) SendContext(ctx context.Context, in lincheck.Input) (Reply, Outcome, error) {
 	ctx, cancel := context.WithTimeout(ctx, in.Wait+requestTimeout)
 	defer cancel()
@@ -73,6 +72,7 @@ func (c *Client) SendContext(ctx context.Context, in lincheck.Input) (Reply, Out
 	return classify(in, resp, err)
 }
 
+// classify derives the outcome of an operation from its response or error.
 func classify(in lincheck.Input, resp Response, err error) (Reply, Outcome, error) {
 	var status *StatusError
 	var network *net.OpError
@@ -102,19 +102,19 @@ func classify(in lincheck.Input, resp Response, err error) (Reply, Outcome, erro
 	}
 	_, _, version, err := resp.ServedBy()
 	if err != nil || contradicts(in, out) {
-		return Reply{Output: lincheck.Output{Unknown: true}}, Odd, fmt.Errorf("%v of %s: contradictory answer: DHT-Found %q, ETag %q, %d bytes, %v",
+		return Reply{Output: lincheck.Output{Unknown: true}}, Odd, fmt.Errorf("%v of %s: contradictory response: DHT-Found %q, ETag %q, %d bytes, %v",
 			in.Kind, in.Key, resp.Header.Get("DHT-Found"), resp.Header.Get("ETag"), len(resp.Body), err)
 	}
 	return Reply{out, version}, Done, nil
 }
 
-// contradicts reports whether one part of an answer with 200 or 412 denies another part.
+// contradicts reports whether a response that would count as Done is inconsistent in itself or with its request.
 func contradicts(in lincheck.Input, out lincheck.Output) bool {
 	switch {
 	case out.Refused && in.Kind == lincheck.Renew && in.Tag == "":
 		return out.Tag != "" // 404
 	case out.Refused:
-		return in.Kind != lincheck.Renew && in.Kind.Unconditional() == in.Kind || out.Tag == in.Tag // Create demands no tag
+		return in.Kind != lincheck.Renew && in.Kind.Unconditional() == in.Kind || out.Tag == in.Tag // Create sends no tag
 	case in.Kind == lincheck.Read:
 		return out.Found != (out.Tag != "") || out.Value != "" && (!out.Found || out.Tag == in.Tag)
 	case in.Kind.Unconditional() == lincheck.Remove:

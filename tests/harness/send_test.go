@@ -10,7 +10,7 @@ import (
 	"pipelinedht/cmd/dht/lincheck"
 )
 
-// A test cannot know whether its request goes alone or as a line of a batch, so both must fail alike.
+// A caller of Send cannot know whether its request goes alone or in a batch, so both must fail alike.
 func TestSendReportsSameFailureAloneAndInBatch(t *testing.T) {
 	const reason = "nodes are missing"
 	for status, want := range map[int]Outcome{http.StatusServiceUnavailable: Failed, http.StatusGatewayTimeout: Unknown} {

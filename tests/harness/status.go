@@ -8,7 +8,7 @@ import (
 	"time"
 )
 
-// JSON reads an answer of the node into a value.
+// JSON gets a path and decodes the response body.
 func (c *Client) JSON(path string, into any) error {
 	resp, err := c.Do("GET", path, nil)
 	if err != nil {
@@ -44,7 +44,7 @@ func (c *Client) Metric(name string) (sum float64, err error) {
 	return sum, nil
 }
 
-// MaxDurationMetric returns the highest value among the nodes of a metric in seconds.
+// MaxDurationMetric returns the maximum over the nodes of a metric whose unit is seconds.
 func MaxDurationMetric(metric string, nodes []*Node) (longest time.Duration, err error) {
 	for _, n := range nodes {
 		seconds, err := n.Metric(metric)
@@ -56,16 +56,16 @@ func MaxDurationMetric(metric string, nodes []*Node) (longest time.Duration, err
 	return longest, nil
 }
 
-// RaftStatus is what GET /dht/raft says, as far as tests read it.
+// RaftStatus is the part of GET /dht/raft that tests read.
 type RaftStatus struct {
 	State  string   // leader, follower, candidate or shutdown
 	Voters []string // node ids
 }
 
-// Raft asks the node for the state of its Raft.
+// Raft returns the node's Raft status.
 func (c *Client) Raft() (s RaftStatus, err error) { return s, c.JSON("/dht/raft", &s) }
 
-// describe says what a node knows of its cluster, for a test that failed.
+// describe summarizes the node's view of its cluster, for the log of a failed test.
 func (n *Node) describe() string {
 	var text strings.Builder
 	for _, path := range []string{"/readyz", "/dht/raft"} {

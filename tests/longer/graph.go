@@ -10,12 +10,12 @@ import (
 // symbol is what an identifier refers to.
 type symbol struct {
 	name string
-	// declared is token.NoPos if that is unknown, as for imports and for methods of interfaces. Then the symbol
-	// stands for all of that name, which can only select a test too many.
+	// declared is token.NoPos for imported names and interface methods. Such a symbol matches every declaration
+	// of that name, which errs on the side of selecting a test.
 	declared token.Pos
 }
 
-// graph says which top-level declarations use each symbol.
+// graph maps each symbol to the top-level declarations that use it.
 type graph struct {
 	users map[symbol][]symbol
 	tests []symbol
@@ -23,7 +23,7 @@ type graph struct {
 
 // add adds the files of a package.
 func (g *graph) add(fset *token.FileSet, files []*ast.File) {
-	// Without an importer the check is fast and has errors. It still resolves the package's own names.
+	// Without an importer the check is fast. It reports errors, but still resolves the package's own names.
 	info := &types.Info{Defs: make(map[*ast.Ident]types.Object), Uses: make(map[*ast.Ident]types.Object)}
 	_, _ = (&types.Config{Error: func(error) {}}).Check("", fset, files, info)
 	for _, file := range files {
@@ -43,7 +43,7 @@ func (g *graph) add(fset *token.FileSet, files []*ast.File) {
 	}
 }
 
-// addUses adds what one declaration uses.
+// addUses adds an edge from each symbol that decl uses to decl.
 func (g *graph) addUses(name *ast.Ident, decl ast.Node, info *types.Info) {
 	user := symbol{name.Name, name.Pos()}
 	if strings.HasPrefix(user.name, "Test") {
@@ -72,7 +72,7 @@ func isAbstract(object types.Object) bool {
 	return ok && f.Signature().Recv() != nil && types.IsInterface(f.Signature().Recv().Type())
 }
 
-// reach returns the declarations that use a symbol, directly or through others.
+// reach returns the declarations that use a symbol, directly or transitively.
 func (g *graph) reach(from symbol) map[symbol]bool {
 	reached := make(map[symbol]bool)
 	for queue := []symbol{from}; len(queue) > 0; queue = queue[1:] {
