@@ -19,6 +19,8 @@ const (
 	readyTimeout = 20 * time.Second
 	// exitTimeout is how long a node may take to stop after SIGTERM.
 	exitTimeout = 40 * time.Second
+	// freezeTimeout is how long a node may take to stop after SIGSTOP. A thread in fsync finishes that call first.
+	freezeTimeout = 40 * time.Second
 	// logTailLines is how much of each node's log a failing test prints.
 	logTailLines = 40
 )
@@ -186,8 +188,23 @@ func (n *Node) PID() int { return n.process.PID() }
 // Kill sends SIGKILL and waits for the process to exit.
 func (n *Node) Kill() { n.process.Kill() }
 
-// Freeze stops the node's process where it stands, until Thaw. Its connections stay open.
-func (n *Node) Freeze() error { return n.signal(syscall.SIGSTOP) }
+// Freeze pauses the node with SIGSTOP until Thaw. Its connections stay open. Signals are asynchronous, so on Linux
+// Freeze waits until every thread has stopped: after it returns, the node serves no request and writes no file.
+func (n *Node) Freeze() error {
+	if err := n.signal(syscall.SIGSTOP); err != nil {
+		return err
+	}
+	err := PollEvery(time.Millisecond, freezeTimeout, func() error {
+		if !n.process.running() {
+			return nil
+		}
+		return checkFrozen(n.PID())
+	})
+	if err != nil {
+		return fmt.Errorf("freeze %s: %w", n.Name, err)
+	}
+	return nil
+}
 
 // Thaw resumes a frozen node.
 func (n *Node) Thaw() error { return n.signal(syscall.SIGCONT) }
