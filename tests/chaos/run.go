@@ -38,17 +38,17 @@ type run struct {
 }
 
 // newRun starts a cluster and its clients.
-func newRun(t harness.T, r *report, s shape) *run {
+func newRun(t harness.T, rep *report, s shape) *run {
 	t.Helper()
-	rn := &run{report: r, t: t, dir: runDir(t, r.Seed), rng: harness.Rand(r.Seed, 0), workload: newWorkload(r.Seed)}
-	rn.workload.smallValuesOnly = s.size == full
+	r := &run{report: rep, t: t, dir: runDir(t, rep.Seed), rng: harness.Rand(rep.Seed, 0), workload: newWorkload(rep.Seed)}
+	r.workload.smallValuesOnly = s.size == full
 	if s.size == large {
-		rn.workload.mirrors = nil // nodes keep longer logs for watchers, which would hide a bad catch-up
+		r.workload.mirrors = nil // nodes keep longer logs for watchers, which would hide a bad catch-up
 	}
-	rn.cluster = startCluster(t, s, rn.dir, rn.workload.add)
-	rn.workload.start()
-	t.Cleanup(rn.workload.stop)
-	return rn
+	r.cluster = startCluster(t, s, r.dir, r.workload.add)
+	r.workload.start()
+	t.Cleanup(r.workload.stop)
+	return r
 }
 
 // injectFaults injects one random fault after another for the duration, and then the shape's last fault. It reports
@@ -106,9 +106,9 @@ func (r *run) inject(f fault, settled bool) (ok bool) {
 	r.log("%s", f.name)
 	defer func() {
 		failure := recover()
-		rn := faultReport{Name: f.name, Settled: settled, Took: time.Since(start)}
-		rn.FailedWell = r.workload.totals().failedHealthy - before.failedHealthy
-		r.Faults = append(r.Faults, rn)
+		entry := faultReport{Name: f.name, Settled: settled, Took: time.Since(start)}
+		entry.FailedWell = r.workload.totals().failedHealthy - before.failedHealthy
+		r.Faults = append(r.Faults, entry)
 		switch failure := failure.(type) {
 		case nil:
 			ok = true
