@@ -1,8 +1,10 @@
 package httpapi_test
 
 import (
+	"context"
 	"fmt"
 	"io"
+	"net/http/httptest"
 	"strconv"
 	"strings"
 	"testing"
@@ -447,4 +449,31 @@ func TestABatchLeavesPlacesToOthers(t *testing.T) {
 			t.Errorf("got %d answers, want 1000", n)
 		}
 	})
+}
+
+// backgroundTable records whether the last batch was background work.
+type backgroundTable struct {
+	*fakeTable
+	background bool
+}
+
+func (b *backgroundTable) Batch(ctx context.Context, requests []*partition.Request) {
+	b.background = requests[0].Background
+	b.fakeTable.Batch(ctx, requests)
+}
+
+func TestRestoresAndBatchesOfTheLowestPriorityAreBackgroundWork(t *testing.T) {
+	for _, c := range []struct {
+		op, priority string
+		want         bool
+	}{{"put", "", false}, {"put", "u=1, i", false}, {"put", "u=7", true}, {"restore", "", true}} {
+		table := &backgroundTable{newFakeTable(), !c.want}
+		r := httptest.NewRequest("POST", "http://localhost/db?op="+c.op, strings.NewReader(`{"key":"k","value":"v","etag":"7"}`))
+		r.Header.Set("Content-Type", "application/x-ndjson")
+		r.Header.Set("Priority", c.priority)
+		httpapi.New(httpapi.Config{Name: "peer3", Table: table, Cluster: newFakeCluster()}).ServeHTTP(httptest.NewRecorder(), r)
+		if table.background != c.want {
+			t.Errorf("%s with priority %q: background work %v, want %v", c.op, c.priority, table.background, c.want)
+		}
+	}
 }

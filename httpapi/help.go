@@ -8,8 +8,6 @@ import (
 	"github.com/gorilla/mux"
 
 	"pipelinedht/httpapi/ui"
-	"pipelinedht/partition"
-	"pipelinedht/partition/kv"
 )
 
 // A node explains itself to clients that know nothing but its address. These pages name no peer, so they need
@@ -81,24 +79,6 @@ func sendClientFile(w http.ResponseWriter, r *http.Request) error {
 	w.Header().Set("Content-Type", clientFileTypes[name])
 	writeValue(w, r, text)
 	return nil
-}
-
-// health answers 200 without a body if check returns nil. Otherwise it answers 503 with the reason. Every
-// client gets the status. The reason has the names of other nodes, so only clients with a token get it.
-func (s *Server) health(check func() error) handler {
-	return func(_ http.ResponseWriter, r *http.Request) error {
-		err := check()
-		switch {
-		case err == nil:
-			return nil
-		case s.authorize(r, kv.AnyToken, "") != nil:
-			return faultf(http.StatusServiceUnavailable, "not ready: send a token to learn why")
-		case fromBrowser(r.Header) && !s.isOwnName(hostOf(r.Host)):
-			return faultf(http.StatusServiceUnavailable, "not ready: use the address of the node itself to learn why")
-		}
-		why := strings.TrimPrefix(err.Error(), partition.ErrUnavailable.Error()+": ")
-		return faultf(http.StatusServiceUnavailable, "not ready: %s", why)
-	}
 }
 
 // showConsole answers with the console. The page needs no token, because it has no data and asks its user for

@@ -138,3 +138,27 @@ func TestANodeHandsOutTheClients(t *testing.T) {
 		}
 	}
 }
+
+// Programs still get the health of the node.
+func TestPeopleComeToTheConsole(t *testing.T) {
+	f := start(t, httpapi.Limits{})
+	const person = "Accept: text/html,application/xhtml+xml,*/*;q=0.8"
+	a := f.ask(t, "GET", "/", "", person)
+	a.expect(t, 303, "")
+	a.expectHeader(t, "Location", "ui")
+	a = f.ask(t, "GET", "/ui/", "", person, "Sec-Fetch-Site: none", "Sec-Fetch-Mode: navigate")
+	a.expect(t, 303, "")
+	a.expectHeader(t, "Location", "../ui")
+	f.ask(t, "HEAD", "/", "", "Accept: */*").expect(t, 200, "")
+	f.cluster.fail = errNotReady
+	a = f.ask(t, "GET", "/", "", person)
+	a.expectLine(t, 503, "not ready")
+	a.expectHeader(t, "Refresh", "0; url=ui")
+
+	a = f.ask(t, "GET", "/ui", "", person)
+	a.expectHeader(t, "Content-Type", "text/html; charset=utf-8")
+	policy := a.header.Get("Content-Security-Policy")
+	if a.status != 200 || strings.Contains(a.body, ` src="`) || strings.Contains(policy, "unsafe") || !strings.Contains(policy, "default-src 'none'") {
+		t.Errorf("the console: got %d with the policy %q, want one strict page without other files:\n%s", a.status, policy, a.body)
+	}
+}

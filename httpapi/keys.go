@@ -164,18 +164,6 @@ func sendRecord(w http.ResponseWriter, r *http.Request, rec *partition.Record) e
 	return nil
 }
 
-// writeValue answers with a value. The answer to HEAD has only its length.
-func writeValue(w http.ResponseWriter, r *http.Request, value []byte) {
-	setHeader(w, "Content-Length", strconv.Itoa(len(value)))
-	switch {
-	case r.Method == http.MethodHead:
-	case len(value) > kv.SmallValue:
-		writeLarge(w, value)
-	default:
-		w.Write(value)
-	}
-}
-
 // answerMissing answers a request for a key without a value. The status is 200 without a body, or 404.
 func (k *keys) answerMissing(w http.ResponseWriter, r *http.Request) error {
 	setHeader(w, "DHT-Found", "false")
@@ -328,4 +316,13 @@ func (k *keys) answerWrite(w http.ResponseWriter, key string, result *kv.WriteRe
 		return conditionFailed(result.Stamp)
 	}
 	return nil
+}
+
+// keyParameters has the parameters that requests for one key may have.
+var keyParameters = map[string][]string{
+	http.MethodPut:    {ttlQuery, lockIDQuery, addQuery, minQuery, maxQuery},
+	http.MethodPost:   {ttlQuery, lockIDQuery, addQuery, minQuery, maxQuery},
+	http.MethodPatch:  {ttlQuery},
+	http.MethodDelete: {lockIDQuery},
+	methodLock:        {ttlQuery},
 }

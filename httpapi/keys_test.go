@@ -151,3 +151,67 @@ func FuzzAnyByteStringIsAKey(f *testing.F) {
 		delete(table.records, key)
 	})
 }
+
+func TestPartsOfAValueAreRefused(t *testing.T) {
+	f := start(t, httpapi.Limits{})
+	f.ask(t, "PUT", "/db/k", "second half", "Content-Range: bytes 11-21/22").expectLine(t, 400, "a value is written whole")
+	if _, ok := f.table.get("k"); ok {
+		t.Error("the part was written")
+	}
+}
+
+func TestMissingKeysAreToldApartFromEmptyValues(t *testing.T) {
+	f := start(t, httpapi.Limits{})
+	f.table.set("empty", "", 5)
+
+	a := f.ask(t, "GET", "/db/missing", "")
+	a.expect(t, 200, "")
+	a.expectHeader(t, "DHT-Found", "false")
+	a.expectHeader(t, "ETag", "")
+
+	a = f.ask(t, "GET", "/db/empty", "", "Prefer: handling=strict")
+	a.expect(t, 200, "")
+	a.expectHeader(t, "DHT-Found", "")
+	a.expectHeader(t, "ETag", `"5"`)
+
+	a = f.ask(t, "DELETE", "/db/missing", "")
+	a.expect(t, 200, "")
+	a.expectHeader(t, "DHT-Found", "false")
+}
+
+func TestStrictHandlingMakesAMissingKeyAnError(t *testing.T) {
+	f := start(t, httpapi.Limits{})
+	for prefer, status := range map[string]int{
+		"handling=strict":                          404,
+		"Handling = \"strict\" ; x=y":              404,
+		"wait=0, handling=strict":                  404,
+		"respond-async\r\nPrefer: handling=strict": 404,
+		"handling=lenient":                         200,
+		"handling=lenient, handling=strict":        200,
+		"strict":                                   200,
+	} {
+		a := f.ask(t, "GET", "/db/missing", "", "Prefer: "+prefer)
+		if a.status != status {
+			t.Errorf("Prefer: %s: got %d, want %d", prefer, a.status, status)
+		}
+		a.expectHeader(t, "DHT-Found", "false")
+	}
+}
+
+func TestHeadMirrorsGet(t *testing.T) {
+	f := start(t, httpapi.Limits{})
+	f.table.set("short", "v", 5)
+	f.table.set("long", strings.Repeat("v", 100_000), 6)
+	for _, target := range []string{"/db/short", "/db/long", "/db/missing", "/db/", "/dht/ring", "/dht/peers"} {
+		get, head := f.ask(t, "GET", target, ""), f.ask(t, "HEAD", target, "")
+		if head.status != get.status || head.body != "" {
+			t.Errorf("HEAD %s: got %d %q, want %d and no body", target, head.status, head.body, get.status)
+		}
+		for _, name := range []string{"ETag", "Content-Type", "DHT-Found", "DHT-Served-By"} {
+			head.expectHeader(t, name, get.header.Get(name))
+		}
+		if strings.HasPrefix(target, "/db/") && get.status == 200 {
+			head.expectHeader(t, "Content-Length", fmt.Sprint(len(get.body)))
+		}
+	}
+}

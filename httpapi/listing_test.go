@@ -15,8 +15,6 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
-	"unicode"
-	"unicode/utf8"
 
 	"pipelinedht/httpapi"
 	"pipelinedht/httpapi/record"
@@ -345,17 +343,6 @@ func TestHeadOfTheListingReadsNoKeys(t *testing.T) {
 	f.ask(t, "HEAD", "/db", "").expect(t, 200, "")
 }
 
-// A user at a terminal may have got the URL from an attacker.
-func TestErrorsGiveATerminalNoCommands(t *testing.T) {
-	f := start(t, httpapi.Limits{})
-	for _, target := range []string{"/db?limit=", "/db?watch&since=", "/db?x", "/db?partition=", "/"} {
-		a := f.ask(t, "GET", target+"%1b%5b31m%c2%9b31m%07%9b", "")
-		if a.status/100 != 4 || strings.ContainsFunc(strings.TrimSuffix(a.body, "\n"), unicode.IsControl) || !utf8.ValidString(a.body) {
-			t.Errorf("%s: got %d %q", target, a.status, a.body)
-		}
-	}
-}
-
 func FuzzPlainListingCanBeReadBack(f *testing.F) {
 	for _, key := range []string{"k", "%", "%25", "\r\n", "\x7f", "\xff", "ü"} {
 		f.Add(key)
@@ -394,31 +381,6 @@ func TestNoListHasControlCharacters(t *testing.T) {
 			t.Errorf("%s in JSON: got %q", target, a.body)
 		}
 	}
-}
-
-func TestASnapshotThatBreaksOffIsNotTakenForTheWhole(t *testing.T) {
-	f := start(t, httpapi.Limits{ValueBytes: 1 << 20, LargeBytes: 1 << 20})
-	large := strings.Repeat("v", 1<<20)
-	f.table.set("a", large, 7)
-	f.table.set("b", "", 8)
-	got := f.ask(t, "GET", "/db?partition=1&snapshot", "")
-	first, rest, _ := strings.Cut(got.body, "\n")
-	if got.status != 200 || !strings.HasPrefix(first, `{"event":"snapshot","partition":1,"cluster":"00000000000000c1","time":"2`) ||
-		!strings.HasPrefix(rest, `{"key":"a","value":"`+large+`","etag":"7",`) || !strings.Contains(rest, `{"key":"b","value":"","etag":"8",`) {
-		t.Errorf("got %d: %.200s", got.status, got.body)
-	}
-	f.table.failLater = true
-	c := f.dial(t)
-	c.get("/db?partition=1&snapshot")
-	resp, err := http.ReadResponse(c.reader, nil)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if n, err := io.Copy(io.Discard, resp.Body); err == nil {
-		t.Errorf("a snapshot of which a part failed ended after %d bytes as if it were whole", n)
-	}
-	f.table.fail = partition.ErrUnavailable
-	f.ask(t, "GET", "/db?partition=1&snapshot", "").expectLine(t, 503, "unavailable")
 }
 
 // A client may also pass the last key that it has seen. Some keys look like the position of another key.

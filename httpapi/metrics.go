@@ -10,67 +10,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/collectors"
-
-	"pipelinedht/partition/kv"
 )
-
-// kindOf returns the name that Load uses for the requests to a route. It returns "" if they are not about
-// keys.
-func kindOf(route, method string) string {
-	isRead := method == http.MethodGet || method == http.MethodHead
-	switch {
-	case route == keyRoute && isRead:
-		return "read"
-	case route == keyRoute:
-		return "write"
-	case route == "/db" && isRead:
-		return "list"
-	case route == "/db":
-		return "batch"
-	}
-	return ""
-}
-
-// Load returns the load by kind. The kinds read and write are requests for one key. The kinds list and batch
-// are requests for several keys. A kind without requests is left out.
-func (s *Server) Load() map[string]*Load {
-	loads := make(map[string]*Load)
-	families, err := s.metrics.ofRequests.Gather()
-	if err != nil { // two series have the same name, which is a mistake in this package
-		panic(err)
-	}
-	for _, family := range families {
-		for _, series := range family.GetMetric() {
-			label := make(map[string]string)
-			for _, pair := range series.GetLabel() {
-				label[pair.GetName()] = pair.GetValue()
-			}
-			kind := kindOf(label["route"], label["method"])
-			if kind == "" {
-				continue
-			}
-			load := loads[kind]
-			if load == nil {
-				load = &Load{Buckets: make([]uint64, len(LatencyBuckets)+1)}
-				loads[kind] = load
-			}
-			n := uint64(series.GetCounter().GetValue())
-			load.Requests += n
-			if label["code"] >= "500" {
-				load.Failed += n
-			}
-			load.Seconds += series.GetHistogram().GetSampleSum()
-			below := uint64(0)
-			// Each of them also counts all faster requests.
-			for i, bucket := range series.GetHistogram().GetBucket() {
-				load.Buckets[i] += bucket.GetCumulativeCount() - below
-				below = bucket.GetCumulativeCount()
-			}
-			load.Buckets[len(LatencyBuckets)] += series.GetHistogram().GetSampleCount() - below
-		}
-	}
-	return loads
-}
 
 // metrics are the Server's own collectors.
 type metrics struct {
@@ -155,21 +95,4 @@ func countedStatus(r *http.Request, status int) int {
 		return statusHungUp
 	}
 	return status
-}
-
-// Usage returns the usage of this node, and how many clients are connected.
-func (s *Server) Usage() (u Usage, connections int) {
-	clients := make(map[Client]int)
-	for _, c := range s.clients.list() {
-		clients[Client{Name: c.identity.Name(), Address: hostOf(c.RemoteAddr().String())}]++
-		connections++
-	}
-	return kv.NewUsage(clients, s.service.HotKeys()), connections
-}
-
-// showStatus answers with the state of the cluster. The right to see it does not include keys. So of the hot
-// keys it has only those that the client may read.
-func (s *Server) showStatus(w http.ResponseWriter, r *http.Request) error {
-	mayRead := func(key string) bool { return s.authorize(r, kv.ReadKeys, key) == nil }
-	return s.room.writeJSON(w, r, s.cluster.Status(r.Context(), mayRead))
 }

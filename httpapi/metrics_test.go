@@ -2,12 +2,14 @@ package httpapi_test
 
 import (
 	"fmt"
+	"io"
 	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"pipelinedht/httpapi"
+	"pipelinedht/partition"
 )
 
 // Alerts go by the share of requests that fail. Clients that have what they want must not set them off.
@@ -40,4 +42,62 @@ func TestAClientThatHadEnoughIsNoFailure(t *testing.T) {
 			}
 		}
 	})
+}
+
+func TestMetricsCountWhatWasAnswered(t *testing.T) {
+	f := start(t, httpapi.Limits{})
+	f.ask(t, "PUT", "/db/k", "v")
+	for range 3 {
+		f.ask(t, "GET", "/db/k", "")
+	}
+	f.ask(t, "GET", "/db/missing", "", "Prefer: handling=strict")
+	f.ask(t, "LOCK", "/db/k", "")
+	f.ask(t, "BREW", "/db/k", "")
+	f.ask(t, "GET", "/nothing", "")
+	a := f.ask(t, "GET", "/metrics", "")
+	for _, line := range []string{
+		`dht_http_requests_total{code="200",method="PUT",route="/db/{key}"} 1`,
+		`dht_http_requests_total{code="200",method="GET",route="/db/{key}"} 3`,
+		`dht_http_requests_total{code="404",method="GET",route="/db/{key}"} 1`,
+		`dht_http_requests_total{code="200",method="LOCK",route="/db/{key}"} 1`,
+		`dht_http_requests_total{code="405",method="other",route="/db/{key}"} 1`,
+		`dht_http_requests_total{code="404",method="GET",route="other"} 1`,
+		`dht_http_request_seconds_count{method="GET",route="/db/{key}"} 4`,
+		`dht_http_connections `, // 1, or more while the server closes those before
+		`go_goroutines`,
+	} {
+		if !strings.Contains(a.body, "\n"+line) {
+			t.Errorf("no line %q in\n%s", line, a.body)
+		}
+	}
+}
+
+// A client that follows or waits may do so for an hour. That is not how long the node takes.
+func TestFeedsAndWaitsAreNotInTheLatencies(t *testing.T) {
+	f := start(t, httpapi.Limits{})
+	go func() { f.table.events <- []partition.Event{syncedEvent(7)} }()
+	lines := f.dial(t).feed(t, "/db?watch&since=now")
+	expectLines(t, lines, `{"event":"synced","id":"00000000000000c1-7"}`)
+	f.ask(t, "GET", "/db/k", "", "Prefer: wait=1")
+	if a := f.ask(t, "GET", "/metrics", ""); !strings.Contains(a.body, "\ndht_http_feeds 1\n") {
+		t.Error("the feed is not counted")
+	}
+	f.table.fail = partition.ErrUnavailable // a feed does not end without a reason
+	close(f.table.events)
+	if _, err := io.Copy(io.Discard, lines); err != nil {
+		t.Error(err)
+	}
+	a := f.ask(t, "GET", "/metrics", "")
+	for _, line := range []string{
+		"dht_http_feeds 0",
+		`dht_http_requests_total{code="200",method="GET",route="/db"} 1`,
+		`dht_http_requests_total{code="200",method="GET",route="/db/{key}"} 1`,
+	} {
+		if !strings.Contains(a.body, "\n"+line+"\n") {
+			t.Errorf("no line %q in\n%s", line, a.body)
+		}
+	}
+	if strings.Contains(a.body, `dht_http_request_seconds_count{method="GET",route="/db`) {
+		t.Errorf("a feed or a wait is in the latencies:\n%s", a.body)
+	}
 }

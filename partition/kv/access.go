@@ -2,7 +2,6 @@ package kv
 
 import (
 	"cmp"
-	"context"
 	"crypto/sha256"
 	"crypto/subtle"
 	"crypto/tls"
@@ -12,7 +11,6 @@ import (
 	"net/netip"
 	"sync"
 	"sync/atomic"
-	"time"
 
 	"pipelinedht/transport/reload"
 )
@@ -208,62 +206,4 @@ func (a *Access) authenticateByCertificate(list *acl, conn *tls.ConnectionState)
 		return nil, fmt.Errorf("the certificate is valid, but the node's tokens file has no line for its common name %q", shorten(name))
 	}
 	return nil, errNoToken
-}
-
-// longRequest is a watch or long poll. It may take hours, so it is canceled if its permission is revoked.
-type longRequest struct {
-	caller Caller
-	need   Permission
-	key    string
-	cancel context.CancelCauseFunc
-}
-
-// authState is all that permissions depend on. It includes the time, because certificates expire without any
-// change to a file.
-type authState struct {
-	acl    *acl
-	tls    *clientTLS
-	minute int64
-}
-
-// EndLost cancels the watches and long polls whose permission has been revoked. The owner of the Access calls it
-// every second.
-func (a *Access) EndLost() {
-	if a == nil {
-		return
-	}
-	state := authState{acl: a.current(), minute: time.Now().Unix() / 60}
-	if a.cfg.Certificate != nil {
-		state.tls = a.cfg.Certificate.files.Current()
-	}
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	if state == a.lastChecked {
-		return
-	}
-	a.lastChecked = state
-	for req := range a.longRunning {
-		if err := a.authorize(req.caller, req.need, req.key); err != nil {
-			req.cancel(err)
-		}
-	}
-}
-
-// onRevoke calls cancel if the caller loses a permission before stop is called.
-func (a *Access) onRevoke(c Caller, need Permission, key string, cancel context.CancelCauseFunc) (stop func()) {
-	if a == nil {
-		return func() {}
-	}
-	req := &longRequest{c, need, key, cancel}
-	a.mu.Lock()
-	a.longRunning[req] = true
-	a.mu.Unlock()
-	if err := a.authorize(c, need, key); err != nil { // EndLost may have run just before
-		cancel(err)
-	}
-	return func() {
-		a.mu.Lock()
-		defer a.mu.Unlock()
-		delete(a.longRunning, req)
-	}
 }

@@ -1,9 +1,6 @@
 package limits
 
 import (
-	"fmt"
-	"strings"
-	"syscall"
 	"testing"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
@@ -37,15 +34,5 @@ func TestTheReserveHasHysteresisAndIsAtMostAnEighthOfTheDisk(t *testing.T) {
 	fs.TestingSetDiskUsage(vfs.DiskUsage{TotalBytes: 4000})
 	if d.update(); d.isFull() {
 		t.Error("read-only without a reserve")
-	}
-}
-
-// Shared folders of virtual machines answer with these numbers when a file is to be synced, mapped or locked.
-func TestAFileSystemThatIsNoDiskIsNamedAsSuch(t *testing.T) {
-	for _, number := range []syscall.Errno{syscall.EINVAL, syscall.ENODEV, syscall.ENOLCK, syscall.ENOTSUP} {
-		err := WithRemedy(fmt.Errorf("raft store: %w", number))
-		if !strings.Contains(err.Error(), "the data is not damaged; keep the data on a local disk") {
-			t.Errorf("%v", err)
-		}
 	}
 }

@@ -1,0 +1,143 @@
+// Package limits says what a node may take from its machine: memory, open files and disk space.
+package limits
+
+import (
+	"log/slog"
+	"math"
+	"os"
+	"runtime/debug"
+	"slices"
+	"strconv"
+	"strings"
+
+	"pipelinedht/partition/kv"
+	"pipelinedht/partition/storage"
+)
+
+// Memory is how a node divides the memory that its process may take, in bytes.
+//
+//	part                                                       no limit   8 GiB   512 MiB   256 MiB
+//	store     blocks and memtables of a store on disk      1/16 machine    1856        64        32
+//	          or all records of one in memory                  no limit    4096       256       128
+//	clients   large values that clients send and get            256 MiB     256       128        64
+//	peers     large values that other nodes send; the same      256 MiB     256        64        32
+//	          again for those that they get
+//
+// The rest is for the buffers through which a large value goes into the store, for small values, connections
+// and garbage. Each part lets in one value, however large it is.
+type Memory struct {
+	limit                 int64 // of the process; math.MaxInt64: there is none
+	Store, Clients, Peers int64 // 0: no limit
+}
+
+// NewMemory divides what this process may take. inMemory says that the node has no data directory.
+func NewMemory(inMemory bool) Memory { return divide(memoryLimit(), machineMemory(), inMemory) }
+
+const (
+	// largeValueBytes is the most that each of the three parts for large values gets.
+	largeValueBytes = 256 << 20
+	// Without a limit a store on disk gets machineShare of the machine's memory, and leastStore at least.
+	machineShare = 16
+	leastStore   = 96 << 20
+)
+
+// divide is NewMemory. machine is 0 if it is not known.
+//
+// The block cache is in Go's heap, so the garbage collector takes as much memory again. That is why a store on
+// disk gets no more than a quarter of what large values leave. The system caches its files in the rest.
+func divide(limit, machine int64, inMemory bool) Memory {
+	m := Memory{limit: limit, Clients: min(limit/4, largeValueBytes), Peers: min(limit/8, largeValueBytes)}
+	m.Store = max(limit/8, (limit-3*largeValueBytes)/4)
+	if limit == math.MaxInt64 || machine != 0 && limit > machine {
+		m.Store = max(machine/machineShare, leastStore)
+	}
+	if inMemory {
+		m.Store = limit / 2
+	}
+	if inMemory && limit == math.MaxInt64 {
+		m.Store = 0
+	}
+	return m
+}
+
+// A process can keep a limit that has room for 16 values of the largest size, because one value takes six
+// times its size on its way into the store. leastMemory is what the process needs for small values.
+const (
+	valuesInLimit = 16
+	leastMemory   = 64 << 20
+)
+
+// Check warns of a limit that the process cannot keep.
+func (m Memory) Check(log *slog.Logger, largest int) {
+	if least := int64(max(valuesInLimit*largest, leastMemory)); m.limit < least {
+		log.Warn("the memory limit is too low for the largest values, so the process may exceed it: raise it, or give a "+
+			"smaller --max-value", "limit", m.limit, "least", least, "largest_value", largest)
+	}
+	info, _ := debug.ReadBuildInfo()
+	if m.limit != math.MaxInt64 && info != nil && slices.Contains(info.Settings, debug.BuildSetting{Key: "CGO_ENABLED", Value: "1"}) {
+		log.Warn("this program was built with cgo, whose allocations ignore the memory limit: build it with make, or with CGO_ENABLED=0")
+	}
+}
+
+// ForStore returns o with the memory and the open files that the store may take. cache is the size of the block
+// cache that the user wants; 0: what the memory allows.
+func (m Memory) ForStore(o storage.Options, cache int) storage.Options {
+	o.Memory, o.CacheBytes, o.OpenFiles = m.Store, int64(cache), tableFiles(openFileLimit())
+	if o.CacheBytes > m.limit/3 {
+		o.Logger.Warn("the block cache takes more than a third of the memory limit, so the process may exceed it, or spend "+
+			"its time collecting garbage: give a smaller --cache-size", "cache", cache, "limit", m.limit)
+	}
+	return o
+}
+
+// LimitGo sets the limit of Go's garbage collector, so that the process stays below its own limit. outside is
+// how many bytes of the process Go does not manage. A tenth is left for the program's own pages, and for what
+// the system holds for connections.
+func (m Memory) LimitGo(outside uint64) {
+	if m.limit == math.MaxInt64 {
+		return
+	}
+	wanted := max(m.limit-m.limit/10-int64(outside), m.limit/4) // with less it would do nothing but collect
+	if now := debug.SetMemoryLimit(-1); wanted < now-m.limit/32 || wanted > now+m.limit/32 {
+		debug.SetMemoryLimit(wanted) // which stops everything for a moment
+	}
+}
+
+type Use struct {
+	Used  uint64 `json:"used,omitempty"`  // absent where the system does not tell
+	Limit int64  `json:"limit,omitempty"` // absent: there is none
+}
+
+func (m Memory) Use() (u Use) {
+	if m.limit != math.MaxInt64 {
+		u.Limit = m.limit
+	}
+	statm, _ := os.ReadFile("/proc/self/statm") // nothing but on Linux
+	if fields := strings.Fields(string(statm)); len(fields) > 1 {
+		pages, _ := strconv.ParseUint(fields[1], 10, 64)
+		u.Used = pages * uint64(os.Getpagesize())
+	}
+	return u
+}
+
+// A connection takes connectionBytes while its client sends or reads slowly, and waitingBytes while it waits
+// for a key. All busy ones may take a quarter of the memory limit, and all waiting ones an eighth.
+const connectionBytes, waitingBytes = 64 << 10, 24 << 10
+
+// ForClients returns what clients may use up at most, with the memory and open files that the process may
+// have. limits is what they get where there is enough.
+func (m Memory) ForClients(limits kv.Limits, log *slog.Logger) kv.Limits {
+	within := func(wanted int, most int64) int { return int(max(min(int64(wanted), most), 1)) } // 0 would stand for the default
+	limits.LargeBytes = within(limits.LargeBytes, m.Clients)
+	limits.Connections = within(limits.Connections, m.limit/4/connectionBytes)
+	limits.Waiting = within(limits.Waiting, m.limit/8/waitingBytes)
+	wanted := limits.Connections
+	all := connectionsWithin(openFileLimit(), limits.Connections+limits.Waiting)
+	limits.Waiting = min(limits.Waiting, max(all-limits.Connections, all/4, 1))
+	limits.Connections = min(limits.Connections, max(all-limits.Waiting, 1))
+	if limits.Connections < wanted {
+		log.Warn("few clients can connect: raise the limit of open files (ulimit -n)",
+			"clients", limits.Connections, "files", openFileLimit())
+	}
+	return limits
+}

@@ -1,0 +1,43 @@
+package limits
+
+import (
+	"errors"
+	"fmt"
+	"syscall"
+
+	"pipelinedht/partition/storage"
+)
+
+// WithRemedy adds to an error what to do about a limit of the file system. The numbers of the system alone
+// mislead. For example, "no space left" also means that there may be no more files. None of these errors
+// means damage, so no user should empty the directory.
+func WithRemedy(err error) error {
+	if errors.Is(err, storage.ErrLocked) { // a lock is refused with EACCES, too
+		return err
+	}
+	const localDisk = "keep the data on a local disk, since this file system cannot lock, map or sync files as a database needs it"
+	remedies := []struct {
+		number syscall.Errno
+		remedy string
+	}{
+		{syscall.ENOSPC, "make space on the disk, or, if df shows some, remove files: df -i shows the free inodes"},
+		{syscall.EDQUOT, "the user's disk quota is used up: raise the quota, or remove files of that user"},
+		{syscall.EFBIG, "raise the limit on the size of files (ulimit -f)"},
+		{syscall.EMFILE, "raise the limit on open files (ulimit -n)"},
+		{syscall.ENFILE, "the whole machine has too many open files: raise fs.file-max"},
+		{syscall.EROFS, "mount the disk writable; if it was, the system found an error on it: see its log"},
+		{syscall.EACCES, "let the user that runs dht read and write the directory and all files in it"},
+		{syscall.EPERM, "let the user that runs dht read and write the directory and all files in it"},
+		// These come from shared folders of virtual machines, and from some network file systems.
+		{syscall.EINVAL, localDisk},
+		{syscall.ENODEV, localDisk},
+		{syscall.ENOLCK, localDisk},
+		{syscall.ENOTSUP, localDisk},
+	}
+	for _, r := range remedies {
+		if errors.Is(err, r.number) {
+			return fmt.Errorf("%w: the data is not damaged; %s, and start the node again", err, r.remedy)
+		}
+	}
+	return err
+}

@@ -1,0 +1,54 @@
+package httpapi
+
+import (
+	"net/http"
+	"strconv"
+	"strings"
+)
+
+// wantsJSON reports whether a request prefers JSON to plain text. Clients that name neither, as curl and
+// browsers do, get text.
+func wantsJSON(h http.Header) bool {
+	text, _, json := accepted(h)
+	return json > 0 && json >= text
+}
+
+// accepted returns how much a request prefers plain text, lines of JSON and JSON, from 0 to 1 (RFC 9110,
+// section 12.5.1).
+func accepted(h http.Header) (text, lines, json float64) {
+	for _, line := range h["Accept"] {
+		for part := range strings.SplitSeq(line, ",") {
+			kind, params, _ := strings.Cut(part, ";")
+			switch strings.ToLower(strings.TrimSpace(kind)) {
+			case "application/json", "application/problem+json", "application/*":
+				json = max(json, quality(params))
+			case "application/x-ndjson", "application/ndjson", "application/jsonl":
+				lines = max(lines, quality(params))
+			case "text/plain", "text/*":
+				text = max(text, quality(params))
+			}
+		}
+	}
+	return text, lines, json
+}
+
+// wantsEvents reports whether a browser's EventSource has sent a request.
+func wantsEvents(h http.Header) bool {
+	return strings.Contains(strings.ToLower(strings.Join(h["Accept"], ",")), eventStream)
+}
+
+// quality returns the value of q in the parameters of one part of Accept. It returns 1 without a q, and 0 if
+// q is not a number from 0 to 1.
+func quality(params string) float64 {
+	for param := range strings.SplitSeq(params, ";") {
+		name, value, _ := strings.Cut(param, "=")
+		if strings.EqualFold(strings.TrimSpace(name), "q") {
+			q, err := strconv.ParseFloat(strings.TrimSpace(value), 64)
+			if err != nil || q < 0 || q > 1 {
+				return 0
+			}
+			return q
+		}
+	}
+	return 1
+}

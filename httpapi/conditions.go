@@ -1,0 +1,135 @@
+package httpapi
+
+import (
+	"errors"
+	"fmt"
+	"net/http"
+	"slices"
+	"strconv"
+	"strings"
+
+	"pipelinedht/httpapi/record"
+	"pipelinedht/partition"
+)
+
+// This file reads the headers of requests. They have conditions on the version (If-Match, If-None-Match), the
+// form of the answer (Accept), the wish for an error if a key is missing (Prefer), a time to live (DHT-TTL)
+// and a media type (Content-Type).
+//
+// The ETag of a value is its stamp as a decimal number, such as "1700000000000000". The ETag of the ring is
+// its version.
+
+// tagOf returns the ETag for a number.
+func tagOf(number uint64) string {
+	tag := strconv.AppendUint(append(make([]byte, 0, 24), '"'), number, 10)
+	return string(append(tag, '"'))
+}
+
+// tags is the list in If-Match or If-None-Match. The zero value stands for a request without that header.
+type tags struct {
+	given bool
+	any   bool     // "*"
+	list  []uint64 // the numbers in tags of nodes; other tags match nothing
+}
+
+// maxTags is how many versions a condition may list. Each version takes six times its bytes in the header,
+// here and at the primary, for as long as the request waits.
+const maxTags = 100
+
+var errTags = errors.New(`give * or a list of ETags, each in double quotes, such as "1700000000000000"`)
+
+// parseTags reads all lines of a header.
+//
+//	header     = "*" / #entity-tag            ; RFC 9110, sections 8.8.3 and 13.1
+//	entity-tag = [ "W/" ] DQUOTE *etagc DQUOTE
+func parseTags(lines []string) (tags, error) {
+	if len(lines) == 0 {
+		return tags{}, nil
+	}
+	found := tags{given: true}
+	rest := strings.Join(lines, ",")
+	if strings.Trim(rest, " \t") == "*" {
+		found.any = true
+		return found, nil
+	}
+	empty := true
+	for {
+		rest = strings.TrimLeft(rest, " \t,")
+		if rest == "" {
+			break
+		}
+		empty = false
+		quoted, ok := strings.CutPrefix(strings.TrimPrefix(rest, "W/"), `"`)
+		opaque, after, closed := strings.Cut(quoted, `"`)
+		after = strings.TrimLeft(after, " \t")
+		if !ok || !closed || after != "" && after[0] != ',' {
+			return tags{}, errTags
+		}
+		rest = after
+		if number, ok := record.VersionOf(opaque); ok {
+			found.list = append(found.list, number)
+		}
+		if len(found.list) > maxTags {
+			return tags{}, fmt.Errorf("more than %d ETags", maxTags)
+		}
+	}
+	if empty {
+		return tags{}, errTags
+	}
+	return found, nil
+}
+
+// matches reports whether the tags match a value or ring with that number. exists is false if there is none.
+// Weak tags match, too. No node makes them, but many proxies make them of ours (record.VersionOf).
+func (t *tags) matches(exists bool, number uint64) bool {
+	return exists && (t.any || slices.Contains(t.list, number))
+}
+
+// conditions reads If-Match and If-None-Match.
+func conditions(h http.Header) (match, noneMatch tags, err error) {
+	if match, err = parseTags(h["If-Match"]); err != nil {
+		return match, noneMatch, faultf(http.StatusBadRequest, "If-Match: %w", err)
+	}
+	if noneMatch, err = parseTags(h["If-None-Match"]); err != nil {
+		return match, noneMatch, faultf(http.StatusBadRequest, "If-None-Match: %w", err)
+	}
+	return match, noneMatch, nil
+}
+
+// writeCondition reads the condition of a PUT or DELETE.
+func writeCondition(h http.Header) (partition.Condition, error) {
+	if h["If-Unmodified-Since"] != nil && h["If-Match"] == nil { // next to If-Match it is ignored (RFC 9110, section 13.1.4)
+		return partition.Condition{}, faultf(http.StatusBadRequest,
+			"If-Unmodified-Since: a second is too coarse for a precondition: send the value's ETag in If-Match instead")
+	}
+	match, noneMatch, err := conditions(h)
+	if err != nil {
+		return partition.Condition{}, err
+	}
+	if noneMatch.given && !noneMatch.any {
+		return partition.Condition{}, faultf(http.StatusBadRequest,
+			"If-None-Match on a write takes * only: for compare-and-swap, send the ETag in If-Match instead")
+	}
+	c := partition.Condition{IfPresent: match.any, IfAbsent: noneMatch.any}
+	if match.given && !match.any {
+		c.IfStamp = []partition.Stamp{} // not nil, because a list without a usable tag matches nothing
+		for _, number := range match.list {
+			c.IfStamp = append(c.IfStamp, partition.Stamp(number))
+		}
+	}
+	return c, nil
+}
+
+// conditionFailed is the answer if a condition does not hold. stamp is the present version of the key, 0 if
+// it has no value.
+func conditionFailed(stamp partition.Stamp) error {
+	if stamp == 0 {
+		return faultf(http.StatusPreconditionFailed, "the key has no value: the precondition failed, nothing was changed")
+	}
+	return faultf(http.StatusPreconditionFailed, "the key's value has the version %s: the precondition failed, nothing was changed",
+		tagOf(uint64(stamp)))
+}
+
+// A client gives a value a time to live in the header DHT-TTL. If it cannot easily send a header, it uses
+// ?ttl=. The time is in seconds, or has a unit as in 30s, 15m, 24h and 7d. Answers have the same header with
+// the remaining seconds.

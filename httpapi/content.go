@@ -1,0 +1,95 @@
+package httpapi
+
+import (
+	"net/http"
+	"strings"
+	"time"
+
+	"pipelinedht/partition"
+	"pipelinedht/partition/kv"
+)
+
+// isEncoded reports whether a request's body has a content coding, such as gzip. "identity" means none.
+func isEncoded(h http.Header) bool {
+	for _, line := range h["Content-Encoding"] {
+		for coding := range strings.SplitSeq(line, ",") {
+			if coding = strings.TrimSpace(coding); coding != "" && !strings.EqualFold(coding, "identity") {
+				return true
+			}
+		}
+	}
+	return false
+}
+
+// mediaTypeOf returns the media type of a request's body. curl sends a default type with every --data, and
+// this type counts as none.
+func mediaTypeOf(h http.Header) (string, error) {
+	if isEncoded(h) {
+		return "", faultf(http.StatusUnsupportedMediaType,
+			"Content-Encoding is not supported, because values are stored as sent: leave it out, and name the format in Content-Type")
+	}
+	mediaType := h.Get("Content-Type")
+	switch {
+	case strings.HasPrefix(mediaType, "application/x-www-form-urlencoded"):
+		return "", nil
+	case strings.HasPrefix(mediaType, "multipart/form-data"): // a value with lines of the form
+		return "", faultf(http.StatusUnsupportedMediaType, "multipart forms are not supported: send the value as the body, with curl -T FILE or --data-binary @FILE")
+	}
+	return withoutC1(mediaType), kv.CheckMediaType(mediaType)
+}
+
+// withoutC1 replaces the control characters U+0080 to U+009F, which some terminals execute. HTTP allows them
+// in a header, and file names that were encoded twice have them, so they are no reason to refuse a value.
+func withoutC1(mediaType string) string {
+	return strings.Map(func(r rune) rune {
+		if r >= 0x80 && r <= 0x9f {
+			return '?'
+		}
+		return r
+	}, mediaType)
+}
+
+// describeContent sets the headers with a value's media type, its restrictions in browsers, and the time of
+// its last change.
+func describeContent(h http.Header, c partition.Content, stamp partition.Stamp) {
+	h["Content-Type"] = octetStream
+	if c.MediaType != "" {
+		h["Content-Type"] = []string{c.MediaType}
+	}
+	if h[securityPolicy] == nil {
+		h[securityPolicy] = sandbox
+	} else {
+		h[securityPolicy] = unframedSandbox
+	}
+	h["Last-Modified"] = []string{string(appendDate(make([]byte, 0, 32), modified(stamp)))}
+}
+
+// appendDate appends a time in http.TimeFormat. Time.AppendFormat would parse that layout for each answer.
+func appendDate(b []byte, t time.Time) []byte {
+	t = t.UTC()
+	year, month, day := t.Date()
+	if year < 0 || year > 9999 {
+		return t.AppendFormat(b, http.TimeFormat)
+	}
+	hour, minute, second := t.Clock()
+	two := func(n int, after string) { b = append(append(b, byte('0'+n/10%10), byte('0'+n%10)), after...) }
+	b = append(append(b, t.Weekday().String()[:3]...), ", "...)
+	two(day, " ")
+	b = append(append(b, month.String()[:3]...), ' ')
+	two(year/100, "")
+	two(year, " ")
+	two(hour, ":")
+	two(minute, ":")
+	two(second, " GMT")
+	return b
+}
+
+// modified returns the time of a version. Versions may be ahead of the clock. For these it returns the
+// present time, because no change can be in the future.
+func modified(stamp partition.Stamp) time.Time {
+	at, now := time.UnixMicro(int64(stamp)), time.Now()
+	if at.After(now) {
+		return now
+	}
+	return at
+}

@@ -1,0 +1,158 @@
+package httpapi
+
+import (
+	"net/http"
+	"net/netip"
+	"net/url"
+	"slices"
+	"strings"
+)
+
+// A browser sends requests that its user never asked for. Any page can make it post a form to a node, or load
+// /dht/leave as an image. The browser may be inside a network that the author of the page cannot reach. So:
+//
+//   - A page may change only the node that it came from. The browser says where the page came from, in
+//     Sec-Fetch-Site, Origin or Referer. It sends Sec-Fetch-Site only over HTTPS and to localhost.
+//   - No browser may change anything with GET. A browser can load an image without any of these headers, and
+//     some browsers load a URL while their user still types it.
+//   - A browser must use a name that belongs to this node. Otherwise evil.example could first serve a page
+//     from its own server, and then point its DNS name to this node. To the browser both are the same site.
+//
+// Pages of other sites cannot read the answers of a node, because no header allows it (but see origins).
+// They cannot use an answer as an image, a script, a style or a frame either, because
+// Cross-Origin-Resource-Policy and frame-ancestors forbid it.
+//
+// Other clients send none of these headers, and may use any name.
+
+// securityPolicy is the header that tells browsers what an answer may do, and where it may be shown.
+const securityPolicy = "Content-Security-Policy"
+
+// passHost says what a proxy in front of the node needs, in nginx and in Apache.
+const passHost = "a proxy in front of it must forward Host: proxy_set_header Host $http_host, or ProxyPreserveHost On"
+
+// checkBrowser refuses a browser's request if a page of another site may have caused it. isAllowed means that
+// the page is from an allowed origin.
+func (s *Server) checkBrowser(r *http.Request, isAllowed bool) error {
+	changes := r.Method != http.MethodGet && r.Method != http.MethodHead
+	if changes && !sameOrigin(r) && !(isAllowed && hasOwnRights(r)) {
+		return faultf(http.StatusForbidden, "a cross-origin request may not change this node "+
+			"(to allow your page by CORS, start the node with --allow-origin; "+passHost+")")
+	}
+	if name := hostOf(r.Host); !s.isOwnName(name) && !isHealthPath(r.URL.Path) {
+		return faultf(http.StatusForbidden, "browsers may not use this node as %s: use its address, "+
+			"or start it with --browser-host %[1]s ("+passHost+")", shorten(name))
+	}
+	return nil
+}
+
+// checkLeaveByGet refuses GET /dht/leave to programs that load URLs without a user's request. These are
+// browsers, prefetching proxies, crawlers, and robots that show a preview of a link in a chat.
+func checkLeaveByGet(r *http.Request) error {
+	if r.Method == http.MethodGet && (fromBrowser(r.Header) || isSpeculative(r)) {
+		return faultf(http.StatusForbidden, "a browser, prefetcher or link preview may send this GET by itself, so the node stays: "+
+			"use curl or dht leave, or send a POST")
+	}
+	return nil
+}
+
+var (
+	// purposeHeaders mark a prefetch, prerender or preview. Only the first is standard.
+	purposeHeaders = []string{"Sec-Purpose", "Purpose", "X-Purpose", "X-Moz"}
+	// robotAgents are parts of the User-Agent of crawlers and link previews that do not pose as browsers.
+	robotAgents = []string{"bot", "crawler", "spider", "preview", "facebookexternalhit", "whatsapp"}
+)
+
+// isSpeculative reports whether a request says that no user has asked for it.
+func isSpeculative(r *http.Request) bool {
+	agent := strings.ToLower(r.UserAgent())
+	return slices.ContainsFunc(purposeHeaders, func(name string) bool { return r.Header[name] != nil }) ||
+		slices.ContainsFunc(robotAgents, func(part string) bool { return strings.Contains(agent, part) })
+}
+
+// sameOrigin reports whether a browser's request comes from a page of this node, or from no page at all.
+func sameOrigin(r *http.Request) bool {
+	if site := r.Header["Sec-Fetch-Site"]; site != nil {
+		return site[0] == "same-origin" || site[0] == "none"
+	}
+	page := r.Header["Origin"]
+	if page == nil {
+		page = r.Header["Referer"]
+	}
+	if page == nil {
+		return true
+	}
+	from, err := url.Parse(page[0]) // "null" if the browser does not tell
+	return err == nil && strings.EqualFold(from.Host, r.Host)
+}
+
+// hostOf returns the name or address in a Host header, without port and brackets.
+func hostOf(hostport string) string {
+	if colon := strings.LastIndexByte(hostport, ':'); colon > strings.LastIndexByte(hostport, ']') {
+		hostport = hostport[:colon]
+	}
+	return strings.Trim(hostport, "[]")
+}
+
+// isOwnName reports whether a host in a browser's request belongs to this node, so that no other site can use
+// it.
+func (s *Server) isOwnName(host string) bool {
+	host = strings.ToLower(strings.TrimSuffix(host, "."))
+	if _, err := netip.ParseAddr(host); err == nil || host == "localhost" || strings.HasSuffix(host, ".localhost") {
+		return true
+	}
+	same := func(name string) bool { return strings.EqualFold(name, host) }
+	if same(s.name) || slices.ContainsFunc(s.hosts, same) {
+		return true
+	}
+	if m := s.cluster.Ring(); m != nil {
+		for _, peer := range m.Peers {
+			if same(peer.Name) || same(hostOf(peer.Address)) {
+				return true
+			}
+		}
+	}
+	return false
+}
+
+// isHealthPath reports whether a path only tells the health of the node. Monitoring services send the headers
+// of a browser, and may use any name.
+func isHealthPath(path string) bool { return path == "/" || path == "/healthz" || path == "/readyz" }
+
+// notForBrowsers refuses a browser's request to PeerPath.
+func notForBrowsers(http.ResponseWriter, *http.Request) error {
+	return faultf(http.StatusForbidden, "only nodes connect here")
+}
+
+// The operator can allow pages of other sites to use a node, by their origins. An origin is the beginning of
+// a page's address, such as https://app.example.com. Browsers have these rules for it (CORS):
+//
+//   - Before a request that only a script can send, the browser asks whether the node allows it. This question
+//     has no token.
+//   - Without Access-Control-Allow-Origin in the answer, the page does not get to read it.
+//
+// Allowed pages may use keys and the clients that a node hands out, and never what is below /dht.
+
+// hasOwnRights reports whether a page itself has the rights with which its request comes. A browser adds a
+// token that its user has typed in before, and certificates, also to a form that any page sends. A bearer
+// token comes only from a script that knows it.
+func hasOwnRights(r *http.Request) bool {
+	if shown := r.Header["Authorization"]; shown != nil {
+		scheme, _, _ := strings.Cut(shown[0], " ")
+		return strings.EqualFold(scheme, "Bearer")
+	}
+	return r.TLS == nil || len(r.TLS.PeerCertificates) == 0
+}
+
+// fromBrowser reports whether a request looks as if a browser had sent it. In some browsers a page can change
+// User-Agent and Accept-Language, but not remove them, and no page can set what begins with Sec-.
+func fromBrowser(h http.Header) bool {
+	if h["Sec-Fetch-Site"] != nil || h["Origin"] != nil || h["Referer"] != nil {
+		return true
+	}
+	if agent := h["User-Agent"]; agent != nil && strings.HasPrefix(agent[0], "Mozilla/") && !strings.Contains(agent[0], "PowerShell/") {
+		return true
+	}
+	// Node.js sends Accept-Language too, but with Sec-Fetch-Mode and without Sec-Fetch-Site. Browsers send
+	// both or none.
+	return h["Accept-Language"] != nil && h["Sec-Fetch-Mode"] == nil
+}

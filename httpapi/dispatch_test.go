@@ -1,0 +1,88 @@
+package httpapi_test
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"pipelinedht/httpapi"
+)
+
+func TestARequestEndsWhenItsClientHangsUp(t *testing.T) {
+	simulated(t, httpapi.Limits{}, func(t *testing.T, f *fixture) {
+		f.table.block, f.table.entered = make(chan struct{}), make(chan struct{})
+		for _, request := range []string{"GET /db/k HTTP/1.1\r\nHost: x\r\n\r\n", putHead("k", 1) + "v", putHead("k", 100_000) + strings.Repeat("v", 100_000)} {
+			c := f.dial(t)
+			c.send(request)
+			<-f.table.entered
+			c.Close()
+			time.Sleep(time.Second)
+			if n := f.table.calls.Load(); n != 0 {
+				t.Errorf("%.20q: the table is still at work", request)
+			}
+		}
+	})
+}
+
+// A lax proxy may see the end of a request at another place than net/http, and may send the requests of all
+// clients on one connection. The rest of one request must not be taken for a new request. Its body would be
+// the next client's request, with the token in it.
+func TestNothingIsSmuggledPastAProxy(t *testing.T) {
+	steal := "PUT /db/stolen HTTP/1.1\r\nHost: x\r\nContent-Length: 90\r\n\r\n"
+	for what, request := range map[string]string{
+		"a length beside chunks": fmt.Sprintf("POST /db/k HTTP/1.1\r\nHost: x\r\nContent-Length: %d\r\nTransfer-Encoding: chunked\r\n\r\n0\r\n\r\n", len(steal)+5),
+		"chunks in HTTP/1.0":     "POST /db/k HTTP/1.0\r\nConnection: keep-alive\r\nTransfer-Encoding: chunked\r\n\r\n",
+	} {
+		f := start(t, httpapi.Limits{})
+		c := f.dial(t)
+		c.send(request + steal + "GET /db/k HTTP/1.1\r\nHost: x\r\nAuthorization: Bearer of-another-client\r\n\r\n" + strings.Repeat(" ", 90))
+		if a := c.receive("POST"); a.status != 200 {
+			t.Errorf("%s: got %d %q, want 200", what, a.status, a.body)
+		}
+		c.expectEnd()
+		if v, ok := f.table.get("stolen"); ok {
+			t.Errorf("%s: the rest was taken for a request, which stored %q", what, v)
+		}
+	}
+}
+
+// putAndReadLate puts "value" by net/http, and reads the answer after 2 s.
+func (f *fixture) putAndReadLate(t *testing.T, key string) *client {
+	t.Helper()
+	c := f.dial(t)
+	c.send("PUT /db/" + key + " HTTP/1.1\r\nHost: x\r\nContent-Length: 5\r\nX-By: net/http\r\n\r\nvalue")
+	time.Sleep(2 * time.Second)
+	c.receive("PUT").expect(t, 200, "")
+	return c
+}
+
+// A deadline for reading passes when an answer stays unread for a second, and also when the node stands still
+// at that moment. The next request of the connection must not suffer.
+func TestAClientThatReadsAnAnswerLateIsNotTakenForGone(t *testing.T) {
+	simulated(t, httpapi.Limits{}, func(t *testing.T, f *fixture) {
+		c := f.putAndReadLate(t, "k")
+		f.table.block = make(chan struct{})
+		c.get("/db/k") // it has to wait a moment
+		synctest.Wait()
+		close(f.table.block)
+		c.receive("GET").expect(t, 200, "value")
+	})
+}
+
+// A client that has read an answer late then waits for a lock, and hangs up. It must not get the lock.
+func TestAClientThatReadsAnAnswerLateMayHangUp(t *testing.T) {
+	simulated(t, httpapi.Limits{}, func(t *testing.T, f *fixture) {
+		c := f.putAndReadLate(t, "lock")
+		c.send("PUT /db/lock HTTP/1.1\r\nHost: x\r\nContent-Length: 0\r\nIf-None-Match: *\r\n" + waitTenMinutes + "\r\n\r\n")
+		synctest.Wait()
+		c.Close()
+		synctest.Wait()
+		f.ask(t, "DELETE", "/db/lock", "").expect(t, 200, "")
+		time.Sleep(time.Second)
+		if v, found := f.table.get("lock"); found {
+			t.Errorf("the lock went to a client that had gone: %+v", v)
+		}
+	})
+}

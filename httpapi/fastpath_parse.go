@@ -1,0 +1,156 @@
+package httpapi
+
+import (
+	"bytes"
+	"net/http"
+	"net/url"
+	"slices"
+	"strconv"
+	"strings"
+
+	"pipelinedht/partition/kv"
+)
+
+// form is how the fast path classifies a request.
+type form uint8
+
+const (
+	plain     form = iota
+	partial        // it is plain so far
+	strange        // only net/http can read it
+	unescaped      // its key has a '%' without two hexadecimal digits
+)
+
+// badEscape is the answer to an unescaped request. The answer of net/http has only "400 Bad Request", and
+// does not explain the '%'.
+const badEscape = "HTTP/1.1 400 Bad Request\r\nContent-Type: text/plain; charset=utf-8\r\nConnection: close\r\nContent-Length: 84\r\n\r\n" +
+	"the key has a '%' that is not followed by two hexadecimal digits: write %25 for '%'\n"
+
+var (
+	plainMethods = []string{http.MethodGet, http.MethodPut, http.MethodPost, http.MethodDelete, http.MethodHead}
+	// plainHeaders have no influence on where a request ends, and none on its connection, except those that
+	// parseHead checks.
+	plainHeaders = []string{
+		"Host", "User-Agent", "Accept", "Accept-Encoding", "Content-Length", "Content-Type", "Connection", "Authorization",
+		"If-Match", "If-None-Match", "Dht-Ttl", "Dht-Cluster", "Prefer",
+	}
+)
+
+// parse reads the request at the beginning of f.in. size is its length, or the least number of bytes that are
+// needed to go on.
+func (f *fastPath) parse() (size int, form form) {
+	line, rest, form := cutLine(f.in)
+	if form != plain {
+		return len(f.in) + 1, form
+	}
+	if form := f.parseTarget(line); form != plain {
+		return 0, form
+	}
+	if f.head == nil || !bytes.HasPrefix(rest, f.head) {
+		if form := f.parseHead(rest); form != plain {
+			return len(f.in) + 1, form
+		}
+	}
+	size = len(f.in) - len(rest) + len(f.head) + f.length
+	if size > len(f.in) {
+		return size, partial
+	}
+	return size, plain
+}
+
+// cutLine cuts the first line off a head.
+func cutLine(text []byte) (line, rest []byte, form form) {
+	end := bytes.IndexByte(text, '\n')
+	switch {
+	case end < 0 && len(text) >= fastBuffer:
+		return nil, nil, strange
+	case end < 0:
+		return nil, nil, partial
+	case end == 0 || text[end-1] != '\r':
+		return nil, nil, strange
+	}
+	line = text[:end-1]
+	if slices.ContainsFunc(line, func(c byte) bool { return c < ' ' || c > '~' }) {
+		return nil, nil, strange
+	}
+	return line, text[end+1:], plain
+}
+
+// parseTarget reads the first line of a request.
+func (f *fastPath) parseTarget(line []byte) form {
+	method, line, _ := bytes.Cut(line, []byte(" "))
+	target, proto, _ := bytes.Cut(line, []byte(" "))
+	known := slices.IndexFunc(plainMethods, func(m string) bool { return m == string(method) })
+	if known < 0 || string(proto) != "HTTP/1.1" || !bytes.HasPrefix(target, []byte(keyPrefix)) || bytes.IndexByte(target, '#') >= 0 {
+		return strange
+	}
+	r := f.request
+	r.Method, r.RequestURI = plainMethods[known], string(target)
+	path, query, asks := strings.Cut(r.RequestURI, "?")
+	if asks && (r.Method != http.MethodPost || !isPlainQuery(query)) {
+		return strange
+	}
+	f.url.Path, f.url.RawQuery = path, query
+	if strings.Contains(path, "%") {
+		path, err := url.PathUnescape(path)
+		if err != nil {
+			return unescaped
+		}
+		f.url.Path = path
+	}
+	return plain
+}
+
+// isPlainQuery reports whether a query is like the one of an add, such as add=1&ttl=1.5.
+func isPlainQuery(query string) bool {
+	return query != "" && !strings.ContainsFunc(query, func(c rune) bool {
+		return (c < 'a' || c > 'z') && (c < '0' || c > '9') && !strings.ContainsRune("=&-.", c)
+	})
+}
+
+// parseHead reads the headers at the beginning of text.
+func (f *fastPath) parseHead(text []byte) form {
+	f.head = nil
+	header := make(http.Header)
+	rest := text
+	for {
+		line, after, form := cutLine(rest)
+		if form != plain {
+			return form
+		}
+		rest = after
+		if len(line) == 0 {
+			break
+		}
+		name, value, _ := bytes.Cut(line, []byte(": "))
+		known := slices.IndexFunc(plainHeaders, func(h string) bool { return strings.EqualFold(h, string(name)) })
+		if known < 0 || len(value) == 0 || value[0] == ' ' || value[len(value)-1] == ' ' || header[plainHeaders[known]] != nil {
+			return strange
+		}
+		header[plainHeaders[known]] = []string{string(value)}
+	}
+	length := 0
+	if given := header["Content-Length"]; given != nil {
+		n, err := strconv.ParseUint(given[0], 10, 31)
+		if err != nil || n > kv.SmallValue {
+			return strange
+		}
+		length = int(n)
+	}
+	host, kept := header["Host"], header["Connection"]
+	switch {
+	case host == nil || !isPlainHost(host[0]), kept != nil && !strings.EqualFold(kept[0], "keep-alive"), preferredWait(header) > 0:
+		return strange
+	}
+	delete(header, "Host")
+	f.request.Host, f.request.Header, f.request.ContentLength = host[0], header, int64(length)
+	f.head, f.length = slices.Clone(text[:len(text)-len(rest)]), length
+	return plain
+}
+
+// isPlainHost reports whether a Host header has only characters of names, addresses and ports.
+func isPlainHost(host string) bool {
+	return !strings.ContainsFunc(host, func(c rune) bool {
+		return (c < 'a' || c > 'z') && (c < 'A' || c > 'Z') && (c < '0' || c > '9') && !strings.ContainsRune(".-_:[]", c)
+	})
+}

@@ -1,0 +1,233 @@
+package httpapi_test
+
+import (
+	"bufio"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"pipelinedht/httpapi"
+)
+
+// fixture is a Server over fakes, with clients that connect by TCP or by pipes.
+type fixture struct {
+	table   *fakeTable
+	cluster *fakeCluster
+	server  *httpapi.Server
+	connect func() (net.Conn, error)
+	served  chan error
+}
+
+func newFixture(cfg httpapi.Config) *fixture {
+	f := &fixture{table: newFakeTable(), cluster: newFakeCluster(), served: make(chan error, 1)}
+	cfg.Name, cfg.Table, cfg.Cluster = "peer3", f.table, f.cluster
+	cfg.BrowserHosts = []string{"Node"} // as in ask
+	f.server = httpapi.New(cfg)
+	return f
+}
+
+// start runs a server on a port of its own until the test ends.
+func start(t *testing.T, limits httpapi.Limits) *fixture {
+	t.Helper()
+	return startWith(t, httpapi.Config{Limits: limits})
+}
+
+func startWith(t *testing.T, cfg httpapi.Config) *fixture {
+	t.Helper()
+	f := newFixture(cfg)
+	ln, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	f.connect = func() (net.Conn, error) { return net.Dial("tcp", ln.Addr().String()) }
+	f.serve(t, ln)
+	return f
+}
+
+// simulated runs test with a server and clients in simulated time.
+func simulated(t *testing.T, limits httpapi.Limits, test func(t *testing.T, f *fixture)) {
+	t.Helper()
+	simulatedWith(t, func() httpapi.Config { return httpapi.Config{Limits: limits} }, test)
+}
+
+func simulatedWith(t *testing.T, cfg func() httpapi.Config, test func(t *testing.T, f *fixture)) {
+	t.Helper()
+	synctest.Test(t, func(t *testing.T) {
+		f := newFixture(cfg())
+		ln := &pipes{conns: make(chan net.Conn), closed: make(chan struct{})}
+		f.connect = func() (net.Conn, error) {
+			client, server := net.Pipe()
+			ln.conns <- server
+			synctest.Wait()
+			return client, nil
+		}
+		f.serve(t, ln)
+		test(t, f)
+	})
+}
+
+// pipes is a listener for clients in the same process.
+type pipes struct {
+	conns  chan net.Conn
+	closed chan struct{}
+	once   sync.Once
+}
+
+func (p *pipes) Accept() (net.Conn, error) {
+	select {
+	case nc := <-p.conns:
+		return nc, nil
+	case <-p.closed:
+		return nil, net.ErrClosed
+	}
+}
+
+func (p *pipes) Close() error {
+	p.once.Do(func() { close(p.closed) })
+	return nil
+}
+
+func (p *pipes) Addr() net.Addr { return &net.TCPAddr{} }
+
+func (f *fixture) serve(t *testing.T, ln net.Listener) {
+	go func() { f.served <- f.server.Serve(ln) }()
+	t.Cleanup(func() {
+		if err := f.server.Close(); err != nil {
+			t.Errorf("close: %v", err)
+		}
+		if err := <-f.served; err != nil {
+			t.Errorf("serve: %v", err)
+		}
+		if held := f.table.held.Load(); held != 0 {
+			t.Errorf("%d results of the table were never closed", held)
+		}
+	})
+}
+
+// client is one connection that stays.
+type client struct {
+	net.Conn
+	t      *testing.T
+	reader *bufio.Reader
+}
+
+func (f *fixture) dial(t *testing.T) *client {
+	t.Helper()
+	conn, err := f.connect()
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { conn.Close() })
+	conn.SetDeadline(time.Now().Add(time.Hour))
+	return &client{conn, t, bufio.NewReader(conn)}
+}
+
+// send sends text without waiting for the server to read it. An error shows when the answer is read.
+func (c *client) send(text string) { go io.WriteString(c.Conn, text) }
+
+func (c *client) get(path string) { c.send("GET " + path + " HTTP/1.1\r\nHost: x\r\n\r\n") }
+
+// receive reads the answer to a request with that method.
+func (c *client) receive(method string) answer {
+	c.t.Helper()
+	resp, err := http.ReadResponse(c.reader, &http.Request{Method: method})
+	if err != nil {
+		c.t.Fatalf("answer: %v", err)
+	}
+	defer resp.Body.Close()
+	body, err := io.ReadAll(resp.Body)
+	if err != nil {
+		c.t.Fatalf("answer: %v", err)
+	}
+	return answer{resp.StatusCode, resp.Header, string(body)}
+}
+
+// expectEnd waits until the server has closed the connection.
+func (c *client) expectEnd() {
+	c.t.Helper()
+	var timeout net.Error
+	if _, err := io.Copy(io.Discard, c.reader); errors.As(err, &timeout) && timeout.Timeout() {
+		c.t.Error("the connection is still open")
+	}
+}
+
+// answer is a whole response.
+type answer struct {
+	status int
+	header http.Header
+	body   string
+}
+
+// raw sends the text of one request on a new connection. With hangUp the client sends nothing more.
+func (f *fixture) raw(t *testing.T, request string, hangUp bool) answer {
+	t.Helper()
+	c := f.dial(t)
+	defer c.Close()
+	if hangUp {
+		io.WriteString(c, request)
+		c.Conn.(*net.TCPConn).CloseWrite()
+	} else {
+		c.send(request)
+	}
+	method, _, _ := strings.Cut(request, " ")
+	return c.receive(method)
+}
+
+// ask sends a request. Each header has the form "Name: value".
+func (f *fixture) ask(t *testing.T, method, target, body string, headers ...string) answer {
+	t.Helper()
+	var request strings.Builder
+	fmt.Fprintf(&request, "%s %s HTTP/1.1\r\nHost: node\r\n", method, target)
+	if body != "" {
+		fmt.Fprintf(&request, "Content-Length: %d\r\n", len(body))
+	}
+	for _, header := range headers {
+		request.WriteString(header + "\r\n")
+	}
+	return f.raw(t, request.String()+"Connection: close\r\n\r\n"+body, false)
+}
+
+func (a answer) expect(t *testing.T, status int, body string) {
+	t.Helper()
+	if a.status != status || a.body != body {
+		t.Errorf("got %d %.200q, want %d %.200q", a.status, a.body, status, body)
+	}
+}
+
+// expectLine checks an error. The answer must have the status, and one plain line with the words.
+func (a answer) expectLine(t *testing.T, status int, words ...string) {
+	t.Helper()
+	if a.status != status {
+		t.Errorf("status: got %d %q, want %d", a.status, a.body, status)
+	}
+	line, ok := strings.CutSuffix(a.body, "\n")
+	if !ok || strings.ContainsAny(line, "\r\n") {
+		t.Errorf("body: got %q, want one line", a.body)
+	}
+	a.expectHeader(t, "Content-Type", "text/plain; charset=utf-8")
+	for _, word := range words {
+		if !strings.Contains(line, word) {
+			t.Errorf("body: got %q, want %q in it", line, word)
+		}
+	}
+}
+
+func (a answer) expectHeader(t *testing.T, name, want string) {
+	t.Helper()
+	if got := a.header.Get(name); got != want {
+		t.Errorf("%s: got %q, want %q", name, got, want)
+	}
+}
+
+// firstLine returns the answer without the lines behind the first one.
+func (a answer) firstLine() answer {
+	a.body = strings.SplitAfter(a.body, "\n")[0]
+	return a
+}

@@ -1,0 +1,27 @@
+package httpapi
+
+import (
+	"net/http"
+	"strings"
+
+	"pipelinedht/partition"
+	"pipelinedht/partition/kv"
+)
+
+// health answers 200 without a body if check returns nil. Otherwise it answers 503 with the reason. Every
+// client gets the status. The reason has the names of other nodes, so only clients with a token get it.
+func (s *Server) health(check func() error) handler {
+	return func(_ http.ResponseWriter, r *http.Request) error {
+		err := check()
+		switch {
+		case err == nil:
+			return nil
+		case s.authorize(r, kv.AnyToken, "") != nil:
+			return faultf(http.StatusServiceUnavailable, "not ready: send a token to learn why")
+		case fromBrowser(r.Header) && !s.isOwnName(hostOf(r.Host)):
+			return faultf(http.StatusServiceUnavailable, "not ready: use the address of the node itself to learn why")
+		}
+		why := strings.TrimPrefix(err.Error(), partition.ErrUnavailable.Error()+": ")
+		return faultf(http.StatusServiceUnavailable, "not ready: %s", why)
+	}
+}

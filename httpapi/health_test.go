@@ -1,0 +1,21 @@
+package httpapi_test
+
+import (
+	"testing"
+
+	"pipelinedht/httpapi"
+)
+
+func TestHealth(t *testing.T) {
+	f := start(t, httpapi.Limits{})
+	for _, path := range []string{"/", "/healthz", "/readyz"} {
+		f.ask(t, "HEAD", path, "").expect(t, 200, "")
+	}
+	f.cluster.fail = errNotReady
+	f.ask(t, "GET", "/healthz", "").expect(t, 200, "")
+	for _, path := range []string{"/", "/readyz"} {
+		a := f.ask(t, "GET", path, "").firstLine()
+		a.expectLine(t, 503, "not ready: the copies are not in sync yet")
+		a.expectHeader(t, "Retry-After", "1")
+	}
+}

@@ -1,0 +1,43 @@
+package httpapi
+
+import (
+	"fmt"
+	"strings"
+)
+
+// ParseContacts reads a join list. Its entries are name:host:port, separated by CR LF, LF, commas or blanks.
+// Errors are ErrJoin, and have the number of the entry, counted from 1.
+func ParseContacts(list string) ([]Contact, error) {
+	var contacts []Contact
+	entries := strings.FieldsFunc(list, func(r rune) bool {
+		return r == '\r' || r == '\n' || r == ',' || r == ' ' || r == '\t'
+	})
+	for i, entry := range entries {
+		contact, err := parseContact(entry)
+		if err != nil {
+			return nil, fmt.Errorf("%w: entry %d: %w", ErrJoin, i+1, err)
+		}
+		contacts = append(contacts, contact)
+	}
+	if len(contacts) > maxContacts {
+		return nil, fmt.Errorf("%w: the list has %d entries: name up to %d; one reachable node is enough", ErrJoin, len(contacts), maxContacts)
+	}
+	if len(contacts) == 0 {
+		return nil, fmt.Errorf("%w: the list is empty: name peers of the cluster to join as name:host:port, one per line", ErrJoin)
+	}
+	return contacts, nil
+}
+
+func parseContact(entry string) (Contact, error) {
+	name, address, _ := strings.Cut(entry, ":")
+	if name == "" || !strings.Contains(address, ":") {
+		return Contact{}, fmt.Errorf("%q is not name:host:port", shorten(entry))
+	}
+	if err := CheckName(name); err != nil {
+		return Contact{}, err
+	}
+	if err := CheckAddress(address); err != nil {
+		return Contact{}, err
+	}
+	return Contact{Name: name, Address: address}, nil
+}

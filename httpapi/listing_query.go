@@ -1,0 +1,135 @@
+package httpapi
+
+import (
+	"maps"
+	"net/http"
+	"net/url"
+	"slices"
+	"strconv"
+
+	"pipelinedht/partition"
+)
+
+// listQuery has the parameters of a listing or feed.
+type listQuery struct {
+	partition.Listing
+	watch bool
+	since string // where a feed continues; empty if it begins with all existing keys
+	// snapshot asks for all records of one partition at one moment.
+	snapshot bool
+	count    bool // the client wants only the number of keys
+}
+
+// parseListQuery reads the parameters of a listing or feed. ring is the map of the cluster. It is nil if the
+// node has none.
+func parseListQuery(query string, ring *partition.Map) (l listQuery, err error) {
+	given, err := url.ParseQuery(query)
+	if err != nil {
+		return l, faultf(http.StatusBadRequest, "the query cannot be parsed: %w; percent-encode its values", err)
+	}
+	l.Own = query == "" || len(given) == 1 && given.Has(cacheBuster)
+	delete(given, cacheBuster)
+	for _, name := range slices.Sorted(maps.Keys(given)) {
+		text := given[name][0]
+		if len(given[name]) > 1 {
+			return l, faultf(http.StatusBadRequest, "the parameter %s is given %d times", shorten(name), len(given[name]))
+		}
+		if given.Has("count") && slices.Contains(notWithCount, name) {
+			return l, faultf(http.StatusBadRequest, "a count takes no %s: beside it give only prefix, after and partition", name)
+		}
+		ok := true
+		switch name {
+		case "prefix":
+			l.Prefix = []byte(text)
+		case "after":
+			l.After = positionIn(text)
+		case "delimiter":
+			l.Delimiter = []byte(text)
+		case "values":
+			if text != "" {
+				l.Values, err = strconv.ParseBool(text)
+			} else {
+				l.Values = true
+			}
+			ok = err == nil
+		case watchQuery:
+			l.watch = text == "" || text == "true"
+			ok = l.watch
+		case "snapshot":
+			l.snapshot = true
+			ok = text == "" && given.Has("partition") && (len(given) == 2 || len(given) == 3 && given.Has("prefix"))
+		case "count":
+			l.count = true
+			ok = text == "" || text == "true"
+		case "since":
+			l.since = text
+			ok = text != "" && given[watchQuery] != nil
+		case "limit":
+			l.Limit, err = strconv.Atoi(text)
+			ok = err == nil && l.Limit > 0
+		case "partition":
+			var p uint64
+			p, err = strconv.ParseUint(text, 10, 32)
+			l.Partitions = []partition.ID{partition.ID(p)}
+			ok = err == nil && (ring == nil || int(p) < len(ring.Table))
+		default:
+			return l, faultf(http.StatusBadRequest, "unknown parameter %q: a listing takes prefix, after, limit, delimiter, values, "+
+				"partition, count and snapshot; a watch also takes watch and since", shorten(name))
+		}
+		if !ok {
+			return l, faultf(http.StatusBadRequest, "%s=%s: %s", name, shorten(text), listingHelp[name])
+		}
+	}
+	l.Values = l.Values || l.watch && given["values"] == nil
+	return l, nil
+}
+
+// listParameters are the parameters that the header Link of a page may have, and those of watches and snapshots.
+var listParameters = []string{"prefix", "after", "delimiter", "values", "limit", "partition", "snapshot", watchQuery, "since"}
+
+// notWithCount are the parameters that a count refuses, because a client would expect them to have an effect.
+var notWithCount = []string{"delimiter", "values", "limit", "snapshot", watchQuery, "since"}
+
+// isListingAtRoot reports whether a request for "/" means a listing. An earlier release sent Link as
+// </db?after=...>, so its pagers put only the host in front of it. With the present <?after=...> they ask for
+// "/". Health checks may add parameters of their own, so all parameters must be those of a listing.
+func isListingAtRoot(r *http.Request) bool {
+	if r.URL.Path != "/" || r.Method != http.MethodGet && r.Method != http.MethodHead {
+		return false
+	}
+	given := r.URL.Query()
+	delete(given, cacheBuster)
+	for name := range given {
+		if !slices.Contains(listParameters, name) {
+			return false
+		}
+	}
+	return len(given) > 0
+}
+
+// listingHelp says which values a parameter may have.
+var listingHelp = map[string]string{
+	"values":    "write &values to include values, or leave it out",
+	"limit":     "give an integer of at least 1",
+	"partition": "give the number of a partition; /dht/ring lists them, from 0",
+	"snapshot":  "write partition=N&snapshot, and nothing else but a prefix",
+	"count":     "write &count without a value",
+	watchQuery:  "write &watch to stream changes, or leave it out",
+	"since":     `give now, or the last "id" of a watch, together with &watch`,
+}
+
+// listFormOf returns the form that the client accepts.
+func listFormOf(h http.Header, values bool) (listForm, error) {
+	text, lines, json := accepted(h)
+	switch {
+	case lines > 0 && lines >= max(text, json):
+		return formLines, nil
+	case json > 0 && json >= text:
+		return formJSON, nil
+	case !values:
+		return formText, nil
+	case text > 0:
+		return formText, faultf(http.StatusNotAcceptable, "text/plain cannot carry values: accept application/x-ndjson or application/json")
+	}
+	return formLines, nil
+}

@@ -1,0 +1,202 @@
+package httpapi
+
+import (
+	"bufio"
+	"context"
+	"encoding/base64"
+	"net/http"
+	"unicode/utf8"
+
+	"pipelinedht/httpapi/record"
+	"pipelinedht/partition"
+	"pipelinedht/partition/kv"
+)
+
+// listingWriter writes a listing in one of its forms.
+type listingWriter struct {
+	loader kv.Loader
+	ctx    context.Context
+	form   listForm
+	values bool
+	before string // text before the next key of formArray, or the next line of formLines
+	behind string // text behind each line of formLines
+	client pacedWriter
+	buf    *bufio.Writer // in front of client; stores its errors
+}
+
+func (o *listingWriter) contentType() string {
+	return [...]string{
+		formText: "text/plain; charset=utf-8", formLines: "application/x-ndjson",
+		formArray: "application/json", formJSON: "application/json",
+	}[o.form]
+}
+
+// items writes keys and common prefixes, one per line, in all forms except formJSON.
+func (o *listingWriter) items(items []partition.Listed) error {
+	for i := range items {
+		switch o.form {
+		case formText:
+			o.buf.Write(append(AppendLine(o.buf.AvailableBuffer(), items[i].Key), '\r', '\n'))
+			continue
+		case formArray:
+			o.buf.WriteString(o.before)
+			writeKey(o.buf, items[i].Key)
+			o.before = ",\n"
+			continue
+		}
+		written, err := o.record(o.before, &items[i])
+		if err != nil {
+			return err
+		}
+		if written {
+			o.buf.WriteString(o.behind)
+		}
+	}
+	return o.buf.Flush()
+}
+
+// object writes a page as one JSON object.
+func (o *listingWriter) object(page partition.Page) error {
+	var keys, prefixes []partition.Listed
+	for _, item := range page.Items {
+		if item.IsPrefix {
+			prefixes = append(prefixes, item)
+		} else {
+			keys = append(keys, item)
+		}
+	}
+	if o.values {
+		before := `{"records":[`
+		for i := range keys {
+			written, err := o.record(before, &keys[i])
+			if err != nil {
+				return err
+			}
+			if written {
+				before = ","
+			}
+		}
+		if before != "," {
+			o.buf.WriteString(before)
+		}
+	} else {
+		o.keys(`{"keys":[`, keys)
+	}
+	o.keys(`],"prefixes":[`, prefixes)
+	o.buf.WriteByte(']')
+	if page.Next != nil {
+		o.next(page.Next)
+	}
+	o.buf.WriteString("}\n")
+	return nil
+}
+
+// next writes where the next page begins, for the parameter after. Readers of the last release find a key
+// that is no text in next64.
+func (o *listingWriter) next(key []byte) {
+	o.buf.WriteString(`,"next":`)
+	if isPlainText(key) && positionOf(key) == string(key) {
+		record.WriteString(o.buf, key)
+		return
+	}
+	record.WriteString(o.buf, marked(key))
+	o.buf.WriteString(`,"next64":"` + base64.StdEncoding.EncodeToString(key) + `"`)
+}
+
+// isPlainText reports whether a key can stand in JSON as it is.
+func isPlainText(key []byte) bool { return utf8.Valid(key) && !record.HasC1(key) }
+
+// keys writes keys as elements of an array.
+func (o *listingWriter) keys(before string, items []partition.Listed) {
+	o.buf.WriteString(before)
+	for i, item := range items {
+		if i > 0 {
+			o.buf.WriteByte(',')
+		}
+		writeKey(o.buf, item.Key)
+	}
+}
+
+// writeKey writes a key as a JSON string, or as {"key64":"..."} if it is not UTF-8.
+func writeKey(w *bufio.Writer, key []byte) {
+	if isPlainText(key) {
+		record.WriteString(w, key)
+		return
+	}
+	w.WriteByte('{')
+	record.WriteMember(w, "key", key)
+	w.WriteByte('}')
+}
+
+// record writes before, and then the record of an item. If the key was deleted since the page was made, it
+// writes nothing and returns false.
+func (o *listingWriter) record(before string, item *partition.Listed) (written bool, err error) {
+	err = o.loader.Load(o.ctx, item, func(e kv.Entry) error {
+		return o.withRecord(&e, func(r *record.Record) {
+			written = true
+			o.buf.WriteString(before)
+			r.Write(o.buf)
+		})
+	})
+	return written, err
+}
+
+// withRecord calls write with the record of an entry.
+func (o *listingWriter) withRecord(e *kv.Entry, write func(*record.Record)) error {
+	if e.Large {
+		o.client.hurry(true)
+		defer o.client.hurry(false)
+	}
+	line := record.Record{Key: string(e.Key), IsPrefix: e.IsPrefix}
+	if !e.IsPrefix {
+		line.Version, line.Modified, line.TTL = uint64(e.Record.Stamp), modified(e.Record.Stamp), e.TTL
+		if o.values {
+			c, err := partition.ContentOf(e.Record.Value)
+			if err != nil {
+				return err
+			}
+			line.Value, line.Type = c.Bytes, c.MediaType
+		}
+	}
+	write(&line)
+	return nil
+}
+
+// end sends the rest. If an error comes before the first byte, end returns it, and the client gets it as its
+// answer. After that byte the client has got status 200 and a part of the listing. So end breaks the
+// connection, which tells the client that the listing is incomplete.
+func (o *listingWriter) end(err error) error {
+	if err == nil && o.form == formArray {
+		o.buf.WriteString("]\n")
+	}
+	if err == nil {
+		err = o.buf.Flush()
+	}
+	switch {
+	case err == nil:
+		err = o.client.finish()
+	case !o.client.begun:
+		o.client.w.Header().Del("Link")
+		return err
+	}
+	if err != nil {
+		panic(http.ErrAbortHandler)
+	}
+	return nil
+}
+
+// AppendLine appends key in the form of the text listing, without CR LF. It writes '%' and the bytes 0 to 31
+// and 127 as %XX. In a key with C1 control characters, it also writes all bytes that are not ASCII as %XX. So
+// each line is one key, and unescaping the line gives the key back.
+func AppendLine(buf, key []byte) []byte {
+	const digits = "0123456789ABCDEF"
+	hasC1 := record.HasC1(key)
+	for _, c := range key {
+		if c < 0x20 || c == 0x7f || c == '%' || hasC1 && c >= 0x80 {
+			buf = append(buf, '%', digits[c>>4], digits[c&15])
+		} else {
+			buf = append(buf, c)
+		}
+	}
+	return buf
+}

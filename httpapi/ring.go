@@ -1,0 +1,71 @@
+package httpapi
+
+import (
+	"net/http"
+
+	"pipelinedht/partition"
+	"pipelinedht/partition/kv"
+)
+
+// showRing answers with the map. With ?key=K it answers where that key is stored. The ETag is the ring
+// version.
+func (s *members) showRing(w http.ResponseWriter, r *http.Request) error {
+	query, err := parametersOf(r, "key")
+	if err != nil {
+		return err
+	}
+	_, noneMatch, err := conditions(r.Header)
+	if err != nil {
+		return err
+	}
+	key := query.Get("key")
+	if query.Has("key") && (key == "" || len(key) > kv.MaxLegacyKey) {
+		return faultf(http.StatusBadRequest, "the key in the query has %d bytes: give 1 to %d", len(key), kv.MaxLegacyKey)
+	}
+	m, err := s.cluster.AwaitRing(r.Context())
+	if err != nil {
+		return err
+	}
+	tellCluster(w, m)
+	setHeader(w, "ETag", tagOf(uint64(m.Version)))
+	switch {
+	case noneMatch.given && noneMatch.matches(true, uint64(m.Version)):
+		return errNotModified
+	case key == "":
+		return s.room.writeJSON(w, r, m)
+	}
+	return s.room.writeJSON(w, r, placeOf(m, []byte(key)))
+}
+
+// place says where one key is stored.
+type place struct {
+	Version   partition.Version `json:"version"`
+	Partition partition.ID      `json:"partition"`
+	Epoch     partition.Epoch   `json:"epoch"`
+	Term      partition.Term    `json:"term"`
+	Primary   partition.Peer    `json:"primary"`
+	InSync    []partition.Peer  `json:"in_sync"`
+	Target    []partition.Peer  `json:"target"` // preferred primary first
+}
+
+func placeOf(m *partition.Map, key []byte) place {
+	id := partition.Of(key, m.Settings.Partitions)
+	row := &m.Table[id]
+	peers := func(ids ...partition.NodeID) []partition.Peer {
+		all := make([]partition.Peer, len(ids))
+		for i, id := range ids {
+			all[i], _ = m.Peer(id)
+			all[i].ID = id // m.Peer does not set it for a peer that was just removed
+		}
+		return all
+	}
+	return place{
+		Version:   m.Version,
+		Partition: id,
+		Epoch:     row.Epoch,
+		Term:      row.Term,
+		Primary:   peers(row.Primary)[0],
+		InSync:    peers(row.InSync...),
+		Target:    peers(row.Target...),
+	}
+}

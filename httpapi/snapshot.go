@@ -1,0 +1,54 @@
+package httpapi
+
+import (
+	"bufio"
+	"fmt"
+	"net/http"
+	"time"
+
+	"pipelinedht/partition"
+	"pipelinedht/partition/kv"
+)
+
+// serveSnapshot streams all records that a partition had at one moment. The first line has the number of the
+// partition and the time.
+func (s *lists) serveSnapshot(w http.ResponseWriter, r *http.Request, l *partition.Listing) error {
+	snapshot, err := s.service.Snapshot(callerOf(s.service, r), l.Partitions[0], l.Prefix)
+	if err != nil {
+		return err
+	}
+	defer snapshot.Close()
+	waitWithoutEnd(w)
+	out := listingWriter{
+		loader: snapshot.Loader, ctx: r.Context(), form: formLines, values: true, before: "\n",
+		// A short snapshot gets a length. A long one would take much memory, and its last line shows that it
+		// is complete.
+		client: pacedWriter{w: w, room: kv.SmallValue},
+	}
+	out.buf = bufio.NewWriterSize(&out.client, listingBuffer)
+	w.Header().Set("Content-Type", out.contentType())
+	if r.Method == http.MethodHead {
+		return nil
+	}
+	begun := false
+	err = snapshot.Read(r.Context(), out.client.hurry, func(page partition.Page) error {
+		if !begun {
+			begun = true
+			fmt.Fprintf(out.buf, `{"event":"snapshot","partition":%d,"cluster":%q,"time":%q,"end":%q}`,
+				l.Partitions[0], page.Cluster, time.Now().UTC().Format(time.RFC3339), snapshotEnd)
+		}
+		return out.items(page.Items)
+	})
+	if !begun {
+		return err
+	}
+	if err == nil {
+		out.buf.WriteString(snapshotEnd + "\n")
+	}
+	return out.end(err)
+}
+
+// snapshotEnd is added to the last line of a snapshot, and to no other line. The first line announces it. So
+// a reader can check that the snapshot is complete, whatever is between the reader and the node. The same
+// check works for each partition in a backup. A JSON parser ignores it.
+const snapshotEnd = " "

@@ -1,0 +1,89 @@
+package httpapi_test
+
+import (
+	"fmt"
+	"net/http/httptest"
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"pipelinedht/httpapi"
+)
+
+// TestHotKeysAreFoundInAnyTraffic lets one key of many get a third of all requests. The node remembers only a few
+// of them.
+func TestHotKeysAreFoundInAnyTraffic(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newFixture(httpapi.Config{})
+		ask := func(requests int, pause time.Duration) httpapi.Usage {
+			for i := range requests {
+				key := "hot"
+				if i%3 > 0 {
+					key = fmt.Sprint(i)
+				}
+				f.server.ServeHTTP(httptest.NewRecorder(), httptest.NewRequest("GET", "/db/"+key, nil))
+				time.Sleep(pause)
+			}
+			u, _ := f.server.Usage()
+			return u
+		}
+		for _, c := range []struct {
+			requests int
+			pause    time.Duration
+		}{{90, time.Second}, {60000, time.Millisecond}, {20, time.Minute / 2}, {600, time.Second / 4}} {
+			rate := float64(time.Second) / float64(c.pause) / 3
+			got := ask(c.requests, c.pause).HotKeys
+			if rate < .1 && len(got) == 0 {
+				continue
+			}
+			if len(got) != 1 || got[0].Key != "hot" || got[0].Rate < rate/2 || got[0].Rate > rate*2 {
+				t.Errorf("a request each %v: got %+v, want one hot key with %.2f requests a second", c.pause, got, rate)
+			}
+		}
+	})
+}
+
+// A client may see the state of a cluster, but not all of its keys.
+func TestTheStatusHasOnlyKeysThatItsClientMayRead(t *testing.T) {
+	file := newTokenFile(t, map[string]string{"watcher": "metrics", "reader": "metrics read:a/"})
+	f := startWith(t, httpapi.Config{Access: file.open()})
+	with := func(name string) string { return "Authorization: Bearer " + file.tokens[name] }
+	c := f.dial(t)
+	for range 20 {
+		for _, path := range []string{"/db/a/k%FF", "/db/b/k"} { // the second one is refused
+			c.send("GET " + path + " HTTP/1.1\r\nHost: node\r\n" + with("reader") + "\r\n\r\n")
+			c.receive("GET")
+		}
+	}
+	u, connections := f.server.Usage()
+	if len(u.HotKeys) != 1 || string(u.HotKeys[0].Key64) != "a/k\xff" {
+		t.Errorf("hot keys: got %+v, want the one that could be read", u.HotKeys)
+	}
+	if reader := (httpapi.Client{Name: "reader", Address: "127.0.0.1", Connections: 1}); connections != 1 || !slices.Equal(u.Clients, []httpapi.Client{reader}) {
+		t.Errorf("got %d connections of %+v, want one of %+v", connections, u.Clients, reader)
+	}
+	u.Add(&httpapi.Usage{
+		Clients: []httpapi.Client{{Name: "reader", Address: "127.0.0.1", Connections: 1}, {Address: "::1", Connections: 500}},
+		HotKeys: []httpapi.HotKey{{Key64: []byte("a/k\xff"), Rate: 1}, {Key: "b/k", Rate: 900}},
+	})
+	if len(u.Clients) != 2 || u.Clients[0].Connections != 500 || u.Clients[1].Connections != 2 || u.HotKeys[0].Key != "b/k" {
+		t.Errorf("the usage of two nodes: got %+v", u)
+	}
+	f.cluster.says = u
+	for name, want := range map[string]bool{"watcher": false, "reader": true} {
+		body := f.ask(t, "GET", "/dht/status", "", with(name)).body
+		if strings.Contains(body, "YS9r/w==") != want || strings.Contains(body, "b/k") || !strings.Contains(body, "::1") {
+			t.Errorf("%s: got %s", name, body)
+		}
+	}
+}
+
+func TestStatusIsJSON(t *testing.T) {
+	f := start(t, httpapi.Limits{})
+	f.ask(t, "GET", "/dht/raft", "").expect(t, 200, `{"state":"leader","term":4}`+"\n")
+	a := f.ask(t, "GET", "/dht/status", "")
+	a.expect(t, 200, `{"name":"peer3"}`+"\n")
+	a.expectHeader(t, "Content-Type", "application/json")
+}

@@ -1,0 +1,67 @@
+package httpapi
+
+import (
+	"errors"
+	"net/http"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"pipelinedht/httpapi/record"
+	"pipelinedht/partition/kv"
+)
+
+const (
+	ttlHeader = "DHT-TTL"
+	ttlQuery  = "ttl"
+	noTTL     = "none" // with PATCH: the value is to live for ever
+	keepTTL   = "keep" // with PUT and POST: the new value ends when the present one would
+)
+
+// ttlOf returns the time to live that a request gives its value, 0 if it gives none. Instead of a time it may
+// have a word; says reports whether it has.
+func ttlOf(r *http.Request, word string) (ttl time.Duration, says bool, err error) {
+	all := r.Header["Dht-Ttl"]
+	if r.URL.RawQuery != "" {
+		all = slices.Concat(all, r.URL.Query()[ttlQuery])
+	}
+	switch {
+	case len(all) == 0:
+		return 0, false, nil
+	case len(all) > 1:
+		return 0, false, faultf(http.StatusBadRequest, "%s is given %d times, as header or as ?%s=: give it once", ttlHeader, len(all), ttlQuery)
+	}
+	text := strings.TrimSpace(all[0])
+	if word != "" && text == word {
+		return 0, true, nil
+	}
+	if ttl, err = ParseTTL(text); err != nil {
+		err = faultf(http.StatusBadRequest, "%s %s: %w", ttlHeader, shorten(text), err)
+	}
+	return ttl, false, err
+}
+
+// ParseTTL reads a time to live. Its error says how to write one.
+func ParseTTL(text string) (time.Duration, error) {
+	number, unit, times := text, "s", time.Duration(1)
+	if days, ok := strings.CutSuffix(text, "d"); ok { // time.ParseDuration does not know days
+		number, unit, times = days, "h", 24
+	}
+	ttl, err := time.ParseDuration(text)
+	if _, notNumber := strconv.ParseFloat(number, 64); notNumber == nil {
+		ttl, err = time.ParseDuration(number + unit)
+	}
+	if err != nil || ttl < time.Millisecond || ttl > kv.MaxTTL/times {
+		return 0, errors.New("give the TTL in seconds or as in 30s, 15m, 24h and 7d, up to 100 years; " +
+			"leave it out for no expiry")
+	}
+	return ttl * times, nil
+}
+
+// setTTL sets the header with the seconds that a value has left to live.
+func setTTL(w http.ResponseWriter, ttl time.Duration) {
+	if ttl > 0 {
+		setHeader(w, ttlHeader, strconv.FormatInt(record.Seconds(ttl), 10))
+	}
+}
