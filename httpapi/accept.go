@@ -9,13 +9,13 @@ import (
 // wantsJSON reports whether a request prefers JSON to plain text. Clients that name neither, as curl and
 // browsers do, get text.
 func wantsJSON(h http.Header) bool {
-	text, _, json := accepted(h)
+	text, _, json := parseAccept(h)
 	return json > 0 && json >= text
 }
 
-// accepted returns how much a request prefers plain text, lines of JSON and JSON, from 0 to 1 (RFC 9110,
+// parseAccept returns how much a request prefers plain text, lines of JSON and JSON, from 0 to 1 (RFC 9110,
 // section 12.5.1).
-func accepted(h http.Header) (text, lines, json float64) {
+func parseAccept(h http.Header) (text, lines, json float64) {
 	for _, line := range h["Accept"] {
 		for part := range strings.SplitSeq(line, ",") {
 			kind, params, _ := strings.Cut(part, ";")

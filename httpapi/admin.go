@@ -72,19 +72,19 @@ type LeaveCanceler interface {
 	CancelLeave(ctx context.Context) error
 }
 
-// members answers the requests about the cluster and its nodes.
-type members struct {
+// adminHandler answers the requests about the cluster and its nodes.
+type adminHandler struct {
 	cluster Cluster
-	room    *capacity
+	limiter *limiter
 }
 
-func (s *members) showRaft(w http.ResponseWriter, r *http.Request) error {
-	return s.room.writeJSON(w, r, s.cluster.Raft())
+func (s *adminHandler) showRaft(w http.ResponseWriter, r *http.Request) error {
+	return s.limiter.writeJSON(w, r, s.cluster.Raft())
 }
 
 // listPeers answers with the names of all peers, this node first. Each name has CR LF behind it. In JSON the
 // answer is an array of strings.
-func (s *members) listPeers(w http.ResponseWriter, r *http.Request) error {
+func (s *adminHandler) listPeers(w http.ResponseWriter, r *http.Request) error {
 	// Without a map the node would say that it is alone.
 	if _, err := s.cluster.AwaitRing(r.Context()); err != nil {
 		return err
@@ -92,7 +92,7 @@ func (s *members) listPeers(w http.ResponseWriter, r *http.Request) error {
 	peers := s.cluster.Peers()
 	w.Header().Set("Vary", "Accept")
 	if wantsJSON(r.Header) {
-		return s.room.writeJSON(w, r, peers)
+		return s.limiter.writeJSON(w, r, peers)
 	}
 	w.Header().Set("Content-Type", "text/plain; charset=utf-8")
 	writeValue(w, r, []byte(strings.Join(peers, "\r\n")+"\r\n"))
@@ -101,8 +101,8 @@ func (s *members) listPeers(w http.ResponseWriter, r *http.Request) error {
 
 // join reads a join list, and the node joins that cluster. The headers of the answer say what happened to the
 // keys that the node brought.
-func (s *members) join(w http.ResponseWriter, r *http.Request) error {
-	body, release, err := s.room.readBody(w, r, maxList, "join list")
+func (s *adminHandler) join(w http.ResponseWriter, r *http.Request) error {
+	body, release, err := s.limiter.readBody(w, r, maxJoinListBytes, "join list")
 	defer release()
 	if err != nil {
 		return err
@@ -111,7 +111,7 @@ func (s *members) join(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	}
-	waitWithoutEnd(w)
+	clearDeadlines(w)
 	report, err := s.cluster.Join(r.Context(), contacts)
 	if err != nil {
 		return err
@@ -127,47 +127,47 @@ func (s *members) join(w http.ResponseWriter, r *http.Request) error {
 }
 
 // leave makes the node leave its cluster. With ?alone=true the node will be used alone, so it is ready then.
-func (s *members) leave(w http.ResponseWriter, r *http.Request) error {
+func (s *adminHandler) leave(w http.ResponseWriter, r *http.Request) error {
 	if r.Method == http.MethodDelete {
 		return withoutQuery(s.cancelLeave)(w, r)
 	}
 	if err := checkLeaveByGet(r); err != nil {
 		return err
 	}
-	alone, err := switchIn(r, "alone")
+	alone, err := boolParam(r, "alone")
 	if err != nil {
 		return err
 	}
-	waitWithoutEnd(w)
+	clearDeadlines(w)
 	return s.cluster.Leave(r.Context(), alone)
 }
 
 // cancelLeave takes back the leave that is under way. It has a method of its own, not a parameter, because a
 // release that ignores the parameter would leave.
-func (s *members) cancelLeave(_ http.ResponseWriter, r *http.Request) error {
+func (s *adminHandler) cancelLeave(_ http.ResponseWriter, r *http.Request) error {
 	cluster, ok := s.cluster.(LeaveCanceler)
 	if !ok {
-		return faultf(http.StatusNotImplemented, "this server cannot cancel a leave")
+		return httpErrorf(http.StatusNotImplemented, "this server cannot cancel a leave")
 	}
 	return cluster.CancelLeave(r.Context())
 }
 
 // forget reads the name of a peer that is gone for good, and removes it from the cluster. With
 // ?lose-data=true the data that only this peer has is given up.
-func (s *members) forget(w http.ResponseWriter, r *http.Request) error {
-	loseData, err := switchIn(r, "lose-data")
+func (s *adminHandler) forget(w http.ResponseWriter, r *http.Request) error {
+	loseData, err := boolParam(r, "lose-data")
 	if err != nil {
 		return err
 	}
 	const maxBody = 4 * MaxName // a name or an id, with blanks around it
-	body, release, err := s.room.readBody(w, r, maxBody, "name")
+	body, release, err := s.limiter.readBody(w, r, maxBody, "name")
 	defer release()
 	if err != nil {
 		return err
 	}
 	name := strings.TrimSpace(string(body))
 	if err := CheckName(name); err != nil {
-		return faultf(http.StatusBadRequest, "the body must be the name of a peer: %w", err)
+		return httpErrorf(http.StatusBadRequest, "the body must be the name of a peer: %w", err)
 	}
 	report, err := s.cluster.Forget(r.Context(), name, loseData)
 	if err != nil {
@@ -182,17 +182,17 @@ func (s *members) forget(w http.ResponseWriter, r *http.Request) error {
 
 // recover answers with the data that the node would keep of a cluster that has lost its majority. With POST,
 // the node gives that cluster up.
-func (s *members) recover(w http.ResponseWriter, r *http.Request) error {
+func (s *adminHandler) recover(w http.ResponseWriter, r *http.Request) error {
 	if r.Method != http.MethodPost {
 		plan, err := s.cluster.Recovery()
 		if err != nil {
 			return err
 		}
-		return s.room.writeJSON(w, r, plan)
+		return s.limiter.writeJSON(w, r, plan)
 	}
-	if _, err := parametersOf(r); err != nil {
+	if _, err := parseQuery(r); err != nil {
 		return err
 	}
-	waitWithoutEnd(w)
+	clearDeadlines(w)
 	return s.cluster.Recover(r.Context())
 }

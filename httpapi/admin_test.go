@@ -11,19 +11,19 @@ import (
 	"pipelinedht/partition"
 )
 
-func TestPeersAreListedOneALine(t *testing.T) {
+func TestPeersAreListedOnePerLine(t *testing.T) {
 	f := start(t, httpapi.Limits{})
-	f.ask(t, "GET", "/dht/peers", "").expect(t, 200, "peer3\r\npeer1\r\npeer2\r\n")
-	a := f.ask(t, "GET", "/dht/peers", "", "Accept: application/json")
+	f.do(t, "GET", "/dht/peers", "").expect(t, 200, "peer3\r\npeer1\r\npeer2\r\n")
+	a := f.do(t, "GET", "/dht/peers", "", "Accept: application/json")
 	a.expect(t, 200, `["peer3","peer1","peer2"]`+"\n")
 	a.expectHeader(t, "Content-Type", "application/json")
 }
 
-func TestJoinHandsTheListOnAndReports(t *testing.T) {
+func TestJoinPassesContactsAndReports(t *testing.T) {
 	for _, method := range []string{"POST", "PUT"} {
 		f := start(t, httpapi.Limits{})
 		f.cluster.report = httpapi.JoinReport{Imported: 12, Replaced: 4, Lost: 3, Waiting: 5}
-		a := f.ask(t, method, "/dht/join", "peer1:a:1\r\npeer2:b:2")
+		a := f.do(t, method, "/dht/join", "peer1:a:1\r\npeer2:b:2")
 		a.expect(t, 200, "")
 		a.expectHeader(t, "DHT-Imported", "12")
 		a.expectHeader(t, "DHT-Import-Replaced", "4")
@@ -37,15 +37,15 @@ func TestJoinHandsTheListOnAndReports(t *testing.T) {
 	}
 }
 
-func TestJoinOfAPeerSaysSo(t *testing.T) {
+func TestJoinOfAMemberSaysSo(t *testing.T) {
 	f := start(t, httpapi.Limits{})
 	f.cluster.report.AlreadyMember = true
-	a := f.ask(t, "POST", "/dht/join", "peer1:a:1")
+	a := f.do(t, "POST", "/dht/join", "peer1:a:1")
 	a.expect(t, 200, "")
 	a.expectHeader(t, "DHT-Already-Member", "true")
 }
 
-func TestChangesOfTheClusterThatAreRefused(t *testing.T) {
+func TestMembershipErrorsMapToStatuses(t *testing.T) {
 	for _, c := range []struct {
 		name   string
 		err    error
@@ -61,8 +61,8 @@ func TestChangesOfTheClusterThatAreRefused(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			f := start(t, httpapi.Limits{})
 			f.cluster.fail = c.err
-			f.ask(t, "POST", "/dht/join", "peer1:a:1").expectLine(t, c.status, c.words)
-			f.ask(t, "POST", "/dht/leave", "").expectLine(t, c.status, c.words)
+			f.do(t, "POST", "/dht/join", "peer1:a:1").expectLine(t, c.status, c.words)
+			f.do(t, "POST", "/dht/leave", "").expectLine(t, c.status, c.words)
 		})
 	}
 }
@@ -70,23 +70,23 @@ func TestChangesOfTheClusterThatAreRefused(t *testing.T) {
 func TestLeave(t *testing.T) {
 	f := start(t, httpapi.Limits{})
 	for i, method := range []string{"GET", "POST"} {
-		f.ask(t, method, "/dht/leave", "").expect(t, 200, "")
+		f.do(t, method, "/dht/leave", "").expect(t, 200, "")
 		if f.cluster.left != i+1 || f.cluster.alone {
 			t.Errorf("%s: left %d times, want %d; alone: %v", method, f.cluster.left, i+1, f.cluster.alone)
 		}
 	}
-	a := f.ask(t, "HEAD", "/dht/leave", "")
+	a := f.do(t, "HEAD", "/dht/leave", "")
 	a.expect(t, 405, "")
 	a.expectHeader(t, "Allow", "GET, POST, DELETE")
 	if f.cluster.left != 2 {
 		t.Errorf("HEAD: left %d times, want none beyond the 2 before", f.cluster.left)
 	}
-	f.ask(t, "POST", "/dht/leave?alone=perhaps", "").expectLine(t, 400, "alone=true")
-	f.ask(t, "POST", "/dht/leave?alone=false", "").expect(t, 200, "")
+	f.do(t, "POST", "/dht/leave?alone=perhaps", "").expectLine(t, 400, "alone=true")
+	f.do(t, "POST", "/dht/leave?alone=false", "").expect(t, 200, "")
 	if f.cluster.alone {
 		t.Error("alone=false counts as true")
 	}
-	f.ask(t, "POST", "/dht/leave?alone=true", "").expect(t, 200, "")
+	f.do(t, "POST", "/dht/leave?alone=true", "").expect(t, 200, "")
 	if !f.cluster.alone {
 		t.Error("alone=true counts for nothing")
 	}
@@ -95,40 +95,40 @@ func TestLeave(t *testing.T) {
 func TestForget(t *testing.T) {
 	f := start(t, httpapi.Limits{})
 	f.cluster.forget = httpapi.ForgetReport{Lost: 3, Gone: true}
-	a := f.ask(t, "POST", "/dht/forget", "peer2\r\n")
+	a := f.do(t, "POST", "/dht/forget", "peer2\r\n")
 	a.expect(t, 200, "")
 	a.expectHeader(t, "DHT-Partitions-Lost", "3")
 	a.expectHeader(t, "DHT-Peer-Gone", "true")
-	f.ask(t, "POST", "/dht/forget?lose-data=true", "peer2").expect(t, 200, "")
-	f.ask(t, "POST", "/dht/forget?lose-data=false", "peer2").expect(t, 200, "")
+	f.do(t, "POST", "/dht/forget?lose-data=true", "peer2").expect(t, 200, "")
+	f.do(t, "POST", "/dht/forget?lose-data=false", "peer2").expect(t, 200, "")
 	if want := []string{"peer2", "peer2 and its data", "peer2"}; !slices.Equal(f.cluster.forgot, want) {
 		t.Errorf("forgot %q, want %q", f.cluster.forgot, want)
 	}
 	for _, query := range []string{"lose-data=perhaps", "lose-data", "lose-data=true&lose-data=true", "loose-data=true"} {
-		f.ask(t, "POST", "/dht/forget?"+query, "peer2").expectLine(t, 400, "lose-data")
+		f.do(t, "POST", "/dht/forget?"+query, "peer2").expectLine(t, 400, "lose-data")
 	}
-	f.ask(t, "POST", "/dht/forget", "").expectLine(t, 400, "name of a peer")
-	f.ask(t, "POST", "/dht/forget", "a\nb").expectLine(t, 400, "name of a peer")
-	f.ask(t, "POST", "/dht/forget", strings.Repeat("p", 1000)).expectLine(t, 413, "at most")
+	f.do(t, "POST", "/dht/forget", "").expectLine(t, 400, "name of a peer")
+	f.do(t, "POST", "/dht/forget", "a\nb").expectLine(t, 400, "name of a peer")
+	f.do(t, "POST", "/dht/forget", strings.Repeat("p", 1000)).expectLine(t, 413, "at most")
 	if len(f.cluster.forgot) != 3 {
 		t.Errorf("forgot %q by bad requests", f.cluster.forgot[3:])
 	}
 	f.cluster.fail = fmt.Errorf("%w: no peer is named peer9", httpapi.ErrNoPeer)
-	f.ask(t, "POST", "/dht/forget", "peer9").expectLine(t, 404, "no peer is named peer9")
+	f.do(t, "POST", "/dht/forget", "peer9").expectLine(t, 404, "no peer is named peer9")
 }
 
-func TestRecoverIsShownBeforeItIsDone(t *testing.T) {
+func TestRecoverByGetOnlyShowsThePlan(t *testing.T) {
 	f := start(t, httpapi.Limits{})
-	f.ask(t, "GET", "/dht/recover", "").expect(t, 200, `{"Name":"peer3"}`+"\n")
+	f.do(t, "GET", "/dht/recover", "").expect(t, 200, `{"Name":"peer3"}`+"\n")
 	if f.cluster.recovered != 0 {
 		t.Error("GET has changed something")
 	}
-	f.ask(t, "POST", "/dht/recover", "").expect(t, 200, "")
+	f.do(t, "POST", "/dht/recover", "").expect(t, 200, "")
 	if f.cluster.recovered != 1 {
 		t.Errorf("recovered %d times, want once", f.cluster.recovered)
 	}
 	f.cluster.fail = fmt.Errorf("%w: the majority is there", httpapi.ErrConflict)
-	f.ask(t, "POST", "/dht/recover", "").expectLine(t, 409, "the majority is there")
+	f.do(t, "POST", "/dht/recover", "").expectLine(t, 409, "the majority is there")
 }
 
 func TestNames(t *testing.T) {
@@ -142,11 +142,11 @@ func TestNames(t *testing.T) {
 	}
 }
 
-func TestDeleteCancelsALeaveAndNeverBeginsOne(t *testing.T) {
+func TestLeaveByDeleteCancelsAndNeverStarts(t *testing.T) {
 	f := start(t, httpapi.Limits{})
-	f.ask(t, "DELETE", "/dht/leave", "").expect(t, 200, "")
-	f.ask(t, "DELETE", "/dht/leave?alone=true", "").expectLine(t, 400, "unknown parameter")
-	f.ask(t, "POST", "/dht/leave?cancel=true", "").expectLine(t, 400, "unknown parameter")
+	f.do(t, "DELETE", "/dht/leave", "").expect(t, 200, "")
+	f.do(t, "DELETE", "/dht/leave?alone=true", "").expectLine(t, 400, "unknown parameter")
+	f.do(t, "POST", "/dht/leave?cancel=true", "").expectLine(t, 400, "unknown parameter")
 	if f.cluster.cancelled != 1 || f.cluster.left != 0 {
 		t.Errorf("got %d cancels and %d leaves, want 1 and 0", f.cluster.cancelled, f.cluster.left)
 	}

@@ -12,7 +12,7 @@ import (
 	"pipelinedht/httpapi"
 )
 
-func TestTheLogSaysWhoWantedToChangeTheMembership(t *testing.T) {
+func TestAuditLogNamesClientOfMembershipRequest(t *testing.T) {
 	var log bytes.Buffer
 	file := newTokenFile(t, map[string]string{"ops": "membership", "web": "read:"})
 	simulatedWith(t, func() httpapi.Config {
@@ -23,13 +23,13 @@ func TestTheLogSaysWhoWantedToChangeTheMembership(t *testing.T) {
 			status                 int
 			words                  string
 		}{
-			{"POST", "/dht/join", "peer1:a:1", file.of("ops"), 200, `request="POST /dht/join" body=peer1:a:1 client=ops from=pipe outcome=done`},
-			{"POST", "/dht/forget", "peer7", file.of("web"), 403, `client=web from=pipe outcome="web lacks the permission`},
+			{"POST", "/dht/join", "peer1:a:1", file.header("ops"), 200, `request="POST /dht/join" body=peer1:a:1 client=ops from=pipe outcome=done`},
+			{"POST", "/dht/forget", "peer7", file.header("web"), 403, `client=web from=pipe outcome="web lacks the permission`},
 			{"GET", "/dht/leave", "", "X: y", 401, `request="GET /dht/leave" body="" client="" from=pipe outcome="send a token with`},
-			{"POST", "/dht/forget?lose-data=perhaps", "peer7", file.of("ops"), 400, `request="POST /dht/forget?lose-data=perhaps"`},
+			{"POST", "/dht/forget?lose-data=perhaps", "peer7", file.header("ops"), 400, `request="POST /dht/forget?lose-data=perhaps"`},
 		} {
 			log.Reset()
-			if a := f.ask(t, c.method, c.path, c.body, c.by); a.status != c.status {
+			if a := f.do(t, c.method, c.path, c.body, c.by); a.status != c.status {
 				t.Errorf("%s %s: status %d, want %d", c.method, c.path, a.status, c.status)
 			}
 			if text := log.String(); !strings.Contains(text, c.words) {
@@ -40,7 +40,7 @@ func TestTheLogSaysWhoWantedToChangeTheMembership(t *testing.T) {
 		log.Reset()
 		for _, from := range []string{"192.0.2.1:1", "192.0.2.1:2", "192.0.2.2:1", "[2001:db8::1]:1"} {
 			r := httptest.NewRequest("POST", "/dht/leave", nil)
-			name, value, _ := strings.Cut(file.of("web"), ": ")
+			name, value, _ := strings.Cut(file.header("web"), ": ")
 			r.Header.Set(name, value)
 			r.RemoteAddr = from
 			f.server.ServeHTTP(httptest.NewRecorder(), r)
@@ -53,7 +53,7 @@ func TestTheLogSaysWhoWantedToChangeTheMembership(t *testing.T) {
 		// Strangers must not fill the disk with lines.
 		log.Reset()
 		for range 100 {
-			f.ask(t, "POST", "/dht/leave?"+strings.Repeat("x", 1000), "")
+			f.do(t, "POST", "/dht/leave?"+strings.Repeat("x", 1000), "")
 		}
 		time.Sleep(time.Minute)
 		synctest.Wait()
@@ -63,11 +63,11 @@ func TestTheLogSaysWhoWantedToChangeTheMembership(t *testing.T) {
 	})
 }
 
-func TestTheClusterLearnsWhoChangesIt(t *testing.T) {
+func TestAuditPassesClientToCluster(t *testing.T) {
 	file := newTokenFile(t, map[string]string{"ops": "membership"})
 	f := startWith(t, httpapi.Config{Access: file.open()})
-	f.ask(t, "POST", "/dht/leave", "", "Authorization: Bearer "+file.tokens["ops"]).expect(t, 200, "")
-	if f.cluster.asker != "ops (127.0.0.1)" {
-		t.Errorf("got %q", f.cluster.asker)
+	f.do(t, "POST", "/dht/leave", "", "Authorization: Bearer "+file.tokens["ops"]).expect(t, 200, "")
+	if f.cluster.client != "ops (127.0.0.1)" {
+		t.Errorf("got %q", f.cluster.client)
 	}
 }

@@ -7,8 +7,8 @@ import (
 	"pipelinedht/partition/kv"
 )
 
-// needs is the table of rights. For each route it says what a request needs.
-var needs = map[string]struct{ get, change kv.Permission }{
+// routePermissions is the table of rights. For each route it says what a request needs.
+var routePermissions = map[string]struct{ get, change kv.Permission }{
 	"/":             {kv.Public, kv.Public}, // OPTIONS counts as a change
 	"/ui":           {kv.Public, kv.Public},
 	"/help":         {kv.Public, kv.Public},
@@ -32,12 +32,12 @@ var needs = map[string]struct{ get, change kv.Permission }{
 	otherRoute:      {kv.Public, kv.Public}, // there is nothing
 }
 
-// neededFor returns the right that a request to a route needs.
-func neededFor(route, method string) kv.Permission {
+// permissionFor returns the right that a request to a route needs.
+func permissionFor(route, method string) kv.Permission {
 	if method == http.MethodGet || method == http.MethodHead {
-		return needs[route].get
+		return routePermissions[route].get
 	}
-	return needs[route].change
+	return routePermissions[route].change
 }
 
 // callerOf returns the credentials of a request. A token comes as a bearer token, or as the password of Basic.
@@ -54,7 +54,7 @@ func callerOf(service *kv.Service, r *http.Request) kv.Caller {
 		}
 		c.Token = strings.TrimSpace(text)
 	}
-	if conn, ok := r.Context().Value(clientKey{}).(*clientConn); ok {
+	if conn, ok := r.Context().Value(connKey{}).(*clientConn); ok {
 		c.Identity = &conn.identity
 	}
 	return c

@@ -35,7 +35,7 @@ func withTokenFile(t *testing.T, text string, test func(t *testing.T, f *fixture
 	})
 }
 
-func TestATokenFileThatIsCutOffWidensNoPermission(t *testing.T) {
+func TestTokensFileTruncationWidensNoPermission(t *testing.T) {
 	const web = "Authorization: Bearer web"
 	for name, c := range map[string]struct{ line, header string }{
 		"token":     {"web " + hashOf("web") + " read:users/ write:users/\r\n", web},
@@ -47,7 +47,7 @@ func TestATokenFileThatIsCutOffWidensNoPermission(t *testing.T) {
 				for length := len(whole) - len(c.line); length < len(whole); length++ {
 					rewrite(whole[:length])
 					for _, method := range []string{"GET", "PUT"} {
-						if a := f.ask(t, method, "/db/user", "", c.header); a.status != 401 && a.status != 403 {
+						if a := f.do(t, method, "/db/user", "", c.header); a.status != 401 && a.status != 403 {
 							t.Errorf("%s with a file that ends in %q: got %d, want a refusal", method, whole[length-12:length], a.status)
 						}
 					}
@@ -59,43 +59,43 @@ func TestATokenFileThatIsCutOffWidensNoPermission(t *testing.T) {
 				if fault == nil || !strings.Contains(fault.Error(), "line 2") || !strings.Contains(fault.Error(), "newline") {
 					t.Errorf("got the fault %v, want the line and what to do", fault)
 				}
-				f.ask(t, "PUT", "/db/users/1", "", c.header).expect(t, 200, "")
+				f.do(t, "PUT", "/db/users/1", "", c.header).expect(t, 200, "")
 			})
 		})
 	}
 }
 
-func TestALastLineWithoutANewline(t *testing.T) {
+func TestTokensFileWithoutFinalNewline(t *testing.T) {
 	const web, app = "Authorization: Bearer web", "Authorization: Bearer app"
 	ops, last := "ops "+hashOf("ops")+" metrics\n", "web "+hashOf("web")+" read:a/ write:a/"
 	withTokenFile(t, last, func(t *testing.T, f *fixture, rewrite func(string) error) {
-		f.ask(t, "PUT", "/db/a/1", "", web).expect(t, 200, "")
+		f.do(t, "PUT", "/db/a/1", "", web).expect(t, 200, "")
 		if err := rewrite(ops + last); err != nil {
 			t.Errorf("the line is as it was at the start: %v", err)
 		}
-		f.ask(t, "PUT", "/db/a/1", "", web).expect(t, 200, "")
+		f.do(t, "PUT", "/db/a/1", "", web).expect(t, 200, "")
 		if err := rewrite(ops + last + "b/"); err != nil {
 			t.Errorf("the line narrows a permission: %v", err)
 		}
-		f.ask(t, "PUT", "/db/a/1", "", web).expectLine(t, 403, "write:a/b/")
-		f.ask(t, "PUT", "/db/a/b/1", "", web).expect(t, 200, "")
+		f.do(t, "PUT", "/db/a/1", "", web).expectLine(t, 403, "write:a/b/")
+		f.do(t, "PUT", "/db/a/b/1", "", web).expect(t, 200, "")
 
 		added := ops + "app " + hashOf("app") + " write:"
 		if rewrite(added) == nil {
 			t.Error("nothing says that the new line is not in use")
 		}
-		f.ask(t, "PUT", "/db/k", "", app).expectLine(t, 401)
-		f.ask(t, "GET", "/dht/peers", "", app).expectLine(t, 401)
-		f.ask(t, "GET", "/db/a/1", "", web).expectLine(t, 401)
+		f.do(t, "PUT", "/db/k", "", app).expectLine(t, 401)
+		f.do(t, "GET", "/dht/peers", "", app).expectLine(t, 401)
+		f.do(t, "GET", "/db/a/1", "", web).expectLine(t, 401)
 		if err := rewrite(added + "\n"); err != nil {
 			t.Error(err)
 		}
-		f.ask(t, "PUT", "/db/k", "", app).expect(t, 200, "")
+		f.do(t, "PUT", "/db/k", "", app).expect(t, 200, "")
 	})
 }
 
 // A script makes such a line if the variable with the token is not set.
-func TestAnEmptyTokenIsNeverValid(t *testing.T) {
+func TestEmptyTokenIsNeverValid(t *testing.T) {
 	file := newTokenFile(t, nil)
 	file.write("web " + hashOf("") + " read: write:\n")
 	var log strings.Builder
@@ -109,24 +109,24 @@ func TestAnEmptyTokenIsNeverValid(t *testing.T) {
 	f := startWith(t, httpapi.Config{Access: access})
 	// The first two are ":" and "user: " in base64.
 	for _, header := range []string{"Basic Og==", "Basic dXNlcjog", "Basic", "Basic !", "Bearer", "Negotiate abc", ""} {
-		f.ask(t, "GET", "/db/k", "", "Authorization: "+header).expectLine(t, 401)
+		f.do(t, "GET", "/db/k", "", "Authorization: "+header).expectLine(t, 401)
 	}
 }
 
 // Windows editors write a byte-order mark and CR LF. cat puts the mark of a second file in the middle.
-func TestTokenFilesFromWindows(t *testing.T) {
+func TestTokensFileFromWindows(t *testing.T) {
 	text := "\uFEFFweb " + hashOf("web") + " write:a/\r\n\r\n" + "\uFEFF# added\r\n" + "\uFEFFapp " + hashOf("app") + " write:b/\r\n"
 	withTokenFile(t, text, func(t *testing.T, f *fixture, _ func(string) error) {
-		f.ask(t, "PUT", "/db/a/1", "", "Authorization: Bearer web").expect(t, 200, "")
-		f.ask(t, "PUT", "/db/b/1", "", "Authorization: Bearer app").expect(t, 200, "")
-		if a := f.ask(t, "PUT", "/db/a/1", "", "Authorization: Bearer app"); a.status != 403 || !strings.HasPrefix(a.body, "app ") {
+		f.do(t, "PUT", "/db/a/1", "", "Authorization: Bearer web").expect(t, 200, "")
+		f.do(t, "PUT", "/db/b/1", "", "Authorization: Bearer app").expect(t, 200, "")
+		if a := f.do(t, "PUT", "/db/a/1", "", "Authorization: Bearer app"); a.status != 403 || !strings.HasPrefix(a.body, "app ") {
 			t.Errorf("got %d %q, want 403 and the name without the mark", a.status, a.body)
 		}
 	})
 }
 
 // What is taken out of the file is gone, whatever else is wrong there. What is left counts.
-func TestAChangedFileOfTokensCountsWithinASecond(t *testing.T) {
+func TestTokensFileReloadsWithinASecond(t *testing.T) {
 	file := newTokenFile(t, map[string]string{"web": "read:a write:a", "leaked": "read:"})
 	var log bytes.Buffer
 	var access *httpapi.Access
@@ -138,10 +138,10 @@ func TestAChangedFileOfTokensCountsWithinASecond(t *testing.T) {
 		}
 		return httpapi.Config{Access: access}
 	}, func(t *testing.T, f *fixture) {
-		leaked, web, before, good := file.of("leaked"), file.of("web"), file.without("nobody"), file.without("leaked")
+		leaked, web, before, good := file.header("leaked"), file.header("web"), file.without("nobody"), file.without("leaked")
 		expect := func(what string, status int, token string) {
 			t.Helper()
-			if a := f.ask(t, "GET", "/db/a", "", token); a.status != status {
+			if a := f.do(t, "GET", "/db/a", "", token); a.status != status {
 				t.Errorf("%s: got %d %q, want %d", what, a.status, a.body, status)
 			}
 		}
@@ -164,7 +164,7 @@ func TestAChangedFileOfTokensCountsWithinASecond(t *testing.T) {
 		} {
 			file.write(before)
 			time.Sleep(2 * time.Second)
-			f.ask(t, "GET", "/db/a", "", web)
+			f.do(t, "GET", "/db/a", "", web)
 			log.Reset()
 			if file.write(c.text); c.text == "none" {
 				os.Remove(file.path)
@@ -186,7 +186,7 @@ func TestAChangedFileOfTokensCountsWithinASecond(t *testing.T) {
 }
 
 // An editor empties a file before it writes it. No client may lose its rights because of that.
-func TestAFileThatIsJustBeingWrittenTakesNothingAway(t *testing.T) {
+func TestTokensFileBeingWrittenRevokesNothing(t *testing.T) {
 	file := newTokenFile(t, map[string]string{"admin": "read:"})
 	simulatedWith(t, func() httpapi.Config { return httpapi.Config{Access: file.open()} }, func(t *testing.T, f *fixture) {
 		whole, err := os.ReadFile(file.path)
@@ -196,6 +196,6 @@ func TestAFileThatIsJustBeingWrittenTakesNothingAway(t *testing.T) {
 		time.Sleep(2 * time.Second)
 		file.write("")
 		time.AfterFunc(50*time.Millisecond, func() { file.write(string(whole)) })
-		f.ask(t, "GET", "/db/a", "", file.of("admin")).expect(t, 200, "")
+		f.do(t, "GET", "/db/a", "", file.header("admin")).expect(t, 200, "")
 	})
 }

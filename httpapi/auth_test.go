@@ -80,8 +80,8 @@ func (f *tokenFile) open() *httpapi.Access {
 	return access
 }
 
-// of returns the header for the token with that name.
-func (f *tokenFile) of(name string) string { return "Authorization: Bearer " + f.tokens[name] }
+// header returns the header for the token with that name.
+func (f *tokenFile) header(name string) string { return "Authorization: Bearer " + f.tokens[name] }
 
 // everybody stands for a request that needs no token, and anyToken for one that is good with each.
 const (
@@ -89,8 +89,8 @@ const (
 	anyToken  = "reader writer manager watcher other"
 )
 
-// cells are all routes, and the tokens that are good for them.
-var cells = []struct{ route, method, path, body, good string }{
+// routeCases are all routes, and the tokens that are good for them.
+var routeCases = []struct{ route, method, path, body, good string }{
 	{"/", "GET", "/", "", everybody},
 	{"/", "OPTIONS", "/", "", everybody},
 	{"/ui", "GET", "/ui", "", everybody},
@@ -144,7 +144,7 @@ func basic(user, token string) string {
 	return base64.StdEncoding.EncodeToString([]byte(user + ":" + token))
 }
 
-func TestEveryRouteNeedsItsRight(t *testing.T) {
+func TestAuthEveryRouteNeedsItsPermission(t *testing.T) {
 	file := newTokenFile(t, map[string]string{
 		"reader": "read:a/", "writer": "write:a/", "manager": "membership", "watcher": "metrics", "other": "read:b/ write:b/ write:a/k/",
 	})
@@ -161,7 +161,7 @@ func TestEveryRouteNeedsItsRight(t *testing.T) {
 	}
 	// First all that is refused, which must change nothing.
 	for _, refused := range []bool{true, false} {
-		for _, c := range cells {
+		for _, c := range routeCases {
 			for name, ways := range headers {
 				good := c.good == everybody || slices.Contains(strings.Fields(c.good), name)
 				if good == refused {
@@ -172,7 +172,7 @@ func TestEveryRouteNeedsItsRight(t *testing.T) {
 					want = 401
 				}
 				for _, way := range ways {
-					a := f.ask(t, c.method, c.path, c.body, "Content-Type: application/x-ndjson", way)
+					a := f.do(t, c.method, c.path, c.body, "Content-Type: application/x-ndjson", way)
 					if denied := a.status == 401 || a.status == 403; denied != refused || denied && a.status != want {
 						t.Errorf("%s %s by %s (%.20s): got %d %q, want it refused: %v, with %d", c.method, c.path, name, way, a.status, a.body, refused, want)
 					}
@@ -196,7 +196,7 @@ func TestEveryRouteNeedsItsRight(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, route := range f.server.Routes() {
-		if !slices.ContainsFunc(cells, func(c struct{ route, method, path, body, good string }) bool { return c.route == route }) {
+		if !slices.ContainsFunc(routeCases, func(c struct{ route, method, path, body, good string }) bool { return c.route == route }) {
 			t.Errorf("%s: the list above does not say who may use it", route)
 		}
 		if route != httpapi.PeerPath && !strings.Contains(string(reference), "`"+route+"`") {
@@ -205,7 +205,7 @@ func TestEveryRouteNeedsItsRight(t *testing.T) {
 	}
 }
 
-func TestEachLineOfABatchNeedsItsRight(t *testing.T) {
+func TestAuthEachBatchLineNeedsItsPermission(t *testing.T) {
 	file := newTokenFile(t, map[string]string{"reader": "read:a/", "writer": "read:b/ write:b/", "watcher": "metrics"})
 	f := startWith(t, httpapi.Config{Access: file.open()})
 	lines := `{"key":"a/k","value":"v"}
@@ -221,7 +221,7 @@ func TestEachLineOfABatchNeedsItsRight(t *testing.T) {
 		"writer":  "403 403 403 403 200 200 200",
 		"watcher": "403 403 403 403 403 403 403",
 	} {
-		a := f.ask(t, "POST", "/db", lines, "Content-Type: application/x-ndjson", file.of(name))
+		a := f.do(t, "POST", "/db", lines, "Content-Type: application/x-ndjson", file.header(name))
 		var got []string
 		for line := range strings.Lines(a.body) {
 			got = append(got, line[len(`{"status":`):][:3])
@@ -235,35 +235,35 @@ func TestEachLineOfABatchNeedsItsRight(t *testing.T) {
 	}
 }
 
-func TestARefusalSaysWhichRightIsMissing(t *testing.T) {
+func TestAuthErrorNamesMissingPermission(t *testing.T) {
 	file := newTokenFile(t, map[string]string{"web": "read:users/ read:caf%C3%A9%20", "ops": "membership"})
 	f := startWith(t, httpapi.Config{Access: file.open()})
-	f.ask(t, "GET", "/db/k", "").expectLine(t, 401, "send a token", "curl -u :TOKEN", "DHT_TOKEN", ": this needs read:k")
-	f.ask(t, "GET", "/db/k", "", "Authorization: Bearer x").expectLine(t, 401, "this node does not know the token that was sent: this needs read:k")
-	f.ask(t, "GET", "/db/users/7", "", file.of("web"), file.of("ops")).expectLine(t, 401, "send one token")
-	f.ask(t, "GET", "/db/k", "", file.of("ops")).expectLine(t, 403, "ops lacks the permission: it needs read:k")
-	f.ask(t, "PUT", "/db/users/7", "v", file.of("web")).expectLine(t, 403, "web lacks the permission: it needs write:users/7")
-	f.ask(t, "GET", "/db?prefix=u", "", file.of("web")).expectLine(t, 403, "it needs read:u, and has only read:users/ read:caf%C3%A9%20")
-	f.ask(t, "GET", "/db?prefix=caf%C3%A9%20", "", file.of("web")).expect(t, 200, "")
-	f.ask(t, "GET", "/dht/leave", "", file.of("web")).expectLine(t, 403, "web lacks the permission: it needs membership")
-	f.ask(t, "GET", "/metrics", "", file.of("ops")).expectLine(t, 403, "ops lacks the permission: it needs metrics")
+	f.do(t, "GET", "/db/k", "").expectLine(t, 401, "send a token", "curl -u :TOKEN", "DHT_TOKEN", ": this needs read:k")
+	f.do(t, "GET", "/db/k", "", "Authorization: Bearer x").expectLine(t, 401, "this node does not know the token that was sent: this needs read:k")
+	f.do(t, "GET", "/db/users/7", "", file.header("web"), file.header("ops")).expectLine(t, 401, "send one token")
+	f.do(t, "GET", "/db/k", "", file.header("ops")).expectLine(t, 403, "ops lacks the permission: it needs read:k")
+	f.do(t, "PUT", "/db/users/7", "v", file.header("web")).expectLine(t, 403, "web lacks the permission: it needs write:users/7")
+	f.do(t, "GET", "/db?prefix=u", "", file.header("web")).expectLine(t, 403, "it needs read:u, and has only read:users/ read:caf%C3%A9%20")
+	f.do(t, "GET", "/db?prefix=caf%C3%A9%20", "", file.header("web")).expect(t, 200, "")
+	f.do(t, "GET", "/dht/leave", "", file.header("web")).expectLine(t, 403, "web lacks the permission: it needs membership")
+	f.do(t, "GET", "/metrics", "", file.header("ops")).expectLine(t, 403, "ops lacks the permission: it needs metrics")
 }
 
 // A client without a token learns nothing of the cluster, not even names.
-func TestStrangersLearnNothing(t *testing.T) {
+func TestAuthAnonymousClientsLearnNothing(t *testing.T) {
 	file := newTokenFile(t, map[string]string{"web": "read:users/"})
 	f := startWith(t, httpapi.Config{Access: file.open()})
-	f.ask(t, "GET", "/db/k", "").expectHeader(t, "DHT-Served-By", "")
+	f.do(t, "GET", "/db/k", "").expectHeader(t, "DHT-Served-By", "")
 	f.cluster.fail = errNotReady
 	for _, path := range []string{"/", "/readyz"} {
-		f.ask(t, "GET", path, "").firstLine().expectLine(t, 503, "not ready: send a token to learn why")
-		f.ask(t, "GET", path, "", file.of("web")).firstLine().expectLine(t, 503, errNotReady.Error())
+		f.do(t, "GET", path, "").firstLine().expectLine(t, 503, "not ready: send a token to learn why")
+		f.do(t, "GET", path, "", file.header("web")).firstLine().expectLine(t, 503, errNotReady.Error())
 	}
 }
 
 // If no handler reads a body, its client keeps the connection only for a moment. Otherwise a few thousand
 // strangers could lock out all others, by sending a byte a minute.
-func TestStrangersDoNotLockOthersOut(t *testing.T) {
+func TestAuthAnonymousClientsDoNotLockOthersOut(t *testing.T) {
 	file := newTokenFile(t, map[string]string{"web": "read:"})
 	for _, head := range []string{"GET /healthz", "PUT /db/k", "POST /dht/leave", "POST /nothing", "POST /db", "GET /dht/peer"} {
 		for _, length := range []string{"Content-Length: 100000", "Transfer-Encoding: chunked", "Content-Length: 100000\r\nExpect: 100-continue"} {
@@ -276,7 +276,7 @@ func TestStrangersDoNotLockOthersOut(t *testing.T) {
 					stranger.send(head + " HTTP/1.1\r\nHost: x\r\n" + length + "\r\n\r\n1")
 				}
 				time.Sleep(3 * time.Second)
-				if a := f.ask(t, "GET", "/db/k", "", file.of("web")); a.status != 200 {
+				if a := f.do(t, "GET", "/db/k", "", file.header("web")); a.status != 200 {
 					t.Errorf("%s, %s: another client got %d", head, length, a.status)
 				}
 			})
@@ -286,7 +286,7 @@ func TestStrangersDoNotLockOthersOut(t *testing.T) {
 
 // After its user has typed in a token, a browser sends it with every request to the node, also for pages of
 // other sites.
-func TestTheTokenOfABrowserIsNotForPagesOfOtherSites(t *testing.T) {
+func TestAuthBrowserTokenIsNotUsableCrossOrigin(t *testing.T) {
 	file := newTokenFile(t, map[string]string{"anna": ""})
 	f := startWith(t, httpapi.Config{Access: file.open()})
 	f.table.set("k", "v", 5)
@@ -296,7 +296,7 @@ func TestTheTokenOfABrowserIsNotForPagesOfOtherSites(t *testing.T) {
 		{"POST", "/db", evil, "Content-Type: text/plain"}, {"POST", "/dht/leave", evilPage}, {"POST", "/dht/forget", unnamed},
 		{"GET", "/dht/leave", asImage}, {"GET", "/dht/leave", "Sec-Fetch-Site: cross-site"}, {"OPTIONS", "/db/k", evil},
 	} {
-		a := f.ask(t, c[0], c[1], "peer1", append(c[2:], chromium, english, typed)...)
+		a := f.do(t, c[0], c[1], "peer1", append(c[2:], chromium, english, typed)...)
 		if a.status != 403 {
 			t.Errorf("%v: got %d %q, want 403", c, a.status, a.body)
 		}
@@ -305,11 +305,11 @@ func TestTheTokenOfABrowserIsNotForPagesOfOtherSites(t *testing.T) {
 	// What can be asked for without changing anything, such as an image, is not for those pages to show or to
 	// run.
 	for _, path := range []string{"/db/k", "/db", "/dht/status", "/metrics", "/nothing"} {
-		a := f.ask(t, "GET", path, "", chromium, english, evilPage, typed)
+		a := f.do(t, "GET", path, "", chromium, english, evilPage, typed)
 		a.expectHeader(t, "Cross-Origin-Resource-Policy", "same-origin")
 		a.expectHeader(t, "Access-Control-Allow-Origin", "")
 	}
-	f.ask(t, "POST", "/db/own", "v", chromium, english, "Origin: http://node", typed).expect(t, 200, "")
+	f.do(t, "POST", "/db/own", "v", chromium, english, "Origin: http://node", typed).expect(t, 200, "")
 }
 
 // What NewToken writes must be read as it was meant: "#" begins a comment in the file, and a blank another
@@ -328,8 +328,8 @@ func TestALineForATokenSaysWhatWasAskedFor(t *testing.T) {
 		}
 		file.write(line)
 		f := startWith(t, httpapi.Config{Access: file.open()})
-		f.ask(t, "GET", "/db/"+url.PathEscape(c.key), "", "Authorization: Bearer "+text).expect(t, 200, "")
-		if a := f.ask(t, "GET", "/db/"+url.PathEscape(c.other), "", "Authorization: Bearer "+text); a.status != 403 {
+		f.do(t, "GET", "/db/"+url.PathEscape(c.key), "", "Authorization: Bearer "+text).expect(t, 200, "")
+		if a := f.do(t, "GET", "/db/"+url.PathEscape(c.other), "", "Authorization: Bearer "+text); a.status != 403 {
 			t.Errorf("%s, written as %q: it may read %q", c.right, line, c.other)
 		}
 	}
@@ -341,22 +341,22 @@ func TestALineForATokenSaysWhatWasAskedFor(t *testing.T) {
 }
 
 // The rights of long requests are checked again, for a feed with each event, and for a wait when it is over.
-func TestALostRightEndsFeedsAndWaits(t *testing.T) {
+func TestRevocationEndsWatchesAndLongPolls(t *testing.T) {
 	file := newTokenFile(t, map[string]string{"web": "read: write:"})
 	simulatedWith(t, func() httpapi.Config { return httpapi.Config{Access: file.open()} }, func(t *testing.T, f *fixture) {
 		f.table.events = make(chan []partition.Event)
 		feed, reader, writer := f.dial(t), f.dial(t), f.dial(t)
-		feed.send("GET /db?watch&since=now HTTP/1.1\r\nHost: x\r\n" + file.of("web") + "\r\n\r\n")
-		told := make(chan answer)
+		feed.send("GET /db?watch&since=now HTTP/1.1\r\nHost: x\r\n" + file.header("web") + "\r\n\r\n")
+		told := make(chan response)
 		go func() { told <- feed.receive("GET") }()
 		f.table.events <- []partition.Event{{Kind: partition.EventSynced}}
-		reader.send("GET /db/k HTTP/1.1\r\nHost: x\r\nPrefer: wait=60\r\n" + file.of("web") + "\r\n\r\n")
-		writer.send("PUT /db/k HTTP/1.1\r\nHost: x\r\nPrefer: wait=60\r\nIf-Match: *\r\nContent-Length: 1\r\n" + file.of("web") + "\r\n\r\nw")
+		reader.send("GET /db/k HTTP/1.1\r\nHost: x\r\nPrefer: wait=60\r\n" + file.header("web") + "\r\n\r\n")
+		writer.send("PUT /db/k HTTP/1.1\r\nHost: x\r\nPrefer: wait=60\r\nIf-Match: *\r\nContent-Length: 1\r\n" + file.header("web") + "\r\n\r\nw")
 		time.Sleep(time.Second)
-		old := file.of("web")
+		old := file.header("web")
 		file.write(file.lines(map[string]string{"web": "read: write:"}))
 		time.Sleep(time.Second)
-		f.ask(t, "GET", "/db/other", "", old).expectLine(t, 401, "does not know the token") // so that the file is read again
+		f.do(t, "GET", "/db/other", "", old).expectLine(t, 401, "does not know the token") // so that the file is read again
 		f.table.set("k", "v", 5)
 		reader.receive("GET").expectLine(t, 401, "does not know the token")
 		writer.receive("PUT").expectLine(t, 401, "does not know the token")
@@ -371,13 +371,13 @@ func TestALostRightEndsFeedsAndWaits(t *testing.T) {
 }
 
 // No key changes, but feeds and waits end when their client has lost its right.
-func TestALostRightEndsFeedsAndWaitsWhereNothingHappens(t *testing.T) {
+func TestRevocationEndsIdleWatchesAndLongPolls(t *testing.T) {
 	file := newTokenFile(t, map[string]string{"leaked": "read:", "web": "read:"})
 	var access *httpapi.Access
 	simulatedWith(t, func() httpapi.Config { access = file.open(); return httpapi.Config{Access: access} }, func(t *testing.T, f *fixture) {
 		open := func(name, request string) *client {
 			c := f.dial(t)
-			c.send("GET " + request + "\r\nHost: x\r\n" + file.of(name) + "\r\n\r\n")
+			c.send("GET " + request + "\r\nHost: x\r\n" + file.header(name) + "\r\n\r\n")
 			return c
 		}
 		const feed, wait = "/db?watch&since=now HTTP/1.1", "/db/k HTTP/1.1\r\nPrefer: wait=3600"
@@ -429,7 +429,7 @@ func FuzzRequestsWithoutAToken(f *testing.F) {
 	fixture := newFixture(httpapi.Config{Access: access, Logger: slog.New(slog.DiscardHandler)})
 	fixture.table.set("k", "confidential", 5)
 	fixture.cluster.fail = errNotReady
-	for _, c := range cells {
+	for _, c := range routeCases {
 		f.Add(c.method + " " + c.path + " HTTP/1.1\r\nHost: x\r\nContent-Length: 3\r\n\r\np:a")
 	}
 	for _, header := range []string{

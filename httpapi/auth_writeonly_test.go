@@ -9,27 +9,27 @@ import (
 )
 
 // The manual lists what a token with write permission alone can learn. Released clients depend on each item.
-func TestWhatAWriteOnlyTokenLearns(t *testing.T) {
+func TestWriteOnlyTokenLearnsWhatIsDocumented(t *testing.T) {
 	file := newTokenFile(t, map[string]string{"writer": "write:"})
 	f := startWith(t, httpapi.Config{Access: file.open()})
-	writer := file.of("writer")
+	writer := file.header("writer")
 	f.table.set("pin", "4711", 5)
 	f.table.set("text", "secret", 6)
 	f.table.set("k.lock", `{"ID":"secret"}`, 7)
 
-	f.ask(t, "POST", "/db/pin?add=1&max=0", "", writer).expect(t, 412, "4711")
-	f.ask(t, "POST", "/db/text?add=0", "", writer).expectLine(t, 409, "number")
-	f.ask(t, "PUT", "/db/text", "", writer, "If-None-Match: *").expectHeader(t, "ETag", `"6"`)
-	f.ask(t, "DELETE", "/db/none", "", writer).expectHeader(t, "DHT-Found", "false")
-	f.ask(t, "LOCK", "/db/k", "me", writer).expectLine(t, 423)
-	a := f.ask(t, "POST", "/db", `{"op":"add","key":"pin","by":1,"max":0}`, writer, "Content-Type: application/x-ndjson")
+	f.do(t, "POST", "/db/pin?add=1&max=0", "", writer).expect(t, 412, "4711")
+	f.do(t, "POST", "/db/text?add=0", "", writer).expectLine(t, 409, "number")
+	f.do(t, "PUT", "/db/text", "", writer, "If-None-Match: *").expectHeader(t, "ETag", `"6"`)
+	f.do(t, "DELETE", "/db/none", "", writer).expectHeader(t, "DHT-Found", "false")
+	f.do(t, "LOCK", "/db/k", "me", writer).expectLine(t, 423)
+	a := f.do(t, "POST", "/db", `{"op":"add","key":"pin","by":1,"max":0}`, writer, "Content-Type: application/x-ndjson")
 	if !strings.Contains(a.body, `"value":"4711","etag":"5"`) {
 		t.Errorf("an add in a batch: got %q, want the number and its version", a.body)
 	}
 	f.expectValue(t, "pin", "4711")
 }
 
-func TestAWriteOnlyTokenLearnsNoOtherValue(t *testing.T) {
+func TestWriteOnlyTokenLearnsNoOtherValue(t *testing.T) {
 	file := newTokenFile(t, map[string]string{"writer": "write:"})
 	f := startWith(t, httpapi.Config{Access: file.open()})
 	const lines = `{"op":"get","key":"k"}
@@ -57,11 +57,11 @@ func TestAWriteOnlyTokenLearnsNoOtherValue(t *testing.T) {
 		for _, accept := range []string{"text/plain", "application/json"} {
 			f.table.set("k", "secret", 5)
 			f.table.set("k.lock", `{"ID":"secret"}`, 6)
-			headers := []string{file.of("writer"), "Accept: " + accept}
+			headers := []string{file.header("writer"), "Accept: " + accept}
 			if c.header != "" {
 				headers = append(headers, c.header)
 			}
-			if a := f.ask(t, c.method, c.target, c.body, headers...); a.status != c.status || strings.Contains(fmt.Sprint(a), "secret") {
+			if a := f.do(t, c.method, c.target, c.body, headers...); a.status != c.status || strings.Contains(fmt.Sprint(a), "secret") {
 				t.Errorf("%s %s: got %v, want %d without the value", c.method, c.target, a, c.status)
 			}
 		}

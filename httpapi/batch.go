@@ -23,15 +23,15 @@ import (
 // Lines that are carried out together have different keys. If a line's key is among them already, the line
 // waits until they are done. So the lines of a key take effect in their order.
 
-// linesTogether is how many lines are executed as one group.
-const linesTogether = 256
+// maxGroupLines is how many lines are executed as one group.
+const maxGroupLines = 256
 
 const ndjson = "application/x-ndjson"
 
-// batches handles POST /db.
-type batches struct {
+// batchHandler handles POST /db.
+type batchHandler struct {
 	service *kv.Service
-	keys    *keys
+	keys    *keyHandler
 }
 
 // batch is one request with many operations.
@@ -43,30 +43,30 @@ type batch struct {
 	minimal bool   // only gets and failures have a result line
 	strict  bool   // a missing key is a failure
 
-	lines   *batchLines
-	answers *batchAnswers
-	tried   int // number of the last line that was executed
+	lines        *batchReader
+	results      *batchWriter
+	lastExecuted int // number of the last line that was executed
 }
 
 // batchLine is one line of a batch. It is not executed if Err or passed is set.
 type batchLine struct {
 	kv.BatchOp
-	number int  // from 1
-	passed bool // the line asks for nothing, like the first line of a snapshot
+	number  int  // from 1
+	ignored bool // the line asks for nothing, like the first line of a snapshot
 }
 
 // serve answers POST /db.
-func (s *batches) serve(w http.ResponseWriter, r *http.Request) error {
+func (s *batchHandler) serve(w http.ResponseWriter, r *http.Request) error {
 	opts := kv.BatchOptions{
 		Background: r.Header.Get("Priority") == "u=7", // RFC 9218 reserves this urgency for background tasks
-		Reserved:   true,                              // by batchLines
+		Reserved:   true,                              // by batchReader
 	}
 	b := &batch{
 		service: s.service, ops: s.service.NewBatch(callerOf(s.service, r), opts), ctx: r.Context(),
 		minimal: preference(r.Header, "return") == "minimal", strict: s.keys.missingIsError(preference(r.Header, "handling")),
 	}
 	var err error
-	if b.op, err = batchOp(r); err != nil {
+	if b.op, err = defaultOp(r); err != nil {
 		return err
 	}
 	_ = http.NewResponseController(w).EnableFullDuplex() // fails only for the ResponseWriters of tests
@@ -74,38 +74,38 @@ func (s *batches) serve(w http.ResponseWriter, r *http.Request) error {
 	if b.minimal {
 		w.Header().Set("Preference-Applied", "return=minimal")
 	}
-	b.answers = newBatchAnswers(s.service, w)
-	defer b.answers.close()
-	body := &batchBody{body: r.Body, control: http.NewResponseController(w), stopping: s.service.Draining()}
-	b.lines = newBatchLines(s.service, body, r, b.parse)
+	b.results = newBatchWriter(s.service, w)
+	defer b.results.close()
+	body := &batchBody{body: r.Body, control: http.NewResponseController(w), draining: s.service.Draining()}
+	b.lines = newBatchReader(s.service, body, r, b.parse)
 	defer b.lines.memory.Release()
 	for {
-		together, err := b.lines.next(b.answers.waits())
+		group, err := b.lines.next(b.results.holdsMemory())
 		if err == io.EOF {
 			return nil
 		}
-		if err == nil && b.tried == 0 && errors.Is(together[0].Err, record.ErrNotLines) {
-			err = together[0].Err // an array, for example: a part of it would be carried out
+		if err == nil && b.lastExecuted == 0 && errors.Is(group[0].Err, record.ErrNotLines) {
+			err = group[0].Err // an array, for example: a part of it would be carried out
 		}
 		if err == nil {
-			err = b.carryOut(together)
+			err = b.execute(group)
 		}
 		if err != nil {
-			return b.breakOff(err)
+			return b.abort(err)
 		}
 	}
 }
 
-// batchOp checks the head of a batch, and returns the operation of lines that do not name one.
-func batchOp(r *http.Request) (string, error) {
+// defaultOp checks the head of a batch, and returns the operation of lines that do not name one.
+func defaultOp(r *http.Request) (string, error) {
 	if mediaType, _, err := mime.ParseMediaType(r.Header.Get("Content-Type")); err != nil || mediaType != ndjson {
 		// Browsers let a page of another site send some other types without asking this node first.
-		return "", faultf(http.StatusUnsupportedMediaType, "a batch has the Content-Type %s: one JSON record per line", ndjson)
+		return "", httpErrorf(http.StatusUnsupportedMediaType, "a batch has the Content-Type %s: one JSON record per line", ndjson)
 	}
 	if isEncoded(r.Header) {
-		return "", faultf(http.StatusUnsupportedMediaType, "Content-Encoding: send the lines uncompressed")
+		return "", httpErrorf(http.StatusUnsupportedMediaType, "Content-Encoding: send the lines uncompressed")
 	}
-	query, err := parametersOf(r, "op")
+	query, err := parseQuery(r, "op")
 	if err != nil || !query.Has("op") {
 		return opPut, err
 	}
@@ -126,18 +126,18 @@ func checkOp(op string) error {
 	case opPut, opAdd, opDelete, opGet, opRestore:
 		return nil
 	}
-	return faultf(http.StatusBadRequest, "unknown op %q: use put, add, delete, get or restore", shorten(op))
+	return httpErrorf(http.StatusBadRequest, "unknown op %q: use put, add, delete, get or restore", shorten(op))
 }
 
 // parse reads a line.
 func (b *batch) parse(text []byte) (line batchLine) {
 	o, err := record.ParseOperation(text)
-	line.passed = o.IsOfNoKey()
-	if err == nil && !line.passed {
-		err = b.request(&o, &line.BatchOp)
+	line.ignored = o.IsOfNoKey()
+	if err == nil && !line.ignored {
+		err = b.fillOp(&o, &line.BatchOp)
 	}
 	if line.Err = err; err != nil && !hasStatus(err) {
-		line.Err = &fault{status: http.StatusBadRequest, err: err}
+		line.Err = &httpError{status: http.StatusBadRequest, err: err}
 	}
 	return line
 }
@@ -150,9 +150,9 @@ func (b *batch) opOf(o *record.Operation) string {
 	return cmp.Or(o.Op, b.op)
 }
 
-// request fills in q from a parsed line. It checks the service's limits as it goes, so that a line with several
+// fillOp fills in q from a parsed line. It checks the service's limits as it goes, so that a line with several
 // errors always reports the same one.
-func (b *batch) request(o *record.Operation, q *kv.BatchOp) (err error) {
+func (b *batch) fillOp(o *record.Operation, q *kv.BatchOp) (err error) {
 	op := b.opOf(o)
 	q.Existing = o.Version != 0
 	badKey := kv.CheckKey(o.Key, op == opAdd || op == opPut && !q.Existing)
@@ -174,7 +174,7 @@ func (b *batch) request(o *record.Operation, q *kv.BatchOp) (err error) {
 		if op == opGet || op == opRestore {
 			return fmt.Errorf("a %s takes no condition", op)
 		}
-		if q.Op.Condition, err = writeCondition(conditionHeader(o)); err != nil {
+		if q.Op.Condition, err = parseWriteCondition(conditionHeader(o)); err != nil {
 			return err
 		}
 	}
@@ -186,7 +186,7 @@ func (b *batch) request(o *record.Operation, q *kv.BatchOp) (err error) {
 		q.Op.Kind = partition.OpDelete
 		return nil
 	case opAdd:
-		return addIn(o, &q.Op)
+		return fillAdd(o, &q.Op)
 	case opPut:
 		q.Op.Kind = partition.OpPut
 	case opRestore:
@@ -198,12 +198,12 @@ func (b *batch) request(o *record.Operation, q *kv.BatchOp) (err error) {
 	if o.Value == nil {
 		return errors.New(`the line has no "value": list with &values, or delete with "op":"delete"`)
 	}
-	q.Content, q.Op.TTL = partition.Content{Bytes: o.Value, MediaType: withoutC1(o.Type)}, o.TTL
+	q.Content, q.Op.TTL = partition.Content{Bytes: o.Value, MediaType: replaceC1(o.Type)}, o.TTL
 	return cmp.Or(b.service.CheckValueSize(len(o.Value)), kv.CheckTTL(o.TTL), kv.CheckMediaType(o.Type))
 }
 
-// addIn fills in the operation for a line with an add.
-func addIn(o *record.Operation, op *partition.Op) error {
+// fillAdd fills in the operation for a line with an add.
+func fillAdd(o *record.Operation, op *partition.Op) error {
 	switch {
 	case o.By == nil:
 		return errors.New(`an add needs the number that it adds, such as "by":1`)
@@ -229,18 +229,18 @@ func conditionHeader(o *record.Operation) http.Header {
 	return h
 }
 
-// carryOut carries out lines with different keys, all at the same time, and answers them. If it returns an
+// execute carries out lines with different keys, all at the same time, and answers them. If it returns an
 // error, it has tried none.
-func (b *batch) carryOut(together []batchLine) error {
+func (b *batch) execute(group []batchLine) error {
 	if err := b.ops.Err(); err != nil { // before it waits for memory
 		return err
 	}
-	if err := b.answers.reserve(b.ctx); err != nil {
+	if err := b.results.reserve(b.ctx); err != nil {
 		return err
 	}
-	ops := make([]*kv.BatchOp, 0, len(together))
-	for i := range together {
-		if line := &together[i]; !line.passed || line.Err != nil {
+	ops := make([]*kv.BatchOp, 0, len(group))
+	for i := range group {
+		if line := &group[i]; !line.ignored || line.Err != nil {
 			ops = append(ops, &line.BatchOp)
 		}
 	}
@@ -248,58 +248,58 @@ func (b *batch) carryOut(together []batchLine) error {
 		return err
 	}
 	b.lines.memory.Release()
-	b.tried = together[len(together)-1].number
-	for i := range together {
-		b.answer(&together[i])
+	b.lastExecuted = group[len(group)-1].number
+	for i := range group {
+		b.respond(&group[i])
 	}
-	if b.lines.over() {
+	if b.lines.exhausted() {
 		return nil // close sends them
 	}
-	return b.answers.out.Flush()
+	return b.results.out.Flush()
 }
 
-// answer writes the answer to a line, also if the line was not carried out.
-func (b *batch) answer(line *batchLine) {
+// respond writes the answer to a line, also if the line was not carried out.
+func (b *batch) respond(line *batchLine) {
 	defer line.Result.Close()
 	a := record.Answer{Status: http.StatusOK}
 	err := line.Err
 	switch {
-	case err != nil || line.passed:
+	case err != nil || line.ignored:
 	case !line.Read:
-		err = b.written(&a, &line.Request)
+		err = b.fillWrite(&a, &line.Request)
 	case line.Result.Record.LeftOut > 0:
-		b.answerLarge(line)
+		b.respondLarge(line)
 		return
 	default:
-		err = b.found(&a, &line.Result)
+		err = b.fillGet(&a, &line.Result)
 	}
-	b.write(line, &a, err)
+	b.writeResult(line, &a, err)
 }
 
-// answerLarge reads a large value and writes it as the result.
-func (b *batch) answerLarge(line *batchLine) {
+// respondLarge reads a large value and writes it as the result.
+func (b *batch) respondLarge(line *batchLine) {
 	value, err := b.ops.ReadLarge(b.ctx, &line.BatchOp)
 	defer value.Close()
 	a := record.Answer{Status: http.StatusOK}
 	if err == nil {
-		err = b.found(&a, &value.Result)
+		err = b.fillGet(&a, &value.Result)
 	}
-	b.answers.pass(func() { b.write(line, &a, err) })
+	b.results.throttle(func() { b.writeResult(line, &a, err) })
 }
 
-// found fills in the result of a get.
-func (b *batch) found(a *record.Answer, result *partition.Result) error {
+// fillGet fills in the result of a get.
+func (b *batch) fillGet(a *record.Answer, result *partition.Result) error {
 	if !result.Found {
-		return b.missing(a)
+		return b.fillMissing(a)
 	}
 	c, err := partition.ContentOf(result.Record.Value)
 	a.Value, a.Type, a.TTL = c.Bytes, c.MediaType, result.TTL
-	a.Version, a.Modified = uint64(result.Record.Stamp), modified(result.Record.Stamp)
+	a.Version, a.Modified = uint64(result.Record.Stamp), lastModified(result.Record.Stamp)
 	return err
 }
 
-// written fills in the answer to a write.
-func (b *batch) written(a *record.Answer, q *partition.Request) error {
+// fillWrite fills in the answer to a write.
+func (b *batch) fillWrite(a *record.Answer, q *partition.Request) error {
 	out := &q.Outcome
 	deleted := q.Op.Kind == partition.OpDelete && !out.Failed
 	if !deleted {
@@ -310,19 +310,19 @@ func (b *batch) written(a *record.Answer, q *partition.Request) error {
 		if !out.NoNumber {
 			a.Value = strconv.AppendInt(nil, out.Sum, 10)
 		}
-		return addFault(out)
+		return addError(out)
 	case out.Failed && q.Op.Kind == partition.OpRestore:
-		return faultf(http.StatusPreconditionFailed, "the key has a later write: nothing was changed")
+		return httpErrorf(http.StatusPreconditionFailed, "the key has a later write: nothing was changed")
 	case out.Failed:
 		return conditionFailed(out.Stamp)
 	case deleted && !out.Existed:
-		return b.missing(a)
+		return b.fillMissing(a)
 	}
 	return nil
 }
 
-// missing answers a get or delete of a key without a value.
-func (b *batch) missing(a *record.Answer) error {
+// fillMissing answers a get or delete of a key without a value.
+func (b *batch) fillMissing(a *record.Answer) error {
 	a.Missing = true
 	if b.strict {
 		return errNoValue
@@ -330,10 +330,10 @@ func (b *batch) missing(a *record.Answer) error {
 	return nil
 }
 
-// write writes an answer, or err instead.
-func (b *batch) write(line *batchLine, a *record.Answer, err error) {
+// writeResult writes an answer, or err instead.
+func (b *batch) writeResult(line *batchLine, a *record.Answer, err error) {
 	if err != nil {
-		a.Status, a.Detail = explain(err)
+		a.Status, a.Detail = statusOf(err)
 		a.Line = line.number
 		a.Unknown = a.Status == http.StatusGatewayTimeout
 	}
@@ -342,22 +342,22 @@ func (b *batch) write(line *batchLine, a *record.Answer, err error) {
 	} else if b.minimal {
 		return
 	}
-	a.Write(b.answers.out)
-	b.answers.out.WriteByte('\n')
+	a.Write(b.results.out)
+	b.results.out.WriteByte('\n')
 }
 
-// breakOff ends a batch before all its lines were tried. The last answer says so. If no line was tried, the
+// abort ends a batch before all its lines were tried. The last answer says so. If no line was tried, the
 // whole request is refused.
-func (b *batch) breakOff(err error) error {
-	if b.tried == 0 {
+func (b *batch) abort(err error) error {
+	if b.lastExecuted == 0 {
 		return err
 	}
-	a := record.Answer{Line: b.tried + 1, Ended: true}
-	a.Status, a.Detail = explain(err)
+	a := record.Answer{Line: b.lastExecuted + 1, Ended: true}
+	a.Status, a.Detail = statusOf(err)
 	a.Detail = "the batch ends here, and neither this line nor any later one was tried: " + a.Detail
-	a.Write(b.answers.out)
-	b.answers.out.WriteByte('\n')
-	if b.answers.out.Flush() == nil {
+	a.Write(b.results.out)
+	b.results.out.WriteByte('\n')
+	if b.results.out.Flush() == nil {
 		b.lines.discard()
 	}
 	return nil

@@ -20,15 +20,15 @@ const asBatch = "Content-Type: application/x-ndjson"
 // batch sends lines to /db and returns the answers.
 func (f *fixture) batch(t *testing.T, query, lines string, headers ...string) []record.Answer {
 	t.Helper()
-	a := f.ask(t, "POST", "/db"+query, lines, append(headers, asBatch)...)
+	a := f.do(t, "POST", "/db"+query, lines, append(headers, asBatch)...)
 	if a.status != 200 {
 		t.Fatalf("got %d %q", a.status, a.body)
 	}
-	return answersIn(t, a.body)
+	return resultsIn(t, a.body)
 }
 
-// answeredBatch is batch for lines that must each get an answer.
-func (f *fixture) answeredBatch(t *testing.T, query, lines string) []record.Answer {
+// batchResults is batch for lines that must each get an answer.
+func (f *fixture) batchResults(t *testing.T, query, lines string) []record.Answer {
 	t.Helper()
 	answers := f.batch(t, query, lines)
 	if want := strings.Count(lines, "\n"); len(answers) != want || want == 0 {
@@ -37,7 +37,7 @@ func (f *fixture) answeredBatch(t *testing.T, query, lines string) []record.Answ
 	return answers
 }
 
-func answersIn(t *testing.T, body string) (answers []record.Answer) {
+func resultsIn(t *testing.T, body string) (answers []record.Answer) {
 	t.Helper()
 	for line := range strings.Lines(body) {
 		one, err := record.ParseAnswer([]byte(line))
@@ -49,7 +49,7 @@ func answersIn(t *testing.T, body string) (answers []record.Answer) {
 	return answers
 }
 
-func TestEachLineOfABatchIsAnsweredInItsPlace(t *testing.T) {
+func TestBatchResultsKeepLineOrder(t *testing.T) {
 	f := start(t, httpapi.Limits{})
 	f.table.set("old", "v", 5)
 	f.table.set("other", "v", 6)
@@ -77,14 +77,14 @@ func TestEachLineOfABatchIsAnsweredInItsPlace(t *testing.T) {
 		lines.WriteString(c.line + "\r\n")
 		want.WriteString(c.answer + "\n")
 	}
-	a := f.ask(t, "POST", "/db", strings.TrimSuffix(lines.String(), "\r\n"), asBatch)
+	a := f.do(t, "POST", "/db", strings.TrimSuffix(lines.String(), "\r\n"), asBatch)
 	a.expectHeader(t, "Content-Type", "application/x-ndjson")
 	if a.expect(t, 200, want.String()); t.Failed() {
 		t.Log(a.body)
 	}
 }
 
-func TestABadLineHarmsNoOther(t *testing.T) {
+func TestBatchBadLineAffectsNoOther(t *testing.T) {
 	f := start(t, httpapi.Limits{ValueBytes: 100_000})
 	long := strings.Repeat("k", 5000)
 	for line, want := range map[string]struct {
@@ -133,13 +133,13 @@ func TestABadLineHarmsNoOther(t *testing.T) {
 }
 
 // Some lines of an array or of pretty-printed JSON look like records.
-func TestATextThatIsNotLinesIsNotCarriedOutInPart(t *testing.T) {
+func TestBatchOfNonNDJSONIsNotPartlyExecuted(t *testing.T) {
 	f := start(t, httpapi.Limits{})
 	for text, command := range map[string]string{
 		"[\n{\"key\":\"a\",\"value\":\"1\"},\n{\"key\":\"b\",\"value\":\"2\"}\n]": "jq -c '.[]'",
 		"\n{\n\"key\":\"a\"}\n{\"key\":\"b\",\"value\":\"2\"}\n":                  "jq -c .",
 	} {
-		if a := f.ask(t, "POST", "/db", text, asBatch); a.status != 400 || !strings.Contains(a.body, command) {
+		if a := f.do(t, "POST", "/db", text, asBatch); a.status != 400 || !strings.Contains(a.body, command) {
 			t.Errorf("%q: got %d %q, want 400 and %s", text, a.status, a.body, command)
 		}
 		if _, ok := f.table.get("b"); ok {
@@ -148,7 +148,7 @@ func TestATextThatIsNotLinesIsNotCarriedOutInPart(t *testing.T) {
 	}
 }
 
-func TestABadFirstLineHarmsNoOther(t *testing.T) {
+func TestBatchBadFirstLineAffectsNoOther(t *testing.T) {
 	f := start(t, httpapi.Limits{})
 	for _, first := range []string{"# keys", "[INFO] 2 keys", `"key","value"`, "7", `{"key":"a","value":"cut o`, `{"key":"a"`} {
 		answers := f.batch(t, "", first+"\n"+`{"key":"b","value":"2"}`)
@@ -159,7 +159,7 @@ func TestABadFirstLineHarmsNoOther(t *testing.T) {
 }
 
 // A struct without omitempty sends "ttl":0 with every operation.
-func TestATTLOfZeroMeansNoExpiry(t *testing.T) {
+func TestBatchZeroTTLMeansNoExpiry(t *testing.T) {
 	f := start(t, httpapi.Limits{})
 	answers := f.batch(t, "", `{"key":"k","value":"v","ttl":0}
 		{"op":"get","key":"k","ttl":0}
@@ -171,7 +171,7 @@ func TestATTLOfZeroMeansNoExpiry(t *testing.T) {
 	}
 }
 
-func TestARefusalDoesNotRepeatItsLine(t *testing.T) {
+func TestBatchErrorDoesNotEchoItsLine(t *testing.T) {
 	f := start(t, httpapi.Limits{})
 	long := strings.Repeat("A", 400_000) // zeros in base64
 	for _, member := range []string{"key", "key64", "prefix64", "op", "type", "if-match", "if-none-match", long} {
@@ -179,7 +179,7 @@ func TestARefusalDoesNotRepeatItsLine(t *testing.T) {
 		if !strings.Contains(member, "key") && member != "prefix64" {
 			line = `{"key":"k","value":"v",` + line[1:]
 		}
-		if a := f.ask(t, "POST", "/db", line, asBatch); len(a.body) > 500 {
+		if a := f.do(t, "POST", "/db", line, asBatch); len(a.body) > 500 {
 			t.Errorf("%.20s: got %d bytes: %.100s", member, len(a.body), a.body)
 		}
 	}
@@ -187,7 +187,7 @@ func TestARefusalDoesNotRepeatItsLine(t *testing.T) {
 
 // A version in the future would raise the versions of other keys. It also does not tell whether it is later
 // than the present value.
-func TestAVersionOfATimeToComeIsNotRestored(t *testing.T) {
+func TestRestoreDropsFutureVersion(t *testing.T) {
 	f := start(t, httpapi.Limits{})
 	for _, version := range []uint64{uint64(time.Now().Add(25 * time.Hour).UnixMicro()), 1<<64 - 1} {
 		line := fmt.Sprintf(`{"op":"restore","key":"k%d","value":"v","etag":"%[1]d"}`, version)
@@ -200,46 +200,46 @@ func TestAVersionOfATimeToComeIsNotRestored(t *testing.T) {
 	}
 }
 
-func TestWhatIsNoBatchIsRefused(t *testing.T) {
+func TestBatchWithBadHeadersIsRefused(t *testing.T) {
 	f := start(t, httpapi.Limits{})
 	line := `{"key":"k","value":"v"}`
 	for _, mediaType := range []string{"", "text/plain", "application/json", "application/x-www-form-urlencoded", "multipart/form-data; boundary=x"} {
-		f.ask(t, "POST", "/db", line, "Content-Type: "+mediaType).expectLine(t, 415, "application/x-ndjson")
+		f.do(t, "POST", "/db", line, "Content-Type: "+mediaType).expectLine(t, 415, "application/x-ndjson")
 	}
-	f.ask(t, "POST", "/db", line, asBatch, "Content-Encoding: gzip").expectLine(t, 415, "Content-Encoding")
-	f.ask(t, "POST", "/db?ttl=5", line, asBatch).expectLine(t, 400, `"ttl"`)
-	f.ask(t, "POST", "/db?op=drop", line, asBatch).expectLine(t, 400, `"drop"`)
-	f.ask(t, "PUT", "/db", line, asBatch).expectLine(t, 405, "POST")
-	f.ask(t, "POST", "/db", line, asBatch, evil).expectLine(t, 403, "cross-origin")
+	f.do(t, "POST", "/db", line, asBatch, "Content-Encoding: gzip").expectLine(t, 415, "Content-Encoding")
+	f.do(t, "POST", "/db?ttl=5", line, asBatch).expectLine(t, 400, `"ttl"`)
+	f.do(t, "POST", "/db?op=drop", line, asBatch).expectLine(t, 400, `"drop"`)
+	f.do(t, "PUT", "/db", line, asBatch).expectLine(t, 405, "POST")
+	f.do(t, "POST", "/db", line, asBatch, evil).expectLine(t, 403, "cross-origin")
 	if _, ok := f.table.get("k"); ok {
 		t.Error("a request that was refused took effect")
 	}
-	f.ask(t, "POST", "/db", "", asBatch).expect(t, 200, "")
-	f.ask(t, "POST", "/db", line, "Content-Type: Application/X-NDJSON; charset=utf-8").expect(t, 200, "{\"status\":200,\"etag\":\"1001\"}\n")
+	f.do(t, "POST", "/db", "", asBatch).expect(t, 200, "")
+	f.do(t, "POST", "/db", line, "Content-Type: Application/X-NDJSON; charset=utf-8").expect(t, 200, "{\"status\":200,\"etag\":\"1001\"}\n")
 }
 
-func TestAListingIsWhatABatchTakes(t *testing.T) {
+func TestBatchAcceptsListingAsInput(t *testing.T) {
 	f := start(t, httpapi.Limits{})
 	for key, value := range map[string]string{"a/1": "x", "a/\xff": "\x00\xff", "a/2": "\x00\x01", "a/3": "", "b": "y"} {
 		f.table.set(key, value, 7)
 	}
-	export := f.ask(t, "GET", "/db?prefix=&values", "").body
-	for _, a := range f.answeredBatch(t, "?op=get", export) {
+	export := f.do(t, "GET", "/db?prefix=&values", "").body
+	for _, a := range f.batchResults(t, "?op=get", export) {
 		if want, _ := f.table.get(a.Key); string(a.Value) != want || a.Version != 7 {
 			t.Errorf("get: got %+v, want %q", a, want)
 		}
 	}
-	keys := f.ask(t, "GET", "/db?prefix=a/", "", asLines).body
+	keys := f.do(t, "GET", "/db?prefix=a/", "", acceptLines).body
 	if answers := f.batch(t, "?op=delete", keys); len(answers) != 4 || len(f.table.records) != 1 {
 		t.Errorf("%d answers, and %d keys are left, want 4 and 1", len(answers), len(f.table.records))
 	}
 	f.batch(t, "?op=restore", export)
-	if again := f.ask(t, "GET", "/db?prefix=&values", "").body; again != export {
+	if again := f.do(t, "GET", "/db?prefix=&values", "").body; again != export {
 		t.Errorf("restored:\n%s\nwant:\n%s", again, export)
 	}
 }
 
-func TestManyLinesAreCarriedOutTogether(t *testing.T) {
+func TestBatchExecutesLinesInGroups(t *testing.T) {
 	f := start(t, httpapi.Limits{})
 	var lines strings.Builder
 	for i := range 500 {
@@ -250,33 +250,33 @@ func TestManyLinesAreCarriedOutTogether(t *testing.T) {
 	}
 }
 
-func TestTheAnswersToAShortBatchLeaveTogether(t *testing.T) {
-	a := start(t, httpapi.Limits{}).ask(t, "POST", "/db", "{\"key\":\"a\",\"value\":\"v\"}\n{\"key\":\"b\",\"value\":\"v\"}", asBatch)
+func TestBatchShortResponseIsSentAtOnce(t *testing.T) {
+	a := start(t, httpapi.Limits{}).do(t, "POST", "/db", "{\"key\":\"a\",\"value\":\"v\"}\n{\"key\":\"b\",\"value\":\"v\"}", asBatch)
 	a.expectHeader(t, "Content-Length", strconv.Itoa(len(a.body))) // else they would come in chunks
 	a.expect(t, 200, "{\"status\":200,\"etag\":\"1001\"}\n{\"status\":200,\"etag\":\"1002\"}\n")
 }
 
-func TestLinesOfAKeyTakeEffectInTheirOrder(t *testing.T) {
+func TestBatchKeepsOrderPerKey(t *testing.T) {
 	f := start(t, httpapi.Limits{})
 	var lines strings.Builder
 	for i := range 100 {
 		fmt.Fprintf(&lines, "{\"key\":\"k%d\",\"value\":\"%d\"}\n{\"op\":\"get\",\"key\":\"k%[1]d\"}\n", i%7, i)
 	}
-	for i, a := range f.answeredBatch(t, "", lines.String()) {
+	for i, a := range f.batchResults(t, "", lines.String()) {
 		if i%2 == 1 && string(a.Value) != fmt.Sprint(i/2) {
 			t.Errorf("line %d read %q, want %d", i+1, a.Value, i/2)
 		}
 	}
 }
 
-func TestAfterAnUnknownOutcomeAKeyIsNotTriedAgain(t *testing.T) {
+func TestBatchSkipsKeyAfterUnknownOutcome(t *testing.T) {
 	f := start(t, httpapi.Limits{})
 	f.table.failures = map[string]error{"k": partition.ErrUnknown, "busy": partition.ErrUnavailable}
 	lines := ""
 	for _, key := range []string{"k", "busy", "k", "other", "busy", "k"} {
 		lines += fmt.Sprintf("{\"key\":%q,\"value\":\"v\"}\n", key)
 	}
-	for i, a := range f.answeredBatch(t, "", lines) {
+	for i, a := range f.batchResults(t, "", lines) {
 		want := []int{504, 503, 424, 200, 503, 424}[i]
 		if a.Status != want || a.Unknown != (want == 504) || want != 200 && (a.Line != i+1 || a.Key == "") {
 			t.Errorf("line %d: got %+v, want status %d", i+1, a, want)
@@ -284,7 +284,7 @@ func TestAfterAnUnknownOutcomeAKeyIsNotTriedAgain(t *testing.T) {
 	}
 }
 
-func TestMinimalAnswersAreThoseThatMatter(t *testing.T) {
+func TestBatchReturnMinimalReportsOnlyGetsAndFailures(t *testing.T) {
 	f := start(t, httpapi.Limits{})
 	lines := "{\"key\":\"a\",\"value\":\"v\"}\nbad\n{\"op\":\"delete\",\"key\":\"b\"}\n{\"op\":\"get\",\"key\":\"a\"}\n"
 	answers := f.batch(t, "", lines, "Prefer: return=minimal")
@@ -298,11 +298,11 @@ func TestMinimalAnswersAreThoseThatMatter(t *testing.T) {
 }
 
 // Pipes have no buffers, so the server must keep what the client does not read.
-func TestAClientMayReadOnceItHasSentAll(t *testing.T) {
+func TestBatchClientMayReadAfterSendingAll(t *testing.T) {
 	simulated(t, httpapi.Limits{}, func(t *testing.T, f *fixture) {
 		const count = 20_000
 		lines := strings.Repeat("{\"op\":\"get\",\"key\":\"k\"}\n{\"op\":\"get\",\"key\":\"l\"}\n", count/2)
-		answers := answersIn(t, f.sendThenRead(t, lines).body)
+		answers := resultsIn(t, f.sendThenRead(t, lines).body)
 		if len(answers) != count {
 			t.Errorf("got %d answers, want %d", len(answers), count)
 		}
@@ -310,7 +310,7 @@ func TestAClientMayReadOnceItHasSentAll(t *testing.T) {
 }
 
 // sendThenRead sends a batch, and reads nothing before all of it is sent.
-func (f *fixture) sendThenRead(t *testing.T, lines string) answer {
+func (f *fixture) sendThenRead(t *testing.T, lines string) response {
 	t.Helper()
 	c := f.dial(t)
 	head := fmt.Sprintf("POST /db HTTP/1.1\r\nHost: x\r\n%s\r\nContent-Length: %d\r\n\r\n", asBatch, len(lines))
@@ -320,7 +320,7 @@ func (f *fixture) sendThenRead(t *testing.T, lines string) answer {
 	return c.receive("POST")
 }
 
-func TestTooManyAnswersEndABatchWithAWord(t *testing.T) {
+func TestBatchEndsWithErrorOnTooManyUnreadResults(t *testing.T) {
 	simulated(t, httpapi.Limits{}, func(t *testing.T, f *fixture) {
 		const count = 4500
 		var lines strings.Builder
@@ -329,19 +329,19 @@ func TestTooManyAnswersEndABatchWithAWord(t *testing.T) {
 		}
 		body := strings.TrimSuffix(f.sendThenRead(t, lines.String()).body, "\n")
 		answers := strings.Count(body, "\n") + 1
-		last := answersIn(t, body[strings.LastIndex(body, "\n")+1:])[0]
+		last := resultsIn(t, body[strings.LastIndex(body, "\n")+1:])[0]
 		if answers == count || last.Status != 413 || !last.Ended || last.Line != answers || !strings.Contains(last.Detail, "neither this line nor any later one") {
 			t.Errorf("got %d answers, the last one %+v", answers, last)
 		}
-		f.ask(t, "GET", "/db/k", "").expect(t, 200, "") // all memory is free again
+		f.do(t, "GET", "/db/k", "").expect(t, 200, "") // all memory is free again
 	})
 }
 
-func TestAClientMayWaitForEachAnswer(t *testing.T) {
+func TestBatchClientMayWaitForEachResult(t *testing.T) {
 	simulated(t, httpapi.Limits{}, func(t *testing.T, f *fixture) {
 		c := f.dial(t)
 		c.send("POST /db HTTP/1.1\r\nHost: x\r\n" + asBatch + "\r\nTransfer-Encoding: chunked\r\n\r\n")
-		var a answer
+		var a response
 		for i := range 3 {
 			time.Sleep(time.Minute)
 			c.send(chunked(fmt.Sprintf("{\"key\":\"k\",\"value\":\"%d\"}\n", i), 100))
@@ -361,7 +361,7 @@ func TestAClientMayWaitForEachAnswer(t *testing.T) {
 	})
 }
 
-func TestALineThatStopsIsNotCarriedOut(t *testing.T) {
+func TestBatchTruncatedLineIsNotExecuted(t *testing.T) {
 	f := start(t, httpapi.Limits{})
 	line := `{"op":"delete","key":"ab"}`
 	f.table.set("a", "v", 5)
@@ -374,7 +374,7 @@ func TestALineThatStopsIsNotCarriedOut(t *testing.T) {
 	}
 }
 
-func TestLargeValuesPassThroughABatch(t *testing.T) {
+func TestBatchCarriesLargeValues(t *testing.T) {
 	f := start(t, httpapi.Limits{ValueBytes: large, LargeBytes: 3 * large})
 	value := strings.Repeat("v", large-1) + "\""
 	var lines strings.Builder
@@ -392,7 +392,7 @@ func TestLargeValuesPassThroughABatch(t *testing.T) {
 	}
 }
 
-func TestABatchEndsBeforeTheNodeStops(t *testing.T) {
+func TestBatchEndsOnDrain(t *testing.T) {
 	f := start(t, httpapi.Limits{})
 	f.table.block, f.table.entered = make(chan struct{}), make(chan struct{})
 	c := f.dial(t)
@@ -401,13 +401,13 @@ func TestABatchEndsBeforeTheNodeStops(t *testing.T) {
 	<-f.table.entered
 	f.server.Drain()
 	close(f.table.block)
-	answers := answersIn(t, c.receive("POST").body)
+	answers := resultsIn(t, c.receive("POST").body)
 	if len(answers) != 2 || answers[0].Status != 200 || answers[1].Status != 503 {
 		t.Errorf("got %+v, want the second line refused", answers)
 	}
 }
 
-func TestANodeThatStopsWaitsForNoMoreLines(t *testing.T) {
+func TestBatchDoesNotDelayShutdown(t *testing.T) {
 	simulated(t, httpapi.Limits{}, func(t *testing.T, f *fixture) {
 		c := f.dial(t)
 		c.send("POST /db HTTP/1.1\r\nHost: x\r\n" + asBatch + "\r\nTransfer-Encoding: chunked\r\n\r\n" + chunked("{\"key\":\"k\",\"value\":\"1\"}\n", 100))
@@ -427,7 +427,7 @@ func TestANodeThatStopsWaitsForNoMoreLines(t *testing.T) {
 }
 
 // However many lines a batch has, it takes a few places only, and others find one.
-func TestABatchLeavesPlacesToOthers(t *testing.T) {
+func TestBatchLeavesSlotsToOthers(t *testing.T) {
 	simulated(t, httpapi.Limits{Requests: 20}, func(t *testing.T, f *fixture) {
 		f.table.block, f.table.entered = make(chan struct{}), make(chan struct{}, 1000)
 		var lines strings.Builder
@@ -445,7 +445,7 @@ func TestABatchLeavesPlacesToOthers(t *testing.T) {
 		<-f.table.entered
 		close(f.table.block)
 		single.receive("GET").expect(t, 200, "")
-		if n := len(answersIn(t, first.receive("POST").body)); n != 1000 {
+		if n := len(resultsIn(t, first.receive("POST").body)); n != 1000 {
 			t.Errorf("got %d answers, want 1000", n)
 		}
 	})
@@ -462,7 +462,7 @@ func (b *backgroundTable) Batch(ctx context.Context, requests []*partition.Reque
 	b.fakeTable.Batch(ctx, requests)
 }
 
-func TestRestoresAndBatchesOfTheLowestPriorityAreBackgroundWork(t *testing.T) {
+func TestBatchRestoresAndLowestPriorityRunInBackground(t *testing.T) {
 	for _, c := range []struct {
 		op, priority string
 		want         bool

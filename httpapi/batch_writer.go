@@ -12,50 +12,50 @@ import (
 	"pipelinedht/partition/kv"
 )
 
-// batchAnswers sends the answers of a batch. The answers to a short batch are sent together at its end.
+// batchWriter sends the answers of a batch. The answers to a short batch are sent together at its end.
 // Otherwise a goroutine sends them. Only the goroutine that carries out the batch calls the other methods.
-type batchAnswers struct {
+type batchWriter struct {
 	w       http.ResponseWriter
 	control *http.ResponseController
 	out     *bufio.Writer  // where answers are written; in front of Write
 	memory  kv.Reservation // for what waits
-	sent    chan struct{}  // closed when the goroutine has ended; nil if none was started
-	whole   bool           // what is written next is the whole answer
+	done    chan struct{}  // closed when the goroutine has ended; nil if none was started
+	oneShot bool           // what is written next is the whole answer
 
-	mu      sync.Mutex
-	changed sync.Cond
-	waiting []byte
-	sending int  // bytes that the client is reading
-	passing bool // see pass
-	closed  bool
-	err     error // of the connection
+	mu        sync.Mutex
+	changed   sync.Cond
+	pending   []byte
+	sending   int  // bytes that the client is reading
+	throttled bool // see pass
+	closed    bool
+	err       error // of the connection
 }
 
-func newBatchAnswers(service *kv.Service, w http.ResponseWriter) *batchAnswers {
-	a := &batchAnswers{memory: service.NewReservation(), w: w, control: http.NewResponseController(w)}
+func newBatchWriter(service *kv.Service, w http.ResponseWriter) *batchWriter {
+	a := &batchWriter{memory: service.NewReservation(), w: w, control: http.NewResponseController(w)}
 	a.changed.L = &a.mu
 	a.out = bufio.NewWriterSize(a, listingBuffer)
 	return a
 }
 
-// send sends what waits, until close.
-func (a *batchAnswers) send() {
-	defer close(a.sent)
+// sendLoop sends what waits, until close.
+func (a *batchWriter) sendLoop() {
+	defer close(a.done)
 	for {
 		a.mu.Lock()
-		for len(a.waiting) == 0 && !a.closed {
+		for len(a.pending) == 0 && !a.closed {
 			a.changed.Wait()
 		}
-		text := a.waiting
-		a.waiting, a.sending = nil, len(text)
+		text := a.pending
+		a.pending, a.sending = nil, len(text)
 		a.mu.Unlock()
 		if len(text) == 0 {
 			return
 		}
 		var err error
-		for piece := range slices.Chunk(text, pieceBytes) {
-			a.extend()
-			if _, err = a.w.Write(piece); err != nil {
+		for quantum := range slices.Chunk(text, quantumBytes) {
+			a.extendDeadline()
+			if _, err = a.w.Write(quantum); err != nil {
 				break
 			}
 		}
@@ -70,68 +70,68 @@ func (a *batchAnswers) send() {
 	}
 }
 
-// extend sets a new deadline for the client to read the next piece, or to send more before it reads.
-func (a *batchAnswers) extend() {
+// extendDeadline sets a new deadline for the client to read the next piece, or to send more before it reads.
+func (a *batchWriter) extendDeadline() {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	timeout := answerTimeout
-	if a.passing || a.closed && a.memory.Bytes() > 0 {
-		timeout = pieceTimeout
+	timeout := responseTimeout
+	if a.throttled || a.closed && a.memory.Bytes() > 0 {
+		timeout = quantumTimeout
 	}
 	_ = a.control.SetWriteDeadline(time.Now().Add(timeout))
 }
 
 // Write implements io.Writer, for out.
-func (a *batchAnswers) Write(text []byte) (int, error) {
-	if a.whole {
+func (a *batchWriter) Write(text []byte) (int, error) {
+	if a.oneShot {
 		a.w.Header().Set("Content-Length", strconv.Itoa(len(text)))
 		return a.w.Write(text)
 	}
-	if a.sent == nil {
-		a.sent = make(chan struct{})
-		go a.send()
+	if a.done == nil {
+		a.done = make(chan struct{})
+		go a.sendLoop()
 	}
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	for a.passing && a.err == nil && len(a.waiting)+a.sending > kv.SmallValue {
+	for a.throttled && a.err == nil && len(a.pending)+a.sending > kv.SmallValue {
 		a.changed.Wait()
 	}
 	if a.err != nil {
 		return 0, a.err
 	}
-	a.waiting = append(a.waiting, text...)
+	a.pending = append(a.pending, text...)
 	a.changed.Broadcast()
 	return len(text), nil
 }
 
 // reserve takes the memory for the next answers.
-func (a *batchAnswers) reserve(ctx context.Context) error {
-	a.extend()
+func (a *batchWriter) reserve(ctx context.Context) error {
+	a.extendDeadline()
 	a.mu.Lock()
-	size, err := len(a.waiting)+a.sending, a.err
+	size, err := len(a.pending)+a.sending, a.err
 	a.mu.Unlock()
-	if size > maxAnswers {
-		return faultf(http.StatusRequestEntityTooLarge,
-			"%d MiB of results are unread: read them while you send, or ask only for failures with Prefer: return=minimal", maxAnswers>>20)
+	if size > maxPendingResults {
+		return httpErrorf(http.StatusRequestEntityTooLarge,
+			"%d MiB of results are unread: read them while you send, or ask only for failures with Prefer: return=minimal", maxPendingResults>>20)
 	}
 	for err == nil && size > kv.SmallValue+a.memory.Bytes() {
-		err = a.memory.Grow(ctx, answersStep)
+		err = a.memory.Grow(ctx, resultsStep)
 	}
 	return err
 }
 
-// waits reports whether the waiting answers use memory of Limits.LargeBytes.
-func (a *batchAnswers) waits() bool { return a.memory.Bytes() > 0 }
+// holdsMemory reports whether the waiting answers use memory of Limits.LargeBytes.
+func (a *batchWriter) holdsMemory() bool { return a.memory.Bytes() > 0 }
 
-// pass calls write for an answer of any size. Meanwhile Write waits for the client to read, so that the
+// throttle calls write for an answer of any size. Meanwhile Write waits for the client to read, so that the
 // answer does not pile up in memory.
-func (a *batchAnswers) pass(write func()) {
-	set := func(passing bool) {
+func (a *batchWriter) throttle(write func()) {
+	set := func(throttled bool) {
 		_ = a.out.Flush()
 		a.mu.Lock()
-		a.passing = passing
+		a.throttled = throttled
 		a.mu.Unlock()
-		a.extend()
+		a.extendDeadline()
 	}
 	set(true)
 	write()
@@ -139,9 +139,9 @@ func (a *batchAnswers) pass(write func()) {
 }
 
 // close sends the rest, and returns when the client has read it.
-func (a *batchAnswers) close() {
-	if a.whole = a.sent == nil; a.whole {
-		a.extend()
+func (a *batchWriter) close() {
+	if a.oneShot = a.done == nil; a.oneShot {
+		a.extendDeadline()
 		_ = a.out.Flush()
 		return
 	}
@@ -150,7 +150,7 @@ func (a *batchAnswers) close() {
 	a.closed = true
 	a.changed.Broadcast()
 	a.mu.Unlock()
-	a.extend()
-	<-a.sent
+	a.extendDeadline()
+	<-a.done
 	a.memory.Release()
 }

@@ -19,39 +19,39 @@ import (
 	"pipelinedht/partition/kv"
 )
 
-// capacity buffers request and response bodies within the service's memory for large values.
-type capacity struct {
+// limiter buffers request and response bodies within the service's memory for large values.
+type limiter struct {
 	service  *kv.Service
-	encoding *semaphore.Weighted // see writeWhole
+	encoding *semaphore.Weighted // see writeEncoded
 }
 
-func newCapacity(service *kv.Service) *capacity {
-	return &capacity{service, semaphore.NewWeighted(encodedAtOnce)}
+func newLimiter(service *kv.Service) *limiter {
+	return &limiter{service, semaphore.NewWeighted(maxEncoding)}
 }
 
-// nothing is the release function for callers that have taken nothing.
-func nothing() {}
+// noRelease is the release function for callers that have taken nothing.
+func noRelease() {}
 
 // readBody reads a request's body of at most limit bytes. what names the body in errors, such as "value". The
 // caller calls release when it does not need the body any more, also after an error.
 //
 // If the client gives the length, a body that is too large, or for which there is no memory, is refused
 // before it is read. With "Expect: 100-continue" the client then does not send it.
-func (c *capacity) readBody(w http.ResponseWriter, r *http.Request, limit int, what string) (body []byte, release func(), err error) {
+func (c *limiter) readBody(w http.ResponseWriter, r *http.Request, limit int, what string) (body []byte, release func(), err error) {
 	length := r.ContentLength // -1 if the client does not give it
 	switch {
 	case length > int64(limit):
-		return nil, nothing, faultf(http.StatusRequestEntityTooLarge, "%s of %d bytes: at most %d are allowed", what, length, limit)
+		return nil, noRelease, httpErrorf(http.StatusRequestEntityTooLarge, "%s of %d bytes: at most %d are allowed", what, length, limit)
 	case length > kv.SmallValue:
 		return c.readLarge(w, r, nil, limit, what)
 	case length >= 0:
 		body = make([]byte, length, length+1) // with room for the byte that Content.Value usually adds
 		n, err := io.ReadFull(r.Body, body)
-		return body, nothing, bodyFault(err, what, n)
+		return body, noRelease, bodyError(err, what, n)
 	}
 	body, err = io.ReadAll(io.LimitReader(r.Body, kv.SmallValue+1))
 	if err != nil || len(body) <= min(kv.SmallValue, limit) {
-		return body, nothing, bodyFault(err, what, len(body))
+		return body, noRelease, bodyError(err, what, len(body))
 	}
 	return c.readLarge(w, r, body, limit, what)
 }
@@ -61,11 +61,11 @@ func (c *capacity) readBody(w http.ResponseWriter, r *http.Request, limit int, w
 // If the client has given the length, readLarge takes memory for the whole body before it reads. Otherwise it
 // takes memory as the body grows, and doubles it each time. If it took memory for the largest size at once, a
 // few slow clients could lock out all others with little data.
-func (c *capacity) readLarge(w http.ResponseWriter, r *http.Request, start []byte, limit int, what string) ([]byte, func(), error) {
+func (c *limiter) readLarge(w http.ResponseWriter, r *http.Request, start []byte, limit int, what string) ([]byte, func(), error) {
 	memory := c.service.NewReservation()
 	release := memory.Release
 	control := http.NewResponseController(w)
-	in := &pieceReader{body: r.Body, control: control}
+	in := &quantumReader{body: r.Body, control: control}
 	body := slices.Clip(start)
 	var err error
 	for err == nil && int64(len(body)) != r.ContentLength && len(body) <= limit {
@@ -85,7 +85,7 @@ func (c *capacity) readLarge(w http.ResponseWriter, r *http.Request, start []byt
 	}
 	// From now on the client waits for the server. Deadlines fail only for the ResponseWriters of tests.
 	_ = control.SetReadDeadline(time.Time{})
-	_ = control.SetWriteDeadline(time.Now().Add(answerTimeout))
+	_ = control.SetWriteDeadline(time.Now().Add(responseTimeout))
 	switch {
 	case errors.Is(err, kv.ErrBusy):
 		return nil, release, err
@@ -93,33 +93,33 @@ func (c *capacity) readLarge(w http.ResponseWriter, r *http.Request, start []byt
 		err = nil
 	}
 	if len(body) > limit {
-		err = faultf(http.StatusRequestEntityTooLarge, "%s of more than %d bytes: no more are allowed", what, limit)
+		err = httpErrorf(http.StatusRequestEntityTooLarge, "%s of more than %d bytes: no more are allowed", what, limit)
 		return nil, release, err
 	}
-	return body, release, bodyFault(err, what, len(body))
+	return body, release, bodyError(err, what, len(body))
 }
 
-// pieceReader gives the client pieceTimeout for each piece of a body.
-type pieceReader struct {
+// quantumReader gives the client quantumTimeout for each piece of a body.
+type quantumReader struct {
 	body    io.Reader
 	control *http.ResponseController
 	left    int // of the piece
 }
 
-func (p *pieceReader) Read(b []byte) (int, error) {
+func (p *quantumReader) Read(b []byte) (int, error) {
 	if p.left == 0 {
-		p.left = pieceBytes
-		_ = p.control.SetReadDeadline(time.Now().Add(pieceTimeout))
+		p.left = quantumBytes
+		_ = p.control.SetReadDeadline(time.Now().Add(quantumTimeout))
 	}
 	n, err := p.body.Read(b[:min(len(b), p.left)])
 	p.left -= n
 	return n, err
 }
 
-// dropBody reads the rest of the body of a request that was refused. Many clients, and proxies such as Apache
+// discardBody reads the rest of the body of a request that was refused. Many clients, and proxies such as Apache
 // and Varnish, read the answer only when they have sent the whole body. If the connection ended earlier, they
 // would not see why.
-func (s *Server) dropBody(w http.ResponseWriter, r *http.Request) {
+func (s *Server) discardBody(w http.ResponseWriter, r *http.Request) {
 	if r.ContentLength == 0 {
 		return
 	}
@@ -130,32 +130,32 @@ func (s *Server) dropBody(w http.ResponseWriter, r *http.Request) {
 	_, _ = io.Copy(io.Discard, r.Body)
 }
 
-// bodyFault returns the answer for a body that stopped after n bytes. It returns nil if err is nil.
-func bodyFault(err error, what string, n int) error {
+// bodyError returns the answer for a body that stopped after n bytes. It returns nil if err is nil.
+func bodyError(err error, what string, n int) error {
 	switch {
 	case err == nil:
 		return nil
 	case errors.Is(err, os.ErrDeadlineExceeded):
-		return faultf(http.StatusRequestTimeout, "the %s arrived too slowly: timed out after %d bytes; nothing was changed", what, n)
+		return httpErrorf(http.StatusRequestTimeout, "the %s arrived too slowly: timed out after %d bytes; nothing was changed", what, n)
 	}
-	return faultf(http.StatusBadRequest, "the %s stopped after %d bytes; nothing was changed", what, n)
+	return httpErrorf(http.StatusBadRequest, "the %s stopped after %d bytes; nothing was changed", what, n)
 }
 
-// writeLarge writes a large value and gives the client pieceTimeout for each piece of it.
+// writeLarge writes a large value and gives the client quantumTimeout for each piece of it.
 func writeLarge(w http.ResponseWriter, value []byte) {
 	control := http.NewResponseController(w)
-	for piece := range slices.Chunk(value, pieceBytes) {
-		_ = control.SetWriteDeadline(time.Now().Add(pieceTimeout))
-		if _, err := w.Write(piece); err != nil {
+	for quantum := range slices.Chunk(value, quantumBytes) {
+		_ = control.SetWriteDeadline(time.Now().Add(quantumTimeout))
+		if _, err := w.Write(quantum); err != nil {
 			return // net/http closes the connection, since the value is incomplete
 		}
 	}
 }
 
-// writeWhole answers with the result of encode. It is for answers about the node, which are long if there are
+// writeEncoded answers with the result of encode. It is for answers about the node, which are long if there are
 // many partitions. A map of 1,024 partitions has 200 KB. So the answer counts like a large value until the
 // client has read it.
-func (c *capacity) writeWhole(w http.ResponseWriter, r *http.Request, encode func() ([]byte, error)) error {
+func (c *limiter) writeEncoded(w http.ResponseWriter, r *http.Request, encode func() ([]byte, error)) error {
 	if err := kv.Admit(r.Context(), c.encoding, 1); err != nil {
 		return err
 	}
@@ -174,8 +174,8 @@ func (c *capacity) writeWhole(w http.ResponseWriter, r *http.Request, encode fun
 }
 
 // writeJSON answers with v on one line.
-func (c *capacity) writeJSON(w http.ResponseWriter, r *http.Request, v any) error {
-	return c.writeWhole(w, r, func() ([]byte, error) {
+func (c *limiter) writeJSON(w http.ResponseWriter, r *http.Request, v any) error {
+	return c.writeEncoded(w, r, func() ([]byte, error) {
 		body, err := json.Marshal(v)
 		if err != nil {
 			return nil, fmt.Errorf("encode the response: %w", err)
@@ -185,14 +185,14 @@ func (c *capacity) writeJSON(w http.ResponseWriter, r *http.Request, v any) erro
 	})
 }
 
-// heldAnswer collects the body of an answer in memory.
-type heldAnswer struct {
+// bufferedResponse collects the body of an answer in memory.
+type bufferedResponse struct {
 	http.ResponseWriter
 	body bytes.Buffer
 }
 
 // Write implements io.Writer.
-func (h *heldAnswer) Write(p []byte) (int, error) { return h.body.Write(p) }
+func (h *bufferedResponse) Write(p []byte) (int, error) { return h.body.Write(p) }
 
 // writeValue answers with a value. The answer to HEAD has only its length.
 func writeValue(w http.ResponseWriter, r *http.Request, value []byte) {

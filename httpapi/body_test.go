@@ -13,14 +13,14 @@ import (
 
 const large = 1 << 20 // bytes of a large value, for servers that have memory for one
 
-func TestASlowSenderHoldsMemoryForTenSeconds(t *testing.T) {
+func TestSlowSenderHoldsMemoryForTenSeconds(t *testing.T) {
 	simulated(t, httpapi.Limits{ValueBytes: large, LargeBytes: large}, func(t *testing.T, f *fixture) {
 		slow := f.dial(t)
 		slow.send(putHead("slow", large) + strings.Repeat("v", large/2+1))
 		time.Sleep(time.Second)
 		put := putHead("k", large) + strings.Repeat("v", large)
 		f.raw(t, put, false).expectLine(t, 503, "try again")
-		f.ask(t, "PUT", "/db/small", "v").expect(t, 200, "")
+		f.do(t, "PUT", "/db/small", "v").expect(t, 200, "")
 		time.Sleep(7 * time.Second)
 		f.raw(t, put, false).expect(t, 200, "")
 		slow.receive("PUT").expectLine(t, 408, "arrived too slowly: timed out after 524289 bytes; nothing was changed")
@@ -32,7 +32,7 @@ func TestASlowSenderHoldsMemoryForTenSeconds(t *testing.T) {
 }
 
 // The size of a body without a length is not known in advance. Only the bytes that have arrived count.
-func TestASlowSenderWithoutALengthHoldsOnlyWhatItHasSent(t *testing.T) {
+func TestSlowChunkedSenderHoldsOnlyWhatItHasSent(t *testing.T) {
 	simulated(t, httpapi.Limits{ValueBytes: large, LargeBytes: large}, func(t *testing.T, f *fixture) {
 		slow := f.dial(t)
 		value := strings.Repeat("v", large)
@@ -47,16 +47,16 @@ func TestASlowSenderWithoutALengthHoldsOnlyWhatItHasSent(t *testing.T) {
 	})
 }
 
-func TestASlowReaderHoldsMemoryForTenSeconds(t *testing.T) {
+func TestSlowReaderHoldsMemoryForTenSeconds(t *testing.T) {
 	simulated(t, httpapi.Limits{ValueBytes: large, LargeBytes: large}, func(t *testing.T, f *fixture) {
 		value := strings.Repeat("v", large)
 		f.table.set("k", value, 5)
 		slow := f.dial(t)
 		slow.get("/db/k")
 		slow.reader.Peek(1)
-		f.ask(t, "GET", "/db/k", "").expectLine(t, 503, "try again")
+		f.do(t, "GET", "/db/k", "").expectLine(t, 503, "try again")
 		time.Sleep(7 * time.Second)
-		f.ask(t, "GET", "/db/k", "").expect(t, 200, value)
+		f.do(t, "GET", "/db/k", "").expect(t, 200, value)
 		if n, err := io.Copy(io.Discard, slow.reader); n >= large {
 			t.Errorf("the slow reader got all %d bytes after the next one, %v", n, err)
 		}
@@ -64,26 +64,26 @@ func TestASlowReaderHoldsMemoryForTenSeconds(t *testing.T) {
 }
 
 // A large value is not read until there is memory for it, whichever client asks.
-func TestALargeValueTravelsOnceThereIsMemoryForIt(t *testing.T) {
+func TestLargeValueWaitsForMemory(t *testing.T) {
 	simulated(t, httpapi.Limits{ValueBytes: large, LargeBytes: large}, func(t *testing.T, f *fixture) {
 		value := strings.Repeat("v", large)
 		f.table.set("k", value, 5)
 		slow := f.dial(t)
 		slow.get("/db/k")
 		slow.reader.Peek(1)
-		f.ask(t, "GET", "/db/k", "").expectLine(t, 503, "try again")
-		f.ask(t, "GET", "/db/k", "", `If-None-Match: "5"`).expect(t, 304, "")
-		f.ask(t, "GET", "/db/k", "", `If-Match: "4"`).expectLine(t, 412, "")
+		f.do(t, "GET", "/db/k", "").expectLine(t, 503, "try again")
+		f.do(t, "GET", "/db/k", "", `If-None-Match: "5"`).expect(t, 304, "")
+		f.do(t, "GET", "/db/k", "", `If-Match: "4"`).expectLine(t, 412, "")
 		if f.table.large != 1 {
 			t.Errorf("the value came %d times, want once", f.table.large)
 		}
 		time.Sleep(7 * time.Second)
-		f.ask(t, "GET", "/db/k", "").expect(t, 200, value)
+		f.do(t, "GET", "/db/k", "").expect(t, 200, value)
 	})
 }
 
 // A node reads a large value twice: first its size, then its bytes. Here it has grown before each read.
-func TestAValueThatGrowsAllTheTimeCanBeRead(t *testing.T) {
+func TestLargeValueThatKeepsGrowingCanBeRead(t *testing.T) {
 	simulated(t, httpapi.Limits{ValueBytes: large, LargeBytes: large}, func(t *testing.T, f *fixture) {
 		entered, goOn := make(chan struct{}), make(chan struct{})
 		f.table.hold(entered, goOn)
@@ -96,13 +96,13 @@ func TestAValueThatGrowsAllTheTimeCanBeRead(t *testing.T) {
 				goOn <- struct{}{}
 			}
 		}()
-		f.ask(t, "GET", "/db/k", "").expect(t, 200, strings.Repeat("v", large-7))
-		f.ask(t, "GET", "/db/k", "").expect(t, 200, strings.Repeat("v", large-4)) // the memory has come back
+		f.do(t, "GET", "/db/k", "").expect(t, 200, strings.Repeat("v", large-7))
+		f.do(t, "GET", "/db/k", "").expect(t, 200, strings.Repeat("v", large-4)) // the memory has come back
 	})
 }
 
 // A large value may take minutes, if the client keeps sending or reading.
-func TestLongTransfersMayTakeLong(t *testing.T) {
+func TestLargeValueTransferHasNoTotalTimeout(t *testing.T) {
 	const size, piece, pause = 12 << 20, 256 << 10, 4 * time.Second // more than 3 minutes
 	simulated(t, httpapi.Limits{}, func(t *testing.T, f *fixture) {
 		c := f.dial(t)
@@ -156,13 +156,13 @@ func TestValuesOfAnyAllowedSizeArrive(t *testing.T) {
 		if got, _ := f.table.get("k"); got != value {
 			t.Errorf("%d bytes in chunks: the table got %d", size, len(got))
 		}
-		if a := f.ask(t, "GET", "/db/k", ""); a.body != value {
+		if a := f.do(t, "GET", "/db/k", ""); a.body != value {
 			t.Errorf("%d bytes: GET got %d", size, len(a.body))
 		}
 	}
 }
 
-func TestBodiesThatAreRefused(t *testing.T) {
+func TestInvalidBodiesAreRefused(t *testing.T) {
 	const most = 100_000
 	for _, c := range []struct {
 		name, request string
@@ -204,7 +204,7 @@ func TestBodiesThatAreRefused(t *testing.T) {
 }
 
 // Python and some proxies read no answer before they have sent the whole body.
-func TestARefusalReachesClientsThatSendEverythingFirst(t *testing.T) {
+func TestRefusalReachesClientsThatSendEverythingFirst(t *testing.T) {
 	f := start(t, httpapi.Limits{ValueBytes: 100_000})
 	const size = 20 << 20 // more than the system buffers
 	value := strings.Repeat("v", size)
@@ -224,20 +224,20 @@ func TestARefusalReachesClientsThatSendEverythingFirst(t *testing.T) {
 }
 
 // 4,096 clients that asked for the map and did not read it took 850 MB.
-func TestWhatANodeSaysOfItselfCountsUntilItIsRead(t *testing.T) {
+func TestAdminResponsesHoldMemoryUntilRead(t *testing.T) {
 	for _, path := range []string{"/dht/ring", "/dht/status", "/dht/raft", "/dht/recover"} {
 		t.Run(path, func(t *testing.T) {
 			simulated(t, httpapi.Limits{ValueBytes: large, LargeBytes: large}, func(t *testing.T, f *fixture) {
 				f.cluster.ring.Settings.Name = strings.Repeat("n", large*2/3)
-				f.cluster.says = f.cluster.ring
+				f.cluster.status = f.cluster.ring
 				var slow []*client
 				for range 20 {
 					slow = append(slow, f.dial(t))
 					slow[len(slow)-1].get(path)
 				}
 				time.Sleep(time.Second)
-				f.ask(t, "GET", path, "").expectLine(t, 503, "busy with other requests")
-				f.ask(t, "PUT", "/db/small", "v").expect(t, 200, "")
+				f.do(t, "GET", path, "").expectLine(t, 503, "busy with other requests")
+				f.do(t, "PUT", "/db/small", "v").expect(t, 200, "")
 				served := 0
 				for _, c := range slow {
 					if line, _ := c.reader.ReadString('\n'); strings.Contains(line, "200") {
@@ -248,7 +248,7 @@ func TestWhatANodeSaysOfItselfCountsUntilItIsRead(t *testing.T) {
 					t.Errorf("%d of 20 answers were made at once, want 1", served)
 				}
 				time.Sleep(11 * time.Second) // a client has to read
-				if a := f.ask(t, "GET", path, ""); a.status != 200 || len(a.body) < large/2 {
+				if a := f.do(t, "GET", path, ""); a.status != 200 || len(a.body) < large/2 {
 					t.Errorf("after the others: got %d and %d bytes", a.status, len(a.body))
 				}
 			})

@@ -24,41 +24,41 @@ type clientConn struct {
 
 	// state is an http.ConnState. StateNew means that there was no request so far, StateActive that a request
 	// is under way, and StateIdle that the last request is answered.
-	state atomic.Int32
-	since atomic.Int64 // when it became new or idle, in nanoseconds since 1970
+	state     atomic.Int32
+	idleSince atomic.Int64 // when it became new or idle, in nanoseconds since 1970
 	// The time since which a request has been waiting for its client, to read the answer or to send more. 0
 	// if it is not waiting.
-	unread, unsent atomic.Int64
+	writingSince, readingSince atomic.Int64
 
 	identity kv.Identity
 
-	connected context.Context // ends when the client hangs up, and not when a deadline for reading passes
-	hungUp    context.CancelFunc
+	connected        context.Context // ends when the client hangs up, and not when a deadline for reading passes
+	markDisconnected context.CancelFunc
 
-	unfinished atomic.Bool // see endingAnswer
-	breaking   sync.Once   // see Close
+	unfinished atomic.Bool // see truncationGuard
+	aborting   sync.Once   // see Close
 
-	secured *tls.ConnectionState // nil before ConnectionState
-	rest    []byte               // read by the fast path, and not yet by net/http
-	ended   bool                 // by the fast path
+	tlsState *tls.ConnectionState // nil before ConnectionState
+	rest     []byte               // read by the fast path, and not yet by net/http
+	eof      bool                 // by the fast path
 
 	// A head with too many lines is refused before net/http makes headers of them. Lines are counted between
 	// two requests, while net/http reads a head. If a head follows right behind an earlier request, up to 4
 	// KiB of it are in net/http's buffer by then, and are not counted.
-	inHead bool     // net/http is waiting for a head, or reading one
-	lines  int      // of the head so far
-	line   lineRead // the start of the present line
+	inHeader bool      // net/http is waiting for a head, or reading one
+	lines    int       // of the head so far
+	line     lineState // the start of the present line
 }
 
-// enter stores a new state.
-func (c *clientConn) enter(state http.ConnState) {
+// setState stores a new state.
+func (c *clientConn) setState(state http.ConnState) {
 	if state != http.StateActive {
-		c.since.Store(time.Now().UnixNano())
+		c.idleSince.Store(time.Now().UnixNano())
 	}
 	c.state.Store(int32(state))
 }
 
-func (c *clientConn) is(state http.ConnState) bool { return c.state.Load() == int32(state) }
+func (c *clientConn) inState(state http.ConnState) bool { return c.state.Load() == int32(state) }
 
 // ConnectionState looks like a getter, but its first call runs the whole fast path, and returns only when the
 // connection has ended or a request needs net/http.
@@ -67,29 +67,29 @@ func (c *clientConn) is(state http.ConnState) bool { return c.state.Load() == in
 // byte. Accept and ConnState run in the accept loop, which must not block, and in the first Read the header timeout
 // would already be running. This way net/http still owns the goroutine, recovers panics, and closes the connection.
 func (c *clientConn) ConnectionState() tls.ConnectionState {
-	if c.secured == nil {
-		c.secured = new(tls.ConnectionState)
+	if c.tlsState == nil {
+		c.tlsState = new(tls.ConnectionState)
 		// It is a connection with TLS.
 		if may, ok := c.Conn.(interface{ ConnectionState() tls.ConnectionState }); ok {
-			*c.secured = may.ConnectionState()
+			*c.tlsState = may.ConnectionState()
 		}
-		c.rest, c.ended = serveFast(c)
+		c.rest, c.eof = serveFast(c)
 	}
-	return *c.secured
+	return *c.tlsState
 }
 
 // Read implements net.Conn for net/http. If a head has too many lines, Read returns a line without an end,
-// and net/http refuses the head once it has maxHeader bytes.
+// and net/http refuses the head once it has maxHeaderBytes bytes.
 func (c *clientConn) Read(p []byte) (int, error) {
-	if c.lines <= maxHeadLines {
+	if c.lines <= maxHeaderLines {
 		n, err := c.readRest(p)
 		if err != nil && !errors.Is(err, os.ErrDeadlineExceeded) {
-			c.hungUp()
+			c.markDisconnected()
 		}
-		if c.inHead {
+		if c.inHeader {
 			c.countLines(p[:n])
 		}
-		if c.lines <= maxHeadLines {
+		if c.lines <= maxHeaderLines {
 			return n, err
 		}
 	}
@@ -105,13 +105,13 @@ func (c *clientConn) readRest(p []byte) (int, error) {
 		n := copy(p, c.rest)
 		c.rest = c.rest[n:]
 		return n, nil
-	case c.ended:
+	case c.eof:
 		return 0, io.EOF
 	}
 	// net/http reads a body; to see whether the client has hung up, it reads one byte
-	if !c.inHead && len(p) > 1 {
-		c.unsent.Store(time.Now().UnixNano())
-		defer c.unsent.Store(0)
+	if !c.inHeader && len(p) > 1 {
+		c.readingSince.Store(time.Now().UnixNano())
+		defer c.readingSince.Store(0)
 	}
 	return c.Conn.Read(p)
 }
@@ -129,24 +129,24 @@ func (c *clientConn) Write(p []byte) (n int, err error) {
 
 // writeAt sends p. now is the present time, or a moment ago.
 func (c *clientConn) writeAt(now time.Time, p []byte) (int, error) {
-	c.unread.Store(now.UnixNano())
+	c.writingSince.Store(now.UnixNano())
 	n, err := c.Conn.Write(p)
-	c.unread.Store(0)
+	c.writingSince.Store(0)
 	return n, err
 }
 
-// lineRead is the part of a line that was read.
-type lineRead uint8
+// lineState is the part of a line that was read.
+type lineState uint8
 
 const (
-	lineEmpty lineRead = iota // nothing
-	lineCR                    // only "\r"; the line is empty if it ends now
-	lineText                  // more
+	lineEmpty lineState = iota // nothing
+	lineCR                     // only "\r"; the line is empty if it ends now
+	lineText                   // more
 )
 
 // countLines counts the lines of a head in p. An empty line ends the head, unless it is the first line.
 func (c *clientConn) countLines(p []byte) {
-	for len(p) > 0 && c.lines <= maxHeadLines {
+	for len(p) > 0 && c.lines <= maxHeaderLines {
 		end := bytes.IndexByte(p, '\n')
 		text := p
 		if end >= 0 {
@@ -165,20 +165,20 @@ func (c *clientConn) countLines(p []byte) {
 		case c.line == lineText:
 			c.lines++
 		case c.lines > 0:
-			c.inHead = false
+			c.inHeader = false
 			return
 		}
 		p, c.line = p[end+1:], lineEmpty
 	}
 }
 
-// begin notes whether net/http reads a head from now on.
-func (c *clientConn) begin(head bool) { c.inHead, c.lines, c.line = head, 0, lineEmpty }
+// resetHeaderCount notes whether net/http reads a head from now on.
+func (c *clientConn) resetHeaderCount(head bool) { c.inHeader, c.lines, c.line = head, 0, lineEmpty }
 
 // CloseWrite ends the sending direction. So a client can read the answer to its end even if it still sends.
 // net/http then waits for a moment.
 func (c *clientConn) CloseWrite() error {
-	c.unsent.Store(time.Now().UnixNano())
+	c.readingSince.Store(time.Now().UnixNano())
 	if half, ok := c.Conn.(interface{ CloseWrite() error }); ok {
 		return half.CloseWrite()
 	}
@@ -186,13 +186,13 @@ func (c *clientConn) CloseWrite() error {
 }
 
 // Close implements net.Conn. If an answer is not finished, the client must not see a normal end; see
-// endingAnswer.
+// truncationGuard.
 func (c *clientConn) Close() error {
-	if !c.unfinished.Load() || c.secured == nil || !c.secured.HandshakeComplete {
+	if !c.unfinished.Load() || c.tlsState == nil || !c.tlsState.HandshakeComplete {
 		return c.Conn.Close()
 	}
 	// In the background, because a stopping server closes one connection after the other.
-	c.breaking.Do(func() { go c.breakTLS() })
+	c.aborting.Do(func() { go c.abortTLS() })
 	return nil
 }
 
@@ -209,7 +209,7 @@ func (l clientListener) Accept() (net.Conn, error) {
 		return nil, err
 	}
 	c := &clientConn{Conn: nc, server: l.server}
-	c.connected, c.hungUp = context.WithCancel(l.server.base)
+	c.connected, c.markDisconnected = context.WithCancel(l.server.base)
 	return c, nil
 }
 
@@ -228,5 +228,5 @@ func (w peerWriter) Hijack() (net.Conn, *bufio.ReadWriter, error) {
 	return nc, buffered, err
 }
 
-// clientKey is the key of the net.Conn in the context of a request.
-type clientKey struct{}
+// connKey is the key of the net.Conn in the context of a request.
+type connKey struct{}

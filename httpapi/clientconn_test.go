@@ -9,14 +9,14 @@ import (
 	"testing"
 )
 
-// pieces is a connection that brings a text a few bytes at a time.
-type pieces struct {
+// chunkedConn is a connection that brings a text a few bytes at a time.
+type chunkedConn struct {
 	net.Conn
 	text []byte
 	size int
 }
 
-func (p *pieces) Read(b []byte) (int, error) {
+func (p *chunkedConn) Read(b []byte) (int, error) {
 	if len(p.text) == 0 {
 		return 0, io.EOF
 	}
@@ -34,9 +34,9 @@ func FuzzHeads(f *testing.F) {
 	f.Add("PUT / HTTP/1.1\r\nHost: x\r\nContent-Length: 1200\r\n\r\n"+many, 50)
 	f.Add("GET / HTTP/1.1\r\nHost: x\r\n"+strings.Repeat("a: b\r\n \r\n\t\r\n", 200)+"\r\n", 1)
 	f.Fuzz(func(t *testing.T, text string, size int) {
-		c := &clientConn{Conn: &pieces{text: []byte(text), size: max(size, 1)}, hungUp: func() {}}
-		c.begin(true)
-		in := bufio.NewReader(io.LimitReader(c, maxHeader))
+		c := &clientConn{Conn: &chunkedConn{text: []byte(text), size: max(size, 1)}, markDisconnected: func() {}}
+		c.resetHeaderCount(true)
+		in := bufio.NewReader(io.LimitReader(c, maxHeaderBytes))
 		r, err := http.ReadRequest(in)
 		if err != nil {
 			return
@@ -45,10 +45,10 @@ func FuzzHeads(f *testing.F) {
 		for _, values := range r.Header {
 			lines += len(values)
 		}
-		if lines > maxHeadLines {
+		if lines > maxHeaderLines {
 			t.Fatalf("a head with %d headers came through", lines)
 		}
-		c.begin(false) // as when net/http is active
+		c.resetHeaderCount(false) // as when net/http is active
 		body, _ := io.ReadAll(r.Body)
 		if r.ContentLength >= 0 && !strings.Contains(text, string(body)) {
 			t.Errorf("the body has changed: %q", body)

@@ -24,7 +24,7 @@ func expectCluster(w http.ResponseWriter, r *http.Request, service *kv.Service) 
 	}
 	var expected partition.ClusterID
 	if len(given) != 1 || given[0] != anyCluster && expected.UnmarshalText([]byte(given[0])) != nil {
-		return nil, faultf(http.StatusBadRequest, "%s: send one cluster ID, as /readyz returns it in this header, "+
+		return nil, httpErrorf(http.StatusBadRequest, "%s: send one cluster ID, as /readyz returns it in this header, "+
 			"or * to get the ID in the response", clusterHeader)
 	}
 	if given[0] == anyCluster {
@@ -41,8 +41,8 @@ func expectCluster(w http.ResponseWriter, r *http.Request, service *kv.Service) 
 	return r.WithContext(ctx), nil
 }
 
-// tellCluster sets the header with the ID of the node's cluster.
-func tellCluster(w http.ResponseWriter, m *partition.Map) {
+// setClusterHeader sets the header with the ID of the node's cluster.
+func setClusterHeader(w http.ResponseWriter, m *partition.Map) {
 	if m != nil {
 		setHeader(w, clusterHeader, m.Cluster.String())
 	}

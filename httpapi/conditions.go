@@ -19,34 +19,34 @@ import (
 // The ETag of a value is its stamp as a decimal number, such as "1700000000000000". The ETag of the ring is
 // its version.
 
-// tagOf returns the ETag for a number.
-func tagOf(number uint64) string {
+// formatETag returns the ETag for a number.
+func formatETag(number uint64) string {
 	tag := strconv.AppendUint(append(make([]byte, 0, 24), '"'), number, 10)
 	return string(append(tag, '"'))
 }
 
-// tags is the list in If-Match or If-None-Match. The zero value stands for a request without that header.
-type tags struct {
+// etags is the list in If-Match or If-None-Match. The zero value stands for a request without that header.
+type etags struct {
 	given bool
 	any   bool     // "*"
 	list  []uint64 // the numbers in tags of nodes; other tags match nothing
 }
 
-// maxTags is how many versions a condition may list. Each version takes six times its bytes in the header,
+// maxETags is how many versions a condition may list. Each version takes six times its bytes in the header,
 // here and at the primary, for as long as the request waits.
-const maxTags = 100
+const maxETags = 100
 
-var errTags = errors.New(`give * or a list of ETags, each in double quotes, such as "1700000000000000"`)
+var errETags = errors.New(`give * or a list of ETags, each in double quotes, such as "1700000000000000"`)
 
-// parseTags reads all lines of a header.
+// parseETags reads all lines of a header.
 //
 //	header     = "*" / #entity-tag            ; RFC 9110, sections 8.8.3 and 13.1
 //	entity-tag = [ "W/" ] DQUOTE *etagc DQUOTE
-func parseTags(lines []string) (tags, error) {
+func parseETags(lines []string) (etags, error) {
 	if len(lines) == 0 {
-		return tags{}, nil
+		return etags{}, nil
 	}
-	found := tags{given: true}
+	found := etags{given: true}
 	rest := strings.Join(lines, ",")
 	if strings.Trim(rest, " \t") == "*" {
 		found.any = true
@@ -63,51 +63,51 @@ func parseTags(lines []string) (tags, error) {
 		opaque, after, closed := strings.Cut(quoted, `"`)
 		after = strings.TrimLeft(after, " \t")
 		if !ok || !closed || after != "" && after[0] != ',' {
-			return tags{}, errTags
+			return etags{}, errETags
 		}
 		rest = after
 		if number, ok := record.VersionOf(opaque); ok {
 			found.list = append(found.list, number)
 		}
-		if len(found.list) > maxTags {
-			return tags{}, fmt.Errorf("more than %d ETags", maxTags)
+		if len(found.list) > maxETags {
+			return etags{}, fmt.Errorf("more than %d ETags", maxETags)
 		}
 	}
 	if empty {
-		return tags{}, errTags
+		return etags{}, errETags
 	}
 	return found, nil
 }
 
 // matches reports whether the tags match a value or ring with that number. exists is false if there is none.
 // Weak tags match, too. No node makes them, but many proxies make them of ours (record.VersionOf).
-func (t *tags) matches(exists bool, number uint64) bool {
+func (t *etags) matches(exists bool, number uint64) bool {
 	return exists && (t.any || slices.Contains(t.list, number))
 }
 
-// conditions reads If-Match and If-None-Match.
-func conditions(h http.Header) (match, noneMatch tags, err error) {
-	if match, err = parseTags(h["If-Match"]); err != nil {
-		return match, noneMatch, faultf(http.StatusBadRequest, "If-Match: %w", err)
+// parseConditions reads If-Match and If-None-Match.
+func parseConditions(h http.Header) (match, noneMatch etags, err error) {
+	if match, err = parseETags(h["If-Match"]); err != nil {
+		return match, noneMatch, httpErrorf(http.StatusBadRequest, "If-Match: %w", err)
 	}
-	if noneMatch, err = parseTags(h["If-None-Match"]); err != nil {
-		return match, noneMatch, faultf(http.StatusBadRequest, "If-None-Match: %w", err)
+	if noneMatch, err = parseETags(h["If-None-Match"]); err != nil {
+		return match, noneMatch, httpErrorf(http.StatusBadRequest, "If-None-Match: %w", err)
 	}
 	return match, noneMatch, nil
 }
 
-// writeCondition reads the condition of a PUT or DELETE.
-func writeCondition(h http.Header) (partition.Condition, error) {
+// parseWriteCondition reads the condition of a PUT or DELETE.
+func parseWriteCondition(h http.Header) (partition.Condition, error) {
 	if h["If-Unmodified-Since"] != nil && h["If-Match"] == nil { // next to If-Match it is ignored (RFC 9110, section 13.1.4)
-		return partition.Condition{}, faultf(http.StatusBadRequest,
+		return partition.Condition{}, httpErrorf(http.StatusBadRequest,
 			"If-Unmodified-Since: a second is too coarse for a precondition: send the value's ETag in If-Match instead")
 	}
-	match, noneMatch, err := conditions(h)
+	match, noneMatch, err := parseConditions(h)
 	if err != nil {
 		return partition.Condition{}, err
 	}
 	if noneMatch.given && !noneMatch.any {
-		return partition.Condition{}, faultf(http.StatusBadRequest,
+		return partition.Condition{}, httpErrorf(http.StatusBadRequest,
 			"If-None-Match on a write takes * only: for compare-and-swap, send the ETag in If-Match instead")
 	}
 	c := partition.Condition{IfPresent: match.any, IfAbsent: noneMatch.any}
@@ -124,10 +124,10 @@ func writeCondition(h http.Header) (partition.Condition, error) {
 // it has no value.
 func conditionFailed(stamp partition.Stamp) error {
 	if stamp == 0 {
-		return faultf(http.StatusPreconditionFailed, "the key has no value: the precondition failed, nothing was changed")
+		return httpErrorf(http.StatusPreconditionFailed, "the key has no value: the precondition failed, nothing was changed")
 	}
-	return faultf(http.StatusPreconditionFailed, "the key's value has the version %s: the precondition failed, nothing was changed",
-		tagOf(uint64(stamp)))
+	return httpErrorf(http.StatusPreconditionFailed, "the key's value has the version %s: the precondition failed, nothing was changed",
+		formatETag(uint64(stamp)))
 }
 
 // A client gives a value a time to live in the header DHT-TTL. If it cannot easily send a header, it uses

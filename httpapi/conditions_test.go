@@ -62,7 +62,7 @@ func TestConditions(t *testing.T) {
 			if c.method == "PUT" || c.method == "POST" {
 				body = "new"
 			}
-			a := f.ask(t, c.method, "/db/k", body, c.headers...)
+			a := f.do(t, c.method, "/db/k", body, c.headers...)
 			if a.status != c.status {
 				t.Fatalf("got %d %q, want %d", a.status, a.body, c.status)
 			}
@@ -85,13 +85,13 @@ func TestConditions(t *testing.T) {
 	}
 }
 
-func TestWritesAnswerWithTheNewVersion(t *testing.T) {
+func TestWritesRespondWithNewETag(t *testing.T) {
 	f := start(t, httpapi.Limits{})
 	for _, method := range []string{"PUT", "POST"} {
-		a := f.ask(t, method, "/db/k", "v")
+		a := f.do(t, method, "/db/k", "v")
 		a.expect(t, 200, "")
 		etag := a.header.Get("ETag")
-		a = f.ask(t, "GET", "/db/k", "")
+		a = f.do(t, "GET", "/db/k", "")
 		a.expect(t, 200, "v")
 		a.expectHeader(t, "ETag", etag)
 		a.expectHeader(t, "Content-Type", "application/octet-stream")

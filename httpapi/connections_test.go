@@ -11,7 +11,7 @@ import (
 	"pipelinedht/httpapi"
 )
 
-func TestOneConnectionTooManyClosesTheIdlest(t *testing.T) {
+func TestConnectionLimitEvictsIdlest(t *testing.T) {
 	for _, path := range []string{"/healthz", "/db/k"} { // by net/http, and by a fast path
 		simulated(t, httpapi.Limits{Connections: 3}, func(t *testing.T, f *fixture) {
 			var all []*client
@@ -35,21 +35,21 @@ func TestOneConnectionTooManyClosesTheIdlest(t *testing.T) {
 	}
 }
 
-func TestSilentClientsDoNotLockOthersOut(t *testing.T) {
+func TestConnectionLimitEvictsSilentClients(t *testing.T) {
 	for what, text := range map[string]string{"says nothing": "", "stops in a header": "GET /db/k HTTP/1.1\r\nX: "} {
 		t.Run("who "+what, func(t *testing.T) {
 			simulated(t, httpapi.Limits{Connections: 1}, func(t *testing.T, f *fixture) {
 				silent := f.dial(t)
 				silent.send(text)
 				time.Sleep(time.Millisecond)
-				f.ask(t, "GET", "/healthz", "").expect(t, 200, "")
+				f.do(t, "GET", "/healthz", "").expect(t, 200, "")
 				silent.expectEnd()
 			})
 		})
 	}
 }
 
-func TestBusyConnectionsAreNeverClosedForOthers(t *testing.T) {
+func TestConnectionLimitSparesBusyClients(t *testing.T) {
 	simulated(t, httpapi.Limits{Connections: 2}, func(t *testing.T, f *fixture) {
 		f.table.set("k", "v", 5)
 		f.table.block, f.table.entered = make(chan struct{}), make(chan struct{})
@@ -74,7 +74,7 @@ func (f *fixture) unread(t *testing.T, target string) *client {
 	return c
 }
 
-func TestWhoDoesNotReadGoesBeforeWhoIsIdle(t *testing.T) {
+func TestConnectionLimitEvictsNonReaderBeforeIdle(t *testing.T) {
 	for _, target := range []string{"/ui", "/db/k"} { // by net/http, and by a fast path
 		simulated(t, httpapi.Limits{Connections: 2}, func(t *testing.T, f *fixture) {
 			f.table.set("k", "v", 5)
@@ -98,7 +98,7 @@ func TestWhoDoesNotReadGoesBeforeWhoIsIdle(t *testing.T) {
 }
 
 // A large value takes its time on a slow line. The idle connection goes, and not the one that is at work.
-func TestWhoReadsALargeValueSlowlyIsNotCutOff(t *testing.T) {
+func TestConnectionLimitSparesSlowReader(t *testing.T) {
 	for what, header := range map[string]string{"a fast path": "", "net/http": "X: y\r\n"} {
 		t.Run("by "+what, func(t *testing.T) {
 			simulated(t, httpapi.Limits{Connections: 2}, func(t *testing.T, f *fixture) {
@@ -119,7 +119,7 @@ func TestWhoReadsALargeValueSlowlyIsNotCutOff(t *testing.T) {
 					}
 					time.Sleep(time.Second)
 				}
-				f.ask(t, "GET", "/healthz", "").expect(t, 200, "")
+				f.do(t, "GET", "/healthz", "").expect(t, 200, "")
 				idle.expectEnd()
 				if n, err := io.Copy(io.Discard, resp.Body); n != size-10*piece || err != nil {
 					t.Errorf("got %d bytes more, and %v", n, err)
@@ -131,7 +131,7 @@ func TestWhoReadsALargeValueSlowlyIsNotCutOff(t *testing.T) {
 
 // All connections are taken by clients who ask for what needs no token, and read nothing, or who announce a
 // body and send none.
-func TestAFullServerCutsStrangersOff(t *testing.T) {
+func TestConnectionLimitEvictsStalledAnonymousClients(t *testing.T) {
 	for what, request := range map[string]string{
 		"read nothing":               "GET /ui HTTP/1.1\r\nHost: x\r\n\r\n",
 		"read nothing of many":       strings.Repeat("GET /ui HTTP/1.1\r\nHost: x\r\n\r\n", 100),
@@ -152,7 +152,7 @@ func TestAFullServerCutsStrangersOff(t *testing.T) {
 					f.dial(t).send(request)
 				}
 				time.Sleep(200 * time.Millisecond)
-				f.ask(t, "GET", "/db/k", "", file.of("web")).expect(t, 200, "v")
+				f.do(t, "GET", "/db/k", "", file.header("web")).expect(t, 200, "v")
 			})
 		})
 	}

@@ -21,11 +21,11 @@ func isEncoded(h http.Header) bool {
 	return false
 }
 
-// mediaTypeOf returns the media type of a request's body. curl sends a default type with every --data, and
+// parseMediaType returns the media type of a request's body. curl sends a default type with every --data, and
 // this type counts as none.
-func mediaTypeOf(h http.Header) (string, error) {
+func parseMediaType(h http.Header) (string, error) {
 	if isEncoded(h) {
-		return "", faultf(http.StatusUnsupportedMediaType,
+		return "", httpErrorf(http.StatusUnsupportedMediaType,
 			"Content-Encoding is not supported, because values are stored as sent: leave it out, and name the format in Content-Type")
 	}
 	mediaType := h.Get("Content-Type")
@@ -33,14 +33,14 @@ func mediaTypeOf(h http.Header) (string, error) {
 	case strings.HasPrefix(mediaType, "application/x-www-form-urlencoded"):
 		return "", nil
 	case strings.HasPrefix(mediaType, "multipart/form-data"): // a value with lines of the form
-		return "", faultf(http.StatusUnsupportedMediaType, "multipart forms are not supported: send the value as the body, with curl -T FILE or --data-binary @FILE")
+		return "", httpErrorf(http.StatusUnsupportedMediaType, "multipart forms are not supported: send the value as the body, with curl -T FILE or --data-binary @FILE")
 	}
-	return withoutC1(mediaType), kv.CheckMediaType(mediaType)
+	return replaceC1(mediaType), kv.CheckMediaType(mediaType)
 }
 
-// withoutC1 replaces the control characters U+0080 to U+009F, which some terminals execute. HTTP allows them
+// replaceC1 replaces the control characters U+0080 to U+009F, which some terminals execute. HTTP allows them
 // in a header, and file names that were encoded twice have them, so they are no reason to refuse a value.
-func withoutC1(mediaType string) string {
+func replaceC1(mediaType string) string {
 	return strings.Map(func(r rune) rune {
 		if r >= 0x80 && r <= 0x9f {
 			return '?'
@@ -49,9 +49,9 @@ func withoutC1(mediaType string) string {
 	}, mediaType)
 }
 
-// describeContent sets the headers with a value's media type, its restrictions in browsers, and the time of
+// setContentHeaders sets the headers with a value's media type, its restrictions in browsers, and the time of
 // its last change.
-func describeContent(h http.Header, c partition.Content, stamp partition.Stamp) {
+func setContentHeaders(h http.Header, c partition.Content, stamp partition.Stamp) {
 	h["Content-Type"] = octetStream
 	if c.MediaType != "" {
 		h["Content-Type"] = []string{c.MediaType}
@@ -61,7 +61,7 @@ func describeContent(h http.Header, c partition.Content, stamp partition.Stamp) 
 	} else {
 		h[securityPolicy] = unframedSandbox
 	}
-	h["Last-Modified"] = []string{string(appendDate(make([]byte, 0, 32), modified(stamp)))}
+	h["Last-Modified"] = []string{string(appendDate(make([]byte, 0, 32), lastModified(stamp)))}
 }
 
 // appendDate appends a time in http.TimeFormat. Time.AppendFormat would parse that layout for each answer.
@@ -84,9 +84,9 @@ func appendDate(b []byte, t time.Time) []byte {
 	return b
 }
 
-// modified returns the time of a version. Versions may be ahead of the clock. For these it returns the
+// lastModified returns the time of a version. Versions may be ahead of the clock. For these it returns the
 // present time, because no change can be in the future.
-func modified(stamp partition.Stamp) time.Time {
+func lastModified(stamp partition.Stamp) time.Time {
 	at, now := time.UnixMicro(int64(stamp)), time.Now()
 	if at.After(now) {
 		return now

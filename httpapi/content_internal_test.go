@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-func TestDatesAreWrittenAsPackageTimeWritesThem(t *testing.T) {
+func TestAppendDateMatchesPackageTime(t *testing.T) {
 	east := time.FixedZone("east", 5*3600)
 	// The step is no round number, so that each digit takes each value. The years reach from -50 to 10,050.
 	const step = 9_876_543 // seconds

@@ -11,7 +11,7 @@ import (
 	"pipelinedht/partition"
 )
 
-func TestValuesKeepTheirType(t *testing.T) {
+func TestValuesKeepTheirContentType(t *testing.T) {
 	f := start(t, httpapi.Limits{})
 	long := "text/" + strings.Repeat("x", 250)
 	for sent, want := range map[string]string{
@@ -25,18 +25,18 @@ func TestValuesKeepTheirType(t *testing.T) {
 			headers = []string{"Content-Type: " + sent}
 		}
 		for _, value := range []string{"", "v", strings.Repeat("v", 100_000)} {
-			f.ask(t, "PUT", "/db/k", value, headers...).expect(t, 200, "")
-			a := f.ask(t, "GET", "/db/k", "")
+			f.do(t, "PUT", "/db/k", value, headers...).expect(t, 200, "")
+			a := f.do(t, "GET", "/db/k", "")
 			a.expect(t, 200, value)
 			a.expectHeader(t, "Content-Type", want)
-			f.ask(t, "HEAD", "/db/k", "").expectHeader(t, "Content-Length", strconv.Itoa(len(value)))
+			f.do(t, "HEAD", "/db/k", "").expectHeader(t, "Content-Length", strconv.Itoa(len(value)))
 		}
 	}
-	f.ask(t, "PUT", "/db/k", "new", "Content-Type: "+long+"x").expectLine(t, 400, "Content-Type of 256 bytes: at most 255")
-	f.ask(t, "PUT", "/db/k", "new", "Content-Type: text/\xff").expectLine(t, 400, "not UTF-8")
-	f.ask(t, "PUT", "/db/k", "new", "Content-Type: text/\xff").expectLine(t, 400, "control characters")
-	f.ask(t, "PUT", "/db/k", "new", "Content-Encoding: gzip").expectLine(t, 415, "Content-Encoding")
-	f.ask(t, "POST", "/db/k", "new", "Content-Type: multipart/form-data; boundary=x").expectLine(t, 415, "multipart forms")
+	f.do(t, "PUT", "/db/k", "new", "Content-Type: "+long+"x").expectLine(t, 400, "Content-Type of 256 bytes: at most 255")
+	f.do(t, "PUT", "/db/k", "new", "Content-Type: text/\xff").expectLine(t, 400, "not UTF-8")
+	f.do(t, "PUT", "/db/k", "new", "Content-Type: text/\xff").expectLine(t, 400, "control characters")
+	f.do(t, "PUT", "/db/k", "new", "Content-Encoding: gzip").expectLine(t, 415, "Content-Encoding")
+	f.do(t, "POST", "/db/k", "new", "Content-Type: multipart/form-data; boundary=x").expectLine(t, 415, "multipart forms")
 	if value, _ := f.table.get("k"); strings.HasPrefix(value, "new") {
 		t.Error("a refused value was stored")
 	}
@@ -45,19 +45,19 @@ func TestValuesKeepTheirType(t *testing.T) {
 func TestLastModifiedIsNeverAheadOfDate(t *testing.T) {
 	f := start(t, httpapi.Limits{})
 	f.table.set("old", "v", 1_000_000)
-	f.ask(t, "GET", "/db/old", "").expectHeader(t, "Last-Modified", "Thu, 01 Jan 1970 00:00:01 GMT")
+	f.do(t, "GET", "/db/old", "").expectHeader(t, "Last-Modified", "Thu, 01 Jan 1970 00:00:01 GMT")
 	f.table.set("ahead", "v", partition.Stamp(time.Now().Add(time.Hour).UnixMicro()))
-	a := f.ask(t, "GET", "/db/ahead", "")
+	a := f.do(t, "GET", "/db/ahead", "")
 	modified, err := http.ParseTime(a.header.Get("Last-Modified"))
 	date, dateErr := http.ParseTime(a.header.Get("Date"))
 	if err != nil || dateErr != nil || modified.After(date) {
 		t.Errorf("Last-Modified: %v, %v; Date: %v, %v", modified, err, date, dateErr)
 	}
-	f.ask(t, "PUT", "/db/old", "w", "If-Unmodified-Since: Thu, 01 Jan 1970 00:00:01 GMT").expectLine(t, 400, "If-Match")
+	f.do(t, "PUT", "/db/old", "w", "If-Unmodified-Since: Thu, 01 Jan 1970 00:00:01 GMT").expectLine(t, 400, "If-Match")
 }
 
 // Without Cache-Control a cache may keep an answer for as long as it likes. Varnish does so for two minutes.
-func TestCachesAskEachTime(t *testing.T) {
+func TestCachesMustRevalidate(t *testing.T) {
 	f := start(t, httpapi.Limits{})
 	f.table.set("k", "v", 5)
 	for _, c := range []struct {
@@ -90,21 +90,21 @@ func TestCachesAskEachTime(t *testing.T) {
 		{"GET", "/dht/join", "", 405, "no-store"},
 		{"GET", "/nothing", "", 404, "no-store"},
 	} {
-		a := f.ask(t, c.method, c.path, "", "Accept: */*", strings.TrimSpace(c.header+"\r\nX: y"))
+		a := f.do(t, c.method, c.path, "", "Accept: */*", strings.TrimSpace(c.header+"\r\nX: y"))
 		if got := a.header.Get("Cache-Control"); a.status != c.status || got != c.want {
 			t.Errorf("%s %.20s %s: got %d with Cache-Control %q, want %d with %q", c.method, c.path, c.header, a.status, got, c.status, c.want)
 		}
 		a.expectHeader(t, "X-Content-Type-Options", "nosniff")
 	}
 	f.cluster.fail = errNotReady
-	f.ask(t, "GET", "/readyz", "").expectHeader(t, "Cache-Control", "no-store")
+	f.do(t, "GET", "/readyz", "").expectHeader(t, "Cache-Control", "no-store")
 }
 
 // A value may be a page or a script of anybody.
-func TestAValueIsNoPageOfTheNode(t *testing.T) {
+func TestValuesAreSandboxedInBrowsers(t *testing.T) {
 	f := start(t, httpapi.Limits{})
 	f.table.set("k", "<script>fetch('/dht/leave', {method: 'POST'})</script>", 5)
-	a := f.ask(t, "GET", "/db/k", "")
+	a := f.do(t, "GET", "/db/k", "")
 	a.expectHeader(t, "Content-Type", "application/octet-stream")
 	a.expectHeader(t, "X-Content-Type-Options", "nosniff")
 	a.expectHeader(t, "Content-Security-Policy", "sandbox")

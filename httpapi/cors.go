@@ -47,8 +47,8 @@ func parseOrigin(text string) (string, error) {
 		strings.HasSuffix(u.Host, ":"):
 		return "", fmt.Errorf("%q is not an origin: give one such as https://app.example.com, or * for all origins", shorten(text))
 	}
-	usual := map[string]string{"http": ":80", "https": ":443"}[u.Scheme]
-	return u.Scheme + "://" + strings.TrimSuffix(u.Host, usual), nil
+	defaultPort := map[string]string{"http": ":80", "https": ":443"}[u.Scheme]
+	return u.Scheme + "://" + strings.TrimSuffix(u.Host, defaultPort), nil
 }
 
 // allow reports whether a request comes from a page of an allowed origin, and lets this page read the answer.
@@ -68,10 +68,10 @@ func (o origins) allow(w http.ResponseWriter, r *http.Request, route string) boo
 }
 
 var (
-	allHeaders     = []string{"*"}
-	allowedHeaders = []string{"*, Authorization"} // the star does not include it
-	allowedMethods = []string{keyMethods}
-	preflightAge   = []string{"600"} // seconds for which the browser need not ask again
+	allHeaders      = []string{"*"}
+	allowedHeaders  = []string{"*, Authorization"} // the star does not include it
+	allowedMethods  = []string{keyMethods}
+	preflightMaxAge = []string{"600"} // seconds for which the browser need not ask again
 )
 
 // isPreflight reports whether a browser asks if it may send a request.
@@ -79,10 +79,10 @@ func isPreflight(r *http.Request) bool {
 	return r.Method == http.MethodOptions && r.Header["Access-Control-Request-Method"] != nil
 }
 
-// answerPreflight allows the request that the browser has asked for.
-func answerPreflight(w http.ResponseWriter) {
+// respondPreflight allows the request that the browser has asked for.
+func respondPreflight(w http.ResponseWriter) {
 	h := w.Header()
 	h["Access-Control-Allow-Methods"], h["Access-Control-Allow-Headers"] = allowedMethods, allowedHeaders
-	h["Access-Control-Max-Age"] = preflightAge
+	h["Access-Control-Max-Age"] = preflightMaxAge
 	w.WriteHeader(http.StatusNoContent)
 }

@@ -13,21 +13,21 @@ import (
 const countHeartbeat = 5 * time.Second
 
 // serveCount answers GET /db?count. A number on a line is valid in all forms of a listing.
-func (s *lists) serveCount(w http.ResponseWriter, r *http.Request, l partition.Listing, out *listingWriter) error {
+func (s *listHandler) serveCount(w http.ResponseWriter, r *http.Request, l partition.Listing, out *listingWriter) error {
 	w.Header().Set("Content-Type", out.contentType())
 	if r.Method == http.MethodHead {
 		return nil
 	}
-	out.client.room = listingBuffer // so that the number gets a Content-Length
+	out.client.holdBytes = listingBuffer // so that the number gets a Content-Length
 	total, lastSent := 0, time.Now()
 	add := func(keys int) error {
 		if total += keys; time.Since(lastSent) < countHeartbeat {
 			return nil
 		}
-		if !out.client.begun {
+		if !out.client.started {
 			w.Header().Set("X-Accel-Buffering", "no") // or nginx holds the spaces back
 		}
-		lastSent, out.client.room, out.client.left = time.Now(), 0, 0
+		lastSent, out.client.holdBytes, out.client.left = time.Now(), 0, 0
 		if _, err := out.client.send([]byte{' '}); err != nil {
 			return err
 		}
@@ -35,5 +35,5 @@ func (s *lists) serveCount(w http.ResponseWriter, r *http.Request, l partition.L
 	}
 	err := s.service.Count(r.Context(), callerOf(s.service, r), l, add)
 	fmt.Fprintln(out.buf, total)
-	return out.end(err)
+	return out.finish(err)
 }

@@ -15,23 +15,23 @@ import (
 )
 
 // The fake table cannot count, like a cluster that is being upgraded.
-func TestACountIsTheNumberAlone(t *testing.T) {
+func TestCountRespondsWithBareNumber(t *testing.T) {
 	f := start(t, httpapi.Limits{})
 	for _, key := range []string{"a/1", "a/2", "b"} {
 		f.table.set(key, "v", 1)
 	}
 	for query, want := range map[string]string{"count": "3\n", "prefix=a/&count": "2\n", "count=true&after=a/2": "1\n", "count&prefix=c": "0\n"} {
-		f.ask(t, "GET", "/db?"+query, "").expect(t, 200, want)
-		a := f.ask(t, "GET", "/db?"+query, "", asJSON)
+		f.do(t, "GET", "/db?"+query, "").expect(t, 200, want)
+		a := f.do(t, "GET", "/db?"+query, "", acceptJSON)
 		a.expect(t, 200, want)
 		a.expectHeader(t, "Content-Type", "application/json")
 	}
 	for _, query := range []string{"count=10", "count&limit=1", "count&values", "count&delimiter=/", "count&watch", "count&partition=0&snapshot"} {
-		if a := f.ask(t, "GET", "/db?"+query, ""); a.status != http.StatusBadRequest {
+		if a := f.do(t, "GET", "/db?"+query, ""); a.status != http.StatusBadRequest {
 			t.Errorf("%s: got %d %q, want 400", query, a.status, a.body)
 		}
 	}
-	f.ask(t, "GET", "/db?count&limit=5", "").expectLine(t, 400, "a count takes no limit")
+	f.do(t, "GET", "/db?count&limit=5", "").expectLine(t, 400, "a count takes no limit")
 }
 
 // slowCounter counts ten keys every 3 s, and then ends with err.
@@ -51,7 +51,7 @@ func (c slowCounter) Count(_ context.Context, _ partition.Listing, add func(int)
 	return c.err
 }
 
-func TestALongCountKeepsItsConnectionAlive(t *testing.T) {
+func TestCountSendsKeepalives(t *testing.T) {
 	for name, c := range map[string]struct {
 		counter slowCounter
 		status  int // 0: the connection breaks

@@ -25,43 +25,43 @@ const (
 )
 
 // add carries out POST with ?add=N. A Content-Type is ignored, because some clients send one with each POST.
-func (k *keys) add(w http.ResponseWriter, r *http.Request, key *kv.Key, query url.Values) error {
+func (k *keyHandler) add(w http.ResponseWriter, r *http.Request, key *kv.Key, query url.Values) error {
 	if r.Method == http.MethodPut {
-		return faultf(http.StatusBadRequest, "%s needs POST, because proxies may retry a PUT", addQuery)
+		return httpErrorf(http.StatusBadRequest, "%s needs POST, because proxies may retry a PUT", addQuery)
 	}
 	if r.ContentLength != 0 {
-		return faultf(http.StatusBadRequest, "an add takes no body: leave the body out, or the parameter %s", addQuery)
+		return httpErrorf(http.StatusBadRequest, "an add takes no body: leave the body out, or the parameter %s", addQuery)
 	}
 	var add partition.Add
 	opts := kv.WriteOptions{LockID: lockIDOf(r), Poll: k.longPoll(w, r)}
-	by, err := numberIn(query, addQuery)
+	by, err := intParam(query, addQuery)
 	if err == nil {
-		add.Min, err = numberIn(query, minQuery)
+		add.Min, err = intParam(query, minQuery)
 	}
 	if err == nil {
-		add.Max, err = numberIn(query, maxQuery)
+		add.Max, err = intParam(query, maxQuery)
 	}
 	if err == nil {
 		add.By, err = *by, kv.CheckBounds(add)
 	}
 	if err == nil {
-		opts.TTL, _, err = ttlOf(r, "")
+		opts.TTL, _, err = parseRequestTTL(r, "")
 	}
 	if err == nil {
-		opts.Condition, err = writeCondition(r.Header)
+		opts.Condition, err = parseWriteCondition(r.Header)
 	}
 	if err != nil {
 		return err
 	}
 	result, err := key.Add(r.Context(), add, opts)
-	k.describe(w, key.Name(), result.Info)
+	k.setServedBy(w, key.Name(), result.Info)
 	if err != nil {
 		return err
 	}
 	if result.Stamp != 0 {
-		setHeader(w, "ETag", tagOf(uint64(result.Stamp)))
+		setHeader(w, "ETag", formatETag(uint64(result.Stamp)))
 	}
-	if err := addFault(&result.Outcome); err != nil {
+	if err := addError(&result.Outcome); err != nil {
 		return err
 	}
 	w.Header().Set("Content-Type", "text/plain; charset=utf-8")
@@ -69,28 +69,28 @@ func (k *keys) add(w http.ResponseWriter, r *http.Request, key *kv.Key, query ur
 	return nil
 }
 
-// numberIn returns the number in a parameter, nil if the request does not have it.
-func numberIn(query url.Values, name string) (*int64, error) {
+// intParam returns the number in a parameter, nil if the request does not have it.
+func intParam(query url.Values, name string) (*int64, error) {
 	if !query.Has(name) {
 		return nil, nil
 	}
 	text := query.Get(name)
 	n, err := strconv.ParseInt(strings.TrimSpace(text), 10, 64) // a '+' in a query is a blank
 	if err != nil {
-		return nil, faultf(http.StatusBadRequest, "%s=%s: give a 64-bit integer, such as %[1]s=1 or %[1]s=-1", name, shorten(text))
+		return nil, httpErrorf(http.StatusBadRequest, "%s=%s: give a 64-bit integer, such as %[1]s=1 or %[1]s=-1", name, shorten(text))
 	}
 	return &n, nil
 }
 
-// addFault returns why an add was not carried out, nil if it was.
-func addFault(out *partition.Outcome) error {
+// addError returns why an add was not carried out, nil if it was.
+func addError(out *partition.Outcome) error {
 	switch {
 	case !out.Failed:
 		return nil
 	case out.NoNumber:
-		return faultf(http.StatusConflict, "%w: nothing was changed; a PUT writes a number", partition.ErrNoNumber)
+		return httpErrorf(http.StatusConflict, "%w: nothing was changed; a PUT writes a number", partition.ErrNoNumber)
 	}
-	return &fault{status: http.StatusPreconditionFailed, number: &out.Sum, err: errAdd}
+	return &httpError{status: http.StatusPreconditionFailed, number: &out.Sum, err: errAddRefused}
 }
 
-var errAdd = errors.New("the sum would be out of bounds, or a precondition failed: nothing was changed")
+var errAddRefused = errors.New("the sum would be out of bounds, or a precondition failed: nothing was changed")

@@ -7,36 +7,36 @@ import (
 	"pipelinedht/httpapi"
 )
 
-func TestAnAddAnswersWithTheSum(t *testing.T) {
+func TestAddRespondsWithSum(t *testing.T) {
 	f := start(t, httpapi.Limits{})
-	a := f.ask(t, "POST", "/db/hits?add=1&ttl=60", "")
+	a := f.do(t, "POST", "/db/hits?add=1&ttl=60", "")
 	a.expect(t, 200, "1")
 	a.expectHeader(t, "ETag", `"1001"`)
 	a.expectHeader(t, "Content-Type", "text/plain; charset=utf-8")
-	f.ask(t, "POST", "/db/hits?add=+41", "", "Content-Type: application/json").expect(t, 200, "42")
-	f.ask(t, "GET", "/db/hits", "").expect(t, 200, "42")
-	f.ask(t, "POST", "/db/hits?add=-2", "", `If-Match: "1"`).expect(t, 412, "42")
-	f.ask(t, "POST", "/db/hits?add=-2", "", `If-Match: "1002"`).expect(t, 200, "40")
+	f.do(t, "POST", "/db/hits?add=+41", "", "Content-Type: application/json").expect(t, 200, "42")
+	f.do(t, "GET", "/db/hits", "").expect(t, 200, "42")
+	f.do(t, "POST", "/db/hits?add=-2", "", `If-Match: "1"`).expect(t, 412, "42")
+	f.do(t, "POST", "/db/hits?add=-2", "", `If-Match: "1002"`).expect(t, 200, "40")
 }
 
-func TestAnAddStaysInItsBounds(t *testing.T) {
+func TestAddStaysWithinBounds(t *testing.T) {
 	f := start(t, httpapi.Limits{})
 	for _, want := range []string{"1", "2"} {
-		f.ask(t, "POST", "/db/limit/anna?add=1&max=2", "").expect(t, 200, want)
+		f.do(t, "POST", "/db/limit/anna?add=1&max=2", "").expect(t, 200, want)
 	}
-	a := f.ask(t, "POST", "/db/limit/anna?add=1&max=2", "")
+	a := f.do(t, "POST", "/db/limit/anna?add=1&max=2", "")
 	a.expect(t, 412, "2")
 	a.expectHeader(t, "ETag", `"1002"`)
 	a.expectHeader(t, "Content-Type", "text/plain; charset=utf-8")
-	a = f.ask(t, "POST", "/db/limit/anna?add=-3&min=0", "", asJSON)
+	a = f.do(t, "POST", "/db/limit/anna?add=-3&min=0", "", acceptJSON)
 	if a.status != 412 || !strings.Contains(a.body, `"value":2`) || !strings.Contains(a.body, "out of bounds") {
 		t.Errorf("got %d %s, want a problem with the number", a.status, a.body)
 	}
 	f.table.set("text", "hello", 5)
-	f.ask(t, "POST", "/db/text?add=1", "").expectLine(t, 409, "not a whole number", "nothing was changed")
+	f.do(t, "POST", "/db/text?add=1", "").expectLine(t, 409, "not a whole number", "nothing was changed")
 }
 
-func TestAddsInABatch(t *testing.T) {
+func TestAddInBatch(t *testing.T) {
 	f := start(t, httpapi.Limits{})
 	f.table.set("text", "hello", 5)
 	var lines, want strings.Builder
@@ -54,23 +54,23 @@ func TestAddsInABatch(t *testing.T) {
 		lines.WriteString(c.line + "\n")
 		want.WriteString(c.answer + "\n")
 	}
-	f.ask(t, "POST", "/db", lines.String(), asBatch).expect(t, 200, want.String())
+	f.do(t, "POST", "/db", lines.String(), asBatch).expect(t, 200, want.String())
 }
 
-func TestAddsThatAreNone(t *testing.T) {
+func TestAddRefusesInvalidRequests(t *testing.T) {
 	f := start(t, httpapi.Limits{})
 	for query, words := range map[string]string{
 		"add=": "add=1", "add=x": "integer", "add=1.5": "integer", "add=9223372036854775808": "64-bit", "add=1&add=1": "2 times",
 		"add=1&min=x": "min=x", "add=1&min=3&max=2": "no number is between", "max=2": "for an add", "add=1&ttl=0": "seconds",
 		"add=1&maximum=2": "unknown parameter",
 	} {
-		f.ask(t, "POST", "/db/n?"+query, "").expectLine(t, 400, words)
+		f.do(t, "POST", "/db/n?"+query, "").expectLine(t, 400, words)
 	}
-	f.ask(t, "POST", "/db/n?add=1", "1").expectLine(t, 400, "takes no body")
-	f.ask(t, "PUT", "/db/n?add=1", "").expectLine(t, 400, "POST", "retry a PUT")
-	f.ask(t, "POST", "/db?add=1", "", "Content-Type: application/x-ndjson").expectLine(t, 400, "unknown parameter")
+	f.do(t, "POST", "/db/n?add=1", "1").expectLine(t, 400, "takes no body")
+	f.do(t, "PUT", "/db/n?add=1", "").expectLine(t, 400, "POST", "retry a PUT")
+	f.do(t, "POST", "/db?add=1", "", "Content-Type: application/x-ndjson").expectLine(t, 400, "unknown parameter")
 	for _, method := range []string{"GET", "DELETE", "PATCH"} {
-		f.ask(t, method, "/db/n?add=1", "").expectLine(t, 400, "unknown parameter")
+		f.do(t, method, "/db/n?add=1", "").expectLine(t, 400, "unknown parameter")
 	}
 	if _, found := f.table.get("n"); found {
 		t.Error("one of them had an effect")
@@ -78,14 +78,14 @@ func TestAddsThatAreNone(t *testing.T) {
 }
 
 // The answer shows the number also to a client that may not read it.
-func TestAnAddNeedsTheRightToWrite(t *testing.T) {
+func TestAddNeedsWritePermission(t *testing.T) {
 	file := newTokenFile(t, map[string]string{"reader": "read:n", "writer": "write:n"})
 	f := startWith(t, httpapi.Config{Access: file.open()})
-	f.ask(t, "POST", "/db/n?add=1", "", file.of("reader")).expectLine(t, 403, "write:n")
-	f.ask(t, "POST", "/db/n?add=1", "", file.of("writer")).expect(t, 200, "1")
+	f.do(t, "POST", "/db/n?add=1", "", file.header("reader")).expectLine(t, 403, "write:n")
+	f.do(t, "POST", "/db/n?add=1", "", file.header("writer")).expect(t, 200, "1")
 	add := `{"op":"add","key":"n","by":1}`
-	if got := f.batch(t, "", add, file.of("reader"))[0]; got.Status != 403 {
+	if got := f.batch(t, "", add, file.header("reader"))[0]; got.Status != 403 {
 		t.Errorf("in a batch: got %d %s, want 403", got.Status, got.Detail)
 	}
-	f.ask(t, "POST", "/db/n?add=0", "", file.of("writer")).expect(t, 200, "1")
+	f.do(t, "POST", "/db/n?add=0", "", file.header("writer")).expect(t, 200, "1")
 }

@@ -27,20 +27,20 @@ import (
 // securityPolicy is the header that tells browsers what an answer may do, and where it may be shown.
 const securityPolicy = "Content-Security-Policy"
 
-// passHost says what a proxy in front of the node needs, in nginx and in Apache.
-const passHost = "a proxy in front of it must forward Host: proxy_set_header Host $http_host, or ProxyPreserveHost On"
+// proxyHostHint says what a proxy in front of the node needs, in nginx and in Apache.
+const proxyHostHint = "a proxy in front of it must forward Host: proxy_set_header Host $http_host, or ProxyPreserveHost On"
 
-// checkBrowser refuses a browser's request if a page of another site may have caused it. isAllowed means that
+// checkBrowser refuses a browser's request if a page of another site may have caused it. corsAllowed means that
 // the page is from an allowed origin.
-func (s *Server) checkBrowser(r *http.Request, isAllowed bool) error {
+func (s *Server) checkBrowser(r *http.Request, corsAllowed bool) error {
 	changes := r.Method != http.MethodGet && r.Method != http.MethodHead
-	if changes && !sameOrigin(r) && !(isAllowed && hasOwnRights(r)) {
-		return faultf(http.StatusForbidden, "a cross-origin request may not change this node "+
-			"(to allow your page by CORS, start the node with --allow-origin; "+passHost+")")
+	if changes && !sameOrigin(r) && !(corsAllowed && hasExplicitCredentials(r)) {
+		return httpErrorf(http.StatusForbidden, "a cross-origin request may not change this node "+
+			"(to allow your page by CORS, start the node with --allow-origin; "+proxyHostHint+")")
 	}
 	if name := hostOf(r.Host); !s.isOwnName(name) && !isHealthPath(r.URL.Path) {
-		return faultf(http.StatusForbidden, "browsers may not use this node as %s: use its address, "+
-			"or start it with --browser-host %[1]s ("+passHost+")", shorten(name))
+		return httpErrorf(http.StatusForbidden, "browsers may not use this node as %s: use its address, "+
+			"or start it with --browser-host %[1]s ("+proxyHostHint+")", shorten(name))
 	}
 	return nil
 }
@@ -49,7 +49,7 @@ func (s *Server) checkBrowser(r *http.Request, isAllowed bool) error {
 // browsers, prefetching proxies, crawlers, and robots that show a preview of a link in a chat.
 func checkLeaveByGet(r *http.Request) error {
 	if r.Method == http.MethodGet && (fromBrowser(r.Header) || isSpeculative(r)) {
-		return faultf(http.StatusForbidden, "a browser, prefetcher or link preview may send this GET by itself, so the node stays: "+
+		return httpErrorf(http.StatusForbidden, "a browser, prefetcher or link preview may send this GET by itself, so the node stays: "+
 			"use curl or dht leave, or send a POST")
 	}
 	return nil
@@ -101,7 +101,7 @@ func (s *Server) isOwnName(host string) bool {
 		return true
 	}
 	same := func(name string) bool { return strings.EqualFold(name, host) }
-	if same(s.name) || slices.ContainsFunc(s.hosts, same) {
+	if same(s.name) || slices.ContainsFunc(s.browserHosts, same) {
 		return true
 	}
 	if m := s.cluster.Ring(); m != nil {
@@ -118,9 +118,9 @@ func (s *Server) isOwnName(host string) bool {
 // of a browser, and may use any name.
 func isHealthPath(path string) bool { return path == "/" || path == "/healthz" || path == "/readyz" }
 
-// notForBrowsers refuses a browser's request to PeerPath.
-func notForBrowsers(http.ResponseWriter, *http.Request) error {
-	return faultf(http.StatusForbidden, "only nodes connect here")
+// refuseBrowser refuses a browser's request to PeerPath.
+func refuseBrowser(http.ResponseWriter, *http.Request) error {
+	return httpErrorf(http.StatusForbidden, "only nodes connect here")
 }
 
 // The operator can allow pages of other sites to use a node, by their origins. An origin is the beginning of
@@ -132,10 +132,10 @@ func notForBrowsers(http.ResponseWriter, *http.Request) error {
 //
 // Allowed pages may use keys and the clients that a node hands out, and never what is below /dht.
 
-// hasOwnRights reports whether a page itself has the rights with which its request comes. A browser adds a
+// hasExplicitCredentials reports whether a page itself has the rights with which its request comes. A browser adds a
 // token that its user has typed in before, and certificates, also to a form that any page sends. A bearer
 // token comes only from a script that knows it.
-func hasOwnRights(r *http.Request) bool {
+func hasExplicitCredentials(r *http.Request) bool {
 	if shown := r.Header["Authorization"]; shown != nil {
 		scheme, _, _ := strings.Cut(shown[0], " ")
 		return strings.EqualFold(scheme, "Bearer")

@@ -19,7 +19,7 @@ const (
 	unnamed  = "Origin: null"
 )
 
-func TestPagesOfOtherSitesChangeNothing(t *testing.T) {
+func TestCSRFCrossOriginPagesChangeNothing(t *testing.T) {
 	f := start(t, httpapi.Limits{})
 	f.table.set("k", "v", 5)
 	for way, headers := range map[string][]string{
@@ -36,14 +36,14 @@ func TestPagesOfOtherSitesChangeNothing(t *testing.T) {
 	} {
 		for _, path := range []string{"/db/k", "/dht/join", "/dht/leave", "/dht/forget", "/dht/forget?lose-data=true", "/dht/recover",
 			"/dht/config?replicas=1"} {
-			if a := f.ask(t, "POST", path, "p:a:1", headers...); a.status != 403 {
+			if a := f.do(t, "POST", path, "p:a:1", headers...); a.status != 403 {
 				t.Errorf("%s: POST %s: got %d %q, want 403", way, path, a.status, a.body)
 			}
 		}
-		f.ask(t, "DELETE", "/dht/leave", "", headers...).expectLine(t, 403, "cross-origin")
+		f.do(t, "DELETE", "/dht/leave", "", headers...).expectLine(t, 403, "cross-origin")
 		// Browsers ask first whether they may send these.
 		for _, method := range []string{"OPTIONS", "PUT", "DELETE"} {
-			a := f.ask(t, method, "/db/k", "", headers...)
+			a := f.do(t, method, "/db/k", "", headers...)
 			a.expectLine(t, 403, "cross-origin")
 			a.expectHeader(t, "Access-Control-Allow-Origin", "")
 		}
@@ -60,7 +60,7 @@ func (f *fixture) expectUnchanged(t *testing.T) {
 	}
 }
 
-func TestNothingThatLoadsPagesByItselfMakesANodeLeave(t *testing.T) {
+func TestLeaveByGetIsRefusedToBrowsers(t *testing.T) {
 	f := start(t, httpapi.Limits{})
 	f.table.set("k", "v", 5)
 	for way, headers := range map[string][]string{
@@ -73,7 +73,7 @@ func TestNothingThatLoadsPagesByItselfMakesANodeLeave(t *testing.T) {
 		"browser with another name":   {"User-Agent: Lynx/2.9.0", "Accept: text/html, text/plain, */*;q=0.01", "Accept-Language: en"},
 		"preview in a chat":           {"User-Agent: Mattermost-Bot/1.1", "Accept-Encoding: gzip"},
 	} {
-		if a := f.ask(t, "GET", "/dht/leave", "", headers...); a.status != 403 || !strings.Contains(a.body, "use curl") {
+		if a := f.do(t, "GET", "/dht/leave", "", headers...); a.status != 403 || !strings.Contains(a.body, "use curl") {
 			t.Errorf("%s: got %d %q, want 403", way, a.status, a.body)
 		}
 	}
@@ -82,10 +82,10 @@ func TestNothingThatLoadsPagesByItselfMakesANodeLeave(t *testing.T) {
 
 // A page may come from its own server, whose name then leads to a node. Only this name distinguishes its
 // requests from those that a page of the node sends.
-func TestBrowsersMustUseANameOfTheNode(t *testing.T) {
+func TestDNSRebindingIsRefused(t *testing.T) {
 	f := start(t, httpapi.Limits{})
 	f.table.set("k", "v", 5)
-	ask := func(method, path, host string, headers ...string) answer {
+	ask := func(method, path, host string, headers ...string) response {
 		t.Helper()
 		return f.raw(t, method+" "+path+" HTTP/1.1\r\nHost: "+host+"\r\n"+strings.Join(headers, "\r\n")+"\r\nContent-Length: 0\r\n\r\n", false)
 	}
@@ -112,7 +112,7 @@ func TestBrowsersMustUseANameOfTheNode(t *testing.T) {
 }
 
 // Programs may use any name, and GET /dht/leave.
-func TestProgramsAreNoBrowsers(t *testing.T) {
+func TestBrowserChecksSpareOtherClients(t *testing.T) {
 	f := start(t, httpapi.Limits{})
 	f.table.set("k", "v", 5)
 	programs := map[string][]string{
@@ -129,7 +129,7 @@ func TestProgramsAreNoBrowsers(t *testing.T) {
 	}
 	for program, headers := range programs {
 		for _, request := range [][2]string{{"GET", "/db/k"}, {"PUT", "/db/k"}, {"POST", "/db/k"}, {"GET", "/dht/leave"}, {"POST", "/dht/leave"}} {
-			if a := f.ask(t, request[0], request[1], "", headers...); a.status != 200 {
+			if a := f.do(t, request[0], request[1], "", headers...); a.status != 200 {
 				t.Errorf("%s: %s: got %d %q, want 200", program, request, a.status, a.body)
 			}
 		}
@@ -142,29 +142,29 @@ func TestProgramsAreNoBrowsers(t *testing.T) {
 	c.receive("OPTIONS").expect(t, 200, "")
 }
 
-func TestAPrefetchOrPreviewDoesNotMakeANodeLeave(t *testing.T) {
+func TestLeaveByGetIsRefusedToPrefetchers(t *testing.T) {
 	f := start(t, httpapi.Limits{})
 	for _, header := range []string{
 		"Sec-Purpose: prefetch", "Sec-Purpose: prefetch;prerender", "Purpose: prefetch", "X-Purpose: preview", "X-Moz: prefetch",
 		"User-Agent: facebookexternalhit/1.1", "User-Agent: WhatsApp/2.23", "User-Agent: LinkPreview/1", "User-Agent: site-crawler",
 		"User-Agent: Spider/2",
 	} {
-		if a := f.ask(t, "GET", "/dht/leave", "", header); a.status != 403 || !strings.Contains(a.body, "POST") {
+		if a := f.do(t, "GET", "/dht/leave", "", header); a.status != 403 || !strings.Contains(a.body, "POST") {
 			t.Errorf("%s: got %d %q, want 403 and what to do", header, a.status, a.body)
 		}
 	}
 	if f.cluster.left != 0 {
 		t.Fatalf("the node has left %d times", f.cluster.left)
 	}
-	f.ask(t, "GET", "/dht/leave", "", "User-Agent: curl/8.5.0").expect(t, 200, "")
-	f.ask(t, "POST", "/dht/leave", "", "User-Agent: Spider/2").expect(t, 200, "")
+	f.do(t, "GET", "/dht/leave", "", "User-Agent: curl/8.5.0").expect(t, 200, "")
+	f.do(t, "POST", "/dht/leave", "", "User-Agent: Spider/2").expect(t, 200, "")
 }
 
 // Tools take GET and HEAD for safe, and call them without asking their user.
-func TestOnlyTheOriginalLeaveHasAnEffectByGet(t *testing.T) {
+func TestLeaveIsTheOnlyGetWithAnEffect(t *testing.T) {
 	f := start(t, httpapi.Limits{})
 	f.table.set("k", "1", 5)
-	offered := operationsIn(t, f.ask(t, "GET", "/openapi.json", "").body)
+	offered := operationsIn(t, f.do(t, "GET", "/openapi.json", "").body)
 	if offered["/dht/leave"]["GET"] {
 		t.Error("/openapi.json offers GET /dht/leave")
 	}
@@ -172,7 +172,7 @@ func TestOnlyTheOriginalLeaveHasAnEffectByGet(t *testing.T) {
 		for _, method := range []string{"GET", "HEAD"} {
 			for _, query := range []string{"", "?add=1", "?ttl=1", "?op=delete", "?alone=true", "?lose-data=true"} {
 				if method+route != "GET/dht/leave" {
-					f.ask(t, method, strings.ReplaceAll(route, "{key}", "k")+query, "peer1:a:1")
+					f.do(t, method, strings.ReplaceAll(route, "{key}", "k")+query, "peer1:a:1")
 				}
 			}
 		}

@@ -8,27 +8,27 @@ import (
 	"strings"
 )
 
-// positionMark begins a position that is not the key itself, but its base64, because JSON has no place for a
+// cursorMark begins a position that is not the key itself, but its base64, because JSON has no place for a
 // key that is not UTF-8. A checksum stands behind the key. So a key that begins with the mark is still taken
 // for itself. (Unicode promises that U+FDD0 never becomes a character, so such keys are rare.)
-const positionMark = "\uFDD0"
+const cursorMark = "\uFDD0"
 
-func marked(key []byte) string {
+func encodeCursor(key []byte) string {
 	sum := binary.BigEndian.AppendUint32(bytes.Clone(key), crc32.ChecksumIEEE(key))
-	return positionMark + base64.RawURLEncoding.EncodeToString(sum)
+	return cursorMark + base64.RawURLEncoding.EncodeToString(sum)
 }
 
-// positionOf returns the parameter after for a key. In a URL it need not be UTF-8.
-func positionOf(key []byte) string {
-	if text := string(key); string(positionIn(text)) == text {
+// cursorFor returns the parameter after for a key. In a URL it need not be UTF-8.
+func cursorFor(key []byte) string {
+	if text := string(key); string(parseCursor(text)) == text {
 		return text
 	}
-	return marked(key)
+	return encodeCursor(key)
 }
 
-// positionIn returns the key in the parameter after.
-func positionIn(text string) []byte {
-	if encoded, found := strings.CutPrefix(text, positionMark); found {
+// parseCursor returns the key in the parameter after.
+func parseCursor(text string) []byte {
+	if encoded, found := strings.CutPrefix(text, cursorMark); found {
 		sum, err := base64.RawURLEncoding.DecodeString(encoded)
 		if end := len(sum) - crc32.Size; err == nil && end >= 0 && crc32.ChecksumIEEE(sum[:end]) == binary.BigEndian.Uint32(sum[end:]) {
 			return sum[:end]

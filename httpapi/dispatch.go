@@ -39,15 +39,15 @@ var (
 // the connection lasts. But the client may only have read the answer late, or this process may have stood
 // still. A client that sends another request is not gone. It should connect again after that request.
 func (s *Server) serveNetHTTP(w http.ResponseWriter, r *http.Request) {
-	client := r.Context().Value(clientKey{}).(*clientConn)
+	client := r.Context().Value(connKey{}).(*clientConn)
 	if r.Context().Err() != nil && client.connected.Err() == nil {
-		r = r.WithContext(context.WithValue(client.connected, clientKey{}, client))
+		r = r.WithContext(context.WithValue(client.connected, connKey{}, client))
 		w.Header().Set("Connection", "close")
 	}
 	if r.ContentLength != 0 {
 		last := time.Now().Add(requestTimeout)
 		defer func() {
-			until := time.Now().Add(restTimeout)
+			until := time.Now().Add(unreadBodyTimeout)
 			if until.After(last) {
 				until = last
 			}
@@ -55,9 +55,9 @@ func (s *Server) serveNetHTTP(w http.ResponseWriter, r *http.Request) {
 		}()
 	}
 	if r.ProtoMinor == 0 {
-		answer := beginEnding(w, client)
-		s.ServeHTTP(answer, r)
-		answer.end() // not after a panic
+		guard := guardTruncation(w, client)
+		s.ServeHTTP(guard, r)
+		guard.finish() // not after a panic
 		return
 	}
 	s.ServeHTTP(w, r)
@@ -66,13 +66,13 @@ func (s *Server) serveNetHTTP(w http.ResponseWriter, r *http.Request) {
 // ServeHTTP implements http.Handler.
 func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if strings.Count(r.URL.RawQuery, "&") > maxParameters {
-		s.answer(w, r, otherRoute, "", func(http.ResponseWriter, *http.Request) error {
-			return faultf(http.StatusBadRequest, "the query has more than %d parameters", maxParameters)
+		s.dispatch(w, r, otherRoute, "", func(http.ResponseWriter, *http.Request) error {
+			return httpErrorf(http.StatusBadRequest, "the query has more than %d parameters", maxParameters)
 		})
 		return
 	}
 	// The router's pattern for "/db/{key}" would take 6 us, and a whole GET takes 42 us.
-	key, ok := keyIn(r.URL)
+	key, ok := parseKey(r.URL)
 	if !ok {
 		if isListingAtRoot(r) { // before the router, so that the permissions and browser checks of /db apply
 			r = r.Clone(r.Context())
@@ -81,64 +81,64 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		s.router.ServeHTTP(w, r)
 		return
 	}
-	s.answer(w, r, keyRoute, key, func(w http.ResponseWriter, r *http.Request) error { return s.keys.serve(w, r, key) })
+	s.dispatch(w, r, keyRoute, key, func(w http.ResponseWriter, r *http.Request) error { return s.keys.serve(w, r, key) })
 }
 
-// answer checks the client's rights and calls h for the answer. It writes the error that h returns, and
+// dispatch checks the client's rights and calls h for the answer. It writes the error that h returns, and
 // counts the request under its route. about is the key or prefix that the request is about.
-func (s *Server) answer(w http.ResponseWriter, r *http.Request, route, about string, h handler) {
-	begun := time.Now()
+func (s *Server) dispatch(w http.ResponseWriter, r *http.Request, route, key string, h handler) {
+	start := time.Now()
 	status := http.StatusInternalServerError // this is counted if h panics
 	refused := false
 	defer func() {
-		s.metrics.count(route, r, countedStatus(r, status), time.Since(begun))
+		s.metrics.record(route, r, metricStatus(r, status), time.Since(start))
 		if refused {
-			s.dropBody(w, r)
+			s.discardBody(w, r)
 		}
 	}()
 	w.Header()["Cache-Control"] = noStore
 	w.Header()["X-Content-Type-Options"] = noSniff
-	if s.service.Draining().Err() != nil || endsUnclearly(r) {
+	if s.service.Draining().Err() != nil || hasAmbiguousFraming(r) {
 		w.Header().Set("Connection", "close")
 	}
-	need := neededFor(route, r.Method)
+	need := permissionFor(route, r.Method)
 	var err error
 	if need == kv.Membership {
-		body := &start{ReadCloser: r.Body}
-		r = r.WithContext(partition.ForClient(r.Context(), s.audit.clientOf(r)))
+		body := &bodyPrefix{ReadCloser: r.Body}
+		r = r.WithContext(partition.ForClient(r.Context(), s.audit.describeClient(r)))
 		r.Body = body
-		defer func() { s.audit.note(r, string(body.text), err) }()
+		defer func() { s.audit.record(r, string(body.text), err) }()
 	}
 	isBrowser := fromBrowser(r.Header)
 	if isBrowser || s.service.Authenticates() {
 		w.Header()["Cross-Origin-Resource-Policy"] = sameOriginOnly
 	}
-	isAllowed := s.origins != nil && s.origins.allow(w, r, route)
-	if isAllowed && isPreflight(r) {
-		answerPreflight(w)
+	corsAllowed := s.origins != nil && s.origins.allow(w, r, route)
+	if corsAllowed && isPreflight(r) {
+		respondPreflight(w)
 		status = http.StatusNoContent
 		return
 	}
 	if isBrowser {
 		w.Header()[securityPolicy] = unframed
-		err = s.checkBrowser(r, isAllowed)
+		err = s.checkBrowser(r, corsAllowed)
 	}
 	if err == nil && route != keyRoute { // for a key, this is the first step of keys.serve
-		err = s.authorize(r, need, about)
+		err = s.authorize(r, need, key)
 	}
 	if err == nil {
 		err = h(w, r)
 	}
 	if err != nil {
-		status = fail(w, r, err)
+		status = writeError(w, r, err)
 		refused = status != http.StatusRequestTimeout // a client that is too slow is not waited for again
 		return
 	}
 	status = http.StatusOK
 }
 
-// endsUnclearly reports whether a proxy may see the end of a request at another place than net/http does. The
+// hasAmbiguousFraming reports whether a proxy may see the end of a request at another place than net/http does. The
 // rest of one client's request would then become the start of the next request, which may come from another
 // client and have its token. net/http accepts chunks also together with a Content-Length, and ignores chunks
 // in HTTP/1.0.
-func endsUnclearly(r *http.Request) bool { return r.TransferEncoding != nil || r.ProtoMinor == 0 }
+func hasAmbiguousFraming(r *http.Request) bool { return r.TransferEncoding != nil || r.ProtoMinor == 0 }

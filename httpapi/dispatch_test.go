@@ -10,7 +10,7 @@ import (
 	"pipelinedht/httpapi"
 )
 
-func TestARequestEndsWhenItsClientHangsUp(t *testing.T) {
+func TestRequestIsCanceledOnDisconnect(t *testing.T) {
 	simulated(t, httpapi.Limits{}, func(t *testing.T, f *fixture) {
 		f.table.block, f.table.entered = make(chan struct{}), make(chan struct{})
 		for _, request := range []string{"GET /db/k HTTP/1.1\r\nHost: x\r\n\r\n", putHead("k", 1) + "v", putHead("k", 100_000) + strings.Repeat("v", 100_000)} {
@@ -29,7 +29,7 @@ func TestARequestEndsWhenItsClientHangsUp(t *testing.T) {
 // A lax proxy may see the end of a request at another place than net/http, and may send the requests of all
 // clients on one connection. The rest of one request must not be taken for a new request. Its body would be
 // the next client's request, with the token in it.
-func TestNothingIsSmuggledPastAProxy(t *testing.T) {
+func TestRequestSmugglingIsPrevented(t *testing.T) {
 	steal := "PUT /db/stolen HTTP/1.1\r\nHost: x\r\nContent-Length: 90\r\n\r\n"
 	for what, request := range map[string]string{
 		"a length beside chunks": fmt.Sprintf("POST /db/k HTTP/1.1\r\nHost: x\r\nContent-Length: %d\r\nTransfer-Encoding: chunked\r\n\r\n0\r\n\r\n", len(steal)+5),
@@ -60,7 +60,7 @@ func (f *fixture) putAndReadLate(t *testing.T, key string) *client {
 
 // A deadline for reading passes when an answer stays unread for a second, and also when the node stands still
 // at that moment. The next request of the connection must not suffer.
-func TestAClientThatReadsAnAnswerLateIsNotTakenForGone(t *testing.T) {
+func TestLateReaderIsNotTakenForDisconnected(t *testing.T) {
 	simulated(t, httpapi.Limits{}, func(t *testing.T, f *fixture) {
 		c := f.putAndReadLate(t, "k")
 		f.table.block = make(chan struct{})
@@ -72,14 +72,14 @@ func TestAClientThatReadsAnAnswerLateIsNotTakenForGone(t *testing.T) {
 }
 
 // A client that has read an answer late then waits for a lock, and hangs up. It must not get the lock.
-func TestAClientThatReadsAnAnswerLateMayHangUp(t *testing.T) {
+func TestLateReaderDisconnectIsNoticed(t *testing.T) {
 	simulated(t, httpapi.Limits{}, func(t *testing.T, f *fixture) {
 		c := f.putAndReadLate(t, "lock")
 		c.send("PUT /db/lock HTTP/1.1\r\nHost: x\r\nContent-Length: 0\r\nIf-None-Match: *\r\n" + waitTenMinutes + "\r\n\r\n")
 		synctest.Wait()
 		c.Close()
 		synctest.Wait()
-		f.ask(t, "DELETE", "/db/lock", "").expect(t, 200, "")
+		f.do(t, "DELETE", "/db/lock", "").expect(t, 200, "")
 		time.Sleep(time.Second)
 		if v, found := f.table.get("lock"); found {
 			t.Errorf("the lock went to a client that had gone: %+v", v)

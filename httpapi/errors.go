@@ -15,30 +15,30 @@ import (
 	"pipelinedht/partition/kv"
 )
 
-// fault is an error with the status of its answer.
-type fault struct {
+// httpError is an error with the status of its answer.
+type httpError struct {
 	status int
 	err    error
-	more   string // further lines of a plain answer
-	value  []byte // the body of the answer, whose headers are set, in place of a text about err; nil: that text
+	footer string // further lines of a plain answer
+	body   []byte // the body of the answer, whose headers are set, in place of a text about err; nil: that text
 	number *int64 // present number of a key; it is the whole body, and in JSON a member of the problem
 }
 
-func (f *fault) Error() string { return f.err.Error() }
-func (f *fault) Unwrap() error { return f.err }
+func (f *httpError) Error() string { return f.err.Error() }
+func (f *httpError) Unwrap() error { return f.err }
 
-func faultf(status int, format string, args ...any) error {
-	return &fault{status: status, err: fmt.Errorf(format, args...)}
+func httpErrorf(status int, format string, args ...any) error {
+	return &httpError{status: status, err: fmt.Errorf(format, args...)}
 }
 
 // errNotModified makes fail answer 304, without a body.
-var errNotModified = faultf(http.StatusNotModified, "not modified")
+var errNotModified = httpErrorf(http.StatusNotModified, "not modified")
 
 // errSeeConsole makes fail answer 303, without a body.
-var errSeeConsole = faultf(http.StatusSeeOther, "see the console")
+var errSeeConsole = httpErrorf(http.StatusSeeOther, "see the console")
 
 // errNoValue is the answer for a key without a value, if that is an error.
-var errNoValue = faultf(http.StatusNotFound, "the key has no value")
+var errNoValue = httpErrorf(http.StatusNotFound, "the key has no value")
 
 // codeStatuses maps the refusals of the service layer to statuses.
 var codeStatuses = map[kv.Code]int{
@@ -74,9 +74,9 @@ var statuses = []struct {
 	{context.Canceled, http.StatusServiceUnavailable, ": the client disconnected"},
 }
 
-// explain returns the status for err, and the text for the user.
-func explain(err error) (status int, detail string) {
-	var f *fault
+// statusOf returns the status for err, and the text for the user.
+func statusOf(err error) (status int, detail string) {
+	var f *httpError
 	if errors.As(err, &f) {
 		return f.status, f.Error()
 	}
@@ -93,7 +93,7 @@ func explain(err error) (status int, detail string) {
 
 // hasStatus reports whether err says with which status it is to be reported.
 func hasStatus(err error) bool {
-	_, isHTTP := errors.AsType[*fault](err)
+	_, isHTTP := errors.AsType[*httpError](err)
 	_, isRefusal := errors.AsType[*kv.Error](err)
 	return isHTTP || isRefusal
 }
@@ -107,9 +107,9 @@ type problem struct {
 	Value  *int64 `json:"value,omitempty"` // the present number, if an add was refused
 }
 
-// fail answers with err, as one line of text or as a problem in JSON, and returns the status.
-func fail(w http.ResponseWriter, r *http.Request, err error) int {
-	status, detail := explain(err)
+// writeError answers with err, as one line of text or as a problem in JSON, and returns the status.
+func writeError(w http.ResponseWriter, r *http.Request, err error) int {
+	status, detail := statusOf(err)
 	h := w.Header()
 	switch status {
 	case http.StatusNotModified, http.StatusSeeOther:
@@ -118,7 +118,7 @@ func fail(w http.ResponseWriter, r *http.Request, err error) int {
 	case http.StatusServiceUnavailable:
 		h.Set("Retry-After", "1") // seconds
 		if r.Method == http.MethodGet && r.URL.Path == "/db" && wantsEvents(r.Header) && r.URL.Query().Has(watchQuery) {
-			refuseEvents(w, status, detail)
+			refuseEventSource(w, status, detail)
 			return status
 		}
 	case http.StatusGatewayTimeout:
@@ -139,13 +139,13 @@ func fail(w http.ResponseWriter, r *http.Request, err error) int {
 			h.Set("Connection", "close")
 		}
 	}
-	var f *fault
+	var f *httpError
 	if !errors.As(err, &f) {
-		f = new(fault)
+		f = new(httpError)
 	}
-	body := f.value
+	body := f.body
 	if body == nil {
-		body = f.explanation(h, wantsJSON(r.Header), status, detail)
+		body = f.format(h, wantsJSON(r.Header), status, detail)
 	}
 	h.Set("Content-Length", strconv.Itoa(len(body)))
 	w.WriteHeader(status)
@@ -153,8 +153,8 @@ func fail(w http.ResponseWriter, r *http.Request, err error) int {
 	return status
 }
 
-// explanation returns the body of an error, and sets its Content-Type.
-func (f *fault) explanation(h http.Header, asJSON bool, status int, detail string) []byte {
+// format returns the body of an error, and sets its Content-Type.
+func (f *httpError) format(h http.Header, asJSON bool, status int, detail string) []byte {
 	if asJSON {
 		h.Set("Content-Type", "application/problem+json")
 		// A struct of strings and a number can always be encoded.
@@ -171,7 +171,7 @@ func (f *fault) explanation(h http.Header, asJSON bool, status int, detail strin
 		}
 		return c
 	}, detail)
-	return []byte(line + "\n" + f.more)
+	return []byte(line + "\n" + f.footer)
 }
 
 // shorten cuts a text of a client to a length that fits into a sentence.

@@ -13,7 +13,7 @@ import (
 	"pipelinedht/partition"
 )
 
-func TestErrorsOfTheTableHaveTheirStatus(t *testing.T) {
+func TestTableErrorsMapToStatuses(t *testing.T) {
 	plain := errors.New("the disk is on fire")
 	for _, c := range []struct {
 		name   string
@@ -34,7 +34,7 @@ func TestErrorsOfTheTableHaveTheirStatus(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			f := start(t, httpapi.Limits{})
 			f.table.fail = c.err
-			a := f.ask(t, c.method, "/db/k", "")
+			a := f.do(t, c.method, "/db/k", "")
 			a.expectLine(t, c.status, c.words)
 			a.expectHeader(t, "DHT-Served-By", servedBy("peer2", "k"))
 			a.expectHeader(t, "ETag", "")
@@ -51,7 +51,7 @@ func TestErrorsOfTheTableHaveTheirStatus(t *testing.T) {
 	}
 }
 
-func TestErrorsAreProblemsWhereJSONIsAskedFor(t *testing.T) {
+func TestErrorsAreProblemJSONOnRequest(t *testing.T) {
 	f := start(t, httpapi.Limits{})
 	for accept, wantJSON := range map[string]bool{
 		"application/json":                             true,
@@ -66,7 +66,7 @@ func TestErrorsAreProblemsWhereJSONIsAskedFor(t *testing.T) {
 		"text/html,application/xhtml+xml,*/*;q=0.8":    false,
 		"*/*": false,
 	} {
-		a := f.ask(t, "GET", "/db/", "", "Accept: "+accept)
+		a := f.do(t, "GET", "/db/", "", "Accept: "+accept)
 		if !wantJSON {
 			a.expectLine(t, 400, "empty key")
 			continue
@@ -84,10 +84,10 @@ func TestErrorsAreProblemsWhereJSONIsAskedFor(t *testing.T) {
 }
 
 // A user at a terminal may have got the URL from an attacker.
-func TestErrorsGiveATerminalNoCommands(t *testing.T) {
+func TestErrorsHaveNoControlCharacters(t *testing.T) {
 	f := start(t, httpapi.Limits{})
 	for _, target := range []string{"/db?limit=", "/db?watch&since=", "/db?x", "/db?partition=", "/"} {
-		a := f.ask(t, "GET", target+"%1b%5b31m%c2%9b31m%07%9b", "")
+		a := f.do(t, "GET", target+"%1b%5b31m%c2%9b31m%07%9b", "")
 		if a.status/100 != 4 || strings.ContainsFunc(strings.TrimSuffix(a.body, "\n"), unicode.IsControl) || !utf8.ValidString(a.body) {
 			t.Errorf("%s: got %d %q", target, a.status, a.body)
 		}

@@ -25,7 +25,7 @@ func (s *Server) Routes() []string {
 // FastPath answers the requests on a connection by a fast path. It returns the rest for net/http, and whether
 // the server counts this rest as a request under way.
 func (s *Server) FastPath(nc net.Conn) (rest []byte, underWay bool) {
-	c := &clientConn{Conn: nc, server: s, secured: new(tls.ConnectionState)}
+	c := &clientConn{Conn: nc, server: s, tlsState: new(tls.ConnectionState)}
 	rest, _ = serveFast(c)
-	return rest, c.is(http.StateActive)
+	return rest, c.inState(http.StateActive)
 }

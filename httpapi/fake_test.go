@@ -311,9 +311,9 @@ type fakeCluster struct {
 	forgot    []string
 	forget    httpapi.ForgetReport
 	fail      error
-	takes     time.Duration // for a Join or Leave
-	says      any           // of itself
-	asker     string        // of the last Join or Leave
+	delay     time.Duration // for a Join or Leave
+	status    any           // of itself
+	client    string        // of the last Join or Leave
 }
 
 func newFakeCluster() *fakeCluster {
@@ -335,9 +335,9 @@ func (f *fakeCluster) Peers() []string {
 
 // work takes its time, unless ctx ends before.
 func (f *fakeCluster) work(ctx context.Context) error {
-	f.asker = partition.ClientOf(ctx)
+	f.client = partition.ClientOf(ctx)
 	select {
-	case <-time.After(f.takes):
+	case <-time.After(f.delay):
 		return f.fail
 	case <-ctx.Done():
 		return ctx.Err()
@@ -384,21 +384,21 @@ func (f *fakeCluster) AwaitRing(context.Context) (*partition.Map, error) {
 }
 
 func (f *fakeCluster) Raft() any {
-	return cmp.Or[any](f.says, map[string]any{"state": "leader", "term": 4})
+	return cmp.Or[any](f.status, map[string]any{"state": "leader", "term": 4})
 }
 
 // Status has the usage of the other nodes, if says is one.
 func (f *fakeCluster) Status(_ context.Context, mayRead func(string) bool) any {
-	if u, ok := f.says.(httpapi.Usage); ok {
+	if u, ok := f.status.(httpapi.Usage); ok {
 		u.HotKeys = slices.Clone(u.HotKeys)
 		u.KeepKeys(mayRead)
 		return u
 	}
-	return cmp.Or[any](f.says, map[string]any{"name": "peer3"})
+	return cmp.Or[any](f.status, map[string]any{"name": "peer3"})
 }
 
 func (f *fakeCluster) Recovery() (any, error) {
-	return cmp.Or[any](f.says, map[string]any{"Name": "peer3"}), f.fail
+	return cmp.Or[any](f.status, map[string]any{"Name": "peer3"}), f.fail
 }
 
 func (f *fakeCluster) Recover(ctx context.Context) error {

@@ -23,11 +23,11 @@ import (
 // request from its beginning. The handlers are the same, because the fast path is an http.ResponseWriter and
 // Server.ServeHTTP decides the answer. FuzzFastPath checks that clients cannot see a difference.
 type fastPath struct {
-	server *Server
-	conn   *clientConn
-	buffer []byte // in is a part of it, unless a request is larger
-	in     []byte // bytes that have come, but are not answered
-	ends   int    // how many CR and LF may come before the next request
+	server   *Server
+	conn     *clientConn
+	buffer   []byte // in is a part of it, unless a request is larger
+	in       []byte // bytes that have come, but are not answered
+	skipCRLF int    // how many CR and LF may come before the next request
 
 	// The present request. Clients repeat their headers, so the headers of the last request are kept,
 	// together with their text.
@@ -38,28 +38,28 @@ type fastPath struct {
 	body    fastBody
 
 	// Its answer. If requests came together, their answers are sent together.
-	out    *bufio.Writer
-	header http.Header
-	order  []string // the names in the header of an earlier answer, sorted
-	status int
-	date   time.Time // when its head was written; zero after the next bytes were sent
-	begun  bool      // the head is written
-	left   int       // bytes of the body that are not written yet
+	out         *bufio.Writer
+	header      http.Header
+	headerOrder []string // the names in the header of an earlier answer, sorted
+	status      int
+	date        time.Time // when its head was written; zero after the next bytes were sent
+	wroteHead   bool      // the head is written
+	left        int       // bytes of the body that are not written yet
 
-	// slow starts watch if a request takes long.
-	slow    *time.Timer
-	watched chan struct{} // gets a value when watch has ended
-	cancel  context.CancelFunc
+	// detector starts watch if a request takes long.
+	detector     *time.Timer
+	detectorDone chan struct{} // gets a value when watch has ended
+	cancel       context.CancelFunc
 }
 
 const (
 	fastBuffer = 4 << 10
-	// restWithin is how long the fast path waits for the rest of a request. After that, net/http waits for
+	// partialRequestTimeout is how long the fast path waits for the rest of a request. After that, net/http waits for
 	// it.
-	restWithin = 500 * time.Millisecond
-	// slowAfter is how long a request takes before the fast path begins to check whether its client has hung
+	partialRequestTimeout = 500 * time.Millisecond
+	// disconnectCheckDelay is how long a request takes before the fast path begins to check whether its client has hung
 	// up. Most requests take a hundredth of that.
-	slowAfter = 100 * time.Millisecond
+	disconnectCheckDelay = 100 * time.Millisecond
 )
 
 // fastBody is the body of a request that has arrived completely.
@@ -70,19 +70,19 @@ func (*fastBody) Close() error { return nil }
 
 // serveFast answers plain requests from c. When it reads a request that is not plain, it returns what it has
 // read of it. over means that the connection has ended.
-func serveFast(c *clientConn) (rest []byte, over bool) {
+func serveFast(c *clientConn) (rest []byte, closed bool) {
 	s := c.server
 	f := &fastPath{server: s, conn: c, buffer: make([]byte, fastBuffer)}
 	f.out = bufio.NewWriterSize(fastWriter{f}, fastBuffer)
-	ctx, cancel := context.WithCancel(context.WithValue(s.base, clientKey{}, c))
+	ctx, cancel := context.WithCancel(context.WithValue(s.base, connKey{}, c))
 	defer cancel()
-	f.cancel, f.watched = cancel, make(chan struct{}, 1)
-	f.slow = time.AfterFunc(time.Hour, f.watch)
-	defer f.slow.Stop()
-	f.slow.Stop()
+	f.cancel, f.detectorDone = cancel, make(chan struct{}, 1)
+	f.detector = time.AfterFunc(time.Hour, f.detectDisconnect)
+	defer f.detector.Stop()
+	f.detector.Stop()
 	f.header = make(http.Header)
 	f.request = (&http.Request{
-		Proto: "HTTP/1.1", ProtoMajor: 1, ProtoMinor: 1, URL: &f.url, TLS: c.secured, RemoteAddr: c.RemoteAddr().String(),
+		Proto: "HTTP/1.1", ProtoMajor: 1, ProtoMinor: 1, URL: &f.url, TLS: c.tlsState, RemoteAddr: c.RemoteAddr().String(),
 	}).WithContext(ctx)
 	if f.serve() {
 		return nil, true
@@ -91,21 +91,21 @@ func serveFast(c *clientConn) (rest []byte, over bool) {
 }
 
 // serve answers requests until one is not plain. It returns true if the connection has ended.
-func (f *fastPath) serve() (over bool) {
-	patience := headerTimeout // for the first request
+func (f *fastPath) serve() (closed bool) {
+	timeout := headerTimeout // for the first request
 	for {
-		f.skipEnds()
+		f.skipLineEnds()
 		size, form := f.parse()
 		if form == plain {
-			if !f.answer(f.in[size-f.length : size]) {
+			if !f.handle(f.in[size-f.length : size]) {
 				_ = f.out.Flush()
 				return true
 			}
 			f.in = f.in[size:]
 			if f.request.Method == http.MethodPost {
-				f.ends = 4
+				f.skipCRLF = 4
 			}
-			patience = idleTimeout
+			timeout = idleTimeout
 			continue
 		}
 		if f.out.Flush() != nil {
@@ -113,24 +113,24 @@ func (f *fastPath) serve() (over bool) {
 		}
 		switch {
 		case bytes.Contains(f.in, []byte("\r\n\r\n")): // the head has come, so as in net/http it is under way
-			f.conn.enter(http.StateActive)
-		case f.conn.is(http.StateActive):
-			f.conn.enter(http.StateIdle)
+			f.conn.setState(http.StateActive)
+		case f.conn.inState(http.StateActive):
+			f.conn.setState(http.StateIdle)
 		}
-		if form == strange {
+		if form == unsupported {
 			return false
 		}
-		if form == unescaped {
+		if form == invalidEscape {
 			// An error does not matter, because the connection ends in any case.
 			_, _ = f.conn.Conn.Write([]byte(badEscape))
 			return true
 		}
 		switch {
 		case len(f.in) == 0:
-			_ = f.conn.SetReadDeadline(time.Now().Add(patience))
-		case patience != restWithin: // only once for each request, otherwise a client could take for ever
-			patience = restWithin
-			_ = f.conn.SetReadDeadline(time.Now().Add(patience))
+			_ = f.conn.SetReadDeadline(time.Now().Add(timeout))
+		case timeout != partialRequestTimeout: // only once for each request, otherwise a client could take for ever
+			timeout = partialRequestTimeout
+			_ = f.conn.SetReadDeadline(time.Now().Add(timeout))
 		}
 		if f.read(size) != nil {
 			return len(f.in) == 0
@@ -138,15 +138,15 @@ func (f *fastPath) serve() (over bool) {
 	}
 }
 
-// skipEnds drops CR and LF before a request. Some old clients send an extra line end after the body of a
+// skipLineEnds drops CR and LF before a request. Some old clients send an extra line end after the body of a
 // POST, and net/http accepts it.
-func (f *fastPath) skipEnds() {
-	for f.ends > 0 && len(f.in) > 0 {
+func (f *fastPath) skipLineEnds() {
+	for f.skipCRLF > 0 && len(f.in) > 0 {
 		if f.in[0] != '\r' && f.in[0] != '\n' {
-			f.ends = 0
+			f.skipCRLF = 0
 			return
 		}
-		f.in, f.ends = f.in[1:], f.ends-1
+		f.in, f.skipCRLF = f.in[1:], f.skipCRLF-1
 	}
 }
 
@@ -159,9 +159,9 @@ func (f *fastPath) read(size int) error {
 		}
 		f.in = buffer[:copy(buffer, f.in)]
 	}
-	if f.conn.is(http.StateActive) { // the head is complete, so this is a body
-		f.conn.unsent.Store(time.Now().UnixNano())
-		defer f.conn.unsent.Store(0)
+	if f.conn.inState(http.StateActive) { // the head is complete, so this is a body
+		f.conn.readingSince.Store(time.Now().UnixNano())
+		defer f.conn.readingSince.Store(0)
 	}
 	n, err := f.conn.Conn.Read(f.in[len(f.in):cap(f.in)])
 	f.in = f.in[:len(f.in)+n]
@@ -171,20 +171,20 @@ func (f *fastPath) read(size int) error {
 	return err
 }
 
-// answer passes the present request to the server. It returns false if the connection has to end.
-func (f *fastPath) answer(body []byte) (more bool) {
-	f.conn.enter(http.StateActive)
+// handle passes the present request to the server. It returns false if the connection has to end.
+func (f *fastPath) handle(body []byte) (more bool) {
+	f.conn.setState(http.StateActive)
 	f.body.Reset(body)
 	f.request.Body = http.NoBody
 	if len(body) > 0 {
 		f.request.Body = &f.body
 	}
 	clear(f.header)
-	f.status, f.begun, f.left = http.StatusOK, false, 0
-	_ = f.conn.SetDeadline(time.Now().Add(answerTimeout))
-	f.slow.Reset(slowAfter)
+	f.status, f.wroteHead, f.left = http.StatusOK, false, 0
+	_ = f.conn.SetDeadline(time.Now().Add(responseTimeout))
+	f.detector.Reset(disconnectCheckDelay)
 	f.server.ServeHTTP(f, f.request)
-	f.begin(nil)
+	f.writeHead(nil)
 	return f.left == 0 && f.header["Connection"] == nil
 }
 
@@ -196,7 +196,7 @@ func (f *fastPath) WriteHeader(status int) { f.status = status }
 
 // Write implements http.ResponseWriter. Without a Content-Length, p is the whole body.
 func (f *fastPath) Write(p []byte) (int, error) {
-	f.begin(p)
+	f.writeHead(p)
 	if f.request.Method == http.MethodHead {
 		return len(p), nil
 	}
@@ -224,13 +224,13 @@ func (w fastWriter) Write(p []byte) (int, error) {
 // SetWriteDeadline is for http.ResponseController.
 func (f *fastPath) SetWriteDeadline(t time.Time) error { return f.conn.SetWriteDeadline(t) }
 
-// begin writes the head of an answer, unless it is written already. p is the beginning of the body.
-func (f *fastPath) begin(p []byte) {
-	if f.begun {
+// writeHead writes the head of an answer, unless it is written already. p is the beginning of the body.
+func (f *fastPath) writeHead(p []byte) {
+	if f.wroteHead {
 		return
 	}
-	f.begun = true
-	f.endWatch()
+	f.wroteHead = true
+	f.stopDetecting()
 	out := f.out
 	out.WriteString("HTTP/1.1 ")
 	out.Write(strconv.AppendInt(out.AvailableBuffer(), int64(f.status), 10))
@@ -256,7 +256,7 @@ func (f *fastPath) begin(p []byte) {
 // answers have the same names as the last one on their connection, so writeHeader keeps their order.
 func (f *fastPath) writeHeader() {
 	lines, written := f.out.AvailableBuffer(), 0
-	for _, name := range f.order {
+	for _, name := range f.headerOrder {
 		if values := f.header[name]; len(values) == 1 && isPlainValue(values[0]) {
 			lines = append(append(lines, name...), ": "...)
 			lines = append(append(lines, values[0]...), "\r\n"...)
@@ -267,7 +267,7 @@ func (f *fastPath) writeHeader() {
 		f.out.Write(lines)
 		return
 	}
-	f.order = slices.Sorted(maps.Keys(f.header))
+	f.headerOrder = slices.Sorted(maps.Keys(f.header))
 	_ = f.header.Write(f.out)
 }
 
@@ -276,10 +276,10 @@ func isPlainValue(v string) bool {
 	return v != "" && v[0] > ' ' && v[len(v)-1] > ' ' && strings.IndexByte(v, '\n') < 0 && strings.IndexByte(v, '\r') < 0
 }
 
-// watch runs when a request takes long. It sends the answers to earlier requests, and then waits for the
+// detectDisconnect runs when a request takes long. It sends the answers to earlier requests, and then waits for the
 // client to hang up, which ends the request. It keeps the bytes that the client sends meanwhile.
-func (f *fastPath) watch() {
-	defer func() { f.watched <- struct{}{} }()
+func (f *fastPath) detectDisconnect() {
+	defer func() { f.detectorDone <- struct{}{} }()
 	_ = f.out.Flush()
 	for len(f.in) < cap(f.in) {
 		n, err := f.conn.Conn.Read(f.in[len(f.in):cap(f.in)])
@@ -294,10 +294,10 @@ func (f *fastPath) watch() {
 	}
 }
 
-// endWatch makes sure that watch neither runs nor starts.
-func (f *fastPath) endWatch() {
-	if !f.slow.Stop() {
+// stopDetecting makes sure that watch neither runs nor starts.
+func (f *fastPath) stopDetecting() {
+	if !f.detector.Stop() {
 		_ = f.conn.SetReadDeadline(time.Unix(1, 0)) // a time in the past ends a Read
-		<-f.watched
+		<-f.detectorDone
 	}
 }

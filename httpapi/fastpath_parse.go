@@ -15,10 +15,10 @@ import (
 type form uint8
 
 const (
-	plain     form = iota
-	partial        // it is plain so far
-	strange        // only net/http can read it
-	unescaped      // its key has a '%' without two hexadecimal digits
+	plain         form = iota
+	partial            // it is plain so far
+	unsupported        // only net/http can read it
+	invalidEscape      // its key has a '%' without two hexadecimal digits
 )
 
 // badEscape is the answer to an unescaped request. The answer of net/http has only "400 Bad Request", and
@@ -63,15 +63,15 @@ func cutLine(text []byte) (line, rest []byte, form form) {
 	end := bytes.IndexByte(text, '\n')
 	switch {
 	case end < 0 && len(text) >= fastBuffer:
-		return nil, nil, strange
+		return nil, nil, unsupported
 	case end < 0:
 		return nil, nil, partial
 	case end == 0 || text[end-1] != '\r':
-		return nil, nil, strange
+		return nil, nil, unsupported
 	}
 	line = text[:end-1]
 	if slices.ContainsFunc(line, func(c byte) bool { return c < ' ' || c > '~' }) {
-		return nil, nil, strange
+		return nil, nil, unsupported
 	}
 	return line, text[end+1:], plain
 }
@@ -82,19 +82,19 @@ func (f *fastPath) parseTarget(line []byte) form {
 	target, proto, _ := bytes.Cut(line, []byte(" "))
 	known := slices.IndexFunc(plainMethods, func(m string) bool { return m == string(method) })
 	if known < 0 || string(proto) != "HTTP/1.1" || !bytes.HasPrefix(target, []byte(keyPrefix)) || bytes.IndexByte(target, '#') >= 0 {
-		return strange
+		return unsupported
 	}
 	r := f.request
 	r.Method, r.RequestURI = plainMethods[known], string(target)
-	path, query, asks := strings.Cut(r.RequestURI, "?")
-	if asks && (r.Method != http.MethodPost || !isPlainQuery(query)) {
-		return strange
+	path, query, hasQuery := strings.Cut(r.RequestURI, "?")
+	if hasQuery && (r.Method != http.MethodPost || !isPlainQuery(query)) {
+		return unsupported
 	}
 	f.url.Path, f.url.RawQuery = path, query
 	if strings.Contains(path, "%") {
 		path, err := url.PathUnescape(path)
 		if err != nil {
-			return unescaped
+			return invalidEscape
 		}
 		f.url.Path = path
 	}
@@ -125,7 +125,7 @@ func (f *fastPath) parseHead(text []byte) form {
 		name, value, _ := bytes.Cut(line, []byte(": "))
 		known := slices.IndexFunc(plainHeaders, func(h string) bool { return strings.EqualFold(h, string(name)) })
 		if known < 0 || len(value) == 0 || value[0] == ' ' || value[len(value)-1] == ' ' || header[plainHeaders[known]] != nil {
-			return strange
+			return unsupported
 		}
 		header[plainHeaders[known]] = []string{string(value)}
 	}
@@ -133,14 +133,14 @@ func (f *fastPath) parseHead(text []byte) form {
 	if given := header["Content-Length"]; given != nil {
 		n, err := strconv.ParseUint(given[0], 10, 31)
 		if err != nil || n > kv.SmallValue {
-			return strange
+			return unsupported
 		}
 		length = int(n)
 	}
-	host, kept := header["Host"], header["Connection"]
+	host, connection := header["Host"], header["Connection"]
 	switch {
-	case host == nil || !isPlainHost(host[0]), kept != nil && !strings.EqualFold(kept[0], "keep-alive"), preferredWait(header) > 0:
-		return strange
+	case host == nil || !isPlainHost(host[0]), connection != nil && !strings.EqualFold(connection[0], "keep-alive"), preferredWait(header) > 0:
+		return unsupported
 	}
 	delete(header, "Host")
 	f.request.Host, f.request.Header, f.request.ContentLength = host[0], header, int64(length)

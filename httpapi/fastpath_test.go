@@ -15,16 +15,16 @@ import (
 	"pipelinedht/partition"
 )
 
-// said is a connection on which a client has said everything. It brings that a few bytes at a time, and keeps
+// scriptedConn is a connection on which a client has said everything. It brings that a few bytes at a time, and keeps
 // the answers.
-type said struct {
-	text   []byte
-	size   int
-	answer bytes.Buffer
-	ended  chan struct{} // gets one when the server closes it
+type scriptedConn struct {
+	text     []byte
+	size     int
+	response bytes.Buffer
+	closed   chan struct{} // gets one when the server closes it
 }
 
-func (c *said) Read(p []byte) (int, error) {
+func (c *scriptedConn) Read(p []byte) (int, error) {
 	if len(c.text) == 0 {
 		return 0, io.EOF
 	}
@@ -33,21 +33,21 @@ func (c *said) Read(p []byte) (int, error) {
 	return n, nil
 }
 
-func (c *said) Write(p []byte) (int, error) { return c.answer.Write(p) }
+func (c *scriptedConn) Write(p []byte) (int, error) { return c.response.Write(p) }
 
-func (c *said) Close() error {
+func (c *scriptedConn) Close() error {
 	select {
-	case c.ended <- struct{}{}:
+	case c.closed <- struct{}{}:
 	default:
 	}
 	return nil
 }
 
-func (*said) LocalAddr() net.Addr              { return &net.TCPAddr{} }
-func (*said) RemoteAddr() net.Addr             { return &net.TCPAddr{} }
-func (*said) SetDeadline(time.Time) error      { return nil }
-func (*said) SetReadDeadline(time.Time) error  { return nil }
-func (*said) SetWriteDeadline(time.Time) error { return nil }
+func (*scriptedConn) LocalAddr() net.Addr              { return &net.TCPAddr{} }
+func (*scriptedConn) RemoteAddr() net.Addr             { return &net.TCPAddr{} }
+func (*scriptedConn) SetDeadline(time.Time) error      { return nil }
+func (*scriptedConn) SetReadDeadline(time.Time) error  { return nil }
+func (*scriptedConn) SetWriteDeadline(time.Time) error { return nil }
 
 var dateLine = regexp.MustCompile("\r\nDate: [^\r]*")
 
@@ -63,14 +63,14 @@ func oneByOne(serve func(f *fixture, ln net.Listener)) func(text []byte, size in
 		f.table.set("large", strings.Repeat("v", 100_000), 6)
 		odd := partition.Content{Bytes: []byte("v"), MediaType: " text/plain\r\nX: y\t"} // no node stores it today
 		f.table.records["odd"] = partition.Record{Stamp: 7, Value: odd.Value()}
-		c := &said{text: text, size: max(size, 1), ended: make(chan struct{}, 1)}
+		c := &scriptedConn{text: text, size: max(size, 1), closed: make(chan struct{}, 1)}
 		ln.conns <- c
-		<-c.ended
-		return dateLine.ReplaceAll(c.answer.Bytes(), nil)
+		<-c.closed
+		return dateLine.ReplaceAll(c.response.Bytes(), nil)
 	}
 }
 
-// plainRequests and strangeRequests are lists of single requests. A fast path answers the plain ones, and
+// plainRequests and unsupportedRequests are lists of single requests. A fast path answers the plain ones, and
 // leaves the strange ones to net/http.
 var plainRequests = []string{
 	"GET /db/k HTTP/1.1\r\nHost: x\r\n\r\n",
@@ -101,7 +101,7 @@ var plainRequests = []string{
 	"PUT /db/k HTTP/1.1\r\nHost: x\r\nContent-Length: 101\r\n\r\n" + strings.Repeat("v", 101), // too large, so the connection ends
 }
 
-var strangeRequests = []string{
+var unsupportedRequests = []string{
 	"GET /db/k HTTP/1.1\nHost: x\n\n",
 	"GET /db/k HTTP/1.1\r\nHost: x\n\r\n",
 	"\r\nGET /db/k HTTP/1.1\r\nHost: x\r\n\r\n",
@@ -150,19 +150,19 @@ var strangeRequests = []string{
 	"GET /db/" + strings.Repeat("k", 5000) + " HTTP/1.1\r\nHost: x\r\n\r\n",
 }
 
-func TestTheFastPathAnswersPlainRequestsAndLeavesOthersAsTheyAre(t *testing.T) {
+func TestFastPathHandlesPlainRequestsOnly(t *testing.T) {
 	server := newFixture(httpapi.Config{}).server
 	for _, one := range plainRequests {
-		c := &said{text: []byte(one), size: 1 << 20}
-		if rest, _ := server.FastPath(c); len(rest) > 0 || c.answer.Len() == 0 {
-			t.Errorf("%q: left %q, answered %q; want an answer", one, rest, c.answer.Bytes())
+		c := &scriptedConn{text: []byte(one), size: 1 << 20}
+		if rest, _ := server.FastPath(c); len(rest) > 0 || c.response.Len() == 0 {
+			t.Errorf("%q: left %q, answered %q; want an answer", one, rest, c.response.Bytes())
 		}
 	}
-	for _, one := range strangeRequests {
-		c := &said{text: []byte(one), size: 1 << 20}
+	for _, one := range unsupportedRequests {
+		c := &scriptedConn{text: []byte(one), size: 1 << 20}
 		left, underWay := server.FastPath(c)
-		if rest := string(left) + string(c.text); rest != one || c.answer.Len() > 0 {
-			t.Errorf("%q: left %q, answered %q; want all of it left", one, rest, c.answer.Bytes())
+		if rest := string(left) + string(c.text); rest != one || c.response.Len() > 0 {
+			t.Errorf("%q: left %q, answered %q; want all of it left", one, rest, c.response.Bytes())
 		}
 		if hasHead := strings.Contains(string(left), "\r\n\r\n"); hasHead != underWay { // an orderly stop would cut it off
 			t.Errorf("%q is under way: got %v, want %v", one, underWay, hasHead)
@@ -171,7 +171,7 @@ func TestTheFastPathAnswersPlainRequestsAndLeavesOthersAsTheyAre(t *testing.T) {
 }
 
 // This also shows that the server has fast paths, because net/http sends one answer after the other.
-func TestAnswersToRequestsThatCameTogetherLeaveTogether(t *testing.T) {
+func TestFastPathCoalescesPipelinedResponses(t *testing.T) {
 	simulated(t, httpapi.Limits{}, func(t *testing.T, f *fixture) {
 		f.table.set("k", "v", 5)
 		c := f.dial(t)
@@ -185,7 +185,7 @@ func TestAnswersToRequestsThatCameTogetherLeaveTogether(t *testing.T) {
 }
 
 // A client that sends several requests at once gets the first answer though the next one takes long.
-func TestAnAnswerDoesNotWaitForTheNextOne(t *testing.T) {
+func TestFastPathFlushesBeforeSlowPipelinedRequest(t *testing.T) {
 	simulated(t, httpapi.Limits{}, func(t *testing.T, f *fixture) {
 		f.table.block = make(chan struct{})
 		c := f.dial(t)
@@ -203,7 +203,7 @@ func TestAnAnswerDoesNotWaitForTheNextOne(t *testing.T) {
 }
 
 // A client that sends a byte from time to time has no more time than others.
-func TestARequestThatDripsIsCutOff(t *testing.T) {
+func TestFastPathCutsOffSlowloris(t *testing.T) {
 	simulated(t, httpapi.Limits{}, func(t *testing.T, f *fixture) {
 		c := f.dial(t)
 		begun := time.Now()
@@ -227,10 +227,10 @@ const notHTTP = "HTTP/1.1 400 Bad Request\r\nContent-Type: text/plain; charset=u
 // unescaped is a request whose key should have %25, as a user types it who has not heard of that.
 const unescaped = "PUT /db/50% HTTP/1.1\r\nHost: x\r\nContent-Length: 1\r\n\r\nv"
 
-func TestAKeyWithAPercentSignIsExplained(t *testing.T) {
-	c := &said{text: []byte(unescaped), size: 1 << 20}
+func TestFastPathExplainsInvalidEscape(t *testing.T) {
+	c := &scriptedConn{text: []byte(unescaped), size: 1 << 20}
 	newFixture(httpapi.Config{}).server.FastPath(c)
-	if got := c.answer.String(); !strings.HasPrefix(got, "HTTP/1.1 400 ") || !strings.HasSuffix(got, "write %25 for '%'\n") {
+	if got := c.response.String(); !strings.HasPrefix(got, "HTTP/1.1 400 ") || !strings.HasSuffix(got, "write %25 for '%'\n") {
 		t.Errorf("got %q", got)
 	}
 }
@@ -238,14 +238,14 @@ func TestAKeyWithAPercentSignIsExplained(t *testing.T) {
 // Whatever comes, a client cannot tell whether a fast path answers or net/http, but that a fast path knows of
 // '%'.
 func FuzzFastPath(f *testing.F) {
-	for _, one := range slices.Concat(plainRequests, strangeRequests) {
+	for _, one := range slices.Concat(plainRequests, unsupportedRequests) {
 		f.Add([]byte(one), 1<<20)
 		f.Add([]byte(plainRequests[0]+one+plainRequests[0]), 7)
 	}
 	f.Add([]byte(plainRequests[0]+unescaped), 7)
 	f.Add([]byte(strings.Join(plainRequests, "")), 1000)
 	post := "POST /db/k HTTP/1.1\r\nHost: x\r\nContent-Length: 1\r\n\r\nb"
-	f.Add([]byte(post+"\r\n\r\n"+post+"\r\n"+strangeRequests[0]), 1)
+	f.Add([]byte(post+"\r\n\r\n"+post+"\r\n"+unsupportedRequests[0]), 1)
 	fast := oneByOne(func(f *fixture, ln net.Listener) { f.server.Serve(ln) })
 	other := oneByOne(func(f *fixture, ln net.Listener) { http.Serve(ln, f.server) })
 	f.Fuzz(func(t *testing.T, text []byte, size int) {

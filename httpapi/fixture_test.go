@@ -135,7 +135,7 @@ func (c *client) send(text string) { go io.WriteString(c.Conn, text) }
 func (c *client) get(path string) { c.send("GET " + path + " HTTP/1.1\r\nHost: x\r\n\r\n") }
 
 // receive reads the answer to a request with that method.
-func (c *client) receive(method string) answer {
+func (c *client) receive(method string) response {
 	c.t.Helper()
 	resp, err := http.ReadResponse(c.reader, &http.Request{Method: method})
 	if err != nil {
@@ -146,7 +146,7 @@ func (c *client) receive(method string) answer {
 	if err != nil {
 		c.t.Fatalf("answer: %v", err)
 	}
-	return answer{resp.StatusCode, resp.Header, string(body)}
+	return response{resp.StatusCode, resp.Header, string(body)}
 }
 
 // expectEnd waits until the server has closed the connection.
@@ -158,15 +158,15 @@ func (c *client) expectEnd() {
 	}
 }
 
-// answer is a whole response.
-type answer struct {
+// response is a whole response.
+type response struct {
 	status int
 	header http.Header
 	body   string
 }
 
 // raw sends the text of one request on a new connection. With hangUp the client sends nothing more.
-func (f *fixture) raw(t *testing.T, request string, hangUp bool) answer {
+func (f *fixture) raw(t *testing.T, request string, hangUp bool) response {
 	t.Helper()
 	c := f.dial(t)
 	defer c.Close()
@@ -180,8 +180,8 @@ func (f *fixture) raw(t *testing.T, request string, hangUp bool) answer {
 	return c.receive(method)
 }
 
-// ask sends a request. Each header has the form "Name: value".
-func (f *fixture) ask(t *testing.T, method, target, body string, headers ...string) answer {
+// do sends a request. Each header has the form "Name: value".
+func (f *fixture) do(t *testing.T, method, target, body string, headers ...string) response {
 	t.Helper()
 	var request strings.Builder
 	fmt.Fprintf(&request, "%s %s HTTP/1.1\r\nHost: node\r\n", method, target)
@@ -194,7 +194,7 @@ func (f *fixture) ask(t *testing.T, method, target, body string, headers ...stri
 	return f.raw(t, request.String()+"Connection: close\r\n\r\n"+body, false)
 }
 
-func (a answer) expect(t *testing.T, status int, body string) {
+func (a response) expect(t *testing.T, status int, body string) {
 	t.Helper()
 	if a.status != status || a.body != body {
 		t.Errorf("got %d %.200q, want %d %.200q", a.status, a.body, status, body)
@@ -202,7 +202,7 @@ func (a answer) expect(t *testing.T, status int, body string) {
 }
 
 // expectLine checks an error. The answer must have the status, and one plain line with the words.
-func (a answer) expectLine(t *testing.T, status int, words ...string) {
+func (a response) expectLine(t *testing.T, status int, words ...string) {
 	t.Helper()
 	if a.status != status {
 		t.Errorf("status: got %d %q, want %d", a.status, a.body, status)
@@ -219,7 +219,7 @@ func (a answer) expectLine(t *testing.T, status int, words ...string) {
 	}
 }
 
-func (a answer) expectHeader(t *testing.T, name, want string) {
+func (a response) expectHeader(t *testing.T, name, want string) {
 	t.Helper()
 	if got := a.header.Get(name); got != want {
 		t.Errorf("%s: got %q, want %q", name, got, want)
@@ -227,7 +227,7 @@ func (a answer) expectHeader(t *testing.T, name, want string) {
 }
 
 // firstLine returns the answer without the lines behind the first one.
-func (a answer) firstLine() answer {
+func (a response) firstLine() response {
 	a.body = strings.SplitAfter(a.body, "\n")[0]
 	return a
 }

@@ -17,11 +17,11 @@ func (s *Server) health(check func() error) handler {
 		case err == nil:
 			return nil
 		case s.authorize(r, kv.AnyToken, "") != nil:
-			return faultf(http.StatusServiceUnavailable, "not ready: send a token to learn why")
+			return httpErrorf(http.StatusServiceUnavailable, "not ready: send a token to learn why")
 		case fromBrowser(r.Header) && !s.isOwnName(hostOf(r.Host)):
-			return faultf(http.StatusServiceUnavailable, "not ready: use the address of the node itself to learn why")
+			return httpErrorf(http.StatusServiceUnavailable, "not ready: use the address of the node itself to learn why")
 		}
-		why := strings.TrimPrefix(err.Error(), partition.ErrUnavailable.Error()+": ")
-		return faultf(http.StatusServiceUnavailable, "not ready: %s", why)
+		reason := strings.TrimPrefix(err.Error(), partition.ErrUnavailable.Error()+": ")
+		return httpErrorf(http.StatusServiceUnavailable, "not ready: %s", reason)
 	}
 }

@@ -9,12 +9,12 @@ import (
 func TestHealth(t *testing.T) {
 	f := start(t, httpapi.Limits{})
 	for _, path := range []string{"/", "/healthz", "/readyz"} {
-		f.ask(t, "HEAD", path, "").expect(t, 200, "")
+		f.do(t, "HEAD", path, "").expect(t, 200, "")
 	}
 	f.cluster.fail = errNotReady
-	f.ask(t, "GET", "/healthz", "").expect(t, 200, "")
+	f.do(t, "GET", "/healthz", "").expect(t, 200, "")
 	for _, path := range []string{"/", "/readyz"} {
-		a := f.ask(t, "GET", path, "").firstLine()
+		a := f.do(t, "GET", path, "").firstLine()
 		a.expectLine(t, 503, "not ready: the copies are not in sync yet")
 		a.expectHeader(t, "Retry-After", "1")
 	}

@@ -36,19 +36,19 @@ func (s *Server) home(w http.ResponseWriter, r *http.Request) error {
 		w.Header().Set("Refresh", "0; url=ui")
 		return err
 	case err != nil:
-		status, _ := explain(err)
-		return &fault{status: status, err: err, more: hints}
+		status, _ := statusOf(err)
+		return &httpError{status: status, err: err, footer: hints}
 	case isPerson:
 		w.Header().Set("Location", "ui") // relative, because a proxy may have this node below a path of its own
 		return errSeeConsole
 	case r.Method == http.MethodOptions:
 		return nil
 	}
-	return page("text/plain; charset=utf-8", greeting+hints)(w, r)
+	return staticPage("text/plain; charset=utf-8", greeting+hints)(w, r)
 }
 
-// page returns a handler that answers with the same text each time.
-func page(mediaType, text string) handler {
+// staticPage returns a handler that answers with the same text each time.
+func staticPage(mediaType, text string) handler {
 	return func(w http.ResponseWriter, r *http.Request) error {
 		w.Header().Set("Content-Type", mediaType)
 		writeValue(w, r, []byte(text))
@@ -85,5 +85,5 @@ func sendClientFile(w http.ResponseWriter, r *http.Request) error {
 // the token.
 func (s *Server) showConsole(w http.ResponseWriter, r *http.Request) error {
 	w.Header().Set(securityPolicy, ui.Policy)
-	return page("text/html; charset=utf-8", ui.Page)(w, r)
+	return staticPage("text/html; charset=utf-8", ui.Page)(w, r)
 }

@@ -10,19 +10,19 @@ import (
 	"pipelinedht/httpapi"
 )
 
-func TestANodeSaysWhatItIs(t *testing.T) {
+func TestHomeDescribesTheNode(t *testing.T) {
 	f := start(t, httpapi.Limits{})
-	a := f.ask(t, "GET", "/", "")
+	a := f.do(t, "GET", "/", "")
 	if lines := strings.Split(a.body, "\n"); a.status != 200 || len(lines) != 4 || !strings.Contains(a.body, "NODE/help") {
 		t.Errorf("got %d %q, want three lines", a.status, a.body)
 	}
-	f.ask(t, "OPTIONS", "/", "").expect(t, 200, "")
+	f.do(t, "OPTIONS", "/", "").expect(t, 200, "")
 	f.cluster.fail = errNotReady
-	a = f.ask(t, "GET", "/", "")
+	a = f.do(t, "GET", "/", "")
 	if first, rest, _ := strings.Cut(a.body, "\n"); a.status != 503 || first != "not ready: "+errNotReady.Error() || !strings.Contains(rest, "NODE/help") {
 		t.Errorf("a node that does not serve: got %d %q, want the reason first", a.status, a.body)
 	}
-	f.ask(t, "GET", "/readyz", "").expect(t, 503, "not ready: "+errNotReady.Error()+"\n")
+	f.do(t, "GET", "/readyz", "").expect(t, 503, "not ready: "+errNotReady.Error()+"\n")
 }
 
 // operationsIn returns the operations in an OpenAPI document, by path and method.
@@ -56,10 +56,10 @@ func operationsIn(t *testing.T, document string) map[string]map[string]bool {
 }
 
 // The help and the description for tools name each route, and the description also each method.
-func TestTheHelpIsComplete(t *testing.T) {
+func TestHelpCoversAllRoutes(t *testing.T) {
 	f := start(t, httpapi.Limits{})
-	help := f.ask(t, "GET", "/help", "")
-	document := f.ask(t, "GET", "/openapi.json", "")
+	help := f.do(t, "GET", "/help", "")
+	document := f.do(t, "GET", "/openapi.json", "")
 	help.expectHeader(t, "Content-Type", "text/plain; charset=utf-8")
 	document.expectHeader(t, "Content-Type", "application/json")
 	if lines := strings.Count(help.body, "\n"); lines > 60 {
@@ -72,7 +72,7 @@ func TestTheHelpIsComplete(t *testing.T) {
 		if !strings.Contains(help.body, shown) {
 			t.Errorf("/help does not name %s", route)
 		}
-		allowed := f.ask(t, "FROBNICATE", shown, "").header.Get("Allow")
+		allowed := f.do(t, "FROBNICATE", shown, "").header.Get("Allow")
 		for method := range strings.SplitSeq(allowed, ", ") {
 			if method == "LOCK" || method == "UNLOCK" { // OpenAPI has no word for them
 				if !strings.Contains(help.body, " "+method+" ") {
@@ -117,7 +117,7 @@ func checkReferences(t *testing.T, document string) {
 	}
 }
 
-func TestANodeHandsOutTheClients(t *testing.T) {
+func TestClientFilesAreServed(t *testing.T) {
 	f := start(t, httpapi.Limits{})
 	for name, mediaType := range map[string]string{
 		"dht.py": "text/plain; charset=utf-8", "dht.js": "text/javascript; charset=utf-8",
@@ -126,36 +126,36 @@ func TestANodeHandsOutTheClients(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		a := f.ask(t, "GET", "/client/"+name, "")
+		a := f.do(t, "GET", "/client/"+name, "")
 		a.expectHeader(t, "Content-Type", mediaType)
 		if a.status != 200 || a.body != string(text) {
 			t.Errorf("%s: got %d and %d bytes, want the %d bytes of the file", name, a.status, len(a.body), len(text))
 		}
 	}
 	for _, name := range []string{"", "dht.rb", "..%2Fserver.go", "files%2Fdht.py"} {
-		if a := f.ask(t, "GET", "/client/"+name, ""); a.status != 404 {
+		if a := f.do(t, "GET", "/client/"+name, ""); a.status != 404 {
 			t.Errorf("/client/%s: got %d %q, want 404", name, a.status, a.body)
 		}
 	}
 }
 
 // Programs still get the health of the node.
-func TestPeopleComeToTheConsole(t *testing.T) {
+func TestHomeRedirectsBrowsersToConsole(t *testing.T) {
 	f := start(t, httpapi.Limits{})
 	const person = "Accept: text/html,application/xhtml+xml,*/*;q=0.8"
-	a := f.ask(t, "GET", "/", "", person)
+	a := f.do(t, "GET", "/", "", person)
 	a.expect(t, 303, "")
 	a.expectHeader(t, "Location", "ui")
-	a = f.ask(t, "GET", "/ui/", "", person, "Sec-Fetch-Site: none", "Sec-Fetch-Mode: navigate")
+	a = f.do(t, "GET", "/ui/", "", person, "Sec-Fetch-Site: none", "Sec-Fetch-Mode: navigate")
 	a.expect(t, 303, "")
 	a.expectHeader(t, "Location", "../ui")
-	f.ask(t, "HEAD", "/", "", "Accept: */*").expect(t, 200, "")
+	f.do(t, "HEAD", "/", "", "Accept: */*").expect(t, 200, "")
 	f.cluster.fail = errNotReady
-	a = f.ask(t, "GET", "/", "", person)
+	a = f.do(t, "GET", "/", "", person)
 	a.expectLine(t, 503, "not ready")
 	a.expectHeader(t, "Refresh", "0; url=ui")
 
-	a = f.ask(t, "GET", "/ui", "", person)
+	a = f.do(t, "GET", "/ui", "", person)
 	a.expectHeader(t, "Content-Type", "text/html; charset=utf-8")
 	policy := a.header.Get("Content-Security-Policy")
 	if a.status != 200 || strings.Contains(a.body, ` src="`) || strings.Contains(policy, "unsafe") || !strings.Contains(policy, "default-src 'none'") {

@@ -9,7 +9,7 @@ import (
 	"pipelinedht/httpapi"
 )
 
-func TestJoinListsThatCanBeRead(t *testing.T) {
+func TestJoinListParses(t *testing.T) {
 	one, two := httpapi.Contact{Name: "peer1", Address: "a:1"}, httpapi.Contact{Name: "peer2", Address: "b.c-d_e:65535"}
 	for _, c := range []struct {
 		name, list string
@@ -36,7 +36,7 @@ func TestJoinListsThatCanBeRead(t *testing.T) {
 	}
 }
 
-func TestJoinListsOfEveryWrongShape(t *testing.T) {
+func TestJoinListErrors(t *testing.T) {
 	for _, c := range []struct{ name, list, words string }{
 		{"nothing", "", "the list is empty"},
 		{"nothing but separators", " ,\r\n\t", "the list is empty"},
@@ -73,7 +73,7 @@ func TestJoinListsOfEveryWrongShape(t *testing.T) {
 	}
 }
 
-func TestAJoinListIsShort(t *testing.T) {
+func TestJoinListIsLimited(t *testing.T) {
 	list := strings.Repeat("p:a:1\n", 32)
 	if _, err := httpapi.ParseContacts(list); err != nil {
 		t.Error(err)

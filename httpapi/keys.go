@@ -11,22 +11,22 @@ import (
 	"pipelinedht/partition/kv"
 )
 
-// keys handles the requests for one key.
-type keys struct {
+// keyHandler handles the requests for one key.
+type keyHandler struct {
 	node    string // name of this node
 	service *kv.Service
 	cluster Cluster
-	room    *capacity
-	clients *connections
+	limiter *limiter
+	conns   *connections
 }
 
 // keyPrefix is in front of every key in a path.
 const keyPrefix = "/db/"
 
-// keyIn returns the key in the path of a request. net/url has unescaped the path once, and nothing has
+// parseKey returns the key in the path of a request. net/url has unescaped the path once, and nothing has
 // cleaned it, so the bytes behind the prefix are exactly the key. The prefix itself must not be escaped.
 // "/db%2Fk" has no key.
-func keyIn(u *url.URL) (key string, ok bool) {
+func parseKey(u *url.URL) (key string, ok bool) {
 	if u.RawPath != "" && !strings.HasPrefix(u.RawPath, keyPrefix) {
 		return "", false
 	}
@@ -34,25 +34,25 @@ func keyIn(u *url.URL) (key string, ok bool) {
 }
 
 // serve handles a request for one key.
-func (k *keys) serve(w http.ResponseWriter, r *http.Request, name string) error {
-	key, err := k.service.Key(callerOf(k.service, r), name, neededFor(keyRoute, r.Method))
+func (k *keyHandler) serve(w http.ResponseWriter, r *http.Request, name string) error {
+	key, err := k.service.Key(callerOf(k.service, r), name, permissionFor(keyRoute, r.Method))
 	if err != nil {
 		return err
 	}
 	if name == "" {
-		return faultf(http.StatusBadRequest, "empty key: write it after %s, percent-encoded; /db alone lists the keys", keyPrefix)
+		return httpErrorf(http.StatusBadRequest, "empty key: write it after %s, percent-encoded; /db alone lists the keys", keyPrefix)
 	}
 	if r, err = expectCluster(w, r, k.service); err == nil {
 		err = k.serveMethod(w, r, &key)
 	}
 	if err != nil && w.Header()[servedBy] == nil { // the request did not reach the table
-		k.describe(w, name, partition.Info{})
+		k.setServedBy(w, name, partition.Info{})
 	}
 	return err
 }
 
-func (k *keys) serveMethod(w http.ResponseWriter, r *http.Request, key *kv.Key) error {
-	query, err := parametersOf(r, keyParameters[r.Method]...)
+func (k *keyHandler) serveMethod(w http.ResponseWriter, r *http.Request, key *kv.Key) error {
+	query, err := parseQuery(r, keyParameters[r.Method]...)
 	if err != nil {
 		return err
 	}
@@ -68,7 +68,7 @@ func (k *keys) serveMethod(w http.ResponseWriter, r *http.Request, key *kv.Key) 
 			return k.add(w, r, key, query)
 		}
 		if query.Has(minQuery) || query.Has(maxQuery) {
-			return faultf(http.StatusBadRequest, "%s and %s are for an add, as in ?%s=1&%[2]s=100", minQuery, maxQuery, addQuery)
+			return httpErrorf(http.StatusBadRequest, "%s and %s are for an add, as in ?%s=1&%[2]s=100", minQuery, maxQuery, addQuery)
 		}
 		return k.put(w, r, key)
 	case http.MethodPatch:
@@ -80,7 +80,7 @@ func (k *keys) serveMethod(w http.ResponseWriter, r *http.Request, key *kv.Key) 
 	case methodUnlock:
 		return k.unlock(w, r, key)
 	}
-	return wrongMethod(w, r, keyMethods)
+	return methodNotAllowed(w, r, keyMethods)
 }
 
 // keyMethods are the methods of requests for one key.
@@ -90,10 +90,10 @@ const keyMethods = "GET, HEAD, PUT, POST, PATCH, DELETE, LOCK, UNLOCK"
 // takes a constant for a mistyped name.
 var servedBy = "DHT-Served-By"
 
-// describe sets the header with the node that answered for a key, as far as info has it, such as "peer3;
+// setServedBy sets the header with the node that answered for a key, as far as info has it, such as "peer3;
 // partition=383; ring=11". This is one header and not three, because net/http takes 3 us more for an answer
 // with more than eight headers. A whole GET takes 40 us.
-func (k *keys) describe(w http.ResponseWriter, key string, info partition.Info) {
+func (k *keyHandler) setServedBy(w http.ResponseWriter, key string, info partition.Info) {
 	if info.Version == 0 {
 		if m := k.cluster.Ring(); m != nil {
 			info.Version = m.Version
@@ -112,8 +112,8 @@ func (k *keys) describe(w http.ResponseWriter, key string, info partition.Info) 
 func setHeader(w http.ResponseWriter, name, value string) { w.Header()[name] = []string{value} }
 
 // get handles GET and HEAD.
-func (k *keys) get(w http.ResponseWriter, r *http.Request, key *kv.Key) error {
-	match, noneMatch, err := conditions(r.Header)
+func (k *keyHandler) get(w http.ResponseWriter, r *http.Request, key *kv.Key) error {
+	match, noneMatch, err := parseConditions(r.Header)
 	if err != nil {
 		return err
 	}
@@ -131,19 +131,19 @@ func (k *keys) get(w http.ResponseWriter, r *http.Request, key *kv.Key) error {
 		result, err = key.GetWhen(r.Context(), readWait(&noneMatch), poll, wanted)
 	}
 	defer result.Close()
-	k.describe(w, key.Name(), result.Info)
+	k.setServedBy(w, key.Name(), result.Info)
 	if err != nil {
 		return err
 	}
 	stamp := result.Record.Stamp // 0 if the key has no value
 	if stamp != 0 {
-		setHeader(w, "ETag", tagOf(uint64(stamp)))
+		setHeader(w, "ETag", formatETag(uint64(stamp)))
 	}
 	switch {
 	case fails(result.Found, stamp):
 		return conditionFailed(stamp)
 	case !result.Found:
-		return k.answerMissing(w, r)
+		return k.respondMissing(w, r)
 	}
 	setTTL(w, result.TTL)
 	w.Header()["Cache-Control"] = noCache
@@ -159,13 +159,13 @@ func sendRecord(w http.ResponseWriter, r *http.Request, rec *partition.Record) e
 	if err != nil {
 		return err
 	}
-	describeContent(w.Header(), c, rec.Stamp)
+	setContentHeaders(w.Header(), c, rec.Stamp)
 	writeValue(w, r, c.Bytes)
 	return nil
 }
 
-// answerMissing answers a request for a key without a value. The status is 200 without a body, or 404.
-func (k *keys) answerMissing(w http.ResponseWriter, r *http.Request) error {
+// respondMissing answers a request for a key without a value. The status is 200 without a body, or 404.
+func (k *keyHandler) respondMissing(w http.ResponseWriter, r *http.Request) error {
 	setHeader(w, "DHT-Found", "false")
 	handling := preference(r.Header, "handling")
 	if handling == "strict" || handling == "lenient" {
@@ -180,7 +180,7 @@ func (k *keys) answerMissing(w http.ResponseWriter, r *http.Request) error {
 
 // missingIsError reports whether a missing key is an error. handling is the preference of the request,
 // "strict" or "lenient". Without it, the cluster's setting counts.
-func (k *keys) missingIsError(handling string) bool {
+func (k *keyHandler) missingIsError(handling string) bool {
 	switch handling {
 	case "strict":
 		return true
@@ -192,43 +192,43 @@ func (k *keys) missingIsError(handling string) bool {
 }
 
 // put handles PUT and POST. It makes all checks that do not need the body before it reads the body.
-func (k *keys) put(w http.ResponseWriter, r *http.Request, key *kv.Key) error {
+func (k *keyHandler) put(w http.ResponseWriter, r *http.Request, key *kv.Key) error {
 	if r.Header["Content-Range"] != nil {
 		// RFC 9110, section 14.5. Otherwise a part of a value would be stored as the whole value.
-		return faultf(http.StatusBadRequest, "Content-Range: a value is written whole, not in parts")
+		return httpErrorf(http.StatusBadRequest, "Content-Range: a value is written whole, not in parts")
 	}
 	opts := kv.WriteOptions{LockID: lockIDOf(r), Reserved: true}
 	var err error
-	if opts.TTL, opts.KeepTTL, err = ttlOf(r, keepTTL); err != nil {
+	if opts.TTL, opts.KeepTTL, err = parseRequestTTL(r, keepTTL); err != nil {
 		return err
 	}
-	mediaType, err := mediaTypeOf(r.Header)
+	mediaType, err := parseMediaType(r.Header)
 	if err != nil {
 		return err
 	}
-	if opts.Condition, err = writeCondition(r.Header); err != nil {
+	if opts.Condition, err = parseWriteCondition(r.Header); err != nil {
 		return err
 	}
-	body, release, err := k.room.readBody(w, r, k.service.Limits().ValueBytes, "value")
+	body, release, err := k.limiter.readBody(w, r, k.service.Limits().ValueBytes, "value")
 	defer release()
 	if err != nil {
 		return err
 	}
 	opts.Poll = k.longPoll(w, r)
 	result, err := key.Put(r.Context(), partition.Content{Bytes: body, MediaType: mediaType}, opts)
-	return k.answerWrite(w, key.Name(), &result, err)
+	return k.respondWrite(w, key.Name(), &result, err)
 }
 
 // renew handles PATCH, which sets or removes the TTL. The value and its ETag stay the same.
-func (k *keys) renew(w http.ResponseWriter, r *http.Request, key *kv.Key) error {
-	ttl, forever, err := ttlOf(r, noTTL)
+func (k *keyHandler) renew(w http.ResponseWriter, r *http.Request, key *kv.Key) error {
+	ttl, forever, err := parseRequestTTL(r, noTTL)
 	if err != nil {
 		return err
 	}
 	if ttl == 0 && !forever || r.ContentLength != 0 {
-		return faultf(http.StatusBadRequest, "PATCH changes the TTL: it needs %s and takes no body; PUT sets a value", ttlHeader)
+		return httpErrorf(http.StatusBadRequest, "PATCH changes the TTL: it needs %s and takes no body; PUT sets a value", ttlHeader)
 	}
-	condition, err := writeCondition(r.Header)
+	condition, err := parseWriteCondition(r.Header)
 	if err != nil {
 		return err
 	}
@@ -241,18 +241,18 @@ func (k *keys) renew(w http.ResponseWriter, r *http.Request, key *kv.Key) error 
 }
 
 // renewOnce renews a value, sets the response's headers, and returns the value's version.
-func (k *keys) renewOnce(w http.ResponseWriter, r *http.Request, key *kv.Key, opts kv.WriteOptions) (partition.Stamp, error) {
+func (k *keyHandler) renewOnce(w http.ResponseWriter, r *http.Request, key *kv.Key, opts kv.WriteOptions) (partition.Stamp, error) {
 	result, refused := key.Renew(r.Context(), opts)
-	err := k.answerWrite(w, key.Name(), &result, refused)
+	err := k.respondWrite(w, key.Name(), &result, refused)
 	if refused == nil && result.Failed && opts.Condition.Always() {
-		err = faultf(http.StatusNotFound, "the key has no value, so there is nothing to renew")
+		err = httpErrorf(http.StatusNotFound, "the key has no value, so there is nothing to renew")
 	}
 	return result.Stamp, err
 }
 
 // renewAndRead renews a value and responds with it, as if both were one step. If another write comes between the
 // two, the renewed value is gone, so renewAndRead starts again.
-func (k *keys) renewAndRead(w http.ResponseWriter, r *http.Request, key *kv.Key, opts kv.WriteOptions) error {
+func (k *keyHandler) renewAndRead(w http.ResponseWriter, r *http.Request, key *kv.Key, opts kv.WriteOptions) error {
 	if err := key.Authorize(kv.ReadKeys); err != nil { // before the renewal takes effect
 		return err
 	}
@@ -263,7 +263,7 @@ func (k *keys) renewAndRead(w http.ResponseWriter, r *http.Request, key *kv.Key,
 		}
 		sent, err := sendRenewed(w, r, key, renewed)
 		if err != nil {
-			return faultf(http.StatusGatewayTimeout, "the value has its new %s, but could not be read: %w", ttlHeader, err)
+			return httpErrorf(http.StatusGatewayTimeout, "the value has its new %s, but could not be read: %w", ttlHeader, err)
 		}
 		if sent {
 			return nil
@@ -286,34 +286,34 @@ func sendRenewed(w http.ResponseWriter, r *http.Request, key *kv.Key, renewed pa
 }
 
 // delete handles DELETE. A body is ignored.
-func (k *keys) delete(w http.ResponseWriter, r *http.Request, key *kv.Key) error {
-	condition, err := writeCondition(r.Header)
+func (k *keyHandler) delete(w http.ResponseWriter, r *http.Request, key *kv.Key) error {
+	condition, err := parseWriteCondition(r.Header)
 	if err != nil {
 		return err
 	}
 	result, err := key.Delete(r.Context(), kv.WriteOptions{Condition: condition, LockID: lockIDOf(r), Poll: k.longPoll(w, r)})
 	if err != nil || result.Failed {
-		return k.answerWrite(w, key.Name(), &result, err)
+		return k.respondWrite(w, key.Name(), &result, err)
 	}
-	k.describe(w, key.Name(), result.Info) // and no ETag, since there is no value
+	k.setServedBy(w, key.Name(), result.Info) // and no ETag, since there is no value
 	if !result.Existed {
-		return k.answerMissing(w, r)
+		return k.respondMissing(w, r)
 	}
 	return nil
 }
 
-// answerWrite sets the headers for the result of a write, and returns the error to respond with, if any.
-func (k *keys) answerWrite(w http.ResponseWriter, key string, result *kv.WriteResult, err error) error {
-	k.describe(w, key, result.Info)
+// respondWrite sets the headers for the result of a write, and returns the error to respond with, if any.
+func (k *keyHandler) respondWrite(w http.ResponseWriter, key string, written *kv.WriteResult, err error) error {
+	k.setServedBy(w, key, written.Info)
 	if err != nil {
 		return err
 	}
-	setTTL(w, result.TTL)
-	if result.Stamp != 0 {
-		setHeader(w, "ETag", tagOf(uint64(result.Stamp)))
+	setTTL(w, written.TTL)
+	if written.Stamp != 0 {
+		setHeader(w, "ETag", formatETag(uint64(written.Stamp)))
 	}
-	if result.Failed {
-		return conditionFailed(result.Stamp)
+	if written.Failed {
+		return conditionFailed(written.Stamp)
 	}
 	return nil
 }

@@ -44,12 +44,12 @@ func TestKeysArriveAsTheyWereEncoded(t *testing.T) {
 		{"the longest key", "/db/" + strings.Repeat("%00", 4096), strings.Repeat("\x00", 4096)},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			f.ask(t, "PUT", c.target, "value of "+c.key).expect(t, 200, "")
+			f.do(t, "PUT", c.target, "value of "+c.key).expect(t, 200, "")
 			if got, ok := f.table.get(c.key); !ok || got != "value of "+c.key {
 				t.Fatalf("PUT %.40s: key %.40q holds %.40q, %v", c.target, c.key, got, ok)
 			}
-			f.ask(t, "GET", c.target, "").expect(t, 200, "value of "+c.key)
-			f.ask(t, "DELETE", c.target, "").expect(t, 200, "")
+			f.do(t, "GET", c.target, "").expect(t, 200, "value of "+c.key)
+			f.do(t, "DELETE", c.target, "").expect(t, 200, "")
 			if _, ok := f.table.get(c.key); ok {
 				t.Errorf("DELETE %.40s: key %.40q is still there", c.target, c.key)
 			}
@@ -57,7 +57,7 @@ func TestKeysArriveAsTheyWereEncoded(t *testing.T) {
 	}
 }
 
-func TestKeysThatAreRefused(t *testing.T) {
+func TestInvalidKeysAreRefused(t *testing.T) {
 	f := start(t, httpapi.Limits{})
 	long := strings.Repeat("k", 4097)
 	for _, c := range []struct {
@@ -75,7 +75,7 @@ func TestKeysThatAreRefused(t *testing.T) {
 		{"a method that keys do not have", "OPTIONS", "/db/k", 405, "use GET, HEAD, PUT, POST, PATCH, DELETE"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			f.ask(t, c.method, c.target, "").expectLine(t, c.status, c.words)
+			f.do(t, c.method, c.target, "").expectLine(t, c.status, c.words)
 		})
 	}
 	if len(f.table.records) != 0 {
@@ -86,7 +86,7 @@ func TestKeysThatAreRefused(t *testing.T) {
 func TestBadEscapesAreRefusedBeforeAnyHandler(t *testing.T) {
 	f := start(t, httpapi.Limits{})
 	for _, target := range []string{"/db/%", "/db/%z", "/db/%zz", "/db/a%2"} {
-		if a := f.ask(t, "PUT", target, "v"); a.status != 400 {
+		if a := f.do(t, "PUT", target, "v"); a.status != 400 {
 			t.Errorf("PUT %s: got %d %q, want 400", target, a.status, a.body)
 		}
 	}
@@ -100,7 +100,7 @@ func servedBy(node, key string) string {
 	return fmt.Sprintf("%s; partition=%d; ring=7", node, partition.Of([]byte(key), fakePartitions))
 }
 
-func TestEveryAnswerAboutAKeySaysWhoServedIt(t *testing.T) {
+func TestServedByIsOnEveryKeyResponse(t *testing.T) {
 	f := start(t, httpapi.Limits{})
 	for _, c := range []struct{ name, method, header, node string }{
 		{"a read", "GET", "X: y", "peer2"},
@@ -112,7 +112,7 @@ func TestEveryAnswerAboutAKeySaysWhoServedIt(t *testing.T) {
 		{"a body that is announced as too large", "PUT", "Content-Length: 99999999", "peer3"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			a := f.ask(t, c.method, "/db/k", "", c.header)
+			a := f.do(t, c.method, "/db/k", "", c.header)
 			a.expectHeader(t, "DHT-Served-By", servedBy(c.node, "k"))
 		})
 	}
@@ -152,29 +152,29 @@ func FuzzAnyByteStringIsAKey(f *testing.F) {
 	})
 }
 
-func TestPartsOfAValueAreRefused(t *testing.T) {
+func TestContentRangeIsRefused(t *testing.T) {
 	f := start(t, httpapi.Limits{})
-	f.ask(t, "PUT", "/db/k", "second half", "Content-Range: bytes 11-21/22").expectLine(t, 400, "a value is written whole")
+	f.do(t, "PUT", "/db/k", "second half", "Content-Range: bytes 11-21/22").expectLine(t, 400, "a value is written whole")
 	if _, ok := f.table.get("k"); ok {
 		t.Error("the part was written")
 	}
 }
 
-func TestMissingKeysAreToldApartFromEmptyValues(t *testing.T) {
+func TestMissingKeyDiffersFromEmptyValue(t *testing.T) {
 	f := start(t, httpapi.Limits{})
 	f.table.set("empty", "", 5)
 
-	a := f.ask(t, "GET", "/db/missing", "")
+	a := f.do(t, "GET", "/db/missing", "")
 	a.expect(t, 200, "")
 	a.expectHeader(t, "DHT-Found", "false")
 	a.expectHeader(t, "ETag", "")
 
-	a = f.ask(t, "GET", "/db/empty", "", "Prefer: handling=strict")
+	a = f.do(t, "GET", "/db/empty", "", "Prefer: handling=strict")
 	a.expect(t, 200, "")
 	a.expectHeader(t, "DHT-Found", "")
 	a.expectHeader(t, "ETag", `"5"`)
 
-	a = f.ask(t, "DELETE", "/db/missing", "")
+	a = f.do(t, "DELETE", "/db/missing", "")
 	a.expect(t, 200, "")
 	a.expectHeader(t, "DHT-Found", "false")
 }
@@ -190,7 +190,7 @@ func TestStrictHandlingMakesAMissingKeyAnError(t *testing.T) {
 		"handling=lenient, handling=strict":        200,
 		"strict":                                   200,
 	} {
-		a := f.ask(t, "GET", "/db/missing", "", "Prefer: "+prefer)
+		a := f.do(t, "GET", "/db/missing", "", "Prefer: "+prefer)
 		if a.status != status {
 			t.Errorf("Prefer: %s: got %d, want %d", prefer, a.status, status)
 		}
@@ -203,7 +203,7 @@ func TestHeadMirrorsGet(t *testing.T) {
 	f.table.set("short", "v", 5)
 	f.table.set("long", strings.Repeat("v", 100_000), 6)
 	for _, target := range []string{"/db/short", "/db/long", "/db/missing", "/db/", "/dht/ring", "/dht/peers"} {
-		get, head := f.ask(t, "GET", target, ""), f.ask(t, "HEAD", target, "")
+		get, head := f.do(t, "GET", target, ""), f.do(t, "HEAD", target, "")
 		if head.status != get.status || head.body != "" {
 			t.Errorf("HEAD %s: got %d %q, want %d and no body", target, head.status, head.body, get.status)
 		}

@@ -11,20 +11,20 @@ import (
 	"pipelinedht/httpapi"
 )
 
-func TestRequestsBeyondTheLimitAreRefusedAfterAWhile(t *testing.T) {
+func TestAdmissionRefusesAfterTimeout(t *testing.T) {
 	simulated(t, httpapi.Limits{Requests: 1}, func(t *testing.T, f *fixture) {
 		f.table.block, f.table.entered = make(chan struct{}), make(chan struct{})
 		first := f.dial(t)
 		first.get("/db/k")
 		<-f.table.entered
 		begun := time.Now()
-		a := f.ask(t, "PUT", "/db/k", "v")
+		a := f.do(t, "PUT", "/db/k", "v")
 		a.expectLine(t, 503, "busy with other requests; try again")
 		a.expectHeader(t, "Retry-After", "1")
 		if took := time.Since(begun); took != 2*time.Second {
 			t.Errorf("refused after %v, want 2s", took)
 		}
-		f.ask(t, "GET", "/healthz", "").expect(t, 200, "")
+		f.do(t, "GET", "/healthz", "").expect(t, 200, "")
 		close(f.table.block)
 		first.receive("GET").expect(t, 200, "")
 		if _, ok := f.table.get("k"); ok {
@@ -35,7 +35,7 @@ func TestRequestsBeyondTheLimitAreRefusedAfterAWhile(t *testing.T) {
 
 // A page takes milliseconds. A hundred clients who list all keys must not have everybody else wait behind
 // them.
-func TestListingsTakeNoTurnsOfOthers(t *testing.T) {
+func TestListingsTakeNoRequestSlots(t *testing.T) {
 	simulated(t, httpapi.Limits{Requests: 1}, func(t *testing.T, f *fixture) {
 		f.table.set("k", "v", 5)
 		f.table.block, f.table.entered = make(chan struct{}), make(chan struct{}, 2)
@@ -53,7 +53,7 @@ func TestListingsTakeNoTurnsOfOthers(t *testing.T) {
 	})
 }
 
-func TestMemoryAndTurnsComeBack(t *testing.T) {
+func TestMemoryAndSlotsAreReleased(t *testing.T) {
 	// There is room for one large value and one request. If any of these kept it, the next one would be
 	// refused.
 	f := start(t, httpapi.Limits{ValueBytes: 100_000, LargeBytes: 100_000, Requests: 1})
@@ -63,13 +63,13 @@ func TestMemoryAndTurnsComeBack(t *testing.T) {
 		f.raw(t, "PUT /db/k HTTP/1.1\r\nHost: x\r\nTransfer-Encoding: chunked\r\n\r\n"+chunked(whole[:80_000], 1000), true).expectLine(t, 400, "stopped")
 		f.raw(t, "PUT /db/k HTTP/1.1\r\nHost: x\r\nIf-Match: \"1\"\r\n"+whole, false).expectLine(t, 412, "nothing")
 		f.raw(t, "PUT /db/other HTTP/1.1\r\nHost: x\r\n"+whole, false).expect(t, 200, "")
-		f.ask(t, "GET", "/db/other", "").expect(t, 200, strings.Repeat("v", 100_000))
-		f.ask(t, "HEAD", "/db/other", "").expect(t, 200, "")
+		f.do(t, "GET", "/db/other", "").expect(t, 200, strings.Repeat("v", 100_000))
+		f.do(t, "HEAD", "/db/other", "").expect(t, 200, "")
 	}
 }
 
 // Each time-out counts from when it was set, and cuts off only what it is for.
-func TestTimeOuts(t *testing.T) {
+func TestTimeouts(t *testing.T) {
 	for _, c := range []struct {
 		name, sends string
 		want        time.Duration // until the connection ends
@@ -109,7 +109,7 @@ func TestTimeOuts(t *testing.T) {
 	}
 }
 
-func TestARequestMayTakeLongerThanItsHeaders(t *testing.T) {
+func TestRequestMayOutlastHeaderTimeout(t *testing.T) {
 	simulated(t, httpapi.Limits{}, func(t *testing.T, f *fixture) {
 		f.table.set("k", "v", 5)
 		f.table.block = make(chan struct{})
@@ -121,17 +121,17 @@ func TestARequestMayTakeLongerThanItsHeaders(t *testing.T) {
 	})
 }
 
-func TestAJoinHasNoTimeOut(t *testing.T) {
+func TestJoinHasNoTimeout(t *testing.T) {
 	simulated(t, httpapi.Limits{}, func(t *testing.T, f *fixture) {
-		f.cluster.takes = 30 * time.Minute
-		f.ask(t, "POST", "/dht/join", "peer1:a:1").expect(t, 200, "")
-		f.ask(t, "GET", "/dht/leave", "").expect(t, 200, "")
+		f.cluster.delay = 30 * time.Minute
+		f.do(t, "POST", "/dht/join", "peer1:a:1").expect(t, 200, "")
+		f.do(t, "GET", "/dht/leave", "").expect(t, 200, "")
 	})
 }
 
 // A head of 128 KiB can have 40,000 headers. They take 30 times as much memory as its bytes, before anybody
 // has seen them.
-func TestAHeadHasSoManyLinesAtMost(t *testing.T) {
+func TestHeaderLinesAreLimited(t *testing.T) {
 	f := start(t, httpapi.Limits{})
 	head := func(lines int) string { return "POST /db/k HTTP/1.1\r\nHost: x\r\n" + strings.Repeat("a:\n", lines-3) }
 	body := strings.Repeat("\n", 5000) // looks like the end of many lines
@@ -178,16 +178,16 @@ func TestAHeadHasSoManyLinesAtMost(t *testing.T) {
 }
 
 // What is short in a request and long in memory has a limit of its own.
-func TestNothingGrowsManyTimesWhenItIsRead(t *testing.T) {
+func TestParsingDoesNotAmplifyMemory(t *testing.T) {
 	f := start(t, httpapi.Limits{})
 	f.table.set("k", "v", 5)
 	for _, path := range []string{"/db", "/db/k", "/dht/ring", "/dht/forget"} {
-		f.ask(t, "GET", path+"?x"+strings.Repeat("&x", 9000), "").expectLine(t, 400, "more than 100 parameters")
+		f.do(t, "GET", path+"?x"+strings.Repeat("&x", 9000), "").expectLine(t, 400, "more than 100 parameters")
 	}
-	f.ask(t, "GET", "/healthz?x"+strings.Repeat("&x", 100), "").expect(t, 200, "")
+	f.do(t, "GET", "/healthz?x"+strings.Repeat("&x", 100), "").expect(t, 200, "")
 	tags := strings.Repeat(`"1",`, 99) + `"5"`
-	f.ask(t, "GET", "/db/k", "", "If-None-Match: "+tags).expect(t, 304, "")
+	f.do(t, "GET", "/db/k", "", "If-None-Match: "+tags).expect(t, 304, "")
 	for _, header := range []string{"If-None-Match: ", "If-Match: "} {
-		f.ask(t, "GET", "/db/k", "", waitTenMinutes, header+`"2",`+tags).expectLine(t, 400, "more than 100 ETags")
+		f.do(t, "GET", "/db/k", "", waitTenMinutes, header+`"2",`+tags).expectLine(t, 400, "more than 100 ETags")
 	}
 }

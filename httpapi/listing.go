@@ -21,43 +21,43 @@ import (
 // Table returns only pages, and the server keeps nothing between two of them. So a listing of any length
 // needs memory for one page.
 
-// listForm is the form of a listing.
-type listForm uint8
+// listFormat is the form of a listing.
+type listFormat uint8
 
 const (
-	formText listForm = iota
-	formLines
-	formArray
-	formJSON
+	formatText listFormat = iota
+	formatLines
+	formatArray
+	formatJSON
 )
 
 // defaultLimit is the number of keys and common prefixes on a page, unless the client sets one.
 const defaultLimit = 1000
 
-// lists handles GET /db, except for watches.
-type lists struct{ service *kv.Service }
+// listHandler handles GET /db, except for watches.
+type listHandler struct{ service *kv.Service }
 
 // serve answers GET /db with a list.
-func (s *lists) serve(w http.ResponseWriter, r *http.Request, q *listQuery) error {
+func (s *listHandler) serve(w http.ResponseWriter, r *http.Request, q *listQuery) error {
 	l := q.Listing
 	if q.snapshot {
 		return s.serveSnapshot(w, r, &l)
 	}
-	form, err := listFormOf(r.Header, l.Values)
+	format, err := parseListFormat(r.Header, l.Values)
 	if err != nil {
 		return err
 	}
-	if l.Own && form == formJSON {
-		form = formArray
+	if l.Own && format == formatJSON {
+		format = formatArray
 	}
-	waitWithoutEnd(w)
+	clearDeadlines(w)
 	w.Header().Add("Vary", "Accept")
-	out := listingWriter{ctx: r.Context(), form: form, values: l.Values, behind: "\n", client: pacedWriter{w: w}}
+	out := listingWriter{ctx: r.Context(), format: format, values: l.Values, after: "\n", client: streamWriter{w: w}}
 	out.buf = bufio.NewWriterSize(&out.client, listingBuffer)
 	if q.count {
 		return s.serveCount(w, r, l, &out)
 	}
-	paged := form == formJSON || l.Limit > 0
+	paged := format == formatJSON || l.Limit > 0
 	if paged {
 		l.Limit = cmp.Or(l.Limit, defaultLimit)
 	}
@@ -66,7 +66,7 @@ func (s *lists) serve(w http.ResponseWriter, r *http.Request, q *listQuery) erro
 		return err
 	}
 	defer scan.Close()
-	out.loader, out.client.room = scan.Loader, kv.EncodedPageFactor*scan.PageBytes()
+	out.loader, out.client.holdBytes = scan.Loader, kv.EncodedPageFactor*scan.PageBytes()
 	if paged {
 		return servePage(w, r, scan, &out)
 	}
@@ -82,19 +82,19 @@ func servePage(w http.ResponseWriter, r *http.Request, scan *kv.Scan, out *listi
 	w.Header().Set("Content-Type", out.contentType())
 	if page.Next != nil {
 		next := r.URL.Query()
-		next.Set("after", positionOf(page.Next))
+		next.Set("after", cursorFor(page.Next))
 		// Relative, because a proxy may have this node below a path of its own.
 		w.Header().Set("Link", fmt.Sprintf(`<?%s>; rel="next"`, next.Encode()))
 	}
 	if r.Method == http.MethodHead {
 		return nil
 	}
-	if out.form == formJSON {
-		err = out.object(page)
+	if out.format == formatJSON {
+		err = out.writeObject(page)
 	} else {
-		err = out.items(page.Items)
+		err = out.writeItems(page.Items)
 	}
-	return out.end(err)
+	return out.finish(err)
 }
 
 // serveWhole streams the whole listing.
@@ -110,17 +110,17 @@ func serveWhole(w http.ResponseWriter, r *http.Request, scan *kv.Scan, out *list
 	if page.Next != nil {
 		// The listing is longer than a page, so it gets no Content-Length. If the server held its beginning
 		// back, each slow reader would take the memory of several pages.
-		out.client.room = 0
+		out.client.holdBytes = 0
 	}
-	if out.form == formArray {
+	if out.format == formatArray {
 		out.buf.WriteByte('[')
 	}
 	for {
-		if err := out.items(page.Items); err != nil || page.Next == nil {
-			return out.end(err)
+		if err := out.writeItems(page.Items); err != nil || page.Next == nil {
+			return out.finish(err)
 		}
 		if page, err = scan.Next(r.Context()); err != nil {
-			return out.end(err)
+			return out.finish(err)
 		}
 	}
 }

@@ -25,24 +25,24 @@ type listQuery struct {
 func parseListQuery(query string, ring *partition.Map) (l listQuery, err error) {
 	given, err := url.ParseQuery(query)
 	if err != nil {
-		return l, faultf(http.StatusBadRequest, "the query cannot be parsed: %w; percent-encode its values", err)
+		return l, httpErrorf(http.StatusBadRequest, "the query cannot be parsed: %w; percent-encode its values", err)
 	}
 	l.Own = query == "" || len(given) == 1 && given.Has(cacheBuster)
 	delete(given, cacheBuster)
 	for _, name := range slices.Sorted(maps.Keys(given)) {
 		text := given[name][0]
 		if len(given[name]) > 1 {
-			return l, faultf(http.StatusBadRequest, "the parameter %s is given %d times", shorten(name), len(given[name]))
+			return l, httpErrorf(http.StatusBadRequest, "the parameter %s is given %d times", shorten(name), len(given[name]))
 		}
 		if given.Has("count") && slices.Contains(notWithCount, name) {
-			return l, faultf(http.StatusBadRequest, "a count takes no %s: beside it give only prefix, after and partition", name)
+			return l, httpErrorf(http.StatusBadRequest, "a count takes no %s: beside it give only prefix, after and partition", name)
 		}
 		ok := true
 		switch name {
 		case "prefix":
 			l.Prefix = []byte(text)
 		case "after":
-			l.After = positionIn(text)
+			l.After = parseCursor(text)
 		case "delimiter":
 			l.Delimiter = []byte(text)
 		case "values":
@@ -73,11 +73,11 @@ func parseListQuery(query string, ring *partition.Map) (l listQuery, err error) 
 			l.Partitions = []partition.ID{partition.ID(p)}
 			ok = err == nil && (ring == nil || int(p) < len(ring.Table))
 		default:
-			return l, faultf(http.StatusBadRequest, "unknown parameter %q: a listing takes prefix, after, limit, delimiter, values, "+
+			return l, httpErrorf(http.StatusBadRequest, "unknown parameter %q: a listing takes prefix, after, limit, delimiter, values, "+
 				"partition, count and snapshot; a watch also takes watch and since", shorten(name))
 		}
 		if !ok {
-			return l, faultf(http.StatusBadRequest, "%s=%s: %s", name, shorten(text), listingHelp[name])
+			return l, httpErrorf(http.StatusBadRequest, "%s=%s: %s", name, shorten(text), listingHelp[name])
 		}
 	}
 	l.Values = l.Values || l.watch && given["values"] == nil
@@ -118,18 +118,18 @@ var listingHelp = map[string]string{
 	"since":     `give now, or the last "id" of a watch, together with &watch`,
 }
 
-// listFormOf returns the form that the client accepts.
-func listFormOf(h http.Header, values bool) (listForm, error) {
-	text, lines, json := accepted(h)
+// parseListFormat returns the form that the client accepts.
+func parseListFormat(h http.Header, values bool) (listFormat, error) {
+	text, lines, json := parseAccept(h)
 	switch {
 	case lines > 0 && lines >= max(text, json):
-		return formLines, nil
+		return formatLines, nil
 	case json > 0 && json >= text:
-		return formJSON, nil
+		return formatJSON, nil
 	case !values:
-		return formText, nil
+		return formatText, nil
 	case text > 0:
-		return formText, faultf(http.StatusNotAcceptable, "text/plain cannot carry values: accept application/x-ndjson or application/json")
+		return formatText, httpErrorf(http.StatusNotAcceptable, "text/plain cannot carry values: accept application/x-ndjson or application/json")
 	}
-	return formLines, nil
+	return formatLines, nil
 }

@@ -22,11 +22,11 @@ import (
 )
 
 const (
-	asLines = "Accept: application/x-ndjson"
-	asJSON  = "Accept: application/json"
+	acceptLines = "Accept: application/x-ndjson"
+	acceptJSON  = "Accept: application/json"
 )
 
-func TestListingsHaveTheFormThatIsAskedFor(t *testing.T) {
+func TestListingFormatFollowsAccept(t *testing.T) {
 	f := start(t, httpapi.Limits{})
 	for i, key := range []string{"a/b/1", "a/b/2", "a/c", "b%", "\xff"} {
 		f.table.set(key, "v\"", partition.Stamp(1_000_000*(i+1)))
@@ -43,22 +43,22 @@ func TestListingsHaveTheFormThatIsAskedFor(t *testing.T) {
 		{"prefix=nobody", "", "text/plain; charset=utf-8", "", ""},
 		{"prefix=a/c&values", "", "application/x-ndjson",
 			`{"key":"a/c","value":"v\"","etag":"3000000","modified":"1970-01-01T00:00:03Z"}` + "\n", ""},
-		{"after=b", asLines, "application/x-ndjson", `{"key":"b%","etag":"4000000","modified":"1970-01-01T00:00:04Z"}` + "\n" +
+		{"after=b", acceptLines, "application/x-ndjson", `{"key":"b%","etag":"4000000","modified":"1970-01-01T00:00:04Z"}` + "\n" +
 			`{"key64":"/w==","etag":"5000000","modified":"1970-01-01T00:00:05Z"}` + "\n", ""},
-		{"delimiter=/&limit=1", asLines, "application/x-ndjson", `{"prefix":"a/"}` + "\n", "after=a%2F&delimiter=%2F&limit=1"},
-		{"prefix=", asJSON, "application/json", `{"keys":["a/b/1","a/b/2","a/c","b%",{"key64":"/w=="}],"prefixes":[]}` + "\n", ""},
-		{"delimiter=/&limit=2", asJSON, "application/json", `{"keys":["b%"],"prefixes":["a/"],"next":"b%"}` + "\n", "after=b%25&delimiter=%2F&limit=2"},
-		{"values=true&limit=1&after=a/b/2", asJSON, "application/json",
+		{"delimiter=/&limit=1", acceptLines, "application/x-ndjson", `{"prefix":"a/"}` + "\n", "after=a%2F&delimiter=%2F&limit=1"},
+		{"prefix=", acceptJSON, "application/json", `{"keys":["a/b/1","a/b/2","a/c","b%",{"key64":"/w=="}],"prefixes":[]}` + "\n", ""},
+		{"delimiter=/&limit=2", acceptJSON, "application/json", `{"keys":["b%"],"prefixes":["a/"],"next":"b%"}` + "\n", "after=b%25&delimiter=%2F&limit=2"},
+		{"values=true&limit=1&after=a/b/2", acceptJSON, "application/json",
 			`{"records":[{"key":"a/c","value":"v\"","etag":"3000000","modified":"1970-01-01T00:00:03Z"}],"prefixes":[],"next":"a/c"}` + "\n",
 			"after=a%2Fc&limit=1&values=true"},
-		{"values&prefix=nobody", asJSON, "application/json", `{"records":[],"prefixes":[]}` + "\n", ""},
+		{"values&prefix=nobody", acceptJSON, "application/json", `{"records":[],"prefixes":[]}` + "\n", ""},
 	} {
 		t.Run(c.query+" "+c.accept, func(t *testing.T) {
 			headers := []string{c.accept}
 			if c.accept == "" {
 				headers = nil
 			}
-			a := f.ask(t, "GET", "/db?"+c.query, "", headers...)
+			a := f.do(t, "GET", "/db?"+c.query, "", headers...)
 			a.expect(t, 200, c.body)
 			a.expectHeader(t, "Content-Type", c.form)
 			link := ""
@@ -66,7 +66,7 @@ func TestListingsHaveTheFormThatIsAskedFor(t *testing.T) {
 				link = "<?" + c.next + `>; rel="next"`
 			}
 			a.expectHeader(t, "Link", link)
-			head := f.ask(t, "HEAD", "/db?"+c.query, "", headers...)
+			head := f.do(t, "HEAD", "/db?"+c.query, "", headers...)
 			head.expect(t, 200, "")
 			head.expectHeader(t, "Content-Type", c.form)
 			head.expectHeader(t, "Link", link)
@@ -74,7 +74,7 @@ func TestListingsHaveTheFormThatIsAskedFor(t *testing.T) {
 	}
 }
 
-func TestWrongListingsAreRefusedAndNameTheMistake(t *testing.T) {
+func TestListingErrorsNameTheBadParameter(t *testing.T) {
 	f := start(t, httpapi.Limits{})
 	for query, words := range map[string][]string{
 		"ttl=5":                        {`unknown parameter "ttl"`, "prefix, after"},
@@ -98,16 +98,16 @@ func TestWrongListingsAreRefusedAndNameTheMistake(t *testing.T) {
 		"prefix=%zz":                   {"query", "%zz"},
 		"a;b":                          {"query"},
 	} {
-		f.ask(t, "GET", "/db?"+query, "").expectLine(t, 400, words...)
+		f.do(t, "GET", "/db?"+query, "").expectLine(t, 400, words...)
 	}
-	f.ask(t, "GET", "/db?values", "", "Accept: text/plain").expectLine(t, 406, "text/plain", "application/x-ndjson")
-	f.ask(t, "PUT", "/db/session?tll=5", "v").expectLine(t, 400, `"tll"`)
+	f.do(t, "GET", "/db?values", "", "Accept: text/plain").expectLine(t, 406, "text/plain", "application/x-ndjson")
+	f.do(t, "PUT", "/db/session?tll=5", "v").expectLine(t, 400, `"tll"`)
 	if _, found := f.table.get("session"); found || len(f.table.listings) > 0 {
 		t.Error("a refused request reached the table")
 	}
 }
 
-func TestALongListingIsStreamedPageByPage(t *testing.T) {
+func TestListingIsStreamedPageByPage(t *testing.T) {
 	f := start(t, httpapi.Limits{Requests: 1})
 	var want strings.Builder
 	for i := range 60_000 {
@@ -115,7 +115,7 @@ func TestALongListingIsStreamedPageByPage(t *testing.T) {
 		f.table.set(key, "v", 1)
 		want.WriteString(key + "\r\n")
 	}
-	if got := f.ask(t, "GET", "/db?prefix=", ""); got.body != want.String() {
+	if got := f.do(t, "GET", "/db?prefix=", ""); got.body != want.String() {
 		t.Errorf("got %d bytes, want %d", len(got.body), want.Len())
 	}
 	if pages := len(f.table.listings); pages < 2 {
@@ -134,23 +134,23 @@ func TestALongListingIsStreamedPageByPage(t *testing.T) {
 	}
 }
 
-func TestAListingThatCannotBeReadIsAnError(t *testing.T) {
+func TestListingThatCannotBeReadIsAnError(t *testing.T) {
 	f := start(t, httpapi.Limits{})
 	f.table.fail = fmt.Errorf("partition 3: %w", errNotReady)
 	for _, query := range []string{"", "?prefix=", "?limit=5", "?values"} {
-		f.ask(t, "GET", "/db"+query, "").expectLine(t, 500, "partition 3")
+		f.do(t, "GET", "/db"+query, "").expectLine(t, 500, "partition 3")
 	}
 }
 
 // A large value is read only when its page is written.
-func TestAListingThatFailsBeforeItsFirstByteIsAnError(t *testing.T) {
+func TestListingThatFailsBeforeItsFirstByteIsAnError(t *testing.T) {
 	f := start(t, httpapi.Limits{})
 	f.table.set("a", strings.Repeat("v", 100_000), 1)
 	f.table.set("b", "v", 1)
 	f.table.failures = map[string]error{"a": partition.ErrUnavailable}
-	for _, accept := range []string{asLines, asJSON} {
+	for _, accept := range []string{acceptLines, acceptJSON} {
 		for _, query := range []string{"?values", "?values&limit=1"} {
-			a := f.ask(t, "GET", "/db"+query, "", accept)
+			a := f.do(t, "GET", "/db"+query, "", accept)
 			if a.status != 503 || !strings.Contains(a.body, "try again") || a.header.Get("Link") != "" {
 				t.Errorf("%s, %s: got %d %q and %v", query, accept, a.status, a.body, a.header)
 			}
@@ -159,7 +159,7 @@ func TestAListingThatFailsBeforeItsFirstByteIsAnError(t *testing.T) {
 }
 
 // Each of the clients that may have large pages holds its page until it has read it.
-func TestSlowReadersOfOnePageTakeTheMemoryOfOnePage(t *testing.T) {
+func TestListingSlowReadersHoldOnePageEach(t *testing.T) {
 	simulated(t, httpapi.Limits{}, func(t *testing.T, f *fixture) {
 		for i := range 5000 {
 			f.table.set(fmt.Sprint("key", i), strings.Repeat(`"`, 1000), 1) // in JSON twice as long
@@ -182,7 +182,7 @@ func TestSlowReadersOfOnePageTakeTheMemoryOfOnePage(t *testing.T) {
 	})
 }
 
-func TestRecordsCanBeReadBackWhateverTheirSize(t *testing.T) {
+func TestListingRoundTripsRecordsOfAnySize(t *testing.T) {
 	f := start(t, httpapi.Limits{})
 	values := map[string]string{
 		"empty": "", "large": strings.Repeat("\"ü\n", 200_000), "large bytes": strings.Repeat("\xff\x00\x01", 100_000) + "\xff", "\x00\xfe": "\x7f",
@@ -190,7 +190,7 @@ func TestRecordsCanBeReadBackWhateverTheirSize(t *testing.T) {
 	for key, value := range values {
 		f.table.set(key, value, 7)
 	}
-	a := f.ask(t, "GET", "/db?values", "")
+	a := f.do(t, "GET", "/db?values", "")
 	lines := strings.Split(strings.TrimSuffix(a.body, "\n"), "\n")
 	for _, line := range lines {
 		r, err := record.Parse([]byte(line))
@@ -210,7 +210,7 @@ func TestRecordsCanBeReadBackWhateverTheirSize(t *testing.T) {
 }
 
 // A server that held two pages of a long listing back would need three times the memory for each slow reader.
-func TestALongListingIsSentPageByPage(t *testing.T) {
+func TestListingIsSentPageByPage(t *testing.T) {
 	simulated(t, httpapi.Limits{}, func(t *testing.T, f *fixture) {
 		whole := f.longList()
 		f.table.block = make(chan struct{}, 1)
@@ -231,7 +231,7 @@ func TestALongListingIsSentPageByPage(t *testing.T) {
 }
 
 // A client that follows the links sees all keys once.
-func TestLinksLeadThroughTheWholeListing(t *testing.T) {
+func TestPaginationByLinkCoversAllKeys(t *testing.T) {
 	f := start(t, httpapi.Limits{})
 	want := []string{"\x00", "&=#", "+ ", "a", "ü", "\uFDD0YQ", "\xff\xff"}
 	for _, key := range want {
@@ -239,7 +239,7 @@ func TestLinksLeadThroughTheWholeListing(t *testing.T) {
 	}
 	var got []string
 	for target := "/db?limit=1"; target != ""; {
-		a := f.ask(t, "GET", target, "")
+		a := f.do(t, "GET", target, "")
 		key, err := url.PathUnescape(strings.TrimSuffix(a.body, "\r\n"))
 		if err != nil || len(got) > len(want) {
 			t.Fatalf("%s: got %q, %v", target, a.body, err)
@@ -256,7 +256,7 @@ func TestLinksLeadThroughTheWholeListing(t *testing.T) {
 }
 
 // A client that passes next as after sees all keys once, also those that are not UTF-8.
-func TestNextLeadsThroughTheWholeListing(t *testing.T) {
+func TestPaginationByNextCoversAllKeys(t *testing.T) {
 	f := start(t, httpapi.Limits{})
 	want := []string{"\x00", "a", "b\u0085", "b\xff", "c", "\uFDD0YQ", "\xff", "\xff\xff"}
 	for _, key := range want {
@@ -268,7 +268,7 @@ func TestNextLeadsThroughTheWholeListing(t *testing.T) {
 			Keys []any
 			Next *string
 		}
-		a := f.ask(t, "GET", "/db?"+query, "", asJSON)
+		a := f.do(t, "GET", "/db?"+query, "", acceptJSON)
 		if err := json.Unmarshal([]byte(a.body), &page); err != nil || len(page.Keys) != 1 || got == len(want) {
 			t.Fatalf("page %d: got %d %s, %v", got, a.status, a.body, err)
 		}
@@ -284,7 +284,7 @@ func TestNextLeadsThroughTheWholeListing(t *testing.T) {
 		t.Errorf("the list ends behind %q", want[got])
 	}
 	// Readers of the release before know two members.
-	a := f.ask(t, "GET", "/db?limit=4", "", asJSON)
+	a := f.do(t, "GET", "/db?limit=4", "", acceptJSON)
 	if !strings.Contains(a.body, `"next64":"Yv8="`) {
 		t.Errorf("got %s, want next64 for a key that is not UTF-8", a.body)
 	}
@@ -292,11 +292,11 @@ func TestNextLeadsThroughTheWholeListing(t *testing.T) {
 
 func TestPlainListingHasOneLineForEachKey(t *testing.T) {
 	f := start(t, httpapi.Limits{})
-	f.ask(t, "GET", "/db", "").expect(t, 200, "")
+	f.do(t, "GET", "/db", "").expect(t, 200, "")
 	for _, key := range []string{"a", "a b/c+?#", "50%", "cr\rlf\n", "tab\tdel\x7f", "\x00", "ü", "\xff"} {
 		f.table.set(key, "v", 1)
 	}
-	a := f.ask(t, "GET", "/db", "")
+	a := f.do(t, "GET", "/db", "")
 	a.expect(t, 200, "%00\r\n50%25\r\na\r\na b/c+?#\r\ncr%0Dlf%0A\r\ntab%09del%7F\r\nü\r\n\xff\r\n")
 	a.expectHeader(t, "Content-Type", "text/plain; charset=utf-8")
 	if own := f.table.listings[len(f.table.listings)-1]; !own.Own {
@@ -306,12 +306,12 @@ func TestPlainListingHasOneLineForEachKey(t *testing.T) {
 
 func TestJSONListingHasEveryKeyExactly(t *testing.T) {
 	f := start(t, httpapi.Limits{})
-	f.ask(t, "GET", "/db", "", "Accept: application/json").expect(t, 200, "[]\n")
+	f.do(t, "GET", "/db", "", "Accept: application/json").expect(t, 200, "[]\n")
 	want := []string{"%", "\x00\r\n", "\"\\<&>", "ü\u2028", "\xff\xfe"}
 	for _, key := range want {
 		f.table.set(key, "v", 1)
 	}
-	a := f.ask(t, "GET", "/db", "", "Accept: application/json")
+	a := f.do(t, "GET", "/db", "", "Accept: application/json")
 	a.expectHeader(t, "Content-Type", "application/json")
 	var keys []any
 	if err := json.Unmarshal([]byte(a.body), &keys); err != nil {
@@ -337,10 +337,10 @@ func TestJSONListingHasEveryKeyExactly(t *testing.T) {
 	}
 }
 
-func TestHeadOfTheListingReadsNoKeys(t *testing.T) {
+func TestListingByHeadReadsNoKeys(t *testing.T) {
 	f := start(t, httpapi.Limits{})
 	f.table.fail = errors.New("the disk is on fire")
-	f.ask(t, "HEAD", "/db", "").expect(t, 200, "")
+	f.do(t, "HEAD", "/db", "").expect(t, 200, "")
 }
 
 func FuzzPlainListingCanBeReadBack(f *testing.F) {
@@ -364,7 +364,7 @@ func FuzzPlainListingCanBeReadBack(f *testing.F) {
 
 // Keys are written by anybody, and read on terminals. Some of these take U+009B for the beginning of a
 // command.
-func TestNoListHasControlCharacters(t *testing.T) {
+func TestListingsHaveNoControlCharacters(t *testing.T) {
 	f := start(t, httpapi.Limits{})
 	f.table.set("k\u00e9\u009b2J\x1b[", "v\u009b", 5)
 	for target, want := range map[string]string{
@@ -373,10 +373,10 @@ func TestNoListHasControlCharacters(t *testing.T) {
 		"/db?prefix=&values":  `{"key64":"a8Opwpsy`,
 		"/db?prefix=&limit=5": "k%C3%A9%C2%9B2J%1B[\r\n",
 	} {
-		if a := f.ask(t, "GET", target, ""); !strings.HasPrefix(a.body, want) || strings.ContainsAny(a.body, "\u009b\x1b") {
+		if a := f.do(t, "GET", target, ""); !strings.HasPrefix(a.body, want) || strings.ContainsAny(a.body, "\u009b\x1b") {
 			t.Errorf("%s: got %q, want %q", target, a.body, want)
 		}
-		a := f.ask(t, "GET", target, "", "Accept: application/json")
+		a := f.do(t, "GET", target, "", "Accept: application/json")
 		if strings.ContainsAny(a.body, "\u009b\x1b") || !strings.Contains(a.body, "a8Opwpsy") {
 			t.Errorf("%s in JSON: got %q", target, a.body)
 		}
@@ -384,10 +384,10 @@ func TestNoListHasControlCharacters(t *testing.T) {
 }
 
 // A client may also pass the last key that it has seen. Some keys look like the position of another key.
-func TestAnyKeyCanBePassedAsAfter(t *testing.T) {
+func TestPaginationAcceptsAnyKeyAsCursor(t *testing.T) {
 	f := start(t, httpapi.Limits{})
 	for _, key := range []string{"a", "b", "\uFDD0YQ", "\uFDD0YR"} {
 		f.table.set(key, "v", 1)
 	}
-	f.ask(t, "GET", "/db?after="+url.QueryEscape("\uFDD0YQ"), "").expect(t, 200, "\uFDD0YR\r\n")
+	f.do(t, "GET", "/db?after="+url.QueryEscape("\uFDD0YQ"), "").expect(t, 200, "\uFDD0YR\r\n")
 }

@@ -16,47 +16,47 @@ import (
 type listingWriter struct {
 	loader kv.Loader
 	ctx    context.Context
-	form   listForm
+	format listFormat
 	values bool
-	before string // text before the next key of formArray, or the next line of formLines
-	behind string // text behind each line of formLines
-	client pacedWriter
+	before string // text before the next key of formatArray, or the next line of formatLines
+	after  string // text behind each line of formatLines
+	client streamWriter
 	buf    *bufio.Writer // in front of client; stores its errors
 }
 
 func (o *listingWriter) contentType() string {
 	return [...]string{
-		formText: "text/plain; charset=utf-8", formLines: "application/x-ndjson",
-		formArray: "application/json", formJSON: "application/json",
-	}[o.form]
+		formatText: "text/plain; charset=utf-8", formatLines: "application/x-ndjson",
+		formatArray: "application/json", formatJSON: "application/json",
+	}[o.format]
 }
 
-// items writes keys and common prefixes, one per line, in all forms except formJSON.
-func (o *listingWriter) items(items []partition.Listed) error {
+// writeItems writes keys and common prefixes, one per line, in all forms except formatJSON.
+func (o *listingWriter) writeItems(items []partition.Listed) error {
 	for i := range items {
-		switch o.form {
-		case formText:
+		switch o.format {
+		case formatText:
 			o.buf.Write(append(AppendLine(o.buf.AvailableBuffer(), items[i].Key), '\r', '\n'))
 			continue
-		case formArray:
+		case formatArray:
 			o.buf.WriteString(o.before)
 			writeKey(o.buf, items[i].Key)
 			o.before = ",\n"
 			continue
 		}
-		written, err := o.record(o.before, &items[i])
+		written, err := o.writeRecord(o.before, &items[i])
 		if err != nil {
 			return err
 		}
 		if written {
-			o.buf.WriteString(o.behind)
+			o.buf.WriteString(o.after)
 		}
 	}
 	return o.buf.Flush()
 }
 
-// object writes a page as one JSON object.
-func (o *listingWriter) object(page partition.Page) error {
+// writeObject writes a page as one JSON object.
+func (o *listingWriter) writeObject(page partition.Page) error {
 	var keys, prefixes []partition.Listed
 	for _, item := range page.Items {
 		if item.IsPrefix {
@@ -68,7 +68,7 @@ func (o *listingWriter) object(page partition.Page) error {
 	if o.values {
 		before := `{"records":[`
 		for i := range keys {
-			written, err := o.record(before, &keys[i])
+			written, err := o.writeRecord(before, &keys[i])
 			if err != nil {
 				return err
 			}
@@ -80,34 +80,34 @@ func (o *listingWriter) object(page partition.Page) error {
 			o.buf.WriteString(before)
 		}
 	} else {
-		o.keys(`{"keys":[`, keys)
+		o.writeKeys(`{"keys":[`, keys)
 	}
-	o.keys(`],"prefixes":[`, prefixes)
+	o.writeKeys(`],"prefixes":[`, prefixes)
 	o.buf.WriteByte(']')
 	if page.Next != nil {
-		o.next(page.Next)
+		o.writeNext(page.Next)
 	}
 	o.buf.WriteString("}\n")
 	return nil
 }
 
-// next writes where the next page begins, for the parameter after. Readers of the last release find a key
+// writeNext writes where the next page begins, for the parameter after. Readers of the last release find a key
 // that is no text in next64.
-func (o *listingWriter) next(key []byte) {
+func (o *listingWriter) writeNext(key []byte) {
 	o.buf.WriteString(`,"next":`)
-	if isPlainText(key) && positionOf(key) == string(key) {
+	if isPlainText(key) && cursorFor(key) == string(key) {
 		record.WriteString(o.buf, key)
 		return
 	}
-	record.WriteString(o.buf, marked(key))
+	record.WriteString(o.buf, encodeCursor(key))
 	o.buf.WriteString(`,"next64":"` + base64.StdEncoding.EncodeToString(key) + `"`)
 }
 
 // isPlainText reports whether a key can stand in JSON as it is.
 func isPlainText(key []byte) bool { return utf8.Valid(key) && !record.HasC1(key) }
 
-// keys writes keys as elements of an array.
-func (o *listingWriter) keys(before string, items []partition.Listed) {
+// writeKeys writes keys as elements of an array.
+func (o *listingWriter) writeKeys(before string, items []partition.Listed) {
 	o.buf.WriteString(before)
 	for i, item := range items {
 		if i > 0 {
@@ -128,9 +128,9 @@ func writeKey(w *bufio.Writer, key []byte) {
 	w.WriteByte('}')
 }
 
-// record writes before, and then the record of an item. If the key was deleted since the page was made, it
+// writeRecord writes before, and then the record of an item. If the key was deleted since the page was made, it
 // writes nothing and returns false.
-func (o *listingWriter) record(before string, item *partition.Listed) (written bool, err error) {
+func (o *listingWriter) writeRecord(before string, item *partition.Listed) (written bool, err error) {
 	err = o.loader.Load(o.ctx, item, func(e kv.Entry) error {
 		return o.withRecord(&e, func(r *record.Record) {
 			written = true
@@ -144,12 +144,12 @@ func (o *listingWriter) record(before string, item *partition.Listed) (written b
 // withRecord calls write with the record of an entry.
 func (o *listingWriter) withRecord(e *kv.Entry, write func(*record.Record)) error {
 	if e.Large {
-		o.client.hurry(true)
-		defer o.client.hurry(false)
+		o.client.setUrgent(true)
+		defer o.client.setUrgent(false)
 	}
 	line := record.Record{Key: string(e.Key), IsPrefix: e.IsPrefix}
 	if !e.IsPrefix {
-		line.Version, line.Modified, line.TTL = uint64(e.Record.Stamp), modified(e.Record.Stamp), e.TTL
+		line.Version, line.Modified, line.TTL = uint64(e.Record.Stamp), lastModified(e.Record.Stamp), e.TTL
 		if o.values {
 			c, err := partition.ContentOf(e.Record.Value)
 			if err != nil {
@@ -162,11 +162,11 @@ func (o *listingWriter) withRecord(e *kv.Entry, write func(*record.Record)) erro
 	return nil
 }
 
-// end sends the rest. If an error comes before the first byte, end returns it, and the client gets it as its
+// finish sends the rest. If an error comes before the first byte, end returns it, and the client gets it as its
 // answer. After that byte the client has got status 200 and a part of the listing. So end breaks the
 // connection, which tells the client that the listing is incomplete.
-func (o *listingWriter) end(err error) error {
-	if err == nil && o.form == formArray {
+func (o *listingWriter) finish(err error) error {
+	if err == nil && o.format == formatArray {
 		o.buf.WriteString("]\n")
 	}
 	if err == nil {
@@ -175,7 +175,7 @@ func (o *listingWriter) end(err error) error {
 	switch {
 	case err == nil:
 		err = o.client.finish()
-	case !o.client.begun:
+	case !o.client.started:
 		o.client.w.Header().Del("Link")
 		return err
 	}

@@ -23,40 +23,40 @@ const (
 )
 
 // lock handles LOCK. If another client holds the lock, a client that may read it gets its value.
-func (k *keys) lock(w http.ResponseWriter, r *http.Request, key *kv.Key) error {
+func (k *keyHandler) lock(w http.ResponseWriter, r *http.Request, key *kv.Key) error {
 	if err := kv.CheckKey(key.Name()+kv.LockSuffix, true); err != nil { // before the body is read
 		return err
 	}
-	ttl, _, err := ttlOf(r, "")
+	ttl, _, err := parseRequestTTL(r, "")
 	if err != nil {
 		return err
 	}
-	mediaType, err := mediaTypeOf(r.Header)
+	mediaType, err := parseMediaType(r.Header)
 	if err != nil {
 		return err
 	}
-	owner, err := k.ownerIn(w, r)
+	owner, err := k.readOwner(w, r)
 	if err != nil {
 		return err
 	}
 	result, err := key.Lock(r.Context(), partition.Content{Bytes: owner, MediaType: mediaType}, ttl, k.longPoll(w, r))
 	if held := result.Holder; held != nil {
-		setHeader(w, "ETag", tagOf(uint64(held.Record.Stamp)))
+		setHeader(w, "ETag", formatETag(uint64(held.Record.Stamp)))
 		setTTL(w, held.TTL)
-		describeContent(w.Header(), held.Owner, held.Record.Stamp)
-		err = &fault{status: http.StatusLocked, err: err, value: held.Owner.Bytes}
+		setContentHeaders(w.Header(), held.Owner, held.Record.Stamp)
+		err = &httpError{status: http.StatusLocked, err: err, body: held.Owner.Bytes}
 	}
-	return k.answerWrite(w, result.Key, &result.WriteResult, err)
+	return k.respondWrite(w, result.Key, &result.WriteResult, err)
 }
 
 // unlock handles UNLOCK.
-func (k *keys) unlock(w http.ResponseWriter, r *http.Request, key *kv.Key) error {
-	owner, err := k.ownerIn(w, r)
+func (k *keyHandler) unlock(w http.ResponseWriter, r *http.Request, key *kv.Key) error {
+	owner, err := k.readOwner(w, r)
 	if err != nil {
 		return err
 	}
 	result, err := key.Unlock(r.Context(), owner)
-	k.describe(w, key.Name()+kv.LockSuffix, result.Info)
+	k.setServedBy(w, key.Name()+kv.LockSuffix, result.Info)
 	if err == nil && !result.Existed {
 		setHeader(w, "DHT-Found", "false")
 	}
@@ -71,12 +71,12 @@ func lockIDOf(r *http.Request) string {
 	return r.URL.Query().Get(lockIDQuery)
 }
 
-// ownerIn reads the body of a LOCK or UNLOCK, which says who the client is.
-func (k *keys) ownerIn(w http.ResponseWriter, r *http.Request) ([]byte, error) {
+// readOwner reads the body of a LOCK or UNLOCK, which says who the client is.
+func (k *keyHandler) readOwner(w http.ResponseWriter, r *http.Request) ([]byte, error) {
 	if r.Header["If-Match"] != nil || r.Header["If-None-Match"] != nil {
-		return nil, faultf(http.StatusBadRequest, "%s has its own precondition: leave out If-Match and If-None-Match", r.Method)
+		return nil, httpErrorf(http.StatusBadRequest, "%s has its own precondition: leave out If-Match and If-None-Match", r.Method)
 	}
-	owner, release, err := k.room.readBody(w, r, kv.MaxLockOwner, "lock")
+	owner, release, err := k.limiter.readBody(w, r, kv.MaxLockOwner, "lock")
 	release()
 	return owner, err
 }

@@ -16,51 +16,51 @@ func (f *fixture) expectValue(t *testing.T, key, want string) {
 	}
 }
 
-func TestAWriteWithALostLockIsRefused(t *testing.T) {
+func TestWriteWithLostLockIsRefused(t *testing.T) {
 	f := start(t, httpapi.Limits{})
-	f.ask(t, "LOCK", "/db/k", annsLock).expect(t, 200, "")
-	f.ask(t, "POST", "/db/k?ID=ann", "2").expect(t, 200, "")
-	f.ask(t, "UNLOCK", "/db/k", "").expect(t, 200, "")
-	f.ask(t, "LOCK", "/db/k", bertsLock).expect(t, 200, "")
-	f.ask(t, "POST", "/db/k?ID=bert", "3").expect(t, 200, "")
+	f.do(t, "LOCK", "/db/k", annsLock).expect(t, 200, "")
+	f.do(t, "POST", "/db/k?ID=ann", "2").expect(t, 200, "")
+	f.do(t, "UNLOCK", "/db/k", "").expect(t, 200, "")
+	f.do(t, "LOCK", "/db/k", bertsLock).expect(t, 200, "")
+	f.do(t, "POST", "/db/k?ID=bert", "3").expect(t, 200, "")
 
-	f.ask(t, "POST", "/db/k?ID=ann", "2").expectLine(t, 409, "another client", "nothing was changed")
+	f.do(t, "POST", "/db/k?ID=ann", "2").expectLine(t, 409, "another client", "nothing was changed")
 	f.raw(t, "POST /db/k?ID=ann HTTP/1.1\r\nHost: node\r\nContent-Length: 1\r\n\r\n2", false).expectLine(t, 409, "another client")
-	f.ask(t, "PUT", "/db/k?ID=ann", "2").expectLine(t, 409, "another client")
-	f.ask(t, "PUT", "/db/k?ID=ann", "2", "If-Match: *", "Prefer: wait=60").expectLine(t, 409, "another client")
-	f.ask(t, "POST", "/db/k?ID=ann&add=1", "").expectLine(t, 409, "another client")
-	f.ask(t, "DELETE", "/db/k?ID=ann", "").expectLine(t, 409, "another client")
-	f.ask(t, "UNLOCK", "/db/k", annsLock).expectLine(t, 409, "nothing was changed")
+	f.do(t, "PUT", "/db/k?ID=ann", "2").expectLine(t, 409, "another client")
+	f.do(t, "PUT", "/db/k?ID=ann", "2", "If-Match: *", "Prefer: wait=60").expectLine(t, 409, "another client")
+	f.do(t, "POST", "/db/k?ID=ann&add=1", "").expectLine(t, 409, "another client")
+	f.do(t, "DELETE", "/db/k?ID=ann", "").expectLine(t, 409, "another client")
+	f.do(t, "UNLOCK", "/db/k", annsLock).expectLine(t, 409, "nothing was changed")
 	f.expectValue(t, "k", "3")
 	f.expectLock(t, bertsLock)
 
-	f.ask(t, "DELETE", "/db/k?ID=bert", "").expect(t, 200, "")
+	f.do(t, "DELETE", "/db/k?ID=bert", "").expect(t, 200, "")
 	f.expectValue(t, "k", "")
-	f.ask(t, "POST", "/db/k", "without an ID").expect(t, 200, "")
-	f.ask(t, "POST", "/db/k?ID=", "with an empty one").expect(t, 200, "")
-	f.ask(t, "UNLOCK", "/db/k", bertsLock).expect(t, 200, "")
-	f.ask(t, "POST", "/db/k?ID=ann", "without a lock").expect(t, 200, "")
+	f.do(t, "POST", "/db/k", "without an ID").expect(t, 200, "")
+	f.do(t, "POST", "/db/k?ID=", "with an empty one").expect(t, 200, "")
+	f.do(t, "UNLOCK", "/db/k", bertsLock).expect(t, 200, "")
+	f.do(t, "POST", "/db/k?ID=ann", "without a lock").expect(t, 200, "")
 	f.expectValue(t, "k", "without a lock")
 
-	f.ask(t, "LOCK", "/db/k", "carl").expect(t, 200, "")
-	f.ask(t, "POST", "/db/k?ID=ann", "4").expectLine(t, 409, "another client")
-	f.ask(t, "POST", "/db/k?ID=carl", "4").expect(t, 200, "")
+	f.do(t, "LOCK", "/db/k", "carl").expect(t, 200, "")
+	f.do(t, "POST", "/db/k?ID=ann", "4").expectLine(t, 409, "another client")
+	f.do(t, "POST", "/db/k?ID=carl", "4").expect(t, 200, "")
 }
 
-func TestAWriteWithALockKeepsItsOwnConditions(t *testing.T) {
+func TestWriteWithLockKeepsItsOwnConditions(t *testing.T) {
 	f := start(t, httpapi.Limits{})
 	f.table.set("k.lock", annsLock, 4)
-	f.ask(t, "PUT", "/db/k?ID=ann", "1", "If-Match: *").expectLine(t, 412, "no value")
+	f.do(t, "PUT", "/db/k?ID=ann", "1", "If-Match: *").expectLine(t, 412, "no value")
 	f.table.set("k", "1", 5)
-	f.ask(t, "PUT", "/db/k?ID=ann", "2", "If-None-Match: *").expectLine(t, 412, `"5"`)
-	f.ask(t, "DELETE", "/db/k?ID=ann", "", `If-Match: "6"`).expectLine(t, 412, `"5"`)
-	f.ask(t, "POST", "/db/k?ID=ann&add=1&max=1", "").expect(t, 412, "1")
-	f.ask(t, "PUT", "/db/k?ID=ann", "2", `If-Match: "5"`).expect(t, 200, "")
+	f.do(t, "PUT", "/db/k?ID=ann", "2", "If-None-Match: *").expectLine(t, 412, `"5"`)
+	f.do(t, "DELETE", "/db/k?ID=ann", "", `If-Match: "6"`).expectLine(t, 412, `"5"`)
+	f.do(t, "POST", "/db/k?ID=ann&add=1&max=1", "").expect(t, 412, "1")
+	f.do(t, "PUT", "/db/k?ID=ann", "2", `If-Match: "5"`).expect(t, 200, "")
 	f.expectValue(t, "k", "2")
 }
 
 // The lock changes hands after it was checked, and before the write arrives.
-func TestADelayedWriteDoesNotReplaceThatOfTheNextHolder(t *testing.T) {
+func TestWriteWithLockDoesNotOverwriteNextHolder(t *testing.T) {
 	nothing := func() {}
 	for _, exists := range []bool{false, true} {
 		f := start(t, httpapi.Limits{})
@@ -73,22 +73,22 @@ func TestADelayedWriteDoesNotReplaceThatOfTheNextHolder(t *testing.T) {
 			f.table.set("k", "3", 7)
 		}
 		// The calls are: read the key, read the lock, write, and both reads again.
-		f.whileAsking(t, "POST", "/db/k?ID=ann", "2", nothing, nothing, bertSaves, nothing, nothing).expectLine(t, 409, "another client")
+		f.whileRequesting(t, "POST", "/db/k?ID=ann", "2", nothing, nothing, bertSaves, nothing, nothing).expectLine(t, 409, "another client")
 		f.expectValue(t, "k", "3")
 	}
 }
 
-func TestAWriteWithALockOutlastsOtherWrites(t *testing.T) {
+func TestWriteWithLockRetriesAfterConcurrentWrites(t *testing.T) {
 	f := start(t, httpapi.Limits{})
 	f.table.set("k.lock", annsLock, 4)
 	nothing, otherWrite := func() {}, func() { f.table.set("k", "1", 5) }
-	f.whileAsking(t, "POST", "/db/k?ID=ann", "2", nothing, nothing, otherWrite, nothing, nothing, nothing).expect(t, 200, "")
+	f.whileRequesting(t, "POST", "/db/k?ID=ann", "2", nothing, nothing, otherWrite, nothing, nothing, nothing).expect(t, 200, "")
 	f.expectValue(t, "k", "2")
 }
 
-func TestNothingIsWrittenIfTheLockCannotBeRead(t *testing.T) {
+func TestWriteWithLockFailsIfLockIsUnreadable(t *testing.T) {
 	f := start(t, httpapi.Limits{})
 	f.table.failures = map[string]error{"k.lock": partition.ErrUnavailable}
-	f.ask(t, "POST", "/db/k?ID=ann", "2").expectLine(t, 503, "try again")
+	f.do(t, "POST", "/db/k?ID=ann", "2").expectLine(t, 503, "try again")
 	f.expectValue(t, "k", "")
 }

@@ -19,14 +19,14 @@ func (f *fixture) expectLock(t *testing.T, owner string) {
 func TestLocksExcludeOthers(t *testing.T) {
 	f := start(t, httpapi.Limits{})
 	f.cluster.ring.Settings.Strict = true // an UNLOCK without a lock is no error here either
-	taken := f.ask(t, "LOCK", "/db/k?ttl=30s", "anna", "Content-Type: text/x-owner")
+	taken := f.do(t, "LOCK", "/db/k?ttl=30s", "anna", "Content-Type: text/x-owner")
 	taken.expect(t, 200, "")
 	taken.expectHeader(t, "DHT-TTL", "30")
 	if _, found := f.table.get("k"); found {
 		t.Error("LOCK has written the key itself")
 	}
 	for _, owner := range []string{"bert", "anna"} { // a text that is no ID may be from another client
-		a := f.ask(t, "LOCK", "/db/k", owner, "Accept: application/json")
+		a := f.do(t, "LOCK", "/db/k", owner, "Accept: application/json")
 		a.expect(t, 423, "anna")
 		a.expectHeader(t, "ETag", taken.header.Get("ETag"))
 		a.expectHeader(t, "DHT-TTL", "30")
@@ -34,68 +34,68 @@ func TestLocksExcludeOthers(t *testing.T) {
 		a.expectHeader(t, "Content-Security-Policy", "sandbox")
 		a.expectHeader(t, "DHT-Served-By", servedBy("peer2", "k.lock"))
 	}
-	f.ask(t, "PUT", "/db/k", "v").expect(t, 200, "") // a lock is advisory
-	f.ask(t, "UNLOCK", "/db/k", "bert").expectLine(t, 409, "nothing was changed")
-	f.ask(t, "GET", "/db/k.lock", "").expect(t, 200, "anna")
-	f.ask(t, "UNLOCK", "/db/k", "anna").expectHeader(t, "DHT-Found", "")
+	f.do(t, "PUT", "/db/k", "v").expect(t, 200, "") // a lock is advisory
+	f.do(t, "UNLOCK", "/db/k", "bert").expectLine(t, 409, "nothing was changed")
+	f.do(t, "GET", "/db/k.lock", "").expect(t, 200, "anna")
+	f.do(t, "UNLOCK", "/db/k", "anna").expectHeader(t, "DHT-Found", "")
 	f.expectLock(t, "")
 	for _, owner := range []string{"anna", ""} {
-		a := f.ask(t, "UNLOCK", "/db/k", owner)
+		a := f.do(t, "UNLOCK", "/db/k", owner)
 		a.expect(t, 200, "")
 		a.expectHeader(t, "DHT-Found", "false")
 	}
-	f.ask(t, "LOCK", "/db/k", "").expect(t, 200, "")
-	f.ask(t, "LOCK", "/db/k", "").expectLine(t, 423, "another client")
-	f.ask(t, "UNLOCK", "/db/k", "anna").expectLine(t, 409, "nothing was changed")
+	f.do(t, "LOCK", "/db/k", "").expect(t, 200, "")
+	f.do(t, "LOCK", "/db/k", "").expectLine(t, 423, "another client")
+	f.do(t, "UNLOCK", "/db/k", "anna").expectLine(t, 409, "nothing was changed")
 	// This is how Terraform sends no body.
 	f.raw(t, "UNLOCK /db/k HTTP/1.1\r\nHost: node\r\nTransfer-Encoding: chunked\r\n\r\n0\r\n\r\n", false).expect(t, 200, "")
 	f.expectLock(t, "")
 	f.table.set("k.lock", strings.Repeat("x", 70_000), 5) // larger than any LOCK
-	f.ask(t, "LOCK", "/db/k", "anna").expectLine(t, 423, "another client")
-	f.ask(t, "UNLOCK", "/db/k", "anna").expectLine(t, 409, "nothing was changed")
-	f.ask(t, "UNLOCK", "/db/k", "").expect(t, 200, "")
+	f.do(t, "LOCK", "/db/k", "anna").expectLine(t, 423, "another client")
+	f.do(t, "UNLOCK", "/db/k", "anna").expectLine(t, 409, "nothing was changed")
+	f.do(t, "UNLOCK", "/db/k", "").expect(t, 200, "")
 	f.expectLock(t, "")
 }
 
 // A client that got no answer sends its LOCK again.
-func TestALockIsGivenAgainToTheClientThatHasIt(t *testing.T) {
+func TestLockIsIdempotentForItsHolder(t *testing.T) {
 	f := start(t, httpapi.Limits{})
 	const anna, bert = `{"ID":"1f","Who":"anna"}`, `{"ID":"2f","Who":"bert"}`
-	taken := f.ask(t, "LOCK", "/db/k?ttl=30s", anna)
+	taken := f.do(t, "LOCK", "/db/k?ttl=30s", anna)
 	for query, ttl := range map[string]string{"?ttl=60": "60", "": ""} {
-		a := f.ask(t, "LOCK", "/db/k"+query, anna)
+		a := f.do(t, "LOCK", "/db/k"+query, anna)
 		a.expect(t, 200, "")
 		a.expectHeader(t, "ETag", taken.header.Get("ETag"))
 		a.expectHeader(t, "DHT-TTL", ttl)
-		f.ask(t, "GET", "/db/k.lock", "").expectHeader(t, "DHT-TTL", ttl)
+		f.do(t, "GET", "/db/k.lock", "").expectHeader(t, "DHT-TTL", ttl)
 	}
-	f.ask(t, "LOCK", "/db/k", bert).expect(t, 423, anna)
-	f.ask(t, "UNLOCK", "/db/k", bert).expectLine(t, 409, "nothing was changed")
-	f.ask(t, "UNLOCK", "/db/k", `{"ID":"1f"}`).expect(t, 200, "")
+	f.do(t, "LOCK", "/db/k", bert).expect(t, 423, anna)
+	f.do(t, "UNLOCK", "/db/k", bert).expectLine(t, 409, "nothing was changed")
+	f.do(t, "UNLOCK", "/db/k", `{"ID":"1f"}`).expect(t, 200, "")
 	f.expectLock(t, "")
 }
 
-func TestLocksThatAreRefused(t *testing.T) {
+func TestLockRefusesInvalidRequests(t *testing.T) {
 	f := start(t, httpapi.Limits{})
-	f.ask(t, "LOCK", "/db/", "anna").expectLine(t, 400, "empty key")
-	f.ask(t, "LOCK", "/db/k", "anna", "If-None-Match: *").expectLine(t, 400, "LOCK has its own precondition")
-	f.ask(t, "UNLOCK", "/db/k", "anna", `If-Match: "5"`).expectLine(t, 400, "UNLOCK has its own precondition")
-	f.ask(t, "UNLOCK", "/db/k?ttl=5", "anna").expectLine(t, 400, "unknown parameter")
-	f.ask(t, "LOCK", "/db/k?ttl=0", "anna").expectLine(t, 400, "DHT-TTL")
-	f.ask(t, "LOCK", "/db/"+strings.Repeat("k", 4092), "anna").expectLine(t, 414, "4097 bytes")
-	f.ask(t, "LOCK", "/db/k", strings.Repeat("x", 70_000)).expectLine(t, 413, "lock of 70000 bytes")
+	f.do(t, "LOCK", "/db/", "anna").expectLine(t, 400, "empty key")
+	f.do(t, "LOCK", "/db/k", "anna", "If-None-Match: *").expectLine(t, 400, "LOCK has its own precondition")
+	f.do(t, "UNLOCK", "/db/k", "anna", `If-Match: "5"`).expectLine(t, 400, "UNLOCK has its own precondition")
+	f.do(t, "UNLOCK", "/db/k?ttl=5", "anna").expectLine(t, 400, "unknown parameter")
+	f.do(t, "LOCK", "/db/k?ttl=0", "anna").expectLine(t, 400, "DHT-TTL")
+	f.do(t, "LOCK", "/db/"+strings.Repeat("k", 4092), "anna").expectLine(t, 414, "4097 bytes")
+	f.do(t, "LOCK", "/db/k", strings.Repeat("x", 70_000)).expectLine(t, 413, "lock of 70000 bytes")
 	if len(f.table.records) > 0 {
 		t.Errorf("refused locks have written %v", f.table.records)
 	}
 }
 
-// whileAsking sends a request. The table's calls for it come one after the other. Before each of them,
-// whileAsking runs a step.
-func (f *fixture) whileAsking(t *testing.T, method, target, body string, steps ...func()) answer {
+// whileRequesting sends a request. The table's calls for it come one after the other. Before each of them,
+// whileRequesting runs a step.
+func (f *fixture) whileRequesting(t *testing.T, method, target, body string, steps ...func()) response {
 	t.Helper()
 	f.table.entered, f.table.block = make(chan struct{}), make(chan struct{})
-	answered := make(chan answer)
-	go func() { answered <- f.ask(t, method, target, body, "Prefer: return=representation") }()
+	answered := make(chan response)
+	go func() { answered <- f.do(t, method, target, body, "Prefer: return=representation") }()
 	for _, step := range steps {
 		<-f.table.entered
 		step()
@@ -106,47 +106,47 @@ func (f *fixture) whileAsking(t *testing.T, method, target, body string, steps .
 	return a
 }
 
-func TestLocksThatOthersChangeMeanwhile(t *testing.T) {
+func TestLockSurvivesConcurrentChanges(t *testing.T) {
 	f := start(t, httpapi.Limits{})
 	nothing := func() {}
 	f.table.set("k.lock", "bert", 5)
-	f.whileAsking(t, "LOCK", "/db/k", "anna", nothing, f.table.reset, nothing).expect(t, 200, "")
+	f.whileRequesting(t, "LOCK", "/db/k", "anna", nothing, f.table.reset, nothing).expect(t, 200, "")
 	f.expectLock(t, "anna")
 	takenByBert := func() { f.table.set("k.lock", "bert", 7) }
-	f.whileAsking(t, "UNLOCK", "/db/k", "anna", nothing, takenByBert, nothing).expectLine(t, 409, "nothing was changed")
+	f.whileRequesting(t, "UNLOCK", "/db/k", "anna", nothing, takenByBert, nothing).expectLine(t, 409, "nothing was changed")
 	f.expectLock(t, "bert")
 }
 
-func TestRightsForLocks(t *testing.T) {
+func TestLockPermissions(t *testing.T) {
 	file := newTokenFile(t, map[string]string{"all": "read:k write:k", "writer": "write:k", "reader": "read:k", "guard": "read:k.lock write:k.lock"})
 	f := startWith(t, httpapi.Config{Access: file.open()})
-	f.ask(t, "LOCK", "/db/k", "anna", file.of("reader")).expectLine(t, 403, "write:k")
-	f.ask(t, "LOCK", "/db/k", "anna", file.of("guard")).expectLine(t, 403, "write:k") // the lock of k concerns all clients of k
-	f.ask(t, "LOCK", "/db/k", "anna", file.of("writer")).expect(t, 200, "")
-	f.ask(t, "LOCK", "/db/k", "bert", file.of("writer")).expectLine(t, 423, "another client")
-	f.ask(t, "LOCK", "/db/k", "bert", file.of("all")).expect(t, 423, "anna")
-	f.ask(t, "UNLOCK", "/db/k", "", file.of("guard")).expectLine(t, 403, "write:k")
+	f.do(t, "LOCK", "/db/k", "anna", file.header("reader")).expectLine(t, 403, "write:k")
+	f.do(t, "LOCK", "/db/k", "anna", file.header("guard")).expectLine(t, 403, "write:k") // the lock of k concerns all clients of k
+	f.do(t, "LOCK", "/db/k", "anna", file.header("writer")).expect(t, 200, "")
+	f.do(t, "LOCK", "/db/k", "bert", file.header("writer")).expectLine(t, 423, "another client")
+	f.do(t, "LOCK", "/db/k", "bert", file.header("all")).expect(t, 423, "anna")
+	f.do(t, "UNLOCK", "/db/k", "", file.header("guard")).expectLine(t, 403, "write:k")
 	f.expectLock(t, "anna")
-	f.ask(t, "UNLOCK", "/db/k", "", file.of("writer")).expect(t, 200, "")
+	f.do(t, "UNLOCK", "/db/k", "", file.header("writer")).expect(t, 200, "")
 	f.expectLock(t, "")
 }
 
-func TestALockWaitsForItsTurn(t *testing.T) {
+func TestLockWaitsForItsTurn(t *testing.T) {
 	simulated(t, httpapi.Limits{}, func(t *testing.T, f *fixture) {
-		f.ask(t, "LOCK", "/db/k", "anna").expect(t, 200, "")
-		waiting := f.begin(t, "LOCK", "/db/k", waitTenMinutes)
-		f.ask(t, "UNLOCK", "/db/k", "anna").expect(t, 200, "")
+		f.do(t, "LOCK", "/db/k", "anna").expect(t, 200, "")
+		waiting := f.startPoll(t, "LOCK", "/db/k", waitTenMinutes)
+		f.do(t, "UNLOCK", "/db/k", "anna").expect(t, 200, "")
 		waiting.receive("LOCK").expect(t, 200, "")
-		f.begin(t, "LOCK", "/db/k", waitTenMinutes).receive("LOCK").expectLine(t, 423, "another client")
+		f.startPoll(t, "LOCK", "/db/k", waitTenMinutes).receive("LOCK").expectLine(t, 423, "another client")
 	})
 }
 
 // When the time is over, the lock is free for a moment, and then another client has it. That begins no new
 // wait.
-func TestAWaitForALockHasOneEnd(t *testing.T) {
+func TestLockWaitHasOneDeadline(t *testing.T) {
 	simulated(t, httpapi.Limits{}, func(t *testing.T, f *fixture) {
 		f.table.set("k.lock", "bert", 5)
-		waiting := f.begin(t, "LOCK", "/db/k", waitTenMinutes)
+		waiting := f.startPoll(t, "LOCK", "/db/k", waitTenMinutes)
 		begun := time.Now()
 		time.Sleep(5 * time.Minute)
 		entered, block := make(chan struct{}), make(chan struct{})
@@ -173,12 +173,12 @@ func TestAWaitForALockHasOneEnd(t *testing.T) {
 }
 
 // A client whose answer was lost does not wait for itself.
-func TestAClientThatHasTheLockDoesNotWaitForIt(t *testing.T) {
+func TestLockHolderDoesNotWait(t *testing.T) {
 	simulated(t, httpapi.Limits{}, func(t *testing.T, f *fixture) {
 		const anna = `{"ID":"anna"}`
-		f.ask(t, "LOCK", "/db/k", anna).expect(t, 200, "")
+		f.do(t, "LOCK", "/db/k", anna).expect(t, 200, "")
 		begun := time.Now()
-		f.ask(t, "LOCK", "/db/k", anna, waitTenMinutes).expect(t, 200, "")
+		f.do(t, "LOCK", "/db/k", anna, waitTenMinutes).expect(t, 200, "")
 		if took := time.Since(begun); took > time.Second {
 			t.Errorf("the answer took %v", took)
 		}

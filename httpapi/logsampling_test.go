@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-func TestStrangersDoNotKeepAPanicOutOfTheLog(t *testing.T) {
+func TestLogSamplingDoesNotSuppressPanic(t *testing.T) {
 	var text strings.Builder
 	log := newErrorLog(slog.New(slog.NewTextHandler(&text, nil)))
 	for range 3 {

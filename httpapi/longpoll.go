@@ -14,33 +14,33 @@ import (
 // "Prefer: wait=60" makes a request a long poll of up to 60 s (RFC 7240, section 4.3). A GET waits until there is
 // something new. A write with "*" as its condition waits until the condition holds. See kv.LongPoll.
 
-// maxWaiting is the longest wait. Clients that want to wait longer repeat the request.
-const maxWaiting = time.Hour
+// maxLongPoll is the longest wait. Clients that want to wait longer repeat the request.
+const maxLongPoll = time.Hour
 
 // longPoll returns the long poll that a request asks for, or nil. While the request waits, its connection has no
 // timeouts and does not count towards Limits.Connections.
-func (k *keys) longPoll(w http.ResponseWriter, r *http.Request) *kv.LongPoll {
+func (k *keyHandler) longPoll(w http.ResponseWriter, r *http.Request) *kv.LongPoll {
 	timeout := preferredWait(r.Header)
 	if timeout == 0 {
 		return nil
 	}
 	onWait := func() (done func()) {
 		w.Header().Set("Preference-Applied", fmt.Sprintf("wait=%d", timeout/time.Second))
-		waitWithoutEnd(w) // when a deadline passes, net/http also cancels the request's context
-		conn, _ := r.Context().Value(clientKey{}).(net.Conn)
-		k.clients.beginWaiting(conn)
+		clearDeadlines(w) // when a deadline passes, net/http also cancels the request's context
+		conn, _ := r.Context().Value(connKey{}).(net.Conn)
+		k.conns.beginWaiting(conn)
 		return func() {
-			if !k.clients.endWaiting(conn) || k.service.Draining().Err() != nil {
+			if !k.conns.endWaiting(conn) || k.service.Draining().Err() != nil {
 				w.Header().Set("Connection", "close")
 			}
-			_ = http.NewResponseController(w).SetWriteDeadline(time.Now().Add(answerTimeout))
+			_ = http.NewResponseController(w).SetWriteDeadline(time.Now().Add(responseTimeout))
 		}
 	}
-	return &kv.LongPoll{Deadline: time.Now().Add(timeout), RequestBytes: headBytes(r), OnWait: onWait}
+	return &kv.LongPoll{Deadline: time.Now().Add(timeout), RequestBytes: headerBytes(r), OnWait: onWait}
 }
 
 // readWait returns the state of the key that a GET waits for.
-func readWait(noneMatch *tags) partition.Wait {
+func readWait(noneMatch *etags) partition.Wait {
 	w := partition.Wait{Absent: noneMatch.any}
 	if !noneMatch.given {
 		w.Not = []partition.Stamp{0}
@@ -51,8 +51,8 @@ func readWait(noneMatch *tags) partition.Wait {
 	return w
 }
 
-// headBytes returns the approximate memory that the head of a request takes.
-func headBytes(r *http.Request) int {
+// headerBytes returns the approximate memory that the head of a request takes.
+func headerBytes(r *http.Request) int {
 	const eachLine = 64
 	size := len(r.RequestURI)
 	for name, lines := range r.Header {
@@ -75,5 +75,5 @@ func preferredWait(h http.Header) time.Duration {
 	if err != nil {
 		return 0
 	}
-	return min(time.Duration(seconds)*time.Second, maxWaiting)
+	return min(time.Duration(seconds)*time.Second, maxLongPoll)
 }

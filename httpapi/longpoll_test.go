@@ -10,8 +10,8 @@ import (
 	"pipelinedht/httpapi"
 )
 
-// begin sends a request without a body, and returns once the server waits, or has answered.
-func (f *fixture) begin(t *testing.T, method, target string, headers ...string) *client {
+// startPoll sends a request without a body, and returns once the server waits, or has answered.
+func (f *fixture) startPoll(t *testing.T, method, target string, headers ...string) *client {
 	t.Helper()
 	c := f.dial(t)
 	c.send(fmt.Sprintf("%s %s HTTP/1.1\r\nHost: x\r\nContent-Length: 0\r\n%s\r\n\r\n", method, target, strings.Join(headers, "\r\n")))
@@ -21,7 +21,7 @@ func (f *fixture) begin(t *testing.T, method, target string, headers ...string) 
 
 const waitTenMinutes = "Prefer: wait=600"
 
-func TestARequestWaitsUntilItMakesSense(t *testing.T) {
+func TestPollWaitsForAwaitedState(t *testing.T) {
 	for _, c := range []struct {
 		name, method, condition string
 		before, after           string // values; empty for none
@@ -54,7 +54,7 @@ func TestARequestWaitsUntilItMakesSense(t *testing.T) {
 				if c.condition != "" {
 					headers = append(headers, c.condition)
 				}
-				late := f.begin(t, c.method, "/db/k", headers...)
+				late := f.startPoll(t, c.method, "/db/k", headers...)
 				begun := time.Now()
 				answer := late.receive(c.method)
 				if took := time.Since(begun); took < 600*time.Second || took > 601*time.Second {
@@ -71,7 +71,7 @@ func TestARequestWaitsUntilItMakesSense(t *testing.T) {
 					t.Errorf("when the time was over: %d, want %d", answer.status, want)
 				}
 
-				again := f.begin(t, c.method, "/db/k", headers...)
+				again := f.startPoll(t, c.method, "/db/k", headers...)
 				time.Sleep(5 * time.Minute)
 				set(c.after, 6)
 				begun = time.Now()
@@ -89,16 +89,16 @@ func TestARequestWaitsUntilItMakesSense(t *testing.T) {
 	}
 }
 
-func TestWhatCannotBeWaitedForIsAnsweredAtOnce(t *testing.T) {
+func TestPollOnImpossibleConditionReturnsAtOnce(t *testing.T) {
 	simulated(t, httpapi.Limits{}, func(t *testing.T, f *fixture) {
 		f.table.set("k", "v", 5)
 		begun := time.Now()
-		f.ask(t, "PUT", "/db/k", "x", "Prefer: wait=60", `If-Match: "4"`).expectLine(t, 412, "precondition failed")
-		f.ask(t, "PUT", "/db/k", "x", "Prefer: wait=60", "If-Match: *", "If-None-Match: *").expectLine(t, 412, "precondition failed")
-		f.ask(t, "PUT", "/db/k", "x", "Prefer: wait=60").expect(t, 200, "")
-		f.ask(t, "GET", "/db/none", "", "Prefer: wait=soon").expect(t, 200, "")
-		f.ask(t, "PUT", "/db/none", strings.Repeat("v", 100<<10), "Prefer: wait=60", "If-Match: *").expectLine(t, 413, "a write that waits")
-		f.ask(t, "PUT", "/db/new", strings.Repeat("v", 64<<10), "Prefer: wait=60", "If-None-Match: *",
+		f.do(t, "PUT", "/db/k", "x", "Prefer: wait=60", `If-Match: "4"`).expectLine(t, 412, "precondition failed")
+		f.do(t, "PUT", "/db/k", "x", "Prefer: wait=60", "If-Match: *", "If-None-Match: *").expectLine(t, 412, "precondition failed")
+		f.do(t, "PUT", "/db/k", "x", "Prefer: wait=60").expect(t, 200, "")
+		f.do(t, "GET", "/db/none", "", "Prefer: wait=soon").expect(t, 200, "")
+		f.do(t, "PUT", "/db/none", strings.Repeat("v", 100<<10), "Prefer: wait=60", "If-Match: *").expectLine(t, 413, "a write that waits")
+		f.do(t, "PUT", "/db/new", strings.Repeat("v", 64<<10), "Prefer: wait=60", "If-None-Match: *",
 			"Content-Type: text/"+strings.Repeat("x", 250)).expect(t, 200, "")
 		if took := time.Since(begun); took > 0 {
 			t.Errorf("that took %v", took)
@@ -106,16 +106,16 @@ func TestWhatCannotBeWaitedForIsAnsweredAtOnce(t *testing.T) {
 	})
 }
 
-func TestWaitingTakesNoPlaceOfOthers(t *testing.T) {
+func TestPollTakesNoSlotsOfOthers(t *testing.T) {
 	simulated(t, httpapi.Limits{Connections: 2, Requests: 1, Waiting: 10}, func(t *testing.T, f *fixture) {
 		var all []*client
 		for range 10 {
-			all = append(all, f.begin(t, "GET", "/db/k", waitTenMinutes))
+			all = append(all, f.startPoll(t, "GET", "/db/k", waitTenMinutes))
 		}
-		f.begin(t, "GET", "/db/k", waitTenMinutes).receive("GET").expectLine(t, 503, "limit of long polls")
+		f.startPoll(t, "GET", "/db/k", waitTenMinutes).receive("GET").expectLine(t, 503, "limit of long polls")
 		time.Sleep(5 * time.Minute)
-		f.ask(t, "PUT", "/db/other", "v").expect(t, 200, "")
-		f.ask(t, "PUT", "/db/k", "v").expect(t, 200, "")
+		f.do(t, "PUT", "/db/other", "v").expect(t, 200, "")
+		f.do(t, "PUT", "/db/k", "v").expect(t, 200, "")
 		ended := 0
 		for _, c := range all {
 			answer := c.receive("GET")
@@ -131,15 +131,15 @@ func TestWaitingTakesNoPlaceOfOthers(t *testing.T) {
 			t.Errorf("%d of 10 connections end with the answer: there is room for two", ended)
 		}
 		time.Sleep(time.Second) // of connections that became idle at the same moment any one may be closed
-		f.begin(t, "GET", "/db/k", waitTenMinutes).receive("GET").expect(t, 200, "v")
+		f.startPoll(t, "GET", "/db/k", waitTenMinutes).receive("GET").expect(t, 200, "v")
 	})
 }
 
-func TestAServerThatStopsSendsTheWaitingAway(t *testing.T) {
+func TestPollEndsOnShutdown(t *testing.T) {
 	simulated(t, httpapi.Limits{}, func(t *testing.T, f *fixture) {
 		f.table.set("lock", "v", 5)
-		get := f.begin(t, "GET", "/db/k", waitTenMinutes)
-		put := f.begin(t, "PUT", "/db/lock", waitTenMinutes, "If-None-Match: *")
+		get := f.startPoll(t, "GET", "/db/k", waitTenMinutes)
+		put := f.startPoll(t, "PUT", "/db/lock", waitTenMinutes, "If-None-Match: *")
 		begun := time.Now()
 		f.server.Drain()
 		for method, c := range map[string]*client{"GET": get, "PUT": put} {
@@ -155,27 +155,27 @@ func TestAServerThatStopsSendsTheWaitingAway(t *testing.T) {
 }
 
 // A write whose client has gone must not take effect later.
-func TestWhoHangsUpWaitsNoMore(t *testing.T) {
+func TestPollEndsOnDisconnect(t *testing.T) {
 	simulated(t, httpapi.Limits{Waiting: 1}, func(t *testing.T, f *fixture) {
 		f.table.set("lock", "v", 5)
-		f.begin(t, "PUT", "/db/lock", waitTenMinutes, "If-None-Match: *").Close()
+		f.startPoll(t, "PUT", "/db/lock", waitTenMinutes, "If-None-Match: *").Close()
 		time.Sleep(time.Second)
-		f.ask(t, "DELETE", "/db/lock", "").expect(t, 200, "")
+		f.do(t, "DELETE", "/db/lock", "").expect(t, 200, "")
 		time.Sleep(time.Minute)
 		if _, found := f.table.get("lock"); found {
 			t.Error("the lock went to a client that had gone")
 		}
-		f.begin(t, "PUT", "/db/lock", waitTenMinutes, "If-None-Match: *").receive("PUT").expect(t, 200, "")
+		f.startPoll(t, "PUT", "/db/lock", waitTenMinutes, "If-None-Match: *").receive("PUT").expect(t, 200, "")
 	})
 }
 
 // A request that waits for a key keeps its head in memory.
-func TestTheHeadsOfWaitingRequestsCount(t *testing.T) {
+func TestPollHeadersCountTowardsLimit(t *testing.T) {
 	simulated(t, httpapi.Limits{Waiting: 50}, func(t *testing.T, f *fixture) { // 200 KiB
 		long := "X: " + strings.Repeat("x", 90<<10)
 		for range 2 {
-			f.begin(t, "GET", "/db/k", waitTenMinutes, long)
+			f.startPoll(t, "GET", "/db/k", waitTenMinutes, long)
 		}
-		f.begin(t, "GET", "/db/k", waitTenMinutes, long).receive("GET").expectLine(t, 503, "limit of long polls")
+		f.startPoll(t, "GET", "/db/k", waitTenMinutes, long).receive("GET").expectLine(t, 503, "limit of long polls")
 	})
 }

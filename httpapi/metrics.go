@@ -14,15 +14,15 @@ import (
 
 // metrics are the Server's own collectors.
 type metrics struct {
-	ofRequests *prometheus.Registry // only for the next two
-	requests   *prometheus.CounterVec
-	seconds    *prometheus.HistogramVec
-	feeds      prometheus.Gauge
+	requestRegistry *prometheus.Registry // only for the next two
+	requests        *prometheus.CounterVec
+	seconds         *prometheus.HistogramVec
+	watches         prometheus.Gauge
 }
 
-func newMetrics(registry *prometheus.Registry, clients *connections) *metrics {
+func newMetrics(registry *prometheus.Registry, conns *connections) *metrics {
 	m := &metrics{
-		ofRequests: prometheus.NewRegistry(),
+		requestRegistry: prometheus.NewRegistry(),
 		requests: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "dht_http_requests_total",
 			Help: "HTTP requests completed. Code 499 means that the client disconnected first.",
@@ -32,22 +32,22 @@ func newMetrics(registry *prometheus.Registry, clients *connections) *metrics {
 			Help:    "Request latency, from the request's headers to the end of the response. Excludes watches and long polls.",
 			Buckets: LatencyBuckets,
 		}, []string{"route", "method"}),
-		feeds: prometheus.NewGauge(prometheus.GaugeOpts{
+		watches: prometheus.NewGauge(prometheus.GaugeOpts{
 			Name: "dht_http_feeds",
 			Help: "Open watches.",
 		}),
 	}
-	m.ofRequests.MustRegister(m.requests, m.seconds)
+	m.requestRegistry.MustRegister(m.requests, m.seconds)
 	registry.MustRegister(
-		m.requests, m.seconds, m.feeds,
+		m.requests, m.seconds, m.watches,
 		prometheus.NewGaugeFunc(prometheus.GaugeOpts{
 			Name: "dht_http_connections",
 			Help: "Open client connections.",
-		}, func() float64 { return float64(clients.count()) }),
+		}, func() float64 { return float64(conns.count()) }),
 		prometheus.NewGaugeFunc(prometheus.GaugeOpts{
 			Name: "dht_http_waiting",
 			Help: "Long polls: requests that wait for a key or a lock.",
-		}, func() float64 { return float64(clients.countWaiting()) }),
+		}, func() float64 { return float64(conns.countWaiting()) }),
 		// 25 figures that process_* sums up
 		collectors.NewGoCollector(collectors.WithGoCollectorMemStatsMetricsDisabled()),
 		collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}),
@@ -55,8 +55,8 @@ func newMetrics(registry *prometheus.Registry, clients *connections) *metrics {
 	return m
 }
 
-// count counts one request.
-func (m *metrics) count(route string, r *http.Request, status int, took time.Duration) {
+// record counts one request.
+func (m *metrics) record(route string, r *http.Request, status int, took time.Duration) {
 	method := r.Method
 	switch method {
 	case http.MethodGet, http.MethodHead, http.MethodPut, http.MethodPost, http.MethodPatch, http.MethodDelete,
@@ -65,34 +65,34 @@ func (m *metrics) count(route string, r *http.Request, status int, took time.Dur
 		method = "other" // clients can invent any number of methods, and each would take memory for good
 	}
 	m.requests.WithLabelValues(route, method, strconv.Itoa(status)).Inc()
-	if !mayLast(r) { // otherwise this node would look slow
+	if !isLongRunning(r) { // otherwise this node would look slow
 		m.seconds.WithLabelValues(route, method).Observe(took.Seconds())
 	}
 }
 
-// mayLast reports whether the client has asked for an answer that may take long.
-func mayLast(r *http.Request) bool {
+// isLongRunning reports whether the client has asked for an answer that may take long.
+func isLongRunning(r *http.Request) bool {
 	return preferredWait(r.Header) > 0 || strings.Contains(r.URL.RawQuery, watchQuery) && r.URL.Query().Has(watchQuery)
 }
 
-// statusHungUp is the status in metrics for a request whose client hung up before the answer was complete,
+// statusClientClosed is the status in metrics for a request whose client hung up before the answer was complete,
 // although nothing had failed. The client had waited long enough for a key, or had read enough of a list.
 // nginx uses the same number.
 //
 // If a client hangs up because no answer came in time, this status is not used. The request then counts as
 // the failure that the client has seen.
-const statusHungUp = 499
+const statusClientClosed = 499
 
-// countedStatus returns the status under which metrics count a request that was answered with status.
-func countedStatus(r *http.Request, status int) int {
+// metricStatus returns the status under which metrics count a request that was answered with status.
+func metricStatus(r *http.Request, status int) int {
 	if status < http.StatusInternalServerError {
 		return status
 	}
 	// net/http also ends the context when the client does not take the answer.
-	hungUp := errors.Is(context.Cause(r.Context()), context.Canceled)
+	disconnected := errors.Is(context.Cause(r.Context()), context.Canceled)
 	isBroken := status == http.StatusInternalServerError // the status of an answer that breaks off
-	if hungUp && (isBroken || mayLast(r)) {
-		return statusHungUp
+	if disconnected && (isBroken || isLongRunning(r)) {
+		return statusClientClosed
 	}
 	return status
 }

@@ -13,14 +13,14 @@ import (
 )
 
 // Alerts go by the share of requests that fail. Clients that have what they want must not set them off.
-func TestAClientThatHadEnoughIsNoFailure(t *testing.T) {
+func TestMetricsCountClientDisconnectAs499(t *testing.T) {
 	simulated(t, httpapi.Limits{}, func(t *testing.T, f *fixture) {
-		f.begin(t, "GET", "/db/k", waitTenMinutes).Close()
-		f.begin(t, "PUT", "/db/k", waitTenMinutes, "If-Match: *").Close()
+		f.startPoll(t, "GET", "/db/k", waitTenMinutes).Close()
+		f.startPoll(t, "PUT", "/db/k", waitTenMinutes, "If-Match: *").Close()
 		for i := range 100 {
 			f.table.set(fmt.Sprint(i), strings.Repeat("v", 10_000), 5)
 		}
-		f.begin(t, "GET", "/db?values").Close() // the client does not read the list
+		f.startPoll(t, "GET", "/db?values").Close() // the client does not read the list
 		synctest.Wait()
 
 		f.table.block, f.table.entered = make(chan struct{}), make(chan struct{})
@@ -30,7 +30,7 @@ func TestAClientThatHadEnoughIsNoFailure(t *testing.T) {
 		c.Close() // for want of an answer
 		time.Sleep(time.Second)
 
-		metrics := f.ask(t, "GET", "/metrics", "").body
+		metrics := f.do(t, "GET", "/metrics", "").body
 		for _, line := range []string{
 			`dht_http_requests_total{code="499",method="GET",route="/db/{key}"} 1`,
 			`dht_http_requests_total{code="499",method="PUT",route="/db/{key}"} 1`,
@@ -44,17 +44,17 @@ func TestAClientThatHadEnoughIsNoFailure(t *testing.T) {
 	})
 }
 
-func TestMetricsCountWhatWasAnswered(t *testing.T) {
+func TestMetricsCountResponses(t *testing.T) {
 	f := start(t, httpapi.Limits{})
-	f.ask(t, "PUT", "/db/k", "v")
+	f.do(t, "PUT", "/db/k", "v")
 	for range 3 {
-		f.ask(t, "GET", "/db/k", "")
+		f.do(t, "GET", "/db/k", "")
 	}
-	f.ask(t, "GET", "/db/missing", "", "Prefer: handling=strict")
-	f.ask(t, "LOCK", "/db/k", "")
-	f.ask(t, "BREW", "/db/k", "")
-	f.ask(t, "GET", "/nothing", "")
-	a := f.ask(t, "GET", "/metrics", "")
+	f.do(t, "GET", "/db/missing", "", "Prefer: handling=strict")
+	f.do(t, "LOCK", "/db/k", "")
+	f.do(t, "BREW", "/db/k", "")
+	f.do(t, "GET", "/nothing", "")
+	a := f.do(t, "GET", "/metrics", "")
 	for _, line := range []string{
 		`dht_http_requests_total{code="200",method="PUT",route="/db/{key}"} 1`,
 		`dht_http_requests_total{code="200",method="GET",route="/db/{key}"} 3`,
@@ -73,13 +73,13 @@ func TestMetricsCountWhatWasAnswered(t *testing.T) {
 }
 
 // A client that follows or waits may do so for an hour. That is not how long the node takes.
-func TestFeedsAndWaitsAreNotInTheLatencies(t *testing.T) {
+func TestMetricsLatencyExcludesWatchesAndLongPolls(t *testing.T) {
 	f := start(t, httpapi.Limits{})
 	go func() { f.table.events <- []partition.Event{syncedEvent(7)} }()
-	lines := f.dial(t).feed(t, "/db?watch&since=now")
+	lines := f.dial(t).watch(t, "/db?watch&since=now")
 	expectLines(t, lines, `{"event":"synced","id":"00000000000000c1-7"}`)
-	f.ask(t, "GET", "/db/k", "", "Prefer: wait=1")
-	if a := f.ask(t, "GET", "/metrics", ""); !strings.Contains(a.body, "\ndht_http_feeds 1\n") {
+	f.do(t, "GET", "/db/k", "", "Prefer: wait=1")
+	if a := f.do(t, "GET", "/metrics", ""); !strings.Contains(a.body, "\ndht_http_feeds 1\n") {
 		t.Error("the feed is not counted")
 	}
 	f.table.fail = partition.ErrUnavailable // a feed does not end without a reason
@@ -87,7 +87,7 @@ func TestFeedsAndWaitsAreNotInTheLatencies(t *testing.T) {
 	if _, err := io.Copy(io.Discard, lines); err != nil {
 		t.Error(err)
 	}
-	a := f.ask(t, "GET", "/metrics", "")
+	a := f.do(t, "GET", "/metrics", "")
 	for _, line := range []string{
 		"dht_http_feeds 0",
 		`dht_http_requests_total{code="200",method="GET",route="/db"} 1`,

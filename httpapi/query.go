@@ -14,36 +14,36 @@ import (
 // cache answers.
 const cacheBuster = "_"
 
-// parametersOf returns the parameters of a request. It refuses a parameter that is not known, because its
+// parseQuery returns the parameters of a request. It refuses a parameter that is not known, because its
 // sender expected an effect.
-func parametersOf(r *http.Request, known ...string) (url.Values, error) {
+func parseQuery(r *http.Request, known ...string) (url.Values, error) {
 	if r.URL.RawQuery == "" {
 		return nil, nil
 	}
 	query, err := url.ParseQuery(r.URL.RawQuery)
 	if err != nil {
-		return nil, faultf(http.StatusBadRequest, "the query cannot be parsed: %w; a '?' in a path is %%3F", err)
+		return nil, httpErrorf(http.StatusBadRequest, "the query cannot be parsed: %w; a '?' in a path is %%3F", err)
 	}
 	delete(query, cacheBuster)
 	for _, name := range slices.Sorted(maps.Keys(query)) { // so that the same request always gets the same error
 		switch values := query[name]; {
 		case !slices.Contains(known, name):
 			takes := cmp.Or(strings.Join(known, ", "), "none")
-			return nil, faultf(http.StatusBadRequest, "unknown parameter %q: this request takes %s; a '?' in a path is %%3F", shorten(name), takes)
+			return nil, httpErrorf(http.StatusBadRequest, "unknown parameter %q: this request takes %s; a '?' in a path is %%3F", shorten(name), takes)
 		case name == "op" && slices.Min(values) == slices.Max(values): // batches have always allowed the repetition
 		case len(values) > 1:
-			return nil, faultf(http.StatusBadRequest, "the parameter %s is given %d times", name, len(values))
+			return nil, httpErrorf(http.StatusBadRequest, "the parameter %s is given %d times", name, len(values))
 		}
 	}
 	return query, nil
 }
 
-// switchIn reports whether a request has a parameter with the value true. It has no others.
-func switchIn(r *http.Request, name string) (on bool, err error) {
-	query, err := parametersOf(r, name)
+// boolParam reports whether a request has a parameter with the value true. It has no others.
+func boolParam(r *http.Request, name string) (on bool, err error) {
+	query, err := parseQuery(r, name)
 	if err == nil && query.Has(name) {
 		if on, err = strconv.ParseBool(query.Get(name)); err != nil {
-			err = faultf(http.StatusBadRequest, "%s=%s: write %[1]s=true, or leave it out", name, shorten(query.Get(name)))
+			err = httpErrorf(http.StatusBadRequest, "%s=%s: write %[1]s=true, or leave it out", name, shorten(query.Get(name)))
 		}
 	}
 	return on, err

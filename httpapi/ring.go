@@ -9,36 +9,36 @@ import (
 
 // showRing answers with the map. With ?key=K it answers where that key is stored. The ETag is the ring
 // version.
-func (s *members) showRing(w http.ResponseWriter, r *http.Request) error {
-	query, err := parametersOf(r, "key")
+func (s *adminHandler) showRing(w http.ResponseWriter, r *http.Request) error {
+	query, err := parseQuery(r, "key")
 	if err != nil {
 		return err
 	}
-	_, noneMatch, err := conditions(r.Header)
+	_, noneMatch, err := parseConditions(r.Header)
 	if err != nil {
 		return err
 	}
 	key := query.Get("key")
 	if query.Has("key") && (key == "" || len(key) > kv.MaxLegacyKey) {
-		return faultf(http.StatusBadRequest, "the key in the query has %d bytes: give 1 to %d", len(key), kv.MaxLegacyKey)
+		return httpErrorf(http.StatusBadRequest, "the key in the query has %d bytes: give 1 to %d", len(key), kv.MaxLegacyKey)
 	}
 	m, err := s.cluster.AwaitRing(r.Context())
 	if err != nil {
 		return err
 	}
-	tellCluster(w, m)
-	setHeader(w, "ETag", tagOf(uint64(m.Version)))
+	setClusterHeader(w, m)
+	setHeader(w, "ETag", formatETag(uint64(m.Version)))
 	switch {
 	case noneMatch.given && noneMatch.matches(true, uint64(m.Version)):
 		return errNotModified
 	case key == "":
-		return s.room.writeJSON(w, r, m)
+		return s.limiter.writeJSON(w, r, m)
 	}
-	return s.room.writeJSON(w, r, placeOf(m, []byte(key)))
+	return s.limiter.writeJSON(w, r, locate(m, []byte(key)))
 }
 
-// place says where one key is stored.
-type place struct {
+// keyLocation says where one key is stored.
+type keyLocation struct {
 	Version   partition.Version `json:"version"`
 	Partition partition.ID      `json:"partition"`
 	Epoch     partition.Epoch   `json:"epoch"`
@@ -48,7 +48,7 @@ type place struct {
 	Target    []partition.Peer  `json:"target"` // preferred primary first
 }
 
-func placeOf(m *partition.Map, key []byte) place {
+func locate(m *partition.Map, key []byte) keyLocation {
 	id := partition.Of(key, m.Settings.Partitions)
 	row := &m.Table[id]
 	peers := func(ids ...partition.NodeID) []partition.Peer {
@@ -59,7 +59,7 @@ func placeOf(m *partition.Map, key []byte) place {
 		}
 		return all
 	}
-	return place{
+	return keyLocation{
 		Version:   m.Version,
 		Partition: id,
 		Epoch:     row.Epoch,

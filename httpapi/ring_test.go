@@ -9,9 +9,9 @@ import (
 	"pipelinedht/partition"
 )
 
-func TestRingIsPrintedWithItsVersionAsETag(t *testing.T) {
+func TestRingHasItsVersionAsETag(t *testing.T) {
 	f := start(t, httpapi.Limits{})
-	a := f.ask(t, "GET", "/dht/ring", "")
+	a := f.do(t, "GET", "/dht/ring", "")
 	a.expectHeader(t, "ETag", `"7"`)
 	a.expectHeader(t, "Content-Type", "application/json")
 	var ring struct {
@@ -30,15 +30,15 @@ func TestRingIsPrintedWithItsVersionAsETag(t *testing.T) {
 		t.Errorf("got %+v", ring)
 	}
 	for tag, status := range map[string]int{`"7"`: 304, `W/"7"`: 304, "*": 304, `"6"`: 200, `"6", "7"`: 304, "7": 400} {
-		if a := f.ask(t, "GET", "/dht/ring", "", "If-None-Match: "+tag); a.status != status {
+		if a := f.do(t, "GET", "/dht/ring", "", "If-None-Match: "+tag); a.status != status {
 			t.Errorf("If-None-Match: %s: got %d, want %d", tag, a.status, status)
 		}
 	}
 }
 
-func TestRingTellsWhereOneKeyLives(t *testing.T) {
+func TestRingLocatesOneKey(t *testing.T) {
 	f := start(t, httpapi.Limits{})
-	a := f.ask(t, "GET", "/dht/ring?key=a%2Fb%2B", "")
+	a := f.do(t, "GET", "/dht/ring?key=a%2Fb%2B", "")
 	var place struct {
 		Version, Partition int
 		Primary            struct{ Name, Address string }
@@ -54,21 +54,21 @@ func TestRingTellsWhereOneKeyLives(t *testing.T) {
 	if place.Primary.Name != "peer2" || place.Primary.Address != "peer2:9876" || place.InSync[0].Name != "peer1" || place.Target[0].Name != "peer2" {
 		t.Errorf("got %+v", place)
 	}
-	f.ask(t, "GET", "/dht/ring?key=", "").expectLine(t, 400, "0 bytes")
-	if a := f.ask(t, "GET", "/dht/ring?key="+strings.Repeat("k", 64<<10), ""); a.status != 200 { // the first release stored such keys
+	f.do(t, "GET", "/dht/ring?key=", "").expectLine(t, 400, "0 bytes")
+	if a := f.do(t, "GET", "/dht/ring?key="+strings.Repeat("k", 64<<10), ""); a.status != 200 { // the first release stored such keys
 		t.Errorf("a key of 64 KiB: got %d %q", a.status, a.body)
 	}
-	f.ask(t, "GET", "/dht/ring?key="+strings.Repeat("k", 64<<10+1), "").expectLine(t, 400, "65537 bytes")
-	f.ask(t, "GET", "/dht/ring?key=%zz", "").expectLine(t, 400, "%zz")
-	f.ask(t, "GET", "/dht/ring?keys=a", "").expectLine(t, 400, "takes key") // not the whole map
+	f.do(t, "GET", "/dht/ring?key="+strings.Repeat("k", 64<<10+1), "").expectLine(t, 400, "65537 bytes")
+	f.do(t, "GET", "/dht/ring?key=%zz", "").expectLine(t, 400, "%zz")
+	f.do(t, "GET", "/dht/ring?keys=a", "").expectLine(t, 400, "takes key") // not the whole map
 }
 
-func TestNodeWithoutAMapSaysSo(t *testing.T) {
+func TestRingIsUnavailableWithoutPartitionMap(t *testing.T) {
 	f := start(t, httpapi.Limits{})
 	f.cluster.ring = nil
-	f.ask(t, "GET", "/dht/ring", "").expectLine(t, 503, "no map yet")
-	f.ask(t, "GET", "/dht/peers", "").expectLine(t, 503, "no map yet")
-	a := f.ask(t, "PUT", "/db/k", "v", "If-Match: x")
+	f.do(t, "GET", "/dht/ring", "").expectLine(t, 503, "no map yet")
+	f.do(t, "GET", "/dht/peers", "").expectLine(t, 503, "no map yet")
+	a := f.do(t, "PUT", "/db/k", "v", "If-Match: x")
 	a.expectLine(t, 400, "If-Match")
 	a.expectHeader(t, "DHT-Served-By", "peer3")
 }

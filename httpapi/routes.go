@@ -19,7 +19,7 @@ const (
 )
 
 // routes returns the router for all paths except those of keys. A new route also needs a row in the table
-// needs, a row in both tables of docs/reference/http.md, and a cell in TestEveryRouteNeedsItsRight, which checks all
+// needs, a row in both tables of docs/reference/http.md, and a cell in TestAuthEveryRouteNeedsItsPermission, which checks all
 // three.
 func (s *Server) routes(registry *prometheus.Registry, peer http.Handler) *mux.Router {
 	const get, head, put, post = http.MethodGet, http.MethodHead, http.MethodPut, http.MethodPost
@@ -30,33 +30,33 @@ func (s *Server) routes(registry *prometheus.Registry, peer http.Handler) *mux.R
 			if s.service.Authenticates() {
 				prefix = r.URL.Query().Get("prefix")
 			}
-			s.answer(w, r, path, prefix, onlyFor(methods, h))
+			s.dispatch(w, r, path, prefix, allowMethods(methods, h))
 		})
 	}
 	route("/", s.home, get, head, http.MethodOptions) // HAProxy checks with OPTIONS whether a node is up
-	route("/help", page("text/plain; charset=utf-8", helpPage), get, head)
-	route("/openapi.json", page("application/json", openAPI), get, head)
+	route("/help", staticPage("text/plain; charset=utf-8", helpPage), get, head)
+	route("/openapi.json", staticPage("application/json", openAPI), get, head)
 	route("/ui", s.showConsole, get, head)
 	route(fileRoute, sendClientFile, get, head)
-	route("/db", s.serveTable, get, head, post)
-	route("/dht/peers", s.members.listPeers, get, head)
-	route("/dht/ring", s.members.showRing, get, head)
-	route("/dht/raft", s.members.showRaft, get, head)
+	route("/db", s.serveDB, get, head, post)
+	route("/dht/peers", s.admin.listPeers, get, head)
+	route("/dht/ring", s.admin.showRing, get, head)
+	route("/dht/raft", s.admin.showRaft, get, head)
 	route("/dht/status", s.showStatus, get, head)
-	route("/dht/join", withoutQuery(s.members.join), post, put)
-	route("/dht/leave", s.members.leave, get, post, http.MethodDelete)
-	route("/dht/config", s.members.config, get, head, post)
-	route("/dht/forget", s.members.forget, post)
-	route("/dht/recover", s.members.recover, get, head, post)
+	route("/dht/join", withoutQuery(s.admin.join), post, put)
+	route("/dht/leave", s.admin.leave, get, post, http.MethodDelete)
+	route("/dht/config", s.admin.config, get, head, post)
+	route("/dht/forget", s.admin.forget, post)
+	route("/dht/recover", s.admin.recover, get, head, post)
 	route("/healthz", func(http.ResponseWriter, *http.Request) error { return nil }, get, head)
 	route("/readyz", func(w http.ResponseWriter, r *http.Request) error {
-		tellCluster(w, s.cluster.Ring())
+		setClusterHeader(w, s.cluster.Ring())
 		return s.health(s.cluster.Ready)(w, r)
 	}, get, head)
 	page := promhttp.HandlerFor(registry, promhttp.HandlerOpts{})
 	route("/metrics", func(w http.ResponseWriter, r *http.Request) error {
-		return s.room.writeWhole(w, r, func() ([]byte, error) {
-			held := heldAnswer{ResponseWriter: w}
+		return s.limiter.writeEncoded(w, r, func() ([]byte, error) {
+			held := bufferedResponse{ResponseWriter: w}
 			page.ServeHTTP(&held, r)
 			return held.body.Bytes(), nil
 		})
@@ -64,20 +64,20 @@ func (s *Server) routes(registry *prometheus.Registry, peer http.Handler) *mux.R
 	if peer != nil {
 		router.Path(PeerPath).HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			if fromBrowser(r.Header) {
-				s.answer(w, r, PeerPath, "", notForBrowsers)
+				s.dispatch(w, r, PeerPath, "", refuseBrowser)
 				return
 			}
 			peer.ServeHTTP(peerWriter{w}, r)
 		})
 	}
 	router.NotFoundHandler = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		s.answer(w, r, otherRoute, "", notFound)
+		s.dispatch(w, r, otherRoute, "", notFound)
 	})
 	return router
 }
 
-// serveTable answers the requests for many keys.
-func (s *Server) serveTable(w http.ResponseWriter, r *http.Request) error {
+// serveDB answers the requests for many keys.
+func (s *Server) serveDB(w http.ResponseWriter, r *http.Request) error {
 	r, err := expectCluster(w, r, s.service)
 	if err != nil {
 		return err
@@ -90,20 +90,20 @@ func (s *Server) serveTable(w http.ResponseWriter, r *http.Request) error {
 	case err != nil:
 		return err
 	case q.watch:
-		return s.feeds.serve(w, r, &q)
+		return s.watches.serve(w, r, &q)
 	}
 	return s.lists.serve(w, r, &q)
 }
 
-// onlyFor returns a handler that refuses all methods but these with 405.
-func onlyFor(methods []string, h handler) handler {
+// allowMethods returns a handler that refuses all methods but these with 405.
+func allowMethods(methods []string, h handler) handler {
 	return func(w http.ResponseWriter, r *http.Request) error {
 		for _, method := range methods {
 			if r.Method == method {
 				return h(w, r)
 			}
 		}
-		return wrongMethod(w, r, strings.Join(methods, ", "))
+		return methodNotAllowed(w, r, strings.Join(methods, ", "))
 	}
 }
 
@@ -111,16 +111,16 @@ func onlyFor(methods []string, h handler) handler {
 // or its cluster pass over them, because monitoring adds some of its own.
 func withoutQuery(h handler) handler {
 	return func(w http.ResponseWriter, r *http.Request) error {
-		if _, err := parametersOf(r); err != nil {
+		if _, err := parseQuery(r); err != nil {
 			return err
 		}
 		return h(w, r)
 	}
 }
 
-func wrongMethod(w http.ResponseWriter, r *http.Request, allowed string) error {
+func methodNotAllowed(w http.ResponseWriter, r *http.Request, allowed string) error {
 	w.Header().Set("Allow", allowed)
-	return faultf(http.StatusMethodNotAllowed, "%s is not allowed here: use %s", shorten(r.Method), allowed)
+	return httpErrorf(http.StatusMethodNotAllowed, "%s is not allowed here: use %s", shorten(r.Method), allowed)
 }
 
 func notFound(w http.ResponseWriter, r *http.Request) error {
@@ -128,5 +128,5 @@ func notFound(w http.ResponseWriter, r *http.Request) error {
 		w.Header().Set("Location", "../ui")
 		return errSeeConsole
 	}
-	return faultf(http.StatusNotFound, "there is no %s here: values are at /db/{key}, and /help names the other paths", shorten(r.URL.EscapedPath()))
+	return httpErrorf(http.StatusNotFound, "there is no %s here: values are at /db/{key}, and /help names the other paths", shorten(r.URL.EscapedPath()))
 }

@@ -10,15 +10,15 @@ import (
 	"pipelinedht/httpapi"
 )
 
-func TestRoutesThatDoNotExist(t *testing.T) {
+func TestUnknownRoutesGet404(t *testing.T) {
 	f := start(t, httpapi.Limits{})
 	for _, path := range []string{"/nothing", "/db.", "/DB/k", "/dht", "/dht/", "/dht/peers/", "/dht%2Fpeers", "//", "/./", "/dht/../db", "/dht/peer"} {
-		f.ask(t, "GET", path, "").expectLine(t, 404, "there is no", "/help")
+		f.do(t, "GET", path, "").expectLine(t, 404, "there is no", "/help")
 	}
-	f.ask(t, "GET", "/"+strings.Repeat("x", 10_000), "").expectLine(t, 404, "xxx... here")
+	f.do(t, "GET", "/"+strings.Repeat("x", 10_000), "").expectLine(t, 404, "xxx... here")
 }
 
-func TestMethodsThatRoutesDoNotHave(t *testing.T) {
+func TestUnknownMethodsGet405(t *testing.T) {
 	f := start(t, httpapi.Limits{})
 	for path, allow := range map[string]string{
 		"/db": "GET, HEAD, POST", "/dht/peers": "GET, HEAD", "/dht/ring": "GET, HEAD", "/dht/raft": "GET, HEAD",
@@ -27,7 +27,7 @@ func TestMethodsThatRoutesDoNotHave(t *testing.T) {
 		"/readyz": "GET, HEAD", "/metrics": "GET, HEAD", "/db/k": "GET, HEAD, PUT, POST, PATCH, DELETE, LOCK, UNLOCK",
 	} {
 		for _, method := range []string{"TRACE", "OPTIONS", "BREW"} {
-			a := f.ask(t, method, path, "")
+			a := f.do(t, method, path, "")
 			a.expectLine(t, 405, method+" is not allowed here: use "+allow)
 			a.expectHeader(t, "Allow", allow)
 		}

@@ -48,25 +48,25 @@ type Config struct {
 
 // Server answers the HTTP requests of one node.
 type Server struct {
-	name    string
-	cluster Cluster
-	hosts   []string // Config.BrowserHosts
-	origins origins
-	service *kv.Service
+	name         string
+	cluster      Cluster
+	browserHosts []string // Config.BrowserHosts
+	origins      origins
+	service      *kv.Service
 
 	http    *http.Server
 	router  *mux.Router // every route but /db/{key}
 	metrics *metrics
-	clients *connections
-	room    *capacity
+	conns   *connections
+	limiter *limiter
 	audit   *auditor
 
 	// The handlers.
-	keys    *keys
-	lists   *lists
-	feeds   *feeds
-	batches *batches
-	members *members
+	keys    *keyHandler
+	lists   *listHandler
+	watches *watchHandler
+	batches *batchHandler
+	admin   *adminHandler
 
 	base   context.Context         // of every request
 	cancel context.CancelCauseFunc // ends base
@@ -91,34 +91,34 @@ func New(cfg Config) *Server {
 		cfg.Logger = slog.Default()
 	}
 	s := &Server{
-		name:    cfg.Name,
-		cluster: cfg.Cluster,
-		hosts:   cfg.BrowserHosts,
-		origins: newOrigins(cfg.AllowOrigins),
-		service: cfg.Service,
-		clients: newConnections(cfg.Service.Limits().Connections),
-		room:    newCapacity(cfg.Service),
-		audit:   newAuditor(cfg.Service, cfg.Logger),
+		name:         cfg.Name,
+		cluster:      cfg.Cluster,
+		browserHosts: cfg.BrowserHosts,
+		origins:      newOrigins(cfg.AllowOrigins),
+		service:      cfg.Service,
+		conns:        newConnections(cfg.Service.Limits().Connections),
+		limiter:      newLimiter(cfg.Service),
+		audit:        newAuditor(cfg.Service, cfg.Logger),
 	}
-	s.metrics = newMetrics(cfg.Registry, s.clients)
+	s.metrics = newMetrics(cfg.Registry, s.conns)
 	s.base, s.cancel = context.WithCancelCause(context.Background())
 
-	s.keys = &keys{cfg.Name, s.service, cfg.Cluster, s.room, s.clients}
-	s.lists = &lists{s.service}
-	s.feeds = &feeds{s.service, s.metrics.feeds}
-	s.batches = &batches{s.service, s.keys}
-	s.members = &members{cfg.Cluster, s.room}
+	s.keys = &keyHandler{cfg.Name, s.service, cfg.Cluster, s.limiter, s.conns}
+	s.lists = &listHandler{s.service}
+	s.watches = &watchHandler{s.service, s.metrics.watches}
+	s.batches = &batchHandler{s.service, s.keys}
+	s.admin = &adminHandler{cfg.Cluster, s.limiter}
 	s.router = s.routes(cfg.Registry, cfg.Peer)
 	s.http = &http.Server{
 		Handler:           http.HandlerFunc(s.serveNetHTTP),
 		ReadHeaderTimeout: headerTimeout,
 		ReadTimeout:       requestTimeout,
-		WriteTimeout:      answerTimeout,
+		WriteTimeout:      responseTimeout,
 		IdleTimeout:       idleTimeout,
-		MaxHeaderBytes:    maxHeader,
-		ConnState:         s.clients.changed,
+		MaxHeaderBytes:    maxHeaderBytes,
+		ConnState:         s.conns.onConnState,
 		BaseContext:       func(net.Listener) context.Context { return s.base },
-		ConnContext:       func(ctx context.Context, c net.Conn) context.Context { return context.WithValue(ctx, clientKey{}, c) },
+		ConnContext:       func(ctx context.Context, c net.Conn) context.Context { return context.WithValue(ctx, connKey{}, c) },
 		ErrorLog:          newErrorLog(cfg.Logger),
 	}
 	return s
@@ -147,7 +147,7 @@ func (s *Server) Drain() { s.service.Drain() }
 func (s *Server) Shutdown(ctx context.Context) error {
 	s.Drain()
 	err := s.stopListening()
-	late := s.clients.end(ctx)
+	late := s.conns.awaitClosed(ctx)
 	if late != nil {
 		late = fmt.Errorf("some requests took too long, and were cut off: %w", late)
 	}
@@ -174,5 +174,5 @@ func (s *Server) Close() error {
 	s.cancel(errClosed)
 	s.Drain()
 	err := s.http.Close()
-	return errors.Join(err, s.clients.end(context.Background()))
+	return errors.Join(err, s.conns.awaitClosed(context.Background()))
 }

@@ -8,7 +8,7 @@ import (
 	"pipelinedht/httpapi"
 )
 
-func TestCloseEndsTheRequestsUnderWayAndWaitsForThem(t *testing.T) {
+func TestCloseCancelsAndAwaitsRequestsInFlight(t *testing.T) {
 	f := start(t, httpapi.Limits{})
 	f.table.block, f.table.entered = make(chan struct{}), make(chan struct{})
 	c := f.dial(t)
@@ -23,7 +23,7 @@ func TestCloseEndsTheRequestsUnderWayAndWaitsForThem(t *testing.T) {
 	c.expectEnd()
 }
 
-func TestShutdownLetsTheRequestsUnderWayFinish(t *testing.T) {
+func TestShutdownLetsRequestsInFlightFinish(t *testing.T) {
 	simulated(t, httpapi.Limits{}, func(t *testing.T, f *fixture) {
 		f.table.set("k", "v", 5)
 		idle, idlePlain, busy := f.dial(t), f.dial(t), f.dial(t)
@@ -46,7 +46,7 @@ func TestShutdownLetsTheRequestsUnderWayFinish(t *testing.T) {
 	})
 }
 
-func TestShutdownDoesNotWaitForClientsThatSayNothing(t *testing.T) {
+func TestShutdownDoesNotWaitForSilentClients(t *testing.T) {
 	for _, said := range []string{"", "GET /healthz HT", "GET /healthz HTTP/1.1\r\nHost: x\r\n"} {
 		simulated(t, httpapi.Limits{}, func(t *testing.T, f *fixture) {
 			c := f.dial(t)
@@ -64,7 +64,7 @@ func TestShutdownDoesNotWaitForClientsThatSayNothing(t *testing.T) {
 }
 
 // Programs open connections in advance. One that was never used is no request that was cut off.
-func TestAConnectionWithoutARequestIsNoFailureOfAShortShutdown(t *testing.T) {
+func TestShutdownIgnoresUnusedConnection(t *testing.T) {
 	simulated(t, httpapi.Limits{}, func(t *testing.T, f *fixture) {
 		c := f.dial(t)
 		ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
@@ -76,7 +76,7 @@ func TestAConnectionWithoutARequestIsNoFailureOfAShortShutdown(t *testing.T) {
 	})
 }
 
-func TestShutdownAnswersAClientThatHasJustConnected(t *testing.T) {
+func TestShutdownServesClientThatHasJustConnected(t *testing.T) {
 	simulated(t, httpapi.Limits{}, func(t *testing.T, f *fixture) {
 		c := f.dial(t)
 		stopped := make(chan error, 1)
@@ -90,7 +90,7 @@ func TestShutdownAnswersAClientThatHasJustConnected(t *testing.T) {
 	})
 }
 
-func TestADrainingServerAnswersAndEndsItsConnections(t *testing.T) {
+func TestDrainRespondsAndClosesConnections(t *testing.T) {
 	f := start(t, httpapi.Limits{})
 	f.table.set("k", "v", 5)
 	c := f.dial(t)

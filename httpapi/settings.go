@@ -27,7 +27,7 @@ type settingsBody struct {
 }
 
 // config responds with the cluster's settings. A POST changes those that its query names first.
-func (s *members) config(w http.ResponseWriter, r *http.Request) error {
+func (s *adminHandler) config(w http.ResponseWriter, r *http.Request) error {
 	handle := s.readSettings
 	if r.Method == http.MethodPost {
 		handle = s.changeSettings
@@ -37,13 +37,13 @@ func (s *members) config(w http.ResponseWriter, r *http.Request) error {
 		return err
 	}
 	now := report.Settings
-	return s.room.writeJSON(w, r, settingsBody{now.Name, now.Partitions, now.Replicas, MissingStatus(now), report.Notes})
+	return s.limiter.writeJSON(w, r, settingsBody{now.Name, now.Partitions, now.Replicas, MissingStatus(now), report.Notes})
 }
 
-func (s *members) readSettings(r *http.Request) (SettingsReport, error) {
+func (s *adminHandler) readSettings(r *http.Request) (SettingsReport, error) {
 	// Without this check, a forgotten -X POST would look like a change that has succeeded.
 	if query := r.URL.Query(); query.Has("replicas") || query.Has("missing") {
-		return SettingsReport{}, faultf(http.StatusBadRequest, "%s only reads the settings: send a POST to change them", r.Method)
+		return SettingsReport{}, httpErrorf(http.StatusBadRequest, "%s only reads the settings: send a POST to change them", r.Method)
 	}
 	m, err := s.cluster.AwaitRing(r.Context())
 	if err != nil {
@@ -52,14 +52,14 @@ func (s *members) readSettings(r *http.Request) (SettingsReport, error) {
 	return SettingsReport{Settings: m.Settings}, nil
 }
 
-func (s *members) changeSettings(r *http.Request) (SettingsReport, error) {
+func (s *adminHandler) changeSettings(r *http.Request) (SettingsReport, error) {
 	change, err := parseSettingsChange(r)
 	if err != nil {
 		return SettingsReport{}, err
 	}
 	cluster, ok := s.cluster.(Configurer)
 	if !ok {
-		return SettingsReport{}, faultf(http.StatusNotImplemented, "this server cannot change its cluster's settings")
+		return SettingsReport{}, httpErrorf(http.StatusNotImplemented, "this server cannot change its cluster's settings")
 	}
 	return cluster.Configure(r.Context(), change)
 }
@@ -67,24 +67,24 @@ func (s *members) changeSettings(r *http.Request) (SettingsReport, error) {
 func parseSettingsChange(r *http.Request) (change SettingsChange, err error) {
 	for _, fixed := range []string{"cluster", "partitions"} {
 		if r.URL.Query().Has(fixed) {
-			return change, faultf(http.StatusBadRequest, "%s is fixed at bootstrap: only replicas and missing can be changed", fixed)
+			return change, httpErrorf(http.StatusBadRequest, "%s is fixed at bootstrap: only replicas and missing can be changed", fixed)
 		}
 	}
-	query, err := parametersOf(r, "replicas", "missing")
+	query, err := parseQuery(r, "replicas", "missing")
 	if err != nil {
 		return change, err
 	}
 	if len(query) == 0 || r.ContentLength > 0 {
-		return change, faultf(http.StatusBadRequest, "give the new settings in the query, and no body: ?replicas=5 or ?missing=404")
+		return change, httpErrorf(http.StatusBadRequest, "give the new settings in the query, and no body: ?replicas=5 or ?missing=404")
 	}
 	if text := query.Get("replicas"); query.Has("replicas") {
 		if change.Replicas, err = strconv.Atoi(text); err != nil || change.Replicas < 1 || change.Replicas > partition.MaxReplicas {
-			return change, faultf(http.StatusBadRequest, "replicas=%q: give 1 to %d", shorten(text), partition.MaxReplicas)
+			return change, httpErrorf(http.StatusBadRequest, "replicas=%q: give 1 to %d", shorten(text), partition.MaxReplicas)
 		}
 	}
 	if text := query.Get("missing"); query.Has("missing") {
 		if change.Missing, err = strconv.Atoi(text); err != nil || change.Missing != http.StatusOK && change.Missing != http.StatusNotFound {
-			return change, faultf(http.StatusBadRequest, "missing=%q: give 200 or 404", shorten(text))
+			return change, httpErrorf(http.StatusBadRequest, "missing=%q: give 200 or 404", shorten(text))
 		}
 	}
 	return change, nil

@@ -12,13 +12,13 @@ import (
 func TestSettingsAreShownAndChanged(t *testing.T) {
 	f := start(t, httpapi.Limits{})
 	const body = `{"cluster":"","partitions":%d,"replicas":%d,"missing":%d%s}` + "\n"
-	f.ask(t, "GET", "/dht/config", "").expect(t, 200, fmt.Sprintf(body, fakePartitions, 2, 200, ""))
-	f.ask(t, "POST", "/dht/config?replicas=5&missing=404", "").expect(t, 200, fmt.Sprintf(body, fakePartitions, 5, 404, `,"notes":["noted"]`))
+	f.do(t, "GET", "/dht/config", "").expect(t, 200, fmt.Sprintf(body, fakePartitions, 2, 200, ""))
+	f.do(t, "POST", "/dht/config?replicas=5&missing=404", "").expect(t, 200, fmt.Sprintf(body, fakePartitions, 5, 404, `,"notes":["noted"]`))
 	if want := []httpapi.SettingsChange{{Replicas: 5, Missing: 404}}; !slices.Equal(f.cluster.changes, want) {
 		t.Errorf("changes: got %v, want %v", f.cluster.changes, want)
 	}
 	f.cluster.fail = fmt.Errorf("%w: 7 replicas do not fit", httpapi.ErrConflict)
-	f.ask(t, "POST", "/dht/config?replicas=7", "").expectLine(t, 409, "do not fit")
+	f.do(t, "POST", "/dht/config?replicas=7", "").expectLine(t, 409, "do not fit")
 }
 
 func TestBadSettingsChangeNothing(t *testing.T) {
@@ -35,17 +35,17 @@ func TestBadSettingsChangeNothing(t *testing.T) {
 		"?partitions=64":         "fixed at bootstrap",
 		"?replica=5":             "takes replicas, missing",
 	} {
-		f.ask(t, "POST", "/dht/config"+query, "").expectLine(t, 400, words)
+		f.do(t, "POST", "/dht/config"+query, "").expectLine(t, 400, words)
 	}
-	f.ask(t, "POST", "/dht/config?missing=404", "replicas=5").expectLine(t, 400, "and no body")
-	f.ask(t, "GET", "/dht/config?replicas=5", "").expectLine(t, 400, "send a POST")
+	f.do(t, "POST", "/dht/config?missing=404", "replicas=5").expectLine(t, 400, "and no body")
+	f.do(t, "GET", "/dht/config?replicas=5", "").expectLine(t, 400, "send a POST")
 	if f.cluster.changes != nil {
 		t.Errorf("changes: got %v, want none", f.cluster.changes)
 	}
 }
 
 // A program that embeds the server may have a Cluster without the newer interfaces.
-func TestAClusterWithoutTheNewerMethodsSaysSo(t *testing.T) {
+func TestClusterWithoutOptionalMethodsGets501(t *testing.T) {
 	server := httpapi.New(httpapi.Config{Cluster: struct{ httpapi.Cluster }{newFakeCluster()}})
 	defer server.Close()
 	for method, path := range map[string]string{"POST": "/dht/config?replicas=5", "DELETE": "/dht/leave"} {

@@ -12,40 +12,40 @@ import (
 
 // serveSnapshot streams all records that a partition had at one moment. The first line has the number of the
 // partition and the time.
-func (s *lists) serveSnapshot(w http.ResponseWriter, r *http.Request, l *partition.Listing) error {
+func (s *listHandler) serveSnapshot(w http.ResponseWriter, r *http.Request, l *partition.Listing) error {
 	snapshot, err := s.service.Snapshot(callerOf(s.service, r), l.Partitions[0], l.Prefix)
 	if err != nil {
 		return err
 	}
 	defer snapshot.Close()
-	waitWithoutEnd(w)
+	clearDeadlines(w)
 	out := listingWriter{
-		loader: snapshot.Loader, ctx: r.Context(), form: formLines, values: true, before: "\n",
+		loader: snapshot.Loader, ctx: r.Context(), format: formatLines, values: true, before: "\n",
 		// A short snapshot gets a length. A long one would take much memory, and its last line shows that it
 		// is complete.
-		client: pacedWriter{w: w, room: kv.SmallValue},
+		client: streamWriter{w: w, holdBytes: kv.SmallValue},
 	}
 	out.buf = bufio.NewWriterSize(&out.client, listingBuffer)
 	w.Header().Set("Content-Type", out.contentType())
 	if r.Method == http.MethodHead {
 		return nil
 	}
-	begun := false
-	err = snapshot.Read(r.Context(), out.client.hurry, func(page partition.Page) error {
-		if !begun {
-			begun = true
+	started := false
+	err = snapshot.Read(r.Context(), out.client.setUrgent, func(page partition.Page) error {
+		if !started {
+			started = true
 			fmt.Fprintf(out.buf, `{"event":"snapshot","partition":%d,"cluster":%q,"time":%q,"end":%q}`,
 				l.Partitions[0], page.Cluster, time.Now().UTC().Format(time.RFC3339), snapshotEnd)
 		}
-		return out.items(page.Items)
+		return out.writeItems(page.Items)
 	})
-	if !begun {
+	if !started {
 		return err
 	}
 	if err == nil {
 		out.buf.WriteString(snapshotEnd + "\n")
 	}
-	return out.end(err)
+	return out.finish(err)
 }
 
 // snapshotEnd is added to the last line of a snapshot, and to no other line. The first line announces it. So

@@ -10,12 +10,12 @@ import (
 	"pipelinedht/partition"
 )
 
-func TestASnapshotThatBreaksOffIsNotTakenForTheWhole(t *testing.T) {
+func TestSnapshotTruncationIsDetectable(t *testing.T) {
 	f := start(t, httpapi.Limits{ValueBytes: 1 << 20, LargeBytes: 1 << 20})
 	large := strings.Repeat("v", 1<<20)
 	f.table.set("a", large, 7)
 	f.table.set("b", "", 8)
-	got := f.ask(t, "GET", "/db?partition=1&snapshot", "")
+	got := f.do(t, "GET", "/db?partition=1&snapshot", "")
 	first, rest, _ := strings.Cut(got.body, "\n")
 	if got.status != 200 || !strings.HasPrefix(first, `{"event":"snapshot","partition":1,"cluster":"00000000000000c1","time":"2`) ||
 		!strings.HasPrefix(rest, `{"key":"a","value":"`+large+`","etag":"7",`) || !strings.Contains(rest, `{"key":"b","value":"","etag":"8",`) {
@@ -32,12 +32,12 @@ func TestASnapshotThatBreaksOffIsNotTakenForTheWhole(t *testing.T) {
 		t.Errorf("a snapshot of which a part failed ended after %d bytes as if it were whole", n)
 	}
 	f.table.fail = partition.ErrUnavailable
-	f.ask(t, "GET", "/db?partition=1&snapshot", "").expectLine(t, 503, "unavailable")
+	f.do(t, "GET", "/db?partition=1&snapshot", "").expectLine(t, 503, "unavailable")
 }
 
 // A Table that was written for an earlier release knows no prefix. All keys would be more than the client may
 // read.
-func TestAPrefixOfASnapshotIsNeverIgnored(t *testing.T) {
+func TestSnapshotPrefixIsNeverIgnored(t *testing.T) {
 	f := start(t, httpapi.Limits{})
-	f.ask(t, "GET", "/db?partition=0&snapshot&prefix=a", "").expectLine(t, 501, "prefix")
+	f.do(t, "GET", "/db?partition=0&snapshot&prefix=a", "").expectLine(t, 501, "prefix")
 }

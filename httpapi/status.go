@@ -6,9 +6,9 @@ import (
 	"pipelinedht/partition/kv"
 )
 
-// kindOf returns the name that Load uses for the requests to a route. It returns "" if they are not about
+// loadKind returns the name that Load uses for the requests to a route. It returns "" if they are not about
 // keys.
-func kindOf(route, method string) string {
+func loadKind(route, method string) string {
 	isRead := method == http.MethodGet || method == http.MethodHead
 	switch {
 	case route == keyRoute && isRead:
@@ -27,7 +27,7 @@ func kindOf(route, method string) string {
 // are requests for several keys. A kind without requests is left out.
 func (s *Server) Load() map[string]*Load {
 	loads := make(map[string]*Load)
-	families, err := s.metrics.ofRequests.Gather()
+	families, err := s.metrics.requestRegistry.Gather()
 	if err != nil { // two series have the same name, which is a mistake in this package
 		panic(err)
 	}
@@ -37,7 +37,7 @@ func (s *Server) Load() map[string]*Load {
 			for _, pair := range series.GetLabel() {
 				label[pair.GetName()] = pair.GetValue()
 			}
-			kind := kindOf(label["route"], label["method"])
+			kind := loadKind(label["route"], label["method"])
 			if kind == "" {
 				continue
 			}
@@ -67,7 +67,7 @@ func (s *Server) Load() map[string]*Load {
 // Usage returns the usage of this node, and how many clients are connected.
 func (s *Server) Usage() (u Usage, connections int) {
 	clients := make(map[Client]int)
-	for _, c := range s.clients.list() {
+	for _, c := range s.conns.list() {
 		clients[Client{Name: c.identity.Name(), Address: hostOf(c.RemoteAddr().String())}]++
 		connections++
 	}
@@ -78,5 +78,5 @@ func (s *Server) Usage() (u Usage, connections int) {
 // keys it has only those that the client may read.
 func (s *Server) showStatus(w http.ResponseWriter, r *http.Request) error {
 	mayRead := func(key string) bool { return s.authorize(r, kv.ReadKeys, key) == nil }
-	return s.room.writeJSON(w, r, s.cluster.Status(r.Context(), mayRead))
+	return s.limiter.writeJSON(w, r, s.cluster.Status(r.Context(), mayRead))
 }

@@ -46,7 +46,7 @@ func TestHotKeysAreFoundInAnyTraffic(t *testing.T) {
 }
 
 // A client may see the state of a cluster, but not all of its keys.
-func TestTheStatusHasOnlyKeysThatItsClientMayRead(t *testing.T) {
+func TestStatusShowsOnlyReadableHotKeys(t *testing.T) {
 	file := newTokenFile(t, map[string]string{"watcher": "metrics", "reader": "metrics read:a/"})
 	f := startWith(t, httpapi.Config{Access: file.open()})
 	with := func(name string) string { return "Authorization: Bearer " + file.tokens[name] }
@@ -71,9 +71,9 @@ func TestTheStatusHasOnlyKeysThatItsClientMayRead(t *testing.T) {
 	if len(u.Clients) != 2 || u.Clients[0].Connections != 500 || u.Clients[1].Connections != 2 || u.HotKeys[0].Key != "b/k" {
 		t.Errorf("the usage of two nodes: got %+v", u)
 	}
-	f.cluster.says = u
+	f.cluster.status = u
 	for name, want := range map[string]bool{"watcher": false, "reader": true} {
-		body := f.ask(t, "GET", "/dht/status", "", with(name)).body
+		body := f.do(t, "GET", "/dht/status", "", with(name)).body
 		if strings.Contains(body, "YS9r/w==") != want || strings.Contains(body, "b/k") || !strings.Contains(body, "::1") {
 			t.Errorf("%s: got %s", name, body)
 		}
@@ -82,8 +82,8 @@ func TestTheStatusHasOnlyKeysThatItsClientMayRead(t *testing.T) {
 
 func TestStatusIsJSON(t *testing.T) {
 	f := start(t, httpapi.Limits{})
-	f.ask(t, "GET", "/dht/raft", "").expect(t, 200, `{"state":"leader","term":4}`+"\n")
-	a := f.ask(t, "GET", "/dht/status", "")
+	f.do(t, "GET", "/dht/raft", "").expect(t, 200, `{"state":"leader","term":4}`+"\n")
+	a := f.do(t, "GET", "/dht/status", "")
 	a.expect(t, 200, `{"name":"peer3"}`+"\n")
 	a.expectHeader(t, "Content-Type", "application/json")
 }

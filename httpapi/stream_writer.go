@@ -7,39 +7,39 @@ import (
 	"time"
 )
 
-// pacedWriter gives the client answerTimeout for each listingBuffer that it writes. In a hurry, because a
-// large value takes memory, it gives pieceTimeout for each pieceBytes.
+// streamWriter gives the client responseTimeout for each listingBuffer that it writes. In a hurry, because a
+// large value takes memory, it gives quantumTimeout for each quantumBytes.
 //
 // It holds the beginning of an answer back. If this is the whole answer, it sets a Content-Length, so that
 // every reader can check that the answer is complete.
-type pacedWriter struct {
-	w       http.ResponseWriter
-	held    []byte
-	room    int  // bytes that may still be held back
-	begun   bool // something was sent
-	hurried bool
-	left    int // until the next deadline
+type streamWriter struct {
+	w         http.ResponseWriter
+	held      []byte
+	holdBytes int  // bytes that may still be held back
+	started   bool // something was sent
+	urgent    bool
+	left      int // until the next deadline
 }
 
-func (p *pacedWriter) hurry(on bool) { p.hurried, p.left = on, 0 }
+func (p *streamWriter) setUrgent(on bool) { p.urgent, p.left = on, 0 }
 
-func (p *pacedWriter) Write(b []byte) (int, error) {
-	if len(b) <= p.room {
-		p.held, p.room = append(p.held, b...), p.room-len(b)
+func (p *streamWriter) Write(b []byte) (int, error) {
+	if len(b) <= p.holdBytes {
+		p.held, p.holdBytes = append(p.held, b...), p.holdBytes-len(b)
 		return len(b), nil
 	}
-	if err := p.release(); err != nil {
+	if err := p.sendHeld(); err != nil {
 		return 0, err
 	}
 	return p.send(b)
 }
 
-// release sends the bytes that were held back. After it, nothing is held back any more.
-func (p *pacedWriter) release() error {
+// sendHeld sends the bytes that were held back. After it, nothing is held back any more.
+func (p *streamWriter) sendHeld() error {
 	held := p.held
-	p.held, p.room = nil, 0
-	for piece := range slices.Chunk(held, listingBuffer) {
-		if _, err := p.send(piece); err != nil {
+	p.held, p.holdBytes = nil, 0
+	for quantum := range slices.Chunk(held, listingBuffer) {
+		if _, err := p.send(quantum); err != nil {
 			return err
 		}
 	}
@@ -47,21 +47,21 @@ func (p *pacedWriter) release() error {
 }
 
 // finish sends the rest when the whole answer is written.
-func (p *pacedWriter) finish() error {
-	if !p.begun {
+func (p *streamWriter) finish() error {
+	if !p.started {
 		p.w.Header().Set("Content-Length", strconv.Itoa(len(p.held)))
 	}
-	return p.release()
+	return p.sendHeld()
 }
 
-func (p *pacedWriter) send(b []byte) (int, error) {
-	p.begun = true
+func (p *streamWriter) send(b []byte) (int, error) {
+	p.started = true
 	if p.left <= 0 {
-		piece, timeout := listingBuffer, answerTimeout
-		if p.hurried {
-			piece, timeout = pieceBytes, pieceTimeout
+		quantum, timeout := listingBuffer, responseTimeout
+		if p.urgent {
+			quantum, timeout = quantumBytes, quantumTimeout
 		}
-		p.left = piece
+		p.left = quantum
 		// Only the ResponseWriters of tests have no deadlines.
 		_ = http.NewResponseController(p.w).SetWriteDeadline(time.Now().Add(timeout))
 	}

@@ -18,32 +18,32 @@ import (
 // The connection may close normally again when the handler has returned and the kernel has the whole answer.
 // HTTP/1.1 does not need this, because the last chunk marks the end.
 
-// endingAnswer is an answer in HTTP/1.0.
-type endingAnswer struct {
+// truncationGuard is an answer in HTTP/1.0.
+type truncationGuard struct {
 	http.ResponseWriter
-	client *clientConn
-	size   int  // bytes of the body so far
-	sent   bool // the handler has flushed the answer
-	failed bool // some of it could not be sent
+	client  *clientConn
+	size    int  // bytes of the body so far
+	flushed bool // the handler has flushed the answer
+	failed  bool // some of it could not be sent
 }
 
-// heldByNetHTTP is how many bytes of an answer net/http holds back at most, to give the answer a
+// netHTTPBuffer is how many bytes of an answer net/http holds back at most, to give the answer a
 // Content-Length.
-const heldByNetHTTP = 2048
+const netHTTPBuffer = 2048
 
-// beginEnding begins an answer in HTTP/1.0. The caller calls end when the handler has returned, but not after
+// guardTruncation begins an answer in HTTP/1.0. The caller calls end when the handler has returned, but not after
 // a panic.
-func beginEnding(w http.ResponseWriter, client *clientConn) *endingAnswer {
+func guardTruncation(w http.ResponseWriter, client *clientConn) *truncationGuard {
 	client.unfinished.Store(true)
 	client.linger(0)
-	return &endingAnswer{ResponseWriter: w, client: client}
+	return &truncationGuard{ResponseWriter: w, client: client}
 }
 
 // Unwrap is for http.ResponseController.
-func (a *endingAnswer) Unwrap() http.ResponseWriter { return a.ResponseWriter }
+func (a *truncationGuard) Unwrap() http.ResponseWriter { return a.ResponseWriter }
 
 // Write implements io.Writer.
-func (a *endingAnswer) Write(p []byte) (int, error) {
+func (a *truncationGuard) Write(p []byte) (int, error) {
 	n, err := a.ResponseWriter.Write(p)
 	a.size += n
 	a.failed = a.failed || err != nil
@@ -51,17 +51,17 @@ func (a *endingAnswer) Write(p []byte) (int, error) {
 }
 
 // FlushError is for http.ResponseController.
-func (a *endingAnswer) FlushError() error {
-	a.sent = true
+func (a *truncationGuard) FlushError() error {
+	a.flushed = true
 	err := http.NewResponseController(a.ResponseWriter).Flush()
 	a.failed = a.failed || err != nil
 	return err
 }
 
-// end lets the connection close normally again, if the whole answer is on its way. An answer that net/http
+// finish lets the connection close normally again, if the whole answer is on its way. An answer that net/http
 // still holds back gets a Content-Length. So end does not flush it, because it would then have none.
-func (a *endingAnswer) end() {
-	if a.sent || a.size > heldByNetHTTP {
+func (a *truncationGuard) finish() {
+	if a.flushed || a.size > netHTTPBuffer {
 		_ = a.FlushError()
 	}
 	if !a.failed {
@@ -90,16 +90,16 @@ func socketOf(nc net.Conn) net.Conn {
 	}
 }
 
-// noTLS is longer than a record of TLS can be. So it also breaks a record that was sent in part.
-var noTLS [17 << 10]byte
+// invalidTLS is longer than a record of TLS can be. So it also breaks a record that was sent in part.
+var invalidTLS [17 << 10]byte
 
-// breakTLS sends bytes that are not valid TLS, and closes the socket. A client that does not read only gets a
+// abortTLS sends bytes that are not valid TLS, and closes the socket. A client that does not read only gets a
 // reset.
-func (c *clientConn) breakTLS() {
+func (c *clientConn) abortTLS() {
 	const patience = time.Second
 	socket := socketOf(c.Conn)
 	_ = socket.SetWriteDeadline(time.Now().Add(patience))
-	if _, err := socket.Write(noTLS[:]); err == nil {
+	if _, err := socket.Write(invalidTLS[:]); err == nil {
 		c.linger(-1) // otherwise the kernel would drop these bytes
 	}
 	_ = socket.Close()

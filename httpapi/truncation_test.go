@@ -22,9 +22,9 @@ import (
 	"pipelinedht/httpapi"
 )
 
-// ask10 sends a request in HTTP/1.0. It returns the answer and the error that ended its body, which is nil if
+// do10 sends a request in HTTP/1.0. It returns the answer and the error that ended its body, which is nil if
 // the answer looks complete.
-func (f *fixture) ask10(t *testing.T, request string) (a answer, end error) {
+func (f *fixture) do10(t *testing.T, request string) (a response, end error) {
 	t.Helper()
 	c := f.dial(t)
 	defer c.Close()
@@ -34,14 +34,14 @@ func (f *fixture) ask10(t *testing.T, request string) (a answer, end error) {
 		t.Fatal(err)
 	}
 	body, err := io.ReadAll(resp.Body)
-	return answer{resp.StatusCode, resp.Header, string(body)}, err
+	return response{resp.StatusCode, resp.Header, string(body)}, err
 }
 
 func get10(target string) string { return "GET " + target + " HTTP/1.0\r\nHost: node\r\n\r\n" }
 
 // Without a length, the end of the connection is the end of an answer to HTTP/1.0, and a proxy cannot tell
 // whether it is the right one.
-func TestWhatFitsIntoMemoryHasALength(t *testing.T) {
+func TestHTTP10BufferedResponseHasContentLength(t *testing.T) {
 	f := start(t, httpapi.Limits{})
 	for i := range 500 {
 		f.table.set(fmt.Sprintf("key%03d", i), "v", 1)
@@ -56,7 +56,7 @@ func TestWhatFitsIntoMemoryHasALength(t *testing.T) {
 		for _, accept := range []string{"*/*", "application/json"} {
 			for _, proto := range []string{"1.0", "1.1"} {
 				request := "GET " + target + " HTTP/" + proto + "\r\nHost: node\r\nAccept: " + accept + "\r\nConnection: close\r\n\r\n"
-				a, err := f.ask10(t, request)
+				a, err := f.do10(t, request)
 				if length := a.header.Get("Content-Length"); length != strconv.Itoa(len(a.body)) || err != nil {
 					t.Errorf("%.50s as %s: got %d bytes, %v, with the length %q", request, accept, len(a.body), err, length)
 				}
@@ -76,37 +76,37 @@ func (f *fixture) longList() (whole string) {
 	return text.String()
 }
 
-// breakOff makes the next list break off behind its first page.
-func (f *fixture) breakOff(on bool) {
+// truncatedList makes the next list break off behind its first page.
+func (f *fixture) truncatedList(on bool) {
 	f.table.mu.Lock()
 	defer f.table.mu.Unlock()
 	f.table.listings, f.table.failLater = nil, on
 }
 
-func TestAListThatBreaksOffResetsItsConnection(t *testing.T) {
+func TestHTTP10TruncatedListingResetsConnection(t *testing.T) {
 	f := start(t, httpapi.Limits{})
 	want := f.longList()
-	if a, err := f.ask10(t, get10("/db?prefix=")); err != nil || a.body != want {
+	if a, err := f.do10(t, get10("/db?prefix=")); err != nil || a.body != want {
 		t.Errorf("a whole list: got %d of %d bytes, %v", len(a.body), len(want), err)
 	}
 	f.table.set("a", strings.Repeat("v", 100_000), 1) // more than the server holds back of a snapshot
 	for _, target := range []string{"/db?prefix=", "/db", "/db?values", "/db?partition=1&snapshot"} {
-		f.breakOff(true)
-		if a, err := f.ask10(t, get10(target)); !errors.Is(err, syscall.ECONNRESET) {
+		f.truncatedList(true)
+		if a, err := f.do10(t, get10(target)); !errors.Is(err, syscall.ECONNRESET) {
 			t.Errorf("%s: %d bytes end with %v, as if that were all", target, len(a.body), err)
 		}
 	}
 }
 
 // The server has sent all, and has closed the connection, before the client reads.
-func TestAWholeAnswerArrivesAtASlowReader(t *testing.T) {
+func TestHTTP10CompleteResponseReachesSlowReader(t *testing.T) {
 	f := start(t, httpapi.Limits{})
 	const lines = 1000
 	body := strings.Repeat(`{"op":"get","key":"missing, but the answer has it"}`+"\n", lines)
 	c := f.dial(t)
 	c.send(fmt.Sprintf("POST /db HTTP/1.0\r\nContent-Type: application/x-ndjson\r\nContent-Length: %d\r\n\r\n%s", len(body), body))
 	for a := ""; !strings.Contains(a, `{code="200",method="POST",route="/db"} 1`) || !strings.Contains(a, "\ndht_http_connections 1\n"); {
-		a = f.ask(t, "GET", "/metrics", "").body
+		a = f.do(t, "GET", "/metrics", "").body
 	}
 	resp, err := http.ReadResponse(c.reader, nil)
 	if err != nil {
@@ -164,7 +164,7 @@ func certificate(t *testing.T) tls.Certificate {
 	return tls.Certificate{Certificate: [][]byte{der}, PrivateKey: key}
 }
 
-func TestAListThatBreaksOffEndsWithSomethingThatIsNoTLS(t *testing.T) {
+func TestHTTP10TruncatedListingBreaksTLS(t *testing.T) {
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -176,16 +176,16 @@ func TestAListThatBreaksOffEndsWithSomethingThatIsNoTLS(t *testing.T) {
 	}
 	f.serve(t, tlsListener{ln, &tls.Config{Certificates: []tls.Certificate{certificate(t)}}})
 	want := f.longList()
-	if a, err := f.ask10(t, get10("/db?prefix=")); err != nil || a.body != want {
+	if a, err := f.do10(t, get10("/db?prefix=")); err != nil || a.body != want {
 		t.Errorf("a whole list: got %d of %d bytes, %v", len(a.body), len(want), err)
 	}
-	f.breakOff(true)
-	if a, err := f.ask10(t, get10("/db?prefix=")); err == nil {
+	f.truncatedList(true)
+	if a, err := f.do10(t, get10("/db?prefix=")); err == nil {
 		t.Errorf("%d of %d bytes end as if that were all", len(a.body), len(want))
 	}
 	// A node that has to stop cuts off who does not read.
 	c := f.dial(t)
-	f.breakOff(false)
+	f.truncatedList(false)
 	c.send(get10("/db?prefix="))
 	if _, err := c.reader.Peek(1); err != nil {
 		t.Fatal(err)

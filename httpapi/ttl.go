@@ -19,9 +19,9 @@ const (
 	keepTTL   = "keep" // with PUT and POST: the new value ends when the present one would
 )
 
-// ttlOf returns the time to live that a request gives its value, 0 if it gives none. Instead of a time it may
+// parseRequestTTL returns the time to live that a request gives its value, 0 if it gives none. Instead of a time it may
 // have a word; says reports whether it has.
-func ttlOf(r *http.Request, word string) (ttl time.Duration, says bool, err error) {
+func parseRequestTTL(r *http.Request, keyword string) (ttl time.Duration, isKeyword bool, err error) {
 	all := r.Header["Dht-Ttl"]
 	if r.URL.RawQuery != "" {
 		all = slices.Concat(all, r.URL.Query()[ttlQuery])
@@ -30,14 +30,14 @@ func ttlOf(r *http.Request, word string) (ttl time.Duration, says bool, err erro
 	case len(all) == 0:
 		return 0, false, nil
 	case len(all) > 1:
-		return 0, false, faultf(http.StatusBadRequest, "%s is given %d times, as header or as ?%s=: give it once", ttlHeader, len(all), ttlQuery)
+		return 0, false, httpErrorf(http.StatusBadRequest, "%s is given %d times, as header or as ?%s=: give it once", ttlHeader, len(all), ttlQuery)
 	}
 	text := strings.TrimSpace(all[0])
-	if word != "" && text == word {
+	if keyword != "" && text == keyword {
 		return 0, true, nil
 	}
 	if ttl, err = ParseTTL(text); err != nil {
-		err = faultf(http.StatusBadRequest, "%s %s: %w", ttlHeader, shorten(text), err)
+		err = httpErrorf(http.StatusBadRequest, "%s %s: %w", ttlHeader, shorten(text), err)
 	}
 	return ttl, false, err
 }

@@ -11,18 +11,18 @@ import (
 
 // A write may have been carried out long before its answer comes, as when the primary dies in between. The
 // owner of a lock must not take it for younger than it is.
-func TestATimeToLiveCountsFromTheRequest(t *testing.T) {
+func TestTTLCountsFromTheRequest(t *testing.T) {
 	simulated(t, httpapi.Limits{}, func(t *testing.T, f *fixture) {
 		f.table.block = make(chan struct{})
 		time.AfterFunc(5*time.Second, func() { close(f.table.block) })
-		f.ask(t, "PUT", "/db/lock", "mine", "DHT-TTL: 30").expectHeader(t, "DHT-TTL", "25")
+		f.do(t, "PUT", "/db/lock", "mine", "DHT-TTL: 30").expectHeader(t, "DHT-TTL", "25")
 		f.table.block = make(chan struct{})
 		time.AfterFunc(5*time.Second, func() { close(f.table.block) })
-		f.ask(t, "PUT", "/db/lock", "mine", "DHT-TTL: 3").expectHeader(t, "DHT-TTL", "1")
+		f.do(t, "PUT", "/db/lock", "mine", "DHT-TTL: 3").expectHeader(t, "DHT-TTL", "1")
 	})
 }
 
-func TestValuesGetATimeToLive(t *testing.T) {
+func TestTTLIsSetByWrites(t *testing.T) {
 	f := start(t, httpapi.Limits{})
 	for given, left := range map[string]string{
 		"30": "30", "30s": "30", "30.4": "30", "1.7": "2", "15m": "900", "24h": "86400", "1ms": "1", " 7 ": "7", "876000h": "3153600000",
@@ -32,18 +32,18 @@ func TestValuesGetATimeToLive(t *testing.T) {
 		if given == "" {
 			headers, query = nil, ""
 		}
-		f.ask(t, "PUT", "/db/k", "v", headers...).expectHeader(t, "DHT-TTL", left)
-		f.ask(t, "GET", "/db/k", "").expectHeader(t, "DHT-TTL", left)
-		f.ask(t, "PUT", "/db/k"+query, "v").expectHeader(t, "DHT-TTL", left)
-		f.ask(t, "HEAD", "/db/k", "").expectHeader(t, "DHT-TTL", left)
+		f.do(t, "PUT", "/db/k", "v", headers...).expectHeader(t, "DHT-TTL", left)
+		f.do(t, "GET", "/db/k", "").expectHeader(t, "DHT-TTL", left)
+		f.do(t, "PUT", "/db/k"+query, "v").expectHeader(t, "DHT-TTL", left)
+		f.do(t, "HEAD", "/db/k", "").expectHeader(t, "DHT-TTL", left)
 	}
-	version := f.ask(t, "PUT", "/db/k", "kept").header.Get("ETag")
+	version := f.do(t, "PUT", "/db/k", "kept").header.Get("ETag")
 	for _, given := range []string{"0", "-1", "0s", "-5m", "1us", "soon", "", "d", "-7d", "1d1h", "36501d", "Infd", "1e3000", "31536000000", "NaN", "Inf", "8760000h"} {
-		f.ask(t, "PUT", "/db/k", "v", "DHT-TTL: "+given).expectLine(t, 400, "DHT-TTL")
-		f.ask(t, "PATCH", "/db/k?ttl="+given, "").expectLine(t, 400, "DHT-TTL")
+		f.do(t, "PUT", "/db/k", "v", "DHT-TTL: "+given).expectLine(t, 400, "DHT-TTL")
+		f.do(t, "PATCH", "/db/k?ttl="+given, "").expectLine(t, 400, "DHT-TTL")
 	}
-	f.ask(t, "PUT", "/db/k?ttl=5", "v", "DHT-TTL: 6").expectLine(t, 400, "2 times")
-	a := f.ask(t, "GET", "/db/k", "")
+	f.do(t, "PUT", "/db/k?ttl=5", "v", "DHT-TTL: 6").expectLine(t, 400, "2 times")
+	a := f.do(t, "GET", "/db/k", "")
 	a.expect(t, 200, "kept")
 	a.expectHeader(t, "ETag", version)
 	a.expectHeader(t, "DHT-TTL", "")
@@ -51,42 +51,42 @@ func TestValuesGetATimeToLive(t *testing.T) {
 
 func TestPatchRenews(t *testing.T) {
 	f := start(t, httpapi.Limits{})
-	version := f.ask(t, "PUT", "/db/k", "v", "DHT-TTL: 5").header.Get("ETag")
-	a := f.ask(t, "PATCH", "/db/k", "", "DHT-TTL: 60", "If-Match: "+version)
+	version := f.do(t, "PUT", "/db/k", "v", "DHT-TTL: 5").header.Get("ETag")
+	a := f.do(t, "PATCH", "/db/k", "", "DHT-TTL: 60", "If-Match: "+version)
 	a.expect(t, 200, "")
 	a.expectHeader(t, "ETag", version)
-	f.ask(t, "GET", "/db/k", "").expectHeader(t, "DHT-TTL", "60")
-	f.ask(t, "PATCH", "/db/k", "", "DHT-TTL: 70", `If-Match: "1"`).expectLine(t, 412, "precondition failed")
-	f.ask(t, "PATCH", "/db/missing", "", "DHT-TTL: 70", "If-Match: *").expectLine(t, 412, "no value")
-	f.ask(t, "PATCH", "/db/missing", "", "DHT-TTL: 70").expectLine(t, 404, "nothing to renew")
-	f.ask(t, "PATCH", "/db/k", "", "").expectLine(t, 400, "DHT-TTL")
-	f.ask(t, "PATCH", "/db/k", "w", "DHT-TTL: 70").expectLine(t, 400, "no body")
-	f.ask(t, "GET", "/db/k", "").expectHeader(t, "DHT-TTL", "60")
-	a = f.ask(t, "PATCH", "/db/k", "", "DHT-TTL: none")
+	f.do(t, "GET", "/db/k", "").expectHeader(t, "DHT-TTL", "60")
+	f.do(t, "PATCH", "/db/k", "", "DHT-TTL: 70", `If-Match: "1"`).expectLine(t, 412, "precondition failed")
+	f.do(t, "PATCH", "/db/missing", "", "DHT-TTL: 70", "If-Match: *").expectLine(t, 412, "no value")
+	f.do(t, "PATCH", "/db/missing", "", "DHT-TTL: 70").expectLine(t, 404, "nothing to renew")
+	f.do(t, "PATCH", "/db/k", "", "").expectLine(t, 400, "DHT-TTL")
+	f.do(t, "PATCH", "/db/k", "w", "DHT-TTL: 70").expectLine(t, 400, "no body")
+	f.do(t, "GET", "/db/k", "").expectHeader(t, "DHT-TTL", "60")
+	a = f.do(t, "PATCH", "/db/k", "", "DHT-TTL: none")
 	a.expect(t, 200, "")
 	a.expectHeader(t, "DHT-TTL", "")
-	f.ask(t, "GET", "/db/k", "").expectHeader(t, "DHT-TTL", "")
-	f.ask(t, "PUT", "/db/k", "w", "DHT-TTL: none").expectLine(t, 400, "DHT-TTL")
+	f.do(t, "GET", "/db/k", "").expectHeader(t, "DHT-TTL", "")
+	f.do(t, "PUT", "/db/k", "w", "DHT-TTL: none").expectLine(t, 400, "DHT-TTL")
 
-	f.ask(t, "PUT", "/db/k", "w", "DHT-TTL: 30").expect(t, 200, "")
-	f.ask(t, "PUT", "/db/k", "x", "DHT-TTL: keep").expectHeader(t, "DHT-TTL", "")
-	a = f.ask(t, "GET", "/db/k", "")
+	f.do(t, "PUT", "/db/k", "w", "DHT-TTL: 30").expect(t, 200, "")
+	f.do(t, "PUT", "/db/k", "x", "DHT-TTL: keep").expectHeader(t, "DHT-TTL", "")
+	a = f.do(t, "GET", "/db/k", "")
 	a.expect(t, 200, "x")
 	a.expectHeader(t, "DHT-TTL", "30")
 	for _, method := range []string{"PATCH", "LOCK"} {
-		f.ask(t, method, "/db/k", "", "DHT-TTL: keep").expectLine(t, 400, "DHT-TTL keep")
+		f.do(t, method, "/db/k", "", "DHT-TTL: keep").expectLine(t, 400, "DHT-TTL keep")
 	}
 }
 
 func TestPatchRenewsAndReads(t *testing.T) {
 	file := newTokenFile(t, map[string]string{"all": "read: write:", "writer": "write:"})
 	f := startWith(t, httpapi.Config{Access: file.open()})
-	both, representation := file.of("all"), "Prefer: return=representation"
+	both, representation := file.header("all"), "Prefer: return=representation"
 	for _, value := range []string{"v", strings.Repeat("v", 100_000), ""} {
-		version := f.ask(t, "PUT", "/db/k", value, both, "DHT-TTL: 5", "Content-Type: text/x-session").header.Get("ETag")
-		f.ask(t, "PATCH", "/db/k?ttl=60", "", file.of("writer"), representation).expectLine(t, 403, "read:k")
-		f.ask(t, "GET", "/db/k", "", both).expectHeader(t, "DHT-TTL", "5")
-		a := f.ask(t, "PATCH", "/db/k?ttl=60", "", both, representation)
+		version := f.do(t, "PUT", "/db/k", value, both, "DHT-TTL: 5", "Content-Type: text/x-session").header.Get("ETag")
+		f.do(t, "PATCH", "/db/k?ttl=60", "", file.header("writer"), representation).expectLine(t, 403, "read:k")
+		f.do(t, "GET", "/db/k", "", both).expectHeader(t, "DHT-TTL", "5")
+		a := f.do(t, "PATCH", "/db/k?ttl=60", "", both, representation)
 		a.expect(t, 200, value)
 		for name, want := range map[string]string{
 			"ETag": version, "DHT-TTL": "60", "Content-Type": "text/x-session", "Preference-Applied": "return=representation", "Cache-Control": "no-store",
@@ -94,8 +94,8 @@ func TestPatchRenewsAndReads(t *testing.T) {
 			a.expectHeader(t, name, want)
 		}
 	}
-	f.ask(t, "PATCH", "/db/k?ttl=60", "", both, representation, `If-Match: "1"`).expectLine(t, 412, "precondition failed")
-	f.ask(t, "PATCH", "/db/missing?ttl=60", "", both, representation).expectLine(t, 404, "nothing to renew")
+	f.do(t, "PATCH", "/db/k?ttl=60", "", both, representation, `If-Match: "1"`).expectLine(t, 412, "precondition failed")
+	f.do(t, "PATCH", "/db/missing?ttl=60", "", both, representation).expectLine(t, 404, "nothing to renew")
 }
 
 // The value in the answer is the one that was renewed.
@@ -103,16 +103,16 @@ func TestPatchReadsWhatItHasRenewed(t *testing.T) {
 	f := start(t, httpapi.Limits{})
 	f.table.set("k", "old", 5)
 	nothing, written := func() {}, func() { f.table.set("k", "new", 7) }
-	a := f.whileAsking(t, "PATCH", "/db/k?ttl=60", "", nothing, written, nothing, nothing)
+	a := f.whileRequesting(t, "PATCH", "/db/k?ttl=60", "", nothing, written, nothing, nothing)
 	a.expect(t, 200, "new")
 	a.expectHeader(t, "ETag", `"7"`)
-	a = f.whileAsking(t, "PATCH", "/db/k?ttl=60", "", nothing, f.table.reset, nothing)
+	a = f.whileRequesting(t, "PATCH", "/db/k?ttl=60", "", nothing, f.table.reset, nothing)
 	a.expectLine(t, 404, "nothing to renew")
 	a.expectHeader(t, "ETag", "")
 	a.expectHeader(t, "DHT-TTL", "")
 	f.table.set("k", "v", 9)
 	fails := func() { f.table.fail = partition.ErrUnavailable }
-	a = f.whileAsking(t, "PATCH", "/db/k?ttl=60", "", nothing, fails)
+	a = f.whileRequesting(t, "PATCH", "/db/k?ttl=60", "", nothing, fails)
 	a.expectLine(t, 504, "has its new DHT-TTL")
 	a.expectHeader(t, "DHT-Outcome", "unknown")
 }

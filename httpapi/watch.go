@@ -21,23 +21,23 @@ import (
 // watchQuery is the parameter that asks for a feed.
 const watchQuery = "watch"
 
-// feedWriter formats the events of a watch. It is a kv.WatchSink.
-type feedWriter struct {
+// watchWriter formats the events of a watch. It is a kv.WatchSink.
+type watchWriter struct {
 	listingWriter
-	events bool // as text/event-stream
-	begun  bool // a line was written
+	sse     bool // as text/event-stream
+	started bool // a line was written
 }
 
-// feeds handles GET /db?watch.
-type feeds struct {
+// watchHandler handles GET /db?watch.
+type watchHandler struct {
 	service *kv.Service
-	count   prometheus.Gauge
+	open    prometheus.Gauge
 }
 
 // serve answers GET /db?watch.
-func (s *feeds) serve(w http.ResponseWriter, r *http.Request, q *listQuery) error {
+func (s *watchHandler) serve(w http.ResponseWriter, r *http.Request, q *listQuery) error {
 	if len(q.After) > 0 || len(q.Delimiter) > 0 || q.Limit > 0 {
-		return faultf(http.StatusBadRequest, "a watch takes prefix, partition, values and since: leave after, delimiter and limit out")
+		return httpErrorf(http.StatusBadRequest, "a watch takes prefix, partition, values and since: leave after, delimiter and limit out")
 	}
 	if id := r.Header.Get("Last-Event-ID"); id != "" {
 		q.since = id // a browser connects again, to the same URL as before
@@ -46,7 +46,7 @@ func (s *feeds) serve(w http.ResponseWriter, r *http.Request, q *listQuery) erro
 	if q.since != "" && !of.FromNow {
 		var err error
 		if of.Since, err = partition.ParseCheckpoint(q.since); err != nil {
-			return faultf(http.StatusBadRequest, `since=%s: give now, or the last "id" of a watch`, shorten(q.since))
+			return httpErrorf(http.StatusBadRequest, `since=%s: give now, or the last "id" of a watch`, shorten(q.since))
 		}
 	}
 	watch, err := s.service.Watch(callerOf(s.service, r), of, q.Values)
@@ -54,59 +54,59 @@ func (s *feeds) serve(w http.ResponseWriter, r *http.Request, q *listQuery) erro
 		return err
 	}
 	defer watch.Close()
-	s.count.Inc()
-	defer s.count.Dec()
-	waitWithoutEnd(w)
-	o := &feedWriter{
-		listingWriter: listingWriter{form: formLines, values: q.Values, client: pacedWriter{w: w}},
-		events:        wantsEvents(r.Header),
+	s.open.Inc()
+	defer s.open.Dec()
+	clearDeadlines(w)
+	o := &watchWriter{
+		listingWriter: listingWriter{format: formatLines, values: q.Values, client: streamWriter{w: w}},
+		sse:           wantsEvents(r.Header),
 	}
 	o.buf = bufio.NewWriterSize(&o.client, listingBuffer)
 	w.Header().Add("Vary", "Accept, Last-Event-ID")
 	// Otherwise nginx holds the first lines back until there are 4 KiB.
 	w.Header().Set("X-Accel-Buffering", "no")
 	w.Header().Set("Content-Type", o.contentType())
-	if o.events {
+	if o.sse {
 		w.Header().Set("Content-Type", eventStream)
 	}
 	if r.Method == http.MethodHead {
 		return nil
 	}
 	err = watch.Run(r.Context(), o)
-	if !o.begun {
+	if !o.started {
 		return err
 	}
-	status, detail := explain(err)
-	o.line(&record.Event{Kind: record.EventEnd, Status: status, Detail: detail})
+	status, detail := statusOf(err)
+	o.writeLine(&record.Event{Kind: record.EventEnd, Status: status, Detail: detail})
 	_ = o.Flush() // an error does not matter, because the client may be gone
 	return nil
 }
 
-func (o *feedWriter) Put(p partition.ID, e kv.Entry) error {
+func (o *watchWriter) Put(p partition.ID, e kv.Entry) error {
 	return o.withRecord(&e, func(r *record.Record) {
-		o.line(&record.Event{Kind: record.EventPut, Partition: int(p), Record: *r})
+		o.writeLine(&record.Event{Kind: record.EventPut, Partition: int(p), Record: *r})
 	})
 }
 
-func (o *feedWriter) Delete(p partition.ID, key []byte) {
-	o.line(&record.Event{Kind: record.EventDelete, Partition: int(p), Record: record.Record{Key: string(key)}})
+func (o *watchWriter) Delete(p partition.ID, key []byte) {
+	o.writeLine(&record.Event{Kind: record.EventDelete, Partition: int(p), Record: record.Record{Key: string(key)}})
 }
 
-func (o *feedWriter) Reset(p partition.ID, all bool) {
+func (o *watchWriter) Reset(p partition.ID, all bool) {
 	e := record.Event{Kind: record.EventReset, Partition: int(p)}
 	if all {
 		e.Partition = -1
 	}
-	o.line(&e)
+	o.writeLine(&e)
 }
 
-func (o *feedWriter) Synced(c partition.Checkpoint) {
-	o.line(&record.Event{Kind: record.EventSynced, ID: c.String()})
+func (o *watchWriter) Synced(c partition.Checkpoint) {
+	o.writeLine(&record.Event{Kind: record.EventSynced, ID: c.String()})
 }
 
-// refuseEvents tells a browser's EventSource that there is no feed now, and when to connect again. The answer
+// refuseEventSource tells a browser's EventSource that there is no feed now, and when to connect again. The answer
 // has status 200, because after any other status an EventSource never connects again.
-func refuseEvents(w http.ResponseWriter, status int, detail string) {
+func refuseEventSource(w http.ResponseWriter, status int, detail string) {
 	w.Header().Set("Content-Type", eventStream)
 	out := bufio.NewWriter(w)
 	out.WriteString("retry: 1000\n") // milliseconds
@@ -127,10 +127,10 @@ func writeEvent(out *bufio.Writer, e *record.Event) {
 	out.WriteString("\n\n")
 }
 
-// line writes one line. The buffer stores an error, and flush returns it.
-func (o *feedWriter) line(e *record.Event) {
-	o.begun = true
-	if o.events {
+// writeLine writes one line. The buffer stores an error, and flush returns it.
+func (o *watchWriter) writeLine(e *record.Event) {
+	o.started = true
+	if o.sse {
 		writeEvent(o.buf, e)
 		return
 	}
@@ -138,7 +138,7 @@ func (o *feedWriter) line(e *record.Event) {
 	o.buf.WriteByte('\n')
 }
 
-func (o *feedWriter) Flush() error {
+func (o *watchWriter) Flush() error {
 	o.client.left = 0 // set a new deadline, because the last one may have passed
 	if err := o.buf.Flush(); err != nil {
 		return err

@@ -14,10 +14,10 @@ import (
 	"pipelinedht/partition"
 )
 
-const asEvents = "Accept: text/event-stream"
+const acceptSSE = "Accept: text/event-stream"
 
-// feed asks for a feed, and returns its body once the answer has begun.
-func (c *client) feed(t *testing.T, target string, headers ...string) *bufio.Reader {
+// watch asks for a feed, and returns its body once the answer has begun.
+func (c *client) watch(t *testing.T, target string, headers ...string) *bufio.Reader {
 	t.Helper()
 	c.send("GET " + target + " HTTP/1.1\r\nHost: x\r\n" + strings.Join(append(headers, "", ""), "\r\n"))
 	resp, err := http.ReadResponse(c.reader, nil)
@@ -50,39 +50,39 @@ func syncedEvent(stamp partition.Stamp) partition.Event {
 }
 
 // The EventSource of a browser never connects again after any status but 200.
-func TestAnEventSourceIsToldToComeAgain(t *testing.T) {
+func TestWatchTellsEventSourceToRetry(t *testing.T) {
 	f := start(t, httpapi.Limits{})
 	f.table.fail = partition.ErrUnavailable
 	close(f.table.events)
-	f.ask(t, "GET", "/db?watch", "").expectLine(t, 503, "try again")
-	a := f.ask(t, "GET", "/db?watch", "", asEvents)
+	f.do(t, "GET", "/db?watch", "").expectLine(t, 503, "try again")
+	a := f.do(t, "GET", "/db?watch", "", acceptSSE)
 	a.expect(t, 200, "retry: 1000\ndata: {\"status\":503,\"detail\":\"unavailable, nothing took effect; try again\"}\n\n")
 	a.expectHeader(t, "Content-Type", "text/event-stream")
-	f.ask(t, "GET", "/db?watch&limit=1", "", asEvents).expectLine(t, 400, "limit") // it would be wrong the next time, too
+	f.do(t, "GET", "/db?watch&limit=1", "", acceptSSE).expectLine(t, 400, "limit") // it would be wrong the next time, too
 	// Some programs accept events with every request. A list that was not read must not look like a success.
-	f.ask(t, "GET", "/db?prefix=k", "", asEvents).expectLine(t, 503, "try again")
+	f.do(t, "GET", "/db?prefix=k", "", acceptSSE).expectLine(t, 503, "try again")
 }
 
 // A thousand clients who read nothing must not take all memory.
-func TestFeedsTakeAsMuchMemoryAsLargeValues(t *testing.T) {
+func TestWatchesAreLimitedByLargeBytes(t *testing.T) {
 	simulated(t, httpapi.Limits{ValueBytes: 1000, LargeBytes: 300 << 10}, func(t *testing.T, f *fixture) {
 		for range 2 {
 			f.dial(t).get("/db?watch&since=now")
 		}
 		synctest.Wait()
-		f.ask(t, "GET", "/db?watch&since=now", "").expectLine(t, 503, "limit of watches")
+		f.do(t, "GET", "/db?watch&since=now", "").expectLine(t, 503, "limit of watches")
 	})
 }
 
 // A node that has just left its cluster has no map of its own one yet.
-func TestAFeedEndsWithoutAMap(t *testing.T) {
+func TestWatchEndsWithoutPartitionMap(t *testing.T) {
 	f := start(t, httpapi.Limits{})
 	f.cluster.ring = nil
 	go func() { f.table.events <- []partition.Event{{Kind: partition.EventReset, All: true}} }()
-	f.ask(t, "GET", "/db?watch", "").expectLine(t, 503, "joined or left a cluster")
+	f.do(t, "GET", "/db?watch", "").expectLine(t, 503, "joined or left a cluster")
 }
 
-func TestAFeedBeginsWithWhatIsThere(t *testing.T) {
+func TestWatchStartsWithExistingKeys(t *testing.T) {
 	f := start(t, httpapi.Limits{})
 	f.table.set("users/1", "old", 1_000_000)
 	f.table.set("visits", "1", 1_000_000)
@@ -97,7 +97,7 @@ func TestAFeedBeginsWithWhatIsThere(t *testing.T) {
 	}()
 	standing := `{"event":"put","partition":` + string('0'+rune(p)) +
 		`,"key":"users/1","value":"old","etag":"1000000","modified":"1970-01-01T00:00:01Z"}`
-	lines := c.feed(t, "/db?prefix=users/&watch")
+	lines := c.watch(t, "/db?prefix=users/&watch")
 	expectLines(t, lines,
 		standing,
 		`{"event":"synced","id":"00000000000000c1-7"}`,
@@ -121,14 +121,14 @@ func TestAFeedBeginsWithWhatIsThere(t *testing.T) {
 	}
 }
 
-func TestBrowsersGetAFeedAsEventsAndGoOnWithTheLastID(t *testing.T) {
+func TestWatchAsSSEResumesFromLastEventID(t *testing.T) {
 	f := start(t, httpapi.Limits{})
 	f.table.set("k", "v", 1_000_000)
 	c := f.dial(t)
 	go func() {
 		f.table.events <- []partition.Event{{Kind: partition.EventReset, All: true}, syncedEvent(9)}
 	}()
-	expectLines(t, c.feed(t, "/db?watch&values=false&since=now", asEvents, "Last-Event-ID: 00000000000000c1-7"),
+	expectLines(t, c.watch(t, "/db?watch&values=false&since=now", acceptSSE, "Last-Event-ID: 00000000000000c1-7"),
 		`data: {"event":"reset"}`, "",
 		`data: {"event":"put","partition":`+string('0'+rune(partition.Of([]byte("k"), fakePartitions)))+
 			`,"key":"k","etag":"1000000","modified":"1970-01-01T00:00:01Z"}`, "",
@@ -137,21 +137,21 @@ func TestBrowsersGetAFeedAsEventsAndGoOnWithTheLastID(t *testing.T) {
 	if got := f.table.feeds[0]; got.FromNow || got.Since != (partition.Checkpoint{Cluster: 0xc1, Stamp: 7}) {
 		t.Errorf("the table was asked for %+v", got)
 	}
-	head := f.ask(t, "HEAD", "/db?watch", "", asEvents)
+	head := f.do(t, "HEAD", "/db?watch", "", acceptSSE)
 	head.expect(t, 200, "")
 	head.expectHeader(t, "Content-Type", "text/event-stream")
 }
 
-func TestAFeedThatCannotBeginIsAnError(t *testing.T) {
+func TestWatchThatCannotStartIsAnError(t *testing.T) {
 	f := start(t, httpapi.Limits{})
 	f.table.fail = partition.ErrUnavailable
 	close(f.table.events)
-	f.ask(t, "GET", "/db?watch", "").expectLine(t, 503, "unavailable")
-	f.ask(t, "GET", "/db?watch&since=now", "").expectLine(t, 503, "unavailable")
+	f.do(t, "GET", "/db?watch", "").expectLine(t, 503, "unavailable")
+	f.do(t, "GET", "/db?watch&since=now", "").expectLine(t, 503, "unavailable")
 }
 
 // A client that stops reading is told so when it reads on.
-func TestASlowReaderOfAFeedIsCutOffWithAWord(t *testing.T) {
+func TestWatchEndsSlowReaderWithError(t *testing.T) {
 	simulated(t, httpapi.Limits{ReaderPause: time.Minute}, func(t *testing.T, f *fixture) {
 		c := f.dial(t)
 		go func() {
@@ -159,7 +159,7 @@ func TestASlowReaderOfAFeedIsCutOffWithAWord(t *testing.T) {
 				f.table.events <- []partition.Event{putEvent(0, "k", strings.Repeat("v", 10_000))}
 			}
 		}()
-		lines := c.feed(t, "/db?watch")
+		lines := c.watch(t, "/db?watch")
 		time.Sleep(90 * time.Second)
 		var last record.Event
 		for {

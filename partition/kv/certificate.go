@@ -19,33 +19,33 @@ import (
 // connections get the new certificate. Existing connections stay open, but a client's certificate is checked
 // again for each request.
 type Certificate struct {
-	files   *reload.Files[*clientTLS]
-	isNodes func(authority *x509.Certificate) bool // nil means that none is
+	files    *reload.Files[*clientTLS]
+	isNodeCA func(ca *x509.Certificate) bool // nil means that none is
 }
 
 // clientTLS has the settings for connections of clients.
 type clientTLS struct {
 	*tls.Config
-	authorities []*x509.Certificate // these sign the certificates of clients
+	cas []*x509.Certificate // these sign the certificates of clients
 }
 
 // OpenCertificate reads a certificate, its intermediate certificates and its key. authority signs the
-// certificates of clients. If authority is "", clients need none. isNodes reports whether an authority also
-// signs the certificates of nodes. If it does, its certificates are not accepted from clients. isNodes may be
+// certificates of clients. If authority is "", clients need none. isNodeCA reports whether an authority also
+// signs the certificates of nodes. If it does, its certificates are not accepted from clients. isNodeCA may be
 // nil.
-func OpenCertificate(certificate, key, authority string, isNodes func(*x509.Certificate) bool, logger *slog.Logger) (*Certificate, error) {
+func OpenCertificate(certificate, key, ca string, isNodeCA func(*x509.Certificate) bool, logger *slog.Logger) (*Certificate, error) {
 	paths := []string{certificate, key}
-	if authority != "" {
-		paths = append(paths, authority)
+	if ca != "" {
+		paths = append(paths, ca)
 	}
-	files, err := reload.Open(logger, tlsConfig, paths...)
-	return &Certificate{files, isNodes}, err
+	files, err := reload.Open(logger, loadTLS, paths...)
+	return &Certificate{files, isNodeCA}, err
 }
 
-// tlsConfig returns the settings for a certificate, its key and, if given, the authority of clients. A server
+// loadTLS returns the settings for a certificate, its key and, if given, the authority of clients. A server
 // needs a certificate, so it keeps the former one until the files have a valid one. Authorities that are
 // removed are invalid at once in any case.
-func tlsConfig(files []reload.File, before **clientTLS) (*clientTLS, error) {
+func loadTLS(files []reload.File, previous **clientTLS) (*clientTLS, error) {
 	cfg := &clientTLS{Config: &tls.Config{
 		MinVersion: tls.VersionTLS12,
 		NextProtos: []string{"http/1.1", "http/1.0"}, // curl --http1.0 offers only HTTP/1.0
@@ -53,10 +53,10 @@ func tlsConfig(files []reload.File, before **clientTLS) (*clientTLS, error) {
 	own, fault := tls.X509KeyPair(files[0].Text, files[1].Text)
 	if fault != nil {
 		fault = files[0].Fault(0, fmt.Errorf("certificate and key: %w", cmp.Or(files[0].Err, files[1].Err, fault)))
-		if before == nil {
+		if previous == nil {
 			return nil, fault
 		}
-		own = (*before).Certificates[0]
+		own = (*previous).Certificates[0]
 	}
 	cfg.Certificates = []tls.Certificate{own}
 	if len(files) == 2 {
@@ -66,11 +66,11 @@ func tlsConfig(files []reload.File, before **clientTLS) (*clientTLS, error) {
 	// Optional here, since load balancers have none; Access decides which requests need one.
 	cfg.ClientAuth = tls.VerifyClientCertIfGiven
 	cfg.ClientCAs = x509.NewCertPool()
-	if cfg.authorities, err = files[2].Certificates(); err != nil {
+	if cfg.cas, err = files[2].Certificates(); err != nil {
 		fault = errors.Join(fault, err)
 	}
-	for _, authority := range cfg.authorities {
-		cfg.ClientCAs.AddCert(authority)
+	for _, ca := range cfg.cas {
+		cfg.ClientCAs.AddCert(ca)
 	}
 	return cfg, fault
 }
@@ -83,14 +83,14 @@ func (c *Certificate) For(*tls.ClientHelloInfo) (*tls.Config, error) {
 // Counts reports whether a client has shown a certificate that is valid now. TLS has checked it only when the
 // client connected. Since then the certificate may have expired, or its authority may have been replaced.
 func (c *Certificate) Counts(client *tls.ConnectionState) bool {
-	authorities, now := c.files.Current().authorities, time.Now()
-	ended := func(certificate *x509.Certificate) bool { return now.After(certificate.NotAfter) }
+	cas, now := c.files.Current().cas, time.Now()
+	expired := func(certificate *x509.Certificate) bool { return now.After(certificate.NotAfter) }
 	return slices.ContainsFunc(client.VerifiedChains, func(chain []*x509.Certificate) bool {
 		below, top := chain[:len(chain)-1], chain[len(chain)-1]
-		return !slices.ContainsFunc(below, ended) && slices.ContainsFunc(authorities, func(a *x509.Certificate) bool {
+		return !slices.ContainsFunc(below, expired) && slices.ContainsFunc(cas, func(a *x509.Certificate) bool {
 			// Same key, because the authority's certificate may have been renewed.
-			return !ended(a) && bytes.Equal(a.RawSubjectPublicKeyInfo, top.RawSubjectPublicKeyInfo) &&
-				(c.isNodes == nil || !c.isNodes(a))
+			return !expired(a) && bytes.Equal(a.RawSubjectPublicKeyInfo, top.RawSubjectPublicKeyInfo) &&
+				(c.isNodeCA == nil || !c.isNodeCA(a))
 		})
 	})
 }

@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-func TestTheLowestLimitOfACgroupCounts(t *testing.T) {
+func TestCgroupLimitIsTheLowestInHierarchy(t *testing.T) {
 	root := t.TempDir()
 	for file, limit := range map[string]string{
 		"system.slice/memory.max":                "1073741824\n",

@@ -13,17 +13,17 @@ import (
 )
 
 const (
-	// maxReserve says which share of the disk is kept free at most: one eighth.
-	maxReserve = 8
+	// maxReserveDivisor says which share of the disk is kept free at most: one eighth.
+	maxReserveDivisor = 8
 	// diskInterval is how often the node looks up the free space, which takes microseconds. fillingInterval
 	// is for less than four times the reserve, because disks and memory fill by hundreds of MiB a second.
 	diskInterval, fillingInterval = 250 * time.Millisecond, 25 * time.Millisecond
 	// reclaimInterval is how often the store is asked to give back the space of deleted data.
 	reclaimInterval = 2 * time.Second
-	// After such work the store is left alone for reclaimPause times as long, so that it takes 2 % of the time.
-	// maxReclaimPause keeps a long compaction from holding up the next one for hours. A full node does not pause.
-	reclaimPause    = 50
-	maxReclaimPause = time.Minute
+	// After such work the store is left alone for reclaimBackoff times as long, so that it takes 2 % of the time.
+	// maxReclaimBackoff keeps a long compaction from holding up the next one for hours. A full node does not pause.
+	reclaimBackoff    = 50
+	maxReclaimBackoff = time.Minute
 )
 
 // Disk compares the free disk space with the reserve. If less is free, the node is full. It takes no new
@@ -85,30 +85,30 @@ func (d *Disk) update() (changed bool, err error) {
 	}
 	s := Space{Free: free, Total: total}
 	if d.reserve > 0 {
-		s.Reserve = min(uint64(d.reserve), total/maxReserve)
+		s.Reserve = min(uint64(d.reserve), total/maxReserveDivisor)
 	}
 	wasFull := d.isFull()
 	wanted := s.Reserve
 	if wasFull {
-		wanted = s.enough()
+		wanted = s.resumeAt()
 	}
 	s.ReadOnly = free < wanted
 	d.space.Store(&s)
 	return s.ReadOnly != wasFull, nil
 }
 
-// enough is how much must be free until a node that was full takes new values again.
-func (s *Space) enough() uint64 { return s.Reserve + s.Reserve/4 }
+// resumeAt is how much must be free until a node that was full takes new values again.
+func (s *Space) resumeAt() uint64 { return s.Reserve + s.Reserve/4 }
 
 func (d *Disk) isFull() bool {
 	s := d.space.Load()
 	return s != nil && s.ReadOnly
 }
 
-// takesCopies reports whether other nodes may send copies. New copies take the place of outdated ones, which
+// acceptsReplicas reports whether other nodes may send copies. New copies take the place of outdated ones, which
 // are deleted first. A disk needs some room for that, and half of the reserve is enough. Memory is free at
 // once, so a node in memory can do that even if it has no room left.
-func (d *Disk) takesCopies() bool {
+func (d *Disk) acceptsReplicas() bool {
 	s := d.space.Load()
 	return s == nil || !s.ReadOnly || d.outdated.Load() && (d.store.InMemory() || s.Free > s.Reserve/2)
 }
@@ -117,7 +117,7 @@ func (d *Disk) takesCopies() bool {
 func (d *Disk) Watch(ctx context.Context, setFull func(bool)) {
 	failing := false
 	for s := d.Space(); s != nil; s = d.Space() {
-		setFull(!d.takesCopies())
+		setFull(!d.acceptsReplicas())
 		interval := diskInterval
 		if d.store.InMemory() {
 			d.memory.LimitGo(s.Total - s.Free)
@@ -159,14 +159,14 @@ func (d *Disk) Reclaim(ctx context.Context, isOutdated func(stored uint64) bool)
 			return
 		case <-ticker.C:
 		}
-		begun := time.Now()
-		if begun.Before(next) && !d.isFull() {
+		start := time.Now()
+		if start.Before(next) && !d.isFull() {
 			d.outdated.Store(false)
 			continue
 		}
 		err := d.store.Reclaim(ctx, d.isFull())
 		if !d.store.InMemory() {
-			next = time.Now().Add(min(reclaimPause*time.Since(begun), maxReclaimPause))
+			next = time.Now().Add(min(reclaimBackoff*time.Since(start), maxReclaimBackoff))
 		}
 		if err != nil && ctx.Err() == nil && !failing {
 			d.log.Warn("the space of deleted data is not reclaimed yet: retrying", "error", err)
@@ -186,5 +186,5 @@ func (d *Disk) Err() error {
 		remedy = "delete keys, or start it with a higher memory limit, of which half is for records (GOMEMLIMIT, or the limit of its container)"
 	}
 	return fmt.Errorf("%w: this node takes no new values until %d MiB are free in %s, and now there are %d; %s",
-		partition.ErrUnavailable, (s.enough()+1<<20-1)>>20, d.where, s.Free>>20, remedy)
+		partition.ErrUnavailable, (s.resumeAt()+1<<20-1)>>20, d.where, s.Free>>20, remedy)
 }

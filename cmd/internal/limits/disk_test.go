@@ -8,7 +8,7 @@ import (
 	"pipelinedht/partition/storage"
 )
 
-func TestTheReserveHasHysteresisAndIsAtMostAnEighthOfTheDisk(t *testing.T) {
+func TestDiskReserveHasHysteresisAndIsAtMostAnEighth(t *testing.T) {
 	fs := vfs.NewMem()
 	store, err := storage.Open(storage.Options{Dir: "store", FS: fs})
 	if err != nil {

@@ -34,11 +34,11 @@ type Memory struct {
 func NewMemory(inMemory bool) Memory { return divide(memoryLimit(), machineMemory(), inMemory) }
 
 const (
-	// largeValueBytes is the most that each of the three parts for large values gets.
-	largeValueBytes = 256 << 20
-	// Without a limit a store on disk gets machineShare of the machine's memory, and leastStore at least.
-	machineShare = 16
-	leastStore   = 96 << 20
+	// maxLargeValueBytes is the most that each of the three parts for large values gets.
+	maxLargeValueBytes = 256 << 20
+	// Without a limit a store on disk gets machineDivisor of the machine's memory, and minStoreBytes at least.
+	machineDivisor = 16
+	minStoreBytes  = 96 << 20
 )
 
 // divide is NewMemory. machine is 0 if it is not known.
@@ -46,10 +46,10 @@ const (
 // The block cache is in Go's heap, so the garbage collector takes as much memory again. That is why a store on
 // disk gets no more than a quarter of what large values leave. The system caches its files in the rest.
 func divide(limit, machine int64, inMemory bool) Memory {
-	m := Memory{limit: limit, Clients: min(limit/4, largeValueBytes), Peers: min(limit/8, largeValueBytes)}
-	m.Store = max(limit/8, (limit-3*largeValueBytes)/4)
+	m := Memory{limit: limit, Clients: min(limit/4, maxLargeValueBytes), Peers: min(limit/8, maxLargeValueBytes)}
+	m.Store = max(limit/8, (limit-3*maxLargeValueBytes)/4)
 	if limit == math.MaxInt64 || machine != 0 && limit > machine {
-		m.Store = max(machine/machineShare, leastStore)
+		m.Store = max(machine/machineDivisor, minStoreBytes)
 	}
 	if inMemory {
 		m.Store = limit / 2
@@ -61,17 +61,17 @@ func divide(limit, machine int64, inMemory bool) Memory {
 }
 
 // A process can keep a limit that has room for 16 values of the largest size, because one value takes six
-// times its size on its way into the store. leastMemory is what the process needs for small values.
+// times its size on its way into the store. minMemory is what the process needs for small values.
 const (
 	valuesInLimit = 16
-	leastMemory   = 64 << 20
+	minMemory     = 64 << 20
 )
 
 // Check warns of a limit that the process cannot keep.
 func (m Memory) Check(log *slog.Logger, largest int) {
-	if least := int64(max(valuesInLimit*largest, leastMemory)); m.limit < least {
+	if required := int64(max(valuesInLimit*largest, minMemory)); m.limit < required {
 		log.Warn("the memory limit is too low for the largest values, so the process may exceed it: raise it, or give a "+
-			"smaller --max-value", "limit", m.limit, "least", least, "largest_value", largest)
+			"smaller --max-value", "limit", m.limit, "least", required, "largest_value", largest)
 	}
 	info, _ := debug.ReadBuildInfo()
 	if m.limit != math.MaxInt64 && info != nil && slices.Contains(info.Settings, debug.BuildSetting{Key: "CGO_ENABLED", Value: "1"}) {
@@ -127,7 +127,7 @@ const connectionBytes, waitingBytes = 64 << 10, 24 << 10
 // ForClients returns what clients may use up at most, with the memory and open files that the process may
 // have. limits is what they get where there is enough.
 func (m Memory) ForClients(limits kv.Limits, log *slog.Logger) kv.Limits {
-	within := func(wanted int, most int64) int { return int(max(min(int64(wanted), most), 1)) } // 0 would stand for the default
+	within := func(wanted int, limit int64) int { return int(max(min(int64(wanted), limit), 1)) } // 0 would stand for the default
 	limits.LargeBytes = within(limits.LargeBytes, m.Clients)
 	limits.Connections = within(limits.Connections, m.limit/4/connectionBytes)
 	limits.Waiting = within(limits.Waiting, m.limit/8/waitingBytes)

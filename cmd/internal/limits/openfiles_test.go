@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-func TestConnectionsLeaveTheNodeFilesOfItsOwn(t *testing.T) {
+func TestConnectionLimitLeavesReservedFiles(t *testing.T) {
 	for _, c := range []struct {
 		name   string
 		files  uint64
@@ -14,9 +14,9 @@ func TestConnectionsLeaveTheNodeFilesOfItsOwn(t *testing.T) {
 	}{
 		{"an unknown number of files", 0, 4096, 4096},
 		{"as many as one can want", 1 << 20, 4096, 4096},
-		{"just enough", 4096 + ownFiles, 4096, 4096},
-		{"a few too few", 4096, 4096, 4096 - ownFiles},
-		{"shared with the tables", 20_192, 100_000, 20_192 - ownFiles - 3000},
+		{"just enough", 4096 + reservedFiles, 4096, 4096},
+		{"a few too few", 4096, 4096, 4096 - reservedFiles},
+		{"shared with the tables", 20_192, 100_000, 20_192 - reservedFiles - 3000},
 		{"hardly any", 256, 4096, 32},
 		{"hardly any, but hardly any wanted", 256, 16, 16},
 		{"next to none", 3, 4096, 1},
@@ -27,7 +27,7 @@ func TestConnectionsLeaveTheNodeFilesOfItsOwn(t *testing.T) {
 	}
 }
 
-func TestTablesGetTheFilesThatThereArePlentyOf(t *testing.T) {
+func TestTableFilesGrowWithOpenFileLimit(t *testing.T) {
 	for files, want := range map[uint64]int{0: 512, 1024: 512, 8192: 512, 20_192: 3512, 524_288: 16_384, math.MaxUint64: 16_384} {
 		if got := tableFiles(files); got != want {
 			t.Errorf("with %d files: %d tables, want %d", files, got, want)

@@ -8,7 +8,7 @@ import (
 )
 
 // Shared folders of virtual machines answer with these numbers when a file is to be synced, mapped or locked.
-func TestAFileSystemThatIsNoDiskIsNamedAsSuch(t *testing.T) {
+func TestRemedyForUnsuitableFileSystem(t *testing.T) {
 	for _, number := range []syscall.Errno{syscall.EINVAL, syscall.ENODEV, syscall.ENOLCK, syscall.ENOTSUP} {
 		err := WithRemedy(fmt.Errorf("raft store: %w", number))
 		if !strings.Contains(err.Error(), "the data is not damaged; keep the data on a local disk") {
