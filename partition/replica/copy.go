@@ -160,7 +160,7 @@ func (c *localCopy) onAppend(from partition.NodeID, m *Append) {
 		c.sendAck(0, true) // another log: the primary must find out where the two logs differ
 		return
 	}
-	c.log.Commit = max(c.log.Commit, min(m.Commit, last))
+	c.commitTo(min(m.Commit, last))
 	if len(m.Entries) == 0 {
 		c.write(Write{})
 		return

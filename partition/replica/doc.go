@@ -28,6 +28,7 @@
 //	drop_follower.go  when a follower is dropped from the in-sync set, and why
 //	spread.go       when the in-sync set may shrink to one node or zone, and what happens if it may not
 //	messages.go     what nodes say to each other, and how it is encoded
+//	invariants.go   assertions
 //	failpoints.go     rules that tests can leave out, to show that they notice
 //
 // Package health decides whether a node has failed or is slow. This package feeds it, and acts on its verdicts.

@@ -256,14 +256,18 @@ func (p *primary) fetch(pr *progress) {
 
 // serve ends recovery.
 func (p *primary) serve() {
+	p.assertInTerm()
+	assert(p.unstored == 0, "a primary has stored its log before it serves")
 	p.phase, p.blockedSince = serving, 0
 	if p.log.Commit < p.log.Last.Seq {
-		p.log.Commit, p.unnoted = p.log.Last.Seq, p.node.now
+		p.commitTo(p.log.Last.Seq)
+		p.unnoted = p.node.now
 	}
 	p.window = window{base: p.log.Last}
 	p.dedupe = newDedupe(p.log.Last.Seq)
 	for _, pr := range p.others {
 		if slices.Contains(p.required, pr) {
+			assert(pr.last == p.log.Last, "after recovery every in-sync replica has the primary's log")
 			pr.goLive(p.log.Last.Seq)
 		} else {
 			pr.probe()
@@ -305,15 +309,18 @@ func (p *primary) advanceCommit() {
 	if p.phase != serving {
 		return
 	}
+	p.assertInTerm()
+	assert(p.durable <= p.log.Last.Seq, "durable <= last")
 	upto := p.durable
 	for _, pr := range p.required {
+		assert(pr.acked <= pr.sent, "acked <= sent")
 		upto = min(upto, pr.acked)
 	}
 	if upto <= p.log.Commit {
 		return
 	}
 	from := p.log.Commit + 1
-	p.log.Commit = upto
+	p.commitTo(upto)
 	for seq := from; seq <= upto; seq++ {
 		e := p.window.at(seq)
 		if p.pending[string(e.Key)] == seq {

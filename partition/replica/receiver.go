@@ -189,7 +189,7 @@ func (c *localCopy) beginTransfer(h *partition.TransferHead) {
 		c.log.Extend(&h.Records[i])
 	}
 	c.log.Stamp = max(c.log.Stamp, h.Position.Stamp)
-	c.log.Commit = max(c.log.Commit, min(h.Position.Commit, c.log.Last.Seq))
+	c.commitTo(min(h.Position.Commit, c.log.Last.Seq))
 	c.beginRetention()
 }
 

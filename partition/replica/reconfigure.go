@@ -81,6 +81,7 @@ func (p *proposal) resolved(n *Node) {
 	if p.from != nil {
 		// The take-over may have failed, and another node may be primary by now. So only the present map
 		// counts.
+		assert(p.from.takingOver > 0, "no lease is granted while a takeover is open")
 		p.from.takingOver--
 		p.from.tookOverAt = max(p.from.tookOverAt, n.m.Version)
 		p.copy.takingOver = false
@@ -96,6 +97,8 @@ func (p *proposal) resolved(n *Node) {
 
 // proposeChange hands a change of the partition out.
 func (p *primary) proposeChange(to partition.NodeID, inSync []partition.NodeID, pr proposal) {
+	p.assertInTerm()
+	assert(p.proposed == nil, "a primary has one open proposal at most")
 	pr.change.Partition, pr.change.Epoch, pr.change.Primary, pr.change.InSync = p.id, p.row.Epoch, to, inSync
 	pr.copy, pr.made = p.localCopy, p.node.now
 	pr.urgent = pr.urgent || pr.forced || p.node.stopping || p.node.full || p.needsReplica()
