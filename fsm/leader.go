@@ -11,7 +11,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"pipelinedht/partition"
-	"pipelinedht/partition/spread"
+	"pipelinedht/partition/health"
 )
 
 const (
@@ -19,8 +19,8 @@ const (
 	dutyEvery = 250 * time.Millisecond
 	// settlePause is how long it waits until a step of its own shows an effect.
 	settlePause = 10 * time.Millisecond
-	// stoppedAfter is the pause between two looks from which on this process must have been stopped.
-	stoppedAfter = dutyEvery + time.Second
+	// pauseThreshold is the time between two checks above which this process must have been paused.
+	pauseThreshold = dutyEvery + time.Second
 	// stepTimeout bounds a proposal, or a step that waits for an earlier one.
 	stepTimeout = 2 * time.Second
 	// handOverTimeout is how long a candidate has to take the leadership, and how long one is looked for.
@@ -36,31 +36,27 @@ var ErrNoSuccessor = errors.New("no other voter to hand the leadership to")
 // map follow the health of the peers. On any other node it waits. It runs until Close.
 func (r *Raft) lead() {
 	started := time.Now()
-	slept := started          // since when the loop pauses
-	var last partition.NodeID // the last leader other than this node; 0: none, the cluster may be starting
-	var h *health             // nil while this node does not lead
+	monotonic := func(t time.Time) health.Instant { return health.Instant(t.Sub(started)) }
+	pauses := health.PauseDetector{Threshold: pauseThreshold}
+	slept := started              // since when the loop waits
+	var last partition.NodeID     // the last leader other than this node; 0: none, the cluster may be starting
+	var detector *failureDetector // nil while this node does not lead
 	timer := time.NewTimer(0)
 	defer timer.Stop()
 	for {
-		changed, leaders := r.machine.mapChanged.next(), r.leaders.next()
+		changed, leaders := r.machine.mapChanged.Next(), r.leaders.Next()
 		var due <-chan time.Time // a nil channel never fires
 		if now := time.Now(); !r.isLeader() {
-			h = nil
+			detector = nil
 			if leader, ok := r.Leader(); ok && leader != r.cfg.Self {
 				last = leader
 			}
 		} else {
-			if h == nil || now.Sub(slept) > stoppedAfter {
-				h = &health{first: make(map[partition.NodeID]look), lastReply: r.lastReply, lastLog: r.raft.LastIndex}
-				if silent := now.Sub(r.raft.LastContact()); last == 0 {
-					h.starting = startGrace - now.Sub(started)
-				} else if silent < downAfter {
-					// Its silence has caused the election, and a failover may wait for the word on it.
-					h.first[last] = look{at: now.Add(-min(silent, heartbeatTimeout)), moved: now}
-				}
+			if detector == nil || pauses.Observe(monotonic(slept), monotonic(now)) {
+				detector = r.newFailureDetector(last, started, now)
 			}
 			pause := dutyEvery
-			if m := r.Map(); m != nil && (r.followMap(m, h) || r.reportHealth(m, h)) {
+			if m := r.Map(); m != nil && (r.followMap(m, detector) || r.reportHealth(m, detector)) {
 				pause = settlePause
 			}
 			timer.Reset(pause)
@@ -84,7 +80,7 @@ func (r *Raft) lastReply(id partition.NodeID) (at time.Time, lastLog uint64) {
 // followMap takes one step towards the Raft configuration that the map asks for, and reports whether a step
 // was needed. The next call sees in the configuration whether it succeeded. followMap does not wait for
 // Raft's futures, because Raft leaves some unanswered when it stops.
-func (r *Raft) followMap(m *partition.Map, h *health) bool {
+func (r *Raft) followMap(m *partition.Map, detector *failureDetector) bool {
 	now := time.Now()
 	peer := func(id partition.NodeID) partition.Peer {
 		p, _ := m.Peer(id)
@@ -95,11 +91,11 @@ func (r *Raft) followMap(m *partition.Map, h *health) bool {
 		self:    r.cfg.Self,
 		servers: r.servers(),
 		peers:   m.Peers,
-		live:    func(id partition.NodeID) bool { return h.live(peer(id), now) },
-		// This limit is shorter than downAfter. If voters that have just died counted, a live one could be
+		live:    func(id partition.NodeID) bool { return detector.live(peer(id), now) },
+		// This limit is shorter than health.DownTimeout. If voters that have just died counted, a live one could be
 		// demoted, and the majority would be lost for good.
-		heard:    func(id partition.NodeID) bool { s := h.see(peer(id), now); return s.heard && s.quiet < leaderLease },
-		ready:    func(id partition.NodeID) bool { return h.ready(peer(id), r.raft.LastIndex(), now) },
+		heard:    func(id partition.NodeID) bool { return detector.contact(peer(id), now).HeardWithin(leaderLease) },
+		ready:    func(id partition.NodeID) bool { return detector.ready(peer(id), r.raft.LastIndex(), now) },
 		stopping: func(id partition.NodeID) bool { return r.stopping.has(peer(id)) },
 	}
 	s := g.next()
@@ -125,55 +121,6 @@ func (r *Raft) followMap(m *partition.Map, h *health) bool {
 	return true
 }
 
-// reportHealth proposes what the map should say about one peer, and reports whether there was anything.
-func (r *Raft) reportHealth(m *partition.Map, h *health) bool {
-	now := time.Now()
-	seen := make([]sighting, len(m.Peers))
-	var quiet []partition.NodeID
-	for i, p := range m.Peers {
-		if seen[i] = h.see(p, now); p.ID == r.cfg.Self {
-			seen[i] = sighting{heard: true} // an earlier leader may have said otherwise, just before it stepped down
-		}
-		if seen[i].silentFor(missedAfter) {
-			quiet = append(quiet, p.ID)
-		}
-	}
-	if !hearsQuorum(m, r.servers(), seen) {
-		return false
-	}
-	for i, p := range m.Peers {
-		c := diagnose(m, p, seen[i], quiet, r.cfg.ReplaceAfter)
-		if c == nil {
-			continue
-		}
-		ctx, cancel := context.WithTimeout(r.ctx, stepTimeout)
-		err := r.Propose(ctx, c)
-		cancel()
-		var refused Refusal
-		if err == nil || !errors.As(err, &refused) {
-			return err == nil
-		}
-		r.log.Debug("word on a peer refused", "peer", p.ID, "error", err)
-	}
-	return false
-}
-
-// hearsQuorum reports whether the leader has just heard most voters. If not, it was paused or cut off itself, and
-// has yet to step down. Its successor would commit its word that all others are down. seen is by peer.
-func hearsQuorum(m *partition.Map, servers []server, seen []sighting) bool {
-	balance := 0
-	for _, s := range servers {
-		switch i, isPeer := peerIndex(m.Peers, s.id); {
-		case !s.voter:
-		case isPeer && seen[i].heard && seen[i].quiet < leaderLease:
-			balance++
-		default:
-			balance--
-		}
-	}
-	return balance > 0
-}
-
 // announce tells the followers at once what is committed, until Close. Raft itself tells them with its next
 // entry or, after commitTimeout, without one. So if none follows, the leader appends an empty one.
 func (r *Raft) announce() {
@@ -181,7 +128,7 @@ func (r *Raft) announce() {
 	timer := time.NewTimer(0)
 	defer timer.Stop()
 	for {
-		applied := r.machine.applied.next()
+		applied := r.machine.applied.Next()
 		var due <-chan time.Time // a nil channel never fires
 		if r.machine.index.Load() > told && r.isLeader() && len(r.servers()) > 1 {
 			if committed := r.raft.CommitIndex(); committed == r.raft.LastIndex() {
@@ -205,7 +152,7 @@ func (r *Raft) announce() {
 func (r *Raft) handOver(ctx context.Context) error {
 	for last := time.Now(); ; {
 		for _, id := range r.successors() {
-			leaders := r.leaders.next()
+			leaders := r.leaders.Next()
 			if !r.isLeader() {
 				return nil
 			}
@@ -217,7 +164,7 @@ func (r *Raft) handOver(ctx context.Context) error {
 			}
 			last = time.Now()
 		}
-		leaders := r.leaders.next()
+		leaders := r.leaders.Next()
 		switch {
 		case !r.isLeader():
 			return nil
@@ -241,7 +188,7 @@ func (r *Raft) successors() []partition.NodeID {
 	for _, s := range r.servers() {
 		at, lastLog := r.lastReply(s.id)
 		p, ok := m.Peer(s.id)
-		if ok && s.voter && s.id != r.cfg.Self && time.Since(at) <= downAfter &&
+		if ok && s.voter && s.id != r.cfg.Self && time.Since(at) <= health.DownTimeout &&
 			p.State != partition.Leaving && !r.stopping.has(p) {
 			ids, reach[s.id] = append(ids, s.id), lastLog
 		}
@@ -281,7 +228,7 @@ func (r *Raft) Withdraw(ctx context.Context) error {
 		if !others || !mine && told {
 			return nil
 		}
-		leaders, pause := r.leaders.next(), lookEvery
+		leaders, pause := r.leaders.Next(), lookEvery
 		if r.isLeader() {
 			if err := r.handOver(ctx); err != nil {
 				return err
@@ -331,141 +278,4 @@ func (r *Raft) wait(ctx context.Context, leaders <-chan struct{}, d time.Duratio
 		return ErrClosed
 	}
 	return nil
-}
-
-const (
-	// downAfter is the silence after which a peer that was heard is down.
-	downAfter = 3 * time.Second
-	// missedAfter is the same for a peer that holds a partition up until the map says that it is down: see
-	// isMissed and isAwaited.
-	missedAfter = time.Second
-	// backWithin is how fresh a sign of life must be for a peer to be back.
-	backWithin = time.Second
-	// stuckAfter is how long a peer's log may lack entries and get none. Then the peer counts as silent,
-	// although it answers. Heartbeats pass a path with a wrong MTU, and entries do not. A node behind such a
-	// path does not see the map change, so it cannot even give its partitions away. The others take them when
-	// the map says "down".
-	stuckAfter = 8 * time.Second
-	// startGrace is how long after its own start a leader does not call a peer down that it has never heard.
-	// Such a peer may be starting at the same time.
-	startGrace = 10 * time.Second
-	// readySlack is how many entries a server may be behind and still be promoted.
-	readySlack = 16
-)
-
-// health is what this node has seen of the peers since it leads. It ignores what it heard before, because it
-// may have been stopped or cut off in between.
-type health struct {
-	starting  time.Duration // how long a peer that was not heard yet may be starting
-	first     map[partition.NodeID]look
-	lastReply func(partition.NodeID) (at time.Time, lastLog uint64)
-	lastLog   func() uint64 // of this node
-}
-
-// look is the first look at a peer, and what its log has done since. Only replies after the first look count.
-//
-// The look is repeated when the map begins to say that a leaving peer is silent. The leader may have heard
-// that peer a moment before, if that node starts again with an empty directory, under the same name.
-type look struct {
-	at     time.Time
-	silent bool
-
-	lastLog uint64    // the last entry of its log
-	moved   time.Time // when the log last got an entry, or lacked none
-}
-
-// sighting is what a leader knows of one peer.
-type sighting struct {
-	heard    bool
-	quiet    time.Duration // since it was heard, or since the first look
-	starting time.Duration // how long it may be starting, if it was not heard
-}
-
-// silentFor reports whether a peer has been silent for d, and not because it is starting.
-func (s sighting) silentFor(d time.Duration) bool { return s.quiet >= max(d, s.starting) }
-
-func (h *health) see(p partition.Peer, now time.Time) sighting {
-	first, ok := h.first[p.ID]
-	if !ok || first.silent != p.Silent {
-		first = look{at: now, silent: p.Silent, moved: now}
-	}
-	at, lastLog := h.lastReply(p.ID)
-	if lastLog != first.lastLog || lastLog >= h.lastLog() {
-		first.lastLog, first.moved = lastLog, now
-	}
-	h.first[p.ID] = first
-	if !at.After(first.at) {
-		return sighting{quiet: now.Sub(first.at), starting: h.starting}
-	}
-	if now.Sub(first.moved) > stuckAfter && first.moved.Before(at) {
-		at = first.moved
-	}
-	return sighting{heard: true, quiet: now.Sub(at)}
-}
-
-// live treats a peer that was not heard yet as alive.
-func (h *health) live(p partition.Peer, now time.Time) bool { return h.see(p, now).quiet < downAfter }
-
-// ready reports whether the peer was heard just now and its log reaches to within readySlack entries of last.
-// The log must have at least one entry, because a joiner without any may go back to its old cluster for ever.
-func (h *health) ready(p partition.Peer, last uint64, now time.Time) bool {
-	s := h.see(p, now)
-	_, lastLog := h.lastReply(p.ID)
-	return s.heard && s.quiet < backWithin && lastLog > 0 && lastLog+readySlack >= last
-}
-
-// diagnose returns the command that corrects what the map says of a peer, or nil if that is right. quiet
-// are all peers that have been silent for missedAfter.
-func diagnose(m *partition.Map, p partition.Peer, s sighting, quiet []partition.NodeID, replaceAfter time.Duration) command {
-	isDown := func() bool {
-		return s.silentFor(downAfter) || s.silentFor(missedAfter) && (isMissed(m, p.ID) || isAwaited(m, p.ID, quiet))
-	}
-	say := func(c peerChange) command { return &peerState{p.ID, p.Incarnation, c} }
-	back := s.heard && s.quiet < backWithin
-	switch p.State {
-	case partition.Active:
-		if isDown() {
-			return say(peerDown)
-		}
-	case partition.Leaving:
-		switch {
-		case p.Silent && back:
-			return say(peerBack)
-		case !p.Silent && isDown():
-			return say(peerDown)
-		}
-	case partition.Down, partition.Replaced:
-		switch {
-		case back:
-			return say(peerBack)
-		case s.quiet < replaceAfter:
-			return nil
-		case !s.heard && p.Incarnation == 1 && p.Importing && !holdsInSync(m, p.ID):
-			return &RemovePeer{p.ID} // it was added and never came up
-		case p.State == partition.Down:
-			return say(peerReplaced)
-		}
-	}
-	return nil
-}
-
-// isMissed reports whether a partition is below its minimum in-sync and the peer should have a copy that
-// would count. That means that the primaries have found it silent, too. Writes then wait for a copy on another
-// node, which is only begun once the peer is down.
-func isMissed(m *partition.Map, id partition.NodeID) bool {
-	return slices.ContainsFunc(m.Table, func(r partition.Row) bool {
-		return r.IsShort() && slices.Contains(r.Target, id) && !slices.Contains(r.InSync, id)
-	})
-}
-
-// isAwaited reports whether the peer is in an in-sync set that would shrink to one failure domain without the
-// quiet peers. The other replicas may not decide that alone, so they wait.
-func isAwaited(m *partition.Map, id partition.NodeID, quiet []partition.NodeID) bool {
-	return slices.ContainsFunc(m.Table, func(r partition.Row) bool {
-		if !slices.Contains(r.InSync, id) {
-			return false
-		}
-		rest := slices.DeleteFunc(spread.Up(m, r.InSync, 0), func(id partition.NodeID) bool { return slices.Contains(quiet, id) })
-		return spread.Of(m, rest) < spread.Required(m, &r, 0)
-	})
 }

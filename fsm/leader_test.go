@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
-	"reflect"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -15,6 +14,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"pipelinedht/partition"
+	"pipelinedht/partition/health"
 	"pipelinedht/tests/pipenet"
 )
 
@@ -119,7 +119,7 @@ func TestSilentPeersAreReplacedAndComeBack(t *testing.T) {
 			c.isolate(silent, true)
 			c.within(30*time.Second, "down", func() bool { return state() == partition.Down })
 			down := time.Since(began)
-			if down < downAfter-leaderLease || down > downAfter+2*dutyEvery { // the proposal takes its time, too
+			if down < health.DownTimeout-leaderLease || down > health.DownTimeout+2*dutyEvery { // the proposal takes its time, too
 				t.Errorf("down after %v", down)
 			}
 			c.within(2*time.Minute, "replaced", func() bool { return state() == partition.Replaced })
@@ -275,9 +275,9 @@ func TestALeaderThatCameBackKnowsWhoIsDown(t *testing.T) {
 		old.raft.HandOver(serverID(next))
 		c.within(2*time.Second, "the one that came back leads", func() bool { return c.leader() == c.up[next] })
 		began := time.Now()
-		c.within(startGrace, "down", func() bool { p, _ := old.Map().Peer(silent); return p.State == partition.Down })
-		if took := time.Since(began); took > downAfter+time.Second {
-			t.Errorf("down after %v of a new reign, want %v", took, downAfter)
+		c.within(health.StartGrace, "down", func() bool { p, _ := old.Map().Peer(silent); return p.State == partition.Down })
+		if took := time.Since(began); took > health.DownTimeout+time.Second {
+			t.Errorf("down after %v of a new reign, want %v", took, health.DownTimeout)
 		}
 	})
 }
@@ -317,7 +317,7 @@ func TestALeaderKeepsItsLeaseOverASlowLink(t *testing.T) {
 			c.net.Slow(nil)
 			time.Sleep(slowest) // what is on its way arrives
 		}()
-		changed := c.up[leader.Status().Nonvoters[0]].leaders.next()
+		changed := c.up[leader.Status().Nonvoters[0]].leaders.Next()
 		time.Sleep(5 * time.Minute)
 		select {
 		case <-changed:
@@ -451,177 +451,4 @@ func TestOfThreeVotersOneWithdraws(t *testing.T) {
 			}
 		}
 	})
-}
-
-func TestDiagnose(t *testing.T) {
-	const replaceAfter = time.Minute
-	active := partition.Peer{ID: 2, Incarnation: 3}
-	in := func(s partition.PeerState) partition.Peer {
-		p := active
-		p.State = s
-		return p
-	}
-	silent := in(partition.Leaving)
-	silent.Silent = true
-	newcomer := partition.Peer{ID: 2, Incarnation: 1, Importing: true, State: partition.Down}
-	heard := func(quiet time.Duration) sighting { return sighting{heard: true, quiet: quiet} }
-	unheard := func(quiet time.Duration) sighting { return sighting{quiet: quiet, starting: startGrace} }
-	say := func(c peerChange) command { return &peerState{2, 3, c} }
-	settled := partition.Row{InSync: ids{1, 2}, Target: ids{1, 2}, MinInSync: 1}
-	elsewhere := partition.Row{InSync: ids{1}, Target: ids{1}, MinInSync: 1}
-	missed := partition.Row{InSync: ids{1}, Target: ids{1, 2}, MinInSync: 2}
-	for _, c := range []struct {
-		name string
-		p    partition.Peer
-		s    sighting
-		row  partition.Row
-		want command
-	}{
-		{"active and heard", active, heard(downAfter - 1), settled, nil},
-		{"active and silent", active, heard(downAfter), settled, say(peerDown)},
-		{"active, not yet heard by a new leader", active, unheard(startGrace - 1), settled, nil},
-		{"active, never heard", active, unheard(startGrace), settled, say(peerDown)},
-		{"active and missed, just heard", active, heard(missedAfter - 1), missed, nil},
-		{"active and missed", active, heard(missedAfter), missed, say(peerDown)},
-		{"active and missed, not yet heard", active, unheard(startGrace - 1), missed, nil},
-		{"down and heard", in(partition.Down), heard(backWithin - 1), settled, say(peerBack)},
-		{"down, heard a while ago", in(partition.Down), heard(backWithin), settled, nil},
-		{"down, just looked for", in(partition.Down), unheard(0), settled, nil},
-		{"down for long", in(partition.Down), heard(replaceAfter), settled, say(peerReplaced)},
-		{"down for long, never heard", in(partition.Down), unheard(replaceAfter), settled, say(peerReplaced)},
-		{"replaced and heard", in(partition.Replaced), heard(0), settled, say(peerBack)},
-		{"replaced and silent", in(partition.Replaced), heard(replaceAfter), settled, nil},
-		{"leaving and heard", in(partition.Leaving), heard(downAfter - 1), settled, nil},
-		{"leaving and silent", in(partition.Leaving), heard(downAfter), settled, say(peerDown)},
-		{"leaving, known to be silent", silent, heard(replaceAfter), settled, nil},
-		{"leaving, known to be silent, and heard", silent, heard(0), settled, say(peerBack)},
-		{"added and never up", newcomer, unheard(replaceAfter), elsewhere, &RemovePeer{2}},
-		{"added, not for long", newcomer, unheard(replaceAfter - 1), elsewhere, nil},
-		{"added, up, and silent since", newcomer, heard(replaceAfter), elsewhere, &peerState{2, 1, peerReplaced}},
-		{"added, with a copy in sync", newcomer, unheard(replaceAfter), settled, &peerState{2, 1, peerReplaced}},
-	} {
-		m := &partition.Map{Table: []partition.Row{c.row}}
-		if got := diagnose(m, c.p, c.s, nil, replaceAfter); !reflect.DeepEqual(got, c.want) {
-			t.Errorf("%s: got %+v, want %+v", c.name, got, c.want)
-		}
-	}
-}
-
-func TestOnlyRepliesAfterTheFirstLookCount(t *testing.T) {
-	began := time.Now()
-	replied, lastLog := began.Add(-time.Millisecond), uint64(100)
-	h := &health{
-		starting: startGrace, first: make(map[partition.NodeID]look),
-		lastReply: func(partition.NodeID) (time.Time, uint64) { return replied, lastLog },
-		lastLog:   func() uint64 { return 0 },
-	}
-	p := partition.Peer{ID: 2, State: partition.Leaving}
-	if s := h.see(p, began); s != (sighting{starting: startGrace}) || h.ready(p, 100, began) {
-		t.Errorf("by what an earlier leadership heard: %+v", s)
-	}
-	if s := h.see(p, began.Add(time.Minute)); s.heard || s.quiet != time.Minute {
-		t.Errorf("a minute later: %+v", s)
-	}
-	if !h.live(p, began.Add(downAfter-1)) || h.live(p, began.Add(downAfter)) {
-		t.Error("the benefit of the doubt does not last for downAfter")
-	}
-	replied = began.Add(time.Second)
-	if s := h.see(p, replied); s != (sighting{heard: true}) {
-		t.Errorf("just heard: %+v", s)
-	}
-	for last, want := range map[uint64]bool{100: true, 100 + readySlack: true, 101 + readySlack: false} {
-		if got := h.ready(p, last, replied); got != want {
-			t.Errorf("ready with a log to 100 of %d: got %v, want %v", last, got, want)
-		}
-	}
-	if lastLog = 0; h.ready(p, 5, replied) {
-		t.Error("ready without an entry")
-	}
-	p.Silent = true
-	now := replied.Add(time.Millisecond)
-	if s := h.see(p, now); s.heard {
-		t.Errorf("known to be silent, by what was heard before: %+v", s)
-	}
-	replied = now.Add(time.Millisecond)
-	if s := h.see(p, replied); !s.heard {
-		t.Errorf("heard since: %+v", s)
-	}
-}
-
-// A path with a wrong MTU lets heartbeats through, and no entries.
-func TestAPeerWhoseLogStandsStillIsDown(t *testing.T) {
-	began := time.Now()
-	now, its, ours := began, uint64(100), uint64(100)
-	h := &health{
-		first:     make(map[partition.NodeID]look),
-		lastReply: func(partition.NodeID) (time.Time, uint64) { return now, its },
-		lastLog:   func() uint64 { return ours },
-	}
-	p := partition.Peer{ID: 2}
-	expect := func(after time.Duration, want bool) {
-		t.Helper()
-		now = began.Add(after)
-		if got := h.live(p, now); got != want {
-			t.Errorf("after %v, with %d of %d entries: live is %v, want %v", after, its, ours, got, want)
-		}
-	}
-	expect(0, true)
-	expect(time.Minute, true) // it lacks nothing
-	ours++
-	expect(time.Minute+stuckAfter, true)
-	expect(time.Minute+stuckAfter+1, false)
-	its++
-	expect(2*time.Minute, true)
-}
-
-// The log of a silent peer begins to lack entries when the leader says that the peer is down. The silence must
-// still count from the last reply, or the peer would be replaced late.
-func TestSilenceCountsFromTheLastReply(t *testing.T) {
-	began, last := time.Unix(1000, 0), uint64(7)
-	replied := began.Add(time.Second)
-	h := &health{
-		first:     make(map[partition.NodeID]look),
-		lastReply: func(partition.NodeID) (time.Time, uint64) { return replied, 7 },
-		lastLog:   func() uint64 { return last },
-	}
-	peer := partition.Peer{ID: 1}
-	h.see(peer, began)
-	h.see(peer, replied.Add(downAfter))
-	last++
-	if got := h.see(peer, replied.Add(time.Minute)).quiet; got != time.Minute {
-		t.Errorf("silent for %v, want a minute", got)
-	}
-}
-
-// Three nodes in three zones. A silent one is down after a second only if the others wait for that word.
-func TestAPeerIsDownSoonerIfAPartitionWaitsForIt(t *testing.T) {
-	for _, c := range []struct {
-		inSync, quiet []partition.NodeID
-		want          bool
-	}{
-		{[]partition.NodeID{1, 2, 3}, []partition.NodeID{3}, false},
-		{[]partition.NodeID{1, 2, 3}, []partition.NodeID{2, 3}, true},
-		{[]partition.NodeID{1, 3}, []partition.NodeID{3}, true},
-		{[]partition.NodeID{1, 2}, []partition.NodeID{2, 3}, false},
-	} {
-		m := &partition.Map{
-			Level: partition.SpreadLevel, Peers: []partition.Peer{{ID: 1, Zone: "a"}, {ID: 2, Zone: "b"}, {ID: 3, Zone: "c"}},
-			Table: []partition.Row{{Primary: 1, InSync: c.inSync, Target: []partition.NodeID{1, 2, 3}, MinInSync: 2}},
-		}
-		if got := diagnose(m, m.Peers[2], sighting{heard: true, quiet: missedAfter}, c.quiet, time.Hour); (got != nil) != c.want {
-			t.Errorf("in sync %v, silent %v: the word on node 3 is %+v, want one: %v", c.inSync, c.quiet, got, c.want)
-		}
-	}
-}
-
-func TestALeaderThatHearsNoQuorumCallsNobodyDown(t *testing.T) {
-	m := &partition.Map{Peers: []partition.Peer{{ID: 1}, {ID: 2}, {ID: 3}, {ID: 4}}}
-	servers := []server{{1, true}, {2, true}, {3, true}, {4, false}}
-	now, old := sighting{heard: true}, sighting{heard: true, quiet: missedAfter}
-	if hearsQuorum(m, servers, []sighting{now, old, old, now}) {
-		t.Error("one voter of three and a server without a vote count as a quorum")
-	}
-	if !hearsQuorum(m, servers, []sighting{now, old, now, old}) {
-		t.Error("two voters of three do not count as a quorum")
-	}
 }

@@ -47,7 +47,7 @@ func (r *Raft) Propose(ctx context.Context, c command) error {
 	r.number++ // guarded by the turn
 	entry, sent := seal(entry{h, kindOf(c), marshal(c), partition.ClientOf(ctx)}), false
 	for {
-		leaders := r.leaders.next()
+		leaders := r.leaders.Next()
 		pause := seekAfter
 		if r.hand(ctx, leaders, entry, &sent) {
 			pause = resendAfter
@@ -94,7 +94,7 @@ func (r *Raft) await(ctx context.Context, number uint64, leaders <-chan struct{}
 	timer := time.NewTimer(pause)
 	defer timer.Stop()
 	for {
-		applied := r.machine.applied.next()
+		applied := r.machine.applied.Next()
 		if result, known := r.machine.outcome(number); known {
 			return result, true, nil
 		}

@@ -57,6 +57,7 @@ import (
 
 	"pipelinedht/fsm/raftfix"
 	"pipelinedht/partition"
+	"pipelinedht/partition/notify"
 )
 
 // Raft's own time-outs and bounds.
@@ -146,7 +147,7 @@ type Raft struct {
 	store    *raftfix.Store
 	raft     *raftfix.Raft
 
-	leaders  signal // when this node hears of another leader, or its own role changes
+	leaders  notify.Signal // when this node hears of another leader, or its own role changes
 	stopping stopping
 
 	// turn has one element while a proposal is under way. It guards number, the number of the last proposal.
@@ -217,7 +218,7 @@ func (r *Raft) observe() {
 	for {
 		select {
 		case <-r.observed:
-			r.leaders.fire()
+			r.leaders.Fire()
 		case <-r.ctx.Done():
 			return
 		}
@@ -227,7 +228,7 @@ func (r *Raft) observe() {
 // compact takes a snapshot when the commands since the last one are too large, or too many.
 func (r *Raft) compact() {
 	for {
-		applied := r.machine.applied.next()
+		applied := r.machine.applied.Next()
 		if r.machine.room.Load() < 0 {
 			r.raft.Snapshot() // Raft logs its error
 		}
@@ -264,7 +265,7 @@ func (r *Raft) Map() *partition.Map { return r.machine.published.Load() }
 func (r *Raft) Recorded() *partition.Map { return r.recorded }
 
 // Watch returns a channel that is closed at the next change of the map. Take it before Map.
-func (r *Raft) Watch() <-chan struct{} { return r.machine.mapChanged.next() }
+func (r *Raft) Watch() <-chan struct{} { return r.machine.mapChanged.Next() }
 
 // WaitFor returns the first map that is as wanted. It begins with the present one. An error is ctx's cause,
 // or ErrClosed.
@@ -280,6 +281,25 @@ func (r *Raft) WaitFor(ctx context.Context, wanted func(*partition.Map) bool) (*
 			return nil, context.Cause(ctx)
 		case <-r.ctx.Done():
 			return nil, ErrClosed
+		}
+	}
+}
+
+// WaitUntil returns nil as soon as holds is true. It calls holds at once, and again whenever the map or the leader has
+// changed. It fails like WaitFor.
+func (r *Raft) WaitUntil(ctx context.Context, holds func() bool) error {
+	for {
+		mapChanged, leaderChanged := r.Watch(), r.leaders.Next()
+		if holds() {
+			return nil
+		}
+		select {
+		case <-mapChanged:
+		case <-leaderChanged:
+		case <-ctx.Done():
+			return context.Cause(ctx)
+		case <-r.ctx.Done():
+			return ErrClosed
 		}
 	}
 }
@@ -370,8 +390,8 @@ type machine struct {
 	// none was applied yet.
 	own lastCommand
 
-	mapChanged signal // at each change of the map
-	applied    signal // after each batch and snapshot
+	mapChanged notify.Signal // at each change of the map
+	applied    notify.Signal // after each batch and snapshot
 
 	broken bool // an entry could not be read, so nothing is applied any more; only Raft's goroutine looks at it
 }
@@ -422,7 +442,7 @@ func (m *machine) ApplyBatch(entries []*raft.Log) []any {
 
 // publishLocked shows readers a copy of the map, if it has changed.
 func (m *machine) publishLocked() {
-	defer m.applied.fire()
+	defer m.applied.Fire()
 	was, is := m.published.Load(), m.state.Map
 	if is == nil || was != nil && was.Version == is.Version {
 		return
@@ -430,7 +450,7 @@ func (m *machine) publishLocked() {
 	next := *is
 	next.Peers, next.Table = slices.Clone(is.Peers), slices.Clone(is.Table)
 	m.published.Store(&next)
-	m.mapChanged.fire()
+	m.mapChanged.Fire()
 }
 
 // outcome returns the result of this node's command with that number, once it or a later one is applied.
@@ -497,29 +517,3 @@ func (s *snapshot) Persist(sink raft.SnapshotSink) error {
 }
 
 func (*snapshot) Release() {}
-
-// signal tells any number of waiters that something has happened. A waiter first takes the channel, then
-// checks the state, and then waits. So it misses nothing.
-type signal struct {
-	mu sync.Mutex
-	ch chan struct{} // fire closes and forgets it; nil while no goroutine waits
-}
-
-// next returns a channel that is closed at the next fire.
-func (s *signal) next() <-chan struct{} {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.ch == nil {
-		s.ch = make(chan struct{})
-	}
-	return s.ch
-}
-
-func (s *signal) fire() {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.ch != nil {
-		close(s.ch)
-		s.ch = nil
-	}
-}

@@ -1,0 +1,185 @@
+package fsm
+
+import (
+	"reflect"
+	"testing"
+	"time"
+
+	"pipelinedht/partition"
+	"pipelinedht/partition/health"
+)
+
+func TestDiagnose(t *testing.T) {
+	const replaceAfter = time.Minute
+	active := partition.Peer{ID: 2, Incarnation: 3}
+	in := func(s partition.PeerState) partition.Peer {
+		p := active
+		p.State = s
+		return p
+	}
+	silent := in(partition.Leaving)
+	silent.Silent = true
+	newcomer := partition.Peer{ID: 2, Incarnation: 1, Importing: true, State: partition.Down}
+	heard := func(quiet time.Duration) health.Contact { return health.Contact{Heard: true, Silence: quiet} }
+	unheard := func(quiet time.Duration) health.Contact {
+		return health.Contact{Silence: quiet, Grace: health.StartGrace}
+	}
+	say := func(c peerChange) command { return &peerState{2, 3, c} }
+	settled := partition.Row{InSync: ids{1, 2}, Target: ids{1, 2}, MinInSync: 1}
+	elsewhere := partition.Row{InSync: ids{1}, Target: ids{1}, MinInSync: 1}
+	missed := partition.Row{InSync: ids{1}, Target: ids{1, 2}, MinInSync: 2}
+	for _, c := range []struct {
+		name string
+		p    partition.Peer
+		s    health.Contact
+		row  partition.Row
+		want command
+	}{
+		{"active and heard", active, heard(health.DownTimeout - 1), settled, nil},
+		{"active and silent", active, heard(health.DownTimeout), settled, say(peerDown)},
+		{"active, not yet heard by a new leader", active, unheard(health.StartGrace - 1), settled, nil},
+		{"active, never heard", active, unheard(health.StartGrace), settled, say(peerDown)},
+		{"active and missed, just heard", active, heard(health.UrgentDownTimeout - 1), missed, nil},
+		{"active and missed", active, heard(health.UrgentDownTimeout), missed, say(peerDown)},
+		{"active and missed, not yet heard", active, unheard(health.StartGrace - 1), missed, nil},
+		{"down and heard", in(partition.Down), heard(health.BackWithin - 1), settled, say(peerBack)},
+		{"down, heard a while ago", in(partition.Down), heard(health.BackWithin), settled, nil},
+		{"down, just looked for", in(partition.Down), unheard(0), settled, nil},
+		{"down for long", in(partition.Down), heard(replaceAfter), settled, say(peerReplaced)},
+		{"down for long, never heard", in(partition.Down), unheard(replaceAfter), settled, say(peerReplaced)},
+		{"replaced and heard", in(partition.Replaced), heard(0), settled, say(peerBack)},
+		{"replaced and silent", in(partition.Replaced), heard(replaceAfter), settled, nil},
+		{"leaving and heard", in(partition.Leaving), heard(health.DownTimeout - 1), settled, nil},
+		{"leaving and silent", in(partition.Leaving), heard(health.DownTimeout), settled, say(peerDown)},
+		{"leaving, known to be silent", silent, heard(replaceAfter), settled, nil},
+		{"leaving, known to be silent, and heard", silent, heard(0), settled, say(peerBack)},
+		{"added and never up", newcomer, unheard(replaceAfter), elsewhere, &RemovePeer{2}},
+		{"added, not for long", newcomer, unheard(replaceAfter - 1), elsewhere, nil},
+		{"added, up, and silent since", newcomer, heard(replaceAfter), elsewhere, &peerState{2, 1, peerReplaced}},
+		{"added, with a copy in sync", newcomer, unheard(replaceAfter), settled, &peerState{2, 1, peerReplaced}},
+	} {
+		m := &partition.Map{Table: []partition.Row{c.row}}
+		if got := diagnose(m, c.p, c.s, nil, replaceAfter); !reflect.DeepEqual(got, c.want) {
+			t.Errorf("%s: got %+v, want %+v", c.name, got, c.want)
+		}
+	}
+}
+
+func TestOnlyRepliesAfterTheFirstLookCount(t *testing.T) {
+	began := time.Now()
+	replied, lastLog := began.Add(-time.Millisecond), uint64(100)
+	h := &failureDetector{
+		grace: health.StartGrace, peers: make(map[partition.NodeID]watchedPeer),
+		lastReply: func(partition.NodeID) (time.Time, uint64) { return replied, lastLog },
+		lastLog:   func() uint64 { return 0 },
+	}
+	p := partition.Peer{ID: 2, State: partition.Leaving}
+	if s := h.contact(p, began); s != (health.Contact{Grace: health.StartGrace}) || h.ready(p, 100, began) {
+		t.Errorf("by what an earlier leadership heard: %+v", s)
+	}
+	if s := h.contact(p, began.Add(time.Minute)); s.Heard || s.Silence != time.Minute {
+		t.Errorf("a minute later: %+v", s)
+	}
+	if !h.live(p, began.Add(health.DownTimeout-1)) || h.live(p, began.Add(health.DownTimeout)) {
+		t.Error("the benefit of the doubt does not last for health.DownTimeout")
+	}
+	replied = began.Add(time.Second)
+	if s := h.contact(p, replied); s != (health.Contact{Heard: true}) {
+		t.Errorf("just heard: %+v", s)
+	}
+	for last, want := range map[uint64]bool{100: true, 100 + readySlack: true, 101 + readySlack: false} {
+		if got := h.ready(p, last, replied); got != want {
+			t.Errorf("ready with a log to 100 of %d: got %v, want %v", last, got, want)
+		}
+	}
+	if lastLog = 0; h.ready(p, 5, replied) {
+		t.Error("ready without an entry")
+	}
+	p.Silent = true
+	now := replied.Add(time.Millisecond)
+	if s := h.contact(p, now); s.Heard {
+		t.Errorf("known to be silent, by what was heard before: %+v", s)
+	}
+	replied = now.Add(time.Millisecond)
+	if s := h.contact(p, replied); !s.Heard {
+		t.Errorf("heard since: %+v", s)
+	}
+}
+
+// A path with a wrong MTU lets heartbeats through, and no entries.
+func TestAPeerWhoseLogStandsStillIsDown(t *testing.T) {
+	began := time.Now()
+	now, its, ours := began, uint64(100), uint64(100)
+	h := &failureDetector{
+		peers:     make(map[partition.NodeID]watchedPeer),
+		lastReply: func(partition.NodeID) (time.Time, uint64) { return now, its },
+		lastLog:   func() uint64 { return ours },
+	}
+	p := partition.Peer{ID: 2}
+	expect := func(after time.Duration, want bool) {
+		t.Helper()
+		now = began.Add(after)
+		if got := h.live(p, now); got != want {
+			t.Errorf("after %v, with %d of %d entries: live is %v, want %v", after, its, ours, got, want)
+		}
+	}
+	expect(0, true)
+	expect(time.Minute, true) // it lacks nothing
+	ours++
+	expect(time.Minute+health.StuckLogTimeout, true)
+	expect(time.Minute+health.StuckLogTimeout+1, false)
+	its++
+	expect(2*time.Minute, true)
+}
+
+// The log of a silent peer begins to lack entries when the leader says that the peer is down. The silence must
+// still count from the last reply, or the peer would be replaced late.
+func TestSilenceCountsFromTheLastReply(t *testing.T) {
+	began, last := time.Unix(1000, 0), uint64(7)
+	replied := began.Add(time.Second)
+	h := &failureDetector{
+		peers:     make(map[partition.NodeID]watchedPeer),
+		lastReply: func(partition.NodeID) (time.Time, uint64) { return replied, 7 },
+		lastLog:   func() uint64 { return last },
+	}
+	peer := partition.Peer{ID: 1}
+	h.contact(peer, began)
+	h.contact(peer, replied.Add(health.DownTimeout))
+	last++
+	if got := h.contact(peer, replied.Add(time.Minute)).Silence; got != time.Minute {
+		t.Errorf("silent for %v, want a minute", got)
+	}
+}
+
+// Three nodes in three zones. A silent one is down after a second only if the others wait for that word.
+func TestAPeerIsDownSoonerIfAPartitionWaitsForIt(t *testing.T) {
+	for _, c := range []struct {
+		inSync, quiet []partition.NodeID
+		want          bool
+	}{
+		{[]partition.NodeID{1, 2, 3}, []partition.NodeID{3}, false},
+		{[]partition.NodeID{1, 2, 3}, []partition.NodeID{2, 3}, true},
+		{[]partition.NodeID{1, 3}, []partition.NodeID{3}, true},
+		{[]partition.NodeID{1, 2}, []partition.NodeID{2, 3}, false},
+	} {
+		m := &partition.Map{
+			Level: partition.SpreadLevel, Peers: []partition.Peer{{ID: 1, Zone: "a"}, {ID: 2, Zone: "b"}, {ID: 3, Zone: "c"}},
+			Table: []partition.Row{{Primary: 1, InSync: c.inSync, Target: []partition.NodeID{1, 2, 3}, MinInSync: 2}},
+		}
+		if got := diagnose(m, m.Peers[2], health.Contact{Heard: true, Silence: health.UrgentDownTimeout}, c.quiet, time.Hour); (got != nil) != c.want {
+			t.Errorf("in sync %v, silent %v: the word on node 3 is %+v, want one: %v", c.inSync, c.quiet, got, c.want)
+		}
+	}
+}
+
+func TestALeaderThatHearsNoQuorumCallsNobodyDown(t *testing.T) {
+	m := &partition.Map{Peers: []partition.Peer{{ID: 1}, {ID: 2}, {ID: 3}, {ID: 4}}}
+	servers := []server{{1, true}, {2, true}, {3, true}, {4, false}}
+	now, old := health.Contact{Heard: true}, health.Contact{Heard: true, Silence: health.UrgentDownTimeout}
+	if hearsQuorum(m, servers, []health.Contact{now, old, old, now}) {
+		t.Error("one voter of three and a server without a vote count as a quorum")
+	}
+	if !hearsQuorum(m, servers, []health.Contact{now, old, now, old}) {
+		t.Error("two voters of three do not count as a quorum")
+	}
+}
