@@ -24,14 +24,15 @@ func (d *degradedNodes) update(nodes map[partition.NodeID]health.Reason) {
 	}
 }
 
-// DegradedNodes returns the nodes with a slow disk, network or clock (gray failure), this one included.
+// DegradedNodes returns the nodes with a slow disk, network or clock (gray failure), this one included, as of the
+// last tick.
 func (h *Host) DegradedNodes() map[partition.NodeID]health.Reason {
 	h.core.mu.Lock()
 	defer h.core.mu.Unlock()
-	return h.core.degradedLocked(h.core.leases.clock())
+	return maps.Clone(h.degraded.last)
 }
 
-// DegradedChanged returns a channel that is closed within a tick when DegradedNodes changes.
+// DegradedChanged returns a channel that is closed when DegradedNodes changes.
 func (h *Host) DegradedChanged() <-chan struct{} { return h.degraded.changed.Next() }
 
 // degradedLocked adds this node's clock to what the core knows.

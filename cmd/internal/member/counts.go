@@ -3,69 +3,72 @@ package member
 import (
 	"context"
 	"errors"
+	"maps"
 	"slices"
 	"sync"
 	"time"
 
 	"pipelinedht/fsm"
 	"pipelinedht/partition"
+	"pipelinedht/partition/health"
+	"pipelinedht/partition/notify"
 )
 
 // SettledFor reports whether every partition that concerns the node has its copies where they should be.
 // Peers that are down cannot hold that up, nor can a lack of room. In such a row, only the node's own part
 // counts. A row whose in-sync copies are all down does not count at all.
-func SettledFor(m *partition.Map, id partition.NodeID) bool {
-	for i := range m.Table {
-		row := &m.Table[i]
+func SettledFor(v health.View, id partition.NodeID) bool {
+	for i := range v.Map.Table {
+		row := &v.Map.Table[i]
 		switch {
 		case !row.HasCopy(id), row.Settled():
-		case !concernsDown(m, row) && !m.LacksRoom(row):
+		case !concernsDown(v, row) && !v.Map.LacksRoom(row):
 			return false
-		case countLive(m, row) == 0:
-		case !ownPartSettled(m, row, id):
+		case countLive(v, row) == 0:
+		case !ownPartSettled(v, row, id):
 			return false
 		}
 	}
 	return true
 }
 
-// settledSince reports whether m has at least that version, and is settled except for peers that are down.
-func settledSince(m *partition.Map, version partition.Version) bool {
-	return m != nil && m.Version >= version && SettledExceptDown(m)
+// settledSince reports whether the map has at least that version, and is settled except for peers that are down.
+func settledSince(v health.View, version partition.Version) bool {
+	return v.Map != nil && v.Map.Version >= version && SettledExceptDown(v)
 }
 
 // SettledExceptDown is partition.Map.Settled without the rows that concern peers which are down.
-func SettledExceptDown(m *partition.Map) bool {
-	for _, p := range m.Peers {
-		if !m.IsSilent(p.ID) && (p.State == partition.Leaving || p.Importing) {
+func SettledExceptDown(v health.View) bool {
+	for _, p := range v.Map.Peers {
+		if !v.IsUnavailable(p.ID) && (p.State == partition.Leaving || p.Importing) {
 			return false
 		}
 	}
-	return CountRows(m, func(row *partition.Row) bool { return !row.Settled() && !concernsDown(m, row) }) == 0
+	return CountRows(v.Map, func(row *partition.Row) bool { return !row.Settled() && !concernsDown(v, row) }) == 0
 }
 
 // concernsDown reports whether the row has a copy at a peer that is down, or wants one there.
-func concernsDown(m *partition.Map, row *partition.Row) bool {
-	return slices.ContainsFunc(row.InSync, m.IsSilent) || slices.ContainsFunc(row.Target, m.IsSilent)
+func concernsDown(v health.View, row *partition.Row) bool {
+	return slices.ContainsFunc(row.InSync, v.IsUnavailable) || slices.ContainsFunc(row.Target, v.IsUnavailable)
 }
 
 // ownPartSettled reports whether the node itself has the role in the row that it should have. It may be
 // primary in place of a peer that is down.
-func ownPartSettled(m *partition.Map, row *partition.Row, id partition.NodeID) bool {
+func ownPartSettled(v health.View, row *partition.Row, id partition.NodeID) bool {
 	if slices.Contains(row.Target, id) != slices.Contains(row.InSync, id) {
 		return false
 	}
 	preferred := len(row.Target) > 0 && row.Target[0] == id
 	isPrimary := row.Primary == id
-	return preferred == isPrimary || isPrimary && len(row.Target) > 0 && m.IsSilent(row.Target[0])
+	return preferred == isPrimary || isPrimary && len(row.Target) > 0 && v.IsUnavailable(row.Target[0])
 }
 
 // CountMissing counts the copies that are still to be made at peers that answer.
-func CountMissing(m *partition.Map) (count int) {
-	for i := range m.Table {
-		row := &m.Table[i]
+func CountMissing(v health.View) (count int) {
+	for i := range v.Map.Table {
+		row := &v.Map.Table[i]
 		for _, id := range row.Target {
-			if !slices.Contains(row.InSync, id) && !m.IsSilent(id) && countLive(m, row) > 0 {
+			if !slices.Contains(row.InSync, id) && !v.IsUnavailable(id) && countLive(v, row) > 0 {
 				count++
 			}
 		}
@@ -74,10 +77,10 @@ func CountMissing(m *partition.Map) (count int) {
 }
 
 // CountLacking counts the partitions that lack one in-sync copy at a peer that answers, two, and so on.
-func CountLacking(m *partition.Map) map[int]int {
-	counts, wanted := make(map[int]int), m.WantedCopies()
-	for i := range m.Table {
-		if missing := wanted - countLive(m, &m.Table[i]); missing > 0 {
+func CountLacking(v health.View) map[int]int {
+	counts, wanted := make(map[int]int), v.Map.WantedCopies()
+	for i := range v.Map.Table {
+		if missing := wanted - countLive(v, &v.Map.Table[i]); missing > 0 {
 			counts[missing]++
 		}
 	}
@@ -85,8 +88,8 @@ func CountLacking(m *partition.Map) map[int]int {
 }
 
 // CountUnwritable counts the partitions that are served, but have too few copies in sync for writes.
-func CountUnwritable(m *partition.Map) int {
-	return CountRows(m, func(row *partition.Row) bool { return row.IsShort() && countLive(m, row) > 0 })
+func CountUnwritable(v health.View) int {
+	return CountRows(v.Map, func(row *partition.Row) bool { return row.IsShort() && countLive(v, row) > 0 })
 }
 
 // CountRows counts the partitions whose row is as wanted.
@@ -100,43 +103,40 @@ func CountRows(m *partition.Map, isWanted func(*partition.Row) bool) (count int)
 }
 
 // countLive counts the in-sync copies at peers that answer.
-func countLive(m *partition.Map, row *partition.Row) (count int) {
+func countLive(v health.View, row *partition.Row) (count int) {
 	for _, id := range row.InSync {
-		if !m.IsSilent(id) {
+		if !v.IsUnavailable(id) {
 			count++
 		}
 	}
 	return count
 }
 
-// WithoutSlow returns the map as if the other nodes that take writes badly were down. Their copies are not in
-// sync for as long as they are slow. No join, leave or start waits for that.
-func (ms *Member) WithoutSlow(m *partition.Map) *partition.Map {
+// SettlingView returns m with the other nodes that are slow. Their replicas are not in sync for as long as that lasts,
+// and no join, leave or start waits for them.
+func (ms *Member) SettlingView(m *partition.Map) health.View {
 	h := ms.Host()
 	if h == nil || m == nil {
-		return m
+		return health.View{Map: m}
 	}
 	slow := h.DegradedNodes()
-	if len(slow) == 0 {
-		return m
-	}
-	without := *m
-	without.Peers = slices.Clone(m.Peers)
-	for i := range without.Peers {
-		p := &without.Peers[i]
-		if slow[p.ID] != 0 && p.ID != ms.Record.Node && p.State == partition.Active && !p.Importing {
-			p.State = partition.Down
-		}
-	}
-	return &without
+	maps.DeleteFunc(slow, func(id partition.NodeID, _ health.Reason) bool {
+		p, _ := m.Peer(id)
+		return id == ms.Record.Node || p.State != partition.Active || p.Importing
+	})
+	return health.View{Map: m, Unhealthy: slow}
 }
 
-// WaitUntilSettled returns the first map in which this node has its share of the copies. It looks again and
-// again, because no change of the map says that a node has become slow.
+// WaitUntilSettled returns the first map in which this node has its share of the replicas.
 func (ms *Member) WaitUntilSettled(ctx context.Context) (*partition.Map, error) {
 	for {
-		waiting, cancel := context.WithTimeout(ctx, lookPause)
-		m, err := ms.Raft.WaitFor(waiting, func(m *partition.Map) bool { return SettledFor(ms.WithoutSlow(m), ms.Record.Node) })
+		// No change of the map says that a node has become slow.
+		var viewChanged <-chan struct{} = ms.hasCopies
+		if h := ms.Host(); h != nil {
+			viewChanged = h.DegradedChanged()
+		}
+		waiting, cancel := notify.Until(ctx, viewChanged)
+		m, err := ms.Raft.WaitFor(waiting, func(m *partition.Map) bool { return SettledFor(ms.SettlingView(m), ms.Record.Node) })
 		cancel()
 		if err == nil || ctx.Err() != nil || errors.Is(err, fsm.ErrClosed) {
 			return m, err

@@ -4,6 +4,7 @@ import (
 	"testing"
 
 	"pipelinedht/partition"
+	"pipelinedht/partition/health"
 )
 
 func TestWhenANodeHasItsShare(t *testing.T) {
@@ -28,7 +29,7 @@ func TestWhenANodeHasItsShare(t *testing.T) {
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			m := &partition.Map{Peers: peers, Table: []partition.Row{tt.row}}
-			if got := SettledFor(m, 1); got != tt.want {
+			if got := SettledFor(health.View{Map: m}, 1); got != tt.want {
 				t.Errorf("settled for node 1: got %v, want %v", got, tt.want)
 			}
 		})
@@ -54,10 +55,10 @@ func TestWhenAClusterIsSettled(t *testing.T) {
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			m := &partition.Map{Version: 7, Peers: []partition.Peer{{ID: 1}, tt.second}, Table: []partition.Row{whole, tt.row}}
-			if got := settledSince(m, 7); got != tt.want {
+			if got := settledSince(health.View{Map: m}, 7); got != tt.want {
 				t.Errorf("at its version: got %v, want %v", got, tt.want)
 			}
-			if settledSince(m, 8) {
+			if settledSince(health.View{Map: m}, 8) {
 				t.Error("at a later version: got true, want false")
 			}
 		})

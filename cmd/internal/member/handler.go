@@ -12,6 +12,7 @@ import (
 	"pipelinedht/cmd/internal/joinrpc"
 	"pipelinedht/fsm"
 	"pipelinedht/partition"
+	"pipelinedht/partition/health"
 	"pipelinedht/partition/host"
 	"pipelinedht/transport"
 )
@@ -107,47 +108,20 @@ func (h handler) isUp() bool {
 // Host returns the copies; nil before Start has opened them.
 func (ms *Member) Host() *host.Host { return ms.host.Load() }
 
-// whyUnserved tells the host why a partition cannot be served before an operator starts a node or gives the
-// partition up; nil if it can be served, or soon will be. tried is for how long a request was tried. Without
-// a majority, a request that takes that long waits for a decision. Example: the primary has just started
-// again, and the map cannot say so.
-//
-// When all nodes stop together, nothing is decided any more either. A write would wait for a copy whose node
-// has ended.
-func (q *Quorum) whyUnserved(p partition.ID, tried time.Duration) error {
-	m, l := q.ms.Raft.Map(), q.loss()
-	switch {
-	case tried > lastRequestTime && q.ms.cfg.Stopping.Err() != nil:
+// lastRequestTime is how long a request may be tried by a node that has handed over and waits only for such requests.
+// A failover takes less.
+const lastRequestTime = 5 * time.Second
+
+// errStopsFirst is why a request has failed that took longer than lastRequestTime.
+var errStopsFirst = errors.New("this node is stopping, and other nodes that the request needs do not answer")
+
+// whyUnserved is host.Config.WhyUnserved. When all nodes stop together, nothing is decided any more, as without a
+// quorum. A write would wait for a replica whose node has ended.
+func (ms *Member) whyUnserved(p partition.ID, tried time.Duration) error {
+	if tried > lastRequestTime && ms.cfg.Stopping.Err() != nil {
 		return errStopsFirst
-	case m == nil:
-		return nil
-	case l != nil && (tried > electionTime || isUnserved(m, l, &m.Table[p], q.ms.Peers.self.ID)):
-		return l.err
-	case l != nil || !isUnserved(m, nil, &m.Table[p], q.ms.Peers.self.ID):
-		return nil
 	}
-	return fmt.Errorf("%w: %s", partition.ErrNodesMissing, onlyThere(m, m.Table[p].InSync, "what was written there"))
-}
-
-// isUnserved reports whether node self knows that no node can serve a partition. With a majority, one in-sync
-// copy is enough, because it takes over. Without a majority, the primary needs all of them.
-func isUnserved(m *partition.Map, l *loss, row *partition.Row, self partition.NodeID) bool {
-	if l != nil {
-		return slices.ContainsFunc(row.InSync, l.isMissing)
-	}
-	return !slices.Contains(row.InSync, self) && countLive(m, row) == 0
-}
-
-// loss returns what was lost with the majority; nil while there is one, as when a leader is known.
-func (q *Quorum) loss() *loss {
-	l := q.lost.Load()
-	if l == nil {
-		return nil
-	}
-	if _, led := q.ms.Raft.Leader(); led {
-		return nil
-	}
-	return l
+	return ms.Quorum.whyUnserved(p, tried)
 }
 
 // Admit answers what joiners ask: joinrpc.Add and joinrpc.Abort.
@@ -245,6 +219,6 @@ func (ms *Member) AdmitLost(m *partition.Map) error {
 			return true
 		}
 		row := &m.Table[p]
-		return row.ResetAt > b.Version || row.GivenUp == b.Node || countLive(m, row) == 0 && slices.Contains(row.InSync, b.Node)
+		return row.ResetAt > b.Version || row.GivenUp == b.Node || countLive(health.View{Map: m}, row) == 0 && slices.Contains(row.InSync, b.Node)
 	})
 }

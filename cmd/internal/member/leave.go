@@ -1,6 +1,7 @@
 package member
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -182,10 +183,7 @@ func (ms *Member) whileLed(ctx context.Context) (context.Context, context.Cancel
 	ctx, cancel := context.WithCancel(ctx)
 	ms.wg.Go(func() {
 		defer cancel()
-		for led := time.Now(); time.Since(led) < raftStopTimeout && clock.Pause(ctx, lookPause) == nil; {
-			if _, ok := ms.Raft.Leader(); ok {
-				led = time.Now()
-			}
+		for ms.Quorum.awaitLeaderLoss(ctx) == nil && ms.Quorum.awaitLeader(ctx, raftStopTimeout) == nil {
 		}
 	})
 	return ctx, cancel
@@ -235,8 +233,8 @@ const leaderlessTime = 2 * time.Second
 // while it hears no leader, from another peer. It returns ErrRecovered when a node of a recovered cluster has
 // said so. Any other error means that ms has closed.
 //
-// Majority.watch runs beside it, because WasRemoved asks one peer after the other. With several dead peers
-// that takes seconds, and clients would learn as much later that the majority is lost.
+// Quorum.watch runs beside it, because WasRemoved asks one peer after the other. With several dead peers
+// that takes seconds, and clients would learn as much later that the quorum is lost.
 func (ms *Member) waitForRemoval() error {
 	ctx, cancel := context.WithCancelCause(ms.ctx)
 	defer cancel(nil)
@@ -244,10 +242,21 @@ func (ms *Member) waitForRemoval() error {
 	member, stop := WhileAll(ctx, ms.over) // it is over if this node is being recovered
 	defer stop()
 	ms.wg.Go(func() { callMissing(member, ms) })
-	for last := partition.Version(0); ; {
-		_, led := ms.Raft.Leader()
-		if (!led || !ms.IsPeer()) && ms.WasRemoved(ctx) {
+	var last partition.Version // of the newest map that was checked
+	inDoubt := func() bool {
+		m := ms.Raft.Map()
+		if !ms.Quorum.hasLeader() || !m.HasPeer(ms.Record.Node) {
+			return true
+		}
+		last = m.Version
+		return false
+	}
+	for {
+		if inDoubt() && ms.WasRemoved(ctx) {
 			return ErrRemoved
+		}
+		if err := ms.Raft.WaitUntil(member, inDoubt); err != nil {
+			return cmp.Or(context.Cause(member), err)
 		}
 		waiting, cancel := context.WithTimeout(member, leaderlessTime)
 		m, err := ms.Raft.WaitFor(waiting, func(m *partition.Map) bool { return m.Version > last })

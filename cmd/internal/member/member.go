@@ -18,6 +18,7 @@ import (
 	"pipelinedht/cmd/internal/joinrpc"
 	"pipelinedht/fsm"
 	"pipelinedht/partition"
+	"pipelinedht/partition/health"
 	"pipelinedht/partition/host"
 	"pipelinedht/partition/storage"
 	"pipelinedht/transport"
@@ -73,7 +74,8 @@ type Config struct {
 	HandleJoinRPC func(ctx context.Context, m *Member, from transport.Identity, q joinrpc.Request) joinrpc.Response
 	// Contacts returns addresses where the cluster may be besides those that it knows itself.
 	Contacts func(context.Context) []string
-	// Stalled is told why the cluster can decide nothing; nil: it can, or soon will.
+	// Stalled is told why the cluster can decide nothing; nil: it can, or soon will. It is called at each
+	// change, and after each roll call that confirms a loss.
 	Stalled func(error)
 	// Over is told that the cluster has no place for the node any more: ErrRemoved or ErrRecovered.
 	Over func(m *Member, why error)
@@ -148,7 +150,7 @@ func Open(cfg Config) (*Member, error) {
 		return nil, errors.Join(fmt.Errorf("open Raft for cluster %s: %w", r.Cluster, err), ms.net.Close())
 	}
 	ms.Raft = raft
-	ms.Quorum = &Quorum{ms: ms}
+	ms.Quorum = &Quorum{self: self, raft: raft, callRoll: ms.callRoll, report: cfg.Stalled, log: ms.Log}
 	if recorded := raft.Recorded(); recorded != nil {
 		ms.Peers.add(recorded.Peers)
 	}
@@ -219,7 +221,7 @@ func (ms *Member) openCopies(ctx context.Context) error {
 	c, r := ms.cfg.Host, &ms.Record
 	c.Self, c.Incarnation, c.Generation = r.Node, r.Incarnation, r.Generation
 	c.Net, c.Cluster, c.Logger = ms.net, ms.Raft, ms.Log
-	c.Keep, c.WhyUnserved = ms.KeepsReplica, ms.Quorum.whyUnserved
+	c.Keep, c.WhyUnserved = ms.KeepsReplica, ms.whyUnserved
 	if r.Bootstrap != nil && r.Bootstrap.Left {
 		c.Tombstones = 1 // while the node stands alone
 	}
@@ -280,7 +282,7 @@ func (ms *Member) IsCaughtUp() bool {
 		return true
 	}
 	// A map from before this start says nothing, because the node may have no copies there.
-	if m := ms.UsedMap(); m != nil && m.IsUpIn(ms.Record.Node, ms.Record.Incarnation) && SettledFor(ms.WithoutSlow(m), ms.Record.Node) {
+	if m := ms.UsedMap(); m != nil && m.IsUpIn(ms.Record.Node, ms.Record.Incarnation) && SettledFor(ms.SettlingView(m), ms.Record.Node) {
 		ms.caughtUp.Store(true)
 	}
 	return ms.caughtUp.Load()
@@ -293,7 +295,7 @@ func (ms *Member) IsCaughtUp() bool {
 func (ms *Member) KeepsReplica(p partition.ID) bool {
 	m := ms.Raft.Map()
 	if keep := ms.keep.Load(); keep != nil {
-		return (*keep)[p] || m != nil && countLive(m, &m.Table[p]) == 0
+		return (*keep)[p] || m != nil && countLive(health.View{Map: m}, &m.Table[p]) == 0
 	}
 	return !IsStaying(m, ms.Record.Node)
 }
@@ -326,7 +328,7 @@ func (ms *Member) followMap() {
 		}
 		last = m
 		ms.seen.note(m)
-		if SettledFor(ms.WithoutSlow(m), ms.Record.Node) { // IsCaughtUp may not be called before the next node is lost
+		if SettledFor(ms.SettlingView(m), ms.Record.Node) { // IsCaughtUp may not be called before the next node is lost
 			ms.caughtUp.Store(true)
 		}
 		ms.Peers.follow(m)

@@ -24,7 +24,8 @@ const callInterval = 250 * time.Millisecond
 func callMissing(ctx context.Context, ms *Member) {
 	var calls sync.WaitGroup
 	defer calls.Wait()
-	for clock.Pause(ctx, callInterval) == nil {
+	mayBeMissing := func() bool { return !ms.Quorum.hasLeader() || missingAddresses(ms) != nil }
+	for ms.Raft.WaitUntil(ctx, mayBeMissing) == nil && clock.Pause(ctx, callInterval) == nil {
 		if addresses := missingAddresses(ms); addresses != nil {
 			calls.Go(func() { ms.JoinRPC.All(ctx, addresses, joinrpc.Request{Cluster: ms.Record.Cluster}) })
 		}

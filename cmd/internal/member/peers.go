@@ -259,7 +259,7 @@ func (ms *Member) WaitForOthers(ctx context.Context, cluster partition.ClusterID
 
 // othersSettled asks the peers once. Peers that do not answer do not count.
 func (ms *Member) othersSettled(ctx context.Context, cluster partition.ClusterID, peers []partition.Peer, version partition.Version) bool {
-	if ms.Record.Cluster == cluster && !settledSince(ms.WithoutSlow(ms.UsedMap()), version) {
+	if ms.Record.Cluster == cluster && !settledSince(ms.SettlingView(ms.UsedMap()), version) {
 		return false
 	}
 	for _, p := range peers {

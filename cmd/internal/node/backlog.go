@@ -8,6 +8,7 @@ import (
 
 	"pipelinedht/cmd/internal/member"
 	"pipelinedht/partition"
+	"pipelinedht/partition/health"
 	"pipelinedht/partition/host"
 )
 
@@ -131,9 +132,9 @@ type Replicating struct {
 }
 
 // copyingOf adds the backlogs up. It returns nil if no replica is on its way to a node that answers.
-func copyingOf(m *partition.Map, reports map[partition.NodeID]*NodeReport) *Replicating {
-	c := &Replicating{Replicas: member.CountMissing(m)}
-	if c.Replicas == 0 || !slices.ContainsFunc(m.Table, func(row partition.Row) bool {
+func copyingOf(v health.View, reports map[partition.NodeID]*NodeReport) *Replicating {
+	c := &Replicating{Replicas: member.CountMissing(v)}
+	if c.Replicas == 0 || !slices.ContainsFunc(v.Map.Table, func(row partition.Row) bool {
 		return slices.ContainsFunc(row.Target, func(id partition.NodeID) bool { return reports[id] != nil && !slices.Contains(row.InSync, id) })
 	}) {
 		return nil

@@ -6,6 +6,7 @@ import (
 
 	"pipelinedht/partition"
 	"pipelinedht/partition/admin"
+	"pipelinedht/partition/health"
 )
 
 // copyingAfter observes the backlog of one replica for so many seconds, and returns what the status says then.
@@ -19,7 +20,7 @@ func copyingAfter(seconds int, megabytesLeft func(second int) int) *Replicating 
 	for second := range seconds + 1 {
 		report.Backlog = meter.observe(unsent{{0, 2}: int64(megabytesLeft(second)) * 1e6}, m, time.Unix(int64(second), 0))
 	}
-	return copyingOf(m, map[partition.NodeID]*NodeReport{1: {Replicas: report}, 2: {Replicas: new(ReplicaReport)}})
+	return copyingOf(health.View{Map: m}, map[partition.NodeID]*NodeReport{1: {Replicas: report}, 2: {Replicas: new(ReplicaReport)}})
 }
 
 func TestTheTimeLeftFollowsBytesAndProgress(t *testing.T) {

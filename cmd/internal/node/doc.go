@@ -53,7 +53,7 @@
 //	departed.waitForOthers,
 //	followSettings
 //	followMap                       member.Open            Member.Close (wg)
-//	watch, then Majority.watch      Member.Start           Member.Close (wg)
+//	watch, then Quorum.watch        Member.Start           Member.Close (wg)
 //	callMissing                     watch                  Member.Close (wg)
 //	whileLed                        Member.HandOver        Member.Close (wg)
 //

@@ -11,6 +11,7 @@ import (
 	"pipelinedht/cmd/internal/shell"
 	"pipelinedht/partition"
 	"pipelinedht/partition/admin"
+	"pipelinedht/partition/health"
 )
 
 // makeRoom is what an operator can do about replicas that do not fit.
@@ -28,7 +29,7 @@ func (n *Node) leaveShortfall(ctx context.Context, ms *member.Member) int64 {
 	if m == nil || ms.IsOver() || !m.HasPeer(ms.Record.Node) {
 		return 0
 	}
-	return partition.Shortfall(m, n.spaces(ctx, ms, m), ms.Record.Node)
+	return partition.Shortfall(m, n.spaces(ctx, ms, health.View{Map: m}), ms.Record.Node)
 }
 
 // checkLeaveFits refuses a leave that would take the space that clients need. A node that others are removing

@@ -13,6 +13,7 @@ import (
 	"pipelinedht/cmd/internal/member"
 	"pipelinedht/cmd/internal/shell"
 	"pipelinedht/partition"
+	"pipelinedht/partition/health"
 	"pipelinedht/partition/spread"
 )
 
@@ -189,7 +190,7 @@ func (s *Status) judgeKeys(m *partition.Map, isLost bool) {
 			isHanging = isHanging || n.State == NodeDown && n.Primaries > 0 // others usually take over before it counts as down
 		}
 	}
-	short, unwritable, full := 0, member.CountUnwritable(m), s.countFull(m)
+	short, unwritable, full := 0, member.CountUnwritable(health.View{Map: m}), s.countFull(m)
 	for missing, count := range s.Lacking {
 		if missing < m.WantedCopies() { // the others are unserved
 			short += count

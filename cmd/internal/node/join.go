@@ -108,7 +108,7 @@ func (j *joining) run(ctx, client context.Context) (admin.JoinReport, error) {
 	switch {
 	case errors.Is(err, errMember):
 		report := admin.JoinReport{AlreadyMember: true}
-		if m := j.node.Ring(); m != nil { // the node may have rejoined by itself just now
+		if m := j.node.membership().Raft.Map(); m != nil { // the node may have rejoined by itself just now
 			report.Waiting = j.node.membership().Quorum.CountUnserved(m)
 		}
 		return report, nil

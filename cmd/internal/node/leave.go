@@ -13,6 +13,7 @@ import (
 	"pipelinedht/fsm"
 	"pipelinedht/partition"
 	"pipelinedht/partition/admin"
+	"pipelinedht/partition/health"
 	"pipelinedht/partition/storage"
 )
 
@@ -244,7 +245,7 @@ func (n *Node) Forget(ctx context.Context, name string, loseData bool) (admin.Fo
 	report, err := ms.Forget(deciding, name, loseData)
 	if err == nil {
 		m := ms.Raft.Map()
-		report.Shortfall = partition.Shortfall(m, n.spaces(ctx, ms, m))
+		report.Shortfall = partition.Shortfall(m, n.spaces(ctx, ms, health.View{Map: m}))
 	}
 	return report, err
 }

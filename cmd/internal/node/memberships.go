@@ -10,12 +10,12 @@ import (
 	"sync/atomic"
 	"time"
 
-	"pipelinedht/cmd/internal/clock"
 	"pipelinedht/cmd/internal/joinrpc"
 	"pipelinedht/cmd/internal/member"
 	"pipelinedht/fsm"
 	"pipelinedht/partition"
 	"pipelinedht/partition/host"
+	"pipelinedht/partition/notify"
 	"pipelinedht/transport"
 )
 
@@ -45,7 +45,7 @@ func (n *Node) openMembership(r member.Record) (*member.Member, error) {
 		Stopping:      n.ctx,
 		HandleJoinRPC: n.answer,
 		Contacts:      n.search.addresses,
-		Stalled:       n.gate.stall,
+		Stalled:       n.onQuorum,
 		Over:          n.refuseRemoved,
 	})
 	if err != nil {
@@ -54,6 +54,12 @@ func (n *Node) openMembership(r member.Record) (*member.Member, error) {
 	n.memberships.add(ms)
 	ms.Go(func(ctx context.Context) { n.watchSpace(ctx, ms) })
 	return ms, nil
+}
+
+// onQuorum is member.Config.Stalled.
+func (n *Node) onQuorum(lost error) {
+	n.gate.stall(lost)
+	n.quorumChanged.Fire()
 }
 
 // refuseRemoved refuses requests when the cluster has no place for the node, unless it is leaving.
@@ -130,7 +136,8 @@ type changes struct {
 	ctx     context.Context
 	running *sync.WaitGroup
 	// lost returns why the cluster can decide nothing; nil if it can.
-	lost func() error
+	lost          func() error
+	quorumChanged notify.Signal // lost may have a new result
 }
 
 // change runs f, a join or leave, once no other one is under way. f gets the context of the node, and the
@@ -186,24 +193,26 @@ func (c *changes) isChanging() bool { return len(c.token) > 0 }
 // Its cause is then what users are told. With ctx alone, a caller could wait for a decision for ever.
 func (c *changes) whileDeciding(ctx context.Context) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithCancelCause(ctx)
-	isLost := func() bool {
-		err := c.lost()
-		if err != nil {
-			cancel(err)
-		}
-		return err != nil
+	changed := c.quorumChanged.Next()
+	if err := c.lost(); err != nil {
+		cancel(err)
+		return ctx, func() {}
 	}
-	if !isLost() {
-		c.running.Go(func() {
-			for clock.Pause(ctx, decisionPause) == nil && !isLost() {
+	c.running.Go(func() {
+		for {
+			select {
+			case <-changed:
+			case <-ctx.Done():
+				return
 			}
-		})
-	}
+			changed = c.quorumChanged.Next()
+			if err := c.lost(); err != nil {
+				cancel(err)
+			}
+		}
+	})
 	return ctx, func() { cancel(nil) }
 }
-
-// decisionPause is how often whileDeciding looks.
-const decisionPause = time.Second
 
 // answer answers a question that a node of any cluster has asked ms, for member.Config.
 func (n *Node) answer(ctx context.Context, ms *member.Member, from transport.Identity, q joinrpc.Request) joinrpc.Response {
@@ -249,7 +258,7 @@ func (n *Node) describe(ms *member.Member) joinrpc.Response {
 		Cluster:    ms.Record.Cluster,
 		Settings:   m.Settings,
 		Version:    used.Version,
-		Settled:    member.SettledExceptDown(ms.WithoutSlow(used)),
+		Settled:    member.SettledExceptDown(ms.SettlingView(used)),
 		Departing:  m.Departing != 0 || n.search.refusesJoiners(ms),
 		Waiting:    waits,
 		Left:       n.departed.isFrom(ms.Record.Cluster) && !waits,

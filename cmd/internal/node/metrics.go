@@ -72,13 +72,14 @@ func (c metrics) Collect(to chan<- prometheus.Metric) {
 
 func (c metrics) collectCluster(s sender) {
 	ms := c.n.membership()
-	m := ms.Quorum.Map()
+	view := ms.Quorum.View()
+	m := view.Map
 	if m == nil {
 		return
 	}
 	states := map[NodeState]int{NodeUp: 0, NodeJoining: 0, NodeLeaving: 0, NodeDown: 0}
 	var own NodeStatus
-	for _, node := range nodeStatuses(m, ms.Raft.Status()) {
+	for _, node := range nodeStatuses(view, ms.Raft.Status()) {
 		states[node.State]++
 		if node.ID == ms.Record.Node {
 			own = node
@@ -89,13 +90,13 @@ func (c metrics) collectCluster(s sender) {
 			prometheus.Labels{"state": string(state)})
 	}
 	lacking := 0
-	for _, count := range member.CountLacking(m) {
+	for _, count := range member.CountLacking(view) {
 		lacking += count
 	}
 	s.gauge("dht_partitions_lacking_copies", "Under-replicated partitions.", float64(lacking))
 	s.gauge("dht_partitions_unserved", "Partitions that are unavailable because nodes are down.",
 		float64(ms.Quorum.CountUnserved(m)))
-	s.gauge("dht_copies_to_make", "Replicas that the cluster still has to create or move.", float64(member.CountMissing(m)))
+	s.gauge("dht_copies_to_make", "Replicas that the cluster still has to create or move.", float64(member.CountMissing(view)))
 	toGet := member.CountRows(m, func(row *partition.Row) bool {
 		return slices.Contains(row.Target, own.ID) && !slices.Contains(row.InSync, own.ID)
 	})
@@ -104,14 +105,14 @@ func (c metrics) collectCluster(s sender) {
 	s.gauge("dht_copies", "In-sync replicas on this node, primaries included.", float64(own.ReplicaCount))
 	s.gauge("dht_partitions_without_room", "Partitions for which a replica waits, because no node has room.", float64(countWithoutRoom(m)))
 	if own.Leader {
-		c.collectShortfalls(s, ms, m)
+		c.collectShortfalls(s, ms, view)
 	}
 }
 
 // collectShortfalls asks all nodes. So only Raft's leader does it.
-func (c metrics) collectShortfalls(s sender, ms *member.Member, m *partition.Map) {
+func (c metrics) collectShortfalls(s sender, ms *member.Member, view health.View) {
 	worst := map[string]int64{"node": 0, "zone": 0}
-	for _, short := range shortfallsOf(m, c.n.spaces(c.n.ctx, ms, m)) {
+	for _, short := range shortfallsOf(view, c.n.spaces(c.n.ctx, ms, view)) {
 		lost := "node"
 		if short.Zone != "" {
 			lost = "zone"

@@ -14,6 +14,7 @@ import (
 	"pipelinedht/fsm"
 	"pipelinedht/partition"
 	"pipelinedht/partition/admin"
+	"pipelinedht/partition/health"
 	"pipelinedht/partition/storage"
 )
 
@@ -59,7 +60,7 @@ func (n *Node) checkReplicasFit(ctx context.Context, ms *member.Member, m *parti
 	if raised.WantedCopies() <= m.WantedCopies() {
 		return nil
 	}
-	if lacking := partition.Shortfall(&raised, n.spaces(ctx, ms, m)); lacking > 0 {
+	if lacking := partition.Shortfall(&raised, n.spaces(ctx, ms, health.View{Map: m})); lacking > 0 {
 		return fmt.Errorf("%w: %d replicas do not fit: the nodes lack about %s, so the cluster stays at %d; %s",
 			admin.ErrConflict, replicas, inMiB(lacking), m.Settings.Replicas, makeRoom)
 	}

@@ -8,6 +8,7 @@ import (
 
 	"pipelinedht/cmd/internal/member"
 	"pipelinedht/partition"
+	"pipelinedht/partition/health"
 )
 
 // Shortfall says that the replicas of a node or of a zone could not be rebuilt on the other nodes.
@@ -19,7 +20,8 @@ type Shortfall struct {
 
 // shortfallsOf returns the nodes and zones whose loss would not fit, the worst first. A zone of one node is left
 // to that node.
-func shortfallsOf(m *partition.Map, spaces map[partition.NodeID]partition.Space) (all []Shortfall) {
+func shortfallsOf(v health.View, spaces map[partition.NodeID]partition.Space) (all []Shortfall) {
+	m := renderMap(v) // the figures go with the states that the status shows
 	add := func(s Shortfall, lost ...partition.NodeID) {
 		if s.Bytes = partition.Shortfall(m, spaces, lost...); s.Bytes > 0 {
 			all = append(all, s)
@@ -48,7 +50,7 @@ func countWithoutRoom(m *partition.Map) int { return member.CountRows(m, m.Lacks
 
 // bytesWithoutRoom estimates what the nodes lack for the replicas that are missing now. Partitions differ in size,
 // so replicas may wait although partition.Shortfall finds room. They count with the mean size then.
-func (s *Status) bytesWithoutRoom(m *partition.Map, spaces map[partition.NodeID]partition.Space) int64 {
+func (s *Status) bytesWithoutRoom(v health.View, spaces map[partition.NodeID]partition.Space) int64 {
 	if s.NoRoom == 0 && len(s.Lacking) == 0 {
 		return 0
 	}
@@ -58,7 +60,7 @@ func (s *Status) bytesWithoutRoom(m *partition.Map, spaces map[partition.NodeID]
 			used, replicas = used+space.Used, replicas+int64(n.ReplicaCount)
 		}
 	}
-	return max(partition.Shortfall(m, spaces), used/max(replicas, 1)*int64(s.NoRoom))
+	return max(partition.Shortfall(renderMap(v), spaces), used/max(replicas, 1)*int64(s.NoRoom))
 }
 
 // remedyForRoom says how to make room. It names a repair reserve that has reached its cap, which is most likely a

@@ -9,6 +9,7 @@ import (
 	"pipelinedht/cmd/internal/limits"
 	"pipelinedht/cmd/internal/member"
 	"pipelinedht/partition"
+	"pipelinedht/partition/health"
 	"pipelinedht/partition/host"
 )
 
@@ -169,8 +170,8 @@ func (n *Node) reportReplicas() *ReplicaReport {
 
 // spaces asks all nodes what they have for replicas, for partition.Shortfall. It takes up to joinrpc.InfoTimeout if
 // a node hangs.
-func (n *Node) spaces(ctx context.Context, ms *member.Member, m *partition.Map) map[partition.NodeID]partition.Space {
-	reports, _ := askReports(ctx, ms, m)
+func (n *Node) spaces(ctx context.Context, ms *member.Member, v health.View) map[partition.NodeID]partition.Space {
+	reports, _ := askReports(ctx, ms, v)
 	reports[ms.Record.Node] = n.report()
 	return spacesOf(reports)
 }

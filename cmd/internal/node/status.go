@@ -38,8 +38,28 @@ func (n *Node) Peers() []string {
 	return slices.Compact(names) // a peer that is gone may have the name of its successor
 }
 
-// Ring returns the map of the current cluster, nil before there is one.
-func (n *Node) Ring() *partition.Map { return n.membership().Quorum.Map() }
+// Ring returns the map of the current cluster as clients are shown it, nil before there is one.
+func (n *Node) Ring() *partition.Map { return renderMap(n.membership().Quorum.View()) }
+
+// renderMap returns the map with the view's unhealthy peers shown as down. The cluster has not agreed on that, so the
+// result is only for display: nothing may be decided by it.
+func renderMap(v health.View) *partition.Map {
+	if v.Map == nil || len(v.Unhealthy) == 0 {
+		return v.Map
+	}
+	shown := *v.Map
+	shown.Peers = slices.Clone(shown.Peers)
+	for i := range shown.Peers {
+		switch p := &shown.Peers[i]; {
+		case v.Unhealthy[p.ID] == health.OK:
+		case p.State == partition.Leaving:
+			p.Silent = true
+		case p.State == partition.Active:
+			p.State = partition.Down
+		}
+	}
+	return &shown
+}
 
 // AwaitRing returns Ring as soon as there is one. It waits as long as requests for keys do.
 func (n *Node) AwaitRing(ctx context.Context) (*partition.Map, error) {
@@ -227,7 +247,8 @@ func (n *Node) askAll(ctx context.Context) *Status {
 	ms, own := n.membership(), n.report()
 	s := &Status{Cluster: ms.Record.Cluster, AnsweredBy: n.cfg.Name, Health: Failing, Reasons: []string{}, Lacking: map[int]int{},
 		Latencies: kv.LatencyBuckets}
-	m := ms.Quorum.Map()
+	view := ms.Quorum.View()
+	m := view.Map
 	if m == nil || ms.IsOver() || !m.HasPeer(ms.Record.Node) {
 		s.Summary, s.Reasons = noKey+" through "+n.cfg.Name, append(s.Reasons, n.cfg.Name+": "+own.NotReady)
 		s.Nodes = []NodeStatus{{Name: n.cfg.Name, ID: ms.Record.Node, Address: n.address, State: NodeAlone, Weight: n.cfg.Weight, Answers: true, NodeReport: own}}
@@ -235,13 +256,13 @@ func (n *Node) askAll(ctx context.Context) *Status {
 	}
 	s.Name, s.Version, s.Level = m.Settings.Name, m.Version, m.Level
 	s.Partitions, s.Replicas = m.Settings.Partitions, m.Settings.Replicas
-	s.Unserved, s.Lacking, s.NoRoom = ms.Quorum.CountUnserved(m), member.CountLacking(m), countWithoutRoom(m)
+	s.Unserved, s.Lacking, s.NoRoom = ms.Quorum.CountUnserved(m), member.CountLacking(view), countWithoutRoom(m)
 	s.Settled = m.Settled() && len(s.Lacking) == 0
-	s.Nodes, s.Events = nodeStatuses(m, ms.Raft.Status()), ms.Raft.History()
-	heard, down := askReports(ctx, ms, m)
+	s.Nodes, s.Events = nodeStatuses(view, ms.Raft.Status()), ms.Raft.History()
+	heard, down := askReports(ctx, ms, view)
 	heard[ms.Record.Node] = own
 	spaces := spacesOf(heard)
-	s.Replicating, s.Shortfalls = copyingOf(m, heard), shortfallsOf(m, spaces)
+	s.Replicating, s.Shortfalls = copyingOf(view, heard), shortfallsOf(view, spaces)
 	for i := range s.Nodes {
 		node := &s.Nodes[i]
 		node.NodeReport, node.Answers = heard[node.ID], heard[node.ID] != nil
@@ -254,7 +275,7 @@ func (n *Node) askAll(ctx context.Context) *Status {
 			node.Since = &since
 		}
 	}
-	s.Keys, s.NoRoomBytes = estimateKeys(s.Nodes, s.Partitions), s.bytesWithoutRoom(m, spaces)
+	s.Keys, s.NoRoomBytes = estimateKeys(s.Nodes, s.Partitions), s.bytesWithoutRoom(view, spaces)
 	s.judge(m, ms.Quorum.Problem(), ms.Quorum.Err() != nil, n.cfg.ReplaceAfter)
 	if n.departed.isFrom(ms.Record.Cluster) {
 		s.Summary = "only the keys that " + n.cfg.Name + " has kept can be read and written"
@@ -264,11 +285,13 @@ func (n *Node) askAll(ctx context.Context) *Status {
 
 // askReports asks all peers that are not down how they are. down says for how long the others have been down,
 // as far as any node has seen it.
-func askReports(ctx context.Context, ms *member.Member, m *partition.Map) (
+func askReports(ctx context.Context, ms *member.Member, v health.View) (
 	reports map[partition.NodeID]*NodeReport, down map[partition.NodeID]time.Duration) {
-	others := slices.DeleteFunc(ms.Peers.Locate(m.Peers), func(p partition.Peer) bool { return p.ID == ms.Record.Node || m.IsSilent(p.ID) })
+	others := slices.DeleteFunc(ms.Peers.Locate(v.Map.Peers), func(p partition.Peer) bool {
+		return p.ID == ms.Record.Node || v.IsUnavailable(p.ID)
+	})
 	reports, down = make(map[partition.NodeID]*NodeReport), ms.DownFor()
-	for _, info := range ms.JoinRPC.Reports(ctx, m, others) {
+	for _, info := range ms.JoinRPC.Reports(ctx, v.Map, others) {
 		r := new(NodeReport)
 		if json.Unmarshal(info.Report, r) == nil {
 			reports[info.Node] = r
@@ -291,7 +314,7 @@ func storesDeleted(ctx context.Context, ms *member.Member, stored uint64) bool {
 		return false
 	}
 	most := uint64(0)
-	reports, _ := askReports(ctx, ms, m)
+	reports, _ := askReports(ctx, ms, health.View{Map: m})
 	for _, r := range reports {
 		most = max(most, r.Stored)
 	}
@@ -299,7 +322,8 @@ func storesDeleted(ctx context.Context, ms *member.Member, stored uint64) bool {
 }
 
 // nodeStatuses lists all peers by name, as the map and Raft have them.
-func nodeStatuses(m *partition.Map, raft fsm.Status) []NodeStatus {
+func nodeStatuses(v health.View, raft fsm.Status) []NodeStatus {
+	m := v.Map
 	nodes := make(map[partition.NodeID]*NodeStatus)
 	list := make([]NodeStatus, len(m.Peers))
 	for i, p := range m.Peers {
@@ -310,8 +334,8 @@ func nodeStatuses(m *partition.Map, raft fsm.Status) []NodeStatus {
 			node.Limit = &p.Limit
 		}
 		switch {
-		case m.IsSilent(p.ID):
-			node.State, node.Only = NodeDown, len(m.OnlyCopyOn(p.ID))
+		case v.IsUnavailable(p.ID):
+			node.State, node.Only = NodeDown, len(renderMap(v).OnlyCopyOn(p.ID))
 		case p.State == partition.Leaving:
 			node.State = NodeLeaving
 		case p.Importing:

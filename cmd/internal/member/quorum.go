@@ -1,0 +1,323 @@
+package member
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"pipelinedht/cmd/internal/english"
+	"pipelinedht/cmd/internal/shell"
+	"pipelinedht/fsm"
+	"pipelinedht/partition"
+	"pipelinedht/partition/health"
+)
+
+// Quorum loss
+//
+// The cluster can decide something, such as who becomes primary in place of a dead node, only while it has a Raft
+// leader. A leader needs a quorum: more than half of the voters. A node goes through these states (Quorum.watch,
+// with the timeouts of health.QuorumDetector):
+//
+//	state      since                                            what waits for a decision
+//	led        a leader is known                                gets one
+//	electing   none is known                                    waits: an election takes a second or two
+//	lost       that has lasted for ElectionTimeout, and too     fails at once, and names the nodes that are missing
+//	           few voters respond
+//	cut off    the same, but the voters run and refuse          fails at once, and says where to look
+//	           this node; or that has lasted for CutOffTimeout,
+//	           though enough voters respond
+//
+// The cluster goes on without a node that is cut off. Either the leader does not reach the node, while others
+// do. Then one of their connections is broken, or the node has started with a wrong --advertise. Or another
+// process runs with a copy of the node's data directory. The cluster then works with the one that started
+// last.
+//
+// A node without a quorum goes on serving the partitions whose in-sync replicas all respond, because their
+// primaries need no decision. But it is not ready, and says so.
+
+// rollCallInterval is how often a node without a leader calls its peers.
+const rollCallInterval = time.Second
+
+// loss is the state lost, or cut off.
+type loss struct {
+	rollCall
+	cutOff bool
+	since  time.Time
+	err    error // for users: a partition.ErrNodesMissing
+}
+
+// cutOffError is a partition.ErrNodesMissing whose text does not say that nodes are missing. They run.
+type cutOffError string
+
+func (e cutOffError) Error() string        { return string(e) }
+func (e cutOffError) Is(target error) bool { return target == partition.ErrNodesMissing }
+
+// raftNode is what Quorum needs of a *fsm.Raft.
+type raftNode interface {
+	Map() *partition.Map
+	Leader() (partition.NodeID, bool)
+	Status() fsm.Status
+	WaitUntil(ctx context.Context, holds func() bool) error
+}
+
+// Quorum knows whether the cluster can decide something.
+type Quorum struct {
+	self     partition.Peer
+	raft     raftNode
+	callRoll func(context.Context) rollCall
+	report   func(error) // Config.Stalled
+	log      *slog.Logger
+
+	mu   sync.Mutex           // orders the calls of set
+	lost atomic.Pointer[loss] // nil while the cluster can decide something, or soon will
+}
+
+// watch keeps lost up to date until ctx ends. If a former peer says that the cluster was recovered without
+// this node, it calls recovered and returns.
+func (q *Quorum) watch(ctx context.Context, recovered func()) {
+	defer func() { // not by set, which would log that a leader is back
+		q.lost.Store(nil)
+		q.report(nil)
+	}()
+	detector := health.NewQuorumDetector(time.Now())
+	for {
+		if q.hasLeader() {
+			q.set(nil)
+			if q.awaitLeaderLoss(ctx) != nil {
+				return
+			}
+			detector = health.NewQuorumDetector(time.Now())
+		} else if call := q.callRoll(ctx); call.recovered {
+			recovered()
+			return
+		} else {
+			q.evaluate(detector, call)
+		}
+		// This also delays the first roll call, so that an ordinary election causes none.
+		if err := q.awaitLeader(ctx, rollCallInterval); err != nil && !errors.Is(err, errNoLeader) {
+			return
+		}
+	}
+}
+
+// evaluate passes a roll call to the detector, and records its verdict.
+func (q *Quorum) evaluate(detector *health.QuorumDetector, call rollCall) {
+	l := q.countVoters(call)
+	switch detector.Observe(l == nil, time.Now()) {
+	case health.QuorumLost:
+		q.set(l)
+	case health.CutOff:
+		q.set(q.cutOff(call))
+	}
+}
+
+func (q *Quorum) hasLeader() bool {
+	_, ok := q.raft.Leader()
+	return ok
+}
+
+var errNoLeader = errors.New("no Raft leader")
+
+// awaitLeader returns nil as soon as a leader is known, and errNoLeader after the timeout.
+func (q *Quorum) awaitLeader(ctx context.Context, timeout time.Duration) error {
+	ctx, cancel := context.WithTimeoutCause(ctx, timeout, errNoLeader)
+	defer cancel()
+	return q.raft.WaitUntil(ctx, q.hasLeader)
+}
+
+// awaitLeaderLoss returns nil as soon as no leader is known.
+func (q *Quorum) awaitLeaderLoss(ctx context.Context) error {
+	return q.raft.WaitUntil(ctx, func() bool { return !q.hasLeader() })
+}
+
+// countVoters returns nil if a quorum has responded to a roll call and lets this node in.
+// Otherwise it returns the loss, with the text for operators. If a peer refuses this node, the
+// cluster may be well, and only this node may be wrong. So the text does not mention recovery, which would
+// take this node out of its cluster for good.
+func (q *Quorum) countVoters(call rollCall) *loss {
+	l := &loss{rollCall: call, cutOff: call.superseded, since: time.Now().Add(-health.ElectionTimeout)}
+	voters := q.raft.Status().Voters
+	answer := len(voters)
+	for _, id := range voters {
+		if l.isMissing(id) {
+			answer--
+		}
+	}
+	missing := slices.Concat(call.silent, call.refusing)
+	if answer > len(voters)/2 || len(missing) == 0 {
+		return nil
+	}
+	self := shell.Quote(q.self.Address)
+	moved := fmt.Sprintf("if they run at new addresses, name these: dht join --addr %s NAME:HOST:PORT", self)
+	switch {
+	case call.superseded:
+		l.err = cutOffError(call.refusal)
+	case call.refusal != "":
+		l.err = fmt.Errorf("%w: %s; this node has no connection to %s; %s", partition.ErrNodesMissing, call.refusal, nameAll(missing), moved)
+	default:
+		l.err = fmt.Errorf("%w: %s; without a quorum there is no failover and no membership change: start them again with their data "+
+			"directories; %s; if their data is lost, recover what is left: dht raft recover --addr %s",
+			partition.ErrNodesMissing, nameAll(missing), moved, self)
+	}
+	return l
+}
+
+// cutOff returns the loss of a node that hears no leader, though most peers answer.
+func (q *Quorum) cutOff(call rollCall) *loss {
+	l := &loss{rollCall: call, cutOff: true, since: time.Now().Add(-health.CutOffTimeout)}
+	unreached := ""
+	if len(call.silent) > 0 {
+		unreached = "; this node does not reach " + nameAll(call.silent)
+	}
+	l.err = cutOffError(fmt.Sprintf("no Raft leader reaches this node at %s, although a quorum answers it: check the network between "+
+		"them, and whether --host or --advertise is right%s", q.self.Address, unreached))
+	return l
+}
+
+// set records a loss, or with nil its end. A leader may have appeared since the roll call. Then there is no loss, and
+// watch, which waits for the next one, would never clear it.
+func (q *Quorum) set(l *loss) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if q.hasLeader() {
+		l = nil
+	}
+	if was := q.lost.Load(); l != nil && was != nil {
+		l.since = was.since
+	}
+	was := q.lost.Swap(l)
+	switch {
+	case l != nil && was == nil:
+		q.log.Error("this node has no Raft leader", "error", l.err)
+	case l == nil && was != nil:
+		q.log.Info("this node has a Raft leader again")
+	}
+	q.report(q.Err())
+}
+
+// loss returns nil while there is a quorum, as when a leader is known.
+func (q *Quorum) loss() *loss {
+	if l := q.lost.Load(); l != nil && !q.hasLeader() {
+		return l
+	}
+	return nil
+}
+
+// Err returns what users are told while the quorum is lost; nil otherwise.
+func (q *Quorum) Err() error {
+	if l := q.loss(); l != nil {
+		return l.err
+	}
+	return nil
+}
+
+// Refresh asks all peers at once whether they are there. A request to join may have told where they are.
+func (q *Quorum) Refresh(ctx context.Context) {
+	q.callRoll(ctx)
+	q.set(q.countVoters(q.callRoll(ctx)))
+}
+
+// IsLost reports whether too few voters answer. Then the cluster decides nothing before an operator acts.
+func (q *Quorum) IsLost() bool {
+	l := q.loss()
+	return l != nil && !l.cutOff
+}
+
+// View returns the agreed map with the peers that are unreachable while the quorum is lost. No leader can mark them
+// down then.
+func (q *Quorum) View() health.View {
+	v := health.View{Map: q.raft.Map()}
+	if l := q.loss(); l != nil {
+		v.Unhealthy = make(map[partition.NodeID]health.Reason)
+		for _, p := range l.silent {
+			v.Unhealthy[p.ID] = health.Unreachable
+		}
+	}
+	return v
+}
+
+// whyUnserved returns why a partition cannot be served before an operator starts a node or gives the partition up;
+// nil if it can be served, or soon will be. tried is for how long a request was tried. Without a quorum, a request
+// that takes that long waits for a decision. Example: the primary has just started again, and the map cannot say so.
+func (q *Quorum) whyUnserved(p partition.ID, tried time.Duration) error {
+	m, l := q.raft.Map(), q.loss()
+	switch {
+	case m == nil:
+		return nil
+	case l != nil && (tried > health.ElectionTimeout || isUnserved(m, l, &m.Table[p], q.self.ID)):
+		return l.err
+	case l != nil || !isUnserved(m, nil, &m.Table[p], q.self.ID):
+		return nil
+	}
+	return fmt.Errorf("%w: %s", partition.ErrNodesMissing, onlyThere(m, m.Table[p].InSync, "what was written there"))
+}
+
+// isUnserved reports whether node self knows that no node can serve a partition. With a quorum, one in-sync replica
+// is enough, because it takes over. Without a quorum, the primary needs all of them.
+func isUnserved(m *partition.Map, l *loss, row *partition.Row, self partition.NodeID) bool {
+	if l != nil {
+		return slices.ContainsFunc(row.InSync, l.isMissing)
+	}
+	return !slices.Contains(row.InSync, self) && countLive(health.View{Map: m}, row) == 0
+}
+
+// CountUnserved counts the partitions of a map that no node can serve.
+func (q *Quorum) CountUnserved(m *partition.Map) int {
+	l := q.loss()
+	if l == nil && !slices.ContainsFunc(m.Peers, func(p partition.Peer) bool { return m.IsSilent(p.ID) }) {
+		return 0 // to look at each partition would be most of the work for a status
+	}
+	return CountRows(m, func(row *partition.Row) bool { return isUnserved(m, l, row, q.self.ID) })
+}
+
+// Problem says what an operator has to mend; "" if there is nothing. While the quorum is lost, this is the
+// text that countVoters or cutOff has written.
+func (q *Quorum) Problem() string {
+	if err := q.Err(); err != nil {
+		return err.Error()
+	}
+	m := q.raft.Map()
+	if m == nil {
+		return ""
+	}
+	var holders []partition.NodeID
+	count := 0
+	for i := range m.Table {
+		if row := &m.Table[i]; isUnserved(m, nil, row, q.self.ID) {
+			count++
+			holders = append(holders, row.InSync...)
+		}
+	}
+	if count == 0 {
+		return ""
+	}
+	return fmt.Sprintf("%s cannot be served: %s", english.Count(count, "partition", "partitions"), onlyThere(m, holders, "them"))
+}
+
+// onlyThere says that only these peers have some data, and what to do.
+func onlyThere(m *partition.Map, ids []partition.NodeID, data string) string {
+	holders := slices.DeleteFunc(slices.Clone(m.Peers), func(p partition.Peer) bool { return !slices.Contains(ids, p.ID) })
+	if len(holders) == 1 {
+		return fmt.Sprintf("only %s has %s, and does not answer: start it again; if it is gone for good and runs nowhere, give its latest writes up: dht forget --lose-data %s",
+			nameAll(holders), data, shell.Operand(holders[0].Name))
+	}
+	return fmt.Sprintf("only %s have %s, and do not answer: start them again; if they are gone for good and run nowhere, "+
+		"give their latest writes up by dht forget --lose-data NAME for each of them", nameAll(holders), data)
+}
+
+// nameAll names peers, each with its address: "peer2 (10.0.0.2:9876), peer3 (...)".
+func nameAll(peers []partition.Peer) string {
+	peers = slices.SortedFunc(slices.Values(peers), func(a, b partition.Peer) int { return cmp.Compare(a.Name, b.Name) })
+	return english.List(peers, func(p partition.Peer) string {
+		if p.Name == "" { // it comes from the address book
+			return p.Address
+		}
+		return fmt.Sprintf("%s (%s)", p.Name, p.Address)
+	})
+}
