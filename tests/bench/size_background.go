@@ -34,6 +34,7 @@ func (s *sized) compareWithIdle(name string, prepare func(filled) (work func()))
 		return f.data.size().per(megabyte) / time.Since(begun).Seconds()
 	}
 	f := s.filled(3, "", s.data)
+	s.warmPageCache(f.nodes...)
 	clients := s.load(f.data, 1, servers(f.nodes[:2]...)...)
 	clients.Connections, clients.Think = 4, 40*time.Millisecond
 	rest := s.beside(clients, func() error { s.sleep(s.idle); return nil })

@@ -148,6 +148,21 @@ func (s *sized) printPeakMemory(nodes ...*harness.Node) {
 	}
 }
 
+// warmPageCache reads the nodes' files, the first node's last. Some virtual machines drop the pages of idle files,
+// and a line would then measure the device.
+func (s *sized) warmPageCache(nodes ...*harness.Node) {
+	s.Helper()
+	for _, n := range slices.Backward(nodes) {
+		tables, err := filepath.Glob(filepath.Join(n.DataDir, "store", "*.sst"))
+		s.must(err)
+		for _, table := range tables {
+			if _, err := os.ReadFile(table); !os.IsNotExist(err) { // a compaction may have deleted it
+				s.must(err)
+			}
+		}
+	}
+}
+
 // diskInUse returns the size of the files in a directory, with those of a WAL apart.
 func (b *bench) diskInUse(dir string) (files, wal amount) {
 	b.Helper()

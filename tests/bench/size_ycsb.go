@@ -34,11 +34,15 @@ func workloads() (all []workload) {
 	return all
 }
 
-// measureGet compares the CPU time of a uniform GET on single nodes with more and more data.
+// measureGet compares the CPU time of a uniform GET on single nodes with more and more data. A read from the device
+// costs as much CPU as the rest of a GET. So the files are read once beforehand, and the reads that still reach
+// the device are reported.
 func measureGet(s *sized) {
 	var lines []*line
+	var nodes []*harness.Node
 	add := func(program string, size amount) {
 		f := s.filled(1, program, size)
+		nodes = append(nodes, f.nodes...)
 		lines = append(lines, s.ycsbLine(buildName(program)+size.String(), workload{reads: 1}, f))
 	}
 	for _, size := range s.singleData {
@@ -47,7 +51,11 @@ func measureGet(s *sized) {
 	if s.other != "" {
 		add(s.other, s.singleData[0])
 	}
+	s.warmPageCache(nodes...)
+	before := s.procBytes(servers(nodes...), "io", "read_bytes")
 	s.report("uniform GET, one node", lines...)
+	s.printf("read from the device meanwhile: %v\n", s.procBytes(servers(nodes...), "io", "read_bytes")-before)
+	s.printPeakMemory(nodes...)
 	for _, l := range lines[1:] {
 		s.printf("CPU of a GET, %s / %s: %.2f\n", l.name, lines[0].name, l.ratio(cpu, lines[0]))
 	}
@@ -64,6 +72,7 @@ func (s *sized) runWorkloads(name string, f filled) {
 	if s.pebble {
 		bare = s.startPebble(f.data)
 	}
+	s.warmPageCache(f.nodes...)
 	for _, w := range workloads() {
 		ours := s.ycsbLine(name, w, f)
 		title := fmt.Sprintf("YCSB %s, %v", w.name, f.data.size())
