@@ -60,7 +60,7 @@ func startRegisterClients(t *testing.T, history *lincheck.History, nodes []*harn
 				in := lincheck.Random(rng, key, tags[key], fmt.Sprintf("%d of client %d", n, id))
 				start := history.Now()
 				reply, outcome, err := client.Send(in)
-				if outcome == harness.Odd {
+				if outcome == harness.Invalid {
 					t.Error(err)
 				}
 				if outcome != harness.Failed {

@@ -38,7 +38,7 @@ func TestBatchLinesAreLinearizableAcrossKills(t *testing.T) {
 				replies, outcomes, err := nodes[rng.IntN(len(nodes))].SendBatch(all)
 				for i, in := range all {
 					switch outcomes[i] {
-					case harness.Odd:
+					case harness.Invalid:
 						t.Errorf("%+v: %v", in, err)
 					case harness.Done, harness.Unknown:
 						history.Record(id, in, replies[i].Output, start)

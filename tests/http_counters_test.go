@@ -64,7 +64,7 @@ func TestCounterSurvivesKills(t *testing.T) {
 					done.Add(1)
 				case harness.Unknown:
 					unknown.Add(1)
-				case harness.Odd:
+				case harness.Invalid:
 					t.Error(err)
 				}
 			}

@@ -99,7 +99,7 @@ func (w *mixedWorkload) batch(rng *rand.Rand) {
 
 // useLock acquires the lock and changes what it guards, in a loop.
 func (w *mixedWorkload) useLock(rng *rand.Rand) {
-	w.lock.Use(w.stopped, &clients.Client{Rand: rng, Send: func(
+	w.lock.Run(w.stopped, &clients.Client{Rand: rng, Send: func(
 		ctx context.Context, c *clients.Client, in lincheck.Input,
 	) (out lincheck.Output, outcome harness.Outcome) {
 		w.send(c.Rand, "lock", func(n *harness.Node) error {

@@ -62,7 +62,7 @@ func newWorkload(seed uint64) *workload {
 		once:    &writeOnceKeys{outcomes: make(map[string]writeOutcome)},
 		hot:     newHotKeys(),
 		locks:   []*clients.Lock{{Key: "lock-1", TTL: lockTTL, MinTTL: lockTTL}, {Key: "lock-2", TTL: lockTTL, MinTTL: lockTTL}},
-		waits:   &clients.Waits{Within: notifyTimeout},
+		waits:   &clients.Waits{NotifyTimeout: notifyTimeout},
 		mirrors: []*harness.Mirror{harness.NewMirror(oncePrefix), harness.NewMirror(registerPrefix)},
 		seed:    seed,
 	}
@@ -92,9 +92,9 @@ func (w *workload) start() {
 		}
 	}
 	run(onceWriters, w.writeKeys)
-	run(waitedKeys, w.waits.Use)
+	run(waitedKeys, w.waits.Run)
 	for _, lock := range w.locks {
-		run(clientsPerLock, lock.Use)
+		run(clientsPerLock, lock.Run)
 	}
 	for _, mirror := range w.mirrors {
 		run(1, func(ctx context.Context, c *clients.Client) { w.runWatcher(ctx, mirror, c.Rand) })
@@ -131,7 +131,7 @@ func (w *workload) record(m *member, stayedHealthy bool, outcome harness.Outcome
 		return
 	case harness.Failed:
 		w.count.failed++
-	case harness.Odd:
+	case harness.Invalid:
 		add(&w.invalid)
 		fallthrough
 	default:

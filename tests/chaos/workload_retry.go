@@ -97,7 +97,7 @@ func (c *retryClient) run(ctx context.Context, proxy *harness.Proxy) error {
 		key := registerAt(c.history.Now(), c.rng)
 		in := lincheck.Random(c.rng, key, tags[key], fmt.Sprintf("%d of client %d, %s", n, c.id, firstAttemptTag))
 		out, outcome, err := c.send(in)
-		if outcome == harness.Odd {
+		if outcome == harness.Invalid {
 			return err
 		}
 		if out.Tag != "" {

@@ -43,7 +43,7 @@ func (l *Lock) update(token uint64, heldUntil time.Time) {
 }
 
 // Run makes a client acquire the lock repeatedly until ctx is done.
-func (l *Lock) Use(ctx context.Context, c *Client) {
+func (l *Lock) Run(ctx context.Context, c *Client) {
 	name := c.Rand.Uint64()
 	for n := 0; ctx.Err() == nil; n++ {
 		start := time.Now()

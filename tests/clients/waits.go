@@ -16,7 +16,7 @@ import (
 type Waits struct {
 	// NotifyTimeout is how soon after a change every waiter must be notified. It must exceed any fault and the
 	// recovery from it.
-	Within time.Duration
+	NotifyTimeout time.Duration
 
 	mu        sync.Mutex
 	latencies []time.Duration
@@ -26,7 +26,7 @@ type Waits struct {
 const waitersPerKey = 3
 
 // Run executes one round after another, each on a new key, until ctx is done.
-func (w *Waits) Use(ctx context.Context, c *Client) {
+func (w *Waits) Run(ctx context.Context, c *Client) {
 	name := c.Rand.Uint64()
 	for n := 0; ctx.Err() == nil; n++ {
 		w.round(ctx, c, fmt.Sprintf("awaited-%x-%d", name, n))
@@ -36,7 +36,7 @@ func (w *Waits) Use(ctx context.Context, c *Client) {
 // round starts waiters on a key, and then creates it, deletes it, lets it expire or overwrites it.
 func (w *Waits) round(ctx context.Context, c *Client, key string) {
 	// The long poll outlasts the deadline. Otherwise a forgotten waiter would see the change when its poll times out.
-	wait := lincheck.Input{Kind: lincheck.Read, Key: key, Wait: 2 * w.Within}
+	wait := lincheck.Input{Kind: lincheck.Read, Key: key, Wait: 2 * w.NotifyTimeout}
 	change := lincheck.Input{Kind: lincheck.Write, Key: key, Value: "changed"}
 	first := lincheck.Input{Kind: lincheck.Write, Key: key, Value: "first"}
 	const create, remove, expire = 0, 1, 2 // 3 overwrites
@@ -64,14 +64,14 @@ func (w *Waits) round(ctx context.Context, c *Client, key string) {
 		wg.Go(func() { notified[i] = waiter.awaitChange(waitCtx, wait) })
 	}
 	sleep(ctx, c.randDuration(3*time.Second))
-	if kind != expire && !c.retryWrite(change, w.Within) {
+	if kind != expire && !c.retryWrite(change, w.NotifyTimeout) {
 		return // the cluster is stuck
 	}
 	changed := time.Now()
 	if kind == expire {
 		changed = changed.Add(first.TTL)
 	}
-	defer time.AfterFunc(time.Until(changed)+w.Within, cancel).Stop()
+	defer time.AfterFunc(time.Until(changed)+w.NotifyTimeout, cancel).Stop()
 	wg.Wait()
 	w.record(key, changed, notified)
 }
@@ -117,7 +117,7 @@ func (w *Waits) record(key string, changed time.Time, notified []time.Time) {
 // Check returns the violations and a summary. Call it after all clients have returned.
 func (w *Waits) Check() (violations []string, summary string) {
 	for _, key := range w.missed {
-		violations = append(violations, fmt.Sprintf("%s has changed, and a waiter was not notified within %v", key, w.Within))
+		violations = append(violations, fmt.Sprintf("%s has changed, and a waiter was not notified within %v", key, w.NotifyTimeout))
 	}
 	if len(w.latencies) == 0 {
 		return violations, "no waiter was notified"

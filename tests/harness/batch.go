@@ -74,7 +74,7 @@ func (r *Reply) readLine(in lincheck.Input, dec *json.Decoder) (Outcome, error) 
 		ETag    string
 	}
 	if err := dec.Decode(&line); err != nil {
-		return Odd, err
+		return Invalid, err
 	}
 	switch line.Status {
 	case http.StatusOK, http.StatusPreconditionFailed:
@@ -84,14 +84,14 @@ func (r *Reply) readLine(in lincheck.Input, dec *json.Decoder) (Outcome, error) 
 		if r.Unknown = true; line.Status == http.StatusGatewayTimeout && line.Outcome == "unknown" {
 			return Unknown, fmt.Errorf("%d %s", line.Status, line.Detail)
 		}
-		return Odd, fmt.Errorf("%+v", line)
+		return Invalid, fmt.Errorf("%+v", line)
 	}
 	r.Output = lincheck.Output{Refused: line.Status != http.StatusOK, Found: line.Found == nil, Value: line.Value}
 	if line.ETag != "" {
 		r.Tag = strconv.Quote(line.ETag)
 	}
 	if contradicts(in, r.Output) {
-		return Odd, fmt.Errorf("%v of %s: contradictory response: %+v", in.Kind, in.Key, line)
+		return Invalid, fmt.Errorf("%v of %s: contradictory response: %+v", in.Kind, in.Key, line)
 	}
 	return Done, nil
 }

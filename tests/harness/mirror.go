@@ -21,7 +21,7 @@ const watchIdleTimeout = 25 * time.Second
 type Mirror struct {
 	// AllowOlderVersions turns off the check that versions only rise, because a joining node may bring older
 	// versions of deleted keys. Set it before Follow.
-	Brought bool
+	AllowOlderVersions bool
 
 	prefix string
 	since  string // the resume token for the next watch
@@ -109,7 +109,7 @@ func (m *Mirror) apply(e *event) {
 	before := m.keys[e.Key]
 	switch e.Event {
 	case "put":
-		if !before.stale && parseVersion(e.ETag) < parseVersion(before.ETag) && !m.Brought {
+		if !before.stale && parseVersion(e.ETag) < parseVersion(before.ETag) && !m.AllowOlderVersions {
 			m.violations = append(m.violations, fmt.Sprintf("%s: received version %s after %s", e.Key, e.ETag, before.ETag))
 		}
 		m.keys[e.Key] = mirrorEntry{Record: e.Record, partition: *e.Partition}

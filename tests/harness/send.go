@@ -18,7 +18,7 @@ const (
 	Done    Outcome = iota // executed, or its condition failed
 	Failed                 // certainly had no effect: 503, or no connection
 	Unknown                // may have taken effect: 504, or the connection broke after the request was sent
-	Odd                    // the response violates the API contract
+	Invalid                // the response violates the API contract
 )
 
 func (v Outcome) String() string { return [...]string{"done", "failed", "unknown", "invalid"}[v] }
@@ -90,7 +90,7 @@ func classify(in lincheck.Input, resp Response, err error) (Reply, Outcome, erro
 	case resp.Status == http.StatusServiceUnavailable:
 		return Reply{}, Failed, err
 	default:
-		return Reply{Output: lincheck.Output{Unknown: true}}, Odd, err
+		return Reply{Output: lincheck.Output{Unknown: true}}, Invalid, err
 	}
 	out := lincheck.Output{
 		Refused: refused,
@@ -102,7 +102,7 @@ func classify(in lincheck.Input, resp Response, err error) (Reply, Outcome, erro
 	}
 	_, _, version, err := resp.ServedBy()
 	if err != nil || contradicts(in, out) {
-		return Reply{Output: lincheck.Output{Unknown: true}}, Odd, fmt.Errorf("%v of %s: contradictory response: DHT-Found %q, ETag %q, %d bytes, %v",
+		return Reply{Output: lincheck.Output{Unknown: true}}, Invalid, fmt.Errorf("%v of %s: contradictory response: DHT-Found %q, ETag %q, %d bytes, %v",
 			in.Kind, in.Key, resp.Header.Get("DHT-Found"), resp.Header.Get("ETag"), len(resp.Body), err)
 	}
 	return Reply{out, version}, Done, nil

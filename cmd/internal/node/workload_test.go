@@ -79,7 +79,7 @@ func startWorkload(c *cluster, seed uint64, pause time.Duration, nodes ...string
 		began:   time.Now(),
 		history: lincheck.NewHistory(),
 		lock:    clients.Lock{Key: "lock", TTL: slower * time.Second},
-		waits:   clients.Waits{Within: toldWithin},
+		waits:   clients.Waits{NotifyTimeout: toldWithin},
 		copies:  []*harness.Mirror{harness.NewMirror("w"), harness.NewMirror("once-")},
 	}
 	w.history.Lifetime = c.lifetime
@@ -102,10 +102,10 @@ func startWorkload(c *cluster, seed uint64, pause time.Duration, nodes ...string
 	run(workClients, w.useRegisters)
 	run(1, w.writeOnce)
 	run(1, w.list)
-	run(3, w.lock.Use)
-	run(1, w.waits.Use)
+	run(3, w.lock.Run)
+	run(1, w.waits.Run)
 	for _, copied := range w.copies {
-		copied.Brought = true
+		copied.AllowOlderVersions = true
 		run(1, func(ctx context.Context, c *clients.Client) { w.watch(ctx, c, copied) })
 	}
 	return w
@@ -178,7 +178,7 @@ func (w *workload) do(ctx context.Context, n *Node, client int, in lincheck.Inpu
 		defer w.mu.Unlock()
 		w.failed = append(w.failed, fmt.Errorf("%+v at %v through %s: %w", in, w.history.Now(), n.cfg.Name, err))
 	}
-	if verdict == harness.Odd {
+	if verdict == harness.Invalid {
 		w.c.t.Errorf("through %s: %v", n.cfg.Name, err)
 	}
 	if v.away() {
