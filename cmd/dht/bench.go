@@ -119,8 +119,8 @@ func (b *bench) validate(flags *pflag.FlagSet) error {
 		problem = fmt.Sprintf("--connections %d: give 1 to %d", b.connections, maxConnections)
 	case b.readPercent < 0 || b.readPercent > 100:
 		problem = fmt.Sprintf("--reads %d: give a percentage, 0 to 100", b.readPercent)
-	case b.valueSize < loadgen.StampBytes:
-		problem = fmt.Sprintf("--value %v: give at least %d bytes, so that values differ", &b.valueSize, loadgen.StampBytes)
+	case b.valueSize < loadgen.NonceBytes:
+		problem = fmt.Sprintf("--value %v: give at least %d bytes, so that values differ", &b.valueSize, loadgen.NonceBytes)
 	case b.keys < 1 || b.keys > maxBenchKeys:
 		problem = fmt.Sprintf("--keys %d: give 1 to %d", b.keys, maxBenchKeys)
 	case !(b.zipf >= 0 && b.zipf < 1):

@@ -312,7 +312,7 @@ func (v *verification) printVerdict(p *program, outFormat outputFormat) error {
 	return exitStatus(status)
 }
 
-func (v *verification) printVerdictText(p *program, verdict string, violations []lincheck.Fault) {
+func (v *verification) printVerdictText(p *program, verdict string, violations []lincheck.Violation) {
 	all, unknown := v.history.Size()
 	out := p.stdout
 	switch verdict {

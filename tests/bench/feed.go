@@ -129,7 +129,7 @@ func (f *follower) read(lines *bufio.Reader) {
 			f.told++
 			_, line, _ = bytes.Cut(value, []byte(`":"`))
 			const stamped = 12 // characters with the stamp in them
-			if stamp, err := base64.StdEncoding.AppendDecode(nil, line[:min(stamped, len(line))]); err == nil && len(stamp) > loadgen.StampBytes {
+			if stamp, err := base64.StdEncoding.AppendDecode(nil, line[:min(stamped, len(line))]); err == nil && len(stamp) > loadgen.NonceBytes {
 				f.times.Add(time.Since(time.Unix(0, int64(binary.LittleEndian.Uint64(stamp)))))
 			}
 		}

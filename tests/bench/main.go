@@ -184,8 +184,8 @@ func parse(args []string) (settings, error) {
 		}
 	}
 	if flags.NArg() > 0 || min(s.rounds, s.connections, s.failovers, s.waiting, s.partitions, s.pairs) < 1 || min(s.time, s.idle, s.expireWithin) <= 0 ||
-		s.largest < growthSizes[0] || min(s.keys, s.listKeys, s.joinKeys, s.expireKeys) < 1000 || s.valueBytes < loadgen.StampBytes {
-		return s, fmt.Errorf("there are flags only; numbers and times are positive, with at least 1000 keys and %d bytes in a value", loadgen.StampBytes)
+		s.largest < growthSizes[0] || min(s.keys, s.listKeys, s.joinKeys, s.expireKeys) < 1000 || s.valueBytes < loadgen.NonceBytes {
+		return s, fmt.Errorf("there are flags only; numbers and times are positive, with at least 1000 keys and %d bytes in a value", loadgen.NonceBytes)
 	}
 	return s, nil
 }

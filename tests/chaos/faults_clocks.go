@@ -43,7 +43,7 @@ func (s *scene) bootAtWrongTime(offset time.Duration) {
 	env := fmt.Sprintf("DHT_TEST_CLOCK=%v,%v", offset.Round(time.Second), correctedAfter)
 	s.log("%s", env)
 	s.must(s.restartWithFailpoint(env, all...))
-	s.history.LostTime(from, s.history.Now()+correctedAfter)
+	s.history.RecordClockOutage(from, s.history.Now()+correctedAfter)
 	s.awaitExpiry(append(sessions, s.createSessions(all)...))
 }
 

@@ -41,7 +41,7 @@ func TestLongPlantedFaultsAreCaught(t *testing.T) {
 				}
 				violations, err := r.workload.history.Check()
 				harness.Must(t, err)
-				violations = slices.DeleteFunc(violations, func(f lincheck.Fault) bool { return f.Unsure })
+				violations = slices.DeleteFunc(violations, func(f lincheck.Violation) bool { return f.Unsure })
 				if len(violations) > 0 {
 					r.log("caught: %v", violations[0])
 					return

@@ -19,9 +19,9 @@ func defaultLifetime(ttl time.Duration) (minLife, maxLife time.Duration) {
 	return ttl, ttl + ttl/1000 + 5*time.Second
 }
 
-// LostTime records a period in which the cluster had lost the time: all nodes were down, and came back with wrong
+// RecordClockOutage records a period in which the cluster had lost the time: all nodes were down, and came back with wrong
 // clocks. A value that was due in this period may expire after it, within the usual delay.
-func (h *History) LostTime(from, until time.Duration) {
+func (h *History) RecordClockOutage(from, until time.Duration) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.clockOutages = append(h.clockOutages, span{int64(from), int64(until)})

@@ -13,7 +13,7 @@ func TestExpiryMayBeLateAfterClockOutage(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			h := NewHistory()
 			h.Record(1, Input{Kind: Write, Key: "k", Value: "a", TTL: 2 * time.Second}, Output{Tag: "1"}, h.Now())
-			h.LostTime(time.Second, lostUntil)
+			h.RecordClockOutage(time.Second, lostUntil)
 			time.Sleep(seen)
 			h.Record(2, Input{Kind: Read, Key: "k"}, Output{Found: true, Value: "a", Tag: "1"}, h.Now())
 			violations, err := h.Check()

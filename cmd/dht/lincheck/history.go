@@ -88,14 +88,14 @@ func (h *History) operations(key string) []porcupine.Operation {
 	return slices.Clone(h.byKey[key])
 }
 
-// Fault is a key whose history is not linearizable, or could not be checked in time.
-type Fault struct {
+// Violation is a key whose history is not linearizable, or could not be checked in time.
+type Violation struct {
 	Key     string
 	Unsure  bool // the check timed out
 	history *History
 }
 
-func (f Fault) String() string {
+func (f Violation) String() string {
 	if f.Unsure {
 		return f.Key + ": its history is too hard to judge"
 	}
@@ -103,16 +103,16 @@ func (f Fault) String() string {
 }
 
 // Check checks the history of each key. No operation may be in flight.
-func (h *History) Check() ([]Fault, error) {
+func (h *History) Check() ([]Violation, error) {
 	const timeout = 60 * time.Second // for one key; a correct history takes milliseconds
-	var violations []Fault
+	var violations []Violation
 	for _, key := range h.Keys() {
 		events, err := prepare(h.operations(key), h.expiryOf)
 		if err != nil {
 			return violations, err
 		}
 		if verdict := porcupine.CheckOperationsTimeout(model, events, timeout); verdict != porcupine.Ok {
-			violations = append(violations, Fault{Key: key, Unsure: verdict == porcupine.Unknown, history: h})
+			violations = append(violations, Violation{Key: key, Unsure: verdict == porcupine.Unknown, history: h})
 		}
 	}
 	return violations, nil

@@ -32,7 +32,7 @@ type Load struct {
 	TLS         *tls.Config // nil means no TLS
 	Connections int         // assigned to the targets round-robin
 	Reads       float64     // fraction of Gets, from 0 to 1; all other requests are Puts
-	ValueBytes  int         // length of the values, at least StampBytes
+	ValueBytes  int         // length of the values, at least NonceBytes
 	// Skew is the exponent of the Zipf distribution of the keys. It is below 1, and 0 means a uniform
 	// distribution. With a skew, the first key of a target is the most popular one.
 	Skew    float64
@@ -139,8 +139,8 @@ func (l *Load) validate() error {
 		return fmt.Errorf("%d connections: a load needs one", l.Connections)
 	case !(l.Reads >= 0 && l.Reads <= 1):
 		return fmt.Errorf("a share of reads of %v is not from 0 to 1", l.Reads)
-	case l.Reads < 1 && l.ValueBytes < StampBytes:
-		return fmt.Errorf("values of %d bytes: %d are needed, so that they differ", l.ValueBytes, StampBytes)
+	case l.Reads < 1 && l.ValueBytes < NonceBytes:
+		return fmt.Errorf("values of %d bytes: %d are needed, so that they differ", l.ValueBytes, NonceBytes)
 	case !(l.Skew >= 0 && l.Skew < 1):
 		return fmt.Errorf("a skew of %v is not from 0 to below 1", l.Skew)
 	}

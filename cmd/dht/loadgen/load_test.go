@@ -93,7 +93,7 @@ func TestRunWritesDistinctValues(t *testing.T) {
 		seen[string(body)] = true
 		puts++
 	})
-	l := Load{Targets: []Target{{address, Numbered("k", 1)}}, Connections: 2, ValueBytes: StampBytes}
+	l := Load{Targets: []Target{{address, Numbered("k", 1)}}, Connections: 2, ValueBytes: NonceBytes}
 	if _, err := l.Run(t.Context(), testDuration); err != nil {
 		t.Fatal(err)
 	}

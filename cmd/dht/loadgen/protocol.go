@@ -23,8 +23,8 @@ var opNames = [numOps]string{Get: "GET", Put: "PUT", Delete: "DELETE"}
 // String returns the operation's name, which is also HTTP's method.
 func (o Op) String() string { return opNames[o] }
 
-// StampBytes is the length of the nonce at the start of a value, which makes each Put different.
-const StampBytes = 8
+// NonceBytes is the length of the nonce at the start of a value, which makes each Put different.
+const NonceBytes = 8
 
 // Every Protocol reports outcomes as HTTP status codes.
 const (

@@ -62,7 +62,7 @@ func inBubble(t *testing.T, f func(c *cluster)) {
 }
 
 // simulate is inBubble for a test that may expect histories to be wrong.
-func simulate(t *testing.T, f func(c *cluster)) (faults []lincheck.Fault) {
+func simulate(t *testing.T, f func(c *cluster)) (faults []lincheck.Violation) {
 	t.Helper()
 	var histories []*lincheck.History
 	synctest.Test(t, func(t *testing.T) {
