@@ -39,7 +39,7 @@ type awaits struct {
 // await waits on this node, the key's primary, until the key is in the state that w describes. Errors: the
 // error of the client's context; partition.ErrNotPrimary and ErrUnavailable.
 func (as *awaits) await(by rpc.Caller, at *router.Routes, w *partition.Wait) error {
-	p := at.Of(w.Key)
+	p := at.PartitionOf(w.Key)
 	waiter := &keyWaiter{wait: w, told: make(chan error, 1)}
 	line, known, err := as.join(at, p, waiter)
 	if err != nil {
@@ -47,7 +47,7 @@ func (as *awaits) await(by rpc.Caller, at *router.Routes, w *partition.Wait) err
 	}
 	defer as.leave(line, waiter)
 	if !known {
-		by.Begun = time.Now() // the client may have waited elsewhere for hours
+		by.Start = time.Now() // the client may have waited elsewhere for hours
 		res, err := as.primary.read(by, at, w.Key, 0)
 		stamp := res.Record.Stamp
 		res.Close()

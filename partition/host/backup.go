@@ -58,7 +58,7 @@ type openView struct {
 
 // answer turns q into its answer, on the partition's primary. It waits for the pacer first.
 func (bs *backups) answer(by rpc.Caller, at *router.Routes, q *rpc.SnapshotPage) error {
-	if err := at.Has(q.Partition); err != nil {
+	if err := at.CheckPartitions(q.Partition); err != nil {
 		return err
 	}
 	v := bs.take(q.View)
@@ -109,10 +109,10 @@ func (bs *backups) open(by rpc.Caller, at *router.Routes, p partition.ID, prefix
 // read reads the next records of a view into q. It leaves out an expired value, because a read would delete
 // it.
 func (bs *backups) read(v *openView, q *rpc.SnapshotPage) (last bool, err error) {
-	q.Needs, q.Items = 0, nil
+	q.NeededBytes, q.Items = 0, nil
 	states, last, err := v.next(q.After, func(size, value int) bool {
 		if size == 0 && value > q.MaxBytes {
-			q.Needs = value
+			q.NeededBytes = value
 			return false
 		}
 		return size+value <= q.MaxBytes

@@ -28,7 +28,7 @@ const diskReads = 8
 // batch makes one attempt at operations for which this node is the primary.
 func (pr *primary) batch(by rpc.Caller, at *router.Routes, batch *rpc.Batch) {
 	var running sync.WaitGroup
-	space := new(rpc.Space)
+	space := new(rpc.ValueBudget)
 	alone := func(q *partition.Request) {
 		running.Go(func() {
 			if q.Read {
@@ -68,20 +68,20 @@ func (pr *primary) batch(by rpc.Caller, at *router.Routes, batch *rpc.Batch) {
 }
 
 // readTogether is read for many reads that need not wait. It passes all other reads to alone.
-func (pr *primary) readTogether(at *router.Routes, reads []*partition.Request, space *rpc.Space, alone func(*partition.Request)) {
+func (pr *primary) readTogether(at *router.Routes, reads []*partition.Request, space *rpc.ValueBudget, alone func(*partition.Request)) {
 	if len(reads) == 0 {
 		return
 	}
 	size := 0
 	for _, q := range reads {
-		q.Result, q.Err = pr.get(at.Of(q.Op.Key), q.Op.Key, rpc.MaxBatchedValue)
+		q.Result, q.Err = pr.get(at.PartitionOf(q.Op.Key), q.Op.Key, rpc.MaxBatchedValue)
 		space.Fit(&q.Result)
 		size += len(q.Result.Record.Value)
 	}
 	now := pr.core.clock() // as in checkRead
 	ended := pr.core.look(func(core *replica.Node) error {
 		for _, q := range reads {
-			if p := at.Of(q.Op.Key); q.Err == nil {
+			if p := at.PartitionOf(q.Op.Key); q.Err == nil {
 				q.Err = core.CheckRead(p, at.Table[p].Term, q.Op.Key, now)
 			}
 		}
@@ -110,7 +110,7 @@ func (pr *primary) writeTogether(
 	read := func(first int) {
 		for i := first; i < len(writes); i += readers {
 			q := writes[i]
-			p := at.Of(q.Op.Key)
+			p := at.PartitionOf(q.Op.Key)
 			if q.Err = pr.checkServed(p); q.Err == nil && (q.Op.NeedsRecord() || q.Op.TTL != 0) { // with a TTL for Entry.Ended
 				seen[i], q.Err = pr.readForWrite(p, &q.Op)
 			}
@@ -128,7 +128,7 @@ func (pr *primary) writeTogether(
 	pr.core.mu.Lock()
 	for i, q := range writes {
 		if q.Err == nil {
-			p := at.Of(q.Op.Key)
+			p := at.PartitionOf(q.Op.Key)
 			waiters[i], q.Outcome, q.Err = pr.core.proposeLocked(by, p, &q.Op, seen[i], now, wall, &answered)
 		}
 	}

@@ -40,7 +40,7 @@ func (h *Host) Batch(ctx context.Context, requests []*partition.Request) {
 		return
 	}
 	h.Router.Batch(ctx, requests)
-	h.observe(batchLatency, by.Begun, bytes/len(requests), requests[0].Err)
+	h.observe(batchLatency, by.Start, bytes/len(requests), requests[0].Err)
 }
 
 // observe tells the pacer the latency of a request. That of a failure or of a large value says nothing about
@@ -54,7 +54,7 @@ func (h *Host) observe(kind latencyKind, begun time.Time, valueBytes int, err er
 // pace waits for the pacer on behalf of a request. It waits for half of the timeout at most, because whoever
 // has asked would take a longer silence for a failure.
 func pace(p *pacer, by rpc.Caller, timeout time.Duration) {
-	ctx, cancel := by.Within(timeout / 2)
+	ctx, cancel := by.WithTimeout(timeout / 2)
 	defer cancel()
 	p.wait(ctx)
 }

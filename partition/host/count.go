@@ -20,10 +20,10 @@ const (
 // count counts keys of partitions for which this node is primary. It reads them as a listing does, so it counts
 // exactly those that would be listed. It returns an error only if it has got no further.
 func (ls *listings) count(by rpc.Caller, at *router.Routes, q *rpc.Count) error {
-	if err := at.Has(q.Partitions...); err != nil {
+	if err := at.CheckPartitions(q.Partitions...); err != nil {
 		return err
 	}
-	ctx, cancel := by.Within(ls.primary.cfg.Timeout)
+	ctx, cancel := by.WithTimeout(ls.primary.cfg.Timeout)
 	defer cancel()
 	if ls.working.Acquire(ctx, 1) != nil {
 		return fmt.Errorf("%w: too many listings", partition.ErrUnavailable)
@@ -31,7 +31,7 @@ func (ls *listings) count(by rpc.Caller, at *router.Routes, q *rpc.Count) error 
 	defer ls.working.Release(1)
 	for lookedAt, begun := 0, time.Now(); q.Finished < len(q.Partitions) && lookedAt < countKeys && time.Since(begun) < pageTime; {
 		l := partition.Listing{Partitions: q.Partitions[q.Finished:][:1], Prefix: q.Prefix, Bytes: countBytes}
-		s := merge.Stream{Partition: l.Partitions[0], After: q.Resume, Ahead: countAhead}
+		s := merge.Stream{Partition: l.Partitions[0], After: q.Resume, ReadAhead: countAhead}
 		if len(q.Resume) == 0 {
 			s.After = q.After
 		}

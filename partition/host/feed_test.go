@@ -315,7 +315,7 @@ func TestTheAnswerToAPollTakesLittleMoreThanItMay(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, 1, 1, 1)
 		defer w.close()
-		q := &rpc.Poll{Bytes: 1000, Parts: []rpc.Part{{At: rpc.Place{Kind: rpc.AfterEntry}}}}
+		q := &rpc.Poll{Bytes: 1000, Parts: []rpc.Part{{At: rpc.Cursor{Kind: rpc.AfterEntry}}}}
 		for i := range 10 {
 			w.put(1, fmt.Sprint("key", i), noise(i))
 		}

@@ -69,7 +69,7 @@ func Open(cfg Config) (*Host, error) {
 	h := &Host{pacer: newPacer(cfg.BackgroundRate), replies: &replyMemory{&cfg, semaphore.NewWeighted(cfg.ReplyBytes)}}
 	h.ctx, h.cancel = context.WithCancel(context.Background())
 	h.Router = router.New(h.ctx, router.Config{
-		Self: cfg.Self, Incarnation: cfg.Incarnation, Net: cfg.Net, Here: h, CloseStamp: h.closeStamp, WhyUnserved: cfg.WhyUnserved,
+		Self: cfg.Self, Incarnation: cfg.Incarnation, Net: cfg.Net, Local: h, CloseStamp: h.closeStamp, WhyUnserved: cfg.WhyUnserved,
 		Timeout: cfg.Timeout, TrustedWallClock: cfg.TrustedWallClock, Logger: cfg.Logger,
 	})
 	core := newLockedCore(&cfg, found, ahead, h.passOn)
@@ -159,7 +159,7 @@ func (h *Host) tick(context.Context) {
 	})
 	h.Tick()
 	h.core.endWaits(func(w *waiter) bool {
-		tried := time.Since(w.by.Begun)
+		tried := time.Since(w.by.Start)
 		return tried >= h.cfg.Timeout || w.by.Client.Err() != nil || h.cfg.WhyUnserved(w.in, tried) != nil
 	})
 	h.polls.endWatches()

@@ -48,10 +48,10 @@ type listings struct {
 // middle, the page ends where that partition ends.
 func (ls *listings) answer(by rpc.Caller, at *router.Routes, q *rpc.List) error {
 	l := &q.Listing
-	if err := at.Has(l.Partitions...); err != nil {
+	if err := at.CheckPartitions(l.Partitions...); err != nil {
 		return err
 	}
-	ctx, cancel := by.Within(ls.primary.cfg.Timeout)
+	ctx, cancel := by.WithTimeout(ls.primary.cfg.Timeout)
 	defer cancel()
 	if ls.working.Acquire(ctx, 1) != nil {
 		return fmt.Errorf("%w: too many listings", partition.ErrUnavailable)
@@ -66,7 +66,7 @@ func (ls *listings) answer(by rpc.Caller, at *router.Routes, q *rpc.List) error 
 	streams, readings := make([]merge.Stream, len(l.Partitions)), make([]reading, len(l.Partitions))
 	var ended [][]byte
 	for i, p := range l.Partitions {
-		streams[i] = merge.Stream{Partition: p, After: l.After, Ahead: first}
+		streams[i] = merge.Stream{Partition: p, After: l.After, ReadAhead: first}
 		readings[i] = ls.readKeys(l, &streams[i])
 		ended = append(ended, readings[i].ended...)
 	}
@@ -79,7 +79,7 @@ func (ls *listings) answer(by rpc.Caller, at *router.Routes, q *rpc.List) error 
 	now := ls.primary.core.clock()
 	for i, p := range l.Partitions {
 		if err := ls.confirm(by, at, l, &streams[i], readings[i], now); err != nil {
-			q.Refused, q.Why = append(q.Refused, p), err
+			q.Refused, q.RefusedErr = append(q.Refused, p), err
 			continue
 		}
 		served = append(served, &streams[i])
@@ -90,7 +90,7 @@ func (ls *listings) answer(by rpc.Caller, at *router.Routes, q *rpc.List) error 
 		if lookedAt >= maxLookedAt || time.Since(begun) >= pageTime {
 			return errPageEnds
 		}
-		from.Ahead = min(2*from.Ahead, most)
+		from.ReadAhead = min(2*from.ReadAhead, most)
 		records, err := ls.readPartition(by, at, l, from)
 		lookedAt += seekKeys + records
 		return err
@@ -216,7 +216,7 @@ func (ls *listings) readKeys(l *partition.Listing, s *merge.Stream) reading {
 			}
 			folder = l.CommonPrefix(r.key)
 		}
-		return read.records < s.Ahead && room >= 0
+		return read.records < s.ReadAhead && room >= 0
 	}
 	done, err := ls.primary.states[s.Partition].readAhead.read(&scan{
 		keyRange: keyRange{from, l.End()}, store: ls.primary.cfg.Store, slot: slot, partitions: len(ls.primary.states),

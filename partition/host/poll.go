@@ -54,7 +54,7 @@ type pollWaiter struct {
 // answer turns a poll into its answer.
 func (ps *polls) answer(by rpc.Caller, at *router.Routes, q *rpc.Poll) error {
 	for i := range q.Parts {
-		if err := at.Has(q.Parts[i].Partition); err != nil {
+		if err := at.CheckPartitions(q.Parts[i].Partition); err != nil {
 			return err
 		}
 	}
@@ -82,7 +82,7 @@ func (ps *polls) answer(by rpc.Caller, at *router.Routes, q *rpc.Poll) error {
 		case <-w.woken:
 		case <-ctx.Done():
 		}
-		by.Begun = time.Now() // the poll may have waited for an hour, and the reading only begins
+		by.Start = time.Now() // the poll may have waited for an hour, and the reading only begins
 		at = ps.primary.router.Routes()
 	}
 }
@@ -146,7 +146,7 @@ func (ps *polls) readChanges(by rpc.Caller, at *router.Routes, q *rpc.Poll, w *p
 		default:
 			size += ps.readPart(by, at, q, part, s, q.Bytes-size)
 		}
-		if part.State == rpc.Complete || part.State == rpc.Cut {
+		if part.State == rpc.Complete || part.State == rpc.Truncated {
 			q.Closed = min(q.Closed, s.closed)
 		}
 	}
@@ -161,10 +161,10 @@ func (ps *polls) readPart(
 	}
 	end, _ := s.log.IDAt(s.log.Commit)
 	switch part.At {
-	case rpc.Place{}:
+	case rpc.Cursor{}:
 		part.MoveTo(end)
 		return 0
-	case rpc.Place{Kind: rpc.AfterEntry, Entry: end}:
+	case rpc.Cursor{Kind: rpc.AfterEntry, Entry: end}:
 		return 0
 	}
 	keys, reaches, err := ps.changedKeys(at, part, &s.log, q.Prefix)
@@ -174,7 +174,7 @@ func (ps *polls) readPart(
 		return 0
 	case !reaches:
 		part.MoveTo(end)
-		part.State = rpc.Cut
+		part.State = rpc.Truncated
 		return 0
 	}
 	most := min(max(q.Bytes, smallListed), largestListed) // a larger value is read when the client gets it
@@ -296,8 +296,8 @@ func (ps *polls) rest(w *pollWaiter) {
 
 // quiet finds out which polls have nothing to tell. All their partitions are watched. So if a key of theirs had
 // changed, they would know it.
-func (ps *polls) quiet(by rpc.Caller, q *rpc.Quiet) error {
-	ctx, cancel := by.Within(ps.primary.cfg.Timeout)
+func (ps *polls) quiet(by rpc.Caller, q *rpc.Progress) error {
+	ctx, cancel := by.WithTimeout(ps.primary.cfg.Timeout)
 	defer cancel()
 	ps.primary.router.WaitFor(ctx, func(at *router.Routes) bool { return at.Version >= q.Version })
 	asked := make(map[uint64]bool, len(q.Polls))

@@ -32,7 +32,7 @@ type primary struct {
 // another node might take over, and accept a write, between the check and the reading. If the key has an open
 // write, the answer is the result of that write, after it is committed.
 func (pr *primary) read(by rpc.Caller, at *router.Routes, key []byte, most int) (partition.Result, error) {
-	p := at.Of(key)
+	p := at.PartitionOf(key)
 	for range maxRepeats {
 		res, readErr := pr.get(p, key, most)
 		err := pr.core.checkRead(at, p, key)
@@ -75,7 +75,7 @@ func (pr *primary) awaitWrite(by rpc.Caller, at *router.Routes, p partition.ID, 
 // write carries out an operation on this node, its key's primary. If the time is up first, the outcome is
 // partition.ErrUnknown. A write that would surely end like that is refused.
 func (pr *primary) write(by rpc.Caller, at *router.Routes, op *partition.Op) (partition.Outcome, error) {
-	p := at.Of(op.Key)
+	p := at.PartitionOf(op.Key)
 	if err := pr.checkServed(p); err != nil {
 		return partition.Outcome{}, err
 	}
@@ -115,7 +115,7 @@ func (pr *primary) write(by rpc.Caller, at *router.Routes, op *partition.Op) (pa
 // passes the answer to then, under lockedCore.mu. False: nothing has happened, and the operation must go to
 // write.
 func (pr *primary) writeAtOnce(by rpc.Caller, at *router.Routes, op *partition.Op, then func(replica.Response)) bool {
-	p := at.Of(op.Key)
+	p := at.PartitionOf(op.Key)
 	if op.NeedsRecord() || op.TTL != 0 || pr.checkServed(p) != nil {
 		return false
 	}

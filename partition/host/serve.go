@@ -48,7 +48,7 @@ func (h *Host) Execute(by rpc.Caller, q rpc.Call) (err error) {
 		err = h.backups.answer(by, at, q)
 	case *rpc.Poll:
 		err = h.polls.answer(by, at, q)
-	case *rpc.Quiet:
+	case *rpc.Progress:
 		err = h.polls.quiet(by, q)
 	}
 	return err
@@ -78,9 +78,9 @@ func (h *Host) Serve(ctx context.Context, from partition.NodeID, body []byte) (r
 	}
 	switch q := q.(type) {
 	case *rpc.Read:
-		h.observe(readLatency, by.Begun, len(q.Result.Record.Value), err)
+		h.observe(readLatency, by.Start, len(q.Result.Record.Value), err)
 	case *rpc.Write:
-		h.observe(writeLatency, by.Begun, len(q.Op.Value), err)
+		h.observe(writeLatency, by.Start, len(q.Op.Value), err)
 	}
 	read, ok := q.(*rpc.Read)
 	switch {
@@ -109,7 +109,7 @@ var errManyReplies = fmt.Errorf("%w: the primary sends as many large values to o
 // take waits until so many bytes are free, and takes them. One value is always accepted, however large it is.
 // The caller calls release for what was taken.
 func (m *replyMemory) take(by rpc.Caller, bytes int) (taken int64, err error) {
-	ctx, cancel := by.Within(m.cfg.Timeout)
+	ctx, cancel := by.WithTimeout(m.cfg.Timeout)
 	defer cancel()
 	taken = min(int64(bytes), m.cfg.ReplyBytes)
 	if m.free.Acquire(ctx, taken) != nil {
@@ -168,7 +168,7 @@ func (h *Host) ServeAtOnce(ctx context.Context, body []byte, later func(reply []
 		by := rpc.NewCaller(ctx)
 		return nil, later != nil && h.primary.writeAtOnce(by, at, &write.Op, func(a replica.Response) {
 			h.pacer.wrote(opBytes(&write.Op))
-			h.observe(writeLatency, by.Begun, len(write.Op.Value), a.Err)
+			h.observe(writeLatency, by.Start, len(write.Op.Value), a.Err)
 			write.Outcome = a.Outcome
 			later(answerTo(write, a.Err))
 		})
@@ -177,7 +177,7 @@ func (h *Host) ServeAtOnce(ctx context.Context, body []byte, later func(reply []
 	if !ok || !h.cfg.Store.InMemory() {
 		return nil, false
 	}
-	p := at.Of(q.Key)
+	p := at.PartitionOf(q.Key)
 	res, err := h.get(p, q.Key, 0)
 	if err != nil {
 		return nil, false
@@ -188,7 +188,7 @@ func (h *Host) ServeAtOnce(ctx context.Context, body []byte, later func(reply []
 		return nil, false
 	}
 	h.pacer.observe(readLatency, 0) // it has waited for nothing but a processor
-	return rpc.EncodeFound(&res), true
+	return rpc.EncodeReadResponse(&res), true
 }
 
 // Message receives a message that another node's Host has sent with Net.Send. body belongs to the Host from

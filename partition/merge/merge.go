@@ -45,7 +45,7 @@ type Stream struct {
 
 	// Only for a partition at its primary:
 	Partition partition.ID
-	Ahead     int // how many keys the next refill reads
+	ReadAhead int // how many keys the next refill reads
 }
 
 // position is a lower bound on the keys that the stream can still yield.

@@ -24,7 +24,7 @@ func (m model) read(l *partition.Listing, s *Stream) {
 		if !ok || key < string(from) || !strings.HasPrefix(key, string(l.Prefix)) {
 			continue
 		}
-		if len(s.Items) == s.Ahead {
+		if len(s.Items) == s.ReadAhead {
 			s.Done = false
 			return
 		}
@@ -44,7 +44,7 @@ func (m model) scan(l *partition.Listing, ahead, maxRefills int) *Stream {
 		return nil
 	}
 	for _, p := range l.Partitions {
-		s := &Stream{Partition: p, After: l.After, Ahead: ahead}
+		s := &Stream{Partition: p, After: l.After, ReadAhead: ahead}
 		m.read(l, s)
 		streams = append(streams, s)
 	}

@@ -27,7 +27,7 @@ func (r *Router) Await(ctx context.Context, w *partition.Wait) error {
 		if err != nil {
 			return err
 		}
-		p := routes.Of(w.Key)
+		p := routes.PartitionOf(w.Key)
 		if term := routes.Table[p].Term; term != w.Term {
 			w.Place, w.Term = 0, term
 		}

@@ -21,7 +21,7 @@ func (r *Router) Batch(ctx context.Context, requests []*partition.Request) {
 		return
 	}
 	var wg sync.WaitGroup
-	budget := new(rpc.Space)
+	budget := new(rpc.ValueBudget)
 	byPrimary := make(map[partition.NodeID][]*partition.Request)
 	for _, req := range requests {
 		if req.Err = routes.checkLevel(&req.Op); req.Err != nil {
@@ -31,7 +31,7 @@ func (r *Router) Batch(ctx context.Context, requests []*partition.Request) {
 			wg.Go(func() { r.executeOne(retry, req, budget) })
 			continue
 		}
-		primary := routes.Table[routes.Of(req.Op.Key)].Primary
+		primary := routes.Table[routes.PartitionOf(req.Op.Key)].Primary
 		byPrimary[primary] = append(byPrimary[primary], req)
 	}
 	for _, all := range byPrimary {
@@ -43,7 +43,7 @@ func (r *Router) Batch(ctx context.Context, requests []*partition.Request) {
 }
 
 // executeOne executes one operation of a batch with an RPC of its own.
-func (r *Router) executeOne(retry retrier, req *partition.Request, budget *rpc.Space) {
+func (r *Router) executeOne(retry retrier, req *partition.Request, budget *rpc.ValueBudget) {
 	if !req.Read {
 		req.Outcome, _, req.Err = r.write(&retry, req.Op)
 		return
@@ -53,10 +53,10 @@ func (r *Router) executeOne(retry retrier, req *partition.Request, budget *rpc.S
 }
 
 // attemptBatch sends operations that share a primary in one RPC. Those that fail are retried one by one.
-func (r *Router) attemptBatch(retry retrier, routes *Routes, requests []*partition.Request, budget *rpc.Space) {
+func (r *Router) attemptBatch(retry retrier, routes *Routes, requests []*partition.Request, budget *rpc.ValueBudget) {
 	for _, req := range requests {
 		if !req.Read {
-			p := routes.Of(req.Op.Key)
+			p := routes.PartitionOf(req.Op.Key)
 			w := writeAttempts{r: r, Write: rpc.Write{Op: req.Op}}
 			w.prepare(routes, p)
 			req.Op = w.Op
@@ -71,7 +71,7 @@ func (r *Router) attemptBatch(retry retrier, routes *Routes, requests []*partiti
 	var retries sync.WaitGroup
 	for _, req := range requests {
 		if !req.Read {
-			p := routes.Of(req.Op.Key)
+			p := routes.PartitionOf(req.Op.Key)
 			routes.learnFrom(p, &req.Outcome, req.Err)
 		}
 		if req.Err != nil {
@@ -83,8 +83,8 @@ func (r *Router) attemptBatch(retry retrier, routes *Routes, requests []*partiti
 
 // retryOne retries an operation whose attempt in a batch failed with req.Err. retry is a copy of the batch's
 // retrier, so the batch's deadline still applies.
-func (r *Router) retryOne(retry retrier, routes *Routes, req *partition.Request, budget *rpc.Space) {
-	p, err := routes.Of(req.Op.Key), req.Err
+func (r *Router) retryOne(retry retrier, routes *Routes, req *partition.Request, budget *rpc.ValueBudget) {
+	p, err := routes.PartitionOf(req.Op.Key), req.Err
 	if req.Read {
 		if req.Err = nil; retry.shouldRetry(routes, p, err) {
 			r.executeOne(retry, req, budget)

@@ -41,9 +41,9 @@ type inflightCall struct {
 func (r *Router) call(caller rpc.Caller, routes *Routes, p partition.ID, req rpc.Call) error {
 	row := &routes.Table[p]
 	if row.Primary == r.cfg.Self {
-		return r.cfg.Here.Execute(caller, req)
+		return r.cfg.Local.Execute(caller, req)
 	}
-	c := &inflightCall{partition: p, term: row.Term, to: row.Primary, start: caller.Begun}
+	c := &inflightCall{partition: p, term: row.Term, to: row.Primary, start: caller.Start}
 	switch req.(type) {
 	case *rpc.Poll: // spans many partitions, so its changefeed decides when to cancel it
 	case *rpc.Await: // may take hours, so it has no timeout
@@ -54,7 +54,7 @@ func (r *Router) call(caller rpc.Caller, routes *Routes, p partition.ID, req rpc
 			return fmt.Errorf("%w: there is a newer partition map", partition.ErrNotPrimary)
 		}
 	default:
-		caller.Client, c.cancel = caller.Within(r.cfg.Timeout)
+		caller.Client, c.cancel = caller.WithTimeout(r.cfg.Timeout)
 		r.inflight.add(c)
 		defer r.inflight.finish(c)
 	}

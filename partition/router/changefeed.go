@@ -50,19 +50,19 @@ func (r *Router) Feed(ctx context.Context, spec partition.Feed, f func([]partiti
 		routes = r.routes.Load()
 	}
 	cf := &changefeed{
-		r: r, spec: &spec, emit: f, start: retry.Begun, parts: make([]partitionState, len(routes.Table)),
+		r: r, spec: &spec, emit: f, start: retry.Start, parts: make([]partitionState, len(routes.Table)),
 		polls: make(map[partition.NodeID]*openPoll), needsBackoff: make(map[partition.NodeID]bool), responses: make(chan *openPoll),
 	}
-	from := rpc.Place{Kind: rpc.AtEnd}
+	from := rpc.Cursor{Kind: rpc.AtEnd}
 	resumes := spec.Since.Cluster == routes.Cluster && spec.Since.Stamp <= routes.Stamp
 	if resumes {
-		from = rpc.Place{Kind: rpc.AfterStamp, Stamp: spec.Since.Stamp}
+		from = rpc.Cursor{Kind: rpc.AfterStamp, Stamp: spec.Since.Stamp}
 	}
 	cf.resetAll = !resumes && !spec.FromNow
 	for i := range cf.parts {
 		cf.parts[i] = partitionState{wanted: spec.Partitions == nil, cursor: from}
 	}
-	if err := routes.Has(spec.Partitions...); err != nil {
+	if err := routes.CheckPartitions(spec.Partitions...); err != nil {
 		return err
 	}
 	for _, p := range spec.Partitions {
@@ -95,7 +95,7 @@ type changefeed struct {
 // partitionState is a changefeed's progress in one partition.
 type partitionState struct {
 	wanted bool
-	cursor rpc.Place
+	cursor rpc.Cursor
 	closed partition.Stamp // all changes up to here were sent; 0 until the primary first responds
 	poll   *openPoll       // the poll that covers the partition, or nil
 }
@@ -251,10 +251,10 @@ func (f *changefeed) handleResponse(routes *Routes, resp *openPoll) error {
 			p.cursor = part.At
 		}
 		events = appendEvents(events, part, routes.Cluster)
-		if part.State == rpc.Complete || part.State == rpc.Cut {
+		if part.State == rpc.Complete || part.State == rpc.Truncated {
 			p.closed = max(p.closed, resp.req.Closed)
 		}
-		truncated = truncated || part.State == rpc.Cut
+		truncated = truncated || part.State == rpc.Truncated
 	}
 	if !f.synced && f.allResponded() {
 		f.synced = true
@@ -275,7 +275,7 @@ func (f *changefeed) handleResponse(routes *Routes, resp *openPoll) error {
 
 // appendEvents appends the events for one partition of a response.
 func appendEvents(list []partition.Event, p *rpc.Part, cluster partition.ClusterID) []partition.Event {
-	if p.State == rpc.Cut {
+	if p.State == rpc.Truncated {
 		return append(list, partition.Event{
 			Kind: partition.EventReset, Partition: p.Partition, Checkpoint: partition.Checkpoint{Cluster: cluster},
 		})
@@ -301,7 +301,7 @@ func (f *changefeed) checkpoint(routes *Routes) partition.Event {
 		p := &f.parts[i]
 		if p.poll != nil {
 			if closed := partition.Stamp(p.poll.closed.Load()); closed > p.closed {
-				p.closed, p.cursor = closed, rpc.Place{Kind: rpc.AfterStamp, Stamp: closed} // where the next poll starts
+				p.closed, p.cursor = closed, rpc.Cursor{Kind: rpc.AfterStamp, Stamp: closed} // where the next poll starts
 			}
 		}
 		if p.wanted {

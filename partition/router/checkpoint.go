@@ -74,7 +74,7 @@ func (r *Router) advanceCheckpoints(ctx context.Context) {
 // requestProgress advances the closed timestamp of those polls at a node that have seen no change. It aborts a poll
 // that the node fails to report twice in a row.
 func (r *Router) requestProgress(ctx context.Context, to partition.NodeID, polls []*openPoll) {
-	req := &rpc.Quiet{Version: r.Map().Version}
+	req := &rpc.Progress{Version: r.Map().Version}
 	for _, p := range polls {
 		req.Polls = append(req.Polls, p.req.ID)
 	}
@@ -82,7 +82,7 @@ func (r *Router) requestProgress(ctx context.Context, to partition.NodeID, polls
 	defer cancel()
 	var err error
 	if to == r.cfg.Self {
-		err = r.cfg.Here.Execute(rpc.NewCaller(callCtx), req)
+		err = r.cfg.Local.Execute(rpc.NewCaller(callCtx), req)
 	} else {
 		var resp []byte
 		if resp, err = r.send(callCtx, to, req); err == nil {

@@ -30,8 +30,8 @@ func (r *Router) List(ctx context.Context, l partition.Listing) (partition.Page,
 		responses := r.listFromPrimaries(&retry, routes, &l, missing)
 		missing = nil
 		for _, resp := range responses {
-			if resp.Why != nil {
-				lastErr = resp.Why
+			if resp.RefusedErr != nil {
+				lastErr = resp.RefusedErr
 			}
 			missing = append(missing, resp.Refused...)
 			streams = append(streams, &merge.Stream{Items: resp.Page.Items, After: resp.Page.Next, Done: resp.Page.Next == nil})
@@ -55,7 +55,7 @@ func (r *Router) List(ctx context.Context, l partition.Listing) (partition.Page,
 // partitionsOf returns the partitions that a listing covers.
 func (r *Router) partitionsOf(routes *Routes, l *partition.Listing) (partitions []partition.ID, err error) {
 	if l.Partitions != nil {
-		return l.Partitions, routes.Has(l.Partitions...)
+		return l.Partitions, routes.CheckPartitions(l.Partitions...)
 	}
 	for p := range partition.ID(len(routes.Table)) {
 		if !l.Own || routes.Table[p].Primary == r.cfg.Self {
@@ -74,7 +74,7 @@ func (r *Router) listFromPrimaries(retry *retrier, routes *Routes, l *partition.
 		responses = append(responses, req)
 		wg.Go(func() {
 			if err := r.call(retry.Caller, routes, partitions[0], req); err != nil {
-				*req = rpc.List{Refused: partitions, Why: err}
+				*req = rpc.List{Refused: partitions, RefusedErr: err}
 			}
 		})
 	}

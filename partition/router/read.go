@@ -21,7 +21,7 @@ func (r *Router) get(retry *retrier, key []byte, maxBytes int) (partition.Result
 		if err != nil {
 			return partition.Result{}, err
 		}
-		p := routes.Of(key)
+		p := routes.PartitionOf(key)
 		req := &rpc.Read{Key: key, MaxBytes: maxBytes}
 		err = r.call(retry.Caller, routes, p, req)
 		if req.Result.Info = routes.info(p); err == nil {

@@ -35,7 +35,7 @@ func (rt *retrier) routes() (*Routes, error) {
 	if routes := rt.r.routes.Load(); routes.Up {
 		return routes, nil
 	}
-	ctx, cancel := rt.Within(rt.r.cfg.Timeout)
+	ctx, cancel := rt.WithTimeout(rt.r.cfg.Timeout)
 	defer cancel()
 	routes, up := rt.r.WaitFor(ctx, func(routes *Routes) bool { return routes.Up })
 	switch {
@@ -55,10 +55,10 @@ func (rt *retrier) shouldRetry(routes *Routes, p partition.ID, err error) bool {
 		rt.hadOldID = true // no backoff: all that the retry needs is a new ID
 		return true
 	}
-	if rt.unserved = rt.r.cfg.WhyUnserved(p, time.Since(rt.Begun)); rt.unserved != nil {
+	if rt.unserved = rt.r.cfg.WhyUnserved(p, time.Since(rt.Start)); rt.unserved != nil {
 		return false
 	}
-	ctx, cancel := rt.Within(rt.r.cfg.Timeout)
+	ctx, cancel := rt.WithTimeout(rt.r.cfg.Timeout)
 	defer cancel()
 	return rt.backoff.Wait(ctx, routes.next) && rt.r.ctx.Err() == nil
 }

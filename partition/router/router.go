@@ -37,8 +37,8 @@ type Config struct {
 	Self        partition.NodeID
 	Incarnation partition.Incarnation
 	Net         Net
-	// Here executes the requests for which this node is the primary.
-	Here interface {
+	// Local executes the requests for which this node is the primary.
+	Local interface {
 		Execute(by rpc.Caller, req rpc.Call) error
 	}
 	// CloseStamp advances the map's closed timestamp (partition.Map.Stamp) to s. It returns after Adopt has been

@@ -62,12 +62,14 @@ func (r *Router) WaitFor(ctx context.Context, ready func(*Routes) bool) (*Routes
 	}
 }
 
-// Of returns the partition of a key.
-func (routes *Routes) Of(key []byte) partition.ID { return partition.Of(key, len(routes.Table)) }
+// PartitionOf returns the partition of a key.
+func (routes *Routes) PartitionOf(key []byte) partition.ID {
+	return partition.Of(key, len(routes.Table))
+}
 
-// Has returns ErrNoPartition unless all these partitions exist. The IDs come from clients and other nodes, so they
+// CheckPartitions returns ErrNoPartition unless all these partitions exist. The IDs come from clients and other nodes, so they
 // cannot be trusted.
-func (routes *Routes) Has(partitions ...partition.ID) error {
+func (routes *Routes) CheckPartitions(partitions ...partition.ID) error {
 	for _, p := range partitions {
 		if int(p) >= len(routes.Table) {
 			return fmt.Errorf("%w %d in this cluster", ErrNoPartition, p)

@@ -39,11 +39,11 @@ func (r *Router) SnapshotOf(
 		if err != nil {
 			return err
 		}
-		if req.Needs > 0 {
-			if release, err = reserve(req.Needs); err != nil {
+		if req.NeededBytes > 0 {
+			if release, err = reserve(req.NeededBytes); err != nil {
 				return err
 			}
-			req.MaxBytes = req.Needs
+			req.MaxBytes = req.NeededBytes
 			continue
 		}
 		if err := f(partition.Page{Items: slices.DeleteFunc(req.Items, isUnwanted), Cluster: cluster}); err != nil || req.View == 0 {
@@ -63,7 +63,7 @@ func (r *Router) readSnapshotPage(ctx context.Context, req *rpc.SnapshotPage) (p
 		if err != nil {
 			return 0, err
 		}
-		if err := routes.Has(req.Partition); err != nil {
+		if err := routes.CheckPartitions(req.Partition); err != nil {
 			return 0, err
 		}
 		resp := *req

@@ -31,7 +31,7 @@ func (r *Router) write(retry *retrier, op partition.Op) (partition.Outcome, part
 func (r *Router) WriteNow(ctx context.Context, op partition.Op) error {
 	routes, w, caller := r.routes.Load(), writeAttempts{r: r, Write: rpc.Write{Op: op}}, rpc.NewCaller(ctx)
 	for {
-		err := w.attempt(caller, routes, routes.Of(op.Key))
+		err := w.attempt(caller, routes, routes.PartitionOf(op.Key))
 		if err == nil || w.recordFailure(err) || !errors.Is(err, partition.ErrOldID) {
 			return err
 		}
@@ -63,7 +63,7 @@ func (w *writeAttempts) run(retry *retrier) (partition.Outcome, partition.Info, 
 		if err != nil {
 			return partition.Outcome{}, partition.Info{}, w.finalError(retry, err)
 		}
-		p := routes.Of(w.Op.Key)
+		p := routes.PartitionOf(w.Op.Key)
 		info := routes.info(p)
 		if err = routes.checkLevel(&w.Op); err != nil {
 			return partition.Outcome{}, info, err

@@ -77,11 +77,11 @@ func (q *Batch) response(c *wire.Coder) {
 	}
 }
 
-// Space limits the total size of the values that one node reads for a batch. It is safe for concurrent use.
-type Space struct{ used atomic.Int64 } // bytes
+// ValueBudget limits the total size of the values that one node reads for a batch. It is safe for concurrent use.
+type ValueBudget struct{ used atomic.Int64 } // bytes
 
 // Fit charges the value to the budget, or leaves it out if it is too large or the budget is spent.
-func (s *Space) Fit(res *partition.Result) {
+func (s *ValueBudget) Fit(res *partition.Result) {
 	size := int64(len(res.Record.Value))
 	if size <= MaxBatchedValue {
 		if s.used.Add(size) <= maxBatchReadBytes {
@@ -94,7 +94,7 @@ func (s *Space) Fit(res *partition.Result) {
 
 // Keep is Fit for a value that is held until the rest of the batch is done. It copies the value, so that the
 // result does not pin the store's memory meanwhile.
-func (s *Space) Keep(res *partition.Result) {
+func (s *ValueBudget) Keep(res *partition.Result) {
 	s.Fit(res)
 	res.Detach(nil)
 }

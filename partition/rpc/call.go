@@ -30,17 +30,17 @@ type Call interface {
 // Caller identifies the client request on whose behalf a Call is executed.
 type Caller struct {
 	Client context.Context // cancelled when the client stops waiting
-	Begun  time.Time       // when the client's request arrived
+	Start  time.Time       // when the client's request arrived
 }
 
 // NewCaller returns the Caller of a request that starts now.
-func NewCaller(client context.Context) Caller { return Caller{Client: client, Begun: time.Now()} }
+func NewCaller(client context.Context) Caller { return Caller{Client: client, Start: time.Now()} }
 
-// Within returns a context that expires timeout after the client's request arrived. It is made only where a
+// WithTimeout returns a context that expires timeout after the client's request arrived. It is made only where a
 // request has to wait: most reads on the primary never do, and a context with a timer would be a tenth of
 // their cost.
-func (c Caller) Within(timeout time.Duration) (context.Context, context.CancelFunc) {
-	return context.WithDeadline(c.Client, c.Begun.Add(timeout))
+func (c Caller) WithTimeout(timeout time.Duration) (context.Context, context.CancelFunc) {
+	return context.WithDeadline(c.Client, c.Start.Add(timeout))
 }
 
 // newCall returns an empty Call for an opcode, or nil if the opcode is unknown.
@@ -63,7 +63,7 @@ func newCall(opcode byte) Call {
 	case 'p':
 		return new(Poll)
 	case 'q':
-		return new(Quiet)
+		return new(Progress)
 	}
 	return nil
 }

@@ -29,7 +29,7 @@ type Poll struct {
 // Part is one partition's share of a Poll and of its response.
 type Part struct {
 	Partition partition.ID
-	At        Place // the response advances it
+	At        Cursor // the response advances it
 
 	// Response only:
 	Moved   bool // At has changed
@@ -42,7 +42,7 @@ func (p *Part) hasUpdate() bool { return p.Moved || p.State != Complete }
 
 // MoveTo advances the cursor to just after entry.
 func (p *Part) MoveTo(entry partition.EntryID) {
-	p.At, p.Moved = Place{Kind: AfterEntry, Entry: entry}, true
+	p.At, p.Moved = Cursor{Kind: AfterEntry, Entry: entry}, true
 }
 
 // PartState says how many of a partition's changes a response has.
@@ -50,14 +50,14 @@ type PartState uint8
 
 // States of a Part.
 const (
-	Complete PartState = iota // all committed changes
-	Partial                   // some; poll again for the rest
-	Cut                       // the log no longer reaches back to the cursor, so changes may be missing
-	Refused                   // none: the node cannot read the partition now
+	Complete  PartState = iota // all committed changes
+	Partial                    // some; poll again for the rest
+	Truncated                  // the log no longer reaches back to the cursor, so changes may be missing
+	Refused                    // none: the node cannot read the partition now
 )
 
-// Place is a changefeed's position in a partition's log.
-type Place struct {
+// Cursor is a changefeed's position in a partition's log.
+type Cursor struct {
 	Kind  CursorKind
 	Entry partition.EntryID // for AfterEntry; zero is the start of the log
 	Stamp partition.Stamp   // for AfterStamp
@@ -110,7 +110,7 @@ func (q *Poll) request(c *wire.Coder) {
 	}
 }
 
-func (at *Place) code(c *wire.Coder) {
+func (at *Cursor) code(c *wire.Coder) {
 	switch wire.Byte(c, &at.Kind); at.Kind {
 	case AtEnd:
 	case AfterEntry:

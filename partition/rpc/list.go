@@ -11,9 +11,9 @@ import (
 type List struct {
 	partition.Listing
 
-	Page    partition.Page // covers all partitions but those in Refused
-	Refused []partition.ID // partitions that the primary cannot read now
-	Why     error          // the reason; nil if Refused is empty
+	Page       partition.Page // covers all partitions but those in Refused
+	Refused    []partition.ID // partitions that the primary cannot read now
+	RefusedErr error          // the reason; nil if Refused is empty
 }
 
 // errRefused stands in for List.RefusedErr of a remote primary, which is not sent.
@@ -44,7 +44,7 @@ func (q *List) response(c *wire.Coder) {
 		codeListed(c, &item.IsPrefix, item)
 	}
 	if c.Reading() && len(q.Refused) > 0 {
-		q.Why = errRefused
+		q.RefusedErr = errRefused
 	}
 	if c.Reading() && len(q.Page.Next) == 0 {
 		q.Page.Next = nil // the last page

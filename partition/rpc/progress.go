@@ -8,10 +8,10 @@ import (
 // ProgressLevel is the first feature level at which nodes know Progress and Poll.ID.
 const ProgressLevel partition.Level = 2
 
-// Quiet finds out which of the polls that are open at a node have seen no change, and up to which timestamp. One
+// Progress finds out which of the polls that are open at a node have seen no change, and up to which timestamp. One
 // message serves all changefeeds of the sender. Without it, every idle changefeed would have to poll every
 // primary periodically, just to advance its checkpoint.
-type Quiet struct {
+type Progress struct {
 	Version partition.Version // the primary waits until it has at least this ring version
 	Polls   []uint64          // poll IDs; the response keeps those that have seen no change
 
@@ -19,22 +19,22 @@ type Quiet struct {
 	Closed partition.Stamp
 }
 
-func (q *Quiet) opcode() byte { return 'q' }
+func (q *Progress) opcode() byte { return 'q' }
 
 // Lane implements Call.
-func (q *Quiet) Lane() (lane partition.Lane, longPoll bool) { return partition.Small, false }
+func (q *Progress) Lane() (lane partition.Lane, longPoll bool) { return partition.Small, false }
 
-func (q *Quiet) request(c *wire.Coder) {
+func (q *Progress) request(c *wire.Coder) {
 	wire.Number(c, &q.Version)
 	q.codePolls(c)
 }
 
-func (q *Quiet) response(c *wire.Coder) {
+func (q *Progress) response(c *wire.Coder) {
 	wire.Number(c, &q.Closed)
 	q.codePolls(c)
 }
 
-func (q *Quiet) codePolls(c *wire.Coder) {
+func (q *Progress) codePolls(c *wire.Coder) {
 	wire.List(c, &q.Polls, 1)
 	for i := range q.Polls {
 		wire.Number(c, &q.Polls[i])

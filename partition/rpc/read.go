@@ -46,8 +46,8 @@ func DecodeRead(body []byte) (q Read, ok bool) {
 	return q, c.End() == nil
 }
 
-// EncodeFound is EncodeResponse for a successful Read, in a single buffer.
-func EncodeFound(res *partition.Result) []byte {
+// EncodeReadResponse is EncodeResponse for a successful Read, in a single buffer.
+func EncodeReadResponse(res *partition.Result) []byte {
 	c := wire.Encoder(len(res.Record.Value) + overheadBytes)
 	var noError byte
 	wire.Byte(&c, &noError)

@@ -38,7 +38,7 @@ var (
 func samplePoll(closed partition.Stamp, last Part) *Poll {
 	last.Partition = 1023
 	return &Poll{Version: 41, Wait: true, Prefix: []byte("a"), Bytes: 21845, Closed: closed, Parts: []Part{
-		{}, {Partition: 3, At: Place{Kind: AfterEntry, Entry: partition.EntryID{Term: 38, Seq: 1200}}}, last,
+		{}, {Partition: 3, At: Cursor{Kind: AfterEntry, Entry: partition.EntryID{Term: 38, Seq: 1200}}}, last,
 	}}
 }
 
@@ -59,7 +59,7 @@ func sampleRequests() map[string]Call {
 			Delimiter: []byte("/"), Values: true, Limit: 9, Bytes: 5}},
 		"piece 0": &SnapshotPage{Partition: 700, MaxBytes: 65536},
 		"piece 1": &SnapshotPage{Partition: 1, View: 1<<63 + 1, After: []byte("k"), MaxBytes: 1},
-		"poll":    samplePoll(0, Part{At: Place{Kind: AfterStamp, Stamp: 1797526574215038}}),
+		"poll":    samplePoll(0, Part{At: Cursor{Kind: AfterStamp, Stamp: 1797526574215038}}),
 		"batch":   &Batch{Requests: sampleBatch()},
 	}
 	for i, op := range sampleOps {
@@ -94,7 +94,7 @@ func sampleResponses() map[string]sampleResponse {
 			Next: []byte("b"), Items: []partition.Listed{sampleItems[0], prefix, sampleItems[2]},
 		}}, nil},
 		"piece 0": {&SnapshotPage{After: []byte("k"), Items: sampleItems}, nil},
-		"piece 1": {&SnapshotPage{View: 1<<63 + 1, After: []byte("k"), Needs: 1 << 24}, nil},
+		"piece 1": {&SnapshotPage{View: 1<<63 + 1, After: []byte("k"), NeededBytes: 1 << 24}, nil},
 		"poll":    {polled, nil},
 		"batch":   {&Batch{Requests: batch}, nil},
 	}

@@ -19,8 +19,8 @@ type SnapshotPage struct {
 	MaxBytes  int
 
 	// Response only:
-	Needs int // if not 0, the size of the next value, which exceeds MaxBytes: retry with this as MaxBytes
-	Items []partition.Listed
+	NeededBytes int // if not 0, the size of the next value, which exceeds MaxBytes: retry with this as MaxBytes
+	Items       []partition.Listed
 }
 
 func (q *SnapshotPage) opcode() byte { return 's' }
@@ -41,7 +41,7 @@ func (q *SnapshotPage) request(c *wire.Coder) {
 
 func (q *SnapshotPage) response(c *wire.Coder) {
 	wire.Number(c, &q.View)
-	wire.Number(c, &q.Needs)
+	wire.Number(c, &q.NeededBytes)
 	c.Bytes(&q.After)
 	wire.List(c, &q.Items, minListedBytes)
 	for i := range q.Items {
