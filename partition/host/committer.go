@@ -180,7 +180,7 @@ func (c *committer) add(w *replica.Write) error {
 	}
 	if w.Chunk != nil {
 		if w.Chunk.Head != nil {
-			c.batch.Begin(slot, w.Chunk.Head)
+			c.batch.BeginTransfer(slot, w.Chunk.Head)
 		}
 		for _, s := range w.Chunk.Values {
 			c.batch.Put(slot, s)

@@ -224,7 +224,7 @@ func (e *expirer) forgetEndsOf(slot storage.Slot, now partition.Time, stale *sto
 		if err != nil || ends {
 			return true, err
 		}
-		stale.ForgetExpiry(slot, at, key)
+		stale.DeleteExpiry(slot, at, key)
 		if stale.Size() > maxBatchBytes {
 			err = stale.Commit()
 			stale.Reset()

@@ -133,7 +133,7 @@ func largestAnswer(q rpc.Call) (most int) {
 	case *rpc.SnapshotPage:
 		most = q.MaxBytes
 	}
-	if most <= storage.PieceBytes {
+	if most <= storage.SegmentBytes {
 		return 0
 	}
 	return most

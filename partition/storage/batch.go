@@ -113,7 +113,7 @@ func (b *Batch) Append(s Slot, e *partition.Entry, commit partition.Seq) {
 	}
 	b.Put(s, e.State())
 	if e.Ended != 0 && e.Ended != e.Expires {
-		b.ForgetExpiry(s, e.Ended, e.Key)
+		b.DeleteExpiry(s, e.Ended, e.Key)
 	}
 }
 
@@ -176,10 +176,10 @@ func (b *Batch) Drop(g Generation, p partition.ID, s Slot) {
 	c.dropped = true
 }
 
-// Begin applies the head of a transfer: it truncates the log after h.After and appends the head's records. For a
+// BeginTransfer applies the head of a transfer: it truncates the log after h.After and appends the head's records. For a
 // snapshot (h.Reset) the replica must be newly created. The values follow with Put. The caller must call SetMissing in
 // the same batch, so that the replica is not used until they have arrived.
-func (b *Batch) Begin(s Slot, h *partition.TransferHead) {
+func (b *Batch) BeginTransfer(s Slot, h *partition.TransferHead) {
 	c := b.stage(s)
 	if c == nil {
 		return

@@ -31,16 +31,16 @@ var invalidChanges = map[string]struct {
 		b.Append(slot, put(3, 6, "a", ""), 0)
 	}, storage.ErrNoReplica},
 	"a truncation at the wrong term": {func(b *storage.Batch, slot, empty storage.Slot) {
-		b.Begin(slot, &partition.TransferHead{After: entryID(3, 3), Position: positionAt(3, 3)})
+		b.BeginTransfer(slot, &partition.TransferHead{After: entryID(3, 3), Position: positionAt(3, 3)})
 	}, storage.ErrLogMismatch},
 	"a truncation before the log": {func(b *storage.Batch, slot, empty storage.Slot) {
-		b.Begin(slot, &partition.TransferHead{Position: positionAt(0, 0)})
+		b.BeginTransfer(slot, &partition.TransferHead{Position: positionAt(0, 0)})
 	}, storage.ErrLogMismatch},
 	"a truncation beyond the log": {func(b *storage.Batch, slot, empty storage.Slot) {
-		b.Begin(slot, &partition.TransferHead{After: entryID(3, 6), Position: positionAt(3, 6)})
+		b.BeginTransfer(slot, &partition.TransferHead{After: entryID(3, 6), Position: positionAt(3, 6)})
 	}, storage.ErrLogMismatch},
 	"a head without its records": {func(b *storage.Batch, slot, empty storage.Slot) {
-		b.Begin(slot, &partition.TransferHead{After: entryID(3, 5), Position: positionAt(3, 6)})
+		b.BeginTransfer(slot, &partition.TransferHead{After: entryID(3, 5), Position: positionAt(3, 6)})
 	}, storage.ErrLogMismatch},
 }
 
@@ -118,7 +118,7 @@ var transferSteps = []struct {
 	}, "log 1 to 3/3 terms [{2 1} {3 3}] stamp 1003 commit 1",
 		"\"a\"@1001 = \"1\"\n\"b\"@1002 = \"2\"\n\"c\"@1003 = \"3\"\n2/1 \"a\"\n2/2 \"b\"\n3/3 \"c\"\n"},
 	{"the log is truncated after the common point and extended", false, func(b *storage.Batch, slot storage.Slot) {
-		b.Begin(slot, &partition.TransferHead{
+		b.BeginTransfer(slot, &partition.TransferHead{
 			After:   entryID(2, 2),
 			Records: []partition.LogRecord{logRecord(4, 3, "d"), logRecord(4, 4, "b")},
 			Position: partition.Position{Last: entryID(4, 4), LogStart: 2, Stamp: 2000, Commit: 3,
@@ -135,7 +135,7 @@ var transferSteps = []struct {
 	}, "log 1 to 4/4 terms [{2 1} {4 3}] stamp 2000 commit 3",
 		"\"a\"@1001 = \"1\"\n\"b\"@1004 deleted\n\"d\"@1003 = \"4\"\n2/1 \"a\"\n2/2 \"b\"\n4/3 \"d\"\n4/4 \"b\"\n"},
 	{"a snapshot begins", true, func(b *storage.Batch, slot storage.Slot) {
-		b.Begin(slot, &partition.TransferHead{
+		b.BeginTransfer(slot, &partition.TransferHead{
 			Reset: true, After: entryID(6, 50),
 			Records: []partition.LogRecord{logRecord(6, 51, "x"), logRecord(8, 52, "y")},
 			Position: partition.Position{Last: entryID(8, 52), LogStart: 51, Stamp: 1500, Commit: 51,
@@ -146,7 +146,7 @@ var transferSteps = []struct {
 	}, "log 51 to 8/52 terms [{6 50} {8 52}] stamp 1500 commit 51 missing everything=true after=0 keys=[]",
 		"\"x\"@1051 = \"5\"\n6/51 \"x\"\n8/52 \"y\"\n"},
 	{"it is interrupted and another begins, whose log is empty", true, func(b *storage.Batch, slot storage.Slot) {
-		b.Begin(slot, &partition.TransferHead{
+		b.BeginTransfer(slot, &partition.TransferHead{
 			Reset: true, After: entryID(8, 60),
 			Position: partition.Position{Last: entryID(8, 60), LogStart: 61, Stamp: 1600, Commit: 60,
 				Terms: []partition.TermStart{{Term: 8, First: 52}}},
@@ -156,7 +156,7 @@ var transferSteps = []struct {
 	{"an append after the transfer", false, func(b *storage.Batch, slot storage.Slot) { b.Append(slot, put(9, 61, "a", "6"), 60) },
 		"log 61 to 9/61 terms [{8 60} {9 61}] stamp 1600 commit 60", "\"a\"@1061 = \"6\"\n\"z\"@1060 = \"\"\n9/61 \"a\"\n"},
 	{"an empty snapshot", true, func(b *storage.Batch, slot storage.Slot) {
-		b.Begin(slot, &partition.TransferHead{Reset: true, Position: partition.Position{LogStart: 1}})
+		b.BeginTransfer(slot, &partition.TransferHead{Reset: true, Position: partition.Position{LogStart: 1}})
 	}, "log 1 to 0/0 terms [] stamp 0 commit 0", ""},
 }
 

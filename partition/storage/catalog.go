@@ -164,9 +164,9 @@ func (b *Batch) moveReplicas(from, to Generation, moves map[partition.ID]partiti
 	return b.err
 }
 
-// ForgetStamps durably sets Origin.Stamp to 0 for the matching replicas of a generation. After that, none of their
+// ClearOriginStamps durably sets Origin.Stamp to 0 for the matching replicas of a generation. After that, none of their
 // records counts as already known to the cluster that they came from.
-func (s *Store) ForgetStamps(g Generation, match func(partition.ID) bool) error {
+func (s *Store) ClearOriginStamps(g Generation, match func(partition.ID) bool) error {
 	s.catalogMu.Lock()
 	defer s.catalogMu.Unlock()
 	replicas, err := s.catalogEntries(g, 0)

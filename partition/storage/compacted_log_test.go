@@ -84,7 +84,7 @@ func TestCompactedKeysAreDeletedWithTheirLog(t *testing.T) {
 		"a trim of no record": func(b *storage.Batch, slot storage.Slot) { b.Trim(slot, 7) },
 		"a drop":              func(b *storage.Batch, slot storage.Slot) { b.Drop(1, 0, slot) },
 		"a transfer that skips records": func(b *storage.Batch, slot storage.Slot) {
-			b.Begin(slot, &partition.TransferHead{Since: entryID(3, 8), After: entryID(4, 50), Position: positionAt(4, 50)})
+			b.BeginTransfer(slot, &partition.TransferHead{Since: entryID(3, 8), After: entryID(4, 50), Position: positionAt(4, 50)})
 		},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -33,7 +33,7 @@ const (
 
 var errNoCompactionSpace = errors.New("no space for a compaction")
 
-func (f failStop) createForCompaction(name string, c vfs.DiskWriteCategory) (vfs.File, error) {
+func (f failStopFS) createForCompaction(name string, c vfs.DiskWriteCategory) (vfs.File, error) {
 	checkSpace := func() error {
 		usage, err := f.GetDiskUsage(f.PathDir(name))
 		if err == nil && usage.AvailBytes < min(compactionHeadroom, usage.TotalBytes/compactionHeadroomDivisor) {

@@ -28,9 +28,9 @@ func (s *Store) DamagedSlots() []SlotRange {
 	return slots
 }
 
-// tableDamaged records and logs a corrupt table once; Pebble reports it on every read. Reports after a failure are
+// onTableCorruption records and logs a corrupt table once; Pebble reports it on every read. Reports after a failure are
 // ignored, because a table whose writes were dropped, as on a full disk, looks corrupt too.
-func (f *failure) tableDamaged(info pebble.DataCorruptionInfo) {
+func (f *failure) onTableCorruption(info pebble.DataCorruptionInfo) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if f.corruptTables[info.Path] || f.cause.Load() != nil {

@@ -176,7 +176,7 @@ func checkReplaceable(t *testing.T, s *storage.Store, slot storage.Slot) {
 	commit(t, s, func(b *storage.Batch) { b.Drop(1, 0, slot) })
 	slot = create(t, s, 1, 0)
 	commit(t, s, func(b *storage.Batch) {
-		b.Begin(slot, &partition.TransferHead{
+		b.BeginTransfer(slot, &partition.TransferHead{
 			Reset: true, After: partition.EntryID{Term: 3, Seq: 3},
 			Position: partition.Position{Last: partition.EntryID{Term: 3, Seq: 3}, Terms: []partition.TermStart{{Term: 3, First: 2}}},
 		})

@@ -19,7 +19,7 @@ func (r reader) Expiries(s Slot, from, to partition.Time, f func(at partition.Ti
 	})
 }
 
-// ForgetExpiry deletes an entry of the expiry index, for a value that is gone or now expires at another time.
-func (b *Batch) ForgetExpiry(s Slot, at partition.Time, key []byte) {
+// DeleteExpiry deletes an entry of the expiry index, for a value that is gone or now expires at another time.
+func (b *Batch) DeleteExpiry(s Slot, at partition.Time, key []byte) {
 	b.deleteSized(appendExpiryKey(b.key[:0], s, at, key), 0)
 }

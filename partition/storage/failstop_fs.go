@@ -12,7 +12,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// failStop is the file system that Pebble gets. After the first failed write, nothing on disk changes any more.
+// failStopFS is the file system that Pebble gets. After the first failed write, nothing on disk changes any more.
 //
 // Pebble cannot recover from a write error. It panics, or logs a fatal error after which it must not continue, or
 // appends behind a write that may be only partly on disk. So write errors are hidden from Pebble:
@@ -24,13 +24,13 @@ import (
 // The files stay as they were at that moment, as if the process had been killed.
 //
 // The exception is a compaction that runs out of space; see compactionFile.
-type failStop struct {
+type failStopFS struct {
 	vfs.FS
 	failure *failure
 }
 
 // openForWrite wraps the file that open returns. After a failure it returns a dummy that discards all writes.
-func (f failStop) openForWrite(open func() (vfs.File, error)) (vfs.File, error) {
+func (f failStopFS) openForWrite(open func() (vfs.File, error)) (vfs.File, error) {
 	var inner vfs.File
 	f.failure.tryWrite(func() (err error) { inner, err = open(); return err })
 	if inner == nil {
@@ -39,7 +39,7 @@ func (f failStop) openForWrite(open func() (vfs.File, error)) (vfs.File, error) 
 	return failStopFile{inner, f.failure}, nil
 }
 
-func (f failStop) Create(name string, c vfs.DiskWriteCategory) (vfs.File, error) {
+func (f failStopFS) Create(name string, c vfs.DiskWriteCategory) (vfs.File, error) {
 	if strings.HasPrefix(f.PathBase(name), "marker.") {
 		// A marker names the current manifest. Pebble syncs both directory entries at once, so a power loss could
 		// leave the marker without the manifest, and the store could not be opened.
@@ -51,7 +51,7 @@ func (f failStop) Create(name string, c vfs.DiskWriteCategory) (vfs.File, error)
 	return f.openForWrite(func() (vfs.File, error) { return preallocateIfWAL(name)(f.FS.Create(name, c)) })
 }
 
-func (f failStop) Open(name string, o ...vfs.OpenOption) (vfs.File, error) {
+func (f failStopFS) Open(name string, o ...vfs.OpenOption) (vfs.File, error) {
 	file, err := f.FS.Open(name, o...)
 	if err != nil {
 		return nil, err
@@ -81,37 +81,37 @@ func syncDir(fsys vfs.FS, dir string) error {
 	return errors.Join(d.Sync(), d.Close())
 }
 
-func (f failStop) ReuseForWrite(old, name string, c vfs.DiskWriteCategory) (vfs.File, error) {
+func (f failStopFS) ReuseForWrite(old, name string, c vfs.DiskWriteCategory) (vfs.File, error) {
 	return f.openForWrite(func() (vfs.File, error) { return preallocateIfWAL(name)(f.FS.ReuseForWrite(old, name, c)) })
 }
 
-func (f failStop) OpenReadWrite(name string, c vfs.DiskWriteCategory, o ...vfs.OpenOption) (vfs.File, error) {
+func (f failStopFS) OpenReadWrite(name string, c vfs.DiskWriteCategory, o ...vfs.OpenOption) (vfs.File, error) {
 	return f.openForWrite(func() (vfs.File, error) { return f.FS.OpenReadWrite(name, c, o...) })
 }
 
-func (f failStop) OpenDir(name string) (vfs.File, error) {
+func (f failStopFS) OpenDir(name string) (vfs.File, error) {
 	return f.openForWrite(func() (vfs.File, error) { return f.FS.OpenDir(name) })
 }
 
-func (f failStop) Link(old, name string) error {
+func (f failStopFS) Link(old, name string) error {
 	f.failure.tryWrite(func() error { return f.FS.Link(old, name) })
 	return nil
 }
 
-func (f failStop) Rename(old, name string) error {
+func (f failStopFS) Rename(old, name string) error {
 	f.failure.tryWrite(func() error { return f.FS.Rename(old, name) })
 	return nil
 }
 
 // MkdirAll restricts the directory to its owner, whatever mode Pebble passes, because Pebble's files are
 // world-readable.
-func (f failStop) MkdirAll(dir string, _ os.FileMode) error {
+func (f failStopFS) MkdirAll(dir string, _ os.FileMode) error {
 	f.failure.tryWrite(func() error { return f.FS.MkdirAll(dir, 0o700) })
 	return nil
 }
 
 // Remove passes its error on instead of failing the store: an obsolete file that stays does no harm.
-func (f failStop) Remove(name string) error {
+func (f failStopFS) Remove(name string) error {
 	if f.failure.err() != nil {
 		return nil
 	}
@@ -119,17 +119,17 @@ func (f failStop) Remove(name string) error {
 }
 
 // RemoveAll is like Remove.
-func (f failStop) RemoveAll(name string) error {
+func (f failStopFS) RemoveAll(name string) error {
 	if f.failure.err() != nil {
 		return nil
 	}
 	return f.FS.RemoveAll(name)
 }
 
-func (f failStop) Lock(name string) (io.Closer, error) { return Lock(f.FS, name) }
+func (f failStopFS) Lock(name string) (io.Closer, error) { return Lock(f.FS, name) }
 
 // Unwrap is used by vfs.Root.
-func (f failStop) Unwrap() vfs.FS { return f.FS }
+func (f failStopFS) Unwrap() vfs.FS { return f.FS }
 
 // failStopFile is a file open for writing, or a directory.
 type failStopFile struct {

@@ -63,10 +63,10 @@ func (f *failure) tryWrite(change func() error) {
 	f.stall.diskOps.Add(1)
 }
 
-// backgroundError handles an error of a flush or compaction. Two kinds do not fail the store: a corrupt table, which
-// tableDamaged has recorded and whose reads return ErrCorrupt, and a compaction out of space, which Pebble retries. Any
+// onBackgroundError handles an error of a flush or compaction. Two kinds do not fail the store: a corrupt table, which
+// onTableCorruption has recorded and whose reads return ErrCorrupt, and a compaction out of space, which Pebble retries. Any
 // other error means that the disk cannot be read.
-func (f *failure) backgroundError(err error) {
+func (f *failure) onBackgroundError(err error) {
 	if !pebble.IsCorruptionError(err) && !errors.Is(err, errNoCompactionSpace) {
 		f.fail(err)
 	}

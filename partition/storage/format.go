@@ -153,7 +153,7 @@ const checksumLen = 4
 
 // isSummed reports whether a record's value has its own checksum. That happens only in memory: on disk such a value
 // has been moved to segments before the record is encoded.
-func isSummed(rec *partition.Record) bool { return len(rec.Value) > PieceBytes }
+func isSummed(rec *partition.Record) bool { return len(rec.Value) > SegmentBytes }
 
 // dataLen returns the encoded length of a data record, not counting a value that has its own checksum.
 func dataLen(rec *partition.Record) int {

@@ -71,7 +71,7 @@ func contentOf(t *pebble.SSTableInfo, p *sstable.Properties) *tableContent {
 	// Pebble does not show values to the collector, so the split between records and segments is a guess. The sum is
 	// right in any case, and since keys are hashed to partitions, all slots have much the same mix.
 	data := max(c.rawBytes-(int64(p.NumEntries)-records-segments)*otherEntryBytes, 0)
-	inSegments := min(segments*PieceBytes, max(data-records*otherEntryBytes, 0))
+	inSegments := min(segments*SegmentBytes, max(data-records*otherEntryBytes, 0))
 	c.recordBytes, c.segmentBytes = (data-inSegments)/max(records, 1), inSegments/max(segments, 1)
 	return c
 }

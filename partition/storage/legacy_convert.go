@@ -61,7 +61,7 @@ func ConvertLegacy(
 	}
 	f := &failure{log: o.Logger, location: from}
 	src, err := pebble.Open(from, &pebble.Options{
-		FS: failStop{o.FS, f}, ReadOnly: true, Logger: f,
+		FS: failStopFS{o.FS, f}, ReadOnly: true, Logger: f,
 		// By default Pebble treats corruption as fatal. The reads return the error anyway.
 		EventListener: &pebble.EventListener{DataCorruption: func(pebble.DataCorruptionInfo) {}},
 	})

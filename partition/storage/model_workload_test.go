@@ -207,7 +207,7 @@ func (w *workload) transfer() error {
 		h.Records = append(h.Records, w.entry(h.Position.Last).LogRecord)
 		h.Position.Last = h.Records[len(h.Records)-1].ID
 	}
-	w.batch.Begin(c.slot, h)
+	w.batch.BeginTransfer(c.slot, h)
 	c.beginTransfer(h)
 	for range w.pick(4) {
 		k := partition.KeyState{Key: w.key(), Found: w.pick(3) > 0}
@@ -295,5 +295,5 @@ func (w *workload) clearOriginStamps(g storage.Generation) error {
 		}
 	}
 	w.planned(changed)
-	return w.store.ForgetStamps(g, odd)
+	return w.store.ClearOriginStamps(g, odd)
 }

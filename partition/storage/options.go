@@ -63,7 +63,7 @@ func pebbleOptions(o Options, f *failure) *pebble.Options {
 		memory = o.CacheBytes + residentMemTables*memTable
 	}
 	p := &pebble.Options{
-		FS:                          failStop{o.FS, f},
+		FS:                          failStopFS{o.FS, f},
 		FormatMajorVersion:          filesFormat,
 		Logger:                      f,
 		CacheSize:                   memory, // Pebble takes the memtables out of it
@@ -76,7 +76,7 @@ func pebbleOptions(o Options, f *failure) *pebble.Options {
 		CompactionConcurrencyRange:  func() (int, int) { return 1, max(1, min(runtime.GOMAXPROCS(0), runtime.NumCPU())/2) },
 		BlockPropertyCollectors:     []func() pebble.BlockPropertyCollector{newTallyCollector},
 		EventListener: &pebble.EventListener{
-			BackgroundError: f.backgroundError, DataCorruption: f.tableDamaged, WriteStallBegin: f.stallBegins, WriteStallEnd: f.stallEnds,
+			BackgroundError: f.onBackgroundError, DataCorruption: f.onTableCorruption, WriteStallBegin: f.onWriteStallBegin, WriteStallEnd: f.onWriteStallEnd,
 		},
 	}
 	for i := range p.Levels {

@@ -133,7 +133,7 @@ func TestReadsSeeTransferredData(t *testing.T) {
 		commit(t, s, func(b *storage.Batch) { b.Drop(1, 0, slot) })
 		slot = create(t, s, 1, 0)
 		commit(t, s, func(b *storage.Batch) {
-			b.Begin(slot, &partition.TransferHead{Reset: true, After: partition.EntryID{Term: 2, Seq: 9}, Position: at})
+			b.BeginTransfer(slot, &partition.TransferHead{Reset: true, After: partition.EntryID{Term: 2, Seq: 9}, Position: at})
 			b.Put(slot, partition.KeyState{Key: []byte("kept"), Found: true, Record: partition.Record{Stamp: 5000, Value: []byte("new")}})
 		})
 		expect("after the snapshot", "kept", "new")

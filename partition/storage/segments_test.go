@@ -18,7 +18,7 @@ func TestReplacedLargeValueLeavesNoSegments(t *testing.T) {
 	slot := create(t, s, 1, 0)
 	commit(t, s, func(b *storage.Batch) {
 		for i, key := range []string{"becomes small", "becomes shorter", "goes"} {
-			b.Append(slot, put(1, partition.Seq(i+1), key, strings.Repeat("v", 5*storage.PieceBytes)), 0)
+			b.Append(slot, put(1, partition.Seq(i+1), key, strings.Repeat("v", 5*storage.SegmentBytes)), 0)
 		}
 	})
 	closeStore(t, s)
@@ -28,7 +28,7 @@ func TestReplacedLargeValueLeavesNoSegments(t *testing.T) {
 	s = openNoCleanup(t, fs)
 	commit(t, s, func(b *storage.Batch) {
 		b.Append(slot, put(1, 4, "becomes small", "v"), 0)
-		b.Append(slot, put(1, 5, "becomes shorter", strings.Repeat("v", 2*storage.PieceBytes)), 0)
+		b.Append(slot, put(1, 5, "becomes shorter", strings.Repeat("v", 2*storage.SegmentBytes)), 0)
 		b.Append(slot, remove(1, 6, "goes", false), 0)
 	})
 	closeStore(t, s)
@@ -39,7 +39,7 @@ func TestReplacedLargeValueLeavesNoSegments(t *testing.T) {
 
 func TestReplacedMediumValueLeavesNoSegment(t *testing.T) {
 	const segmentPrefix = "\n" + "0000000000000001" + "07" // of slot 1
-	medium, large := strings.Repeat("m", 30_000), strings.Repeat("l", 3*storage.PieceBytes)
+	medium, large := strings.Repeat("m", 30_000), strings.Repeat("l", 3*storage.SegmentBytes)
 	fs := vfs.NewMem()
 	s := openNoCleanup(t, fs)
 	slot := create(t, s, 1, 0)

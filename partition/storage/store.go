@@ -20,12 +20,12 @@ import (
 // formatVersion is the version of the formats in doc.go. A release reads its own version and all earlier ones.
 const formatVersion = 1
 
-// PieceBytes is the size of the segments in which large values are stored on disk; see doc.go. Get may leave out a
+// SegmentBytes is the size of the segments in which large values are stored on disk; see doc.go. Get may leave out a
 // value that is longer than this or, on disk, longer than a sixteenth of it.
-const PieceBytes = 64 << 10
+const SegmentBytes = 64 << 10
 
 // A value stays inline, in its record, up to 1/inlineDivisor of a segment. A longer one would fill a data block.
-const inlineDivisor = PieceBytes / dataBlockBytes
+const inlineDivisor = SegmentBytes / dataBlockBytes
 
 // Options configures a Store.
 type Options struct {
@@ -71,7 +71,7 @@ func Open(o Options) (*Store, error) {
 	if o.Logger == nil {
 		o.Logger = slog.Default()
 	}
-	s := &Store{segmentBytes: cmp.Or(o.SegmentBytes, PieceBytes)}
+	s := &Store{segmentBytes: cmp.Or(o.SegmentBytes, SegmentBytes)}
 	s.maxInlineBytes = s.segmentBytes / inlineDivisor
 	s.large.kind, s.medium.kind = kindLarge, kindMedium
 	s.failure = &failure{log: o.Logger, location: o.Dir}

@@ -20,11 +20,11 @@ type stallInfo struct {
 
 const stallLogThreshold = time.Second
 
-func (f *failure) stallBegins(info pebble.WriteStallBeginInfo) {
+func (f *failure) onWriteStallBegin(info pebble.WriteStallBeginInfo) {
 	f.stall.current.Store(&stallInfo{time.Now(), info.Reason})
 }
 
-func (f *failure) stallEnds() {
+func (f *failure) onWriteStallEnd() {
 	if b := f.stall.current.Swap(nil); b != nil && time.Since(b.start) >= stallLogThreshold {
 		f.log.Warn("writes have waited for compactions: this node takes more writes than its disk and processors keep up with",
 			"took", time.Since(b.start).Round(time.Millisecond), "reason", b.reason)

@@ -214,7 +214,7 @@ func (ms *Member) AdmitLost(m *partition.Map) error {
 	if b == nil || !b.Left {
 		return nil
 	}
-	return ms.cfg.Host.Store.ForgetStamps(ms.Record.Generation, func(p partition.ID) bool {
+	return ms.cfg.Host.Store.ClearOriginStamps(ms.Record.Generation, func(p partition.ID) bool {
 		if m.Version < b.Version || int(p) >= len(m.Table) {
 			return true
 		}

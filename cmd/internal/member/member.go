@@ -127,7 +127,7 @@ func Open(cfg Config) (*Member, error) {
 	r := cfg.Record
 	ms := &Member{Record: r, cfg: cfg, hasCopies: make(chan struct{})}
 	ms.admitOld = sync.OnceValue(func() error {
-		return cfg.Host.Store.ForgetStamps(r.Generation, func(partition.ID) bool { return true })
+		return cfg.Host.Store.ClearOriginStamps(r.Generation, func(partition.ID) bool { return true })
 	})
 	ms.Log = slog.New(namer{cfg.Logger.Handler(), ms})
 	ms.ctx, ms.cancel = context.WithCancelCause(context.Background())

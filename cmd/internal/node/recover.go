@@ -188,7 +188,7 @@ func (n *Node) recoverCopies(old *member.Member) (state, error) {
 // live, and lack what the copies here have of the import. So nothing counts as known there then.
 func beginAnew(store *storage.Store, old storage.Generation, s state, kept map[partition.ID]partition.Origin) error {
 	if s.Import != nil {
-		if err := store.ForgetStamps(s.Import.From, func(partition.ID) bool { return true }); err != nil {
+		if err := store.ClearOriginStamps(s.Import.From, func(partition.ID) bool { return true }); err != nil {
 			return err
 		}
 		for p, origin := range kept {
