@@ -106,11 +106,11 @@ func parseCertDir(files []reload.File, prev **nodeKeys) (*nodeKeys, error) {
 	next, fileErr := readTrustStore(files, prev == nil)
 	if fileErr == nil {
 		if _, err := next.ownChain(); err != nil {
-			fileErr = files[0].Fault(0, fmt.Errorf("no other node would accept it: %w", err))
+			fileErr = files[0].WrapError(0, fmt.Errorf("no other node would accept it: %w", err))
 		}
 	}
 	if next.clientCAChainsToNodeCA() {
-		fileErr = files[3].Fault(0, errSharedCA)
+		fileErr = files[3].WrapError(0, errSharedCA)
 	}
 	if prev == nil {
 		return &nodeKeys{next.own, next.verify, next}, fileErr
@@ -138,7 +138,7 @@ func readTrustStore(files []reload.File, atStartup bool) (*trustStore, error) {
 	a := new(trustStore)
 	var fileErr, err error
 	if a.own, fileErr = tls.X509KeyPair(files[0].Text, files[1].Text); fileErr != nil {
-		fileErr = files[0].Fault(0, fmt.Errorf("tls.crt and tls.key: %w", cmp.Or(files[0].Err, files[1].Err, fileErr)))
+		fileErr = files[0].WrapError(0, fmt.Errorf("tls.crt and tls.key: %w", cmp.Or(files[0].Err, files[1].Err, fileErr)))
 	}
 	if a.nodeCAs, err = files[2].Certificates(); !atStartup || a.nodeCAs == nil {
 		fileErr = errors.Join(fileErr, err)

@@ -91,7 +91,7 @@ func (c *Credentials) Fault() error {
 	if c == nil {
 		return nil
 	}
-	return c.keys.Fault()
+	return c.keys.Err()
 }
 
 // isAuthenticated reports whether a request comes from a node. With Plain, or without credentials, all do.

@@ -94,7 +94,7 @@ func (s *tlsConn) Read(p []byte) (int, error) {
 	if s.credentials == nil || n == 0 {
 		return n, err
 	}
-	if keys := s.credentials.keys.Known(); keys != s.verifiedBy || time.Since(s.verifiedAt) > reverifyInterval {
+	if keys := s.credentials.keys.Cached(); keys != s.verifiedBy || time.Since(s.verifiedAt) > reverifyInterval {
 		if err := keys.verify(s.ConnectionState().PeerCertificates); err != nil {
 			return 0, fmt.Errorf("%w any more: %w", errNotANode, err)
 		}

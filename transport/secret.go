@@ -49,7 +49,7 @@ func (s *secretFile) parse(files []reload.File, prev **nodeKeys) (*nodeKeys, err
 	if last != "" && !slices.Contains(s.current, last) {
 		if i := slices.IndexFunc(s.current, func(secret string) bool { return strings.HasPrefix(secret, last) }); i >= 0 {
 			lines[len(lines)-1] = s.current[i]
-			file.Text, truncated = []byte(strings.Join(lines, "\n")), file.Fault(len(lines), errTruncatedSecret)
+			file.Text, truncated = []byte(strings.Join(lines, "\n")), file.WrapError(len(lines), errTruncatedSecret)
 		}
 	}
 	keys, err := parseSecrets([]reload.File{file}, prev)
@@ -80,14 +80,14 @@ func parseSecrets(files []reload.File, prev **nodeKeys) (*nodeKeys, error) {
 		}
 		certificate, err := deriveCertificate(secret)
 		if err != nil {
-			errs = append(errs, files[0].Fault(lineNo, cmp.Or(files[0].Err, err)))
+			errs = append(errs, files[0].WrapError(lineNo, cmp.Or(files[0].Err, err)))
 			continue
 		}
 		certificates, secrets = append(certificates, certificate), append(secrets, secret)
 	}
 	if certificates == nil {
 		if errs == nil {
-			errs = append(errs, files[0].Fault(0, cmp.Or(files[0].Err, errShortSecret)))
+			errs = append(errs, files[0].WrapError(0, cmp.Or(files[0].Err, errShortSecret)))
 		}
 		if prev == nil {
 			return nil, errors.Join(errs...)

@@ -111,7 +111,7 @@ func (a *Access) Fault() error {
 	if a == nil || a.file == nil {
 		return nil
 	}
-	return a.file.Fault()
+	return a.file.Err()
 }
 
 func (a *Access) current() *acl {

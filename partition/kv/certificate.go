@@ -52,7 +52,7 @@ func loadTLS(files []reload.File, previous **clientTLS) (*clientTLS, error) {
 	}}
 	own, fault := tls.X509KeyPair(files[0].Text, files[1].Text)
 	if fault != nil {
-		fault = files[0].Fault(0, fmt.Errorf("certificate and key: %w", cmp.Or(files[0].Err, files[1].Err, fault)))
+		fault = files[0].WrapError(0, fmt.Errorf("certificate and key: %w", cmp.Or(files[0].Err, files[1].Err, fault)))
 		if previous == nil {
 			return nil, fault
 		}
@@ -99,4 +99,4 @@ func (c *Certificate) Counts(client *tls.ConnectionState) bool {
 func (c *Certificate) Expires() time.Time { return c.files.Current().Certificates[0].Leaf.NotAfter }
 
 // Fault returns what is wrong with the files now, nil if nothing is.
-func (c *Certificate) Fault() error { return c.files.Fault() }
+func (c *Certificate) Fault() error { return c.files.Err() }

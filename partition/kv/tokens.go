@@ -96,14 +96,14 @@ func parseACL(files []reload.File, previous **acl) (*acl, error) {
 			err = a.add(t, fields[1])
 		}
 		if err != nil && len(faults) < maxFaults {
-			faults = append(faults, file.Fault(number, err))
+			faults = append(faults, file.WrapError(number, err))
 		}
 	}
 	switch {
 	case file.Err != nil:
-		return a, file.Fault(0, file.Err)
+		return a, file.WrapError(0, file.Err)
 	case a.isEmpty() && faults == nil:
-		return a, file.Fault(0, errors.New(`it has no tokens: "dht token NAME" makes one and prints the line for it`))
+		return a, file.WrapError(0, errors.New(`it has no tokens: "dht token NAME" makes one and prints the line for it`))
 	}
 	return a, errors.Join(faults...)
 }

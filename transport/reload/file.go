@@ -36,24 +36,24 @@ func newFile(path string, text []byte) File {
 	return File{Path: path, Text: text}
 }
 
-// Fault is an error about one line of a file, or about the whole file.
-type Fault struct {
+// FileError is an error about one line of a file, or about the whole file.
+type FileError struct {
 	Path string
 	Line int // 0: the whole file
 	Err  error
 }
 
-// Fault wraps err with the file's path and a line number, or 0 for the whole file.
-func (f *File) Fault(line int, err error) error { return &Fault{f.Path, line, err} }
+// WrapError wraps err with the file's path and a line number, or 0 for the whole file.
+func (f *File) WrapError(line int, err error) error { return &FileError{f.Path, line, err} }
 
-func (f *Fault) Error() string {
+func (f *FileError) Error() string {
 	if f.Line == 0 {
 		return fmt.Sprintf("%s: %v", f.Path, f.Err)
 	}
 	return fmt.Sprintf("%s: line %d: %v", f.Path, f.Line, f.Err)
 }
 
-func (f *Fault) Unwrap() error { return f.Err }
+func (f *FileError) Unwrap() error { return f.Err }
 
 // maxFileSize keeps a wrong path, such as /dev/urandom, from filling the memory.
 const maxFileSize = 64 << 20

@@ -12,7 +12,7 @@ import (
 // or has one that cannot be parsed.
 func (f *File) Certificates() (certificates []*x509.Certificate, errs error) {
 	if f.Err != nil {
-		return nil, f.Fault(0, f.Err)
+		return nil, f.WrapError(0, f.Err)
 	}
 	rest := f.Text
 	for {
@@ -23,7 +23,7 @@ func (f *File) Certificates() (certificates []*x509.Certificate, errs error) {
 			text = text[:len(text)-len(rest)]
 		}
 		if skipped := skippedLine(text, block != nil); skipped >= 0 {
-			errs = errors.Join(errs, f.Fault(line+skipped, errDamagedBlock))
+			errs = errors.Join(errs, f.WrapError(line+skipped, errDamagedBlock))
 		}
 		if block == nil {
 			break
@@ -33,13 +33,13 @@ func (f *File) Certificates() (certificates []*x509.Certificate, errs error) {
 		}
 		certificate, err := x509.ParseCertificate(block.Bytes)
 		if err != nil {
-			errs = errors.Join(errs, f.Fault(line, err))
+			errs = errors.Join(errs, f.WrapError(line, err))
 			continue
 		}
 		certificates = append(certificates, certificate)
 	}
 	if certificates == nil && errs == nil {
-		errs = f.Fault(0, errors.New("it has no certificate in PEM form"))
+		errs = f.WrapError(0, errors.New("it has no certificate in PEM form"))
 	}
 	return certificates, errs
 }

@@ -27,7 +27,7 @@ func TestCertificatesReportsDamagedPEMBlock(t *testing.T) {
 	} {
 		f := File{Path: "ca.crt", Text: []byte(c.text)}
 		all, err := f.Certificates()
-		var fault *Fault
+		var fault *FileError
 		line := 0
 		if errors.As(err, &fault) {
 			line = fault.Line

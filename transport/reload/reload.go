@@ -59,7 +59,7 @@ func Open[T any](logger *slog.Logger, parse Parser[T], paths ...string) (*Files[
 	files, err := f.read()
 	for _, file := range files {
 		if file.Err != nil && !errors.Is(file.Err, errUTF16) { // parse decides about UTF-16, since the text is there
-			err = errors.Join(err, file.Fault(0, file.Err))
+			err = errors.Join(err, file.WrapError(0, file.Err))
 		}
 	}
 	if err != nil {
@@ -81,9 +81,9 @@ func (f *Files[T]) Current() T {
 	return *f.value.Load()
 }
 
-// Known returns the cached value, and never waits for the disk. If the value is stale, the files are reloaded in the
+// Cached returns the cached value, and never waits for the disk. If the value is stale, the files are reloaded in the
 // background. It suits callers that call again soon.
-func (f *Files[T]) Known() T {
+func (f *Files[T]) Cached() T {
 	if f.isStale() {
 		go f.Current()
 	}
@@ -92,8 +92,8 @@ func (f *Files[T]) Known() T {
 
 func (f *Files[T]) isStale() bool { return time.Since(*f.lastRead.Load()) > checkInterval }
 
-// Fault returns what is currently wrong with the files, or nil.
-func (f *Files[T]) Fault() error {
+// Err returns what is currently wrong with the files, or nil.
+func (f *Files[T]) Err() error {
 	f.Current()
 	return *f.lastErr.Load()
 }

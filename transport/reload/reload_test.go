@@ -27,13 +27,13 @@ func TestReloadTellsRemovedFileFromReadError(t *testing.T) {
 			if text := string(files[0].Text); text != "" {
 				return text, nil
 			}
-			return "", files[0].Fault(0, errors.Join(files[0].Err, errors.New("nothing is there")))
+			return "", files[0].WrapError(0, errors.Join(files[0].Err, errors.New("nothing is there")))
 		}, path)
 		must(err)
 		expect := func(what, want, wantErr string) {
 			t.Helper()
 			time.Sleep(2 * time.Second) // simulated
-			got, err := f.Current(), f.Fault()
+			got, err := f.Current(), f.Err()
 			if got != want || (err == nil) != (wantErr == "") || err != nil && !strings.Contains(err.Error(), wantErr) {
 				t.Errorf("%s: got %q, %v, want %q, %q", what, got, err, want, wantErr)
 			}

@@ -28,7 +28,7 @@ import (
 //
 // But the floor may be the one that is wrong. So a raw clock that has run without a step for probation is trusted
 // wherever it stands, unless it is before Earliest or outvoted (see Compare). And one that is far ahead is trusted when
-// AwaitSetting returns: the node was off for long.
+// AwaitCorrection returns: the node was off for long.
 type Clock struct {
 	rawWall   func() time.Time
 	monotonic func() time.Duration
@@ -46,7 +46,7 @@ type Clock struct {
 	steppedBack bool
 	// outvoted is true if the raw wall clock is far ahead of all other nodes. It is not trusted until it is corrected.
 	outvoted bool
-	// waiting is true until AwaitSetting returns. Until then the node may know only when it last ran.
+	// waiting is true until AwaitCorrection returns. Until then the node may know only when it last ran.
 	waiting bool
 }
 
@@ -61,9 +61,9 @@ const (
 	maxDowntime = 30 * 24 * time.Hour
 	// probation is how long an implausible raw wall clock must run without a step to be trusted.
 	probation = 10 * time.Minute
-	// bootWindow is how long after the machine's boot AwaitSetting waits at most. It is also the timeout of Compare.
+	// bootWindow is how long after the machine's boot AwaitCorrection waits at most. It is also the timeout of Compare.
 	bootWindow = 2 * time.Minute
-	// pollInterval is the mean time between the checks of AwaitSetting.
+	// pollInterval is the mean time between the checks of AwaitCorrection.
 	pollInterval = 200 * time.Millisecond
 	// compareInterval is the mean time between the queries of Compare.
 	compareInterval = time.Second
@@ -156,10 +156,10 @@ func (c *Clock) IsKnown() bool {
 	return c.known
 }
 
-// AwaitSetting waits for an implausible raw wall clock to be set, by NTP for example, if the machine has just booted.
+// AwaitCorrection waits for an implausible raw wall clock to be set, by NTP for example, if the machine has just booted.
 // Values written before that would expire early once it is set. A step backwards also ends the wait: after one,
 // nothing expires early, whether the clock is trusted or not. onWait gets the reason before the wait.
-func (c *Clock) AwaitSetting(ctx context.Context, log *slog.Logger, onWait func(reason string)) {
+func (c *Clock) AwaitCorrection(ctx context.Context, log *slog.Logger, onWait func(reason string)) {
 	t, trusted := c.evaluate()
 	if !trusted && c.monotonic() < bootWindow {
 		reason := fmt.Sprintf("the wall clock says %s, but the time is about %s: the node waits up to %v for the clock to be set",
@@ -167,7 +167,7 @@ func (c *Clock) AwaitSetting(ctx context.Context, log *slog.Logger, onWait func(
 		log.Warn(reason)
 		onWait(reason)
 	}
-	for !trusted && !c.wasSteppedBack() && c.monotonic() < bootWindow && Pause(ctx, pollInterval) == nil {
+	for !trusted && !c.wasSteppedBack() && c.monotonic() < bootWindow && SleepWithJitter(ctx, pollInterval) == nil {
 		_, trusted = c.evaluate()
 	}
 	c.raiseFloor(c.rawWall()) // if it is still far ahead, the node was off for long
@@ -182,7 +182,7 @@ func (c *Clock) wasSteppedBack() bool {
 	return c.steppedBack
 }
 
-// IsWaiting reports whether AwaitSetting has yet to return. Until then other nodes must not rely on this one's time.
+// IsWaiting reports whether AwaitCorrection has yet to return. Until then other nodes must not rely on this one's time.
 func (c *Clock) IsWaiting() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -198,7 +198,7 @@ func (c *Clock) IsWaiting() bool {
 func (c *Clock) Compare(ctx context.Context, log *slog.Logger, queryPeers func(context.Context) (latest partition.Stamp, complete bool)) {
 	latest, complete := queryPeers(ctx)
 	for start := c.monotonic(); !complete; latest, complete = queryPeers(ctx) {
-		if c.monotonic()-start > bootWindow || Pause(ctx, compareInterval) != nil {
+		if c.monotonic()-start > bootWindow || SleepWithJitter(ctx, compareInterval) != nil {
 			return
 		}
 	}
@@ -211,8 +211,8 @@ func (c *Clock) Compare(ctx context.Context, log *slog.Logger, queryPeers func(c
 	}
 }
 
-// Keep stores the time, as the floor for the next start, once in saveInterval until ctx is cancelled.
-func (c *Clock) Keep(ctx context.Context, store *storage.Store) {
+// SavePeriodically stores the time, as the floor for the next start, once in saveInterval until ctx is cancelled.
+func (c *Clock) SavePeriodically(ctx context.Context, store *storage.Store) {
 	ticker := time.NewTicker(saveInterval)
 	defer ticker.Stop()
 	for !store.InMemory() {

@@ -50,7 +50,7 @@ func TestStartupWaitEndsWhenClockStepsBack(t *testing.T) {
 			return time.Now()
 		}, func() time.Duration { return 20*time.Second + time.Since(start) })
 		c.raiseFloor(start.Add(10 * time.Minute))
-		c.AwaitSetting(t.Context(), slog.New(slog.DiscardHandler), func(string) {})
+		c.AwaitCorrection(t.Context(), slog.New(slog.DiscardHandler), func(string) {})
 		if took := time.Since(start); took < 4*time.Second || took > 6*time.Second {
 			t.Errorf("waited %v, want until the clock was set, after 5 s", took)
 		}

@@ -6,15 +6,15 @@ import (
 	"time"
 )
 
-// Pause sleeps for a random time from d/2 to 3d/2. If ctx is cancelled first, it returns ctx's error.
-func Pause(ctx context.Context, d time.Duration) error {
+// SleepWithJitter sleeps for a random time from d/2 to 3d/2. If ctx is cancelled first, it returns ctx's error.
+func SleepWithJitter(ctx context.Context, d time.Duration) error {
 	select {
-	case <-time.After(Jitter(d)):
+	case <-time.After(JitteredBackoff(d)):
 		return nil
 	case <-ctx.Done():
 		return ctx.Err()
 	}
 }
 
-// Jitter returns a random duration from d/2 to 3d/2, so that nodes that poll or retry do not stay in lockstep.
-func Jitter(d time.Duration) time.Duration { return d/2 + rand.N(d) }
+// JitteredBackoff returns a random duration from d/2 to 3d/2, so that nodes that poll or retry do not stay in lockstep.
+func JitteredBackoff(d time.Duration) time.Duration { return d/2 + rand.N(d) }

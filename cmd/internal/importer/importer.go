@@ -134,7 +134,7 @@ func (im *Importer) awaitFates(ctx context.Context, records []record) error {
 				im.Log.Warn("the join waits: this node has old data of a partition whose in-sync replicas are all down; "+
 					"start those nodes, or run dht forget --lose-data for them to use the old data", "partition", records[i].pos.Partition)
 			}
-			if err := clock.Pause(ctx, retryInterval); err != nil {
+			if err := clock.SleepWithJitter(ctx, retryInterval); err != nil {
 				return err
 			}
 		}
@@ -217,10 +217,10 @@ func (im *Importer) advance(records []record) {
 	}
 }
 
-// First imports a key on demand, ahead of the scan, if it has to be imported at all. The error wraps
+// ImportKey imports a key on demand, ahead of the scan, if it has to be imported at all. The error wraps
 // partition.ErrUnavailable, because the caller's request has not started. If ctx is cancelled, the write continues in
 // the background, since it may have taken effect already.
-func (im *Importer) First(ctx context.Context, key []byte) error {
+func (im *Importer) ImportKey(ctx context.Context, key []byte) error {
 	p := partition.Of(key, im.Intent.Partitions)
 	c, ok := im.replicas[p]
 	if !ok {
@@ -356,7 +356,7 @@ func (im *Importer) writeWithRetry(ctx context.Context, r record) (partition.Op,
 			return op, outcome, nil
 		}
 		im.Log.Debug("import a key", "error", err)
-		if err := clock.Pause(ctx, retryInterval); err != nil {
+		if err := clock.SleepWithJitter(ctx, retryInterval); err != nil {
 			return op, partition.Outcome{}, err
 		}
 	}

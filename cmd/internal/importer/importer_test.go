@@ -164,20 +164,20 @@ func TestImportOnDemandWritesKeyEarlyAndOnce(t *testing.T) {
 		go func() { done <- im.Run(t.Context()) }()
 		synctest.Wait()
 		for range 2 {
-			if err := im.First(t.Context(), []byte("key99")); err != nil {
+			if err := im.ImportKey(t.Context(), []byte("key99")); err != nil {
 				t.Fatal(err)
 			}
 		}
 		if got := s.got(); !slices.Equal(got, []string{"put key99=v at 1"}) {
 			t.Errorf("imported before their turn: got %q", got)
 		}
-		if err := im.First(t.Context(), []byte("not among them")); err != nil {
+		if err := im.ImportKey(t.Context(), []byte("not among them")); err != nil {
 			t.Errorf("import a key that is not to be imported: %v", err)
 		}
 		// If the request gives up, the import of its key continues.
 		ctx, cancel := context.WithTimeout(t.Context(), 1)
 		defer cancel()
-		if err := im.First(ctx, []byte("key50")); !errors.Is(err, partition.ErrUnavailable) {
+		if err := im.ImportKey(ctx, []byte("key50")); !errors.Is(err, partition.ErrUnavailable) {
 			t.Errorf("import a key that is held up: got %v, want ErrUnavailable", err)
 		}
 		close(s.hold)
@@ -187,7 +187,7 @@ func TestImportOnDemandWritesKeyEarlyAndOnce(t *testing.T) {
 		if got := im.Progress().Imported; got != 100 || len(s.got()) != 100 {
 			t.Errorf("imported: counted %d, written %d, want 100 each", got, len(s.got()))
 		}
-		if err := im.First(t.Context(), []byte("key1")); err != nil || len(s.got()) != 100 {
+		if err := im.ImportKey(t.Context(), []byte("key1")); err != nil || len(s.got()) != 100 {
 			t.Errorf("import after the end: error %v, %d written", err, len(s.got()))
 		}
 	})

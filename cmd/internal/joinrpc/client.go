@@ -28,7 +28,7 @@ type Client struct {
 func (c *Client) Call(ctx context.Context, address string, req Request) (resp Response, err error) {
 	ctx, cancel := context.WithTimeout(ctx, Timeout)
 	defer cancel()
-	req.By = partition.ClientOf(ctx)
+	req.Client = partition.ClientOf(ctx)
 	_, reply, err := c.roundTrip(ctx, address, req)
 	if err == nil {
 		err = json.Unmarshal(reply, &resp)
@@ -55,7 +55,7 @@ var ErrNoInfo = errors.New("is not ready to answer")
 func (c *Client) Info(ctx context.Context, address string, req Request) (*Info, error) {
 	req.Kind = GetInfo
 	resp, err := c.Call(ctx, address, req)
-	if err != nil && address == c.Address && RefusalOf(err) == "" {
+	if err != nil && address == c.Address && ExplainRefusal(err) == "" {
 		resp, err = c.Self(), nil // behind a forwarded port a node may not reach itself
 	}
 	if err != nil {
@@ -73,8 +73,8 @@ type InfoResult struct {
 	Err  error
 }
 
-// All calls Info for all addresses concurrently. It takes InfoTimeout at most.
-func (c *Client) All(ctx context.Context, addresses []string, req Request) map[string]InfoResult {
+// InfoAll calls Info for all addresses concurrently. It takes InfoTimeout at most.
+func (c *Client) InfoAll(ctx context.Context, addresses []string, req Request) map[string]InfoResult {
 	ctx, cancel := context.WithTimeout(ctx, InfoTimeout)
 	defer cancel()
 	var mu sync.Mutex
@@ -92,9 +92,9 @@ func (c *Client) All(ctx context.Context, addresses []string, req Request) map[s
 	return results
 }
 
-// CallBack returns why this node cannot reach another one at an address; "" if it can. Without this check, a joiner that
+// CheckReachable returns why this node cannot reach another one at an address; "" if it can. Without this check, a joiner that
 // advertises a wrong address would become a peer that no node can reach.
-func (c *Client) CallBack(ctx context.Context, other partition.NodeID, address string) string {
+func (c *Client) CheckReachable(ctx context.Context, other partition.NodeID, address string) string {
 	ctx, cancel := context.WithTimeout(ctx, callbackTimeout)
 	defer cancel()
 	remote, _, err := c.roundTrip(ctx, address, Request{Kind: GetInfo})

@@ -23,7 +23,7 @@ const (
 	Timeout = DecisionTimeout + 2*time.Second
 	// InfoTimeout limits the GetInfo requests that go to many nodes at once.
 	InfoTimeout = time.Second
-	// callbackTimeout limits Client.CallBack.
+	// callbackTimeout limits Client.CheckReachable.
 	callbackTimeout = 3 * time.Second
 )
 
@@ -43,7 +43,7 @@ type Request struct {
 	Peer            *partition.Peer `json:"peer,omitempty"`    // Add
 	Contact         string          `json:"contact,omitempty"` // Follow
 	Stamp           partition.Stamp `json:"stamp,omitempty"`   // Add: the joiner imports with this version at most
-	By              string          `json:"by,omitempty"`      // see partition.ClientOf
+	Client          string          `json:"by,omitempty"`      // see partition.ClientOf
 }
 
 // Kind is the opcode of a Request.
@@ -88,8 +88,8 @@ type Info struct {
 	Departing bool `json:"departing,omitempty"`
 	// Joining is the address of the node that this one is about to join, or queries first, if any.
 	Joining string `json:"joining,omitempty"`
-	// Waiting is true if the node is in discovery: it stands alone, serves no clients and looks for a cluster.
-	Waiting bool `json:"waiting,omitempty"`
+	// Discovering is true if the node is in discovery: it stands alone, serves no clients and looks for a cluster.
+	Discovering bool `json:"waiting,omitempty"`
 	// Bootstraps is true if this node bootstraps a cluster when discovery finds none.
 	Bootstraps bool `json:"begins,omitempty"`
 	// Left is true if the node left its cluster on request, and has stood alone since.
@@ -97,18 +97,18 @@ type Info struct {
 	// Follows is true if only --join has put the node into its cluster, so that it may be sent to another one.
 	Follows   bool `json:"follows,omitempty"`
 	HasLeader bool `json:"led"` // the cluster has a Raft leader, so it can admit nodes
-	// Lost names the missing nodes without which there is no quorum; "" if there is a leader, or soon will be.
-	Lost  string           `json:"lost,omitempty"`
-	Peers []partition.Peer `json:"peers"`
-	// Unreached says why this node cannot reach Request.CallbackAddress; "" if it can, or need not.
-	Unreached string `json:"unreached,omitempty"`
+	// QuorumLoss names the missing nodes without which there is no quorum; "" if there is a leader, or soon will be.
+	QuorumLoss string           `json:"lost,omitempty"`
+	Peers      []partition.Peer `json:"peers"`
+	// CallbackError says why this node cannot reach Request.CallbackAddress; "" if it can, or need not.
+	CallbackError string `json:"unreached,omitempty"`
 	// Recovered lists the clusters that were abandoned by a recovery with this node's data.
 	Recovered []partition.ClusterID `json:"recovered,omitempty"`
 	// Stamp is the timestamp of host.Host.NextStamp, or an estimate of it until the replicas are open. A joiner imports
 	// its records with this version at most. Members compare their clocks with it.
 	Stamp partition.Stamp `json:"stamp"`
-	// ClockWaits is true while the node waits for its wall clock to be set. Stamp may be old then.
-	ClockWaits bool `json:"clock_waits,omitempty"`
+	// AwaitingClock is true while the node waits for its wall clock to be set. Stamp may be old then.
+	AwaitingClock bool `json:"clock_waits,omitempty"`
 
 	// If Request.Report is set, the response has only Node and these fields.
 	Report  json.RawMessage                    `json:"report,omitempty"` // the node's status

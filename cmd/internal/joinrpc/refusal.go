@@ -21,8 +21,8 @@ func IsBusy(err error) bool { return refusalStatus(err) == http.StatusServiceUna
 // IsSuperseded reports whether a node of this node's cluster knows a later incarnation of this node.
 func IsSuperseded(err error) bool { return refusalStatus(err) == http.StatusConflict }
 
-// RefusalOf explains a permanently refused handshake to the user. It returns "" for any other error.
-func RefusalOf(err error) string {
+// ExplainRefusal explains a permanently refused handshake to the user. It returns "" for any other error.
+func ExplainRefusal(err error) string {
 	switch refusalStatus(err) {
 	case http.StatusUnauthorized:
 		return "wrong cluster secret, or a certificate that has expired or is from another CA: start both nodes with the same secret, " +

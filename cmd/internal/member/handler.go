@@ -88,7 +88,7 @@ func (h handler) Visit(ctx context.Context, from transport.Identity, body []byte
 }
 
 func (h handler) answer(ctx context.Context, from transport.Identity, q joinrpc.Request) joinrpc.Response {
-	ctx, cancel := context.WithTimeout(partition.ForClient(ctx, q.By), joinrpc.DecisionTimeout)
+	ctx, cancel := context.WithTimeout(partition.ForClient(ctx, q.Client), joinrpc.DecisionTimeout)
 	defer cancel()
 	switch {
 	case q.Kind == joinrpc.GetInfo:
@@ -153,7 +153,7 @@ func (ms *Member) Admit(ctx context.Context, from transport.Identity, q joinrpc.
 // same address, it is the visitor's own past, if the visitor is there, because two nodes cannot listen there.
 func mayTakeName(ctx context.Context, ms *Member, visitor partition.NodeID, wanted *partition.Peer) bool {
 	p, taken := ms.Raft.Map().PeerNamed(wanted.Name)
-	return !taken || p.ID == wanted.ID || p.State != partition.Active || ms.JoinRPC.CallBack(ctx, visitor, wanted.Address) == ""
+	return !taken || p.ID == wanted.ID || p.State != partition.Active || ms.JoinRPC.CheckReachable(ctx, visitor, wanted.Address) == ""
 }
 
 // answerTo says what became of the command that a joiner has asked for.

@@ -133,7 +133,7 @@ func (ms *Member) isDropped() bool {
 func (ms *Member) WaitUntilForgotten(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, forgetTimeout)
 	defer cancel()
-	for !ms.isForgotten(ctx) && clock.Pause(ctx, removalPoll/2) == nil {
+	for !ms.isForgotten(ctx) && clock.SleepWithJitter(ctx, removalPoll/2) == nil {
 	}
 }
 

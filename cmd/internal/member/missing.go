@@ -25,9 +25,9 @@ func callMissing(ctx context.Context, ms *Member) {
 	var calls sync.WaitGroup
 	defer calls.Wait()
 	mayBeMissing := func() bool { return !ms.Quorum.hasLeader() || missingAddresses(ms) != nil }
-	for ms.Raft.WaitUntil(ctx, mayBeMissing) == nil && clock.Pause(ctx, callInterval) == nil {
+	for ms.Raft.WaitUntil(ctx, mayBeMissing) == nil && clock.SleepWithJitter(ctx, callInterval) == nil {
 		if addresses := missingAddresses(ms); addresses != nil {
-			calls.Go(func() { ms.JoinRPC.All(ctx, addresses, joinrpc.Request{Cluster: ms.Record.Cluster}) })
+			calls.Go(func() { ms.JoinRPC.InfoAll(ctx, addresses, joinrpc.Request{Cluster: ms.Record.Cluster}) })
 		}
 	}
 }

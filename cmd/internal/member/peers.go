@@ -153,7 +153,7 @@ func (ms *Member) callRoll(ctx context.Context) rollCall {
 		addresses = append(addresses, p.Address)
 	}
 	addresses = append(addresses, ms.cfg.Contacts(ctx)...)
-	heard := ms.JoinRPC.All(ctx, addresses, joinrpc.Request{Cluster: ms.Record.Cluster})
+	heard := ms.JoinRPC.InfoAll(ctx, addresses, joinrpc.Request{Cluster: ms.Record.Cluster})
 	for _, h := range heard {
 		// This comes first, because old nodes can elect a leader once enough of them know each other.
 		if h.Info != nil && slices.Contains(h.Info.Recovered, ms.Record.Cluster) {
@@ -193,7 +193,7 @@ type rollCall struct {
 
 // noteRefusal notes why the node at an address does not let this one in, if that is what err says.
 func (r *rollCall) noteRefusal(address string, err error) {
-	why := joinrpc.RefusalOf(err)
+	why := joinrpc.ExplainRefusal(err)
 	switch {
 	case joinrpc.IsSuperseded(err):
 		r.refusal, r.superseded = why, true
@@ -206,7 +206,7 @@ func (r *rollCall) noteRefusal(address string, err error) {
 func (r *rollCall) add(p partition.Peer, err error) {
 	switch {
 	case errors.Is(err, joinrpc.ErrNoInfo), joinrpc.IsBusy(err): // it is starting, or has too many connections
-	case joinrpc.RefusalOf(err) != "":
+	case joinrpc.ExplainRefusal(err) != "":
 		r.refusing = append(r.refusing, p)
 	default:
 		r.silent = append(r.silent, p)
@@ -231,11 +231,11 @@ func (ms *Member) LatestTime(ctx context.Context) (latest partition.Stamp, all b
 	for _, p := range peers {
 		addresses = append(addresses, p.Address)
 	}
-	heard := ms.JoinRPC.All(ctx, addresses, joinrpc.Request{})
+	heard := ms.JoinRPC.InfoAll(ctx, addresses, joinrpc.Request{})
 	for _, p := range peers {
 		h := heard[p.Address]
 		switch {
-		case errors.Is(h.Err, joinrpc.ErrNoInfo), h.Err != nil && p.State == partition.Active, h.Err == nil && h.Info.ClockWaits:
+		case errors.Is(h.Err, joinrpc.ErrNoInfo), h.Err != nil && p.State == partition.Active, h.Err == nil && h.Info.AwaitingClock:
 			return 0, false
 		case h.Err == nil && h.Info.Cluster == ms.Record.Cluster:
 			latest = max(latest, h.Info.Stamp)
@@ -253,7 +253,7 @@ const othersTimeout = 10 * time.Second
 func (ms *Member) WaitForOthers(ctx context.Context, cluster partition.ClusterID, peers []partition.Peer, version partition.Version) {
 	ctx, cancel := context.WithTimeout(ctx, othersTimeout)
 	defer cancel()
-	for !ms.othersSettled(ctx, cluster, peers, version) && clock.Pause(ctx, lookPause) == nil {
+	for !ms.othersSettled(ctx, cluster, peers, version) && clock.SleepWithJitter(ctx, lookPause) == nil {
 	}
 }
 

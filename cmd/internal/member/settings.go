@@ -51,7 +51,7 @@ func (ms *Member) ChangeSettings(ctx context.Context, change *fsm.ChangeSettings
 	m := ms.Raft.Map()
 	ctx, cancel = context.WithTimeout(ctx, applyTimeout)
 	defer cancel()
-	for ms.anyPeerLacks(ctx, m.Version) && clock.Pause(ctx, lookPause) == nil {
+	for ms.anyPeerLacks(ctx, m.Version) && clock.SleepWithJitter(ctx, lookPause) == nil {
 	}
 	return m, nil
 }
@@ -62,7 +62,7 @@ func (ms *Member) anyPeerLacks(ctx context.Context, version partition.Version) b
 	for _, p := range ms.Peers.Active() {
 		addresses = append(addresses, p.Address)
 	}
-	for _, h := range ms.JoinRPC.All(ctx, addresses, joinrpc.Request{}) {
+	for _, h := range ms.JoinRPC.InfoAll(ctx, addresses, joinrpc.Request{}) {
 		if h.Err == nil && h.Info.Cluster == ms.Record.Cluster && h.Info.Version < version {
 			return true
 		}

@@ -74,7 +74,7 @@ func (n *Node) takeLeaveBack(ctx context.Context, ms *member.Member) error {
 		if proposed {
 			outcome = partition.ErrUnknown
 		}
-		if clock.Pause(ctx, cancelPoll) != nil {
+		if clock.SleepWithJitter(ctx, cancelPoll) != nil {
 			return fmt.Errorf("%w: cancel the leave: %w", outcome, context.Cause(ctx))
 		}
 	}

@@ -44,11 +44,11 @@
 //	HTTP server                     Open                   Node.Close (wg)
 //	finishStart, then the search    Open                   Node.Close (wg)
 //	Disk.Watch, Disk.Reclaim        Open                   Node.Close (wg)
-//	Clock.Keep                      Open                   Node.Close (wg)
+//	Clock.SavePeriodically                      Open                   Node.Close (wg)
 //	doors.watch                     Open                   Node.Close (wg)
 //	a join or leave                 changes.runChange      Node.Close (wg)
 //	whileDeciding                   who wants a decision   Node.Close (wg)
-//	import of a requested key       Importer.First         Node.Close (Importer.Wait)
+//	import of a requested key       Importer.ImportKey         Node.Close (Importer.Wait)
 //	Clock.Compare,                  Node.startCopies       Member.Close (wg)
 //	departed.waitForOthers,
 //	followSettings

@@ -153,7 +153,7 @@ func (f fileFault) String() string {
 
 func (d *doors) faults() (all []fileFault) {
 	note := func(kind string, err error) {
-		var fault *reload.Fault
+		var fault *reload.FileError
 		switch {
 		case errors.As(err, &fault):
 			all = append(all, fileFault{kind, fault.Path, fault.Line})
@@ -172,7 +172,7 @@ func (d *doors) faults() (all []fileFault) {
 // watch ends the requests of clients that have lost the right to them. It also makes the log tell of files
 // that cannot be used, even if no client asks for anything.
 func (d *doors) watch(ctx context.Context) {
-	for clock.Pause(ctx, time.Second) == nil {
+	for clock.SleepWithJitter(ctx, time.Second) == nil {
 		d.access.EndLost()
 		d.faults()
 		d.warnOfReaders()

@@ -49,7 +49,7 @@ func (n *Node) checkLeaveFits(ctx context.Context, ms *member.Member) error {
 // other nodes may fail.
 func (n *Node) watchLeave(ctx context.Context, ms *member.Member) {
 	defer n.stalledLeave.Store(nil)
-	for clock.Pause(ctx, stallPoll) == nil {
+	for clock.SleepWithJitter(ctx, stallPoll) == nil {
 		lacking := n.lackOfLeave(ctx, ms)
 		if lacking == "" {
 			n.stalledLeave.Store(nil)

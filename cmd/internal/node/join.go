@@ -134,7 +134,7 @@ func (j *joining) changeCluster(ctx, client context.Context) error {
 		if !errors.Is(err, errMoving) {
 			return err
 		}
-		if clock.Pause(patience, retryPause) != nil {
+		if clock.SleepWithJitter(patience, retryPause) != nil {
 			return fmt.Errorf("%w: %w", partition.ErrUnavailable, err)
 		}
 	}
@@ -172,7 +172,7 @@ func (j *joining) prepare(ctx, patience context.Context) (*otherCluster, error) 
 		}
 		j.hasLeft = true
 		return nil, errMoving // the other cluster may have changed meanwhile
-	case c.Waiting && time.Since(j.since) > waitingTime:
+	case c.Discovering && time.Since(j.since) > waitingTime:
 		return nil, fmt.Errorf("%w: %s has no cluster yet, and refuses clients: its /readyz says what it waits for",
 			partition.ErrUnavailable, c.Name)
 	case c.Departing:
@@ -340,14 +340,14 @@ const findTime = 2 * time.Second
 // cannot if one does not reach the other at the address that all are told.
 func whyApart(ctx context.Context, ms *member.Member, c *otherCluster) string {
 	asked, told := c.addresses[0], c.address()
-	if c.Unreached != "" {
+	if c.CallbackError != "" {
 		return fmt.Sprintf("%s does not reach this node at its own address %s (%s): "+
-			"say with --host or --advertise where others reach it", asked, ms.JoinRPC.Address, c.Unreached)
+			"say with --host or --advertise where others reach it", asked, ms.JoinRPC.Address, c.CallbackError)
 	}
 	if told == asked {
 		return ""
 	}
-	if why := ms.JoinRPC.CallBack(ctx, c.Node, told); why != "" {
+	if why := ms.JoinRPC.CheckReachable(ctx, c.Node, told); why != "" {
 		return fmt.Sprintf("%s at %s advertises the address %s, which this node cannot reach (%s): "+
 			"start %[1]s again, and say with --host or --advertise where others reach it", c.Name, asked, told, why)
 	}
@@ -381,7 +381,7 @@ func clusterFlag(name string) string {
 func (j *joining) findCluster(ctx context.Context, ms *member.Member) (*otherCluster, error) {
 	for begun := time.Now(); ; {
 		c, again, err := j.askContacts(ctx, ms)
-		if !again || time.Since(begun) > findTime || clock.Pause(ctx, retryPause) != nil {
+		if !again || time.Since(begun) > findTime || clock.SleepWithJitter(ctx, retryPause) != nil {
 			return c, err
 		}
 	}
@@ -403,7 +403,7 @@ func (j *joining) askContacts(ctx context.Context, ms *member.Member) (
 			return nil, false, fmt.Errorf("%w: %w", partition.ErrUnavailable, ctx.Err())
 		case err != nil:
 			j.node.log.Info("cannot join through this address", "address", address, "error", err)
-			if text := joinrpc.RefusalOf(err); text != "" {
+			if text := joinrpc.ExplainRefusal(err); text != "" {
 				return nil, false, fmt.Errorf("%w: %s: %s", admin.ErrConflict, address, text)
 			}
 			again = again || !isAbsent(err)
@@ -417,8 +417,8 @@ func (j *joining) askContacts(ctx context.Context, ms *member.Member) (
 			return nil, false, fmt.Errorf("%w: %s", admin.ErrConflict, j.node.gate.whyClosed())
 		case info.Cluster == ms.Record.Cluster:
 			return nil, false, errMember
-		case info.Lost != "":
-			silent = append(silent, fmt.Sprintf("%s: %s", info.Name, info.Lost))
+		case info.QuorumLoss != "":
+			silent = append(silent, fmt.Sprintf("%s: %s", info.Name, info.QuorumLoss))
 			continue
 		}
 		if err := j.node.cfg.checkCluster(ms, info); err != nil {

@@ -133,7 +133,7 @@ func (l *limiter) discards(o occupancy, now time.Time) bool {
 func (n *Node) watchSpace(ctx context.Context, ms *member.Member) {
 	var l limiter
 	var meter backlogMeter
-	for n.updateRepairReserve(); clock.Pause(ctx, spaceInterval) == nil; n.updateRepairReserve() {
+	for n.updateRepairReserve(); clock.SleepWithJitter(ctx, spaceInterval) == nil; n.updateRepairReserve() {
 		if h := ms.Host(); ms == n.membership() && h != nil && h.Map() != nil {
 			m := h.Map()
 			n.space.backlog.Store(meter.observe(unsentOf(h, m, ms.Record.Node), m, time.Now()))

@@ -226,7 +226,7 @@ func (n *Node) answer(ctx context.Context, ms *member.Member, from transport.Ide
 		}
 		a := n.describe(ms)
 		if a.Info != nil && q.CallbackAddress != "" {
-			a.Info.Unreached = ms.JoinRPC.CallBack(ctx, from.Node, q.CallbackAddress)
+			a.Info.CallbackError = ms.JoinRPC.CheckReachable(ctx, from.Node, q.CallbackAddress)
 		}
 		return a
 	case q.Kind == joinrpc.Add && n.search.refusesJoiners(ms):
@@ -253,27 +253,27 @@ func (n *Node) describe(ms *member.Member) joinrpc.Response {
 	_, led := ms.Raft.Leader()
 	waits := n.search.refusal(ms) != ""
 	info := &joinrpc.Info{
-		Node:       ms.Record.Node,
-		Name:       n.cfg.Name,
-		Cluster:    ms.Record.Cluster,
-		Settings:   m.Settings,
-		Version:    used.Version,
-		Settled:    member.SettledExceptDown(ms.SettlingView(used)),
-		Departing:  m.Departing != 0 || n.search.refusesJoiners(ms),
-		Waiting:    waits,
-		Left:       n.departed.isFrom(ms.Record.Cluster) && !waits,
-		Follows:    !ms.Record.Ordered,
-		HasLeader:  led,
-		Peers:      ms.Peers.Locate(m.Peers),
-		Recovered:  n.savedState().Recovered,
-		Stamp:      max(m.Stamp+1, partition.Stamp(n.clock.Now().UnixMicro())),
-		ClockWaits: n.clock.IsWaiting(),
+		Node:          ms.Record.Node,
+		Name:          n.cfg.Name,
+		Cluster:       ms.Record.Cluster,
+		Settings:      m.Settings,
+		Version:       used.Version,
+		Settled:       member.SettledExceptDown(ms.SettlingView(used)),
+		Departing:     m.Departing != 0 || n.search.refusesJoiners(ms),
+		Discovering:   waits,
+		Left:          n.departed.isFrom(ms.Record.Cluster) && !waits,
+		Follows:       !ms.Record.Ordered,
+		HasLeader:     led,
+		Peers:         ms.Peers.Locate(m.Peers),
+		Recovered:     n.savedState().Recovered,
+		Stamp:         max(m.Stamp+1, partition.Stamp(n.clock.Now().UnixMicro())),
+		AwaitingClock: n.clock.IsWaiting(),
 	}
 	if h := ms.Host(); h != nil && h.Map() != nil {
 		info.Stamp = max(info.Stamp, h.NextStamp())
 	}
 	if err := ms.Quorum.Err(); err != nil {
-		info.Lost = err.Error()
+		info.QuorumLoss = err.Error()
 	}
 	info.Joining, info.Bootstraps = n.search.headsFor()
 	return joinrpc.Response{Result: joinrpc.Done, Info: info}

@@ -266,7 +266,7 @@ func (a *admission) ask(ctx context.Context, v *joinrpc.Client) error {
 		if decided, err := a.take(address, reply, err); decided {
 			return err
 		}
-		if err := clock.Pause(ctx, retryPause); err != nil {
+		if err := clock.SleepWithJitter(ctx, retryPause); err != nil {
 			return err
 		}
 	}

@@ -113,7 +113,7 @@ func Open(ctx context.Context, cfg Config) (*Node, error) {
 	if n.credentials != nil || n.access != nil || n.certificate != nil {
 		n.wg.Go(func() { n.doors.watch(n.ctx) })
 	}
-	n.wg.Go(func() { n.clock.Keep(n.ctx, n.store) })
+	n.wg.Go(func() { n.clock.SavePeriodically(n.ctx, n.store) })
 	return n, nil
 }
 
@@ -231,7 +231,7 @@ func (n *Node) finishStart(ctx context.Context) {
 // continueChange goes on with a change of membership that has begun, or else starts to serve.
 func (n *Node) continueChange(ctx context.Context) error {
 	ms, s := n.membership(), n.savedState()
-	n.clock.AwaitSetting(ctx, n.log, func(why string) { n.gate.hold(ctx, why) })
+	n.clock.AwaitCorrection(ctx, n.log, func(why string) { n.gate.hold(ctx, why) })
 	n.gate.hold(ctx, startingText)
 	if err := n.loadImport(s); err != nil {
 		n.fail(err)

@@ -179,7 +179,7 @@ func (s *search) addCallers(v *view, ms *member.Member, callers map[string]calle
 		case s.isClaimedBy(ms, h.Info):
 			claim, claimants[h.Info.Cluster] = h.Info.Cluster, address
 			v.add(address, h.Info)
-		case slices.Contains(h.Info.Recovered, c.claim) && !h.Info.Waiting:
+		case slices.Contains(h.Info.Recovered, c.claim) && !h.Info.Discovering:
 			// Joining by itself could split the data: the survivor may yet be told to join another one.
 			claim = c.claim
 			v.obstacle, v.refused = fmt.Sprintf("this node's cluster was recovered at %s: when all survivors have joined each other, "+
@@ -221,7 +221,7 @@ func hasOrderedPeer(ctx context.Context, ms *member.Member) bool {
 	for _, p := range ms.Peers.Active() {
 		addresses = append(addresses, p.Address)
 	}
-	for _, h := range ms.JoinRPC.All(ctx, addresses, joinrpc.Request{}) {
+	for _, h := range ms.JoinRPC.InfoAll(ctx, addresses, joinrpc.Request{}) {
 		if h.Err == nil && h.Info.Cluster == ms.Record.Cluster && !h.Info.Follows {
 			return true
 		}

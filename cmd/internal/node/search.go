@@ -272,7 +272,7 @@ func (s *search) pause(ctx context.Context) error {
 		interval = retryPause
 	}
 	select {
-	case <-time.After(clock.Jitter(interval)):
+	case <-time.After(clock.JitteredBackoff(interval)):
 	case <-s.called:
 	case <-ctx.Done():
 	}
@@ -295,7 +295,7 @@ func (s *search) inviteContacts(ctx context.Context) {
 			all = append(all, missing[c.Address]...)
 		}
 	}
-	heard := ms.JoinRPC.All(ctx, all, joinrpc.Request{Cluster: ms.Record.Cluster, Invites: true})
+	heard := ms.JoinRPC.InfoAll(ctx, all, joinrpc.Request{Cluster: ms.Record.Cluster, Invites: true})
 	isElsewhere := func(address string) bool {
 		h := heard[address]
 		return h.Err != nil || h.Info.Cluster != ms.Record.Cluster
@@ -435,7 +435,7 @@ func (s *search) askAround(ctx context.Context, ms *member.Member) view {
 	if waiting || !s.hasJoinFlag() {
 		q = joinrpc.Request{}
 	}
-	heard := ms.JoinRPC.All(ctx, slices.Concat(append(contacts, slices.Collect(maps.Keys(callers)))...), q)
+	heard := ms.JoinRPC.InfoAll(ctx, slices.Concat(append(contacts, slices.Collect(maps.Keys(callers)))...), q)
 
 	var v view
 	if waiting {
@@ -443,15 +443,15 @@ func (s *search) askAround(ctx context.Context, ms *member.Member) view {
 	}
 	for _, address := range slices.Concat(contacts...) {
 		switch h := heard[address]; {
-		case joinrpc.RefusalOf(h.Err) != "":
-			v.obstacle, v.refused = fmt.Sprintf("%s rejects this node: %s", address, joinrpc.RefusalOf(h.Err)), true
+		case joinrpc.ExplainRefusal(h.Err) != "":
+			v.obstacle, v.refused = fmt.Sprintf("%s rejects this node: %s", address, joinrpc.ExplainRefusal(h.Err)), true
 		case errors.Is(h.Err, joinrpc.ErrNoInfo):
 			v.obstacle, v.refused = h.Err.Error(), false
 		case h.Err != nil, s.hasGivenUp(h.Info):
 		case h.Info.Cluster == ms.Record.Cluster:
 			s.met[address] = !waiting
 		case h.Info.Left && !(waiting && isOrderedTo(ms, slices.Concat(contacts...), heard)):
-		case h.Info.Waiting:
+		case h.Info.Discovering:
 			if v.obstacle == "" && h.Info.Bootstraps && h.Info.Cluster < ms.Record.Cluster {
 				v.obstacle = fmt.Sprintf("this node waits for %s at %s, which is about to bootstrap the cluster", h.Info.Name, address)
 			}
@@ -491,7 +491,7 @@ func (v *view) add(address string, info *joinrpc.Info) {
 	switch {
 	case !info.HasLeader:
 		// A node that is starting does not say its name, nor whether the quorum is lost.
-		if isLasting := info.Lost != "" || info.Name == ""; isLasting || !v.refused {
+		if isLasting := info.QuorumLoss != "" || info.Name == ""; isLasting || !v.refused {
 			v.obstacle, v.refused = fmt.Sprintf("the cluster at %s has no leader, so no node can join it: start its other nodes "+
 				"with their data, or recover it: dht raft recover --addr %s", address, shell.Quote(address)), isLasting
 		}

@@ -136,7 +136,7 @@ func (n *Node) confirmSettings(ctx context.Context, ms *member.Member) error {
 	for _, p := range ms.Peers.Others() {
 		addresses = append(addresses, p.Address)
 	}
-	for _, h := range ms.JoinRPC.All(ctx, addresses, joinrpc.Request{}) {
+	for _, h := range ms.JoinRPC.InfoAll(ctx, addresses, joinrpc.Request{}) {
 		if h.Err == nil && h.Info.Cluster == ms.Record.Cluster {
 			if err = cfg.checkSettings(h.Info.Settings); err == nil {
 				return nil

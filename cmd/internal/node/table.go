@@ -51,7 +51,7 @@ func (t *table) Batch(ctx context.Context, requests []*partition.Request) {
 		if imports := t.imports.Load(); imports != nil {
 			group, ctx := errgroup.WithContext(ctx)
 			for _, q := range requests {
-				group.Go(func() error { return imports.First(ctx, q.Op.Key) })
+				group.Go(func() error { return imports.ImportKey(ctx, q.Op.Key) })
 			}
 			err = group.Wait()
 		}
@@ -174,7 +174,7 @@ func (t *table) enter(ctx context.Context, key []byte) (*member.Member, error) {
 		return nil, fmt.Errorf("%w: %s", partition.ErrUnavailable, why)
 	}
 	if imports := t.imports.Load(); imports != nil && key != nil {
-		if err := imports.First(ctx, key); err != nil {
+		if err := imports.ImportKey(ctx, key); err != nil {
 			t.gate.leave()
 			return nil, err
 		}
