@@ -3,14 +3,11 @@ package main
 import (
 	"bytes"
 	"flag"
-	"fmt"
 	"io"
 	"net"
 	"net/http"
 	"os"
-	"path/filepath"
 	"strconv"
-	"time"
 
 	"github.com/gorilla/mux"
 
@@ -31,36 +28,6 @@ func (b *bench) startBare(durable bool) server {
 		args = append(args, "-dir", harness.Dir(b, "log"))
 	}
 	return b.startServer(func(port string) []string { return append(args, "-port", port) })
-}
-
-// startServer starts a program on a free port, and waits until it accepts connections.
-func (b *bench) startServer(line func(port string) []string) server {
-	b.Helper()
-	port := harness.FreePort(b)
-	p := b.startProcess(line(strconv.Itoa(port))...)
-	address := fmt.Sprintf("127.0.0.1:%d", port)
-	harness.Await(b, time.Minute, address+" accepts connections", func() error {
-		conn, err := net.Dial("tcp", address)
-		if err == nil {
-			conn.Close()
-		}
-		return err
-	})
-	return server{address, p.PID()}
-}
-
-// startProcess starts a program that ends with the part.
-func (b *bench) startProcess(line ...string) *harness.Process {
-	b.Helper()
-	log, err := os.Create(filepath.Join(harness.Dir(b, "log"), "log"))
-	b.must(err)
-	p, err := harness.StartProcess(line, nil, log)
-	b.must(err)
-	b.Cleanup(func() {
-		p.Kill()
-		log.Close()
-	})
-	return p
 }
 
 // serveBare is the bare server. It ends when it is killed.

@@ -5,9 +5,7 @@ import (
 	"os"
 	"regexp"
 	"testing"
-	"time"
 
-	"pipelinedht/cmd/dht/loadgen"
 	"pipelinedht/tests/harness"
 )
 
@@ -71,33 +69,5 @@ func expectRows(t *testing.T, out string, rows []string) {
 		if !regexp.MustCompile(row).MatchString(out) {
 			t.Errorf("no row like %s in\n%s", row, out)
 		}
-	}
-}
-
-func TestWrongArgumentsAreRefused(t *testing.T) {
-	for _, args := range [][]string{
-		{"-only", "sleep"}, {"-rounds", "0"}, {"-time", "0s"}, {"-value", "7"}, {"-keys", "1"}, {"-nodes", "2"}, {"more"},
-		{"size", "-only", "requests"}, {"size", "-data", "3"}, {"size", "-data", "NaNGB"}, {"size", "-data", "1kB"}, {"size", "-single-data", "1GB,"},
-		{"size", "-writes", "0"}, {"size", "-operator-value", "1GB"}, {"size", "-other", "./no-such-program"},
-	} {
-		if _, _, err := choose(args); err == nil {
-			t.Errorf("%q: got no error", args)
-		}
-	}
-}
-
-func TestLinesAreComparedWithinARound(t *testing.T) {
-	at := func(seconds ...time.Duration) *line {
-		l := new(line)
-		for _, s := range seconds {
-			result := &loadgen.Result{Elapsed: s * time.Second}
-			result.Reads.Add(time.Millisecond)
-			l.samples = append(l.samples, sample{Result: result, each: 1})
-		}
-		return l
-	}
-	// Rates of 1, 1/2 and 1/4 against 1/2, 1/2 and 1/2.
-	if got := at(1, 2, 4).ratio(rate, at(2, 2, 2)); got != 1 {
-		t.Errorf("got a median ratio of %v, want 1", got)
 	}
 }

@@ -2,7 +2,6 @@ package main
 
 import (
 	"fmt"
-	"os"
 	"slices"
 	"time"
 
@@ -84,43 +83,3 @@ func feedCost(percent float64) string {
 	}
 	return fmt.Sprintf("%.2f %%", percent)
 }
-
-func (b *bench) openFiles(s server) float64 {
-	b.Helper()
-	open, err := os.ReadDir(fmt.Sprintf("/proc/%d/fd", s.pid))
-	b.must(err)
-	return float64(len(open))
-}
-
-// spent is what something has cost.
-type spent struct {
-	seconds float64
-	cpu     []float64 // in seconds, by node
-}
-
-// spend returns what nodes use while f runs.
-func (b *bench) spend(nodes []*harness.Node, f func()) spent {
-	b.Helper()
-	s := spent{cpu: make([]float64, len(nodes))}
-	add := func(sign float64) {
-		for i, node := range servers(nodes...) {
-			s.cpu[i] += sign * b.cpuTime([]server{node}).Seconds()
-		}
-	}
-	add(-1)
-	begun := time.Now()
-	f()
-	s.seconds = time.Since(begun).Seconds()
-	add(1)
-	return s
-}
-
-func (s spent) total() (sum float64) {
-	for _, cpu := range s.cpu {
-		sum += cpu
-	}
-	return sum
-}
-
-// beyond returns the CPU seconds of all nodes without what they use when they are idle.
-func (s spent) beyond(idle spent) float64 { return s.total() - idle.total()*s.seconds/idle.seconds }

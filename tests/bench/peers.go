@@ -42,13 +42,6 @@ func (b *bench) announcePeer(program string) bool {
 	return true
 }
 
-// ours returns the lines of PUT and GET through all nodes of a cluster.
-func (b *bench) ours(nodes []*harness.Node) (put, get *line) {
-	all := servers(nodes...)
-	return &line{name: "PUT", load: b.load(b.numbered(), 0, all...), servers: all},
-		&line{name: "GET", load: b.load(b.numbered(), 1, all...), servers: all}
-}
-
 // measureEtcd compares with the JSON gateway of etcd. Every write is on all three disks in the end: on a
 // majority before etcd answers, and on all before we do.
 func measureEtcd(b *bench) {

@@ -103,11 +103,3 @@ func relay(ctx context.Context, from net.Conn, address string, received *atomic.
 	}()
 	_, _ = io.Copy(io.MultiWriter(counter{received}, to), from)
 }
-
-// counter is a writer that only counts.
-type counter struct{ bytes *atomic.Int64 }
-
-func (c counter) Write(p []byte) (int, error) {
-	c.bytes.Add(int64(len(p)))
-	return len(p), nil
-}

@@ -1,17 +1,12 @@
 package main
 
 import (
-	"bytes"
-	"cmp"
-	"context"
 	"fmt"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
-	"sync/atomic"
 	"time"
 
 	"pipelinedht/tests/harness"
@@ -161,50 +156,4 @@ func (s *sized) warmPageCache(nodes ...*harness.Node) {
 			}
 		}
 	}
-}
-
-// diskInUse returns the size of the files in a directory, with those of a WAL apart.
-func (b *bench) diskInUse(dir string) (files, wal amount) {
-	b.Helper()
-	b.must(filepath.Walk(dir, func(path string, info os.FileInfo, err error) error {
-		switch {
-		case os.IsNotExist(err): // a compaction has just deleted it
-			return nil
-		case err != nil || info.IsDir():
-		case filepath.Ext(path) == ".log":
-			wal += amount(info.Size())
-		default:
-			files += amount(info.Size())
-		}
-		return err
-	}))
-	return files, wal
-}
-
-// command returns a command of a program for the node at. It is killed when ctx ends.
-func command(ctx context.Context, program string, at *harness.Node, args ...string) *exec.Cmd {
-	cmd := exec.CommandContext(ctx, cmp.Or(program, harness.Program()), append(args, "--addr", at.Address())...)
-	cmd.Env = slices.DeleteFunc(os.Environ(), func(v string) bool { return strings.HasPrefix(v, "DHT_") })
-	return cmd
-}
-
-// outcome is what a command has printed and cost.
-type outcome struct {
-	printed amount
-	cpu     time.Duration
-}
-
-// dht runs a command, which has to succeed within the timeout.
-func (s *sized) dht(program string, at *harness.Node, args ...string) outcome {
-	s.Helper()
-	ctx, cancel := context.WithTimeout(s.ctx, s.timeout)
-	defer cancel()
-	var printed atomic.Int64
-	var stderr bytes.Buffer
-	cmd := command(ctx, program, at, args...)
-	cmd.Stdout, cmd.Stderr = counter{&printed}, &stderr
-	if err := cmd.Run(); err != nil {
-		s.Fatalf("dht %s: %v\n%s", strings.Join(args, " "), cmp.Or(ctx.Err(), err), &stderr)
-	}
-	return outcome{amount(printed.Load()), cmd.ProcessState.UserTime() + cmd.ProcessState.SystemTime()}
 }

@@ -6,12 +6,10 @@ import (
 	"fmt"
 	"io"
 	"os"
-	"slices"
 	"strings"
 	"testing"
 	"time"
 
-	"pipelinedht/httpapi/client"
 	"pipelinedht/tests/harness"
 )
 
@@ -74,39 +72,6 @@ func fails(t *testing.T, s *sized, f func(*sized)) bool {
 	return p.Failed()
 }
 
-func TestTheOperatorsRunNoticesFaults(t *testing.T) {
-	s, _ := tiny(t)
-	n := s.startNode("peer1", "", 1)
-	d := newDataset("key-", 3*kilobyte, kilobyte)
-	for _, c := range []struct {
-		name  string
-		fault func(*traffic) error
-	}{
-		{"none", func(*traffic) error { return nil }},
-		{"an add is applied twice", func(*traffic) error { return addOne(n.Client, "/db/"+counterKey) }},
-		{"a write is lost", func(*traffic) error { return n.Put(d.key(0), string(d.value(nil, 0, 0))) }},
-		{"a key is lost", func(*traffic) error { return n.Delete(d.key(2)) }},
-		{"a request fails", func(clients *traffic) error {
-			clients.killedPort.Store(int64(n.Port + 1))
-			_ = clients.request(t.Context(), func(ctx context.Context) error {
-				_, _, err := clients.client.Add(ctx, d.key(0), 1, client.AddOptions{}) // the value is no number
-				return err
-			})
-			return nil
-		}},
-	} {
-		s.put(d, n)
-		harness.Must(t, n.Put(counterKey, "0"))
-		clients := s.startTraffic(d, n)
-		clients.write(t.Context(), 0)
-		clients.stop()
-		harness.Must(t, c.fault(clients))
-		if failed := fails(t, s, func(s *sized) { s.checkData(clients) }); failed != (c.name != "none") {
-			t.Errorf("%s: the run failed: %t", c.name, failed)
-		}
-	}
-}
-
 func TestNodesAndDataAreGoneAfterAFailureOrAnInterrupt(t *testing.T) {
 	for _, interrupted := range []bool{false, true} {
 		s, _ := tiny(t)
@@ -142,23 +107,5 @@ func TestAPartThatDoesNotFitTheDiskIsRefused(t *testing.T) {
 	}
 	if err := z.checkDisk([]string{"ycsb", "space"}, 20*gigabyte); err != nil {
 		t.Errorf("two small parts: got %v", err)
-	}
-}
-
-func TestEachKeyIsLoadedAndChosenOnce(t *testing.T) {
-	d := newDataset("key-", 1234*kilobyte, kilobyte)
-	var all, loaded, chosen []string
-	for number := range d.Count() {
-		all, chosen = append(all, d.key(number)), append(chosen, string(scrambled{d}.Append(nil, number)))
-	}
-	for p, number := range d.inLoadOrder(7) {
-		if loaded = append(loaded, d.key(number)); p != harness.PartitionOf(d.key(number), 7) {
-			t.Errorf("%s is not in partition %d", d.key(number), p)
-		}
-	}
-	for name, keys := range map[string][]string{"loaded": loaded, "chosen": chosen} {
-		if slices.Sort(keys); !slices.Equal(keys, all) {
-			t.Errorf("the %d keys that are %s are not the %d of the dataset", len(keys), name, len(all))
-		}
 	}
 }

@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"net/http"
 	"slices"
-	"time"
 
 	"pipelinedht/tests/harness"
 )
@@ -41,15 +40,6 @@ func measureQuietFeeds(b *bench) {
 			n.Kill()
 		}
 	}
-}
-
-// idleCPU returns the CPU time of all nodes together, in percent of a core.
-func (b *bench) idleCPU(nodes []*harness.Node) float64 {
-	b.Helper()
-	<-time.After(b.idle / 4) // until what went before has no more consequences
-	before := b.cpuTime(servers(nodes...))
-	<-time.After(b.idle)
-	return 100 * (b.cpuTime(servers(nodes...)) - before).Seconds() / b.idle.Seconds()
 }
 
 // openQuietFeeds opens feeds through all nodes, each of a prefix that no key has, until stop is called.

@@ -1,38 +1,13 @@
 package main
 
 import (
-	"bytes"
 	"context"
-	"encoding/base64"
-	"fmt"
-	"io"
-	"net/http"
-	"os"
 	"slices"
-	"strconv"
-	"strings"
 	"time"
-
-	"golang.org/x/sync/errgroup"
-	"golang.org/x/sys/unix"
 
 	"pipelinedht/cmd/dht/loadgen"
 	"pipelinedht/tests/harness"
 )
-
-// server is a process whose costs are measured.
-type server struct {
-	address string // host:port
-	pid     int
-}
-
-func servers(nodes ...*harness.Node) []server {
-	all := make([]server, len(nodes))
-	for i, n := range nodes {
-		all[i] = server{n.Address(), n.PID()}
-	}
-	return all
-}
 
 // line is one row of a table: a load on some servers.
 type line struct {
@@ -67,66 +42,6 @@ func (b *bench) load(keys loadgen.Keys, reads float64, targets ...server) loadge
 		l.Targets = append(l.Targets, loadgen.Target{Address: s.address, Keys: keys})
 	}
 	return l
-}
-
-// fill puts all keys through all servers, in batches.
-func (b *bench) fill(keys loadgen.Keys, into ...server) {
-	b.Helper()
-	b.eachBatch(keys.Count(), func(batch, from, upto int) error {
-		return b.putBatch(into[batch%len(into)], keys, from, upto, 0)
-	})
-}
-
-// eachBatch puts so many keys together, or fewer if their values are large.
-const (
-	fillBatch = 1000
-	fillBytes = 4 << 20
-)
-
-// eachBatch calls f with the number of each batch of so many keys, and its bounds. Eight run at a time.
-func (b *bench) eachBatch(count int, f func(batch, from, upto int) error) {
-	b.Helper()
-	group, ctx := errgroup.WithContext(b.ctx)
-	group.SetLimit(8)
-	size := min(fillBatch, max(1, fillBytes/b.valueBytes))
-	for from := 0; from < count && ctx.Err() == nil; from += size {
-		group.Go(func() error { return f(from/size, from, min(from+size, count)) })
-	}
-	b.must(group.Wait())
-}
-
-// putBatch puts the keys of one batch, which live for ttl; 0: for ever.
-func (b *bench) putBatch(into server, keys loadgen.Keys, from, upto int, ttl time.Duration) error {
-	value := base64.RawStdEncoding.EncodeToString(loadgen.RandomValue(b.valueBytes))[:b.valueBytes]
-	var lines bytes.Buffer
-	for i := from; i < upto; i++ {
-		fmt.Fprintf(&lines, `{"key":"%s","value":"%s"`, keys.Append(nil, i), value)
-		if ttl > 0 {
-			fmt.Fprintf(&lines, `,"ttl":%d`, ttl/time.Second)
-		}
-		lines.WriteString("}\n")
-	}
-	return b.postBatch(into, lines.Bytes())
-}
-
-// postBatch sends the lines of a batch. It is an error if one of them fails.
-func (b *bench) postBatch(into server, lines []byte) error {
-	request, err := http.NewRequestWithContext(b.ctx, "POST", "http://"+into.address+"/db", bytes.NewReader(lines))
-	if err != nil {
-		return err
-	}
-	request.Header.Set("Content-Type", "application/x-ndjson")
-	request.Header.Set("Prefer", "return=minimal") // only lines that failed are answered
-	resp, err := http.DefaultClient.Do(request)
-	if err != nil {
-		return err
-	}
-	defer resp.Body.Close()
-	failed, err := io.ReadAll(resp.Body)
-	if err == nil && (resp.StatusCode != http.StatusOK || len(failed) > 0) {
-		err = fmt.Errorf("a batch of %d bytes: %s, %.200s", len(lines), resp.Status, failed)
-	}
-	return err
 }
 
 // run makes one round of a line.
@@ -195,32 +110,9 @@ func median(values []float64) float64 {
 	return sorted[len(sorted)/2]
 }
 
-// cpuTime returns the user and system time that the servers have used so far.
-func (b *bench) cpuTime(all []server) (total time.Duration) {
-	b.Helper()
-	for _, s := range all {
-		// This is the clock of clock_getcpuclockid(3). /proc has only hundredths of a second.
-		var used unix.Timespec
-		b.must(unix.ClockGettime(^int32(s.pid)<<3|2, &used))
-		total += time.Duration(used.Nano())
-	}
-	return total
-}
-
-// memory returns the bytes of memory that the servers have in use.
-func (b *bench) memory(all []server) (total int64) {
-	b.Helper()
-	for _, s := range all {
-		pages, err := strconv.Atoi(strings.Fields(b.proc(s, "statm"))[1])
-		b.must(err)
-		total += int64(pages) * int64(os.Getpagesize())
-	}
-	return total
-}
-
-func (b *bench) proc(s server, file string) string {
-	b.Helper()
-	text, err := os.ReadFile(fmt.Sprintf("/proc/%d/%s", s.pid, file))
-	b.must(err)
-	return string(text)
+// ours returns the lines of PUT and GET through all nodes of a cluster.
+func (b *bench) ours(nodes []*harness.Node) (put, get *line) {
+	all := servers(nodes...)
+	return &line{name: "PUT", load: b.load(b.numbered(), 0, all...), servers: all},
+		&line{name: "GET", load: b.load(b.numbered(), 1, all...), servers: all}
 }

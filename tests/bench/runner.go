@@ -7,8 +7,6 @@ import (
 	"runtime"
 	"sync"
 	"sync/atomic"
-
-	"pipelinedht/tests/harness"
 )
 
 // program is the harness.T of this command. As in a test, Fatalf ends the goroutine and the cleanups run.
@@ -50,28 +48,4 @@ func (p *program) run(f func()) {
 		running.Go(end)
 		running.Wait()
 	}
-}
-
-// scope calls f with a bench whose processes and directories are gone when f ends. It reports whether f
-// succeeded. If f fails, b is marked as failed and goes on.
-func (b *bench) scope(name string, f func(*bench)) bool {
-	if b.ctx.Err() != nil {
-		return false
-	}
-	t, inner := &program{name: b.Name() + "-" + name, ctx: b.ctx}, *b
-	inner.T = t
-	t.run(func() { f(&inner) })
-	if t.Failed() {
-		b.Errorf("%s FAILED", name)
-	}
-	return !t.Failed() && b.ctx.Err() == nil
-}
-
-// dataDir returns a new directory. Unlike one with logs, it is removed after a failure too: it may be large.
-func (b *bench) dataDir(purpose string) string {
-	b.Helper()
-	dir, err := os.MkdirTemp("", "dht-bench-"+purpose+"-")
-	harness.Must(b, err)
-	b.Cleanup(func() { os.RemoveAll(dir) })
-	return dir
 }

@@ -1,0 +1,119 @@
+package storage_test
+
+import (
+	"fmt"
+	"strconv"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+
+	"pipelinedht/partition"
+	"pipelinedht/partition/storage"
+)
+
+func TestReadsSeeEveryFinishedCommit(t *testing.T) {
+	const keys, writes, readers = 3, 2000, 4
+	forEachEngine(t, func(t *testing.T, s *storage.Store) {
+		slot := create(t, s, 1, 0)
+		var last [keys]atomic.Int64 // committed
+		seq := partition.Seq(0)
+		write := func(k int, value int64) {
+			seq++
+			commit(t, s, func(b *storage.Batch) {
+				b.Append(slot, put(1, seq, fmt.Sprint(k), strconv.FormatInt(value, 10)), seq-1)
+			})
+			last[k].Store(value)
+		}
+		for k := range keys {
+			write(k, 1)
+		}
+		var reading sync.WaitGroup
+		done := make(chan struct{})
+		for r := range readers {
+			reading.Go(func() {
+				for i := r; ; i++ {
+					select {
+					case <-done:
+						return
+					default:
+					}
+					k := i % keys
+					committed := last[k].Load()
+					got, err := strconv.ParseInt(valueOf(t, s, slot, fmt.Sprint(k)), 10, 64)
+					if err != nil || got < committed {
+						t.Errorf("key %d: got %d (%v), after %d was committed", k, got, err, committed)
+						return
+					}
+				}
+			})
+		}
+		for i := range int64(writes) {
+			write(int(i)%keys, i+2)
+		}
+		close(done)
+		reading.Wait()
+	})
+}
+
+func TestReadsSeeTransferredData(t *testing.T) {
+	forEachEngine(t, func(t *testing.T, s *storage.Store) {
+		slot, other := create(t, s, 1, 0), create(t, s, 1, 1)
+		commit(t, s, func(b *storage.Batch) {
+			b.Append(slot, put(1, 1, "kept", "old"), 0)
+			b.Append(slot, put(1, 2, "gone", "old"), 0)
+			b.Append(other, put(1, 1, "kept", "of another replica"), 0)
+		})
+		expect := func(when, key, want string) {
+			t.Helper()
+			for range 2 { // the second read hits the cache
+				if got := valueOf(t, s, slot, key); got != want {
+					t.Errorf("%s: %s: got %q, want %q", when, key, got, want)
+				}
+			}
+			if got := valueOf(t, s, other, "kept"); got != "of another replica" {
+				t.Errorf("%s: the other replica: got %q", when, got)
+			}
+		}
+		expect("before", "kept", "old")
+		expect("before", "gone", "old")
+		at := partition.Position{Last: partition.EntryID{Term: 2, Seq: 9}, Terms: []partition.TermStart{{Term: 2, First: 9}}}
+		commit(t, s, func(b *storage.Batch) { b.Drop(1, 0, slot) })
+		slot = create(t, s, 1, 0)
+		commit(t, s, func(b *storage.Batch) {
+			b.BeginTransfer(slot, &partition.TransferHead{Reset: true, After: partition.EntryID{Term: 2, Seq: 9}, Position: at})
+			b.Put(slot, partition.KeyState{Key: []byte("kept"), Found: true, Record: partition.Record{Stamp: 5000, Value: []byte("new")}})
+		})
+		expect("after the snapshot", "kept", "new")
+		expect("after the snapshot", "gone", "-")
+		commit(t, s, func(b *storage.Batch) { b.Put(slot, partition.KeyState{Key: []byte("kept")}) })
+		expect("after the delete", "kept", "-")
+	})
+}
+
+// Pebble takes over the buffer of a large batch, so the keys to invalidate must be collected before the commit.
+func TestReadsSeeLargeCommit(t *testing.T) {
+	forEachEngine(t, func(t *testing.T, s *storage.Store) {
+		slot := create(t, s, 1, 0)
+		commit(t, s, func(b *storage.Batch) {
+			b.Append(slot, put(1, 1, "small", "old"), 0)
+			b.Append(slot, put(1, 2, "grows", "old"), 0)
+		})
+		for _, key := range []string{"small", "grows", "small", "grows"} {
+			if got := valueOf(t, s, slot, key); got != "old" {
+				t.Fatalf("%s: got %q", key, got)
+			}
+		}
+		large := strings.Repeat("x", 16<<20)
+		commit(t, s, func(b *storage.Batch) {
+			b.Append(slot, put(1, 3, "small", "new"), 2)
+			b.Append(slot, put(1, 4, "grows", large), 2)
+		})
+		if got := valueOf(t, s, slot, "small"); got != "new" {
+			t.Errorf("small: got %q", got)
+		}
+		if got := valueOf(t, s, slot, "grows"); got != large {
+			t.Errorf("grows: got %d bytes, want %d", len(got), len(large))
+		}
+	})
+}

@@ -1,0 +1,57 @@
+package main
+
+import (
+	"slices"
+	"sync"
+	"time"
+
+	"pipelinedht/tests/harness"
+)
+
+// measureFailover kills one node of three after the other, and stops them by SIGTERM. Meanwhile each
+// partition that the node was primary for is written through the others, until that works.
+func measureFailover(b *bench) {
+	nodes := harness.DurableCluster(b, 3, b.nodeFlags()...)
+	keys := harness.KeyOfEachPartition(len(harness.AwaitSettled(b, nodes).Table))
+	b.printf("\nthree nodes, three copies, fsynced: time until all partitions of a lost node are served\n")
+	b.printf("%-44s%9s%9s%9s\n", "", "p50 s", "p99 s", "max s")
+	for _, loss := range []struct {
+		name string
+		end  func(*harness.Node)
+	}{
+		{"kill -9", (*harness.Node).Kill},
+		{"SIGTERM", func(n *harness.Node) { b.must(n.Stop()) }},
+	} {
+		var times []time.Duration
+		for i := range b.failovers {
+			times = append(times, b.failover(nodes, nodes[i%3], keys, loss.end))
+		}
+		slices.Sort(times)
+		at := func(q float64) float64 { return times[int(q*float64(len(times)-1)+0.5)].Seconds() }
+		b.printf("%-44s%9.2f%9.2f%9.2f\n", loss.name, at(0.50), at(0.99), at(1))
+	}
+}
+
+// failover ends a node and returns how long it took until each of its partitions took a write through another
+// node. Then it has the node back.
+func (b *bench) failover(nodes []*harness.Node, victim *harness.Node, keys []string, end func(*harness.Node)) time.Duration {
+	b.Helper()
+	others, ring := harness.Without(nodes, victim), harness.AwaitSettled(b, nodes)
+	names := ring.Names()
+	begun := time.Now()
+	end(victim)
+	var running sync.WaitGroup
+	for p, row := range ring.Table {
+		if names[row.Primary] == victim.Name {
+			running.Go(func() {
+				for others[p%2].Put(keys[p], "v") != nil && b.ctx.Err() == nil {
+				}
+			})
+		}
+	}
+	running.Wait()
+	took := time.Since(begun)
+	victim.Restart()
+	harness.AwaitSettled(b, nodes)
+	return took
+}

@@ -1,0 +1,24 @@
+package main
+
+import (
+	"time"
+
+	"pipelinedht/tests/harness"
+)
+
+// measureIdle prints what nodes cost that get no requests.
+func measureIdle(b *bench) {
+	nodes := harness.Cluster(b, 5, b.nodeFlags()...)
+	harness.AwaitSettled(b, nodes)
+	<-time.After(b.idle / 2) // until the last join has no more consequences
+	before := make([]time.Duration, len(nodes))
+	for i, n := range nodes {
+		before[i] = b.cpuTime(servers(n))
+	}
+	<-time.After(b.idle)
+	b.printf("\n%d idle nodes of %d partitions, for %v\n", len(nodes), b.partitions, b.idle)
+	for i, n := range nodes {
+		used := b.cpuTime(servers(n)) - before[i]
+		b.printf("%s %8.2f %% of a core %6.0f MB\n", n.Name, 100*used.Seconds()/b.idle.Seconds(), float64(b.memory(servers(n)))/1e6)
+	}
+}

@@ -1,0 +1,56 @@
+package main
+
+import (
+	"fmt"
+	"net"
+	"os"
+	"path/filepath"
+	"strconv"
+	"time"
+
+	"pipelinedht/tests/harness"
+)
+
+// server is a process whose costs are measured.
+type server struct {
+	address string // host:port
+	pid     int
+}
+
+func servers(nodes ...*harness.Node) []server {
+	all := make([]server, len(nodes))
+	for i, n := range nodes {
+		all[i] = server{n.Address(), n.PID()}
+	}
+	return all
+}
+
+// startServer starts a program on a free port, and waits until it accepts connections.
+func (b *bench) startServer(line func(port string) []string) server {
+	b.Helper()
+	port := harness.FreePort(b)
+	p := b.startProcess(line(strconv.Itoa(port))...)
+	address := fmt.Sprintf("127.0.0.1:%d", port)
+	harness.Await(b, time.Minute, address+" accepts connections", func() error {
+		conn, err := net.Dial("tcp", address)
+		if err == nil {
+			conn.Close()
+		}
+		return err
+	})
+	return server{address, p.PID()}
+}
+
+// startProcess starts a program that ends with the part.
+func (b *bench) startProcess(line ...string) *harness.Process {
+	b.Helper()
+	log, err := os.Create(filepath.Join(harness.Dir(b, "log"), "log"))
+	b.must(err)
+	p, err := harness.StartProcess(line, nil, log)
+	b.must(err)
+	b.Cleanup(func() {
+		p.Kill()
+		log.Close()
+	})
+	return p
+}

@@ -1,0 +1,61 @@
+package main
+
+import (
+	"bufio"
+	"bytes"
+	"fmt"
+	"net/http"
+	"strconv"
+
+	"pipelinedht/cmd/dht/loadgen"
+)
+
+// resp is the protocol of Redis: GET and SET.
+type resp struct{}
+
+// NewCodec implements loadgen.Protocol.
+func (resp) NewCodec(keyBytes, valueBytes int) loadgen.Codec {
+	key := fmt.Sprintf("$%d\r\n%s\r\n", keyBytes, make([]byte, keyBytes))
+	get, set := "*2\r\n$3\r\nGET\r\n", "*3\r\n$3\r\nSET\r\n"
+	value := fmt.Sprintf("$%d\r\n", valueBytes)
+	keyAt := len(get) + len(key) - keyBytes - len("\r\n")
+	return &respSpeaker{requests{
+		get: prepared{bytes: []byte(get + key), keyAt: keyAt},
+		put: prepared{
+			bytes: []byte(set + key + value + string(loadgen.RandomValue(valueBytes)) + "\r\n"),
+			keyAt: keyAt, valueAt: len(set) + len(key) + len(value),
+		},
+	}}
+}
+
+type respSpeaker struct{ requests }
+
+// Response implements loadgen.Codec. Answers are +status, -error, or $length and that many bytes; length -1: no
+// such key.
+func (s *respSpeaker) Response(r *bufio.Reader) (int, error) {
+	line, err := r.ReadSlice('\n')
+	if err != nil {
+		return loadgen.NoResponse, err
+	}
+	line = bytes.TrimSuffix(line, []byte("\r\n"))
+	if len(line) == 0 {
+		return loadgen.NoResponse, fmt.Errorf("an empty line is no answer")
+	}
+	switch line[0] {
+	case '+':
+		return loadgen.StatusOK, nil
+	case '-':
+		return http.StatusServiceUnavailable, nil
+	case '$':
+		length, err := strconv.Atoi(string(line[1:]))
+		if err != nil || length < -1 {
+			return loadgen.NoResponse, fmt.Errorf("%q is no length", line)
+		}
+		if length == -1 {
+			return http.StatusNotFound, nil
+		}
+		_, err = r.Discard(length + len("\r\n"))
+		return loadgen.StatusOK, err
+	}
+	return loadgen.NoResponse, fmt.Errorf("%q is no answer", line)
+}

@@ -1,0 +1,51 @@
+package main
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"os"
+	"os/exec"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"pipelinedht/tests/harness"
+)
+
+// command returns a command of a program for the node at. It is killed when ctx ends.
+func command(ctx context.Context, program string, at *harness.Node, args ...string) *exec.Cmd {
+	cmd := exec.CommandContext(ctx, cmp.Or(program, harness.Program()), append(args, "--addr", at.Address())...)
+	cmd.Env = slices.DeleteFunc(os.Environ(), func(v string) bool { return strings.HasPrefix(v, "DHT_") })
+	return cmd
+}
+
+// outcome is what a command has printed and cost.
+type outcome struct {
+	printed amount
+	cpu     time.Duration
+}
+
+// dht runs a command, which has to succeed within the timeout.
+func (s *sized) dht(program string, at *harness.Node, args ...string) outcome {
+	s.Helper()
+	ctx, cancel := context.WithTimeout(s.ctx, s.timeout)
+	defer cancel()
+	var printed atomic.Int64
+	var stderr bytes.Buffer
+	cmd := command(ctx, program, at, args...)
+	cmd.Stdout, cmd.Stderr = counter{&printed}, &stderr
+	if err := cmd.Run(); err != nil {
+		s.Fatalf("dht %s: %v\n%s", strings.Join(args, " "), cmp.Or(ctx.Err(), err), &stderr)
+	}
+	return outcome{amount(printed.Load()), cmd.ProcessState.UserTime() + cmd.ProcessState.SystemTime()}
+}
+
+// counter is a writer that only counts.
+type counter struct{ bytes *atomic.Int64 }
+
+func (c counter) Write(p []byte) (int, error) {
+	c.bytes.Add(int64(len(p)))
+	return len(p), nil
+}

@@ -1,0 +1,111 @@
+package main
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"pipelinedht/tests/harness"
+)
+
+// cpuTime returns the user and system time that the servers have used so far.
+func (b *bench) cpuTime(all []server) (total time.Duration) {
+	b.Helper()
+	for _, s := range all {
+		// This is the clock of clock_getcpuclockid(3). /proc has only hundredths of a second.
+		var used unix.Timespec
+		b.must(unix.ClockGettime(^int32(s.pid)<<3|2, &used))
+		total += time.Duration(used.Nano())
+	}
+	return total
+}
+
+// memory returns the bytes of memory that the servers have in use.
+func (b *bench) memory(all []server) (total int64) {
+	b.Helper()
+	for _, s := range all {
+		pages, err := strconv.Atoi(strings.Fields(b.proc(s, "statm"))[1])
+		b.must(err)
+		total += int64(pages) * int64(os.Getpagesize())
+	}
+	return total
+}
+
+func (b *bench) proc(s server, file string) string {
+	b.Helper()
+	text, err := os.ReadFile(fmt.Sprintf("/proc/%d/%s", s.pid, file))
+	b.must(err)
+	return string(text)
+}
+
+// diskInUse returns the size of the files in a directory, with those of a WAL apart.
+func (b *bench) diskInUse(dir string) (files, wal amount) {
+	b.Helper()
+	b.must(filepath.Walk(dir, func(path string, info os.FileInfo, err error) error {
+		switch {
+		case os.IsNotExist(err): // a compaction has just deleted it
+			return nil
+		case err != nil || info.IsDir():
+		case filepath.Ext(path) == ".log":
+			wal += amount(info.Size())
+		default:
+			files += amount(info.Size())
+		}
+		return err
+	}))
+	return files, wal
+}
+
+func (b *bench) openFiles(s server) float64 {
+	b.Helper()
+	open, err := os.ReadDir(fmt.Sprintf("/proc/%d/fd", s.pid))
+	b.must(err)
+	return float64(len(open))
+}
+
+// spent is what something has cost.
+type spent struct {
+	seconds float64
+	cpu     []float64 // in seconds, by node
+}
+
+// spend returns what nodes use while f runs.
+func (b *bench) spend(nodes []*harness.Node, f func()) spent {
+	b.Helper()
+	s := spent{cpu: make([]float64, len(nodes))}
+	add := func(sign float64) {
+		for i, node := range servers(nodes...) {
+			s.cpu[i] += sign * b.cpuTime([]server{node}).Seconds()
+		}
+	}
+	add(-1)
+	begun := time.Now()
+	f()
+	s.seconds = time.Since(begun).Seconds()
+	add(1)
+	return s
+}
+
+func (s spent) total() (sum float64) {
+	for _, cpu := range s.cpu {
+		sum += cpu
+	}
+	return sum
+}
+
+// beyond returns the CPU seconds of all nodes without what they use when they are idle.
+func (s spent) beyond(idle spent) float64 { return s.total() - idle.total()*s.seconds/idle.seconds }
+
+// idleCPU returns the CPU time of all nodes together, in percent of a core.
+func (b *bench) idleCPU(nodes []*harness.Node) float64 {
+	b.Helper()
+	<-time.After(b.idle / 4) // until what went before has no more consequences
+	before := b.cpuTime(servers(nodes...))
+	<-time.After(b.idle)
+	return 100 * (b.cpuTime(servers(nodes...)) - before).Seconds() / b.idle.Seconds()
+}
