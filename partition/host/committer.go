@@ -4,9 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"iter"
 	"runtime"
-	"sync"
 	"sync/atomic"
 	"time"
 
@@ -14,7 +12,6 @@ import (
 	"pipelinedht/partition/health"
 	"pipelinedht/partition/replica"
 	"pipelinedht/partition/storage"
-	"pipelinedht/partition/wire"
 )
 
 // committer stores what the core writes. It combines many small writes into few large ones.
@@ -266,148 +263,4 @@ func (c *committer) slotFor(id partition.ID, state *copyState) (storage.Slot, er
 	}
 	state.slot.Store(uint64(slot))
 	return slot, nil
-}
-
-// passOn gives the core's output to the parts that do the work. Nothing here waits. It is called under the
-// core's lock, so the queues have the core's order.
-func (h *Host) passOn(ready replica.Ready) {
-	// These are beacons and grants. A late one costs a lease, and sender.run may be busy with large values.
-	h.sender.send(ready.Control)
-	for _, job := range ready.Jobs {
-		if job.Kind == replica.JobRescue {
-			h.rescuer.jobs.push(job)
-		} else {
-			h.transfers.add(job)
-		}
-	}
-	if len(ready.Changes) > 0 {
-		h.changes.push(ready.Changes)
-	}
-	if len(ready.Dropped) > 0 {
-		h.drops.push(ready.Dropped)
-	}
-	if ready.Messages {
-		wake(h.sender.woken)
-	}
-	if ready.Writes {
-		wake(h.committer.woken)
-	}
-}
-
-// sender sends the core's messages to other copies. It does not wait for the committer. So entries reach the
-// backups while this node still stores the entries before them. With an fsync of 10 ms, this lets 64 clients
-// write a third more.
-type sender struct {
-	core   *lockedCore
-	net    Net
-	totals *totals
-	woken  chan struct{} // the core has messages
-}
-
-// run sends the messages for which run was woken.
-func (s *sender) run(ctx context.Context) {
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-s.woken:
-		}
-		runtime.Gosched() // as in committer.run
-		messages := s.core.messages()
-		s.totals.countEntries(messages)
-		s.send(messages)
-	}
-}
-
-// send sends messages to other nodes, each message alone, because Net writes many with one system call. A
-// message that Net does not accept is lost, as on a broken connection. The protocol repeats what matters.
-func (s *sender) send(messages []replica.Outbound) {
-	var body [][]byte
-	for i, m := range messages {
-		// A large value goes to all its copies in one message, which is encoded once.
-		if i == 0 || m.Message != messages[i-1].Message {
-			body = replica.EncodeMessage(m.Message)
-		}
-		lane := m.Lane
-		if wire.Length(body) > lane.MaxBody() {
-			lane = partition.Bulk // entries never get here: the core keeps them small enough for their lane
-		}
-		s.net.Send(m.To, lane, body...)
-	}
-}
-
-// wake says on a channel with room for one signal that there is work. One signal is enough, because the
-// receiver does all the work that waits.
-func wake(woken chan struct{}) {
-	select {
-	case woken <- struct{}{}:
-	default: // there is a signal already
-	}
-}
-
-// queue is a first-in first-out queue. It has no limit of its own, because the core's limits bound its
-// content. push never waits, so it may be called under lockedCore.mu.
-type queue[T any] struct {
-	mu     sync.Mutex
-	items  []T
-	filled chan struct{} // see wake
-}
-
-func newQueue[T any]() *queue[T] { return &queue[T]{filled: make(chan struct{}, 1)} }
-
-// push adds an item at the end.
-func (q *queue[T]) push(item T) {
-	q.mu.Lock()
-	q.items = append(q.items, item)
-	q.mu.Unlock()
-	wake(q.filled)
-}
-
-// all yields the items, and waits for more, until ctx ends.
-func (q *queue[T]) all(ctx context.Context) iter.Seq[T] {
-	return func(yield func(T) bool) {
-		for ctx.Err() == nil {
-			if item, ok := q.take(); !ok {
-				select {
-				case <-q.filled:
-				case <-ctx.Done():
-				}
-			} else if !yield(item) {
-				return
-			}
-		}
-	}
-}
-
-// take takes the first item, if there is one.
-func (q *queue[T]) take() (item T, ok bool) {
-	q.mu.Lock()
-	defer q.mu.Unlock()
-	if len(q.items) == 0 {
-		return item, false
-	}
-	item = q.items[0]
-	clear(q.items[:1]) // so that the item can be freed
-	if q.items = q.items[1:]; len(q.items) > 0 {
-		wake(q.filled) // another goroutine may wait
-	}
-	return item, true
-}
-
-// len returns how many items wait.
-func (q *queue[T]) len() int {
-	q.mu.Lock()
-	defer q.mu.Unlock()
-	return len(q.items)
-}
-
-// countEntries counts the entries that go to other copies.
-func (t *totals) countEntries(messages []replica.Outbound) {
-	for _, m := range messages {
-		if batch, ok := m.Message.(*replica.AppendBatch); ok {
-			for _, a := range batch.Appends {
-				t.entriesSent.Add(int64(len(a.Entries)))
-			}
-		}
-	}
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math/rand/v2"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -14,57 +15,6 @@ import (
 
 	"pipelinedht/partition"
 )
-
-// disk is a file system with slow syncs, which may fail.
-type disk struct {
-	vfs.FS
-	delay  atomic.Int64 // of a sync, in nanoseconds
-	broken atomic.Bool  // syncs fail
-}
-
-func newDisk(delay time.Duration) *disk {
-	d := &disk{FS: vfs.NewMem()}
-	d.delay.Store(int64(delay))
-	return d
-}
-
-func (d *disk) Create(name string, c vfs.DiskWriteCategory) (vfs.File, error) {
-	f, err := d.FS.Create(name, c)
-	return diskFile{f, d}, err
-}
-
-func (d *disk) ReuseForWrite(old, name string, c vfs.DiskWriteCategory) (vfs.File, error) {
-	f, err := d.FS.ReuseForWrite(old, name, c)
-	return diskFile{f, d}, err
-}
-
-type diskFile struct {
-	vfs.File
-	disk *disk
-}
-
-var errBroken = errors.New("input/output error")
-
-func (f diskFile) wait() error {
-	time.Sleep(time.Duration(f.disk.delay.Load()))
-	if f.disk.broken.Load() {
-		return errBroken
-	}
-	return nil
-}
-
-func (f diskFile) Sync() error     { return errors.Join(f.File.Sync(), f.wait()) }
-func (f diskFile) SyncData() error { return errors.Join(f.File.SyncData(), f.wait()) }
-
-func (f diskFile) SyncTo(n int64) (bool, error) {
-	full, err := f.File.SyncTo(n)
-	return full, errors.Join(err, f.wait())
-}
-
-func write(h *Host, key string) error {
-	_, _, err := h.Write(context.Background(), partition.Op{Kind: partition.OpPut, Key: []byte(key), Value: []byte("v")})
-	return err
-}
 
 func TestWritesThatWaitShareAnFsync(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
@@ -166,59 +116,55 @@ func TestTheStatusHasTheLongestBatch(t *testing.T) {
 	})
 }
 
-func TestCloseTellsThoseWhoWait(t *testing.T) {
+func TestLongAWriteStallIsNoDiskThatHangs(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		d := newDisk(0)
-		h, closeAll := openOn(t, d, nil)
-		if err := write(h, "first"); err != nil {
-			t.Fatal(err)
+		d := &slowCompactions{FS: vfs.NewMem()}
+		h, closeAll := openOn(t, d, func(c *Config) { c.Timeout = time.Hour })
+		defer closeAll()
+		d.delay.Store(int64(200 * time.Millisecond))
+		defer d.delay.Store(0)
+		random, debt := rand.NewChaCha8([32]byte{}), 0.0
+		for i := range 2000 {
+			op := partition.Op{Kind: partition.OpPut, Key: []byte{byte(i), 1}, Value: make([]byte, 50_000)}
+			random.Read(op.Value)
+			began := time.Now()
+			if _, _, err := h.Write(context.Background(), op); err != nil {
+				t.Fatal(err)
+			}
+			if time.Since(began) > hangTicks*tickEvery {
+				if debt < tolerableDebt {
+					t.Errorf("before the stall the debt was only %.2f", debt)
+				}
+				return
+			}
+			debt = h.cfg.Store.CompactionDebt()
 		}
-		d.delay.Store(int64(time.Second))
-		var wg sync.WaitGroup
-		wg.Go(func() { wantOnly(t, write(h, "key"), partition.ErrUnknown) })
-		time.Sleep(100 * time.Millisecond)
-		closeAll()
-		wg.Wait()
-		wantOnly(t, write(h, "key"), partition.ErrUnavailable)
+		t.Error("no write has stalled for long")
 	})
 }
 
-func TestAFullPartitionTurnsWritesAwayAndRecovers(t *testing.T) {
+func TestACopyThatIsKeptStaysInTheStoreWhenItsPlaceIsGone(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		const size = maxPartitionBytes / 4 // with its key a little more, so three fit
-		d := newDisk(0)
-		h, closeAll := openOn(t, d, nil)
-		defer closeAll()
-		if err := write(h, "first"); err != nil {
-			t.Fatal(err)
+		w := newWorld(t, 4, 1, 1, 2)
+		defer w.close()
+		kept := func(p partition.ID) bool { return p%2 == 0 }
+		w.stop(w.node(1))
+		w.edit = func(c *Config) { c.Keep = kept }
+		w.start(1, newDiskInMemory(), 2)
+		for i := range 40 {
+			w.put(1, fmt.Sprint("key", i), "v")
 		}
-		d.delay.Store(int64(5 * time.Second))
-		var wg sync.WaitGroup
-		var refused, unknown atomic.Int32
-		for i := range 5 {
-			wg.Go(func() {
-				op := partition.Op{Kind: partition.OpPut, Key: fmt.Append(nil, "key", i), Value: make([]byte, size)}
-				switch _, _, err := h.Write(t.Context(), op); {
-				case errors.Is(err, partition.ErrUnknown):
-					unknown.Add(1)
-				case errors.Is(err, partition.ErrUnavailable):
-					refused.Add(1)
-				default:
-					t.Errorf("key%d: %v", i, err)
-				}
-			})
+		w.shared.place(func(int) []id { return []id{2} })
+		w.waitUntilPlaced(10 * time.Second)
+		w.wait(10*time.Second, "copies are dropped", func() bool { return len(w.copies(1)) == 2 })
+		for p := range w.copies(1) {
+			if !kept(p) || len(w.records(1, p)) == 0 {
+				t.Errorf("kept partition %d with %d keys", p, len(w.records(1, p)))
+			}
 		}
-		wg.Wait()
-		if unknown.Load() != 3 || refused.Load() != 2 {
-			t.Errorf("%d accepted, %d refused; want 3, 2", unknown.Load(), refused.Load())
-		}
-		d.delay.Store(0)
-		time.Sleep(10 * time.Second)
-		if err := write(h, "later"); err != nil {
-			t.Error(err)
-		}
-		if s := h.Status(); s.Waiting != 0 || s.WaitingBytes != 0 {
-			t.Errorf("%d operations of %d bytes still wait", s.Waiting, s.WaitingBytes)
-		}
+		// A place given anew begins with an empty copy, not with the kept one.
+		w.shared.place(func(int) []id { return []id{2, 1} })
+		w.waitUntilPlaced(10 * time.Second)
+		w.waitUntilEqual(1, 2)
 	})
 }

@@ -3,7 +3,6 @@ package host
 import (
 	"context"
 	"fmt"
-	"log/slog"
 	"runtime"
 	"sync"
 	"sync/atomic"
@@ -15,7 +14,6 @@ import (
 	"pipelinedht/partition/health"
 	"pipelinedht/partition/replica"
 	"pipelinedht/partition/router"
-	"pipelinedht/partition/storage"
 )
 
 // Host runs one node's copies in one cluster. Its methods may be called from any goroutine.
@@ -110,22 +108,6 @@ func (h *Host) start() {
 	}
 }
 
-// every returns a function that calls f until ctx ends, with a pause before each call.
-func every(pause time.Duration, f func(context.Context)) func(context.Context) {
-	return func(ctx context.Context) {
-		ticker := time.NewTicker(pause)
-		defer ticker.Stop()
-		for {
-			select {
-			case <-ticker.C:
-				f(ctx)
-			case <-ctx.Done():
-				return
-			}
-		}
-	}
-}
-
 // Close stops the Host and waits for its goroutines. Writes that were accepted and still wait end with
 // partition.ErrUnknown, all other waiting operations with partition.ErrUnavailable. The caller closes Store
 // afterwards, when Net is closed and every Get, Write and Keys has returned.
@@ -171,70 +153,6 @@ func (h *Host) tick(context.Context) {
 	}
 }
 
-// watchMap adopts every map that the cluster publishes.
-func (h *Host) watchMap(ctx context.Context) {
-	var seen partition.Version
-	isNew := func(m *partition.Map) bool { return m.Version > seen }
-	for m, err := h.cfg.Cluster.WaitFor(ctx, isNew); err == nil; m, err = h.cfg.Cluster.WaitFor(ctx, isNew) {
-		seen = m.Version
-		h.adoptMap()
-	}
-}
-
-// adoptMap gives the cluster's map to the core, unless it has that one or a newer one, and then to the
-// router. Operations use the map before anything else reacts to it.
-func (h *Host) adoptMap() {
-	m := h.cfg.Cluster.Map()
-	if m == nil {
-		return
-	}
-	h.core.do(func(core *replica.Node, now health.Instant) {
-		old := h.Routes()
-		if old.Map == nil {
-			h.begin(len(m.Table))
-			h.core.waiters.inPartition = make([]int64, len(m.Table))
-		} else if m.Version <= old.Version {
-			return
-		}
-		core.SetMap(m, now)
-		h.core.watched.endOld(m)
-		h.totals.countTakenOver(h.cfg.Self, old.Map, m)
-		// A node that has left the map still routes operations. It is not a primary any more, but operations
-		// that it accepted before may still be open.
-		self, ok := m.Peer(h.cfg.Self)
-		h.Adopt(m, old.Up || ok && self.Incarnation == h.cfg.Incarnation)
-	})
-}
-
-// proposeChanges proposes the changes of the map that the core wants, one list of changes after the other. It
-// tells the core when the outcome is known. If it cannot learn the outcome, it proposes the same changes
-// again. That is safe, because a change counts only at the epoch that it names. So the second proposal does
-// nothing if the first one was applied. When the outcome of the second is known, the outcome of the first is
-// known, too.
-func (h *Host) proposeChanges(ctx context.Context) {
-	for changes := range h.changes.all(ctx) {
-		var pause router.Backoff
-		for err := h.cfg.Cluster.ChangeCopies(ctx, changes); err != nil; err = h.cfg.Cluster.ChangeCopies(ctx, changes) {
-			if ctx.Err() != nil {
-				return
-			}
-			h.cfg.Logger.Warn("cannot propose changes of in-sync sets: trying again", "partitions", len(changes), "error", err)
-			pause.Wait(ctx, nil)
-		}
-		h.adoptMap()
-		h.core.do(func(core *replica.Node, now health.Instant) { core.Resolved(now) })
-	}
-}
-
-// closeStamp closes stamps in the map, and adopts the new map.
-func (h *Host) closeStamp(ctx context.Context, s partition.Stamp) error {
-	err := h.cfg.Cluster.CloseStamp(ctx, s)
-	if err == nil {
-		h.adoptMap()
-	}
-	return err
-}
-
 // Withdraw gives up this node's roles before it stops. Other copies become primary, and this node's copies
 // leave the in-sync sets, so that no operation has to wait for this node. It returns when it can do no more,
 // or with ctx's error. The Host still serves.
@@ -263,101 +181,28 @@ func (h *Host) SetFull(full bool) {
 // far as this node knows.
 func (h *Host) TimeAhead() int64 { return h.time.ahead() }
 
-// DefaultTimeout is the value of Config.Timeout if none is given.
-const DefaultTimeout = 10 * time.Second
-
-// Net carries messages and requests to other nodes. Outside tests it is a *transport.Transport. Messages on
-// one lane arrive in the order sent. The caller must not change a body after the call.
-type Net interface {
-	// Send sends a one-way message and never waits. False: the message is surely lost, because too many
-	// others wait already. The protocol repeats what matters. The parts of the body arrive as one. The caller
-	// must not change them any more.
-	Send(to partition.NodeID, lane partition.Lane, body ...[]byte) bool
-	router.Net
-}
-
-// Cluster is the map in this node's Raft log. Outside tests it is a *fsm.Raft.
-type Cluster interface {
-	// Map returns the latest map, nil if there is none yet.
-	Map() *partition.Map
-	// WaitFor returns the first map that is as wanted. It begins with the present one. It fails when ctx or
-	// the Cluster has ended.
-	WaitFor(ctx context.Context, wanted func(*partition.Map) bool) (*partition.Map, error)
-	// ChangeCopies proposes changes and returns nil when their outcome is known. Map then includes the
-	// changes that were applied. The others will never be applied.
-	ChangeCopies(ctx context.Context, changes []partition.Change) error
-	// CloseStamp closes the stamps up to s in the map: see partition.Map.Stamp. Map then shows it.
-	CloseStamp(ctx context.Context, s partition.Stamp) error
-}
-
-// Config of a Host. Self, Incarnation, Generation, Store, Net, Cluster and Fatal are required.
-type Config struct {
-	Self        partition.NodeID
-	Incarnation partition.Incarnation
-	Generation  storage.Generation // the copies in Store that this Host runs
-	Store       *storage.Store
-	Net         Net
-	Cluster     Cluster
-
-	// Keep says which copies stay in the store when the map has no place for them on this node any more. A
-	// node that leaves keeps the copies of which it was primary. Nil: none stays. It is called from any
-	// goroutine.
-	Keep func(partition.ID) bool
-	// Admits says whether a chunk of so many bytes may be stored in a partition's replica. A refused chunk is
-	// dropped, like one that the network has lost. Nil: all may. It is called from any goroutine.
-	Admits func(m *partition.Map, p partition.ID, bytes int) bool
-	// Tombstones: while there are at most so many peers, every delete leaves a tombstone, and no tombstone is
-	// removed. A node that has left a cluster, and stands alone, needs the tombstones when it joins that
-	// cluster again.
-	Tombstones int
-	// WhyUnserved returns an error if no node can serve a partition until an operator does something, such as
-	// start a node. tried is how long an operation was already tried. With an error the operation fails at
-	// once and does not wait for Timeout. Nil: it may help to try again. It is called from any goroutine.
-	WhyUnserved func(p partition.ID, tried time.Duration) error
-	// Timeout limits every operation; its context may end it earlier. 0: DefaultTimeout.
-	Timeout time.Duration
-	// ReplyBytes is the memory for large values on their way to other nodes, and for large values that are
-	// renewed. One value is always accepted, however large it is. 0: 64 MiB.
-	ReplyBytes int64
-	// BackgroundRate caps the bytes a second that this node reads for transfers and backups and takes in for
-	// restores, all together. Transfers that writes wait for do not count. 0: no cap.
-	BackgroundRate int
-
-	// Fatal is called once, from a goroutine of the Host, when the store has failed or hangs. Nothing is
-	// acknowledged after that. The process should end.
-	Fatal func(error)
-	// MonotonicClock reads a clock that goes on while the process is stopped or the machine sleeps. Nil:
-	// CLOCK_BOOTTIME.
-	MonotonicClock func() time.Duration
-	// TrustedWallClock reads the machine's time of day. On two machines it may differ by minutes. Nil: time.Now.
-	TrustedWallClock func() time.Time
-	// RawWallClock reads the time of day as the machine says it, right or wrong. Each request reads it, so it must be
-	// cheap. Nil: time.Now.
-	RawWallClock func() time.Time
-	Logger       *slog.Logger // nil: slog.Default()
-}
-
-func (c Config) withDefaults() Config {
-	if c.Timeout == 0 {
-		c.Timeout = DefaultTimeout
+// passOn gives the core's output to the parts that do the work. Nothing here waits. It is called under the
+// core's lock, so the queues have the core's order.
+func (h *Host) passOn(ready replica.Ready) {
+	// These are beacons and grants. A late one costs a lease, and sender.run may be busy with large values.
+	h.sender.send(ready.Control)
+	for _, job := range ready.Jobs {
+		if job.Kind == replica.JobRescue {
+			h.rescuer.jobs.push(job)
+		} else {
+			h.transfers.add(job)
+		}
 	}
-	if c.ReplyBytes == 0 {
-		c.ReplyBytes = 64 << 20
+	if len(ready.Changes) > 0 {
+		h.changes.push(ready.Changes)
 	}
-	if c.WhyUnserved == nil {
-		c.WhyUnserved = func(partition.ID, time.Duration) error { return nil }
+	if len(ready.Dropped) > 0 {
+		h.drops.push(ready.Dropped)
 	}
-	if c.MonotonicClock == nil {
-		c.MonotonicClock = BootTime
+	if ready.Messages {
+		wake(h.sender.woken)
 	}
-	if c.TrustedWallClock == nil {
-		c.TrustedWallClock = time.Now
+	if ready.Writes {
+		wake(h.committer.woken)
 	}
-	if c.RawWallClock == nil {
-		c.RawWallClock = time.Now
-	}
-	if c.Logger == nil {
-		c.Logger = slog.Default()
-	}
-	return c
 }

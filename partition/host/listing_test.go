@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
 	"runtime"
 	"slices"
 	"strings"
@@ -14,7 +13,6 @@ import (
 	"time"
 
 	"pipelinedht/partition"
-	"pipelinedht/partition/rpc"
 )
 
 // list returns the keys of which a node is primary.
@@ -156,76 +154,6 @@ func TestAKeyWhoseDeleteIsUnderWayIsNotLeftOutOfAListing(t *testing.T) {
 			t.Errorf("listed %v without %q", page.Items, key)
 		}
 		w.isolate(primary, false)
-	})
-}
-
-// snapshot returns what a node reads of partition 0. It calls meanwhile after the first piece.
-func (w *world) snapshot(through id, meanwhile func()) (map[string]string, error) {
-	got := make(map[string]string)
-	reserved := 0
-	reserve := func(bytes int) (func(), error) {
-		reserved = bytes
-		return func() { reserved = 0 }, nil
-	}
-	pieces := 0
-	err := w.node(through).Snapshot(context.Background(), 0, reserve, func(page partition.Page) error {
-		for _, item := range page.Items {
-			if size := len(item.Record.Value); size > rpc.SnapshotPageBytes && size != reserved {
-				w.t.Errorf("a value of %d bytes comes, and memory for %d was asked for", size, reserved)
-			}
-			got[string(item.Key)] = string(item.Record.Value)
-		}
-		if pieces++; pieces == 1 {
-			meanwhile()
-		}
-		return nil
-	})
-	return got, err
-}
-
-func TestASnapshotShowsAPartitionAtOneMoment(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, 1, 2, 1, 2)
-		defer w.close()
-		w.shared.place(func(int) []id { return []id{1, 2} })
-		w.waitUntilPlaced(10 * time.Second)
-		if got, err := w.snapshot(2, func() {}); err != nil || len(got) != 0 {
-			t.Errorf("of an empty partition: got %d keys, %v", len(got), err)
-		}
-		want := map[string]string{"large": strings.Repeat("l", 5*rpc.SnapshotPageBytes), "zero": ""}
-		for i := range 200 {
-			want[fmt.Sprint("key", i)] = strings.Repeat("v", 1000)
-		}
-		for key, value := range want {
-			w.put(1, key, value)
-		}
-		w.put(1, "deleted", "v")
-		w.del(1, "deleted")
-		for through := id(1); through <= 2; through++ {
-			got, err := w.snapshot(through, func() {
-				for key := range want {
-					w.put(1, key, "later")
-				}
-				w.put(1, "new", "v")
-			})
-			if err != nil || !maps.Equal(got, want) {
-				t.Errorf("through node %d: got %d keys, %v, want %d as they were", through, len(got), err, len(want))
-			}
-			for key, value := range want {
-				w.put(1, key, value)
-			}
-			w.del(1, "new")
-		}
-		got, err := w.snapshot(2, func() {
-			w.shared.place(func(int) []id { return []id{2, 1} })
-			w.waitUntilPlaced(10 * time.Second)
-		})
-		if !errors.Is(err, partition.ErrUnavailable) || len(got) == len(want) {
-			t.Errorf("with another primary: got %d keys, %v, want an error", len(got), err)
-		}
-		if _, err := w.snapshot(1, func() { time.Sleep(2 * viewIdle) }); !errors.Is(err, partition.ErrUnavailable) {
-			t.Errorf("of a reader who pauses for too long: got %v", err)
-		}
 	})
 }
 

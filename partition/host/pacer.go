@@ -202,14 +202,3 @@ func (b *leakyBucket) add(bytes int, now time.Time) {
 	}
 	b.paidAt = b.paidAt.Add(time.Duration(float64(bytes) / b.rate * float64(time.Second)))
 }
-
-// sleep returns after d, or when ctx ends.
-func sleep(ctx context.Context, d time.Duration) {
-	if d <= 0 {
-		return
-	}
-	select {
-	case <-time.After(d):
-	case <-ctx.Done():
-	}
-}

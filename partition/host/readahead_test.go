@@ -2,7 +2,6 @@ package host
 
 import (
 	"fmt"
-	"log/slog"
 	"math/rand/v2"
 	"slices"
 	"strings"
@@ -10,63 +9,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/cockroachdb/pebble/v2/vfs"
-
 	"pipelinedht/partition"
-	"pipelinedht/partition/storage"
-	"pipelinedht/partition/storage/storagetest"
 )
-
-type meteredDisk struct{ storagetest.CountingFS }
-
-// cost returns how many bytes f reads.
-func (d *meteredDisk) cost(f func()) int {
-	synctest.Wait() // for compactions
-	before := d.BytesRead.Load()
-	f()
-	return int(d.BytesRead.Load() - before)
-}
-
-// meteredNode starts a lone node whose block cache is small beside its data.
-func meteredNode(t *testing.T, partitions int) (*world, *meteredDisk) {
-	disk := &meteredDisk{storagetest.CountingFS{FS: vfs.NewMem()}}
-	w := &world{t: t, shared: newSharedMap(partitions, 1, 1), net: newNetwork(7), nodes: make(map[id]*node)}
-	w.edit = func(c *Config) {
-		err := c.Store.Close()
-		if err == nil {
-			c.Store, err = storage.Open(storage.Options{Dir: "data", FS: disk, Memory: 3 << 20, Logger: slog.New(slog.DiscardHandler)})
-		}
-		if err != nil {
-			t.Fatal(err)
-		}
-	}
-	w.start(1, nil, 1)
-	return w, disk
-}
-
-// randomBytes returns bytes that do not compress.
-func randomBytes(seed, size int) []byte {
-	b := make([]byte, size)
-	rand.NewChaCha8([32]byte{byte(seed), byte(seed >> 8), byte(seed >> 16)}).Read(b)
-	return b
-}
-
-// writeAll carries out n operations through node 1, in batches.
-func (w *world) writeAll(n int, op func(i int) partition.Op) {
-	w.t.Helper()
-	var requests []*partition.Request
-	for i := range n {
-		requests = append(requests, &partition.Request{Op: op(i)})
-	}
-	for batch := range slices.Chunk(requests, 256) {
-		w.node(1).Batch(w.t.Context(), batch)
-		for _, q := range batch {
-			if q.Err != nil {
-				w.t.Fatalf("write %q: %v", q.Op.Key, q.Err)
-			}
-		}
-	}
-}
 
 // page returns a page through node 1.
 func (w *world) page(l partition.Listing) partition.Page {
@@ -236,31 +180,6 @@ func TestAPageOfKeysReadsNoValues(t *testing.T) {
 		})
 		if read := disk.cost(func() { w.page(partition.Listing{Limit: 10, Bytes: 1 << 20}) }); read > partitions*size/4 {
 			t.Errorf("a page of 10 keys read %d bytes", read)
-		}
-	})
-}
-
-func TestExpiriesOfDeletedValuesAreNotWalked(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		const sessions = 800
-		w, disk := meteredNode(t, 1)
-		defer w.close()
-		session := func(i int) []byte { return randomBytes(i, 2000) }
-		w.writeAll(sessions, func(i int) partition.Op {
-			return partition.Op{Kind: partition.OpPut, Key: session(i), Value: []byte("v"), TTL: time.Hour}
-		})
-		view := w.node(1).cfg.Store.View(w.node(1).slot(0)) // so that no compaction drops the deleted entries
-		defer view.Close()
-		w.writeAll(sessions, func(i int) partition.Op { return partition.Op{Kind: partition.OpDelete, Key: session(i)} })
-		time.Sleep(10 * time.Second) // for the compactions that the deletes cause
-		read := disk.cost(func() {
-			for range 5 {
-				w.putFor(1, "lock", "v", time.Second)
-				time.Sleep(2 * time.Second)
-			}
-		})
-		if read > sessions*2000/4 {
-			t.Errorf("five expiries read %d bytes", read)
 		}
 	})
 }

@@ -7,6 +7,7 @@ import (
 
 	"pipelinedht/partition"
 	"pipelinedht/partition/health"
+	"pipelinedht/partition/replica"
 )
 
 // Status says what this node's copies do, for operators. It has nothing that the map already says.
@@ -95,4 +96,15 @@ func (t *totals) countTick(now health.Instant) {
 		t.longestStall.Store(t.pauses.Longest().Milliseconds())
 	}
 	t.lastTick = now
+}
+
+// countEntries counts the entries that go to other copies.
+func (t *totals) countEntries(messages []replica.Outbound) {
+	for _, m := range messages {
+		if batch, ok := m.Message.(*replica.AppendBatch); ok {
+			for _, a := range batch.Appends {
+				t.entriesSent.Add(int64(len(a.Entries)))
+			}
+		}
+	}
 }

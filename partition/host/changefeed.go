@@ -1,15 +1,11 @@
 package host
 
 import (
-	"bytes"
 	"context"
-	"fmt"
-	"math/rand/v2"
 	"slices"
 	"time"
 
 	"pipelinedht/partition"
-	"pipelinedht/partition/merge"
 	"pipelinedht/partition/replica"
 	"pipelinedht/partition/router"
 	"pipelinedht/partition/rpc"
@@ -90,163 +86,6 @@ func (ps *polls) answer(by rpc.Caller, at *router.Routes, q *rpc.Poll) error {
 // hasNews reports whether the poll can be answered now.
 func hasNews(q *rpc.Poll) bool {
 	return slices.ContainsFunc(q.Parts, func(p rpc.Part) bool { return p.State != rpc.Complete || len(p.Changes) > 0 })
-}
-
-// standing is how far a partition's log goes, for a poll.
-type standing struct {
-	log    partition.Position
-	closed partition.Stamp
-	upto   partition.Seq // up to here no key with the poll's prefix has changed since the last reading
-	err    error
-}
-
-// standings returns the present state of all partitions of a poll. If the poll waits, w learns of all later
-// changes. Both happen under one lock, so no change is missed.
-func (ps *polls) standings(at *router.Routes, q *rpc.Poll, w *pollWaiter) ([]standing, error) {
-	core, all := ps.primary.core, make([]standing, len(q.Parts))
-	now := core.clock()
-	err := core.look(func(node *replica.Node) error {
-		for i := range q.Parts {
-			s, p := &all[i], q.Parts[i].Partition
-			if w != nil {
-				s.err = core.watchLocked(p, at.Table[p].Term, ps)
-			}
-			if s.err == nil {
-				s.log, s.closed, s.err = node.Closed(p, at.Table[p].Term, now)
-			}
-			if w != nil && !w.all {
-				s.upto = s.log.Commit
-				if first, ok := w.changed[p]; ok {
-					s.upto = first - 1
-				}
-			}
-		}
-		if w != nil {
-			w.changed, w.all, w.rests = nil, false, false
-		}
-		return nil
-	})
-	return all, err
-}
-
-// readChanges reads what has changed since the positions of the parts, and moves the positions forward. w is
-// nil if the poll does not wait.
-func (ps *polls) readChanges(by rpc.Caller, at *router.Routes, q *rpc.Poll, w *pollWaiter) {
-	standings, ended := ps.standings(at, q, w)
-	q.Closed = ^partition.Stamp(0)
-	first, size := rand.IntN(len(q.Parts)), 0 // at random, or the last ones would never get a turn
-	for i := range q.Parts {
-		i = (first + i) % len(q.Parts)
-		part, s := &q.Parts[i], &standings[i]
-		switch {
-		case ended != nil || s.err != nil:
-			part.State = rpc.Refused
-		case size >= q.Bytes:
-			part.State = rpc.Partial
-		default:
-			size += ps.readPart(by, at, q, part, s, q.Bytes-size)
-		}
-		if part.State == rpc.Complete || part.State == rpc.Truncated {
-			q.Closed = min(q.Closed, s.closed)
-		}
-	}
-}
-
-// readPart does this for one partition. It returns how many bytes it has read, little more than limit.
-func (ps *polls) readPart(
-	by rpc.Caller, at *router.Routes, q *rpc.Poll, part *rpc.Part, s *standing, limit int,
-) (size int) {
-	if quiet, ok := s.log.IDAt(s.upto); ok && s.upto > part.At.Entry.Seq {
-		part.MoveTo(quiet)
-	}
-	end, _ := s.log.IDAt(s.log.Commit)
-	switch part.At {
-	case rpc.Cursor{}:
-		part.MoveTo(end)
-		return 0
-	case rpc.Cursor{Kind: rpc.AfterEntry, Entry: end}:
-		return 0
-	}
-	keys, reaches, err := ps.changedKeys(at, part, &s.log, q.Prefix)
-	switch {
-	case err != nil:
-		part.State = rpc.Refused
-		return 0
-	case !reaches:
-		part.MoveTo(end)
-		part.State = rpc.Truncated
-		return 0
-	}
-	most := min(max(q.Bytes, smallListed), largestListed) // a larger value is read when the client gets it
-	for _, k := range keys {
-		if size >= limit {
-			part.State = rpc.Partial
-			return size
-		}
-		res, err := ps.primary.read(by, at, k.Key, most)
-		if err != nil {
-			part.State = rpc.Refused
-			return size
-		}
-		part.Changes = append(part.Changes, rpc.Change{Deleted: !res.Found, Listed: listedOf(k.Key, res.Record, res.TTL, most)})
-		part.MoveTo(k.ID)
-		size += len(k.Key) + len(part.Changes[len(part.Changes)-1].Record.Value) + merge.ItemBytes
-		if err := res.Close(); err != nil {
-			part.State = rpc.Refused
-			return size
-		}
-	}
-	part.MoveTo(end)
-	return size
-}
-
-// changedKeys returns the last log record of each key that has changed between the part's position and the
-// end of the committed entries, in their order. reaches: the log has all of them.
-func (ps *polls) changedKeys(
-	at *router.Routes, part *rpc.Part, log *partition.Position, prefix []byte,
-) (last []partition.LogRecord, reaches bool, err error) {
-	after := log.LogStart - 1
-	if part.At.Kind == rpc.AfterEntry {
-		after = part.At.Entry.Seq
-		if id, ok := log.IDAt(after); !ok || id != part.At.Entry {
-			return nil, false, nil
-		}
-	} else {
-		// A log that still has its first entry has all entries, unless the partition's data were given up
-		// before it.
-		reaches = log.LogStart == 1 && at.Table[part.Partition].LostAt() == 0
-	}
-	if log.Commit <= after { // there may be no copy in the store yet
-		return nil, reaches || part.At.Kind == rpc.AfterEntry, nil
-	}
-	var records []partition.LogRecord
-	newest := make(map[string]partition.Seq)
-	next := after + 1
-	slot := ps.primary.slot(part.Partition)
-	err = ps.primary.cfg.Store.Log(slot, after, func(rec partition.LogRecord) bool {
-		if rec.ID.Seq != next || next > log.Commit {
-			return false
-		}
-		next++
-		switch {
-		case part.At.Kind == rpc.AfterStamp && !rec.Import && rec.Stamp <= part.At.Stamp: // sent up to here
-			// After a rollback the client may have been sent later entries, which the log no longer has.
-			records, reaches = records[:0], rec.ID.Term >= partition.Term(at.Table[part.Partition].LostAt())
-		case !bytes.HasPrefix(rec.Key, prefix):
-		case rec.Kind != partition.EntryPut && !rec.Existed: // no change, for example a swept tombstone
-		default:
-			rec.Key = bytes.Clone(rec.Key)
-			records = append(records, rec)
-			newest[string(rec.Key)] = rec.ID.Seq
-		}
-		return true
-	})
-	ps.primary.retire(part.Partition, slot, err)
-	if err == nil && next <= log.Commit { // the log was cut, or the copy replaced, after Closed
-		err = fmt.Errorf("%w: the log of partition %d has changed", partition.ErrUnavailable, part.Partition)
-	}
-	last = slices.DeleteFunc(records, func(rec partition.LogRecord) bool { return newest[string(rec.Key)] != rec.ID.Seq })
-	return last, reaches || part.At.Kind == rpc.AfterEntry, err
 }
 
 // committed implements watcher. It looks up each beginning of the key that is as long as some poll's prefix.

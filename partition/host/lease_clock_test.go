@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"pipelinedht/partition"
+	"pipelinedht/partition/rpc"
 )
 
 // A virtual machine is paused while the others go on without it. Its clock does not say so, but the time of day
@@ -66,5 +67,22 @@ func TestAPausedPrimaryAnswersNothingOld(t *testing.T) {
 		}
 		w.isolate(1, false)
 		w.expect(1, key, "new")
+	})
+}
+
+// After a pause of the machine, a read may come before the next tick or message.
+func TestTheFirstReadAfterAPauseNoticesIt(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var paused atomic.Int64 // what only the time of day has counted
+		w := pair(t, func(c *Config) {
+			c.RawWallClock = func() time.Time { return time.Now().Add(time.Duration(paused.Load())) }
+		})
+		defer w.close()
+		w.isolate(1, true)
+		synctest.Wait()
+		paused.Store(int64(5 * time.Second))
+		q := &rpc.Read{Key: []byte("k"), MaxBytes: 100}
+		wantOnly(t, w.node(1).Execute(rpc.NewCaller(t.Context()), q), partition.ErrUnavailable)
+		q.Result.Close()
 	})
 }

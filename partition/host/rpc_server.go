@@ -3,17 +3,12 @@ package host
 import (
 	"context"
 	"errors"
-	"fmt"
 	"time"
 
-	"golang.org/x/sync/semaphore"
-
 	"pipelinedht/partition"
-	"pipelinedht/partition/health"
 	"pipelinedht/partition/replica"
 	"pipelinedht/partition/router"
 	"pipelinedht/partition/rpc"
-	"pipelinedht/partition/storage"
 )
 
 // Execute carries out a request for which this node is the primary. The request comes from this node or
@@ -97,46 +92,9 @@ func (h *Host) Serve(ctx context.Context, from partition.NodeID, body []byte) (r
 	return answerTo(q, err), nil
 }
 
-// replyMemory is the memory for large values on their way to other nodes, and for large values that are
-// renewed (Config.ReplyBytes).
-type replyMemory struct {
-	cfg  *Config
-	free *semaphore.Weighted
-}
-
-var errManyReplies = fmt.Errorf("%w: the primary sends as many large values to other nodes as it can", partition.ErrUnavailable)
-
-// take waits until so many bytes are free, and takes them. One value is always accepted, however large it is.
-// The caller calls release for what was taken.
-func (m *replyMemory) take(by rpc.Caller, bytes int) (taken int64, err error) {
-	ctx, cancel := by.WithTimeout(m.cfg.Timeout)
-	defer cancel()
-	taken = min(int64(bytes), m.cfg.ReplyBytes)
-	if m.free.Acquire(ctx, taken) != nil {
-		return 0, errManyReplies
-	}
-	return taken, nil
-}
-
-func (m *replyMemory) release(taken int64) { m.free.Release(taken) }
-
 func answerTo(q rpc.Call, err error) [][]byte {
 	head, rest := rpc.EncodeResponse(q, err)
 	return [][]byte{head, rest}
-}
-
-// largestAnswer returns how much memory an answer may take. 0: too little to count.
-func largestAnswer(q rpc.Call) (most int) {
-	switch q := q.(type) {
-	case *rpc.Read:
-		most = q.MaxBytes
-	case *rpc.SnapshotPage:
-		most = q.MaxBytes
-	}
-	if most <= storage.SegmentBytes {
-		return 0
-	}
-	return most
 }
 
 // logInvalid logs a request that no node should send, at most once a minute, because the other node repeats
@@ -189,37 +147,4 @@ func (h *Host) ServeAtOnce(ctx context.Context, body []byte, later func(reply []
 	}
 	h.pacer.observe(readLatency, 0) // it has waited for nothing but a processor
 	return rpc.EncodeReadResponse(&res), true
-}
-
-// Message receives a message that another node's Host has sent with Net.Send. body belongs to the Host from
-// then on. Message does not wait.
-func (h *Host) Message(from partition.NodeID, inc partition.Incarnation, lane partition.Lane, body []byte) {
-	if m := h.Map(); m != nil && !m.IsUpIn(from, inc) { // as in replica.Node.Receive
-		return
-	}
-	m, err := replica.DecodeMessage(body)
-	if err != nil {
-		h.cfg.Logger.Error("message from a peer", "from", from, "lane", lane, "bytes", len(body), "error", err)
-		return
-	}
-	if m, ok := m.(*replica.Chunk); ok {
-		h.arrivals.add(arrivedChunk{from, inc, m, time.Now()})
-		return
-	}
-	if m, ok := m.(*replica.Commits); ok {
-		for _, c := range m.Partitions {
-			h.LearnCommit(c.Partition, m.Version, c.Seq)
-		}
-	}
-	h.core.do(func(core *replica.Node, now health.Instant) { core.Receive(from, inc, m, now) })
-}
-
-// Refused tells the Host that a peer's address refused a connection, so its process is gone.
-func (h *Host) Refused(peer partition.NodeID) {
-	h.core.do(func(core *replica.Node, now health.Instant) { core.Refused(peer, now) })
-}
-
-// Lost tells the Host that a connection to a peer broke, so messages may be lost.
-func (h *Host) Lost(peer partition.NodeID) {
-	h.core.do(func(core *replica.Node, now health.Instant) { core.Lost(peer, now) })
 }

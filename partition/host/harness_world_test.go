@@ -15,6 +15,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"pipelinedht/partition"
+	"pipelinedht/partition/rpc"
 	"pipelinedht/partition/storage"
 )
 
@@ -294,4 +295,54 @@ func (w *world) waitUntilCopiesEqual(p partition.ID, ids ...id) {
 		want := w.records(ids[0], p)
 		return !slices.ContainsFunc(ids[1:], func(id id) bool { return !maps.Equal(want, w.records(id, p)) })
 	})
+}
+
+// pair starts two nodes in memory with one partition, whose primary is node 1. The key k has the value "old".
+// The caller closes it.
+func pair(t *testing.T, edit func(*Config)) *world {
+	t.Helper()
+	w := &world{t: t, shared: newSharedMap(1, 2, 1, 2), net: newNetwork(7), nodes: make(map[id]*node), edit: edit}
+	w.start(1, nil, 1)
+	w.start(2, nil, 1)
+	w.shared.place(spread(1, 2))
+	w.waitUntilPlaced(10 * time.Second)
+	w.put(1, "k", "old")
+	w.expect(1, "k", "old")
+	return w
+}
+
+// writeCutOff cuts the primary off, and has it store a new value for k, which cannot be committed. The channel gets
+// the primary's own answer, which no router has looked at.
+func (w *world) writeCutOff(ctx context.Context) <-chan error {
+	w.isolate(1, true)
+	n, answer := w.node(1), make(chan error, 1)
+	go func() {
+		answer <- n.Execute(rpc.NewCaller(ctx), &rpc.Write{Op: partition.Op{
+			Kind: partition.OpPut, Key: []byte("k"), Value: []byte("new"),
+			ID: partition.OpID{Node: 2, Incarnation: 1, Counter: 1}, Attempt: 1, Term: n.Map().Table[0].Term,
+		}})
+	}()
+	synctest.Wait()
+	return answer
+}
+
+// writeAll carries out n operations through node 1, in batches.
+func (w *world) writeAll(n int, op func(i int) partition.Op) {
+	w.t.Helper()
+	var requests []*partition.Request
+	for i := range n {
+		requests = append(requests, &partition.Request{Op: op(i)})
+	}
+	for batch := range slices.Chunk(requests, 256) {
+		w.node(1).Batch(w.t.Context(), batch)
+		for _, q := range batch {
+			if q.Err != nil {
+				w.t.Fatalf("write %q: %v", q.Op.Key, q.Err)
+			}
+		}
+	}
+}
+
+func (w *world) partitionOf(key string) partition.ID {
+	return partition.Of([]byte(key), len(w.shared.latest().Table))
 }

@@ -112,3 +112,16 @@ func await(t *testing.T, what string, holds func() bool) {
 		}
 	}
 }
+
+func write(h *Host, key string) error {
+	_, _, err := h.Write(context.Background(), partition.Op{Kind: partition.OpPut, Key: []byte(key), Value: []byte("v")})
+	return err
+}
+
+func (h *Host) do(t *testing.T, kind partition.OpKind, key string, value []byte) {
+	t.Helper()
+	op := partition.Op{Kind: kind, Key: []byte(key), Value: value}
+	if _, _, err := h.Write(context.Background(), op); err != nil {
+		t.Fatal(err)
+	}
+}

@@ -14,32 +14,6 @@ import (
 	"pipelinedht/partition"
 )
 
-func TestACopyThatIsKeptStaysInTheStoreWhenItsPlaceIsGone(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, 4, 1, 1, 2)
-		defer w.close()
-		kept := func(p partition.ID) bool { return p%2 == 0 }
-		w.stop(w.node(1))
-		w.edit = func(c *Config) { c.Keep = kept }
-		w.start(1, newDiskInMemory(), 2)
-		for i := range 40 {
-			w.put(1, fmt.Sprint("key", i), "v")
-		}
-		w.shared.place(func(int) []id { return []id{2} })
-		w.waitUntilPlaced(10 * time.Second)
-		w.wait(10*time.Second, "copies are dropped", func() bool { return len(w.copies(1)) == 2 })
-		for p := range w.copies(1) {
-			if !kept(p) || len(w.records(1, p)) == 0 {
-				t.Errorf("kept partition %d with %d keys", p, len(w.records(1, p)))
-			}
-		}
-		// A place given anew begins with an empty copy, not with the kept one.
-		w.shared.place(func(int) []id { return []id{2, 1} })
-		w.waitUntilPlaced(10 * time.Second)
-		w.waitUntilEqual(1, 2)
-	})
-}
-
 // noise returns a value that does not compress and takes a block of its own.
 func noise(seed int) string {
 	buf := make([]byte, 3<<10) // a larger one would be stored apart from its record

@@ -71,24 +71,6 @@ func TestAnAddDoesNotRenewItsKey(t *testing.T) {
 	})
 }
 
-func TestAPutCanKeepTheEndOfItsKey(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		w := threeNodes(t)
-		defer w.close()
-		w.putFor(1, "session", "v1", time.Minute)
-		w.put(1, "for ever", "v1")
-		time.Sleep(30 * time.Second)
-		for _, key := range []string{"session", "for ever", "new"} {
-			w.write(2, partition.Op{Kind: partition.OpPut, Key: []byte(key), Value: []byte("v2"), KeepEnd: true})
-			w.expect(3, key, "v2")
-		}
-		time.Sleep(31 * time.Second)
-		w.expectNone(3, "session")
-		w.expect(3, "for ever", "v2")
-		w.expect(3, "new", "v2")
-	})
-}
-
 func TestAddsNeedANumber(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := threeNodes(t)

@@ -3,13 +3,9 @@ package host
 import (
 	"context"
 	"fmt"
-	"strings"
-	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
-
-	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"pipelinedht/partition"
 )
@@ -107,102 +103,6 @@ func TestConditionsFindExpiredValuesGone(t *testing.T) {
 	})
 }
 
-// The cluster's time goes on while one node or all nodes are down.
-func TestTimeGoesOnWhileNodesAreDown(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		w := threeNodes(t)
-		defer w.close()
-		keys := make([]string, 30) // in most partitions
-		for i := range keys {
-			keys[i] = fmt.Sprint("key", i)
-			w.putFor(1, keys[i], "v", time.Minute)
-		}
-		// Node 1 returns on a machine whose time of day is an hour ahead. It hears the time from the others.
-		if err := w.node(1).cfg.Store.SetMeta(map[string][]byte{timeKey: []byte("3600000000")}); err != nil {
-			t.Fatal(err)
-		}
-		disk := w.kill(1)
-		time.Sleep(10 * time.Second)
-		w.start(1, disk, 2)
-		time.Sleep(5 * time.Second)
-		for _, key := range keys {
-			w.expect(1, key, "v")
-		}
-		w.restartAll(20 * time.Second)
-		for _, key := range keys {
-			w.expect(2, key, "v")
-		}
-		w.restartAll(30 * time.Second)
-		for _, key := range keys {
-			w.expectNone(3, key)
-		}
-	})
-}
-
-// restartAll stops all nodes at once, and starts them again after a while.
-func (w *world) restartAll(pause time.Duration) {
-	w.t.Helper()
-	disks := make(map[id]*vfs.MemFS)
-	for n := id(1); n <= 3; n++ {
-		disks[n] = w.kill(n)
-	}
-	time.Sleep(pause)
-	for n, disk := range disks {
-		peer, _ := w.shared.latest().Peer(n)
-		w.start(n, disk, peer.Incarnation+1)
-	}
-	w.waitUntilPlaced(20 * time.Second)
-}
-
-// A renewal writes the value again, so it takes as much memory as a PUT. But its client sends no value, and
-// can ask for hundreds of renewals at once.
-func TestRenewalsOfLargeValuesTakeLittleMemoryTogether(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		const size = 1 << 20
-		w := &world{t: t, shared: newSharedMap(1, 2, 1, 2), net: newNetwork(7), nodes: make(map[id]*node)}
-		defer w.close()
-		w.edit = func(c *Config) { c.ReplyBytes = size }
-		for n := id(1); n <= 2; n++ {
-			w.start(n, newDiskInMemory(), 1)
-		}
-		w.shared.place(func(int) []id { return []id{1, 2} })
-		w.waitUntilPlaced(10 * time.Second)
-		value := strings.Repeat("v", size)
-		w.putFor(1, "large", value, time.Minute)
-		w.net.edit(func() { w.net.delay = 100 * time.Millisecond })
-		var renewals sync.WaitGroup
-		for range 10 {
-			renewals.Go(func() { w.write(2, partition.Op{Kind: partition.OpRenew, Key: []byte("large"), TTL: time.Hour}) })
-		}
-		time.Sleep(150 * time.Millisecond) // they are at the primary, and the first ones at the other copy
-		if s := w.node(1).Status(); s.Waiting == 0 || s.WaitingBytes > 2*size {
-			t.Errorf("%d renewals hold %d bytes, want some and up to %d", s.Waiting, s.WaitingBytes, 2*size)
-		}
-		renewals.Wait()
-		time.Sleep(time.Minute)
-		w.expect(2, "large", value)
-	})
-}
-
-// A session is renewed with each request, and lives for a day after the last one. The store lists only its
-// present end, not the earlier ones.
-func TestAValueThatIsRenewedIsListedOnce(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		w := threeNodes(t)
-		defer w.close()
-		w.putFor(1, "renewed", "v", 24*time.Hour)
-		w.putFor(1, "written", "v", 24*time.Hour)
-		for range 10 {
-			time.Sleep(2 * time.Minute)
-			w.write(2, partition.Op{Kind: partition.OpRenew, Key: []byte("renewed"), TTL: 24 * time.Hour})
-			w.putFor(2, "written", "v", 24*time.Hour)
-		}
-		w.wait(time.Second, "all copies list one end for each value", func() bool {
-			return w.ends(1) == 2 && w.ends(2) == 2 && w.ends(3) == 2
-		})
-	})
-}
-
 // If there are too few copies for writes, expired values must stay. They do not delay the removal in other
 // partitions.
 func TestLocksEndInTimeWhileOtherPartitionsCannotBeWritten(t *testing.T) {
@@ -234,26 +134,6 @@ func TestLocksEndInTimeWhileOtherPartitionsCannotBeWritten(t *testing.T) {
 	})
 }
 
-// A node that joins does not know the cluster's time, and its machine's clock may be wrong. If the others are
-// silent, the node must still not use its own time, because they would adopt it.
-func TestANodeThatJoinsDoesNotSetTheTime(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, 1, 2, 1)
-		defer w.close()
-		w.putFor(1, "lock", "mine", 10*time.Minute)
-		w.edit = func(c *Config) { c.TrustedWallClock = func() time.Time { return time.Now().Add(time.Hour) } }
-		w.shared.add(2)
-		w.net.cut(2, true)
-		w.start(2, newDiskInMemory(), 1)
-		time.Sleep(time.Minute)
-		w.net.cut(2, false)
-		w.shared.place(func(int) []id { return []id{1, 2} })
-		w.waitUntilPlaced(10 * time.Second)
-		time.Sleep(time.Second)
-		w.expect(2, "lock", "mine")
-	})
-}
-
 func TestAValueThatBatchesRewriteIsListedOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := threeNodes(t)
@@ -266,6 +146,49 @@ func TestAValueThatBatchesRewriteIsListedOnce(t *testing.T) {
 			if got := w.ends(n); got != 1 {
 				t.Errorf("node %d lists %d expiries, want 1", n, got)
 			}
+		}
+	})
+}
+
+func TestAPutCanKeepTheEndOfItsKey(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := threeNodes(t)
+		defer w.close()
+		w.putFor(1, "session", "v1", time.Minute)
+		w.put(1, "for ever", "v1")
+		time.Sleep(30 * time.Second)
+		for _, key := range []string{"session", "for ever", "new"} {
+			w.write(2, partition.Op{Kind: partition.OpPut, Key: []byte(key), Value: []byte("v2"), KeepEnd: true})
+			w.expect(3, key, "v2")
+		}
+		time.Sleep(31 * time.Second)
+		w.expectNone(3, "session")
+		w.expect(3, "for ever", "v2")
+		w.expect(3, "new", "v2")
+	})
+}
+
+func TestExpiriesOfDeletedValuesAreNotWalked(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const sessions = 800
+		w, disk := meteredNode(t, 1)
+		defer w.close()
+		session := func(i int) []byte { return randomBytes(i, 2000) }
+		w.writeAll(sessions, func(i int) partition.Op {
+			return partition.Op{Kind: partition.OpPut, Key: session(i), Value: []byte("v"), TTL: time.Hour}
+		})
+		view := w.node(1).cfg.Store.View(w.node(1).slot(0)) // so that no compaction drops the deleted entries
+		defer view.Close()
+		w.writeAll(sessions, func(i int) partition.Op { return partition.Op{Kind: partition.OpDelete, Key: session(i)} })
+		time.Sleep(10 * time.Second) // for the compactions that the deletes cause
+		read := disk.cost(func() {
+			for range 5 {
+				w.putFor(1, "lock", "v", time.Second)
+				time.Sleep(2 * time.Second)
+			}
+		})
+		if read > sessions*2000/4 {
+			t.Errorf("five expiries read %d bytes", read)
 		}
 	})
 }

@@ -2,7 +2,9 @@ package host
 
 import (
 	"bytes"
+	"context"
 	"log/slog"
+	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -86,4 +88,31 @@ func TestWritesThatAreTakenAtOnce(t *testing.T) {
 			}
 		}
 	})
+}
+
+// readsAtOnce reports whether the primary answers another node's read of k on the connection's goroutine.
+func (w *world) readsAtOnce() bool {
+	question := slices.Concat(rpc.EncodeRequest(&rpc.Read{Key: []byte("k"), MaxBytes: 100}))
+	_, taken := w.node(1).ServeAtOnce(context.Background(), question, nil)
+	return taken
+}
+
+func TestAReadAtOnceIsCheckedLikeAnyOther(t *testing.T) {
+	for name, spoil := range map[string]func(w *world){
+		"with an open write": func(w *world) { w.writeCutOff(context.Background()) },
+		"without a lease":    func(w *world) { w.isolate(1, true); time.Sleep(1300 * time.Millisecond) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				w := pair(t, nil)
+				defer w.close()
+				if !w.readsAtOnce() {
+					t.Fatal("no read is answered at once")
+				}
+				if spoil(w); w.readsAtOnce() {
+					t.Error("the read is answered")
+				}
+			})
+		})
+	}
 }

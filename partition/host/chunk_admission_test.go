@@ -1,0 +1,32 @@
+package host
+
+import (
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+)
+
+func TestLongASnapshotSlowsDownWhileItsReceiverIsBehindWithCompactions(t *testing.T) {
+	const size = 3 << 20
+	var took [2]time.Duration
+	for debt := range took {
+		synctest.Test(t, func(t *testing.T) {
+			w := largePartition(t, size, vfs.NewMem, nil)
+			defer w.close()
+			w.node(4).arrivals.debt = func() float64 { return float64(debt) }
+			before, began := w.transferred(1), time.Now()
+			w.shared.place(spread(1, 2, 4))
+			w.waitUntilPlaced(time.Minute)
+			took[debt] = time.Since(began)
+			w.waitUntilEqual(1, 2, 4)
+			if got := w.transferred(1) - before; got > size*11/10 {
+				t.Errorf("debt %d: %d bytes were read for a partition of %d", debt, got, size)
+			}
+		})
+	}
+	if took[0] >= maxChunkWait || took[1] < 2*maxChunkWait {
+		t.Errorf("in simulated time it took %v without debt, and %v with the highest", took[0], took[1])
+	}
+}

@@ -1,0 +1,74 @@
+package host
+
+import (
+	"context"
+
+	"pipelinedht/partition"
+	"pipelinedht/partition/health"
+	"pipelinedht/partition/replica"
+	"pipelinedht/partition/router"
+)
+
+// watchMap adopts every map that the cluster publishes.
+func (h *Host) watchMap(ctx context.Context) {
+	var seen partition.Version
+	isNew := func(m *partition.Map) bool { return m.Version > seen }
+	for m, err := h.cfg.Cluster.WaitFor(ctx, isNew); err == nil; m, err = h.cfg.Cluster.WaitFor(ctx, isNew) {
+		seen = m.Version
+		h.adoptMap()
+	}
+}
+
+// adoptMap gives the cluster's map to the core, unless it has that one or a newer one, and then to the
+// router. Operations use the map before anything else reacts to it.
+func (h *Host) adoptMap() {
+	m := h.cfg.Cluster.Map()
+	if m == nil {
+		return
+	}
+	h.core.do(func(core *replica.Node, now health.Instant) {
+		old := h.Routes()
+		if old.Map == nil {
+			h.begin(len(m.Table))
+			h.core.waiters.inPartition = make([]int64, len(m.Table))
+		} else if m.Version <= old.Version {
+			return
+		}
+		core.SetMap(m, now)
+		h.core.watched.endOld(m)
+		h.totals.countTakenOver(h.cfg.Self, old.Map, m)
+		// A node that has left the map still routes operations. It is not a primary any more, but operations
+		// that it accepted before may still be open.
+		self, ok := m.Peer(h.cfg.Self)
+		h.Adopt(m, old.Up || ok && self.Incarnation == h.cfg.Incarnation)
+	})
+}
+
+// proposeChanges proposes the changes of the map that the core wants, one list of changes after the other. It
+// tells the core when the outcome is known. If it cannot learn the outcome, it proposes the same changes
+// again. That is safe, because a change counts only at the epoch that it names. So the second proposal does
+// nothing if the first one was applied. When the outcome of the second is known, the outcome of the first is
+// known, too.
+func (h *Host) proposeChanges(ctx context.Context) {
+	for changes := range h.changes.all(ctx) {
+		var pause router.Backoff
+		for err := h.cfg.Cluster.ChangeCopies(ctx, changes); err != nil; err = h.cfg.Cluster.ChangeCopies(ctx, changes) {
+			if ctx.Err() != nil {
+				return
+			}
+			h.cfg.Logger.Warn("cannot propose changes of in-sync sets: trying again", "partitions", len(changes), "error", err)
+			pause.Wait(ctx, nil)
+		}
+		h.adoptMap()
+		h.core.do(func(core *replica.Node, now health.Instant) { core.Resolved(now) })
+	}
+}
+
+// closeStamp closes stamps in the map, and adopts the new map.
+func (h *Host) closeStamp(ctx context.Context, s partition.Stamp) error {
+	err := h.cfg.Cluster.CloseStamp(ctx, s)
+	if err == nil {
+		h.adoptMap()
+	}
+	return err
+}

@@ -1,0 +1,63 @@
+package host
+
+import (
+	"context"
+	"iter"
+	"sync"
+)
+
+// queue is a first-in first-out queue. It has no limit of its own, because the core's limits bound its
+// content. push never waits, so it may be called under lockedCore.mu.
+type queue[T any] struct {
+	mu     sync.Mutex
+	items  []T
+	filled chan struct{} // see wake
+}
+
+func newQueue[T any]() *queue[T] { return &queue[T]{filled: make(chan struct{}, 1)} }
+
+// push adds an item at the end.
+func (q *queue[T]) push(item T) {
+	q.mu.Lock()
+	q.items = append(q.items, item)
+	q.mu.Unlock()
+	wake(q.filled)
+}
+
+// all yields the items, and waits for more, until ctx ends.
+func (q *queue[T]) all(ctx context.Context) iter.Seq[T] {
+	return func(yield func(T) bool) {
+		for ctx.Err() == nil {
+			if item, ok := q.take(); !ok {
+				select {
+				case <-q.filled:
+				case <-ctx.Done():
+				}
+			} else if !yield(item) {
+				return
+			}
+		}
+	}
+}
+
+// take takes the first item, if there is one.
+func (q *queue[T]) take() (item T, ok bool) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if len(q.items) == 0 {
+		return item, false
+	}
+	item = q.items[0]
+	clear(q.items[:1]) // so that the item can be freed
+	if q.items = q.items[1:]; len(q.items) > 0 {
+		wake(q.filled) // another goroutine may wait
+	}
+	return item, true
+}
+
+// len returns how many items wait.
+func (q *queue[T]) len() int {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	return len(q.items)
+}

@@ -1,0 +1,42 @@
+package host
+
+import (
+	"time"
+
+	"pipelinedht/partition"
+	"pipelinedht/partition/health"
+	"pipelinedht/partition/replica"
+)
+
+// Message receives a message that another node's Host has sent with Net.Send. body belongs to the Host from
+// then on. Message does not wait.
+func (h *Host) Message(from partition.NodeID, inc partition.Incarnation, lane partition.Lane, body []byte) {
+	if m := h.Map(); m != nil && !m.IsUpIn(from, inc) { // as in replica.Node.Receive
+		return
+	}
+	m, err := replica.DecodeMessage(body)
+	if err != nil {
+		h.cfg.Logger.Error("message from a peer", "from", from, "lane", lane, "bytes", len(body), "error", err)
+		return
+	}
+	if m, ok := m.(*replica.Chunk); ok {
+		h.arrivals.add(arrivedChunk{from, inc, m, time.Now()})
+		return
+	}
+	if m, ok := m.(*replica.Commits); ok {
+		for _, c := range m.Partitions {
+			h.LearnCommit(c.Partition, m.Version, c.Seq)
+		}
+	}
+	h.core.do(func(core *replica.Node, now health.Instant) { core.Receive(from, inc, m, now) })
+}
+
+// Refused tells the Host that a peer's address refused a connection, so its process is gone.
+func (h *Host) Refused(peer partition.NodeID) {
+	h.core.do(func(core *replica.Node, now health.Instant) { core.Refused(peer, now) })
+}
+
+// Lost tells the Host that a connection to a peer broke, so messages may be lost.
+func (h *Host) Lost(peer partition.NodeID) {
+	h.core.do(func(core *replica.Node, now health.Instant) { core.Lost(peer, now) })
+}

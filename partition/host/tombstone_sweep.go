@@ -1,0 +1,77 @@
+package host
+
+import (
+	"bytes"
+	"context"
+	"time"
+
+	"pipelinedht/partition"
+	"pipelinedht/partition/storage"
+)
+
+const (
+	sweepEvery    = 5 * time.Second
+	sweepKeys     = 1024 // tombstones that are read at a time
+	sweepParallel = 16   // tombstones that are removed at a time
+)
+
+// sweeper removes the tombstones in the partitions of which this node is primary. While a node joins and
+// brings its own keys, a delete leaves a tombstone, so that the deleted key does not come back. When no node
+// joins any more, the tombstones are not needed. Config.Tombstones keeps them.
+type sweeper struct {
+	*copies
+	swept partition.Version // the last map version for which no tombstone is left
+}
+
+// sweep removes the tombstones that are left, if the map has changed.
+func (s *sweeper) sweep(ctx context.Context) {
+	at, clean := s.router.Routes(), true
+	if !at.Up || at.Version == s.swept {
+		return
+	}
+	for i := range at.Table {
+		if s.router.Map().KeepsTombstones(s.cfg.Tombstones) {
+			return
+		}
+		p := partition.ID(i)
+		slot := s.slot(p)
+		if slot == 0 || at.Table[p].Primary != s.cfg.Self {
+			continue
+		}
+		err := s.sweepPartition(ctx, slot)
+		if ctx.Err() != nil {
+			return
+		}
+		if err != nil {
+			s.retire(p, slot, err)
+			s.cfg.Logger.Warn("cannot remove all tombstones: trying again", "partition", p, "error", err)
+			clean = false
+		}
+	}
+	if clean {
+		s.swept = at.Version
+	}
+}
+
+// sweepPartition removes the tombstones of one copy.
+func (s *sweeper) sweepPartition(ctx context.Context, slot storage.Slot) error {
+	var after []byte
+	for {
+		var keys [][]byte
+		err := s.cfg.Store.Tombstones(slot, after, func(key []byte) bool {
+			keys = append(keys, bytes.Clone(key))
+			return len(keys) < sweepKeys
+		})
+		if err != nil || len(keys) == 0 {
+			return err
+		}
+		err = forAll(ctx, sweepParallel, keys, func(ctx context.Context, key []byte) error {
+			_, _, err := s.router.Write(ctx, partition.Op{Kind: partition.OpSweep, Key: key})
+			return err
+		})
+		if err != nil {
+			return err
+		}
+		after = keys[len(keys)-1]
+	}
+}

@@ -1,0 +1,77 @@
+package host
+
+import (
+	"fmt"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+)
+
+// The cluster's time goes on while one node or all nodes are down.
+func TestTimeGoesOnWhileNodesAreDown(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := threeNodes(t)
+		defer w.close()
+		keys := make([]string, 30) // in most partitions
+		for i := range keys {
+			keys[i] = fmt.Sprint("key", i)
+			w.putFor(1, keys[i], "v", time.Minute)
+		}
+		// Node 1 returns on a machine whose time of day is an hour ahead. It hears the time from the others.
+		if err := w.node(1).cfg.Store.SetMeta(map[string][]byte{timeKey: []byte("3600000000")}); err != nil {
+			t.Fatal(err)
+		}
+		disk := w.kill(1)
+		time.Sleep(10 * time.Second)
+		w.start(1, disk, 2)
+		time.Sleep(5 * time.Second)
+		for _, key := range keys {
+			w.expect(1, key, "v")
+		}
+		w.restartAll(20 * time.Second)
+		for _, key := range keys {
+			w.expect(2, key, "v")
+		}
+		w.restartAll(30 * time.Second)
+		for _, key := range keys {
+			w.expectNone(3, key)
+		}
+	})
+}
+
+// restartAll stops all nodes at once, and starts them again after a while.
+func (w *world) restartAll(pause time.Duration) {
+	w.t.Helper()
+	disks := make(map[id]*vfs.MemFS)
+	for n := id(1); n <= 3; n++ {
+		disks[n] = w.kill(n)
+	}
+	time.Sleep(pause)
+	for n, disk := range disks {
+		peer, _ := w.shared.latest().Peer(n)
+		w.start(n, disk, peer.Incarnation+1)
+	}
+	w.waitUntilPlaced(20 * time.Second)
+}
+
+// A node that joins does not know the cluster's time, and its machine's clock may be wrong. If the others are
+// silent, the node must still not use its own time, because they would adopt it.
+func TestANodeThatJoinsDoesNotSetTheTime(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t, 1, 2, 1)
+		defer w.close()
+		w.putFor(1, "lock", "mine", 10*time.Minute)
+		w.edit = func(c *Config) { c.TrustedWallClock = func() time.Time { return time.Now().Add(time.Hour) } }
+		w.shared.add(2)
+		w.net.cut(2, true)
+		w.start(2, newDiskInMemory(), 1)
+		time.Sleep(time.Minute)
+		w.net.cut(2, false)
+		w.shared.place(func(int) []id { return []id{1, 2} })
+		w.waitUntilPlaced(10 * time.Second)
+		time.Sleep(time.Second)
+		w.expect(2, "lock", "mine")
+	})
+}

@@ -1,0 +1,60 @@
+package host
+
+import (
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"pipelinedht/partition"
+)
+
+// A renewal writes the value again, so it takes as much memory as a PUT. But its client sends no value, and
+// can ask for hundreds of renewals at once.
+func TestRenewalsOfLargeValuesTakeLittleMemoryTogether(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const size = 1 << 20
+		w := &world{t: t, shared: newSharedMap(1, 2, 1, 2), net: newNetwork(7), nodes: make(map[id]*node)}
+		defer w.close()
+		w.edit = func(c *Config) { c.ReplyBytes = size }
+		for n := id(1); n <= 2; n++ {
+			w.start(n, newDiskInMemory(), 1)
+		}
+		w.shared.place(func(int) []id { return []id{1, 2} })
+		w.waitUntilPlaced(10 * time.Second)
+		value := strings.Repeat("v", size)
+		w.putFor(1, "large", value, time.Minute)
+		w.net.edit(func() { w.net.delay = 100 * time.Millisecond })
+		var renewals sync.WaitGroup
+		for range 10 {
+			renewals.Go(func() { w.write(2, partition.Op{Kind: partition.OpRenew, Key: []byte("large"), TTL: time.Hour}) })
+		}
+		time.Sleep(150 * time.Millisecond) // they are at the primary, and the first ones at the other copy
+		if s := w.node(1).Status(); s.Waiting == 0 || s.WaitingBytes > 2*size {
+			t.Errorf("%d renewals hold %d bytes, want some and up to %d", s.Waiting, s.WaitingBytes, 2*size)
+		}
+		renewals.Wait()
+		time.Sleep(time.Minute)
+		w.expect(2, "large", value)
+	})
+}
+
+// A session is renewed with each request, and lives for a day after the last one. The store lists only its
+// present end, not the earlier ones.
+func TestAValueThatIsRenewedIsListedOnce(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := threeNodes(t)
+		defer w.close()
+		w.putFor(1, "renewed", "v", 24*time.Hour)
+		w.putFor(1, "written", "v", 24*time.Hour)
+		for range 10 {
+			time.Sleep(2 * time.Minute)
+			w.write(2, partition.Op{Kind: partition.OpRenew, Key: []byte("renewed"), TTL: 24 * time.Hour})
+			w.putFor(2, "written", "v", 24*time.Hour)
+		}
+		w.wait(time.Second, "all copies list one end for each value", func() bool {
+			return w.ends(1) == 2 && w.ends(2) == 2 && w.ends(3) == 2
+		})
+	})
+}

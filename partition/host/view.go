@@ -1,0 +1,81 @@
+package host
+
+import (
+	"bytes"
+	"errors"
+	"io"
+	"math"
+
+	"pipelinedht/partition"
+	"pipelinedht/partition/storage"
+)
+
+// copyView is a copy as it was at one moment. Transfers and backups read it piece by piece. Listings read the
+// store as it is, and stop at a prefix, so they have a loop of their own (listings.readKeys).
+type copyView struct {
+	*storage.View              // nil where slot is 0
+	slot          storage.Slot // 0: the store has no copy, which has the same effect as an empty one
+	from, to      []byte       // next reads only the keys in this range; nil: no bound
+}
+
+// view opens a view of a partition's copy.
+func (cs *copies) view(p partition.ID) copyView {
+	slot := cs.slot(p)
+	if slot == 0 {
+		return copyView{}
+	}
+	return copyView{View: cs.cfg.Store.View(slot), slot: slot}
+}
+
+// next reads the records after a key, in byte order, tombstones too. It ends before the first record that
+// does not fit. size is what the records before it take, and value the length of its value. last: there are
+// no more records.
+func (v *copyView) next(after []byte, fits func(size, value int) bool) (states []partition.KeyState, last bool, err error) {
+	if v.slot == 0 {
+		return nil, true, nil
+	}
+	size, last := 0, true
+	var valueErr error
+	from := storage.KeyAfter(after)
+	if bytes.Compare(from, v.from) < 0 {
+		from = v.from
+	}
+	err = v.KeysBetween(v.slot, from, v.to, func(key []byte, rec partition.Record) bool {
+		if !fits(size, len(rec.Value)+rec.LeftOut) {
+			last = false
+			return false
+		}
+		if rec.LeftOut != 0 {
+			var closer io.Closer
+			rec, _, closer, valueErr = v.Get(v.slot, key, math.MaxInt)
+			defer closer.Close()
+		}
+		rec.Value = bytes.Clone(rec.Value)
+		states = append(states, partition.KeyState{Key: bytes.Clone(key), Found: true, Record: rec})
+		size += stateSize(&states[len(states)-1])
+		return valueErr == nil
+	})
+	return states, last, errors.Join(err, valueErr)
+}
+
+// logAfter returns the log records after a sequence.
+func (v *copyView) logAfter(after partition.Seq) ([]partition.LogRecord, error) {
+	if v.slot == 0 {
+		return nil, nil
+	}
+	var records []partition.LogRecord
+	err := v.Log(v.slot, after, func(r partition.LogRecord) bool {
+		r.Key = bytes.Clone(r.Key)
+		records = append(records, r)
+		return true
+	})
+	return records, err
+}
+
+// Close gives the view back to the store.
+func (v *copyView) Close() error {
+	if v.View == nil {
+		return nil
+	}
+	return v.View.Close()
+}
