@@ -1,7 +1,6 @@
 package member
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -11,6 +10,7 @@ import (
 	"pipelinedht/fsm"
 	"pipelinedht/partition"
 	"pipelinedht/partition/admin"
+	"pipelinedht/partition/health"
 )
 
 const (
@@ -152,159 +152,26 @@ func (ms *Member) isForgotten(ctx context.Context) bool {
 	return answers > 0
 }
 
-// raftStopTimeout bounds how long a node that stops waits for a leader of Raft, or for a successor as leader.
-// An election takes less.
-const raftStopTimeout = 3 * time.Second
-
-// HandOver lets the other nodes go on without a pause when this one stops. First other copies become primary,
-// then this node leaves the in-sync sets, and then another node leads Raft. If there are only two voters,
-// this one gives up its vote.
-func (ms *Member) HandOver(ctx context.Context) {
-	if h := ms.Host(); h != nil {
-		begun := time.Now()
-		led, cancel := ms.whileLed(ctx)
-		defer cancel()
-		if err := h.Withdraw(led); err != nil {
-			ms.Log.Warn("stopping before all partitions were handed over", "error", err)
-		} else {
-			ms.Log.Info("partitions handed over", "took", time.Since(begun).Round(time.Millisecond))
-		}
+// KeepsReplica tells the host whether a copy stays in the store when the map has no place for it here any more.
+// A leaving node keeps what KeepOnly says. A node that is removed without asking for it keeps
+// everything, because it may be the only one with the data, and its operator is told that the data is kept.
+// For the same reason a leaving node keeps a stale replica while all in-sync replicas are down.
+func (ms *Member) KeepsReplica(p partition.ID) bool {
+	m := ms.Raft.Map()
+	if keep := ms.keep.Load(); keep != nil {
+		return (*keep)[p] || m != nil && countLive(health.View{Map: m}, &m.Table[p]) == 0
 	}
-	ctx, cancel := context.WithTimeout(ctx, raftStopTimeout)
-	defer cancel()
-	if err := ms.Raft.Withdraw(ctx); err != nil {
-		ms.Log.Info("stopping without a new Raft leader", "error", err)
-	}
+	return !IsStaying(m, ms.Record.Node)
 }
 
-// whileLed returns a context that ends with ctx, and also when the cluster has had no leader for
-// raftStopTimeout. No role changes hands then. Example: most voters have stopped before this node.
-func (ms *Member) whileLed(ctx context.Context) (context.Context, context.CancelFunc) {
-	ctx, cancel := context.WithCancel(ctx)
-	ms.wg.Go(func() {
-		defer cancel()
-		for ms.Quorum.awaitLeaderLoss(ctx) == nil && ms.Quorum.awaitLeader(ctx, raftStopTimeout) == nil {
-		}
-	})
-	return ctx, cancel
+// KeepOnly says what a node keeps that leaves: the copies of these partitions.
+func (ms *Member) KeepOnly(list []partition.ID) {
+	keep := make(map[partition.ID]bool, len(list))
+	for _, p := range list {
+		keep[p] = true
+	}
+	ms.keep.Store(&keep)
 }
 
-const (
-	removedText = "this node was removed from its cluster while it was away, by dht forget or by another node with its name; " +
-		"its data is kept: dht leave --addr THIS_NODE makes it standalone; or start it with an empty data directory"
-	recoveredText = "this node's cluster was recovered without it, under a new ID, while it was away; its data is kept: " +
-		"dht raft recover --addr THIS_NODE makes it standalone; then join it to a survivor, or start it with an empty directory"
-)
-
-// Why a node has no place in its cluster any more.
-var (
-	ErrRemoved   = fmt.Errorf("%w: %s", partition.ErrUnavailable, removedText)
-	ErrRecovered = fmt.Errorf("%w: %s", partition.ErrUnavailable, recoveredText)
-	// ErrClosed says that the membership was closed, because the node stops or changes its cluster.
-	ErrClosed = fmt.Errorf("%w: the node is stopping", partition.ErrUnavailable)
-)
-
-// watch waits for the end of the membership, and tells the node.
-func (ms *Member) watch() {
-	err := ms.waitForRemoval()
-	if ms.ctx.Err() != nil || ms.IsOver() || errors.Is(err, fsm.ErrClosed) { // then the node knows
-		return
-	}
-	ms.cfg.Over(ms, err)
-	ms.end(err)
-	if !errors.Is(err, ErrRecovered) {
-		return
-	}
-	// If several nodes of the old cluster return, they could elect a leader and serve, too.
-	if h := ms.Host(); h != nil {
-		if err := h.Close(); err != nil {
-			ms.Log.Warn("stop the replicas", "error", err)
-		}
-	}
-	if err := ms.Raft.Close(); err != nil {
-		ms.Log.Warn("stop Raft", "error", err)
-	}
-}
-
-// leaderlessTime is how often a node that hears no leader asks other peers whether it is still one of them.
-const leaderlessTime = 2 * time.Second
-
-// waitForRemoval returns ErrRemoved when the node is no longer a peer. It learns that from its own map or,
-// while it hears no leader, from another peer. It returns ErrRecovered when a node of a recovered cluster has
-// said so. Any other error means that ms has closed.
-//
-// Quorum.watch runs beside it, because WasRemoved asks one peer after the other. With several dead peers
-// that takes seconds, and clients would learn as much later that the quorum is lost.
-func (ms *Member) waitForRemoval() error {
-	ctx, cancel := context.WithCancelCause(ms.ctx)
-	defer cancel(nil)
-	ms.wg.Go(func() { ms.Quorum.watch(ctx, func() { cancel(ErrRecovered) }) })
-	member, stop := WhileAll(ctx, ms.over) // it is over if this node is being recovered
-	defer stop()
-	ms.wg.Go(func() { callMissing(member, ms) })
-	var last partition.Version // of the newest map that was checked
-	inDoubt := func() bool {
-		m := ms.Raft.Map()
-		if !ms.Quorum.hasLeader() || !m.HasPeer(ms.Record.Node) {
-			return true
-		}
-		last = m.Version
-		return false
-	}
-	for {
-		if inDoubt() && ms.WasRemoved(ctx) {
-			return ErrRemoved
-		}
-		if err := ms.Raft.WaitUntil(member, inDoubt); err != nil {
-			return cmp.Or(context.Cause(member), err)
-		}
-		waiting, cancel := context.WithTimeout(member, leaderlessTime)
-		m, err := ms.Raft.WaitFor(waiting, func(m *partition.Map) bool { return m.Version > last })
-		cancel()
-		switch {
-		case member.Err() != nil:
-			return context.Cause(member)
-		case errors.Is(err, fsm.ErrClosed):
-			return err
-		case err == nil:
-			last = m.Version
-		}
-	}
-}
-
-// WasRemoved reports whether this node was a peer and is no longer one, according to its own map or to
-// another peer. It asks the peers in its address book, because Raft may never send it a map again, and all
-// peers of the last map may have left since.
-func (ms *Member) WasRemoved(ctx context.Context) bool {
-	return ms.Raft.Dropped(ctx, ms.Peers.known())
-}
-
-// IsOver reports whether the node is known to have no place in the cluster any more.
-func (ms *Member) IsOver() bool { return ms.over.Err() != nil }
-
-// IsRecovered reports whether the cluster is known to have been recovered without this node.
-func (ms *Member) IsRecovered() bool { return errors.Is(context.Cause(ms.over), ErrRecovered) }
-
-// GiveUp ends the membership of a node that is being recovered, and all that waits for its cluster.
-func (ms *Member) GiveUp() { ms.end(ErrRecovered) }
-
-// WhileMember returns a context that ends with ctx, and also when the membership is over or closes. Its cause
-// is then ErrRemoved, ErrRecovered or ErrClosed. With ctx alone, a caller could wait for a cluster for ever.
-func (ms *Member) WhileMember(ctx context.Context) (context.Context, context.CancelFunc) {
-	return WhileAll(ctx, ms.over, ms.ctx)
-}
-
-// WhileAll returns a context that ends with ctx, and also when one of the others does, and has its cause.
-func WhileAll(ctx context.Context, others ...context.Context) (context.Context, context.CancelFunc) {
-	ctx, cancel := context.WithCancelCause(ctx)
-	var stops []func() bool
-	for _, other := range others {
-		stops = append(stops, context.AfterFunc(other, func() { cancel(context.Cause(other)) }))
-	}
-	return ctx, func() {
-		for _, stop := range stops {
-			stop()
-		}
-		cancel(nil)
-	}
-}
+// Stay is for a node that does not leave after all.
+func (ms *Member) Stay() { ms.keep.Store(nil) }

@@ -1,8 +1,3 @@
-// Package member is a node's time in one cluster, under one node id: its connections, its part in Raft, and
-// its copies. It knows the other peers: where they are, whether they answer, and whether they still count on
-// this node.
-//
-// Package node decides when the node joins and leaves, and what it answers to visitors.
 package member
 
 import (
@@ -13,52 +8,13 @@ import (
 	"net/http"
 	"sync"
 	"sync/atomic"
-	"time"
 
 	"pipelinedht/cmd/internal/joinrpc"
 	"pipelinedht/fsm"
 	"pipelinedht/partition"
-	"pipelinedht/partition/health"
 	"pipelinedht/partition/host"
-	"pipelinedht/partition/storage"
 	"pipelinedht/transport"
 )
-
-type Record struct {
-	Generation  storage.Generation    `json:"generation"` // of the copies in the store; also numbers the Raft directory
-	Node        partition.NodeID      `json:"node"`
-	Cluster     partition.ClusterID   `json:"cluster"`
-	Incarnation partition.Incarnation `json:"incarnation"` // of the last start; raised before anything is sent
-	// HasRaft is true if the Raft directory has been used. If the directory is gone, the node has forgotten
-	// its votes and must not go on under this id.
-	HasRaft  bool               `json:"has_raft,omitempty"`
-	Settings partition.Settings `json:"settings"` // of the cluster, when the membership began
-	// Ordered is true if an operator told the node to join this cluster, or to stay alone in it. That counts
-	// more than --join.
-	Ordered bool `json:"ordered,omitempty"`
-	// Bootstrap is set if the cluster began with this node.
-	Bootstrap *Bootstrap `json:"bootstrap,omitempty"`
-}
-
-// StartAgain raises the incarnation. It goes by the time of day, because the directory may have been put back
-// to an earlier moment. After that moment, the node may have used higher incarnations, and it must not use
-// them again. Otherwise its new operations would be taken for the old ones, and would not be carried out.
-func (r *Record) StartAgain() {
-	r.Incarnation = max(r.Incarnation+1, partition.Incarnation(time.Now().UnixMilli()))
-}
-
-// Bootstrap says what a cluster of one begins with.
-type Bootstrap struct {
-	Stamp partition.Stamp `json:"stamp"` // all versions that the cluster gives are above it
-	// Left is true if the node has left another cluster, and may have kept copies. Deletes then leave
-	// tombstones, so that they count when the node joins that cluster again.
-	Left bool `json:"left,omitempty"`
-	// Version is of the last map of that cluster that the node knows, and Node its id there. See AdmitLost.
-	Version partition.Version `json:"version,omitempty"`
-	Node    partition.NodeID  `json:"node,omitempty"`
-	// HalfImported is the cluster that the node left during its import. Any of its keys may be there.
-	HalfImported partition.ClusterID `json:"half_imported,omitempty"`
-}
 
 type Config struct {
 	Record Record
@@ -199,20 +155,6 @@ func (ms *Member) Start(ctx context.Context) error {
 	return err
 }
 
-// reportAfterUpgrade reports the node's zone and weight again once all nodes have a release that knows them.
-// That may be long after the start.
-func (ms *Member) reportAfterUpgrade() {
-	for _, level := range []partition.Level{partition.ZoneLevel, partition.CapacityLevel} {
-		_, err := ms.Raft.WaitFor(ms.ctx, func(m *partition.Map) bool { return m.Level >= level })
-		if err == nil {
-			err = ms.Raft.Up(ms.ctx)
-		}
-		if err != nil && ms.ctx.Err() == nil {
-			ms.Log.Warn("cannot report the node's zone and weight to the cluster", "error", err)
-		}
-	}
-}
-
 // openCopies waits for a map and starts the copies. They wait for a map with this start.
 func (ms *Member) openCopies(ctx context.Context) error {
 	if _, err := ms.Raft.WaitFor(ctx, func(*partition.Map) bool { return true }); err != nil {
@@ -276,42 +218,6 @@ func (ms *Member) IsStandalone() bool {
 	return m != nil && len(m.Peers) == 1 && m.Peers[0].ID == ms.Record.Node
 }
 
-// IsCaughtUp reports whether all copies that the node should have were in sync, at some time since its start.
-func (ms *Member) IsCaughtUp() bool {
-	if ms.caughtUp.Load() {
-		return true
-	}
-	// A map from before this start says nothing, because the node may have no copies there.
-	if m := ms.UsedMap(); m != nil && m.IsUpIn(ms.Record.Node, ms.Record.Incarnation) && SettledFor(ms.SettlingView(m), ms.Record.Node) {
-		ms.caughtUp.Store(true)
-	}
-	return ms.caughtUp.Load()
-}
-
-// KeepsReplica tells the host whether a copy stays in the store when the map has no place for it here any more.
-// A leaving node keeps what KeepOnly says. A node that is removed without asking for it keeps
-// everything, because it may be the only one with the data, and its operator is told that the data is kept.
-// For the same reason a leaving node keeps a stale replica while all in-sync replicas are down.
-func (ms *Member) KeepsReplica(p partition.ID) bool {
-	m := ms.Raft.Map()
-	if keep := ms.keep.Load(); keep != nil {
-		return (*keep)[p] || m != nil && countLive(health.View{Map: m}, &m.Table[p]) == 0
-	}
-	return !IsStaying(m, ms.Record.Node)
-}
-
-// KeepOnly says what a node keeps that leaves: the copies of these partitions.
-func (ms *Member) KeepOnly(list []partition.ID) {
-	keep := make(map[partition.ID]bool, len(list))
-	for _, p := range list {
-		keep[p] = true
-	}
-	ms.keep.Store(&keep)
-}
-
-// Stay is for a node that does not leave after all.
-func (ms *Member) Stay() { ms.keep.Store(nil) }
-
 // followMap keeps up to date what the membership knows from the map, until the membership closes. Just after
 // a restart, the map may be older than the address book. So a map counts only with this start.
 func (ms *Member) followMap() {
@@ -335,14 +241,7 @@ func (ms *Member) followMap() {
 	}
 }
 
-// logEvents logs what has happened to the other peers between two versions of the map. None of it is a fault
-// of this node. What a cluster cannot cope with has log lines of its own.
-func (ms *Member) logEvents(after, until partition.Version) {
-	for _, e := range ms.Raft.History() {
-		if e.Version > after && e.Version <= until && e.ID != ms.Record.Node {
-			ms.Log.Info(e.Name+" "+e.What, "address", e.Address)
-		}
-	}
-}
-
 func (ms *Member) Name() string { return ms.cfg.Raft.Name }
+
+// Host returns the copies; nil before Start has opened them.
+func (ms *Member) Host() *host.Host { return ms.host.Load() }

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"strings"
 	"time"
 
 	"pipelinedht/cmd/internal/clock"
@@ -16,25 +15,6 @@ import (
 
 // applyTimeout is how long ChangeSettings waits for the other nodes to apply a change that is committed.
 const applyTimeout = 3 * time.Second
-
-// CheckLevel returns partition.ErrUnavailable if the cluster has not reached a feature level. The error names
-// the nodes that hold it back.
-func CheckLevel(m *partition.Map, level partition.Level) error {
-	if m.Level >= level {
-		return nil
-	}
-	var older []string
-	for _, p := range m.Peers {
-		if p.Level < level {
-			older = append(older, p.Name)
-		}
-	}
-	if len(older) == 1 {
-		return fmt.Errorf("%w: node %s has an older release, which cannot do this: upgrade it first", partition.ErrUnavailable, older[0])
-	}
-	return fmt.Errorf("%w: the nodes %s have an older release, which cannot do this: upgrade them first",
-		partition.ErrUnavailable, strings.Join(older, ", "))
-}
 
 // ChangeSettings commits a change of the cluster's settings, and returns a map that has it. It waits for the
 // peers that answer to apply it, too. So a client that goes on at another node finds the new settings there.

@@ -5,9 +5,10 @@ import (
 	"errors"
 	"maps"
 	"slices"
-	"sync"
 	"time"
 
+	"pipelinedht/cmd/internal/clock"
+	"pipelinedht/cmd/internal/joinrpc"
 	"pipelinedht/fsm"
 	"pipelinedht/partition"
 	"pipelinedht/partition/health"
@@ -63,55 +64,6 @@ func ownPartSettled(v health.View, row *partition.Row, id partition.NodeID) bool
 	return preferred == isPrimary || isPrimary && len(row.Target) > 0 && v.IsUnavailable(row.Target[0])
 }
 
-// CountMissing counts the copies that are still to be made at peers that answer.
-func CountMissing(v health.View) (count int) {
-	for i := range v.Map.Table {
-		row := &v.Map.Table[i]
-		for _, id := range row.Target {
-			if !slices.Contains(row.InSync, id) && !v.IsUnavailable(id) && countLive(v, row) > 0 {
-				count++
-			}
-		}
-	}
-	return count
-}
-
-// CountLacking counts the partitions that lack one in-sync copy at a peer that answers, two, and so on.
-func CountLacking(v health.View) map[int]int {
-	counts, wanted := make(map[int]int), v.Map.WantedCopies()
-	for i := range v.Map.Table {
-		if missing := wanted - countLive(v, &v.Map.Table[i]); missing > 0 {
-			counts[missing]++
-		}
-	}
-	return counts
-}
-
-// CountUnwritable counts the partitions that are served, but have too few copies in sync for writes.
-func CountUnwritable(v health.View) int {
-	return CountRows(v.Map, func(row *partition.Row) bool { return row.IsShort() && countLive(v, row) > 0 })
-}
-
-// CountRows counts the partitions whose row is as wanted.
-func CountRows(m *partition.Map, isWanted func(*partition.Row) bool) (count int) {
-	for i := range m.Table {
-		if isWanted(&m.Table[i]) {
-			count++
-		}
-	}
-	return count
-}
-
-// countLive counts the in-sync copies at peers that answer.
-func countLive(v health.View, row *partition.Row) (count int) {
-	for _, id := range row.InSync {
-		if !v.IsUnavailable(id) {
-			count++
-		}
-	}
-	return count
-}
-
 // SettlingView returns m with the other nodes that are slow. Their replicas are not in sync for as long as that lasts,
 // and no join, leave or start waits for them.
 func (ms *Member) SettlingView(m *partition.Map) health.View {
@@ -144,48 +96,41 @@ func (ms *Member) WaitUntilSettled(ctx context.Context) (*partition.Map, error) 
 	}
 }
 
-// seen is what this node has seen happen in its cluster. The map says how things are, but not since when.
-type seen struct {
-	mu    sync.Mutex
-	peers []partition.Peer               // of the last map; nil: there was none
-	down  map[partition.NodeID]time.Time // since when; without peers that were down before this node looked
+// IsCaughtUp reports whether all copies that the node should have were in sync, at some time since its start.
+func (ms *Member) IsCaughtUp() bool {
+	if ms.caughtUp.Load() {
+		return true
+	}
+	// A map from before this start says nothing, because the node may have no copies there.
+	if m := ms.UsedMap(); m != nil && m.IsUpIn(ms.Record.Node, ms.Record.Incarnation) && SettledFor(ms.SettlingView(m), ms.Record.Node) {
+		ms.caughtUp.Store(true)
+	}
+	return ms.caughtUp.Load()
 }
 
-// note compares a new map with the last one.
-func (s *seen) note(m *partition.Map) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	before := partition.Map{Peers: s.peers}
-	down := make(map[partition.NodeID]time.Time)
-	for _, p := range m.Peers {
-		since, known := s.down[p.ID]
-		if _, old := before.Peer(p.ID); !known && old && !before.IsSilent(p.ID) {
-			since, known = time.Now(), true
-		}
-		if known && m.IsSilent(p.ID) {
-			down[p.ID] = since
-		}
+// othersTimeout is how long a join or leave whose own part is done waits for the other nodes.
+const othersTimeout = 10 * time.Second
+
+// WaitForOthers waits, for othersTimeout at most, until these peers of a cluster use a map of that version or
+// a later one, in which everything is in place. If this node is in the cluster, it counts, too. After that,
+// every node that the user asks shows the whole change.
+func (ms *Member) WaitForOthers(ctx context.Context, cluster partition.ClusterID, peers []partition.Peer, version partition.Version) {
+	ctx, cancel := context.WithTimeout(ctx, othersTimeout)
+	defer cancel()
+	for !ms.othersSettled(ctx, cluster, peers, version) && clock.SleepWithJitter(ctx, lookPause) == nil {
 	}
-	s.peers, s.down = m.Peers, down
 }
 
-func (s *seen) downFor() map[partition.NodeID]time.Duration {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	all := make(map[partition.NodeID]time.Duration)
-	for id, since := range s.down {
-		all[id] = time.Since(since)
+// othersSettled asks the peers once. Peers that do not answer do not count.
+func (ms *Member) othersSettled(ctx context.Context, cluster partition.ClusterID, peers []partition.Peer, version partition.Version) bool {
+	if ms.Record.Cluster == cluster && !settledSince(ms.SettlingView(ms.UsedMap()), version) {
+		return false
 	}
-	return all
-}
-
-// DownFor returns for how long peers have been down, as far as this node has seen it.
-func (ms *Member) DownFor() map[partition.NodeID]time.Duration {
-	down := ms.seen.downFor()
-	if l := ms.Quorum.loss(); l != nil { // from then on the map does not show who went down
-		for _, p := range l.silent {
-			down[p.ID] = max(down[p.ID], time.Since(l.since))
+	for _, p := range peers {
+		info, err := ms.JoinRPC.Info(ctx, p.Address, joinrpc.Request{})
+		if err == nil && info.Cluster == cluster && (info.Version < version || !info.Settled) {
+			return false
 		}
 	}
-	return down
+	return true
 }

@@ -1,0 +1,41 @@
+package member
+
+import (
+	"fmt"
+	"strings"
+
+	"pipelinedht/partition"
+)
+
+// CheckLevel returns partition.ErrUnavailable if the cluster has not reached a feature level. The error names
+// the nodes that hold it back.
+func CheckLevel(m *partition.Map, level partition.Level) error {
+	if m.Level >= level {
+		return nil
+	}
+	var older []string
+	for _, p := range m.Peers {
+		if p.Level < level {
+			older = append(older, p.Name)
+		}
+	}
+	if len(older) == 1 {
+		return fmt.Errorf("%w: node %s has an older release, which cannot do this: upgrade it first", partition.ErrUnavailable, older[0])
+	}
+	return fmt.Errorf("%w: the nodes %s have an older release, which cannot do this: upgrade them first",
+		partition.ErrUnavailable, strings.Join(older, ", "))
+}
+
+// reportAfterUpgrade reports the node's zone and weight again once all nodes have a release that knows them.
+// That may be long after the start.
+func (ms *Member) reportAfterUpgrade() {
+	for _, level := range []partition.Level{partition.ZoneLevel, partition.CapacityLevel} {
+		_, err := ms.Raft.WaitFor(ms.ctx, func(m *partition.Map) bool { return m.Level >= level })
+		if err == nil {
+			err = ms.Raft.Up(ms.ctx)
+		}
+		if err != nil && ms.ctx.Err() == nil {
+			ms.Log.Warn("cannot report the node's zone and weight to the cluster", "error", err)
+		}
+	}
+}

@@ -1,0 +1,57 @@
+package member
+
+import (
+	"slices"
+
+	"pipelinedht/partition"
+	"pipelinedht/partition/health"
+)
+
+// CountMissing counts the copies that are still to be made at peers that answer.
+func CountMissing(v health.View) (count int) {
+	for i := range v.Map.Table {
+		row := &v.Map.Table[i]
+		for _, id := range row.Target {
+			if !slices.Contains(row.InSync, id) && !v.IsUnavailable(id) && countLive(v, row) > 0 {
+				count++
+			}
+		}
+	}
+	return count
+}
+
+// CountLacking counts the partitions that lack one in-sync copy at a peer that answers, two, and so on.
+func CountLacking(v health.View) map[int]int {
+	counts, wanted := make(map[int]int), v.Map.WantedCopies()
+	for i := range v.Map.Table {
+		if missing := wanted - countLive(v, &v.Map.Table[i]); missing > 0 {
+			counts[missing]++
+		}
+	}
+	return counts
+}
+
+// CountUnwritable counts the partitions that are served, but have too few copies in sync for writes.
+func CountUnwritable(v health.View) int {
+	return CountRows(v.Map, func(row *partition.Row) bool { return row.IsShort() && countLive(v, row) > 0 })
+}
+
+// CountRows counts the partitions whose row is as wanted.
+func CountRows(m *partition.Map, isWanted func(*partition.Row) bool) (count int) {
+	for i := range m.Table {
+		if isWanted(&m.Table[i]) {
+			count++
+		}
+	}
+	return count
+}
+
+// countLive counts the in-sync copies at peers that answer.
+func countLive(v health.View, row *partition.Row) (count int) {
+	for _, id := range row.InSync {
+		if !v.IsUnavailable(id) {
+			count++
+		}
+	}
+	return count
+}
