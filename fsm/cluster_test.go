@@ -281,3 +281,25 @@ func (c *cluster) isolate(id partition.NodeID, cut bool) {
 		c.net.Join(address(id))
 	}
 }
+
+// restart stops all nodes and starts them again.
+func (c *cluster) restart(n int) {
+	c.t.Helper()
+	for id := partition.NodeID(1); id <= partition.NodeID(n); id++ {
+		c.stop(id)
+	}
+	for id := partition.NodeID(1); id <= partition.NodeID(n); id++ {
+		c.start(id, func(cfg *Config) { cfg.Address = fmt.Sprintf("host%d:%d", id, cfg.Incarnation) })
+	}
+	for id := partition.NodeID(1); id <= partition.NodeID(n); id++ {
+		if err := c.up[id].Up(c.ctx(30 * time.Second)); err != nil {
+			c.t.Fatalf("node %v up again: %v", id, err)
+		}
+	}
+}
+
+func barred(r *Raft) []uint64 {
+	r.machine.mu.Lock()
+	defer r.machine.mu.Unlock()
+	return slices.Clone(r.machine.state.Barred)
+}

@@ -1,12 +1,8 @@
 package fsm
 
 import (
-	"encoding/binary"
 	"encoding/json"
-	"errors"
 	"fmt"
-	"hash/crc32"
-	"io"
 	"reflect"
 	"strings"
 
@@ -104,116 +100,4 @@ func decodeEntry(b []byte) (h header, c command, client string, err error) {
 		c = firstCommand{c}
 	}
 	return e.header, c, e.By, err
-}
-
-func readState(from io.Reader) (*State, error) {
-	s := new(State)
-	b, err := io.ReadAll(from)
-	if err == nil {
-		err = unseal(b, s)
-	}
-	return s, err
-}
-
-// Commands, snapshots and calls between nodes are JSON in an envelope:
-//
-//	version   1 byte, formatVersion
-//	checksum  4 bytes, big endian: CRC-32C of version and JSON
-//	JSON
-//
-// JSON is good enough, because none of them is in the path of a request, and people can read it. The checksum
-// goes with an entry from its proposer to every node that applies it.
-const formatVersion = 1
-
-var (
-	// ErrNewerFormat means that a newer version of the program wrote a log entry or snapshot. Run that
-	// version, or a newer one.
-	ErrNewerFormat = errors.New("written by a newer version of the program")
-
-	errCorrupt = errors.New("corrupt encoding")
-	castagnoli = crc32.MakeTable(crc32.Castagnoli)
-)
-
-func checksum(version byte, body []byte) uint32 {
-	return crc32.Update(crc32.Checksum([]byte{version}, castagnoli), castagnoli, body)
-}
-
-func seal(v any) []byte {
-	body := marshal(v)
-	b := make([]byte, 0, 5+len(body))
-	b = binary.BigEndian.AppendUint32(append(b, formatVersion), checksum(formatVersion, body))
-	return append(b, body...)
-}
-
-func unseal(b []byte, v any) error {
-	switch {
-	case len(b) < 5 || checksum(b[0], b[5:]) != binary.BigEndian.Uint32(b[1:]):
-		return fmt.Errorf("%w: %d bytes fail their checksum", errCorrupt, len(b))
-	case b[0] != formatVersion:
-		return fmt.Errorf("%w: format %d, this one knows %d", ErrNewerFormat, b[0], formatVersion)
-	}
-	if err := json.Unmarshal(b[5:], v); err != nil {
-		return fmt.Errorf("%w: %w", errCorrupt, err)
-	}
-	return nil
-}
-
-// marshal encodes one of this package's types. Encoding them cannot fail.
-func marshal(v any) []byte {
-	b, err := json.Marshal(v)
-	if err != nil {
-		panic(err)
-	}
-	return b
-}
-
-// Refusal says why a command was refused. A refused command has changed nothing. Snapshots contain the
-// numbers, so new ones are only appended. Use errors.Is with the constants.
-type Refusal uint8
-
-const (
-	ErrVoid        Refusal = iota + 1
-	ErrInvalid             // the command contradicts itself, for example by a zero id: the proposer has a bug
-	ErrUnknownPeer         // the proposer, or the peer that the command names, is not a peer yet, or not any more
-	ErrStale               // one of them has another incarnation now
-	ErrNameTaken           // at another address; choose another name
-	ErrIDTaken             // by a peer that came by another join; join with a new id
-	ErrDeparting           // wait, or ask the other cluster
-	ErrBarred              // or the join id is another joiner's, or the node id a former peer's; join with new ids
-	ErrJoined              // too late to abort the join; go on with it, or leave
-	ErrNotAlone            // only the last node of a cluster may depart; leave first
-	ErrLastPeer            // none that has come up; wait for one
-	ErrLastCopy            // start the peer again, so that it can hand the copy over, or give the copy up
-	ErrNotDown             // so it can be neither replaced nor forgotten; let it leave
-	ErrOldRelease
-	ErrNoZone
-	ErrNotUpgraded // the command needs a level that the cluster does not have yet
-	ErrForgotten
-)
-
-var refusals = [...]string{
-	ErrVoid:        "number not above the proposer's last",
-	ErrInvalid:     "malformed command",
-	ErrUnknownPeer: "not a peer of this cluster",
-	ErrStale:       "not the peer's present incarnation",
-	ErrNameTaken:   "the name is taken by a live peer",
-	ErrIDTaken:     "the id is taken by another peer",
-	ErrDeparting:   "the cluster is about to join another one",
-	ErrBarred:      "the join was aborted or is over",
-	ErrJoined:      "the join has gone through",
-	ErrNotAlone:    "the cluster has other peers",
-	ErrLastPeer:    "no other active peer would remain",
-	ErrLastCopy:    "the peer is down with the only in-sync replica of a partition",
-	ErrNotDown:     "the peer is not down",
-	ErrOldRelease:  "the cluster uses features of a newer release: start this node with the release of the others",
-	ErrNoZone:      "this node has no zone, and each node of the cluster has one: start it with the zone where it is, such as --zone eu-1a",
-	ErrNotUpgraded: "a node of the cluster runs an older release: upgrade it first",
-	ErrForgotten:   "the node was removed for good, by dht forget or by another node with its name",
-}
-
-func (r Refusal) Error() string {
-	if int(r) < len(refusals) && refusals[r] != "" {
-		return refusals[r]
-	}
-	return fmt.Sprintf("refused for reason %d, unknown to this version", uint8(r))
 }

@@ -93,26 +93,21 @@ func TestTheLargestCommandFitsACall(t *testing.T) {
 	}
 }
 
-// busy returns a state that has something of everything.
-func busy(t testing.TB, q int) *State {
-	l := first(t, q)
-	l.join(2, 3, 4, 5)
-	l.fill()
-	l.must(2, &ImportDone{})
-	l.must(1, &AbortJoin{77})
-	l.must(1, &peerState{4, 1, peerDown})
-	l.join(6)
-	l.must(1, &RemovePeer{6})
-	l.must(1, &RemovePeer{3})
-	l.by(5, &RemovePeer{9})
-	return l.State
-}
-
-func TestASnapshotHoldsTheWholeState(t *testing.T) {
-	for name, s := range map[string]*State{"busy": busy(t, 32), "new": first(t, 3).State, "empty": {}} {
-		got, err := readState(bytes.NewReader(seal(s)))
-		if err != nil || !reflect.DeepEqual(got, s) {
-			t.Errorf("%s: %+v came back as %+v, %v", name, s, got, err)
+func TestNewCommandsAndWeightsWaitForTheirLevel(t *testing.T) {
+	l := first(t, 1)
+	for _, c := range []command{&ChangeSettings{Replicas: 5}, &CancelLeave{1}, &LimitReplicas{}} {
+		if got := l.by(1, c); got != ErrNotUpgraded {
+			t.Errorf("%T: %v, want ErrNotUpgraded", c, got)
+		}
+	}
+	for _, c := range []struct {
+		level          partition.Level
+		reported, want int
+	}{{3, 5, 1}, {4, 5, 5}, {4, 0, 5}, {4, partition.MaxWeight + 1, 5}, {4, 1, 1}} {
+		l.Map.Level = c.level
+		l.must(1, &peerUp{Address: "h1:1", Weight: c.reported})
+		if got := l.Map.Peers[0].Shares(); got != c.want {
+			t.Errorf("%+v: the weight is %d", c, got)
 		}
 	}
 }

@@ -7,8 +7,6 @@ import (
 	"os"
 	"path/filepath"
 
-	"github.com/hashicorp/raft"
-
 	"pipelinedht/fsm/raftfix"
 	"pipelinedht/partition"
 )
@@ -114,90 +112,4 @@ func SyncDir(dir string) error {
 		return err
 	}
 	return errors.Join(d.Sync(), d.Close())
-}
-
-// fill writes what a new store starts from. For the first node of a cluster this is a Raft configuration in
-// which it is the only voter, and the bootstrap command. Raft commits both when the node elects itself. For
-// any other node it is nothing.
-func (cfg *Config) fill(s *raftfix.Store) error {
-	if cfg.Bootstrap == nil {
-		return nil
-	}
-	first := &bootstrap{
-		Cluster: cfg.Cluster, Settings: *cfg.Bootstrap, Stamp: cfg.Stamp, Level: cfg.Level, Name: cfg.Name, Address: cfg.Address,
-		Zone: cfg.Zone, Weight: cfg.Weight,
-	}
-	h := header{Proposer: cfg.Self, Incarnation: cfg.Incarnation}
-	if refused := new(State).apply(h, first); refused != 0 {
-		return errors.Join(refused, checkSettings(*cfg.Bootstrap))
-	}
-	id := serverID(cfg.Self)
-	alone := raft.Configuration{Servers: []raft.Server{{Suffrage: raft.Voter, ID: id, Address: raft.ServerAddress(id)}}}
-	if err := raft.BootstrapCluster(cfg.raft(), s, s, s, nil, alone); err != nil {
-		return err
-	}
-	return s.StoreLog(&raft.Log{Index: 2, Term: 1, Type: raft.LogCommand, Data: encodeCommand(h, first)})
-}
-
-// Record is what a Raft directory says of its cluster. It is as old as the last message that its node heard,
-// and may end with entries that the cluster never agreed on.
-type Record struct {
-	Map   *partition.Map // after the last entry; nil if there was none yet
-	Index uint64         // of the last entry
-	Term  uint64         // Raft's, of the last entry
-}
-
-// Inspect returns what this node's Raft directory says, also after Close. It counts all entries, because Raft
-// does not write down which of them are committed.
-func (r *Raft) Inspect() (Record, error) {
-	r.reading.RLock()
-	defer r.reading.RUnlock()
-	if !r.closed || r.cfg.Dir == "" {
-		return inspect(r.store)
-	}
-	s, err := openDirectory(r.cfg.Dir, owner(r.cfg.Cluster, r.cfg.Self), r.cfg.Fatal)
-	if err != nil {
-		return Record{}, fmt.Errorf("read %s: %w", r.cfg.Dir, err)
-	}
-	record, err := inspect(s)
-	return record, errors.Join(err, s.Close())
-}
-
-func inspect(s *raftfix.Store) (r Record, err error) {
-	state := &State{}
-	list, err := s.List()
-	if err != nil {
-		return r, err
-	}
-	for _, meta := range list {
-		_, content, err := s.Open(meta.ID)
-		if err != nil {
-			return r, err
-		}
-		if state, err = readState(content); err != nil {
-			return r, err
-		}
-		r.Index, r.Term = meta.Index, meta.Term
-	}
-	last, err := s.LastIndex()
-	if err != nil {
-		return r, err
-	}
-	for i := r.Index + 1; i <= last; i++ {
-		var entry raft.Log
-		if err := s.GetLog(i, &entry); err != nil {
-			return r, fmt.Errorf("log entry %d: %w", i, err)
-		}
-		r.Index, r.Term = entry.Index, entry.Term
-		if entry.Type != raft.LogCommand {
-			continue
-		}
-		h, c, err := decodeCommand(entry.Data)
-		if err != nil {
-			return r, fmt.Errorf("log entry %d: %w", i, err)
-		}
-		state.apply(h, c)
-	}
-	r.Map = state.Map
-	return r, nil
 }

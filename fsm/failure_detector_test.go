@@ -1,8 +1,10 @@
 package fsm
 
 import (
+	"errors"
 	"reflect"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"pipelinedht/partition"
@@ -182,4 +184,114 @@ func TestALeaderThatHearsNoQuorumCallsNobodyDown(t *testing.T) {
 	if !hearsQuorum(m, servers, []health.Contact{now, old, now, old}) {
 		t.Error("two voters of three do not count as a quorum")
 	}
+}
+
+func TestSilentPeersAreReplacedAndComeBack(t *testing.T) {
+	for _, votes := range []bool{true, false} {
+		synctest.Test(t, func(t *testing.T) {
+			c := grown(t, 6)
+			c.settle()
+			watcher := c.leader()
+			silent := watcher.Status().Nonvoters[0]
+			if votes {
+				silent = watcher.successors()[0]
+			}
+			state := func() partition.PeerState { p, _ := watcher.Map().Peer(silent); return p.State }
+			began := time.Now()
+			c.isolate(silent, true)
+			c.within(30*time.Second, "down", func() bool { return state() == partition.Down })
+			down := time.Since(began)
+			if down < health.DownTimeout-leaderLease || down > health.DownTimeout+2*dutyEvery { // the proposal takes its time, too
+				t.Errorf("down after %v", down)
+			}
+			c.within(2*time.Minute, "replaced", func() bool { return state() == partition.Replaced })
+			if d := time.Since(began); d < time.Minute-time.Second || d > time.Minute+2*time.Second {
+				t.Errorf("replaced after %v", d)
+			}
+			c.isolate(silent, false)
+			began = time.Now()
+			c.within(30*time.Second, "back", func() bool { return state() == partition.Active })
+			t.Logf("votes: %v; down after %v, back after %v", votes, down, time.Since(began))
+			c.together()
+			c.settle()
+		})
+	}
+}
+
+// A leader that was stopped for some time wakes up with the others silent for that long, and says so of the
+// node that leads by now, before it steps down.
+func TestALeaderThatIsSaidToBeDownSaysThatItIsBack(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := grown(t, 3)
+		leader := c.leader().cfg.Self
+		other := c.up[leader%3+1]
+		if err := other.Propose(c.ctx(time.Second), &peerState{leader, 1, peerDown}); err != nil {
+			t.Fatal(err)
+		}
+		var refused Refusal // the leader was faster
+		if err := other.Propose(c.ctx(time.Second), &peerState{leader, 1, peerReplaced}); err != nil && !errors.As(err, &refused) {
+			t.Fatal(err)
+		}
+		c.within(10*time.Second, "the leader is back", func() bool {
+			p, _ := c.up[leader].Map().Peer(leader)
+			return p.State == partition.Active
+		})
+	})
+}
+
+// TestAPeerIsBackAfterALeaderChange holds that the word of an earlier leader does not stick.
+func TestAPeerIsBackAfterALeaderChange(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := grown(t, 3)
+		id := partition.NodeID(3)
+		if c.leader().cfg.Self == id {
+			id = 2
+		}
+		if err := c.up[1].Propose(c.ctx(time.Second), &peerState{id, 1, peerDown}); err != nil {
+			t.Fatal(err)
+		}
+		if err := c.leader().handOver(c.ctx(10 * time.Second)); err != nil {
+			t.Fatal(err)
+		}
+		c.within(5*time.Second, "active", func() bool { p, _ := c.up[1].Map().Peer(id); return p.State == partition.Active })
+	})
+}
+
+func TestAPeerThatNeverCameUpIsRemoved(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := grown(t, 3)
+		if err := c.up[2].Propose(c.ctx(10*time.Second), &AddPeer{ID: 9, Name: "n9", Address: "host9:1", JoinID: 99}); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(50 * time.Second)
+		if p, ok := c.up[2].Map().Peer(9); !ok || p.State == partition.Leaving {
+			t.Fatalf("too soon: %v %+v", ok, p)
+		}
+		c.within(30*time.Second, "removed", func() bool { _, ok := c.up[2].Map().Peer(9); return !ok })
+		if err := c.up[2].Propose(c.ctx(10*time.Second), &AddPeer{ID: 9, Name: "n9", Address: "host9:1", JoinID: 99}); !errors.Is(err, ErrBarred) {
+			t.Fatalf("added again: %v", err)
+		}
+	})
+}
+
+// A node that was restarted while the others ran leads soon after: a peer that it never heard is not just
+// starting, too.
+func TestALeaderThatCameBackKnowsWhoIsDown(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := grown(t, 3)
+		old := c.leader()
+		next, silent := old.cfg.Self%3+1, (old.cfg.Self+1)%3+1
+		c.stop(next)
+		if err := c.start(next, nil).Up(c.ctx(10 * time.Second)); err != nil {
+			t.Fatal(err)
+		}
+		c.isolate(silent, true)
+		old.raft.HandOver(serverID(next))
+		c.within(2*time.Second, "the one that came back leads", func() bool { return c.leader() == c.up[next] })
+		began := time.Now()
+		c.within(health.StartGrace, "down", func() bool { p, _ := old.Map().Peer(silent); return p.State == partition.Down })
+		if took := time.Since(began); took > health.DownTimeout+time.Second {
+			t.Errorf("down after %v of a new reign, want %v", took, health.DownTimeout)
+		}
+	})
 }

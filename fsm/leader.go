@@ -1,11 +1,7 @@
 package fsm
 
 import (
-	"cmp"
 	"context"
-	"errors"
-	"slices"
-	"sync"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -28,9 +24,6 @@ const (
 	// lookEvery is how often a node that steps aside checks whether it may.
 	lookEvery = 50 * time.Millisecond
 )
-
-// ErrNoSuccessor means that no other live voter could lead.
-var ErrNoSuccessor = errors.New("no other voter to hand the leadership to")
 
 // lead does a leader's duties while this node leads. It makes Raft's configuration follow the map, and the
 // map follow the health of the peers. On any other node it waits. It runs until Close.
@@ -146,136 +139,4 @@ func (r *Raft) announce() {
 			return
 		}
 	}
-}
-
-// handOver returns nil once this node does not lead. It tries one voter after the other, until ctx ends.
-func (r *Raft) handOver(ctx context.Context) error {
-	for last := time.Now(); ; {
-		for _, id := range r.successors() {
-			leaders := r.leaders.Next()
-			if !r.isLeader() {
-				return nil
-			}
-			if !r.raft.HandOver(serverID(id)) {
-				continue // it is silent, or another node hands over to it
-			}
-			if err := r.wait(ctx, leaders, handOverTimeout); err != nil {
-				return err
-			}
-			last = time.Now()
-		}
-		leaders := r.leaders.Next()
-		switch {
-		case !r.isLeader():
-			return nil
-		case time.Since(last) > handOverTimeout:
-			return ErrNoSuccessor
-		}
-		if err := r.wait(ctx, leaders, lookEvery); err != nil {
-			return err
-		}
-	}
-}
-
-// successors returns the voters that were heard lately, and neither leave nor stop, the longest log first.
-func (r *Raft) successors() []partition.NodeID {
-	m := r.Map()
-	if m == nil {
-		return nil
-	}
-	var ids []partition.NodeID
-	reach := make(map[partition.NodeID]uint64)
-	for _, s := range r.servers() {
-		at, lastLog := r.lastReply(s.id)
-		p, ok := m.Peer(s.id)
-		if ok && s.voter && s.id != r.cfg.Self && time.Since(at) <= health.DownTimeout &&
-			p.State != partition.Leaving && !r.stopping.has(p) {
-			ids, reach[s.id] = append(ids, s.id), lastLog
-		}
-	}
-	slices.SortStableFunc(ids, func(a, b partition.NodeID) int { return cmp.Compare(reach[b], reach[a]) })
-	return ids
-}
-
-// stopping holds the nodes that said they are about to stop, and their incarnations. Only the leader that was
-// told knows them. If it loses the leadership, the worst effect is that a stopping node keeps its vote.
-type stopping struct {
-	mu    sync.Mutex // guards nodes
-	nodes map[partition.NodeID]partition.Incarnation
-}
-
-func (s *stopping) add(id partition.NodeID, inc partition.Incarnation) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.nodes[id] = max(s.nodes[id], inc)
-}
-
-func (s *stopping) has(p partition.Peer) bool {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	inc, ok := s.nodes[p.ID]
-	return ok && inc >= p.Incarnation
-}
-
-// Withdraw makes this node's coming stop harmless to Raft. The node hands over the leadership. If there are
-// two voters, it also gives up its vote, so that the other can go on alone. It is not promoted again. It
-// stays a peer. In a cluster of its own it does nothing. ErrNoSuccessor means that no other voter is alive.
-func (r *Raft) Withdraw(ctx context.Context) error {
-	r.stopping.add(r.cfg.Self, r.cfg.Incarnation)
-	told := false // the leader knows, and for so long that an earlier promotion would show
-	for {
-		voters, mine, others := r.votes()
-		if !others || !mine && told {
-			return nil
-		}
-		leaders, pause := r.leaders.Next(), lookEvery
-		if r.isLeader() {
-			if err := r.handOver(ctx); err != nil {
-				return err
-			}
-		} else if leader, ok := r.Leader(); ok {
-			p, err := r.call(ctx, leader, request{Stop: r.cfg.Incarnation})
-			told = err == nil && p.Taken
-			switch {
-			case told && mine && voters != 2:
-				return nil
-			case told && !mine:
-				pause = dutyEvery
-			}
-		} else if !mine || voters != 2 {
-			return nil
-		}
-		if err := r.wait(ctx, leaders, pause); err != nil {
-			return err
-		}
-	}
-}
-
-func (r *Raft) votes() (voters int, mine, others bool) {
-	for _, s := range r.servers() {
-		if s.voter {
-			voters++
-		}
-		if s.id == r.cfg.Self {
-			mine = s.voter
-		} else {
-			others = true
-		}
-	}
-	return voters, mine, others
-}
-
-// wait waits for a change of leader or for d to pass. It returns an error if ctx ends or this Raft is closed.
-func (r *Raft) wait(ctx context.Context, leaders <-chan struct{}, d time.Duration) error {
-	timer := time.NewTimer(d)
-	defer timer.Stop()
-	select {
-	case <-leaders:
-	case <-timer.C:
-	case <-ctx.Done():
-		return context.Cause(ctx)
-	case <-r.ctx.Done():
-		return ErrClosed
-	}
-	return nil
 }

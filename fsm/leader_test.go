@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -14,7 +13,6 @@ import (
 	"github.com/hashicorp/raft"
 
 	"pipelinedht/partition"
-	"pipelinedht/partition/health"
 	"pipelinedht/tests/pipenet"
 )
 
@@ -104,94 +102,6 @@ func TestNodesLeaveUntilOneIsLeft(t *testing.T) {
 	})
 }
 
-func TestSilentPeersAreReplacedAndComeBack(t *testing.T) {
-	for _, votes := range []bool{true, false} {
-		synctest.Test(t, func(t *testing.T) {
-			c := grown(t, 6)
-			c.settle()
-			watcher := c.leader()
-			silent := watcher.Status().Nonvoters[0]
-			if votes {
-				silent = watcher.successors()[0]
-			}
-			state := func() partition.PeerState { p, _ := watcher.Map().Peer(silent); return p.State }
-			began := time.Now()
-			c.isolate(silent, true)
-			c.within(30*time.Second, "down", func() bool { return state() == partition.Down })
-			down := time.Since(began)
-			if down < health.DownTimeout-leaderLease || down > health.DownTimeout+2*dutyEvery { // the proposal takes its time, too
-				t.Errorf("down after %v", down)
-			}
-			c.within(2*time.Minute, "replaced", func() bool { return state() == partition.Replaced })
-			if d := time.Since(began); d < time.Minute-time.Second || d > time.Minute+2*time.Second {
-				t.Errorf("replaced after %v", d)
-			}
-			c.isolate(silent, false)
-			began = time.Now()
-			c.within(30*time.Second, "back", func() bool { return state() == partition.Active })
-			t.Logf("votes: %v; down after %v, back after %v", votes, down, time.Since(began))
-			c.together()
-			c.settle()
-		})
-	}
-}
-
-// A leader that was stopped for some time wakes up with the others silent for that long, and says so of the
-// node that leads by now, before it steps down.
-func TestALeaderThatIsSaidToBeDownSaysThatItIsBack(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		c := grown(t, 3)
-		leader := c.leader().cfg.Self
-		other := c.up[leader%3+1]
-		if err := other.Propose(c.ctx(time.Second), &peerState{leader, 1, peerDown}); err != nil {
-			t.Fatal(err)
-		}
-		var refused Refusal // the leader was faster
-		if err := other.Propose(c.ctx(time.Second), &peerState{leader, 1, peerReplaced}); err != nil && !errors.As(err, &refused) {
-			t.Fatal(err)
-		}
-		c.within(10*time.Second, "the leader is back", func() bool {
-			p, _ := c.up[leader].Map().Peer(leader)
-			return p.State == partition.Active
-		})
-	})
-}
-
-// TestAPeerIsBackAfterALeaderChange holds that the word of an earlier leader does not stick.
-func TestAPeerIsBackAfterALeaderChange(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		c := grown(t, 3)
-		id := partition.NodeID(3)
-		if c.leader().cfg.Self == id {
-			id = 2
-		}
-		if err := c.up[1].Propose(c.ctx(time.Second), &peerState{id, 1, peerDown}); err != nil {
-			t.Fatal(err)
-		}
-		if err := c.leader().handOver(c.ctx(10 * time.Second)); err != nil {
-			t.Fatal(err)
-		}
-		c.within(5*time.Second, "active", func() bool { p, _ := c.up[1].Map().Peer(id); return p.State == partition.Active })
-	})
-}
-
-func TestAPeerThatNeverCameUpIsRemoved(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		c := grown(t, 3)
-		if err := c.up[2].Propose(c.ctx(10*time.Second), &AddPeer{ID: 9, Name: "n9", Address: "host9:1", JoinID: 99}); err != nil {
-			t.Fatal(err)
-		}
-		time.Sleep(50 * time.Second)
-		if p, ok := c.up[2].Map().Peer(9); !ok || p.State == partition.Leaving {
-			t.Fatalf("too soon: %v %+v", ok, p)
-		}
-		c.within(30*time.Second, "removed", func() bool { _, ok := c.up[2].Map().Peer(9); return !ok })
-		if err := c.up[2].Propose(c.ctx(10*time.Second), &AddPeer{ID: 9, Name: "n9", Address: "host9:1", JoinID: 99}); !errors.Is(err, ErrBarred) {
-			t.Fatalf("added again: %v", err)
-		}
-	})
-}
-
 func TestVotersAreReplacedAsTheyDie(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := grown(t, 7)
@@ -256,28 +166,6 @@ func TestWhoHasNoEntryYetDoesNotVote(t *testing.T) {
 		time.Sleep(4 * dutyEvery)
 		if err := first.Propose(c.ctx(5*time.Second), &AbortJoin{7}); err != nil {
 			t.Errorf("%v; voters %v", err, first.Status().Voters)
-		}
-	})
-}
-
-// A node that was restarted while the others ran leads soon after: a peer that it never heard is not just
-// starting, too.
-func TestALeaderThatCameBackKnowsWhoIsDown(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		c := grown(t, 3)
-		old := c.leader()
-		next, silent := old.cfg.Self%3+1, (old.cfg.Self+1)%3+1
-		c.stop(next)
-		if err := c.start(next, nil).Up(c.ctx(10 * time.Second)); err != nil {
-			t.Fatal(err)
-		}
-		c.isolate(silent, true)
-		old.raft.HandOver(serverID(next))
-		c.within(2*time.Second, "the one that came back leads", func() bool { return c.leader() == c.up[next] })
-		began := time.Now()
-		c.within(health.StartGrace, "down", func() bool { p, _ := old.Map().Peer(silent); return p.State == partition.Down })
-		if took := time.Since(began); took > health.DownTimeout+time.Second {
-			t.Errorf("down after %v of a new reign, want %v", took, health.DownTimeout)
 		}
 	})
 }
@@ -359,96 +247,5 @@ func TestFollowersHearAtOnceOfWhatIsCommitted(t *testing.T) {
 		}
 		c.net.Slow(nil)
 		time.Sleep(time.Second) // until nothing is on its way any more
-	})
-}
-
-func TestTheLeaderHandsOver(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		c := grown(t, 3)
-		old := c.leader()
-		began := time.Now()
-		if err := old.handOver(c.ctx(10 * time.Second)); err != nil {
-			t.Fatal(err)
-		}
-		c.within(time.Second, "another leader", func() bool { return c.leader() != old })
-		t.Logf("handed over in %v", time.Since(began))
-		if err := old.handOver(c.ctx(time.Second)); err != nil {
-			t.Fatalf("by one who does not lead: %v", err)
-		}
-	})
-	synctest.Test(t, func(t *testing.T) {
-		c := grown(t, 1)
-		if err := c.up[1].handOver(c.ctx(10 * time.Second)); !errors.Is(err, ErrNoSuccessor) {
-			t.Fatalf("alone: %v", err)
-		}
-	})
-}
-
-func TestOfTwoVotersOneWithdraws(t *testing.T) {
-	for _, leads := range []bool{true, false} {
-		synctest.Test(t, func(t *testing.T) {
-			c := grown(t, 2)
-			goes, stays := c.up[1], c.up[2]
-			if (goes == c.leader()) != leads {
-				goes, stays = stays, goes
-			}
-			if err := goes.Withdraw(c.ctx(10 * time.Second)); err != nil {
-				t.Fatal(err)
-			}
-			if s := goes.Status(); !slices.Equal(s.Voters, ids{stays.cfg.Self}) {
-				t.Fatalf("voters %v", s.Voters)
-			}
-			gone := goes.cfg.Self
-			c.stop(gone)
-			if err := stays.Propose(c.ctx(10*time.Second), &AbortJoin{5}); err != nil {
-				t.Fatalf("the other alone: %v", err)
-			}
-			if _, ok := stays.Map().Peer(gone); !ok {
-				t.Fatal("who withdrew is no peer any more")
-			}
-			if err := c.start(gone, nil).Up(c.ctx(20 * time.Second)); err != nil {
-				t.Fatal(err)
-			}
-			c.within(10*time.Second, "two voters again", func() bool { return len(stays.Status().Voters) == 2 })
-		})
-	}
-}
-
-// A node that stops just after it has joined does not vote yet, and is not to be given a vote while it says
-// that it stops: the other would need it for ever.
-func TestOneWhoWithdrawsBeforeItVotesIsNotPromoted(t *testing.T) {
-	for _, late := range []time.Duration{0, 100, 200, 300, 400} {
-		synctest.Test(t, func(t *testing.T) {
-			c := grown(t, 1)
-			goes := c.join(c.up[1], 2)
-			time.Sleep(late * time.Millisecond)
-			if err := goes.Withdraw(c.ctx(3 * time.Second)); err != nil {
-				t.Fatal(err)
-			}
-			time.Sleep(500 * time.Millisecond)
-			c.stop(2)
-			if err := c.up[1].Propose(c.ctx(10*time.Second), &AbortJoin{5}); err != nil {
-				t.Errorf("%d ms after the join: the other alone: %v", late, err)
-			}
-		})
-	}
-}
-
-func TestOfThreeVotersOneWithdraws(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		c := grown(t, 3)
-		old := c.leader()
-		if err := old.Withdraw(c.ctx(10 * time.Second)); err != nil {
-			t.Fatal(err)
-		}
-		if c.leader() == old {
-			t.Fatal("it still leads")
-		}
-		c.stop(old.cfg.Self)
-		for _, r := range c.up {
-			if err := r.Propose(c.ctx(10*time.Second), &peerUp{Address: "new:1"}); err != nil {
-				t.Fatal(err)
-			}
-		}
 	})
 }

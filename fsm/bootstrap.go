@@ -1,0 +1,91 @@
+package fsm
+
+import (
+	"errors"
+	"fmt"
+
+	"github.com/hashicorp/raft"
+
+	"pipelinedht/fsm/raftfix"
+	"pipelinedht/partition"
+)
+
+// fill writes what a new store starts from. For the first node of a cluster this is a Raft configuration in
+// which it is the only voter, and the bootstrap command. Raft commits both when the node elects itself. For
+// any other node it is nothing.
+func (cfg *Config) fill(s *raftfix.Store) error {
+	if cfg.Bootstrap == nil {
+		return nil
+	}
+	first := &bootstrap{
+		Cluster: cfg.Cluster, Settings: *cfg.Bootstrap, Stamp: cfg.Stamp, Level: cfg.Level, Name: cfg.Name, Address: cfg.Address,
+		Zone: cfg.Zone, Weight: cfg.Weight,
+	}
+	h := header{Proposer: cfg.Self, Incarnation: cfg.Incarnation}
+	if refused := new(State).apply(h, first); refused != 0 {
+		return errors.Join(refused, checkSettings(*cfg.Bootstrap))
+	}
+	id := serverID(cfg.Self)
+	alone := raft.Configuration{Servers: []raft.Server{{Suffrage: raft.Voter, ID: id, Address: raft.ServerAddress(id)}}}
+	if err := raft.BootstrapCluster(cfg.raft(), s, s, s, nil, alone); err != nil {
+		return err
+	}
+	return s.StoreLog(&raft.Log{Index: 2, Term: 1, Type: raft.LogCommand, Data: encodeCommand(h, first)})
+}
+
+// bootstrap is the first command of a log. It makes a cluster of one node.
+type bootstrap struct {
+	Cluster  partition.ClusterID `json:"Cluster"`
+	Settings partition.Settings  `json:"Settings"`
+	Stamp    partition.Stamp     `json:"Stamp"`
+	Level    partition.Level     `json:"Level"`
+	Name     string              `json:"Name"`
+	Address  string              `json:"Address"`
+	Zone     string              `json:"Zone,omitempty"`
+	Weight   int                 `json:"Weight,omitempty"`
+}
+
+// apply is for a cluster that exists. State.bootstrap makes the first map.
+func (*bootstrap) apply(*edit) Refusal { return ErrVoid }
+
+// bootstrap makes the first map, in which the one node has every partition.
+func (s *State) bootstrap(h header, b *bootstrap) Refusal {
+	if b.Cluster == 0 || h.Proposer == 0 || !validContact(b.Name, b.Address) || checkSettings(b.Settings) != nil {
+		return ErrInvalid
+	}
+	only := []partition.NodeID{h.Proposer}
+	s.Map = &partition.Map{
+		Cluster:  b.Cluster,
+		Settings: b.Settings,
+		Version:  1,
+		Level:    b.Level,
+		Stamp:    b.Stamp,
+		Peers: []partition.Peer{{
+			ID: h.Proposer, Name: b.Name, Address: b.Address, Incarnation: h.Incarnation, Level: b.Level, UpAt: 1,
+			Zone: zoneAfter(b.Level, b.Zone, ""), Weight: weightAfter(b.Level, b.Weight, 0),
+		}},
+		Table: make([]partition.Row, b.Settings.Partitions),
+	}
+	for i := range s.Map.Table {
+		s.Map.Table[i] = partition.Row{Epoch: 1, Term: 1, Primary: h.Proposer, InSync: only, Target: only, MinInSync: 1}
+	}
+	s.Last = map[partition.NodeID]lastCommand{h.Proposer: {Incarnation: h.Incarnation}}
+	return 0
+}
+
+func checkSettings(s partition.Settings) error {
+	var errs []error
+	if s.Partitions < 1 || s.Partitions > partition.MaxPartitions {
+		errs = append(errs, fmt.Errorf("%d partitions, want 1 to %d", s.Partitions, partition.MaxPartitions))
+	}
+	if s.Replicas < 1 || s.Replicas > partition.MaxReplicas {
+		errs = append(errs, fmt.Errorf("%d replicas, want 1 to %d", s.Replicas, partition.MaxReplicas))
+	}
+	if len(s.Name) > maxString {
+		errs = append(errs, fmt.Errorf("a name of %d bytes, want %d at most", len(s.Name), maxString))
+	}
+	if s.Hash != "xxhash64" {
+		errs = append(errs, fmt.Errorf("hash %q, want \"xxhash64\"", s.Hash))
+	}
+	return errors.Join(errs...)
+}

@@ -1,0 +1,55 @@
+package fsm
+
+import (
+	"bytes"
+	"slices"
+	"testing"
+)
+
+func (l *log) checkRows(targets, minimum int) {
+	l.t.Helper()
+	for i, row := range l.Map.Table {
+		if len(row.Target) != targets || row.MinInSync != minimum || row.IsShort() {
+			l.t.Fatalf("partition %d is %+v, want %d nodes in the target and writes with %d", i, row, targets, minimum)
+		}
+	}
+}
+
+func TestTheReplicationFactorChangesWithoutRefusingWrites(t *testing.T) {
+	l := settled(t, 30, 6)
+	l.must(2, &ChangeSettings{Replicas: 5})
+	l.checkRows(5, 2)
+	l.settle()
+	l.checkRows(5, 4)
+	l.must(2, &ChangeSettings{Replicas: 1})
+	l.checkRows(1, 1)
+	for i, row := range l.Map.Table {
+		if len(row.InSync) != 5 || !slices.Contains(row.InSync, row.Target[0]) {
+			t.Errorf("partition %d is %+v, want all five in sync and one of them as the target", i, row)
+		}
+	}
+}
+
+func TestSettingsRememberTheirFormerValues(t *testing.T) {
+	l, strict := settled(t, 1, 1), true
+	if s := l.Map.Settings; s.HadStrict(true) || s.HadReplicas(5) {
+		t.Errorf("a new cluster has %+v", s)
+	}
+	l.must(1, &ChangeSettings{Replicas: 5, Strict: &strict})
+	l.must(1, &ChangeSettings{Replicas: 2})
+	version := l.Map.Version
+	l.must(1, &ChangeSettings{Replicas: 2, Strict: &strict})
+	if got := l.by(1, &ChangeSettings{Replicas: 8, Strict: new(bool)}); got != ErrInvalid || l.Map.Version != version {
+		t.Errorf("8 replicas: %v, version %d after %d", got, l.Map.Version, version)
+	}
+	restored, err := readState(bytes.NewReader(seal(l.State)))
+	if err != nil {
+		t.Fatal(err)
+	}
+	s := restored.Map.Settings
+	for n := -1; n <= 9; n++ {
+		if s.HadReplicas(n) != (n == 2 || n == 3 || n == 5) || !s.Strict || !s.HadStrict(false) {
+			t.Errorf("%+v is wrong about %d replicas, or about Strict", s, n)
+		}
+	}
+}

@@ -1,0 +1,61 @@
+package fsm
+
+import (
+	"encoding/binary"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"hash/crc32"
+)
+
+// Commands, snapshots and calls between nodes are JSON in an envelope:
+//
+//	version   1 byte, formatVersion
+//	checksum  4 bytes, big endian: CRC-32C of version and JSON
+//	JSON
+//
+// JSON is good enough, because none of them is in the path of a request, and people can read it. The checksum
+// goes with an entry from its proposer to every node that applies it.
+const formatVersion = 1
+
+var (
+	// ErrNewerFormat means that a newer version of the program wrote a log entry or snapshot. Run that
+	// version, or a newer one.
+	ErrNewerFormat = errors.New("written by a newer version of the program")
+
+	errCorrupt = errors.New("corrupt encoding")
+	castagnoli = crc32.MakeTable(crc32.Castagnoli)
+)
+
+func checksum(version byte, body []byte) uint32 {
+	return crc32.Update(crc32.Checksum([]byte{version}, castagnoli), castagnoli, body)
+}
+
+func seal(v any) []byte {
+	body := marshal(v)
+	b := make([]byte, 0, 5+len(body))
+	b = binary.BigEndian.AppendUint32(append(b, formatVersion), checksum(formatVersion, body))
+	return append(b, body...)
+}
+
+func unseal(b []byte, v any) error {
+	switch {
+	case len(b) < 5 || checksum(b[0], b[5:]) != binary.BigEndian.Uint32(b[1:]):
+		return fmt.Errorf("%w: %d bytes fail their checksum", errCorrupt, len(b))
+	case b[0] != formatVersion:
+		return fmt.Errorf("%w: format %d, this one knows %d", ErrNewerFormat, b[0], formatVersion)
+	}
+	if err := json.Unmarshal(b[5:], v); err != nil {
+		return fmt.Errorf("%w: %w", errCorrupt, err)
+	}
+	return nil
+}
+
+// marshal encodes one of this package's types. Encoding them cannot fail.
+func marshal(v any) []byte {
+	b, err := json.Marshal(v)
+	if err != nil {
+		panic(err)
+	}
+	return b
+}

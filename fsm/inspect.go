@@ -1,0 +1,74 @@
+package fsm
+
+import (
+	"errors"
+	"fmt"
+
+	"github.com/hashicorp/raft"
+
+	"pipelinedht/fsm/raftfix"
+	"pipelinedht/partition"
+)
+
+// Record is what a Raft directory says of its cluster. It is as old as the last message that its node heard,
+// and may end with entries that the cluster never agreed on.
+type Record struct {
+	Map   *partition.Map // after the last entry; nil if there was none yet
+	Index uint64         // of the last entry
+	Term  uint64         // Raft's, of the last entry
+}
+
+// Inspect returns what this node's Raft directory says, also after Close. It counts all entries, because Raft
+// does not write down which of them are committed.
+func (r *Raft) Inspect() (Record, error) {
+	r.reading.RLock()
+	defer r.reading.RUnlock()
+	if !r.closed || r.cfg.Dir == "" {
+		return inspect(r.store)
+	}
+	s, err := openDirectory(r.cfg.Dir, owner(r.cfg.Cluster, r.cfg.Self), r.cfg.Fatal)
+	if err != nil {
+		return Record{}, fmt.Errorf("read %s: %w", r.cfg.Dir, err)
+	}
+	record, err := inspect(s)
+	return record, errors.Join(err, s.Close())
+}
+
+func inspect(s *raftfix.Store) (r Record, err error) {
+	state := &State{}
+	list, err := s.List()
+	if err != nil {
+		return r, err
+	}
+	for _, meta := range list {
+		_, content, err := s.Open(meta.ID)
+		if err != nil {
+			return r, err
+		}
+		if state, err = readState(content); err != nil {
+			return r, err
+		}
+		r.Index, r.Term = meta.Index, meta.Term
+	}
+	last, err := s.LastIndex()
+	if err != nil {
+		return r, err
+	}
+	for i := r.Index + 1; i <= last; i++ {
+		var entry raft.Log
+		if err := s.GetLog(i, &entry); err != nil {
+			return r, fmt.Errorf("log entry %d: %w", i, err)
+		}
+		r.Index, r.Term = entry.Index, entry.Term
+		if entry.Type != raft.LogCommand {
+			continue
+		}
+		h, c, err := decodeCommand(entry.Data)
+		if err != nil {
+			return r, fmt.Errorf("log entry %d: %w", i, err)
+		}
+		state.apply(h, c)
+	}
+	r.Map = state.Map
+	return r, nil
+}

@@ -1,0 +1,65 @@
+package fsm
+
+import (
+	"fmt"
+	"path/filepath"
+	"reflect"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"pipelinedht/partition"
+)
+
+func TestADirectoryTellsTheMapItsNodeHad(t *testing.T) {
+	for _, snapshot := range []bool{false, true} {
+		t.Run(fmt.Sprintf("snapshot %v", snapshot), func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				c := newCluster(t)
+				r := c.start(1, func(cfg *Config) { withBootstrap(cfg); cfg.Dir = filepath.Join(t.TempDir(), "raft") })
+				if err := r.Up(c.ctx(time.Second)); err != nil {
+					t.Fatal(err)
+				}
+				c.join(r, 2)
+				c.settle()
+				if snapshot {
+					c.within(time.Second, "a snapshot", func() bool { return r.raft.Snapshot() == nil })
+				}
+				want, last := r.Map(), r.raft.LastIndex()
+				check := func(when string) {
+					got, err := r.Inspect()
+					if err != nil || got.Index < last || got.Term == 0 || !reflect.DeepEqual(got.Map, want) {
+						t.Errorf("%s: got %+v, %v; want %+v, index %d", when, got, err, want, last)
+					}
+				}
+				check("while the node runs")
+				c.stop(1)
+				check("after that")
+			})
+		})
+	}
+}
+
+// A store that is read after it was closed counts as a disk that fails, and ends the process. A map of many
+// partitions takes so long to read that the node is closed meanwhile.
+func TestANodeThatIsClosedCanBeInspectedMeanwhile(t *testing.T) {
+	c := newCluster(t)
+	settings := testSettings
+	settings.Partitions = partition.MaxPartitions
+	r := c.start(1, func(cfg *Config) { cfg.Bootstrap, cfg.Dir = &settings, t.TempDir() })
+	if err := r.Up(c.ctx(time.Minute)); err != nil {
+		t.Fatal(err)
+	}
+	begun, done := make(chan struct{}), make(chan error, 1)
+	go func() {
+		defer close(done) // also when the store ends this goroutine, because it has failed
+		close(begun)
+		_, err := r.Inspect()
+		done <- err
+	}()
+	<-begun
+	c.stop(1)
+	if err := <-done; err != nil {
+		t.Fatal(err)
+	}
+}

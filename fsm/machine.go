@@ -1,0 +1,116 @@
+package fsm
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"sync/atomic"
+
+	"github.com/hashicorp/raft"
+
+	"pipelinedht/partition"
+	"pipelinedht/partition/notify"
+)
+
+var errBroken = errors.New("an earlier log entry could not be read")
+
+// machine is the raft.FSM. It applies the log to the State and publishes the map. Raft calls ApplyBatch,
+// Snapshot and Restore from one goroutine. All other methods may be called from any goroutine.
+type machine struct {
+	self        partition.NodeID
+	incarnation partition.Incarnation
+	fatal       func(error)
+
+	published atomic.Pointer[partition.Map] // immutable
+	index     atomic.Uint64                 // of the last command applied
+	room      atomic.Int64                  // how many bytes of commands may still come before the next snapshot
+
+	mu    sync.Mutex // guards state and own
+	state *State
+	// own is the result of this node's last command in this incarnation. It is needed when the state does not
+	// keep the result, because the node is not a peer any more or was started elsewhere. Its number is 0 if
+	// none was applied yet.
+	own lastCommand
+
+	mapChanged notify.Signal // at each change of the map
+	applied    notify.Signal // after each batch and snapshot
+
+	broken bool // an entry could not be read, so nothing is applied any more; only Raft's goroutine looks at it
+}
+
+func newMachine(self partition.NodeID, inc partition.Incarnation, fatal func(error)) *machine {
+	m := &machine{self: self, incarnation: inc, fatal: fatal, state: &State{}}
+	m.makeRoom()
+	return m
+}
+
+// Apply implements raft.FSM. The response is not used, see "Outcomes" in the package comment.
+func (m *machine) Apply(entry *raft.Log) any { return m.ApplyBatch([]*raft.Log{entry})[0] }
+
+// ApplyBatch implements raft.BatchingFSM. Readers see the map after the batch, so its table is copied once.
+func (m *machine) ApplyBatch(entries []*raft.Log) []any {
+	m.mu.Lock()
+	for _, entry := range entries {
+		if m.broken || entry.Type != raft.LogCommand {
+			continue
+		}
+		h, c, client, err := decodeEntry(entry.Data)
+		if err != nil {
+			// If this node skipped the entry, its maps would differ from the others'.
+			m.broken = true
+			m.fatal(fmt.Errorf("log entry %d: %w", entry.Index, err))
+			continue
+		}
+		var before []partition.Peer
+		if m.state.Map != nil {
+			before = slices.Clone(m.state.Map.Peers)
+		}
+		result := m.state.apply(h, c)
+		m.state.record(before, entry.AppendedAt, client)
+		m.index.Store(entry.Index)
+		m.room.Add(-int64(len(entry.Data) + entryBytes))
+		if h.Proposer == m.self && h.Incarnation == m.incarnation && result != ErrVoid {
+			m.own = lastCommand{h.Incarnation, h.Number, result}
+		}
+	}
+	m.publishLocked()
+	m.mu.Unlock()
+	return make([]any, len(entries))
+}
+
+// publishLocked shows readers a copy of the map, if it has changed.
+func (m *machine) publishLocked() {
+	defer m.applied.Fire()
+	was, is := m.published.Load(), m.state.Map
+	if is == nil || was != nil && was.Version == is.Version {
+		return
+	}
+	next := *is
+	next.Peers, next.Table = slices.Clone(is.Peers), slices.Clone(is.Table)
+	m.published.Store(&next)
+	m.mapChanged.Fire()
+}
+
+// outcome returns the result of this node's command with that number, once it or a later one is applied.
+func (m *machine) outcome(number uint64) (Refusal, bool) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	last, ok := m.state.Last[m.self]
+	if !ok || last.Incarnation != m.incarnation {
+		last = m.own
+	}
+	switch {
+	case last.Number < number:
+		return 0, false
+	case last.Number > number:
+		return ErrVoid, true
+	}
+	return last.Result, true
+}
+
+func (m *machine) isGone(id partition.NodeID) bool {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.state.isGone(id)
+}

@@ -1,0 +1,82 @@
+package fsm
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"math/rand/v2"
+	"slices"
+
+	"github.com/hashicorp/raft"
+)
+
+// compact takes a snapshot when the commands since the last one are too large, or too many.
+func (r *Raft) compact() {
+	for {
+		applied := r.machine.applied.Next()
+		if r.machine.room.Load() < 0 {
+			r.raft.Snapshot() // Raft logs its error
+		}
+		select {
+		case <-applied:
+		case <-r.ctx.Done():
+			return
+		}
+	}
+}
+
+// makeRoom begins to count the commands after a snapshot. The nodes get different limits, because they would
+// otherwise all write their snapshots at the same moment.
+func (m *machine) makeRoom() { m.room.Store(snapshotBytes/2 + rand.Int64N(snapshotBytes/2)) }
+
+// Snapshot implements raft.FSM. The copy is encoded later, while commands are applied.
+func (m *machine) Snapshot() (raft.FSMSnapshot, error) {
+	if m.broken {
+		return nil, errBroken
+	}
+	m.makeRoom()
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return &snapshot{State{
+		Map: m.published.Load(), Last: maps.Clone(m.state.Last),
+		Barred: slices.Clone(m.state.Barred), Gone: slices.Clone(m.state.Gone), History: m.state.History,
+	}}, nil
+}
+
+// Restore implements raft.FSM. An error leaves the state as it was.
+func (m *machine) Restore(from io.ReadCloser) error {
+	if m.broken {
+		return errBroken
+	}
+	s, err := readState(from)
+	if err != nil {
+		return fmt.Errorf("snapshot: %w", err)
+	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.state = s
+	m.publishLocked()
+	return nil
+}
+
+// snapshot is a state that does not change any more.
+type snapshot struct{ State }
+
+func (s *snapshot) Persist(sink raft.SnapshotSink) error {
+	if _, err := sink.Write(seal(&s.State)); err != nil {
+		return errors.Join(err, sink.Cancel())
+	}
+	return sink.Close()
+}
+
+func (*snapshot) Release() {}
+
+func readState(from io.Reader) (*State, error) {
+	s := new(State)
+	b, err := io.ReadAll(from)
+	if err == nil {
+		err = unseal(b, s)
+	}
+	return s, err
+}
