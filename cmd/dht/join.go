@@ -8,6 +8,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"pipelinedht/cmd/internal/english"
 	"pipelinedht/httpapi"
 	"pipelinedht/httpapi/client"
 )
@@ -46,8 +47,8 @@ its keys are merged into the new one. The command returns when rebalancing is do
 				"older values of the cluster that were replaced: %d\n", report.Imported, report.Lost, report.Replaced)
 		}
 		if report.Waiting > 0 {
-			fmt.Fprintf(p.stdout, "%d partitions are unavailable: all their in-sync replicas are down: "+
-				"restart those nodes, or see dht forget --help\n", report.Waiting)
+			fmt.Fprintf(p.stdout, "%s unavailable: all in-sync replicas are down: restart those nodes, or see dht forget --help\n",
+				english.Count(report.Waiting, "partition is", "partitions are"))
 		}
 		return nil
 	}, flags)

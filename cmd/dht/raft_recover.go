@@ -119,8 +119,8 @@ func printRecovery(w io.Writer, r *node.Recovery) {
 			english.Count(len(r.Stale), "partition", "partitions"), listPartitions(r.Stale))
 	}
 	if len(r.Missing) > 0 {
-		fmt.Fprintf(w, "not kept, so they come from other nodes or are lost: %d partitions: %s\n",
-			len(r.Missing), listPartitions(r.Missing))
+		fmt.Fprintf(w, "not kept, so they come from other nodes or are lost: %s: %s\n",
+			english.Count(len(r.Missing), "partition", "partitions"), listPartitions(r.Missing))
 	}
 	fmt.Fprintf(w, "This node leaves the cluster %s for good. What may be lost: dht raft recover --help\n", r.Cluster)
 }

@@ -11,6 +11,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"pipelinedht/cmd/internal/english"
 	"pipelinedht/httpapi/client"
 )
 
@@ -109,8 +110,8 @@ func printRing(out io.Writer, ring *client.Ring) error {
 	err := table.Flush()
 	if err == nil && unavailable > 0 {
 		slices.Sort(needed)
-		_, err = fmt.Fprintf(out, "%d partitions cannot be served: only %s has them; start it again, or see dht forget\n",
-			unavailable, strings.Join(slices.Compact(needed), " or "))
+		_, err = fmt.Fprintf(out, "%s cannot be served: only %s has them; start it again, or see dht forget\n",
+			english.Count(unavailable, "partition", "partitions"), strings.Join(slices.Compact(needed), " or "))
 	}
 	return err
 }

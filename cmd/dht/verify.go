@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -322,13 +323,9 @@ func (v *verification) printVerdictText(p *program, verdict string, violations [
 		fmt.Fprintf(out, "not sure: too many requests got no response to check %d of %d keys; try again, for a shorter time\n",
 			len(violations), verifyKeys)
 	default:
-		fmt.Fprintf(out, "NOT LINEARIZABLE: %d of %d keys had responses that cannot all be true, such as ", len(violations), verifyKeys)
-		for _, f := range violations {
-			if !f.Unsure {
-				fmt.Fprintf(out, "%s:\n%s\n\n", f.Key, v.history.Explain(f.Key))
-				break
-			}
-		}
+		proven := slices.DeleteFunc(slices.Clone(violations), func(f lincheck.Violation) bool { return f.Unsure })
+		fmt.Fprintf(out, "NOT LINEARIZABLE: %d of %d keys had responses that cannot all be true, such as %s:\n%s\n\n",
+			len(proven), verifyKeys, proven[0].Key, v.history.Explain(proven[0].Key))
 	}
 	fmt.Fprintf(out, "%d requests failed and changed nothing, %d had an unknown outcome\n", v.failed, unknown)
 	if v.lastErr != nil {
