@@ -20,18 +20,18 @@ type edit struct{ file, old, new string }
 // ARCHITECTURE.md: records gain the field Author, the primary that wrote them, and reads return it. It leaves out
 // transfers and joins, which the test does not need.
 var nextRelease = []edit{
-	{"partition/map.go", "const NewestLevel Level = ", "const NewestLevel Level = 1 + "},
-	{"partition/op.go", "type Record struct {", "type Record struct {\nAuthor NodeID"},
-	{"partition/op.go", "type LogRecord struct {", "type LogRecord struct {\nAuthor NodeID"},
+	{"partition/level.go", "const NewestLevel Level = ", "const NewestLevel Level = 1 + "},
+	{"partition/record.go", "type Record struct {", "type Record struct {\nAuthor NodeID"},
+	{"partition/entry.go", "type LogRecord struct {", "type LogRecord struct {\nAuthor NodeID"},
 	{"partition/replica/operations.go", "case op.Kind == partition.OpPut:",
 		"case op.Kind == partition.OpPut:\nif p.node.m.Level >= partition.NewestLevel { e.Author = p.node.cfg.Self }"},
 	{"partition/replica/messages.go", "wire.Flags(r.Import, r.Existed, hasOp, hasSum)", "wire.Flags(r.Import, r.Existed, hasOp, hasSum, r.Author != 0)"},
 	{"partition/replica/messages.go", "if hasOp {", "if b&128 != 0 { wire.Number(c, &r.Author) }\nif hasOp {"},
-	{"partition/op.go", "Expires: e.Expires,", "Expires: e.Expires, Author: e.Author,"},
+	{"partition/entry.go", "Expires: e.Expires,", "Expires: e.Expires, Author: e.Author,"},
 	{"partition/storage/format.go", "n := dataHeaderLen", "n := dataHeaderLen\nif rec.Author != 0 { n += 8 }"},
 	{"partition/storage/format.go", "rec.LeftOut != 0, isSummed(rec))", "rec.LeftOut != 0, isSummed(rec), rec.Author != 0)"},
 	{"partition/storage/format.go", "length := dataHeaderLen + sumLen", "length := dataHeaderLen + sumLen\nif buf[12]&16 != 0 { length += 8 }"},
-	{"partition/storage/format.go", "pieced, summed)", "pieced, summed, rec.Author != 0)"},
+	{"partition/storage/format.go", "segmented, summed)", "segmented, summed, rec.Author != 0)"},
 	{"partition/storage/format.go", "rest := buf[dataHeaderLen:]",
 		"rest := buf[dataHeaderLen:]\nif rec.Author != 0 { binary.BigEndian.PutUint64(rest, uint64(rec.Author)); rest = rest[8:] }"},
 	{"partition/storage/format.go", "if flags&expiresFlag != 0 && len(rest) >= 8 {",

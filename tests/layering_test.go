@@ -12,94 +12,113 @@ import (
 	"testing"
 )
 
-// Imports point down only: first cmd, then the adapters (httpapi, partition/host, fsm, transport), then
-// partition and its parts. These tests read the import graph.
+// These tests hold the import graph to the picture in ARCHITECTURE.md: imports point down only.
 
 const (
 	module     = "pipelinedht"
 	moduleRoot = ".." // seen from this directory
 )
 
-// layer is a package, and all below it that have no row of their own.
+// layer is a package, together with those below its directory that have no row of their own.
 type layer struct {
 	path    string
-	may     []string // what of this module it may import, besides itself
-	instead string   // what to write instead of any other import
+	may     []string // what it may import of this module, besides itself
+	instead string   // what to do instead of any other import
 }
 
-// layers is the drawing in ARCHITECTURE.md as a table.
 var layers = []layer{
 	{"partition", nil,
 		"partition is values and pure functions: put what needs the import where it is used"},
-	{"partition/legacy", []string{"partition", "partition/wire"},
-		"firstrelease makes values of bytes: open files where those of this release are opened"},
-	{"partition/storage", []string{"partition", "partition/legacy", "partition/wire"},
-		"storage knows bytes on disk only: let partition/host pass in what it needs"},
 	{"partition/wire", nil,
 		"wire encodes numbers and bytes: what they mean is for its callers"},
-	{"partition/rpc", []string{"partition", "partition/wire"},
-		"ask has questions and answers: who asks is in partition/router, who answers in partition/host"},
+	{"partition/notify", nil,
+		"notify wakes goroutines: what has changed is for its callers"},
+	{"partition/admin", []string{"partition"},
+		"admin has arguments, results and errors: the operations are in cmd/internal/node"},
 	{"partition/spread", []string{"partition"},
 		"spread measures a set of replicas: what follows from that is for its callers"},
 	{"partition/merge", []string{"partition"},
-		"merge makes a page of keys: let its callers read them"},
-	{"partition/router", []string{"partition", "partition/rpc", "partition/merge", "partition/wire"},
-		"the router has no store: let partition/host answer what it asks"},
-	{"partition/replica", []string{"partition", "partition/spread", "partition/wire"},
-		"the protocol is pure: let it say in a Ready what is to be done, and partition/host do it"},
-	{"partition/host", []string{"partition", "partition/rpc", "partition/merge", "partition/replica", "partition/router", "partition/storage", "partition/wire"},
-		"declare the interface that host needs in host, and let cmd/internal/node pass in what implements it"},
-	{"fsm", []string{"partition", "partition/legacy", "partition/spread", "partition/wire"},
-		"declare the interface that fsm needs in fsm, and let cmd/internal/node pass in what implements it"},
+		"merge builds a page of keys: let its callers read them"},
+	{"partition/health", []string{"partition", "partition/spread"},
+		"health only decides: let its callers observe and act"},
+	{"partition/legacy", []string{"partition", "partition/wire"},
+		"legacy decodes bytes: open files where those of this release are opened"},
+	{"partition/rpc", []string{"partition", "partition/wire"},
+		"rpc has requests and responses: the caller is partition/router, the server partition/host"},
+	{"partition/storage", []string{"partition", "partition/legacy", "partition/wire"},
+		"storage knows only bytes on disk: let partition/host pass in what it needs"},
+	{"partition/router", []string{"partition", "partition/merge", "partition/rpc", "partition/wire"},
+		"the router has no store: let partition/host execute its requests"},
+	{"partition/replica", []string{"partition", "partition/health", "partition/spread", "partition/wire"},
+		"the protocol is pure: put the work into a Ready, and let partition/host do it"},
+	{"partition/host", []string{"partition", "partition/health", "partition/merge", "partition/notify", "partition/replica",
+		"partition/router", "partition/rpc", "partition/storage", "partition/wire"},
+		"declare the interface that host needs in host, and let cmd/internal/node pass in its implementation"},
+	{"partition/kv", []string{"partition", "partition/admin", "transport/reload"},
+		"the service layer knows neither protocols nor replicas: use its Table"},
+	{"fsm", []string{"partition", "partition/health", "partition/legacy", "partition/notify", "partition/spread"},
+		"declare the interface that fsm needs in fsm, and let cmd/internal/node pass in its implementation"},
 	{"transport/reload", nil,
 		"reload reads files: what they mean is for its callers"},
-	{"transport", []string{"partition", "transport/reload", "partition/wire"},
-		"transport carries bytes: let its Handler, wired in cmd/internal/node, give them a meaning"},
-	{"httpapi", []string{"partition", "transport/reload", "httpapi/record", "httpapi/record/lines", "httpapi/ui"},
-		"declare the interface that httpapi needs in httpapi, and let cmd/internal/node pass in what implements it"},
-	{"httpapi/client", []string{"partition", "httpapi/record", "httpapi/record/lines"},
-		"the client speaks HTTP to a node, as any other program: repeat the few names of the contract"},
+	{"transport", []string{"partition", "partition/wire", "transport/reload"},
+		"transport carries bytes: let its Handler give them a meaning"},
+	{"httpapi", []string{"httpapi/record", "httpapi/record/lines", "httpapi/ui", "partition", "partition/admin",
+		"partition/kv"},
+		"httpapi parses and formats: put operations on keys into partition/kv"},
+	{"httpapi/client", []string{"httpapi/record", "httpapi/record/lines", "partition"},
+		"the client speaks HTTP to a node like any other program: repeat the few names of the contract"},
 	{"httpapi/record", nil,
 		"record reads and writes lines of JSON: what they mean is for its callers"},
-	{"cmd/dht/loadgen", nil,
-		"the load generator must cost little and know nothing of what it drives: repeat the few names of the contract"},
 	{"httpapi/ui", nil,
-		"the dashboard is files; what it shows comes over HTTP"},
-	{"cmd/internal/clock", []string{"partition", "partition/storage"},
-		"the clock tells the time: what is done by it is in cmd/internal/node"},
+		"the console is static files: its data comes over HTTP"},
+	{"cmd/internal/english", nil,
+		"english formats text and knows nothing of the product"},
 	{"cmd/internal/shell", nil,
 		"shell quotes and splits text: what the words mean is for its callers"},
-	{"cmd/internal/limits", []string{"partition", "partition/storage", "httpapi"},
-		"limits says what the process may take: let cmd/internal/node pass it on"},
+	{"cmd/internal/clock", []string{"partition", "partition/storage"},
+		"clock tells the time: what depends on it is in cmd/internal/node"},
+	{"cmd/internal/limits", []string{"partition", "partition/kv", "partition/storage"},
+		"limits divides the machine's resources: let cmd/internal/node pass the shares on"},
 	{"cmd/internal/importer", []string{"cmd/internal/clock", "partition", "partition/storage"},
-		"the importer knows the node by two functions: see its Config"},
+		"the importer knows the node only through its Config"},
 	{"cmd/internal/joinrpc", []string{"partition", "transport"},
-		"visit has questions and answers: what a node asks and answers is in cmd/internal/node"},
-	{"cmd/internal/member", []string{"cmd/internal/clock", "cmd/internal/shell", "cmd/internal/joinrpc", "partition", "partition/storage", "partition/host", "fsm", "transport", "httpapi"},
+		"joinrpc has requests and responses: their handlers are in cmd/internal/node"},
+	{"cmd/internal/member", []string{"cmd/internal/clock", "cmd/internal/english", "cmd/internal/joinrpc", "cmd/internal/shell", "fsm",
+		"partition", "partition/admin", "partition/health", "partition/host", "partition/notify",
+		"partition/storage", "transport"},
 		"a member decides nothing for its node: let cmd/internal/node pass in what it needs"},
-	{"cmd/internal/node", []string{"cmd/internal/clock", "cmd/internal/importer", "cmd/internal/limits", "cmd/internal/member", "cmd/internal/shell", "cmd/internal/joinrpc",
-		"partition", "partition/legacy", "transport/reload", "partition/spread", "partition/storage", "partition/replica", "partition/host", "partition/wire", "fsm", "transport", "httpapi"},
+	{"cmd/internal/node", []string{"cmd/internal/clock", "cmd/internal/english", "cmd/internal/importer", "cmd/internal/joinrpc",
+		"cmd/internal/limits", "cmd/internal/member", "cmd/internal/shell", "fsm", "httpapi", "partition",
+		"partition/admin", "partition/health", "partition/host", "partition/kv", "partition/legacy",
+		"partition/notify", "partition/replica", "partition/spread", "partition/storage", "partition/wire",
+		"transport", "transport/reload"},
 		"node wires the parts: it needs no command and no client"},
-	{"cmd/dht", []string{"cmd/internal/node", "cmd/internal/shell", "httpapi", "httpapi/client", "cmd/dht/loadgen", "httpapi/record", "httpapi/record/lines", judge, "partition"},
-		"a subcommand parses flags and calls cmd/internal/node, httpapi/client or cmd/dht/loadgen: put the rest there"},
-	{judge, nil,
-		"the judge of histories knows nothing of who asks: let dht verify, or the test, turn its answers into the judge's"},
-	{"tests/bench", []string{"tests/harness", "cmd/dht/loadgen", "httpapi/client"},
-		"bench starts the built binary and sees what a user sees: the Go client, and the load generator of dht bench"},
+	{"cmd/dht/loadgen", nil,
+		"the load generator must be cheap and know nothing of the server: repeat the few names of the contract"},
+	{"cmd/dht/lincheck", nil,
+		"the checker knows no protocol: let its caller turn responses into a history"},
+	{"cmd/dht", []string{"cmd/dht/lincheck", "cmd/dht/loadgen", "cmd/internal/english", "cmd/internal/node",
+		"cmd/internal/shell", "httpapi", "httpapi/client", "httpapi/record", "httpapi/record/lines",
+		"partition", "partition/admin", "partition/kv"},
+		"a command parses flags and calls cmd/internal/node or httpapi/client: put the rest there"},
+	{"tests/bench", []string{"cmd/dht/loadgen", "httpapi/client", "tests/harness"},
+		"bench starts the built binary and sees what a user sees"},
 	{"tests/pipenet", nil,
-		"the network carries bytes between the Raft nodes of a test"},
-	{"tests/clients", []string{"tests/harness", judge},
-		"the clients know no cluster: let the test pass in what they need of it"},
-	{"tests", []string{"tests/harness", "tests/clients", judge},
-		"tests see what a user sees: ask the node over HTTP, or test the package beside its code"},
+		"pipenet only carries bytes between the Raft nodes of a test"},
+	{"tests/golden", nil,
+		"golden works on any type, by reflection"},
+	{"tests/clients", []string{"cmd/dht/lincheck", "tests/harness"},
+		"the clients know no cluster: let the test pass in what they need"},
+	{"tests", []string{"cmd/dht/lincheck", "tests/clients", "tests/harness"},
+		"tests see what a user sees: use the node over HTTP, or test the package beside its code"},
 }
 
-const judge = "cmd/dht/lincheck"
+// forTests is what the tests of any layer may import.
+var forTests = []string{
+	"cmd/dht/lincheck", "partition/storage/storagetest", "tests/clients", "tests/golden", "tests/harness", "tests/pipenet",
+}
 
-// forTests is what tests of every layer may import.
-var forTests = []string{judge, "partition/storage/storagetest", "tests/harness", "tests/clients", "tests/pipenet"}
-
-// library is an import from outside that has one home.
+// library is a dependency that only some packages may import.
 type library struct {
 	path    string // exactly this package
 	homes   []string
@@ -118,7 +137,7 @@ var libraries = []library{
 // impure is what the pure packages may not touch: the caller brings time, disk
 // and network.
 var (
-	pure   = []string{"partition", "partition/legacy", "partition/replica"}
+	pure   = []string{"partition", "partition/health", "partition/legacy", "partition/replica"}
 	impure = []string{"os", "net", "net/http", "sync", "sync/atomic", "log", "log/slog", "syscall", "os/signal", "math/rand"}
 )
 
@@ -141,7 +160,7 @@ func TestImportsPointDown(t *testing.T) {
 	}
 }
 
-func TestLibrariesHaveOneHome(t *testing.T) {
+func TestLibrariesAreImportedOnlyByTheirOwners(t *testing.T) {
 	t.Parallel()
 	for name, imports := range readImports(t) {
 		for _, lib := range libraries {
@@ -165,7 +184,7 @@ func TestPurePackagesTouchNoClockDiskOrNetwork(t *testing.T) {
 }
 
 // allows reports whether a package of the layer may import other. Below a layer
-// without a row is the layer's own affair.
+// without a row belongs to the layer.
 func (l layer) allows(other string) bool {
 	if slices.Contains(l.may, other) {
 		return true

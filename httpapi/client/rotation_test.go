@@ -12,7 +12,7 @@ import (
 )
 
 // A node that has left its cluster still responds, with the keys that it has kept.
-func TestLongWatchAndBackupSkipNodeThatHasLeft(t *testing.T) {
+func TestWatchAndBackupSkipNodeThatHasLeft(t *testing.T) {
 	left := fakeNodeClient(t, func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("DHT-Cluster", "own")
 		switch {
