@@ -109,49 +109,6 @@ func TestJoinsLeavesAndFaultsAtRandom(t *testing.T) {
 	})
 }
 
-// members lists the nodes that are in a cluster, sorted.
-func (c *cluster) members(id partition.ClusterID) []string {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	var names []string
-	for name, n := range c.nodes {
-		if n.membership().Record.Cluster == id {
-			names = append(names, name)
-		}
-	}
-	slices.Sort(names)
-	return names
-}
-
-// awaitOneMap waits until the nodes use the same settled map, and are its only peers.
-func (c *cluster) awaitOneMap(names []string) {
-	c.t.Helper()
-	c.eventually(5*time.Minute, "settled", func() error {
-		first := c.node(names[0]).Ring()
-		for _, name := range names {
-			n := c.node(name)
-			m := n.Ring()
-			if m == nil || m.Version != first.Version || !m.Settled() || len(m.Peers) != len(names) {
-				return fmt.Errorf("%s goes by map %v, not settled with %v", name, m, names)
-			}
-		}
-		return nil
-	})
-}
-
-// awaitDone waits until no node has an unfinished join or leave.
-func (c *cluster) awaitDone(names []string) {
-	c.t.Helper()
-	for _, name := range names {
-		c.eventually(10*time.Minute, "done with joins and leaves", func() error {
-			if s := c.node(name).savedState(); s.Join != nil || s.Import != nil || s.Leave != nil {
-				return fmt.Errorf("%s has not: %+v", name, s)
-			}
-			return nil
-		})
-	}
-}
-
 // churn makes nodes join and leave, up to three at once.
 type churn struct {
 	c     *cluster
@@ -355,5 +312,64 @@ func TestKilledNodesComeBackWithAllThatWasAcknowledged(t *testing.T) {
 		w.end()
 		c.awaitOneMap(names)
 		w.expectOnce(names...)
+	})
+}
+
+func TestTenJoinsAndLeavesAtOnce(t *testing.T) {
+	t.Parallel()
+	s := harness.Seed(t)
+	inBubble(t, func(c *cluster) {
+		names := numbered("n", 11)
+		c.startAll(names...)
+		members, joiners := names[:6], names[6:]
+		leavers, stay := members[:4], append(slices.Clone(members[4:]), joiners...)
+		stay = stay[:6] // the last one leaves again
+		leavers = append(slices.Clone(leavers), joiners[4])
+		for _, name := range members[1:] {
+			c.join(name, "n1")
+		}
+		data := numbered("k", 40)
+		for _, k := range data {
+			c.put("n1", k, k)
+		}
+		for _, name := range joiners {
+			c.put(name, "of "+name, name)
+		}
+		c.net.slow(2 * time.Millisecond)
+		w := startWorkload(c, s, workPause, members[4:]...)
+		var wg sync.WaitGroup
+		r := rand.New(rand.NewPCG(s, 600))
+		for _, name := range joiners {
+			targets := slices.Clone(members)
+			r.Shuffle(len(targets), func(i, j int) { targets[i], targets[j] = targets[j], targets[i] })
+			wg.Go(func() {
+				if _, err := c.tryJoin(name, targets...); err != nil {
+					t.Errorf("%s joins: %v", name, err)
+				}
+			})
+		}
+		for _, name := range leavers[:4] {
+			wg.Go(func() {
+				if err := c.node(name).Leave(c.t.Context(), false); err != nil {
+					t.Errorf("%s leaves: %v", name, err)
+				}
+			})
+		}
+		wg.Wait()
+		c.leave(leavers[4])
+		w.end()
+		for _, err := range w.failed {
+			t.Errorf("failed: %v", err)
+		}
+		c.awaitOneMap(stay)
+		for _, k := range data {
+			c.expect(k, k, stay...)
+		}
+		for _, name := range joiners {
+			c.expect("of "+name, name, stay...)
+		}
+		for _, name := range leavers {
+			c.peers(name)
+		}
 	})
 }

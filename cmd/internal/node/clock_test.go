@@ -230,22 +230,3 @@ func TestAClockIsNotBelievedThatIsBehindAllVersions(t *testing.T) {
 		c.expect("lock", "-", "a")
 	})
 }
-
-// The cluster with the lower id, which began earlier, stays where two become one.
-func TestAClusterDoesNotBeginBeforeItsTime(t *testing.T) {
-	ran := time.Date(2026, time.December, 24, 10, 0, 0, 0, time.UTC)
-	began := func(said ...time.Time) time.Time {
-		now := said[0]
-		c := clock.New(func() time.Time { return now }, func() time.Duration { return 0 })
-		for _, now = range said {
-			c.Now()
-		}
-		return time.Unix(int64(newClusterID(c)>>32), 0)
-	}
-	if got := began(ran, ran.Add(-3*year)); got.Before(ran) {
-		t.Errorf("a clock that was set back by years: the cluster began at %v, before its node", got)
-	}
-	if got := began(time.Unix(0, 0)); got.Before(ran) {
-		t.Errorf("a new node whose clock stands at 1970: the cluster began at %v, before all others", got)
-	}
-}

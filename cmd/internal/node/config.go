@@ -167,8 +167,6 @@ func (c Config) advertised(own string) string {
 // it, so all nodes would have the same name.
 const MachineName = "%l"
 
-func (n *Node) Name() string { return n.cfg.Name }
-
 // realName returns the node's name, also if it was given as MachineName. stored is the name that the data
 // directory has, which stays; "" if the directory is new.
 func (c Config) realName(stored string) (string, error) {

@@ -226,3 +226,20 @@ func TestARecoveryLastsThoughJoinNamesLostNodes(t *testing.T) {
 		c.expect("k", "v", "n2", "n3")
 	})
 }
+
+// Behind a load balancer the clients of a cluster must not get to a node that has left it. Most keys are
+// missing there, and what they write is lost to the others.
+func TestANodeThatHasLeftIsNotReady(t *testing.T) {
+	inBubble(t, func(c *cluster) {
+		c.startCluster("a", "b", "c")
+		c.leave("c")
+		c.within(0, "ready", c.node("c").Ready, "has left its cluster")
+		c.put("c", "k", "v") // it serves, as it always has after a leave
+		c.join("c", "a")
+		c.awaitReady(c.node("c"))
+		c.leave("c")
+		c.start("d")
+		c.join("d", "c") // now it is the first of a new cluster
+		c.awaitReady(c.node("c"))
+	})
+}

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -14,11 +13,10 @@ import (
 	"testing"
 	"time"
 
-	"pipelinedht/partition"
-	"pipelinedht/partition/storage"
-
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
+
+	"pipelinedht/partition"
 )
 
 // diskOf has a node keep its data on fs, which is as good as empty.
@@ -117,35 +115,6 @@ func TestANodeWithAFullDiskThatIsAloneRefusesValuesAtOnce(t *testing.T) {
 	})
 }
 
-// What is gone from a data directory before a start is never taken for a new beginning.
-func TestADataDirectoryOfWhichPartsAreGoneIsRefused(t *testing.T) {
-	for what, want := range map[string]error{"store": ErrNoStore, "raft-1": ErrNoRaft} {
-		dir := t.TempDir()
-		inBubble(t, func(c *cluster) {
-			onDisk := func(cfg *Config) { cfg.DataDir = dir }
-			c.start("a", onDisk)
-			c.put("a", "k", "v")
-			c.stop("a")
-			gone := filepath.Join(dir, what)
-			if err := os.Rename(gone, gone+" away"); err != nil {
-				t.Fatal(err)
-			}
-			cfg := c.config("a")
-			onDisk(&cfg)
-			_, err := Open(context.Background(), cfg)
-			errIs(t, err, want)
-			// The refused start may have begun an empty one.
-			if err := errors.Join(os.RemoveAll(gone), os.Rename(gone+" away", gone)); err != nil {
-				t.Fatal(err)
-			}
-			c.start("a", onDisk)
-			if got := c.get("a", "k"); got != "v" {
-				t.Errorf("%s brought back: %q, want v", what, got)
-			}
-		})
-	}
-}
-
 // hanging returns files that nothing is synced of from the moment hangs is set, until freed is closed.
 func hanging(files vfs.FS, hangs *atomic.Bool, freed <-chan struct{}) vfs.FS {
 	return errorfs.Wrap(files, errorfs.InjectorFunc(func(op errorfs.Op) error {
@@ -221,48 +190,6 @@ func TestADiskThatHangsIsNoticedWhereNobodyWrites(t *testing.T) {
 		}
 		free()
 		c.crash("a")
-	})
-}
-
-// The log of the only copy is damaged, so it is not known whether the copy is whole. What it has comes along
-// when the node joins others.
-func TestTheOnlyCopyIsBroughtIntoAnotherClusterThoughItsLogIsDamaged(t *testing.T) {
-	inBubble(t, func(c *cluster) {
-		files := vfs.NewMem()
-		disk := c.diskOf(files)
-		c.partitions = 2
-		dir := storeDir(c.start("a", disk).cfg.DataDir)
-		keys := numbered("k", 20)
-		c.putAll("a", keys, "v")
-		c.stop("a")
-		store, err := storage.Open(storage.Options{Dir: dir, FS: files})
-		if err != nil {
-			t.Fatal(err)
-		}
-		copies, err := store.Replicas(1)
-		if err != nil || len(copies) != 2 {
-			t.Fatalf("%d copies, %v", len(copies), err)
-		}
-		b := store.NewBatch()
-		b.SetMissing(copies[0].Slot, &partition.Missing{Everything: true}) // which is how a copy with such a log is listed
-		if err := errors.Join(b.Commit(), store.Close()); err != nil {
-			t.Fatal(err)
-		}
-		c.open("a", disk)
-		time.Sleep(time.Minute)
-		for _, key := range keys {
-			got, err := read(context.Background(), c.node("a"), key)
-			if (err != nil) != (partition.Of([]byte(key), 2) == copies[0].Partition) {
-				t.Errorf("%s: got %q, %v", key, got, err)
-			}
-		}
-		s := c.status("a")
-		if s.Health == Healthy {
-			t.Error("the node says that it is healthy")
-		}
-		c.start("b")
-		c.join("a", "b")
-		c.expectAll(keys, "v", "b")
 	})
 }
 

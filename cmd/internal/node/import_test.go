@@ -2,9 +2,11 @@ package node
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"math/rand/v2"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -12,6 +14,7 @@ import (
 
 	"pipelinedht/cmd/internal/importer"
 	"pipelinedht/partition"
+	"pipelinedht/partition/storage"
 )
 
 // What is written to a node that has yet to import something, and then joins others, is newer than what those
@@ -259,5 +262,161 @@ func TestANodeThatHasLeftAndItsFormerClusterGiveDifferentVersions(t *testing.T) 
 				}
 			}
 		}
+	})
+}
+
+func TestANodeRemovedInTheMiddleOfItsImportLosesNothing(t *testing.T) {
+	inBubble(t, func(c *cluster) {
+		c.startAll("a", "b", "c")
+		c.join("b", "a")
+		all := numbered("k", 200)
+		c.putAll("c", all, "v")
+		joiner := c.nodes["c"]
+		importing := make(chan struct{})
+		var heal []func()
+		var once sync.Once
+		c.net.onSend(func(from string) {
+			if from == "c:1" && joiner.savedState().Import != nil {
+				once.Do(func() {
+					heal = []func(){c.net.part("c:1", "a:1"), c.net.part("c:1", "b:1")}
+					close(importing)
+				})
+			}
+		})
+		joined := make(chan error, 1)
+		go func() { _, err := c.tryJoin("c", "a"); joined <- err }()
+		<-importing
+		c.remove("a", c.nodes["c"].membership().Record.Node)
+		for _, f := range heal {
+			f()
+		}
+		errIs(t, <-joined, partition.ErrUnavailable)
+		c.leave("c")
+		c.peers("c")
+		c.expectAll(all, "v", "c")
+		if s := c.nodes["c"].savedState(); s.Import != nil {
+			t.Errorf("still importing: %+v", s.Import)
+		}
+		c.join("c", "a")
+		c.expectAll(all, "v", "a", "b", "c")
+	})
+}
+
+// What the cluster and the node wrote after the node was removed counts when it joins again, and not what the
+// first import had brought.
+func TestANodeRemovedInTheMiddleOfItsImportBringsWhatItDidSince(t *testing.T) {
+	inBubble(t, func(c *cluster) {
+		few := func(cfg *Config) { cfg.Replicas = 2 } // so that c has no copy of most partitions
+		for _, name := range []string{"a", "b", "d", "c"} {
+			c.start(name, few)
+		}
+		c.join("b", "a")
+		c.join("d", "a")
+		all := numbered("k", 500)
+		c.putAll("c", all, "v")
+		removeHalfway(c)
+		var brought []string
+		for _, k := range all {
+			if c.get("a", k) == "v" {
+				brought = append(brought, k)
+			}
+		}
+		if len(brought) == 0 || len(brought) == len(all) {
+			t.Fatalf("%d of %d keys were brought", len(brought), len(all))
+		}
+		want := make(map[string]string)
+		for _, k := range all {
+			want[k] = "v"
+		}
+		for i, k := range brought {
+			if i%4 == 0 {
+				want[k] = "newer at a"
+				c.put("a", k, want[k])
+			}
+		}
+		time.Sleep(time.Second)
+		c.leave("c")
+		time.Sleep(time.Second)
+		for i, k := range brought {
+			switch i % 4 {
+			case 1:
+				want[k] = "-"
+				c.del("c", k)
+			case 2:
+				want[k] = "newer at c"
+				c.put("c", k, want[k])
+			}
+		}
+		c.join("c", "a")
+		for k, v := range want {
+			c.expect(k, v, "a", "c")
+		}
+	})
+}
+
+// removeHalfway has c join a, b and d, which lose it when they have a part of what it brings, and drop it. It
+// can reach them again in the end.
+func removeHalfway(c *cluster) {
+	c.t.Helper()
+	joined, heal := c.cutOffInImport(0, "a", "b", "d")
+	c.remove("a", c.node("c").membership().Record.Node)
+	heal()
+	errIs(c.t, <-joined, partition.ErrUnavailable)
+}
+
+// cutOffInImport has c join others, and cuts it off from them once it has brought more than so many keys.
+// joined gets the end of the join.
+func (c *cluster) cutOffInImport(brought int, others ...string) (joined <-chan error, heal func()) {
+	joiner := c.node("c")
+	var once sync.Once
+	cut, end := make(chan func(), 1), make(chan error, 1)
+	c.net.onSend(func(string) {
+		if im := joiner.imports.Load(); im != nil && im.Progress().Imported > brought {
+			once.Do(func() { cut <- c.cutOff("c", others...) })
+		}
+	})
+	go func() { _, err := c.tryJoin("c", others[0]); end <- err }()
+	return end, <-cut
+}
+
+// The log of the only copy is damaged, so it is not known whether the copy is whole. What it has comes along
+// when the node joins others.
+func TestTheOnlyCopyIsBroughtIntoAnotherClusterThoughItsLogIsDamaged(t *testing.T) {
+	inBubble(t, func(c *cluster) {
+		files := vfs.NewMem()
+		disk := c.diskOf(files)
+		c.partitions = 2
+		dir := storeDir(c.start("a", disk).cfg.DataDir)
+		keys := numbered("k", 20)
+		c.putAll("a", keys, "v")
+		c.stop("a")
+		store, err := storage.Open(storage.Options{Dir: dir, FS: files})
+		if err != nil {
+			t.Fatal(err)
+		}
+		copies, err := store.Replicas(1)
+		if err != nil || len(copies) != 2 {
+			t.Fatalf("%d copies, %v", len(copies), err)
+		}
+		b := store.NewBatch()
+		b.SetMissing(copies[0].Slot, &partition.Missing{Everything: true}) // which is how a copy with such a log is listed
+		if err := errors.Join(b.Commit(), store.Close()); err != nil {
+			t.Fatal(err)
+		}
+		c.open("a", disk)
+		time.Sleep(time.Minute)
+		for _, key := range keys {
+			got, err := read(context.Background(), c.node("a"), key)
+			if (err != nil) != (partition.Of([]byte(key), 2) == copies[0].Partition) {
+				t.Errorf("%s: got %q, %v", key, got, err)
+			}
+		}
+		s := c.status("a")
+		if s.Health == Healthy {
+			t.Error("the node says that it is healthy")
+		}
+		c.start("b")
+		c.join("a", "b")
+		c.expectAll(keys, "v", "b")
 	})
 }

@@ -4,37 +4,14 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math/rand/v2"
-	"slices"
 	"strings"
 	"sync"
 	"testing"
-	"testing/synctest"
 	"time"
 
-	"pipelinedht/cmd/internal/joinrpc"
-	"pipelinedht/cmd/internal/member"
 	"pipelinedht/partition"
 	"pipelinedht/partition/admin"
-	"pipelinedht/partition/wire"
-	"pipelinedht/tests/harness"
 )
-
-func TestALoneNodeAcceptsRequestsAtOnceAndAnswersAfterTheHold(t *testing.T) {
-	inBubble(t, func(c *cluster) {
-		begun := time.Now()
-		c.eventually(500*time.Millisecond, "serving", heldCluster{c.open("a")}.Serving)
-		c.expect("k", "-", "a")
-		if took := time.Since(begun); took > holdTime+500*time.Millisecond {
-			t.Errorf("the first answer came after %v", took)
-		}
-		c.put("a", "k", "v")
-		c.expect("k", "v", "a")
-		c.del("a", "k")
-		c.expect("k", "-", "a")
-		c.peers("a")
-	})
-}
 
 func TestAMemberThatJoinsAnotherClusterLeavesItsOwnFirst(t *testing.T) {
 	inBubble(t, func(c *cluster) {
@@ -133,255 +110,100 @@ func TestAJoinGoesOnWhenItsClientHasGone(t *testing.T) {
 	})
 }
 
-func TestANodeWithAnotherSecretIsNotLetIn(t *testing.T) {
+func TestNodesJoinAndLeaveWhileAnotherIsDead(t *testing.T) {
 	inBubble(t, func(c *cluster) {
-		c.start("a", func(cfg *Config) { cfg.Secret = "the secret of one" })
-		c.start("b", func(cfg *Config) { cfg.Secret = "the secret of another" })
-		_, err := c.tryJoin("b", "a")
-		errIs(t, err, admin.ErrConflict)
-		told := c.open("told", toldToJoin("a:1"))
-		time.Sleep(10 * time.Second)
-		if err := told.Ready(); err == nil || strings.Count(err.Error(), "a:1") != 1 || !strings.Contains(err.Error(), "wrong cluster secret") {
-			t.Errorf("a node without a secret that was told to join: got %v, want the reason, and the address once", err)
-		}
-		c.peers("a")
-		c.peers("b")
-	})
-}
-
-func TestWhatAJoinerMakesOfTheAnswers(t *testing.T) {
-	type event struct {
-		result  joinrpc.Result
-		err     error
-		contact string
-		after   time.Duration
-	}
-	lost, notSent := errors.New("lost"), wire.ErrNotSent
-	for _, tt := range []struct {
-		name   string
-		events []event
-		known  bool
-		want   error
-		ask    joinrpc.Kind // next, if nothing is known
-	}{
-		{name: "added", events: []event{{result: joinrpc.Done}}, known: true},
-		{name: "added after silence", events: []event{{err: lost}, {result: joinrpc.Done}}, known: true},
-		{name: "refused at once", events: []event{{result: joinrpc.Refused}}, known: true, want: admin.ErrConflict},
-		{name: "refused before anything was sent", events: []event{{err: notSent}, {result: joinrpc.Refused}}, known: true, want: admin.ErrConflict},
-		{name: "departing", events: []event{{result: joinrpc.Departing}}, known: true, want: errMoving},
-		{name: "one contact has moved", events: []event{{result: joinrpc.Moved}}, ask: joinrpc.Add},
-		{name: "all contacts have moved", events: []event{{result: joinrpc.Moved}, {result: joinrpc.Moved, contact: "b"}}, known: true, want: errMoving},
-		{name: "silence", events: []event{{err: lost}}, ask: joinrpc.Add},
-		{name: "silence for long", events: []event{{err: lost, after: addingTime + 1}}, ask: joinrpc.Abort},
-		{name: "nobody reached for long", events: []event{{err: notSent, after: addingTime + 1}}, ask: joinrpc.Add},
-		{name: "refused with an earlier question open", events: []event{{err: lost}, {result: joinrpc.Refused}}, ask: joinrpc.Abort},
-		{name: "aborted", events: []event{{err: lost}, {result: joinrpc.Refused}, {result: joinrpc.Done}}, known: true, want: admin.ErrConflict},
-		{name: "too late to abort", events: []event{{err: lost}, {result: joinrpc.Refused}, {result: joinrpc.Added}}, known: true},
-		{name: "aborted by a former start", events: []event{{result: joinrpc.Aborted}}, known: true, want: errTargetDrops},
-		{name: "abort unknown", events: []event{{err: lost}, {result: joinrpc.Departing}, {result: joinrpc.Unknown}}, ask: joinrpc.Abort},
-	} {
-		t.Run(tt.name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
-				k := newAdmission(joinIntent{ID: 7, Membership: member.Record{Incarnation: 1}, Contacts: []string{"a", "b"}}, partition.NewestLevel, "", 1)
-				var known bool
-				var verdict error
-				for _, e := range tt.events {
-					if e.contact == "" {
-						e.contact = "a"
-					}
-					k.question()
-					known, verdict = k.take(e.contact, joinrpc.Response{Result: e.result}, e.err)
-					time.Sleep(e.after)
-				}
-				switch {
-				case known != tt.known, known && !errors.Is(verdict, tt.want):
-					t.Errorf("verdict: got %v, %v, want %v, %v", known, verdict, tt.known, tt.want)
-				case !known && k.question().Kind != tt.ask:
-					t.Errorf("next question: got %s, want %s", k.question().Kind, tt.ask)
-				}
-			})
-		})
-	}
-}
-
-// Each node joins the one with the same index in targets; with "-" it joins none.
-func TestNodesThatJoinOneAnotherAtTheSameMomentEndInOneCluster(t *testing.T) {
-	t.Parallel()
-	for _, tt := range []struct{ name, nodes, targets string }{
-		{"two", "ab", "ba"},
-		{"two, and others that join them", "abcde", "baabd"},
-		{"a ring of three", "abc", "bca"},
-		{"a ring of four", "abcd", "bcda"},
-		{"a ring of nine", "abcdefghi", "bcdefghia"},
-		{"a ring, and others that join it", "abcdefg", "bcdaaef"},
-		{"a row", "abcde", "bcde-"},
-	} {
-		t.Run(tt.name, func(t *testing.T) {
-			inBubble(t, func(c *cluster) {
-				names := strings.Split(tt.nodes, "")
-				c.startAll(names...)
-				for _, name := range names {
-					c.put(name, "of "+name, name)
-				}
-				c.joinAtOnce(names, strings.Split(tt.targets, ""))
-				c.peers(names...)
-				for _, name := range names {
-					c.expect("of "+name, name, names...)
-				}
-			})
-		})
-	}
-}
-
-// joinAtOnce lets all nodes join their targets at the same moment, and waits until they have.
-func (c *cluster) joinAtOnce(names, targets []string) {
-	c.t.Helper()
-	c.net.slow(time.Millisecond)
-	var joins sync.WaitGroup
-	for i, name := range names {
-		if targets[i] == "-" {
-			continue
-		}
-		joins.Go(func() {
-			if _, err := c.tryJoin(name, targets[i]); err != nil {
-				c.t.Errorf("%s joins %s: %v", name, targets[i], err)
-			}
-		})
-	}
-	joins.Wait()
-}
-
-// When many nodes join each other at random, the number of clusters in the end depends on who is first. But
-// every node is in one, and nothing is lost.
-func TestJoinsInAnyPatternAtOnceLoseNothing(t *testing.T) {
-	t.Parallel()
-	s := harness.Seed(t)
-	for round := range uint64(rounds(2, 8)) {
-		t.Run(fmt.Sprint(round), func(t *testing.T) {
-			r := rand.New(rand.NewPCG(s, round))
-			inBubble(t, func(c *cluster) {
-				names := numbered("n", 6)
-				c.startAll(names...)
-				c.net.slow(10 * time.Millisecond)
-				var wg sync.WaitGroup
-				for i, name := range names {
-					c.put(name, "of "+name, name)
-					target := names[(i+1+r.IntN(len(names)-1))%len(names)]
-					after := time.Duration(r.IntN(200)) * time.Millisecond
-					wg.Go(func() {
-						time.Sleep(after)
-						_, err := c.tryJoin(name, target)
-						if err != nil && !errors.Is(err, partition.ErrUnavailable) && !errors.Is(err, admin.ErrConflict) {
-							t.Errorf("%s joins %s: %v", name, target, err)
-						}
-					})
-				}
-				wg.Wait()
-				c.awaitDone(names)
-				for _, name := range names {
-					c.awaitOneMap(c.members(c.node(name).membership().Record.Cluster))
-					if !slices.ContainsFunc(names, func(at string) bool { return c.get(at, "of "+name) == name }) {
-						t.Errorf("what %s brought is nowhere", name)
-					}
-				}
-			})
-		})
-	}
-}
-
-func TestTenJoinsAndLeavesAtOnce(t *testing.T) {
-	t.Parallel()
-	s := harness.Seed(t)
-	inBubble(t, func(c *cluster) {
-		names := numbered("n", 11)
+		names := numbered("n", 6)
 		c.startAll(names...)
-		members, joiners := names[:6], names[6:]
-		leavers, stay := members[:4], append(slices.Clone(members[4:]), joiners...)
-		stay = stay[:6] // the last one leaves again
-		leavers = append(slices.Clone(leavers), joiners[4])
-		for _, name := range members[1:] {
+		for _, name := range names[1:5] {
 			c.join(name, "n1")
 		}
 		data := numbered("k", 40)
 		for _, k := range data {
 			c.put("n1", k, k)
 		}
-		for _, name := range joiners {
-			c.put(name, "of "+name, name)
+		c.put("n6", "of n6", "n6")
+		c.awaitVoters(names[:5])
+		c.net.kill("n5:1")
+		c.crash("n5")
+		c.join("n6", "n5", "n2")
+		c.leave("n1")
+		for _, name := range []string{"n2", "n3", "n4", "n6"} {
+			for _, k := range data {
+				c.expect(k, k, name)
+			}
+			c.expect("of n6", "n6", name)
+			if got := len(c.node(name).Peers()); got != 5 {
+				t.Errorf("peers of %s: got %v, want the dead one and four more", name, c.node(name).Peers())
+			}
 		}
-		c.net.slow(2 * time.Millisecond)
-		w := startWorkload(c, s, workPause, members[4:]...)
-		var wg sync.WaitGroup
-		r := rand.New(rand.NewPCG(s, 600))
-		for _, name := range joiners {
-			targets := slices.Clone(members)
-			r.Shuffle(len(targets), func(i, j int) { targets[i], targets[j] = targets[j], targets[i] })
-			wg.Go(func() {
-				if _, err := c.tryJoin(name, targets...); err != nil {
-					t.Errorf("%s joins: %v", name, err)
-				}
-			})
-		}
-		for _, name := range leavers[:4] {
-			wg.Go(func() {
-				if err := c.node(name).Leave(c.t.Context(), false); err != nil {
-					t.Errorf("%s leaves: %v", name, err)
-				}
-			})
-		}
-		wg.Wait()
-		c.leave(leavers[4])
-		w.end()
-		for _, err := range w.failed {
-			t.Errorf("failed: %v", err)
-		}
-		c.awaitOneMap(stay)
-		for _, k := range data {
-			c.expect(k, k, stay...)
-		}
-		for _, name := range joiners {
-			c.expect("of "+name, name, stay...)
-		}
-		for _, name := range leavers {
-			c.peers(name)
-		}
+		c.peers("n1")
 	})
 }
 
-// Two nodes join each other. One has added the other, which takes long to come. The first one must wait,
-// because if it left, the other would be alone.
-func TestANodeThatHasBeenJoinedMeanwhileWaitsForWhoIsComing(t *testing.T) {
+func TestAJoinTriesAllAddressesOfANameButTheNodesOwn(t *testing.T) {
 	inBubble(t, func(c *cluster) {
-		cut := &raftCut{open: make(map[*raftCutConn]bool)}
-		names := []string{"a", "b"}
-		for _, name := range names {
-			c.start(name, cut.option)
-			c.put(name, "of "+name, name)
-		}
-		c.net.slow(10 * time.Millisecond)
-		var joins sync.WaitGroup
-		for i, name := range names {
-			joins.Go(func() {
-				if _, err := c.tryJoin(name, names[1-i]); err != nil {
-					t.Errorf("%s joins %s: %v", name, names[1-i], err)
-				}
-			})
-		}
-		c.eventually(time.Minute, "added", func() error {
-			for _, name := range names {
-				if m := c.node(name).Ring(); m != nil && len(m.Peers) == 2 {
-					return nil
-				}
+		names := numberedAddresses(c, 3)
+		c.startAll(names[0], names[2]) // the other one does not answer
+		c.join(names[0], "dht")
+		c.peers(names[0], names[2])
+	})
+}
+
+func TestAJoinGivesUpOnATargetThatFallsSilent(t *testing.T) {
+	inBubble(t, func(c *cluster) {
+		c.startAll("a", "b")
+		c.put("a", "k", "v")
+		a := c.nodes["a"]
+		old := a.membership().Record.Node
+		heal := func() {}
+		var once sync.Once
+		c.net.onSend(func(from string) {
+			// The moment at which a has bound itself and is about to ask.
+			if from == "a:1" && a.savedState().Join != nil {
+				once.Do(func() { heal = c.net.part("a:1", "b:1") })
 			}
-			return errors.New("both stand alone")
 		})
-		cut.silence("a:1")
-		time.Sleep(longRunning) // until it is down
-		cut.silence("")
-		joins.Wait()
-		c.awaitOneMap(names)
-		for _, name := range names {
-			c.expect("of "+name, name, names...)
+		_, err := c.tryJoin("a", "b")
+		errIs(t, err, partition.ErrUnavailable)
+		c.expect("k", "v", "a")
+		c.peers("a")
+		if now := c.nodes["a"].membership().Record.Node; now != old {
+			t.Errorf("node id of a: changed from %v to %v", old, now)
 		}
+		heal()
+		if report := c.join("a", "b"); report.Imported != 1 {
+			t.Errorf("report: got %+v, want 1 imported", report)
+		}
+		c.expect("k", "v", "a", "b")
+	})
+}
+
+func TestAJoinWhoseNodeIsStoppedSaysThatItGoesOn(t *testing.T) {
+	dir := memoryDir(t)
+	inBubble(t, func(c *cluster) {
+		disk := func(cfg *Config) { cfg.DataDir = dir }
+		c.start("a")
+		b := c.start("b", disk)
+		c.put("b", "k", "v")
+		reached := make(chan struct{})
+		var once sync.Once
+		c.net.onSend(func(from string) {
+			if from == "b:1" && b.savedState().Import != nil {
+				once.Do(func() { close(reached) })
+			}
+		})
+		joined := make(chan error, 1)
+		go func() { _, err := c.tryJoin("b", "a"); joined <- err }()
+		<-reached
+		c.crash("b")
+		err := <-joined
+		errIs(t, err, partition.ErrUnknown)
+		if errors.Is(err, partition.ErrUnavailable) {
+			t.Errorf("error: got %v, which says that nothing took effect", err)
+		}
+		c.start("b", disk)
+		c.awaitDone([]string{"b"})
+		c.peers("a", "b")
+		c.expect("k", "v", "a", "b")
 	})
 }

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"os"
 	"slices"
-	"strings"
 	"testing"
 	"time"
 
@@ -214,195 +213,40 @@ func TestTwoThatLeaveAtOnceAreNotBothLet(t *testing.T) {
 	})
 }
 
-func (c *cluster) forget(by, name string, loseData bool) (admin.ForgetReport, error) {
-	ctx, cancel := timeout(time.Minute)
-	defer cancel()
-	return c.nodes[by].Forget(ctx, name, loseData)
-}
-
-// cutOff parts a node from others, and returns what mends that.
-func (c *cluster) cutOff(name string, others ...string) (heal func()) {
-	var heals []func()
-	for _, other := range others {
-		heals = append(heals, c.net.part(name+":1", other+":1"))
-	}
-	return func() {
-		for _, f := range heals {
-			f()
-		}
-	}
-}
-
-func (c *cluster) awaitTold(name, what string) {
-	c.t.Helper()
-	c.eventually(time.Minute, "told that it was "+what, func() error {
-		if err := c.nodes[name].Ready(); err == nil || !strings.Contains(err.Error(), what) {
-			return errors.New("it is not told")
-		}
-		return nil
-	})
-}
-
-func TestAPeerThatIsGoneIsForgotten(t *testing.T) {
+func TestALeaveThatTheOthersCannotTakeIsRefused(t *testing.T) {
 	inBubble(t, func(c *cluster) {
-		c.startCluster("a", "b", "c")
-		all := numbered("k", 50)
-		c.putAll("a", all, "v")
-		_, err := c.forget("a", "c", false)
-		errIs(t, err, admin.ErrConflict)
-		_, err = c.forget("a", "a", true)
-		errIs(t, err, admin.ErrConflict)
-		_, err = c.forget("a", "x", false)
-		errIs(t, err, admin.ErrNoPeer)
-
-		heal := c.cutOff("c", "a", "b")
-		report, err := c.forget("b", "c", false)
-		if err != nil || !report.Gone || report.Lost != 0 {
-			t.Fatalf("forget c: %+v, %v", report, err)
-		}
-		c.awaitOneMap([]string{"a", "b"})
-		c.peers("a", "b")
-		c.expectAll(all, "v", "a", "b")
-		heal()
-		c.awaitTold("c", "removed")
-		_, err = read(context.Background(), c.nodes["c"], "k1")
-		errIs(t, err, partition.ErrUnavailable)
-		_, err = c.forget("c", "a", true)
-		errIs(t, err, partition.ErrUnavailable)
-		if _, err = c.tryJoin("c", "a"); !errors.Is(err, admin.ErrConflict) || !strings.Contains(err.Error(), "dht leave --addr THIS_NODE makes it") {
-			t.Errorf("c joins again before it has left: got %v, want a word on what to do", err)
-		}
-		c.leave("c")
-		c.expectAll(all, "v", "c")
-		if report := c.join("c", "a"); report.Imported != 0 {
-			t.Errorf("c joins again: got %+v, want nothing imported", report)
-		}
-		c.peers("a", "b", "c")
-		c.expectAll(all, "v", "a", "b", "c")
-	})
-}
-
-// startOneCopy starts a, b and c as one cluster with one copy of everything, and returns its keys, whose
-// value is v.
-func (c *cluster) startOneCopy() []string {
-	c.t.Helper()
-	c.start("a", func(cfg *Config) { cfg.Replicas = 1 })
-	c.startAll("b", "c")
-	c.join("b", "a")
-	c.join("c", "a")
-	all := numbered("k", 60)
-	c.putAll("a", all, "v")
-	return all
-}
-
-func TestWhatAForgottenPeerAloneHadIsGivenUpOnlyOnAnOperatorsWord(t *testing.T) {
-	inBubble(t, func(c *cluster) {
-		c.startOneCopy()
-		lost := c.keys("c")
-		if len(lost) == 0 {
-			t.Fatal("c has no key")
-		}
-		heal := c.cutOff("c", "a", "b")
-		_, err := c.forget("a", "c", false)
-		errIs(t, err, admin.ErrConflict)
-		if !strings.Contains(err.Error(), "--lose-data") {
-			t.Errorf("no word on the remedy: %v", err)
-		}
-		report, err := c.forget("a", "c", true)
-		if err != nil || report.Lost == 0 || !report.Gone {
-			t.Fatalf("forget c with its data: %+v, %v", report, err)
-		}
-		c.awaitOneMap([]string{"a", "b"})
-		c.peers("a", "b")
-		c.expectAll(lost, "-", "a", "b")
-		c.put("b", lost[0], "new")
-		heal()
-		c.awaitTold("c", "removed")
-		_, err = read(context.Background(), c.nodes["c"], lost[0])
-		errIs(t, err, partition.ErrUnavailable)
-		c.leave("c")
-		c.expectAll(lost, "v", "c")
-		c.join("c", "a") // no other node has what was given up
-		c.expect(lost[0], "new", "a", "b", "c")
-		c.expectAll(lost[1:], "v", "a", "b", "c")
-	})
-}
-
-// A node that joins again has a new id. So the forgotten peer knows no node by its id, only by its address.
-func TestAForgottenPeerIsToldSoByNodesThatHaveAllLeftAndJoinedMeanwhile(t *testing.T) {
-	inBubble(t, func(c *cluster) {
-		others := []string{"a", "b", "d"}
-		c.startCluster("a", "b", "c", "d")
-		heal := c.cutOff("c", others...)
-		if _, err := c.forget("a", "c", false); err != nil {
-			t.Fatal(err)
-		}
-		for i, name := range others {
-			c.leave(name)
-			c.join(name, others[(i+1)%len(others)])
-		}
-		heal()
-		c.awaitTold("c", "removed")
-	})
-}
-
-// A peer that is heard again at once learns from Raft's log what was given up with it. It still has this
-// data.
-func TestAForgottenPeerKeepsItsDataWhoeverTellsIt(t *testing.T) {
-	inBubble(t, func(c *cluster) {
-		c.startOneCopy()
-		had := c.keys("c")
-		heal := c.cutOff("c", "a", "b")
-		if report, err := c.forget("a", "c", true); err != nil || report.Lost == 0 {
-			t.Fatalf("forget c with its data: %+v, %v", report, err)
-		}
-		heal()
-		c.awaitTold("c", "removed")
-		c.leave("c")
-		for _, k := range had {
-			c.expect(k, "v", "c")
-			c.expect(k, "-", "a", "b")
-		}
+		names := []string{"a", "b", "c"}
+		c.startAll(names...)
+		c.join("b", "a")
 		c.join("c", "a")
-		c.expectAll(had, "v", "a", "b", "c")
-	})
-}
-
-// A peer that returns after it was forgotten, but before it was dropped, hands over what it has.
-func TestAPeerThatIsRemovedWhileItRunsHandsOverAndKeepsItsData(t *testing.T) {
-	inBubble(t, func(c *cluster) {
-		all := c.startOneCopy()
-		had := c.keys("c")
-		ctx, cancel := timeout(time.Minute)
-		defer cancel()
-		if err := c.nodes["a"].membership().Raft.Propose(ctx, &fsm.RemovePeer{ID: c.nodes["c"].membership().Record.Node}); err != nil {
-			t.Fatal(err)
+		c.awaitVoters(names)
+		for _, k := range numbered("k", 20) {
+			c.put("a", k, k)
 		}
-		c.awaitTold("c", "removed")
-		c.expectAll(all, "v", "a", "b")
+		c.net.kill("b:1")
+		c.crash("b")
+		c.eventually(time.Minute, "aware of the death", func() error {
+			if p, _ := c.node("a").Ring().PeerNamed("b"); p.State == partition.Active {
+				return errors.New("b is active")
+			}
+			return nil
+		})
 		c.leave("c")
-		for _, k := range had {
-			c.expect(k, "v", "c")
-			c.put("a", k, "new")
+		before := c.node("a").Ring()
+		err := c.node("a").Leave(c.t.Context(), false)
+		errIs(t, err, admin.ErrConflict)
+		errIs(t, err, fsm.ErrLastPeer)
+		if after := c.node("a").Ring(); after.Version != before.Version {
+			t.Errorf("ring version: went from %d to %d", before.Version, after.Version)
 		}
-		c.join("c", "a")
-		c.expectAll(had, "new", "a", "b", "c")
-	})
-}
-
-// Behind a load balancer the clients of a cluster must not get to a node that has left it. Most keys are
-// missing there, and what they write is lost to the others.
-func TestANodeThatHasLeftIsNotReady(t *testing.T) {
-	inBubble(t, func(c *cluster) {
-		c.startCluster("a", "b", "c")
-		c.leave("c")
-		c.within(0, "ready", c.node("c").Ready, "has left its cluster")
-		c.put("c", "k", "v") // it serves, as it always has after a leave
-		c.join("c", "a")
-		c.awaitReady(c.node("c"))
-		c.leave("c")
+		for _, k := range numbered("k", 20) {
+			c.expect(k, k, "a")
+		}
 		c.start("d")
-		c.join("d", "c") // now it is the first of a new cluster
-		c.awaitReady(c.node("c"))
+		c.join("d", "a")
+		c.leave("a")
+		for _, k := range numbered("k", 20) {
+			c.expect(k, k, "d")
+		}
 	})
 }

@@ -2,6 +2,7 @@ package node
 
 import (
 	"slices"
+	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 
@@ -158,4 +159,31 @@ func (c metrics) collectCopies(s sender) {
 	s.count("dht_primaries_taken_over_total", "Failovers: partitions taken over from an unreachable primary.", copies.Totals.TakenOver)
 	s.count("dht_transfer_keys_total", "Keys sent to new or lagging replicas in transfers.", copies.Totals.TransferKeys)
 	s.count("dht_transfer_bytes_total", "Bytes of the keys and values sent in transfers.", copies.Totals.TransferBytes)
+}
+
+// collect tells when an operator has to do something about the files of secrets, tokens and certificates.
+func (d *doors) collect(s sender) {
+	faults := d.faults()
+	kinds := []string{"tokens", "secret"}
+	if d.certificate != nil {
+		kinds = append(kinds, "certificate")
+	}
+	for _, kind := range kinds {
+		s.flag("dht_file_unusable", "1 if a reloaded file (tokens, secret or certificate) is invalid, in whole or in part. The log says why.",
+			slices.ContainsFunc(faults, func(f fileFault) bool { return f.Kind == kind }), prometheus.Labels{"file": kind})
+	}
+	for _, f := range faults {
+		s.send(prometheus.GaugeValue, "dht_file_fault_line", "Number of the invalid line in a reloaded file; 0 for the whole file. Absent if the file is valid.",
+			float64(f.Line), prometheus.Labels{"file": f.Kind, "path": f.Path})
+	}
+	expires := func(of string, end time.Time) {
+		s.send(prometheus.GaugeValue, "dht_certificate_days_left", "Days until the certificate for clients, or the one for nodes, expires.",
+			time.Until(end).Hours()/24, prometheus.Labels{"for": of})
+	}
+	if end := d.credentials.Expires(); !end.IsZero() {
+		expires("nodes", end)
+	}
+	if d.certificate != nil {
+		expires("clients", d.certificate.Expires())
+	}
 }

@@ -16,10 +16,8 @@ import (
 	"pipelinedht/cmd/internal/limits"
 	"pipelinedht/cmd/internal/member"
 	"pipelinedht/httpapi"
-	"pipelinedht/partition"
 	"pipelinedht/partition/kv"
 	"pipelinedht/partition/storage"
-	"pipelinedht/transport"
 )
 
 type Node struct {
@@ -204,19 +202,6 @@ func (n *Node) withRemedy(err error) error {
 	return limits.WithRemedy(err)
 }
 
-// servePeer gives a connection to the membership that it is for. Visits are for the current one.
-func (n *Node) servePeer(w http.ResponseWriter, r *http.Request) {
-	target, from := n.credentials.Target(r)
-	ms := n.membershipOf(target)
-	if ms == nil {
-		n.search.noteCaller(from.Address, false)
-		refusal := transport.Refusal{Status: http.StatusMisdirectedRequest, Reason: fmt.Sprintf("node %s is not here (any more)", target)}
-		refusal.Answer(w)
-		return
-	}
-	ms.ServeHTTP(w, r)
-}
-
 // finishStart makes the node serve after Open, and finishes what it was doing when it stopped. It holds the
 // token of Node.changes. Then it runs the search for the node's cluster.
 func (n *Node) finishStart(ctx context.Context) {
@@ -259,40 +244,6 @@ func (n *Node) continueChange(ctx context.Context) error {
 		_, err = n.finishJoin(ctx)
 	}
 	return err
-}
-
-// startServing starts the copies of a membership that was just opened, and opens the gate to it. The error is
-// member.ErrRemoved if the membership is over.
-func (n *Node) startServing(ctx context.Context, ms *member.Member) error {
-	if err := n.startCopies(ctx, ms); err != nil {
-		return err
-	}
-	n.endImportIfDone(ms)
-	if !ms.IsStandalone() || ms.Record.Bootstrap == nil { // the last node of a cluster has all its data
-		n.search.enterCluster(ms.Record)
-	}
-	n.gate.open(ms)
-	if n.Serving() == nil {
-		n.log.Info("serving", "address", n.address, "cluster", ms.Record.Cluster)
-	}
-	return nil
-}
-
-// startCopies starts the copies and returns when the cluster's map has the node's present incarnation.
-func (n *Node) startCopies(ctx context.Context, ms *member.Member) error {
-	if err := ms.Start(ctx); err != nil {
-		if !errors.Is(err, partition.ErrUnavailable) && ctx.Err() == nil {
-			n.fail(fmt.Errorf("start in cluster %s: %w", ms.Record.Cluster, err))
-		}
-		return err
-	}
-	ms.Go(func(ctx context.Context) { n.clock.Compare(ctx, ms.Log, ms.LatestTime) })
-	ms.Go(func(ctx context.Context) { n.departed.waitForOthers(ctx, ms, n.fail) })
-	ms.Go(func(ctx context.Context) { n.followSettings(ctx, ms) })
-	if n.savedState().Membership.HasRaft {
-		return nil
-	}
-	return n.saveState(func(s *state) { s.Membership.HasRaft = true })
 }
 
 func (n *Node) Address() string { return n.address }
@@ -352,3 +303,5 @@ func (n *Node) closeParts() error {
 	}
 	return errors.Join(errs...)
 }
+
+func (n *Node) Name() string { return n.cfg.Name }

@@ -11,44 +11,6 @@ import (
 	"pipelinedht/partition"
 )
 
-// startThree starts a, b and c as one cluster with three copies of everything, and returns its keys, whose
-// value is v.
-func (c *cluster) startThree() []string {
-	c.t.Helper()
-	c.startCluster("a", "b", "c")
-	all := numbered("k", 30)
-	c.putAll("a", all, "v")
-	return all
-}
-
-// die ends nodes as kill -9 would.
-func (c *cluster) die(names ...string) {
-	for _, name := range names {
-		c.net.kill(name + ":1")
-		c.crash(name)
-	}
-}
-
-// within fails the test if f takes longer, in simulated time, or does not return an error with all of these
-// words.
-func (c *cluster) within(limit time.Duration, what string, f func() error, words ...string) {
-	c.t.Helper()
-	begun := time.Now()
-	err := f()
-	if took := time.Since(begun); took > limit {
-		c.t.Errorf("%s took %v, want %v at most", what, took, limit)
-	}
-	if err == nil {
-		c.t.Errorf("%s: no error", what)
-		return
-	}
-	for _, word := range words {
-		if !strings.Contains(err.Error(), word) {
-			c.t.Errorf("%s: error %q, want one with %q", what, err, word)
-		}
-	}
-}
-
 func (c *cluster) tryPut(name, key string) error {
 	op := partition.Op{Kind: partition.OpPut, Key: []byte(key), Value: []byte("new")}
 	_, _, err := c.nodes[name].Write(context.Background(), op)

@@ -243,3 +243,10 @@ func RecoverDirectory(dir string, log *slog.Logger) (kept int, err error) {
 	s = s.standalone(c, settings, stamp, 0)
 	return len(moves), beginAnew(store, old.Generation, s, moves)
 }
+
+// isRecovered reports whether the node's cluster of one has begun with a recovery. It is also true if it has
+// begun with a leave, from a cluster that was recovered before.
+func (s state) isRecovered() bool {
+	b := s.Membership.Bootstrap
+	return b != nil && b.Left && s.Recovered != nil
+}

@@ -133,16 +133,6 @@ func (c *cluster) recover(name string, missing int) {
 	}
 }
 
-func (c *cluster) awaitLost(name string) {
-	c.t.Helper()
-	c.eventually(10*time.Second, "sure that the majority is lost", func() error {
-		if c.nodes[name].membership().Quorum.Err() == nil {
-			return errors.New("it is not")
-		}
-		return nil
-	})
-}
-
 func TestANodeInMemoryIsRecoveredWhileItRuns(t *testing.T) {
 	inBubble(t, func(c *cluster) {
 		all := c.startThree()

@@ -1,14 +1,9 @@
 package node
 
 import (
-	"context"
 	"errors"
 	"fmt"
-	"net"
-	"net/http"
 	"net/netip"
-	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
@@ -18,7 +13,6 @@ import (
 	"pipelinedht/fsm"
 	"pipelinedht/partition"
 	"pipelinedht/partition/admin"
-	"pipelinedht/tests/harness"
 )
 
 // endings are ways in which all nodes of a cluster end. Each returns what starts one of them again.
@@ -111,47 +105,6 @@ func TestAnyMajorityServesAgainAfterAllHaveEnded(t *testing.T) {
 			})
 		}
 	}
-}
-
-// All nodes are told to stop while clients write. Some end first, and the others must not wait for the copies
-// there.
-func TestAllNodesStopSoonWhileClientsWrite(t *testing.T) {
-	dir := memoryDir(t)
-	inBubble(t, func(c *cluster) {
-		names := numbered("n", 5)
-		m := startMachines(c, dir, names...)
-		c.joinFirst(names)
-		c.awaitOneMap(names)
-		c.awaitVoters(names)
-		client := http.Client{Transport: &http.Transport{
-			DisableKeepAlives: true,
-			DialContext: func(ctx context.Context, _, to string) (net.Conn, error) {
-				return c.net.station("client:1").dial(ctx, to)
-			},
-		}}
-		stopped := make(chan struct{})
-		for i := range 5 {
-			c.tasks.Go(func() {
-				for n := 0; ; n++ {
-					select {
-					case <-stopped:
-						return
-					case <-time.After(10 * time.Millisecond):
-					}
-					url := fmt.Sprintf("http://%s:1/db/%d-%d", names[(i+n)%len(names)], i, n)
-					if resp, err := client.Post(url, "text/plain", strings.NewReader("v")); err == nil {
-						resp.Body.Close()
-					}
-				}
-			})
-		}
-		begun := time.Now()
-		inTurn(50*time.Millisecond, (*machines).stop)(m, names)
-		close(stopped)
-		if took := time.Since(begun); took > stopTimeout/2 {
-			t.Errorf("the nodes took %v to stop", took)
-		}
-	})
 }
 
 // All nodes start again at new addresses, as containers do. If no node is where another one was, they have to
@@ -298,94 +251,23 @@ func TestNodesGetANewReleaseOneAfterTheOther(t *testing.T) {
 	})
 }
 
-// TestASecretComesAndChangesWhileClientsWork takes a cluster from no secret to a first one, and then to a
-// second one.
-func TestASecretComesAndChangesWhileClientsWork(t *testing.T) {
-	t.Parallel()
-	s := harness.Seed(t)
-	dir := memoryDir(t)
-	const first, second = "the first secret of all", "the one that comes after it"
+func TestAMajorityMayRestartAtNewAddresses(t *testing.T) {
+	dirs := map[string]string{"a": memoryDir(t), "b": memoryDir(t), "c": memoryDir(t)}
 	inBubble(t, func(c *cluster) {
-		names := numbered("n", 3)
-		m := startMachines(c, dir, names...)
-		c.joinFirst(names)
-		c.net.slow(3 * time.Millisecond)
-		w := startWorkload(c, s, workPause, names...)
-		files := make(map[string]string)
-		write := func(name, text string) {
-			if err := os.WriteFile(files[name], []byte(text), 0o600); err != nil {
-				t.Fatal(err)
-			}
+		for name, dir := range dirs {
+			c.start(name, func(cfg *Config) { cfg.DataDir = dir })
 		}
-		for _, name := range names {
-			files[name] = filepath.Join(t.TempDir(), "secret")
-			write(name, first)
+		c.join("b", "a")
+		c.join("c", "a")
+		c.put("a", "k", "v")
+		c.stop("a")
+		c.stop("b")
+		for _, name := range []string{"a", "b"} {
+			c.open(name, c.at(name+":2"), func(cfg *Config) { cfg.DataDir = dirs[name] })
 		}
-		for _, plain := range []bool{true, false} {
-			for _, name := range names {
-				w.use(slices.DeleteFunc(slices.Clone(names), func(other string) bool { return other == name }))
-				m.stop([]string{name})
-				m.open(name, func(cfg *Config) { cfg.SecretFile, cfg.Plain = files[name], plain })
-				m.release(name)
-				c.awaitReady(c.node(name))
-				w.use(names)
-			}
-		}
-		for _, text := range []string{first + "\n" + second, second + "\n" + first, second} {
-			for _, name := range names {
-				write(name, text)
-				time.Sleep(3 * time.Second) // then no connection is left that was made with a secret that is gone
-				for _, name := range names {
-					c.awaitReady(c.node(name))
-				}
-			}
-		}
-		w.end()
-		for _, err := range w.failed {
-			t.Errorf("failed: %v", err)
-		}
-		c.awaitOneMap(names)
-		w.expectOnce(names...)
-	})
-}
-
-// The nodes first trust the new authority, too, then show its certificates, and then trust no other one.
-func TestAnotherAuthorityComesWhileClientsWork(t *testing.T) {
-	t.Parallel()
-	s := harness.Seed(t)
-	inBubble(t, func(c *cluster) {
-		names, before, after := numbered("n", 3), harness.NewCA(t), harness.NewCA(t)
-		dirs := make(map[string]string)
-		give := func(name string, issuer *harness.CA, trusted ...*harness.CA) {
-			issuer.Issue("node", time.Hour)
-			var authorities []byte
-			for _, a := range trusted {
-				authorities = append(authorities, a.Read("ca.crt")...)
-			}
-			for file, text := range map[string][]byte{"tls.crt": issuer.Read("node.crt"), "tls.key": issuer.Read("node.key"), "ca.crt": authorities} {
-				if err := os.WriteFile(filepath.Join(dirs[name], file), text, 0o600); err != nil {
-					t.Fatal(err)
-				}
-			}
-		}
-		for _, name := range names {
-			dirs[name] = t.TempDir()
-			give(name, before, before)
-			c.start(name, func(cfg *Config) { cfg.NodeCerts = dirs[name] })
-		}
-		c.joinFirst(names)
-		w := startWorkload(c, s, workPause, names...)
-		for _, step := range [][]*harness.CA{{before, before, after}, {after, before, after}, {after, after}} {
-			for _, name := range names {
-				give(name, step[0], step[1:]...)
-				time.Sleep(3 * time.Second) // then no connection is left that was made with what counts no more
-			}
-		}
-		w.end()
-		for _, err := range w.failed {
-			t.Errorf("failed: %v", err)
-		}
-		c.awaitOneMap(names)
-		w.expectOnce(names...)
+		c.awaitReady(c.node("a"))
+		c.awaitReady(c.node("b"))
+		c.expect("k", "v", "a", "b", "c")
+		c.expectAddresses("c", map[string]string{"a": "a:2", "b": "b:2", "c": "c:1"})
 	})
 }

@@ -76,15 +76,6 @@ func (c *cluster) expectSettings(replicas, missing int, names ...string) {
 	}
 }
 
-func expectWords(t *testing.T, got any, words ...string) {
-	t.Helper()
-	for _, want := range words {
-		if text := fmt.Sprint(got); !strings.Contains(text, want) {
-			t.Errorf("got %q, want %q in it", text, want)
-		}
-	}
-}
-
 func withSettings(replicas, missing int) func(*Config) {
 	return func(cfg *Config) { cfg.Replicas, cfg.Missing = replicas, missing }
 }

@@ -4,20 +4,14 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io/fs"
 	"log/slog"
 	"math"
 	"math/rand/v2"
-	"os"
-	"path/filepath"
 	"sync/atomic"
-	"time"
 
-	"pipelinedht/cmd/internal/clock"
 	"pipelinedht/cmd/internal/importer"
 	"pipelinedht/cmd/internal/member"
 	"pipelinedht/cmd/internal/shell"
-	"pipelinedht/fsm"
 	"pipelinedht/partition"
 	"pipelinedht/partition/storage"
 )
@@ -46,19 +40,6 @@ type state struct {
 	First bool `json:"first_release,omitempty"`
 }
 
-// stampApart returns the bootstrap.Stamp of a cluster that begins with data of another one. highest is the
-// highest known stamp of the other one.
-//
-// Where clocks are behind it, both clusters go on from there, one more for each write. Two values of a key
-// could then have the same version, and a join would take them for one. So the new cluster begins up to a
-// second later. Where clocks are right, they keep the versions apart, and nothing is added.
-func stampApart(highest partition.Stamp, now time.Time) partition.Stamp {
-	if present := partition.Stamp(now.UnixMicro()); present > highest {
-		return present
-	}
-	return highest + 1 + partition.Stamp(randomID()%uint64(time.Second/time.Microsecond))
-}
-
 // joinIntent is a join that has begun. The other cluster may have added the new membership's node as a peer.
 type joinIntent struct {
 	ID         uint64        `json:"id"` // the other cluster adds it once, or never again after an abort
@@ -84,45 +65,6 @@ func (s state) meta() map[string][]byte {
 		panic(fmt.Sprintf("state %+v has no JSON form: %v", s, err))
 	}
 	return map[string][]byte{stateKey: b}
-}
-
-// standalone returns the state of the same node in a new cluster of its own, which begins now, by c. settings,
-// highest and version are the last ones that are known of the former cluster. An import that is under way ends
-// there.
-func (s state) standalone(c *clock.Clock, settings partition.Settings, highest partition.Stamp, version partition.Version) state {
-	b := member.Bootstrap{Stamp: stampApart(highest, c.Now()), Left: true, Version: version, Node: s.Membership.Node}
-	s.Leave, s.Join = nil, nil
-	s.LastGeneration++
-	if s.Import != nil {
-		imports := *s.Import
-		imports.Announced = false
-		s.Import = &imports
-		b.HalfImported = imports.Cluster
-	}
-	s.Membership = newCluster(c, s.LastGeneration, settings, b)
-	return s
-}
-
-// newCluster returns the record of a membership that begins with a cluster of its own.
-func newCluster(c *clock.Clock, g storage.Generation, s partition.Settings, b member.Bootstrap) member.Record {
-	return member.Record{
-		Generation:  g,
-		Node:        partition.NodeID(randomID()),
-		Cluster:     newClusterID(c),
-		Incarnation: 1,
-		Settings:    s,
-		Bootstrap:   &b,
-	}
-}
-
-// newClusterID returns the id of a cluster that begins now. Where two clusters have to become one, the
-// cluster with the lower id stays. So it begins with the time, because the older one has more to lose.
-func newClusterID(c *clock.Clock) partition.ClusterID {
-	began := uint64(c.Now().Unix())
-	if !c.IsKnown() { // this cluster must not be taken for the oldest
-		began = math.MaxUint32
-	}
-	return partition.ClusterID(began<<32 | randomID()>>32)
 }
 
 // randomID returns a number that no other node has, never 0.
@@ -248,116 +190,4 @@ func (j *journal) savedState() (s state) {
 		s = *saved
 	}
 	return s
-}
-
-// The data directory of a node:
-//
-//	store     keys, values, logs of the copies, and this node's state
-//	raft-G    Raft's state of the membership with generation G
-const (
-	storeName  = "store"
-	raftPrefix = "raft-"
-)
-
-// below returns the path of what the data directory has by that name; "" where everything is in memory.
-func below(data, name string) string {
-	if data == "" {
-		return ""
-	}
-	return filepath.Join(data, name)
-}
-
-func storeDir(data string) string { return below(data, storeName) }
-
-func raftDir(data string, g storage.Generation) string {
-	return below(data, fmt.Sprintf("%s%d", raftPrefix, g))
-}
-
-func makeDataDir(dir string) error {
-	if dir == "" {
-		return nil
-	}
-	info, err := os.Stat(dir)
-	switch {
-	case errors.Is(err, fs.ErrNotExist):
-		err = makeDir(dir)
-	case err == nil && !info.IsDir():
-		err = storage.ErrNotDirectory
-	}
-	if err != nil {
-		return fmt.Errorf("data directory %s: %w", dir, err)
-	}
-	return nil
-}
-
-// makeDir makes a directory, and all missing ones above it. They still exist after a power loss.
-func makeDir(dir string) error {
-	parent := filepath.Dir(dir)
-	if _, err := os.Stat(parent); errors.Is(err, fs.ErrNotExist) && parent != dir {
-		if err := makeDir(parent); err != nil {
-			return err
-		}
-	}
-	if err := os.Mkdir(dir, 0o700); err != nil && !errors.Is(err, fs.ErrExist) {
-		return err
-	}
-	return fsm.SyncDir(parent)
-}
-
-// checkNew refuses to begin with an empty store where a Raft directory shows that the node has run before.
-func checkNew(data string) error {
-	left, err := raftDirs(data)
-	if err == nil && len(left) > 0 {
-		err = fmt.Errorf("%w: there is %s", ErrNoStore, raftDir(data, left[0]))
-	}
-	return err
-}
-
-// checkRaft refuses a membership whose Raft directory is gone.
-func (j *journal) checkRaft(r member.Record) error {
-	if j.dir == "" || !r.HasRaft {
-		return nil
-	}
-	dir := raftDir(j.dir, r.Generation)
-	if there, err := fsm.Exists(dir); err != nil || there {
-		return err
-	}
-	return fmt.Errorf("%w: %s", ErrNoRaft, dir)
-}
-
-func raftDirs(data string) ([]storage.Generation, error) {
-	if data == "" {
-		return nil, nil
-	}
-	entries, err := os.ReadDir(data)
-	if err != nil {
-		return nil, fmt.Errorf("read the data directory: %w", err)
-	}
-	var all []storage.Generation
-	for _, e := range entries {
-		var g storage.Generation
-		if _, err := fmt.Sscanf(e.Name(), raftPrefix+"%d", &g); err == nil {
-			all = append(all, g)
-		}
-	}
-	return all, nil
-}
-
-// deleteOldRaft deletes the Raft directories of memberships that are over, which a crash has left behind.
-func (j *journal) deleteOldRaft() error {
-	all, err := raftDirs(j.dir)
-	for _, g := range all {
-		if s := j.savedState(); g != s.Membership.Generation && (s.Join == nil || g != s.Join.Membership.Generation) {
-			j.deleteRaft(g)
-		}
-	}
-	return err
-}
-
-// deleteRaft deletes the Raft directory of a membership that is over. An error does no harm, since no
-// generation comes twice, and the next start tries again.
-func (j *journal) deleteRaft(g storage.Generation) {
-	if err := os.RemoveAll(raftDir(j.dir, g)); err != nil {
-		j.log.Warn("delete an old Raft directory", "error", err)
-	}
 }

@@ -3,138 +3,15 @@ package node
 import (
 	"cmp"
 	"context"
-	"encoding/json"
-	"errors"
-	"fmt"
 	"slices"
-	"strings"
 	"time"
 
-	"pipelinedht/cmd/internal/importer"
-	"pipelinedht/cmd/internal/joinrpc"
-	"pipelinedht/cmd/internal/limits"
 	"pipelinedht/cmd/internal/member"
 	"pipelinedht/fsm"
 	"pipelinedht/partition"
-	"pipelinedht/partition/admin"
 	"pipelinedht/partition/health"
-	"pipelinedht/partition/host"
 	"pipelinedht/partition/kv"
 )
-
-// Peers returns the names of all peers: this node's own first, the others sorted.
-func (n *Node) Peers() []string {
-	names := []string{n.cfg.Name}
-	m := n.membership().Raft.Map()
-	if m == nil {
-		return names
-	}
-	for _, p := range m.Peers {
-		if p.Name != n.cfg.Name {
-			names = append(names, p.Name)
-		}
-	}
-	slices.Sort(names[1:])
-	return slices.Compact(names) // a peer that is gone may have the name of its successor
-}
-
-// Ring returns the map of the current cluster as clients are shown it, nil before there is one.
-func (n *Node) Ring() *partition.Map { return renderMap(n.membership().Quorum.View()) }
-
-// renderMap returns the map with the view's unhealthy peers shown as down. The cluster has not agreed on that, so the
-// result is only for display: nothing may be decided by it.
-func renderMap(v health.View) *partition.Map {
-	if v.Map == nil || len(v.Unhealthy) == 0 {
-		return v.Map
-	}
-	shown := *v.Map
-	shown.Peers = slices.Clone(shown.Peers)
-	for i := range shown.Peers {
-		switch p := &shown.Peers[i]; {
-		case v.Unhealthy[p.ID] == health.OK:
-		case p.State == partition.Leaving:
-			p.Silent = true
-		case p.State == partition.Active:
-			p.State = partition.Down
-		}
-	}
-	return &shown
-}
-
-// AwaitRing returns Ring as soon as there is one. It waits as long as requests for keys do.
-func (n *Node) AwaitRing(ctx context.Context) (*partition.Map, error) {
-	if m := n.Ring(); m != nil {
-		return m, nil
-	}
-	ctx, cancel := context.WithTimeout(ctx, keyTimeout)
-	defer cancel()
-	ctx, cancel = n.whileDeciding(ctx)
-	defer cancel()
-	m, err := n.membership().Raft.WaitFor(ctx, func(*partition.Map) bool { return true })
-	if err != nil {
-		return nil, fmt.Errorf("%w: this node has no partition map yet: %w", partition.ErrUnavailable, context.Cause(ctx))
-	}
-	return m, nil
-}
-
-// Raft returns what /dht/raft shows.
-func (n *Node) Raft() any { return n.membership().Raft.Status() }
-
-// Serving returns nil if this node answers requests for keys, else why not. While nodes are missing, it may
-// answer only for some keys.
-func (n *Node) Serving() error {
-	if reason := n.whyNotServing(); reason != "" {
-		return fmt.Errorf("%w: %s", partition.ErrUnavailable, reason)
-	}
-	ms := n.membership()
-	if m := ms.Raft.Map(); m != nil && ms.Quorum.CountUnserved(m) == len(m.Table) {
-		return fmt.Errorf("%w: %s", partition.ErrUnavailable, ms.Quorum.Problem())
-	}
-	return nil
-}
-
-func (n *Node) whyNotServing() string {
-	return cmp.Or(n.gate.whyClosed(), n.search.refusal(n.membership()))
-}
-
-var (
-	errCatchingUp = fmt.Errorf("%w: its replicas are still catching up", partition.ErrUnavailable)
-	errLeaving    = fmt.Errorf("%w: this node is leaving its cluster", partition.ErrUnavailable)
-	// ErrLeft is why a node that was told to leave its cluster is not ready. It stays so until an operator
-	// wants something else.
-	ErrLeft = fmt.Errorf("%w: this node has left its cluster: stop it, or have it join again; to use it alone: dht leave --alone",
-		partition.ErrUnavailable)
-)
-
-// Ready returns nil if this node serves every key, has had all its copies in sync since it started, and is
-// not about to stop; else why not. A node that has left its cluster is not ready either. Otherwise a load
-// balancer would go on sending it clients of that cluster, whose keys it does not have.
-func (n *Node) Ready() error {
-	if err := n.Serving(); err != nil {
-		return err
-	}
-	if why := n.search.reason(); why != "" {
-		return fmt.Errorf("%w: %s", partition.ErrUnavailable, why)
-	}
-	if err := n.membership().Quorum.Err(); err != nil {
-		return fmt.Errorf("%w: %w", partition.ErrUnavailable, err)
-	}
-	switch {
-	case n.stopping.Load():
-		return member.ErrClosed
-	case n.savedState().Leave != nil:
-		return n.whyLeaving()
-	case n.departed.isFrom(n.membership().Record.Cluster):
-		return ErrLeft
-	}
-	if err := n.disk.Err(); err != nil { // a node that is full does not catch up
-		return err
-	}
-	if !n.membership().IsCaughtUp() {
-		return errCatchingUp
-	}
-	return nil
-}
 
 // Status is what /dht/status shows of a cluster. The node that answers knows the map, and asks the others how
 // they are.
@@ -199,36 +76,6 @@ const (
 	NodeAlone   NodeState = "alone" // it has no place in a cluster: it starts, waits for one, or was removed
 )
 
-// NodeReport is what a node says of itself.
-type NodeReport struct {
-	At          time.Time             `json:"at"` // by its own clock
-	Started     time.Time             `json:"started"`
-	Serving     bool                  `json:"serving"`               // it answers requests for keys, at least for some
-	NotReady    string                `json:"not_ready,omitempty"`   // why /readyz answers 503
-	CatchingUp  bool                  `json:"catching_up,omitempty"` // only because its copies are on their way
-	Import      *importer.Counts      `json:"import,omitempty"`      // of what it brought to the cluster
-	Damaged     int                   `json:"damaged"`               // copies that are damaged or incomplete, and not being replaced yet
-	Slow        string                `json:"slow,omitempty"`        // why it takes writes badly: disk, network or clock
-	Storage     string                `json:"storage,omitempty"`     // onDisk or inMemory; old releases do not say it
-	Stored      uint64                `json:"stored"`                // bytes that the data take there
-	Disk        *limits.Space         `json:"disk,omitempty"`        // in memory: the space for records, if the process has a limit
-	Replicas    *ReplicaReport        `json:"replicas,omitempty"`    // older releases do not say it
-	Memory      limits.Use            `json:"memory"`
-	Unusable    []fileFault           `json:"unusable,omitempty"` // files of secrets, tokens and certificates, or lines of them
-	Requests    map[string]*kv.Load   `json:"requests"`
-	Connections int                   `json:"connections"`     // of clients
-	Usage       *kv.Usage             `json:"usage,omitempty"` // only on the way to other nodes
-	Transfers   []host.TransferStatus `json:"transfers"`       // of copies to other nodes, under way
-
-	seenSlow map[partition.NodeID]health.Reason // host.Host.DegradedNodes
-}
-
-// Kinds of NodeReport.Storage.
-const (
-	onDisk   = "disk"
-	inMemory = "memory"
-)
-
 // Status returns what /dht/status shows, for httpapi.Cluster. It takes up to joinrpc.InfoTimeout if a node hangs.
 func (n *Node) Status(ctx context.Context, mayRead func(key string) bool) any {
 	s := n.askAll(ctx)
@@ -283,44 +130,6 @@ func (n *Node) askAll(ctx context.Context) *Status {
 	return s
 }
 
-// askReports asks all peers that are not down how they are. down says for how long the others have been down,
-// as far as any node has seen it.
-func askReports(ctx context.Context, ms *member.Member, v health.View) (
-	reports map[partition.NodeID]*NodeReport, down map[partition.NodeID]time.Duration) {
-	others := slices.DeleteFunc(ms.Peers.Locate(v.Map.Peers), func(p partition.Peer) bool {
-		return p.ID == ms.Record.Node || v.IsUnavailable(p.ID)
-	})
-	reports, down = make(map[partition.NodeID]*NodeReport), ms.DownFor()
-	for _, info := range ms.JoinRPC.Reports(ctx, v.Map, others) {
-		r := new(NodeReport)
-		if json.Unmarshal(info.Report, r) == nil {
-			reports[info.Node] = r
-		}
-		for id, d := range info.DownFor {
-			down[id] = max(down[id], d)
-		}
-	}
-	return reports, down
-}
-
-// storesDeleted reports whether this node, which is full, has copies that others have taken over, and clearly
-// more data than any other node. The others send nothing to a full node. So it does not hear of deletes
-// either, and would stay full for ever.
-func storesDeleted(ctx context.Context, ms *member.Member, stored uint64) bool {
-	m := ms.Raft.Map()
-	if m == nil || !slices.ContainsFunc(m.Table, func(row partition.Row) bool {
-		return slices.Contains(row.Target, ms.Record.Node) && !slices.Contains(row.InSync, ms.Record.Node)
-	}) {
-		return false
-	}
-	most := uint64(0)
-	reports, _ := askReports(ctx, ms, health.View{Map: m})
-	for _, r := range reports {
-		most = max(most, r.Stored)
-	}
-	return most > 0 && stored > most+most/8
-}
-
 // nodeStatuses lists all peers by name, as the map and Raft have them.
 func nodeStatuses(v health.View, raft fsm.Status) []NodeStatus {
 	m := v.Map
@@ -358,49 +167,18 @@ func nodeStatuses(v health.View, raft fsm.Status) []NodeStatus {
 	return list
 }
 
-// report returns what the node says of itself.
-func (n *Node) report() *NodeReport {
-	r := &NodeReport{
-		At: time.Now(), Started: n.started, Serving: true,
-		Storage: onDisk, Stored: n.disk.Stored(), Disk: n.disk.Space(), Memory: n.memory.Use(), Requests: n.server.Load(),
-		Unusable: n.doors.faults(), Replicas: n.reportReplicas(),
+// estimateKeys adds up the keys of the primaries. Partitions whose primaries do not report count as the mean of
+// the others. It returns nil if none does.
+func estimateKeys(nodes []NodeStatus, partitions int) *int64 {
+	keys, counted := int64(0), 0
+	for _, n := range nodes {
+		if n.NodeReport != nil && n.Replicas != nil {
+			keys, counted = keys+n.Replicas.Keys, counted+n.Primaries
+		}
 	}
-	usage, connections := n.server.Usage()
-	r.Usage, r.Connections = &usage, connections
-	if n.cfg.DataDir == "" {
-		r.Storage = inMemory
+	if counted == 0 {
+		return nil
 	}
-	if err := n.Ready(); err != nil {
-		r.Serving = n.Serving() == nil
-		r.NotReady = reasonOf(err)
-		r.CatchingUp = errors.Is(err, errCatchingUp)
-	}
-	if im := n.imports.Load(); im != nil {
-		counts := im.Progress()
-		r.Import = &counts
-	}
-	if h := n.membership().Host(); h != nil {
-		copies := h.Status()
-		r.Damaged, r.Transfers, r.seenSlow = copies.Damaged, copies.Transfers, h.DegradedNodes()
-		r.Slow = r.seenSlow[n.membership().Record.Node].SlowComponent()
-	}
-	return r
-}
-
-// reportTo answers another node that asks how this one is.
-func (n *Node) reportTo(ms *member.Member) joinrpc.Response {
-	r := n.report()
-	text, err := json.Marshal(r)
-	if err != nil {
-		panic(fmt.Sprintf("report %+v has no JSON form: %v", r, err))
-	}
-	return joinrpc.Response{Result: joinrpc.Done, Info: &joinrpc.Info{
-		Node: ms.Record.Node, Report: text, Ready: r.NotReady == "" && r.Damaged == 0, DownFor: ms.DownFor(),
-	}}
-}
-
-// reasonOf returns what an error says besides its kind.
-func reasonOf(err error) string {
-	text := strings.TrimPrefix(err.Error(), partition.ErrUnavailable.Error()+": ")
-	return strings.TrimPrefix(text, admin.ErrConflict.Error()+": ")
+	keys = int64(float64(keys) * (float64(partitions) / float64(counted)))
+	return &keys
 }

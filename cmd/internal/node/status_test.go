@@ -33,16 +33,6 @@ func TestWhoAsksForTheRingWaitsForTheFirstMap(t *testing.T) {
 	})
 }
 
-// status returns what a node says of its cluster.
-func (c *cluster) status(name string) *Status {
-	c.t.Helper()
-	s, ok := c.node(name).Status(context.Background(), func(string) bool { return true }).(*Status)
-	if !ok {
-		c.t.Fatalf("the status of %s is none", name)
-	}
-	return s
-}
-
 // Many consoles cost the nodes as much as one. But an answer from before a change is not used again.
 func TestManyWhoAskForTheStatusShareTheAnswers(t *testing.T) {
 	inBubble(t, func(c *cluster) {

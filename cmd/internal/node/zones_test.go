@@ -115,3 +115,79 @@ func TestANodeWithoutAZoneSaysWhyItIsNotReady(t *testing.T) {
 		c.expectZones("a=z1 b=z2")
 	})
 }
+
+// startZones starts one cluster whose nodes are named after their zones: a1 is in zone a.
+func (c *cluster) startZones(replicas int, names ...string) {
+	c.t.Helper()
+	for _, name := range names {
+		c.start(name, in(name[:1]), func(cfg *Config) { cfg.Replicas = replicas })
+	}
+	c.joinFirst(names)
+	c.awaitVoters(names)
+	c.awaitOneMap(names)
+}
+
+// withRole returns a node that leads Raft, or one that does not.
+func (c *cluster) withRole(leads bool, names []string) (name string, others []string) {
+	i := slices.IndexFunc(names, func(name string) bool { return c.leads(name) == leads })
+	return names[i], slices.Delete(slices.Clone(names), i, i+1)
+}
+
+// untilAlone waits until the other node's map has the victim alone in sync, which is the worst moment for its
+// death, or for half a second.
+func (c *cluster) untilAlone(victim, other string) {
+	ctx, cancel := timeout(500 * time.Millisecond)
+	defer cancel()
+	id := c.node(victim).membership().Record.Node
+	_, _ = c.node(other).membership().Raft.WaitFor(ctx, func(m *partition.Map) bool { return len(m.OnlyCopyOn(id)) > 0 })
+}
+
+// A zone that is cut off for a moment finds the others silent. What it proposes meanwhile reaches Raft when the
+// line is back, just before the zone dies.
+func TestAZoneThatFlapsAndDiesTakesNoKeyWithIt(t *testing.T) {
+	t.Parallel()
+	for _, replicas := range []int{3, 2} {
+		for _, held := range []time.Duration{1250 * time.Millisecond, 1900 * time.Millisecond} {
+			for _, leads := range []bool{false, true} {
+				t.Run(fmt.Sprintf("%d replicas, held for %v, leader %v", replicas, held, leads), func(t *testing.T) {
+					inBubble(t, func(c *cluster) {
+						names, keys := []string{"a1", "b1", "c1"}, numbered("k", 60)
+						c.startZones(replicas, names...)
+						c.putAll("a1", keys, "v")
+						victim, others := c.withRole(leads, names)
+						c.net.slow(2 * time.Millisecond)
+						heal := c.net.stall(victim+":1", "")
+						time.Sleep(held)
+						heal()
+						c.untilAlone(victim, others[0])
+						c.net.stall(victim+":1", "")
+						died := time.Now()
+						c.crash(victim)
+
+						c.expectAll(keys, "v", others...)
+						c.putAll(others[0], keys, "w")
+						if took := time.Since(died); took > 6*time.Second {
+							c.t.Errorf("all keys were served after %v of simulated time", took)
+						}
+					})
+				})
+			}
+		}
+	}
+}
+
+func TestTheStatusSaysWhenWritesAreInOneZone(t *testing.T) {
+	t.Parallel()
+	inBubble(t, func(c *cluster) {
+		c.startZones(3, "a1", "a2", "b1")
+		c.crash("b1")
+		c.putAll("a1", numbered("k", 60), "v")
+		c.eventually(time.Minute, "told", func() error {
+			const want = "partitions acknowledge writes in one zone alone"
+			if s := c.status("a1"); !strings.Contains(strings.Join(s.Reasons, "\n"), want) {
+				return fmt.Errorf("the reasons are %q, want %q", s.Reasons, want)
+			}
+			return nil
+		})
+	})
+}

@@ -5,16 +5,12 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"maps"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"pipelinedht/cmd/internal/clock"
-	"pipelinedht/cmd/internal/joinrpc"
 	"pipelinedht/cmd/internal/member"
-	"pipelinedht/cmd/internal/shell"
 	"pipelinedht/partition"
 	"pipelinedht/partition/admin"
 )
@@ -103,12 +99,6 @@ const (
 	searchOver
 	searchFollower
 )
-
-// joinOrder tells the peers of a second cluster to join the first one.
-type joinOrder struct {
-	from    partition.ClusterID // the second cluster; in another one the order is void
-	address string              // of a node of the first cluster
-}
 
 const (
 	// quietTime is how long a node must hear of no cluster before it begins one. Former peers connect several
@@ -279,58 +269,6 @@ func (s *search) pause(ctx context.Context) error {
 	return ctx.Err()
 }
 
-// inviteContacts calls the contacts that are not in this node's cluster.
-func (s *search) inviteContacts(ctx context.Context) {
-	ms := s.node.membership()
-	m := ms.Raft.Map()
-	if m == nil || s.node.isChanging() {
-		return // during a change ms may already be where an operator has taken this node, while the contacts are the old ones
-	}
-	missing := make(map[string][]string) // the addresses behind each contact
-	var all []string
-	for _, c := range s.now().contacts {
-		isPeer := slices.ContainsFunc(m.Peers, func(p partition.Peer) bool { return p.Address == c.Address })
-		if !isPeer && s.members[c.Address] != m.Version {
-			missing[c.Address] = s.node.cfg.addressesOf(ctx, c)
-			all = append(all, missing[c.Address]...)
-		}
-	}
-	heard := ms.JoinRPC.InfoAll(ctx, all, joinrpc.Request{Cluster: ms.Record.Cluster, Invites: true})
-	isElsewhere := func(address string) bool {
-		h := heard[address]
-		return h.Err != nil || h.Info.Cluster != ms.Record.Cluster
-	}
-	for contact, addresses := range missing {
-		if !slices.ContainsFunc(addresses, isElsewhere) {
-			s.members[contact] = m.Version // it is a peer, under another address
-		}
-	}
-}
-
-// serveOwnCluster makes the node serve its own cluster, unless it hears of an older one.
-func (s *search) serveOwnCluster(ctx context.Context) {
-	if s.now().state == searchFounder && s.reason() == "" {
-		return
-	}
-	if !s.hasJoinFlag() { // clients must not wait for the token, which a join may have for long
-		s.change(func(now *standing) {
-			if now.state != searchOver {
-				now.state, now.why = searchFounder, ""
-			}
-		})
-		return
-	}
-	err := s.node.change(ctx, func(context.Context, context.Context) error {
-		if s.now().state != searchOver {
-			s.enterState(searchFounder)
-		}
-		return s.node.departed.end()
-	})
-	if err != nil {
-		s.node.log.Debug("bootstrap a cluster", "error", err)
-	}
-}
-
 // follow joins a cluster. Nodes that have joined this one go first, so that none is left behind.
 func (s *search) follow(ctx context.Context, ms *member.Member, v view) {
 	if s.now().state == searchFounder && s.reason() == "" {
@@ -369,164 +307,20 @@ func (s *search) join(ctx context.Context, address string) {
 	}
 }
 
-// sendOthers tells the other peers of this cluster to join the cluster of the node at an address. It reports
-// whether any of them is still here.
-func sendOthers(ctx context.Context, ms *member.Member, address string) bool {
-	if ms.IsOver() {
-		return false // the peers no longer listen to this node
-	}
-	left := false
-	for _, p := range ms.Peers.Others() {
-		if ms.Raft.Map().IsSilent(p.ID) {
-			continue
-		}
-		left = true
-		asking, cancel := context.WithTimeout(ctx, joinrpc.InfoTimeout)
-		_, err := ms.JoinRPC.Call(asking, p.Address, joinrpc.Request{Kind: joinrpc.Follow, Cluster: ms.Record.Cluster, Contact: address})
-		cancel()
-		if err != nil {
-			ms.Log.Debug("redirect a peer to another cluster", "peer", p.Name, "error", err)
-		}
-	}
-	return left
+// reason returns why the node is not ready; "" if the search does not keep it from that.
+func (s *search) reason() string { return s.now().why }
+
+func (s *search) now() standing {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.standing
 }
 
-// followFounder joins the cluster to which the founder of this one has sent its peers. In between, the node
-// stands alone. It is then as little use to clients as a node that has just started.
-func (s *search) followFounder(ctx context.Context, order joinOrder) {
-	if s.node.membership().Record.Cluster != order.from {
-		return
+// refusal returns why clients are not let in to ms; "" if they are. They are refused while this node is alone
+// and should be in a cluster.
+func (s *search) refusal(ms *member.Member) string {
+	if why := s.reason(); why != "" && ms.IsStandalone() {
+		return why
 	}
-	s.change(func(now *standing) {
-		now.state, now.why = searchFollower, "this node's cluster is merging into an older one, at "+order.address
-	})
-	for s.now().state == searchFollower {
-		s.join(ctx, order.address)
-		select {
-		case order = <-s.orders:
-		case <-time.After(searchInterval):
-		case <-ctx.Done():
-			return
-		}
-	}
-}
-
-// view is what a node sees when it asks its contacts and callers once.
-type view struct {
-	cluster  *joinrpc.Info // of the oldest cluster in which this node should be; nil: there is none
-	address  string        // of the node that has told of it
-	obstacle string        // why this node may not begin a cluster; "": it may, if that stays so
-	refused  bool          // obstacle does not pass by itself, as when a node does not let this one in
-	claimed  bool          // another cluster counts on this node, which therefore must not serve alone
-}
-
-func (s *search) askAround(ctx context.Context, ms *member.Member) view {
-	now := s.now()
-	waiting := now.state == searchWaiting
-	var contacts [][]string
-	for _, c := range now.contacts {
-		contacts = append(contacts, slices.DeleteFunc(s.node.cfg.addressesOf(ctx, c), func(a string) bool { return s.met[a] }))
-	}
-	callers := s.recentCallers()
-	if !s.hasJoinFlag() && !isUnplaced(ms.Record) { // it has left, for a join that has failed
-		callers = nil
-	}
-	q := joinrpc.Request{Cluster: ms.Record.Cluster, Invites: true}
-	if waiting || !s.hasJoinFlag() {
-		q = joinrpc.Request{}
-	}
-	heard := ms.JoinRPC.InfoAll(ctx, slices.Concat(append(contacts, slices.Collect(maps.Keys(callers)))...), q)
-
-	var v view
-	if waiting {
-		v.obstacle = s.whyNotFirst(ctx, ms, contacts, heard)
-	}
-	for _, address := range slices.Concat(contacts...) {
-		switch h := heard[address]; {
-		case joinrpc.ExplainRefusal(h.Err) != "":
-			v.obstacle, v.refused = fmt.Sprintf("%s rejects this node: %s", address, joinrpc.ExplainRefusal(h.Err)), true
-		case errors.Is(h.Err, joinrpc.ErrNoInfo):
-			v.obstacle, v.refused = h.Err.Error(), false
-		case h.Err != nil, s.hasGivenUp(h.Info):
-		case h.Info.Cluster == ms.Record.Cluster:
-			s.met[address] = !waiting
-		case h.Info.Left && !(waiting && isOrderedTo(ms, slices.Concat(contacts...), heard)):
-		case h.Info.Discovering:
-			if v.obstacle == "" && h.Info.Bootstraps && h.Info.Cluster < ms.Record.Cluster {
-				v.obstacle = fmt.Sprintf("this node waits for %s at %s, which is about to bootstrap the cluster", h.Info.Name, address)
-			}
-		case waiting || h.Info.Cluster < ms.Record.Cluster:
-			v.add(address, h.Info)
-		}
-	}
-	if v.cluster != nil {
-		return v
-	}
-	if waiting && v.obstacle != "" {
-		// This node was told where to go, and that may be away from its former peers. So it listens only to
-		// callers whose cluster has one of its contacts.
-		all := slices.Concat(contacts...)
-		isContact := func(p partition.Peer) bool { return p.Address != s.node.address && slices.Contains(all, p.Address) }
-		maps.DeleteFunc(callers, func(address string, _ caller) bool {
-			h := heard[address]
-			return h.Err != nil || !s.isClaimedBy(ms, h.Info) || !slices.ContainsFunc(h.Info.Peers, isContact)
-		})
-	}
-	s.addCallers(&v, ms, callers, heard)
-	return v
-}
-
-// isOrderedTo reports whether --join means nodes that were told to leave their cluster. That is so if this is
-// the first start of this node, and the list has no other nodes. Otherwise the list is older than the leave.
-// Then these nodes must not be fetched back, with their old values.
-func isOrderedTo(ms *member.Member, list []string, heard map[string]joinrpc.InfoResult) bool {
-	return ms.Record.Incarnation == 1 && !slices.ContainsFunc(list, func(address string) bool {
-		h := heard[address]
-		return h.Err != nil || !h.Info.Left && h.Info.Node != ms.Record.Node
-	})
-}
-
-// add notes a cluster in which this node should be.
-func (v *view) add(address string, info *joinrpc.Info) {
-	switch {
-	case !info.HasLeader:
-		// A node that is starting does not say its name, nor whether the quorum is lost.
-		if isLasting := info.QuorumLoss != "" || info.Name == ""; isLasting || !v.refused {
-			v.obstacle, v.refused = fmt.Sprintf("the cluster at %s has no leader, so no node can join it: start its other nodes "+
-				"with their data, or recover it: dht raft recover --addr %s", address, shell.Quote(address)), isLasting
-		}
-	case v.cluster == nil || info.Cluster < v.cluster.Cluster:
-		v.cluster, v.address = info, address
-	}
-}
-
-// hasGivenUp reports whether a node is in a cluster that was given up by a recovery with this node's data.
-func (s *search) hasGivenUp(info *joinrpc.Info) bool {
-	return slices.Contains(s.node.savedState().Recovered, info.Cluster)
-}
-
-// whyNotFirst returns why this node must not begin a cluster; "" if it may. It must not if another node is
-// asked first. Nodes that were told to leave begin none.
-func (s *search) whyNotFirst(ctx context.Context, ms *member.Member, contacts [][]string, heard map[string]joinrpc.InfoResult) string {
-	hasLeft := func(address string) bool { return heard[address].Err == nil && heard[address].Info.Left }
-	at := slices.IndexFunc(contacts, func(list []string) bool { return !slices.ContainsFunc(list, hasLeft) })
-	if at < 0 {
-		return ""
-	}
-	first := contacts[at]
-	i := slices.IndexFunc(first, func(address string) bool { return heard[address].Err == nil })
-	if i < 0 && s.node.savedState().isRecovered() { // the node that is asked first may be lost for ever
-		s.change(func(now *standing) { now.first, now.begins = s.node.address, true })
-		return ""
-	}
-	if i < 0 {
-		return fmt.Sprintf("this node waits for the node at %s, which does not answer", s.node.cfg.Join[at].Address)
-	}
-	info := heard[first[i]].Info
-	begins := info.Node == ms.Record.Node || staysInRing(ctx, ms, info)
-	s.change(func(now *standing) { now.first, now.begins = first[i], begins })
-	if begins {
-		return ""
-	}
-	return fmt.Sprintf("this node waits for %s at %s, which has no cluster yet", info.Name, first[i])
+	return ""
 }

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 
@@ -252,27 +251,6 @@ func (s *Status) partOf(partitions int, ofOne, ofMany string) string {
 	return fmt.Sprintf("%s of %s partitions %s", inFigures(partitions), inFigures(s.Partitions), verb)
 }
 
-// inFigures writes a number as people read it: 1,024.
-func inFigures(n int) string {
-	if n < 1000 {
-		return strconv.Itoa(n)
-	}
-	return fmt.Sprintf("%s,%03d", inFigures(n/1000), n%1000)
-}
-
-// namesOf names the first few of many nodes.
-func namesOf(nodes []NodeStatus) string {
-	const shown = 8
-	var names []string
-	for _, n := range nodes[:min(len(nodes), shown)] {
-		names = append(names, n.Name)
-	}
-	if more := len(nodes) - shown; more > 0 {
-		names = append(names, fmt.Sprintf("%d more", more))
-	}
-	return strings.Join(names, ", ")
-}
-
 // where says where the copies are; "" if a node of an old release does not tell.
 func (s *Status) where() string {
 	counts := make(map[string]int)
@@ -351,15 +329,4 @@ func (s *NodeStatus) afterDown(m *partition.Map, problem string, replaceAfter ti
 		return fmt.Sprintf("; the others rebuild its replicas if it is not back in %s%s", inWords(replaceAfter-time.Since(*s.Since)), short)
 	}
 	return ""
-}
-
-// inWords writes a time as people say it: 40 seconds, 5 minutes, 3 hours.
-func inWords(d time.Duration) string {
-	switch {
-	case d < 90*time.Second:
-		return english.Count(max(1, int(d.Round(time.Second).Seconds())), "second", "seconds")
-	case d < 90*time.Minute:
-		return english.Count(int(d.Round(time.Minute).Minutes()), "minute", "minutes")
-	}
-	return english.Count(int(d.Round(time.Hour).Hours()), "hour", "hours")
 }

@@ -6,7 +6,6 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -214,78 +213,30 @@ func (m *machines) release(name string) {
 	delete(m.down, name)
 }
 
-// crashPoint ends some machines at the n-th thing that one of them stores or sends, as kill -9 would. Their
-// disks have what was synced, and what they have sent arrives.
-type crashPoint struct {
-	machines *machines
-
-	mu      sync.Mutex
-	victims []string
-	at      int            // the step to end at; 0: none
-	steps   map[string]int // of each node, since watch
-	crashed chan struct{}  // closed when the victims are dead
-}
-
-// newCrashPoint returns one for machines that have not been opened yet.
-func newCrashPoint(m *machines) *crashPoint {
-	p := &crashPoint{machines: m, steps: make(map[string]int), crashed: make(chan struct{})}
-	m.storing = p.step
-	for _, name := range m.names {
-		m.setDisk(name, vfs.NewCrashableMem())
-	}
-	m.c.net.onSend(func(from string) { p.step(strings.TrimSuffix(from, ":1")) })
-	return p
-}
-
-// watch counts the steps of all machines from now on, and ends the victims at one of theirs; never with 0.
-func (p *crashPoint) watch(victims []string, at int) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	p.victims, p.at = victims, at
-	clear(p.steps)
-}
-
-// stepsOf returns how many steps the nodes have taken since watch.
-func (p *crashPoint) stepsOf(names []string) int {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	return p.countLocked(names)
-}
-
-func (p *crashPoint) countLocked(names []string) int {
-	sum := 0
-	for _, name := range names {
-		sum += p.steps[name]
-	}
-	return sum
-}
-
-// disarm ends the watching, and reports whether the victims are dead.
-func (p *crashPoint) disarm() (crashed bool) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	p.at = 0
-	select {
-	case <-p.crashed:
-		return true
-	default:
-		return false
+// whole checks that the nodes are one cluster that has all of the data.
+func (m *machines) whole(data map[string]string, names ...string) {
+	m.c.t.Helper()
+	m.c.awaitOneMap(names)
+	m.c.peers(names...)
+	for key, value := range data {
+		m.c.expect(key, value, names...)
 	}
 }
 
-// step is called before a node stores or sends something. Who is dead already does neither.
-func (p *crashPoint) step(name string) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	p.steps[name]++
-	if p.at == 0 || !slices.Contains(p.victims, name) || p.countLocked(p.victims) != p.at {
-		return
+// fill writes keys through a node, and adds them to data.
+func (m *machines) fill(name string, data map[string]string, keys ...string) {
+	m.c.t.Helper()
+	for _, key := range keys {
+		data[key] = "of " + name
+		m.c.put(name, key, data[key])
 	}
-	for _, victim := range p.victims {
-		d := p.machines.disk(victim)
-		d.failed.Store(true)
-		p.machines.setDisk(victim, d.files.CrashClone(vfs.CrashCloneCfg{}))
-		p.machines.c.net.kill(victim + ":1")
+}
+
+// gather has all nodes join the first.
+func (m *machines) gather(names ...string) {
+	m.c.t.Helper()
+	for _, name := range names[1:] {
+		m.c.join(name, names[0])
 	}
-	close(p.crashed)
+	m.c.awaitVoters(names)
 }

@@ -1,7 +1,6 @@
 package node
 
 import (
-	"errors"
 	"fmt"
 	"maps"
 	"math/rand/v2"
@@ -165,37 +164,6 @@ func (f *faults) isolateLeader(r *rand.Rand) bool {
 		}
 	}
 	return false
-}
-
-// leads reports whether the node runs and believes to be Raft's leader.
-func (c *cluster) leads(name string) bool {
-	n := c.node(name)
-	if n == nil {
-		return false
-	}
-	l := n.membership()
-	id, ok := l.Raft.Leader()
-	return ok && id == l.Record.Node
-}
-
-// awaitVoters waits until there are three voters or more, and all nodes know them. From then on Raft works
-// without any one of them.
-func (c *cluster) awaitVoters(names []string) {
-	c.t.Helper()
-	voters := func(name string) []partition.NodeID { return c.node(name).membership().Raft.Status().Voters }
-	c.eventually(time.Minute, "safe from the loss of a voter", func() error {
-		led := false
-		for _, name := range names {
-			if v := voters(name); len(v) < 3 || !slices.Equal(v, voters(names[0])) {
-				return fmt.Errorf("%s knows the voters %v", name, v)
-			}
-			led = led || c.leads(name)
-		}
-		if !led {
-			return errors.New("there is no leader")
-		}
-		return nil
-	})
 }
 
 // slowLink delays what one member sends another one.

@@ -1,196 +1,13 @@
 package node
 
 import (
-	"cmp"
 	"errors"
-	"flag"
-	"fmt"
-	"math/rand/v2"
 	"slices"
-	"strings"
 	"testing"
 	"time"
 
-	"pipelinedht/fsm"
-	"pipelinedht/partition"
-	"pipelinedht/partition/admin"
-	"pipelinedht/tests/harness"
+	"pipelinedht/cmd/internal/member"
 )
-
-var everyStepFlag = flag.Bool("every-step", false, "crash at every step of joins, leaves and take-overs, not only at some")
-
-// someSteps is at how many steps of each role a scenario has a crash, without -every-step.
-const someSteps = 2
-
-// scenario is a change of a cluster of nodes with disks, each called by one letter. It is carried out again
-// and again, and each time some nodes crash at another step. A step is anything that a node stores or sends.
-type scenario struct {
-	nodes string
-	actor string        // the node that carries out change
-	down  time.Duration // how long dead nodes stay away while the others go on; downTime
-	// replaceAfter is Config.ReplaceAfter of all nodes. A join is given up after this time.
-	replaceAfter time.Duration
-	before       func(*machines)
-	change       func(*machines)
-	// after checks the result, when the dead nodes have started again and have nothing left to do.
-	after func(*machines)
-}
-
-// downTime is the default of scenario.down.
-const downTime = 3 * time.Second
-
-// role says which nodes crash, by the state of the cluster before the change.
-type role struct {
-	name  string
-	nodes func(*cluster) []string
-}
-
-// is is the role of certain nodes.
-func is(name string, nodes ...string) role {
-	return role{name, func(*cluster) []string { return nodes }}
-}
-
-// theLeader is the role of Raft's leader.
-func theLeader(members ...string) role {
-	return role{"the leader", func(c *cluster) []string {
-		for _, name := range members {
-			if c.leads(name) {
-				return []string{name}
-			}
-		}
-		return members[:1]
-	}}
-}
-
-// run makes each role crash at some steps, or at every step. In the short form one role crashes, once. The
-// seed decides which one, so all of them have their turn.
-func (s scenario) run(t *testing.T, roles ...role) {
-	t.Parallel()
-	random := rand.New(rand.NewPCG(harness.Seed(t), 500))
-	steps := s.once(t, 0, roles...)
-	if testing.Short() {
-		i := random.IntN(len(roles))
-		at := 1 + random.IntN(steps[i])
-		t.Logf("%s at step %d of %d", roles[i].name, at, steps[i])
-		s.once(t, at, roles[i])
-		return
-	}
-	for i, r := range roles {
-		t.Run(r.name, func(t *testing.T) {
-			count := min(steps[i], someSteps)
-			if *everyStepFlag {
-				count = steps[i]
-			}
-			t.Logf("%d of %d steps", count, steps[i])
-			for k := range count {
-				at := 1 + (k*steps[i]+random.IntN(steps[i]))/count
-				t.Run(fmt.Sprintf("step %d", at), func(t *testing.T) { s.once(t, at, r) })
-			}
-		})
-	}
-}
-
-// once carries the scenario out, with a crash of the first role at that step, if the change gets there; 0:
-// none. It returns how many steps each role has taken during the change.
-func (s scenario) once(t *testing.T, at int, roles ...role) (steps []int) {
-	dir := memoryDir(t)
-	inBubble(t, func(c *cluster) {
-		c.partitions = 4
-		names := strings.Split(s.nodes, "")
-		m := newMachines(c, dir, names...)
-		m.replaceAfter = s.replaceAfter
-		crash := newCrashPoint(m)
-		for _, name := range names {
-			m.open(name)
-			c.awaitReady(c.node(name))
-		}
-		s.before(m)
-		var members [][]string
-		for _, r := range roles {
-			members = append(members, r.nodes(c))
-		}
-		dead := members[0]
-		crash.watch(dead, at)
-		done := make(chan struct{})
-		go func() {
-			defer close(done)
-			s.change(m)
-		}()
-		select {
-		case <-done:
-		case <-crash.crashed:
-			if !slices.Contains(dead, s.actor) {
-				time.Sleep(cmp.Or(s.down, downTime))
-			}
-		}
-		for _, nodes := range members {
-			steps = append(steps, crash.stepsOf(nodes))
-		}
-		if crash.disarm() {
-			m.StartAgain(dead, s.actor, done)
-		}
-		<-done
-		for _, name := range names {
-			if c.node(name) == nil {
-				m.open(name)
-			}
-		}
-		c.awaitDone(names)
-		for _, name := range names {
-			c.eventually(time.Minute, "ready, or alone after a leave", func() error {
-				if err := c.node(name).Ready(); err != ErrLeft {
-					return err
-				}
-				return nil
-			})
-		}
-		s.after(m)
-	})
-	return steps
-}
-
-// startAgain starts nodes again that have crashed. The change of a dead actor ends first.
-func (m *machines) StartAgain(dead []string, actor string, done <-chan struct{}) {
-	for _, name := range dead {
-		if m.c.node(name) != nil { // else the change closes it
-			m.c.crash(name)
-		}
-	}
-	if slices.Contains(dead, actor) {
-		<-done
-	}
-	for _, name := range dead {
-		m.open(name)
-	}
-}
-
-// whole checks that the nodes are one cluster that has all of the data.
-func (m *machines) whole(data map[string]string, names ...string) {
-	m.c.t.Helper()
-	m.c.awaitOneMap(names)
-	m.c.peers(names...)
-	for key, value := range data {
-		m.c.expect(key, value, names...)
-	}
-}
-
-// fill writes keys through a node, and adds them to data.
-func (m *machines) fill(name string, data map[string]string, keys ...string) {
-	m.c.t.Helper()
-	for _, key := range keys {
-		data[key] = "of " + name
-		m.c.put(name, key, data[key])
-	}
-}
-
-// gather has all nodes join the first.
-func (m *machines) gather(names ...string) {
-	m.c.t.Helper()
-	for _, name := range names[1:] {
-		m.c.join(name, names[0])
-	}
-	m.c.awaitVoters(names)
-}
 
 func TestAJoinSurvivesCrashesAtAnyStep(t *testing.T) {
 	members, all := []string{"a", "b", "c"}, []string{"a", "b", "c", "d"}
@@ -365,74 +182,6 @@ func TestAStopSurvivesCrashesAtAnyStep(t *testing.T) {
 	}.run(t, is("the node", "d"), theLeader(all[:3]...), is("a backup", "a"), is("everybody", all...))
 }
 
-func TestNodesJoinAndLeaveWhileAnotherIsDead(t *testing.T) {
-	inBubble(t, func(c *cluster) {
-		names := numbered("n", 6)
-		c.startAll(names...)
-		for _, name := range names[1:5] {
-			c.join(name, "n1")
-		}
-		data := numbered("k", 40)
-		for _, k := range data {
-			c.put("n1", k, k)
-		}
-		c.put("n6", "of n6", "n6")
-		c.awaitVoters(names[:5])
-		c.net.kill("n5:1")
-		c.crash("n5")
-		c.join("n6", "n5", "n2")
-		c.leave("n1")
-		for _, name := range []string{"n2", "n3", "n4", "n6"} {
-			for _, k := range data {
-				c.expect(k, k, name)
-			}
-			c.expect("of n6", "n6", name)
-			if got := len(c.node(name).Peers()); got != 5 {
-				t.Errorf("peers of %s: got %v, want the dead one and four more", name, c.node(name).Peers())
-			}
-		}
-		c.peers("n1")
-	})
-}
-
-func TestALeaveThatTheOthersCannotTakeIsRefused(t *testing.T) {
-	inBubble(t, func(c *cluster) {
-		names := []string{"a", "b", "c"}
-		c.startAll(names...)
-		c.join("b", "a")
-		c.join("c", "a")
-		c.awaitVoters(names)
-		for _, k := range numbered("k", 20) {
-			c.put("a", k, k)
-		}
-		c.net.kill("b:1")
-		c.crash("b")
-		c.eventually(time.Minute, "aware of the death", func() error {
-			if p, _ := c.node("a").Ring().PeerNamed("b"); p.State == partition.Active {
-				return errors.New("b is active")
-			}
-			return nil
-		})
-		c.leave("c")
-		before := c.node("a").Ring()
-		err := c.node("a").Leave(c.t.Context(), false)
-		errIs(t, err, admin.ErrConflict)
-		errIs(t, err, fsm.ErrLastPeer)
-		if after := c.node("a").Ring(); after.Version != before.Version {
-			t.Errorf("ring version: went from %d to %d", before.Version, after.Version)
-		}
-		for _, k := range numbered("k", 20) {
-			c.expect(k, k, "a")
-		}
-		c.start("d")
-		c.join("d", "a")
-		c.leave("a")
-		for _, k := range numbered("k", 20) {
-			c.expect(k, k, "d")
-		}
-	})
-}
-
 // Most of a cluster goes away while a node joins it, until the node gives the join up.
 func TestAJoinEndsWellWhenItsTargetFallsSilentAtAnyStep(t *testing.T) {
 	members, all := []string{"a", "b", "c"}, []string{"a", "b", "c", "d"}
@@ -502,4 +251,33 @@ func TestALeaveOfTwoEndsWellWhenTheOtherFallsSilentAtAnyStep(t *testing.T) {
 		change: func(m *machines) { m.leave("b") },
 		after:  func(m *machines) { m.leftOrNot("b", data, "a", "b") },
 	}.run(t, is("the other", "a"))
+}
+
+func TestACancelSurvivesCrashesAtAnyStep(t *testing.T) {
+	all := []string{"a", "b", "c", "d"}
+	data := make(map[string]string)
+	var cancelled error
+	scenario{
+		nodes: "abcd",
+		actor: "d",
+		before: func(m *machines) {
+			m.gather(all...)
+			m.fill("b", data, numbered("k", 16)...)
+			m.c.net.slow(2 * time.Millisecond)
+		},
+		change: func(m *machines) {
+			d := m.c.node("d")
+			version, left := d.Ring().Version, m.c.beginLeave("d")
+			awaitLeaveStep(d, version+1, left)
+			cancelled = cancelLeave(d)
+			<-left
+		},
+		after: func(m *machines) {
+			stays := len(m.c.node("d").Peers()) > 1
+			if cancelled == nil && !stays || errors.Is(cancelled, member.ErrTooLate) && stays {
+				m.c.t.Errorf("the cancel has returned %v, and the node stays: %t", cancelled, stays)
+			}
+			m.leftOrNot("d", data, all...)
+		},
+	}.run(t, is("the leaver", "d"), theLeader(all[:3]...), is("everybody", all...))
 }

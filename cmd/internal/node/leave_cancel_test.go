@@ -1,7 +1,6 @@
 package node
 
 import (
-	"errors"
 	"testing"
 	"time"
 
@@ -140,33 +139,4 @@ func TestACancelNamesTheOlderNodeAndTheLeaveGoesOn(t *testing.T) {
 		expectWords(t, err, "node old has an older release")
 		errIs(t, <-left, nil)
 	})
-}
-
-func TestACancelSurvivesCrashesAtAnyStep(t *testing.T) {
-	all := []string{"a", "b", "c", "d"}
-	data := make(map[string]string)
-	var cancelled error
-	scenario{
-		nodes: "abcd",
-		actor: "d",
-		before: func(m *machines) {
-			m.gather(all...)
-			m.fill("b", data, numbered("k", 16)...)
-			m.c.net.slow(2 * time.Millisecond)
-		},
-		change: func(m *machines) {
-			d := m.c.node("d")
-			version, left := d.Ring().Version, m.c.beginLeave("d")
-			awaitLeaveStep(d, version+1, left)
-			cancelled = cancelLeave(d)
-			<-left
-		},
-		after: func(m *machines) {
-			stays := len(m.c.node("d").Peers()) > 1
-			if cancelled == nil && !stays || errors.Is(cancelled, member.ErrTooLate) && stays {
-				m.c.t.Errorf("the cancel has returned %v, and the node stays: %t", cancelled, stays)
-			}
-			m.leftOrNot("d", data, all...)
-		},
-	}.run(t, is("the leaver", "d"), theLeader(all[:3]...), is("everybody", all...))
 }

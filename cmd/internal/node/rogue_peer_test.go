@@ -9,7 +9,6 @@ import (
 	"net"
 	"slices"
 	"strings"
-	"sync"
 	"testing"
 	"time"
 
@@ -64,37 +63,6 @@ func (l *liar) ask(q joinrpc.Request) joinrpc.Response {
 		l.t.Fatal(err)
 	}
 	return a
-}
-
-// logText is what a node has logged.
-type logText struct {
-	mu   sync.Mutex
-	text string
-}
-
-func (l *logText) Write(p []byte) (int, error) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	l.text += string(p)
-	return len(p), nil
-}
-
-// read returns what was logged so far.
-func (l *logText) read() string {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.text
-}
-
-// expect fails the test unless one line has all these words.
-func (l *logText) expect(t *testing.T, words ...string) {
-	t.Helper()
-	for line := range strings.Lines(l.read()) {
-		if !slices.ContainsFunc(words, func(word string) bool { return !strings.Contains(line, word) }) {
-			return
-		}
-	}
-	t.Errorf("no line of the log has %q", words)
 }
 
 // Only silence frees a name. A node that says that it is at a live peer's address must be there.

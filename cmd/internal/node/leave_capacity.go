@@ -87,6 +87,3 @@ func (n *Node) whyLeaving() error {
 	}
 	return errLeaving
 }
-
-// inMiB writes a number of bytes for people, rounded up.
-func inMiB(bytes int64) string { return inFigures(int((bytes+1<<20-1)>>20)) + " MiB" }

@@ -426,3 +426,25 @@ func TestTheHistoryTellsWritesApartThatCameAlong(t *testing.T) {
 		}
 	}
 }
+
+// restartEmpty kills a node in memory, or its machine, and starts it again while clients go on using it. All
+// that it answers counts for the history. restartEmpty returns when the node has rejoined.
+func (w *workload) restartEmpty(r *rand.Rand, name string) {
+	w.c.t.Helper()
+	back := func() {}
+	if r.IntN(2) == 0 {
+		back = w.c.net.lose(name + ":1")
+	}
+	w.c.die(name)
+	time.Sleep([]time.Duration{0, 500 * time.Millisecond, 2 * time.Second, 10 * time.Second}[r.IntN(4)])
+	back()
+	w.rejoining.Store(name, true)
+	defer w.rejoining.Delete(name)
+	n := w.c.open(name)
+	w.c.eventually(time.Minute, name+" back in its cluster", func() error {
+		if id := n.membership().Record.Cluster; id != w.main {
+			return fmt.Errorf("it is in cluster %v", id)
+		}
+		return n.Ready()
+	})
+}

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"maps"
 	"math/rand/v2"
 	"net"
 	"net/netip"
@@ -17,6 +16,7 @@ import (
 	"time"
 
 	"pipelinedht/cmd/dht/lincheck"
+	"pipelinedht/fsm"
 	"pipelinedht/partition"
 	"pipelinedht/partition/admin"
 	"pipelinedht/tests/harness"
@@ -218,18 +218,6 @@ func (c *cluster) at(address string) func(*Config) {
 	}
 }
 
-// expectAddresses checks where a node shows the peers, by name.
-func (c *cluster) expectAddresses(name string, want map[string]string) {
-	c.t.Helper()
-	got := make(map[string]string)
-	for _, p := range c.node(name).Ring().Peers {
-		got[p.Name] = p.Address
-	}
-	if !maps.Equal(got, want) {
-		c.t.Errorf("addresses that %s shows: got %v, want %v", name, got, want)
-	}
-}
-
 // startAll starts nodes.
 func (c *cluster) startAll(names ...string) {
 	for _, name := range names {
@@ -285,24 +273,6 @@ func (c *cluster) crash(name string) {
 	ctx, cancel := context.WithCancel(context.Background())
 	cancel()
 	n.Close(ctx) // what it could not close is of no matter
-}
-
-// awaitReady waits until the node serves.
-func (c *cluster) awaitReady(n *Node) {
-	c.t.Helper()
-	c.eventually(time.Minute, "ready", func() error { return n.Ready() })
-}
-
-// eventually polls until f returns nil, for at most limit of simulated time.
-func (c *cluster) eventually(limit time.Duration, what string, f func() error) {
-	c.t.Helper()
-	var err error
-	for end := time.Now().Add(limit); time.Now().Before(end); time.Sleep(10 * time.Millisecond) {
-		if err = f(); err == nil {
-			return
-		}
-	}
-	c.t.Fatalf("not %s within %v: %v", what, limit, err)
 }
 
 // join has a node join the first of others that answers.
@@ -420,24 +390,6 @@ func read(ctx context.Context, n *Node, key string) (string, error) {
 	return string(r.Record.Value), nil
 }
 
-// expect checks a key's value through each of the nodes.
-func (c *cluster) expect(key, want string, names ...string) {
-	c.t.Helper()
-	for _, name := range names {
-		if got := c.get(name, key); got != want {
-			c.t.Errorf("%s through %s: got %q, want %q", key, name, got, want)
-		}
-	}
-}
-
-// expectAll checks that all keys have the same value, through each of the nodes.
-func (c *cluster) expectAll(keys []string, want string, names ...string) {
-	c.t.Helper()
-	for _, k := range keys {
-		c.expect(k, want, names...)
-	}
-}
-
 // keys lists the keys that a node is primary for, sorted.
 func (c *cluster) keys(name string) []string {
 	c.t.Helper()
@@ -452,17 +404,6 @@ func (c *cluster) keys(name string) []string {
 	return keys
 }
 
-// peers checks that these nodes are one cluster, by the word of each.
-func (c *cluster) peers(names ...string) {
-	c.t.Helper()
-	for _, name := range names {
-		got := slices.Sorted(slices.Values(c.nodes[name].Peers()))
-		if want := slices.Sorted(slices.Values(names)); !slices.Equal(got, want) {
-			c.t.Errorf("peers of %s: got %v, want %v", name, got, want)
-		}
-	}
-}
-
 // numbered returns prefix1 to prefixN.
 func numbered(prefix string, n int) []string {
 	keys := make([]string, n)
@@ -472,10 +413,110 @@ func numbered(prefix string, n int) []string {
 	return keys
 }
 
-// errIs fails the test unless err is want.
-func errIs(t *testing.T, err, want error) {
-	t.Helper()
-	if !errors.Is(err, want) {
-		t.Errorf("error: got %v, want one that is %q", err, want)
+// members lists the nodes that are in a cluster, sorted.
+func (c *cluster) members(id partition.ClusterID) []string {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	var names []string
+	for name, n := range c.nodes {
+		if n.membership().Record.Cluster == id {
+			names = append(names, name)
+		}
 	}
+	slices.Sort(names)
+	return names
+}
+
+// leads reports whether the node runs and believes to be Raft's leader.
+func (c *cluster) leads(name string) bool {
+	n := c.node(name)
+	if n == nil {
+		return false
+	}
+	l := n.membership()
+	id, ok := l.Raft.Leader()
+	return ok && id == l.Record.Node
+}
+
+func (c *cluster) forget(by, name string, loseData bool) (admin.ForgetReport, error) {
+	ctx, cancel := timeout(time.Minute)
+	defer cancel()
+	return c.nodes[by].Forget(ctx, name, loseData)
+}
+
+// cutOff parts a node from others, and returns what mends that.
+func (c *cluster) cutOff(name string, others ...string) (heal func()) {
+	var heals []func()
+	for _, other := range others {
+		heals = append(heals, c.net.part(name+":1", other+":1"))
+	}
+	return func() {
+		for _, f := range heals {
+			f()
+		}
+	}
+}
+
+// startOneCopy starts a, b and c as one cluster with one copy of everything, and returns its keys, whose
+// value is v.
+func (c *cluster) startOneCopy() []string {
+	c.t.Helper()
+	c.start("a", func(cfg *Config) { cfg.Replicas = 1 })
+	c.startAll("b", "c")
+	c.join("b", "a")
+	c.join("c", "a")
+	all := numbered("k", 60)
+	c.putAll("a", all, "v")
+	return all
+}
+
+// startThree starts a, b and c as one cluster with three copies of everything, and returns its keys, whose
+// value is v.
+func (c *cluster) startThree() []string {
+	c.t.Helper()
+	c.startCluster("a", "b", "c")
+	all := numbered("k", 30)
+	c.putAll("a", all, "v")
+	return all
+}
+
+// die ends nodes as kill -9 would.
+func (c *cluster) die(names ...string) {
+	for _, name := range names {
+		c.net.kill(name + ":1")
+		c.crash(name)
+	}
+}
+
+// toldToJoin is the option of a node that was started with --join.
+func toldToJoin(addresses ...string) func(*Config) {
+	return func(cfg *Config) {
+		for _, a := range addresses {
+			cfg.Join = append(cfg.Join, admin.Contact{Address: a})
+		}
+	}
+}
+
+// status returns what a node says of its cluster.
+func (c *cluster) status(name string) *Status {
+	c.t.Helper()
+	s, ok := c.node(name).Status(context.Background(), func(string) bool { return true }).(*Status)
+	if !ok {
+		c.t.Fatalf("the status of %s is none", name)
+	}
+	return s
+}
+
+// remove has a node propose the removal of a peer until its map has it no more.
+func (c *cluster) remove(by string, peer partition.NodeID) {
+	c.t.Helper()
+	c.eventually(time.Minute, "rid of the peer", func() error {
+		ctx, cancel := timeout(time.Second)
+		defer cancel()
+		c.nodes[by].membership().Raft.Propose(ctx, &fsm.RemovePeer{ID: peer})
+		if _, there := c.nodes[by].Ring().Peer(peer); there {
+			return errors.New("it is still a peer")
+		}
+		return nil
+	})
 }

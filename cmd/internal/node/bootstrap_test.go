@@ -1,0 +1,210 @@
+package node
+
+import (
+	"context"
+	"net"
+	"net/netip"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"pipelinedht/cmd/internal/clock"
+)
+
+// numberedAddresses are hosts named by their addresses, for which the name dht stands.
+func numberedAddresses(c *cluster, n int) (names []string) {
+	c.hosts = make(map[string][]netip.Addr)
+	for i := range n {
+		ip := netip.AddrFrom4([4]byte{10, 0, 0, byte(1 + i)})
+		names = append(names, ip.String())
+		c.hosts["dht"] = append([]netip.Addr{ip}, c.hosts["dht"]...) // the lowest comes last
+	}
+	return names
+}
+
+// joinLists are the ways in which people give --join to several nodes. Each returns what the node with number
+// i gets.
+var joinLists = []struct {
+	name string
+	of   func(all []string, i int) []string
+	ring bool // no node is its own first contact, so one node alone cannot begin
+}{
+	{"the first", func(all []string, _ int) []string { return all[:1] }, false},
+	{"all", func(all []string, _ int) []string { return all }, false},
+	{"the others", func(all []string, i int) []string { return slices.Delete(slices.Clone(all), i, i+1) }, true},
+	{"the next", func(all []string, i int) []string { return []string{all[(i+1)%len(all)]} }, true},
+	{"itself first", func(all []string, i int) []string { return slices.Concat(all[i:], all[:i]) }, false},
+	{"a name with all addresses", func([]string, int) []string { return []string{"dht"} }, false},
+}
+
+// addresses returns where the nodes with these names are reached.
+func addresses(names []string) []string {
+	var all []string
+	for _, name := range names {
+		all = append(all, name+":1")
+	}
+	return all
+}
+
+func TestNodesThatAreToldToJoinBecomeOneCluster(t *testing.T) {
+	t.Parallel()
+	for _, lists := range joinLists {
+		for _, order := range []struct {
+			name   string
+			starts []int
+			Pause  time.Duration // between two starts; 0: until the last one is ready
+		}{
+			{"at once", []int{0, 1, 2}, time.Nanosecond},
+			{"each when the last one is ready", []int{0, 1, 2}, 0},
+			{"the first one last", []int{2, 1, 0}, 20 * time.Second},
+		} {
+			if lists.ring && order.Pause == 0 {
+				continue
+			}
+			t.Run(lists.name+", "+order.name, func(t *testing.T) {
+				inBubble(t, func(c *cluster) {
+					names := numberedAddresses(c, 3)
+					for _, i := range order.starts {
+						n := c.open(names[i], toldToJoin(addresses(lists.of(names, i))...))
+						if order.Pause == 0 {
+							c.awaitReady(n)
+						}
+						time.Sleep(order.Pause)
+					}
+					c.awaitOneCluster(names...)
+				})
+			})
+		}
+	}
+}
+
+// With many routers, a machine behind them cannot reach its own network by the address that others use.
+func TestNodesThatDoNotReachTheirOwnAddressBecomeOneCluster(t *testing.T) {
+	inBubble(t, func(c *cluster) {
+		names := []string{"a", "b", "c"}
+		for _, name := range names {
+			c.open(name, toldToJoin(addresses(names)...), func(cfg *Config) {
+				dial := cfg.Dial
+				cfg.Dial = func(ctx context.Context, to string) (net.Conn, error) {
+					if to == name+":1" {
+						return nil, errRefused
+					}
+					return dial(ctx, to)
+				}
+			})
+		}
+		c.awaitOneCluster(names...)
+	})
+}
+
+// b alone cannot let a in. But what it has counts more than an empty table.
+func TestANodeDoesNotBeginAgainWhileItsFormerClusterHasNoMajority(t *testing.T) {
+	inBubble(t, func(c *cluster) {
+		for _, name := range []string{"a", "b", "c"} {
+			c.start(name, toldToJoin("a:1"))
+		}
+		for _, name := range []string{"a", "c"} {
+			c.net.kill(name + ":1")
+			c.crash(name)
+		}
+		a := c.open("a", toldToJoin("a:1"))
+		for range 60 {
+			time.Sleep(time.Second)
+			if a.Ready() == nil {
+				t.Fatal("a is ready, with an empty table")
+			}
+		}
+		if err := a.Ready(); !strings.Contains(err.Error(), "b:1 has no leader") {
+			t.Errorf("a waits: %v, want it to name b, which has no leader", err)
+		}
+	})
+}
+
+// The first node is no longer a peer, so no node looks for it. It comes back by the line with which it began
+// the cluster. The others know of it only by their own lines.
+func TestTheFirstNodeDoesNotBeginAgainAfterItWasTakenOut(t *testing.T) {
+	t.Run("at once, and the others start again", func(t *testing.T) {
+		dirs := map[string]string{"b": memoryDir(t), "c": memoryDir(t)}
+		inBubble(t, func(c *cluster) {
+			open := func(name string) {
+				c.open(name, toldToJoin("a:1"), func(cfg *Config) { cfg.DataDir = dirs[name] })
+			}
+			for _, name := range []string{"a", "b", "c"} {
+				open(name)
+			}
+			c.awaitOneCluster("a", "b", "c")
+			c.put("a", "k", "v")
+			c.leave("a")
+			for _, name := range []string{"a", "b", "c"} {
+				c.stop(name)
+			}
+			open("b")
+			open("c")
+			c.awaitOneCluster("b", "c")
+			open("a")
+			c.awaitOneCluster("a", "b", "c")
+			c.expect("k", "v", "a")
+		})
+	})
+	for _, how := range []string{"leave", "forget"} {
+		t.Run(how, func(t *testing.T) {
+			inBubble(t, func(c *cluster) {
+				for _, name := range []string{"a", "b", "c"} {
+					c.open(name, toldToJoin("a:1"))
+				}
+				c.awaitOneCluster("a", "b", "c")
+				c.put("a", "k", "v")
+				time.Sleep(time.Minute)
+				if how == "leave" {
+					c.leave("a")
+					c.stop("a")
+				} else {
+					c.die("a")
+					c.eventually(time.Minute, "forgotten", func() error {
+						_, err := c.node("b").Forget(context.Background(), "a", false)
+						return err
+					})
+				}
+				c.open("a", toldToJoin("a:1"))
+				c.awaitOneCluster("a", "b", "c")
+				c.expect("k", "v", "a")
+			})
+		})
+	}
+}
+
+func TestALoneNodeAcceptsRequestsAtOnceAndAnswersAfterTheHold(t *testing.T) {
+	inBubble(t, func(c *cluster) {
+		begun := time.Now()
+		c.eventually(500*time.Millisecond, "serving", heldCluster{c.open("a")}.Serving)
+		c.expect("k", "-", "a")
+		if took := time.Since(begun); took > holdTime+500*time.Millisecond {
+			t.Errorf("the first answer came after %v", took)
+		}
+		c.put("a", "k", "v")
+		c.expect("k", "v", "a")
+		c.del("a", "k")
+		c.expect("k", "-", "a")
+		c.peers("a")
+	})
+}
+
+// The cluster with the lower id, which began earlier, stays where two become one.
+func TestAClusterDoesNotBeginBeforeItsTime(t *testing.T) {
+	ran := time.Date(2026, time.December, 24, 10, 0, 0, 0, time.UTC)
+	began := func(said ...time.Time) time.Time {
+		now := said[0]
+		c := clock.New(func() time.Time { return now }, func() time.Duration { return 0 })
+		for _, now = range said {
+			c.Now()
+		}
+		return time.Unix(int64(newClusterID(c)>>32), 0)
+	}
+	if got := began(ran, ran.Add(-3*year)); got.Before(ran) {
+		t.Errorf("a clock that was set back by years: the cluster began at %v, before its node", got)
+	}
+	if got := began(time.Unix(0, 0)); got.Before(ran) {
+		t.Errorf("a new node whose clock stands at 1970: the cluster began at %v, before all others", got)
+	}
+}

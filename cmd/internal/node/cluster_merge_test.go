@@ -1,0 +1,224 @@
+package node
+
+import (
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"testing"
+	"time"
+
+	"pipelinedht/tests/harness"
+)
+
+// Again and again two of five nodes are cut off and lose their memory. Some of them begin a second cluster,
+// and take writes. When all hear each other again, they are one cluster with all keys.
+func TestClustersThatWereBegunWhileCutOffBecomeOneWithAllKeys(t *testing.T) {
+	t.Parallel()
+	s := harness.Seed(t)
+	for round := range uint64(rounds(2, 4)) {
+		r := rand.New(rand.NewPCG(s, round))
+		lists := joinLists[r.IntN(len(joinLists))]
+		t.Run(fmt.Sprintf("%d %s", round, lists.name), func(t *testing.T) {
+			inBubble(t, func(c *cluster) {
+				names := numberedAddresses(c, 5)
+				open := func(i int) { c.open(names[i], toldToJoin(addresses(lists.of(names, i))...)) }
+				for i := range names {
+					open(i)
+				}
+				c.awaitOneCluster(names...)
+				var keys []string
+				put := func(name, prefix string) {
+					for _, k := range numbered(prefix, 10) {
+						c.put(name, k, k)
+						keys = append(keys, k)
+					}
+				}
+				put(names[1], "first")
+				for cut := range 3 {
+					time.Sleep(10 * time.Second) // until as many vote as can
+					order := r.Perm(len(names))
+					away, there := order[:2], order[2:]
+					var heal []func()
+					for _, i := range away {
+						c.net.kill(names[i] + ":1")
+						c.crash(names[i])
+						for _, k := range there {
+							heal = append(heal, c.net.part(names[i]+":1", names[k]+":1"))
+						}
+					}
+					for _, i := range away {
+						open(i)
+						time.Sleep(time.Duration(r.Int64N(int64(8 * time.Second))))
+					}
+					time.Sleep(time.Duration(r.Int64N(int64(15 * time.Second))))
+					for _, i := range away {
+						if c.node(names[i]).Ready() == nil {
+							put(names[i], fmt.Sprintf("%d of %d: ", cut, i))
+						}
+					}
+					for _, f := range heal {
+						f()
+					}
+					c.eventually(time.Minute, "one cluster", func() error {
+						for _, name := range names {
+							m := c.node(name).Ring()
+							if err := c.node(name).Ready(); err != nil || len(m.Peers) != len(names) || !m.Settled() {
+								return fmt.Errorf("%s has %v: %w", name, c.node(name).Peers(), err)
+							}
+						}
+						return nil
+					})
+					for _, k := range keys {
+						c.expect(k, k, names...)
+					}
+				}
+			})
+		})
+	}
+}
+
+// a has lost its memory and cannot reach its cluster, so it begins another one, and d joins it.
+func TestASecondClusterJoinsTheFirstOneAsSoonAsTheyHearEachOther(t *testing.T) {
+	inBubble(t, func(c *cluster) {
+		for _, name := range []string{"a", "b", "c"} {
+			c.start(name, toldToJoin("a:1"))
+		}
+		c.put("b", "first", "1")
+		c.stop("a")
+		var heal []func()
+		for _, x := range []string{"a:1", "d:1"} {
+			for _, y := range []string{"b:1", "c:1"} {
+				heal = append(heal, c.net.part(x, y))
+			}
+		}
+		c.start("a", toldToJoin("a:1"))
+		c.start("d", toldToJoin("a:1"))
+		c.peers("a", "d")
+		for _, k := range numbered("second", 20) {
+			c.put("d", k, k)
+		}
+		for _, f := range heal {
+			f()
+		}
+		c.eventually(time.Minute, "heard", func() error {
+			if c.node("a").Ready() == nil {
+				return errors.New("a is ready in the second cluster")
+			}
+			return nil
+		})
+		time.Sleep(2 * searchInterval) // until d has heard of it: after its own join it pauses for up to 1.5 of these
+		all := []string{"a", "b", "c", "d"}
+		c.awaitOneCluster(all...)
+		c.expect("first", "1", all...)
+		for _, k := range numbered("second", 20) {
+			c.expect(k, k, all...)
+		}
+	})
+}
+
+// a was taken out while no node could reach it, and the others do not remember. So it begins a second
+// cluster, until it hears that they were told to join it.
+func TestASecondClusterThatNobodyRemembersJoinsTheFirstOne(t *testing.T) {
+	dirs := map[string]string{"b": memoryDir(t), "c": memoryDir(t)}
+	inBubble(t, func(c *cluster) {
+		open := func(name string) {
+			c.open(name, toldToJoin("a:1"), func(cfg *Config) { cfg.DataDir = dirs[name] })
+		}
+		for _, name := range []string{"a", "b", "c"} {
+			open(name)
+		}
+		c.awaitOneCluster("a", "b", "c")
+		c.put("b", "first", "1")
+		c.leave("a")
+		for _, name := range []string{"a", "b", "c"} {
+			c.stop(name)
+		}
+		heal := []func(){c.net.part("a:1", "b:1"), c.net.part("a:1", "c:1")}
+		open("a")
+		open("b")
+		open("c")
+		c.awaitReady(c.node("a"))
+		c.put("a", "second", "2")
+		for _, f := range heal {
+			f()
+		}
+		c.eventually(time.Minute, "heard", func() error {
+			if c.node("a").Ready() == nil {
+				return errors.New("a is ready in the second cluster")
+			}
+			return nil
+		})
+		c.awaitOneCluster("a", "b", "c")
+		c.expect("first", "1", "a", "b", "c")
+		c.expect("second", "2", "a", "b", "c")
+	})
+}
+
+// An operator has taken n to another cluster. It is still told to join m, and does not fetch it.
+func TestAClusterDoesNotFollowANodeThatAnOperatorHasMoved(t *testing.T) {
+	dirs := map[string]string{"m": memoryDir(t), "n": memoryDir(t)}
+	inBubble(t, func(c *cluster) {
+		open := func(name string) {
+			c.open(name, toldToJoin("m:1"), func(cfg *Config) { cfg.DataDir = dirs[name] })
+		}
+		c.startAll("old")
+		time.Sleep(time.Minute)
+		open("m")
+		open("n")
+		c.awaitOneCluster("m", "n")
+		c.join("n", "old")
+		for range 2 {
+			time.Sleep(time.Minute)
+			c.peers("m")
+			c.peers("old", "n")
+			for _, name := range []string{"m", "n"} {
+				c.stop(name)
+				open(name)
+				c.awaitReady(c.node(name))
+			}
+		}
+	})
+}
+
+// A founder looks for an older cluster after a restart, too.
+func TestASecondClusterOnDiskJoinsTheFirstOneAfterARestart(t *testing.T) {
+	dirs := map[string]string{"a": memoryDir(t), "d": memoryDir(t)}
+	inBubble(t, func(c *cluster) {
+		onDisk := func(cfg *Config) { cfg.DataDir = dirs[cfg.Name] }
+		for _, name := range []string{"a", "b", "c"} {
+			c.start(name, toldToJoin("a:1"))
+		}
+		c.stop("a")
+		var heal []func()
+		for _, x := range []string{"a:1", "d:1"} {
+			for _, y := range []string{"b:1", "c:1"} {
+				heal = append(heal, c.net.part(x, y))
+			}
+		}
+		for range 2 {
+			c.open("a", onDisk, toldToJoin("a:1"))
+			c.open("d", onDisk, toldToJoin("a:1"))
+			c.awaitReady(c.node("a"))
+			c.awaitReady(c.node("d"))
+			c.peers("a", "d")
+			c.put("a", "k", "v")
+			c.stop("a")
+			c.stop("d")
+		}
+		c.open("a", onDisk, toldToJoin("a:1"))
+		c.open("d", onDisk, toldToJoin("a:1"))
+		c.awaitReady(c.node("a"))
+		for _, f := range heal {
+			f()
+		}
+		c.eventually(time.Minute, "heard", func() error {
+			if c.node("a").Ready() == nil {
+				return errors.New("a is ready in the second cluster")
+			}
+			return nil
+		})
+		time.Sleep(2 * searchInterval) // until d has heard of it: after its own join it pauses for up to 1.5 of these
+		c.awaitOneCluster("a", "b", "c", "d")
+		c.expect("k", "v", "a", "b", "c", "d")
+	})
+}

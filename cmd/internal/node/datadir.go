@@ -1,0 +1,125 @@
+package node
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+
+	"pipelinedht/cmd/internal/member"
+	"pipelinedht/fsm"
+	"pipelinedht/partition/storage"
+)
+
+// The data directory of a node:
+//
+//	store     keys, values, logs of the copies, and this node's state
+//	raft-G    Raft's state of the membership with generation G
+const (
+	storeName  = "store"
+	raftPrefix = "raft-"
+)
+
+// below returns the path of what the data directory has by that name; "" where everything is in memory.
+func below(data, name string) string {
+	if data == "" {
+		return ""
+	}
+	return filepath.Join(data, name)
+}
+
+func storeDir(data string) string { return below(data, storeName) }
+
+func raftDir(data string, g storage.Generation) string {
+	return below(data, fmt.Sprintf("%s%d", raftPrefix, g))
+}
+
+func makeDataDir(dir string) error {
+	if dir == "" {
+		return nil
+	}
+	info, err := os.Stat(dir)
+	switch {
+	case errors.Is(err, fs.ErrNotExist):
+		err = makeDir(dir)
+	case err == nil && !info.IsDir():
+		err = storage.ErrNotDirectory
+	}
+	if err != nil {
+		return fmt.Errorf("data directory %s: %w", dir, err)
+	}
+	return nil
+}
+
+// makeDir makes a directory, and all missing ones above it. They still exist after a power loss.
+func makeDir(dir string) error {
+	parent := filepath.Dir(dir)
+	if _, err := os.Stat(parent); errors.Is(err, fs.ErrNotExist) && parent != dir {
+		if err := makeDir(parent); err != nil {
+			return err
+		}
+	}
+	if err := os.Mkdir(dir, 0o700); err != nil && !errors.Is(err, fs.ErrExist) {
+		return err
+	}
+	return fsm.SyncDir(parent)
+}
+
+// checkNew refuses to begin with an empty store where a Raft directory shows that the node has run before.
+func checkNew(data string) error {
+	left, err := raftDirs(data)
+	if err == nil && len(left) > 0 {
+		err = fmt.Errorf("%w: there is %s", ErrNoStore, raftDir(data, left[0]))
+	}
+	return err
+}
+
+// checkRaft refuses a membership whose Raft directory is gone.
+func (j *journal) checkRaft(r member.Record) error {
+	if j.dir == "" || !r.HasRaft {
+		return nil
+	}
+	dir := raftDir(j.dir, r.Generation)
+	if there, err := fsm.Exists(dir); err != nil || there {
+		return err
+	}
+	return fmt.Errorf("%w: %s", ErrNoRaft, dir)
+}
+
+func raftDirs(data string) ([]storage.Generation, error) {
+	if data == "" {
+		return nil, nil
+	}
+	entries, err := os.ReadDir(data)
+	if err != nil {
+		return nil, fmt.Errorf("read the data directory: %w", err)
+	}
+	var all []storage.Generation
+	for _, e := range entries {
+		var g storage.Generation
+		if _, err := fmt.Sscanf(e.Name(), raftPrefix+"%d", &g); err == nil {
+			all = append(all, g)
+		}
+	}
+	return all, nil
+}
+
+// deleteOldRaft deletes the Raft directories of memberships that are over, which a crash has left behind.
+func (j *journal) deleteOldRaft() error {
+	all, err := raftDirs(j.dir)
+	for _, g := range all {
+		if s := j.savedState(); g != s.Membership.Generation && (s.Join == nil || g != s.Join.Membership.Generation) {
+			j.deleteRaft(g)
+		}
+	}
+	return err
+}
+
+// deleteRaft deletes the Raft directory of a membership that is over. An error does no harm, since no
+// generation comes twice, and the next start tries again.
+func (j *journal) deleteRaft(g storage.Generation) {
+	if err := os.RemoveAll(raftDir(j.dir, g)); err != nil {
+		j.log.Warn("delete an old Raft directory", "error", err)
+	}
+}

@@ -1,0 +1,65 @@
+package node
+
+import (
+	"context"
+	"errors"
+	"os"
+	"path/filepath"
+	"testing"
+)
+
+func TestADataDirectoryThatCannotBeGoneOnWithIsRefused(t *testing.T) {
+	dir := memoryDir(t)
+	inBubble(t, func(c *cluster) {
+		c.start("a", func(cfg *Config) { cfg.DataDir = dir })
+		c.stop("a")
+		cfg := c.config("b")
+		cfg.DataDir = dir
+		_, err := Open(context.Background(), cfg)
+		errIs(t, err, ErrOtherName)
+		for _, option := range []func(*Config){
+			func(cfg *Config) { cfg.Replicas = 2 },
+			func(cfg *Config) { cfg.Partitions = 8 },
+			func(cfg *Config) { cfg.Cluster = "another" },
+		} {
+			cfg = c.config("a")
+			cfg.DataDir = dir
+			option(&cfg)
+			_, err = Open(context.Background(), cfg)
+			errIs(t, err, ErrOtherSettings)
+		}
+		cfg = c.config("b")
+		cfg.Secret, cfg.NodeCerts = "a secret", "and certificates"
+		_, err = Open(context.Background(), cfg)
+		errIs(t, err, ErrConfig)
+	})
+}
+
+// What is gone from a data directory before a start is never taken for a new beginning.
+func TestADataDirectoryOfWhichPartsAreGoneIsRefused(t *testing.T) {
+	for what, want := range map[string]error{"store": ErrNoStore, "raft-1": ErrNoRaft} {
+		dir := t.TempDir()
+		inBubble(t, func(c *cluster) {
+			onDisk := func(cfg *Config) { cfg.DataDir = dir }
+			c.start("a", onDisk)
+			c.put("a", "k", "v")
+			c.stop("a")
+			gone := filepath.Join(dir, what)
+			if err := os.Rename(gone, gone+" away"); err != nil {
+				t.Fatal(err)
+			}
+			cfg := c.config("a")
+			onDisk(&cfg)
+			_, err := Open(context.Background(), cfg)
+			errIs(t, err, want)
+			// The refused start may have begun an empty one.
+			if err := errors.Join(os.RemoveAll(gone), os.Rename(gone+" away", gone)); err != nil {
+				t.Fatal(err)
+			}
+			c.start("a", onDisk)
+			if got := c.get("a", "k"); got != "v" {
+				t.Errorf("%s brought back: %q, want v", what, got)
+			}
+		})
+	}
+}

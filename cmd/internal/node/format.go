@@ -1,0 +1,53 @@
+package node
+
+import (
+	"fmt"
+	"strconv"
+	"strings"
+	"time"
+
+	"pipelinedht/cmd/internal/english"
+	"pipelinedht/partition"
+	"pipelinedht/partition/admin"
+)
+
+// inFigures writes a number as people read it: 1,024.
+func inFigures(n int) string {
+	if n < 1000 {
+		return strconv.Itoa(n)
+	}
+	return fmt.Sprintf("%s,%03d", inFigures(n/1000), n%1000)
+}
+
+// namesOf names the first few of many nodes.
+func namesOf(nodes []NodeStatus) string {
+	const shown = 8
+	var names []string
+	for _, n := range nodes[:min(len(nodes), shown)] {
+		names = append(names, n.Name)
+	}
+	if more := len(nodes) - shown; more > 0 {
+		names = append(names, fmt.Sprintf("%d more", more))
+	}
+	return strings.Join(names, ", ")
+}
+
+// inWords writes a time as people say it: 40 seconds, 5 minutes, 3 hours.
+func inWords(d time.Duration) string {
+	switch {
+	case d < 90*time.Second:
+		return english.Count(max(1, int(d.Round(time.Second).Seconds())), "second", "seconds")
+	case d < 90*time.Minute:
+		return english.Count(int(d.Round(time.Minute).Minutes()), "minute", "minutes")
+	}
+	return english.Count(int(d.Round(time.Hour).Hours()), "hour", "hours")
+}
+
+// inMiB writes a number of bytes for people, rounded up.
+func inMiB(bytes int64) string { return inFigures(int((bytes+1<<20-1)>>20)) + " MiB" }
+
+// reasonOf returns what an error says besides its kind.
+func reasonOf(err error) string {
+	text := strings.TrimPrefix(err.Error(), partition.ErrUnavailable.Error()+": ")
+	return strings.TrimPrefix(text, admin.ErrConflict.Error()+": ")
+}

@@ -1,0 +1,158 @@
+package node
+
+import (
+	"context"
+	"fmt"
+	"sync"
+
+	"pipelinedht/cmd/internal/member"
+	"pipelinedht/partition"
+)
+
+// holdRequests lets new requests wait while the membership changes, and waits for the requests under way. It
+// waits for a third of keyTimeout at most. Otherwise one request that hangs would fail all others.
+func (t *table) holdRequests(ctx context.Context, reason string) {
+	ctx, cancel := context.WithTimeout(ctx, keyTimeout/3)
+	defer cancel()
+	t.gate.hold(ctx, reason)
+}
+
+// gate stands between requests for keys and the node's current membership.
+//
+//	state      requests                                         set by
+//	open       enter                                            open
+//	holding    wait; nothing of them has taken effect           newGate, hold
+//	refusing   fail at once: the reason does not pass by itself refuse
+//
+// If the cluster has lost its majority, requests do not wait at a gate that holds, but fail at once (see
+// stall).
+//
+// A join or leave calls hold, changes the membership when the last request has left, and opens the gate
+// again. Its clients notice a pause of some milliseconds, and no error.
+type gate struct {
+	mu       sync.Mutex
+	current  *member.Member  // where requests go; nil unless the gate is open
+	opening  context.Context // ends when the gate is no longer open to current; nil before it has been open
+	endOpen  context.CancelFunc
+	inside   int           // requests that have entered and not left
+	reason   string        // why the gate is not open, for users
+	refusing bool          // requests fail at once while current is nil
+	stalled  error         // why requests do not wait at a gate that holds; nil if they wait
+	changed  chan struct{} // closed, and replaced, when the state changes or the last request leaves a gate that holds
+}
+
+func newGate(reason string) *gate {
+	return &gate{reason: reason, changed: make(chan struct{})}
+}
+
+// enter waits until the gate is open, for keyTimeout at most, and returns the membership that the request is
+// for. The caller calls leave afterwards. The error is partition.ErrUnavailable, with the gate's reason.
+func (g *gate) enter(ctx context.Context) (*member.Member, error) {
+	ms, changed, err := g.tryEnter()
+	if ms != nil || err != nil {
+		return ms, err
+	}
+	ctx, cancel := context.WithTimeout(ctx, keyTimeout)
+	defer cancel()
+	for ms == nil && err == nil {
+		select {
+		case <-changed:
+			ms, changed, err = g.tryEnter()
+		case <-ctx.Done():
+			err = fmt.Errorf("%w: %s", partition.ErrUnavailable, g.whyClosed())
+		}
+	}
+	return ms, err
+}
+
+// tryEnter enters an open gate, fails at one that refuses, and else returns the channel to wait for.
+func (g *gate) tryEnter() (*member.Member, <-chan struct{}, error) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	switch {
+	case g.current != nil:
+		g.inside++
+		return g.current, nil, nil
+	case g.refusing:
+		return nil, nil, fmt.Errorf("%w: %s", partition.ErrUnavailable, g.reason)
+	case g.stalled != nil:
+		return nil, nil, fmt.Errorf("%w: %s: %w", partition.ErrUnavailable, g.reason, g.stalled)
+	}
+	return nil, g.changed, nil
+}
+
+func (g *gate) leave() {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	g.inside--
+	if g.inside == 0 && g.current == nil {
+		g.wakeLocked()
+	}
+}
+
+func (g *gate) open(ms *member.Member) { g.set(ms, "", false) }
+
+// refuse fails all requests from now on, those that wait included.
+func (g *gate) refuse(reason string) { g.set(nil, reason, true) }
+
+// hold lets requests wait. It returns when none is inside any more, or when ctx ends. Without ctx, one
+// request that hangs would make all others time out.
+func (g *gate) hold(ctx context.Context, reason string) {
+	g.set(nil, reason, false)
+	for {
+		g.mu.Lock()
+		inside, changed := g.inside, g.changed
+		g.mu.Unlock()
+		if inside == 0 {
+			return
+		}
+		select {
+		case <-changed:
+		case <-ctx.Done():
+			return
+		}
+	}
+}
+
+// whileOpen returns a context that ends when the gate closes. The caller has entered the gate.
+func (g *gate) whileOpen() context.Context {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	return g.opening
+}
+
+// stall sets why a gate that holds will not open before an operator does something; nil if it will.
+func (g *gate) stall(why error) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	g.stalled = why
+	g.wakeLocked()
+}
+
+func (g *gate) set(ms *member.Member, reason string, refusing bool) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if g.current != nil {
+		g.endOpen()
+	}
+	if ms != nil {
+		g.opening, g.endOpen = context.WithCancel(context.Background())
+	}
+	g.current, g.reason, g.refusing = ms, reason, refusing
+	g.wakeLocked()
+}
+
+func (g *gate) wakeLocked() {
+	close(g.changed)
+	g.changed = make(chan struct{})
+}
+
+// whyClosed returns why requests wait or are refused; "" if the gate is open.
+func (g *gate) whyClosed() string {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if g.current == nil && !g.refusing && g.stalled != nil {
+		return fmt.Sprintf("%s: %v", g.reason, g.stalled)
+	}
+	return g.reason
+}

@@ -1,0 +1,92 @@
+package node
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	"pipelinedht/cmd/internal/importer"
+	"pipelinedht/cmd/internal/member"
+	"pipelinedht/fsm"
+	"pipelinedht/partition"
+)
+
+// loadImport makes the importer if the state says that an import is under way.
+func (n *Node) loadImport(s state) error {
+	if s.Import == nil {
+		return nil
+	}
+	im, err := importer.New(n.ctx, importer.Config{
+		Store: n.store, Intent: *s.Import, Write: n.writeImport, Now: n.clock.Now, Timeout: keyTimeout, Log: n.log,
+		Fate: n.fateOf,
+	})
+	if err == nil {
+		n.imports.Store(im)
+	}
+	return err
+}
+
+// writeImport carries out an import in the current cluster, whether the gate is open or not. Only a primary
+// whose map has this node may take it (Op.Since), because others may still give versions below S.
+func (m *memberships) writeImport(ctx context.Context, op partition.Op) (partition.Outcome, partition.Info, error) {
+	ms := m.membership()
+	h, agreed := ms.Host(), ms.Raft.Map()
+	if h == nil || agreed == nil {
+		return partition.Outcome{}, partition.Info{}, partition.ErrUnavailable
+	}
+	if self, ok := agreed.Peer(ms.Record.Node); ok {
+		op.Since = self.UpAt
+	}
+	return h.Write(ctx, op)
+}
+
+// fateOf tells an import whether the current cluster still has what a partition held at a ring version.
+func (m *memberships) fateOf(p partition.ID, since partition.Version) importer.Fate {
+	agreed := m.membership().Raft.Map()
+	switch {
+	case agreed == nil:
+		return importer.Undecided
+	case agreed.Table[p].ResetAt > since:
+		return importer.GivenUp
+	case slices.ContainsFunc(agreed.Table[p].InSync, func(id partition.NodeID) bool { return !agreed.IsSilent(id) }):
+		return importer.Intact
+	}
+	return importer.Undecided
+}
+
+// endImportIfDone is for a node that has crashed just after the cluster had heard that the import is done.
+// From then on deletes leave no tombstones, so nothing may be imported again. The caller ensures that the map
+// is the present one.
+func (t *table) endImportIfDone(ms *member.Member) {
+	im := t.imports.Load()
+	if im == nil || !im.Intent.Announced {
+		return
+	}
+	if self, ok := ms.Raft.Map().Peer(ms.Record.Node); ok && !self.Importing {
+		im.Finish()
+	}
+}
+
+// importAll imports everything that is left, and deletes the old generation.
+func (n *Node) importAll(ctx context.Context, ms *member.Member, im *importer.Importer) error {
+	if !im.IsFinished() {
+		if err := im.Run(ctx); err != nil {
+			return err
+		}
+	}
+	if im.Intent.Announced {
+		if err := ms.Raft.Propose(ctx, &fsm.ImportDone{}); err != nil && !errors.Is(err, fsm.ErrUnknownPeer) {
+			return err
+		}
+	}
+	s := n.savedState()
+	s.Import = nil
+	if err := n.store.DropGeneration(im.Intent.From, s.meta()); err != nil {
+		return fmt.Errorf("delete the imported data: %w", err)
+	}
+	n.setState(s)
+	n.imports.Store(nil)
+	n.deleteRaft(im.Intent.From)
+	return nil
+}

@@ -1,0 +1,99 @@
+package node
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net"
+	"strconv"
+	"syscall"
+
+	"pipelinedht/httpapi"
+	"pipelinedht/transport"
+)
+
+type port struct {
+	listener net.Listener
+	address  string // host:port that others reach the node at
+}
+
+// listen opens the node's port. If nodes or clients use TLS, it tells them apart.
+func (p *port) listen(ctx context.Context, cfg *Config, d *doors) error {
+	if err := p.open(ctx, cfg, d.log); err != nil || d.credentials == nil && d.certificate == nil {
+		return err
+	}
+	secured := &transport.Listener{Listener: p.listener, Credentials: d.credentials, Logger: httpapi.Sparse(d.log)}
+	if d.certificate != nil {
+		secured.Clients = d.certificate.For
+	}
+	p.listener = secured
+	return nil
+}
+
+// open opens the node's port and finds the address at which others reach the node.
+func (p *port) open(ctx context.Context, cfg *Config, log *slog.Logger) error {
+	if p.listener = cfg.Listener; p.listener != nil {
+		p.address = cfg.advertised(p.listener.Addr().String())
+		return nil
+	}
+	if ip := net.ParseIP(cfg.Host); ip != nil && ip.IsUnspecified() {
+		if err := cfg.checkExposed(); err != nil {
+			return err
+		}
+		if cfg.Advertise == "" {
+			return fmt.Errorf("%w: host %s stands for every address of this machine: say with --advertise HOST:PORT "+
+				"where others reach this node", ErrConfig, cfg.Host)
+		}
+	}
+	host := cfg.Host
+	if host == DefaultHost {
+		host = "127.0.0.1" // a container may have neither /etc/hosts nor a name server
+	}
+	var lc net.ListenConfig
+	ln, err := lc.Listen(ctx, "tcp", net.JoinHostPort(host, strconv.Itoa(cfg.Port)))
+	if errors.Is(err, syscall.EADDRINUSE) {
+		return fmt.Errorf("port %d is in use. For one more node on this machine give another name and port: "+
+			"--name peer2 --port %d --join localhost:%d. Or stop the process that has the port: %w", cfg.Port, cfg.Port+1, cfg.Port, err)
+	}
+	if err != nil {
+		return fmt.Errorf("open the port: %w", err)
+	}
+	p.listener = ln
+	tcp, ok := ln.Addr().(*net.TCPAddr)
+	if !ok {
+		return fmt.Errorf("open the port: %v is not a TCP address", ln.Addr())
+	}
+	if !tcp.IP.IsLoopback() {
+		if err := cfg.checkExposed(); err != nil {
+			return err
+		}
+	}
+	p.listenAtLocalhost(ctx, cfg, log, tcp)
+	p.address = cfg.advertised(net.JoinHostPort(cfg.Host, strconv.Itoa(tcp.Port)))
+	return nil
+}
+
+// listenAtLocalhost makes localhost lead to this node, which listens at an address already. "dht status" on
+// this machine asks there, and needs no TLS.
+//
+// On most machines localhost has two addresses, and some clients try only one of them. So the node listens at
+// both. If it was told to listen at another one, such as 127.0.0.2, it listens only there.
+func (p *port) listenAtLocalhost(ctx context.Context, cfg *Config, log *slog.Logger, at *net.TCPAddr) {
+	if at.IP.IsUnspecified() || at.IP.IsLoopback() && cfg.Host != DefaultHost {
+		return
+	}
+	for _, ip := range []net.IP{net.IPv4(127, 0, 0, 1), net.IPv6loopback} {
+		if ip.Equal(at.IP) {
+			continue
+		}
+		var lc net.ListenConfig
+		local, err := lc.Listen(ctx, "tcp", net.JoinHostPort(ip.String(), strconv.Itoa(at.Port)))
+		switch {
+		case err == nil:
+			p.listener = transport.Both(p.listener, local)
+		case errors.Is(err, syscall.EADDRINUSE): // otherwise the machine does not have this address
+			log.Info("localhost does not always lead to this node", "error", err)
+		}
+	}
+}

@@ -1,0 +1,99 @@
+package node
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"pipelinedht/cmd/internal/member"
+	"pipelinedht/fsm"
+	"pipelinedht/partition"
+	"pipelinedht/partition/host"
+	"pipelinedht/transport"
+)
+
+// openMembership starts the connections and Raft of a membership, and lets other nodes connect.
+func (n *Node) openMembership(r member.Record) (*member.Member, error) {
+	ms, err := member.Open(member.Config{
+		Record: r,
+		Raft: fsm.Config{
+			Name: n.cfg.Name, Address: n.address, Level: n.cfg.Level, Zone: n.cfg.Zone, Weight: n.cfg.Weight,
+			Dir: raftDir(n.cfg.DataDir, r.Generation), ReplaceAfter: n.cfg.ReplaceAfter, Fatal: n.fail,
+		},
+		Host: host.Config{
+			Store: n.store, MonotonicClock: n.cfg.MonotonicClock, TrustedWallClock: n.clock.Now, RawWallClock: n.cfg.RawWallClock, Timeout: keyTimeout,
+			ReplyBytes: n.memory.Peers, BackgroundRate: n.cfg.BackgroundRate, Admits: n.admits(r.Node), Fatal: n.fail,
+		},
+		Net:           transport.Config{Credentials: n.credentials, Dial: n.cfg.Dial},
+		Logger:        n.log,
+		Stopping:      n.ctx,
+		HandleJoinRPC: n.answer,
+		Contacts:      n.search.addresses,
+		Stalled:       n.onQuorum,
+		Over:          n.refuseRemoved,
+	})
+	if err != nil {
+		return nil, err
+	}
+	n.memberships.add(ms)
+	ms.Go(func(ctx context.Context) { n.watchSpace(ctx, ms) })
+	return ms, nil
+}
+
+// onQuorum is member.Config.Stalled.
+func (n *Node) onQuorum(lost error) {
+	n.gate.stall(lost)
+	n.quorumChanged.Fire()
+}
+
+// refuseRemoved refuses requests when the cluster has no place for the node, unless it is leaving.
+func (n *Node) refuseRemoved(ms *member.Member, why error) {
+	if errors.Is(why, member.ErrRemoved) {
+		if err := n.store.SetMeta(map[string][]byte{removedKey: []byte(ms.Record.Node.String())}); err != nil {
+			n.fail(fmt.Errorf("store that the node was removed: %w", err))
+		}
+		if n.savedState().Leave != nil {
+			return
+		}
+	}
+	n.log.Error("this node is no longer a member of its cluster", "error", why)
+	n.gate.refuse(reasonOf(why))
+}
+
+// removedKey is where the store's metadata has the id under which a cluster has removed this node last.
+// Raft's log may lack that, because Raft talks only to peers.
+const removedKey = "removed"
+
+// startServing starts the copies of a membership that was just opened, and opens the gate to it. The error is
+// member.ErrRemoved if the membership is over.
+func (n *Node) startServing(ctx context.Context, ms *member.Member) error {
+	if err := n.startCopies(ctx, ms); err != nil {
+		return err
+	}
+	n.endImportIfDone(ms)
+	if !ms.IsStandalone() || ms.Record.Bootstrap == nil { // the last node of a cluster has all its data
+		n.search.enterCluster(ms.Record)
+	}
+	n.gate.open(ms)
+	if n.Serving() == nil {
+		n.log.Info("serving", "address", n.address, "cluster", ms.Record.Cluster)
+	}
+	return nil
+}
+
+// startCopies starts the copies and returns when the cluster's map has the node's present incarnation.
+func (n *Node) startCopies(ctx context.Context, ms *member.Member) error {
+	if err := ms.Start(ctx); err != nil {
+		if !errors.Is(err, partition.ErrUnavailable) && ctx.Err() == nil {
+			n.fail(fmt.Errorf("start in cluster %s: %w", ms.Record.Cluster, err))
+		}
+		return err
+	}
+	ms.Go(func(ctx context.Context) { n.clock.Compare(ctx, ms.Log, ms.LatestTime) })
+	ms.Go(func(ctx context.Context) { n.departed.waitForOthers(ctx, ms, n.fail) })
+	ms.Go(func(ctx context.Context) { n.followSettings(ctx, ms) })
+	if n.savedState().Membership.HasRaft {
+		return nil
+	}
+	return n.saveState(func(s *state) { s.Membership.HasRaft = true })
+}

@@ -1,0 +1,129 @@
+package node
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"slices"
+	"time"
+
+	"pipelinedht/cmd/internal/importer"
+	"pipelinedht/cmd/internal/limits"
+	"pipelinedht/cmd/internal/member"
+	"pipelinedht/partition"
+	"pipelinedht/partition/health"
+	"pipelinedht/partition/host"
+	"pipelinedht/partition/kv"
+)
+
+// NodeReport is what a node says of itself.
+type NodeReport struct {
+	At          time.Time             `json:"at"` // by its own clock
+	Started     time.Time             `json:"started"`
+	Serving     bool                  `json:"serving"`               // it answers requests for keys, at least for some
+	NotReady    string                `json:"not_ready,omitempty"`   // why /readyz answers 503
+	CatchingUp  bool                  `json:"catching_up,omitempty"` // only because its copies are on their way
+	Import      *importer.Counts      `json:"import,omitempty"`      // of what it brought to the cluster
+	Damaged     int                   `json:"damaged"`               // copies that are damaged or incomplete, and not being replaced yet
+	Slow        string                `json:"slow,omitempty"`        // why it takes writes badly: disk, network or clock
+	Storage     string                `json:"storage,omitempty"`     // onDisk or inMemory; old releases do not say it
+	Stored      uint64                `json:"stored"`                // bytes that the data take there
+	Disk        *limits.Space         `json:"disk,omitempty"`        // in memory: the space for records, if the process has a limit
+	Replicas    *ReplicaReport        `json:"replicas,omitempty"`    // older releases do not say it
+	Memory      limits.Use            `json:"memory"`
+	Unusable    []fileFault           `json:"unusable,omitempty"` // files of secrets, tokens and certificates, or lines of them
+	Requests    map[string]*kv.Load   `json:"requests"`
+	Connections int                   `json:"connections"`     // of clients
+	Usage       *kv.Usage             `json:"usage,omitempty"` // only on the way to other nodes
+	Transfers   []host.TransferStatus `json:"transfers"`       // of copies to other nodes, under way
+
+	seenSlow map[partition.NodeID]health.Reason // host.Host.DegradedNodes
+}
+
+// Kinds of NodeReport.Storage.
+const (
+	onDisk   = "disk"
+	inMemory = "memory"
+)
+
+// askReports asks all peers that are not down how they are. down says for how long the others have been down,
+// as far as any node has seen it.
+func askReports(ctx context.Context, ms *member.Member, v health.View) (
+	reports map[partition.NodeID]*NodeReport, down map[partition.NodeID]time.Duration) {
+	others := slices.DeleteFunc(ms.Peers.Locate(v.Map.Peers), func(p partition.Peer) bool {
+		return p.ID == ms.Record.Node || v.IsUnavailable(p.ID)
+	})
+	reports, down = make(map[partition.NodeID]*NodeReport), ms.DownFor()
+	for _, info := range ms.JoinRPC.Reports(ctx, v.Map, others) {
+		r := new(NodeReport)
+		if json.Unmarshal(info.Report, r) == nil {
+			reports[info.Node] = r
+		}
+		for id, d := range info.DownFor {
+			down[id] = max(down[id], d)
+		}
+	}
+	return reports, down
+}
+
+// report returns what the node says of itself.
+func (n *Node) report() *NodeReport {
+	r := &NodeReport{
+		At: time.Now(), Started: n.started, Serving: true,
+		Storage: onDisk, Stored: n.disk.Stored(), Disk: n.disk.Space(), Memory: n.memory.Use(), Requests: n.server.Load(),
+		Unusable: n.doors.faults(), Replicas: n.reportReplicas(),
+	}
+	usage, connections := n.server.Usage()
+	r.Usage, r.Connections = &usage, connections
+	if n.cfg.DataDir == "" {
+		r.Storage = inMemory
+	}
+	if err := n.Ready(); err != nil {
+		r.Serving = n.Serving() == nil
+		r.NotReady = reasonOf(err)
+		r.CatchingUp = errors.Is(err, errCatchingUp)
+	}
+	if im := n.imports.Load(); im != nil {
+		counts := im.Progress()
+		r.Import = &counts
+	}
+	if h := n.membership().Host(); h != nil {
+		copies := h.Status()
+		r.Damaged, r.Transfers, r.seenSlow = copies.Damaged, copies.Transfers, h.DegradedNodes()
+		r.Slow = r.seenSlow[n.membership().Record.Node].SlowComponent()
+	}
+	return r
+}
+
+// ReplicaReport is what a node estimates of its replicas.
+type ReplicaReport struct {
+	Keys int64 `json:"keys"` // in the partitions of which it is primary
+	Used int64 `json:"used"` // bytes of its in-sync replicas
+	// Capacity is how many bytes its replicas may take before they reach the repair reserve; absent: no limit.
+	Capacity      *int64   `json:"capacity,omitempty"`
+	RepairReserve int64    `json:"repair_reserve"`
+	Backlog       *Backlog `json:"backlog,omitempty"` // absent if it has nothing to send
+}
+
+// spaces asks all nodes what they have for replicas, for partition.Shortfall. It takes up to joinrpc.InfoTimeout if
+// a node hangs.
+func (n *Node) spaces(ctx context.Context, ms *member.Member, v health.View) map[partition.NodeID]partition.Space {
+	reports, _ := askReports(ctx, ms, v)
+	reports[ms.Record.Node] = n.report()
+	return spacesOf(reports)
+}
+
+// spacesOf leaves out nodes of older releases, which report nothing of their replicas.
+func spacesOf(reports map[partition.NodeID]*NodeReport) map[partition.NodeID]partition.Space {
+	spaces := make(map[partition.NodeID]partition.Space)
+	for id, r := range reports {
+		switch r := r.Replicas; {
+		case r == nil:
+		case r.Capacity == nil:
+			spaces[id] = partition.Space{Used: r.Used, Capacity: partition.Unlimited}
+		default:
+			spaces[id] = partition.Space{Used: r.Used, Capacity: *r.Capacity}
+		}
+	}
+	return spaces
+}

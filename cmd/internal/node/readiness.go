@@ -1,0 +1,65 @@
+package node
+
+import (
+	"cmp"
+	"fmt"
+
+	"pipelinedht/cmd/internal/member"
+	"pipelinedht/partition"
+)
+
+// Serving returns nil if this node answers requests for keys, else why not. While nodes are missing, it may
+// answer only for some keys.
+func (n *Node) Serving() error {
+	if reason := n.whyNotServing(); reason != "" {
+		return fmt.Errorf("%w: %s", partition.ErrUnavailable, reason)
+	}
+	ms := n.membership()
+	if m := ms.Raft.Map(); m != nil && ms.Quorum.CountUnserved(m) == len(m.Table) {
+		return fmt.Errorf("%w: %s", partition.ErrUnavailable, ms.Quorum.Problem())
+	}
+	return nil
+}
+
+func (n *Node) whyNotServing() string {
+	return cmp.Or(n.gate.whyClosed(), n.search.refusal(n.membership()))
+}
+
+var (
+	errCatchingUp = fmt.Errorf("%w: its replicas are still catching up", partition.ErrUnavailable)
+	errLeaving    = fmt.Errorf("%w: this node is leaving its cluster", partition.ErrUnavailable)
+	// ErrLeft is why a node that was told to leave its cluster is not ready. It stays so until an operator
+	// wants something else.
+	ErrLeft = fmt.Errorf("%w: this node has left its cluster: stop it, or have it join again; to use it alone: dht leave --alone",
+		partition.ErrUnavailable)
+)
+
+// Ready returns nil if this node serves every key, has had all its copies in sync since it started, and is
+// not about to stop; else why not. A node that has left its cluster is not ready either. Otherwise a load
+// balancer would go on sending it clients of that cluster, whose keys it does not have.
+func (n *Node) Ready() error {
+	if err := n.Serving(); err != nil {
+		return err
+	}
+	if why := n.search.reason(); why != "" {
+		return fmt.Errorf("%w: %s", partition.ErrUnavailable, why)
+	}
+	if err := n.membership().Quorum.Err(); err != nil {
+		return fmt.Errorf("%w: %w", partition.ErrUnavailable, err)
+	}
+	switch {
+	case n.stopping.Load():
+		return member.ErrClosed
+	case n.savedState().Leave != nil:
+		return n.whyLeaving()
+	case n.departed.isFrom(n.membership().Record.Cluster):
+		return ErrLeft
+	}
+	if err := n.disk.Err(); err != nil { // a node that is full does not catch up
+		return err
+	}
+	if !n.membership().IsCaughtUp() {
+		return errCatchingUp
+	}
+	return nil
+}

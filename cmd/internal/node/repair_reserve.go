@@ -1,0 +1,112 @@
+package node
+
+import (
+	"context"
+	"math"
+	"slices"
+	"sync/atomic"
+
+	"pipelinedht/cmd/internal/limits"
+	"pipelinedht/cmd/internal/member"
+	"pipelinedht/partition"
+	"pipelinedht/partition/health"
+)
+
+// Two thresholds
+//
+//	|<--------------- replicas --------------->|<-- repair reserve -->|<-- disk reserve -->|
+//
+// Clients are refused when only the disk reserve is free (limits.Disk). New replicas stop earlier, at the
+// repair reserve, so a repair never takes the space that clients need. A node in memory has both, too.
+//
+// The node enforces this itself, chunk by chunk (admits). It also tells the cluster how many replicas it has
+// room for (limit.go), so that the plan puts the others elsewhere, or lets them wait.
+
+const (
+	// By default the repair reserve is a part of the space that the node can use. What other programs keep on
+	// the same disk does not count, so an empty cluster works on any disk.
+	repairReserveShare      = 8
+	maxDefaultRepairReserve = 8 << 30
+	// maxAmplification bounds by how much replicas are taken to be larger in the store than their footprint.
+	// A small store is mostly log files or unused memory, which do not grow with the replicas.
+	maxAmplification = 2
+)
+
+// replicaSpace is what a node measures of its replicas and their space.
+type replicaSpace struct {
+	sizes         sizeCache
+	backlog       atomic.Pointer[Backlog] // nil if there is none
+	repairReserve atomic.Int64            // as of the last Node.updateRepairReserve
+	refused       atomic.Bool             // a chunk of a new replica did not fit, and the limit has yet to follow
+}
+
+// maxRepairReserve is half of the disk, or of the memory for records.
+func maxRepairReserve(s *limits.Space) int64 { return int64(s.Total / 2) }
+
+// warnOfRepairReserve logs a warning if the configured repair reserve is capped. s is nil without a limit.
+func (n *Node) warnOfRepairReserve(s *limits.Space) {
+	if s != nil && int64(n.cfg.RepairReserve) > maxRepairReserve(s) {
+		n.log.Warn("--repair-reserve is capped at half of this node's space, and leaves little room for replicas: give a smaller one",
+			"repair_reserve", maxRepairReserve(s), "wanted", n.cfg.RepairReserve)
+	}
+}
+
+// updateRepairReserve computes the repair reserve.
+func (n *Node) updateRepairReserve() {
+	s := n.disk.Space()
+	if s == nil {
+		return
+	}
+	reserve := min(int64(n.cfg.RepairReserve), maxRepairReserve(s))
+	if n.cfg.RepairReserve == 0 {
+		reserve = min((int64(n.disk.Stored()+s.Free)-int64(s.Reserve))/repairReserveShare, maxDefaultRepairReserve)
+	}
+	n.space.repairReserve.Store(max(reserve, 0))
+}
+
+// room returns the free bytes above both reserves, which may be negative. It asks the store, because a transfer
+// fills a disk faster than limits.Disk looks. bounded is false if the node knows no limit.
+func (n *Node) room() (bytes int64, bounded bool) {
+	s := n.disk.Space()
+	if s == nil {
+		return 0, false
+	}
+	free, _, err := n.store.Space()
+	if err != nil { // limits.Disk logs it
+		free = s.Free
+	}
+	return int64(min(free, math.MaxInt64/2)) - int64(s.Reserve) - n.space.repairReserve.Load(), true
+}
+
+// admits returns host.Config.Admits for the membership with this id. A replica that has been in sync always
+// catches up.
+func (n *Node) admits(self partition.NodeID) func(*partition.Map, partition.ID, int) bool {
+	return func(m *partition.Map, p partition.ID, bytes int) bool {
+		if m == nil || m.Level < partition.CapacityLevel || int(p) >= len(m.Table) || m.Table[p].HasData(self) {
+			return true
+		}
+		if room, bounded := n.room(); bounded && room < int64(bytes) {
+			n.space.refused.Store(true)
+			return false
+		}
+		return true
+	}
+}
+
+// storesDeleted reports whether this node, which is full, has copies that others have taken over, and clearly
+// more data than any other node. The others send nothing to a full node. So it does not hear of deletes
+// either, and would stay full for ever.
+func storesDeleted(ctx context.Context, ms *member.Member, stored uint64) bool {
+	m := ms.Raft.Map()
+	if m == nil || !slices.ContainsFunc(m.Table, func(row partition.Row) bool {
+		return slices.Contains(row.Target, ms.Record.Node) && !slices.Contains(row.InSync, ms.Record.Node)
+	}) {
+		return false
+	}
+	most := uint64(0)
+	reports, _ := askReports(ctx, ms, health.View{Map: m})
+	for _, r := range reports {
+		most = max(most, r.Stored)
+	}
+	return most > 0 && stored > most+most/8
+}

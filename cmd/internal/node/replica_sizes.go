@@ -1,0 +1,121 @@
+package node
+
+import (
+	"math"
+	"slices"
+	"sync"
+	"time"
+
+	"pipelinedht/partition"
+	"pipelinedht/partition/host"
+)
+
+const (
+	// sizesTTL is how long the sizes of the replicas are reused.
+	sizesTTL = time.Second
+	// sizesTimeout bounds one reading of them, because a status request waits for it. The next reading
+	// continues where this one has stopped.
+	sizesTimeout = 100 * time.Millisecond
+	// keyOverhead is about what a key takes in the store beyond its own bytes and its value.
+	keyOverhead = 32
+)
+
+// replicaSize is the estimated size of one replica before compression.
+type replicaSize struct{ keys, bytes int64 }
+
+// footprint returns about what the replica takes in a store without compression or garbage.
+func (s replicaSize) footprint() int64 { return s.bytes + s.keys*keyOverhead }
+
+// sizeCache has the sizes of a node's replicas. It reads them on demand, so a node pays nothing while nobody asks.
+type sizeCache struct {
+	mu    sync.Mutex
+	host  *host.Host
+	sizes []replicaSize // by partition; never edited in place
+	next  int           // the partition to read first
+	read  time.Time     // when all had been read
+}
+
+// get returns the sizes by partition. h must have a map.
+func (c *sizeCache) get(h *host.Host) []replicaSize {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.host != h {
+		c.host, c.sizes, c.next, c.read = h, make([]replicaSize, len(h.Map().Table)), 0, time.Time{}
+	}
+	if time.Since(c.read) < sizesTTL {
+		return c.sizes
+	}
+	c.sizes = slices.Clone(c.sizes)
+	for begun := time.Now(); c.next < len(c.sizes); c.next++ {
+		if time.Since(begun) > sizesTimeout {
+			return c.sizes
+		}
+		c.sizes[c.next].keys, c.sizes[c.next].bytes = h.Usage(partition.ID(c.next))
+	}
+	c.next, c.read = 0, time.Now()
+	return c.sizes
+}
+
+// holdings are a node's replicas. Bytes are what they take in its store.
+type holdings struct {
+	placed  int // replicas that are in sync, or have been
+	pending int // new replicas of the targets
+	stale   int // placed replicas that it may discard
+
+	footprint     int64   // of all replicas
+	amplification float64 // bytes in the store for each byte of footprint
+
+	inSyncBytes int64
+	allBytes    int64 // also of replicas that are incomplete
+	typical     int64 // the mean size of a placed replica; without any, of the largest incomplete one
+	primaryKeys int64 // in the partitions of which the node is primary
+}
+
+// holdingsOf measures the replicas of a host, which must have a map.
+func (n *Node) holdingsOf(h *host.Host, m *partition.Map, self partition.NodeID) (held holdings) {
+	var all, inSync, placed, largest int64
+	for p, size := range n.space.sizes.get(h) {
+		row, bytes := &m.Table[p], size.footprint()
+		all, largest = all+bytes, max(largest, bytes)
+		switch {
+		case row.HasData(self):
+			held.placed, placed = held.placed+1, placed+bytes
+		case slices.Contains(row.Target, self):
+			held.pending++
+		}
+		if slices.Contains(row.InSync, self) {
+			inSync += bytes
+		}
+		if m.IsExpendable(row, self) {
+			held.stale++
+		}
+		if row.Primary == self {
+			held.primaryKeys += size.keys
+		}
+	}
+	held.footprint, held.amplification = all, min(float64(n.disk.Stored())/float64(max(all, 1)), maxAmplification)
+	stored := func(bytes int64) int64 { return int64(math.Ceil(float64(bytes) * held.amplification)) }
+	held.inSyncBytes, held.allBytes, held.typical = stored(inSync), stored(all), stored(largest)
+	if held.placed > 0 {
+		held.typical = stored(placed) / int64(held.placed)
+	}
+	return held
+}
+
+// reportReplicas returns nil while the node has no map.
+func (n *Node) reportReplicas() *ReplicaReport {
+	ms := n.membership()
+	h := ms.Host()
+	if h == nil || h.Map() == nil {
+		return nil
+	}
+	held := n.holdingsOf(h, h.Map(), ms.Record.Node)
+	r := &ReplicaReport{
+		Keys: held.primaryKeys, Used: held.inSyncBytes, RepairReserve: n.space.repairReserve.Load(), Backlog: n.space.backlog.Load(),
+	}
+	if room, bounded := n.room(); bounded {
+		capacity := max(0, held.allBytes+room)
+		r.Capacity = &capacity
+	}
+	return r
+}

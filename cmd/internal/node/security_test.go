@@ -1,0 +1,170 @@
+package node
+
+import (
+	"context"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"pipelinedht/partition/admin"
+	"pipelinedht/tests/harness"
+)
+
+// A secret that is replaced while the node runs may be readable to all, though the old one was not.
+func TestAReplacedSecretMustNotBeReadableToAll(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		secret := filepath.Join(t.TempDir(), "secret")
+		harness.Must(t, os.WriteFile(secret, []byte("a secret of the tests"), 0o600))
+		var log strings.Builder
+		d, err := openDoors(&Config{SecretFile: secret}, slog.New(slog.NewTextHandler(&log, nil)))
+		harness.Must(t, err)
+		expect := func(what string, warnings int) {
+			t.Helper()
+			ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second) // of the simulated clock
+			defer cancel()
+			d.watch(ctx)
+			if got := strings.Count(log.String(), "chmod o-r"); got != warnings {
+				t.Errorf("%s: got %d warnings, want %d:\n%s", what, got, warnings, log.String())
+			}
+		}
+		expect("only the node can read it", 0)
+		harness.Must(t, os.Chmod(secret, 0o644))
+		expect("all can read it", 1)
+		harness.Must(t, os.Chmod(secret, 0o600))
+		expect("that is mended", 1)
+		harness.Must(t, os.Chmod(secret, 0o644))
+		expect("all can read it again", 2)
+	})
+}
+
+// The log tells of it even if the certificate is the only such file, and no client asks for anything.
+func TestTheLogTellsOfACertificateThatCannotBeUsed(t *testing.T) {
+	var log strings.Builder
+	inBubble(t, func(c *cluster) {
+		files := harness.NewCA(t)
+		files.Issue("clients", time.Hour)
+		c.start("a", func(cfg *Config) {
+			cfg.TLSCert, cfg.TLSKey, cfg.Plain = files.File("clients.crt"), files.File("clients.key"), true
+			cfg.Logger = slog.New(slog.NewTextHandler(&log, nil))
+		})
+		files.Write("clients.crt", []byte("no certificate"))
+		time.Sleep(10 * time.Second)
+		c.stop("a")
+		if !strings.Contains(log.String(), "clients.crt") {
+			t.Errorf("the log does not name the file:\n%s", log.String())
+		}
+	})
+}
+
+func TestANodeWithAnotherSecretIsNotLetIn(t *testing.T) {
+	inBubble(t, func(c *cluster) {
+		c.start("a", func(cfg *Config) { cfg.Secret = "the secret of one" })
+		c.start("b", func(cfg *Config) { cfg.Secret = "the secret of another" })
+		_, err := c.tryJoin("b", "a")
+		errIs(t, err, admin.ErrConflict)
+		told := c.open("told", toldToJoin("a:1"))
+		time.Sleep(10 * time.Second)
+		if err := told.Ready(); err == nil || strings.Count(err.Error(), "a:1") != 1 || !strings.Contains(err.Error(), "wrong cluster secret") {
+			t.Errorf("a node without a secret that was told to join: got %v, want the reason, and the address once", err)
+		}
+		c.peers("a")
+		c.peers("b")
+	})
+}
+
+// TestASecretComesAndChangesWhileClientsWork takes a cluster from no secret to a first one, and then to a
+// second one.
+func TestASecretComesAndChangesWhileClientsWork(t *testing.T) {
+	t.Parallel()
+	s := harness.Seed(t)
+	dir := memoryDir(t)
+	const first, second = "the first secret of all", "the one that comes after it"
+	inBubble(t, func(c *cluster) {
+		names := numbered("n", 3)
+		m := startMachines(c, dir, names...)
+		c.joinFirst(names)
+		c.net.slow(3 * time.Millisecond)
+		w := startWorkload(c, s, workPause, names...)
+		files := make(map[string]string)
+		write := func(name, text string) {
+			if err := os.WriteFile(files[name], []byte(text), 0o600); err != nil {
+				t.Fatal(err)
+			}
+		}
+		for _, name := range names {
+			files[name] = filepath.Join(t.TempDir(), "secret")
+			write(name, first)
+		}
+		for _, plain := range []bool{true, false} {
+			for _, name := range names {
+				w.use(slices.DeleteFunc(slices.Clone(names), func(other string) bool { return other == name }))
+				m.stop([]string{name})
+				m.open(name, func(cfg *Config) { cfg.SecretFile, cfg.Plain = files[name], plain })
+				m.release(name)
+				c.awaitReady(c.node(name))
+				w.use(names)
+			}
+		}
+		for _, text := range []string{first + "\n" + second, second + "\n" + first, second} {
+			for _, name := range names {
+				write(name, text)
+				time.Sleep(3 * time.Second) // then no connection is left that was made with a secret that is gone
+				for _, name := range names {
+					c.awaitReady(c.node(name))
+				}
+			}
+		}
+		w.end()
+		for _, err := range w.failed {
+			t.Errorf("failed: %v", err)
+		}
+		c.awaitOneMap(names)
+		w.expectOnce(names...)
+	})
+}
+
+// The nodes first trust the new authority, too, then show its certificates, and then trust no other one.
+func TestAnotherAuthorityComesWhileClientsWork(t *testing.T) {
+	t.Parallel()
+	s := harness.Seed(t)
+	inBubble(t, func(c *cluster) {
+		names, before, after := numbered("n", 3), harness.NewCA(t), harness.NewCA(t)
+		dirs := make(map[string]string)
+		give := func(name string, issuer *harness.CA, trusted ...*harness.CA) {
+			issuer.Issue("node", time.Hour)
+			var authorities []byte
+			for _, a := range trusted {
+				authorities = append(authorities, a.Read("ca.crt")...)
+			}
+			for file, text := range map[string][]byte{"tls.crt": issuer.Read("node.crt"), "tls.key": issuer.Read("node.key"), "ca.crt": authorities} {
+				if err := os.WriteFile(filepath.Join(dirs[name], file), text, 0o600); err != nil {
+					t.Fatal(err)
+				}
+			}
+		}
+		for _, name := range names {
+			dirs[name] = t.TempDir()
+			give(name, before, before)
+			c.start(name, func(cfg *Config) { cfg.NodeCerts = dirs[name] })
+		}
+		c.joinFirst(names)
+		w := startWorkload(c, s, workPause, names...)
+		for _, step := range [][]*harness.CA{{before, before, after}, {after, before, after}, {after, after}} {
+			for _, name := range names {
+				give(name, step[0], step[1:]...)
+				time.Sleep(3 * time.Second) // then no connection is left that was made with what counts no more
+			}
+		}
+		w.end()
+		for _, err := range w.failed {
+			t.Errorf("failed: %v", err)
+		}
+		c.awaitOneMap(names)
+		w.expectOnce(names...)
+	})
+}

@@ -1,0 +1,236 @@
+package node
+
+import (
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"pipelinedht/partition"
+)
+
+// expectAddresses checks where a node shows the peers, by name.
+func (c *cluster) expectAddresses(name string, want map[string]string) {
+	c.t.Helper()
+	got := make(map[string]string)
+	for _, p := range c.node(name).Ring().Peers {
+		got[p.Name] = p.Address
+	}
+	if !maps.Equal(got, want) {
+		c.t.Errorf("addresses that %s shows: got %v, want %v", name, got, want)
+	}
+}
+
+// awaitReady waits until the node serves.
+func (c *cluster) awaitReady(n *Node) {
+	c.t.Helper()
+	c.eventually(time.Minute, "ready", func() error { return n.Ready() })
+}
+
+// eventually polls until f returns nil, for at most limit of simulated time.
+func (c *cluster) eventually(limit time.Duration, what string, f func() error) {
+	c.t.Helper()
+	var err error
+	for end := time.Now().Add(limit); time.Now().Before(end); time.Sleep(10 * time.Millisecond) {
+		if err = f(); err == nil {
+			return
+		}
+	}
+	c.t.Fatalf("not %s within %v: %v", what, limit, err)
+}
+
+// expect checks a key's value through each of the nodes.
+func (c *cluster) expect(key, want string, names ...string) {
+	c.t.Helper()
+	for _, name := range names {
+		if got := c.get(name, key); got != want {
+			c.t.Errorf("%s through %s: got %q, want %q", key, name, got, want)
+		}
+	}
+}
+
+// expectAll checks that all keys have the same value, through each of the nodes.
+func (c *cluster) expectAll(keys []string, want string, names ...string) {
+	c.t.Helper()
+	for _, k := range keys {
+		c.expect(k, want, names...)
+	}
+}
+
+// peers checks that these nodes are one cluster, by the word of each.
+func (c *cluster) peers(names ...string) {
+	c.t.Helper()
+	for _, name := range names {
+		got := slices.Sorted(slices.Values(c.nodes[name].Peers()))
+		if want := slices.Sorted(slices.Values(names)); !slices.Equal(got, want) {
+			c.t.Errorf("peers of %s: got %v, want %v", name, got, want)
+		}
+	}
+}
+
+// errIs fails the test unless err is want.
+func errIs(t *testing.T, err, want error) {
+	t.Helper()
+	if !errors.Is(err, want) {
+		t.Errorf("error: got %v, want one that is %q", err, want)
+	}
+}
+
+// awaitOneMap waits until the nodes use the same settled map, and are its only peers.
+func (c *cluster) awaitOneMap(names []string) {
+	c.t.Helper()
+	c.eventually(5*time.Minute, "settled", func() error {
+		first := c.node(names[0]).Ring()
+		for _, name := range names {
+			n := c.node(name)
+			m := n.Ring()
+			if m == nil || m.Version != first.Version || !m.Settled() || len(m.Peers) != len(names) {
+				return fmt.Errorf("%s goes by map %v, not settled with %v", name, m, names)
+			}
+		}
+		return nil
+	})
+}
+
+// awaitDone waits until no node has an unfinished join or leave.
+func (c *cluster) awaitDone(names []string) {
+	c.t.Helper()
+	for _, name := range names {
+		c.eventually(10*time.Minute, "done with joins and leaves", func() error {
+			if s := c.node(name).savedState(); s.Join != nil || s.Import != nil || s.Leave != nil {
+				return fmt.Errorf("%s has not: %+v", name, s)
+			}
+			return nil
+		})
+	}
+}
+
+// awaitVoters waits until there are three voters or more, and all nodes know them. From then on Raft works
+// without any one of them.
+func (c *cluster) awaitVoters(names []string) {
+	c.t.Helper()
+	voters := func(name string) []partition.NodeID { return c.node(name).membership().Raft.Status().Voters }
+	c.eventually(time.Minute, "safe from the loss of a voter", func() error {
+		led := false
+		for _, name := range names {
+			if v := voters(name); len(v) < 3 || !slices.Equal(v, voters(names[0])) {
+				return fmt.Errorf("%s knows the voters %v", name, v)
+			}
+			led = led || c.leads(name)
+		}
+		if !led {
+			return errors.New("there is no leader")
+		}
+		return nil
+	})
+}
+
+func (c *cluster) awaitTold(name, what string) {
+	c.t.Helper()
+	c.eventually(time.Minute, "told that it was "+what, func() error {
+		if err := c.nodes[name].Ready(); err == nil || !strings.Contains(err.Error(), what) {
+			return errors.New("it is not told")
+		}
+		return nil
+	})
+}
+
+// within fails the test if f takes longer, in simulated time, or does not return an error with all of these
+// words.
+func (c *cluster) within(limit time.Duration, what string, f func() error, words ...string) {
+	c.t.Helper()
+	begun := time.Now()
+	err := f()
+	if took := time.Since(begun); took > limit {
+		c.t.Errorf("%s took %v, want %v at most", what, took, limit)
+	}
+	if err == nil {
+		c.t.Errorf("%s: no error", what)
+		return
+	}
+	for _, word := range words {
+		if !strings.Contains(err.Error(), word) {
+			c.t.Errorf("%s: error %q, want one with %q", what, err, word)
+		}
+	}
+}
+
+func (c *cluster) awaitLost(name string) {
+	c.t.Helper()
+	c.eventually(10*time.Second, "sure that the majority is lost", func() error {
+		if c.nodes[name].membership().Quorum.Err() == nil {
+			return errors.New("it is not")
+		}
+		return nil
+	})
+}
+
+// awaitOneCluster waits until all nodes are ready in one settled cluster. On the way there, no two nodes may
+// be ready in different clusters. Otherwise clients behind a load balancer would see two tables.
+func (c *cluster) awaitOneCluster(names ...string) {
+	c.t.Helper()
+	c.eventually(5*time.Minute, "one cluster", func() error {
+		var waits []error
+		ready := make(map[partition.ClusterID]string)
+		for _, name := range names {
+			n := c.node(name)
+			if err := n.Ready(); err != nil {
+				waits = append(waits, fmt.Errorf("%s: %w", name, err))
+				continue
+			}
+			ready[n.membership().Record.Cluster] = name
+			if m := n.membership().Raft.Map(); len(m.Peers) != len(names) || !m.Settled() {
+				waits = append(waits, fmt.Errorf("%s: has %d peers", name, len(m.Peers)))
+			}
+		}
+		if len(ready) > 1 {
+			c.t.Fatalf("nodes are ready in different clusters: %v", ready)
+		}
+		return errors.Join(waits...)
+	})
+	c.peers(names...)
+}
+
+func expectWords(t *testing.T, got any, words ...string) {
+	t.Helper()
+	for _, want := range words {
+		if text := fmt.Sprint(got); !strings.Contains(text, want) {
+			t.Errorf("got %q, want %q in it", text, want)
+		}
+	}
+}
+
+// logText is what a node has logged.
+type logText struct {
+	mu   sync.Mutex
+	text string
+}
+
+func (l *logText) Write(p []byte) (int, error) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.text += string(p)
+	return len(p), nil
+}
+
+// read returns what was logged so far.
+func (l *logText) read() string {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.text
+}
+
+// expect fails the test unless one line has all these words.
+func (l *logText) expect(t *testing.T, words ...string) {
+	t.Helper()
+	for line := range strings.Lines(l.read()) {
+		if !slices.ContainsFunc(words, func(word string) bool { return !strings.Contains(line, word) }) {
+			return
+		}
+	}
+	t.Errorf("no line of the log has %q", words)
+}

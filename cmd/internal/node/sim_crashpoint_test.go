@@ -1,0 +1,240 @@
+package node
+
+import (
+	"cmp"
+	"flag"
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"pipelinedht/tests/harness"
+)
+
+// crashPoint ends some machines at the n-th thing that one of them stores or sends, as kill -9 would. Their
+// disks have what was synced, and what they have sent arrives.
+type crashPoint struct {
+	machines *machines
+
+	mu      sync.Mutex
+	victims []string
+	at      int            // the step to end at; 0: none
+	steps   map[string]int // of each node, since watch
+	crashed chan struct{}  // closed when the victims are dead
+}
+
+// newCrashPoint returns one for machines that have not been opened yet.
+func newCrashPoint(m *machines) *crashPoint {
+	p := &crashPoint{machines: m, steps: make(map[string]int), crashed: make(chan struct{})}
+	m.storing = p.step
+	for _, name := range m.names {
+		m.setDisk(name, vfs.NewCrashableMem())
+	}
+	m.c.net.onSend(func(from string) { p.step(strings.TrimSuffix(from, ":1")) })
+	return p
+}
+
+// watch counts the steps of all machines from now on, and ends the victims at one of theirs; never with 0.
+func (p *crashPoint) watch(victims []string, at int) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.victims, p.at = victims, at
+	clear(p.steps)
+}
+
+// stepsOf returns how many steps the nodes have taken since watch.
+func (p *crashPoint) stepsOf(names []string) int {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.countLocked(names)
+}
+
+func (p *crashPoint) countLocked(names []string) int {
+	sum := 0
+	for _, name := range names {
+		sum += p.steps[name]
+	}
+	return sum
+}
+
+// disarm ends the watching, and reports whether the victims are dead.
+func (p *crashPoint) disarm() (crashed bool) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.at = 0
+	select {
+	case <-p.crashed:
+		return true
+	default:
+		return false
+	}
+}
+
+// step is called before a node stores or sends something. Who is dead already does neither.
+func (p *crashPoint) step(name string) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.steps[name]++
+	if p.at == 0 || !slices.Contains(p.victims, name) || p.countLocked(p.victims) != p.at {
+		return
+	}
+	for _, victim := range p.victims {
+		d := p.machines.disk(victim)
+		d.failed.Store(true)
+		p.machines.setDisk(victim, d.files.CrashClone(vfs.CrashCloneCfg{}))
+		p.machines.c.net.kill(victim + ":1")
+	}
+	close(p.crashed)
+}
+
+var everyStepFlag = flag.Bool("every-step", false, "crash at every step of joins, leaves and take-overs, not only at some")
+
+// someSteps is at how many steps of each role a scenario has a crash, without -every-step.
+const someSteps = 2
+
+// scenario is a change of a cluster of nodes with disks, each called by one letter. It is carried out again
+// and again, and each time some nodes crash at another step. A step is anything that a node stores or sends.
+type scenario struct {
+	nodes string
+	actor string        // the node that carries out change
+	down  time.Duration // how long dead nodes stay away while the others go on; downTime
+	// replaceAfter is Config.ReplaceAfter of all nodes. A join is given up after this time.
+	replaceAfter time.Duration
+	before       func(*machines)
+	change       func(*machines)
+	// after checks the result, when the dead nodes have started again and have nothing left to do.
+	after func(*machines)
+}
+
+// downTime is the default of scenario.down.
+const downTime = 3 * time.Second
+
+// role says which nodes crash, by the state of the cluster before the change.
+type role struct {
+	name  string
+	nodes func(*cluster) []string
+}
+
+// is is the role of certain nodes.
+func is(name string, nodes ...string) role {
+	return role{name, func(*cluster) []string { return nodes }}
+}
+
+// theLeader is the role of Raft's leader.
+func theLeader(members ...string) role {
+	return role{"the leader", func(c *cluster) []string {
+		for _, name := range members {
+			if c.leads(name) {
+				return []string{name}
+			}
+		}
+		return members[:1]
+	}}
+}
+
+// run makes each role crash at some steps, or at every step. In the short form one role crashes, once. The
+// seed decides which one, so all of them have their turn.
+func (s scenario) run(t *testing.T, roles ...role) {
+	t.Parallel()
+	random := rand.New(rand.NewPCG(harness.Seed(t), 500))
+	steps := s.once(t, 0, roles...)
+	if testing.Short() {
+		i := random.IntN(len(roles))
+		at := 1 + random.IntN(steps[i])
+		t.Logf("%s at step %d of %d", roles[i].name, at, steps[i])
+		s.once(t, at, roles[i])
+		return
+	}
+	for i, r := range roles {
+		t.Run(r.name, func(t *testing.T) {
+			count := min(steps[i], someSteps)
+			if *everyStepFlag {
+				count = steps[i]
+			}
+			t.Logf("%d of %d steps", count, steps[i])
+			for k := range count {
+				at := 1 + (k*steps[i]+random.IntN(steps[i]))/count
+				t.Run(fmt.Sprintf("step %d", at), func(t *testing.T) { s.once(t, at, r) })
+			}
+		})
+	}
+}
+
+// once carries the scenario out, with a crash of the first role at that step, if the change gets there; 0:
+// none. It returns how many steps each role has taken during the change.
+func (s scenario) once(t *testing.T, at int, roles ...role) (steps []int) {
+	dir := memoryDir(t)
+	inBubble(t, func(c *cluster) {
+		c.partitions = 4
+		names := strings.Split(s.nodes, "")
+		m := newMachines(c, dir, names...)
+		m.replaceAfter = s.replaceAfter
+		crash := newCrashPoint(m)
+		for _, name := range names {
+			m.open(name)
+			c.awaitReady(c.node(name))
+		}
+		s.before(m)
+		var members [][]string
+		for _, r := range roles {
+			members = append(members, r.nodes(c))
+		}
+		dead := members[0]
+		crash.watch(dead, at)
+		done := make(chan struct{})
+		go func() {
+			defer close(done)
+			s.change(m)
+		}()
+		select {
+		case <-done:
+		case <-crash.crashed:
+			if !slices.Contains(dead, s.actor) {
+				time.Sleep(cmp.Or(s.down, downTime))
+			}
+		}
+		for _, nodes := range members {
+			steps = append(steps, crash.stepsOf(nodes))
+		}
+		if crash.disarm() {
+			m.StartAgain(dead, s.actor, done)
+		}
+		<-done
+		for _, name := range names {
+			if c.node(name) == nil {
+				m.open(name)
+			}
+		}
+		c.awaitDone(names)
+		for _, name := range names {
+			c.eventually(time.Minute, "ready, or alone after a leave", func() error {
+				if err := c.node(name).Ready(); err != ErrLeft {
+					return err
+				}
+				return nil
+			})
+		}
+		s.after(m)
+	})
+	return steps
+}
+
+// startAgain starts nodes again that have crashed. The change of a dead actor ends first.
+func (m *machines) StartAgain(dead []string, actor string, done <-chan struct{}) {
+	for _, name := range dead {
+		if m.c.node(name) != nil { // else the change closes it
+			m.c.crash(name)
+		}
+	}
+	if slices.Contains(dead, actor) {
+		<-done
+	}
+	for _, name := range dead {
+		m.open(name)
+	}
+}
