@@ -15,93 +15,93 @@ import (
 // frame. There they pass through the core together, under one lock, and the committer stores them with one
 // fsync:
 //
-//	router.Router.Batch -> for each primary one frame -> batch -> readTogether, writeTogether
+//	router.Router.Batch -> for each primary one frame -> batch -> readBatch, writeBatch
 //
 // Nothing else differs. Each write has its own operation ID and its own outcome. If an operation fails,
 // because the connection broke or its partition has moved, it is tried again alone, like a single operation.
 // Writes that must wait for the disk before the core accepts them, such as deletes, pass through the core as
 // a second group, so they do not delay the others. A renewal may wait for memory, and runs alone.
 
-// diskReads is how many reads of a batch wait for the disk at the same time.
-const diskReads = 8
+// batchReadConcurrency is how many reads of a batch wait for the disk at the same time.
+const batchReadConcurrency = 8
 
 // batch makes one attempt at operations for which this node is the primary.
-func (pr *primary) batch(by rpc.Caller, at *router.Routes, batch *rpc.Batch) {
+func (pr *primary) batch(caller rpc.Caller, routes *router.Routes, batch *rpc.Batch) {
 	var running sync.WaitGroup
-	space := new(rpc.ValueBudget)
-	alone := func(q *partition.Request) {
+	budget := new(rpc.ValueBudget)
+	runSingly := func(req *partition.Request) {
 		running.Go(func() {
-			if q.Read {
-				q.Result, q.Err = pr.read(by, at, q.Op.Key, rpc.MaxBatchedValue)
-				space.Keep(&q.Result)
+			if req.Read {
+				req.Result, req.Err = pr.read(caller, routes, req.Op.Key, rpc.MaxBatchedValue)
+				budget.Keep(&req.Result)
 			} else {
-				q.Outcome, q.Err = pr.write(by, at, &q.Op)
+				req.Outcome, req.Err = pr.write(caller, routes, &req.Op)
 			}
 		})
 	}
 	var reads, writes, afterReading []*partition.Request
 	inMemory := pr.cfg.Store.InMemory()
-	for _, q := range batch.Requests {
+	for _, req := range batch.Requests {
 		switch {
-		case q.Read:
-			reads = append(reads, q)
-		case q.Op.Kind == partition.OpRenew:
-			alone(q)
-		case !inMemory && q.Op.NeedsRecord():
-			afterReading = append(afterReading, q)
+		case req.Read:
+			reads = append(reads, req)
+		case req.Op.Kind == partition.OpRenew:
+			runSingly(req)
+		case !inMemory && req.Op.NeedsRecord():
+			afterReading = append(afterReading, req)
 		default:
-			writes = append(writes, q)
+			writes = append(writes, req)
 		}
 	}
 	if inMemory {
-		pr.readTogether(at, reads, space, alone)
+		pr.readBatch(routes, reads, budget, runSingly)
 	} else {
-		for some := range slices.Chunk(reads, 1+len(reads)/diskReads) {
-			running.Go(func() { pr.readTogether(at, some, space, alone) })
+		for group := range slices.Chunk(reads, 1+len(reads)/batchReadConcurrency) {
+			running.Go(func() { pr.readBatch(routes, group, budget, runSingly) })
 		}
 	}
 	if len(afterReading) > 0 {
-		running.Go(func() { pr.writeTogether(by, at, afterReading, diskReads, alone) })
+		running.Go(func() { pr.writeBatch(caller, routes, afterReading, batchReadConcurrency, runSingly) })
 	}
-	pr.writeTogether(by, at, writes, 1, alone)
+	pr.writeBatch(caller, routes, writes, 1, runSingly)
 	running.Wait()
 }
 
-// readTogether is read for many reads that need not wait. It passes all other reads to alone.
-func (pr *primary) readTogether(at *router.Routes, reads []*partition.Request, space *rpc.ValueBudget, alone func(*partition.Request)) {
+// readBatch is read for many reads that need not wait. It passes all other reads to alone.
+func (pr *primary) readBatch(routes *router.Routes, reads []*partition.Request, budget *rpc.ValueBudget, runSingly func(*partition.Request)) {
 	if len(reads) == 0 {
 		return
 	}
 	size := 0
-	for _, q := range reads {
-		q.Result, q.Err = pr.get(at.PartitionOf(q.Op.Key), q.Op.Key, rpc.MaxBatchedValue)
-		space.Fit(&q.Result)
-		size += len(q.Result.Record.Value)
+	for _, req := range reads {
+		req.Result, req.Err = pr.get(routes.PartitionOf(req.Op.Key), req.Op.Key, rpc.MaxBatchedValue)
+		budget.Fit(&req.Result)
+		size += len(req.Result.Record.Value)
 	}
 	now := pr.core.clock() // as in checkRead
-	ended := pr.core.look(func(core *replica.Node) error {
-		for _, q := range reads {
-			if p := at.PartitionOf(q.Op.Key); q.Err == nil {
-				q.Err = core.CheckRead(p, at.Table[p].Term, q.Op.Key, now)
+	closedErr := pr.core.query(func(core *replica.Node) error {
+		for _, req := range reads {
+			if p := routes.PartitionOf(req.Op.Key); req.Err == nil {
+				req.Err = core.CheckRead(p, routes.Table[p].Term, req.Op.Key, now)
 			}
 		}
 		return nil
 	})
 	values := make([]byte, 0, size)
-	for _, q := range reads {
-		if ended == nil && q.Err == nil && pr.time.setTTL(&q.Result) == nil {
-			values = q.Result.Detach(values)
+	for _, req := range reads {
+		if closedErr == nil && req.Err == nil && pr.ttlClock.setTTL(&req.Result) == nil {
+			values = req.Result.Detach(values)
 		} else {
-			q.Result.Close()
-			alone(q)
+			req.Result.Close()
+			runSingly(req)
 		}
 	}
 }
 
-// writeTogether is write for many operations. So many readers read their present records, and then the core
+// writeBatch is write for many operations. So many readers read their present records, and then the core
 // gets all operations under one lock.
-func (pr *primary) writeTogether(
-	by rpc.Caller, at *router.Routes, writes []*partition.Request, readers int, alone func(*partition.Request),
+func (pr *primary) writeBatch(
+	caller rpc.Caller, routes *router.Routes, writes []*partition.Request, readers int, runSingly func(*partition.Request),
 ) {
 	if len(writes) == 0 {
 		return
@@ -109,10 +109,10 @@ func (pr *primary) writeTogether(
 	seen := make([]replica.Seen, len(writes))
 	read := func(first int) {
 		for i := first; i < len(writes); i += readers {
-			q := writes[i]
-			p := at.PartitionOf(q.Op.Key)
-			if q.Err = pr.checkServed(p); q.Err == nil && (q.Op.NeedsRecord() || q.Op.TTL != 0) { // with a TTL for Entry.Ended
-				seen[i], q.Err = pr.readForWrite(p, &q.Op)
+			req := writes[i]
+			p := routes.PartitionOf(req.Op.Key)
+			if req.Err = pr.checkServed(p); req.Err == nil && (req.Op.NeedsRecord() || req.Op.TTL != 0) { // with a TTL for Entry.Ended
+				seen[i], req.Err = pr.readForWrite(p, &req.Op)
 			}
 		}
 	}
@@ -122,27 +122,27 @@ func (pr *primary) writeTogether(
 	}
 	read(0)
 	reading.Wait()
-	var answered sync.WaitGroup
-	waiters := make([]*waiter, len(writes))
-	now, wall := pr.core.clock(), pr.core.wall()
+	var done sync.WaitGroup
+	waiters := make([]*inflightOp, len(writes))
+	now, wall := pr.core.clock(), pr.core.wallStamp()
 	pr.core.mu.Lock()
-	for i, q := range writes {
-		if q.Err == nil {
-			p := at.PartitionOf(q.Op.Key)
-			waiters[i], q.Outcome, q.Err = pr.core.proposeLocked(by, p, &q.Op, seen[i], now, wall, &answered)
+	for i, req := range writes {
+		if req.Err == nil {
+			p := routes.PartitionOf(req.Op.Key)
+			waiters[i], req.Outcome, req.Err = pr.core.proposeLocked(caller, p, &req.Op, seen[i], now, wall, &done)
 		}
 	}
 	pr.core.dispatchLocked()
 	pr.core.mu.Unlock()
-	for _, q := range writes {
-		if errors.Is(q.Err, replica.ErrNeedRecord) || errors.Is(q.Err, replica.ErrExpired) {
-			alone(q)
+	for _, req := range writes {
+		if errors.Is(req.Err, replica.ErrNeedRecord) || errors.Is(req.Err, replica.ErrExpired) {
+			runSingly(req)
 		}
 	}
-	answered.Wait()
-	for i, q := range writes {
+	done.Wait()
+	for i, req := range writes {
 		if w := waiters[i]; w != nil {
-			q.Outcome, q.Err = w.answer.Outcome, w.answer.Err
+			req.Outcome, req.Err = w.resp.Outcome, w.resp.Err
 		}
 	}
 }

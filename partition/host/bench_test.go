@@ -33,14 +33,14 @@ func (d *direct) Send(_ partition.NodeID, lane partition.Lane, body ...[]byte) b
 }
 
 func (d *direct) Call(ctx context.Context, _ partition.NodeID, _ partition.Lane, body ...[]byte) ([]byte, error) {
-	to, question := d.to.Load(), slices.Concat(body...)
+	to, request := d.to.Load(), slices.Concat(body...)
 	if to == nil { // it has not been opened yet
 		return nil, wire.ErrNotSent
 	}
-	if reply, done := to.ServeAtOnce(ctx, question, nil); done {
+	if reply, done := to.ServeAtOnce(ctx, request, nil); done {
 		return reply, nil
 	}
-	parts, sent := to.Serve(ctx, d.from, question)
+	parts, sent := to.Serve(ctx, d.from, request)
 	if sent != nil {
 		defer sent()
 	}

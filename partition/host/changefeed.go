@@ -19,22 +19,22 @@ import (
 // the end of the log at once.
 
 const (
-	// pollTime is how long a poll without an ID waits. Its answer moves the feed's checkpoint forward even if
+	// pollTimeout is how long a poll without an ID waits. Its answer moves the feed's checkpoint forward even if
 	// nothing has changed.
-	pollTime = 15 * time.Second
-	// watchTime is how long the partitions are watched after the last poll. Otherwise each poll of a single
+	pollTimeout = 15 * time.Second
+	// watchLinger is how long the partitions are watched after the last poll. Otherwise each poll of a single
 	// feed would begin and end hundreds of watches.
-	watchTime = 2 * time.Second
+	watchLinger = 2 * time.Second
 )
 
-// polls answers the polls of feeds, and remembers those that wait.
-type polls struct {
+// changefeeds answers the polls of feeds, and remembers those that wait.
+type changefeeds struct {
 	primary *primary
 
 	// lockedCore.mu guards these fields.
-	waiting map[string][]*pollWaiter // by prefix
-	lengths map[int]int              // how many polls wait with a prefix of that length
-	left    time.Time                // when the last poll ended; zero: no partition is watched
+	waiting       map[string][]*pollWaiter // by prefix
+	prefixLengths map[int]int              // how many polls wait with a prefix of that length
+	lastPollEnd   time.Time                // when the last poll ended; zero: no partition is watched
 }
 
 // pollWaiter is a waiting poll. lockedCore.mu guards rests, changed and all.
@@ -42,57 +42,57 @@ type pollWaiter struct {
 	id      uint64 // rpc.Poll.ID
 	prefix  string
 	changed map[partition.ID]partition.Seq // the first entry since the last reading whose key has the prefix
-	all     bool                           // there may be other changes, so all logs must be read
-	rests   bool                           // the last reading has found nothing
+	readAll bool                           // there may be other changes, so all logs must be read
+	idle    bool                           // the last reading has found nothing
 	woken   chan struct{}                  // has room for one signal
 }
 
-// answer turns a poll into its answer.
-func (ps *polls) answer(by rpc.Caller, at *router.Routes, q *rpc.Poll) error {
-	for i := range q.Parts {
-		if err := at.CheckPartitions(q.Parts[i].Partition); err != nil {
+// poll turns a poll into its answer.
+func (ps *changefeeds) poll(caller rpc.Caller, routes *router.Routes, req *rpc.Poll) error {
+	for i := range req.Parts {
+		if err := routes.CheckPartitions(req.Parts[i].Partition); err != nil {
 			return err
 		}
 	}
-	limit := pollTime
-	if q.Wait && q.ID != 0 {
+	limit := pollTimeout
+	if req.Wait && req.ID != 0 {
 		limit = time.Hour
 	}
-	ctx, cancel := context.WithTimeout(by.Client, limit)
+	ctx, cancel := context.WithTimeout(caller.Client, limit)
 	defer cancel()
-	at, _ = ps.primary.router.WaitFor(ctx, func(at *router.Routes) bool { return at.Version >= q.Version })
-	if !q.Wait {
-		ps.readChanges(by, at, q, nil)
+	routes, _ = ps.primary.router.WaitFor(ctx, func(routes *router.Routes) bool { return routes.Version >= req.Version })
+	if !req.Wait {
+		ps.readChanges(caller, routes, req, nil)
 		return nil
 	}
-	w := &pollWaiter{id: q.ID, prefix: string(q.Prefix), all: true, woken: make(chan struct{}, 1)}
-	ps.begin(w)
-	defer ps.end(w)
+	w := &pollWaiter{id: req.ID, prefix: string(req.Prefix), readAll: true, woken: make(chan struct{}, 1)}
+	ps.register(w)
+	defer ps.unregister(w)
 	for {
-		ps.readChanges(by, at, q, w)
-		if hasNews(q) || ctx.Err() != nil {
+		ps.readChanges(caller, routes, req, w)
+		if hasResult(req) || ctx.Err() != nil {
 			return nil
 		}
-		ps.rest(w)
+		ps.markIdle(w)
 		select {
 		case <-w.woken:
 		case <-ctx.Done():
 		}
-		by.Start = time.Now() // the poll may have waited for an hour, and the reading only begins
-		at = ps.primary.router.Routes()
+		caller.Start = time.Now() // the poll may have waited for an hour, and the reading only begins
+		routes = ps.primary.router.Routes()
 	}
 }
 
-// hasNews reports whether the poll can be answered now.
-func hasNews(q *rpc.Poll) bool {
-	return slices.ContainsFunc(q.Parts, func(p rpc.Part) bool { return p.State != rpc.Complete || len(p.Changes) > 0 })
+// hasResult reports whether the poll can be answered now.
+func hasResult(req *rpc.Poll) bool {
+	return slices.ContainsFunc(req.Parts, func(p rpc.Part) bool { return p.State != rpc.Complete || len(p.Changes) > 0 })
 }
 
 // committed implements watcher. It looks up each beginning of the key that is as long as some poll's prefix.
 // So it takes the same time for one feed and for hundreds.
-func (ps *polls) committed(c replica.CommittedEntry) {
+func (ps *changefeeds) committed(c replica.CommittedEntry) {
 	key := c.Entry.Key
-	for n := range ps.lengths {
+	for n := range ps.prefixLengths {
 		if n > len(key) {
 			continue
 		}
@@ -108,55 +108,55 @@ func (ps *polls) committed(c replica.CommittedEntry) {
 	}
 }
 
-// ended implements watcher. The polls then read the partition again, and report that it is refused.
-func (ps *polls) ended() {
+// termEnded implements watcher. The polls then read the partition again, and report that it is refused.
+func (ps *changefeeds) termEnded() {
 	for _, ws := range ps.waiting {
 		for _, w := range ws {
-			w.all = true
+			w.readAll = true
 			wake(w.woken)
 		}
 	}
 }
 
-// begin registers a poll that waits.
-func (ps *polls) begin(w *pollWaiter) {
+// register registers a poll that waits.
+func (ps *changefeeds) register(w *pollWaiter) {
 	ps.primary.core.mu.Lock()
 	defer ps.primary.core.mu.Unlock()
 	ps.waiting[w.prefix] = append(ps.waiting[w.prefix], w)
-	ps.lengths[len(w.prefix)]++
+	ps.prefixLengths[len(w.prefix)]++
 }
 
-// rest notes that a poll has nothing to tell up to the last reading.
-func (ps *polls) rest(w *pollWaiter) {
+// markIdle notes that a poll has nothing to tell up to the last reading.
+func (ps *changefeeds) markIdle(w *pollWaiter) {
 	ps.primary.core.mu.Lock()
 	defer ps.primary.core.mu.Unlock()
-	w.rests = true
+	w.idle = true
 }
 
-// quiet finds out which polls have nothing to tell. All their partitions are watched. So if a key of theirs had
+// progress finds out which polls have nothing to tell. All their partitions are watched. So if a key of theirs had
 // changed, they would know it.
-func (ps *polls) quiet(by rpc.Caller, q *rpc.Progress) error {
-	ctx, cancel := by.WithTimeout(ps.primary.cfg.Timeout)
+func (ps *changefeeds) progress(caller rpc.Caller, req *rpc.Progress) error {
+	ctx, cancel := caller.WithTimeout(ps.primary.cfg.Timeout)
 	defer cancel()
-	ps.primary.router.WaitFor(ctx, func(at *router.Routes) bool { return at.Version >= q.Version })
-	asked := make(map[uint64]bool, len(q.Polls))
-	for _, id := range q.Polls {
+	ps.primary.router.WaitFor(ctx, func(routes *router.Routes) bool { return routes.Version >= req.Version })
+	asked := make(map[uint64]bool, len(req.Polls))
+	for _, id := range req.Polls {
 		asked[id] = true
 	}
-	q.Polls, q.Closed = nil, ^partition.Stamp(0)
+	req.Polls, req.Closed = nil, ^partition.Stamp(0)
 	core, now := ps.primary.core, ps.primary.core.clock()
-	return core.look(func(node *replica.Node) error {
+	return core.query(func(node *replica.Node) error {
 		for p, t := range core.watched {
 			_, closed, err := node.Closed(p, t.term, now)
 			if err != nil {
 				return err
 			}
-			q.Closed = min(q.Closed, closed)
+			req.Closed = min(req.Closed, closed)
 		}
 		for _, ws := range ps.waiting {
 			for _, w := range ws {
-				if asked[w.id] && w.rests && !w.all && len(w.changed) == 0 {
-					q.Polls = append(q.Polls, w.id)
+				if asked[w.id] && w.idle && !w.readAll && len(w.changed) == 0 {
+					req.Polls = append(req.Polls, w.id)
 				}
 			}
 		}
@@ -164,29 +164,29 @@ func (ps *polls) quiet(by rpc.Caller, q *rpc.Progress) error {
 	})
 }
 
-func (ps *polls) end(w *pollWaiter) {
+func (ps *changefeeds) unregister(w *pollWaiter) {
 	ps.primary.core.mu.Lock()
 	defer ps.primary.core.mu.Unlock()
 	others := slices.DeleteFunc(ps.waiting[w.prefix], func(other *pollWaiter) bool { return other == w })
 	if ps.waiting[w.prefix] = others; len(others) == 0 {
 		delete(ps.waiting, w.prefix)
 	}
-	if ps.lengths[len(w.prefix)]--; ps.lengths[len(w.prefix)] == 0 {
-		delete(ps.lengths, len(w.prefix))
+	if ps.prefixLengths[len(w.prefix)]--; ps.prefixLengths[len(w.prefix)] == 0 {
+		delete(ps.prefixLengths, len(w.prefix))
 	}
-	ps.left = time.Now()
+	ps.lastPollEnd = time.Now()
 }
 
-// endWatches ends the watches if there was no poll for a while. It is called once a tick.
-func (ps *polls) endWatches() {
+// unwatchIfIdle ends the watches if there was no poll for a while. It is called once a tick.
+func (ps *changefeeds) unwatchIfIdle() {
 	core := ps.primary.core
 	core.mu.Lock()
 	defer core.mu.Unlock()
-	if len(ps.waiting) > 0 || ps.left.IsZero() || time.Since(ps.left) < watchTime {
+	if len(ps.waiting) > 0 || ps.lastPollEnd.IsZero() || time.Since(ps.lastPollEnd) < watchLinger {
 		return
 	}
 	for p := range core.watched {
 		core.unwatchLocked(p, ps)
 	}
-	ps.left = time.Time{}
+	ps.lastPollEnd = time.Time{}
 }

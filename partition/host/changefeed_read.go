@@ -13,37 +13,37 @@ import (
 	"pipelinedht/partition/rpc"
 )
 
-// standing is how far a partition's log goes, for a poll.
-type standing struct {
-	log    partition.Position
-	closed partition.Stamp
-	upto   partition.Seq // up to here no key with the poll's prefix has changed since the last reading
-	err    error
+// logState is how far a partition's log goes, for a poll.
+type logState struct {
+	log           partition.Position
+	closed        partition.Stamp
+	unchangedUpTo partition.Seq // up to here no key with the poll's prefix has changed since the last reading
+	err           error
 }
 
-// standings returns the present state of all partitions of a poll. If the poll waits, w learns of all later
+// logStates returns the present state of all partitions of a poll. If the poll waits, w learns of all later
 // changes. Both happen under one lock, so no change is missed.
-func (ps *polls) standings(at *router.Routes, q *rpc.Poll, w *pollWaiter) ([]standing, error) {
-	core, all := ps.primary.core, make([]standing, len(q.Parts))
+func (ps *changefeeds) logStates(routes *router.Routes, req *rpc.Poll, w *pollWaiter) ([]logState, error) {
+	core, all := ps.primary.core, make([]logState, len(req.Parts))
 	now := core.clock()
-	err := core.look(func(node *replica.Node) error {
-		for i := range q.Parts {
-			s, p := &all[i], q.Parts[i].Partition
+	err := core.query(func(node *replica.Node) error {
+		for i := range req.Parts {
+			s, p := &all[i], req.Parts[i].Partition
 			if w != nil {
-				s.err = core.watchLocked(p, at.Table[p].Term, ps)
+				s.err = core.watchLocked(p, routes.Table[p].Term, ps)
 			}
 			if s.err == nil {
-				s.log, s.closed, s.err = node.Closed(p, at.Table[p].Term, now)
+				s.log, s.closed, s.err = node.Closed(p, routes.Table[p].Term, now)
 			}
-			if w != nil && !w.all {
-				s.upto = s.log.Commit
+			if w != nil && !w.readAll {
+				s.unchangedUpTo = s.log.Commit
 				if first, ok := w.changed[p]; ok {
-					s.upto = first - 1
+					s.unchangedUpTo = first - 1
 				}
 			}
 		}
 		if w != nil {
-			w.changed, w.all, w.rests = nil, false, false
+			w.changed, w.readAll, w.idle = nil, false, false
 		}
 		return nil
 	})
@@ -52,33 +52,33 @@ func (ps *polls) standings(at *router.Routes, q *rpc.Poll, w *pollWaiter) ([]sta
 
 // readChanges reads what has changed since the positions of the parts, and moves the positions forward. w is
 // nil if the poll does not wait.
-func (ps *polls) readChanges(by rpc.Caller, at *router.Routes, q *rpc.Poll, w *pollWaiter) {
-	standings, ended := ps.standings(at, q, w)
-	q.Closed = ^partition.Stamp(0)
-	first, size := rand.IntN(len(q.Parts)), 0 // at random, or the last ones would never get a turn
-	for i := range q.Parts {
-		i = (first + i) % len(q.Parts)
-		part, s := &q.Parts[i], &standings[i]
+func (ps *changefeeds) readChanges(caller rpc.Caller, routes *router.Routes, req *rpc.Poll, w *pollWaiter) {
+	states, closedErr := ps.logStates(routes, req, w)
+	req.Closed = ^partition.Stamp(0)
+	first, size := rand.IntN(len(req.Parts)), 0 // at random, or the last ones would never get a turn
+	for i := range req.Parts {
+		i = (first + i) % len(req.Parts)
+		part, s := &req.Parts[i], &states[i]
 		switch {
-		case ended != nil || s.err != nil:
+		case closedErr != nil || s.err != nil:
 			part.State = rpc.Refused
-		case size >= q.Bytes:
+		case size >= req.Bytes:
 			part.State = rpc.Partial
 		default:
-			size += ps.readPart(by, at, q, part, s, q.Bytes-size)
+			size += ps.readPart(caller, routes, req, part, s, req.Bytes-size)
 		}
 		if part.State == rpc.Complete || part.State == rpc.Truncated {
-			q.Closed = min(q.Closed, s.closed)
+			req.Closed = min(req.Closed, s.closed)
 		}
 	}
 }
 
 // readPart does this for one partition. It returns how many bytes it has read, little more than limit.
-func (ps *polls) readPart(
-	by rpc.Caller, at *router.Routes, q *rpc.Poll, part *rpc.Part, s *standing, limit int,
+func (ps *changefeeds) readPart(
+	caller rpc.Caller, routes *router.Routes, req *rpc.Poll, part *rpc.Part, s *logState, limit int,
 ) (size int) {
-	if quiet, ok := s.log.IDAt(s.upto); ok && s.upto > part.At.Entry.Seq {
-		part.MoveTo(quiet)
+	if unchanged, ok := s.log.IDAt(s.unchangedUpTo); ok && s.unchangedUpTo > part.At.Entry.Seq {
+		part.MoveTo(unchanged)
 	}
 	end, _ := s.log.IDAt(s.log.Commit)
 	switch part.At {
@@ -88,28 +88,28 @@ func (ps *polls) readPart(
 	case rpc.Cursor{Kind: rpc.AfterEntry, Entry: end}:
 		return 0
 	}
-	keys, reaches, err := ps.changedKeys(at, part, &s.log, q.Prefix)
+	keys, covered, err := ps.changedKeys(routes, part, &s.log, req.Prefix)
 	switch {
 	case err != nil:
 		part.State = rpc.Refused
 		return 0
-	case !reaches:
+	case !covered:
 		part.MoveTo(end)
 		part.State = rpc.Truncated
 		return 0
 	}
-	most := min(max(q.Bytes, smallListed), largestListed) // a larger value is read when the client gets it
+	maxValue := min(max(req.Bytes, maxEagerValue), maxListedValue) // a larger value is read when the client gets it
 	for _, k := range keys {
 		if size >= limit {
 			part.State = rpc.Partial
 			return size
 		}
-		res, err := ps.primary.read(by, at, k.Key, most)
+		res, err := ps.primary.read(caller, routes, k.Key, maxValue)
 		if err != nil {
 			part.State = rpc.Refused
 			return size
 		}
-		part.Changes = append(part.Changes, rpc.Change{Deleted: !res.Found, Listed: listedOf(k.Key, res.Record, res.TTL, most)})
+		part.Changes = append(part.Changes, rpc.Change{Deleted: !res.Found, Listed: listedOf(k.Key, res.Record, res.TTL, maxValue)})
 		part.MoveTo(k.ID)
 		size += len(k.Key) + len(part.Changes[len(part.Changes)-1].Record.Value) + merge.ItemBytes
 		if err := res.Close(); err != nil {
@@ -123,9 +123,9 @@ func (ps *polls) readPart(
 
 // changedKeys returns the last log record of each key that has changed between the part's position and the
 // end of the committed entries, in their order. reaches: the log has all of them.
-func (ps *polls) changedKeys(
-	at *router.Routes, part *rpc.Part, log *partition.Position, prefix []byte,
-) (last []partition.LogRecord, reaches bool, err error) {
+func (ps *changefeeds) changedKeys(
+	routes *router.Routes, part *rpc.Part, log *partition.Position, prefix []byte,
+) (last []partition.LogRecord, covered bool, err error) {
 	after := log.LogStart - 1
 	if part.At.Kind == rpc.AfterEntry {
 		after = part.At.Entry.Seq
@@ -135,10 +135,10 @@ func (ps *polls) changedKeys(
 	} else {
 		// A log that still has its first entry has all entries, unless the partition's data were given up
 		// before it.
-		reaches = log.LogStart == 1 && at.Table[part.Partition].LostAt() == 0
+		covered = log.LogStart == 1 && routes.Table[part.Partition].LostAt() == 0
 	}
 	if log.Commit <= after { // there may be no copy in the store yet
-		return nil, reaches || part.At.Kind == rpc.AfterEntry, nil
+		return nil, covered || part.At.Kind == rpc.AfterEntry, nil
 	}
 	var records []partition.LogRecord
 	newest := make(map[string]partition.Seq)
@@ -152,7 +152,7 @@ func (ps *polls) changedKeys(
 		switch {
 		case part.At.Kind == rpc.AfterStamp && !rec.Import && rec.Stamp <= part.At.Stamp: // sent up to here
 			// After a rollback the client may have been sent later entries, which the log no longer has.
-			records, reaches = records[:0], rec.ID.Term >= partition.Term(at.Table[part.Partition].LostAt())
+			records, covered = records[:0], rec.ID.Term >= partition.Term(routes.Table[part.Partition].LostAt())
 		case !bytes.HasPrefix(rec.Key, prefix):
 		case rec.Kind != partition.EntryPut && !rec.Existed: // no change, for example a swept tombstone
 		default:
@@ -162,10 +162,10 @@ func (ps *polls) changedKeys(
 		}
 		return true
 	})
-	ps.primary.retire(part.Partition, slot, err)
+	ps.primary.reportDamage(part.Partition, slot, err)
 	if err == nil && next <= log.Commit { // the log was cut, or the copy replaced, after Closed
 		err = fmt.Errorf("%w: the log of partition %d has changed", partition.ErrUnavailable, part.Partition)
 	}
 	last = slices.DeleteFunc(records, func(rec partition.LogRecord) bool { return newest[string(rec.Key)] != rec.ID.Seq })
-	return last, reaches || part.At.Kind == rpc.AfterEntry, err
+	return last, covered || part.At.Kind == rpc.AfterEntry, err
 }

@@ -162,7 +162,7 @@ func TestTheAnswerToAPollTakesLittleMoreThanItMay(t *testing.T) {
 		}
 		h := w.node(1).Host
 		err := h.Execute(rpc.NewCaller(t.Context()), q)
-		if body, _ := rpc.EncodeResponse(q, err); len(body) > smallListed || len(q.Parts[0].Changes) == 0 {
+		if body, _ := rpc.EncodeResponse(q, err); len(body) > maxEagerValue || len(q.Parts[0].Changes) == 0 {
 			t.Errorf("%d changes in %d bytes", len(q.Parts[0].Changes), len(body))
 		}
 	})

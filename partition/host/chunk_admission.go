@@ -9,62 +9,62 @@ import (
 	"pipelinedht/partition/replica"
 )
 
-// arrivals is the admission control for chunks of transfers. Several senders fill a store faster than it can
+// chunkAdmission is the admission control for chunks of transfers. Several senders fill a store faster than it can
 // compact. Its writes would then stall for many seconds, the clients' writes among them. So while compactions are
 // behind, a chunk waits here. A sender has few chunks unacknowledged, so that slows it, and bounds this queue.
-type arrivals struct {
-	*copies
+type chunkAdmission struct {
+	*replicas
 	debt  func() float64 // Store.CompactionDebt
-	queue *queue[arrivedChunk]
+	queue *queue[receivedChunk]
 }
 
-type arrivedChunk struct {
-	from  partition.NodeID
-	inc   partition.Incarnation
-	chunk *replica.Chunk
-	at    time.Time
+type receivedChunk struct {
+	from       partition.NodeID
+	inc        partition.Incarnation
+	chunk      *replica.Chunk
+	receivedAt time.Time
 }
 
 const (
-	// tolerableDebt is twice the debt at which compactions begin.
-	tolerableDebt = 1.0 / 3
+	// maxToleratedDebt is twice the debt at which compactions begin.
+	maxToleratedDebt = 1.0 / 3
 	// maxChunkWait is how long a chunk waits at the highest debt. Its sender gives up after twice as long.
-	maxChunkWait = 5 * time.Second
-	debtPoll     = 50 * time.Millisecond
+	maxChunkWait     = 5 * time.Second
+	debtPollInterval = 50 * time.Millisecond
 )
 
 // add takes a chunk in. A first one does not wait: it may be a recovery, and its sender does not repeat it.
-func (as *arrivals) add(a arrivedChunk) {
+func (ca *chunkAdmission) add(a receivedChunk) {
 	if a.chunk.Head != nil {
-		as.admit(a)
+		ca.admit(a)
 	} else {
-		as.queue.push(a)
+		ca.queue.push(a)
 	}
 }
 
 // admit passes a chunk to the core if there is room for it, beside those that are being stored.
-func (as *arrivals) admit(a arrivedChunk) {
-	if admits := as.cfg.Admits; admits != nil {
+func (ca *chunkAdmission) admit(a receivedChunk) {
+	if admits := ca.cfg.Admits; admits != nil {
 		bytes := chunkSize(a.chunk)
-		as.core.do(func(core *replica.Node, _ health.Instant) { bytes += core.UnstoredChunkBytes() })
-		if !admits(as.router.Map(), a.chunk.Partition, bytes) {
+		ca.core.do(func(core *replica.Node, _ health.Instant) { bytes += core.UnstoredChunkBytes() })
+		if !admits(ca.router.Map(), a.chunk.Partition, bytes) {
 			return
 		}
 	}
-	as.core.do(func(core *replica.Node, now health.Instant) { core.Receive(a.from, a.inc, a.chunk, now) })
+	ca.core.do(func(core *replica.Node, now health.Instant) { core.Receive(a.from, a.inc, a.chunk, now) })
 }
 
 // run passes the chunks to the core in their order, until ctx ends.
-func (as *arrivals) run(ctx context.Context) {
-	for a := range as.queue.all(ctx) {
-		for ctx.Err() == nil && as.mustWait(time.Since(a.at)) {
-			sleep(ctx, debtPoll)
+func (ca *chunkAdmission) run(ctx context.Context) {
+	for a := range ca.queue.all(ctx) {
+		for ctx.Err() == nil && ca.mustWait(time.Since(a.receivedAt)) {
+			sleep(ctx, debtPollInterval)
 		}
-		as.admit(a)
+		ca.admit(a)
 	}
 }
 
-func (as *arrivals) mustWait(waited time.Duration) bool {
-	debt := as.debt()
-	return debt >= tolerableDebt && waited.Seconds() < debt*maxChunkWait.Seconds()
+func (ca *chunkAdmission) mustWait(waited time.Duration) bool {
+	debt := ca.debt()
+	return debt >= maxToleratedDebt && waited.Seconds() < debt*maxChunkWait.Seconds()
 }

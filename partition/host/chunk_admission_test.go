@@ -15,11 +15,11 @@ func TestLongASnapshotSlowsDownWhileItsReceiverIsBehindWithCompactions(t *testin
 		synctest.Test(t, func(t *testing.T) {
 			w := largePartition(t, size, vfs.NewMem, nil)
 			defer w.close()
-			w.node(4).arrivals.debt = func() float64 { return float64(debt) }
-			before, began := w.transferred(1), time.Now()
+			w.node(4).admission.debt = func() float64 { return float64(debt) }
+			before, start := w.transferred(1), time.Now()
 			w.shared.place(spread(1, 2, 4))
 			w.waitUntilPlaced(time.Minute)
-			took[debt] = time.Since(began)
+			took[debt] = time.Since(start)
 			w.waitUntilEqual(1, 2, 4)
 			if got := w.transferred(1) - before; got > size*11/10 {
 				t.Errorf("debt %d: %d bytes were read for a partition of %d", debt, got, size)

@@ -31,21 +31,21 @@ import (
 //
 // All stages keep the core's order. So a copy never stores an entry before the entry in front of it.
 type committer struct {
-	*copies
+	*replicas
 	fail  func(error)   // ends the Host
 	woken chan struct{} // the core has writes
 
 	// Only run uses these fields.
-	batch   *storage.Batch
-	queue   []replica.Write               // writes from the core that are not stored yet, in the core's order
-	dropped map[partition.ID]bool         // partitions whose copies the batch deletes
-	ends    []storedEnd                   // of the values in the batch
-	kept    map[partition.ID]storage.Slot // copies that only Config.Keep keeps in the store
+	batch    *storage.Batch
+	queue    []replica.Write               // writes from the core that are not stored yet, in the core's order
+	dropped  map[partition.ID]bool         // partitions whose copies the batch deletes
+	expiries []batchedExpiry               // of the values in the batch
+	kept     map[partition.ID]storage.Slot // copies that only Config.Keep keeps in the store
 
-	commits atomic.Uint64 // of the store, begun plus ended ones, so it is odd while one runs
-	seen    uint64        // commits at the last tick; only hangs uses it
-	stall   uint64        // Store.StallProgress at the last tick; only hangs uses it
-	hanging int           // ticks for which the same commit has run; only hangs uses it
+	commits           atomic.Uint64 // of the store, begun plus ended ones, so it is odd while one runs
+	lastCommits       uint64        // commits at the last tick; only hangs uses it
+	lastStallProgress uint64        // Store.StallProgress at the last tick; only hangs uses it
+	hungTicks         int           // ticks for which the same commit has run; only hangs uses it
 }
 
 const (
@@ -53,29 +53,29 @@ const (
 	// that must store much does it in steps, and acknowledges each step, so that the other nodes see its
 	// progress.
 	maxBatchBytes = 8 << 20
-	// probeEvery is how often the disk must store something even if no client writes. Reads do not show that
+	// probeInterval is how often the disk must store something even if no client writes. Reads do not show that
 	// the disk hangs, because reads from memory are answered, and all others wait for ever.
-	probeEvery = 5 * time.Second
-	// hangTicks is how many ticks a commit of the store may take: 10 s. There are no ticks while the process
+	probeInterval = 5 * time.Second
+	// maxHungTicks is how many ticks a commit of the store may take: 10 s. There are no ticks while the process
 	// is stopped or the machine sleeps. So such a pause does not look like a disk that hangs.
-	hangTicks = 100
+	maxHungTicks = 100
 )
 
-// errHangs ends a process whose disk accepts no writes. While the process runs, its node keeps its roles, and
+// errDiskHung ends a process whose disk accepts no writes. While the process runs, its node keeps its roles, and
 // its partitions are not served.
-var errHangs = errors.New("a write to the store has taken over 10 s: the disk hangs; " +
+var errDiskHung = errors.New("a write to the store has taken over 10 s: the disk hangs; " +
 	"the data are not damaged: see the system's log, and start the node again once the disk works")
 
-func newCommitter(cs *copies, fail func(error)) *committer {
+func newCommitter(rs *replicas, fail func(error)) *committer {
 	return &committer{
-		copies: cs, fail: fail, woken: make(chan struct{}, 1), batch: cs.cfg.Store.NewBatch(),
+		replicas: rs, fail: fail, woken: make(chan struct{}, 1), batch: rs.cfg.Store.NewBatch(),
 		dropped: make(map[partition.ID]bool), kept: make(map[partition.ID]storage.Slot),
 	}
 }
 
 // run stores the core's writes until ctx ends. If the store fails, that ends the Host.
 func (c *committer) run(ctx context.Context) {
-	probe := time.NewTicker(probeEvery)
+	probe := time.NewTicker(probeInterval)
 	defer probe.Stop()
 	for ctx.Err() == nil {
 		var err error
@@ -100,29 +100,29 @@ func (c *committer) run(ctx context.Context) {
 
 // probe stores a few bytes, and tells the core how long that has taken.
 func (c *committer) probe() error {
-	began := time.Now()
-	err := c.timed(c.cfg.Store.Probe)
-	took := time.Since(began)
+	start := time.Now()
+	err := c.monitored(c.cfg.Store.Probe)
+	took := time.Since(start)
 	c.core.do(func(core *replica.Node, now health.Instant) { core.StoreProbed(took, now) })
 	return err
 }
 
-// timed calls f, which writes to the store. hangs sees it if f takes too long.
-func (c *committer) timed(f func() error) error {
+// monitored calls f, which writes to the store. hangs sees it if f takes too long.
+func (c *committer) monitored(f func() error) error {
 	c.commits.Add(1)
 	defer c.commits.Add(1)
 	return f()
 }
 
-// hangs reports whether the disk accepts no writes. A commit that waits for working compactions does not count,
+// isHung reports whether the disk accepts no writes. A commit that waits for working compactions does not count,
 // because a restart would find them just as far behind. It is called once a tick.
-func (c *committer) hangs() bool {
-	if n, stall := c.commits.Load(), c.cfg.Store.StallProgress(); n%2 == 0 || n != c.seen || stall != c.stall {
-		c.seen, c.stall, c.hanging = n, stall, 0
+func (c *committer) isHung() bool {
+	if n, stall := c.commits.Load(), c.cfg.Store.StallProgress(); n%2 == 0 || n != c.lastCommits || stall != c.lastStallProgress {
+		c.lastCommits, c.lastStallProgress, c.hungTicks = n, stall, 0
 		return false
 	}
-	c.hanging++
-	return c.hanging >= hangTicks
+	c.hungTicks++
+	return c.hungTicks >= maxHungTicks
 }
 
 // round stores the core's writes, as many as fit in one batch.
@@ -141,7 +141,7 @@ func (c *committer) round() error {
 	if err := c.commit(); err != nil {
 		return err
 	}
-	c.stored(c.queue[:n])
+	c.updateReadAhead(c.queue[:n])
 	c.core.do(func(core *replica.Node, now health.Instant) { core.Stored(c.queue[:n], now) })
 	clear(c.queue[:n]) // so that their values can be freed
 	if c.queue = c.queue[n:]; len(c.queue) == 0 {
@@ -152,15 +152,15 @@ func (c *committer) round() error {
 
 // commit makes the batch durable.
 func (c *committer) commit() error {
-	if err := c.timed(c.batch.Commit); err != nil {
+	if err := c.monitored(c.batch.Commit); err != nil {
 		return err
 	}
 	c.batch.Reset()
 	clear(c.dropped)
-	for _, e := range c.ends {
-		e.of.lower(e.at)
+	for _, e := range c.expiries {
+		e.next.lower(e.expiry)
 	}
-	c.ends = c.ends[:0]
+	c.expiries = c.expiries[:0]
 	return nil
 }
 
@@ -181,13 +181,13 @@ func (c *committer) add(w *replica.Write) error {
 		}
 		for _, s := range w.Chunk.Values {
 			c.batch.Put(slot, s)
-			c.addEnd(state, s.Expires)
+			c.addExpiry(state, s.Expires)
 		}
 		c.batch.SetMissing(slot, w.Missing)
 	}
 	for i := range w.Entries {
 		c.batch.Append(slot, &w.Entries[i], w.Commit)
-		c.addEnd(state, w.Entries[i].Expires)
+		c.addExpiry(state, w.Entries[i].Expires)
 	}
 	if w.Chunk == nil && len(w.Entries) == 0 {
 		c.batch.SetCommit(slot, w.Commit)
@@ -200,21 +200,21 @@ func (c *committer) add(w *replica.Write) error {
 	return nil
 }
 
-// storedEnd says when a value ends.
-type storedEnd struct {
-	of *firstEnd // of its partition
-	at partition.Time
+// batchedExpiry says when a value ends.
+type batchedExpiry struct {
+	next   *nextExpiry // of its partition
+	expiry partition.Time
 }
 
-// addEnd remembers when a value in the batch ends; 0: never.
-func (c *committer) addEnd(state *copyState, at partition.Time) {
-	if at != 0 {
-		c.ends = append(c.ends, storedEnd{&state.firstEnd, at})
+// addExpiry remembers when a value in the batch ends; 0: never.
+func (c *committer) addExpiry(state *replicaState, expiry partition.Time) {
+	if expiry != 0 {
+		c.expiries = append(c.expiries, batchedExpiry{&state.nextExpiry, expiry})
 	}
 }
 
 // drop deletes a copy, or leaves it in the store if Config.Keep says so.
-func (c *committer) drop(id partition.ID, state *copyState) {
+func (c *committer) drop(id partition.ID, state *replicaState) {
 	slot := storage.Slot(state.slot.Swap(0))
 	switch {
 	case slot == 0:
@@ -243,7 +243,7 @@ func (c *committer) dropUnkept() error {
 
 // slotFor returns the store's slot with a partition's copy. If there is none, it makes an empty copy. An
 // earlier copy must be gone from the store by then.
-func (c *committer) slotFor(id partition.ID, state *copyState) (storage.Slot, error) {
+func (c *committer) slotFor(id partition.ID, state *replicaState) (storage.Slot, error) {
 	if slot := state.slot.Load(); slot != 0 {
 		return storage.Slot(slot), nil
 	}

@@ -24,20 +24,20 @@ func TestWritesThatWaitShareAnFsync(t *testing.T) {
 		if err := write(h, "first"); err != nil { // makes the copy
 			t.Fatal(err)
 		}
-		began := time.Now()
+		start := time.Now()
 		var wg sync.WaitGroup
 		for i := range 300 {
 			wg.Go(func() {
 				if err := write(h, fmt.Sprint("key", i)); err != nil {
 					t.Error(err)
 				}
-				if took := time.Since(began); took < fsync {
+				if took := time.Since(start); took < fsync {
 					t.Errorf("acknowledged after %v, before any fsync", took)
 				}
 			})
 		}
 		wg.Wait()
-		if took := time.Since(began); took > 4*fsync {
+		if took := time.Since(start); took > 4*fsync {
 			t.Errorf("300 writes took %v, with an fsync of %v", took, fsync)
 		}
 	})
@@ -88,13 +88,13 @@ func TestADiskThatHangsIsFatal(t *testing.T) {
 			t.Fatal(err)
 		}
 		d.delay.Store(int64(30 * time.Second))
-		began := time.Now()
+		start := time.Now()
 		wantOnly(t, write(h, "second"), partition.ErrUnknown)
-		if took := time.Since(began); took < 9*time.Second || took > 12*time.Second {
+		if took := time.Since(start); took < 9*time.Second || took > 12*time.Second {
 			t.Errorf("told after %v, want about 10s", took)
 		}
-		if err := told.Load(); err == nil || !errors.Is(*err, errHangs) {
-			t.Errorf("Fatal was told %v, want %v", err, errHangs)
+		if err := told.Load(); err == nil || !errors.Is(*err, errDiskHung) {
+			t.Errorf("Fatal was told %v, want %v", err, errDiskHung)
 		}
 	})
 }
@@ -127,12 +127,12 @@ func TestLongAWriteStallIsNoDiskThatHangs(t *testing.T) {
 		for i := range 2000 {
 			op := partition.Op{Kind: partition.OpPut, Key: []byte{byte(i), 1}, Value: make([]byte, 50_000)}
 			random.Read(op.Value)
-			began := time.Now()
+			start := time.Now()
 			if _, _, err := h.Write(context.Background(), op); err != nil {
 				t.Fatal(err)
 			}
-			if time.Since(began) > hangTicks*tickEvery {
-				if debt < tolerableDebt {
+			if time.Since(start) > maxHungTicks*tickInterval {
+				if debt < maxToleratedDebt {
 					t.Errorf("before the stall the debt was only %.2f", debt)
 				}
 				return

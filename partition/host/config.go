@@ -60,7 +60,7 @@ type Config struct {
 	// WhyUnserved returns an error if no node can serve a partition until an operator does something, such as
 	// start a node. tried is how long an operation was already tried. With an error the operation fails at
 	// once and does not wait for Timeout. Nil: it may help to try again. It is called from any goroutine.
-	WhyUnserved func(p partition.ID, tried time.Duration) error
+	WhyUnserved func(p partition.ID, elapsed time.Duration) error
 	// Timeout limits every operation; its context may end it earlier. 0: DefaultTimeout.
 	Timeout time.Duration
 	// ReplyBytes is the memory for large values on their way to other nodes, and for large values that are

@@ -11,41 +11,41 @@ import (
 )
 
 const (
-	// countKeys is how many records a primary looks at for one response. Other listings may wait meanwhile.
-	countKeys = 32 << 10
-	// countAhead and countBytes limit one reading, in records and in bytes of keys.
-	countAhead, countBytes = 1024, 1 << 20
+	// maxCountScanned is how many records a primary looks at for one response. Other listings may wait meanwhile.
+	maxCountScanned = 32 << 10
+	// countReadKeys and countReadBytes limit one reading, in records and in bytes of keys.
+	countReadKeys, countReadBytes = 1024, 1 << 20
 )
 
 // count counts keys of partitions for which this node is primary. It reads them as a listing does, so it counts
 // exactly those that would be listed. It returns an error only if it has got no further.
-func (ls *listings) count(by rpc.Caller, at *router.Routes, q *rpc.Count) error {
-	if err := at.CheckPartitions(q.Partitions...); err != nil {
+func (ls *listings) count(caller rpc.Caller, routes *router.Routes, req *rpc.Count) error {
+	if err := routes.CheckPartitions(req.Partitions...); err != nil {
 		return err
 	}
-	ctx, cancel := by.WithTimeout(ls.primary.cfg.Timeout)
+	ctx, cancel := caller.WithTimeout(ls.primary.cfg.Timeout)
 	defer cancel()
-	if ls.working.Acquire(ctx, 1) != nil {
+	if ls.workers.Acquire(ctx, 1) != nil {
 		return fmt.Errorf("%w: too many listings", partition.ErrUnavailable)
 	}
-	defer ls.working.Release(1)
-	for lookedAt, begun := 0, time.Now(); q.Finished < len(q.Partitions) && lookedAt < countKeys && time.Since(begun) < pageTime; {
-		l := partition.Listing{Partitions: q.Partitions[q.Finished:][:1], Prefix: q.Prefix, Bytes: countBytes}
-		s := merge.Stream{Partition: l.Partitions[0], After: q.Resume, ReadAhead: countAhead}
-		if len(q.Resume) == 0 {
-			s.After = q.After
+	defer ls.workers.Release(1)
+	for scanned, start := 0, time.Now(); req.Finished < len(req.Partitions) && scanned < maxCountScanned && time.Since(start) < pageTimeout; {
+		l := partition.Listing{Partitions: req.Partitions[req.Finished:][:1], Prefix: req.Prefix, Bytes: countReadBytes}
+		s := merge.Stream{Partition: l.Partitions[0], After: req.Resume, ReadAhead: countReadKeys}
+		if len(req.Resume) == 0 {
+			s.After = req.After
 		}
-		records, err := ls.readPartition(by, at, &l, &s)
+		records, err := ls.readPartition(caller, routes, &l, &s)
 		switch {
-		case err != nil && lookedAt == 0:
+		case err != nil && scanned == 0:
 			return err
 		case err != nil:
 			return nil
 		case s.Done:
-			q.Finished++
+			req.Finished++
 		}
-		q.Keys, q.Resume = q.Keys+len(s.Items), s.After
-		lookedAt += seekKeys + records
+		req.Keys, req.Resume = req.Keys+len(s.Items), s.After
+		scanned += seekCost + records
 	}
 	return nil
 }

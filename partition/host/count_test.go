@@ -30,7 +30,7 @@ func TestACountHasTheKeysOfTheListing(t *testing.T) {
 		}
 		w.del(1, "a/deleted")
 		w.putFor(1, "a/expired", "v", time.Second)
-		w.node(1).states[partition.Of([]byte("a/expired"), 4)].firstEnd.take() // so that the expirer leaves it to the count
+		w.node(1).states[partition.Of([]byte("a/expired"), 4)].nextExpiry.take() // so that the expirer leaves it to the count
 		time.Sleep(2 * time.Second)
 		for _, c := range []struct {
 			prefix, after string
@@ -45,7 +45,7 @@ func TestACountHasTheKeysOfTheListing(t *testing.T) {
 
 func TestALongCountOutlastsTheTimeoutAndAMove(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		const keys = countKeys + 3000
+		const keys = maxCountScanned + 3000
 		w := &world{t: t, shared: newSharedMap(2, 2, 1, 2), net: newNetwork(7), nodes: make(map[id]*node)}
 		defer w.close()
 		w.start(1, nil, 1)

@@ -29,12 +29,12 @@
 //	copies.go      copies       the copies in the store
 //	core.go        lockedCore   the core with its lock, and the operations that wait for its answers
 //	               watched      who else learns of what is committed: clients that wait, and feeds
-//	clock.go       clusterTime  the time by which values expire, and the clock of the leases
+//	clock.go       ttlClock  the time by which values expire, and the clock of the leases
 //
 // # Concurrency
 //
 // lockedCore.mu guards the core. It is held for microseconds, never over I/O or a wait. Every input goes
-// through lockedCore.do. Host.passOn then gives the core's output to the goroutines that do the work. Open
+// through lockedCore.do. Host.dispatch then gives the core's output to the goroutines that do the work. Open
 // starts all of them:
 //
 //	sender.run, committer.run, pacer.run, rescuer.run, expirer.run
@@ -44,11 +44,11 @@
 //	Host.proposeChanges   proposes changes of the map
 //	Host.watchMap         takes in new maps
 //	Host.tick             tells the core the time, 10 times a second, and ends what has waited for too long
-//	expirer.forgetEnds    forgets the ends of values that were replaced or renewed
+//	expirer.pruneIndex    forgets the ends of values that were replaced or renewed
 //	Host.logOwnHealth, Host.logDrops
 //	sweeper.sweep
 //	copies.scrub          looks for further damage where some was found
-//	copies.boundLogs      keeps the compacted logs within their bounds
+//	copies.trimCompactedLogs      keeps the compacted logs within their bounds
 //
 // Close stops them and waits. Each request of another node runs in its own goroutine (Host.Serve). Only small
 // reads in memory and plain writes begin in the goroutine that reads the connection (Host.ServeAtOnce).

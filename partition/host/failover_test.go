@@ -17,7 +17,7 @@ func TestAKilledPrimaryIsReplacedAndComesBack(t *testing.T) {
 			time.Sleep(time.Second)
 			victim := id(1 + round)
 			disk := w.kill(victim)
-			began := time.Now()
+			start := time.Now()
 			w.wait(10*time.Second, "others take over", func() bool {
 				for _, row := range w.shared.latest().Table {
 					if row.Primary == victim {
@@ -26,7 +26,7 @@ func TestAKilledPrimaryIsReplacedAndComesBack(t *testing.T) {
 				}
 				return true
 			})
-			t.Logf("node %d: taken over after %v", victim, time.Since(began))
+			t.Logf("node %d: taken over after %v", victim, time.Since(start))
 			time.Sleep(3 * time.Second)
 			w.start(victim, disk, partition.Incarnation(round+2))
 			w.waitUntilPlaced(20 * time.Second)

@@ -8,9 +8,9 @@ import (
 )
 
 // every returns a function that calls f until ctx ends, with a pause before each call.
-func every(pause time.Duration, f func(context.Context)) func(context.Context) {
+func every(interval time.Duration, f func(context.Context)) func(context.Context) {
 	return func(ctx context.Context) {
-		ticker := time.NewTicker(pause)
+		ticker := time.NewTicker(interval)
 		defer ticker.Stop()
 		for {
 			select {
@@ -34,10 +34,10 @@ func sleep(ctx context.Context, d time.Duration) {
 	}
 }
 
-// forAll calls f for many items, up to most at the same time, until one call fails.
-func forAll[T any](ctx context.Context, most int, items []T, f func(context.Context, T) error) error {
+// forEachParallel calls f for many items, up to most at the same time, until one call fails.
+func forEachParallel[T any](ctx context.Context, limit int, items []T, f func(context.Context, T) error) error {
 	calls, ctx := errgroup.WithContext(ctx)
-	calls.SetLimit(most)
+	calls.SetLimit(limit)
 	for _, item := range items {
 		calls.Go(func() error { return f(ctx, item) })
 	}

@@ -70,11 +70,11 @@ func openOn(t *testing.T, fs vfs.FS, edit func(*Config)) (h *Host, closeAll func
 	if err != nil {
 		t.Fatal(err)
 	}
-	began := time.Now()
+	start := time.Now()
 	cfg := Config{
 		Self: 1, Incarnation: 1, Generation: 1, Store: store, Net: nobody{}, Cluster: alone{}, Timeout: 2 * time.Second,
 		Fatal:          func(err error) { t.Error(err) },
-		MonotonicClock: func() time.Duration { return time.Since(began) },
+		MonotonicClock: func() time.Duration { return time.Since(start) },
 		Logger:         slog.New(slog.DiscardHandler),
 	}
 	if edit != nil {

@@ -102,13 +102,13 @@ func (w *world) start(id id, disk *vfs.MemFS, inc partition.Incarnation) *node {
 	if err != nil {
 		w.t.Fatal(err)
 	}
-	began := time.Now()
+	start := time.Now()
 	n := &node{id: id, disk: disk, raft: w.shared.join(id, inc, time.Duration(id-1)*700*time.Microsecond)}
 	cfg := Config{
 		Self: id, Incarnation: inc, Generation: 1, Store: store, Cluster: n.raft,
 		Net:            &endpoint{network: w.net, self: id, incarnation: inc},
 		Fatal:          func(err error) { w.t.Errorf("node %d: %v", id, err) },
-		MonotonicClock: func() time.Duration { return time.Since(began) + time.Duration(id)*time.Hour },
+		MonotonicClock: func() time.Duration { return time.Since(start) + time.Duration(id)*time.Hour },
 		Logger:         slog.New(slog.DiscardHandler),
 	}
 	if w.edit != nil {

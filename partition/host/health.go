@@ -37,7 +37,7 @@ func (h *Host) DegradedChanged() <-chan struct{} { return h.degraded.changed.Nex
 
 // degradedLocked adds this node's clock to what the core knows.
 func (c *lockedCore) degradedLocked(now health.Instant) map[partition.NodeID]health.Reason {
-	nodes := c.core.DegradedNodes()
+	nodes := c.node.DegradedNodes()
 	if c.stalls.AreFrequent(now) {
 		if nodes == nil {
 			nodes = make(map[partition.NodeID]health.Reason)

@@ -22,18 +22,18 @@ import (
 // send (serve.go). Each part owns its state.
 type Host struct {
 	*router.Router // for requests of clients; it calls Host.Execute, too
-	*copies
+	*replicas
 	pacer    *pacer
 	totals   totals
 	degraded degradedNodes
 	replies  *replyMemory
 
 	// These answer for the partitions of which this node is the primary.
-	primary  *primary
-	awaits   *awaits
-	listings *listings
-	backups  *backups
-	polls    *polls
+	primary     *primary
+	keyWaits    *keyWaits
+	listings    *listings
+	snapshots   *snapshots
+	changefeeds *changefeeds
 
 	// These do the core's work.
 	sender    *sender
@@ -41,15 +41,15 @@ type Host struct {
 	changes   *queue[[]partition.Change]
 	drops     *queue[[]replica.DroppedReplica]
 	transfers *transfers
-	arrivals  *arrivals
+	admission *chunkAdmission
 	rescuer   *rescuer
 
-	loggedInvalid atomic.Pointer[time.Time] // when an invalid request was logged
+	invalidLoggedAt atomic.Pointer[time.Time] // when an invalid request was logged
 
-	ctx    context.Context // ends when the Host ends: by Close, or because the store failed
-	cancel context.CancelFunc
-	wg     sync.WaitGroup
-	fatal  sync.Once
+	ctx       context.Context // ends when the Host ends: by Close, or because the store failed
+	cancel    context.CancelFunc
+	wg        sync.WaitGroup
+	fatalOnce sync.Once
 }
 
 // Open starts a Host for the copies that cfg.Store has in cfg.Generation. Until the map shows this node's
@@ -60,7 +60,7 @@ func Open(cfg Config) (*Host, error) {
 	if err != nil {
 		return nil, fmt.Errorf("open replicas: %w", err)
 	}
-	ahead, err := savedAhead(cfg.Store)
+	ahead, err := loadTTLOffset(cfg.Store)
 	if err != nil {
 		return nil, fmt.Errorf("open replicas: %w", err)
 	}
@@ -70,39 +70,39 @@ func Open(cfg Config) (*Host, error) {
 		Self: cfg.Self, Incarnation: cfg.Incarnation, Net: cfg.Net, Local: h, CloseStamp: h.closeStamp, WhyUnserved: cfg.WhyUnserved,
 		Timeout: cfg.Timeout, TrustedWallClock: cfg.TrustedWallClock, Logger: cfg.Logger,
 	})
-	core := newLockedCore(&cfg, found, ahead, h.passOn)
-	h.copies = &copies{cfg: &cfg, core: core, router: h.Router, time: &clusterTime{&cfg, core, ahead}, found: found}
+	core := newLockedCore(&cfg, found, ahead, h.dispatch)
+	h.replicas = &replicas{cfg: &cfg, core: core, router: h.Router, ttlClock: &ttlClock{&cfg, core, ahead}, found: found}
 	h.start()
 	return h, nil
 }
 
 // start makes the other parts, and starts all goroutines.
 func (h *Host) start() {
-	expirer := &expirer{h.copies}
-	sweeper := &sweeper{copies: h.copies}
+	expirer := &expirer{h.replicas}
+	sweeper := &sweeper{replicas: h.replicas}
 
-	h.primary = &primary{h.copies, expirer, h.replies}
-	h.awaits = &awaits{primary: h.primary}
+	h.primary = &primary{h.replicas, expirer, h.replies}
+	h.keyWaits = &keyWaits{primary: h.primary}
 	h.listings = &listings{h.primary, semaphore.NewWeighted(int64(max(runtime.GOMAXPROCS(0)/2, 1)))}
-	h.backups = &backups{primary: h.primary, pacer: h.pacer, views: make(map[uint64]*openView)}
-	h.polls = &polls{primary: h.primary, waiting: make(map[string][]*pollWaiter), lengths: make(map[int]int)}
+	h.snapshots = &snapshots{primary: h.primary, pacer: h.pacer, views: make(map[uint64]*openView)}
+	h.changefeeds = &changefeeds{primary: h.primary, waiting: make(map[string][]*pollWaiter), prefixLengths: make(map[int]int)}
 
 	h.sender = &sender{h.core, h.cfg.Net, &h.totals, make(chan struct{}, 1)}
-	h.committer = newCommitter(h.copies, h.fail)
+	h.committer = newCommitter(h.replicas, h.fail)
 	h.changes = newQueue[[]partition.Change]()
 	h.drops = newQueue[[]replica.DroppedReplica]()
 	h.transfers = &transfers{
-		copies: h.copies, pacer: h.pacer, totals: &h.totals, open: make(map[uint64]*transfer),
+		replicas: h.replicas, pacer: h.pacer, totals: &h.totals, open: make(map[uint64]*transfer),
 		chunked: newQueue[replica.Job](), recovery: newQueue[replica.Job](),
 	}
-	h.arrivals = &arrivals{h.copies, h.cfg.Store.CompactionDebt, newQueue[arrivedChunk]()}
-	h.rescuer = &rescuer{copies: h.copies, jobs: newQueue[replica.Job]()}
+	h.admission = &chunkAdmission{h.replicas, h.cfg.Store.CompactionDebt, newQueue[receivedChunk]()}
+	h.rescuer = &rescuer{replicas: h.replicas, jobs: newQueue[replica.Job]()}
 
 	for _, run := range []func(context.Context){
 		h.sender.run, h.committer.run, h.proposeChanges, h.watchMap, h.pacer.run, h.rescuer.run, expirer.run,
-		h.transfers.runChunked, h.transfers.runRecovery, h.transfers.runRecovery, h.arrivals.run,
-		every(tickEvery, h.tick), every(forgetEvery, expirer.forgetEnds), every(sweepEvery, sweeper.sweep),
-		every(scrubEvery, h.scrub), every(boundEvery, h.boundLogs), h.logOwnHealth, h.logDrops,
+		h.transfers.runChunked, h.transfers.runRecovery, h.transfers.runRecovery, h.admission.run,
+		every(tickInterval, h.tick), every(pruneInterval, expirer.pruneIndex), every(sweepInterval, sweeper.sweep),
+		every(scrubInterval, h.scrub), every(logTrimInterval, h.trimCompactedLogs), h.logOwnHealth, h.logDrops,
 	} {
 		h.wg.Go(func() { run(h.ctx) })
 	}
@@ -112,25 +112,25 @@ func (h *Host) start() {
 // partition.ErrUnknown, all other waiting operations with partition.ErrUnavailable. The caller closes Store
 // afterwards, when Net is closed and every Get, Write and Keys has returned.
 func (h *Host) Close() error {
-	h.end("the node stops")
+	h.stop("the node stops")
 	h.wg.Wait()
-	return h.backups.close()
+	return h.snapshots.close()
 }
 
-// end makes the Host refuse all new input, and ends all operations that wait.
-func (h *Host) end(reason string) {
-	h.core.end(reason)
+// stop makes the Host refuse all new input, and ends all operations that wait.
+func (h *Host) stop(reason string) {
+	h.core.stop(reason)
 	h.cancel()
 }
 
 // fail ends the Host because the store cannot be trusted any more.
 func (h *Host) fail(err error) {
-	h.end(err.Error())
-	h.fatal.Do(func() { h.cfg.Fatal(err) })
+	h.stop(err.Error())
+	h.fatalOnce.Do(func() { h.cfg.Fatal(err) })
 }
 
-// tickEvery is how often the core learns the time.
-const tickEvery = 100 * time.Millisecond
+// tickInterval is how often the core learns the time.
+const tickInterval = 100 * time.Millisecond
 
 // tick tells all parts that time passes, and ends what has waited for too long.
 func (h *Host) tick(context.Context) {
@@ -140,16 +140,16 @@ func (h *Host) tick(context.Context) {
 		h.degraded.update(h.core.degradedLocked(now))
 	})
 	h.Tick()
-	h.core.endWaits(func(w *waiter) bool {
-		tried := time.Since(w.by.Start)
-		return tried >= h.cfg.Timeout || w.by.Client.Err() != nil || h.cfg.WhyUnserved(w.in, tried) != nil
+	h.core.abandonWaits(func(w *inflightOp) bool {
+		elapsed := time.Since(w.caller.Start)
+		return elapsed >= h.cfg.Timeout || w.caller.Client.Err() != nil || h.cfg.WhyUnserved(w.partition, elapsed) != nil
 	})
-	h.polls.endWatches()
-	if err := h.backups.closeIdle(viewIdle); err != nil {
+	h.changefeeds.unwatchIfIdle()
+	if err := h.snapshots.closeIdle(viewIdleTimeout); err != nil {
 		h.cfg.Logger.Error("cannot close a view", "error", err)
 	}
-	if h.committer.hangs() {
-		h.fail(errHangs)
+	if h.committer.isHung() {
+		h.fail(errDiskHung)
 	}
 }
 
@@ -158,14 +158,14 @@ func (h *Host) tick(context.Context) {
 // or with ctx's error. The Host still serves.
 func (h *Host) Withdraw(ctx context.Context) error {
 	h.core.do(func(core *replica.Node, now health.Instant) { core.Withdraw(now) })
-	var pause router.Backoff
+	var backoff router.Backoff
 	for {
 		done := false
 		running := h.core.do(func(core *replica.Node, now health.Instant) { done = core.Withdrawn(now) })
 		if done || !running {
 			return nil
 		}
-		if !pause.Wait(ctx, nil) {
+		if !backoff.Wait(ctx, nil) {
 			return context.Cause(ctx)
 		}
 	}
@@ -179,11 +179,11 @@ func (h *Host) SetFull(full bool) {
 
 // TimeAhead returns by how many microseconds the cluster's time is ahead of this machine's time of day, as
 // far as this node knows.
-func (h *Host) TimeAhead() int64 { return h.time.ahead() }
+func (h *Host) TimeAhead() int64 { return h.ttlClock.offset() }
 
-// passOn gives the core's output to the parts that do the work. Nothing here waits. It is called under the
+// dispatch gives the core's output to the parts that do the work. Nothing here waits. It is called under the
 // core's lock, so the queues have the core's order.
-func (h *Host) passOn(ready replica.Ready) {
+func (h *Host) dispatch(ready replica.Ready) {
 	// These are beacons and grants. A late one costs a lease, and sender.run may be busy with large values.
 	h.sender.send(ready.Control)
 	for _, job := range ready.Jobs {

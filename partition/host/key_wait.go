@@ -26,48 +26,48 @@ import (
 // deleted, and B is woken. B's write of the lock is committed a moment later. So C is not woken before B's
 // lock is deleted, too.
 
-// turnTime is how long the next writer in the queue waits if the writer that was woken does not write. Its
+// turnTimeout is how long the next writer in the queue waits if the writer that was woken does not write. Its
 // client may be gone.
-const turnTime = time.Second
+const turnTimeout = time.Second
 
-// awaits lets clients wait for keys of which this node is the primary.
-type awaits struct {
-	primary   *primary
-	lastPlace uint64 // the last place in a queue that was given to a keyWaiter; lockedCore.mu guards it
+// keyWaits lets clients wait for keys of which this node is the primary.
+type keyWaits struct {
+	primary      *primary
+	lastPosition uint64 // the last place in a queue that was given to a keyWaiter; lockedCore.mu guards it
 }
 
 // await waits on this node, the key's primary, until the key is in the state that w describes. Errors: the
 // error of the client's context; partition.ErrNotPrimary and ErrUnavailable.
-func (as *awaits) await(by rpc.Caller, at *router.Routes, w *partition.Wait) error {
-	p := at.PartitionOf(w.Key)
-	waiter := &keyWaiter{wait: w, told: make(chan error, 1)}
-	line, known, err := as.join(at, p, waiter)
+func (kw *keyWaits) await(caller rpc.Caller, routes *router.Routes, w *partition.Wait) error {
+	p := routes.PartitionOf(w.Key)
+	waiter := &keyWaiter{wait: w, woken: make(chan error, 1)}
+	pw, known, err := kw.join(routes, p, waiter)
 	if err != nil {
 		return err
 	}
-	defer as.leave(line, waiter)
+	defer kw.leave(pw, waiter)
 	if !known {
-		by.Start = time.Now() // the client may have waited elsewhere for hours
-		res, err := as.primary.read(by, at, w.Key, 0)
+		caller.Start = time.Now() // the client may have waited elsewhere for hours
+		res, err := kw.primary.read(caller, routes, w.Key, 0)
 		stamp := res.Record.Stamp
 		res.Close()
 		if err != nil {
 			return err
 		}
-		as.found(line, waiter, stamp)
+		kw.recordRead(pw, waiter, stamp)
 	}
 	select {
-	case err := <-waiter.told:
+	case err := <-waiter.woken:
 		return err
-	case <-by.Client.Done():
-		return by.Client.Err()
+	case <-caller.Client.Done():
+		return caller.Client.Err()
 	}
 }
 
-// keyWaiters are all waiters for keys of one partition, at its primary. The first waiter starts the watch of
+// partitionWaiters are all waiters for keys of one partition, at its primary. The first waiter starts the watch of
 // the partition, which goes on until the term is over. It costs one look-up for each write. lockedCore.mu
 // guards it.
-type keyWaiters struct {
+type partitionWaiters struct {
 	core *lockedCore
 	keys map[string]*awaitedKey
 }
@@ -82,70 +82,70 @@ type awaitedKey struct {
 
 // keyWaiter is one waiter.
 type keyWaiter struct {
-	wait *partition.Wait
-	told chan error // has room for one result, so the sender never waits
+	wait  *partition.Wait
+	woken chan error // has room for one result, so the sender never waits
 }
 
 // join puts w into the queue for its key. known: the key's state is known, so it need not be read.
-func (as *awaits) join(at *router.Routes, p partition.ID, w *keyWaiter) (line *keyWaiters, known bool, err error) {
-	core := as.primary.core
+func (kw *keyWaits) join(routes *router.Routes, p partition.ID, w *keyWaiter) (pw *partitionWaiters, known bool, err error) {
+	core := kw.primary.core
 	core.mu.Lock()
 	defer core.mu.Unlock()
-	if line = core.watched.keyWaiters(p); line == nil {
-		line = &keyWaiters{core: core, keys: make(map[string]*awaitedKey)}
-		if err := core.watchLocked(p, at.Table[p].Term, line); err != nil {
+	if pw = core.watched.keyWaiters(p); pw == nil {
+		pw = &partitionWaiters{core: core, keys: make(map[string]*awaitedKey)}
+		if err := core.watchLocked(p, routes.Table[p].Term, pw); err != nil {
 			return nil, false, err
 		}
 	}
-	k := line.keys[string(w.wait.Key)]
+	k := pw.keys[string(w.wait.Key)]
 	if k == nil {
 		k = &awaitedKey{}
-		line.keys[string(w.wait.Key)] = k
+		pw.keys[string(w.wait.Key)] = k
 	}
 	if w.wait.Place == 0 {
-		as.lastPlace++
-		w.wait.Place = as.lastPlace
+		kw.lastPosition++
+		w.wait.Place = kw.lastPosition
 	}
-	turn, _ := slices.BinarySearchFunc(k.waiters, w.wait.Place, func(other *keyWaiter, place uint64) int {
-		return cmp.Compare(other.wait.Place, place)
+	i, _ := slices.BinarySearchFunc(k.waiters, w.wait.Place, func(other *keyWaiter, position uint64) int {
+		return cmp.Compare(other.wait.Place, position)
 	})
-	k.waiters = slices.Insert(k.waiters, turn, w)
+	k.waiters = slices.Insert(k.waiters, i, w)
 	if k.known {
-		line.tell(k)
+		pw.wake(k)
 	}
-	return line, k.known, nil
+	return pw, k.known, nil
 }
 
 // leave takes w out of the queue again. await calls it at its end, also when the client has hung up.
-func (as *awaits) leave(line *keyWaiters, w *keyWaiter) {
-	line.core.mu.Lock()
-	defer line.core.mu.Unlock()
-	if k := line.keys[string(w.wait.Key)]; k != nil {
-		if at := slices.Index(k.waiters, w); at >= 0 {
-			k.waiters = slices.Delete(k.waiters, at, at+1)
+func (kw *keyWaits) leave(pw *partitionWaiters, w *keyWaiter) {
+	pw.core.mu.Lock()
+	defer pw.core.mu.Unlock()
+	if k := pw.keys[string(w.wait.Key)]; k != nil {
+		if i := slices.Index(k.waiters, w); i >= 0 {
+			k.waiters = slices.Delete(k.waiters, i, i+1)
 		}
-		line.forgetUnawaited(string(w.wait.Key))
+		pw.deleteIfUnused(string(w.wait.Key))
 	}
 }
 
-// found notes the state that w has read of its key after it joined the queue. A write that was committed
+// recordRead notes the state that w has read of its key after it joined the queue. A write that was committed
 // since then is newer. It may have ended w's wait, and others may have joined the queue by now. For them the
 // reading is too old.
-func (as *awaits) found(line *keyWaiters, w *keyWaiter, stamp partition.Stamp) {
-	line.core.mu.Lock()
-	defer line.core.mu.Unlock()
-	if k := line.keys[string(w.wait.Key)]; k != nil && !k.known && slices.Contains(k.waiters, w) {
+func (kw *keyWaits) recordRead(pw *partitionWaiters, w *keyWaiter, stamp partition.Stamp) {
+	pw.core.mu.Lock()
+	defer pw.core.mu.Unlock()
+	if k := pw.keys[string(w.wait.Key)]; k != nil && !k.known && slices.Contains(k.waiters, w) {
 		k.known, k.stamp = true, stamp
-		line.tell(k)
+		pw.wake(k)
 	}
 }
 
-// keyWaiters returns the waiters for keys of a partition; nil: there are none.
-func (ws watched) keyWaiters(p partition.ID) *keyWaiters {
+// partitionWaiters returns the waiters for keys of a partition; nil: there are none.
+func (ws watched) keyWaiters(p partition.ID) *partitionWaiters {
 	if t := ws[p]; t != nil {
 		for _, w := range t.watchers {
-			if line, ok := w.(*keyWaiters); ok {
-				return line
+			if pw, ok := w.(*partitionWaiters); ok {
+				return pw
 			}
 		}
 	}
@@ -153,9 +153,9 @@ func (ws watched) keyWaiters(p partition.ID) *keyWaiters {
 }
 
 // committed implements watcher.
-func (line *keyWaiters) committed(c replica.CommittedEntry) {
+func (pw *partitionWaiters) committed(c replica.CommittedEntry) {
 	e := c.Entry
-	k := line.keys[string(e.Key)]
+	k := pw.keys[string(e.Key)]
 	if k == nil {
 		return
 	}
@@ -169,47 +169,47 @@ func (line *keyWaiters) committed(c replica.CommittedEntry) {
 	k.known, k.stamp = true, stamp
 	k.endTurn()
 	if !replica.Failpoint(replica.WakeNobody) {
-		line.tell(k)
+		pw.wake(k)
 	}
-	line.forgetUnawaited(string(e.Key))
+	pw.deleteIfUnused(string(e.Key))
 }
 
-// ended implements watcher. All waiters then ask the next primary.
-func (line *keyWaiters) ended() {
-	for _, k := range line.keys {
+// termEnded implements watcher. All waiters then ask the next primary.
+func (pw *partitionWaiters) termEnded() {
+	for _, k := range pw.keys {
 		k.endTurn()
 		for _, w := range k.waiters {
-			w.told <- fmt.Errorf("%w any more", partition.ErrNotPrimary)
+			w.woken <- fmt.Errorf("%w any more", partition.ErrNotPrimary)
 		}
 	}
-	clear(line.keys)
+	clear(pw.keys)
 }
 
-// tell wakes the waiters for the state that the key has: all that want to read, and the first one that wants
+// wake wakes the waiters for the state that the key has: all that want to read, and the first one that wants
 // to write, unless another writer has its turn.
-func (line *keyWaiters) tell(k *awaitedKey) {
+func (pw *partitionWaiters) wake(k *awaitedKey) {
 	k.waiters = slices.DeleteFunc(k.waiters, func(w *keyWaiter) bool {
 		if !w.wait.Holds(k.stamp) || w.wait.Writes && k.turn != nil {
 			return false
 		}
 		if w.wait.Writes {
-			line.beginTurn(k, string(w.wait.Key))
+			pw.startTurn(k, string(w.wait.Key))
 		}
-		w.told <- nil
+		w.woken <- nil
 		return true
 	})
 }
 
-// beginTurn starts the turn of a writer, which lasts for turnTime.
-func (line *keyWaiters) beginTurn(k *awaitedKey, key string) {
+// startTurn starts the turn of a writer, which lasts for turnTimeout.
+func (pw *partitionWaiters) startTurn(k *awaitedKey, key string) {
 	var turn *time.Timer
-	turn = time.AfterFunc(turnTime, func() {
-		line.core.mu.Lock()
-		defer line.core.mu.Unlock()
+	turn = time.AfterFunc(turnTimeout, func() {
+		pw.core.mu.Lock()
+		defer pw.core.mu.Unlock()
 		if k.turn == turn {
 			k.turn = nil
-			line.tell(k)
-			line.forgetUnawaited(key)
+			pw.wake(k)
+			pw.deleteIfUnused(key)
 		}
 	})
 	k.turn = turn
@@ -222,10 +222,10 @@ func (k *awaitedKey) endTurn() {
 	}
 }
 
-// forgetUnawaited forgets a key without waiters. While a writer has its turn the key stays, for waiters that
+// deleteIfUnused forgets a key without waiters. While a writer has its turn the key stays, for waiters that
 // come later.
-func (line *keyWaiters) forgetUnawaited(key string) {
-	if k := line.keys[key]; k != nil && len(k.waiters) == 0 && k.turn == nil {
-		delete(line.keys, key)
+func (pw *partitionWaiters) deleteIfUnused(key string) {
+	if k := pw.keys[key]; k != nil && len(k.waiters) == 0 && k.turn == nil {
+		delete(pw.keys, key)
 	}
 }

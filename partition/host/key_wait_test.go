@@ -80,10 +80,10 @@ func TestWhoeverWaitsForALockWithATTLGetsItWhenThatIsOver(t *testing.T) {
 		for i := range 10 {
 			key, ttl := fmt.Sprint("lock", i), 5*time.Second+time.Duration(i)*70*time.Millisecond
 			w.putFor(1, key, "a", ttl)
-			begun := time.Now()
+			start := time.Now()
 			free := w.await(t.Context(), 2, partition.Wait{Key: []byte(key), Absent: true, Writes: true})
 			expectSoon(t, "the end of the lock", free, ttl+late)
-			if took := time.Since(begun); took < ttl-late {
+			if took := time.Since(start); took < ttl-late {
 				t.Errorf("the lock was given away after %v", took)
 			}
 		}
@@ -131,13 +131,13 @@ func TestWritersAreToldOneAfterTheOther(t *testing.T) {
 				leave()
 			}
 		}
-		begun := time.Now()
+		start := time.Now()
 		w.del(2, "lock")
 		clients.Wait()
 		if want := []int{0, 1, 2, 4, 6, 7, 8, 9}; !slices.Equal(order, want) {
 			t.Errorf("the lock went to %v, want %v", order, want)
 		}
-		if took := time.Since(begun); took > 3*time.Second {
+		if took := time.Since(start); took > 3*time.Second {
 			t.Errorf("that took %v", took)
 		}
 	})
@@ -206,9 +206,9 @@ func TestWhoeverWaitsIsNotMisledByAnOldReading(t *testing.T) {
 		defer w.close()
 		old := w.write(1, partition.Op{Kind: partition.OpPut, Key: []byte("key"), Value: []byte("old")}).Stamp
 		h := w.node(1).Host
-		join := func(wait partition.Wait) (*keyWaiters, *keyWaiter) {
-			waiter := &keyWaiter{wait: &wait, told: make(chan error, 1)}
-			line, known, err := h.awaits.join(h.Routes(), 0, waiter)
+		join := func(wait partition.Wait) (*partitionWaiters, *keyWaiter) {
+			waiter := &keyWaiter{wait: &wait, woken: make(chan error, 1)}
+			line, known, err := h.keyWaits.join(h.Routes(), 0, waiter)
 			if err != nil || known {
 				t.Fatalf("known %t, %v", known, err)
 			}
@@ -218,7 +218,7 @@ func TestWhoeverWaitsIsNotMisledByAnOldReading(t *testing.T) {
 		// It reads the old version here.
 		w.put(1, "key", "new")
 		join(partition.Wait{Key: []byte("key"), Absent: true})
-		h.awaits.found(line, slow, old)
+		h.keyWaits.recordRead(line, slow, old)
 		changed := w.await(t.Context(), 1, partition.Wait{Key: []byte("key"), Not: []partition.Stamp{old}})
 		expectSoon(t, "a change that was there before", changed, time.Second)
 	})

@@ -14,38 +14,38 @@ import (
 // of day jumps ahead, the leases are given up. After an ordinary correction of the time, that costs one message
 // to each other node.
 type leaseClock struct {
-	clock func() health.Instant // Config.MonotonicClock
-	wall  func() time.Time      // Config.RawWallClock
-	ahead atomic.Int64          // ns: the time of day less the clock, at the last reading
-	stops atomic.Int64          // how often the clock seemed to have stood still
+	monotonic  func() health.Instant // Config.MonotonicClock
+	rawWall    func() time.Time      // Config.RawWallClock
+	wallOffset atomic.Int64          // ns: the time of day less the clock, at the last reading
+	stalls     atomic.Int64          // how often the clock seemed to have stood still
 }
 
-// stopped is by how much the time of day must jump ahead. The leases of Config end 0.4 s before the promises
+// clockStallThreshold is by how much the time of day must jump ahead. The leases of Config end 0.4 s before the promises
 // that stand behind them.
-const stopped = 100 * time.Millisecond
+const clockStallThreshold = 100 * time.Millisecond
 
 func newLeaseClock(cfg *Config) *leaseClock {
-	c := &leaseClock{clock: func() health.Instant { return health.Instant(cfg.MonotonicClock()) }, wall: cfg.RawWallClock}
-	c.ahead.Store(c.wall().UnixNano() - int64(c.clock()))
+	c := &leaseClock{monotonic: func() health.Instant { return health.Instant(cfg.MonotonicClock()) }, rawWall: cfg.RawWallClock}
+	c.wallOffset.Store(c.rawWall().UnixNano() - int64(c.monotonic()))
 	return c
 }
 
 // read returns the time by the clock.
 func (c *leaseClock) read() health.Instant {
-	before := c.ahead.Load()
-	now := c.clock()
-	ahead := c.wall().UnixNano() - int64(now)
-	if time.Duration(ahead-before) >= stopped {
+	before := c.wallOffset.Load()
+	now := c.monotonic()
+	offset := c.rawWall().UnixNano() - int64(now)
+	if time.Duration(offset-before) >= clockStallThreshold {
 		// Perhaps only this goroutine did not run between the two readings.
-		now = c.clock()
-		ahead = min(ahead, c.wall().UnixNano()-int64(now))
+		now = c.monotonic()
+		offset = min(offset, c.rawWall().UnixNano()-int64(now))
 	}
-	jump := time.Duration(ahead - before)
-	if jump >= stopped {
-		c.stops.Add(1) // first, so that no reader misses it
+	jump := time.Duration(offset - before)
+	if jump >= clockStallThreshold {
+		c.stalls.Add(1) // first, so that no reader misses it
 	}
 	if jump.Abs() >= time.Millisecond { // goroutines that only read do not disturb each other
-		c.ahead.CompareAndSwap(before, ahead)
+		c.wallOffset.CompareAndSwap(before, offset)
 	}
 	return now
 }

@@ -16,13 +16,13 @@ import (
 // does. The node must not answer with what it knew before.
 func TestAPausedPrimaryAnswersNothingOld(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		began := time.Now()
+		start := time.Now()
 		var stopped, behind atomic.Int64 // since when the clock of node 1 stands still, and for how long it did before
 		clock := func() time.Duration {
 			if since := stopped.Load(); since != 0 {
 				return time.Duration(since)
 			}
-			return time.Since(began) + time.Hour - time.Duration(behind.Load())
+			return time.Since(start) + time.Hour - time.Duration(behind.Load())
 		}
 		w := &world{t: t, shared: newSharedMap(16, 3, 1, 2, 3), net: newNetwork(7), nodes: make(map[id]*node)}
 		defer w.close()
@@ -30,10 +30,10 @@ func TestAPausedPrimaryAnswersNothingOld(t *testing.T) {
 			if c.Self == 1 {
 				c.MonotonicClock = clock
 				// The node does not believe its machine's clock, so it goes by the one that stands still.
-				c.TrustedWallClock = func() time.Time { return began.Add(clock() - time.Hour) }
+				c.TrustedWallClock = func() time.Time { return start.Add(clock() - time.Hour) }
 				c.RawWallClock = func() time.Time {
 					if stopped.Load() != 0 {
-						return began.Add(clock() - time.Hour)
+						return start.Add(clock() - time.Hour)
 					}
 					return time.Now()
 				}
@@ -57,7 +57,7 @@ func TestAPausedPrimaryAnswersNothingOld(t *testing.T) {
 		w.isolate(1, true)
 		time.Sleep(5 * time.Second)
 		w.put(2, key, "new")
-		behind.Store(int64(time.Since(began) + time.Hour - clock()))
+		behind.Store(int64(time.Since(start) + time.Hour - clock()))
 		stopped.Store(0)
 
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)

@@ -20,19 +20,19 @@ import (
 const (
 	// A partition is read a few keys at a time, since a page may need only one key of each partition. This is
 	// the limit for one reading. No view of the store stays open while the caller is slow.
-	readKeys = 256
+	maxKeysPerRead = 256
 	// maxReadAhead limits how many keys of all partitions together may wait for their place in a page.
 	maxReadAhead = 32 << 10
-	// maxLookedAt limits how many keys a primary looks at for one page. It looks at more keys than it lists
-	// if keys have a common prefix, or were deleted. Each reading counts as seekKeys more.
-	maxLookedAt, seekKeys = 128 << 10, 8
-	// pageTime is the time after which a primary ends a page. A page takes so long only if it must wait for
+	// maxPageScanned limits how many keys a primary looks at for one page. It looks at more keys than it lists
+	// if keys have a common prefix, or were deleted. Each reading counts as seekCost more.
+	maxPageScanned, seekCost = 128 << 10, 8
+	// pageTimeout is the time after which a primary ends a page. A page takes so long only if it must wait for
 	// writes, for example for the deletes of thousands of values that expire at once.
-	pageTime = time.Second
+	pageTimeout = time.Second
 )
 
-// errPageEnds ends a page before the next keys would have to be read.
-var errPageEnds = errors.New("the page ends here")
+// errPageLimit ends a page before the next keys would have to be read.
+var errPageLimit = errors.New("the page ends here")
 
 // listings makes pages of keys.
 //
@@ -41,36 +41,36 @@ var errPageEnds = errors.New("the page ends here")
 // listings for each of them.
 type listings struct {
 	primary *primary
-	working *semaphore.Weighted // one for each listing that may work
+	workers *semaphore.Weighted // one for each listing that may work
 }
 
-// answer makes a page of partitions for which this node is primary. If one of them stops being served in the
+// list makes a page of partitions for which this node is primary. If one of them stops being served in the
 // middle, the page ends where that partition ends.
-func (ls *listings) answer(by rpc.Caller, at *router.Routes, q *rpc.List) error {
-	l := &q.Listing
-	if err := at.CheckPartitions(l.Partitions...); err != nil {
+func (ls *listings) list(caller rpc.Caller, routes *router.Routes, req *rpc.List) error {
+	l := &req.Listing
+	if err := routes.CheckPartitions(l.Partitions...); err != nil {
 		return err
 	}
-	ctx, cancel := by.WithTimeout(ls.primary.cfg.Timeout)
+	ctx, cancel := caller.WithTimeout(ls.primary.cfg.Timeout)
 	defer cancel()
-	if ls.working.Acquire(ctx, 1) != nil {
+	if ls.workers.Acquire(ctx, 1) != nil {
 		return fmt.Errorf("%w: too many listings", partition.ErrUnavailable)
 	}
-	defer ls.working.Release(1)
+	defer ls.workers.Release(1)
 	expected := l.Bytes / merge.ItemBytes // keys in the page
 	if l.Limit > 0 {
 		expected = min(expected, l.Limit)
 	}
-	most := max(2, min(readKeys, maxReadAhead/len(l.Partitions)))
+	most := max(2, min(maxKeysPerRead, maxReadAhead/len(l.Partitions)))
 	first := min(most, 1+3*expected/2/len(l.Partitions))
-	streams, readings := make([]merge.Stream, len(l.Partitions)), make([]reading, len(l.Partitions))
-	var ended [][]byte
+	streams, reads := make([]merge.Stream, len(l.Partitions)), make([]rangeRead, len(l.Partitions))
+	var expired [][]byte
 	for i, p := range l.Partitions {
 		streams[i] = merge.Stream{Partition: p, After: l.After, ReadAhead: first}
-		readings[i] = ls.readKeys(l, &streams[i])
-		ended = append(ended, readings[i].ended...)
+		reads[i] = ls.readKeys(l, &streams[i])
+		expired = append(expired, reads[i].expired...)
 	}
-	if err := ls.primary.expirer.removeAll(ctx, ended); err != nil {
+	if err := ls.primary.expirer.removeAll(ctx, expired); err != nil {
 		return err
 	}
 	var served []*merge.Stream
@@ -78,38 +78,38 @@ func (ls *listings) answer(by rpc.Caller, at *router.Routes, q *rpc.List) error 
 	// cost.
 	now := ls.primary.core.clock()
 	for i, p := range l.Partitions {
-		if err := ls.confirm(by, at, l, &streams[i], readings[i], now); err != nil {
-			q.Refused, q.RefusedErr = append(q.Refused, p), err
+		if err := ls.confirm(caller, routes, l, &streams[i], reads[i], now); err != nil {
+			req.Refused, req.RefusedErr = append(req.Refused, p), err
 			continue
 		}
 		served = append(served, &streams[i])
 	}
 	// Only from here, or a page whose first keys come from a slow disk would end after one of them.
-	lookedAt, begun := 0, time.Now()
-	readOn := func(from *merge.Stream) error {
-		if lookedAt >= maxLookedAt || time.Since(begun) >= pageTime {
-			return errPageEnds
+	scanned, start := 0, time.Now()
+	readMore := func(from *merge.Stream) error {
+		if scanned >= maxPageScanned || time.Since(start) >= pageTimeout {
+			return errPageLimit
 		}
 		from.ReadAhead = min(2*from.ReadAhead, most)
-		records, err := ls.readPartition(by, at, l, from)
-		lookedAt += seekKeys + records
+		records, err := ls.readPartition(caller, routes, l, from)
+		scanned += seekCost + records
 		return err
 	}
-	q.Page = merge.Page(l, served, readOn, func(item *partition.Listed) bool { return ls.readListed(by, at, item) })
+	req.Page = merge.Page(l, served, readMore, func(item *partition.Listed) bool { return ls.readListed(caller, routes, item) })
 	return nil
 }
 
-// Values of at most smallListed bytes are read together with their keys. Larger ones are read only when they
-// are taken for the page, because many partitions are read ahead. Values above largestListed are not read at
+// Values of at most maxEagerValue bytes are read together with their keys. Larger ones are read only when they
+// are taken for the page, because many partitions are read ahead. Values above maxListedValue are not read at
 // all.
-const smallListed, largestListed = 4 << 10, 64 << 10
+const maxEagerValue, maxListedValue = 4 << 10, 64 << 10
 
-// valuesAhead returns the size up to which a value is read together with its key; -1: the caller wants no
+// eagerValueLimit returns the size up to which a value is read together with its key; -1: the caller wants no
 // values. If a partition's share of the page has room for only a few values, it is cheaper to read just those
 // that are taken.
-func valuesAhead(l *partition.Listing) int {
+func eagerValueLimit(l *partition.Listing) int {
 	if l.Values {
-		return min(smallListed, l.Bytes/len(l.Partitions)/4)
+		return min(maxEagerValue, l.Bytes/len(l.Partitions)/4)
 	}
 	return -1
 }
@@ -130,13 +130,13 @@ func listedOf(key []byte, rec partition.Record, ttl time.Duration, most int) par
 }
 
 // readListed reads a value that was left out, unless it is too large. False: the key was deleted meanwhile.
-func (ls *listings) readListed(by rpc.Caller, at *router.Routes, item *partition.Listed) bool {
-	res, err := ls.primary.read(by, at, item.Key, largestListed)
+func (ls *listings) readListed(caller rpc.Caller, routes *router.Routes, item *partition.Listed) bool {
+	res, err := ls.primary.read(caller, routes, item.Key, maxListedValue)
 	if err != nil {
 		return true
 	}
 	defer res.Close()
-	*item = listedOf(item.Key, res.Record, res.TTL, largestListed)
+	*item = listedOf(item.Key, res.Record, res.TTL, maxListedValue)
 	return res.Found
 }
 
@@ -144,42 +144,42 @@ func (ls *listings) readListed(by rpc.Caller, at *router.Routes, item *partition
 // partition is not read to its end. It returns how many records it has looked at.
 //
 // It reads the store first. Then the core says whether the result may be answered, as for a read of one key.
-func (ls *listings) readPartition(by rpc.Caller, at *router.Routes, l *partition.Listing, s *merge.Stream) (records int, err error) {
+func (ls *listings) readPartition(caller rpc.Caller, routes *router.Routes, l *partition.Listing, s *merge.Stream) (records int, err error) {
 	read := ls.readKeys(l, s)
-	if err := ls.primary.expirer.removeAll(by.Client, read.ended); err != nil {
+	if err := ls.primary.expirer.removeAll(caller.Client, read.expired); err != nil {
 		return 0, err
 	}
-	return read.records, ls.confirm(by, at, l, s, read, ls.primary.core.clock())
+	return read.records, ls.confirm(caller, routes, l, s, read, ls.primary.core.clock())
 }
 
-// reading is what was read of a partition, before the core has said that it may be shown.
-type reading struct {
-	items   []partition.Listed
-	ended   [][]byte // keys in items whose value has expired, so it may be gone
-	from    []byte   // the first key that the reading covers
-	last    []byte   // the last one; nil: there are no more
-	none    bool     // no key can follow
-	records int      // how many were looked at
-	err     error
+// rangeRead is what was read of a partition, before the core has said that it may be shown.
+type rangeRead struct {
+	items     []partition.Listed
+	expired   [][]byte // keys in items whose value has expired, so it may be gone
+	from      []byte   // the first key that the reading covers
+	last      []byte   // the last one; nil: there are no more
+	exhausted bool     // no key can follow
+	records   int      // how many were looked at
+	err       error
 }
 
 // confirm puts a reading into the stream when it is sure that it may be shown. The store was read before now.
-func (ls *listings) confirm(by rpc.Caller, at *router.Routes, l *partition.Listing, s *merge.Stream, read reading, now health.Instant) error {
-	if read.none {
+func (ls *listings) confirm(caller rpc.Caller, routes *router.Routes, l *partition.Listing, s *merge.Stream, read rangeRead, now health.Instant) error {
+	if read.exhausted {
 		s.Items, s.Done = nil, true
 		return nil
 	}
 	if read.err != nil {
 		return fmt.Errorf("%w: %v", partition.ErrUnavailable, read.err)
 	}
-	pending, err := ls.primary.core.pending(at, s.Partition, read.from, read.last, now)
+	pending, err := ls.primary.core.pending(routes, s.Partition, read.from, read.last, now)
 	if err != nil {
 		return err
 	}
 	items := read.items
-	for _, key := range append(pending, read.ended...) {
+	for _, key := range append(pending, read.expired...) {
 		if bytes.HasPrefix(key, l.Prefix) {
-			if items, err = ls.applyPending(by, at, l, items, key); err != nil {
+			if items, err = ls.applyPending(caller, routes, l, items, key); err != nil {
 				return err
 			}
 		}
@@ -188,27 +188,27 @@ func (ls *listings) confirm(by rpc.Caller, at *router.Routes, l *partition.Listi
 	return nil
 }
 
-// readKeys reads the next keys that have a value in this node's copy.
-func (ls *listings) readKeys(l *partition.Listing, s *merge.Stream) reading {
+// maxKeysPerRead reads the next keys that have a value in this node's copy.
+func (ls *listings) readKeys(l *partition.Listing, s *merge.Stream) rangeRead {
 	slot := ls.primary.slot(s.Partition)
 	from, ok := l.Start(s.After)
 	if slot == 0 || !ok {
-		return reading{from: from, none: !ok}
+		return rangeRead{from: from, exhausted: !ok}
 	}
-	read, maxValue, room := reading{from: from}, valuesAhead(l), l.Bytes/len(l.Partitions)
+	read, maxValue, budget := rangeRead{from: from}, eagerValueLimit(l), l.Bytes/len(l.Partitions)
 	var folder []byte // the common prefix of the last key
 	take := func(r cachedRecord) (more bool) {
 		read.records, read.last = read.records+1, r.key
 		if !r.Tombstone {
 			res := partition.Result{Record: r.Record}
-			if err := ls.primary.time.setTTL(&res); errors.Is(err, replica.ErrExpired) {
-				read.ended = append(read.ended, r.key)
+			if err := ls.primary.ttlClock.setTTL(&res); errors.Is(err, replica.ErrExpired) {
+				read.expired = append(read.expired, r.key)
 			} else if read.err = err; err != nil {
 				return false
 			}
 			read.items = append(read.items, listedOf(r.key, r.Record, res.TTL, maxValue))
-			if room -= len(r.key); l.Values {
-				room -= len(r.Value) + r.LeftOut
+			if budget -= len(r.key); l.Values {
+				budget -= len(r.Value) + r.LeftOut
 			}
 			// The merge drops the rest of a folder, and goes on behind it.
 			if folder != nil && bytes.HasPrefix(r.key, folder) {
@@ -216,13 +216,13 @@ func (ls *listings) readKeys(l *partition.Listing, s *merge.Stream) reading {
 			}
 			folder = l.CommonPrefix(r.key)
 		}
-		return read.records < s.ReadAhead && room >= 0
+		return read.records < s.ReadAhead && budget >= 0
 	}
 	done, err := ls.primary.states[s.Partition].readAhead.read(&scan{
 		keyRange: keyRange{from, l.End()}, store: ls.primary.cfg.Store, slot: slot, partitions: len(ls.primary.states),
 		maxValue: max(maxValue, 0), take: take,
 	})
-	ls.primary.retire(s.Partition, slot, err)
+	ls.primary.reportDamage(s.Partition, slot, err)
 	if read.err = errors.Join(read.err, err); done {
 		read.last = nil
 	}
@@ -232,9 +232,9 @@ func (ls *listings) readKeys(l *partition.Listing, s *merge.Stream) reading {
 // applyPending waits until the open write of a key is committed, and returns the items with its result. The
 // write may put a key that was not there before, or delete one that is still there until then.
 func (ls *listings) applyPending(
-	by rpc.Caller, at *router.Routes, l *partition.Listing, items []partition.Listed, key []byte,
+	caller rpc.Caller, routes *router.Routes, l *partition.Listing, items []partition.Listed, key []byte,
 ) ([]partition.Listed, error) {
-	res, err := ls.primary.read(by, at, key, smallListed)
+	res, err := ls.primary.read(caller, routes, key, maxEagerValue)
 	if err != nil {
 		return nil, err
 	}
@@ -246,7 +246,7 @@ func (ls *listings) applyPending(
 		if !listed {
 			items = slices.Insert(items, i, partition.Listed{})
 		}
-		items[i] = listedOf(key, res.Record, res.TTL, valuesAhead(l))
+		items[i] = listedOf(key, res.Record, res.TTL, eagerValueLimit(l))
 	}
 	return items, res.Close()
 }

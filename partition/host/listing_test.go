@@ -111,7 +111,7 @@ func TestLargeValuesAreLeftOutOfAPage(t *testing.T) {
 		defer w.close()
 		w.shared.place(func(p int) []id { return []id{id(1 + p%2)} })
 		w.waitUntilPlaced(10 * time.Second)
-		sizes := map[string]int{"empty": 0, "small": 100, "middle": smallListed + 1, "large": largestListed + 1}
+		sizes := map[string]int{"empty": 0, "small": 100, "middle": maxEagerValue + 1, "large": maxListedValue + 1}
 		for key, size := range sizes {
 			w.put(1, key, strings.Repeat("v", size))
 		}
@@ -121,7 +121,7 @@ func TestLargeValuesAreLeftOutOfAPage(t *testing.T) {
 		}
 		for _, item := range page.Items {
 			size := sizes[string(item.Key)]
-			if item.LeftOut != (size > largestListed) || !item.LeftOut && len(item.Record.Value) != size {
+			if item.LeftOut != (size > maxListedValue) || !item.LeftOut && len(item.Record.Value) != size {
 				t.Errorf("%s: got %d bytes, left out: %t; want %d", item.Key, len(item.Record.Value), item.LeftOut, size)
 			}
 		}
@@ -215,9 +215,9 @@ func TestListingsThatHaveToWaitHoldUpNoOthers(t *testing.T) {
 			})
 		}
 		time.Sleep(time.Second)
-		begun := time.Now()
+		start := time.Now()
 		page, err := w.node(1).List(t.Context(), partition.Listing{Prefix: []byte("user"), Bytes: 1000})
-		if took := time.Since(begun); err != nil || len(page.Items) != 1 || took > time.Second {
+		if took := time.Since(start); err != nil || len(page.Items) != 1 || took > time.Second {
 			t.Errorf("after %v: %d keys, %v", took, len(page.Items), err)
 		}
 		waiting.Wait()

@@ -9,8 +9,8 @@ import (
 	"pipelinedht/partition/router"
 )
 
-// rescueParallel is how many records of a rescue are written at the same time.
-const rescueParallel = 16
+// rescueConcurrency is how many records of a rescue are written at the same time.
+const rescueConcurrency = 16
 
 // rescuer writes records again that only this node's copies have, because the data directory of another node
 // went back to an earlier time: see "Time that goes backwards" in package replica. It reads a copy like a
@@ -18,13 +18,13 @@ const rescueParallel = 16
 // Until it is done the copy does not change. So after a crash the next start begins again, and records that
 // are already there change nothing.
 type rescuer struct {
-	*copies
+	*replicas
 	jobs *queue[replica.Job] // one for each copy
 
 	// Since the last report to the operator:
 	partitions int
 	keys       atomic.Int64
-	older      atomic.Int64 // keys for which the cluster has a later write, which stays
+	superseded atomic.Int64 // keys for which the cluster has a later write, which stays
 }
 
 // run rescues one copy after the other, and reports to the operator.
@@ -45,7 +45,7 @@ func (r *rescuer) run(ctx context.Context) {
 		r.core.jobDone(job, replica.JobResult{})
 		if r.jobs.len() == 0 {
 			r.cfg.Logger.Warn("the lost writes are back", "partitions", r.partitions, "keys", r.keys.Swap(0),
-				"of_these_written_later", r.older.Swap(0))
+				"of_these_written_later", r.superseded.Swap(0))
 			r.partitions = 0
 		}
 	}
@@ -55,15 +55,15 @@ func (r *rescuer) run(ctx context.Context) {
 func (r *rescuer) rescue(ctx context.Context, job *replica.Job) error {
 	t := &transfer{job: *job}
 	defer t.view.Close() // the view was only read
-	var pause router.Backoff
-	now, err := r.time.now()
-	for ; err != nil; now, err = r.time.now() {
-		if !pause.Wait(ctx, nil) {
+	var backoff router.Backoff
+	now, err := r.ttlClock.now()
+	for ; err != nil; now, err = r.ttlClock.now() {
+		if !backoff.Wait(ctx, nil) {
 			return err
 		}
 	}
 	for last := false; !last; {
-		chunk, err := t.next(r.copies, chunkBytes)
+		chunk, err := t.next(r.replicas, chunkBytes)
 		if err != nil {
 			return err
 		}
@@ -76,7 +76,7 @@ func (r *rescuer) rescue(ctx context.Context, job *replica.Job) error {
 				ops = append(ops, partition.ImportOf(s.Key, &s.Record, now))
 			}
 		}
-		if err := forAll(ctx, rescueParallel, ops, r.write); err != nil {
+		if err := forEachParallel(ctx, rescueConcurrency, ops, r.write); err != nil {
 			return err
 		}
 		last = chunk.Last
@@ -100,16 +100,16 @@ func deletesOf(records []partition.LogRecord) (ops []partition.Op) {
 
 // write carries out an operation, and repeats it until its outcome is known. It ends early only if ctx ends.
 func (r *rescuer) write(ctx context.Context, op partition.Op) error {
-	var pause router.Backoff
+	var backoff router.Backoff
 	out, _, err := r.router.Write(ctx, op)
 	for ; err != nil; out, _, err = r.router.Write(ctx, op) {
-		if !pause.Wait(ctx, nil) {
+		if !backoff.Wait(ctx, nil) {
 			return ctx.Err()
 		}
 	}
 	r.keys.Add(1)
 	if out.Failed {
-		r.older.Add(1)
+		r.superseded.Add(1)
 	}
 	return nil
 }

@@ -32,7 +32,7 @@ type pacer struct {
 }
 
 const (
-	paceEvery = 100 * time.Millisecond
+	paceInterval = 100 * time.Millisecond
 	// minBackgroundRate is the lowest adaptive rate, in bytes a second.
 	minBackgroundRate = 1 << 20
 	// catchUpFactor is how many bytes transfers may send for each byte that is written, however clients suffer.
@@ -81,13 +81,13 @@ func (p *pacer) wait(ctx context.Context) { p.waitFor(ctx, false) }
 // waitToCatchUp is wait for a transfer.
 func (p *pacer) waitToCatchUp(ctx context.Context) { p.waitFor(ctx, true) }
 
-func (p *pacer) waitFor(ctx context.Context, catchesUp bool) {
+func (p *pacer) waitFor(ctx context.Context, isCatchUp bool) {
 	p.mu.Lock()
 	fixed, adaptive := p.fixed.paidAt, p.adaptive.paidAt
 	p.mu.Unlock()
 	sleep(ctx, time.Until(fixed))
-	for ctx.Err() == nil && time.Until(adaptive) > 0 && !(catchesUp && p.hasCredit()) {
-		sleep(ctx, min(time.Until(adaptive), paceEvery))
+	for ctx.Err() == nil && time.Until(adaptive) > 0 && !(isCatchUp && p.hasCredit()) {
+		sleep(ctx, min(time.Until(adaptive), paceInterval))
 	}
 }
 
@@ -125,7 +125,7 @@ func (p *pacer) chargeLocked(bytes, adaptiveBytes int) {
 
 // run adjusts the rate until ctx ends.
 func (p *pacer) run(ctx context.Context) {
-	ticker := time.NewTicker(paceEvery)
+	ticker := time.NewTicker(paceInterval)
 	defer ticker.Stop()
 	for {
 		select {
@@ -141,7 +141,7 @@ func (p *pacer) run(ctx context.Context) {
 func (p *pacer) adjust(late time.Duration) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.rate += (float64(p.charged)/paceEvery.Seconds() - p.rate) / 4
+	p.rate += (float64(p.charged)/paceInterval.Seconds() - p.rate) / 4
 	p.charged, p.credit = 0, catchUpFactor*int(p.written.Swap(0))
 
 	hasClients := false
@@ -152,14 +152,14 @@ func (p *pacer) adjust(late time.Duration) {
 		p.observe(schedulerLatency, late)
 	}
 	isIdle := p.rate < minBackgroundRate/2
-	suffers := false
+	degraded := false
 	for kind := range p.latencies {
-		suffers = p.latencies[kind].endInterval(isIdle || p.adaptive.rate <= minBackgroundRate) || suffers
+		degraded = p.latencies[kind].endInterval(isIdle || p.adaptive.rate <= minBackgroundRate) || degraded
 	}
 	switch {
 	case isIdle && p.adaptive.rate > 2*minBackgroundRate:
 		p.adaptive.rate = math.Inf(1)
-	case suffers && !isIdle:
+	case degraded && !isIdle:
 		p.adaptive.rate = max(min(p.adaptive.rate, p.rate)*2/3, minBackgroundRate)
 	default:
 		p.adaptive.rate *= 9.0 / 8
@@ -169,24 +169,24 @@ func (p *pacer) adjust(late time.Duration) {
 // latency is what the pacer knows of one kind of request.
 type latency struct {
 	sum, count atomic.Int64  // of this interval
-	usual      time.Duration // moving average of the intervals without background work; guarded by pacer.mu
+	baseline   time.Duration // moving average of the intervals without background work; guarded by pacer.mu
 	jitter     time.Duration // their mean deviation from usual, as TCP keeps it of round trips
 }
 
 // endInterval reports whether the requests of this interval have suffered. With learn, their latency counts
 // as usual. The mean is cheap to keep, and a few long delays raise it as much as many short ones.
-func (l *latency) endInterval(learn bool) (suffered bool) {
+func (l *latency) endInterval(learn bool) (degraded bool) {
 	count := l.count.Swap(0)
 	if count == 0 {
 		return false
 	}
 	mean := time.Duration(l.sum.Swap(0) / count)
-	suffered = mean > 2*(l.usual+l.jitter)+latencySlack
+	degraded = mean > 2*(l.baseline+l.jitter)+latencySlack
 	if learn {
-		l.jitter += ((mean - l.usual).Abs() - l.jitter) / 8
-		l.usual += (mean - l.usual) / 8
+		l.jitter += ((mean - l.baseline).Abs() - l.jitter) / 8
+		l.baseline += (mean - l.baseline) / 8
 	}
-	return suffered
+	return degraded
 }
 
 // leakyBucket limits a rate. It may go into debt, because a step's bytes are known only after the step.

@@ -28,7 +28,7 @@ const fullSpeed = chunkBytes * 400
 func (m machine) run(t *testing.T, maxRate int) (rate float64, latency time.Duration) {
 	const idle, settling, measured = 5 * time.Second, 20 * time.Second, 20 * time.Second
 	synctest.Test(t, func(t *testing.T) {
-		p, begun := newPacer(maxRate), time.Now()
+		p, start := newPacer(maxRate), time.Now()
 		ctx, cancel := context.WithTimeout(t.Context(), idle+settling+measured)
 		defer cancel()
 		var mu sync.Mutex
@@ -36,14 +36,14 @@ func (m machine) run(t *testing.T, maxRate int) (rate float64, latency time.Dura
 		var running sync.WaitGroup
 		running.Go(func() { p.run(ctx) })
 		running.Go(func() {
-			every(paceEvery, func(context.Context) {
+			every(paceInterval, func(context.Context) {
 				mu.Lock()
 				defer mu.Unlock()
-				p.wrote(m.writeRate / int(time.Second/paceEvery))
+				p.wrote(m.writeRate / int(time.Second/paceInterval))
 				if m.latency != nil {
-					took := m.latency(float64(recent) / paceEvery.Seconds())
+					took := m.latency(float64(recent) / paceInterval.Seconds())
 					p.observe(writeLatency, took)
-					if time.Since(begun) > idle+settling {
+					if time.Since(start) > idle+settling {
 						latency, requests = latency+took, requests+1
 					}
 				}
@@ -58,7 +58,7 @@ func (m machine) run(t *testing.T, maxRate int) (rate float64, latency time.Dura
 			time.Sleep(time.Second * chunkBytes / fullSpeed)
 			charge(chunkBytes)
 			mu.Lock()
-			if recent += chunkBytes; time.Since(begun) > idle+settling {
+			if recent += chunkBytes; time.Since(start) > idle+settling {
 				total += chunkBytes
 			}
 			mu.Unlock()
@@ -119,7 +119,7 @@ func TestBackgroundWorkIsNeverSlowedToNothing(t *testing.T) {
 			p.charge(chunkBytes)
 			p.observe(readLatency, time.Millisecond<<(i/2)*time.Duration(2+i%2))
 			p.adjust(0)
-			time.Sleep(paceEvery)
+			time.Sleep(paceInterval)
 		}
 		if p.adaptive.rate < minBackgroundRate || p.adaptive.rate > 2*minBackgroundRate {
 			t.Errorf("while the latency rises without end: %.0f bytes a second, want %d", p.adaptive.rate, minBackgroundRate)
@@ -138,11 +138,11 @@ func filled(t *testing.T, values, maxRate int) (h *Host, closeAll func()) {
 
 // backUp reads the only partition, and returns how long that has taken. It calls meanwhile after each piece.
 func (h *Host) backUp(t *testing.T, meanwhile func()) time.Duration {
-	begun := time.Now()
+	start := time.Now()
 	if err := h.Snapshot(t.Context(), 0, anyMemory, func(partition.Page) error { meanwhile(); return nil }); err != nil {
 		t.Fatal(err)
 	}
-	return time.Since(begun)
+	return time.Since(start)
 }
 
 func TestABackupDoesNotWaitForClientsThatDoNotSuffer(t *testing.T) {
@@ -167,12 +167,12 @@ func TestTheCapHoldsForBackupsAndRestores(t *testing.T) {
 		h, closeAll := filled(t, steps, 10*rpc.SnapshotPageBytes)
 		defer closeAll()
 		batches := func(background bool) time.Duration {
-			begun := time.Now()
+			start := time.Now()
 			for range steps {
 				op := partition.Op{Kind: partition.OpPut, Key: []byte("k"), Value: []byte(strings.Repeat("v", rpc.SnapshotPageBytes))}
 				h.Batch(t.Context(), []*partition.Request{{Op: op, Background: background}})
 			}
-			return time.Since(begun)
+			return time.Since(start)
 		}
 		backup, others, restore := h.backUp(t, func() {}), batches(false), batches(true)
 		if backup.Round(time.Second) != 2*time.Second || restore.Round(time.Second) != 2*time.Second || others != 0 {

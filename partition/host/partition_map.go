@@ -29,13 +29,13 @@ func (h *Host) adoptMap() {
 	h.core.do(func(core *replica.Node, now health.Instant) {
 		old := h.Routes()
 		if old.Map == nil {
-			h.begin(len(m.Table))
-			h.core.waiters.inPartition = make([]int64, len(m.Table))
+			h.init(len(m.Table))
+			h.core.inflight.partitionBytes = make([]int64, len(m.Table))
 		} else if m.Version <= old.Version {
 			return
 		}
 		core.SetMap(m, now)
-		h.core.watched.endOld(m)
+		h.core.watched.endOldTerms(m)
 		h.totals.countTakenOver(h.cfg.Self, old.Map, m)
 		// A node that has left the map still routes operations. It is not a primary any more, but operations
 		// that it accepted before may still be open.
@@ -51,13 +51,13 @@ func (h *Host) adoptMap() {
 // known, too.
 func (h *Host) proposeChanges(ctx context.Context) {
 	for changes := range h.changes.all(ctx) {
-		var pause router.Backoff
+		var backoff router.Backoff
 		for err := h.cfg.Cluster.ChangeCopies(ctx, changes); err != nil; err = h.cfg.Cluster.ChangeCopies(ctx, changes) {
 			if ctx.Err() != nil {
 				return
 			}
 			h.cfg.Logger.Warn("cannot propose changes of in-sync sets: trying again", "partitions", len(changes), "error", err)
-			pause.Wait(ctx, nil)
+			backoff.Wait(ctx, nil)
 		}
 		h.adoptMap()
 		h.core.do(func(core *replica.Node, now health.Instant) { core.Resolved(now) })

@@ -12,15 +12,15 @@ import (
 	"pipelinedht/partition/rpc"
 )
 
-// maxRepeats limits how often an operation reads the store again because of other writes of the key.
-const maxRepeats = 16
+// maxAttempts limits how often an operation reads the store again because of other writes of the key.
+const maxAttempts = 16
 
 var errBusyKey = fmt.Errorf("%w: the key is written without pause", partition.ErrUnavailable)
 
 // primary reads and writes the keys of which this node is the primary. It reads the store and waits. The core
 // decides (replica.primary).
 type primary struct {
-	*copies
+	*replicas
 	expirer *expirer
 	replies *replyMemory
 }
@@ -31,25 +31,25 @@ type primary struct {
 // the primary with valid leases, and the key must have no open write. The other order would be wrong, because
 // another node might take over, and accept a write, between the check and the reading. If the key has an open
 // write, the answer is the result of that write, after it is committed.
-func (pr *primary) read(by rpc.Caller, at *router.Routes, key []byte, most int) (partition.Result, error) {
-	p := at.PartitionOf(key)
-	for range maxRepeats {
-		res, readErr := pr.get(p, key, most)
-		err := pr.core.checkRead(at, p, key)
+func (pr *primary) read(caller rpc.Caller, routes *router.Routes, key []byte, maxBytes int) (partition.Result, error) {
+	p := routes.PartitionOf(key)
+	for range maxAttempts {
+		res, readErr := pr.get(p, key, maxBytes)
+		err := pr.core.checkRead(routes, p, key)
 		if errors.Is(err, replica.ErrPending) {
 			res.Close()
-			res, err = pr.awaitWrite(by, at, p, key)
+			res, err = pr.awaitWrite(caller, routes, p, key)
 			readErr = nil
 		}
 		if err == nil && readErr == nil {
-			if err = pr.time.setTTL(&res); err == nil {
-				return res, res.LeaveOut(most)
+			if err = pr.ttlClock.setTTL(&res); err == nil {
+				return res, res.LeaveOut(maxBytes)
 			}
 		}
 		res.Close()
 		switch {
 		case errors.Is(err, replica.ErrExpired):
-			if err := pr.expirer.remove(by.Client, key); err != nil {
+			if err := pr.expirer.remove(caller.Client, key); err != nil {
 				return partition.Result{}, err
 			}
 		case errors.Is(err, replica.ErrRetry):
@@ -63,41 +63,41 @@ func (pr *primary) read(by rpc.Caller, at *router.Routes, key []byte, most int) 
 }
 
 // awaitWrite waits until the open write of a key is committed, and returns its result.
-func (pr *primary) awaitWrite(by rpc.Caller, at *router.Routes, p partition.ID, key []byte) (partition.Result, error) {
-	w, err := pr.core.awaitRead(by, at, p, key)
+func (pr *primary) awaitWrite(caller rpc.Caller, routes *router.Routes, p partition.ID, key []byte) (partition.Result, error) {
+	w, err := pr.core.awaitRead(caller, routes, p, key)
 	if err != nil {
 		return partition.Result{}, err
 	}
-	answer, err := w.wait()
-	return resultOf(answer.Record.Found, answer.Record.Record), err
+	resp, err := w.wait()
+	return resultOf(resp.Record.Found, resp.Record.Record), err
 }
 
 // write carries out an operation on this node, its key's primary. If the time is up first, the outcome is
 // partition.ErrUnknown. A write that would surely end like that is refused.
-func (pr *primary) write(by rpc.Caller, at *router.Routes, op *partition.Op) (partition.Outcome, error) {
-	p := at.PartitionOf(op.Key)
+func (pr *primary) write(caller rpc.Caller, routes *router.Routes, op *partition.Op) (partition.Outcome, error) {
+	p := routes.PartitionOf(op.Key)
 	if err := pr.checkServed(p); err != nil {
 		return partition.Outcome{}, err
 	}
 	var renewed renewedValue
 	defer renewed.release(pr.replies)
-	for range maxRepeats {
+	for range maxAttempts {
 		var seen replica.Seen
 		if op.NeedsRecord() || op.TTL != 0 { // with a TTL for Entry.Ended
 			var err error
 			if seen, err = pr.readForWrite(p, op); err == nil && seen.Record.LeftOut != 0 && op.Kind == partition.OpRenew {
-				err = renewed.load(pr, by, p, op.Key, &seen)
+				err = renewed.load(pr, caller, p, op.Key, &seen)
 			}
 			if err != nil && op.NeedsRecord() {
 				return partition.Outcome{}, err
 			}
 		}
-		w, out, err := pr.core.propose(by, p, op, seen)
+		w, out, err := pr.core.propose(caller, p, op, seen)
 		if errors.Is(err, replica.ErrNeedRecord) {
 			continue // there was another write of the key meanwhile
 		}
 		if errors.Is(err, replica.ErrExpired) {
-			if err := pr.expirer.remove(by.Client, op.Key); err != nil {
+			if err := pr.expirer.remove(caller.Client, op.Key); err != nil {
 				return partition.Outcome{}, err
 			}
 			continue
@@ -105,8 +105,8 @@ func (pr *primary) write(by rpc.Caller, at *router.Routes, op *partition.Op) (pa
 		if w == nil {
 			return out, err
 		}
-		answer, err := w.wait()
-		return answer.Outcome, err
+		resp, err := w.wait()
+		return resp.Outcome, err
 	}
 	return partition.Outcome{}, errBusyKey
 }
@@ -114,17 +114,17 @@ func (pr *primary) write(by rpc.Caller, at *router.Routes, op *partition.Op) (pa
 // writeAtOnce is write for an operation that does not depend on the present record. It does not wait, and
 // passes the answer to then, under lockedCore.mu. False: nothing has happened, and the operation must go to
 // write.
-func (pr *primary) writeAtOnce(by rpc.Caller, at *router.Routes, op *partition.Op, then func(replica.Response)) bool {
-	p := at.PartitionOf(op.Key)
+func (pr *primary) writeAtOnce(caller rpc.Caller, routes *router.Routes, op *partition.Op, onResponse func(replica.Response)) bool {
+	p := routes.PartitionOf(op.Key)
 	if op.NeedsRecord() || op.TTL != 0 || pr.checkServed(p) != nil {
 		return false
 	}
-	wall := pr.core.wall()
+	wall := pr.core.wallStamp()
 	pr.core.mu.Lock()
 	defer pr.core.mu.Unlock()
-	w, _, _ := pr.core.proposeLocked(by, p, op, replica.Seen{}, 0, wall, new(sync.WaitGroup)) // write gets the same error
+	w, _, _ := pr.core.proposeLocked(caller, p, op, replica.Seen{}, 0, wall, new(sync.WaitGroup)) // write gets the same error
 	if w != nil {
-		w.then = then
+		w.onResponse = onResponse
 	}
 	pr.core.dispatchLocked()
 	return w != nil
@@ -142,7 +142,7 @@ func (pr *primary) checkServed(p partition.ID) error {
 // value, because it writes the value again, and an add needs the number. A large value is left out.
 func (pr *primary) readForWrite(p partition.ID, op *partition.Op) (replica.Seen, error) {
 	seen := replica.Seen{Read: true}
-	err := pr.core.look(func(core *replica.Node) error {
+	err := pr.core.query(func(core *replica.Node) error {
 		seen.At = core.Applied(p) // before the reading, so the reading includes at least that much
 		return nil
 	})
@@ -164,11 +164,11 @@ func (pr *primary) readForWrite(p partition.ID, op *partition.Op) (replica.Seen,
 	default:
 		rec.Value, rec.LeftOut = nil, 0
 	}
-	if closing := closer.Close(); err == nil {
-		err = closing
+	if closeErr := closer.Close(); err == nil {
+		err = closeErr
 	}
 	if err != nil {
-		pr.retire(p, slot, err)
+		pr.reportDamage(p, slot, err)
 		return seen, fmt.Errorf("%w: %v", partition.ErrUnavailable, err)
 	}
 	seen.Found, seen.Record = found, rec

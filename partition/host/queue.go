@@ -9,19 +9,19 @@ import (
 // queue is a first-in first-out queue. It has no limit of its own, because the core's limits bound its
 // content. push never waits, so it may be called under lockedCore.mu.
 type queue[T any] struct {
-	mu     sync.Mutex
-	items  []T
-	filled chan struct{} // see wake
+	mu       sync.Mutex
+	items    []T
+	nonEmpty chan struct{} // see wake
 }
 
-func newQueue[T any]() *queue[T] { return &queue[T]{filled: make(chan struct{}, 1)} }
+func newQueue[T any]() *queue[T] { return &queue[T]{nonEmpty: make(chan struct{}, 1)} }
 
 // push adds an item at the end.
 func (q *queue[T]) push(item T) {
 	q.mu.Lock()
 	q.items = append(q.items, item)
 	q.mu.Unlock()
-	wake(q.filled)
+	wake(q.nonEmpty)
 }
 
 // all yields the items, and waits for more, until ctx ends.
@@ -30,7 +30,7 @@ func (q *queue[T]) all(ctx context.Context) iter.Seq[T] {
 		for ctx.Err() == nil {
 			if item, ok := q.take(); !ok {
 				select {
-				case <-q.filled:
+				case <-q.nonEmpty:
 				case <-ctx.Done():
 				}
 			} else if !yield(item) {
@@ -50,7 +50,7 @@ func (q *queue[T]) take() (item T, ok bool) {
 	item = q.items[0]
 	clear(q.items[:1]) // so that the item can be freed
 	if q.items = q.items[1:]; len(q.items) > 0 {
-		wake(q.filled) // another goroutine may wait
+		wake(q.nonEmpty) // another goroutine may wait
 	}
 	return item, true
 }

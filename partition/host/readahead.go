@@ -30,18 +30,18 @@ const (
 	readAheadBytes = 16 << 20
 	// maxWindows is how many windows a partition has. Each page and each write checks all of them.
 	maxWindows = 4
-	// maxAhead is how many records a sequential reader gets ahead. More would not make a seek cheaper.
-	maxAhead = 32
-	// maxRecords limits a window, because a write into it copies its records.
-	maxRecords = 128
-	// cachedBytes is the memory of a cachedRecord besides its key and value.
-	cachedBytes = 96
+	// maxPrefetch is how many records a sequential reader gets ahead. More would not make a seek cheaper.
+	maxPrefetch = 32
+	// maxWindowRecords limits a window, because a write into it copies its records.
+	maxWindowRecords = 128
+	// cachedRecordOverhead is the memory of a cachedRecord besides its key and value.
+	cachedRecordOverhead = 96
 )
 
 // keyRange is the keys from from up to, but without, to. A nil to is above all keys.
 type keyRange struct{ from, to []byte }
 
-func (r keyRange) has(key []byte) bool {
+func (r keyRange) contains(key []byte) bool {
 	return bytes.Compare(r.from, key) <= 0 && (r.to == nil || bytes.Compare(key, r.to) < 0)
 }
 
@@ -56,14 +56,14 @@ type cachedRecord struct {
 	partition.Record
 }
 
-func (r *cachedRecord) size() int { return cachedBytes + len(r.key) + len(r.Value) }
+func (r *cachedRecord) size() int { return cachedRecordOverhead + len(r.key) + len(r.Value) }
 
 // window has all records of a range.
 type window struct {
 	keyRange
-	slot    storage.Slot
-	records []cachedRecord // ascending; readers share the array, so it is replaced and never changed
-	ahead   int            // how many records were read when the window was last extended
+	slot     storage.Slot
+	records  []cachedRecord // ascending; readers share the array, so it is replaced and never changed
+	prefetch int            // how many records were read when the window was last extended
 }
 
 func (w *window) search(key []byte) (index int, found bool) {
@@ -118,10 +118,10 @@ func (ra *readAhead) read(s *scan) (done bool, err error) {
 	// The new window is registered before the store is read, so that it misses no write.
 	w, from := &window{keyRange: keyRange{bytes.Clone(s.from), s.to}, slot: s.slot}, s.from
 	if old != nil {
-		w.from, w.records, w.ahead, from = old.from, old.records, min(max(2*old.ahead, 1), maxAhead), old.to
+		w.from, w.records, w.prefetch, from = old.from, old.records, min(max(2*old.prefetch, 1), maxPrefetch), old.to
 	}
 	ra.filling = append(ra.filling, w)
-	ahead := w.ahead
+	ahead := w.prefetch
 	ra.mu.Unlock()
 
 	read, done, err := s.readStore(from, ahead)
@@ -146,7 +146,7 @@ func (s *scan) windowBytes() int { return readAheadBytes / s.partitions / maxWin
 func (s *scan) readStore(from []byte, ahead int) (read window, done bool, err error) {
 	read.to, done = s.to, true
 	read.records = make([]cachedRecord, 0, ahead)
-	wanted, room := true, s.windowBytes()/2
+	wanted, budget := true, s.windowBytes()/2
 	err = s.store.KeysBetween(s.slot, from, s.to, func(key []byte, rec partition.Record) bool {
 		if len(rec.Value) > s.maxValue {
 			rec.Value, rec.LeftOut = nil, len(rec.Value)
@@ -155,13 +155,13 @@ func (s *scan) readStore(from []byte, ahead int) (read window, done bool, err er
 		rec.Value = both[len(key):]
 		r := cachedRecord{both[:len(key):len(key)], rec}
 		read.records = append(read.records, r)
-		room -= r.size()
+		budget -= r.size()
 		if wanted {
 			wanted = s.take(r)
 		} else {
 			done = false
 		}
-		if wanted || len(read.records) < ahead && room > 0 {
+		if wanted || len(read.records) < ahead && budget > 0 {
 			return true
 		}
 		read.to, done = storage.KeyAfter(key), false
@@ -183,7 +183,7 @@ func (w *window) extend(read window) {
 func (ra *readAhead) find(slot storage.Slot, from []byte) *window {
 	best := -1
 	for i, w := range ra.windows {
-		if w.slot == slot && bytes.Compare(w.from, from) <= 0 && (w.has(from) || bytes.Equal(w.to, from)) &&
+		if w.slot == slot && bytes.Compare(w.from, from) <= 0 && (w.contains(from) || bytes.Equal(w.to, from)) &&
 			(best < 0 || w.reaches(ra.windows[best].to)) {
 			best = i
 		}
@@ -198,9 +198,9 @@ func (ra *readAhead) find(slot storage.Slot, from []byte) *window {
 
 // add keeps as much of the end of a window as fits in so many bytes, in place of the least recently used one.
 func (ra *readAhead) add(w *window, limit int) {
-	room := limit - len(w.from) - len(w.to)
+	budget := limit - len(w.from) - len(w.to)
 	for i, r := range slices.Backward(w.records) {
-		if room -= r.size(); room < 0 || len(w.records)-i > maxRecords {
+		if budget -= r.size(); budget < 0 || len(w.records)-i > maxWindowRecords {
 			w.from, w.records = storage.KeyAfter(r.key), slices.Clone(w.records[i+1:])
 			break
 		}
@@ -220,7 +220,7 @@ func (ra *readAhead) get(slot storage.Slot, key []byte) (rec partition.Record, f
 	ra.mu.Lock()
 	defer ra.mu.Unlock()
 	for _, w := range slices.Backward(ra.windows) {
-		if w.slot == slot && w.has(key) {
+		if w.slot == slot && w.contains(key) {
 			if i, found := w.search(key); found {
 				return w.records[i].Record, true, true
 			}
@@ -259,14 +259,14 @@ func (ra *readAhead) stored(write *replica.Write) {
 
 // cut ends the window at a key in it.
 func (w *window) cut(key []byte) {
-	if w.has(key) {
-		w.to, w.records, w.ahead = bytes.Clone(key), slices.Clone(w.records[:w.index(key)]), 0
+	if w.contains(key) {
+		w.to, w.records, w.prefetch = bytes.Clone(key), slices.Clone(w.records[:w.index(key)]), 0
 	}
 }
 
 // remove removes the record of a key.
 func (w *window) remove(key []byte) {
-	if !w.has(key) {
+	if !w.contains(key) {
 		return
 	}
 	switch i, found := w.search(key); {
@@ -277,9 +277,9 @@ func (w *window) remove(key []byte) {
 	}
 }
 
-// stored tells the replicas' caches about writes that the store has committed.
-func (cs *copies) stored(writes []replica.Write) {
+// updateReadAhead tells the replicas' caches about writes that the store has committed.
+func (rs *replicas) updateReadAhead(writes []replica.Write) {
 	for i := range writes {
-		cs.states[writes[i].Partition].readAhead.stored(&writes[i])
+		rs.states[writes[i].Partition].readAhead.stored(&writes[i])
 	}
 }

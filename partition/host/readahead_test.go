@@ -120,7 +120,7 @@ func TestListingsShowEveryAcknowledgedWrite(t *testing.T) {
 			}
 			switch key := text(1 + r.IntN(3)); r.IntN(4) {
 			case 0:
-				model[key] = fmt.Sprint(step, strings.Repeat("v", r.IntN(2)*smallListed))
+				model[key] = fmt.Sprint(step, strings.Repeat("v", r.IntN(2)*maxEagerValue))
 				w.put(1, key, model[key])
 			case 1:
 				if _, existed := model[key]; w.del(1, key).Existed != existed {

@@ -20,7 +20,7 @@ func (h *Host) Message(from partition.NodeID, inc partition.Incarnation, lane pa
 		return
 	}
 	if m, ok := m.(*replica.Chunk); ok {
-		h.arrivals.add(arrivedChunk{from, inc, m, time.Now()})
+		h.admission.add(receivedChunk{from, inc, m, time.Now()})
 		return
 	}
 	if m, ok := m.(*replica.Commits); ok {

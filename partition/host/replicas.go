@@ -11,53 +11,53 @@ import (
 	"pipelinedht/partition/storage"
 )
 
-// copies are this node's copies of partitions, in the store. The parts of the Host that work with the store
+// replicas are this node's copies of partitions, in the store. The parts of the Host that work with the store
 // share this type. Through it they also know the core, the map and the time.
-type copies struct {
-	cfg    *Config
-	core   *lockedCore
-	router *router.Router
-	time   *clusterTime
+type replicas struct {
+	cfg      *Config
+	core     *lockedCore
+	router   *router.Router
+	ttlClock *ttlClock
 
 	damages atomic.Uint64     // copies that were found damaged since Open
 	found   []storage.Replica // in the store at Open; until there is a map
 	// states has one element for each partition. begin makes it before the router has its first map. So only
 	// functions that have a map may use it.
-	states []copyState
+	states []replicaState
 }
 
-// copyState is what this node knows of its copy of one partition.
-type copyState struct {
-	slot      atomic.Uint64 // storage.Slot; 0: no copy. After the start only the committer changes it
-	firstEnd  firstEnd
-	readAhead readAhead
+// replicaState is what this node knows of its copy of one partition.
+type replicaState struct {
+	slot       atomic.Uint64 // storage.Slot; 0: no copy. After the start only the committer changes it
+	nextExpiry nextExpiry
+	readAhead  readAhead
 }
 
-// begin makes the states for a cluster with so many partitions.
-func (cs *copies) begin(partitions int) {
-	cs.states = make([]copyState, partitions)
-	for _, c := range cs.found {
+// init makes the states for a cluster with so many partitions.
+func (rs *replicas) init(partitions int) {
+	rs.states = make([]replicaState, partitions)
+	for _, c := range rs.found {
 		if int(c.Partition) >= partitions {
-			cs.cfg.Logger.Error("the store has a replica of a partition that the cluster does not have", "partition", c.Partition)
+			rs.cfg.Logger.Error("the store has a replica of a partition that the cluster does not have", "partition", c.Partition)
 			continue
 		}
-		cs.states[c.Partition].slot.Store(uint64(c.Slot))
+		rs.states[c.Partition].slot.Store(uint64(c.Slot))
 	}
-	cs.found = nil
+	rs.found = nil
 }
 
 // slot returns the store's slot with the copy of a partition; 0: there is no copy.
-func (cs *copies) slot(p partition.ID) storage.Slot { return storage.Slot(cs.states[p].slot.Load()) }
+func (rs *replicas) slot(p partition.ID) storage.Slot { return storage.Slot(rs.states[p].slot.Load()) }
 
 // get reads a key. A value of more than most bytes may be left out.
-func (cs *copies) get(p partition.ID, key []byte, most int) (partition.Result, error) {
-	slot := cs.slot(p)
+func (rs *replicas) get(p partition.ID, key []byte, maxBytes int) (partition.Result, error) {
+	slot := rs.slot(p)
 	if slot == 0 {
 		return partition.Result{}, nil
 	}
-	rec, found, closer, err := cs.cfg.Store.Get(slot, key, most)
+	rec, found, closer, err := rs.cfg.Store.Get(slot, key, maxBytes)
 	if err != nil {
-		cs.retire(p, slot, err)
+		rs.reportDamage(p, slot, err)
 		return partition.Result{}, fmt.Errorf("%w: %v", partition.ErrUnavailable, err)
 	}
 	res := resultOf(found, rec)
@@ -73,23 +73,23 @@ func resultOf(found bool, rec partition.Record) partition.Result {
 	return partition.Result{Found: true, Record: rec}
 }
 
-// check calls f for each copy until ctx ends, and retires damaged copies.
-func (cs *copies) check(ctx context.Context, f func(slot storage.Slot) error) {
-	if cs.router.Map() == nil {
+// forEach calls f for each copy until ctx ends, and retires damaged copies.
+func (rs *replicas) forEach(ctx context.Context, f func(slot storage.Slot) error) {
+	if rs.router.Map() == nil {
 		return
 	}
-	for i := range cs.states {
+	for i := range rs.states {
 		p := partition.ID(i)
-		if slot := cs.slot(p); slot != 0 && ctx.Err() == nil {
-			cs.retire(p, slot, f(slot))
+		if slot := rs.slot(p); slot != 0 && ctx.Err() == nil {
+			rs.reportDamage(p, slot, f(slot))
 		}
 	}
 }
 
-// boundEvery is how often the compacted logs are compared with their bounds.
-const boundEvery = 2 * time.Second
+// logTrimInterval is how often the compacted logs are compared with their bounds.
+const logTrimInterval = 2 * time.Second
 
-func (cs *copies) boundLogs(context.Context) { cs.cfg.Store.BoundCompacted() }
+func (rs *replicas) trimCompactedLogs(context.Context) { rs.cfg.Store.BoundCompacted() }
 
 // Usage estimates the live keys of this node's replica of a partition, and the bytes of these keys and their
 // values. Both are 0 if the store has no replica. It may read the disk. Call it only when Map is not nil.

@@ -17,32 +17,32 @@ type replyMemory struct {
 	free *semaphore.Weighted
 }
 
-var errManyReplies = fmt.Errorf("%w: the primary sends as many large values to other nodes as it can", partition.ErrUnavailable)
+var errReplyMemoryFull = fmt.Errorf("%w: the primary sends as many large values to other nodes as it can", partition.ErrUnavailable)
 
-// take waits until so many bytes are free, and takes them. One value is always accepted, however large it is.
+// reserve waits until so many bytes are free, and takes them. One value is always accepted, however large it is.
 // The caller calls release for what was taken.
-func (m *replyMemory) take(by rpc.Caller, bytes int) (taken int64, err error) {
-	ctx, cancel := by.WithTimeout(m.cfg.Timeout)
+func (m *replyMemory) reserve(caller rpc.Caller, bytes int) (taken int64, err error) {
+	ctx, cancel := caller.WithTimeout(m.cfg.Timeout)
 	defer cancel()
 	taken = min(int64(bytes), m.cfg.ReplyBytes)
 	if m.free.Acquire(ctx, taken) != nil {
-		return 0, errManyReplies
+		return 0, errReplyMemoryFull
 	}
 	return taken, nil
 }
 
 func (m *replyMemory) release(taken int64) { m.free.Release(taken) }
 
-// largestAnswer returns how much memory an answer may take. 0: too little to count.
-func largestAnswer(q rpc.Call) (most int) {
-	switch q := q.(type) {
+// maxResponseBytes returns how much memory an answer may take. 0: too little to count.
+func maxResponseBytes(req rpc.Call) (maxBytes int) {
+	switch req := req.(type) {
 	case *rpc.Read:
-		most = q.MaxBytes
+		maxBytes = req.MaxBytes
 	case *rpc.SnapshotPage:
-		most = q.MaxBytes
+		maxBytes = req.MaxBytes
 	}
-	if most <= storage.SegmentBytes {
+	if maxBytes <= storage.SegmentBytes {
 		return 0
 	}
-	return most
+	return maxBytes
 }

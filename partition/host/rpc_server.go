@@ -15,36 +15,36 @@ import (
 // another one. Errors are those that nodes send each other; partition.ErrNotPrimary, another node is the
 // primary.
 // Knows every kind of request.
-func (h *Host) Execute(by rpc.Caller, q rpc.Call) (err error) {
-	at := h.Routes()
-	if !at.Up {
+func (h *Host) Execute(caller rpc.Caller, req rpc.Call) (err error) {
+	routes := h.Routes()
+	if !routes.Up {
 		return partition.ErrNotPrimary
 	}
-	switch q := q.(type) {
+	switch req := req.(type) {
 	case *rpc.Read:
-		q.Result, err = h.primary.read(by, at, q.Key, q.MaxBytes)
+		req.Result, err = h.primary.read(caller, routes, req.Key, req.MaxBytes)
 	case *rpc.Write:
-		h.pacer.wrote(opBytes(&q.Op))
-		q.Outcome, err = h.primary.write(by, at, &q.Op)
+		h.pacer.wrote(opBytes(&req.Op))
+		req.Outcome, err = h.primary.write(caller, routes, &req.Op)
 	case *rpc.Await:
-		err = h.awaits.await(by, at, q.Wait)
+		err = h.keyWaits.await(caller, routes, req.Wait)
 	case *rpc.Batch:
-		for _, r := range q.Requests {
+		for _, r := range req.Requests {
 			if !r.Read {
 				h.pacer.wrote(opBytes(&r.Op))
 			}
 		}
-		h.primary.batch(by, at, q)
+		h.primary.batch(caller, routes, req)
 	case *rpc.List:
-		err = h.listings.answer(by, at, q)
+		err = h.listings.list(caller, routes, req)
 	case *rpc.Count:
-		err = h.listings.count(by, at, q)
+		err = h.listings.count(caller, routes, req)
 	case *rpc.SnapshotPage:
-		err = h.backups.answer(by, at, q)
+		err = h.snapshots.servePage(caller, routes, req)
 	case *rpc.Poll:
-		err = h.polls.answer(by, at, q)
+		err = h.changefeeds.poll(caller, routes, req)
 	case *rpc.Progress:
-		err = h.polls.quiet(by, q)
+		err = h.changefeeds.progress(caller, req)
 	}
 	return err
 }
@@ -56,31 +56,31 @@ func (h *Host) Execute(by rpc.Caller, q rpc.Call) (err error) {
 // The node that asks for a large value has reserved memory for it. But many nodes may ask, and each may be
 // slow to take its answer. So this node also limits the memory for such values (replyMemory). A request waits
 // for memory before the value is read.
-func (h *Host) Serve(ctx context.Context, from partition.NodeID, body []byte) (reply [][]byte, sent func()) {
-	q, err := rpc.DecodeRequest(body)
+func (h *Host) Serve(ctx context.Context, from partition.NodeID, body []byte) (reply [][]byte, release func()) {
+	req, err := rpc.DecodeRequest(body)
 	if err != nil {
 		h.logInvalid(from, err)
-		return answerTo(new(rpc.Read), err), nil
+		return encodeResponse(new(rpc.Read), err), nil
 	}
-	by, taken := rpc.NewCaller(ctx), int64(0)
-	if size := largestAnswer(q); size > 0 {
-		if taken, err = h.replies.take(by, size); err != nil {
-			return answerTo(q, err), nil
+	caller, taken := rpc.NewCaller(ctx), int64(0)
+	if size := maxResponseBytes(req); size > 0 {
+		if taken, err = h.replies.reserve(caller, size); err != nil {
+			return encodeResponse(req, err), nil
 		}
 	}
-	if err = h.Execute(by, q); errors.Is(err, router.ErrNoPartition) {
+	if err = h.Execute(caller, req); errors.Is(err, router.ErrNoPartition) {
 		h.logInvalid(from, err)
 	}
-	switch q := q.(type) {
+	switch req := req.(type) {
 	case *rpc.Read:
-		h.observe(readLatency, by.Start, len(q.Result.Record.Value), err)
+		h.observe(readLatency, caller.Start, len(req.Result.Record.Value), err)
 	case *rpc.Write:
-		h.observe(writeLatency, by.Start, len(q.Op.Value), err)
+		h.observe(writeLatency, caller.Start, len(req.Op.Value), err)
 	}
-	read, ok := q.(*rpc.Read)
+	read, ok := req.(*rpc.Read)
 	switch {
 	case taken > 0: // the value is sent from where the store has it
-		return answerTo(q, err), func() {
+		return encodeResponse(req, err), func() {
 			if ok {
 				read.Result.Close()
 			}
@@ -89,23 +89,23 @@ func (h *Host) Serve(ctx context.Context, from partition.NodeID, body []byte) (r
 	case ok:
 		read.Result.Detach(nil)
 	}
-	return answerTo(q, err), nil
+	return encodeResponse(req, err), nil
 }
 
-func answerTo(q rpc.Call, err error) [][]byte {
-	head, rest := rpc.EncodeResponse(q, err)
+func encodeResponse(req rpc.Call, err error) [][]byte {
+	head, rest := rpc.EncodeResponse(req, err)
 	return [][]byte{head, rest}
 }
 
 // logInvalid logs a request that no node should send, at most once a minute, because the other node repeats
 // it.
 func (h *Host) logInvalid(from partition.NodeID, err error) {
-	last := h.loggedInvalid.Load()
+	last := h.invalidLoggedAt.Load()
 	if last != nil && time.Since(*last) < time.Minute {
 		return
 	}
 	now := time.Now()
-	if h.loggedInvalid.CompareAndSwap(last, &now) {
+	if h.invalidLoggedAt.CompareAndSwap(last, &now) {
 		h.cfg.Logger.Error("a peer sends invalid requests; see whether its release fits this one", "from", from, "error", err)
 	}
 }
@@ -117,32 +117,32 @@ func (h *Host) logInvalid(from partition.NodeID, err error) {
 //   - writes that do not depend on the present record. It passes the reply to later, from any goroutine.
 //
 // False: nothing has happened, and the request must go to Serve. With later nil, that is so for all writes.
-func (h *Host) ServeAtOnce(ctx context.Context, body []byte, later func(reply [][]byte)) (reply []byte, taken bool) {
-	at := h.Routes()
-	if !at.Up {
+func (h *Host) ServeAtOnce(ctx context.Context, body []byte, respond func(reply [][]byte)) (reply []byte, taken bool) {
+	routes := h.Routes()
+	if !routes.Up {
 		return nil, false
 	}
 	if write, ok := rpc.DecodeWrite(body); ok {
-		by := rpc.NewCaller(ctx)
-		return nil, later != nil && h.primary.writeAtOnce(by, at, &write.Op, func(a replica.Response) {
+		caller := rpc.NewCaller(ctx)
+		return nil, respond != nil && h.primary.writeAtOnce(caller, routes, &write.Op, func(resp replica.Response) {
 			h.pacer.wrote(opBytes(&write.Op))
-			h.observe(writeLatency, by.Start, len(write.Op.Value), a.Err)
-			write.Outcome = a.Outcome
-			later(answerTo(write, a.Err))
+			h.observe(writeLatency, caller.Start, len(write.Op.Value), resp.Err)
+			write.Outcome = resp.Outcome
+			respond(encodeResponse(write, resp.Err))
 		})
 	}
-	q, ok := rpc.DecodeRead(body)
+	req, ok := rpc.DecodeRead(body)
 	if !ok || !h.cfg.Store.InMemory() {
 		return nil, false
 	}
-	p := at.PartitionOf(q.Key)
-	res, err := h.get(p, q.Key, 0)
+	p := routes.PartitionOf(req.Key)
+	res, err := h.get(p, req.Key, 0)
 	if err != nil {
 		return nil, false
 	}
 	defer res.Close()
-	if res.LeaveOut(q.MaxBytes) != nil || res.Record.LeftOut > 0 && res.Record.LeftOut <= q.MaxBytes ||
-		h.core.checkRead(at, p, q.Key) != nil || h.time.setTTL(&res) != nil {
+	if res.LeaveOut(req.MaxBytes) != nil || res.Record.LeftOut > 0 && res.Record.LeftOut <= req.MaxBytes ||
+		h.core.checkRead(routes, p, req.Key) != nil || h.ttlClock.setTTL(&res) != nil {
 		return nil, false
 	}
 	h.pacer.observe(readLatency, 0) // it has waited for nothing but a processor

@@ -16,7 +16,7 @@ import (
 // An old or broken node repeats its requests ten times a second.
 func TestInvalidRequestsAreLoggedOnceAMinute(t *testing.T) {
 	noPartition, _ := rpc.EncodeRequest(&rpc.SnapshotPage{Partition: 7, MaxBytes: 1})
-	for name, question := range map[string][]byte{"no question": {200}, "no such partition": noPartition} {
+	for name, request := range map[string][]byte{"no question": {200}, "no such partition": noPartition} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				var log bytes.Buffer
@@ -24,7 +24,7 @@ func TestInvalidRequestsAreLoggedOnceAMinute(t *testing.T) {
 				defer closeAll()
 				synctest.Wait()
 				serve := func() {
-					parts, _ := h.Serve(t.Context(), 2, question)
+					parts, _ := h.Serve(t.Context(), 2, request)
 					wantOnly(t, rpc.DecodeResponse(new(rpc.SnapshotPage), bytes.Join(parts, nil)), partition.ErrUnavailable)
 				}
 				for minute := 1; minute <= 2; minute++ {
@@ -53,8 +53,8 @@ func TestWritesThatAreTakenAtOnce(t *testing.T) {
 				ID: partition.OpID{Node: 2, Incarnation: 1, Counter: counter}, Attempt: 1, Term: h.Map().Table[0].Term,
 			}
 			change(&op)
-			question, value := rpc.EncodeRequest(&rpc.Write{Op: op})
-			return append(question, value...)
+			request, value := rpc.EncodeRequest(&rpc.Write{Op: op})
+			return append(request, value...)
 		}
 		replies := make(chan [][]byte, 1)
 		later := func(reply [][]byte) { replies <- reply }
@@ -92,8 +92,8 @@ func TestWritesThatAreTakenAtOnce(t *testing.T) {
 
 // readsAtOnce reports whether the primary answers another node's read of k on the connection's goroutine.
 func (w *world) readsAtOnce() bool {
-	question := slices.Concat(rpc.EncodeRequest(&rpc.Read{Key: []byte("k"), MaxBytes: 100}))
-	_, taken := w.node(1).ServeAtOnce(context.Background(), question, nil)
+	request := slices.Concat(rpc.EncodeRequest(&rpc.Read{Key: []byte("k"), MaxBytes: 100}))
+	_, taken := w.node(1).ServeAtOnce(context.Background(), request, nil)
 	return taken
 }
 

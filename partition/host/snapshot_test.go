@@ -65,7 +65,7 @@ func TestAReaderThatTricklesDoesNotKeepItsView(t *testing.T) {
 	for _, c := range []struct {
 		pause time.Duration // after each piece
 		want  error
-	}{{viewGrace / pieces, nil}, {viewIdle - time.Second, partition.ErrUnavailable}} {
+	}{{viewGracePeriod / pieces, nil}, {viewIdleTimeout - time.Second, partition.ErrUnavailable}} {
 		t.Run(fmt.Sprint(c.pause), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				h, closeAll := filled(t, pieces, 0)
@@ -143,7 +143,7 @@ func TestASnapshotShowsAPartitionAtOneMoment(t *testing.T) {
 		if !errors.Is(err, partition.ErrUnavailable) || len(got) == len(want) {
 			t.Errorf("with another primary: got %d keys, %v, want an error", len(got), err)
 		}
-		if _, err := w.snapshot(1, func() { time.Sleep(2 * viewIdle) }); !errors.Is(err, partition.ErrUnavailable) {
+		if _, err := w.snapshot(1, func() { time.Sleep(2 * viewIdleTimeout) }); !errors.Is(err, partition.ErrUnavailable) {
 			t.Errorf("of a reader who pauses for too long: got %v", err)
 		}
 	})

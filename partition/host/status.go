@@ -38,13 +38,13 @@ type TransferStatus struct {
 
 // Status returns what the node's copies do. It may be called often.
 func (h *Host) Status() Status {
-	at := h.Routes()
-	s := Status{Up: at.Up, Damages: h.damages.Load(), Transfers: h.transfers.status(at.Map), Totals: h.totals.read()}
+	routes := h.Routes()
+	s := Status{Up: routes.Up, Damages: h.damages.Load(), Transfers: h.transfers.status(routes.Map), Totals: h.totals.read()}
 	h.core.mu.Lock()
 	defer h.core.mu.Unlock()
-	copies := h.core.core.Status()
-	s.Serving, s.Damaged, s.LongestBatch = copies.Serving, copies.Damaged, copies.LongestBatch
-	s.Waiting, s.WaitingBytes = len(h.core.waiters.open), h.core.waiters.bytes
+	core := h.core.node.Status()
+	s.Serving, s.Damaged, s.LongestBatch = core.Serving, core.Damaged, core.LongestBatch
+	s.Waiting, s.WaitingBytes = len(h.core.inflight.byTicket), h.core.inflight.bytes
 	return s
 }
 
@@ -77,12 +77,12 @@ func (t *totals) read() Totals {
 
 // countTakenOver counts the partitions for which now makes this node primary because their primary has
 // failed.
-func (t *totals) countTakenOver(self partition.NodeID, old, now *partition.Map) {
+func (t *totals) countTakenOver(self partition.NodeID, old, next *partition.Map) {
 	if old == nil {
 		return
 	}
-	for p := range now.Table {
-		was, is := &old.Table[p], &now.Table[p]
+	for p := range next.Table {
+		was, is := &old.Table[p], &next.Table[p]
 		if is.Primary == self && was.Primary != self && !slices.Contains(is.InSync, was.Primary) {
 			t.takenOver.Add(1)
 		}

@@ -10,32 +10,32 @@ import (
 )
 
 const (
-	sweepEvery    = 5 * time.Second
-	sweepKeys     = 1024 // tombstones that are read at a time
-	sweepParallel = 16   // tombstones that are removed at a time
+	sweepInterval    = 5 * time.Second
+	sweepPageSize    = 1024 // tombstones that are read at a time
+	sweepConcurrency = 16   // tombstones that are removed at a time
 )
 
 // sweeper removes the tombstones in the partitions of which this node is primary. While a node joins and
 // brings its own keys, a delete leaves a tombstone, so that the deleted key does not come back. When no node
 // joins any more, the tombstones are not needed. Config.Tombstones keeps them.
 type sweeper struct {
-	*copies
+	*replicas
 	swept partition.Version // the last map version for which no tombstone is left
 }
 
 // sweep removes the tombstones that are left, if the map has changed.
 func (s *sweeper) sweep(ctx context.Context) {
-	at, clean := s.router.Routes(), true
-	if !at.Up || at.Version == s.swept {
+	routes, clean := s.router.Routes(), true
+	if !routes.Up || routes.Version == s.swept {
 		return
 	}
-	for i := range at.Table {
+	for i := range routes.Table {
 		if s.router.Map().KeepsTombstones(s.cfg.Tombstones) {
 			return
 		}
 		p := partition.ID(i)
 		slot := s.slot(p)
-		if slot == 0 || at.Table[p].Primary != s.cfg.Self {
+		if slot == 0 || routes.Table[p].Primary != s.cfg.Self {
 			continue
 		}
 		err := s.sweepPartition(ctx, slot)
@@ -43,13 +43,13 @@ func (s *sweeper) sweep(ctx context.Context) {
 			return
 		}
 		if err != nil {
-			s.retire(p, slot, err)
+			s.reportDamage(p, slot, err)
 			s.cfg.Logger.Warn("cannot remove all tombstones: trying again", "partition", p, "error", err)
 			clean = false
 		}
 	}
 	if clean {
-		s.swept = at.Version
+		s.swept = routes.Version
 	}
 }
 
@@ -60,12 +60,12 @@ func (s *sweeper) sweepPartition(ctx context.Context, slot storage.Slot) error {
 		var keys [][]byte
 		err := s.cfg.Store.Tombstones(slot, after, func(key []byte) bool {
 			keys = append(keys, bytes.Clone(key))
-			return len(keys) < sweepKeys
+			return len(keys) < sweepPageSize
 		})
 		if err != nil || len(keys) == 0 {
 			return err
 		}
-		err = forAll(ctx, sweepParallel, keys, func(ctx context.Context, key []byte) error {
+		err = forEachParallel(ctx, sweepConcurrency, keys, func(ctx context.Context, key []byte) error {
 			_, _, err := s.router.Write(ctx, partition.Op{Kind: partition.OpSweep, Key: key})
 			return err
 		})

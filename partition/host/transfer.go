@@ -23,7 +23,7 @@ const chunkBytes = 256 << 10
 // failure, goes as fast as it can. Any other one is background work, and waits for the pacer before it reads a
 // chunk. The core sets no timeout for a chunk that is not read yet, so no wait makes it count as lost.
 type transfers struct {
-	*copies
+	*replicas
 	pacer  *pacer
 	totals *totals
 
@@ -70,7 +70,7 @@ func (ts *transfers) runChunked(ctx context.Context) {
 	for job := range ts.chunked.all(ctx) {
 		if job.Kind == replica.JobTransfer {
 			ctx, cancel := context.WithCancel(ctx)
-			t := &transfer{job: job, began: time.Now(), steps: newQueue[replica.Job](), cancel: cancel}
+			t := &transfer{job: job, start: time.Now(), steps: newQueue[replica.Job](), cancel: cancel}
 			ts.mu.Lock()
 			ts.open[job.Transfer] = t
 			ts.mu.Unlock()
@@ -115,7 +115,7 @@ func (ts *transfers) readLog(job *replica.Job) ([]partition.LogRecord, error) {
 	records, err := view.logAfter(job.After.Seq)
 	err = errors.Join(err, view.Close())
 	if err != nil {
-		ts.retire(job.Partition, view.slot, err)
+		ts.reportDamage(job.Partition, view.slot, err)
 		ts.cfg.Logger.Error("cannot read the log of a replica", "partition", job.Partition, "error", err)
 	}
 	return records, err
@@ -124,9 +124,9 @@ func (ts *transfers) readLog(job *replica.Job) ([]partition.LogRecord, error) {
 // sendNext makes the next chunk of a transfer and gives it to the core, which sends it. It returns the chunk's
 // size, and whether more chunks follow.
 func (ts *transfers) sendNext(t *transfer, limit int) (bytes int, more bool) {
-	chunk, err := t.next(ts.copies, limit)
+	chunk, err := t.next(ts.replicas, limit)
 	if err != nil {
-		ts.retire(t.job.Partition, t.view.slot, err)
+		ts.reportDamage(t.job.Partition, t.view.slot, err)
 		err = fmt.Errorf("transfer of partition %d: %w", t.job.Partition, err)
 		ts.cfg.Logger.Warn("cannot build a transfer", "partition", t.job.Partition, "to", t.job.To, "error", err)
 	} else {
@@ -138,10 +138,10 @@ func (ts *transfers) sendNext(t *transfer, limit int) (bytes int, more bool) {
 }
 
 // find returns an open transfer.
-func (ts *transfers) find(number uint64) *transfer {
+func (ts *transfers) find(id uint64) *transfer {
 	ts.mu.Lock()
 	defer ts.mu.Unlock()
-	return ts.open[number]
+	return ts.open[id]
 }
 
 // count records that t has sent a chunk.
@@ -151,7 +151,7 @@ func (ts *transfers) count(t *transfer, keys, bytes int) {
 	total := t.sent.Total
 	if t.snapshot && total == 0 && t.view.slot != 0 {
 		allKeys, allBytes := ts.cfg.Store.Usage(t.view.slot)
-		total = allBytes + allKeys*recordBytes
+		total = allBytes + allKeys*recordOverhead
 	}
 	ts.mu.Lock()
 	defer ts.mu.Unlock()
@@ -179,11 +179,11 @@ func (ts *transfers) status(m *partition.Map) []TransferStatus {
 	ts.mu.Lock()
 	defer ts.mu.Unlock()
 	list := make([]TransferStatus, 0, len(ts.open))
-	for _, number := range slices.Sorted(maps.Keys(ts.open)) {
-		t := ts.open[number]
+	for _, id := range slices.Sorted(maps.Keys(ts.open)) {
+		t := ts.open[id]
 		s := t.sent
 		peer, _ := m.Peer(t.job.To)
-		s.Partition, s.To, s.Age = t.job.Partition, peer.Name, time.Since(t.began)
+		s.Partition, s.To, s.Age = t.job.Partition, peer.Name, time.Since(t.start)
 		list = append(list, s)
 	}
 	return list
@@ -194,13 +194,13 @@ func (ts *transfers) status(m *partition.Map) []TransferStatus {
 // same moment of the store.
 type transfer struct {
 	job   replica.Job // the job that began it
-	view  copyView
+	view  replicaView
 	index int // of the next chunk
 	cursor
 
 	steps  *queue[replica.Job] // one for each chunk that the core asks for
 	cancel context.CancelFunc
 
-	began time.Time
+	start time.Time
 	sent  TransferStatus // what is counted; status adds the rest. Guarded by transfers.mu
 }

@@ -56,7 +56,7 @@ func TestLongAReplicaThatWasAwayGetsWhatItMissed(t *testing.T) {
 		w := largePartition(t, 1<<20, newDiskInMemory, nil)
 		defer w.close()
 		disk := w.kill(3)
-		const changed = 3 * compactedPage
+		const changed = 3 * compactedPageSize
 		for i := range changed {
 			w.put(1, fmt.Sprint("new", i), "value")
 			time.Sleep(10 * time.Millisecond)
@@ -72,7 +72,7 @@ func TestLongAReplicaThatWasAwayGetsWhatItMissed(t *testing.T) {
 		w.waitUntilPlaced(10 * time.Second)
 		stop()
 		w.waitUntilEqual(1, 2, 3)
-		if got, most := w.transferred(1, 2)-before, int64(2*changed*(recordBytes+12)); got > most {
+		if got, most := w.transferred(1, 2)-before, int64(2*changed*(recordOverhead+12)); got > most {
 			t.Errorf("%d bytes were sent for %d small changes, want at most %d", got, changed, most)
 		}
 		w.wait(5*time.Second, "the compacted logs are dropped", func() bool {

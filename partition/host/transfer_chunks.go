@@ -11,8 +11,8 @@ import (
 	"pipelinedht/partition/storage"
 )
 
-// recordBytes is what a record counts for in a chunk in addition to key and value.
-const recordBytes = 24
+// recordOverhead is what a record counts for in a chunk in addition to key and value.
+const recordOverhead = 24
 
 // errIncomplete fails a transfer. The core then begins another one.
 var errIncomplete = errors.New("the replica is incomplete itself")
@@ -29,12 +29,12 @@ type cursor struct {
 	since partition.Seq
 }
 
-// compactedPage is how many compacted keys are read at a time. A replica may have missed millions.
-const compactedPage = 256
+// compactedPageSize is how many compacted keys are read at a time. A replica may have missed millions.
+const compactedPageSize = 256
 
 // next builds the next chunk. When the chunk has limit bytes of log records, keys and values, next adds no
 // more. But the first chunk has all log records that the receiver lacks, however large they are.
-func (t *transfer) next(from *copies, limit int) (*replica.Chunk, error) {
+func (t *transfer) next(from *replicas, limit int) (*replica.Chunk, error) {
 	chunk := &replica.Chunk{
 		Partition: t.job.Partition, Term: t.job.Term, Transfer: t.job.Transfer, Index: t.index,
 	}
@@ -49,13 +49,13 @@ func (t *transfer) next(from *copies, limit int) (*replica.Chunk, error) {
 				"partition", t.job.Partition, "to", t.job.To, "attempt", t.job.Snapshots+1)
 		}
 		for i := range head.Records {
-			limit -= len(head.Records[i].Key) + recordBytes
+			limit -= len(head.Records[i].Key) + recordOverhead
 		}
 	}
 	t.index++
 	var err error
 	if !t.snapshot {
-		chunk.Values, chunk.Last, err = t.nextOfKeys(limit)
+		chunk.Values, chunk.Last, err = t.nextDeltaValues(limit)
 		return chunk, err
 	}
 	chunk.Values, chunk.Last, err = t.view.next(t.after, func(size, _ int) bool { return size < limit })
@@ -113,7 +113,7 @@ func (t *transfer) nextKey() (key []byte, err error) {
 		}
 	}
 	if len(t.compacted) == 0 && t.since > 0 {
-		if t.compacted, err = t.view.Compacted(t.view.slot, t.since, t.after, compactedPage); len(t.compacted) < compactedPage {
+		if t.compacted, err = t.view.Compacted(t.view.slot, t.since, t.after, compactedPageSize); len(t.compacted) < compactedPageSize {
 			t.since = 0
 		}
 	}
@@ -125,8 +125,8 @@ func (t *transfer) nextKey() (key []byte, err error) {
 	return key, err
 }
 
-// nextOfKeys reads the next keys of a delta. last: there are no more.
-func (t *transfer) nextOfKeys(limit int) (values []partition.KeyState, last bool, err error) {
+// nextDeltaValues reads the next keys of a delta. last: there are no more.
+func (t *transfer) nextDeltaValues(limit int) (values []partition.KeyState, last bool, err error) {
 	for size := 0; ; {
 		key, err := t.nextKey()
 		if err != nil || key == nil || size >= limit {
@@ -150,7 +150,7 @@ func (t *transfer) nextOfKeys(limit int) (values []partition.KeyState, last bool
 	}
 }
 
-func stateSize(s *partition.KeyState) int { return len(s.Key) + len(s.Value) + recordBytes }
+func stateSize(s *partition.KeyState) int { return len(s.Key) + len(s.Value) + recordOverhead }
 
 // chunkSize returns how many bytes of keys and values a chunk has.
 func chunkSize(c *replica.Chunk) (size int) {

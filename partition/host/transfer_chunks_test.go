@@ -35,7 +35,7 @@ func build(t *testing.T, h *Host, job replica.Job) []*replica.Chunk {
 		limit = math.MaxInt
 	}
 	for {
-		c, err := tr.next(h.copies, limit)
+		c, err := tr.next(h.replicas, limit)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -168,7 +168,7 @@ func TestATransferShowsOneMoment(t *testing.T) {
 	}
 	tr := &transfer{job: replica.Job{Term: 1, Reset: true}}
 	defer tr.view.Close()
-	first, err := tr.next(h.copies, chunkBytes)
+	first, err := tr.next(h.replicas, chunkBytes)
 	if err != nil || len(first.Values) != 1 {
 		t.Fatal(first, err)
 	}
@@ -176,7 +176,7 @@ func TestATransferShowsOneMoment(t *testing.T) {
 		h.do(t, partition.OpPut, fmt.Sprint("key", i), []byte("later"))
 	}
 	for i := 1; i < 6; i++ {
-		c, err := tr.next(h.copies, chunkBytes)
+		c, err := tr.next(h.replicas, chunkBytes)
 		if err != nil || len(c.Values) != 1 || len(c.Values[0].Value) != chunkBytes || c.Last != (i == 5) {
 			t.Fatalf("chunk %d: %d values, last %t, %v", i, len(c.Values), c.Last, err)
 		}
@@ -219,7 +219,7 @@ func TestWhatAnInSyncCopyMayLackFitsOneMessage(t *testing.T) {
 			label := partition.EntryID{Term: math.MaxUint64, Seq: math.MaxUint64 >> 1}
 			chunk := &replica.Chunk{Last: true, Head: &partition.TransferHead{After: label}}
 			key, value := make([]byte, c.key), make([]byte, c.value)
-			for range maxPartitionBytes / (c.key + c.value + waitingBytes) {
+			for range maxPartitionBytes / (c.key + c.value + inflightOverhead) {
 				chunk.Head.Records = append(chunk.Head.Records, partition.LogRecord{
 					ID: label, Kind: partition.EntryPut, Key: key, Stamp: math.MaxUint64 >> 1,
 					Op: partition.OpID{Node: math.MaxUint64, Incarnation: 1 << 20, Counter: 1 << 40},

@@ -113,10 +113,10 @@ func TestACappedTransferIsSentOnce(t *testing.T) {
 			w.put(1, fmt.Sprint("key", i), strings.Repeat("v", chunkBytes))
 		}
 		time.Sleep(time.Minute)
-		begun := time.Now()
+		start := time.Now()
 		w.shared.place(func(int) []id { return []id{1, 2} })
 		w.waitUntilPlaced(10 * time.Minute)
-		if took, want := time.Since(begun), (values-1)*chunkBytes/rate*time.Second; took < want-time.Second || took > want+5*time.Second {
+		if took, want := time.Since(start), (values-1)*chunkBytes/rate*time.Second; took < want-time.Second || took > want+5*time.Second {
 			t.Errorf("the transfer took %v, want about %v", took, want)
 		}
 		if got := w.node(1).Status().Totals.TransferKeys; got != values {

@@ -20,7 +20,7 @@ func TestTimeGoesOnWhileNodesAreDown(t *testing.T) {
 			w.putFor(1, keys[i], "v", time.Minute)
 		}
 		// Node 1 returns on a machine whose time of day is an hour ahead. It hears the time from the others.
-		if err := w.node(1).cfg.Store.SetMeta(map[string][]byte{timeKey: []byte("3600000000")}); err != nil {
+		if err := w.node(1).cfg.Store.SetMeta(map[string][]byte{ttlOffsetKey: []byte("3600000000")}); err != nil {
 			t.Fatal(err)
 		}
 		disk := w.kill(1)

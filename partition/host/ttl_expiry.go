@@ -18,24 +18,24 @@ import (
 )
 
 const (
-	// expireEvery is the longest pause between two searches for expired values.
-	expireEvery = 500 * time.Millisecond
-	// expirePause is the shortest, so that values which end at about the same time are removed together.
-	expirePause    = 20 * time.Millisecond
-	expireKeys     = 1024 // keys that are removed from a partition at a time
-	expireParallel = 64   // deletes that are under way at once
-	// expireTime is how long one search may remove keys. The next one begins with other partitions, so
+	// maxExpiryInterval is the longest pause between two searches for expired values.
+	maxExpiryInterval = 500 * time.Millisecond
+	// minExpiryInterval is the shortest, so that values which end at about the same time are removed together.
+	minExpiryInterval  = 20 * time.Millisecond
+	maxExpiriesPerScan = 1024 // keys that are removed from a partition at a time
+	expiryConcurrency  = 64   // deletes that are under way at once
+	// expiryPassTimeout is how long one search may remove keys. The next one begins with other partitions, so
 	// partitions that cannot be written do not delay the rest.
-	expireTime = time.Second
+	expiryPassTimeout = time.Second
 
-	// expireHorizon is how far a search looks for the next expiry. Without a limit, each search would walk the
+	// expiryHorizon is how far a search looks for the next expiry. Without a limit, each search would walk the
 	// entries of all deleted values that were to expire later, until a compaction drops them.
-	expireHorizon = time.Minute
+	expiryHorizon = time.Minute
 
-	forgetEvery = time.Minute
-	// lateWrite is longer than a write can take from the core's decision to the store. So a value that ended
+	pruneInterval = time.Minute
+	// maxWriteDelay is longer than a write can take from the core's decision to the store. So a value that ended
 	// so long ago, and is not in the store, will never come.
-	lateWrite = time.Minute
+	maxWriteDelay = time.Minute
 )
 
 // expirer removes values whose time to live has ended.
@@ -44,7 +44,7 @@ const (
 // afterwards, whichever copy becomes primary. A reader that finds an expired value starts the delete and
 // waits for it. run finds most expired values, in the store's lists of ends. It knows when the next value
 // ends, so a lock that is not renewed is free at once.
-type expirer struct{ *copies }
+type expirer struct{ *replicas }
 
 // remove deletes a key whose value has expired, if that is possible now. The primary sends the delete to the
 // copies like any other write. remove does not repeat failed attempts. Its callers do.
@@ -57,23 +57,23 @@ func (e *expirer) remove(ctx context.Context, key []byte) error {
 
 // removeAll is remove for many keys, at the same time.
 func (e *expirer) removeAll(ctx context.Context, keys [][]byte) error {
-	return forAll(ctx, expireParallel, keys, e.remove)
+	return forEachParallel(ctx, expiryConcurrency, keys, e.remove)
 }
 
-// firstEnd is a time for one partition. The expirer has already removed all values that end before it. It
+// nextExpiry is a time for one partition. The expirer has already removed all values that end before it. It
 // begins with 0, so the whole store is searched first.
-type firstEnd struct{ at atomic.Uint64 }
+type nextExpiry struct{ at atomic.Uint64 }
 
-// forever is above every end.
-const forever = ^partition.Time(0)
+// never is above every end.
+const never = ^partition.Time(0)
 
-func (f *firstEnd) load() partition.Time { return partition.Time(f.at.Load()) }
+func (f *nextExpiry) load() partition.Time { return partition.Time(f.at.Load()) }
 
 // lower is called when a value that ends at that time is in the store.
-func (f *firstEnd) lower(at partition.Time) {
+func (f *nextExpiry) lower(expiry partition.Time) {
 	for {
 		first := f.at.Load()
-		if first <= uint64(at) || f.at.CompareAndSwap(first, uint64(at)) {
+		if first <= uint64(expiry) || f.at.CompareAndSwap(first, uint64(expiry)) {
 			return
 		}
 	}
@@ -81,12 +81,12 @@ func (f *firstEnd) lower(at partition.Time) {
 
 // take returns the time and sets it to forever. The caller then looks at all values that end from there on,
 // and calls lower for those that are left.
-func (f *firstEnd) take() partition.Time { return partition.Time(f.at.Swap(uint64(forever))) }
+func (f *nextExpiry) take() partition.Time { return partition.Time(f.at.Swap(uint64(never))) }
 
 // run removes expired keys of which this node is the primary, each a moment after its end. It also saves the
 // cluster's time.
 func (e *expirer) run(ctx context.Context) {
-	timer := time.NewTimer(expireEvery)
+	timer := time.NewTimer(maxExpiryInterval)
 	defer timer.Stop()
 	for {
 		select {
@@ -94,29 +94,29 @@ func (e *expirer) run(ctx context.Context) {
 			return
 		case <-timer.C:
 		}
-		pause := expireEvery
-		if now, err := e.time.now(); err == nil {
-			e.time.save(now)
-			pause = e.removeEnded(ctx, e.router.Routes(), now)
+		delay := maxExpiryInterval
+		if now, err := e.ttlClock.now(); err == nil {
+			e.ttlClock.save(now)
+			delay = e.removeExpired(ctx, e.router.Routes(), now)
 		}
-		timer.Reset(pause)
+		timer.Reset(delay)
 	}
 }
 
-// removeEnded removes the keys of which this node is the primary and whose time is over at now. It returns
+// removeExpired removes the keys of which this node is the primary and whose time is over at now. It returns
 // the pause after which there is more to do.
-func (e *expirer) removeEnded(ctx context.Context, at *router.Routes, now partition.Time) time.Duration {
-	if !at.Up {
-		return expireEvery
+func (e *expirer) removeExpired(ctx context.Context, routes *router.Routes, now partition.Time) time.Duration {
+	if !routes.Up {
+		return maxExpiryInterval
 	}
-	ctx, cancel := context.WithTimeout(ctx, expireTime)
+	ctx, cancel := context.WithTimeout(ctx, expiryPassTimeout)
 	defer cancel()
 	var deletes errgroup.Group
-	deletes.SetLimit(expireParallel)
-	next, begin := forever, rand.IntN(len(at.Table))
-	for i := range at.Table {
-		p := partition.ID((begin + i) % len(at.Table))
-		row, first := &at.Table[p], &e.states[p].firstEnd
+	deletes.SetLimit(expiryConcurrency)
+	next, offset := never, rand.IntN(len(routes.Table))
+	for i := range routes.Table {
+		p := partition.ID((offset + i) % len(routes.Table))
+		row, first := &routes.Table[p], &e.states[p].nextExpiry
 		// If the row is short, each delete would wait in vain, and delay others.
 		if row.Primary != e.cfg.Self || row.IsShort() {
 			continue
@@ -129,92 +129,92 @@ func (e *expirer) removeEnded(ctx context.Context, at *router.Routes, now partit
 	err := deletes.Wait()
 	switch {
 	case ctx.Err() != nil:
-		return expirePause
+		return minExpiryInterval
 	case err != nil:
 		e.cfg.Logger.Debug("cannot remove all keys that have expired: trying again", "error", err)
-		return expireEvery
+		return maxExpiryInterval
 	}
-	if now, err = e.time.now(); err != nil || next > now.After(expireEvery) {
-		return expireEvery
+	if now, err = e.ttlClock.now(); err != nil || next > now.After(maxExpiryInterval) {
+		return maxExpiryInterval
 	}
-	return max(now.Until(next), expirePause)
+	return max(now.Until(next), minExpiryInterval)
 }
 
 // removeFrom starts the deletes for one partition. Failed ones are tried again later.
 func (e *expirer) removeFrom(ctx context.Context, p partition.ID, now partition.Time, deletes *errgroup.Group) {
-	left := &e.states[p].firstEnd
-	first := left.take()
+	next := &e.states[p].nextExpiry
+	first := next.take()
 	slot := e.slot(p) // after take, because a copy that is begun now lowers the time again
 	if slot == 0 {
 		return
 	}
-	var ended [][]byte
-	horizon := now.After(expireHorizon)
-	left.lower(horizon)
-	err := e.cfg.Store.Expiries(slot, min(first, now), horizon, func(at partition.Time, key []byte) (more bool, err error) {
-		if at > now || len(ended) == expireKeys {
-			left.lower(at)
+	var expired [][]byte
+	horizon := now.After(expiryHorizon)
+	next.lower(horizon)
+	err := e.cfg.Store.Expiries(slot, min(first, now), horizon, func(expiry partition.Time, key []byte) (more bool, err error) {
+		if expiry > now || len(expired) == maxExpiriesPerScan {
+			next.lower(expiry)
 			return false, nil
 		}
-		ends, err := e.endsAt(slot, key, at)
+		current, err := e.expiresAt(slot, key, expiry)
 		if errors.Is(err, storage.ErrCorrupt) { // if this is the only copy, its other values must still end
-			e.retire(p, slot, err)
+			e.reportDamage(p, slot, err)
 			return true, nil
 		}
-		if ends {
-			ended = append(ended, bytes.Clone(key))
+		if current {
+			expired = append(expired, bytes.Clone(key))
 		}
 		return true, err
 	})
 	if err != nil {
-		left.lower(first)
-		e.retire(p, slot, err)
+		next.lower(first)
+		e.reportDamage(p, slot, err)
 		deletes.Go(func() error { return fmt.Errorf("partition %d: %w", p, err) })
 	}
-	for _, key := range ended {
+	for _, key := range expired {
 		deletes.Go(func() error {
 			err := ctx.Err()
 			if err == nil {
 				err = e.remove(ctx, key)
 			}
 			if err != nil {
-				left.lower(first)
+				next.lower(first)
 			}
 			return err
 		})
 	}
 }
 
-// endsAt reports whether a key still has the value that ends at that time. The value may have been replaced
+// expiresAt reports whether a key still has the value that ends at that time. The value may have been replaced
 // or renewed.
-func (e *expirer) endsAt(slot storage.Slot, key []byte, at partition.Time) (bool, error) {
+func (e *expirer) expiresAt(slot storage.Slot, key []byte, expiry partition.Time) (bool, error) {
 	rec, _, closer, err := e.cfg.Store.Get(slot, key, 0)
-	return rec.Expires == at, errors.Join(err, closer.Close())
+	return rec.Expires == expiry, errors.Join(err, closer.Close())
 }
 
-// forgetEnds removes the ends of values that were replaced or renewed from the store's lists.
-func (e *expirer) forgetEnds(ctx context.Context) {
-	now, err := e.time.now()
+// pruneIndex removes the ends of values that were replaced or renewed from the store's lists.
+func (e *expirer) pruneIndex(ctx context.Context) {
+	now, err := e.ttlClock.now()
 	if err != nil {
 		return
 	}
 	stale := e.cfg.Store.NewBatch()
-	e.check(ctx, func(slot storage.Slot) error { return e.forgetEndsOf(slot, now, stale) })
+	e.forEach(ctx, func(slot storage.Slot) error { return e.pruneReplicaIndex(slot, now, stale) })
 	_ = stale.Commit() // if the store has failed, the process ends
 }
 
-// forgetEndsOf does that for one copy.
-func (e *expirer) forgetEndsOf(slot storage.Slot, now partition.Time, stale *storage.Batch) error {
+// pruneReplicaIndex does that for one copy.
+func (e *expirer) pruneReplicaIndex(slot storage.Slot, now partition.Time, stale *storage.Batch) error {
 	var damage error
-	err := e.cfg.Store.Expiries(slot, 0, now-min(now, partition.Time(0).After(lateWrite)), func(at partition.Time, key []byte) (more bool, err error) {
-		ends, err := e.endsAt(slot, key, at)
+	err := e.cfg.Store.Expiries(slot, 0, now-min(now, partition.Time(0).After(maxWriteDelay)), func(expiry partition.Time, key []byte) (more bool, err error) {
+		current, err := e.expiresAt(slot, key, expiry)
 		if errors.Is(err, storage.ErrCorrupt) {
-			damage, err, ends = err, nil, true
+			damage, err, current = err, nil, true
 		}
-		if err != nil || ends {
+		if err != nil || current {
 			return true, err
 		}
-		stale.DeleteExpiry(slot, at, key)
+		stale.DeleteExpiry(slot, expiry, key)
 		if stale.Size() > maxBatchBytes {
 			err = stale.Commit()
 			stale.Reset()

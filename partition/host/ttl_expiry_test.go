@@ -19,7 +19,7 @@ func (w *world) putFor(through id, key, value string, ttl time.Duration) {
 func (w *world) ends(on id) (count int) {
 	w.t.Helper()
 	for _, c := range w.copies(on) {
-		err := w.node(on).cfg.Store.Expiries(c.Slot, 0, forever, func(partition.Time, []byte) (bool, error) { count++; return true, nil })
+		err := w.node(on).cfg.Store.Expiries(c.Slot, 0, never, func(partition.Time, []byte) (bool, error) { count++; return true, nil })
 		if err != nil {
 			w.t.Fatal(err)
 		}
@@ -31,7 +31,7 @@ func TestValuesEndAtTheirTime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := threeNodes(t)
 		defer w.close()
-		for i := range 2 * expireKeys { // no client asks for them
+		for i := range 2 * maxExpiriesPerScan { // no client asks for them
 			w.putFor(1, fmt.Sprint("many", i), "v", 10*time.Second)
 		}
 		w.putFor(1, "short", "v", 10*time.Second)
@@ -64,7 +64,7 @@ func TestValuesEndAtTheirTime(t *testing.T) {
 		if out := w.write(1, partition.Op{Kind: partition.OpRenew, Key: []byte("short"), TTL: time.Hour}); !out.Failed {
 			t.Errorf("a value that is gone was renewed: %+v", out)
 		}
-		time.Sleep(2*forgetEvery + lateWrite)
+		time.Sleep(2*pruneInterval + maxWriteDelay)
 		for n := id(1); n <= 3; n++ {
 			left := 0
 			for p := range w.shared.latest().Table {
@@ -117,7 +117,7 @@ func TestLocksEndInTimeWhileOtherPartitionsCannotBeWritten(t *testing.T) {
 				locks = append(locks, key)
 			}
 		}
-		for i := range 2 * expireParallel * 2 {
+		for i := range 2 * expiryConcurrency * 2 {
 			if key := fmt.Sprint("session", i); w.partitionOf(key) == 0 {
 				w.putFor(1, key, "v", time.Second)
 			}

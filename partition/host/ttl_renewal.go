@@ -15,18 +15,18 @@ import (
 // for the present record several times. A large value takes so long to read that there would be other writes
 // to the partition each time.
 type renewedValue struct {
-	stamp partition.Stamp // 0: there is none
-	bytes []byte
-	taken int64 // of primary.replies
+	stamp    partition.Stamp // 0: there is none
+	bytes    []byte
+	reserved int64 // of primary.replies
 }
 
 // load puts the value into seen, whose record lacks it.
-func (v *renewedValue) load(pr *primary, by rpc.Caller, p partition.ID, key []byte, seen *replica.Seen) error {
+func (v *renewedValue) load(pr *primary, caller rpc.Caller, p partition.ID, key []byte, seen *replica.Seen) error {
 	size := seen.Record.LeftOut
 	if v.stamp != seen.Record.Stamp {
 		v.release(pr.replies)
 		var err error
-		if v.taken, err = pr.replies.take(by, size); err != nil {
+		if v.reserved, err = pr.replies.reserve(caller, size); err != nil {
 			return err
 		}
 		res, err := pr.get(p, key, size)
@@ -44,8 +44,8 @@ func (v *renewedValue) load(pr *primary, by rpc.Caller, p partition.ID, key []by
 }
 
 func (v *renewedValue) release(m *replyMemory) {
-	if v.taken != 0 {
-		m.release(v.taken)
+	if v.reserved != 0 {
+		m.release(v.reserved)
 	}
 	*v = renewedValue{}
 }

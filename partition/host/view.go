@@ -10,27 +10,27 @@ import (
 	"pipelinedht/partition/storage"
 )
 
-// copyView is a copy as it was at one moment. Transfers and backups read it piece by piece. Listings read the
-// store as it is, and stop at a prefix, so they have a loop of their own (listings.readKeys).
-type copyView struct {
+// replicaView is a copy as it was at one moment. Transfers and backups read it piece by piece. Listings read the
+// store as it is, and stop at a prefix, so they have a loop of their own (listings.maxKeysPerRead).
+type replicaView struct {
 	*storage.View              // nil where slot is 0
 	slot          storage.Slot // 0: the store has no copy, which has the same effect as an empty one
 	from, to      []byte       // next reads only the keys in this range; nil: no bound
 }
 
 // view opens a view of a partition's copy.
-func (cs *copies) view(p partition.ID) copyView {
-	slot := cs.slot(p)
+func (rs *replicas) view(p partition.ID) replicaView {
+	slot := rs.slot(p)
 	if slot == 0 {
-		return copyView{}
+		return replicaView{}
 	}
-	return copyView{View: cs.cfg.Store.View(slot), slot: slot}
+	return replicaView{View: rs.cfg.Store.View(slot), slot: slot}
 }
 
 // next reads the records after a key, in byte order, tombstones too. It ends before the first record that
 // does not fit. size is what the records before it take, and value the length of its value. last: there are
 // no more records.
-func (v *copyView) next(after []byte, fits func(size, value int) bool) (states []partition.KeyState, last bool, err error) {
+func (v *replicaView) next(after []byte, fits func(size, value int) bool) (states []partition.KeyState, last bool, err error) {
 	if v.slot == 0 {
 		return nil, true, nil
 	}
@@ -59,7 +59,7 @@ func (v *copyView) next(after []byte, fits func(size, value int) bool) (states [
 }
 
 // logAfter returns the log records after a sequence.
-func (v *copyView) logAfter(after partition.Seq) ([]partition.LogRecord, error) {
+func (v *replicaView) logAfter(after partition.Seq) ([]partition.LogRecord, error) {
 	if v.slot == 0 {
 		return nil, nil
 	}
@@ -73,7 +73,7 @@ func (v *copyView) logAfter(after partition.Seq) ([]partition.LogRecord, error) 
 }
 
 // Close gives the view back to the store.
-func (v *copyView) Close() error {
+func (v *replicaView) Close() error {
 	if v.View == nil {
 		return nil
 	}

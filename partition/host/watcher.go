@@ -16,9 +16,9 @@ type watcher interface {
 	// committed is called for each entry when it is committed, in order and without a gap. The entry is
 	// shared. It may be kept, but not changed.
 	committed(c replica.CommittedEntry)
-	// ended is called last: the term is over, or the Host has ended. Another node may be primary now, so
+	// termEnded is called last: the term is over, or the Host has ended. Another node may be primary now, so
 	// there may be changes that the watcher does not learn of.
-	ended()
+	termEnded()
 }
 
 // watched are the partitions that have watchers. This is the only place where a primary tells others what is
@@ -35,14 +35,14 @@ type watchedTerm struct {
 // the partition's term in the map that the caller uses. Errors: partition.ErrNotPrimary;
 // partition.ErrUnavailable, this node does not serve the partition yet, or the Host has ended.
 func (c *lockedCore) watchLocked(p partition.ID, term partition.Term, w watcher) error {
-	if c.ended != nil {
-		return c.ended
+	if c.stopErr != nil {
+		return c.stopErr
 	}
 	t := c.watched[p]
 	if t != nil && t.term == term && slices.Contains(t.watchers, w) {
 		return nil
 	}
-	if err := c.core.Watch(p, term); err != nil {
+	if err := c.node.Watch(p, term); err != nil {
 		return err
 	}
 	if t == nil {
@@ -62,7 +62,7 @@ func (c *lockedCore) unwatchLocked(p partition.ID, w watcher) {
 	t.watchers = slices.DeleteFunc(t.watchers, func(other watcher) bool { return other == w })
 	if len(t.watchers) == 0 {
 		delete(c.watched, p)
-		c.core.Unwatch(p)
+		c.node.Unwatch(p)
 	}
 }
 
@@ -75,15 +75,15 @@ func (ws watched) committed(c replica.CommittedEntry) {
 	}
 }
 
-// endOld ends the watches of partitions that have another term in m. If m is nil, it ends all.
-func (ws watched) endOld(m *partition.Map) {
+// endOldTerms ends the watches of partitions that have another term in m. If m is nil, it ends all.
+func (ws watched) endOldTerms(m *partition.Map) {
 	for p, t := range ws {
 		if m != nil && m.Table[p].Term == t.term {
 			continue
 		}
 		delete(ws, p)
 		for _, w := range t.watchers {
-			w.ended()
+			w.termEnded()
 		}
 	}
 }

@@ -26,7 +26,7 @@ func (n *notes) committed(c replica.CommittedEntry) {
 	n.list = append(n.list, fmt.Sprintf("%d %s=%s", e.ID.Seq, e.Key, e.Value))
 }
 
-func (n *notes) ended() {
+func (n *notes) termEnded() {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.over = true
