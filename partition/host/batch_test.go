@@ -11,8 +11,8 @@ import (
 	"pipelinedht/partition"
 )
 
-// together carries out operations in one batch.
-func (w *world) together(through id, requests ...*partition.Request) {
+// batch carries out operations in one batch.
+func (w *world) batch(through id, requests ...*partition.Request) {
 	w.t.Helper()
 	w.node(through).Batch(context.Background(), requests)
 	for _, q := range requests {
@@ -22,12 +22,12 @@ func (w *world) together(through id, requests ...*partition.Request) {
 	}
 }
 
-func TestABatchDoesWhatSingleOperationsDo(t *testing.T) {
-	t.Run("on disk", func(t *testing.T) { testABatch(t, threeNodes) })
-	t.Run("in memory", func(t *testing.T) { testABatch(t, threeNodesInMemory) })
+func TestBatchMatchesSingleOperations(t *testing.T) {
+	t.Run("on disk", func(t *testing.T) { testBatch(t, threeNodes) })
+	t.Run("in memory", func(t *testing.T) { testBatch(t, threeNodesInMemory) })
 }
 
-func testABatch(t *testing.T, start func(testing.TB) *world) {
+func testBatch(t *testing.T, start func(testing.TB) *world) {
 	synctest.Test(t, func(t *testing.T) {
 		w := start(t)
 		defer w.close()
@@ -40,9 +40,9 @@ func testABatch(t *testing.T, start func(testing.TB) *world) {
 			}})
 			gets = append(gets, &partition.Request{Read: true, Op: partition.Op{Key: key(i)}})
 		}
-		w.together(1, puts...)
-		w.together(2, deletes...)
-		w.together(3, gets...)
+		w.batch(1, puts...)
+		w.batch(2, deletes...)
+		w.batch(3, gets...)
 		for i := range 100 {
 			kept := i%2 == 1
 			if out := deletes[i].Outcome; out.Failed != kept || !out.Existed || kept && out.Stamp != puts[i].Outcome.Stamp {
@@ -57,7 +57,7 @@ func testABatch(t *testing.T, start func(testing.TB) *world) {
 	})
 }
 
-func TestLargeValuesAreReadByThemselves(t *testing.T) {
+func TestBatchOmitsLargeValues(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := threeNodes(t)
 		defer w.close()
@@ -71,7 +71,7 @@ func TestLargeValuesAreReadByThemselves(t *testing.T) {
 			w.put(1, key, strings.Repeat("v", length))
 			gets = append(gets, &partition.Request{Read: true, Op: partition.Op{Key: []byte(key)}})
 		}
-		w.together(1, gets...)
+		w.batch(1, gets...)
 		for i, q := range gets {
 			if n := len(q.Result.Record.Value); !q.Result.Found || (q.Result.Record.LeftOut > 0) != (n == 0) || i%20 == 0 && n > 0 {
 				t.Errorf("key%d: found %v, left out %v, %d bytes", i, q.Result.Found, q.Result.Record.LeftOut, n)
@@ -79,15 +79,15 @@ func TestLargeValuesAreReadByThemselves(t *testing.T) {
 			size += len(q.Result.Record.Value)
 			q.Result.Close()
 		}
-		if most := 3 * 512 << 10; size > most || size < most/4 {
-			t.Errorf("values of %d bytes came together, want a good part of %d", size, most)
+		if limit := 3 * 512 << 10; size > limit || size < limit/4 {
+			t.Errorf("values of %d bytes came together, want a good part of %d", size, limit)
 		}
 	})
 }
 
 // While a batch waits for another node, the values that it has already read keep nothing in the store open.
 // So the node can stop, and a long wait keeps no old files.
-func TestABatchThatWaitsHoldsNothingInTheStore(t *testing.T) {
+func TestBatchPinsNothingInStoreWhileWaiting(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := threeNodes(t)
 		defer w.close()

@@ -15,14 +15,14 @@ import (
 	"pipelinedht/partition/wire"
 )
 
-// direct is the Net of one of two hosts. It carries everything at once, so that only the hosts are measured.
-type direct struct {
+// directNet is the Net of one of two hosts. It carries everything at once, so that only the hosts are measured.
+type directNet struct {
 	from     partition.NodeID
 	to       atomic.Pointer[Host]
 	messages chan func()
 }
 
-func (d *direct) Send(_ partition.NodeID, lane partition.Lane, body ...[]byte) bool {
+func (d *directNet) Send(_ partition.NodeID, lane partition.Lane, body ...[]byte) bool {
 	message := slices.Concat(body...)
 	select {
 	case d.messages <- func() { d.to.Load().Message(d.from, 1, lane, message) }:
@@ -32,7 +32,7 @@ func (d *direct) Send(_ partition.NodeID, lane partition.Lane, body ...[]byte) b
 	}
 }
 
-func (d *direct) Call(ctx context.Context, _ partition.NodeID, _ partition.Lane, body ...[]byte) ([]byte, error) {
+func (d *directNet) Call(ctx context.Context, _ partition.NodeID, _ partition.Lane, body ...[]byte) ([]byte, error) {
 	to, request := d.to.Load(), slices.Concat(body...)
 	if to == nil { // it has not been opened yet
 		return nil, wire.ErrNotSent
@@ -47,15 +47,15 @@ func (d *direct) Call(ctx context.Context, _ partition.NodeID, _ partition.Lane,
 	return slices.Concat(parts...), nil
 }
 
-func (d *direct) Wait(ctx context.Context, to partition.NodeID, body []byte) ([]byte, error) {
+func (d *directNet) Wait(ctx context.Context, to partition.NodeID, body []byte) ([]byte, error) {
 	return d.Call(ctx, to, partition.Small, body)
 }
 
 // openTwo opens two hosts in memory. Both have a copy of the only partition, and the first one is its
 // primary.
-func openTwo(b *testing.B) (primary, backup *Host) {
+func openTwo(b *testing.B) (primary, follower *Host) {
 	shared := newSharedMap(1, 2, 1, 2)
-	wires := []*direct{{from: 1, messages: make(chan func(), 1<<16)}, {from: 2, messages: make(chan func(), 1<<16)}}
+	wires := []*directNet{{from: 1, messages: make(chan func(), 1<<16)}, {from: 2, messages: make(chan func(), 1<<16)}}
 	hosts := make([]*Host, 2)
 	for i := range hosts {
 		store, err := storage.Open(storage.Options{Logger: slog.New(slog.DiscardHandler)})
@@ -124,8 +124,8 @@ func BenchmarkGetAtPrimary(b *testing.B) {
 }
 
 func BenchmarkGetThroughAnotherNode(b *testing.B) {
-	_, backup := openTwo(b)
-	benchmarkGet(b, backup)
+	_, follower := openTwo(b)
+	benchmarkGet(b, follower)
 }
 
 func BenchmarkPut(b *testing.B) {
@@ -142,11 +142,11 @@ func BenchmarkPut(b *testing.B) {
 // BenchmarkCounter has 20 workers that count with one key.
 func BenchmarkCounter(b *testing.B) {
 	count := func(b *testing.B, one func(through *Host) (done bool)) {
-		primary, backup := openTwo(b)
+		primary, follower := openTwo(b)
 		b.SetParallelism(max(1, 20/runtime.GOMAXPROCS(0)))
 		b.RunParallel(func(pb *testing.PB) {
 			for pb.Next() {
-				for i := 0; !one([]*Host{primary, backup}[i%2]); i++ {
+				for i := 0; !one([]*Host{primary, follower}[i%2]); i++ {
 				}
 			}
 		})

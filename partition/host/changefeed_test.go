@@ -11,25 +11,25 @@ import (
 	"pipelinedht/partition/rpc"
 )
 
-func TestAFeedTellsWhatIsThereAndThenWhatChanges(t *testing.T) {
+func TestChangefeedSendsStateThenChanges(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := threeNodes(t)
 		defer w.close()
 		for i := range 100 {
 			w.put(1, fmt.Sprint("key", i), "old")
 		}
-		f := newFollower(w)
-		f.of.Prefix = []byte("key")
-		stop := f.start(2)
-		f.awaitSynced(1)
-		f.expectTable(1)
+		m := newMirror(w)
+		m.feed.Prefix = []byte("key")
+		stop := m.start(2)
+		m.awaitSynced(1)
+		m.expectTable(1)
 		for i := range 50 {
 			w.put(3, fmt.Sprint("key", 80+i), "new")
 			w.put(3, fmt.Sprint("other", i), "new")
 			w.del(1, fmt.Sprint("key", i))
 		}
-		f.expectTable(1)
-		if n := f.counted(partition.EventReset); n != 1 {
+		m.expectTable(1)
+		if n := m.takeCount(partition.EventReset); n != 1 {
 			t.Errorf("%d resets, want the one at the beginning", n)
 		}
 		stop()
@@ -37,11 +37,11 @@ func TestAFeedTellsWhatIsThereAndThenWhatChanges(t *testing.T) {
 		// Through another node it continues from its last checkpoint.
 		w.put(1, "key1", "newest")
 		w.del(1, "key101")
-		puts := f.counted(partition.EventPut)
-		stop = f.start(3)
-		f.awaitSynced(1)
-		f.expectTable(2)
-		if n := f.counted(partition.EventReset); n != 0 {
+		puts := m.takeCount(partition.EventPut)
+		stop = m.start(3)
+		m.awaitSynced(1)
+		m.expectTable(2)
+		if n := m.takeCount(partition.EventReset); n != 0 {
 			t.Errorf("%d resets after a short pause, and %d puts before it", n, puts)
 		}
 		stop()
@@ -50,18 +50,18 @@ func TestAFeedTellsWhatIsThereAndThenWhatChanges(t *testing.T) {
 
 // A client comes back after more writes than a log keeps. Only the partition with so many writes is sent
 // again.
-func TestAFeedSendsAPartitionAgainWhoseLogDoesNotReachBack(t *testing.T) {
+func TestChangefeedResetsPartitionWithTruncatedLog(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := threeNodes(t)
 		defer w.close()
 		for i := range 100 {
 			w.put(1, fmt.Sprint("key", i), "old")
 		}
-		f := newFollower(w)
-		stop := f.start(1)
-		f.awaitSynced(1)
+		m := newMirror(w)
+		stop := m.start(1)
+		m.awaitSynced(1)
 		stop()
-		f.counted(partition.EventReset)
+		m.takeCount(partition.EventReset)
 		busy := w.partitionOf("key7")
 		w.del(1, "key7")
 		for i := range 100 {
@@ -73,9 +73,9 @@ func TestAFeedSendsAPartitionAgainWhoseLogDoesNotReachBack(t *testing.T) {
 			}
 		}
 		w.put(1, "key8", "new")
-		stop = f.start(2)
-		f.expectTable(2)
-		if n := f.counted(partition.EventReset); n != 1 {
+		stop = m.start(2)
+		m.expectTable(2)
+		if n := m.takeCount(partition.EventReset); n != 1 {
 			t.Errorf("%d partitions were sent again, want 1", n)
 		}
 		stop()
@@ -84,14 +84,14 @@ func TestAFeedSendsAPartitionAgainWhoseLogDoesNotReachBack(t *testing.T) {
 
 // Others write so much that the log soon ends after the feed's position. No key of the feed is among them, so
 // the feed has nothing to tell.
-func TestAFeedWithoutNewsIsNotSentAgainHoweverMuchOthersWrite(t *testing.T) {
+func TestChangefeedIsNotResetByUnrelatedWrites(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, 1, 1, 1)
 		defer w.close()
-		f := newFollower(w)
-		f.of.Prefix, f.of.FromNow = []byte("quiet/"), true
-		stop := f.start(1)
-		f.awaitSynced(1)
+		m := newMirror(w)
+		m.feed.Prefix, m.feed.FromNow = []byte("quiet/"), true
+		stop := m.start(1)
+		m.awaitSynced(1)
 		var writers sync.WaitGroup
 		for i := range 100 {
 			writers.Go(func() {
@@ -102,9 +102,9 @@ func TestAFeedWithoutNewsIsNotSentAgainHoweverMuchOthersWrite(t *testing.T) {
 		}
 		writers.Wait()
 		w.put(1, "quiet/1", "news")
-		f.awaitSynced(2)
-		f.expectTable(1)
-		if n := f.counted(partition.EventReset); n != 0 {
+		m.awaitSynced(2)
+		m.expectTable(1)
+		if n := m.takeCount(partition.EventReset); n != 0 {
 			t.Errorf("%d resets, want none", n)
 		}
 		stop()
@@ -113,16 +113,16 @@ func TestAFeedWithoutNewsIsNotSentAgainHoweverMuchOthersWrite(t *testing.T) {
 
 // For minutes a feed has nothing to tell, while the logs move on. Its checkpoint has to move, too. Otherwise
 // the next primary, or the node that its client comes back to, would have to send everything again.
-func TestTheCheckpointOfAFeedWithoutNewsMovesForward(t *testing.T) {
+func TestChangefeedCheckpointAdvancesWhileIdle(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, 1, 3, 1, 2, 3)
 		defer w.close()
 		w.shared.place(spread(2, 3, 1))
 		w.waitUntilPlaced(10 * time.Second)
-		f := newFollower(w)
-		f.of.Prefix, f.of.FromNow = []byte("quiet/"), true
-		stop := f.start(3) // it learns of new maps after the primary
-		f.awaitSynced(1)
+		m := newMirror(w)
+		m.feed.Prefix, m.feed.FromNow = []byte("quiet/"), true
+		stop := m.start(3) // it learns of new maps after the primary
+		m.awaitSynced(1)
 		write := func() {
 			for i := range 2000 { // the log keeps the last 3 minutes, and is cut now and then
 				w.put(3, fmt.Sprint("busy/", i%10), "new")
@@ -133,17 +133,17 @@ func TestTheCheckpointOfAFeedWithoutNewsMovesForward(t *testing.T) {
 		w.shared.place(spread(1, 3, 2))
 		w.waitUntilPlaced(10 * time.Second)
 		w.put(3, "quiet/1", "news")
-		f.expectTable(3)
+		m.expectTable(3)
 		write()
 		w.kill(1)
 		w.put(3, "quiet/1", "more news")
-		f.expectTable(3)
+		m.expectTable(3)
 		write()
 		stop()
 		w.put(3, "quiet/2", "news")
-		stop = f.start(2)
-		f.expectTable(3)
-		if n := f.counted(partition.EventReset); n != 0 {
+		stop = m.start(2)
+		m.expectTable(3)
+		if n := m.takeCount(partition.EventReset); n != 0 {
 			t.Errorf("%d resets, want none", n)
 		}
 		stop()
@@ -152,13 +152,13 @@ func TestTheCheckpointOfAFeedWithoutNewsMovesForward(t *testing.T) {
 
 // In a cluster of many nodes each answer to a poll may take little memory, because all answers may wait for a
 // slow client.
-func TestTheAnswerToAPollTakesLittleMoreThanItMay(t *testing.T) {
+func TestChangefeedPollRespectsByteLimit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, 1, 1, 1)
 		defer w.close()
 		q := &rpc.Poll{Bytes: 1000, Parts: []rpc.Part{{At: rpc.Cursor{Kind: rpc.AfterEntry}}}}
 		for i := range 10 {
-			w.put(1, fmt.Sprint("key", i), noise(i))
+			w.put(1, fmt.Sprint("key", i), incompressibleValue(i))
 		}
 		h := w.node(1).Host
 		err := h.Execute(rpc.NewCaller(t.Context()), q)
@@ -170,20 +170,20 @@ func TestTheAnswerToAPollTakesLittleMoreThanItMay(t *testing.T) {
 
 // The client has been sent a write that the partition then loses. The older replica's log reaches back to the
 // client's checkpoint, and has nothing after it.
-func TestAFeedSendsAPartitionAgainThatWasRolledBack(t *testing.T) {
+func TestChangefeedResetsPartitionAfterRollback(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, 1, 3, 1, 2, 3)
 		defer w.close()
 		w.shared.place(func(int) []id { return []id{1, 2, 3} })
 		w.waitUntilPlaced(10 * time.Second)
 		w.put(1, "k", "old")
-		f := newFollower(w)
-		stop := f.start(1)
-		f.awaitSynced(1)
+		m := newMirror(w)
+		stop := m.start(1)
+		m.awaitSynced(1)
 		w.net.cut(3, true)
-		w.shared.down(3)
+		w.shared.markDown(3)
 		w.put(1, "k", "lost")
-		f.awaitSynced(2)
+		m.awaitSynced(2)
 		stop()
 
 		w.kill(1)
@@ -197,7 +197,7 @@ func TestAFeedSendsAPartitionAgainThatWasRolledBack(t *testing.T) {
 		})
 		w.net.cut(3, false)
 		w.expect(3, "k", "old")
-		defer f.start(3)()
-		f.expectTable(3)
+		defer m.start(3)()
+		m.expectTable(3)
 	})
 }

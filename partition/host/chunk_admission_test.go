@@ -8,7 +8,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-func TestLongASnapshotSlowsDownWhileItsReceiverIsBehindWithCompactions(t *testing.T) {
+func TestLongChunkAdmissionSlowsTransferUnderCompactionDebt(t *testing.T) {
 	const size = 3 << 20
 	var took [2]time.Duration
 	for debt := range took {

@@ -11,7 +11,7 @@ import (
 	"pipelinedht/partition"
 )
 
-func TestALoneNodeServesAndKeepsWhatItAcknowledged(t *testing.T) {
+func TestStandaloneNodeKeepsAcknowledgedWritesAfterKill(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, 8, 3, 1)
 		defer w.close()
@@ -38,7 +38,7 @@ func TestALoneNodeServesAndKeepsWhatItAcknowledged(t *testing.T) {
 	})
 }
 
-func TestThreeNodesReplicateAndServeThroughEachOther(t *testing.T) {
+func TestReplicationServesThroughEveryNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, 8, 3, 1, 2, 3)
 		defer w.close()
@@ -58,7 +58,7 @@ func TestThreeNodesReplicateAndServeThroughEachOther(t *testing.T) {
 	})
 }
 
-func TestAFourthNodeTakesItsShareWithoutAFailedOperation(t *testing.T) {
+func TestRebalanceToNewNodeFailsNoOperation(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := threeNodes(t)
 		defer w.close()
@@ -71,13 +71,13 @@ func TestAFourthNodeTakesItsShareWithoutAFailedOperation(t *testing.T) {
 		w.shared.place(func(p int) []id { return spread(1, 2, 3, 4)(p)[:3] })
 		w.waitUntilPlaced(20 * time.Second)
 		time.Sleep(time.Second)
-		l.finishUnfailed()
+		l.finishWithoutFailures()
 		for i := range 500 {
 			w.expect(4, fmt.Sprint("old", i), fmt.Sprint("value", i))
 		}
 		w.wait(5*time.Second, "each node drops the copies that it is not to have", func() bool {
 			for n := range w.nodes {
-				for p := range w.copies(n) {
+				for p := range w.replicas(n) {
 					if !w.shared.latest().Table[p].HasCopy(n) {
 						return false
 					}
@@ -88,7 +88,7 @@ func TestAFourthNodeTakesItsShareWithoutAFailedOperation(t *testing.T) {
 	})
 }
 
-func TestRolesMoveAroundWithoutAFailedOperation(t *testing.T) {
+func TestHandoverFailsNoOperation(t *testing.T) {
 	for name, start := range map[string]func(testing.TB) *world{"on disk": threeNodes, "in memory": threeNodesInMemory} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -101,14 +101,14 @@ func TestRolesMoveAroundWithoutAFailedOperation(t *testing.T) {
 					w.shared.place(func(int) []id { return order })
 					w.waitUntilPlaced(10 * time.Second)
 				}
-				l.finishUnfailed()
+				l.finishWithoutFailures()
 				w.waitUntilEqual(1, 2, 3)
 			})
 		})
 	}
 }
 
-func TestAllNodesRestartAtOnceWithEverythingAcknowledged(t *testing.T) {
+func TestRestartOfAllNodesKeepsAcknowledgedWrites(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := threeNodes(t)
 		defer w.close()

@@ -16,7 +16,7 @@ import (
 	"pipelinedht/partition"
 )
 
-func TestWritesThatWaitShareAnFsync(t *testing.T) {
+func TestGroupCommitSharesFsync(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const fsync = 5 * time.Millisecond
 		h, closeAll := openOn(t, newDisk(fsync), nil)
@@ -43,12 +43,12 @@ func TestWritesThatWaitShareAnFsync(t *testing.T) {
 	})
 }
 
-func TestAFailedCommitIsFatalAndAcknowledgesNothing(t *testing.T) {
+func TestCommitFailureIsFatalAndAcknowledgesNothing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		d := newDisk(time.Millisecond)
-		var told atomic.Int32
+		var fatal atomic.Int32
 		h, closeAll := openOn(t, d, func(c *Config) {
-			c.Fatal = func(error) { told.Add(1) }
+			c.Fatal = func(error) { fatal.Add(1) }
 		})
 		defer closeAll()
 		if err := write(h, "first"); err != nil {
@@ -66,8 +66,8 @@ func TestAFailedCommitIsFatalAndAcknowledgesNothing(t *testing.T) {
 		}
 		wg.Wait()
 		synctest.Wait()
-		if told.Load() != 1 {
-			t.Errorf("Fatal was told %d times", told.Load())
+		if fatal.Load() != 1 {
+			t.Errorf("Fatal was told %d times", fatal.Load())
 		}
 		_, err := h.Get(t.Context(), []byte("first"), 64<<10)
 		wantOnly(t, err, partition.ErrUnavailable)
@@ -75,13 +75,13 @@ func TestAFailedCommitIsFatalAndAcknowledgesNothing(t *testing.T) {
 	})
 }
 
-func TestADiskThatHangsIsFatal(t *testing.T) {
+func TestHungDiskIsFatal(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		d := newDisk(0)
-		var told atomic.Pointer[error]
+		var fatal atomic.Pointer[error]
 		h, closeAll := openOn(t, d, func(c *Config) {
 			c.Timeout = time.Minute
-			c.Fatal = func(err error) { told.Store(&err) }
+			c.Fatal = func(err error) { fatal.Store(&err) }
 		})
 		defer closeAll()
 		if err := write(h, "first"); err != nil {
@@ -93,13 +93,13 @@ func TestADiskThatHangsIsFatal(t *testing.T) {
 		if took := time.Since(start); took < 9*time.Second || took > 12*time.Second {
 			t.Errorf("told after %v, want about 10s", took)
 		}
-		if err := told.Load(); err == nil || !errors.Is(*err, errDiskHung) {
+		if err := fatal.Load(); err == nil || !errors.Is(*err, errDiskHung) {
 			t.Errorf("Fatal was told %v, want %v", err, errDiskHung)
 		}
 	})
 }
 
-func TestTheStatusHasTheLongestBatch(t *testing.T) {
+func TestStatusReportsLongestBatch(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		d := newDisk(0)
 		h, closeAll := openOn(t, d, nil)
@@ -116,7 +116,7 @@ func TestTheStatusHasTheLongestBatch(t *testing.T) {
 	})
 }
 
-func TestLongAWriteStallIsNoDiskThatHangs(t *testing.T) {
+func TestLongWriteStallIsNotAHungDisk(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		d := &slowCompactions{FS: vfs.NewMem()}
 		h, closeAll := openOn(t, d, func(c *Config) { c.Timeout = time.Hour })
@@ -143,7 +143,7 @@ func TestLongAWriteStallIsNoDiskThatHangs(t *testing.T) {
 	})
 }
 
-func TestACopyThatIsKeptStaysInTheStoreWhenItsPlaceIsGone(t *testing.T) {
+func TestKeepRetainsDetachedReplica(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, 4, 1, 1, 2)
 		defer w.close()
@@ -156,8 +156,8 @@ func TestACopyThatIsKeptStaysInTheStoreWhenItsPlaceIsGone(t *testing.T) {
 		}
 		w.shared.place(func(int) []id { return []id{2} })
 		w.waitUntilPlaced(10 * time.Second)
-		w.wait(10*time.Second, "copies are dropped", func() bool { return len(w.copies(1)) == 2 })
-		for p := range w.copies(1) {
+		w.wait(10*time.Second, "copies are dropped", func() bool { return len(w.replicas(1)) == 2 })
+		for p := range w.replicas(1) {
 			if !kept(p) || len(w.records(1, p)) == 0 {
 				t.Errorf("kept partition %d with %d keys", p, len(w.records(1, p)))
 			}

@@ -21,15 +21,15 @@ func (w *world) count(l partition.Listing, meanwhile func()) (keys int, err erro
 	return keys, err
 }
 
-func TestACountHasTheKeysOfTheListing(t *testing.T) {
+func TestCountMatchesListing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := aloneWithTombstones(t)
+		w := standaloneWithTombstones(t)
 		defer w.close()
 		for _, key := range []string{"a", "a/1", "a/2", "a/3", "a/deleted", "b", "\xff\xff"} {
 			w.put(1, key, "v")
 		}
 		w.del(1, "a/deleted")
-		w.putFor(1, "a/expired", "v", time.Second)
+		w.putWithTTL(1, "a/expired", "v", time.Second)
 		w.node(1).states[partition.Of([]byte("a/expired"), 4)].nextExpiry.take() // so that the expirer leaves it to the count
 		time.Sleep(2 * time.Second)
 		for _, c := range []struct {
@@ -43,7 +43,7 @@ func TestACountHasTheKeysOfTheListing(t *testing.T) {
 	})
 }
 
-func TestALongCountOutlastsTheTimeoutAndAMove(t *testing.T) {
+func TestCountOutlastsTimeoutAndHandover(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const keys = maxCountScanned + 3000
 		w := &world{t: t, shared: newSharedMap(2, 2, 1, 2), net: newNetwork(7), nodes: make(map[id]*node)}
@@ -66,7 +66,7 @@ func TestALongCountOutlastsTheTimeoutAndAMove(t *testing.T) {
 	})
 }
 
-func TestACountIsWholeOrFails(t *testing.T) {
+func TestCountIsCompleteOrFails(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, 4, 1, 1, 2)
 		defer w.close()

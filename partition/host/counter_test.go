@@ -16,7 +16,7 @@ func addTo(key string, by int64) partition.Op {
 	return partition.Op{Kind: partition.OpAdd, Key: []byte(key), Add: partition.Add{By: by}}
 }
 
-func TestAddsAreAllCounted(t *testing.T) {
+func TestAddCountsEveryConcurrentIncrement(t *testing.T) {
 	t.Run("on disk", func(t *testing.T) { testAdds(t, threeNodes) })
 	t.Run("in memory", func(t *testing.T) { testAdds(t, threeNodesInMemory) })
 }
@@ -34,7 +34,7 @@ func testAdds(t *testing.T, start func(testing.TB) *world) {
 				for range adds {
 					sums <- w.write(through, addTo("hits", 1)).Sum
 					q := &partition.Request{Op: addTo("hits", 1)}
-					w.together(through, q)
+					w.batch(through, q)
 					sums <- q.Outcome.Sum
 				}
 			})
@@ -52,7 +52,7 @@ func testAdds(t *testing.T, start func(testing.TB) *world) {
 }
 
 // A rate limiter counts requests in a window of time, which must not move with each request.
-func TestAnAddDoesNotRenewItsKey(t *testing.T) {
+func TestAddDoesNotRenewTTL(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := threeNodes(t)
 		defer w.close()
@@ -71,7 +71,7 @@ func TestAnAddDoesNotRenewItsKey(t *testing.T) {
 	})
 }
 
-func TestAddsNeedANumber(t *testing.T) {
+func TestAddRejectsNonNumericValue(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := threeNodes(t)
 		defer w.close()
@@ -84,7 +84,7 @@ func TestAddsNeedANumber(t *testing.T) {
 	})
 }
 
-func TestAnOldNodeKeepsTheClusterFromAdding(t *testing.T) {
+func TestAddIsUnavailableBelowItsFeatureLevel(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := threeNodes(t)
 		defer w.close()

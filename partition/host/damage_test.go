@@ -14,21 +14,21 @@ import (
 	"pipelinedht/partition"
 )
 
-// noise returns a value that does not compress and takes a block of its own.
-func noise(seed int) string {
+// incompressibleValue returns a value that does not compress and takes a block of its own.
+func incompressibleValue(seed int) string {
 	buf := make([]byte, 3<<10) // a larger one would be stored apart from its record
 	rand.NewChaCha8([32]byte{byte(seed), byte(seed >> 8)}).Read(buf)
 	return string(buf)
 }
 
-// flip changes one bit in the middle of the largest table of a stopped node.
-func flip(t *testing.T, fs *vfs.MemFS) {
+// flipBit changes one bit in the middle of the largest table of a stopped node.
+func flipBit(t *testing.T, fs *vfs.MemFS) {
 	t.Helper()
-	flipAt(t, fs, 1, 2)
+	flipBitAt(t, fs, 1, 2)
 }
 
-// flipAt is flip at that fraction of the table.
-func flipAt(t *testing.T, fs *vfs.MemFS, numerator, denominator int) {
+// flipBitAt is flip at that fraction of the table.
+func flipBitAt(t *testing.T, fs *vfs.MemFS, numerator, denominator int) {
 	t.Helper()
 	files, err := fs.List("data")
 	if err != nil {
@@ -55,12 +55,12 @@ func flipAt(t *testing.T, fs *vfs.MemFS, numerator, denominator int) {
 
 // Whichever operation reads a damaged record, the copy is replaced and the reader gets the value of another
 // copy.
-func TestACopyFoundDamagedIsReplacedAndItsReadsAreAnswered(t *testing.T) {
+func TestDamagedReplicaIsReplacedAndReadsSucceed(t *testing.T) {
 	const keys = 48
 	for name, read := range map[string]func(w *world){
 		"by reads through every node": func(w *world) {
 			for i := range keys {
-				w.expect(id(1+i%3), fmt.Sprint("key", i), noise(i))
+				w.expect(id(1+i%3), fmt.Sprint("key", i), incompressibleValue(i))
 			}
 		},
 		"by conditional writes": func(w *world) {
@@ -89,12 +89,12 @@ func TestACopyFoundDamagedIsReplacedAndItsReadsAreAnswered(t *testing.T) {
 				w.shared.place(func(int) []id { return []id{2, 1, 3} })
 				w.waitUntilPlaced(5 * time.Second)
 				for i := range keys {
-					w.put(1, fmt.Sprint("key", i), noise(i))
+					w.put(1, fmt.Sprint("key", i), incompressibleValue(i))
 				}
 				w.start(2, w.kill(2), 2) // which makes tables of its log
 				w.waitUntilPlaced(20 * time.Second)
 				fs := w.kill(2)
-				flip(t, fs)
+				flipBit(t, fs)
 				w.start(2, fs, 3)
 				w.waitUntilPlaced(20 * time.Second)
 				read(w)
@@ -102,7 +102,7 @@ func TestACopyFoundDamagedIsReplacedAndItsReadsAreAnswered(t *testing.T) {
 				w.wait(20*time.Second, "the copy is replaced", func() bool { return w.node(2).Status().Damaged == 0 })
 				w.waitUntilPlaced(20 * time.Second)
 				for i := range keys {
-					w.expect(id(1+i%3), fmt.Sprint("key", i), noise(i))
+					w.expect(id(1+i%3), fmt.Sprint("key", i), incompressibleValue(i))
 				}
 				w.waitUntilEqual(1, 2)
 			})
@@ -110,18 +110,18 @@ func TestACopyFoundDamagedIsReplacedAndItsReadsAreAnswered(t *testing.T) {
 	}
 }
 
-func TestTheOnlyCopyRefusesWhatIsDamagedAndServesTheRest(t *testing.T) {
+func TestDamagedSoleReplicaServesIntactKeys(t *testing.T) {
 	const keys = 24
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, 1, 1, 1)
 		defer w.close()
 		for i := range keys {
-			w.put(1, fmt.Sprint("key", i), noise(i))
+			w.put(1, fmt.Sprint("key", i), incompressibleValue(i))
 		}
 		w.start(1, w.kill(1), 2)
-		w.expect(1, "key1", noise(1))
+		w.expect(1, "key1", incompressibleValue(1))
 		fs := w.kill(1)
-		flip(t, fs)
+		flipBit(t, fs)
 		w.start(1, fs, 3)
 		refused := 0
 		for i := range keys {
@@ -131,7 +131,7 @@ func TestTheOnlyCopyRefusesWhatIsDamagedAndServesTheRest(t *testing.T) {
 			switch {
 			case err != nil && strings.Contains(err.Error(), "damaged"):
 				refused++
-			case err != nil || string(res.Record.Value) != noise(i):
+			case err != nil || string(res.Record.Value) != incompressibleValue(i):
 				t.Errorf("key %d: found %t, %v", i, res.Found, err)
 			}
 			res.Close()
@@ -144,21 +144,21 @@ func TestTheOnlyCopyRefusesWhatIsDamagedAndServesTheRest(t *testing.T) {
 	})
 }
 
-func TestTheOnlyCopyRemovesValuesThatEndBehindADamagedOne(t *testing.T) {
+func TestDamagedSoleReplicaExpiresIntactKeys(t *testing.T) {
 	const keys = 24
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, 1, 1, 1)
 		defer w.close()
 		for i := range keys {
-			w.putFor(1, fmt.Sprintf("key%02d", i), noise(i), time.Minute+time.Duration(i)*time.Second)
+			w.putWithTTL(1, fmt.Sprintf("key%02d", i), incompressibleValue(i), time.Minute+time.Duration(i)*time.Second)
 		}
 		w.start(1, w.kill(1), 2)
-		w.expect(1, "key01", noise(1))
+		w.expect(1, "key01", incompressibleValue(1))
 		fs := w.kill(1)
-		flip(t, fs)
+		flipBit(t, fs)
 		w.start(1, fs, 3)
 		time.Sleep(2 * time.Minute)
-		if left := w.ends(1); left == 0 || left > 2 {
+		if left := w.indexedExpiries(1); left == 0 || left > 2 {
 			t.Errorf("%d values have ended and are still there, want those of the damaged block", left)
 		}
 	})
@@ -166,7 +166,7 @@ func TestTheOnlyCopyRemovesValuesThatEndBehindADamagedOne(t *testing.T) {
 
 // If one copy is found damaged, the others in the same table are read through. Otherwise a backup's damage
 // would not be found before the backup is needed.
-func TestDamageThatNobodyReadsIsFoundToo(t *testing.T) {
+func TestScrubFindsUnreadDamage(t *testing.T) {
 	const keys = 48
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, 2, 3, 1, 2, 3)
@@ -174,17 +174,17 @@ func TestDamageThatNobodyReadsIsFoundToo(t *testing.T) {
 		w.shared.place(func(p int) []id { return []id{2 - id(p), 1 + id(p), 3} })
 		w.waitUntilPlaced(5 * time.Second)
 		for i := range keys {
-			w.put(1, fmt.Sprint("key", i), noise(i))
+			w.put(1, fmt.Sprint("key", i), incompressibleValue(i))
 		}
 		w.start(2, w.kill(2), 2)
 		w.waitUntilPlaced(20 * time.Second)
 		fs := w.kill(2)
-		flipAt(t, fs, 1, 4)
-		flipAt(t, fs, 3, 4)
+		flipBitAt(t, fs, 1, 4)
+		flipBitAt(t, fs, 3, 4)
 		w.start(2, fs, 3)
 		w.waitUntilPlaced(20 * time.Second)
 		for i := range keys {
-			w.expect(1, fmt.Sprint("key", i), noise(i))
+			w.expect(1, fmt.Sprint("key", i), incompressibleValue(i))
 		}
 		w.wait(30*time.Second, "both copies are found damaged", func() bool { return w.node(2).Status().Damages == 2 })
 		w.wait(20*time.Second, "both are replaced", func() bool { return w.node(2).Status().Damaged == 0 })

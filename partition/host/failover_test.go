@@ -8,7 +8,7 @@ import (
 	"pipelinedht/partition"
 )
 
-func TestAKilledPrimaryIsReplacedAndComesBack(t *testing.T) {
+func TestFailoverReplacesKilledPrimary(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := threeNodes(t)
 		defer w.close()
@@ -37,7 +37,7 @@ func TestAKilledPrimaryIsReplacedAndComesBack(t *testing.T) {
 	})
 }
 
-func TestANodeCutOffServesNothingStaleAndCatchesUp(t *testing.T) {
+func TestIsolatedNodeServesNothingStaleAndCatchesUp(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := threeNodes(t)
 		defer w.close()

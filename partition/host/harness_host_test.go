@@ -14,23 +14,23 @@ import (
 	"pipelinedht/partition/wire"
 )
 
-// nobody is a Net without other nodes.
-type nobody struct{}
+// noNetwork is a Net without other nodes.
+type noNetwork struct{}
 
-func (nobody) Send(partition.NodeID, partition.Lane, ...[]byte) bool { return false }
+func (noNetwork) Send(partition.NodeID, partition.Lane, ...[]byte) bool { return false }
 
-func (nobody) Call(context.Context, partition.NodeID, partition.Lane, ...[]byte) ([]byte, error) {
+func (noNetwork) Call(context.Context, partition.NodeID, partition.Lane, ...[]byte) ([]byte, error) {
 	return nil, wire.ErrNotSent
 }
 
-func (nobody) Wait(context.Context, partition.NodeID, []byte) ([]byte, error) {
+func (noNetwork) Wait(context.Context, partition.NodeID, []byte) ([]byte, error) {
 	return nil, wire.ErrNotSent
 }
 
-// alone is a map of one partition and one node, which never changes.
-type alone struct{}
+// standaloneCluster is a map of one partition and one node, which never changes.
+type standaloneCluster struct{}
 
-func (alone) Map() *partition.Map {
+func (standaloneCluster) Map() *partition.Map {
 	only := []partition.NodeID{1}
 	return &partition.Map{
 		Version: 1, Settings: partition.Settings{Partitions: 1, Replicas: 1},
@@ -39,7 +39,7 @@ func (alone) Map() *partition.Map {
 	}
 }
 
-func (a alone) WaitFor(ctx context.Context, wanted func(*partition.Map) bool) (*partition.Map, error) {
+func (a standaloneCluster) WaitFor(ctx context.Context, wanted func(*partition.Map) bool) (*partition.Map, error) {
 	if m := a.Map(); wanted(m) {
 		return m, nil
 	}
@@ -47,12 +47,12 @@ func (a alone) WaitFor(ctx context.Context, wanted func(*partition.Map) bool) (*
 	return nil, ctx.Err()
 }
 
-func (alone) ChangeCopies(ctx context.Context, _ []partition.Change) error {
+func (standaloneCluster) ChangeCopies(ctx context.Context, _ []partition.Change) error {
 	<-ctx.Done()
 	return ctx.Err()
 }
 
-func (alone) CloseStamp(ctx context.Context, _ partition.Stamp) error {
+func (standaloneCluster) CloseStamp(ctx context.Context, _ partition.Stamp) error {
 	<-ctx.Done()
 	return ctx.Err()
 }
@@ -72,7 +72,7 @@ func openOn(t *testing.T, fs vfs.FS, edit func(*Config)) (h *Host, closeAll func
 	}
 	start := time.Now()
 	cfg := Config{
-		Self: 1, Incarnation: 1, Generation: 1, Store: store, Net: nobody{}, Cluster: alone{}, Timeout: 2 * time.Second,
+		Self: 1, Incarnation: 1, Generation: 1, Store: store, Net: noNetwork{}, Cluster: standaloneCluster{}, Timeout: 2 * time.Second,
 		Fatal:          func(err error) { t.Error(err) },
 		MonotonicClock: func() time.Duration { return time.Since(start) },
 		Logger:         slog.New(slog.DiscardHandler),

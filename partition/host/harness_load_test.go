@@ -20,7 +20,7 @@ type load struct {
 	w     *world
 	stop  chan struct{}
 	wg    sync.WaitGroup
-	began time.Time
+	start time.Time
 
 	mu      sync.Mutex
 	ops     []porcupine.Operation
@@ -52,7 +52,7 @@ type clientOp struct {
 
 // startLoad begins to read and write through the nodes that w has at each moment.
 func (w *world) startLoad(seed uint64) *load {
-	l := &load{w: w, stop: make(chan struct{}), began: time.Now()}
+	l := &load{w: w, stop: make(chan struct{}), start: time.Now()}
 	for c := range loadClients {
 		r := rand.New(rand.NewPCG(seed, uint64(c)))
 		l.wg.Go(func() { l.client(c, r) })
@@ -127,7 +127,7 @@ func (l *load) client(c int, r *rand.Rand) {
 		case len(ops) == 1:
 			l.record(c, ops[0], l.run(h, ops[0]))
 		default:
-			for n, o := range l.runTogether(h, ops) {
+			for n, o := range l.runBatch(h, ops) {
 				l.record(c, ops[n], o)
 			}
 		}
@@ -160,14 +160,14 @@ func (l *load) run(n *node, s clientOp) (o observed) {
 	case add:
 		var out partition.Outcome
 		out, _, o.err = n.Write(ctx, addTo(s.key, 1))
-		o.value = counted(out.Sum)
+		o.value = counterValue(out.Sum)
 	}
 	o.ret = time.Now()
 	return o
 }
 
-// runTogether carries out operations in one batch.
-func (l *load) runTogether(n *node, ops []clientOp) []observed {
+// runBatch carries out operations in one batch.
+func (l *load) runBatch(n *node, ops []clientOp) []observed {
 	requests := make([]*partition.Request, len(ops))
 	for i, s := range ops {
 		kind := map[kind]partition.OpKind{put: partition.OpPut, del: partition.OpDelete}[s.kind]
@@ -182,7 +182,7 @@ func (l *load) runTogether(n *node, ops []clientOp) []observed {
 	for i, q := range requests {
 		seen[i] = observed{call: call, ret: time.Now(), value: string(q.Result.Record.Value), existed: q.Outcome.Existed, err: q.Err}
 		if ops[i].kind == add {
-			seen[i].value = counted(q.Outcome.Sum)
+			seen[i].value = counterValue(q.Outcome.Sum)
 		}
 		q.Result.Close()
 	}
@@ -192,7 +192,7 @@ func (l *load) runTogether(n *node, ops []clientOp) []observed {
 func (l *load) record(c int, s clientOp, o observed) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	ret := int64(o.ret.Sub(l.began))
+	ret := int64(o.ret.Sub(l.start))
 	switch {
 	case o.err == nil:
 		l.done++
@@ -204,12 +204,12 @@ func (l *load) record(c int, s clientOp, o observed) {
 		return
 	}
 	l.ops = append(l.ops, porcupine.Operation{
-		ClientId: c, Input: s, Output: o, Call: int64(o.call.Sub(l.began)), Return: ret,
+		ClientId: c, Input: s, Output: o, Call: int64(o.call.Sub(l.start)), Return: ret,
 	})
 }
 
-// counted returns the value of a key with that number.
-func counted(n int64) string {
+// counterValue returns the value of a key with that number.
+func counterValue(n int64) string {
 	return string(partition.Content{Bytes: strconv.AppendInt(nil, n, 10)}.Value())
 }
 
@@ -241,7 +241,7 @@ var register = porcupine.Model{
 				c, _ := partition.ContentOf([]byte(state.(string)))
 				number, _ = c.Number()
 			}
-			return o.err != nil || o.value == counted(number+1), counted(number + 1)
+			return o.err != nil || o.value == counterValue(number+1), counterValue(number + 1)
 		}
 		return o.value == state, state
 	},
@@ -263,8 +263,8 @@ func (l *load) finish() {
 	}
 }
 
-// finishUnfailed is finish for histories without a fault that may make an operation fail.
-func (l *load) finishUnfailed() {
+// finishWithoutFailures is finish for histories without a fault that may make an operation fail.
+func (l *load) finishWithoutFailures() {
 	l.w.t.Helper()
 	l.finish()
 	for i, err := range l.failed {

@@ -9,8 +9,8 @@ import (
 	"pipelinedht/partition"
 )
 
-// raftTime is how long a change of the map takes.
-const raftTime = 2 * time.Millisecond
+// raftLatency is how long a change of the map takes.
+const raftLatency = 2 * time.Millisecond
 
 // sharedMap is a map that several nodes share, as with Raft. Changes are applied one after the other. Every
 // node sees them in that order, some later than others.
@@ -181,7 +181,7 @@ func (s *mapOnNode) propose(ctx context.Context, edit func(m *partition.Map)) er
 		}
 	}
 	select {
-	case <-time.After(raftTime):
+	case <-time.After(raftLatency):
 	case <-ctx.Done():
 		return ctx.Err()
 	}
@@ -194,15 +194,15 @@ func (s *mapOnNode) propose(ctx context.Context, edit func(m *partition.Map)) er
 	return err
 }
 
-func applyChange(m *partition.Map, by partition.NodeID, ch partition.Change) {
+func applyChange(m *partition.Map, proposer partition.NodeID, ch partition.Change) {
 	row := &m.Table[ch.Partition]
 	contains := slices.Contains[[]partition.NodeID]
 	switch {
 	case row.Epoch != ch.Epoch, !contains(ch.InSync, ch.Primary), !contains(row.InSync, ch.Primary):
 		return
-	case by != row.Primary && (by != ch.Primary || contains(ch.InSync, row.Primary)):
+	case proposer != row.Primary && (proposer != ch.Primary || contains(ch.InSync, row.Primary)):
 		return
-	case by == row.Primary && !contains(ch.InSync, by):
+	case proposer == row.Primary && !contains(ch.InSync, proposer):
 		return
 	}
 	row.Epoch = partition.Epoch(m.Version)
@@ -210,12 +210,12 @@ func applyChange(m *partition.Map, by partition.NodeID, ch partition.Change) {
 		row.Term = partition.Term(m.Version)
 	}
 	row.Primary, row.InSync = ch.Primary, ch.InSync
-	row.MinInSync = minimum(m, row)
+	row.MinInSync = minInSync(m, row)
 }
 
-// minimum returns the row's minimum in-sync: one less than wanted, once the set has
+// minInSync returns the row's minimum in-sync: one less than wanted, once the set has
 // been that large.
-func minimum(m *partition.Map, row *partition.Row) int {
+func minInSync(m *partition.Map, row *partition.Row) int {
 	want := max(1, m.WantedCopies()-1)
 	if len(row.InSync) >= want {
 		return want
@@ -237,13 +237,13 @@ func (c *sharedMap) place(target func(p int) []partition.NodeID) {
 	c.change(func(m *partition.Map) {
 		for p := range m.Table {
 			m.Table[p].Target = target(p)
-			m.Table[p].MinInSync = minimum(m, &m.Table[p])
+			m.Table[p].MinInSync = minInSync(m, &m.Table[p])
 		}
 	})
 }
 
-// down says what Raft's leader would say of nodes that were killed. The last replica of a partition waits for that.
-func (c *sharedMap) down(ids ...partition.NodeID) {
+// markDown says what Raft's leader would say of nodes that were killed. The last replica of a partition waits for that.
+func (c *sharedMap) markDown(ids ...partition.NodeID) {
 	c.change(func(m *partition.Map) {
 		for i := range m.Peers {
 			if slices.Contains(ids, m.Peers[i].ID) {

@@ -11,10 +11,10 @@ import (
 	"pipelinedht/partition"
 )
 
-// follower knows the table only from feeds, and moves from one node to another.
-type follower struct {
-	w  *world
-	of partition.Feed
+// mirror knows the table only from feeds, and moves from one node to another.
+type mirror struct {
+	w    *world
+	feed partition.Feed
 
 	mu     sync.Mutex
 	table  map[string]partition.Record
@@ -22,17 +22,17 @@ type follower struct {
 	synced chan struct{} // closed, and replaced, by each EventSynced
 }
 
-func newFollower(w *world) *follower {
-	return &follower{
+func newMirror(w *world) *mirror {
+	return &mirror{
 		w: w, table: make(map[string]partition.Record), count: make(map[partition.EventKind]int), synced: make(chan struct{}),
 	}
 }
 
 // follow follows a feed of a node until it ends.
-func (f *follower) follow(ctx context.Context, through *Host) error {
-	return through.Feed(ctx, f.of, func(events []partition.Event) error {
+func (m *mirror) follow(ctx context.Context, through *Host) error {
+	return through.Feed(ctx, m.feed, func(events []partition.Event) error {
 		for i := range events {
-			if err := f.take(ctx, through, &events[i]); err != nil {
+			if err := m.apply(ctx, through, &events[i]); err != nil {
 				return err
 			}
 		}
@@ -40,44 +40,44 @@ func (f *follower) follow(ctx context.Context, through *Host) error {
 	})
 }
 
-func (f *follower) take(ctx context.Context, through *Host, e *partition.Event) error {
+func (m *mirror) apply(ctx context.Context, through *Host, e *partition.Event) error {
 	var listed []partition.Listed
 	if e.Kind == partition.EventReset {
 		var err error
-		if listed, err = f.list(ctx, through, e); err != nil {
+		if listed, err = m.list(ctx, through, e); err != nil {
 			return err
 		}
 	}
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	f.count[e.Kind]++
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.count[e.Kind]++
 	key := string(e.Item.Key)
 	switch e.Kind {
 	case partition.EventPut:
-		if told := f.table[key].Stamp; told > e.Item.Record.Stamp {
-			f.w.t.Errorf("version %d of %s was told after version %d", e.Item.Record.Stamp, key, told)
+		if previous := m.table[key].Stamp; previous > e.Item.Record.Stamp {
+			m.w.t.Errorf("version %d of %s was told after version %d", e.Item.Record.Stamp, key, previous)
 		}
-		f.table[key] = e.Item.Record
+		m.table[key] = e.Item.Record
 	case partition.EventDelete:
-		delete(f.table, key)
+		delete(m.table, key)
 	case partition.EventReset:
-		maps.DeleteFunc(f.table, func(key string, _ partition.Record) bool {
-			return e.All || f.w.partitionOf(key) == e.Partition
+		maps.DeleteFunc(m.table, func(key string, _ partition.Record) bool {
+			return e.All || m.w.partitionOf(key) == e.Partition
 		})
 		for _, item := range listed {
-			f.table[string(item.Key)] = item.Record
+			m.table[string(item.Key)] = item.Record
 		}
 	case partition.EventSynced:
-		f.of.Since = e.Checkpoint
-		close(f.synced)
-		f.synced = make(chan struct{})
+		m.feed.Since = e.Checkpoint
+		close(m.synced)
+		m.synced = make(chan struct{})
 	}
 	return nil
 }
 
 // list lists the keys that a reset concerns.
-func (f *follower) list(ctx context.Context, through *Host, e *partition.Event) (items []partition.Listed, err error) {
-	l := partition.Listing{Prefix: f.of.Prefix, Values: true, Bytes: 1 << 20}
+func (m *mirror) list(ctx context.Context, through *Host, e *partition.Event) (items []partition.Listed, err error) {
+	l := partition.Listing{Prefix: m.feed.Prefix, Values: true, Bytes: 1 << 20}
 	if !e.All {
 		l.Partitions = []partition.ID{e.Partition}
 	}
@@ -94,49 +94,49 @@ func (f *follower) list(ctx context.Context, through *Host, e *partition.Event) 
 }
 
 // start follows a node in the background until stop is called.
-func (f *follower) start(through id) (stop func()) {
+func (m *mirror) start(through id) (stop func()) {
 	ctx, cancel := context.WithCancel(context.Background())
 	done := make(chan struct{})
-	h := f.w.node(through).Host
+	h := m.w.node(through).Host
 	go func() {
 		defer close(done)
-		if err := f.follow(ctx, h); ctx.Err() == nil {
-			f.w.t.Errorf("the feed has ended: %v", err)
+		if err := m.follow(ctx, h); ctx.Err() == nil {
+			m.w.t.Errorf("the feed has ended: %v", err)
 		}
 	}()
 	return func() { cancel(); <-done }
 }
 
 // awaitSynced waits for the next EventSynced, after skipping so many.
-func (f *follower) awaitSynced(times int) {
-	f.w.t.Helper()
+func (m *mirror) awaitSynced(times int) {
+	m.w.t.Helper()
 	for range times {
-		f.mu.Lock()
-		next := f.synced
-		f.mu.Unlock()
+		m.mu.Lock()
+		next := m.synced
+		m.mu.Unlock()
 		select {
 		case <-next:
 		case <-time.After(time.Minute):
-			f.w.t.Fatal("no checkpoint for a minute")
+			m.w.t.Fatal("no checkpoint for a minute")
 		}
 	}
 }
 
-// counted returns how many events of a kind came, and sets the count to 0.
-func (f *follower) counted(kind partition.EventKind) int {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	n := f.count[kind]
-	f.count[kind] = 0
+// takeCount returns how many events of a kind came, and sets the count to 0.
+func (m *mirror) takeCount(kind partition.EventKind) int {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	n := m.count[kind]
+	m.count[kind] = 0
 	return n
 }
 
 // expectTable waits until the follower knows the same keys and values as a node lists.
-func (f *follower) expectTable(through id) {
-	f.w.t.Helper()
-	items, err := f.list(context.Background(), f.w.node(through).Host, &partition.Event{All: true})
+func (m *mirror) expectTable(through id) {
+	m.w.t.Helper()
+	items, err := m.list(context.Background(), m.w.node(through).Host, &partition.Event{All: true})
 	if err != nil {
-		f.w.t.Fatal(err)
+		m.w.t.Fatal(err)
 	}
 	want := make(map[string]string)
 	for _, item := range items {
@@ -145,11 +145,11 @@ func (f *follower) expectTable(through id) {
 	var got map[string]string
 	for range 1000 {
 		got = make(map[string]string)
-		f.mu.Lock()
-		for key, rec := range f.table {
+		m.mu.Lock()
+		for key, rec := range m.table {
 			got[key] = fmt.Sprint(rec.Stamp, string(rec.Value))
 		}
-		f.mu.Unlock()
+		m.mu.Unlock()
 		if maps.Equal(got, want) {
 			return
 		}
@@ -157,14 +157,14 @@ func (f *follower) expectTable(through id) {
 	}
 	for key := range want {
 		if got[key] != want[key] {
-			f.w.t.Errorf("%s: the feed told %q, a listing has %q", key, got[key], want[key])
+			m.w.t.Errorf("%s: the feed told %q, a listing has %q", key, got[key], want[key])
 		}
 	}
-	f.w.t.Fatalf("after 10 s a feed has told of %d keys, a listing has %d", len(got), len(want))
+	m.w.t.Fatalf("after 10 s a feed has told of %d keys, a listing has %d", len(got), len(want))
 }
 
-// followEverybody follows a feed through one node after the other, each for some seconds, until done is closed.
-func (f *follower) followEverybody(seed uint64, done <-chan struct{}) {
+// followRandomNodes follows a feed through one node after the other, each for some seconds, until done is closed.
+func (m *mirror) followRandomNodes(seed uint64, done <-chan struct{}) {
 	random := rand.New(rand.NewPCG(seed, 3))
 	for {
 		select {
@@ -172,9 +172,9 @@ func (f *follower) followEverybody(seed uint64, done <-chan struct{}) {
 			return
 		case <-time.After(time.Duration(random.IntN(500)) * time.Millisecond):
 		}
-		if n := f.w.pick(random); n != nil {
+		if n := m.w.pick(random); n != nil {
 			ctx, cancel := context.WithTimeout(context.Background(), time.Duration(random.IntN(20_000))*time.Millisecond)
-			f.follow(ctx, n.Host)
+			m.follow(ctx, n.Host)
 			cancel()
 		}
 	}

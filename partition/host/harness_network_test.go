@@ -16,7 +16,7 @@ import (
 // errLost ends a request whose connection broke, or that got no reply within silence.
 var errLost = errors.New("connection lost")
 
-const silence = 3 * time.Second
+const networkTimeout = 3 * time.Second
 
 // network carries messages and requests between the hosts of one process, in simulated time. The messages
 // from one node to another on one lane arrive in order, after a moment. They never arrive if the two are cut
@@ -175,7 +175,7 @@ func (e *endpoint) Send(to partition.NodeID, lane partition.Lane, body ...[]byte
 }
 
 func (e *endpoint) Call(ctx context.Context, to partition.NodeID, lane partition.Lane, body ...[]byte) ([]byte, error) {
-	ctx, cancel := context.WithTimeoutCause(ctx, silence, errLost)
+	ctx, cancel := context.WithTimeoutCause(ctx, networkTimeout, errLost)
 	defer cancel()
 	return e.request(ctx, context.Background(), to, lane, slices.Concat(body...))
 }
@@ -189,7 +189,7 @@ func (e *endpoint) Wait(ctx context.Context, to partition.NodeID, body []byte) (
 			select {
 			case <-ctx.Done():
 				return
-			case <-time.After(silence):
+			case <-time.After(networkTimeout):
 			}
 		}
 		cancel(errLost)

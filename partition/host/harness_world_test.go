@@ -51,8 +51,8 @@ func newWorld(t testing.TB, partitions, replicas int, ids ...id) *world {
 	return w
 }
 
-// aloneWithTombstones starts a node that stands alone, whose deletes always leave tombstones. The caller closes it.
-func aloneWithTombstones(t testing.TB) *world {
+// standaloneWithTombstones starts a node that stands alone, whose deletes always leave tombstones. The caller closes it.
+func standaloneWithTombstones(t testing.TB) *world {
 	w := &world{t: t, shared: newSharedMap(4, 1, 1), net: newNetwork(7), nodes: make(map[id]*node)}
 	w.edit = func(c *Config) { c.Tombstones = 1 }
 	w.start(1, newDiskInMemory(), 1)
@@ -246,25 +246,25 @@ func (w *world) waitUntilPlaced(limit time.Duration) {
 	w.wait(limit, "all copies are where they belong", func() bool { return w.shared.latest().Settled() })
 }
 
-// copies returns the copies in a node's store, by partition.
-func (w *world) copies(on id) map[partition.ID]storage.Replica {
+// replicas returns the copies in a node's store, by partition.
+func (w *world) replicas(on id) map[partition.ID]storage.Replica {
 	w.t.Helper()
 	list, err := w.node(on).cfg.Store.Replicas(1)
 	if err != nil {
 		w.t.Fatal(err)
 	}
-	copies := make(map[partition.ID]storage.Replica, len(list))
+	replicas := make(map[partition.ID]storage.Replica, len(list))
 	for _, c := range list {
-		copies[c.Partition] = c
+		replicas[c.Partition] = c
 	}
-	return copies
+	return replicas
 }
 
 // records returns what a node's copy of a partition has, tombstones included.
 func (w *world) records(on id, p partition.ID) map[string]string {
 	w.t.Helper()
 	records := make(map[string]string)
-	c, ok := w.copies(on)[p]
+	c, ok := w.replicas(on)[p]
 	if !ok {
 		return records
 	}
@@ -285,11 +285,11 @@ func (w *world) records(on id, p partition.ID) map[string]string {
 func (w *world) waitUntilEqual(ids ...id) {
 	w.t.Helper()
 	for p := range w.shared.latest().Table {
-		w.waitUntilCopiesEqual(partition.ID(p), ids...)
+		w.waitUntilReplicasEqual(partition.ID(p), ids...)
 	}
 }
 
-func (w *world) waitUntilCopiesEqual(p partition.ID, ids ...id) {
+func (w *world) waitUntilReplicasEqual(p partition.ID, ids ...id) {
 	w.t.Helper()
 	w.wait(5*time.Second, fmt.Sprintf("copies of partition %d on %v are the same", p, ids), func() bool {
 		want := w.records(ids[0], p)
@@ -297,9 +297,9 @@ func (w *world) waitUntilCopiesEqual(p partition.ID, ids ...id) {
 	})
 }
 
-// pair starts two nodes in memory with one partition, whose primary is node 1. The key k has the value "old".
+// twoNodes starts two nodes in memory with one partition, whose primary is node 1. The key k has the value "old".
 // The caller closes it.
-func pair(t *testing.T, edit func(*Config)) *world {
+func twoNodes(t *testing.T, edit func(*Config)) *world {
 	t.Helper()
 	w := &world{t: t, shared: newSharedMap(1, 2, 1, 2), net: newNetwork(7), nodes: make(map[id]*node), edit: edit}
 	w.start(1, nil, 1)
@@ -311,19 +311,19 @@ func pair(t *testing.T, edit func(*Config)) *world {
 	return w
 }
 
-// writeCutOff cuts the primary off, and has it store a new value for k, which cannot be committed. The channel gets
+// writeWhileIsolated cuts the primary off, and has it store a new value for k, which cannot be committed. The channel gets
 // the primary's own answer, which no router has looked at.
-func (w *world) writeCutOff(ctx context.Context) <-chan error {
+func (w *world) writeWhileIsolated(ctx context.Context) <-chan error {
 	w.isolate(1, true)
-	n, answer := w.node(1), make(chan error, 1)
+	n, result := w.node(1), make(chan error, 1)
 	go func() {
-		answer <- n.Execute(rpc.NewCaller(ctx), &rpc.Write{Op: partition.Op{
+		result <- n.Execute(rpc.NewCaller(ctx), &rpc.Write{Op: partition.Op{
 			Kind: partition.OpPut, Key: []byte("k"), Value: []byte("new"),
 			ID: partition.OpID{Node: 2, Incarnation: 1, Counter: 1}, Attempt: 1, Term: n.Map().Table[0].Term,
 		}})
 	}()
 	synctest.Wait()
-	return answer
+	return result
 }
 
 // writeAll carries out n operations through node 1, in batches.

@@ -13,7 +13,7 @@ import (
 	"pipelinedht/partition"
 )
 
-func TestCloseTellsThoseWhoWait(t *testing.T) {
+func TestInflightWriteIsUnknownAfterClose(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		d := newDisk(0)
 		h, closeAll := openOn(t, d, nil)
@@ -30,7 +30,7 @@ func TestCloseTellsThoseWhoWait(t *testing.T) {
 	})
 }
 
-func TestAFullPartitionTurnsWritesAwayAndRecovers(t *testing.T) {
+func TestInflightLimitRejectsWritesAndRecovers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const size = maxPartitionBytes / 4 // with its key a little more, so three fit
 		d := newDisk(0)
@@ -71,7 +71,7 @@ func TestAFullPartitionTurnsWritesAwayAndRecovers(t *testing.T) {
 }
 
 // The follower may have the entry, and commit it when it takes over.
-func TestAWriteThatIsGivenUpIsUnknown(t *testing.T) {
+func TestInflightWriteIsUnknownWhenAbandoned(t *testing.T) {
 	for name, giveUp := range map[string]func(w *world, cancel func()){
 		"the time is up":     func(*world, func()) {},
 		"the client is gone": func(_ *world, cancel func()) { cancel() },
@@ -79,13 +79,13 @@ func TestAWriteThatIsGivenUpIsUnknown(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				w := pair(t, func(c *Config) { c.Timeout = 500 * time.Millisecond }) // before the primary steps down
+				w := twoNodes(t, func(c *Config) { c.Timeout = 500 * time.Millisecond }) // before the primary steps down
 				defer w.close()
 				ctx, cancel := context.WithCancel(t.Context())
 				defer cancel()
-				answer := w.writeCutOff(ctx)
+				result := w.writeWhileIsolated(ctx)
 				giveUp(w, cancel)
-				wantOnly(t, <-answer, partition.ErrUnknown)
+				wantOnly(t, <-result, partition.ErrUnknown)
 			})
 		})
 	}

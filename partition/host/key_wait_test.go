@@ -14,23 +14,23 @@ import (
 
 // await starts to wait through a node, and returns a channel for the answer.
 func (w *world) await(ctx context.Context, through id, wait partition.Wait) <-chan error {
-	answer := make(chan error, 1)
+	result := make(chan error, 1)
 	n := w.node(through)
-	go func() { answer <- n.Await(ctx, &wait) }()
+	go func() { result <- n.Await(ctx, &wait) }()
 	synctest.Wait()
-	return answer
+	return result
 }
 
-func isOpen(c <-chan error) bool {
+func isPending(c <-chan error) bool {
 	synctest.Wait()
 	return len(c) == 0
 }
 
 // expectSoon fails the test unless an answer without an error comes within a moment.
-func expectSoon(t *testing.T, what string, answer <-chan error, limit time.Duration) {
+func expectSoon(t *testing.T, what string, result <-chan error, limit time.Duration) {
 	t.Helper()
 	select {
-	case err := <-answer:
+	case err := <-result:
 		if err != nil {
 			t.Errorf("%s: %v", what, err)
 		}
@@ -39,7 +39,7 @@ func expectSoon(t *testing.T, what string, answer <-chan error, limit time.Durat
 	}
 }
 
-func TestWhoeverWaitsHearsOfTheChangeThroughAnyNode(t *testing.T) {
+func TestKeyWaitSeesChangeThroughAnyNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := threeNodes(t)
 		defer w.close()
@@ -51,7 +51,7 @@ func TestWhoeverWaitsHearsOfTheChangeThroughAnyNode(t *testing.T) {
 			}
 			first := w.await(t.Context(), id(1+i%3), value)
 			time.Sleep(time.Minute)
-			if !isOpen(first) {
+			if !isPending(first) {
 				t.Fatalf("%s: told of a value that is not there", key)
 			}
 			w.put(id(1+(i+1)%3), key, "1")
@@ -61,25 +61,25 @@ func TestWhoeverWaitsHearsOfTheChangeThroughAnyNode(t *testing.T) {
 			changed := partition.Wait{Key: []byte(key), Not: []partition.Stamp{out.Stamp}}
 			second, third, gone := w.await(t.Context(), 1, changed), w.await(t.Context(), 2, changed), w.await(t.Context(), 3, none)
 			w.write(3, partition.Op{Kind: partition.OpRenew, Key: []byte(key), TTL: time.Hour})
-			if !isOpen(second) || !isOpen(third) || !isOpen(gone) {
+			if !isPending(second) || !isPending(third) || !isPending(gone) {
 				t.Errorf("%s: told of a change that was none", key)
 			}
 			w.del(1, key)
-			for _, answer := range []<-chan error{second, third, gone} {
-				expectSoon(t, "the delete", answer, time.Second)
+			for _, result := range []<-chan error{second, third, gone} {
+				expectSoon(t, "the delete", result, time.Second)
 			}
 		}
 	})
 }
 
-func TestWhoeverWaitsForALockWithATTLGetsItWhenThatIsOver(t *testing.T) {
+func TestKeyWaitWakesWhenLockExpires(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := threeNodes(t)
 		defer w.close()
 		const late = 100 * time.Millisecond
 		for i := range 10 {
 			key, ttl := fmt.Sprint("lock", i), 5*time.Second+time.Duration(i)*70*time.Millisecond
-			w.putFor(1, key, "a", ttl)
+			w.putWithTTL(1, key, "a", ttl)
 			start := time.Now()
 			free := w.await(t.Context(), 2, partition.Wait{Key: []byte(key), Absent: true, Writes: true})
 			expectSoon(t, "the end of the lock", free, ttl+late)
@@ -92,7 +92,7 @@ func TestWhoeverWaitsForALockWithATTLGetsItWhenThatIsOver(t *testing.T) {
 
 // Waiting writers get their turn in the order in which they came. If a client has gone, or does not write, it
 // delays the others only for a moment.
-func TestWritersAreToldOneAfterTheOther(t *testing.T) {
+func TestKeyWaitWakesWritersInOrder(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := threeNodes(t)
 		defer w.close()
@@ -143,7 +143,7 @@ func TestWritersAreToldOneAfterTheOther(t *testing.T) {
 	})
 }
 
-func TestWaitingSurvivesTheDeathAndTheMovesOfThePrimary(t *testing.T) {
+func TestKeyWaitSurvivesHandoverAndFailover(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := threeNodes(t)
 		defer w.close()
@@ -156,19 +156,19 @@ func TestWaitingSurvivesTheDeathAndTheMovesOfThePrimary(t *testing.T) {
 		w.waitUntilPlaced(10 * time.Second)
 		w.kill(1)
 		time.Sleep(10 * time.Second)
-		for i, answer := range waiting {
-			if !isOpen(answer) {
-				t.Fatalf("key%d: an answer without a change: %v", i, <-answer)
+		for i, result := range waiting {
+			if !isPending(result) {
+				t.Fatalf("key%d: an answer without a change: %v", i, <-result)
 			}
 		}
-		for i, answer := range waiting {
+		for i, result := range waiting {
 			w.put(id(2+i%2), fmt.Sprint("key", i), "x")
-			expectSoon(t, fmt.Sprint("key", i), answer, 2*time.Second)
+			expectSoon(t, fmt.Sprint("key", i), result, 2*time.Second)
 		}
 	})
 }
 
-func TestWhoeverHasGoneLeavesNothingBehind(t *testing.T) {
+func TestKeyWaitLeaksNoWaiterWhenCancelled(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, 1, 1, 1, 2)
 		defer w.close()
@@ -200,7 +200,7 @@ func TestWhoeverHasGoneLeavesNothingBehind(t *testing.T) {
 
 // A waiter reads the key, but the value may be old when it reports the result, and the waiter may have left
 // the queue meanwhile. Then its result says nothing to the waiters that came later.
-func TestWhoeverWaitsIsNotMisledByAnOldReading(t *testing.T) {
+func TestKeyWaitIgnoresStaleRead(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, 1, 1, 1)
 		defer w.close()

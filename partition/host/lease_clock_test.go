@@ -14,7 +14,7 @@ import (
 
 // A virtual machine is paused while the others go on without it. Its clock does not say so, but the time of day
 // does. The node must not answer with what it knew before.
-func TestAPausedPrimaryAnswersNothingOld(t *testing.T) {
+func TestClockStallCausesNoStaleRead(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		start := time.Now()
 		var stopped, behind atomic.Int64 // since when the clock of node 1 stands still, and for how long it did before
@@ -71,10 +71,10 @@ func TestAPausedPrimaryAnswersNothingOld(t *testing.T) {
 }
 
 // After a pause of the machine, a read may come before the next tick or message.
-func TestTheFirstReadAfterAPauseNoticesIt(t *testing.T) {
+func TestClockStallIsDetectedByFirstRead(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var paused atomic.Int64 // what only the time of day has counted
-		w := pair(t, func(c *Config) {
+		w := twoNodes(t, func(c *Config) {
 			c.RawWallClock = func() time.Time { return time.Now().Add(time.Duration(paused.Load())) }
 		})
 		defer w.close()

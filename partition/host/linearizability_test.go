@@ -43,45 +43,45 @@ func TestEveryHistoryUnderFaultsIsLinearizable(t *testing.T) {
 		}
 		defer c.close()
 		c.net.edit(func() { c.net.rand, c.net.loss = rand.New(rand.NewPCG(seed, 1)), 20 })
-		c.placeAnew()
+		c.rebalance()
 		l := c.startLoad(seed)
-		over := make(chan struct{})
-		followers := []*follower{newFollower(c.world), newFollower(c.world)}
+		done := make(chan struct{})
+		mirrors := []*mirror{newMirror(c.world), newMirror(c.world)}
 		var following sync.WaitGroup
-		for i, f := range followers {
-			following.Go(func() { f.followEverybody(seed+uint64(i), over) })
+		for i, m := range mirrors {
+			following.Go(func() { m.followRandomNodes(seed+uint64(i), done) })
 		}
 		for end := time.Now().Add(time.Duration(*chaosMinutes) * time.Minute); time.Now().Before(end); {
 			time.Sleep(time.Duration(c.rand.IntN(3000)) * time.Millisecond)
-			c.act()
+			c.injectFault()
 		}
-		c.mend()
+		c.heal()
 		c.net.edit(func() { c.net.loss = 0 })
 		c.waitUntilPlaced(time.Minute)
 		time.Sleep(12 * time.Second) // requests of before end
 		l.finish()
 		for p, row := range c.shared.latest().Table {
-			c.waitUntilCopiesEqual(partition.ID(p), row.InSync...)
+			c.waitUntilReplicasEqual(partition.ID(p), row.InSync...)
 		}
-		close(over)
+		close(done)
 		following.Wait()
-		for _, f := range followers {
-			t.Logf("a feed told %v (1: put, 2: delete, 3: reset, 4: synced)", f.count)
-			stop := f.start(1)
-			f.expectTable(2)
+		for _, m := range mirrors {
+			t.Logf("a feed told %v (1: put, 2: delete, 3: reset, 4: synced)", m.count)
+			stop := m.start(1)
+			m.expectTable(2)
 			stop()
 		}
 	})
 }
 
-// act causes one fault.
-func (c *chaos) act() {
+// injectFault causes one fault.
+func (c *chaos) injectFault() {
 	victim := id(1 + c.rand.IntN(5))
 	switch n := c.rand.IntN(6); {
 	case n == 0:
-		c.placeAnew()
+		c.rebalance()
 	case c.dead != 0 || c.cutOff != 0:
-		c.mend()
+		c.heal()
 	case n <= 2:
 		c.dead, c.disk = victim, c.kill(victim)
 	case n <= 4:
@@ -94,14 +94,14 @@ func (c *chaos) act() {
 	}
 }
 
-// placeAnew moves the copies of each partition to three of the five nodes.
-func (c *chaos) placeAnew() {
+// rebalance moves the copies of each partition to three of the five nodes.
+func (c *chaos) rebalance() {
 	turn := c.rand.IntN(5)
 	c.shared.place(func(p int) []id { return spread(1, 2, 3, 4, 5)(p + turn)[:3] })
 }
 
-// mend restarts a dead node, or connects one that is cut off.
-func (c *chaos) mend() {
+// heal restarts a dead node, or connects one that is cut off.
+func (c *chaos) heal() {
 	if c.dead != 0 {
 		c.starts[c.dead]++
 		c.start(c.dead, c.disk, c.starts[c.dead]+1)

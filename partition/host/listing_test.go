@@ -29,7 +29,7 @@ func (w *world) list(id id) []string {
 	return keys
 }
 
-func TestEachKeyIsListedByItsPrimaryAndNobodyElse(t *testing.T) {
+func TestListingOfOwnKeysHasEachKeyAtItsPrimaryOnly(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := threeNodes(t)
 		defer w.close()
@@ -64,7 +64,7 @@ func TestEachKeyIsListedByItsPrimaryAndNobodyElse(t *testing.T) {
 	})
 }
 
-func TestAListingOfANodeThatMayNotReadFailsInTime(t *testing.T) {
+func TestListingFailsWithoutLease(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := threeNodes(t)
 		defer w.close()
@@ -79,7 +79,7 @@ func TestAListingOfANodeThatMayNotReadFailsInTime(t *testing.T) {
 }
 
 // If a partition cannot be read, the listing fails. The partition is never left out.
-func TestAListingWithoutAPartitionFails(t *testing.T) {
+func TestListingFailsIfPartitionIsUnavailable(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, 4, 1, 1, 2)
 		defer w.close()
@@ -105,7 +105,7 @@ func TestAListingWithoutAPartitionFails(t *testing.T) {
 }
 
 // Small values travel with their keys. The others are left out, and a page has few of them.
-func TestLargeValuesAreLeftOutOfAPage(t *testing.T) {
+func TestListingOmitsLargeValues(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, 4, 1, 1, 2)
 		defer w.close()
@@ -133,7 +133,7 @@ func TestLargeValuesAreLeftOutOfAPage(t *testing.T) {
 }
 
 // A delete that is not on all copies yet may fail. Until it is on all, its key still exists.
-func TestAKeyWhoseDeleteIsUnderWayIsNotLeftOutOfAListing(t *testing.T) {
+func TestListingKeepsKeyWithUncommittedDelete(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := threeNodes(t)
 		defer w.close()
@@ -159,7 +159,7 @@ func TestAKeyWhoseDeleteIsUnderWayIsNotLeftOutOfAListing(t *testing.T) {
 
 // A listing must remove expired values before it can leave them out. Here thousands expire at once, and a
 // write takes as long as in a busy cluster.
-func TestAListingGetsOnWhileManyValuesEnd(t *testing.T) {
+func TestListingProgressesDuringMassExpiry(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, 1, 2, 1, 2)
 		defer w.close()
@@ -194,17 +194,17 @@ func TestAListingGetsOnWhileManyValuesEnd(t *testing.T) {
 }
 
 // A listing must wait if a value has expired and cannot be removed now. It must not block other listings.
-func TestListingsThatHaveToWaitHoldUpNoOthers(t *testing.T) {
+func TestListingThatWaitsBlocksNoOthers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, 1, 3, 1, 2, 3)
 		defer w.close()
 		w.shared.place(func(int) []id { return []id{1, 2, 3} })
 		w.waitUntilPlaced(10 * time.Second)
-		w.putFor(1, "session", "v", time.Second)
+		w.putWithTTL(1, "session", "v", time.Second)
 		w.put(1, "user", "v")
 		w.kill(2)
 		w.kill(3)
-		w.shared.down(2, 3)
+		w.shared.markDown(2, 3)
 		time.Sleep(10 * time.Second)
 		var waiting sync.WaitGroup
 		for range runtime.GOMAXPROCS(0) {

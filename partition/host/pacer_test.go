@@ -18,7 +18,7 @@ import (
 type machine struct {
 	latency   func(rate float64) time.Duration // of a request; nil: there are no clients
 	writeRate int                              // bytes a second that clients write
-	catchesUp bool                             // the work is a transfer
+	isCatchUp bool                             // the work is a transfer
 }
 
 // fullSpeed is the rate of background work that nothing slows, in bytes a second.
@@ -51,7 +51,7 @@ func (m machine) run(t *testing.T, maxRate int) (rate float64, latency time.Dura
 			})(ctx)
 		})
 		wait, charge := p.wait, p.charge
-		if m.catchesUp {
+		if m.isCatchUp {
 			wait, charge = p.waitToCatchUp, p.chargeCatchUp
 		}
 		for time.Sleep(idle); ctx.Err() == nil; wait(ctx) {
@@ -69,16 +69,16 @@ func (m machine) run(t *testing.T, maxRate int) (rate float64, latency time.Dura
 	return rate, latency
 }
 
-func TestBackgroundWorkTakesWhatIsFree(t *testing.T) {
+func TestPacerUsesSpareCapacity(t *testing.T) {
 	const usual, mib = 2 * time.Millisecond, 1 << 20
 	steady := func(float64) time.Duration { return usual }
 	// Above 30 MiB/s requests queue up.
 	saturating := func(rate float64) time.Duration { return usual + time.Duration(max(rate/mib-30, 0))*time.Millisecond }
 	random := rand.New(rand.NewPCG(1, 2))
 	erratic := func(float64) time.Duration { return time.Duration(random.ExpFloat64() * float64(10*usual)) }
-	hasBegun := false
+	started := false
 	highFromTheStart := func(rate float64) time.Duration { // of the work, whatever its rate
-		if hasBegun = hasBegun || rate > 0; hasBegun {
+		if started = started || rate > 0; started {
 			return 10 * usual
 		}
 		return usual
@@ -97,11 +97,11 @@ func TestBackgroundWorkTakesWhatIsFree(t *testing.T) {
 		{name: "beside clients that suffer from it", machine: machine{latency: saturating}, minWant: 20 * mib, maxWant: 35 * mib, maxLatency: 2 * usual},
 		{name: "beside clients that suffer from something else", machine: machine{latency: highFromTheStart}, minWant: 0.99 * fullSpeed, maxWant: 1.01 * fullSpeed},
 		{
-			name: "a transfer beside writes that suffer from it", machine: machine{latency: saturating, writeRate: 15 * mib, catchesUp: true},
+			name: "a transfer beside writes that suffer from it", machine: machine{latency: saturating, writeRate: 15 * mib, isCatchUp: true},
 			minWant: 3 * 15 * mib, maxWant: 1.01 * fullSpeed,
 		},
 		{
-			name: "a capped transfer beside writes", machine: machine{latency: steady, writeRate: 15 * mib, catchesUp: true}, maxRate: 10 * mib,
+			name: "a capped transfer beside writes", machine: machine{latency: steady, writeRate: 15 * mib, isCatchUp: true}, maxRate: 10 * mib,
 			minWant: 9.9 * mib, maxWant: 10.1 * mib,
 		},
 	} {
@@ -112,7 +112,7 @@ func TestBackgroundWorkTakesWhatIsFree(t *testing.T) {
 	}
 }
 
-func TestBackgroundWorkIsNeverSlowedToNothing(t *testing.T) {
+func TestPacerKeepsMinRate(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := newPacer(0)
 		for i := range 50 {
@@ -127,8 +127,8 @@ func TestBackgroundWorkIsNeverSlowedToNothing(t *testing.T) {
 	})
 }
 
-// filled opens a host with so many values, each of which fills a piece of a backup.
-func filled(t *testing.T, values, maxRate int) (h *Host, closeAll func()) {
+// openFilled opens a host with so many values, each of which fills a piece of a backup.
+func openFilled(t *testing.T, values, maxRate int) (h *Host, closeAll func()) {
 	h, closeAll = openTest(t, func(c *Config) { c.BackgroundRate = maxRate })
 	for i := range values {
 		h.do(t, partition.OpPut, fmt.Sprint("key", i), make([]byte, rpc.SnapshotPageBytes-100))
@@ -139,15 +139,15 @@ func filled(t *testing.T, values, maxRate int) (h *Host, closeAll func()) {
 // backUp reads the only partition, and returns how long that has taken. It calls meanwhile after each piece.
 func (h *Host) backUp(t *testing.T, meanwhile func()) time.Duration {
 	start := time.Now()
-	if err := h.Snapshot(t.Context(), 0, anyMemory, func(partition.Page) error { meanwhile(); return nil }); err != nil {
+	if err := h.Snapshot(t.Context(), 0, unlimitedMemory, func(partition.Page) error { meanwhile(); return nil }); err != nil {
 		t.Fatal(err)
 	}
 	return time.Since(start)
 }
 
-func TestABackupDoesNotWaitForClientsThatDoNotSuffer(t *testing.T) {
+func TestPacerDoesNotDelayBackupAtNormalLatency(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		h, closeAll := filled(t, 20, 0)
+		h, closeAll := openFilled(t, 20, 0)
 		defer closeAll()
 		took := h.backUp(t, func() {
 			res, err := h.Get(t.Context(), []byte("missing"), 100)
@@ -161,10 +161,10 @@ func TestABackupDoesNotWaitForClientsThatDoNotSuffer(t *testing.T) {
 	})
 }
 
-func TestTheCapHoldsForBackupsAndRestores(t *testing.T) {
+func TestPacerCapLimitsBackupAndRestore(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const steps = 21
-		h, closeAll := filled(t, steps, 10*rpc.SnapshotPageBytes)
+		h, closeAll := openFilled(t, steps, 10*rpc.SnapshotPageBytes)
 		defer closeAll()
 		batches := func(background bool) time.Duration {
 			start := time.Now()
@@ -182,9 +182,9 @@ func TestTheCapHoldsForBackupsAndRestores(t *testing.T) {
 }
 
 // A node that asks for a piece gives up after Config.Timeout.
-func TestNoCapMakesABackupTimeOut(t *testing.T) {
+func TestPacerCapCausesNoBackupTimeout(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		h, closeAll := filled(t, 3, 1)
+		h, closeAll := openFilled(t, 3, 1)
 		defer closeAll()
 		if took := h.backUp(t, func() {}); took >= 2*h.cfg.Timeout {
 			t.Errorf("3 pieces took %v, with a timeout of %v for each", took, h.cfg.Timeout)
@@ -192,9 +192,9 @@ func TestNoCapMakesABackupTimeOut(t *testing.T) {
 	})
 }
 
-func TestThePacerLearnsTheLatencyOfClientsOnly(t *testing.T) {
+func TestPacerObservesOnlyClientLatency(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		h, closeAll := filled(t, 1, 0)
+		h, closeAll := openFilled(t, 1, 0)
 		defer closeAll()
 		put := partition.Op{Kind: partition.OpPut, Key: []byte("k"), Value: []byte("v")}
 		serve := func(q rpc.Call) func() {

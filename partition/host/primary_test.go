@@ -85,7 +85,7 @@ func (d *slowReads) overtake(t *testing.T, first, second func()) {
 }
 
 // The store returns the record as it was when the read began. The core must learn that the record may be old.
-func TestARenewalKeepsAWriteThatOvertookItsRead(t *testing.T) {
+func TestRenewalKeepsWriteThatOvertookItsRead(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h, d, closeAll := openCold(t)
 		defer closeAll()
@@ -112,7 +112,7 @@ func TestARenewalKeepsAWriteThatOvertookItsRead(t *testing.T) {
 
 // The primary cannot tell whether a read has seen a write that began meanwhile. Such a write may still vanish. So
 // it must look for open writes after the read, and not before.
-func TestAReadWaitsForAWriteThatBeganMeanwhile(t *testing.T) {
+func TestReadWaitsForWriteThatStartedDuringIt(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h, d, closeAll := openCold(t)
 		defer closeAll()

@@ -34,7 +34,7 @@ func (w *world) pages(l partition.Listing) (items []partition.Listed) {
 	}
 }
 
-func TestLongAnExportReadsAboutWhatItReturns(t *testing.T) {
+func TestLongReadAheadBoundsReadAmplificationOfExport(t *testing.T) {
 	for size, keys := range map[int]int{3000: 4000, 30_000: 800, 100_000: 200} {
 		t.Run(fmt.Sprint(size), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -61,7 +61,7 @@ func TestLongAnExportReadsAboutWhatItReturns(t *testing.T) {
 	}
 }
 
-func TestLongDeletedKeysAreNotWalkedAgain(t *testing.T) {
+func TestLongReadAheadScansDeletedKeysOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const jobs, left = 4000, 10
 		w, disk := meteredNode(t, 16)
@@ -101,7 +101,7 @@ func TestLongDeletedKeysAreNotWalkedAgain(t *testing.T) {
 }
 
 // Listings with all kinds of parameters leave windows behind, and writes fall into them.
-func TestListingsShowEveryAcknowledgedWrite(t *testing.T) {
+func TestReadAheadShowsEveryAcknowledgedWrite(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, 2, 2, 1, 2)
 		defer w.close()
@@ -151,7 +151,7 @@ func TestListingsShowEveryAcknowledgedWrite(t *testing.T) {
 	})
 }
 
-func TestDeletingWhatWasListedReadsNothingMore(t *testing.T) {
+func TestReadAheadServesDeletesOfListedKeys(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, disk := meteredNode(t, 64)
 		defer w.close()
@@ -170,7 +170,7 @@ func TestDeletingWhatWasListedReadsNothingMore(t *testing.T) {
 	})
 }
 
-func TestAPageOfKeysReadsNoValues(t *testing.T) {
+func TestReadAheadReadsNoValuesForKeyListing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const partitions, size = 64, 60_000
 		w, disk := meteredNode(t, partitions)

@@ -35,9 +35,9 @@ func TestRestoreKeepsVersions(t *testing.T) {
 
 // Nodes that stand alone after a leave keep a tombstone for each deleted key. A tombstone is not a value, so
 // a backup brings the key back.
-func TestRestoreBringsBackWhatLeftATombstone(t *testing.T) {
+func TestRestoreOverwritesTombstone(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := aloneWithTombstones(t)
+		w := standaloneWithTombstones(t)
 		defer w.close()
 		old := w.write(1, partition.Op{Kind: partition.OpPut, Key: []byte("k"), Value: []byte("old")}).Stamp
 		w.del(1, "k")

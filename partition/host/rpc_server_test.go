@@ -42,7 +42,7 @@ func TestInvalidRequestsAreLoggedOnceAMinute(t *testing.T) {
 }
 
 // The goroutine that reads a connection must not wait for writes, and must not carry any out twice.
-func TestWritesThatAreTakenAtOnce(t *testing.T) {
+func TestServeAtOnceTakesOnlyBlindWrites(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h, closeAll := openTest(t, nil)
 		defer closeAll()
@@ -57,13 +57,13 @@ func TestWritesThatAreTakenAtOnce(t *testing.T) {
 			return append(request, value...)
 		}
 		replies := make(chan [][]byte, 1)
-		later := func(reply [][]byte) { replies <- reply }
+		respond := func(reply [][]byte) { replies <- reply }
 		for name, body := range map[string][]byte{
 			"conditional":  write(1, func(op *partition.Op) { op.Condition.IfAbsent = true }),
 			"with an end":  write(2, func(op *partition.Op) { op.TTL = time.Minute }),
 			"of old terms": write(3, func(op *partition.Op) { op.Term-- }),
 		} {
-			if _, taken := h.ServeAtOnce(t.Context(), body, later); taken {
+			if _, taken := h.ServeAtOnce(t.Context(), body, respond); taken {
 				t.Errorf("a write that is %s was taken", name)
 			}
 		}
@@ -73,9 +73,9 @@ func TestWritesThatAreTakenAtOnce(t *testing.T) {
 		}
 		var first partition.Stamp
 		for attempt := range 2 { // the second one gets the answer from the log
-			if _, taken := h.ServeAtOnce(t.Context(), plain, later); !taken {
+			if _, taken := h.ServeAtOnce(t.Context(), plain, respond); !taken {
 				parts, _ := h.Serve(t.Context(), 2, plain)
-				later(parts)
+				respond(parts)
 			}
 			q := new(rpc.Write)
 			if err := rpc.DecodeResponse(q, bytes.Join(<-replies, nil)); err != nil || q.Outcome.Stamp == 0 {
@@ -97,14 +97,14 @@ func (w *world) readsAtOnce() bool {
 	return taken
 }
 
-func TestAReadAtOnceIsCheckedLikeAnyOther(t *testing.T) {
+func TestServeAtOnceChecksLeaseAndPendingWrite(t *testing.T) {
 	for name, spoil := range map[string]func(w *world){
-		"with an open write": func(w *world) { w.writeCutOff(context.Background()) },
+		"with an open write": func(w *world) { w.writeWhileIsolated(context.Background()) },
 		"without a lease":    func(w *world) { w.isolate(1, true); time.Sleep(1300 * time.Millisecond) },
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				w := pair(t, nil)
+				w := twoNodes(t, nil)
 				defer w.close()
 				if !w.readsAtOnce() {
 					t.Fatal("no read is answered at once")

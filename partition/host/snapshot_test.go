@@ -14,34 +14,34 @@ import (
 	"pipelinedht/partition/rpc"
 )
 
-func anyMemory(int) (release func(), err error) { return func() {}, nil }
+func unlimitedMemory(int) (release func(), err error) { return func() {}, nil }
 
-// atLevel is alone with a feature level.
-type atLevel struct {
-	alone
+// clusterAtLevel is alone with a feature level.
+type clusterAtLevel struct {
+	standaloneCluster
 	level partition.Level
 }
 
-func (a atLevel) Map() *partition.Map {
-	m := a.alone.Map()
+func (a clusterAtLevel) Map() *partition.Map {
+	m := a.standaloneCluster.Map()
 	m.Level = a.level
 	return m
 }
 
-func TestABackupOfAPrefixReadsNoOtherKeys(t *testing.T) {
+func TestSnapshotOfPrefixReadsNoOtherKeys(t *testing.T) {
 	for _, c := range []struct {
 		level    partition.Level
 		readsAll bool
 	}{{3, true}, {4, false}} {
 		synctest.Test(t, func(t *testing.T) {
-			h, closeAll := openTest(t, func(cfg *Config) { cfg.Cluster = atLevel{level: c.level} })
+			h, closeAll := openTest(t, func(cfg *Config) { cfg.Cluster = clusterAtLevel{level: c.level} })
 			defer closeAll()
 			large := make([]byte, 2*rpc.SnapshotPageBytes)
 			for _, key := range []string{"a", "b", "b/", "b/1", "b/\xff", "b0", "c"} {
 				h.do(t, partition.OpPut, key, large)
 			}
 			var keys []string
-			err := h.SnapshotOf(t.Context(), 0, []byte("b/"), anyMemory, func(page partition.Page) error {
+			err := h.SnapshotOf(t.Context(), 0, []byte("b/"), unlimitedMemory, func(page partition.Page) error {
 				for _, item := range page.Items {
 					keys = append(keys, string(item.Key))
 				}
@@ -60,17 +60,17 @@ func TestABackupOfAPrefixReadsNoOtherKeys(t *testing.T) {
 }
 
 // The store cannot free space while a view is open.
-func TestAReaderThatTricklesDoesNotKeepItsView(t *testing.T) {
-	const pieces = 40
+func TestSnapshotViewOfSlowReaderIsClosed(t *testing.T) {
+	const pages = 40
 	for _, c := range []struct {
 		pause time.Duration // after each piece
 		want  error
-	}{{viewGracePeriod / pieces, nil}, {viewIdleTimeout - time.Second, partition.ErrUnavailable}} {
+	}{{viewGracePeriod / pages, nil}, {viewIdleTimeout - time.Second, partition.ErrUnavailable}} {
 		t.Run(fmt.Sprint(c.pause), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				h, closeAll := filled(t, pieces, 0)
+				h, closeAll := openFilled(t, pages, 0)
 				defer closeAll()
-				err := h.Snapshot(t.Context(), 0, anyMemory, func(partition.Page) error { time.Sleep(c.pause); return nil })
+				err := h.Snapshot(t.Context(), 0, unlimitedMemory, func(partition.Page) error { time.Sleep(c.pause); return nil })
 				if !errors.Is(err, c.want) {
 					t.Errorf("got %v, want %v", err, c.want)
 				}
@@ -87,7 +87,7 @@ func (w *world) snapshot(through id, meanwhile func()) (map[string]string, error
 		reserved = bytes
 		return func() { reserved = 0 }, nil
 	}
-	pieces := 0
+	pages := 0
 	err := w.node(through).Snapshot(context.Background(), 0, reserve, func(page partition.Page) error {
 		for _, item := range page.Items {
 			if size := len(item.Record.Value); size > rpc.SnapshotPageBytes && size != reserved {
@@ -95,7 +95,7 @@ func (w *world) snapshot(through id, meanwhile func()) (map[string]string, error
 			}
 			got[string(item.Key)] = string(item.Record.Value)
 		}
-		if pieces++; pieces == 1 {
+		if pages++; pages == 1 {
 			meanwhile()
 		}
 		return nil
@@ -103,7 +103,7 @@ func (w *world) snapshot(through id, meanwhile func()) (map[string]string, error
 	return got, err
 }
 
-func TestASnapshotShowsAPartitionAtOneMoment(t *testing.T) {
+func TestSnapshotIsPointInTime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, 1, 2, 1, 2)
 		defer w.close()
@@ -150,19 +150,19 @@ func TestASnapshotShowsAPartitionAtOneMoment(t *testing.T) {
 }
 
 // A failover may undo a write that is not committed.
-func TestABackupHasNoUncommittedWrite(t *testing.T) {
+func TestSnapshotHasNoUncommittedWrite(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := pair(t, nil)
+		w := twoNodes(t, nil)
 		defer w.close()
-		back := func() (*rpc.SnapshotPage, error) {
+		readPage := func() (*rpc.SnapshotPage, error) {
 			q := &rpc.SnapshotPage{MaxBytes: 1 << 10}
 			return q, w.node(1).Execute(rpc.NewCaller(t.Context()), q)
 		}
-		if q, err := back(); err != nil || len(q.Items) != 1 {
+		if q, err := readPage(); err != nil || len(q.Items) != 1 {
 			t.Fatalf("before the write: got %+v, %v", q.Items, err)
 		}
-		w.writeCutOff(t.Context())
-		q, err := back()
+		w.writeWhileIsolated(t.Context())
+		q, err := readPage()
 		if wantOnly(t, err, partition.ErrUnavailable); len(q.Items) > 0 {
 			t.Errorf("the backup has %q", q.Items[0].Record.Value)
 		}

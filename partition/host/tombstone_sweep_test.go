@@ -23,7 +23,7 @@ func (w *world) importing(id id, on bool) {
 // tombstones returns how many tombstones a node's copies have.
 func (w *world) tombstones(on id) (count int) {
 	w.t.Helper()
-	for _, c := range w.copies(on) {
+	for _, c := range w.replicas(on) {
 		err := w.node(on).cfg.Store.Tombstones(c.Slot, nil, func([]byte) bool { count++; return true })
 		if err != nil {
 			w.t.Fatal(err)
@@ -32,7 +32,7 @@ func (w *world) tombstones(on id) (count int) {
 	return count
 }
 
-func TestTombstonesAreSweptOnceNobodyImports(t *testing.T) {
+func TestTombstonesAreSweptAfterImport(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := threeNodes(t)
 		defer w.close()
@@ -60,9 +60,9 @@ func TestTombstonesAreSweptOnceNobodyImports(t *testing.T) {
 	})
 }
 
-func TestANodeThatKeepsTombstonesNeverSweepsThem(t *testing.T) {
+func TestTombstonesAreKeptOnStandaloneNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := aloneWithTombstones(t)
+		w := standaloneWithTombstones(t)
 		defer w.close()
 		w.put(1, "key", "v")
 		w.del(1, "key")

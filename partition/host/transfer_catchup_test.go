@@ -51,7 +51,7 @@ func (w *world) transferred(from ...id) (bytes int64) {
 }
 
 // The primary changes, and then restarts, while the replica is away. The keys that it has missed fill several pages.
-func TestLongAReplicaThatWasAwayGetsWhatItMissed(t *testing.T) {
+func TestLongCatchUpSendsOnlyMissedKeys(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := largePartition(t, 1<<20, newDiskInMemory, nil)
 		defer w.close()
@@ -72,17 +72,17 @@ func TestLongAReplicaThatWasAwayGetsWhatItMissed(t *testing.T) {
 		w.waitUntilPlaced(10 * time.Second)
 		stop()
 		w.waitUntilEqual(1, 2, 3)
-		if got, most := w.transferred(1, 2)-before, int64(2*changed*(recordOverhead+12)); got > most {
-			t.Errorf("%d bytes were sent for %d small changes, want at most %d", got, changed, most)
+		if got, limit := w.transferred(1, 2)-before, int64(2*changed*(recordOverhead+12)); got > limit {
+			t.Errorf("%d bytes were sent for %d small changes, want at most %d", got, changed, limit)
 		}
 		w.wait(5*time.Second, "the compacted logs are dropped", func() bool {
-			return w.copies(1)[0].Position.Compacted.Entries+w.copies(2)[0].Position.Compacted.Entries == 0
+			return w.replicas(1)[0].Position.Compacted.Entries+w.replicas(2)[0].Position.Compacted.Entries == 0
 		})
 	})
 }
 
 // The snapshot takes ten times as long as the log has records for.
-func TestLongANewReplicaGetsItsPartitionOnceBesideAHotKey(t *testing.T) {
+func TestLongCatchUpSendsOneSnapshotDespiteHotKey(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const size = 3 << 20
 		w := largePartition(t, size, vfs.NewMem, func(c *Config) { c.BackgroundRate = size / 30 })

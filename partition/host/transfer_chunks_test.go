@@ -17,15 +17,15 @@ import (
 // position returns the state of the only copy.
 func (h *Host) position(t *testing.T) partition.Position {
 	t.Helper()
-	copies, err := h.cfg.Store.Replicas(1)
-	if err != nil || len(copies) != 1 {
-		t.Fatalf("copies: %+v, %v", copies, err)
+	replicas, err := h.cfg.Store.Replicas(1)
+	if err != nil || len(replicas) != 1 {
+		t.Fatalf("copies: %+v, %v", replicas, err)
 	}
-	return copies[0].Position
+	return replicas[0].Position
 }
 
-// build builds all chunks of a transfer.
-func build(t *testing.T, h *Host, job replica.Job) []*replica.Chunk {
+// buildChunks builds all chunks of a transfer.
+func buildChunks(t *testing.T, h *Host, job replica.Job) []*replica.Chunk {
 	t.Helper()
 	tr := &transfer{job: job}
 	defer tr.view.Close()
@@ -48,15 +48,15 @@ func build(t *testing.T, h *Host, job replica.Job) []*replica.Chunk {
 	}
 }
 
-func TestASnapshotHasEveryRecordOnceInChunksOfBoundedSize(t *testing.T) {
-	h := source(t)
+func TestSnapshotTransferHasEachRecordOnceInBoundedChunks(t *testing.T) {
+	h := openTransferSource(t)
 	const n, large = 60, 20 << 10
 	for i := range n {
 		h.do(t, partition.OpPut, fmt.Sprintf("key%02d", i), bytes.Repeat([]byte{byte(i)}, large))
 	}
 	h.do(t, partition.OpPut, "huge", make([]byte, 2*chunkBytes))
 	h.do(t, partition.OpDelete, "key07", nil)
-	chunks := build(t, h, replica.Job{Partition: 0, Term: 1, Transfer: 9, Reset: true})
+	chunks := buildChunks(t, h, replica.Job{Partition: 0, Term: 1, Transfer: 9, Reset: true})
 	if len(chunks) < 5 {
 		t.Errorf("%d chunks", len(chunks))
 	}
@@ -92,8 +92,8 @@ func TestASnapshotHasEveryRecordOnceInChunksOfBoundedSize(t *testing.T) {
 	}
 }
 
-func TestADeltaHasThePresentStateOfTheKeysWrittenSince(t *testing.T) {
-	h := source(t)
+func TestDeltaHasCurrentStateOfChangedKeys(t *testing.T) {
+	h := openTransferSource(t)
 	for _, key := range []string{"a", "b", "c", "d"} {
 		h.do(t, partition.OpPut, key, []byte("old"))
 	}
@@ -103,7 +103,7 @@ func TestADeltaHasThePresentStateOfTheKeysWrittenSince(t *testing.T) {
 	h.do(t, partition.OpPut, "c", []byte("newer"))
 	h.do(t, partition.OpPut, "e", []byte("fresh"))
 	for _, whole := range []bool{false, true} {
-		chunks := build(t, h, replica.Job{
+		chunks := buildChunks(t, h, replica.Job{
 			Term: 1, Transfer: 2, After: after, Whole: whole, Keys: [][]byte{[]byte("x"), []byte("a"), []byte("c")},
 		})
 		if len(chunks) != 1 {
@@ -126,27 +126,27 @@ func TestADeltaHasThePresentStateOfTheKeysWrittenSince(t *testing.T) {
 	}
 }
 
-func TestAWholeDeltaIsOneChunkHoweverLarge(t *testing.T) {
-	h := source(t)
+func TestDeltaForRecoveryIsOneChunk(t *testing.T) {
+	h := openTransferSource(t)
 	for i := range 10 {
 		h.do(t, partition.OpPut, fmt.Sprint("key", i), make([]byte, chunkBytes/2))
 	}
-	if chunks := build(t, h, replica.Job{Term: 1, Whole: true}); len(chunks) != 1 || len(chunks[0].Values) != 10 {
+	if chunks := buildChunks(t, h, replica.Job{Term: 1, Whole: true}); len(chunks) != 1 || len(chunks[0].Values) != 10 {
 		t.Errorf("%d chunks", len(chunks))
 	}
-	if chunks := build(t, h, replica.Job{Term: 1}); len(chunks) < 4 {
+	if chunks := buildChunks(t, h, replica.Job{Term: 1}); len(chunks) < 4 {
 		t.Errorf("not whole: %d chunks", len(chunks))
 	}
 }
 
-func TestAFirstChunkWithManyLogRecordsHasNoValues(t *testing.T) {
-	h := source(t)
+func TestFirstChunkWithManyLogRecordsHasNoValues(t *testing.T) {
+	h := openTransferSource(t)
 	h.do(t, partition.OpPut, "a huge one", make([]byte, 2*chunkBytes))
 	for i := range 5 {
 		h.do(t, partition.OpPut, fmt.Sprint("key", i, strings.Repeat("k", chunkBytes/4)), nil)
 	}
 	for _, job := range []replica.Job{{Term: 1, Reset: true}, {Term: 1}} {
-		chunks := build(t, h, job)
+		chunks := buildChunks(t, h, job)
 		if first := chunks[0]; len(first.Head.Records) != 6 || len(first.Values) > 0 || first.Last {
 			t.Errorf("reset %t: the first of %d chunks has %d log records and %d values",
 				job.Reset, len(chunks), len(first.Head.Records), len(first.Values))
@@ -161,8 +161,8 @@ func TestAFirstChunkWithManyLogRecordsHasNoValues(t *testing.T) {
 	}
 }
 
-func TestATransferShowsOneMoment(t *testing.T) {
-	h := source(t)
+func TestTransferIsPointInTime(t *testing.T) {
+	h := openTransferSource(t)
 	for i := range 6 {
 		h.do(t, partition.OpPut, fmt.Sprint("key", i), make([]byte, chunkBytes))
 	}
@@ -183,19 +183,19 @@ func TestATransferShowsOneMoment(t *testing.T) {
 	}
 }
 
-func TestAnEmptyCopyIsOneChunkWithNothing(t *testing.T) {
-	h := source(t)
+func TestTransferOfEmptyReplicaIsOneEmptyChunk(t *testing.T) {
+	h := openTransferSource(t)
 	for _, reset := range []bool{false, true} {
-		chunks := build(t, h, replica.Job{Term: 1, Reset: reset})
+		chunks := buildChunks(t, h, replica.Job{Term: 1, Reset: reset})
 		if len(chunks) != 1 || len(chunks[0].Values) > 0 || chunks[0].Head.Position.LogStart != 1 || chunks[0].Head.After.Seq != 0 {
 			t.Errorf("reset %t: %+v", reset, chunks[0])
 		}
 	}
 }
 
-func TestADeltaFromBeforeTheLogBecomesASnapshotThatSaysWhereItsLogBegins(t *testing.T) {
+func TestDeltaFromBeforeLogStartBecomesSnapshot(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		h := source(t)
+		h := openTransferSource(t)
 		for i := range 700 {
 			h.do(t, partition.OpPut, fmt.Sprint("key", i%10), []byte("v"))
 			time.Sleep(time.Second) // what is young stays in the log
@@ -204,7 +204,7 @@ func TestADeltaFromBeforeTheLogBecomesASnapshotThatSaysWhereItsLogBegins(t *test
 		if pos.LogStart == 1 {
 			t.Fatal("the log was never cut")
 		}
-		head := build(t, h, replica.Job{Term: 1, After: partition.EntryID{Term: 1, Seq: 5}})[0].Head
+		head := buildChunks(t, h, replica.Job{Term: 1, After: partition.EntryID{Term: 1, Seq: 5}})[0].Head
 		if !head.Reset || head.After.Seq != pos.LogStart-1 || head.After.Term != 1 || len(head.Records) != int(pos.Last.Seq-head.After.Seq) {
 			t.Errorf("after %v, %d records; position %+v", head.After, len(head.Records), pos)
 		}
@@ -213,7 +213,7 @@ func TestADeltaFromBeforeTheLogBecomesASnapshotThatSaysWhereItsLogBegins(t *test
 
 // An in-sync copy gets everything that it lacks after the death of its primary in one message. If that did
 // not fit, the partition would never be served again.
-func TestWhatAnInSyncCopyMayLackFitsOneMessage(t *testing.T) {
+func TestDeltaForInSyncReplicaFitsOneMessage(t *testing.T) {
 	for _, c := range []struct{ key, value int }{{1, 0}, {100, 0}, {4 << 10, 0}, {64 << 10, 0}, {1, 1 << 20}, {64 << 10, 1 << 20}} {
 		t.Run(fmt.Sprintf("keys of %d bytes, values of %d", c.key, c.value), func(t *testing.T) {
 			label := partition.EntryID{Term: math.MaxUint64, Seq: math.MaxUint64 >> 1}

@@ -13,16 +13,16 @@ import (
 	"pipelinedht/partition/replica"
 )
 
-// source opens a host that is primary of the only partition, to read transfers from.
-func source(t *testing.T) *Host {
+// openTransferSource opens a host that is primary of the only partition, to read transfers from.
+func openTransferSource(t *testing.T) *Host {
 	h, closeAll := openTest(t, nil)
 	t.Cleanup(closeAll)
 	await(t, "the host is up", func() bool { return h.Status().Up })
 	return h
 }
 
-func TestACancelledTransferIsClosed(t *testing.T) {
-	h := source(t)
+func TestTransferIsClosedWhenCancelled(t *testing.T) {
+	h := openTransferSource(t)
 	for i := range 6 {
 		h.do(t, partition.OpPut, fmt.Sprint("key", i), make([]byte, chunkBytes))
 	}
@@ -56,7 +56,7 @@ func (h *Host) openTransfers() map[uint64]*transfer {
 }
 
 // Only a transfer that no client waits for is paced, and it delays no other one.
-func TestUrgentTransfersIgnoreTheCap(t *testing.T) {
+func TestTransferIgnoresCapIfUrgent(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h, closeAll := openTest(t, func(c *Config) { c.BackgroundRate = 1000 })
 		defer closeAll()
@@ -85,7 +85,7 @@ func TestUrgentTransfersIgnoreTheCap(t *testing.T) {
 	})
 }
 
-func TestTheStatusSaysHowMuchOfASnapshotIsSent(t *testing.T) {
+func TestTransferStatusReportsSnapshotProgress(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h, closeAll := openTest(t, nil)
 		defer closeAll()
@@ -101,7 +101,7 @@ func TestTheStatusSaysHowMuchOfASnapshotIsSent(t *testing.T) {
 }
 
 // With this cap a chunk waits for longer than the core waits for any acknowledgement.
-func TestACappedTransferIsSentOnce(t *testing.T) {
+func TestTransferUnderLowCapIsSentOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const values, rate = 8, chunkBytes / 16
 		w := &world{t: t, shared: newSharedMap(1, 2, 1, 2), net: newNetwork(7), nodes: make(map[id]*node)}

@@ -10,14 +10,14 @@ import (
 )
 
 // The cluster's time goes on while one node or all nodes are down.
-func TestTimeGoesOnWhileNodesAreDown(t *testing.T) {
+func TestTTLClockAdvancesWhileNodesAreStopped(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := threeNodes(t)
 		defer w.close()
 		keys := make([]string, 30) // in most partitions
 		for i := range keys {
 			keys[i] = fmt.Sprint("key", i)
-			w.putFor(1, keys[i], "v", time.Minute)
+			w.putWithTTL(1, keys[i], "v", time.Minute)
 		}
 		// Node 1 returns on a machine whose time of day is an hour ahead. It hears the time from the others.
 		if err := w.node(1).cfg.Store.SetMeta(map[string][]byte{ttlOffsetKey: []byte("3600000000")}); err != nil {
@@ -58,11 +58,11 @@ func (w *world) restartAll(pause time.Duration) {
 
 // A node that joins does not know the cluster's time, and its machine's clock may be wrong. If the others are
 // silent, the node must still not use its own time, because they would adopt it.
-func TestANodeThatJoinsDoesNotSetTheTime(t *testing.T) {
+func TestTTLClockIsNotSetByJoiningNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, 1, 2, 1)
 		defer w.close()
-		w.putFor(1, "lock", "mine", 10*time.Minute)
+		w.putWithTTL(1, "lock", "mine", 10*time.Minute)
 		w.edit = func(c *Config) { c.TrustedWallClock = func() time.Time { return time.Now().Add(time.Hour) } }
 		w.shared.add(2)
 		w.net.cut(2, true)

@@ -10,15 +10,15 @@ import (
 	"pipelinedht/partition"
 )
 
-func (w *world) putFor(through id, key, value string, ttl time.Duration) {
+func (w *world) putWithTTL(through id, key, value string, ttl time.Duration) {
 	w.t.Helper()
 	w.write(through, partition.Op{Kind: partition.OpPut, Key: []byte(key), Value: []byte(value), TTL: ttl})
 }
 
-// ends returns how many ends of values a node's copies list.
-func (w *world) ends(on id) (count int) {
+// indexedExpiries returns how many ends of values a node's copies list.
+func (w *world) indexedExpiries(on id) (count int) {
 	w.t.Helper()
-	for _, c := range w.copies(on) {
+	for _, c := range w.replicas(on) {
 		err := w.node(on).cfg.Store.Expiries(c.Slot, 0, never, func(partition.Time, []byte) (bool, error) { count++; return true, nil })
 		if err != nil {
 			w.t.Fatal(err)
@@ -27,18 +27,18 @@ func (w *world) ends(on id) (count int) {
 	return count
 }
 
-func TestValuesEndAtTheirTime(t *testing.T) {
+func TestTTLExpiresValuesOnTime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := threeNodes(t)
 		defer w.close()
 		for i := range 2 * maxExpiriesPerScan { // no client asks for them
-			w.putFor(1, fmt.Sprint("many", i), "v", 10*time.Second)
+			w.putWithTTL(1, fmt.Sprint("many", i), "v", 10*time.Second)
 		}
-		w.putFor(1, "short", "v", 10*time.Second)
-		w.putFor(1, "renewed", "v", 10*time.Second)
-		w.putFor(1, "replaced", "v", 10*time.Second)
+		w.putWithTTL(1, "short", "v", 10*time.Second)
+		w.putWithTTL(1, "renewed", "v", 10*time.Second)
+		w.putWithTTL(1, "replaced", "v", 10*time.Second)
 		w.put(1, "replaced", "for ever")
-		w.putFor(1, "deleted", "v", 10*time.Second)
+		w.putWithTTL(1, "deleted", "v", 10*time.Second)
 		w.del(1, "deleted")
 		renewed := w.write(2, partition.Op{Kind: partition.OpRenew, Key: []byte("renewed"), TTL: time.Hour})
 		time.Sleep(9 * time.Second)
@@ -70,21 +70,21 @@ func TestValuesEndAtTheirTime(t *testing.T) {
 			for p := range w.shared.latest().Table {
 				left += len(w.records(n, partition.ID(p)))
 			}
-			if left != 2 || w.ends(n) != 1 {
-				t.Errorf("node %d has %d records and lists %d ends, want 2 and 1", n, left, w.ends(n))
+			if left != 2 || w.indexedExpiries(n) != 1 {
+				t.Errorf("node %d has %d records and lists %d ends, want 2 and 1", n, left, w.indexedExpiries(n))
 			}
 		}
 	})
 }
 
 // For a condition, an expired value is gone, although it was not removed yet.
-func TestConditionsFindExpiredValuesGone(t *testing.T) {
+func TestExpiredValueIsAbsentForConditionalWrite(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := threeNodes(t)
 		defer w.close()
 		for i := range 20 {
 			key := fmt.Sprint("lock", i)
-			w.putFor(1, key, "mine", time.Second)
+			w.putWithTTL(1, key, "mine", time.Second)
 			take := partition.Op{
 				Kind: partition.OpPut, Key: []byte(key), Value: []byte("yours"), Condition: partition.Condition{IfAbsent: true},
 			}
@@ -105,7 +105,7 @@ func TestConditionsFindExpiredValuesGone(t *testing.T) {
 
 // If there are too few copies for writes, expired values must stay. They do not delay the removal in other
 // partitions.
-func TestLocksEndInTimeWhileOtherPartitionsCannotBeWritten(t *testing.T) {
+func TestExpiryIsNotDelayedByUnwritablePartitions(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, 2, 3, 1, 2, 3, 4, 5)
 		defer w.close()
@@ -119,42 +119,42 @@ func TestLocksEndInTimeWhileOtherPartitionsCannotBeWritten(t *testing.T) {
 		}
 		for i := range 2 * expiryConcurrency * 2 {
 			if key := fmt.Sprint("session", i); w.partitionOf(key) == 0 {
-				w.putFor(1, key, "v", time.Second)
+				w.putWithTTL(1, key, "v", time.Second)
 			}
 		}
 		w.kill(2)
 		w.kill(3)
-		w.shared.down(2, 3)
+		w.shared.markDown(2, 3)
 		time.Sleep(10 * time.Second)
 		for _, key := range locks {
-			w.putFor(1, key, "mine", time.Second)
+			w.putWithTTL(1, key, "mine", time.Second)
 			free := w.await(t.Context(), 4, partition.Wait{Key: []byte(key), Absent: true, Writes: true})
 			expectSoon(t, "the end of a lock", free, time.Second+200*time.Millisecond)
 		}
 	})
 }
 
-func TestAValueThatBatchesRewriteIsListedOnce(t *testing.T) {
+func TestExpiryIndexHasOneEntryAfterBatchRewrites(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := threeNodes(t)
 		defer w.close()
 		for range 5 {
-			w.together(2, &partition.Request{Op: partition.Op{Kind: partition.OpPut, Key: []byte("k"), Value: []byte("v"), TTL: time.Minute}})
+			w.batch(2, &partition.Request{Op: partition.Op{Kind: partition.OpPut, Key: []byte("k"), Value: []byte("v"), TTL: time.Minute}})
 			time.Sleep(time.Second)
 		}
 		for n := id(1); n <= 3; n++ {
-			if got := w.ends(n); got != 1 {
+			if got := w.indexedExpiries(n); got != 1 {
 				t.Errorf("node %d lists %d expiries, want 1", n, got)
 			}
 		}
 	})
 }
 
-func TestAPutCanKeepTheEndOfItsKey(t *testing.T) {
+func TestPutCanKeepTTL(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := threeNodes(t)
 		defer w.close()
-		w.putFor(1, "session", "v1", time.Minute)
+		w.putWithTTL(1, "session", "v1", time.Minute)
 		w.put(1, "for ever", "v1")
 		time.Sleep(30 * time.Second)
 		for _, key := range []string{"session", "for ever", "new"} {
@@ -168,7 +168,7 @@ func TestAPutCanKeepTheEndOfItsKey(t *testing.T) {
 	})
 }
 
-func TestExpiriesOfDeletedValuesAreNotWalked(t *testing.T) {
+func TestExpiryScanSkipsDeletedValues(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const sessions = 800
 		w, disk := meteredNode(t, 1)
@@ -183,7 +183,7 @@ func TestExpiriesOfDeletedValuesAreNotWalked(t *testing.T) {
 		time.Sleep(10 * time.Second) // for the compactions that the deletes cause
 		read := disk.cost(func() {
 			for range 5 {
-				w.putFor(1, "lock", "v", time.Second)
+				w.putWithTTL(1, "lock", "v", time.Second)
 				time.Sleep(2 * time.Second)
 			}
 		})

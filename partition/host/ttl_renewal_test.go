@@ -12,7 +12,7 @@ import (
 
 // A renewal writes the value again, so it takes as much memory as a PUT. But its client sends no value, and
 // can ask for hundreds of renewals at once.
-func TestRenewalsOfLargeValuesTakeLittleMemoryTogether(t *testing.T) {
+func TestRenewalsOfLargeValuesShareMemoryLimit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const size = 1 << 20
 		w := &world{t: t, shared: newSharedMap(1, 2, 1, 2), net: newNetwork(7), nodes: make(map[id]*node)}
@@ -24,7 +24,7 @@ func TestRenewalsOfLargeValuesTakeLittleMemoryTogether(t *testing.T) {
 		w.shared.place(func(int) []id { return []id{1, 2} })
 		w.waitUntilPlaced(10 * time.Second)
 		value := strings.Repeat("v", size)
-		w.putFor(1, "large", value, time.Minute)
+		w.putWithTTL(1, "large", value, time.Minute)
 		w.net.edit(func() { w.net.delay = 100 * time.Millisecond })
 		var renewals sync.WaitGroup
 		for range 10 {
@@ -42,19 +42,19 @@ func TestRenewalsOfLargeValuesTakeLittleMemoryTogether(t *testing.T) {
 
 // A session is renewed with each request, and lives for a day after the last one. The store lists only its
 // present end, not the earlier ones.
-func TestAValueThatIsRenewedIsListedOnce(t *testing.T) {
+func TestRenewalLeavesOneExpiryIndexEntry(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := threeNodes(t)
 		defer w.close()
-		w.putFor(1, "renewed", "v", 24*time.Hour)
-		w.putFor(1, "written", "v", 24*time.Hour)
+		w.putWithTTL(1, "renewed", "v", 24*time.Hour)
+		w.putWithTTL(1, "written", "v", 24*time.Hour)
 		for range 10 {
 			time.Sleep(2 * time.Minute)
 			w.write(2, partition.Op{Kind: partition.OpRenew, Key: []byte("renewed"), TTL: 24 * time.Hour})
-			w.putFor(2, "written", "v", 24*time.Hour)
+			w.putWithTTL(2, "written", "v", 24*time.Hour)
 		}
 		w.wait(time.Second, "all copies list one end for each value", func() bool {
-			return w.ends(1) == 2 && w.ends(2) == 2 && w.ends(3) == 2
+			return w.indexedExpiries(1) == 2 && w.indexedExpiries(2) == 2 && w.indexedExpiries(3) == 2
 		})
 	})
 }

@@ -12,30 +12,30 @@ import (
 	"pipelinedht/partition/replica"
 )
 
-// notes is a watcher that writes down its calls.
-type notes struct {
-	mu   sync.Mutex
-	list []string
-	over bool
+// recordingWatcher is a watcher that writes down its calls.
+type recordingWatcher struct {
+	mu      sync.Mutex
+	entries []string
+	ended   bool
 }
 
-func (n *notes) committed(c replica.CommittedEntry) {
+func (n *recordingWatcher) committed(c replica.CommittedEntry) {
 	e := c.Entry
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	n.list = append(n.list, fmt.Sprintf("%d %s=%s", e.ID.Seq, e.Key, e.Value))
+	n.entries = append(n.entries, fmt.Sprintf("%d %s=%s", e.ID.Seq, e.Key, e.Value))
 }
 
-func (n *notes) termEnded() {
+func (n *recordingWatcher) termEnded() {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	n.over = true
+	n.ended = true
 }
 
-func (n *notes) read() (list []string, over bool) {
+func (n *recordingWatcher) read() (list []string, ended bool) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	return n.list, n.over
+	return n.entries, n.ended
 }
 
 // watchFirst watches partition 0 in the term of the node's map.
@@ -53,13 +53,13 @@ func (n *node) unwatchFirst(w watcher) {
 	n.core.unwatchLocked(0, w)
 }
 
-func TestAWatcherIsToldOfEveryChangeAndOfTheEnd(t *testing.T) {
+func TestWatcherSeesEveryCommitAndEndOfTerm(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, 1, 2, 1, 2)
 		defer w.close()
 		w.put(2, "before", "x")
-		var first, second notes
-		for _, n := range []*notes{&first, &second} {
+		var first, second recordingWatcher
+		for _, n := range []*recordingWatcher{&first, &second} {
 			if err := w.node(1).watchFirst(n); err != nil {
 				t.Fatal(err)
 			}
@@ -70,16 +70,16 @@ func TestAWatcherIsToldOfEveryChangeAndOfTheEnd(t *testing.T) {
 		w.put(2, "a", "1")
 		w.node(1).unwatchFirst(&second)
 		w.put(1, "b", "2")
-		if got, over := first.read(); fmt.Sprint(got) != "[2 a=1 3 b=2]" || over {
-			t.Errorf("the first watcher was told %v, over %t", got, over)
+		if got, ended := first.read(); fmt.Sprint(got) != "[2 a=1 3 b=2]" || ended {
+			t.Errorf("the first watcher was told %v, over %t", got, ended)
 		}
-		if got, over := second.read(); fmt.Sprint(got) != "[2 a=1]" || over {
-			t.Errorf("the second watcher was told %v, over %t", got, over)
+		if got, ended := second.read(); fmt.Sprint(got) != "[2 a=1]" || ended {
+			t.Errorf("the second watcher was told %v, over %t", got, ended)
 		}
 
 		w.shared.place(func(int) []id { return []id{2, 1} })
 		w.waitUntilPlaced(5 * time.Second)
-		w.wait(time.Second, "the watcher hears that the term is over", func() bool { _, over := first.read(); return over })
+		w.wait(time.Second, "the watcher hears that the term is over", func() bool { _, ended := first.read(); return ended })
 		w.put(1, "c", "3")
 		if got, _ := first.read(); len(got) != 2 {
 			t.Errorf("after the end the watcher was told %v", got)
@@ -88,17 +88,17 @@ func TestAWatcherIsToldOfEveryChangeAndOfTheEnd(t *testing.T) {
 	})
 }
 
-func TestAWatcherHearsThatItsHostHasEnded(t *testing.T) {
+func TestWatcherIsNotifiedOnClose(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, 1, 1, 1)
 		w.put(1, "a", "1")
 		host := w.node(1)
-		var n notes
+		var n recordingWatcher
 		if err := host.watchFirst(&n); err != nil {
 			t.Fatal(err)
 		}
 		w.close()
-		if _, over := n.read(); !over {
+		if _, ended := n.read(); !ended {
 			t.Error("the watcher was not told")
 		}
 		if err := host.watchFirst(&n); !errors.Is(err, partition.ErrUnavailable) {

@@ -15,7 +15,7 @@ import (
 // A write that is lost with its primary is sent again to the next one, which has cut its log many times since
 // the partition began. A node that has contact with the cluster gets an answer there, however rarely it
 // writes itself.
-func TestAWriteLostWithItsPrimaryIsAnsweredByTheNextOne(t *testing.T) {
+func TestWriteRetrySucceedsAfterFailover(t *testing.T) {
 	const others = 1000 // writes: several times what a log keeps
 	for _, c := range []struct {
 		name   string
@@ -85,7 +85,7 @@ func TestAWriteLostWithItsPrimaryIsAnsweredByTheNextOne(t *testing.T) {
 
 // Writes that were lost with the primary are sent again to the next one. Meanwhile others write more there
 // than a log keeps.
-func TestWritesLostWithABusyPrimaryAreAllAnsweredByTheNextOne(t *testing.T) {
+func TestWriteRetrySucceedsAfterFailoverUnderLoad(t *testing.T) {
 	const writers, meanwhile = 100, 1000
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, 1, 2, 1, 2, 3)
@@ -123,7 +123,7 @@ func TestWritesLostWithABusyPrimaryAreAllAnsweredByTheNextOne(t *testing.T) {
 // While a message travels there and back, there are more writes than the newest records that the log always
 // keeps. Every commit sequence that the far node knows would then be too old if the log did not also keep the
 // last 2 s.
-func TestAPartitionWrittenFastHasRoomForANodeFarAway(t *testing.T) {
+func TestWriteFromDistantNodeSucceedsInBusyPartition(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, 1, 2, 1, 2)
 		defer w.close()
