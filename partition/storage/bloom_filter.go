@@ -12,29 +12,29 @@ import (
 // the last level take 150 MB. So levels get filters from the top down, as far as these fit a share of the
 // cache. Pebble takes its options once, and the store grows. So the choice is made for each table.
 const (
-	bloomFilter      = bloom.FilterPolicy(bloomBitsPerKey)
-	bloomBitsPerKey  = 10
-	filterCacheShare = 3
+	bloomFilter        = bloom.FilterPolicy(bloomBitsPerKey)
+	bloomBitsPerKey    = 10
+	filterCacheDivisor = 3
 )
 
-// levels is the number of Pebble's levels.
-const levels = len(pebble.Options{}.Levels)
+// numLevels is the number of Pebble's levels.
+const numLevels = len(pebble.Options{}.Levels)
 
 // filterBudget says how many keys may have a filter.
 type filterBudget struct {
-	keys int64
-	// downTo is how many entries each level has together with those above it. The inventory sets it.
-	downTo [levels]atomic.Int64
+	maxKeys int64
+	// cumulativeEntries is how many entries each level has together with those above it. The inventory sets it.
+	cumulativeEntries [numLevels]atomic.Int64
 }
 
 // configure gives filters to all levels but the last one, whose filters Get does not use.
 func (b *filterBudget) configure(p *pebble.Options) {
-	b.keys = (p.CacheSize - residentMemTables*int64(p.MemTableSize)) / filterCacheShare * 8 / bloomBitsPerKey
+	b.maxKeys = (p.CacheSize - residentMemTables*int64(p.MemTableSize)) / filterCacheDivisor * 8 / bloomBitsPerKey
 	p.Filters = map[string]pebble.FilterPolicy{bloomFilter.Name(): bloomFilter} // for tables of earlier releases
-	for level := range levels - 1 {
+	for level := range numLevels - 1 {
 		p.Levels[level].FilterPolicy = optionalFilter{b, level}
 	}
-	p.Levels[levels-1].FilterPolicy = pebble.NoFilterPolicy
+	p.Levels[numLevels-1].FilterPolicy = pebble.NoFilterPolicy
 }
 
 // optionalFilter is a Bloom filter, or else noFilter. Earlier releases do not know its name, and read such a
@@ -54,22 +54,22 @@ func (optionalFilter) MayContain(t pebble.FilterType, filter, key []byte) bool {
 }
 
 func (f optionalFilter) NewWriter(t pebble.FilterType) pebble.FilterWriter {
-	return &optionalFilterWriter{bloomFilter.NewWriter(t), f.budget.keys - f.budget.downTo[f.level].Load()}
+	return &optionalFilterWriter{bloomFilter.NewWriter(t), f.budget.maxKeys - f.budget.cumulativeEntries[f.level].Load()}
 }
 
 type optionalFilterWriter struct {
-	bloom pebble.FilterWriter
-	left  int64 // keys that still fit the budget
+	bloom     pebble.FilterWriter
+	remaining int64 // keys that still fit the budget
 }
 
 func (w *optionalFilterWriter) AddKey(key []byte) {
-	if w.left--; w.left >= 0 {
+	if w.remaining--; w.remaining >= 0 {
 		w.bloom.AddKey(key)
 	}
 }
 
 func (w *optionalFilterWriter) Finish(dst []byte) []byte {
-	if w.left < 0 {
+	if w.remaining < 0 {
 		return append(dst, noFilter...)
 	}
 	return w.bloom.Finish(dst)

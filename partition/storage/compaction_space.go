@@ -24,8 +24,8 @@ const (
 	// compactionCategory is how Pebble labels the output files of compactions.
 	compactionCategory vfs.DiskWriteCategory = "pebble-compaction"
 	// A compaction leaves enough space free to flush all memtables. On a small disk that is a fraction of the disk.
-	compactionHeadroom        = memTables * memTableBytes
-	compactionHeadroomDivisor = memTableDiskShare / memTables
+	compactionHeadroom        = maxMemTables * memTableBytes
+	compactionHeadroomDivisor = memTableDiskDivisor / maxMemTables
 	// spaceCheckBytes is how much is written to a table between two checks of the free space. A smaller table is never
 	// checked. So even on a full disk a compaction succeeds if its input is only deletes and the data that they delete.
 	spaceCheckBytes = 1 << 20

@@ -124,7 +124,7 @@ func (d *diskEngine) apply(b *pebble.Batch, _ [][]byte, durable bool) error {
 	d.written.Add(int64(b.Len()))
 	changed := changesIn(b) // before the commit, because Pebble takes over the buffer of a large batch
 	err := b.Commit(&pebble.WriteOptions{Sync: durable})
-	d.cache.forget(changed.records)
+	d.cache.invalidate(changed.records)
 	d.usageCache.record(changed.slots)
 	d.unflushedGarbage.Add(changed.garbage)
 	return err

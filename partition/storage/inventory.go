@@ -53,7 +53,7 @@ func (d *diskEngine) inventory() *inventory {
 			next.add(t, content)
 			entries += content.entries
 		}
-		d.filters.downTo[number].Store(entries)
+		d.filters.cumulativeEntries[number].Store(entries)
 	}
 	d.lastInventory = next
 	return next

@@ -118,7 +118,7 @@ func (d *diskEngine) flushGarbage(lowSpace bool, written int64) error {
 		threshold = maxUnflushedGarbage
 	}
 	// When space is low, compactions may be failing, and too many flushes without them would cause a write stall.
-	if garbage < threshold && !(lowSpace && garbage+written > 0) || d.db.Metrics().Levels[0].Sublevels >= l0Limit/2 {
+	if garbage < threshold && !(lowSpace && garbage+written > 0) || d.db.Metrics().Levels[0].Sublevels >= l0StopWritesThreshold/2 {
 		return nil
 	}
 	d.unflushedGarbage.Add(-garbage)
@@ -143,7 +143,7 @@ func (d *diskEngine) rangesWithGarbage(withOverwritten bool) ([]keyRange, error)
 	if err != nil {
 		return nil, err
 	}
-	const last = levels - 1
+	const last = numLevels - 1
 	ranges := rangesOf(tables[last], min(maxStepBytes, free/stepDivisor))
 	all, views := d.inventory(), d.db.Metrics().Snapshots
 	for _, t := range slices.Concat(tables[:last]...) {

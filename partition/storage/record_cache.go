@@ -27,12 +27,12 @@ import (
 type recordCache struct {
 	// sets is made by the first get, so a store that is only written to has none. A commit before that has
 	// nothing to remove from the cache, because its writes are in Pebble already.
-	sets atomic.Pointer[[1 << cacheBits]cacheSet]
+	sets atomic.Pointer[[1 << cacheSetBits]cacheSet]
 }
 
 const (
-	cacheBits  = 14  // 16,384 sets
-	cacheBytes = 246 // of a key with its value; larger records are not kept
+	cacheSetBits         = 14  // 16,384 sets
+	maxCachedRecordBytes = 246 // of a key with its value; larger records are not kept
 )
 
 type cacheSet struct {
@@ -43,10 +43,10 @@ type cacheSet struct {
 }
 
 type cachedRecord struct {
-	hash  uint64 // of the key
-	key   uint8  // length; 0: there is no record
-	value uint8  // length
-	bytes [cacheBytes]byte
+	hash     uint64 // of the key
+	keyLen   uint8  // length; 0: there is no record
+	valueLen uint8  // length
+	bytes    [maxCachedRecordBytes]byte
 }
 
 // cacheMiss is a look into a set that did not have the record.
@@ -55,26 +55,26 @@ type cacheMiss struct {
 	hash, commits uint64
 }
 
-// setOf returns the index of a set.
-func setOf(hash uint64) int { return int(hash >> (64 - cacheBits)) }
+// cacheSetIndex returns the index of a set.
+func cacheSetIndex(hash uint64) int { return int(hash >> (64 - cacheSetBits)) }
 
 // get returns the value of key, valid until closer is closed. If the cache does not have it, closer is nil,
 // and miss is for put.
 func (c *recordCache) get(key []byte) (val []byte, closer io.Closer, miss cacheMiss) {
 	sets := c.sets.Load()
 	for sets == nil {
-		c.sets.CompareAndSwap(nil, new([1 << cacheBits]cacheSet))
+		c.sets.CompareAndSwap(nil, new([1 << cacheSetBits]cacheSet))
 		sets = c.sets.Load()
 	}
 	hash := xxhash.Sum64(key)
-	set := &sets[setOf(hash)]
+	set := &sets[cacheSetIndex(hash)]
 	set.mu.Lock()
 	defer set.mu.Unlock()
 	for i := range set.records {
 		r := &set.records[i]
-		if r.hash == hash && string(r.bytes[:r.key]) == string(key) {
-			v := cachedValues.Get().(*cachedValue)
-			n := copy(v.bytes[:], r.bytes[r.key:int(r.key)+int(r.value)])
+		if r.hash == hash && string(r.bytes[:r.keyLen]) == string(key) {
+			v := cachedValuePool.Get().(*cachedValue)
+			n := copy(v.bytes[:], r.bytes[r.keyLen:int(r.keyLen)+int(r.valueLen)])
 			return v.bytes[:n], v, miss
 		}
 	}
@@ -83,7 +83,7 @@ func (c *recordCache) get(key []byte) (val []byte, closer io.Closer, miss cacheM
 
 // put stores what was read after the miss, if it is small.
 func (m cacheMiss) put(key, val []byte) {
-	if len(key)+len(val) > cacheBytes {
+	if len(key)+len(val) > maxCachedRecordBytes {
 		return
 	}
 	m.set.mu.Lock()
@@ -93,23 +93,23 @@ func (m cacheMiss) put(key, val []byte) {
 	}
 	r := &m.set.records[m.set.next]
 	m.set.next = (m.set.next + 1) % len(m.set.records)
-	r.hash, r.key, r.value = m.hash, uint8(len(key)), uint8(len(val))
+	r.hash, r.keyLen, r.valueLen = m.hash, uint8(len(key)), uint8(len(val))
 	copy(r.bytes[copy(r.bytes[:], key):], val)
 }
 
-// forget removes the keys that a commit has changed, given by their hashes.
-func (c *recordCache) forget(changed []uint64) {
+// invalidate removes the keys that a commit has changed, given by their hashes.
+func (c *recordCache) invalidate(changed []uint64) {
 	sets := c.sets.Load()
 	if sets == nil {
 		return
 	}
 	for _, hash := range changed {
-		set := &sets[setOf(hash)]
+		set := &sets[cacheSetIndex(hash)]
 		set.mu.Lock()
 		set.commits++
 		for i := range set.records {
 			if r := &set.records[i]; r.hash == hash {
-				r.key = 0
+				r.keyLen = 0
 			}
 		}
 		set.mu.Unlock()
@@ -117,12 +117,12 @@ func (c *recordCache) forget(changed []uint64) {
 }
 
 // cachedValue is the copy of a value that a reader got.
-type cachedValue struct{ bytes [cacheBytes]byte }
+type cachedValue struct{ bytes [maxCachedRecordBytes]byte }
 
-var cachedValues = sync.Pool{New: func() any { return new(cachedValue) }}
+var cachedValuePool = sync.Pool{New: func() any { return new(cachedValue) }}
 
 // Close gives the copy back.
 func (v *cachedValue) Close() error {
-	cachedValues.Put(v)
+	cachedValuePool.Put(v)
 	return nil
 }

@@ -46,5 +46,5 @@ func (s *Store) CompactionDebt() float64 {
 	if !onDisk {
 		return 0
 	}
-	return min(float64(d.db.Metrics().Levels[0].Sublevels)/l0Limit, 1)
+	return min(float64(d.db.Metrics().Levels[0].Sublevels)/l0StopWritesThreshold, 1)
 }

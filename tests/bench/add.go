@@ -11,8 +11,8 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// counting is how many clients raise one counter.
-const counting = 20
+// counterClients is how many clients raise one counter.
+const counterClients = 20
 
 // measureAdd compares an add with what clients without it do: read, change, and write if nobody else has
 // written meanwhile.
@@ -26,61 +26,61 @@ func measureAdd(b *bench) {
 		harness.AwaitSettled(b, nodes)
 		var adds, loops, ratios []float64
 		for range b.rounds {
-			add, loop := b.count(nodes, "/db/added", addOne), b.count(nodes, "/db/changed", changeByOne)
+			add, loop := b.incrementRate(nodes, "/db/added", incrementByAdd), b.incrementRate(nodes, "/db/changed", incrementByCAS)
 			adds, loops, ratios = append(adds, add), append(loops, loop), append(ratios, add/loop)
 		}
-		b.printf("\n%d clients raise one counter, three copies, %s\n", counting, storage)
+		b.printf("\n%d clients raise one counter, three copies, %s\n", counterClients, storage)
 		b.printf("%-24s %8.0f /s\n%-24s %8.0f /s %6.1f times as fast\n", "GET and PUT with If-Match", median(loops), "POST ?add=1", median(adds), median(ratios))
 	}
 }
 
-// count returns how many times a second clients can raise a counter. It checks that none of their steps is
+// incrementRate returns how many times a second clients can raise a counter. It checks that none of their steps is
 // lost.
-func (b *bench) count(nodes []*harness.Node, path string, raise func(c *harness.Client, path string) error) float64 {
+func (b *bench) incrementRate(nodes []*harness.Node, path string, increment func(c *harness.Client, path string) error) float64 {
 	b.Helper()
 	number := func() int {
-		a, err := nodes[0].Do("GET", path, nil)
+		resp, err := nodes[0].Do("GET", path, nil)
 		b.must(err)
-		n, _ := strconv.Atoi(a.Body) // 0 before the first step
+		n, _ := strconv.Atoi(resp.Body) // 0 before the first step
 		return n
 	}
-	before, until := number(), time.Now().Add(b.time)
+	before, deadline := number(), time.Now().Add(b.roundTime)
 	var done atomic.Int64
-	var running sync.WaitGroup
-	for i := range counting {
-		running.Go(func() {
-			for time.Now().Before(until) {
-				b.must(raise(nodes[i%len(nodes)].Client, path))
+	var wg sync.WaitGroup
+	for i := range counterClients {
+		wg.Go(func() {
+			for time.Now().Before(deadline) {
+				b.must(increment(nodes[i%len(nodes)].Client, path))
 				done.Add(1)
 			}
 		})
 	}
-	running.Wait()
+	wg.Wait()
 	if after := number(); after != before+int(done.Load()) {
 		b.Fatalf("%s: %d steps from %d led to %d", path, done.Load(), before, after)
 	}
-	return float64(done.Load()) / b.time.Seconds()
+	return float64(done.Load()) / b.roundTime.Seconds()
 }
 
-func addOne(c *harness.Client, path string) error {
+func incrementByAdd(c *harness.Client, path string) error {
 	_, err := c.Do("POST", path+"?add=1", nil)
 	return err
 }
 
-func changeByOne(c *harness.Client, path string) error {
+func incrementByCAS(c *harness.Client, path string) error {
 	for {
-		a, err := c.Do("GET", path, nil)
+		resp, err := c.Do("GET", path, nil)
 		if err != nil {
 			return err
 		}
 		condition := []string{"If-None-Match", "*"}
-		if tag := a.Header.Get("ETag"); tag != "" {
+		if tag := resp.Header.Get("ETag"); tag != "" {
 			condition = []string{"If-Match", tag}
 		}
-		n, _ := strconv.Atoi(a.Body) // 0 before the first step
+		n, _ := strconv.Atoi(resp.Body) // 0 before the first step
 		_, err = c.Do("PUT", path, strconv.AppendInt(nil, int64(n+1), 10), condition...)
-		var refused *harness.StatusError
-		if !errors.As(err, &refused) || refused.Status != http.StatusPreconditionFailed {
+		var statusErr *harness.StatusError
+		if !errors.As(err, &statusErr) || statusErr.Status != http.StatusPreconditionFailed {
 			return err
 		}
 	}

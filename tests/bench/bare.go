@@ -39,20 +39,20 @@ func serveBare(args []string) error {
 	if err := flags.Parse(args); err != nil {
 		return err
 	}
-	keep := func([]byte) error { return nil }
+	store := func([]byte) error { return nil }
 	if *dir != "" {
 		file, err := os.CreateTemp(*dir, "log-")
 		if err != nil {
 			return err
 		}
-		log := &groupLog{file, make(chan entry, 1024)}
+		log := &groupLog{file, make(chan logEntry, 1024)}
 		go log.run()
-		keep = log.append
+		store = log.append
 	}
-	return http.ListenAndServe(net.JoinHostPort("127.0.0.1", *port), bareRoutes(bytes.Repeat([]byte("v"), *valueBytes), keep))
+	return http.ListenAndServe(net.JoinHostPort("127.0.0.1", *port), bareRoutes(bytes.Repeat([]byte("v"), *valueBytes), store))
 }
 
-func bareRoutes(value []byte, keep func([]byte) error) http.Handler {
+func bareRoutes(value []byte, store func([]byte) error) http.Handler {
 	router := mux.NewRouter().UseEncodedPath().SkipClean(true)
 	router.HandleFunc("/db/{key}", func(w http.ResponseWriter, _ *http.Request) {
 		w.Header()["Content-Type"] = []string{"application/octet-stream"}
@@ -63,7 +63,7 @@ func bareRoutes(value []byte, keep func([]byte) error) http.Handler {
 		body := make([]byte, r.ContentLength)
 		if _, err := io.ReadFull(r.Body, body); err != nil {
 			http.Error(w, err.Error(), http.StatusBadRequest)
-		} else if err := keep(body); err != nil {
+		} else if err := store(body); err != nil {
 			http.Error(w, err.Error(), http.StatusInternalServerError)
 		}
 	}).Methods(http.MethodPut)
@@ -74,24 +74,24 @@ func bareRoutes(value []byte, keep func([]byte) error) http.Handler {
 // wait.
 type groupLog struct {
 	file  *os.File
-	queue chan entry
+	queue chan logEntry
 }
 
-type entry struct {
+type logEntry struct {
 	value []byte
 	done  chan error
 }
 
 // append returns when the value is on the disk.
 func (l *groupLog) append(value []byte) error {
-	e := entry{value, make(chan error, 1)}
+	e := logEntry{value, make(chan error, 1)}
 	l.queue <- e
 	return <-e.done
 }
 
 func (l *groupLog) run() {
 	for first := range l.queue {
-		batch, waiting := first.value, []entry{first}
+		batch, waiting := first.value, []logEntry{first}
 		for len(l.queue) > 0 {
 			next := <-l.queue
 			batch, waiting = append(batch, next.value...), append(waiting, next)

@@ -19,11 +19,11 @@ type bench struct {
 	out io.Writer
 }
 
-// part runs one part and prints how long it took.
-func (b *bench) part(name string, run func(*bench)) {
-	begun := time.Now()
+// runPart runs one part and prints how long it took.
+func (b *bench) runPart(name string, run func(*bench)) {
+	start := time.Now()
 	if b.scope(name, run) {
-		b.printf("\n%s: %.0f s\n", name, time.Since(begun).Seconds())
+		b.printf("\n%s: %.0f s\n", name, time.Since(start).Seconds())
 	}
 }
 
@@ -40,7 +40,7 @@ func (b *bench) scope(name string, f func(*bench)) bool {
 	if b.ctx.Err() != nil {
 		return false
 	}
-	t, inner := &program{name: b.Name() + "-" + name, ctx: b.ctx}, *b
+	t, inner := &runner{name: b.Name() + "-" + name, ctx: b.ctx}, *b
 	inner.T = t
 	t.run(func() { f(&inner) })
 	if t.Failed() {

@@ -17,8 +17,8 @@ func TestMain(m *testing.M) {
 	harness.Main(m)
 }
 
-func TestEveryPartFillsItsTables(t *testing.T) {
-	rows := map[string][]string{
+func TestPartsPrintTheirTables(t *testing.T) {
+	patterns := map[string][]string{
 		"requests": {`GET through another node +\d+ .* GET at the primary  \d.* bare`, `PUT, three copies, fsynced +\d+ .* bare PUT, fsynced`},
 		"mixed":    {`PUT of 256 KiB beside small ones +[1-9]`, `small PUT beside ones of 256 KiB +[1-9]`},
 		"secured":  {`GET with a token, by TLS +[1-9]\d+ .* GET\n`, `PUT with a secret +[1-9]\d+ .* PUT\n`},
@@ -51,23 +51,23 @@ func TestEveryPartFillsItsTables(t *testing.T) {
 			if p.name == name {
 				ran++
 				t.Run(name, func(t *testing.T) {
-					s, err := parse([]string{"-rounds", "1", "-time", "200ms", "-keys", "1000", "-list-keys", "1000", "-join-keys", "1000", "-failovers", "1", "-idle", "100ms", "-connections", "8", "-waiting", "100", "-feeds", "2", "-feed-nodes", "4", "-nodes", "3",
+					s, err := parseFlags([]string{"-rounds", "1", "-time", "200ms", "-keys", "1000", "-list-keys", "1000", "-join-keys", "1000", "-failovers", "1", "-idle", "100ms", "-connections", "8", "-waiting", "100", "-feeds", "2", "-feed-nodes", "4", "-nodes", "3",
 						"-expire-keys", "1000", "-expire-within", "3s", "-pairs", "1", "-partitions", "16"})
 					harness.Must(t, err)
 					var out bytes.Buffer
 					p.run(&bench{T: t, settings: s, ctx: t.Context(), out: &out})
-					expectRows(t, out.String(), rows[name])
+					expectRows(t, out.String(), patterns[name])
 				})
 			}
 		}
 	}
 }
 
-func expectRows(t *testing.T, out string, rows []string) {
+func expectRows(t *testing.T, out string, patterns []string) {
 	t.Helper()
-	for _, row := range rows {
-		if !regexp.MustCompile(row).MatchString(out) {
-			t.Errorf("no row like %s in\n%s", row, out)
+	for _, pattern := range patterns {
+		if !regexp.MustCompile(pattern).MatchString(out) {
+			t.Errorf("no row like %s in\n%s", pattern, out)
 		}
 	}
 }

@@ -8,25 +8,25 @@ import (
 	"strings"
 )
 
-// amount is a number of bytes, written in decimal units.
-type amount int64
+// byteSize is a number of bytes, written in decimal units.
+type byteSize int64
 
 const (
-	kilobyte amount = 1e3
-	megabyte amount = 1e6
-	gigabyte amount = 1e9
+	kilobyte byteSize = 1e3
+	megabyte byteSize = 1e6
+	gigabyte byteSize = 1e9
 )
 
 var units = []struct {
 	name  string
-	bytes amount
+	bytes byteSize
 }{{"GB", gigabyte}, {"MB", megabyte}, {"kB", kilobyte}, {"B", 1}}
 
 // String implements flag.Value.
-func (a amount) String() string {
+func (s byteSize) String() string {
 	for _, u := range units {
-		if max(a, -a) >= u.bytes {
-			rounded, _ := strconv.ParseFloat(fmt.Sprintf("%.3g", a.per(u.bytes)), 64)
+		if max(s, -s) >= u.bytes {
+			rounded, _ := strconv.ParseFloat(fmt.Sprintf("%.3g", s.per(u.bytes)), 64)
 			return strconv.FormatFloat(rounded, 'f', -1, 64) + u.name
 		}
 	}
@@ -34,11 +34,11 @@ func (a amount) String() string {
 }
 
 // Set implements flag.Value.
-func (a *amount) Set(text string) error {
+func (s *byteSize) Set(text string) error {
 	for _, u := range units {
 		if digits, ok := strings.CutSuffix(text, u.name); ok {
 			if n, err := strconv.ParseFloat(digits, 64); err == nil && n*float64(u.bytes) >= 1 && n*float64(u.bytes) < 1e15 {
-				*a = amount(n*float64(u.bytes) + 0.5)
+				*s = byteSize(n*float64(u.bytes) + 0.5)
 				return nil
 			}
 		}
@@ -47,29 +47,29 @@ func (a *amount) Set(text string) error {
 }
 
 // per returns the ratio of two amounts.
-func (a amount) per(other amount) float64 { return float64(a) / float64(other) }
+func (s byteSize) per(other byteSize) float64 { return float64(s) / float64(other) }
 
-// amounts are separated by commas.
-type amounts []amount
+// byteSizes are separated by commas.
+type byteSizes []byteSize
 
 // String implements flag.Value.
-func (all amounts) String() string {
-	return strings.ReplaceAll(strings.Trim(fmt.Sprint([]amount(all)), "[]"), " ", ",")
+func (all byteSizes) String() string {
+	return strings.ReplaceAll(strings.Trim(fmt.Sprint([]byteSize(all)), "[]"), " ", ",")
 }
 
 // Set implements flag.Value.
-func (all *amounts) Set(text string) (err error) {
+func (all *byteSizes) Set(text string) (err error) {
 	fields := strings.Split(text, ",")
-	*all = make(amounts, len(fields))
+	*all = make(byteSizes, len(fields))
 	for i, field := range fields {
 		err = cmp.Or(err, (*all)[i].Set(field))
 	}
 	return err
 }
 
-func (all amounts) sum() (total amount) {
-	for _, a := range all {
-		total += a
+func (all byteSizes) sum() (total byteSize) {
+	for _, s := range all {
+		total += s
 	}
 	return total
 }

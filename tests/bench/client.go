@@ -20,7 +20,7 @@ func measureClient(b *bench) {
 		title, method string
 		durable       bool
 	}{{"three copies, in memory", "GET", false}, {"three copies, fsynced", "PUT", true}} {
-		nodes := b.startFull(c.durable)
+		nodes := b.startPreloaded(c.durable)
 		b.reportGenerator("dht bench, "+c.title, c.method, nodes)
 		b.reportGoClient("the Go client, "+c.title, c.method, nodes)
 	}
@@ -32,11 +32,11 @@ func (b *bench) reportGenerator(title, method string, nodes []*harness.Node) {
 	if method == "GET" {
 		reads = 1
 	}
-	one := &line{name: method + " at one primary", load: b.load(b.keysOf(nodes[0]), reads, all[0]), servers: all}
-	anyNode := &line{name: method + " at any node", load: b.load(b.numbered(), reads, all...), servers: all}
-	routed := &line{name: method + " at all primaries", load: b.load(nil, reads, all...), servers: all, against: []*line{one, anyNode}}
+	one := &row{name: method + " at one primary", load: b.load(b.keysServedBy(nodes[0]), reads, all[0]), servers: all}
+	anyNode := &row{name: method + " at any node", load: b.load(b.numberedKeys(), reads, all...), servers: all}
+	routed := &row{name: method + " at all primaries", load: b.load(nil, reads, all...), servers: all, baselines: []*row{one, anyNode}}
 	for i, n := range nodes {
-		routed.load.Targets[i].Keys = b.keysOf(n)
+		routed.load.Targets[i].Keys = b.keysServedBy(n)
 	}
 	b.report(title, one, anyNode, routed)
 }
@@ -46,55 +46,55 @@ func (b *bench) reportGenerator(title, method string, nodes []*harness.Node) {
 // the keys. The best case is a program that happens to ask its node only for keys of which it is the primary.
 func (b *bench) reportGoClient(title, method string, nodes []*harness.Node) {
 	var addresses []string
-	var anyKeys, ownKeys []goProgram
+	var anyKeys, ownKeys []goClient
 	for _, n := range nodes {
 		addresses = append(addresses, n.Address())
-		anyKeys = append(anyKeys, goProgram{client.New(n.Address()), b.numbered()})
-		ownKeys = append(ownKeys, goProgram{client.New(n.Address()), b.keysOf(n)})
+		anyKeys = append(anyKeys, goClient{client.New(n.Address()), b.numberedKeys()})
+		ownKeys = append(ownKeys, goClient{client.New(n.Address()), b.keysServedBy(n)})
 	}
-	routed := []goProgram{{client.New(addresses[0], addresses[1:]...), b.numbered()}}
-	with := func(name string, programs []goProgram, against ...*line) *line {
-		run := func(ctx context.Context, lasting time.Duration) (*loadgen.Result, error) {
-			return b.runPrograms(ctx, programs, method == "GET", lasting)
+	routed := []goClient{{client.New(addresses[0], addresses[1:]...), b.numberedKeys()}}
+	with := func(name string, clients []goClient, baselines ...*row) *row {
+		run := func(ctx context.Context, duration time.Duration) (*loadgen.Result, error) {
+			return b.runGoClients(ctx, clients, method == "GET", duration)
 		}
-		return &line{name: method + name, run: run, servers: servers(nodes...), against: against}
+		return &row{name: method + name, run: run, servers: servers(nodes...), baselines: baselines}
 	}
 	one, best := with(" with one address", anyKeys), with(" at the primary", ownKeys)
 	b.report(title, best, one, with(" with all addresses", routed, best, one))
 }
 
-// goProgram is a program with the Go client, and the keys that it uses.
-type goProgram struct {
+// goClient is a program with the Go client, and the keys that it uses.
+type goClient struct {
 	*client.Client
 	keys loadgen.Keys
 }
 
-// runPrograms runs all programs at the same time. Together they have as many requests under way as other
+// runGoClients runs all programs at the same time. Together they have as many requests under way as other
 // loads have connections.
-func (b *bench) runPrograms(ctx context.Context, programs []goProgram, reads bool, lasting time.Duration) (*loadgen.Result, error) {
-	var running sync.WaitGroup
-	begun := time.Now()
+func (b *bench) runGoClients(ctx context.Context, clients []goClient, reads bool, duration time.Duration) (*loadgen.Result, error) {
+	var wg sync.WaitGroup
+	start := time.Now()
 	tallies := make([]loadgen.Tally, b.connections)
 	for i := range tallies {
-		running.Go(func() {
-			p, t, value := programs[i%len(programs)], &tallies[i], loadgen.RandomValue(b.valueBytes)
-			for sent := time.Now(); sent.Sub(begun) < lasting && t.Err == nil; sent = time.Now() {
-				key := string(p.keys.Append(nil, rand.IntN(p.keys.Count())))
+		wg.Go(func() {
+			c, t, value := clients[i%len(clients)], &tallies[i], loadgen.RandomValue(b.valueBytes)
+			for sent := time.Now(); sent.Sub(start) < duration && t.Err == nil; sent = time.Now() {
+				key := string(c.keys.Append(nil, rand.IntN(c.keys.Count())))
 				if reads {
 					var v client.Value
-					if v, t.Err = p.Get(ctx, key); t.Err == nil && !v.Found {
+					if v, t.Err = c.Get(ctx, key); t.Err == nil && !v.Found {
 						t.Err = fmt.Errorf("%s has no value", key)
 					}
 					t.Reads.Add(time.Since(sent))
 				} else {
-					_, t.Err = p.Put(ctx, key, value, client.PutOptions{})
+					_, t.Err = c.Put(ctx, key, value, client.PutOptions{})
 					t.Writes.Add(time.Since(sent))
 				}
 			}
 		})
 	}
-	running.Wait()
-	result := &loadgen.Result{Elapsed: time.Since(begun)}
+	wg.Wait()
+	result := &loadgen.Result{Elapsed: time.Since(start)}
 	for i := range tallies {
 		result.Merge(&tallies[i])
 	}

@@ -10,56 +10,56 @@ import (
 // measureExpiry writes many keys that end within a minute. It prints what clients notice of that, who use
 // other keys, and whether the memory comes back. And it reads keys whose time is over: none may be there.
 func measureExpiry(b *bench) {
-	nodes := b.startFull(false)
+	nodes := b.startPreloaded(false)
 	all := servers(nodes...)
-	clients := b.lightLoad(b.numbered(), all...)
-	rest := &line{name: "at rest"}
-	rest.samples = append(rest.samples, b.beside(clients, func() error { <-time.After(b.idle); return nil }))
-	before := b.memory(all)
+	clients := b.lightLoad(b.numberedKeys(), all...)
+	baseline := &row{name: "at rest"}
+	baseline.samples = append(baseline.samples, b.sampleDuring(clients, func() error { <-time.After(b.idleTime); return nil }))
+	before := b.residentBytes(all)
 
-	begun := time.Now()
-	b.fill(b.numbered(), all...) // shows how fast keys are written here
-	each := time.Since(begun) / time.Duration(b.keys)
+	start := time.Now()
+	b.preload(b.numberedKeys(), all...) // shows how fast keys are written here
+	perKey := time.Since(start) / time.Duration(b.keys)
 	// The first keys end when all are written.
-	begun = time.Now()
-	first := begun.Add(time.Duration(b.expireKeys) * each * 5 / 4)
+	start = time.Now()
+	firstExpiry := start.Add(time.Duration(b.expireKeys) * perKey * 5 / 4)
 	keys := loadgen.Numbered("session-", b.expireKeys)
-	ends := make([]time.Time, (b.expireKeys+fillBatch-1)/fillBatch) // of each batch
-	b.eachBatch(b.expireKeys, func(batch, from, upto int) error {
-		ttl := time.Until(first.Add(b.expireWithin * time.Duration(batch) / time.Duration(len(ends)))).Truncate(time.Second)
+	expiries := make([]time.Time, (b.expireKeys+preloadBatchKeys-1)/preloadBatchKeys) // of each batch
+	b.forEachBatch(b.expireKeys, func(batch, from, end int) error {
+		ttl := time.Until(firstExpiry.Add(b.expireWithin * time.Duration(batch) / time.Duration(len(expiries)))).Truncate(time.Second)
 		ttl = max(ttl, time.Second)
-		err := b.putBatch(all[batch%3], keys, from, upto, ttl)
-		ends[batch] = time.Now().Add(ttl + ttl/1000) // ends are rounded up by so much
+		err := b.putBatch(all[batch%3], keys, from, end, ttl)
+		expiries[batch] = time.Now().Add(ttl + ttl/1000) // ends are rounded up by so much
 		return err
 	})
 	b.printf("\nthree nodes, three copies, in memory: %d keys that end within %v, written in %.0f s\n",
-		b.expireKeys, b.expireWithin, time.Since(begun).Seconds())
-	full := b.memory(all)
-	<-time.After(time.Until(first))
+		b.expireKeys, b.expireWithin, time.Since(start).Seconds())
+	full := b.residentBytes(all)
+	<-time.After(time.Until(firstExpiry))
 
-	read, there := 0, 0
-	ending := &line{name: "while the keys end"}
-	ending.samples = append(ending.samples, b.beside(clients, func() error {
-		for time.Since(first) < b.expireWithin {
+	read, stale := 0, 0
+	expiring := &row{name: "while the keys end"}
+	expiring.samples = append(expiring.samples, b.sampleDuring(clients, func() error {
+		for time.Since(firstExpiry) < b.expireWithin {
 			time.Sleep(time.Millisecond)
-			batch := rand.IntN(len(ends))
-			if time.Until(ends[batch]) > 0 {
+			batch := rand.IntN(len(expiries))
+			if time.Until(expiries[batch]) > 0 {
 				continue
 			}
-			_, found, err := nodes[read%3].Get(string(keys.Append(nil, batch*fillBatch)))
+			_, found, err := nodes[read%3].Get(string(keys.Append(nil, batch*preloadBatchKeys)))
 			if err != nil {
 				return err
 			}
 			read++
 			if found {
-				there++
+				stale++
 			}
 		}
 		return nil
 	}))
-	b.reportBeside(rest, ending)
-	b.printf("%d keys were read after their time: %d were there\n", read, there)
-	<-time.After(b.idle)
+	b.reportImpact(baseline, expiring)
+	b.printf("%d keys were read after their time: %d were there\n", read, stale)
+	<-time.After(b.idleTime)
 	b.printf("memory: %.0f MB before, %.0f MB with the keys, %.0f MB %v after their end\n",
-		float64(before)/1e6, float64(full)/1e6, float64(b.memory(all))/1e6, b.idle)
+		float64(before)/1e6, float64(full)/1e6, float64(b.residentBytes(all))/1e6, b.idleTime)
 }

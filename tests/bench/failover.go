@@ -17,40 +17,40 @@ func measureFailover(b *bench) {
 	b.printf("%-44s%9s%9s%9s\n", "", "p50 s", "p99 s", "max s")
 	for _, loss := range []struct {
 		name string
-		end  func(*harness.Node)
+		stop func(*harness.Node)
 	}{
 		{"kill -9", (*harness.Node).Kill},
 		{"SIGTERM", func(n *harness.Node) { b.must(n.Stop()) }},
 	} {
-		var times []time.Duration
+		var durations []time.Duration
 		for i := range b.failovers {
-			times = append(times, b.failover(nodes, nodes[i%3], keys, loss.end))
+			durations = append(durations, b.failover(nodes, nodes[i%3], keys, loss.stop))
 		}
-		slices.Sort(times)
-		at := func(q float64) float64 { return times[int(q*float64(len(times)-1)+0.5)].Seconds() }
+		slices.Sort(durations)
+		at := func(q float64) float64 { return durations[int(q*float64(len(durations)-1)+0.5)].Seconds() }
 		b.printf("%-44s%9.2f%9.2f%9.2f\n", loss.name, at(0.50), at(0.99), at(1))
 	}
 }
 
 // failover ends a node and returns how long it took until each of its partitions took a write through another
 // node. Then it has the node back.
-func (b *bench) failover(nodes []*harness.Node, victim *harness.Node, keys []string, end func(*harness.Node)) time.Duration {
+func (b *bench) failover(nodes []*harness.Node, victim *harness.Node, keys []string, stop func(*harness.Node)) time.Duration {
 	b.Helper()
 	others, ring := harness.Without(nodes, victim), harness.AwaitSettled(b, nodes)
 	names := ring.Names()
-	begun := time.Now()
-	end(victim)
-	var running sync.WaitGroup
-	for p, row := range ring.Table {
-		if names[row.Primary] == victim.Name {
-			running.Go(func() {
+	start := time.Now()
+	stop(victim)
+	var wg sync.WaitGroup
+	for p, placement := range ring.Table {
+		if names[placement.Primary] == victim.Name {
+			wg.Go(func() {
 				for others[p%2].Put(keys[p], "v") != nil && b.ctx.Err() == nil {
 				}
 			})
 		}
 	}
-	running.Wait()
-	took := time.Since(begun)
+	wg.Wait()
+	took := time.Since(start)
 	victim.Restart()
 	harness.AwaitSettled(b, nodes)
 	return took

@@ -14,26 +14,26 @@ import (
 type settings struct {
 	only         []string
 	rounds       int
-	time         time.Duration // of one round of one line
+	roundTime    time.Duration // of one round of one line
 	connections  int
 	keys         int
 	listKeys     int
 	joinKeys     int
 	valueBytes   int
 	failovers    int
-	idle         time.Duration
-	waiting      int
-	feeds        int
-	feedNodes    int
-	largest      int // number of nodes in growth
+	idleTime     time.Duration
+	waiters      int
+	watches      int
+	watchNodes   int
+	maxNodes     int // number of nodes in growth
 	partitions   int
 	expireKeys   int
 	expireWithin time.Duration
-	other        string // program that builds compares with
+	otherProgram string // program that builds compares with
 	pairs        int    // of runs there
 }
 
-func parse(args []string) (settings, error) {
+func parseFlags(args []string) (settings, error) {
 	var s settings
 	var names []string
 	for _, p := range parts {
@@ -42,22 +42,22 @@ func parse(args []string) (settings, error) {
 	flags := flag.NewFlagSet("bench", flag.ContinueOnError)
 	only := flags.String("only", strings.Join(names[:len(names)-2], ","), "parts to run, separated by commas; there are also builds and peers")
 	flags.IntVar(&s.rounds, "rounds", 3, "rounds of each line; its figures are their medians")
-	flags.DurationVar(&s.time, "time", time.Second, "length of one round of one line")
+	flags.DurationVar(&s.roundTime, "time", time.Second, "length of one round of one line")
 	flags.IntVar(&s.connections, "connections", 64, "connections, each with one request under way")
 	flags.IntVar(&s.keys, "keys", 100_000, "keys in a cluster for requests")
 	flags.IntVar(&s.listKeys, "list-keys", 1_000_000, "keys in a cluster for list")
 	flags.IntVar(&s.joinKeys, "join-keys", 300_000, "keys in a cluster for join")
 	flags.IntVar(&s.valueBytes, "value", 100, "bytes of a value, at least 8")
 	flags.IntVar(&s.failovers, "failovers", 3, "times that a node is killed, and as many that one is stopped")
-	flags.DurationVar(&s.idle, "idle", 10*time.Second, "how long idle nodes are watched")
-	flags.IntVar(&s.waiting, "waiting", 10_000, "clients that wait for a key")
-	flags.IntVar(&s.feeds, "feeds", 500, "feeds without news")
-	flags.IntVar(&s.feedNodes, "feed-nodes", 20, "nodes of the larger cluster with such feeds")
-	flags.IntVar(&s.largest, "nodes", 40, "nodes up to which a cluster grows, at least 3")
+	flags.DurationVar(&s.idleTime, "idle", 10*time.Second, "how long idle nodes are watched")
+	flags.IntVar(&s.waiters, "waiting", 10_000, "clients that wait for a key")
+	flags.IntVar(&s.watches, "feeds", 500, "feeds without news")
+	flags.IntVar(&s.watchNodes, "feed-nodes", 20, "nodes of the larger cluster with such feeds")
+	flags.IntVar(&s.maxNodes, "nodes", 40, "nodes up to which a cluster grows, at least 3")
 	flags.IntVar(&s.partitions, "partitions", 1024, "partitions of every cluster")
 	flags.IntVar(&s.expireKeys, "expire-keys", 300_000, "keys with a time to live")
 	flags.DurationVar(&s.expireWithin, "expire-within", 20*time.Second, "time in which all of them end")
-	flags.StringVar(&s.other, "other", "", "program that builds compares this one with; none: with itself")
+	flags.StringVar(&s.otherProgram, "other", "", "program that builds compares this one with; none: with itself")
 	flags.IntVar(&s.pairs, "pairs", 20, "pairs of runs in builds")
 	if err := flags.Parse(args); err != nil {
 		return s, err
@@ -68,8 +68,8 @@ func parse(args []string) (settings, error) {
 			return s, fmt.Errorf("-only %s: choose from %s", name, strings.Join(names, ","))
 		}
 	}
-	if flags.NArg() > 0 || min(s.rounds, s.connections, s.failovers, s.waiting, s.partitions, s.pairs) < 1 || min(s.time, s.idle, s.expireWithin) <= 0 ||
-		s.largest < growthSizes[0] || min(s.keys, s.listKeys, s.joinKeys, s.expireKeys) < 1000 || s.valueBytes < loadgen.NonceBytes {
+	if flags.NArg() > 0 || min(s.rounds, s.connections, s.failovers, s.waiters, s.partitions, s.pairs) < 1 || min(s.roundTime, s.idleTime, s.expireWithin) <= 0 ||
+		s.maxNodes < growthSizes[0] || min(s.keys, s.listKeys, s.joinKeys, s.expireKeys) < 1000 || s.valueBytes < loadgen.NonceBytes {
 		return s, fmt.Errorf("there are flags only; numbers and times are positive, with at least 1000 keys and %d bytes in a value", loadgen.NonceBytes)
 	}
 	return s, nil

@@ -10,15 +10,15 @@ import (
 func measureIdle(b *bench) {
 	nodes := harness.Cluster(b, 5, b.nodeFlags()...)
 	harness.AwaitSettled(b, nodes)
-	<-time.After(b.idle / 2) // until the last join has no more consequences
+	<-time.After(b.idleTime / 2) // until the last join has no more consequences
 	before := make([]time.Duration, len(nodes))
 	for i, n := range nodes {
 		before[i] = b.cpuTime(servers(n))
 	}
-	<-time.After(b.idle)
-	b.printf("\n%d idle nodes of %d partitions, for %v\n", len(nodes), b.partitions, b.idle)
+	<-time.After(b.idleTime)
+	b.printf("\n%d idle nodes of %d partitions, for %v\n", len(nodes), b.partitions, b.idleTime)
 	for i, n := range nodes {
 		used := b.cpuTime(servers(n)) - before[i]
-		b.printf("%s %8.2f %% of a core %6.0f MB\n", n.Name, 100*used.Seconds()/b.idle.Seconds(), float64(b.memory(servers(n)))/1e6)
+		b.printf("%s %8.2f %% of a core %6.0f MB\n", n.Name, 100*used.Seconds()/b.idleTime.Seconds(), float64(b.residentBytes(servers(n)))/1e6)
 	}
 }

@@ -12,9 +12,9 @@ import (
 func measureJoin(b *bench) {
 	nodes := harness.Cluster(b, 3, b.nodeFlags()...)
 	all, keys := servers(nodes...), loadgen.Numbered("key-", b.joinKeys)
-	empty, begun := b.memory(all), time.Now()
-	b.fill(keys, all...)
-	took, full := time.Since(begun).Seconds(), b.memory(all)
+	empty, start := b.residentBytes(all), time.Now()
+	b.preload(keys, all...)
+	took, full := time.Since(start).Seconds(), b.residentBytes(all)
 	b.printf("\nthree nodes, three copies, in memory: %d keys put in %.2f s, %.0f keys/s\n", b.joinKeys, took, float64(b.joinKeys)/took)
 	b.printf("memory: %.0f MB, %.0f bytes for each copy of a key (empty: %.0f MB)\n",
 		float64(full)/1e6, float64(full-empty)/float64(3*b.joinKeys), float64(empty)/1e6)
@@ -25,17 +25,17 @@ func measureJoin(b *bench) {
 		name string
 		do   func() error
 	}{{"a fourth node joins", join}, {"it leaves", fourth.Leave}} {
-		begun := time.Now()
+		start := time.Now()
 		b.must(move.do())
-		b.printf("%-44s%8.2f s\n", move.name, time.Since(begun).Seconds())
+		b.printf("%-44s%8.2f s\n", move.name, time.Since(start).Seconds())
 	}
 
 	clients := b.lightLoad(keys, all...)
-	rest, joining, leaving := &line{name: "at rest"}, &line{name: "during the join"}, &line{name: "during the leave"}
+	baseline, joining, leaving := &row{name: "at rest"}, &row{name: "during the join"}, &row{name: "during the leave"}
 	for range b.rounds {
-		rest.samples = append(rest.samples, b.beside(clients, func() error { <-time.After(2 * b.time); return nil }))
-		joining.samples = append(joining.samples, b.beside(clients, join))
-		leaving.samples = append(leaving.samples, b.beside(clients, fourth.Leave))
+		baseline.samples = append(baseline.samples, b.sampleDuring(clients, func() error { <-time.After(2 * b.roundTime); return nil }))
+		joining.samples = append(joining.samples, b.sampleDuring(clients, join))
+		leaving.samples = append(leaving.samples, b.sampleDuring(clients, fourth.Leave))
 	}
-	b.reportBeside(rest, joining, leaving)
+	b.reportImpact(baseline, joining, leaving)
 }

@@ -13,7 +13,7 @@ import (
 func measureList(b *bench) {
 	nodes := harness.Cluster(b, 3, b.nodeFlags()...)
 	all := servers(nodes...)
-	b.fill(loadgen.Numbered("key-", b.listKeys), all...)
+	b.preload(loadgen.Numbered("key-", b.listKeys), all...)
 	middle := string(loadgen.Numbered("key-", b.listKeys).Append(nil, b.listKeys/2))
 	b.printf("\nthree nodes, in memory: %d keys in %d partitions\n%-44s%9s%9s%12s\n", b.listKeys, b.partitions, "", "ms", "CPU ms", "keys/s")
 	for _, list := range []struct{ name, query string }{
@@ -26,16 +26,16 @@ func measureList(b *bench) {
 	} {
 		var took, used []float64
 		var lines int
-		for end := time.Now().Add(b.time); len(took) < b.rounds || time.Now().Before(end); {
-			before, begun := b.cpuTime(all), time.Now()
+		for deadline := time.Now().Add(b.roundTime); len(took) < b.rounds || time.Now().Before(deadline); {
+			before, start := b.cpuTime(all), time.Now()
 			// CPU time is counted in hundredths of a second, so a sample has many pages.
 			pages := 0
-			for ; pages == 0 || time.Since(begun) < b.time/time.Duration(b.rounds); pages++ {
-				a, err := nodes[0].Do("GET", "/db?"+list.query, nil)
+			for ; pages == 0 || time.Since(start) < b.roundTime/time.Duration(b.rounds); pages++ {
+				resp, err := nodes[0].Do("GET", "/db?"+list.query, nil)
 				b.must(err)
-				lines = strings.Count(a.Body, "\n")
+				lines = strings.Count(resp.Body, "\n")
 			}
-			took = append(took, time.Since(begun).Seconds()*1000/float64(pages))
+			took = append(took, time.Since(start).Seconds()*1000/float64(pages))
 			used = append(used, (b.cpuTime(all)-before).Seconds()*1000/float64(pages))
 		}
 		b.printf("%-44s%9.1f%9.1f%12.0f\n", list.name, median(took), median(used), float64(lines)/median(took)*1000)

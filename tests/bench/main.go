@@ -42,7 +42,7 @@ var parts = []struct {
 	{"requests", measureRequests}, {"large", measureLarge}, {"mixed", measureMixed}, {"secured", measureSecured},
 	{"client", measureClient}, {"add", measureAdd}, {"batch", measureBatch}, {"list", measureList}, {"backup", measureBackup},
 	{"join", measureJoin}, {"failover", measureFailover}, {"idle", measureIdle}, {"growth", measureGrowth},
-	{"wait", measureWait}, {"feed", measureFeed}, {"quiet", measureQuietFeeds}, {"expiry", measureExpiry},
+	{"wait", measureLongPoll}, {"feed", measureWatch}, {"quiet", measureQuietWatches}, {"expiry", measureExpiry},
 	{"builds", measureBuilds}, {"peers", measurePeers}, // these two run only if -only names them
 }
 
@@ -57,7 +57,7 @@ func main() {
 
 // run returns when all processes have ended and their data is removed, also after a failure or a signal.
 func run(args []string) error {
-	s, measure, err := choose(args)
+	s, measure, err := parseCommand(args)
 	if err != nil {
 		return err
 	}
@@ -73,7 +73,7 @@ func run(args []string) error {
 		return err
 	}
 	printMachine(os.Stdout, s)
-	t := &program{name: "bench", ctx: ctx}
+	t := &runner{name: "bench", ctx: ctx}
 	t.run(func() { measure(&bench{T: t, settings: s, ctx: ctx, out: os.Stdout}) })
 	switch {
 	case ctx.Err() != nil:
@@ -84,17 +84,17 @@ func run(args []string) error {
 	return nil
 }
 
-// choose returns the settings and the measurement that a command line asks for.
-func choose(args []string) (settings, func(*bench), error) {
+// parseCommand returns the settings and the measurement that a command line asks for.
+func parseCommand(args []string) (settings, func(*bench), error) {
 	if len(args) > 0 && args[0] == sizeCommand {
-		s, z, err := parseSizes(args[1:])
-		return s, z.measure, err
+		s, ss, err := parseSizeFlags(args[1:])
+		return s, ss.measure, err
 	}
-	s, err := parse(args)
+	s, err := parseFlags(args)
 	return s, func(b *bench) {
 		for _, p := range parts {
 			if slices.Contains(s.only, p.name) {
-				b.part(p.name, p.run)
+				b.runPart(p.name, p.run)
 			}
 		}
 	}, err
@@ -109,9 +109,9 @@ func exitOn(err error) {
 
 // printMachine says on what the figures are taken, and how busy it is.
 func printMachine(w io.Writer, s settings) {
-	busy, _ := os.ReadFile("/proc/loadavg") // elsewhere than on Linux it stays empty
+	loadAvg, _ := os.ReadFile("/proc/loadavg") // elsewhere than on Linux it stays empty
 	model, _ := exec.Command("sh", "-c", "grep -m1 'model name' /proc/cpuinfo | cut -d: -f2").Output()
 	fmt.Fprintf(w, "%d cores,%s, %s %s/%s, load %.4s before\n", runtime.NumCPU(), strings.TrimRight(string(model), "\n"),
-		runtime.Version(), runtime.GOOS, runtime.GOARCH, busy)
-	fmt.Fprintf(w, "%d connections, values of %d bytes, %d rounds of %v\n", s.connections, s.valueBytes, s.rounds, s.time)
+		runtime.Version(), runtime.GOOS, runtime.GOARCH, loadAvg)
+	fmt.Fprintf(w, "%d connections, values of %d bytes, %d rounds of %v\n", s.connections, s.valueBytes, s.rounds, s.roundTime)
 }

@@ -24,14 +24,14 @@ func measurePeers(b *bench) {
 		program string
 		measure func(*bench)
 	}{{"etcd", measureEtcd}, {"nats-server", measureNATS}, {"redis-server", measureRedis}} {
-		if b.announcePeer(peer.program) {
+		if b.reportPeerVersion(peer.program) {
 			peer.measure(b)
 		}
 	}
 }
 
-// announcePeer prints the version of a program, and reports whether it is installed.
-func (b *bench) announcePeer(program string) bool {
+// reportPeerVersion prints the version of a program, and reports whether it is installed.
+func (b *bench) reportPeerVersion(program string) bool {
 	version, err := exec.Command(program, "--version").Output()
 	if err != nil {
 		b.printf("\n%s is not installed: make bench-peers does that\n", program)
@@ -46,17 +46,17 @@ func (b *bench) announcePeer(program string) bool {
 // majority before etcd answers, and on all before we do.
 func measureEtcd(b *bench) {
 	etcd := b.startEtcd()
-	b.fillPeers(etcdJSON{}, b.numbered(), etcd...)
-	nodes := b.startFull(true)
-	put, get := b.ours(nodes)
-	b.compare("three members, three copies, fsynced", "etcd", etcdJSON{}, etcd, put, get)
+	b.preloadPeer(etcdProtocol{}, b.numberedKeys(), etcd...)
+	nodes := b.startPreloaded(true)
+	put, get := b.putGetRows(nodes)
+	b.compare("three members, three copies, fsynced", "etcd", etcdProtocol{}, etcd, put, get)
 
 	const allKeys = `{"create_request":{"key":"AA==","range_end":"AA=="}}`
-	ours := b.follow("GET", feedOf(nodes[0], "now"), "")
+	ours := b.startWatcher("GET", watchURL(nodes[0], "now"), "")
 	ours.awaitSynced(b)
-	b.reportFeeds("the same",
-		feeding{"etcd: ", etcdJSON{}, b.follow("POST", "http://"+etcd[0].address+"/v3/watch", allKeys), etcd},
-		feeding{"", loadgen.HTTP{}, ours, servers(nodes...)})
+	b.reportWatchLatency("the same",
+		watchTarget{"etcd: ", etcdProtocol{}, b.startWatcher("POST", "http://"+etcd[0].address+"/v3/watch", allKeys), etcd},
+		watchTarget{"", loadgen.HTTP{}, ours, servers(nodes...)})
 }
 
 // startEtcd starts three members, and waits until they have a leader.
@@ -80,13 +80,13 @@ func (b *bench) startEtcd(flags ...string) []server {
 	}
 	for _, s := range etcd {
 		harness.Await(b, time.Minute, "etcd has a leader", func() error {
-			answer, err := http.Get("http://" + s.address + "/health")
+			resp, err := http.Get("http://" + s.address + "/health")
 			if err != nil {
 				return err
 			}
-			defer answer.Body.Close()
-			if answer.StatusCode != http.StatusOK {
-				return fmt.Errorf("%s", answer.Status)
+			defer resp.Body.Close()
+			if resp.StatusCode != http.StatusOK {
+				return fmt.Errorf("%s", resp.Status)
 			}
 			return nil
 		})
@@ -99,9 +99,9 @@ func (b *bench) startEtcd(flags ...string) []server {
 // one that is behind.
 func measureNATS(b *bench) {
 	members := b.startNATS()
-	b.fillPeers(nats{}, b.numbered(), members...)
-	put, get := b.ours(b.startFull(true))
-	b.compare("three servers, three copies, fsynced", "NATS", nats{}, members, put, get)
+	b.preloadPeer(natsProtocol{}, b.numberedKeys(), members...)
+	put, get := b.putGetRows(b.startPreloaded(true))
+	b.compare("three servers, three copies, fsynced", "NATS", natsProtocol{}, members, put, get)
 }
 
 // startNATS starts three servers with the bucket.
@@ -139,9 +139,9 @@ func createBucket(address string) error {
 	fmt.Fprintf(conn, "CONNECT {}\r\nSUB inbox 1\r\nPUB $JS.API.STREAM.CREATE.KV_%s inbox %d\r\n%s\r\n", natsBucket, len(stream), stream)
 	lines := bufio.NewScanner(conn)
 	for lines.Scan() {
-		if answer := lines.Text(); strings.HasPrefix(answer, "{") {
-			if strings.Contains(answer, `"error"`) {
-				return errors.New(answer)
+		if resp := lines.Text(); strings.HasPrefix(resp, "{") {
+			if strings.Contains(resp, `"error"`) {
+				return errors.New(resp)
 			}
 			return nil
 		}
@@ -160,60 +160,60 @@ func measureRedis(b *bench) {
 	}
 	memory := []server{start(), start(), start()}
 	for _, s := range memory {
-		b.fillPeers(resp{}, b.numbered(), s)
+		b.preloadPeer(redisProtocol{}, b.numberedKeys(), s)
 	}
-	nodes := b.startFull(false, "--replicas", "1")
-	put, get := b.ours(nodes)
-	sets, gets := b.compare("three servers, one copy, in memory", "Redis", resp{}, memory, put, get)
-	b.compareTogether(sets, gets, nodes)
+	nodes := b.startPreloaded(false, "--replicas", "1")
+	put, get := b.putGetRows(nodes)
+	sets, gets := b.compare("three servers, one copy, in memory", "Redis", redisProtocol{}, memory, put, get)
+	b.compareBatched(sets, gets, nodes)
 
 	disk := []server{start("--appendonly", "yes", "--appendfsync", "always", "--auto-aof-rewrite-percentage", "0")}
-	b.fillPeers(resp{}, b.numbered(), disk...)
+	b.preloadPeer(redisProtocol{}, b.numberedKeys(), disk...)
 	node := harness.StartDurable(b, "alone", b.nodeFlags()...)
-	b.fill(b.numbered(), servers(node)...)
-	put, get = b.ours([]*harness.Node{node})
-	sets, gets = b.compare("one server, one copy, fsynced", "Redis", resp{}, disk, put, get)
-	b.compareTogether(sets, gets, []*harness.Node{node})
+	b.preload(b.numberedKeys(), servers(node)...)
+	put, get = b.putGetRows([]*harness.Node{node})
+	sets, gets = b.compare("one server, one copy, fsynced", "Redis", redisProtocol{}, disk, put, get)
+	b.compareBatched(sets, gets, []*harness.Node{node})
 }
 
-// compareTogether compares the same load of Redis, with pipelines, with ours, in batches: of any keys, and of
+// compareBatched compares the same load of Redis, with pipelines, with ours, in batches: of any keys, and of
 // keys of which the node that is asked is the primary. Clients of Redis Cluster, too, know the server of each
 // key.
-func (b *bench) compareTogether(sets, gets *line, nodes []*harness.Node) {
+func (b *bench) compareBatched(sets, gets *row, nodes []*harness.Node) {
 	b.Helper()
-	put, get := b.ours(nodes)
-	lines := []*line{b.togetherWith(sets, pipelined{resp{}}), b.togetherWith(gets, pipelined{resp{}})}
-	lines = append(lines, b.togetherWith(put, batches{}, lines[0]), b.togetherWith(get, batches{}, lines[1]))
+	put, get := b.putGetRows(nodes)
+	rows := []*row{b.batchedRow(sets, pipelinedProtocol{redisProtocol{}}), b.batchedRow(gets, pipelinedProtocol{redisProtocol{}})}
+	rows = append(rows, b.batchedRow(put, batchProtocol{}, rows[0]), b.batchedRow(get, batchProtocol{}, rows[1]))
 	if len(nodes) > 1 {
 		for i, n := range nodes {
-			keys := b.keysOf(n)
+			keys := b.keysServedBy(n)
 			put.load.Targets[i].Keys, get.load.Targets[i].Keys = keys, keys
 		}
 		put.name, get.name = "PUT at the primary", "GET at the primary"
-		lines = append(lines, b.togetherWith(put, batches{}, lines[0]), b.togetherWith(get, batches{}, lines[1]))
+		rows = append(rows, b.batchedRow(put, batchProtocol{}, rows[0]), b.batchedRow(get, batchProtocol{}, rows[1]))
 	}
-	b.report("the same, with pipelines and batches", lines...)
+	b.report("the same, with pipelines and batches", rows...)
 }
 
 // compare prints the lines of others and ours, and the ratios of our rates to theirs. It returns the lines of
 // the others.
-func (b *bench) compare(title, name string, dialect loadgen.Protocol, theirs []server, put, get *line) (puts, gets *line) {
+func (b *bench) compare(title, name string, protocol loadgen.Protocol, theirs []server, put, get *row) (puts, gets *row) {
 	b.Helper()
-	with := func(what string, reads float64) *line {
-		l := &line{name: name + " " + what, load: b.load(b.numbered(), reads, theirs...), servers: theirs}
-		l.load.Protocol = dialect
-		return l
+	with := func(what string, reads float64) *row {
+		r := &row{name: name + " " + what, load: b.load(b.numberedKeys(), reads, theirs...), servers: theirs}
+		r.load.Protocol = protocol
+		return r
 	}
 	puts, gets = with("put", 0), with("get", 1)
-	put.against, get.against = []*line{puts}, []*line{gets}
+	put.baselines, get.baselines = []*row{puts}, []*row{gets}
 	b.report(title, puts, put, gets, get)
 	return puts, gets
 }
 
-// fillPeers puts all keys through all servers of another kind.
-func (b *bench) fillPeers(dialect loadgen.Protocol, keys loadgen.Keys, into ...server) {
+// preloadPeer puts all keys through all servers of another kind.
+func (b *bench) preloadPeer(protocol loadgen.Protocol, keys loadgen.Keys, dst ...server) {
 	b.Helper()
-	l := b.load(keys, 0, into...)
-	l.Protocol, l.Connections = dialect, 256
+	l := b.load(keys, 0, dst...)
+	l.Protocol, l.Connections = protocol, 256
 	b.must(l.Each(b.ctx, loadgen.Put, func(int) {}))
 }

@@ -26,10 +26,10 @@ func servers(nodes ...*harness.Node) []server {
 }
 
 // startServer starts a program on a free port, and waits until it accepts connections.
-func (b *bench) startServer(line func(port string) []string) server {
+func (b *bench) startServer(argv func(port string) []string) server {
 	b.Helper()
 	port := harness.FreePort(b)
-	p := b.startProcess(line(strconv.Itoa(port))...)
+	p := b.startProcess(argv(strconv.Itoa(port))...)
 	address := fmt.Sprintf("127.0.0.1:%d", port)
 	harness.Await(b, time.Minute, address+" accepts connections", func() error {
 		conn, err := net.Dial("tcp", address)
@@ -42,11 +42,11 @@ func (b *bench) startServer(line func(port string) []string) server {
 }
 
 // startProcess starts a program that ends with the part.
-func (b *bench) startProcess(line ...string) *harness.Process {
+func (b *bench) startProcess(argv ...string) *harness.Process {
 	b.Helper()
 	log, err := os.Create(filepath.Join(harness.Dir(b, "log"), "log"))
 	b.must(err)
-	p, err := harness.StartProcess(line, nil, log)
+	p, err := harness.StartProcess(argv, nil, log)
 	b.must(err)
 	b.Cleanup(func() {
 		p.Kill()

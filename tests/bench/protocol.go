@@ -6,23 +6,23 @@ import (
 	"pipelinedht/cmd/dht/loadgen"
 )
 
-// prepared is a request whose key and value are overwritten in place.
-type prepared struct {
-	bytes   []byte
-	keyAt   int
-	valueAt int // 0: it has no value
+// template is a request whose key and value are overwritten in place.
+type template struct {
+	bytes       []byte
+	keyOffset   int
+	valueOffset int // 0: it has no value
 }
 
-// requests writes requests in a dialect with plain keys and values.
-type requests struct{ get, put prepared }
+// templateEncoder writes requests in a dialect with plain keys and values.
+type templateEncoder struct{ get, put template }
 
 // Request implements loadgen.Codec.
-func (s *requests) Request(op loadgen.Op, key []byte, stamp uint64) []byte {
-	r := &s.get
+func (e *templateEncoder) Request(op loadgen.Op, key []byte, nonce uint64) []byte {
+	t := &e.get
 	if op == loadgen.Put {
-		r = &s.put
-		binary.LittleEndian.PutUint64(r.bytes[r.valueAt:], stamp)
+		t = &e.put
+		binary.LittleEndian.PutUint64(t.bytes[t.valueOffset:], nonce)
 	}
-	copy(r.bytes[r.keyAt:], key)
-	return r.bytes
+	copy(t.bytes[t.keyOffset:], key)
+	return t.bytes
 }

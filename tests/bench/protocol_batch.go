@@ -13,94 +13,94 @@ import (
 	"pipelinedht/cmd/dht/loadgen"
 )
 
-// batches has clients put or get several keys with one POST /db.
-type batches struct{}
+// batchProtocol has clients put or get several keys with one POST /db.
+type batchProtocol struct{}
 
 // NewCodec implements loadgen.Protocol.
-func (batches) NewCodec(keyBytes, valueBytes int) loadgen.Codec {
-	const stamp = "01234567"
-	s := &batchSpeaker{keyBytes: keyBytes / together}
-	before, key := `{"key":"`, strings.Repeat("k", s.keyBytes)
-	s.get.prepare("get", before, key+"\"}\n", 0)
-	s.put.prepare("put", before, key+`","value":"`+stamp+strings.Repeat("v", valueBytes-len(stamp))+"\"}\n", len(key+`","value":"`))
-	return s
+func (batchProtocol) NewCodec(keyBytes, valueBytes int) loadgen.Codec {
+	const nonce = "01234567"
+	c := &batchCodec{keyBytes: keyBytes / batchSize}
+	before, key := `{"key":"`, strings.Repeat("k", c.keyBytes)
+	c.get.prepare("get", before, key+"\"}\n", 0)
+	c.put.prepare("put", before, key+`","value":"`+nonce+strings.Repeat("v", valueBytes-len(nonce))+"\"}\n", len(key+`","value":"`))
+	return c
 }
 
-type batchSpeaker struct {
+type batchCodec struct {
 	keyBytes int
-	get, put preparedBatch
+	get, put batchTemplate
 	body     bytes.Buffer
 }
 
-// preparedBatch is a request in which keys and values are overwritten in place.
-type preparedBatch struct {
-	prepared     // the places are counted in the first line
-	line     int // length of each
+// batchTemplate is a request in which keys and values are overwritten in place.
+type batchTemplate struct {
+	template      // the places are counted in the first line
+	lineBytes int // length of each
 }
 
-func (p *preparedBatch) prepare(op, before, after string, valueAt int) {
-	p.line = len(before + after)
-	head := fmt.Sprintf("POST /db?op=%s HTTP/1.1\r\nHost: load\r\nContent-Type: application/x-ndjson\r\nContent-Length: %d\r\n\r\n", op, together*p.line)
-	p.bytes, p.keyAt = []byte(head+strings.Repeat(before+after, together)), len(head+before)
+func (p *batchTemplate) prepare(op, before, after string, valueAt int) {
+	p.lineBytes = len(before + after)
+	head := fmt.Sprintf("POST /db?op=%s HTTP/1.1\r\nHost: load\r\nContent-Type: application/x-ndjson\r\nContent-Length: %d\r\n\r\n", op, batchSize*p.lineBytes)
+	p.bytes, p.keyOffset = []byte(head+strings.Repeat(before+after, batchSize)), len(head+before)
 	if valueAt > 0 {
-		p.valueAt = p.keyAt + valueAt
+		p.valueOffset = p.keyOffset + valueAt
 	}
 }
 
 // Request implements loadgen.Codec.
-func (s *batchSpeaker) Request(op loadgen.Op, keys []byte, stamp uint64) []byte {
-	r := &s.get
+func (c *batchCodec) Request(op loadgen.Op, keys []byte, nonce uint64) []byte {
+	r := &c.get
 	if op == loadgen.Put {
-		r = &s.put
+		r = &c.put
 	}
 	var value [4]byte
-	binary.LittleEndian.PutUint32(value[:], uint32(stamp))
-	for i := range together {
-		line := r.bytes[i*r.line:]
-		copy(line[r.keyAt:], keys[i*s.keyBytes:][:s.keyBytes])
-		if r.valueAt > 0 {
-			hex.Encode(line[r.valueAt:], value[:])
+	binary.LittleEndian.PutUint32(value[:], uint32(nonce))
+	for i := range batchSize {
+		line := r.bytes[i*r.lineBytes:]
+		copy(line[r.keyOffset:], keys[i*c.keyBytes:][:c.keyBytes])
+		if r.valueOffset > 0 {
+			hex.Encode(line[r.valueOffset:], value[:])
 		}
 	}
 	return r.bytes
 }
 
 // Response implements loadgen.Codec. Like those to a pipeline, each answer is looked at.
-func (s *batchSpeaker) Response(r *bufio.Reader) (int, error) {
-	s.body.Reset()
-	status, err := loadgen.ReadBody(r, &s.body)
-	if status == loadgen.StatusOK && bytes.Count(s.body.Bytes(), []byte(`{"status":200,"`)) != together {
+func (c *batchCodec) Response(r *bufio.Reader) (int, error) {
+	c.body.Reset()
+	status, err := loadgen.ReadBody(r, &c.body)
+	if status == loadgen.StatusOK && bytes.Count(c.body.Bytes(), []byte(`{"status":200,"`)) != batchSize {
 		status = http.StatusServiceUnavailable
 	}
 	return status, err
 }
 
-// pipelined has clients send requests for several keys before they read the answers.
-type pipelined struct{ loadgen.Protocol }
+// pipelinedProtocol has clients send requests for several keys before they read the answers.
+type pipelinedProtocol struct{ loadgen.Protocol }
 
 // NewCodec implements loadgen.Protocol.
-func (d pipelined) NewCodec(keyBytes, valueBytes int) loadgen.Codec {
-	return &pipelinedSpeaker{Codec: d.Protocol.NewCodec(keyBytes/together, valueBytes)}
+func (p pipelinedProtocol) NewCodec(keyBytes, valueBytes int) loadgen.Codec {
+	return &pipelinedCodec{Codec: p.Protocol.NewCodec(keyBytes/batchSize, valueBytes)}
 }
 
-type pipelinedSpeaker struct {
+type pipelinedCodec struct {
 	loadgen.Codec
 	requests []byte
 }
 
 // Request implements loadgen.Codec.
-func (s *pipelinedSpeaker) Request(op loadgen.Op, keys []byte, stamp uint64) []byte {
-	s.requests = s.requests[:0]
-	for key := range slices.Chunk(keys, len(keys)/together) {
-		s.requests = append(s.requests, s.Codec.Request(op, key, stamp)...)
+func (c *pipelinedCodec) Request(op loadgen.Op, keys []byte, nonce uint64) []byte {
+	c.requests = c.requests[:0]
+	for key := range slices.Chunk(keys, len(keys)/batchSize) {
+		c.requests = append(c.requests, c.Codec.Request(op, key, nonce)...)
 	}
-	return s.requests
+	return c.requests
 }
 
 // Response implements loadgen.Codec.
-func (s *pipelinedSpeaker) Response(r *bufio.Reader) (status int, err error) {
-	for i := 0; i < together && err == nil && (i == 0 || status == loadgen.StatusOK); i++ {
-		status, err = s.Codec.Response(r)
+func (c *pipelinedCodec) Response(r *bufio.Reader) (status int, err error) {
+	for i := 0; i < batchSize && err == nil && (i == 0 || status == loadgen.StatusOK); i++ {
+		status, err = c.Codec.Response(r)
 	}
 	return status, err
 }

@@ -9,42 +9,42 @@ import (
 	"pipelinedht/cmd/dht/loadgen"
 )
 
-// etcdJSON is etcd's HTTP/JSON gateway: put, and linearizable range of one key. Keys and values travel in
+// etcdProtocol is etcd's HTTP/JSON gateway: put, and linearizable range of one key. Keys and values travel in
 // base64. The range of a missing key succeeds and is empty.
-type etcdJSON struct{}
+type etcdProtocol struct{}
 
 // NewCodec implements loadgen.Protocol.
-func (etcdJSON) NewCodec(keyBytes, valueBytes int) loadgen.Codec {
-	s := &etcdSpeaker{value: loadgen.RandomValue(valueBytes)}
+func (etcdProtocol) NewCodec(keyBytes, valueBytes int) loadgen.Codec {
+	c := &etcdCodec{value: loadgen.RandomValue(valueBytes)}
 	key := base64.StdEncoding.EncodeToString(make([]byte, keyBytes))
-	s.get = etcdRequest("range", `{"key":"`+key+`"}`)
-	s.put = etcdRequest("put", `{"key":"`+key+`","value":"`+base64.StdEncoding.EncodeToString(s.value)+`"}`)
-	s.put.valueAt = s.put.keyAt + len(key) + len(`","value":"`)
-	return s
+	c.get = etcdTemplate("range", `{"key":"`+key+`"}`)
+	c.put = etcdTemplate("put", `{"key":"`+key+`","value":"`+base64.StdEncoding.EncodeToString(c.value)+`"}`)
+	c.put.valueOffset = c.put.keyOffset + len(key) + len(`","value":"`)
+	return c
 }
 
-func etcdRequest(call, body string) prepared {
-	head := fmt.Sprintf("POST /v3/kv/%s HTTP/1.1\r\nHost: load\r\nContent-Type: application/json\r\nContent-Length: %d\r\n\r\n", call, len(body))
-	return prepared{bytes: []byte(head + body), keyAt: len(head) + len(`{"key":"`)}
+func etcdTemplate(method, body string) template {
+	head := fmt.Sprintf("POST /v3/kv/%s HTTP/1.1\r\nHost: load\r\nContent-Type: application/json\r\nContent-Length: %d\r\n\r\n", method, len(body))
+	return template{bytes: []byte(head + body), keyOffset: len(head) + len(`{"key":"`)}
 }
 
-type etcdSpeaker struct {
+type etcdCodec struct {
 	value    []byte
-	get, put prepared
+	get, put template
 }
 
 // Request implements loadgen.Codec.
-func (s *etcdSpeaker) Request(op loadgen.Op, key []byte, stamp uint64) []byte {
-	r := &s.get
+func (c *etcdCodec) Request(op loadgen.Op, key []byte, nonce uint64) []byte {
+	r := &c.get
 	if op == loadgen.Put {
-		r = &s.put
-		binary.LittleEndian.PutUint64(s.value, stamp)
-		const stamped = 9 // bytes: whole groups of base64, with the stamp in them
-		base64.StdEncoding.Encode(r.bytes[r.valueAt:], s.value[:min(stamped, len(s.value))])
+		r = &c.put
+		binary.LittleEndian.PutUint64(c.value, nonce)
+		const nonceLen = 9 // bytes: whole groups of base64, with the stamp in them
+		base64.StdEncoding.Encode(r.bytes[r.valueOffset:], c.value[:min(nonceLen, len(c.value))])
 	}
-	base64.StdEncoding.Encode(r.bytes[r.keyAt:], key)
+	base64.StdEncoding.Encode(r.bytes[r.keyOffset:], key)
 	return r.bytes
 }
 
 // Response implements loadgen.Codec.
-func (s *etcdSpeaker) Response(r *bufio.Reader) (int, error) { return loadgen.ReadResponse(r) }
+func (c *etcdCodec) Response(r *bufio.Reader) (int, error) { return loadgen.ReadResponse(r) }

@@ -14,36 +14,36 @@ import (
 // natsBucket is the bucket of NATS that is measured: a stream that keeps the last message of each subject.
 const natsBucket = "bench"
 
-// nats is the text protocol of NATS, and the messages by which its clients put and get the keys of a bucket.
-type nats struct{}
+// natsProtocol is the text protocol of NATS, and the messages by which its clients put and get the keys of a bucket.
+type natsProtocol struct{}
 
 // NewCodec implements loadgen.Protocol.
-func (nats) NewCodec(keyBytes, valueBytes int) loadgen.Codec {
+func (natsProtocol) NewCodec(keyBytes, valueBytes int) loadgen.Codec {
 	key, inbox := "$KV."+natsBucket+"."+string(make([]byte, keyBytes)), fmt.Sprintf("inbox.%x", rand.Uint64())
 	get := "PUB $JS.API.DIRECT.GET.KV_" + natsBucket + "." + key
 	put := fmt.Sprintf("PUB %s %s %d\r\n", key, inbox, valueBytes)
-	return &natsSpeaker{
-		hello: []byte(`CONNECT {"verbose":false,"headers":true,"no_responders":true}` + "\r\nSUB " + inbox + " 1\r\n"),
-		requests: requests{
-			get: prepared{bytes: []byte(get + " " + inbox + " 0\r\n\r\n"), keyAt: len(get) - keyBytes},
-			put: prepared{
-				bytes: []byte(put + string(loadgen.RandomValue(valueBytes)) + "\r\n"),
-				keyAt: len("PUB ") + len(key) - keyBytes, valueAt: len(put),
+	return &natsCodec{
+		handshake: []byte(`CONNECT {"verbose":false,"headers":true,"no_responders":true}` + "\r\nSUB " + inbox + " 1\r\n"),
+		templateEncoder: templateEncoder{
+			get: template{bytes: []byte(get + " " + inbox + " 0\r\n\r\n"), keyOffset: len(get) - keyBytes},
+			put: template{
+				bytes:     []byte(put + string(loadgen.RandomValue(valueBytes)) + "\r\n"),
+				keyOffset: len("PUB ") + len(key) - keyBytes, valueOffset: len(put),
 			},
 		},
 	}
 }
 
-type natsSpeaker struct {
-	requests
-	hello []byte // goes before the first request
+type natsCodec struct {
+	templateEncoder
+	handshake []byte // goes before the first request
 }
 
 // Request implements loadgen.Codec.
-func (s *natsSpeaker) Request(op loadgen.Op, key []byte, stamp uint64) []byte {
-	request, hello := s.requests.Request(op, key, stamp), s.hello
-	if s.hello = nil; hello != nil {
-		return append(hello, request...)
+func (c *natsCodec) Request(op loadgen.Op, key []byte, nonce uint64) []byte {
+	request, handshake := c.templateEncoder.Request(op, key, nonce), c.handshake
+	if c.handshake = nil; handshake != nil {
+		return append(handshake, request...)
 	}
 	return request
 }
@@ -53,7 +53,7 @@ func (s *natsSpeaker) Request(op loadgen.Op, key []byte, stamp uint64) []byte {
 //
 //	MSG subject id length    and so many bytes. The answer to a PUT is JSON: the number of the new message, or an error
 //	HMSG subject id headers length    the same with headers before the bytes: a GET, or a status if there is no value
-func (s *natsSpeaker) Response(r *bufio.Reader) (int, error) {
+func (c *natsCodec) Response(r *bufio.Reader) (int, error) {
 	for {
 		line, err := r.ReadSlice('\n')
 		if err != nil {
@@ -67,15 +67,15 @@ func (s *natsSpeaker) Response(r *bufio.Reader) (int, error) {
 		if err != nil {
 			return loadgen.NoResponse, fmt.Errorf("%q is no message", line)
 		}
-		const withStatus, withError = "NATS/1.0 404", `{"error":`
-		begin, err := r.Peek(min(length, len(withStatus)))
+		const statusPrefix, errorPrefix = "NATS/1.0 404", `{"error":`
+		head, err := r.Peek(min(length, len(statusPrefix)))
 		if err != nil {
 			return loadgen.NoResponse, err
 		}
 		status := loadgen.StatusOK
-		if code, found := bytes.CutPrefix(begin, []byte("NATS/1.0 ")); found {
+		if code, found := bytes.CutPrefix(head, []byte("NATS/1.0 ")); found {
 			status, _ = strconv.Atoi(string(code))
-		} else if bytes.HasPrefix(begin, []byte(withError)) {
+		} else if bytes.HasPrefix(head, []byte(errorPrefix)) {
 			status = http.StatusServiceUnavailable
 		}
 		_, err = r.Discard(length + len("\r\n"))

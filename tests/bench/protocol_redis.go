@@ -10,29 +10,29 @@ import (
 	"pipelinedht/cmd/dht/loadgen"
 )
 
-// resp is the protocol of Redis: GET and SET.
-type resp struct{}
+// redisProtocol is the protocol of Redis: GET and SET.
+type redisProtocol struct{}
 
 // NewCodec implements loadgen.Protocol.
-func (resp) NewCodec(keyBytes, valueBytes int) loadgen.Codec {
+func (redisProtocol) NewCodec(keyBytes, valueBytes int) loadgen.Codec {
 	key := fmt.Sprintf("$%d\r\n%s\r\n", keyBytes, make([]byte, keyBytes))
 	get, set := "*2\r\n$3\r\nGET\r\n", "*3\r\n$3\r\nSET\r\n"
 	value := fmt.Sprintf("$%d\r\n", valueBytes)
 	keyAt := len(get) + len(key) - keyBytes - len("\r\n")
-	return &respSpeaker{requests{
-		get: prepared{bytes: []byte(get + key), keyAt: keyAt},
-		put: prepared{
-			bytes: []byte(set + key + value + string(loadgen.RandomValue(valueBytes)) + "\r\n"),
-			keyAt: keyAt, valueAt: len(set) + len(key) + len(value),
+	return &redisCodec{templateEncoder{
+		get: template{bytes: []byte(get + key), keyOffset: keyAt},
+		put: template{
+			bytes:     []byte(set + key + value + string(loadgen.RandomValue(valueBytes)) + "\r\n"),
+			keyOffset: keyAt, valueOffset: len(set) + len(key) + len(value),
 		},
 	}}
 }
 
-type respSpeaker struct{ requests }
+type redisCodec struct{ templateEncoder }
 
 // Response implements loadgen.Codec. Answers are +status, -error, or $length and that many bytes; length -1: no
 // such key.
-func (s *respSpeaker) Response(r *bufio.Reader) (int, error) {
+func (c *redisCodec) Response(r *bufio.Reader) (int, error) {
 	line, err := r.ReadSlice('\n')
 	if err != nil {
 		return loadgen.NoResponse, err

@@ -15,19 +15,19 @@ import (
 // numbers of copies and kinds of storage with each other. There are three nodes in every cluster.
 func measureRequests(b *bench) {
 	bare, logging := []server{b.startBare(false)}, []server{b.startBare(true)}
-	memory, disk := b.startFull(false), b.startFull(true)
-	one, oneOnDisk := b.startFull(false, "--replicas", "1"), b.startFull(true, "--replicas", "1")
+	memory, disk := b.startPreloaded(false), b.startPreloaded(true)
+	one, oneOnDisk := b.startPreloaded(false, "--replicas", "1"), b.startPreloaded(true, "--replicas", "1")
 	// A line asks one node for the keys that another one, or itself, is primary for.
-	at := func(name string, reads float64, asked, primary *harness.Node, all []*harness.Node, against ...*line) *line {
-		return &line{name: name, load: b.load(b.keysOf(primary), reads, servers(asked)...), servers: servers(all...), against: against}
+	at := func(name string, reads float64, target, primary *harness.Node, all []*harness.Node, baselines ...*row) *row {
+		return &row{name: name, load: b.load(b.keysServedBy(primary), reads, servers(target)...), servers: servers(all...), baselines: baselines}
 	}
-	gets := &line{name: "bare GET", load: b.load(b.numbered(), 1, bare...), servers: bare}
+	gets := &row{name: "bare GET", load: b.load(b.numberedKeys(), 1, bare...), servers: bare}
 	local := at("GET at the primary", 1, memory[1], memory[1], memory, gets)
 	b.report("three copies, in memory", gets, local,
 		at("GET through another node", 1, memory[2], memory[1], memory, local, gets))
 
-	puts := &line{name: "bare PUT", load: b.load(b.numbered(), 0, bare...), servers: bare}
-	synced := &line{name: "bare PUT, fsynced", load: b.load(b.numbered(), 0, logging...), servers: logging, against: []*line{puts}}
+	puts := &row{name: "bare PUT", load: b.load(b.numberedKeys(), 0, bare...), servers: bare}
+	synced := &row{name: "bare PUT, fsynced", load: b.load(b.numberedKeys(), 0, logging...), servers: logging, baselines: []*row{puts}}
 	memory1 := at("PUT, one copy, in memory", 0, one[1], one[1], one, puts)
 	disk1 := at("PUT, one copy, fsynced", 0, oneOnDisk[1], oneOnDisk[1], oneOnDisk, memory1, synced)
 	b.report("at the primary", puts, synced, memory1,
@@ -47,8 +47,8 @@ func measureLarge(b *bench) {
 // the nodes on different connections, and each partition has to keep their order.
 func measureMixed(b *bench) {
 	b.keys, b.connections = 64, min(b.connections, 32)
-	nodes := servers(b.startFull(false)...)
-	small, large := b.load(b.numbered(), 0, nodes...), b.load(b.numbered(), 0, nodes...)
+	nodes := servers(b.startPreloaded(false)...)
+	small, large := b.load(b.numberedKeys(), 0, nodes...), b.load(b.numberedKeys(), 0, nodes...)
 	large.ValueBytes = 256 << 10
 	beside := func(measured, other loadgen.Load) func(context.Context, time.Duration) (*loadgen.Result, error) {
 		return func(ctx context.Context, d time.Duration) (*loadgen.Result, error) {
@@ -58,8 +58,8 @@ func measureMixed(b *bench) {
 			return result, errors.Join(err, others.Wait())
 		}
 	}
-	alone := &line{name: "PUT of 256 KiB", load: large, servers: nodes}
+	alone := &row{name: "PUT of 256 KiB", load: large, servers: nodes}
 	b.report("64 keys, three copies, in memory", alone,
-		&line{name: "PUT of 256 KiB beside small ones", run: beside(large, small), servers: nodes, against: []*line{alone}},
-		&line{name: "small PUT beside ones of 256 KiB", run: beside(small, large), servers: nodes, against: []*line{alone}})
+		&row{name: "PUT of 256 KiB beside small ones", run: beside(large, small), servers: nodes, baselines: []*row{alone}},
+		&row{name: "small PUT beside ones of 256 KiB", run: beside(small, large), servers: nodes, baselines: []*row{alone}})
 }

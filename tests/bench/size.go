@@ -14,17 +14,17 @@ import (
 // sizeCommand selects the benchmark at size. Its nodes are on disk, and have a memory limit far below their data.
 const sizeCommand = "size"
 
-// sized is one part of the benchmark at size under way.
-type sized struct {
+// sizeBench is one part of the benchmark at size under way.
+type sizeBench struct {
 	*bench
-	sizes
-	shared *shared
+	sizeSettings
+	fixtures *fixtureCache
 }
 
 type sizePart struct {
-	name string
-	run  func(*sized)
-	data func(sizes) amount // on the disk at one time, in all replicas
+	name      string
+	run       func(*sizeBench)
+	diskBytes func(sizeSettings) byteSize // on the disk at one time, in all replicas
 }
 
 // sizeStages are the parts in their order. The parts of a stage share their nodes, so data is loaded once.
@@ -33,54 +33,54 @@ var sizeStages = []struct {
 	parts []sizePart
 }{
 	{"node", []sizePart{
-		{"get", measureGet, func(z sizes) amount { return z.singleData.sum() + z.singleData[0] }},
-		{"single", measureSingle, func(z sizes) amount { return z.singleData.sum() + z.inPebble(slices.Max(z.singleData)) }},
+		{"get", measureGet, func(ss sizeSettings) byteSize { return ss.singleData.sum() + ss.singleData[0] }},
+		{"single", measureSingle, func(ss sizeSettings) byteSize { return ss.singleData.sum() + ss.pebbleBytes(slices.Max(ss.singleData)) }},
 	}},
 	{"cluster", []sizePart{
-		{"backup", measureBackupRate, func(z sizes) amount { return z.inClusters() }},
-		{"ycsb", measureYCSB, func(z sizes) amount { return z.inClusters() + z.inPebble(z.data) }},
-		{"etcd", measureEtcdAtSize, func(z sizes) amount { return z.inClusters() + 5*z.data + 3*gigabyte }},
-		{"nats", measureNATSAtSize, func(z sizes) amount { return z.inClusters() + 4*z.data }},
-		{"rebuild", measureRebuildRate, func(z sizes) amount { return z.inClusters() }},
+		{"backup", measureBackupRate, func(ss sizeSettings) byteSize { return ss.clusterBytes() }},
+		{"ycsb", measureYCSB, func(ss sizeSettings) byteSize { return ss.clusterBytes() + ss.pebbleBytes(ss.data) }},
+		{"etcd", measureEtcdAtSize, func(ss sizeSettings) byteSize { return ss.clusterBytes() + 5*ss.data + 3*gigabyte }},
+		{"nats", measureNATSAtSize, func(ss sizeSettings) byteSize { return ss.clusterBytes() + 4*ss.data }},
+		{"rebuild", measureRebuildRate, func(ss sizeSettings) byteSize { return ss.clusterBytes() }},
 	}},
 	{"own", []sizePart{
-		{"catchup", measureCatchUp, func(z sizes) amount { return 4 * catchUpPartitions * z.partitionData }},
-		{"export", measureExport, func(z sizes) amount { return z.exportData }},
-		{"bulk", measureBulk, func(z sizes) amount { return amount(z.bulkKeys) * 10 * bulkValue }},
-		{"space", measureSpace, func(z sizes) amount { return 2 * z.spaceData }},
-		{"operator", runOperator, func(z sizes) amount { return 6 * z.operatorData }},
-		{"upgrade", runUpgrade, func(z sizes) amount { return 3 * z.upgradeData }},
+		{"catchup", measureCatchUp, func(ss sizeSettings) byteSize { return 4 * catchUpPartitions * ss.partitionData }},
+		{"export", measureExport, func(ss sizeSettings) byteSize { return ss.exportData }},
+		{"bulk", measureBulk, func(ss sizeSettings) byteSize { return byteSize(ss.bulkKeys) * 10 * bulkValueBytes }},
+		{"space", measureSpace, func(ss sizeSettings) byteSize { return 2 * ss.spaceData }},
+		{"operator", runOperator, func(ss sizeSettings) byteSize { return 6 * ss.operatorData }},
+		{"upgrade", runUpgrade, func(ss sizeSettings) byteSize { return 3 * ss.upgradeData }},
 	}},
 }
 
-func (z sizes) inClusters() amount { return z.programs * 3 * z.data }
+func (ss sizeSettings) clusterBytes() byteSize { return ss.numBuilds * 3 * ss.data }
 
-func (z sizes) inPebble(data amount) amount {
-	if z.pebble {
+func (ss sizeSettings) pebbleBytes(data byteSize) byteSize {
+	if ss.pebble {
 		return data
 	}
 	return 0
 }
 
 // measure runs the chosen parts. After one has failed, the others still run.
-func (z sizes) measure(b *bench) {
+func (ss sizeSettings) measure(b *bench) {
 	var disk unix.Statfs_t
 	b.must(unix.Statfs(os.TempDir(), &disk))
-	free := amount(disk.Bavail) * amount(disk.Bsize)
-	if z.keep {
+	free := byteSize(disk.Bavail) * byteSize(disk.Bsize)
+	if ss.keep {
 		kept, _ := b.diskInUse(keptDir())
 		free += kept // it need not be loaded again
 	}
-	b.must(z.checkDisk(b.only, free))
-	if commitID.MatchString(b.other) {
-		b.other = harness.BuildCommit(b, b.other)
+	b.must(ss.checkDisk(b.only, free))
+	if commitID.MatchString(b.otherProgram) {
+		b.otherProgram = harness.BuildCommit(b, b.otherProgram)
 	}
 	for _, stage := range sizeStages {
 		b.scope(stage.name, func(b *bench) {
-			kept := &shared{owner: &sized{bench: b, sizes: z}}
+			fixtures := &fixtureCache{owner: &sizeBench{bench: b, sizeSettings: ss}}
 			for _, p := range stage.parts {
 				if slices.Contains(b.only, p.name) {
-					b.part(p.name, func(b *bench) { p.run(&sized{b, z, kept}) })
+					b.runPart(p.name, func(b *bench) { p.run(&sizeBench{b, ss, fixtures}) })
 				}
 			}
 		})
@@ -88,12 +88,12 @@ func (z sizes) measure(b *bench) {
 }
 
 // checkDisk returns an error if one of the chosen parts needs more than is free.
-func (z sizes) checkDisk(only []string, free amount) error {
+func (ss sizeSettings) checkDisk(only []string, free byteSize) error {
 	var errs []error
 	for _, stage := range sizeStages {
 		for _, p := range stage.parts {
 			// A quarter more is for keys and compactions, and the rest for logs and the nodes' reserve.
-			if need := p.data(z)*5/4 + gigabyte; slices.Contains(only, p.name) && need > free {
+			if need := p.diskBytes(ss)*5/4 + gigabyte; slices.Contains(only, p.name) && need > free {
 				errs = append(errs, fmt.Errorf("%s needs %v of disk, and %s has %v free: give smaller sizes (-h), another TMPDIR, or leave it out with -only",
 					p.name, need, os.TempDir(), free))
 			}
@@ -103,6 +103,6 @@ func (z sizes) checkDisk(only []string, free amount) error {
 }
 
 // scope is bench.scope.
-func (s *sized) scope(name string, f func(*sized)) {
-	s.bench.scope(name, func(b *bench) { f(&sized{b, s.sizes, s.shared}) })
+func (s *sizeBench) scope(name string, f func(*sizeBench)) {
+	s.bench.scope(name, func(b *bench) { f(&sizeBench{b, s.sizeSettings, s.fixtures}) })
 }

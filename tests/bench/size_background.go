@@ -5,16 +5,16 @@ import (
 )
 
 // measureBackupRate compares a backup beside clients with one of an idle cluster. The backup goes to a pipe.
-func measureBackupRate(s *sized) {
-	s.compareWithIdle("backup", func(f filled) func() {
-		return func() { s.dht(f.program, f.nodes[0], "backup", "-") }
+func measureBackupRate(s *sizeBench) {
+	s.compareWithIdle("backup", func(f fixture) func() {
+		return func() { s.runDHT(f.program, f.nodes[0], "backup", "-") }
 	})
 }
 
 // measureRebuildRate does the same for an empty node that takes the place of a dead one. The time runs from its
 // start until the cluster has settled.
-func measureRebuildRate(s *sized) {
-	s.compareWithIdle("rebuild", func(f filled) func() {
+func measureRebuildRate(s *sizeBench) {
+	s.compareWithIdle("rebuild", func(f fixture) func() {
 		victim := f.nodes[2]
 		s.kill(victim, f.nodes[0])
 		return func() {
@@ -26,31 +26,31 @@ func measureRebuildRate(s *sized) {
 
 // compareWithIdle times some work on three idle nodes, and then beside 100 GETs a second at the first two.
 // prepare does what is not timed, and returns the work.
-func (s *sized) compareWithIdle(name string, prepare func(filled) (work func())) {
+func (s *sizeBench) compareWithIdle(name string, prepare func(fixture) (work func())) {
 	s.Helper()
-	timed := func(f filled, work func()) (megabytesPerSecond float64) {
-		begun := time.Now()
+	timed := func(f fixture, work func()) (megabytesPerSecond float64) {
+		start := time.Now()
 		work()
-		return f.data.size().per(megabyte) / time.Since(begun).Seconds()
+		return f.data.size().per(megabyte) / time.Since(start).Seconds()
 	}
-	f := s.filled(3, "", s.data)
+	f := s.fixture(3, "", s.data)
 	s.warmPageCache(f.nodes...)
 	clients := s.load(f.data, 1, servers(f.nodes[:2]...)...)
 	clients.Connections, clients.Think = 4, 40*time.Millisecond
-	rest := s.beside(clients, func() error { s.sleep(s.idle); return nil })
+	baseline := s.sampleDuring(clients, func() error { s.sleep(s.idleTime); return nil })
 
 	idle := timed(f, prepare(f))
 	s.printf("\n%s of %v, idle: %.1f MB/s\n", name, f.data.size(), idle)
 	s.awaitCompacted(servers(f.nodes...)...)
 	work, busy := prepare(f), 0.0
-	during := s.beside(clients, func() error { busy = timed(f, work); return nil })
+	during := s.sampleDuring(clients, func() error { busy = timed(f, work); return nil })
 	s.printf("%s beside %.0f GETs a second: %.1f MB/s, %.2f of the idle rate\n", name, during.Rate(), busy, busy/idle)
-	s.reportBeside(&line{name: "at rest", samples: []sample{rest}}, &line{name: "during the " + name, samples: []sample{during}})
+	s.reportImpact(&row{name: "at rest", samples: []sample{baseline}}, &row{name: "during the " + name, samples: []sample{during}})
 	s.printPeakMemory(f.nodes...)
 
-	if s.other != "" {
-		f = s.filled(3, s.other, s.data)
+	if s.otherProgram != "" {
+		f = s.fixture(3, s.otherProgram, s.data)
 		other := timed(f, prepare(f))
-		s.printf("\n%s%s, idle: %.1f MB/s; this / other: %.2f\n", buildName(s.other), name, other, idle/other)
+		s.printf("\n%s%s, idle: %.1f MB/s; this / other: %.2f\n", buildPrefix(s.otherProgram), name, other, idle/other)
 	}
 }

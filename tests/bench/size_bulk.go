@@ -12,26 +12,26 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// bulkValue is the size of the values in measureBulk. They are small, so that the cost of a key shows.
-const bulkValue = 100
+// bulkValueBytes is the size of the values in measureBulk. They are small, so that the cost of a key shows.
+const bulkValueBytes = 100
 
 // measureBulk compares the CPU time of restore and del -r with that of an import, on single nodes. Import and
 // restore each fill an empty node. Each figure includes the compactions that follow at once.
-func measureBulk(s *sized) {
-	d, dir := newDataset("key-", amount(s.bulkKeys)*bulkValue, bulkValue), s.dataDir("files")
+func measureBulk(s *sizeBench) {
+	d, dir := newDataset("key-", byteSize(s.bulkKeys)*bulkValueBytes, bulkValueBytes), s.dataDir("files")
 	lines := filepath.Join(dir, "lines")
-	s.must(d.writeLines(lines))
+	s.must(d.writeImportFile(lines))
 	for _, program := range s.builds() {
-		s.scope("build", func(s *sized) {
+		s.scope("build", func(s *sizeBench) {
 			first, second := s.startNode("peer1", program, s.partitions), s.startNode("peer2", program, s.partitions)
-			s.printf("\n%-44s%9s%9s  node, both / those of the import\n", fmt.Sprintf("%sCPU us a key, %d keys", buildName(program), d.Count()), "node", "command")
+			s.printf("\n%-44s%9s%9s  node, both / those of the import\n", fmt.Sprintf("%sCPU us a key, %d keys", buildPrefix(program), d.Count()), "node", "command")
 			var importNode, importBoth float64
 			measure := func(name string, n *harness.Node, wantKeys bool, args ...string) {
 				before := s.cpuTime(servers(n))
-				o := s.dht(program, n, args...)
+				result := s.runDHT(program, n, args...)
 				s.awaitCompacted(servers(n)...)
 				perKey := func(cpu time.Duration) float64 { return cpu.Seconds() * 1e6 / float64(d.Count()) }
-				node, command := perKey(s.cpuTime(servers(n))-before), perKey(o.cpu)
+				node, command := perKey(s.cpuTime(servers(n))-before), perKey(result.cpu)
 				if importNode == 0 {
 					importNode, importBoth = node, node+command
 				}
@@ -42,15 +42,15 @@ func measureBulk(s *sized) {
 			}
 			backup := filepath.Join(s.dataDir("backup"), "file")
 			measure("import", first, true, "import", lines)
-			s.dht(program, first, "backup", backup)
+			s.runDHT(program, first, "backup", backup)
 			measure("restore", second, true, "restore", backup)
 			measure("del -r", first, false, "del", "-r", "--yes", d.prefix)
 		})
 	}
 }
 
-// writeLines writes a file for dht import. Its values are text, which is the cheapest import.
-func (d dataset) writeLines(path string) error {
+// writeImportFile writes a file for dht import. Its values are text, which is the cheapest import.
+func (d dataset) writeImportFile(path string) error {
 	file, err := os.Create(path)
 	if err != nil {
 		return err

@@ -16,41 +16,41 @@ const catchUpPartitions = 4
 
 // measureCatchUp counts the bytes that other nodes send to a replica that returns, and to a new one, while
 // writes go on. It counts them on the wire, so they include new writes, heartbeats and Raft.
-func measureCatchUp(s *sized) {
+func measureCatchUp(s *sizeBench) {
 	nodes := s.startCluster(2, harness.Spec{}, catchUpPartitions)
 	returning, toReturning := s.startBehindRelay("peer3")
-	s.dht("", returning, "join", nodes[0].Address())
+	s.runDHT("", returning, "join", nodes[0].Address())
 	nodes = append(nodes, returning)
 	s.must(s.awaitSettled(nodes))
-	d := newDataset("key-", catchUpPartitions*s.partitionData, amount(s.valueBytes))
-	s.put(d, nodes...)
+	d := newDataset("key-", catchUpPartitions*s.partitionData, byteSize(s.valueBytes))
+	s.loadDataset(d, nodes...)
 	t := s.startTraffic(d, nodes[0])
 
-	s.printf("\n%-44s%9s%9s%9s  sent / needed\n", fmt.Sprintf("partitions of %v, %d writes/s", s.partitionData, s.writes+s.adds), "s", "sent", "needed")
+	s.printf("\n%-44s%9s%9s%9s  sent / needed\n", fmt.Sprintf("partitions of %v, %d writes/s", s.partitionData, s.writeRate+s.addRate), "s", "sent", "needed")
 	// The row comes even if the replica never catches up, since it shows how much was sent in vain.
-	row := func(name string, received *atomic.Int64, start func(), needed func() amount) float64 {
-		begun := time.Now()
+	measure := func(name string, received *atomic.Int64, trigger func(), needed func() byteSize) float64 {
+		start := time.Now()
 		received.Store(0)
-		start()
+		trigger()
 		err := s.awaitSettled(nodes)
-		took, sent, need := time.Since(begun), amount(received.Load()), needed()
+		took, sent, need := time.Since(start), byteSize(received.Load()), needed()
 		s.printf("%-44s%9.1f%9v%9v  %.2f\n", name, took.Seconds(), sent, need, sent.per(need))
 		s.must(err)
 		return sent.per(need)
 	}
 
 	s.must(returning.Stop())
-	s.checkFailures("before the stop", t.take())
-	s.sleep(s.away)
-	row(fmt.Sprintf("back after %v; needs the changed keys", s.away), toReturning, returning.Restart, func() amount {
-		p := t.take()
+	s.checkFailures("before the stop", t.takeStats())
+	s.sleep(s.downtime)
+	measure(fmt.Sprintf("back after %v; needs the changed keys", s.downtime), toReturning, returning.Restart, func() byteSize {
+		p := t.takeStats()
 		s.checkFailures("catch-up", p)
-		return amount(len(p.written)) * d.recordBytes()
+		return byteSize(len(p.written)) * d.recordBytes()
 	})
 
 	fresh, toFresh := s.startBehindRelay("peer4")
 	nodes = append(nodes, fresh)
-	if row("new; needs its partitions", toFresh, func() { s.dht("", fresh, "join", nodes[0].Address()) }, func() (held amount) {
+	if measure("new; needs its partitions", toFresh, func() { s.runDHT("", fresh, "join", nodes[0].Address()) }, func() (held byteSize) {
 		ring, err := fresh.Ring()
 		s.must(err)
 		names := ring.Names()
@@ -63,11 +63,11 @@ func measureCatchUp(s *sized) {
 	}) < 0.9 {
 		s.Errorf("the new node has more than was counted: transfers do not pass the relay")
 	}
-	s.checkFailures("join", t.take())
+	s.checkFailures("join", t.takeStats())
 }
 
 // startBehindRelay starts a node that other nodes reach through a relay, and returns the count of what they send.
-func (s *sized) startBehindRelay(name string) (*harness.Node, *atomic.Int64) {
+func (s *sizeBench) startBehindRelay(name string) (*harness.Node, *atomic.Int64) {
 	s.Helper()
 	listener, err := net.Listen("tcp", fmt.Sprint("localhost:", harness.FreePort(s)))
 	s.must(err)
@@ -101,5 +101,5 @@ func relay(ctx context.Context, from net.Conn, address string, received *atomic.
 		_, _ = io.Copy(from, to) // both sides see any error as the end of the connection
 		from.Close()
 	}()
-	_, _ = io.Copy(io.MultiWriter(counter{received}, to), from)
+	_, _ = io.Copy(io.MultiWriter(countingWriter{received}, to), from)
 }

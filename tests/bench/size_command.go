@@ -21,31 +21,31 @@ func command(ctx context.Context, program string, at *harness.Node, args ...stri
 	return cmd
 }
 
-// outcome is what a command has printed and cost.
-type outcome struct {
-	printed amount
+// commandResult is what a command has printed and cost.
+type commandResult struct {
+	printed byteSize
 	cpu     time.Duration
 }
 
-// dht runs a command, which has to succeed within the timeout.
-func (s *sized) dht(program string, at *harness.Node, args ...string) outcome {
+// runDHT runs a command, which has to succeed within the timeout.
+func (s *sizeBench) runDHT(program string, at *harness.Node, args ...string) commandResult {
 	s.Helper()
 	ctx, cancel := context.WithTimeout(s.ctx, s.timeout)
 	defer cancel()
 	var printed atomic.Int64
 	var stderr bytes.Buffer
 	cmd := command(ctx, program, at, args...)
-	cmd.Stdout, cmd.Stderr = counter{&printed}, &stderr
+	cmd.Stdout, cmd.Stderr = countingWriter{&printed}, &stderr
 	if err := cmd.Run(); err != nil {
 		s.Fatalf("dht %s: %v\n%s", strings.Join(args, " "), cmp.Or(ctx.Err(), err), &stderr)
 	}
-	return outcome{amount(printed.Load()), cmd.ProcessState.UserTime() + cmd.ProcessState.SystemTime()}
+	return commandResult{byteSize(printed.Load()), cmd.ProcessState.UserTime() + cmd.ProcessState.SystemTime()}
 }
 
-// counter is a writer that only counts.
-type counter struct{ bytes *atomic.Int64 }
+// countingWriter is a writer that only counts.
+type countingWriter struct{ bytes *atomic.Int64 }
 
-func (c counter) Write(p []byte) (int, error) {
+func (c countingWriter) Write(p []byte) (int, error) {
 	c.bytes.Add(int64(len(p)))
 	return len(p), nil
 }

@@ -24,17 +24,17 @@ type dataset struct {
 }
 
 // newDataset returns as many values as make up size, and at least one.
-func newDataset(prefix string, size, value amount) dataset {
+func newDataset(prefix string, size, value byteSize) dataset {
 	return dataset{loadgen.Numbered(prefix, int(max(size/value, 1))), prefix, int(value)}
 }
 
 func (d dataset) key(number int) string { return string(d.Append(nil, number)) }
 
 // recordBytes returns the size of one key with its value.
-func (d dataset) recordBytes() amount { return amount(len(d.key(0)) + d.valueBytes) }
+func (d dataset) recordBytes() byteSize { return byteSize(len(d.key(0)) + d.valueBytes) }
 
 // size returns the bytes of all values.
-func (d dataset) size() amount { return amount(d.Count()) * amount(d.valueBytes) }
+func (d dataset) size() byteSize { return byteSize(d.Count()) * byteSize(d.valueBytes) }
 
 // value fills to with a value. The loaded one has version 0.
 func (d dataset) value(to []byte, number int, version uint64) []byte {
@@ -49,8 +49,8 @@ func (d dataset) value(to []byte, number int, version uint64) []byte {
 	return to
 }
 
-// appendLines appends the lines of a batch that puts these keys.
-func (d dataset) appendLines(lines []byte, numbers []int) []byte {
+// appendBatch appends the lines of a batch that puts these keys.
+func (d dataset) appendBatch(lines []byte, numbers []int) []byte {
 	var value []byte
 	lines = slices.Grow(lines, len(numbers)*(int(d.recordBytes())*4/3+32))
 	for _, number := range numbers {
@@ -89,7 +89,7 @@ func (d dataset) inLoadOrder(partitions int) iter.Seq2[int, int] {
 }
 
 // primaries returns the index in nodes of each partition's primary.
-func (s *sized) primaries(nodes []*harness.Node) []int {
+func (s *sizeBench) primaries(nodes []*harness.Node) []int {
 	s.Helper()
 	ring, err := harness.Settled(nodes)
 	s.must(err)
@@ -100,24 +100,24 @@ func (s *sized) primaries(nodes []*harness.Node) []int {
 	return primaries
 }
 
-// put loads a dataset in batches, each to the primary of its keys, and waits for the compactions.
-func (s *sized) put(d dataset, nodes ...*harness.Node) {
+// loadDataset loads a dataset in batches, each to the primary of its keys, and waits for the compactions.
+func (s *sizeBench) loadDataset(d dataset, nodes ...*harness.Node) {
 	s.Helper()
-	const batchBytes, tries = 1 << 20, 10
+	const batchBytes, maxAttempts = 1 << 20, 10
 	all, primaries := servers(nodes...), s.primaries(nodes)
-	begun, cpu, written := time.Now(), s.cpuTime(all), s.procBytes(all, "io", "wchar")
+	start, cpu, written := time.Now(), s.cpuTime(all), s.procBytes(all, "io", "wchar")
 	group, ctx := errgroup.WithContext(s.ctx)
 	group.SetLimit(2 + 2*len(nodes))
-	var repeated atomic.Int64
+	var retries atomic.Int64
 	batches := make([][]int, len(nodes))
 	send := func(to int) {
 		numbers := batches[to]
 		batches[to] = nil
 		group.Go(func() error {
-			lines := d.appendLines(nil, numbers)
+			lines := d.appendBatch(nil, numbers)
 			err := s.postBatch(all[to], lines)
-			for try := 1; err != nil && try < tries && ctx.Err() == nil; try++ { // a node under such a load may push back
-				repeated.Add(1)
+			for attempt := 1; err != nil && attempt < maxAttempts && ctx.Err() == nil; attempt++ { // a node under such a load may push back
+				retries.Add(1)
 				time.Sleep(time.Second)
 				err = s.postBatch(all[to], lines)
 			}
@@ -129,7 +129,7 @@ func (s *sized) put(d dataset, nodes ...*harness.Node) {
 			break
 		}
 		to := primaries[p]
-		if batches[to] = append(batches[to], number); len(batches[to]) >= min(fillBatch, batchBytes/d.valueBytes) {
+		if batches[to] = append(batches[to], number); len(batches[to]) >= min(preloadBatchKeys, batchBytes/d.valueBytes) {
 			send(to)
 		}
 	}
@@ -140,6 +140,6 @@ func (s *sized) put(d dataset, nodes ...*harness.Node) {
 	}
 	s.must(group.Wait())
 	s.awaitCompacted(all...)
-	s.printf("\nloaded %v in values of %v into %v: %.0f s, %.0f s of CPU, %v written and sent, %d batches repeated\n", d.size(), amount(d.valueBytes),
-		harness.Names(nodes), time.Since(begun).Seconds(), (s.cpuTime(all) - cpu).Seconds(), s.procBytes(all, "io", "wchar")-written, repeated.Load())
+	s.printf("\nloaded %v in values of %v into %v: %.0f s, %.0f s of CPU, %v written and sent, %d batches repeated\n", d.size(), byteSize(d.valueBytes),
+		harness.Names(nodes), time.Since(start).Seconds(), (s.cpuTime(all) - cpu).Seconds(), s.procBytes(all, "io", "wchar")-written, retries.Load())
 }

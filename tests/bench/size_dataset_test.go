@@ -7,11 +7,11 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-func TestEachKeyIsLoadedAndChosenOnce(t *testing.T) {
+func TestLoadOrderAndScramblingArePermutations(t *testing.T) {
 	d := newDataset("key-", 1234*kilobyte, kilobyte)
 	var all, loaded, chosen []string
 	for number := range d.Count() {
-		all, chosen = append(all, d.key(number)), append(chosen, string(scrambled{d}.Append(nil, number)))
+		all, chosen = append(all, d.key(number)), append(chosen, string(scrambledKeys{d}.Append(nil, number)))
 	}
 	for p, number := range d.inLoadOrder(7) {
 		if loaded = append(loaded, d.key(number)); p != harness.PartitionOf(d.key(number), 7) {

@@ -3,21 +3,21 @@ package main
 // measureExport compares the bytes that a node reads for an export with those that the export prints. Reads are
 // all that the node asks of the system, so the page cache hides none. The values are binary, so they are printed
 // in base64.
-func measureExport(s *sized) {
-	for _, value := range []amount{100, kilobyte, 30 * kilobyte, megabyte} {
-		s.scope(value.String(), func(s *sized) {
+func measureExport(s *sizeBench) {
+	for _, value := range []byteSize{100, kilobyte, 30 * kilobyte, megabyte} {
+		s.scope(value.String(), func(s *sizeBench) {
 			n, size := s.startNode("peer1", "", s.partitions), s.exportData
 			if value < kilobyte {
 				size /= 4 // so many keys take long to load
 			}
 			d := newDataset("key-", size, value)
-			s.put(d, n)
+			s.loadDataset(d, n)
 			s.must(n.Stop()) // empties the block cache and the memtables
 			n.Restart()
 			node := servers(n)
 			s.awaitCompacted(node...)
 			read, cpu := s.procBytes(node, "io", "rchar"), s.cpuTime(node)
-			printed := s.dht("", n, "export").printed
+			printed := s.runDHT("", n, "export").printed
 			read, cpu = s.procBytes(node, "io", "rchar")-read, s.cpuTime(node)-cpu
 			if printed < d.size() {
 				s.Errorf("the export of %v has only %v", d.size(), printed)

@@ -11,38 +11,38 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// filled is a cluster with a dataset.
-type filled struct {
+// fixture is a cluster with a dataset.
+type fixture struct {
 	nodes   []*harness.Node
 	program string
 	data    dataset
 }
 
-// shared has the clusters of a stage. They are loaded when a part first asks for them.
-type shared struct {
-	owner    *sized
-	clusters []filled
+// fixtureCache has the clusters of a stage. They are loaded when a part first asks for them.
+type fixtureCache struct {
+	owner    *sizeBench
+	clusters []fixture
 }
 
-// filled returns the stage's cluster of so many nodes of a program, with so much data in values of 1 kB.
-func (s *sized) filled(count int, program string, size amount) filled {
+// fixture returns the stage's cluster of so many nodes of a program, with so much data in values of 1 kB.
+func (s *sizeBench) fixture(count int, program string, size byteSize) fixture {
 	s.Helper()
-	data := newDataset("key-", size-size%amount(together*s.valueBytes), amount(s.valueBytes)) // peers are loaded in whole batches
-	for _, f := range s.shared.clusters {
+	data := newDataset("key-", size-size%byteSize(batchSize*s.valueBytes), byteSize(s.valueBytes)) // peers are loaded in whole batches
+	for _, f := range s.fixtures.clusters {
 		if len(f.nodes) == count && f.program == program && f.data == data {
 			s.must(s.awaitSettled(f.nodes))
 			s.awaitCompacted(servers(f.nodes...)...)
 			return f
 		}
 	}
-	f := filled{program: program, data: data}
+	f := fixture{program: program, data: data}
 	if s.keep {
-		f.nodes = s.shared.owner.startKept(count, program, data)
+		f.nodes = s.fixtures.owner.startKept(count, program, data)
 	} else {
-		f.nodes = s.shared.owner.startCluster(count, harness.Spec{Program: program}, s.partitions)
-		s.put(data, f.nodes...)
+		f.nodes = s.fixtures.owner.startCluster(count, harness.Spec{Program: program}, s.partitions)
+		s.loadDataset(data, f.nodes...)
 	}
-	s.shared.clusters = append(s.shared.clusters, f)
+	s.fixtures.clusters = append(s.fixtures.clusters, f)
 	return f
 }
 
@@ -51,7 +51,7 @@ func keptDir() string { return filepath.Join(os.TempDir(), "dht-bench-kept") }
 
 // startKept starts a cluster that an earlier run has loaded, or loads one for later runs. A file with the nodes'
 // ports says that the load was completed.
-func (s *sized) startKept(count int, program string, d dataset) (nodes []*harness.Node) {
+func (s *sizeBench) startKept(count int, program string, d dataset) (nodes []*harness.Node) {
 	s.Helper()
 	name := fmt.Sprintf("%d-nodes-%d-keys-%d-partitions", count, d.Count(), s.partitions)
 	if program != "" {
@@ -63,7 +63,7 @@ func (s *sized) startKept(count int, program string, d dataset) (nodes []*harnes
 	if text, err := os.ReadFile(file); err != nil || json.Unmarshal(text, &ports) != nil {
 		s.must(errors.Join(os.RemoveAll(spec.Dir), os.MkdirAll(spec.Dir, 0o700)))
 		nodes = s.startCluster(count, spec, s.partitions)
-		s.put(d, nodes...)
+		s.loadDataset(d, nodes...)
 		for _, n := range nodes {
 			ports = append(ports, n.Port)
 		}
@@ -82,7 +82,7 @@ func (s *sized) startKept(count int, program string, d dataset) (nodes []*harnes
 	}
 	s.must(s.awaitSettled(nodes))
 	for _, n := range nodes {
-		s.dht(program, n, "ready", "--wait", "--timeout", s.timeout.String())
+		s.runDHT(program, n, "ready", "--wait", "--timeout", s.timeout.String())
 	}
 	s.awaitCompacted(servers(nodes...)...)
 	s.printf("\nreusing %s\n", spec.Dir)
@@ -90,10 +90,10 @@ func (s *sized) startKept(count int, program string, d dataset) (nodes []*harnes
 }
 
 // builds returns the programs to measure: the one under test, and the other one if there is one.
-func (s *sized) builds() []string { return slices.Compact([]string{"", s.other}) }
+func (s *sizeBench) builds() []string { return slices.Compact([]string{"", s.otherProgram}) }
 
-// buildName tells the rows of the other build from those of this one.
-func buildName(program string) string {
+// buildPrefix tells the rows of the other build from those of this one.
+func buildPrefix(program string) string {
 	if program == "" {
 		return ""
 	}

@@ -14,7 +14,7 @@ import (
 
 // newNode returns a node on disk with the memory limit, which has not run yet. Its data goes with the scope,
 // unless the spec names a directory.
-func (s *sized) newNode(spec harness.Spec, partitions int) *harness.Node {
+func (s *sizeBench) newNode(spec harness.Spec, partitions int) *harness.Node {
 	s.Helper()
 	if spec.Dir == "" {
 		spec.Dir = harness.Dir(s, "log")
@@ -28,7 +28,7 @@ func (s *sized) newNode(spec harness.Spec, partitions int) *harness.Node {
 }
 
 // startNode starts a node that stands alone. The program "" is the one under test.
-func (s *sized) startNode(name, program string, partitions int) *harness.Node {
+func (s *sizeBench) startNode(name, program string, partitions int) *harness.Node {
 	s.Helper()
 	n := s.newNode(harness.Spec{Name: name, Program: program}, partitions)
 	n.Launch(harness.FreePort(s))
@@ -37,7 +37,7 @@ func (s *sized) startNode(name, program string, partitions int) *harness.Node {
 }
 
 // startCluster starts a settled cluster of the nodes peer1, peer2 and so on.
-func (s *sized) startCluster(count int, spec harness.Spec, partitions int) []*harness.Node {
+func (s *sizeBench) startCluster(count int, spec harness.Spec, partitions int) []*harness.Node {
 	s.Helper()
 	nodes := make([]*harness.Node, count)
 	for i := range nodes {
@@ -51,7 +51,7 @@ func (s *sized) startCluster(count int, spec harness.Spec, partitions int) []*ha
 }
 
 // sleep ends the part at once if the run is interrupted.
-func (s *sized) sleep(d time.Duration) {
+func (s *sizeBench) sleep(d time.Duration) {
 	s.Helper()
 	select {
 	case <-time.After(d):
@@ -61,8 +61,8 @@ func (s *sized) sleep(d time.Duration) {
 }
 
 // await polls until try succeeds, the timeout is over or the run is interrupted.
-func (s *sized) await(what string, try func() error) error {
-	err := harness.PollEvery(s.time/8, s.timeout, func() error {
+func (s *sizeBench) await(what string, try func() error) error {
+	err := harness.PollEvery(s.roundTime/8, s.timeout, func() error {
 		if err := s.ctx.Err(); err != nil {
 			return harness.Permanent(err)
 		}
@@ -75,7 +75,7 @@ func (s *sized) await(what string, try func() error) error {
 }
 
 // awaitSettled waits until every replica of these nodes is in sync and in its place.
-func (s *sized) awaitSettled(nodes []*harness.Node) error {
+func (s *sizeBench) awaitSettled(nodes []*harness.Node) error {
 	return s.await("the cluster has settled", func() error {
 		for _, n := range nodes {
 			if !n.Running() {
@@ -88,7 +88,7 @@ func (s *sized) awaitSettled(nodes []*harness.Node) error {
 }
 
 // kill ends a node like kill -9, deletes its data, and waits until the survivor's map has it as down.
-func (s *sized) kill(victim, survivor *harness.Node) {
+func (s *sizeBench) kill(victim, survivor *harness.Node) {
 	s.Helper()
 	victim.Kill()
 	s.must(os.RemoveAll(victim.DataDir))
@@ -102,23 +102,23 @@ func (s *sized) kill(victim, survivor *harness.Node) {
 }
 
 // awaitCompacted waits until the servers have all but stopped writing, so that no line pays for what came before it.
-func (s *sized) awaitCompacted(all ...server) {
+func (s *sizeBench) awaitCompacted(all ...server) {
 	s.Helper()
 	s.must(s.await("compactions have ended", func() error {
 		before := s.procBytes(all, "io", "wchar")
-		s.sleep(s.time / 2)
+		s.sleep(s.roundTime / 2)
 		if written := s.procBytes(all, "io", "wchar") - before; written > megabyte {
-			return fmt.Errorf("%v were written in %v", written, s.time/2)
+			return fmt.Errorf("%v were written in %v", written, s.roundTime/2)
 		}
 		return nil
 	}))
 }
 
 // procBytes returns the sum of a field in the servers' /proc/PID/io or /proc/PID/status.
-func (s *sized) procBytes(all []server, file, field string) (total amount) {
+func (s *sizeBench) procBytes(all []server, file, field string) (total byteSize) {
 	s.Helper()
 	for _, one := range all {
-		_, rest, _ := strings.Cut("\n"+s.proc(one, file), "\n"+field+":")
+		_, rest, _ := strings.Cut("\n"+s.readProc(one, file), "\n"+field+":")
 		text, _, _ := strings.Cut(rest, "\n")
 		digits, inKiB := strings.CutSuffix(text, " kB")
 		n, err := strconv.ParseInt(strings.TrimSpace(digits), 10, 64)
@@ -126,15 +126,15 @@ func (s *sized) procBytes(all []server, file, field string) (total amount) {
 		if inKiB {
 			n <<= 10
 		}
-		total += amount(n)
+		total += byteSize(n)
 	}
 	return total
 }
 
 // printPeakMemory prints the highest resident memory of each node since its start.
-func (s *sized) printPeakMemory(nodes ...*harness.Node) {
+func (s *sizeBench) printPeakMemory(nodes ...*harness.Node) {
 	s.Helper()
-	limit := amount(s.memoryMiB) << 20
+	limit := byteSize(s.memoryMiB) << 20
 	s.printf("\n%-44s%12s%12s%12s\n", fmt.Sprintf("memory, with a limit of %d MiB", s.memoryMiB), "peak MiB", "peak/limit", "disk/limit")
 	for _, n := range nodes {
 		peak := s.procBytes(servers(n), "status", "VmHWM")
@@ -145,7 +145,7 @@ func (s *sized) printPeakMemory(nodes ...*harness.Node) {
 
 // warmPageCache reads the nodes' files, the first node's last. Some virtual machines drop the pages of idle files,
 // and a line would then measure the device.
-func (s *sized) warmPageCache(nodes ...*harness.Node) {
+func (s *sizeBench) warmPageCache(nodes ...*harness.Node) {
 	s.Helper()
 	for _, n := range slices.Backward(nodes) {
 		tables, err := filepath.Glob(filepath.Join(n.DataDir, "store", "*.sst"))

@@ -13,85 +13,85 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// operation is a cluster that is operated by the dht commands, under traffic and dht verify. Unlike the
+// scenario is a cluster that is operated by the dht commands, under traffic and dht verify. Unlike the
 // measurements it judges: it fails if a request fails, or if data is wrong.
-type operation struct {
-	*sized
-	nodes      []*harness.Node
-	traffic    *traffic
-	endVerify  func()
-	sentBefore amount // in transfers, by processes that have ended
-	inFile     amount // written to backups, and read from them
+type scenario struct {
+	*sizeBench
+	nodes        []*harness.Node
+	traffic      *traffic
+	stopVerify   func()
+	sentByExited byteSize // in transfers, by processes that have ended
+	backupBytes  byteSize // written to backups, and read from them
 }
 
 // runOperator takes four nodes through what an operator does in a year.
-func runOperator(s *sized) {
+func runOperator(s *sizeBench) {
 	partitions := int(max(s.operatorData/s.partitionData, 1))
 	nodes := s.startCluster(4, harness.Spec{}, partitions)
 	// Only keys that no client writes can be deleted and restored, or the clients would see old values again.
-	hot, cold := newDataset("key-", s.operatorData*3/4, s.operatorValue), newDataset("cold-", s.operatorData/4, s.operatorValue)
-	s.put(hot, nodes...)
-	s.put(cold, nodes...)
+	hot, cold := newDataset("key-", s.operatorData*3/4, s.operatorValueSize), newDataset("cold-", s.operatorData/4, s.operatorValueSize)
+	s.loadDataset(hot, nodes...)
+	s.loadDataset(cold, nodes...)
 	size := hot.size() + cold.size()
-	o := s.operate(fmt.Sprintf("%v a node, partitions of %v", size*3/4, size/amount(partitions)), nodes, hot)
+	sc := s.startScenario(fmt.Sprintf("%v a node, partitions of %v", size*3/4, size/byteSize(partitions)), nodes, hot)
 
-	o.rollingRestart("restart")
-	o.step("join peer5", func() {
-		n := o.startNode("peer5", "", partitions)
-		o.nodes = append(o.nodes, n)
-		o.dht("", n, "join", o.nodes[0].Address())
+	sc.rollingRestart("restart")
+	sc.step("join peer5", func() {
+		n := sc.startNode("peer5", "", partitions)
+		sc.nodes = append(sc.nodes, n)
+		sc.runDHT("", n, "join", sc.nodes[0].Address())
 	})
-	o.step("kill and replace the counter's primary", o.replace)
-	o.step("three replicas to five", func() { o.setReplicas(5) })
-	o.step("five replicas to three", func() { o.setReplicas(3) })
+	sc.step("kill and replace the counter's primary", sc.replaceCounterPrimary)
+	sc.step("three replicas to five", func() { sc.setReplicas(5) })
+	sc.step("five replicas to three", func() { sc.setReplicas(3) })
 
-	file := filepath.Join(o.dataDir("backup"), "file")
+	file := filepath.Join(sc.dataDir("backup"), "file")
 	withFile := func(args ...string) {
-		o.dht("", o.nodes[0], append(args, file)...)
+		sc.runDHT("", sc.nodes[0], append(args, file)...)
 		info, err := os.Stat(file)
-		o.must(err)
-		o.inFile += amount(info.Size())
+		sc.must(err)
+		sc.backupBytes += byteSize(info.Size())
 	}
-	o.step("backup", func() { withFile("backup") })
-	o.step(fmt.Sprint("delete ", cold.size()), func() {
-		o.dht("", o.nodes[0], "del", "-r", "--yes", cold.prefix)
-		if left := o.dht("", o.nodes[0], "keys", cold.prefix).printed; left > 0 {
-			o.Errorf("dht keys still prints %v of the deleted prefix", left)
+	sc.step("backup", func() { withFile("backup") })
+	sc.step(fmt.Sprint("delete ", cold.size()), func() {
+		sc.runDHT("", sc.nodes[0], "del", "-r", "--yes", cold.prefix)
+		if left := sc.runDHT("", sc.nodes[0], "keys", cold.prefix).printed; left > 0 {
+			sc.Errorf("dht keys still prints %v of the deleted prefix", left)
 		}
 	})
-	o.step("restore them", func() { withFile("restore", "--prefix", cold.prefix) })
-	o.finish(cold)
+	sc.step("restore them", func() { withFile("restore", "--prefix", cold.prefix) })
+	sc.finish(cold)
 }
 
 // runUpgrade upgrades three nodes of the other build, one at a time.
-func runUpgrade(s *sized) {
-	if s.other == "" {
+func runUpgrade(s *sizeBench) {
+	if s.otherProgram == "" {
 		s.printf("\nupgrade is left out: name the program of the last release with -other\n")
 		return
 	}
-	nodes, d := s.startCluster(3, harness.Spec{Program: s.other}, s.partitions), newDataset("key-", s.upgradeData, s.operatorValue)
-	s.put(d, nodes...)
-	o := s.operate(fmt.Sprintf("%v a node, %d partitions", d.size(), s.partitions), nodes, d)
-	before, _, err := levels(nodes[0])
+	nodes, d := s.startCluster(3, harness.Spec{Program: s.otherProgram}, s.partitions), newDataset("key-", s.upgradeData, s.operatorValueSize)
+	s.loadDataset(d, nodes...)
+	sc := s.startScenario(fmt.Sprintf("%v a node, %d partitions", d.size(), s.partitions), nodes, d)
+	before, _, err := featureLevels(nodes[0])
 	s.must(err)
-	o.rollingRestart("upgrade")
+	sc.rollingRestart("upgrade")
 	var after int
-	o.step("raise the feature level", func() {
-		o.must(o.await("the feature level has risen", func() (err error) {
+	sc.step("raise the feature level", func() {
+		sc.must(sc.await("the feature level has risen", func() (err error) {
 			var release int
-			if after, release, err = levels(nodes[0]); err == nil && after < release {
+			if after, release, err = featureLevels(nodes[0]); err == nil && after < release {
 				err = fmt.Errorf("it is %d, and the release has %d", after, release)
 			}
 			return err
 		}))
 	})
-	o.step("run on", func() { o.sleep(o.idle) })
-	o.printf("feature level: %d before, %d after\n", before, after)
-	o.finish()
+	sc.step("run on", func() { sc.sleep(sc.idleTime) })
+	sc.printf("feature level: %d before, %d after\n", before, after)
+	sc.finish()
 }
 
-// levels returns the feature level in use, and the highest one among the nodes' releases.
-func levels(n *harness.Node) (inUse, release int, err error) {
+// featureLevels returns the feature level in use, and the highest one among the nodes' releases.
+func featureLevels(n *harness.Node) (inUse, release int, err error) {
 	var ring struct {
 		Level int
 		Peers []struct{ Level int }
@@ -103,17 +103,17 @@ func levels(n *harness.Node) (inUse, release int, err error) {
 	return ring.Level, release, err
 }
 
-// operate starts the traffic and dht verify, and prints the head of the table of steps.
-func (s *sized) operate(title string, nodes []*harness.Node, d dataset) *operation {
+// startScenario starts the traffic and dht verify, and prints the head of the table of steps.
+func (s *sizeBench) startScenario(title string, nodes []*harness.Node, d dataset) *scenario {
 	s.Helper()
-	o := &operation{sized: s, nodes: nodes, traffic: s.startTraffic(d, nodes...), endVerify: s.startVerify(nodes[0])}
+	sc := &scenario{sizeBench: s, nodes: nodes, traffic: s.startTraffic(d, nodes...), stopVerify: s.startVerify(nodes[0])}
 	s.printf("\n%-44s%9s%9s%9s%9s%9s%9s%12s\n", title, "s", "moved", "requests", "p99 ms", "max ms", "failed", "at killed")
-	o.step("at rest", func() { s.sleep(s.idle) })
-	return o
+	sc.step("at rest", func() { s.sleep(s.idleTime) })
+	return sc
 }
 
 // startVerify starts dht verify. end interrupts it, prints its verdict, and fails the part if it has found something.
-func (s *sized) startVerify(at *harness.Node) (end func()) {
+func (s *sizeBench) startVerify(at *harness.Node) (end func()) {
 	s.Helper()
 	ctx, kill := context.WithCancel(s.ctx)
 	var stdout, stderr bytes.Buffer
@@ -137,66 +137,66 @@ func (s *sized) startVerify(at *harness.Node) (end func()) {
 
 // step does something, waits until the cluster has settled, and prints a row. Moved are the keys and values of
 // transfers, and the bytes of backup files.
-func (o *operation) step(name string, do func()) {
-	o.Helper()
-	begun, before := time.Now(), o.moved()
+func (sc *scenario) step(name string, do func()) {
+	sc.Helper()
+	start, before := time.Now(), sc.movedBytes()
 	do()
-	o.must(o.awaitSettled(o.nodes))
-	took, p := time.Since(begun), o.traffic.take()
-	ms := func(q float64) float64 { return p.latencies.Quantile(q).Seconds() * 1000 }
-	o.printf("%-44s%9.1f%9v%9d%9.1f%9.0f%9d%12d\n", name, took.Seconds(), o.moved()-before, p.latencies.Count(), ms(0.99), ms(1), len(p.failures), p.atKilled)
-	o.checkFailures(name, p)
+	sc.must(sc.awaitSettled(sc.nodes))
+	took, p := time.Since(start), sc.traffic.takeStats()
+	latencyMillis := func(q float64) float64 { return p.latencies.Quantile(q).Seconds() * 1000 }
+	sc.printf("%-44s%9.1f%9v%9d%9.1f%9.0f%9d%12d\n", name, took.Seconds(), sc.movedBytes()-before, p.latencies.Count(), latencyMillis(0.99), latencyMillis(1), len(p.failures), p.failedAtKilled)
+	sc.checkFailures(name, p)
 }
 
-func (o *operation) moved() amount {
-	o.Helper()
-	total := o.sentBefore + o.inFile
-	for _, n := range o.nodes {
-		total += o.sent(n)
+func (sc *scenario) movedBytes() byteSize {
+	sc.Helper()
+	total := sc.sentByExited + sc.backupBytes
+	for _, n := range sc.nodes {
+		total += sc.sentBytes(n)
 	}
 	return total
 }
 
-func (o *operation) sent(n *harness.Node) amount {
-	o.Helper()
+func (sc *scenario) sentBytes(n *harness.Node) byteSize {
+	sc.Helper()
 	sent, err := n.Metric("dht_transfer_bytes_total")
-	o.must(err)
-	return amount(sent)
+	sc.must(err)
+	return byteSize(sent)
 }
 
 // rollingRestart restarts one node after the other with the program under test. Like an operator, it goes on to
 // the next node as soon as dht ready says so.
-func (o *operation) rollingRestart(name string) {
-	o.step(fmt.Sprintf("rolling %s of %d nodes", name, len(o.nodes)), func() {
-		for _, n := range o.nodes {
-			undo := o.traffic.onlyThrough(harness.Without(o.nodes, n)[0])
-			o.sentBefore += o.sent(n)
-			o.must(n.Stop())
-			o.sleep(o.time) // so that the node misses writes
+func (sc *scenario) rollingRestart(name string) {
+	sc.step(fmt.Sprintf("rolling %s of %d nodes", name, len(sc.nodes)), func() {
+		for _, n := range sc.nodes {
+			undo := sc.traffic.routeThrough(harness.Without(sc.nodes, n)[0])
+			sc.sentByExited += sc.sentBytes(n)
+			sc.must(n.Stop())
+			sc.sleep(sc.roundTime) // so that the node misses writes
 			n.SetProgram("")
 			n.Launch(n.Port)
-			o.dht("", n, "ready", "--wait", "--timeout", o.timeout.String())
+			sc.runDHT("", n, "ready", "--wait", "--timeout", sc.timeout.String())
 			undo()
 		}
 	})
 }
 
-// replace kills the primary of the counter, and starts an empty node under its name at another port.
-func (o *operation) replace() {
-	place, err := o.nodes[0].Placement(counterKey)
-	o.must(err)
-	victim := o.nodes[slices.IndexFunc(o.nodes, func(n *harness.Node) bool { return n.Name == place.Primary.Name })]
-	survivor := harness.Without(o.nodes, victim)[0]
-	o.traffic.beforeKill(victim, survivor)
-	o.sentBefore += o.sent(victim)
-	o.kill(victim, survivor)
-	victim.Launch(harness.FreePort(o), "--join", survivor.Address())
+// replaceCounterPrimary kills the primary of the counter, and starts an empty node under its name at another port.
+func (sc *scenario) replaceCounterPrimary() {
+	place, err := sc.nodes[0].Placement(counterKey)
+	sc.must(err)
+	victim := sc.nodes[slices.IndexFunc(sc.nodes, func(n *harness.Node) bool { return n.Name == place.Primary.Name })]
+	survivor := harness.Without(sc.nodes, victim)[0]
+	sc.traffic.beforeKill(victim, survivor)
+	sc.sentByExited += sc.sentBytes(victim)
+	sc.kill(victim, survivor)
+	victim.Launch(harness.FreePort(sc), "--join", survivor.Address())
 }
 
-func (o *operation) setReplicas(count int) {
-	o.dht("", o.nodes[0], "config", "replicas", strconv.Itoa(count))
-	o.must(o.await(fmt.Sprintf("all partitions have %d replicas", count), func() error {
-		ring, err := o.nodes[0].Ring()
+func (sc *scenario) setReplicas(count int) {
+	sc.runDHT("", sc.nodes[0], "config", "replicas", strconv.Itoa(count))
+	sc.must(sc.await(fmt.Sprintf("all partitions have %d replicas", count), func() error {
+		ring, err := sc.nodes[0].Ring()
 		if err != nil {
 			return err
 		}
@@ -208,9 +208,9 @@ func (o *operation) setReplicas(count int) {
 }
 
 // finish checks the history, the data and the status.
-func (o *operation) finish(cold ...dataset) {
-	o.endVerify()
-	o.checkData(o.traffic, cold...)
-	o.dht("", o.nodes[0], "status") // fails unless the cluster is healthy
-	o.printPeakMemory(o.nodes...)
+func (sc *scenario) finish(cold ...dataset) {
+	sc.stopVerify()
+	sc.checkData(sc.traffic, cold...)
+	sc.runDHT("", sc.nodes[0], "status") // fails unless the cluster is healthy
+	sc.printPeakMemory(sc.nodes...)
 }

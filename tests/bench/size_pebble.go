@@ -17,17 +17,17 @@ type barePebble struct {
 	data dataset
 }
 
-// errorsOnly is a logger for Pebble that leaves out its progress.
-type errorsOnly struct{ pebble.Logger }
+// quietLogger is a logger for Pebble that leaves out its progress.
+type quietLogger struct{ pebble.Logger }
 
-func (errorsOnly) Infof(string, ...any) {}
+func (quietLogger) Infof(string, ...any) {}
 
 // startPebble opens a database with the dataset. It has Pebble's defaults, except for Bloom filters, memtables
 // of 16 MiB, and half of a node's memory limit as its cache.
-func (s *sized) startPebble(d dataset) *barePebble {
+func (s *sizeBench) startPebble(d dataset) *barePebble {
 	s.Helper()
 	options := &pebble.Options{
-		CacheSize: int64(s.memoryMiB) << 20 / 2, MemTableSize: 16 << 20, FormatMajorVersion: pebble.FormatNewest, Logger: errorsOnly{pebble.DefaultLogger},
+		CacheSize: int64(s.memoryMiB) << 20 / 2, MemTableSize: 16 << 20, FormatMajorVersion: pebble.FormatNewest, Logger: quietLogger{pebble.DefaultLogger},
 	}
 	for i := range options.Levels {
 		options.Levels[i].FilterPolicy = bloom.FilterPolicy(10)
@@ -36,31 +36,31 @@ func (s *sized) startPebble(d dataset) *barePebble {
 	s.must(err)
 	s.Cleanup(func() { db.Close() })
 
-	begun, batch := time.Now(), db.NewBatch()
+	start, batch := time.Now(), db.NewBatch()
 	var key, value []byte
 	for _, number := range d.inLoadOrder(1) {
 		key, value = d.Append(key[:0], number), d.value(value, number, 0)
 		s.must(batch.Set(key, value, nil))
-		if batch.Count() == fillBatch {
+		if batch.Count() == preloadBatchKeys {
 			s.must(batch.Commit(pebble.NoSync))
 			batch.Reset()
 		}
 	}
 	s.must(batch.Commit(pebble.Sync))
 	s.awaitCompacted(server{pid: os.Getpid()})
-	s.printf("\nloaded %v into bare Pebble: %.0f s\n", d.size(), time.Since(begun).Seconds())
+	s.printf("\nloaded %v into bare Pebble: %.0f s\n", d.size(), time.Since(start).Seconds())
 	return &barePebble{db, d}
 }
 
-// pebbleLine returns a workload on bare Pebble. Writes are fsynced. Its CPU time and memory are those of this
+// pebbleRow returns a workload on bare Pebble. Writes are fsynced. Its CPU time and memory are those of this
 // whole process.
-func (s *sized) pebbleLine(w workload, p *barePebble) *line {
-	run := s.drive(w, p.data, s.connections, func(_ context.Context, _ int, key string, value []byte) error {
+func (s *sizeBench) pebbleRow(w workload, p *barePebble) *row {
+	run := s.workloadRunner(w, p.data, s.connections, func(_ context.Context, _ int, key string, value []byte) error {
 		switch {
 		case value != nil:
 			return p.Set([]byte(key), value, pebble.Sync)
 		case w.scans:
-			return p.scan(key, 1+rand.IntN(maxScan))
+			return p.scan(key, 1+rand.IntN(maxScanLength))
 		}
 		_, closer, err := p.Get([]byte(key))
 		if err != nil {
@@ -68,7 +68,7 @@ func (s *sized) pebbleLine(w workload, p *barePebble) *line {
 		}
 		return closer.Close()
 	})
-	return &line{name: "bare Pebble", run: run, servers: []server{{pid: os.Getpid()}}}
+	return &row{name: "bare Pebble", run: run, servers: []server{{pid: os.Getpid()}}}
 }
 
 // scan reads so many records after a key.

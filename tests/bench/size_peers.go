@@ -11,21 +11,21 @@ import (
 
 // measureEtcdAtSize compares with three members of etcd, whose quota is raised to the 8 GiB that etcd suggests
 // as its maximum.
-func measureEtcdAtSize(s *sized) {
-	if !s.announcePeer("etcd") {
+func measureEtcdAtSize(s *sizeBench) {
+	if !s.reportPeerVersion("etcd") {
 		return
 	}
-	f := s.filled(3, "", s.data)
+	f := s.fixture(3, "", s.data)
 	etcd := s.startEtcd("--quota-backend-bytes", fmt.Sprint(8<<30))
-	s.compareAtSize("etcd", etcdJSON{}, etcd, f, func() {
+	s.compareAtSize("etcd", etcdProtocol{}, etcd, f, func() {
 		clients := make([]*harness.Client, len(etcd))
 		for i, member := range etcd {
 			clients[i] = harness.NewClient(member.address)
 			defer clients[i].Close()
 		}
-		s.eachBatch(f.data.Count(), func(batch, from, upto int) (err error) {
-			for ; from < upto && err == nil; from += together {
-				err = putInEtcd(clients[batch%len(clients)], f.data, from, min(from+together, upto))
+		s.forEachBatch(f.data.Count(), func(batch, from, end int) (err error) {
+			for ; from < end && err == nil; from += batchSize {
+				err = putInEtcd(clients[batch%len(clients)], f.data, from, min(from+batchSize, end))
 			}
 			return err
 		})
@@ -33,9 +33,9 @@ func measureEtcdAtSize(s *sized) {
 }
 
 // putInEtcd puts a range of keys in one transaction.
-func putInEtcd(c *harness.Client, d dataset, from, upto int) error {
+func putInEtcd(c *harness.Client, d dataset, from, end int) error {
 	var puts []any
-	for number := from; number < upto; number++ {
+	for number := from; number < end; number++ {
 		puts = append(puts, map[string]any{"request_put": map[string][]byte{"key": d.Append(nil, number), "value": d.value(nil, number, 0)}})
 	}
 	body, err := json.Marshal(map[string]any{"success": puts})
@@ -43,36 +43,36 @@ func putInEtcd(c *harness.Client, d dataset, from, upto int) error {
 		_, err = c.Do("POST", "/v3/kv/txn", body)
 	}
 	if err != nil {
-		return fmt.Errorf("etcd has taken about %v: %w", amount(from*d.valueBytes), err)
+		return fmt.Errorf("etcd has taken about %v: %w", byteSize(from*d.valueBytes), err)
 	}
 	return nil
 }
 
 // measureNATSAtSize compares with a bucket of NATS: see measureNATS.
-func measureNATSAtSize(s *sized) {
-	if !s.announcePeer("nats-server") {
+func measureNATSAtSize(s *sizeBench) {
+	if !s.reportPeerVersion("nats-server") {
 		return
 	}
-	f, members := s.filled(3, "", s.data), s.startNATS()
-	s.compareAtSize("NATS", nats{}, members, f, func() {
-		l, taken := s.load(consecutive{f.data}, 0, members...), 0
-		l.Protocol, l.Connections = pipelined{nats{}}, 4*len(members)
-		if err := l.Each(s.ctx, loadgen.Put, func(done int) { taken = done * together }); err != nil {
-			s.Fatalf("NATS has taken about %v: %.200v", amount(taken*f.data.valueBytes), err)
+	f, members := s.fixture(3, "", s.data), s.startNATS()
+	s.compareAtSize("NATS", natsProtocol{}, members, f, func() {
+		l, loaded := s.load(consecutiveKeys{f.data}, 0, members...), 0
+		l.Protocol, l.Connections = pipelinedProtocol{natsProtocol{}}, 4*len(members)
+		if err := l.Each(s.ctx, loadgen.Put, func(done int) { loaded = done * batchSize }); err != nil {
+			s.Fatalf("NATS has taken about %v: %.200v", byteSize(loaded*f.data.valueBytes), err)
 		}
 	})
 }
 
-// consecutive gives the keys in groups for a pipeline, each key once.
-type consecutive struct{ loadgen.Keys }
+// consecutiveKeys gives the keys in groups for a pipeline, each key once.
+type consecutiveKeys struct{ loadgen.Keys }
 
 // Count implements loadgen.Keys.
-func (k consecutive) Count() int { return k.Keys.Count() / together }
+func (k consecutiveKeys) Count() int { return k.Keys.Count() / batchSize }
 
 // Append implements loadgen.Keys.
-func (k consecutive) Append(to []byte, group int) []byte {
-	for i := range together {
-		to = k.Keys.Append(to, group*together+i)
+func (k consecutiveKeys) Append(to []byte, group int) []byte {
+	for i := range batchSize {
+		to = k.Keys.Append(to, group*batchSize+i)
 	}
 	return to
 }
@@ -80,40 +80,40 @@ func (k consecutive) Append(to []byte, group int) []byte {
 // compareAtSize fills a peer, and compares the workloads A, B and C. E is left out: NATS has no scans. The peer
 // has no memory limit, and its clients ask any member. Ours ask any node, and then each key's primary, as the Go
 // client does. In that line each node has its own popular keys.
-func (s *sized) compareAtSize(name string, dialect loadgen.Protocol, theirs []server, f filled, fill func()) {
+func (s *sizeBench) compareAtSize(name string, protocol loadgen.Protocol, theirs []server, f fixture, fill func()) {
 	s.Helper()
-	begun := time.Now()
+	start := time.Now()
 	fill()
 	s.awaitCompacted(theirs...)
-	s.printf("loaded %v into %s: %.0f s\n", f.data.size(), name, time.Since(begun).Seconds())
+	s.printf("loaded %v into %s: %.0f s\n", f.data.size(), name, time.Since(start).Seconds())
 	own := s.keysByPrimary(f)
 	for _, w := range workloads() {
 		if w.scans {
 			continue
 		}
-		peer := &line{name: name, load: s.ycsbLoad(w, dialect, f.data, theirs), servers: theirs}
-		anyNode, routed := s.ycsbLine("three nodes, at any node", w, f), s.ycsbLine("three nodes, at the primary", w, f)
+		peer := &row{name: name, load: s.ycsbLoad(w, protocol, f.data, theirs), servers: theirs}
+		anyNode, routed := s.ycsbRow("three nodes, at any node", w, f), s.ycsbRow("three nodes, at the primary", w, f)
 		for i := range routed.load.Targets {
-			routed.load.Targets[i].Keys = scrambled{own[i]}
+			routed.load.Targets[i].Keys = scrambledKeys{own[i]}
 		}
-		anyNode.against, routed.against = []*line{peer}, []*line{peer}
+		anyNode.baselines, routed.baselines = []*row{peer}, []*row{peer}
 		s.report(fmt.Sprintf("YCSB %s, %v, fsynced", w.name, f.data.size()), peer, anyNode, routed)
 	}
 }
 
-// subset is some of the keys.
-type subset struct {
+// keySubset is some of the keys.
+type keySubset struct {
 	all     loadgen.Keys
 	numbers []int
 }
 
-func (k subset) Count() int                          { return len(k.numbers) }
-func (k subset) Append(to []byte, number int) []byte { return k.all.Append(to, k.numbers[number]) }
+func (k keySubset) Count() int                          { return len(k.numbers) }
+func (k keySubset) Append(to []byte, number int) []byte { return k.all.Append(to, k.numbers[number]) }
 
 // keysByPrimary returns the keys that each node is primary for.
-func (s *sized) keysByPrimary(f filled) []subset {
+func (s *sizeBench) keysByPrimary(f fixture) []keySubset {
 	s.Helper()
-	primaries, own := s.primaries(f.nodes), make([]subset, len(f.nodes))
+	primaries, own := s.primaries(f.nodes), make([]keySubset, len(f.nodes))
 	for p, number := range f.data.inLoadOrder(len(primaries)) {
 		k := &own[primaries[p]]
 		k.all, k.numbers = f.data, append(k.numbers, number)

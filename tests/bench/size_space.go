@@ -7,28 +7,28 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// spaceAim is the ratio of disk in use to live data at which measureSpace stops waiting.
-const spaceAim = 2
+// targetSpaceAmp is the ratio of disk in use to live data at which measureSpace stops waiting.
+const targetSpaceAmp = 2
 
 // measureSpace deletes 90 % of the bytes on two single nodes, and watches their disks. One loses nine of ten
 // keys. The other one loses a few large values, and keeps its many small ones.
-func measureSpace(s *sized) {
+func measureSpace(s *sizeBench) {
 	type watched struct {
 		node    *harness.Node
 		doomed  dataset
 		deleted time.Time
 	}
 	kept := newDataset("kept-", s.spaceData/10, kilobyte)
-	live := amount(kept.Count()) * kept.recordBytes()
+	live := byteSize(kept.Count()) * kept.recordBytes()
 	var waiting []watched
-	for _, value := range []amount{kilobyte, megabyte} {
+	for _, value := range []byteSize{kilobyte, megabyte} {
 		w := watched{node: s.startNode("peer1", "", s.partitions), doomed: newDataset("doomed-", s.spaceData-kept.size(), value)}
-		s.put(kept, w.node)
-		s.put(w.doomed, w.node)
+		s.loadDataset(kept, w.node)
+		s.loadDataset(w.doomed, w.node)
 		waiting = append(waiting, w)
 	}
 	for i, w := range waiting {
-		s.dht("", w.node, "del", "-r", "--yes", w.doomed.prefix)
+		s.runDHT("", w.node, "del", "-r", "--yes", w.doomed.prefix)
 		waiting[i].deleted = time.Now()
 	}
 	s.printf("\n%-44s%9s%9s%9s%9s  in use / live\n", "disk after deletes", "after s", "live", "in use", "WAL")
@@ -36,12 +36,12 @@ func measureSpace(s *sized) {
 		w := waiting[0]
 		waiting = waiting[1:]
 		files, wal := s.diskInUse(w.node.DataDir)
-		if waited := time.Since(w.deleted); files <= spaceAim*live || waited >= s.spaceWait {
-			name := fmt.Sprintf("%v deleted in values of %v", w.doomed.size(), amount(w.doomed.valueBytes))
+		if waited := time.Since(w.deleted); files <= targetSpaceAmp*live || waited >= s.spaceWait {
+			name := fmt.Sprintf("%v deleted in values of %v", w.doomed.size(), byteSize(w.doomed.valueBytes))
 			s.printf("%-44s%9.0f%9v%9v%9v  %.2f\n", name, waited.Seconds(), live, files, wal, files.per(live))
 		} else {
 			waiting = append(waiting, w)
-			s.sleep(s.time / 4)
+			s.sleep(s.roundTime / 4)
 		}
 	}
 }

@@ -13,23 +13,23 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// tiny returns a bench with the smallest sizes, and what it prints.
-func tiny(t *testing.T, args ...string) (*sized, *bytes.Buffer) {
+// newTinyBench returns a bench with the smallest sizes, and what it prints.
+func newTinyBench(t *testing.T, args ...string) (*sizeBench, *bytes.Buffer) {
 	t.Helper()
-	s, z, err := parseSizes(append(strings.Fields("-rounds 1 -time 50ms -idle 200ms -connections 3 -partitions 8 -single-data 1MB,2MB -data 1MB "+
+	s, ss, err := parseSizeFlags(append(strings.Fields("-rounds 1 -time 50ms -idle 200ms -connections 3 -partitions 8 -single-data 1MB,2MB -data 1MB "+
 		"-partition-data 300kB -export-data 1MB -bulk-keys 500 -space-data 2MB -space-wait 100ms -operator-data 2MB -upgrade-data 1MB "+
 		"-writes 40 -adds 40 -away 300ms -timeout 2m"), args...))
 	harness.Must(t, err)
 	out := new(bytes.Buffer)
-	return &sized{bench: &bench{T: t, settings: s, ctx: t.Context(), out: out}, sizes: z}, out
+	return &sizeBench{bench: &bench{T: t, settings: s, ctx: t.Context(), out: out}, sizeSettings: ss}, out
 }
 
 // The peers are left out, since they need not be installed.
-func TestEveryPartAtSizeFillsItsTables(t *testing.T) {
+func TestSizePartsPrintTheirTables(t *testing.T) {
 	if testing.Short() {
 		t.Skip("starts many nodes")
 	}
-	for only, rows := range map[string][]string{
+	for only, patterns := range map[string][]string{
 		"get,single": {`CPU of a GET, 2MB / 1MB: \d`, `other build: 1MB +[1-9]`, `YCSB E, uniform.*\nbare Pebble +[1-9].*\none node +[1-9]`},
 		"backup,ycsb,rebuild": {
 			`backup beside \d+ GETs a second: .* of the idle rate`, `other build: rebuild, idle: \d`, `during the rebuild +[1-9]`,
@@ -43,9 +43,9 @@ func TestEveryPartAtSizeFillsItsTables(t *testing.T) {
 	} {
 		t.Run(only, func(t *testing.T) {
 			t.Parallel()
-			s, out := tiny(t, "-only", only, "-other", harness.Program())
+			s, out := newTinyBench(t, "-only", only, "-other", harness.Program())
 			s.measure(s.bench)
-			expectRows(t, out.String(), rows)
+			expectRows(t, out.String(), patterns)
 			if strings.Contains(out.String(), "REFUSED") {
 				t.Errorf("requests were refused:\n%s", out)
 			}
@@ -53,39 +53,39 @@ func TestEveryPartAtSizeFillsItsTables(t *testing.T) {
 	}
 }
 
-func TestKeptNodesAreLoadedOnce(t *testing.T) {
+func TestKeepReusesLoadedNodes(t *testing.T) {
 	t.Setenv("TMPDIR", t.TempDir())
 	for _, want := range []string{"loaded 1MB", "reusing"} {
-		s, out := tiny(t, "-only", "get", "-single-data", "1MB", "-keep")
+		s, out := newTinyBench(t, "-only", "get", "-single-data", "1MB", "-keep")
 		s.measure(s.bench)
 		expectRows(t, out.String(), []string{want, `1MB +[1-9].*\d\n`}) // a missing key would end the row in REFUSED
 	}
 }
 
 // fails reports whether f fails in a scope of its own. The logs that this leaves are removed with the test.
-func fails(t *testing.T, s *sized, f func(*sized)) bool {
+func fails(t *testing.T, s *sizeBench, f func(*sizeBench)) bool {
 	t.Setenv("DHTTEST_KEEP", t.TempDir())
-	p := &program{name: "expected", ctx: s.ctx}
+	p := &runner{name: "expected", ctx: s.ctx}
 	p.run(func() {
-		f(&sized{bench: &bench{T: p, settings: s.settings, ctx: s.ctx, out: io.Discard}, sizes: s.sizes})
+		f(&sizeBench{bench: &bench{T: p, settings: s.settings, ctx: s.ctx, out: io.Discard}, sizeSettings: s.sizeSettings})
 	})
 	return p.Failed()
 }
 
-func TestNodesAndDataAreGoneAfterAFailureOrAnInterrupt(t *testing.T) {
+func TestScopeCleansUpAfterFailureOrInterrupt(t *testing.T) {
 	for _, interrupted := range []bool{false, true} {
-		s, _ := tiny(t)
+		s, _ := newTinyBench(t)
 		ctx, interrupt := context.WithCancel(t.Context())
 		s.ctx = ctx
 		var n *harness.Node
 		var dir string
-		failed := fails(t, s, func(s *sized) {
+		failed := fails(t, s, func(s *sizeBench) {
 			n, dir = s.startNode("peer1", "", 1), s.dataDir("files")
 			if interrupted {
 				interrupt()
 				s.sleep(time.Hour)
 			}
-			s.dht("", n, "get", "nobody")
+			s.runDHT("", n, "get", "nobody")
 		})
 		interrupt()
 		if failed == interrupted || n.Running() {
@@ -99,13 +99,13 @@ func TestNodesAndDataAreGoneAfterAFailureOrAnInterrupt(t *testing.T) {
 	}
 }
 
-func TestAPartThatDoesNotFitTheDiskIsRefused(t *testing.T) {
-	s, z, err := parseSizes(nil)
+func TestCheckDiskRejectsOversizedPart(t *testing.T) {
+	s, ss, err := parseSizeFlags(nil)
 	harness.Must(t, err)
-	if err := z.checkDisk(s.only, 20*gigabyte); !strings.Contains(fmt.Sprint(err), "get needs 30GB of disk") {
+	if err := ss.checkDisk(s.only, 20*gigabyte); !strings.Contains(fmt.Sprint(err), "get needs 30GB of disk") {
 		t.Errorf("all parts: got %v", err)
 	}
-	if err := z.checkDisk([]string{"ycsb", "space"}, 20*gigabyte); err != nil {
+	if err := ss.checkDisk([]string{"ycsb", "space"}, 20*gigabyte); err != nil {
 		t.Errorf("two small parts: got %v", err)
 	}
 }

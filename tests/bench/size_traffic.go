@@ -35,12 +35,12 @@ type traffic struct {
 	clientsMu     sync.RWMutex // each request holds it for reading
 	counterClient *client.Client
 
-	added, unknownAdds atomic.Int64
-	versions           atomic.Uint64
-	killedPort         atomic.Int64 // requests may fail there; 0: nowhere
+	ackedAdds, unknownAdds atomic.Int64
+	versions               atomic.Uint64
+	killedPort             atomic.Int64 // requests may fail there; 0: nowhere
 
-	mu     sync.Mutex
-	period period
+	mu    sync.Mutex
+	stats trafficStats
 }
 
 // keyState is what one key may have. Its writes take turns.
@@ -50,28 +50,28 @@ type keyState struct {
 	unknown []uint64 // versions of writes with an unknown outcome
 }
 
-// period is what clients have noticed since the last call of take.
-type period struct {
-	latencies loadgen.Histogram
-	written   map[int]bool // numbers of the keys
-	atKilled  int          // requests that failed at the killed node
-	failures  []error      // of all others
+// trafficStats is what clients have noticed since the last call of take.
+type trafficStats struct {
+	latencies      loadgen.Histogram
+	written        map[int]bool // numbers of the keys
+	failedAtKilled int          // requests that failed at the killed node
+	failures       []error      // of all others
 }
 
 // startTraffic starts the clients, with the addresses of these nodes. They stop with the scope, or before by stop.
-func (s *sized) startTraffic(d dataset, nodes ...*harness.Node) *traffic {
-	var more []string
+func (s *sizeBench) startTraffic(d dataset, nodes ...*harness.Node) *traffic {
+	var others []string
 	for _, n := range nodes[1:] {
-		more = append(more, n.Address())
+		others = append(others, n.Address())
 	}
-	c := client.New(nodes[0].Address(), more...)
+	c := client.New(nodes[0].Address(), others...)
 	t := &traffic{data: d, keys: make([]keyState, d.Count()), client: c, counterClient: c}
-	t.take()
+	t.takeStats()
 	ctx, cancel := context.WithCancel(s.ctx)
-	var running sync.WaitGroup
-	repeat := func(clients, perSecond int, request func(*rand.Rand)) {
+	var wg sync.WaitGroup
+	startClients := func(clients, perSecond int, request func(*rand.Rand)) {
 		for range clients {
-			running.Go(func() {
+			wg.Go(func() {
 				random, tick := rand.New(rand.NewPCG(rand.Uint64(), 0)), time.Tick(time.Duration(clients)*time.Second/time.Duration(perSecond))
 				for ctx.Err() == nil {
 					request(random)
@@ -83,12 +83,12 @@ func (s *sized) startTraffic(d dataset, nodes ...*harness.Node) *traffic {
 			})
 		}
 	}
-	spread := loadgen.NewZipf(d.Count(), loadgen.YCSBSkew)
-	repeat(writers, s.writes, func(random *rand.Rand) { t.write(s.ctx, spread.Choose(random)) })
-	repeat(adders, s.adds, func(*rand.Rand) { t.add(s.ctx) })
+	zipf := loadgen.NewZipf(d.Count(), loadgen.YCSBSkew)
+	startClients(writers, s.writeRate, func(random *rand.Rand) { t.write(s.ctx, zipf.Choose(random)) })
+	startClients(adders, s.addRate, func(*rand.Rand) { t.add(s.ctx) })
 	t.stop = func() {
 		cancel()
-		running.Wait()
+		wg.Wait()
 	}
 	s.Cleanup(func() {
 		t.stop()
@@ -113,7 +113,7 @@ func (t *traffic) write(ctx context.Context, number int) {
 		state.acked = version
 		t.mu.Lock()
 		defer t.mu.Unlock()
-		t.period.written[number] = true
+		t.stats.written[number] = true
 	case errors.Is(err, client.ErrUnknown):
 		state.unknown = append(state.unknown, version)
 	}
@@ -127,7 +127,7 @@ func (t *traffic) add(ctx context.Context) {
 		return err
 	}); {
 	case err == nil:
-		t.added.Add(1)
+		t.ackedAdds.Add(1)
 	case errors.Is(err, client.ErrUnknown):
 		t.unknownAdds.Add(1)
 	}
@@ -138,7 +138,7 @@ func (t *traffic) request(ctx context.Context, send func(context.Context) error)
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
 	var port atomic.Int64
-	begun := time.Now()
+	start := time.Now()
 	err := send(httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{GotConn: func(got httptrace.GotConnInfo) {
 		port.Store(int64(got.Conn.RemoteAddr().(*net.TCPAddr).Port))
 	}}))
@@ -146,11 +146,11 @@ func (t *traffic) request(ctx context.Context, send func(context.Context) error)
 	defer t.mu.Unlock()
 	switch killed := t.killedPort.Load(); {
 	case err == nil:
-		t.period.latencies.Add(time.Since(begun))
+		t.stats.latencies.Add(time.Since(start))
 	case killed != 0 && port.Load() == killed:
-		t.period.atKilled++
+		t.stats.failedAtKilled++
 	default:
-		t.period.failures = append(t.period.failures, fmt.Errorf("%s at port %d: %w", begun.Format("15:04:05.000"), port.Load(), err))
+		t.stats.failures = append(t.stats.failures, fmt.Errorf("%s at port %d: %w", start.Format("15:04:05.000"), port.Load(), err))
 	}
 	return err
 }
@@ -164,16 +164,16 @@ func (t *traffic) beforeKill(victim, survivor *harness.Node) {
 	t.killedPort.Store(int64(victim.Port))
 }
 
-// onlyThrough has all requests go through one node, until the function that it returns is called. So a load
+// routeThrough has all requests go through one node, until the function that it returns is called. So a load
 // balancer withdraws a node before it stops. Otherwise a write could meet the node closing an idle connection, and
 // HTTP leaves the outcome of that unknown.
-func (t *traffic) onlyThrough(n *harness.Node) (undo func()) {
+func (t *traffic) routeThrough(n *harness.Node) (undo func()) {
 	swap := func(writes, adds *client.Client) (*client.Client, *client.Client) {
 		t.clientsMu.Lock()
 		defer t.clientsMu.Unlock()
-		wasWrites, wasAdds := t.client, t.counterClient
+		oldWrites, oldAdds := t.client, t.counterClient
 		t.client, t.counterClient = writes, adds
-		return wasWrites, wasAdds
+		return oldWrites, oldAdds
 	}
 	one := client.New(n.Address())
 	writes, adds := swap(one, one)
@@ -183,30 +183,30 @@ func (t *traffic) onlyThrough(n *harness.Node) (undo func()) {
 	}
 }
 
-// take returns the period that has ended, and begins the next one.
-func (t *traffic) take() period {
+// takeStats returns the period that has ended, and begins the next one.
+func (t *traffic) takeStats() trafficStats {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	ended := t.period
-	t.period = period{written: make(map[int]bool)}
+	ended := t.stats
+	t.stats = trafficStats{written: make(map[int]bool)}
 	return ended
 }
 
 // checkFailures fails the part if a request has failed anywhere but at the killed node.
-func (s *sized) checkFailures(during string, p period) {
+func (s *sizeBench) checkFailures(during string, p trafficStats) {
 	if len(p.failures) > 0 {
 		s.Errorf("%s: %d requests FAILED, first:\n%v", during, len(p.failures), errors.Join(p.failures[:min(len(p.failures), 3)]...))
 	}
 }
 
 // checkData stops the traffic, and reads the counter and every key. The clients have not written the dataset cold.
-func (s *sized) checkData(t *traffic, cold ...dataset) {
+func (s *sizeBench) checkData(t *traffic, cold ...dataset) {
 	s.Helper()
 	t.stop()
-	s.checkFailures("at the end", t.take())
+	s.checkFailures("at the end", t.takeStats())
 	counter, err := t.client.Get(s.ctx, counterKey)
 	s.must(err)
-	if added := t.added.Load(); string(counter.Bytes) != strconv.FormatInt(added, 10) {
+	if added := t.ackedAdds.Load(); string(counter.Bytes) != strconv.FormatInt(added, 10) {
 		s.Errorf("the counter is %s after %d acknowledged adds, and %d with an unknown outcome", counter.Bytes, added, t.unknownAdds.Load())
 	} else {
 		s.printf("the counter is exact: %d\n", added)
@@ -219,11 +219,11 @@ func (s *sized) checkData(t *traffic, cold ...dataset) {
 }
 
 // checkKeys ends the part unless each key has one of the versions that it may have. It returns their number.
-func (s *sized) checkKeys(c *client.Client, d dataset, versions func(number int) []uint64) int {
+func (s *sizeBench) checkKeys(c *client.Client, d dataset, versions func(number int) []uint64) int {
 	s.Helper()
-	s.eachBatch(d.Count(), func(_, from, upto int) error {
+	s.forEachBatch(d.Count(), func(_, from, end int) error {
 		var want []byte
-		for number := from; number < upto; number++ {
+		for number := from; number < end; number++ {
 			got, err := c.Get(s.ctx, d.key(number))
 			if err != nil {
 				return err

@@ -8,8 +8,8 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-func TestTheOperatorsRunNoticesFaults(t *testing.T) {
-	s, _ := tiny(t)
+func TestTrafficCheckDetectsFaults(t *testing.T) {
+	s, _ := newTinyBench(t)
 	n := s.startNode("peer1", "", 1)
 	d := newDataset("key-", 3*kilobyte, kilobyte)
 	for _, c := range []struct {
@@ -17,7 +17,7 @@ func TestTheOperatorsRunNoticesFaults(t *testing.T) {
 		fault func(*traffic) error
 	}{
 		{"none", func(*traffic) error { return nil }},
-		{"an add is applied twice", func(*traffic) error { return addOne(n.Client, "/db/"+counterKey) }},
+		{"an add is applied twice", func(*traffic) error { return incrementByAdd(n.Client, "/db/"+counterKey) }},
 		{"a write is lost", func(*traffic) error { return n.Put(d.key(0), string(d.value(nil, 0, 0))) }},
 		{"a key is lost", func(*traffic) error { return n.Delete(d.key(2)) }},
 		{"a request fails", func(clients *traffic) error {
@@ -29,13 +29,13 @@ func TestTheOperatorsRunNoticesFaults(t *testing.T) {
 			return nil
 		}},
 	} {
-		s.put(d, n)
+		s.loadDataset(d, n)
 		harness.Must(t, n.Put(counterKey, "0"))
 		clients := s.startTraffic(d, n)
 		clients.write(t.Context(), 0)
 		clients.stop()
 		harness.Must(t, c.fault(clients))
-		if failed := fails(t, s, func(s *sized) { s.checkData(clients) }); failed != (c.name != "none") {
+		if failed := fails(t, s, func(s *sizeBench) { s.checkData(clients) }); failed != (c.name != "none") {
 			t.Errorf("%s: the run failed: %t", c.name, failed)
 		}
 	}

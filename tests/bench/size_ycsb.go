@@ -23,8 +23,8 @@ type workload struct {
 	skew  float64
 }
 
-// maxScan is the length of the longest scan. All lengths from 1 are equally likely.
-const maxScan = 100
+// maxScanLength is the length of the longest scan. All lengths from 1 are equally likely.
+const maxScanLength = 100
 
 // workloads returns all of them. Those that write least come first.
 func workloads() (all []workload) {
@@ -37,89 +37,91 @@ func workloads() (all []workload) {
 // measureGet compares the CPU time of a uniform GET on single nodes with more and more data. A read from the device
 // costs as much CPU as the rest of a GET. So the files are read once beforehand, and the reads that still reach
 // the device are reported.
-func measureGet(s *sized) {
-	var lines []*line
+func measureGet(s *sizeBench) {
+	var rows []*row
 	var nodes []*harness.Node
-	add := func(program string, size amount) {
-		f := s.filled(1, program, size)
+	add := func(program string, size byteSize) {
+		f := s.fixture(1, program, size)
 		nodes = append(nodes, f.nodes...)
-		lines = append(lines, s.ycsbLine(buildName(program)+size.String(), workload{reads: 1}, f))
+		rows = append(rows, s.ycsbRow(buildPrefix(program)+size.String(), workload{reads: 1}, f))
 	}
 	for _, size := range s.singleData {
 		add("", size)
 	}
-	if s.other != "" {
-		add(s.other, s.singleData[0])
+	if s.otherProgram != "" {
+		add(s.otherProgram, s.singleData[0])
 	}
 	s.warmPageCache(nodes...)
 	before := s.procBytes(servers(nodes...), "io", "read_bytes")
-	s.report("uniform GET, one node", lines...)
+	s.report("uniform GET, one node", rows...)
 	s.printf("read from the device meanwhile: %v\n", s.procBytes(servers(nodes...), "io", "read_bytes")-before)
 	s.printPeakMemory(nodes...)
-	for _, l := range lines[1:] {
-		s.printf("CPU of a GET, %s / %s: %.2f\n", l.name, lines[0].name, l.ratio(cpu, lines[0]))
+	for _, r := range rows[1:] {
+		s.printf("CPU of a GET, %s / %s: %.2f\n", r.name, rows[0].name, r.ratio(cpuPerOp, rows[0]))
 	}
 }
 
 // measureSingle runs the workloads on the largest single node.
-func measureSingle(s *sized) { s.runWorkloads("one node", s.filled(1, "", slices.Max(s.singleData))) }
+func measureSingle(s *sizeBench) {
+	s.runWorkloads("one node", s.fixture(1, "", slices.Max(s.singleData)))
+}
 
 // measureYCSB runs the workloads on three nodes, each of which has all data. Clients ask any node.
-func measureYCSB(s *sized) { s.runWorkloads("three nodes", s.filled(3, "", s.data)) }
+func measureYCSB(s *sizeBench) { s.runWorkloads("three nodes", s.fixture(3, "", s.data)) }
 
-func (s *sized) runWorkloads(name string, f filled) {
+func (s *sizeBench) runWorkloads(name string, f fixture) {
 	var bare *barePebble
 	if s.pebble {
 		bare = s.startPebble(f.data)
 	}
 	s.warmPageCache(f.nodes...)
 	for _, w := range workloads() {
-		ours := s.ycsbLine(name, w, f)
+		ours := s.ycsbRow(name, w, f)
 		title := fmt.Sprintf("YCSB %s, %v", w.name, f.data.size())
 		if bare == nil {
 			s.report(title, ours)
 			continue
 		}
-		alone := s.pebbleLine(w, bare)
-		ours.against = []*line{alone}
-		s.report(title, alone, ours)
-		s.printf("CPU of a request, %s / %s: %.1f\n", ours.name, alone.name, ours.ratio(cpu, alone))
+		baseline := s.pebbleRow(w, bare)
+		ours.baselines = []*row{baseline}
+		s.report(title, baseline, ours)
+		s.printf("CPU of a request, %s / %s: %.1f\n", ours.name, baseline.name, ours.ratio(cpuPerOp, baseline))
 	}
 	s.printPeakMemory(f.nodes...)
 }
 
-// ycsbLine returns a workload through all nodes.
-func (s *sized) ycsbLine(name string, w workload, f filled) *line {
+// ycsbRow returns a workload through all nodes.
+func (s *sizeBench) ycsbRow(name string, w workload, f fixture) *row {
 	all := servers(f.nodes...)
-	l := &line{name: name, load: s.ycsbLoad(w, freshValues{}, f.data, all), servers: all}
+	r := &row{name: name, load: s.ycsbLoad(w, randomValueProtocol{}, f.data, all), servers: all}
 	if w.scans {
-		l.run = s.drive(w, f.data, s.connections, func(ctx context.Context, client int, key string, value []byte) error {
+		r.run = s.workloadRunner(w, f.data, s.connections, func(ctx context.Context, client int, key string, value []byte) error {
 			n := f.nodes[client%len(f.nodes)]
 			if value != nil {
 				return n.Put(key, string(value))
 			}
-			return scan(ctx, n, key, 1+rand.IntN(maxScan))
+			return scan(ctx, n, key, 1+rand.IntN(maxScanLength))
 		})
 	}
-	return l
+	return r
 }
 
-func (s *sized) ycsbLoad(w workload, dialect loadgen.Protocol, keys loadgen.Keys, targets []server) loadgen.Load {
-	l := s.load(scrambled{keys}, w.reads, targets...)
-	l.Protocol, l.Skew = dialect, w.skew
+func (s *sizeBench) ycsbLoad(w workload, protocol loadgen.Protocol, keys loadgen.Keys, targets []server) loadgen.Load {
+	l := s.load(scrambledKeys{keys}, w.reads, targets...)
+	l.Protocol, l.Skew = protocol, w.skew
 	return l
 }
 
 // scan reads so many records after a key. A page may be short, so it follows the links.
 func scan(ctx context.Context, n *harness.Node, key string, records int) error {
 	for after, more := key, true; more && records > 0; {
-		a, err := n.DoContext(ctx, "GET", fmt.Sprintf("/db?values&limit=%d&after=%s", records, url.QueryEscape(after)), nil)
+		resp, err := n.DoContext(ctx, "GET", fmt.Sprintf("/db?values&limit=%d&after=%s", records, url.QueryEscape(after)), nil)
 		if err != nil {
 			return err
 		}
-		records -= strings.Count(a.Body, "\n")
+		records -= strings.Count(resp.Body, "\n")
 		var link string
-		link, _, more = strings.Cut(strings.TrimPrefix(a.Header.Get("Link"), "<?"), ">")
+		link, _, more = strings.Cut(strings.TrimPrefix(resp.Header.Get("Link"), "<?"), ">")
 		next, err := url.ParseQuery(link)
 		if err != nil {
 			return err
@@ -129,19 +131,19 @@ func scan(ctx context.Context, n *harness.Node, key string, records int) error {
 	return nil
 }
 
-// drive returns a run of a workload for what package load cannot send. The value is nil for a read.
-func (s *sized) drive(
+// workloadRunner returns a run of a workload for what package load cannot send. The value is nil for a read.
+func (s *sizeBench) workloadRunner(
 	w workload, d dataset, clients int, do func(ctx context.Context, client int, key string, value []byte) error,
 ) func(context.Context, time.Duration) (*loadgen.Result, error) {
-	keys, spread := scrambled{d}, loadgen.NewZipf(d.Count(), w.skew)
-	return func(ctx context.Context, lasting time.Duration) (*loadgen.Result, error) {
-		var running sync.WaitGroup
-		begun, tallies := time.Now(), make([]loadgen.Tally, clients)
+	keys, zipf := scrambledKeys{d}, loadgen.NewZipf(d.Count(), w.skew)
+	return func(ctx context.Context, duration time.Duration) (*loadgen.Result, error) {
+		var wg sync.WaitGroup
+		start, tallies := time.Now(), make([]loadgen.Tally, clients)
 		for client := range tallies {
-			running.Go(func() {
+			wg.Go(func() {
 				t, random := &tallies[client], rand.New(rand.NewPCG(rand.Uint64(), 0))
-				for sent := time.Now(); sent.Sub(begun) < lasting && t.Err == nil; sent = time.Now() {
-					key, latencies := string(keys.Append(nil, spread.Choose(random))), &t.Reads
+				for sent := time.Now(); sent.Sub(start) < duration && t.Err == nil; sent = time.Now() {
+					key, latencies := string(keys.Append(nil, zipf.Choose(random))), &t.Reads
 					var value []byte
 					if random.Float64() >= w.reads {
 						value, latencies = loadgen.RandomValue(d.valueBytes), &t.Writes
@@ -154,8 +156,8 @@ func (s *sized) drive(
 				}
 			})
 		}
-		running.Wait()
-		result := &loadgen.Result{Elapsed: time.Since(begun)}
+		wg.Wait()
+		result := &loadgen.Result{Elapsed: time.Since(start)}
 		for i := range tallies {
 			result.Merge(&tallies[i])
 		}
@@ -163,34 +165,34 @@ func (s *sized) drive(
 	}
 }
 
-// scrambled spreads the popular keys over the whole range, as YCSB does. Otherwise they would share their blocks.
-type scrambled struct{ loadgen.Keys }
+// scrambledKeys spreads the popular keys over the whole range, as YCSB does. Otherwise they would share their blocks.
+type scrambledKeys struct{ loadgen.Keys }
 
 // Append implements loadgen.Keys.
-func (k scrambled) Append(to []byte, number int) []byte {
+func (k scrambledKeys) Append(dst []byte, number int) []byte {
 	const prime = 2654435761 // above any count, so each key comes once
-	return k.Keys.Append(to, number*prime%k.Count())
+	return k.Keys.Append(dst, number*prime%k.Count())
 }
 
-// freshValues is loadgen.HTTP with new random bytes in each value. Values that repeat would compress.
-type freshValues struct{}
+// randomValueProtocol is loadgen.HTTP with new random bytes in each value. Values that repeat would compress.
+type randomValueProtocol struct{}
 
 // NewCodec implements loadgen.Protocol.
-func (freshValues) NewCodec(keyBytes, valueBytes int) loadgen.Codec {
-	return &freshSpeaker{loadgen.HTTP{}.NewCodec(keyBytes, valueBytes), valueBytes, rand.NewChaCha8([32]byte(loadgen.RandomValue(32)))}
+func (randomValueProtocol) NewCodec(keyBytes, valueBytes int) loadgen.Codec {
+	return &randomValueCodec{loadgen.HTTP{}.NewCodec(keyBytes, valueBytes), valueBytes, rand.NewChaCha8([32]byte(loadgen.RandomValue(32)))}
 }
 
-type freshSpeaker struct {
+type randomValueCodec struct {
 	loadgen.Codec
 	valueBytes int
 	random     *rand.ChaCha8
 }
 
 // Request implements loadgen.Codec.
-func (s *freshSpeaker) Request(op loadgen.Op, key []byte, stamp uint64) []byte {
-	request := s.Codec.Request(op, key, stamp)
+func (c *randomValueCodec) Request(op loadgen.Op, key []byte, nonce uint64) []byte {
+	request := c.Codec.Request(op, key, nonce)
 	if op == loadgen.Put {
-		_, _ = s.random.Read(request[len(request)-s.valueBytes:]) // never fails
+		_, _ = c.random.Read(request[len(request)-c.valueBytes:]) // never fails
 	}
 	return request
 }

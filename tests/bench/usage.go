@@ -25,18 +25,18 @@ func (b *bench) cpuTime(all []server) (total time.Duration) {
 	return total
 }
 
-// memory returns the bytes of memory that the servers have in use.
-func (b *bench) memory(all []server) (total int64) {
+// residentBytes returns the bytes of memory that the servers have in use.
+func (b *bench) residentBytes(all []server) (total int64) {
 	b.Helper()
 	for _, s := range all {
-		pages, err := strconv.Atoi(strings.Fields(b.proc(s, "statm"))[1])
+		pages, err := strconv.Atoi(strings.Fields(b.readProc(s, "statm"))[1])
 		b.must(err)
 		total += int64(pages) * int64(os.Getpagesize())
 	}
 	return total
 }
 
-func (b *bench) proc(s server, file string) string {
+func (b *bench) readProc(s server, file string) string {
 	b.Helper()
 	text, err := os.ReadFile(fmt.Sprintf("/proc/%d/%s", s.pid, file))
 	b.must(err)
@@ -44,7 +44,7 @@ func (b *bench) proc(s server, file string) string {
 }
 
 // diskInUse returns the size of the files in a directory, with those of a WAL apart.
-func (b *bench) diskInUse(dir string) (files, wal amount) {
+func (b *bench) diskInUse(dir string) (files, wal byteSize) {
 	b.Helper()
 	b.must(filepath.Walk(dir, func(path string, info os.FileInfo, err error) error {
 		switch {
@@ -52,9 +52,9 @@ func (b *bench) diskInUse(dir string) (files, wal amount) {
 			return nil
 		case err != nil || info.IsDir():
 		case filepath.Ext(path) == ".log":
-			wal += amount(info.Size())
+			wal += byteSize(info.Size())
 		default:
-			files += amount(info.Size())
+			files += byteSize(info.Size())
 		}
 		return err
 	}))
@@ -68,44 +68,46 @@ func (b *bench) openFiles(s server) float64 {
 	return float64(len(open))
 }
 
-// spent is what something has cost.
-type spent struct {
+// cpuUsage is what something has cost.
+type cpuUsage struct {
 	seconds float64
 	cpu     []float64 // in seconds, by node
 }
 
-// spend returns what nodes use while f runs.
-func (b *bench) spend(nodes []*harness.Node, f func()) spent {
+// cpuDuring returns what nodes use while f runs.
+func (b *bench) cpuDuring(nodes []*harness.Node, f func()) cpuUsage {
 	b.Helper()
-	s := spent{cpu: make([]float64, len(nodes))}
+	s := cpuUsage{cpu: make([]float64, len(nodes))}
 	add := func(sign float64) {
 		for i, node := range servers(nodes...) {
 			s.cpu[i] += sign * b.cpuTime([]server{node}).Seconds()
 		}
 	}
 	add(-1)
-	begun := time.Now()
+	start := time.Now()
 	f()
-	s.seconds = time.Since(begun).Seconds()
+	s.seconds = time.Since(start).Seconds()
 	add(1)
 	return s
 }
 
-func (s spent) total() (sum float64) {
+func (s cpuUsage) total() (sum float64) {
 	for _, cpu := range s.cpu {
 		sum += cpu
 	}
 	return sum
 }
 
-// beyond returns the CPU seconds of all nodes without what they use when they are idle.
-func (s spent) beyond(idle spent) float64 { return s.total() - idle.total()*s.seconds/idle.seconds }
+// aboveIdle returns the CPU seconds of all nodes without what they use when they are idle.
+func (s cpuUsage) aboveIdle(idle cpuUsage) float64 {
+	return s.total() - idle.total()*s.seconds/idle.seconds
+}
 
 // idleCPU returns the CPU time of all nodes together, in percent of a core.
 func (b *bench) idleCPU(nodes []*harness.Node) float64 {
 	b.Helper()
-	<-time.After(b.idle / 4) // until what went before has no more consequences
+	<-time.After(b.idleTime / 4) // until what went before has no more consequences
 	before := b.cpuTime(servers(nodes...))
-	<-time.After(b.idle)
-	return 100 * (b.cpuTime(servers(nodes...)) - before).Seconds() / b.idle.Seconds()
+	<-time.After(b.idleTime)
+	return 100 * (b.cpuTime(servers(nodes...)) - before).Seconds() / b.idleTime.Seconds()
 }
