@@ -40,7 +40,7 @@ func (pr *primary) batch(caller rpc.Caller, routes *router.Routes, batch *rpc.Ba
 		})
 	}
 	var reads, writes, afterReading []*partition.Request
-	inMemory := pr.cfg.Store.InMemory()
+	inMemory := pr.store.InMemory()
 	for _, req := range batch.Requests {
 		switch {
 		case req.Read:
@@ -74,7 +74,7 @@ func (pr *primary) readBatch(routes *router.Routes, reads []*partition.Request, 
 	}
 	size := 0
 	for _, req := range reads {
-		req.Result, req.Err = pr.get(routes.PartitionOf(req.Op.Key), req.Op.Key, rpc.MaxBatchedValue)
+		req.Result, req.Err = pr.replicas.get(routes.PartitionOf(req.Op.Key), req.Op.Key, rpc.MaxBatchedValue)
 		budget.Fit(&req.Result)
 		size += len(req.Result.Record.Value)
 	}

@@ -9,6 +9,7 @@ import (
 	"pipelinedht/partition/replica"
 	"pipelinedht/partition/router"
 	"pipelinedht/partition/rpc"
+	"pipelinedht/partition/storage"
 )
 
 // How a feed costs little while it has nothing to tell:
@@ -29,7 +30,13 @@ const (
 
 // changefeeds answers the polls of feeds, and remembers those that wait.
 type changefeeds struct {
-	primary *primary
+	primary       *primary
+	core          *lockedCore
+	store         *storage.Store
+	replicas      *replicas
+	routes        func() *router.Routes
+	waitForRoutes func(context.Context, func(*router.Routes) bool) (*router.Routes, bool)
+	timeout       time.Duration // Config.Timeout
 
 	// lockedCore.mu guards these fields.
 	waiting       map[string][]*pollWaiter // by prefix
@@ -48,7 +55,7 @@ type pollWaiter struct {
 }
 
 // poll turns a poll into its answer.
-func (ps *changefeeds) poll(caller rpc.Caller, routes *router.Routes, req *rpc.Poll) error {
+func (cf *changefeeds) poll(caller rpc.Caller, routes *router.Routes, req *rpc.Poll) error {
 	for i := range req.Parts {
 		if err := routes.CheckPartitions(req.Parts[i].Partition); err != nil {
 			return err
@@ -60,26 +67,26 @@ func (ps *changefeeds) poll(caller rpc.Caller, routes *router.Routes, req *rpc.P
 	}
 	ctx, cancel := context.WithTimeout(caller.Client, limit)
 	defer cancel()
-	routes, _ = ps.primary.router.WaitFor(ctx, func(routes *router.Routes) bool { return routes.Version >= req.Version })
+	routes, _ = cf.waitForRoutes(ctx, func(routes *router.Routes) bool { return routes.Version >= req.Version })
 	if !req.Wait {
-		ps.readChanges(caller, routes, req, nil)
+		cf.readChanges(caller, routes, req, nil)
 		return nil
 	}
 	w := &pollWaiter{id: req.ID, prefix: string(req.Prefix), readAll: true, woken: make(chan struct{}, 1)}
-	ps.register(w)
-	defer ps.unregister(w)
+	cf.register(w)
+	defer cf.unregister(w)
 	for {
-		ps.readChanges(caller, routes, req, w)
+		cf.readChanges(caller, routes, req, w)
 		if hasResult(req) || ctx.Err() != nil {
 			return nil
 		}
-		ps.markIdle(w)
+		cf.markIdle(w)
 		select {
 		case <-w.woken:
 		case <-ctx.Done():
 		}
 		caller.Start = time.Now() // the poll may have waited for an hour, and the reading only begins
-		routes = ps.primary.router.Routes()
+		routes = cf.routes()
 	}
 }
 
@@ -90,13 +97,13 @@ func hasResult(req *rpc.Poll) bool {
 
 // committed implements watcher. It looks up each beginning of the key that is as long as some poll's prefix.
 // So it takes the same time for one feed and for hundreds.
-func (ps *changefeeds) committed(c replica.CommittedEntry) {
+func (cf *changefeeds) committed(c replica.CommittedEntry) {
 	key := c.Entry.Key
-	for n := range ps.prefixLengths {
+	for n := range cf.prefixLengths {
 		if n > len(key) {
 			continue
 		}
-		for _, w := range ps.waiting[string(key[:n])] {
+		for _, w := range cf.waiting[string(key[:n])] {
 			if w.changed == nil {
 				w.changed = make(map[partition.ID]partition.Seq)
 			}
@@ -109,8 +116,8 @@ func (ps *changefeeds) committed(c replica.CommittedEntry) {
 }
 
 // termEnded implements watcher. The polls then read the partition again, and report that it is refused.
-func (ps *changefeeds) termEnded() {
-	for _, ws := range ps.waiting {
+func (cf *changefeeds) termEnded() {
+	for _, ws := range cf.waiting {
 		for _, w := range ws {
 			w.readAll = true
 			wake(w.woken)
@@ -119,32 +126,32 @@ func (ps *changefeeds) termEnded() {
 }
 
 // register registers a poll that waits.
-func (ps *changefeeds) register(w *pollWaiter) {
-	ps.primary.core.mu.Lock()
-	defer ps.primary.core.mu.Unlock()
-	ps.waiting[w.prefix] = append(ps.waiting[w.prefix], w)
-	ps.prefixLengths[len(w.prefix)]++
+func (cf *changefeeds) register(w *pollWaiter) {
+	cf.core.mu.Lock()
+	defer cf.core.mu.Unlock()
+	cf.waiting[w.prefix] = append(cf.waiting[w.prefix], w)
+	cf.prefixLengths[len(w.prefix)]++
 }
 
 // markIdle notes that a poll has nothing to tell up to the last reading.
-func (ps *changefeeds) markIdle(w *pollWaiter) {
-	ps.primary.core.mu.Lock()
-	defer ps.primary.core.mu.Unlock()
+func (cf *changefeeds) markIdle(w *pollWaiter) {
+	cf.core.mu.Lock()
+	defer cf.core.mu.Unlock()
 	w.idle = true
 }
 
 // progress finds out which polls have nothing to tell. All their partitions are watched. So if a key of theirs had
 // changed, they would know it.
-func (ps *changefeeds) progress(caller rpc.Caller, req *rpc.Progress) error {
-	ctx, cancel := caller.WithTimeout(ps.primary.cfg.Timeout)
+func (cf *changefeeds) progress(caller rpc.Caller, req *rpc.Progress) error {
+	ctx, cancel := caller.WithTimeout(cf.timeout)
 	defer cancel()
-	ps.primary.router.WaitFor(ctx, func(routes *router.Routes) bool { return routes.Version >= req.Version })
+	cf.waitForRoutes(ctx, func(routes *router.Routes) bool { return routes.Version >= req.Version })
 	asked := make(map[uint64]bool, len(req.Polls))
 	for _, id := range req.Polls {
 		asked[id] = true
 	}
 	req.Polls, req.Closed = nil, ^partition.Stamp(0)
-	core, now := ps.primary.core, ps.primary.core.clock()
+	core, now := cf.core, cf.core.clock()
 	return core.query(func(node *replica.Node) error {
 		for p, t := range core.watched {
 			_, closed, err := node.Closed(p, t.term, now)
@@ -153,7 +160,7 @@ func (ps *changefeeds) progress(caller rpc.Caller, req *rpc.Progress) error {
 			}
 			req.Closed = min(req.Closed, closed)
 		}
-		for _, ws := range ps.waiting {
+		for _, ws := range cf.waiting {
 			for _, w := range ws {
 				if asked[w.id] && w.idle && !w.readAll && len(w.changed) == 0 {
 					req.Polls = append(req.Polls, w.id)
@@ -164,29 +171,29 @@ func (ps *changefeeds) progress(caller rpc.Caller, req *rpc.Progress) error {
 	})
 }
 
-func (ps *changefeeds) unregister(w *pollWaiter) {
-	ps.primary.core.mu.Lock()
-	defer ps.primary.core.mu.Unlock()
-	others := slices.DeleteFunc(ps.waiting[w.prefix], func(other *pollWaiter) bool { return other == w })
-	if ps.waiting[w.prefix] = others; len(others) == 0 {
-		delete(ps.waiting, w.prefix)
+func (cf *changefeeds) unregister(w *pollWaiter) {
+	cf.core.mu.Lock()
+	defer cf.core.mu.Unlock()
+	others := slices.DeleteFunc(cf.waiting[w.prefix], func(other *pollWaiter) bool { return other == w })
+	if cf.waiting[w.prefix] = others; len(others) == 0 {
+		delete(cf.waiting, w.prefix)
 	}
-	if ps.prefixLengths[len(w.prefix)]--; ps.prefixLengths[len(w.prefix)] == 0 {
-		delete(ps.prefixLengths, len(w.prefix))
+	if cf.prefixLengths[len(w.prefix)]--; cf.prefixLengths[len(w.prefix)] == 0 {
+		delete(cf.prefixLengths, len(w.prefix))
 	}
-	ps.lastPollEnd = time.Now()
+	cf.lastPollEnd = time.Now()
 }
 
 // unwatchIfIdle ends the watches if there was no poll for a while. It is called once a tick.
-func (ps *changefeeds) unwatchIfIdle() {
-	core := ps.primary.core
+func (cf *changefeeds) unwatchIfIdle() {
+	core := cf.core
 	core.mu.Lock()
 	defer core.mu.Unlock()
-	if len(ps.waiting) > 0 || ps.lastPollEnd.IsZero() || time.Since(ps.lastPollEnd) < watchLinger {
+	if len(cf.waiting) > 0 || cf.lastPollEnd.IsZero() || time.Since(cf.lastPollEnd) < watchLinger {
 		return
 	}
 	for p := range core.watched {
-		core.unwatchLocked(p, ps)
+		core.unwatchLocked(p, cf)
 	}
-	ps.lastPollEnd = time.Time{}
+	cf.lastPollEnd = time.Time{}
 }

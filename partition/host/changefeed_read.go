@@ -23,14 +23,14 @@ type logState struct {
 
 // logStates returns the present state of all partitions of a poll. If the poll waits, w learns of all later
 // changes. Both happen under one lock, so no change is missed.
-func (ps *changefeeds) logStates(routes *router.Routes, req *rpc.Poll, w *pollWaiter) ([]logState, error) {
-	core, all := ps.primary.core, make([]logState, len(req.Parts))
+func (cf *changefeeds) logStates(routes *router.Routes, req *rpc.Poll, w *pollWaiter) ([]logState, error) {
+	core, all := cf.core, make([]logState, len(req.Parts))
 	now := core.clock()
 	err := core.query(func(node *replica.Node) error {
 		for i := range req.Parts {
 			s, p := &all[i], req.Parts[i].Partition
 			if w != nil {
-				s.err = core.watchLocked(p, routes.Table[p].Term, ps)
+				s.err = core.watchLocked(p, routes.Table[p].Term, cf)
 			}
 			if s.err == nil {
 				s.log, s.closed, s.err = node.Closed(p, routes.Table[p].Term, now)
@@ -52,8 +52,8 @@ func (ps *changefeeds) logStates(routes *router.Routes, req *rpc.Poll, w *pollWa
 
 // readChanges reads what has changed since the positions of the parts, and moves the positions forward. w is
 // nil if the poll does not wait.
-func (ps *changefeeds) readChanges(caller rpc.Caller, routes *router.Routes, req *rpc.Poll, w *pollWaiter) {
-	states, closedErr := ps.logStates(routes, req, w)
+func (cf *changefeeds) readChanges(caller rpc.Caller, routes *router.Routes, req *rpc.Poll, w *pollWaiter) {
+	states, closedErr := cf.logStates(routes, req, w)
 	req.Closed = ^partition.Stamp(0)
 	first, size := rand.IntN(len(req.Parts)), 0 // at random, or the last ones would never get a turn
 	for i := range req.Parts {
@@ -65,7 +65,7 @@ func (ps *changefeeds) readChanges(caller rpc.Caller, routes *router.Routes, req
 		case size >= req.Bytes:
 			part.State = rpc.Partial
 		default:
-			size += ps.readPart(caller, routes, req, part, s, req.Bytes-size)
+			size += cf.readPart(caller, routes, req, part, s, req.Bytes-size)
 		}
 		if part.State == rpc.Complete || part.State == rpc.Truncated {
 			req.Closed = min(req.Closed, s.closed)
@@ -74,7 +74,7 @@ func (ps *changefeeds) readChanges(caller rpc.Caller, routes *router.Routes, req
 }
 
 // readPart does this for one partition. It returns how many bytes it has read, little more than limit.
-func (ps *changefeeds) readPart(
+func (cf *changefeeds) readPart(
 	caller rpc.Caller, routes *router.Routes, req *rpc.Poll, part *rpc.Part, s *logState, limit int,
 ) (size int) {
 	if unchanged, ok := s.log.IDAt(s.unchangedUpTo); ok && s.unchangedUpTo > part.At.Entry.Seq {
@@ -88,7 +88,7 @@ func (ps *changefeeds) readPart(
 	case rpc.Cursor{Kind: rpc.AfterEntry, Entry: end}:
 		return 0
 	}
-	keys, covered, err := ps.changedKeys(routes, part, &s.log, req.Prefix)
+	keys, covered, err := cf.changedKeys(routes, part, &s.log, req.Prefix)
 	switch {
 	case err != nil:
 		part.State = rpc.Refused
@@ -104,7 +104,7 @@ func (ps *changefeeds) readPart(
 			part.State = rpc.Partial
 			return size
 		}
-		res, err := ps.primary.read(caller, routes, k.Key, maxValue)
+		res, err := cf.primary.read(caller, routes, k.Key, maxValue)
 		if err != nil {
 			part.State = rpc.Refused
 			return size
@@ -123,7 +123,7 @@ func (ps *changefeeds) readPart(
 
 // changedKeys returns the last log record of each key that has changed between the part's position and the
 // end of the committed entries, in their order. reaches: the log has all of them.
-func (ps *changefeeds) changedKeys(
+func (cf *changefeeds) changedKeys(
 	routes *router.Routes, part *rpc.Part, log *partition.Position, prefix []byte,
 ) (last []partition.LogRecord, covered bool, err error) {
 	after := log.LogStart - 1
@@ -143,8 +143,8 @@ func (ps *changefeeds) changedKeys(
 	var records []partition.LogRecord
 	newest := make(map[string]partition.Seq)
 	next := after + 1
-	slot := ps.primary.slot(part.Partition)
-	err = ps.primary.cfg.Store.Log(slot, after, func(rec partition.LogRecord) bool {
+	slot := cf.replicas.slot(part.Partition)
+	err = cf.store.Log(slot, after, func(rec partition.LogRecord) bool {
 		if rec.ID.Seq != next || next > log.Commit {
 			return false
 		}
@@ -162,7 +162,7 @@ func (ps *changefeeds) changedKeys(
 		}
 		return true
 	})
-	ps.primary.reportDamage(part.Partition, slot, err)
+	cf.replicas.reportDamage(part.Partition, slot, err)
 	if err == nil && next <= log.Commit { // the log was cut, or the copy replaced, after Closed
 		err = fmt.Errorf("%w: the log of partition %d has changed", partition.ErrUnavailable, part.Partition)
 	}

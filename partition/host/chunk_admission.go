@@ -13,9 +13,11 @@ import (
 // compact. Its writes would then stall for many seconds, the clients' writes among them. So while compactions are
 // behind, a chunk waits here. A sender has few chunks unacknowledged, so that slows it, and bounds this queue.
 type chunkAdmission struct {
-	*replicas
-	debt  func() float64 // Store.CompactionDebt
-	queue *queue[receivedChunk]
+	core       *lockedCore
+	admits     func(m *partition.Map, p partition.ID, bytes int) bool // Config.Admits
+	currentMap func() *partition.Map
+	debt       func() float64 // Store.CompactionDebt
+	queue      *queue[receivedChunk]
 }
 
 type receivedChunk struct {
@@ -44,10 +46,10 @@ func (ca *chunkAdmission) add(a receivedChunk) {
 
 // admit passes a chunk to the core if there is room for it, beside those that are being stored.
 func (ca *chunkAdmission) admit(a receivedChunk) {
-	if admits := ca.cfg.Admits; admits != nil {
+	if ca.admits != nil {
 		bytes := chunkSize(a.chunk)
 		ca.core.do(func(core *replica.Node, _ health.Instant) { bytes += core.UnstoredChunkBytes() })
-		if !admits(ca.router.Map(), a.chunk.Partition, bytes) {
+		if !ca.admits(ca.currentMap(), a.chunk.Partition, bytes) {
 			return
 		}
 	}

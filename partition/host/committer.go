@@ -31,9 +31,13 @@ import (
 //
 // All stages keep the core's order. So a copy never stores an entry before the entry in front of it.
 type committer struct {
-	*replicas
-	fail  func(error)   // ends the Host
-	woken chan struct{} // the core has writes
+	core       *lockedCore
+	store      *storage.Store
+	generation storage.Generation
+	replicas   *replicas
+	keep       func(partition.ID) bool // Config.Keep
+	fail       func(error)             // ends the Host
+	woken      chan struct{}           // the core has writes
 
 	// Only run uses these fields.
 	batch    *storage.Batch
@@ -66,9 +70,10 @@ const (
 var errDiskHung = errors.New("a write to the store has taken over 10 s: the disk hangs; " +
 	"the data are not damaged: see the system's log, and start the node again once the disk works")
 
-func newCommitter(rs *replicas, fail func(error)) *committer {
+func newCommitter(cfg *Config, core *lockedCore, rs *replicas, fail func(error)) *committer {
 	return &committer{
-		replicas: rs, fail: fail, woken: make(chan struct{}, 1), batch: rs.cfg.Store.NewBatch(),
+		core: core, store: cfg.Store, generation: cfg.Generation, replicas: rs, keep: cfg.Keep,
+		fail: fail, woken: make(chan struct{}, 1), batch: cfg.Store.NewBatch(),
 		dropped: make(map[partition.ID]bool), kept: make(map[partition.ID]storage.Slot),
 	}
 }
@@ -101,7 +106,7 @@ func (c *committer) run(ctx context.Context) {
 // probe stores a few bytes, and tells the core how long that has taken.
 func (c *committer) probe() error {
 	start := time.Now()
-	err := c.monitored(c.cfg.Store.Probe)
+	err := c.monitored(c.store.Probe)
 	took := time.Since(start)
 	c.core.do(func(core *replica.Node, now health.Instant) { core.StoreProbed(took, now) })
 	return err
@@ -117,7 +122,7 @@ func (c *committer) monitored(f func() error) error {
 // isHung reports whether the disk accepts no writes. A commit that waits for working compactions does not count,
 // because a restart would find them just as far behind. It is called once a tick.
 func (c *committer) isHung() bool {
-	if n, stall := c.commits.Load(), c.cfg.Store.StallProgress(); n%2 == 0 || n != c.lastCommits || stall != c.lastStallProgress {
+	if n, stall := c.commits.Load(), c.store.StallProgress(); n%2 == 0 || n != c.lastCommits || stall != c.lastStallProgress {
 		c.lastCommits, c.lastStallProgress, c.hungTicks = n, stall, 0
 		return false
 	}
@@ -141,7 +146,7 @@ func (c *committer) round() error {
 	if err := c.commit(); err != nil {
 		return err
 	}
-	c.updateReadAhead(c.queue[:n])
+	c.replicas.updateReadAhead(c.queue[:n])
 	c.core.do(func(core *replica.Node, now health.Instant) { core.Stored(c.queue[:n], now) })
 	clear(c.queue[:n]) // so that their values can be freed
 	if c.queue = c.queue[n:]; len(c.queue) == 0 {
@@ -166,7 +171,7 @@ func (c *committer) commit() error {
 
 // add puts one of the core's writes into the batch.
 func (c *committer) add(w *replica.Write) error {
-	state := &c.states[w.Partition]
+	state := &c.replicas.states[w.Partition]
 	if w.Drop {
 		c.drop(w.Partition, state)
 		return nil
@@ -218,10 +223,10 @@ func (c *committer) drop(id partition.ID, state *replicaState) {
 	slot := storage.Slot(state.slot.Swap(0))
 	switch {
 	case slot == 0:
-	case c.cfg.Keep != nil && c.cfg.Keep(id):
+	case c.keep != nil && c.keep(id):
 		c.kept[id] = slot
 	default:
-		c.batch.Drop(c.cfg.Generation, id, slot)
+		c.batch.Drop(c.generation, id, slot)
 		c.dropped[id] = true
 	}
 }
@@ -230,9 +235,9 @@ func (c *committer) drop(id partition.ID, state *replicaState) {
 func (c *committer) dropUnkept() error {
 	before := len(c.kept)
 	for id, slot := range c.kept {
-		if !c.cfg.Keep(id) {
+		if !c.keep(id) {
 			delete(c.kept, id)
-			c.batch.Drop(c.cfg.Generation, id, slot)
+			c.batch.Drop(c.generation, id, slot)
 		}
 	}
 	if len(c.kept) == before {
@@ -249,7 +254,7 @@ func (c *committer) slotFor(id partition.ID, state *replicaState) (storage.Slot,
 	}
 	if old, ok := c.kept[id]; ok {
 		delete(c.kept, id)
-		c.batch.Drop(c.cfg.Generation, id, old)
+		c.batch.Drop(c.generation, id, old)
 		c.dropped[id] = true
 	}
 	if c.dropped[id] {
@@ -257,7 +262,7 @@ func (c *committer) slotFor(id partition.ID, state *replicaState) (storage.Slot,
 			return 0, err
 		}
 	}
-	slot, err := c.cfg.Store.Create(c.cfg.Generation, id)
+	slot, err := c.store.Create(c.generation, id)
 	if err != nil {
 		return 0, err
 	}

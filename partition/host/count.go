@@ -23,7 +23,7 @@ func (ls *listings) count(caller rpc.Caller, routes *router.Routes, req *rpc.Cou
 	if err := routes.CheckPartitions(req.Partitions...); err != nil {
 		return err
 	}
-	ctx, cancel := caller.WithTimeout(ls.primary.cfg.Timeout)
+	ctx, cancel := caller.WithTimeout(ls.timeout)
 	defer cancel()
 	if ls.workers.Acquire(ctx, 1) != nil {
 		return fmt.Errorf("%w: too many listings", partition.ErrUnavailable)

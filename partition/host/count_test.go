@@ -30,7 +30,7 @@ func TestCountMatchesListing(t *testing.T) {
 		}
 		w.del(1, "a/deleted")
 		w.putWithTTL(1, "a/expired", "v", time.Second)
-		w.node(1).states[partition.Of([]byte("a/expired"), 4)].nextExpiry.take() // so that the expirer leaves it to the count
+		w.node(1).replicas.states[partition.Of([]byte("a/expired"), 4)].nextExpiry.take() // so that the expirer leaves it to the count
 		time.Sleep(2 * time.Second)
 		for _, c := range []struct {
 			prefix, after string

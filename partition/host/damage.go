@@ -25,20 +25,20 @@ func (rs *replicas) reportDamage(p partition.ID, slot storage.Slot, err error) {
 	rs.core.do(func(core *replica.Node, _ health.Instant) { isNew = core.Damaged(p) })
 	if isNew {
 		rs.damages.Add(1)
-		rs.cfg.Logger.Error("a replica is damaged: it is fetched again from another node, unless it is the only one in sync",
-			"partition", p, "in_sync", rs.router.Map().Table[p].InSync, "error", err)
+		rs.logger.Error("a replica is damaged: it is fetched again from another node, unless it is the only one in sync",
+			"partition", p, "in_sync", rs.currentMap().Table[p].InSync, "error", err)
 	}
 }
 
 // scrub reads the copies that have a part in a damaged file. Otherwise the damage of a backup would show only
 // when the backup is needed as primary, and perhaps no other copy is left.
 func (rs *replicas) scrub(ctx context.Context) {
-	for _, suspect := range rs.cfg.Store.DamagedSlots() {
+	for _, suspect := range rs.store.DamagedSlots() {
 		rs.forEach(ctx, func(slot storage.Slot) error {
 			if slot < suspect.First || suspect.Last < slot {
 				return nil
 			}
-			return rs.cfg.Store.Verify(slot)
+			return rs.store.Verify(slot)
 		})
 	}
 }

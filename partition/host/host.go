@@ -22,11 +22,16 @@ import (
 // send (serve.go). Each part owns its state.
 type Host struct {
 	*router.Router // for requests of clients; it calls Host.Execute, too
-	*replicas
+
+	cfg      *Config
+	core     *lockedCore
+	replicas *replicas
+	ttlClock *ttlClock
 	pacer    *pacer
 	totals   totals
 	degraded degradedNodes
-	replies  *replyMemory
+	expirer  *expirer
+	sweeper  *sweeper
 
 	// These answer for the partitions of which this node is the primary.
 	primary     *primary
@@ -34,6 +39,7 @@ type Host struct {
 	listings    *listings
 	snapshots   *snapshots
 	changefeeds *changefeeds
+	replies     *replyMemory
 
 	// These do the core's work.
 	sender    *sender
@@ -60,49 +66,91 @@ func Open(cfg Config) (*Host, error) {
 	if err != nil {
 		return nil, fmt.Errorf("open replicas: %w", err)
 	}
-	ahead, err := loadTTLOffset(cfg.Store)
+	ttlOffset, err := loadTTLOffset(cfg.Store)
 	if err != nil {
 		return nil, fmt.Errorf("open replicas: %w", err)
 	}
-	h := &Host{pacer: newPacer(cfg.BackgroundRate), replies: &replyMemory{&cfg, semaphore.NewWeighted(cfg.ReplyBytes)}}
+	h := &Host{cfg: &cfg, pacer: newPacer(cfg.BackgroundRate)}
 	h.ctx, h.cancel = context.WithCancel(context.Background())
 	h.Router = router.New(h.ctx, router.Config{
-		Self: cfg.Self, Incarnation: cfg.Incarnation, Net: cfg.Net, Local: h, CloseStamp: h.closeStamp, WhyUnserved: cfg.WhyUnserved,
-		Timeout: cfg.Timeout, TrustedWallClock: cfg.TrustedWallClock, Logger: cfg.Logger,
+		Self: cfg.Self, Incarnation: cfg.Incarnation, Net: cfg.Net, Local: h, CloseStamp: h.closeStamp,
+		WhyUnserved: cfg.WhyUnserved, Timeout: cfg.Timeout, TrustedWallClock: cfg.TrustedWallClock, Logger: cfg.Logger,
 	})
-	core := newLockedCore(&cfg, found, ahead, h.dispatch)
-	h.replicas = &replicas{cfg: &cfg, core: core, router: h.Router, ttlClock: &ttlClock{&cfg, core, ahead}, found: found}
+	h.core = newLockedCore(&cfg, found, ttlOffset, h.dispatch)
+	h.ttlClock = &ttlClock{core: h.core, store: cfg.Store, trustedWall: cfg.TrustedWallClock, savedOffset: ttlOffset}
+	h.replicas = &replicas{store: cfg.Store, core: h.core, currentMap: h.Map, logger: cfg.Logger, found: found}
+	h.expirer = &expirer{
+		self: cfg.Self, store: cfg.Store, replicas: h.replicas, ttlClock: h.ttlClock,
+		routes: h.Routes, writeNow: h.Router.WriteNow, logger: cfg.Logger,
+	}
+	h.sweeper = &sweeper{
+		self: cfg.Self, maxPeers: cfg.Tombstones, store: cfg.Store, replicas: h.replicas,
+		routes: h.Routes, write: h.Router.Write, logger: cfg.Logger,
+	}
+	h.initHandlers()
+	h.initWorkers()
 	h.start()
 	return h, nil
 }
 
-// start makes the other parts, and starts all goroutines.
-func (h *Host) start() {
-	expirer := &expirer{h.replicas}
-	sweeper := &sweeper{replicas: h.replicas}
+// initHandlers creates the parts that execute requests.
+func (h *Host) initHandlers() {
+	cfg := h.cfg
+	h.replies = &replyMemory{limit: cfg.ReplyBytes, timeout: cfg.Timeout, free: semaphore.NewWeighted(cfg.ReplyBytes)}
+	h.primary = &primary{
+		core: h.core, store: cfg.Store, replicas: h.replicas, ttlClock: h.ttlClock,
+		expirer: h.expirer, replies: h.replies, unservedErr: cfg.WhyUnserved,
+	}
+	h.keyWaits = &keyWaits{primary: h.primary, core: h.core}
+	h.listings = &listings{
+		primary: h.primary, core: h.core, store: cfg.Store, replicas: h.replicas, ttlClock: h.ttlClock,
+		removeExpired: h.expirer.removeAll, timeout: cfg.Timeout,
+		workers: semaphore.NewWeighted(int64(max(runtime.GOMAXPROCS(0)/2, 1))),
+	}
+	h.snapshots = &snapshots{
+		primary: h.primary, core: h.core, replicas: h.replicas, ttlClock: h.ttlClock,
+		timeout: cfg.Timeout, pacer: h.pacer, views: make(map[uint64]*openView),
+	}
+	h.changefeeds = &changefeeds{
+		primary: h.primary, core: h.core, store: cfg.Store, replicas: h.replicas,
+		routes: h.Routes, waitForRoutes: h.WaitFor, timeout: cfg.Timeout,
+		waiting: make(map[string][]*pollWaiter), prefixLengths: make(map[int]int),
+	}
+}
 
-	h.primary = &primary{h.replicas, expirer, h.replies}
-	h.keyWaits = &keyWaits{primary: h.primary}
-	h.listings = &listings{h.primary, semaphore.NewWeighted(int64(max(runtime.GOMAXPROCS(0)/2, 1)))}
-	h.snapshots = &snapshots{primary: h.primary, pacer: h.pacer, views: make(map[uint64]*openView)}
-	h.changefeeds = &changefeeds{primary: h.primary, waiting: make(map[string][]*pollWaiter), prefixLengths: make(map[int]int)}
-
-	h.sender = &sender{h.core, h.cfg.Net, &h.totals, make(chan struct{}, 1)}
-	h.committer = newCommitter(h.replicas, h.fail)
+// initWorkers creates the parts that do the core's I/O.
+func (h *Host) initWorkers() {
+	cfg := h.cfg
+	h.sender = &sender{core: h.core, net: cfg.Net, totals: &h.totals, woken: make(chan struct{}, 1)}
+	h.committer = newCommitter(cfg, h.core, h.replicas, h.fail)
 	h.changes = newQueue[[]partition.Change]()
 	h.drops = newQueue[[]replica.DroppedReplica]()
 	h.transfers = &transfers{
-		replicas: h.replicas, pacer: h.pacer, totals: &h.totals, open: make(map[uint64]*transfer),
+		store: cfg.Store, replicas: h.replicas, jobDone: h.core.jobDone, logger: cfg.Logger,
+		pacer: h.pacer, totals: &h.totals, open: make(map[uint64]*transfer),
 		chunked: newQueue[replica.Job](), recovery: newQueue[replica.Job](),
 	}
-	h.admission = &chunkAdmission{h.replicas, h.cfg.Store.CompactionDebt, newQueue[receivedChunk]()}
-	h.rescuer = &rescuer{replicas: h.replicas, jobs: newQueue[replica.Job]()}
+	h.admission = &chunkAdmission{
+		core: h.core, admits: cfg.Admits, currentMap: h.Map,
+		debt: cfg.Store.CompactionDebt, queue: newQueue[receivedChunk](),
+	}
+	h.rescuer = &rescuer{
+		replicas: h.replicas, ttlNow: h.ttlClock.now, write: h.Router.Write, jobDone: h.core.jobDone,
+		logger: cfg.Logger, jobs: newQueue[replica.Job](),
+	}
+}
 
+// start starts all background goroutines.
+func (h *Host) start() {
 	for _, run := range []func(context.Context){
-		h.sender.run, h.committer.run, h.proposeChanges, h.watchMap, h.pacer.run, h.rescuer.run, expirer.run,
+		h.sender.run, h.committer.run, h.proposeChanges, h.watchMap, h.pacer.run, h.rescuer.run, h.expirer.run,
 		h.transfers.runChunked, h.transfers.runRecovery, h.transfers.runRecovery, h.admission.run,
-		every(tickInterval, h.tick), every(pruneInterval, expirer.pruneIndex), every(sweepInterval, sweeper.sweep),
-		every(scrubInterval, h.scrub), every(logTrimInterval, h.trimCompactedLogs), h.logOwnHealth, h.logDrops,
+		h.logOwnHealth, h.logDrops,
+		every(tickInterval, h.tick),
+		every(pruneInterval, h.expirer.pruneIndex),
+		every(sweepInterval, h.sweeper.sweep),
+		every(scrubInterval, h.replicas.scrub),
+		every(logTrimInterval, h.replicas.trimCompactedLogs),
 	} {
 		h.wg.Go(func() { run(h.ctx) })
 	}

@@ -33,6 +33,7 @@ const turnTimeout = time.Second
 // keyWaits lets clients wait for keys of which this node is the primary.
 type keyWaits struct {
 	primary      *primary
+	core         *lockedCore
 	lastPosition uint64 // the last place in a queue that was given to a keyWaiter; lockedCore.mu guards it
 }
 
@@ -88,7 +89,7 @@ type keyWaiter struct {
 
 // join puts w into the queue for its key. known: the key's state is known, so it need not be read.
 func (kw *keyWaits) join(routes *router.Routes, p partition.ID, w *keyWaiter) (pw *partitionWaiters, known bool, err error) {
-	core := kw.primary.core
+	core := kw.core
 	core.mu.Lock()
 	defer core.mu.Unlock()
 	if pw = core.watched.keyWaiters(p); pw == nil {

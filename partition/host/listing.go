@@ -2,6 +2,7 @@ package host
 
 import (
 	"bytes"
+	"context"
 	"errors"
 	"fmt"
 	"slices"
@@ -15,6 +16,7 @@ import (
 	"pipelinedht/partition/replica"
 	"pipelinedht/partition/router"
 	"pipelinedht/partition/rpc"
+	"pipelinedht/partition/storage"
 )
 
 const (
@@ -40,8 +42,14 @@ var errPageLimit = errors.New("the page ends here")
 // processors work on listings. Otherwise a write, which passes through several goroutines, would wait behind
 // listings for each of them.
 type listings struct {
-	primary *primary
-	workers *semaphore.Weighted // one for each listing that may work
+	primary       *primary
+	core          *lockedCore
+	store         *storage.Store
+	replicas      *replicas
+	ttlClock      *ttlClock
+	removeExpired func(ctx context.Context, keys [][]byte) error
+	timeout       time.Duration       // Config.Timeout
+	workers       *semaphore.Weighted // one for each listing that may work
 }
 
 // list makes a page of partitions for which this node is primary. If one of them stops being served in the
@@ -51,7 +59,7 @@ func (ls *listings) list(caller rpc.Caller, routes *router.Routes, req *rpc.List
 	if err := routes.CheckPartitions(l.Partitions...); err != nil {
 		return err
 	}
-	ctx, cancel := caller.WithTimeout(ls.primary.cfg.Timeout)
+	ctx, cancel := caller.WithTimeout(ls.timeout)
 	defer cancel()
 	if ls.workers.Acquire(ctx, 1) != nil {
 		return fmt.Errorf("%w: too many listings", partition.ErrUnavailable)
@@ -70,13 +78,13 @@ func (ls *listings) list(caller rpc.Caller, routes *router.Routes, req *rpc.List
 		reads[i] = ls.readKeys(l, &streams[i])
 		expired = append(expired, reads[i].expired...)
 	}
-	if err := ls.primary.expirer.removeAll(ctx, expired); err != nil {
+	if err := ls.removeExpired(ctx, expired); err != nil {
 		return err
 	}
 	var served []*merge.Stream
 	// The clock is read once for all partitions. For a partition without matching keys it is half of the
 	// cost.
-	now := ls.primary.core.clock()
+	now := ls.core.clock()
 	for i, p := range l.Partitions {
 		if err := ls.confirm(caller, routes, l, &streams[i], reads[i], now); err != nil {
 			req.Refused, req.RefusedErr = append(req.Refused, p), err
@@ -146,10 +154,10 @@ func (ls *listings) readListed(caller rpc.Caller, routes *router.Routes, item *p
 // It reads the store first. Then the core says whether the result may be answered, as for a read of one key.
 func (ls *listings) readPartition(caller rpc.Caller, routes *router.Routes, l *partition.Listing, s *merge.Stream) (records int, err error) {
 	read := ls.readKeys(l, s)
-	if err := ls.primary.expirer.removeAll(caller.Client, read.expired); err != nil {
+	if err := ls.removeExpired(caller.Client, read.expired); err != nil {
 		return 0, err
 	}
-	return read.records, ls.confirm(caller, routes, l, s, read, ls.primary.core.clock())
+	return read.records, ls.confirm(caller, routes, l, s, read, ls.core.clock())
 }
 
 // rangeRead is what was read of a partition, before the core has said that it may be shown.
@@ -172,7 +180,7 @@ func (ls *listings) confirm(caller rpc.Caller, routes *router.Routes, l *partiti
 	if read.err != nil {
 		return fmt.Errorf("%w: %v", partition.ErrUnavailable, read.err)
 	}
-	pending, err := ls.primary.core.pending(routes, s.Partition, read.from, read.last, now)
+	pending, err := ls.core.pending(routes, s.Partition, read.from, read.last, now)
 	if err != nil {
 		return err
 	}
@@ -190,7 +198,7 @@ func (ls *listings) confirm(caller rpc.Caller, routes *router.Routes, l *partiti
 
 // maxKeysPerRead reads the next keys that have a value in this node's copy.
 func (ls *listings) readKeys(l *partition.Listing, s *merge.Stream) rangeRead {
-	slot := ls.primary.slot(s.Partition)
+	slot := ls.replicas.slot(s.Partition)
 	from, ok := l.Start(s.After)
 	if slot == 0 || !ok {
 		return rangeRead{from: from, exhausted: !ok}
@@ -201,7 +209,7 @@ func (ls *listings) readKeys(l *partition.Listing, s *merge.Stream) rangeRead {
 		read.records, read.last = read.records+1, r.key
 		if !r.Tombstone {
 			res := partition.Result{Record: r.Record}
-			if err := ls.primary.ttlClock.setTTL(&res); errors.Is(err, replica.ErrExpired) {
+			if err := ls.ttlClock.setTTL(&res); errors.Is(err, replica.ErrExpired) {
 				read.expired = append(read.expired, r.key)
 			} else if read.err = err; err != nil {
 				return false
@@ -218,11 +226,11 @@ func (ls *listings) readKeys(l *partition.Listing, s *merge.Stream) rangeRead {
 		}
 		return read.records < s.ReadAhead && budget >= 0
 	}
-	done, err := ls.primary.states[s.Partition].readAhead.read(&scan{
-		keyRange: keyRange{from, l.End()}, store: ls.primary.cfg.Store, slot: slot, partitions: len(ls.primary.states),
+	done, err := ls.replicas.states[s.Partition].readAhead.read(&scan{
+		keyRange: keyRange{from, l.End()}, store: ls.store, slot: slot, partitions: len(ls.replicas.states),
 		maxValue: max(maxValue, 0), take: take,
 	})
-	ls.primary.reportDamage(s.Partition, slot, err)
+	ls.replicas.reportDamage(s.Partition, slot, err)
 	if read.err = errors.Join(read.err, err); done {
 		read.last = nil
 	}

@@ -2,6 +2,7 @@ package host
 
 import (
 	"context"
+	"log/slog"
 	"sync/atomic"
 
 	"pipelinedht/partition"
@@ -18,8 +19,12 @@ const rescueConcurrency = 16
 // Until it is done the copy does not change. So after a crash the next start begins again, and records that
 // are already there change nothing.
 type rescuer struct {
-	*replicas
-	jobs *queue[replica.Job] // one for each copy
+	replicas *replicas
+	ttlNow   func() (partition.Time, error)
+	write    func(context.Context, partition.Op) (partition.Outcome, partition.Info, error)
+	jobDone  func(replica.Job, replica.JobResult)
+	logger   *slog.Logger
+	jobs     *queue[replica.Job] // one for each copy
 
 	// Since the last report to the operator:
 	partitions int
@@ -31,7 +36,7 @@ type rescuer struct {
 func (r *rescuer) run(ctx context.Context) {
 	for job := range r.jobs.all(ctx) {
 		if r.partitions == 0 {
-			r.cfg.Logger.Error("the cluster went back in time: it lacks acknowledged writes that this node has. " +
+			r.logger.Error("the cluster went back in time: it lacks acknowledged writes that this node has. " +
 				"Another node must have started with an old data directory, such as a restored disk image. " +
 				"This node writes them again; later writes stay")
 		}
@@ -40,11 +45,11 @@ func (r *rescuer) run(ctx context.Context) {
 			if ctx.Err() != nil {
 				return
 			}
-			r.cfg.Logger.Error("a part of a replica cannot be read, and is lost", "partition", job.Partition, "error", err)
+			r.logger.Error("a part of a replica cannot be read, and is lost", "partition", job.Partition, "error", err)
 		}
-		r.core.jobDone(job, replica.JobResult{})
+		r.jobDone(job, replica.JobResult{})
 		if r.jobs.len() == 0 {
-			r.cfg.Logger.Warn("the lost writes are back", "partitions", r.partitions, "keys", r.keys.Swap(0),
+			r.logger.Warn("the lost writes are back", "partitions", r.partitions, "keys", r.keys.Swap(0),
 				"of_these_written_later", r.superseded.Swap(0))
 			r.partitions = 0
 		}
@@ -56,8 +61,8 @@ func (r *rescuer) rescue(ctx context.Context, job *replica.Job) error {
 	t := &transfer{job: *job}
 	defer t.view.Close() // the view was only read
 	var backoff router.Backoff
-	now, err := r.ttlClock.now()
-	for ; err != nil; now, err = r.ttlClock.now() {
+	now, err := r.ttlNow()
+	for ; err != nil; now, err = r.ttlNow() {
 		if !backoff.Wait(ctx, nil) {
 			return err
 		}
@@ -76,7 +81,7 @@ func (r *rescuer) rescue(ctx context.Context, job *replica.Job) error {
 				ops = append(ops, partition.ImportOf(s.Key, &s.Record, now))
 			}
 		}
-		if err := forEachParallel(ctx, rescueConcurrency, ops, r.write); err != nil {
+		if err := forEachParallel(ctx, rescueConcurrency, ops, r.writeWithRetry); err != nil {
 			return err
 		}
 		last = chunk.Last
@@ -98,11 +103,11 @@ func deletesOf(records []partition.LogRecord) (ops []partition.Op) {
 	return ops
 }
 
-// write carries out an operation, and repeats it until its outcome is known. It ends early only if ctx ends.
-func (r *rescuer) write(ctx context.Context, op partition.Op) error {
+// writeWithRetry carries out an operation, and repeats it until its outcome is known. It ends early only if ctx ends.
+func (r *rescuer) writeWithRetry(ctx context.Context, op partition.Op) error {
 	var backoff router.Backoff
-	out, _, err := r.router.Write(ctx, op)
-	for ; err != nil; out, _, err = r.router.Write(ctx, op) {
+	out, _, err := r.write(ctx, op)
+	for ; err != nil; out, _, err = r.write(ctx, op) {
 		if !backoff.Wait(ctx, nil) {
 			return ctx.Err()
 		}

@@ -29,7 +29,7 @@ func (h *Host) adoptMap() {
 	h.core.do(func(core *replica.Node, now health.Instant) {
 		old := h.Routes()
 		if old.Map == nil {
-			h.init(len(m.Table))
+			h.replicas.init(len(m.Table))
 			h.core.inflight.partitionBytes = make([]int64, len(m.Table))
 		} else if m.Version <= old.Version {
 			return

@@ -5,11 +5,13 @@ import (
 	"errors"
 	"fmt"
 	"sync"
+	"time"
 
 	"pipelinedht/partition"
 	"pipelinedht/partition/replica"
 	"pipelinedht/partition/router"
 	"pipelinedht/partition/rpc"
+	"pipelinedht/partition/storage"
 )
 
 // maxAttempts limits how often an operation reads the store again because of other writes of the key.
@@ -20,9 +22,13 @@ var errBusyKey = fmt.Errorf("%w: the key is written without pause", partition.Er
 // primary reads and writes the keys of which this node is the primary. It reads the store and waits. The core
 // decides (replica.primary).
 type primary struct {
-	*replicas
-	expirer *expirer
-	replies *replyMemory
+	core        *lockedCore
+	store       *storage.Store
+	replicas    *replicas
+	ttlClock    *ttlClock
+	expirer     *expirer
+	replies     *replyMemory
+	unservedErr func(p partition.ID, elapsed time.Duration) error // Config.UnservedErr
 }
 
 // read reads a key on this node, its primary. A value of more than most bytes is left out.
@@ -34,7 +40,7 @@ type primary struct {
 func (pr *primary) read(caller rpc.Caller, routes *router.Routes, key []byte, maxBytes int) (partition.Result, error) {
 	p := routes.PartitionOf(key)
 	for range maxAttempts {
-		res, readErr := pr.get(p, key, maxBytes)
+		res, readErr := pr.replicas.get(p, key, maxBytes)
 		err := pr.core.checkRead(routes, p, key)
 		if errors.Is(err, replica.ErrPending) {
 			res.Close()
@@ -132,7 +138,7 @@ func (pr *primary) writeAtOnce(caller rpc.Caller, routes *router.Routes, op *par
 
 // checkServed returns an error if a write in that partition would surely wait until its time is up.
 func (pr *primary) checkServed(p partition.ID) error {
-	if err := pr.cfg.WhyUnserved(p, 0); err != nil {
+	if err := pr.unservedErr(p, 0); err != nil {
 		return fmt.Errorf("%w: %w", partition.ErrUnavailable, err)
 	}
 	return nil
@@ -146,18 +152,18 @@ func (pr *primary) readForWrite(p partition.ID, op *partition.Op) (replica.Seen,
 		seen.At = core.Applied(p) // before the reading, so the reading includes at least that much
 		return nil
 	})
-	slot := pr.slot(p)
+	slot := pr.replicas.slot(p)
 	if slot == 0 || err != nil {
 		return seen, err
 	}
 	if op.Kind == partition.OpDelete {
-		if rec, found, known := pr.states[p].readAhead.get(slot, op.Key); known {
+		if rec, found, known := pr.replicas.states[p].readAhead.get(slot, op.Key); known {
 			rec.Value, rec.LeftOut = nil, 0
 			seen.Found, seen.Record = found, rec
 			return seen, nil
 		}
 	}
-	rec, found, closer, err := pr.cfg.Store.Get(slot, op.Key, 0)
+	rec, found, closer, err := pr.store.Get(slot, op.Key, 0)
 	switch {
 	case op.Kind == partition.OpRenew, op.Kind == partition.OpAdd && len(rec.Value) <= partition.MaxNumber+partition.MaxFields:
 		rec.Value = bytes.Clone(rec.Value) // the memory belongs to the store
@@ -168,7 +174,7 @@ func (pr *primary) readForWrite(p partition.ID, op *partition.Op) (replica.Seen,
 		err = closeErr
 	}
 	if err != nil {
-		pr.reportDamage(p, slot, err)
+		pr.replicas.reportDamage(p, slot, err)
 		return seen, fmt.Errorf("%w: %v", partition.ErrUnavailable, err)
 	}
 	seen.Found, seen.Record = found, rec

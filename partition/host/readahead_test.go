@@ -71,7 +71,7 @@ func TestLongReadAheadScansDeletedKeysOnce(t *testing.T) {
 			return partition.Op{Kind: partition.OpPut, Key: job(i), Value: randomBytes(i, 2000)}
 		})
 		w.put(1, "inbox/1", "v")
-		view := w.node(1).cfg.Store.View(w.node(1).slot(0)) // so that no compaction drops the deleted keys
+		view := w.node(1).cfg.Store.View(w.node(1).replicas.slot(0)) // so that no compaction drops the deleted keys
 		defer view.Close()
 		w.writeAll(jobs-left, func(i int) partition.Op { return partition.Op{Kind: partition.OpDelete, Key: job(i)} })
 

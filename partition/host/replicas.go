@@ -3,21 +3,21 @@ package host
 import (
 	"context"
 	"fmt"
+	"log/slog"
 	"sync/atomic"
 	"time"
 
 	"pipelinedht/partition"
-	"pipelinedht/partition/router"
 	"pipelinedht/partition/storage"
 )
 
 // replicas are this node's copies of partitions, in the store. The parts of the Host that work with the store
 // share this type. Through it they also know the core, the map and the time.
 type replicas struct {
-	cfg      *Config
-	core     *lockedCore
-	router   *router.Router
-	ttlClock *ttlClock
+	store      *storage.Store
+	core       *lockedCore // learns of damage
+	currentMap func() *partition.Map
+	logger     *slog.Logger
 
 	damages atomic.Uint64     // copies that were found damaged since Open
 	found   []storage.Replica // in the store at Open; until there is a map
@@ -38,7 +38,7 @@ func (rs *replicas) init(partitions int) {
 	rs.states = make([]replicaState, partitions)
 	for _, c := range rs.found {
 		if int(c.Partition) >= partitions {
-			rs.cfg.Logger.Error("the store has a replica of a partition that the cluster does not have", "partition", c.Partition)
+			rs.logger.Error("the store has a replica of a partition that the cluster does not have", "partition", c.Partition)
 			continue
 		}
 		rs.states[c.Partition].slot.Store(uint64(c.Slot))
@@ -55,7 +55,7 @@ func (rs *replicas) get(p partition.ID, key []byte, maxBytes int) (partition.Res
 	if slot == 0 {
 		return partition.Result{}, nil
 	}
-	rec, found, closer, err := rs.cfg.Store.Get(slot, key, maxBytes)
+	rec, found, closer, err := rs.store.Get(slot, key, maxBytes)
 	if err != nil {
 		rs.reportDamage(p, slot, err)
 		return partition.Result{}, fmt.Errorf("%w: %v", partition.ErrUnavailable, err)
@@ -75,7 +75,7 @@ func resultOf(found bool, rec partition.Record) partition.Result {
 
 // forEach calls f for each copy until ctx ends, and retires damaged copies.
 func (rs *replicas) forEach(ctx context.Context, f func(slot storage.Slot) error) {
-	if rs.router.Map() == nil {
+	if rs.currentMap() == nil {
 		return
 	}
 	for i := range rs.states {
@@ -89,12 +89,12 @@ func (rs *replicas) forEach(ctx context.Context, f func(slot storage.Slot) error
 // logTrimInterval is how often the compacted logs are compared with their bounds.
 const logTrimInterval = 2 * time.Second
 
-func (rs *replicas) trimCompactedLogs(context.Context) { rs.cfg.Store.BoundCompacted() }
+func (rs *replicas) trimCompactedLogs(context.Context) { rs.store.BoundCompacted() }
 
 // Usage estimates the live keys of this node's replica of a partition, and the bytes of these keys and their
 // values. Both are 0 if the store has no replica. It may read the disk. Call it only when Map is not nil.
 func (h *Host) Usage(p partition.ID) (keys, bytes int64) {
-	if slot := h.slot(p); slot != 0 {
+	if slot := h.replicas.slot(p); slot != 0 {
 		return h.cfg.Store.Usage(slot)
 	}
 	return 0, 0

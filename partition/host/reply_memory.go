@@ -2,6 +2,7 @@ package host
 
 import (
 	"fmt"
+	"time"
 
 	"golang.org/x/sync/semaphore"
 
@@ -13,8 +14,9 @@ import (
 // replyMemory is the memory for large values on their way to other nodes, and for large values that are
 // renewed (Config.ReplyBytes).
 type replyMemory struct {
-	cfg  *Config
-	free *semaphore.Weighted
+	limit   int64         // Config.ReplyBytes
+	timeout time.Duration // Config.Timeout
+	free    *semaphore.Weighted
 }
 
 var errReplyMemoryFull = fmt.Errorf("%w: the primary sends as many large values to other nodes as it can", partition.ErrUnavailable)
@@ -22,9 +24,9 @@ var errReplyMemoryFull = fmt.Errorf("%w: the primary sends as many large values 
 // reserve waits until so many bytes are free, and takes them. One value is always accepted, however large it is.
 // The caller calls release for what was taken.
 func (m *replyMemory) reserve(caller rpc.Caller, bytes int) (taken int64, err error) {
-	ctx, cancel := caller.WithTimeout(m.cfg.Timeout)
+	ctx, cancel := caller.WithTimeout(m.timeout)
 	defer cancel()
-	taken = min(int64(bytes), m.cfg.ReplyBytes)
+	taken = min(int64(bytes), m.limit)
 	if m.free.Acquire(ctx, taken) != nil {
 		return 0, errReplyMemoryFull
 	}

@@ -136,7 +136,7 @@ func (h *Host) ServeAtOnce(ctx context.Context, body []byte, respond func(reply 
 		return nil, false
 	}
 	p := routes.PartitionOf(req.Key)
-	res, err := h.get(p, req.Key, 0)
+	res, err := h.replicas.get(p, req.Key, 0)
 	if err != nil {
 		return nil, false
 	}

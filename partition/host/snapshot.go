@@ -42,8 +42,12 @@ var errNoView = fmt.Errorf("%w: the primary has changed, or the backup has not r
 // Only here does a node remember something for another node between two requests. If the primary changes, the
 // new one does not know the view. Then the reading fails, and the client must start the partition again.
 type snapshots struct {
-	primary *primary
-	pacer   *pacer
+	primary  *primary
+	core     *lockedCore
+	replicas *replicas
+	ttlClock *ttlClock
+	timeout  time.Duration // Config.Timeout
+	pacer    *pacer
 
 	mu    sync.Mutex           // guards views
 	views map[uint64]*openView // open between two pieces, by their number; nil: the Host has ended
@@ -62,7 +66,7 @@ func (ss *snapshots) servePage(caller rpc.Caller, routes *router.Routes, req *rp
 		return err
 	}
 	v := ss.take(req.View)
-	pace(ss.pacer, caller, ss.primary.cfg.Timeout)
+	pace(ss.pacer, caller, ss.timeout)
 	if req.View == 0 {
 		var err error
 		if v, err = ss.open(caller, routes, req.Partition, req.Prefix); err != nil {
@@ -74,7 +78,7 @@ func (ss *snapshots) servePage(caller rpc.Caller, routes *router.Routes, req *rp
 	}
 	last, err := ss.read(v, req)
 	if err != nil {
-		ss.primary.reportDamage(req.Partition, v.slot, err)
+		ss.replicas.reportDamage(req.Partition, v.slot, err)
 		return errors.Join(fmt.Errorf("%w: %v", partition.ErrUnavailable, err), v.Close())
 	}
 	if last {
@@ -88,9 +92,9 @@ func (ss *snapshots) servePage(caller rpc.Caller, routes *router.Routes, req *rp
 // open opens a view of a partition's keys with a prefix on this node, its primary. The store may have writes
 // that are not committed yet, and a failover would undo them. So open waits until they are committed.
 func (ss *snapshots) open(caller rpc.Caller, routes *router.Routes, p partition.ID, prefix []byte) (*openView, error) {
-	v := &openView{replicaView: ss.primary.view(p), idleBudget: viewGracePeriod}
+	v := &openView{replicaView: ss.replicas.view(p), idleBudget: viewGracePeriod}
 	v.from, v.to = prefix, (&partition.Listing{Prefix: prefix}).End()
-	pending, err := ss.primary.core.pending(routes, p, nil, nil, ss.primary.core.clock())
+	pending, err := ss.core.pending(routes, p, nil, nil, ss.core.clock())
 	for _, key := range pending {
 		if err != nil {
 			break
@@ -126,7 +130,7 @@ func (ss *snapshots) read(v *openView, req *rpc.SnapshotPage) (last bool, err er
 		bytes += stateSize(s)
 		req.After = s.Key
 		res := partition.Result{Record: s.Record}
-		err := ss.primary.ttlClock.setTTL(&res)
+		err := ss.ttlClock.setTTL(&res)
 		if s.Tombstone || errors.Is(err, replica.ErrExpired) {
 			continue
 		}

@@ -39,7 +39,7 @@ type TransferStatus struct {
 // Status returns what the node's copies do. It may be called often.
 func (h *Host) Status() Status {
 	routes := h.Routes()
-	s := Status{Up: routes.Up, Damages: h.damages.Load(), Transfers: h.transfers.status(routes.Map), Totals: h.totals.read()}
+	s := Status{Up: routes.Up, Damages: h.replicas.damages.Load(), Transfers: h.transfers.status(routes.Map), Totals: h.totals.read()}
 	h.core.mu.Lock()
 	defer h.core.mu.Unlock()
 	core := h.core.node.Status()

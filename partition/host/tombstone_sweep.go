@@ -3,9 +3,11 @@ package host
 import (
 	"bytes"
 	"context"
+	"log/slog"
 	"time"
 
 	"pipelinedht/partition"
+	"pipelinedht/partition/router"
 	"pipelinedht/partition/storage"
 )
 
@@ -19,23 +21,30 @@ const (
 // brings its own keys, a delete leaves a tombstone, so that the deleted key does not come back. When no node
 // joins any more, the tombstones are not needed. Config.Tombstones keeps them.
 type sweeper struct {
-	*replicas
+	self     partition.NodeID
+	maxPeers int // Config.KeepTombstonesUpTo
+	store    *storage.Store
+	replicas *replicas
+	routes   func() *router.Routes
+	write    func(context.Context, partition.Op) (partition.Outcome, partition.Info, error)
+	logger   *slog.Logger
+
 	swept partition.Version // the last map version for which no tombstone is left
 }
 
 // sweep removes the tombstones that are left, if the map has changed.
 func (s *sweeper) sweep(ctx context.Context) {
-	routes, clean := s.router.Routes(), true
+	routes, clean := s.routes(), true
 	if !routes.Up || routes.Version == s.swept {
 		return
 	}
 	for i := range routes.Table {
-		if s.router.Map().KeepsTombstones(s.cfg.Tombstones) {
+		if s.routes().KeepsTombstones(s.maxPeers) {
 			return
 		}
 		p := partition.ID(i)
-		slot := s.slot(p)
-		if slot == 0 || routes.Table[p].Primary != s.cfg.Self {
+		slot := s.replicas.slot(p)
+		if slot == 0 || routes.Table[p].Primary != s.self {
 			continue
 		}
 		err := s.sweepPartition(ctx, slot)
@@ -43,8 +52,8 @@ func (s *sweeper) sweep(ctx context.Context) {
 			return
 		}
 		if err != nil {
-			s.reportDamage(p, slot, err)
-			s.cfg.Logger.Warn("cannot remove all tombstones: trying again", "partition", p, "error", err)
+			s.replicas.reportDamage(p, slot, err)
+			s.logger.Warn("cannot remove all tombstones: trying again", "partition", p, "error", err)
 			clean = false
 		}
 	}
@@ -58,7 +67,7 @@ func (s *sweeper) sweepPartition(ctx context.Context, slot storage.Slot) error {
 	var after []byte
 	for {
 		var keys [][]byte
-		err := s.cfg.Store.Tombstones(slot, after, func(key []byte) bool {
+		err := s.store.Tombstones(slot, after, func(key []byte) bool {
 			keys = append(keys, bytes.Clone(key))
 			return len(keys) < sweepPageSize
 		})
@@ -66,7 +75,7 @@ func (s *sweeper) sweepPartition(ctx context.Context, slot storage.Slot) error {
 			return err
 		}
 		err = forEachParallel(ctx, sweepConcurrency, keys, func(ctx context.Context, key []byte) error {
-			_, _, err := s.router.Write(ctx, partition.Op{Kind: partition.OpSweep, Key: key})
+			_, _, err := s.write(ctx, partition.Op{Kind: partition.OpSweep, Key: key})
 			return err
 		})
 		if err != nil {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"maps"
 	"math"
 	"slices"
@@ -12,6 +13,7 @@ import (
 
 	"pipelinedht/partition"
 	"pipelinedht/partition/replica"
+	"pipelinedht/partition/storage"
 )
 
 // chunkBytes is the usual size of a chunk.
@@ -23,9 +25,12 @@ const chunkBytes = 256 << 10
 // failure, goes as fast as it can. Any other one is background work, and waits for the pacer before it reads a
 // chunk. The core sets no timeout for a chunk that is not read yet, so no wait makes it count as lost.
 type transfers struct {
-	*replicas
-	pacer  *pacer
-	totals *totals
+	store    *storage.Store
+	replicas *replicas
+	jobDone  func(replica.Job, replica.JobResult)
+	logger   *slog.Logger
+	pacer    *pacer
+	totals   *totals
 
 	chunked  *queue[replica.Job] // of transfers that take several chunks
 	recovery *queue[replica.Job] // of recoveries, which take one reading each
@@ -54,10 +59,10 @@ func (ts *transfers) runRecovery(ctx context.Context) {
 			ts.end(t)
 		case replica.JobKeys:
 			records, err := ts.readLog(&job)
-			ts.core.jobDone(job, replica.JobResult{Keys: keysOf(records, nil), Err: err})
+			ts.jobDone(job, replica.JobResult{Keys: keysOf(records, nil), Err: err})
 		case replica.JobLog:
 			records, err := ts.readLog(&job)
-			ts.core.jobDone(job, replica.JobResult{Records: records, Err: err})
+			ts.jobDone(job, replica.JobResult{Records: records, Err: err})
 		}
 	}
 }
@@ -111,12 +116,12 @@ func (ts *transfers) send(ctx context.Context, t *transfer) {
 // readLog reads the log of this node's copy after job.After (zero: all of it). It is empty if there is no
 // copy.
 func (ts *transfers) readLog(job *replica.Job) ([]partition.LogRecord, error) {
-	view := ts.view(job.Partition)
+	view := ts.replicas.view(job.Partition)
 	records, err := view.logAfter(job.After.Seq)
 	err = errors.Join(err, view.Close())
 	if err != nil {
-		ts.reportDamage(job.Partition, view.slot, err)
-		ts.cfg.Logger.Error("cannot read the log of a replica", "partition", job.Partition, "error", err)
+		ts.replicas.reportDamage(job.Partition, view.slot, err)
+		ts.logger.Error("cannot read the log of a replica", "partition", job.Partition, "error", err)
 	}
 	return records, err
 }
@@ -126,14 +131,14 @@ func (ts *transfers) readLog(job *replica.Job) ([]partition.LogRecord, error) {
 func (ts *transfers) sendNext(t *transfer, limit int) (bytes int, more bool) {
 	chunk, err := t.next(ts.replicas, limit)
 	if err != nil {
-		ts.reportDamage(t.job.Partition, t.view.slot, err)
+		ts.replicas.reportDamage(t.job.Partition, t.view.slot, err)
 		err = fmt.Errorf("transfer of partition %d: %w", t.job.Partition, err)
-		ts.cfg.Logger.Warn("cannot build a transfer", "partition", t.job.Partition, "to", t.job.To, "error", err)
+		ts.logger.Warn("cannot build a transfer", "partition", t.job.Partition, "to", t.job.To, "error", err)
 	} else {
 		bytes, more = chunkSize(chunk), !chunk.Last
 		ts.count(t, len(chunk.Values), bytes)
 	}
-	ts.core.jobDone(t.job, replica.JobResult{Chunk: chunk, Err: err})
+	ts.jobDone(t.job, replica.JobResult{Chunk: chunk, Err: err})
 	return bytes, more
 }
 
@@ -150,7 +155,7 @@ func (ts *transfers) count(t *transfer, keys, bytes int) {
 	ts.totals.transferBytes.Add(int64(bytes))
 	total := t.sent.Total
 	if t.snapshot && total == 0 && t.view.slot != 0 {
-		allKeys, allBytes := ts.cfg.Store.Usage(t.view.slot)
+		allKeys, allBytes := ts.store.Usage(t.view.slot)
 		total = allBytes + allKeys*recordOverhead
 	}
 	ts.mu.Lock()
@@ -170,7 +175,7 @@ func (ts *transfers) end(t *transfer) {
 	delete(ts.open, t.job.Transfer)
 	ts.mu.Unlock()
 	if err := t.view.Close(); err != nil {
-		ts.cfg.Logger.Error("cannot close the view of a transfer", "partition", t.job.Partition, "error", err)
+		ts.logger.Error("cannot close the view of a transfer", "partition", t.job.Partition, "error", err)
 	}
 }
 

@@ -45,7 +45,7 @@ func (t *transfer) next(from *replicas, limit int) (*replica.Chunk, error) {
 			return nil, err
 		}
 		if chunk.Head = head; head.Reset && t.job.Snapshots > 0 {
-			from.cfg.Logger.Warn("a snapshot begins again: the last one was interrupted, or the replica fell behind",
+			from.logger.Warn("a snapshot begins again: the last one was interrupted, or the replica fell behind",
 				"partition", t.job.Partition, "to", t.job.To, "attempt", t.job.Snapshots+1)
 		}
 		for i := range head.Records {

@@ -3,6 +3,7 @@ package host
 import (
 	"fmt"
 	"strconv"
+	"time"
 
 	"pipelinedht/partition"
 	"pipelinedht/partition/health"
@@ -21,7 +22,8 @@ const (
 // ttlClock is the time by which values expire. The core follows it, and the store remembers it for the
 // next start.
 type ttlClock struct {
-	cfg         *Config
+	store       *storage.Store
+	trustedWall func() time.Time // Config.TrustedWallClock
 	core        *lockedCore
 	savedOffset int64 // the value of ttlOffsetKey; only save uses it
 }
@@ -55,9 +57,9 @@ func (c *ttlClock) setTTL(res *partition.Result) error {
 // this node knows.
 func (c *ttlClock) offset() int64 {
 	if now, err := c.now(); err == nil {
-		return int64(now) - c.cfg.TrustedWallClock().UnixMicro()
+		return int64(now) - c.trustedWall().UnixMicro()
 	}
-	offset, _ := loadTTLOffset(c.cfg.Store) // 0 is as good as an unreadable value
+	offset, _ := loadTTLOffset(c.store) // 0 is as good as an unreadable value
 	return offset
 }
 
@@ -77,7 +79,7 @@ func loadTTLOffset(s *storage.Store) (int64, error) {
 // save stores by how much the cluster's time, now, is ahead of the time of day. If the time of day was set,
 // the old value may still be right.
 func (c *ttlClock) save(now partition.Time) {
-	wall := c.cfg.TrustedWallClock().UnixMicro()
+	wall := c.trustedWall().UnixMicro()
 	offset := int64(now) - wall
 	if max(offset-c.savedOffset, c.savedOffset-offset) <= ttlOffsetTolerance {
 		return
@@ -90,7 +92,7 @@ func (c *ttlClock) save(now partition.Time) {
 		return
 	}
 	text := strconv.AppendInt(nil, offset, 10)
-	if c.cfg.Store.SetMeta(map[string][]byte{ttlOffsetKey: text}) == nil { // if the store has failed, the process ends
+	if c.store.SetMeta(map[string][]byte{ttlOffsetKey: text}) == nil { // if the store has failed, the process ends
 		c.savedOffset = offset
 	}
 }

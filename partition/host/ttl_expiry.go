@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"math/rand/v2"
 	"sync/atomic"
 	"time"
@@ -44,12 +45,20 @@ const (
 // afterwards, whichever copy becomes primary. A reader that finds an expired value starts the delete and
 // waits for it. run finds most expired values, in the store's lists of ends. It knows when the next value
 // ends, so a lock that is not renewed is free at once.
-type expirer struct{ *replicas }
+type expirer struct {
+	self     partition.NodeID
+	store    *storage.Store
+	replicas *replicas
+	ttlClock *ttlClock
+	routes   func() *router.Routes
+	writeNow func(context.Context, partition.Op) error // one attempt, without retries
+	logger   *slog.Logger
+}
 
 // remove deletes a key whose value has expired, if that is possible now. The primary sends the delete to the
 // copies like any other write. remove does not repeat failed attempts. Its callers do.
 func (e *expirer) remove(ctx context.Context, key []byte) error {
-	if err := e.router.WriteNow(ctx, partition.Op{Kind: partition.OpExpire, Key: key}); err != nil {
+	if err := e.writeNow(ctx, partition.Op{Kind: partition.OpExpire, Key: key}); err != nil {
 		return fmt.Errorf("%w: the value has expired, and cannot be removed now: %v", partition.ErrUnavailable, err)
 	}
 	return nil
@@ -97,7 +106,7 @@ func (e *expirer) run(ctx context.Context) {
 		delay := maxExpiryInterval
 		if now, err := e.ttlClock.now(); err == nil {
 			e.ttlClock.save(now)
-			delay = e.removeExpired(ctx, e.router.Routes(), now)
+			delay = e.removeExpired(ctx, e.routes(), now)
 		}
 		timer.Reset(delay)
 	}
@@ -116,9 +125,9 @@ func (e *expirer) removeExpired(ctx context.Context, routes *router.Routes, now 
 	next, offset := never, rand.IntN(len(routes.Table))
 	for i := range routes.Table {
 		p := partition.ID((offset + i) % len(routes.Table))
-		row, first := &routes.Table[p], &e.states[p].nextExpiry
+		row, first := &routes.Table[p], &e.replicas.states[p].nextExpiry
 		// If the row is short, each delete would wait in vain, and delay others.
-		if row.Primary != e.cfg.Self || row.IsShort() {
+		if row.Primary != e.self || row.IsShort() {
 			continue
 		}
 		if first.load() <= now && ctx.Err() == nil {
@@ -131,7 +140,7 @@ func (e *expirer) removeExpired(ctx context.Context, routes *router.Routes, now 
 	case ctx.Err() != nil:
 		return minExpiryInterval
 	case err != nil:
-		e.cfg.Logger.Debug("cannot remove all keys that have expired: trying again", "error", err)
+		e.logger.Debug("cannot remove all keys that have expired: trying again", "error", err)
 		return maxExpiryInterval
 	}
 	if now, err = e.ttlClock.now(); err != nil || next > now.After(maxExpiryInterval) {
@@ -142,23 +151,23 @@ func (e *expirer) removeExpired(ctx context.Context, routes *router.Routes, now 
 
 // removeFrom starts the deletes for one partition. Failed ones are tried again later.
 func (e *expirer) removeFrom(ctx context.Context, p partition.ID, now partition.Time, deletes *errgroup.Group) {
-	next := &e.states[p].nextExpiry
+	next := &e.replicas.states[p].nextExpiry
 	first := next.take()
-	slot := e.slot(p) // after take, because a copy that is begun now lowers the time again
+	slot := e.replicas.slot(p) // after take, because a copy that is begun now lowers the time again
 	if slot == 0 {
 		return
 	}
 	var expired [][]byte
 	horizon := now.After(expiryHorizon)
 	next.lower(horizon)
-	err := e.cfg.Store.Expiries(slot, min(first, now), horizon, func(expiry partition.Time, key []byte) (more bool, err error) {
+	err := e.store.Expiries(slot, min(first, now), horizon, func(expiry partition.Time, key []byte) (more bool, err error) {
 		if expiry > now || len(expired) == maxExpiriesPerScan {
 			next.lower(expiry)
 			return false, nil
 		}
 		current, err := e.expiresAt(slot, key, expiry)
 		if errors.Is(err, storage.ErrCorrupt) { // if this is the only copy, its other values must still end
-			e.reportDamage(p, slot, err)
+			e.replicas.reportDamage(p, slot, err)
 			return true, nil
 		}
 		if current {
@@ -168,7 +177,7 @@ func (e *expirer) removeFrom(ctx context.Context, p partition.ID, now partition.
 	})
 	if err != nil {
 		next.lower(first)
-		e.reportDamage(p, slot, err)
+		e.replicas.reportDamage(p, slot, err)
 		deletes.Go(func() error { return fmt.Errorf("partition %d: %w", p, err) })
 	}
 	for _, key := range expired {
@@ -188,7 +197,7 @@ func (e *expirer) removeFrom(ctx context.Context, p partition.ID, now partition.
 // expiresAt reports whether a key still has the value that ends at that time. The value may have been replaced
 // or renewed.
 func (e *expirer) expiresAt(slot storage.Slot, key []byte, expiry partition.Time) (bool, error) {
-	rec, _, closer, err := e.cfg.Store.Get(slot, key, 0)
+	rec, _, closer, err := e.store.Get(slot, key, 0)
 	return rec.Expires == expiry, errors.Join(err, closer.Close())
 }
 
@@ -198,15 +207,15 @@ func (e *expirer) pruneIndex(ctx context.Context) {
 	if err != nil {
 		return
 	}
-	stale := e.cfg.Store.NewBatch()
-	e.forEach(ctx, func(slot storage.Slot) error { return e.pruneReplicaIndex(slot, now, stale) })
+	stale := e.store.NewBatch()
+	e.replicas.forEach(ctx, func(slot storage.Slot) error { return e.pruneReplicaIndex(slot, now, stale) })
 	_ = stale.Commit() // if the store has failed, the process ends
 }
 
 // pruneReplicaIndex does that for one copy.
 func (e *expirer) pruneReplicaIndex(slot storage.Slot, now partition.Time, stale *storage.Batch) error {
 	var damage error
-	err := e.cfg.Store.Expiries(slot, 0, now-min(now, partition.Time(0).After(maxWriteDelay)), func(expiry partition.Time, key []byte) (more bool, err error) {
+	err := e.store.Expiries(slot, 0, now-min(now, partition.Time(0).After(maxWriteDelay)), func(expiry partition.Time, key []byte) (more bool, err error) {
 		current, err := e.expiresAt(slot, key, expiry)
 		if errors.Is(err, storage.ErrCorrupt) {
 			damage, err, current = err, nil, true

@@ -177,7 +177,7 @@ func TestExpiryScanSkipsDeletedValues(t *testing.T) {
 		w.writeAll(sessions, func(i int) partition.Op {
 			return partition.Op{Kind: partition.OpPut, Key: session(i), Value: []byte("v"), TTL: time.Hour}
 		})
-		view := w.node(1).cfg.Store.View(w.node(1).slot(0)) // so that no compaction drops the deleted entries
+		view := w.node(1).cfg.Store.View(w.node(1).replicas.slot(0)) // so that no compaction drops the deleted entries
 		defer view.Close()
 		w.writeAll(sessions, func(i int) partition.Op { return partition.Op{Kind: partition.OpDelete, Key: session(i)} })
 		time.Sleep(10 * time.Second) // for the compactions that the deletes cause

@@ -29,7 +29,7 @@ func (v *renewedValue) load(pr *primary, caller rpc.Caller, p partition.ID, key 
 		if v.reserved, err = pr.replies.reserve(caller, size); err != nil {
 			return err
 		}
-		res, err := pr.get(p, key, size)
+		res, err := pr.replicas.get(p, key, size)
 		if err != nil {
 			return err
 		}

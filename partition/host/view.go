@@ -24,7 +24,7 @@ func (rs *replicas) view(p partition.ID) replicaView {
 	if slot == 0 {
 		return replicaView{}
 	}
-	return replicaView{View: rs.cfg.Store.View(slot), slot: slot}
+	return replicaView{View: rs.store.View(slot), slot: slot}
 }
 
 // next reads the records after a key, in byte order, tombstones too. It ends before the first record that
