@@ -31,41 +31,52 @@ type primary struct {
 	unservedErr func(p partition.ID, elapsed time.Duration) error // Config.UnservedErr
 }
 
-// read reads a key on this node, its primary. A value of more than most bytes is left out.
-//
-// It reads the store first. Then the core says whether the result may be answered: this node must still be
-// the primary with valid leases, and the key must have no open write. The other order would be wrong, because
-// another node might take over, and accept a write, between the check and the reading. If the key has an open
-// write, the answer is the result of that write, after it is committed.
+// read does a linearizable read of a key. If the key has a pending write, it waits for the commit and returns that
+// write's result. If the value has expired, it deletes it first. A value above maxBytes is left out.
 func (pr *primary) read(caller rpc.Caller, routes *router.Routes, key []byte, maxBytes int) (partition.Result, error) {
 	p := routes.PartitionOf(key)
 	for range maxAttempts {
-		res, readErr := pr.replicas.get(p, key, maxBytes)
-		err := pr.core.checkRead(routes, p, key)
+		res, err := pr.tryRead(routes, p, key, maxBytes)
 		if errors.Is(err, replica.ErrPending) {
-			res.Close()
-			res, err = pr.awaitWrite(caller, routes, p, key)
-			readErr = nil
-		}
-		if err == nil && readErr == nil {
-			if err = pr.ttlClock.setTTL(&res); err == nil {
-				return res, res.LeaveOut(maxBytes)
+			if res, err = pr.awaitWrite(caller, routes, p, key); err == nil {
+				err = pr.ttlClock.setTTL(&res)
 			}
 		}
-		res.Close()
 		switch {
+		case err == nil:
+			err = res.LeaveOut(maxBytes)
+			return res, err
 		case errors.Is(err, replica.ErrExpired):
 			if err := pr.expirer.remove(caller.Client, key); err != nil {
 				return partition.Result{}, err
 			}
-		case errors.Is(err, replica.ErrRetry):
-		case err != nil:
+		case !errors.Is(err, replica.ErrRetry):
 			return partition.Result{}, err
-		case readErr != nil:
-			return partition.Result{}, readErr
 		}
 	}
 	return partition.Result{}, errBusyKey
+}
+
+// tryRead is one attempt at a read, which waits for nothing but the store. Among its errors are replica.ErrPending
+// and replica.ErrExpired. A value above maxBytes may be left out.
+//
+// It reads the store first, and then has the core check that this node is still the primary with valid leases, and
+// that the key has no pending write. In the other order, another node could take over and accept a write between the
+// check and the read.
+func (pr *primary) tryRead(routes *router.Routes, p partition.ID, key []byte, maxBytes int) (partition.Result, error) {
+	res, readErr := pr.replicas.get(p, key, maxBytes)
+	err := pr.core.checkRead(routes, p, key)
+	if err == nil {
+		err = readErr
+	}
+	if err == nil {
+		err = pr.ttlClock.setTTL(&res)
+	}
+	if err != nil {
+		res.Close()
+		return partition.Result{}, err
+	}
+	return res, nil
 }
 
 // awaitWrite waits until the open write of a key is committed, and returns its result.

@@ -135,15 +135,13 @@ func (h *Host) ServeAtOnce(ctx context.Context, body []byte, respond func(reply 
 	if !ok || !h.cfg.Store.InMemory() {
 		return nil, false
 	}
-	p := routes.PartitionOf(req.Key)
-	res, err := h.replicas.get(p, req.Key, 0)
+	res, err := h.primary.tryRead(routes, routes.PartitionOf(req.Key), req.Key, 0)
 	if err != nil {
 		return nil, false
 	}
 	defer res.Close()
-	if res.LeaveOut(req.MaxBytes) != nil || res.Record.LeftOut > 0 && res.Record.LeftOut <= req.MaxBytes ||
-		h.core.checkRead(routes, p, req.Key) != nil || h.ttlClock.setTTL(&res) != nil {
-		return nil, false
+	if res.LeaveOut(req.MaxBytes) != nil || res.Record.LeftOut > 0 && res.Record.LeftOut <= req.MaxBytes {
+		return nil, false // the caller wants a large value, which needs replyMemory
 	}
 	h.pacer.observe(readLatency, 0) // it has waited for nothing but a processor
 	return rpc.EncodeReadResponse(&res), true
