@@ -1,0 +1,138 @@
+package kv_test
+
+import (
+	"context"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"sync"
+	"testing"
+
+	"pipelinedht/partition"
+	"pipelinedht/partition/kv"
+)
+
+// These tests call the Service as a second protocol would. Package httpapi tests it again, through HTTP.
+
+const ownCluster partition.ClusterID = 0xc1
+
+// fakeTable is a Table and a Cluster in which every key has the same value.
+type fakeTable struct {
+	block    chan struct{} // if not nil, calls wait until it is closed
+	writeErr error
+
+	mu      sync.Mutex
+	value   []byte
+	cluster partition.ClusterID
+	calls   int
+	reads   []int // maxBytes of each Get
+}
+
+func newService(cfg kv.Config) (*kv.Service, *fakeTable) {
+	table := &fakeTable{value: []byte("v\x00"), cluster: ownCluster}
+	cfg.Table, cfg.Cluster = table, table
+	return kv.New(cfg), table
+}
+
+func (f *fakeTable) Ring() *partition.Map {
+	return &partition.Map{Cluster: ownCluster, Table: make([]partition.Row, 4)}
+}
+
+// enter starts every call.
+func (f *fakeTable) enter(ctx context.Context) error {
+	if f.block != nil {
+		<-f.block
+	}
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.calls++
+	return kv.CheckCluster(ctx, f.cluster)
+}
+
+func (f *fakeTable) Get(ctx context.Context, _ []byte, maxBytes int) (partition.Result, error) {
+	if err := f.enter(ctx); err != nil {
+		return partition.Result{}, err
+	}
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.reads = append(f.reads, maxBytes)
+	result := partition.Result{Found: true, Record: partition.Record{Stamp: 5, Value: f.value}}
+	return result, result.LeaveOut(maxBytes)
+}
+
+func (f *fakeTable) Write(ctx context.Context, _ partition.Op) (partition.Outcome, partition.Info, error) {
+	return partition.Outcome{Stamp: 6}, partition.Info{}, errors.Join(f.enter(ctx), f.writeErr)
+}
+
+func (f *fakeTable) Batch(ctx context.Context, requests []*partition.Request) {
+	for _, req := range requests {
+		if req.Read {
+			req.Result, req.Err = f.Get(ctx, req.Op.Key, kv.SmallValue)
+		} else {
+			req.Outcome, _, req.Err = f.Write(ctx, req.Op)
+		}
+	}
+}
+
+// Await waits until ctx is done, since no key ever changes.
+func (f *fakeTable) Await(ctx context.Context, _ *partition.Wait) error {
+	if err := f.enter(ctx); err != nil {
+		return err
+	}
+	<-ctx.Done()
+	return ctx.Err()
+}
+
+func (f *fakeTable) List(ctx context.Context, l partition.Listing) (partition.Page, error) {
+	return partition.Page{Cluster: ownCluster, Items: []partition.Listed{{Key: l.Prefix}}}, f.enter(ctx)
+}
+
+func (f *fakeTable) Snapshot(ctx context.Context, _ partition.ID, _ func(int) (func(), error), _ func(partition.Page) error) error {
+	return f.enter(ctx)
+}
+
+func (f *fakeTable) SnapshotOf(ctx context.Context, _ partition.ID, _ []byte, _ func(int) (func(), error), _ func(partition.Page) error) error {
+	return f.enter(ctx)
+}
+
+// Feed is like Await.
+func (f *fakeTable) Feed(ctx context.Context, _ partition.Feed, _ func([]partition.Event) error) error {
+	return f.Await(ctx, nil)
+}
+
+// codeOf returns the Code of an error, or 0 if it has none.
+func codeOf(err error) kv.Code {
+	if refusal, ok := errors.AsType[*kv.Error](err); ok {
+		return refusal.Code
+	}
+	return 0
+}
+
+// tokenLine returns a line of the tokens file, for a token that is the same as its name.
+func tokenLine(name, permissions string) string {
+	return fmt.Sprintf("%s %x %s\n", name, sha256.Sum256([]byte(name)), permissions)
+}
+
+func withToken(token string) kv.Caller { return kv.Caller{Token: token, NumTokens: 1} }
+
+// writeTokens writes a new tokens file, and returns its path.
+func writeTokens(t *testing.T, text string) string {
+	t.Helper()
+	path := filepath.Join(t.TempDir(), "tokens")
+	if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	return path
+}
+
+func openAccess(t *testing.T, path string) *kv.Access {
+	t.Helper()
+	access, err := kv.OpenAccess(kv.AccessConfig{Tokens: path, Logger: slog.New(slog.DiscardHandler)})
+	if err != nil {
+		t.Fatal(err)
+	}
+	return access
+}

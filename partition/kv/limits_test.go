@@ -1,0 +1,69 @@
+package kv_test
+
+import (
+	"errors"
+	"testing"
+	"testing/synctest"
+
+	"pipelinedht/partition"
+	"pipelinedht/partition/kv"
+)
+
+const large = 1 << 20
+
+func TestAdmissionRefusesOneCallTooMany(t *testing.T) {
+	limits := kv.Limits{Requests: 2, Waiting: 3, ValueBytes: 1, LargeBytes: 300 << 10}
+	admitted := map[string]int{"wait": 3, "watch": 2, "list": 32, "snapshot": 32, "count": 8}
+	for name, op := range operations {
+		n, ok := admitted[name]
+		if !ok {
+			n = limits.Requests
+		}
+		synctest.Test(t, func(t *testing.T) {
+			s, table := newService(kv.Config{Limits: limits})
+			table.block = make(chan struct{})
+			c := call{t.Context(), s, kv.Caller{}, "k", nil}
+			done := make(chan error)
+			for range n {
+				go func() { done <- op.run(c) }()
+			}
+			synctest.Wait()
+			if err := op.run(c); !errors.Is(err, partition.ErrUnavailable) {
+				t.Errorf("%s number %d: got %v, want it refused", name, n+1, err)
+			}
+			close(table.block)
+			for range n {
+				if err := <-done; err != nil {
+					t.Errorf("%s within the limit: %v", name, err)
+				}
+			}
+			if err := op.run(c); err != nil {
+				t.Errorf("%s after the others have finished: %v", name, err)
+			}
+		})
+	}
+}
+
+// The protocol here reserves nothing for the values that it writes, so the Service has to.
+func TestAdmissionCountsLargeValues(t *testing.T) {
+	for _, name := range []string{"get", "put", "batch put"} {
+		synctest.Test(t, func(t *testing.T) {
+			s, table := newService(kv.Config{Limits: kv.Limits{ValueBytes: large, LargeBytes: large}})
+			table.value = make([]byte, large)
+			c := call{t.Context(), s, kv.Caller{}, "k", make([]byte, large)}
+			other := s.NewReservation()
+			if err := other.Grow(t.Context(), large/2); err != nil {
+				t.Fatal(err)
+			}
+			if err := operations[name].run(c); !errors.Is(err, kv.ErrBusy) {
+				t.Errorf("%s without memory: got %v, want ErrBusy", name, err)
+			}
+			other.Release()
+			for range 2 { // the second time shows that the memory was released
+				if err := operations[name].run(c); err != nil {
+					t.Errorf("%s: %v", name, err)
+				}
+			}
+		})
+	}
+}

@@ -1,0 +1,62 @@
+package kv_test
+
+import (
+	"errors"
+	"io/fs"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"pipelinedht/partition/kv"
+)
+
+// NewToken has to escape a prefix: in the file, "#" starts a comment, and a space another permission.
+func TestNewTokenGrantsExactlyWhatWasRequested(t *testing.T) {
+	for _, c := range []struct{ permission, key, other string }{
+		{"read:#private/", "#private/k", "k"}, {"read:a b", "a b", "a"}, {"read:a%20b", "a b", "a%20b"}, {"read:a%2Fb", "a/b", "a%2Fb"},
+		{"read:%23", "#", "k"}, {"read:a:b,c", "a:b,c", "a"}, {"read:\"q\"", `"q"`, "q"}, {"read:é\u00a0", "é\u00a0k", "é"}, {"read:%FF%00", "\xff\x00", "k"},
+		{"read:a\nb", "a\nb", "a"}, {"read:users/", "users/7", "user"}, {"read:+", "+", " "}, {"read:%2523", "%23", "#"},
+	} {
+		text, line, err := kv.NewToken("web", []string{c.permission})
+		if err != nil {
+			t.Errorf("%s: %v", c.permission, err)
+			continue
+		}
+		s, _ := newService(kv.Config{Access: openAccess(t, writeTokens(t, line))})
+		if err := s.Authorize(withToken(text), kv.ReadKeys, c.key); err != nil {
+			t.Errorf("%s, written as %q: %v", c.permission, line, err)
+		}
+		if err := s.Authorize(withToken(text), kv.ReadKeys, c.other); codeOf(err) != kv.PermissionDenied {
+			t.Errorf("%s, written as %q: it may read %q", c.permission, line, c.other)
+		}
+	}
+	for _, name := range []string{"a#b", "#", "a b", "a\u00a0b", "", "a:b"} {
+		if _, line, err := kv.NewToken(name, nil); err == nil {
+			t.Errorf("the name %q is written as %q", name, line)
+		}
+	}
+}
+
+func TestTokensFileErrorsNameTheLine(t *testing.T) {
+	hash := strings.Repeat("0123456789abcdef", 4)
+	for text, want := range map[string]string{
+		"":                           "has no tokens",
+		"# only this":                "has no tokens",
+		"web":                        "line 1: write the name, the token's hash and its permissions",
+		"\nweb " + hash:              "line 2: write the name",
+		"web abc read:":              "line 1: the second field is not a SHA-256",
+		"web " + hash + "00 read:":   "line 1: the second field is not a SHA-256",
+		"web " + hash + " read":      `line 1: unknown permission "read": write read:PREFIX`,
+		"web " + hash + " metrics:a": `unknown permission "metrics:a"`,
+		"web " + hash + " read:%zz":  "read:%zz: the prefix is not percent-encoded",
+		"a:b " + hash + " read:":     "has a ':'",
+		"a " + hash + " read:\nb " + hash + " write:": "line 2: another line is for the same clients",
+	} {
+		if _, err := kv.OpenAccess(kv.AccessConfig{Tokens: writeTokens(t, text)}); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("%q: got %v, want %q", text, err, want)
+		}
+	}
+	if _, err := kv.OpenAccess(kv.AccessConfig{Tokens: filepath.Join(t.TempDir(), "none")}); !errors.Is(err, fs.ErrNotExist) {
+		t.Errorf("without a file: got %v", err)
+	}
+}
