@@ -13,7 +13,7 @@ func wantsJSON(h http.Header) bool {
 	return json > 0 && json >= text
 }
 
-// parseAccept returns how much a request prefers plain text, lines of JSON and JSON, from 0 to 1 (RFC 9110,
+// parseAccept returns the quality, from 0 to 1, that a request gives to plain text, NDJSON and JSON (RFC 9110,
 // section 12.5.1).
 func parseAccept(h http.Header) (text, lines, json float64) {
 	for _, line := range h["Accept"] {
@@ -32,7 +32,7 @@ func parseAccept(h http.Header) (text, lines, json float64) {
 	return text, lines, json
 }
 
-// wantsEvents reports whether a browser's EventSource has sent a request.
+// wantsEvents reports whether a request asks for server-sent events, as a browser's EventSource does.
 func wantsEvents(h http.Header) bool {
 	return strings.Contains(strings.ToLower(strings.Join(h["Accept"], ",")), eventStream)
 }

@@ -9,23 +9,23 @@ import (
 	"pipelinedht/partition"
 )
 
-// Cluster is this node among its peers, behind /dht.
+// Cluster is the node's view of its cluster and the administration of it, behind /dht.
 type Cluster interface {
 	// Peers returns the names of all peers. This node's own name is the first, and the others are sorted. The
 	// caller must not change the list.
 	Peers() []string
 
-	// Join joins the cluster of the first usable contact. If this node has peers already, it leaves them
-	// first. Join returns when the data is rebalanced and this node's own data is imported. When ctx ends,
-	// Join stops waiting, but the steps that have begun are still finished or undone.
+	// Join joins the cluster of the first usable contact. If this node has peers already, it leaves them first. Join
+	// returns when the data is rebalanced and this node's own data is imported. When ctx is done, Join stops
+	// waiting, but the steps that have started are still finished or rolled back.
 	//
 	// Errors: ErrJoin, ErrConflict, and partition's ErrUnavailable (nothing changed) and ErrUnknown. The text
 	// says whether this node is in a cluster now.
 	Join(ctx context.Context, contacts []Contact) (JoinReport, error)
 
-	// Leave leaves the present cluster. It returns when the other nodes are stable and this node stands
-	// alone. If it stands alone already, Leave returns at once. After that, the node is not ready, unless
-	// alone says that it will be used alone. ctx and errors are as with Join.
+	// Leave decommissions this node. It returns when the other nodes are stable and this node is standalone, and at
+	// once if it is standalone already. Afterwards the node is not ready, unless alone says that it will be used
+	// standalone. ctx and errors are as for Join.
 	Leave(ctx context.Context, alone bool) error
 
 	// Forget removes a peer that is gone for good, by name or id. If only that peer has the data of some
@@ -34,26 +34,26 @@ type Cluster interface {
 	// Errors: ErrNoPeer, ErrConflict, and partition's ErrUnavailable (nothing changed) and ErrUnknown.
 	Forget(ctx context.Context, name string, loseData bool) (ForgetReport, error)
 
-	// Recovery returns the data that Recover would keep, for JSON. Errors are as with Recover.
+	// Recovery returns, for JSON, the data that Recover would keep. Errors are as for Recover.
 	Recovery() (any, error)
 
-	// Recover makes this node stand alone, with the data that is certainly valid. It is for a node whose
-	// cluster has lost its majority. If the cluster has its majority, Recover returns ErrConflict.
+	// Recover is disaster recovery after quorum loss. It makes this node standalone, with the data that is certainly
+	// valid. If the cluster has a quorum, it returns ErrConflict.
 	Recover(ctx context.Context) error
 
-	// Raft and Status return the content of /dht/raft and /dht/status, for JSON. Status asks other nodes, for
-	// a second at most. It shows only those hot keys that the client may read.
+	// Raft and Status return the content of /dht/raft and /dht/status, for JSON. Status queries the other nodes, for
+	// at most a second. It shows only those hot keys that the client may read.
 	Raft() any
 	Status(ctx context.Context, mayRead func(key string) bool) any
 
-	// Ring returns the map that this node uses, nil before it has one.
+	// Ring returns the partition map that this node uses, or nil before it has one.
 	Ring() *partition.Map
 
-	// AwaitRing returns the map that this node uses. If the node has just started and has none, AwaitRing
-	// waits for it. It returns partition.ErrUnavailable if no map comes.
+	// AwaitRing is Ring, but waits if the node has just started and has no partition map. It returns
+	// partition.ErrUnavailable if none comes.
 	AwaitRing(ctx context.Context) (*partition.Map, error)
 
-	// Serving returns nil if this node answers requests for keys, and otherwise the reason.
+	// Serving returns nil if this node serves requests for keys, and otherwise the reason.
 	Serving() error
 
 	// Ready returns nil if the node serves, has caught up since its start, and is not about to stop. Then
@@ -62,17 +62,17 @@ type Cluster interface {
 	Ready() error
 }
 
-// LeaveCanceler is a Cluster that can take back a leave.
+// LeaveCanceler is a Cluster that can cancel a leave.
 type LeaveCanceler interface {
 	// CancelLeave makes a node that is leaving a full member again. Calls of Leave that wait for that leave
 	// return ErrConflict. Replicas move back afterwards, in the background.
 	//
-	// Errors: ErrConflict if no leave is under way or it is too late, and partition's ErrUnavailable (nothing
+	// Errors: ErrConflict if no leave is in progress or it is too late, and partition's ErrUnavailable (nothing
 	// changed) and ErrUnknown.
 	CancelLeave(ctx context.Context) error
 }
 
-// adminHandler answers the requests about the cluster and its nodes.
+// adminHandler handles the routes below /dht.
 type adminHandler struct {
 	cluster Cluster
 	limiter *limiter
@@ -82,10 +82,9 @@ func (s *adminHandler) showRaft(w http.ResponseWriter, r *http.Request) error {
 	return s.limiter.writeJSON(w, r, s.cluster.Raft())
 }
 
-// listPeers answers with the names of all peers, this node first. Each name has CR LF behind it. In JSON the
-// answer is an array of strings.
+// listPeers responds with the names of all peers, this node first: each followed by CR LF, or as a JSON array.
 func (s *adminHandler) listPeers(w http.ResponseWriter, r *http.Request) error {
-	// Without a map the node would say that it is alone.
+	// Without a partition map the node would claim to be standalone.
 	if _, err := s.cluster.AwaitRing(r.Context()); err != nil {
 		return err
 	}
@@ -99,8 +98,8 @@ func (s *adminHandler) listPeers(w http.ResponseWriter, r *http.Request) error {
 	return nil
 }
 
-// join reads a join list, and the node joins that cluster. The headers of the answer say what happened to the
-// keys that the node brought.
+// join makes the node join the cluster of the join list in the body. The response's headers say what happened to
+// the keys that the node brought.
 func (s *adminHandler) join(w http.ResponseWriter, r *http.Request) error {
 	body, release, err := s.limiter.readBody(w, r, maxJoinListBytes, "join list")
 	defer release()
@@ -126,7 +125,7 @@ func (s *adminHandler) join(w http.ResponseWriter, r *http.Request) error {
 	return nil
 }
 
-// leave makes the node leave its cluster. With ?alone=true the node will be used alone, so it is ready then.
+// leave makes the node leave its cluster. With ?alone=true it will be used standalone, so it becomes ready.
 func (s *adminHandler) leave(w http.ResponseWriter, r *http.Request) error {
 	if r.Method == http.MethodDelete {
 		return withoutQuery(s.cancelLeave)(w, r)
@@ -142,8 +141,8 @@ func (s *adminHandler) leave(w http.ResponseWriter, r *http.Request) error {
 	return s.cluster.Leave(r.Context(), alone)
 }
 
-// cancelLeave takes back the leave that is under way. It has a method of its own, not a parameter, because a
-// release that ignores the parameter would leave.
+// cancelLeave cancels the leave in progress. It is a method (DELETE) and not a parameter, because a release that
+// ignores the parameter would leave.
 func (s *adminHandler) cancelLeave(_ http.ResponseWriter, r *http.Request) error {
 	cluster, ok := s.cluster.(LeaveCanceler)
 	if !ok {
@@ -152,14 +151,14 @@ func (s *adminHandler) cancelLeave(_ http.ResponseWriter, r *http.Request) error
 	return cluster.CancelLeave(r.Context())
 }
 
-// forget reads the name of a peer that is gone for good, and removes it from the cluster. With
-// ?lose-data=true the data that only this peer has is given up.
+// forget removes the peer that the body names, which is gone for good. ?lose-data=true gives up the data that only
+// this peer has.
 func (s *adminHandler) forget(w http.ResponseWriter, r *http.Request) error {
 	loseData, err := boolParam(r, "lose-data")
 	if err != nil {
 		return err
 	}
-	const maxBody = 4 * MaxName // a name or an id, with blanks around it
+	const maxBody = 4 * MaxName // a name or an id, with spaces around it
 	body, release, err := s.limiter.readBody(w, r, maxBody, "name")
 	defer release()
 	if err != nil {
@@ -180,8 +179,8 @@ func (s *adminHandler) forget(w http.ResponseWriter, r *http.Request) error {
 	return nil
 }
 
-// recover answers with the data that the node would keep of a cluster that has lost its majority. With POST,
-// the node gives that cluster up.
+// recover responds with the data that the node would keep of a cluster that has lost its quorum. With POST, the
+// node gives that cluster up.
 func (s *adminHandler) recover(w http.ResponseWriter, r *http.Request) error {
 	if r.Method != http.MethodPost {
 		plan, err := s.cluster.Recovery()

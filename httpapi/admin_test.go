@@ -131,17 +131,6 @@ func TestRecoverByGetOnlyShowsThePlan(t *testing.T) {
 	f.do(t, "POST", "/dht/recover", "").expectLine(t, 409, "the majority is there")
 }
 
-func TestNames(t *testing.T) {
-	for name, good := range map[string]bool{
-		"peer1": true, "ü": true, "a.b/c%d": true, strings.Repeat("n", 64): true,
-		"": false, strings.Repeat("n", 65): false, "a:b": false, "a b": false, "a,b": false, "a\nb": false, "\x7f": false, "\xc3": false,
-	} {
-		if err := httpapi.CheckName(name); (err == nil) != good {
-			t.Errorf("name %q: got %v, want it good: %v", name, err, good)
-		}
-	}
-}
-
 func TestLeaveByDeleteCancelsAndNeverStarts(t *testing.T) {
 	f := start(t, httpapi.Limits{})
 	f.do(t, "DELETE", "/dht/leave", "").expect(t, 200, "")

@@ -10,7 +10,7 @@ import (
 	"pipelinedht/partition/kv"
 )
 
-// auditor logs the requests to change the membership.
+// auditor writes the audit log: all requests that need the permission kv.Membership.
 type auditor struct {
 	service *kv.Service
 	log     *slog.Logger
@@ -21,8 +21,7 @@ func newAuditor(service *kv.Service, logger *slog.Logger) *auditor {
 	return &auditor{service, logger, Sparse(logger)}
 }
 
-// record logs a request to change the membership, with the client's name and address, and its outcome. body
-// has the names of the nodes that the request is about.
+// record logs a request with its client and outcome. body has the names of the nodes that it is about.
 func (a *auditor) record(r *http.Request, body string, err error) {
 	level, outcome := slog.LevelInfo, "done"
 	if err != nil {
@@ -48,8 +47,8 @@ func (a *auditor) describeClient(r *http.Request) string {
 	return address
 }
 
-// mayHaveChanged reports whether a request may have changed something. A client without the right to a change can
-// ask for it again and again, and any page can make a browser do so.
+// mayHaveChanged reports whether a request may have changed something. The others are only sampled, because a
+// client without the permission can send them without end, and any page can make a browser do so.
 func mayHaveChanged(r *http.Request, err error) bool {
 	if (r.Method == http.MethodGet || r.Method == http.MethodHead) && r.URL.Path != "/dht/leave" {
 		return false
@@ -61,7 +60,7 @@ func mayHaveChanged(r *http.Request, err error) bool {
 	return status != http.StatusUnauthorized && status != http.StatusForbidden && status != http.StatusMethodNotAllowed
 }
 
-// bodyPrefix keeps the beginning of a body.
+// bodyPrefix records the first bytes that are read from a body.
 type bodyPrefix struct {
 	io.ReadCloser
 	text []byte
@@ -69,7 +68,7 @@ type bodyPrefix struct {
 
 func (b *bodyPrefix) Read(p []byte) (int, error) {
 	n, err := b.ReadCloser.Read(p)
-	const most = 256
-	b.text = append(b.text, p[:min(n, most-len(b.text))]...)
+	const maxLen = 256
+	b.text = append(b.text, p[:min(n, maxLen-len(b.text))]...)
 	return n, err
 }

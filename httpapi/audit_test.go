@@ -36,7 +36,7 @@ func TestAuditLogNamesClientOfMembershipRequest(t *testing.T) {
 				t.Errorf("%s %s: the log has %q, want %q", c.method, c.path, text, c.words)
 			}
 		}
-		// A client that asks again and again does not keep another one with the same token out of the log.
+		// A noisy client does not keep another one with the same token out of the log.
 		log.Reset()
 		for _, from := range []string{"192.0.2.1:1", "192.0.2.1:2", "192.0.2.2:1", "[2001:db8::1]:1"} {
 			r := httptest.NewRequest("POST", "/dht/leave", nil)
@@ -50,7 +50,7 @@ func TestAuditLogNamesClientOfMembershipRequest(t *testing.T) {
 		if text := log.String(); strings.Count(text, "\n") != 4 || !strings.Contains(text, "from=192.0.2.2:1") || !strings.Contains(text, "lines=1\n") {
 			t.Errorf("of 4 requests from 3 machines the log says %s", text)
 		}
-		// Strangers must not fill the disk with lines.
+		// Anonymous clients must not fill the disk with lines.
 		log.Reset()
 		for range 100 {
 			f.do(t, "POST", "/dht/leave?"+strings.Repeat("x", 1000), "")

@@ -7,7 +7,7 @@ import (
 	"pipelinedht/partition/kv"
 )
 
-// routePermissions is the table of rights. For each route it says what a request needs.
+// routePermissions says what each route needs. A route that is missing here is refused, if there are tokens.
 var routePermissions = map[string]struct{ get, change kv.Permission }{
 	"/":             {kv.Public, kv.Public}, // OPTIONS counts as a change
 	"/ui":           {kv.Public, kv.Public},
@@ -17,8 +17,8 @@ var routePermissions = map[string]struct{ get, change kv.Permission }{
 	"/healthz":      {kv.Public, kv.Public},
 	"/readyz":       {kv.Public, kv.Public},
 	keyRoute:        {kv.ReadKeys, kv.WriteKeys},
-	"/db":           {kv.ReadKeys, kv.AnyToken}, // the right to each line of a batch is checked separately
-	"/dht/peers":    {kv.AnyToken, kv.AnyToken}, // clients look there for other nodes
+	"/db":           {kv.ReadKeys, kv.AnyToken}, // each line of a batch is checked separately
+	"/dht/peers":    {kv.AnyToken, kv.AnyToken}, // clients discover the other nodes here
 	"/dht/ring":     {kv.AnyToken, kv.AnyToken},
 	"/dht/status":   {kv.Metrics, kv.Metrics},
 	"/dht/raft":     {kv.Metrics, kv.Metrics},
@@ -28,11 +28,10 @@ var routePermissions = map[string]struct{ get, change kv.Permission }{
 	"/dht/config":   {kv.AnyToken, kv.Membership},   // /dht/ring shows the settings, too
 	"/dht/forget":   {kv.Membership, kv.Membership},
 	"/dht/recover":  {kv.Membership, kv.Membership},
-	PeerPath:        {kv.Public, kv.Public}, // nodes prove to each other who they are
-	otherRoute:      {kv.Public, kv.Public}, // there is nothing
+	PeerPath:        {kv.Public, kv.Public}, // nodes authenticate each other in the transport
+	otherRoute:      {kv.Public, kv.Public}, // always an error
 }
 
-// permissionFor returns the right that a request to a route needs.
 func permissionFor(route, method string) kv.Permission {
 	if method == http.MethodGet || method == http.MethodHead {
 		return routePermissions[route].get

@@ -15,8 +15,8 @@ import (
 
 func hashOf(token string) string { return fmt.Sprintf("%x", sha256.Sum256([]byte(token))) }
 
-// withTokenFile runs a test in simulated time, with a file of tokens that starts with that text. rewrite
-// returns when the node has read the new text.
+// withTokenFile runs a test in simulated time, with a tokens file that starts with that text. rewrite returns when
+// the node has reloaded the file.
 func withTokenFile(t *testing.T, text string, test func(t *testing.T, f *fixture, rewrite func(text string) (fault error))) {
 	t.Helper()
 	file := newTokenFile(t, nil)
@@ -125,7 +125,7 @@ func TestTokensFileFromWindows(t *testing.T) {
 	})
 }
 
-// What is taken out of the file is gone, whatever else is wrong there. What is left counts.
+// A token that is removed from the file is revoked, whatever else is wrong there. The valid lines stay in force.
 func TestTokensFileReloadsWithinASecond(t *testing.T) {
 	file := newTokenFile(t, map[string]string{"web": "read:a write:a", "leaked": "read:"})
 	var log bytes.Buffer
@@ -185,7 +185,7 @@ func TestTokensFileReloadsWithinASecond(t *testing.T) {
 	})
 }
 
-// An editor empties a file before it writes it. No client may lose its rights because of that.
+// An editor empties a file before it writes it. No client may lose its permissions because of that.
 func TestTokensFileBeingWrittenRevokesNothing(t *testing.T) {
 	file := newTokenFile(t, map[string]string{"admin": "read:"})
 	simulatedWith(t, func() httpapi.Config { return httpapi.Config{Access: file.open()} }, func(t *testing.T, f *fixture) {

@@ -3,13 +3,10 @@ package httpapi_test
 import (
 	"bufio"
 	"encoding/base64"
-	"errors"
 	"io"
-	"io/fs"
 	"log/slog"
 	"net/http"
 	"net/http/httptest"
-	"net/url"
 	"os"
 	"path/filepath"
 	"slices"
@@ -21,24 +18,24 @@ import (
 	"pipelinedht/partition"
 )
 
-// tokenFile is a file of tokens, and the tokens by their names.
+// tokenFile is a tokens file, and its tokens by name.
 type tokenFile struct {
 	t      *testing.T
 	path   string
 	tokens map[string]string
 }
 
-func newTokenFile(t *testing.T, rights map[string]string) *tokenFile {
+func newTokenFile(t *testing.T, permissions map[string]string) *tokenFile {
 	f := &tokenFile{t: t, path: filepath.Join(t.TempDir(), "tokens"), tokens: make(map[string]string)}
-	f.write(f.lines(rights))
+	f.write(f.lines(permissions))
 	return f
 }
 
-// lines makes a token for each name with rights, and returns the lines for them.
-func (f *tokenFile) lines(rights map[string]string) string {
+// lines generates a token for each name, with its permissions, and returns their lines.
+func (f *tokenFile) lines(permissions map[string]string) string {
 	f.t.Helper()
 	text := "# who may do what\n\n"
-	for name, all := range rights {
+	for name, all := range permissions {
 		token, line, err := httpapi.NewToken(name, strings.Fields(all))
 		if err != nil {
 			f.t.Fatal(err)
@@ -83,13 +80,13 @@ func (f *tokenFile) open() *httpapi.Access {
 // header returns the header for the token with that name.
 func (f *tokenFile) header(name string) string { return "Authorization: Bearer " + f.tokens[name] }
 
-// everybody stands for a request that needs no token, and anyToken for one that is good with each.
+// everybody stands for a request that needs no token, and anyToken for one that accepts every token.
 const (
 	everybody = "everybody"
 	anyToken  = "reader writer manager watcher other"
 )
 
-// routeCases are all routes, and the tokens that are good for them.
+// routeCases are all routes, and the tokens that they accept.
 var routeCases = []struct{ route, method, path, body, good string }{
 	{"/", "GET", "/", "", everybody},
 	{"/", "OPTIONS", "/", "", everybody},
@@ -99,7 +96,7 @@ var routeCases = []struct{ route, method, path, body, good string }{
 	{"/client/{file}", "GET", "/client/dht.py", "", everybody},
 	{"/healthz", "GET", "/healthz", "", everybody},
 	{"/readyz", "GET", "/readyz", "", everybody},
-	{"/dht/peer", "GET", "/dht/peer", "", everybody}, // nodes prove who they are in another way
+	{"/dht/peer", "GET", "/dht/peer", "", everybody}, // nodes authenticate in the transport
 	{"/metrics", "GET", "/metrics", "", "watcher"},
 	{"/db/{key}", "GET", "/db/a/k", "", "reader"},
 	{"/db/{key}", "GET", "/db/a%2Fk", "", "reader"},
@@ -122,7 +119,7 @@ var routeCases = []struct{ route, method, path, body, good string }{
 	{"/db", "GET", "/db?after=a/&limit=1", "", ""},
 	{"/db", "GET", "/db?partition=1", "", ""},
 	{"/db", "GET", "/db", "", ""},
-	{"/db", "POST", "/db", "", anyToken}, // each line needs a right of its own
+	{"/db", "POST", "/db", "", anyToken}, // each line needs a permission of its own
 	{"/dht/peers", "GET", "/dht/peers", "", anyToken},
 	{"/dht/ring", "GET", "/dht/ring", "", anyToken},
 	{"/dht/ring", "GET", "/dht/ring?key=b", "", anyToken},
@@ -151,7 +148,7 @@ func TestAuthEveryRouteNeedsItsPermission(t *testing.T) {
 	f := startWith(t, httpapi.Config{Access: file.open()})
 	f.table.set("a/k", "v", 5)
 	f.table.events = make(chan []partition.Event)
-	close(f.table.events) // a feed ends at once
+	close(f.table.events) // so that a watch ends at once
 
 	file.tokens["stranger"] = "ABCDEFGHIJKLMNOPQRSTUVWXYZ"
 	headers := map[string][]string{"nobody": {""}}
@@ -261,8 +258,8 @@ func TestAuthAnonymousClientsLearnNothing(t *testing.T) {
 	}
 }
 
-// If no handler reads a body, its client keeps the connection only for a moment. Otherwise a few thousand
-// strangers could lock out all others, by sending a byte a minute.
+// If no handler reads a body, its client keeps the connection only for a moment. Otherwise a few thousand anonymous
+// clients could lock out all others, by sending a byte a minute.
 func TestAuthAnonymousClientsDoNotLockOthersOut(t *testing.T) {
 	file := newTokenFile(t, map[string]string{"web": "read:"})
 	for _, head := range []string{"GET /healthz", "PUT /db/k", "POST /dht/leave", "POST /nothing", "POST /db", "GET /dht/peer"} {
@@ -271,9 +268,9 @@ func TestAuthAnonymousClientsDoNotLockOthersOut(t *testing.T) {
 				return httpapi.Config{Access: file.open(), Limits: httpapi.Limits{Connections: 2}}
 			}, func(t *testing.T, f *fixture) {
 				for range 2 {
-					stranger := f.dial(t)
-					go io.Copy(io.Discard, stranger.reader)
-					stranger.send(head + " HTTP/1.1\r\nHost: x\r\n" + length + "\r\n\r\n1")
+					anonymous := f.dial(t)
+					go io.Copy(io.Discard, anonymous.reader)
+					anonymous.send(head + " HTTP/1.1\r\nHost: x\r\n" + length + "\r\n\r\n1")
 				}
 				time.Sleep(3 * time.Second)
 				if a := f.do(t, "GET", "/db/k", "", file.header("web")); a.status != 200 {
@@ -284,8 +281,8 @@ func TestAuthAnonymousClientsDoNotLockOthersOut(t *testing.T) {
 	}
 }
 
-// After its user has typed in a token, a browser sends it with every request to the node, also for pages of
-// other sites.
+// Once its user has typed in a token, a browser sends it with every request to the node, even for pages of other
+// origins.
 func TestAuthBrowserTokenIsNotUsableCrossOrigin(t *testing.T) {
 	file := newTokenFile(t, map[string]string{"anna": ""})
 	f := startWith(t, httpapi.Config{Access: file.open()})
@@ -302,8 +299,7 @@ func TestAuthBrowserTokenIsNotUsableCrossOrigin(t *testing.T) {
 		}
 	}
 	f.expectUnchanged(t)
-	// What can be asked for without changing anything, such as an image, is not for those pages to show or to
-	// run.
+	// Those pages can request what changes nothing, such as an image, but must not show or run it.
 	for _, path := range []string{"/db/k", "/db", "/dht/status", "/metrics", "/nothing"} {
 		a := f.do(t, "GET", path, "", chromium, english, evilPage, typed)
 		a.expectHeader(t, "Cross-Origin-Resource-Policy", "same-origin")
@@ -312,43 +308,15 @@ func TestAuthBrowserTokenIsNotUsableCrossOrigin(t *testing.T) {
 	f.do(t, "POST", "/db/own", "v", chromium, english, "Origin: http://node", typed).expect(t, 200, "")
 }
 
-// What NewToken writes must be read as it was meant: "#" begins a comment in the file, and a blank another
-// right.
-func TestALineForATokenSaysWhatWasAskedFor(t *testing.T) {
-	file := newTokenFile(t, nil)
-	for _, c := range []struct{ right, key, other string }{
-		{"read:#private/", "#private/k", "k"}, {"read:a b", "a b", "a"}, {"read:a%20b", "a b", "a%20b"}, {"read:a%2Fb", "a/b", "a%2Fb"},
-		{"read:%23", "#", "k"}, {"read:a:b,c", "a:b,c", "a"}, {"read:\"q\"", `"q"`, "q"}, {"read:é\u00a0", "é\u00a0k", "é"}, {"read:%FF%00", "\xff\x00", "k"},
-		{"read:a\nb", "a\nb", "a"}, {"read:users/", "users/7", "user"}, {"read:+", "+", " "}, {"read:%2523", "%23", "#"},
-	} {
-		text, line, err := httpapi.NewToken("web", []string{c.right})
-		if err != nil {
-			t.Errorf("%s: %v", c.right, err)
-			continue
-		}
-		file.write(line)
-		f := startWith(t, httpapi.Config{Access: file.open()})
-		f.do(t, "GET", "/db/"+url.PathEscape(c.key), "", "Authorization: Bearer "+text).expect(t, 200, "")
-		if a := f.do(t, "GET", "/db/"+url.PathEscape(c.other), "", "Authorization: Bearer "+text); a.status != 403 {
-			t.Errorf("%s, written as %q: it may read %q", c.right, line, c.other)
-		}
-	}
-	for _, name := range []string{"a#b", "#", "a b", "a\u00a0b", "", "a:b"} {
-		if _, line, err := httpapi.NewToken(name, nil); err == nil {
-			t.Errorf("the name %q is written as %q", name, line)
-		}
-	}
-}
-
-// The rights of long requests are checked again, for a feed with each event, and for a wait when it is over.
+// Permissions are checked again: for a watch with each event, and for a long poll when it is woken.
 func TestRevocationEndsWatchesAndLongPolls(t *testing.T) {
 	file := newTokenFile(t, map[string]string{"web": "read: write:"})
 	simulatedWith(t, func() httpapi.Config { return httpapi.Config{Access: file.open()} }, func(t *testing.T, f *fixture) {
 		f.table.events = make(chan []partition.Event)
-		feed, reader, writer := f.dial(t), f.dial(t), f.dial(t)
-		feed.send("GET /db?watch&since=now HTTP/1.1\r\nHost: x\r\n" + file.header("web") + "\r\n\r\n")
-		told := make(chan response)
-		go func() { told <- feed.receive("GET") }()
+		watch, reader, writer := f.dial(t), f.dial(t), f.dial(t)
+		watch.send("GET /db?watch&since=now HTTP/1.1\r\nHost: x\r\n" + file.header("web") + "\r\n\r\n")
+		watched := make(chan response)
+		go func() { watched <- watch.receive("GET") }()
 		f.table.events <- []partition.Event{{Kind: partition.EventSynced}}
 		reader.send("GET /db/k HTTP/1.1\r\nHost: x\r\nPrefer: wait=60\r\n" + file.header("web") + "\r\n\r\n")
 		writer.send("PUT /db/k HTTP/1.1\r\nHost: x\r\nPrefer: wait=60\r\nIf-Match: *\r\nContent-Length: 1\r\n" + file.header("web") + "\r\n\r\nw")
@@ -361,8 +329,8 @@ func TestRevocationEndsWatchesAndLongPolls(t *testing.T) {
 		reader.receive("GET").expectLine(t, 401, "does not know the token")
 		writer.receive("PUT").expectLine(t, 401, "does not know the token")
 		f.table.events <- []partition.Event{{Kind: partition.EventDelete, Item: partition.Listed{Key: []byte("secret")}}}
-		if a := <-told; strings.Contains(a.body, "secret") || !strings.Contains(a.body, `{"status":401`) {
-			t.Errorf("the feed went on: %q", a.body)
+		if a := <-watched; strings.Contains(a.body, "secret") || !strings.Contains(a.body, `{"status":401`) {
+			t.Errorf("the watch went on: %q", a.body)
 		}
 		if v, _ := f.table.get("k"); v != "v" {
 			t.Errorf("k is %q, want v", v)
@@ -370,7 +338,7 @@ func TestRevocationEndsWatchesAndLongPolls(t *testing.T) {
 	})
 }
 
-// No key changes, but feeds and waits end when their client has lost its right.
+// Watches and long polls end when their permission is revoked, even if no key changes.
 func TestRevocationEndsIdleWatchesAndLongPolls(t *testing.T) {
 	file := newTokenFile(t, map[string]string{"leaked": "read:", "web": "read:"})
 	var access *httpapi.Access
@@ -380,8 +348,8 @@ func TestRevocationEndsIdleWatchesAndLongPolls(t *testing.T) {
 			c.send("GET " + request + "\r\nHost: x\r\n" + file.header(name) + "\r\n\r\n")
 			return c
 		}
-		const feed, wait = "/db?watch&since=now HTTP/1.1", "/db/k HTTP/1.1\r\nPrefer: wait=3600"
-		lost, kept := []*client{open("leaked", feed), open("leaked", wait)}, open("web", wait)
+		const watch, wait = "/db?watch&since=now HTTP/1.1", "/db/k HTTP/1.1\r\nPrefer: wait=3600"
+		lost, kept := []*client{open("leaked", watch), open("leaked", wait)}, open("web", wait)
 		time.Sleep(time.Second)
 		file.write(file.without("leaked"))
 		time.Sleep(time.Second + time.Millisecond)
@@ -392,32 +360,6 @@ func TestRevocationEndsIdleWatchesAndLongPolls(t *testing.T) {
 		f.table.set("k", "v", 5)
 		kept.receive("GET").expect(t, 200, "v")
 	})
-}
-
-func TestFilesOfTokensThatAreWrong(t *testing.T) {
-	hash := strings.Repeat("0123456789abcdef", 4)
-	file := newTokenFile(t, nil)
-	for text, want := range map[string]string{
-		"":                           "has no tokens",
-		"# only this":                "has no tokens",
-		"web":                        "line 1: write the name, the token's hash and its permissions",
-		"\nweb " + hash:              "line 2: write the name",
-		"web abc read:":              "line 1: the second field is not a SHA-256",
-		"web " + hash + "00 read:":   "line 1: the second field is not a SHA-256",
-		"web " + hash + " read":      `line 1: unknown permission "read": write read:PREFIX`,
-		"web " + hash + " metrics:a": `unknown permission "metrics:a"`,
-		"web " + hash + " read:%zz":  "read:%zz: the prefix is not percent-encoded",
-		"a:b " + hash + " read:":     "has a ':'",
-		"a " + hash + " read:\nb " + hash + " write:": "line 2: another line is for the same clients",
-	} {
-		file.write(text)
-		if _, err := httpapi.OpenAccess(httpapi.AccessConfig{Tokens: file.path}); err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("%q: got %v, want %q", text, err, want)
-		}
-	}
-	if _, err := httpapi.OpenAccess(httpapi.AccessConfig{Tokens: file.path + "none"}); !errors.Is(err, fs.ErrNotExist) {
-		t.Errorf("without a file: got %v", err)
-	}
 }
 
 // Any request without a token changes nothing, reveals nothing, and breaks nothing.

@@ -16,12 +16,11 @@ import (
 	"pipelinedht/partition/kv"
 )
 
-// POST /db carries out many operations, one per line. The server takes the lines that have arrived, passes
-// them to the Table together, and goes on with the next ones. So a batch of any length needs memory for a few
-// lines only.
+// POST /db executes many operations, one per line. The server takes the lines that have arrived, executes them as
+// a group (kv.Batch), and continues with the next ones.
 //
-// Lines that are carried out together have different keys. If a line's key is among them already, the line
-// waits until they are done. So the lines of a key take effect in their order.
+// The lines of a group have distinct keys: a line whose key is in the group already starts the next one. So the
+// lines for one key take effect in order.
 
 // maxGroupLines is how many lines are executed as one group.
 const maxGroupLines = 256
@@ -48,14 +47,13 @@ type batch struct {
 	lastExecuted int // number of the last line that was executed
 }
 
-// batchLine is one line of a batch. It is not executed if Err or passed is set.
+// batchLine is one line of a batch. It is not executed if Err or ignored is set.
 type batchLine struct {
 	kv.BatchOp
 	number  int  // from 1
 	ignored bool // the line asks for nothing, like the first line of a snapshot
 }
 
-// serve answers POST /db.
 func (s *batchHandler) serve(w http.ResponseWriter, r *http.Request) error {
 	opts := kv.BatchOptions{
 		Background: r.Header.Get("Priority") == "u=7", // RFC 9218 reserves this urgency for background tasks
@@ -85,7 +83,7 @@ func (s *batchHandler) serve(w http.ResponseWriter, r *http.Request) error {
 			return nil
 		}
 		if err == nil && b.lastExecuted == 0 && errors.Is(group[0].Err, record.ErrNotLines) {
-			err = group[0].Err // an array, for example: a part of it would be carried out
+			err = group[0].Err // such as a JSON array, of which only a part would be executed
 		}
 		if err == nil {
 			err = b.execute(group)
@@ -96,10 +94,10 @@ func (s *batchHandler) serve(w http.ResponseWriter, r *http.Request) error {
 	}
 }
 
-// defaultOp checks the head of a batch, and returns the operation of lines that do not name one.
+// defaultOp checks the headers and the query of a batch, and returns the operation of lines that do not name one.
 func defaultOp(r *http.Request) (string, error) {
 	if mediaType, _, err := mime.ParseMediaType(r.Header.Get("Content-Type")); err != nil || mediaType != ndjson {
-		// Browsers let a page of another site send some other types without asking this node first.
+		// Against CSRF: some other types can be sent cross-origin without a preflight.
 		return "", httpErrorf(http.StatusUnsupportedMediaType, "a batch has the Content-Type %s: one JSON record per line", ndjson)
 	}
 	if isEncoded(r.Header) {
@@ -129,7 +127,6 @@ func checkOp(op string) error {
 	return httpErrorf(http.StatusBadRequest, "unknown op %q: use put, add, delete, get or restore", shorten(op))
 }
 
-// parse reads a line.
 func (b *batch) parse(text []byte) (line batchLine) {
 	o, err := record.ParseOperation(text)
 	line.ignored = o.IsOfNoKey()
@@ -142,7 +139,7 @@ func (b *batch) parse(text []byte) (line batchLine) {
 	return line
 }
 
-// opOf returns what a line asks for.
+// opOf returns the operation of a line. A delete event from a watch is replayed as a delete.
 func (b *batch) opOf(o *record.Operation) string {
 	if o.Op == "" && o.Event == "delete" && b.op != opGet {
 		return opDelete
@@ -152,14 +149,14 @@ func (b *batch) opOf(o *record.Operation) string {
 
 // fillOp fills in q from a parsed line. It checks the service's limits as it goes, so that a line with several
 // errors always reports the same one.
-func (b *batch) fillOp(o *record.Operation, q *kv.BatchOp) (err error) {
+func (b *batch) fillOp(o *record.Operation, req *kv.BatchOp) (err error) {
 	op := b.opOf(o)
-	q.Existing = o.Version != 0
-	badKey := kv.CheckKey(o.Key, op == opAdd || op == opPut && !q.Existing)
+	req.Existing = o.Version != 0
+	badKey := kv.CheckKey(o.Key, op == opAdd || op == opPut && !req.Existing)
 	if len(o.Key) > kv.MaxLegacyKey {
 		return badKey // without the key, which the result would repeat
 	}
-	q.Key = o.Key
+	req.Key = o.Key
 	switch err := checkOp(op); {
 	case err != nil:
 		return err
@@ -174,23 +171,23 @@ func (b *batch) fillOp(o *record.Operation, q *kv.BatchOp) (err error) {
 		if op == opGet || op == opRestore {
 			return fmt.Errorf("a %s takes no condition", op)
 		}
-		if q.Op.Condition, err = parseWriteCondition(conditionHeader(o)); err != nil {
+		if req.Op.Condition, err = parseWriteCondition(conditionHeader(o)); err != nil {
 			return err
 		}
 	}
 	switch op {
 	case opGet:
-		q.Read = true
+		req.Read = true
 		return nil
 	case opDelete:
-		q.Op.Kind = partition.OpDelete
+		req.Op.Kind = partition.OpDelete
 		return nil
 	case opAdd:
-		return fillAdd(o, &q.Op)
+		return fillAdd(o, &req.Op)
 	case opPut:
-		q.Op.Kind = partition.OpPut
+		req.Op.Kind = partition.OpPut
 	case opRestore:
-		q.Op.Kind, q.Op.Stamp = partition.OpRestore, partition.Stamp(o.Version)
+		req.Op.Kind, req.Op.Stamp = partition.OpRestore, partition.Stamp(o.Version)
 		if o.Version == 0 {
 			return errors.New(`a restore needs the "etag" that the value had`)
 		}
@@ -198,7 +195,7 @@ func (b *batch) fillOp(o *record.Operation, q *kv.BatchOp) (err error) {
 	if o.Value == nil {
 		return errors.New(`the line has no "value": list with &values, or delete with "op":"delete"`)
 	}
-	q.Content, q.Op.TTL = partition.Content{Bytes: o.Value, MediaType: replaceC1(o.Type)}, o.TTL
+	req.Content, req.Op.TTL = partition.Content{Bytes: o.Value, MediaType: replaceC1(o.Type)}, o.TTL
 	return cmp.Or(b.service.CheckValueSize(len(o.Value)), kv.CheckTTL(o.TTL), kv.CheckMediaType(o.Type))
 }
 
@@ -214,8 +211,7 @@ func fillAdd(o *record.Operation, op *partition.Op) error {
 	return cmp.Or(kv.CheckTTL(op.TTL), kv.CheckBounds(op.Add))
 }
 
-// conditionHeader returns the conditions of a line as the headers of a single request. In headers, versions
-// have quotes.
+// conditionHeader returns the conditions of a line as the headers of a single request, in which ETags are quoted.
 func conditionHeader(o *record.Operation) http.Header {
 	h := make(http.Header)
 	for name, text := range map[string]string{"If-Match": o.IfMatch, "If-None-Match": o.IfNoneMatch} {
@@ -229,8 +225,7 @@ func conditionHeader(o *record.Operation) http.Header {
 	return h
 }
 
-// execute carries out lines with different keys, all at the same time, and answers them. If it returns an
-// error, it has tried none.
+// execute executes a group of lines and writes their results. If it returns an error, it has executed none.
 func (b *batch) execute(group []batchLine) error {
 	if err := b.ops.Err(); err != nil { // before it waits for memory
 		return err
@@ -258,7 +253,7 @@ func (b *batch) execute(group []batchLine) error {
 	return b.results.out.Flush()
 }
 
-// respond writes the answer to a line, also if the line was not carried out.
+// respond writes the result of a line, whether or not it was executed.
 func (b *batch) respond(line *batchLine) {
 	defer line.Result.Close()
 	a := record.Answer{Status: http.StatusOK}
@@ -298,20 +293,20 @@ func (b *batch) fillGet(a *record.Answer, result *partition.Result) error {
 	return err
 }
 
-// fillWrite fills in the answer to a write.
-func (b *batch) fillWrite(a *record.Answer, q *partition.Request) error {
-	out := &q.Outcome
-	deleted := q.Op.Kind == partition.OpDelete && !out.Failed
+// fillWrite fills in the result of a write.
+func (b *batch) fillWrite(a *record.Answer, req *partition.Request) error {
+	out := &req.Outcome
+	deleted := req.Op.Kind == partition.OpDelete && !out.Failed
 	if !deleted {
 		a.Version = uint64(out.Stamp)
 	}
 	switch {
-	case q.Op.Kind == partition.OpAdd:
+	case req.Op.Kind == partition.OpAdd:
 		if !out.NoNumber {
 			a.Value = strconv.AppendInt(nil, out.Sum, 10)
 		}
 		return addError(out)
-	case out.Failed && q.Op.Kind == partition.OpRestore:
+	case out.Failed && req.Op.Kind == partition.OpRestore:
 		return httpErrorf(http.StatusPreconditionFailed, "the key has a later write: nothing was changed")
 	case out.Failed:
 		return conditionFailed(out.Stamp)
@@ -321,7 +316,7 @@ func (b *batch) fillWrite(a *record.Answer, q *partition.Request) error {
 	return nil
 }
 
-// fillMissing answers a get or delete of a key without a value.
+// fillMissing fills in the result of a get or delete of a key without a value.
 func (b *batch) fillMissing(a *record.Answer) error {
 	a.Missing = true
 	if b.strict {
@@ -330,7 +325,7 @@ func (b *batch) fillMissing(a *record.Answer) error {
 	return nil
 }
 
-// writeResult writes an answer, or err instead.
+// writeResult writes a, with err in it if there is one.
 func (b *batch) writeResult(line *batchLine, a *record.Answer, err error) {
 	if err != nil {
 		a.Status, a.Detail = statusOf(err)
@@ -346,8 +341,8 @@ func (b *batch) writeResult(line *batchLine, a *record.Answer, err error) {
 	b.results.out.WriteByte('\n')
 }
 
-// abort ends a batch before all its lines were tried. The last answer says so. If no line was tried, the
-// whole request is refused.
+// abort ends a batch early, with a last result line that says so. If no line has been executed, the whole request
+// fails instead.
 func (b *batch) abort(err error) error {
 	if b.lastExecuted == 0 {
 		return err

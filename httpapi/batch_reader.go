@@ -15,39 +15,27 @@ import (
 	"pipelinedht/partition/kv"
 )
 
-// A batch is read and answered at the same time. But most clients read the answers only after they have sent
-// all lines. If the server waited for such a client to read, both would wait for ever. So up to maxPendingResults
-// bytes of answers wait in memory. Beyond that, the server ends the batch.
-//
-// Long lines, and waiting answers beyond kv.SmallValue, take memory from Limits.LargeBytes. While they do, the
-// client must send or read quantumBytes within quantumTimeout.
+// lastLineTimeout is how long a draining node waits for lines that the client has sent already.
+const lastLineTimeout = time.Second
 
-const (
-	// maxPendingResults is how many bytes of answers may wait. This is enough for some 400,000 writes.
-	maxPendingResults = 16 << 20
-	// resultsStep is how much memory for answers is taken at a time.
-	resultsStep = 1 << 20
-	// lastLineTimeout is how long a stopping node waits for lines that the client has sent already.
-	lastLineTimeout = time.Second
-)
-
-// batchReader reads the lines of a batch.
+// batchReader reads the lines of a batch, in groups. Long lines take memory from Limits.LargeBytes. While they do,
+// the client must send quantumBytes within quantumTimeout.
 type batchReader struct {
 	limits kv.Limits
 	ctx    context.Context
 	parse  func(text []byte) batchLine
 	body   *batchBody
 	in     *bufio.Reader // in front of body
-	// The client has given the length, so it sends all lines without waiting for an answer.
+	// sized says that there is a Content-Length, so the client sends all lines without waiting for a result.
 	sized bool
 	eof   bool // the buffer has the rest of the body
-	// block has the lines that came together. They are copied once, and their keys and values are parts of
-	// this copy.
+	// block has the unparsed lines that arrived together. They are copied once, and their keys and values alias that
+	// copy.
 	block     []byte
 	number    int             // of the last line that was read
 	group     []batchLine     // what next returned
 	groupKeys map[string]bool // of these
-	deferred  *batchLine      // was read, but is returned next time
+	deferred  *batchLine      // has been read, but belongs to the next group
 	memory    kv.Reservation  // for long lines
 	// refusedAt is the length so far of a line that was refused before its end; 0 if there is none.
 	refusedAt int
@@ -56,7 +44,7 @@ type batchReader struct {
 func newBatchReader(service *kv.Service, body *batchBody, r *http.Request, parse func([]byte) batchLine) *batchReader {
 	size := kv.SmallValue
 	if r.ContentLength >= 0 {
-		size = int(min(r.ContentLength+1, kv.SmallValue)) // one byte more shows where the body ends
+		size = int(min(r.ContentLength+1, kv.SmallValue)) // one more byte, to see EOF
 	}
 	return &batchReader{
 		limits: service.Limits(), memory: service.NewReservation(), ctx: r.Context(), parse: parse, body: body, in: bufio.NewReaderSize(body, size), sized: r.ContentLength >= 0,
@@ -64,9 +52,9 @@ func newBatchReader(service *kv.Service, body *batchBody, r *http.Request, parse
 	}
 }
 
-// next waits for a line, and returns it with the lines behind it that have arrived, as long as their keys
-// differ. They are valid until the next call. After the last line it returns io.EOF. hurry means that the
-// batch uses memory of Limits.LargeBytes, so the client has to send quickly.
+// next waits for a line, and returns it with the following lines that have arrived, as long as their keys differ.
+// They are valid until the next call. After the last line it returns io.EOF. urgent means that the batch holds
+// memory of Limits.LargeBytes, so the client has to send quickly.
 func (l *batchReader) next(urgent bool) ([]batchLine, error) {
 	if err := l.skipRefused(); err != nil {
 		return nil, err
@@ -74,7 +62,7 @@ func (l *batchReader) next(urgent bool) ([]batchLine, error) {
 	l.body.urgent = urgent
 	if l.sized {
 		_, err := l.in.Peek(l.in.Size())
-		l.eof = err == io.EOF // any other error comes again below
+		l.eof = err == io.EOF // any other error recurs below
 	}
 	clear(l.groupKeys)
 	clear(l.group) // so that their values can be freed
@@ -95,18 +83,18 @@ func (l *batchReader) next(urgent bool) ([]batchLine, error) {
 			l.group = l.group[:len(l.group)-1]
 			break
 		}
-		l.groupKeys[last.Key] = last.Key != "" // lines without one do nothing
+		l.groupKeys[last.Key] = last.Key != "" // lines without a key do nothing
 	}
 	return l.group, nil
 }
 
 // hasLine reports whether a whole line has arrived.
 func (l *batchReader) hasLine() bool {
-	arrived, _ := l.in.Peek(l.in.Buffered()) // which cannot fail
+	arrived, _ := l.in.Peek(l.in.Buffered()) // cannot fail
 	return l.refusedAt == 0 && (len(l.block) > 0 || bytes.IndexByte(arrived, '\n') >= 0 || l.eof && len(arrived) > 0)
 }
 
-// read appends the next line to l.lines, unless it is empty.
+// read appends the next line to l.group, unless it is empty.
 func (l *batchReader) read() (some bool, err error) {
 	text, err := l.readLine()
 	var refused error
@@ -136,7 +124,7 @@ func (l *batchReader) readLine() (line []byte, err error) {
 		if err != nil {
 			return bytes.Clone(first), err
 		}
-		more, _ := l.in.Peek(l.in.Buffered()) // which cannot fail
+		more, _ := l.in.Peek(l.in.Buffered()) // cannot fail
 		more = more[:bytes.LastIndexByte(more, '\n')+1]
 		l.block = slices.Concat(first, more)
 		_, _ = l.in.Discard(len(more))
@@ -147,7 +135,7 @@ func (l *batchReader) readLine() (line []byte, err error) {
 	return line, nil
 }
 
-// exhausted reports whether certainly no line follows.
+// exhausted reports whether it is certain that no line follows.
 func (l *batchReader) exhausted() bool {
 	return l.eof && l.deferred == nil && len(l.block) == 0 && l.in.Buffered() == 0
 }
@@ -155,8 +143,7 @@ func (l *batchReader) exhausted() bool {
 // readLong reads the rest of a line after start. If the line is too long, or there is no memory for it,
 // readLong returns the reason in refused at once, so that the client gets it before the line ends.
 func (l *batchReader) readLong(start []byte) (text []byte, refused, err error) {
-	// In JSON a value may be a few times as long. In our own listings, large values take up to twice their
-	// length.
+	// Escaped for JSON, a value may be a few times as long. In our own listings a large one at most doubles.
 	limit := min(3*l.limits.ValueBytes+kv.SmallValue, l.limits.LargeBytes)
 	l.body.urgent = true
 	text = start
@@ -183,8 +170,8 @@ func (l *batchReader) readLong(start []byte) (text []byte, refused, err error) {
 	return text, nil, err
 }
 
-// skipRefused skips the rest of a line that readLong has refused. If the line passes lines.MaxBytes, it may
-// have no end, and the batch ends.
+// skipRefused skips the rest of a line that readLong has refused. A line beyond lines.MaxBytes may be endless, so
+// it ends the batch.
 func (l *batchReader) skipRefused() error {
 	for l.refusedAt > 0 {
 		fragment, err := l.in.ReadSlice('\n')
@@ -199,8 +186,8 @@ func (l *batchReader) skipRefused() error {
 	return nil
 }
 
-// discard skips the rest of the lines, so that the client gets to read the answers. The client has
-// quantumTimeout to send them, and less in a line that may have no end.
+// discard skips the rest of the body, so that the client gets to read the results. The client has quantumTimeout to
+// send it, and less for a line that may be endless.
 func (l *batchReader) discard() {
 	timeout := quantumTimeout
 	if l.refusedAt > lines.MaxBytes {
@@ -210,18 +197,18 @@ func (l *batchReader) discard() {
 	_, _ = io.Copy(io.Discard, l.body.body)
 }
 
-// batchBody gives the client responseTimeout to send something. In a hurry, it gives quantumTimeout for each
-// quantumBytes. Time in which the server does not read is not counted. When the node stops, the client has
-// lastLineTimeout left.
+// batchBody sets the read deadlines of a batch. The client has responseTimeout to send something, or, if urgent,
+// quantumTimeout for each quantumBytes. Time in which the server does not read is not counted. Once the node
+// drains, the client has lastLineTimeout left.
 type batchBody struct {
 	body     io.Reader
 	control  *http.ResponseController
 	draining context.Context
 	urgent   bool
-	left     int       // of a piece
-	deadline time.Time // for it
-	lastRead time.Time // when the last Read ended
-	err      error     // of that
+	left     int       // of the current quantum
+	deadline time.Time // for that quantum
+	lastRead time.Time // when the last Read returned
+	err      error     // of the last Read
 }
 
 func (b *batchBody) Read(p []byte) (n int, err error) {

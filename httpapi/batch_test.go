@@ -17,7 +17,7 @@ import (
 
 const asBatch = "Content-Type: application/x-ndjson"
 
-// batch sends lines to /db and returns the answers.
+// batch sends lines to /db and returns the results.
 func (f *fixture) batch(t *testing.T, query, lines string, headers ...string) []record.Answer {
 	t.Helper()
 	a := f.do(t, "POST", "/db"+query, lines, append(headers, asBatch)...)
@@ -27,26 +27,26 @@ func (f *fixture) batch(t *testing.T, query, lines string, headers ...string) []
 	return resultsIn(t, a.body)
 }
 
-// batchResults is batch for lines that must each get an answer.
+// batchResults is batch for lines that must each get a result.
 func (f *fixture) batchResults(t *testing.T, query, lines string) []record.Answer {
 	t.Helper()
-	answers := f.batch(t, query, lines)
-	if want := strings.Count(lines, "\n"); len(answers) != want || want == 0 {
-		t.Fatalf("%d answers to %d lines", len(answers), want)
+	results := f.batch(t, query, lines)
+	if want := strings.Count(lines, "\n"); len(results) != want || want == 0 {
+		t.Fatalf("%d results to %d lines", len(results), want)
 	}
-	return answers
+	return results
 }
 
-func resultsIn(t *testing.T, body string) (answers []record.Answer) {
+func resultsIn(t *testing.T, body string) (results []record.Answer) {
 	t.Helper()
 	for line := range strings.Lines(body) {
 		one, err := record.ParseAnswer([]byte(line))
 		if err != nil {
 			t.Fatalf("%.200q: %v", line, err)
 		}
-		answers = append(answers, one)
+		results = append(results, one)
 	}
-	return answers
+	return results
 }
 
 func TestBatchResultsKeepLineOrder(t *testing.T) {
@@ -56,7 +56,7 @@ func TestBatchResultsKeepLineOrder(t *testing.T) {
 	f.table.set("gone", "v", 7)
 	condition := `the precondition failed, nothing was changed`
 	var lines, want strings.Builder
-	for _, c := range []struct{ line, answer string }{
+	for _, c := range []struct{ line, result string }{
 		{`{"key":"new","value":"a","type":"text/plain","ttl":9,"etag":"not read","modified":7,"partition":3,"status":[{"a":1}],"ended":true}`, `{"status":200,"etag":"1001"}`},
 		{`{"op":"get","key":"new"}`, `{"status":200,"key":"new","value":"a","etag":"1001","type":"text/plain","ttl":9,"modified":"1970-01-01T00:00:00Z"}`},
 		{`{"op":"delete","key":"old","if-match":"4"}`, `{"status":412,"line":3,"detail":"the key's value has the version \"5\": ` + condition + `","key":"old","etag":"5"}`},
@@ -75,7 +75,7 @@ func TestBatchResultsKeepLineOrder(t *testing.T) {
 		{`{"op":"restore","key":"back","value":"v","etag":"76"}`, `{"status":412,"line":16,"detail":"the key has a later write: nothing was changed","key":"back","etag":"77"}`},
 	} {
 		lines.WriteString(c.line + "\r\n")
-		want.WriteString(c.answer + "\n")
+		want.WriteString(c.result + "\n")
 	}
 	a := f.do(t, "POST", "/db", strings.TrimSuffix(lines.String(), "\r\n"), asBatch)
 	a.expectHeader(t, "Content-Type", "application/x-ndjson")
@@ -118,17 +118,17 @@ func TestBatchBadLineAffectsNoOther(t *testing.T) {
 		`{"key":"k","value":"` + strings.Repeat("v", 1_000_000) + `"}`: {413, "line of more"},
 		"no JSON": {400, "not a record"},
 	} {
-		answers := f.batch(t, "", "{\"key\":\"before\",\"value\":\"v\"}\n\n"+line+"\n{\"key\":\"after\",\"value\":\"v\"}\n")
-		if len(answers) != 3 || answers[0].Status != 200 || answers[2].Status != 200 {
-			t.Errorf("%.60s: got %+v", line, answers)
+		results := f.batch(t, "", "{\"key\":\"before\",\"value\":\"v\"}\n\n"+line+"\n{\"key\":\"after\",\"value\":\"v\"}\n")
+		if len(results) != 3 || results[0].Status != 200 || results[2].Status != 200 {
+			t.Errorf("%.60s: got %+v", line, results)
 			continue
 		}
-		if bad := answers[1]; bad.Status != want.status || bad.Line != 3 || !strings.Contains(bad.Detail, want.word) {
+		if bad := results[1]; bad.Status != want.status || bad.Line != 3 || !strings.Contains(bad.Detail, want.word) {
 			t.Errorf("%.60s: got %+v, want status %d, line 3 and %q", line, bad, want.status, want.word)
 		}
 	}
 	if _, ok := f.table.get("k"); ok {
-		t.Error("a bad line was carried out")
+		t.Error("a bad line was executed")
 	}
 }
 
@@ -143,7 +143,7 @@ func TestBatchOfNonNDJSONIsNotPartlyExecuted(t *testing.T) {
 			t.Errorf("%q: got %d %q, want 400 and %s", text, a.status, a.body, command)
 		}
 		if _, ok := f.table.get("b"); ok {
-			t.Errorf("%q is carried out in part", text)
+			t.Errorf("%q is executed in part", text)
 		}
 	}
 }
@@ -151,9 +151,9 @@ func TestBatchOfNonNDJSONIsNotPartlyExecuted(t *testing.T) {
 func TestBatchBadFirstLineAffectsNoOther(t *testing.T) {
 	f := start(t, httpapi.Limits{})
 	for _, first := range []string{"# keys", "[INFO] 2 keys", `"key","value"`, "7", `{"key":"a","value":"cut o`, `{"key":"a"`} {
-		answers := f.batch(t, "", first+"\n"+`{"key":"b","value":"2"}`)
-		if len(answers) != 2 || answers[0].Status != 400 || answers[1].Status != 200 {
-			t.Errorf("%s: got %+v", first, answers)
+		results := f.batch(t, "", first+"\n"+`{"key":"b","value":"2"}`)
+		if len(results) != 2 || results[0].Status != 400 || results[1].Status != 200 {
+			t.Errorf("%s: got %+v", first, results)
 		}
 	}
 }
@@ -161,12 +161,12 @@ func TestBatchBadFirstLineAffectsNoOther(t *testing.T) {
 // A struct without omitempty sends "ttl":0 with every operation.
 func TestBatchZeroTTLMeansNoExpiry(t *testing.T) {
 	f := start(t, httpapi.Limits{})
-	answers := f.batch(t, "", `{"key":"k","value":"v","ttl":0}
+	results := f.batch(t, "", `{"key":"k","value":"v","ttl":0}
 		{"op":"get","key":"k","ttl":0}
 		{"op":"delete","key":"k","ttl":0}`)
-	for _, a := range answers {
-		if a.Status != 200 || a.Missing || a.TTL != 0 || len(answers) != 3 {
-			t.Errorf("got %+v", answers)
+	for _, a := range results {
+		if a.Status != 200 || a.Missing || a.TTL != 0 || len(results) != 3 {
+			t.Errorf("got %+v", results)
 		}
 	}
 }
@@ -185,8 +185,8 @@ func TestBatchErrorDoesNotEchoItsLine(t *testing.T) {
 	}
 }
 
-// A version in the future would raise the versions of other keys. It also does not tell whether it is later
-// than the present value.
+// A version in the future would raise the versions of other keys. Nor does it tell whether it is later than the
+// current value.
 func TestRestoreDropsFutureVersion(t *testing.T) {
 	f := start(t, httpapi.Limits{})
 	for _, version := range []uint64{uint64(time.Now().Add(25 * time.Hour).UnixMicro()), 1<<64 - 1} {
@@ -230,8 +230,8 @@ func TestBatchAcceptsListingAsInput(t *testing.T) {
 		}
 	}
 	keys := f.do(t, "GET", "/db?prefix=a/", "", acceptLines).body
-	if answers := f.batch(t, "?op=delete", keys); len(answers) != 4 || len(f.table.records) != 1 {
-		t.Errorf("%d answers, and %d keys are left, want 4 and 1", len(answers), len(f.table.records))
+	if results := f.batch(t, "?op=delete", keys); len(results) != 4 || len(f.table.records) != 1 {
+		t.Errorf("%d results, and %d keys are left, want 4 and 1", len(results), len(f.table.records))
 	}
 	f.batch(t, "?op=restore", export)
 	if again := f.do(t, "GET", "/db?prefix=&values", "").body; again != export {
@@ -245,14 +245,14 @@ func TestBatchExecutesLinesInGroups(t *testing.T) {
 	for i := range 500 {
 		fmt.Fprintf(&lines, "{\"key\":\"k%d\",\"value\":\"v\"}\n", i)
 	}
-	if answers := f.batch(t, "", lines.String()); len(answers) != 500 || f.table.batches.Load() != 2 {
-		t.Errorf("%d answers of %d calls, want 500 of 2", len(answers), f.table.batches.Load())
+	if results := f.batch(t, "", lines.String()); len(results) != 500 || f.table.batches.Load() != 2 {
+		t.Errorf("%d results of %d calls, want 500 of 2", len(results), f.table.batches.Load())
 	}
 }
 
 func TestBatchShortResponseIsSentAtOnce(t *testing.T) {
 	a := start(t, httpapi.Limits{}).do(t, "POST", "/db", "{\"key\":\"a\",\"value\":\"v\"}\n{\"key\":\"b\",\"value\":\"v\"}", asBatch)
-	a.expectHeader(t, "Content-Length", strconv.Itoa(len(a.body))) // else they would come in chunks
+	a.expectHeader(t, "Content-Length", strconv.Itoa(len(a.body))) // otherwise they would be chunked
 	a.expect(t, 200, "{\"status\":200,\"etag\":\"1001\"}\n{\"status\":200,\"etag\":\"1002\"}\n")
 }
 
@@ -287,13 +287,13 @@ func TestBatchSkipsKeyAfterUnknownOutcome(t *testing.T) {
 func TestBatchReturnMinimalReportsOnlyGetsAndFailures(t *testing.T) {
 	f := start(t, httpapi.Limits{})
 	lines := "{\"key\":\"a\",\"value\":\"v\"}\nbad\n{\"op\":\"delete\",\"key\":\"b\"}\n{\"op\":\"get\",\"key\":\"a\"}\n"
-	answers := f.batch(t, "", lines, "Prefer: return=minimal")
-	if len(answers) != 2 || answers[0].Line != 2 || answers[1].Key != "a" {
-		t.Errorf("got %+v, want the answers to lines 2 and 4", answers)
+	results := f.batch(t, "", lines, "Prefer: return=minimal")
+	if len(results) != 2 || results[0].Line != 2 || results[1].Key != "a" {
+		t.Errorf("got %+v, want the results to lines 2 and 4", results)
 	}
-	answers = f.batch(t, "", lines, "Prefer: return=minimal, handling=strict")
-	if len(answers) != 3 || answers[1].Status != 404 || answers[1].Line != 3 {
-		t.Errorf("got %+v, want a 404 for line 3, too", answers)
+	results = f.batch(t, "", lines, "Prefer: return=minimal, handling=strict")
+	if len(results) != 3 || results[1].Status != 404 || results[1].Line != 3 {
+		t.Errorf("got %+v, want a 404 for line 3, too", results)
 	}
 }
 
@@ -302,9 +302,9 @@ func TestBatchClientMayReadAfterSendingAll(t *testing.T) {
 	simulated(t, httpapi.Limits{}, func(t *testing.T, f *fixture) {
 		const count = 20_000
 		lines := strings.Repeat("{\"op\":\"get\",\"key\":\"k\"}\n{\"op\":\"get\",\"key\":\"l\"}\n", count/2)
-		answers := resultsIn(t, f.sendThenRead(t, lines).body)
-		if len(answers) != count {
-			t.Errorf("got %d answers, want %d", len(answers), count)
+		results := resultsIn(t, f.sendThenRead(t, lines).body)
+		if len(results) != count {
+			t.Errorf("got %d results, want %d", len(results), count)
 		}
 	})
 }
@@ -324,14 +324,14 @@ func TestBatchEndsWithErrorOnTooManyUnreadResults(t *testing.T) {
 	simulated(t, httpapi.Limits{}, func(t *testing.T, f *fixture) {
 		const count = 4500
 		var lines strings.Builder
-		for i := range count { // each is answered with its key
+		for i := range count { // each result repeats its key
 			fmt.Fprintf(&lines, "{\"op\":\"get\",\"key\":\"%04000d\"}\n", i)
 		}
 		body := strings.TrimSuffix(f.sendThenRead(t, lines.String()).body, "\n")
-		answers := strings.Count(body, "\n") + 1
+		results := strings.Count(body, "\n") + 1
 		last := resultsIn(t, body[strings.LastIndex(body, "\n")+1:])[0]
-		if answers == count || last.Status != 413 || !last.Ended || last.Line != answers || !strings.Contains(last.Detail, "neither this line nor any later one") {
-			t.Errorf("got %d answers, the last one %+v", answers, last)
+		if results == count || last.Status != 413 || !last.Ended || last.Line != results || !strings.Contains(last.Detail, "neither this line nor any later one") {
+			t.Errorf("got %d results, the last one %+v", results, last)
 		}
 		f.do(t, "GET", "/db/k", "").expect(t, 200, "") // all memory is free again
 	})
@@ -348,7 +348,7 @@ func TestBatchClientMayWaitForEachResult(t *testing.T) {
 			for !strings.Contains(a.body, fmt.Sprintf(`"etag":"%d"`, 1001+i)) {
 				line, err := c.reader.ReadString('\n')
 				if err != nil {
-					t.Fatalf("answer %d: %v", i, err)
+					t.Fatalf("result %d: %v", i, err)
 				}
 				a.body += line
 			}
@@ -381,11 +381,11 @@ func TestBatchCarriesLargeValues(t *testing.T) {
 	for i := range 8 {
 		fmt.Fprintf(&lines, "{\"key\":\"k%d\",\"value\":%q}\n{\"op\":\"get\",\"key\":\"k%[1]d\"}\n", i, value)
 	}
-	answers := f.batch(t, "", lines.String())
-	if len(answers) != 16 {
-		t.Fatalf("got %d answers, want 16", len(answers))
+	results := f.batch(t, "", lines.String())
+	if len(results) != 16 {
+		t.Fatalf("got %d results, want 16", len(results))
 	}
-	for i, a := range answers {
+	for i, a := range results {
 		if a.Status != 200 || i%2 == 1 && string(a.Value) != value {
 			t.Errorf("line %d: got status %d, %d bytes, %s", i+1, a.Status, len(a.Value), a.Detail)
 		}
@@ -401,9 +401,9 @@ func TestBatchEndsOnDrain(t *testing.T) {
 	<-f.table.entered
 	f.server.Drain()
 	close(f.table.block)
-	answers := resultsIn(t, c.receive("POST").body)
-	if len(answers) != 2 || answers[0].Status != 200 || answers[1].Status != 503 {
-		t.Errorf("got %+v, want the second line refused", answers)
+	results := resultsIn(t, c.receive("POST").body)
+	if len(results) != 2 || results[0].Status != 200 || results[1].Status != 503 {
+		t.Errorf("got %+v, want the second line refused", results)
 	}
 }
 
@@ -426,7 +426,7 @@ func TestBatchDoesNotDelayShutdown(t *testing.T) {
 	})
 }
 
-// However many lines a batch has, it takes a few places only, and others find one.
+// However many lines a batch has, it takes only a few request slots.
 func TestBatchLeavesSlotsToOthers(t *testing.T) {
 	simulated(t, httpapi.Limits{Requests: 20}, func(t *testing.T, f *fixture) {
 		f.table.block, f.table.entered = make(chan struct{}), make(chan struct{}, 1000)
@@ -446,7 +446,7 @@ func TestBatchLeavesSlotsToOthers(t *testing.T) {
 		close(f.table.block)
 		single.receive("GET").expect(t, 200, "")
 		if n := len(resultsIn(t, first.receive("POST").body)); n != 1000 {
-			t.Errorf("got %d answers, want 1000", n)
+			t.Errorf("got %d results, want 1000", n)
 		}
 	})
 }

@@ -12,126 +12,138 @@ import (
 	"pipelinedht/partition/kv"
 )
 
-// batchWriter sends the answers of a batch. The answers to a short batch are sent together at its end.
-// Otherwise a goroutine sends them. Only the goroutine that carries out the batch calls the other methods.
+const (
+	// maxPendingResults is how many bytes of results may be unread. This is enough for some 400,000 writes.
+	maxPendingResults = 16 << 20
+	// resultsStep is how much memory for results is reserved at a time.
+	resultsStep = 1 << 20
+)
+
+// batchWriter sends the results of a batch. Those of a short batch are sent together at its end. Otherwise sendLoop
+// sends them. Only the goroutine that executes the batch calls the other methods.
+//
+// A batch is full duplex, but most clients read only after they have sent all lines. Blocking on such a client
+// would deadlock. So up to maxPendingResults bytes are buffered, and beyond that the batch ends. More than
+// kv.SmallValue of them take memory from Limits.LargeBytes, and the client must then move quantumBytes within
+// quantumTimeout.
 type batchWriter struct {
 	w       http.ResponseWriter
 	control *http.ResponseController
-	out     *bufio.Writer  // where answers are written; in front of Write
-	memory  kv.Reservation // for what waits
-	done    chan struct{}  // closed when the goroutine has ended; nil if none was started
-	oneShot bool           // what is written next is the whole answer
+	out     *bufio.Writer  // results are written here; it flushes to Write
+	memory  kv.Reservation // for pending
+	done    chan struct{}  // closed when sendLoop has returned; nil if it was not started
+	oneShot bool           // the next Write is the whole response
 
 	mu        sync.Mutex
 	changed   sync.Cond
 	pending   []byte
-	sending   int  // bytes that the client is reading
-	throttled bool // see pass
+	sending   int  // bytes that sendLoop is writing
+	throttled bool // see throttle
 	closed    bool
 	err       error // of the connection
 }
 
 func newBatchWriter(service *kv.Service, w http.ResponseWriter) *batchWriter {
-	a := &batchWriter{memory: service.NewReservation(), w: w, control: http.NewResponseController(w)}
-	a.changed.L = &a.mu
-	a.out = bufio.NewWriterSize(a, listingBuffer)
-	return a
+	b := &batchWriter{memory: service.NewReservation(), w: w, control: http.NewResponseController(w)}
+	b.changed.L = &b.mu
+	b.out = bufio.NewWriterSize(b, listingBuffer)
+	return b
 }
 
-// sendLoop sends what waits, until close.
-func (a *batchWriter) sendLoop() {
-	defer close(a.done)
+// sendLoop sends what is pending, until close.
+func (b *batchWriter) sendLoop() {
+	defer close(b.done)
 	for {
-		a.mu.Lock()
-		for len(a.pending) == 0 && !a.closed {
-			a.changed.Wait()
+		b.mu.Lock()
+		for len(b.pending) == 0 && !b.closed {
+			b.changed.Wait()
 		}
-		text := a.pending
-		a.pending, a.sending = nil, len(text)
-		a.mu.Unlock()
+		text := b.pending
+		b.pending, b.sending = nil, len(text)
+		b.mu.Unlock()
 		if len(text) == 0 {
 			return
 		}
 		var err error
 		for quantum := range slices.Chunk(text, quantumBytes) {
-			a.extendDeadline()
-			if _, err = a.w.Write(quantum); err != nil {
+			b.extendDeadline()
+			if _, err = b.w.Write(quantum); err != nil {
 				break
 			}
 		}
-		_ = a.control.Flush() // an error comes again with the next answers
-		a.mu.Lock()
-		a.sending, a.err = 0, err
-		a.changed.Broadcast()
-		a.mu.Unlock()
+		_ = b.control.Flush() // an error recurs with the next results
+		b.mu.Lock()
+		b.sending, b.err = 0, err
+		b.changed.Broadcast()
+		b.mu.Unlock()
 		if err != nil {
 			return
 		}
 	}
 }
 
-// extendDeadline sets a new deadline for the client to read the next piece, or to send more before it reads.
-func (a *batchWriter) extendDeadline() {
-	a.mu.Lock()
-	defer a.mu.Unlock()
+// extendDeadline gives the client time to read the next quantum, or to send more before it reads.
+func (b *batchWriter) extendDeadline() {
+	b.mu.Lock()
+	defer b.mu.Unlock()
 	timeout := responseTimeout
-	if a.throttled || a.closed && a.memory.Bytes() > 0 {
+	if b.throttled || b.closed && b.memory.Bytes() > 0 {
 		timeout = quantumTimeout
 	}
-	_ = a.control.SetWriteDeadline(time.Now().Add(timeout))
+	_ = b.control.SetWriteDeadline(time.Now().Add(timeout))
 }
 
-// Write implements io.Writer, for out.
-func (a *batchWriter) Write(text []byte) (int, error) {
-	if a.oneShot {
-		a.w.Header().Set("Content-Length", strconv.Itoa(len(text)))
-		return a.w.Write(text)
+// Write queues text for sendLoop. Only out calls it.
+func (b *batchWriter) Write(text []byte) (int, error) {
+	if b.oneShot {
+		b.w.Header().Set("Content-Length", strconv.Itoa(len(text)))
+		return b.w.Write(text)
 	}
-	if a.done == nil {
-		a.done = make(chan struct{})
-		go a.sendLoop()
+	if b.done == nil {
+		b.done = make(chan struct{})
+		go b.sendLoop()
 	}
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	for a.throttled && a.err == nil && len(a.pending)+a.sending > kv.SmallValue {
-		a.changed.Wait()
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	for b.throttled && b.err == nil && len(b.pending)+b.sending > kv.SmallValue {
+		b.changed.Wait()
 	}
-	if a.err != nil {
-		return 0, a.err
+	if b.err != nil {
+		return 0, b.err
 	}
-	a.pending = append(a.pending, text...)
-	a.changed.Broadcast()
+	b.pending = append(b.pending, text...)
+	b.changed.Broadcast()
 	return len(text), nil
 }
 
-// reserve takes the memory for the next answers.
-func (a *batchWriter) reserve(ctx context.Context) error {
-	a.extendDeadline()
-	a.mu.Lock()
-	size, err := len(a.pending)+a.sending, a.err
-	a.mu.Unlock()
+// reserve takes memory for the pending results, before more are produced.
+func (b *batchWriter) reserve(ctx context.Context) error {
+	b.extendDeadline()
+	b.mu.Lock()
+	size, err := len(b.pending)+b.sending, b.err
+	b.mu.Unlock()
 	if size > maxPendingResults {
 		return httpErrorf(http.StatusRequestEntityTooLarge,
 			"%d MiB of results are unread: read them while you send, or ask only for failures with Prefer: return=minimal", maxPendingResults>>20)
 	}
-	for err == nil && size > kv.SmallValue+a.memory.Bytes() {
-		err = a.memory.Grow(ctx, resultsStep)
+	for err == nil && size > kv.SmallValue+b.memory.Bytes() {
+		err = b.memory.Grow(ctx, resultsStep)
 	}
 	return err
 }
 
-// holdsMemory reports whether the waiting answers use memory of Limits.LargeBytes.
-func (a *batchWriter) holdsMemory() bool { return a.memory.Bytes() > 0 }
+// holdsMemory reports whether the pending results count towards Limits.LargeBytes.
+func (b *batchWriter) holdsMemory() bool { return b.memory.Bytes() > 0 }
 
-// throttle calls write for an answer of any size. Meanwhile Write waits for the client to read, so that the
-// answer does not pile up in memory.
-func (a *batchWriter) throttle(write func()) {
+// throttle calls write for a result of any size. Meanwhile Write waits for the client to read (backpressure), so
+// that the result does not pile up in memory.
+func (b *batchWriter) throttle(write func()) {
 	set := func(throttled bool) {
-		_ = a.out.Flush()
-		a.mu.Lock()
-		a.throttled = throttled
-		a.mu.Unlock()
-		a.extendDeadline()
+		_ = b.out.Flush()
+		b.mu.Lock()
+		b.throttled = throttled
+		b.mu.Unlock()
+		b.extendDeadline()
 	}
 	set(true)
 	write()
@@ -139,18 +151,18 @@ func (a *batchWriter) throttle(write func()) {
 }
 
 // close sends the rest, and returns when the client has read it.
-func (a *batchWriter) close() {
-	if a.oneShot = a.done == nil; a.oneShot {
-		a.extendDeadline()
-		_ = a.out.Flush()
+func (b *batchWriter) close() {
+	if b.oneShot = b.done == nil; b.oneShot {
+		b.extendDeadline()
+		_ = b.out.Flush()
 		return
 	}
-	_ = a.out.Flush()
-	a.mu.Lock()
-	a.closed = true
-	a.changed.Broadcast()
-	a.mu.Unlock()
-	a.extendDeadline()
-	<-a.done
-	a.memory.Release()
+	_ = b.out.Flush()
+	b.mu.Lock()
+	b.closed = true
+	b.changed.Broadcast()
+	b.mu.Unlock()
+	b.extendDeadline()
+	<-b.done
+	b.memory.Release()
 }

@@ -29,21 +29,20 @@ func newLimiter(service *kv.Service) *limiter {
 	return &limiter{service, semaphore.NewWeighted(maxEncoding)}
 }
 
-// noRelease is the release function for callers that have taken nothing.
 func noRelease() {}
 
 // readBody reads a request's body of at most limit bytes. what names the body in errors, such as "value". The
-// caller calls release when it does not need the body any more, also after an error.
+// caller calls release when it no longer needs the body, even after an error.
 //
-// If the client gives the length, a body that is too large, or for which there is no memory, is refused
-// before it is read. With "Expect: 100-continue" the client then does not send it.
-func (c *limiter) readBody(w http.ResponseWriter, r *http.Request, limit int, what string) (body []byte, release func(), err error) {
-	length := r.ContentLength // -1 if the client does not give it
+// With a Content-Length, a body that is too large, or for which there is no memory, is refused before it is read.
+// With "Expect: 100-continue" the client then does not send it.
+func (l *limiter) readBody(w http.ResponseWriter, r *http.Request, limit int, what string) (body []byte, release func(), err error) {
+	length := r.ContentLength // -1 if unknown
 	switch {
 	case length > int64(limit):
 		return nil, noRelease, httpErrorf(http.StatusRequestEntityTooLarge, "%s of %d bytes: at most %d are allowed", what, length, limit)
 	case length > kv.SmallValue:
-		return c.readLarge(w, r, nil, limit, what)
+		return l.readLarge(w, r, nil, limit, what)
 	case length >= 0:
 		body = make([]byte, length, length+1) // with room for the byte that Content.Value usually adds
 		n, err := io.ReadFull(r.Body, body)
@@ -53,16 +52,16 @@ func (c *limiter) readBody(w http.ResponseWriter, r *http.Request, limit int, wh
 	if err != nil || len(body) <= min(kv.SmallValue, limit) {
 		return body, noRelease, bodyError(err, what, len(body))
 	}
-	return c.readLarge(w, r, body, limit, what)
+	return l.readLarge(w, r, body, limit, what)
 }
 
 // readLarge reads the rest of a large body after start.
 //
-// If the client has given the length, readLarge takes memory for the whole body before it reads. Otherwise it
-// takes memory as the body grows, and doubles it each time. If it took memory for the largest size at once, a
-// few slow clients could lock out all others with little data.
-func (c *limiter) readLarge(w http.ResponseWriter, r *http.Request, start []byte, limit int, what string) ([]byte, func(), error) {
-	memory := c.service.NewReservation()
+// With a Content-Length, it reserves memory for the whole body before it reads. Otherwise it doubles the
+// reservation as the body grows. If it reserved the limit at once, a few slow clients could lock out all others
+// with little data.
+func (l *limiter) readLarge(w http.ResponseWriter, r *http.Request, start []byte, limit int, what string) ([]byte, func(), error) {
+	memory := l.service.NewReservation()
 	release := memory.Release
 	control := http.NewResponseController(w)
 	in := &quantumReader{body: r.Body, control: control}
@@ -72,7 +71,7 @@ func (c *limiter) readLarge(w http.ResponseWriter, r *http.Request, start []byte
 		if len(body) == cap(body) {
 			size := int(r.ContentLength)
 			if size < 0 {
-				size = min(2*len(body), limit+1) // one byte more shows that the body is too large
+				size = min(2*len(body), limit+1) // one more byte shows that the body is too large
 			}
 			if err = memory.Grow(r.Context(), min(size, limit)-memory.Bytes()); err != nil {
 				break
@@ -89,7 +88,7 @@ func (c *limiter) readLarge(w http.ResponseWriter, r *http.Request, start []byte
 	switch {
 	case errors.Is(err, kv.ErrBusy):
 		return nil, release, err
-	case err == io.EOF: // a body that is incomplete has another error
+	case err == io.EOF: // a truncated body has another error
 		err = nil
 	}
 	if len(body) > limit {
@@ -99,26 +98,26 @@ func (c *limiter) readLarge(w http.ResponseWriter, r *http.Request, start []byte
 	return body, release, bodyError(err, what, len(body))
 }
 
-// quantumReader gives the client quantumTimeout for each piece of a body.
+// quantumReader gives the client quantumTimeout for each quantumBytes of a body.
 type quantumReader struct {
 	body    io.Reader
 	control *http.ResponseController
-	left    int // of the piece
+	left    int // of the current quantum
 }
 
-func (p *quantumReader) Read(b []byte) (int, error) {
-	if p.left == 0 {
-		p.left = quantumBytes
-		_ = p.control.SetReadDeadline(time.Now().Add(quantumTimeout))
+func (q *quantumReader) Read(b []byte) (int, error) {
+	if q.left == 0 {
+		q.left = quantumBytes
+		_ = q.control.SetReadDeadline(time.Now().Add(quantumTimeout))
 	}
-	n, err := p.body.Read(b[:min(len(b), p.left)])
-	p.left -= n
+	n, err := q.body.Read(b[:min(len(b), q.left)])
+	q.left -= n
 	return n, err
 }
 
-// discardBody reads the rest of the body of a request that was refused. Many clients, and proxies such as Apache
-// and Varnish, read the answer only when they have sent the whole body. If the connection ended earlier, they
-// would not see why.
+// discardBody reads the rest of the body of a refused request. Many clients, and proxies such as Apache and Varnish,
+// read the response only when they have sent the whole body. If the connection closed earlier, they would not see
+// why.
 func (s *Server) discardBody(w http.ResponseWriter, r *http.Request) {
 	if r.ContentLength == 0 {
 		return
@@ -130,7 +129,7 @@ func (s *Server) discardBody(w http.ResponseWriter, r *http.Request) {
 	_, _ = io.Copy(io.Discard, r.Body)
 }
 
-// bodyError returns the answer for a body that stopped after n bytes. It returns nil if err is nil.
+// bodyError returns the error for a body whose read failed with err after n bytes, or nil if err is nil.
 func bodyError(err error, what string, n int) error {
 	switch {
 	case err == nil:
@@ -141,7 +140,7 @@ func bodyError(err error, what string, n int) error {
 	return httpErrorf(http.StatusBadRequest, "the %s stopped after %d bytes; nothing was changed", what, n)
 }
 
-// writeLarge writes a large value and gives the client quantumTimeout for each piece of it.
+// writeLarge writes a large value, and gives the client quantumTimeout for each quantumBytes.
 func writeLarge(w http.ResponseWriter, value []byte) {
 	control := http.NewResponseController(w)
 	for quantum := range slices.Chunk(value, quantumBytes) {
@@ -152,20 +151,20 @@ func writeLarge(w http.ResponseWriter, value []byte) {
 	}
 }
 
-// writeEncoded answers with the result of encode. It is for answers about the node, which are long if there are
-// many partitions. A map of 1,024 partitions has 200 KB. So the answer counts like a large value until the
+// writeEncoded responds with the result of encode. It is for the responses about the node, which are long if there
+// are many partitions: a map of 1,024 partitions has 200 KB. So the response counts as a large value until the
 // client has read it.
-func (c *limiter) writeEncoded(w http.ResponseWriter, r *http.Request, encode func() ([]byte, error)) error {
-	if err := kv.Admit(r.Context(), c.encoding, 1); err != nil {
+func (l *limiter) writeEncoded(w http.ResponseWriter, r *http.Request, encode func() ([]byte, error)) error {
+	if err := kv.Admit(r.Context(), l.encoding, 1); err != nil {
 		return err
 	}
 	body, err := encode()
-	memory := c.service.NewReservation()
+	memory := l.service.NewReservation()
 	defer memory.Release()
-	if size := min(len(body), c.service.Limits().LargeBytes); err == nil && size > kv.SmallValue {
+	if size := min(len(body), l.service.Limits().LargeBytes); err == nil && size > kv.SmallValue {
 		err = memory.Grow(r.Context(), size)
 	}
-	c.encoding.Release(1)
+	l.encoding.Release(1)
 	if err != nil {
 		return err
 	}
@@ -173,9 +172,9 @@ func (c *limiter) writeEncoded(w http.ResponseWriter, r *http.Request, encode fu
 	return nil
 }
 
-// writeJSON answers with v on one line.
-func (c *limiter) writeJSON(w http.ResponseWriter, r *http.Request, v any) error {
-	return c.writeEncoded(w, r, func() ([]byte, error) {
+// writeJSON responds with v on one line.
+func (l *limiter) writeJSON(w http.ResponseWriter, r *http.Request, v any) error {
+	return l.writeEncoded(w, r, func() ([]byte, error) {
 		body, err := json.Marshal(v)
 		if err != nil {
 			return nil, fmt.Errorf("encode the response: %w", err)
@@ -185,16 +184,15 @@ func (c *limiter) writeJSON(w http.ResponseWriter, r *http.Request, v any) error
 	})
 }
 
-// bufferedResponse collects the body of an answer in memory.
+// bufferedResponse collects the body of a response in memory.
 type bufferedResponse struct {
 	http.ResponseWriter
 	body bytes.Buffer
 }
 
-// Write implements io.Writer.
-func (h *bufferedResponse) Write(p []byte) (int, error) { return h.body.Write(p) }
+func (b *bufferedResponse) Write(p []byte) (int, error) { return b.body.Write(p) }
 
-// writeValue answers with a value. The answer to HEAD has only its length.
+// writeValue responds with a value, or for HEAD with only its length.
 func writeValue(w http.ResponseWriter, r *http.Request, value []byte) {
 	setHeader(w, "Content-Length", strconv.Itoa(len(value)))
 	switch {

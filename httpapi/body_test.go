@@ -63,7 +63,7 @@ func TestSlowReaderHoldsMemoryForTenSeconds(t *testing.T) {
 	})
 }
 
-// A large value is not read until there is memory for it, whichever client asks.
+// A large value is not read until there is memory for it, whichever client requests it.
 func TestLargeValueWaitsForMemory(t *testing.T) {
 	simulated(t, httpapi.Limits{ValueBytes: large, LargeBytes: large}, func(t *testing.T, f *fixture) {
 		value := strings.Repeat("v", large)
@@ -97,20 +97,20 @@ func TestLargeValueThatKeepsGrowingCanBeRead(t *testing.T) {
 			}
 		}()
 		f.do(t, "GET", "/db/k", "").expect(t, 200, strings.Repeat("v", large-7))
-		f.do(t, "GET", "/db/k", "").expect(t, 200, strings.Repeat("v", large-4)) // the memory has come back
+		f.do(t, "GET", "/db/k", "").expect(t, 200, strings.Repeat("v", large-4)) // the memory has been released
 	})
 }
 
 // A large value may take minutes, if the client keeps sending or reading.
 func TestLargeValueTransferHasNoTotalTimeout(t *testing.T) {
-	const size, piece, pause = 12 << 20, 256 << 10, 4 * time.Second // more than 3 minutes
+	const size, quantum, interval = 12 << 20, 256 << 10, 4 * time.Second // more than 3 minutes
 	simulated(t, httpapi.Limits{}, func(t *testing.T, f *fixture) {
 		c := f.dial(t)
 		value := strings.Repeat("v", size)
 		io.WriteString(c, putHead("k", size))
-		for at := 0; at < size; at += piece {
-			time.Sleep(pause)
-			io.WriteString(c, value[at:at+piece])
+		for at := 0; at < size; at += quantum {
+			time.Sleep(interval)
+			io.WriteString(c, value[at:at+quantum])
 		}
 		c.receive("PUT").expect(t, 200, "")
 
@@ -118,8 +118,8 @@ func TestLargeValueTransferHasNoTotalTimeout(t *testing.T) {
 		c.reader.Peek(1)
 		got := 0
 		for got < size {
-			time.Sleep(pause)
-			n, err := io.CopyN(io.Discard, c.reader, piece)
+			time.Sleep(interval)
+			n, err := io.CopyN(io.Discard, c.reader, quantum)
 			if got += int(n); err != nil {
 				t.Fatalf("after %d bytes: %v", got, err)
 			}
@@ -127,12 +127,12 @@ func TestLargeValueTransferHasNoTotalTimeout(t *testing.T) {
 	})
 }
 
-// putHead is the head of a PUT of so many bytes.
+// putHead returns the request line and headers of a PUT of size bytes.
 func putHead(key string, size int) string {
 	return fmt.Sprintf("PUT /db/%s HTTP/1.1\r\nHost: x\r\nContent-Length: %d\r\n\r\n", key, size)
 }
 
-// chunked writes a body in chunks of a size, without the last one.
+// chunked returns a body in chunked encoding, without the terminating chunk.
 func chunked(body string, size int) string {
 	var b strings.Builder
 	for len(body) > 0 {
@@ -144,9 +144,9 @@ func chunked(body string, size int) string {
 }
 
 func TestValuesOfAnyAllowedSizeArrive(t *testing.T) {
-	const most = 1 << 20
-	f := start(t, httpapi.Limits{ValueBytes: most, LargeBytes: most})
-	for _, size := range []int{0, 1, 65_535, 65_536, 65_537, most} {
+	const maxLen = 1 << 20
+	f := start(t, httpapi.Limits{ValueBytes: maxLen, LargeBytes: maxLen})
+	for _, size := range []int{0, 1, 65_535, 65_536, 65_537, maxLen} {
 		value := strings.Repeat("v", size)
 		f.raw(t, putHead("k", size)+value, false).expect(t, 200, "")
 		if got, _ := f.table.get("k"); got != value {
@@ -163,10 +163,10 @@ func TestValuesOfAnyAllowedSizeArrive(t *testing.T) {
 }
 
 func TestInvalidBodiesAreRefused(t *testing.T) {
-	const most = 100_000
+	const maxLen = 100_000
 	for _, c := range []struct {
 		name, request string
-		hangUp        bool
+		halfClose     bool
 		status        int
 		words         string
 	}{
@@ -177,7 +177,7 @@ func TestInvalidBodiesAreRefused(t *testing.T) {
 		{"a value under a key that is too large",
 			"PUT /db/" + strings.Repeat("k", 5000) + " HTTP/1.1\r\nHost: x\r\nContent-Length: 10\r\n\r\n", false, 414, "key of 5000 bytes"},
 		{"a value in chunks that grows too large",
-			"PUT /db/k HTTP/1.1\r\nHost: x\r\nTransfer-Encoding: chunked\r\n\r\n" + chunked(strings.Repeat("v", most+1), 1000), false, 413, "value of more than 100000 bytes"},
+			"PUT /db/k HTTP/1.1\r\nHost: x\r\nTransfer-Encoding: chunked\r\n\r\n" + chunked(strings.Repeat("v", maxLen+1), 1000), false, 413, "value of more than 100000 bytes"},
 		{"a value that stops half way",
 			"PUT /db/k HTTP/1.1\r\nHost: x\r\nContent-Length: 10\r\n\r\nhalf", true, 400, "stopped after 4 bytes; nothing was changed"},
 		{"a large value that stops half way",
@@ -194,8 +194,8 @@ func TestInvalidBodiesAreRefused(t *testing.T) {
 			"POST /dht/join HTTP/1.1\r\nHost: x\r\nContent-Length: 100\r\n\r\npeer1:a:1", true, 400, "the join list stopped after 9 bytes"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			f := start(t, httpapi.Limits{ValueBytes: most})
-			f.raw(t, c.request, c.hangUp).expectLine(t, c.status, c.words)
+			f := start(t, httpapi.Limits{ValueBytes: maxLen})
+			f.raw(t, c.request, c.halfClose).expectLine(t, c.status, c.words)
 			if len(f.table.records) != 0 || f.cluster.contacts != nil {
 				t.Errorf("afterwards: %d keys, joined %v; want nothing changed", len(f.table.records), f.cluster.contacts)
 			}
@@ -203,10 +203,10 @@ func TestInvalidBodiesAreRefused(t *testing.T) {
 	}
 }
 
-// Python and some proxies read no answer before they have sent the whole body.
+// Python and some proxies read no response before they have sent the whole body.
 func TestRefusalReachesClientsThatSendEverythingFirst(t *testing.T) {
 	f := start(t, httpapi.Limits{ValueBytes: 100_000})
-	const size = 20 << 20 // more than the system buffers
+	const size = 20 << 20 // more than the kernel buffers
 	value := strings.Repeat("v", size)
 	for _, c := range []struct {
 		request string
@@ -223,7 +223,7 @@ func TestRefusalReachesClientsThatSendEverythingFirst(t *testing.T) {
 	}
 }
 
-// 4,096 clients that asked for the map and did not read it took 850 MB.
+// Without this limit, 4,096 clients that request the partition map and do not read it take 850 MB.
 func TestAdminResponsesHoldMemoryUntilRead(t *testing.T) {
 	for _, path := range []string{"/dht/ring", "/dht/status", "/dht/raft", "/dht/recover"} {
 		t.Run(path, func(t *testing.T) {
@@ -245,7 +245,7 @@ func TestAdminResponsesHoldMemoryUntilRead(t *testing.T) {
 					}
 				}
 				if served != 1 {
-					t.Errorf("%d of 20 answers were made at once, want 1", served)
+					t.Errorf("%d of 20 responses were made at once, want 1", served)
 				}
 				time.Sleep(11 * time.Second) // a client has to read
 				if a := f.do(t, "GET", path, ""); a.status != 200 || len(a.body) < large/2 {

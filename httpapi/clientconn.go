@@ -17,22 +17,22 @@ import (
 	"pipelinedht/partition/kv"
 )
 
-// clientConn is the connection of a client. First a fast path reads from it, and then net/http.
+// clientConn is the connection of a client. First the fast path reads from it, and then perhaps net/http.
 type clientConn struct {
 	net.Conn
 	server *Server
 
-	// state is an http.ConnState. StateNew means that there was no request so far, StateActive that a request
-	// is under way, and StateIdle that the last request is answered.
+	// state is an http.ConnState: StateNew before the first request, StateActive while one is in flight, and
+	// StateIdle between two.
 	state     atomic.Int32
-	idleSince atomic.Int64 // when it became new or idle, in nanoseconds since 1970
-	// The time since which a request has been waiting for its client, to read the answer or to send more. 0
-	// if it is not waiting.
+	idleSince atomic.Int64 // when it became new or idle, in Unix nanoseconds
+	// Since when a request has been blocked on its client, to read the response or to send more; 0 if it is not.
+	// Eviction uses these.
 	writingSince, readingSince atomic.Int64
 
 	identity kv.Identity
 
-	connected        context.Context // ends when the client hangs up, and not when a deadline for reading passes
+	connected        context.Context // is done when the client disconnects, but not when a read deadline passes
 	markDisconnected context.CancelFunc
 
 	unfinished atomic.Bool // see truncationGuard
@@ -40,17 +40,16 @@ type clientConn struct {
 
 	tlsState *tls.ConnectionState // nil before ConnectionState
 	rest     []byte               // read by the fast path, and not yet by net/http
-	eof      bool                 // by the fast path
+	eof      bool                 // the fast path has ended the connection
 
-	// A head with too many lines is refused before net/http makes headers of them. Lines are counted between
-	// two requests, while net/http reads a head. If a head follows right behind an earlier request, up to 4
-	// KiB of it are in net/http's buffer by then, and are not counted.
+	// A request with too many header lines is refused before net/http parses them. The lines are counted while
+	// net/http reads a head (request line and headers). If a head is pipelined right behind an earlier request, up to
+	// 4 KiB of it are in net/http's buffer by then, and are not counted.
 	inHeader bool      // net/http is waiting for a head, or reading one
 	lines    int       // of the head so far
-	line     lineState // the start of the present line
+	line     lineState // of the current line
 }
 
-// setState stores a new state.
 func (c *clientConn) setState(state http.ConnState) {
 	if state != http.StateActive {
 		c.idleSince.Store(time.Now().UnixNano())
@@ -69,17 +68,16 @@ func (c *clientConn) inState(state http.ConnState) bool { return c.state.Load() 
 func (c *clientConn) ConnectionState() tls.ConnectionState {
 	if c.tlsState == nil {
 		c.tlsState = new(tls.ConnectionState)
-		// It is a connection with TLS.
-		if may, ok := c.Conn.(interface{ ConnectionState() tls.ConnectionState }); ok {
-			*c.tlsState = may.ConnectionState()
+		if tlsConn, ok := c.Conn.(interface{ ConnectionState() tls.ConnectionState }); ok {
+			*c.tlsState = tlsConn.ConnectionState()
 		}
 		c.rest, c.eof = serveFast(c)
 	}
 	return *c.tlsState
 }
 
-// Read implements net.Conn for net/http. If a head has too many lines, Read returns a line without an end,
-// and net/http refuses the head once it has maxHeaderBytes bytes.
+// Read is called by net/http. If a head has too many lines, Read returns an endless line instead, so that net/http
+// responds 431 when it reaches maxHeaderBytes.
 func (c *clientConn) Read(p []byte) (int, error) {
 	if c.lines <= maxHeaderLines {
 		n, err := c.readRest(p)
@@ -108,7 +106,7 @@ func (c *clientConn) readRest(p []byte) (int, error) {
 	case c.eof:
 		return 0, io.EOF
 	}
-	// net/http reads a body; to see whether the client has hung up, it reads one byte
+	// This is a read of a body. net/http's background read, which detects a disconnect, asks for one byte.
 	if !c.inHeader && len(p) > 1 {
 		c.readingSince.Store(time.Now().UnixNano())
 		defer c.readingSince.Store(0)
@@ -116,18 +114,18 @@ func (c *clientConn) readRest(p []byte) (int, error) {
 	return c.Conn.Read(p)
 }
 
-// Write implements net.Conn. It sends a long text in pieces, so that unread shows whether the client reads.
+// Write sends a long text in parts, so that writingSince shows whether the client makes progress.
 func (c *clientConn) Write(p []byte) (n int, err error) {
-	const piece = 64 << 10
+	const maxPart = 64 << 10
 	for more := true; more && err == nil; more = n < len(p) {
 		var written int
-		written, err = c.writeAt(time.Now(), p[n:min(len(p), n+piece)])
+		written, err = c.writeAt(time.Now(), p[n:min(len(p), n+maxPart)])
 		n += written
 	}
 	return n, err
 }
 
-// writeAt sends p. now is the present time, or a moment ago.
+// writeAt sends p. now is the current time, or a moment ago.
 func (c *clientConn) writeAt(now time.Time, p []byte) (int, error) {
 	c.writingSince.Store(now.UnixNano())
 	n, err := c.Conn.Write(p)
@@ -135,7 +133,7 @@ func (c *clientConn) writeAt(now time.Time, p []byte) (int, error) {
 	return n, err
 }
 
-// lineState is the part of a line that was read.
+// lineState says what has been read of a line.
 type lineState uint8
 
 const (
@@ -172,11 +170,11 @@ func (c *clientConn) countLines(p []byte) {
 	}
 }
 
-// resetHeaderCount notes whether net/http reads a head from now on.
+// resetHeaderCount records whether net/http reads a head from now on.
 func (c *clientConn) resetHeaderCount(head bool) { c.inHeader, c.lines, c.line = head, 0, lineEmpty }
 
-// CloseWrite ends the sending direction. So a client can read the answer to its end even if it still sends.
-// net/http then waits for a moment.
+// CloseWrite half-closes the connection, so that a client that is still sending can read the response to its end.
+// net/http then lingers for a moment.
 func (c *clientConn) CloseWrite() error {
 	c.readingSince.Store(time.Now().UnixNano())
 	if half, ok := c.Conn.(interface{ CloseWrite() error }); ok {
@@ -185,7 +183,7 @@ func (c *clientConn) CloseWrite() error {
 	return nil
 }
 
-// Close implements net.Conn. If an answer is not finished, the client must not see a normal end; see
+// Close closes the connection. If a response is unfinished, the client must not see a clean close; see
 // truncationGuard.
 func (c *clientConn) Close() error {
 	if !c.unfinished.Load() || c.tlsState == nil || !c.tlsState.HandshakeComplete {
@@ -196,13 +194,12 @@ func (c *clientConn) Close() error {
 	return nil
 }
 
-// clientListener makes a clientConn of each connection that it accepts.
+// clientListener wraps each accepted connection in a clientConn.
 type clientListener struct {
 	net.Listener
 	server *Server
 }
 
-// Accept implements net.Listener.
 func (l clientListener) Accept() (net.Conn, error) {
 	nc, err := l.Listener.Accept()
 	if err != nil {
@@ -213,13 +210,12 @@ func (l clientListener) Accept() (net.Conn, error) {
 	return c, nil
 }
 
-// peerWriter hijacks the connection to a node in the form in which the listener has accepted it.
+// peerWriter's Hijack unwraps the clientConn, so that the transport gets the connection that its listener accepted.
 type peerWriter struct{ http.ResponseWriter }
 
 // Unwrap is for http.ResponseController.
 func (w peerWriter) Unwrap() http.ResponseWriter { return w.ResponseWriter }
 
-// Hijack implements http.Hijacker.
 func (w peerWriter) Hijack() (net.Conn, *bufio.ReadWriter, error) {
 	nc, buffered, err := http.NewResponseController(w.ResponseWriter).Hijack()
 	if own, ok := nc.(*clientConn); ok && len(own.rest) == 0 {
@@ -228,5 +224,5 @@ func (w peerWriter) Hijack() (net.Conn, *bufio.ReadWriter, error) {
 	return nc, buffered, err
 }
 
-// connKey is the key of the net.Conn in the context of a request.
+// connKey is the context key of a request's *clientConn.
 type connKey struct{}

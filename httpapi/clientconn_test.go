@@ -9,7 +9,7 @@ import (
 	"testing"
 )
 
-// chunkedConn is a connection that brings a text a few bytes at a time.
+// chunkedConn is a connection that delivers a text a few bytes at a time.
 type chunkedConn struct {
 	net.Conn
 	text []byte
@@ -25,7 +25,7 @@ func (p *chunkedConn) Read(b []byte) (int, error) {
 	return n, nil
 }
 
-// Whatever comes, net/http gets it byte by byte as it was sent, or no head with more lines than the limit.
+// For any input, net/http gets the bytes unchanged, but never a head with more than maxHeaderLines.
 func FuzzHeads(f *testing.F) {
 	many := strings.Repeat("a:b\n", 300)
 	f.Add("GET / HTTP/1.1\r\nHost: x\r\n\r\n", 10)

@@ -10,7 +10,7 @@ import (
 // A request may name the cluster that it expects, in the header DHT-Cluster. In another cluster it gets 421, and
 // has no effect. See kv.Service.ExpectCluster for the reason.
 
-const anyCluster = "*" // the client does not know the cluster, and wants to be told
+const anyCluster = "*" // the client does not know the cluster's ID, and wants it in the response
 
 // clusterHeader is a variable, because staticcheck takes a constant for a mistyped name.
 var clusterHeader = "DHT-Cluster"
@@ -41,7 +41,6 @@ func expectCluster(w http.ResponseWriter, r *http.Request, service *kv.Service) 
 	return r.WithContext(ctx), nil
 }
 
-// setClusterHeader sets the header with the ID of the node's cluster.
 func setClusterHeader(w http.ResponseWriter, m *partition.Map) {
 	if m != nil {
 		setHeader(w, clusterHeader, m.Cluster.String())

@@ -53,7 +53,7 @@ func TestPollEndsWhenClusterChanges(t *testing.T) {
 		f.table.cluster = f.cluster.ring.Cluster
 		f.table.set("k.lock", "bert", 5)
 		lock := f.startPoll(t, "LOCK", "/db/k", waitTenMinutes, ownCluster)
-		asked := f.startPoll(t, "PUT", "/db/k.lock", waitTenMinutes, "If-None-Match: *", "DHT-Cluster: *")
+		put := f.startPoll(t, "PUT", "/db/k.lock", waitTenMinutes, "If-None-Match: *", "DHT-Cluster: *")
 		f.table.mu.Lock()
 		f.table.cluster = partition.ClusterID(0xc2)
 		f.table.mu.Unlock()
@@ -61,7 +61,7 @@ func TestPollEndsWhenClusterChanges(t *testing.T) {
 		refused := lock.receive("LOCK")
 		refused.expectLine(t, 421, "nothing took effect")
 		refused.expectHeader(t, "DHT-Cluster", "00000000000000c2")
-		asked.receive("PUT").expectLine(t, 421, "nothing took effect")
+		put.receive("PUT").expectLine(t, 421, "nothing took effect")
 		f.expectLock(t, "")
 	})
 }

@@ -50,9 +50,9 @@ func TestCacheBusterIsIgnoredOnEveryRoute(t *testing.T) {
 		{"GET", "/db?partition=1&snapshot"}, {"POST", "/db/n?add=1"}, {"PATCH", "/db/k?ttl=5"}, {"LOCK", "/db/k"}, {"UNLOCK", "/db/k"},
 		{"POST", "/dht/leave?alone=true"}, {"POST", "/db", `{"key":"k","value":"v"}`},
 	}
-	for _, cell := range routeCases {
-		if cell.route != httpapi.PeerPath && !strings.Contains(cell.path, "watch") { // a watch has no end
-			requests = append(requests, [3]string{cell.method, cell.path, cell.body})
+	for _, c := range routeCases {
+		if c.route != httpapi.PeerPath && !strings.Contains(c.path, "watch") { // a watch has no end
+			requests = append(requests, [3]string{c.method, c.path, c.body})
 		}
 	}
 	for _, r := range requests {

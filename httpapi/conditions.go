@@ -12,14 +12,9 @@ import (
 	"pipelinedht/partition"
 )
 
-// This file reads the headers of requests. They have conditions on the version (If-Match, If-None-Match), the
-// form of the answer (Accept), the wish for an error if a key is missing (Prefer), a time to live (DHT-TTL)
-// and a media type (Content-Type).
-//
-// The ETag of a value is its stamp as a decimal number, such as "1700000000000000". The ETag of the ring is
-// its version.
+// Conditional requests (If-Match, If-None-Match). The ETag of a value is its version as a decimal number, such as
+// "1700000000000000". The ETag of the partition map is its ring version.
 
-// formatETag returns the ETag for a number.
 func formatETag(number uint64) string {
 	tag := strconv.AppendUint(append(make([]byte, 0, 24), '"'), number, 10)
 	return string(append(tag, '"'))
@@ -29,16 +24,16 @@ func formatETag(number uint64) string {
 type etags struct {
 	given bool
 	any   bool     // "*"
-	list  []uint64 // the numbers in tags of nodes; other tags match nothing
+	list  []uint64 // the numbers in ETags that a node could have made; other ETags match nothing
 }
 
-// maxETags is how many versions a condition may list. Each version takes six times its bytes in the header,
-// here and at the primary, for as long as the request waits.
+// maxETags is how many ETags a condition may list. Each takes six times its size in the header as memory, here and
+// at the primary, for as long as the request waits.
 const maxETags = 100
 
 var errETags = errors.New(`give * or a list of ETags, each in double quotes, such as "1700000000000000"`)
 
-// parseETags reads all lines of a header.
+// parseETags parses all lines of one header.
 //
 //	header     = "*" / #entity-tag            ; RFC 9110, sections 8.8.3 and 13.1
 //	entity-tag = [ "W/" ] DQUOTE *etagc DQUOTE
@@ -79,13 +74,12 @@ func parseETags(lines []string) (etags, error) {
 	return found, nil
 }
 
-// matches reports whether the tags match a value or ring with that number. exists is false if there is none.
-// Weak tags match, too. No node makes them, but many proxies make them of ours (record.VersionOf).
+// matches reports whether the list matches a value or ring with that number. exists is false if there is none.
+// Weak ETags match too: no node makes them, but many proxies weaken ours (record.VersionOf).
 func (t *etags) matches(exists bool, number uint64) bool {
 	return exists && (t.any || slices.Contains(t.list, number))
 }
 
-// parseConditions reads If-Match and If-None-Match.
 func parseConditions(h http.Header) (match, noneMatch etags, err error) {
 	if match, err = parseETags(h["If-Match"]); err != nil {
 		return match, noneMatch, httpErrorf(http.StatusBadRequest, "If-Match: %w", err)
@@ -96,7 +90,7 @@ func parseConditions(h http.Header) (match, noneMatch etags, err error) {
 	return match, noneMatch, nil
 }
 
-// parseWriteCondition reads the condition of a PUT or DELETE.
+// parseWriteCondition returns the condition of a conditional write.
 func parseWriteCondition(h http.Header) (partition.Condition, error) {
 	if h["If-Unmodified-Since"] != nil && h["If-Match"] == nil { // next to If-Match it is ignored (RFC 9110, section 13.1.4)
 		return partition.Condition{}, httpErrorf(http.StatusBadRequest,
@@ -120,8 +114,8 @@ func parseWriteCondition(h http.Header) (partition.Condition, error) {
 	return c, nil
 }
 
-// conditionFailed is the answer if a condition does not hold. stamp is the present version of the key, 0 if
-// it has no value.
+// conditionFailed returns the error for a failed precondition. stamp is the key's current version, 0 if it has no
+// value.
 func conditionFailed(stamp partition.Stamp) error {
 	if stamp == 0 {
 		return httpErrorf(http.StatusPreconditionFailed, "the key has no value: the precondition failed, nothing was changed")
@@ -129,7 +123,3 @@ func conditionFailed(stamp partition.Stamp) error {
 	return httpErrorf(http.StatusPreconditionFailed, "the key's value has the version %s: the precondition failed, nothing was changed",
 		formatETag(uint64(stamp)))
 }
-
-// A client gives a value a time to live in the header DHT-TTL. If it cannot easily send a header, it uses
-// ?ttl=. The time is in seconds, or has a unit as in 30s, 15m, 24h and 7d. Answers have the same header with
-// the remaining seconds.

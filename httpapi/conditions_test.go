@@ -6,7 +6,7 @@ import (
 	"pipelinedht/httpapi"
 )
 
-// Of the key "k", in the cases below.
+// The current and an earlier ETag of the key "k" in the cases below.
 const stampNow, stampBefore = `"1000"`, `"999"`
 
 func TestConditions(t *testing.T) {

@@ -10,28 +10,27 @@ import (
 	"time"
 )
 
-// connections has the connections of all clients.
+// connections tracks the connections of all clients, and enforces Limits.Connections.
 //
-// Each connection takes memory and an open file, so their number is limited. A limit alone would be
-// dangerous, because 4,096 clients that connect and send nothing would lock out all others. So when there is
-// one connection too many, the server closes one, and looks for it in this order:
+// Each connection takes memory and an open file. But refusing new ones would be dangerous, because 4,096 clients
+// that connect and send nothing would lock out all others. So when there is one too many, the server evicts one,
+// in this order of preference:
 //
-//   - the client that has left its answer unread for the longest time, if that is unreadEvictAfter or more
-//   - the connection that has been without a request for the longest time
-//   - the client that has kept its request waiting for the longest time, by not reading or not sending, if
-//     that is stalledEvictAfter or more
-//   - the new connection, because the server is at work for all others
+//   - the client that has left its response unread the longest, if that is at least unreadEvictAfter
+//   - the connection that has been idle the longest
+//   - the client that has stalled its request the longest, by not reading or not sending, if that is at least
+//     stalledEvictAfter
+//   - the new connection, because the server is working for all others
 //
-// A client that waits for a key (see waiting) does not count, because 4,096 of them would lock out all others
-// for minutes. When its wait is over, it counts again. If there is no room then, its connection ends with the
-// answer.
+// A long poll does not count, because 4,096 of them would lock out all others for minutes. When its wait is over,
+// it counts again. If that exceeds the limit, its connection closes after the response.
 type connections struct {
 	limit int
 
 	mu        sync.Mutex
 	open      map[*clientConn]bool // false if it was cut off and its handler still runs
 	numCutOff int                  // how many are false
-	waiting   map[net.Conn]bool    // of open
+	waiting   map[net.Conn]bool    // those in open that are in a long poll
 }
 
 func newConnections(limit int) *connections {
@@ -53,7 +52,7 @@ func (c *connections) onConnState(nc net.Conn, state http.ConnState) {
 		if counts, known := c.open[client]; known && !counts {
 			c.numCutOff--
 		}
-		delete(c.open, client) // a reading of net/http may still go on
+		delete(c.open, client) // net/http's background read may still be running
 		client.markDisconnected()
 		return
 	}
@@ -68,14 +67,14 @@ func (c *connections) onConnState(nc net.Conn, state http.ConnState) {
 // countedLocked returns the number of connections that count towards the limit.
 func (c *connections) countedLocked() int { return len(c.open) - c.numCutOff - len(c.waiting) }
 
-// beginWaiting notes that a client waits for a key. nc is nil in tests without a connection.
+// beginWaiting records the start of a long poll. nc is nil in tests without a connection.
 func (c *connections) beginWaiting(nc net.Conn) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.waiting[nc] = true
 }
 
-// endWaiting notes that the wait is over. It returns false if there is no room for the connection any more.
+// endWaiting records the end of a long poll. It returns false if the connection now exceeds the limit.
 func (c *connections) endWaiting(nc net.Conn) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -90,11 +89,11 @@ func (c *connections) countWaiting() int {
 }
 
 const (
-	// unreadEvictAfter is how long a client may leave an answer unread before it is the first to be cut off.
-	// Clients that read as fast as the time-outs require are faster.
+	// unreadEvictAfter is how long a client may leave a response unread before it is the first to be evicted. A client
+	// that reads as fast as the timeouts require stays below it.
 	unreadEvictAfter = 5 * time.Second
-	// stalledEvictAfter is how long a request may wait for its client before the server cuts this client off to
-	// accept a new one. On a good network, clients are faster.
+	// stalledEvictAfter is how long a client may stall its request before it can be evicted for a new one. On a good
+	// network, clients stay below it.
 	stalledEvictAfter = 100 * time.Millisecond
 )
 
@@ -144,10 +143,10 @@ func (o *oldest) olderThan(now int64, d time.Duration) bool {
 
 func (c *connections) closeLocked(conn *clientConn) {
 	delete(c.open, conn)
-	go conn.Close() // TLS sends a last message, which takes up to 5 s if the client does not read
+	go conn.Close() // TLS sends close_notify, which blocks for up to 5 s if the client does not read
 }
 
-// cutOffLocked closes a connection that has a request under way.
+// cutOffLocked closes a connection that has a request in flight.
 func (c *connections) cutOffLocked(conn *clientConn) {
 	c.open[conn] = false
 	c.numCutOff++
@@ -173,9 +172,9 @@ func (c *connections) count() int {
 // request that is on its way arrives within milliseconds.
 const firstRequestGrace = 500 * time.Millisecond
 
-// awaitClosed returns once all clients have gone, or when ctx ends. If a request is under way then, end returns the
-// error of ctx. It closes connections that are idle, and after firstRequestGrace also new ones. It polls, as
-// http.Server.Shutdown does. Shutdown itself is not used, because it does not know fast paths, and drops
+// awaitClosed returns once all clients have gone, or when ctx is done. If a request is in flight then, it returns
+// the error of ctx. It closes idle connections, and after firstRequestGrace new ones too. It polls, as
+// http.Server.Shutdown does. Shutdown itself is not used, because it does not know the fast path, and drops
 // requests on connections that were just accepted.
 func (c *connections) awaitClosed(ctx context.Context) error {
 	const pollEvery = 5 * time.Millisecond
@@ -195,8 +194,8 @@ func (c *connections) awaitClosed(ctx context.Context) error {
 	return nil
 }
 
-// closeIdle closes all idle connections, and with includeNew also the new ones. It reports whether other
-// connections have a request under way.
+// closeIdle closes all idle connections, and with includeNew the new ones too. It reports whether any other has a
+// request in flight.
 func (c *connections) closeIdle(includeNew bool) (busy bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

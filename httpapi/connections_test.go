@@ -12,7 +12,7 @@ import (
 )
 
 func TestConnectionLimitEvictsIdlest(t *testing.T) {
-	for _, path := range []string{"/healthz", "/db/k"} { // by net/http, and by a fast path
+	for _, path := range []string{"/healthz", "/db/k"} { // by net/http, and by the fast path
 		simulated(t, httpapi.Limits{Connections: 3}, func(t *testing.T, f *fixture) {
 			var all []*client
 			for range 3 {
@@ -66,7 +66,7 @@ func TestConnectionLimitSparesBusyClients(t *testing.T) {
 	})
 }
 
-// unread asks for much, and reads nothing.
+// unread requests a long response, and reads nothing.
 func (f *fixture) unread(t *testing.T, target string) *client {
 	t.Helper()
 	c := f.dial(t)
@@ -75,7 +75,7 @@ func (f *fixture) unread(t *testing.T, target string) *client {
 }
 
 func TestConnectionLimitEvictsNonReaderBeforeIdle(t *testing.T) {
-	for _, target := range []string{"/ui", "/db/k"} { // by net/http, and by a fast path
+	for _, target := range []string{"/ui", "/db/k"} { // by net/http, and by the fast path
 		simulated(t, httpapi.Limits{Connections: 2}, func(t *testing.T, f *fixture) {
 			f.table.set("k", "v", 5)
 			idle := f.dial(t)
@@ -83,7 +83,7 @@ func TestConnectionLimitEvictsNonReaderBeforeIdle(t *testing.T) {
 			idle.receive("GET").expect(t, 200, "v")
 			unread := f.unread(t, target)
 			time.Sleep(6 * time.Second)
-			for range 2 { // the second time there is room
+			for range 2 { // the second time it is below the limit
 				more := f.dial(t)
 				more.get("/healthz")
 				more.receive("GET").expect(t, 200, "")
@@ -97,12 +97,12 @@ func TestConnectionLimitEvictsNonReaderBeforeIdle(t *testing.T) {
 	}
 }
 
-// A large value takes its time on a slow line. The idle connection goes, and not the one that is at work.
+// A large value takes long on a slow link. The idle connection is evicted, not the one that makes progress.
 func TestConnectionLimitSparesSlowReader(t *testing.T) {
 	for what, header := range map[string]string{"a fast path": "", "net/http": "X: y\r\n"} {
 		t.Run("by "+what, func(t *testing.T) {
 			simulated(t, httpapi.Limits{Connections: 2}, func(t *testing.T, f *fixture) {
-				const size, piece = 2 << 20, 64 << 10
+				const size, step = 2 << 20, 64 << 10
 				f.table.set("k", strings.Repeat("v", size), 5)
 				idle := f.dial(t)
 				idle.get("/db/k")
@@ -114,14 +114,14 @@ func TestConnectionLimitSparesSlowReader(t *testing.T) {
 					t.Fatal(err)
 				}
 				for range 10 {
-					if _, err := io.CopyN(io.Discard, resp.Body, piece); err != nil {
+					if _, err := io.CopyN(io.Discard, resp.Body, step); err != nil {
 						t.Fatal(err)
 					}
 					time.Sleep(time.Second)
 				}
 				f.do(t, "GET", "/healthz", "").expect(t, 200, "")
 				idle.expectEnd()
-				if n, err := io.Copy(io.Discard, resp.Body); n != size-10*piece || err != nil {
+				if n, err := io.Copy(io.Discard, resp.Body); n != size-10*step || err != nil {
 					t.Errorf("got %d bytes more, and %v", n, err)
 				}
 			})
@@ -129,8 +129,8 @@ func TestConnectionLimitSparesSlowReader(t *testing.T) {
 	}
 }
 
-// All connections are taken by clients who ask for what needs no token, and read nothing, or who announce a
-// body and send none.
+// All connections are taken by clients that request a public page and read nothing, or that announce a body and send
+// none.
 func TestConnectionLimitEvictsStalledAnonymousClients(t *testing.T) {
 	for what, request := range map[string]string{
 		"read nothing":               "GET /ui HTTP/1.1\r\nHost: x\r\n\r\n",

@@ -32,7 +32,7 @@ func parseMediaType(h http.Header) (string, error) {
 	switch {
 	case strings.HasPrefix(mediaType, "application/x-www-form-urlencoded"):
 		return "", nil
-	case strings.HasPrefix(mediaType, "multipart/form-data"): // a value with lines of the form
+	case strings.HasPrefix(mediaType, "multipart/form-data"): // the value would include the form's boundaries
 		return "", httpErrorf(http.StatusUnsupportedMediaType, "multipart forms are not supported: send the value as the body, with curl -T FILE or --data-binary @FILE")
 	}
 	return replaceC1(mediaType), kv.CheckMediaType(mediaType)
@@ -49,8 +49,7 @@ func replaceC1(mediaType string) string {
 	}, mediaType)
 }
 
-// setContentHeaders sets the headers with a value's media type, its restrictions in browsers, and the time of
-// its last change.
+// setContentHeaders sets a value's Content-Type, Content-Security-Policy and Last-Modified.
 func setContentHeaders(h http.Header, c partition.Content, stamp partition.Stamp) {
 	h["Content-Type"] = octetStream
 	if c.MediaType != "" {
@@ -64,7 +63,7 @@ func setContentHeaders(h http.Header, c partition.Content, stamp partition.Stamp
 	h["Last-Modified"] = []string{string(appendDate(make([]byte, 0, 32), lastModified(stamp)))}
 }
 
-// appendDate appends a time in http.TimeFormat. Time.AppendFormat would parse that layout for each answer.
+// appendDate appends a time in http.TimeFormat. Time.AppendFormat would parse that layout for each response.
 func appendDate(b []byte, t time.Time) []byte {
 	t = t.UTC()
 	year, month, day := t.Date()
@@ -84,8 +83,8 @@ func appendDate(b []byte, t time.Time) []byte {
 	return b
 }
 
-// lastModified returns the time of a version. Versions may be ahead of the clock. For these it returns the
-// present time, because no change can be in the future.
+// lastModified returns the time of a version. A version may be ahead of the clock, and Last-Modified must not be in
+// the future, so the result is capped at now.
 func lastModified(stamp partition.Stamp) time.Time {
 	at, now := time.UnixMicro(int64(stamp)), time.Now()
 	if at.After(now) {

@@ -17,7 +17,7 @@ func TestValuesKeepTheirContentType(t *testing.T) {
 	for sent, want := range map[string]string{
 		"":                                  "application/octet-stream",
 		"text/plain; charset=utf-8":         "text/plain; charset=utf-8",
-		"application/x-www-form-urlencoded": "application/octet-stream", // curl sends it unasked
+		"application/x-www-form-urlencoded": "application/octet-stream", // curl's default
 		long:                                long,
 	} {
 		var headers []string
@@ -56,7 +56,7 @@ func TestLastModifiedIsNeverAheadOfDate(t *testing.T) {
 	f.do(t, "PUT", "/db/old", "w", "If-Unmodified-Since: Thu, 01 Jan 1970 00:00:01 GMT").expectLine(t, 400, "If-Match")
 }
 
-// Without Cache-Control a cache may keep an answer for as long as it likes. Varnish does so for two minutes.
+// Without Cache-Control a cache may keep a response for as long as it likes. Varnish does so for two minutes.
 func TestCachesMustRevalidate(t *testing.T) {
 	f := start(t, httpapi.Limits{})
 	f.table.set("k", "v", 5)
@@ -100,7 +100,7 @@ func TestCachesMustRevalidate(t *testing.T) {
 	f.do(t, "GET", "/readyz", "").expectHeader(t, "Cache-Control", "no-store")
 }
 
-// A value may be a page or a script of anybody.
+// A value may be anybody's HTML or script.
 func TestValuesAreSandboxedInBrowsers(t *testing.T) {
 	f := start(t, httpapi.Limits{})
 	f.table.set("k", "<script>fetch('/dht/leave', {method: 'POST'})</script>", 5)

@@ -10,6 +10,14 @@ import (
 	"strings"
 )
 
+// CORS. The operator can allow pages of other origins, such as https://app.example.com, to use a node. Browsers
+// have two rules for that:
+//
+//   - Before a request that only a script can send, the browser sends a preflight, which has no token.
+//   - Without Access-Control-Allow-Origin in the response, the page does not get to read it.
+//
+// Allowed pages may use keys and load the client files, but nothing below /dht.
+
 // origins are the allowed origins, in the form that browsers send. nil allows none.
 type origins []string
 
@@ -25,8 +33,7 @@ func newOrigins(texts []string) (o origins) {
 	return o
 }
 
-// CheckOrigin returns nil if a text is an origin, such as https://app.example.com, or "*", which stands for
-// all.
+// CheckOrigin returns nil if text is a CORS origin, such as https://app.example.com, or "*" for all origins.
 func CheckOrigin(text string) error {
 	_, err := parseOrigin(text)
 	return err
@@ -51,13 +58,13 @@ func parseOrigin(text string) (string, error) {
 	return u.Scheme + "://" + strings.TrimSuffix(u.Host, defaultPort), nil
 }
 
-// allow reports whether a request comes from a page of an allowed origin, and lets this page read the answer.
+// allow reports whether a request comes from an allowed origin. If so, it lets the page read the response.
 func (o origins) allow(w http.ResponseWriter, r *http.Request, route string) bool {
 	if route != keyRoute && route != "/db" && route != fileRoute {
 		return false
 	}
 	h := w.Header()
-	h.Add("Vary", "Origin") // also where there is none, because a cache may have the answer for another page
+	h.Add("Vary", "Origin") // even without an Origin, because a cache may reuse the response for another page
 	from := r.Header["Origin"]
 	if from == nil || !slices.Contains(o, from[0]) && !slices.Contains(o, allOrigins) {
 		return false
@@ -69,17 +76,15 @@ func (o origins) allow(w http.ResponseWriter, r *http.Request, route string) boo
 
 var (
 	allHeaders      = []string{"*"}
-	allowedHeaders  = []string{"*, Authorization"} // the star does not include it
+	allowedHeaders  = []string{"*, Authorization"} // the wildcard does not include Authorization
 	allowedMethods  = []string{keyMethods}
-	preflightMaxAge = []string{"600"} // seconds for which the browser need not ask again
+	preflightMaxAge = []string{"600"} // seconds
 )
 
-// isPreflight reports whether a browser asks if it may send a request.
 func isPreflight(r *http.Request) bool {
 	return r.Method == http.MethodOptions && r.Header["Access-Control-Request-Method"] != nil
 }
 
-// respondPreflight allows the request that the browser has asked for.
 func respondPreflight(w http.ResponseWriter) {
 	h := w.Header()
 	h["Access-Control-Allow-Methods"], h["Access-Control-Allow-Headers"] = allowedMethods, allowedHeaders

@@ -28,7 +28,7 @@ func TestCORSAllowedOriginsUseKeys(t *testing.T) {
 		a.expectHeader(t, "Vary", "Origin")
 		f.do(t, "PUT", "/db/k", "v", chromium, from, "Sec-Fetch-Site: cross-site").expect(t, 200, "")
 	}
-	// A cache must not keep the answer to a program for pages.
+	// A cache must not reuse the response to a request without Origin for a page.
 	f.do(t, "GET", "/db/k", "").expectHeader(t, "Vary", "Origin")
 	a := f.do(t, "PUT", "/db/k", "w", chromium, friend, `If-Match: "1"`)
 	a.expectLine(t, 412, "precondition failed") // the page gets to read why

@@ -12,7 +12,7 @@ import (
 // out. Parsers of numbers and of JSON skip it.
 const countHeartbeat = 5 * time.Second
 
-// serveCount answers GET /db?count. A number on a line is valid in all forms of a listing.
+// serveCount handles GET /db?count. A number on a line is valid in all listing formats.
 func (s *listHandler) serveCount(w http.ResponseWriter, r *http.Request, l partition.Listing, out *listingWriter) error {
 	w.Header().Set("Content-Type", out.contentType())
 	if r.Method == http.MethodHead {

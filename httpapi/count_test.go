@@ -34,7 +34,7 @@ func TestCountRespondsWithBareNumber(t *testing.T) {
 	f.do(t, "GET", "/db?count&limit=5", "").expectLine(t, 400, "a count takes no limit")
 }
 
-// slowCounter counts ten keys every 3 s, and then ends with err.
+// slowCounter counts ten keys every 3 s, and then returns err.
 type slowCounter struct {
 	httpapi.Table
 	steps int
@@ -106,7 +106,7 @@ func TestCountsLeaveLargePagesToSnapshots(t *testing.T) {
 			}
 			return conn
 		}
-		defer time.Sleep(time.Minute) // the counts end
+		defer time.Sleep(time.Minute) // so that the counts finish
 		for range 40 {
 			defer get("/db?count").Close()
 		}

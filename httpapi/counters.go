@@ -11,11 +11,11 @@ import (
 	"pipelinedht/partition/kv"
 )
 
-// POST /db/K?add=N adds N to the number that is the value of K, and answers with the sum. So a counter needs
-// one request, and no client has to try again because another one was faster. With min or max it is a limit:
-// a step that would lead beyond it gets 412, and changes nothing.
+// POST /db/K?add=N atomically adds N to the number that is the value of K, and responds with the sum. So a counter
+// needs one request and no compare-and-swap loop. With min or max it is a limit: a step beyond it gets 412, and
+// changes nothing.
 //
-// Proxies may repeat a PUT, but not a POST. So only POST adds.
+// Proxies may retry a PUT, but not a POST. So only POST adds.
 
 // The parameters of an add, besides ttl.
 const (
@@ -24,7 +24,7 @@ const (
 	maxQuery = "max"
 )
 
-// add carries out POST with ?add=N. A Content-Type is ignored, because some clients send one with each POST.
+// add handles POST with ?add=N. A Content-Type is ignored, because some clients send one with each POST.
 func (k *keyHandler) add(w http.ResponseWriter, r *http.Request, key *kv.Key, query url.Values) error {
 	if r.Method == http.MethodPut {
 		return httpErrorf(http.StatusBadRequest, "%s needs POST, because proxies may retry a PUT", addQuery)
@@ -69,20 +69,20 @@ func (k *keyHandler) add(w http.ResponseWriter, r *http.Request, key *kv.Key, qu
 	return nil
 }
 
-// intParam returns the number in a parameter, nil if the request does not have it.
+// intParam returns the value of an integer parameter, or nil if it is absent.
 func intParam(query url.Values, name string) (*int64, error) {
 	if !query.Has(name) {
 		return nil, nil
 	}
 	text := query.Get(name)
-	n, err := strconv.ParseInt(strings.TrimSpace(text), 10, 64) // a '+' in a query is a blank
+	n, err := strconv.ParseInt(strings.TrimSpace(text), 10, 64) // a '+' in a query is a space
 	if err != nil {
 		return nil, httpErrorf(http.StatusBadRequest, "%s=%s: give a 64-bit integer, such as %[1]s=1 or %[1]s=-1", name, shorten(text))
 	}
 	return &n, nil
 }
 
-// addError returns why an add was not carried out, nil if it was.
+// addError returns why an add was refused, or nil if it succeeded.
 func addError(out *partition.Outcome) error {
 	switch {
 	case !out.Failed:

@@ -40,7 +40,7 @@ func TestAddInBatch(t *testing.T) {
 	f := start(t, httpapi.Limits{})
 	f.table.set("text", "hello", 5)
 	var lines, want strings.Builder
-	for _, c := range []struct{ line, answer string }{
+	for _, c := range []struct{ line, result string }{
 		{`{"op":"add","key":"hits","by":5,"ttl":60}`, `{"status":200,"value":"5","etag":"1001"}`},
 		{`{"op":"add","key":"hits","by":-3,"min":0,"max":9}`, `{"status":200,"value":"2","etag":"1002"}`},
 		{`{"op":"add","key":"hits","by":-3,"min":0}`, `{"status":412,"line":3,"detail":"the sum would be out of bounds, or a precondition failed: ` +
@@ -52,7 +52,7 @@ func TestAddInBatch(t *testing.T) {
 		{`{"key":"c","value":"1","max":5}`, `{"status":400,"line":7,"detail":"by, min and max are for an add, which needs \"op\":\"add\"","key":"c"}`},
 	} {
 		lines.WriteString(c.line + "\n")
-		want.WriteString(c.answer + "\n")
+		want.WriteString(c.result + "\n")
 	}
 	f.do(t, "POST", "/db", lines.String(), asBatch).expect(t, 200, want.String())
 }
@@ -77,7 +77,7 @@ func TestAddRefusesInvalidRequests(t *testing.T) {
 	}
 }
 
-// The answer shows the number also to a client that may not read it.
+// The response shows the number even to a client that may not read it.
 func TestAddNeedsWritePermission(t *testing.T) {
 	file := newTokenFile(t, map[string]string{"reader": "read:n", "writer": "write:n"})
 	f := startWith(t, httpapi.Config{Access: file.open()})

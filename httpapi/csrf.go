@@ -8,23 +8,21 @@ import (
 	"strings"
 )
 
-// A browser sends requests that its user never asked for. Any page can make it post a form to a node, or load
-// /dht/leave as an image. The browser may be inside a network that the author of the page cannot reach. So:
+// A browser sends requests that its user never asked for (CSRF). Any page can make it post a form to a node, or
+// load /dht/leave as an image, and the browser may be inside a network that the page's author cannot reach. So:
 //
-//   - A page may change only the node that it came from. The browser says where the page came from, in
-//     Sec-Fetch-Site, Origin or Referer. It sends Sec-Fetch-Site only over HTTPS and to localhost.
+//   - A page may change only the node that it came from. The browser names the page's origin in Sec-Fetch-Site,
+//     Origin or Referer. It sends Sec-Fetch-Site only over HTTPS and to localhost.
 //   - No browser may change anything with GET. A browser can load an image without any of these headers, and
-//     some browsers load a URL while their user still types it.
-//   - A browser must use a name that belongs to this node. Otherwise evil.example could first serve a page
-//     from its own server, and then point its DNS name to this node. To the browser both are the same site.
+//     some browsers load a URL while their user is still typing it.
+//   - A browser must use a host name that belongs to this node. Otherwise evil.example could serve a page and
+//     then point its name at this node (DNS rebinding). To the browser both would be the same origin.
 //
-// Pages of other sites cannot read the answers of a node, because no header allows it (but see origins).
-// They cannot use an answer as an image, a script, a style or a frame either, because
-// Cross-Origin-Resource-Policy and frame-ancestors forbid it.
+// Pages of other origins cannot read a node's responses, unless cors.go allows it. They cannot embed one as an
+// image, script, style or frame either, because Cross-Origin-Resource-Policy and frame-ancestors forbid it.
 //
-// Other clients send none of these headers, and may use any name.
+// Other clients send none of these headers, and may use any host name.
 
-// securityPolicy is the header that tells browsers what an answer may do, and where it may be shown.
 const securityPolicy = "Content-Security-Policy"
 
 // proxyHostHint says what a proxy in front of the node needs, in nginx and in Apache.
@@ -45,8 +43,8 @@ func (s *Server) checkBrowser(r *http.Request, corsAllowed bool) error {
 	return nil
 }
 
-// checkLeaveByGet refuses GET /dht/leave to programs that load URLs without a user's request. These are
-// browsers, prefetching proxies, crawlers, and robots that show a preview of a link in a chat.
+// checkLeaveByGet refuses GET /dht/leave to programs that load URLs unasked: browsers, prefetching proxies,
+// crawlers, and the link previews of chats.
 func checkLeaveByGet(r *http.Request) error {
 	if r.Method == http.MethodGet && (fromBrowser(r.Header) || isSpeculative(r)) {
 		return httpErrorf(http.StatusForbidden, "a browser, prefetcher or link preview may send this GET by itself, so the node stays: "+
@@ -81,7 +79,7 @@ func sameOrigin(r *http.Request) bool {
 	if page == nil {
 		return true
 	}
-	from, err := url.Parse(page[0]) // "null" if the browser does not tell
+	from, err := url.Parse(page[0]) // "null" if the browser hides the origin
 	return err == nil && strings.EqualFold(from.Host, r.Host)
 }
 
@@ -93,8 +91,7 @@ func hostOf(hostport string) string {
 	return strings.Trim(hostport, "[]")
 }
 
-// isOwnName reports whether a host in a browser's request belongs to this node, so that no other site can use
-// it.
+// isOwnName reports whether a host name belongs to this node, so that no other site can have it.
 func (s *Server) isOwnName(host string) bool {
 	host = strings.ToLower(strings.TrimSuffix(host, "."))
 	if _, err := netip.ParseAddr(host); err == nil || host == "localhost" || strings.HasSuffix(host, ".localhost") {
@@ -114,27 +111,18 @@ func (s *Server) isOwnName(host string) bool {
 	return false
 }
 
-// isHealthPath reports whether a path only tells the health of the node. Monitoring services send the headers
-// of a browser, and may use any name.
+// isHealthPath reports whether a path is only a health check. Monitoring services send the headers of a browser,
+// and may use any host name.
 func isHealthPath(path string) bool { return path == "/" || path == "/healthz" || path == "/readyz" }
 
-// refuseBrowser refuses a browser's request to PeerPath.
+// refuseBrowser handles a browser's request to PeerPath.
 func refuseBrowser(http.ResponseWriter, *http.Request) error {
 	return httpErrorf(http.StatusForbidden, "only nodes connect here")
 }
 
-// The operator can allow pages of other sites to use a node, by their origins. An origin is the beginning of
-// a page's address, such as https://app.example.com. Browsers have these rules for it (CORS):
-//
-//   - Before a request that only a script can send, the browser asks whether the node allows it. This question
-//     has no token.
-//   - Without Access-Control-Allow-Origin in the answer, the page does not get to read it.
-//
-// Allowed pages may use keys and the clients that a node hands out, and never what is below /dht.
-
-// hasExplicitCredentials reports whether a page itself has the rights with which its request comes. A browser adds a
-// token that its user has typed in before, and certificates, also to a form that any page sends. A bearer
-// token comes only from a script that knows it.
+// hasExplicitCredentials reports whether a request has no credentials but those that the page itself holds. A browser
+// adds ambient ones, a Basic token that its user once typed or a certificate, even to a form that any page posts. A
+// bearer token comes only from a script that knows it.
 func hasExplicitCredentials(r *http.Request) bool {
 	if shown := r.Header["Authorization"]; shown != nil {
 		scheme, _, _ := strings.Cut(shown[0], " ")
@@ -144,7 +132,7 @@ func hasExplicitCredentials(r *http.Request) bool {
 }
 
 // fromBrowser reports whether a request looks as if a browser had sent it. In some browsers a page can change
-// User-Agent and Accept-Language, but not remove them, and no page can set what begins with Sec-.
+// User-Agent and Accept-Language, but not remove them, and no page can set a Sec- header.
 func fromBrowser(h http.Header) bool {
 	if h["Sec-Fetch-Site"] != nil || h["Origin"] != nil || h["Referer"] != nil {
 		return true

@@ -41,7 +41,7 @@ func TestCSRFCrossOriginPagesChangeNothing(t *testing.T) {
 			}
 		}
 		f.do(t, "DELETE", "/dht/leave", "", headers...).expectLine(t, 403, "cross-origin")
-		// Browsers ask first whether they may send these.
+		// Browsers send a preflight for these.
 		for _, method := range []string{"OPTIONS", "PUT", "DELETE"} {
 			a := f.do(t, method, "/db/k", "", headers...)
 			a.expectLine(t, 403, "cross-origin")
@@ -80,34 +80,34 @@ func TestLeaveByGetIsRefusedToBrowsers(t *testing.T) {
 	f.expectUnchanged(t)
 }
 
-// A page may come from its own server, whose name then leads to a node. Only this name distinguishes its
-// requests from those that a page of the node sends.
+// A page may come from its own server, whose name is then pointed at a node. Only the host name distinguishes its
+// requests from those of the node's own pages.
 func TestDNSRebindingIsRefused(t *testing.T) {
 	f := start(t, httpapi.Limits{})
 	f.table.set("k", "v", 5)
-	ask := func(method, path, host string, headers ...string) response {
+	do := func(method, path, host string, headers ...string) response {
 		t.Helper()
 		return f.raw(t, method+" "+path+" HTTP/1.1\r\nHost: "+host+"\r\n"+strings.Join(headers, "\r\n")+"\r\nContent-Length: 0\r\n\r\n", false)
 	}
 	for _, host := range []string{"evil.example", "evil.example:9876", "localhost.evil.example", "127.0.0.1.evil.example", "peer1.evil.example:80"} {
 		origin := "Origin: http://" + host
 		for _, path := range []string{"/db/k", "/db", "/dht/peers", "/dht/ring", "/dht/status", "/metrics"} {
-			ask("GET", path, host, chromium, english).expectLine(t, 403, "start it with --browser-host")
+			do("GET", path, host, chromium, english).expectLine(t, 403, "start it with --browser-host")
 			// Pages can change these headers in Firefox.
-			ask("GET", path, host, "User-Agent: curl/8.7.1", "Accept: */*", "Accept-Language: *").expectLine(t, 403, "start it with --browser-host")
+			do("GET", path, host, "User-Agent: curl/8.7.1", "Accept: */*", "Accept-Language: *").expectLine(t, 403, "start it with --browser-host")
 		}
-		ask("PUT", "/db/k", host, chromium, english, origin).expectLine(t, 403, "--browser-host")
-		ask("DELETE", "/db/k", host, "User-Agent: curl/8.7.1", origin).expectLine(t, 403, "--browser-host")
-		ask("POST", "/dht/leave", host, chromium, origin).expectLine(t, 403, "--browser-host")
-		ask("GET", "/readyz", host, "User-Agent: Mozilla/5.0+(compatible; UptimeRobot/2.0)").expect(t, 200, "")
+		do("PUT", "/db/k", host, chromium, english, origin).expectLine(t, 403, "--browser-host")
+		do("DELETE", "/db/k", host, "User-Agent: curl/8.7.1", origin).expectLine(t, 403, "--browser-host")
+		do("POST", "/dht/leave", host, chromium, origin).expectLine(t, 403, "--browser-host")
+		do("GET", "/readyz", host, "User-Agent: Mozilla/5.0+(compatible; UptimeRobot/2.0)").expect(t, 200, "")
 	}
 	f.expectUnchanged(t)
 	for _, host := range []string{
 		"localhost:9876", "LOCALHOST", "localhost.:80", "a.localhost", "127.0.0.1:9876", "10.1.2.3", "[::1]:9876", "[fd00::7]",
 		"peer1:9876", "peer2", "peer3", "node:9876", "node.",
 	} {
-		ask("GET", "/db/k", host, chromium, english, asPage).expect(t, 200, "v")
-		ask("POST", "/db/k2", host, chromium, english, "Origin: http://"+host).expect(t, 200, "")
+		do("GET", "/db/k", host, chromium, english, asPage).expect(t, 200, "v")
+		do("POST", "/db/k2", host, chromium, english, "Origin: http://"+host).expect(t, 200, "")
 	}
 }
 
@@ -138,7 +138,7 @@ func TestBrowserChecksSpareOtherClients(t *testing.T) {
 		t.Errorf("the node left %d times, want %d", f.cluster.left, want)
 	}
 	c := f.dial(t)
-	io.WriteString(c, "OPTIONS / HTTP/1.0\r\n\r\n") // HAProxy asks so whether a node is up
+	io.WriteString(c, "OPTIONS / HTTP/1.0\r\n\r\n") // HAProxy's health check
 	c.receive("OPTIONS").expect(t, 200, "")
 }
 

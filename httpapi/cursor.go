@@ -8,9 +8,10 @@ import (
 	"strings"
 )
 
-// cursorMark begins a position that is not the key itself, but its base64, because JSON has no place for a
-// key that is not UTF-8. A checksum stands behind the key. So a key that begins with the mark is still taken
-// for itself. (Unicode promises that U+FDD0 never becomes a character, so such keys are rare.)
+// The pagination cursor, which is the parameter after, is usually the last key itself. But JSON cannot hold a key
+// that is not UTF-8. Such a cursor is cursorMark, followed by the base64 of the key and its checksum. Thanks to the
+// checksum, a key that happens to start with the mark is still taken literally. (U+FDD0 is a Unicode noncharacter,
+// so such keys are rare.)
 const cursorMark = "\uFDD0"
 
 func encodeCursor(key []byte) string {
@@ -18,7 +19,7 @@ func encodeCursor(key []byte) string {
 	return cursorMark + base64.RawURLEncoding.EncodeToString(sum)
 }
 
-// cursorFor returns the parameter after for a key. In a URL it need not be UTF-8.
+// cursorFor returns the cursor for a key in a URL, where it need not be UTF-8.
 func cursorFor(key []byte) string {
 	if text := string(key); string(parseCursor(text)) == text {
 		return text
@@ -26,7 +27,7 @@ func cursorFor(key []byte) string {
 	return encodeCursor(key)
 }
 
-// parseCursor returns the key in the parameter after.
+// parseCursor returns the key that a cursor stands for.
 func parseCursor(text string) []byte {
 	if encoded, found := strings.CutPrefix(text, cursorMark); found {
 		sum, err := base64.RawURLEncoding.DecodeString(encoded)

@@ -10,18 +10,17 @@ import (
 	"pipelinedht/partition/kv"
 )
 
-// Headers that are the same in many answers, made once.
+// Header values that many responses share, allocated once.
 var (
-	noStore = []string{"no-store"} // without it, caches keep answers for as long as they like, also errors
-	// Caches may keep the answer, but must ask each time whether it is still the latest.
+	noStore = []string{"no-store"} // without it, caches keep responses, even errors, for as long as they like
+	// Caches may keep the response, but must revalidate it each time.
 	noCache = []string{"no-cache"}
-	noSniff = []string{"nosniff"} // browsers must not guess that an answer is a script or a page
-	sandbox = []string{"sandbox"} // a value that is a page cannot use this node
+	noSniff = []string{"nosniff"} // browsers must not guess that a response is a script or a page
+	sandbox = []string{"sandbox"} // a value that is HTML cannot use this node
 
-	// If a page of another site links to this node, a browser sends the request, and adds a token that its
-	// user has typed in before. That page must not show or run the answer, and must not have it in a frame.
-	// Other programs get only the first of these headers, and only if there are tokens, because net/http
-	// takes longer for a ninth header.
+	// If a page of another origin links to this node, the browser sends the request with a token that its user once
+	// typed. That page must not show, run or frame the response. Clients other than browsers get only the first of
+	// these headers, and only if there are tokens, because net/http is slower from the ninth header on.
 	sameOriginOnly  = []string{"same-origin"}
 	unframed        = []string{"frame-ancestors 'self'"}
 	unframedSandbox = []string{"sandbox; frame-ancestors 'self'"}
@@ -29,15 +28,15 @@ var (
 	octetStream = []string{"application/octet-stream"}
 )
 
-// serveNetHTTP is ServeHTTP for requests that net/http has read. It corrects two things.
+// serveNetHTTP is ServeHTTP for requests that net/http has read. It works around two behaviours of net/http.
 //
-// If no handler has read the rest of a body, net/http reads it, so that the connection can be used again. The
-// connection is busy meanwhile. So the client has to send the rest soon. Otherwise a few thousand clients
-// that send a byte a minute would lock out all others, without a token.
+// If the handler has not read the whole body, net/http reads the rest so that the connection can be reused, and the
+// connection counts as busy meanwhile. So the client has to send the rest soon. Otherwise a few thousand anonymous
+// clients that send a byte a minute would lock out all others.
 //
-// If a deadline for reading has passed during a request, net/http takes the client for gone, for as long as
-// the connection lasts. But the client may only have read the answer late, or this process may have stood
-// still. A client that sends another request is not gone. It should connect again after that request.
+// Once a read deadline has passed during a request, net/http cancels the context of every later request on that
+// connection. But the client may only have read the response late, or this process may have been paused. So the
+// next request gets a fresh context, and the client is told to reconnect after it.
 func (s *Server) serveNetHTTP(w http.ResponseWriter, r *http.Request) {
 	client := r.Context().Value(connKey{}).(*clientConn)
 	if r.Context().Err() != nil && client.connected.Err() == nil {
@@ -71,7 +70,7 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		})
 		return
 	}
-	// The router's pattern for "/db/{key}" would take 6 us, and a whole GET takes 42 us.
+	// Keys bypass the router: its pattern for "/db/{key}" would take 6 us, and a whole GET takes 42 us.
 	key, ok := parseKey(r.URL)
 	if !ok {
 		if isListingAtRoot(r) { // before the router, so that the permissions and browser checks of /db apply
@@ -84,11 +83,11 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	s.dispatch(w, r, keyRoute, key, func(w http.ResponseWriter, r *http.Request) error { return s.keys.serve(w, r, key) })
 }
 
-// dispatch checks the client's rights and calls h for the answer. It writes the error that h returns, and
-// counts the request under its route. about is the key or prefix that the request is about.
+// dispatch is the middleware of every route. It checks the origin and the permission, calls h, writes the error
+// that h returns, and records metrics under route. key is the key or prefix that the request is about.
 func (s *Server) dispatch(w http.ResponseWriter, r *http.Request, route, key string, h handler) {
 	start := time.Now()
-	status := http.StatusInternalServerError // this is counted if h panics
+	status := http.StatusInternalServerError // this is recorded if h panics
 	refused := false
 	defer func() {
 		s.metrics.record(route, r, metricStatus(r, status), time.Since(start))
@@ -123,7 +122,7 @@ func (s *Server) dispatch(w http.ResponseWriter, r *http.Request, route, key str
 		w.Header()[securityPolicy] = unframed
 		err = s.checkBrowser(r, corsAllowed)
 	}
-	if err == nil && route != keyRoute { // for a key, this is the first step of keys.serve
+	if err == nil && route != keyRoute { // for a key, this is the first step of keyHandler.serve
 		err = s.authorize(r, need, key)
 	}
 	if err == nil {
@@ -137,8 +136,8 @@ func (s *Server) dispatch(w http.ResponseWriter, r *http.Request, route, key str
 	status = http.StatusOK
 }
 
-// hasAmbiguousFraming reports whether a proxy may see the end of a request at another place than net/http does. The
-// rest of one client's request would then become the start of the next request, which may come from another
-// client and have its token. net/http accepts chunks also together with a Content-Length, and ignores chunks
-// in HTTP/1.0.
+// hasAmbiguousFraming reports whether a proxy may see the end of a request at another place than net/http does
+// (request smuggling). The rest of one client's request would then become the start of the next, which may come
+// from another client and have its token. net/http accepts chunked encoding together with a Content-Length, and
+// ignores it in HTTP/1.0.
 func hasAmbiguousFraming(r *http.Request) bool { return r.TransferEncoding != nil || r.ProtoMinor == 0 }

@@ -48,7 +48,7 @@ func TestRequestSmugglingIsPrevented(t *testing.T) {
 	}
 }
 
-// putAndReadLate puts "value" by net/http, and reads the answer after 2 s.
+// putAndReadLate puts "value" through net/http, and reads the response after 2 s.
 func (f *fixture) putAndReadLate(t *testing.T, key string) *client {
 	t.Helper()
 	c := f.dial(t)
@@ -58,8 +58,8 @@ func (f *fixture) putAndReadLate(t *testing.T, key string) *client {
 	return c
 }
 
-// A deadline for reading passes when an answer stays unread for a second, and also when the node stands still
-// at that moment. The next request of the connection must not suffer.
+// A read deadline passes when a response stays unread for a second, or when the node is paused at that moment. The
+// next request on the connection must not suffer.
 func TestLateReaderIsNotTakenForDisconnected(t *testing.T) {
 	simulated(t, httpapi.Limits{}, func(t *testing.T, f *fixture) {
 		c := f.putAndReadLate(t, "k")
@@ -71,7 +71,7 @@ func TestLateReaderIsNotTakenForDisconnected(t *testing.T) {
 	})
 }
 
-// A client that has read an answer late then waits for a lock, and hangs up. It must not get the lock.
+// A client that has read a response late then waits for a lock, and disconnects. It must not get the lock.
 func TestLateReaderDisconnectIsNoticed(t *testing.T) {
 	simulated(t, httpapi.Limits{}, func(t *testing.T, f *fixture) {
 		c := f.putAndReadLate(t, "lock")

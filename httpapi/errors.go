@@ -15,29 +15,29 @@ import (
 	"pipelinedht/partition/kv"
 )
 
-// httpError is an error with the status of its answer.
+// httpError is an error with the status of its response.
 type httpError struct {
 	status int
 	err    error
-	footer string // further lines of a plain answer
-	body   []byte // the body of the answer, whose headers are set, in place of a text about err; nil: that text
-	number *int64 // present number of a key; it is the whole body, and in JSON a member of the problem
+	footer string // further lines of a plain-text response
+	body   []byte // if not nil, it replaces the text of err, and the handler has set its headers
+	number *int64 // the key's current number: the whole body, or in JSON a member of the problem
 }
 
-func (f *httpError) Error() string { return f.err.Error() }
-func (f *httpError) Unwrap() error { return f.err }
+func (e *httpError) Error() string { return e.err.Error() }
+func (e *httpError) Unwrap() error { return e.err }
 
 func httpErrorf(status int, format string, args ...any) error {
 	return &httpError{status: status, err: fmt.Errorf(format, args...)}
 }
 
-// errNotModified makes fail answer 304, without a body.
+// errNotModified makes writeError respond 304, without a body.
 var errNotModified = httpErrorf(http.StatusNotModified, "not modified")
 
-// errSeeConsole makes fail answer 303, without a body.
+// errSeeConsole makes writeError respond 303, without a body.
 var errSeeConsole = httpErrorf(http.StatusSeeOther, "see the console")
 
-// errNoValue is the answer for a key without a value, if that is an error.
+// errNoValue is for a key without a value, if that is an error.
 var errNoValue = httpErrorf(http.StatusNotFound, "the key has no value")
 
 // codeStatuses maps the refusals of the service layer to statuses.
@@ -76,9 +76,9 @@ var statuses = []struct {
 
 // statusOf returns the status for err, and the text for the user.
 func statusOf(err error) (status int, detail string) {
-	var f *httpError
-	if errors.As(err, &f) {
-		return f.status, f.Error()
+	var e *httpError
+	if errors.As(err, &e) {
+		return e.status, e.Error()
 	}
 	if refusal, ok := errors.AsType[*kv.Error](err); ok {
 		return cmp.Or(codeStatuses[refusal.Code], http.StatusInternalServerError), refusal.Error()
@@ -104,10 +104,10 @@ type problem struct {
 	Title  string `json:"title"`
 	Status int    `json:"status"`
 	Detail string `json:"detail"`
-	Value  *int64 `json:"value,omitempty"` // the present number, if an add was refused
+	Value  *int64 `json:"value,omitempty"` // the current number, if an add was refused
 }
 
-// writeError answers with err, as one line of text or as a problem in JSON, and returns the status.
+// writeError responds with err, as one line of text or as a problem in JSON, and returns the status.
 func writeError(w http.ResponseWriter, r *http.Request, err error) int {
 	status, detail := statusOf(err)
 	h := w.Header()
@@ -125,8 +125,8 @@ func writeError(w http.ResponseWriter, r *http.Request, err error) int {
 		setHeader(w, "DHT-Outcome", "unknown")
 	case http.StatusUnauthorized:
 		h["Www-Authenticate"] = []string{"Bearer"}
-		if r.Header["X-Requested-With"] == nil { // with this header it is a page, which asks its user itself
-			// For Basic, a browser asks its user.
+		if r.Header["X-Requested-With"] == nil { // a page that sends this header prompts its user itself
+			// Basic makes a browser prompt its user.
 			h["Www-Authenticate"] = []string{`Basic realm="dht", charset="UTF-8"`, "Bearer"}
 		}
 	case http.StatusMisdirectedRequest:
@@ -134,18 +134,18 @@ func writeError(w http.ResponseWriter, r *http.Request, err error) int {
 			setHeader(w, clusterHeader, wrong.Current.String())
 		}
 	case http.StatusRequestEntityTooLarge, http.StatusRequestURITooLong:
-		// Otherwise net/http would wait for the rest of the body before it answers.
+		// Otherwise net/http would wait for the rest of the body before it responds.
 		if r.ContentLength != 0 {
 			h.Set("Connection", "close")
 		}
 	}
-	var f *httpError
-	if !errors.As(err, &f) {
-		f = new(httpError)
+	var e *httpError
+	if !errors.As(err, &e) {
+		e = new(httpError)
 	}
-	body := f.body
+	body := e.body
 	if body == nil {
-		body = f.format(h, wantsJSON(r.Header), status, detail)
+		body = e.format(h, wantsJSON(r.Header), status, detail)
 	}
 	h.Set("Content-Length", strconv.Itoa(len(body)))
 	w.WriteHeader(status)
@@ -154,16 +154,16 @@ func writeError(w http.ResponseWriter, r *http.Request, err error) int {
 }
 
 // format returns the body of an error, and sets its Content-Type.
-func (f *httpError) format(h http.Header, asJSON bool, status int, detail string) []byte {
+func (e *httpError) format(h http.Header, asJSON bool, status int, detail string) []byte {
 	if asJSON {
 		h.Set("Content-Type", "application/problem+json")
 		// A struct of strings and a number can always be encoded.
-		body, _ := json.Marshal(problem{"about:blank", http.StatusText(status), status, detail, f.number})
+		body, _ := json.Marshal(problem{"about:blank", http.StatusText(status), status, detail, e.number})
 		return append(body, '\n')
 	}
 	h.Set("Content-Type", "text/plain; charset=utf-8")
-	if f.number != nil {
-		return strconv.AppendInt(nil, *f.number, 10)
+	if e.number != nil {
+		return strconv.AppendInt(nil, *e.number, 10)
 	}
 	line := strings.Map(func(c rune) rune { // some control characters are commands to a terminal
 		if unicode.IsControl(c) {
@@ -171,14 +171,14 @@ func (f *httpError) format(h http.Header, asJSON bool, status int, detail string
 		}
 		return c
 	}, detail)
-	return []byte(line + "\n" + f.footer)
+	return []byte(line + "\n" + e.footer)
 }
 
-// shorten cuts a text of a client to a length that fits into a sentence.
+// shorten truncates a client's text so that it fits into an error message.
 func shorten(s string) string {
-	const most = 80
-	if len(s) > most {
-		return s[:most] + "..."
+	const maxLen = 80
+	if len(s) > maxLen {
+		return s[:maxLen] + "..."
 	}
 	return s
 }

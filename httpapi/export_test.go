@@ -8,10 +8,10 @@ import (
 	"github.com/gorilla/mux"
 )
 
-// BadEscape is the answer of a fast path to a '%' that stands for no byte.
+// BadEscape is the fast path's response to an invalid percent-escape.
 const BadEscape = badEscape
 
-// Routes returns all paths that the server answers.
+// Routes returns all paths that the server handles.
 func (s *Server) Routes() []string {
 	all := []string{keyRoute}
 	_ = s.router.Walk(func(route *mux.Route, _ *mux.Router, _ []*mux.Route) error {
@@ -22,9 +22,9 @@ func (s *Server) Routes() []string {
 	return all
 }
 
-// FastPath answers the requests on a connection by a fast path. It returns the rest for net/http, and whether
-// the server counts this rest as a request under way.
-func (s *Server) FastPath(nc net.Conn) (rest []byte, underWay bool) {
+// FastPath serves a connection by the fast path. It returns the rest for net/http, and whether the server counts
+// that rest as a request in flight.
+func (s *Server) FastPath(nc net.Conn) (rest []byte, inFlight bool) {
 	c := &clientConn{Conn: nc, server: s, tlsState: new(tls.ConnectionState)}
 	rest, _ = serveFast(c)
 	return rest, c.inState(http.StateActive)

@@ -26,20 +26,20 @@ type fakeTable struct {
 	fail    error
 	// failures are what reads and writes of some keys return.
 	failures map[string]error
-	// failLater has all pages of a listing but the first one fail.
+	// failLater makes all pages of a listing but the first fail.
 	failLater bool
-	listings  []partition.Listing // what was asked for
+	listings  []partition.Listing // the arguments of List
 	large     int                 // Results with a value of more than 64 KiB
 
-	feeds  []partition.Feed       // what was asked for
-	events chan []partition.Event // what a feed tells; it ends with fail when this is closed
+	feeds  []partition.Feed       // the arguments of Feed
+	events chan []partition.Event // for Feed to pass on; it returns fail when this is closed
 
 	held    atomic.Int64        // Results that were not closed yet
-	calls   atomic.Int64        // under way
+	calls   atomic.Int64        // in flight
 	batches atomic.Int64        // so far
-	cluster partition.ClusterID // in which calls are carried out; 0: in any
+	cluster partition.ClusterID // in which calls are executed; 0: any
 	block   chan struct{}
-	entered chan struct{} // gets one for each call, if not nil
+	entered chan struct{} // receives a value for each call, if not nil
 }
 
 func newFakeTable() *fakeTable {
@@ -50,14 +50,14 @@ func fakeInfo(key []byte) partition.Info {
 	return partition.Info{Partition: partition.Of(key, fakePartitions), ServedBy: "peer2", Version: 7}
 }
 
-// hold sets what holds up later calls, while others are under way.
+// hold replaces entered and block, safely while calls are in flight.
 func (f *fakeTable) hold(entered, block chan struct{}) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.entered, f.block = entered, block
 }
 
-// wait is where a call may be held up.
+// wait is where a call may be blocked.
 func (f *fakeTable) wait(ctx context.Context) error {
 	f.calls.Add(1)
 	defer f.calls.Add(-1)
@@ -93,7 +93,7 @@ func (s fakeSource) Close() error {
 	return nil
 }
 
-func (f *fakeTable) Get(ctx context.Context, key []byte, most int) (partition.Result, error) {
+func (f *fakeTable) Get(ctx context.Context, key []byte, maxLen int) (partition.Result, error) {
 	if err := f.wait(ctx); err != nil {
 		return partition.Result{}, err
 	}
@@ -106,7 +106,7 @@ func (f *fakeTable) Get(ctx context.Context, key []byte, most int) (partition.Re
 	}
 	result.Record, result.Found = f.records[string(key)]
 	result.TTL = f.ttls[string(key)]
-	result.LeaveOut(most)
+	result.LeaveOut(maxLen)
 	if len(result.Record.Value) > 64<<10 {
 		f.large++
 	}
@@ -233,9 +233,9 @@ func (f *fakeTable) List(ctx context.Context, l partition.Listing) (page partiti
 	return page, f.fail
 }
 
-// Snapshot tells one record at a time. With failLater it fails after the first.
+// Snapshot passes on one record at a time. With failLater it fails after the first.
 func (f *fakeTable) Snapshot(
-	_ context.Context, _ partition.ID, reserve func(int) (func(), error), tell func(partition.Page) error,
+	_ context.Context, _ partition.ID, reserve func(int) (func(), error), send func(partition.Page) error,
 ) error {
 	if f.fail != nil {
 		return f.fail
@@ -243,7 +243,7 @@ func (f *fakeTable) Snapshot(
 	for _, key := range slices.Sorted(maps.Keys(f.records)) {
 		release, err := reserve(len(f.records[key].Value))
 		if err == nil {
-			err = tell(partition.Page{Cluster: 0xc1, Items: []partition.Listed{{Key: []byte(key), Record: f.records[key]}}})
+			err = send(partition.Page{Cluster: 0xc1, Items: []partition.Listed{{Key: []byte(key), Record: f.records[key]}}})
 			release()
 		}
 		if err != nil || f.failLater {
@@ -253,7 +253,7 @@ func (f *fakeTable) Snapshot(
 	return nil
 }
 
-func (f *fakeTable) Feed(ctx context.Context, of partition.Feed, tell func([]partition.Event) error) error {
+func (f *fakeTable) Feed(ctx context.Context, of partition.Feed, send func([]partition.Event) error) error {
 	f.mu.Lock()
 	f.feeds = append(f.feeds, of)
 	f.mu.Unlock()
@@ -263,7 +263,7 @@ func (f *fakeTable) Feed(ctx context.Context, of partition.Feed, tell func([]par
 			if !more {
 				return f.fail
 			}
-			if err := tell(events); err != nil {
+			if err := send(events); err != nil {
 				return err
 			}
 		case <-ctx.Done():
@@ -272,7 +272,7 @@ func (f *fakeTable) Feed(ctx context.Context, of partition.Feed, tell func([]par
 	}
 }
 
-// noType is the end of a stored value that has no media type.
+// noType is the trailer of a stored value that has no media type.
 const noType = "\x00"
 
 func (f *fakeTable) set(key, value string, stamp partition.Stamp) {
@@ -300,11 +300,11 @@ const fakePartitions = 4
 // fakeCluster is a Cluster of three peers.
 type fakeCluster struct {
 	ring      *partition.Map
-	peers     []string          // more than three
+	peers     []string          // beyond the three
 	contacts  []httpapi.Contact // of the last Join
 	report    httpapi.JoinReport
 	left      int  // Leaves so far
-	alone     bool // the last one was to use the node alone
+	alone     bool // the argument of the last Leave
 	recovered int  // Recovers
 	cancelled int  // CancelLeaves
 	changes   []httpapi.SettingsChange
@@ -312,7 +312,7 @@ type fakeCluster struct {
 	forget    httpapi.ForgetReport
 	fail      error
 	delay     time.Duration // for a Join or Leave
-	status    any           // of itself
+	status    any           // what Raft, Status and Recovery return
 	client    string        // of the last Join or Leave
 }
 
@@ -333,7 +333,7 @@ func (f *fakeCluster) Peers() []string {
 	return append([]string{"peer3", "peer1", "peer2"}, f.peers...)
 }
 
-// work takes its time, unless ctx ends before.
+// work sleeps for delay, unless ctx is done first.
 func (f *fakeCluster) work(ctx context.Context) error {
 	f.client = partition.ClientOf(ctx)
 	select {
@@ -387,7 +387,7 @@ func (f *fakeCluster) Raft() any {
 	return cmp.Or[any](f.status, map[string]any{"state": "leader", "term": 4})
 }
 
-// Status has the usage of the other nodes, if says is one.
+// Status filters the hot keys, if status is a Usage.
 func (f *fakeCluster) Status(_ context.Context, mayRead func(string) bool) any {
 	if u, ok := f.status.(httpapi.Usage); ok {
 		u.HotKeys = slices.Clone(u.HotKeys)

@@ -15,61 +15,60 @@ import (
 	"time"
 )
 
-// fastPath answers plain requests for keys, without net/http. Most of the cost of a GET is to read the
-// request and to write the answer, and net/http can do more than these requests need.
+// fastPath serves plain requests for keys without net/http. Most of the cost of a GET is in parsing the request and
+// writing the response, and net/http does more than these requests need.
 //
-// Each connection begins in a fast path. It knows the few forms that most clients use for requests. If a
-// request has anything else in it, the fast path leaves the connection to net/http for good, which reads that
-// request from its beginning. The handlers are the same, because the fast path is an http.ResponseWriter and
-// Server.ServeHTTP decides the answer. FuzzFastPath checks that clients cannot see a difference.
+// Each connection starts in the fast path (see clientConn.ConnectionState), which parses the few forms that most
+// clients use. At the first request with anything else in it, the fast path hands the connection to net/http for
+// good, which reads that request from its start. The handlers are the same, because the fast path is an
+// http.ResponseWriter and calls Server.ServeHTTP. FuzzFastPath checks that clients cannot see a difference.
 type fastPath struct {
 	server   *Server
 	conn     *clientConn
-	buffer   []byte // in is a part of it, unless a request is larger
-	in       []byte // bytes that have come, but are not answered
+	buffer   []byte // backs in, unless a request is larger
+	in       []byte // received, and not yet served
 	skipCRLF int    // how many CR and LF may come before the next request
 
-	// The present request. Clients repeat their headers, so the headers of the last request are kept,
-	// together with their text.
+	// The current request. Clients repeat their headers, so the parsed headers of the last request are cached,
+	// with their text in head.
 	request *http.Request
 	url     url.URL
 	head    []byte
 	length  int // of the body
 	body    fastBody
 
-	// Its answer. If requests came together, their answers are sent together.
+	// Its response. The responses to pipelined requests are sent together.
 	out         *bufio.Writer
 	header      http.Header
-	headerOrder []string // the names in the header of an earlier answer, sorted
+	headerOrder []string // the sorted header names of an earlier response
 	status      int
-	date        time.Time // when its head was written; zero after the next bytes were sent
-	wroteHead   bool      // the head is written
-	left        int       // bytes of the body that are not written yet
+	date        time.Time // when its head was written; zero once the next bytes have been sent
+	wroteHead   bool
+	left        int // bytes of the body that are not written yet
 
-	// detector starts watch if a request takes long.
+	// detector runs detectDisconnect if a request takes long.
 	detector     *time.Timer
-	detectorDone chan struct{} // gets a value when watch has ended
+	detectorDone chan struct{} // receives a value when detectDisconnect returns
 	cancel       context.CancelFunc
 }
 
 const (
 	fastBuffer = 4 << 10
-	// partialRequestTimeout is how long the fast path waits for the rest of a request. After that, net/http waits for
-	// it.
+	// partialRequestTimeout is how long the fast path waits for the rest of a request before it hands over to
+	// net/http.
 	partialRequestTimeout = 500 * time.Millisecond
-	// disconnectCheckDelay is how long a request takes before the fast path begins to check whether its client has hung
-	// up. Most requests take a hundredth of that.
+	// disconnectCheckDelay is how long a request runs before the fast path starts to watch for a disconnect. Most
+	// requests take a hundredth of that.
 	disconnectCheckDelay = 100 * time.Millisecond
 )
 
 // fastBody is the body of a request that has arrived completely.
 type fastBody struct{ bytes.Reader }
 
-// Close implements io.Closer.
 func (*fastBody) Close() error { return nil }
 
-// serveFast answers plain requests from c. When it reads a request that is not plain, it returns what it has
-// read of it. over means that the connection has ended.
+// serveFast serves plain requests from c until the connection is closed or a request is not plain. rest is what it
+// has read of that request.
 func serveFast(c *clientConn) (rest []byte, closed bool) {
 	s := c.server
 	f := &fastPath{server: s, conn: c, buffer: make([]byte, fastBuffer)}
@@ -90,7 +89,7 @@ func serveFast(c *clientConn) (rest []byte, closed bool) {
 	return f.in, false
 }
 
-// serve answers requests until one is not plain. It returns true if the connection has ended.
+// serve serves requests until one is not plain, or the connection is closed.
 func (f *fastPath) serve() (closed bool) {
 	timeout := headerTimeout // for the first request
 	for {
@@ -112,7 +111,7 @@ func (f *fastPath) serve() (closed bool) {
 			return true
 		}
 		switch {
-		case bytes.Contains(f.in, []byte("\r\n\r\n")): // the head has come, so as in net/http it is under way
+		case bytes.Contains(f.in, []byte("\r\n\r\n")): // the head has arrived, so the request is in flight, as in net/http
 			f.conn.setState(http.StateActive)
 		case f.conn.inState(http.StateActive):
 			f.conn.setState(http.StateIdle)
@@ -128,7 +127,7 @@ func (f *fastPath) serve() (closed bool) {
 		switch {
 		case len(f.in) == 0:
 			_ = f.conn.SetReadDeadline(time.Now().Add(timeout))
-		case timeout != partialRequestTimeout: // only once for each request, otherwise a client could take for ever
+		case timeout != partialRequestTimeout: // only once per request, or a client could take forever
 			timeout = partialRequestTimeout
 			_ = f.conn.SetReadDeadline(time.Now().Add(timeout))
 		}
@@ -171,7 +170,7 @@ func (f *fastPath) read(size int) error {
 	return err
 }
 
-// handle passes the present request to the server. It returns false if the connection has to end.
+// handle passes the current request to the server. It returns false if the connection has to close.
 func (f *fastPath) handle(body []byte) (more bool) {
 	f.conn.setState(http.StateActive)
 	f.body.Reset(body)
@@ -207,9 +206,9 @@ func (f *fastPath) Write(p []byte) (int, error) {
 	return f.out.Write(p)
 }
 
-// fastWriter sends answers. For the first bytes after a head it does not read the clock again, because that
-// is slow on some machines. The client may take its time for the rest. clientConn.Write sends the rest in
-// pieces, and notes the time for each piece.
+// fastWriter sends responses. For the first bytes after a head it reuses the time of the Date header, because
+// reading the clock is slow on some machines. The client may take long for the rest, so that goes through
+// clientConn.Write, which records the time of each part.
 type fastWriter struct{ f *fastPath }
 
 func (w fastWriter) Write(p []byte) (int, error) {
@@ -224,7 +223,7 @@ func (w fastWriter) Write(p []byte) (int, error) {
 // SetWriteDeadline is for http.ResponseController.
 func (f *fastPath) SetWriteDeadline(t time.Time) error { return f.conn.SetWriteDeadline(t) }
 
-// writeHead writes the head of an answer, unless it is written already. p is the beginning of the body.
+// writeHead writes the status line and headers, unless it has done so already. p is the start of the body.
 func (f *fastPath) writeHead(p []byte) {
 	if f.wroteHead {
 		return
@@ -253,7 +252,7 @@ func (f *fastPath) writeHead(p []byte) {
 }
 
 // writeHeader writes the same bytes as http.Header.Write, which sorts and checks the names each time. Most
-// answers have the same names as the last one on their connection, so writeHeader keeps their order.
+// responses have the same names as the last one on their connection, so writeHeader caches their order.
 func (f *fastPath) writeHeader() {
 	lines, written := f.out.AvailableBuffer(), 0
 	for _, name := range f.headerOrder {
@@ -276,8 +275,8 @@ func isPlainValue(v string) bool {
 	return v != "" && v[0] > ' ' && v[len(v)-1] > ' ' && strings.IndexByte(v, '\n') < 0 && strings.IndexByte(v, '\r') < 0
 }
 
-// detectDisconnect runs when a request takes long. It sends the answers to earlier requests, and then waits for the
-// client to hang up, which ends the request. It keeps the bytes that the client sends meanwhile.
+// detectDisconnect runs when a request takes long. It flushes the responses to earlier requests, and then reads
+// until the client disconnects, which cancels the request. It keeps the bytes that the client sends meanwhile.
 func (f *fastPath) detectDisconnect() {
 	defer func() { f.detectorDone <- struct{}{} }()
 	_ = f.out.Flush()
@@ -294,10 +293,10 @@ func (f *fastPath) detectDisconnect() {
 	}
 }
 
-// stopDetecting makes sure that watch neither runs nor starts.
+// stopDetecting ensures that detectDisconnect neither runs nor starts.
 func (f *fastPath) stopDetecting() {
 	if !f.detector.Stop() {
-		_ = f.conn.SetReadDeadline(time.Unix(1, 0)) // a time in the past ends a Read
+		_ = f.conn.SetReadDeadline(time.Unix(1, 0)) // a deadline in the past interrupts its Read
 		<-f.detectorDone
 	}
 }

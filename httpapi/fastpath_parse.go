@@ -16,28 +16,27 @@ type form uint8
 
 const (
 	plain         form = iota
-	partial            // it is plain so far
-	unsupported        // only net/http can read it
+	partial            // plain so far, but incomplete
+	unsupported        // only net/http can parse it
 	invalidEscape      // its key has a '%' without two hexadecimal digits
 )
 
-// badEscape is the answer to an unescaped request. The answer of net/http has only "400 Bad Request", and
-// does not explain the '%'.
+// badEscape is the response to an invalidEscape. That of net/http is a bare "400 Bad Request", which does not
+// explain the '%'.
 const badEscape = "HTTP/1.1 400 Bad Request\r\nContent-Type: text/plain; charset=utf-8\r\nConnection: close\r\nContent-Length: 84\r\n\r\n" +
 	"the key has a '%' that is not followed by two hexadecimal digits: write %25 for '%'\n"
 
 var (
 	plainMethods = []string{http.MethodGet, http.MethodPut, http.MethodPost, http.MethodDelete, http.MethodHead}
-	// plainHeaders have no influence on where a request ends, and none on its connection, except those that
-	// parseHead checks.
+	// plainHeaders affect neither a request's framing nor its connection, except for those that parseHead checks.
 	plainHeaders = []string{
 		"Host", "User-Agent", "Accept", "Accept-Encoding", "Content-Length", "Content-Type", "Connection", "Authorization",
 		"If-Match", "If-None-Match", "Dht-Ttl", "Dht-Cluster", "Prefer",
 	}
 )
 
-// parse reads the request at the beginning of f.in. size is its length, or the least number of bytes that are
-// needed to go on.
+// parse parses the request at the start of f.in. size is its length, or, if it is partial, the fewest bytes that
+// are needed to continue.
 func (f *fastPath) parse() (size int, form form) {
 	line, rest, form := cutLine(f.in)
 	if form != plain {
@@ -76,7 +75,7 @@ func cutLine(text []byte) (line, rest []byte, form form) {
 	return line, text[end+1:], plain
 }
 
-// parseTarget reads the first line of a request.
+// parseTarget parses the request line.
 func (f *fastPath) parseTarget(line []byte) form {
 	method, line, _ := bytes.Cut(line, []byte(" "))
 	target, proto, _ := bytes.Cut(line, []byte(" "))
@@ -108,7 +107,7 @@ func isPlainQuery(query string) bool {
 	})
 }
 
-// parseHead reads the headers at the beginning of text.
+// parseHead parses the headers at the start of text.
 func (f *fastPath) parseHead(text []byte) form {
 	f.head = nil
 	header := make(http.Header)

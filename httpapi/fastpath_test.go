@@ -15,13 +15,13 @@ import (
 	"pipelinedht/partition"
 )
 
-// scriptedConn is a connection on which a client has said everything. It brings that a few bytes at a time, and keeps
-// the answers.
+// scriptedConn is a connection whose client has sent all that it will. It delivers that a few bytes at a time, and
+// records the responses.
 type scriptedConn struct {
 	text     []byte
 	size     int
 	response bytes.Buffer
-	closed   chan struct{} // gets one when the server closes it
+	closed   chan struct{} // receives a value when the server closes it
 }
 
 func (c *scriptedConn) Read(p []byte) (int, error) {
@@ -51,8 +51,8 @@ func (*scriptedConn) SetWriteDeadline(time.Time) error { return nil }
 
 var dateLine = regexp.MustCompile("\r\nDate: [^\r]*")
 
-// oneByOne returns a function that sends a client's text to a server on a new connection, and returns the
-// answers. The server has the same keys each time. serve makes the server accept connections.
+// oneByOne returns a function that sends a client's text to a server on a new connection, and returns the responses.
+// The server has the same keys each time. serve makes the server accept connections.
 func oneByOne(serve func(f *fixture, ln net.Listener)) func(text []byte, size int) []byte {
 	f := newFixture(httpapi.Config{Limits: httpapi.Limits{ValueBytes: 100}})
 	ln := &pipes{conns: make(chan net.Conn), closed: make(chan struct{})}
@@ -70,8 +70,8 @@ func oneByOne(serve func(f *fixture, ln net.Listener)) func(text []byte, size in
 	}
 }
 
-// plainRequests and unsupportedRequests are lists of single requests. A fast path answers the plain ones, and
-// leaves the strange ones to net/http.
+// plainRequests and unsupportedRequests are lists of single requests. The fast path serves the first kind, and leaves
+// the second to net/http.
 var plainRequests = []string{
 	"GET /db/k HTTP/1.1\r\nHost: x\r\n\r\n",
 	"HEAD /db/k HTTP/1.1\r\nhost: x\r\n\r\n",
@@ -97,7 +97,7 @@ var plainRequests = []string{
 	"POST /db/n?add=1 HTTP/1.1\r\nHost: x\r\n\r\n",
 	"POST /db/%6e?add=-2&min=0&ttl=60 HTTP/1.1\r\nHost: x\r\nContent-Length: 0\r\nDHT-Cluster: *\r\n\r\n",
 	"POST /db/k?add=1 HTTP/1.1\r\nHost: x\r\n\r\n",
-	"POST /db/n?add=1&ttl=60.000000 HTTP/1.1\r\nHost: x\r\n\r\n",                              // as the Python client writes a time
+	"POST /db/n?add=1&ttl=60.000000 HTTP/1.1\r\nHost: x\r\n\r\n",                              // as the Python client writes a TTL
 	"PUT /db/k HTTP/1.1\r\nHost: x\r\nContent-Length: 101\r\n\r\n" + strings.Repeat("v", 101), // too large, so the connection ends
 }
 
@@ -155,22 +155,22 @@ func TestFastPathHandlesPlainRequestsOnly(t *testing.T) {
 	for _, one := range plainRequests {
 		c := &scriptedConn{text: []byte(one), size: 1 << 20}
 		if rest, _ := server.FastPath(c); len(rest) > 0 || c.response.Len() == 0 {
-			t.Errorf("%q: left %q, answered %q; want an answer", one, rest, c.response.Bytes())
+			t.Errorf("%q: left %q, responded %q; want a response", one, rest, c.response.Bytes())
 		}
 	}
 	for _, one := range unsupportedRequests {
 		c := &scriptedConn{text: []byte(one), size: 1 << 20}
-		left, underWay := server.FastPath(c)
+		left, inFlight := server.FastPath(c)
 		if rest := string(left) + string(c.text); rest != one || c.response.Len() > 0 {
-			t.Errorf("%q: left %q, answered %q; want all of it left", one, rest, c.response.Bytes())
+			t.Errorf("%q: left %q, responded %q; want all of it left", one, rest, c.response.Bytes())
 		}
-		if hasHead := strings.Contains(string(left), "\r\n\r\n"); hasHead != underWay { // an orderly stop would cut it off
-			t.Errorf("%q is under way: got %v, want %v", one, underWay, hasHead)
+		if hasHead := strings.Contains(string(left), "\r\n\r\n"); hasHead != inFlight { // otherwise a graceful shutdown would cut it off
+			t.Errorf("%q is in flight: got %v, want %v", one, inFlight, hasHead)
 		}
 	}
 }
 
-// This also shows that the server has fast paths, because net/http sends one answer after the other.
+// This also shows that the server uses the fast path, because net/http sends one response at a time.
 func TestFastPathCoalescesPipelinedResponses(t *testing.T) {
 	simulated(t, httpapi.Limits{}, func(t *testing.T, f *fixture) {
 		f.table.set("k", "v", 5)
@@ -178,24 +178,24 @@ func TestFastPathCoalescesPipelinedResponses(t *testing.T) {
 		c.send(strings.Repeat("GET /db/k HTTP/1.1\r\nHost: x\r\n\r\n", 3))
 		packet := make([]byte, 4096)
 		n, err := c.Read(packet)
-		if answers := strings.Count(string(packet[:n]), "HTTP/1.1 200 OK"); answers != 3 {
-			t.Errorf("%d answers came together, %v; want 3", answers, err)
+		if responses := strings.Count(string(packet[:n]), "HTTP/1.1 200 OK"); responses != 3 {
+			t.Errorf("%d responses came together, %v; want 3", responses, err)
 		}
 	})
 }
 
-// A client that sends several requests at once gets the first answer though the next one takes long.
+// A client that pipelines gets the first response even though the next one takes long.
 func TestFastPathFlushesBeforeSlowPipelinedRequest(t *testing.T) {
 	simulated(t, httpapi.Limits{}, func(t *testing.T, f *fixture) {
 		f.table.block = make(chan struct{})
 		c := f.dial(t)
 		c.send("GET /db/ HTTP/1.1\r\nHost: x\r\n\r\n" + "GET /db/k HTTP/1.1\r\nHost: x\r\n\r\n")
-		begun := time.Now()
+		started := time.Now()
 		c.receive("GET").expectLine(t, 400, "empty key")
-		if took := time.Since(begun); took > time.Second {
-			t.Errorf("the answer came after %v", took)
+		if took := time.Since(started); took > time.Second {
+			t.Errorf("the response came after %v", took)
 		}
-		c.get("/db/k") // while the second one is under way
+		c.get("/db/k") // while the second one is in flight
 		close(f.table.block)
 		c.receive("GET").expect(t, 200, "")
 		c.receive("GET").expect(t, 200, "")
@@ -206,7 +206,7 @@ func TestFastPathFlushesBeforeSlowPipelinedRequest(t *testing.T) {
 func TestFastPathCutsOffSlowloris(t *testing.T) {
 	simulated(t, httpapi.Limits{}, func(t *testing.T, f *fixture) {
 		c := f.dial(t)
-		begun := time.Now()
+		started := time.Now()
 		go c.expectEnd()
 		for _, b := range []byte("GET /db/k HTTP/1.1\r\nHost: x\r\nUser-Agent: " + strings.Repeat("a", 1000)) {
 			if _, err := c.Write([]byte{b}); err != nil {
@@ -214,17 +214,17 @@ func TestFastPathCutsOffSlowloris(t *testing.T) {
 			}
 			time.Sleep(100 * time.Millisecond)
 		}
-		if took := time.Since(begun); took > 11*time.Second {
+		if took := time.Since(started); took > 11*time.Second {
 			t.Errorf("the connection ended after %v, want 10s", took)
 		}
 	})
 }
 
-// notHTTP is net/http's answer to what is no request. It says nothing if that is less than 4 bytes, unless
-// they are the first of a connection, and what a fast path has left is the first that net/http sees.
+// notHTTP is net/http's response to garbage. It sends none for less than 4 bytes, unless they are the first on a
+// connection, which is how it sees whatever the fast path has left.
 const notHTTP = "HTTP/1.1 400 Bad Request\r\nContent-Type: text/plain; charset=utf-8\r\nConnection: close\r\n\r\n400 Bad Request"
 
-// unescaped is a request whose key should have %25, as a user types it who has not heard of that.
+// unescaped is a request whose key has '%' instead of %25, as a user might type it.
 const unescaped = "PUT /db/50% HTTP/1.1\r\nHost: x\r\nContent-Length: 1\r\n\r\nv"
 
 func TestFastPathExplainsInvalidEscape(t *testing.T) {
@@ -235,8 +235,7 @@ func TestFastPathExplainsInvalidEscape(t *testing.T) {
 	}
 }
 
-// Whatever comes, a client cannot tell whether a fast path answers or net/http, but that a fast path knows of
-// '%'.
+// For any input, a client cannot tell the fast path from net/http, except that the fast path explains an invalid '%'.
 func FuzzFastPath(f *testing.F) {
 	for _, one := range slices.Concat(plainRequests, unsupportedRequests) {
 		f.Add([]byte(one), 1<<20)
@@ -250,10 +249,10 @@ func FuzzFastPath(f *testing.F) {
 	other := oneByOne(func(f *fixture, ln net.Listener) { http.Serve(ln, f.server) })
 	f.Fuzz(func(t *testing.T, text []byte, size int) {
 		if bytes.Count(text, []byte("\n")) > 200 {
-			return // too many lines of a head are refused by the server, not by net/http
+			return // the server limits header lines, and plain net/http does not
 		}
 		if bytes.Contains(bytes.ToLower(text), []byte("wait")) {
-			return // the client has gone, and chance says who notices first
+			return // the client has disconnected, and it is a race who notices first
 		}
 		got, want := fast(text, size), other(text, 1<<20)
 		if head, explained := bytes.CutSuffix(got, []byte(httpapi.BadEscape)); explained {

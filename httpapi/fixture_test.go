@@ -28,7 +28,7 @@ type fixture struct {
 func newFixture(cfg httpapi.Config) *fixture {
 	f := &fixture{table: newFakeTable(), cluster: newFakeCluster(), served: make(chan error, 1)}
 	cfg.Name, cfg.Table, cfg.Cluster = "peer3", f.table, f.cluster
-	cfg.BrowserHosts = []string{"Node"} // as in ask
+	cfg.BrowserHosts = []string{"Node"} // the Host that do sends
 	f.server = httpapi.New(cfg)
 	return f
 }
@@ -111,7 +111,7 @@ func (f *fixture) serve(t *testing.T, ln net.Listener) {
 	})
 }
 
-// client is one connection that stays.
+// client is one keep-alive connection.
 type client struct {
 	net.Conn
 	t      *testing.T
@@ -129,22 +129,22 @@ func (f *fixture) dial(t *testing.T) *client {
 	return &client{conn, t, bufio.NewReader(conn)}
 }
 
-// send sends text without waiting for the server to read it. An error shows when the answer is read.
+// send sends text without waiting for the server to read it. An error shows when the response is read.
 func (c *client) send(text string) { go io.WriteString(c.Conn, text) }
 
 func (c *client) get(path string) { c.send("GET " + path + " HTTP/1.1\r\nHost: x\r\n\r\n") }
 
-// receive reads the answer to a request with that method.
+// receive reads the response to a request with that method.
 func (c *client) receive(method string) response {
 	c.t.Helper()
 	resp, err := http.ReadResponse(c.reader, &http.Request{Method: method})
 	if err != nil {
-		c.t.Fatalf("answer: %v", err)
+		c.t.Fatalf("response: %v", err)
 	}
 	defer resp.Body.Close()
 	body, err := io.ReadAll(resp.Body)
 	if err != nil {
-		c.t.Fatalf("answer: %v", err)
+		c.t.Fatalf("response: %v", err)
 	}
 	return response{resp.StatusCode, resp.Header, string(body)}
 }
@@ -165,12 +165,12 @@ type response struct {
 	body   string
 }
 
-// raw sends the text of one request on a new connection. With hangUp the client sends nothing more.
-func (f *fixture) raw(t *testing.T, request string, hangUp bool) response {
+// raw sends the text of one request on a new connection. With halfClose the client then closes its sending side.
+func (f *fixture) raw(t *testing.T, request string, halfClose bool) response {
 	t.Helper()
 	c := f.dial(t)
 	defer c.Close()
-	if hangUp {
+	if halfClose {
 		io.WriteString(c, request)
 		c.Conn.(*net.TCPConn).CloseWrite()
 	} else {
@@ -201,7 +201,7 @@ func (a response) expect(t *testing.T, status int, body string) {
 	}
 }
 
-// expectLine checks an error. The answer must have the status, and one plain line with the words.
+// expectLine checks an error response: it must have the status, and one plain line with the words.
 func (a response) expectLine(t *testing.T, status int, words ...string) {
 	t.Helper()
 	if a.status != status {
@@ -226,7 +226,7 @@ func (a response) expectHeader(t *testing.T, name, want string) {
 	}
 }
 
-// firstLine returns the answer without the lines behind the first one.
+// firstLine returns the response with only the first line of its body.
 func (a response) firstLine() response {
 	a.body = strings.SplitAfter(a.body, "\n")[0]
 	return a

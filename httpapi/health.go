@@ -8,8 +8,8 @@ import (
 	"pipelinedht/partition/kv"
 )
 
-// health answers 200 without a body if check returns nil. Otherwise it answers 503 with the reason. Every
-// client gets the status. The reason has the names of other nodes, so only clients with a token get it.
+// health returns a handler that responds 200 without a body if check returns nil, and otherwise 503. Every client
+// gets the status. The reason names other nodes, so only clients with a token get it.
 func (s *Server) health(check func() error) handler {
 	return func(_ http.ResponseWriter, r *http.Request) error {
 		err := check()

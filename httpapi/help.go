@@ -10,8 +10,8 @@ import (
 	"pipelinedht/httpapi/ui"
 )
 
-// A node explains itself to clients that know nothing but its address. These pages name no peer, so they need
-// no token. A test compares the last two with the routes.
+// A node explains itself to clients that know nothing but its address. These pages name no peer, so they need no
+// token. TestHelpCoversAllRoutes compares them with the routes.
 
 //go:embed files/help.txt
 var helpPage string
@@ -21,13 +21,13 @@ var openAPI string
 
 const (
 	greeting = "This is a node of PipelineDHT, a sharded, replicated key-value store.\n"
-	// hints come behind the greeting, or behind the reason why the node does not serve.
+	// hints follow the greeting, or the reason why the node does not serve.
 	hints = "Write a key and read it, with this address as NODE: curl -d hello NODE/db/k; curl NODE/db/k\n" +
 		"The whole API: curl NODE/help\n"
 )
 
-// home answers 200 if the node serves requests. People are sent on to the console in any case. Monitoring
-// services may look like browsers, so a browser gets the status, too.
+// home responds 200 if the node serves requests. People are redirected to the console in any case. Monitoring
+// services may look like browsers, so a browser gets the error status too.
 func (s *Server) home(w http.ResponseWriter, r *http.Request) error {
 	isPerson := strings.Contains(r.Header.Get("Accept"), "text/html")
 	err := s.health(s.cluster.Serving)(w, r)
@@ -47,7 +47,7 @@ func (s *Server) home(w http.ResponseWriter, r *http.Request) error {
 	return staticPage("text/plain; charset=utf-8", greeting+hints)(w, r)
 }
 
-// staticPage returns a handler that answers with the same text each time.
+// staticPage returns a handler that always responds with the same text.
 func staticPage(mediaType, text string) handler {
 	return func(w http.ResponseWriter, r *http.Request) error {
 		w.Header().Set("Content-Type", mediaType)
@@ -56,15 +56,14 @@ func staticPage(mediaType, text string) handler {
 	}
 }
 
-// fileRoute hands out the clients for other languages. Each is one file, which users copy into their
-// programs: curl -O localhost:9876/client/dht.py. They have no secrets, so they need no token.
+// fileRoute serves the clients for other languages. Each is one file, which users copy into their programs:
+// curl -O localhost:9876/client/dht.py. They have no secrets, so they need no token.
 const fileRoute = "/client/{file}"
 
 //go:embed files/dht.py files/dht.js
 var clientFiles embed.FS
 
-// clientFileTypes has the media types of the files. Browsers show the text of dht.py, and run only what is
-// called JavaScript.
+// clientFileTypes lets browsers show dht.py as text, and run dht.js, for which they insist on this type.
 var clientFileTypes = map[string]string{
 	"dht.py": "text/plain; charset=utf-8",
 	"dht.js": "text/javascript; charset=utf-8",
@@ -81,8 +80,8 @@ func sendClientFile(w http.ResponseWriter, r *http.Request) error {
 	return nil
 }
 
-// showConsole answers with the console. The page needs no token, because it has no data and asks its user for
-// the token.
+// showConsole responds with the console. The page needs no token, because it has no data and prompts its user for
+// one.
 func (s *Server) showConsole(w http.ResponseWriter, r *http.Request) error {
 	w.Header().Set(securityPolicy, ui.Policy)
 	return staticPage("text/html; charset=utf-8", ui.Page)(w, r)

@@ -55,7 +55,7 @@ func operationsIn(t *testing.T, document string) map[string]map[string]bool {
 	return operations
 }
 
-// The help and the description for tools name each route, and the description also each method.
+// /help and the OpenAPI document name each route, and the document also each method.
 func TestHelpCoversAllRoutes(t *testing.T) {
 	f := start(t, httpapi.Limits{})
 	help := f.do(t, "GET", "/help", "")
@@ -74,7 +74,7 @@ func TestHelpCoversAllRoutes(t *testing.T) {
 		}
 		allowed := f.do(t, "FROBNICATE", shown, "").header.Get("Allow")
 		for method := range strings.SplitSeq(allowed, ", ") {
-			if method == "LOCK" || method == "UNLOCK" { // OpenAPI has no word for them
+			if method == "LOCK" || method == "UNLOCK" { // OpenAPI cannot express them
 				if !strings.Contains(help.body, " "+method+" ") {
 					t.Errorf("/help does not name %s", method)
 				}

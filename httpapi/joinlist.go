@@ -5,8 +5,8 @@ import (
 	"strings"
 )
 
-// ParseContacts reads a join list. Its entries are name:host:port, separated by CR LF, LF, commas or blanks.
-// Errors are ErrJoin, and have the number of the entry, counted from 1.
+// ParseContacts parses a join list. Its entries are name:host:port, separated by CR LF, LF, commas or spaces. An
+// error wraps ErrJoin, and has the number of the entry, counted from 1.
 func ParseContacts(list string) ([]Contact, error) {
 	var contacts []Contact
 	entries := strings.FieldsFunc(list, func(r rune) bool {

@@ -23,9 +23,8 @@ type keyHandler struct {
 // keyPrefix is in front of every key in a path.
 const keyPrefix = "/db/"
 
-// parseKey returns the key in the path of a request. net/url has unescaped the path once, and nothing has
-// cleaned it, so the bytes behind the prefix are exactly the key. The prefix itself must not be escaped.
-// "/db%2Fk" has no key.
+// parseKey returns the key in the path of a request. net/url has unescaped the path once, and nothing has cleaned
+// it, so the bytes after the prefix are exactly the key. The prefix itself must not be escaped: "/db%2Fk" has no key.
 func parseKey(u *url.URL) (key string, ok bool) {
 	if u.RawPath != "" && !strings.HasPrefix(u.RawPath, keyPrefix) {
 		return "", false
@@ -86,13 +85,12 @@ func (k *keyHandler) serveMethod(w http.ResponseWriter, r *http.Request, key *kv
 // keyMethods are the methods of requests for one key.
 const keyMethods = "GET, HEAD, PUT, POST, PATCH, DELETE, LOCK, UNLOCK"
 
-// servedBy is the header that names the node that answered for a key. It is a variable, because staticcheck
-// takes a constant for a mistyped name.
+// servedBy is a variable, because staticcheck takes a constant for a mistyped name.
 var servedBy = "DHT-Served-By"
 
-// setServedBy sets the header with the node that answered for a key, as far as info has it, such as "peer3;
-// partition=383; ring=11". This is one header and not three, because net/http takes 3 us more for an answer
-// with more than eight headers. A whole GET takes 40 us.
+// setServedBy names the node that served a key, as far as info has it: "peer3; partition=383; ring=11". This is one
+// header and not three, because net/http takes 3 us more for a response with more than eight headers, and a whole
+// GET takes 40 us.
 func (k *keyHandler) setServedBy(w http.ResponseWriter, key string, info partition.Info) {
 	if info.Version == 0 {
 		if m := k.cluster.Ring(); m != nil {
@@ -108,7 +106,7 @@ func (k *keyHandler) setServedBy(w http.ResponseWriter, key string, info partiti
 	setHeader(w, servedBy, string(value))
 }
 
-// setHeader sets a header without a change of its name. Header.Set would send Etag and Dht-Found.
+// setHeader sets a header without canonicalizing its name. Header.Set would send Etag and Dht-Found.
 func setHeader(w http.ResponseWriter, name, value string) { w.Header()[name] = []string{value} }
 
 // get handles GET and HEAD.
@@ -153,7 +151,7 @@ func (k *keyHandler) get(w http.ResponseWriter, r *http.Request, key *kv.Key) er
 	return sendRecord(w, r, &result.Record)
 }
 
-// sendRecord answers with the value of a record.
+// sendRecord responds with the value of a record.
 func sendRecord(w http.ResponseWriter, r *http.Request, rec *partition.Record) error {
 	c, err := partition.ContentOf(rec.Value)
 	if err != nil {
@@ -164,7 +162,7 @@ func sendRecord(w http.ResponseWriter, r *http.Request, rec *partition.Record) e
 	return nil
 }
 
-// respondMissing answers a request for a key without a value. The status is 200 without a body, or 404.
+// respondMissing responds for a key without a value: 200 without a body, or 404.
 func (k *keyHandler) respondMissing(w http.ResponseWriter, r *http.Request) error {
 	setHeader(w, "DHT-Found", "false")
 	handling := preference(r.Header, "handling")
@@ -174,12 +172,12 @@ func (k *keyHandler) respondMissing(w http.ResponseWriter, r *http.Request) erro
 	if k.missingIsError(handling) {
 		return errNoValue
 	}
-	w.Header().Set("Content-Length", "0") // also in the answer to HEAD
+	w.Header().Set("Content-Length", "0") // for HEAD too
 	return nil
 }
 
-// missingIsError reports whether a missing key is an error. handling is the preference of the request,
-// "strict" or "lenient". Without it, the cluster's setting counts.
+// missingIsError reports whether a missing key is an error. handling is the request's preference, "strict" or
+// "lenient". Without it, the cluster's setting decides.
 func (k *keyHandler) missingIsError(handling string) bool {
 	switch handling {
 	case "strict":

@@ -95,7 +95,7 @@ func TestBadEscapesAreRefusedBeforeAnyHandler(t *testing.T) {
 	}
 }
 
-// servedBy returns what an answer about a key says of who gave it.
+// servedBy returns the expected header DHT-Served-By.
 func servedBy(node, key string) string {
 	return fmt.Sprintf("%s; partition=%d; ring=7", node, partition.Of([]byte(key), fakePartitions))
 }

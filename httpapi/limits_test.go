@@ -17,11 +17,11 @@ func TestAdmissionRefusesAfterTimeout(t *testing.T) {
 		first := f.dial(t)
 		first.get("/db/k")
 		<-f.table.entered
-		begun := time.Now()
+		started := time.Now()
 		a := f.do(t, "PUT", "/db/k", "v")
 		a.expectLine(t, 503, "busy with other requests; try again")
 		a.expectHeader(t, "Retry-After", "1")
-		if took := time.Since(begun); took != 2*time.Second {
+		if took := time.Since(started); took != 2*time.Second {
 			t.Errorf("refused after %v, want 2s", took)
 		}
 		f.do(t, "GET", "/healthz", "").expect(t, 200, "")
@@ -33,8 +33,7 @@ func TestAdmissionRefusesAfterTimeout(t *testing.T) {
 	})
 }
 
-// A page takes milliseconds. A hundred clients who list all keys must not have everybody else wait behind
-// them.
+// A page takes milliseconds. A hundred clients that list all keys must not make everybody else queue behind them.
 func TestListingsTakeNoRequestSlots(t *testing.T) {
 	simulated(t, httpapi.Limits{Requests: 1}, func(t *testing.T, f *fixture) {
 		f.table.set("k", "v", 5)
@@ -54,7 +53,7 @@ func TestListingsTakeNoRequestSlots(t *testing.T) {
 }
 
 func TestMemoryAndSlotsAreReleased(t *testing.T) {
-	// There is room for one large value and one request. If any of these kept it, the next one would be
+	// There is memory for one large value and a slot for one request. If any of these leaked one, the next would be
 	// refused.
 	f := start(t, httpapi.Limits{ValueBytes: 100_000, LargeBytes: 100_000, Requests: 1})
 	whole := "Content-Length: 100000\r\n\r\n" + strings.Repeat("v", 100_000)
@@ -68,12 +67,12 @@ func TestMemoryAndSlotsAreReleased(t *testing.T) {
 	}
 }
 
-// Each time-out counts from when it was set, and cuts off only what it is for.
+// Each timeout counts from when it was set, and cuts off only what it is for.
 func TestTimeouts(t *testing.T) {
 	for _, c := range []struct {
 		name, sends string
 		want        time.Duration // until the connection ends
-		status      string        // of the answer before that
+		status      string        // of the response before that
 	}{
 		{"nothing", "", 3 * time.Minute, ""},
 		{"half a header", "GET /db/k HTTP/1.1\r\nX: ", 10 * time.Second, ""},
@@ -85,17 +84,16 @@ func TestTimeouts(t *testing.T) {
 			simulated(t, httpapi.Limits{}, func(t *testing.T, f *fixture) {
 				f.table.set("k", "v", 5)
 				conn := f.dial(t)
-				for _, pause := range []time.Duration{0, 11 * time.Second, 179 * time.Second} {
-					time.Sleep(pause)
+				for _, interval := range []time.Duration{0, 11 * time.Second, 179 * time.Second} {
+					time.Sleep(interval)
 					conn.get("/db/k")
 					conn.receive("GET").expect(t, 200, "v")
 				}
-				begun := time.Now()
+				started := time.Now()
 				conn.send(c.sends)
 				text, _ := io.ReadAll(conn.reader)
-				// A connection that ends with an error lingers for half a second, so that the client can read
-				// the answer.
-				if took := time.Since(begun); took < c.want || took > c.want+time.Second {
+				// A connection that ends with an error lingers for half a second, so that the client can read the response.
+				if took := time.Since(started); took < c.want || took > c.want+time.Second {
 					t.Errorf("the connection ended after %v, want %v", took, c.want)
 				}
 				if want := "HTTP/1.1 " + c.status; c.status != "" && !strings.HasPrefix(string(text), want) {
@@ -129,8 +127,7 @@ func TestJoinHasNoTimeout(t *testing.T) {
 	})
 }
 
-// A head of 128 KiB can have 40,000 headers. They take 30 times as much memory as its bytes, before anybody
-// has seen them.
+// A head of 128 KiB can have 40,000 headers. Parsed, they take 30 times as much memory, before any handler runs.
 func TestHeaderLinesAreLimited(t *testing.T) {
 	f := start(t, httpapi.Limits{})
 	head := func(lines int) string { return "POST /db/k HTTP/1.1\r\nHost: x\r\n" + strings.Repeat("a:\n", lines-3) }
@@ -140,8 +137,8 @@ func TestHeaderLinesAreLimited(t *testing.T) {
 	if v, _ := f.table.get("k"); v != body {
 		t.Errorf("the value has changed on its way: %d bytes, want %d", len(v), len(body))
 	}
-	// These fit into one reading of net/http. Of a longer head it leaves a rest, and then the client has half
-	// a second to read the answer before the connection is reset.
+	// These fit into one read by net/http. Of a longer head it leaves a rest unread, and then the client has half a
+	// second to read the response before the connection is reset.
 	const long = 1200
 	for _, lines := range []int{257, long} {
 		if a := f.raw(t, head(lines+1)+"\r\n", false); a.status != 431 {
@@ -150,11 +147,11 @@ func TestHeaderLinesAreLimited(t *testing.T) {
 	}
 
 	// On one connection, byte by byte and all at once.
-	for _, piece := range []int{1, 100, 1 << 20} {
+	for _, step := range []int{1, 100, 1 << 20} {
 		c := f.dial(t)
 		go func() {
 			for rest := strings.Repeat(head(100)+withBody+"\r\n"+head(200)+"\r\n", 3); rest != ""; {
-				n := min(piece, len(rest))
+				n := min(step, len(rest))
 				io.WriteString(c.Conn, rest[:n])
 				rest = rest[n:]
 			}
@@ -165,12 +162,12 @@ func TestHeaderLinesAreLimited(t *testing.T) {
 		c.Close()
 	}
 
-	// What looks like the end of a head but is none does not end the counting.
+	// A line that only looks like the end of the head does not stop the counting.
 	for _, trick := range []string{"", "a: b\n \n\t\n"} {
 		c := f.dial(t)
 		c.send("POST /db/k HTTP/1.1\r\nHost: x\r\nContent-Length: 1\r\n\r\nv")
 		c.receive("POST").expect(t, 200, "")
-		c.send("\r\n" + head(10) + trick + strings.Repeat("a:\n", long) + "\r\n") // net/http allows an empty line behind a body
+		c.send("\r\n" + head(10) + trick + strings.Repeat("a:\n", long) + "\r\n") // net/http allows an empty line after a body
 		if a := c.receive("POST"); a.status != 431 {
 			t.Errorf("with %q: got %d %q, want 431", trick, a.status, a.body)
 		}

@@ -9,19 +9,16 @@ import (
 	"pipelinedht/partition/kv"
 )
 
-// GET /db lists the keys of which this node is primary. With parameters it lists the keys of the whole
-// cluster, in byte order. There are these forms:
+// GET /db lists the keys for which this node is primary. With parameters it lists the keys of the whole cluster, in
+// byte order. The formats are:
 //
 //	text    a key per line (AppendLine)
 //	lines   a record per line, in JSON (package record)
 //	array   the keys of this node, in JSON
 //	JSON    one object with keys, common prefixes and the cursor of the next page
 //
-// The last form always comes in pages. The others have the whole listing, unless the client sets a limit. The
-// Table returns only pages, and the server keeps nothing between two of them. So a listing of any length
-// needs memory for one page.
+// The last is always paginated. The others stream the whole listing, unless the client sets a limit.
 
-// listFormat is the form of a listing.
 type listFormat uint8
 
 const (
@@ -37,7 +34,6 @@ const defaultLimit = 1000
 // listHandler handles GET /db, except for watches.
 type listHandler struct{ service *kv.Service }
 
-// serve answers GET /db with a list.
 func (s *listHandler) serve(w http.ResponseWriter, r *http.Request, q *listQuery) error {
 	l := q.Listing
 	if q.snapshot {
@@ -108,8 +104,8 @@ func serveWhole(w http.ResponseWriter, r *http.Request, scan *kv.Scan, out *list
 		return err
 	}
 	if page.Next != nil {
-		// The listing is longer than a page, so it gets no Content-Length. If the server held its beginning
-		// back, each slow reader would take the memory of several pages.
+		// The listing is longer than a page, so it gets no Content-Length. If the server held its start back, each slow
+		// reader would take the memory of several pages.
 		out.client.holdBytes = 0
 	}
 	if out.format == formatArray {

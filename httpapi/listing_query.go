@@ -10,18 +10,17 @@ import (
 	"pipelinedht/partition"
 )
 
-// listQuery has the parameters of a listing or feed.
+// listQuery has the parameters of GET /db: a listing, count, snapshot or watch.
 type listQuery struct {
 	partition.Listing
 	watch bool
-	since string // where a feed continues; empty if it begins with all existing keys
+	since string // where a watch resumes; empty if it starts with all existing keys
 	// snapshot asks for all records of one partition at one moment.
 	snapshot bool
 	count    bool // the client wants only the number of keys
 }
 
-// parseListQuery reads the parameters of a listing or feed. ring is the map of the cluster. It is nil if the
-// node has none.
+// parseListQuery parses the query of GET /db. ring is nil if the node has no partition map yet.
 func parseListQuery(query string, ring *partition.Map) (l listQuery, err error) {
 	given, err := url.ParseQuery(query)
 	if err != nil {
@@ -90,9 +89,9 @@ var listParameters = []string{"prefix", "after", "delimiter", "values", "limit",
 // notWithCount are the parameters that a count refuses, because a client would expect them to have an effect.
 var notWithCount = []string{"delimiter", "values", "limit", "snapshot", watchQuery, "since"}
 
-// isListingAtRoot reports whether a request for "/" means a listing. An earlier release sent Link as
-// </db?after=...>, so its pagers put only the host in front of it. With the present <?after=...> they ask for
-// "/". Health checks may add parameters of their own, so all parameters must be those of a listing.
+// isListingAtRoot reports whether a request for "/" means a listing. Release 5222bae sent Link as </db?after=...>,
+// so pagers written for it put only the host in front. With today's <?after=...> they request "/". Health checks
+// may add parameters of their own, so all parameters must be those of a listing.
 func isListingAtRoot(r *http.Request) bool {
 	if r.URL.Path != "/" || r.Method != http.MethodGet && r.Method != http.MethodHead {
 		return false
@@ -118,7 +117,7 @@ var listingHelp = map[string]string{
 	"since":     `give now, or the last "id" of a watch, together with &watch`,
 }
 
-// parseListFormat returns the form that the client accepts.
+// parseListFormat chooses the format by the header Accept.
 func parseListFormat(h http.Header, values bool) (listFormat, error) {
 	text, lines, json := parseAccept(h)
 	switch {

@@ -283,7 +283,7 @@ func TestPaginationByNextCoversAllKeys(t *testing.T) {
 	if got != len(want)-1 {
 		t.Errorf("the list ends behind %q", want[got])
 	}
-	// Readers of the release before know two members.
+	// Clients of earlier releases know next64.
 	a := f.do(t, "GET", "/db?limit=4", "", acceptJSON)
 	if !strings.Contains(a.body, `"next64":"Yv8="`) {
 		t.Errorf("got %s, want next64 for a key that is not UTF-8", a.body)
@@ -362,8 +362,7 @@ func FuzzPlainListingCanBeReadBack(f *testing.F) {
 	})
 }
 
-// Keys are written by anybody, and read on terminals. Some of these take U+009B for the beginning of a
-// command.
+// Keys are written by anybody, and read on terminals. Some terminals take U+009B for the start of a control sequence.
 func TestListingsHaveNoControlCharacters(t *testing.T) {
 	f := start(t, httpapi.Limits{})
 	f.table.set("k\u00e9\u009b2J\x1b[", "v\u009b", 5)
@@ -383,7 +382,7 @@ func TestListingsHaveNoControlCharacters(t *testing.T) {
 	}
 }
 
-// A client may also pass the last key that it has seen. Some keys look like the position of another key.
+// A client may also pass the last key that it has seen. Some keys look like the cursor of another key.
 func TestPaginationAcceptsAnyKeyAsCursor(t *testing.T) {
 	f := start(t, httpapi.Limits{})
 	for _, key := range []string{"a", "b", "\uFDD0YQ", "\uFDD0YR"} {

@@ -12,16 +12,16 @@ import (
 	"pipelinedht/partition/kv"
 )
 
-// listingWriter writes a listing in one of its forms.
+// listingWriter formats a listing.
 type listingWriter struct {
 	loader kv.Loader
 	ctx    context.Context
 	format listFormat
 	values bool
 	before string // text before the next key of formatArray, or the next line of formatLines
-	after  string // text behind each line of formatLines
+	after  string // text after each line of formatLines
 	client streamWriter
-	buf    *bufio.Writer // in front of client; stores its errors
+	buf    *bufio.Writer // in front of client; its errors stick until Flush
 }
 
 func (o *listingWriter) contentType() string {
@@ -31,7 +31,7 @@ func (o *listingWriter) contentType() string {
 	}[o.format]
 }
 
-// writeItems writes keys and common prefixes, one per line, in all forms except formatJSON.
+// writeItems writes keys and common prefixes, one per line, in all formats except formatJSON.
 func (o *listingWriter) writeItems(items []partition.Listed) error {
 	for i := range items {
 		switch o.format {
@@ -91,8 +91,7 @@ func (o *listingWriter) writeObject(page partition.Page) error {
 	return nil
 }
 
-// writeNext writes where the next page begins, for the parameter after. Readers of the last release find a key
-// that is no text in next64.
+// writeNext writes the cursor of the next page. Clients of earlier releases look for a binary key in next64.
 func (o *listingWriter) writeNext(key []byte) {
 	o.buf.WriteString(`,"next":`)
 	if isPlainText(key) && cursorFor(key) == string(key) {
@@ -103,7 +102,7 @@ func (o *listingWriter) writeNext(key []byte) {
 	o.buf.WriteString(`,"next64":"` + base64.StdEncoding.EncodeToString(key) + `"`)
 }
 
-// isPlainText reports whether a key can stand in JSON as it is.
+// isPlainText reports whether a key can be a JSON string.
 func isPlainText(key []byte) bool { return utf8.Valid(key) && !record.HasC1(key) }
 
 // writeKeys writes keys as elements of an array.
@@ -162,9 +161,9 @@ func (o *listingWriter) withRecord(e *kv.Entry, write func(*record.Record)) erro
 	return nil
 }
 
-// finish sends the rest. If an error comes before the first byte, end returns it, and the client gets it as its
-// answer. After that byte the client has got status 200 and a part of the listing. So end breaks the
-// connection, which tells the client that the listing is incomplete.
+// finish sends the rest. An error before the first byte is returned, and becomes the response. After that byte the
+// client has status 200 and a part of the listing. So finish aborts the connection, which tells the client that the
+// listing is incomplete.
 func (o *listingWriter) finish(err error) error {
 	if err == nil && o.format == formatArray {
 		o.buf.WriteString("]\n")
@@ -185,9 +184,9 @@ func (o *listingWriter) finish(err error) error {
 	return nil
 }
 
-// AppendLine appends key in the form of the text listing, without CR LF. It writes '%' and the bytes 0 to 31
-// and 127 as %XX. In a key with C1 control characters, it also writes all bytes that are not ASCII as %XX. So
-// each line is one key, and unescaping the line gives the key back.
+// AppendLine appends key in the format of the text listing, without CR LF. It writes '%' and the bytes 0 to 31 and
+// 127 as %XX. In a key with C1 control characters, it also escapes all bytes that are not ASCII. So each line is one
+// key, and unescaping the line gives the key back.
 func AppendLine(buf, key []byte) []byte {
 	const digits = "0123456789ABCDEF"
 	hasC1 := record.HasC1(key)

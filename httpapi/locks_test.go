@@ -8,7 +8,7 @@ import (
 	"pipelinedht/httpapi"
 )
 
-// expectLock checks who has the lock of the key k. "" stands for no lock.
+// expectLock checks who holds the lock of the key k. "" stands for no lock.
 func (f *fixture) expectLock(t *testing.T, owner string) {
 	t.Helper()
 	if got, _ := f.table.get("k.lock"); got != owner {
@@ -57,7 +57,7 @@ func TestLocksExcludeOthers(t *testing.T) {
 	f.expectLock(t, "")
 }
 
-// A client that got no answer sends its LOCK again.
+// A client that got no response retries its LOCK.
 func TestLockIsIdempotentForItsHolder(t *testing.T) {
 	f := start(t, httpapi.Limits{})
 	const anna, bert = `{"ID":"1f","Who":"anna"}`, `{"ID":"2f","Who":"bert"}`
@@ -89,19 +89,18 @@ func TestLockRefusesInvalidRequests(t *testing.T) {
 	}
 }
 
-// whileRequesting sends a request. The table's calls for it come one after the other. Before each of them,
-// whileRequesting runs a step.
+// whileRequesting sends a request, and runs one step before each call that the request makes to the table.
 func (f *fixture) whileRequesting(t *testing.T, method, target, body string, steps ...func()) response {
 	t.Helper()
 	f.table.entered, f.table.block = make(chan struct{}), make(chan struct{})
-	answered := make(chan response)
-	go func() { answered <- f.do(t, method, target, body, "Prefer: return=representation") }()
+	responded := make(chan response)
+	go func() { responded <- f.do(t, method, target, body, "Prefer: return=representation") }()
 	for _, step := range steps {
 		<-f.table.entered
 		step()
 		f.table.block <- struct{}{}
 	}
-	a := <-answered
+	a := <-responded
 	f.table.hold(nil, nil)
 	return a
 }
@@ -141,13 +140,12 @@ func TestLockWaitsForItsTurn(t *testing.T) {
 	})
 }
 
-// When the time is over, the lock is free for a moment, and then another client has it. That begins no new
-// wait.
+// At the deadline the lock is free for a moment, and then another client holds it. That starts no new wait.
 func TestLockWaitHasOneDeadline(t *testing.T) {
 	simulated(t, httpapi.Limits{}, func(t *testing.T, f *fixture) {
 		f.table.set("k.lock", "bert", 5)
 		waiting := f.startPoll(t, "LOCK", "/db/k", waitTenMinutes)
-		begun := time.Now()
+		started := time.Now()
 		time.Sleep(5 * time.Minute)
 		entered, block := make(chan struct{}), make(chan struct{})
 		f.table.hold(entered, block)
@@ -166,21 +164,21 @@ func TestLockWaitHasOneDeadline(t *testing.T) {
 			}
 		}()
 		waiting.receive("LOCK").expect(t, 423, "carl")
-		if took := time.Since(begun); took > 601*time.Second {
-			t.Errorf("the answer took %v, want 10 minutes", took)
+		if took := time.Since(started); took > 601*time.Second {
+			t.Errorf("the response took %v, want 10 minutes", took)
 		}
 	})
 }
 
-// A client whose answer was lost does not wait for itself.
+// A client whose response was lost does not wait for itself.
 func TestLockHolderDoesNotWait(t *testing.T) {
 	simulated(t, httpapi.Limits{}, func(t *testing.T, f *fixture) {
 		const anna = `{"ID":"anna"}`
 		f.do(t, "LOCK", "/db/k", anna).expect(t, 200, "")
-		begun := time.Now()
+		started := time.Now()
 		f.do(t, "LOCK", "/db/k", anna, waitTenMinutes).expect(t, 200, "")
-		if took := time.Since(begun); took > time.Second {
-			t.Errorf("the answer took %v", took)
+		if took := time.Since(started); took > time.Second {
+			t.Errorf("the response took %v", took)
 		}
 	})
 }

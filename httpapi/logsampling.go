@@ -9,21 +9,20 @@ import (
 	"time"
 )
 
-// sampleInterval is how long a sparse log is quiet after a line.
+// sampleInterval is for how long further lines are suppressed after one has been logged.
 const sampleInterval = 10 * time.Second
 
-// Sparse returns a Logger for lines that clients without any right can cause. Without it, one web page could
-// fill the disk. It logs one line, and then nothing for ten seconds. After them it logs how many lines it has
-// left out.
+// Sparse returns a rate-limited Logger, for lines that anonymous clients can cause. Without it, one web page could
+// fill the disk. It logs one line, suppresses all others for ten seconds, and then logs how many they were.
 func Sparse(logger *slog.Logger) *slog.Logger {
 	return slog.New(samplingHandler{logger.Handler(), &samplingState{suppressed: make(map[string]*int)}})
 }
 
-// sampleKey is the key of a text in the context of a line. Lines with another text have a quiet time of their
-// own. So a client that causes many lines does not keep the others out of the log.
+// sampleKey is the context key of a string by which lines are grouped. Each group has its own interval, so a noisy
+// client does not keep the others out of the log.
 type sampleKey struct{}
 
-// maxSampleKeys is how many texts may have a quiet time of their own. Further ones share one.
+// maxSampleKeys is how many groups there may be. Further ones share one.
 const maxSampleKeys = 16
 
 type samplingHandler struct {
@@ -33,10 +32,9 @@ type samplingHandler struct {
 
 type samplingState struct {
 	mu         sync.Mutex
-	suppressed map[string]*int // lines that were left out since the last one was logged, by their text
+	suppressed map[string]*int // lines in the current interval, by group
 }
 
-// Handle implements slog.Handler.
 func (h samplingHandler) Handle(ctx context.Context, r slog.Record) error {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -53,7 +51,7 @@ func (h samplingHandler) Handle(ctx context.Context, r slog.Record) error {
 	return h.Handler.Handle(ctx, r)
 }
 
-// endInterval logs how many lines were left out after one with that message.
+// endInterval logs how many lines were suppressed after the one with that message.
 func (h samplingHandler) endInterval(key string, level slog.Level, message string) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -65,24 +63,21 @@ func (h samplingHandler) endInterval(key string, level slog.Level, message strin
 	delete(h.suppressed, key)
 }
 
-// WithAttrs implements slog.Handler.
 func (h samplingHandler) WithAttrs(attrs []slog.Attr) slog.Handler {
 	return samplingHandler{h.Handler.WithAttrs(attrs), h.samplingState}
 }
 
-// WithGroup implements slog.Handler.
 func (h samplingHandler) WithGroup(name string) slog.Handler {
 	return samplingHandler{h.Handler.WithGroup(name), h.samplingState}
 }
 
-// errorLog gets the log lines of net/http. Clients without a right can cause most of them, such as errors of
-// TLS. A panic is a mistake in this program. Panics have a quiet time of their own, so that no other line
-// keeps their stack out.
+// errorLog receives the log lines of net/http. Anonymous clients can cause most of them, such as TLS errors. A panic
+// is a bug in this program, so panics are a group of their own, and no other line suppresses their stack.
 type errorLog struct{ *slog.Logger }
 
 func newErrorLog(logger *slog.Logger) *log.Logger { return log.New(errorLog{Sparse(logger)}, "", 0) }
 
-// Write implements io.Writer for log.Logger, which writes one line at a time.
+// Write is called by log.Logger, with one line at a time.
 func (l errorLog) Write(line []byte) (int, error) {
 	ctx := context.Background()
 	if bytes.HasPrefix(line, []byte("http: panic serving ")) {

@@ -14,7 +14,7 @@ import (
 // "Prefer: wait=60" makes a request a long poll of up to 60 s (RFC 7240, section 4.3). A GET waits until there is
 // something new. A write with "*" as its condition waits until the condition holds. See kv.LongPoll.
 
-// maxLongPoll is the longest wait. Clients that want to wait longer repeat the request.
+// maxLongPoll is the longest wait. Clients that want to wait longer poll again.
 const maxLongPoll = time.Hour
 
 // longPoll returns the long poll that a request asks for, or nil. While the request waits, its connection has no
@@ -51,7 +51,7 @@ func readWait(noneMatch *etags) partition.Wait {
 	return w
 }
 
-// headerBytes returns the approximate memory that the head of a request takes.
+// headerBytes estimates the memory that a request's URL and headers take.
 func headerBytes(r *http.Request) int {
 	const eachLine = 64
 	size := len(r.RequestURI)

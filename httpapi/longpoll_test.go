@@ -10,7 +10,7 @@ import (
 	"pipelinedht/httpapi"
 )
 
-// startPoll sends a request without a body, and returns once the server waits, or has answered.
+// startPoll sends a request without a body, and returns once the server waits or has responded.
 func (f *fixture) startPoll(t *testing.T, method, target string, headers ...string) *client {
 	t.Helper()
 	c := f.dial(t)
@@ -55,10 +55,10 @@ func TestPollWaitsForAwaitedState(t *testing.T) {
 					headers = append(headers, c.condition)
 				}
 				late := f.startPoll(t, c.method, "/db/k", headers...)
-				begun := time.Now()
-				answer := late.receive(c.method)
-				if took := time.Since(begun); took < 600*time.Second || took > 601*time.Second {
-					t.Errorf("answered without a change after %v, want 10 minutes", took)
+				started := time.Now()
+				resp := late.receive(c.method)
+				if took := time.Since(started); took < 600*time.Second || took > 601*time.Second {
+					t.Errorf("responded without a change after %v, want 10 minutes", took)
 				}
 				want := 412
 				if c.method == "GET" {
@@ -67,21 +67,21 @@ func TestPollWaitsForAwaitedState(t *testing.T) {
 				if c.method == "GET" && c.condition == "" {
 					want = 200 // and empty, as always where there is no value
 				}
-				if answer.status != want {
-					t.Errorf("when the time was over: %d, want %d", answer.status, want)
+				if resp.status != want {
+					t.Errorf("when the time was over: %d, want %d", resp.status, want)
 				}
 
 				again := f.startPoll(t, c.method, "/db/k", headers...)
 				time.Sleep(5 * time.Minute)
 				set(c.after, 6)
-				begun = time.Now()
-				answer = again.receive(c.method)
-				answer.expect(t, c.status, c.body)
-				answer.expectHeader(t, "Preference-Applied", "wait=600")
-				if took := time.Since(begun); took > time.Second {
-					t.Errorf("answered %v after the change", took)
+				started = time.Now()
+				resp = again.receive(c.method)
+				resp.expect(t, c.status, c.body)
+				resp.expectHeader(t, "Preference-Applied", "wait=600")
+				if took := time.Since(started); took > time.Second {
+					t.Errorf("responded %v after the change", took)
 				}
-				// The connection is as good as any other.
+				// The connection can be reused.
 				again.get("/healthz")
 				again.receive("GET").expect(t, 200, "")
 			})
@@ -92,7 +92,7 @@ func TestPollWaitsForAwaitedState(t *testing.T) {
 func TestPollOnImpossibleConditionReturnsAtOnce(t *testing.T) {
 	simulated(t, httpapi.Limits{}, func(t *testing.T, f *fixture) {
 		f.table.set("k", "v", 5)
-		begun := time.Now()
+		started := time.Now()
 		f.do(t, "PUT", "/db/k", "x", "Prefer: wait=60", `If-Match: "4"`).expectLine(t, 412, "precondition failed")
 		f.do(t, "PUT", "/db/k", "x", "Prefer: wait=60", "If-Match: *", "If-None-Match: *").expectLine(t, 412, "precondition failed")
 		f.do(t, "PUT", "/db/k", "x", "Prefer: wait=60").expect(t, 200, "")
@@ -100,7 +100,7 @@ func TestPollOnImpossibleConditionReturnsAtOnce(t *testing.T) {
 		f.do(t, "PUT", "/db/none", strings.Repeat("v", 100<<10), "Prefer: wait=60", "If-Match: *").expectLine(t, 413, "a write that waits")
 		f.do(t, "PUT", "/db/new", strings.Repeat("v", 64<<10), "Prefer: wait=60", "If-None-Match: *",
 			"Content-Type: text/"+strings.Repeat("x", 250)).expect(t, 200, "")
-		if took := time.Since(begun); took > 0 {
+		if took := time.Since(started); took > 0 {
 			t.Errorf("that took %v", took)
 		}
 	})
@@ -118,8 +118,8 @@ func TestPollTakesNoSlotsOfOthers(t *testing.T) {
 		f.do(t, "PUT", "/db/k", "v").expect(t, 200, "")
 		ended := 0
 		for _, c := range all {
-			answer := c.receive("GET")
-			answer.expect(t, 200, "v")
+			resp := c.receive("GET")
+			resp.expect(t, 200, "v")
 			c.get("/healthz")
 			if _, err := c.reader.Peek(1); err != nil {
 				ended++
@@ -128,9 +128,9 @@ func TestPollTakesNoSlotsOfOthers(t *testing.T) {
 			c.receive("GET").expect(t, 200, "")
 		}
 		if ended < 7 {
-			t.Errorf("%d of 10 connections end with the answer: there is room for two", ended)
+			t.Errorf("%d of 10 connections end with the response: the limit allows two", ended)
 		}
-		time.Sleep(time.Second) // of connections that became idle at the same moment any one may be closed
+		time.Sleep(time.Second) // among connections that became idle at the same moment, any may be evicted
 		f.startPoll(t, "GET", "/db/k", waitTenMinutes).receive("GET").expect(t, 200, "v")
 	})
 }
@@ -140,15 +140,15 @@ func TestPollEndsOnShutdown(t *testing.T) {
 		f.table.set("lock", "v", 5)
 		get := f.startPoll(t, "GET", "/db/k", waitTenMinutes)
 		put := f.startPoll(t, "PUT", "/db/lock", waitTenMinutes, "If-None-Match: *")
-		begun := time.Now()
+		started := time.Now()
 		f.server.Drain()
 		for method, c := range map[string]*client{"GET": get, "PUT": put} {
-			answer := c.receive(method)
-			answer.expectLine(t, 503, "wait at another one")
-			answer.expectHeader(t, "Retry-After", "1")
+			resp := c.receive(method)
+			resp.expectLine(t, 503, "wait at another one")
+			resp.expectHeader(t, "Retry-After", "1")
 			c.expectEnd()
 		}
-		if took := time.Since(begun); took > time.Second {
+		if took := time.Since(started); took > time.Second {
 			t.Errorf("that took %v", took)
 		}
 	})
@@ -169,7 +169,7 @@ func TestPollEndsOnDisconnect(t *testing.T) {
 	})
 }
 
-// A request that waits for a key keeps its head in memory.
+// A long poll keeps its headers in memory.
 func TestPollHeadersCountTowardsLimit(t *testing.T) {
 	simulated(t, httpapi.Limits{Waiting: 50}, func(t *testing.T, f *fixture) { // 200 KiB
 		long := "X: " + strings.Repeat("x", 90<<10)

@@ -14,7 +14,7 @@ import (
 
 // metrics are the Server's own collectors.
 type metrics struct {
-	requestRegistry *prometheus.Registry // only for the next two
+	requestRegistry *prometheus.Registry // has only the next two, for Server.Load
 	requests        *prometheus.CounterVec
 	seconds         *prometheus.HistogramVec
 	watches         prometheus.Gauge
@@ -48,21 +48,20 @@ func newMetrics(registry *prometheus.Registry, conns *connections) *metrics {
 			Name: "dht_http_waiting",
 			Help: "Long polls: requests that wait for a key or a lock.",
 		}, func() float64 { return float64(conns.countWaiting()) }),
-		// 25 figures that process_* sums up
+		// Without the 25 memstats series, which process_* sums up.
 		collectors.NewGoCollector(collectors.WithGoCollectorMemStatsMetricsDisabled()),
 		collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}),
 	)
 	return m
 }
 
-// record counts one request.
 func (m *metrics) record(route string, r *http.Request, status int, took time.Duration) {
 	method := r.Method
 	switch method {
 	case http.MethodGet, http.MethodHead, http.MethodPut, http.MethodPost, http.MethodPatch, http.MethodDelete,
 		methodLock, methodUnlock:
 	default:
-		method = "other" // clients can invent any number of methods, and each would take memory for good
+		method = "other" // clients can invent methods, and each label value would take memory forever
 	}
 	m.requests.WithLabelValues(route, method, strconv.Itoa(status)).Inc()
 	if !isLongRunning(r) { // otherwise this node would look slow
@@ -70,27 +69,26 @@ func (m *metrics) record(route string, r *http.Request, status int, took time.Du
 	}
 }
 
-// isLongRunning reports whether the client has asked for an answer that may take long.
+// isLongRunning reports whether a request is a long poll or a watch.
 func isLongRunning(r *http.Request) bool {
 	return preferredWait(r.Header) > 0 || strings.Contains(r.URL.RawQuery, watchQuery) && r.URL.Query().Has(watchQuery)
 }
 
-// statusClientClosed is the status in metrics for a request whose client hung up before the answer was complete,
-// although nothing had failed. The client had waited long enough for a key, or had read enough of a list.
-// nginx uses the same number.
+// statusClientClosed is the status in metrics, as in nginx, for a request whose client disconnected although
+// nothing had failed: it had waited long enough for a key, or had read enough of a listing.
 //
-// If a client hangs up because no answer came in time, this status is not used. The request then counts as
-// the failure that the client has seen.
+// It is not used for a client that gives up because no response came in time. That request counts as the failure
+// that the client has seen.
 const statusClientClosed = 499
 
-// metricStatus returns the status under which metrics count a request that was answered with status.
+// metricStatus returns the status under which a response is counted.
 func metricStatus(r *http.Request, status int) int {
 	if status < http.StatusInternalServerError {
 		return status
 	}
-	// net/http also ends the context when the client does not take the answer.
+	// net/http also cancels the context when a write to the client fails.
 	disconnected := errors.Is(context.Cause(r.Context()), context.Canceled)
-	isBroken := status == http.StatusInternalServerError // the status of an answer that breaks off
+	isBroken := status == http.StatusInternalServerError // the status of an aborted response
 	if disconnected && (isBroken || isLongRunning(r)) {
 		return statusClientClosed
 	}

@@ -12,7 +12,7 @@ import (
 	"pipelinedht/partition"
 )
 
-// Alerts go by the share of requests that fail. Clients that have what they want must not set them off.
+// Alerts use the error rate. Clients that disconnect because they have what they want must not trigger them.
 func TestMetricsCountClientDisconnectAs499(t *testing.T) {
 	simulated(t, httpapi.Limits{}, func(t *testing.T, f *fixture) {
 		f.startPoll(t, "GET", "/db/k", waitTenMinutes).Close()
@@ -27,7 +27,7 @@ func TestMetricsCountClientDisconnectAs499(t *testing.T) {
 		c := f.dial(t)
 		c.get("/db/k")
 		<-f.table.entered
-		c.Close() // for want of an answer
+		c.Close() // because no response comes
 		time.Sleep(time.Second)
 
 		metrics := f.do(t, "GET", "/metrics", "").body
@@ -72,7 +72,7 @@ func TestMetricsCountResponses(t *testing.T) {
 	}
 }
 
-// A client that follows or waits may do so for an hour. That is not how long the node takes.
+// A watch or long poll may take an hour. That is not the node's latency.
 func TestMetricsLatencyExcludesWatchesAndLongPolls(t *testing.T) {
 	f := start(t, httpapi.Limits{})
 	go func() { f.table.events <- []partition.Event{syncedEvent(7)} }()
@@ -80,9 +80,9 @@ func TestMetricsLatencyExcludesWatchesAndLongPolls(t *testing.T) {
 	expectLines(t, lines, `{"event":"synced","id":"00000000000000c1-7"}`)
 	f.do(t, "GET", "/db/k", "", "Prefer: wait=1")
 	if a := f.do(t, "GET", "/metrics", ""); !strings.Contains(a.body, "\ndht_http_feeds 1\n") {
-		t.Error("the feed is not counted")
+		t.Error("the watch is not counted")
 	}
-	f.table.fail = partition.ErrUnavailable // a feed does not end without a reason
+	f.table.fail = partition.ErrUnavailable // a changefeed does not end without a reason
 	close(f.table.events)
 	if _, err := io.Copy(io.Discard, lines); err != nil {
 		t.Error(err)
@@ -98,6 +98,6 @@ func TestMetricsLatencyExcludesWatchesAndLongPolls(t *testing.T) {
 		}
 	}
 	if strings.Contains(a.body, `dht_http_request_seconds_count{method="GET",route="/db`) {
-		t.Errorf("a feed or a wait is in the latencies:\n%s", a.body)
+		t.Errorf("a watch or long poll is in the latencies:\n%s", a.body)
 	}
 }

@@ -10,12 +10,10 @@ import (
 	"strings"
 )
 
-// cacheBuster is a parameter that every route ignores. Some libraries add it with a timestamp, so that no
-// cache answers.
+// cacheBuster is a parameter that every route ignores. Some libraries add it, with a timestamp, to bypass caches.
 const cacheBuster = "_"
 
-// parseQuery returns the parameters of a request. It refuses a parameter that is not known, because its
-// sender expected an effect.
+// parseQuery returns the parameters of a request. It refuses an unknown one, because its sender expected an effect.
 func parseQuery(r *http.Request, known ...string) (url.Values, error) {
 	if r.URL.RawQuery == "" {
 		return nil, nil
@@ -38,7 +36,7 @@ func parseQuery(r *http.Request, known ...string) (url.Values, error) {
 	return query, nil
 }
 
-// boolParam reports whether a request has a parameter with the value true. It has no others.
+// boolParam returns the value of a request's only parameter, a boolean. It is false if absent.
 func boolParam(r *http.Request, name string) (on bool, err error) {
 	query, err := parseQuery(r, name)
 	if err == nil && query.Has(name) {

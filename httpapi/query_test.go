@@ -12,7 +12,7 @@ func TestUnknownQueryParametersAreNamed(t *testing.T) {
 		f.do(t, method, "/db/k?tll=5", "").expectLine(t, 400, "unknown parameter \"tll\"")
 	}
 	f.do(t, "GET", "/db/k?ttl=5", "").expectLine(t, 400, "unknown parameter \"ttl\"")
-	for range 20 { // of several it is always the same one
+	for range 20 { // of several unknown ones, the error always names the same
 		f.do(t, "GET", "/db/k?d&b&a&c", "").expectLine(t, 400, "unknown parameter \"a\"")
 	}
 	f.do(t, "GET", "/db/k?ID=1f", "").expectLine(t, 400, "unknown parameter \"ID\"")
@@ -28,7 +28,7 @@ func TestUnknownQueryParametersAreNamed(t *testing.T) {
 	}
 }
 
-// Who writes an unknown parameter expects an effect. Only monitoring adds parameters of its own.
+// A client that sends an unknown parameter expects an effect. Only monitoring adds parameters of its own.
 func TestUnknownParametersAreRefused(t *testing.T) {
 	f := start(t, httpapi.Limits{})
 	for target, method := range map[string]string{
@@ -38,7 +38,7 @@ func TestUnknownParametersAreRefused(t *testing.T) {
 		f.do(t, method, target+"?x=1", "peer1:a:1").expectLine(t, 400, `unknown parameter "x"`)
 	}
 	if f.cluster.left+f.cluster.recovered+len(f.cluster.forgot)+len(f.cluster.contacts) > 0 {
-		t.Error("a request with an unknown parameter was carried out")
+		t.Error("a request with an unknown parameter was executed")
 	}
 	for _, target := range []string{"/", "/healthz", "/readyz", "/metrics", "/help", "/dht/peers", "/dht/raft", "/dht/status"} {
 		if a := f.do(t, "GET", target+"?x=1", ""); a.status != 200 {

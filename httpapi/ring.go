@@ -7,7 +7,7 @@ import (
 	"pipelinedht/partition/kv"
 )
 
-// showRing answers with the map. With ?key=K it answers where that key is stored. The ETag is the ring
+// showRing responds with the partition map, or with ?key=K with where that key is stored. The ETag is the ring
 // version.
 func (s *adminHandler) showRing(w http.ResponseWriter, r *http.Request) error {
 	query, err := parseQuery(r, "key")

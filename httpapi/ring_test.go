@@ -39,23 +39,23 @@ func TestRingHasItsVersionAsETag(t *testing.T) {
 func TestRingLocatesOneKey(t *testing.T) {
 	f := start(t, httpapi.Limits{})
 	a := f.do(t, "GET", "/dht/ring?key=a%2Fb%2B", "")
-	var place struct {
+	var location struct {
 		Version, Partition int
 		Primary            struct{ Name, Address string }
 		InSync             []struct{ Name string } `json:"in_sync"`
 		Target             []struct{ Name string }
 	}
-	if err := json.Unmarshal([]byte(a.body), &place); err != nil || a.status != 200 {
+	if err := json.Unmarshal([]byte(a.body), &location); err != nil || a.status != 200 {
 		t.Fatalf("got %d %q: %v", a.status, a.body, err)
 	}
-	if want := int(partition.Of([]byte("a/b+"), fakePartitions)); place.Partition != want || place.Version != 7 {
-		t.Errorf("got partition %d at version %d, want %d at 7", place.Partition, place.Version, want)
+	if want := int(partition.Of([]byte("a/b+"), fakePartitions)); location.Partition != want || location.Version != 7 {
+		t.Errorf("got partition %d at version %d, want %d at 7", location.Partition, location.Version, want)
 	}
-	if place.Primary.Name != "peer2" || place.Primary.Address != "peer2:9876" || place.InSync[0].Name != "peer1" || place.Target[0].Name != "peer2" {
-		t.Errorf("got %+v", place)
+	if location.Primary.Name != "peer2" || location.Primary.Address != "peer2:9876" || location.InSync[0].Name != "peer1" || location.Target[0].Name != "peer2" {
+		t.Errorf("got %+v", location)
 	}
 	f.do(t, "GET", "/dht/ring?key=", "").expectLine(t, 400, "0 bytes")
-	if a := f.do(t, "GET", "/dht/ring?key="+strings.Repeat("k", 64<<10), ""); a.status != 200 { // the first release stored such keys
+	if a := f.do(t, "GET", "/dht/ring?key="+strings.Repeat("k", 64<<10), ""); a.status != 200 { // release e3f02f1 stored such keys
 		t.Errorf("a key of 64 KiB: got %d %q", a.status, a.body)
 	}
 	f.do(t, "GET", "/dht/ring?key="+strings.Repeat("k", 64<<10+1), "").expectLine(t, 400, "65537 bytes")

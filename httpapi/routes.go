@@ -9,18 +9,17 @@ import (
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 )
 
-// handler answers a request. It returns an error instead of printing it; nil stands for status 200.
+// handler handles a request. It returns an error instead of writing it; nil counts as status 200.
 type handler func(w http.ResponseWriter, r *http.Request) error
 
-// Routes that have no path of their own.
+// Routes that are not in the router.
 const (
 	keyRoute   = keyPrefix + "{key}"
 	otherRoute = "other" // a path that does not exist
 )
 
-// routes returns the router for all paths except those of keys. A new route also needs a row in the table
-// needs, a row in both tables of docs/reference/http.md, and a cell in TestAuthEveryRouteNeedsItsPermission, which checks all
-// three.
+// routes returns the router for all paths except those of keys. A new route also needs a row in routePermissions,
+// in both tables of docs/reference/http.md, and in routeCases. TestAuthEveryRouteNeedsItsPermission checks all three.
 func (s *Server) routes(registry *prometheus.Registry, peer http.Handler) *mux.Router {
 	const get, head, put, post = http.MethodGet, http.MethodHead, http.MethodPut, http.MethodPost
 	router := mux.NewRouter().UseEncodedPath().SkipClean(true)
@@ -76,7 +75,7 @@ func (s *Server) routes(registry *prometheus.Registry, peer http.Handler) *mux.R
 	return router
 }
 
-// serveDB answers the requests for many keys.
+// serveDB handles /db itself: batches, watches and listings.
 func (s *Server) serveDB(w http.ResponseWriter, r *http.Request) error {
 	r, err := expectCluster(w, r, s.service)
 	if err != nil {
@@ -107,8 +106,8 @@ func allowMethods(methods []string, h handler) handler {
 	}
 }
 
-// withoutQuery returns a handler that refuses all parameters. Requests that only show the state of the node
-// or its cluster pass over them, because monitoring adds some of its own.
+// withoutQuery returns a handler that refuses all parameters. Routes that only show state do not use it, because
+// monitoring adds parameters of its own.
 func withoutQuery(h handler) handler {
 	return func(w http.ResponseWriter, r *http.Request) error {
 		if _, err := parseQuery(r); err != nil {

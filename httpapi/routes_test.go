@@ -42,6 +42,6 @@ func TestPeerConnectionsGoToTheTransport(t *testing.T) {
 	w := httptest.NewRecorder()
 	server.ServeHTTP(w, httptest.NewRequest("GET", httpapi.PeerPath, nil))
 	if got := w.Body.String(); got != "the transport" {
-		t.Errorf("GET %s: got %q, want the transport's answer", httpapi.PeerPath, got)
+		t.Errorf("GET %s: got %q, want the transport's response", httpapi.PeerPath, got)
 	}
 }

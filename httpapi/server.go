@@ -32,12 +32,11 @@ type Config struct {
 	// which are otherwise ignored. Drain, Shutdown and Close drain it.
 	Service *kv.Service
 	Table   Table
-	// Peer answers the requests to PeerPath and hijacks their connections. If it is nil, the route does not
-	// exist.
+	// Peer handles the requests to PeerPath and hijacks their connections. If it is nil, the route does not exist.
 	Peer http.Handler
-	// BrowserHosts are names that browsers may use for this node, besides the names of peers.
+	// BrowserHosts are host names that browsers may use for this node, besides the names of peers.
 	BrowserHosts []string
-	// AllowOrigins are the origins whose pages may use keys. CheckOrigin must accept them.
+	// AllowOrigins are the origins whose pages may use keys (CORS). CheckOrigin must accept them.
 	AllowOrigins []string
 	Access       *Access // nil allows everything to all clients
 	Limits       Limits
@@ -46,11 +45,11 @@ type Config struct {
 	Logger   *slog.Logger // nil means slog.Default()
 }
 
-// Server answers the HTTP requests of one node.
+// Server is the HTTP server of one node.
 type Server struct {
 	name         string
 	cluster      Cluster
-	browserHosts []string // Config.BrowserHosts
+	browserHosts []string
 	origins      origins
 	service      *kv.Service
 
@@ -69,14 +68,14 @@ type Server struct {
 	admin   *adminHandler
 
 	base   context.Context         // of every request
-	cancel context.CancelCauseFunc // ends base
+	cancel context.CancelCauseFunc // cancels base
 
 	mu       sync.Mutex
 	listener net.Listener  // nil before Serve
 	served   chan struct{} // closed when Serve returns
 }
 
-// errClosed is the cause with which Close ends the requests under way.
+// errClosed is the cause with which Close cancels the requests in flight.
 var errClosed = errors.New("the node is stopping")
 
 // New returns a Server that has not started yet. Tests may use its ServeHTTP without Serve.
@@ -124,8 +123,7 @@ func New(cfg Config) *Server {
 	return s
 }
 
-// Serve answers requests from ln until Shutdown or Close, and then returns nil. It closes ln. Call it at most
-// once.
+// Serve serves requests from ln until Shutdown or Close, and then returns nil. It closes ln. Call it at most once.
 func (s *Server) Serve(ln net.Listener) error {
 	s.mu.Lock()
 	s.listener, s.served = ln, make(chan struct{})
@@ -137,13 +135,12 @@ func (s *Server) Serve(ln net.Listener) error {
 	return nil
 }
 
-// Drain makes every answer from now on end its connection, ends all feeds, and answers all requests that wait
-// for a key. Clients then connect to other nodes before Shutdown.
+// Drain ends all watches and long polls, and closes each connection after its next response. Clients then move to
+// other nodes before Shutdown.
 func (s *Server) Drain() { s.service.Drain() }
 
-// Shutdown accepts no more connections and waits until the requests under way are answered. When ctx ends, it
-// cuts off the remaining ones. It returns when no handler runs any more. Connections that Config.Peer has
-// hijacked stay open.
+// Shutdown stops accepting connections and waits for the requests in flight. When ctx is done, it cancels the
+// remaining ones. It returns when no handler is running. Connections that Config.Peer has hijacked stay open.
 func (s *Server) Shutdown(ctx context.Context) error {
 	s.Drain()
 	err := s.stopListening()
@@ -154,7 +151,7 @@ func (s *Server) Shutdown(ctx context.Context) error {
 	return errors.Join(err, late, s.Close())
 }
 
-// stopListening returns when every accepted connection is in s.clients.
+// stopListening returns when every accepted connection is in s.conns.
 func (s *Server) stopListening() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -169,7 +166,7 @@ func (s *Server) stopListening() error {
 	return err
 }
 
-// Close cuts off every request under way and returns when no handler runs any more.
+// Close cancels every request in flight, and returns when no handler is running.
 func (s *Server) Close() error {
 	s.cancel(errClosed)
 	s.Drain()

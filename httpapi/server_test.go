@@ -47,23 +47,23 @@ func TestShutdownLetsRequestsInFlightFinish(t *testing.T) {
 }
 
 func TestShutdownDoesNotWaitForSilentClients(t *testing.T) {
-	for _, said := range []string{"", "GET /healthz HT", "GET /healthz HTTP/1.1\r\nHost: x\r\n"} {
+	for _, sent := range []string{"", "GET /healthz HT", "GET /healthz HTTP/1.1\r\nHost: x\r\n"} {
 		simulated(t, httpapi.Limits{}, func(t *testing.T, f *fixture) {
 			c := f.dial(t)
-			c.send(said)
-			begun := time.Now()
+			c.send(sent)
+			started := time.Now()
 			if err := f.server.Shutdown(t.Context()); err != nil {
 				t.Errorf("shutdown: %v", err)
 			}
-			if took := time.Since(begun); took > time.Second {
-				t.Errorf("shutdown took %v for a client that said %q", took, said)
+			if took := time.Since(started); took > time.Second {
+				t.Errorf("shutdown took %v for a client that said %q", took, sent)
 			}
 			c.expectEnd()
 		})
 	}
 }
 
-// Programs open connections in advance. One that was never used is no request that was cut off.
+// Connection pools connect in advance. An unused connection does not count as a request that was cut off.
 func TestShutdownIgnoresUnusedConnection(t *testing.T) {
 	simulated(t, httpapi.Limits{}, func(t *testing.T, f *fixture) {
 		c := f.dial(t)

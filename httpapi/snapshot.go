@@ -21,8 +21,8 @@ func (s *listHandler) serveSnapshot(w http.ResponseWriter, r *http.Request, l *p
 	clearDeadlines(w)
 	out := listingWriter{
 		loader: snapshot.Loader, ctx: r.Context(), format: formatLines, values: true, before: "\n",
-		// A short snapshot gets a length. A long one would take much memory, and its last line shows that it
-		// is complete.
+		// A short snapshot gets a Content-Length. A long one would take too much memory for that, and its last line shows
+		// that it is complete.
 		client: streamWriter{w: w, holdBytes: kv.SmallValue},
 	}
 	out.buf = bufio.NewWriterSize(&out.client, listingBuffer)
@@ -48,7 +48,7 @@ func (s *listHandler) serveSnapshot(w http.ResponseWriter, r *http.Request, l *p
 	return out.finish(err)
 }
 
-// snapshotEnd is added to the last line of a snapshot, and to no other line. The first line announces it. So
-// a reader can check that the snapshot is complete, whatever is between the reader and the node. The same
-// check works for each partition in a backup. A JSON parser ignores it.
+// snapshotEnd is appended to the last line of a snapshot, and to no other line. The first line announces it. So a
+// reader can detect truncation, whatever proxies are in between, and so can the reader of a backup for each of its
+// partitions. A JSON parser ignores it.
 const snapshotEnd = " "

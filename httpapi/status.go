@@ -28,7 +28,7 @@ func loadKind(route, method string) string {
 func (s *Server) Load() map[string]*Load {
 	loads := make(map[string]*Load)
 	families, err := s.metrics.requestRegistry.Gather()
-	if err != nil { // two series have the same name, which is a mistake in this package
+	if err != nil { // two series have the same name, which is a bug in this package
 		panic(err)
 	}
 	for _, family := range families {
@@ -53,7 +53,7 @@ func (s *Server) Load() map[string]*Load {
 			}
 			load.Seconds += series.GetHistogram().GetSampleSum()
 			below := uint64(0)
-			// Each of them also counts all faster requests.
+			// Prometheus buckets are cumulative, and those of Load are not.
 			for i, bucket := range series.GetHistogram().GetBucket() {
 				load.Buckets[i] += bucket.GetCumulativeCount() - below
 				below = bucket.GetCumulativeCount()
@@ -74,8 +74,8 @@ func (s *Server) Usage() (u Usage, connections int) {
 	return kv.NewUsage(clients, s.service.HotKeys()), connections
 }
 
-// showStatus answers with the state of the cluster. The right to see it does not include keys. So of the hot
-// keys it has only those that the client may read.
+// showStatus responds with the state of the cluster. The permission for it does not cover keys, so it shows only
+// the hot keys that the client may read.
 func (s *Server) showStatus(w http.ResponseWriter, r *http.Request) error {
 	mayRead := func(key string) bool { return s.authorize(r, kv.ReadKeys, key) == nil }
 	return s.limiter.writeJSON(w, r, s.cluster.Status(r.Context(), mayRead))

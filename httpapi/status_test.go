@@ -1,49 +1,12 @@
 package httpapi_test
 
 import (
-	"fmt"
-	"net/http/httptest"
 	"slices"
 	"strings"
 	"testing"
-	"testing/synctest"
-	"time"
 
 	"pipelinedht/httpapi"
 )
-
-// TestHotKeysAreFoundInAnyTraffic lets one key of many get a third of all requests. The node remembers only a few
-// of them.
-func TestHotKeysAreFoundInAnyTraffic(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		f := newFixture(httpapi.Config{})
-		ask := func(requests int, pause time.Duration) httpapi.Usage {
-			for i := range requests {
-				key := "hot"
-				if i%3 > 0 {
-					key = fmt.Sprint(i)
-				}
-				f.server.ServeHTTP(httptest.NewRecorder(), httptest.NewRequest("GET", "/db/"+key, nil))
-				time.Sleep(pause)
-			}
-			u, _ := f.server.Usage()
-			return u
-		}
-		for _, c := range []struct {
-			requests int
-			pause    time.Duration
-		}{{90, time.Second}, {60000, time.Millisecond}, {20, time.Minute / 2}, {600, time.Second / 4}} {
-			rate := float64(time.Second) / float64(c.pause) / 3
-			got := ask(c.requests, c.pause).HotKeys
-			if rate < .1 && len(got) == 0 {
-				continue
-			}
-			if len(got) != 1 || got[0].Key != "hot" || got[0].Rate < rate/2 || got[0].Rate > rate*2 {
-				t.Errorf("a request each %v: got %+v, want one hot key with %.2f requests a second", c.pause, got, rate)
-			}
-		}
-	})
-}
 
 // A client may see the state of a cluster, but not all of its keys.
 func TestStatusShowsOnlyReadableHotKeys(t *testing.T) {

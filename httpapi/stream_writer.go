@@ -7,66 +7,66 @@ import (
 	"time"
 )
 
-// streamWriter gives the client responseTimeout for each listingBuffer that it writes. In a hurry, because a
-// large value takes memory, it gives quantumTimeout for each quantumBytes.
+// streamWriter sets the write deadlines of a streamed response. The client has responseTimeout for each
+// listingBuffer, or, while a large value holds memory (urgent), quantumTimeout for each quantumBytes.
 //
-// It holds the beginning of an answer back. If this is the whole answer, it sets a Content-Length, so that
-// every reader can check that the answer is complete.
+// It holds back the start of the response. If that turns out to be all of it, it sets a Content-Length, so that
+// every reader can detect truncation.
 type streamWriter struct {
 	w         http.ResponseWriter
 	held      []byte
 	holdBytes int  // bytes that may still be held back
-	started   bool // something was sent
+	started   bool // something has been sent
 	urgent    bool
-	left      int // until the next deadline
+	left      int // bytes until the next deadline
 }
 
-func (p *streamWriter) setUrgent(on bool) { p.urgent, p.left = on, 0 }
+func (s *streamWriter) setUrgent(on bool) { s.urgent, s.left = on, 0 }
 
-func (p *streamWriter) Write(b []byte) (int, error) {
-	if len(b) <= p.holdBytes {
-		p.held, p.holdBytes = append(p.held, b...), p.holdBytes-len(b)
+func (s *streamWriter) Write(b []byte) (int, error) {
+	if len(b) <= s.holdBytes {
+		s.held, s.holdBytes = append(s.held, b...), s.holdBytes-len(b)
 		return len(b), nil
 	}
-	if err := p.sendHeld(); err != nil {
+	if err := s.sendHeld(); err != nil {
 		return 0, err
 	}
-	return p.send(b)
+	return s.send(b)
 }
 
 // sendHeld sends the bytes that were held back. After it, nothing is held back any more.
-func (p *streamWriter) sendHeld() error {
-	held := p.held
-	p.held, p.holdBytes = nil, 0
+func (s *streamWriter) sendHeld() error {
+	held := s.held
+	s.held, s.holdBytes = nil, 0
 	for quantum := range slices.Chunk(held, listingBuffer) {
-		if _, err := p.send(quantum); err != nil {
+		if _, err := s.send(quantum); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// finish sends the rest when the whole answer is written.
-func (p *streamWriter) finish() error {
-	if !p.started {
-		p.w.Header().Set("Content-Length", strconv.Itoa(len(p.held)))
+// finish sends the rest, once the whole response has been written.
+func (s *streamWriter) finish() error {
+	if !s.started {
+		s.w.Header().Set("Content-Length", strconv.Itoa(len(s.held)))
 	}
-	return p.sendHeld()
+	return s.sendHeld()
 }
 
-func (p *streamWriter) send(b []byte) (int, error) {
-	p.started = true
-	if p.left <= 0 {
+func (s *streamWriter) send(b []byte) (int, error) {
+	s.started = true
+	if s.left <= 0 {
 		quantum, timeout := listingBuffer, responseTimeout
-		if p.urgent {
+		if s.urgent {
 			quantum, timeout = quantumBytes, quantumTimeout
 		}
-		p.left = quantum
+		s.left = quantum
 		// Only the ResponseWriters of tests have no deadlines.
-		_ = http.NewResponseController(p.w).SetWriteDeadline(time.Now().Add(timeout))
+		_ = http.NewResponseController(s.w).SetWriteDeadline(time.Now().Add(timeout))
 	}
-	p.left -= len(b)
-	return p.w.Write(b)
+	s.left -= len(b)
+	return s.w.Write(b)
 }
 
 // listingBuffer is how many bytes of a listing are sent at a time.

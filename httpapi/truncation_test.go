@@ -22,8 +22,8 @@ import (
 	"pipelinedht/httpapi"
 )
 
-// do10 sends a request in HTTP/1.0. It returns the answer and the error that ended its body, which is nil if
-// the answer looks complete.
+// do10 sends a request in HTTP/1.0. It returns the response and the error that ended its body, which is nil if the
+// response looks complete.
 func (f *fixture) do10(t *testing.T, request string) (a response, end error) {
 	t.Helper()
 	c := f.dial(t)
@@ -39,8 +39,8 @@ func (f *fixture) do10(t *testing.T, request string) (a response, end error) {
 
 func get10(target string) string { return "GET " + target + " HTTP/1.0\r\nHost: node\r\n\r\n" }
 
-// Without a length, the end of the connection is the end of an answer to HTTP/1.0, and a proxy cannot tell
-// whether it is the right one.
+// Without a Content-Length, an HTTP/1.0 response ends with its connection, and a proxy cannot tell whether it is
+// complete.
 func TestHTTP10BufferedResponseHasContentLength(t *testing.T) {
 	f := start(t, httpapi.Limits{})
 	for i := range 500 {
@@ -76,7 +76,7 @@ func (f *fixture) longList() (whole string) {
 	return text.String()
 }
 
-// truncatedList makes the next list break off behind its first page.
+// truncatedList makes the next listing fail after its first page.
 func (f *fixture) truncatedList(on bool) {
 	f.table.mu.Lock()
 	defer f.table.mu.Unlock()
@@ -114,11 +114,11 @@ func TestHTTP10CompleteResponseReachesSlowReader(t *testing.T) {
 	}
 	got, err := io.ReadAll(resp.Body)
 	if n := strings.Count(string(got), "\n"); n != lines || err != nil || resp.ContentLength >= 0 {
-		t.Errorf("got %d of %d answers, %v, with the length %d", n, lines, err, resp.ContentLength)
+		t.Errorf("got %d of %d results, %v, with the length %d", n, lines, err, resp.ContentLength)
 	}
 }
 
-// laxConn takes a reset for an orderly end, as OpenSSL does where nginx uses it.
+// laxConn takes a reset for a clean close, as OpenSSL does in nginx.
 type laxConn struct{ net.Conn }
 
 func (c laxConn) Read(p []byte) (int, error) {
@@ -129,7 +129,7 @@ func (c laxConn) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// tlsListener makes the handshake at the same point as transport.Listener.
+// tlsListener does the handshake at the same point as transport.Listener.
 type tlsListener struct {
 	net.Listener
 	cfg *tls.Config
@@ -138,7 +138,7 @@ type tlsListener struct {
 type tlsConn struct{ *tls.Conn }
 
 func (c tlsConn) ConnectionState() tls.ConnectionState {
-	_ = c.Handshake() // the error comes again
+	_ = c.Handshake() // the error recurs
 	return c.Conn.ConnectionState()
 }
 
@@ -183,7 +183,7 @@ func TestHTTP10TruncatedListingBreaksTLS(t *testing.T) {
 	if a, err := f.do10(t, get10("/db?prefix=")); err == nil {
 		t.Errorf("%d of %d bytes end as if that were all", len(a.body), len(want))
 	}
-	// A node that has to stop cuts off who does not read.
+	// A node that has to stop cuts off a client that does not read.
 	c := f.dial(t)
 	f.truncatedList(false)
 	c.send(get10("/db?prefix="))

@@ -12,15 +12,18 @@ import (
 	"pipelinedht/partition/kv"
 )
 
+// A client sets a TTL in the header DHT-TTL, or, if a header is awkward for it, with ?ttl=. It is in seconds, or has
+// a unit as in 30s, 15m, 24h and 7d. Responses have the same header, with the remaining seconds.
+
 const (
 	ttlHeader = "DHT-TTL"
 	ttlQuery  = "ttl"
-	noTTL     = "none" // with PATCH: the value is to live for ever
-	keepTTL   = "keep" // with PUT and POST: the new value ends when the present one would
+	noTTL     = "none" // with PATCH: the value no longer expires
+	keepTTL   = "keep" // with PUT and POST: the new value expires when the current one would
 )
 
-// parseRequestTTL returns the time to live that a request gives its value, 0 if it gives none. Instead of a time it may
-// have a word; says reports whether it has.
+// parseRequestTTL returns the TTL that a request gives its value, or 0 if it gives none. The request may have
+// keyword in place of a duration.
 func parseRequestTTL(r *http.Request, keyword string) (ttl time.Duration, isKeyword bool, err error) {
 	all := r.Header["Dht-Ttl"]
 	if r.URL.RawQuery != "" {
@@ -42,7 +45,7 @@ func parseRequestTTL(r *http.Request, keyword string) (ttl time.Duration, isKeyw
 	return ttl, false, err
 }
 
-// ParseTTL reads a time to live. Its error says how to write one.
+// ParseTTL parses a TTL. Its error says how to write one.
 func ParseTTL(text string) (time.Duration, error) {
 	number, unit, times := text, "s", time.Duration(1)
 	if days, ok := strings.CutSuffix(text, "d"); ok { // time.ParseDuration does not know days
@@ -59,7 +62,7 @@ func ParseTTL(text string) (time.Duration, error) {
 	return ttl * times, nil
 }
 
-// setTTL sets the header with the seconds that a value has left to live.
+// setTTL sets the header with the remaining TTL, if the value has one.
 func setTTL(w http.ResponseWriter, ttl time.Duration) {
 	if ttl > 0 {
 		setHeader(w, ttlHeader, strconv.FormatInt(record.Seconds(ttl), 10))

@@ -9,8 +9,8 @@ import (
 	"pipelinedht/partition"
 )
 
-// A write may have been carried out long before its answer comes, as when the primary dies in between. The
-// owner of a lock must not take it for younger than it is.
+// A write may have been executed long before its response arrives, as when the primary dies in between. The holder of
+// a lock must not overestimate its TTL.
 func TestTTLCountsFromTheRequest(t *testing.T) {
 	simulated(t, httpapi.Limits{}, func(t *testing.T, f *fixture) {
 		f.table.block = make(chan struct{})
@@ -98,7 +98,7 @@ func TestPatchRenewsAndReads(t *testing.T) {
 	f.do(t, "PATCH", "/db/missing?ttl=60", "", both, representation).expectLine(t, 404, "nothing to renew")
 }
 
-// The value in the answer is the one that was renewed.
+// The value in the response is the one that was renewed.
 func TestPatchReadsWhatItHasRenewed(t *testing.T) {
 	f := start(t, httpapi.Limits{})
 	f.table.set("k", "old", 5)

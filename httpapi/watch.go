@@ -11,20 +11,15 @@ import (
 	"pipelinedht/partition/kv"
 )
 
-// GET /db?watch is a feed. Its answer has no end, and a line for each change (record.Event). Browsers ask for
-// the same lines as text/event-stream, and connect again automatically when the feed breaks.
-//
-// The Table reports the changes. Existing keys are listed as for any other client. A client that reads slowly
-// does not get every change. When it reads on, it gets the latest state of each key. It keeps one answer of
-// the Table in memory, so a client that does not read at all is cut off.
+// GET /db?watch streams a kv.Watch: an endless response with a line for each change (record.Event). Browsers get the
+// same lines as server-sent events, and reconnect by themselves when the stream breaks.
 
-// watchQuery is the parameter that asks for a feed.
 const watchQuery = "watch"
 
 // watchWriter formats the events of a watch. It is a kv.WatchSink.
 type watchWriter struct {
 	listingWriter
-	sse     bool // as text/event-stream
+	sse     bool // as server-sent events
 	started bool // a line was written
 }
 
@@ -34,13 +29,12 @@ type watchHandler struct {
 	open    prometheus.Gauge
 }
 
-// serve answers GET /db?watch.
 func (s *watchHandler) serve(w http.ResponseWriter, r *http.Request, q *listQuery) error {
 	if len(q.After) > 0 || len(q.Delimiter) > 0 || q.Limit > 0 {
 		return httpErrorf(http.StatusBadRequest, "a watch takes prefix, partition, values and since: leave after, delimiter and limit out")
 	}
 	if id := r.Header.Get("Last-Event-ID"); id != "" {
-		q.since = id // a browser connects again, to the same URL as before
+		q.since = id // an EventSource reconnects to the same URL as before
 	}
 	of := partition.Feed{Partitions: q.Partitions, Prefix: q.Prefix, FromNow: q.since == "now"}
 	if q.since != "" && !of.FromNow {
@@ -104,8 +98,8 @@ func (o *watchWriter) Synced(c partition.Checkpoint) {
 	o.writeLine(&record.Event{Kind: record.EventSynced, ID: c.String()})
 }
 
-// refuseEventSource tells a browser's EventSource that there is no feed now, and when to connect again. The answer
-// has status 200, because after any other status an EventSource never connects again.
+// refuseEventSource tells a browser's EventSource that no watch is possible now, and when to retry. The status is
+// 200, because after any other status an EventSource never reconnects.
 func refuseEventSource(w http.ResponseWriter, status int, detail string) {
 	w.Header().Set("Content-Type", eventStream)
 	out := bufio.NewWriter(w)
@@ -117,7 +111,7 @@ func refuseEventSource(w http.ResponseWriter, status int, detail string) {
 // eventStream is the media type that an EventSource asks for.
 const eventStream = "text/event-stream"
 
-// writeEvent writes a line of a feed for an EventSource.
+// writeEvent writes a server-sent event.
 func writeEvent(out *bufio.Writer, e *record.Event) {
 	if e.ID != "" {
 		out.WriteString("id: " + e.ID + "\n")
@@ -127,7 +121,7 @@ func writeEvent(out *bufio.Writer, e *record.Event) {
 	out.WriteString("\n\n")
 }
 
-// writeLine writes one line. The buffer stores an error, and flush returns it.
+// writeLine writes one event. An error sticks in the buffer until Flush.
 func (o *watchWriter) writeLine(e *record.Event) {
 	o.started = true
 	if o.sse {

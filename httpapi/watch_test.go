@@ -16,7 +16,7 @@ import (
 
 const acceptSSE = "Accept: text/event-stream"
 
-// watch asks for a feed, and returns its body once the answer has begun.
+// watch starts a watch, and returns its body once the response has started.
 func (c *client) watch(t *testing.T, target string, headers ...string) *bufio.Reader {
 	t.Helper()
 	c.send("GET " + target + " HTTP/1.1\r\nHost: x\r\n" + strings.Join(append(headers, "", ""), "\r\n"))
@@ -49,7 +49,7 @@ func syncedEvent(stamp partition.Stamp) partition.Event {
 	return partition.Event{Kind: partition.EventSynced, Checkpoint: partition.Checkpoint{Cluster: 0xc1, Stamp: stamp}}
 }
 
-// The EventSource of a browser never connects again after any status but 200.
+// A browser's EventSource never reconnects after any status but 200.
 func TestWatchTellsEventSourceToRetry(t *testing.T) {
 	f := start(t, httpapi.Limits{})
 	f.table.fail = partition.ErrUnavailable
@@ -59,7 +59,7 @@ func TestWatchTellsEventSourceToRetry(t *testing.T) {
 	a.expect(t, 200, "retry: 1000\ndata: {\"status\":503,\"detail\":\"unavailable, nothing took effect; try again\"}\n\n")
 	a.expectHeader(t, "Content-Type", "text/event-stream")
 	f.do(t, "GET", "/db?watch&limit=1", "", acceptSSE).expectLine(t, 400, "limit") // it would be wrong the next time, too
-	// Some programs accept events with every request. A list that was not read must not look like a success.
+	// Some programs accept events with every request. A listing that failed must not look like a success.
 	f.do(t, "GET", "/db?prefix=k", "", acceptSSE).expectLine(t, 503, "try again")
 }
 
@@ -74,7 +74,7 @@ func TestWatchesAreLimitedByLargeBytes(t *testing.T) {
 	})
 }
 
-// A node that has just left its cluster has no map of its own one yet.
+// A node that has just left its cluster has no partition map yet.
 func TestWatchEndsWithoutPartitionMap(t *testing.T) {
 	f := start(t, httpapi.Limits{})
 	f.cluster.ring = nil
@@ -108,7 +108,7 @@ func TestWatchStartsWithExistingKeys(t *testing.T) {
 		`{"event":"synced","id":"00000000000000c1-9"}`,
 	)
 	if got := f.table.feeds[0]; string(got.Prefix) != "users/" || got.FromNow || got.Since.Stamp != 0 {
-		t.Errorf("the table was asked for %+v", got)
+		t.Errorf("Feed was called with %+v", got)
 	}
 	if got := f.table.listings[1].Partitions; len(got) != 1 || got[0] != p {
 		t.Errorf("after a reset of partition %d, %v were listed", p, got)
@@ -135,7 +135,7 @@ func TestWatchAsSSEResumesFromLastEventID(t *testing.T) {
 		"id: 00000000000000c1-9", `data: {"event":"synced","id":"00000000000000c1-9"}`, "",
 	)
 	if got := f.table.feeds[0]; got.FromNow || got.Since != (partition.Checkpoint{Cluster: 0xc1, Stamp: 7}) {
-		t.Errorf("the table was asked for %+v", got)
+		t.Errorf("Feed was called with %+v", got)
 	}
 	head := f.do(t, "HEAD", "/db?watch", "", acceptSSE)
 	head.expect(t, 200, "")

@@ -1,10 +1,10 @@
-// Package ui has the console, which is the page that a node shows at /ui. The page has no data. It asks the
-// node for data, as any other client does.
+// Package ui has the web console, which a node serves at /ui. The page contains no data. It requests it from the
+// node, like any other client.
 //
 // This package is implementation: it is not offered to other programs, and any release may change it.
 //
-// The page is one answer, so no part of it can be missing or from another release. index.html names the other
-// files as if they were separate, and build puts their content in place of the names.
+// The page is a single response, so no part of it can be missing or from another release. index.html refers to the
+// scripts and styles as separate files, and build inlines them.
 package ui
 
 import (
@@ -20,12 +20,12 @@ var files embed.FS
 
 // Page is the whole page. Policy is its Content-Security-Policy.
 //
-// Values have the same origin as the page, and may come from anywhere. So the browser runs only scripts whose
-// hash is in Policy, and only text can be added to the page.
+// Stored values have the same origin as the page, and may come from anywhere. So, against XSS, the browser runs only
+// scripts whose hash is in Policy, and only text can be added to the page.
 var Page, Policy = build()
 
-// named matches the names of other files in index.html.
-var named = regexp.MustCompile(`<script src="(\w+\.js)"></script>|<link rel="stylesheet" href="(\w+\.css)">`)
+// fileReference matches the tags in index.html that refer to other files.
+var fileReference = regexp.MustCompile(`<script src="(\w+\.js)"></script>|<link rel="stylesheet" href="(\w+\.css)">`)
 
 func build() (page, policy string) {
 	read := func(name string) string {
@@ -36,8 +36,8 @@ func build() (page, policy string) {
 		return string(text)
 	}
 	var scripts, styles strings.Builder
-	page = named.ReplaceAllStringFunc(read("index.html"), func(tag string) string {
-		names := named.FindStringSubmatch(tag)
+	page = fileReference.ReplaceAllStringFunc(read("index.html"), func(tag string) string {
+		names := fileReference.FindStringSubmatch(tag)
 		text := read(names[1] + names[2])
 		hash := sha256.Sum256([]byte(text))
 		source := " 'sha256-" + base64.StdEncoding.EncodeToString(hash[:]) + "'"

@@ -1,5 +1,6 @@
-// Package admin has the arguments, results and errors of cluster administration: join, leave, forget and changes
-// of settings. The node implements these operations and httpapi serves them. This package knows neither.
+// Package admin has the arguments, results and errors of cluster administration (join, leave, forget and changes of
+// settings), and the rules for node names and addresses. The node implements these operations and httpapi serves
+// them. This package knows neither.
 //
 // It is implementation, not a public API.
 package admin
@@ -24,8 +25,8 @@ var (
 type JoinReport struct {
 	AlreadyMember bool // a contact is a peer already, and nothing changed
 	Imported      int  // keys that this node brought and that are in the cluster now
-	Replaced      int  // cluster values with a later write or delete on the node
-	Lost          int  // keys of the node with a later write in the cluster
+	Replaced      int  // values in the cluster that a later write or delete on this node has replaced
+	Lost          int  // keys of this node that had a later write in the cluster
 	Waiting       int  // partitions without any peer that is up and has their data
 }
 
@@ -33,7 +34,7 @@ type JoinReport struct {
 type ForgetReport struct {
 	Peer partition.Peer // as it was
 	Lost int            // partitions whose data is lost
-	Gone bool           // it is removed; otherwise it is removed when its copies are on other nodes
+	Gone bool           // it has been removed; otherwise it will be once its replicas are on other nodes
 	// RolledBack counts the partitions that continue from an older replica, and may lack the latest writes.
 	RolledBack int
 	// Shortfall estimates the bytes that the remaining nodes lack for the peer's replicas. Their repair waits

@@ -14,8 +14,8 @@ import (
 // MaxName is the longest name of a node, in bytes.
 const MaxName = 64
 
-// CheckName returns nil if the name of a node is valid. Join lists and lists with one name per line have
-// names in them, so a name must not have any of their separators.
+// CheckName returns nil if name is valid for a node. Names appear in join lists and in lists with one name per line,
+// so a name must not contain any of their separators.
 func CheckName(name string) error {
 	switch {
 	case name == "":
@@ -33,7 +33,7 @@ func CheckName(name string) error {
 	return nil
 }
 
-// CheckAddress returns nil if an address is host:port. It does not look the host up.
+// CheckAddress returns nil if address is host:port. It does not resolve the host.
 func CheckAddress(address string) error {
 	host, port, err := net.SplitHostPort(address)
 	if err != nil {

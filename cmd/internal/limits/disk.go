@@ -13,36 +13,36 @@ import (
 )
 
 const (
-	// maxReserveDivisor says which share of the disk is kept free at most: one eighth.
+	// maxReserveDivisor caps the reserve at an eighth of the disk.
 	maxReserveDivisor = 8
-	// diskInterval is how often the node looks up the free space, which takes microseconds. fillingInterval
-	// is for less than four times the reserve, because disks and memory fill by hundreds of MiB a second.
+	// diskInterval is how often the node polls the free space, which takes microseconds. fillingInterval applies below
+	// four times the reserve, because disks and memory can fill by hundreds of MiB a second.
 	diskInterval, fillingInterval = 250 * time.Millisecond, 25 * time.Millisecond
-	// reclaimInterval is how often the store is asked to give back the space of deleted data.
+	// reclaimInterval is how often the store is told to reclaim the space of deleted data.
 	reclaimInterval = 2 * time.Second
-	// After such work the store is left alone for reclaimBackoff times as long, so that it takes 2 % of the time.
-	// maxReclaimBackoff keeps a long compaction from holding up the next one for hours. A full node does not pause.
+	// After reclaiming, the store is left alone for reclaimBackoff times as long, so that it takes 2 % of the time.
+	// maxReclaimBackoff keeps a long compaction from delaying the next one for hours. A full node does not back off.
 	reclaimBackoff    = 50
 	maxReclaimBackoff = time.Minute
 )
 
-// Disk compares the free disk space with the reserve. If less is free, the node is full. It takes no new
-// values then, so that there is room for Raft, for deletes, and for handing over to other nodes. It stays
-// full until a quarter of the reserve more is free. Otherwise it would change with every file that the store
-// writes or deletes.
+// Disk compares the free disk space with the reserve. If less is free, the node is full. It then takes no new
+// values, so that space remains for Raft, for deletes, and for handovers to other nodes. It stays full until 1.25
+// times the reserve is free. Without this hysteresis it would flap with every file that the store writes or deletes.
 //
-// A node in memory whose process has a limit is watched in the same way. Its disk is the memory for records.
+// An in-memory node whose process has a memory limit is monitored in the same way, with the memory for records as
+// its disk.
 type Disk struct {
 	store    *storage.Store
 	reserve  int64  // below 0 means none
-	where    string // the data are, for people
+	where    string // the data are, for messages
 	memory   Memory
 	log      *slog.Logger
 	space    atomic.Pointer[Space] // nil if there is no disk, and no limit
 	outdated atomic.Bool           // the node is full of data that others have deleted; see Reclaim
 }
 
-// Space is what was found last, in bytes.
+// Space is the result of the last poll, in bytes.
 type Space struct {
 	Free     uint64 `json:"free"`
 	Total    uint64 `json:"total"`
@@ -50,8 +50,8 @@ type Space struct {
 	ReadOnly bool   `json:"read_only"` // the node is full
 }
 
-// OpenDisk looks how much space there is for the store, which is in dir, or in memory. reserve is how many
-// bytes must stay free on a disk.
+// OpenDisk polls the space of the store, which is in dir or in memory, for the first time. reserve is how many bytes
+// must stay free on a disk.
 func OpenDisk(store *storage.Store, dir string, reserve int, memory Memory, log *slog.Logger) (*Disk, error) {
 	d := &Disk{store: store, reserve: int64(reserve), where: dir, memory: memory, log: log}
 	if store.InMemory() {
@@ -64,7 +64,7 @@ func OpenDisk(store *storage.Store, dir string, reserve int, memory Memory, log 
 	return d, err
 }
 
-// Space returns what was found last; nil if there is no disk, and no limit.
+// Space returns the result of the last poll, or nil for an in-memory node without a limit.
 func (d *Disk) Space() *Space { return d.space.Load() }
 
 // Stored returns how many bytes the data take, on disk or in memory.
@@ -76,8 +76,7 @@ func (d *Disk) Stored() uint64 {
 	return disk
 }
 
-// update looks up how much space is free. changed reports whether the node has become full, or is no longer
-// full.
+// update polls the free space. changed reports whether the node has become full, or is no longer full.
 func (d *Disk) update() (changed bool, err error) {
 	free, total, err := d.store.Space()
 	if err != nil || total == math.MaxUint64 {
@@ -97,7 +96,7 @@ func (d *Disk) update() (changed bool, err error) {
 	return s.ReadOnly != wasFull, nil
 }
 
-// resumeAt is how much must be free until a node that was full takes new values again.
+// resumeAt is how much must be free for a full node to take new values again.
 func (s *Space) resumeAt() uint64 { return s.Reserve + s.Reserve/4 }
 
 func (d *Disk) isFull() bool {
@@ -105,15 +104,15 @@ func (d *Disk) isFull() bool {
 	return s != nil && s.ReadOnly
 }
 
-// acceptsReplicas reports whether other nodes may send copies. New copies take the place of outdated ones, which
-// are deleted first. A disk needs some room for that, and half of the reserve is enough. Memory is free at
-// once, so a node in memory can do that even if it has no room left.
+// acceptsReplicas reports whether other nodes may send replicas. A node that is full of outdated replicas must take
+// their replacements, for which the old ones are deleted first. A disk needs some space for that, and half of the
+// reserve is enough. Memory is freed at once, so an in-memory node needs none.
 func (d *Disk) acceptsReplicas() bool {
 	s := d.space.Load()
 	return s == nil || !s.ReadOnly || d.outdated.Load() && (d.store.InMemory() || s.Free > s.Reserve/2)
 }
 
-// Watch tells the copies whether the node is full, until ctx ends.
+// Watch polls the free space until ctx is done, and calls setFull with whether the replicas must refuse new data.
 func (d *Disk) Watch(ctx context.Context, setFull func(bool)) {
 	failing := false
 	for s := d.Space(); s != nil; s = d.Space() {
@@ -146,8 +145,8 @@ func (d *Disk) Watch(ctx context.Context, setFull func(bool)) {
 	}
 }
 
-// Reclaim asks the store, again and again, to give back the space or memory of deleted data, until ctx ends.
-// If the node is full, isOutdated says whether other nodes have deleted much of what it stores.
+// Reclaim periodically makes the store reclaim the space or memory of deleted data, until ctx is done. If the node is
+// full, isOutdated reports whether other nodes have deleted much of what it stores.
 func (d *Disk) Reclaim(ctx context.Context, isOutdated func(stored uint64) bool) {
 	ticker := time.NewTicker(reclaimInterval)
 	defer ticker.Stop()
@@ -176,6 +175,7 @@ func (d *Disk) Reclaim(ctx context.Context, isOutdated func(stored uint64) bool)
 	}
 }
 
+// Err returns why the node takes no new values and what to do about it, or nil if it is not full.
 func (d *Disk) Err() error {
 	s := d.Space()
 	if s == nil || !s.ReadOnly {

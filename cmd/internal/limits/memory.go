@@ -1,4 +1,4 @@
-// Package limits says what a node may take from its machine: memory, open files and disk space.
+// Package limits derives a node's budgets from the resources of its process: memory, open files and disk space.
 package limits
 
 import (
@@ -23,8 +23,8 @@ import (
 //	peers     large values that other nodes send; the same      256 MiB     256        64        32
 //	          again for those that they get
 //
-// The rest is for the buffers through which a large value goes into the store, for small values, connections
-// and garbage. Each part lets in one value, however large it is.
+// The rest is for the buffers through which a large value goes into the store, for small values, connections and
+// garbage. Each part admits at least one value, however large it is.
 type Memory struct {
 	limit                 int64 // of the process; math.MaxInt64: there is none
 	Store, Clients, Peers int64 // 0: no limit
@@ -34,17 +34,17 @@ type Memory struct {
 func NewMemory(inMemory bool) Memory { return divide(memoryLimit(), machineMemory(), inMemory) }
 
 const (
-	// maxLargeValueBytes is the most that each of the three parts for large values gets.
+	// maxLargeValueBytes caps each of the three parts for large values.
 	maxLargeValueBytes = 256 << 20
-	// Without a limit a store on disk gets machineDivisor of the machine's memory, and minStoreBytes at least.
+	// Without a limit, a store on disk gets 1/machineDivisor of the machine's memory, and at least minStoreBytes.
 	machineDivisor = 16
 	minStoreBytes  = 96 << 20
 )
 
 // divide is NewMemory. machine is 0 if it is not known.
 //
-// The block cache is in Go's heap, so the garbage collector takes as much memory again. That is why a store on
-// disk gets no more than a quarter of what large values leave. The system caches its files in the rest.
+// The block cache is in Go's heap, so the garbage collector takes as much memory again. That is why a store on disk
+// gets no more than a quarter of what large values leave. The rest serves the kernel's page cache.
 func divide(limit, machine int64, inMemory bool) Memory {
 	m := Memory{limit: limit, Clients: min(limit/4, maxLargeValueBytes), Peers: min(limit/8, maxLargeValueBytes)}
 	m.Store = max(limit/8, (limit-3*maxLargeValueBytes)/4)
@@ -60,14 +60,14 @@ func divide(limit, machine int64, inMemory bool) Memory {
 	return m
 }
 
-// A process can keep a limit that has room for 16 values of the largest size, because one value takes six
+// A process can stay within a limit that holds valuesInLimit values of the largest size, because one value takes six
 // times its size on its way into the store. minMemory is what the process needs for small values.
 const (
 	valuesInLimit = 16
 	minMemory     = 64 << 20
 )
 
-// Check warns of a limit that the process cannot keep.
+// Check warns of a limit that the process cannot stay within. largest is the size of the largest value.
 func (m Memory) Check(log *slog.Logger, largest int) {
 	if required := int64(max(valuesInLimit*largest, minMemory)); m.limit < required {
 		log.Warn("the memory limit is too low for the largest values, so the process may exceed it: raise it, or give a "+
@@ -90,29 +90,30 @@ func (m Memory) ForStore(o storage.Options, cache int) storage.Options {
 	return o
 }
 
-// LimitGo sets the limit of Go's garbage collector, so that the process stays below its own limit. outside is
-// how many bytes of the process Go does not manage. A tenth is left for the program's own pages, and for what
-// the system holds for connections.
+// LimitGo sets the soft limit of Go's garbage collector, so that the process stays below its own limit. outside is
+// how many bytes of the process Go does not manage. A tenth is left for the binary's pages and for socket buffers.
 func (m Memory) LimitGo(outside uint64) {
 	if m.limit == math.MaxInt64 {
 		return
 	}
 	wanted := max(m.limit-m.limit/10-int64(outside), m.limit/4) // with less it would do nothing but collect
 	if now := debug.SetMemoryLimit(-1); wanted < now-m.limit/32 || wanted > now+m.limit/32 {
-		debug.SetMemoryLimit(wanted) // which stops everything for a moment
+		debug.SetMemoryLimit(wanted) // stops the world, so only for a large change
 	}
 }
 
+// Use is the resident memory of the process and its limit, in bytes.
 type Use struct {
-	Used  uint64 `json:"used,omitempty"`  // absent where the system does not tell
+	Used  uint64 `json:"used,omitempty"`  // absent where the system does not report it
 	Limit int64  `json:"limit,omitempty"` // absent: there is none
 }
 
+// Use returns the current use.
 func (m Memory) Use() (u Use) {
 	if m.limit != math.MaxInt64 {
 		u.Limit = m.limit
 	}
-	statm, _ := os.ReadFile("/proc/self/statm") // nothing but on Linux
+	statm, _ := os.ReadFile("/proc/self/statm") // empty except on Linux
 	if fields := strings.Fields(string(statm)); len(fields) > 1 {
 		pages, _ := strconv.ParseUint(fields[1], 10, 64)
 		u.Used = pages * uint64(os.Getpagesize())
@@ -120,12 +121,11 @@ func (m Memory) Use() (u Use) {
 	return u
 }
 
-// A connection takes connectionBytes while its client sends or reads slowly, and waitingBytes while it waits
-// for a key. All busy ones may take a quarter of the memory limit, and all waiting ones an eighth.
+// A connection takes connectionBytes while its client sends or reads slowly, and waitingBytes in a long poll. All
+// busy connections may take a quarter of the memory limit, and all long polls an eighth.
 const connectionBytes, waitingBytes = 64 << 10, 24 << 10
 
-// ForClients returns what clients may use up at most, with the memory and open files that the process may
-// have. limits is what they get where there is enough.
+// ForClients lowers limits to what the memory and the open files of the process allow.
 func (m Memory) ForClients(limits kv.Limits, log *slog.Logger) kv.Limits {
 	within := func(wanted int, limit int64) int { return int(max(min(int64(wanted), limit), 1)) } // 0 would stand for the default
 	limits.LargeBytes = within(limits.LargeBytes, m.Clients)

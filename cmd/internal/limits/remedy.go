@@ -8,9 +8,8 @@ import (
 	"pipelinedht/partition/storage"
 )
 
-// WithRemedy adds to an error what to do about a limit of the file system. The numbers of the system alone
-// mislead. For example, "no space left" also means that there may be no more files. None of these errors
-// means damage, so no user should empty the directory.
+// WithRemedy adds to a file system error what to do about it. The errno alone misleads: "no space left" may also
+// mean that the inodes are used up. None of these errors means corruption, so no user should empty the directory.
 func WithRemedy(err error) error {
 	if errors.Is(err, storage.ErrLocked) { // a lock is refused with EACCES, too
 		return err

@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-// Shared folders of virtual machines answer with these numbers when a file is to be synced, mapped or locked.
+// Shared folders of virtual machines return these errnos when a file is synced, mapped or locked.
 func TestRemedyForUnsuitableFileSystem(t *testing.T) {
 	for _, number := range []syscall.Errno{syscall.EINVAL, syscall.ENODEV, syscall.ENOLCK, syscall.ENOTSUP} {
 		err := WithRemedy(fmt.Errorf("raft store: %w", number))
