@@ -14,65 +14,65 @@ import (
 	"pipelinedht/partition/storage"
 )
 
-// serveOwnCluster makes the node serve its own cluster, unless it hears of an older one.
-func (s *search) serveOwnCluster(ctx context.Context) {
-	if s.now().state == searchFounder && s.reason() == "" {
+// bootstrap makes the node serve its own cluster, unless it hears of an older one.
+func (d *discovery) bootstrap(ctx context.Context) {
+	if d.status().state == stateBootstrapped && d.notReadyReason() == "" {
 		return
 	}
-	if !s.hasJoinFlag() { // clients must not wait for the token, which a join may have for long
-		s.change(func(now *standing) {
-			if now.state != searchOver {
-				now.state, now.why = searchFounder, ""
+	if !d.hasJoinFlag() { // clients must not wait for the token, which a join may have for long
+		d.update(func(now *discoveryStatus) {
+			if now.state != stateDone {
+				now.state, now.reason = stateBootstrapped, ""
 			}
 		})
 		return
 	}
-	err := s.node.change(ctx, func(context.Context, context.Context) error {
-		if s.now().state != searchOver {
-			s.enterState(searchFounder)
+	err := d.node.run(ctx, func(context.Context, context.Context) error {
+		if d.status().state != stateDone {
+			d.enterState(stateBootstrapped)
 		}
-		return s.node.departed.end()
+		return d.node.departed.clear()
 	})
 	if err != nil {
-		s.node.log.Debug("bootstrap a cluster", "error", err)
+		d.node.log.Debug("bootstrap a cluster", "error", err)
 	}
 }
 
-// whyNotFirst returns why this node must not begin a cluster; "" if it may. It must not if another node is
+// bootstrapBlocker returns why this node must not begin a cluster; "" if it may. It must not if another node is
 // asked first. Nodes that were told to leave begin none.
-func (s *search) whyNotFirst(ctx context.Context, ms *member.Member, contacts [][]string, heard map[string]joinrpc.InfoResult) string {
-	hasLeft := func(address string) bool { return heard[address].Err == nil && heard[address].Info.Left }
+func (d *discovery) bootstrapBlocker(ctx context.Context, mbr *member.Member, contacts [][]string, results map[string]joinrpc.InfoResult) string {
+	hasLeft := func(address string) bool { return results[address].Err == nil && results[address].Info.Left }
 	at := slices.IndexFunc(contacts, func(list []string) bool { return !slices.ContainsFunc(list, hasLeft) })
 	if at < 0 {
 		return ""
 	}
-	first := contacts[at]
-	i := slices.IndexFunc(first, func(address string) bool { return heard[address].Err == nil })
-	if i < 0 && s.node.savedState().isRecovered() { // the node that is asked first may be lost for ever
-		s.change(func(now *standing) { now.first, now.begins = s.node.address, true })
+	seeds := contacts[at]
+	i := slices.IndexFunc(seeds, func(address string) bool { return results[address].Err == nil })
+	if i < 0 && d.node.savedState().isRecovered() { // the node that is asked first may be lost for ever
+		d.update(func(now *discoveryStatus) { now.seed, now.bootstraps = d.node.address, true })
 		return ""
 	}
 	if i < 0 {
-		return fmt.Sprintf("this node waits for the node at %s, which does not answer", s.node.cfg.Join[at].Address)
+		return fmt.Sprintf("this node waits for the node at %s, which does not answer", d.node.cfg.Join[at].Address)
 	}
-	info := heard[first[i]].Info
-	begins := info.Node == ms.Record.Node || staysInRing(ctx, ms, info)
-	s.change(func(now *standing) { now.first, now.begins = first[i], begins })
-	if begins {
+	info := results[seeds[i]].Info
+	bootstraps := info.Node == mbr.Record.Node || winsCycle(ctx, mbr, info)
+	d.update(func(now *discoveryStatus) { now.seed, now.bootstraps = seeds[i], bootstraps })
+	if bootstraps {
 		return ""
 	}
-	return fmt.Sprintf("this node waits for %s at %s, which has no cluster yet", info.Name, first[i])
+	return fmt.Sprintf("this node waits for %s at %s, which has no cluster yet", info.Name, seeds[i])
 }
 
-// stampApart returns the bootstrap.Stamp of a cluster that begins with data of another one. highest is the
+// bootstrapStamp returns the bootstrap.Stamp of a cluster that begins with data of another one. highest is the
 // highest known stamp of the other one.
 //
 // Where clocks are behind it, both clusters go on from there, one more for each write. Two values of a key
 // could then have the same version, and a join would take them for one. So the new cluster begins up to a
 // second later. Where clocks are right, they keep the versions apart, and nothing is added.
-func stampApart(highest partition.Stamp, now time.Time) partition.Stamp {
-	if present := partition.Stamp(now.UnixMicro()); present > highest {
-		return present
+func bootstrapStamp(highest partition.Stamp, now time.Time) partition.Stamp {
+	if current := partition.Stamp(now.UnixMicro()); current > highest {
+		return current
 	}
 	return highest + 1 + partition.Stamp(randomID()%uint64(time.Second/time.Microsecond))
 }
@@ -81,7 +81,7 @@ func stampApart(highest partition.Stamp, now time.Time) partition.Stamp {
 // highest and version are the last ones that are known of the former cluster. An import that is under way ends
 // there.
 func (s state) standalone(c *clock.Clock, settings partition.Settings, highest partition.Stamp, version partition.Version) state {
-	b := member.Bootstrap{Stamp: stampApart(highest, c.Now()), Left: true, Version: version, Node: s.Membership.Node}
+	b := member.Bootstrap{Stamp: bootstrapStamp(highest, c.Now()), Left: true, Version: version, Node: s.Membership.Node}
 	s.Leave, s.Join = nil, nil
 	s.LastGeneration++
 	if s.Import != nil {
@@ -109,9 +109,9 @@ func newCluster(c *clock.Clock, g storage.Generation, s partition.Settings, b me
 // newClusterID returns the id of a cluster that begins now. Where two clusters have to become one, the
 // cluster with the lower id stays. So it begins with the time, because the older one has more to lose.
 func newClusterID(c *clock.Clock) partition.ClusterID {
-	began := uint64(c.Now().Unix())
+	createdAt := uint64(c.Now().Unix())
 	if !c.IsKnown() { // this cluster must not be taken for the oldest
-		began = math.MaxUint32
+		createdAt = math.MaxUint32
 	}
-	return partition.ClusterID(began<<32 | randomID()>>32)
+	return partition.ClusterID(createdAt<<32 | randomID()>>32)
 }

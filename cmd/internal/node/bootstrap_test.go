@@ -47,7 +47,7 @@ func addresses(names []string) []string {
 	return all
 }
 
-func TestNodesThatAreToldToJoinBecomeOneCluster(t *testing.T) {
+func TestBootstrapFormsOneCluster(t *testing.T) {
 	t.Parallel()
 	for _, lists := range joinLists {
 		for _, order := range []struct {
@@ -63,10 +63,10 @@ func TestNodesThatAreToldToJoinBecomeOneCluster(t *testing.T) {
 				continue
 			}
 			t.Run(lists.name+", "+order.name, func(t *testing.T) {
-				inBubble(t, func(c *cluster) {
+				runSim(t, func(c *cluster) {
 					names := numberedAddresses(c, 3)
 					for _, i := range order.starts {
-						n := c.open(names[i], toldToJoin(addresses(lists.of(names, i))...))
+						n := c.open(names[i], withJoin(addresses(lists.of(names, i))...))
 						if order.Pause == 0 {
 							c.awaitReady(n)
 						}
@@ -80,11 +80,11 @@ func TestNodesThatAreToldToJoinBecomeOneCluster(t *testing.T) {
 }
 
 // With many routers, a machine behind them cannot reach its own network by the address that others use.
-func TestNodesThatDoNotReachTheirOwnAddressBecomeOneCluster(t *testing.T) {
-	inBubble(t, func(c *cluster) {
+func TestBootstrapWithoutHairpinNAT(t *testing.T) {
+	runSim(t, func(c *cluster) {
 		names := []string{"a", "b", "c"}
 		for _, name := range names {
-			c.open(name, toldToJoin(addresses(names)...), func(cfg *Config) {
+			c.open(name, withJoin(addresses(names)...), func(cfg *Config) {
 				dial := cfg.Dial
 				cfg.Dial = func(ctx context.Context, to string) (net.Conn, error) {
 					if to == name+":1" {
@@ -99,16 +99,16 @@ func TestNodesThatDoNotReachTheirOwnAddressBecomeOneCluster(t *testing.T) {
 }
 
 // b alone cannot let a in. But what it has counts more than an empty table.
-func TestANodeDoesNotBeginAgainWhileItsFormerClusterHasNoMajority(t *testing.T) {
-	inBubble(t, func(c *cluster) {
+func TestBootstrapWaitsWhileFormerClusterLacksQuorum(t *testing.T) {
+	runSim(t, func(c *cluster) {
 		for _, name := range []string{"a", "b", "c"} {
-			c.start(name, toldToJoin("a:1"))
+			c.start(name, withJoin("a:1"))
 		}
 		for _, name := range []string{"a", "c"} {
 			c.net.kill(name + ":1")
 			c.crash(name)
 		}
-		a := c.open("a", toldToJoin("a:1"))
+		a := c.open("a", withJoin("a:1"))
 		for range 60 {
 			time.Sleep(time.Second)
 			if a.Ready() == nil {
@@ -123,12 +123,12 @@ func TestANodeDoesNotBeginAgainWhileItsFormerClusterHasNoMajority(t *testing.T) 
 
 // The first node is no longer a peer, so no node looks for it. It comes back by the line with which it began
 // the cluster. The others know of it only by their own lines.
-func TestTheFirstNodeDoesNotBeginAgainAfterItWasTakenOut(t *testing.T) {
+func TestBootstrapIsNotRepeatedByRemovedSeed(t *testing.T) {
 	t.Run("at once, and the others start again", func(t *testing.T) {
 		dirs := map[string]string{"b": memoryDir(t), "c": memoryDir(t)}
-		inBubble(t, func(c *cluster) {
+		runSim(t, func(c *cluster) {
 			open := func(name string) {
-				c.open(name, toldToJoin("a:1"), func(cfg *Config) { cfg.DataDir = dirs[name] })
+				c.open(name, withJoin("a:1"), func(cfg *Config) { cfg.DataDir = dirs[name] })
 			}
 			for _, name := range []string{"a", "b", "c"} {
 				open(name)
@@ -149,9 +149,9 @@ func TestTheFirstNodeDoesNotBeginAgainAfterItWasTakenOut(t *testing.T) {
 	})
 	for _, how := range []string{"leave", "forget"} {
 		t.Run(how, func(t *testing.T) {
-			inBubble(t, func(c *cluster) {
+			runSim(t, func(c *cluster) {
 				for _, name := range []string{"a", "b", "c"} {
-					c.open(name, toldToJoin("a:1"))
+					c.open(name, withJoin("a:1"))
 				}
 				c.awaitOneCluster("a", "b", "c")
 				c.put("a", "k", "v")
@@ -160,13 +160,13 @@ func TestTheFirstNodeDoesNotBeginAgainAfterItWasTakenOut(t *testing.T) {
 					c.leave("a")
 					c.stop("a")
 				} else {
-					c.die("a")
+					c.kill("a")
 					c.eventually(time.Minute, "forgotten", func() error {
 						_, err := c.node("b").Forget(context.Background(), "a", false)
 						return err
 					})
 				}
-				c.open("a", toldToJoin("a:1"))
+				c.open("a", withJoin("a:1"))
 				c.awaitOneCluster("a", "b", "c")
 				c.expect("k", "v", "a")
 			})
@@ -174,29 +174,29 @@ func TestTheFirstNodeDoesNotBeginAgainAfterItWasTakenOut(t *testing.T) {
 	}
 }
 
-func TestALoneNodeAcceptsRequestsAtOnceAndAnswersAfterTheHold(t *testing.T) {
-	inBubble(t, func(c *cluster) {
-		begun := time.Now()
+func TestBootstrapStandaloneServesAfterHold(t *testing.T) {
+	runSim(t, func(c *cluster) {
+		start := time.Now()
 		c.eventually(500*time.Millisecond, "serving", heldCluster{c.open("a")}.Serving)
 		c.expect("k", "-", "a")
-		if took := time.Since(begun); took > holdTime+500*time.Millisecond {
+		if took := time.Since(start); took > holdDuration+500*time.Millisecond {
 			t.Errorf("the first answer came after %v", took)
 		}
 		c.put("a", "k", "v")
 		c.expect("k", "v", "a")
 		c.del("a", "k")
 		c.expect("k", "-", "a")
-		c.peers("a")
+		c.expectPeers("a")
 	})
 }
 
 // The cluster with the lower id, which began earlier, stays where two become one.
-func TestAClusterDoesNotBeginBeforeItsTime(t *testing.T) {
+func TestBootstrapWithWrongClockDoesNotLookOlder(t *testing.T) {
 	ran := time.Date(2026, time.December, 24, 10, 0, 0, 0, time.UTC)
-	began := func(said ...time.Time) time.Time {
-		now := said[0]
+	began := func(readings ...time.Time) time.Time {
+		now := readings[0]
 		c := clock.New(func() time.Time { return now }, func() time.Duration { return 0 })
-		for _, now = range said {
+		for _, now = range readings {
 			c.Now()
 		}
 		return time.Unix(int64(newClusterID(c)>>32), 0)

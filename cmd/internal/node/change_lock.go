@@ -12,30 +12,30 @@ import (
 	"pipelinedht/partition/notify"
 )
 
-// changes lets one join or leave at a time change the node's membership.
-type changes struct {
-	token   chan struct{} // is in it while a change is under way
-	ctx     context.Context
-	running *sync.WaitGroup
-	// lost returns why the cluster can decide nothing; nil if it can.
-	lost          func() error
+// changeLock lets one join or leave at a time change the node's membership.
+type changeLock struct {
+	token chan struct{} // is in it while a change is under way
+	ctx   context.Context
+	wg    *sync.WaitGroup
+	// quorumErr returns why the cluster can decide nothing; nil if it can.
+	quorumErr     func() error
 	quorumChanged notify.Signal // lost may have a new result
 }
 
-// change runs f, a join or leave, once no other one is under way. f gets the context of the node, and the
+// run runs f, a join or leave, once no other one is under way. f gets the context of the node, and the
 // context of the client that has asked for the change. If the client hangs up, or the cluster loses its
 // majority, change returns and f goes on by itself.
-func (c *changes) change(client context.Context, f func(ctx, client context.Context) error) error {
-	client, cancel := c.whileDeciding(client)
+func (c *changeLock) run(client context.Context, f func(ctx, client context.Context) error) error {
+	client, cancel := c.whileQuorum(client)
 	defer cancel()
 	if client.Err() != nil {
 		return fmt.Errorf("%w: %w", partition.ErrUnavailable, context.Cause(client))
 	}
-	return c.runChange(client, f)
+	return c.runWithoutQuorum(client, f)
 }
 
-// runChange does what change does, but does not look at the majority.
-func (c *changes) runChange(client context.Context, f func(ctx, client context.Context) error) error {
+// runWithoutQuorum does what change does, but does not look at the majority.
+func (c *changeLock) runWithoutQuorum(client context.Context, f func(ctx, client context.Context) error) error {
 	select {
 	case c.token <- struct{}{}:
 	case <-client.Done():
@@ -44,7 +44,7 @@ func (c *changes) runChange(client context.Context, f func(ctx, client context.C
 		return member.ErrClosed
 	}
 	done := make(chan error, 1)
-	c.running.Go(func() {
+	c.wg.Go(func() {
 		defer func() { <-c.token }()
 		err := f(partition.ForClient(c.ctx, partition.ClientOf(client)), client)
 		if c.ctx.Err() != nil && (errors.Is(err, context.Canceled) || errors.Is(err, member.ErrClosed)) {
@@ -60,27 +60,27 @@ func (c *changes) runChange(client context.Context, f func(ctx, client context.C
 	select {
 	case err := <-done: // f has given up, too
 		return err
-	case <-time.After(giveUpTime):
+	case <-time.After(rollbackTimeout):
 		return fmt.Errorf("%w: the join or leave continues in the background: %w", partition.ErrUnknown, context.Cause(client))
 	}
 }
 
-// giveUpTime is how long a join or leave may take to undo what it has begun. After that, the client is told
+// rollbackTimeout is how long a join or leave may take to undo what it has begun. After that, the client is told
 // that it goes on.
-const giveUpTime = time.Second
+const rollbackTimeout = time.Second
 
-func (c *changes) isChanging() bool { return len(c.token) > 0 }
+func (c *changeLock) isHeld() bool { return len(c.token) > 0 }
 
-// whileDeciding returns a context that ends with ctx, and also when the node's cluster has lost its majority.
+// whileQuorum returns a context that ends with ctx, and also when the node's cluster has lost its majority.
 // Its cause is then what users are told. With ctx alone, a caller could wait for a decision for ever.
-func (c *changes) whileDeciding(ctx context.Context) (context.Context, context.CancelFunc) {
+func (c *changeLock) whileQuorum(ctx context.Context) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	changed := c.quorumChanged.Next()
-	if err := c.lost(); err != nil {
+	if err := c.quorumErr(); err != nil {
 		cancel(err)
 		return ctx, func() {}
 	}
-	c.running.Go(func() {
+	c.wg.Go(func() {
 		for {
 			select {
 			case <-changed:
@@ -88,7 +88,7 @@ func (c *changes) whileDeciding(ctx context.Context) (context.Context, context.C
 				return
 			}
 			changed = c.quorumChanged.Next()
-			if err := c.lost(); err != nil {
+			if err := c.quorumErr(); err != nil {
 				cancel(err)
 			}
 		}

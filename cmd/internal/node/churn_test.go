@@ -22,15 +22,15 @@ var (
 	latencyFlag = flag.Duration("latency", time.Millisecond, "the longest that bytes are on their way in the long random test")
 )
 
-func TestNoRequestFailsWhileNodesJoinAndLeave(t *testing.T) {
+func TestChurnFailsNoRequest(t *testing.T) {
 	t.Parallel()
 	s := harness.Seed(t)
-	inBubble(t, func(c *cluster) {
+	runSim(t, func(c *cluster) {
 		names := numbered("n", 5)
 		c.startAll(names...)
 		c.join("n2", "n1")
 		c.join("n3", "n1")
-		w := startWorkload(c, s, workPause, "n1", "n2", "n3")
+		w := startWorkload(c, s, workInterval, "n1", "n2", "n3")
 		for _, change := range []struct {
 			name  string
 			joins bool
@@ -52,7 +52,7 @@ func TestNoRequestFailsWhileNodesJoinAndLeave(t *testing.T) {
 		for _, err := range w.failed {
 			t.Errorf("failed: %v", err)
 		}
-		c.peers(names...)
+		c.expectPeers(names...)
 	})
 }
 
@@ -60,8 +60,8 @@ func TestJoinsLeavesAndFaultsAtRandom(t *testing.T) {
 	t.Parallel()
 	s := harness.Seed(t)
 	dir := memoryDir(t)
-	inBubble(t, func(c *cluster) {
-		c.skew, c.apart = 0.05, 5*time.Minute
+	runSim(t, func(c *cluster) {
+		c.drift, c.maxClockOffset = 0.05, 5*time.Minute
 		c.zones = [][]string{{"n1", "n5"}, {"n2", "n6"}, {"n3", "n4", "n7"}}
 		names := numbered("n", 7)
 		m := startMachines(c, dir, names[:4]...)
@@ -77,16 +77,16 @@ func TestJoinsLeavesAndFaultsAtRandom(t *testing.T) {
 		if testing.Short() {
 			length = min(length, 4*time.Minute)
 		}
-		begun := time.Now()
-		for said := time.Hour; time.Since(begun) < length; {
+		start := time.Now()
+		for nextLog := time.Hour; time.Since(start) < length; {
 			time.Sleep(time.Duration(10+h.r.IntN(40)) * time.Second)
 			h.turn()
-			if h.row > maxRefusals {
-				t.Fatalf("%d joins and leaves in a row refused, after %v; %v; %v", h.row, time.Since(begun), h, h.refused[len(h.refused)-1])
+			if h.refusalsInARow > maxRefusals {
+				t.Fatalf("%d joins and leaves in a row refused, after %v; %v; %v", h.refusalsInARow, time.Since(start), h, h.refused[len(h.refused)-1])
 			}
-			if time.Since(begun) >= said {
-				t.Logf("%v: %v; %v", said, h, f)
-				said += time.Hour
+			if time.Since(start) >= nextLog {
+				t.Logf("%v: %v; %v", nextLog, h, f)
+				nextLog += time.Hour
 			}
 		}
 		f.end()
@@ -121,7 +121,7 @@ type churn struct {
 	joins, leaves, kills int
 	rejoins              int
 	refused              []error
-	row                  int               // of refusals, without a change in between
+	refusalsInARow       int               // of refusals, without a change in between
 	own                  map[string]string // what standalone nodes wrote and brought to the cluster
 }
 
@@ -156,7 +156,7 @@ func (h *churn) turn() {
 			joining = append(joining, name)
 		case len(staying) > minMembers:
 			staying = slices.DeleteFunc(staying, func(other string) bool { return other == name })
-			wg.Go(func() { h.note(n, h.leave(n)) })
+			wg.Go(func() { h.record(n, h.leave(n)) })
 		}
 	}
 	for _, name := range joining {
@@ -164,7 +164,7 @@ func (h *churn) turn() {
 		// was deleted meanwhile.
 		using = append(using, name)
 		n, targets, keys := h.c.node(name), h.shuffled(staying), []string{h.w.key(h.r), h.w.key(h.r)}
-		wg.Go(func() { h.note(n, h.join(n, targets, keys)) })
+		wg.Go(func() { h.record(n, h.join(n, targets, keys)) })
 	}
 	h.w.use(using)
 	wg.Wait()
@@ -180,8 +180,8 @@ func (h *churn) shuffled(names []string) []string {
 	return names
 }
 
-// note records the result of a join or leave. At a node that was killed, any result is right.
-func (h *churn) note(n *Node, err error) {
+// record records the result of a join or leave. At a node that was killed, any result is right.
+func (h *churn) record(n *Node, err error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	select {
@@ -189,10 +189,10 @@ func (h *churn) note(n *Node, err error) {
 		return
 	default:
 	}
-	h.row++
+	h.refusalsInARow++
 	switch {
 	case err == nil:
-		h.row = 0
+		h.refusalsInARow = 0
 	case errors.Is(err, admin.ErrConflict), errors.Is(err, partition.ErrUnavailable), errors.Is(err, partition.ErrUnknown):
 		h.refused = append(h.refused, err)
 	default:
@@ -206,7 +206,7 @@ func (h *churn) join(n *Node, members, registers []string) error {
 	h.mu.Lock()
 	own := fmt.Sprintf("own-%s-%d", n.cfg.Name, h.joins)
 	h.mu.Unlock()
-	stored := carryOut(n, request{kind: put, key: own, value: own}).err == nil
+	stored := execute(n, request{kind: put, key: own, value: own}).err == nil
 	h.w.do(h.c.ctx, n, workClients, lincheck.Input{Kind: lincheck.Write, Key: registers[0], Value: own})
 	h.w.do(h.c.ctx, n, workClients, lincheck.Input{Kind: lincheck.Remove, Key: registers[1]})
 	_, err := h.c.tryJoinOf(n, members...)
@@ -265,7 +265,7 @@ func (h *churn) lose() {
 	over()
 	time.Sleep(time.Duration(h.r.IntN(60)) * time.Second)
 	n := h.c.open(victim)
-	h.note(n, h.join(n, h.shuffled(slices.Delete(members, i, i+1)), []string{h.w.key(h.r), h.w.key(h.r)}))
+	h.record(n, h.join(n, h.shuffled(slices.Delete(members, i, i+1)), []string{h.w.key(h.r), h.w.key(h.r)}))
 }
 
 // bringBack lets the nodes join that still have to replace lost ones.
@@ -284,12 +284,12 @@ func TestKilledNodesComeBackWithAllThatWasAcknowledged(t *testing.T) {
 	t.Parallel()
 	s := harness.Seed(t)
 	dir := memoryDir(t)
-	inBubble(t, func(c *cluster) {
+	runSim(t, func(c *cluster) {
 		names := numbered("n", 4)
 		m := startMachines(c, dir, names...)
 		c.joinFirst(names)
 		c.net.slow(3 * time.Millisecond)
-		w := startWorkload(c, s, workPause, names...)
+		w := startWorkload(c, s, workInterval, names...)
 		random := rand.New(rand.NewPCG(s, 300))
 		kills := 0
 		for range rounds(5, 10) {
@@ -299,7 +299,7 @@ func TestKilledNodesComeBackWithAllThatWasAcknowledged(t *testing.T) {
 				victims = append(victims, names[i])
 			}
 			kills += len(victims)
-			start := m.killOrLose(random)(victims)
+			start := m.killOrPowerOff(random)(victims)
 			for _, name := range victims {
 				time.Sleep(time.Duration(random.IntN(5000)) * time.Millisecond)
 				start(name)
@@ -315,10 +315,10 @@ func TestKilledNodesComeBackWithAllThatWasAcknowledged(t *testing.T) {
 	})
 }
 
-func TestTenJoinsAndLeavesAtOnce(t *testing.T) {
+func TestChurnOfTenJoinsAndLeavesAtOnce(t *testing.T) {
 	t.Parallel()
 	s := harness.Seed(t)
-	inBubble(t, func(c *cluster) {
+	runSim(t, func(c *cluster) {
 		names := numbered("n", 11)
 		c.startAll(names...)
 		members, joiners := names[:6], names[6:]
@@ -336,7 +336,7 @@ func TestTenJoinsAndLeavesAtOnce(t *testing.T) {
 			c.put(name, "of "+name, name)
 		}
 		c.net.slow(2 * time.Millisecond)
-		w := startWorkload(c, s, workPause, members[4:]...)
+		w := startWorkload(c, s, workInterval, members[4:]...)
 		var wg sync.WaitGroup
 		r := rand.New(rand.NewPCG(s, 600))
 		for _, name := range joiners {
@@ -369,7 +369,7 @@ func TestTenJoinsAndLeavesAtOnce(t *testing.T) {
 			c.expect("of "+name, name, stay...)
 		}
 		for _, name := range leavers {
-			c.peers(name)
+			c.expectPeers(name)
 		}
 	})
 }

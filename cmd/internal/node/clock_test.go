@@ -20,8 +20,8 @@ const (
 // Simulated time begins in 2000.
 func init() { clock.Earliest = time.Date(1990, time.January, 1, 0, 0, 0, 0, time.UTC) }
 
-// putFor writes a value that lives for so long.
-func (c *cluster) putFor(name, key string, ttl time.Duration) {
+// putWithTTL writes a value that lives for so long.
+func (c *cluster) putWithTTL(name, key string, ttl time.Duration) {
 	c.t.Helper()
 	op := partition.Op{Kind: partition.OpPut, Key: []byte(key), Value: []byte("v"), TTL: ttl}
 	if _, _, err := c.node(name).Write(c.t.Context(), op); err != nil {
@@ -31,7 +31,7 @@ func (c *cluster) putFor(name, key string, ttl time.Duration) {
 
 // All nodes lose power for two hours. Their machines start with a wrong clock, which NTP sets a while later.
 // What ended meanwhile is gone, what did not stays, and so it is after the next start.
-func TestAClockThatIsWrongAtBootIsNotBelieved(t *testing.T) {
+func TestClockWrongAtBootIsNotTrusted(t *testing.T) {
 	for i, w := range []struct {
 		name       string
 		wrong, set time.Duration
@@ -49,15 +49,15 @@ func TestAClockThatIsWrongAtBootIsNotBelieved(t *testing.T) {
 			t.Run(fmt.Sprintf("%s, %d nodes", w.name, nodes), func(t *testing.T) {
 				t.Parallel()
 				dir := memoryDir(t)
-				inBubble(t, func(c *cluster) { c.bootWith(dir, numbered("n", nodes), w.wrong, w.set) })
+				runSim(t, func(c *cluster) { c.bootWith(dir, numbered("n", nodes), w.wrong, w.set) })
 			})
 		}
 	}
 }
 
-// switchOff has nodes lose power for so long.
-func (m *machines) switchOff(names []string, stop time.Duration) {
-	start := m.lose(names)
+// powerCycle has nodes lose power for so long.
+func (m *machines) powerCycle(names []string, stop time.Duration) {
+	start := m.powerOff(names)
 	time.Sleep(stop)
 	for _, name := range names {
 		start(name)
@@ -73,16 +73,16 @@ func (c *cluster) bootWith(dir string, names []string, wrong, set time.Duration)
 	const stop = 2 * time.Hour
 	m := startMachines(c, dir, names...)
 	c.joinFirst(names)
-	c.boots = true
+	c.justBooted = true
 	locks := numbered("lock", 8)
 	for _, key := range locks {
-		c.putFor("n1", key, 10*time.Second)
+		c.putWithTTL("n1", key, 10*time.Second)
 	}
-	c.putFor("n1", "an hour", time.Hour)
-	c.putFor("n1", "until after it", stop+set+time.Minute)
-	c.putFor("n1", "a day", 24*time.Hour)
-	ends := time.Now().Add(stop + set + time.Minute)
-	start := m.lose(names)
+	c.putWithTTL("n1", "an hour", time.Hour)
+	c.putWithTTL("n1", "until after it", stop+set+time.Minute)
+	c.putWithTTL("n1", "a day", 24*time.Hour)
+	expiry := time.Now().Add(stop + set + time.Minute)
+	start := m.powerOff(names)
 	time.Sleep(stop)
 	for _, name := range names {
 		c.setClock(name, wrong)
@@ -98,20 +98,20 @@ func (c *cluster) bootWith(dir string, names []string, wrong, set time.Duration)
 	}
 	c.expectAll(append(locks, "an hour"), "-", names...)
 	c.expectAll([]string{"until after it", "a day"}, "v", names...)
-	time.Sleep(time.Until(ends.Add(10 * time.Second)))
+	time.Sleep(time.Until(expiry.Add(10 * time.Second)))
 	c.expect("until after it", "-", names...)
 
-	m.switchOff(names, stop) // the wrong time was not saved
+	m.powerCycle(names, stop) // the wrong time was not saved
 	c.expect("a day", "v", names...)
-	m.switchOff(names, 24*time.Hour-2*stop)
+	m.powerCycle(names, 24*time.Hour-2*stop)
 	c.expect("a day", "-", names...)
 }
 
 // Versions say which of two writes is the later one, and go on from the highest that there was. A machine
 // whose clock is wrong must neither give low ones nor lift them for years.
-func TestVersionsAreTimesThoughAClockIsWrong(t *testing.T) {
+func TestTimestampsStayCloseToRealTimeWithWrongClock(t *testing.T) {
 	dir := memoryDir(t)
-	inBubble(t, func(c *cluster) {
+	runSim(t, func(c *cluster) {
 		right := func(what string, keys []string, names ...string) {
 			t.Helper()
 			c.putAll(names[0], keys, "v")
@@ -123,8 +123,8 @@ func TestVersionsAreTimesThoughAClockIsWrong(t *testing.T) {
 		}
 		m := startMachines(c, dir, "a")
 		time.Sleep(time.Second) // until the node has stored what time it is
-		c.boots = true
-		start := m.lose(m.names)
+		c.justBooted = true
+		start := m.powerOff(m.names)
 		c.setClock("a", -8*year)
 		start("a")
 		time.Sleep(bootingTime)
@@ -132,7 +132,7 @@ func TestVersionsAreTimesThoughAClockIsWrong(t *testing.T) {
 		right("behind at boot", numbered("behind", 32), "a")
 		c.setClock("a", 0)
 
-		c.boots = false
+		c.justBooted = false
 		c.setClock("b", 12*year)
 		c.start("b")
 		c.join("b", "a")
@@ -145,19 +145,19 @@ func TestVersionsAreTimesThoughAClockIsWrong(t *testing.T) {
 
 // Nodes that were off for long start again, and the clock of one is far behind. The others must not follow
 // it.
-func TestAClockThatIsBehindDoesNotOutvoteTheOthers(t *testing.T) {
+func TestClockBehindDoesNotOutvoteOthers(t *testing.T) {
 	const day = 24 * time.Hour
 	for _, booted := range []string{"", "a", "b", "c"} { // the machine that runs for seconds; the others ran on
 		t.Run("booted="+booted, func(t *testing.T) {
 			dir := memoryDir(t)
-			inBubble(t, func(c *cluster) {
+			runSim(t, func(c *cluster) {
 				c.setClock("c", -50*day)
 				m := startMachines(c, dir, "a", "b", "c")
 				c.joinFirst(m.names)
-				start := m.lose(m.names)
+				start := m.powerOff(m.names)
 				time.Sleep(40 * day)
 				for _, name := range m.names {
-					c.boots = name == booted
+					c.justBooted = name == booted
 					start(name)
 				}
 				time.Sleep(bootingTime) // after such a stop they wait for their clocks
@@ -173,18 +173,18 @@ func TestAClockThatIsBehindDoesNotOutvoteTheOthers(t *testing.T) {
 }
 
 // Others set their clocks by a node's answer, and values that they bring get versions up to it.
-func TestANodeWhoseCopiesAreNotOpenYetTellsTheTime(t *testing.T) {
-	inBubble(t, func(c *cluster) {
+func TestInfoHasTimestampBeforeReplicasOpen(t *testing.T) {
+	runSim(t, func(c *cluster) {
 		n := c.start("a")
-		ms, err := n.openMembership(newCluster(n.clock, 7, n.Ring().Settings, member.Bootstrap{}))
+		mbr, err := n.openMembership(newCluster(n.clock, 7, n.Ring().Settings, member.Bootstrap{}))
 		if err == nil {
-			_, err = ms.Raft.WaitFor(c.t.Context(), func(*partition.Map) bool { return true })
+			_, err = mbr.Raft.WaitFor(c.t.Context(), func(*partition.Map) bool { return true })
 		}
 		if err != nil {
 			t.Fatal(err)
 		}
-		told := time.UnixMicro(int64(n.describe(ms).Info.Stamp))
-		if wrong := time.Since(told); wrong.Abs() > time.Minute {
+		reported := time.UnixMicro(int64(n.infoResponse(mbr).Info.Stamp))
+		if wrong := time.Since(reported); wrong.Abs() > time.Minute {
 			t.Errorf("the time is wrong by %v", wrong)
 		}
 	})
@@ -192,13 +192,13 @@ func TestANodeWhoseCopiesAreNotOpenYetTellsTheTime(t *testing.T) {
 
 // A node waits for its clock, and then for its cluster. Then it must not name the clock as the reason any
 // more.
-func TestANodeWhoseClockIsSetDoesNotBlameIt(t *testing.T) {
+func TestClockIsNotBlamedOnceCorrected(t *testing.T) {
 	dir := memoryDir(t)
-	inBubble(t, func(c *cluster) {
+	runSim(t, func(c *cluster) {
 		m := startMachines(c, dir, "a", "b", "c")
 		c.joinFirst(m.names)
-		c.boots = true
-		start := m.lose(m.names)
+		c.justBooted = true
+		start := m.powerOff(m.names)
 		c.setClock("a", -8*year)
 		start("a")
 		time.Sleep(time.Second)
@@ -214,15 +214,15 @@ func TestANodeWhoseClockIsSetDoesNotBlameIt(t *testing.T) {
 }
 
 // The last release has not stored when its node ran last. Its versions tell.
-func TestAClockIsNotBelievedThatIsBehindAllVersions(t *testing.T) {
+func TestClockBehindStoredTimestampsIsNotTrusted(t *testing.T) {
 	dir := memoryDir(t)
-	inBubble(t, func(c *cluster) {
+	runSim(t, func(c *cluster) {
 		m := startMachines(c, dir, "a")
-		c.putFor("a", "lock", 10*time.Second)
+		c.putWithTTL("a", "lock", 10*time.Second)
 		if err := c.node("a").store.SetMeta(map[string][]byte{"clock": nil}); err != nil {
 			t.Fatal(err)
 		}
-		start := m.lose(m.names)
+		start := m.powerOff(m.names)
 		c.setClock("a", -8*year)
 		start("a")
 		c.awaitReady(c.node("a"))

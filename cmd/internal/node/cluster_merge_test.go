@@ -12,16 +12,16 @@ import (
 
 // Again and again two of five nodes are cut off and lose their memory. Some of them begin a second cluster,
 // and take writes. When all hear each other again, they are one cluster with all keys.
-func TestClustersThatWereBegunWhileCutOffBecomeOneWithAllKeys(t *testing.T) {
+func TestClustersBootstrappedWhileCutOffMerge(t *testing.T) {
 	t.Parallel()
 	s := harness.Seed(t)
 	for round := range uint64(rounds(2, 4)) {
 		r := rand.New(rand.NewPCG(s, round))
 		lists := joinLists[r.IntN(len(joinLists))]
 		t.Run(fmt.Sprintf("%d %s", round, lists.name), func(t *testing.T) {
-			inBubble(t, func(c *cluster) {
+			runSim(t, func(c *cluster) {
 				names := numberedAddresses(c, 5)
-				open := func(i int) { c.open(names[i], toldToJoin(addresses(lists.of(names, i))...)) }
+				open := func(i int) { c.open(names[i], withJoin(addresses(lists.of(names, i))...)) }
 				for i := range names {
 					open(i)
 				}
@@ -43,7 +43,7 @@ func TestClustersThatWereBegunWhileCutOffBecomeOneWithAllKeys(t *testing.T) {
 						c.net.kill(names[i] + ":1")
 						c.crash(names[i])
 						for _, k := range there {
-							heal = append(heal, c.net.part(names[i]+":1", names[k]+":1"))
+							heal = append(heal, c.net.partition(names[i]+":1", names[k]+":1"))
 						}
 					}
 					for _, i := range away {
@@ -78,22 +78,22 @@ func TestClustersThatWereBegunWhileCutOffBecomeOneWithAllKeys(t *testing.T) {
 }
 
 // a has lost its memory and cannot reach its cluster, so it begins another one, and d joins it.
-func TestASecondClusterJoinsTheFirstOneAsSoonAsTheyHearEachOther(t *testing.T) {
-	inBubble(t, func(c *cluster) {
+func TestSecondClusterMergesOnceReachable(t *testing.T) {
+	runSim(t, func(c *cluster) {
 		for _, name := range []string{"a", "b", "c"} {
-			c.start(name, toldToJoin("a:1"))
+			c.start(name, withJoin("a:1"))
 		}
 		c.put("b", "first", "1")
 		c.stop("a")
 		var heal []func()
 		for _, x := range []string{"a:1", "d:1"} {
 			for _, y := range []string{"b:1", "c:1"} {
-				heal = append(heal, c.net.part(x, y))
+				heal = append(heal, c.net.partition(x, y))
 			}
 		}
-		c.start("a", toldToJoin("a:1"))
-		c.start("d", toldToJoin("a:1"))
-		c.peers("a", "d")
+		c.start("a", withJoin("a:1"))
+		c.start("d", withJoin("a:1"))
+		c.expectPeers("a", "d")
 		for _, k := range numbered("second", 20) {
 			c.put("d", k, k)
 		}
@@ -106,7 +106,7 @@ func TestASecondClusterJoinsTheFirstOneAsSoonAsTheyHearEachOther(t *testing.T) {
 			}
 			return nil
 		})
-		time.Sleep(2 * searchInterval) // until d has heard of it: after its own join it pauses for up to 1.5 of these
+		time.Sleep(2 * discoveryInterval) // until d has heard of it: after its own join it pauses for up to 1.5 of these
 		all := []string{"a", "b", "c", "d"}
 		c.awaitOneCluster(all...)
 		c.expect("first", "1", all...)
@@ -118,11 +118,11 @@ func TestASecondClusterJoinsTheFirstOneAsSoonAsTheyHearEachOther(t *testing.T) {
 
 // a was taken out while no node could reach it, and the others do not remember. So it begins a second
 // cluster, until it hears that they were told to join it.
-func TestASecondClusterThatNobodyRemembersJoinsTheFirstOne(t *testing.T) {
+func TestSecondClusterMergesByInvitation(t *testing.T) {
 	dirs := map[string]string{"b": memoryDir(t), "c": memoryDir(t)}
-	inBubble(t, func(c *cluster) {
+	runSim(t, func(c *cluster) {
 		open := func(name string) {
-			c.open(name, toldToJoin("a:1"), func(cfg *Config) { cfg.DataDir = dirs[name] })
+			c.open(name, withJoin("a:1"), func(cfg *Config) { cfg.DataDir = dirs[name] })
 		}
 		for _, name := range []string{"a", "b", "c"} {
 			open(name)
@@ -133,7 +133,7 @@ func TestASecondClusterThatNobodyRemembersJoinsTheFirstOne(t *testing.T) {
 		for _, name := range []string{"a", "b", "c"} {
 			c.stop(name)
 		}
-		heal := []func(){c.net.part("a:1", "b:1"), c.net.part("a:1", "c:1")}
+		heal := []func(){c.net.partition("a:1", "b:1"), c.net.partition("a:1", "c:1")}
 		open("a")
 		open("b")
 		open("c")
@@ -155,11 +155,11 @@ func TestASecondClusterThatNobodyRemembersJoinsTheFirstOne(t *testing.T) {
 }
 
 // An operator has taken n to another cluster. It is still told to join m, and does not fetch it.
-func TestAClusterDoesNotFollowANodeThatAnOperatorHasMoved(t *testing.T) {
+func TestClusterDoesNotMergeAfterOperatorMovesNode(t *testing.T) {
 	dirs := map[string]string{"m": memoryDir(t), "n": memoryDir(t)}
-	inBubble(t, func(c *cluster) {
+	runSim(t, func(c *cluster) {
 		open := func(name string) {
-			c.open(name, toldToJoin("m:1"), func(cfg *Config) { cfg.DataDir = dirs[name] })
+			c.open(name, withJoin("m:1"), func(cfg *Config) { cfg.DataDir = dirs[name] })
 		}
 		c.startAll("old")
 		time.Sleep(time.Minute)
@@ -169,8 +169,8 @@ func TestAClusterDoesNotFollowANodeThatAnOperatorHasMoved(t *testing.T) {
 		c.join("n", "old")
 		for range 2 {
 			time.Sleep(time.Minute)
-			c.peers("m")
-			c.peers("old", "n")
+			c.expectPeers("m")
+			c.expectPeers("old", "n")
 			for _, name := range []string{"m", "n"} {
 				c.stop(name)
 				open(name)
@@ -181,32 +181,32 @@ func TestAClusterDoesNotFollowANodeThatAnOperatorHasMoved(t *testing.T) {
 }
 
 // A founder looks for an older cluster after a restart, too.
-func TestASecondClusterOnDiskJoinsTheFirstOneAfterARestart(t *testing.T) {
+func TestSecondClusterOnDiskMergesAfterRestart(t *testing.T) {
 	dirs := map[string]string{"a": memoryDir(t), "d": memoryDir(t)}
-	inBubble(t, func(c *cluster) {
+	runSim(t, func(c *cluster) {
 		onDisk := func(cfg *Config) { cfg.DataDir = dirs[cfg.Name] }
 		for _, name := range []string{"a", "b", "c"} {
-			c.start(name, toldToJoin("a:1"))
+			c.start(name, withJoin("a:1"))
 		}
 		c.stop("a")
 		var heal []func()
 		for _, x := range []string{"a:1", "d:1"} {
 			for _, y := range []string{"b:1", "c:1"} {
-				heal = append(heal, c.net.part(x, y))
+				heal = append(heal, c.net.partition(x, y))
 			}
 		}
 		for range 2 {
-			c.open("a", onDisk, toldToJoin("a:1"))
-			c.open("d", onDisk, toldToJoin("a:1"))
+			c.open("a", onDisk, withJoin("a:1"))
+			c.open("d", onDisk, withJoin("a:1"))
 			c.awaitReady(c.node("a"))
 			c.awaitReady(c.node("d"))
-			c.peers("a", "d")
+			c.expectPeers("a", "d")
 			c.put("a", "k", "v")
 			c.stop("a")
 			c.stop("d")
 		}
-		c.open("a", onDisk, toldToJoin("a:1"))
-		c.open("d", onDisk, toldToJoin("a:1"))
+		c.open("a", onDisk, withJoin("a:1"))
+		c.open("d", onDisk, withJoin("a:1"))
 		c.awaitReady(c.node("a"))
 		for _, f := range heal {
 			f()
@@ -217,7 +217,7 @@ func TestASecondClusterOnDiskJoinsTheFirstOneAfterARestart(t *testing.T) {
 			}
 			return nil
 		})
-		time.Sleep(2 * searchInterval) // until d has heard of it: after its own join it pauses for up to 1.5 of these
+		time.Sleep(2 * discoveryInterval) // until d has heard of it: after its own join it pauses for up to 1.5 of these
 		c.awaitOneCluster("a", "b", "c", "d")
 		c.expect("k", "v", "a", "b", "c", "d")
 	})

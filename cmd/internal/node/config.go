@@ -30,13 +30,13 @@ const (
 	DefaultDiskReserve  = 256 << 20
 )
 
-// timeOfDay is what the machine's clock shows, and bootTime how long ago the machine was started. Only
+// rawWallClock is what the machine's clock shows, and monotonicClock how long ago the machine was started. Only
 // programs with the build tag failpoints have others.
-var timeOfDay, bootTime = time.Now, host.BootTime
+var rawWallClock, monotonicClock = time.Now, host.BootTime
 
-// keyTimeout is how long a request for a key may wait for the cluster. A take-over takes some seconds, and
+// requestTimeout is how long a request for a key may wait for the cluster. A take-over takes some seconds, and
 // after a minute the HTTP server gives the request up.
-const keyTimeout = 30 * time.Second
+const requestTimeout = 30 * time.Second
 
 // Config of a Node. Zero means the default, where there is one.
 type Config struct {
@@ -118,10 +118,10 @@ func (c Config) withDefaults() Config {
 	c.Level = cmp.Or(c.Level, partition.NewestLevel)
 	c.Logger = cmp.Or(c.Logger, slog.Default())
 	if c.MonotonicClock == nil {
-		c.MonotonicClock = bootTime
+		c.MonotonicClock = monotonicClock
 	}
 	if c.RawWallClock == nil {
-		c.RawWallClock = timeOfDay
+		c.RawWallClock = rawWallClock
 	}
 	if c.Lookup == nil {
 		c.Lookup = func(ctx context.Context, host string) ([]netip.Addr, error) {
@@ -135,7 +135,7 @@ func (c Config) withDefaults() Config {
 // validate reports faults that only several fields together have. dht serve has checked each field.
 func (c Config) validate() error {
 	switch {
-	case c.secretSources() > 1:
+	case c.credentialSources() > 1:
 		return fmt.Errorf("%w: give one of --secret-file, --node-certs and DHT_SECRET", ErrConfig)
 	case (c.TLSCert == "") != (c.TLSKey == "") || c.TLSCA != "" && c.TLSCert == "":
 		return fmt.Errorf("%w: give --tls-cert and --tls-key together, and --tls-ca only with them", ErrConfig)
@@ -167,9 +167,9 @@ func (c Config) advertised(own string) string {
 // it, so all nodes would have the same name.
 const MachineName = "%l"
 
-// realName returns the node's name, also if it was given as MachineName. stored is the name that the data
+// resolveName returns the node's name, also if it was given as MachineName. stored is the name that the data
 // directory has, which stays; "" if the directory is new.
-func (c Config) realName(stored string) (string, error) {
+func (c Config) resolveName(stored string) (string, error) {
 	if c.Name != MachineName {
 		return c.Name, nil
 	}

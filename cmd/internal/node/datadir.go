@@ -21,18 +21,18 @@ const (
 	raftPrefix = "raft-"
 )
 
-// below returns the path of what the data directory has by that name; "" where everything is in memory.
-func below(data, name string) string {
-	if data == "" {
+// dataPath returns the path of what the data directory has by that name; "" where everything is in memory.
+func dataPath(dataDir, name string) string {
+	if dataDir == "" {
 		return ""
 	}
-	return filepath.Join(data, name)
+	return filepath.Join(dataDir, name)
 }
 
-func storeDir(data string) string { return below(data, storeName) }
+func storeDir(dataDir string) string { return dataPath(dataDir, storeName) }
 
-func raftDir(data string, g storage.Generation) string {
-	return below(data, fmt.Sprintf("%s%d", raftPrefix, g))
+func raftDir(dataDir string, g storage.Generation) string {
+	return dataPath(dataDir, fmt.Sprintf("%s%d", raftPrefix, g))
 }
 
 func makeDataDir(dir string) error {
@@ -66,32 +66,32 @@ func makeDir(dir string) error {
 	return fsm.SyncDir(parent)
 }
 
-// checkNew refuses to begin with an empty store where a Raft directory shows that the node has run before.
-func checkNew(data string) error {
-	left, err := raftDirs(data)
+// checkNeverStarted refuses to begin with an empty store where a Raft directory shows that the node has run before.
+func checkNeverStarted(dataDir string) error {
+	left, err := raftDirs(dataDir)
 	if err == nil && len(left) > 0 {
-		err = fmt.Errorf("%w: there is %s", ErrNoStore, raftDir(data, left[0]))
+		err = fmt.Errorf("%w: there is %s", ErrNoStore, raftDir(dataDir, left[0]))
 	}
 	return err
 }
 
 // checkRaft refuses a membership whose Raft directory is gone.
-func (j *journal) checkRaft(r member.Record) error {
+func (j *stateStore) checkRaft(r member.Record) error {
 	if j.dir == "" || !r.HasRaft {
 		return nil
 	}
 	dir := raftDir(j.dir, r.Generation)
-	if there, err := fsm.Exists(dir); err != nil || there {
+	if found, err := fsm.Exists(dir); err != nil || found {
 		return err
 	}
 	return fmt.Errorf("%w: %s", ErrNoRaft, dir)
 }
 
-func raftDirs(data string) ([]storage.Generation, error) {
-	if data == "" {
+func raftDirs(dataDir string) ([]storage.Generation, error) {
+	if dataDir == "" {
 		return nil, nil
 	}
-	entries, err := os.ReadDir(data)
+	entries, err := os.ReadDir(dataDir)
 	if err != nil {
 		return nil, fmt.Errorf("read the data directory: %w", err)
 	}
@@ -106,7 +106,7 @@ func raftDirs(data string) ([]storage.Generation, error) {
 }
 
 // deleteOldRaft deletes the Raft directories of memberships that are over, which a crash has left behind.
-func (j *journal) deleteOldRaft() error {
+func (j *stateStore) deleteOldRaft() error {
 	all, err := raftDirs(j.dir)
 	for _, g := range all {
 		if s := j.savedState(); g != s.Membership.Generation && (s.Join == nil || g != s.Join.Membership.Generation) {
@@ -118,7 +118,7 @@ func (j *journal) deleteOldRaft() error {
 
 // deleteRaft deletes the Raft directory of a membership that is over. An error does no harm, since no
 // generation comes twice, and the next start tries again.
-func (j *journal) deleteRaft(g storage.Generation) {
+func (j *stateStore) deleteRaft(g storage.Generation) {
 	if err := os.RemoveAll(raftDir(j.dir, g)); err != nil {
 		j.log.Warn("delete an old Raft directory", "error", err)
 	}

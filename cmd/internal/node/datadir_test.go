@@ -8,9 +8,9 @@ import (
 	"testing"
 )
 
-func TestADataDirectoryThatCannotBeGoneOnWithIsRefused(t *testing.T) {
+func TestDataDirOfOtherNodeOrSettingsIsRefused(t *testing.T) {
 	dir := memoryDir(t)
-	inBubble(t, func(c *cluster) {
+	runSim(t, func(c *cluster) {
 		c.start("a", func(cfg *Config) { cfg.DataDir = dir })
 		c.stop("a")
 		cfg := c.config("b")
@@ -36,10 +36,10 @@ func TestADataDirectoryThatCannotBeGoneOnWithIsRefused(t *testing.T) {
 }
 
 // What is gone from a data directory before a start is never taken for a new beginning.
-func TestADataDirectoryOfWhichPartsAreGoneIsRefused(t *testing.T) {
+func TestDataDirWithMissingPartsIsRefused(t *testing.T) {
 	for what, want := range map[string]error{"store": ErrNoStore, "raft-1": ErrNoRaft} {
 		dir := t.TempDir()
-		inBubble(t, func(c *cluster) {
+		runSim(t, func(c *cluster) {
 			onDisk := func(cfg *Config) { cfg.DataDir = dir }
 			c.start("a", onDisk)
 			c.put("a", "k", "v")

@@ -26,8 +26,8 @@ import (
 // cluster this id means nothing. So a join and a recovery need not delete it, and no crash between two steps
 // can leave it behind.
 type departed struct {
-	store *storage.Store
-	alone atomic.Uint64 // the id of that cluster; 0 if the node has not left one
+	store   *storage.Store
+	cluster atomic.Uint64 // the id of that cluster; 0 if the node has not left one
 }
 
 // departedKey is where the store's metadata has the id, in hexadecimal form.
@@ -44,7 +44,7 @@ func (d *departed) open(store *storage.Store, s state) error {
 		if !s.hasJustLeft() {
 			return nil
 		}
-		text = departure(s, true)[departedKey]
+		text = standaloneMeta(s, true)[departedKey]
 		if err := store.SetMeta(map[string][]byte{departedKey: text}); err != nil {
 			return fmt.Errorf("store that the node has left its cluster: %w", err)
 		}
@@ -53,7 +53,7 @@ func (d *departed) open(store *storage.Store, s state) error {
 	if err != nil {
 		return fmt.Errorf("%w: the node has left its cluster for %q", storage.ErrCorrupt, text)
 	}
-	d.alone.Store(alone)
+	d.cluster.Store(alone)
 	return nil
 }
 
@@ -65,9 +65,9 @@ func (s state) hasJustLeft() bool {
 	return b != nil && b.Left && b.Version != 0 && s.Membership.Incarnation == 1 && s.Recovered == nil
 }
 
-// departure returns the metadata of a node that begins a cluster of one, with state s. If leaving is true,
+// standaloneMeta returns the metadata of a node that begins a cluster of one, with state s. If leaving is true,
 // the node leaves its cluster. Otherwise that cluster is lost.
-func departure(s state, leaving bool) map[string][]byte {
+func standaloneMeta(s state, leaving bool) map[string][]byte {
 	meta := s.meta()
 	meta[departedKey] = []byte("0")
 	if leaving {
@@ -76,36 +76,36 @@ func departure(s state, leaving bool) map[string][]byte {
 	return meta
 }
 
-// note takes over what the store has since a leave.
-func (d *departed) note(s state) { d.alone.Store(uint64(s.Membership.Cluster)) }
+// set takes over what the store has since a leave.
+func (d *departed) set(s state) { d.cluster.Store(uint64(s.Membership.Cluster)) }
 
-// isFrom reports whether the node has left another cluster for this one.
-func (d *departed) isFrom(c partition.ClusterID) bool { return d.alone.Load() == uint64(c) }
+// appliesTo reports whether the node has left another cluster for this one.
+func (d *departed) appliesTo(c partition.ClusterID) bool { return d.cluster.Load() == uint64(c) }
 
-// end makes the node ready again, now and after each start.
-func (d *departed) end() error {
-	if d.alone.Load() == 0 {
+// clear makes the node ready again, now and after each start.
+func (d *departed) clear() error {
+	if d.cluster.Load() == 0 {
 		return nil
 	}
 	if err := d.store.SetMeta(map[string][]byte{departedKey: []byte("0")}); err != nil {
 		return fmt.Errorf("store that the node is to serve alone: %w", err)
 	}
-	d.alone.Store(0)
+	d.cluster.Store(0)
 	return nil
 }
 
-// waitForOthers makes the node ready again once another node has joined this one, and has brought its data.
-func (d *departed) waitForOthers(ctx context.Context, ms *member.Member, fatal func(error)) {
-	if !d.isFrom(ms.Record.Cluster) {
+// clearWhenJoined makes the node ready again once another node has joined this one, and has brought its data.
+func (d *departed) clearWhenJoined(ctx context.Context, mbr *member.Member, fatal func(error)) {
+	if !d.appliesTo(mbr.Record.Cluster) {
 		return
 	}
-	_, err := ms.Raft.WaitFor(ctx, func(m *partition.Map) bool {
+	_, err := mbr.Raft.WaitFor(ctx, func(m *partition.Map) bool {
 		return slices.ContainsFunc(m.Peers, func(p partition.Peer) bool {
-			return p.ID != ms.Record.Node && !p.Importing && p.State == partition.Active
+			return p.ID != mbr.Record.Node && !p.Importing && p.State == partition.Active
 		})
 	})
 	if err == nil {
-		err = d.end()
+		err = d.clear()
 	}
 	if err != nil && ctx.Err() == nil && !errors.Is(err, fsm.ErrClosed) {
 		fatal(err)

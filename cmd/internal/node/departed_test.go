@@ -11,9 +11,9 @@ import (
 
 // A machine reboots whose node was told to leave. The node has old values, and lacks most keys. So the load
 // balancer must not take it back.
-func TestANodeThatHasLeftIsNotReadyAfterRestartsEither(t *testing.T) {
+func TestDepartedNodeStaysNotReadyAcrossRestarts(t *testing.T) {
 	dir := memoryDir(t)
-	inBubble(t, func(c *cluster) {
+	runSim(t, func(c *cluster) {
 		m := startMachines(c, dir, "a", "b", "c")
 		c.joinFirst(m.names)
 		c.putAll("a", numbered("k", 30), "old")
@@ -21,22 +21,22 @@ func TestANodeThatHasLeftIsNotReadyAfterRestartsEither(t *testing.T) {
 		c.leave("a")
 		c.putAll("b", numbered("k", 30), "new")
 		for range 2 {
-			m.lose([]string{"a"})("a")
+			m.powerOff([]string{"a"})("a")
 			c.expectAll(kept, "old", "a") // it serves what it has kept, as the first release did
 			if peers := c.node("a").Peers(); !slices.Equal(peers, []string{"a"}) {
 				t.Errorf("peers: got %v, want a alone", peers)
 			}
-			c.within(0, "ready", c.node("a").Ready, "has left its cluster", "dht leave --alone")
+			c.expectErrorWithin(0, "ready", c.node("a").Ready, "has left its cluster", "dht leave --alone")
 			if s := c.status("a"); s.Summary != "only the keys that a has kept can be read and written" {
 				t.Errorf("the status of a node that lacks most keys: %s", s.Summary)
 			}
 		}
 		c.leave("a") // which it has done
-		c.within(0, "ready", c.node("a").Ready, "has left its cluster")
+		c.expectErrorWithin(0, "ready", c.node("a").Ready, "has left its cluster")
 
 		c.standAlone("a")
 		c.awaitReady(c.node("a"))
-		m.lose([]string{"a"})("a")
+		m.powerOff([]string{"a"})("a")
 		c.awaitReady(c.node("a"))
 
 		c.join("a", "b")
@@ -46,7 +46,7 @@ func TestANodeThatHasLeftIsNotReadyAfterRestartsEither(t *testing.T) {
 	})
 }
 
-// standAlone has a node leave its cluster, to be used alone.
+// becomeStandalone has a node leave its cluster, to be used alone.
 func (c *cluster) standAlone(name string) {
 	c.t.Helper()
 	ctx, cancel := timeout(time.Minute)
@@ -57,9 +57,9 @@ func (c *cluster) standAlone(name string) {
 }
 
 // The end of a leave in a crash, and a leave by the last release, count like any other.
-func TestALeaveLastsHoweverItEnded(t *testing.T) {
+func TestDepartedAfterKillOrLeaveByOlderRelease(t *testing.T) {
 	dir := memoryDir(t)
-	inBubble(t, func(c *cluster) {
+	runSim(t, func(c *cluster) {
 		m := startMachines(c, dir, "a", "b", "c")
 		c.joinFirst(m.names)
 		left := func(name string) {
@@ -70,7 +70,7 @@ func TestALeaveLastsHoweverItEnded(t *testing.T) {
 				}
 				return nil
 			})
-			c.within(0, "ready", c.node(name).Ready, "has left its cluster")
+			c.expectErrorWithin(0, "ready", c.node(name).Ready, "has left its cluster")
 		}
 		c.leaveAndCrash(m, "c", false)
 		left("c")
@@ -89,26 +89,26 @@ func TestALeaveLastsHoweverItEnded(t *testing.T) {
 // leaveAndCrash kills a node in the middle of its leave, and starts it again.
 func (c *cluster) leaveAndCrash(m *machines, name string, alone bool) {
 	c.t.Helper()
-	answered := make(chan struct{})
+	returned := make(chan struct{})
 	go func() {
-		defer close(answered)
+		defer close(returned)
 		c.node(name).Leave(c.ctx, alone)
 	}()
 	c.eventually(time.Minute, "leaving", func() error {
 		if c.node(name).savedState().Leave == nil {
-			return errMember
+			return errAlreadyMember
 		}
 		return nil
 	})
 	start := m.kill([]string{name})
-	<-answered
+	<-returned
 	start(name)
 }
 
 // An operator takes a node out to use it alone, and the node crashes before it has left.
-func TestANodeThatIsToBeUsedAloneIsReadyAfterACrash(t *testing.T) {
+func TestLeaveAloneIsReadyAfterKill(t *testing.T) {
 	dir := memoryDir(t)
-	inBubble(t, func(c *cluster) {
+	runSim(t, func(c *cluster) {
 		m := startMachines(c, dir, "a", "b", "c")
 		c.joinFirst(m.names)
 		c.leaveAndCrash(m, "c", true)
@@ -126,9 +126,9 @@ func TestANodeThatIsToBeUsedAloneIsReadyAfterACrash(t *testing.T) {
 
 // Three things end it. Another node joins, and brings its data. The node starts with --join. Or it is
 // recovered, which looks like a leave in the store.
-func TestOrdersThatMakeANodeReadyThatHasLeft(t *testing.T) {
+func TestDepartedNodeBecomesReadyAgain(t *testing.T) {
 	dir := memoryDir(t)
-	inBubble(t, func(c *cluster) {
+	runSim(t, func(c *cluster) {
 		m := startMachines(c, dir, "a", "b", "c", "d")
 		c.joinFirst([]string{"a", "b", "c"})
 		c.leave("c")
@@ -141,21 +141,21 @@ func TestOrdersThatMakeANodeReadyThatHasLeft(t *testing.T) {
 		c.stop("d")
 		m.open("d", func(cfg *Config) { cfg.Join = []admin.Contact{{Address: "a:1"}} })
 		c.awaitReady(c.node("d"))
-		c.peers("a", "b", "d")
+		c.expectPeers("a", "b", "d")
 
 		m.kill([]string{"a", "b"})
-		c.awaitLost("d")
+		c.awaitQuorumLoss("d")
 		c.recover("d", 0)
 		m.kill([]string{"d"})("d")
 		c.awaitReady(c.node("d"))
 	})
 }
 
-// startTold starts machines that all have the same --join, and waits until they are one cluster.
-func (c *cluster) startTold(dir string, addresses ...string) (m *machines, join func(*Config)) {
+// startWithJoin starts machines that all have the same --join, and waits until they are one cluster.
+func (c *cluster) startWithJoin(dir string, addresses ...string) (m *machines, join func(*Config)) {
 	c.t.Helper()
 	names := numbered("n", len(addresses))
-	m, join = newMachines(c, dir, names...), toldToJoin(addresses...)
+	m, join = newMachines(c, dir, names...), withJoin(addresses...)
 	for _, name := range names {
 		m.open(name, join)
 	}
@@ -166,51 +166,51 @@ func (c *cluster) startTold(dir string, addresses ...string) (m *machines, join 
 // All nodes have the same --join. Two were told to leave, and stand alone. Then the one that is left starts
 // again, and later a new one comes while it is down. Neither may go to the nodes that have left, with their
 // old values.
-func TestNobodyIsSentToANodeThatHasLeft(t *testing.T) {
+func TestDiscoverySkipsDepartedNodes(t *testing.T) {
 	dir := memoryDir(t)
-	inBubble(t, func(c *cluster) {
-		m, join := c.startTold(dir, "n1:1", "n2:1", "n3:1")
+	runSim(t, func(c *cluster) {
+		m, join := c.startWithJoin(dir, "n1:1", "n2:1", "n3:1")
 		c.leave("n2")
 		c.leave("n3")
 		for _, list := range [][]string{{"n2:1", "n3:1", "n1:1"}, {"n3:1", "n1:1", "n2:1"}, {"n1:1", "n2:1", "n3:1"}} { // the first begins a cluster
 			c.stop("n1")
-			m.open("n1", toldToJoin(list...))
+			m.open("n1", withJoin(list...))
 			c.awaitReady(c.node("n1"))
 			time.Sleep(time.Minute)
-			c.peers("n1")
+			c.expectPeers("n1")
 		}
 
 		c.stop("n1")
 		c.open("n4", join)
 		time.Sleep(time.Minute)
-		c.within(0, "ready", c.node("n4").Ready, "n1:1")
+		c.expectErrorWithin(0, "ready", c.node("n4").Ready, "n1:1")
 		m.open("n1", join)
 		c.awaitReady(c.node("n4"))
-		c.peers("n1", "n4")
+		c.expectPeers("n1", "n4")
 	})
 }
 
 // A new node with the address of such a node, and of no other, is to join that.
-func TestANewNodeMayBeginAnewWithOneThatHasLeft(t *testing.T) {
-	inBubble(t, func(c *cluster) {
+func TestDiscoveryJoinsDepartedNodeIfOnlyContact(t *testing.T) {
+	runSim(t, func(c *cluster) {
 		c.startCluster("a", "b")
 		c.put("a", "k", "v")
 		c.leave("b")
 		c.start("c", func(cfg *Config) { cfg.Join = []admin.Contact{{Address: "b:1"}} })
-		c.peers("b", "c")
+		c.expectPeers("b", "c")
 		c.awaitReady(c.node("b"))
 	})
 }
 
 // A node was recovered, because all others are lost for ever. It has the same --join as before, and serves
 // again after a restart. Should another one be recovered later, the two come together.
-func TestARecoveryLastsThoughJoinNamesLostNodes(t *testing.T) {
+func TestRecoverySurvivesRestartWithLostContacts(t *testing.T) {
 	dir := memoryDir(t)
-	inBubble(t, func(c *cluster) {
-		m, join := c.startTold(dir, "n1:1", "n2:1", "n3:1")
+	runSim(t, func(c *cluster) {
+		m, join := c.startWithJoin(dir, "n1:1", "n2:1", "n3:1")
 		c.put("n1", "k", "v")
 		m.kill([]string{"n1", "n2"})
-		c.awaitLost("n3")
+		c.awaitQuorumLoss("n3")
 		c.recover("n3", 0)
 		c.stop("n3")
 		m.open("n3", join)
@@ -218,7 +218,7 @@ func TestARecoveryLastsThoughJoinNamesLostNodes(t *testing.T) {
 		c.expect("k", "v", "n3")
 
 		m.open("n2", join)
-		c.awaitTold("n2", "recovered without it")
+		c.awaitNotReady("n2", "recovered without it")
 		c.recover("n2", 0)
 		c.stop("n2")
 		m.open("n2", join)
@@ -229,11 +229,11 @@ func TestARecoveryLastsThoughJoinNamesLostNodes(t *testing.T) {
 
 // Behind a load balancer the clients of a cluster must not get to a node that has left it. Most keys are
 // missing there, and what they write is lost to the others.
-func TestANodeThatHasLeftIsNotReady(t *testing.T) {
-	inBubble(t, func(c *cluster) {
+func TestDepartedNodeIsNotReady(t *testing.T) {
+	runSim(t, func(c *cluster) {
 		c.startCluster("a", "b", "c")
 		c.leave("c")
-		c.within(0, "ready", c.node("c").Ready, "has left its cluster")
+		c.expectErrorWithin(0, "ready", c.node("c").Ready, "has left its cluster")
 		c.put("c", "k", "v") // it serves, as it always has after a leave
 		c.join("c", "a")
 		c.awaitReady(c.node("c"))

@@ -12,18 +12,18 @@ import (
 )
 
 // The first node of a cluster has no peer that could check its --advertise.
-func TestANodeDoesNotJoinOneThatGivesAWrongAddress(t *testing.T) {
-	inBubble(t, func(c *cluster) {
+func TestDiscoveryRefusesWrongAdvertisedAddress(t *testing.T) {
+	runSim(t, func(c *cluster) {
 		c.start("a", func(cfg *Config) { cfg.Advertise = "localhost:1" })
-		b := c.open("b", toldToJoin("a:1"))
+		b := c.open("b", withJoin("a:1"))
 		time.Sleep(time.Minute)
-		c.within(0, "ready", b.Ready, "a at a:1", "localhost:1", "--advertise")
+		c.expectErrorWithin(0, "ready", b.Ready, "a at a:1", "localhost:1", "--advertise")
 		c.start("c")
-		c.within(5*time.Second, "join", func() error {
+		c.expectErrorWithin(5*time.Second, "join", func() error {
 			_, err := c.tryJoin("c", "a")
 			return err
 		}, "a at a:1", "localhost:1", "--advertise")
-		c.peers("a")
+		c.expectPeers("a")
 		c.stop("a")
 		c.start("a")
 		c.awaitOneCluster("a", "b")
@@ -32,7 +32,7 @@ func TestANodeDoesNotJoinOneThatGivesAWrongAddress(t *testing.T) {
 
 // Nothing is on a disk, so each node comes back without its memory. That includes the first one, which may
 // begin a cluster.
-func TestARollingRestartOfNodesInMemoryKeepsAllKeys(t *testing.T) {
+func TestRollingRestartInMemoryKeepsAllKeys(t *testing.T) {
 	t.Parallel()
 	names := []string{"a", "b", "c"}
 	for _, tt := range []struct {
@@ -51,9 +51,9 @@ func TestARollingRestartOfNodesInMemoryKeepsAllKeys(t *testing.T) {
 		}},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			inBubble(t, func(c *cluster) {
+			runSim(t, func(c *cluster) {
 				for _, name := range names {
-					c.start(name, toldToJoin("a:1"))
+					c.start(name, withJoin("a:1"))
 				}
 				keys := numbered("k", 100)
 				for _, k := range keys {
@@ -61,7 +61,7 @@ func TestARollingRestartOfNodesInMemoryKeepsAllKeys(t *testing.T) {
 				}
 				for _, name := range names {
 					tt.end(c, name)
-					c.start(name, toldToJoin("a:1"))
+					c.start(name, withJoin("a:1"))
 				}
 				c.awaitOneCluster(names...)
 				for _, k := range keys {
@@ -72,9 +72,9 @@ func TestARollingRestartOfNodesInMemoryKeepsAllKeys(t *testing.T) {
 	}
 }
 
-func TestANodeThatFindsNobodyWaitsAndSaysForWhom(t *testing.T) {
-	inBubble(t, func(c *cluster) {
-		b := c.open("b", toldToJoin("a:1"))
+func TestDiscoveryWaitsAndNamesItsSeed(t *testing.T) {
+	runSim(t, func(c *cluster) {
+		b := c.open("b", withJoin("a:1"))
 		time.Sleep(10 * time.Minute)
 		for what, err := range map[string]error{"ready": b.Ready(), "serving": b.Serving()} {
 			if err == nil || !strings.Contains(err.Error(), "a:1") {
@@ -93,13 +93,13 @@ func TestANodeThatFindsNobodyWaitsAndSaysForWhom(t *testing.T) {
 	})
 }
 
-func TestANodeIsLetInAsSoonAsItsNameIsFree(t *testing.T) {
-	inBubble(t, func(c *cluster) {
+func TestDiscoveryJoinsOnceNameIsFree(t *testing.T) {
+	runSim(t, func(c *cluster) {
 		c.startCluster("a", "b", "c")
 		c.put("a", "k", "v")
 		c.net.kill("c:1")
 		c.crash("c")
-		c.start("elsewhere", toldToJoin("a:1"), func(cfg *Config) { cfg.Name = "c" })
+		c.start("elsewhere", withJoin("a:1"), func(cfg *Config) { cfg.Name = "c" })
 		c.expect("k", "v", "elsewhere")
 		if got := c.node("a").Peers(); !slices.Equal(got, []string{"a", "b", "c"}) {
 			t.Errorf("peers: got %v, want a, b and the new c", got)
@@ -107,9 +107,9 @@ func TestANodeIsLetInAsSoonAsItsNameIsFree(t *testing.T) {
 	})
 }
 
-func TestTheWordOfAnOperatorEndsTheSearch(t *testing.T) {
-	inBubble(t, func(c *cluster) {
-		b := c.open("b", toldToJoin("a:1"))
+func TestDiscoveryStopsOnOperatorCommand(t *testing.T) {
+	runSim(t, func(c *cluster) {
+		b := c.open("b", withJoin("a:1"))
 		time.Sleep(time.Minute)
 		c.leave("b") // it is in no cluster, and will serve alone
 		if err := b.Ready(); err != nil {
@@ -117,59 +117,59 @@ func TestTheWordOfAnOperatorEndsTheSearch(t *testing.T) {
 		}
 		c.start("a")
 		time.Sleep(time.Minute)
-		c.peers("b")
+		c.expectPeers("b")
 		c.join("b", "a")
 		c.leave("b")
 		time.Sleep(time.Minute)
-		c.peers("b")
+		c.expectPeers("b")
 	})
 }
 
-func TestAMemberOnDiskComesBackWithoutASearch(t *testing.T) {
+func TestDiscoveryIsSkippedByMemberOnDisk(t *testing.T) {
 	dir := memoryDir(t)
-	inBubble(t, func(c *cluster) {
+	runSim(t, func(c *cluster) {
 		onDisk := func(cfg *Config) { cfg.DataDir = dir }
 		c.startCluster("a", "b")
-		c.start("c", onDisk, toldToJoin("a:1"))
+		c.start("c", onDisk, withJoin("a:1"))
 		c.stop("c")
-		c.start("c", onDisk, toldToJoin("nobody:1"))
-		c.peers("a", "b", "c")
+		c.start("c", onDisk, withJoin("nobody:1"))
+		c.expectPeers("a", "b", "c")
 	})
 }
 
 // Other clusters may still have a node in their map that was never taken leave of.
-func TestANodeGoesWhereItIsToldToAndNotWhereItWas(t *testing.T) {
-	inBubble(t, func(c *cluster) {
+func TestDiscoveryPrefersContactsToFormerCluster(t *testing.T) {
+	runSim(t, func(c *cluster) {
 		c.startAll("a", "b", "c", "x")
 		c.join("b", "a")
 		c.join("c", "a")
 		c.net.kill("c:1")
 		c.crash("c")
-		c.start("c", toldToJoin("x:1"))
-		c.peers("x", "c")
+		c.start("c", withJoin("x:1"))
+		c.expectPeers("x", "c")
 
 		// Nor does a cluster go where one of its nodes is taken.
-		c.start("m", toldToJoin("m:1", "n:1"))
-		c.start("n", toldToJoin("m:1", "n:1"))
+		c.start("m", withJoin("m:1", "n:1"))
+		c.start("n", withJoin("m:1", "n:1"))
 		time.Sleep(time.Minute)
 		c.join("n", "a")
 		time.Sleep(time.Minute)
-		c.peers("m")
+		c.expectPeers("m")
 	})
 }
 
 // A node that waits for others says so. If it waits for somebody to correct its settings, that is a warning.
-func TestWaitingForACorrectionIsAWarning(t *testing.T) {
+func TestDiscoveryWarnsIfOperatorIsNeeded(t *testing.T) {
 	for what, wrong := range map[string]func(*Config){
 		"another secret": func(cfg *Config) { cfg.Secret = "another than that of the others" },
 		"a name in use":  func(cfg *Config) { cfg.Name = "a" },
 	} {
-		inBubble(t, func(c *cluster) {
+		runSim(t, func(c *cluster) {
 			secret := func(cfg *Config) { cfg.Secret = "the same for all nodes" }
 			c.start("a", secret)
 			var log strings.Builder
 			c.log = slog.New(slog.NewTextHandler(&log, &slog.HandlerOptions{Level: slog.LevelWarn}))
-			c.open("b", secret, toldToJoin("a:1"), wrong)
+			c.open("b", secret, withJoin("a:1"), wrong)
 			time.Sleep(10 * time.Second)
 			synctest.Wait()
 			if !strings.Contains(log.String(), "not ready yet") {

@@ -26,8 +26,8 @@ func (c *cluster) diskOf(fs *vfs.MemFS) func(*Config) {
 	return func(cfg *Config) { cfg.DataDir, cfg.FS = filepath.Join(dir, cfg.Name), fs }
 }
 
-func TestANodeWithAFullDiskMakesWayAndComesBack(t *testing.T) {
-	inBubble(t, func(c *cluster) {
+func TestDiskFullDropsOutOfSyncAndReturns(t *testing.T) {
+	runSim(t, func(c *cluster) {
 		full := vfs.NewMem()
 		disk := c.diskOf(full)
 		c.start("a", disk)
@@ -80,8 +80,8 @@ func TestANodeWithAFullDiskMakesWayAndComesBack(t *testing.T) {
 	})
 }
 
-func TestANodeWithAFullDiskThatIsAloneRefusesValuesAtOnce(t *testing.T) {
-	inBubble(t, func(c *cluster) {
+func TestDiskFullStandaloneRefusesWritesAtOnce(t *testing.T) {
+	runSim(t, func(c *cluster) {
 		full := vfs.NewMem()
 		c.start("a", c.diskOf(full))
 		c.put("a", "k", "v")
@@ -130,8 +130,8 @@ func hanging(files vfs.FS, hangs *atomic.Bool, freed <-chan struct{}) vfs.FS {
 
 // The disk of one of three nodes takes nothing more, and does not say so. Then the node ends by itself, and
 // no request through the others fails meanwhile.
-func TestANodeWhoseDiskHangsEndsItselfAndTheOthersServe(t *testing.T) {
-	inBubble(t, func(c *cluster) {
+func TestDiskHangStopsNodeWhileOthersServe(t *testing.T) {
+	runSim(t, func(c *cluster) {
 		var hangs atomic.Bool
 		freed := make(chan struct{})
 		free := sync.OnceFunc(func() { close(freed) })
@@ -146,7 +146,7 @@ func TestANodeWhoseDiskHangsEndsItselfAndTheOthersServe(t *testing.T) {
 		time.Sleep(longRunning)
 
 		hangs.Store(true)
-		for _, o := range c.askEach("b", "c") {
+		for _, o := range c.requestEachPartition("b", "c") {
 			if o.err != nil {
 				t.Errorf("through another node: %v", o.err)
 			}
@@ -156,12 +156,12 @@ func TestANodeWhoseDiskHangsEndsItselfAndTheOthersServe(t *testing.T) {
 		case <-time.After(time.Minute):
 			t.Fatal("the node lives on")
 		}
-		for _, o := range c.askEach("b", "c") {
+		for _, o := range c.requestEachPartition("b", "c") {
 			if o.err != nil {
 				t.Errorf("through another node, when it has ended: %v", o.err)
 			}
 		}
-		for _, o := range c.askEach("a") {
+		for _, o := range c.requestEachPartition("a") {
 			if o.err == nil {
 				t.Errorf("the node that has ended answers: %q", o.value)
 			}
@@ -174,8 +174,8 @@ func TestANodeWhoseDiskHangsEndsItselfAndTheOthersServe(t *testing.T) {
 	})
 }
 
-func TestADiskThatHangsIsNoticedWhereNobodyWrites(t *testing.T) {
-	inBubble(t, func(c *cluster) {
+func TestDiskHangIsDetectedWhenIdle(t *testing.T) {
+	runSim(t, func(c *cluster) {
 		var hangs atomic.Bool
 		freed := make(chan struct{})
 		free := sync.OnceFunc(func() { close(freed) })
@@ -194,9 +194,9 @@ func TestADiskThatHangsIsNoticedWhereNobodyWrites(t *testing.T) {
 }
 
 // systemd before version 246 gives a node the name "%l".
-func TestTheLogOfAFullDiskHasTheNodesRealName(t *testing.T) {
-	inBubble(t, func(c *cluster) {
-		var log logText
+func TestDiskFullLogHasResolvedName(t *testing.T) {
+	runSim(t, func(c *cluster) {
+		var log logBuffer
 		full := vfs.NewMem()
 		disk := c.diskOf(full)
 		c.start("a", disk)

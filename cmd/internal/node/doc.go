@@ -46,11 +46,11 @@
 //	Disk.Watch, Disk.Reclaim        Open                   Node.Close (wg)
 //	Clock.SavePeriodically                      Open                   Node.Close (wg)
 //	doors.watch                     Open                   Node.Close (wg)
-//	a join or leave                 changes.runChange      Node.Close (wg)
-//	whileDeciding                   who wants a decision   Node.Close (wg)
+//	a join or leave                 changes.runWithoutQuorum      Node.Close (wg)
+//	whileQuorum                   who wants a decision   Node.Close (wg)
 //	import of a requested key       Importer.ImportKey         Node.Close (Importer.Wait)
-//	Clock.Compare,                  Node.startCopies       Member.Close (wg)
-//	departed.waitForOthers,
+//	Clock.Compare,                  Node.startReplicas       Member.Close (wg)
+//	departed.clearWhenJoined,
 //	followSettings
 //	followMap                       member.Open            Member.Close (wg)
 //	watch, then Quorum.watch        Member.Start           Member.Close (wg)

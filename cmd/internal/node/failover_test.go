@@ -15,7 +15,7 @@ import (
 // The network between one node and two others is cut, and no connection breaks. The two serve everything
 // within seconds, and no request through them fails. The one refuses everything, and answers again when the
 // network is back.
-func TestOneNodeIsCutOff(t *testing.T) {
+func TestFailoverWhenOneNodeIsCutOff(t *testing.T) {
 	t.Parallel()
 	for _, tt := range []struct {
 		name   string
@@ -29,7 +29,7 @@ func TestOneNodeIsCutOff(t *testing.T) {
 		{"that leads Raft", true, 5 * time.Second},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			inBubble(t, func(c *cluster) {
+			runSim(t, func(c *cluster) {
 				names := numbered("n", 3)
 				c.startCluster(names...)
 				c.net.slow(twoLostLatency)
@@ -45,7 +45,7 @@ func TestOneNodeIsCutOff(t *testing.T) {
 					}
 					times = append(times, c.cutOne(names[victim], slices.Delete(slices.Clone(names), victim, victim+1)))
 				}
-				check(t, "served", times, 2*time.Second)
+				expectMedian(t, "served", times, 2*time.Second)
 				if longest := slices.Max(times); longest > tt.most {
 					t.Errorf("served after %v, want within %v", longest, tt.most)
 				}
@@ -62,14 +62,14 @@ func (c *cluster) cutOne(victim string, rest []string) (served time.Duration) {
 	for _, other := range rest {
 		heals = append(heals, c.net.stall(victim+":1", other+":1"))
 	}
-	began := time.Now()
-	for _, o := range c.askEach(rest...) {
+	start := time.Now()
+	for _, o := range c.requestEachPartition(rest...) {
 		if o.err != nil {
 			c.t.Errorf("without %s, through another node: %v", victim, o.err)
 		}
 	}
-	served = time.Since(began)
-	for _, o := range c.askEach(victim) {
+	served = time.Since(start)
+	for _, o := range c.requestEachPartition(victim) {
 		if !errors.Is(o.err, partition.ErrUnavailable) && !errors.Is(o.err, partition.ErrUnknown) {
 			c.t.Errorf("through %s, which is cut off: got %q, %v; want it refused", victim, o.value, o.err)
 		}
@@ -79,7 +79,7 @@ func (c *cluster) cutOne(victim string, rest []string) (served time.Duration) {
 	}
 	c.awaitOneMap(append(rest, victim))
 	c.awaitReady(c.node(victim)) // it refuses at once until it hears a leader
-	for _, o := range c.askEach(victim) {
+	for _, o := range c.requestEachPartition(victim) {
 		if o.err != nil {
 			c.t.Errorf("through %s, which is back: %v", victim, o.err)
 		}
@@ -87,18 +87,18 @@ func (c *cluster) cutOne(victim string, rest []string) (served time.Duration) {
 	return served
 }
 
-// askEach reads and writes a key of every partition at the same time, through these nodes in turn.
-func (c *cluster) askEach(names ...string) []outcome {
+// requestEachPartition reads and writes a key of every partition at the same time, through these nodes in turn.
+func (c *cluster) requestEachPartition(names ...string) []outcome {
 	var all sync.WaitGroup
 	keys := c.keyOfEach()
-	answers := make([]outcome, 2*len(keys))
+	outcomes := make([]outcome, 2*len(keys))
 	for i, key := range keys {
 		via := c.node(names[i%len(names)])
-		all.Go(func() { answers[2*i] = carryOut(via, request{kind: get, key: key}) })
-		all.Go(func() { answers[2*i+1] = carryOut(via, request{kind: put, key: key, value: key}) })
+		all.Go(func() { outcomes[2*i] = execute(via, request{kind: get, key: key}) })
+		all.Go(func() { outcomes[2*i+1] = execute(via, request{kind: put, key: key, value: key}) })
 	}
 	all.Wait()
-	return answers
+	return outcomes
 }
 
 const (
@@ -120,22 +120,22 @@ func (c *cluster) keyOfEach() []string {
 	return keys
 }
 
-// served returns how long it takes until a key of every partition is read, and until one is written, through
+// timeUntilServed returns how long it takes until a key of every partition is read, and until one is written, through
 // these nodes in turn.
-func (c *cluster) served(names []string) (read, written time.Duration) {
-	began := time.Now()
+func (c *cluster) timeUntilServed(names []string) (read, written time.Duration) {
+	start := time.Now()
 	until := func(kind kind) (longest time.Duration) {
 		var mu sync.Mutex // guards longest
 		var all sync.WaitGroup
 		for i, key := range c.keyOfEach() {
 			via := c.node(names[i%len(names)])
 			all.Go(func() {
-				for carryOut(via, request{kind: kind, key: key, value: key}).err != nil {
+				for execute(via, request{kind: kind, key: key, value: key}).err != nil {
 					time.Sleep(time.Millisecond)
 				}
 				mu.Lock()
 				defer mu.Unlock()
-				longest = max(longest, time.Since(began))
+				longest = max(longest, time.Since(start))
 			})
 		}
 		all.Wait()
@@ -150,7 +150,7 @@ func (c *cluster) served(names []string) (read, written time.Duration) {
 
 // Two of five nodes are lost at the same moment, and no connection breaks. Soon everything can be read and
 // written again, though some partitions have one copy left and need a second one first.
-func TestTwoNodesAreLostAtOnce(t *testing.T) {
+func TestFailoverWhenTwoNodesAreLostAtOnce(t *testing.T) {
 	t.Parallel()
 	for _, tt := range []struct {
 		name           string
@@ -165,7 +165,7 @@ func TestTwoNodesAreLostAtOnce(t *testing.T) {
 		{"Raft's leader goes", true, 2600 * time.Millisecond, 3 * time.Second},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			inBubble(t, func(c *cluster) {
+			runSim(t, func(c *cluster) {
 				c.partitions = 32
 				names := numbered("n", 5)
 				c.startCluster(names...)
@@ -181,20 +181,20 @@ func TestTwoNodesAreLostAtOnce(t *testing.T) {
 					if tt.leader {
 						pair = [2]int{leader, leader + 1 + round%4}
 					}
-					rest, heal := c.lose(names, pair)
-					read, written := c.served(rest)
+					rest, heal := c.isolatePair(names, pair)
+					read, written := c.timeUntilServed(rest)
 					reads, writes = append(reads, read), append(writes, written)
 					heal()
 				}
-				check(t, "read", reads, tt.reads)
-				check(t, "written", writes, tt.written)
+				expectMedian(t, "read", reads, tt.reads)
+				expectMedian(t, "written", writes, tt.written)
 			})
 		})
 	}
 }
 
-// check compares the median, because now and then an election needs a second round.
-func check(t *testing.T, what string, times []time.Duration, want time.Duration) {
+// expectMedian compares the median, because now and then an election needs a second round.
+func expectMedian(t *testing.T, what string, times []time.Duration, want time.Duration) {
 	t.Helper()
 	slices.Sort(times)
 	t.Logf("%s after %v", what, times)
@@ -203,8 +203,8 @@ func check(t *testing.T, what string, times []time.Duration, want time.Duration)
 	}
 }
 
-// lose cuts two of the nodes off from the rest, until heal is called.
-func (c *cluster) lose(names []string, pair [2]int) (rest []string, heal func()) {
+// isolatePair cuts two of the nodes off from the rest, until heal is called.
+func (c *cluster) isolatePair(names []string, pair [2]int) (rest []string, heal func()) {
 	a, b := names[pair[0]%len(names)], names[pair[1]%len(names)]
 	var heals []func()
 	for _, name := range names {
@@ -255,12 +255,12 @@ func (c *cluster) awaitLeader(except string) {
 
 const (
 	leaderlessLatency = 2 * time.Millisecond  // of a write to a connection, at most
-	prompt            = 50 * time.Millisecond // a request takes up to six hops, some behind another
+	maxLatency        = 50 * time.Millisecond // a request takes up to six hops, some behind another
 )
 
-// askAll writes and reads through the nodes until stop is closed. The test fails if a request fails or takes
+// clusterStatus writes and reads through the nodes until stop is closed. The test fails if a request fails or takes
 // long. It returns the number of requests.
-func (c *cluster) askAll(names []string, stop <-chan struct{}) (requests int) {
+func (c *cluster) requestUntil(names []string, stop <-chan struct{}) (requests int) {
 	var total atomic.Int64
 	var clients sync.WaitGroup
 	for _, name := range names {
@@ -273,11 +273,11 @@ func (c *cluster) askAll(names []string, stop <-chan struct{}) (requests int) {
 				}
 				key := fmt.Sprintf("%s-%d", name, i%50)
 				for _, kind := range []kind{put, get} {
-					began := time.Now()
-					o := carryOut(c.nodes[name], request{kind: kind, key: key, value: key})
+					start := time.Now()
+					o := execute(c.nodes[name], request{kind: kind, key: key, value: key})
 					total.Add(1)
-					if took := time.Since(began); o.err != nil || took > prompt {
-						c.t.Errorf("a request through %s at %v: took %v, want at most %v; error %v", name, time.Since(c.begun), took, prompt, o.err)
+					if took := time.Since(start); o.err != nil || took > maxLatency {
+						c.t.Errorf("a request through %s at %v: took %v, want at most %v; error %v", name, time.Since(c.startedAt), took, maxLatency, o.err)
 					}
 				}
 			}
@@ -289,9 +289,9 @@ func (c *cluster) askAll(names []string, stop <-chan struct{}) (requests int) {
 
 // Raft's streams, and nothing else, are taken from one leader after another. Time is simulated, so a request
 // takes as long as the network, unless it waits for Raft.
-func TestLosingRaftsLeaderDelaysNoRequest(t *testing.T) {
+func TestRaftLeaderLossDelaysNoRequest(t *testing.T) {
 	t.Parallel()
-	inBubble(t, func(c *cluster) {
+	runSim(t, func(c *cluster) {
 		cut := &raftCut{open: make(map[*raftCutConn]bool)}
 		names := numbered("n", 3)
 		for _, name := range names {
@@ -301,11 +301,11 @@ func TestLosingRaftsLeaderDelaysNoRequest(t *testing.T) {
 		c.awaitOneMap(names)
 		c.awaitVoters(names)
 		c.net.slow(leaderlessLatency)
-		stop, asked := make(chan struct{}), make(chan int, 1)
-		go func() { asked <- c.askAll(names, stop) }()
+		stop, requests := make(chan struct{}), make(chan int, 1)
+		go func() { requests <- c.requestUntil(names, stop) }()
 		defer func() {
 			close(stop)
-			n := <-asked
+			n := <-requests
 			if t.Logf("%d requests", n); n < 1000 {
 				t.Errorf("got %d requests, want 1000 or more", n)
 			}
@@ -332,9 +332,9 @@ func (c *cluster) peerNamed(by, name string) partition.Peer {
 	return p
 }
 
-func TestAPeerThatStaysDownIsReplacedAndTakesItsShareWhenItReturns(t *testing.T) {
+func TestDownPeerIsReplacedAndRebalancedOnReturn(t *testing.T) {
 	const replaceAfter = time.Minute
-	inBubble(t, func(c *cluster) {
+	runSim(t, func(c *cluster) {
 		names := numbered("n", 4)
 		for _, name := range names {
 			c.start(name, func(cfg *Config) { cfg.ReplaceAfter = replaceAfter })
@@ -377,24 +377,24 @@ func TestAPeerThatStaysDownIsReplacedAndTakesItsShareWhenItReturns(t *testing.T)
 		})
 		c.awaitOneMap(names)
 		id := c.peerNamed("n1", "n4").ID
-		copies, primaries := 0, 0
+		replicas, primaries := 0, 0
 		for _, row := range c.nodes["n1"].Ring().Table {
 			if slices.Contains(row.InSync, id) {
-				copies++
+				replicas++
 			}
 			if row.Primary == id {
 				primaries++
 			}
 		}
-		if want := c.partitions * 3 / 4; copies != want || primaries != c.partitions/4 {
-			t.Errorf("n4 is back with %d copies, %d primaries; want %d, %d", copies, primaries, want, c.partitions/4)
+		if want := c.partitions * 3 / 4; replicas != want || primaries != c.partitions/4 {
+			t.Errorf("n4 is back with %d copies, %d primaries; want %d, %d", replicas, primaries, want, c.partitions/4)
 		}
 		c.expectAll(all, "new", names...)
 	})
 }
 
-func TestBelowTheMinimumPeersAreReplacedAtOnce(t *testing.T) {
-	inBubble(t, func(c *cluster) {
+func TestDownPeersAreReplacedAtOnceBelowMinInSync(t *testing.T) {
+	runSim(t, func(c *cluster) {
 		names := numbered("n", 5)
 		for _, name := range names {
 			c.start(name, func(cfg *Config) { cfg.ReplaceAfter = time.Hour })
@@ -420,10 +420,10 @@ func TestBelowTheMinimumPeersAreReplacedAtOnce(t *testing.T) {
 }
 
 // With two replicas each failover waits for the word of Raft's leader, which may have to be elected first.
-func TestTheLastFollowerTakesOverAsFastAsAnyOther(t *testing.T) {
+func TestFailoverToLastFollowerIsAsFast(t *testing.T) {
 	t.Parallel()
 	for leads, limit := range map[bool]time.Duration{false: 2 * time.Second, true: 4 * time.Second} {
-		inBubble(t, func(c *cluster) {
+		runSim(t, func(c *cluster) {
 			names, keys := []string{"a1", "b1", "c1"}, numbered("k", 60)
 			c.startZones(2, names...)
 			victim, others := c.withRole(leads, names)

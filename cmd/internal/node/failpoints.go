@@ -32,11 +32,11 @@ func init() {
 	}
 	if text := os.Getenv("DHT_TEST_CLOCK"); text != "" {
 		var err error
-		if timeOfDay, err = wrongClock(text, time.Now()); err != nil {
+		if rawWallClock, err = wrongClock(text, time.Now()); err != nil {
 			panic(err)
 		}
 		booted := host.BootTime()
-		bootTime = func() time.Duration { return host.BootTime() - booted }
+		monotonicClock = func() time.Duration { return host.BootTime() - booted }
 	}
 	if file := os.Getenv("DHT_TEST_DISK"); file != "" {
 		vfs.Default = errorfs.Wrap(vfs.Default, errorfs.InjectorFunc(func(op errorfs.Op) error {
@@ -51,7 +51,7 @@ func init() {
 }
 
 // wrongClock returns the clock that DHT_TEST_CLOCK describes, for a process that was started at begun.
-func wrongClock(text string, begun time.Time) (func() time.Time, error) {
+func wrongClock(text string, start time.Time) (func() time.Time, error) {
 	offText, untilText, _ := strings.Cut(text, ",")
 	off, err := time.ParseDuration(offText)
 	until, err2 := time.ParseDuration(cmp.Or(untilText, "5s"))
@@ -60,7 +60,7 @@ func wrongClock(text string, begun time.Time) (func() time.Time, error) {
 	}
 	return func() time.Time {
 		now := time.Now()
-		if now.Sub(begun) < until {
+		if now.Sub(start) < until {
 			return now.Add(off)
 		}
 		return now

@@ -14,17 +14,17 @@ import (
 // TestLongPlantedFaultsAreCaught leaves out one rule at a time on which expiry, feeds or waiting rest.
 // Clients must notice. Package replica has such a test for all rules of the copy protocol.
 func TestLongPlantedFaultsAreCaught(t *testing.T) { // alone, because the whole process leaves the rule out
-	const most = 60 // the test ends at the first run that catches the fault, so a high bound costs nothing
+	const maxRuns = 60 // the test ends at the first run that catches the fault, so a high bound costs nothing
 	for _, rule := range []string{"own time", "give closed", "wake nobody"} {
 		t.Run(rule, func(t *testing.T) {
 			s := harness.Seed(t)
-			for i := range uint64(most) {
+			for i := range uint64(maxRuns) {
 				if wrong := runWithout(t, rule, s+i); len(wrong) > 0 {
 					t.Logf("caught by run %d: %s", i+1, wrong[0])
 					return
 				}
 			}
-			t.Errorf("not caught by %d runs", most)
+			t.Errorf("not caught by %d runs", maxRuns)
 		})
 	}
 }
@@ -32,9 +32,9 @@ func TestLongPlantedFaultsAreCaught(t *testing.T) { // alone, because the whole 
 // runWithout returns what clients find wrong while nodes are killed, join and leave, and leave a rule out.
 func runWithout(t *testing.T, rule string, seed uint64) (wrong []string) {
 	dir := memoryDir(t)
-	faults := simulate(t, func(c *cluster) {
-		c.apart = 5 * time.Minute
-		c.wrong["n4"] = 2 * c.apart // it joins while clients use the others, and by its own time their values have ended
+	violations := runSimUnchecked(t, func(c *cluster) {
+		c.maxClockOffset = 5 * time.Minute
+		c.clockOffsets["n4"] = 2 * c.maxClockOffset // it joins while clients use the others, and by its own time their values have ended
 		names := numbered("n", 4)
 		m := startMachines(c, dir, names...)
 		for _, name := range names[1:3] {
@@ -44,7 +44,7 @@ func runWithout(t *testing.T, rule string, seed uint64) (wrong []string) {
 			t.Fatal(err)
 		}
 		defer replica.EnableFailpoint("")
-		w := startWorkload(c, seed, workPause, names[:3]...)
+		w := startWorkload(c, seed, workInterval, names[:3]...)
 		r := rand.New(rand.NewPCG(seed, 700))
 		for range 3 {
 			c.join("n4", "n1")
@@ -58,8 +58,8 @@ func runWithout(t *testing.T, rule string, seed uint64) (wrong []string) {
 		}
 		wrong = w.finish()
 	})
-	for _, fault := range faults {
-		wrong = append(wrong, fault.String())
+	for _, violation := range violations {
+		wrong = append(wrong, violation.String())
 	}
 	return wrong
 }

@@ -11,17 +11,17 @@ import (
 // Forget removes a peer that is gone for good, for httpapi.Cluster. It is never refused for lack of space: the
 // replicas are lost either way, and their repair waits for room.
 func (n *Node) Forget(ctx context.Context, name string, loseData bool) (admin.ForgetReport, error) {
-	ms, err := n.enter(ctx, nil)
+	mbr, err := n.enter(ctx, nil)
 	if err != nil {
 		return admin.ForgetReport{}, err
 	}
 	n.gate.leave() // this node may join or leave meanwhile
-	deciding, cancel := n.whileDeciding(ctx)
+	quorumCtx, cancel := n.whileQuorum(ctx)
 	defer cancel()
-	report, err := ms.Forget(deciding, name, loseData)
+	report, err := mbr.Forget(quorumCtx, name, loseData)
 	if err == nil {
-		m := ms.Raft.Map()
-		report.Shortfall = partition.Shortfall(m, n.spaces(ctx, ms, health.View{Map: m}))
+		m := mbr.Raft.Map()
+		report.Shortfall = partition.Shortfall(m, n.fetchSpaces(ctx, mbr, health.View{Map: m}))
 	}
 	return report, err
 }

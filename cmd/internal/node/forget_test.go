@@ -14,8 +14,8 @@ import (
 	"pipelinedht/partition/admin"
 )
 
-func TestAPeerThatIsGoneIsForgotten(t *testing.T) {
-	inBubble(t, func(c *cluster) {
+func TestForgetRemovesDownPeer(t *testing.T) {
+	runSim(t, func(c *cluster) {
 		c.startCluster("a", "b", "c")
 		all := numbered("k", 50)
 		c.putAll("a", all, "v")
@@ -32,10 +32,10 @@ func TestAPeerThatIsGoneIsForgotten(t *testing.T) {
 			t.Fatalf("forget c: %+v, %v", report, err)
 		}
 		c.awaitOneMap([]string{"a", "b"})
-		c.peers("a", "b")
+		c.expectPeers("a", "b")
 		c.expectAll(all, "v", "a", "b")
 		heal()
-		c.awaitTold("c", "removed")
+		c.awaitNotReady("c", "removed")
 		_, err = read(context.Background(), c.nodes["c"], "k1")
 		errIs(t, err, partition.ErrUnavailable)
 		_, err = c.forget("c", "a", true)
@@ -48,14 +48,14 @@ func TestAPeerThatIsGoneIsForgotten(t *testing.T) {
 		if report := c.join("c", "a"); report.Imported != 0 {
 			t.Errorf("c joins again: got %+v, want nothing imported", report)
 		}
-		c.peers("a", "b", "c")
+		c.expectPeers("a", "b", "c")
 		c.expectAll(all, "v", "a", "b", "c")
 	})
 }
 
-func TestWhatAForgottenPeerAloneHadIsGivenUpOnlyOnAnOperatorsWord(t *testing.T) {
-	inBubble(t, func(c *cluster) {
-		c.startOneCopy()
+func TestForgetOfLastReplicaNeedsLoseData(t *testing.T) {
+	runSim(t, func(c *cluster) {
+		c.startUnreplicated()
 		lost := c.keys("c")
 		if len(lost) == 0 {
 			t.Fatal("c has no key")
@@ -71,11 +71,11 @@ func TestWhatAForgottenPeerAloneHadIsGivenUpOnlyOnAnOperatorsWord(t *testing.T) 
 			t.Fatalf("forget c with its data: %+v, %v", report, err)
 		}
 		c.awaitOneMap([]string{"a", "b"})
-		c.peers("a", "b")
+		c.expectPeers("a", "b")
 		c.expectAll(lost, "-", "a", "b")
 		c.put("b", lost[0], "new")
 		heal()
-		c.awaitTold("c", "removed")
+		c.awaitNotReady("c", "removed")
 		_, err = read(context.Background(), c.nodes["c"], lost[0])
 		errIs(t, err, partition.ErrUnavailable)
 		c.leave("c")
@@ -87,8 +87,8 @@ func TestWhatAForgottenPeerAloneHadIsGivenUpOnlyOnAnOperatorsWord(t *testing.T) 
 }
 
 // A node that joins again has a new id. So the forgotten peer knows no node by its id, only by its address.
-func TestAForgottenPeerIsToldSoByNodesThatHaveAllLeftAndJoinedMeanwhile(t *testing.T) {
-	inBubble(t, func(c *cluster) {
+func TestForgottenPeerLearnsOfRemovalFromNewIDs(t *testing.T) {
+	runSim(t, func(c *cluster) {
 		others := []string{"a", "b", "d"}
 		c.startCluster("a", "b", "c", "d")
 		heal := c.cutOff("c", others...)
@@ -100,22 +100,22 @@ func TestAForgottenPeerIsToldSoByNodesThatHaveAllLeftAndJoinedMeanwhile(t *testi
 			c.join(name, others[(i+1)%len(others)])
 		}
 		heal()
-		c.awaitTold("c", "removed")
+		c.awaitNotReady("c", "removed")
 	})
 }
 
 // A peer that is heard again at once learns from Raft's log what was given up with it. It still has this
 // data.
-func TestAForgottenPeerKeepsItsDataWhoeverTellsIt(t *testing.T) {
-	inBubble(t, func(c *cluster) {
-		c.startOneCopy()
+func TestForgottenPeerKeepsItsData(t *testing.T) {
+	runSim(t, func(c *cluster) {
+		c.startUnreplicated()
 		had := c.keys("c")
 		heal := c.cutOff("c", "a", "b")
 		if report, err := c.forget("a", "c", true); err != nil || report.Lost == 0 {
 			t.Fatalf("forget c with its data: %+v, %v", report, err)
 		}
 		heal()
-		c.awaitTold("c", "removed")
+		c.awaitNotReady("c", "removed")
 		c.leave("c")
 		for _, k := range had {
 			c.expect(k, "v", "c")
@@ -127,16 +127,16 @@ func TestAForgottenPeerKeepsItsDataWhoeverTellsIt(t *testing.T) {
 }
 
 // A peer that returns after it was forgotten, but before it was dropped, hands over what it has.
-func TestAPeerThatIsRemovedWhileItRunsHandsOverAndKeepsItsData(t *testing.T) {
-	inBubble(t, func(c *cluster) {
-		all := c.startOneCopy()
+func TestRemovedLivePeerHandsOverAndKeepsItsData(t *testing.T) {
+	runSim(t, func(c *cluster) {
+		all := c.startUnreplicated()
 		had := c.keys("c")
 		ctx, cancel := timeout(time.Minute)
 		defer cancel()
 		if err := c.nodes["a"].membership().Raft.Propose(ctx, &fsm.RemovePeer{ID: c.nodes["c"].membership().Record.Node}); err != nil {
 			t.Fatal(err)
 		}
-		c.awaitTold("c", "removed")
+		c.awaitNotReady("c", "removed")
 		c.expectAll(all, "v", "a", "b")
 		c.leave("c")
 		for _, k := range had {
@@ -176,17 +176,17 @@ func (c *cluster) startOutOfSync() (older, newer string, rest, keys []string, he
 	older, newer = first.Name, second.Name
 	rest = slices.DeleteFunc(names, func(name string) bool { return name == older || name == newer })
 	c.putAll(rest[0], keys, "old")
-	heals := map[string]func(){older: c.net.part(older+":1", "")}
+	heals := map[string]func(){older: c.net.partition(older+":1", "")}
 	c.putAll(rest[0], keys, "new")
 	time.Sleep(5 * time.Second) // also partitions without a write drop the older one
-	heals[newer] = c.net.part(newer+":1", "")
+	heals[newer] = c.net.partition(newer+":1", "")
 	return older, newer, rest, keys, func(name string) { heals[name]() }
 }
 
 func TestForgetContinuesFromAnOlderReplica(t *testing.T) {
 	t.Parallel()
 	for _, isBack := range []bool{true, false} {
-		inBubble(t, func(c *cluster) {
+		runSim(t, func(c *cluster) {
 			older, newer, rest, keys, heal := c.startOutOfSync()
 			if isBack {
 				heal(older)
@@ -210,9 +210,9 @@ func TestForgetContinuesFromAnOlderReplica(t *testing.T) {
 	}
 }
 
-func TestAPartitionBeginsEmptyOnlyWhenItsOlderReplicasAreForgottenToo(t *testing.T) {
+func TestForgetResetsPartitionOnlyWithoutStaleReplicas(t *testing.T) {
 	t.Parallel()
-	inBubble(t, func(c *cluster) {
+	runSim(t, func(c *cluster) {
 		older, newer, rest, keys, _ := c.startOutOfSync()
 		if _, err := c.forget(rest[0], newer, true); err != nil {
 			t.Fatal(err)
@@ -227,10 +227,10 @@ func TestAPartitionBeginsEmptyOnlyWhenItsOlderReplicasAreForgottenToo(t *testing
 }
 
 // The node turns up after all. Whether it still hears of its removal from Raft depends on the moment.
-func TestAForgottenNodeThatJoinsAgainBringsTheWritesThatWereGivenUp(t *testing.T) {
+func TestForgottenPeerImportsRolledBackWrites(t *testing.T) {
 	t.Parallel()
 	for _, hearsOfIt := range []bool{false, true} {
-		inBubble(t, func(c *cluster) {
+		runSim(t, func(c *cluster) {
 			older, newer, rest, keys, heal := c.startOutOfSync()
 			heal(older)
 			if _, err := c.forget(rest[0], newer, true); err != nil {
@@ -240,7 +240,7 @@ func TestAForgottenNodeThatJoinsAgainBringsTheWritesThatWereGivenUp(t *testing.T
 			c.put(rest[0], keys[0], "later")
 			forgotten := c.node(rest[0]).Ring().Version
 			heal(newer)
-			c.awaitTold(newer, "removed")
+			c.awaitNotReady(newer, "removed")
 			c.leave(newer)
 			if hearsOfIt {
 				c.node(newer).membership().Record.Bootstrap.Version = forgotten

@@ -11,16 +11,16 @@ import (
 	"pipelinedht/partition/admin"
 )
 
-// inFigures writes a number as people read it: 1,024.
-func inFigures(n int) string {
+// formatCount writes a number as people read it: 1,024.
+func formatCount(n int) string {
 	if n < 1000 {
 		return strconv.Itoa(n)
 	}
-	return fmt.Sprintf("%s,%03d", inFigures(n/1000), n%1000)
+	return fmt.Sprintf("%s,%03d", formatCount(n/1000), n%1000)
 }
 
-// namesOf names the first few of many nodes.
-func namesOf(nodes []NodeStatus) string {
+// formatNames names the first few of many nodes.
+func formatNames(nodes []NodeStatus) string {
 	const shown = 8
 	var names []string
 	for _, n := range nodes[:min(len(nodes), shown)] {
@@ -32,8 +32,8 @@ func namesOf(nodes []NodeStatus) string {
 	return strings.Join(names, ", ")
 }
 
-// inWords writes a time as people say it: 40 seconds, 5 minutes, 3 hours.
-func inWords(d time.Duration) string {
+// formatDuration writes a time as people say it: 40 seconds, 5 minutes, 3 hours.
+func formatDuration(d time.Duration) string {
 	switch {
 	case d < 90*time.Second:
 		return english.Count(max(1, int(d.Round(time.Second).Seconds())), "second", "seconds")
@@ -43,8 +43,8 @@ func inWords(d time.Duration) string {
 	return english.Count(int(d.Round(time.Hour).Hours()), "hour", "hours")
 }
 
-// inMiB writes a number of bytes for people, rounded up.
-func inMiB(bytes int64) string { return inFigures(int((bytes+1<<20-1)>>20)) + " MiB" }
+// formatMiB writes a number of bytes for people, rounded up.
+func formatMiB(bytes int64) string { return formatCount(int((bytes+1<<20-1)>>20)) + " MiB" }
 
 // reasonOf returns what an error says besides its kind.
 func reasonOf(err error) string {

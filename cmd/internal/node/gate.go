@@ -10,9 +10,9 @@ import (
 )
 
 // holdRequests lets new requests wait while the membership changes, and waits for the requests under way. It
-// waits for a third of keyTimeout at most. Otherwise one request that hangs would fail all others.
+// waits for a third of requestTimeout at most. Otherwise one request that hangs would fail all others.
 func (t *table) holdRequests(ctx context.Context, reason string) {
-	ctx, cancel := context.WithTimeout(ctx, keyTimeout/3)
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout/3)
 	defer cancel()
 	t.gate.hold(ctx, reason)
 }
@@ -30,39 +30,39 @@ func (t *table) holdRequests(ctx context.Context, reason string) {
 // A join or leave calls hold, changes the membership when the last request has left, and opens the gate
 // again. Its clients notice a pause of some milliseconds, and no error.
 type gate struct {
-	mu       sync.Mutex
-	current  *member.Member  // where requests go; nil unless the gate is open
-	opening  context.Context // ends when the gate is no longer open to current; nil before it has been open
-	endOpen  context.CancelFunc
-	inside   int           // requests that have entered and not left
-	reason   string        // why the gate is not open, for users
-	refusing bool          // requests fail at once while current is nil
-	stalled  error         // why requests do not wait at a gate that holds; nil if they wait
-	changed  chan struct{} // closed, and replaced, when the state changes or the last request leaves a gate that holds
+	mu         sync.Mutex
+	current    *member.Member  // where requests go; nil unless the gate is open
+	openCtx    context.Context // ends when the gate is no longer open to current; nil before it has been open
+	cancelOpen context.CancelFunc
+	inflight   int           // requests that have entered and not left
+	reason     string        // why the gate is not open, for users
+	refusing   bool          // requests fail at once while current is nil
+	stalled    error         // why requests do not wait at a gate that holds; nil if they wait
+	changed    chan struct{} // closed, and replaced, when the state changes or the last request leaves a gate that holds
 }
 
 func newGate(reason string) *gate {
 	return &gate{reason: reason, changed: make(chan struct{})}
 }
 
-// enter waits until the gate is open, for keyTimeout at most, and returns the membership that the request is
+// enter waits until the gate is open, for requestTimeout at most, and returns the membership that the request is
 // for. The caller calls leave afterwards. The error is partition.ErrUnavailable, with the gate's reason.
 func (g *gate) enter(ctx context.Context) (*member.Member, error) {
-	ms, changed, err := g.tryEnter()
-	if ms != nil || err != nil {
-		return ms, err
+	mbr, changed, err := g.tryEnter()
+	if mbr != nil || err != nil {
+		return mbr, err
 	}
-	ctx, cancel := context.WithTimeout(ctx, keyTimeout)
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
-	for ms == nil && err == nil {
+	for mbr == nil && err == nil {
 		select {
 		case <-changed:
-			ms, changed, err = g.tryEnter()
+			mbr, changed, err = g.tryEnter()
 		case <-ctx.Done():
-			err = fmt.Errorf("%w: %s", partition.ErrUnavailable, g.whyClosed())
+			err = fmt.Errorf("%w: %s", partition.ErrUnavailable, g.closedReason())
 		}
 	}
-	return ms, err
+	return mbr, err
 }
 
 // tryEnter enters an open gate, fails at one that refuses, and else returns the channel to wait for.
@@ -71,7 +71,7 @@ func (g *gate) tryEnter() (*member.Member, <-chan struct{}, error) {
 	defer g.mu.Unlock()
 	switch {
 	case g.current != nil:
-		g.inside++
+		g.inflight++
 		return g.current, nil, nil
 	case g.refusing:
 		return nil, nil, fmt.Errorf("%w: %s", partition.ErrUnavailable, g.reason)
@@ -84,13 +84,13 @@ func (g *gate) tryEnter() (*member.Member, <-chan struct{}, error) {
 func (g *gate) leave() {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	g.inside--
-	if g.inside == 0 && g.current == nil {
+	g.inflight--
+	if g.inflight == 0 && g.current == nil {
 		g.wakeLocked()
 	}
 }
 
-func (g *gate) open(ms *member.Member) { g.set(ms, "", false) }
+func (g *gate) open(mbr *member.Member) { g.set(mbr, "", false) }
 
 // refuse fails all requests from now on, those that wait included.
 func (g *gate) refuse(reason string) { g.set(nil, reason, true) }
@@ -101,7 +101,7 @@ func (g *gate) hold(ctx context.Context, reason string) {
 	g.set(nil, reason, false)
 	for {
 		g.mu.Lock()
-		inside, changed := g.inside, g.changed
+		inside, changed := g.inflight, g.changed
 		g.mu.Unlock()
 		if inside == 0 {
 			return
@@ -118,27 +118,27 @@ func (g *gate) hold(ctx context.Context, reason string) {
 func (g *gate) whileOpen() context.Context {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	return g.opening
+	return g.openCtx
 }
 
 // stall sets why a gate that holds will not open before an operator does something; nil if it will.
-func (g *gate) stall(why error) {
+func (g *gate) stall(err error) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	g.stalled = why
+	g.stalled = err
 	g.wakeLocked()
 }
 
-func (g *gate) set(ms *member.Member, reason string, refusing bool) {
+func (g *gate) set(mbr *member.Member, reason string, refusing bool) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if g.current != nil {
-		g.endOpen()
+		g.cancelOpen()
 	}
-	if ms != nil {
-		g.opening, g.endOpen = context.WithCancel(context.Background())
+	if mbr != nil {
+		g.openCtx, g.cancelOpen = context.WithCancel(context.Background())
 	}
-	g.current, g.reason, g.refusing = ms, reason, refusing
+	g.current, g.reason, g.refusing = mbr, reason, refusing
 	g.wakeLocked()
 }
 
@@ -147,8 +147,8 @@ func (g *gate) wakeLocked() {
 	g.changed = make(chan struct{})
 }
 
-// whyClosed returns why requests wait or are refused; "" if the gate is open.
-func (g *gate) whyClosed() string {
+// closedReason returns why requests wait or are refused; "" if the gate is open.
+func (g *gate) closedReason() string {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if g.current == nil && !g.refusing && g.stalled != nil {

@@ -11,26 +11,26 @@ import (
 	"pipelinedht/partition"
 )
 
-func TestAClosedGateHoldsRequestsUntilItOpens(t *testing.T) {
+func TestGateHoldsRequestsUntilOpen(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g, ms := newGate("because"), new(member.Member)
+		g, mbr := newGate("because"), new(member.Member)
 		entered := make(chan *member.Member, 1)
 		go func() {
 			in, _ := g.enter(t.Context())
 			entered <- in
 		}()
 		synctest.Wait()
-		if len(entered) > 0 || g.whyClosed() != "because" {
+		if len(entered) > 0 || g.closedReason() != "because" {
 			t.Fatal("a request passed the closed gate, or it does not say why it is closed")
 		}
-		g.open(ms)
-		if in := <-entered; in != ms || g.whyClosed() != "" {
-			t.Errorf("the open gate leads to %p, want %p, and gives the reason %q", in, ms, g.whyClosed())
+		g.open(mbr)
+		if in := <-entered; in != mbr || g.closedReason() != "" {
+			t.Errorf("the open gate leads to %p, want %p, and gives the reason %q", in, mbr, g.closedReason())
 		}
 	})
 }
 
-func TestAClosedGateFailsWhoCannotWaitLonger(t *testing.T) {
+func TestGateTimesOutWithReason(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
@@ -42,7 +42,7 @@ func TestAClosedGateFailsWhoCannotWaitLonger(t *testing.T) {
 	})
 }
 
-func TestARefusingGateFailsEverybodyAtOnce(t *testing.T) {
+func TestGateRefusesAtOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := newGate("starting")
 		waiting := make(chan error, 1)
@@ -58,7 +58,7 @@ func TestARefusingGateFailsEverybodyAtOnce(t *testing.T) {
 	})
 }
 
-func TestHoldingWaitsForThoseInsideButNotForEver(t *testing.T) {
+func TestGateHoldWaitsForInflightUntilTimeout(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := newGate("starting")
 		g.open(new(member.Member))
@@ -85,7 +85,7 @@ func TestHoldingWaitsForThoseInsideButNotForEver(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		g.hold(ctx, "changing")
-		if g.whyClosed() != "changing" {
+		if g.closedReason() != "changing" {
 			t.Error("the gate is open after it gave up on who is inside")
 		}
 	})

@@ -12,14 +12,14 @@ import (
 // servePeer gives a connection to the membership that it is for. Visits are for the current one.
 func (n *Node) servePeer(w http.ResponseWriter, r *http.Request) {
 	target, from := n.credentials.Target(r)
-	ms := n.membershipOf(target)
-	if ms == nil {
-		n.search.noteCaller(from.Address, false)
+	mbr := n.membershipOf(target)
+	if mbr == nil {
+		n.discovery.recordCaller(from.Address, false)
 		refusal := transport.Refusal{Status: http.StatusMisdirectedRequest, Reason: fmt.Sprintf("node %s is not here (any more)", target)}
 		refusal.Answer(w)
 		return
 	}
-	ms.ServeHTTP(w, r)
+	mbr.ServeHTTP(w, r)
 }
 
 // heldCluster is the node as httpapi.Cluster. During the hold it says nothing about the node's own empty
@@ -28,32 +28,32 @@ type heldCluster struct{ *Node }
 
 // Serving does not count the hold, because requests are accepted.
 func (c heldCluster) Serving() error {
-	if c.search.isHolding() && c.gate.whyClosed() == "" {
+	if c.discovery.isHolding() && c.gate.closedReason() == "" {
 		return nil
 	}
 	return c.Node.Serving()
 }
 
 func (c heldCluster) Ready() error {
-	<-c.search.hold.Done()
+	<-c.discovery.hold.Done()
 	return c.Node.Ready()
 }
 
 func (c heldCluster) Ring() *partition.Map {
-	if c.search.isHolding() { // the test comes first, because this is on the path of requests
-		<-c.search.hold.Done()
+	if c.discovery.isHolding() { // the test comes first, because this is on the path of requests
+		<-c.discovery.hold.Done()
 	}
 	return c.Node.Ring()
 }
 
 func (c heldCluster) AwaitRing(ctx context.Context) (*partition.Map, error) {
-	if err := c.search.awaitHold(ctx); err != nil {
+	if err := c.discovery.awaitHold(ctx); err != nil {
 		return nil, err
 	}
 	return c.Node.AwaitRing(ctx)
 }
 
 func (c heldCluster) Status(ctx context.Context, mayRead func(key string) bool) any {
-	_ = c.search.awaitHold(ctx) // if ctx ends first, the status says why the node is not ready
+	_ = c.discovery.awaitHold(ctx) // if ctx ends first, the status says why the node is not ready
 	return c.Node.Status(ctx, mayRead)
 }

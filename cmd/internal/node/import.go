@@ -18,7 +18,7 @@ func (n *Node) loadImport(s state) error {
 		return nil
 	}
 	im, err := importer.New(n.ctx, importer.Config{
-		Store: n.store, Intent: *s.Import, Write: n.writeImport, Now: n.clock.Now, Timeout: keyTimeout, Log: n.log,
+		Store: n.store, Intent: *s.Import, Write: n.writeImport, Now: n.clock.Now, Timeout: requestTimeout, Log: n.log,
 		Fate: n.fateOf,
 	})
 	if err == nil {
@@ -29,20 +29,20 @@ func (n *Node) loadImport(s state) error {
 
 // writeImport carries out an import in the current cluster, whether the gate is open or not. Only a primary
 // whose map has this node may take it (Op.Since), because others may still give versions below S.
-func (m *memberships) writeImport(ctx context.Context, op partition.Op) (partition.Outcome, partition.Info, error) {
-	ms := m.membership()
-	h, agreed := ms.Host(), ms.Raft.Map()
+func (m *membershipSet) writeImport(ctx context.Context, op partition.Op) (partition.Outcome, partition.Info, error) {
+	mbr := m.membership()
+	h, agreed := mbr.Host(), mbr.Raft.Map()
 	if h == nil || agreed == nil {
 		return partition.Outcome{}, partition.Info{}, partition.ErrUnavailable
 	}
-	if self, ok := agreed.Peer(ms.Record.Node); ok {
+	if self, ok := agreed.Peer(mbr.Record.Node); ok {
 		op.Since = self.UpAt
 	}
 	return h.Write(ctx, op)
 }
 
 // fateOf tells an import whether the current cluster still has what a partition held at a ring version.
-func (m *memberships) fateOf(p partition.ID, since partition.Version) importer.Fate {
+func (m *membershipSet) fateOf(p partition.ID, since partition.Version) importer.Fate {
 	agreed := m.membership().Raft.Map()
 	switch {
 	case agreed == nil:
@@ -58,25 +58,25 @@ func (m *memberships) fateOf(p partition.ID, since partition.Version) importer.F
 // endImportIfDone is for a node that has crashed just after the cluster had heard that the import is done.
 // From then on deletes leave no tombstones, so nothing may be imported again. The caller ensures that the map
 // is the present one.
-func (t *table) endImportIfDone(ms *member.Member) {
+func (t *table) endImportIfDone(mbr *member.Member) {
 	im := t.imports.Load()
 	if im == nil || !im.Intent.Announced {
 		return
 	}
-	if self, ok := ms.Raft.Map().Peer(ms.Record.Node); ok && !self.Importing {
+	if self, ok := mbr.Raft.Map().Peer(mbr.Record.Node); ok && !self.Importing {
 		im.Finish()
 	}
 }
 
 // importAll imports everything that is left, and deletes the old generation.
-func (n *Node) importAll(ctx context.Context, ms *member.Member, im *importer.Importer) error {
+func (n *Node) importAll(ctx context.Context, mbr *member.Member, im *importer.Importer) error {
 	if !im.IsFinished() {
 		if err := im.Run(ctx); err != nil {
 			return err
 		}
 	}
 	if im.Intent.Announced {
-		if err := ms.Raft.Propose(ctx, &fsm.ImportDone{}); err != nil && !errors.Is(err, fsm.ErrUnknownPeer) {
+		if err := mbr.Raft.Propose(ctx, &fsm.ImportDone{}); err != nil && !errors.Is(err, fsm.ErrUnknownPeer) {
 			return err
 		}
 	}

@@ -19,17 +19,17 @@ import (
 
 // What is written to a node that has yet to import something, and then joins others, is newer than what those
 // wrote before, however long that import takes.
-func TestAnUnfinishedImportIsFinishedBeforeTheNextJoinTakesItsStamp(t *testing.T) {
-	inBubble(t, func(c *cluster) {
+func TestImportFinishesBeforeNextJoinTimestamp(t *testing.T) {
+	runSim(t, func(c *cluster) {
 		c.startAll("a", "b")
-		goOn := c.oweImport("b", "brought")
+		resume := c.blockImport("b", "brought")
 		joined := make(chan error, 1)
 		go func() { _, err := c.tryJoin("b", "a"); joined <- err }()
 		time.Sleep(time.Second)
 		c.put("a", "k", "older")
 		time.Sleep(time.Second)
 		c.put("b", "k", "newer")
-		goOn()
+		resume()
 		if err := <-joined; err != nil {
 			t.Fatal(err)
 		}
@@ -38,9 +38,9 @@ func TestAnUnfinishedImportIsFinishedBeforeTheNextJoinTakesItsStamp(t *testing.T
 	})
 }
 
-// oweImport gives a node that stands alone a key that it has yet to import into its own cluster, and holds
-// that up until goOn.
-func (c *cluster) oweImport(name, key string) (goOn func()) {
+// blockImport gives a node that stands alone a key that it has yet to import into its own cluster, and holds
+// that up until resume.
+func (c *cluster) blockImport(name, key string) (resume func()) {
 	c.t.Helper()
 	n := c.node(name)
 	intent := importer.Intent{From: n.savedState().LastGeneration + 1, Partitions: 1, Cluster: 1}
@@ -61,7 +61,7 @@ func (c *cluster) oweImport(name, key string) (goOn func()) {
 	}
 	held := make(chan struct{})
 	im, err := importer.New(n.ctx, importer.Config{
-		Store: n.store, Intent: intent, Now: time.Now, Timeout: keyTimeout, Log: n.log,
+		Store: n.store, Intent: intent, Now: time.Now, Timeout: requestTimeout, Log: n.log,
 		Write: func(ctx context.Context, op partition.Op) (partition.Outcome, partition.Info, error) {
 			select {
 			case <-held:
@@ -79,9 +79,9 @@ func (c *cluster) oweImport(name, key string) (goOn func()) {
 }
 
 // A node that stands alone has a damaged value, and joins others. It brings all other partitions.
-func TestANodeJoinsWithoutWhatIsDamaged(t *testing.T) {
+func TestImportSkipsDamagedReplica(t *testing.T) {
 	const keys = 64
-	inBubble(t, func(c *cluster) {
+	runSim(t, func(c *cluster) {
 		files := vfs.NewMem()
 		disk := c.diskOf(files)
 		c.start("a")
@@ -128,9 +128,9 @@ func damageLargestTable(t *testing.T, fs *vfs.MemFS, dir string) {
 
 // A node that joins has its own keys in every listing, before the join, while it still imports them, and
 // after.
-func TestAListingThroughAJoinerHasWhatItBrings(t *testing.T) {
+func TestListingIncludesKeysBeingImported(t *testing.T) {
 	t.Parallel()
-	inBubble(t, func(c *cluster) {
+	runSim(t, func(c *cluster) {
 		c.startAll("n1", "n2")
 		c.net.slow(5 * time.Millisecond) // otherwise the import takes no time
 		const own = 1000
@@ -160,9 +160,9 @@ func TestAListingThroughAJoinerHasWhatItBrings(t *testing.T) {
 
 // A node that has left keeps values that end while it stands alone. That does not count as a later write.
 // What the cluster has done with these keys since stays when the node comes back.
-func TestWhatHasEndedAtANodeThatWasAwayTakesNothingFromTheCluster(t *testing.T) {
+func TestImportOfExpiredValuesDeletesNothing(t *testing.T) {
 	t.Parallel()
-	inBubble(t, func(c *cluster) {
+	runSim(t, func(c *cluster) {
 		c.startCluster("a", "b")
 		keys := numbered("k", 40)
 		write := func(kind partition.OpKind, key, value string, ttl time.Duration) {
@@ -200,10 +200,10 @@ func TestWhatHasEndedAtANodeThatWasAwayTakesNothingFromTheCluster(t *testing.T) 
 // No two values of a key may have the same version. Otherwise a client replaces a value that it has never
 // seen. The clock of a is behind the clock of a node that was in the cluster before, so all versions that a
 // gives are just above the map's stamp.
-func TestWhatANodeBringsGetsNoVersionThatTheKeyHasHad(t *testing.T) {
+func TestImportNeverReusesAVersion(t *testing.T) {
 	t.Parallel()
-	inBubble(t, func(c *cluster) {
-		c.wrong["ahead"], c.wrong["brings"] = time.Hour, time.Hour
+	runSim(t, func(c *cluster) {
+		c.clockOffsets["ahead"], c.clockOffsets["brings"] = time.Hour, time.Hour
 		c.startAll("a", "ahead", "late", "brings")
 		c.join("ahead", "a")
 		c.join("late", "ahead")
@@ -239,10 +239,10 @@ func (c *cluster) stamp(name, key string) partition.Stamp {
 
 // A node that has left and its former cluster give versions of their own, though both go on from the same
 // one. The clocks of both are behind the clock of a node that was there before.
-func TestANodeThatHasLeftAndItsFormerClusterGiveDifferentVersions(t *testing.T) {
+func TestVersionsDifferBetweenLeaverAndFormerCluster(t *testing.T) {
 	t.Parallel()
-	inBubble(t, func(c *cluster) {
-		c.wrong["ahead"] = time.Hour
+	runSim(t, func(c *cluster) {
+		c.clockOffsets["ahead"] = time.Hour
 		c.startAll("a", "b", "ahead", "late")
 		c.join("b", "a")
 		c.join("ahead", "a")
@@ -265,8 +265,8 @@ func TestANodeThatHasLeftAndItsFormerClusterGiveDifferentVersions(t *testing.T) 
 	})
 }
 
-func TestANodeRemovedInTheMiddleOfItsImportLosesNothing(t *testing.T) {
-	inBubble(t, func(c *cluster) {
+func TestImportInterruptedByRemovalLosesNothing(t *testing.T) {
+	runSim(t, func(c *cluster) {
 		c.startAll("a", "b", "c")
 		c.join("b", "a")
 		all := numbered("k", 200)
@@ -278,7 +278,7 @@ func TestANodeRemovedInTheMiddleOfItsImportLosesNothing(t *testing.T) {
 		c.net.onSend(func(from string) {
 			if from == "c:1" && joiner.savedState().Import != nil {
 				once.Do(func() {
-					heal = []func(){c.net.part("c:1", "a:1"), c.net.part("c:1", "b:1")}
+					heal = []func(){c.net.partition("c:1", "a:1"), c.net.partition("c:1", "b:1")}
 					close(importing)
 				})
 			}
@@ -292,7 +292,7 @@ func TestANodeRemovedInTheMiddleOfItsImportLosesNothing(t *testing.T) {
 		}
 		errIs(t, <-joined, partition.ErrUnavailable)
 		c.leave("c")
-		c.peers("c")
+		c.expectPeers("c")
 		c.expectAll(all, "v", "c")
 		if s := c.nodes["c"].savedState(); s.Import != nil {
 			t.Errorf("still importing: %+v", s.Import)
@@ -304,8 +304,8 @@ func TestANodeRemovedInTheMiddleOfItsImportLosesNothing(t *testing.T) {
 
 // What the cluster and the node wrote after the node was removed counts when it joins again, and not what the
 // first import had brought.
-func TestANodeRemovedInTheMiddleOfItsImportBringsWhatItDidSince(t *testing.T) {
-	inBubble(t, func(c *cluster) {
+func TestImportInterruptedByRemovalKeepsLaterWrites(t *testing.T) {
+	runSim(t, func(c *cluster) {
 		few := func(cfg *Config) { cfg.Replicas = 2 } // so that c has no copy of most partitions
 		for _, name := range []string{"a", "b", "d", "c"} {
 			c.start(name, few)
@@ -381,8 +381,8 @@ func (c *cluster) cutOffInImport(brought int, others ...string) (joined <-chan e
 
 // The log of the only copy is damaged, so it is not known whether the copy is whole. What it has comes along
 // when the node joins others.
-func TestTheOnlyCopyIsBroughtIntoAnotherClusterThoughItsLogIsDamaged(t *testing.T) {
-	inBubble(t, func(c *cluster) {
+func TestImportOfOnlyReplicaWithDamagedLog(t *testing.T) {
+	runSim(t, func(c *cluster) {
 		files := vfs.NewMem()
 		disk := c.diskOf(files)
 		c.partitions = 2
@@ -394,12 +394,12 @@ func TestTheOnlyCopyIsBroughtIntoAnotherClusterThoughItsLogIsDamaged(t *testing.
 		if err != nil {
 			t.Fatal(err)
 		}
-		copies, err := store.Replicas(1)
-		if err != nil || len(copies) != 2 {
-			t.Fatalf("%d copies, %v", len(copies), err)
+		replicas, err := store.Replicas(1)
+		if err != nil || len(replicas) != 2 {
+			t.Fatalf("%d copies, %v", len(replicas), err)
 		}
 		b := store.NewBatch()
-		b.SetMissing(copies[0].Slot, &partition.Missing{Everything: true}) // which is how a copy with such a log is listed
+		b.SetMissing(replicas[0].Slot, &partition.Missing{Everything: true}) // which is how a copy with such a log is listed
 		if err := errors.Join(b.Commit(), store.Close()); err != nil {
 			t.Fatal(err)
 		}
@@ -407,7 +407,7 @@ func TestTheOnlyCopyIsBroughtIntoAnotherClusterThoughItsLogIsDamaged(t *testing.
 		time.Sleep(time.Minute)
 		for _, key := range keys {
 			got, err := read(context.Background(), c.node("a"), key)
-			if (err != nil) != (partition.Of([]byte(key), 2) == copies[0].Partition) {
+			if (err != nil) != (partition.Of([]byte(key), 2) == replicas[0].Partition) {
 				t.Errorf("%s: got %q, %v", key, got, err)
 			}
 		}

@@ -15,7 +15,7 @@ import (
 )
 
 // How a node joins a cluster. It serves requests all the time, but in steps 5 to 8 they wait, usually for
-// less than a second. After a crash, Node.continueChange goes on with the step in the third column. That is
+// less than a second. After a crash, Node.resumeChange goes on with the step in the third column. That is
 // the right step if the crash came after the second column was stored.
 //
 //	step                                                  stored in it          a start after a crash goes on with
@@ -32,7 +32,7 @@ import (
 //	   then the old copies are deleted
 //	10 wait until this node has its share of the copies   nothing               nothing: the join is done
 //
-// If the other cluster refuses in step 6, stayAlone undoes steps 3 to 5. But an answer may get lost. Then the
+// If the other cluster refuses in step 6, rollBack undoes steps 3 to 5. But an answer may get lost. Then the
 // cluster may count on the new id, and its vote, without this node knowing. So a refusal counts only in two
 // cases. In the first one, the join was aborted there for ever. In the second one, the new Raft log is still
 // empty, so no node has ever heard of the new id. The new id is never used again.
@@ -47,48 +47,48 @@ import (
 // 1001 or more.
 
 const (
-	// retryPause is about how long a join waits before it asks again.
-	retryPause = 200 * time.Millisecond
-	// followTime is how long a node that others have joined meanwhile stays with them. In this time its
+	// retryInterval is about how long a join waits before it asks again.
+	retryInterval = 200 * time.Millisecond
+	// followTimeout is how long a node that others have joined meanwhile stays with them. In this time its
 	// target may join them, too. Afterwards the node leaves them. See joinTarget.
-	followTime = 5 * time.Second
-	// waitingTime is how long a join waits for a node that looks for a cluster, and begins one in quietTime.
-	waitingTime = 2 * quietTime
+	followTimeout = 5 * time.Second
+	// bootstrapWaitTimeout is how long a join waits for a node that looks for a cluster, and begins one in bootstrapDelay.
+	bootstrapWaitTimeout = 2 * bootstrapDelay
 )
 
 var (
-	// errMoving says that the cluster to join, or this node's own, has changed, and the join has to start
+	// errClusterChanged says that the cluster to join, or this node's own, has changed, and the join has to start
 	// again. Nothing else has happened.
-	errMoving = errors.New("the cluster to join is joining another one")
+	errClusterChanged = errors.New("the cluster to join is joining another one")
 )
 
-// joining is one request to join, over all its tries.
-type joining struct {
-	node      *Node
-	contacts  []admin.Contact
-	ordered   bool      // by an operator
-	wasAlone  bool      // when it was asked
-	hasLeft   bool      // another cluster, for this join
-	since     time.Time // when it began, or when the node was last seen to stay (see joinTarget)
-	cancelled uint64    // Node.cancelledLeaves when it was asked
+// joinRequest is one request to join, over all its tries.
+type joinRequest struct {
+	node            *Node
+	contacts        []admin.Contact
+	byOperator      bool      // by an operator
+	wasStandalone   bool      // when it was asked
+	hasLeft         bool      // another cluster, for this join
+	since           time.Time // when it began, or when the node was last seen to stay (see joinTarget)
+	cancelledLeaves uint64    // Node.cancelledLeaves when it was asked
 }
 
-func newJoining(n *Node, contacts []admin.Contact, ordered bool) *joining {
-	return &joining{
-		node: n, contacts: contacts, ordered: ordered, since: time.Now(), wasAlone: n.membership().IsStandalone(),
-		cancelled: n.cancelledLeaves.Load(),
+func newJoinRequest(n *Node, contacts []admin.Contact, byOperator bool) *joinRequest {
+	return &joinRequest{
+		node: n, contacts: contacts, byOperator: byOperator, since: time.Now(), wasStandalone: n.membership().IsStandalone(),
+		cancelledLeaves: n.cancelledLeaves.Load(),
 	}
 }
 
 // Join leaves the present cluster, if it has other nodes, and joins the cluster of the first contact that
 // answers. If the node cannot find its own cluster, it first looks for that at the contacts.
 func (n *Node) Join(client context.Context, contacts []admin.Contact) (report admin.JoinReport, err error) {
-	n.search.change(func(now *standing) { now.latest = contacts })
-	if ms := n.membership(); ms.Quorum.Err() != nil {
-		ms.Quorum.Refresh(client)
+	n.discovery.update(func(now *discoveryStatus) { now.latestContacts = contacts })
+	if mbr := n.membership(); mbr.Quorum.Err() != nil {
+		mbr.Quorum.Refresh(client)
 	}
-	j, done := newJoining(n, contacts, true), admin.JoinReport{}
-	err = n.change(client, func(ctx, client context.Context) (err error) {
+	j, done := newJoinRequest(n, contacts, true), admin.JoinReport{}
+	err = n.run(client, func(ctx, client context.Context) (err error) {
 		done, err = j.run(ctx, client)
 		return err
 	})
@@ -98,10 +98,10 @@ func (n *Node) Join(client context.Context, contacts []admin.Contact) (report ad
 	return report, err
 }
 
-func (j *joining) run(ctx, client context.Context) (admin.JoinReport, error) {
+func (j *joinRequest) run(ctx, client context.Context) (admin.JoinReport, error) {
 	err := j.changeCluster(ctx, client)
 	switch {
-	case errors.Is(err, errMember):
+	case errors.Is(err, errAlreadyMember):
 		report := admin.JoinReport{AlreadyMember: true}
 		if m := j.node.membership().Raft.Map(); m != nil { // the node may have rejoined by itself just now
 			report.Waiting = j.node.membership().Quorum.CountUnserved(m)
@@ -116,68 +116,68 @@ func (j *joining) run(ctx, client context.Context) (admin.JoinReport, error) {
 }
 
 // changeCluster takes steps 1 to 8. It starts again while one of the clusters is joining another one.
-func (j *joining) changeCluster(ctx, client context.Context) error {
-	j.node.search.target.Store(&joinTarget{since: time.Now()})
-	defer j.node.search.target.Store(nil)
-	patience, cancel := member.WhileAll(ctx, client)
+func (j *joinRequest) changeCluster(ctx, client context.Context) error {
+	j.node.discovery.target.Store(&joinTarget{since: time.Now()})
+	defer j.node.discovery.target.Store(nil)
+	waitCtx, cancel := member.WhileAll(ctx, client)
 	defer cancel()
 	for {
-		c, err := j.prepare(ctx, patience)
+		c, err := j.prepare(ctx, waitCtx)
 		if err == nil {
-			err = j.begin(ctx, c)
+			err = j.attempt(ctx, c)
 		}
-		if !errors.Is(err, errMoving) {
+		if !errors.Is(err, errClusterChanged) {
 			return err
 		}
-		if clock.SleepWithJitter(patience, retryPause) != nil {
+		if clock.SleepWithJitter(waitCtx, retryInterval) != nil {
 			return fmt.Errorf("%w: %w", partition.ErrUnavailable, err)
 		}
 	}
 }
 
 // prepare takes steps 1 and 2. It returns a cluster when this node stands alone and can join it.
-func (j *joining) prepare(ctx, patience context.Context) (*otherCluster, error) {
-	ms := j.node.membership()
-	if j.node.savedState().Import != nil && ms.IsStandalone() {
+func (j *joinRequest) prepare(ctx, waitCtx context.Context) (*remoteCluster, error) {
+	mbr := j.node.membership()
+	if j.node.savedState().Import != nil && mbr.IsStandalone() {
 		// The data that an earlier join has brought is imported first. The next join takes its stamp S
 		// afterwards, so that no write that is made here meanwhile is above S.
 		if _, err := j.node.finishJoin(ctx); err != nil {
 			return nil, err
 		}
 	}
-	c, err := j.findCluster(patience, ms)
+	c, err := j.findCluster(waitCtx, mbr)
 	if err != nil {
 		return nil, err
 	}
-	target := &joinTarget{address: c.address(), stays: staysInRing(patience, ms, &c.Info)}
-	j.node.search.target.Store(target)
-	if target.stays {
+	target := &joinTarget{address: c.address(), winsCycle: winsCycle(waitCtx, mbr, &c.Info)}
+	j.node.discovery.target.Store(target)
+	if target.winsCycle {
 		j.since = time.Now()
 	}
-	switch alone := ms.IsStandalone(); {
-	case !alone && j.wasAlone && time.Since(j.since) < followTime:
-		return nil, errMoving // others have come, and perhaps the target follows them
-	case !alone:
-		err := j.node.leave(ctx, patience, false, j.cancelled)
-		if errors.Is(err, fsm.ErrLastPeer) && expectsPeer(ms) {
-			return nil, errMoving
+	switch standalone := mbr.IsStandalone(); {
+	case !standalone && j.wasStandalone && time.Since(j.since) < followTimeout:
+		return nil, errClusterChanged // others have come, and perhaps the target follows them
+	case !standalone:
+		err := j.node.leave(ctx, waitCtx, false, j.cancelledLeaves)
+		if errors.Is(err, fsm.ErrLastPeer) && expectsPeer(mbr) {
+			return nil, errClusterChanged
 		}
 		if err != nil {
 			return nil, fmt.Errorf("leave the present cluster first: %w", err)
 		}
 		j.hasLeft = true
-		return nil, errMoving // the other cluster may have changed meanwhile
-	case c.Discovering && time.Since(j.since) > waitingTime:
+		return nil, errClusterChanged // the other cluster may have changed meanwhile
+	case c.Discovering && time.Since(j.since) > bootstrapWaitTimeout:
 		return nil, fmt.Errorf("%w: %s has no cluster yet, and refuses clients: its /readyz says what it waits for",
 			partition.ErrUnavailable, c.Name)
 	case c.Departing:
-		return nil, errMoving
+		return nil, errClusterChanged
 	}
 	return c, nil
 }
 
-// begin takes steps 3 to 8. After an error everything is as it was before step 3.
-func (j *joining) begin(ctx context.Context, c *otherCluster) error {
+// attempt takes steps 3 to 8. After an error everything is as it was before step 3.
+func (j *joinRequest) attempt(ctx context.Context, c *remoteCluster) error {
 	old := j.node.membership()
 	intent := joinIntent{
 		ID:       randomID(),
@@ -192,12 +192,12 @@ func (j *joining) begin(ctx context.Context, c *otherCluster) error {
 			Cluster:     c.Cluster,
 			Incarnation: 1,
 			Settings:    c.Settings,
-			Ordered:     j.ordered,
+			Ordered:     j.byOperator,
 		},
 	}
 	switch err := old.Raft.Propose(ctx, &fsm.Departing{JoinID: intent.ID}); {
 	case errors.Is(err, fsm.ErrNotAlone), errors.Is(err, fsm.ErrDeparting):
-		return errMoving
+		return errClusterChanged
 	case err != nil:
 		return fmt.Errorf("keep others from joining this node: %w", err)
 	}
@@ -208,32 +208,32 @@ func (j *joining) begin(ctx context.Context, c *otherCluster) error {
 	if err != nil {
 		return err
 	}
-	m := move{node: j.node, old: old, joinIntent: intent}
-	return m.carryOut(ctx)
+	m := joinSwitch{node: j.node, old: old, joinIntent: intent}
+	return m.run(ctx)
 }
 
 // finishJoin takes steps 9 and 10.
 func (n *Node) finishJoin(ctx context.Context) (admin.JoinReport, error) {
-	ms, im := n.membership(), n.imports.Load()
-	ctx, cancel := ms.WhileMember(ctx)
+	mbr, im := n.membership(), n.imports.Load()
+	ctx, cancel := mbr.WhileMember(ctx)
 	defer cancel()
-	if err := n.importAll(ctx, ms, im); err != nil {
+	if err := n.importAll(ctx, mbr, im); err != nil {
 		if cause := context.Cause(ctx); cause != nil {
 			return admin.JoinReport{}, fmt.Errorf("import this node's data: %w", cause)
 		}
 		n.fail(err)
 		return admin.JoinReport{}, err
 	}
-	m, err := ms.WaitUntilSettled(ctx)
+	m, err := mbr.WaitUntilSettled(ctx)
 	if err != nil {
 		return admin.JoinReport{}, fmt.Errorf("wait for this node's replicas: %w", context.Cause(ctx))
 	}
-	ms.WaitForOthers(ctx, ms.Record.Cluster, ms.Peers.Active(), m.Version)
+	mbr.WaitForOthers(ctx, mbr.Record.Cluster, mbr.Peers.Active(), m.Version)
 	count := im.Progress()
 	report := admin.JoinReport{
-		Imported: count.Imported, Replaced: count.Replaced, Lost: count.Lost, Waiting: ms.Quorum.CountUnserved(m),
+		Imported: count.Imported, Replaced: count.Replaced, Lost: count.Lost, Waiting: mbr.Quorum.CountUnserved(m),
 	}
-	n.log.Info("joined", "cluster", ms.Record.Cluster,
+	n.log.Info("joined", "cluster", mbr.Record.Cluster,
 		"imported", report.Imported, "replaced", report.Replaced, "lost", report.Lost)
 	if report.Waiting > 0 {
 		n.log.Warn("some partitions are unavailable because their nodes are down: start those again, or run dht forget", "partitions", report.Waiting)
@@ -243,10 +243,10 @@ func (n *Node) finishJoin(ctx context.Context) (admin.JoinReport, error) {
 
 // expectsPeer reports whether a peer is on its way into this cluster. Such a peer was added, and has not
 // shown itself yet. It will come, or be dropped again.
-func expectsPeer(ms *member.Member) bool {
-	m := ms.Raft.Map()
+func expectsPeer(mbr *member.Member) bool {
+	m := mbr.Raft.Map()
 	return m != nil && slices.ContainsFunc(m.Peers, func(p partition.Peer) bool {
-		return p.ID != ms.Record.Node && p.Importing && p.Incarnation == 1 && p.State != partition.Leaving &&
+		return p.ID != mbr.Record.Node && p.Importing && p.Incarnation == 1 && p.State != partition.Leaving &&
 			!slices.ContainsFunc(m.Table, func(r partition.Row) bool { return slices.Contains(r.InSync, p.ID) })
 	})
 }

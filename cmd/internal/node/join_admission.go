@@ -13,13 +13,13 @@ import (
 	"pipelinedht/partition/wire"
 )
 
-// addingTime is how long a joiner asks to be added without a clear answer. Then it asks to abort.
-const addingTime = 8 * time.Second
+// addTimeout is how long a joiner asks to be added without a clear answer. Then it asks to abort.
+const addTimeout = 8 * time.Second
 
 var (
-	errTargetSilent = fmt.Errorf("%w: the cluster to join has stopped answering; this node stays as it was "+
+	errTargetUnresponsive = fmt.Errorf("%w: the cluster to join has stopped answering; this node stays as it was "+
 		"(if it was added, the cluster removes it again)", partition.ErrUnavailable)
-	errTargetDrops = fmt.Errorf("%w: the cluster to join has removed this node again; it stays as it was",
+	errRemovedByTarget = fmt.Errorf("%w: the cluster to join has removed this node again; it stays as it was",
 		partition.ErrUnavailable)
 )
 
@@ -29,7 +29,7 @@ type admission struct {
 	level  partition.Level // of this node's release
 	zone   string
 	weight int
-	begun  time.Time
+	start  time.Time
 	// pending means that a question to add this node may still take effect.
 	pending bool
 	// refusal is why the node must not be added any more. Once it is set, the node asks to abort.
@@ -43,78 +43,78 @@ func newAdmission(intent joinIntent, level partition.Level, zone string, weight 
 		level:   level,
 		zone:    zone,
 		weight:  weight,
-		begun:   time.Now(),
+		start:   time.Now(),
 		pending: intent.Membership.Incarnation > 1, // asked before a crash
 		moved:   make(map[string]bool),
 	}
 }
 
-func (a *admission) question() joinrpc.Request {
-	if a.refusal == nil && a.pending && time.Since(a.begun) > addingTime {
-		a.refusal = errTargetSilent
+func (a *admission) nextRequest() joinrpc.Request {
+	if a.refusal == nil && a.pending && time.Since(a.start) > addTimeout {
+		a.refusal = errTargetUnresponsive
 	}
-	q := joinrpc.Request{Kind: joinrpc.Add, Cluster: a.intent.Membership.Cluster, JoinID: a.intent.ID}
+	req := joinrpc.Request{Kind: joinrpc.Add, Cluster: a.intent.Membership.Cluster, JoinID: a.intent.ID}
 	if a.refusal != nil {
-		q.Kind = joinrpc.Abort
-		return q
+		req.Kind = joinrpc.Abort
+		return req
 	}
-	q.Stamp = a.intent.Stamp
-	q.Peer = &partition.Peer{
+	req.Stamp = a.intent.Stamp
+	req.Peer = &partition.Peer{
 		ID: a.intent.Membership.Node, Name: a.intent.Name, Address: a.intent.Address, Level: a.level,
 		Zone: a.zone, Weight: a.weight,
 	}
-	return q
+	return req
 }
 
-// take judges the answer to question. It is decided when the node was added (nil), when it never will be, or
+// handleResponse judges the answer to question. It is decided when the node was added (nil), when it never will be, or
 // when no contact is left to ask.
-func (a *admission) take(address string, reply joinrpc.Response, err error) (decided bool, _ error) {
+func (a *admission) handleResponse(address string, resp joinrpc.Response, err error) (decided bool, _ error) {
 	adding := a.refusal == nil
 	if err != nil {
 		a.pending = a.pending || adding && !errors.Is(err, wire.ErrNotSent)
 		return false, nil
 	}
 	delete(a.moved, address)
-	switch reply.Result {
+	switch resp.Result {
 	case joinrpc.Done:
 		return true, a.refusal
 	case joinrpc.Added:
 		return true, nil
 	case joinrpc.Aborted:
 		if adding {
-			a.refusal = errTargetDrops
+			a.refusal = errRemovedByTarget
 		}
 		return true, a.refusal
 	case joinrpc.Refused:
-		return a.refuse(fmt.Errorf("%w: %s: %s", admin.ErrConflict, address, reply.Text))
+		return a.refuse(fmt.Errorf("%w: %s: %s", admin.ErrConflict, address, resp.Text))
 	case joinrpc.Departing:
-		return a.refuse(errMoving)
+		return a.refuse(errClusterChanged)
 	case joinrpc.Moved:
 		a.moved[address] = true
-		return len(a.moved) == len(a.intent.Contacts), errMoving
+		return len(a.moved) == len(a.intent.Contacts), errClusterChanged
 	}
 	a.pending = a.pending || adding
 	return false, nil
 }
 
 // refuse ends the asking at once if no question is pending, otherwise when the join has been aborted.
-func (a *admission) refuse(why error) (decided bool, _ error) {
+func (a *admission) refuse(cause error) (decided bool, _ error) {
 	if a.refusal == nil {
-		a.refusal = why
+		a.refusal = cause
 	}
 	return !a.pending, a.refusal
 }
 
-// ask asks one contact after the other. Nil means that the node was added. Any other error than ctx's means
+// run asks one contact after the other. Nil means that the node was added. Any other error than ctx's means
 // that it never will be, or that no contact is left to ask.
-func (a *admission) ask(ctx context.Context, v *joinrpc.Client) error {
+func (a *admission) run(ctx context.Context, client *joinrpc.Client) error {
 	for i := 0; ; i++ {
 		address := a.intent.Contacts[i%len(a.intent.Contacts)]
-		reply, err := v.Call(ctx, address, a.question())
-		if decided, err := a.take(address, reply, err); decided {
+		resp, err := client.Call(ctx, address, a.nextRequest())
+		if decided, err := a.handleResponse(address, resp, err); decided {
 			return err
 		}
-		if err := clock.SleepWithJitter(ctx, retryPause); err != nil {
+		if err := clock.SleepWithJitter(ctx, retryInterval); err != nil {
 			return err
 		}
 	}

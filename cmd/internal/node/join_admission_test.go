@@ -13,7 +13,7 @@ import (
 	"pipelinedht/partition/wire"
 )
 
-func TestWhatAJoinerMakesOfTheAnswers(t *testing.T) {
+func TestAdmissionHandlesResponses(t *testing.T) {
 	type event struct {
 		result  joinrpc.Result
 		err     error
@@ -22,46 +22,46 @@ func TestWhatAJoinerMakesOfTheAnswers(t *testing.T) {
 	}
 	lost, notSent := errors.New("lost"), wire.ErrNotSent
 	for _, tt := range []struct {
-		name   string
-		events []event
-		known  bool
-		want   error
-		ask    joinrpc.Kind // next, if nothing is known
+		name    string
+		events  []event
+		decided bool
+		want    error
+		ask     joinrpc.Kind // next, if nothing is known
 	}{
-		{name: "added", events: []event{{result: joinrpc.Done}}, known: true},
-		{name: "added after silence", events: []event{{err: lost}, {result: joinrpc.Done}}, known: true},
-		{name: "refused at once", events: []event{{result: joinrpc.Refused}}, known: true, want: admin.ErrConflict},
-		{name: "refused before anything was sent", events: []event{{err: notSent}, {result: joinrpc.Refused}}, known: true, want: admin.ErrConflict},
-		{name: "departing", events: []event{{result: joinrpc.Departing}}, known: true, want: errMoving},
+		{name: "added", events: []event{{result: joinrpc.Done}}, decided: true},
+		{name: "added after silence", events: []event{{err: lost}, {result: joinrpc.Done}}, decided: true},
+		{name: "refused at once", events: []event{{result: joinrpc.Refused}}, decided: true, want: admin.ErrConflict},
+		{name: "refused before anything was sent", events: []event{{err: notSent}, {result: joinrpc.Refused}}, decided: true, want: admin.ErrConflict},
+		{name: "departing", events: []event{{result: joinrpc.Departing}}, decided: true, want: errClusterChanged},
 		{name: "one contact has moved", events: []event{{result: joinrpc.Moved}}, ask: joinrpc.Add},
-		{name: "all contacts have moved", events: []event{{result: joinrpc.Moved}, {result: joinrpc.Moved, contact: "b"}}, known: true, want: errMoving},
+		{name: "all contacts have moved", events: []event{{result: joinrpc.Moved}, {result: joinrpc.Moved, contact: "b"}}, decided: true, want: errClusterChanged},
 		{name: "silence", events: []event{{err: lost}}, ask: joinrpc.Add},
-		{name: "silence for long", events: []event{{err: lost, after: addingTime + 1}}, ask: joinrpc.Abort},
-		{name: "nobody reached for long", events: []event{{err: notSent, after: addingTime + 1}}, ask: joinrpc.Add},
+		{name: "silence for long", events: []event{{err: lost, after: addTimeout + 1}}, ask: joinrpc.Abort},
+		{name: "nobody reached for long", events: []event{{err: notSent, after: addTimeout + 1}}, ask: joinrpc.Add},
 		{name: "refused with an earlier question open", events: []event{{err: lost}, {result: joinrpc.Refused}}, ask: joinrpc.Abort},
-		{name: "aborted", events: []event{{err: lost}, {result: joinrpc.Refused}, {result: joinrpc.Done}}, known: true, want: admin.ErrConflict},
-		{name: "too late to abort", events: []event{{err: lost}, {result: joinrpc.Refused}, {result: joinrpc.Added}}, known: true},
-		{name: "aborted by a former start", events: []event{{result: joinrpc.Aborted}}, known: true, want: errTargetDrops},
+		{name: "aborted", events: []event{{err: lost}, {result: joinrpc.Refused}, {result: joinrpc.Done}}, decided: true, want: admin.ErrConflict},
+		{name: "too late to abort", events: []event{{err: lost}, {result: joinrpc.Refused}, {result: joinrpc.Added}}, decided: true},
+		{name: "aborted by a former start", events: []event{{result: joinrpc.Aborted}}, decided: true, want: errRemovedByTarget},
 		{name: "abort unknown", events: []event{{err: lost}, {result: joinrpc.Departing}, {result: joinrpc.Unknown}}, ask: joinrpc.Abort},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				k := newAdmission(joinIntent{ID: 7, Membership: member.Record{Incarnation: 1}, Contacts: []string{"a", "b"}}, partition.NewestLevel, "", 1)
-				var known bool
-				var verdict error
+				adm := newAdmission(joinIntent{ID: 7, Membership: member.Record{Incarnation: 1}, Contacts: []string{"a", "b"}}, partition.NewestLevel, "", 1)
+				var decided bool
+				var result error
 				for _, e := range tt.events {
 					if e.contact == "" {
 						e.contact = "a"
 					}
-					k.question()
-					known, verdict = k.take(e.contact, joinrpc.Response{Result: e.result}, e.err)
+					adm.nextRequest()
+					decided, result = adm.handleResponse(e.contact, joinrpc.Response{Result: e.result}, e.err)
 					time.Sleep(e.after)
 				}
 				switch {
-				case known != tt.known, known && !errors.Is(verdict, tt.want):
-					t.Errorf("verdict: got %v, %v, want %v, %v", known, verdict, tt.known, tt.want)
-				case !known && k.question().Kind != tt.ask:
-					t.Errorf("next question: got %s, want %s", k.question().Kind, tt.ask)
+				case decided != tt.decided, decided && !errors.Is(result, tt.want):
+					t.Errorf("verdict: got %v, %v, want %v, %v", decided, result, tt.decided, tt.want)
+				case !decided && adm.nextRequest().Kind != tt.ask:
+					t.Errorf("next question: got %s, want %s", adm.nextRequest().Kind, tt.ask)
 				}
 			})
 		})

@@ -19,13 +19,13 @@ import (
 	"pipelinedht/partition/admin"
 )
 
-// otherCluster is a cluster that this node can join, as one of its peers has described it.
-type otherCluster struct {
+// remoteCluster is a cluster that this node can join, as one of its peers has described it.
+type remoteCluster struct {
 	joinrpc.Info
 	addresses []string // of its peers; the one that has answered comes first
 }
 
-func (c *otherCluster) address() string {
+func (c *remoteCluster) address() string {
 	m := partition.Map{Peers: c.Peers}
 	if p, ok := m.Peer(c.Node); ok {
 		return p.Address
@@ -34,42 +34,42 @@ func (c *otherCluster) address() string {
 }
 
 var (
-	// errMember is returned by findCluster if a contact is in this node's own cluster.
-	errMember = errors.New("already a member")
+	// errAlreadyMember is returned by findCluster if a contact is in this node's own cluster.
+	errAlreadyMember = errors.New("already a member")
 	// errSelfJoin is returned by findCluster if the only contact is this node itself.
 	errSelfJoin = fmt.Errorf("%w: a node cannot join itself; name another one", admin.ErrJoin)
 )
 
-// findTime is how long contacts are asked again whose connection breaks, as when they are joining others.
-const findTime = 2 * time.Second
+// findTimeout is how long contacts are asked again whose connection breaks, as when they are joining others.
+const findTimeout = 2 * time.Second
 
-// whyApart returns why this node and the one that has answered for c cannot be peers; "" if they can. They
+// unreachableReason returns why this node and the one that has answered for c cannot be peers; "" if they can. They
 // cannot if one does not reach the other at the address that all are told.
-func whyApart(ctx context.Context, ms *member.Member, c *otherCluster) string {
-	asked, told := c.addresses[0], c.address()
+func unreachableReason(ctx context.Context, mbr *member.Member, c *remoteCluster) string {
+	contacted, advertised := c.addresses[0], c.address()
 	if c.CallbackError != "" {
 		return fmt.Sprintf("%s does not reach this node at its own address %s (%s): "+
-			"say with --host or --advertise where others reach it", asked, ms.JoinRPC.Address, c.CallbackError)
+			"say with --host or --advertise where others reach it", contacted, mbr.JoinRPC.Address, c.CallbackError)
 	}
-	if told == asked {
+	if advertised == contacted {
 		return ""
 	}
-	if why := ms.JoinRPC.CheckReachable(ctx, c.Node, told); why != "" {
+	if reason := mbr.JoinRPC.CheckReachable(ctx, c.Node, advertised); reason != "" {
 		return fmt.Sprintf("%s at %s advertises the address %s, which this node cannot reach (%s): "+
-			"start %[1]s again, and say with --host or --advertise where others reach it", c.Name, asked, told, why)
+			"start %[1]s again, and say with --host or --advertise where others reach it", c.Name, contacted, advertised, reason)
 	}
 	return ""
 }
 
-// isAbsent reports whether err says that no process listens at an address.
-func isAbsent(err error) bool {
+// isNotListening reports whether err says that no process listens at an address.
+func isNotListening(err error) bool {
 	var dns *net.DNSError
 	return errors.Is(err, syscall.ECONNREFUSED) || errors.As(err, &dns)
 }
 
-// unreachable says that a node cannot be asked. The text is the same for everything that is not a node.
+// noNodeMessage says that a node cannot be asked. The text is the same for everything that is not a node.
 // Otherwise a client could explore this node's network by joins.
-func unreachable(address string, err error) string {
+func noNodeMessage(address string, err error) string {
 	if errors.Is(err, joinrpc.ErrNoInfo) {
 		return err.Error()
 	}
@@ -85,26 +85,26 @@ func clusterFlag(name string) string {
 
 // findCluster asks the contacts, in order, until one is in a cluster that this node can join. Nothing is
 // given up before that is known.
-func (j *joining) findCluster(ctx context.Context, ms *member.Member) (*otherCluster, error) {
-	for begun := time.Now(); ; {
-		c, again, err := j.askContacts(ctx, ms)
-		if !again || time.Since(begun) > findTime || clock.SleepWithJitter(ctx, retryPause) != nil {
+func (j *joinRequest) findCluster(ctx context.Context, mbr *member.Member) (*remoteCluster, error) {
+	for start := time.Now(); ; {
+		c, retry, err := j.tryContacts(ctx, mbr)
+		if !retry || time.Since(start) > findTimeout || clock.SleepWithJitter(ctx, retryInterval) != nil {
 			return c, err
 		}
 	}
 }
 
-// askContacts asks each contact once. again reports whether it is worth asking all of them again.
-func (j *joining) askContacts(ctx context.Context, ms *member.Member) (
-	c *otherCluster, again bool, err error) {
-	var silent []string
+// tryContacts asks each contact once. again reports whether it is worth asking all of them again.
+func (j *joinRequest) tryContacts(ctx context.Context, mbr *member.Member) (
+	c *remoteCluster, retry bool, err error) {
+	var failures []string
 	self := false
 	var addresses []string
 	for _, contact := range j.contacts {
-		addresses = append(addresses, j.node.cfg.addressesOf(ctx, contact)...)
+		addresses = append(addresses, j.node.cfg.resolveContact(ctx, contact)...)
 	}
 	for _, address := range addresses {
-		info, err := ms.JoinRPC.Info(ctx, address, joinrpc.Request{CallbackAddress: j.node.address})
+		info, err := mbr.JoinRPC.Info(ctx, address, joinrpc.Request{CallbackAddress: j.node.address})
 		switch {
 		case ctx.Err() != nil:
 			return nil, false, fmt.Errorf("%w: %w", partition.ErrUnavailable, ctx.Err())
@@ -113,28 +113,28 @@ func (j *joining) askContacts(ctx context.Context, ms *member.Member) (
 			if text := joinrpc.ExplainRefusal(err); text != "" {
 				return nil, false, fmt.Errorf("%w: %s: %s", admin.ErrConflict, address, text)
 			}
-			again = again || !isAbsent(err)
-			silent = append(silent, unreachable(address, err))
+			retry = retry || !isNotListening(err)
+			failures = append(failures, noNodeMessage(address, err))
 			continue
-		case info.Node == ms.Record.Node && ms.IsStandalone():
+		case info.Node == mbr.Record.Node && mbr.IsStandalone():
 			self = true
 			continue
-		case info.Cluster == ms.Record.Cluster && ms.IsOver():
+		case info.Cluster == mbr.Record.Cluster && mbr.IsOver():
 			// It has to leave first. Otherwise the data that it has kept would not come along.
-			return nil, false, fmt.Errorf("%w: %s", admin.ErrConflict, j.node.gate.whyClosed())
-		case info.Cluster == ms.Record.Cluster:
-			return nil, false, errMember
+			return nil, false, fmt.Errorf("%w: %s", admin.ErrConflict, j.node.gate.closedReason())
+		case info.Cluster == mbr.Record.Cluster:
+			return nil, false, errAlreadyMember
 		case info.QuorumLoss != "":
-			silent = append(silent, fmt.Sprintf("%s: %s", info.Name, info.QuorumLoss))
+			failures = append(failures, fmt.Sprintf("%s: %s", info.Name, info.QuorumLoss))
 			continue
 		}
-		if err := j.node.cfg.checkCluster(ms, info); err != nil {
+		if err := j.node.cfg.checkCluster(mbr, info); err != nil {
 			return nil, false, err
 		}
-		c := &otherCluster{Info: *info, addresses: []string{address}}
-		if why := whyApart(ctx, ms, c); why != "" {
-			again = true
-			silent = append(silent, why)
+		c := &remoteCluster{Info: *info, addresses: []string{address}}
+		if reason := unreachableReason(ctx, mbr, c); reason != "" {
+			retry = true
+			failures = append(failures, reason)
 			continue
 		}
 		for _, p := range info.Peers {
@@ -144,20 +144,20 @@ func (j *joining) askContacts(ctx context.Context, ms *member.Member) (
 		}
 		return c, false, nil
 	}
-	if self && silent == nil {
+	if self && failures == nil {
 		return nil, false, errSelfJoin
 	}
 	if self {
-		silent = append(silent, "and the node itself, which cannot join itself")
+		failures = append(failures, "and the node itself, which cannot join itself")
 	}
-	return nil, again, fmt.Errorf("%w: no node of the list can be joined: %s",
-		partition.ErrUnavailable, strings.Join(silent, "; "))
+	return nil, retry, fmt.Errorf("%w: no node of the list can be joined: %s",
+		partition.ErrUnavailable, strings.Join(failures, "; "))
 }
 
 // checkCluster refuses a cluster that this node cannot join.
-func (c Config) checkCluster(ms *member.Member, info *joinrpc.Info) error {
-	_, returns := c.formerSelf(ms.JoinRPC.Address, info)
-	if own := ms.Record.Settings.Name; own != info.Settings.Name && (own != "" || !returns) {
+func (c Config) checkCluster(mbr *member.Member, info *joinrpc.Info) error {
+	_, rejoins := c.formerSelf(mbr.JoinRPC.Address, info)
+	if own := mbr.Record.Settings.Name; own != info.Settings.Name && (own != "" || !rejoins) {
 		return fmt.Errorf("%w: the cluster of %s has %s, and this node %s: start it with the same --cluster if it belongs there",
 			admin.ErrConflict, info.Name, clusterFlag(info.Settings.Name), clusterFlag(own))
 	}
@@ -166,11 +166,11 @@ func (c Config) checkCluster(ms *member.Member, info *joinrpc.Info) error {
 			admin.ErrConflict, info.Name, err)
 	}
 	m := partition.Map{Peers: info.Peers}
-	if p, taken := m.PeerNamed(c.Name); taken && p.State == partition.Active && p.Address != ms.JoinRPC.Address {
+	if p, taken := m.PeerNamed(c.Name); taken && p.State == partition.Active && p.Address != mbr.JoinRPC.Address {
 		return fmt.Errorf("%w: the cluster of %s has a peer named %q already, at %s: stop that one, or start this node under another --name; if it is dead, this node takes its place within seconds",
 			admin.ErrConflict, info.Name, p.Name, p.Address)
 	}
-	if c.zoneIn(ms.JoinRPC.Address, info) == "" && m.HasZones() {
+	if c.zoneIn(mbr.JoinRPC.Address, info) == "" && m.HasZones() {
 		p, _ := m.Peer(info.Node)
 		return fmt.Errorf("%w: %w; %s has --zone %s", admin.ErrConflict, fsm.ErrNoZone, info.Name, p.Zone)
 	}
@@ -186,8 +186,8 @@ func (c Config) zoneIn(address string, info *joinrpc.Info) string {
 	return c.Zone
 }
 
-// addressesOf returns the addresses behind a contact, the lowest first.
-func (c Config) addressesOf(ctx context.Context, contact admin.Contact) []string {
+// resolveContact returns the addresses behind a contact, the lowest first.
+func (c Config) resolveContact(ctx context.Context, contact admin.Contact) []string {
 	host, port, err := net.SplitHostPort(contact.Address)
 	if err != nil {
 		return []string{contact.Address}

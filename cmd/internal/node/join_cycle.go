@@ -20,41 +20,41 @@ import (
 // Example: a is the lowest. c joins a. Then b joins c, which is in a's cluster now. At last, a finds that b
 // is in its own cluster. So a is a member already, and its join is done.
 type joinTarget struct {
-	address string    // "" if no contact has answered yet
-	since   time.Time // without an address: when the join began; no node is let in for joinrpc.InfoTimeout
-	stays   bool      // it is the lowest in a ring
+	address   string    // "" if no contact has answered yet
+	since     time.Time // without an address: when the join began; no node is let in for joinrpc.InfoTimeout
+	winsCycle bool      // it is the lowest in a ring
 }
 
-// maxRing is how many nodes a ring may have. In a longer one the joins wait until one is given up.
-const maxRing = 64
+// maxCycleLength is how many nodes a ring may have. In a longer one the joins wait until one is given up.
+const maxCycleLength = 64
 
 // refusesJoiners reports whether this node stands alone and is about to join others.
-func (s *search) refusesJoiners(ms *member.Member) bool {
-	t := s.target.Load()
+func (d *discovery) refusesJoiners(mbr *member.Member) bool {
+	t := d.target.Load()
 	switch {
-	case !ms.IsStandalone(), t != nil && t.stays:
+	case !mbr.IsStandalone(), t != nil && t.winsCycle:
 		return false
-	case s.refusal(ms) != "":
+	case d.refusalReason(mbr) != "":
 		return true
 	}
 	return t != nil && (t.address != "" || time.Since(t.since) < joinrpc.InfoTimeout)
 }
 
-// staysInRing reports whether the targets, from the node described by info on, lead back to this node's
+// winsCycle reports whether the targets, from the node described by info on, lead back to this node's
 // cluster, and none on the way has a cluster with a lower id.
-func staysInRing(ctx context.Context, ms *member.Member, info *joinrpc.Info) bool {
-	for range maxRing {
-		if info.Joining == "" || info.Cluster < ms.Record.Cluster {
+func winsCycle(ctx context.Context, mbr *member.Member, info *joinrpc.Info) bool {
+	for range maxCycleLength {
+		if info.Joining == "" || info.Cluster < mbr.Record.Cluster {
 			return false
 		}
-		asking, cancel := context.WithTimeout(ctx, joinrpc.InfoTimeout)
-		next, err := ms.JoinRPC.Info(asking, info.Joining, joinrpc.Request{})
+		rpcCtx, cancel := context.WithTimeout(ctx, joinrpc.InfoTimeout)
+		next, err := mbr.JoinRPC.Info(rpcCtx, info.Joining, joinrpc.Request{})
 		cancel()
 		if err != nil {
 			return false
 		}
 		switch next.Cluster {
-		case ms.Record.Cluster:
+		case mbr.Record.Cluster:
 			return true
 		case info.Cluster:
 			return false // it is its own target

@@ -16,7 +16,7 @@ import (
 )
 
 // Each node joins the one with the same index in targets; with "-" it joins none.
-func TestNodesThatJoinOneAnotherAtTheSameMomentEndInOneCluster(t *testing.T) {
+func TestJoinCycleEndsInOneCluster(t *testing.T) {
 	t.Parallel()
 	for _, tt := range []struct{ name, nodes, targets string }{
 		{"two", "ab", "ba"},
@@ -28,14 +28,14 @@ func TestNodesThatJoinOneAnotherAtTheSameMomentEndInOneCluster(t *testing.T) {
 		{"a row", "abcde", "bcde-"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			inBubble(t, func(c *cluster) {
+			runSim(t, func(c *cluster) {
 				names := strings.Split(tt.nodes, "")
 				c.startAll(names...)
 				for _, name := range names {
 					c.put(name, "of "+name, name)
 				}
 				c.joinAtOnce(names, strings.Split(tt.targets, ""))
-				c.peers(names...)
+				c.expectPeers(names...)
 				for _, name := range names {
 					c.expect("of "+name, name, names...)
 				}
@@ -64,13 +64,13 @@ func (c *cluster) joinAtOnce(names, targets []string) {
 
 // When many nodes join each other at random, the number of clusters in the end depends on who is first. But
 // every node is in one, and nothing is lost.
-func TestJoinsInAnyPatternAtOnceLoseNothing(t *testing.T) {
+func TestConcurrentJoinsLoseNothing(t *testing.T) {
 	t.Parallel()
 	s := harness.Seed(t)
 	for round := range uint64(rounds(2, 8)) {
 		t.Run(fmt.Sprint(round), func(t *testing.T) {
 			r := rand.New(rand.NewPCG(s, round))
-			inBubble(t, func(c *cluster) {
+			runSim(t, func(c *cluster) {
 				names := numbered("n", 6)
 				c.startAll(names...)
 				c.net.slow(10 * time.Millisecond)
@@ -102,8 +102,8 @@ func TestJoinsInAnyPatternAtOnceLoseNothing(t *testing.T) {
 
 // Two nodes join each other. One has added the other, which takes long to come. The first one must wait,
 // because if it left, the other would be alone.
-func TestANodeThatHasBeenJoinedMeanwhileWaitsForWhoIsComing(t *testing.T) {
-	inBubble(t, func(c *cluster) {
+func TestJoinCycleWaitsForAddedPeer(t *testing.T) {
+	runSim(t, func(c *cluster) {
 		cut := &raftCut{open: make(map[*raftCutConn]bool)}
 		names := []string{"a", "b"}
 		for _, name := range names {

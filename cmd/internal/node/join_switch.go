@@ -14,84 +14,84 @@ import (
 )
 
 const (
-	// answerTime is how long a joiner waits for a clear answer, and then again for a map that has it.
+	// admissionTimeout is how long a joiner waits for a clear answer, and then again for a map that has it.
 	// Requests wait as long.
-	answerTime = 15 * time.Second
-	// removalInterval is how often a joiner that its new cluster has called asks whether it was dropped.
-	removalInterval = 2 * time.Second
+	admissionTimeout = 15 * time.Second
+	// removalPollInterval is how often a joiner that its new cluster has called asks whether it was dropped.
+	removalPollInterval = 2 * time.Second
 )
 
-// move takes the node from its old membership to the next one: steps 5 to 8 of a join.
-type move struct {
+// joinSwitch takes the node from its old membership to the next one: steps 5 to 8 of a join.
+type joinSwitch struct {
 	node *Node
 	joinIntent
 	old, next *member.Member // next is nil before it is open
 }
 
-// carryOut takes steps 5 to 8. Requests wait until it is known which membership they are for.
-func (m *move) carryOut(ctx context.Context) error {
-	m.node.holdRequests(ctx, "the node is joining another cluster")
+// run takes steps 5 to 8. Requests wait until it is known which membership they are for.
+func (sw *joinSwitch) run(ctx context.Context) error {
+	sw.node.holdRequests(ctx, "the node is joining another cluster")
 	var err error
-	if m.next, err = m.node.openMembership(m.Membership); err != nil {
-		return m.stayAlone(ctx, err)
+	if sw.next, err = sw.node.openMembership(sw.Membership); err != nil {
+		return sw.rollBack(ctx, err)
 	}
-	if err := m.becomePeer(ctx); err != nil {
+	if err := sw.becomePeer(ctx); err != nil {
 		if ctx.Err() != nil {
 			return member.ErrClosed // the next start goes on
 		}
-		return m.stayAlone(ctx, err)
+		return sw.rollBack(ctx, err)
 	}
-	return m.switchOver(ctx)
+	return sw.switchOver(ctx)
 }
 
-func (m *move) stayAlone(ctx context.Context, why error) error {
-	if m.next != nil {
-		if err := m.node.closeMembership(m.next); err != nil {
-			m.node.log.Warn("stay alone", "error", err)
+func (sw *joinSwitch) rollBack(ctx context.Context, cause error) error {
+	if sw.next != nil {
+		if err := sw.node.closeMembership(sw.next); err != nil {
+			sw.node.log.Warn("stay alone", "error", err)
 		}
 	}
-	if err := m.node.saveState(func(s *state) { s.Join = nil }); err != nil {
+	if err := sw.node.saveState(func(s *state) { s.Join = nil }); err != nil {
 		return err
 	}
-	m.node.deleteRaft(m.Membership.Generation)
-	m.node.gate.open(m.old)
-	if err := admitJoiners(ctx, m.old); err != nil {
-		m.node.log.Warn("stay alone", "error", err)
+	sw.node.deleteRaft(sw.Membership.Generation)
+	sw.node.gate.open(sw.old)
+	if err := admitJoiners(ctx, sw.old); err != nil {
+		sw.node.log.Warn("stay alone", "error", err)
 	}
-	return why
+	return cause
 }
 
 // admitJoiners undoes step 3, if that is necessary.
-func admitJoiners(ctx context.Context, ms *member.Member) error {
-	joinID := ms.Raft.Map().Departing
+func admitJoiners(ctx context.Context, mbr *member.Member) error {
+	joinID := mbr.Raft.Map().Departing
 	if joinID == 0 {
 		return nil
 	}
-	if err := ms.Raft.Propose(ctx, &fsm.Stay{JoinID: joinID}); err != nil {
+	if err := mbr.Raft.Propose(ctx, &fsm.Stay{JoinID: joinID}); err != nil {
 		return fmt.Errorf("let others join this node again: %w", err)
 	}
 	return nil
 }
 
 // switchOver takes steps 7 and 8.
-func (m *move) switchOver(ctx context.Context) error {
-	joined := m.next.Raft.Map()
-	if err := m.old.AdmitLost(joined); err != nil {
-		m.node.fail(err)
+func (sw *joinSwitch) switchOver(ctx context.Context) error {
+	joined := sw.next.Raft.Map()
+	if err := sw.old.AdmitLost(joined); err != nil {
+		sw.node.fail(err)
 		return err
 	}
 	imports := importer.Intent{
-		From:       m.old.Record.Generation,
-		Partitions: m.old.Raft.Map().Settings.Partitions,
-		Stamp:      m.Stamp,
-		TimeAhead:  m.old.Host().TimeAhead(),
-		Cluster:    m.Membership.Cluster,
+		From:       sw.old.Record.Generation,
+		Partitions: sw.old.Raft.Map().Settings.Partitions,
+		Stamp:      sw.Stamp,
+		TimeAhead:  sw.old.Host().TimeAhead(),
+		Cluster:    sw.Membership.Cluster,
 		Announced:  true,
 		Version:    joined.Version,
-		Deletes:    m.old.Record.Bootstrap != nil && m.old.Record.Bootstrap.HalfImported == m.Membership.Cluster,
+		Deletes:    sw.old.Record.Bootstrap != nil && sw.old.Record.Bootstrap.HalfImported == sw.Membership.Cluster,
 	}
-	err := m.node.saveState(func(s *state) {
-		s.Membership = m.Membership
+	err := sw.node.saveState(func(s *state) {
+		s.Membership = sw.Membership
 		s.Membership.HasRaft = true
 		s.Join = nil
 		s.Import = &imports
@@ -102,42 +102,42 @@ func (m *move) switchOver(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	m.node.memberships.current.Store(m.next)
+	sw.node.membershipSet.current.Store(sw.next)
 	// The old membership closes before the import reads its copies, because a write that was stuck in it may
 	// still change them.
-	if err := m.node.closeMembership(m.old); err != nil {
-		m.node.log.Warn("join", "error", err)
+	if err := sw.node.closeMembership(sw.old); err != nil {
+		sw.node.log.Warn("join", "error", err)
 	}
-	if err := m.node.loadImport(m.node.savedState()); err != nil {
-		m.node.fail(err)
+	if err := sw.node.loadImport(sw.node.savedState()); err != nil {
+		sw.node.fail(err)
 		return err
 	}
-	return m.node.startServing(ctx, m.next)
+	return sw.node.startServing(ctx, sw.next)
 }
 
 // becomePeer takes step 6. It returns nil once the next membership has a map that has this node. After any
 // other error than ctx's, no node counts on the new id, or those that do will drop it.
-func (m *move) becomePeer(ctx context.Context) error {
-	begun := time.Now()
+func (sw *joinSwitch) becomePeer(ctx context.Context) error {
+	start := time.Now()
 	ctx, cancel := context.WithCancel(ctx)
-	asking, stop := context.WithTimeout(ctx, answerTime)
+	rpcCtx, stop := context.WithTimeout(ctx, admissionTimeout)
 	seen := make(chan struct{}) // closed when next is a peer, or ctx has ended
 	go func() {
 		defer stop()
 		defer close(seen)
-		m.next.Raft.WaitFor(ctx, func(*partition.Map) bool { return m.next.IsPeer() })
+		sw.next.Raft.WaitFor(ctx, func(*partition.Map) bool { return sw.next.IsPeer() })
 	}()
 	defer func() {
 		cancel()
 		<-seen
 	}()
-	why := newAdmission(m.joinIntent, m.node.cfg.Level, cmp.Or(m.node.cfg.Zone, m.Zone), m.node.cfg.Weight).ask(asking, m.old.JoinRPC)
+	cause := newAdmission(sw.joinIntent, sw.node.cfg.Level, cmp.Or(sw.node.cfg.Zone, sw.Zone), sw.node.cfg.Weight).run(rpcCtx, sw.old.JoinRPC)
 	wait := time.After(0)
-	if why == nil {
-		wait = time.After(answerTime)
+	if cause == nil {
+		wait = time.After(admissionTimeout)
 	}
-	if why == nil || asking.Err() != nil {
-		why = errTargetSilent
+	if cause == nil || rpcCtx.Err() != nil {
+		cause = errTargetUnresponsive
 	}
 	for {
 		select {
@@ -145,17 +145,17 @@ func (m *move) becomePeer(ctx context.Context) error {
 		case <-wait:
 		}
 		switch {
-		case m.next.IsPeer():
+		case sw.next.IsPeer():
 			return nil
 		case ctx.Err() != nil:
 			return ctx.Err()
-		case m.next.Raft.Status().LastIndex == 0:
-			return why // a leader sends its log only to nodes that were added, so nothing was said under the new id
-		case m.next.WasRemoved(ctx):
-			return errTargetDrops
-		case time.Since(begun) > m.node.cfg.ReplaceAfter:
-			return errTargetSilent
+		case sw.next.Raft.Status().LastIndex == 0:
+			return cause // a leader sends its log only to nodes that were added, so nothing was said under the new id
+		case sw.next.WasRemoved(ctx):
+			return errRemovedByTarget
+		case time.Since(start) > sw.node.cfg.ReplaceAfter:
+			return errTargetUnresponsive
 		}
-		wait = time.After(removalInterval)
+		wait = time.After(removalPollInterval)
 	}
 }

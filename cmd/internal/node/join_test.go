@@ -13,8 +13,8 @@ import (
 	"pipelinedht/partition/admin"
 )
 
-func TestAMemberThatJoinsAnotherClusterLeavesItsOwnFirst(t *testing.T) {
-	inBubble(t, func(c *cluster) {
+func TestJoinLeavesCurrentClusterFirst(t *testing.T) {
+	runSim(t, func(c *cluster) {
 		c.startAll("a", "b", "x")
 		c.putAll("a", numbered("k", 40), "of the old cluster")
 		c.put("x", "own", "of x")
@@ -24,8 +24,8 @@ func TestAMemberThatJoinsAnotherClusterLeavesItsOwnFirst(t *testing.T) {
 		if report.Imported != len(listed) {
 			t.Errorf("report: got %+v, want the %d keys that b was primary for imported", report, len(listed))
 		}
-		c.peers("a")
-		c.peers("b", "x")
+		c.expectPeers("a")
+		c.expectPeers("b", "x")
 		c.expectAll(numbered("k", 40), "of the old cluster", "a")
 		c.expectAll(listed, "of the old cluster", "b", "x")
 		c.expect("own", "of x", "b", "x")
@@ -34,8 +34,8 @@ func TestAMemberThatJoinsAnotherClusterLeavesItsOwnFirst(t *testing.T) {
 }
 
 // A flag that the cluster does not go by must not be passed over in silence.
-func TestANodeWithOtherSettingsThanTheClusterIsNotLetIn(t *testing.T) {
-	inBubble(t, func(c *cluster) {
+func TestJoinWithOtherSettingsIsRefused(t *testing.T) {
+	runSim(t, func(c *cluster) {
 		c.start("a", func(cfg *Config) { cfg.Cluster, cfg.Replicas = "production", 2 })
 		production := func(cfg *Config) { cfg.Cluster = "production" }
 		for name, tt := range map[string]struct {
@@ -53,9 +53,9 @@ func TestANodeWithOtherSettingsThanTheClusterIsNotLetIn(t *testing.T) {
 			if !strings.Contains(fmt.Sprint(err), tt.word) {
 				t.Errorf("%s: got %v, want %s in it", name, err, tt.word)
 			}
-			c.peers(name)
+			c.expectPeers(name)
 		}
-		c.peers("a")
+		c.expectPeers("a")
 		c.start("b", production, func(cfg *Config) { cfg.Partitions, cfg.Replicas = 0, 0 })
 		c.join("b", "a")
 		if s := c.node("b").Ring().Settings; s.Name != "production" || s.Replicas != 2 {
@@ -65,8 +65,8 @@ func TestANodeWithOtherSettingsThanTheClusterIsNotLetIn(t *testing.T) {
 }
 
 // A joiner whose address is wrong used to become a peer that no node could talk to.
-func TestAJoinerThatCannotBeReachedIsNotAdded(t *testing.T) {
-	inBubble(t, func(c *cluster) {
+func TestJoinOfUnreachableNodeIsRefused(t *testing.T) {
+	runSim(t, func(c *cluster) {
 		c.startAll("a", "c")
 		before := c.node("a").Ring().Version
 		for name, address := range map[string]string{"nowhere": "nowhere:7", "as-another": "c:1", "as-the-member": "a:1"} {
@@ -83,8 +83,8 @@ func TestAJoinerThatCannotBeReachedIsNotAdded(t *testing.T) {
 	})
 }
 
-func TestAJoinGoesOnWhenItsClientHasGone(t *testing.T) {
-	inBubble(t, func(c *cluster) {
+func TestJoinContinuesAfterClientDisconnects(t *testing.T) {
+	runSim(t, func(c *cluster) {
 		c.startAll("a", "b")
 		c.put("b", "k", "of b")
 		ctx, cancel := context.WithCancel(context.Background())
@@ -105,13 +105,13 @@ func TestAJoinGoesOnWhenItsClientHasGone(t *testing.T) {
 			}
 			return nil
 		})
-		c.peers("a", "b")
+		c.expectPeers("a", "b")
 		c.expect("k", "of b", "a", "b")
 	})
 }
 
-func TestNodesJoinAndLeaveWhileAnotherIsDead(t *testing.T) {
-	inBubble(t, func(c *cluster) {
+func TestJoinAndLeaveWhileANodeIsDown(t *testing.T) {
+	runSim(t, func(c *cluster) {
 		names := numbered("n", 6)
 		c.startAll(names...)
 		for _, name := range names[1:5] {
@@ -136,21 +136,21 @@ func TestNodesJoinAndLeaveWhileAnotherIsDead(t *testing.T) {
 				t.Errorf("peers of %s: got %v, want the dead one and four more", name, c.node(name).Peers())
 			}
 		}
-		c.peers("n1")
+		c.expectPeers("n1")
 	})
 }
 
-func TestAJoinTriesAllAddressesOfANameButTheNodesOwn(t *testing.T) {
-	inBubble(t, func(c *cluster) {
+func TestJoinTriesAllAddressesOfAName(t *testing.T) {
+	runSim(t, func(c *cluster) {
 		names := numberedAddresses(c, 3)
 		c.startAll(names[0], names[2]) // the other one does not answer
 		c.join(names[0], "dht")
-		c.peers(names[0], names[2])
+		c.expectPeers(names[0], names[2])
 	})
 }
 
-func TestAJoinGivesUpOnATargetThatFallsSilent(t *testing.T) {
-	inBubble(t, func(c *cluster) {
+func TestJoinRollsBackIfTargetIsUnreachable(t *testing.T) {
+	runSim(t, func(c *cluster) {
 		c.startAll("a", "b")
 		c.put("a", "k", "v")
 		a := c.nodes["a"]
@@ -160,13 +160,13 @@ func TestAJoinGivesUpOnATargetThatFallsSilent(t *testing.T) {
 		c.net.onSend(func(from string) {
 			// The moment at which a has bound itself and is about to ask.
 			if from == "a:1" && a.savedState().Join != nil {
-				once.Do(func() { heal = c.net.part("a:1", "b:1") })
+				once.Do(func() { heal = c.net.partition("a:1", "b:1") })
 			}
 		})
 		_, err := c.tryJoin("a", "b")
 		errIs(t, err, partition.ErrUnavailable)
 		c.expect("k", "v", "a")
-		c.peers("a")
+		c.expectPeers("a")
 		if now := c.nodes["a"].membership().Record.Node; now != old {
 			t.Errorf("node id of a: changed from %v to %v", old, now)
 		}
@@ -178,9 +178,9 @@ func TestAJoinGivesUpOnATargetThatFallsSilent(t *testing.T) {
 	})
 }
 
-func TestAJoinWhoseNodeIsStoppedSaysThatItGoesOn(t *testing.T) {
+func TestJoinInterruptedByStopReportsUnknownAndResumes(t *testing.T) {
 	dir := memoryDir(t)
-	inBubble(t, func(c *cluster) {
+	runSim(t, func(c *cluster) {
 		disk := func(cfg *Config) { cfg.DataDir = dir }
 		c.start("a")
 		b := c.start("b", disk)
@@ -203,7 +203,7 @@ func TestAJoinWhoseNodeIsStoppedSaysThatItGoesOn(t *testing.T) {
 		}
 		c.start("b", disk)
 		c.awaitDone([]string{"b"})
-		c.peers("a", "b")
+		c.expectPeers("a", "b")
 		c.expect("k", "v", "a", "b")
 	})
 }

@@ -9,7 +9,7 @@ import (
 	"pipelinedht/cmd/internal/member"
 )
 
-func TestAJoinSurvivesCrashesAtAnyStep(t *testing.T) {
+func TestJoinSurvivesKillAtAnyStep(t *testing.T) {
 	members, all := []string{"a", "b", "c"}, []string{"a", "b", "c", "d"}
 	own, theirs := make(map[string]string), make(map[string]string)
 	var joined error
@@ -38,7 +38,7 @@ func TestAJoinSurvivesCrashesAtAnyStep(t *testing.T) {
 				}
 				c.join("d", "a")
 			}
-			m.whole(theirs, all...)
+			m.expectCluster(theirs, all...)
 			for _, key := range numbered("d", 4) {
 				c.expect(key, own[key], all...)
 			}
@@ -47,7 +47,7 @@ func TestAJoinSurvivesCrashesAtAnyStep(t *testing.T) {
 		is("all members", members...), is("everybody", all...))
 }
 
-func TestTheFirstJoinSurvivesCrashesAtAnyStep(t *testing.T) {
+func TestJoinOfTwoSurvivesKillAtAnyStep(t *testing.T) {
 	own, theirs := make(map[string]string), make(map[string]string)
 	scenario{
 		nodes: "ab",
@@ -64,13 +64,13 @@ func TestTheFirstJoinSurvivesCrashesAtAnyStep(t *testing.T) {
 				}
 				m.c.join("a", "b")
 			}
-			m.whole(own, "a", "b")
-			m.whole(theirs, "a", "b")
+			m.expectCluster(own, "a", "b")
+			m.expectCluster(theirs, "a", "b")
 		},
 	}.run(t, is("the joiner", "a"), is("the other", "b"), is("both", "a", "b"))
 }
 
-func TestALeaveSurvivesCrashesAtAnyStep(t *testing.T) {
+func TestLeaveSurvivesKillAtAnyStep(t *testing.T) {
 	all := []string{"a", "b", "c", "d"}
 	data := make(map[string]string)
 	scenario{
@@ -81,11 +81,11 @@ func TestALeaveSurvivesCrashesAtAnyStep(t *testing.T) {
 			m.fill("b", data, numbered("k", 16)...)
 		},
 		change: func(m *machines) { m.leave("d") },
-		after:  func(m *machines) { m.leftOrNot("d", data, all...) },
+		after:  func(m *machines) { m.expectLeftOrStayed("d", data, all...) },
 	}.run(t, is("the leaver", "d"), theLeader(all[:3]...), is("another", "b"), is("a majority", "b", "c", "d"), is("everybody", all...))
 }
 
-func TestALeaveOfTwoSurvivesCrashesAtAnyStep(t *testing.T) {
+func TestLeaveOfTwoSurvivesKillAtAnyStep(t *testing.T) {
 	data := make(map[string]string)
 	scenario{
 		nodes: "ab",
@@ -95,7 +95,7 @@ func TestALeaveOfTwoSurvivesCrashesAtAnyStep(t *testing.T) {
 			m.fill("b", data, numbered("k", 12)...)
 		},
 		change: func(m *machines) { m.leave("a") },
-		after:  func(m *machines) { m.leftOrNot("a", data, "a", "b") },
+		after:  func(m *machines) { m.expectLeftOrStayed("a", data, "a", "b") },
 	}.run(t, is("the leaver", "a"), is("the other", "b"), is("both", "a", "b"))
 }
 
@@ -106,17 +106,17 @@ func (m *machines) leave(name string) {
 	m.c.node(name).Leave(ctx, false)
 }
 
-// leftOrNot checks that a node has left its cluster whole, or is a peer still; and that what it has kept does
+// expectLeftOrStayed checks that a node has left its cluster whole, or is a peer still; and that what it has kept does
 // not come back with it.
-func (m *machines) leftOrNot(leaver string, data map[string]string, all ...string) {
+func (m *machines) expectLeftOrStayed(leaver string, data map[string]string, all ...string) {
 	c := m.c
 	c.t.Helper()
 	stay := slices.DeleteFunc(slices.Clone(all), func(name string) bool { return name == leaver })
 	if len(c.node(leaver).Peers()) > 1 {
-		m.whole(data, all...)
+		m.expectCluster(data, all...)
 		return
 	}
-	m.whole(data, stay...)
+	m.expectCluster(data, stay...)
 	kept := c.keys(leaver)
 	for _, key := range kept {
 		c.expect(key, data[key], leaver)
@@ -129,10 +129,10 @@ func (m *machines) leftOrNot(leaver string, data map[string]string, all ...strin
 		c.expect(kept[0], "-", all...)
 		c.put(leaver, kept[0], data[kept[0]])
 	}
-	m.whole(data, all...)
+	m.expectCluster(data, all...)
 }
 
-func TestATakeOverSurvivesCrashesAtAnyStep(t *testing.T) {
+func TestFailoverSurvivesKillAtAnyStep(t *testing.T) {
 	all := []string{"a", "b", "c", "d", "e"}
 	data := make(map[string]string)
 	scenario{
@@ -146,7 +146,7 @@ func TestATakeOverSurvivesCrashesAtAnyStep(t *testing.T) {
 			m.serveAll("c", data)
 			start("e")
 		},
-		after: func(m *machines) { m.whole(data, all...) },
+		after: func(m *machines) { m.expectCluster(data, all...) },
 	}.run(t, is("a backup", "a"), is("another backup", "b"), theLeader(all[:4]...), is("two", "a", "b"))
 }
 
@@ -158,12 +158,12 @@ func (m *machines) serveAll(name string, data map[string]string) {
 			if n == nil {
 				return errors.New("the node is away")
 			}
-			return carryOut(n, request{kind: put, key: key, value: value}).err
+			return execute(n, request{kind: put, key: key, value: value}).err
 		})
 	}
 }
 
-func TestAStopSurvivesCrashesAtAnyStep(t *testing.T) {
+func TestShutdownSurvivesKillAtAnyStep(t *testing.T) {
 	all := []string{"a", "b", "c", "d"}
 	data := make(map[string]string)
 	scenario{
@@ -178,12 +178,12 @@ func TestAStopSurvivesCrashesAtAnyStep(t *testing.T) {
 			defer cancel()
 			m.c.take("d").Close(ctx) // what a dead one says is of no matter
 		},
-		after: func(m *machines) { m.whole(data, all...) },
+		after: func(m *machines) { m.expectCluster(data, all...) },
 	}.run(t, is("the node", "d"), theLeader(all[:3]...), is("a backup", "a"), is("everybody", all...))
 }
 
 // Most of a cluster goes away while a node joins it, until the node gives the join up.
-func TestAJoinEndsWellWhenItsTargetFallsSilentAtAnyStep(t *testing.T) {
+func TestJoinSurvivesKillAndLongOutageAtAnyStep(t *testing.T) {
 	members, all := []string{"a", "b", "c"}, []string{"a", "b", "c", "d"}
 	own, theirs := make(map[string]string), make(map[string]string)
 	var joined error
@@ -208,14 +208,14 @@ func TestAJoinEndsWellWhenItsTargetFallsSilentAtAnyStep(t *testing.T) {
 				}
 				m.c.join("d", "a")
 			}
-			m.whole(theirs, all...)
-			m.whole(own, all...)
+			m.expectCluster(theirs, all...)
+			m.expectCluster(own, all...)
 		},
 	}.run(t, is("a majority", "a", "b"), is("all members", members...))
 }
 
 // The others go away while a node leaves, for longer than they are waited for.
-func TestALeaveEndsWellWhenTheOthersFallSilentAtAnyStep(t *testing.T) {
+func TestLeaveSurvivesKillAndLongOutageAtAnyStep(t *testing.T) {
 	all := []string{"a", "b", "c", "d"}
 	data := make(map[string]string)
 	scenario{
@@ -227,12 +227,12 @@ func TestALeaveEndsWellWhenTheOthersFallSilentAtAnyStep(t *testing.T) {
 			m.fill("b", data, numbered("k", 16)...)
 		},
 		change: func(m *machines) { m.leave("d") },
-		after:  func(m *machines) { m.leftOrNot("d", data, all...) },
+		after:  func(m *machines) { m.expectLeftOrStayed("d", data, all...) },
 	}.run(t, is("two", "b", "c"), is("all others", "a", "b", "c"))
 }
 
 // The leaver leads Raft, and the other one is away from before it could.
-func TestALeaveOfTwoEndsWellWhenTheOtherFallsSilentAtAnyStep(t *testing.T) {
+func TestLeaveOfTwoSurvivesKillAndLongOutageAtAnyStep(t *testing.T) {
 	data := make(map[string]string)
 	scenario{
 		nodes: "ab",
@@ -241,7 +241,7 @@ func TestALeaveOfTwoEndsWellWhenTheOtherFallsSilentAtAnyStep(t *testing.T) {
 		before: func(m *machines) {
 			m.c.join("b", "a")
 			m.fill("b", data, numbered("k", 12)...)
-			for !m.c.leads("b") {
+			for !m.c.isLeader("b") {
 				start := m.kill([]string{"a"})
 				time.Sleep(time.Second)
 				start("a")
@@ -249,11 +249,11 @@ func TestALeaveOfTwoEndsWellWhenTheOtherFallsSilentAtAnyStep(t *testing.T) {
 			}
 		},
 		change: func(m *machines) { m.leave("b") },
-		after:  func(m *machines) { m.leftOrNot("b", data, "a", "b") },
+		after:  func(m *machines) { m.expectLeftOrStayed("b", data, "a", "b") },
 	}.run(t, is("the other", "a"))
 }
 
-func TestACancelSurvivesCrashesAtAnyStep(t *testing.T) {
+func TestCancelLeaveSurvivesKillAtAnyStep(t *testing.T) {
 	all := []string{"a", "b", "c", "d"}
 	data := make(map[string]string)
 	var cancelled error
@@ -277,7 +277,7 @@ func TestACancelSurvivesCrashesAtAnyStep(t *testing.T) {
 			if cancelled == nil && !stays || errors.Is(cancelled, member.ErrTooLate) && stays {
 				m.c.t.Errorf("the cancel has returned %v, and the node stays: %t", cancelled, stays)
 			}
-			m.leftOrNot("d", data, all...)
+			m.expectLeftOrStayed("d", data, all...)
 		},
 	}.run(t, is("the leaver", "d"), theLeader(all[:3]...), is("everybody", all...))
 }

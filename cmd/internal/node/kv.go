@@ -17,51 +17,51 @@ import (
 // table carries out requests for keys, for kv.Table. They go to the node's current membership. If the
 // node still has to import a key into the cluster, it does that first.
 type table struct {
-	gate      *gate
-	imports   atomic.Pointer[importer.Importer] // nil if nothing is left to import
-	refusal   func(*member.Member) string       // why clients are not let in; "" if they are
-	awaitHold func(context.Context) error       // waits while a node that has started empty listens for its cluster
+	gate          *gate
+	imports       atomic.Pointer[importer.Importer] // nil if nothing is left to import
+	refusalReason func(*member.Member) string       // why clients are not let in; "" if they are
+	awaitHold     func(context.Context) error       // waits while a node that has started empty listens for its cluster
 }
 
-func (t *table) Get(ctx context.Context, key []byte, most int) (partition.Result, error) {
-	ms, err := t.enter(ctx, key)
+func (t *table) Get(ctx context.Context, key []byte, maxBytes int) (partition.Result, error) {
+	mbr, err := t.enter(ctx, key)
 	if err != nil {
 		return partition.Result{}, err
 	}
 	defer t.gate.leave()
-	return ms.Host().Get(ctx, key, most)
+	return mbr.Host().Get(ctx, key, maxBytes)
 }
 
 func (t *table) Write(ctx context.Context, op partition.Op) (partition.Outcome, partition.Info, error) {
-	ms, err := t.enter(ctx, op.Key)
+	mbr, err := t.enter(ctx, op.Key)
 	if err != nil {
 		return partition.Outcome{}, partition.Info{}, err
 	}
 	defer t.gate.leave()
-	return ms.Host().Write(ctx, op)
+	return mbr.Host().Write(ctx, op)
 }
 
 // Batch carries out operations on different keys, for kv.Table. If this node still has to import any of
 // the keys into the cluster, it does that first.
 func (t *table) Batch(ctx context.Context, requests []*partition.Request) {
-	ms, err := t.enter(ctx, nil)
+	mbr, err := t.enter(ctx, nil)
 	if err == nil {
 		defer t.gate.leave()
 		if imports := t.imports.Load(); imports != nil {
 			group, ctx := errgroup.WithContext(ctx)
-			for _, q := range requests {
-				group.Go(func() error { return imports.ImportKey(ctx, q.Op.Key) })
+			for _, req := range requests {
+				group.Go(func() error { return imports.ImportKey(ctx, req.Op.Key) })
 			}
 			err = group.Wait()
 		}
-		err = errors.Join(err, ms.AdmitRestores(requests))
+		err = errors.Join(err, mbr.AdmitRestores(requests))
 	}
 	if err == nil {
-		ms.Host().Batch(ctx, requests)
+		mbr.Host().Batch(ctx, requests)
 		return
 	}
-	for _, q := range requests {
-		q.Err = err
+	for _, req := range requests {
+		req.Err = err
 	}
 }
 
@@ -69,7 +69,7 @@ func (t *table) Batch(ctx context.Context, requests []*partition.Request) {
 // goes on waiting in the other cluster.
 func (t *table) Await(ctx context.Context, w *partition.Wait) error {
 	for {
-		ms, err := t.enter(ctx, w.Key)
+		mbr, err := t.enter(ctx, w.Key)
 		if err != nil {
 			return err
 		}
@@ -77,7 +77,7 @@ func (t *table) Await(ctx context.Context, w *partition.Wait) error {
 		t.gate.leave()
 		waiting, cancel := context.WithCancel(ctx)
 		stop := context.AfterFunc(open, cancel)
-		err = ms.Host().Await(waiting, w)
+		err = mbr.Host().Await(waiting, w)
 		stop()
 		cancel()
 		if err == nil || ctx.Err() != nil || open.Err() == nil {
@@ -90,7 +90,7 @@ func (t *table) Await(ctx context.Context, w *partition.Wait) error {
 // List returns a page of a listing, for kv.Table. If this node still has to import keys into the
 // cluster, it does that first. Otherwise a client would take a page without them for a complete one.
 func (t *table) List(ctx context.Context, l partition.Listing) (partition.Page, error) {
-	ms, err := t.enter(ctx, nil)
+	mbr, err := t.enter(ctx, nil)
 	if err != nil {
 		return partition.Page{}, err
 	}
@@ -100,22 +100,22 @@ func (t *table) List(ctx context.Context, l partition.Listing) (partition.Page, 
 			return partition.Page{}, err
 		}
 	}
-	return ms.Host().List(ctx, l)
+	return mbr.Host().List(ctx, l)
 }
 
 // Count counts the keys of a listing, for kv.KeyCounter. It may take minutes, so a join or leave does not wait for it.
 func (t *table) Count(ctx context.Context, l partition.Listing, add func(keys int) error) error {
-	ms, err := t.enterImported(ctx)
+	mbr, err := t.enterImported(ctx)
 	if err != nil {
 		return err
 	}
-	return ms.Host().Count(ctx, l, add)
+	return mbr.Host().Count(ctx, l, add)
 }
 
 // enterImported passes through the gate for a long read, and waits until this node has imported all its keys
 // into the cluster.
 func (t *table) enterImported(ctx context.Context) (*member.Member, error) {
-	ms, err := t.enter(ctx, nil)
+	mbr, err := t.enter(ctx, nil)
 	if err != nil {
 		return nil, err
 	}
@@ -123,7 +123,7 @@ func (t *table) enterImported(ctx context.Context) (*member.Member, error) {
 	if imports := t.imports.Load(); imports != nil {
 		err = imports.AwaitAll(ctx)
 	}
-	return ms, err
+	return mbr, err
 }
 
 // Snapshot reads a partition as it stood at one moment, for kv.Table. A join or leave ends it.
@@ -137,21 +137,21 @@ func (t *table) Snapshot(
 func (t *table) SnapshotOf(
 	ctx context.Context, p partition.ID, prefix []byte, reserve func(bytes int) (func(), error), f func(partition.Page) error,
 ) error {
-	ms, err := t.enterImported(ctx)
+	mbr, err := t.enterImported(ctx)
 	if err != nil {
 		return err
 	}
-	return ms.Host().SnapshotOf(ctx, p, prefix, reserve, f)
+	return mbr.Host().SnapshotOf(ctx, p, prefix, reserve, f)
 }
 
 // Feed tells of changes, for kv.Table. A join or leave ends it.
-func (t *table) Feed(ctx context.Context, of partition.Feed, f func([]partition.Event) error) error {
-	ms, err := t.enter(ctx, nil)
+func (t *table) Feed(ctx context.Context, feed partition.Feed, f func([]partition.Event) error) error {
+	mbr, err := t.enter(ctx, nil)
 	if err != nil {
 		return err
 	}
 	t.gate.leave()
-	return ms.Host().Feed(ctx, of, f)
+	return mbr.Host().Feed(ctx, feed, f)
 }
 
 // enter enters the gate for a request about key. If this node still has to import the key into the cluster,
@@ -160,17 +160,17 @@ func (t *table) enter(ctx context.Context, key []byte) (*member.Member, error) {
 	if err := t.awaitHold(ctx); err != nil {
 		return nil, err
 	}
-	ms, err := t.gate.enter(ctx)
+	mbr, err := t.gate.enter(ctx)
 	if err != nil {
 		return nil, err
 	}
-	if err := kv.CheckCluster(ctx, ms.Record.Cluster); err != nil {
+	if err := kv.CheckCluster(ctx, mbr.Record.Cluster); err != nil {
 		t.gate.leave()
 		return nil, err
 	}
-	if why := t.refusal(ms); why != "" {
+	if reason := t.refusalReason(mbr); reason != "" {
 		t.gate.leave()
-		return nil, fmt.Errorf("%w: %s", partition.ErrUnavailable, why)
+		return nil, fmt.Errorf("%w: %s", partition.ErrUnavailable, reason)
 	}
 	if imports := t.imports.Load(); imports != nil && key != nil {
 		if err := imports.ImportKey(ctx, key); err != nil {
@@ -178,5 +178,5 @@ func (t *table) enter(ctx context.Context, key []byte) (*member.Member, error) {
 			return nil, err
 		}
 	}
-	return ms, nil
+	return mbr, nil
 }

@@ -16,21 +16,21 @@ import (
 //
 //	NODES=40 go test -v -run LargeCluster ./cmd/internal/node
 func TestLargeCluster(t *testing.T) {
-	most, err := strconv.Atoi(os.Getenv("NODES"))
+	maxNodes, err := strconv.Atoi(os.Getenv("NODES"))
 	if err != nil {
-		most = rounds(5, 10)
+		maxNodes = rounds(5, 10)
 	}
-	inBubble(t, func(c *cluster) {
+	runSim(t, func(c *cluster) {
 		c.partitions = 1024
-		names := numbered("n", most)
+		names := numbered("n", maxNodes)
 		c.start(names[0])
-		for size := 2; size <= most; size++ {
+		for size := 2; size <= maxNodes; size++ {
 			joiner := names[size-1]
 			c.start(joiner)
-			begun, cpu := time.Now(), harness.CPUTime()
+			start, cpu := time.Now(), harness.CPUTime()
 			c.join(joiner, names[0])
-			took, used := time.Since(begun), harness.CPUTime()-cpu
-			if size != most && !slices.Contains([]int{3, 10, 20, 40, 100, 200}, size) {
+			took, used := time.Since(start), harness.CPUTime()-cpu
+			if size != maxNodes && !slices.Contains([]int{3, 10, 20, 40, 100, 200}, size) {
 				continue
 			}
 			time.Sleep(3 * time.Second)

@@ -16,13 +16,13 @@ import (
 // less than a second.
 //
 //	step                                                  stored in it          a start after a crash goes on with
-//	1 chooseCopies: keep those that it is primary for     state.Leave           step 2
+//	1 chooseReplicas: keep those that it is primary for     state.Leave           step 2
 //	2 RequestRemoval: the map has this node as leaving    the Raft log          step 2, which finds that it is done
 //	3 WaitUntilRemoved: others copy what they lack, then  the Raft log          the same
 //	  the map drops this node
 //	4 WaitUntilForgotten: Raft does not need its vote     nothing               the same
 //	5 close the membership                                nothing               the same
-//	6 keepCopies: the kept copies are a new cluster's     state.Membership      step 7
+//	6 keepReplicas: the kept copies are a new cluster's     state.Membership      step 7
 //	7 start the copies, open the gate                     nothing               step 7
 //	8 wait until the other nodes have settled             nothing               nothing: the leave is done
 //
@@ -34,22 +34,22 @@ import (
 // the node is ready only if it will be used alone, or has waited for a cluster in vain. See departed.
 func (n *Node) Leave(client context.Context, alone bool) error {
 	cancelled := n.cancelledLeaves.Load()
-	return n.change(client, func(ctx, client context.Context) error {
-		alone = alone || n.search.refusal(n.membership()) != ""
+	return n.run(client, func(ctx, client context.Context) error {
+		alone = alone || n.discovery.refusalReason(n.membership()) != ""
 		switch err := n.leave(ctx, client, alone, cancelled); {
 		case errors.Is(err, member.ErrCancelled):
 			return fmt.Errorf("%w: %s stays in its cluster", err, n.cfg.Name)
 		case err != nil:
 			return err
 		}
-		if isUnplaced(n.savedState().Membership) { // no cluster may fetch it after a restart either
+		if isProvisional(n.savedState().Membership) { // no cluster may fetch it after a restart either
 			if err := n.saveState(func(s *state) { s.Membership.Ordered = true }); err != nil {
 				return err
 			}
 		}
-		n.search.end()
+		n.discovery.stop()
 		if alone { // it may have left before
-			return n.departed.end()
+			return n.departed.clear()
 		}
 		return nil
 	})
@@ -59,19 +59,19 @@ func (n *Node) Leave(client context.Context, alone bool) error {
 // that the node will be used alone. cancelled is Node.cancelledLeaves when the request arrived: a cancel is also
 // for the requests that wait their turn, as after a client's retry.
 func (n *Node) leave(ctx, client context.Context, alone bool, cancelled uint64) error {
-	ms := n.membership()
+	mbr := n.membership()
 	switch {
-	case ms.IsStandalone():
+	case mbr.IsStandalone():
 		return nil
-	case ms.IsRecovered():
+	case mbr.IsRecovered():
 		return fmt.Errorf("%w: %s", admin.ErrConflict, reasonOf(member.ErrRecovered))
 	case n.cancelledLeaves.Load() != cancelled:
 		return member.ErrCancelled
 	}
-	if err := n.checkLeaveFits(ctx, ms); err != nil {
+	if err := n.checkLeaveFits(ctx, mbr); err != nil {
 		return err
 	}
-	keep, err := chooseCopies(n.store, ms)
+	keep, err := chooseReplicas(n.store, mbr)
 	if err != nil {
 		return err
 	}
@@ -79,20 +79,20 @@ func (n *Node) leave(ctx, client context.Context, alone bool, cancelled uint64) 
 	if err := n.saveState(func(s *state) { s.Leave = &intent }); err != nil {
 		return err
 	}
-	ms.KeepOnly(keep)
-	return n.finishLeave(ctx, client, ms)
+	mbr.KeepOnly(keep)
+	return n.finishLeave(ctx, client, mbr)
 }
 
-// chooseCopies takes step 1. A node that was removed by others keeps all that it has.
-func chooseCopies(store *storage.Store, ms *member.Member) ([]partition.ID, error) {
+// chooseReplicas takes step 1. A node that was removed by others keeps all that it has.
+func chooseReplicas(store *storage.Store, mbr *member.Member) ([]partition.ID, error) {
 	var keep []partition.ID
-	m := ms.Raft.Map()
-	if ms.IsOver() || m != nil && !member.IsStaying(m, ms.Record.Node) {
-		copies, err := store.Replicas(ms.Record.Generation)
+	m := mbr.Raft.Map()
+	if mbr.IsOver() || m != nil && !member.IsStaying(m, mbr.Record.Node) {
+		replicas, err := store.Replicas(mbr.Record.Generation)
 		if err != nil {
 			return nil, fmt.Errorf("list the replicas: %w", err)
 		}
-		for _, c := range copies {
+		for _, c := range replicas {
 			keep = append(keep, c.Partition)
 		}
 		return keep, nil
@@ -101,7 +101,7 @@ func chooseCopies(store *storage.Store, ms *member.Member) ([]partition.ID, erro
 		return nil, fmt.Errorf("%w: the node has no partition map yet", partition.ErrUnavailable)
 	}
 	for i := range m.Table {
-		if m.Table[i].Primary == ms.Record.Node {
+		if m.Table[i].Primary == mbr.Record.Node {
 			keep = append(keep, partition.ID(i))
 		}
 	}
@@ -109,57 +109,57 @@ func chooseCopies(store *storage.Store, ms *member.Member) ([]partition.ID, erro
 }
 
 // finishLeave takes the steps from 2 on.
-func (n *Node) finishLeave(ctx, client context.Context, ms *member.Member) error {
-	if err := ms.RequestRemoval(ctx, client); err != nil {
+func (n *Node) finishLeave(ctx, client context.Context, mbr *member.Member) error {
+	if err := mbr.RequestRemoval(ctx, client); err != nil {
 		if ctx.Err() != nil {
 			return member.ErrClosed // the next start goes on
 		}
-		return n.stay(ms, err)
+		return n.abortLeave(mbr, err)
 	}
-	switch err := n.waitUntilRemoved(ctx, ms); {
+	switch err := n.waitUntilRemoved(ctx, mbr); {
 	case errors.Is(err, member.ErrCancelled):
 		n.cancelledLeaves.Add(1)
 		n.log.Info("the leave was cancelled; this node stays in its cluster")
-		return n.stay(ms, err)
+		return n.abortLeave(mbr, err)
 	case errors.Is(err, member.ErrRecovered):
 		return err
 	case err != nil:
 		return member.ErrClosed
 	}
-	peers, version := ms.Peers.Active(), partition.Version(0)
-	if m := ms.Raft.Map(); m != nil {
+	peers, version := mbr.Peers.Active(), partition.Version(0)
+	if m := mbr.Raft.Map(); m != nil {
 		version = m.Version
 	}
-	ms.WaitUntilForgotten(ctx)
+	mbr.WaitUntilForgotten(ctx)
 	n.holdRequests(ctx, "the node is leaving its cluster")
-	if err := n.standAlone(ctx, ms, func() (state, error) { return n.keepCopies(ms) }); err != nil {
+	if err := n.becomeStandalone(ctx, mbr, func() (state, error) { return n.keepReplicas(mbr) }); err != nil {
 		return err
 	}
-	n.membership().WaitForOthers(ctx, ms.Record.Cluster, peers, version)
+	n.membership().WaitForOthers(ctx, mbr.Record.Cluster, peers, version)
 	return nil
 }
 
 // waitUntilRemoved takes step 3.
-func (n *Node) waitUntilRemoved(ctx context.Context, ms *member.Member) error {
+func (n *Node) waitUntilRemoved(ctx context.Context, mbr *member.Member) error {
 	var watching sync.WaitGroup
 	defer watching.Wait()
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	watching.Go(func() { n.watchLeave(ctx, ms) })
-	return ms.WaitUntilRemoved(ctx)
+	watching.Go(func() { n.watchLeave(ctx, mbr) })
+	return mbr.WaitUntilRemoved(ctx)
 }
 
-// stay ends a leave that the cluster has refused, or that was cancelled. It returns why.
-func (n *Node) stay(ms *member.Member, why error) error {
+// abortLeave ends a leave that the cluster has refused, or that was cancelled. It returns why.
+func (n *Node) abortLeave(mbr *member.Member, cause error) error {
 	if err := n.saveState(func(s *state) { s.Leave = nil }); err != nil {
 		return err
 	}
-	ms.Stay()
-	return why
+	mbr.Stay()
+	return cause
 }
 
-// standAlone takes steps 5 to 7; keep is step 6.
-func (n *Node) standAlone(ctx context.Context, old *member.Member, keep func() (state, error)) error {
+// becomeStandalone takes steps 5 to 7; keep is step 6.
+func (n *Node) becomeStandalone(ctx context.Context, old *member.Member, keep func() (state, error)) error {
 	if err := n.closeMembership(old); err != nil {
 		n.log.Warn("leave", "error", err)
 	}
@@ -170,7 +170,7 @@ func (n *Node) standAlone(ctx context.Context, old *member.Member, keep func() (
 	}
 	next, err := n.openMembership(s.Membership)
 	if err == nil {
-		n.memberships.current.Store(next)
+		n.membershipSet.current.Store(next)
 		err = n.loadImport(s)
 	}
 	if err != nil {
@@ -189,22 +189,22 @@ func (n *Node) standAlone(ctx context.Context, old *member.Member, keep func() (
 	return err
 }
 
-// keepCopies takes step 6, in one batch. Each copy is marked with the cluster that it came from and the
+// keepReplicas takes step 6, in one batch. Each copy is marked with the cluster that it came from and the
 // highest version that was seen there. When the node joins that cluster again, only records above this
 // version are new there.
 //
 // In the middle of an import, the node keeps none of the cluster's copies. They may have records of the
 // import that the cluster has never committed, and these would then not count as new. All that the node has
 // brought is still in the generation from which it is imported.
-func (n *Node) keepCopies(ms *member.Member) (state, error) {
-	old := ms.Record
+func (n *Node) keepReplicas(mbr *member.Member) (state, error) {
+	old := mbr.Record
 	var stamp partition.Stamp
 	var version partition.Version
-	m := ms.Raft.Map()
+	m := mbr.Raft.Map()
 	if m != nil {
 		stamp, version = m.Stamp, m.Version
 	}
-	copies, err := n.store.Replicas(old.Generation)
+	replicas, err := n.store.Replicas(old.Generation)
 	if err != nil {
 		return state{}, fmt.Errorf("list the replicas to keep: %w", err)
 	}
@@ -214,15 +214,15 @@ func (n *Node) keepCopies(ms *member.Member) (state, error) {
 	}
 	s := n.savedState()
 	alone := s.Leave.Alone
-	stamp = highestStamp(stamp, copies)
-	kept := takeAlong(old.Cluster, m, stamp, copies, func(c *storage.Replica) bool { return s.Import == nil && ms.KeepsReplica(c.Partition) })
+	stamp = highestStamp(stamp, replicas)
+	kept := keptOrigins(old.Cluster, m, stamp, replicas, func(c *storage.Replica) bool { return s.Import == nil && mbr.KeepsReplica(c.Partition) })
 	s = s.standalone(n.clock, settings, stamp, version)
-	if err := n.store.MoveReplicas(old.Generation, s.LastGeneration, kept, departure(s, !alone)); err != nil {
+	if err := n.store.MoveReplicas(old.Generation, s.LastGeneration, kept, standaloneMeta(s, !alone)); err != nil {
 		return state{}, fmt.Errorf("keep this node's replicas: %w", err)
 	}
 	n.setState(s)
 	if !alone {
-		n.departed.note(s)
+		n.departed.set(s)
 	}
 	return s, nil
 }

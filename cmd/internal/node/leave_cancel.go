@@ -20,19 +20,19 @@ import (
 
 var errNotLeaving = fmt.Errorf("%w: no leave is under way", admin.ErrConflict)
 
-// cancelPoll is how often CancelLeave looks how far the leave has come.
-const cancelPoll = 20 * time.Millisecond
+// cancelPollInterval is how often CancelLeave looks how far the leave has come.
+const cancelPollInterval = 20 * time.Millisecond
 
 // CancelLeave takes back the leave that is under way, for httpapi.LeaveCanceler. The leave holds the token of
 // Node.changes, so CancelLeave runs beside it.
 func (n *Node) CancelLeave(ctx context.Context) error {
-	ms := n.membership()
-	err := n.takeLeaveBack(ctx, ms)
+	mbr := n.membership()
+	err := n.cancelLeave(ctx, mbr)
 	switch {
 	case errors.Is(err, member.ErrTooLate):
 		return fmt.Errorf("%w: %s has left its cluster; to bring it back: dht join", err, n.cfg.Name)
 	case errors.Is(err, errNotLeaving):
-		return fmt.Errorf("%w at %s%s", err, n.cfg.Name, otherLeavers(ms.Raft.Map(), ms.Record.Node))
+		return fmt.Errorf("%w at %s%s", err, n.cfg.Name, otherLeavers(mbr.Raft.Map(), mbr.Record.Node))
 	}
 	return err
 }
@@ -50,31 +50,31 @@ func otherLeavers(m *partition.Map, self partition.NodeID) (text string) {
 	return text
 }
 
-func (n *Node) takeLeaveBack(ctx context.Context, ms *member.Member) error {
+func (n *Node) cancelLeave(ctx context.Context, mbr *member.Member) error {
 	switch s := n.savedState(); {
-	case s.Leave == nil && n.departed.isFrom(s.Membership.Cluster):
+	case s.Leave == nil && n.departed.appliesTo(s.Membership.Cluster):
 		return member.ErrTooLate
 	case s.Leave == nil:
 		return errNotLeaving
 	}
-	ctx, cancel := n.whileDeciding(ctx)
+	ctx, cancel := n.whileQuorum(ctx)
 	defer cancel()
 	// The leave may not have reached the map yet, or may ask again after a lost response. So this is a loop.
 	for outcome := partition.ErrUnavailable; ; {
 		switch s := n.savedState(); {
-		case s.Membership.Node != ms.Record.Node:
+		case s.Membership.Node != mbr.Record.Node:
 			return member.ErrTooLate
 		case s.Leave == nil:
 			return nil
 		}
-		proposed, err := ms.CancelRemoval(ctx)
+		proposed, err := mbr.CancelRemoval(ctx)
 		if err != nil {
 			return err
 		}
 		if proposed {
 			outcome = partition.ErrUnknown
 		}
-		if clock.SleepWithJitter(ctx, cancelPoll) != nil {
+		if clock.SleepWithJitter(ctx, cancelPollInterval) != nil {
 			return fmt.Errorf("%w: cancel the leave: %w", outcome, context.Cause(ctx))
 		}
 	}

@@ -36,14 +36,14 @@ func awaitLeaveStep(n *Node, version partition.Version, left <-chan error) {
 }
 
 // Each round cancels one ring version later than the last, until the leave wins.
-func TestALeaveIsCancelledAtEachStepUntilItIsTooLate(t *testing.T) {
-	inBubble(t, func(c *cluster) {
+func TestCancelLeaveAtEachStepUntilTooLate(t *testing.T) {
+	runSim(t, func(c *cluster) {
 		c.partitions = 8
 		names, keys := []string{"a", "b", "c", "d"}, numbered("k", 40)
 		c.startCluster(names...)
 		c.putAll("a", keys, "v")
 		c.net.slow(5 * time.Millisecond)
-		w := startWorkload(c, harness.Seed(t), 5*workPause, names[:3]...)
+		w := startWorkload(c, harness.Seed(t), 5*workInterval, names[:3]...)
 		d, step := c.node("d"), partition.Version(0)
 		errIs(t, cancelLeave(d), errNotLeaving)
 		for ; ; step++ {
@@ -68,7 +68,7 @@ func TestALeaveIsCancelledAtEachStepUntilItIsTooLate(t *testing.T) {
 			c.awaitReplicas("d", 3)
 			c.awaitReady(d)
 			c.awaitVoters(names)
-			c.peers(names...)
+			c.expectPeers(names...)
 			c.awaitNoStrayReplicas(names...)
 		}
 		if step < 3 {
@@ -81,13 +81,13 @@ func TestALeaveIsCancelledAtEachStepUntilItIsTooLate(t *testing.T) {
 		}
 		w.expectOnce(names[:3]...)
 		c.expectAll(keys, "v", "a")
-		c.peers(names[:3]...)
+		c.expectPeers(names[:3]...)
 	})
 }
 
 // A leaver keeps some replicas that it has handed off. After a cancel, the plan need not give them back to it.
-func TestANodeThatStaysDeletesWhatItHadKeptForItself(t *testing.T) {
-	inBubble(t, func(c *cluster) {
+func TestCancelLeaveDeletesKeptReplicas(t *testing.T) {
+	runSim(t, func(c *cluster) {
 		c.partitions = 4
 		c.startCluster("a", "b")
 		keys, b := numbered("k", 40), c.node("b")
@@ -96,8 +96,8 @@ func TestANodeThatStaysDeletesWhatItHadKeptForItself(t *testing.T) {
 		c.configure("a", admin.SettingsChange{Replicas: 1})
 		c.awaitReplicas("b", 1)
 		time.Sleep(time.Minute)
-		if copies, err := b.store.Replicas(b.membership().Record.Generation); err != nil || len(copies) != 4 {
-			t.Fatalf("b has kept %d replicas, want 4: %v", len(copies), err)
+		if replicas, err := b.store.Replicas(b.membership().Record.Generation); err != nil || len(replicas) != 4 {
+			t.Fatalf("b has kept %d replicas, want 4: %v", len(replicas), err)
 		}
 		b.membership().Stay()
 		c.awaitNoStrayReplicas("b")
@@ -106,8 +106,8 @@ func TestANodeThatStaysDeletesWhatItHadKeptForItself(t *testing.T) {
 }
 
 // An operator has interrupted dht leave, and has run it again. That request waits for the first one.
-func TestACancelAlsoEndsTheRequestsThatWaitTheirTurn(t *testing.T) {
-	inBubble(t, func(c *cluster) {
+func TestCancelLeaveFailsQueuedRequests(t *testing.T) {
+	runSim(t, func(c *cluster) {
 		c.startCluster("a", "b", "c", "d")
 		c.start("x")
 		c.net.slow(20 * time.Millisecond)
@@ -121,13 +121,13 @@ func TestACancelAlsoEndsTheRequestsThatWaitTheirTurn(t *testing.T) {
 			errIs(t, err, member.ErrCancelled)
 			errIs(t, err, admin.ErrConflict)
 		}
-		c.peers("a", "b", "c", "d")
+		c.expectPeers("a", "b", "c", "d")
 		c.leave("d")
 	})
 }
 
-func TestACancelNamesTheOlderNodeAndTheLeaveGoesOn(t *testing.T) {
-	inBubble(t, func(c *cluster) {
+func TestCancelLeaveNeedsFeatureLevel(t *testing.T) {
+	runSim(t, func(c *cluster) {
 		c.start("old", func(cfg *Config) { cfg.Level = partition.CapacityLevel - 1 })
 		c.startAll("b", "c")
 		c.joinFirst([]string{"old", "b", "c"})

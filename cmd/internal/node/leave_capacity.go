@@ -14,76 +14,76 @@ import (
 	"pipelinedht/partition/health"
 )
 
-// makeRoom is what an operator can do about replicas that do not fit.
-const makeRoom = "add a node, free space or delete keys first"
+// noSpaceRemedy is what an operator can do about replicas that do not fit.
+const noSpaceRemedy = "add a node, free space or delete keys first"
 
 // LeaveStalled begins the reason why a node is not ready whose leave waits for space.
 const LeaveStalled = "the leave cannot finish"
 
-// stallPoll is how often a leaving node checks that its replicas still fit on the others.
-const stallPoll = 5 * time.Second
+// stallPollInterval is how often a leaving node checks that its replicas still fit on the others.
+const stallPollInterval = 5 * time.Second
 
 // leaveShortfall returns how many bytes the other nodes lack to take over this node's replicas; 0 if they fit.
-func (n *Node) leaveShortfall(ctx context.Context, ms *member.Member) int64 {
-	m := ms.Raft.Map()
-	if m == nil || ms.IsOver() || !m.HasPeer(ms.Record.Node) {
+func (n *Node) leaveShortfall(ctx context.Context, mbr *member.Member) int64 {
+	m := mbr.Raft.Map()
+	if m == nil || mbr.IsOver() || !m.HasPeer(mbr.Record.Node) {
 		return 0
 	}
-	return partition.Shortfall(m, n.spaces(ctx, ms, health.View{Map: m}), ms.Record.Node)
+	return partition.Shortfall(m, n.fetchSpaces(ctx, mbr, health.View{Map: m}), mbr.Record.Node)
 }
 
 // checkLeaveFits refuses a leave that would take the space that clients need. A node that others are removing
 // already has no choice.
-func (n *Node) checkLeaveFits(ctx context.Context, ms *member.Member) error {
-	if m := ms.Raft.Map(); m == nil || !member.IsStaying(m, ms.Record.Node) {
+func (n *Node) checkLeaveFits(ctx context.Context, mbr *member.Member) error {
+	if m := mbr.Raft.Map(); m == nil || !member.IsStaying(m, mbr.Record.Node) {
 		return nil
 	}
-	if lacking := n.leaveShortfall(ctx, ms); lacking > 0 {
+	if lacking := n.leaveShortfall(ctx, mbr); lacking > 0 {
 		return fmt.Errorf("%w: %s stays, because the other nodes lack about %s for its replicas; %s, or keep fewer replicas: see dht config",
-			admin.ErrConflict, n.cfg.Name, inMiB(lacking), makeRoom)
+			admin.ErrConflict, n.cfg.Name, formatMiB(lacking), noSpaceRemedy)
 	}
 	return nil
 }
 
 // watchLeave reports it if a leave that has begun no longer fits, until ctx ends. Clients go on writing, and
 // other nodes may fail.
-func (n *Node) watchLeave(ctx context.Context, ms *member.Member) {
+func (n *Node) watchLeave(ctx context.Context, mbr *member.Member) {
 	defer n.stalledLeave.Store(nil)
-	for clock.SleepWithJitter(ctx, stallPoll) == nil {
-		lacking := n.lackOfLeave(ctx, ms)
+	for clock.SleepWithJitter(ctx, stallPollInterval) == nil {
+		lacking := n.describeLeaveShortfall(ctx, mbr)
 		if lacking == "" {
 			n.stalledLeave.Store(nil)
 			continue
 		}
-		why := fmt.Sprintf("%s: the other nodes lack %s; add a node, free space, or take it back: dht leave --cancel %s",
+		reason := fmt.Sprintf("%s: the other nodes lack %s; add a node, free space, or take it back: dht leave --cancel %s",
 			LeaveStalled, lacking, shell.Operand(n.cfg.Name))
-		if n.stalledLeave.Swap(&why) == nil {
-			n.log.Warn(why)
+		if n.stalledLeave.Swap(&reason) == nil {
+			n.log.Warn(reason)
 		}
 	}
 }
 
-// lackOfLeave says what the other nodes lack to finish this node's leave; "" if nothing. The estimate may find
+// describeLeaveShortfall says what the other nodes lack to finish this node's leave; "" if nothing. The estimate may find
 // room that the plan does not, because partitions differ in size.
-func (n *Node) lackOfLeave(ctx context.Context, ms *member.Member) string {
-	if bytes := n.leaveShortfall(ctx, ms); bytes > 0 {
-		return "about " + inMiB(bytes)
+func (n *Node) describeLeaveShortfall(ctx context.Context, mbr *member.Member) string {
+	if bytes := n.leaveShortfall(ctx, mbr); bytes > 0 {
+		return "about " + formatMiB(bytes)
 	}
-	m := ms.Raft.Map()
+	m := mbr.Raft.Map()
 	if m == nil {
 		return ""
 	}
-	waiting := member.CountRows(m, func(row *partition.Row) bool { return row.HasCopy(ms.Record.Node) && m.LacksRoom(row) })
+	waiting := member.CountRows(m, func(row *partition.Row) bool { return row.HasCopy(mbr.Record.Node) && m.LacksRoom(row) })
 	if waiting == 0 {
 		return ""
 	}
 	return "room for " + english.Count(waiting, "replica", "replicas")
 }
 
-// whyLeaving returns why a node that is leaving is not ready.
-func (n *Node) whyLeaving() error {
-	if why := n.stalledLeave.Load(); why != nil {
-		return fmt.Errorf("%w: %s", errLeaving, *why)
+// leavingErr returns why a node that is leaving is not ready.
+func (n *Node) leavingErr() error {
+	if reason := n.stalledLeave.Load(); reason != nil {
+		return fmt.Errorf("%w: %s", errLeaving, *reason)
 	}
 	return errLeaving
 }

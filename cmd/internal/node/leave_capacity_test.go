@@ -39,14 +39,14 @@ func (c *cluster) startWithDisks(names ...string) (m *machines, keys []string, s
 	return m, keys, setFree
 }
 
-func TestWhatDoesNotFitIsRefusedBeforeAnythingMoves(t *testing.T) {
-	inBubble(t, func(c *cluster) {
+func TestLeaveAndConfigThatDoNotFitAreRefused(t *testing.T) {
+	runSim(t, func(c *cluster) {
 		_, keys, setFree := c.startWithDisks("a", "b", "c", "d")
 		c.start("x")
 		setFree(tightDisk)
 		before := c.node("a").Ring()
 		for _, method := range []string{"GET", "POST"} {
-			a, err := c.user("d").Do(method, "/dht/leave", nil)
+			a, err := c.client("d").Do(method, "/dht/leave", nil)
 			if a.Status != 409 {
 				t.Fatalf("%s /dht/leave: got %+v, %v, want 409", method, a, err)
 			}
@@ -74,8 +74,8 @@ func TestWhatDoesNotFitIsRefusedBeforeAnythingMoves(t *testing.T) {
 }
 
 // The others have all data already, however full they are.
-func TestALeaveThatMovesNothingAlwaysFits(t *testing.T) {
-	inBubble(t, func(c *cluster) {
+func TestLeaveThatMovesNothingAlwaysFits(t *testing.T) {
+	runSim(t, func(c *cluster) {
 		_, keys, setFree := c.startWithDisks("a", "b", "c")
 		setFree(tightDisk)
 		c.configure("a", admin.SettingsChange{Replicas: 5})
@@ -84,8 +84,8 @@ func TestALeaveThatMovesNothingAlwaysFits(t *testing.T) {
 	})
 }
 
-func TestADeadNodeIsForgottenThoughItsReplicasDoNotFit(t *testing.T) {
-	inBubble(t, func(c *cluster) {
+func TestForgetSucceedsWithoutSpace(t *testing.T) {
+	runSim(t, func(c *cluster) {
 		m, keys, setFree := c.startWithDisks("a", "b", "c", "d")
 		setFree(tightDisk)
 		m.kill([]string{"d"})
@@ -97,8 +97,8 @@ func TestADeadNodeIsForgottenThoughItsReplicasDoNotFit(t *testing.T) {
 }
 
 // The leave has begun when there was room. All nodes restart in the middle of it.
-func TestALeaveThatStallsSaysSoAndCanBeCancelled(t *testing.T) {
-	inBubble(t, func(c *cluster) {
+func TestLeaveStallIsReportedAndCanBeCancelled(t *testing.T) {
+	runSim(t, func(c *cluster) {
 		m, keys, setFree := c.startWithDisks("a", "b", "c", "d")
 		if err := c.node("d").saveState(func(s *state) { s.Leave = new(leaveIntent) }); err != nil {
 			t.Fatal(err)
@@ -109,7 +109,7 @@ func TestALeaveThatStallsSaysSoAndCanBeCancelled(t *testing.T) {
 			m.open(name, withRepairReserve)
 			m.release(name)
 		}
-		c.awaitTold("d", LeaveStalled)
+		c.awaitNotReady("d", LeaveStalled)
 		expectWords(t, c.node("d").Ready(), "lack about", "dht leave --cancel d")
 		expectWords(t, cancelLeave(c.node("a")), "no leave is under way at a; d is leaving: dht leave --cancel d")
 		c.eventually(10*time.Second, "in the status", func() error {
@@ -120,18 +120,18 @@ func TestALeaveThatStallsSaysSoAndCanBeCancelled(t *testing.T) {
 		})
 		c.putAll("a", keys, "new")
 		setFree(roomyDisk) // the estimate finds room at once, and the plan only when the nodes raise their limits
-		c.awaitTold("d", "lack room for")
+		c.awaitNotReady("d", "lack room for")
 		setFree(tightDisk)
 		waiting := c.beginLeave("d")
 		time.Sleep(time.Minute)
-		if a, err := c.user("d").Do("DELETE", "/dht/leave", nil); err != nil || a.Status != 200 {
+		if a, err := c.client("d").Do("DELETE", "/dht/leave", nil); err != nil || a.Status != 200 {
 			t.Fatalf("DELETE /dht/leave: got %+v, %v", a, err)
 		}
 		errIs(t, <-waiting, member.ErrCancelled)
 		c.awaitReplicas("a", 3)
 		m.kill([]string{"d"})("d")
 		c.awaitReady(c.node("d"))
-		c.peers("a", "b", "c", "d")
+		c.expectPeers("a", "b", "c", "d")
 		c.expectAll(keys, "new", "d")
 	})
 }

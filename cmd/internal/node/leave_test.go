@@ -13,8 +13,8 @@ import (
 	"pipelinedht/partition/admin"
 )
 
-func TestARejoinBringsBackNothingOverwrittenOrDeleted(t *testing.T) {
-	inBubble(t, func(c *cluster) {
+func TestJoinAfterLeaveResurrectsNothing(t *testing.T) {
+	runSim(t, func(c *cluster) {
 		c.startCluster("a", "b")
 		c.putAll("a", numbered("k", 60), "old")
 		kept := c.keys("b")
@@ -47,8 +47,8 @@ func TestARejoinBringsBackNothingOverwrittenOrDeleted(t *testing.T) {
 	})
 }
 
-func TestIntoAnotherClusterALeaverBringsEverythingItKept(t *testing.T) {
-	inBubble(t, func(c *cluster) {
+func TestLeaverImportsEverythingIntoAnotherCluster(t *testing.T) {
+	runSim(t, func(c *cluster) {
 		c.startAll("a", "b", "x")
 		c.join("b", "a")
 		c.putAll("a", numbered("k", 40), "v")
@@ -63,8 +63,8 @@ func TestIntoAnotherClusterALeaverBringsEverythingItKept(t *testing.T) {
 	})
 }
 
-func TestImportedRecordsAreNoNewsAfterARejoin(t *testing.T) {
-	inBubble(t, func(c *cluster) {
+func TestLeaverDoesNotImportRecordsTwice(t *testing.T) {
+	runSim(t, func(c *cluster) {
 		c.startAll("a", "b")
 		c.putAll("b", numbered("k", 40), "brought along")
 		c.join("b", "a")
@@ -79,9 +79,9 @@ func TestImportedRecordsAreNoNewsAfterARejoin(t *testing.T) {
 }
 
 // What another node or a backup has brought to a node that has left is older than its leave, and still news.
-func TestALeaverBringsBackWhatItWasBroughtMeanwhile(t *testing.T) {
+func TestLeaverImportsWhatWasImportedOrRestoredSince(t *testing.T) {
 	keys, restored := numbered("k", 60), numbered("r", 60)
-	inBubble(t, func(c *cluster) {
+	runSim(t, func(c *cluster) {
 		c.startAll("a", "b", "x")
 		c.putAll("x", keys, "of x")
 		c.join("b", "a")
@@ -95,7 +95,7 @@ func TestALeaverBringsBackWhatItWasBroughtMeanwhile(t *testing.T) {
 		c.expect(deleted, "-", "a")
 		c.expectAll(slices.DeleteFunc(keys, func(k string) bool { return k == deleted }), "of x", "a")
 	})
-	inBubble(t, func(c *cluster) {
+	runSim(t, func(c *cluster) {
 		c.startAll("a", "b")
 		old := partition.Stamp(time.Now().UnixMicro())
 		time.Sleep(time.Second)
@@ -116,9 +116,9 @@ func TestALeaverBringsBackWhatItWasBroughtMeanwhile(t *testing.T) {
 
 // A node has left, and its former cluster was put back to a time before it came. Only this node has what was
 // written since.
-func TestALeaverBringsBackWhatItsFormerClusterHasForgotten(t *testing.T) {
+func TestLeaverImportsWhatRolledBackClusterLacks(t *testing.T) {
 	dir, image := memoryDir(t), memoryDir(t)
-	inBubble(t, func(c *cluster) {
+	runSim(t, func(c *cluster) {
 		start := func(dir string) { c.start("a", func(cfg *Config) { cfg.DataDir = dir }) }
 		start(dir)
 		c.stop("a")
@@ -140,9 +140,9 @@ func TestALeaverBringsBackWhatItsFormerClusterHasForgotten(t *testing.T) {
 
 // A node has left, and what it kept was deleted in its former cluster since. It joins again while the only
 // node that knows of that is down.
-func TestALeaverBringsBackNothingThatIsOnlyOutOfReach(t *testing.T) {
-	inBubble(t, func(c *cluster) {
-		c.startOneCopy()
+func TestLeaverResurrectsNothingWhileReplicaIsDown(t *testing.T) {
+	runSim(t, func(c *cluster) {
+		c.startUnreplicated()
 		c.start("d")
 		c.join("d", "a")
 		c.leave("c")
@@ -165,8 +165,8 @@ func TestALeaverBringsBackNothingThatIsOnlyOutOfReach(t *testing.T) {
 
 // A node that has left remembers what is deleted there, for its return. Once others have joined it, that
 // would be for ever.
-func TestAClusterThatBeganWithALeaverForgetsWhatIsDeleted(t *testing.T) {
-	inBubble(t, func(c *cluster) {
+func TestLeaverDropsTombstonesOnceJoined(t *testing.T) {
+	runSim(t, func(c *cluster) {
 		c.startCluster("a", "b")
 		c.leave("b")
 		c.start("x")
@@ -178,21 +178,21 @@ func TestAClusterThatBeganWithALeaverForgetsWhatIsDeleted(t *testing.T) {
 		}
 		time.Sleep(time.Minute)
 		n := c.node("b")
-		copies, err := n.store.Replicas(n.membership().Record.Generation)
-		for _, copy := range copies {
+		replicas, err := n.store.Replicas(n.membership().Record.Generation)
+		for _, copy := range replicas {
 			err = errors.Join(err, n.store.Tombstones(copy.Slot, nil, func(key []byte) bool {
 				t.Errorf("b still remembers that %s was deleted", key)
 				return true
 			}))
 		}
-		if err != nil || len(copies) == 0 {
-			t.Errorf("b has %d copies, %v", len(copies), err)
+		if err != nil || len(replicas) == 0 {
+			t.Errorf("b has %d copies, %v", len(replicas), err)
 		}
 	})
 }
 
-func TestTwoThatLeaveAtOnceAreNotBothLet(t *testing.T) {
-	inBubble(t, func(c *cluster) {
+func TestLeaveOfBothNodesAtOnceLosesNothing(t *testing.T) {
+	runSim(t, func(c *cluster) {
 		c.startCluster("a", "b")
 		all := numbered("k", 30)
 		c.putAll("a", all, "v")
@@ -213,8 +213,8 @@ func TestTwoThatLeaveAtOnceAreNotBothLet(t *testing.T) {
 	})
 }
 
-func TestALeaveThatTheOthersCannotTakeIsRefused(t *testing.T) {
-	inBubble(t, func(c *cluster) {
+func TestLeaveOfLastLivePeerIsRefused(t *testing.T) {
+	runSim(t, func(c *cluster) {
 		names := []string{"a", "b", "c"}
 		c.startAll(names...)
 		c.join("b", "a")

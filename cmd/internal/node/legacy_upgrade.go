@@ -33,30 +33,30 @@ const (
 	convertingName = "converting"
 	convertedName  = "converted"
 	inPlaceName    = "in-place"
-	keptName       = "first-release"
+	oldFilesName   = "first-release"
 	lockName       = "converting.lock"
 )
 
-// errKept is returned if a conversion would overwrite what an earlier one has kept as the way back.
-var errKept = errors.New("it has the files that an earlier conversion has kept: move it away; nothing was changed")
+// errOldFilesExist is returned if a conversion would overwrite what an earlier one has kept as the way back.
+var errOldFilesExist = errors.New("it has the files that an earlier conversion has kept: move it away; nothing was changed")
 
-// errOnlyCopy is returned if a damaged copy cannot be replaced by another node's.
-var errOnlyCopy = errors.New("a part of the data is damaged, and no other node has it; nothing was changed: restore a " +
+// errOnlyReplica is returned if a damaged copy cannot be replaced by another node's.
+var errOnlyReplica = errors.New("a part of the data is damaged, and no other node has it; nothing was changed: restore a " +
 	"backup of the data directory, or start the old program with it, which can still read the other keys, and copy " +
 	"them to a new node")
 
-func has(dir, name string) bool {
+func exists(dir, name string) bool {
 	_, err := os.Stat(filepath.Join(dir, name))
 	return err == nil
 }
 
-// convertDirectory converts a data directory of the first release. o has the store's options, without Dir.
-func convertDirectory(dir string, o storage.Options) error {
+// upgradeLegacyDir converts a data directory of the first release. o has the store's options, without Dir.
+func upgradeLegacyDir(dir string, o storage.Options) error {
 	if o.FS == nil {
 		o.FS = vfs.Default
 	}
-	first, err := storage.IsLegacy(o.FS, storeDir(dir))
-	if err != nil || !first && !has(dir, convertedName) && !has(dir, inPlaceName) {
+	isLegacy, err := storage.IsLegacy(o.FS, storeDir(dir))
+	if err != nil || !isLegacy && !exists(dir, convertedName) && !exists(dir, inPlaceName) {
 		return err
 	}
 	lock, err := storage.Lock(o.FS, filepath.Join(dir, lockName))
@@ -67,111 +67,111 @@ func convertDirectory(dir string, o storage.Options) error {
 		lock.Close()
 		os.Remove(filepath.Join(dir, lockName))
 	}()
-	if first && has(dir, convertedName) && !hasMoved(dir) {
+	if isLegacy && exists(dir, convertedName) && !hasMoved(dir) {
 		// The last start ended before it moved anything. The old program may have written more since.
 		if err := dropConverted(dir); err != nil {
 			return err
 		}
 	}
-	if !has(dir, convertedName) && !has(dir, inPlaceName) {
-		if err := makeConverted(dir, o); err != nil {
+	if !exists(dir, convertedName) && !exists(dir, inPlaceName) {
+		if err := writeConverted(dir, o); err != nil {
 			return errors.Join(fmt.Errorf("convert the data of the first release: %w", err),
 				os.RemoveAll(filepath.Join(dir, convertingName)))
 		}
 	}
-	if err := changePlaces(dir); err != nil {
-		if first && !hasMoved(dir) {
+	if err := swapFiles(dir); err != nil {
+		if isLegacy && !hasMoved(dir) {
 			err = errors.Join(err, dropConverted(dir))
 		}
 		return fmt.Errorf("put the converted data in their place: %w", err)
 	}
-	kept := filepath.Join(dir, keptName)
+	oldFiles := filepath.Join(dir, oldFilesName)
 	o.Logger.Warn("the data directory of the first release was converted, and the old files are kept: delete them when "+
 		"you no longer need them; to go back, stop all nodes, put the old files back where they were, and start the old "+
-		"program (they lack what is written from now on)", "old_files", kept)
+		"program (they lack what is written from now on)", "old_files", oldFiles)
 	return nil
 }
 
 // hasMoved reports whether any of the old files are in first-release/.
 func hasMoved(dir string) bool {
-	moved, err := os.ReadDir(filepath.Join(dir, keptName))
+	moved, err := os.ReadDir(filepath.Join(dir, oldFilesName))
 	return len(moved) > 0 || err != nil && !errors.Is(err, fs.ErrNotExist)
 }
 
 // dropConverted deletes the new files, while all old ones are where they were.
 func dropConverted(dir string) error {
-	if err := os.Remove(filepath.Join(dir, keptName)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+	if err := os.Remove(filepath.Join(dir, oldFilesName)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
 	return os.RemoveAll(filepath.Join(dir, convertedName))
 }
 
-func makeConverted(dir string, o storage.Options) error {
-	if has(dir, keptName) {
-		return fmt.Errorf("%s: %w", filepath.Join(dir, keptName), errKept)
+func writeConverted(dir string, o storage.Options) error {
+	if exists(dir, oldFilesName) {
+		return fmt.Errorf("%s: %w", filepath.Join(dir, oldFilesName), errOldFilesExist)
 	}
-	made := filepath.Join(dir, convertingName)
-	if err := errors.Join(os.RemoveAll(made), os.Mkdir(made, 0o700)); err != nil {
+	newDir := filepath.Join(dir, convertingName)
+	if err := errors.Join(os.RemoveAll(newDir), os.Mkdir(newDir, 0o700)); err != nil {
 		return err
 	}
 	o.Logger.Info("converting the data of the first release", "dir", dir)
-	o.Dir = storeDir(made)
+	o.Dir = storeDir(newDir)
 	var s state
 	damaged, err := storage.ConvertLegacy(storeDir(dir), o, s.convertMeta)
 	if err != nil {
 		return err
 	}
 	if s.Membership.Generation == 0 { // the first start was cut short, or the state is lost
-		if err := checkNew(dir); err != nil {
+		if err := checkNeverStarted(dir); err != nil {
 			return err
 		}
 	}
-	m, err := convertRaft(dir, made, s.Membership.Generation, o.Fatal)
+	m, err := convertRaft(dir, newDir, s.Membership.Generation, o.Fatal)
 	if err != nil {
 		return err
 	}
 	if s.Join != nil {
-		if _, err := convertRaft(dir, made, s.Join.Membership.Generation, o.Fatal); err != nil {
+		if _, err := convertRaft(dir, newDir, s.Join.Membership.Generation, o.Fatal); err != nil {
 			return err
 		}
 	}
 	for _, d := range damaged {
-		if d.Generation != s.Membership.Generation || !hasOther(m, d.Partition, s.Membership.Node) {
-			return fmt.Errorf("partition %d: %w (%w)", d.Partition, errOnlyCopy, d.Err)
+		if d.Generation != s.Membership.Generation || !hasOtherReplica(m, d.Partition, s.Membership.Node) {
+			return fmt.Errorf("partition %d: %w (%w)", d.Partition, errOnlyReplica, d.Err)
 		}
 		o.Logger.Error("a replica in the old files is damaged: the node gets it again from another node, so keep those running",
 			"partition", d.Partition, "error", d.Err)
 	}
-	if err := fsm.SyncDir(made); err != nil {
+	if err := fsm.SyncDir(newDir); err != nil {
 		return err
 	}
-	return rename(made, filepath.Join(dir, convertedName))
+	return renameSynced(newDir, filepath.Join(dir, convertedName))
 }
 
 // convertRaft converts the Raft directory of a generation, if there is one. The directories of generations
 // that the node's state does not name are left out. They are no longer used, and may be half deleted.
 //
 // It returns the map that the directory leads to, or nil.
-func convertRaft(dir, made string, g storage.Generation, fatal func(error)) (*partition.Map, error) {
+func convertRaft(dir, newDir string, g storage.Generation, fatal func(error)) (*partition.Map, error) {
 	from := raftDir(dir, g)
-	if there, err := fsm.Exists(from); err != nil || !there {
+	if found, err := fsm.Exists(from); err != nil || !found {
 		return nil, err
 	}
-	m, err := fsm.ConvertFirst(from, raftDir(made, g), fatal)
+	m, err := fsm.ConvertFirst(from, raftDir(newDir, g), fatal)
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", from, err)
 	}
 	return m, nil
 }
 
-// hasOther reports whether a node other than self has an in-sync copy of a partition.
-func hasOther(m *partition.Map, p partition.ID, self partition.NodeID) bool {
+// hasOtherReplica reports whether a node other than self has an in-sync copy of a partition.
+func hasOtherReplica(m *partition.Map, p partition.ID, self partition.NodeID) bool {
 	return m != nil && int(p) < len(m.Table) &&
 		slices.ContainsFunc(m.Table[p].InSync, func(id partition.NodeID) bool { return id != self })
 }
 
-// rename renames a directory. The new name outlasts a power loss.
-func rename(from, to string) error {
+// renameSynced renames a directory. The new name outlasts a power loss.
+func renameSynced(from, to string) error {
 	if err := os.Rename(from, to); err != nil {
 		return err
 	}
@@ -187,21 +187,21 @@ func (s *state) convertMeta(name string, value []byte) ([]byte, error) {
 	if err := json.Unmarshal(legacy.NodeState(value), s); err != nil {
 		return nil, fmt.Errorf("%w: the node's state: %w", legacy.ErrDamaged, err)
 	}
-	s.First = true
+	s.Legacy = true
 	return s.meta()[stateKey], nil
 }
 
-// changePlaces moves the old files away, unless that is done, and puts the new ones in their place.
-func changePlaces(dir string) error {
-	kept, inPlace := filepath.Join(dir, keptName), filepath.Join(dir, inPlaceName)
-	if !has(dir, inPlaceName) {
-		if err := os.Mkdir(kept, 0o700); err != nil && !errors.Is(err, fs.ErrExist) {
+// swapFiles moves the old files away, unless that is done, and puts the new ones in their place.
+func swapFiles(dir string) error {
+	oldFiles, inPlace := filepath.Join(dir, oldFilesName), filepath.Join(dir, inPlaceName)
+	if !exists(dir, inPlaceName) {
+		if err := os.Mkdir(oldFiles, 0o700); err != nil && !errors.Is(err, fs.ErrExist) {
 			return err
 		}
-		if err := moveAll(dir, kept); err != nil {
+		if err := moveAll(dir, oldFiles); err != nil {
 			return err
 		}
-		if err := rename(filepath.Join(dir, convertedName), inPlace); err != nil {
+		if err := renameSynced(filepath.Join(dir, convertedName), inPlace); err != nil {
 			return err
 		}
 	}
@@ -225,7 +225,7 @@ func moveAll(from, to string) error {
 		}
 	}
 	for _, name := range names {
-		if !has(from, name) {
+		if !exists(from, name) {
 			continue // it was moved before a crash
 		}
 		err := os.Rename(filepath.Join(from, name), filepath.Join(to, name))

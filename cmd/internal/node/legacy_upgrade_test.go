@@ -21,20 +21,20 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// unpackFirst returns the data directory of a node of the first release that stood alone.
-func unpackFirst(t *testing.T) string {
+// unpackLegacy returns the data directory of a node of the first release that stood alone.
+func unpackLegacy(t *testing.T) string {
 	t.Helper()
 	return filepath.Join(harness.Unpack(t, "../../../tests/testdata/e3f02f1.tar.gz"), "alone")
 }
 
-// firstKeys is how many keys the node of unpackFirst has; see tests/testdata/store.sh.
-const firstKeys = 53
+// legacyKeys is how many keys the node of unpackLegacy has; see tests/testdata/store.sh.
+const legacyKeys = 53
 
 func convert(t *testing.T, dir string) error { return convertOn(t, vfs.Default, dir) }
 
 func convertOn(t *testing.T, disk vfs.FS, dir string) error {
 	t.Helper()
-	return convertDirectory(dir, storage.Options{
+	return upgradeLegacyDir(dir, storage.Options{
 		FS: disk, Logger: slog.New(slog.DiscardHandler), Fatal: func(err error) { t.Errorf("fatal: %v", err) },
 	})
 }
@@ -64,10 +64,10 @@ func countRecords(t *testing.T, dir string) (records int) {
 }
 
 // A crash after any step of the conversion, which a rename ends, loses nothing, and the next start goes on.
-func TestAConversionGoesOnAfterACrashAtAnyStep(t *testing.T) {
+func TestLegacyUpgradeResumesAfterKillAtAnyStep(t *testing.T) {
 	t.Parallel()
-	begun := unpackFirst(t)
-	harness.Must(t, makeConverted(begun, storage.Options{FS: vfs.Default, Logger: slog.New(slog.DiscardHandler), Fatal: func(error) {}}))
+	template := unpackLegacy(t)
+	harness.Must(t, writeConverted(template, storage.Options{FS: vfs.Default, Logger: slog.New(slog.DiscardHandler), Fatal: func(error) {}}))
 	steps := []struct{ from, to string }{
 		{"", ""}, // all is made, and nothing moved
 		{"store", "first-release/store"},
@@ -78,35 +78,35 @@ func TestAConversionGoesOnAfterACrashAtAnyStep(t *testing.T) {
 	}
 	for crash := range steps {
 		dir := filepath.Join(harness.Dir(t, "crash"), "alone")
-		harness.Must(t, os.CopyFS(dir, os.DirFS(begun)))
+		harness.Must(t, os.CopyFS(dir, os.DirFS(template)))
 		for _, s := range steps[1 : crash+1] {
-			harness.Must(t, os.MkdirAll(filepath.Join(dir, keptName), 0o700))
+			harness.Must(t, os.MkdirAll(filepath.Join(dir, oldFilesName), 0o700))
 			harness.Must(t, os.Rename(filepath.Join(dir, s.from), filepath.Join(dir, s.to)))
 		}
 		if err := convert(t, dir); err != nil {
 			t.Errorf("a start after step %d: %v", crash, err)
 			continue
 		}
-		if got := countRecords(t, dir); got != firstKeys {
-			t.Errorf("after a crash behind step %d: got %d records, want %d", crash, got, firstKeys)
+		if got := countRecords(t, dir); got != legacyKeys {
+			t.Errorf("after a crash behind step %d: got %d records, want %d", crash, got, legacyKeys)
 		}
-		if first, err := storage.IsLegacy(vfs.Default, filepath.Join(dir, keptName, storeName)); err != nil || !first {
-			t.Errorf("after a crash behind step %d the old store is not in %s: %v", crash, keptName, err)
+		if first, err := storage.IsLegacy(vfs.Default, filepath.Join(dir, oldFilesName, storeName)); err != nil || !first {
+			t.Errorf("after a crash behind step %d the old store is not in %s: %v", crash, oldFilesName, err)
 		}
 		if entries, err := os.ReadDir(dir); err != nil || len(entries) != 3 {
-			t.Errorf("after a crash behind step %d: got %v, want store, raft-1 and %s only", crash, entries, keptName)
+			t.Errorf("after a crash behind step %d: got %v, want store, raft-1 and %s only", crash, entries, oldFilesName)
 		}
 	}
 }
 
-func TestAConversionThatCannotBeMadeChangesNothing(t *testing.T) {
+func TestLegacyUpgradeFailureChangesNothing(t *testing.T) {
 	t.Parallel()
-	dir := unpackFirst(t)
-	harness.Must(t, os.Mkdir(filepath.Join(dir, keptName), 0o700))
-	if err := convert(t, dir); !errors.Is(err, errKept) {
-		t.Errorf("with the files of an earlier conversion: got %v, want %v", err, errKept)
+	dir := unpackLegacy(t)
+	harness.Must(t, os.Mkdir(filepath.Join(dir, oldFilesName), 0o700))
+	if err := convert(t, dir); !errors.Is(err, errOldFilesExist) {
+		t.Errorf("with the files of an earlier conversion: got %v, want %v", err, errOldFilesExist)
 	}
-	harness.Must(t, os.Remove(filepath.Join(dir, keptName)))
+	harness.Must(t, os.Remove(filepath.Join(dir, oldFilesName)))
 	if err := convertOn(t, fullDisk{vfs.Default}, dir); !errors.Is(err, storage.ErrNoSpace) {
 		t.Errorf("on a full disk: got %v, want %v", err, storage.ErrNoSpace)
 	}
@@ -123,16 +123,16 @@ func TestAConversionThatCannotBeMadeChangesNothing(t *testing.T) {
 		t.Errorf("after conversions that failed: got %v, want store and raft-1 only", entries)
 	}
 	harness.Must(t, convert(t, dir))
-	if got := countRecords(t, dir); got != firstKeys {
-		t.Errorf("got %d records, want %d", got, firstKeys)
+	if got := countRecords(t, dir); got != legacyKeys {
+		t.Errorf("got %d records, want %d", got, legacyKeys)
 	}
 }
 
 // Such a store must not be called damaged, or users would delete it. The release after the first one did
 // that, and told users to delete it. A user who has tried that release can go on all the same.
-func TestAFirstStoreIsNotCalledDamaged(t *testing.T) {
+func TestLegacyStoreIsNotReportedAsDamaged(t *testing.T) {
 	t.Parallel()
-	dir := unpackFirst(t)
+	dir := unpackLegacy(t)
 	witness, err := filepath.Glob(filepath.Join(storeDir(dir), "marker.witness.*"))
 	harness.Must(t, err)
 	aside := filepath.Join(filepath.Dir(dir), "witness")
@@ -143,20 +143,20 @@ func TestAFirstStoreIsNotCalledDamaged(t *testing.T) {
 	}
 	harness.Must(t, os.Rename(aside, witness[0]))
 	harness.Must(t, convert(t, dir))
-	if got := countRecords(t, dir); got != firstKeys {
-		t.Errorf("got %d records, want %d", got, firstKeys)
+	if got := countRecords(t, dir); got != legacyKeys {
+		t.Errorf("got %d records, want %d", got, legacyKeys)
 	}
 }
 
-func TestAFirstDirectoryWithoutRaftCanBeRecovered(t *testing.T) {
+func TestLegacyDirWithoutRaftCanBeRecovered(t *testing.T) {
 	t.Parallel()
 	for _, isHalfConverted := range []bool{false, true} {
-		dir := unpackFirst(t)
+		dir := unpackLegacy(t)
 		harness.Must(t, os.RemoveAll(filepath.Join(dir, "raft-1")))
 		if isHalfConverted { // a crash has ended the conversion when the old store was moved away
-			harness.Must(t, makeConverted(dir, storage.Options{FS: vfs.Default, Logger: slog.New(slog.DiscardHandler), Fatal: func(error) {}}))
-			harness.Must(t, os.Mkdir(filepath.Join(dir, keptName), 0o700))
-			harness.Must(t, os.Rename(storeDir(dir), filepath.Join(dir, keptName, storeName)))
+			harness.Must(t, writeConverted(dir, storage.Options{FS: vfs.Default, Logger: slog.New(slog.DiscardHandler), Fatal: func(error) {}}))
+			harness.Must(t, os.Mkdir(filepath.Join(dir, oldFilesName), 0o700))
+			harness.Must(t, os.Rename(storeDir(dir), filepath.Join(dir, oldFilesName, storeName)))
 		}
 		kept, err := RecoverDirectory(dir, slog.New(slog.DiscardHandler))
 		if err != nil || kept != 8 {
@@ -166,10 +166,10 @@ func TestAFirstDirectoryWithoutRaftCanBeRecovered(t *testing.T) {
 }
 
 // The path of a data directory is no pattern.
-func TestAConversionFindsRaftInADirectoryOfAnyName(t *testing.T) {
+func TestLegacyUpgradeAllowsGlobCharactersInPath(t *testing.T) {
 	t.Parallel()
 	dir := filepath.Join(harness.Dir(t, "odd"), "x[1]*?", "alone")
-	harness.Must(t, os.CopyFS(dir, os.DirFS(unpackFirst(t))))
+	harness.Must(t, os.CopyFS(dir, os.DirFS(unpackLegacy(t))))
 	harness.Must(t, convert(t, dir))
 	if there, err := fsm.Exists(raftDir(dir, 1)); err != nil || !there {
 		t.Errorf("after the conversion %s has no Raft directory: %v", dir, err)
@@ -177,31 +177,31 @@ func TestAConversionFindsRaftInADirectoryOfAnyName(t *testing.T) {
 }
 
 // A crash may leave a part of the Raft directory of a cluster that the node has left.
-func TestAConversionLeavesOutOldRaftDirectories(t *testing.T) {
+func TestLegacyUpgradeSkipsOldRaftDirs(t *testing.T) {
 	t.Parallel()
-	dir := unpackFirst(t)
+	dir := unpackLegacy(t)
 	old := raftDir(dir, 0)
 	harness.Must(t, os.CopyFS(old, os.DirFS(raftDir(dir, 1))))
 	snapshot := filepath.Join(old, "snapshots", "2-7-1000")
 	harness.Must(t, os.MkdirAll(snapshot, 0o700))
 	harness.Must(t, os.WriteFile(filepath.Join(snapshot, "meta.json"), []byte(`{"Version":1,"ID":"2-7-1000","Index":7,"Term":2}`), 0o600))
 	harness.Must(t, convert(t, dir))
-	if got := countRecords(t, dir); got != firstKeys {
-		t.Errorf("got %d records, want %d", got, firstKeys)
+	if got := countRecords(t, dir); got != legacyKeys {
+		t.Errorf("got %d records, want %d", got, legacyKeys)
 	}
 }
 
-// quiet is a pebble.Logger.
-type quiet struct{ *testing.T }
+// nopPebbleLogger is a pebble.Logger.
+type nopPebbleLogger struct{ *testing.T }
 
-func (quiet) Infof(string, ...any)  {}
-func (quiet) Errorf(string, ...any) {}
+func (nopPebbleLogger) Infof(string, ...any)  {}
+func (nopPebbleLogger) Errorf(string, ...any) {}
 
 // makeTable makes a table of all that a store of the first release has. It returns the table's path and
 // content.
 func makeTable(t *testing.T, dir string) (path string, largest []byte) {
 	t.Helper()
-	db, err := pebble.Open(storeDir(dir), &pebble.Options{Logger: quiet{t}})
+	db, err := pebble.Open(storeDir(dir), &pebble.Options{Logger: nopPebbleLogger{t}})
 	harness.Must(t, err)
 	harness.Must(t, errors.Join(db.Compact(t.Context(), []byte{0}, []byte{0xff}, false), db.Close()))
 	tables, err := filepath.Glob(filepath.Join(storeDir(dir), "*.sst"))
@@ -238,7 +238,7 @@ func withBadSector(t *testing.T, dir string) vfs.FS {
 	}))
 }
 
-func TestADamagedCopyIsConvertedIfOtherNodesHaveIt(t *testing.T) {
+func TestLegacyUpgradeMarksDamagedReplicaIncomplete(t *testing.T) {
 	t.Parallel()
 	for what, damage := range map[string]func(*testing.T, string) vfs.FS{"a flipped bit": damageTable, "a bad sector": withBadSector} {
 		t.Run(what, func(t *testing.T) { convertDamaged(t, damage) })
@@ -247,35 +247,35 @@ func TestADamagedCopyIsConvertedIfOtherNodesHaveIt(t *testing.T) {
 
 func convertDamaged(t *testing.T, damage func(*testing.T, string) vfs.FS) {
 	t.Helper()
-	dir := filepath.Join(filepath.Dir(unpackFirst(t)), "peer2")
+	dir := filepath.Join(filepath.Dir(unpackLegacy(t)), "peer2")
 	harness.Must(t, convertOn(t, damage(t, dir), dir))
 	store, err := storage.Open(storage.Options{Dir: storeDir(dir)})
 	harness.Must(t, err)
 	s, _, err := readState(store)
 	harness.Must(t, err)
-	copies, err := store.Replicas(s.Membership.Generation)
+	replicas, err := store.Replicas(s.Membership.Generation)
 	harness.Must(t, errors.Join(err, store.Close()))
 	damaged := 0
-	for _, c := range copies {
+	for _, c := range replicas {
 		if c.Position.Missing != nil && c.Position.Missing.Everything {
 			damaged++
 		} else if c.Position.Last.Seq == 0 {
 			t.Errorf("the copy of partition %d is empty", c.Partition)
 		}
 	}
-	if damaged == 0 || damaged > 4 || len(copies) != 8 {
-		t.Errorf("%d of %d copies are incomplete, want 1 to 4 of 8", damaged, len(copies))
+	if damaged == 0 || damaged > 4 || len(replicas) != 8 {
+		t.Errorf("%d of %d copies are incomplete, want 1 to 4 of 8", damaged, len(replicas))
 	}
 }
 
-func TestADamagedCopyIsNotGivenUpIfNoOtherNodeHasIt(t *testing.T) {
+func TestLegacyUpgradeRefusesDamagedOnlyReplica(t *testing.T) {
 	t.Parallel()
-	dir := unpackFirst(t)
+	dir := unpackLegacy(t)
 	damageTable(t, dir)
 	var log strings.Builder
 	o := storage.Options{Logger: slog.New(slog.NewTextHandler(&log, nil)), Fatal: func(err error) { t.Errorf("fatal: %v", err) }}
-	if err := convertDirectory(dir, o); !errors.Is(err, errOnlyCopy) || strings.Contains(log.String(), "store failed") {
-		t.Errorf("got %v, want %v, and no failure of the store in the log:\n%s", err, errOnlyCopy, &log)
+	if err := upgradeLegacyDir(dir, o); !errors.Is(err, errOnlyReplica) || strings.Contains(log.String(), "store failed") {
+		t.Errorf("got %v, want %v, and no failure of the store in the log:\n%s", err, errOnlyReplica, &log)
 	}
 	if entries, err := os.ReadDir(dir); err != nil || len(entries) != 2 {
 		t.Errorf("after the conversion has failed: got %v, want store and raft-1 only", entries)
@@ -283,7 +283,7 @@ func TestADamagedCopyIsNotGivenUpIfNoOtherNodeHasIt(t *testing.T) {
 }
 
 // Pebble takes damage in its newest log for the end that a crash left, and forgets the writes behind it.
-func TestAConversionLosesNoWritesOfADamagedLog(t *testing.T) {
+func TestLegacyUpgradeDetectsDamagedWAL(t *testing.T) {
 	t.Parallel()
 	flip := func(at int) func([]byte) []byte {
 		return func(file []byte) []byte { file[at] ^= 1; return file }
@@ -297,7 +297,7 @@ func TestAConversionLosesNoWritesOfADamagedLog(t *testing.T) {
 		"no log":                        {"000006.log", nil},
 		"a flipped bit in the manifest": {"MANIFEST-000001", flip(90)},
 	} {
-		dir := unpackFirst(t)
+		dir := unpackLegacy(t)
 		path := filepath.Join(storeDir(dir), c.file)
 		file, err := os.ReadFile(path)
 		harness.Must(t, errors.Join(err, os.Remove(path)))
@@ -326,9 +326,9 @@ func (readOnlyDisk) Lock(name string) (io.Closer, error) {
 	return nil, &fs.PathError{Op: "open", Path: name, Err: syscall.EROFS}
 }
 
-func TestAConversionSaysWhetherAnotherProcessHasTheDirectory(t *testing.T) {
+func TestLegacyUpgradeReportsLockedDir(t *testing.T) {
 	t.Parallel()
-	dir := unpackFirst(t)
+	dir := unpackLegacy(t)
 	lock, err := vfs.Default.Lock(filepath.Join(storeDir(dir), "LOCK")) // as the old program does
 	harness.Must(t, err)
 	if err := convert(t, dir); !errors.Is(err, storage.ErrLocked) {
@@ -343,11 +343,11 @@ func TestAConversionSaysWhetherAnotherProcessHasTheDirectory(t *testing.T) {
 
 // The store may be a mount point, which cannot be moved. Then the old program must still find all of its
 // files.
-func TestAStoreThatCannotBeMovedKeepsItsRaftDirectory(t *testing.T) {
+func TestLegacyUpgradeKeepsRaftDirIfStoreCannotMove(t *testing.T) {
 	t.Parallel()
-	dir := unpackFirst(t)
-	harness.Must(t, makeConverted(dir, storage.Options{FS: vfs.Default, Logger: slog.New(slog.DiscardHandler), Fatal: func(error) {}}))
-	harness.Must(t, os.MkdirAll(filepath.Join(dir, keptName, storeName, "in the way"), 0o700))
+	dir := unpackLegacy(t)
+	harness.Must(t, writeConverted(dir, storage.Options{FS: vfs.Default, Logger: slog.New(slog.DiscardHandler), Fatal: func(error) {}}))
+	harness.Must(t, os.MkdirAll(filepath.Join(dir, oldFilesName, storeName, "in the way"), 0o700))
 	if err := convert(t, dir); err == nil {
 		t.Error("got no error")
 	}
@@ -357,14 +357,14 @@ func TestAStoreThatCannotBeMovedKeepsItsRaftDirectory(t *testing.T) {
 }
 
 // After a crash before the first move the old program may run again, and write what the new files lack.
-func TestAConversionThatMovedNothingIsMadeAgain(t *testing.T) {
+func TestLegacyUpgradeRestartsIfNothingMoved(t *testing.T) {
 	t.Parallel()
-	dir := unpackFirst(t)
-	harness.Must(t, makeConverted(dir, storage.Options{FS: vfs.Default, Logger: slog.New(slog.DiscardHandler), Fatal: func(error) {}}))
+	dir := unpackLegacy(t)
+	harness.Must(t, writeConverted(dir, storage.Options{FS: vfs.Default, Logger: slog.New(slog.DiscardHandler), Fatal: func(error) {}}))
 	outdated := storeDir(filepath.Join(dir, convertedName))
 	harness.Must(t, errors.Join(os.RemoveAll(outdated), os.Mkdir(outdated, 0o700)))
 	harness.Must(t, convert(t, dir))
-	if got := countRecords(t, dir); got != firstKeys {
-		t.Errorf("got %d records, want %d", got, firstKeys)
+	if got := countRecords(t, dir); got != legacyKeys {
+		t.Errorf("got %d records, want %d", got, legacyKeys)
 	}
 }

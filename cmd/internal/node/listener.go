@@ -19,13 +19,13 @@ type port struct {
 }
 
 // listen opens the node's port. If nodes or clients use TLS, it tells them apart.
-func (p *port) listen(ctx context.Context, cfg *Config, d *doors) error {
-	if err := p.open(ctx, cfg, d.log); err != nil || d.credentials == nil && d.certificate == nil {
+func (p *port) listen(ctx context.Context, cfg *Config, sec *security) error {
+	if err := p.open(ctx, cfg, sec.log); err != nil || sec.credentials == nil && sec.certificate == nil {
 		return err
 	}
-	secured := &transport.Listener{Listener: p.listener, Credentials: d.credentials, Logger: httpapi.Sparse(d.log)}
-	if d.certificate != nil {
-		secured.Clients = d.certificate.For
+	secured := &transport.Listener{Listener: p.listener, Credentials: sec.credentials, Logger: httpapi.Sparse(sec.log)}
+	if sec.certificate != nil {
+		secured.Clients = sec.certificate.For
 	}
 	p.listener = secured
 	return nil

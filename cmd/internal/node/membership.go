@@ -14,50 +14,50 @@ import (
 
 // openMembership starts the connections and Raft of a membership, and lets other nodes connect.
 func (n *Node) openMembership(r member.Record) (*member.Member, error) {
-	ms, err := member.Open(member.Config{
+	mbr, err := member.Open(member.Config{
 		Record: r,
 		Raft: fsm.Config{
 			Name: n.cfg.Name, Address: n.address, Level: n.cfg.Level, Zone: n.cfg.Zone, Weight: n.cfg.Weight,
 			Dir: raftDir(n.cfg.DataDir, r.Generation), ReplaceAfter: n.cfg.ReplaceAfter, Fatal: n.fail,
 		},
 		Host: host.Config{
-			Store: n.store, MonotonicClock: n.cfg.MonotonicClock, TrustedWallClock: n.clock.Now, RawWallClock: n.cfg.RawWallClock, Timeout: keyTimeout,
+			Store: n.store, MonotonicClock: n.cfg.MonotonicClock, TrustedWallClock: n.clock.Now, RawWallClock: n.cfg.RawWallClock, Timeout: requestTimeout,
 			ReplyBytes: n.memory.Peers, BackgroundRate: n.cfg.BackgroundRate, Admits: n.admits(r.Node), Fatal: n.fail,
 		},
 		Net:           transport.Config{Credentials: n.credentials, Dial: n.cfg.Dial},
 		Logger:        n.log,
 		Stopping:      n.ctx,
-		HandleJoinRPC: n.answer,
-		Contacts:      n.search.addresses,
-		Stalled:       n.onQuorum,
-		Over:          n.refuseRemoved,
+		HandleJoinRPC: n.handleJoinRPC,
+		Contacts:      n.discovery.contactAddresses,
+		Stalled:       n.onQuorumChange,
+		Over:          n.onMembershipOver,
 	})
 	if err != nil {
 		return nil, err
 	}
-	n.memberships.add(ms)
-	ms.Go(func(ctx context.Context) { n.watchSpace(ctx, ms) })
-	return ms, nil
+	n.membershipSet.add(mbr)
+	mbr.Go(func(ctx context.Context) { n.watchSpace(ctx, mbr) })
+	return mbr, nil
 }
 
-// onQuorum is member.Config.Stalled.
-func (n *Node) onQuorum(lost error) {
+// onQuorumChange is member.Config.Stalled.
+func (n *Node) onQuorumChange(lost error) {
 	n.gate.stall(lost)
 	n.quorumChanged.Fire()
 }
 
-// refuseRemoved refuses requests when the cluster has no place for the node, unless it is leaving.
-func (n *Node) refuseRemoved(ms *member.Member, why error) {
-	if errors.Is(why, member.ErrRemoved) {
-		if err := n.store.SetMeta(map[string][]byte{removedKey: []byte(ms.Record.Node.String())}); err != nil {
+// onMembershipOver refuses requests when the cluster has no place for the node, unless it is leaving.
+func (n *Node) onMembershipOver(mbr *member.Member, cause error) {
+	if errors.Is(cause, member.ErrRemoved) {
+		if err := n.store.SetMeta(map[string][]byte{removedKey: []byte(mbr.Record.Node.String())}); err != nil {
 			n.fail(fmt.Errorf("store that the node was removed: %w", err))
 		}
 		if n.savedState().Leave != nil {
 			return
 		}
 	}
-	n.log.Error("this node is no longer a member of its cluster", "error", why)
-	n.gate.refuse(reasonOf(why))
+	n.log.Error("this node is no longer a member of its cluster", "error", cause)
+	n.gate.refuse(reasonOf(cause))
 }
 
 // removedKey is where the store's metadata has the id under which a cluster has removed this node last.
@@ -66,32 +66,32 @@ const removedKey = "removed"
 
 // startServing starts the copies of a membership that was just opened, and opens the gate to it. The error is
 // member.ErrRemoved if the membership is over.
-func (n *Node) startServing(ctx context.Context, ms *member.Member) error {
-	if err := n.startCopies(ctx, ms); err != nil {
+func (n *Node) startServing(ctx context.Context, mbr *member.Member) error {
+	if err := n.startReplicas(ctx, mbr); err != nil {
 		return err
 	}
-	n.endImportIfDone(ms)
-	if !ms.IsStandalone() || ms.Record.Bootstrap == nil { // the last node of a cluster has all its data
-		n.search.enterCluster(ms.Record)
+	n.endImportIfDone(mbr)
+	if !mbr.IsStandalone() || mbr.Record.Bootstrap == nil { // the last node of a cluster has all its data
+		n.discovery.enterCluster(mbr.Record)
 	}
-	n.gate.open(ms)
+	n.gate.open(mbr)
 	if n.Serving() == nil {
-		n.log.Info("serving", "address", n.address, "cluster", ms.Record.Cluster)
+		n.log.Info("serving", "address", n.address, "cluster", mbr.Record.Cluster)
 	}
 	return nil
 }
 
-// startCopies starts the copies and returns when the cluster's map has the node's present incarnation.
-func (n *Node) startCopies(ctx context.Context, ms *member.Member) error {
-	if err := ms.Start(ctx); err != nil {
+// startReplicas starts the copies and returns when the cluster's map has the node's present incarnation.
+func (n *Node) startReplicas(ctx context.Context, mbr *member.Member) error {
+	if err := mbr.Start(ctx); err != nil {
 		if !errors.Is(err, partition.ErrUnavailable) && ctx.Err() == nil {
-			n.fail(fmt.Errorf("start in cluster %s: %w", ms.Record.Cluster, err))
+			n.fail(fmt.Errorf("start in cluster %s: %w", mbr.Record.Cluster, err))
 		}
 		return err
 	}
-	ms.Go(func(ctx context.Context) { n.clock.Compare(ctx, ms.Log, ms.LatestTime) })
-	ms.Go(func(ctx context.Context) { n.departed.waitForOthers(ctx, ms, n.fail) })
-	ms.Go(func(ctx context.Context) { n.followSettings(ctx, ms) })
+	mbr.Go(func(ctx context.Context) { n.clock.Compare(ctx, mbr.Log, mbr.LatestTime) })
+	mbr.Go(func(ctx context.Context) { n.departed.clearWhenJoined(ctx, mbr, n.fail) })
+	mbr.Go(func(ctx context.Context) { n.followSettings(ctx, mbr) })
 	if n.savedState().Membership.HasRaft {
 		return nil
 	}

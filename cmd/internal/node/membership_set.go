@@ -12,8 +12,8 @@ import (
 	"pipelinedht/partition"
 )
 
-// memberships are the node's memberships that are open. Only a node that is joining has two.
-type memberships struct {
+// membershipSet are the node's memberships that are open. Only a node that is joining has two.
+type membershipSet struct {
 	current atomic.Pointer[member.Member] // requests are for this one
 	space   replicaSpace                  // of the current one
 
@@ -21,19 +21,19 @@ type memberships struct {
 	open map[partition.NodeID]*member.Member
 }
 
-func (m *memberships) add(ms *member.Member) {
+func (m *membershipSet) add(mbr *member.Member) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if m.open == nil {
 		m.open = make(map[partition.NodeID]*member.Member)
 	}
-	m.open[ms.Record.Node] = ms
+	m.open[mbr.Record.Node] = mbr
 }
 
-func (m *memberships) membership() *member.Member { return m.current.Load() }
+func (m *membershipSet) membership() *member.Member { return m.current.Load() }
 
 // membershipOf returns the one with that id; nil if there is none. 0 is for the current one.
-func (m *memberships) membershipOf(id partition.NodeID) *member.Member {
+func (m *membershipSet) membershipOf(id partition.NodeID) *member.Member {
 	if id == 0 {
 		return m.membership()
 	}
@@ -43,29 +43,29 @@ func (m *memberships) membershipOf(id partition.NodeID) *member.Member {
 }
 
 // closeMembership closes ms. Its copies stay in the store, and its Raft directory on the disk.
-func (m *memberships) closeMembership(ms *member.Member) error {
+func (m *membershipSet) closeMembership(mbr *member.Member) error {
 	m.mu.Lock()
-	delete(m.open, ms.Record.Node)
+	delete(m.open, mbr.Record.Node)
 	m.mu.Unlock()
-	if err := ms.Close(); err != nil {
-		return fmt.Errorf("close the membership of cluster %s: %w", ms.Record.Cluster, err)
+	if err := mbr.Close(); err != nil {
+		return fmt.Errorf("close the membership of cluster %s: %w", mbr.Record.Cluster, err)
 	}
 	return nil
 }
 
-func (m *memberships) closeMemberships() error {
+func (m *membershipSet) closeMemberships() error {
 	m.mu.Lock()
 	all := slices.Collect(maps.Values(m.open))
 	m.mu.Unlock()
 	var errs []error
-	for _, ms := range all {
-		errs = append(errs, m.closeMembership(ms))
+	for _, mbr := range all {
+		errs = append(errs, m.closeMembership(mbr))
 	}
 	return errors.Join(errs...)
 }
 
 // setFull tells the copies whether the node is full.
-func (m *memberships) setFull(full bool) {
+func (m *membershipSet) setFull(full bool) {
 	if h := m.membership().Host(); h != nil {
 		h.SetFull(full)
 	}

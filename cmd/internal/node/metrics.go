@@ -17,32 +17,32 @@ import (
 // deploy/grafana.json use them.
 func newRegistry(n *Node) *prometheus.Registry {
 	r := prometheus.NewRegistry()
-	r.MustRegister(metrics{n})
+	r.MustRegister(collector{n})
 	return r
 }
 
-// metrics are the figures of a node for Prometheus. Counters begin again at 0 when it changes clusters, as
+// collector are the figures of a node for Prometheus. Counters begin again at 0 when it changes clusters, as
 // they do at a start.
-type metrics struct{ n *Node }
+type collector struct{ n *Node }
 
 // Describe implements prometheus.Collector. It says nothing, because there are certificates only where there
 // is TLS.
-func (metrics) Describe(chan<- *prometheus.Desc) {}
+func (collector) Describe(chan<- *prometheus.Desc) {}
 
-type sender chan<- prometheus.Metric
+type metricSink chan<- prometheus.Metric
 
-func (s sender) send(kind prometheus.ValueType, name, help string, value float64, labels prometheus.Labels) {
+func (s metricSink) send(kind prometheus.ValueType, name, help string, value float64, labels prometheus.Labels) {
 	s <- prometheus.MustNewConstMetric(prometheus.NewDesc(name, help, nil, labels), kind, value)
 }
 
-func (s sender) gauge(name, help string, value float64) {
+func (s metricSink) gauge(name, help string, value float64) {
 	s.send(prometheus.GaugeValue, name, help, value, nil)
 }
-func (s sender) count(name, help string, value int64) {
+func (s metricSink) counter(name, help string, value int64) {
 	s.send(prometheus.CounterValue, name, help, float64(value), nil)
 }
 
-func (s sender) flag(name, help string, value bool, labels prometheus.Labels) {
+func (s metricSink) flag(name, help string, value bool, labels prometheus.Labels) {
 	number := 0.0
 	if value {
 		number = 1
@@ -50,11 +50,11 @@ func (s sender) flag(name, help string, value bool, labels prometheus.Labels) {
 	s.send(prometheus.GaugeValue, name, help, number, labels)
 }
 
-func (c metrics) Collect(to chan<- prometheus.Metric) {
-	n, s := c.n, sender(to)
+func (c collector) Collect(to chan<- prometheus.Metric) {
+	n, s := c.n, metricSink(to)
 	s.flag("dht_ready", "1 if /readyz answers 200.", n.Ready() == nil, nil)
 	c.collectCluster(s)
-	c.collectCopies(s)
+	c.collectHost(s)
 	c.collectReplicas(s)
 
 	var space limits.Space
@@ -68,21 +68,21 @@ func (c metrics) Collect(to chan<- prometheus.Metric) {
 	s.gauge("dht_repair_reserve_bytes", "Free bytes above the disk reserve that new replicas leave to clients.", float64(n.space.repairReserve.Load()))
 	s.gauge("dht_stored_bytes", "Bytes that the data takes on disk, or in memory without a data directory.", float64(n.disk.Stored()))
 	s.gauge("dht_memory_limit_bytes", "Memory limit of the process in bytes; 0 if there is none.", float64(n.memory.Use().Limit))
-	n.doors.collect(s)
+	n.security.collect(s)
 }
 
-func (c metrics) collectCluster(s sender) {
-	ms := c.n.membership()
-	view := ms.Quorum.View()
+func (c collector) collectCluster(s metricSink) {
+	mbr := c.n.membership()
+	view := mbr.Quorum.View()
 	m := view.Map
 	if m == nil {
 		return
 	}
 	states := map[NodeState]int{NodeUp: 0, NodeJoining: 0, NodeLeaving: 0, NodeDown: 0}
 	var own NodeStatus
-	for _, node := range nodeStatuses(view, ms.Raft.Status()) {
+	for _, node := range nodeStatuses(view, mbr.Raft.Status()) {
 		states[node.State]++
-		if node.ID == ms.Record.Node {
+		if node.ID == mbr.Record.Node {
 			own = node
 		}
 	}
@@ -90,13 +90,13 @@ func (c metrics) collectCluster(s sender) {
 		s.send(prometheus.GaugeValue, "dht_nodes", "Nodes of the cluster by state, as this node sees them.", float64(count),
 			prometheus.Labels{"state": string(state)})
 	}
-	lacking := 0
+	underReplicated := 0
 	for _, count := range member.CountLacking(view) {
-		lacking += count
+		underReplicated += count
 	}
-	s.gauge("dht_partitions_lacking_copies", "Under-replicated partitions.", float64(lacking))
+	s.gauge("dht_partitions_lacking_copies", "Under-replicated partitions.", float64(underReplicated))
 	s.gauge("dht_partitions_unserved", "Partitions that are unavailable because nodes are down.",
-		float64(ms.Quorum.CountUnserved(m)))
+		float64(mbr.Quorum.CountUnserved(m)))
 	s.gauge("dht_copies_to_make", "Replicas that the cluster still has to create or move.", float64(member.CountMissing(view)))
 	toGet := member.CountRows(m, func(row *partition.Row) bool {
 		return slices.Contains(row.Target, own.ID) && !slices.Contains(row.InSync, own.ID)
@@ -104,16 +104,16 @@ func (c metrics) collectCluster(s sender) {
 	s.gauge("dht_copies_to_get", "Replicas that this node still has to receive.", float64(toGet))
 	s.gauge("dht_primaries", "Partitions for which this node is primary.", float64(own.Primaries))
 	s.gauge("dht_copies", "In-sync replicas on this node, primaries included.", float64(own.ReplicaCount))
-	s.gauge("dht_partitions_without_room", "Partitions for which a replica waits, because no node has room.", float64(countWithoutRoom(m)))
+	s.gauge("dht_partitions_without_room", "Partitions for which a replica waits, because no node has room.", float64(countWaitingForSpace(m)))
 	if own.Leader {
-		c.collectShortfalls(s, ms, view)
+		c.collectShortfalls(s, mbr, view)
 	}
 }
 
 // collectShortfalls asks all nodes. So only Raft's leader does it.
-func (c metrics) collectShortfalls(s sender, ms *member.Member, view health.View) {
+func (c collector) collectShortfalls(s metricSink, mbr *member.Member, view health.View) {
 	worst := map[string]int64{"node": 0, "zone": 0}
-	for _, short := range shortfallsOf(view, c.n.spaces(c.n.ctx, ms, view)) {
+	for _, short := range shortfallsOf(view, c.n.fetchSpaces(c.n.ctx, mbr, view)) {
 		lost := "node"
 		if short.Zone != "" {
 			lost = "zone"
@@ -127,7 +127,7 @@ func (c metrics) collectShortfalls(s sender, ms *member.Member, view health.View
 	}
 }
 
-func (c metrics) collectReplicas(s sender) {
+func (c collector) collectReplicas(s metricSink) {
 	var keys, backlog int64
 	if r := c.n.reportReplicas(); r != nil {
 		keys = r.Keys
@@ -139,49 +139,49 @@ func (c metrics) collectReplicas(s sender) {
 	s.gauge("dht_transfer_backlog_bytes", "Estimated bytes that this node still has to send to new or lagging replicas.", float64(backlog))
 }
 
-func (c metrics) collectCopies(s sender) {
-	var copies host.Status
+func (c collector) collectHost(s metricSink) {
+	var replicas host.Status
 	var slow health.Reason
-	ms := c.n.membership()
-	if h := ms.Host(); h != nil {
-		copies, slow = h.Status(), h.DegradedNodes()[ms.Record.Node]
+	mbr := c.n.membership()
+	if h := mbr.Host(); h != nil {
+		replicas, slow = h.Status(), h.DegradedNodes()[mbr.Record.Node]
 	}
 	s.gauge("dht_longest_stall_seconds", "Longest stall of the process: it was paused, or too busy.",
-		float64(copies.Totals.LongestStall)/1000)
+		float64(replicas.Totals.LongestStall)/1000)
 	s.gauge("dht_longest_batch_seconds", "Longest time that the store took to commit one batch of writes.",
-		copies.LongestBatch.Seconds())
-	for _, why := range []health.Reason{health.SlowDisk, health.SlowNetwork, health.ClockStall} {
+		replicas.LongestBatch.Seconds())
+	for _, reason := range []health.Reason{health.SlowDisk, health.SlowNetwork, health.ClockStall} {
 		s.flag("dht_slow", "1 if this node is degraded by a slow disk, a bad network or a jumping clock.",
-			slow == why, prometheus.Labels{"why": why.SlowComponent()})
+			slow == reason, prometheus.Labels{"why": reason.SlowComponent()})
 	}
-	s.count("dht_copies_found_damaged_total", "Replicas on this node that were found damaged.", int64(copies.Damages))
-	s.count("dht_entries_sent_total", "Log entries sent to followers.", copies.Totals.EntriesSent)
-	s.count("dht_primaries_taken_over_total", "Failovers: partitions taken over from an unreachable primary.", copies.Totals.TakenOver)
-	s.count("dht_transfer_keys_total", "Keys sent to new or lagging replicas in transfers.", copies.Totals.TransferKeys)
-	s.count("dht_transfer_bytes_total", "Bytes of the keys and values sent in transfers.", copies.Totals.TransferBytes)
+	s.counter("dht_copies_found_damaged_total", "Replicas on this node that were found damaged.", int64(replicas.Damages))
+	s.counter("dht_entries_sent_total", "Log entries sent to followers.", replicas.Totals.EntriesSent)
+	s.counter("dht_primaries_taken_over_total", "Failovers: partitions taken over from an unreachable primary.", replicas.Totals.TakenOver)
+	s.counter("dht_transfer_keys_total", "Keys sent to new or lagging replicas in transfers.", replicas.Totals.TransferKeys)
+	s.counter("dht_transfer_bytes_total", "Bytes of the keys and values sent in transfers.", replicas.Totals.TransferBytes)
 }
 
 // collect tells when an operator has to do something about the files of secrets, tokens and certificates.
-func (d *doors) collect(s sender) {
-	faults := d.faults()
+func (d *security) collect(s metricSink) {
+	invalid := d.invalidFiles()
 	kinds := []string{"tokens", "secret"}
 	if d.certificate != nil {
 		kinds = append(kinds, "certificate")
 	}
 	for _, kind := range kinds {
 		s.flag("dht_file_unusable", "1 if a reloaded file (tokens, secret or certificate) is invalid, in whole or in part. The log says why.",
-			slices.ContainsFunc(faults, func(f fileFault) bool { return f.Kind == kind }), prometheus.Labels{"file": kind})
+			slices.ContainsFunc(invalid, func(f invalidFile) bool { return f.Kind == kind }), prometheus.Labels{"file": kind})
 	}
-	for _, f := range faults {
+	for _, f := range invalid {
 		s.send(prometheus.GaugeValue, "dht_file_fault_line", "Number of the invalid line in a reloaded file; 0 for the whole file. Absent if the file is valid.",
 			float64(f.Line), prometheus.Labels{"file": f.Kind, "path": f.Path})
 	}
-	expires := func(of string, end time.Time) {
+	expires := func(of string, expiry time.Time) {
 		s.send(prometheus.GaugeValue, "dht_certificate_days_left", "Days until the certificate for clients, or the one for nodes, expires.",
-			time.Until(end).Hours()/24, prometheus.Labels{"for": of})
+			time.Until(expiry).Hours()/24, prometheus.Labels{"for": of})
 	}
-	if end := d.credentials.Expires(); !end.IsZero() {
-		expires("nodes", end)
+	if expiry := d.credentials.Expires(); !expiry.IsZero() {
+		expires("nodes", expiry)
 	}
 	if d.certificate != nil {
 		expires("clients", d.certificate.Expires())

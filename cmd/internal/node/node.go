@@ -26,22 +26,22 @@ type Node struct {
 	log     *slog.Logger
 	started time.Time
 	port
-	doors
+	security
 
 	clock  *clock.Clock // judges Config.TrustedWallClock
 	disk   *limits.Disk
 	server *httpapi.Server
 
-	journal
-	memberships
+	stateStore
+	membershipSet
 	table
-	search   *search
-	departed departed
-	changes
+	discovery *discovery
+	departed  departed
+	changeLock
 
-	cancelledLeaves atomic.Uint64          // how many so far
-	stalledLeave    atomic.Pointer[string] // why the leave under way cannot finish; nil if it can
-	toldOutdated    sync.Once              // the log has said that a flag is outdated
+	cancelledLeaves  atomic.Uint64          // how many so far
+	stalledLeave     atomic.Pointer[string] // why the leave under way cannot finish; nil if it can
+	warnOutdatedOnce sync.Once              // the log has said that a flag is outdated
 
 	stopping atomic.Bool // Close was called
 
@@ -69,8 +69,8 @@ func (e *ending) Wait() error {
 	return e.failure
 }
 
-// startingText is why requests wait before the node serves.
-const startingText = "the node is starting"
+// startingReason is why requests wait before the node serves.
+const startingReason = "the node is starting"
 
 // Open starts a node. It returns when the node's port is open and its data is read; the node may need a
 // moment more to serve (see Ready). If ctx ends before, or there is an error, nothing is left behind.
@@ -86,13 +86,13 @@ func Open(ctx context.Context, cfg Config) (*Node, error) {
 		log:     cfg.Logger.With("name", cfg.Name),
 		ending:  ending{done: make(chan struct{})},
 	}
-	n.journal = journal{dir: cfg.DataDir, log: n.log, fatal: n.fail}
-	n.gate = newGate(startingText)
+	n.stateStore = stateStore{dir: cfg.DataDir, log: n.log, fatal: n.fail}
+	n.gate = newGate(startingReason)
 	n.clock = clock.New(cfg.RawWallClock, cfg.MonotonicClock)
-	n.search = newSearch(n)
-	n.refusal, n.awaitHold = n.search.refusal, n.search.awaitHold
+	n.discovery = newDiscovery(n)
+	n.refusalReason, n.awaitHold = n.discovery.refusalReason, n.discovery.awaitHold
 	n.ctx, n.cancel = context.WithCancel(context.Background())
-	n.changes = changes{token: make(chan struct{}, 1), ctx: n.ctx, running: &n.wg, lost: func() error { return n.membership().Quorum.Err() }}
+	n.changeLock = changeLock{token: make(chan struct{}, 1), ctx: n.ctx, wg: &n.wg, quorumErr: func() error { return n.membership().Quorum.Err() }}
 	if err := n.open(ctx); err != nil {
 		n.cancel()
 		return nil, errors.Join(n.withRemedy(err), n.closeParts())
@@ -104,12 +104,12 @@ func Open(ctx context.Context, cfg Config) (*Node, error) {
 	})
 	n.token <- struct{}{}
 	n.wg.Go(func() { n.finishStart(n.ctx) })
-	n.wg.Go(func() { n.disk.Watch(n.ctx, n.memberships.setFull) })
+	n.wg.Go(func() { n.disk.Watch(n.ctx, n.membershipSet.setFull) })
 	n.wg.Go(func() {
-		n.disk.Reclaim(n.ctx, func(stored uint64) bool { return storesDeleted(n.ctx, n.membership(), stored) })
+		n.disk.Reclaim(n.ctx, func(stored uint64) bool { return hasMissedDeletes(n.ctx, n.membership(), stored) })
 	})
 	if n.credentials != nil || n.access != nil || n.certificate != nil {
-		n.wg.Go(func() { n.doors.watch(n.ctx) })
+		n.wg.Go(func() { n.security.watch(n.ctx) })
 	}
 	n.wg.Go(func() { n.clock.SavePeriodically(n.ctx, n.store) })
 	return n, nil
@@ -118,10 +118,10 @@ func Open(ctx context.Context, cfg Config) (*Node, error) {
 // open opens the parts in order. After an error closeParts closes those that are open.
 func (n *Node) open(ctx context.Context) error {
 	var err error
-	if n.doors, err = openDoors(&n.cfg, n.log); err != nil {
+	if n.security, err = openSecurity(&n.cfg, n.log); err != nil {
 		return fmt.Errorf("%w: %w", ErrConfig, err)
 	}
-	if err := n.listen(ctx, &n.cfg, &n.doors); err != nil {
+	if err := n.listen(ctx, &n.cfg, &n.security); err != nil {
 		return err
 	}
 	if err := n.openStore(); err != nil {
@@ -141,24 +141,24 @@ func (n *Node) open(ctx context.Context) error {
 	if n.disk, err = limits.OpenDisk(n.store, n.cfg.DataDir, n.cfg.DiskReserve, n.memory, n.log); err != nil {
 		return err
 	}
-	n.warnOfRepairReserve(n.disk.Space())
+	n.warnIfReserveCapped(n.disk.Space())
 	if err := n.deleteOldRaft(); err != nil {
 		return err
 	}
-	if err := cmp.Or(n.search.expectClaims(), ctx.Err()); err != nil {
+	if err := cmp.Or(n.discovery.holdIfEmpty(), ctx.Err()); err != nil {
 		return err
 	}
 	s = n.savedState()
-	ms, err := n.openMembership(s.Membership)
+	mbr, err := n.openMembership(s.Membership)
 	if err != nil {
 		return err
 	}
-	n.memberships.current.Store(ms)
-	if err := n.confirmSettings(ctx, ms); err != nil {
+	n.membershipSet.current.Store(mbr)
+	if err := n.confirmSettings(ctx, mbr); err != nil {
 		return err
 	}
 	if s.Leave != nil {
-		ms.KeepOnly(s.Leave.Keep)
+		mbr.KeepOnly(s.Leave.Keep)
 	}
 	service := kv.New(kv.Config{Table: n, Cluster: heldCluster{n}, Access: n.access, Limits: n.memory.ForClients(n.cfg.Limits, n.log)})
 	n.server = httpapi.New(httpapi.Config{
@@ -180,7 +180,7 @@ func (n *Node) openStore() (err error) {
 	}
 	o := n.memory.ForStore(storage.Options{FS: n.cfg.FS, Logger: n.log, Fatal: n.fail}, n.cfg.CacheSize)
 	if n.cfg.DataDir != "" {
-		if err := convertDirectory(n.cfg.DataDir, o); err != nil {
+		if err := upgradeLegacyDir(n.cfg.DataDir, o); err != nil {
 			return err
 		}
 	}
@@ -205,19 +205,19 @@ func (n *Node) withRemedy(err error) error {
 // finishStart makes the node serve after Open, and finishes what it was doing when it stopped. It holds the
 // token of Node.changes. Then it runs the search for the node's cluster.
 func (n *Node) finishStart(ctx context.Context) {
-	err := n.continueChange(ctx)
+	err := n.resumeChange(ctx)
 	<-n.token
 	if err != nil && ctx.Err() == nil {
 		n.log.Warn("this node could not finish its start, or the join or leave that it was in", "error", err)
 	}
-	n.search.run(ctx)
+	n.discovery.run(ctx)
 }
 
-// continueChange goes on with a change of membership that has begun, or else starts to serve.
-func (n *Node) continueChange(ctx context.Context) error {
-	ms, s := n.membership(), n.savedState()
-	n.clock.AwaitCorrection(ctx, n.log, func(why string) { n.gate.hold(ctx, why) })
-	n.gate.hold(ctx, startingText)
+// resumeChange goes on with a change of membership that has begun, or else starts to serve.
+func (n *Node) resumeChange(ctx context.Context) error {
+	mbr, s := n.membership(), n.savedState()
+	n.clock.AwaitCorrection(ctx, n.log, func(reason string) { n.gate.hold(ctx, reason) })
+	n.gate.hold(ctx, startingReason)
 	if err := n.loadImport(s); err != nil {
 		n.fail(err)
 		return err
@@ -225,19 +225,19 @@ func (n *Node) continueChange(ctx context.Context) error {
 	var err error
 	switch {
 	case s.Join != nil:
-		if err = n.startCopies(ctx, ms); err == nil {
-			err = (&move{node: n, old: ms, joinIntent: *s.Join}).carryOut(ctx)
+		if err = n.startReplicas(ctx, mbr); err == nil {
+			err = (&joinSwitch{node: n, old: mbr, joinIntent: *s.Join}).run(ctx)
 		}
 	case s.Leave != nil:
-		if err = n.startServing(ctx, ms); err == nil || errors.Is(err, member.ErrRemoved) {
-			err = n.finishLeave(ctx, ctx, ms)
+		if err = n.startServing(ctx, mbr); err == nil || errors.Is(err, member.ErrRemoved) {
+			err = n.finishLeave(ctx, ctx, mbr)
 		}
 		if errors.Is(err, member.ErrCancelled) {
 			err = nil
 		}
 	default:
-		if err = n.startServing(ctx, ms); err == nil {
-			err = admitJoiners(ctx, ms)
+		if err = n.startServing(ctx, mbr); err == nil {
+			err = admitJoiners(ctx, mbr)
 		}
 	}
 	if err == nil && n.savedState().Import != nil {
@@ -260,9 +260,9 @@ func (n *Node) fail(err error) {
 	})
 }
 
-// drainTime is how long, at least, a node of several says that it stops before it does. In this time load
+// minDrainDuration is how long, at least, a node of several says that it stops before it does. In this time load
 // balancers and clients turn to others.
-const drainTime = 500 * time.Millisecond
+const minDrainDuration = 500 * time.Millisecond
 
 // Close stops the node and waits until everything that it started has ended. First it hands its roles over to
 // other nodes while it serves on. Then requests under way may finish. Both end with ctx. The node stays a
@@ -270,9 +270,9 @@ const drainTime = 500 * time.Millisecond
 func (n *Node) Close(ctx context.Context) error {
 	n.stopping.Store(true)
 	n.server.Drain()
-	if ms := n.membership(); ctx.Err() == nil && n.ctx.Err() == nil && !ms.IsStandalone() && ms.Quorum.Err() == nil {
-		drained := time.After(drainTime)
-		ms.HandOver(ctx)
+	if mbr := n.membership(); ctx.Err() == nil && n.ctx.Err() == nil && !mbr.IsStandalone() && mbr.Quorum.Err() == nil {
+		drained := time.After(minDrainDuration)
+		mbr.HandOver(ctx)
 		select {
 		case <-drained:
 		case <-ctx.Done():

@@ -31,7 +31,7 @@ type NodeReport struct {
 	Disk        *limits.Space         `json:"disk,omitempty"`        // in memory: the space for records, if the process has a limit
 	Replicas    *ReplicaReport        `json:"replicas,omitempty"`    // older releases do not say it
 	Memory      limits.Use            `json:"memory"`
-	Unusable    []fileFault           `json:"unusable,omitempty"` // files of secrets, tokens and certificates, or lines of them
+	Unusable    []invalidFile         `json:"unusable,omitempty"` // files of secrets, tokens and certificates, or lines of them
 	Requests    map[string]*kv.Load   `json:"requests"`
 	Connections int                   `json:"connections"`     // of clients
 	Usage       *kv.Usage             `json:"usage,omitempty"` // only on the way to other nodes
@@ -46,15 +46,15 @@ const (
 	inMemory = "memory"
 )
 
-// askReports asks all peers that are not down how they are. down says for how long the others have been down,
+// fetchReports asks all peers that are not down how they are. down says for how long the others have been down,
 // as far as any node has seen it.
-func askReports(ctx context.Context, ms *member.Member, v health.View) (
+func fetchReports(ctx context.Context, mbr *member.Member, v health.View) (
 	reports map[partition.NodeID]*NodeReport, down map[partition.NodeID]time.Duration) {
-	others := slices.DeleteFunc(ms.Peers.Locate(v.Map.Peers), func(p partition.Peer) bool {
-		return p.ID == ms.Record.Node || v.IsUnavailable(p.ID)
+	others := slices.DeleteFunc(mbr.Peers.Locate(v.Map.Peers), func(p partition.Peer) bool {
+		return p.ID == mbr.Record.Node || v.IsUnavailable(p.ID)
 	})
-	reports, down = make(map[partition.NodeID]*NodeReport), ms.DownFor()
-	for _, info := range ms.JoinRPC.Reports(ctx, v.Map, others) {
+	reports, down = make(map[partition.NodeID]*NodeReport), mbr.DownFor()
+	for _, info := range mbr.JoinRPC.Reports(ctx, v.Map, others) {
 		r := new(NodeReport)
 		if json.Unmarshal(info.Report, r) == nil {
 			reports[info.Node] = r
@@ -71,7 +71,7 @@ func (n *Node) report() *NodeReport {
 	r := &NodeReport{
 		At: time.Now(), Started: n.started, Serving: true,
 		Storage: onDisk, Stored: n.disk.Stored(), Disk: n.disk.Space(), Memory: n.memory.Use(), Requests: n.server.Load(),
-		Unusable: n.doors.faults(), Replicas: n.reportReplicas(),
+		Unusable: n.security.invalidFiles(), Replicas: n.reportReplicas(),
 	}
 	usage, connections := n.server.Usage()
 	r.Usage, r.Connections = &usage, connections
@@ -88,8 +88,8 @@ func (n *Node) report() *NodeReport {
 		r.Import = &counts
 	}
 	if h := n.membership().Host(); h != nil {
-		copies := h.Status()
-		r.Damaged, r.Transfers, r.seenSlow = copies.Damaged, copies.Transfers, h.DegradedNodes()
+		replicas := h.Status()
+		r.Damaged, r.Transfers, r.seenSlow = replicas.Damaged, replicas.Transfers, h.DegradedNodes()
 		r.Slow = r.seenSlow[n.membership().Record.Node].SlowComponent()
 	}
 	return r
@@ -105,11 +105,11 @@ type ReplicaReport struct {
 	Backlog       *Backlog `json:"backlog,omitempty"` // absent if it has nothing to send
 }
 
-// spaces asks all nodes what they have for replicas, for partition.Shortfall. It takes up to joinrpc.InfoTimeout if
+// fetchSpaces asks all nodes what they have for replicas, for partition.Shortfall. It takes up to joinrpc.InfoTimeout if
 // a node hangs.
-func (n *Node) spaces(ctx context.Context, ms *member.Member, v health.View) map[partition.NodeID]partition.Space {
-	reports, _ := askReports(ctx, ms, v)
-	reports[ms.Record.Node] = n.report()
+func (n *Node) fetchSpaces(ctx context.Context, mbr *member.Member, v health.View) map[partition.NodeID]partition.Space {
+	reports, _ := fetchReports(ctx, mbr, v)
+	reports[mbr.Record.Node] = n.report()
 	return spacesOf(reports)
 }
 

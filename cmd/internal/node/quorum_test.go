@@ -25,34 +25,34 @@ func (c *cluster) tryGet(name, key string) error {
 // remedies are in every answer of a that has lost b and c.
 var remedies = []string{"b (b:1)", "c (c:1)", "start them again", "dht raft recover --addr a:1"}
 
-func TestWithoutAMajorityEveryAnswerSaysSoSoon(t *testing.T) {
-	inBubble(t, func(c *cluster) {
+func TestQuorumLossFailsRequestsFast(t *testing.T) {
+	runSim(t, func(c *cluster) {
 		all := c.startThree()
 		n := c.nodes["a"]
-		c.die("b", "c")
-		c.within(7*time.Second, "the first PUT", func() error { return c.tryPut("a", all[0]) }, remedies...)
+		c.kill("b", "c")
+		c.expectErrorWithin(7*time.Second, "the first PUT", func() error { return c.tryPut("a", all[0]) }, remedies...)
 		for _, k := range all[:5] {
-			c.within(time.Second, "GET", func() error { return c.tryGet("a", k) }, remedies...)
-			c.within(time.Second, "PUT", func() error { return c.tryPut("a", k) }, remedies...)
+			c.expectErrorWithin(time.Second, "GET", func() error { return c.tryGet("a", k) }, remedies...)
+			c.expectErrorWithin(time.Second, "PUT", func() error { return c.tryPut("a", k) }, remedies...)
 		}
 		errIs(t, c.tryPut("a", all[0]), partition.ErrUnavailable)
-		c.within(0, "ready", n.Ready, remedies...)
-		c.within(0, "serving", n.Serving, remedies...)
-		c.within(time.Second, "forget", func() error {
+		c.expectErrorWithin(0, "ready", n.Ready, remedies...)
+		c.expectErrorWithin(0, "serving", n.Serving, remedies...)
+		c.expectErrorWithin(time.Second, "forget", func() error {
 			_, err := c.forget("a", "b", false)
 			return err
 		}, remedies...)
-		c.within(time.Second, "leave", func() error { return n.Leave(context.Background(), false) }, remedies...)
+		c.expectErrorWithin(time.Second, "leave", func() error { return n.Leave(context.Background(), false) }, remedies...)
 		c.start("d")
-		c.within(time.Second, "join of another cluster", func() error {
+		c.expectErrorWithin(time.Second, "join of another cluster", func() error {
 			_, err := c.tryJoin("a", "d")
 			return err
 		}, remedies...)
-		c.within(5*time.Second, "join of a lost cluster", func() error {
+		c.expectErrorWithin(5*time.Second, "join of a lost cluster", func() error {
 			_, err := c.tryJoin("d", "a")
 			return err
 		}, remedies...)
-		c.peers("d")
+		c.expectPeers("d")
 
 		if s := c.status("a"); s.Settled || s.Health != Failing || s.Unserved != 16 || s.Lacking[2] != 16 || !strings.Contains(s.Reasons[0], "b (b:1)") {
 			t.Errorf("status of a: %+v", s)
@@ -67,25 +67,25 @@ func TestWithoutAMajorityEveryAnswerSaysSoSoon(t *testing.T) {
 
 // The cluster goes on without a node that its leader does not reach. Others still answer that node, so it has
 // not lost its majority.
-func TestANodeThatIsCutOffSaysWhy(t *testing.T) {
+func TestCutOffNodeReportsWhy(t *testing.T) {
 	expect := func(c *cluster, name string, words ...string) {
 		c.t.Helper()
 		time.Sleep(15 * time.Second)
 		n := c.node(name)
-		c.within(0, "ready", n.Ready, append(words, name+":1")...)
+		c.expectErrorWithin(0, "ready", n.Ready, append(words, name+":1")...)
 		for _, k := range numbered("k", 30) { // some may have their primary where the node still reaches it
-			if begun := time.Now(); c.tryGet(name, k) != nil && time.Since(begun) > time.Second {
-				c.t.Errorf("GET %s failed after %v", k, time.Since(begun))
+			if start := time.Now(); c.tryGet(name, k) != nil && time.Since(start) > time.Second {
+				c.t.Errorf("GET %s failed after %v", k, time.Since(start))
 			}
 		}
 		_, err := n.Recovery()
 		errIs(c.t, err, ErrNothingLost)
 	}
 	t.Run("the network between them is broken", func(t *testing.T) {
-		inBubble(t, func(c *cluster) {
+		runSim(t, func(c *cluster) {
 			c.startThree()
 			time.Sleep(10 * time.Second)
-			heal := c.net.part("a:1", "b:1")
+			heal := c.net.partition("a:1", "b:1")
 			expect(c, "b", "does not reach a (a:1)")
 			for _, name := range []string{"a", "c"} {
 				if err := c.node(name).Ready(); err != nil {
@@ -98,17 +98,17 @@ func TestANodeThatIsCutOffSaysWhy(t *testing.T) {
 	})
 	dir := memoryDir(t)
 	t.Run("it has started with another secret", func(t *testing.T) {
-		inBubble(t, func(c *cluster) {
+		runSim(t, func(c *cluster) {
 			with := func(secret string) func(*Config) {
 				return func(cfg *Config) { cfg.Secret, cfg.DataDir = secret, filepath.Join(dir, "secret", cfg.Name) }
 			}
 			for _, name := range []string{"a", "b", "c"} {
-				c.start(name, with("the same for all nodes"), toldToJoin("a:1"))
+				c.start(name, with("the same for all nodes"), withJoin("a:1"))
 			}
 			c.stop("b")
 			b := c.open("b", with("another than the others"))
 			time.Sleep(10 * time.Second)
-			c.within(0, "ready", b.Ready, "rejects this node: wrong cluster secret")
+			c.expectErrorWithin(0, "ready", b.Ready, "rejects this node: wrong cluster secret")
 			if err := b.Ready(); err != nil && strings.Contains(err.Error(), "raft recover") {
 				t.Errorf("the cluster is well, and its operator is told to recover: %v", err)
 			}
@@ -118,7 +118,7 @@ func TestANodeThatIsCutOffSaysWhy(t *testing.T) {
 		})
 	})
 	t.Run("it has started with a wrong address", func(t *testing.T) {
-		inBubble(t, func(c *cluster) {
+		runSim(t, func(c *cluster) {
 			m := startMachines(c, dir, "a", "b", "c")
 			c.joinFirst(m.names)
 			m.stop([]string{"b"})
@@ -130,15 +130,15 @@ func TestANodeThatIsCutOffSaysWhy(t *testing.T) {
 
 // An operator starts a clone of a machine beside the original. The cluster works with the clone, because that
 // has started last, and refuses the original. All nodes run, so nothing is to be recovered.
-func TestANodeWhoseCloneRunsDoesNotTakeTheOthersForDead(t *testing.T) {
+func TestClonedNodeDoesNotReportQuorumLoss(t *testing.T) {
 	dir := memoryDir(t)
-	inBubble(t, func(c *cluster) {
+	runSim(t, func(c *cluster) {
 		m := startMachines(c, dir, "a", "b", "c")
 		c.joinFirst(m.names)
 		c.awaitReady(m.clone("a", "clone"))
 		time.Sleep(10 * time.Second)
 		a := c.node("a")
-		c.within(0, "ready", a.Ready, "another process runs with a copy of this node's data directory")
+		c.expectErrorWithin(0, "ready", a.Ready, "another process runs with a copy of this node's data directory")
 		reasons := strings.Join(c.status("a").Reasons, "\n")
 		for _, word := range []string{"missing", "recover", "is down", "does not answer"} {
 			if strings.Contains(reasons, word) {
@@ -157,11 +157,11 @@ func TestANodeWhoseCloneRunsDoesNotTakeTheOthersForDead(t *testing.T) {
 }
 
 // The partitions whose copies are all at nodes that are left need no decision.
-func TestWhatNeedsNoDecisionIsServedWithoutAMajority(t *testing.T) {
-	inBubble(t, func(c *cluster) {
-		all := c.startOneCopy()
+func TestQuorumLossStillServesIntactPartitions(t *testing.T) {
+	runSim(t, func(c *cluster) {
+		all := c.startUnreplicated()
 		own := c.keys("a")
-		c.die("b", "c")
+		c.kill("b", "c")
 		c.eventually(10*time.Second, "sure that the majority is lost", func() error {
 			if c.nodes["a"].Ready() == nil {
 				return errors.New("it is ready")
@@ -181,21 +181,21 @@ func TestWhatNeedsNoDecisionIsServedWithoutAMajority(t *testing.T) {
 	})
 }
 
-func TestTheMajorityComesBack(t *testing.T) {
+func TestQuorumReturns(t *testing.T) {
 	dir := memoryDir(t)
-	inBubble(t, func(c *cluster) {
+	runSim(t, func(c *cluster) {
 		m := startMachines(c, dir, "a", "b", "c")
 		c.join("b", "a")
 		c.join("c", "a")
 		c.put("a", "k", "v")
 		start := m.kill([]string{"b", "c"})
-		c.within(7*time.Second, "PUT", func() error { return c.tryPut("a", "k") }, remedies...)
+		c.expectErrorWithin(7*time.Second, "PUT", func() error { return c.tryPut("a", "k") }, remedies...)
 		// A node that starts again without a majority does not keep its clients waiting either.
 		restart := m.kill([]string{"a"})
 		restart("a")
 		time.Sleep(20 * time.Second)
-		c.within(time.Second, "GET from a node that starts", func() error { return c.tryGet("a", "k") }, "b:1", "c:1", "start them again")
-		c.within(time.Second, "leave of a node that starts", func() error { return c.nodes["a"].Leave(context.Background(), false) }, "b:1")
+		c.expectErrorWithin(time.Second, "GET from a node that starts", func() error { return c.tryGet("a", "k") }, "b:1", "c:1", "start them again")
+		c.expectErrorWithin(time.Second, "leave of a node that starts", func() error { return c.nodes["a"].Leave(context.Background(), false) }, "b:1")
 		start("b")
 		for err := c.nodes["a"].Ready(); err != nil; err = c.nodes["a"].Ready() {
 			if strings.Contains(err.Error(), "check the network") {
@@ -209,16 +209,16 @@ func TestTheMajorityComesBack(t *testing.T) {
 }
 
 // With a majority, who has the only copies of a partition is named just as soon.
-func TestAPartitionWhoseCopiesAreAllDownSaysWhoHasIt(t *testing.T) {
-	inBubble(t, func(c *cluster) {
-		c.startOneCopy()
+func TestUnservedPartitionNamesItsNodes(t *testing.T) {
+	runSim(t, func(c *cluster) {
+		c.startUnreplicated()
 		lost := c.keys("c")
-		c.die("c")
-		c.within(7*time.Second, "the first GET", func() error { return c.tryGet("a", lost[0]) },
+		c.kill("c")
+		c.expectErrorWithin(7*time.Second, "the first GET", func() error { return c.tryGet("a", lost[0]) },
 			"c (c:1)", "start it again", "dht forget --lose-data c")
 		for _, name := range []string{"a", "b"} {
-			c.within(time.Second, "GET", func() error { return c.tryGet(name, lost[0]) }, "c (c:1)", "dht forget --lose-data c")
-			c.within(time.Second, "PUT", func() error { return c.tryPut(name, lost[0]) }, "c (c:1)", "dht forget --lose-data c")
+			c.expectErrorWithin(time.Second, "GET", func() error { return c.tryGet(name, lost[0]) }, "c (c:1)", "dht forget --lose-data c")
+			c.expectErrorWithin(time.Second, "PUT", func() error { return c.tryPut(name, lost[0]) }, "c (c:1)", "dht forget --lose-data c")
 		}
 		if s := c.status("a"); s.Health != Failing || !strings.Contains(s.Reasons[0], "dht forget --lose-data c") ||
 			strings.Contains(strings.Join(s.Reasons, "\n"), "dht forget c") { // which would be refused
@@ -228,26 +228,26 @@ func TestAPartitionWhoseCopiesAreAllDownSaysWhoHasIt(t *testing.T) {
 }
 
 // A load balancer must not send clients to nodes that can answer for no key at all.
-func TestAMajorityWithoutDataIsNotReady(t *testing.T) {
-	inBubble(t, func(c *cluster) {
+func TestQuorumWithoutDataIsNotReady(t *testing.T) {
+	runSim(t, func(c *cluster) {
 		c.partitions = 1
-		c.startOneCopy()
+		c.startUnreplicated()
 		c.awaitVoters([]string{"a", "b", "c"})
 		m := c.nodes["a"].Ring()
 		holder, _ := m.Peer(m.Table[0].Primary)
-		c.die(holder.Name)
+		c.kill(holder.Name)
 		for _, p := range m.Peers {
 			if p.ID != holder.ID {
-				c.awaitTold(p.Name, "only "+holder.Name)
+				c.awaitNotReady(p.Name, "only "+holder.Name)
 			}
 		}
 	})
 }
 
-func TestAMissingCopyShowsAfterThePeerWasReplaced(t *testing.T) {
-	inBubble(t, func(c *cluster) {
+func TestStatusShowsMissingReplicaAfterReplacement(t *testing.T) {
+	runSim(t, func(c *cluster) {
 		c.startThree()
-		c.die("c")
+		c.kill("c")
 		c.eventually(10*time.Minute, "replaced", func() error {
 			if p, _ := c.nodes["a"].Ring().PeerNamed("c"); p.State != partition.Replaced {
 				return errors.New(p.State.String())
@@ -266,19 +266,19 @@ func TestAMissingCopyShowsAfterThePeerWasReplaced(t *testing.T) {
 
 // Who has asked for a leave is answered also if the majority was lost just before. Where a leader may have
 // the request, the answer says that the node may yet leave.
-func TestALeaveEndsWhenTheMajorityIsLost(t *testing.T) {
-	inBubble(t, func(c *cluster) {
+func TestQuorumLossFailsLeaveAndForget(t *testing.T) {
+	runSim(t, func(c *cluster) {
 		c.startThree()
-		c.die("b", "c")
+		c.kill("b", "c")
 		var err error
-		c.within(10*time.Second, "leave", func() error {
+		c.expectErrorWithin(10*time.Second, "leave", func() error {
 			err = c.nodes["a"].Leave(context.Background(), false)
 			return err
 		}, remedies...)
 		if left := c.nodes["a"].savedState().Leave != nil; left != errors.Is(err, partition.ErrUnknown) {
 			t.Errorf("a goes on leaving: %v, but the error is %v", left, err)
 		}
-		c.within(10*time.Second, "forget", func() error {
+		c.expectErrorWithin(10*time.Second, "forget", func() error {
 			_, err := c.nodes["a"].Forget(context.Background(), "b", false)
 			return err
 		}, remedies...)
@@ -287,9 +287,9 @@ func TestALeaveEndsWhenTheMajorityIsLost(t *testing.T) {
 
 // A node that starts again without a majority answers that it is there, but it cannot come up, because the
 // map cannot say so.
-func TestAPrimaryThatCannotComeUpIsNotWaitedFor(t *testing.T) {
+func TestQuorumLossFailsFastIfPrimaryCannotStart(t *testing.T) {
 	dir := memoryDir(t)
-	inBubble(t, func(c *cluster) {
+	runSim(t, func(c *cluster) {
 		m := newMachines(c, dir, "a", "b", "c", "d", "e")
 		for _, name := range m.names {
 			fs := m.disk(name).fs()
@@ -302,8 +302,8 @@ func TestAPrimaryThatCannotComeUpIsNotWaitedFor(t *testing.T) {
 		key := c.keys("b")[0]
 		m.kill([]string{"c", "d", "e"})
 		m.kill([]string{"b"})("b")
-		c.awaitLost("a")
-		c.within(4*time.Second, "GET", func() error { return c.tryGet("a", key) }, "c (c:1)", "start them again")
-		c.within(4*time.Second, "PUT", func() error { return c.tryPut("a", key) }, "c (c:1)", "start them again")
+		c.awaitQuorumLoss("a")
+		c.expectErrorWithin(4*time.Second, "GET", func() error { return c.tryGet("a", key) }, "c (c:1)", "start them again")
+		c.expectErrorWithin(4*time.Second, "PUT", func() error { return c.tryPut("a", key) }, "c (c:1)", "start them again")
 	})
 }

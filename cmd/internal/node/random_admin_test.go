@@ -16,35 +16,35 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// wanderers are nodes with disks that operators send from one cluster to the next, forget and recover, in any
+// randomAdmin are nodes with disks that operators send from one cluster to the next, forget and recover, in any
 // order and several at once, while some are down or cut off. No disk is lost. So once all are in one cluster,
 // each key has the value that was written last, wherever that was. Nothing is deleted here, because what was
 // deleted in one cluster may come back from another.
-type wanderers struct {
+type randomAdmin struct {
 	c     *cluster
 	m     *machines
 	r     *rand.Rand
 	names []string
 	dead  map[string]func(name string) // starts the node again
 	cut   map[string]func()            // heals its network
-	// may are the values that a key may have. These are the last acknowledged one, and later ones whose
+	// allowed are the values that a key may have. These are the last acknowledged one, and later ones whose
 	// outcome is unknown.
-	may     map[string][]string
+	allowed map[string][]string
 	changes sync.WaitGroup // of memberships, under way
 
-	mu  sync.Mutex
-	did []string // for the reader of a failure
+	mu      sync.Mutex
+	history []string // for the reader of a failure
 }
 
-func TestWhereverNodesGoNothingIsLost(t *testing.T) {
+func TestRandomAdminLosesNothing(t *testing.T) {
 	t.Parallel()
 	s := harness.Seed(t)
 	for round := range uint64(rounds(2, 6)) {
 		dir := memoryDir(t)
-		inBubble(t, func(c *cluster) {
-			w := &wanderers{
+		runSim(t, func(c *cluster) {
+			w := &randomAdmin{
 				c: c, r: rand.New(rand.NewPCG(s, round)), names: []string{"a", "b", "c", "d"},
-				dead: make(map[string]func(string)), cut: make(map[string]func()), may: make(map[string][]string),
+				dead: make(map[string]func(string)), cut: make(map[string]func()), allowed: make(map[string][]string),
 			}
 			w.m = newMachines(c, dir, w.names...)
 			replicas := 1 + w.r.IntN(3)
@@ -53,7 +53,7 @@ func TestWhereverNodesGoNothingIsLost(t *testing.T) {
 			}
 			defer func() {
 				if t.Failed() || c.t.Failed() {
-					t.Logf("round %d, %d copies:\n%s", round, replicas, strings.Join(w.did, "\n"))
+					t.Logf("round %d, %d copies:\n%s", round, replicas, strings.Join(w.history, "\n"))
 				}
 			}()
 			for _, name := range w.names {
@@ -78,7 +78,7 @@ func TestWhereverNodesGoNothingIsLost(t *testing.T) {
 				}
 			}
 			w.gather()
-			for key, may := range w.may {
+			for key, may := range w.allowed {
 				if got := c.get("a", key); !slices.Contains(may, got) {
 					t.Errorf("%s: got %q, want one of %q", key, got, may)
 				}
@@ -90,14 +90,14 @@ func TestWhereverNodesGoNothingIsLost(t *testing.T) {
 	}
 }
 
-func (w *wanderers) say(format string, args ...any) {
+func (w *randomAdmin) logf(format string, args ...any) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.did = append(w.did, fmt.Sprintf("%9.3f ", time.Since(w.c.begun).Seconds())+fmt.Sprintf(format, args...))
+	w.history = append(w.history, fmt.Sprintf("%9.3f ", time.Since(w.c.startedAt).Seconds())+fmt.Sprintf(format, args...))
 }
 
 // write puts a new value through any node.
-func (w *wanderers) write(key string) {
+func (w *randomAdmin) write(key string) {
 	name := w.names[w.r.IntN(len(w.names))]
 	n := w.c.node(name)
 	if n == nil {
@@ -105,20 +105,20 @@ func (w *wanderers) write(key string) {
 	}
 	ctx, cancel := timeout(3 * time.Second)
 	defer cancel()
-	value := fmt.Sprintf("%v through %s", time.Since(w.c.begun), name)
+	value := fmt.Sprintf("%v through %s", time.Since(w.c.startedAt), name)
 	_, _, err := n.Write(ctx, partition.Op{Kind: partition.OpPut, Key: []byte(key), Value: []byte(value)})
 	switch {
 	case err == nil:
-		w.may[key] = []string{value}
-	case errors.Is(err, partition.ErrUnknown) && w.may[key] == nil:
-		w.may[key] = []string{"-", value}
+		w.allowed[key] = []string{value}
+	case errors.Is(err, partition.ErrUnknown) && w.allowed[key] == nil:
+		w.allowed[key] = []string{"-", value}
 	case errors.Is(err, partition.ErrUnknown):
-		w.may[key] = append(w.may[key], value)
+		w.allowed[key] = append(w.allowed[key], value)
 	}
 }
 
 // step does one thing to one node. A change of its membership goes on beside the next steps.
-func (w *wanderers) step() {
+func (w *randomAdmin) step() {
 	order := w.r.Perm(len(w.names))
 	name, other := w.names[order[0]], w.names[order[1]]
 	n := w.c.node(name)
@@ -126,25 +126,25 @@ func (w *wanderers) step() {
 		w.changes.Go(func() {
 			ctx, cancel := timeout(30 * time.Second)
 			defer cancel()
-			w.say("%s %s ...", name, what)
-			w.say("%s %s: %v", name, what, f(ctx))
+			w.logf("%s %s ...", name, what)
+			w.logf("%s %s: %v", name, what, f(ctx))
 		})
 	}
 	switch k := w.r.IntN(16); {
 	case n == nil && k < 3:
-		w.say("start %s", name)
+		w.logf("start %s", name)
 		w.dead[name](name)
 		delete(w.dead, name)
 	case n == nil:
 	case k == 0 && len(w.dead) < len(w.names)-1:
-		w.say("kill %s", name)
+		w.logf("kill %s", name)
 		w.dead[name] = w.m.kill([]string{name})
 	case k <= 2 && w.cut[name] != nil:
-		w.say("heal %s", name)
+		w.logf("heal %s", name)
 		w.cut[name]()
 		delete(w.cut, name)
 	case k == 2:
-		w.say("cut %s off", name)
+		w.logf("cut %s off", name)
 		w.cut[name] = w.c.cutOff(name, slices.DeleteFunc(slices.Clone(w.names), func(o string) bool { return o == name })...)
 	case k == 3:
 		change("leaves", func(ctx context.Context) error { return n.Leave(ctx, false) })
@@ -161,13 +161,13 @@ func (w *wanderers) step() {
 	}
 }
 
-func (w *wanderers) join(ctx context.Context, n *Node, other string) error {
+func (w *randomAdmin) join(ctx context.Context, n *Node, other string) error {
 	_, err := n.Join(ctx, []admin.Contact{{Name: other, Address: other + ":1"}})
 	return err
 }
 
 // gather brings all nodes into the cluster of the first one, as their errors tell an operator to.
-func (w *wanderers) gather() {
+func (w *randomAdmin) gather() {
 	for _, heal := range w.cut {
 		heal()
 	}
@@ -175,13 +175,13 @@ func (w *wanderers) gather() {
 		start(name)
 	}
 	w.changes.Wait()
-	w.say("all are there")
+	w.logf("all are there")
 	w.c.eventually(time.Hour, "one cluster", func() error {
 		time.Sleep(20 * time.Second)
 		var errs []error
 		for _, name := range w.names {
-			if err := w.bring(name); err != nil {
-				w.say("%s: %v", name, err)
+			if err := w.converge(name); err != nil {
+				w.logf("%s: %v", name, err)
 				errs = append(errs, err)
 			}
 		}
@@ -189,16 +189,16 @@ func (w *wanderers) gather() {
 	})
 }
 
-// bring takes one step. An error says that there may be more to do.
-func (w *wanderers) bring(name string) error {
+// converge takes one step. An error says that there may be more to do.
+func (w *randomAdmin) converge(name string) error {
 	n, first := w.c.node(name), w.names[0]
-	ms, m := n.membership(), n.Ring()
+	mbr, m := n.membership(), n.Ring()
 	ctx, cancel := timeout(5 * time.Minute)
 	defer cancel()
 	switch {
-	case ms.IsRecovered(), ms.Quorum.Err() != nil:
+	case mbr.IsRecovered(), mbr.Quorum.Err() != nil:
 		return fmt.Errorf("recovered: %v", n.Recover(ctx))
-	case ms.IsOver():
+	case mbr.IsOver():
 		return fmt.Errorf("left: %v", n.Leave(ctx, false))
 	}
 	for _, p := range m.Peers {

@@ -14,15 +14,15 @@ func (n *Node) Serving() error {
 	if reason := n.whyNotServing(); reason != "" {
 		return fmt.Errorf("%w: %s", partition.ErrUnavailable, reason)
 	}
-	ms := n.membership()
-	if m := ms.Raft.Map(); m != nil && ms.Quorum.CountUnserved(m) == len(m.Table) {
-		return fmt.Errorf("%w: %s", partition.ErrUnavailable, ms.Quorum.Problem())
+	mbr := n.membership()
+	if m := mbr.Raft.Map(); m != nil && mbr.Quorum.CountUnserved(m) == len(m.Table) {
+		return fmt.Errorf("%w: %s", partition.ErrUnavailable, mbr.Quorum.Problem())
 	}
 	return nil
 }
 
 func (n *Node) whyNotServing() string {
-	return cmp.Or(n.gate.whyClosed(), n.search.refusal(n.membership()))
+	return cmp.Or(n.gate.closedReason(), n.discovery.refusalReason(n.membership()))
 }
 
 var (
@@ -41,8 +41,8 @@ func (n *Node) Ready() error {
 	if err := n.Serving(); err != nil {
 		return err
 	}
-	if why := n.search.reason(); why != "" {
-		return fmt.Errorf("%w: %s", partition.ErrUnavailable, why)
+	if reason := n.discovery.notReadyReason(); reason != "" {
+		return fmt.Errorf("%w: %s", partition.ErrUnavailable, reason)
 	}
 	if err := n.membership().Quorum.Err(); err != nil {
 		return fmt.Errorf("%w: %w", partition.ErrUnavailable, err)
@@ -51,8 +51,8 @@ func (n *Node) Ready() error {
 	case n.stopping.Load():
 		return member.ErrClosed
 	case n.savedState().Leave != nil:
-		return n.whyLeaving()
-	case n.departed.isFrom(n.membership().Record.Cluster):
+		return n.leavingErr()
+	case n.departed.appliesTo(n.membership().Record.Cluster):
 		return ErrLeft
 	}
 	if err := n.disk.Err(); err != nil { // a node that is full does not catch up

@@ -55,11 +55,11 @@ type Recovery struct {
 func (n *Node) Recovery() (any, error) { return planRecovery(n.store, n.membership()) }
 
 // planRecovery refuses if there is nothing to recover. It also refuses if the cluster has its majority.
-func planRecovery(store *storage.Store, ms *member.Member) (*Recovery, error) {
-	if !ms.Quorum.IsLost() && !ms.IsRecovered() {
+func planRecovery(store *storage.Store, mbr *member.Member) (*Recovery, error) {
+	if !mbr.Quorum.IsLost() && !mbr.IsRecovered() {
 		return nil, fmt.Errorf("%w: %w: this node has not lost its quorum: see dht status", admin.ErrConflict, ErrNothingLost)
 	}
-	known, err := ms.Raft.Inspect()
+	known, err := mbr.Raft.Inspect()
 	m := known.Map
 	switch {
 	case err != nil:
@@ -67,39 +67,39 @@ func planRecovery(store *storage.Store, ms *member.Member) (*Recovery, error) {
 	case m == nil:
 		return nil, fmt.Errorf("%w: %w: the node has no partition map yet", admin.ErrConflict, ErrNothingLost)
 	}
-	copies, err := store.Replicas(ms.Record.Generation)
+	replicas, err := store.Replicas(mbr.Record.Generation)
 	if err != nil {
 		return nil, fmt.Errorf("list the replicas: %w", err)
 	}
-	told, _, err := store.Meta(removedKey)
+	removedID, _, err := store.Meta(removedKey)
 	if err != nil {
 		return nil, fmt.Errorf("read whether the node was removed: %w", err)
 	}
 	r := &Recovery{
-		Name: ms.Name(), Cluster: ms.Record.Cluster, Peers: m.Peers,
+		Name: mbr.Name(), Cluster: mbr.Record.Cluster, Peers: m.Peers,
 		Version: m.Version, RaftTerm: known.Term, RaftIndex: known.Index,
 		Partitions: len(m.Table),
 
-		removed: !m.HasPeer(ms.Record.Node) || string(told) == ms.Record.Node.String(),
+		removed: !m.HasPeer(mbr.Record.Node) || string(removedID) == mbr.Record.Node.String(),
 	}
-	r.choose(m, ms.Record.Node, copies)
-	if r.settings, err = latestSettings(store, ms.Record, m); err != nil {
+	r.classify(m, mbr.Record.Node, replicas)
+	if r.settings, err = latestSettings(store, mbr.Record, m); err != nil {
 		return nil, err
 	}
 	return r, nil
 }
 
-// choose keeps all complete replicas, and finds by map m which partitions are stale or missing.
-func (r *Recovery) choose(m *partition.Map, self partition.NodeID, copies []storage.Replica) {
-	r.stamp = highestStamp(m.Stamp, copies)
-	r.kept = takeAlong(r.Cluster, m, r.stamp, copies, func(*storage.Replica) bool { return true })
+// classify keeps all complete replicas, and finds by map m which partitions are stale or missing.
+func (r *Recovery) classify(m *partition.Map, self partition.NodeID, replicas []storage.Replica) {
+	r.stamp = highestStamp(m.Stamp, replicas)
+	r.kept = keptOrigins(r.Cluster, m, r.stamp, replicas, func(*storage.Replica) bool { return true })
 	stored := make([]partition.Position, len(m.Table)) // zero where nothing was ever written
-	for _, c := range copies {
+	for _, c := range replicas {
 		stored[c.Partition] = c.Position
 	}
 	for i := range m.Table {
 		row, position := &m.Table[i], &stored[i]
-		inSync := slices.Contains(row.InSync, self) && !isVoid(row, position)
+		inSync := slices.Contains(row.InSync, self) && !predatesReset(row, position)
 		switch {
 		case position.Missing != nil, !inSync && position.Last.Seq == 0:
 			r.Missing = append(r.Missing, partition.ID(i))
@@ -111,25 +111,25 @@ func (r *Recovery) choose(m *partition.Map, self partition.NodeID, copies []stor
 
 // highestStamp returns the highest known version of a cluster. closed is the one that its map has closed, and
 // its copies may have higher ones.
-func highestStamp(closed partition.Stamp, copies []storage.Replica) partition.Stamp {
-	for _, c := range copies {
+func highestStamp(closed partition.Stamp, replicas []storage.Replica) partition.Stamp {
+	for _, c := range replicas {
 		closed = max(closed, c.Position.Stamp)
 	}
 	return closed
 }
 
-// takeAlong returns what is known of the copies that a node takes along from its cluster. These are the whole
+// keptOrigins returns what is known of the copies that a node takes along from its cluster. These are the whole
 // ones that keeps names. The cluster had all records up to that stamp. If a partition was given up there, it
 // has none of them. Without a map m that is not known.
-func takeAlong(cluster partition.ClusterID, m *partition.Map, stamp partition.Stamp, copies []storage.Replica,
+func keptOrigins(cluster partition.ClusterID, m *partition.Map, stamp partition.Stamp, replicas []storage.Replica,
 	keeps func(*storage.Replica) bool) map[partition.ID]partition.Origin {
 	kept := make(map[partition.ID]partition.Origin)
-	for _, c := range copies {
+	for _, c := range replicas {
 		if c.Position.Missing != nil || !keeps(&c) {
 			continue
 		}
 		origin := partition.Origin{Cluster: cluster, Stamp: stamp}
-		if m != nil && isVoid(&m.Table[c.Partition], &c.Position) {
+		if m != nil && predatesReset(&m.Table[c.Partition], &c.Position) {
 			origin.Stamp = 0
 		}
 		kept[c.Partition] = origin
@@ -137,9 +137,9 @@ func takeAlong(cluster partition.ClusterID, m *partition.Map, stamp partition.St
 	return kept
 }
 
-// isVoid reports whether a partition was given up, and began again, empty, after a copy was written.
-func isVoid(row *partition.Row, copy *partition.Position) bool {
-	return copy.Last.Term < partition.Term(row.ResetAt) && copy.Last.Seq > 0
+// predatesReset reports whether a partition was given up, and began again, empty, after a copy was written.
+func predatesReset(row *partition.Row, position *partition.Position) bool {
+	return position.Last.Term < partition.Term(row.ResetAt) && position.Last.Seq > 0
 }
 
 // Recover makes this node give up its cluster, which has lost its majority for ever. It returns when the node
@@ -151,22 +151,22 @@ func (n *Node) Recover(client context.Context) error {
 	}
 	// This ends what waits for the cluster, such as a leave that has begun, or the node's own start.
 	old.GiveUp()
-	return n.runChange(context.WithoutCancel(client), func(ctx, _ context.Context) error {
+	return n.runWithoutQuorum(context.WithoutCancel(client), func(ctx, _ context.Context) error {
 		if n.membership() != old {
 			return fmt.Errorf("%w: the node has changed its cluster meanwhile: see dht status", admin.ErrConflict)
 		}
 		n.holdRequests(ctx, "the node is being recovered")
-		if err := n.standAlone(ctx, old, func() (state, error) { return n.recoverCopies(old) }); err != nil {
+		if err := n.becomeStandalone(ctx, old, func() (state, error) { return n.recoverReplicas(old) }); err != nil {
 			return err
 		}
-		n.search.end() // --join would lead back to where the node was
+		n.discovery.stop() // --join would lead back to where the node was
 		return nil
 	})
 }
 
-// recoverCopies moves the kept copies to a new cluster, and deletes the others. All of that happens at once,
+// recoverReplicas moves the kept copies to a new cluster, and deletes the others. All of that happens at once,
 // or nothing. It returns what the store now has as the node's state.
-func (n *Node) recoverCopies(old *member.Member) (state, error) {
+func (n *Node) recoverReplicas(old *member.Member) (state, error) {
 	r, err := planRecovery(n.store, old)
 	if err != nil {
 		return state{}, fmt.Errorf("recover the node: %w", err)
@@ -175,18 +175,18 @@ func (n *Node) recoverCopies(old *member.Member) (state, error) {
 	if !r.removed {
 		s.Recovered = append(slices.Clone(s.Recovered), r.Cluster)
 	}
-	if err := beginAnew(n.store, old.Record.Generation, s, r.kept); err != nil {
+	if err := moveToNewCluster(n.store, old.Record.Generation, s, r.kept); err != nil {
 		return state{}, fmt.Errorf("keep the node's replicas: %w", err)
 	}
 	n.setState(s)
 	return s, nil
 }
 
-// beginAnew moves the kept copies of a generation to the new cluster in s, and deletes the others.
+// moveToNewCluster moves the kept copies of a generation to the new cluster in s, and deletes the others.
 //
 // An import that was under way ends there. The old cluster may be lost, with what it had before. Or it may
 // live, and lack what the copies here have of the import. So nothing counts as known there then.
-func beginAnew(store *storage.Store, old storage.Generation, s state, kept map[partition.ID]partition.Origin) error {
+func moveToNewCluster(store *storage.Store, old storage.Generation, s state, kept map[partition.ID]partition.Origin) error {
 	if s.Import != nil {
 		if err := store.ClearOriginStamps(s.Import.From, func(partition.ID) bool { return true }); err != nil {
 			return err
@@ -195,7 +195,7 @@ func beginAnew(store *storage.Store, old storage.Generation, s state, kept map[p
 			kept[p] = partition.Origin{Cluster: origin.Cluster}
 		}
 	}
-	return store.MoveReplicas(old, s.Membership.Generation, kept, departure(s, false))
+	return store.MoveReplicas(old, s.Membership.Generation, kept, standaloneMeta(s, false))
 }
 
 // RecoverDirectory makes the node with that data directory stand alone when it starts next, in a new cluster.
@@ -204,7 +204,7 @@ func beginAnew(store *storage.Store, old storage.Generation, s state, kept map[p
 // returns how many these are.
 func RecoverDirectory(dir string, log *slog.Logger) (kept int, err error) {
 	o := storage.Options{Logger: log, Fatal: func(err error) { log.Error("disk failure", "error", err) }}
-	if err := convertDirectory(dir, o); err != nil {
+	if err := upgradeLegacyDir(dir, o); err != nil {
 		return 0, err
 	}
 	// This comes second, because the store is elsewhere in the middle of a conversion.
@@ -222,15 +222,15 @@ func RecoverDirectory(dir string, log *slog.Logger) (kept int, err error) {
 		return 0, cmp.Or(err, ErrNoStore)
 	}
 	old := s.Membership
-	if there, err := fsm.Exists(raftDir(dir, old.Generation)); err != nil || there {
+	if found, err := fsm.Exists(raftDir(dir, old.Generation)); err != nil || found {
 		return 0, cmp.Or(err, fmt.Errorf("%w: start the node; if it says that %s is damaged, move that away first",
 			ErrNothingLost, raftDir(dir, old.Generation)))
 	}
-	copies, err := store.Replicas(old.Generation)
+	replicas, err := store.Replicas(old.Generation)
 	if err != nil {
 		return 0, err
 	}
-	c := clock.New(timeOfDay, bootTime)
+	c := clock.New(rawWallClock, monotonicClock)
 	if err := c.Open(store, old.Generation); err != nil {
 		return 0, err
 	}
@@ -238,10 +238,10 @@ func RecoverDirectory(dir string, log *slog.Logger) (kept int, err error) {
 	if err != nil {
 		return 0, err
 	}
-	stamp := highestStamp(0, copies)
-	moves := takeAlong(old.Cluster, nil, stamp, copies, func(*storage.Replica) bool { return true })
+	stamp := highestStamp(0, replicas)
+	moves := keptOrigins(old.Cluster, nil, stamp, replicas, func(*storage.Replica) bool { return true })
 	s = s.standalone(c, settings, stamp, 0)
-	return len(moves), beginAnew(store, old.Generation, s, moves)
+	return len(moves), moveToNewCluster(store, old.Generation, s, moves)
 }
 
 // isRecovered reports whether the node's cluster of one has begun with a recovery. It is also true if it has

@@ -16,8 +16,8 @@ import (
 	"pipelinedht/partition/admin"
 )
 
-func TestARecoveredNodeSaysWhichPartitionsItLacks(t *testing.T) {
-	inBubble(t, func(c *cluster) {
+func TestRecoveredNodeReportsMissingPartitions(t *testing.T) {
+	runSim(t, func(c *cluster) {
 		names := numbered("n", 3)
 		for _, name := range names {
 			c.start(name, func(cfg *Config) { cfg.Replicas = 2 })
@@ -28,8 +28,8 @@ func TestARecoveredNodeSaysWhichPartitionsItLacks(t *testing.T) {
 		c.putAll("n1", all, "v")
 		c.awaitOneMap(names)
 		m, self := c.nodes["n3"].Ring(), c.nodes["n3"].membership().Record.Node
-		c.die("n1", "n2")
-		c.awaitLost("n3")
+		c.kill("n1", "n2")
+		c.awaitQuorumLoss("n3")
 		var missing []partition.ID
 		for i, row := range m.Table {
 			if !slices.Contains(row.InSync, self) {
@@ -62,9 +62,9 @@ func beginJoin(t *testing.T, n *Node) {
 	}
 	err := n.saveState(func(s *state) {
 		s.LastGeneration++
-		life := newCluster(n.clock, s.LastGeneration, s.Membership.Settings, member.Bootstrap{})
-		life.Bootstrap = nil
-		s.Join = &joinIntent{ID: joinID, Membership: life, Name: "a", Address: "a:1", Stamp: 1, Contacts: []string{"b:1"}}
+		record := newCluster(n.clock, s.LastGeneration, s.Membership.Settings, member.Bootstrap{})
+		record.Bootstrap = nil
+		s.Join = &joinIntent{ID: joinID, Membership: record, Name: "a", Address: "a:1", Stamp: 1, Contacts: []string{"b:1"}}
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -73,9 +73,9 @@ func beginJoin(t *testing.T, n *Node) {
 
 // Nothing that the node has said under its new id can be found out any more. So the id is given up, and the
 // data stays.
-func TestAJoinWhoseRaftDirectoryIsDamagedIsGivenUp(t *testing.T) {
+func TestJoinRollsBackIfRaftDirIsDamaged(t *testing.T) {
 	dir := memoryDir(t)
-	inBubble(t, func(c *cluster) {
+	runSim(t, func(c *cluster) {
 		disk := func(cfg *Config) { cfg.DataDir = dir }
 		n := c.start("a", disk)
 		c.put("a", "k", "v")
@@ -94,9 +94,9 @@ func TestAJoinWhoseRaftDirectoryIsDamagedIsGivenUp(t *testing.T) {
 }
 
 // All data are there but the Raft directory, and no other node has them.
-func TestANodeWhoseRaftDirectoryIsGoneKeepsItsData(t *testing.T) {
+func TestRecoverDirectoryKeepsData(t *testing.T) {
 	dir, log := memoryDir(t), slog.New(slog.DiscardHandler)
-	inBubble(t, func(c *cluster) {
+	runSim(t, func(c *cluster) {
 		disk := func(cfg *Config) { cfg.DataDir = dir }
 		c.start("a", disk)
 		all := numbered("k", 20)
@@ -133,18 +133,18 @@ func (c *cluster) recover(name string, missing int) {
 	}
 }
 
-func TestANodeInMemoryIsRecoveredWhileItRuns(t *testing.T) {
-	inBubble(t, func(c *cluster) {
+func TestInMemoryNodeIsRecoveredOnline(t *testing.T) {
+	runSim(t, func(c *cluster) {
 		all := c.startThree()
 		errIs(t, c.nodes["a"].Recover(context.Background()), admin.ErrConflict)
-		c.die("b", "c")
+		c.kill("b", "c")
 		errIs(t, c.nodes["a"].Recover(context.Background()), admin.ErrConflict) // it may only be an election
 		// A leave that waits for the cluster does not keep the node from being recovered.
 		errIs(t, c.nodes["a"].Leave(context.Background(), false), partition.ErrNodesMissing)
-		c.awaitLost("a")
+		c.awaitQuorumLoss("a")
 		c.recover("a", 0)
 		c.awaitReady(c.nodes["a"])
-		c.peers("a")
+		c.expectPeers("a")
 		c.expectAll(all, "v", "a")
 		c.put("a", all[0], "new")
 		c.start("b")
@@ -156,26 +156,26 @@ func TestANodeInMemoryIsRecoveredWhileItRuns(t *testing.T) {
 }
 
 // Old nodes that return, here a majority, learn that the cluster was recovered, and come in by the same way.
-func TestNodesOfARecoveredClusterThatReturnAreRecoveredToo(t *testing.T) {
+func TestReturningNodesAreRecoveredToo(t *testing.T) {
 	dir := memoryDir(t)
-	inBubble(t, func(c *cluster) {
+	runSim(t, func(c *cluster) {
 		m := startMachines(c, dir, "a", "b", "c")
 		c.join("b", "a")
 		c.join("c", "a")
 		all := numbered("k", 30)
 		c.putAll("a", all, "v")
 		start := m.kill([]string{"b", "c"})
-		c.awaitLost("a")
+		c.awaitQuorumLoss("a")
 		c.recover("a", 0)
 		c.put("a", all[0], "new")
 		start("b")
-		m.open("c", toldToJoin("a:1"))
+		m.open("c", withJoin("a:1"))
 		for _, name := range []string{"b", "c"} {
-			c.awaitTold(name, "recovered without it")
+			c.awaitNotReady(name, "recovered without it")
 			c.recover(name, 0)
 			c.join(name, "a")
 		}
-		c.peers("a", "b", "c")
+		c.expectPeers("a", "b", "c")
 		c.expect(all[0], "new", "a", "b", "c")
 		c.expectAll(all[1:], "v", "a", "b", "c")
 		// It stays recovered after a restart.
@@ -187,7 +187,7 @@ func TestNodesOfARecoveredClusterThatReturnAreRecoveredToo(t *testing.T) {
 
 // The node was removed, and stopped. When it starts again the others are gone, so no peer confirms what it
 // was told.
-func TestARemovedNodeIsAllThatIsLeft(t *testing.T) {
+func TestRecoveryOfRemovedNode(t *testing.T) {
 	for name, remove := range map[string]func(c *cluster){
 		"while it runs": func(c *cluster) { c.remove("a", c.node("c").membership().Record.Node) },
 		"while it is cut off, so that its log lacks it": func(c *cluster) {
@@ -201,21 +201,21 @@ func TestARemovedNodeIsAllThatIsLeft(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			dir := memoryDir(t)
-			inBubble(t, func(c *cluster) {
+			runSim(t, func(c *cluster) {
 				m := startMachines(c, dir, "a", "b", "c")
 				c.joinFirst(m.names)
 				all := numbered("k", 300)
 				c.putAll("a", all, "v")
 				c.awaitOneMap(m.names)
 				remove(c)
-				c.awaitTold("c", "removed")
+				c.awaitNotReady("c", "removed")
 				m.kill(m.names)("c")
-				c.awaitLost("c")
+				c.awaitQuorumLoss("c")
 				c.recover("c", 0)
 				c.expectAll(all, "v", "c")
 				// The others come back after all. Their cluster has lost nothing, and goes on.
 				for _, name := range []string{"a", "b"} {
-					m.open(name, toldToJoin("c:1"))
+					m.open(name, withJoin("c:1"))
 				}
 				c.awaitReady(c.node("a"))
 				c.expectAll(all, "v", "a", "b")
@@ -226,15 +226,15 @@ func TestARemovedNodeIsAllThatIsLeft(t *testing.T) {
 
 // A node is cut off while it brings its data into a cluster. The cluster may be lost then, or go on without
 // it.
-func TestANodeThatIsRecoveredInTheMiddleOfItsImportLosesNothing(t *testing.T) {
+func TestRecoveredDuringImportLosesNothing(t *testing.T) {
 	dir := memoryDir(t)
 	disk := func(cfg *Config) { cfg.DataDir = dir }
-	for _, copies := range []int{3, 1, 0} { // 0: one, and the node has lost its Raft directory
-		inBubble(t, func(c *cluster) {
-			c.start("a", func(cfg *Config) { cfg.Replicas = max(copies, 1) })
+	for _, replicas := range []int{3, 1, 0} { // 0: one, and the node has lost its Raft directory
+		runSim(t, func(c *cluster) {
+			c.start("a", func(cfg *Config) { cfg.Replicas = max(replicas, 1) })
 			c.start("b")
 			c.start("c", func(cfg *Config) {
-				if copies == 0 {
+				if replicas == 0 {
 					disk(cfg)
 				}
 			})
@@ -245,8 +245,8 @@ func TestANodeThatIsRecoveredInTheMiddleOfItsImportLosesNothing(t *testing.T) {
 			c.putAll("c", all[len(all)-3000:], "v")
 			c.net.slow(5 * time.Millisecond)
 			joined, heal := c.cutOffInImport(1500, "a", "b")
-			c.awaitLost("c")
-			if copies > 0 {
+			c.awaitQuorumLoss("c")
+			if replicas > 0 {
 				if err := c.node("c").Recover(c.ctx); err != nil {
 					t.Fatal(err)
 				}
@@ -265,7 +265,7 @@ func TestANodeThatIsRecoveredInTheMiddleOfItsImportLosesNothing(t *testing.T) {
 				c.start("c", disk)
 			}
 			c.expectAll(all, "v", "c")
-			if heal(); copies == 3 { // with one copy, what c had there has to be given up first
+			if heal(); replicas == 3 { // with one copy, what c had there has to be given up first
 				c.join("c", "a")
 				c.expectAll(all, "v", "a", "b", "c")
 			}
@@ -275,14 +275,14 @@ func TestANodeThatIsRecoveredInTheMiddleOfItsImportLosesNothing(t *testing.T) {
 
 // An operator has taken a node that was only cut off for one that is left, and has it join the others again.
 // They must not take their cluster for one that was given up, when it has no leader for a moment.
-func TestANodeThatWasRecoveredByMistakeComesBack(t *testing.T) {
+func TestRecoveredByMistakeJoinsAgain(t *testing.T) {
 	dir := memoryDir(t)
-	inBubble(t, func(c *cluster) {
+	runSim(t, func(c *cluster) {
 		m := startMachines(c, dir, "a", "b", "c")
 		c.join("b", "a")
 		c.join("c", "a")
 		heal := c.cutOff("c", "a", "b")
-		c.awaitLost("c")
+		c.awaitQuorumLoss("c")
 		c.recover("c", 0)
 		c.put("c", "k", "v")
 		heal()
@@ -299,12 +299,12 @@ func TestANodeThatWasRecoveredByMistakeComesBack(t *testing.T) {
 
 // The same, and the others have no copy of what that node has. They give up the node that it was, and get the
 // data from the one that it is.
-func TestWhatOnlyANodeHasThatWasRecoveredByMistakeComesBack(t *testing.T) {
-	inBubble(t, func(c *cluster) {
-		all := c.startOneCopy()
+func TestRecoveredByMistakeImportsOnlyReplicas(t *testing.T) {
+	runSim(t, func(c *cluster) {
+		all := c.startUnreplicated()
 		was := c.node("c").membership().Record.Node
 		heal := c.cutOff("c", "a", "b")
-		c.awaitLost("c")
+		c.awaitQuorumLoss("c")
 		if err := c.node("c").Recover(c.ctx); err != nil {
 			t.Fatal(err)
 		}
@@ -323,16 +323,16 @@ func TestWhatOnlyANodeHasThatWasRecoveredByMistakeComesBack(t *testing.T) {
 }
 
 // A node that starts without a majority waits for it, but can be recovered.
-func TestANodeThatStartsWithoutAMajorityIsRecovered(t *testing.T) {
+func TestRecoveredAfterStartWithoutQuorum(t *testing.T) {
 	dir := memoryDir(t)
-	inBubble(t, func(c *cluster) {
+	runSim(t, func(c *cluster) {
 		m := startMachines(c, dir, "a", "b", "c")
 		c.join("b", "a")
 		c.join("c", "a")
 		c.put("a", "k", "v")
 		m.kill([]string{"b", "c"})
 		m.kill([]string{"a"})("a")
-		c.awaitLost("a")
+		c.awaitQuorumLoss("a")
 		c.recover("a", 0)
 		c.awaitReady(c.nodes["a"])
 		c.expect("k", "v", "a")

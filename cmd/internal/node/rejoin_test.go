@@ -29,7 +29,7 @@ func (c *cluster) startMembers(names []string, options ...func(*Config)) {
 func (c *cluster) putKeys(name string) {
 	c.t.Helper()
 	c.put(name, "k", "v")
-	harness.Must(c.t, c.user(name).Put("h", "by HTTP"))
+	harness.Must(c.t, c.client(name).Put("h", "by HTTP"))
 }
 
 // expectRejoin asks a node that has just started everything at once. Each answer must come from its cluster.
@@ -42,13 +42,13 @@ func (c *cluster) expectRejoin(name string, all ...string) {
 		"/db/h": "by HTTP", "/db?prefix=k": "k", "/dht/peers": other + "\r\n", "/dht/ring": id, "/dht/status": id,
 	} {
 		wg.Go(func() {
-			if a, err := c.user(name).Do("GET", path, nil, "DHT-Cluster", "*"); err != nil || !strings.Contains(a.Body, want) {
+			if a, err := c.client(name).Do("GET", path, nil, "DHT-Cluster", "*"); err != nil || !strings.Contains(a.Body, want) {
 				c.t.Errorf("GET %s: got %.100q, %v; want %q in it", path, a.Body, err, want)
 			}
 		})
 	}
 	wg.Go(func() {
-		if a, _ := c.user(name).Do("GET", "/readyz", nil); a.Header.Get("DHT-Cluster") != id {
+		if a, _ := c.client(name).Do("GET", "/readyz", nil); a.Header.Get("DHT-Cluster") != id {
 			c.t.Errorf("/readyz: got %d for cluster %q, want cluster %s", a.Status, a.Header.Get("DHT-Cluster"), id)
 		}
 	})
@@ -61,7 +61,7 @@ func (c *cluster) expectRefusal(name, reason string) {
 	c.t.Helper()
 	for _, path := range []string{"/db/h", "/db", "/readyz", "/"} {
 		c.eventually(30*time.Second, "refused with "+reason, func() error {
-			a, err := c.user(name).Do("GET", path, nil)
+			a, err := c.client(name).Do("GET", path, nil)
 			if a.Status != 503 {
 				c.t.Fatalf("GET %s at %s: got %d %q, want 503", path, name, a.Status, a.Body)
 			}
@@ -77,31 +77,31 @@ func (c *cluster) expectRefusal(name, reason string) {
 func (c *cluster) expectAlone(name string) {
 	c.t.Helper()
 	time.Sleep(15 * time.Second)
-	c.peers(name)
+	c.expectPeers(name)
 	c.expect("k", "-", name)
 }
 
 var abc = []string{"a", "b", "c"}
 
-func TestANodeThatRestartsEmptyRejoins(t *testing.T) {
+func TestRejoinAfterEmptyRestart(t *testing.T) {
 	t.Parallel()
 	names := []string{"a", "b", "c", "d"} // three vote
 	votes := func(c *cluster, name string) bool {
-		ms := c.node(name).membership()
-		return slices.Contains(ms.Raft.Status().Voters, ms.Record.Node)
+		mbr := c.node(name).membership()
+		return slices.Contains(mbr.Raft.Status().Voters, mbr.Record.Node)
 	}
 	roles := map[string]func(*cluster, string) bool{
-		"leader":    (*cluster).leads,
-		"voter":     func(c *cluster, name string) bool { return votes(c, name) && !c.leads(name) },
+		"leader":    (*cluster).isLeader,
+		"voter":     func(c *cluster, name string) bool { return votes(c, name) && !c.isLeader(name) },
 		"non-voter": func(c *cluster, name string) bool { return !votes(c, name) },
 	}
 	for role, has := range roles {
 		for _, down := range []time.Duration{0, 4 * time.Second, time.Minute} { // the last is long enough to be replaced
 			t.Run(fmt.Sprint(role, " after ", down), func(t *testing.T) {
-				inBubble(t, func(c *cluster) {
+				runSim(t, func(c *cluster) {
 					c.startMembers(names, func(cfg *Config) { cfg.ReplaceAfter = 20 * time.Second })
 					victim := names[slices.IndexFunc(names, func(name string) bool { return has(c, name) })]
-					c.die(victim)
+					c.kill(victim)
 					time.Sleep(down)
 					c.open(victim)
 					c.expectRejoin(victim, names...)
@@ -111,32 +111,32 @@ func TestANodeThatRestartsEmptyRejoins(t *testing.T) {
 	}
 }
 
-func TestANodeRejoinsThroughAnyPeerThatReachesIt(t *testing.T) {
-	inBubble(t, func(c *cluster) {
+func TestRejoinThroughAnyPeer(t *testing.T) {
+	runSim(t, func(c *cluster) {
 		names := []string{"a", "b", "c", "d"}
 		c.startMembers(names, func(cfg *Config) { cfg.ReplaceAfter = 10 * time.Second })
-		c.die("d")
+		c.kill("d")
 		time.Sleep(30 * time.Second) // no primary has a replica there any more
-		heal := c.cutOff("d", names[slices.IndexFunc(names, c.leads)])
+		heal := c.cutOff("d", names[slices.IndexFunc(names, c.isLeader)])
 		for range 3 { // a rare heartbeat could come in time once
 			c.open("d")
-			time.Sleep(holdTime - time.Millisecond)
-			if len(c.node("d").search.recentCallers()) < 2 {
+			time.Sleep(holdDuration - time.Millisecond)
+			if len(c.node("d").discovery.recentCallers()) < 2 {
 				t.Error("not every peer that reaches the node has called it")
 			}
-			c.die("d")
+			c.kill("d")
 		}
 		c.open("d")
-		time.AfterFunc(2*holdTime, heal) // the leader must reach it to add it
+		time.AfterFunc(2*holdDuration, heal) // the leader must reach it to add it
 		c.expectRejoin("d", names...)
 	})
 }
 
-func TestANodeRejoinsWithNothingButItsNameAndAddress(t *testing.T) {
-	inBubble(t, func(c *cluster) {
+func TestRejoinNeedsOnlyNameAndAddress(t *testing.T) {
+	runSim(t, func(c *cluster) {
 		c.zones = [][]string{{"a"}, {"b"}, {"c"}}
 		c.startMembers(abc, func(cfg *Config) { cfg.Cluster, cfg.Replicas = "prod", 2 })
-		c.die("c")
+		c.kill("c")
 		c.open("c", func(cfg *Config) { cfg.Zone, cfg.Partitions = "", 0 })
 		c.expectRejoin("c", abc...)
 		if p, _ := c.node("a").Ring().PeerNamed("c"); p.Zone != "zone2" {
@@ -145,33 +145,33 @@ func TestANodeRejoinsWithNothingButItsNameAndAddress(t *testing.T) {
 	})
 }
 
-func TestANodeWithAWipedDirectoryRejoinsAlsoIfItCrashesFirst(t *testing.T) {
+func TestRejoinWithWipedDirSurvivesKill(t *testing.T) {
 	dir := memoryDir(t)
 	disk := func(cfg *Config) { cfg.DataDir = dir }
-	inBubble(t, func(c *cluster) {
+	runSim(t, func(c *cluster) {
 		c.open("c", disk)
 		c.startMembers([]string{"a", "b", "d"})
 		c.join("c", "a")
-		c.die("c")
+		c.kill("c")
 		if err := os.RemoveAll(dir); err != nil {
 			t.Fatal(err)
 		}
 		c.open("c", disk)
-		time.Sleep(holdTime / 2)
-		c.die("c")
+		time.Sleep(holdDuration / 2)
+		c.kill("c")
 		c.open("c", disk)
 		c.expectRejoin("c", "a", "b", "c", "d")
 	})
 }
 
-func TestALateCallStopsANodeAndItsWritesComeAlong(t *testing.T) {
-	inBubble(t, func(c *cluster) {
+func TestRejoinLateImportsWrites(t *testing.T) {
+	runSim(t, func(c *cluster) {
 		c.startMembers(abc)
-		c.die("c")
+		c.kill("c")
 		heal := c.cutOff("c", "a", "b")
-		var log logText
+		var log logBuffer
 		c.start("c", func(cfg *Config) { cfg.Logger = slog.New(slog.NewTextHandler(&log, nil)) })
-		c.start("d", toldToJoin("c:1"))
+		c.start("d", withJoin("c:1"))
 		for _, write := range [][2]string{{"c", "only here"}, {"c", "later there"}, {"a", "later there"}, {"a", "later here"}, {"c", "later here"}} {
 			time.Sleep(time.Second)
 			c.put(write[0], write[1], "from "+write[0])
@@ -191,12 +191,12 @@ func TestALateCallStopsANodeAndItsWritesComeAlong(t *testing.T) {
 	})
 }
 
-func TestALateRejoinLogsTheValuesThatHaveLost(t *testing.T) {
-	inBubble(t, func(c *cluster) {
+func TestRejoinLateLogsConflicts(t *testing.T) {
+	runSim(t, func(c *cluster) {
 		c.startMembers(abc)
-		c.die("c")
+		c.kill("c")
 		heal := c.cutOff("c", "a", "b")
-		var log logText
+		var log logBuffer
 		c.start("c", func(cfg *Config) { cfg.Logger = slog.New(slog.NewTextHandler(&log, nil)) })
 		c.putAll("c", []string{"k", "x", "y"}, "from c")
 		time.Sleep(time.Second)
@@ -208,12 +208,12 @@ func TestALateRejoinLogsTheValuesThatHaveLost(t *testing.T) {
 	})
 }
 
-func TestAJoinDuringTheHoldSucceedsAndEndsIt(t *testing.T) {
-	inBubble(t, func(c *cluster) {
+func TestJoinDuringHoldReleasesIt(t *testing.T) {
+	runSim(t, func(c *cluster) {
 		c.startMembers(abc)
-		for _, after := range []time.Duration{0, holdTime, holdTime + 10*time.Millisecond} { // the last two race with the rejoin
+		for _, after := range []time.Duration{0, holdDuration, holdDuration + 10*time.Millisecond} { // the last two race with the rejoin
 			c.awaitVoters(abc)
-			c.die("c")
+			c.kill("c")
 			c.open("c")
 			var joining sync.WaitGroup
 			joining.Go(func() {
@@ -226,18 +226,18 @@ func TestAJoinDuringTheHoldSucceedsAndEndsIt(t *testing.T) {
 			joining.Wait()
 		}
 		c.open("d")
-		begun := time.Now()
+		start := time.Now()
 		c.tasks.Go(func() { c.tryJoin("d", "a") })
-		if c.expect("k", "v", "d"); time.Since(begun) >= holdTime {
-			t.Errorf("a new node that was told to join has held a request for %v", time.Since(begun))
+		if c.expect("k", "v", "d"); time.Since(start) >= holdDuration {
+			t.Errorf("a new node that was told to join has held a request for %v", time.Since(start))
 		}
 	})
 }
 
-func TestANodeThatJoinsARestartedOneEndsUpInItsCluster(t *testing.T) {
-	inBubble(t, func(c *cluster) {
+func TestJoinOfRejoiningNodeEndsInItsCluster(t *testing.T) {
+	runSim(t, func(c *cluster) {
 		c.startMembers(abc)
-		c.die("c")
+		c.kill("c")
 		c.open("c")
 		c.open("d")
 		c.join("d", "c")
@@ -246,25 +246,25 @@ func TestANodeThatJoinsARestartedOneEndsUpInItsCluster(t *testing.T) {
 	})
 }
 
-func TestANodeThatWasToldOtherwiseIsNotFetchedBack(t *testing.T) {
+func TestRejoinYieldsToOperator(t *testing.T) {
 	t.Parallel()
 	for name, run := range map[string]func(c *cluster, dir string){
 		"it joins another cluster": func(c *cluster, _ string) {
 			c.start("x")
-			c.die("c")
+			c.kill("c")
 			c.open("c")
-			time.Sleep(holdTime / 2) // it has been called
+			time.Sleep(holdDuration / 2) // it has been called
 			c.join("c", "x")
 			time.Sleep(15 * time.Second)
-			c.peers("x", "c")
+			c.expectPeers("x", "c")
 			c.expect("k", "-", "x", "c")
-			c.die("c")
+			c.kill("c")
 			c.open("c")
 			c.expectRefusal("c", "several clusters")
 		},
 		"it leaves during the hold, and restarts": func(c *cluster, dir string) {
 			disk := func(cfg *Config) { cfg.DataDir = dir }
-			c.die("c")
+			c.kill("c")
 			c.open("c", disk)
 			c.leave("c")
 			c.expectAlone("c")
@@ -273,14 +273,14 @@ func TestANodeThatWasToldOtherwiseIsNotFetchedBack(t *testing.T) {
 			c.expectAlone("c")
 		},
 		"it has left, and another node names it in --join": func(c *cluster, _ string) {
-			c.start("d", toldToJoin("c:1"))
+			c.start("d", withJoin("c:1"))
 			c.leave("c")
-			c.die("c")
+			c.kill("c")
 			c.open("c")
 			c.expectAlone("c")
 		},
 		"it was forgotten": func(c *cluster, _ string) {
-			c.die("c")
+			c.kill("c")
 			if _, err := c.forget("a", "c", false); err != nil {
 				c.t.Fatal(err)
 			}
@@ -288,17 +288,17 @@ func TestANodeThatWasToldOtherwiseIsNotFetchedBack(t *testing.T) {
 			c.expectAlone("c")
 		},
 		"it has another name": func(c *cluster, _ string) {
-			c.die("c")
+			c.kill("c")
 			c.open("c", func(cfg *Config) { cfg.Name = "other" })
 			c.expect("k", "-", "c")
 		},
 		"it has another cluster name": func(c *cluster, _ string) {
-			c.die("c")
+			c.kill("c")
 			c.open("c", func(cfg *Config) { cfg.Cluster = "other" })
 			c.expectAlone("c")
 		},
 		"another node was told to join it": func(c *cluster, _ string) {
-			c.die("c")
+			c.kill("c")
 			heal := c.cutOff("c", "a", "b")
 			c.startCluster("c", "d")
 			heal()
@@ -308,7 +308,7 @@ func TestANodeThatWasToldOtherwiseIsNotFetchedBack(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			dir := memoryDir(t)
-			inBubble(t, func(c *cluster) {
+			runSim(t, func(c *cluster) {
 				c.startMembers(abc)
 				run(c, dir)
 			})
@@ -316,33 +316,33 @@ func TestANodeThatWasToldOtherwiseIsNotFetchedBack(t *testing.T) {
 	}
 }
 
-func TestOnlyAClusterWithTheSecretCanClaimANode(t *testing.T) {
+func TestRejoinNeedsClusterSecret(t *testing.T) {
 	secret := func(s string) func(*Config) { return func(cfg *Config) { cfg.Secret = s } }
 	for _, theirs := range []string{"", "the secret of the cluster"} {
-		inBubble(t, func(c *cluster) {
+		runSim(t, func(c *cluster) {
 			c.startMembers(abc, secret(theirs))
-			c.die("c")
+			c.kill("c")
 			c.open("c", secret("the secret of somebody else"))
 			c.expect("k", "-", "c")
 			c.expectAlone("c")
-			c.die("c")
+			c.kill("c")
 			c.open("c", secret(theirs))
 			c.expectRejoin("c", abc...)
 		})
 	}
 }
 
-func TestEmptyNodesWaitForAClusterThatHasLostItsQuorum(t *testing.T) {
+func TestRejoinWaitsDuringQuorumLoss(t *testing.T) {
 	t.Parallel()
 	for _, names := range [][]string{{"a", "b"}, abc} {
 		for _, down := range []time.Duration{0, 30 * time.Second} {
 			t.Run(fmt.Sprint(len(names), " nodes after ", down), func(t *testing.T) {
-				inBubble(t, func(c *cluster) {
+				runSim(t, func(c *cluster) {
 					c.startCluster(names...)
 					c.put("a", "k", "v")
 					time.Sleep(5 * time.Second) // until all vote
 					survivor, empty := names[len(names)-1], names[:len(names)-1]
-					c.die(empty...)
+					c.kill(empty...)
 					time.Sleep(down)
 					for _, name := range empty {
 						c.open(name)
@@ -363,8 +363,8 @@ func TestEmptyNodesWaitForAClusterThatHasLostItsQuorum(t *testing.T) {
 	}
 }
 
-func TestOneOfTwoNodesRejoinsAfterAnOrderlyStop(t *testing.T) {
-	inBubble(t, func(c *cluster) {
+func TestRejoinOneOfTwoAfterGracefulStop(t *testing.T) {
+	runSim(t, func(c *cluster) {
 		c.startCluster("a", "b")
 		c.putKeys("a")
 		time.Sleep(5 * time.Second)
@@ -375,39 +375,39 @@ func TestOneOfTwoNodesRejoinsAfterAnOrderlyStop(t *testing.T) {
 }
 
 // Nodes in memory are restarted one after another until nothing is left of their cluster.
-func TestAClaimEndsWithTheLastNodeOfItsCluster(t *testing.T) {
-	inBubble(t, func(c *cluster) {
+func TestRejoinClaimEndsWithLastNode(t *testing.T) {
+	runSim(t, func(c *cluster) {
 		c.startCluster("a", "b")
 		time.Sleep(5 * time.Second)
-		c.die("a")
+		c.kill("a")
 		c.open("a")
 		c.expectRefusal("a", "no leader")
-		c.die("b")
+		c.kill("b")
 		c.open("b")
 		c.join("b", "a")
 		c.awaitOneCluster("a", "b")
 	})
 }
 
-func TestANodeWhoseFirstContactIsDownRejoinsThroughACaller(t *testing.T) {
-	inBubble(t, func(c *cluster) {
+func TestRejoinThroughCallerIfSeedIsDown(t *testing.T) {
+	runSim(t, func(c *cluster) {
 		names := numbered("n", 5)
 		c.startMembers(names)
 		time.Sleep(5 * time.Second) // until all vote
-		c.die("n1", "n2")
-		c.start("n2", toldToJoin("n1:1"))
+		c.kill("n1", "n2")
+		c.start("n2", withJoin("n1:1"))
 		c.expect("k", "v", "n2")
 	})
 }
 
-func TestHistoriesAreLinearizableWhileNodesRestartEmpty(t *testing.T) {
+func TestLinearizableWhileNodesRestartEmpty(t *testing.T) {
 	t.Parallel()
 	s := harness.Seed(t)
-	inBubble(t, func(c *cluster) {
+	runSim(t, func(c *cluster) {
 		names := numbered("n", 4)
 		c.startMembers(names)
 		c.net.slow(2 * time.Millisecond)
-		w := startWorkload(c, s, workPause, names...)
+		w := startWorkload(c, s, workInterval, names...)
 		r := rand.New(rand.NewPCG(s, 400))
 		for range rounds(4, 15) {
 			time.Sleep(time.Duration(r.IntN(3000)) * time.Millisecond)

@@ -43,8 +43,8 @@ type replicaSpace struct {
 // maxRepairReserve is half of the disk, or of the memory for records.
 func maxRepairReserve(s *limits.Space) int64 { return int64(s.Total / 2) }
 
-// warnOfRepairReserve logs a warning if the configured repair reserve is capped. s is nil without a limit.
-func (n *Node) warnOfRepairReserve(s *limits.Space) {
+// warnIfReserveCapped logs a warning if the configured repair reserve is capped. s is nil without a limit.
+func (n *Node) warnIfReserveCapped(s *limits.Space) {
 	if s != nil && int64(n.cfg.RepairReserve) > maxRepairReserve(s) {
 		n.log.Warn("--repair-reserve is capped at half of this node's space, and leaves little room for replicas: give a smaller one",
 			"repair_reserve", maxRepairReserve(s), "wanted", n.cfg.RepairReserve)
@@ -64,9 +64,9 @@ func (n *Node) updateRepairReserve() {
 	n.space.repairReserve.Store(max(reserve, 0))
 }
 
-// room returns the free bytes above both reserves, which may be negative. It asks the store, because a transfer
+// headroom returns the free bytes above both reserves, which may be negative. It asks the store, because a transfer
 // fills a disk faster than limits.Disk looks. bounded is false if the node knows no limit.
-func (n *Node) room() (bytes int64, bounded bool) {
+func (n *Node) headroom() (bytes int64, bounded bool) {
 	s := n.disk.Space()
 	if s == nil {
 		return 0, false
@@ -85,7 +85,7 @@ func (n *Node) admits(self partition.NodeID) func(*partition.Map, partition.ID, 
 		if m == nil || m.Level < partition.CapacityLevel || int(p) >= len(m.Table) || m.Table[p].HasData(self) {
 			return true
 		}
-		if room, bounded := n.room(); bounded && room < int64(bytes) {
+		if headroom, bounded := n.headroom(); bounded && headroom < int64(bytes) {
 			n.space.refused.Store(true)
 			return false
 		}
@@ -93,20 +93,20 @@ func (n *Node) admits(self partition.NodeID) func(*partition.Map, partition.ID, 
 	}
 }
 
-// storesDeleted reports whether this node, which is full, has copies that others have taken over, and clearly
+// hasMissedDeletes reports whether this node, which is full, has copies that others have taken over, and clearly
 // more data than any other node. The others send nothing to a full node. So it does not hear of deletes
 // either, and would stay full for ever.
-func storesDeleted(ctx context.Context, ms *member.Member, stored uint64) bool {
-	m := ms.Raft.Map()
+func hasMissedDeletes(ctx context.Context, mbr *member.Member, stored uint64) bool {
+	m := mbr.Raft.Map()
 	if m == nil || !slices.ContainsFunc(m.Table, func(row partition.Row) bool {
-		return slices.Contains(row.Target, ms.Record.Node) && !slices.Contains(row.InSync, ms.Record.Node)
+		return slices.Contains(row.Target, mbr.Record.Node) && !slices.Contains(row.InSync, mbr.Record.Node)
 	}) {
 		return false
 	}
-	most := uint64(0)
-	reports, _ := askReports(ctx, ms, health.View{Map: m})
+	largest := uint64(0)
+	reports, _ := fetchReports(ctx, mbr, health.View{Map: m})
 	for _, r := range reports {
-		most = max(most, r.Stored)
+		largest = max(largest, r.Stored)
 	}
-	return most > 0 && stored > most+most/8
+	return largest > 0 && stored > largest+largest/8
 }

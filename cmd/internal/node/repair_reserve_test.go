@@ -30,8 +30,8 @@ type sizedDisk struct {
 	vfs.FS
 	node func() *Node
 	size atomic.Int64
-	// leastFree is the least free space that the node has seen.
-	leastFree atomic.Int64
+	// minFree is the least free space that the node has seen.
+	minFree atomic.Int64
 }
 
 func (d *sizedDisk) GetDiskUsage(string) (vfs.DiskUsage, error) {
@@ -45,7 +45,7 @@ func (d *sizedDisk) GetDiskUsage(string) (vfs.DiskUsage, error) {
 			}
 		}
 	}
-	d.leastFree.Store(min(d.leastFree.Load(), free))
+	d.minFree.Store(min(d.minFree.Load(), free))
 	return vfs.DiskUsage{AvailBytes: uint64(max(free, 0)), TotalBytes: uint64(size)}, nil
 }
 
@@ -53,7 +53,7 @@ func (d *sizedDisk) GetDiskUsage(string) (vfs.DiskUsage, error) {
 func (c *cluster) startSized(name string, size int64, options ...func(*Config)) *sizedDisk {
 	d, dir := &sizedDisk{FS: vfs.NewMem(), node: func() *Node { return c.node(name) }}, memoryDir(c.t)
 	d.size.Store(size)
-	d.leastFree.Store(size)
+	d.minFree.Store(size)
 	c.start(name, append(options, func(cfg *Config) {
 		cfg.DataDir, cfg.FS, cfg.ReplaceAfter, cfg.DiskReserve, cfg.RepairReserve = dir, d, 10*time.Second, testReserve, testReserve
 	})...)
@@ -91,8 +91,8 @@ func (c *cluster) awaitStatus(words ...string) (s *Status) {
 	return s
 }
 
-// expectQuiet checks that the map comes to rest, and that every partition takes writes then.
-func (c *cluster) expectQuiet() {
+// expectStableMap checks that the map comes to rest, and that every partition takes writes then.
+func (c *cluster) expectStableMap() {
 	c.t.Helper()
 	// A raise of a limit that proves wrong is tried again, at first after limitDelay, and then less and less often.
 	version, since := c.node("a").Ring().Version, time.Now()
@@ -119,8 +119,8 @@ func (c *cluster) startNearlyFull(partitions int) map[string]*sizedDisk {
 	return disks
 }
 
-func TestRepairStopsBeforeItTakesTheSpaceOfClients(t *testing.T) {
-	inBubble(t, func(c *cluster) {
+func TestRepairStopsAtRepairReserve(t *testing.T) {
+	runSim(t, func(c *cluster) {
 		// As on a real disk, a chunk is far smaller than the repair reserve.
 		disks := c.startNearlyFull(256)
 		s := c.awaitStatus("healthy", "if any node is lost, the others lack up to")
@@ -130,9 +130,9 @@ func TestRepairStopsBeforeItTakesTheSpaceOfClients(t *testing.T) {
 		c.stop("d")
 		c.awaitStatus("the others rebuild its replicas if it is not back in", ", but lack about 1 MiB for that; add a node")
 		c.awaitStatus("degraded", "all keys can be read and written", "for room for a replica: the nodes lack about 1 MiB", "left on a, b, c")
-		c.expectQuiet()
+		c.expectStableMap()
 		for _, name := range []string{"a", "b", "c"} {
-			if err, free := c.node(name).Ready(), disks[name].leastFree.Load(); err != nil || free < testReserve {
+			if err, free := c.node(name).Ready(), disks[name].minFree.Load(); err != nil || free < testReserve {
 				t.Errorf("%s had only %d bytes free, and says %v", name, free, err)
 			}
 			disks[name].size.Store(2 * testDisk)
@@ -142,15 +142,15 @@ func TestRepairStopsBeforeItTakesTheSpaceOfClients(t *testing.T) {
 }
 
 // The leave has passed its check, and clients have filled the others since.
-func TestALeaverKeepsTheReplicasThatDoNotFitElsewhere(t *testing.T) {
-	inBubble(t, func(c *cluster) {
+func TestLeaverKeepsReplicasThatDoNotFitElsewhere(t *testing.T) {
+	runSim(t, func(c *cluster) {
 		c.startNearlyFull(64)
 		leaver := c.node("d").membership()
 		if err := leaver.Raft.Propose(context.Background(), &fsm.RemovePeer{ID: leaver.Record.Node}); err != nil {
 			t.Fatal(err)
 		}
 		c.awaitStatus("for room for a replica")
-		c.expectQuiet()
+		c.expectStableMap()
 		if s := c.status("a"); len(s.Lacking) > 0 || len(s.Nodes) != 4 {
 			t.Fatalf("%d nodes, and replicas are lacking: %v", len(s.Nodes), s.Lacking)
 		}
@@ -164,15 +164,15 @@ func TestALeaverKeepsTheReplicasThatDoNotFitElsewhere(t *testing.T) {
 	})
 }
 
-func TestTheReplicasOfSmallNodesMoveToLargeOnes(t *testing.T) {
+func TestReplicasMoveFromSmallNodesToLargeOnes(t *testing.T) {
 	for _, sizes := range [][]int64{{4, 4, 1, 1}, {4, 4, 4, 1}}[:rounds(1, 2)] {
-		inBubble(t, func(c *cluster) {
+		runSim(t, func(c *cluster) {
 			c.partitions = 32
 			for i, size := range sizes {
 				c.startSized(string(rune('a'+i)), size*testDisk)
 			}
 			c.fill(numbered("k", 170), 500*time.Millisecond) // an even share of that is a whole small disk
-			c.expectQuiet()
+			c.expectStableMap()
 			if s := c.status("a"); s.Health != Healthy || !s.Settled || s.Nodes[3].Limit == nil || s.Nodes[3].ReplicaCount > *s.Nodes[3].Limit {
 				t.Errorf("%v: the cluster is %s: %s %q; d is %+v", sizes, s.Health, s.Summary, s.Reasons, s.Nodes[3])
 			}
@@ -181,8 +181,8 @@ func TestTheReplicasOfSmallNodesMoveToLargeOnes(t *testing.T) {
 }
 
 // No other node can take its replicas, so without a discard it would keep all of them out of sync.
-func TestAFullNodeGivesSomeReplicasUpToServeTheOthers(t *testing.T) {
-	inBubble(t, func(c *cluster) {
+func TestFullNodeDiscardsStaleReplicas(t *testing.T) {
+	runSim(t, func(c *cluster) {
 		c.startSized("a", 4*testDisk)
 		c.startSized("b", 4*testDisk)
 		c.startSized("c", testDisk)
@@ -197,12 +197,12 @@ func TestAFullNodeGivesSomeReplicasUpToServeTheOthers(t *testing.T) {
 	})
 }
 
-func TestARepairReserveBeyondItsCapIsNamed(t *testing.T) {
+func TestRepairReserveAboveCapIsReported(t *testing.T) {
 	n, log := &Node{cfg: Config{RepairReserve: 501}}, new(strings.Builder)
 	n.log = slog.New(slog.NewTextHandler(log, nil))
 	disk := &limits.Space{Total: 1000}
-	n.warnOfRepairReserve(&limits.Space{Total: 1002})
-	n.warnOfRepairReserve(disk)
+	n.warnIfReserveCapped(&limits.Space{Total: 1002})
+	n.warnIfReserveCapped(disk)
 	if got := log.String(); strings.Count(got, "--repair-reserve") != 1 || !strings.Contains(got, "repair_reserve=500 wanted=501") {
 		t.Errorf("the log has %q, want one warning", got)
 	}

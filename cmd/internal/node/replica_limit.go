@@ -23,14 +23,14 @@ const (
 	// reclaimTimeout is how long the space of these replicas is expected back. A compaction or an open view may
 	// delay that for minutes.
 	reclaimTimeout = 10 * time.Minute
-	// discardAfter is how long a node is full before it discards stale replicas. If space comes back earlier,
+	// discardDelay is how long a node is full before it discards stale replicas. If space comes back earlier,
 	// they only have to catch up.
-	discardAfter = 30 * time.Second
+	discardDelay = 30 * time.Second
 	// maxRetryDelay bounds the backoff of a node that has raised its limit for replicas that did not fit.
 	maxRetryDelay = 10 * time.Minute
 )
 
-// limiter decides how many replicas a node has room for (partition.Peer.Limit). A node with enough room has no
+// replicaLimiter decides how many replicas a node has room for (partition.Peer.Limit). A node with enough room has no
 // limit, and proposes nothing.
 //
 //   - If a new replica reaches the repair reserve, the limit falls to the replicas that the node has.
@@ -41,11 +41,11 @@ const (
 // Between the last two lies half of the repair reserve, so the limit does not follow every compaction.
 //
 // A node that stays full, because no other one has room, discards stale replicas: see fsm.LimitReplicas.
-type limiter struct {
-	roomSince  time.Time // since when more than the limit would fit; zero: it would not
-	fullSince  time.Time // zero: it is not full
-	shedAt     time.Time // when the node last had more replicas than its limit
-	beforeShed occupancy // when it began to shed
+type replicaLimiter struct {
+	headroomSince time.Time // since when more than the limit would fit; zero: it would not
+	fullSince     time.Time // zero: it is not full
+	shedAt        time.Time // when the node last had more replicas than its limit
+	beforeShed    occupancy // when it began to shed
 
 	// Partitions differ in size, so a raise can prove wrong. The same one is then tried less and less often.
 	raisedTo   int
@@ -55,17 +55,17 @@ type limiter struct {
 
 // occupancy is what a limiter decides by.
 type occupancy struct {
-	holdings
-	room          int64 // free bytes above the repair reserve
+	replicaUsage
+	headroom      int64 // free bytes above the repair reserve
 	repairReserve int64
 	full          bool // it refuses new values
 	refused       bool // a chunk of a new replica did not fit
 }
 
-// fits returns how many replicas of the typical size the node has room for.
-func (o *occupancy) fits() int {
-	more := math.Floor(float64(o.room) / float64(max(o.typical, 1)))
-	if o.typical == 0 && o.room >= 0 {
+// capacity returns how many replicas of the typical size the node has room for.
+func (o *occupancy) capacity() int {
+	more := math.Floor(float64(o.headroom) / float64(max(o.typical, 1)))
+	if o.typical == 0 && o.headroom >= 0 {
 		more = math.Inf(1)
 	}
 	return int(max(0, min(float64(o.placed)+more, math.MaxInt32)))
@@ -73,55 +73,55 @@ func (o *occupancy) fits() int {
 
 // next returns the limit that the node should have instead of this one. It may be above the number of
 // partitions.
-func (l *limiter) next(limit int, o occupancy, now time.Time) int {
+func (l *replicaLimiter) next(limit int, o occupancy, now time.Time) int {
 	if o.placed > limit {
 		l.shedAt = now
 	}
-	fits, expected := o.fits(), l.afterReclaim(o, now)
-	if fits <= limit || o.refused {
-		l.roomSince = time.Time{}
-	} else if l.roomSince.IsZero() {
-		l.roomSince = now
+	capacity, expected := o.capacity(), l.afterReclaim(o, now)
+	if capacity <= limit || o.refused {
+		l.headroomSince = time.Time{}
+	} else if l.headroomSince.IsZero() {
+		l.headroomSince = now
 	}
 	switch {
-	case expected.room < -o.repairReserve/2 && now.Sub(l.shedAt) >= limitDelay:
+	case expected.headroom < -o.repairReserve/2 && now.Sub(l.shedAt) >= limitDelay:
 		if now.Sub(l.shedAt) >= reclaimTimeout {
 			l.beforeShed = o
 		}
-		return min(limit, expected.fits())
-	case o.pending > 0 && (o.refused || o.room < 0):
+		return min(limit, expected.capacity())
+	case o.pending > 0 && (o.refused || o.headroom < 0):
 		if o.placed < limit {
 			l.retryDelay = min(max(2*l.retryDelay, limitDelay), maxRetryDelay)
 		}
 		return min(limit, o.placed)
-	case l.roomSince.IsZero() || now.Sub(l.roomSince) < limitDelay:
+	case l.headroomSince.IsZero() || now.Sub(l.headroomSince) < limitDelay:
 		return limit
-	case fits > l.raisedTo:
+	case capacity > l.raisedTo:
 		l.retryDelay = 0
 	case now.Sub(l.raisedAt) < l.retryDelay:
 		return limit
 	}
-	l.raisedTo, l.raisedAt, l.roomSince = fits, now, time.Time{}
-	return fits
+	l.raisedTo, l.raisedAt, l.headroomSince = capacity, now, time.Time{}
+	return capacity
 }
 
 // afterReclaim returns o as it will be when the store has given back the space of replicas that were shed lately.
 // Without that the node would shed for the same bytes again and again.
-func (l *limiter) afterReclaim(o occupancy, now time.Time) occupancy {
+func (l *replicaLimiter) afterReclaim(o occupancy, now time.Time) occupancy {
 	if was := &l.beforeShed; was.footprint > 0 && now.Sub(l.shedAt) < reclaimTimeout {
-		o.room = max(o.room, was.room+int64(float64(was.footprint-o.footprint)*was.amplification))
+		o.headroom = max(o.headroom, was.headroom+int64(float64(was.footprint-o.footprint)*was.amplification))
 	}
 	return o
 }
 
-// discards reports whether the node should discard the stale replicas that do not fit.
-func (l *limiter) discards(o occupancy, now time.Time) bool {
+// shouldDiscard reports whether the node should discard the stale replicas that do not fit.
+func (l *replicaLimiter) shouldDiscard(o occupancy, now time.Time) bool {
 	switch {
 	case !o.full || o.stale == 0:
 		l.fullSince = time.Time{}
 	case l.fullSince.IsZero():
 		l.fullSince = now
-	case now.Sub(l.fullSince) >= discardAfter && o.fits() < o.placed:
+	case now.Sub(l.fullSince) >= discardDelay && o.capacity() < o.placed:
 		l.fullSince = now // the store needs time to give their space back
 		return true
 	}
@@ -130,36 +130,36 @@ func (l *limiter) discards(o occupancy, now time.Time) bool {
 
 // watchSpace keeps the repair reserve, the replica limit and the backlog of a membership up to date, until ctx
 // ends.
-func (n *Node) watchSpace(ctx context.Context, ms *member.Member) {
-	var l limiter
+func (n *Node) watchSpace(ctx context.Context, mbr *member.Member) {
+	var l replicaLimiter
 	var meter backlogMeter
 	for n.updateRepairReserve(); clock.SleepWithJitter(ctx, spaceInterval) == nil; n.updateRepairReserve() {
-		if h := ms.Host(); ms == n.membership() && h != nil && h.Map() != nil {
+		if h := mbr.Host(); mbr == n.membership() && h != nil && h.Map() != nil {
 			m := h.Map()
-			n.space.backlog.Store(meter.observe(unsentOf(h, m, ms.Record.Node), m, time.Now()))
-			n.adjustLimit(ctx, ms, h, &l)
+			n.space.backlog.Store(meter.observe(unsentOf(h, m, mbr.Record.Node), m, time.Now()))
+			n.adjustLimit(ctx, mbr, h, &l)
 		}
 	}
 }
 
 // adjustLimit proposes another replica limit if the limiter wants one.
-func (n *Node) adjustLimit(ctx context.Context, ms *member.Member, h *host.Host, l *limiter) {
+func (n *Node) adjustLimit(ctx context.Context, mbr *member.Member, h *host.Host, l *replicaLimiter) {
 	m := h.Map()
-	self, isPeer := m.Peer(ms.Record.Node)
+	self, isPeer := m.Peer(mbr.Record.Node)
 	if !isPeer || self.State == partition.Leaving || m.Level < partition.CapacityLevel {
 		return
 	}
-	room, bounded := n.room()
-	o := occupancy{room: room, repairReserve: n.space.repairReserve.Load(), refused: n.space.refused.Swap(false)}
-	if !self.Limited && room >= 0 && !o.refused {
+	headroom, bounded := n.headroom()
+	o := occupancy{headroom: headroom, repairReserve: n.space.repairReserve.Load(), refused: n.space.refused.Swap(false)}
+	if !self.Limited && headroom >= 0 && !o.refused {
 		return
 	}
 	was, next := m.LimitOf(self), fsm.LimitReplicas{Limit: len(m.Table)} // it may have had a bound before its restart
 	if bounded {
-		o.holdings, o.full = n.holdingsOf(h, m, self.ID), n.disk.Space().ReadOnly
+		o.replicaUsage, o.full = n.measureReplicas(h, m, self.ID), n.disk.Space().ReadOnly
 		next.Limit = min(next.Limit, l.next(was, o, time.Now()))
-		if next.Discard = l.discards(o, time.Now()); next.Discard {
-			next.Limit = o.fits()
+		if next.Discard = l.shouldDiscard(o, time.Now()); next.Discard {
+			next.Limit = o.capacity()
 		}
 	}
 	if next.Limit == was && !next.Discard {
@@ -167,16 +167,16 @@ func (n *Node) adjustLimit(ctx context.Context, ms *member.Member, h *host.Host,
 	}
 	ctx, cancel := context.WithTimeout(ctx, limitTimeout)
 	defer cancel()
-	switch err := ms.Raft.Propose(ctx, &next); {
+	switch err := mbr.Raft.Propose(ctx, &next); {
 	case err != nil: // a later round tries again, and a lost quorum has log lines of its own
-		ms.Log.Debug("cannot report the replica limit", "error", err)
+		mbr.Log.Debug("cannot report the replica limit", "error", err)
 	case next.Discard:
-		ms.Log.Warn("this node stays full: it discards stale replicas, so that its other ones can catch up",
+		mbr.Log.Warn("this node stays full: it discards stale replicas, so that its other ones can catch up",
 			"replica_limit", next.Limit, "replicas", o.placed)
 	case !self.Limited:
-		ms.Log.Warn("this node has reached its repair reserve: other nodes take its further replicas if they have room",
+		mbr.Log.Warn("this node has reached its repair reserve: other nodes take its further replicas if they have room",
 			"replica_limit", next.Limit, "replicas", o.placed, "repair_reserve", o.repairReserve)
 	default:
-		ms.Log.Info("this node's replica limit has changed", "from", was, "to", next.Limit)
+		mbr.Log.Info("this node's replica limit has changed", "from", was, "to", next.Limit)
 	}
 }

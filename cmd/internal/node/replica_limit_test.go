@@ -8,7 +8,7 @@ import (
 
 // runLimiter calls a limiter once a second, and returns each new limit. at gives the node's state.
 func runLimiter(limit, seconds int, at func(second, limit int) occupancy) (limits []int) {
-	var l limiter
+	var l replicaLimiter
 	for second := range seconds {
 		o := at(second, limit)
 		o.repairReserve, o.typical = 1000, 100
@@ -19,9 +19,9 @@ func runLimiter(limit, seconds int, at func(second, limit int) occupancy) (limit
 	return limits
 }
 
-func TestALimitDoesNotFollowEveryCompaction(t *testing.T) {
+func TestReplicaLimitIgnoresCompactions(t *testing.T) {
 	limits := runLimiter(50, 3600, func(second, limit int) occupancy {
-		return occupancy{holdings: holdings{placed: limit}, room: []int64{-450, 300, 800, 0}[second/3%4]}
+		return occupancy{replicaUsage: replicaUsage{placed: limit}, headroom: []int64{-450, 300, 800, 0}[second/3%4]}
 	})
 	if len(limits) > 0 {
 		t.Errorf("the limit became %v", limits)
@@ -29,18 +29,18 @@ func TestALimitDoesNotFollowEveryCompaction(t *testing.T) {
 }
 
 // The replicas move for ten minutes. Then an open view keeps their files for four more.
-func TestANodeShedsOnceWhileItsSpaceComesBack(t *testing.T) {
+func TestReplicaLimitShedsOnceWhileSpaceIsReclaimed(t *testing.T) {
 	for growth, want := range map[int64][]int{0: {44}, 600: {44, 38}} { // clients write meanwhile
 		limits := runLimiter(100, 900, func(second, _ int) occupancy {
-			o := occupancy{holdings: holdings{placed: 50, footprint: 5000, amplification: 1}, room: -600}
+			o := occupancy{replicaUsage: replicaUsage{placed: 50, footprint: 5000, amplification: 1}, headroom: -600}
 			if second >= 600 {
 				o.placed, o.footprint = 44, 4400
 			}
 			if second >= 700 {
-				o.footprint, o.room = o.footprint+growth, o.room-growth
+				o.footprint, o.headroom = o.footprint+growth, o.headroom-growth
 			}
 			if second >= 840 {
-				o.room += 600
+				o.headroom += 600
 			}
 			return o
 		})
@@ -51,9 +51,9 @@ func TestANodeShedsOnceWhileItsSpaceComesBack(t *testing.T) {
 }
 
 // The next replica is far larger than the typical one.
-func TestARaiseThatProvesWrongIsRetriedLessOften(t *testing.T) {
+func TestReplicaLimitBacksOffAfterFailedRaise(t *testing.T) {
 	limits := runLimiter(50, 3600, func(_, limit int) occupancy {
-		return occupancy{holdings: holdings{placed: 50, pending: limit - 50}, room: 150, refused: limit > 50}
+		return occupancy{replicaUsage: replicaUsage{placed: 50, pending: limit - 50}, headroom: 150, refused: limit > 50}
 	})
 	if tries := len(limits) / 2; tries < 6 || tries > 12 {
 		t.Errorf("%d tries in an hour: %v", tries, limits)

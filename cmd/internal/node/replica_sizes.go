@@ -28,11 +28,11 @@ func (s replicaSize) footprint() int64 { return s.bytes + s.keys*keyOverhead }
 
 // sizeCache has the sizes of a node's replicas. It reads them on demand, so a node pays nothing while nobody asks.
 type sizeCache struct {
-	mu    sync.Mutex
-	host  *host.Host
-	sizes []replicaSize // by partition; never edited in place
-	next  int           // the partition to read first
-	read  time.Time     // when all had been read
+	mu     sync.Mutex
+	host   *host.Host
+	sizes  []replicaSize // by partition; never edited in place
+	next   int           // the partition to read first
+	readAt time.Time     // when all had been read
 }
 
 // get returns the sizes by partition. h must have a map.
@@ -40,24 +40,24 @@ func (c *sizeCache) get(h *host.Host) []replicaSize {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.host != h {
-		c.host, c.sizes, c.next, c.read = h, make([]replicaSize, len(h.Map().Table)), 0, time.Time{}
+		c.host, c.sizes, c.next, c.readAt = h, make([]replicaSize, len(h.Map().Table)), 0, time.Time{}
 	}
-	if time.Since(c.read) < sizesTTL {
+	if time.Since(c.readAt) < sizesTTL {
 		return c.sizes
 	}
 	c.sizes = slices.Clone(c.sizes)
-	for begun := time.Now(); c.next < len(c.sizes); c.next++ {
-		if time.Since(begun) > sizesTimeout {
+	for start := time.Now(); c.next < len(c.sizes); c.next++ {
+		if time.Since(start) > sizesTimeout {
 			return c.sizes
 		}
 		c.sizes[c.next].keys, c.sizes[c.next].bytes = h.Usage(partition.ID(c.next))
 	}
-	c.next, c.read = 0, time.Now()
+	c.next, c.readAt = 0, time.Now()
 	return c.sizes
 }
 
-// holdings are a node's replicas. Bytes are what they take in its store.
-type holdings struct {
+// replicaUsage are a node's replicas. Bytes are what they take in its store.
+type replicaUsage struct {
 	placed  int // replicas that are in sync, or have been
 	pending int // new replicas of the targets
 	stale   int // placed replicas that it may discard
@@ -71,50 +71,50 @@ type holdings struct {
 	primaryKeys int64 // in the partitions of which the node is primary
 }
 
-// holdingsOf measures the replicas of a host, which must have a map.
-func (n *Node) holdingsOf(h *host.Host, m *partition.Map, self partition.NodeID) (held holdings) {
+// measureReplicas measures the replicas of a host, which must have a map.
+func (n *Node) measureReplicas(h *host.Host, m *partition.Map, self partition.NodeID) (usage replicaUsage) {
 	var all, inSync, placed, largest int64
 	for p, size := range n.space.sizes.get(h) {
 		row, bytes := &m.Table[p], size.footprint()
 		all, largest = all+bytes, max(largest, bytes)
 		switch {
 		case row.HasData(self):
-			held.placed, placed = held.placed+1, placed+bytes
+			usage.placed, placed = usage.placed+1, placed+bytes
 		case slices.Contains(row.Target, self):
-			held.pending++
+			usage.pending++
 		}
 		if slices.Contains(row.InSync, self) {
 			inSync += bytes
 		}
 		if m.IsExpendable(row, self) {
-			held.stale++
+			usage.stale++
 		}
 		if row.Primary == self {
-			held.primaryKeys += size.keys
+			usage.primaryKeys += size.keys
 		}
 	}
-	held.footprint, held.amplification = all, min(float64(n.disk.Stored())/float64(max(all, 1)), maxAmplification)
-	stored := func(bytes int64) int64 { return int64(math.Ceil(float64(bytes) * held.amplification)) }
-	held.inSyncBytes, held.allBytes, held.typical = stored(inSync), stored(all), stored(largest)
-	if held.placed > 0 {
-		held.typical = stored(placed) / int64(held.placed)
+	usage.footprint, usage.amplification = all, min(float64(n.disk.Stored())/float64(max(all, 1)), maxAmplification)
+	stored := func(bytes int64) int64 { return int64(math.Ceil(float64(bytes) * usage.amplification)) }
+	usage.inSyncBytes, usage.allBytes, usage.typical = stored(inSync), stored(all), stored(largest)
+	if usage.placed > 0 {
+		usage.typical = stored(placed) / int64(usage.placed)
 	}
-	return held
+	return usage
 }
 
 // reportReplicas returns nil while the node has no map.
 func (n *Node) reportReplicas() *ReplicaReport {
-	ms := n.membership()
-	h := ms.Host()
+	mbr := n.membership()
+	h := mbr.Host()
 	if h == nil || h.Map() == nil {
 		return nil
 	}
-	held := n.holdingsOf(h, h.Map(), ms.Record.Node)
+	usage := n.measureReplicas(h, h.Map(), mbr.Record.Node)
 	r := &ReplicaReport{
-		Keys: held.primaryKeys, Used: held.inSyncBytes, RepairReserve: n.space.repairReserve.Load(), Backlog: n.space.backlog.Load(),
+		Keys: usage.primaryKeys, Used: usage.inSyncBytes, RepairReserve: n.space.repairReserve.Load(), Backlog: n.space.backlog.Load(),
 	}
-	if room, bounded := n.room(); bounded {
-		capacity := max(0, held.allBytes+room)
+	if headroom, bounded := n.headroom(); bounded {
+		capacity := max(0, usage.allBytes+headroom)
 		r.Capacity = &capacity
 	}
 	return r

@@ -15,8 +15,8 @@ import (
 	"pipelinedht/partition/admin"
 )
 
-// endings are ways in which all nodes of a cluster end. Each returns what starts one of them again.
-var endings = []struct {
+// shutdownModes are ways in which all nodes of a cluster end. Each returns what starts one of them again.
+var shutdownModes = []struct {
 	name string
 	end  func(m *machines, names []string) (start func(name string))
 	// together is true if they end at one moment, so that every partition has all its copies in sync.
@@ -36,9 +36,9 @@ func inTurn(pause time.Duration, ways ...func(*machines, []string) func(string))
 		var ending sync.WaitGroup
 		for i, name := range names {
 			ending.Go(func() {
-				begun := time.Now()
+				start := time.Now()
 				starts[i] = ways[i%len(ways)](m, []string{name})
-				if time.Since(begun) >= stopTimeout {
+				if time.Since(start) >= stopTimeout {
 					m.c.t.Errorf("%s waited for other nodes until its time was over", name)
 				}
 			})
@@ -49,8 +49,8 @@ func inTurn(pause time.Duration, ways ...func(*machines, []string) func(string))
 	}
 }
 
-// majorities returns every smallest majority of the names.
-func majorities(names []string) (all [][]string) {
+// quorums returns every smallest majority of the names.
+func quorums(names []string) (all [][]string) {
 	for bits := range 1 << len(names) {
 		var some []string
 		for i, name := range names {
@@ -66,17 +66,17 @@ func majorities(names []string) (all [][]string) {
 }
 
 // All nodes have ended, in any way. Whichever majority comes back, it serves.
-func TestAnyMajorityServesAgainAfterAllHaveEnded(t *testing.T) {
+func TestRestartOfAnyQuorumServesAgain(t *testing.T) {
 	for _, count := range []int{2, 3, 5} {
-		for _, how := range endings {
+		for _, how := range shutdownModes {
 			t.Run(fmt.Sprintf("%d nodes, %s", count, how.name), func(t *testing.T) {
 				t.Parallel()
 				dir := memoryDir(t)
-				inBubble(t, func(c *cluster) {
+				runSim(t, func(c *cluster) {
 					names := numbered("n", count)
 					m := startMachines(c, dir, names...)
 					c.joinFirst(names)
-					all := majorities(names)
+					all := quorums(names)
 					for round, back := range all[:min(len(all), rounds(3, len(all)))] {
 						c.awaitOneMap(names)
 						if count > 2 {
@@ -109,7 +109,7 @@ func TestAnyMajorityServesAgainAfterAllHaveEnded(t *testing.T) {
 
 // All nodes start again at new addresses, as containers do. If no node is where another one was, they have to
 // be told.
-func TestAllNodesMayStartAgainAtNewAddresses(t *testing.T) {
+func TestRestartOfAllNodesAtNewAddresses(t *testing.T) {
 	const three, five = "10.0.0.1:1 10.0.0.2:1 10.0.0.3:1", "10.0.0.1:1 10.0.0.2:1 10.0.0.3:1 10.0.0.4:1 10.0.0.5:1"
 	tests := []struct {
 		name     string
@@ -127,7 +127,7 @@ func TestAllNodesMayStartAgainAtNewAddresses(t *testing.T) {
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
 			dir := memoryDir(t)
-			inBubble(t, func(c *cluster) {
+			runSim(t, func(c *cluster) {
 				old, now := strings.Fields(tt.old), strings.Fields(tt.now)
 				ctx, cancel := timeout(10 * time.Minute)
 				defer cancel()
@@ -157,7 +157,7 @@ func TestAllNodesMayStartAgainAtNewAddresses(t *testing.T) {
 					m.open(name, c.at(now[i]), func(cfg *Config) { cfg.Join = contactsAt(tt.join) })
 				}
 				if tt.told != "" {
-					c.awaitLost("n1") // no operator thinks of it earlier
+					c.awaitQuorumLoss("n1") // no operator thinks of it earlier
 					report, err := c.node("n1").Join(ctx, contactsAt(tt.told))
 					if err != nil || !report.AlreadyMember {
 						c.t.Fatalf("join: got %+v, %v, want a member", report, err)
@@ -193,7 +193,7 @@ func (c *cluster) expectServed(names []string, value string, all bool) {
 			return nil
 		})
 	}
-	var asked sync.WaitGroup
+	var wg sync.WaitGroup
 	for p, key := range c.keyOfEach() {
 		row := c.node(names[0]).Ring().Table[p]
 		here := slices.ContainsFunc(names, func(name string) bool {
@@ -202,14 +202,14 @@ func (c *cluster) expectServed(names []string, value string, all bool) {
 		if !here && !all {
 			continue
 		}
-		asked.Go(func() {
+		wg.Go(func() {
 			for _, name := range names {
 				if got, err := read(c.t.Context(), c.node(name), key); err != nil || got != value {
 					c.t.Errorf("partition %d, in sync at %v, through %s: got %q, %v; want %q", p, row.InSync, name, got, err, value)
 				}
 			}
 			c.eventually(time.Minute, "written", func() error {
-				o := carryOut(c.node(names[0]), request{kind: put, key: key, value: value})
+				o := execute(c.node(names[0]), request{kind: put, key: key, value: value})
 				if errors.Is(o.err, partition.ErrUnknown) {
 					return nil
 				}
@@ -217,15 +217,15 @@ func (c *cluster) expectServed(names []string, value string, all bool) {
 			})
 		})
 	}
-	asked.Wait()
+	wg.Wait()
 }
 
 // Releases may be mixed while nodes get a newer one in turn. Once all have it there is no way back.
-func TestNodesGetANewReleaseOneAfterTheOther(t *testing.T) {
+func TestRollingUpgradeRaisesFeatureLevel(t *testing.T) {
 	t.Parallel()
 	dirs := map[string]string{"p1": t.TempDir(), "p2": t.TempDir()}
 	const last, next = partition.NewestLevel, partition.NewestLevel + 1
-	inBubble(t, func(c *cluster) {
+	runSim(t, func(c *cluster) {
 		of := func(name string, level partition.Level) func(*Config) {
 			return func(cfg *Config) { cfg.DataDir, cfg.Level = dirs[name], level }
 		}
@@ -251,9 +251,9 @@ func TestNodesGetANewReleaseOneAfterTheOther(t *testing.T) {
 	})
 }
 
-func TestAMajorityMayRestartAtNewAddresses(t *testing.T) {
+func TestRestartOfQuorumAtNewAddresses(t *testing.T) {
 	dirs := map[string]string{"a": memoryDir(t), "b": memoryDir(t), "c": memoryDir(t)}
-	inBubble(t, func(c *cluster) {
+	runSim(t, func(c *cluster) {
 		for name, dir := range dirs {
 			c.start(name, func(cfg *Config) { cfg.DataDir = dir })
 		}

@@ -17,19 +17,19 @@ import (
 // its fields.
 const restored = "restored\x00"
 
-// restoreAnswer is what a client is told.
-type restoreAnswer struct {
+// restoreResponse is what a client is told.
+type restoreResponse struct {
 	Status  int
 	Version uint64 `json:"etag,string"`
 }
 
 // restorers returns what gives node a two clients, web and admin. web may read and write users/, and admin
 // may do everything. restore restores a value as one of them, with the version that belongs to the time at.
-func (c *cluster) restorers() (with func(*Config), restore func(client, key string, at time.Time) restoreAnswer) {
+func (c *cluster) restorers() (with func(*Config), restore func(client, key string, at time.Time) restoreResponse) {
 	tokens := make(map[string]string)
 	var file strings.Builder
-	for name, rights := range map[string][]string{"web": {"read:users/", "write:users/"}, "admin": nil} {
-		token, line, err := kv.NewToken(name, rights)
+	for name, permissions := range map[string][]string{"web": {"read:users/", "write:users/"}, "admin": nil} {
+		token, line, err := kv.NewToken(name, permissions)
 		if err != nil {
 			c.t.Fatal(err)
 		}
@@ -40,25 +40,25 @@ func (c *cluster) restorers() (with func(*Config), restore func(client, key stri
 	if err := os.WriteFile(path, []byte(file.String()), 0o600); err != nil {
 		c.t.Fatal(err)
 	}
-	return func(cfg *Config) { cfg.Tokens = path }, func(client, key string, at time.Time) restoreAnswer {
+	return func(cfg *Config) { cfg.Tokens = path }, func(client, key string, at time.Time) restoreResponse {
 		c.t.Helper()
 		line := fmt.Sprintf(`{"op":"restore","key":%q,"value":"restored","etag":"%d"}`, key, at.UnixMicro())
-		a, err := c.user("a").Do("POST", "/db", []byte(line), "Content-Type", "application/x-ndjson", "Authorization", "Bearer "+tokens[client])
+		a, err := c.client("a").Do("POST", "/db", []byte(line), "Content-Type", "application/x-ndjson", "Authorization", "Bearer "+tokens[client])
 		if err != nil {
 			c.t.Fatal(err)
 		}
-		var answer restoreAnswer
-		if err := json.Unmarshal([]byte(a.Body), &answer); err != nil {
+		var resp restoreResponse
+		if err := json.Unmarshal([]byte(a.Body), &resp); err != nil {
 			c.t.Fatalf("%s: %v", a.Body, err)
 		}
-		return answer
+		return resp
 	}
 }
 
 // A client that may write a few keys restores values with versions of tomorrow. If other keys got such
 // versions by that, a node that joins, or a backup, would lose later values against them.
-func TestAClientMovesNoVersionsOfKeysThatItHasNoRightTo(t *testing.T) {
-	inBubble(t, func(c *cluster) {
+func TestRestoreWithPrefixPermissionRaisesNoOtherVersions(t *testing.T) {
+	runSim(t, func(c *cluster) {
 		with, restore := c.restorers()
 		c.start("a", with)
 		users := numbered("users/", 60)
@@ -98,8 +98,8 @@ func TestAClientMovesNoVersionsOfKeysThatItHasNoRightTo(t *testing.T) {
 
 // What was deleted while a node stood alone comes back with no client's restore, unless the client may write
 // all keys.
-func TestARestoreOfAFewKeysBringsBackNoOthers(t *testing.T) {
-	inBubble(t, func(c *cluster) {
+func TestRestoreWithPrefixPermissionResurrectsNoOtherKeys(t *testing.T) {
+	runSim(t, func(c *cluster) {
 		with, restore := c.restorers()
 		c.start("a", with)
 		c.start("b")

@@ -53,9 +53,9 @@ func (n *Node) AwaitRing(ctx context.Context) (*partition.Map, error) {
 	if m := n.Ring(); m != nil {
 		return m, nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, keyTimeout)
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
-	ctx, cancel = n.whileDeciding(ctx)
+	ctx, cancel = n.whileQuorum(ctx)
 	defer cancel()
 	m, err := n.membership().Raft.WaitFor(ctx, func(*partition.Map) bool { return true })
 	if err != nil {

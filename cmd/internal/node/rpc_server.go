@@ -12,79 +12,79 @@ import (
 	"pipelinedht/transport"
 )
 
-// answer answers a question that a node of any cluster has asked ms, for member.Config.
-func (n *Node) answer(ctx context.Context, ms *member.Member, from transport.Identity, q joinrpc.Request) joinrpc.Response {
+// handleJoinRPC answers a question that a node of any cluster has asked ms, for member.Config.
+func (n *Node) handleJoinRPC(ctx context.Context, mbr *member.Member, from transport.Identity, req joinrpc.Request) joinrpc.Response {
 	switch {
-	case q.Kind == joinrpc.GetInfo:
-		if q.Cluster != 0 && q.Cluster != ms.Record.Cluster {
-			n.search.noteCaller(from.Address, q.Invites)
+	case req.Kind == joinrpc.GetInfo:
+		if req.Cluster != 0 && req.Cluster != mbr.Record.Cluster {
+			n.discovery.recordCaller(from.Address, req.Invites)
 		}
-		if q.Report {
-			return n.reportTo(ms)
+		if req.Report {
+			return n.reportResponse(mbr)
 		}
-		a := n.describe(ms)
-		if a.Info != nil && q.CallbackAddress != "" {
-			a.Info.CallbackError = ms.JoinRPC.CheckReachable(ctx, from.Node, q.CallbackAddress)
+		resp := n.infoResponse(mbr)
+		if resp.Info != nil && req.CallbackAddress != "" {
+			resp.Info.CallbackError = mbr.JoinRPC.CheckReachable(ctx, from.Node, req.CallbackAddress)
 		}
-		return a
-	case q.Kind == joinrpc.Add && n.search.refusesJoiners(ms):
+		return resp
+	case req.Kind == joinrpc.Add && n.discovery.refusesJoiners(mbr):
 		return joinrpc.Response{Result: joinrpc.Departing, Text: fsm.ErrDeparting.Error()}
-	case q.Kind == joinrpc.Follow && !ms.Raft.Map().HasPeer(from.Node):
+	case req.Kind == joinrpc.Follow && !mbr.Raft.Map().HasPeer(from.Node):
 		return joinrpc.Response{Result: joinrpc.Refused, Text: "only a member may redirect this node to another cluster"}
-	case q.Kind == joinrpc.Follow:
+	case req.Kind == joinrpc.Follow:
 		select {
-		case n.search.orders <- joinOrder{from: q.Cluster, address: q.Contact}:
+		case n.discovery.redirects <- redirect{from: req.Cluster, address: req.Contact}:
 		default: // it has yet to obey the last one
 		}
 		return joinrpc.Response{Result: joinrpc.Done}
 	}
-	return ms.Admit(ctx, from, q)
+	return mbr.Admit(ctx, from, req)
 }
 
-// describe says who this node is, and what its cluster is.
-func (n *Node) describe(ms *member.Member) joinrpc.Response {
-	m := ms.Raft.Map()
+// infoResponse says who this node is, and what its cluster is.
+func (n *Node) infoResponse(mbr *member.Member) joinrpc.Response {
+	m := mbr.Raft.Map()
 	if m == nil {
-		return joinrpc.Response{Result: joinrpc.Unknown, Text: "it is starting", Info: &joinrpc.Info{Cluster: ms.Record.Cluster, Peers: ms.Peers.All()}}
+		return joinrpc.Response{Result: joinrpc.Unknown, Text: "it is starting", Info: &joinrpc.Info{Cluster: mbr.Record.Cluster, Peers: mbr.Peers.All()}}
 	}
-	used := ms.UsedMap()
-	_, led := ms.Raft.Leader()
-	waits := n.search.refusal(ms) != ""
+	used := mbr.UsedMap()
+	_, hasLeader := mbr.Raft.Leader()
+	discovering := n.discovery.refusalReason(mbr) != ""
 	info := &joinrpc.Info{
-		Node:          ms.Record.Node,
+		Node:          mbr.Record.Node,
 		Name:          n.cfg.Name,
-		Cluster:       ms.Record.Cluster,
+		Cluster:       mbr.Record.Cluster,
 		Settings:      m.Settings,
 		Version:       used.Version,
-		Settled:       member.SettledExceptDown(ms.SettlingView(used)),
-		Departing:     m.Departing != 0 || n.search.refusesJoiners(ms),
-		Discovering:   waits,
-		Left:          n.departed.isFrom(ms.Record.Cluster) && !waits,
-		Follows:       !ms.Record.Ordered,
-		HasLeader:     led,
-		Peers:         ms.Peers.Locate(m.Peers),
+		Settled:       member.SettledExceptDown(mbr.SettlingView(used)),
+		Departing:     m.Departing != 0 || n.discovery.refusesJoiners(mbr),
+		Discovering:   discovering,
+		Left:          n.departed.appliesTo(mbr.Record.Cluster) && !discovering,
+		Follows:       !mbr.Record.Ordered,
+		HasLeader:     hasLeader,
+		Peers:         mbr.Peers.Locate(m.Peers),
 		Recovered:     n.savedState().Recovered,
 		Stamp:         max(m.Stamp+1, partition.Stamp(n.clock.Now().UnixMicro())),
 		AwaitingClock: n.clock.IsWaiting(),
 	}
-	if h := ms.Host(); h != nil && h.Map() != nil {
+	if h := mbr.Host(); h != nil && h.Map() != nil {
 		info.Stamp = max(info.Stamp, h.NextStamp())
 	}
-	if err := ms.Quorum.Err(); err != nil {
+	if err := mbr.Quorum.Err(); err != nil {
 		info.QuorumLoss = err.Error()
 	}
-	info.Joining, info.Bootstraps = n.search.headsFor()
+	info.Joining, info.Bootstraps = n.discovery.destination()
 	return joinrpc.Response{Result: joinrpc.Done, Info: info}
 }
 
-// reportTo answers another node that asks how this one is.
-func (n *Node) reportTo(ms *member.Member) joinrpc.Response {
+// reportResponse answers another node that asks how this one is.
+func (n *Node) reportResponse(mbr *member.Member) joinrpc.Response {
 	r := n.report()
 	text, err := json.Marshal(r)
 	if err != nil {
 		panic(fmt.Sprintf("report %+v has no JSON form: %v", r, err))
 	}
 	return joinrpc.Response{Result: joinrpc.Done, Info: &joinrpc.Info{
-		Node: ms.Record.Node, Report: text, Ready: r.NotReady == "" && r.Damaged == 0, DownFor: ms.DownFor(),
+		Node: mbr.Record.Node, Report: text, Ready: r.NotReady == "" && r.Damaged == 0, DownFor: mbr.DownFor(),
 	}}
 }

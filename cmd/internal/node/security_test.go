@@ -16,12 +16,12 @@ import (
 )
 
 // A secret that is replaced while the node runs may be readable to all, though the old one was not.
-func TestAReplacedSecretMustNotBeReadableToAll(t *testing.T) {
+func TestWorldReadableSecretIsLogged(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		secret := filepath.Join(t.TempDir(), "secret")
 		harness.Must(t, os.WriteFile(secret, []byte("a secret of the tests"), 0o600))
 		var log strings.Builder
-		d, err := openDoors(&Config{SecretFile: secret}, slog.New(slog.NewTextHandler(&log, nil)))
+		d, err := openSecurity(&Config{SecretFile: secret}, slog.New(slog.NewTextHandler(&log, nil)))
 		harness.Must(t, err)
 		expect := func(what string, warnings int) {
 			t.Helper()
@@ -43,9 +43,9 @@ func TestAReplacedSecretMustNotBeReadableToAll(t *testing.T) {
 }
 
 // The log tells of it even if the certificate is the only such file, and no client asks for anything.
-func TestTheLogTellsOfACertificateThatCannotBeUsed(t *testing.T) {
+func TestInvalidCertificateIsLogged(t *testing.T) {
 	var log strings.Builder
-	inBubble(t, func(c *cluster) {
+	runSim(t, func(c *cluster) {
 		files := harness.NewCA(t)
 		files.Issue("clients", time.Hour)
 		c.start("a", func(cfg *Config) {
@@ -61,35 +61,35 @@ func TestTheLogTellsOfACertificateThatCannotBeUsed(t *testing.T) {
 	})
 }
 
-func TestANodeWithAnotherSecretIsNotLetIn(t *testing.T) {
-	inBubble(t, func(c *cluster) {
+func TestJoinWithWrongSecretIsRefused(t *testing.T) {
+	runSim(t, func(c *cluster) {
 		c.start("a", func(cfg *Config) { cfg.Secret = "the secret of one" })
 		c.start("b", func(cfg *Config) { cfg.Secret = "the secret of another" })
 		_, err := c.tryJoin("b", "a")
 		errIs(t, err, admin.ErrConflict)
-		told := c.open("told", toldToJoin("a:1"))
+		joiner := c.open("told", withJoin("a:1"))
 		time.Sleep(10 * time.Second)
-		if err := told.Ready(); err == nil || strings.Count(err.Error(), "a:1") != 1 || !strings.Contains(err.Error(), "wrong cluster secret") {
+		if err := joiner.Ready(); err == nil || strings.Count(err.Error(), "a:1") != 1 || !strings.Contains(err.Error(), "wrong cluster secret") {
 			t.Errorf("a node without a secret that was told to join: got %v, want the reason, and the address once", err)
 		}
-		c.peers("a")
-		c.peers("b")
+		c.expectPeers("a")
+		c.expectPeers("b")
 	})
 }
 
-// TestASecretComesAndChangesWhileClientsWork takes a cluster from no secret to a first one, and then to a
+// TestSecretRotationUnderLoad takes a cluster from no secret to a first one, and then to a
 // second one.
-func TestASecretComesAndChangesWhileClientsWork(t *testing.T) {
+func TestSecretRotationUnderLoad(t *testing.T) {
 	t.Parallel()
 	s := harness.Seed(t)
 	dir := memoryDir(t)
 	const first, second = "the first secret of all", "the one that comes after it"
-	inBubble(t, func(c *cluster) {
+	runSim(t, func(c *cluster) {
 		names := numbered("n", 3)
 		m := startMachines(c, dir, names...)
 		c.joinFirst(names)
 		c.net.slow(3 * time.Millisecond)
-		w := startWorkload(c, s, workPause, names...)
+		w := startWorkload(c, s, workInterval, names...)
 		files := make(map[string]string)
 		write := func(name, text string) {
 			if err := os.WriteFile(files[name], []byte(text), 0o600); err != nil {
@@ -129,19 +129,19 @@ func TestASecretComesAndChangesWhileClientsWork(t *testing.T) {
 }
 
 // The nodes first trust the new authority, too, then show its certificates, and then trust no other one.
-func TestAnotherAuthorityComesWhileClientsWork(t *testing.T) {
+func TestCARotationUnderLoad(t *testing.T) {
 	t.Parallel()
 	s := harness.Seed(t)
-	inBubble(t, func(c *cluster) {
+	runSim(t, func(c *cluster) {
 		names, before, after := numbered("n", 3), harness.NewCA(t), harness.NewCA(t)
 		dirs := make(map[string]string)
 		give := func(name string, issuer *harness.CA, trusted ...*harness.CA) {
 			issuer.Issue("node", time.Hour)
-			var authorities []byte
+			var cas []byte
 			for _, a := range trusted {
-				authorities = append(authorities, a.Read("ca.crt")...)
+				cas = append(cas, a.Read("ca.crt")...)
 			}
-			for file, text := range map[string][]byte{"tls.crt": issuer.Read("node.crt"), "tls.key": issuer.Read("node.key"), "ca.crt": authorities} {
+			for file, text := range map[string][]byte{"tls.crt": issuer.Read("node.crt"), "tls.key": issuer.Read("node.key"), "ca.crt": cas} {
 				if err := os.WriteFile(filepath.Join(dirs[name], file), text, 0o600); err != nil {
 					t.Fatal(err)
 				}
@@ -153,7 +153,7 @@ func TestAnotherAuthorityComesWhileClientsWork(t *testing.T) {
 			c.start(name, func(cfg *Config) { cfg.NodeCerts = dirs[name] })
 		}
 		c.joinFirst(names)
-		w := startWorkload(c, s, workPause, names...)
+		w := startWorkload(c, s, workInterval, names...)
 		for _, step := range [][]*harness.CA{{before, before, after}, {after, before, after}, {after, after}} {
 			for _, name := range names {
 				give(name, step[0], step[1:]...)

@@ -24,25 +24,25 @@ import (
 
 // Configure changes the cluster's settings, for httpapi.Configurer.
 func (n *Node) Configure(ctx context.Context, change admin.SettingsChange) (admin.SettingsReport, error) {
-	ms, err := n.enter(ctx, nil)
+	mbr, err := n.enter(ctx, nil)
 	if err != nil {
 		return admin.SettingsReport{}, err
 	}
 	n.gate.leave() // this node may join or leave meanwhile
-	ctx, cancel := n.whileDeciding(ctx)
+	ctx, cancel := n.whileQuorum(ctx)
 	defer cancel()
-	before := ms.Raft.Map()
+	before := mbr.Raft.Map()
 	if err := member.CheckLevel(before, partition.CapacityLevel); err != nil {
 		return admin.SettingsReport{}, err
 	}
-	if err := n.checkReplicasFit(ctx, ms, before, change.Replicas); err != nil {
+	if err := n.checkReplicasFit(ctx, mbr, before, change.Replicas); err != nil {
 		return admin.SettingsReport{}, err
 	}
 	command := &fsm.ChangeSettings{Replicas: change.Replicas}
 	if change.Missing != 0 {
 		command.Strict = new(change.Missing == http.StatusNotFound)
 	}
-	after, err := ms.ChangeSettings(ctx, command)
+	after, err := mbr.ChangeSettings(ctx, command)
 	if err != nil {
 		return admin.SettingsReport{}, err
 	}
@@ -54,15 +54,15 @@ func (n *Node) Configure(ctx context.Context, change admin.SettingsChange) (admi
 }
 
 // checkReplicasFit refuses a replication factor whose new replicas would take the space that clients need.
-func (n *Node) checkReplicasFit(ctx context.Context, ms *member.Member, m *partition.Map, replicas int) error {
+func (n *Node) checkReplicasFit(ctx context.Context, mbr *member.Member, m *partition.Map, replicas int) error {
 	raised := *m
 	raised.Settings.Replicas = replicas
 	if raised.WantedCopies() <= m.WantedCopies() {
 		return nil
 	}
-	if lacking := partition.Shortfall(&raised, n.spaces(ctx, ms, health.View{Map: m})); lacking > 0 {
+	if lacking := partition.Shortfall(&raised, n.fetchSpaces(ctx, mbr, health.View{Map: m})); lacking > 0 {
 		return fmt.Errorf("%w: %d replicas do not fit: the nodes lack about %s, so the cluster stays at %d; %s",
-			admin.ErrConflict, replicas, inMiB(lacking), m.Settings.Replicas, makeRoom)
+			admin.ErrConflict, replicas, formatMiB(lacking), m.Settings.Replicas, noSpaceRemedy)
 	}
 	return nil
 }
@@ -91,54 +91,54 @@ func replicaNotes(before, after *partition.Map) (notes []string) {
 // flag would have no effect, and the user would not notice. An earlier value is accepted, so that a change
 // needs no edit of each node's command line.
 func (c Config) checkSettings(s partition.Settings) error {
-	var faults []error
+	var errs []error
 	if c.Cluster != "" && c.Cluster != s.Name {
-		faults = append(faults, fmt.Errorf("the cluster's name is %q, not %q", s.Name, c.Cluster))
+		errs = append(errs, fmt.Errorf("the cluster's name is %q, not %q", s.Name, c.Cluster))
 	}
 	if c.Replicas != 0 && !s.HadReplicas(c.Replicas) {
-		faults = append(faults, fmt.Errorf("the cluster keeps %d replicas of each partition, not %d: give --replicas %[1]d, or "+
+		errs = append(errs, fmt.Errorf("the cluster keeps %d replicas of each partition, not %d: give --replicas %[1]d, or "+
 			"leave it out (dht config changes the setting)", s.Replicas, c.Replicas))
 	}
 	if c.Partitions != 0 && c.Partitions != s.Partitions {
-		faults = append(faults, fmt.Errorf("the cluster has %d partitions, not %d: give --partitions %d, or leave it out",
+		errs = append(errs, fmt.Errorf("the cluster has %d partitions, not %d: give --partitions %d, or leave it out",
 			s.Partitions, c.Partitions, s.Partitions))
 	}
 	if c.Missing != 0 && !s.HadStrict(c.Missing == http.StatusNotFound) {
-		faults = append(faults, fmt.Errorf("the cluster answers %d for a missing key, not %d: give --missing %[1]d, or "+
+		errs = append(errs, fmt.Errorf("the cluster answers %d for a missing key, not %d: give --missing %[1]d, or "+
 			"leave it out (dht config changes the setting)", admin.MissingStatus(s), c.Missing))
 	}
-	return errors.Join(faults...)
+	return errors.Join(errs...)
 }
 
 // outdatedFlags returns the flags with a value that the cluster once had, and the values that hold instead.
-func (c Config) outdatedFlags(s partition.Settings) (given, holds string) {
+func (c Config) outdatedFlags(s partition.Settings) (given, effective string) {
 	if c.Replicas != 0 && c.Replicas != s.Replicas && s.HadReplicas(c.Replicas) {
-		given, holds = fmt.Sprintf("--replicas %d ", c.Replicas), fmt.Sprintf("--replicas %d ", s.Replicas)
+		given, effective = fmt.Sprintf("--replicas %d ", c.Replicas), fmt.Sprintf("--replicas %d ", s.Replicas)
 	}
 	if missing := admin.MissingStatus(s); c.Missing != 0 && c.Missing != missing {
-		given, holds = given+fmt.Sprintf("--missing %d", c.Missing), holds+fmt.Sprintf("--missing %d", missing)
+		given, effective = given+fmt.Sprintf("--missing %d", c.Missing), effective+fmt.Sprintf("--missing %d", missing)
 	}
-	return strings.TrimSpace(given), strings.TrimSpace(holds)
+	return strings.TrimSpace(given), strings.TrimSpace(effective)
 }
 
 // confirmSettings checks the flags of a node that starts against the latest settings of its cluster. These
 // may have changed while the node was down, so it asks its peers before it refuses.
-func (n *Node) confirmSettings(ctx context.Context, ms *member.Member) error {
-	known, err := latestSettings(n.store, ms.Record, ms.Raft.Recorded())
+func (n *Node) confirmSettings(ctx context.Context, mbr *member.Member) error {
+	known, err := latestSettings(n.store, mbr.Record, mbr.Raft.Recorded())
 	if err != nil {
 		return err
 	}
-	cfg := n.cfg.binding(n.savedState())
+	cfg := n.cfg.enforced(n.savedState())
 	if err = cfg.checkSettings(known); err == nil {
 		return nil
 	}
 	var addresses []string
-	for _, p := range ms.Peers.Others() {
+	for _, p := range mbr.Peers.Others() {
 		addresses = append(addresses, p.Address)
 	}
-	for _, h := range ms.JoinRPC.InfoAll(ctx, addresses, joinrpc.Request{}) {
-		if h.Err == nil && h.Info.Cluster == ms.Record.Cluster {
-			if err = cfg.checkSettings(h.Info.Settings); err == nil {
+	for _, res := range mbr.JoinRPC.InfoAll(ctx, addresses, joinrpc.Request{}) {
+		if res.Err == nil && res.Info.Cluster == mbr.Record.Cluster {
+			if err = cfg.checkSettings(res.Info.Settings); err == nil {
 				return nil
 			}
 		}
@@ -178,21 +178,21 @@ func latestSettings(store *storage.Store, r member.Record, m *partition.Map) (pa
 
 // followSettings stores and logs each change of the cluster's settings, until the membership closes. The
 // membership has started, so its map is up to date.
-func (n *Node) followSettings(ctx context.Context, ms *member.Member) {
-	if given, holds := n.cfg.outdatedFlags(ms.Raft.Map().Settings); given != "" {
-		n.toldOutdated.Do(func() {
-			n.log.Warn("the cluster's settings were changed by dht config, and override the command line", "given", given, "holds", holds)
+func (n *Node) followSettings(ctx context.Context, mbr *member.Member) {
+	if given, effective := n.cfg.outdatedFlags(mbr.Raft.Map().Settings); given != "" {
+		n.warnOutdatedOnce.Do(func() {
+			n.log.Warn("the cluster's settings were changed by dht config, and override the command line", "given", given, "holds", effective)
 		})
 	}
-	last, err := latestSettings(n.store, ms.Record, nil)
+	last, err := latestSettings(n.store, mbr.Record, nil)
 	for err == nil {
-		m, closed := ms.Raft.WaitFor(ctx, func(m *partition.Map) bool { return m.Settings != last })
+		m, closed := mbr.Raft.WaitFor(ctx, func(m *partition.Map) bool { return m.Settings != last })
 		if closed != nil {
 			return
 		}
 		last = m.Settings
 		n.log.Info("the cluster's settings have changed", "replicas", last.Replicas, "missing", admin.MissingStatus(last))
-		err = storeSettings(n.store, storedSettings{ms.Record.Generation, m.Version, last})
+		err = storeSettings(n.store, storedSettings{mbr.Record.Generation, m.Version, last})
 	}
 	n.fail(err)
 }

@@ -53,11 +53,11 @@ func (c *cluster) awaitNoStrayReplicas(names ...string) {
 		for _, name := range names {
 			n := c.node(name)
 			r := n.membership().Record
-			copies, err := n.store.Replicas(r.Generation)
+			replicas, err := n.store.Replicas(r.Generation)
 			if err != nil {
 				return err
 			}
-			for _, stored := range copies {
+			for _, stored := range replicas {
 				if !n.Ring().Table[stored.Partition].HasCopy(r.Node) {
 					return fmt.Errorf("%s stores partition %d", name, stored.Partition)
 				}
@@ -80,12 +80,12 @@ func withSettings(replicas, missing int) func(*Config) {
 	return func(cfg *Config) { cfg.Replicas, cfg.Missing = replicas, missing }
 }
 
-func TestThreeReplicasBecomeFiveAndThreeAgainUnderLoad(t *testing.T) {
-	inBubble(t, func(c *cluster) {
+func TestReplicationFactorChangesUnderLoad(t *testing.T) {
+	runSim(t, func(c *cluster) {
 		names := numbered("n", 6)
 		c.startCluster(names...)
 		c.putAll("n1", numbered("k", 60), "v")
-		w := startWorkload(c, harness.Seed(t), workPause, names...)
+		w := startWorkload(c, harness.Seed(t), workInterval, names...)
 		time.Sleep(2 * time.Second)
 		expectWords(t, c.configure("n2", admin.SettingsChange{Replicas: 5}), "gets 2 more replicas")
 		c.awaitReplicas("n1", 5)
@@ -106,8 +106,8 @@ func TestThreeReplicasBecomeFiveAndThreeAgainUnderLoad(t *testing.T) {
 	})
 }
 
-func TestMoreReplicasThanNodesComeWithTheNodes(t *testing.T) {
-	inBubble(t, func(c *cluster) {
+func TestReplicationFactorAboveNodeCountWaitsForJoins(t *testing.T) {
+	runSim(t, func(c *cluster) {
 		c.startCluster("a", "b", "c")
 		expectWords(t, c.configure("a", admin.SettingsChange{Replicas: 4}), "only 3 nodes", "3 replicas, not 4")
 		c.put("b", "k", "v")
@@ -118,8 +118,8 @@ func TestMoreReplicasThanNodesComeWithTheNodes(t *testing.T) {
 }
 
 // The one replica that is to stay may be on the node that is down, and out of date.
-func TestFewerReplicasWhileANodeIsDownLoseNothing(t *testing.T) {
-	inBubble(t, func(c *cluster) {
+func TestReplicationFactorLoweredWhileNodeIsDown(t *testing.T) {
+	runSim(t, func(c *cluster) {
 		c.startCluster("a", "b", "c")
 		c.awaitVoters([]string{"a", "b", "c"})
 		keys := numbered("k", 60)
@@ -137,17 +137,17 @@ func TestFewerReplicasWhileANodeIsDownLoseNothing(t *testing.T) {
 	})
 }
 
-func TestEachNodeAnswersWithTheNewStatusOnceItIsAcknowledged(t *testing.T) {
-	inBubble(t, func(c *cluster) {
+func TestMissingStatusAppliesEverywhereOnceAcknowledged(t *testing.T) {
+	runSim(t, func(c *cluster) {
 		c.startCluster("a", "b", "c")
 		defer c.net.delay("a:1", "c:1", 100*time.Millisecond)()
 		for _, status := range []int{404, 200, 404} {
-			if _, err := c.user("b").Do("POST", fmt.Sprint("/dht/config?missing=", status), nil); err != nil {
+			if _, err := c.client("b").Do("POST", fmt.Sprint("/dht/config?missing=", status), nil); err != nil {
 				t.Fatal(err)
 			}
 			c.expectSettings(3, status, "a", "b", "c")
 			for _, name := range []string{"c", "b", "a"} {
-				if a, err := c.user(name).Do("GET", "/db/none", nil); a.Status != status {
+				if a, err := c.client(name).Do("GET", "/db/none", nil); a.Status != status {
 					t.Errorf("a missing key at %s: got %+v, %v, want %d", name, a, err, status)
 				}
 			}
@@ -155,9 +155,9 @@ func TestEachNodeAnswersWithTheNewStatusOnceItIsAcknowledged(t *testing.T) {
 	})
 }
 
-func TestANodeMayNameAValueThatTheClusterOnceHad(t *testing.T) {
+func TestOutdatedFlagsAreAccepted(t *testing.T) {
 	dir := memoryDir(t)
-	inBubble(t, func(c *cluster) {
+	runSim(t, func(c *cluster) {
 		m := startMachines(c, dir, "a", "b", "c")
 		m.gather("a", "b", "c")
 		c.stop("c")
@@ -204,9 +204,9 @@ func TestANodeMayNameAValueThatTheClusterOnceHad(t *testing.T) {
 	})
 }
 
-func TestARecoveredNodeKeepsTheChangedSettings(t *testing.T) {
+func TestRecoveredNodeKeepsChangedSettings(t *testing.T) {
 	dir := filepath.Join(memoryDir(t), "b")
-	inBubble(t, func(c *cluster) {
+	runSim(t, func(c *cluster) {
 		onDisk := func(cfg *Config) { cfg.DataDir = dir }
 		c.startAll("a", "c", "d", "e")
 		c.start("b", onDisk)
@@ -219,7 +219,7 @@ func TestARecoveredNodeKeepsTheChangedSettings(t *testing.T) {
 			c.net.kill(name + ":1")
 			c.crash(name)
 		}
-		c.awaitLost("a")
+		c.awaitQuorumLoss("a")
 		if err := c.node("a").Recover(c.t.Context()); err != nil {
 			t.Fatal(err)
 		}
@@ -232,9 +232,9 @@ func TestARecoveredNodeKeepsTheChangedSettings(t *testing.T) {
 	})
 }
 
-func TestWeightsAndChangesWaitForTheLastOlderNode(t *testing.T) {
+func TestWeightsAndSettingsNeedFeatureLevel(t *testing.T) {
 	dir := memoryDir(t)
-	inBubble(t, func(c *cluster) {
+	runSim(t, func(c *cluster) {
 		m := newMachines(c, dir, "a", "b", "old")
 		older := func(cfg *Config) { cfg.Level = partition.CapacityLevel - 1 }
 		for _, name := range m.names {

@@ -12,9 +12,9 @@ import (
 
 // All nodes are told to stop while clients write. Some end first, and the others must not wait for the copies
 // there.
-func TestAllNodesStopSoonWhileClientsWrite(t *testing.T) {
+func TestShutdownOfAllNodesUnderLoadIsFast(t *testing.T) {
 	dir := memoryDir(t)
-	inBubble(t, func(c *cluster) {
+	runSim(t, func(c *cluster) {
 		names := numbered("n", 5)
 		m := startMachines(c, dir, names...)
 		c.joinFirst(names)
@@ -23,7 +23,7 @@ func TestAllNodesStopSoonWhileClientsWrite(t *testing.T) {
 		client := http.Client{Transport: &http.Transport{
 			DisableKeepAlives: true,
 			DialContext: func(ctx context.Context, _, to string) (net.Conn, error) {
-				return c.net.station("client:1").dial(ctx, to)
+				return c.net.listen("client:1").dial(ctx, to)
 			},
 		}}
 		stopped := make(chan struct{})
@@ -42,10 +42,10 @@ func TestAllNodesStopSoonWhileClientsWrite(t *testing.T) {
 				}
 			})
 		}
-		begun := time.Now()
+		start := time.Now()
 		inTurn(50*time.Millisecond, (*machines).stop)(m, names)
 		close(stopped)
-		if took := time.Since(begun); took > stopTimeout/2 {
+		if took := time.Since(start); took > stopTimeout/2 {
 			t.Errorf("the nodes took %v to stop", took)
 		}
 	})

@@ -35,7 +35,7 @@ func (c *cluster) awaitReady(n *Node) {
 func (c *cluster) eventually(limit time.Duration, what string, f func() error) {
 	c.t.Helper()
 	var err error
-	for end := time.Now().Add(limit); time.Now().Before(end); time.Sleep(10 * time.Millisecond) {
+	for deadline := time.Now().Add(limit); time.Now().Before(deadline); time.Sleep(10 * time.Millisecond) {
 		if err = f(); err == nil {
 			return
 		}
@@ -61,8 +61,8 @@ func (c *cluster) expectAll(keys []string, want string, names ...string) {
 	}
 }
 
-// peers checks that these nodes are one cluster, by the word of each.
-func (c *cluster) peers(names ...string) {
+// expectPeers checks that these nodes are one cluster, by the word of each.
+func (c *cluster) expectPeers(names ...string) {
 	c.t.Helper()
 	for _, name := range names {
 		got := slices.Sorted(slices.Values(c.nodes[name].Peers()))
@@ -120,7 +120,7 @@ func (c *cluster) awaitVoters(names []string) {
 			if v := voters(name); len(v) < 3 || !slices.Equal(v, voters(names[0])) {
 				return fmt.Errorf("%s knows the voters %v", name, v)
 			}
-			led = led || c.leads(name)
+			led = led || c.isLeader(name)
 		}
 		if !led {
 			return errors.New("there is no leader")
@@ -129,7 +129,7 @@ func (c *cluster) awaitVoters(names []string) {
 	})
 }
 
-func (c *cluster) awaitTold(name, what string) {
+func (c *cluster) awaitNotReady(name, what string) {
 	c.t.Helper()
 	c.eventually(time.Minute, "told that it was "+what, func() error {
 		if err := c.nodes[name].Ready(); err == nil || !strings.Contains(err.Error(), what) {
@@ -139,13 +139,13 @@ func (c *cluster) awaitTold(name, what string) {
 	})
 }
 
-// within fails the test if f takes longer, in simulated time, or does not return an error with all of these
+// expectErrorWithin fails the test if f takes longer, in simulated time, or does not return an error with all of these
 // words.
-func (c *cluster) within(limit time.Duration, what string, f func() error, words ...string) {
+func (c *cluster) expectErrorWithin(limit time.Duration, what string, f func() error, words ...string) {
 	c.t.Helper()
-	begun := time.Now()
+	start := time.Now()
 	err := f()
-	if took := time.Since(begun); took > limit {
+	if took := time.Since(start); took > limit {
 		c.t.Errorf("%s took %v, want %v at most", what, took, limit)
 	}
 	if err == nil {
@@ -159,7 +159,7 @@ func (c *cluster) within(limit time.Duration, what string, f func() error, words
 	}
 }
 
-func (c *cluster) awaitLost(name string) {
+func (c *cluster) awaitQuorumLoss(name string) {
 	c.t.Helper()
 	c.eventually(10*time.Second, "sure that the majority is lost", func() error {
 		if c.nodes[name].membership().Quorum.Err() == nil {
@@ -192,7 +192,7 @@ func (c *cluster) awaitOneCluster(names ...string) {
 		}
 		return errors.Join(waits...)
 	})
-	c.peers(names...)
+	c.expectPeers(names...)
 }
 
 func expectWords(t *testing.T, got any, words ...string) {
@@ -204,13 +204,13 @@ func expectWords(t *testing.T, got any, words ...string) {
 	}
 }
 
-// logText is what a node has logged.
-type logText struct {
+// logBuffer is what a node has logged.
+type logBuffer struct {
 	mu   sync.Mutex
 	text string
 }
 
-func (l *logText) Write(p []byte) (int, error) {
+func (l *logBuffer) Write(p []byte) (int, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.text += string(p)
@@ -218,14 +218,14 @@ func (l *logText) Write(p []byte) (int, error) {
 }
 
 // read returns what was logged so far.
-func (l *logText) read() string {
+func (l *logBuffer) read() string {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.text
 }
 
 // expect fails the test unless one line has all these words.
-func (l *logText) expect(t *testing.T, words ...string) {
+func (l *logBuffer) expect(t *testing.T, words ...string) {
 	t.Helper()
 	for line := range strings.Lines(l.read()) {
 		if !slices.ContainsFunc(words, func(word string) bool { return !strings.Contains(line, word) }) {

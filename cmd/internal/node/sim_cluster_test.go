@@ -24,12 +24,12 @@ import (
 
 // cluster is all nodes of one test, in a bubble of simulated time (testing/synctest), on a network in memory.
 type cluster struct {
-	t     *testing.T
-	net   *network
-	begun time.Time
-	log   *slog.Logger
-	mu    sync.Mutex // guards nodes, where goroutines of the test use it
-	nodes map[string]*Node
+	t         *testing.T
+	net       *network
+	startedAt time.Time
+	log       *slog.Logger
+	mu        sync.Mutex // guards nodes, where goroutines of the test use it
+	nodes     map[string]*Node
 	// partitions is the number that new nodes begin with.
 	partitions int
 	// zones has the names of the nodes in each zone. Other nodes have none.
@@ -37,38 +37,38 @@ type cluster struct {
 	// hosts are the names with several addresses.
 	hosts map[string][]netip.Addr
 	// ctx ends with the test, even if it failed, so that its tasks end, too.
-	ctx   context.Context
-	tasks sync.WaitGroup
-	users map[string]*harness.Client // by the name of the node that they use; guarded by mu
-	// boots is true if the machine of a node was switched on just before. Otherwise the machine may run for
+	ctx     context.Context
+	tasks   sync.WaitGroup
+	clients map[string]*harness.Client // by the name of the node that they use; guarded by mu
+	// justBooted is true if the machine of a node was switched on just before. Otherwise the machine may run for
 	// long.
-	boots bool
-	// skew is how much faster or slower a node's clock may run: 0.05 is 5 %.
-	skew float64
-	// apart is how far the times of day of two machines may be from each other.
-	apart time.Duration
-	wrong map[string]time.Duration // by how much the time of each node's machine is wrong; guarded by mu
+	justBooted bool
+	// drift is how much faster or slower a node's clock may run: 0.05 is 5 %.
+	drift float64
+	// maxClockOffset is how far the times of day of two machines may be from each other.
+	maxClockOffset time.Duration
+	clockOffsets   map[string]time.Duration // by how much the time of each node's machine is wrong; guarded by mu
 	// histories of workloads that have ended.
 	histories []*lincheck.History
 }
 
-// inBubble runs f with a cluster that has no nodes yet, in simulated time. Then it closes all nodes and
+// runSim runs f with a cluster that has no nodes yet, in simulated time. Then it closes all nodes and
 // judges the histories of the workloads.
-func inBubble(t *testing.T, f func(c *cluster)) {
+func runSim(t *testing.T, f func(c *cluster)) {
 	t.Helper()
-	for _, fault := range simulate(t, f) {
-		t.Error(fault)
+	for _, violation := range runSimUnchecked(t, f) {
+		t.Error(violation)
 	}
 }
 
-// simulate is inBubble for a test that may expect histories to be wrong.
-func simulate(t *testing.T, f func(c *cluster)) (faults []lincheck.Violation) {
+// runSimUnchecked is runSim for a test that may expect histories to be wrong.
+func runSimUnchecked(t *testing.T, f func(c *cluster)) (violations []lincheck.Violation) {
 	t.Helper()
 	var histories []*lincheck.History
 	synctest.Test(t, func(t *testing.T) {
 		c := &cluster{
-			t: t, net: newNetwork(), begun: time.Now(), nodes: make(map[string]*Node), users: make(map[string]*harness.Client),
-			wrong: make(map[string]time.Duration), partitions: 16,
+			t: t, net: newNetwork(), startedAt: time.Now(), nodes: make(map[string]*Node), clients: make(map[string]*harness.Client),
+			clockOffsets: make(map[string]time.Duration), partitions: 16,
 		}
 		var end func()
 		c.ctx, end = context.WithCancel(context.Background())
@@ -79,7 +79,7 @@ func simulate(t *testing.T, f func(c *cluster)) (faults []lincheck.Violation) {
 		defer func() {
 			end()
 			c.tasks.Wait()
-			for _, user := range c.users {
+			for _, user := range c.clients {
 				user.Close()
 			}
 			for name := range c.nodes {
@@ -94,28 +94,28 @@ func simulate(t *testing.T, f func(c *cluster)) (faults []lincheck.Violation) {
 		if err != nil {
 			t.Error(err)
 		}
-		faults = append(faults, found...)
+		violations = append(violations, found...)
 	}
-	return faults
+	return violations
 }
 
-// user returns a client of a node, whichever process that is.
-func (c *cluster) user(of string) *harness.Client {
+// client returns a client of a node, whichever process that is.
+func (c *cluster) client(of string) *harness.Client {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.users[of] == nil {
-		station := c.net.station(userPrefix + of)
+	if c.clients[of] == nil {
+		station := c.net.listen(clientPrefix + of)
 		dial := func(ctx context.Context, _, address string) (net.Conn, error) { return station.dial(ctx, address) }
-		c.users[of] = harness.NewClientVia(dial, of+":1")
+		c.clients[of] = harness.NewClientVia(dial, of+":1")
 	}
-	return c.users[of]
+	return c.clients[of]
 }
 
 // lifetime is what clients see of a TTL where clocks run fast or slow. A node hears the others' time once a
 // minute at least.
-func (c *cluster) lifetime(ttl time.Duration) (least, most time.Duration) {
-	wrong := time.Duration(c.skew * float64(ttl))
-	return ttl - 2*wrong - time.Duration(c.skew*float64(time.Minute)), ttl + 2*wrong + 20*time.Second
+func (c *cluster) lifetime(ttl time.Duration) (shortest, longest time.Duration) {
+	wrong := time.Duration(c.drift * float64(ttl))
+	return ttl - 2*wrong - time.Duration(c.drift*float64(time.Minute)), ttl + 2*wrong + 20*time.Second
 }
 
 // rounds returns how often a test repeats itself, in its short form or in full.
@@ -128,7 +128,7 @@ func rounds(short, full int) int {
 
 // config of the node with that name; its address is NAME:1.
 func (c *cluster) config(name string) Config {
-	station := c.net.station(name + ":1")
+	station := c.net.listen(name + ":1")
 	zone := ""
 	for i, names := range c.zones {
 		if slices.Contains(names, name) {
@@ -142,8 +142,8 @@ func (c *cluster) config(name string) Config {
 		Partitions:     c.partitions,
 		Logger:         c.log,
 		Dial:           station.dial,
-		MonotonicClock: c.clock(),
-		RawWallClock:   c.timeOfDay(name),
+		MonotonicClock: c.monotonicClock(),
+		RawWallClock:   c.wallClock(name),
 		Lookup: func(_ context.Context, host string) ([]netip.Addr, error) {
 			if addresses, ok := c.hosts[host]; ok {
 				return addresses, nil
@@ -153,27 +153,27 @@ func (c *cluster) config(name string) Config {
 	}
 }
 
-// clock returns a clock that shows any time, and runs at its own speed.
-func (c *cluster) clock() func() time.Duration {
-	begun := time.Now().Add(-bootingTime - rand.N(time.Hour))
-	if c.boots {
-		begun = time.Now().Add(-20 * time.Second)
+// monotonicClock returns a clock that shows any time, and runs at its own speed.
+func (c *cluster) monotonicClock() func() time.Duration {
+	boot := time.Now().Add(-bootingTime - rand.N(time.Hour))
+	if c.justBooted {
+		boot = time.Now().Add(-20 * time.Second)
 	}
-	speed := 1 + c.skew*(2*rand.Float64()-1)
-	return func() time.Duration { return time.Duration(float64(time.Since(begun)) * speed) }
+	speed := 1 + c.drift*(2*rand.Float64()-1)
+	return func() time.Duration { return time.Duration(float64(time.Since(boot)) * speed) }
 }
 
-// timeOfDay returns the clock of the node's machine. It may be wrong by up to c.apart, until a test sets it.
-func (c *cluster) timeOfDay(name string) func() time.Time {
+// rawWallClock returns the clock of the node's machine. It may be wrong by up to c.apart, until a test sets it.
+func (c *cluster) wallClock(name string) func() time.Time {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if _, known := c.wrong[name]; !known && c.apart > 0 { // else a test has set it
-		c.wrong[name] = rand.N(c.apart)
+	if _, known := c.clockOffsets[name]; !known && c.maxClockOffset > 0 { // else a test has set it
+		c.clockOffsets[name] = rand.N(c.maxClockOffset)
 	}
 	return func() time.Time {
 		c.mu.Lock()
 		defer c.mu.Unlock()
-		return time.Now().Add(c.wrong[name])
+		return time.Now().Add(c.clockOffsets[name])
 	}
 }
 
@@ -181,7 +181,7 @@ func (c *cluster) timeOfDay(name string) func() time.Time {
 func (c *cluster) setClock(name string, wrong time.Duration) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.wrong[name] = wrong
+	c.clockOffsets[name] = wrong
 }
 
 // start starts a node and waits until it is ready.
@@ -213,7 +213,7 @@ func (c *cluster) open(name string, options ...func(*Config)) *Node {
 func (c *cluster) at(address string) func(*Config) {
 	return func(cfg *Config) {
 		cfg.Listener.Close()
-		station := c.net.station(address)
+		station := c.net.listen(address)
 		cfg.Listener, cfg.Dial = station, station.dial
 	}
 }
@@ -368,8 +368,8 @@ type outcome struct {
 	err   error
 }
 
-// carryOut sends a request through n.
-func carryOut(n *Node, s request) outcome {
+// run sends a request through n.
+func execute(n *Node, s request) outcome {
 	if s.kind == get {
 		value, err := read(context.Background(), n, s.key)
 		return outcome{value, err}
@@ -427,8 +427,8 @@ func (c *cluster) members(id partition.ClusterID) []string {
 	return names
 }
 
-// leads reports whether the node runs and believes to be Raft's leader.
-func (c *cluster) leads(name string) bool {
+// isLeader reports whether the node runs and believes to be Raft's leader.
+func (c *cluster) isLeader(name string) bool {
 	n := c.node(name)
 	if n == nil {
 		return false
@@ -448,7 +448,7 @@ func (c *cluster) forget(by, name string, loseData bool) (admin.ForgetReport, er
 func (c *cluster) cutOff(name string, others ...string) (heal func()) {
 	var heals []func()
 	for _, other := range others {
-		heals = append(heals, c.net.part(name+":1", other+":1"))
+		heals = append(heals, c.net.partition(name+":1", other+":1"))
 	}
 	return func() {
 		for _, f := range heals {
@@ -457,9 +457,9 @@ func (c *cluster) cutOff(name string, others ...string) (heal func()) {
 	}
 }
 
-// startOneCopy starts a, b and c as one cluster with one copy of everything, and returns its keys, whose
+// startUnreplicated starts a, b and c as one cluster with one copy of everything, and returns its keys, whose
 // value is v.
-func (c *cluster) startOneCopy() []string {
+func (c *cluster) startUnreplicated() []string {
 	c.t.Helper()
 	c.start("a", func(cfg *Config) { cfg.Replicas = 1 })
 	c.startAll("b", "c")
@@ -480,16 +480,16 @@ func (c *cluster) startThree() []string {
 	return all
 }
 
-// die ends nodes as kill -9 would.
-func (c *cluster) die(names ...string) {
+// kill ends nodes as kill -9 would.
+func (c *cluster) kill(names ...string) {
 	for _, name := range names {
 		c.net.kill(name + ":1")
 		c.crash(name)
 	}
 }
 
-// toldToJoin is the option of a node that was started with --join.
-func toldToJoin(addresses ...string) func(*Config) {
+// withJoin is the option of a node that was started with --join.
+func withJoin(addresses ...string) func(*Config) {
 	return func(cfg *Config) {
 		for _, a := range addresses {
 			cfg.Join = append(cfg.Join, admin.Contact{Address: a})

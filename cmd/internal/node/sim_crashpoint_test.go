@@ -31,7 +31,7 @@ type crashPoint struct {
 // newCrashPoint returns one for machines that have not been opened yet.
 func newCrashPoint(m *machines) *crashPoint {
 	p := &crashPoint{machines: m, steps: make(map[string]int), crashed: make(chan struct{})}
-	m.storing = p.step
+	m.beforeSync = p.step
 	for _, name := range m.names {
 		m.setDisk(name, vfs.NewCrashableMem())
 	}
@@ -129,7 +129,7 @@ func is(name string, nodes ...string) role {
 func theLeader(members ...string) role {
 	return role{"the leader", func(c *cluster) []string {
 		for _, name := range members {
-			if c.leads(name) {
+			if c.isLeader(name) {
 				return []string{name}
 			}
 		}
@@ -169,7 +169,7 @@ func (s scenario) run(t *testing.T, roles ...role) {
 // none. It returns how many steps each role has taken during the change.
 func (s scenario) once(t *testing.T, at int, roles ...role) (steps []int) {
 	dir := memoryDir(t)
-	inBubble(t, func(c *cluster) {
+	runSim(t, func(c *cluster) {
 		c.partitions = 4
 		names := strings.Split(s.nodes, "")
 		m := newMachines(c, dir, names...)
@@ -202,7 +202,7 @@ func (s scenario) once(t *testing.T, at int, roles ...role) (steps []int) {
 			steps = append(steps, crash.stepsOf(nodes))
 		}
 		if crash.disarm() {
-			m.StartAgain(dead, s.actor, done)
+			m.restart(dead, s.actor, done)
 		}
 		<-done
 		for _, name := range names {
@@ -225,7 +225,7 @@ func (s scenario) once(t *testing.T, at int, roles ...role) (steps []int) {
 }
 
 // startAgain starts nodes again that have crashed. The change of a dead actor ends first.
-func (m *machines) StartAgain(dead []string, actor string, done <-chan struct{}) {
+func (m *machines) restart(dead []string, actor string, done <-chan struct{}) {
 	for _, name := range dead {
 		if m.c.node(name) != nil { // else the change closes it
 			m.c.crash(name)

@@ -12,29 +12,29 @@ import (
 	"pipelinedht/partition"
 )
 
-// faults happen to one cluster until end is called, up to faultsAtOnce at a time.
+// faults happen to one cluster until end is called, up to maxConcurrentFaults at a time.
 type faults struct {
 	c        *cluster
 	main     partition.ClusterID
 	machines *machines // the nodes with disks
 	stop     chan struct{}
 	wg       sync.WaitGroup
-	// lasting has a token for each present fault. It is not a mutex, because simulated time stands still
+	// active has a token for each present fault. It is not a mutex, because simulated time stands still
 	// while a goroutine waits for one.
-	lasting chan struct{}
+	active chan struct{}
 
 	mu     sync.Mutex
 	counts map[string]int // keyed by fault.name
 }
 
-// faultsAtOnce is how many faults there may be at a time.
-const faultsAtOnce = 2
+// maxConcurrentFaults is how many faults there may be at a time.
+const maxConcurrentFaults = 2
 
 // fault is a kind of fault. strike returns when the fault is over, and reports whether there was one.
 type fault struct {
 	name   string
 	share  int // of all faults
-	strike func(*faults, *rand.Rand) bool
+	inject func(*faults, *rand.Rand) bool
 }
 
 var everyFault = []fault{
@@ -55,10 +55,10 @@ func startFaults(c *cluster, seed uint64, main partition.ClusterID, m *machines)
 		main:     main,
 		machines: m,
 		stop:     make(chan struct{}),
-		lasting:  make(chan struct{}, faultsAtOnce),
+		active:   make(chan struct{}, maxConcurrentFaults),
 		counts:   make(map[string]int),
 	}
-	for i := range uint64(faultsAtOnce) {
+	for i := range uint64(maxConcurrentFaults) {
 		f.wg.Add(1)
 		c.tasks.Go(func() {
 			defer f.wg.Done()
@@ -87,17 +87,17 @@ func (f *faults) run(r *rand.Rand) {
 		n := r.IntN(shares)
 		for _, kind := range everyFault {
 			if n -= kind.share; n < 0 {
-				f.strike(kind, r)
+				f.inject(kind, r)
 				break
 			}
 		}
 	}
 }
 
-func (f *faults) strike(kind fault, r *rand.Rand) {
-	f.lasting <- struct{}{}
-	defer func() { <-f.lasting }()
-	if kind.strike(f, r) {
+func (f *faults) inject(kind fault, r *rand.Rand) {
+	f.active <- struct{}{}
+	defer func() { <-f.active }()
+	if kind.inject(f, r) {
 		f.mu.Lock()
 		defer f.mu.Unlock()
 		f.counts[kind.name]++
@@ -123,7 +123,7 @@ func (f *faults) cut(r *rand.Rand) bool {
 func (f *faults) separate(r *rand.Rand, a, b string) (heal func()) {
 	switch r.IntN(4) {
 	case 0:
-		return f.c.net.part(a, b)
+		return f.c.net.partition(a, b)
 	case 1:
 		return f.c.net.hold(a, b)
 	case 2:
@@ -157,7 +157,7 @@ func (f *faults) cutOff(r *rand.Rand) bool {
 // isolateLeader cuts the leader off from all others, for long enough that another one is elected.
 func (f *faults) isolateLeader(r *rand.Rand) bool {
 	for _, name := range f.c.members(f.main) {
-		if f.c.leads(name) {
+		if f.c.isLeader(name) {
 			defer f.separate(r, name+":1", "")()
 			f.sleep(r, 2*time.Second, 10*time.Second)
 			return true
@@ -182,7 +182,7 @@ func (f *faults) stopOne(r *rand.Rand) bool { return f.restart(r, f.some(r), f.m
 
 // killOne kills one node or two.
 func (f *faults) killOne(r *rand.Rand) bool {
-	return f.restart(r, f.some(r), f.machines.killOrLose(r))
+	return f.restart(r, f.some(r), f.machines.killOrPowerOff(r))
 }
 
 // stopZone ends all nodes of a zone at once. Those without a disk would lose their data, so they are cut off
@@ -193,15 +193,15 @@ func (f *faults) stopZone(r *rand.Rand) bool {
 		if slices.Contains(f.machines.names, name) {
 			victims = append(victims, name)
 		} else {
-			defer f.c.net.part(name+":1", "")()
+			defer f.c.net.partition(name+":1", "")()
 		}
 	}
-	return f.restart(r, victims, f.machines.killOrLose(r))
+	return f.restart(r, victims, f.machines.killOrPowerOff(r))
 }
 
 // killAll kills all nodes that have disks.
 func (f *faults) killAll(r *rand.Rand) bool {
-	return f.restart(r, slices.Clone(f.machines.names), f.machines.killOrLose(r))
+	return f.restart(r, slices.Clone(f.machines.names), f.machines.killOrPowerOff(r))
 }
 
 // some returns one or two of the nodes that have disks.
@@ -225,12 +225,12 @@ func (f *faults) restart(r *rand.Rand, victims []string, end func(names []string
 
 // pause waits until there is no fault, and keeps new ones from happening until over is called.
 func (f *faults) pause() (over func()) {
-	for range faultsAtOnce {
-		f.lasting <- struct{}{}
+	for range maxConcurrentFaults {
+		f.active <- struct{}{}
 	}
 	return func() {
-		for range faultsAtOnce {
-			<-f.lasting
+		for range maxConcurrentFaults {
+			<-f.active
 		}
 	}
 }

@@ -27,14 +27,14 @@ type machines struct {
 	disks map[string]*disk
 	down  map[string]bool // nodes that a task has ended, and is about to start again
 	// storing, if set, is called before a node makes something durable.
-	storing func(name string)
+	beforeSync func(name string)
 }
 
 // disk keeps what was synced when its node is killed.
 type disk struct {
-	files   *vfs.MemFS
-	failed  atomic.Bool
-	storing func() // machines.storing
+	files      *vfs.MemFS
+	failed     atomic.Bool
+	beforeSync func() // machines.storing
 }
 
 var errKilled = errors.New("killed")
@@ -43,8 +43,8 @@ func (d *disk) fs() vfs.FS {
 	return errorfs.Wrap(d.files, errorfs.InjectorFunc(func(op errorfs.Op) error {
 		switch op.Kind {
 		case errorfs.OpFileSync, errorfs.OpFileSyncData, errorfs.OpFileSyncTo, errorfs.OpRename, errorfs.OpCreate, errorfs.OpRemove:
-			if d.storing != nil {
-				d.storing()
+			if d.beforeSync != nil {
+				d.beforeSync()
 			}
 		}
 		if d.failed.Load() && op.Kind.ReadOrWrite() == errorfs.OpIsWrite {
@@ -89,8 +89,8 @@ func (m *machines) setDisk(name string, files *vfs.MemFS) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	d := &disk{files: files}
-	if storing := m.storing; storing != nil {
-		d.storing = func() { storing(name) }
+	if storing := m.beforeSync; storing != nil {
+		d.beforeSync = func() { storing(name) }
 	}
 	m.disks[name] = d
 }
@@ -151,10 +151,10 @@ func (m *machines) stop(names []string) (start func(name string)) {
 	}
 }
 
-// killOrLose returns one of these two.
-func (m *machines) killOrLose(random *rand.Rand) func(names []string) (start func(name string)) {
+// killOrPowerOff returns one of these two.
+func (m *machines) killOrPowerOff(random *rand.Rand) func(names []string) (start func(name string)) {
 	if random.IntN(2) == 0 {
-		return m.lose
+		return m.powerOff
 	}
 	return m.kill
 }
@@ -167,8 +167,10 @@ func (m *machines) kill(names []string) (start func(name string)) {
 	})
 }
 
-// lose is kill, as a power loss would do it.
-func (m *machines) lose(names []string) (start func(name string)) { return m.end(names, m.c.net.lose) }
+// powerOff is kill, as a power loss would do it.
+func (m *machines) powerOff(names []string) (start func(name string)) {
+	return m.end(names, m.c.net.powerOff)
+}
 
 func (m *machines) end(names []string, silence func(address string) (back func())) (start func(name string)) {
 	names = m.take(names)
@@ -213,11 +215,11 @@ func (m *machines) release(name string) {
 	delete(m.down, name)
 }
 
-// whole checks that the nodes are one cluster that has all of the data.
-func (m *machines) whole(data map[string]string, names ...string) {
+// expectCluster checks that the nodes are one cluster that has all of the data.
+func (m *machines) expectCluster(data map[string]string, names ...string) {
 	m.c.t.Helper()
 	m.c.awaitOneMap(names)
-	m.c.peers(names...)
+	m.c.expectPeers(names...)
 	for key, value := range data {
 		m.c.expect(key, value, names...)
 	}

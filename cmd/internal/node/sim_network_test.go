@@ -15,13 +15,13 @@ import (
 // network connects the nodes of one test in memory, as TCP does. What a node writes arrives in order and some
 // time later, or never if the connection breaks before. Each connection has a buffer of limited size.
 type network struct {
-	mu       sync.Mutex
-	stations map[string]*station     // of the processes that run, keyed by address
-	links    map[*link]bool          // with an end that is open
-	held     map[route]int           // how many faults hold what goes that way
-	moved    chan struct{}           // closed, and replaced, when something in held is healed
-	delays   map[route]time.Duration // the longest that bytes are on their way
-	latency  time.Duration           // where delays say nothing
+	mu        sync.Mutex
+	endpoints map[string]*endpoint    // of the processes that run, keyed by address
+	links     map[*link]bool          // with an end that is open
+	held      map[route]int           // how many faults hold what goes that way
+	moved     chan struct{}           // closed, and replaced, when something in held is healed
+	delays    map[route]time.Duration // the longest that bytes are on their way
+	latency   time.Duration           // where delays say nothing
 	// sending, if set, is called before a node writes to a connection.
 	sending func(from string)
 }
@@ -38,17 +38,17 @@ type link struct {
 
 func newNetwork() *network {
 	return &network{
-		stations: make(map[string]*station),
-		links:    make(map[*link]bool),
-		held:     make(map[route]int),
-		moved:    make(chan struct{}),
-		delays:   make(map[route]time.Duration),
+		endpoints: make(map[string]*endpoint),
+		links:     make(map[*link]bool),
+		held:      make(map[route]int),
+		moved:     make(chan struct{}),
+		delays:    make(map[route]time.Duration),
 	}
 }
 
-// station is one process on the network. When it is killed it is silent for ever, whatever its goroutines
+// endpoint is one process on the network. When it is killed it is silent for ever, whatever its goroutines
 // still do.
-type station struct {
+type endpoint struct {
 	nw      *network
 	address string
 	arrived chan net.Conn
@@ -57,12 +57,12 @@ type station struct {
 	dead    bool          // guarded by nw.mu
 }
 
-// station opens address for a process that starts.
-func (nw *network) station(address string) *station {
+// listen opens address for a process that starts.
+func (nw *network) listen(address string) *endpoint {
 	nw.mu.Lock()
 	defer nw.mu.Unlock()
-	s := &station{nw: nw, address: address, arrived: make(chan net.Conn), closed: make(chan struct{})}
-	nw.stations[address] = s
+	s := &endpoint{nw: nw, address: address, arrived: make(chan net.Conn), closed: make(chan struct{})}
+	nw.endpoints[address] = s
 	return s
 }
 
@@ -124,16 +124,16 @@ func (nw *network) hold(from, to string) (heal func()) {
 	}
 }
 
-// userPrefix begins the addresses of clients. Those reach every node that runs, also one that is cut off from
+// clientPrefix begins the addresses of clients. Those reach every node that runs, also one that is cut off from
 // all others.
-const userPrefix = "user of "
+const clientPrefix = "user of "
 
-func (r route) isUsers() bool {
-	return strings.HasPrefix(r.from, userPrefix) || strings.HasPrefix(r.to, userPrefix)
+func (r route) isClient() bool {
+	return strings.HasPrefix(r.from, clientPrefix) || strings.HasPrefix(r.to, clientPrefix)
 }
 
 func (nw *network) heldLocked(r route) bool {
-	return r.from != r.to && !r.isUsers() && nw.held[r]+nw.held[route{r.from, ""}]+nw.held[route{"", r.to}] > 0
+	return r.from != r.to && !r.isClient() && nw.held[r]+nw.held[route{r.from, ""}]+nw.held[route{"", r.to}] > 0
 }
 
 // stall is hold in both directions.
@@ -145,8 +145,8 @@ func (nw *network) stall(a, b string) (heal func()) {
 	}
 }
 
-// part is stall, and breaks the connections, so both nodes get an error.
-func (nw *network) part(a, b string) (heal func()) {
+// partition is stall, and breaks the connections, so both nodes get an error.
+func (nw *network) partition(a, b string) (heal func()) {
 	heal = nw.stall(a, b)
 	nw.cut(func(from, to string) bool {
 		return (route{from, to}).between(a, b)
@@ -165,7 +165,7 @@ func (nw *network) cut(which func(from, to string) bool) int {
 	defer nw.mu.Unlock()
 	n := 0
 	for k := range nw.links {
-		if !k.there.route.isUsers() && which(k.from, k.to) {
+		if !k.there.route.isClient() && which(k.from, k.to) {
 			nw.resetLocked(k)
 			n++
 		}
@@ -183,7 +183,7 @@ func (nw *network) resetLocked(k *link) {
 // connection is closed.
 func (nw *network) kill(address string) {
 	nw.mu.Lock()
-	s := nw.stations[address]
+	s := nw.endpoints[address]
 	if s == nil {
 		nw.mu.Unlock()
 		return
@@ -201,9 +201,9 @@ func (nw *network) kill(address string) {
 	s.Close()
 }
 
-// lose ends the process at an address together with its machine. Nothing more arrives from it, and the others
+// powerOff ends the process at an address together with its machine. Nothing more arrives from it, and the others
 // get no error before it is back.
-func (nw *network) lose(address string) (back func()) {
+func (nw *network) powerOff(address string) (back func()) {
 	heal := nw.stall(address, "")
 	nw.kill(address)
 	return func() {
@@ -213,7 +213,7 @@ func (nw *network) lose(address string) (back func()) {
 }
 
 // dial is how the process reaches others.
-func (s *station) dial(ctx context.Context, to string) (net.Conn, error) {
+func (s *endpoint) dial(ctx context.Context, to string) (net.Conn, error) {
 	if err := s.passes(ctx, to); err != nil {
 		return nil, err
 	}
@@ -239,7 +239,7 @@ func (s *station) dial(ctx context.Context, to string) (net.Conn, error) {
 var errRefused = &net.OpError{Op: "dial", Net: "mem", Err: os.NewSyscallError("connect", syscall.ECONNREFUSED)}
 
 // passes waits until the way to another node and back is free.
-func (s *station) passes(ctx context.Context, to string) error {
+func (s *endpoint) passes(ctx context.Context, to string) error {
 	for {
 		s.nw.mu.Lock()
 		held := s.nw.heldLocked(route{s.address, to}) || s.nw.heldLocked(route{to, s.address})
@@ -257,10 +257,10 @@ func (s *station) passes(ctx context.Context, to string) error {
 }
 
 // link returns a new link to the process at an address; nil if there is none.
-func (s *station) link(to string) (*link, *station) {
+func (s *endpoint) link(to string) (*link, *endpoint) {
 	s.nw.mu.Lock()
 	defer s.nw.mu.Unlock()
-	target := s.nw.stations[to]
+	target := s.nw.endpoints[to]
 	if s.dead || target == nil || target.dead {
 		return nil, nil
 	}
@@ -270,7 +270,7 @@ func (s *station) link(to string) (*link, *station) {
 }
 
 // Accept is net.Listener's.
-func (s *station) Accept() (net.Conn, error) {
+func (s *endpoint) Accept() (net.Conn, error) {
 	select {
 	case c := <-s.arrived:
 		return c, nil
@@ -280,22 +280,22 @@ func (s *station) Accept() (net.Conn, error) {
 }
 
 // Close ends the listening. A second call returns an error.
-func (s *station) Close() error {
+func (s *endpoint) Close() error {
 	err := error(net.ErrClosed)
 	s.once.Do(func() {
 		err = nil
 		close(s.closed)
 		s.nw.mu.Lock()
 		defer s.nw.mu.Unlock()
-		if s.nw.stations[s.address] == s {
-			delete(s.nw.stations, s.address)
+		if s.nw.endpoints[s.address] == s {
+			delete(s.nw.endpoints, s.address)
 		}
 	})
 	return err
 }
 
 // Addr is net.Listener's.
-func (s *station) Addr() net.Addr { return address(s.address) }
+func (s *endpoint) Addr() net.Addr { return address(s.address) }
 
 type address string
 
@@ -307,12 +307,12 @@ const window = 64 << 10
 
 // flow is one direction of a connection. The network's mutex guards it.
 type flow struct {
-	route   route
-	packets []packet
-	size    int           // of the packets
-	end     error         // what the reader gets after the packets; nil while there may be more
-	deaf    bool          // the other end reads no more
-	changed chan struct{} // closed, and replaced, when something has changed
+	route        route
+	packets      []packet
+	size         int           // of the packets
+	end          error         // what the reader gets after the packets; nil while there may be more
+	readerClosed bool          // the other end reads no more
+	changed      chan struct{} // closed, and replaced, when something has changed
 }
 
 type packet struct {
@@ -331,7 +331,7 @@ func (f *flow) wakeLocked() {
 
 // resetLocked breaks the flow, for both its ends.
 func (f *flow) resetLocked() {
-	f.packets, f.size, f.end, f.deaf = nil, 0, syscall.ECONNRESET, true
+	f.packets, f.size, f.end, f.readerClosed = nil, 0, syscall.ECONNRESET, true
 	f.wakeLocked()
 }
 
@@ -341,24 +341,24 @@ func (k *link) hangUpLocked(out, in *flow) {
 		out.end = io.EOF
 		out.wakeLocked()
 	}
-	in.packets, in.size, in.deaf = nil, 0, true
+	in.packets, in.size, in.readerClosed = nil, 0, true
 	in.wakeLocked()
 }
 
 // conn is one end of a link.
 type conn struct {
-	nw      *network
-	station *station
-	link    *link
-	in, out *flow
+	nw       *network
+	endpoint *endpoint
+	link     *link
+	in, out  *flow
 	// Guarded by nw.mu.
-	closed      bool
-	readBefore  time.Time
-	writeBefore time.Time
+	closed        bool
+	readDeadline  time.Time
+	writeDeadline time.Time
 }
 
-func newConn(nw *network, s *station, k *link, in, out *flow) *conn {
-	return &conn{nw: nw, station: s, link: k, in: in, out: out}
+func newConn(nw *network, s *endpoint, k *link, in, out *flow) *conn {
+	return &conn{nw: nw, endpoint: s, link: k, in: in, out: out}
 }
 
 // Read is net.Conn's.
@@ -366,7 +366,7 @@ func (c *conn) Read(b []byte) (int, error) {
 	for {
 		c.nw.mu.Lock()
 		n, due, err := c.takeLocked(b)
-		changed, before := c.in.changed, c.readBefore
+		changed, before := c.in.changed, c.readDeadline
 		c.nw.mu.Unlock()
 		if n > 0 || err != nil {
 			return n, err
@@ -380,9 +380,9 @@ func (c *conn) Read(b []byte) (int, error) {
 func (c *conn) takeLocked(b []byte) (n int, due time.Time, err error) {
 	f := c.in
 	switch {
-	case c.closed || c.station.dead:
+	case c.closed || c.endpoint.dead:
 		return 0, due, net.ErrClosed
-	case expired(c.readBefore):
+	case expired(c.readDeadline):
 		return 0, due, os.ErrDeadlineExceeded
 	case f.end == syscall.ECONNRESET:
 		return 0, due, f.end
@@ -413,12 +413,12 @@ func (c *conn) Write(b []byte) (n int, err error) {
 	sending := c.nw.sending
 	c.nw.mu.Unlock()
 	if sending != nil {
-		sending(c.station.address)
+		sending(c.endpoint.address)
 	}
 	for {
 		c.nw.mu.Lock()
 		moved, err := c.putLocked(b[n:])
-		changed, before := c.out.changed, c.writeBefore
+		changed, before := c.out.changed, c.writeDeadline
 		c.nw.mu.Unlock()
 		n += moved
 		if n == len(b) || err != nil {
@@ -432,13 +432,13 @@ func (c *conn) Write(b []byte) (n int, err error) {
 func (c *conn) putLocked(b []byte) (int, error) {
 	f := c.out
 	switch {
-	case c.closed || c.station.dead:
+	case c.closed || c.endpoint.dead:
 		return 0, net.ErrClosed
-	case expired(c.writeBefore):
+	case expired(c.writeDeadline):
 		return 0, os.ErrDeadlineExceeded
 	case f.end == syscall.ECONNRESET:
 		return 0, f.end
-	case f.deaf && !c.nw.heldLocked(f.route) && !c.nw.heldLocked(c.in.route):
+	case f.readerClosed && !c.nw.heldLocked(f.route) && !c.nw.heldLocked(c.in.route):
 		return 0, syscall.ECONNRESET
 	}
 	n := min(len(b), window-f.size)
@@ -516,11 +516,11 @@ func (c *conn) setDeadlines(read, write *time.Time) error {
 		return net.ErrClosed
 	}
 	if read != nil {
-		c.readBefore = *read
+		c.readDeadline = *read
 		c.in.wakeLocked()
 	}
 	if write != nil {
-		c.writeBefore = *write
+		c.writeDeadline = *write
 		c.out.wakeLocked()
 	}
 	return nil

@@ -18,10 +18,10 @@ type raftCut struct {
 // raftCutConn is the dialling end of a connection. Its first write says what the connection is for.
 type raftCutConn struct {
 	net.Conn
-	cutter *raftCut
-	ends   [2]string
-	said   atomic.Bool
-	raft   atomic.Bool
+	cutter  *raftCut
+	ends    [2]string
+	written atomic.Bool
+	raft    atomic.Bool
 }
 
 // option makes a node dial through r.
@@ -58,7 +58,7 @@ func (c *raftCutConn) barredLocked() bool {
 }
 
 func (c *raftCutConn) Write(b []byte) (int, error) {
-	if !c.said.Swap(true) {
+	if !c.written.Swap(true) {
 		c.raft.Store(bytes.Contains(b, []byte(`"kind":"raft"`)))
 	}
 	c.cutter.mu.Lock()

@@ -29,12 +29,12 @@ type workload struct {
 	ctx   context.Context // of the clients
 	stop  context.CancelFunc
 	wg    sync.WaitGroup
-	began time.Time
+	start time.Time
 	// history is judged when the bubble has ended, since the judge has a time-out in real time.
 	history *lincheck.History
 	lock    clients.Lock
 	waits   clients.Waits
-	copies  []*harness.Mirror // of the registers, and of the keys that are written once
+	mirrors []*harness.Mirror // of the registers, and of the keys that are written once
 	// rejoining has the names of nodes that have restarted empty. They must never answer for another cluster.
 	rejoining sync.Map
 
@@ -57,17 +57,17 @@ const (
 	// workWindow is how long a key is in use. The limit is there because operations whose outcome is unknown
 	// stay open in its history for ever.
 	workWindow = 2 * time.Minute
-	// workPause is a pause for tests of a few minutes.
-	workPause = 100 * time.Millisecond
-	// oncePause is the longest pause between keys that are written only once.
-	oncePause = 2 * time.Second
-	// slower is how many times longer values live, and answers wait, than with clients of real processes,
+	// workInterval is a pause for tests of a few minutes.
+	workInterval = 100 * time.Millisecond
+	// onceInterval is the longest pause between keys that are written only once.
+	onceInterval = 2 * time.Second
+	// slowdown is how many times longer values live, and answers wait, than with clients of real processes,
 	// because requests are rarer.
-	slower = 10
-	// toldWithin is how long after a change those who wait for it must know.
-	toldWithin = 5 * time.Minute
-	// longestFeed is how long a client watches before it hangs up.
-	longestFeed = time.Minute
+	slowdown = 10
+	// notifyTimeout is how long after a change those who wait for it must know.
+	notifyTimeout = 5 * time.Minute
+	// maxWatchDuration is how long a client watches before it hangs up.
+	maxWatchDuration = time.Minute
 )
 
 // startWorkload begins to use the nodes, which belong to one cluster.
@@ -76,11 +76,11 @@ func startWorkload(c *cluster, seed uint64, pause time.Duration, nodes ...string
 		c:       c,
 		main:    c.nodes[nodes[0]].membership().Record.Cluster,
 		pause:   pause,
-		began:   time.Now(),
+		start:   time.Now(),
 		history: lincheck.NewHistory(),
-		lock:    clients.Lock{Key: "lock", TTL: slower * time.Second},
-		waits:   clients.Waits{NotifyTimeout: toldWithin},
-		copies:  []*harness.Mirror{harness.NewMirror("w"), harness.NewMirror("once-")},
+		lock:    clients.Lock{Key: "lock", TTL: slowdown * time.Second},
+		waits:   clients.Waits{NotifyTimeout: notifyTimeout},
+		mirrors: []*harness.Mirror{harness.NewMirror("w"), harness.NewMirror("once-")},
 	}
 	w.history.Lifetime = c.lifetime
 	// No time is sure for an owner (Lock.MinTTL). A node that joins may bring a lock that was taken there
@@ -90,7 +90,7 @@ func startWorkload(c *cluster, seed uint64, pause time.Duration, nodes ...string
 	next := uint64(0)
 	run := func(count int, use func(context.Context, *clients.Client)) {
 		for range count {
-			one := &clients.Client{Rand: rand.New(rand.NewPCG(seed, next)), Send: w.ask}
+			one := &clients.Client{Rand: rand.New(rand.NewPCG(seed, next)), Send: w.send}
 			next++
 			w.wg.Add(1)
 			c.tasks.Go(func() {
@@ -104,9 +104,9 @@ func startWorkload(c *cluster, seed uint64, pause time.Duration, nodes ...string
 	run(1, w.list)
 	run(3, w.lock.Run)
 	run(1, w.waits.Run)
-	for _, copied := range w.copies {
-		copied.AllowOlderVersions = true
-		run(1, func(ctx context.Context, c *clients.Client) { w.watch(ctx, c, copied) })
+	for _, mirror := range w.mirrors {
+		mirror.AllowOlderVersions = true
+		run(1, func(ctx context.Context, c *clients.Client) { w.watch(ctx, c, mirror) })
 	}
 	return w
 }
@@ -153,8 +153,8 @@ func (w *workload) next(r *rand.Rand, longest time.Duration) bool {
 	}
 }
 
-// ask implements clients.Client.
-func (w *workload) ask(ctx context.Context, c *clients.Client, in lincheck.Input) (out lincheck.Output, v harness.Outcome) {
+// send implements clients.Client.
+func (w *workload) send(ctx context.Context, c *clients.Client, in lincheck.Input) (out lincheck.Output, v harness.Outcome) {
 	v = harness.Failed
 	if n, stay := w.pick(c.Rand); n != nil {
 		ctx, hangUp := context.WithCancel(ctx)
@@ -163,7 +163,7 @@ func (w *workload) ask(ctx context.Context, c *clients.Client, in lincheck.Input
 		out, v = w.do(ctx, n, c.Rand.IntN(workClients), in)
 	}
 	if v != harness.Done {
-		time.Sleep(workPause)
+		time.Sleep(workInterval)
 	}
 	return out, v
 }
@@ -172,38 +172,38 @@ func (w *workload) ask(ctx context.Context, c *clients.Client, in lincheck.Input
 // counts as none.
 func (w *workload) do(ctx context.Context, n *Node, client int, in lincheck.Input) (lincheck.Output, harness.Outcome) {
 	v := w.record(n)
-	reply, verdict, err := harness.SendContext(ctx, v, client, w.c.user(n.cfg.Name), in)
-	if verdict == harness.Failed && ctx.Err() == nil {
+	reply, result, err := harness.SendContext(ctx, v, client, w.c.client(n.cfg.Name), in)
+	if result == harness.Failed && ctx.Err() == nil {
 		w.mu.Lock()
 		defer w.mu.Unlock()
 		w.failed = append(w.failed, fmt.Errorf("%+v at %v through %s: %w", in, w.history.Now(), n.cfg.Name, err))
 	}
-	if verdict == harness.Invalid {
+	if result == harness.Invalid {
 		w.c.t.Errorf("through %s: %v", n.cfg.Name, err)
 	}
 	if v.away() {
 		return lincheck.Output{}, harness.Unknown
 	}
-	return reply.Output, verdict
+	return reply.Output, result
 }
 
 // recorded is a request to a node, which may join or leave meanwhile. It implements harness.Recorder.
 type recorded struct {
-	w    *workload
-	n    *Node
-	life *member.Member // nil if the node must answer for the workload's cluster, whichever it is in
+	w          *workload
+	n          *Node
+	membership *member.Member // nil if the node must answer for the workload's cluster, whichever it is in
 }
 
 func (w *workload) record(n *Node) *recorded {
 	if _, ok := w.rejoining.Load(n.cfg.Name); ok {
 		return &recorded{w: w, n: n}
 	}
-	return &recorded{w: w, n: n, life: n.membership()}
+	return &recorded{w: w, n: n, membership: n.membership()}
 }
 
 // away reports whether the node was not in the workload's cluster all the while.
 func (v *recorded) away() bool {
-	return v.life != nil && (v.n.membership() != v.life || v.life.Record.Cluster != v.w.main)
+	return v.membership != nil && (v.n.membership() != v.membership || v.membership.Record.Cluster != v.w.main)
 }
 
 func (v *recorded) Now() time.Duration { return v.w.history.Now() }
@@ -236,8 +236,8 @@ func (w *workload) useRegisters(_ context.Context, c *clients.Client) {
 	for i := 0; w.next(c.Rand, w.pause); i++ {
 		key := w.key(c.Rand)
 		in := lincheck.Random(c.Rand, key, tags[key], fmt.Sprintf("%x.%d", name, i))
-		in.TTL, in.Wait = slower*in.TTL, slower*in.Wait
-		if out, _ := w.ask(context.Background(), c, in); out.Tag != "" {
+		in.TTL, in.Wait = slowdown*in.TTL, slowdown*in.Wait
+		if out, _ := w.send(context.Background(), c, in); out.Tag != "" {
 			tags[key] = out.Tag
 		}
 	}
@@ -249,7 +249,7 @@ func (w *workload) key(r *rand.Rand) string {
 }
 
 // prefix is what these keys begin with.
-func (w *workload) prefix() string { return fmt.Sprintf("w%d-", time.Since(w.began)/workWindow) }
+func (w *workload) prefix() string { return fmt.Sprintf("w%d-", time.Since(w.start)/workWindow) }
 
 // list lists the keys that are in use, one page after the other, each through another node. A page is a read
 // of every key in its range, listed or not.
@@ -265,7 +265,7 @@ func (w *workload) list(_ context.Context, c *clients.Client) {
 		}
 		query := url.Values{"prefix": {prefix}, "after": {after}, "values": {""}, "limit": {strconv.Itoa(1 + c.Rand.IntN(workKeys))}}
 		v, called := w.record(n), w.history.Now()
-		a, err := w.c.user(n.cfg.Name).Do("GET", "/db?"+query.Encode(), nil, "Accept", "application/json")
+		a, err := w.c.client(n.cfg.Name).Do("GET", "/db?"+query.Encode(), nil, "Accept", "application/json")
 		if err != nil || v.away() {
 			continue // another node goes on from the same key
 		}
@@ -291,14 +291,14 @@ func (w *workload) list(_ context.Context, c *clients.Client) {
 
 // writeOnce writes one key after the other.
 func (w *workload) writeOnce(_ context.Context, c *clients.Client) {
-	for i := 0; w.next(c.Rand, oncePause); i++ {
+	for i := 0; w.next(c.Rand, onceInterval); i++ {
 		n, _ := w.pick(c.Rand)
 		if n == nil {
 			continue
 		}
 		v := w.record(n)
 		key := fmt.Sprintf("once-%d", i)
-		if err := w.c.user(n.cfg.Name).Put(key, key); err == nil && !v.away() {
+		if err := w.c.client(n.cfg.Name).Put(key, key); err == nil && !v.away() {
 			w.mu.Lock()
 			w.once = append(w.once, key)
 			w.mu.Unlock()
@@ -308,16 +308,16 @@ func (w *workload) writeOnce(_ context.Context, c *clients.Client) {
 
 // watch has a copy follow one feed after another, each from another node. Between two of them it hears
 // nothing for a while.
-func (w *workload) watch(ctx context.Context, c *clients.Client, copied *harness.Mirror) {
+func (w *workload) watch(ctx context.Context, c *clients.Client, mirror *harness.Mirror) {
 	for ctx.Err() == nil {
 		if n, stay := w.pick(c.Rand); n != nil {
-			following, hangUp := context.WithTimeout(ctx, time.Duration(c.Rand.Int64N(int64(longestFeed))))
+			following, hangUp := context.WithTimeout(ctx, time.Duration(c.Rand.Int64N(int64(maxWatchDuration))))
 			stop := context.AfterFunc(stay, hangUp)
-			_ = copied.Follow(following, w.c.user(n.cfg.Name)) // it breaks when something happens to the node
+			_ = mirror.Follow(following, w.c.client(n.cfg.Name)) // it breaks when something happens to the node
 			stop()
 			hangUp()
 		}
-		time.Sleep(time.Duration(c.Rand.Int64N(int64(longestFeed / 4))))
+		time.Sleep(time.Duration(c.Rand.Int64N(int64(maxWatchDuration / 4))))
 	}
 }
 
@@ -337,44 +337,44 @@ func (w *workload) finish() (wrong []string) {
 	all, open := w.history.Size()
 	w.c.t.Logf("%d operations, %d of them left open, %d failed", all, open, len(w.failed))
 	w.c.histories = append(w.c.histories, w.history)
-	for _, copied := range w.copies {
-		if err := w.awaitCopy(copied); err != nil {
+	for _, mirror := range w.mirrors {
+		if err := w.awaitMirror(mirror); err != nil {
 			wrong = append(wrong, fmt.Sprintf("those who watch do not know what a reader sees: %v", err))
 		}
-		events, resets, told := copied.Received()
+		events, resets, problems := mirror.Received()
 		w.c.t.Logf("a feed has told %d events, %d of them resets", events, resets)
-		wrong = append(wrong, told...)
+		wrong = append(wrong, problems...)
 	}
-	for _, judge := range []func() ([]string, string){w.lock.Check, w.waits.Check} {
-		found, summary := judge()
+	for _, check := range []func() ([]string, string){w.lock.Check, w.waits.Check} {
+		found, summary := check()
 		w.c.t.Log(summary)
 		wrong = append(wrong, found...)
 	}
 	return wrong
 }
 
-// awaitCopy waits until those who watch know what a reader sees.
-func (w *workload) awaitCopy(copied *harness.Mirror) error {
+// awaitMirror waits until those who watch know what a reader sees.
+func (w *workload) awaitMirror(mirror *harness.Mirror) error {
 	ctx, cancel := context.WithCancel(w.c.ctx)
 	one := &clients.Client{Rand: rand.New(rand.NewPCG(0, 0))}
 	var watching sync.WaitGroup
 	defer watching.Wait()
 	defer cancel()
-	watching.Go(func() { w.watch(ctx, one, copied) })
-	return harness.PollEvery(100*time.Millisecond, time.Minute, func() error { return copied.Compare(w.c.user(w.nodes[0].name)) })
+	watching.Go(func() { w.watch(ctx, one, mirror) })
+	return harness.PollEvery(100*time.Millisecond, time.Minute, func() error { return mirror.Compare(w.c.client(w.nodes[0].name)) })
 }
 
 // expectOnce checks that all that was written once is there.
 func (w *workload) expectOnce(names ...string) {
 	w.c.t.Helper()
 	for i, key := range w.once {
-		if value, found, err := w.c.user(names[i%len(names)]).Get(key); err != nil || value != key {
+		if value, found, err := w.c.client(names[i%len(names)]).Get(key); err != nil || value != key {
 			w.c.t.Errorf("%s, written once: got %q, %t, %v", key, value, found, err)
 		}
 	}
 }
 
-func TestTheHistoryTellsWritesApartThatCameAlong(t *testing.T) {
+func TestHistoryModelsImportedWrites(t *testing.T) {
 	type one struct {
 		in   lincheck.Input
 		out  lincheck.Output
@@ -420,8 +420,8 @@ func TestTheHistoryTellsWritesApartThatCameAlong(t *testing.T) {
 				h.Record(i, in, out, h.Now())
 			}
 		}
-		faults, err := h.Check()
-		if got := len(faults) == 0; err != nil || got != test.want {
+		violations, err := h.Check()
+		if got := len(violations) == 0; err != nil || got != test.want {
 			t.Errorf("%s: got linearizable %v, want %v; %v", test.name, got, test.want, err)
 		}
 	}
@@ -433,9 +433,9 @@ func (w *workload) restartEmpty(r *rand.Rand, name string) {
 	w.c.t.Helper()
 	back := func() {}
 	if r.IntN(2) == 0 {
-		back = w.c.net.lose(name + ":1")
+		back = w.c.net.powerOff(name + ":1")
 	}
-	w.c.die(name)
+	w.c.kill(name)
 	time.Sleep([]time.Duration{0, 500 * time.Millisecond, 2 * time.Second, 10 * time.Second}[r.IntN(4)])
 	back()
 	w.rejoining.Store(name, true)

@@ -25,14 +25,14 @@ func startThreeOnDisk(c *cluster, dir string) (*machines, []string) {
 	return m, keys
 }
 
-func TestRecoveryKeepsReplicasThatAreOutOfSync(t *testing.T) {
+func TestRecoveryKeepsStaleReplicas(t *testing.T) {
 	dir := memoryDir(t)
-	inBubble(t, func(c *cluster) {
+	runSim(t, func(c *cluster) {
 		m, keys := startThreeOnDisk(c, dir)
 		start := m.stop([]string{"c"}) // it leaves all in-sync sets
 		m.kill([]string{"a", "b"})
 		start("c")
-		c.awaitLost("c")
+		c.awaitQuorumLoss("c")
 		plan, err := planRecovery(c.node("c").store, c.node("c").membership())
 		if err != nil || len(plan.Stale) != c.partitions {
 			t.Errorf("the plan: %+v, %v; want all partitions stale", plan, err)
@@ -42,9 +42,9 @@ func TestRecoveryKeepsReplicasThatAreOutOfSync(t *testing.T) {
 	})
 }
 
-func TestRecoveryOfADirectoryKeepsReplicasThatAreOutOfSync(t *testing.T) {
+func TestRecoverDirectoryKeepsStaleReplicas(t *testing.T) {
 	dir := memoryDir(t)
-	inBubble(t, func(c *cluster) {
+	runSim(t, func(c *cluster) {
 		disk := func(cfg *Config) { cfg.DataDir = filepath.Join(dir, "c") }
 		c.startCluster("a", "b")
 		n := c.start("c", disk)
@@ -52,7 +52,7 @@ func TestRecoveryOfADirectoryKeepsReplicasThatAreOutOfSync(t *testing.T) {
 		keys := numbered("k", 50)
 		c.putAll("a", keys, "old")
 		c.stop("c")
-		c.die("a", "b")
+		c.kill("a", "b")
 		if err := os.RemoveAll(raftDir(n.cfg.DataDir, n.membership().Record.Generation)); err != nil {
 			t.Fatal(err)
 		}
@@ -64,11 +64,11 @@ func TestRecoveryOfADirectoryKeepsReplicasThatAreOutOfSync(t *testing.T) {
 	})
 }
 
-func TestNewerDataWinsWhenAStaleAndACurrentSurvivorAreMerged(t *testing.T) {
+func TestStaleSurvivorLosesToNewerData(t *testing.T) {
 	for _, order := range [][2]string{{"b", "c"}, {"c", "b"}} {
 		t.Run(order[0]+" joins "+order[1], func(t *testing.T) {
 			dir := memoryDir(t)
-			inBubble(t, func(c *cluster) {
+			runSim(t, func(c *cluster) {
 				m, keys := startThreeOnDisk(c, dir)
 				startStale := m.stop([]string{"c"})
 				changed, deleted, same := keys[:50], keys[50], keys[51:]
@@ -76,10 +76,10 @@ func TestNewerDataWinsWhenAStaleAndACurrentSurvivorAreMerged(t *testing.T) {
 				c.put("b", "added", "new")
 				c.del("b", deleted)
 				m.kill([]string{"a"})
-				c.awaitLost("b")
+				c.awaitQuorumLoss("b")
 				c.recover("b", 0)
 				startStale("c")
-				c.awaitTold("c", "recovered without it")
+				c.awaitNotReady("c", "recovered without it")
 				c.recover("c", 0)
 				c.join(order[0], order[1])
 				c.expectAll(append(slices.Clone(changed), "added"), "new", "b", "c")
@@ -99,9 +99,9 @@ func keysOnlyAt(m *partition.Map, name string, keys []string) []string {
 }
 
 // With two replicas, d is away while a goes on alone with their partitions. Then a dies, and d is told to leave.
-func TestALeaveKeepsStaleReplicasOfPartitionsThatNobodyServes(t *testing.T) {
+func TestLeaveKeepsStaleReplicasOfUnservedPartitions(t *testing.T) {
 	dir := memoryDir(t)
-	inBubble(t, func(c *cluster) {
+	runSim(t, func(c *cluster) {
 		m := newMachines(c, dir, "a", "b", "c", "d", "e")
 		for _, name := range m.names {
 			m.open(name, func(cfg *Config) { cfg.Replicas = 2 })
@@ -131,11 +131,11 @@ func TestALeaveKeepsStaleReplicasOfPartitionsThatNobodyServes(t *testing.T) {
 }
 
 // c has left with the keys that it was primary for. It joins again while the nodes that took them over are down.
-func TestAJoinKeepsOldDataUntilItsPartitionIsServedOrGivenUp(t *testing.T) {
+func TestJoinKeepsOldDataUntilPartitionIsServedOrReset(t *testing.T) {
 	for _, givenUp := range []bool{true, false} {
 		t.Run(fmt.Sprint("given up: ", givenUp), func(t *testing.T) {
 			dir := memoryDir(t)
-			inBubble(t, func(c *cluster) {
+			runSim(t, func(c *cluster) {
 				m := newMachines(c, dir, "a", "b", "c", "d")
 				for _, name := range m.names {
 					m.open(name, func(cfg *Config) { cfg.Replicas = 1 })
@@ -176,9 +176,9 @@ func TestAJoinKeepsOldDataUntilItsPartitionIsServedOrGivenUp(t *testing.T) {
 }
 
 // c is started without its data directory by mistake, and takes the place of the c that has the only replicas.
-func TestANodeUnderADeadNodesNameGivesUpNoPartition(t *testing.T) {
+func TestNameReuseResetsNoPartition(t *testing.T) {
 	dir := memoryDir(t)
-	inBubble(t, func(c *cluster) {
+	runSim(t, func(c *cluster) {
 		m := newMachines(c, dir, abc...)
 		for _, name := range m.names {
 			m.open(name, func(cfg *Config) { cfg.Replicas = 1 })

@@ -36,8 +36,8 @@ type state struct {
 	// Recovered are the clusters that were given up by a recovery with this node's data. If nodes of these
 	// clusters return later, they are told so.
 	Recovered []partition.ClusterID `json:"recovered,omitempty"`
-	// First is true if the first release has written the directory. Then its old flags are taken.
-	First bool `json:"first_release,omitempty"`
+	// Legacy is true if the first release has written the directory. Then its old flags are taken.
+	Legacy bool `json:"first_release,omitempty"`
 }
 
 // joinIntent is a join that has begun. The other cluster may have added the new membership's node as a peer.
@@ -85,14 +85,14 @@ var (
 // loadState takes over from the store who the node is. If the store is new, it makes up a new identity. The
 // new incarnation is stored before anything is sent under it.
 func (n *Node) loadState(s state, found bool) error {
-	name, err := n.cfg.realName(s.Name)
+	name, err := n.cfg.resolveName(s.Name)
 	if err != nil {
 		return err
 	}
 	n.cfg.Name, n.log = name, n.cfg.Logger.With("name", name)
-	n.journal.log = n.log
+	n.stateStore.log = n.log
 	if !found {
-		if err := checkNew(n.cfg.DataDir); err != nil {
+		if err := checkNeverStarted(n.cfg.DataDir); err != nil {
 			return err
 		}
 		return n.saveState(func(s *state) {
@@ -125,22 +125,22 @@ func (n *Node) loadState(s state, found bool) error {
 // checkState refuses a command line that wants another name or number of partitions than the node's cluster
 // has. The other settings may have changed since the state was stored: see confirmSettings.
 func (c Config) checkState(s state, log *slog.Logger) error {
-	if s.First {
+	if s.Legacy {
 		given := Config{Replicas: c.Replicas, Partitions: c.Partitions}
 		if err := given.checkSettings(s.Membership.Settings); err != nil {
 			log.Warn("the cluster's settings override those of the command line", "reason", err.Error())
 		}
 	}
-	c = c.binding(s)
+	c = c.enforced(s)
 	c.Replicas, c.Missing = 0, 0
 	return c.checkSettings(s.Membership.Settings)
 }
 
-// binding returns c without the settings that need not agree with the cluster's. In the first release, these
+// enforced returns c without the settings that need not agree with the cluster's. In the first release, these
 // flags were for clusters that the node would begin. So a node that was started with that release only logs
 // which settings count instead.
-func (c Config) binding(s state) Config {
-	if s.First {
+func (c Config) enforced(s state) Config {
+	if s.Legacy {
 		c.Replicas, c.Partitions = 0, 0
 	}
 	return c
@@ -161,8 +161,8 @@ func readState(store *storage.Store) (s state, found bool, err error) {
 	return s, found, nil
 }
 
-// journal is the node's state as the store has it, and the data directory that belongs to it.
-type journal struct {
+// stateStore is the node's state as the store has it, and the data directory that belongs to it.
+type stateStore struct {
 	store *storage.Store
 	dir   string // "": there is none
 	log   *slog.Logger
@@ -171,7 +171,7 @@ type journal struct {
 }
 
 // saveState changes the state, and the store comes first. If the store fails, the node ends.
-func (j *journal) saveState(change func(*state)) error {
+func (j *stateStore) saveState(change func(*state)) error {
 	s := j.savedState()
 	change(&s)
 	if err := j.store.SetMeta(s.meta()); err != nil {
@@ -183,9 +183,9 @@ func (j *journal) saveState(change func(*state)) error {
 	return nil
 }
 
-func (j *journal) setState(s state) { j.state.Store(&s) }
+func (j *stateStore) setState(s state) { j.state.Store(&s) }
 
-func (j *journal) savedState() (s state) {
+func (j *stateStore) savedState() (s state) {
 	if saved := j.state.Load(); saved != nil {
 		s = *saved
 	}

@@ -24,7 +24,7 @@ type Status struct {
 	Health      Health              `json:"health"`
 	Summary     string              `json:"summary"`         // what that means for users of keys
 	Reasons     []string            `json:"reasons"`         // why it is not healthy, and what to do; the worst comes first
-	Notes       []string            `json:"notes,omitempty"` // what to know though nothing is wrong; see judgeZones
+	Notes       []string            `json:"notes,omitempty"` // what to know though nothing is wrong; see evaluateZones
 	Settled     bool                `json:"settled"`         // all copies are there, and where they should be
 	Partitions  int                 `json:"partitions"`
 	Replicas    int                 `json:"replicas"`                // copies wanted of each, if there are as many nodes
@@ -78,7 +78,7 @@ const (
 
 // Status returns what /dht/status shows, for httpapi.Cluster. It takes up to joinrpc.InfoTimeout if a node hangs.
 func (n *Node) Status(ctx context.Context, mayRead func(key string) bool) any {
-	s := n.askAll(ctx)
+	s := n.clusterStatus(ctx)
 	for i := range s.Nodes {
 		if r := s.Nodes[i].NodeReport; r != nil && r.Usage != nil {
 			s.Usage.Add(r.Usage)
@@ -89,30 +89,30 @@ func (n *Node) Status(ctx context.Context, mayRead func(key string) bool) any {
 	return s
 }
 
-// askAll asks all nodes how they are, and judges the cluster.
-func (n *Node) askAll(ctx context.Context) *Status {
-	ms, own := n.membership(), n.report()
-	s := &Status{Cluster: ms.Record.Cluster, AnsweredBy: n.cfg.Name, Health: Failing, Reasons: []string{}, Lacking: map[int]int{},
+// clusterStatus asks all nodes how they are, and judges the cluster.
+func (n *Node) clusterStatus(ctx context.Context) *Status {
+	mbr, own := n.membership(), n.report()
+	s := &Status{Cluster: mbr.Record.Cluster, AnsweredBy: n.cfg.Name, Health: Failing, Reasons: []string{}, Lacking: map[int]int{},
 		Latencies: kv.LatencyBuckets}
-	view := ms.Quorum.View()
+	view := mbr.Quorum.View()
 	m := view.Map
-	if m == nil || ms.IsOver() || !m.HasPeer(ms.Record.Node) {
-		s.Summary, s.Reasons = noKey+" through "+n.cfg.Name, append(s.Reasons, n.cfg.Name+": "+own.NotReady)
-		s.Nodes = []NodeStatus{{Name: n.cfg.Name, ID: ms.Record.Node, Address: n.address, State: NodeAlone, Weight: n.cfg.Weight, Answers: true, NodeReport: own}}
+	if m == nil || mbr.IsOver() || !m.HasPeer(mbr.Record.Node) {
+		s.Summary, s.Reasons = noKeysSummary+" through "+n.cfg.Name, append(s.Reasons, n.cfg.Name+": "+own.NotReady)
+		s.Nodes = []NodeStatus{{Name: n.cfg.Name, ID: mbr.Record.Node, Address: n.address, State: NodeAlone, Weight: n.cfg.Weight, Answers: true, NodeReport: own}}
 		return s
 	}
 	s.Name, s.Version, s.Level = m.Settings.Name, m.Version, m.Level
 	s.Partitions, s.Replicas = m.Settings.Partitions, m.Settings.Replicas
-	s.Unserved, s.Lacking, s.NoRoom = ms.Quorum.CountUnserved(m), member.CountLacking(view), countWithoutRoom(m)
+	s.Unserved, s.Lacking, s.NoRoom = mbr.Quorum.CountUnserved(m), member.CountLacking(view), countWaitingForSpace(m)
 	s.Settled = m.Settled() && len(s.Lacking) == 0
-	s.Nodes, s.Events = nodeStatuses(view, ms.Raft.Status()), ms.Raft.History()
-	heard, down := askReports(ctx, ms, view)
-	heard[ms.Record.Node] = own
-	spaces := spacesOf(heard)
-	s.Replicating, s.Shortfalls = copyingOf(view, heard), shortfallsOf(view, spaces)
+	s.Nodes, s.Events = nodeStatuses(view, mbr.Raft.Status()), mbr.Raft.History()
+	reports, down := fetchReports(ctx, mbr, view)
+	reports[mbr.Record.Node] = own
+	spaces := spacesOf(reports)
+	s.Replicating, s.Shortfalls = replicatingOf(view, reports), shortfallsOf(view, spaces)
 	for i := range s.Nodes {
 		node := &s.Nodes[i]
-		node.NodeReport, node.Answers = heard[node.ID], heard[node.ID] != nil
+		node.NodeReport, node.Answers = reports[node.ID], reports[node.ID] != nil
 		node.slow = own.seenSlow[node.ID].SlowComponent()
 		if node.Answers && node.Slow != "" {
 			node.slow = node.Slow
@@ -122,9 +122,9 @@ func (n *Node) askAll(ctx context.Context) *Status {
 			node.Since = &since
 		}
 	}
-	s.Keys, s.NoRoomBytes = estimateKeys(s.Nodes, s.Partitions), s.bytesWithoutRoom(view, spaces)
-	s.judge(m, ms.Quorum.Problem(), ms.Quorum.Err() != nil, n.cfg.ReplaceAfter)
-	if n.departed.isFrom(ms.Record.Cluster) {
+	s.Keys, s.NoRoomBytes = estimateKeys(s.Nodes, s.Partitions), s.missingBytes(view, spaces)
+	s.evaluate(m, mbr.Quorum.Problem(), mbr.Quorum.Err() != nil, n.cfg.ReplaceAfter)
+	if n.departed.appliesTo(mbr.Record.Cluster) {
 		s.Summary = "only the keys that " + n.cfg.Name + " has kept can be read and written"
 	}
 	return s

@@ -25,55 +25,55 @@ const (
 	Failing  Health = "failing"  // some requests cannot be served
 )
 
-// noKey is the worst Status.Summary.
-const noKey = "no key can be read or written"
+// noKeysSummary is the worst Status.Summary.
+const noKeysSummary = "no key can be read or written"
 
-// judge finds out how healthy the cluster is, and why. dht status and the console show its words in this
+// evaluate finds out how healthy the cluster is, and why. dht status and the console show its words in this
 // order: what the state means for users of keys, what is missing, what to do. Each "; " in them begins a new
 // line there.
 //
-// problem is member.Quorum.Problem. isLost says that this node hears no leader.
-func (s *Status) judge(m *partition.Map, problem string, isLost bool, replaceAfter time.Duration) {
+// problem is member.Quorum.Problem. noLeader says that this node hears no leader.
+func (s *Status) evaluate(m *partition.Map, problem string, noLeader bool, replaceAfter time.Duration) {
 	s.Reasons = []string{}
-	s.judgeKeys(m, isLost)
+	s.evaluateKeys(m, noLeader)
 	down := slices.DeleteFunc(slices.Clone(s.Nodes), func(n NodeStatus) bool { return n.State != NodeDown })
-	isZone := s.isZone(down)
-	areMany := len(down) > 2 && !isZone
-	if areMany {
-		s.sayMany(down, problem)
+	wholeZone := s.isWholeZone(down)
+	manyDown := len(down) > 2 && !wholeZone
+	if manyDown {
+		s.reportManyDown(down, problem)
 	} else if problem != "" {
-		s.say("%s", problem)
+		s.addReason("%s", problem)
 	}
-	if isZone {
-		s.sayZone(down, m, problem, replaceAfter)
+	if wholeZone {
+		s.reportZoneDown(down, m, problem, replaceAfter)
 	}
 	for i := range s.Nodes {
 		if s.Nodes[i].State != NodeDown {
-			s.judgeNode(&s.Nodes[i], m, problem, isLost)
-		} else if !areMany && !isZone {
-			s.say("%s%s", s.Nodes[i].downFor(), s.Nodes[i].afterDown(m, problem, replaceAfter, s.unlessShort(s.Nodes[i].Name, "")))
+			s.evaluateNode(&s.Nodes[i], m, problem, noLeader)
+		} else if !manyDown && !wholeZone {
+			s.addReason("%s%s", s.Nodes[i].downPhrase(), s.Nodes[i].downRemedy(m, problem, replaceAfter, s.shortfallPhrase(s.Nodes[i].Name, "")))
 		}
 		if slow := s.Nodes[i].slow; slow != "" {
-			s.say("%s %s", s.Nodes[i].Name, slowness[slow])
+			s.addReason("%s %s", s.Nodes[i].Name, slowExplanations[slow])
 		}
 	}
-	s.judgeRoom()
+	s.evaluateSpace()
 	if s.Health == Degraded && len(s.Reasons) == 0 {
-		s.say("the nodes are rebuilding the missing replicas")
+		s.addReason("the nodes are rebuilding the missing replicas")
 	}
-	if s.Health != Healthy && !isLost {
-		s.sayOneZone(m)
+	if s.Health != Healthy && !noLeader {
+		s.reportSingleZoneWrites(m)
 	}
 	if s.Health == Healthy {
-		s.Summary += fmt.Sprintf(", and have %s%s", english.Count(m.WantedCopies(), "replica", "replicas"), s.where())
-		s.judgeZones(m)
+		s.Summary += fmt.Sprintf(", and have %s%s", english.Count(m.WantedCopies(), "replica", "replicas"), s.storagePhrase())
+		s.evaluateZones(m)
 	}
 }
 
-// judgeZones says what a healthy cluster would lose with a whole zone. This is no fault, because often the
+// evaluateZones says what a healthy cluster would lose with a whole zone. This is no fault, because often the
 // operator cannot do better. Example: of two zones, one always has at least half of the voters.
-func (s *Status) judgeZones(m *partition.Map) {
-	note := func(format string, args ...any) { s.Notes = append(s.Notes, fmt.Sprintf(format, args...)) }
+func (s *Status) evaluateZones(m *partition.Map) {
+	addNote := func(format string, args ...any) { s.Notes = append(s.Notes, fmt.Sprintf(format, args...)) }
 	nodes, voters, all := make(map[string][]NodeStatus), make(map[string]int), 0
 	for _, n := range s.Nodes {
 		if n.State != NodeLeaving {
@@ -89,12 +89,12 @@ func (s *Status) judgeZones(m *partition.Map) {
 	})
 	if outside := nodes[""]; len(outside) > 0 {
 		if len(zones) > 1 {
-			note("replicas are not spread over the zones yet, because these nodes have no zone: %s; start them again with --zone", namesOf(outside))
+			addNote("replicas are not spread over the zones yet, because these nodes have no zone: %s; start them again with --zone", formatNames(outside))
 		}
 		return
 	}
 	if len(zones) == 1 {
-		note("if zone %s fails, no key can be read or written, because all nodes are there; start nodes in other zones", zones[0])
+		addNote("if zone %s fails, no key can be read or written, because all nodes are there; start nodes in other zones", zones[0])
 		return
 	}
 	needed := slices.DeleteFunc(slices.Clone(zones), func(zone string) bool { return 2*(all-voters[zone]) > all })
@@ -103,7 +103,7 @@ func (s *Status) judgeZones(m *partition.Map) {
 		if len(zones) == 2 {
 			where = "a third zone"
 		}
-		note("if zone %s fails, keys cannot be read or written, because Raft would lose its quorum; start a node in %s",
+		addNote("if zone %s fails, keys cannot be read or written, because Raft would lose its quorum; start a node in %s",
 			strings.Join(needed, " or "), where)
 	}
 	remedy := "start more nodes in zone " + zones[0] // the smallest one
@@ -116,16 +116,16 @@ func (s *Status) judgeZones(m *partition.Map) {
 	}
 	switch lacking := m.LackingZones(); {
 	case m.WantedCopies() == 1:
-		note("if any zone fails, some keys cannot be read or written, because each key has only one replica")
+		addNote("if any zone fails, some keys cannot be read or written, because each key has only one replica")
 	case inOne > 0:
-		note("%s all replicas in one zone: if it fails, they cannot be read or written; %s", s.partOf(inOne, "has", "have"), remedy)
+		addNote("%s all replicas in one zone: if it fails, they cannot be read or written; %s", s.partitionsPhrase(inOne, "has", "have"), remedy)
 	case lacking > 0:
-		note("%s replicas in fewer zones than possible, because the zones differ too much in size; %s", s.partOf(lacking, "has", "have"), remedy)
+		addNote("%s replicas in fewer zones than possible, because the zones differ too much in size; %s", s.partitionsPhrase(lacking, "has", "have"), remedy)
 	}
 }
 
-// sayOneZone says which partitions acknowledge writes in one zone, although the cluster has more.
-func (s *Status) sayOneZone(m *partition.Map) {
+// reportSingleZoneWrites says which partitions acknowledge writes in one zone, although the cluster has more.
+func (s *Status) reportSingleZoneWrites(m *partition.Map) {
 	isOther := func(p partition.Peer) bool { return p.State != partition.Leaving && p.Zone != m.Peers[0].Zone }
 	if !m.HasZones() || m.WantedCopies() == 1 || !slices.ContainsFunc(m.Peers, isOther) {
 		return
@@ -134,54 +134,54 @@ func (s *Status) sayOneZone(m *partition.Map) {
 		return !row.IsShort() && !m.IsSilent(row.Primary) && spread.Of(m, row.InSync) < spread.TwoZones
 	})
 	if inOne > 0 {
-		s.say("%s writes in one zone alone; if that zone is lost too, so are these writes", s.partOf(inOne, "acknowledges", "acknowledge"))
+		s.addReason("%s writes in one zone alone; if that zone is lost too, so are these writes", s.partitionsPhrase(inOne, "acknowledges", "acknowledge"))
 	}
 }
 
-// say adds a reason why the cluster is not healthy.
-func (s *Status) say(format string, args ...any) {
+// addReason adds a reason why the cluster is not healthy.
+func (s *Status) addReason(format string, args ...any) {
 	if s.Health == Healthy {
 		s.Health = Degraded
 	}
 	s.Reasons = append(s.Reasons, fmt.Sprintf(format, args...))
 }
 
-// isZone reports whether these nodes, which are down, are all nodes of one zone. For a zone with one node,
+// isWholeZone reports whether these nodes, which are down, are all nodes of one zone. For a zone with one node,
 // what is said of the node is enough.
-func (s *Status) isZone(down []NodeStatus) bool {
+func (s *Status) isWholeZone(down []NodeStatus) bool {
 	return len(down) > 1 && down[0].Zone != "" && !slices.ContainsFunc(s.Nodes, func(n NodeStatus) bool {
 		return (n.State == NodeDown) != (n.Zone == down[0].Zone)
 	})
 }
 
-// sayZone says that a whole zone is down, and what becomes of it.
-func (s *Status) sayZone(down []NodeStatus, m *partition.Map, problem string, replaceAfter time.Duration) {
+// reportZoneDown says that a whole zone is down, and what becomes of it.
+func (s *Status) reportZoneDown(down []NodeStatus, m *partition.Map, problem string, replaceAfter time.Duration) {
 	zone := down[0]
 	zone.Name = "zone " + zone.Zone
-	since := zone.downFor()
+	since := zone.downPhrase()
 	zone.Name = "NAME" // in a command for each of its nodes
-	remedy := zone.afterDown(m, problem, replaceAfter, s.unlessShort("", zone.Zone))
+	remedy := zone.downRemedy(m, problem, replaceAfter, s.shortfallPhrase("", zone.Zone))
 	if problem != "" { // problem says what to do if its data is lost
 		remedy = "; if only the network to it is cut, mend that: its data is not lost"
 	}
-	s.say("%s, with %s%s", since, namesOf(down), remedy)
+	s.addReason("%s, with %s%s", since, formatNames(down), remedy)
 }
 
-// sayMany says that many nodes are down, then what to do, and last which ones they are.
-func (s *Status) sayMany(down []NodeStatus, problem string) {
+// reportManyDown says that many nodes are down, then what to do, and last which ones they are.
+func (s *Status) reportManyDown(down []NodeStatus, problem string) {
 	who, remedy, _ := strings.Cut(problem, "; ")
 	if problem == "" {
-		who, remedy = "down: "+namesOf(down), "start them again, or remove them for good: dht forget NAME"
+		who, remedy = "down: "+formatNames(down), "start them again, or remove them for good: dht forget NAME"
 	}
 	if remedy != "" {
 		remedy = "; " + remedy
 	}
-	s.say("%d of %d nodes are down%s", len(down), len(s.Nodes), remedy)
-	s.say("%s", who)
+	s.addReason("%d of %d nodes are down%s", len(down), len(s.Nodes), remedy)
+	s.addReason("%s", who)
 }
 
-// judgeKeys finds out which keys can be read and written.
-func (s *Status) judgeKeys(m *partition.Map, isLost bool) {
+// evaluateKeys finds out which keys can be read and written.
+func (s *Status) evaluateKeys(m *partition.Map, noLeader bool) {
 	waiting, isHanging := 0, false // without a primary that answers
 	for _, n := range s.Nodes {
 		if !n.Answers {
@@ -199,26 +199,26 @@ func (s *Status) judgeKeys(m *partition.Map, isLost bool) {
 	s.Health = Failing
 	switch {
 	case s.Unserved > 0 && s.Unserved == s.Partitions, !slices.ContainsFunc(s.Nodes, isServing):
-		s.Summary = noKey
+		s.Summary = noKeysSummary
 	case s.Unserved > 0:
-		s.Summary = s.partOf(s.Unserved, "cannot", "cannot") + " be read or written"
+		s.Summary = s.partitionsPhrase(s.Unserved, "cannot", "cannot") + " be read or written"
 	case waiting > 0:
-		s.Summary = "requests for " + s.partOf(waiting, "may wait", "may wait") + " until another node takes over"
+		s.Summary = "requests for " + s.partitionsPhrase(waiting, "may wait", "may wait") + " until another node takes over"
 		if !isHanging {
 			s.Health = Degraded
 		}
 	case unwritable > 0:
-		s.Summary = "all keys can be read, but " + s.partOf(unwritable, "takes", "take") + " no writes until another replica is in sync"
+		s.Summary = "all keys can be read, but " + s.partitionsPhrase(unwritable, "takes", "take") + " no writes until another replica is in sync"
 	case full > 0:
-		s.Summary = "all keys can be read, but " + s.partOf(full, "takes", "take") + " no new values, because there is no space"
+		s.Summary = "all keys can be read, but " + s.partitionsPhrase(full, "takes", "take") + " no new values, because there is no space"
 	default:
 		s.Health, s.Summary = Healthy, "all keys can be read and written"
 		if short > 0 {
-			s.Health, s.Summary = Degraded, s.Summary+", but "+s.partOf(short, "has", "have")+" too few replicas"
+			s.Health, s.Summary = Degraded, s.Summary+", but "+s.partitionsPhrase(short, "has", "have")+" too few replicas"
 		}
 		return
 	}
-	if isLost { // other nodes may know better
+	if noLeader { // other nodes may know better
 		s.Summary += " through " + s.AnsweredBy
 	}
 }
@@ -242,17 +242,17 @@ func (s *Status) countFull(m *partition.Map) int {
 	})
 }
 
-// partOf returns "614 of 1,024 partitions" with a verb.
-func (s *Status) partOf(partitions int, ofOne, ofMany string) string {
-	verb := ofMany
+// partitionsPhrase returns "614 of 1,024 partitions" with a verb.
+func (s *Status) partitionsPhrase(partitions int, singular, plural string) string {
+	verb := plural
 	if partitions == 1 {
-		verb = ofOne
+		verb = singular
 	}
-	return fmt.Sprintf("%s of %s partitions %s", inFigures(partitions), inFigures(s.Partitions), verb)
+	return fmt.Sprintf("%s of %s partitions %s", formatCount(partitions), formatCount(s.Partitions), verb)
 }
 
-// where says where the copies are; "" if a node of an old release does not tell.
-func (s *Status) where() string {
+// storagePhrase says where the copies are; "" if a node of an old release does not tell.
+func (s *Status) storagePhrase() string {
 	counts := make(map[string]int)
 	for _, node := range s.Nodes {
 		if node.NodeReport != nil {
@@ -270,30 +270,30 @@ func (s *Status) where() string {
 	return " on disk"
 }
 
-// judgeNode says what is wrong with a node that is not down.
-func (s *Status) judgeNode(node *NodeStatus, m *partition.Map, problem string, isLost bool) {
+// evaluateNode says what is wrong with a node that is not down.
+func (s *Status) evaluateNode(node *NodeStatus, m *partition.Map, problem string, noLeader bool) {
 	p, _ := m.Peer(node.ID)
 	switch {
 	case !node.Answers:
 		// A node that has just joined answers in a moment, or is soon down. Without a leader, the problem
 		// says whom this node does not reach.
-		if !p.Importing && !isLost {
-			s.say("%s does not answer %s", node.Name, s.AnsweredBy)
+		if !p.Importing && !noLeader {
+			s.addReason("%s does not answer %s", node.Name, s.AnsweredBy)
 		}
 		return
 	case p.Importing && !node.Serving: // it is in the map already, and serves in a moment
 	case node.NotReady != "" && !node.CatchingUp && problem == "":
-		s.say("%s is not ready: %s", node.Name, node.NotReady)
+		s.addReason("%s is not ready: %s", node.Name, node.NotReady)
 	case node.Damaged > 0:
-		s.say("%s has %s on its disk: its log names the file", node.Name, english.Count(node.Damaged, "damaged replica", "damaged replicas"))
+		s.addReason("%s has %s on its disk: its log names the file", node.Name, english.Count(node.Damaged, "damaged replica", "damaged replicas"))
 	}
-	for _, fault := range node.Unusable {
-		s.say("%s cannot use %v: its log says why", node.Name, fault)
+	for _, file := range node.Unusable {
+		s.addReason("%s cannot use %v: its log says why", node.Name, file)
 	}
 }
 
-// slowness says for each NodeReport.Slow what it means, and what to do.
-var slowness = map[string]string{
+// slowExplanations says for each NodeReport.Slow what it means, and what to do.
+var slowExplanations = map[string]string{
 	"disk": "has a slow disk: it takes ten times as long as the others, which write without it as far as they can; " +
 		"look at the disk, or replace the node",
 	"network": "has a bad network: large messages get lost, or take ten times as long as elsewhere; the others write " +
@@ -302,17 +302,17 @@ var slowness = map[string]string{
 		"or two programs set its time",
 }
 
-// downFor says that a node is down, and for how long if that is known.
-func (s *NodeStatus) downFor() string {
+// downPhrase says that a node is down, and for how long if that is known.
+func (s *NodeStatus) downPhrase() string {
 	if s.Since == nil {
 		return s.Name + " is down"
 	}
-	return fmt.Sprintf("%s has been down for %s", s.Name, inWords(time.Since(*s.Since)))
+	return fmt.Sprintf("%s has been down for %s", s.Name, formatDuration(time.Since(*s.Since)))
 }
 
-// afterDown says what becomes of a node that is down. A problem says it for all nodes. short is from
-// Status.unlessShort.
-func (s *NodeStatus) afterDown(m *partition.Map, problem string, replaceAfter time.Duration, short string) string {
+// downRemedy says what becomes of a node that is down. A problem says it for all nodes. short is from
+// Status.shortfallPhrase.
+func (s *NodeStatus) downRemedy(m *partition.Map, problem string, replaceAfter time.Duration, short string) string {
 	up := 0
 	for _, p := range m.Peers {
 		if p.State == partition.Active {
@@ -326,7 +326,7 @@ func (s *NodeStatus) afterDown(m *partition.Map, problem string, replaceAfter ti
 	case up < m.WantedCopies():
 		return "; start it again, or let another node join"
 	case p.State == partition.Down && s.Since != nil:
-		return fmt.Sprintf("; the others rebuild its replicas if it is not back in %s%s", inWords(replaceAfter-time.Since(*s.Since)), short)
+		return fmt.Sprintf("; the others rebuild its replicas if it is not back in %s%s", formatDuration(replaceAfter-time.Since(*s.Since)), short)
 	}
 	return ""
 }

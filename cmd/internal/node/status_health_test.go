@@ -23,13 +23,13 @@ func healthOf(names []string, problem string, change func(m *partition.Map, s *S
 		s.Nodes = append(s.Nodes, NodeStatus{ID: id, Name: name, State: NodeUp, Answers: true, Primaries: 1200 / len(names), NodeReport: report})
 	}
 	for i := range m.Table {
-		primary, backup := m.Peers[i%len(names)].ID, m.Peers[(i+1)%len(names)].ID
-		m.Table[i] = partition.Row{Primary: primary, InSync: slices.Compact([]partition.NodeID{primary, backup}), MinInSync: 1}
+		primary, follower := m.Peers[i%len(names)].ID, m.Peers[(i+1)%len(names)].ID
+		m.Table[i] = partition.Row{Primary: primary, InSync: slices.Compact([]partition.NodeID{primary, follower}), MinInSync: 1}
 	}
 	if change != nil {
 		change(m, s)
 	}
-	s.judge(m, problem, false, 5*time.Minute)
+	s.evaluate(m, problem, false, 5*time.Minute)
 	return s
 }
 
@@ -59,14 +59,14 @@ func takeOver(m *partition.Map, s *Status) {
 }
 
 // What the state means for keys comes first, then what is missing, then what to do.
-func TestHealthSaysWhatItMeansForKeys(t *testing.T) {
+func TestHealthSummaryAndReasons(t *testing.T) {
 	three := []string{"a", "b", "c"}
 	const stored = "all keys can be read and written, and have "
 	for _, c := range []struct {
 		what   string
 		got    *Status
 		health Health
-		says   string // the summary, then the reasons
+		text   string // the summary, then the reasons
 	}{
 		{"on disk", healthOf(three, "", nil), Healthy, stored + "2 replicas on disk"},
 		{"in memory", healthOf([]string{"a"}, "", func(_ *partition.Map, s *Status) { s.Nodes[0].Storage = inMemory }), Healthy,
@@ -97,14 +97,14 @@ func TestHealthSaysWhatItMeansForKeys(t *testing.T) {
 			s.Unserved = 400
 		}), Failing, "400 of 1,200 partitions cannot be read or written\nonly c has them\nc has been down for 60 minutes"},
 	} {
-		if says := strings.Join(append([]string{c.got.Summary}, c.got.Reasons...), "\n"); c.got.Health != c.health || says != c.says {
-			t.Errorf("%s: got %s\n%s\nwant %s\n%s", c.what, c.got.Health, says, c.health, c.says)
+		if text := strings.Join(append([]string{c.got.Summary}, c.got.Reasons...), "\n"); c.got.Health != c.health || text != c.text {
+			t.Errorf("%s: got %s\n%s\nwant %s\n%s", c.what, c.got.Health, text, c.health, c.text)
 		}
 	}
 }
 
 // If many nodes are down, the reasons are still short.
-func TestManyNodesThatAreDownShareALine(t *testing.T) {
+func TestHealthGroupsManyDownNodes(t *testing.T) {
 	names := make([]string, 20)
 	for i := range names {
 		names[i] = fmt.Sprint("peer", i+1)
@@ -122,24 +122,24 @@ func TestManyNodesThatAreDownShareALine(t *testing.T) {
 }
 
 // The map has a node that joins a moment before the node serves in its new cluster.
-func TestANodeThatIsAboutToJoinIsNoFault(t *testing.T) {
+func TestHealthIgnoresJoiningNode(t *testing.T) {
 	m := &partition.Map{Peers: []partition.Peer{{ID: 1, Name: "a"}, {ID: 2, Name: "b", Importing: true}}}
 	joining := &NodeReport{NotReady: "the node is joining another cluster"}
 	s := Status{Nodes: []NodeStatus{{ID: 1, Name: "a", Answers: true, NodeReport: &NodeReport{Serving: true}},
 		{ID: 2, Name: "b", Answers: true, NodeReport: joining}}}
-	s.judge(m, "", false, time.Minute)
+	s.evaluate(m, "", false, time.Minute)
 	if s.Health != Healthy {
 		t.Errorf("while b joins: got %s, %q", s.Health, s.Reasons)
 	}
 	m.Peers[1].Importing = false
-	s.judge(m, "", false, time.Minute)
+	s.evaluate(m, "", false, time.Minute)
 	if s.Health != Degraded {
 		t.Errorf("b does not serve, and does not join: got %s", s.Health)
 	}
 }
 
 // What a zone is worth is worth knowing, but no fault.
-func TestHealthSaysWhatAZoneWouldTakeAlong(t *testing.T) {
+func TestHealthNotesRiskOfZoneLoss(t *testing.T) {
 	// inZones puts each node into the zone of that letter. The nodes in votes are voters.
 	inZones := func(zones string, votes int) func(m *partition.Map, s *Status) {
 		return func(m *partition.Map, s *Status) {

@@ -45,12 +45,12 @@ func shortfallsOf(v health.View, spaces map[partition.NodeID]partition.Space) (a
 	return all
 }
 
-// countWithoutRoom counts the partitions for which a replica waits for room.
-func countWithoutRoom(m *partition.Map) int { return member.CountRows(m, m.LacksRoom) }
+// countWaitingForSpace counts the partitions for which a replica waits for room.
+func countWaitingForSpace(m *partition.Map) int { return member.CountRows(m, m.LacksRoom) }
 
-// bytesWithoutRoom estimates what the nodes lack for the replicas that are missing now. Partitions differ in size,
+// missingBytes estimates what the nodes lack for the replicas that are missing now. Partitions differ in size,
 // so replicas may wait although partition.Shortfall finds room. They count with the mean size then.
-func (s *Status) bytesWithoutRoom(v health.View, spaces map[partition.NodeID]partition.Space) int64 {
+func (s *Status) missingBytes(v health.View, spaces map[partition.NodeID]partition.Space) int64 {
 	if s.NoRoom == 0 && len(s.Lacking) == 0 {
 		return 0
 	}
@@ -63,45 +63,45 @@ func (s *Status) bytesWithoutRoom(v health.View, spaces map[partition.NodeID]par
 	return max(partition.Shortfall(renderMap(v), spaces), used/max(replicas, 1)*int64(s.NoRoom))
 }
 
-// remedyForRoom says how to make room. It names a repair reserve that has reached its cap, which is most likely a
+// spaceRemedy says how to make room. It names a repair reserve that has reached its cap, which is most likely a
 // mistake.
-func (s *Status) remedyForRoom() string {
+func (s *Status) spaceRemedy() string {
 	remedy := "add a node, free space or delete keys"
 	capped := slices.DeleteFunc(slices.Clone(s.Nodes), func(n NodeStatus) bool {
 		return n.NodeReport == nil || n.Replicas == nil || n.Disk == nil || n.Replicas.RepairReserve < maxRepairReserve(n.Disk)
 	})
 	if len(capped) > 0 {
-		remedy += "; or lower --repair-reserve, which takes half of the space of " + namesOf(capped)
+		remedy += "; or lower --repair-reserve, which takes half of the space of " + formatNames(capped)
 	}
 	return remedy
 }
 
-// unlessShort returns what follows the promise to rebuild the replicas of a node or a zone; "" if they fit.
-func (s *Status) unlessShort(node, zone string) string {
+// shortfallPhrase returns what follows the promise to rebuild the replicas of a node or a zone; "" if they fit.
+func (s *Status) shortfallPhrase(node, zone string) string {
 	i := slices.IndexFunc(s.Shortfalls, func(short Shortfall) bool { return short.Node == node && short.Zone == zone })
 	if i < 0 {
 		return ""
 	}
-	return fmt.Sprintf(", but lack about %s for that; %s", inMiB(s.Shortfalls[i].Bytes), s.remedyForRoom())
+	return fmt.Sprintf(", but lack about %s for that; %s", formatMiB(s.Shortfalls[i].Bytes), s.spaceRemedy())
 }
 
-// judgeRoom says which replicas wait for room, or soon will. If none does, it says whose loss would not fit. That is
+// evaluateSpace says which replicas wait for room, or soon will. If none does, it says whose loss would not fit. That is
 // no fault yet, so it is a note.
-func (s *Status) judgeRoom() {
-	remedy := s.remedyForRoom()
+func (s *Status) evaluateSpace() {
+	remedy := s.spaceRemedy()
 	switch {
 	case s.NoRoom > 0:
 		limited := slices.DeleteFunc(slices.Clone(s.Nodes), func(n NodeStatus) bool {
 			return n.Limit == nil || n.Target < *n.Limit || n.State == NodeLeaving
 		})
-		waiting := s.partOf(s.NoRoom, "waits", "wait") + " for room for a replica"
+		waiting := s.partitionsPhrase(s.NoRoom, "waits", "wait") + " for room for a replica"
 		if s.NoRoomBytes > 0 {
-			waiting += ": the nodes lack about " + inMiB(s.NoRoomBytes)
+			waiting += ": the nodes lack about " + formatMiB(s.NoRoomBytes)
 		}
-		s.say("%s; the space left on %s is kept for clients; %s", waiting, namesOf(limited), remedy)
+		s.addReason("%s; the space left on %s is kept for clients; %s", waiting, formatNames(limited), remedy)
 		return
 	case s.NoRoomBytes > 0:
-		s.say("the nodes lack about %s to rebuild all replicas; %s", inMiB(s.NoRoomBytes), remedy)
+		s.addReason("the nodes lack about %s to rebuild all replicas; %s", formatMiB(s.NoRoomBytes), remedy)
 		return
 	}
 	var nodes []NodeStatus
@@ -114,19 +114,19 @@ func (s *Status) judgeRoom() {
 			zones, ofZone = append(zones, short.Zone), max(ofZone, short.Bytes)
 		}
 	}
-	note := func(lost string, bytes int64) {
-		s.Notes = append(s.Notes, fmt.Sprintf("if %s is lost, the others lack up to %s to rebuild its replicas; %s", lost, inMiB(bytes), remedy))
+	addNote := func(lost string, bytes int64) {
+		s.Notes = append(s.Notes, fmt.Sprintf("if %s is lost, the others lack up to %s to rebuild its replicas; %s", lost, formatMiB(bytes), remedy))
 	}
 	switch len(nodes) {
 	case 0:
 	case 1:
-		note(nodes[0].Name, ofNode)
+		addNote(nodes[0].Name, ofNode)
 	case len(s.Nodes):
-		note("any node", ofNode)
+		addNote("any node", ofNode)
 	default:
-		note("one of "+namesOf(nodes), ofNode)
+		addNote("one of "+formatNames(nodes), ofNode)
 	}
 	if len(zones) > 0 {
-		note("zone "+strings.Join(zones, " or "), ofZone)
+		addNote("zone "+strings.Join(zones, " or "), ofZone)
 	}
 }

@@ -13,9 +13,9 @@ import (
 	"pipelinedht/partition/admin"
 )
 
-func TestWhoAsksForTheRingWaitsForTheFirstMap(t *testing.T) {
+func TestAwaitRingWaitsForFirstMap(t *testing.T) {
 	dir := memoryDir(t)
-	inBubble(t, func(c *cluster) {
+	runSim(t, func(c *cluster) {
 		disk := func(cfg *Config) { cfg.DataDir = dir }
 		c.start("a", disk)
 		c.startAll("b", "c")
@@ -29,22 +29,22 @@ func TestWhoAsksForTheRingWaitsForTheFirstMap(t *testing.T) {
 		if m, err := n.AwaitRing(context.Background()); err != nil || len(m.Peers) != 3 {
 			t.Errorf("the first ring: got %+v, %v, want one with 3 peers", m, err)
 		}
-		c.peers("a", "b", "c")
+		c.expectPeers("a", "b", "c")
 	})
 }
 
 // Many consoles cost the nodes as much as one. But an answer from before a change is not used again.
-func TestManyWhoAskForTheStatusShareTheAnswers(t *testing.T) {
-	inBubble(t, func(c *cluster) {
+func TestStatusRequestsShareReports(t *testing.T) {
+	runSim(t, func(c *cluster) {
 		c.startThree()
 		time.Sleep(5 * time.Second)
-		answered := make(chan time.Time) // what b says is from then
+		reportedAt := make(chan time.Time) // what b says is from then
 		for range 20 {
-			go func() { answered <- c.status("a").Nodes[1].At }()
+			go func() { reportedAt <- c.status("a").Nodes[1].At }()
 		}
-		first := <-answered
+		first := <-reportedAt
 		for range 19 {
-			if at := <-answered; !at.Equal(first) {
+			if at := <-reportedAt; !at.Equal(first) {
 				t.Errorf("b was asked at %v, and again at %v", first, at)
 			}
 		}
@@ -59,7 +59,7 @@ func TestManyWhoAskForTheStatusShareTheAnswers(t *testing.T) {
 				t.Errorf("after the join: %+v", node)
 			}
 		}
-		c.die("c")
+		c.kill("c")
 		time.Sleep(time.Second)
 		if s := c.status("a"); s.Nodes[2].Answers || len(s.Lacking) == 0 || s.Replicating != nil {
 			t.Errorf("c is dead: it answers (%v), or copies are on their way to it: %+v", s.Nodes[2].Answers, s.Replicating)
@@ -68,9 +68,9 @@ func TestManyWhoAskForTheStatusShareTheAnswers(t *testing.T) {
 }
 
 // A console asks every two seconds. In a large cluster it must not cause a report of every node each time.
-func TestLongALargeClusterUsesItsReportsForLonger(t *testing.T) {
+func TestLongStatusCachesReportsLongerInLargeCluster(t *testing.T) {
 	t.Parallel()
-	inBubble(t, func(c *cluster) {
+	runSim(t, func(c *cluster) {
 		names := numbered("n", 18)
 		c.startAll(names...)
 		for _, name := range names[1:] {
@@ -91,8 +91,8 @@ func TestLongALargeClusterUsesItsReportsForLonger(t *testing.T) {
 }
 
 // A node that joins has yet to get its copies, but no key has fewer of them than before.
-func TestAClusterStaysHealthyWhileANodeJoins(t *testing.T) {
-	inBubble(t, func(c *cluster) {
+func TestStatusStaysHealthyDuringJoin(t *testing.T) {
+	runSim(t, func(c *cluster) {
 		c.startAll("a", "b", "c", "d")
 		c.join("b", "a")
 		c.join("c", "a")
@@ -118,10 +118,10 @@ func TestAClusterStaysHealthyWhileANodeJoins(t *testing.T) {
 
 // Operators read logs when something is wrong. A cluster that copes with what they do has nothing to warn of,
 // and says once what happened.
-func TestNothingInTheLogOfAHealthyClusterAlarms(t *testing.T) {
+func TestHealthyClusterLogsNoWarnings(t *testing.T) {
 	dir := memoryDir(t)
-	inBubble(t, func(c *cluster) {
-		var log logText
+	runSim(t, func(c *cluster) {
+		var log logBuffer
 		c.log = slog.New(slog.NewTextHandler(&log, nil))
 		c.startAll("a", "b")
 		c.start("c", func(cfg *Config) { cfg.DataDir = dir })
@@ -133,7 +133,7 @@ func TestNothingInTheLogOfAHealthyClusterAlarms(t *testing.T) {
 		c.stop("c")
 		time.Sleep(5 * time.Second)
 		c.start("c", func(cfg *Config) { cfg.DataDir = dir })
-		c.peers("a", "b", "c")
+		c.expectPeers("a", "b", "c")
 		c.crash("b")
 		time.Sleep(5 * time.Second)
 		logged := log.read()
@@ -150,15 +150,15 @@ func TestNothingInTheLogOfAHealthyClusterAlarms(t *testing.T) {
 	})
 }
 
-func TestStatusSaysWhoIsDownSinceWhen(t *testing.T) {
-	inBubble(t, func(c *cluster) {
+func TestStatusShowsDowntime(t *testing.T) {
+	runSim(t, func(c *cluster) {
 		c.startThree()
 		time.Sleep(5 * time.Second)
 		if s := c.status("b"); s.Health != Healthy || len(s.Nodes) != 3 || !s.Nodes[2].Answers || s.Nodes[2].Memory.Used == 0 {
 			t.Errorf("before: %+v", s)
 		}
 		died := time.Now()
-		c.die("c")
+		c.kill("c")
 		time.Sleep(time.Minute)
 		for _, name := range []string{"a", "b"} {
 			s := c.status(name)
@@ -176,8 +176,8 @@ func TestStatusSaysWhoIsDownSinceWhen(t *testing.T) {
 
 // A node has caught up, and no one has asked for it. Then another one is short of space, and gives its copies
 // up. The first one is ready all the same.
-func TestANodeNoticesThatItHasCaughtUp(t *testing.T) {
-	inBubble(t, func(c *cluster) {
+func TestReadinessRemembersCatchUp(t *testing.T) {
+	runSim(t, func(c *cluster) {
 		full := vfs.NewMem()
 		c.start("a", c.diskOf(full))
 		c.start("b")
@@ -192,17 +192,17 @@ func TestANodeNoticesThatItHasCaughtUp(t *testing.T) {
 }
 
 // All nodes know what has happened to each of them, and who has asked for it, also after a stop of all.
-func TestTheStatusSaysWhatHasHappened(t *testing.T) {
+func TestStatusListsEvents(t *testing.T) {
 	dir := memoryDir(t)
-	inBubble(t, func(c *cluster) {
+	runSim(t, func(c *cluster) {
 		m := startMachines(c, dir, "a", "b", "c", "d")
-		by := partition.ForClient(context.Background(), "ops (10.0.0.9)")
+		ctx := partition.ForClient(context.Background(), "ops (10.0.0.9)")
 		c.join("b", "a")
 		c.join("c", "a")
-		if _, err := c.node("d").Join(by, []admin.Contact{{Address: "a:1"}}); err != nil {
+		if _, err := c.node("d").Join(ctx, []admin.Contact{{Address: "a:1"}}); err != nil {
 			t.Fatal(err)
 		}
-		if err := c.node("d").Leave(by, false); err != nil {
+		if err := c.node("d").Leave(ctx, false); err != nil {
 			t.Fatal(err)
 		}
 		m.kill([]string{"c"})

@@ -13,15 +13,15 @@ import (
 )
 
 const (
-	// replicaWork counts for each replica beside its data, so that an empty cluster shows progress, too. It is
+	// workPerReplica counts for each replica beside its data, so that an empty cluster shows progress, too. It is
 	// small because empty replicas are done first, and their speed says nothing about the others.
-	replicaWork = 64
+	workPerReplica = 64
 	// minRateSpan is how long progress is observed before it gives a rate.
 	minRateSpan = 2 * time.Second
 	// rateWindow is how far back the rate of progress looks: between one and two of these.
 	rateWindow = time.Minute
-	// stallAfter is how long a backlog may fail to reach a new low before it counts as stalled.
-	stallAfter = 30 * time.Second
+	// stallTimeout is how long a backlog may fail to reach a new low before it counts as stalled.
+	stallTimeout = 30 * time.Second
 )
 
 // Backlog is what a node has yet to send, as the primary, to replicas that are not in sync.
@@ -35,20 +35,20 @@ type Backlog struct {
 	Stalled bool    `json:"stalled,omitempty"`
 }
 
-func (b *Backlog) work() int64 { return b.Bytes + int64(b.Replicas)*replicaWork }
+func (b *Backlog) work() int64 { return b.Bytes + int64(b.Replicas)*workPerReplica }
 
-// replicaAt names the replica of a partition on a node.
-type replicaAt struct {
+// replicaKey names the replica of a partition on a node.
+type replicaKey struct {
 	partition partition.ID
 	node      partition.NodeID
 }
 
-// unsent has the bytes that a primary has yet to send to each replica.
-type unsent map[replicaAt]int64
+// unsentBytes has the bytes that a primary has yet to send to each replica.
+type unsentBytes map[replicaKey]int64
 
 // backlogMeter observes how fast a backlog shrinks.
 type backlogMeter struct {
-	last          unsent
+	last          unsentBytes
 	stalled       bool
 	done          int64         // work so far; it falls if a transfer starts again, or writes outrun it
 	from, halfway backlogSample // the rate is measured since from
@@ -62,7 +62,7 @@ type backlogSample struct {
 
 // observe returns the present backlog with its rate; nil if it is empty. Replicas also enter and leave the backlog
 // with a handover or a new plan. That is neither progress nor a setback.
-func (bm *backlogMeter) observe(left unsent, m *partition.Map, at time.Time) *Backlog {
+func (bm *backlogMeter) observe(left unsentBytes, m *partition.Map, at time.Time) *Backlog {
 	last := bm.last
 	if bm.last = left; len(left) == 0 {
 		return nil
@@ -71,7 +71,7 @@ func (bm *backlogMeter) observe(left unsent, m *partition.Map, at time.Time) *Ba
 		if is, waits := left[r]; waits {
 			bm.done += was - is
 		} else if slices.Contains(m.Table[r.partition].InSync, r.node) {
-			bm.done += was + replicaWork
+			bm.done += was + workPerReplica
 		}
 	}
 	now := backlogSample{at, bm.done}
@@ -84,7 +84,7 @@ func (bm *backlogMeter) observe(left unsent, m *partition.Map, at time.Time) *Ba
 	if at.Sub(bm.halfway.at) >= rateWindow {
 		bm.from, bm.halfway = bm.halfway, now
 	}
-	bm.stalled = at.Sub(bm.best.at) >= stallAfter
+	bm.stalled = at.Sub(bm.best.at) >= stallTimeout
 	b := &Backlog{Replicas: len(left), Stalled: bm.stalled}
 	for _, bytes := range left {
 		b.Bytes += bytes
@@ -97,14 +97,14 @@ func (bm *backlogMeter) observe(left unsent, m *partition.Map, at time.Time) *Ba
 
 // unsentOf returns what a host has yet to send. It asks the store for the sizes, because sizeCache may have read
 // only some of them since the data were written.
-func unsentOf(h *host.Host, m *partition.Map, self partition.NodeID) unsent {
-	left := make(unsent)
+func unsentOf(h *host.Host, m *partition.Map, self partition.NodeID) unsentBytes {
+	left := make(unsentBytes)
 	for p := range m.Table {
 		if row := &m.Table[p]; row.Primary == self {
 			for _, id := range row.Target {
 				if !slices.Contains(row.InSync, id) && !m.IsSilent(id) {
 					keys, bytes := h.Usage(partition.ID(p))
-					left[replicaAt{partition.ID(p), id}] = replicaSize{keys, bytes}.footprint()
+					left[replicaKey{partition.ID(p), id}] = replicaSize{keys, bytes}.footprint()
 				}
 			}
 		}
@@ -114,7 +114,7 @@ func unsentOf(h *host.Host, m *partition.Map, self partition.NodeID) unsent {
 	}
 	for _, t := range h.Status().Transfers {
 		for _, id := range m.Table[t.Partition].Target {
-			r := replicaAt{t.Partition, id}
+			r := replicaKey{t.Partition, id}
 			if to, _ := m.Peer(id); to.Name == t.To && left[r] > 0 {
 				left[r] = max(left[r]-t.Bytes, 0)
 			}
@@ -128,11 +128,11 @@ type Replicating struct {
 	Replicas    int     `json:"copies"`                 // still to be made
 	BytesLeft   int64   `json:"bytes_left,omitempty"`   // estimated; see Backlog.Bytes
 	SecondsLeft float64 `json:"seconds_left,omitempty"` // estimated; absent if that is not possible
-	Stalled     bool    `json:"stalled,omitempty"`      // some of it has made no progress for stallAfter
+	Stalled     bool    `json:"stalled,omitempty"`      // some of it has made no progress for stallTimeout
 }
 
-// copyingOf adds the backlogs up. It returns nil if no replica is on its way to a node that answers.
-func copyingOf(v health.View, reports map[partition.NodeID]*NodeReport) *Replicating {
+// replicatingOf adds the backlogs up. It returns nil if no replica is on its way to a node that answers.
+func replicatingOf(v health.View, reports map[partition.NodeID]*NodeReport) *Replicating {
 	c := &Replicating{Replicas: member.CountMissing(v)}
 	if c.Replicas == 0 || !slices.ContainsFunc(v.Map.Table, func(row partition.Row) bool {
 		return slices.ContainsFunc(row.Target, func(id partition.NodeID) bool { return reports[id] != nil && !slices.Contains(row.InSync, id) })

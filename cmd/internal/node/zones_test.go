@@ -12,8 +12,8 @@ import (
 	"pipelinedht/partition/admin"
 )
 
-// in is an option for a node in a zone.
-func in(zone string) func(*Config) { return func(cfg *Config) { cfg.Zone = zone } }
+// inZone is an option for a node in a zone.
+func inZone(zone string) func(*Config) { return func(cfg *Config) { cfg.Zone = zone } }
 
 // expectZones waits until all nodes have these zones in their maps: "a=z1 b=".
 func (c *cluster) expectZones(want string) {
@@ -34,10 +34,10 @@ func (c *cluster) expectZones(want string) {
 }
 
 // A node that restarts need not come from the old release: the level may rise long after its start.
-func TestNodesTellTheirZonesOnceAllKnowWhatAZoneIs(t *testing.T) {
+func TestZonesArePublishedAtZoneLevel(t *testing.T) {
 	t.Parallel()
 	dirs := map[string]string{"a": t.TempDir(), "b": t.TempDir()}
-	inBubble(t, func(c *cluster) {
+	runSim(t, func(c *cluster) {
 		of := func(name string, level partition.Level) func(*Config) {
 			return func(cfg *Config) { cfg.DataDir, cfg.Level, cfg.Zone = dirs[name], level, "z-"+name }
 		}
@@ -59,10 +59,10 @@ func TestNodesTellTheirZonesOnceAllKnowWhatAZoneIs(t *testing.T) {
 	})
 }
 
-func TestARestartChangesTheZoneOnlyIfItNamesOne(t *testing.T) {
+func TestZoneChangesOnRestartOnlyIfGiven(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
-	inBubble(t, func(c *cluster) {
+	runSim(t, func(c *cluster) {
 		for _, tt := range []struct{ given, want string }{{"", ""}, {"z1", "z1"}, {"", "z1"}, {"z2", "z2"}} {
 			c.start("a", func(cfg *Config) { cfg.DataDir, cfg.Zone = dir, tt.given })
 			c.expectZones("a=" + tt.want)
@@ -72,10 +72,10 @@ func TestARestartChangesTheZoneOnlyIfItNamesOne(t *testing.T) {
 }
 
 // A single node without a zone would end the spreading of all copies.
-func TestANodeWithoutAZoneCannotJoinNodesThatAllHaveOne(t *testing.T) {
+func TestZonedClusterRefusesNodeWithoutZone(t *testing.T) {
 	t.Parallel()
-	inBubble(t, func(c *cluster) {
-		c.start("a", in("z1"))
+	runSim(t, func(c *cluster) {
+		c.start("a", inZone("z1"))
 		c.startCluster("x", "y")
 		c.put("y", "k", "v")
 		for _, name := range []string{"x", "y"} {
@@ -86,8 +86,8 @@ func TestANodeWithoutAZoneCannotJoinNodesThatAllHaveOne(t *testing.T) {
 				t.Errorf("%s joins: got %v, want the zone of a in it", name, err)
 			}
 		}
-		c.peers("a")
-		c.peers("x", "y") // they were not taken out of their cluster first
+		c.expectPeers("a")
+		c.expectPeers("x", "y") // they were not taken out of their cluster first
 		c.expect("k", "v", "x", "y")
 
 		// The other way round a node may join, and its zone waits for the others'.
@@ -97,10 +97,10 @@ func TestANodeWithoutAZoneCannotJoinNodesThatAllHaveOne(t *testing.T) {
 }
 
 // With --join the node waits, and says what it waits for.
-func TestANodeWithoutAZoneSaysWhyItIsNotReady(t *testing.T) {
+func TestZoneMissingIsReportedInReadiness(t *testing.T) {
 	t.Parallel()
-	inBubble(t, func(c *cluster) {
-		c.start("a", in("z1"))
+	runSim(t, func(c *cluster) {
+		c.start("a", inZone("z1"))
 		join := func(cfg *Config) { cfg.Join = []admin.Contact{{Address: "a:1"}} }
 		n := c.open("b", join)
 		c.eventually(time.Minute, "refused", func() error {
@@ -110,8 +110,8 @@ func TestANodeWithoutAZoneSaysWhyItIsNotReady(t *testing.T) {
 			return nil
 		})
 		c.stop("b")
-		c.start("b", join, in("z2"))
-		c.peers("a", "b")
+		c.start("b", join, inZone("z2"))
+		c.expectPeers("a", "b")
 		c.expectZones("a=z1 b=z2")
 	})
 }
@@ -120,7 +120,7 @@ func TestANodeWithoutAZoneSaysWhyItIsNotReady(t *testing.T) {
 func (c *cluster) startZones(replicas int, names ...string) {
 	c.t.Helper()
 	for _, name := range names {
-		c.start(name, in(name[:1]), func(cfg *Config) { cfg.Replicas = replicas })
+		c.start(name, inZone(name[:1]), func(cfg *Config) { cfg.Replicas = replicas })
 	}
 	c.joinFirst(names)
 	c.awaitVoters(names)
@@ -129,13 +129,13 @@ func (c *cluster) startZones(replicas int, names ...string) {
 
 // withRole returns a node that leads Raft, or one that does not.
 func (c *cluster) withRole(leads bool, names []string) (name string, others []string) {
-	i := slices.IndexFunc(names, func(name string) bool { return c.leads(name) == leads })
+	i := slices.IndexFunc(names, func(name string) bool { return c.isLeader(name) == leads })
 	return names[i], slices.Delete(slices.Clone(names), i, i+1)
 }
 
-// untilAlone waits until the other node's map has the victim alone in sync, which is the worst moment for its
+// awaitSoleReplica waits until the other node's map has the victim alone in sync, which is the worst moment for its
 // death, or for half a second.
-func (c *cluster) untilAlone(victim, other string) {
+func (c *cluster) awaitSoleReplica(victim, other string) {
 	ctx, cancel := timeout(500 * time.Millisecond)
 	defer cancel()
 	id := c.node(victim).membership().Record.Node
@@ -144,13 +144,13 @@ func (c *cluster) untilAlone(victim, other string) {
 
 // A zone that is cut off for a moment finds the others silent. What it proposes meanwhile reaches Raft when the
 // line is back, just before the zone dies.
-func TestAZoneThatFlapsAndDiesTakesNoKeyWithIt(t *testing.T) {
+func TestZoneThatFlapsAndDiesLosesNoKey(t *testing.T) {
 	t.Parallel()
 	for _, replicas := range []int{3, 2} {
 		for _, held := range []time.Duration{1250 * time.Millisecond, 1900 * time.Millisecond} {
 			for _, leads := range []bool{false, true} {
 				t.Run(fmt.Sprintf("%d replicas, held for %v, leader %v", replicas, held, leads), func(t *testing.T) {
-					inBubble(t, func(c *cluster) {
+					runSim(t, func(c *cluster) {
 						names, keys := []string{"a1", "b1", "c1"}, numbered("k", 60)
 						c.startZones(replicas, names...)
 						c.putAll("a1", keys, "v")
@@ -159,7 +159,7 @@ func TestAZoneThatFlapsAndDiesTakesNoKeyWithIt(t *testing.T) {
 						heal := c.net.stall(victim+":1", "")
 						time.Sleep(held)
 						heal()
-						c.untilAlone(victim, others[0])
+						c.awaitSoleReplica(victim, others[0])
 						c.net.stall(victim+":1", "")
 						died := time.Now()
 						c.crash(victim)
@@ -176,9 +176,9 @@ func TestAZoneThatFlapsAndDiesTakesNoKeyWithIt(t *testing.T) {
 	}
 }
 
-func TestTheStatusSaysWhenWritesAreInOneZone(t *testing.T) {
+func TestStatusReportsSingleZoneWrites(t *testing.T) {
 	t.Parallel()
-	inBubble(t, func(c *cluster) {
+	runSim(t, func(c *cluster) {
 		c.startZones(3, "a1", "a2", "b1")
 		c.crash("b1")
 		c.putAll("a1", numbered("k", 60), "v")
