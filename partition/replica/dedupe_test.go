@@ -10,17 +10,6 @@ import (
 	"pipelinedht/partition"
 )
 
-// afterOthers returns a node that became primary after others. Its log has their entries from 151 to 400.
-func afterOthers() *Node {
-	had := partition.Position{
-		Last: partition.EntryID{Term: 5, Seq: 400}, LogStart: 151,
-		Terms: []partition.TermStart{{Term: 5, First: 1}}, Commit: 400,
-	}
-	n := New(DefaultConfig(1, 1), map[partition.ID]partition.Position{0: had}, start)
-	n.SetMap(onePartition(1), start)
-	return n
-}
-
 func TestAFirstAttemptWithAnOldIDIsRefusedAndThenMadeAnew(t *testing.T) {
 	n := afterOthers()
 	op := putOp(1)

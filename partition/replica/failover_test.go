@@ -62,33 +62,6 @@ func TestACopyThatWentWithThePrimaryIsNotWaitedFor(t *testing.T) {
 	}
 }
 
-// Node 3 did not answer one beacon, long ago. That does not make it lost when this node becomes primary.
-func TestACopyThatWasAskedLongAgoIsNotLost(t *testing.T) {
-	n := lastInLine()
-	n.peer(3).sendBeacon()
-	n.Ready() // and is lost
-	if _, at := play(n, true, start.Add(time.Hour), start.Add(20*time.Second)); at != 0 {
-		t.Fatalf("proposed something at %v, beside a primary that lives", at)
-	}
-	given := inSync(1, 2, 3)
-	given.Table[0].InSync = []partition.NodeID{1, 3}
-	given.Version, given.Table[0].Epoch, given.Table[0].Term = 11, 11, 11
-	n.SetMap(given, n.now)
-	n.Tick(n.now.Add(tick))
-	if r := n.Ready(); len(r.Changes) > 0 {
-		t.Errorf("proposed %+v before node 3 could say anything", r.Changes)
-	}
-}
-
-func TestAPrimaryDropsASilentCopyInTime(t *testing.T) {
-	n := served(inSync(1, 2))
-	lastBeacon := start.Add(20 * time.Second)
-	change, at := play(n, false, lastBeacon, start.Add(time.Minute))
-	if due := lastBeacon.Add(n.cfg.SuspectTimeout); len(change.InSync) != 1 || at <= due || at > due.Add(tick) {
-		t.Errorf("proposed %+v at %v, want the set without the copy in (%v, %v]", change, at, due, due.Add(tick))
-	}
-}
-
 func TestABackupTakesOverWhenItsPromiseIsOver(t *testing.T) {
 	n := New(DefaultConfig(1, 1), nil, start)
 	m := inSync(1, 2)
@@ -98,24 +71,5 @@ func TestABackupTakesOverWhenItsPromiseIsOver(t *testing.T) {
 	change, at := play(n, true, lastBeacon, start.Add(time.Minute))
 	if due := lastBeacon.Add(n.cfg.TakeoverDelay); change.Primary != 1 || at < due || at >= due.Add(tick) {
 		t.Errorf("proposed %+v at %v, want itself as primary in [%v, %v)", change, at, due, due.Add(tick))
-	}
-}
-
-// The replica has committed entries that its primary lacks. After an old disk image it writes them again. After an
-// operator's rollback it must not, because clients may have deleted these keys since.
-func TestEntriesThatWereRolledBackAreNotRescued(t *testing.T) {
-	terms := []partition.TermStart{{Term: 5, First: 1}}
-	ahead := partition.Position{Last: partition.EntryID{Term: 5, Seq: 50}, Commit: 50, LogStart: 1, Terms: terms}
-	behind := partition.Position{Last: partition.EntryID{Term: 5, Seq: 40}, Commit: 40, LogStart: 1, Terms: terms}
-	for _, rolledBackAt := range []partition.Version{0, 8} {
-		m := onePartition(1, 2)
-		m.Table[0].RolledBackAt = rolledBackAt
-		n := New(DefaultConfig(2, 1), map[partition.ID]partition.Position{0: ahead}, start)
-		n.SetMap(m, start)
-		n.Receive(1, 1, &Query{Term: 10, Number: 1, Log: behind}, start)
-		rescues := slices.ContainsFunc(n.Ready().Jobs, func(j Job) bool { return j.Kind == JobRescue })
-		if rescues != (rolledBackAt == 0) {
-			t.Errorf("rolled back at %d: the entries are written again: %v", rolledBackAt, rescues)
-		}
 	}
 }

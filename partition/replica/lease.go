@@ -1,8 +1,6 @@
 package replica
 
 import (
-	"time"
-
 	"pipelinedht/partition"
 	"pipelinedht/partition/health"
 )
@@ -47,56 +45,6 @@ import (
 //
 // The node is no longer down when the leader hears it, or when it has started again. Then it catches up, and gets
 // back what it should lead.
-
-// peer is another node: the leases between it and this one, and its health.
-type peer struct {
-	node *Node // this one
-	id   partition.NodeID
-	inc  partition.Incarnation // the highest that this node knows
-
-	health *health.Peer // whether it works
-
-	timeless bool           // it does not know the cluster's time
-	told     health.Instant // when this node sent the last question that it has answered with the time
-	doubt    time.Duration  // how much later its time may be than it has told; see ttlClock.doubt
-
-	// The lease that it grants this node, for terms up to leaseVersion.
-	leaseSent    health.Instant // of the Beacon that it answers
-	leaseUntil   health.Instant
-	leaseVersion partition.Version // 0: it refuses
-
-	// The promise that this node made to the peer, for terms up to promiseVersion.
-	// Invariant: on a common clock a lease at the peer ends before promiseUntil here.
-	promiseUntil   health.Instant
-	promiseVersion partition.Version
-
-	// takingOver counts this node's proposals to take over from the peer whose outcome is unknown.
-	// Invariant: while it is above 0 nothing is granted.
-	takingOver int
-	// tookOverAt is the last ring version at which this node became primary of a partition that the peer may
-	// have led.
-	tookOverAt partition.Version
-
-	heartbeatVersion partition.Version // the ring version that the last heartbeat named
-
-	ackedAt  health.Instant // when it last acknowledged anything
-	inFlight int            // bytes of entries sent to it and not acknowledged
-	blocked  []*progress    // copies that wait until inFlight is below Config.MaxInflightBytes
-}
-
-// peer returns the state that this node keeps of another node. The first call makes it.
-func (n *Node) peer(id partition.NodeID) *peer {
-	p := n.peers[id]
-	if p == nil {
-		// A grant for an earlier beacon does not count, because that beacon was not sent by this process.
-		p = &peer{node: n, id: id, health: n.health.AddPeer(id, n.now), leaseSent: n.now}
-		n.peers[id] = p
-	}
-	return p
-}
-
-// isDraining reports whether the peer must get no new role and lose its present ones: see "Draining".
-func (p *peer) isDraining() bool { return p.health.Draining() != health.OK }
 
 // leases reports whether the peer's lease to this node runs for a term.
 func (p *peer) leases(term partition.Term) bool {
@@ -196,4 +144,14 @@ func (n *Node) LoseLeases(t partition.Time, now health.Instant) {
 		n.clock.stood = n.now
 	}
 	n.nextHeartbeat = 0
+}
+
+// hasLeases reports whether all copies in required have granted a lease that is still valid.
+func (p *primary) hasLeases() bool {
+	for _, pr := range p.required {
+		if !pr.leases(p.row.Term) && !Failpoint(readWithoutLease) {
+			return false
+		}
+	}
+	return true
 }

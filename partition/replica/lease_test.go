@@ -3,6 +3,8 @@ package replica
 import (
 	"testing"
 	"time"
+
+	"pipelinedht/partition"
 )
 
 // Another copy may be primary by then.
@@ -48,5 +50,59 @@ func TestAGrantForAnEarlierProcessIsNoLease(t *testing.T) {
 	n.Receive(2, 1, &LeaseGrant{Version: 10, Sent: start.Add(-time.Second), Taken: 9}, start)
 	if err := n.CheckRead(0, 10, []byte("k"), start); err != errNoLease {
 		t.Errorf("got %v, want %v", err, errNoLease)
+	}
+}
+
+// The follower's promise runs from the arrival of the heartbeat, however long the grant travels.
+func TestALateGrantDoesNotMakeALeaseLonger(t *testing.T) {
+	n := served(inSync(1, 2))
+	sent := start.Add(n.cfg.HeartbeatInterval)
+	end := sent.Add(n.cfg.LeaseDuration)
+	n.Receive(2, 1, &LeaseGrant{Version: 10, Sent: sent, Taken: 9}, end.Add(-time.Millisecond))
+	if err := n.CheckRead(0, 10, []byte("k"), end-1); err != nil {
+		t.Errorf("while the lease runs: %v", err)
+	}
+	if err := n.CheckRead(0, 10, []byte("k"), end); err != errNoLease {
+		t.Errorf("one lease after the heartbeat was sent: got %v, want %v", err, errNoLease)
+	}
+}
+
+// The follower's promise covers only the terms that the heartbeat could know.
+func TestALeaseOfAnEarlierTermAllowsNoRead(t *testing.T) {
+	n := served(inSync(1, 2))
+	n.SetMap(nextMap(n, func(row *partition.Row) { row.Term = 11 }), start)
+	n.Receive(2, 1, &Report{Term: 11}, start)
+	if err := n.CheckRead(0, 11, []byte("k"), start); err != errNoLease {
+		t.Errorf("with the lease of term 10: got %v, want %v", err, errNoLease)
+	}
+	n.Receive(2, 1, &LeaseGrant{Version: 11, Sent: start, Taken: 9}, start)
+	if err := n.CheckRead(0, 11, []byte("k"), start); err != nil {
+		t.Errorf("with a new lease: %v", err)
+	}
+}
+
+// Raft may commit the proposal at any moment. Then the old primary would read with a lease of the new one.
+func TestAFollowerGrantsNothingWhileItProposesToTakeOver(t *testing.T) {
+	n, now := New(DefaultConfig(2, 1), nil, start), start
+	n.SetMap(inSync(1, 2), now)
+	grants := func() bool {
+		n.Receive(1, 1, &Heartbeat{Version: 10, Sent: now}, now)
+		return hasMessage[*LeaseGrant](n.Ready().Control)
+	}
+	if !grants() {
+		t.Fatal("no grant at first")
+	}
+	for len(n.Ready().Changes) == 0 {
+		if now = now.Add(tick); now > start.Add(time.Minute) {
+			t.Fatal("the follower of a silent primary proposes nothing")
+		}
+		n.Tick(now)
+	}
+	if grants() {
+		t.Error("a grant while the outcome of the proposal is unknown")
+	}
+	n.Resolved(now) // The map is the same, so the proposal has failed.
+	if !grants() {
+		t.Error("no grant after the proposal has failed")
 	}
 }

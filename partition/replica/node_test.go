@@ -1,58 +1,15 @@
 package replica
 
 import (
+	"fmt"
+	"runtime"
 	"slices"
 	"testing"
 	"time"
+	"weak"
 
 	"pipelinedht/partition"
-	"pipelinedht/partition/health"
 )
-
-// When a primary's process continues after a pause, the other copies get time to answer, whatever the first
-// input is.
-func TestNobodyIsDroppedAfterAPauseOfThePrimary(t *testing.T) {
-	const pause = 1300 * time.Millisecond // more than Silence, less than Promise
-	inputs := map[string]func(n *Node, now health.Instant){
-		"a tick":            func(*Node, health.Instant) {},
-		"a beacon":          func(n *Node, now health.Instant) { n.Receive(3, 1, &Heartbeat{Version: 10}, now) },
-		"a finished write":  func(n *Node, now health.Instant) { n.Stored(nil, now) },
-		"a read":            func(n *Node, now health.Instant) { n.CheckRead(0, 10, nil, now) },
-		"a lost connection": func(n *Node, now health.Instant) { n.Lost(4, now) },
-	}
-	for first, input := range inputs {
-		t.Run(first, func(t *testing.T) {
-			m := onePartition(1, 2, 3)
-			m.Table[0].InSync = m.Table[0].Target
-			now := start
-			n := New(DefaultConfig(1, 1), nil, now)
-			n.SetMap(m, now)
-			hear := func() {
-				for _, id := range []partition.NodeID{2, 3} {
-					n.Receive(id, 1, &LeaseGrant{Version: 10, Sent: now, Taken: 9}, now)
-				}
-			}
-			for _, id := range []partition.NodeID{2, 3} {
-				n.Receive(id, 1, &Report{Term: 10}, now)
-			}
-			for range 20 {
-				now = now.Add(50 * time.Millisecond)
-				hear()
-				n.Tick(now)
-			}
-			if err := n.CheckRead(0, 10, nil, now); err != nil {
-				t.Fatalf("before the pause: %v", err)
-			}
-			now = now.Add(pause)
-			input(n, now)
-			now = now.Add(time.Millisecond)
-			n.Tick(now)
-			if r := n.Ready(); len(r.Changes) > 0 {
-				t.Errorf("after a pause of %v: proposes %+v", pause, r.Changes)
-			}
-		})
-	}
-}
 
 // A cluster without clients comes to rest. If its nodes still did something then, they would do it for ever.
 func TestNodesWithoutWorkAreIdle(t *testing.T) {
@@ -74,4 +31,52 @@ func TestNodesWithoutWorkAreIdle(t *testing.T) {
 			}
 		}
 	}
+}
+
+// staleAck plays a short history: a primary gets an acknowledgement that its backup sent in an earlier term, of an entry
+// with the same sequence.
+func staleAck() error {
+	m := onePartition(1, 2)
+	m.Table[0].InSync = m.Table[0].Target
+	n := New(DefaultConfig(1, 1), nil, start)
+	n.SetMap(m, start)
+	n.Receive(2, 1, &Report{Term: 10}, start)
+	n.Receive(2, 1, &LeaseGrant{Version: 10, Sent: start, Taken: 9}, start)
+	put := &partition.Op{ID: partition.OpID{Node: 7, Incarnation: 1, Counter: 1}, Attempt: 1, Term: 10, Kind: partition.OpPut, Key: []byte("k")}
+	if accepted, _, err := n.Propose(1, put, Seen{}, start, 1000); !accepted {
+		return fmt.Errorf("the write was not taken: %w", err)
+	}
+	n.Messages()
+	n.Stored(n.Writes(0), start)
+	n.Receive(2, 1, &AckBatch{[]Ack{{Term: 9, Seq: 1}}}, start)
+	if r := n.Ready(); len(r.Responses) > 0 {
+		return fmt.Errorf("invariant 3: answered %+v with an acknowledgement of term 9", r.Responses)
+	}
+	n.Receive(2, 1, &AckBatch{[]Ack{{Term: 10, Seq: 1}}}, start)
+	if r := n.Ready(); len(r.Responses) != 1 || r.Responses[0].Err != nil {
+		return fmt.Errorf("acknowledged in its own term: answers %+v, want one", r.Responses)
+	}
+	return nil
+}
+
+func TestAnAcknowledgementOfAnotherTermCountsForNothing(t *testing.T) {
+	if err := staleAck(); err != nil {
+		t.Error(err)
+	}
+}
+
+// A peer that lies could fill the memory with messages for terms that never come.
+func TestNothingIsKeptForTermsToCome(t *testing.T) {
+	n := served(inSync(1, 2))
+	var sent []weak.Pointer[AppendBatch]
+	for term := partition.Term(11); term < 100; term++ {
+		m := &AppendBatch{Appends: []Append{{Term: term, Entries: make([]partition.Entry, 100)}}}
+		sent = append(sent, weak.Make(m))
+		n.Receive(2, 1, m, start)
+	}
+	runtime.GC()
+	if kept := slices.DeleteFunc(sent, func(m weak.Pointer[AppendBatch]) bool { return m.Value() == nil }); len(kept) > 0 {
+		t.Errorf("%d messages are kept", len(kept))
+	}
+	runtime.KeepAlive(n)
 }

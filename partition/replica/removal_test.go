@@ -33,3 +33,44 @@ func TestAReplicaIsNotDeletedWhileAProposalNamesIt(t *testing.T) {
 		t.Error("node 2 must keep its replica after the proposal has failed")
 	}
 }
+
+func TestACopyBegunAnewSaysNothingBeforeTheOldOneIsDeleted(t *testing.T) {
+	had := partition.Position{Last: partition.EntryID{Term: 5, Seq: 50}, LogStart: 1, Terms: []partition.TermStart{{Term: 5, First: 1}}}
+	n := New(DefaultConfig(2, 1), map[partition.ID]partition.Position{0: had}, start)
+	without := onePartition(1, 2)
+	without.Table[0].Target = without.Table[0].Target[:1]
+	n.SetMap(without, start)
+	n.Receive(1, 1, &Drop{Term: 10, Since: 10, Log: had}, start)
+	deletion := n.Writes(0)
+	if len(deletion) != 1 || !deletion[0].Drop {
+		t.Fatalf("writes: %+v, want a Drop", deletion)
+	}
+	again := onePartition(1, 2)
+	again.Version = 11
+	n.SetMap(again, start)
+	if messages := n.Messages(); len(messages) > 0 {
+		t.Errorf("before the deletion is stored: %+v", messages)
+	}
+	n.Stored(deletion, start)
+	messages := n.Messages()
+	if len(messages) != 1 {
+		t.Fatalf("after it: %d messages, want the position", len(messages))
+	}
+	if p, ok := messages[0].Message.(*Report); !ok || p.Last != (partition.EntryID{}) {
+		t.Errorf("after it: %+v, want the position of an empty copy", messages[0].Message)
+	}
+}
+
+func TestAFormerReplicaIsNotDeleted(t *testing.T) {
+	for _, former := range [][]partition.NodeID{nil, {3}} {
+		m := inSync(1, 2, 3)
+		m.Table[0].InSync, m.Table[0].Target, m.Table[0].Former = []partition.NodeID{1}, []partition.NodeID{1, 2}, former
+		n := New(DefaultConfig(3, 1), map[partition.ID]partition.Position{0: {LogStart: 1}}, start)
+		n.SetMap(m, start)
+		n.Tick(start.Add(tick))
+		asks := slices.ContainsFunc(n.Messages(), func(out Outbound) bool { _, ok := out.Message.(*Detached); return ok })
+		if asks != (former == nil) {
+			t.Errorf("former replicas %v: node 3 asks whether it may delete its replica: %v", former, asks)
+		}
+	}
+}

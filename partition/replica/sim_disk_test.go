@@ -256,51 +256,6 @@ func (v *simView) read(job Job, h *partition.TransferHead) {
 	}
 }
 
-// damageCopy damages a node's copy of a partition. It returns false and does nothing if another in-sync copy
-// is damaged, or if an open change could make this copy the only one.
-func (w *world) damageCopy(n *simNode, id partition.ID) bool {
-	d := n.disk[id]
-	row := &w.authority.latest().Table[id]
-	if w.restore.node != nil || d == nil || d.damaged || !slices.ContainsFunc(row.InSync, func(o partition.NodeID) bool { return o != n.id }) {
-		return false
-	}
-	for _, other := range row.InSync {
-		if o := w.node(other).disk[id]; other != n.id && (o == nil || o.damaged) {
-			return false
-		}
-	}
-	if n.core != nil {
-		c := n.core.copy(id)
-		if !n.core.up || c == nil || c.log.Missing != nil || c.takingOver || c.primary != nil && c.primary.proposed != nil {
-			return false
-		}
-	}
-	w.logf("node %d finds its copy of partition %d damaged", n.id, id)
-	d.damaged = true
-	clear(d.data)
-	return true
-}
-
-// damageAtStart may damage a copy of a node that is about to start. The node finds the damage when it starts.
-func (w *world) damageAtStart(n *simNode) {
-	if !w.calm && n.inc > 1 && w.rng.IntN(4) == 0 {
-		w.damageCopy(n, partition.ID(w.rng.IntN(simPartitions)))
-	}
-	for _, d := range n.disk {
-		if d.damaged {
-			d.mark = &partition.Missing{Everything: true}
-		}
-	}
-}
-
-// damageRunning damages a copy of a running node, and tells it.
-func (w *world) damageRunning(n *simNode) {
-	if id := partition.ID(w.rng.IntN(simPartitions)); n.core != nil && w.damageCopy(n, id) {
-		w.truth.damaged++
-		n.input(func(now health.Instant) { n.core.Damaged(id) })
-	}
-}
-
 // unreadable reports whether reading a copy fails, and tells the core if it does.
 func (n *simNode) unreadable(id partition.ID) bool {
 	d := n.disk[id]
@@ -309,4 +264,15 @@ func (n *simNode) unreadable(id partition.ID) bool {
 	}
 	n.input(func(now health.Instant) { n.core.Damaged(id) })
 	return true
+}
+
+// idAt returns the ID of the entry at seq, if the log has it.
+func (d *diskCopy) idAt(seq partition.Seq) (partition.EntryID, bool) {
+	if d == nil || seq > d.last().Seq || seq < d.base.Seq {
+		return partition.EntryID{}, false
+	}
+	if seq == d.base.Seq {
+		return d.base, true
+	}
+	return d.log[seq-d.base.Seq-1].ID, true
 }

@@ -2,8 +2,10 @@ package replica
 
 import (
 	"slices"
+	"time"
 
 	"pipelinedht/partition"
+	"pipelinedht/partition/health"
 )
 
 // succession says which follower leads a partition while the preferred primary cannot. If it were always the second
@@ -49,3 +51,28 @@ func heirsOf(m *partition.Map) []partition.NodeID {
 
 // candidates returns the nodes of the target in the order in which they should lead.
 func (c *localCopy) candidates() []partition.NodeID { return c.node.succession.order(c.node.m, c.id) }
+
+// deposed is the node that has last lost a partition by a take-over. If it gets the partition back and loses it
+// again, it has a link that flaps, or that fails to one follower alone. Each round is a failover for the clients.
+// So it waits before it leads again, twice as long each time, up to Config.SlowCooldown. A restart ends that.
+type deposed struct {
+	id    partition.NodeID
+	inc   partition.Incarnation
+	pause time.Duration // 0 the first time
+	until health.Instant
+}
+
+func (d *deposed) note(n *Node, id partition.NodeID) {
+	p, _ := n.m.Peer(id)
+	if d.id == id && d.inc == p.Incarnation && n.now.Sub(d.until) < n.cfg.SlowCooldown {
+		d.pause = min(2*max(d.pause, n.cfg.TakeoverDelay), n.cfg.SlowCooldown)
+	} else {
+		*d = deposed{id: id, inc: p.Incarnation}
+	}
+	d.until = n.now.Add(d.pause)
+}
+
+// waits reports whether the node must not get the partition back yet.
+func (d *deposed) waits(n *Node, id partition.NodeID) bool {
+	return d.id == id && n.now < d.until && n.m.IsUpIn(id, d.inc)
+}

@@ -76,12 +76,6 @@ func (pr *progress) isReceiving() bool { return pr.transfer != nil && pr.transfe
 // endsAt returns the sequence after which the receiver will want entries.
 func (t *transfer) endsAt() partition.Seq { return max(t.began, t.at.Seq) }
 
-// newLogRecords is the least number of records with which a copy's log begins, if there are as many. A copy
-// that falls behind later needs no older ones. A write that is on its way when the new copy becomes primary
-// does not need them either, because its node knows the partition's commit sequence to within half as many
-// entries (tellCommits).
-func (c *Config) newLogRecords() partition.Seq { return partition.Seq(c.LogRecords / 8) }
-
 // A transfer sends another chunk while fewer than chunksAhead, with less than bytesAhead, are unacknowledged. That
 // covers the receiver's fsync. More would only lengthen the batches that it shares with clients' writes.
 const (

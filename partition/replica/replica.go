@@ -140,39 +140,6 @@ func (c *localCopy) tick() {
 	}
 }
 
-// onAppend accepts entries of the primary and stores them. It does not store entries again that the copy
-// already has.
-func (c *localCopy) onAppend(from partition.NodeID, m *Append) {
-	if from != c.row.Primary || c.primary != nil {
-		return
-	}
-	first, last := m.Prev.Seq+1, c.log.Last.Seq
-	if c.log.Missing != nil || first > last+1 {
-		c.sendAck(c.durable, true)
-		return
-	}
-	known := min(int(last+1-first), len(m.Entries))
-	before := m.Prev
-	if known > 0 {
-		before = m.Entries[known-1].ID
-	}
-	if id, ok := c.log.IDAt(before.Seq); ok && id != before {
-		c.sendAck(0, true) // another log: the primary must find out where the two logs differ
-		return
-	}
-	c.commitTo(min(m.Commit, last))
-	if len(m.Entries) == 0 {
-		c.write(Write{})
-		return
-	}
-	if known == len(m.Entries) {
-		c.acknowledge()
-		return
-	}
-	c.report = nil
-	c.append(m.Entries[known:])
-}
-
 // append puts entries into the log and starts to store them.
 func (c *localCopy) append(entries []partition.Entry) {
 	for i := range entries {
@@ -211,29 +178,6 @@ func (c *localCopy) stored(w *Write) {
 	c.writeDone()
 }
 
-// acknowledge tells the primary what is durable here. It may be called at any time, because it acknowledges
-// only an entry of the present term. The primary has made that entry, so both logs are equal up to it. In
-// place of an older entry the primary may have another one.
-func (c *localCopy) acknowledge() {
-	if c.row.Primary != c.node.cfg.Self && c.log.Missing == nil && c.log.TermAt(c.durable).Term == c.row.Term {
-		c.sendAck(c.durable, false)
-	}
-}
-
-// acknowledgeAgain acknowledges for each copy that the peer leads, because the last message may be lost. A
-// damaged copy is left out, because it will soon lose its entries.
-func (p *peer) acknowledgeAgain() {
-	for _, c := range p.node.copies {
-		if c != nil && c.row.Primary == p.id && c.detached == 0 && !c.damaged {
-			c.acknowledge()
-		}
-	}
-}
-
-func (c *localCopy) sendAck(seq partition.Seq, gap bool) {
-	c.node.out.sendAck(c.row.Primary, Ack{Partition: c.id, Term: c.row.Term, Seq: seq, Gap: gap})
-}
-
 // writeDone counts a finished write. After the last one it continues work that has waited for it.
 func (c *localCopy) writeDone() {
 	if c.unstored--; c.unstored > 0 {
@@ -242,89 +186,6 @@ func (c *localCopy) writeDone() {
 	c.answerQuery()
 	if c.primary != nil {
 		c.primary.recover()
-	}
-}
-
-// Damage
-//
-// A damaged copy keeps its place in the in-sync set until another copy has the data that it lacks. It still
-// stores entries, but it is not primary as long as others are in sync. It tells its primary, which drops it
-// from the set and sends it everything again. Nothing of the copy is deleted before that transfer begins. If
-// it is the only in-sync copy, it stays primary, because its readable part is all that is left.
-
-// isUnusable reports whether the copy can neither serve nor count as a full copy.
-func (c *localCopy) isUnusable() bool { return c.damaged || c.log.Missing != nil }
-
-// isUnfit reports whether this node must not be primary.
-func (c *localCopy) isUnfit() bool {
-	return c.log.Missing != nil || c.damaged && len(c.row.InSync) > 1
-}
-
-// tellDamage makes another copy take over from a damaged primary, or tells the primary that its backup is
-// damaged.
-func (c *localCopy) tellDamage() {
-	n := c.node
-	if c.primary != nil {
-		if c.primary.phase != steppedDown && c.isUnfit() {
-			c.primary.stepDown()
-		}
-		return
-	}
-	if c.damageTold == 0 || n.now.Sub(c.damageTold) >= n.cfg.ResendInterval {
-		c.damageTold = n.now
-		n.out.send(c.row.Primary, partition.Small, &Report{
-			Partition: c.id, Term: c.row.Term, Last: c.log.Last, NeedsAll: true,
-		})
-	}
-}
-
-// Removal
-//
-// If the map has no place for a copy, the copy is not deleted at once. Its primary may have proposed to take
-// it into the in-sync set, and that change may still be applied. So the holder asks the primary. The primary
-// answers with Drop if it has proposed nothing that names the copy. It makes no such proposal later, until a
-// newer map gives the holder a place again. A Drop that arrives after that has no effect, because it repeats
-// the ring version of a detachment that is over.
-
-// askToDrop asks the primary whether the copy can be deleted.
-func (c *localCopy) askToDrop() {
-	n := c.node
-	if slices.Contains(c.row.Former, n.cfg.Self) || c.row.GivenUp == n.cfg.Self {
-		return // the partition may have to continue from this replica, or it has the only copy of some writes
-	}
-	if c.askedToDrop == 0 || n.now.Sub(c.askedToDrop) >= n.cfg.ResendInterval {
-		c.askedToDrop = n.now
-		n.out.send(c.row.Primary, partition.Small, &Detached{Partition: c.id, Term: c.row.Term, Since: c.detached})
-	}
-}
-
-func (p *primary) onDetached(from partition.NodeID, m *Detached) {
-	if p.phase == serving && !p.row.HasCopy(from) && !p.proposed.names(from) && p.node.m.Version >= m.Since {
-		p.node.out.send(from, partition.Small, &Drop{Partition: p.id, Term: p.row.Term, Since: m.Since, Log: p.log.History()})
-	}
-}
-
-func (c *localCopy) onDrop(m *Drop) {
-	if c.detached != 0 && c.detached == m.Since && !c.mustStay(&m.Log) {
-		c.node.copies[c.id] = nil
-		c.node.deleteStored(c.id)
-	}
-}
-
-// deleteStored starts the deletion of a partition's stored copy. A new copy in its place reports its state
-// only after the deletion, because a crash before that would bring the old copy back.
-func (n *Node) deleteStored(id partition.ID) {
-	n.deleting[id]++
-	n.out.write(Write{Partition: id, Drop: true})
-}
-
-// deleted notes that a deletion is durable.
-func (n *Node) deleted(id partition.ID) {
-	if n.deleting[id]--; n.deleting[id] == 0 {
-		delete(n.deleting, id)
-	}
-	if c := n.copy(id); c != nil && c.unstored > 0 {
-		c.writeDone()
 	}
 }
 

@@ -1,10 +1,6 @@
 package replica
 
-import (
-	"slices"
-
-	"pipelinedht/partition"
-)
+import "pipelinedht/partition"
 
 // receiver is what a copy that is not the primary knows of its catching up, in one term.
 type receiver struct {
@@ -97,18 +93,6 @@ func (c *localCopy) foundKeys(number uint64, keys [][]byte) {
 	}
 	c.report = &r
 	c.node.out.send(c.row.Primary, partition.Small, &r)
-}
-
-// onFetch sends entries to a new primary whose log is shorter than this one.
-func (c *localCopy) onFetch(from partition.NodeID, m *Fetch) {
-	if id, ok := c.log.IDAt(m.After.Seq); from != c.row.Primary || c.unstored > 0 || !ok || id != m.After {
-		return
-	}
-	c.node.transfers.last++
-	c.node.out.job(Job{
-		Kind: JobTransfer, Partition: c.id, Term: m.Term, Transfer: c.node.transfers.last,
-		To: from, Whole: true, After: m.After,
-	})
 }
 
 // incoming is a transfer as its receiver sees it.
@@ -210,19 +194,4 @@ func (c *localCopy) restartLog(h *partition.TransferHead) {
 	if h.After.Seq > 0 { // other nodes may have to know the entries before this term: see mustStay
 		c.log.Terms[0].First = h.Position.TermAt(h.After.Seq).First
 	}
-}
-
-// onFetched adopts the longer log of another in-sync copy.
-func (p *primary) onFetched(from partition.NodeID, m *Chunk) {
-	h := m.Head
-	if p.phase != recovering || p.unstored > 0 || h == nil || !m.Last || h.Reset || h.After != p.log.Last ||
-		h.After.Seq+partition.Seq(len(h.Records)) != h.Position.Last.Seq || !slices.Contains(p.row.InSync, from) {
-		return
-	}
-	for i := range h.Records {
-		p.log.Extend(&h.Records[i])
-	}
-	p.log.Stamp = max(p.log.Stamp, h.Position.Stamp)
-	p.progress(from).waiting = 0
-	p.write(Write{Chunk: m})
 }

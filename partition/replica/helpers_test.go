@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"slices"
 	"testing"
 	"time"
 
@@ -75,42 +76,31 @@ func (f *filler) write(entries int, now health.Instant) (trimmed partition.Seq) 
 	return trimmed
 }
 
-// peaceful is a world without faults and without zones.
-func peaceful(seed uint64) *world {
-	w := newWorld(seed)
-	w.faulty, w.calm, w.chunkTime = faults{}, true, 0
-	for i := range w.nodes {
-		w.authority.latest().Peers[i].Zone = ""
+// afterOthers returns a node that became primary after others. Its log has their entries from 151 to 400.
+func afterOthers() *Node {
+	had := partition.Position{
+		Last: partition.EntryID{Term: 5, Seq: 400}, LogStart: 151,
+		Terms: []partition.TermStart{{Term: 5, First: 1}}, Commit: 400,
 	}
-	return w
+	n := New(DefaultConfig(1, 1), map[partition.ID]partition.Position{0: had}, start)
+	n.SetMap(onePartition(1), start)
+	return n
 }
 
-// until lets time pass until done returns true, a minute at most.
-func (w *world) until(t *testing.T, what string, done func() bool) {
-	t.Helper()
-	for end := w.now + time.Minute; !done(); {
-		if err := w.runUntil(w.now + 10*time.Millisecond); err != nil {
-			t.Fatal(err)
-		}
-		if w.now > end {
-			w.describe(t.Logf)
-			t.Fatalf("not %s within a minute", what)
-		}
-	}
+// nextMap returns the map after n's, in which the partition has a new epoch and is changed by edit.
+func nextMap(n *Node, edit func(row *partition.Row)) *partition.Map {
+	m := *n.m
+	m.Version++
+	m.Table = slices.Clone(m.Table)
+	m.Table[0].Epoch = partition.Epoch(m.Version)
+	edit(&m.Table[0])
+	return &m
 }
 
-// settled reports whether all nodes have the latest map, and every partition is settled and served.
-func (w *world) settled() bool {
-	m := w.authority.latest()
-	for _, n := range w.nodes {
-		if n.core == nil || n.core.m == nil || n.core.m.Version != m.Version || !n.core.up {
-			return false
-		}
-	}
-	for i := range m.Table {
-		if c := w.node(m.Table[i].Primary).core.copy(partition.ID(i)); !m.Table[i].Settled() || c.primary == nil || c.primary.phase != serving {
-			return false
-		}
-	}
-	return true
+// hasMessage reports whether one of the messages is an M.
+func hasMessage[M Message](messages []Outbound) bool {
+	return slices.ContainsFunc(messages, func(out Outbound) bool {
+		_, ok := out.Message.(M)
+		return ok
+	})
 }

@@ -276,17 +276,6 @@ func (t *truth) checkExpired(w *world, id partition.ID, e *partition.Entry) {
 	}
 }
 
-// idAt returns the ID of the entry at seq, if the log has it.
-func (d *diskCopy) idAt(seq partition.Seq) (partition.EntryID, bool) {
-	if d == nil || seq > d.last().Seq || seq < d.base.Seq {
-		return partition.EntryID{}, false
-	}
-	if seq == d.base.Seq {
-		return d.base, true
-	}
-	return d.log[seq-d.base.Seq-1].ID, true
-}
-
 // checkRead judges the answer to a read: invariant 14.
 func (t *truth) checkRead(w *world, k *simCall, found bool, stamp partition.Stamp) {
 	t.reads++

@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"testing"
-	"time"
 
 	"pipelinedht/partition"
 )
@@ -64,70 +63,5 @@ func TestALargeEntryTravelsAlone(t *testing.T) {
 	}
 	if fmt.Sprint(got) != "[2 1 1]" {
 		t.Errorf("messages of %v entries, want 2, 1 and 1", got)
-	}
-}
-
-// Each note costs an fsync on each node, for which clients wait.
-func TestCommitsOfAllPartitionsAreNotedTogether(t *testing.T) {
-	const partitions = 64
-	m := onePartition(1)
-	m.Settings.Partitions = partitions
-	for len(m.Table) < partitions {
-		m.Table = append(m.Table, m.Table[0])
-	}
-	n := served(m)
-	times, noted := 0, make(map[partition.ID]bool)
-	for tick := range 100 { // 10 s: one write every 100 ms, each in another partition
-		now := start.Add(time.Duration(tick) * 100 * time.Millisecond)
-		if tick < partitions {
-			op := putOp(uint64(tick + 1))
-			for i := 0; partition.Of(op.Key, partitions) != partition.ID(tick); i++ {
-				op.Key = fmt.Appendf(nil, "%d", i)
-			}
-			if accepted, _, err := n.Propose(1, op, Seen{}, now, 1000); !accepted {
-				t.Fatal(err)
-			}
-			n.Stored(n.Writes(0), now)
-		}
-		n.Tick(now)
-		writes := n.Writes(0)
-		for _, w := range writes {
-			noted[w.Partition] = true
-		}
-		times += min(len(writes), 1)
-		n.Stored(writes, now)
-	}
-	if len(noted) != partitions || times > 10 {
-		t.Errorf("in 10 s %d partitions were noted in %d ticks, want %d in 10 at most", len(noted), times, partitions)
-	}
-}
-
-// The message that tells another copy of a commit may be lost with its connection.
-func TestACommitIsNotedAgainWhenAConnectionBreaks(t *testing.T) {
-	n := served(onePartition(1, 2))
-	now := start
-	if accepted, _, err := n.Propose(1, putOp(1), Seen{}, now, 1000); !accepted {
-		t.Fatal(err)
-	}
-	n.Stored(n.Writes(0), now)
-	notes := func(ticks int) (count int) {
-		for range ticks {
-			now = now.Add(100 * time.Millisecond)
-			n.Tick(now)
-			writes := n.Writes(0)
-			count += len(writes)
-			n.Stored(writes, now)
-		}
-		return count
-	}
-	if got := notes(15); got != 1 {
-		t.Fatalf("the commit was noted %d times, want once", got)
-	}
-	n.Lost(2, now)
-	if got := notes(15); got != 1 {
-		t.Errorf("after the connection broke, the commit was noted %d times, want once", got)
-	}
-	if got := notes(50); got != 0 {
-		t.Errorf("the commit was noted %d more times without a reason", got)
 	}
 }

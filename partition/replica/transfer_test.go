@@ -2,7 +2,6 @@ package replica
 
 import (
 	"errors"
-	"fmt"
 	"slices"
 	"testing"
 	"time"
@@ -10,89 +9,6 @@ import (
 	"pipelinedht/partition"
 	"pipelinedht/partition/health"
 )
-
-// A message that is too large for its lane would be lost, and all writes of the node would wait until it is
-// sent again.
-func TestEntriesOfManyPartitionsFitTheirLane(t *testing.T) {
-	const (
-		partitions = 4
-		value      = largeEntry - 200 // one that still goes by Small
-		smallBody  = 1 << 20          // transport's limit for a message there
-	)
-	m := onePartition(1, 2)
-	m.Settings.Partitions = partitions
-	m.Table[0].InSync = m.Table[0].Target
-	for len(m.Table) < partitions {
-		m.Table = append(m.Table, m.Table[0])
-	}
-	n := New(DefaultConfig(1, 1), nil, start)
-	n.SetMap(m, start)
-	for id := range partition.ID(partitions) {
-		n.Receive(2, 1, &Report{Partition: id, Term: 10}, start)
-	}
-	n.Receive(2, 1, &LeaseGrant{Version: 10, Sent: start, Taken: 9}, start)
-	n.Messages()
-	for each := 1; each <= 6; each++ {
-		want := [partitions]int{each, each + 1, each, each + 2}
-		for i, taken := 0, [partitions]int{}; taken != want; i++ {
-			key := fmt.Appendf(nil, "%d-%d", each, i)
-			id := partition.Of(key, partitions)
-			if taken[id] == want[id] {
-				continue
-			}
-			taken[id]++
-			op := &partition.Op{
-				ID: partition.OpID{Node: 7, Incarnation: 1, Counter: uint64(1000*each + i)}, Attempt: 1, Term: 10,
-				Kind: partition.OpPut, Key: key, Value: make([]byte, value),
-			}
-			if accepted, _, err := n.Propose(Ticket(i), op, Seen{}, start, 1000); !accepted {
-				t.Fatal(err)
-			}
-		}
-		for _, out := range n.Messages() {
-			if size := len(slices.Concat(EncodeMessage(out.Message)...)); out.Lane == partition.Small && size+4 > smallBody {
-				t.Errorf("entries in each partition %v: a message of %d bytes, at most %d may go by partition.Small", want, size, smallBody)
-			}
-		}
-	}
-}
-
-// A lost node gets the missing entries when it sends something again.
-func TestEntriesAreNotRepeatedToALostNode(t *testing.T) {
-	m := onePartition(1, 2)
-	m.Settings.Partitions = 1
-	m.Table[0].InSync = m.Table[0].Target
-	n := New(DefaultConfig(1, 1), nil, start)
-	n.SetMap(m, start)
-	n.Receive(2, 1, &Report{Term: 10}, start)
-	n.Receive(2, 1, &LeaseGrant{Version: 10, Sent: start, Taken: 9}, start)
-	if accepted, _, err := n.Propose(1, putOp(1), Seen{}, start, 1000); !accepted {
-		t.Fatal(err)
-	}
-	now := start
-	sent := func(d time.Duration) (times int) {
-		for until := now.Add(d); now < until; now = now.Add(50 * time.Millisecond) {
-			n.Tick(now)
-			for _, out := range n.Messages() {
-				if _, ok := out.Message.(*AppendBatch); ok && out.To == 2 {
-					times++
-				}
-			}
-		}
-		return times
-	}
-	if got := sent(time.Second); got < 2 {
-		t.Errorf("sent %d times in the first second, want some more than once", got)
-	}
-	sent(time.Second)
-	if got := sent(time.Minute); got != 0 {
-		t.Errorf("sent %d times to a lost node, want none", got)
-	}
-	n.Receive(2, 1, &LeaseGrant{Version: 10, Sent: now, Taken: 9}, now)
-	if got := sent(time.Second); got == 0 {
-		t.Error("sent nothing to a node that was heard again")
-	}
-}
 
 func TestAFullLearnerIsFedNothingUntilItHasSpace(t *testing.T) {
 	n := served(onePartition(1, 2))

@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"fmt"
 	"testing"
 	"time"
 
@@ -90,5 +91,29 @@ func TestASlowReplyLengthensTTLsOnlyUntilAPromptOne(t *testing.T) {
 	n.Receive(2, 1, &LeaseGrant{Version: 10, Sent: now, Time: right(now)}, now)
 	if late() < 0 || late() > ttl/1000 {
 		t.Errorf("a value would expire %v late", late())
+	}
+}
+
+// jumpedClock plays a short history: a node starts again on a machine whose time of day has jumped an hour ahead, while
+// another one ran on.
+func jumpedClock() error {
+	m := onePartition(1, 2)
+	cfg := DefaultConfig(1, 1)
+	cfg.Time = partition.Time(time.Hour / time.Microsecond)
+	n := New(cfg, nil, start)
+	n.SetMap(m, start)
+	if t := n.Time(start); t != 0 {
+		return fmt.Errorf("it goes by its own time of day, %v, and has not heard the others", t)
+	}
+	n.Receive(2, 1, &LeaseGrant{Version: 10, Sent: start, Taken: 9, Time: 5_000_000}, start.Add(time.Millisecond))
+	if t := n.Time(start.Add(time.Millisecond)); t != 5_000_000 {
+		return fmt.Errorf("the time is %d after another node has said that it is 5,000,000", t)
+	}
+	return nil
+}
+
+func TestANodeThatStartsAsksForTheTime(t *testing.T) {
+	if err := jumpedClock(); err != nil {
+		t.Error(err)
 	}
 }

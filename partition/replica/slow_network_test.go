@@ -78,81 +78,6 @@ func TestAnotherNodesLargeRequestsAreNoFault(t *testing.T) {
 	}
 }
 
-// During a rolling restart, nodes of the last release know nothing of slow nodes. A partition must not go back and
-// forth between a slow node and one of them.
-func TestASlowNodeAndTheLastReleaseDoNotPassRolesToAndFro(t *testing.T) {
-	for seed := range uint64(6) {
-		w := withSpareCopies(t, 3001+2*seed)
-		slow := w.node(w.authority.latest().Table[0].Target[0])
-		w.released = map[partition.NodeID]bool{}
-		for _, n := range w.nodes[:len(w.nodes):len(w.nodes)] {
-			if n != slow && len(w.released) < len(w.nodes)-2 { // one more node is new, too, and has a fast disk
-				w.released[n.id] = true
-			}
-		}
-		slow.lag = 700 * time.Millisecond
-		w.until(t, "slow", slow.core.health.IsSlow)
-		version := w.authority.latest().Version
-		w.let(t, 20*time.Second)
-		if now := w.authority.latest().Version; now > version+10 {
-			t.Errorf("seed %d: in 20 s the map went from version %d to %d", w.seed, version, now)
-		}
-	}
-}
-
-// A disk that stores 125 MB/s needs 130 ms for a value of 16 MiB. Nodes without such values need 2 ms for a batch.
-func TestADiskWithLargeValuesIsNotSlow(t *testing.T) {
-	m, now := health.NewMonitor(1, health.DefaultThresholds(), start), start
-	batch := batchOf([]Write{{Entries: []partition.Entry{{Value: make([]byte, 16<<20)}}}})
-	for range 5 {
-		m.OnWritesStarted(1, now)
-		now = now.Add(130 * time.Millisecond)
-		m.OnStored(batch, now)
-	}
-	if latency := m.DiskLatency(); latency != 0 {
-		t.Errorf("large batches count for the disk: latency bucket %d", latency)
-	}
-}
-
-// While a node receives transfers, the probe of its disk waits behind them, too.
-func TestADiskThatGetsCopiesIsNotSlow(t *testing.T) {
-	m, now := health.NewMonitor(1, health.DefaultThresholds(), start), start
-	for range 5 {
-		m.OnWritesStarted(1, now)
-		m.OnStored(batchOf([]Write{{Chunk: &Chunk{}}}), now)
-		now = now.Add(300 * time.Millisecond)
-		m.OnDiskSample(300*time.Millisecond, now)
-	}
-	if latency := m.DiskLatency(); latency != 0 {
-		t.Errorf("probes behind chunks count for the disk: latency bucket %d", latency)
-	}
-}
-
-// An operation of a client comes between two ticks. What has passed since the last tick is not the disk's time.
-func TestAnOperationBetweenTicksDoesNotMakeTheDiskSlow(t *testing.T) {
-	w := withSpareCopies(t, 3001)
-	row := w.authority.latest().Table[0]
-	n := w.node(row.Primary).core
-	w.quiet = true
-	w.let(t, 5*time.Second)
-	for i := range uint64(5) {
-		tick := n.now.Add(time.Second)
-		n.Tick(tick)
-		n.Stored(n.Writes(tick), tick)
-		began := tick.Add(60 * time.Millisecond)
-		op := partition.Op{Key: []byte(w.truth.keys[0][0]), Kind: partition.OpPut, Term: row.Term}
-		op.ID = partition.OpID{Node: 77, Incarnation: 1, Counter: i + 1}
-		op.MadeAfter = n.copies[0].log.Commit
-		if accepted, _, err := n.Propose(Ticket(1000+i), &op, Seen{}, 0, 1); !accepted { // as package host does it
-			t.Fatal(err)
-		}
-		n.Stored(n.Writes(began), began.Add(time.Millisecond))
-	}
-	if pace := n.health.DiskLatency(); pace > 1 {
-		t.Errorf("a disk that takes 1 ms has pace %d", pace)
-	}
-}
-
 // A partition with a value of 16 MiB moves over a line of 10 Mbit/s.
 func TestALargeValueMovesOverASlowLine(t *testing.T) {
 	var longest time.Duration // of the moves
@@ -213,71 +138,6 @@ func TestABackupThatWaitsForRaftIsNotSlow(t *testing.T) {
 				}
 			}
 		}
-	}
-}
-
-// One of three nodes leaves, and another one is slow. The third one must not be the only one with the data.
-func TestALeaveBesideASlowNodeLeavesTwoCopies(t *testing.T) {
-	judged := 0
-	for seed := range uint64(20) {
-		w := withSpareCopies(t, 3001+2*seed)
-		if len(w.nodes) > 3 {
-			continue
-		}
-		judged++
-		slow, leaver := w.node(w.authority.latest().Table[0].Target[1]), w.node(w.authority.latest().Table[0].Target[2])
-		slow.lag = 700 * time.Millisecond
-		w.until(t, "left out", func() bool { leads, inSync := rolesOf(w, slow.id); return leads+inSync == 0 })
-		m := w.authority.next()
-		for i := range m.Peers {
-			if m.Peers[i].ID == leaver.id {
-				m.Peers[i].State = partition.Leaving
-			}
-		}
-		for i := range m.Table {
-			m.Table[i].Target, m.Table[i].MinInSync = without(m.Table[i].Target, leaver.id), 1
-		}
-		w.authority.maps = append(w.authority.maps, m)
-		alone := 0
-		for range 3000 {
-			if err := w.runUntil(w.now + 10*time.Millisecond); err != nil {
-				t.Fatal(err)
-			}
-			if row := w.authority.latest().Table[0]; len(row.InSync) < 2 {
-				alone++
-			}
-		}
-		row := w.authority.latest().Table[0]
-		t.Logf("seed %d: one copy for %d ms; at the end in sync %v, leaver %v", w.seed, alone*10, row.InSync, slices.Contains(row.InSync, leaver.id))
-		if alone > 0 {
-			t.Errorf("seed %d: only one copy was in sync for %d ms", w.seed, alone*10)
-		}
-	}
-	if judged == 0 {
-		t.Error("no seed has made a cluster of three")
-	}
-}
-
-// With two copies, a slow one is the only one that is left when the other node's disk fails.
-func TestTheSecondOfTwoCopiesStaysInSync(t *testing.T) {
-	w := peaceful(3001)
-	for i := range w.authority.latest().Table {
-		row := &w.authority.latest().Table[i]
-		row.Target, row.MinInSync = row.Target[:2:2], 1
-		row.InSync = slices.Clone(row.Target)
-		slices.Sort(row.InSync)
-	}
-	w.until(t, "settled", w.settled)
-	row := w.authority.latest().Table[0]
-	first, second := w.node(row.Target[0]), w.node(row.Target[1])
-	second.lag = 150 * time.Millisecond
-	w.let(t, 20*time.Second)
-	t.Logf("in sync %v", w.authority.latest().Table[0].InSync)
-	first.dead = true
-	first.crash()
-	w.let(t, 20*time.Second)
-	if now := w.authority.latest().Table[0]; now.Primary == first.id {
-		t.Errorf("the partition is lost, although node %d has a copy: %+v", second.id, now)
 	}
 }
 
@@ -364,5 +224,42 @@ func TestASilentNetworkIsNotAGoodOne(t *testing.T) {
 		if times := bad.core.health.SlowEpisodes(); times > 1 {
 			t.Errorf("seed %d: the network was bad once, but the node counted as slow %d times", w.seed, times)
 		}
+	}
+}
+
+// A path with a wrong MTU lets beacons through and loses data. Clients of the other nodes notice it for a few
+// seconds at most.
+func TestANodeThatDataDoNotReachStopsNoWrites(t *testing.T) {
+	paths := map[string]func(w *world, bad, other partition.NodeID){
+		"to the node":   func(w *world, bad, other partition.NodeID) { w.narrow[[2]partition.NodeID{other, bad}] = true },
+		"from the node": func(w *world, bad, other partition.NodeID) { w.narrow[[2]partition.NodeID{bad, other}] = true },
+		"both ways": func(w *world, bad, other partition.NodeID) {
+			w.narrow[[2]partition.NodeID{other, bad}], w.narrow[[2]partition.NodeID{bad, other}] = true, true
+		},
+	}
+	for name, narrow := range paths {
+		t.Run(name, func(t *testing.T) {
+			for seed := range uint64(10) {
+				w := withSpareCopies(t, 5001+2*seed)
+				bad := w.authority.latest().Table[0].Primary
+				for _, n := range w.nodes {
+					if n.id != bad {
+						narrow(w, bad, n.id)
+					}
+				}
+				w.let(t, 20*time.Second)
+				if leads, inSync := rolesOf(w, bad); leads+inSync > 0 {
+					t.Errorf("seed %d: after 20 s the node still leads %d partitions and is in %d in-sync sets", w.seed, leads, inSync)
+				}
+				version, failed, written := w.authority.latest().Version, w.overdue, w.truth.writes
+				w.let(t, time.Minute)
+				if now := w.authority.latest().Version; now != version || w.overdue > failed+3 || w.truth.writes < written+100 {
+					t.Errorf("seed %d: in a minute %d operations failed, %d writes were answered, and the map went from version %d to %d",
+						w.seed, w.overdue-failed, w.truth.writes-written, version, now)
+				}
+				clear(w.narrow)
+				w.until(t, "settled again", w.settled)
+			}
+		})
 	}
 }

@@ -1,0 +1,165 @@
+package replica
+
+import (
+	"fmt"
+
+	"pipelinedht/partition"
+	"pipelinedht/partition/health"
+	"pipelinedht/partition/wire"
+)
+
+// A message is one byte for the kind, then its fields in the order of its struct. Package wire encodes them.
+// A list has its length in front. The booleans of one message share a byte. In Beacon and Grant the Pace has
+// the upper three bits of this byte, which the first releases did not use and pass over.
+//
+//	entry ID   term, sequence
+//	record     entry ID, byte (kind in bits 0-2, Import 3, Existed 4, has an operation ID 5, has a Sum 6),
+//	           [operation ID], stamp, [sum], key
+//	key state  flags (Found, Tombstone), key, [stamp, expires, value]
+
+// EncodeMessage returns the encoding of m, in parts that belong together. Large values of m are among them,
+// so they must not change.
+func EncodeMessage(m Message) [][]byte {
+	c := wire.Borrow(wire.Encoder(headBytes))
+	defer c.Return()
+	k := m.kind()
+	wire.Byte(c, &k)
+	m.code(c)
+	return c.Parts()
+}
+
+// headBytes is what most messages without entries or values take at most.
+const headBytes = 64
+
+// DecodeMessage reads a message that EncodeMessage has written, in one piece. The message's byte strings are
+// parts of b. The errors are wire.ErrMalformed.
+func DecodeMessage(b []byte) (Message, error) {
+	c := wire.Borrow(wire.Decoder(b))
+	defer c.Return()
+	var k kind
+	wire.Byte(c, &k)
+	m := newMessage(k)
+	if m != nil {
+		m.code(c)
+	}
+	if err := c.End(); err != nil || m == nil {
+		return nil, fmt.Errorf("message between nodes, %d bytes: %w", len(b), wire.ErrMalformed)
+	}
+	return m, nil
+}
+
+// newMessage returns an empty message of a kind; nil: there is no such kind.
+func newMessage(k kind) Message {
+	switch k {
+	case kindHeartbeat:
+		return new(Heartbeat)
+	case kindLeaseGrant:
+		return new(LeaseGrant)
+	case kindQuery:
+		return new(Query)
+	case kindReport:
+		return new(Report)
+	case kindFetch:
+		return new(Fetch)
+	case kindChunk:
+		return new(Chunk)
+	case kindChunkAck:
+		return new(ChunkAck)
+	case kindAppendBatch:
+		return new(AppendBatch)
+	case kindAckBatch:
+		return new(AckBatch)
+	case kindStepDown:
+		return new(StepDown)
+	case kindDetached:
+		return new(Detached)
+	case kindDrop:
+		return new(Drop)
+	case kindCommits:
+		return new(Commits)
+	case kindSuspect:
+		return new(Suspect)
+	}
+	return nil
+}
+
+// codeHealth codes the last byte of Beacon and Grant: five booleans and the Pace.
+func codeHealth(c *wire.Coder, pace *health.LatencyBucket, bits ...*bool) {
+	b := byte(*pace) << 5
+	for i, bit := range bits {
+		if *bit {
+			b |= 1 << i
+		}
+	}
+	if wire.Byte(c, &b); !c.Reading() {
+		return
+	}
+	*pace = health.LatencyBucket(b >> 5)
+	for i, bit := range bits {
+		*bit = b&(1<<i) != 0
+	}
+}
+
+func codeRow(c *wire.Coder, p *partition.ID, t *partition.Term) {
+	wire.Number(c, p)
+	wire.Number(c, t)
+}
+
+func codeID(c *wire.Coder, id *partition.EntryID) {
+	wire.Number(c, &id.Term)
+	wire.Number(c, &id.Seq)
+}
+
+func codePosition(c *wire.Coder, p *partition.Position) {
+	codeID(c, &p.Last)
+	wire.Number(c, &p.LogStart)
+	wire.List(c, &p.Terms, 2)
+	for i := range p.Terms {
+		wire.Number(c, &p.Terms[i].Term)
+		wire.Number(c, &p.Terms[i].First)
+	}
+	wire.Number(c, &p.Stamp)
+	wire.Number(c, &p.Commit)
+}
+
+func codeRecord(c *wire.Coder, r *partition.LogRecord) {
+	codeID(c, &r.ID)
+	hasOp := r.Op != partition.OpID{}
+	hasSum := r.Sum != 0 // only from partition.AddLevel on
+	b := byte(r.Kind) | wire.Flags(r.Import, r.Existed, hasOp, hasSum)<<3
+	if wire.Byte(c, &b); c.Reading() {
+		r.Kind, r.Import, r.Existed, hasOp, hasSum = partition.EntryKind(b&7), b&8 != 0, b&16 != 0, b&32 != 0, b&64 != 0
+		c.Check(r.Kind >= partition.EntryPut && r.Kind <= partition.EntryTombstone)
+	}
+	if hasOp {
+		wire.Number(c, &r.Op.Node)
+		wire.Number(c, &r.Op.Incarnation)
+		wire.Number(c, &r.Op.Counter)
+	}
+	wire.Number(c, &r.Stamp)
+	if hasSum {
+		c.Int(&r.Sum)
+	}
+	c.Bytes(&r.Key)
+}
+
+// codeEntry codes an entry with its value.
+// Carries all fields of partition.Record.
+func codeEntry(c *wire.Coder, e *partition.Entry) {
+	codeRecord(c, &e.LogRecord)
+	wire.Number(c, &e.Expires)
+	wire.Number(c, &e.Ended)
+	c.Value(&e.Value)
+}
+
+// codeState codes a key with its record.
+// Carries all fields of partition.Record.
+func codeState(c *wire.Coder, s *partition.KeyState) {
+	c.Flags(&s.Found, &s.Tombstone)
+	c.Bytes(&s.Key)
+	if s.Found {
+		wire.Number(c, &s.Stamp)
+		wire.Number(c, &s.Expires)
+		c.Value(&s.Value)
+	}
+}

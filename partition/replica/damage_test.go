@@ -1,0 +1,158 @@
+package replica
+
+import (
+	"slices"
+	"testing"
+	"time"
+
+	"pipelinedht/partition"
+	"pipelinedht/partition/health"
+)
+
+func TestADamagedPrimaryGivesItsTermUpToAnotherCopy(t *testing.T) {
+	n := served(inSync(1, 2))
+	if err := n.CheckRead(0, 10, []byte("k"), start); err != nil {
+		t.Fatal(err)
+	}
+	n.Ready()
+	if !n.Damaged(0) || n.Damaged(0) {
+		t.Error("Damaged reports no news the first time, or news twice")
+	}
+	if err := n.CheckRead(0, 10, []byte("k"), start); err == nil {
+		t.Error("a read may be answered by the damaged copy")
+	}
+	steppedDown := false
+	for _, out := range n.Ready().Control {
+		_, ok := out.Message.(*StepDown)
+		steppedDown = steppedDown || ok && out.To == 2
+	}
+	if !steppedDown {
+		t.Error("the other copy was not told to take over")
+	}
+	for now := start; now < start.Add(time.Minute); now = now.Add(50 * time.Millisecond) {
+		n.Tick(now)
+	}
+	if r := n.Ready(); len(r.Changes) > 0 {
+		t.Errorf("proposed %+v, want that it waits for the other copy", r.Changes)
+	}
+}
+
+func TestADamagedLastCopyServesWhatCanBeRead(t *testing.T) {
+	n := served(onePartition(1))
+	n.Damaged(0)
+	n.Tick(start.Add(time.Second))
+	if err := n.CheckRead(0, 10, []byte("k"), start.Add(time.Second)); err != nil {
+		t.Errorf("a read: %v", err)
+	}
+}
+
+// A proposal that was on its way when the damage was found may leave the damaged copy alone in the set.
+func TestADamagedCopyThatBecomesTheLastServesAgain(t *testing.T) {
+	m := inSync(1, 2)
+	n := served(m)
+	n.Damaged(0)
+	alone := *m
+	alone.Version, alone.Table = 11, []partition.Row{m.Table[0]}
+	alone.Table[0].InSync, alone.Table[0].Epoch = m.Table[0].Target[:1], 11
+	n.SetMap(&alone, start)
+	n.Tick(start.Add(50 * time.Millisecond))
+	if c := n.Ready().Changes; len(c) != 1 || !c[0].NewTerm {
+		t.Fatalf("proposed %+v, want a new term", c)
+	}
+	again := alone
+	again.Version, again.Table = 12, []partition.Row{alone.Table[0]}
+	again.Table[0].Epoch, again.Table[0].Term = 12, 12
+	n.SetMap(&again, start)
+	n.Resolved(start)
+	n.Tick(start.Add(100 * time.Millisecond))
+	if err := n.CheckRead(0, 12, []byte("k"), start.Add(100*time.Millisecond)); err != nil {
+		t.Errorf("a read in the new term: %v", err)
+	}
+}
+
+func TestADamagedFollowerIsDroppedAndGivenTheWholeCopy(t *testing.T) {
+	n := served(inSync(1, 2))
+	n.Receive(2, 1, &Report{Term: 10, NeedsAll: true}, start)
+	r := n.Ready()
+	if len(r.Changes) != 1 || len(r.Changes[0].InSync) != 1 || r.Changes[0].Primary != 1 {
+		t.Fatalf("proposed %+v, want the set without node 2", r.Changes)
+	}
+	m := onePartition(1, 2)
+	m.Version, m.Table[0].Epoch = 11, 11
+	n.SetMap(m, start)
+	n.Resolved(start)
+	n.Tick(start.Add(time.Second))
+	for _, job := range n.Ready().Jobs {
+		if job.Kind == JobTransfer && job.To == 2 && job.Reset {
+			return
+		}
+	}
+	t.Error("no transfer of the whole copy was begun")
+}
+
+func TestADamagedCopyIsDeletedBeforeItIsReplaced(t *testing.T) {
+	terms := []partition.TermStart{{Term: 5, First: 1}}
+	had := partition.Position{Last: partition.EntryID{Term: 5, Seq: 50}, LogStart: 1, Terms: terms}
+	n := New(DefaultConfig(2, 1), map[partition.ID]partition.Position{0: had}, start)
+	n.SetMap(onePartition(1, 2), start)
+	n.Damaged(0)
+	n.Writes(0)
+	whole := &partition.TransferHead{Reset: true, Position: partition.Position{LogStart: 1}}
+	n.Receive(1, 1, &Chunk{Term: 10, Transfer: 1, Last: true, Head: whole}, start)
+	writes := n.Writes(0)
+	if len(writes) != 2 || !writes[0].Drop || writes[1].Chunk == nil {
+		t.Fatalf("writes: %+v, want the old copy dropped, then the chunk", writes)
+	}
+	n.Stored(writes, start)
+	if n.Status().Damaged != 0 {
+		t.Error("the new copy counts as damaged")
+	}
+	for _, out := range n.Messages() {
+		if _, ok := out.Message.(*ChunkAck); ok {
+			return
+		}
+	}
+	t.Error("the chunk is not acknowledged")
+}
+
+// An Ack may also come late by a connection that has broken. So the transfer must have all that it may be about.
+func TestADamagedCopyIsReplacedWithAllThatItWasSent(t *testing.T) {
+	n := served(inSync(1, 2))
+	if accepted, _, err := n.Propose(1, putOp(1), Seen{}, start, 1000); !accepted {
+		t.Fatal(err)
+	}
+	n.Messages()
+	lagging := n.Writes(start)
+	n.Receive(2, 1, &Report{Term: 10, NeedsAll: true}, start)
+	n.Ready()
+	dropped := onePartition(1, 2)
+	dropped.Version, dropped.Table[0].Epoch = 11, 11
+	n.SetMap(dropped, start)
+	n.Resolved(start)
+	transfers := func(now health.Instant) bool {
+		n.Tick(now)
+		return slices.ContainsFunc(n.Ready().Jobs, func(j Job) bool { return j.Kind == JobTransfer })
+	}
+	if transfers(start.Add(time.Second)) {
+		t.Error("a transfer begins without the entry that the primary has yet to store")
+	}
+	n.Stored(lagging, start.Add(time.Second))
+	if !transfers(start.Add(time.Second).Add(tick)) {
+		t.Error("no transfer begins when the entry is stored")
+	}
+}
+
+func TestADamagedLastCopyIsNotServedAsAnEmptyOne(t *testing.T) {
+	damaged := partition.Position{LogStart: 1, Missing: &partition.Missing{Everything: true}}
+	n := New(DefaultConfig(1, 1), map[partition.ID]partition.Position{0: damaged}, start)
+	n.SetMap(onePartition(1), start)
+	for now := start; now < start.Add(time.Minute); now = now.Add(50 * time.Millisecond) {
+		n.Tick(now)
+		if err := n.CheckRead(0, 10, []byte("k"), now); err == nil {
+			t.Fatalf("after %v a read may be answered", now-start)
+		}
+	}
+	if r := n.Ready(); len(r.Changes) > 0 {
+		t.Errorf("proposed: %+v", r.Changes)
+	}
+}

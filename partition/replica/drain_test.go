@@ -1,0 +1,106 @@
+package replica
+
+import (
+	"errors"
+	"slices"
+	"testing"
+	"time"
+
+	"pipelinedht/partition"
+)
+
+func TestAFullPrimaryHandsOver(t *testing.T) {
+	n := served(inSync(1, 2))
+	n.SetFull(true, start)
+	r := n.Ready()
+	if len(r.Changes) != 1 || r.Changes[0].Primary != 2 || len(r.Changes[0].InSync) != 2 {
+		t.Fatalf("proposed %+v, want node 2 as primary", r.Changes)
+	}
+	_, _, err := n.Propose(1, putOp(1), Seen{}, start, 1000)
+	if !errors.Is(err, partition.ErrUnavailable) || errors.Is(err, partition.ErrNoSpace) {
+		t.Errorf("a put meanwhile: %v, want it tried again", err)
+	}
+}
+
+func TestAFullFollowerIsDroppedAsFarAsTheMinimumAllows(t *testing.T) {
+	for minimum, want := range map[int][]partition.NodeID{2: {1, 3}, 3: nil} {
+		m := inSync(1, 2, 3)
+		m.Table[0].MinInSync = minimum
+		n := served(m)
+		n.Receive(2, 1, &LeaseGrant{Version: 10, Sent: start, Taken: 9, Full: true}, start)
+		n.Tick(start.Add(50 * time.Millisecond))
+		r := n.Ready()
+		accepted, _, err := n.Propose(1, putOp(1), Seen{}, start.Add(50*time.Millisecond), 1000)
+		if want == nil {
+			if len(r.Changes) > 0 || accepted || !errors.Is(err, partition.ErrNoSpace) {
+				t.Errorf("minimum %d: proposed %+v, a put %t, %v; want nothing and ErrNoSpace", minimum, r.Changes, accepted, err)
+			}
+			continue
+		}
+		if len(r.Changes) != 1 || !slices.Equal(r.Changes[0].InSync, want) || !accepted {
+			t.Errorf("minimum %d: proposed %+v, a put %t, %v; want %v, and it taken", minimum, r.Changes, accepted, err, want)
+		}
+	}
+}
+
+func TestANodeThatStopsHandsEverythingOver(t *testing.T) {
+	for seed := range uint64(20) {
+		w := peaceful(1000 + seed)
+		for _, n := range w.nodes {
+			w.until(t, "settled", w.settled)
+			n.input(n.core.Withdraw)
+			w.until(t, "withdrawn", func() bool { return n.core.Withdrawn(n.clock()) })
+			m := w.authority.latest()
+			for i := range m.Table {
+				row := &m.Table[i]
+				if slices.Contains(row.InSync, n.id) {
+					t.Errorf("seed %d: node %d is in sync for partition %d still: %+v", w.seed, n.id, i, *row)
+				}
+				c := w.node(row.Primary).core.copy(partition.ID(i))
+				if c.row.Term == row.Term && (c.primary == nil || c.primary.phase != serving) {
+					t.Errorf("seed %d: partition %d is not served when node %d has withdrawn", w.seed, i, n.id)
+				}
+			}
+			n.crash()
+		}
+		w.until(t, "settled", w.settled)
+	}
+}
+
+func TestNodesThatStopTogetherDoNotWaitForEachOther(t *testing.T) {
+	for seed := range uint64(20) {
+		w := peaceful(2000 + seed)
+		w.until(t, "settled", w.settled)
+		for _, n := range w.nodes {
+			n.input(n.core.Withdraw)
+		}
+		begun := w.now
+		w.until(t, "withdrawn", func() bool {
+			return !slices.ContainsFunc(w.nodes, func(n *simNode) bool { return !n.core.Withdrawn(n.clock()) })
+		})
+		if took := w.now - begun; took > 2*DefaultConfig(1, 1).HeartbeatInterval {
+			t.Errorf("seed %d: all have withdrawn after %v, want within two beacons", w.seed, took)
+		}
+	}
+}
+
+func TestANodeThatStopsStaysWhereTheMinimumNeedsIt(t *testing.T) {
+	w := peaceful(3000)
+	for seed := w.seed; len(w.nodes) > simReplicas; seed++ {
+		w = peaceful(seed) // one where every node has every copy
+	}
+	w.until(t, "settled", w.settled)
+	first, second := w.nodes[0], w.nodes[1]
+	first.dead = true
+	first.crash()
+	w.until(t, "without the first", func() bool {
+		return !slices.ContainsFunc(w.authority.latest().Table, func(row partition.Row) bool { return slices.Contains(row.InSync, first.id) })
+	})
+	second.input(second.core.Withdraw)
+	w.until(t, "withdrawn", func() bool { return second.core.Withdrawn(second.clock()) })
+	for i, row := range w.authority.latest().Table {
+		if row.Primary != w.nodes[2].id || len(row.InSync) != row.MinInSync {
+			t.Errorf("partition %d: got %+v, want primary %d and the minimum in sync", i, row, w.nodes[2].id)
+		}
+	}
+}

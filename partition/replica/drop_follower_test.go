@@ -1,0 +1,110 @@
+package replica
+
+import (
+	"slices"
+	"testing"
+	"time"
+
+	"pipelinedht/partition"
+	"pipelinedht/partition/health"
+)
+
+// Node 3 did not answer one beacon, long ago. That does not make it lost when this node becomes primary.
+func TestACopyThatWasAskedLongAgoIsNotLost(t *testing.T) {
+	n := lastInLine()
+	n.peer(3).sendBeacon()
+	n.Ready() // and is lost
+	if _, at := play(n, true, start.Add(time.Hour), start.Add(20*time.Second)); at != 0 {
+		t.Fatalf("proposed something at %v, beside a primary that lives", at)
+	}
+	given := inSync(1, 2, 3)
+	given.Table[0].InSync = []partition.NodeID{1, 3}
+	given.Version, given.Table[0].Epoch, given.Table[0].Term = 11, 11, 11
+	n.SetMap(given, n.now)
+	n.Tick(n.now.Add(tick))
+	if r := n.Ready(); len(r.Changes) > 0 {
+		t.Errorf("proposed %+v before node 3 could say anything", r.Changes)
+	}
+}
+
+func TestAPrimaryDropsASilentCopyInTime(t *testing.T) {
+	n := served(inSync(1, 2))
+	lastBeacon := start.Add(20 * time.Second)
+	change, at := play(n, false, lastBeacon, start.Add(time.Minute))
+	if due := lastBeacon.Add(n.cfg.SuspectTimeout); len(change.InSync) != 1 || at <= due || at > due.Add(tick) {
+		t.Errorf("proposed %+v at %v, want the set without the copy in (%v, %v]", change, at, due, due.Add(tick))
+	}
+}
+
+// When a primary's process continues after a pause, the other copies get time to answer, whatever the first
+// input is.
+func TestNobodyIsDroppedAfterAPauseOfThePrimary(t *testing.T) {
+	const pause = 1300 * time.Millisecond // more than Silence, less than Promise
+	inputs := map[string]func(n *Node, now health.Instant){
+		"a tick":            func(*Node, health.Instant) {},
+		"a beacon":          func(n *Node, now health.Instant) { n.Receive(3, 1, &Heartbeat{Version: 10}, now) },
+		"a finished write":  func(n *Node, now health.Instant) { n.Stored(nil, now) },
+		"a read":            func(n *Node, now health.Instant) { n.CheckRead(0, 10, nil, now) },
+		"a lost connection": func(n *Node, now health.Instant) { n.Lost(4, now) },
+	}
+	for first, input := range inputs {
+		t.Run(first, func(t *testing.T) {
+			m := onePartition(1, 2, 3)
+			m.Table[0].InSync = m.Table[0].Target
+			now := start
+			n := New(DefaultConfig(1, 1), nil, now)
+			n.SetMap(m, now)
+			hear := func() {
+				for _, id := range []partition.NodeID{2, 3} {
+					n.Receive(id, 1, &LeaseGrant{Version: 10, Sent: now, Taken: 9}, now)
+				}
+			}
+			for _, id := range []partition.NodeID{2, 3} {
+				n.Receive(id, 1, &Report{Term: 10}, now)
+			}
+			for range 20 {
+				now = now.Add(50 * time.Millisecond)
+				hear()
+				n.Tick(now)
+			}
+			if err := n.CheckRead(0, 10, nil, now); err != nil {
+				t.Fatalf("before the pause: %v", err)
+			}
+			now = now.Add(pause)
+			input(n, now)
+			now = now.Add(time.Millisecond)
+			n.Tick(now)
+			if r := n.Ready(); len(r.Changes) > 0 {
+				t.Errorf("after a pause of %v: proposes %+v", pause, r.Changes)
+			}
+		})
+	}
+}
+
+// A copy whose process is gone is dropped while its last grants are still valid. They must not bring it back
+// into the set. Otherwise it would come and go as fast as Raft can change the map.
+func TestACopyThatIsGoneIsNotLetBackForItsLastGrants(t *testing.T) {
+	for seed := range uint64(20) {
+		w := peaceful(4000 + seed)
+		w.until(t, "settled", w.settled)
+		victim := w.nodes[0]
+		victim.dead = true
+		victim.crash()
+		dropped := make(map[partition.ID]bool)
+		for end := w.now + 2*DefaultConfig(1, 1).LeaseDuration; w.now < end; {
+			for _, n := range w.nodes[1:] {
+				n.input(func(now health.Instant) { n.core.Refused(victim.id, now) })
+			}
+			if err := w.runUntil(w.now + 10*time.Millisecond); err != nil {
+				t.Fatal(err)
+			}
+			for p, row := range w.authority.latest().Table {
+				in := slices.Contains(row.InSync, victim.id)
+				if in && dropped[partition.ID(p)] {
+					t.Fatalf("seed %d: partition %d: node %d is in sync again, though it is dead: %+v", w.seed, p, victim.id, row)
+				}
+				dropped[partition.ID(p)] = !in
+			}
+		}
+	}
+}

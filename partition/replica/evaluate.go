@@ -1,0 +1,102 @@
+package replica
+
+import (
+	"strconv"
+
+	"pipelinedht/partition"
+)
+
+// judge decides from the key's latest state what an operation does. It returns the entry that the operation
+// makes, or a zero entry and the outcome of an operation that changes nothing.
+// Carries all fields of partition.Record.
+func (p *primary) judge(op *partition.Op, seen *Seen, wall partition.Stamp) (partition.Entry, partition.Outcome) {
+	out := partition.Outcome{Existed: seen.live()}
+	if out.Existed {
+		out.Stamp = seen.Record.Stamp
+	}
+	e := partition.Entry{LogRecord: partition.LogRecord{
+		Op: op.ID, Key: op.Key, Existed: out.Existed, Stamp: max(wall, p.log.Stamp+1, p.node.m.Stamp+1),
+	}}
+	if Failpoint(giveClosed) {
+		e.Stamp = max(wall, p.log.Stamp+1)
+	}
+	if op.TTL != 0 {
+		e.Expires = p.node.clock.end(op.TTL, p.node.now)
+	}
+	removal := partition.EntryDelete
+	if p.node.m.KeepsTombstones(p.node.cfg.Tombstones) {
+		removal = partition.EntryTombstone
+	}
+	switch holds := op.Condition.Holds(out.Existed, seen.Record.Stamp); {
+	case op.Kind == partition.OpImport || op.Kind == partition.OpImportDelete || op.Kind == partition.OpRestore:
+		p.judgeImport(op, seen, &e, &out)
+	case op.Kind == partition.OpExpire:
+		if out.Existed && seen.Record.Expires != 0 && seen.Record.Expires <= p.node.Time(p.node.now) {
+			// The end of a value does not count as a later write. If a node brings it into a cluster, it removes
+			// only that value, and nothing that was written since.
+			e.Kind, e.Import, e.Stamp = removal, true, seen.Record.Stamp
+		}
+	case op.Kind == partition.OpSweep:
+		if seen.Found && seen.Record.Tombstone && removal == partition.EntryDelete {
+			e.Kind = removal
+		}
+	case op.Kind == partition.OpAdd:
+		judgeAdd(op, seen, holds, &e, &out)
+	case !holds || op.Kind == partition.OpRenew && !out.Existed:
+		out.Failed = true
+	case op.Kind == partition.OpPut:
+		e.Kind, e.Value = partition.EntryPut, op.Value
+		if op.KeepEnd && out.Existed {
+			e.Expires = seen.Record.Expires
+		}
+	case op.Kind == partition.OpRenew:
+		e.Kind, e.Value, e.Import, e.Stamp = partition.EntryPut, seen.Record.Value, true, seen.Record.Stamp
+	case seen.Found || removal == partition.EntryTombstone: // a delete
+		e.Kind = removal
+	}
+	if e.Kind == 0 {
+		return partition.Entry{}, out
+	}
+	return e, out
+}
+
+// judgeImport judges an operation that brings a record with its old stamp.
+func (p *primary) judgeImport(op *partition.Op, seen *Seen, e *partition.Entry, out *partition.Outcome) {
+	// A backup brings back values that were deleted since. If the delete left a tombstone, other nodes may
+	// still bring older values of the key. So the restored value is a new write, because with its old version
+	// it would lose to them.
+	isAhead := op.Condition.IfAbsent && op.Stamp > e.Stamp
+	switch {
+	case op.Kind == partition.OpRestore && (isAhead && !out.Existed || seen.Found && seen.Record.Tombstone):
+		e.Kind, e.Value = partition.EntryPut, op.Value
+	case isAhead:
+		out.Failed = true
+	case seen.Found && seen.Record.Stamp >= op.Stamp:
+		out.Failed = seen.Record.Stamp > op.Stamp
+		out.Existed = out.Failed // a record with the same version is this one, which was imported before
+	default:
+		// A later stamp counts, so new stamps must be above it.
+		e.Import, e.Stamp = op.Stamp <= p.node.m.Stamp, op.Stamp
+		if e.Kind = partition.EntryTombstone; op.Kind != partition.OpImportDelete {
+			e.Kind, e.Value = partition.EntryPut, op.Value
+		}
+	}
+}
+
+// judgeAdd judges an OpAdd. It reads the number also if the condition does not hold, because the client gets
+// it in every case. The value keeps its end, and its fields, those of a later release included.
+func judgeAdd(op *partition.Op, seen *Seen, holds bool, e *partition.Entry, out *partition.Outcome) {
+	value := partition.Content{}.Value()
+	if out.Existed {
+		value, e.Expires = seen.Record.Value, seen.Record.Expires
+	}
+	c, err := partition.ContentOf(value)
+	if err == nil {
+		out.Sum, err = c.Number()
+	}
+	sum, inBounds := op.Add.To(out.Sum)
+	out.NoNumber = err != nil
+	if out.Failed = out.NoNumber || !holds || !inBounds; !out.Failed {
+		e.Kind, e.Value, e.Sum = partition.EntryPut, append(strconv.AppendInt(nil, sum, 10), value[len(c.Bytes):]...), sum
+	}
+}

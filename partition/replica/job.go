@@ -1,0 +1,99 @@
+package replica
+
+import (
+	"errors"
+	"fmt"
+
+	"pipelinedht/partition"
+	"pipelinedht/partition/health"
+)
+
+// JobKind says what the caller must read from the store.
+type JobKind uint8
+
+const (
+	// JobTransfer: open a view of the copy and build the first chunk of a transfer. Result: Chunk.
+	JobTransfer JobKind = iota + 1
+	// JobNextChunk: build the next chunk of that transfer. Result: Chunk.
+	JobNextChunk
+	// JobCancel: close that transfer's view. No result.
+	JobCancel
+	// JobKeys: list the keys of the log records after After, each once. Result: Keys.
+	JobKeys
+	// JobLog: list all log records, oldest first. Result: Records.
+	JobLog
+	// JobRescue: write this copy's records after After (with Reset: all of them) into the partition again, as
+	// imports. The job ends when all are written. No result.
+	JobRescue
+)
+
+// Job asks the caller to read from the store, because a Node does no I/O. A job sees at least every Write
+// that was stored before it was issued. Its result goes to Node.JobDone.
+type Job struct {
+	Kind      JobKind
+	Partition partition.ID
+	Term      partition.Term
+	Transfer  uint64 // number of the transfer; JobKeys: number of the Query
+	To        partition.NodeID
+	Reset     bool              // JobTransfer, JobRescue: the whole copy
+	Whole     bool              // JobTransfer: everything in one chunk
+	Urgent    bool              // JobTransfer, JobNextChunk: it must not be slowed; see transfer.isUrgent
+	After     partition.EntryID // JobTransfer, JobKeys, JobRescue
+	Keys      [][]byte          // JobTransfer: keys to send in addition to those of the records
+	Tail      partition.Seq     // JobTransfer: if the receiver begins a new log, it needs the records after this one
+	Snapshots int               // JobTransfer: begun before to that replica, since it was last in sync
+}
+
+// errLogCut fails a transfer of a recovery, which has no use for a snapshot. The primary then begins another one.
+var errLogCut = errors.New("the log has been cut meanwhile")
+
+// Head returns the head of the job's transfer, without its records. pos is where the stored replica stands. Only
+// the store knows how far its log reaches back, so a delta may become a snapshot here.
+func (j *Job) Head(pos partition.Position) (*partition.TransferHead, error) {
+	h := &partition.TransferHead{After: j.After, Position: pos}
+	switch {
+	case !j.Reset && j.After.Seq+1 >= pos.LogStart:
+		return h, nil
+	case j.Whole:
+		return nil, fmt.Errorf("%w: it starts at %d, %s is wanted", errLogCut, pos.LogStart, j.After)
+	case !j.Reset && j.After.Seq+1 >= pos.History().LogStart:
+		h.Since = j.After
+	default:
+		h.Reset = true
+	}
+	h.After, _ = pos.IDAt(max(pos.LogStart-1, min(j.Tail, pos.Commit)))
+	return h, nil
+}
+
+// JobResult is the result of a Job; see JobKind. With Err there is no result.
+type JobResult struct {
+	Chunk   *Chunk
+	Keys    [][]byte
+	Records []partition.LogRecord
+	Err     error
+}
+
+// JobDone handles the result of a Job.
+func (n *Node) JobDone(job Job, result JobResult, now health.Instant) {
+	n.setTime(now)
+	if job.Kind == JobRescue {
+		n.rescued(job.Partition)
+		return
+	}
+	c := n.copy(job.Partition)
+	if c == nil || c.row.Term != job.Term {
+		return
+	}
+	switch job.Kind {
+	case JobTransfer, JobNextChunk:
+		c.built(job, result.Chunk, result.Err)
+	case JobKeys:
+		if result.Err == nil {
+			c.foundKeys(job.Transfer, result.Keys)
+		}
+	case JobLog:
+		if c.primary != nil && c.primary.dedupe.loading {
+			c.primary.dedupe.load(result.Records)
+		}
+	}
+}

@@ -1,0 +1,94 @@
+package replica
+
+import (
+	"testing"
+
+	"pipelinedht/partition"
+)
+
+// givenUp returns the map after m in which the partition's data were given up at version v, with an empty copy on node at.
+func givenUp(m *partition.Map, v partition.Version, at partition.NodeID) *partition.Map {
+	next := *m
+	next.Version = v
+	row := m.Table[0]
+	row.Epoch, row.Term, row.ResetAt = partition.Epoch(v), partition.Term(v), v
+	row.Primary, row.InSync, row.Target = at, []partition.NodeID{at}, []partition.NodeID{at}
+	next.Table = []partition.Row{row}
+	return &next
+}
+
+// before returns the position of a copy that was written to in term 5.
+func before() partition.Position {
+	return partition.Position{
+		Last: partition.EntryID{Term: 5, Seq: 50}, LogStart: 1, Commit: 50,
+		Terms: []partition.TermStart{{Term: 5, First: 1}},
+	}
+}
+
+// expectVoid checks that the node deletes its copy, and then serves an empty one.
+func expectVoid(t *testing.T, n *Node, v partition.Term) {
+	t.Helper()
+	writes := n.Writes(0)
+	if len(writes) != 1 || !writes[0].Drop {
+		t.Fatalf("writes: %+v, want a Drop", writes)
+	}
+	n.Tick(start)
+	if err := n.CheckRead(0, v, []byte("k"), start); err == nil {
+		t.Fatal("a read may be answered before the deletion is stored")
+	}
+	n.Stored(writes, start)
+	if err := n.CheckRead(0, v, []byte("k"), start); err != nil {
+		t.Fatalf("after it: %v", err)
+	}
+	if c := n.copies[0]; c.log.Last != (partition.EntryID{}) || c.log.Missing != nil {
+		t.Fatalf("served from %+v, incomplete %+v, want an empty copy", c.log.Last, c.log.Missing)
+	}
+}
+
+func TestACopyIsDeletedWhenItsPartitionBeginsAnew(t *testing.T) {
+	incomplete := before()
+	incomplete.Missing = &partition.Missing{Everything: true}
+	for name, had := range map[string]partition.Position{"a complete one": before(), "an incomplete one": incomplete} {
+		t.Run(name, func(t *testing.T) {
+			n := New(DefaultConfig(2, 1), map[partition.ID]partition.Position{0: had}, start)
+			m := onePartition(1, 2)
+			n.SetMap(m, start)
+			if writes := n.Writes(0); len(writes) > 0 {
+				t.Fatalf("writes before: %+v", writes)
+			}
+			n.SetMap(givenUp(m, 20, 2), start)
+			expectVoid(t, n, 20)
+		})
+	}
+}
+
+func TestACopyThatWasAwayWhenItsPartitionBeganAnewIsDeleted(t *testing.T) {
+	n := New(DefaultConfig(2, 1), map[partition.ID]partition.Position{0: before()}, start)
+	n.SetMap(givenUp(onePartition(1, 2), 20, 2), start)
+	expectVoid(t, n, 20)
+}
+
+func TestACopyFromAfterItsPartitionBeganAnewIsKept(t *testing.T) {
+	since := partition.Position{
+		Last: partition.EntryID{Term: 20, Seq: 3}, LogStart: 1, Terms: []partition.TermStart{{Term: 20, First: 1}},
+	}
+	n := New(DefaultConfig(2, 1), map[partition.ID]partition.Position{0: since}, start)
+	n.SetMap(givenUp(onePartition(1, 2), 20, 2), start)
+	if writes := n.Writes(0); len(writes) > 0 {
+		t.Fatalf("writes: %+v", writes)
+	}
+	if err := n.CheckRead(0, 20, []byte("k"), start); err != nil {
+		t.Fatal(err)
+	}
+}
+
+func TestACopyWithoutAPlaceIsDeletedWhenItsPartitionBeginsAnew(t *testing.T) {
+	n := New(DefaultConfig(3, 1), map[partition.ID]partition.Position{0: before()}, start)
+	m := onePartition(1, 2)
+	m.Peers = append(m.Peers, partition.Peer{ID: 3, Incarnation: 1, UpAt: 9})
+	n.SetMap(m, start)
+	n.SetMap(givenUp(m, 20, 2), start)
+	if writes := n.Writes(0); len(writes) != 1 || !writes[0].Drop || n.copies[0] != nil {
+		t.Fatalf("writes: %+v, want a Drop", writes)
+	}
+}

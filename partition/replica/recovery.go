@@ -1,0 +1,103 @@
+package replica
+
+import (
+	"slices"
+
+	"pipelinedht/partition"
+)
+
+// recover continues recovery as far as possible now.
+func (p *primary) recover() {
+	if p.phase != recovering || p.unstored > 0 || p.proposed != nil || p.row.Unclean {
+		return
+	}
+	if p.isUnfit() {
+		p.stepDown()
+		return
+	}
+	longest := p.log.Last
+	var ahead *progress
+	for _, pr := range p.required {
+		if pr.state == probing || pr.needsAll {
+			return
+		}
+		if pr.last.Compare(longest) > 0 {
+			longest, ahead = pr.last, pr
+		}
+	}
+	if ahead != nil {
+		p.fetch(ahead)
+		return
+	}
+	equal := true
+	for _, pr := range p.required {
+		if pr.last != p.log.Last {
+			equal = false
+			if pr.state != transferring {
+				pr.startTransfer(transfer{whole: true, after: pr.last})
+			}
+		}
+	}
+	if equal {
+		p.serve()
+	}
+}
+
+// fetch asks the copy with the longest log for the entries that are missing here.
+func (p *primary) fetch(pr *progress) {
+	n := p.node
+	if p.fetchSent == 0 || n.now.Sub(p.fetchSent) >= n.cfg.ResendInterval {
+		p.fetchSent = n.now
+		pr.expectAnswer() // without an answer for Config.AckTimeout the copy is dropped
+		n.out.send(pr.id, partition.Small, &Fetch{Partition: p.id, Term: p.row.Term, After: p.log.Last})
+	}
+}
+
+// serve ends recovery.
+func (p *primary) serve() {
+	p.assertInTerm()
+	assert(p.unstored == 0, "a primary has stored its log before it serves")
+	p.phase, p.blockedSince = serving, 0
+	if p.log.Commit < p.log.Last.Seq {
+		p.commitTo(p.log.Last.Seq)
+		p.unnoted = p.node.now
+	}
+	p.window = window{base: p.log.Last}
+	p.dedupe = newDedupe(p.log.Last.Seq)
+	for _, pr := range p.others {
+		if slices.Contains(p.required, pr) {
+			assert(pr.last == p.log.Last, "after recovery every in-sync replica has the primary's log")
+			pr.goLive(p.log.Last.Seq)
+		} else {
+			pr.probe()
+		}
+	}
+	p.reconfigure()
+}
+
+// onFetch sends entries to a new primary whose log is shorter than this one.
+func (c *localCopy) onFetch(from partition.NodeID, m *Fetch) {
+	if id, ok := c.log.IDAt(m.After.Seq); from != c.row.Primary || c.unstored > 0 || !ok || id != m.After {
+		return
+	}
+	c.node.transfers.last++
+	c.node.out.job(Job{
+		Kind: JobTransfer, Partition: c.id, Term: m.Term, Transfer: c.node.transfers.last,
+		To: from, Whole: true, After: m.After,
+	})
+}
+
+// onFetched adopts the longer log of another in-sync copy.
+func (p *primary) onFetched(from partition.NodeID, m *Chunk) {
+	h := m.Head
+	if p.phase != recovering || p.unstored > 0 || h == nil || !m.Last || h.Reset || h.After != p.log.Last ||
+		h.After.Seq+partition.Seq(len(h.Records)) != h.Position.Last.Seq || !slices.Contains(p.row.InSync, from) {
+		return
+	}
+	for i := range h.Records {
+		p.log.Extend(&h.Records[i])
+	}
+	p.log.Stamp = max(p.log.Stamp, h.Position.Stamp)
+	p.progress(from).waiting = 0
+	p.write(Write{Chunk: m})
+}

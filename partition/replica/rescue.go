@@ -1,0 +1,75 @@
+package replica
+
+import (
+	"time"
+
+	"pipelinedht/partition"
+	"pipelinedht/partition/health"
+)
+
+// Time that goes backwards
+//
+// A node may start from an old copy of its disk: a snapshot, or a restored backup. Then it lacks entries that
+// it had acknowledged. If there is no other in-sync copy, it becomes primary and continues from the old
+// state. Example:
+//
+//	node 1   7/100  9/101 9/102                 put back to 7/100, then primary in term 9
+//	node 3   7/100  7/101 7/102 ... 7/300       in sync before, and returns later
+//
+// Without such a case, a primary that serves has all entries that were ever committed. So if node 3 knows
+// that 7/299 was committed, and the primary's log lacks it, the disk of node 1 must have gone back. Node 3
+// then keeps its copy unchanged, and writes all records after 7/100 to the partition again (JobRescue). It
+// writes them as imports with their old versions, so that later writes stay. Only then does its copy follow
+// the primary.
+//
+// A copy learns a moment late that its newest entries are committed. After a crash they look like entries
+// that were never committed, and every crash of a primary may leave such entries. So these entries are also
+// kept if another copy of this node has the proof. A copy waits for a moment to find out.
+
+// rescues describes the copies of a node that have entries which the cluster has lost.
+type rescues struct {
+	proof   health.Instant // when a copy last had committed entries that the cluster lacks; 0: never
+	running int            // jobs
+}
+
+// proofHolds is how long entries count as lost because another copy has the proof. Without this limit,
+// entries of an ordinary failover weeks later would be written again, too.
+const proofHolds = time.Minute
+
+// mustStay reports whether the copy must stay unchanged for now, since it has entries that its primary lacks.
+// It also starts their rescue, after which the copy may change. log is the log of the primary, which serves.
+// Entries of the present term do not count, because they may have been written after log was sent.
+func (c *localCopy) mustStay(log *partition.Position) bool {
+	n := c.node
+	if c.inSync() || c.isUnusable() || c.log.Last.Term == c.row.Term || !log.Lacks(c.log.Last) ||
+		Failpoint(forgetCommitted) {
+		return false
+	}
+	if c.log.Last.Term < partition.Term(c.row.RolledBackAt) {
+		return false // an operator has given these entries up, and they would undo deletes since then
+	}
+	if c.rescued == c.log.Last {
+		return n.rescues.running > 0 // all end together, so that the proof still exists after a crash
+	}
+	if committed, ok := c.log.IDAt(c.log.Commit); ok && log.Lacks(committed) {
+		n.rescues.proof = n.now
+	}
+	if n.rescues.proof == 0 || n.now.Sub(n.rescues.proof) > proofHolds {
+		return n.now.Sub(c.termSeen) < n.cfg.TakeoverDelay
+	}
+	if !c.rescuing {
+		c.rescuing = true
+		n.rescues.running++
+		common, ok := c.log.Common(log)
+		n.out.job(Job{Kind: JobRescue, Partition: c.id, Term: c.row.Term, After: common, Reset: !ok})
+	}
+	return true
+}
+
+// rescued notes that all lost records of a copy are in the partition again.
+func (n *Node) rescued(id partition.ID) {
+	n.rescues.running--
+	if c := n.copy(id); c != nil && c.rescuing { // otherwise it was given up meanwhile
+		c.rescuing, c.rescued = false, c.log.Last
+	}
+}

@@ -1,0 +1,27 @@
+package replica
+
+import (
+	"slices"
+	"testing"
+
+	"pipelinedht/partition"
+)
+
+// The replica has committed entries that its primary lacks. After an old disk image it writes them again. After an
+// operator's rollback it must not, because clients may have deleted these keys since.
+func TestEntriesThatWereRolledBackAreNotRescued(t *testing.T) {
+	terms := []partition.TermStart{{Term: 5, First: 1}}
+	ahead := partition.Position{Last: partition.EntryID{Term: 5, Seq: 50}, Commit: 50, LogStart: 1, Terms: terms}
+	behind := partition.Position{Last: partition.EntryID{Term: 5, Seq: 40}, Commit: 40, LogStart: 1, Terms: terms}
+	for _, rolledBackAt := range []partition.Version{0, 8} {
+		m := onePartition(1, 2)
+		m.Table[0].RolledBackAt = rolledBackAt
+		n := New(DefaultConfig(2, 1), map[partition.ID]partition.Position{0: ahead}, start)
+		n.SetMap(m, start)
+		n.Receive(1, 1, &Query{Term: 10, Number: 1, Log: behind}, start)
+		rescues := slices.ContainsFunc(n.Ready().Jobs, func(j Job) bool { return j.Kind == JobRescue })
+		if rescues != (rolledBackAt == 0) {
+			t.Errorf("rolled back at %d: the entries are written again: %v", rolledBackAt, rescues)
+		}
+	}
+}

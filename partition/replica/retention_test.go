@@ -1,0 +1,55 @@
+package replica
+
+import (
+	"testing"
+	"time"
+
+	"pipelinedht/partition"
+)
+
+// A log keeps the newest 256 records, and everything of the last 2 s.
+func TestALogKeepsWhatIsYoung(t *testing.T) {
+	f := filler{T: t, n: afterOthers()}
+	if upto := f.write(1000, start); upto != 0 {
+		t.Errorf("at first: cut up to %d, want all kept", upto)
+	}
+	f.write(1, start.Add(f.n.cfg.LogRetention))
+	if upto := f.write(1, start.Add(2*f.n.cfg.LogRetention)); upto != 1402-256 {
+		t.Errorf("4 s later: cut up to %d, want %d", upto, 1402-256)
+	}
+}
+
+// For feeds a log keeps the last minutes, as long as all logs of the node together have room.
+func TestALogReachesBackForFeeds(t *testing.T) {
+	for _, c := range []struct {
+		records int
+		after   time.Duration
+		want    partition.Seq // up to where the log is cut
+	}{
+		{1 << 20, time.Minute, 0},
+		{1 << 20, time.Hour, 1402 - 256},
+		{600, time.Minute, 1402 - 600},
+	} {
+		f := filler{T: t, n: afterOthers()}
+		f.n.cfg.MaxChangefeedRecords = c.records
+		f.write(1000, start)
+		f.write(1, start.Add(c.after/2))
+		f.n.feedSeen = start.Add(c.after).Add(-time.Minute)
+		if upto := f.write(1, start.Add(c.after)); upto != c.want {
+			t.Errorf("%d records, after %v: cut up to %d, want %d", c.records, c.after, upto, c.want)
+		}
+	}
+}
+
+// The first chunk of a transfer has the whole log, so the log must have a limit.
+func TestALogKeepsNoMoreThanATransferCanCarry(t *testing.T) {
+	n := afterOthers()
+	f := filler{T: t, n: n}
+	if upto := f.write(7900, start); upto != 0 {
+		t.Errorf("cut up to %d, want all kept so far", upto)
+	}
+	f.write(5000, start)
+	if log := &n.copies[0].log; log.Last.Seq-log.LogStart >= maxLog {
+		t.Errorf("the log reaches from %d to %d, want at most %d records", log.LogStart, log.Last.Seq, maxLog)
+	}
+}

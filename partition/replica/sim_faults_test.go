@@ -1,0 +1,176 @@
+package replica
+
+import (
+	"slices"
+	"time"
+
+	"pipelinedht/partition"
+	"pipelinedht/partition/health"
+)
+
+// faults are the probabilities of one history.
+type faults struct {
+	drop, duplicate, slow float64 // a message
+	late                  float64 // an acknowledgement, once more, seconds later
+	lost                  float64 // a proposal
+	stall                 float64 // a batch takes long
+	disturb               time.Duration
+}
+
+// disturb causes one fault, and the next one later.
+func (w *world) disturb() {
+	if w.calm {
+		return
+	}
+	if w.rng.IntN(4) == 0 {
+		w.pause()
+	}
+	w.after(time.Duration(float64(w.faulty.disturb)*(0.3+w.rng.ExpFloat64())), w.disturb)
+	n := w.nodes[w.rng.IntN(len(w.nodes))]
+	switch w.rng.IntN(21) {
+	case 19, 20:
+		w.authority.callDown(n)
+	case 18:
+		w.narrowPath(n)
+	case 16, 17:
+		d := time.Duration(w.rng.IntN(5000)) * time.Millisecond
+		n.lag = time.Duration(50+w.rng.IntN(1500)) * time.Millisecond
+		w.logf("the disk of node %d takes %v longer for %v", n.id, n.lag, d)
+		w.after(d, func() { n.lag = 0 })
+	case 15:
+		w.authority.closeStamp(partition.Stamp(time.Duration(n.clock()) / time.Microsecond))
+	case 14:
+		w.fill(n)
+	case 13:
+		w.damageRunning(n)
+	case 10, 11:
+		w.isolate(n)
+	case 0, 1:
+		n.crash()
+	case 12:
+		n.stop(time.Duration(w.rng.IntN(3000)) * time.Millisecond)
+	case 2:
+		n.pause(time.Duration(w.rng.IntN(3000))*time.Millisecond, w.rng.IntN(2) == 0)
+	case 3, 4:
+		m := w.nodes[w.rng.IntN(len(w.nodes))]
+		pair := [2]partition.NodeID{n.id, m.id}
+		w.logf("cut %v", pair)
+		w.cuts[pair] = true
+		oneWay := w.rng.IntN(2) == 0
+		if !oneWay {
+			w.cuts[[2]partition.NodeID{m.id, n.id}] = true
+		}
+		w.after(time.Duration(w.rng.IntN(4000))*time.Millisecond, func() {
+			delete(w.cuts, pair)
+			delete(w.cuts, [2]partition.NodeID{m.id, n.id})
+		})
+	case 5:
+		d := time.Duration(w.rng.IntN(3000)) * time.Millisecond
+		w.logf("node %d cut off from Raft for %v", n.id, d)
+		n.raftCutUntil = w.now + d
+	case 6:
+		w.logf("raft halts")
+		w.authority.haltedUntil = w.now + time.Duration(w.rng.IntN(2500))*time.Millisecond
+	case 7:
+		w.authority.moveTargets(w)
+	case 8:
+		w.authority.toggleImport()
+	case 9:
+		if n.core != nil {
+			peer := w.nodes[w.rng.IntN(len(w.nodes))].id
+			n.input(func(now health.Instant) { n.core.Lost(peer, now) })
+		}
+	}
+}
+
+// fill makes a node's disk nearly full for a while.
+func (w *world) fill(n *simNode) {
+	if n.core == nil {
+		return
+	}
+	d, life := time.Duration(w.rng.IntN(5000))*time.Millisecond, n.life
+	w.logf("node %d is full for %v", n.id, d)
+	n.input(func(now health.Instant) { n.core.SetFull(true, now) })
+	w.after(d, func() {
+		if n.life == life {
+			n.input(func(now health.Instant) { n.core.SetFull(false, now) })
+		}
+	})
+}
+
+// pause keeps clients from new operations for a while. If the protocol leaves something open then, the next
+// write does not close it, and the test finds it.
+func (w *world) pause() {
+	w.quietUntil = w.now + time.Duration(w.rng.IntN(3000))*time.Millisecond
+}
+
+// isolate cuts a node off from all others for a while; Raft goes on everywhere.
+func (w *world) isolate(n *simNode) {
+	d := time.Duration(1500+w.rng.IntN(2500)) * time.Millisecond
+	w.logf("node %d isolated for %v", n.id, d)
+	for _, m := range w.nodes {
+		for _, pair := range [][2]partition.NodeID{{n.id, m.id}, {m.id, n.id}} {
+			w.cuts[pair] = true
+			w.after(d, func() { delete(w.cuts, pair) })
+		}
+	}
+}
+
+// narrowPath makes large messages to a node get lost for a while, or the ones from it, or both.
+func (w *world) narrowPath(n *simNode) {
+	d, which := time.Duration(w.rng.IntN(6000))*time.Millisecond, w.rng.IntN(3)
+	w.logf("large messages of node %d are lost for %v, case %d", n.id, d, which)
+	for _, m := range w.nodes {
+		to, from := [2]partition.NodeID{m.id, n.id}, [2]partition.NodeID{n.id, m.id}
+		w.narrow[to], w.narrow[from] = which != 1, which != 0
+		w.after(d, func() {
+			delete(w.narrow, to)
+			delete(w.narrow, from)
+		})
+	}
+}
+
+// damageCopy damages a node's copy of a partition. It returns false and does nothing if another in-sync copy
+// is damaged, or if an open change could make this copy the only one.
+func (w *world) damageCopy(n *simNode, id partition.ID) bool {
+	d := n.disk[id]
+	row := &w.authority.latest().Table[id]
+	if w.restore.node != nil || d == nil || d.damaged || !slices.ContainsFunc(row.InSync, func(o partition.NodeID) bool { return o != n.id }) {
+		return false
+	}
+	for _, other := range row.InSync {
+		if o := w.node(other).disk[id]; other != n.id && (o == nil || o.damaged) {
+			return false
+		}
+	}
+	if n.core != nil {
+		c := n.core.copy(id)
+		if !n.core.up || c == nil || c.log.Missing != nil || c.takingOver || c.primary != nil && c.primary.proposed != nil {
+			return false
+		}
+	}
+	w.logf("node %d finds its copy of partition %d damaged", n.id, id)
+	d.damaged = true
+	clear(d.data)
+	return true
+}
+
+// damageAtStart may damage a copy of a node that is about to start. The node finds the damage when it starts.
+func (w *world) damageAtStart(n *simNode) {
+	if !w.calm && n.inc > 1 && w.rng.IntN(4) == 0 {
+		w.damageCopy(n, partition.ID(w.rng.IntN(simPartitions)))
+	}
+	for _, d := range n.disk {
+		if d.damaged {
+			d.mark = &partition.Missing{Everything: true}
+		}
+	}
+}
+
+// damageRunning damages a copy of a running node, and tells it.
+func (w *world) damageRunning(n *simNode) {
+	if id := partition.ID(w.rng.IntN(simPartitions)); n.core != nil && w.damageCopy(n, id) {
+		w.truth.damaged++
+		n.input(func(now health.Instant) { n.core.Damaged(id) })
+	}
+}

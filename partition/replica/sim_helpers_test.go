@@ -1,0 +1,80 @@
+package replica
+
+import (
+	"slices"
+	"testing"
+	"time"
+
+	"pipelinedht/partition"
+)
+
+// peaceful is a world without faults and without zones.
+func peaceful(seed uint64) *world {
+	w := newWorld(seed)
+	w.faulty, w.calm, w.chunkTime = faults{}, true, 0
+	for i := range w.nodes {
+		w.authority.latest().Peers[i].Zone = ""
+	}
+	return w
+}
+
+// until lets time pass until done returns true, a minute at most.
+func (w *world) until(t *testing.T, what string, done func() bool) {
+	t.Helper()
+	for end := w.now + time.Minute; !done(); {
+		if err := w.runUntil(w.now + 10*time.Millisecond); err != nil {
+			t.Fatal(err)
+		}
+		if w.now > end {
+			w.describe(t.Logf)
+			t.Fatalf("not %s within a minute", what)
+		}
+	}
+}
+
+// settled reports whether all nodes have the latest map, and every partition is settled and served.
+func (w *world) settled() bool {
+	m := w.authority.latest()
+	for _, n := range w.nodes {
+		if n.core == nil || n.core.m == nil || n.core.m.Version != m.Version || !n.core.up {
+			return false
+		}
+	}
+	for i := range m.Table {
+		if c := w.node(m.Table[i].Primary).core.copy(partition.ID(i)); !m.Table[i].Settled() || c.primary == nil || c.primary.phase != serving {
+			return false
+		}
+	}
+	return true
+}
+
+// rolesOf returns how many partitions a node leads, and of how many it has a copy in sync.
+func rolesOf(w *world, id partition.NodeID) (leads, inSync int) {
+	for _, row := range w.authority.latest().Table {
+		if row.Primary == id {
+			leads++
+		}
+		if slices.Contains(row.InSync, id) {
+			inSync++
+		}
+	}
+	return leads, inSync
+}
+
+// withSpareCopies is a settled world in which each partition can do without one copy.
+func withSpareCopies(t *testing.T, seed uint64) *world {
+	w := peaceful(seed)
+	for i := range w.authority.latest().Table {
+		w.authority.latest().Table[i].MinInSync = simReplicas - 1
+	}
+	w.until(t, "settled", w.settled)
+	return w
+}
+
+// let lets time pass.
+func (w *world) let(t *testing.T, d time.Duration) {
+	t.Helper()
+	if err := w.runUntil(w.now + d); err != nil {
+		t.Fatal(err)
+	}
+}

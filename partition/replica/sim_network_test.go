@@ -1,0 +1,125 @@
+package replica
+
+import (
+	"slices"
+	"time"
+
+	"pipelinedht/partition"
+	"pipelinedht/partition/health"
+)
+
+// line is a connection between two nodes.
+type simLine struct {
+	from, to partition.NodeID
+	lane     partition.Lane
+}
+
+// breakConnections loses all messages that are on their way, and tells the nodes.
+func (w *world) breakConnections() {
+	w.broken++
+	for _, n := range w.nodes {
+		for _, m := range w.nodes {
+			n.input(func(now health.Instant) { n.core.Lost(m.id, now) })
+		}
+	}
+}
+
+// jams reports whether a message is lost on a narrow path. What is sent after it on the same connection waits
+// for it, and is lost when the connection breaks.
+func (w *world) jams(from *simNode, line simLine, size int) bool {
+	if w.now < w.jammed[line] {
+		return true
+	}
+	if size < simLarge || !w.narrow[[2]partition.NodeID{line.from, line.to}] {
+		return false
+	}
+	w.jammed[line] = w.now + simBreak
+	life := from.life
+	w.after(simBreak, func() {
+		if from.life == life {
+			from.whenAwake(func() { from.input(func(now health.Instant) { from.core.Lost(line.to, now) }) })
+		}
+	})
+	return true
+}
+
+// transmit sends a message. One about several partitions is sometimes sent in pieces, so that faults hit them one by one.
+func (w *world) transmit(from *simNode, out Outbound) {
+	if w.calm || w.rng.IntN(3) > 0 {
+		w.carry(from, out)
+		return
+	}
+	for _, m := range pieces(out.Message) {
+		w.carry(from, Outbound{out.To, out.Lane, m})
+	}
+}
+
+// pieces takes a message about several partitions apart.
+func pieces(m Message) (single []Message) {
+	switch m := m.(type) {
+	case *AppendBatch:
+		for _, a := range m.Appends {
+			single = append(single, &AppendBatch{[]Append{a}})
+		}
+	case *AckBatch:
+		for _, a := range m.Acks {
+			single = append(single, &AckBatch{[]Ack{a}})
+		}
+	default:
+		single = append(single, m)
+	}
+	return single
+}
+
+// carry delivers a message later, or loses it.
+func (w *world) carry(from *simNode, out Outbound) {
+	to := w.node(out.To)
+	inc, life, before := from.inc, to.life, w.broken
+	wire := slices.Concat(EncodeMessage(out.Message)...)
+	if w.cuts[[2]partition.NodeID{from.id, out.To}] || !w.calm && w.rng.Float64() < w.faulty.drop ||
+		w.jams(from, simLine{from.id, out.To, out.Lane}, len(wire)) {
+		return
+	}
+	delay := time.Duration(50+w.rng.IntN(3000)) * time.Microsecond
+	if !w.calm && w.rng.Float64() < w.faulty.slow {
+		delay += time.Duration(w.rng.IntN(2000)) * time.Millisecond
+	}
+	if w.calm { // a connection keeps order
+		line := simLine{from.id, out.To, out.Lane}
+		arrives := max(w.now+delay, w.lines[line]+1, w.held[[2]partition.NodeID{from.id, out.To}])
+		if w.rate > 0 {
+			arrives = max(w.now, w.lines[line]) + delay + time.Duration(len(wire))*time.Second/time.Duration(w.rate)
+		}
+		w.lines[line], delay = arrives, arrives-w.now
+	}
+	deliver := func() {
+		if to.life != life || w.broken != before {
+			return // a connection ends with the process, or by itself
+		}
+		m, err := DecodeMessage(slices.Clone(wire))
+		if err != nil {
+			w.truth.fail("message %T did not survive the wire: %v", out.Message, err)
+			return
+		}
+		if w.released[from.id] || w.released[to.id] {
+			switch m := m.(type) {
+			case *Heartbeat:
+				m.Slow, m.Late, m.Latency = false, false, 0
+			case *LeaseGrant:
+				m.Slow, m.Late, m.Latency = false, false, 0
+			}
+		}
+		to.whenAwake(func() {
+			to.input(func(now health.Instant) { to.core.Receive(from.id, inc, m, now) })
+		})
+	}
+	w.after(delay, deliver)
+	if _, ok := out.Message.(*AckBatch); ok && !w.calm && w.rng.Float64() < w.faulty.late {
+		late := delay + time.Duration(w.rng.IntN(8000))*time.Millisecond
+		w.lastLate = max(w.lastLate, w.now+late)
+		w.after(late, deliver)
+	}
+	if !w.calm && w.rng.Float64() < w.faulty.duplicate {
+		w.after(delay+time.Duration(w.rng.IntN(1500))*time.Millisecond, deliver)
+	}
+}

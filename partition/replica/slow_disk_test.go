@@ -1,0 +1,233 @@
+package replica
+
+import (
+	"slices"
+	"testing"
+	"time"
+
+	"pipelinedht/partition"
+	"pipelinedht/partition/health"
+)
+
+// A node with a slow disk leads nothing and is in no in-sync set, for as long as its disk is slow.
+func TestASlowNodeIsLeftOutUntilItIsFastAgain(t *testing.T) {
+	for seed := range uint64(10) {
+		w := withSpareCopies(t, 3001+2*seed) // odd: the times are the ones of Normal, except for SlowCooldown
+		slow := w.node(w.authority.latest().Table[0].Primary)
+		slow.lag = 700 * time.Millisecond
+		w.until(t, "left out", func() bool { leads, inSync := rolesOf(w, slow.id); return leads+inSync == 0 })
+		version := w.authority.latest().Version
+		w.let(t, time.Minute) // 20 times SlowCooldown
+		if now := w.authority.latest().Version; now != version {
+			t.Errorf("seed %d: the map has changed from version %d to %d while the disk was slow", w.seed, version, now)
+		}
+		slow.lag = 0
+		w.until(t, "settled again", w.settled)
+	}
+}
+
+// With few clients a disk is slow, too.
+func TestASlowDiskIsFoundWithoutWrites(t *testing.T) {
+	w := withSpareCopies(t, 3001)
+	w.quiet = true
+	w.let(t, 5*time.Second)
+	slow := w.node(w.authority.latest().Table[0].Primary)
+	slow.lag = 700 * time.Millisecond
+	w.until(t, "left out", func() bool { leads, inSync := rolesOf(w, slow.id); return leads+inSync == 0 })
+}
+
+// If all copies are slow, the reason is the load.
+func TestCopiesThatAreAllSlowStay(t *testing.T) {
+	for seed := range uint64(10) {
+		w := peaceful(4001 + 2*seed)
+		w.until(t, "settled", w.settled)
+		before := w.authority.latest().Version
+		for _, n := range w.nodes {
+			n.lag = 400 * time.Millisecond
+		}
+		w.let(t, time.Minute)
+		if now := w.authority.latest(); now.Version != before {
+			t.Errorf("seed %d: got ring version %d, want %d as before: %+v", w.seed, now.Version, before, now.Table)
+		}
+	}
+}
+
+// A slow copy is better than none.
+func TestASlowNodeIsUsedWhereCopiesAreMissing(t *testing.T) {
+	w := withSpareCopies(t, 3001)
+	row := w.authority.latest().Table[0]
+	slow, dead := w.node(row.Target[1]), w.node(row.Target[2])
+	slow.lag = 700 * time.Millisecond
+	w.until(t, "left out", func() bool { return !slices.Contains(w.authority.latest().Table[0].InSync, slow.id) })
+	dead.dead = true
+	dead.crash()
+	w.until(t, "used again", func() bool { return slices.Contains(w.authority.latest().Table[0].InSync, slow.id) })
+	w.let(t, time.Minute)
+	if now := w.authority.latest().Table[0]; now.IsShort() {
+		t.Errorf("one copy is dead and one is slow: %+v", now)
+	}
+}
+
+// A store needs longer for its first batches after a start. Then a quiet node measures its disk every 5 s only, and a
+// node that gets copies does not measure it at all. The first batches must not count for so long.
+func TestAFewSlowBatchesDoNotMakeANodeSlow(t *testing.T) {
+	for _, getsCopies := range []bool{false, true} {
+		w := withSpareCopies(t, 3001)
+		w.quiet = true
+		w.let(t, 5*time.Second)
+		n := w.nodes[0].core
+		for range 3 {
+			n.StoreProbed(300*time.Millisecond, n.now)
+		}
+		for range 300 {
+			if getsCopies {
+				n.health.OnWritesStarted(1, n.now)
+				n.health.OnStored(health.Batch{Writes: 1, HasChunk: true}, n.now)
+			}
+			w.let(t, 100*time.Millisecond)
+			if n.health.IsSlow() {
+				t.Fatalf("gets copies %v: after three slow batches the node counts as slow", getsCopies)
+			}
+		}
+	}
+}
+
+// During a rolling restart, nodes of the last release know nothing of slow nodes. A partition must not go back and
+// forth between a slow node and one of them.
+func TestASlowNodeAndTheLastReleaseDoNotPassRolesToAndFro(t *testing.T) {
+	for seed := range uint64(6) {
+		w := withSpareCopies(t, 3001+2*seed)
+		slow := w.node(w.authority.latest().Table[0].Target[0])
+		w.released = map[partition.NodeID]bool{}
+		for _, n := range w.nodes[:len(w.nodes):len(w.nodes)] {
+			if n != slow && len(w.released) < len(w.nodes)-2 { // one more node is new, too, and has a fast disk
+				w.released[n.id] = true
+			}
+		}
+		slow.lag = 700 * time.Millisecond
+		w.until(t, "slow", slow.core.health.IsSlow)
+		version := w.authority.latest().Version
+		w.let(t, 20*time.Second)
+		if now := w.authority.latest().Version; now > version+10 {
+			t.Errorf("seed %d: in 20 s the map went from version %d to %d", w.seed, version, now)
+		}
+	}
+}
+
+// A disk that stores 125 MB/s needs 130 ms for a value of 16 MiB. Nodes without such values need 2 ms for a batch.
+func TestADiskWithLargeValuesIsNotSlow(t *testing.T) {
+	m, now := health.NewMonitor(1, health.DefaultThresholds(), start), start
+	batch := batchOf([]Write{{Entries: []partition.Entry{{Value: make([]byte, 16<<20)}}}})
+	for range 5 {
+		m.OnWritesStarted(1, now)
+		now = now.Add(130 * time.Millisecond)
+		m.OnStored(batch, now)
+	}
+	if latency := m.DiskLatency(); latency != 0 {
+		t.Errorf("large batches count for the disk: latency bucket %d", latency)
+	}
+}
+
+// While a node receives transfers, the probe of its disk waits behind them, too.
+func TestADiskThatGetsCopiesIsNotSlow(t *testing.T) {
+	m, now := health.NewMonitor(1, health.DefaultThresholds(), start), start
+	for range 5 {
+		m.OnWritesStarted(1, now)
+		m.OnStored(batchOf([]Write{{Chunk: &Chunk{}}}), now)
+		now = now.Add(300 * time.Millisecond)
+		m.OnDiskSample(300*time.Millisecond, now)
+	}
+	if latency := m.DiskLatency(); latency != 0 {
+		t.Errorf("probes behind chunks count for the disk: latency bucket %d", latency)
+	}
+}
+
+// An operation of a client comes between two ticks. What has passed since the last tick is not the disk's time.
+func TestAnOperationBetweenTicksDoesNotMakeTheDiskSlow(t *testing.T) {
+	w := withSpareCopies(t, 3001)
+	row := w.authority.latest().Table[0]
+	n := w.node(row.Primary).core
+	w.quiet = true
+	w.let(t, 5*time.Second)
+	for i := range uint64(5) {
+		tick := n.now.Add(time.Second)
+		n.Tick(tick)
+		n.Stored(n.Writes(tick), tick)
+		began := tick.Add(60 * time.Millisecond)
+		op := partition.Op{Key: []byte(w.truth.keys[0][0]), Kind: partition.OpPut, Term: row.Term}
+		op.ID = partition.OpID{Node: 77, Incarnation: 1, Counter: i + 1}
+		op.MadeAfter = n.copies[0].log.Commit
+		if accepted, _, err := n.Propose(Ticket(1000+i), &op, Seen{}, 0, 1); !accepted { // as package host does it
+			t.Fatal(err)
+		}
+		n.Stored(n.Writes(began), began.Add(time.Millisecond))
+	}
+	if pace := n.health.DiskLatency(); pace > 1 {
+		t.Errorf("a disk that takes 1 ms has pace %d", pace)
+	}
+}
+
+// One of three nodes leaves, and another one is slow. The third one must not be the only one with the data.
+func TestALeaveBesideASlowNodeLeavesTwoCopies(t *testing.T) {
+	judged := 0
+	for seed := range uint64(20) {
+		w := withSpareCopies(t, 3001+2*seed)
+		if len(w.nodes) > 3 {
+			continue
+		}
+		judged++
+		slow, leaver := w.node(w.authority.latest().Table[0].Target[1]), w.node(w.authority.latest().Table[0].Target[2])
+		slow.lag = 700 * time.Millisecond
+		w.until(t, "left out", func() bool { leads, inSync := rolesOf(w, slow.id); return leads+inSync == 0 })
+		m := w.authority.next()
+		for i := range m.Peers {
+			if m.Peers[i].ID == leaver.id {
+				m.Peers[i].State = partition.Leaving
+			}
+		}
+		for i := range m.Table {
+			m.Table[i].Target, m.Table[i].MinInSync = without(m.Table[i].Target, leaver.id), 1
+		}
+		w.authority.maps = append(w.authority.maps, m)
+		alone := 0
+		for range 3000 {
+			if err := w.runUntil(w.now + 10*time.Millisecond); err != nil {
+				t.Fatal(err)
+			}
+			if row := w.authority.latest().Table[0]; len(row.InSync) < 2 {
+				alone++
+			}
+		}
+		row := w.authority.latest().Table[0]
+		t.Logf("seed %d: one copy for %d ms; at the end in sync %v, leaver %v", w.seed, alone*10, row.InSync, slices.Contains(row.InSync, leaver.id))
+		if alone > 0 {
+			t.Errorf("seed %d: only one copy was in sync for %d ms", w.seed, alone*10)
+		}
+	}
+	if judged == 0 {
+		t.Error("no seed has made a cluster of three")
+	}
+}
+
+// With two copies, a slow one is the only one that is left when the other node's disk fails.
+func TestTheSecondOfTwoCopiesStaysInSync(t *testing.T) {
+	w := peaceful(3001)
+	for i := range w.authority.latest().Table {
+		row := &w.authority.latest().Table[i]
+		row.Target, row.MinInSync = row.Target[:2:2], 1
+		row.InSync = slices.Clone(row.Target)
+		slices.Sort(row.InSync)
+	}
+	w.until(t, "settled", w.settled)
+	row := w.authority.latest().Table[0]
+	first, second := w.node(row.Target[0]), w.node(row.Target[1])
+	second.lag = 150 * time.Millisecond
+	w.let(t, 20*time.Second)
+	t.Logf("in sync %v", w.authority.latest().Table[0].InSync)
+	first.dead = true
+	first.crash()
+	w.let(t, 20*time.Second)
+	if now := w.authority.latest().Table[0]; now.Primary == first.id {
+		t.Errorf("the partition is lost, although node %d has a copy: %+v", second.id, now)
+	}
+}

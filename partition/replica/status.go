@@ -1,0 +1,35 @@
+package replica
+
+import (
+	"time"
+
+	"pipelinedht/partition"
+	"pipelinedht/partition/health"
+)
+
+// DegradedNodes returns the nodes with a slow disk or network, this one included; nil if there are none.
+func (n *Node) DegradedNodes() map[partition.NodeID]health.Reason {
+	return n.health.DegradedNodes(n.m, n.now)
+}
+
+// Status is what a node reports of its replicas.
+type Status struct {
+	Serving int // partitions that it serves as primary
+	Damaged int // copies that are damaged and not being replaced yet
+	// LongestBatch is the longest time that its store has taken for one batch of writes.
+	LongestBatch time.Duration
+}
+
+// Status returns the present state.
+func (n *Node) Status() (s Status) {
+	s.LongestBatch = n.health.LongestBatch()
+	for _, c := range n.copies {
+		if c != nil && c.damaged {
+			s.Damaged++
+		}
+		if c != nil && c.primary != nil && c.primary.phase == serving {
+			s.Serving++
+		}
+	}
+	return s
+}

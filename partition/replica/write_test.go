@@ -1,0 +1,97 @@
+package replica
+
+import (
+	"errors"
+	"testing"
+
+	"pipelinedht/partition"
+)
+
+func TestAnImportIsRefusedByAPrimaryThatDoesNotKnowTheJoiner(t *testing.T) {
+	n := New(DefaultConfig(1, 1), nil, start)
+	m := onePartition(1)
+	m.Peers = append(m.Peers, partition.Peer{ID: 7, Incarnation: 1, UpAt: 10, Importing: true})
+	n.SetMap(m, start)
+	op := &partition.Op{
+		ID: partition.OpID{Node: 7, Incarnation: 1, Counter: 1}, Attempt: 1, Term: 10, Since: 11,
+		Kind: partition.OpImport, Stamp: 500, Key: []byte("k"), Value: []byte("old"),
+	}
+	accepted, _, err := n.Propose(1, op, Seen{Read: true}, start, 1000)
+	if accepted || !errors.Is(err, partition.ErrUnavailable) {
+		t.Errorf("at version 10, Since 11: accepted %v, %v, want ErrUnavailable", accepted, err)
+	}
+	op.Since = 10
+	if accepted, _, err := n.Propose(2, op, Seen{Read: true}, start, 1000); !accepted {
+		t.Errorf("at version 10, Since 10: %v, want accepted", err)
+	}
+}
+
+// A node that was removed in the middle of its import continues the import until it learns of its removal.
+func TestAnImportOfANodeThatWasRemovedIsRefused(t *testing.T) {
+	n := New(DefaultConfig(1, 1), nil, start)
+	n.SetMap(onePartition(1), start) // in which nobody is importing: deletes leave no tombstones
+	for _, kind := range []partition.OpKind{partition.OpImport, partition.OpImportDelete} {
+		op := &partition.Op{
+			ID: partition.OpID{Node: 7, Incarnation: 1, Counter: uint64(kind)}, Attempt: 1, Term: 10, Since: 9,
+			Kind: kind, Stamp: 500, Key: []byte("deleted"),
+		}
+		if accepted, _, err := n.Propose(1, op, Seen{Read: true}, start, 1000); accepted || !errors.Is(err, partition.ErrUnavailable) {
+			t.Errorf("kind %d: accepted %v, %v, want ErrUnavailable", kind, accepted, err)
+		}
+	}
+}
+
+// A rescue writes lost records of a partition again while only one copy is in sync, fewer than a removal
+// needs. If the import waited for more copies, neither would ever happen.
+func TestAnImportDoesNotWaitForTheRemovalOfAnExpiredValue(t *testing.T) {
+	n := New(DefaultConfig(1, 1), nil, start)
+	m := onePartition(1, 7)
+	m.Table[0].MinInSync = 2
+	n.SetMap(m, start)
+	n.clock.known = true
+	op := &partition.Op{
+		ID: partition.OpID{Node: 7, Incarnation: 1, Counter: 1}, Attempt: 1, Term: 10, Since: 9,
+		Kind: partition.OpImport, Stamp: 500, Key: []byte("k"), Value: []byte("acknowledged"),
+	}
+	seen := Seen{Read: true, Found: true, Record: partition.Record{Stamp: 400, Expires: 1}}
+	if accepted, _, err := n.Propose(1, op, seen, start, 1000); !accepted {
+		t.Errorf("an import over a value that has expired: %v, want accepted", err)
+	}
+}
+
+func TestCountersGoOnWhileDisksAreFull(t *testing.T) {
+	n := served(onePartition(1))
+	n.SetFull(true, start)
+	old := Seen{Read: true, Found: true, Record: partition.Record{Stamp: 1, Value: []byte("5\x00")}}
+	for i, c := range []struct {
+		seen Seen
+		err  error
+	}{{Seen{Read: true}, partition.ErrNoSpace}, {old, nil}} {
+		op := putOp(uint64(i + 1))
+		op.Kind, op.Add.By = partition.OpAdd, 1
+		if accepted, _, err := n.Propose(Ticket(i+1), op, c.seen, start, 1000); accepted != (c.err == nil) || !errors.Is(err, c.err) {
+			t.Errorf("the key has a value: %v: accepted %v, %v; want %v", c.seen.Found, accepted, err, c.err)
+		}
+	}
+}
+
+func TestAFullNodeThatIsAloneTakesDeletesAndNoValues(t *testing.T) {
+	n := served(onePartition(1))
+	if accepted, _, err := n.Propose(1, putOp(1), Seen{}, start, 1000); !accepted {
+		t.Fatal(err)
+	}
+	n.SetFull(true, start)
+	accepted, _, err := n.Propose(2, putOp(2), Seen{}, start, 1000)
+	if accepted || !errors.Is(err, partition.ErrNoSpace) || !errors.Is(err, partition.ErrUnavailable) {
+		t.Errorf("a put: accepted %t, %v, want ErrNoSpace", accepted, err)
+	}
+	del := putOp(3)
+	del.Kind = partition.OpDelete
+	if accepted, _, err := n.Propose(3, del, Seen{}, start, 1000); !accepted {
+		t.Errorf("a delete: %v, want it taken", err)
+	}
+	n.SetFull(false, start)
+	if accepted, _, err := n.Propose(4, putOp(4), Seen{}, start, 1000); !accepted {
+		t.Errorf("a put with space again: %v", err)
+	}
+}
