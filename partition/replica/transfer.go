@@ -42,7 +42,6 @@ type transfer struct {
 	building bool              // there is a Job for the next chunk
 	began    partition.Seq     // durable entries when it started; the view has at least these
 	at       partition.EntryID // the last entry in the view; known with the first chunk
-	built    int               // chunks sent
 	acked    int               // chunks that are durable at the receiver
 	total    int               // 0 until the last one is built
 	unacked  []*Chunk          // sent, and not durable yet
@@ -118,12 +117,12 @@ func (pr *progress) startTransfer(t transfer) {
 // needsReplica reports whether no write succeeds before another replica is in sync.
 func (p *primary) needsReplica() bool { return p.row.IsShort() || p.isBlocked() }
 
-// startWaiting starts transfers from the queue while fewer than most are running. Recovery does not wait in
+// startWaiting starts transfers from the queue while fewer than limit are running. Recovery does not wait in
 // the queue, because clients wait for it. Urgent transfers have as many places again, because slowed ones may hold
 // theirs for minutes.
-func (ts *transfers) startWaiting(most int) {
+func (ts *transfers) startWaiting(limit int) {
 	ts.waiting = slices.DeleteFunc(ts.waiting, func(t *transfer) bool {
-		if !t.whole && len(ts.running) >= most && (!t.isUrgent() || len(ts.running) >= 2*most) {
+		if !t.whole && len(ts.running) >= limit && (!t.isUrgent() || len(ts.running) >= 2*limit) {
 			return false
 		}
 		ts.running[t.number] = t
@@ -183,7 +182,6 @@ func (c *localCopy) built(job Job, m *Chunk, err error) {
 		return
 	}
 	t.building = false
-	t.built++
 	t.unacked = append(t.unacked, m)
 	if m.Head != nil {
 		if t.at, t.reset = m.Head.Position.Last, m.Head.Reset; t.reset {
@@ -226,7 +224,7 @@ func (t *transfer) buildNext() {
 // the entries that were written meanwhile in a follow-up.
 func (pr *progress) onChunkAck(m *ChunkAck) {
 	t, n := pr.transfer, pr.primary.node
-	if pr.state != transferring || m.Transfer != t.number || m.Index < t.acked || m.Index >= t.built {
+	if pr.state != transferring || m.Transfer != t.number || m.Index < t.acked || m.Index >= t.acked+len(t.unacked) {
 		return
 	}
 	for ; t.acked <= m.Index; t.acked++ {
