@@ -18,8 +18,8 @@ func (n *Node) Watch(id partition.ID, term partition.Term) error {
 
 // Unwatch ends Watch.
 func (n *Node) Unwatch(id partition.ID) {
-	if c := n.copy(id); c != nil && c.primary != nil {
-		c.primary.watched = false
+	if r := n.replica(id); r != nil && r.primary != nil {
+		r.primary.watched = false
 	}
 }
 

@@ -107,9 +107,9 @@ func (n *Node) noteCommits() {
 		return
 	}
 	n.noted = n.now
-	for _, c := range n.copies {
-		if c != nil && c.primary != nil {
-			c.primary.noteCommit()
+	for _, r := range n.replicas {
+		if r != nil && r.primary != nil {
+			r.primary.noteCommit()
 		}
 	}
 }

@@ -12,39 +12,39 @@ import "pipelinedht/partition"
 // Damaged says that a read has found this node's copy of a partition damaged. It reports whether this was not
 // known before.
 func (n *Node) Damaged(id partition.ID) bool {
-	c := n.copy(id)
-	if c == nil || c.isUnusable() || !n.up {
+	r := n.replica(id)
+	if r == nil || r.isUnusable() || !n.up {
 		return false
 	}
-	c.damaged = true
-	if c.detached == 0 {
-		c.tellDamage()
+	r.damaged = true
+	if r.detached == 0 {
+		r.tellDamage()
 	}
 	return true
 }
 
 // isUnusable reports whether the copy can neither serve nor count as a full copy.
-func (c *localCopy) isUnusable() bool { return c.damaged || c.log.Missing != nil }
+func (r *localReplica) isUnusable() bool { return r.damaged || r.log.Missing != nil }
 
 // isUnfit reports whether this node must not be primary.
-func (c *localCopy) isUnfit() bool {
-	return c.log.Missing != nil || c.damaged && len(c.row.InSync) > 1
+func (r *localReplica) isUnfit() bool {
+	return r.log.Missing != nil || r.damaged && len(r.row.InSync) > 1
 }
 
 // tellDamage makes another copy take over from a damaged primary, or tells the primary that its backup is
 // damaged.
-func (c *localCopy) tellDamage() {
-	n := c.node
-	if c.primary != nil {
-		if c.primary.phase != steppedDown && c.isUnfit() {
-			c.primary.stepDown()
+func (r *localReplica) tellDamage() {
+	n := r.node
+	if r.primary != nil {
+		if r.primary.phase != steppedDown && r.isUnfit() {
+			r.primary.stepDown()
 		}
 		return
 	}
-	if c.damageTold == 0 || n.now.Sub(c.damageTold) >= n.cfg.ResendInterval {
-		c.damageTold = n.now
-		n.out.send(c.row.Primary, partition.Small, &Report{
-			Partition: c.id, Term: c.row.Term, Last: c.log.Last, NeedsAll: true,
+	if r.damageTold == 0 || n.now.Sub(r.damageTold) >= n.cfg.ResendInterval {
+		r.damageTold = n.now
+		n.out.send(r.row.Primary, partition.Small, &Report{
+			Partition: r.id, Term: r.row.Term, Last: r.log.Last, NeedsAll: true,
 		})
 	}
 }

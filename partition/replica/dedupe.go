@@ -25,7 +25,7 @@ import (
 // make that rare,
 //
 //   - a log keeps all records of the last 2 s, so a known commit sequence may be as old as that
-//     (localCopy.trim);
+//     (localReplica.trim);
 //   - a primary tells all peers, four times a second, which partitions have committed some more entries
 //     (Commits). Otherwise a node that last wrote to a partition an hour ago would send an old MadeAfter with
 //     its next write.
@@ -187,13 +187,13 @@ func (n *Node) tellCommits() {
 	all, news := n.tellAll, max(n.cfg.newLogRecords()/2, 1)
 	n.tellAll = false
 	var far []Committed
-	for _, c := range n.copies {
-		if c == nil || c.primary == nil || c.primary.phase != serving {
+	for _, r := range n.replicas {
+		if r == nil || r.primary == nil || r.primary.phase != serving {
 			continue
 		}
-		if p := c.primary; p.log.Commit-p.commitTold >= news || all && p.log.Commit > 0 {
+		if p := r.primary; p.log.Commit-p.commitTold >= news || all && p.log.Commit > 0 {
 			p.commitTold = p.log.Commit
-			far = append(far, Committed{c.id, p.log.Commit})
+			far = append(far, Committed{r.id, p.log.Commit})
 		}
 	}
 	if len(far) == 0 {

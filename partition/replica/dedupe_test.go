@@ -238,7 +238,7 @@ func TestANewCopysLogReachesBackToWhatAllHaveHeardOf(t *testing.T) {
 			if _, told := toldOf(n); told != nil {
 				heard = told.Partitions[0].Seq
 			}
-			if after := n.copies[0].trimPoint(n.cfg.newLogRecords()); after > heard {
+			if after := n.replicas[0].trimPoint(n.cfg.newLogRecords()); after > heard {
 				t.Fatalf("an entry every %v: after %d a new copy's log begins behind %d, others know of %d", time.Duration(pause)*tick, f.written, after, heard)
 			}
 		}

@@ -14,7 +14,7 @@
 //
 //	node.go         Node: takes every input and passes it to the type that owns the state
 //	output.go       what the caller must do: messages, writes, answers, jobs
-//	copy.go         localCopy: the node's copy of one partition, its log, its removal, damage
+//	copy.go         localReplica: the node's copy of one partition, its log, its removal, damage
 //	primary.go      primary: a copy that is primary, in one term; recovery, commit, newest entries (window)
 //	operations.go   writes and reads of clients at the primary
 //	dedupe.go       dedupe: every write is carried out once, also when it is repeated after a failover

@@ -30,8 +30,8 @@ func (n *Node) Withdraw(now health.Instant) {
 // Withdrawn reports whether the node can stop now, because a longer wait would not help any partition.
 func (n *Node) Withdrawn(now health.Instant) bool {
 	n.setTime(now)
-	return !n.up || !slices.ContainsFunc(n.copies, func(c *localCopy) bool {
-		return c != nil && c.inSync() && !c.canStopWithout()
+	return !n.up || !slices.ContainsFunc(n.replicas, func(r *localReplica) bool {
+		return r != nil && r.inSync() && !r.canStopWithout()
 	})
 }
 
@@ -51,24 +51,24 @@ func (n *Node) isDraining() bool { return n.stopping || n.full }
 // giveRolesUp tells the others, and makes the proposals that are needed.
 func (n *Node) giveRolesUp() {
 	n.sendHeartbeats()
-	for _, c := range n.copies {
-		if c != nil && c.primary != nil {
-			c.primary.reconfigure()
+	for _, r := range n.replicas {
+		if r != nil && r.primary != nil {
+			r.primary.reconfigure()
 		}
 	}
 }
 
 // canStopWithout reports whether the node of an in-sync copy can stop now, because a longer wait would make
 // no difference to the partition.
-func (c *localCopy) canStopWithout() bool {
-	if c.primary != nil {
-		return !slices.ContainsFunc(c.primary.others, (*progress).canLead)
+func (r *localReplica) canStopWithout() bool {
+	if r.primary != nil {
+		return !slices.ContainsFunc(r.primary.others, (*progress).canLead)
 	}
-	n := c.node
-	p := n.peer(c.row.Primary)
+	n := r.node
+	p := n.peer(r.row.Primary)
 	now, _ := n.m.Peer(p.id)
 	primaryStops := p.health.StoppingSince() != 0 && now.Incarnation <= p.inc // otherwise it has been started again since
-	return primaryStops || p.health.IsUnreachable() || n.m.IsSilent(p.id) || !c.worksWithout(n.cfg.Self)
+	return primaryStops || p.health.IsUnreachable() || n.m.IsSilent(p.id) || !r.worksWithout(n.cfg.Self)
 }
 
 // isDraining reports whether the peer must get no new role and lose its present ones: see "Draining".

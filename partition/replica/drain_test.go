@@ -56,7 +56,7 @@ func TestANodeThatStopsHandsEverythingOver(t *testing.T) {
 				if slices.Contains(row.InSync, n.id) {
 					t.Errorf("seed %d: node %d is in sync for partition %d still: %+v", w.seed, n.id, i, *row)
 				}
-				c := w.node(row.Primary).core.copy(partition.ID(i))
+				c := w.node(row.Primary).core.replica(partition.ID(i))
 				if c.row.Term == row.Term && (c.primary == nil || c.primary.phase != serving) {
 					t.Errorf("seed %d: partition %d is not served when node %d has withdrawn", w.seed, i, n.id)
 				}

@@ -121,9 +121,9 @@ func (p *primary) dropDraining() bool {
 }
 
 // worksWithout reports whether the in-sync set still takes writes, in as many zones, without some replicas.
-func (c *localCopy) worksWithout(ids ...partition.NodeID) bool {
-	set := without(c.row.InSync, ids...)
-	return len(set) >= c.row.MinInSync && c.keepsZones(set)
+func (r *localReplica) worksWithout(ids ...partition.NodeID) bool {
+	set := without(r.row.InSync, ids...)
+	return len(set) >= r.row.MinInSync && r.keepsZones(set)
 }
 
 // drop is proposeWithout if there is a follower to drop, and reports whether there is.

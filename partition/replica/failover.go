@@ -24,55 +24,55 @@ import (
 
 // considerTakeOver proposes this node as primary if its promise to the present one has run out and it is its
 // turn. A learner cannot take over, but supports the followers.
-func (c *localCopy) considerTakeOver() {
-	n := c.node
-	old := n.peer(c.row.Primary)
-	due := c.promisedUntil(old)
-	if c.givenUp == c.row.Term {
+func (r *localReplica) considerTakeOver() {
+	n := r.node
+	old := n.peer(r.row.Primary)
+	due := r.promisedUntil(old)
+	if r.givenUp == r.row.Term {
 		due = 0
 	}
 	if n.now < due {
-		c.blockedSince = 0
-	} else if !c.inSync() {
-		c.suspectPrimary()
+		r.blockedSince = 0
+	} else if !r.inSync() {
+		r.suspectPrimary()
 	}
-	if n.stopping || c.isUnusable() || !c.inSync() {
+	if n.stopping || r.isUnusable() || !r.inSync() {
 		return
 	}
 	// By then this node must know which others have failed together with the primary.
 	if n.now >= due.Add(-n.cfg.SuspectTimeout-n.cfg.HeartbeatInterval/2) {
-		c.probeInSync()
+		r.probeInSync()
 		n.busy = n.now // to take over in time
 	}
-	if c.takingOver || n.now < due || n.now < due.Add(time.Duration(c.turn())*n.cfg.TakeoverStagger) || !c.mayTakeOver() {
+	if r.takingOver || n.now < due || n.now < due.Add(time.Duration(r.turn())*n.cfg.TakeoverStagger) || !r.mayTakeOver() {
 		return
 	}
-	c.takingOver = true
+	r.takingOver = true
 	old.takingOver++
 	n.changes.add(&proposal{
 		change: partition.Change{
-			Partition: c.id, Epoch: c.row.Epoch, Primary: n.cfg.Self, InSync: without(c.row.InSync, old.id),
+			Partition: r.id, Epoch: r.row.Epoch, Primary: n.cfg.Self, InSync: without(r.row.InSync, old.id),
 		},
-		copy: c, from: old, urgent: true, made: n.now,
-		drops: []DroppedReplica{{Peer: old.id, WasPrimary: true, Reason: c.takeoverReason(old)}},
+		replica: r, from: old, urgent: true, made: n.now,
+		drops: []DroppedReplica{{Peer: old.id, WasPrimary: true, Reason: r.takeoverReason(old)}},
 	})
 }
 
 // takeoverReason returns why this follower takes over from its primary.
-func (c *localCopy) takeoverReason(old *peer) health.Reason {
-	if c.givenUp == c.row.Term {
+func (r *localReplica) takeoverReason(old *peer) health.Reason {
+	if r.givenUp == r.row.Term {
 		return health.SteppedDown
 	}
-	return old.health.TakeoverReason(c.node.now)
+	return old.health.TakeoverReason(r.node.now)
 }
 
 // promisedUntil returns the time until which a promise keeps this node from taking over from the copy's
 // primary. In a new term the primary has the time of one promise to ask for it.
-func (c *localCopy) promisedUntil(old *peer) health.Instant {
-	n := c.node
+func (r *localReplica) promisedUntil(old *peer) health.Instant {
+	n := r.node
 	until := old.promiseUntil
-	if old.promiseVersion < partition.Version(c.row.Term) {
-		until = c.termSeen.Add(n.cfg.TakeoverDelay)
+	if old.promiseVersion < partition.Version(r.row.Term) {
+		until = r.termSeen.Add(n.cfg.TakeoverDelay)
 	}
 	until = max(until, n.started.Add(n.cfg.TakeoverDelay))
 	if Failpoint(takeEarly) {
@@ -83,10 +83,10 @@ func (c *localCopy) promisedUntil(old *peer) health.Instant {
 
 // probeInSync sends beacons to the other backups. If one has failed together with the primary, neither the
 // take-over nor the time after it waits for that backup.
-func (c *localCopy) probeInSync() {
-	n := c.node
-	for _, id := range c.row.InSync {
-		if id == n.cfg.Self || id == c.row.Primary {
+func (r *localReplica) probeInSync() {
+	n := r.node
+	for _, id := range r.row.InSync {
+		if id == n.cfg.Self || id == r.row.Primary {
 			continue
 		}
 		if p := n.peer(id); n.now.Sub(p.health.LastHeartbeat()) >= n.cfg.HeartbeatInterval {
@@ -97,17 +97,17 @@ func (c *localCopy) probeInSync() {
 
 // turn returns how many copies may take over before this one. The copies of the target come first, in the
 // order of succession, then the others by ID. Lost copies do not count, and a node that is full, slow or down comes last.
-func (c *localCopy) turn() int {
-	n := c.node
+func (r *localReplica) turn() int {
+	n := r.node
 	turn := 0
 	if n.full || n.health.IsSlow() || n.m.IsSilent(n.cfg.Self) {
-		turn = len(c.row.InSync)
+		turn = len(r.row.InSync)
 	}
-	for _, id := range slices.Concat(c.candidates(), without(c.row.InSync, c.row.Target...)) {
+	for _, id := range slices.Concat(r.candidates(), without(r.row.InSync, r.row.Target...)) {
 		if id == n.cfg.Self {
 			break
 		}
-		if id != c.row.Primary && slices.Contains(c.row.InSync, id) && !n.peer(id).health.IsSuspect(n.now) {
+		if id != r.row.Primary && slices.Contains(r.row.InSync, id) && !n.peer(id).health.IsSuspect(n.now) {
 			turn++
 		}
 	}

@@ -34,47 +34,47 @@ import (
 // a write must not be acknowledged in one zone while another one is up.
 
 // requiredSpread returns what the in-sync set must span after a change that this node proposes.
-func (c *localCopy) requiredSpread() spread.Width {
+func (r *localReplica) requiredSpread() spread.Width {
 	if Failpoint(dropAnyone) {
 		return spread.OneNode
 	}
-	return spread.Required(c.node.m, c.row, c.node.cfg.Self)
+	return spread.Required(r.node.m, r.row, r.node.cfg.Self)
 }
 
 // keepsSpread reports whether this node may make set the in-sync set without a second opinion.
-func (c *localCopy) keepsSpread(set []partition.NodeID) bool {
-	n := c.node
-	return spread.Of(n.m, spread.Up(n.m, set, n.cfg.Self)) >= c.requiredSpread()
+func (r *localReplica) keepsSpread(set []partition.NodeID) bool {
+	n := r.node
+	return spread.Of(n.m, spread.Up(n.m, set, n.cfg.Self)) >= r.requiredSpread()
 }
 
 // keepsZones is keepsSpread for replicas that ask to leave the set, because they stop, or are full or slow.
 // That is a second opinion, but no reason to acknowledge writes in one zone.
-func (c *localCopy) keepsZones(set []partition.NodeID) bool {
-	return c.requiredSpread() < spread.TwoZones || c.keepsSpread(set)
+func (r *localReplica) keepsZones(set []partition.NodeID) bool {
+	return r.requiredSpread() < spread.TwoZones || r.keepsSpread(set)
 }
 
 // spares returns the learners with each of which set would be spread widely enough.
-func (c *localCopy) spares(set []partition.NodeID) []partition.NodeID {
-	return slices.DeleteFunc(without(c.row.Target, c.row.InSync...), func(id partition.NodeID) bool {
-		return c.node.peer(id).isDraining() || !c.keepsSpread(append(slices.Clip(set), id))
+func (r *localReplica) spares(set []partition.NodeID) []partition.NodeID {
+	return slices.DeleteFunc(without(r.row.Target, r.row.InSync...), func(id partition.NodeID) bool {
+		return r.node.peer(id).isDraining() || !r.keepsSpread(append(slices.Clip(set), id))
 	})
 }
 
 // breaksTie notes that the set may not shrink to set. It reports whether it may after all, because two replicas
 // without a spare have waited for long enough.
-func (c *localCopy) breaksTie(set []partition.NodeID) bool {
-	n := c.node
-	if c.blockedSince == 0 {
-		c.blockedSince = n.now
+func (r *localReplica) breaksTie(set []partition.NodeID) bool {
+	n := r.node
+	if r.blockedSince == 0 {
+		r.blockedSince = n.now
 	}
-	if n.now.Sub(c.blockedSince) < n.cfg.AckTimeout || c.requiredSpread() == spread.TwoZones ||
-		len(spread.Up(n.m, c.row.InSync, n.cfg.Self)) > 2 || len(c.spares(set)) > 0 {
+	if n.now.Sub(r.blockedSince) < n.cfg.AckTimeout || r.requiredSpread() == spread.TwoZones ||
+		len(spread.Up(n.m, r.row.InSync, n.cfg.Self)) > 2 || len(r.spares(set)) > 0 {
 		return false
 	}
 	hasOthers := false
 	for _, p := range n.m.Peers {
-		if !slices.Contains(c.row.InSync, p.ID) && !n.m.IsSilent(p.ID) {
-			if hasOthers = true; n.peer(p.ID).health.LastGrant() > c.blockedSince {
+		if !slices.Contains(r.row.InSync, p.ID) && !n.m.IsSilent(p.ID) {
+			if hasOthers = true; n.peer(p.ID).health.LastGrant() > r.blockedSince {
 				return true
 			}
 		}
@@ -103,40 +103,40 @@ func (n *Node) heardOf(ids []partition.NodeID) []partition.NodeID {
 
 // mayTakeOver reports whether this follower may drop its primary. Followers that it does not hear do not count,
 // because it would have to drop them next.
-func (c *localCopy) mayTakeOver() bool {
-	n := c.node
-	set := without(c.row.InSync, c.row.Primary)
-	isShort := len(set) < c.row.MinInSync
-	if set = n.heardOf(set); n.m.IsSilent(c.row.Primary) || c.keepsSpread(set) {
+func (r *localReplica) mayTakeOver() bool {
+	n := r.node
+	set := without(r.row.InSync, r.row.Primary)
+	isShort := len(set) < r.row.MinInSync
+	if set = n.heardOf(set); n.m.IsSilent(r.row.Primary) || r.keepsSpread(set) {
 		return true
 	}
-	for id, at := range c.suspects {
-		seconded := c.keepsSpread(append(slices.Clip(set), id)) && (isShort || c.keepsZones(set))
-		if n.now.Sub(at) <= 2*n.cfg.ResendInterval && (id == c.row.Primary || seconded) {
+	for id, at := range r.suspects {
+		seconded := r.keepsSpread(append(slices.Clip(set), id)) && (isShort || r.keepsZones(set))
+		if n.now.Sub(at) <= 2*n.cfg.ResendInterval && (id == r.row.Primary || seconded) {
 			return true
 		}
 	}
-	return c.breaksTie(set)
+	return r.breaksTie(set)
 }
 
 // suspectPrimary tells the followers that the primary has failed. They may need a second opinion.
-func (c *localCopy) suspectPrimary() {
-	n := c.node
-	if n.m.Level < partition.SpreadLevel || c.suspectSent != 0 && n.now.Sub(c.suspectSent) < n.cfg.ResendInterval {
+func (r *localReplica) suspectPrimary() {
+	n := r.node
+	if n.m.Level < partition.SpreadLevel || r.suspectSent != 0 && n.now.Sub(r.suspectSent) < n.cfg.ResendInterval {
 		return
 	}
-	c.suspectSent = n.now
-	for _, id := range without(c.row.InSync, c.row.Primary) {
-		n.out.send(id, partition.Control, &Suspect{Partition: c.id, Term: c.row.Term})
+	r.suspectSent = n.now
+	for _, id := range without(r.row.InSync, r.row.Primary) {
+		n.out.send(id, partition.Control, &Suspect{Partition: r.id, Term: r.row.Term})
 	}
 }
 
 // onSuspect notes a second opinion.
-func (c *localCopy) onSuspect(from partition.NodeID) {
-	if c.suspects == nil {
-		c.suspects = make(map[partition.NodeID]health.Instant)
+func (r *localReplica) onSuspect(from partition.NodeID) {
+	if r.suspects == nil {
+		r.suspects = make(map[partition.NodeID]health.Instant)
 	}
-	c.suspects[from] = c.node.now
+	r.suspects[from] = r.node.now
 }
 
 // opinions is what a replica knows, in one term, when its partition waits for a second opinion.

@@ -4,13 +4,13 @@ import "pipelinedht/partition"
 
 // onAppend accepts entries of the primary and stores them. It does not store entries again that the copy
 // already has.
-func (c *localCopy) onAppend(from partition.NodeID, m *Append) {
-	if from != c.row.Primary || c.primary != nil {
+func (r *localReplica) onAppend(from partition.NodeID, m *Append) {
+	if from != r.row.Primary || r.primary != nil {
 		return
 	}
-	first, last := m.Prev.Seq+1, c.log.Last.Seq
-	if c.log.Missing != nil || first > last+1 {
-		c.sendAck(c.durable, true)
+	first, last := m.Prev.Seq+1, r.log.Last.Seq
+	if r.log.Missing != nil || first > last+1 {
+		r.sendAck(r.durable, true)
 		return
 	}
 	known := min(int(last+1-first), len(m.Entries))
@@ -18,42 +18,42 @@ func (c *localCopy) onAppend(from partition.NodeID, m *Append) {
 	if known > 0 {
 		before = m.Entries[known-1].ID
 	}
-	if id, ok := c.log.IDAt(before.Seq); ok && id != before {
-		c.sendAck(0, true) // another log: the primary must find out where the two logs differ
+	if id, ok := r.log.IDAt(before.Seq); ok && id != before {
+		r.sendAck(0, true) // another log: the primary must find out where the two logs differ
 		return
 	}
-	c.commitTo(min(m.Commit, last))
+	r.commitTo(min(m.Commit, last))
 	if len(m.Entries) == 0 {
-		c.write(Write{})
+		r.write(Write{})
 		return
 	}
 	if known == len(m.Entries) {
-		c.acknowledge()
+		r.acknowledge()
 		return
 	}
-	c.report = nil
-	c.append(m.Entries[known:])
+	r.report = nil
+	r.append(m.Entries[known:])
 }
 
 // acknowledge tells the primary what is durable here. It may be called at any time, because it acknowledges
 // only an entry of the present term. The primary has made that entry, so both logs are equal up to it. In
 // place of an older entry the primary may have another one.
-func (c *localCopy) acknowledge() {
-	if c.row.Primary != c.node.cfg.Self && c.log.Missing == nil && c.log.TermAt(c.durable).Term == c.row.Term {
-		c.sendAck(c.durable, false)
+func (r *localReplica) acknowledge() {
+	if r.row.Primary != r.node.cfg.Self && r.log.Missing == nil && r.log.TermAt(r.durable).Term == r.row.Term {
+		r.sendAck(r.durable, false)
 	}
 }
 
 // acknowledgeAgain acknowledges for each copy that the peer leads, because the last message may be lost. A
 // damaged copy is left out, because it will soon lose its entries.
 func (p *peer) acknowledgeAgain() {
-	for _, c := range p.node.copies {
-		if c != nil && c.row.Primary == p.id && c.detached == 0 && !c.damaged {
-			c.acknowledge()
+	for _, r := range p.node.replicas {
+		if r != nil && r.row.Primary == p.id && r.detached == 0 && !r.damaged {
+			r.acknowledge()
 		}
 	}
 }
 
-func (c *localCopy) sendAck(seq partition.Seq, gap bool) {
-	c.node.out.sendAck(c.row.Primary, Ack{Partition: c.id, Term: c.row.Term, Seq: seq, Gap: gap})
+func (r *localReplica) sendAck(seq partition.Seq, gap bool) {
+	r.node.out.sendAck(r.row.Primary, Ack{Partition: r.id, Term: r.row.Term, Seq: seq, Gap: gap})
 }

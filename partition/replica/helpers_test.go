@@ -64,7 +64,7 @@ func (f *filler) write(entries int, now health.Instant) (trimmed partition.Seq) 
 		f.written++
 		op := &partition.Op{
 			ID: partition.OpID{Node: 1, Incarnation: 1, Counter: f.written}, Attempt: 1,
-			MadeAfter: f.n.copies[0].log.Commit, Term: 10, Kind: partition.OpPut, Key: []byte("k"),
+			MadeAfter: f.n.replicas[0].log.Commit, Term: 10, Kind: partition.OpPut, Key: []byte("k"),
 		}
 		if accepted, _, err := f.n.Propose(Ticket(f.written), op, Seen{}, now, 1000); !accepted {
 			f.Fatal(err)

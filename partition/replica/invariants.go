@@ -16,9 +16,9 @@ func assert(holds bool, invariant string) {
 
 // commitTo records that the entries up to seq are committed. The commit sequence falls only when a transfer cuts the
 // log.
-func (c *localCopy) commitTo(seq partition.Seq) {
-	assert(seq <= c.log.Last.Seq, "commit <= last")
-	c.log.Commit = max(c.log.Commit, seq)
+func (r *localReplica) commitTo(seq partition.Seq) {
+	assert(seq <= r.log.Last.Seq, "commit <= last")
+	r.log.Commit = max(r.log.Commit, seq)
 }
 
 // assertInTerm checks that a primary does not act after its term.

@@ -80,20 +80,20 @@ func (n *Node) JobDone(job Job, result JobResult, now health.Instant) {
 		n.rescued(job.Partition)
 		return
 	}
-	c := n.copy(job.Partition)
-	if c == nil || c.row.Term != job.Term {
+	r := n.replica(job.Partition)
+	if r == nil || r.row.Term != job.Term {
 		return
 	}
 	switch job.Kind {
 	case JobTransfer, JobNextChunk:
-		c.built(job, result.Chunk, result.Err)
+		r.built(job, result.Chunk, result.Err)
 	case JobKeys:
 		if result.Err == nil {
-			c.foundKeys(job.Transfer, result.Keys)
+			r.foundKeys(job.Transfer, result.Keys)
 		}
 	case JobLog:
-		if c.primary != nil && c.primary.dedupe.loading {
-			c.primary.dedupe.load(result.Records)
+		if r.primary != nil && r.primary.dedupe.loading {
+			r.primary.dedupe.load(result.Records)
 		}
 	}
 }

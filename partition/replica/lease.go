@@ -54,11 +54,11 @@ func (p *peer) leases(term partition.Term) bool {
 // sendHeartbeats asks for grants for the partitions of which this node is primary, and asks other peers for the
 // time.
 func (n *Node) sendHeartbeats() {
-	for _, c := range n.copies {
-		if c == nil || c.primary == nil {
+	for _, r := range n.replicas {
+		if r == nil || r.primary == nil {
 			continue
 		}
-		for _, pr := range c.primary.others {
+		for _, pr := range r.primary.others {
 			if pr.health.LastHeartbeat() != n.now || pr.heartbeatVersion != n.m.Version {
 				pr.sendBeacon()
 			}

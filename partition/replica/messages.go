@@ -34,9 +34,9 @@ const (
 	kinds       // the number of kinds plus one
 )
 
-// copyMessage is a message about one partition. It has the term that its sender uses. A receiver whose row
+// partitionMessage is a message about one partition. It has the term that its sender uses. A receiver whose row
 // has another term ignores it.
-type copyMessage interface {
+type partitionMessage interface {
 	about() (partition.ID, partition.Term)
 }
 

@@ -32,7 +32,7 @@ type Node struct {
 	stopping   bool // see Withdraw
 	full       bool // see SetFull
 
-	copies   []*localCopy                        // by partition; nil if this node has none
+	replicas []*localReplica                     // by partition; nil if this node has none
 	found    map[partition.ID]partition.Position // in the store at the start, until the first map arrives
 	deleting map[partition.ID]int                // deletions of a partition's copy that are not stored yet
 	peers    map[partition.NodeID]*peer          // all that this node has ever heard of
@@ -58,8 +58,8 @@ type Node struct {
 // nothing before SetMap shows its PeerUp.
 func New(cfg Config, copies map[partition.ID]partition.Position, now health.Instant) *Node {
 	hadEntries := false
-	for _, c := range copies {
-		hadEntries = hadEntries || c.Last.Seq > 0
+	for _, r := range copies {
+		hadEntries = hadEntries || r.Last.Seq > 0
 	}
 	return &Node{
 		cfg: cfg, now: now, started: now, timeFrom: now,
@@ -95,7 +95,7 @@ func (n *Node) SetMap(m *partition.Map, now health.Instant) {
 			return
 		}
 		n.up, n.upAt, old = true, self.UpAt, nil
-		n.copies = make([]*localCopy, len(m.Table))
+		n.replicas = make([]*localReplica, len(m.Table))
 	}
 	if old == nil || !slices.Equal(old.Peers, m.Peers) {
 		n.tellAll = true
@@ -105,8 +105,8 @@ func (n *Node) SetMap(m *partition.Map, now health.Instant) {
 		id, row := partition.ID(i), &m.Table[i]
 		if old == nil || !sameRow(&old.Table[i], row) {
 			n.setRow(id, row)
-		} else if c := n.copies[id]; c != nil {
-			c.row = row
+		} else if r := n.replicas[id]; r != nil {
+			r.row = row
 		}
 	}
 	n.found = nil
@@ -121,31 +121,31 @@ func sameRow(a, b *partition.Row) bool {
 // (Row.ResetAt), its data were given up, and an older copy is deleted. While the node runs, every copy that
 // it has is older. For a copy that was found in the store, the term of its last entry tells.
 func (n *Node) setRow(id partition.ID, row *partition.Row) {
-	c := n.copies[id]
+	r := n.replicas[id]
 	log, inStore := n.found[id]
-	if c != nil && c.row.ResetAt != row.ResetAt || log.Last.Seq > 0 && log.Last.Term < partition.Term(row.ResetAt) {
-		if c != nil {
-			c.endPrimary()
+	if r != nil && r.row.ResetAt != row.ResetAt || log.Last.Seq > 0 && log.Last.Term < partition.Term(row.ResetAt) {
+		if r != nil {
+			r.endPrimary()
 		}
 		n.deleteStored(id)
-		c, inStore = nil, false
+		r, inStore = nil, false
 	}
-	if c == nil && (inStore || row.HasCopy(n.cfg.Self)) {
+	if r == nil && (inStore || row.HasCopy(n.cfg.Self)) {
 		if !inStore {
 			log = partition.PositionAfter(partition.EntryID{})
 		}
-		c = newCopy(n, id, log)
-		c.unstored = n.deleting[id]
+		r = newLocalReplica(n, id, log)
+		r.unstored = n.deleting[id]
 	}
-	if n.copies[id] = c; c != nil {
-		c.setRow(row)
+	if n.replicas[id] = r; r != nil {
+		r.setRow(row)
 	}
 }
 
-// copy returns this node's copy of a partition, or nil.
-func (n *Node) copy(id partition.ID) *localCopy {
-	if int(id) < len(n.copies) {
-		return n.copies[id]
+// replica returns this node's copy of a partition, or nil.
+func (n *Node) replica(id partition.ID) *localReplica {
+	if int(id) < len(n.replicas) {
+		return n.replicas[id]
 	}
 	return nil
 }
@@ -170,7 +170,7 @@ func (n *Node) Receive(from partition.NodeID, inc partition.Incarnation, m Messa
 		p.inc = inc
 		p.health.OnRestart(n.now)
 		if restarted {
-			p.probeCopies(true)
+			p.probeReplicas(true)
 		}
 	}
 	p.health.OnMessage(n.now)
@@ -187,7 +187,7 @@ func (n *Node) Receive(from partition.NodeID, inc partition.Incarnation, m Messa
 		for i := range m.Acks {
 			n.receive(from, &m.Acks[i])
 		}
-	case copyMessage:
+	case partitionMessage:
 		n.receive(from, m)
 	}
 }
@@ -195,15 +195,15 @@ func (n *Node) Receive(from partition.NodeID, inc partition.Incarnation, m Messa
 // receive passes on a message about a partition if it is of the present term. A message of a later term comes
 // before the map that begins this term, and is lost. That costs no time, because when the map arrives this
 // node sends a Report, or a Query, without being asked.
-func (n *Node) receive(from partition.NodeID, m copyMessage) {
+func (n *Node) receive(from partition.NodeID, m partitionMessage) {
 	id, term := m.about()
-	c := n.copy(id)
-	if c == nil {
+	r := n.replica(id)
+	if r == nil {
 		return
 	}
 	_, isAck := m.(*Ack)
-	if term == c.row.Term || isAck && Failpoint(ackAcrossTerms) {
-		c.receive(from, m)
+	if term == r.row.Term || isAck && Failpoint(ackAcrossTerms) {
+		r.receive(from, m)
 	}
 }
 
@@ -220,7 +220,7 @@ func (n *Node) Lost(peer partition.NodeID, now health.Instant) {
 	n.setTime(now)
 	if n.m.HasPeer(peer) {
 		n.tellAll = true
-		n.peer(peer).probeCopies(false)
+		n.peer(peer).probeReplicas(false)
 		n.peer(peer).acknowledgeAgain()
 	}
 }
@@ -240,9 +240,9 @@ func (n *Node) Tick(now health.Instant) {
 		n.tellCommits()
 	}
 	if beacons || !n.isIdle() {
-		for _, c := range n.copies {
-			if c != nil {
-				c.tick()
+		for _, r := range n.replicas {
+			if r != nil {
+				r.tick()
 			}
 		}
 	}
@@ -308,8 +308,8 @@ func (n *Node) Stored(writes []Write, now health.Instant) {
 		}
 		if w.Drop {
 			n.deleted(w.Partition)
-		} else if n.copy(w.Partition) == w.copy {
-			w.copy.stored(w)
+		} else if n.replica(w.Partition) == w.replica {
+			w.replica.stored(w)
 		}
 	}
 }
@@ -349,12 +349,12 @@ func (n *Node) Resolved(now health.Instant) {
 // serving returns the partition's primary if it is this node and serves. term, unless 0, must be the present
 // one. The errors are partition.ErrNotPrimary and ErrUnavailable.
 func (n *Node) serving(id partition.ID, term partition.Term) (*primary, error) {
-	c := n.copy(id)
+	r := n.replica(id)
 	switch {
-	case c == nil || c.primary == nil || term != 0 && term != c.row.Term:
+	case r == nil || r.primary == nil || term != 0 && term != r.row.Term:
 		return nil, partition.ErrNotPrimary
-	case c.primary.phase != serving:
+	case r.primary.phase != serving:
 		return nil, fmt.Errorf("%w: partition %d changes its primary", partition.ErrUnavailable, id)
 	}
-	return c.primary, nil
+	return r.primary, nil
 }

@@ -40,7 +40,7 @@ func expectVoid(t *testing.T, n *Node, v partition.Term) {
 	if err := n.CheckRead(0, v, []byte("k"), start); err != nil {
 		t.Fatalf("after it: %v", err)
 	}
-	if c := n.copies[0]; c.log.Last != (partition.EntryID{}) || c.log.Missing != nil {
+	if c := n.replicas[0]; c.log.Last != (partition.EntryID{}) || c.log.Missing != nil {
 		t.Fatalf("served from %+v, incomplete %+v, want an empty copy", c.log.Last, c.log.Missing)
 	}
 }
@@ -88,7 +88,7 @@ func TestACopyWithoutAPlaceIsDeletedWhenItsPartitionBeginsAnew(t *testing.T) {
 	m.Peers = append(m.Peers, partition.Peer{ID: 3, Incarnation: 1, UpAt: 9})
 	n.SetMap(m, start)
 	n.SetMap(givenUp(m, 20, 2), start)
-	if writes := n.Writes(0); len(writes) != 1 || !writes[0].Drop || n.copies[0] != nil {
+	if writes := n.Writes(0); len(writes) != 1 || !writes[0].Drop || n.replicas[0] != nil {
 		t.Fatalf("writes: %+v, want a Drop", writes)
 	}
 }

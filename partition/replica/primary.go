@@ -22,7 +22,7 @@ import (
 // An answer in the new term proves more than the state of the copy. The copy has seen the term, so it
 // acknowledges nothing of an older term. If it was primary, it does not serve any more.
 type primary struct {
-	*localCopy
+	*localReplica
 	phase phase
 	began health.Instant
 	// dropAfter is the time when every promise has run out that this node had made when the term began.
@@ -61,11 +61,11 @@ const (
 )
 
 // beginPrimary starts the term that the map gives this node.
-func (c *localCopy) beginPrimary() {
-	n := c.node
-	p := &primary{localCopy: c, began: n.now, dropAfter: n.now, pending: make(map[string]partition.Seq)}
-	c.primary = p
-	for _, id := range without(c.row.InSync, n.cfg.Self) {
+func (r *localReplica) beginPrimary() {
+	n := r.node
+	p := &primary{localReplica: r, began: n.now, dropAfter: n.now, pending: make(map[string]partition.Seq)}
+	r.primary = p
+	for _, id := range without(r.row.InSync, n.cfg.Self) {
 		p.dropAfter = max(p.dropAfter, n.peer(id).promiseUntil, n.started.Add(n.cfg.TakeoverDelay))
 	}
 	p.updateOthers()
@@ -74,12 +74,12 @@ func (c *localCopy) beginPrimary() {
 }
 
 // endPrimary ends the term, if there is one.
-func (c *localCopy) endPrimary() {
-	p := c.primary
+func (r *localReplica) endPrimary() {
+	p := r.primary
 	if p == nil {
 		return
 	}
-	c.primary = nil
+	r.primary = nil
 	for _, pr := range p.others {
 		pr.stop()
 	}
@@ -127,7 +127,7 @@ func (p *primary) progress(id partition.NodeID) *progress {
 }
 
 // receive handles a message for the primary.
-func (p *primary) receive(from partition.NodeID, m copyMessage) {
+func (p *primary) receive(from partition.NodeID, m partitionMessage) {
 	if d, ok := m.(*Detached); ok {
 		p.onDetached(from, d)
 		return

@@ -92,20 +92,20 @@ func (pr *progress) probe() {
 	pr.sendQuery()
 }
 
-// probeCopies asks a peer for the state of its copies. If the peer was not restarted, it asks only for copies
+// probeReplicas asks a peer for the state of its copies. If the peer was not restarted, it asks only for copies
 // that may have missed something.
-func (p *peer) probeCopies(restarted bool) {
-	for _, c := range p.node.copies {
-		if c == nil || c.primary == nil {
+func (p *peer) probeReplicas(restarted bool) {
+	for _, r := range p.node.replicas {
+		if r == nil || r.primary == nil {
 			continue
 		}
-		switch pr := c.primary.progress(p.id); {
+		switch pr := r.primary.progress(p.id); {
 		case pr == nil:
 		case !restarted && pr.transfer != nil && pr.transfer.isUnderWay(): // it repeats its chunks
 		case restarted || pr.state != live || pr.acked < pr.sent:
 			pr.probe()
 		}
-		c.primary.noteAgain()
+		r.primary.noteAgain()
 	}
 }
 

@@ -42,11 +42,11 @@ func (n *Node) AwaitRead(t Ticket, id partition.ID, term partition.Term, key []b
 // Pending returns the keys with an open write in a partition of which this node is primary, in any order. The
 // keys are between from and upto, both included; with an empty upto there is no upper limit.
 func (n *Node) Pending(id partition.ID, from, upto []byte) (keys [][]byte) {
-	c := n.copy(id)
-	if c == nil || c.primary == nil {
+	r := n.replica(id)
+	if r == nil || r.primary == nil {
 		return nil
 	}
-	for key := range c.primary.pending {
+	for key := range r.primary.pending {
 		if key >= string(from) && (len(upto) == 0 || key <= string(upto)) {
 			keys = append(keys, []byte(key))
 		}

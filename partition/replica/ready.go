@@ -50,10 +50,10 @@ type Write struct {
 	Trim partition.Seq
 	Keep Keep
 
-	copy   *localCopy       // the copy that it changes; nil for a Drop
-	resets int              // of that copy, when the write was made
-	last   partition.Seq    // where the copy's log ends after it
-	from   partition.NodeID // the node that gets the acknowledgement of the chunk; 0: none
+	replica *localReplica    // the copy that it changes; nil for a Drop
+	resets  int              // of that copy, when the write was made
+	last    partition.Seq    // where the copy's log ends after it
+	from    partition.NodeID // the node that gets the acknowledgement of the chunk; 0: none
 }
 
 // Ticket names a client's call that waits for an Answer.

@@ -32,9 +32,9 @@ import (
 
 // proposal is a change of one partition that this node has proposed, or will propose soon.
 type proposal struct {
-	change partition.Change
-	copy   *localCopy
-	from   *peer // a take-over: the old primary's node; nil: this node is the primary
+	change  partition.Change
+	replica *localReplica
+	from    *peer // a take-over: the old primary's node; nil: this node is the primary
 	// urgent: clients wait for it, or a node that will stop soon. The other changes are proposed together,
 	// once a tick, because each change of the map costs every node some work.
 	urgent bool
@@ -84,10 +84,10 @@ func (p *proposal) resolved(n *Node) {
 		assert(p.from.takingOver > 0, "no lease is granted while a takeover is open")
 		p.from.takingOver--
 		p.from.tookOverAt = max(p.from.tookOverAt, n.m.Version)
-		p.copy.takingOver = false
+		p.replica.takingOver = false
 		return
 	}
-	if lead := p.copy.primary; lead != nil && lead.proposed == p {
+	if lead := p.replica.primary; lead != nil && lead.proposed == p {
 		lead.proposed = nil
 		lead.updateOthers()
 		lead.recover()
@@ -100,7 +100,7 @@ func (p *primary) proposeChange(to partition.NodeID, inSync []partition.NodeID, 
 	p.assertInTerm()
 	assert(p.proposed == nil, "a primary has one open proposal at most")
 	pr.change.Partition, pr.change.Epoch, pr.change.Primary, pr.change.InSync = p.id, p.row.Epoch, to, inSync
-	pr.copy, pr.made = p.localCopy, p.node.now
+	pr.replica, pr.made = p.localReplica, p.node.now
 	pr.urgent = pr.urgent || pr.forced || p.node.stopping || p.node.full || p.needsReplica()
 	p.proposed = &pr
 	p.node.changes.add(&pr)

@@ -10,7 +10,7 @@ import (
 func TestChangesThatCanWaitAreProposedTogether(t *testing.T) {
 	n := served(inSync(1, 2))
 	propose := func(urgent bool) {
-		n.changes.add(&proposal{change: partition.Change{Primary: 1}, copy: n.copies[0], urgent: urgent})
+		n.changes.add(&proposal{change: partition.Change{Primary: 1}, replica: n.replicas[0], urgent: urgent})
 	}
 	expect := func(what string, want int) {
 		t.Helper()

@@ -76,13 +76,13 @@ func (p *primary) serve() {
 }
 
 // onFetch sends entries to a new primary whose log is shorter than this one.
-func (c *localCopy) onFetch(from partition.NodeID, m *Fetch) {
-	if id, ok := c.log.IDAt(m.After.Seq); from != c.row.Primary || c.unstored > 0 || !ok || id != m.After {
+func (r *localReplica) onFetch(from partition.NodeID, m *Fetch) {
+	if id, ok := r.log.IDAt(m.After.Seq); from != r.row.Primary || r.unstored > 0 || !ok || id != m.After {
 		return
 	}
-	c.node.transfers.last++
-	c.node.out.job(Job{
-		Kind: JobTransfer, Partition: c.id, Term: m.Term, Transfer: c.node.transfers.last,
+	r.node.transfers.last++
+	r.node.out.job(Job{
+		Kind: JobTransfer, Partition: r.id, Term: m.Term, Transfer: r.node.transfers.last,
 		To: from, Whole: true, After: m.After,
 	})
 }

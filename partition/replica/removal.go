@@ -15,14 +15,14 @@ import (
 // the ring version of a detachment that is over.
 
 // askToDrop asks the primary whether the copy can be deleted.
-func (c *localCopy) askToDrop() {
-	n := c.node
-	if slices.Contains(c.row.Former, n.cfg.Self) || c.row.GivenUp == n.cfg.Self {
+func (r *localReplica) askToDrop() {
+	n := r.node
+	if slices.Contains(r.row.Former, n.cfg.Self) || r.row.GivenUp == n.cfg.Self {
 		return // the partition may have to continue from this replica, or it has the only copy of some writes
 	}
-	if c.askedToDrop == 0 || n.now.Sub(c.askedToDrop) >= n.cfg.ResendInterval {
-		c.askedToDrop = n.now
-		n.out.send(c.row.Primary, partition.Small, &Detached{Partition: c.id, Term: c.row.Term, Since: c.detached})
+	if r.askedToDrop == 0 || n.now.Sub(r.askedToDrop) >= n.cfg.ResendInterval {
+		r.askedToDrop = n.now
+		n.out.send(r.row.Primary, partition.Small, &Detached{Partition: r.id, Term: r.row.Term, Since: r.detached})
 	}
 }
 
@@ -32,10 +32,10 @@ func (p *primary) onDetached(from partition.NodeID, m *Detached) {
 	}
 }
 
-func (c *localCopy) onDrop(m *Drop) {
-	if c.detached != 0 && c.detached == m.Since && !c.mustStay(&m.Log) {
-		c.node.copies[c.id] = nil
-		c.node.deleteStored(c.id)
+func (r *localReplica) onDrop(m *Drop) {
+	if r.detached != 0 && r.detached == m.Since && !r.mustStay(&m.Log) {
+		r.node.replicas[r.id] = nil
+		r.node.deleteStored(r.id)
 	}
 }
 
@@ -51,7 +51,7 @@ func (n *Node) deleted(id partition.ID) {
 	if n.deleting[id]--; n.deleting[id] == 0 {
 		delete(n.deleting, id)
 	}
-	if c := n.copy(id); c != nil && c.unstored > 0 {
-		c.writeDone()
+	if r := n.replica(id); r != nil && r.unstored > 0 {
+		r.writeDone()
 	}
 }

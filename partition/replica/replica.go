@@ -7,9 +7,9 @@ import (
 	"pipelinedht/partition/health"
 )
 
-// localCopy is this node's copy of one partition. It is primary, backup or learner, as its row in the map
+// localReplica is this node's copy of one partition. It is primary, backup or learner, as its row in the map
 // says, or detached.
-type localCopy struct {
+type localReplica struct {
 	node *Node
 	id   partition.ID
 	row  *partition.Row // of the node's map
@@ -44,150 +44,150 @@ type localCopy struct {
 	primary  *primary // nil unless the copy is primary
 }
 
-func newCopy(n *Node, id partition.ID, log partition.Position) *localCopy {
-	c := &localCopy{node: n, id: id, log: log, durable: log.Last.Seq}
-	c.damaged = log.Missing != nil && log.Missing.Everything
-	c.beginRetention()
-	return c
+func newLocalReplica(n *Node, id partition.ID, log partition.Position) *localReplica {
+	r := &localReplica{node: n, id: id, log: log, durable: log.Last.Seq}
+	r.damaged = log.Missing != nil && log.Missing.Everything
+	r.beginRetention()
+	return r
 }
 
 // setRow adopts the partition's row of a new map, if it has changed.
-func (c *localCopy) setRow(row *partition.Row) {
-	n, old := c.node, c.row
-	c.row = row
+func (r *localReplica) setRow(row *partition.Row) {
+	n, old := r.node, r.row
+	r.row = row
 	switch {
 	case row.HasCopy(n.cfg.Self):
-		c.detached = 0
-	case c.detached == 0:
-		c.detached, c.askedToDrop = n.m.Version, 0
+		r.detached = 0
+	case r.detached == 0:
+		r.detached, r.askedToDrop = n.m.Version, 0
 	}
 	if old != nil && !slices.Contains(row.InSync, old.Primary) {
-		c.deposed.note(n, old.Primary)
+		r.deposed.note(n, old.Primary)
 	}
 	newTerm := old == nil || old.Term != row.Term
 	if newTerm {
-		c.endPrimary()
-		c.receiver, c.opinions = receiver{}, opinions{}
-		c.termSeen = n.now
-		c.beginRetention()
+		r.endPrimary()
+		r.receiver, r.opinions = receiver{}, opinions{}
+		r.termSeen = n.now
+		r.beginRetention()
 	}
 	switch {
-	case c.primary != nil:
-		c.primary.updateOthers()
+	case r.primary != nil:
+		r.primary.updateOthers()
 	case row.Primary == n.cfg.Self:
-		c.noteTakeOver(row.InSync)
+		r.noteTakeOver(row.InSync)
 		if old != nil {
-			c.noteTakeOver(old.InSync)
+			r.noteTakeOver(old.InSync)
 		}
-		c.beginPrimary()
-	case c.detached == 0 && (newTerm || !old.HasCopy(n.cfg.Self)):
-		c.query = &Query{Partition: c.id, Term: row.Term} // so the primary need not ask
-		c.answerQuery()
+		r.beginPrimary()
+	case r.detached == 0 && (newTerm || !old.HasCopy(n.cfg.Self)):
+		r.query = &Query{Partition: r.id, Term: row.Term} // so the primary need not ask
+		r.answerQuery()
 	}
 }
 
 // noteTakeOver notes that this node became primary of a partition that these nodes may have led.
-func (c *localCopy) noteTakeOver(ids []partition.NodeID) {
-	for _, id := range without(ids, c.node.cfg.Self) {
-		p := c.node.peer(id)
-		p.tookOverAt = max(p.tookOverAt, partition.Version(c.row.Epoch))
+func (r *localReplica) noteTakeOver(ids []partition.NodeID) {
+	for _, id := range without(ids, r.node.cfg.Self) {
+		p := r.node.peer(id)
+		p.tookOverAt = max(p.tookOverAt, partition.Version(r.row.Epoch))
 	}
 }
 
 // receive handles a message of the present term.
-func (c *localCopy) receive(from partition.NodeID, m copyMessage) {
+func (r *localReplica) receive(from partition.NodeID, m partitionMessage) {
 	if drop, ok := m.(*Drop); ok {
-		c.onDrop(drop)
+		r.onDrop(drop)
 	}
-	if c.detached != 0 {
+	if r.detached != 0 {
 		return
 	}
 	switch m := m.(type) {
 	case *Append:
-		c.onAppend(from, m)
+		r.onAppend(from, m)
 	case *Query:
-		c.onQuery(from, m)
+		r.onQuery(from, m)
 	case *Fetch:
-		c.onFetch(from, m)
+		r.onFetch(from, m)
 	case *Chunk:
-		c.onChunk(from, m)
+		r.onChunk(from, m)
 	case *StepDown:
-		if from == c.row.Primary {
-			c.givenUp = m.Term
+		if from == r.row.Primary {
+			r.givenUp = m.Term
 		}
 	case *Suspect:
-		c.onSuspect(from)
+		r.onSuspect(from)
 	default:
-		if c.primary != nil {
-			c.primary.receive(from, m)
+		if r.primary != nil {
+			r.primary.receive(from, m)
 		}
 	}
 }
 
 // tick does what is due.
-func (c *localCopy) tick() {
-	if c.damaged && c.detached == 0 {
-		c.tellDamage()
+func (r *localReplica) tick() {
+	if r.damaged && r.detached == 0 {
+		r.tellDamage()
 	}
-	c.releaseCompacted()
+	r.releaseCompacted()
 	switch {
-	case c.primary != nil:
-		c.primary.tick()
-	case c.detached != 0:
-		c.askToDrop()
+	case r.primary != nil:
+		r.primary.tick()
+	case r.detached != 0:
+		r.askToDrop()
 	default:
-		c.considerTakeOver()
+		r.considerTakeOver()
 	}
 }
 
 // append puts entries into the log and starts to store them.
-func (c *localCopy) append(entries []partition.Entry) {
+func (r *localReplica) append(entries []partition.Entry) {
 	for i := range entries {
-		c.log.Extend(&entries[i].LogRecord)
+		r.log.Extend(&entries[i].LogRecord)
 	}
-	upto, keep := c.trim()
-	c.write(Write{Entries: entries, Trim: upto, Keep: keep})
+	upto, keep := r.trim()
+	r.write(Write{Entries: entries, Trim: upto, Keep: keep})
 }
 
 // write starts to store a change. After it the log ends as it does now.
-func (c *localCopy) write(w Write) {
-	w.Partition, w.copy, w.resets, w.last, w.Commit = c.id, c, c.resets, c.log.Last.Seq, c.log.Commit
-	c.unstored++
+func (r *localReplica) write(w Write) {
+	w.Partition, w.replica, w.resets, w.last, w.Commit = r.id, r, r.resets, r.log.Last.Seq, r.log.Commit
+	r.unstored++
 	if w.Chunk != nil {
-		c.node.chunkBytes += w.Chunk.size()
+		r.node.chunkBytes += w.Chunk.size()
 	}
-	c.node.out.write(w)
+	r.node.out.write(w)
 }
 
 // stored continues work that has waited for a write.
-func (c *localCopy) stored(w *Write) {
-	if w.resets != c.resets { // the deletion behind it undoes it
-		c.writeDone()
+func (r *localReplica) stored(w *Write) {
+	if w.resets != r.resets { // the deletion behind it undoes it
+		r.writeDone()
 		return
 	}
-	c.durable = w.last // writes are stored in their order
-	if c.primary != nil {
-		c.primary.advanceCommit()
+	r.durable = w.last // writes are stored in their order
+	if r.primary != nil {
+		r.primary.advanceCommit()
 	} else if len(w.Entries) > 0 {
-		c.acknowledge()
+		r.acknowledge()
 	}
-	if w.from != 0 && w.Chunk.Term == c.row.Term {
-		c.chunkAck = &ChunkAck{Partition: c.id, Term: w.Chunk.Term, Transfer: w.Chunk.Transfer, Index: w.Chunk.Index}
-		c.node.out.sendChunkAck(w.from, c.chunkAck)
+	if w.from != 0 && w.Chunk.Term == r.row.Term {
+		r.chunkAck = &ChunkAck{Partition: r.id, Term: w.Chunk.Term, Transfer: w.Chunk.Transfer, Index: w.Chunk.Index}
+		r.node.out.sendChunkAck(w.from, r.chunkAck)
 	}
-	c.writeDone()
+	r.writeDone()
 }
 
 // writeDone counts a finished write. After the last one it continues work that has waited for it.
-func (c *localCopy) writeDone() {
-	if c.unstored--; c.unstored > 0 {
+func (r *localReplica) writeDone() {
+	if r.unstored--; r.unstored > 0 {
 		return
 	}
-	c.answerQuery()
-	if c.primary != nil {
-		c.primary.recover()
+	r.answerQuery()
+	if r.primary != nil {
+		r.primary.recover()
 	}
 }
 
 // inSync reports whether the map has this copy in sync.
-func (c *localCopy) inSync() bool { return slices.Contains(c.row.InSync, c.node.cfg.Self) }
+func (r *localReplica) inSync() bool { return slices.Contains(r.row.InSync, r.node.cfg.Self) }

@@ -15,8 +15,8 @@ import (
 // Each lane keeps its order, and the disks take no time.
 type pair struct {
 	*testing.T
-	primary, backup *Node
-	now             health.Instant
+	primary, follower *Node
+	now               health.Instant
 	// rates are the bytes a second that the lanes to the backup carry; 0: any number.
 	rates   [partition.Lanes]int
 	queues  [partition.Lanes][]travelling
@@ -37,9 +37,9 @@ func newPair(t *testing.T, partitions int) *pair {
 	for m.Settings.Partitions = partitions; len(m.Table) < partitions; {
 		m.Table = append(m.Table, m.Table[0])
 	}
-	p := &pair{T: t, primary: New(DefaultConfig(1, 1), nil, start), backup: New(DefaultConfig(2, 1), nil, start), now: start}
+	p := &pair{T: t, primary: New(DefaultConfig(1, 1), nil, start), follower: New(DefaultConfig(2, 1), nil, start), now: start}
 	p.primary.SetMap(m, start)
-	p.backup.SetMap(m, start)
+	p.follower.SetMap(m, start)
 	p.let(time.Second)
 	return p
 }
@@ -63,15 +63,15 @@ func (p *pair) let(d time.Duration) {
 	for end := p.now.Add(d); p.now < end; p.now = p.now.Add(time.Millisecond) {
 		if time.Duration(p.now)%(100*time.Millisecond) == 0 {
 			p.primary.Tick(p.now)
-			p.backup.Tick(p.now)
+			p.follower.Tick(p.now)
 		}
 		for lane, queue := range p.queues {
 			for ; len(queue) > 0 && queue[0].arrives <= p.now; queue = queue[1:] {
-				p.backup.Receive(1, 1, queue[0].message, p.now)
+				p.follower.Receive(1, 1, queue[0].message, p.now)
 			}
 			p.queues[lane] = queue
 		}
-		p.work(p.backup, func(out Outbound) {
+		p.work(p.follower, func(out Outbound) {
 			if !p.muted {
 				p.primary.Receive(2, 1, out.Message, p.now)
 			}
@@ -211,7 +211,7 @@ func TestLostAcknowledgementsAreSentAgain(t *testing.T) {
 	}
 	p.let(200 * time.Millisecond)
 	p.muted = false
-	p.backup.Lost(1, p.now)
+	p.follower.Lost(1, p.now)
 	if p.let(10 * time.Millisecond); p.open != 0 || p.sent != p.written {
 		t.Errorf("%d of %d writes have no answer, and %d entries were sent", p.open, p.written, p.sent)
 	}

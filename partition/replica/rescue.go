@@ -39,29 +39,29 @@ const proofHolds = time.Minute
 // mustStay reports whether the copy must stay unchanged for now, since it has entries that its primary lacks.
 // It also starts their rescue, after which the copy may change. log is the log of the primary, which serves.
 // Entries of the present term do not count, because they may have been written after log was sent.
-func (c *localCopy) mustStay(log *partition.Position) bool {
-	n := c.node
-	if c.inSync() || c.isUnusable() || c.log.Last.Term == c.row.Term || !log.Lacks(c.log.Last) ||
+func (r *localReplica) mustStay(log *partition.Position) bool {
+	n := r.node
+	if r.inSync() || r.isUnusable() || r.log.Last.Term == r.row.Term || !log.Lacks(r.log.Last) ||
 		Failpoint(forgetCommitted) {
 		return false
 	}
-	if c.log.Last.Term < partition.Term(c.row.RolledBackAt) {
+	if r.log.Last.Term < partition.Term(r.row.RolledBackAt) {
 		return false // an operator has given these entries up, and they would undo deletes since then
 	}
-	if c.rescued == c.log.Last {
+	if r.rescued == r.log.Last {
 		return n.rescues.running > 0 // all end together, so that the proof still exists after a crash
 	}
-	if committed, ok := c.log.IDAt(c.log.Commit); ok && log.Lacks(committed) {
+	if committed, ok := r.log.IDAt(r.log.Commit); ok && log.Lacks(committed) {
 		n.rescues.proof = n.now
 	}
 	if n.rescues.proof == 0 || n.now.Sub(n.rescues.proof) > proofHolds {
-		return n.now.Sub(c.termSeen) < n.cfg.TakeoverDelay
+		return n.now.Sub(r.termSeen) < n.cfg.TakeoverDelay
 	}
-	if !c.rescuing {
-		c.rescuing = true
+	if !r.rescuing {
+		r.rescuing = true
 		n.rescues.running++
-		common, ok := c.log.Common(log)
-		n.out.job(Job{Kind: JobRescue, Partition: c.id, Term: c.row.Term, After: common, Reset: !ok})
+		common, ok := r.log.Common(log)
+		n.out.job(Job{Kind: JobRescue, Partition: r.id, Term: r.row.Term, After: common, Reset: !ok})
 	}
 	return true
 }
@@ -69,7 +69,7 @@ func (c *localCopy) mustStay(log *partition.Position) bool {
 // rescued notes that all lost records of a copy are in the partition again.
 func (n *Node) rescued(id partition.ID) {
 	n.rescues.running--
-	if c := n.copy(id); c != nil && c.rescuing { // otherwise it was given up meanwhile
-		c.rescuing, c.rescued = false, c.log.Last
+	if r := n.replica(id); r != nil && r.rescuing { // otherwise it was given up meanwhile
+		r.rescuing, r.rescued = false, r.log.Last
 	}
 }

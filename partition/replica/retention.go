@@ -35,26 +35,26 @@ const (
 )
 
 // keep returns what must remain of the records that are trimmed now.
-func (c *localCopy) keep() Keep {
-	isAway := func(id partition.NodeID) bool { return !slices.Contains(c.row.InSync, id) }
+func (r *localReplica) keep() Keep {
+	isAway := func(id partition.NodeID) bool { return !slices.Contains(r.row.InSync, id) }
 	switch {
-	case c.node.m.Level < partition.CapacityLevel || Failpoint(keepNothing):
+	case r.node.m.Level < partition.CapacityLevel || Failpoint(keepNothing):
 		return KeepNothing
-	case c.primary != nil && slices.ContainsFunc(c.primary.others, (*progress).isReceiving):
+	case r.primary != nil && slices.ContainsFunc(r.primary.others, (*progress).isReceiving):
 		return KeepPinned
-	case c.node.full || c.detached != 0:
+	case r.node.full || r.detached != 0:
 		return KeepNothing
-	case len(c.row.Former) > 0 || slices.ContainsFunc(c.row.Target, isAway): // a replaced node is in no target
+	case len(r.row.Former) > 0 || slices.ContainsFunc(r.row.Target, isAway): // a replaced node is in no target
 		return KeepBounded
 	}
 	return KeepNothing
 }
 
 // releaseCompacted drops the compacted part when no replica needs it. The next trim may be days away.
-func (c *localCopy) releaseCompacted() {
-	if c.log.Compacted.Entries > 0 && c.log.Missing == nil && c.keep() == KeepNothing {
-		c.log.Trim(c.log.LogStart - 1)
-		c.write(Write{Trim: c.log.LogStart - 1})
+func (r *localReplica) releaseCompacted() {
+	if r.log.Compacted.Entries > 0 && r.log.Missing == nil && r.keep() == KeepNothing {
+		r.log.Trim(r.log.LogStart - 1)
+		r.write(Write{Trim: r.log.LogStart - 1})
 	}
 }
 
@@ -78,9 +78,9 @@ func (r *retention) begin(log *partition.Position, now health.Instant) {
 	r.older, r.newer = moment{now, log.LogStart - 1}, moment{now, log.Last.Seq}
 }
 
-func (c *localCopy) beginRetention() {
-	c.forDedupe.begin(&c.log, c.node.now)
-	c.forFeeds.begin(&c.log, c.node.now)
+func (r *localReplica) beginRetention() {
+	r.forDedupe.begin(&r.log, r.node.now)
+	r.forFeeds.begin(&r.log, r.node.now)
 }
 
 // note notes last, where the log ends now, unless it has done so within the time keep.
@@ -99,39 +99,39 @@ func (r *retention) youngAfter(keep time.Duration, now health.Instant, last part
 // trim cuts the log when it has half as many records again as it should have. It returns the sequence up to
 // which it has cut; 0: it has not. It never cuts records that are not known to be committed, or not stored yet:
 // the store reads what it compacts.
-func (c *localCopy) trim() (partition.Seq, Keep) {
-	least := partition.Seq(c.node.cfg.LogRecords)
-	if c.log.Last.Seq+1-c.log.LogStart < least+least/2 || c.log.Missing != nil {
+func (r *localReplica) trim() (partition.Seq, Keep) {
+	least := partition.Seq(r.node.cfg.LogRecords)
+	if r.log.Last.Seq+1-r.log.LogStart < least+least/2 || r.log.Missing != nil {
 		return 0, KeepNothing
 	}
-	upto := min(c.trimPoint(least), c.durable)
-	if upto < c.log.LogStart+least/2 {
+	upto := min(r.trimPoint(least), r.durable)
+	if upto < r.log.LogStart+least/2 {
 		return 0, KeepNothing // a few records at a time are not worth the deletion
 	}
-	keep := c.keep()
+	keep := r.keep()
 	if keep == KeepNothing {
-		c.log.Trim(upto)
+		r.log.Trim(upto)
 	} else {
-		c.log.Compact(upto)
+		r.log.Compact(upto)
 	}
-	if c.primary != nil {
-		c.primary.dedupe.trim(upto)
+	if r.primary != nil {
+		r.primary.dedupe.trim(upto)
 	}
 	return upto, keep
 }
 
 // trimPoint returns the sequence up to which the log's records are not needed any more. The newest ones, at
 // least least of them, are always needed.
-func (c *localCopy) trimPoint(least partition.Seq) partition.Seq {
-	cfg, now, last := &c.node.cfg, c.node.now, c.log.Last.Seq
-	upto := c.forDedupe.youngAfter(cfg.LogRetention, now, last)
-	if last+1-c.log.LogStart > maxLog {
+func (r *localReplica) trimPoint(least partition.Seq) partition.Seq {
+	cfg, now, last := &r.node.cfg, r.node.now, r.log.Last.Seq
+	upto := r.forDedupe.youngAfter(cfg.LogRetention, now, last)
+	if last+1-r.log.LogStart > maxLog {
 		upto = max(upto, last-maxLog/2)
 	}
-	upto = min(upto, c.log.Commit, last-min(last, least))
-	sent := c.forFeeds.youngAfter(cfg.ChangefeedRetention, now, last) // feeds have it, or start again
-	if hasFeeds := c.node.feedSeen != 0 && now.Sub(c.node.feedSeen) < cfg.ChangefeedRetention; hasFeeds {
-		share := partition.Seq(min(cfg.MaxChangefeedRecords/len(c.node.copies), maxLog/2))
+	upto = min(upto, r.log.Commit, last-min(last, least))
+	sent := r.forFeeds.youngAfter(cfg.ChangefeedRetention, now, last) // feeds have it, or start again
+	if hasFeeds := r.node.feedSeen != 0 && now.Sub(r.node.feedSeen) < cfg.ChangefeedRetention; hasFeeds {
+		share := partition.Seq(min(cfg.MaxChangefeedRecords/len(r.node.replicas), maxLog/2))
 		upto = min(upto, max(sent, last-min(last, share)))
 	}
 	return upto

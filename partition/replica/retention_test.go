@@ -49,7 +49,7 @@ func TestALogKeepsNoMoreThanATransferCanCarry(t *testing.T) {
 		t.Errorf("cut up to %d, want all kept so far", upto)
 	}
 	f.write(5000, start)
-	if log := &n.copies[0].log; log.Last.Seq-log.LogStart >= maxLog {
+	if log := &n.replicas[0].log; log.Last.Seq-log.LogStart >= maxLog {
 		t.Errorf("the log reaches from %d to %d, want at most %d records", log.LogStart, log.Last.Seq, maxLog)
 	}
 }

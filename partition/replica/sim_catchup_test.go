@@ -122,10 +122,10 @@ func TestASnapshotGoesOnAfterAHiccup(t *testing.T) {
 			row := w.authority.latest().Table[0]
 			receiver := w.node(row.Target[2])
 			clear(w.truth.snapshots)
-			w.damageCopy(receiver, 0)
+			w.damageReplica(receiver, 0)
 			receiver.input(func(health.Instant) { receiver.core.Damaged(0) })
 			w.until(t, "the snapshot is under way", func() bool {
-				tr := w.node(row.Primary).core.copy(0).primary.progress(receiver.id).transfer
+				tr := w.node(row.Primary).core.replica(0).primary.progress(receiver.id).transfer
 				return tr != nil && tr.isUnderWay()
 			})
 			hiccup(w, receiver)

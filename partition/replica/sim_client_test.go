@@ -155,7 +155,7 @@ func (k *simCall) attempt() {
 		if !answered {
 			answered = true
 			if err == nil && !k.read {
-				w.truth.checkCopies(to, &op)
+				w.truth.checkMinInSync(to, &op)
 			}
 			k.end(out, rec, err, op.ID)
 		}
@@ -337,7 +337,7 @@ func (n *simNode) expire(id partition.ID, key []byte, done func()) {
 	n.w.nextOp++
 	op := partition.Op{Kind: partition.OpExpire, Key: key, Attempt: 1, Term: n.core.m.Table[id].Term}
 	op.ID = partition.OpID{Node: expirer, Incarnation: 1, Counter: n.w.nextOp}
-	if c := n.core.copy(id); c != nil {
+	if c := n.core.replica(id); c != nil {
 		op.MadeAfter = c.log.Commit
 	}
 	n.propose(op, Seen{}, func(partition.Outcome, partition.KeyState, error) { done() })

@@ -10,8 +10,8 @@ import (
 	"pipelinedht/partition/health"
 )
 
-// diskCopy is a copy in the store.
-type diskCopy struct {
+// diskReplica is a copy in the store.
+type diskReplica struct {
 	base   partition.EntryID // of the record before the first
 	log    []partition.LogRecord
 	data   map[string]partition.Record
@@ -25,20 +25,20 @@ type diskCopy struct {
 	damaged bool
 }
 
-func (d *diskCopy) clone() *diskCopy {
+func (d *diskReplica) clone() *diskReplica {
 	c := *d
 	c.log, c.compacted, c.data = slices.Clone(d.log), slices.Clone(d.compacted), maps.Clone(d.data)
 	return &c
 }
 
-func (d *diskCopy) last() partition.EntryID {
+func (d *diskReplica) last() partition.EntryID {
 	if len(d.log) == 0 {
 		return d.base
 	}
 	return d.log[len(d.log)-1].ID
 }
 
-func (d *diskCopy) position() partition.Position {
+func (d *diskReplica) position() partition.Position {
 	pos := partition.Position{
 		Last: d.last(), LogStart: d.base.Seq + 1, Stamp: d.stamp, Commit: d.commit, Missing: d.mark,
 	}
@@ -57,7 +57,7 @@ func (d *diskCopy) position() partition.Position {
 	return pos
 }
 
-func (d *diskCopy) append(e *partition.Entry) {
+func (d *diskReplica) append(e *partition.Entry) {
 	r := e.LogRecord
 	d.log = append(d.log, r)
 	if !r.Import {
@@ -73,7 +73,7 @@ func (d *diskCopy) append(e *partition.Entry) {
 	}
 }
 
-func (d *diskCopy) put(s partition.KeyState) {
+func (d *diskReplica) put(s partition.KeyState) {
 	if s.Found {
 		d.data[string(s.Key)] = s.Record
 	} else {
@@ -82,9 +82,9 @@ func (d *diskCopy) put(s partition.KeyState) {
 }
 
 // begin applies the head of a transfer.
-func (d *diskCopy) begin(h *partition.TransferHead) {
+func (d *diskReplica) begin(h *partition.TransferHead) {
 	if h.Reset {
-		*d = diskCopy{base: h.After, data: map[string]partition.Record{}}
+		*d = diskReplica{base: h.After, data: map[string]partition.Record{}}
 	}
 	for len(d.log) > 0 && d.log[len(d.log)-1].ID.Seq > h.After.Seq {
 		d.log = d.log[:len(d.log)-1]
@@ -100,7 +100,7 @@ func (d *diskCopy) begin(h *partition.TransferHead) {
 }
 
 // trim applies the Trim of a write. most bounds the compacted part.
-func (d *diskCopy) trim(w *Write, most int) {
+func (d *diskReplica) trim(w *Write, most int) {
 	if w.Trim == 0 {
 		return
 	}
@@ -124,7 +124,7 @@ func (n *simNode) commit(ws []Write) {
 		}
 		d := n.disk[wr.Partition]
 		if d == nil {
-			d = &diskCopy{data: map[string]partition.Record{}}
+			d = &diskReplica{data: map[string]partition.Record{}}
 			n.disk[wr.Partition] = d
 		}
 		for _, e := range wr.Entries {
@@ -153,7 +153,7 @@ func (n *simNode) commit(ws []Write) {
 
 // simView is what a transfer reads from: the copy as it was when the transfer began.
 type simView struct {
-	d      *diskCopy
+	d      *diskReplica
 	values []partition.KeyState
 	next   int
 }
@@ -200,7 +200,7 @@ func (n *simNode) build(job Job) (*Chunk, error) {
 		}
 		d := n.disk[job.Partition]
 		if d == nil {
-			d = &diskCopy{data: map[string]partition.Record{}}
+			d = &diskReplica{data: map[string]partition.Record{}}
 		}
 		head, err := job.Head(d.position())
 		if err != nil {
@@ -267,7 +267,7 @@ func (n *simNode) unreadable(id partition.ID) bool {
 }
 
 // idAt returns the ID of the entry at seq, if the log has it.
-func (d *diskCopy) idAt(seq partition.Seq) (partition.EntryID, bool) {
+func (d *diskReplica) idAt(seq partition.Seq) (partition.EntryID, bool) {
 	if d == nil || seq > d.last().Seq || seq < d.base.Seq {
 		return partition.EntryID{}, false
 	}

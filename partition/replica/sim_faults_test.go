@@ -130,9 +130,9 @@ func (w *world) narrowPath(n *simNode) {
 	}
 }
 
-// damageCopy damages a node's copy of a partition. It returns false and does nothing if another in-sync copy
+// damageReplica damages a node's copy of a partition. It returns false and does nothing if another in-sync copy
 // is damaged, or if an open change could make this copy the only one.
-func (w *world) damageCopy(n *simNode, id partition.ID) bool {
+func (w *world) damageReplica(n *simNode, id partition.ID) bool {
 	d := n.disk[id]
 	row := &w.authority.latest().Table[id]
 	if w.restore.node != nil || d == nil || d.damaged || !slices.ContainsFunc(row.InSync, func(o partition.NodeID) bool { return o != n.id }) {
@@ -144,7 +144,7 @@ func (w *world) damageCopy(n *simNode, id partition.ID) bool {
 		}
 	}
 	if n.core != nil {
-		c := n.core.copy(id)
+		c := n.core.replica(id)
 		if !n.core.up || c == nil || c.log.Missing != nil || c.takingOver || c.primary != nil && c.primary.proposed != nil {
 			return false
 		}
@@ -158,7 +158,7 @@ func (w *world) damageCopy(n *simNode, id partition.ID) bool {
 // damageAtStart may damage a copy of a node that is about to start. The node finds the damage when it starts.
 func (w *world) damageAtStart(n *simNode) {
 	if !w.calm && n.inc > 1 && w.rng.IntN(4) == 0 {
-		w.damageCopy(n, partition.ID(w.rng.IntN(simPartitions)))
+		w.damageReplica(n, partition.ID(w.rng.IntN(simPartitions)))
 	}
 	for _, d := range n.disk {
 		if d.damaged {
@@ -169,7 +169,7 @@ func (w *world) damageAtStart(n *simNode) {
 
 // damageRunning damages a copy of a running node, and tells it.
 func (w *world) damageRunning(n *simNode) {
-	if id := partition.ID(w.rng.IntN(simPartitions)); n.core != nil && w.damageCopy(n, id) {
+	if id := partition.ID(w.rng.IntN(simPartitions)); n.core != nil && w.damageReplica(n, id) {
 		w.truth.damaged++
 		n.input(func(now health.Instant) { n.core.Damaged(id) })
 	}

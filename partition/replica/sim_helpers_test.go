@@ -41,7 +41,7 @@ func (w *world) settled() bool {
 		}
 	}
 	for i := range m.Table {
-		if c := w.node(m.Table[i].Primary).core.copy(partition.ID(i)); !m.Table[i].Settled() || c.primary == nil || c.primary.phase != serving {
+		if c := w.node(m.Table[i].Primary).core.replica(partition.ID(i)); !m.Table[i].Settled() || c.primary == nil || c.primary.phase != serving {
 			return false
 		}
 	}
@@ -61,8 +61,8 @@ func rolesOf(w *world, id partition.NodeID) (leads, inSync int) {
 	return leads, inSync
 }
 
-// withSpareCopies is a settled world in which each partition can do without one copy.
-func withSpareCopies(t *testing.T, seed uint64) *world {
+// withSpareReplicas is a settled world in which each partition can do without one copy.
+func withSpareReplicas(t *testing.T, seed uint64) *world {
 	w := peaceful(seed)
 	for i := range w.authority.latest().Table {
 		w.authority.latest().Table[i].MinInSync = simReplicas - 1

@@ -57,19 +57,19 @@ func (w *world) checkRow(id partition.ID, row *partition.Row) {
 func (w *world) checkNode(n *simNode) {
 	t := w.truth
 	now := n.clock()
-	for _, c := range n.core.copies {
-		if c == nil || c.primary == nil || c.primary.phase != serving || n.w.now < n.pausedUntil {
+	for _, r := range n.core.replicas {
+		if r == nil || r.primary == nil || r.primary.phase != serving || n.w.now < n.pausedUntil {
 			continue
 		}
 		n.core.now = now
-		if !c.primary.hasLeases() {
+		if !r.primary.hasLeases() {
 			continue
 		}
-		if c.log.Commit < partition.Seq(len(t.w[c.id])) {
-			t.fail("invariant 4: node %d may read partition %d at %d, W is at %d", n.id, c.id, c.log.Commit, len(t.w[c.id]))
+		if r.log.Commit < partition.Seq(len(t.w[r.id])) {
+			t.fail("invariant 4: node %d may read partition %d at %d, W is at %d", n.id, r.id, r.log.Commit, len(t.w[r.id]))
 		}
-		if t.served[c.id] > c.row.Term {
-			t.fail("invariant 4: node %d may read partition %d in term %d, term %d has recovered", n.id, c.id, c.row.Term, t.served[c.id])
+		if t.served[r.id] > r.row.Term {
+			t.fail("invariant 4: node %d may read partition %d in term %d, term %d has recovered", n.id, r.id, r.row.Term, t.served[r.id])
 		}
 	}
 	for _, g := range w.nodes {
@@ -86,20 +86,20 @@ func (w *world) checkNode(n *simNode) {
 
 // checkRecovered: when a term begins to serve, every in-sync copy has its log
 // (invariant 8).
-func (w *world) checkRecovered(n *simNode, c *localCopy) {
-	for _, id := range c.row.InSync {
-		d := w.node(id).disk[c.id]
+func (w *world) checkRecovered(n *simNode, r *localReplica) {
+	for _, id := range r.row.InSync {
+		d := w.node(id).disk[r.id]
 		if d != nil && d.damaged {
 			continue // damaged since its report, and it will report that
 		}
-		if c.log.Last.Seq > 0 && (d == nil || d.last() != c.primary.window.base) {
-			w.truth.fail("invariant 8: node %d recovered partition %d at %v, node %d is not there", n.id, c.id, c.log.Last, id)
+		if r.log.Last.Seq > 0 && (d == nil || d.last() != r.primary.window.base) {
+			w.truth.fail("invariant 8: node %d recovered partition %d at %v, node %d is not there", n.id, r.id, r.log.Last, id)
 		}
 	}
 }
 
 // checkReplay: a copy that is whole is the replay of its history (invariant 7).
-func (w *world) checkReplay(n *simNode, id partition.ID, d *diskCopy) {
+func (w *world) checkReplay(n *simNode, id partition.ID, d *diskReplica) {
 	w.truth.transfer++
 	want, ok := w.truth.replay(id, d.last())
 	if !ok {
@@ -146,8 +146,8 @@ func (w *world) checkEnd() error {
 					return err
 				}
 			}
-			if c := n.core.copy(partition.ID(id)); c.primary != nil && c.log.Commit != c.log.Last.Seq {
-				return fmt.Errorf("invariant 15: node %d, partition %d: nobody writes any more, and %d of %d is committed", nid, id, c.log.Commit, c.log.Last.Seq)
+			if r := n.core.replica(partition.ID(id)); r.primary != nil && r.log.Commit != r.log.Last.Seq {
+				return fmt.Errorf("invariant 15: node %d, partition %d: nobody writes any more, and %d of %d is committed", nid, id, r.log.Commit, r.log.Last.Seq)
 			}
 			if len(n.core.changes.underWay)+len(n.core.changes.waiting) > 0 {
 				return fmt.Errorf("invariant 15: node %d still has proposals open", nid)

@@ -20,7 +20,7 @@ const expirer = 2000
 type simNode struct {
 	w    *world
 	id   partition.NodeID
-	disk map[partition.ID]*diskCopy
+	disk map[partition.ID]*diskReplica
 	inc  partition.Incarnation
 
 	core         *Node // nil while crashed

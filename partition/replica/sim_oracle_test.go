@@ -134,7 +134,7 @@ func (t *truth) replay(id partition.ID, at partition.EntryID) (map[string]partit
 		list = append(list, l.entry)
 		at = l.prev
 	}
-	d := &diskCopy{data: map[string]partition.Record{}}
+	d := &diskReplica{data: map[string]partition.Record{}}
 	for _, e := range slices.Backward(list) {
 		d.append(&e)
 	}
@@ -154,36 +154,36 @@ func (w *world) observe() {
 		if n.core == nil {
 			continue
 		}
-		for _, c := range n.core.copies {
-			if c == nil || c.primary == nil || c.primary.phase != serving {
+		for _, r := range n.core.replicas {
+			if r == nil || r.primary == nil || r.primary.phase != serving {
 				continue
 			}
-			if c.row.Term > t.served[c.id] {
-				t.served[c.id] = c.row.Term
-				w.checkRecovered(n, c)
+			if r.row.Term > t.served[r.id] {
+				t.served[r.id] = r.row.Term
+				w.checkRecovered(n, r)
 			}
-			for seq := partition.Seq(len(t.w[c.id])) + 1; seq <= c.log.Commit; seq++ {
-				w.commitFact(n, c, seq)
+			for seq := partition.Seq(len(t.w[r.id])) + 1; seq <= r.log.Commit; seq++ {
+				w.commitFact(n, r, seq)
 			}
-			if stamp := c.primary.closed(); stamp > t.closed[c.id].stamp {
-				t.closed[c.id] = closing{c.log.Commit, stamp}
+			if stamp := r.primary.closed(); stamp > t.closed[r.id].stamp {
+				t.closed[r.id] = closing{r.log.Commit, stamp}
 			}
 		}
 	}
 }
 
 // commitFact adds one entry to W. Invariants 3 and 11.
-func (w *world) commitFact(n *simNode, c *localCopy, seq partition.Seq) {
+func (w *world) commitFact(n *simNode, r *localReplica, seq partition.Seq) {
 	t := w.truth
-	at, ok := n.disk[c.id].idAt(seq)
-	l, known := t.entries[c.id][at]
+	at, ok := n.disk[r.id].idAt(seq)
+	l, known := t.entries[r.id][at]
 	if !ok || !known {
-		t.fail("invariant 3: node %d committed %d/%d without having stored it", n.id, c.id, seq)
+		t.fail("invariant 3: node %d committed %d/%d without having stored it", n.id, r.id, seq)
 		return
 	}
-	for _, id := range c.row.InSync {
-		if d := w.node(id).disk[c.id]; d == nil || d.last().Seq < seq {
-			t.fail("invariant 3: node %d committed %v of partition %d, which node %d has not stored", n.id, at, c.id, id)
+	for _, id := range r.row.InSync {
+		if d := w.node(id).disk[r.id]; d == nil || d.last().Seq < seq {
+			t.fail("invariant 3: node %d committed %v of partition %d, which node %d has not stored", n.id, at, r.id, id)
 		}
 	}
 	if op := l.entry.Op; op != (partition.OpID{}) {
@@ -195,16 +195,16 @@ func (w *world) commitFact(n *simNode, c *localCopy, seq partition.Seq) {
 		}
 		t.ops[op] = at
 		if op.Node == expirer {
-			t.checkExpired(w, c.id, &l.entry)
+			t.checkExpired(w, r.id, &l.entry)
 		}
 		if t.keepsEnd[op] {
-			t.checkKept(c.id, &l.entry)
+			t.checkKept(r.id, &l.entry)
 		}
 	}
-	if e := &l.entry; !e.Import && e.Stamp <= t.closed[c.id].stamp {
-		t.fail("closed stamps: entry %v of partition %d has stamp %d, after a primary had closed %+v", at, c.id, e.Stamp, t.closed[c.id])
+	if e := &l.entry; !e.Import && e.Stamp <= t.closed[r.id].stamp {
+		t.fail("closed stamps: entry %v of partition %d has stamp %d, after a primary had closed %+v", at, r.id, e.Stamp, t.closed[r.id])
 	}
-	t.w[c.id] = append(t.w[c.id], fact{l, w.now})
+	t.w[r.id] = append(t.w[r.id], fact{l, w.now})
 	t.commits++
 }
 
@@ -306,10 +306,10 @@ func (t *truth) checkRead(w *world, k *simCall, found bool, stamp partition.Stam
 	}
 }
 
-// checkCopies: a write whose client has an answer is in the least number of copies. Invariant 3. An answer
+// checkMinInSync: a write whose client has an answer is in the least number of copies. Invariant 3. An answer
 // for which no client waits does not count. It may say that a condition did not hold, while a later attempt
 // has written.
-func (t *truth) checkCopies(n *simNode, op *partition.Op) {
+func (t *truth) checkMinInSync(n *simNode, op *partition.Op) {
 	at, written := t.ops[op.ID]
 	row := n.core.m.Table[partition.Of(op.Key, simPartitions)]
 	if written && (op.Kind == partition.OpPut || op.Kind == partition.OpDelete) && len(row.InSync) < row.MinInSync {

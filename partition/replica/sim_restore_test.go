@@ -16,10 +16,10 @@ import (
 // a copy on another disk proves that an entry was committed, the entry must exist in the end. So must all
 // later writes.
 type restore struct {
-	node  *simNode                   // nil: no disk is put back in this history
-	disk  map[partition.ID]*diskCopy // of the node, as it was
-	done  bool                       // from here on
-	stamp map[string]partition.Stamp // the least version that a key must have in the end
+	node  *simNode                      // nil: no disk is put back in this history
+	disk  map[partition.ID]*diskReplica // of the node, as it was
+	done  bool                          // from here on
+	stamp map[string]partition.Stamp    // the least version that a key must have in the end
 }
 
 // plan puts back the disk of some node towards the end of the faults.
@@ -31,7 +31,7 @@ func (r *restore) plan(w *world) {
 			return
 		}
 		w.logf("the disk of node %d is copied", r.node.id)
-		r.disk = make(map[partition.ID]*diskCopy)
+		r.disk = make(map[partition.ID]*diskReplica)
 		for id, d := range r.node.disk {
 			r.disk[id] = d.clone()
 		}
@@ -70,7 +70,7 @@ func (r *restore) wrote(op *partition.Op, out partition.Outcome) {
 }
 
 // check judges the final state of a copy.
-func (r *restore) check(w *world, id partition.ID, d *diskCopy) error {
+func (r *restore) check(w *world, id partition.ID, d *diskReplica) error {
 	for _, key := range w.truth.keys[id] {
 		if least := r.stamp[key]; least > 0 && d.data[key].Stamp < least {
 			return fmt.Errorf("the disk of node %d was put back: key %s has %+v in the end, it had %d before",

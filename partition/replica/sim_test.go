@@ -31,16 +31,16 @@ func (w *world) describe(logf func(string, ...any)) {
 		for _, p := range n.core.peers {
 			logf("node %d at %v (true %v, map %d): of node %d: %+v", n.id, n.clock(), w.now, n.core.m.Version, p.id, *p)
 		}
-		for _, c := range n.core.copies {
-			if c == nil {
+		for _, r := range n.core.replicas {
+			if r == nil {
 				continue
 			}
-			logf("node %d partition %d: %+v missing %+v durable %d unstored %d row %+v", n.id, c.id, c.log, c.log.Missing, c.durable, c.unstored, *c.row)
-			if c.primary == nil {
+			logf("node %d partition %d: %+v missing %+v durable %d unstored %d row %+v", n.id, r.id, r.log, r.log.Missing, r.durable, r.unstored, *r.row)
+			if r.primary == nil {
 				continue
 			}
-			logf("   primary, phase %d window %v-%d proposed %+v", c.primary.phase, c.primary.window.base, c.primary.window.last(), c.primary.proposed)
-			for _, pr := range c.primary.others {
+			logf("   primary, phase %d window %v-%d proposed %+v", r.primary.phase, r.primary.window.base, r.primary.window.last(), r.primary.proposed)
+			for _, pr := range r.primary.others {
 				logf("   copy on %d: state %d counted %v needsAll %v acked %d sent %d last %v common %v transfer %+v gone %v asked %v waiting %v",
 					pr.id, pr.state, pr.counted, pr.needsAll, pr.acked, pr.sent, pr.last, pr.common, pr.transfer, pr.health.IsUnreachable(), pr.asked, pr.waiting)
 			}

@@ -87,7 +87,7 @@ func newWorld(seed uint64) *world {
 	w.authority = newAuthority(rng, ids)
 	w.authority.w = w
 	for _, id := range ids {
-		n := &simNode{w: w, id: id, disk: map[partition.ID]*diskCopy{}}
+		n := &simNode{w: w, id: id, disk: map[partition.ID]*diskReplica{}}
 		n.offset = time.Duration(rng.IntN(3600)) * time.Second
 		n.rate = 1 + (rng.Float64()-0.5)*0.04
 		w.nodes = append(w.nodes, n)

@@ -12,7 +12,7 @@ import (
 // A node with a slow disk leads nothing and is in no in-sync set, for as long as its disk is slow.
 func TestASlowNodeIsLeftOutUntilItIsFastAgain(t *testing.T) {
 	for seed := range uint64(10) {
-		w := withSpareCopies(t, 3001+2*seed) // odd: the times are the ones of Normal, except for SlowCooldown
+		w := withSpareReplicas(t, 3001+2*seed) // odd: the times are the ones of Normal, except for SlowCooldown
 		slow := w.node(w.authority.latest().Table[0].Primary)
 		slow.lag = 700 * time.Millisecond
 		w.until(t, "left out", func() bool { leads, inSync := rolesOf(w, slow.id); return leads+inSync == 0 })
@@ -28,7 +28,7 @@ func TestASlowNodeIsLeftOutUntilItIsFastAgain(t *testing.T) {
 
 // With few clients a disk is slow, too.
 func TestASlowDiskIsFoundWithoutWrites(t *testing.T) {
-	w := withSpareCopies(t, 3001)
+	w := withSpareReplicas(t, 3001)
 	w.quiet = true
 	w.let(t, 5*time.Second)
 	slow := w.node(w.authority.latest().Table[0].Primary)
@@ -54,7 +54,7 @@ func TestCopiesThatAreAllSlowStay(t *testing.T) {
 
 // A slow copy is better than none.
 func TestASlowNodeIsUsedWhereCopiesAreMissing(t *testing.T) {
-	w := withSpareCopies(t, 3001)
+	w := withSpareReplicas(t, 3001)
 	row := w.authority.latest().Table[0]
 	slow, dead := w.node(row.Target[1]), w.node(row.Target[2])
 	slow.lag = 700 * time.Millisecond
@@ -72,7 +72,7 @@ func TestASlowNodeIsUsedWhereCopiesAreMissing(t *testing.T) {
 // node that gets copies does not measure it at all. The first batches must not count for so long.
 func TestAFewSlowBatchesDoNotMakeANodeSlow(t *testing.T) {
 	for _, getsCopies := range []bool{false, true} {
-		w := withSpareCopies(t, 3001)
+		w := withSpareReplicas(t, 3001)
 		w.quiet = true
 		w.let(t, 5*time.Second)
 		n := w.nodes[0].core
@@ -96,7 +96,7 @@ func TestAFewSlowBatchesDoNotMakeANodeSlow(t *testing.T) {
 // forth between a slow node and one of them.
 func TestASlowNodeAndTheLastReleaseDoNotPassRolesToAndFro(t *testing.T) {
 	for seed := range uint64(6) {
-		w := withSpareCopies(t, 3001+2*seed)
+		w := withSpareReplicas(t, 3001+2*seed)
 		slow := w.node(w.authority.latest().Table[0].Target[0])
 		w.released = map[partition.NodeID]bool{}
 		for _, n := range w.nodes[:len(w.nodes):len(w.nodes)] {
@@ -144,7 +144,7 @@ func TestADiskThatGetsCopiesIsNotSlow(t *testing.T) {
 
 // An operation of a client comes between two ticks. What has passed since the last tick is not the disk's time.
 func TestAnOperationBetweenTicksDoesNotMakeTheDiskSlow(t *testing.T) {
-	w := withSpareCopies(t, 3001)
+	w := withSpareReplicas(t, 3001)
 	row := w.authority.latest().Table[0]
 	n := w.node(row.Primary).core
 	w.quiet = true
@@ -156,7 +156,7 @@ func TestAnOperationBetweenTicksDoesNotMakeTheDiskSlow(t *testing.T) {
 		began := tick.Add(60 * time.Millisecond)
 		op := partition.Op{Key: []byte(w.truth.keys[0][0]), Kind: partition.OpPut, Term: row.Term}
 		op.ID = partition.OpID{Node: 77, Incarnation: 1, Counter: i + 1}
-		op.MadeAfter = n.copies[0].log.Commit
+		op.MadeAfter = n.replicas[0].log.Commit
 		if accepted, _, err := n.Propose(Ticket(1000+i), &op, Seen{}, 0, 1); !accepted { // as package host does it
 			t.Fatal(err)
 		}
@@ -171,7 +171,7 @@ func TestAnOperationBetweenTicksDoesNotMakeTheDiskSlow(t *testing.T) {
 func TestALeaveBesideASlowNodeLeavesTwoCopies(t *testing.T) {
 	judged := 0
 	for seed := range uint64(20) {
-		w := withSpareCopies(t, 3001+2*seed)
+		w := withSpareReplicas(t, 3001+2*seed)
 		if len(w.nodes) > 3 {
 			continue
 		}

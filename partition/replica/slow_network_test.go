@@ -15,7 +15,7 @@ import (
 func TestAValueThatTakesLongIsNoFault(t *testing.T) {
 	for seed := range uint64(6) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
-			w := withSpareCopies(t, 6001+2*seed)
+			w := withSpareReplicas(t, 6001+2*seed)
 			w.quiet = true
 			w.let(t, 5*time.Second)
 			w.rate = 15 << 10
@@ -56,7 +56,7 @@ func TestAValueThatTakesLongIsNoFault(t *testing.T) {
 // Forwarded writes and answers travel on the Bulk lane, too. The copies' protocol does not see them.
 func TestAnotherNodesLargeRequestsAreNoFault(t *testing.T) {
 	for seed := range uint64(6) {
-		w := withSpareCopies(t, 6001+2*seed)
+		w := withSpareReplicas(t, 6001+2*seed)
 		for _, n := range w.nodes {
 			n.core.cfg.LargeEntry = largeEntry // a large write would wait behind the request, and lose a copy
 		}
@@ -82,7 +82,7 @@ func TestAnotherNodesLargeRequestsAreNoFault(t *testing.T) {
 func TestALargeValueMovesOverASlowLine(t *testing.T) {
 	var longest time.Duration // of the moves
 	for seed := range uint64(12) {
-		w := withSpareCopies(t, 6001+2*seed)
+		w := withSpareReplicas(t, 6001+2*seed)
 		if len(w.nodes) < 4 {
 			continue
 		}
@@ -123,7 +123,7 @@ func TestALargeValueMovesOverASlowLine(t *testing.T) {
 // Raft does not answer for 10 s while a backup wants to take over. Meanwhile it grants nothing.
 func TestABackupThatWaitsForRaftIsNotSlow(t *testing.T) {
 	for seed := range uint64(40) {
-		w := withSpareCopies(t, 7001+2*seed)
+		w := withSpareReplicas(t, 7001+2*seed)
 		row := w.authority.latest().Table[0]
 		old := w.node(row.Primary)
 		w.authority.haltedUntil = w.now + 10*time.Second
@@ -146,7 +146,7 @@ func TestABackupThatWaitsForRaftIsNotSlow(t *testing.T) {
 func TestANodeThatIsDownLeadsNothing(t *testing.T) {
 	for _, knows := range []bool{true, false} {
 		for seed := range uint64(6) {
-			w := withSpareCopies(t, 3001+2*seed)
+			w := withSpareReplicas(t, 3001+2*seed)
 			down := w.authority.latest().Table[0].Primary
 			w.authority.setState(down, partition.Down)
 			w.node(down).calledDown, w.node(down).hearsNoMaps = true, !knows
@@ -178,7 +178,7 @@ func TestANodeThatIsDownLeadsNothing(t *testing.T) {
 // lead nothing. That is right: a request from one of them to the other one would need the path.
 func TestABadPathBetweenTwoNodesIsNotNeeded(t *testing.T) {
 	for seed := range uint64(10) {
-		w := withSpareCopies(t, 5001+2*seed)
+		w := withSpareReplicas(t, 5001+2*seed)
 		row := w.authority.latest().Table[0]
 		a, b := row.Target[0], row.Target[1]
 		w.narrow[[2]partition.NodeID{a, b}], w.narrow[[2]partition.NodeID{b, a}] = true, true
@@ -201,7 +201,7 @@ func TestABadPathBetweenTwoNodesIsNotNeeded(t *testing.T) {
 // the others again, and would have to wait.
 func TestASilentNetworkIsNotAGoodOne(t *testing.T) {
 	for seed := range uint64(10) {
-		w := withSpareCopies(t, 5001+2*seed)
+		w := withSpareReplicas(t, 5001+2*seed)
 		bad := w.node(w.authority.latest().Table[0].Primary)
 		paths := func(set map[[2]partition.NodeID]bool) {
 			for _, n := range w.nodes {
@@ -240,7 +240,7 @@ func TestANodeThatDataDoNotReachStopsNoWrites(t *testing.T) {
 	for name, narrow := range paths {
 		t.Run(name, func(t *testing.T) {
 			for seed := range uint64(10) {
-				w := withSpareCopies(t, 5001+2*seed)
+				w := withSpareReplicas(t, 5001+2*seed)
 				bad := w.authority.latest().Table[0].Primary
 				for _, n := range w.nodes {
 					if n.id != bad {

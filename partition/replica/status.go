@@ -23,11 +23,11 @@ type Status struct {
 // Status returns the present state.
 func (n *Node) Status() (s Status) {
 	s.LongestBatch = n.health.LongestBatch()
-	for _, c := range n.copies {
-		if c != nil && c.damaged {
+	for _, r := range n.replicas {
+		if r != nil && r.damaged {
 			s.Damaged++
 		}
-		if c != nil && c.primary != nil && c.primary.phase == serving {
+		if r != nil && r.primary != nil && r.primary.phase == serving {
 			s.Serving++
 		}
 	}

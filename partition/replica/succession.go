@@ -50,7 +50,9 @@ func heirsOf(m *partition.Map) []partition.NodeID {
 }
 
 // candidates returns the nodes of the target in the order in which they should lead.
-func (c *localCopy) candidates() []partition.NodeID { return c.node.succession.order(c.node.m, c.id) }
+func (r *localReplica) candidates() []partition.NodeID {
+	return r.node.succession.order(r.node.m, r.id)
+}
 
 // deposed is the node that has last lost a partition by a take-over. If it gets the partition back and loses it
 // again, it has a link that flaps, or that fails to one follower alone. Each round is a failover for the clients.

@@ -168,12 +168,12 @@ func (pr *progress) dropTransfer() {
 }
 
 // built accepts a chunk that a Job has made.
-func (c *localCopy) built(job Job, m *Chunk, err error) {
-	n := c.node
+func (r *localReplica) built(job Job, m *Chunk, err error) {
+	n := r.node
 	t := n.transfers.running[job.Transfer]
 	switch {
 	case t == nil:
-		if err == nil && c.primary == nil && job.Whole && job.To == c.row.Primary {
+		if err == nil && r.primary == nil && job.Whole && job.To == r.row.Primary {
 			n.out.send(job.To, partition.Bulk, m) // answers a Fetch
 		}
 		return

@@ -14,58 +14,58 @@ type receiver struct {
 }
 
 // onQuery notes that the primary wants to know the state of this copy.
-func (c *localCopy) onQuery(from partition.NodeID, m *Query) {
-	if from != c.row.Primary {
+func (r *localReplica) onQuery(from partition.NodeID, m *Query) {
+	if from != r.row.Primary {
 		return
 	}
-	c.query = m
-	c.lastTransfer = max(c.lastTransfer, m.Number)
-	if c.incoming != nil && c.incoming.number < m.Number {
-		c.incoming = nil
+	r.query = m
+	r.lastTransfer = max(r.lastTransfer, m.Number)
+	if r.incoming != nil && r.incoming.number < m.Number {
+		r.incoming = nil
 	}
-	c.answerQuery()
+	r.answerQuery()
 }
 
 // answerQuery reports the state of this copy when everything that it accepted is stored. The log of a learner
 // may have other entries than the primary's, because the learner followed an earlier primary. Then the report
 // lists the keys that these entries have changed.
-func (c *localCopy) answerQuery() {
-	q := c.query
-	if q == nil || c.unstored > 0 {
+func (r *localReplica) answerQuery() {
+	q := r.query
+	if q == nil || r.unstored > 0 {
 		return
 	}
-	c.query = nil
-	if c.primary != nil || q.Number > 0 && c.mustStay(&q.Log) { // the primary asks again
+	r.query = nil
+	if r.primary != nil || q.Number > 0 && r.mustStay(&q.Log) { // the primary asks again
 		return
 	}
-	r := &Report{
-		Partition: c.id, Term: c.row.Term, Number: q.Number,
-		Last: c.log.Last, Commit: c.log.Commit, NeedsAll: c.isUnusable(),
+	report := &Report{
+		Partition: r.id, Term: r.row.Term, Number: q.Number,
+		Last: r.log.Last, Commit: r.log.Commit, NeedsAll: r.isUnusable(),
 	}
 	if q.Number > 0 {
-		common, none := c.commonWith(&q.Log)
-		r.Common = common
-		r.NeedsAll = none && (!c.inSync() || r.NeedsAll)
+		common, none := r.commonWith(&q.Log)
+		report.Common = common
+		report.NeedsAll = none && (!r.inSync() || report.NeedsAll)
 	}
-	c.report = r
-	complete := c.log.Missing == nil && r.Common == r.Last
-	if complete || r.NeedsAll || q.Number == 0 || c.inSync() {
-		c.node.out.send(c.row.Primary, partition.Small, r)
+	r.report = report
+	complete := r.log.Missing == nil && report.Common == report.Last
+	if complete || report.NeedsAll || q.Number == 0 || r.inSync() {
+		r.node.out.send(r.row.Primary, partition.Small, report)
 		return
 	}
-	c.node.out.job(Job{
-		Kind: JobKeys, Partition: c.id, Term: c.row.Term, Transfer: q.Number, To: c.row.Primary, After: r.Common,
+	r.node.out.job(Job{
+		Kind: JobKeys, Partition: r.id, Term: r.row.Term, Transfer: q.Number, To: r.row.Primary, After: report.Common,
 	})
 }
 
 // commonWith returns the last entry that this copy shares with the primary and up to which its data are
 // complete. If there is none, the copy needs everything.
-func (c *localCopy) commonWith(log *partition.Position) (common partition.EntryID, none bool) {
-	common, ok := c.log.Common(log)
-	if missing := c.log.Missing; missing != nil && missing.After < common.Seq {
+func (r *localReplica) commonWith(log *partition.Position) (common partition.EntryID, none bool) {
+	common, ok := r.log.Common(log)
+	if missing := r.log.Missing; missing != nil && missing.After < common.Seq {
 		common, ok = log.IDAt(missing.After) // this log lacks that entry if the transfer has skipped records
 	}
-	if !ok || c.damaged || c.log.Missing != nil && c.log.Missing.Everything {
+	if !ok || r.damaged || r.log.Missing != nil && r.log.Missing.Everything {
 		return partition.EntryID{}, true
 	}
 	return common, false
@@ -76,23 +76,23 @@ func (c *localCopy) commonWith(log *partition.Position) (common partition.EntryI
 const maxKeyBytes = 512 << 10
 
 // foundKeys sends the Report that has waited for its keys.
-func (c *localCopy) foundKeys(number uint64, keys [][]byte) {
-	if c.report == nil || c.report.Number != number || c.primary != nil || c.incoming != nil {
+func (r *localReplica) foundKeys(number uint64, keys [][]byte) {
+	if r.report == nil || r.report.Number != number || r.primary != nil || r.incoming != nil {
 		return
 	}
-	if c.log.Missing != nil {
-		keys = append(keys, c.log.Missing.Keys...)
+	if r.log.Missing != nil {
+		keys = append(keys, r.log.Missing.Keys...)
 	}
 	size := 0
 	for _, k := range keys {
 		size += len(k) + 2
 	}
-	r := *c.report
-	if r.Keys = keys; size > maxKeyBytes || len(keys) == 0 && r.Common != r.Last {
-		r.NeedsAll, r.Keys = true, nil
+	report := *r.report
+	if report.Keys = keys; size > maxKeyBytes || len(keys) == 0 && report.Common != report.Last {
+		report.NeedsAll, report.Keys = true, nil
 	}
-	c.report = &r
-	c.node.out.send(c.row.Primary, partition.Small, &r)
+	r.report = &report
+	r.node.out.send(r.row.Primary, partition.Small, &report)
 }
 
 // incoming is a transfer as its receiver sees it.
@@ -103,95 +103,95 @@ type incoming struct {
 
 // onChunk accepts a piece of a transfer. It comes from the primary, or, if this node is a new primary, from
 // the copy that it has sent a Fetch.
-func (c *localCopy) onChunk(from partition.NodeID, m *Chunk) {
-	if c.primary != nil {
-		c.primary.onFetched(from, m)
+func (r *localReplica) onChunk(from partition.NodeID, m *Chunk) {
+	if r.primary != nil {
+		r.primary.onFetched(from, m)
 		return
 	}
-	if from != c.row.Primary {
+	if from != r.row.Primary {
 		return
 	}
-	if ack := c.chunkAck; ack != nil && ack.Transfer == m.Transfer && m.Index <= ack.Index {
-		c.node.out.sendChunkAck(from, ack) // it was lost
+	if ack := r.chunkAck; ack != nil && ack.Transfer == m.Transfer && m.Index <= ack.Index {
+		r.node.out.sendChunkAck(from, ack) // it was lost
 		return
 	}
 	if m.Head != nil {
-		if m.Transfer <= c.lastTransfer || !c.fits(m) {
+		if m.Transfer <= r.lastTransfer || !r.fits(m) {
 			return
 		}
-		c.lastTransfer = m.Transfer
-		c.incoming = &incoming{number: m.Transfer}
-		c.beginTransfer(m.Head)
+		r.lastTransfer = m.Transfer
+		r.incoming = &incoming{number: m.Transfer}
+		r.beginTransfer(m.Head)
 	}
-	in := c.incoming
+	in := r.incoming
 	if in == nil || in.number != m.Transfer || in.next != m.Index {
 		return
 	}
 	in.next++
 	if m.Last {
-		c.incoming, c.log.Missing = nil, nil
+		r.incoming, r.log.Missing = nil, nil
 	}
-	c.write(Write{Chunk: m, Missing: c.log.Missing, from: from})
+	r.write(Write{Chunk: m, Missing: r.log.Missing, from: from})
 }
 
 // fits reports whether a transfer can begin on the present state of this copy. An in-sync copy accepts no
 // transfer that would undo an entry or leave it incomplete for a moment.
-func (c *localCopy) fits(m *Chunk) bool {
+func (r *localReplica) fits(m *Chunk) bool {
 	h := m.Head
 	if h.After.Seq+partition.Seq(len(h.Records)) != h.Position.Last.Seq {
 		return false
 	}
-	if c.inSync() {
-		return !h.Reset && m.Last && h.After == c.log.Last && h.Base() == h.After
+	if r.inSync() {
+		return !h.Reset && m.Last && h.After == r.log.Last && h.Base() == h.After
 	}
-	if c.mustStay(&h.Position) {
+	if r.mustStay(&h.Position) {
 		return false
 	}
-	if h.Reset || c.log.Missing == nil && h.Base() == c.log.Last {
+	if h.Reset || r.log.Missing == nil && h.Base() == r.log.Last {
 		return true
 	}
-	return c.report != nil && !c.report.NeedsAll && h.Base() == c.report.Common
+	return r.report != nil && !r.report.NeedsAll && h.Base() == r.report.Common
 }
 
 // beginTransfer sets the log to the state in the head. The copy is incomplete until the last chunk is stored.
-func (c *localCopy) beginTransfer(h *partition.TransferHead) {
+func (r *localReplica) beginTransfer(h *partition.TransferHead) {
 	if h.Reset {
-		c.reset(h)
+		r.reset(h)
 	} else {
 		missing := &partition.Missing{After: h.Base().Seq}
-		if c.report != nil {
-			missing.Keys = c.report.Keys
+		if r.report != nil {
+			missing.Keys = r.report.Keys
 		}
-		if !c.log.Cut(h.After) {
-			c.restartLog(h)
+		if !r.log.Cut(h.After) {
+			r.restartLog(h)
 		}
-		c.log.Missing = missing
-		c.durable = min(c.durable, missing.After)
+		r.log.Missing = missing
+		r.durable = min(r.durable, missing.After)
 	}
-	c.report = nil
+	r.report = nil
 	for i := range h.Records {
-		c.log.Extend(&h.Records[i])
+		r.log.Extend(&h.Records[i])
 	}
-	c.log.Stamp = max(c.log.Stamp, h.Position.Stamp)
-	c.commitTo(min(h.Position.Commit, c.log.Last.Seq))
-	c.beginRetention()
+	r.log.Stamp = max(r.log.Stamp, h.Position.Stamp)
+	r.commitTo(min(h.Position.Commit, r.log.Last.Seq))
+	r.beginRetention()
 }
 
 // reset starts the copy again, empty. Its content in the store is deleted first, because otherwise damaged
 // parts would stay.
-func (c *localCopy) reset(h *partition.TransferHead) {
-	c.unstored++
-	c.node.deleteStored(c.id)
-	c.log = partition.Position{Missing: &partition.Missing{Everything: true}}
-	c.restartLog(h)
-	c.durable, c.damaged = 0, false
-	c.resets++
+func (r *localReplica) reset(h *partition.TransferHead) {
+	r.unstored++
+	r.node.deleteStored(r.id)
+	r.log = partition.Position{Missing: &partition.Missing{Everything: true}}
+	r.restartLog(h)
+	r.durable, r.damaged = 0, false
+	r.resets++
 }
 
 // restartLog empties the log, which continues with the records of the head.
-func (c *localCopy) restartLog(h *partition.TransferHead) {
-	c.log.Restart(h.After)
+func (r *localReplica) restartLog(h *partition.TransferHead) {
+	r.log.Restart(h.After)
 	if h.After.Seq > 0 { // other nodes may have to know the entries before this term: see mustStay
-		c.log.Terms[0].First = h.Position.TermAt(h.After.Seq).First
+		r.log.Terms[0].First = h.Position.TermAt(h.After.Seq).First
 	}
 }

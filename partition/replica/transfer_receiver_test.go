@@ -62,7 +62,7 @@ func TestATransferOfWhatIsMissingDoesNotCompleteAnEmptyCopy(t *testing.T) {
 	}
 	n.Receive(1, 1, &Chunk{Term: 10, Transfer: 1, Head: head(true, 30)}, start)
 	n.Receive(1, 1, &Chunk{Term: 10, Transfer: 2, Last: true, Head: head(false, 35)}, start)
-	if c := n.copies[0]; c.log.Missing == nil || !c.log.Missing.Everything {
+	if c := n.replicas[0]; c.log.Missing == nil || !c.log.Missing.Everything {
 		t.Errorf("missing after it: %+v, want everything", c.log.Missing)
 	}
 }
@@ -80,7 +80,7 @@ func TestANewCopyKnowsWhatItsPrimaryLacked(t *testing.T) {
 	n.SetMap(onePartition(1, 2), start)
 	head := &partition.TransferHead{Reset: true, After: from.Last, Position: from}
 	n.Receive(1, 1, &Chunk{Term: 10, Transfer: 1, Last: true, Head: head}, start)
-	if log := n.copies[0].log; !from.Lacks(lost) || !log.Lacks(lost) || log.Lacks(partition.EntryID{Term: 7, Seq: 90}) {
+	if log := n.replicas[0].log; !from.Lacks(lost) || !log.Lacks(lost) || log.Lacks(partition.EntryID{Term: 7, Seq: 90}) {
 		t.Errorf("the log %+v does not tell that the partition never had %v", log, lost)
 	}
 }

@@ -35,8 +35,8 @@ func TestAFullLearnerIsFedNothingUntilItHasSpace(t *testing.T) {
 	}
 }
 
-// withCopiesToMake returns node 1 as the only copy of some partitions. Node 2 must get a copy of all of them.
-func withCopiesToMake(partitions int) (*Node, *partition.Map) {
+// withEmptyLearner returns node 1 as the only copy of some partitions. Node 2 must get a copy of all of them.
+func withEmptyLearner(partitions int) (*Node, *partition.Map) {
 	m := onePartition(1, 2)
 	m.Settings.Partitions = partitions
 	for len(m.Table) < partitions {
@@ -49,14 +49,14 @@ func withCopiesToMake(partitions int) (*Node, *partition.Map) {
 
 // A new copy does not need entries that are older than 2 s and not among the last 32.
 func TestANewCopyGetsAShortLog(t *testing.T) {
-	n, _ := withCopiesToMake(1)
+	n, _ := withEmptyLearner(1)
 	f := filler{T: t, n: n}
 	f.write(200, start)
 	n.Tick(start.Add(n.cfg.LogRetention))
 	f.write(35, start.Add(n.cfg.LogRetention))
 	n.Tick(start.Add(2 * n.cfg.LogRetention))
 	n.Ready()
-	n.Receive(2, 1, &Report{Term: 10, Number: n.copies[0].primary.progress(2).number}, start.Add(2*n.cfg.LogRetention))
+	n.Receive(2, 1, &Report{Term: 10, Number: n.replicas[0].primary.progress(2).number}, start.Add(2*n.cfg.LogRetention))
 	jobs := n.Ready().Jobs
 	if len(jobs) != 1 || !jobs[0].Reset || jobs[0].Tail != 200 {
 		t.Errorf("of 235 entries the last 35 are young: began %+v, want a transfer of the whole copy, with the log after entry 200", jobs)
@@ -64,10 +64,10 @@ func TestANewCopyGetsAShortLog(t *testing.T) {
 }
 
 func TestACopyThatWritesWaitForIsMadeFirst(t *testing.T) {
-	n, m := withCopiesToMake(7)
+	n, m := withEmptyLearner(7)
 	m.Table[6].MinInSync = 2
 	for id := range partition.ID(7) {
-		n.Receive(2, 1, &Report{Partition: id, Term: 10, Number: n.copies[id].primary.progress(2).number, NeedsAll: true}, start)
+		n.Receive(2, 1, &Report{Partition: id, Term: 10, Number: n.replicas[id].primary.progress(2).number, NeedsAll: true}, start)
 	}
 	var order []partition.ID
 	for range 7 {
@@ -89,9 +89,9 @@ func transfersBegun(n *Node) []Job {
 }
 
 func TestAQueuedTransferBeginsWhenWritesComeToWaitForIt(t *testing.T) {
-	n, m := withCopiesToMake(7)
+	n, m := withEmptyLearner(7)
 	for id := range partition.ID(7) {
-		n.Receive(2, 1, &Report{Partition: id, Term: 10, Number: n.copies[id].primary.progress(2).number, NeedsAll: true}, start)
+		n.Receive(2, 1, &Report{Partition: id, Term: 10, Number: n.replicas[id].primary.progress(2).number, NeedsAll: true}, start)
 	}
 	if jobs := transfersBegun(n); len(jobs) != n.cfg.MaxTransfers {
 		t.Fatalf("began %+v", jobs)
@@ -105,10 +105,10 @@ func TestAQueuedTransferBeginsWhenWritesComeToWaitForIt(t *testing.T) {
 
 func TestDuringAnUpgradeARepeatedSnapshotIsNotSlowed(t *testing.T) {
 	for level, want := range map[partition.Level][]bool{3: {false, true}, partition.CapacityLevel: {false, false}} {
-		n, m := withCopiesToMake(1)
+		n, m := withEmptyLearner(1)
 		m.Level = level
 		var urgent []bool
-		for pr := n.copies[0].primary.progress(2); len(urgent) < len(want); pr.probe() {
+		for pr := n.replicas[0].primary.progress(2); len(urgent) < len(want); pr.probe() {
 			n.Receive(2, 1, &Report{Term: 10, Number: pr.number, NeedsAll: true}, start)
 			n.JobDone(transfersBegun(n)[0], JobResult{Chunk: &Chunk{Head: &partition.TransferHead{Reset: true}}}, start)
 			urgent = append(urgent, n.Ready().Jobs[0].Urgent)

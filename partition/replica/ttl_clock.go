@@ -84,8 +84,8 @@ func (n *Node) askTime() {
 		n.endStood()
 		return
 	}
-	serves := func(c *localCopy) bool { return c != nil && c.inSync() }
-	if asked && slices.ContainsFunc(n.copies, serves) || Failpoint(ownTime) {
+	serves := func(r *localReplica) bool { return r != nil && r.inSync() }
+	if asked && slices.ContainsFunc(n.replicas, serves) || Failpoint(ownTime) {
 		n.clock = ttlClock{known: true, ahead: time.Duration(n.cfg.Time)*time.Microsecond - time.Duration(n.timeFrom), own: n.hadEntries}
 	}
 }

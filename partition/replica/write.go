@@ -22,8 +22,8 @@ func (s *Seen) live() bool { return s.Found && !s.Record.Tombstone }
 
 // Applied returns the newest sequence of a partition that the store surely has, for Seen.At.
 func (n *Node) Applied(id partition.ID) partition.Seq {
-	if c := n.copy(id); c != nil {
-		return c.durable
+	if r := n.replica(id); r != nil {
+		return r.durable
 	}
 	return 0
 }
@@ -39,7 +39,7 @@ func (n *Node) Propose(
 	if !n.up {
 		return false, out, partition.ErrNotPrimary
 	}
-	p, err := n.serving(partition.Of(op.Key, len(n.copies)), op.Term)
+	p, err := n.serving(partition.Of(op.Key, len(n.replicas)), op.Term)
 	if err != nil {
 		return false, out, err
 	}
@@ -58,7 +58,7 @@ func (p *primary) propose(
 			p.wait(waiter{seq: seq, ticket: t, kind: waitWrite})
 			return true, out, nil
 		}
-		if len(p.row.InSync) < p.leastCopies(op) { // as in answerCommitted
+		if len(p.row.InSync) < p.minInSync(op) { // as in answerCommitted
 			return false, out, partition.ErrUnknown
 		}
 		return false, done, nil
@@ -66,7 +66,7 @@ func (p *primary) propose(
 	if err := p.checkID(op); err != nil {
 		return false, partition.Outcome{Commit: p.log.Commit}, err
 	}
-	if err := p.checkCopies(op, &seen); err != nil {
+	if err := p.checkReplicas(op, &seen); err != nil {
 		return false, out, err
 	}
 	latest, isPending := p.pending[string(op.Key)]
@@ -152,8 +152,8 @@ func (p *primary) checkID(op *partition.Op) error {
 	return nil
 }
 
-// leastCopies returns how many copies must be in sync for a write.
-func (p *primary) leastCopies(op *partition.Op) int {
+// minInSync returns how many copies must be in sync for a write.
+func (p *primary) minInSync(op *partition.Op) int {
 	if op.Imports() && p.progress(op.ID.Node) != nil {
 		return 1 // a rescue: the copy that it comes from can get in sync only after it
 	}
@@ -164,10 +164,10 @@ func (p *primary) leastCopies(op *partition.Op) int {
 // again, and the space of the old one becomes free only later.
 const renewedOnFull = 4 << 10
 
-// checkCopies returns an error if too few copies are in sync for a write, or too few of them have disk space
+// checkReplicas returns an error if too few copies are in sync for a write, or too few of them have disk space
 // for a value. Locks and sessions are still renewed, because a full disk must not end them, and counters go on.
-func (p *primary) checkCopies(op *partition.Op, seen *Seen) error {
-	inSync, least := len(p.row.InSync), p.leastCopies(op)
+func (p *primary) checkReplicas(op *partition.Op, seen *Seen) error {
+	inSync, least := len(p.row.InSync), p.minInSync(op)
 	if inSync < least {
 		return fmt.Errorf("%w: partition %d has %d of %d in-sync replicas that a write needs",
 			partition.ErrUnavailable, p.id, inSync, least)
