@@ -84,8 +84,8 @@ func newMessage(k kind) Message {
 }
 
 // codeHealth codes the last byte of Beacon and Grant: five booleans and the Pace.
-func codeHealth(c *wire.Coder, pace *health.LatencyBucket, bits ...*bool) {
-	b := byte(*pace) << 5
+func codeHealth(c *wire.Coder, latency *health.LatencyBucket, bits ...*bool) {
+	b := byte(*latency) << 5
 	for i, bit := range bits {
 		if *bit {
 			b |= 1 << i
@@ -94,7 +94,7 @@ func codeHealth(c *wire.Coder, pace *health.LatencyBucket, bits ...*bool) {
 	if wire.Byte(c, &b); !c.Reading() {
 		return
 	}
-	*pace = health.LatencyBucket(b >> 5)
+	*latency = health.LatencyBucket(b >> 5)
 	for i, bit := range bits {
 		*bit = b&(1<<i) != 0
 	}

@@ -27,7 +27,7 @@ func TestAFullFollowerIsDroppedAsFarAsTheMinimumAllows(t *testing.T) {
 		m := inSync(1, 2, 3)
 		m.Table[0].MinInSync = minimum
 		n := served(m)
-		n.Receive(2, 1, &LeaseGrant{Version: 10, Sent: start, Taken: 9, Full: true}, start)
+		n.Receive(2, 1, &LeaseGrant{Version: 10, Sent: start, MinVersion: 9, Full: true}, start)
 		n.Tick(start.Add(50 * time.Millisecond))
 		r := n.Ready()
 		accepted, _, err := n.Propose(1, putOp(1), Seen{}, start.Add(50*time.Millisecond), 1000)

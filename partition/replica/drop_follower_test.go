@@ -12,7 +12,7 @@ import (
 // Node 3 did not answer one beacon, long ago. That does not make it lost when this node becomes primary.
 func TestACopyThatWasAskedLongAgoIsNotLost(t *testing.T) {
 	n := lastInLine()
-	n.peer(3).sendBeacon()
+	n.peer(3).sendHeartbeat()
 	n.Ready() // and is lost
 	if _, at := play(n, true, start.Add(time.Hour), start.Add(20*time.Second)); at != 0 {
 		t.Fatalf("proposed something at %v, beside a primary that lives", at)
@@ -29,9 +29,9 @@ func TestACopyThatWasAskedLongAgoIsNotLost(t *testing.T) {
 
 func TestAPrimaryDropsASilentCopyInTime(t *testing.T) {
 	n := served(inSync(1, 2))
-	lastBeacon := start.Add(20 * time.Second)
-	change, at := play(n, false, lastBeacon, start.Add(time.Minute))
-	if due := lastBeacon.Add(n.cfg.SuspectTimeout); len(change.InSync) != 1 || at <= due || at > due.Add(tick) {
+	lastHeartbeat := start.Add(20 * time.Second)
+	change, at := play(n, false, lastHeartbeat, start.Add(time.Minute))
+	if due := lastHeartbeat.Add(n.cfg.SuspectTimeout); len(change.InSync) != 1 || at <= due || at > due.Add(tick) {
 		t.Errorf("proposed %+v at %v, want the set without the copy in (%v, %v]", change, at, due, due.Add(tick))
 	}
 }
@@ -56,7 +56,7 @@ func TestNobodyIsDroppedAfterAPauseOfThePrimary(t *testing.T) {
 			n.SetMap(m, now)
 			hear := func() {
 				for _, id := range []partition.NodeID{2, 3} {
-					n.Receive(id, 1, &LeaseGrant{Version: 10, Sent: now, Taken: 9}, now)
+					n.Receive(id, 1, &LeaseGrant{Version: 10, Sent: now, MinVersion: 9}, now)
 				}
 			}
 			for _, id := range []partition.NodeID{2, 3} {

@@ -22,13 +22,13 @@ import (
 // If there are two proposals, one wins, since each names the epoch that it is based on. A follower that would
 // be left alone needs a second opinion (spread.go).
 
-// considerTakeOver proposes this node as primary if its promise to the present one has run out and it is its
+// maybeTakeOver proposes this node as primary if its promise to the present one has run out and it is its
 // turn. A learner cannot take over, but supports the followers.
-func (r *localReplica) considerTakeOver() {
+func (r *localReplica) maybeTakeOver() {
 	n := r.node
 	old := n.peer(r.row.Primary)
-	due := r.promisedUntil(old)
-	if r.givenUp == r.row.Term {
+	due := r.earliestTakeover(old)
+	if r.steppedDownTerm == r.row.Term {
 		due = 0
 	}
 	if n.now < due {
@@ -41,14 +41,14 @@ func (r *localReplica) considerTakeOver() {
 	}
 	// By then this node must know which others have failed together with the primary.
 	if n.now >= due.Add(-n.cfg.SuspectTimeout-n.cfg.HeartbeatInterval/2) {
-		r.probeInSync()
+		r.heartbeatFollowers()
 		n.busy = n.now // to take over in time
 	}
-	if r.takingOver || n.now < due || n.now < due.Add(time.Duration(r.turn())*n.cfg.TakeoverStagger) || !r.mayTakeOver() {
+	if r.takingOver || n.now < due || n.now < due.Add(time.Duration(r.takeoverRank())*n.cfg.TakeoverStagger) || !r.isTakeoverAllowed() {
 		return
 	}
 	r.takingOver = true
-	old.takingOver++
+	old.openTakeovers++
 	n.changes.add(&proposal{
 		change: partition.Change{
 			Partition: r.id, Epoch: r.row.Epoch, Primary: n.cfg.Self, InSync: without(r.row.InSync, old.id),
@@ -60,58 +60,58 @@ func (r *localReplica) considerTakeOver() {
 
 // takeoverReason returns why this follower takes over from its primary.
 func (r *localReplica) takeoverReason(old *peer) health.Reason {
-	if r.givenUp == r.row.Term {
+	if r.steppedDownTerm == r.row.Term {
 		return health.SteppedDown
 	}
 	return old.health.TakeoverReason(r.node.now)
 }
 
-// promisedUntil returns the time until which a promise keeps this node from taking over from the copy's
+// earliestTakeover returns the time until which a promise keeps this node from taking over from the copy's
 // primary. In a new term the primary has the time of one promise to ask for it.
-func (r *localReplica) promisedUntil(old *peer) health.Instant {
+func (r *localReplica) earliestTakeover(old *peer) health.Instant {
 	n := r.node
-	until := old.promiseUntil
-	if old.promiseVersion < partition.Version(r.row.Term) {
+	until := old.noTakeoverUntil
+	if old.grantedVersion < partition.Version(r.row.Term) {
 		until = r.termSeen.Add(n.cfg.TakeoverDelay)
 	}
 	until = max(until, n.started.Add(n.cfg.TakeoverDelay))
-	if Failpoint(takeEarly) {
+	if Failpoint(takeOverEarly) {
 		until = until.Add(-n.cfg.TakeoverDelay / 2)
 	}
 	return until
 }
 
-// probeInSync sends beacons to the other backups. If one has failed together with the primary, neither the
+// heartbeatFollowers sends beacons to the other backups. If one has failed together with the primary, neither the
 // take-over nor the time after it waits for that backup.
-func (r *localReplica) probeInSync() {
+func (r *localReplica) heartbeatFollowers() {
 	n := r.node
 	for _, id := range r.row.InSync {
 		if id == n.cfg.Self || id == r.row.Primary {
 			continue
 		}
 		if p := n.peer(id); n.now.Sub(p.health.LastHeartbeat()) >= n.cfg.HeartbeatInterval {
-			p.sendBeacon()
+			p.sendHeartbeat()
 		}
 	}
 }
 
-// turn returns how many copies may take over before this one. The copies of the target come first, in the
+// takeoverRank returns how many copies may take over before this one. The copies of the target come first, in the
 // order of succession, then the others by ID. Lost copies do not count, and a node that is full, slow or down comes last.
-func (r *localReplica) turn() int {
+func (r *localReplica) takeoverRank() int {
 	n := r.node
-	turn := 0
+	rank := 0
 	if n.full || n.health.IsSlow() || n.m.IsSilent(n.cfg.Self) {
-		turn = len(r.row.InSync)
+		rank = len(r.row.InSync)
 	}
 	for _, id := range slices.Concat(r.candidates(), without(r.row.InSync, r.row.Target...)) {
 		if id == n.cfg.Self {
 			break
 		}
 		if id != r.row.Primary && slices.Contains(r.row.InSync, id) && !n.peer(id).health.IsSuspect(n.now) {
-			turn++
+			rank++
 		}
 	}
-	return turn
+	return rank
 }
 
 // without returns a new list of ids without the given ones.

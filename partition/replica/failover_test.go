@@ -34,7 +34,7 @@ func play(n *Node, isPrimary bool, silent, end health.Instant) (change partition
 		}
 		for _, out := range r.Control {
 			if b, ok := out.Message.(*Heartbeat); ok && alive {
-				n.Receive(out.To, 1, &LeaseGrant{Version: b.Version, Sent: b.Sent, Taken: 9}, now)
+				n.Receive(out.To, 1, &LeaseGrant{Version: b.Version, Sent: b.Sent, MinVersion: 9}, now)
 			}
 		}
 	}
@@ -46,9 +46,9 @@ func play(n *Node, isPrimary bool, silent, end health.Instant) (change partition
 func TestACopyThatWentWithThePrimaryIsNotWaitedFor(t *testing.T) {
 	for _, idle := range []time.Duration{2 * time.Second, 20 * time.Second} {
 		n := lastInLine()
-		lastBeacon := start.Add(idle)
-		change, at := play(n, true, lastBeacon, start.Add(time.Minute))
-		if due := lastBeacon.Add(n.cfg.TakeoverDelay); change.Primary != 1 || at < due || at >= due.Add(tick) {
+		lastHeartbeat := start.Add(idle)
+		change, at := play(n, true, lastHeartbeat, start.Add(time.Minute))
+		if due := lastHeartbeat.Add(n.cfg.TakeoverDelay); change.Primary != 1 || at < due || at >= due.Add(tick) {
 			t.Fatalf("after %v: proposed %+v at %v, want itself as primary in [%v, %v)", idle, change, at, due, due.Add(tick))
 		}
 		taken := inSync(1, 2, 3)
@@ -67,9 +67,9 @@ func TestABackupTakesOverWhenItsPromiseIsOver(t *testing.T) {
 	m := inSync(1, 2)
 	m.Table[0].Primary = 2
 	n.SetMap(m, start)
-	lastBeacon := start.Add(20 * time.Second)
-	change, at := play(n, true, lastBeacon, start.Add(time.Minute))
-	if due := lastBeacon.Add(n.cfg.TakeoverDelay); change.Primary != 1 || at < due || at >= due.Add(tick) {
+	lastHeartbeat := start.Add(20 * time.Second)
+	change, at := play(n, true, lastHeartbeat, start.Add(time.Minute))
+	if due := lastHeartbeat.Add(n.cfg.TakeoverDelay); change.Primary != 1 || at < due || at >= due.Add(tick) {
 		t.Errorf("proposed %+v at %v, want itself as primary in [%v, %v)", change, at, due, due.Add(tick))
 	}
 }

@@ -11,7 +11,7 @@ const (
 	forgetUnknown    failpoint = "forget unknown"     // give up on a proposal whose outcome is unknown
 	growUncounted    failpoint = "grow uncounted"     // propose a larger set before counting the learner
 	grantBeforeUp    failpoint = "grant before up"    // grant before the own PeerUp is applied
-	takeEarly        failpoint = "take early"         // take over when half of the promise has run out
+	takeOverEarly    failpoint = "take early"         // take over when half of the promise has run out
 	forgetCommitted  failpoint = "forget committed"   // throw away committed entries that the primary lacks
 	ownTime          failpoint = "own time"           // after a start, use the time of day without asking
 	giveClosed       failpoint = "give closed"        // give stamps that are closed, if the clock is behind

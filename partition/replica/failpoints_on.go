@@ -5,7 +5,7 @@ package replica
 import "fmt"
 
 var failpoints = []failpoint{
-	readWithoutCheck, readWithoutLease, ackAcrossTerms, forgetUnknown, growUncounted, grantBeforeUp, takeEarly, forgetCommitted, ownTime,
+	readWithoutCheck, readWithoutLease, ackAcrossTerms, forgetUnknown, growUncounted, grantBeforeUp, takeOverEarly, forgetCommitted, ownTime,
 	giveClosed, forgetSums,
 }
 

@@ -101,9 +101,9 @@ func (n *Node) heardOf(ids []partition.NodeID) []partition.NodeID {
 	})
 }
 
-// mayTakeOver reports whether this follower may drop its primary. Followers that it does not hear do not count,
+// isTakeoverAllowed reports whether this follower may drop its primary. Followers that it does not hear do not count,
 // because it would have to drop them next.
-func (r *localReplica) mayTakeOver() bool {
+func (r *localReplica) isTakeoverAllowed() bool {
 	n := r.node
 	set := without(r.row.InSync, r.row.Primary)
 	isShort := len(set) < r.row.MinInSync

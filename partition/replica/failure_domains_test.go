@@ -150,7 +150,7 @@ func TestAValueNeedsSpaceInTwoZones(t *testing.T) {
 	m.Level, m.Table[0].MinInSync = partition.SpreadLevel, 2
 	m.Peers[0].Zone, m.Peers[1].Zone, m.Peers[2].Zone = "a", "a", "b"
 	n := served(m)
-	n.Receive(3, 1, &LeaseGrant{Version: 10, Sent: start, Taken: 9, Full: true}, start)
+	n.Receive(3, 1, &LeaseGrant{Version: 10, Sent: start, MinVersion: 9, Full: true}, start)
 	if _, _, err := n.Propose(1, putOp(1), Seen{}, start, 1000); !errors.Is(err, partition.ErrNoSpace) {
 		t.Errorf("a put while the only replica in zone b is full: %v, want ErrNoSpace", err)
 	}

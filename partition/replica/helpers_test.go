@@ -38,7 +38,7 @@ func served(m *partition.Map) *Node {
 	n.SetMap(m, start)
 	for _, id := range m.Table[0].InSync[1:] {
 		n.Receive(id, 1, &Report{Term: 10}, start)
-		n.Receive(id, 1, &LeaseGrant{Version: 10, Sent: start, Taken: 9}, start)
+		n.Receive(id, 1, &LeaseGrant{Version: 10, Sent: start, MinVersion: 9}, start)
 	}
 	return n
 }

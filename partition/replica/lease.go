@@ -46,8 +46,8 @@ import (
 // The node is no longer down when the leader hears it, or when it has started again. Then it catches up, and gets
 // back what it should lead.
 
-// leases reports whether the peer's lease to this node runs for a term.
-func (p *peer) leases(term partition.Term) bool {
+// hasLease reports whether the peer's lease to this node runs for a term.
+func (p *peer) hasLease(term partition.Term) bool {
 	return p.node.now < p.leaseUntil && p.leaseVersion >= partition.Version(term)
 }
 
@@ -60,75 +60,75 @@ func (n *Node) sendHeartbeats() {
 		}
 		for _, pr := range r.primary.others {
 			if pr.health.LastHeartbeat() != n.now || pr.heartbeatVersion != n.m.Version {
-				pr.sendBeacon()
+				pr.sendHeartbeat()
 			}
 		}
 	}
 	n.askTime()
 }
 
-func (p *peer) sendBeacon() {
+func (p *peer) sendHeartbeat() {
 	n := p.node
 	if overdue := p.health.OnHeartbeatSent(n.now); overdue {
 		n.busy = n.now // a lost message must be noticed in time
 	}
 	p.heartbeatVersion = n.m.Version
-	n.out.send(p.id, partition.Control, p.beacon())
+	n.out.send(p.id, partition.Control, p.newHeartbeat())
 }
 
-// beacon returns a Beacon for the peer.
-func (p *peer) beacon() *Heartbeat {
+// newHeartbeat returns a Beacon for the peer.
+func (p *peer) newHeartbeat() *Heartbeat {
 	n := p.node
 	return &Heartbeat{
 		Version: n.m.Version, Sent: n.now, Time: n.clock.at(n.now),
-		Stopping: n.stopping, Full: n.full, Slow: n.health.IsSlow(), Late: p.health.HasBadPath(), Latency: n.health.DiskLatency(),
+		Stopping: n.stopping, Full: n.full, Slow: n.health.IsSlow(), BadPath: p.health.HasBadPath(), DiskLatency: n.health.DiskLatency(),
 	}
 }
 
-// onBeacon makes a promise and grants a lease.
-func (p *peer) onBeacon(b *Heartbeat) {
+// onHeartbeat makes a promise and grants a lease.
+func (p *peer) onHeartbeat(hb *Heartbeat) {
 	n := p.node
-	p.health.OnReport(health.Report{Stopping: b.Stopping, Full: b.Full, Slow: b.Slow, BadPath: b.Late, Disk: b.Latency}, n.now)
-	p.hearTime(b.Time, 0)
-	if p.takingOver > 0 {
+	p.health.OnReport(health.Report{Stopping: hb.Stopping, Full: hb.Full, Slow: hb.Slow, BadPath: hb.BadPath, Disk: hb.DiskLatency}, n.now)
+	p.hearTime(hb.Time, 0)
+	if p.openTakeovers > 0 {
 		return
 	}
 	g := &LeaseGrant{
-		Version: b.Version, Sent: b.Sent, Taken: max(p.tookOverAt, n.upAt), Time: n.clock.at(n.now),
-		Stopping: n.stopping, Full: n.full, Stuck: n.health.IsDiskStuck(n.now),
-		Slow: n.health.IsSlow(), Late: p.health.HasBadPath(), Latency: n.health.DiskLatency(),
+		Version: hb.Version, Sent: hb.Sent, MinVersion: max(p.tookOverAt, n.upAt), Time: n.clock.at(n.now),
+		Stopping: n.stopping, Full: n.full, DiskStuck: n.health.IsDiskStuck(n.now),
+		Slow: n.health.IsSlow(), BadPath: p.health.HasBadPath(), DiskLatency: n.health.DiskLatency(),
 	}
-	if p.refuses(b) {
+	if p.deniesLease(hb) {
 		g.Version = 0
 	} else {
-		p.promiseUntil = n.now.Add(n.cfg.TakeoverDelay)
-		p.promiseVersion = max(p.promiseVersion, b.Version)
+		p.noTakeoverUntil = n.now.Add(n.cfg.TakeoverDelay)
+		p.grantedVersion = max(p.grantedVersion, hb.Version)
 	}
 	n.out.send(p.id, partition.Control, g)
 }
 
-// refuses reports whether the peer gets no lease because it is down. If it has a newer map, it may be back. And a
+// deniesLease reports whether the peer gets no lease because it is down. If it has a newer map, it may be back. And a
 // node that is down itself could not take over.
-func (p *peer) refuses(b *Heartbeat) bool {
+func (p *peer) deniesLease(hb *Heartbeat) bool {
 	n := p.node
-	down := n.m.IsSilent(p.id) && b.Version <= n.m.Version && !n.m.IsSilent(n.cfg.Self)
+	down := n.m.IsSilent(p.id) && hb.Version <= n.m.Version && !n.m.IsSilent(n.cfg.Self)
 	return p.health.DeniesLease(down, n.now)
 }
 
 // onGrant notes a lease.
 func (p *peer) onGrant(g *LeaseGrant) {
 	n := p.node
-	p.health.OnReport(health.Report{Stopping: g.Stopping, Full: g.Full, Slow: g.Slow, BadPath: g.Late, Disk: g.Latency}, n.now)
+	p.health.OnReport(health.Report{Stopping: g.Stopping, Full: g.Full, Slow: g.Slow, BadPath: g.BadPath, Disk: g.DiskLatency}, n.now)
 	p.hearTime(g.Time, g.Sent)
-	p.health.OnResponse(g.Sent, g.Stuck, n.now)
-	if n.m.Version < g.Taken {
+	p.health.OnResponse(g.Sent, g.DiskStuck, n.now)
+	if n.m.Version < g.MinVersion {
 		p.leaseUntil = 0 // the peer has taken over from this node, which may have stood still meanwhile
 		return
 	}
-	if g.Sent < p.leaseSent || g.Sent > n.now {
+	if g.Sent < p.leaseStart || g.Sent > n.now {
 		return
 	}
-	p.leaseSent, p.leaseUntil, p.leaseVersion = g.Sent, g.Sent.Add(n.cfg.LeaseDuration), g.Version
+	p.leaseStart, p.leaseUntil, p.leaseVersion = g.Sent, g.Sent.Add(n.cfg.LeaseDuration), g.Version
 	p.health.OnGrant(n.now)
 }
 
@@ -138,7 +138,7 @@ func (p *peer) onGrant(g *LeaseGrant) {
 func (n *Node) LoseLeases(t partition.Time, now health.Instant) {
 	n.cfg.Time, n.timeFrom = t, now
 	for _, p := range n.peers {
-		p.leaseUntil, p.leaseSent = 0, n.now+1 // answers to earlier beacons do not count
+		p.leaseUntil, p.leaseStart = 0, n.now+1 // answers to earlier beacons do not count
 	}
 	if n.clock.known {
 		n.clock.stood = n.now
@@ -149,7 +149,7 @@ func (n *Node) LoseLeases(t partition.Time, now health.Instant) {
 // hasLeases reports whether all copies in required have granted a lease that is still valid.
 func (p *primary) hasLeases() bool {
 	for _, pr := range p.required {
-		if !pr.leases(p.row.Term) && !Failpoint(readWithoutLease) {
+		if !pr.hasLease(p.row.Term) && !Failpoint(readWithoutLease) {
 			return false
 		}
 	}

@@ -47,7 +47,7 @@ func TestAGrantForAnEarlierProcessIsNoLease(t *testing.T) {
 	n.LoseLeases(0, start)
 	n.SetMap(inSync(1, 2), start)
 	n.Receive(2, 1, &Report{Term: 10}, start)
-	n.Receive(2, 1, &LeaseGrant{Version: 10, Sent: start.Add(-time.Second), Taken: 9}, start)
+	n.Receive(2, 1, &LeaseGrant{Version: 10, Sent: start.Add(-time.Second), MinVersion: 9}, start)
 	if err := n.CheckRead(0, 10, []byte("k"), start); err != errNoLease {
 		t.Errorf("got %v, want %v", err, errNoLease)
 	}
@@ -58,7 +58,7 @@ func TestALateGrantDoesNotMakeALeaseLonger(t *testing.T) {
 	n := served(inSync(1, 2))
 	sent := start.Add(n.cfg.HeartbeatInterval)
 	end := sent.Add(n.cfg.LeaseDuration)
-	n.Receive(2, 1, &LeaseGrant{Version: 10, Sent: sent, Taken: 9}, end.Add(-time.Millisecond))
+	n.Receive(2, 1, &LeaseGrant{Version: 10, Sent: sent, MinVersion: 9}, end.Add(-time.Millisecond))
 	if err := n.CheckRead(0, 10, []byte("k"), end-1); err != nil {
 		t.Errorf("while the lease runs: %v", err)
 	}
@@ -75,7 +75,7 @@ func TestALeaseOfAnEarlierTermAllowsNoRead(t *testing.T) {
 	if err := n.CheckRead(0, 11, []byte("k"), start); err != errNoLease {
 		t.Errorf("with the lease of term 10: got %v, want %v", err, errNoLease)
 	}
-	n.Receive(2, 1, &LeaseGrant{Version: 11, Sent: start, Taken: 9}, start)
+	n.Receive(2, 1, &LeaseGrant{Version: 11, Sent: start, MinVersion: 9}, start)
 	if err := n.CheckRead(0, 11, []byte("k"), start); err != nil {
 		t.Errorf("with a new lease: %v", err)
 	}

@@ -42,14 +42,14 @@ type partitionMessage interface {
 
 // Heartbeat asks the receiver for a Grant, four times a second.
 type Heartbeat struct {
-	Version  partition.Version    // of the sender's map
-	Sent     health.Instant       // on the sender's clock; the Grant repeats it
-	Time     partition.Time       // the cluster's time; 0: the sender does not know it
-	Stopping bool                 // the sender will stop soon: see Node.Withdraw
-	Full     bool                 // the sender's disk is nearly full: see Node.SetFull
-	Slow     bool                 // the sender takes writes badly: see "Slow nodes"
-	Late     bool                 // the receiver's network does, as the sender sees it
-	Latency  health.LatencyBucket // of the sender's store
+	Version     partition.Version    // of the sender's map
+	Sent        health.Instant       // on the sender's clock; the Grant repeats it
+	Time        partition.Time       // the cluster's time; 0: the sender does not know it
+	Stopping    bool                 // the sender will stop soon: see Node.Withdraw
+	Full        bool                 // the sender's disk is nearly full: see Node.SetFull
+	Slow        bool                 // the sender takes writes badly: see "Slow nodes"
+	BadPath     bool                 // the receiver's network does, as the sender sees it
+	DiskLatency health.LatencyBucket // of the sender's store
 }
 
 func (m *Heartbeat) code(c *wire.Coder) {
@@ -57,7 +57,7 @@ func (m *Heartbeat) code(c *wire.Coder) {
 	wire.Number(c, &m.Sent)
 	wire.Number(c, &m.Time)
 	var none bool
-	codeHealth(c, &m.Latency, &m.Stopping, &m.Full, &none, &m.Slow, &m.Late)
+	codeHealth(c, &m.DiskLatency, &m.Stopping, &m.Full, &none, &m.Slow, &m.BadPath)
 }
 
 // LeaseGrant is a promise not to take over from the receiver for Config.TakeoverDelay, counted from the Beacon's
@@ -65,25 +65,25 @@ func (m *Heartbeat) code(c *wire.Coder) {
 type LeaseGrant struct {
 	Version partition.Version // of the Beacon
 	Sent    health.Instant    // of the Beacon
-	// Taken is the last ring version at which the sender took a partition from the receiver, or the version
+	// MinVersion is the last ring version at which the sender took a partition from the receiver, or the version
 	// of the sender's own PeerUp if that is later. The grant counts only if the receiver has a map of that
 	// version. With an older map it might not know yet that it has lost a partition.
-	Taken    partition.Version
-	Time     partition.Time       // as in Beacon
-	Stopping bool                 // as in Beacon
-	Full     bool                 // as in Beacon
-	Stuck    bool                 // the store has accepted nothing for Config.SuspectTimeout, but had work
-	Slow     bool                 // as in Beacon
-	Late     bool                 // as in Beacon
-	Latency  health.LatencyBucket // as in Beacon
+	MinVersion  partition.Version
+	Time        partition.Time       // as in Beacon
+	Stopping    bool                 // as in Beacon
+	Full        bool                 // as in Beacon
+	DiskStuck   bool                 // the store has accepted nothing for Config.SuspectTimeout, but had work
+	Slow        bool                 // as in Beacon
+	BadPath     bool                 // as in Beacon
+	DiskLatency health.LatencyBucket // as in Beacon
 }
 
 func (m *LeaseGrant) code(c *wire.Coder) {
 	wire.Number(c, &m.Version)
 	wire.Number(c, &m.Sent)
-	wire.Number(c, &m.Taken)
+	wire.Number(c, &m.MinVersion)
 	wire.Number(c, &m.Time)
-	codeHealth(c, &m.Latency, &m.Stopping, &m.Full, &m.Stuck, &m.Slow, &m.Late)
+	codeHealth(c, &m.DiskLatency, &m.Stopping, &m.Full, &m.DiskStuck, &m.Slow, &m.BadPath)
 }
 
 // Query asks a copy for a Report. Its number comes from the same counter as the sender's transfers. A copy
@@ -258,7 +258,7 @@ type StepDown struct {
 
 func (m *StepDown) code(c *wire.Coder) { codeRow(c, &m.Partition, &m.Term) }
 
-// Suspect tells a follower that the primary of Term has failed: see mayTakeOver. A learner sends it if it does
+// Suspect tells a follower that the primary of Term has failed: see isTakeoverAllowed. A learner sends it if it does
 // not hear the primary, or the primary does not hear it. A damaged primary sends it about itself.
 type Suspect struct {
 	Partition partition.ID

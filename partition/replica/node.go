@@ -155,7 +155,7 @@ func (n *Node) Receive(from partition.NodeID, inc partition.Incarnation, m Messa
 	n.setTime(now)
 	if !n.up {
 		if b, ok := m.(*Heartbeat); ok && Failpoint(grantBeforeUp) {
-			n.peer(from).onBeacon(b)
+			n.peer(from).onHeartbeat(b)
 		}
 		return
 	}
@@ -176,7 +176,7 @@ func (n *Node) Receive(from partition.NodeID, inc partition.Incarnation, m Messa
 	p.health.OnMessage(n.now)
 	switch m := m.(type) {
 	case *Heartbeat:
-		p.onBeacon(m)
+		p.onHeartbeat(m)
 	case *LeaseGrant:
 		p.onGrant(m)
 	case *AppendBatch:
@@ -232,14 +232,14 @@ func (n *Node) Tick(now health.Instant) {
 	if !n.up {
 		return
 	}
-	beacons := now >= n.nextHeartbeat
-	if beacons {
+	heartbeatDue := now >= n.nextHeartbeat
+	if heartbeatDue {
 		n.nextHeartbeat = now.Add(n.cfg.HeartbeatInterval)
 		n.sendHeartbeats()
-		n.probePeers()
+		n.probePaths()
 		n.tellCommits()
 	}
-	if beacons || !n.isIdle() {
+	if heartbeatDue || !n.isIdle() {
 		for _, r := range n.replicas {
 			if r != nil {
 				r.tick()

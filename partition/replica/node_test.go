@@ -41,7 +41,7 @@ func staleAck() error {
 	n := New(DefaultConfig(1, 1), nil, start)
 	n.SetMap(m, start)
 	n.Receive(2, 1, &Report{Term: 10}, start)
-	n.Receive(2, 1, &LeaseGrant{Version: 10, Sent: start, Taken: 9}, start)
+	n.Receive(2, 1, &LeaseGrant{Version: 10, Sent: start, MinVersion: 9}, start)
 	put := &partition.Op{ID: partition.OpID{Node: 7, Incarnation: 1, Counter: 1}, Attempt: 1, Term: 10, Kind: partition.OpPut, Key: []byte("k")}
 	if accepted, _, err := n.Propose(1, put, Seen{}, start, 1000); !accepted {
 		return fmt.Errorf("the write was not taken: %w", err)

@@ -6,7 +6,7 @@ import (
 	"pipelinedht/partition"
 )
 
-// givenUp returns the map after m in which the partition's data were given up at version v, with an empty copy on node at.
+// steppedDownTerm returns the map after m in which the partition's data were given up at version v, with an empty copy on node at.
 func givenUp(m *partition.Map, v partition.Version, at partition.NodeID) *partition.Map {
 	next := *m
 	next.Version = v

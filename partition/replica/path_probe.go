@@ -1,29 +1,29 @@
 package replica
 
-// probePeers sends a probe to every peer when it is time. Probes show whether large messages arrive: see
+// probePaths sends a probe to every peer when it is time. Probes show whether large messages arrive: see
 // health/path.go.
-func (n *Node) probePeers() {
+func (n *Node) probePaths() {
 	if !n.health.ProbesDue(n.now) {
 		return
 	}
 	for i := range n.m.Peers {
 		if id := n.m.Peers[i].ID; id != n.cfg.Self {
-			n.peer(id).probe()
+			n.peer(id).probePath()
 		}
 	}
 }
 
-// probe sends a large message, and a heartbeat behind it on the same connection. The heartbeat arrives only if the
+// probePath sends a large message, and a heartbeat behind it on the same connection. The heartbeat arrives only if the
 // large message does. Nodes of all releases respond to it.
-func (p *peer) probe() {
+func (p *peer) probePath() {
 	n := p.node
 	sent, lane := p.health.NextProbe(n.now)
 	if p.health.LastHeartbeat() != n.now {
-		p.sendBeacon()
+		p.sendHeartbeat()
 	}
-	b := p.beacon()
-	b.Sent = sent
+	hb := p.newHeartbeat()
+	hb.Sent = sent
 	// No partition has term 0, so the receiver ignores this Report.
 	n.out.sendNow(p.id, lane, &Report{Keys: [][]byte{make([]byte, n.cfg.ProbeBytes)}})
-	n.out.sendNow(p.id, lane, b)
+	n.out.sendNow(p.id, lane, hb)
 }

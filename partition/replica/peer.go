@@ -20,18 +20,18 @@ type peer struct {
 	doubt    time.Duration  // how much later its time may be than it has told; see ttlClock.doubt
 
 	// The lease that it grants this node, for terms up to leaseVersion.
-	leaseSent    health.Instant // of the Beacon that it answers
+	leaseStart   health.Instant // of the Beacon that it answers
 	leaseUntil   health.Instant
 	leaseVersion partition.Version // 0: it refuses
 
-	// The promise that this node made to the peer, for terms up to promiseVersion.
-	// Invariant: on a common clock a lease at the peer ends before promiseUntil here.
-	promiseUntil   health.Instant
-	promiseVersion partition.Version
+	// The promise that this node made to the peer, for terms up to grantedVersion.
+	// Invariant: on a common clock a lease at the peer ends before noTakeoverUntil here.
+	noTakeoverUntil health.Instant
+	grantedVersion  partition.Version
 
-	// takingOver counts this node's proposals to take over from the peer whose outcome is unknown.
+	// openTakeovers counts this node's proposals to take over from the peer whose outcome is unknown.
 	// Invariant: while it is above 0 nothing is granted.
-	takingOver int
+	openTakeovers int
 	// tookOverAt is the last ring version at which this node became primary of a partition that the peer may
 	// have led.
 	tookOverAt partition.Version
@@ -48,7 +48,7 @@ func (n *Node) peer(id partition.NodeID) *peer {
 	p := n.peers[id]
 	if p == nil {
 		// A grant for an earlier beacon does not count, because that beacon was not sent by this process.
-		p = &peer{node: n, id: id, health: n.health.AddPeer(id, n.now), leaseSent: n.now}
+		p = &peer{node: n, id: id, health: n.health.AddPeer(id, n.now), leaseStart: n.now}
 		n.peers[id] = p
 	}
 	return p

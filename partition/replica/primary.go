@@ -66,7 +66,7 @@ func (r *localReplica) beginPrimary() {
 	p := &primary{localReplica: r, began: n.now, dropAfter: n.now, pending: make(map[string]partition.Seq)}
 	r.primary = p
 	for _, id := range without(r.row.InSync, n.cfg.Self) {
-		p.dropAfter = max(p.dropAfter, n.peer(id).promiseUntil, n.started.Add(n.cfg.TakeoverDelay))
+		p.dropAfter = max(p.dropAfter, n.peer(id).noTakeoverUntil, n.started.Add(n.cfg.TakeoverDelay))
 	}
 	p.updateOthers()
 	p.recover()

@@ -152,8 +152,8 @@ func (pr *progress) onReport(m *Report) {
 	case pr.inSync() && p.log.Last.Seq < m.Commit: // the same for this node's disk
 		p.damaged = true
 	}
-	if !pr.leases(p.row.Term) && n.now.Sub(pr.health.LastHeartbeat()) >= n.cfg.HeartbeatInterval/5 {
-		pr.sendBeacon() // it has just started, and need not wait for the next turn
+	if !pr.hasLease(p.row.Term) && n.now.Sub(pr.health.LastHeartbeat()) >= n.cfg.HeartbeatInterval/5 {
+		pr.sendHeartbeat() // it has just started, and need not wait for the next turn
 	}
 	pr.continueFrom(m)
 }
@@ -264,7 +264,7 @@ func (pr *progress) tick() {
 // runs.
 func (pr *progress) isResponsive() bool {
 	n := pr.primary.node
-	return !pr.hasFailed() && pr.leases(pr.primary.row.Term) && (pr.waiting == 0 || n.now.Sub(pr.waiting) < n.cfg.HeartbeatInterval)
+	return !pr.hasFailed() && pr.hasLease(pr.primary.row.Term) && (pr.waiting == 0 || n.now.Sub(pr.waiting) < n.cfg.HeartbeatInterval)
 }
 
 // canLead reports whether the copy is in sync and may become primary soon.

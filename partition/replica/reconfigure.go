@@ -81,8 +81,8 @@ func (p *proposal) resolved(n *Node) {
 	if p.from != nil {
 		// The take-over may have failed, and another node may be primary by now. So only the present map
 		// counts.
-		assert(p.from.takingOver > 0, "no lease is granted while a takeover is open")
-		p.from.takingOver--
+		assert(p.from.openTakeovers > 0, "no lease is granted while a takeover is open")
+		p.from.openTakeovers--
 		p.from.tookOverAt = max(p.from.tookOverAt, n.m.Version)
 		p.replica.takingOver = false
 		return
@@ -211,7 +211,7 @@ func (p *primary) successor() *progress {
 		}
 		pr := p.progress(id)
 		switch {
-		case pr == nil || pr.state != live || !pr.canLead() || !pr.leases(p.row.Term):
+		case pr == nil || pr.state != live || !pr.canLead() || !pr.hasLease(p.row.Term):
 		case !leaves && p.deposed.waits(n, id):
 		case retires && pr.health.DiskLatency() == 0: // the first releases do not know that this node is slow, and would hand back
 			return nil

@@ -32,11 +32,11 @@ type localReplica struct {
 	detached    partition.Version
 	askedToDrop health.Instant
 
-	termSeen   health.Instant    // when this node first saw the row's term
-	rescuing   bool              // records that only this copy has are being written again: see mustStay
-	rescued    partition.EntryID // log.Last when that was done
-	givenUp    partition.Term    // a term that its primary gave up
-	takingOver bool              // this node's proposal to become primary is under way
+	termSeen        health.Instant    // when this node first saw the row's term
+	rescuing        bool              // records that only this copy has are being written again: see mustStay
+	rescued         partition.EntryID // log.Last when that was done
+	steppedDownTerm partition.Term    // a term that its primary gave up
+	takingOver      bool              // this node's proposal to become primary is under way
 
 	deposed deposed
 	opinions
@@ -75,9 +75,9 @@ func (r *localReplica) setRow(row *partition.Row) {
 	case r.primary != nil:
 		r.primary.updateOthers()
 	case row.Primary == n.cfg.Self:
-		r.noteTakeOver(row.InSync)
+		r.recordTakeover(row.InSync)
 		if old != nil {
-			r.noteTakeOver(old.InSync)
+			r.recordTakeover(old.InSync)
 		}
 		r.beginPrimary()
 	case r.detached == 0 && (newTerm || !old.HasCopy(n.cfg.Self)):
@@ -86,8 +86,8 @@ func (r *localReplica) setRow(row *partition.Row) {
 	}
 }
 
-// noteTakeOver notes that this node became primary of a partition that these nodes may have led.
-func (r *localReplica) noteTakeOver(ids []partition.NodeID) {
+// recordTakeover notes that this node became primary of a partition that these nodes may have led.
+func (r *localReplica) recordTakeover(ids []partition.NodeID) {
 	for _, id := range without(ids, r.node.cfg.Self) {
 		p := r.node.peer(id)
 		p.tookOverAt = max(p.tookOverAt, partition.Version(r.row.Epoch))
@@ -113,7 +113,7 @@ func (r *localReplica) receive(from partition.NodeID, m partitionMessage) {
 		r.onChunk(from, m)
 	case *StepDown:
 		if from == r.row.Primary {
-			r.givenUp = m.Term
+			r.steppedDownTerm = m.Term
 		}
 	case *Suspect:
 		r.onSuspect(from)
@@ -136,7 +136,7 @@ func (r *localReplica) tick() {
 	case r.detached != 0:
 		r.askToDrop()
 	default:
-		r.considerTakeOver()
+		r.maybeTakeOver()
 	}
 }
 

@@ -249,7 +249,7 @@ func TestEntriesOfManyPartitionsFitTheirLane(t *testing.T) {
 	for id := range partition.ID(partitions) {
 		n.Receive(2, 1, &Report{Partition: id, Term: 10}, start)
 	}
-	n.Receive(2, 1, &LeaseGrant{Version: 10, Sent: start, Taken: 9}, start)
+	n.Receive(2, 1, &LeaseGrant{Version: 10, Sent: start, MinVersion: 9}, start)
 	n.Messages()
 	for each := 1; each <= 6; each++ {
 		want := [partitions]int{each, each + 1, each, each + 2}
@@ -284,7 +284,7 @@ func TestEntriesAreNotRepeatedToALostNode(t *testing.T) {
 	n := New(DefaultConfig(1, 1), nil, start)
 	n.SetMap(m, start)
 	n.Receive(2, 1, &Report{Term: 10}, start)
-	n.Receive(2, 1, &LeaseGrant{Version: 10, Sent: start, Taken: 9}, start)
+	n.Receive(2, 1, &LeaseGrant{Version: 10, Sent: start, MinVersion: 9}, start)
 	if accepted, _, err := n.Propose(1, putOp(1), Seen{}, start, 1000); !accepted {
 		t.Fatal(err)
 	}
@@ -307,7 +307,7 @@ func TestEntriesAreNotRepeatedToALostNode(t *testing.T) {
 	if got := sent(time.Minute); got != 0 {
 		t.Errorf("sent %d times to a lost node, want none", got)
 	}
-	n.Receive(2, 1, &LeaseGrant{Version: 10, Sent: now, Taken: 9}, now)
+	n.Receive(2, 1, &LeaseGrant{Version: 10, Sent: now, MinVersion: 9}, now)
 	if got := sent(time.Second); got == 0 {
 		t.Error("sent nothing to a node that was heard again")
 	}

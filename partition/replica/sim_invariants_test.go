@@ -78,7 +78,7 @@ func (w *world) checkNode(n *simNode) {
 			continue
 		}
 		started := g.clock().Sub(g.core.started) < g.core.cfg.TakeoverDelay
-		if q := g.core.peers[n.id]; !started && (q == nil || g.clock() >= q.promiseUntil) {
+		if q := g.core.peers[n.id]; !started && (q == nil || g.clock() >= q.noTakeoverUntil) {
 			t.fail("invariant 5: node %d has a lease from node %d that no promise backs", n.id, g.id)
 		}
 	}

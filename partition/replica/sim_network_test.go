@@ -104,9 +104,9 @@ func (w *world) carry(from *simNode, out Outbound) {
 		if w.released[from.id] || w.released[to.id] {
 			switch m := m.(type) {
 			case *Heartbeat:
-				m.Slow, m.Late, m.Latency = false, false, 0
+				m.Slow, m.BadPath, m.DiskLatency = false, false, 0
 			case *LeaseGrant:
-				m.Slow, m.Late, m.Latency = false, false, 0
+				m.Slow, m.BadPath, m.DiskLatency = false, false, 0
 			}
 		}
 		to.whenAwake(func() {

@@ -162,8 +162,8 @@ func TestAnOperationBetweenTicksDoesNotMakeTheDiskSlow(t *testing.T) {
 		}
 		n.Stored(n.Writes(began), began.Add(time.Millisecond))
 	}
-	if pace := n.health.DiskLatency(); pace > 1 {
-		t.Errorf("a disk that takes 1 ms has pace %d", pace)
+	if latency := n.health.DiskLatency(); latency > 1 {
+		t.Errorf("a disk that takes 1 ms has pace %d", latency)
 	}
 }
 

@@ -28,7 +28,7 @@ func takenOver(self partition.NodeID, m *partition.Map) (ids []partition.ID, at 
 		}
 		for _, out := range r.Control {
 			if b, ok := out.Message.(*Heartbeat); ok && out.To != 1 {
-				n.Receive(out.To, 1, &LeaseGrant{Version: b.Version, Sent: b.Sent, Taken: 9}, at)
+				n.Receive(out.To, 1, &LeaseGrant{Version: b.Version, Sent: b.Sent, MinVersion: 9}, at)
 			}
 		}
 	}

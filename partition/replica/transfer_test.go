@@ -12,7 +12,7 @@ import (
 
 func TestAFullLearnerIsFedNothingUntilItHasSpace(t *testing.T) {
 	n := served(onePartition(1, 2))
-	n.Receive(2, 1, &LeaseGrant{Version: 10, Sent: start, Taken: 9, Full: true}, start)
+	n.Receive(2, 1, &LeaseGrant{Version: 10, Sent: start, MinVersion: 9, Full: true}, start)
 	n.Receive(2, 1, &Report{Term: 10, Number: 1}, start)
 	begun := func(from, to health.Instant) bool {
 		for now := from; now < to; now = now.Add(50 * time.Millisecond) {
@@ -29,7 +29,7 @@ func TestAFullLearnerIsFedNothingUntilItHasSpace(t *testing.T) {
 	if begun(start, start.Add(5*time.Second)) {
 		t.Error("the full learner is fed or grown")
 	}
-	n.Receive(2, 1, &LeaseGrant{Version: 10, Sent: start, Taken: 9}, start.Add(5*time.Second))
+	n.Receive(2, 1, &LeaseGrant{Version: 10, Sent: start, MinVersion: 9}, start.Add(5*time.Second))
 	if !begun(start.Add(5*time.Second), start.Add(10*time.Second)) {
 		t.Error("a learner with space again is left alone")
 	}

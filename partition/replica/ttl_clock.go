@@ -63,7 +63,7 @@ func (c *ttlClock) set(t partition.Time, now health.Instant) {
 const timePatience = 5 * time.Second
 
 // askTime asks all peers for the time if this node does not know it, or if its clock has stood still. Later
-// every probe brings the time (probePeers). A node without a copy in sync, such as one that joins, never uses
+// every probe brings the time (probePaths). A node without a copy in sync, such as one that joins, never uses
 // its own time, because it serves nothing before it has heard from others.
 func (n *Node) askTime() {
 	if !n.up || n.clock.known && n.clock.stood == 0 {
@@ -76,7 +76,7 @@ func (n *Node) askTime() {
 		}
 		p := n.peer(n.m.Peers[i].ID)
 		if p.health.LastHeartbeat() != n.now {
-			p.sendBeacon()
+			p.sendHeartbeat()
 		}
 		asked = asked && (p.timeless || p.health.IsSuspectFor(timePatience, n.now))
 	}
@@ -144,7 +144,7 @@ func (p *peer) hearTime(t partition.Time, asked health.Instant) {
 	case c.stood != 0 && asked > c.stood:
 		p.setDoubt(max(p.doubt, roundTrip))
 		p.node.endStood()
-	case t != 0 && asked >= p.leaseSent && roundTrip >= 0 && roundTrip < p.doubt:
+	case t != 0 && asked >= p.leaseStart && roundTrip >= 0 && roundTrip < p.doubt:
 		p.setDoubt(roundTrip)
 	}
 }

@@ -105,7 +105,7 @@ func jumpedClock() error {
 	if t := n.Time(start); t != 0 {
 		return fmt.Errorf("it goes by its own time of day, %v, and has not heard the others", t)
 	}
-	n.Receive(2, 1, &LeaseGrant{Version: 10, Sent: start, Taken: 9, Time: 5_000_000}, start.Add(time.Millisecond))
+	n.Receive(2, 1, &LeaseGrant{Version: 10, Sent: start, MinVersion: 9, Time: 5_000_000}, start.Add(time.Millisecond))
 	if t := n.Time(start.Add(time.Millisecond)); t != 5_000_000 {
 		return fmt.Errorf("the time is %d after another node has said that it is 5,000,000", t)
 	}
