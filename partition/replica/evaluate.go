@@ -21,7 +21,7 @@ func (p *primary) judge(op *partition.Op, seen *Seen, wall partition.Stamp) (par
 		e.Stamp = max(wall, p.log.Stamp+1)
 	}
 	if op.TTL != 0 {
-		e.Expires = p.node.clock.end(op.TTL, p.node.now)
+		e.Expires = p.node.clock.expiry(op.TTL, p.node.now)
 	}
 	removal := partition.EntryDelete
 	if p.node.m.KeepsTombstones(p.node.cfg.Tombstones) {

@@ -64,7 +64,7 @@ func (n *Node) sendHeartbeats() {
 			}
 		}
 	}
-	n.askTime()
+	n.requestTime()
 }
 
 func (p *peer) sendHeartbeat() {
@@ -89,7 +89,7 @@ func (p *peer) newHeartbeat() *Heartbeat {
 func (p *peer) onHeartbeat(hb *Heartbeat) {
 	n := p.node
 	p.health.OnReport(health.Report{Stopping: hb.Stopping, Full: hb.Full, Slow: hb.Slow, BadPath: hb.BadPath, Disk: hb.DiskLatency}, n.now)
-	p.hearTime(hb.Time, 0)
+	p.observeTime(hb.Time, 0)
 	if p.openTakeovers > 0 {
 		return
 	}
@@ -119,7 +119,7 @@ func (p *peer) deniesLease(hb *Heartbeat) bool {
 func (p *peer) onGrant(g *LeaseGrant) {
 	n := p.node
 	p.health.OnReport(health.Report{Stopping: g.Stopping, Full: g.Full, Slow: g.Slow, BadPath: g.BadPath, Disk: g.DiskLatency}, n.now)
-	p.hearTime(g.Time, g.Sent)
+	p.observeTime(g.Time, g.Sent)
 	p.health.OnResponse(g.Sent, g.DiskStuck, n.now)
 	if n.m.Version < g.MinVersion {
 		p.leaseUntil = 0 // the peer has taken over from this node, which may have stood still meanwhile
@@ -136,12 +136,12 @@ func (p *peer) onGrant(g *LeaseGrant) {
 // nothing until the others have answered a new beacon. Its own promises do no harm, because they last longer.
 // t is what Config.Time would be at a start now. The old value does not have the time that was lost.
 func (n *Node) LoseLeases(t partition.Time, now health.Instant) {
-	n.cfg.Time, n.timeFrom = t, now
+	n.cfg.Time, n.cfgTimeAt = t, now
 	for _, p := range n.peers {
 		p.leaseUntil, p.leaseStart = 0, n.now+1 // answers to earlier beacons do not count
 	}
 	if n.clock.known {
-		n.clock.stood = n.now
+		n.clock.stalledAt = n.now
 	}
 	n.nextHeartbeat = 0
 }

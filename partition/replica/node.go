@@ -16,8 +16,8 @@ type Node struct {
 	m       *partition.Map // nil before SetMap
 	now     health.Instant
 	started health.Instant
-	// timeFrom is when the time of day was Config.Time.
-	timeFrom health.Instant
+	// cfgTimeAt is when the time of day was Config.Time.
+	cfgTimeAt health.Instant
 	// feedSeen is when the map's stamp was last raised for feeds, which happens every 15 s while there are
 	// feeds; 0: never.
 	feedSeen health.Instant
@@ -62,7 +62,7 @@ func New(cfg Config, copies map[partition.ID]partition.Position, now health.Inst
 		hadEntries = hadEntries || r.Last.Seq > 0
 	}
 	return &Node{
-		cfg: cfg, now: now, started: now, timeFrom: now,
+		cfg: cfg, now: now, started: now, cfgTimeAt: now,
 		found: copies, hadEntries: hadEntries,
 		deleting:  make(map[partition.ID]int),
 		peers:     make(map[partition.NodeID]*peer),

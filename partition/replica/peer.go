@@ -15,9 +15,9 @@ type peer struct {
 
 	health *health.Peer // whether it works
 
-	timeless bool           // it does not know the cluster's time
-	told     health.Instant // when this node sent the last question that it has answered with the time
-	doubt    time.Duration  // how much later its time may be than it has told; see ttlClock.doubt
+	lacksTime       bool           // it does not know the cluster's time
+	timeConfirmedAt health.Instant // when this node sent the last question that it has answered with the time
+	uncertainty     time.Duration  // how much later its time may be than it has told; see ttlClock.doubt
 
 	// The lease that it grants this node, for terms up to leaseVersion.
 	leaseStart   health.Instant // of the Beacon that it answers

@@ -81,7 +81,7 @@ func TestASlowReplyLengthensTTLsOnlyUntilAPromptOne(t *testing.T) {
 	n := New(DefaultConfig(1, 1), nil, start)
 	n.SetMap(inSync(1, 2, 3), start)
 	now := start.Add(delay)
-	late := func() time.Duration { return right(now).Until(n.clock.end(ttl, now)) - ttl }
+	late := func() time.Duration { return right(now).Until(n.clock.expiry(ttl, now)) - ttl }
 	n.Receive(2, 1, &LeaseGrant{Version: 10, Sent: start, Time: right(start)}, now)
 	n.Receive(3, 1, &LeaseGrant{Version: 10, Sent: now, Time: right(start)}, now)                // it is behind, too
 	n.Receive(2, 1, &LeaseGrant{Version: 10, Sent: now.Add(time.Hour), Time: right(start)}, now) // for an earlier process
