@@ -66,7 +66,7 @@ func released() []Message {
 			Partition: 1, Term: 2, Number: 8, Last: record.ID, Commit: 298,
 			Common: partition.EntryID{Term: 6, Seq: 9}, Keys: [][]byte{[]byte("a"), []byte("bc")},
 		},
-		&Report{Partition: 1, Term: 2, NeedsAll: true, Keys: [][]byte{}},
+		&Report{Partition: 1, Term: 2, NeedsSnapshot: true, Keys: [][]byte{}},
 		&Fetch{Partition: 1, Term: 2, After: partition.EntryID{Term: 1, Seq: 5}},
 		&Chunk{
 			Partition: 1, Term: 2, Transfer: 3,
@@ -81,7 +81,7 @@ func released() []Message {
 			Head: &partition.TransferHead{Records: []partition.LogRecord{}, Position: none},
 		},
 		&Chunk{Partition: 1, Term: 2, Transfer: 3, Index: 4, Last: true, Values: values[:1]},
-		&Chunk{Partition: 1, Term: 2, Transfer: 3, Index: 4, GiveWay: true, Values: values[1:]},
+		&Chunk{Partition: 1, Term: 2, Transfer: 3, Index: 4, LegacyThrottle: true, Values: values[1:]},
 		&ChunkAck{Partition: 1, Term: 2, Transfer: 3, Index: 4},
 		&AppendBatch{Appends: []Append{{
 			Partition: 1, Term: 2, Prev: partition.EntryID{Term: 1, Seq: 1}, Commit: 1,

@@ -44,15 +44,15 @@ func (r *localReplica) tellDamage() {
 	if r.damageTold == 0 || n.now.Sub(r.damageTold) >= n.cfg.ResendInterval {
 		r.damageTold = n.now
 		n.out.send(r.row.Primary, partition.Small, &Report{
-			Partition: r.id, Term: r.row.Term, Last: r.log.Last, NeedsAll: true,
+			Partition: r.id, Term: r.row.Term, Last: r.log.Last, NeedsSnapshot: true,
 		})
 	}
 }
 
-// foundDamaged proposes to drop a damaged in-sync copy from the set. Then the copy gets everything again.
-func (pr *progress) foundDamaged() {
-	pr.pause()
-	pr.state, pr.needsAll = known, true
-	pr.primary.updateOthers()
+// onDamaged proposes to drop a damaged in-sync copy from the set. Then the copy gets everything again.
+func (pr *progress) onDamaged() {
+	pr.probeLater()
+	pr.state, pr.needsSnapshot = reported, true
+	pr.primary.updateProgress()
 	pr.primary.reconfigure()
 }

@@ -72,7 +72,7 @@ func TestADamagedCopyThatBecomesTheLastServesAgain(t *testing.T) {
 
 func TestADamagedFollowerIsDroppedAndGivenTheWholeCopy(t *testing.T) {
 	n := served(inSync(1, 2))
-	n.Receive(2, 1, &Report{Term: 10, NeedsAll: true}, start)
+	n.Receive(2, 1, &Report{Term: 10, NeedsSnapshot: true}, start)
 	r := n.Ready()
 	if len(r.Changes) != 1 || len(r.Changes[0].InSync) != 1 || r.Changes[0].Primary != 1 {
 		t.Fatalf("proposed %+v, want the set without node 2", r.Changes)
@@ -123,7 +123,7 @@ func TestADamagedCopyIsReplacedWithAllThatItWasSent(t *testing.T) {
 	}
 	n.Messages()
 	lagging := n.Writes(start)
-	n.Receive(2, 1, &Report{Term: 10, NeedsAll: true}, start)
+	n.Receive(2, 1, &Report{Term: 10, NeedsSnapshot: true}, start)
 	n.Ready()
 	dropped := onePartition(1, 2)
 	dropped.Version, dropped.Table[0].Epoch = 11, 11

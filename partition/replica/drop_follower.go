@@ -25,9 +25,9 @@ type DroppedReplica struct {
 
 // failure returns why the partition should go on without the replica; health.OK if it should wait for it.
 func (pr *progress) failure() health.Reason {
-	f := health.Follower{TermStart: pr.primary.began, AckedAt: pr.ackedAt, UnackedSince: pr.unackedSince, Transit: pr.transit()}
+	f := health.Follower{TermStart: pr.primary.began, AckedAt: pr.ackedAt, UnackedSince: pr.unackedSince, Transit: pr.transitTime()}
 	if pr.state != transferring { // a transfer has timeouts of its own
-		f.WaitingSince = pr.waiting
+		f.WaitingSince = pr.waitingSince
 	}
 	return pr.health.CheckFollower(f, pr.node.now)
 }
@@ -39,14 +39,14 @@ func (p *primary) dropFailed() bool {
 	if p.phase == recovering && p.node.now < p.dropAfter {
 		return false
 	}
-	uncounted := false
+	changed := false
 	for _, pr := range p.others {
-		if pr.counted && (pr.isDraining() || pr.isTooSlow() || pr.hasFailed()) {
-			pr.counted, uncounted = false, true
+		if pr.promoting && (pr.isDraining() || pr.isTooSlow() || pr.hasFailed()) {
+			pr.promoting, changed = false, true
 		}
 	}
-	if uncounted {
-		p.updateOthers()
+	if changed {
+		p.updateProgress()
 	}
 	return p.drop(p.droppable(), proposal{forced: true})
 }
@@ -55,23 +55,23 @@ func (p *primary) dropFailed() bool {
 // primary is blocked. A node that stops drops only damaged ones: see "Draining" in reconfigure.go.
 func (p *primary) droppable() []DroppedReplica {
 	var damaged, failed []DroppedReplica
-	admitted := true // each of them says that it has failed
+	selfReported := true // each of them says that it has failed
 	for _, pr := range p.others {
 		switch {
 		case !pr.inSync():
-		case pr.state == known && pr.needsAll:
+		case pr.state == reported && pr.needsSnapshot:
 			d := DroppedReplica{Peer: pr.id, Reason: health.Damaged}
 			damaged, failed = append(damaged, d), append(failed, d)
 		case !p.node.stopping:
 			if reason := pr.failure(); reason != health.OK {
 				failed = append(failed, DroppedReplica{Peer: pr.id, Reason: reason})
-				admitted = admitted && pr.health.IsDiskStuck()
+				selfReported = selfReported && pr.health.IsDiskStuck()
 			}
 		}
 	}
 	if len(failed) > len(damaged) {
 		set := without(p.row.InSync, peersOf(failed)...)
-		if !(p.keepsSpread(set) || admitted && p.keepsZones(set) || p.breaksTie(set)) {
+		if !(p.keepsSpread(set) || selfReported && p.keepsZones(set) || p.breaksTie(set)) {
 			return damaged
 		}
 	}
@@ -127,17 +127,17 @@ func (r *localReplica) worksWithout(ids ...partition.NodeID) bool {
 }
 
 // drop is proposeWithout if there is a follower to drop, and reports whether there is.
-func (p *primary) drop(drops []DroppedReplica, as proposal) bool {
+func (p *primary) drop(drops []DroppedReplica, prop proposal) bool {
 	if len(drops) > 0 {
-		p.proposeWithout(drops, as)
+		p.proposeWithout(drops, prop)
 	}
 	return len(drops) > 0
 }
 
 // proposeWithout proposes the in-sync set without some followers.
-func (p *primary) proposeWithout(drops []DroppedReplica, as proposal) {
-	as.drops = drops
-	p.proposeChange(p.node.cfg.Self, without(p.row.InSync, peersOf(drops)...), as)
+func (p *primary) proposeWithout(drops []DroppedReplica, prop proposal) {
+	prop.drops = drops
+	p.proposeChange(p.node.cfg.Self, without(p.row.InSync, peersOf(drops)...), prop)
 }
 
 // reportDrops puts those drops of a resolved proposal into Ready that the map shows. It may have lost to another one.

@@ -82,7 +82,7 @@ func (r *localReplica) breaksTie(set []partition.NodeID) bool {
 	return !hasOthers
 }
 
-// isBlocked reports whether the primary has to wait for a silent replica that it may not drop.
+// isThrottled reports whether the primary has to wait for a silent replica that it may not drop.
 func (p *primary) isBlocked() bool { return p.blockedSince != 0 }
 
 // isStranded reports whether the primary is blocked by replicas that it does not hear, and hears no spare.

@@ -28,28 +28,28 @@ func (r *localReplica) onAppend(from partition.NodeID, m *Append) {
 		return
 	}
 	if known == len(m.Entries) {
-		r.acknowledge()
+		r.ack()
 		return
 	}
 	r.report = nil
 	r.append(m.Entries[known:])
 }
 
-// acknowledge tells the primary what is durable here. It may be called at any time, because it acknowledges
+// ack tells the primary what is durable here. It may be called at any time, because it acknowledges
 // only an entry of the present term. The primary has made that entry, so both logs are equal up to it. In
 // place of an older entry the primary may have another one.
-func (r *localReplica) acknowledge() {
+func (r *localReplica) ack() {
 	if r.row.Primary != r.node.cfg.Self && r.log.Missing == nil && r.log.TermAt(r.durable).Term == r.row.Term {
 		r.sendAck(r.durable, false)
 	}
 }
 
-// acknowledgeAgain acknowledges for each copy that the peer leads, because the last message may be lost. A
+// resendAcks acknowledges for each copy that the peer leads, because the last message may be lost. A
 // damaged copy is left out, because it will soon lose its entries.
-func (p *peer) acknowledgeAgain() {
+func (p *peer) resendAcks() {
 	for _, r := range p.node.replicas {
 		if r != nil && r.row.Primary == p.id && r.detached == 0 && !r.damaged {
-			r.acknowledge()
+			r.ack()
 		}
 	}
 }

@@ -86,10 +86,10 @@ func (n *Node) JobDone(job Job, result JobResult, now health.Instant) {
 	}
 	switch job.Kind {
 	case JobTransfer, JobNextChunk:
-		r.built(job, result.Chunk, result.Err)
+		r.onChunkBuilt(job, result.Chunk, result.Err)
 	case JobKeys:
 		if result.Err == nil {
-			r.foundKeys(job.Transfer, result.Keys)
+			r.onKeysListed(job.Transfer, result.Keys)
 		}
 	case JobLog:
 		if r.primary != nil && r.primary.dedupe.loading {

@@ -111,8 +111,8 @@ type Report struct {
 	Number    uint64            // of the Query
 	Last      partition.EntryID // newest entry
 	Commit    partition.Seq     // known to be committed
-	// NeedsAll: no part of the copy can be used. It needs a transfer of everything.
-	NeedsAll bool
+	// NeedsSnapshot: no part of the copy can be used. It needs a transfer of everything.
+	NeedsSnapshot bool
 	// Common is the last entry that the copy shares with Query.Log and up to which its data are complete.
 	// Keys are the keys that later entries of its own log have changed. A transfer of everything after
 	// Common, and of Keys, makes the copy equal.
@@ -125,7 +125,7 @@ func (m *Report) code(c *wire.Coder) {
 	wire.Number(c, &m.Number)
 	codeID(c, &m.Last)
 	wire.Number(c, &m.Commit)
-	c.Flags(&m.NeedsAll)
+	c.Flags(&m.NeedsSnapshot)
 	codeID(c, &m.Common)
 	wire.List(c, &m.Keys, 1)
 	for i := range m.Keys {
@@ -147,14 +147,14 @@ func (m *Fetch) code(c *wire.Coder) {
 
 // Chunk is a piece of a transfer. The first one (Index 0) has the head. All have values.
 type Chunk struct {
-	Partition partition.ID
-	Term      partition.Term
-	Transfer  uint64 // number of the transfer at its sender
-	Index     int
-	Last      bool
-	GiveWay   bool                    // set by releases before level 4, whose receivers then pause; ignored
-	Head      *partition.TransferHead // Index 0 only
-	Values    []partition.KeyState
+	Partition      partition.ID
+	Term           partition.Term
+	Transfer       uint64 // number of the transfer at its sender
+	Index          int
+	Last           bool
+	LegacyThrottle bool                    // set by releases before level 4, whose receivers then pause; ignored
+	Head           *partition.TransferHead // Index 0 only
+	Values         []partition.KeyState
 }
 
 func (m *Chunk) code(c *wire.Coder) {
@@ -164,7 +164,7 @@ func (m *Chunk) code(c *wire.Coder) {
 	hasHead := m.Head != nil
 	reset := hasHead && m.Head.Reset
 	skips := hasHead && m.Head.Since.Seq > 0 // only from partition.CapacityLevel on
-	c.Flags(&m.Last, &m.GiveWay, &hasHead, &reset, &skips)
+	c.Flags(&m.Last, &m.LegacyThrottle, &hasHead, &reset, &skips)
 	c.Check(!skips || hasHead && !reset)
 	if hasHead {
 		if c.Reading() {

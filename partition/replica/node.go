@@ -49,7 +49,7 @@ type Node struct {
 	rescues    rescues
 
 	nextHeartbeat health.Instant
-	busy          health.Instant // when there was last work other than beacons, or a silent peer; see isIdle
+	busy          health.Instant // when there was last work other than beacons, or a silent peer; see isFullLearner
 	noted         health.Instant // when noteCommits ran last
 	tellAll       bool           // see tellCommits
 }
@@ -221,7 +221,7 @@ func (n *Node) Lost(peer partition.NodeID, now health.Instant) {
 	if n.m.HasPeer(peer) {
 		n.tellAll = true
 		n.peer(peer).probeReplicas(false)
-		n.peer(peer).acknowledgeAgain()
+		n.peer(peer).resendAcks()
 	}
 }
 
@@ -246,7 +246,7 @@ func (n *Node) Tick(now health.Instant) {
 			}
 		}
 	}
-	n.transfers.startWaiting(n.cfg.MaxTransfers) // one may have become urgent
+	n.transfers.startQueued(n.cfg.MaxTransfers) // one may have become urgent
 	n.noteCommits()
 	switch changed := n.health.Evaluate(n.m, n.now); {
 	case changed && n.health.IsSlow():
@@ -260,7 +260,7 @@ func (n *Node) Tick(now health.Instant) {
 // anything.
 const idleAfter = 2 * time.Second
 
-// isIdle reports whether it is enough to tick the copies with every beacon, not ten times a second. A node
+// isFullLearner reports whether it is enough to tick the copies with every beacon, not ten times a second. A node
 // may have a thousand copies, and without this their ticks took a fifth of the CPU of an unused cluster.
 func (n *Node) isIdle() bool { return n.now.Sub(n.busy) >= idleAfter }
 

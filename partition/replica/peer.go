@@ -38,9 +38,9 @@ type peer struct {
 
 	heartbeatVersion partition.Version // the ring version that the last heartbeat named
 
-	ackedAt  health.Instant // when it last acknowledged anything
-	inFlight int            // bytes of entries sent to it and not acknowledged
-	blocked  []*progress    // copies that wait until inFlight is below Config.MaxInflightBytes
+	ackedAt       health.Instant // when it last acknowledged anything
+	inflightBytes int            // bytes of entries sent to it and not acknowledged
+	throttled     []*progress    // copies that wait until inflightBytes is below Config.MaxInflightBytes
 }
 
 // peer returns the state that this node keeps of another node. The first call makes it.

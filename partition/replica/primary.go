@@ -68,7 +68,7 @@ func (r *localReplica) beginPrimary() {
 	for _, id := range without(r.row.InSync, n.cfg.Self) {
 		p.dropAfter = max(p.dropAfter, n.peer(id).noTakeoverUntil, n.started.Add(n.cfg.TakeoverDelay))
 	}
-	p.updateOthers()
+	p.updateProgress()
 	p.recover()
 	p.reconfigure()
 }
@@ -86,8 +86,8 @@ func (r *localReplica) endPrimary() {
 	p.failWaiting()
 }
 
-// updateOthers updates others and required for the row and the proposed change.
-func (p *primary) updateOthers() {
+// updateProgress updates others and required for the row and the proposed change.
+func (p *primary) updateProgress() {
 	p.others = slices.Clone(p.others) // a caller may range over the old list
 	for _, id := range slices.Concat(p.row.InSync, p.row.Target) {
 		if id != p.node.cfg.Self && p.progress(id) == nil {
@@ -98,7 +98,7 @@ func (p *primary) updateOthers() {
 	}
 	slices.SortFunc(p.others, func(a, b *progress) int { return cmp.Compare(a.id, b.id) })
 	p.others = slices.DeleteFunc(p.others, func(pr *progress) bool {
-		gone := !p.row.HasCopy(pr.id) && !(pr.counted && p.proposed != nil)
+		gone := !p.row.HasCopy(pr.id) && !(pr.promoting && p.proposed != nil)
 		if gone {
 			pr.stop()
 		}
@@ -107,9 +107,9 @@ func (p *primary) updateOthers() {
 	p.required = nil
 	for _, pr := range p.others {
 		if pr.inSync() {
-			pr.counted, pr.snapshots = false, 0
+			pr.promoting, pr.snapshots = false, 0
 		}
-		if pr.inSync() || pr.counted || p.proposed.names(pr.id) {
+		if pr.inSync() || pr.promoting || p.proposed.names(pr.id) {
 			p.required = append(p.required, pr)
 		}
 	}
@@ -156,7 +156,7 @@ func (p *primary) tick() {
 	p.recover()
 	if p.proposed != nil && Failpoint(forgetUnknown) && n.now.Sub(p.proposed.made) > n.cfg.ResendInterval {
 		p.proposed = nil
-		p.updateOthers()
+		p.updateProgress()
 	}
 	if p.phase != steppedDown && p.isCutOff() || p.phase == steppedDown && n.now.Sub(p.stepDownSent) >= n.cfg.ResendInterval {
 		p.stepDown()

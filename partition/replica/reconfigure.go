@@ -87,11 +87,11 @@ func (p *proposal) resolved(n *Node) {
 		p.replica.takingOver = false
 		return
 	}
-	if lead := p.replica.primary; lead != nil && lead.proposed == p {
-		lead.proposed = nil
-		lead.updateOthers()
-		lead.recover()
-		lead.reconfigure()
+	if pri := p.replica.primary; pri != nil && pri.proposed == p {
+		pri.proposed = nil
+		pri.updateProgress()
+		pri.recover()
+		pri.reconfigure()
 	}
 }
 
@@ -104,7 +104,7 @@ func (p *primary) proposeChange(to partition.NodeID, inSync []partition.NodeID, 
 	pr.urgent = pr.urgent || pr.forced || p.node.stopping || p.node.full || p.needsReplica()
 	p.proposed = &pr
 	p.node.changes.add(&pr)
-	p.updateOthers()
+	p.updateProgress()
 }
 
 // reconfigure proposes the next step, if there is one and none is under way.
@@ -136,34 +136,34 @@ func (p *primary) confirm() {
 	}
 }
 
-// growGap is how many entries a learner may lack to be counted.
-const growGap = 512
+// maxLearnerLag is how many entries a learner may lack to be counted.
+const maxLearnerLag = 512
 
 // grow counts learners that have caught up, and then proposes the larger set. The order matters. A copy that
 // is counted has every entry that is committed from then on. So the larger set has every acknowledged write,
 // whenever it is applied.
 func (p *primary) grow() bool {
 	var ids []partition.NodeID
-	counted := false
+	changed := false
 	for _, pr := range p.others {
 		if pr.inSync() || pr.isDraining() || pr.isTooSlow() || !slices.Contains(p.row.Target, pr.id) {
 			continue
 		}
-		if pr.isSpare() && pr.isEqual() && pr.isResponsive() { // nothing is committed during a recovery
+		if pr.isSpare() && pr.matchesPrimary() && pr.isResponsive() { // nothing is committed during a recovery
 			ids = append(ids, pr.id)
 		}
-		if pr.state != live {
+		if pr.state != replicating {
 			continue
 		}
-		if !pr.counted && p.log.Last.Seq-pr.acked <= growGap && pr.isResponsive() {
-			pr.counted, counted = true, true
+		if !pr.promoting && p.log.Last.Seq-pr.acked <= maxLearnerLag && pr.isResponsive() {
+			pr.promoting, changed = true, true
 		}
-		if pr.counted && (pr.acked >= p.log.Commit || Failpoint(growUncounted)) {
+		if pr.promoting && (pr.acked >= p.log.Commit || Failpoint(growUncounted)) {
 			ids = append(ids, pr.id)
 		}
 	}
-	if counted && !Failpoint(growUncounted) {
-		p.updateOthers()
+	if changed && !Failpoint(growUncounted) {
+		p.updateProgress()
 	}
 	if len(ids) == 0 {
 		return false
@@ -191,29 +191,29 @@ func (p *primary) handOver() bool {
 // lead if there is another copy. A node that stops or is full hands over to any in-sync copy.
 func (p *primary) successor() *progress {
 	n := p.node
-	leaves := n.isDraining()
-	if !leaves && !n.health.IsSlow() && slices.Index(p.row.Target, n.cfg.Self) == 0 {
+	leaving := n.isDraining()
+	if !leaving && !n.health.IsSlow() && slices.Index(p.row.Target, n.cfg.Self) == 0 {
 		return nil // the usual case, in every tick
 	}
 	candidates := p.candidates()
-	if leaves {
+	if leaving {
 		candidates = slices.Concat(candidates, p.row.InSync)
 	}
 	var slow *progress
-	retires := false // this node should lead, and is slow
+	stepsAside := false // this node should lead, and is slow
 	for _, id := range candidates {
 		if id == n.cfg.Self {
-			if !leaves && !n.health.IsSlow() {
+			if !leaving && !n.health.IsSlow() {
 				return nil
 			}
-			retires = !leaves
+			stepsAside = !leaving
 			continue
 		}
 		pr := p.progress(id)
 		switch {
-		case pr == nil || pr.state != live || !pr.canLead() || !pr.hasLease(p.row.Term):
-		case !leaves && p.deposed.waits(n, id):
-		case retires && pr.health.DiskLatency() == 0: // the first releases do not know that this node is slow, and would hand back
+		case pr == nil || pr.state != replicating || !pr.canLead() || !pr.hasLease(p.row.Term):
+		case !leaving && p.deposed.waits(n, id):
+		case stepsAside && pr.health.DiskLatency() == 0: // the first releases do not know that this node is slow, and would hand back
 			return nil
 		case !pr.health.IsSlow():
 			return pr
@@ -221,7 +221,7 @@ func (p *primary) successor() *progress {
 			slow = pr
 		}
 	}
-	if leaves || !slices.Contains(p.row.Target, n.cfg.Self) {
+	if leaving || !slices.Contains(p.row.Target, n.cfg.Self) {
 		return slow
 	}
 	return nil
@@ -236,14 +236,14 @@ func (p *primary) shrink() bool {
 		return false
 	}
 	stay := slices.DeleteFunc(slices.Clone(p.row.InSync), extra)
-	leaves := slices.ContainsFunc(p.row.InSync, func(id partition.NodeID) bool {
+	leaving := slices.ContainsFunc(p.row.InSync, func(id partition.NodeID) bool {
 		peer, _ := p.node.m.Peer(id)
 		return extra(id) && peer.State == partition.Leaving
 	})
 	for _, id := range p.row.Target {
 		peer, ok := p.node.m.Peer(id)
 		awaited := !ok || peer.State == partition.Active && !(len(stay) >= 2 && p.keepsZones(stay) && p.node.peer(id).health.IsSlow())
-		if !slices.Contains(stay, id) && (!leaves || awaited || len(stay) < p.row.MinInSync) {
+		if !slices.Contains(stay, id) && (!leaving || awaited || len(stay) < p.row.MinInSync) {
 			return false
 		}
 	}

@@ -18,7 +18,7 @@ func (p *primary) recover() {
 	longest := p.log.Last
 	var ahead *progress
 	for _, pr := range p.required {
-		if pr.state == probing || pr.needsAll {
+		if pr.state == probing || pr.needsSnapshot {
 			return
 		}
 		if pr.last.Compare(longest) > 0 {
@@ -34,7 +34,7 @@ func (p *primary) recover() {
 		if pr.last != p.log.Last {
 			equal = false
 			if pr.state != transferring {
-				pr.startTransfer(transfer{whole: true, after: pr.last})
+				pr.startTransfer(transfer{singleChunk: true, after: pr.last})
 			}
 		}
 	}
@@ -48,7 +48,7 @@ func (p *primary) fetch(pr *progress) {
 	n := p.node
 	if p.fetchSent == 0 || n.now.Sub(p.fetchSent) >= n.cfg.ResendInterval {
 		p.fetchSent = n.now
-		pr.expectAnswer() // without an answer for Config.AckTimeout the copy is dropped
+		pr.expectResponse() // without an answer for Config.AckTimeout the copy is dropped
 		n.out.send(pr.id, partition.Small, &Fetch{Partition: p.id, Term: p.row.Term, After: p.log.Last})
 	}
 }
@@ -67,7 +67,7 @@ func (p *primary) serve() {
 	for _, pr := range p.others {
 		if slices.Contains(p.required, pr) {
 			assert(pr.last == p.log.Last, "after recovery every in-sync replica has the primary's log")
-			pr.goLive(p.log.Last.Seq)
+			pr.becomeReplicating(p.log.Last.Seq)
 		} else {
 			pr.probe()
 		}
@@ -80,9 +80,9 @@ func (r *localReplica) onFetch(from partition.NodeID, m *Fetch) {
 	if id, ok := r.log.IDAt(m.After.Seq); from != r.row.Primary || r.unstored > 0 || !ok || id != m.After {
 		return
 	}
-	r.node.transfers.last++
+	r.node.transfers.lastNumber++
 	r.node.out.job(Job{
-		Kind: JobTransfer, Partition: r.id, Term: m.Term, Transfer: r.node.transfers.last,
+		Kind: JobTransfer, Partition: r.id, Term: m.Term, Transfer: r.node.transfers.lastNumber,
 		To: from, Whole: true, After: m.After,
 	})
 }
@@ -98,6 +98,6 @@ func (p *primary) onFetched(from partition.NodeID, m *Chunk) {
 		p.log.Extend(&h.Records[i])
 	}
 	p.log.Stamp = max(p.log.Stamp, h.Position.Stamp)
-	p.progress(from).waiting = 0
+	p.progress(from).waitingSince = 0
 	p.write(Write{Chunk: m})
 }

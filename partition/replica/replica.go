@@ -73,7 +73,7 @@ func (r *localReplica) setRow(row *partition.Row) {
 	}
 	switch {
 	case r.primary != nil:
-		r.primary.updateOthers()
+		r.primary.updateProgress()
 	case row.Primary == n.cfg.Self:
 		r.recordTakeover(row.InSync)
 		if old != nil {
@@ -82,7 +82,7 @@ func (r *localReplica) setRow(row *partition.Row) {
 		r.beginPrimary()
 	case r.detached == 0 && (newTerm || !old.HasCopy(n.cfg.Self)):
 		r.query = &Query{Partition: r.id, Term: row.Term} // so the primary need not ask
-		r.answerQuery()
+		r.respondToQuery()
 	}
 }
 
@@ -169,7 +169,7 @@ func (r *localReplica) stored(w *Write) {
 	if r.primary != nil {
 		r.primary.advanceCommit()
 	} else if len(w.Entries) > 0 {
-		r.acknowledge()
+		r.ack()
 	}
 	if w.from != 0 && w.Chunk.Term == r.row.Term {
 		r.chunkAck = &ChunkAck{Partition: r.id, Term: w.Chunk.Term, Transfer: w.Chunk.Transfer, Index: w.Chunk.Index}
@@ -183,7 +183,7 @@ func (r *localReplica) writeDone() {
 	if r.unstored--; r.unstored > 0 {
 		return
 	}
-	r.answerQuery()
+	r.respondToQuery()
 	if r.primary != nil {
 		r.primary.recover()
 	}

@@ -7,11 +7,11 @@ import (
 	"pipelinedht/partition/health"
 )
 
-// flight is one message with entries.
-type flight struct {
-	last  partition.Seq
-	bytes int // as Entry.Size counts them
-	data  int // bytes of keys and values; the message has at least this size
+// inflight is one message with entries.
+type inflight struct {
+	last    partition.Seq
+	bytes   int // as Entry.Size counts them
+	payload int // bytes of keys and values; the message has at least this size
 }
 
 // sendEntries sends every live copy the entries that it has not got yet.
@@ -22,14 +22,14 @@ func (p *primary) sendEntries() {
 	}
 	var large *AppendBatch // the last large entry, in one message for all copies, so that it is encoded once
 	for _, pr := range p.others {
-		if pr.state == live {
+		if pr.state == replicating {
 			pr.sendEntries(&large)
 		}
 	}
 }
 
-// hasEntries says that there are entries to send.
-func (p *primary) hasEntries() {
+// scheduleSend says that there are entries to send.
+func (p *primary) scheduleSend() {
 	if !p.unsent {
 		p.unsent = true
 		p.node.unsent = append(p.node.unsent, p)
@@ -46,7 +46,7 @@ func (pr *progress) sendEntries(large **AppendBatch) {
 		pr.probe()
 		return
 	}
-	for pr.sent < p.window.last() && pr.mayBeSent() {
+	for pr.sent < p.window.last() && pr.canSend() {
 		isLarge := p.window.at(pr.sent+1).Size() >= p.node.cfg.LargeEntry
 		if !pr.chooseLane(isLarge) {
 			return // onAck continues
@@ -54,20 +54,20 @@ func (pr *progress) sendEntries(large **AppendBatch) {
 		prev, entries, bytes := p.window.next(pr.sent, p.node.cfg.LargeEntry)
 		m := Append{Partition: p.id, Term: p.row.Term, Prev: prev, Commit: p.log.Commit, Entries: entries}
 		pr.sent += partition.Seq(len(entries))
-		pr.flights = append(pr.flights, flight{pr.sent, bytes, bytes - len(entries)*partition.EntryOverhead})
-		pr.inFlight += bytes
-		pr.expectAnswer()
+		pr.inflights = append(pr.inflights, inflight{pr.sent, bytes, bytes - len(entries)*partition.EntryOverhead})
+		pr.inflightBytes += bytes
+		pr.expectResponse()
 		if pr.unackedSince == 0 {
-			pr.unackedSince, pr.ahead = pr.asked, 0
+			pr.unackedSince, pr.bytesAhead = pr.requestSentAt, 0
 		}
-		if len(pr.flights) == 1 {
-			pr.ahead = max(pr.ahead, pr.inFlight)
+		if len(pr.inflights) == 1 {
+			pr.bytesAhead = max(pr.bytesAhead, pr.inflightBytes)
 		}
 		if !isLarge {
 			out.sendAppend(pr.id, pr.lane, m, bytes)
 			continue
 		}
-		pr.large = pr.sent
+		pr.lastLarge = pr.sent
 		if *large == nil || (*large).Appends[0].Prev != prev {
 			*large = &AppendBatch{Appends: []Append{m}}
 		}
@@ -80,45 +80,45 @@ func (pr *progress) sendEntries(large **AppendBatch) {
 // on the other lane. It could overtake them, and then the copy would refuse it.
 func (pr *progress) chooseLane(isLarge bool) bool {
 	lane := partition.Small
-	if isLarge || pr.acked < pr.large {
+	if isLarge || pr.acked < pr.lastLarge {
 		lane = partition.Bulk
 	}
-	if lane != pr.lane && len(pr.flights) > 0 {
+	if lane != pr.lane && len(pr.inflights) > 0 {
 		return false
 	}
 	pr.lane = lane
 	return true
 }
 
-// mayBeSent reports whether the copy's node can be sent more entries now. If not, it can be when it has
+// canSend reports whether the copy's node can be sent more entries now. If not, it can be when it has
 // acknowledged enough.
-func (pr *progress) mayBeSent() bool {
-	if pr.inFlight < pr.primary.node.cfg.MaxInflightBytes {
+func (pr *progress) canSend() bool {
+	if pr.inflightBytes < pr.primary.node.cfg.MaxInflightBytes {
 		return true
 	}
-	if !pr.isBlocked {
-		pr.isBlocked = true
-		pr.blocked = append(pr.blocked, pr)
+	if !pr.isThrottled {
+		pr.isThrottled = true
+		pr.throttled = append(pr.throttled, pr)
 	}
 	return false
 }
 
-// landed notes that the messages with entries up to seq were acknowledged, or are lost. It returns the
+// freeInflights notes that the messages with entries up to seq were acknowledged, or are lost. It returns the
 // largest flight.data of these messages.
-func (pr *progress) landed(seq partition.Seq) (largest int) {
-	for len(pr.flights) > 0 && pr.flights[0].last <= seq {
-		largest = max(largest, pr.flights[0].data)
-		pr.inFlight -= pr.flights[0].bytes
-		pr.flights = pr.flights[1:]
+func (pr *progress) freeInflights(seq partition.Seq) (largest int) {
+	for len(pr.inflights) > 0 && pr.inflights[0].last <= seq {
+		largest = max(largest, pr.inflights[0].payload)
+		pr.inflightBytes -= pr.inflights[0].bytes
+		pr.inflights = pr.inflights[1:]
 	}
-	if len(pr.blocked) == 0 || pr.inFlight >= pr.primary.node.cfg.MaxInflightBytes {
+	if len(pr.throttled) == 0 || pr.inflightBytes >= pr.primary.node.cfg.MaxInflightBytes {
 		return largest
 	}
-	for _, b := range pr.blocked {
-		b.isBlocked = false
-		b.primary.hasEntries()
+	for _, b := range pr.throttled {
+		b.isThrottled = false
+		b.primary.scheduleSend()
 	}
-	pr.blocked = nil
+	pr.throttled = nil
 	return largest
 }
 
@@ -126,30 +126,30 @@ func (pr *progress) landed(seq partition.Seq) (largest int) {
 func (pr *progress) onAck(m *Ack) {
 	p, n := pr.primary, pr.primary.node
 	switch {
-	case pr.state != live:
+	case pr.state != replicating:
 		return
 	case m.Gap && (m.Seq < pr.acked || m.Seq > pr.sent): // its state is not what this node thought
 		pr.probe()
 		return
 	case m.Gap:
-		if pr.acked >= pr.again {
+		if pr.acked >= pr.resendUpTo {
 			pr.resend(max(pr.acked, m.Seq))
 		}
 		return
 	}
 	acked := max(pr.acked, min(m.Seq, pr.sent))
-	if pr.landed(acked) >= n.cfg.ProbeBytes {
+	if pr.freeInflights(acked) >= n.cfg.ProbeBytes {
 		pr.health.OnLargeAck(n.now)
 	}
 	if acked > pr.acked {
-		pr.acked, pr.unackedSince, pr.ahead = acked, n.now, pr.inFlight
+		pr.acked, pr.unackedSince, pr.bytesAhead = acked, n.now, pr.inflightBytes
 	}
 	pr.ackedAt = n.now
-	if pr.waiting = n.now; pr.acked >= pr.sent {
-		pr.waiting, pr.unackedSince = 0, 0
+	if pr.waitingSince = n.now; pr.acked >= pr.sent {
+		pr.waitingSince, pr.unackedSince = 0, 0
 	}
-	if len(pr.flights) == 0 && pr.sent < p.window.last() {
-		p.hasEntries() // entries may wait to switch lanes
+	if len(pr.inflights) == 0 && pr.sent < p.window.last() {
+		p.scheduleSend() // entries may wait to switch lanes
 	}
 	pr.releaseTransfer()
 	p.advanceCommit()
@@ -159,29 +159,29 @@ func (pr *progress) onAck(m *Ack) {
 	}
 }
 
-// loseFlights counts all entries as lost that the copy has not acknowledged. Their bytes may still be on the
+// discardInflights counts all entries as lost that the copy has not acknowledged. Their bytes may still be on the
 // line, in front of what is sent next.
-func (pr *progress) loseFlights() {
-	pr.again, pr.ahead = max(pr.again, pr.sent), max(pr.ahead, pr.inFlight)
-	pr.landed(pr.sent)
+func (pr *progress) discardInflights() {
+	pr.resendUpTo, pr.bytesAhead = max(pr.resendUpTo, pr.sent), max(pr.bytesAhead, pr.inflightBytes)
+	pr.freeInflights(pr.sent)
 }
 
 // isOverdue reports whether what was sent since then counts as lost, after patience without an
 // acknowledgement. If the node acknowledges other messages meanwhile, this takes up to most, because the node
 // may be working through a queue.
-func (pr *progress) isOverdue(since health.Instant, patience, most time.Duration) bool {
+func (pr *progress) isOverdue(since health.Instant, timeout, maxTimeout time.Duration) bool {
 	now := pr.primary.node.now
-	waited := now.Sub(since) - pr.transit()
-	return waited >= patience && (now.Sub(pr.ackedAt) >= patience || waited >= most)
+	waited := now.Sub(since) - pr.transitTime()
+	return waited >= timeout && (now.Sub(pr.ackedAt) >= timeout || waited >= maxTimeout)
 }
 
-// transit returns how long a slow network may need for what the copy has to acknowledge next. Large values of
+// transitTime returns how long a slow network may need for what the copy has to acknowledge next. Large values of
 // other partitions may be in front. They count even after they have arrived, because the copy's entries had to
 // wait for them.
-func (pr *progress) transit() time.Duration {
-	bytes, w := pr.inFlight, &pr.primary.window
+func (pr *progress) transitTime() time.Duration {
+	bytes, w := pr.inflightBytes, &pr.primary.window
 	if pr.unackedSince != 0 {
-		bytes = max(bytes, pr.ahead)
+		bytes = max(bytes, pr.bytesAhead)
 	}
 	if pr.acked >= w.base.Seq && pr.acked < w.last() {
 		bytes = max(bytes, w.at(pr.acked+1).Size())
@@ -194,7 +194,7 @@ func (pr *progress) transit() time.Duration {
 
 // resend sends the entries after seq again.
 func (pr *progress) resend(seq partition.Seq) {
-	pr.loseFlights()
-	pr.sent, pr.resent = seq, pr.primary.node.now
-	pr.primary.hasEntries()
+	pr.discardInflights()
+	pr.sent, pr.resentAt = seq, pr.primary.node.now
+	pr.primary.scheduleSend()
 }

@@ -126,7 +126,7 @@ func TestASnapshotGoesOnAfterAHiccup(t *testing.T) {
 			receiver.input(func(health.Instant) { receiver.core.Damaged(0) })
 			w.until(t, "the snapshot is under way", func() bool {
 				tr := w.node(row.Primary).core.replica(0).primary.progress(receiver.id).transfer
-				return tr != nil && tr.isUnderWay()
+				return tr != nil && tr.isInProgress()
 			})
 			hiccup(w, receiver)
 			w.until(t, "settled", w.settled)

@@ -42,7 +42,7 @@ func (w *world) describe(logf func(string, ...any)) {
 			logf("   primary, phase %d window %v-%d proposed %+v", r.primary.phase, r.primary.window.base, r.primary.window.last(), r.primary.proposed)
 			for _, pr := range r.primary.others {
 				logf("   copy on %d: state %d counted %v needsAll %v acked %d sent %d last %v common %v transfer %+v gone %v asked %v waiting %v",
-					pr.id, pr.state, pr.counted, pr.needsAll, pr.acked, pr.sent, pr.last, pr.common, pr.transfer, pr.health.IsUnreachable(), pr.asked, pr.waiting)
+					pr.id, pr.state, pr.promoting, pr.needsSnapshot, pr.acked, pr.sent, pr.last, pr.common, pr.transfer, pr.health.IsUnreachable(), pr.requestSentAt, pr.waitingSince)
 			}
 		}
 	}

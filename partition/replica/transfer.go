@@ -29,10 +29,10 @@ import (
 // In recovery an in-sync copy gets everything that it lacks in one chunk, so that it is never incomplete.
 type transfer struct {
 	// What must be sent:
-	reset bool              // everything
-	whole bool              // in one chunk
-	after partition.EntryID // without reset: everything after this entry
-	keys  [][]byte          // and the present records of these keys
+	snapshot    bool              // everything
+	singleChunk bool              // in one chunk
+	after       partition.EntryID // without reset: everything after this entry
+	keys        [][]byte          // and the present records of these keys
 
 	followUp bool // it has what was written during the transfer before it
 
@@ -40,12 +40,12 @@ type transfer struct {
 	number   uint64
 	started  bool              // otherwise it waits for its turn
 	building bool              // there is a Job for the next chunk
-	began    partition.Seq     // durable entries when it started; the view has at least these
-	at       partition.EntryID // the last entry in the view; known with the first chunk
+	startSeq partition.Seq     // durable entries when it started; the view has at least these
+	viewLast partition.EntryID // the last entry in the view; known with the first chunk
 	acked    int               // chunks that are durable at the receiver
 	total    int               // 0 until the last one is built
 	unacked  []*Chunk          // sent, and not durable yet
-	resent   health.Instant    // when these were last sent again
+	resentAt health.Instant    // when these were last sent again
 }
 
 // isUrgent reports whether the transfer must not be slowed for the sake of clients. They wait for it, or it carries
@@ -62,7 +62,7 @@ func (t *transfer) rank() int {
 		return 0
 	case t.isUrgent():
 		return 1
-	case !t.reset:
+	case !t.snapshot:
 		return 2
 	}
 	return 3
@@ -72,14 +72,14 @@ func (t *transfer) rank() int {
 // since then.
 func (pr *progress) isReceiving() bool { return pr.transfer != nil && pr.transfer.started }
 
-// endsAt returns the sequence after which the receiver will want entries.
-func (t *transfer) endsAt() partition.Seq { return max(t.began, t.at.Seq) }
+// resumeAfter returns the sequence after which the receiver will want entries.
+func (t *transfer) resumeAfter() partition.Seq { return max(t.startSeq, t.viewLast.Seq) }
 
-// A transfer sends another chunk while fewer than chunksAhead, with less than bytesAhead, are unacknowledged. That
+// A transfer sends another chunk while fewer than maxUnackedChunks, with less than maxUnackedChunkBytes, are unacknowledged. That
 // covers the receiver's fsync. More would only lengthen the batches that it shares with clients' writes.
 const (
-	chunksAhead = 4
-	bytesAhead  = 16 << 20
+	maxUnackedChunks     = 4
+	maxUnackedChunkBytes = 16 << 20
 )
 
 // unackedBytes returns the size of the chunks that are not durable yet.
@@ -92,37 +92,37 @@ func (t *transfer) unackedBytes() (bytes int) {
 
 // transfers are the transfers from this node.
 type transfers struct {
-	running map[uint64]*transfer // by number
-	waiting []*transfer          // for a place among Config.MaxTransfers
-	last    uint64               // number given out last, to a transfer or a Query
+	running    map[uint64]*transfer // by number
+	queue      []*transfer          // for a place among Config.MaxTransfers
+	lastNumber uint64               // number given out last, to a transfer or a Query
 }
 
 // startTransfer begins a transfer to the copy, or puts it into the queue. A follow-up inherits the place of the
 // transfer before it.
 func (pr *progress) startTransfer(t transfer) {
 	ts := &pr.primary.node.transfers
-	t.followUp = pr.isReceiving() && !t.reset
+	t.followUp = pr.isReceiving() && !t.snapshot
 	pr.dropTransfer()
-	ts.last++
-	t.to, t.number = pr, ts.last
+	ts.lastNumber++
+	t.to, t.number = pr, ts.lastNumber
 	pr.state, pr.transfer = transferring, &t
-	turn := slices.IndexFunc(ts.waiting, func(other *transfer) bool { return other.rank() > t.rank() })
-	if turn < 0 {
-		turn = len(ts.waiting)
+	i := slices.IndexFunc(ts.queue, func(other *transfer) bool { return other.rank() > t.rank() })
+	if i < 0 {
+		i = len(ts.queue)
 	}
-	ts.waiting = slices.Insert(ts.waiting, turn, &t)
-	ts.startWaiting(pr.primary.node.cfg.MaxTransfers)
+	ts.queue = slices.Insert(ts.queue, i, &t)
+	ts.startQueued(pr.primary.node.cfg.MaxTransfers)
 }
 
 // needsReplica reports whether no write succeeds before another replica is in sync.
 func (p *primary) needsReplica() bool { return p.row.IsShort() || p.isBlocked() }
 
-// startWaiting starts transfers from the queue while fewer than limit are running. Recovery does not wait in
+// startQueued starts transfers from the queue while fewer than limit are running. Recovery does not wait in
 // the queue, because clients wait for it. Urgent transfers have as many places again, because slowed ones may hold
 // theirs for minutes.
-func (ts *transfers) startWaiting(limit int) {
-	ts.waiting = slices.DeleteFunc(ts.waiting, func(t *transfer) bool {
-		if !t.whole && len(ts.running) >= limit && (!t.isUrgent() || len(ts.running) >= 2*limit) {
+func (ts *transfers) startQueued(limit int) {
+	ts.queue = slices.DeleteFunc(ts.queue, func(t *transfer) bool {
+		if !t.singleChunk && len(ts.running) >= limit && (!t.isUrgent() || len(ts.running) >= 2*limit) {
 			return false
 		}
 		ts.running[t.number] = t
@@ -133,11 +133,11 @@ func (ts *transfers) startWaiting(limit int) {
 
 func (t *transfer) start() {
 	p := t.to.primary
-	t.started, t.building, t.began = true, true, p.durable
-	t.to.expectAnswer()
+	t.started, t.building, t.startSeq = true, true, p.durable
+	t.to.expectResponse()
 	p.node.out.job(Job{
 		Kind: JobTransfer, Partition: p.id, Term: p.row.Term, Transfer: t.number, To: t.to.id,
-		Reset: t.reset, Whole: t.whole, After: t.after, Keys: t.keys, Urgent: t.isUrgent(),
+		Reset: t.snapshot, Whole: t.singleChunk, After: t.after, Keys: t.keys, Urgent: t.isUrgent(),
 		Tail: p.trimPoint(p.node.cfg.newLogRecords()), Snapshots: t.to.snapshots,
 	})
 }
@@ -146,7 +146,7 @@ func (t *transfer) start() {
 func (pr *progress) stopTransfer() {
 	if n := pr.primary.node; pr.transfer != nil {
 		pr.dropTransfer()
-		n.transfers.startWaiting(n.cfg.MaxTransfers)
+		n.transfers.startQueued(n.cfg.MaxTransfers)
 	}
 }
 
@@ -158,7 +158,7 @@ func (pr *progress) dropTransfer() {
 	}
 	pr.transfer = nil
 	if !t.started {
-		n.transfers.waiting = slices.DeleteFunc(n.transfers.waiting, func(other *transfer) bool { return other == t })
+		n.transfers.queue = slices.DeleteFunc(n.transfers.queue, func(other *transfer) bool { return other == t })
 		return
 	}
 	delete(n.transfers.running, t.number)
@@ -167,8 +167,8 @@ func (pr *progress) dropTransfer() {
 	}
 }
 
-// built accepts a chunk that a Job has made.
-func (r *localReplica) built(job Job, m *Chunk, err error) {
+// onChunkBuilt accepts a chunk that a Job has made.
+func (r *localReplica) onChunkBuilt(job Job, m *Chunk, err error) {
 	n := r.node
 	t := n.transfers.running[job.Transfer]
 	switch {
@@ -178,24 +178,24 @@ func (r *localReplica) built(job Job, m *Chunk, err error) {
 		}
 		return
 	case err != nil:
-		t.to.pause() // data that cannot be read now may stay unreadable for long
+		t.to.probeLater() // data that cannot be read now may stay unreadable for long
 		return
 	}
 	t.building = false
 	t.unacked = append(t.unacked, m)
 	if m.Head != nil {
-		if t.at, t.reset = m.Head.Position.Last, m.Head.Reset; t.reset {
+		if t.viewLast, t.snapshot = m.Head.Position.Last, m.Head.Reset; t.snapshot {
 			t.to.snapshots++
 		}
 	}
 	if len(t.unacked) == 1 {
-		t.to.waiting = 0 // the time in which the chunk was built is not the receiver's
+		t.to.waitingSince = 0 // the time in which the chunk was built is not the receiver's
 	}
 	if m.Last {
 		t.total = m.Index + 1
 	}
 	n.out.send(t.to.id, partition.Bulk, m)
-	t.to.expectAnswer()
+	t.to.expectResponse()
 	t.buildNext()
 }
 
@@ -211,10 +211,10 @@ func (m *Chunk) size() (bytes int) {
 // chunks keep their order.
 func (t *transfer) buildNext() {
 	p := t.to.primary
-	if t.total == 0 && !t.building && len(t.unacked) < chunksAhead && t.unackedBytes() < bytesAhead {
+	if t.total == 0 && !t.building && len(t.unacked) < maxUnackedChunks && t.unackedBytes() < maxUnackedChunkBytes {
 		t.building = true
 		p.node.out.job(Job{
-			Kind: JobNextChunk, Partition: p.id, Term: p.row.Term, Transfer: t.number, To: t.to.id, Whole: t.whole,
+			Kind: JobNextChunk, Partition: p.id, Term: p.row.Term, Transfer: t.number, To: t.to.id, Whole: t.singleChunk,
 			Urgent: t.isUrgent(),
 		})
 	}
@@ -233,12 +233,12 @@ func (pr *progress) onChunkAck(m *ChunkAck) {
 		}
 		t.unacked = slices.Delete(t.unacked, 0, 1)
 	}
-	pr.waiting, pr.ackedAt, pr.unackedSince = n.now, n.now, 0
+	pr.waitingSince, pr.ackedAt, pr.unackedSince = n.now, n.now, 0
 	if t.total == 0 || t.acked < t.total {
 		t.buildNext()
 		return
 	}
-	pr.continueFrom(&Report{Last: t.at, Common: t.at})
+	pr.continueFrom(&Report{Last: t.viewLast, Common: t.viewLast})
 	pr.releaseTransfer()
 }
 
@@ -248,21 +248,21 @@ func (pr *progress) releaseTransfer() {
 	if pr.transfer == nil || pr.state == transferring {
 		return
 	}
-	if pr.state != live || pr.sent == pr.primary.window.last() || pr.health.IsSuspect(pr.node.now) {
+	if pr.state != replicating || pr.sent == pr.primary.window.last() || pr.health.IsSuspect(pr.node.now) {
 		pr.stopTransfer()
 	}
 }
 
-// isUnderWay reports whether the receiver has taken the transfer up, and has more to get. Such a transfer is
+// isInProgress reports whether the receiver has taken the transfer up, and has more to get. Such a transfer is
 // worth more than a probe, after which a snapshot would begin again.
-func (t *transfer) isUnderWay() bool { return t.to.state == transferring && t.acked > 0 }
+func (t *transfer) isInProgress() bool { return t.to.state == transferring && t.acked > 0 }
 
 // tick repeats chunks that may be lost. A disk that stalls for seconds is no reason to give up.
 func (t *transfer) tick() {
 	pr, cfg := t.to, &t.to.primary.node.cfg
 	switch {
-	case len(t.unacked) == 0 || !pr.isOverdue(max(pr.waiting, t.resent), 2*cfg.ResendInterval, cfg.AckTimeout):
-	case !t.isUnderWay() || pr.health.IsSuspect(pr.node.now) || pr.isOverdue(pr.waiting, 2*cfg.AckTimeout, 2*cfg.AckTimeout):
+	case len(t.unacked) == 0 || !pr.isOverdue(max(pr.waitingSince, t.resentAt), 2*cfg.ResendInterval, cfg.AckTimeout):
+	case !t.isInProgress() || pr.health.IsSuspect(pr.node.now) || pr.isOverdue(pr.waitingSince, 2*cfg.AckTimeout, 2*cfg.AckTimeout):
 		pr.probe()
 	default:
 		t.resend()
@@ -272,7 +272,7 @@ func (t *transfer) tick() {
 // resend sends the unacknowledged chunks again. The receiver ignores those that it has.
 func (t *transfer) resend() {
 	n := t.to.primary.node
-	t.resent = n.now
+	t.resentAt = n.now
 	for _, m := range t.unacked {
 		n.out.send(t.to.id, partition.Bulk, m)
 	}

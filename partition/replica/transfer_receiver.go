@@ -23,13 +23,13 @@ func (r *localReplica) onQuery(from partition.NodeID, m *Query) {
 	if r.incoming != nil && r.incoming.number < m.Number {
 		r.incoming = nil
 	}
-	r.answerQuery()
+	r.respondToQuery()
 }
 
-// answerQuery reports the state of this copy when everything that it accepted is stored. The log of a learner
+// respondToQuery reports the state of this copy when everything that it accepted is stored. The log of a learner
 // may have other entries than the primary's, because the learner followed an earlier primary. Then the report
 // lists the keys that these entries have changed.
-func (r *localReplica) answerQuery() {
+func (r *localReplica) respondToQuery() {
 	q := r.query
 	if q == nil || r.unstored > 0 {
 		return
@@ -40,16 +40,16 @@ func (r *localReplica) answerQuery() {
 	}
 	report := &Report{
 		Partition: r.id, Term: r.row.Term, Number: q.Number,
-		Last: r.log.Last, Commit: r.log.Commit, NeedsAll: r.isUnusable(),
+		Last: r.log.Last, Commit: r.log.Commit, NeedsSnapshot: r.isUnusable(),
 	}
 	if q.Number > 0 {
 		common, none := r.commonWith(&q.Log)
 		report.Common = common
-		report.NeedsAll = none && (!r.inSync() || report.NeedsAll)
+		report.NeedsSnapshot = none && (!r.inSync() || report.NeedsSnapshot)
 	}
 	r.report = report
 	complete := r.log.Missing == nil && report.Common == report.Last
-	if complete || report.NeedsAll || q.Number == 0 || r.inSync() {
+	if complete || report.NeedsSnapshot || q.Number == 0 || r.inSync() {
 		r.node.out.send(r.row.Primary, partition.Small, report)
 		return
 	}
@@ -71,12 +71,12 @@ func (r *localReplica) commonWith(log *partition.Position) (common partition.Ent
 	return common, false
 }
 
-// maxKeyBytes limits the keys of a Report, so that it fits the Small lane. A learner with more keys gets
+// maxReportKeyBytes limits the keys of a Report, so that it fits the Small lane. A learner with more keys gets
 // everything again.
-const maxKeyBytes = 512 << 10
+const maxReportKeyBytes = 512 << 10
 
-// foundKeys sends the Report that has waited for its keys.
-func (r *localReplica) foundKeys(number uint64, keys [][]byte) {
+// onKeysListed sends the Report that has waited for its keys.
+func (r *localReplica) onKeysListed(number uint64, keys [][]byte) {
 	if r.report == nil || r.report.Number != number || r.primary != nil || r.incoming != nil {
 		return
 	}
@@ -88,8 +88,8 @@ func (r *localReplica) foundKeys(number uint64, keys [][]byte) {
 		size += len(k) + 2
 	}
 	report := *r.report
-	if report.Keys = keys; size > maxKeyBytes || len(keys) == 0 && report.Common != report.Last {
-		report.NeedsAll, report.Keys = true, nil
+	if report.Keys = keys; size > maxReportKeyBytes || len(keys) == 0 && report.Common != report.Last {
+		report.NeedsSnapshot, report.Keys = true, nil
 	}
 	r.report = &report
 	r.node.out.send(r.row.Primary, partition.Small, &report)
@@ -116,7 +116,7 @@ func (r *localReplica) onChunk(from partition.NodeID, m *Chunk) {
 		return
 	}
 	if m.Head != nil {
-		if m.Transfer <= r.lastTransfer || !r.fits(m) {
+		if m.Transfer <= r.lastTransfer || !r.canAccept(m) {
 			return
 		}
 		r.lastTransfer = m.Transfer
@@ -134,9 +134,9 @@ func (r *localReplica) onChunk(from partition.NodeID, m *Chunk) {
 	r.write(Write{Chunk: m, Missing: r.log.Missing, from: from})
 }
 
-// fits reports whether a transfer can begin on the present state of this copy. An in-sync copy accepts no
+// canAccept reports whether a transfer can begin on the present state of this copy. An in-sync copy accepts no
 // transfer that would undo an entry or leave it incomplete for a moment.
-func (r *localReplica) fits(m *Chunk) bool {
+func (r *localReplica) canAccept(m *Chunk) bool {
 	h := m.Head
 	if h.After.Seq+partition.Seq(len(h.Records)) != h.Position.Last.Seq {
 		return false
@@ -150,7 +150,7 @@ func (r *localReplica) fits(m *Chunk) bool {
 	if h.Reset || r.log.Missing == nil && h.Base() == r.log.Last {
 		return true
 	}
-	return r.report != nil && !r.report.NeedsAll && h.Base() == r.report.Common
+	return r.report != nil && !r.report.NeedsSnapshot && h.Base() == r.report.Common
 }
 
 // beginTransfer sets the log to the state in the head. The copy is incomplete until the last chunk is stored.

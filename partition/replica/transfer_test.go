@@ -56,7 +56,7 @@ func TestANewCopyGetsAShortLog(t *testing.T) {
 	f.write(35, start.Add(n.cfg.LogRetention))
 	n.Tick(start.Add(2 * n.cfg.LogRetention))
 	n.Ready()
-	n.Receive(2, 1, &Report{Term: 10, Number: n.replicas[0].primary.progress(2).number}, start.Add(2*n.cfg.LogRetention))
+	n.Receive(2, 1, &Report{Term: 10, Number: n.replicas[0].primary.progress(2).queryNumber}, start.Add(2*n.cfg.LogRetention))
 	jobs := n.Ready().Jobs
 	if len(jobs) != 1 || !jobs[0].Reset || jobs[0].Tail != 200 {
 		t.Errorf("of 235 entries the last 35 are young: began %+v, want a transfer of the whole copy, with the log after entry 200", jobs)
@@ -67,7 +67,7 @@ func TestACopyThatWritesWaitForIsMadeFirst(t *testing.T) {
 	n, m := withEmptyLearner(7)
 	m.Table[6].MinInSync = 2
 	for id := range partition.ID(7) {
-		n.Receive(2, 1, &Report{Partition: id, Term: 10, Number: n.replicas[id].primary.progress(2).number, NeedsAll: true}, start)
+		n.Receive(2, 1, &Report{Partition: id, Term: 10, Number: n.replicas[id].primary.progress(2).queryNumber, NeedsSnapshot: true}, start)
 	}
 	var order []partition.ID
 	for range 7 {
@@ -91,7 +91,7 @@ func transfersBegun(n *Node) []Job {
 func TestAQueuedTransferBeginsWhenWritesComeToWaitForIt(t *testing.T) {
 	n, m := withEmptyLearner(7)
 	for id := range partition.ID(7) {
-		n.Receive(2, 1, &Report{Partition: id, Term: 10, Number: n.replicas[id].primary.progress(2).number, NeedsAll: true}, start)
+		n.Receive(2, 1, &Report{Partition: id, Term: 10, Number: n.replicas[id].primary.progress(2).queryNumber, NeedsSnapshot: true}, start)
 	}
 	if jobs := transfersBegun(n); len(jobs) != n.cfg.MaxTransfers {
 		t.Fatalf("began %+v", jobs)
@@ -109,7 +109,7 @@ func TestDuringAnUpgradeARepeatedSnapshotIsNotSlowed(t *testing.T) {
 		m.Level = level
 		var urgent []bool
 		for pr := n.replicas[0].primary.progress(2); len(urgent) < len(want); pr.probe() {
-			n.Receive(2, 1, &Report{Term: 10, Number: pr.number, NeedsAll: true}, start)
+			n.Receive(2, 1, &Report{Term: 10, Number: pr.queryNumber, NeedsSnapshot: true}, start)
 			n.JobDone(transfersBegun(n)[0], JobResult{Chunk: &Chunk{Head: &partition.TransferHead{Reset: true}}}, start)
 			urgent = append(urgent, n.Ready().Jobs[0].Urgent)
 		}

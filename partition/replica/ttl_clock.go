@@ -69,7 +69,7 @@ func (n *Node) requestTime() {
 	if !n.up || n.clock.known && n.clock.stalledAt == 0 {
 		return
 	}
-	requestedAt := true
+	noPeerKnows := true
 	for i := range n.m.Peers {
 		if n.m.Peers[i].ID == n.cfg.Self {
 			continue
@@ -78,14 +78,14 @@ func (n *Node) requestTime() {
 		if p.health.LastHeartbeat() != n.now {
 			p.sendHeartbeat()
 		}
-		requestedAt = requestedAt && (p.lacksTime || p.health.IsSuspectFor(timeRequestTimeout, n.now))
+		noPeerKnows = noPeerKnows && (p.lacksTime || p.health.IsSuspectFor(timeRequestTimeout, n.now))
 	}
 	if n.clock.known {
 		n.maybeEndStall()
 		return
 	}
 	isInSync := func(r *localReplica) bool { return r != nil && r.inSync() }
-	if requestedAt && slices.ContainsFunc(n.replicas, isInSync) || Failpoint(ownTime) {
+	if noPeerKnows && slices.ContainsFunc(n.replicas, isInSync) || Failpoint(ownTime) {
 		n.clock = ttlClock{known: true, offset: time.Duration(n.cfg.Time)*time.Microsecond - time.Duration(n.cfgTimeAt), fromOwnWall: n.hadEntries}
 	}
 }

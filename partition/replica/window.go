@@ -76,30 +76,30 @@ func (w *window) drop(upto partition.Seq) {
 	}
 }
 
-// duringTransfer is how many times Config.WindowBytes a partition keeps during a transfer. These are the
+// transferWindowFactor is how many times Config.WindowBytes a partition keeps during a transfer. These are the
 // entries that are written meanwhile, so that the receiver can continue after the transfer. Config.MaxTransfers
 // limits how many partitions do so at a time.
-const duringTransfer = 64
+const transferWindowFactor = 64
 
 // shrinkWindow drops entries that are committed and that every live copy has. Above Config.WindowBytes it
 // also drops entries that only learners need.
 func (p *primary) shrinkWindow() {
-	keep, must, limit := p.log.Commit, p.log.Commit, p.node.cfg.WindowBytes
+	keep, mustKeep, limit := p.log.Commit, p.log.Commit, p.node.cfg.WindowBytes
 	for _, pr := range p.others {
 		if pr.isReceiving() {
-			limit = p.node.cfg.WindowBytes * duringTransfer
+			limit = p.node.cfg.WindowBytes * transferWindowFactor
 		}
-		if pr.state == live {
+		if pr.state == replicating {
 			keep = min(keep, pr.acked)
 		} else if pr.isReceiving() {
-			keep = min(keep, pr.transfer.endsAt())
+			keep = min(keep, pr.transfer.resumeAfter())
 		}
 	}
 	for _, pr := range p.required {
-		must = min(must, pr.acked)
+		mustKeep = min(mustKeep, pr.acked)
 	}
 	p.window.drop(keep)
-	for p.window.bytes > limit && p.window.base.Seq < must {
+	for p.window.bytes > limit && p.window.base.Seq < mustKeep {
 		p.window.drop(p.window.base.Seq + 1)
 	}
 }

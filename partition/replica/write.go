@@ -216,5 +216,5 @@ func (p *primary) accept(e partition.Entry, t Ticket) {
 	p.dedupe.add(&e.LogRecord)
 	p.wait(waiter{seq: e.ID.Seq, ticket: t, kind: waitWrite})
 	p.append(p.window.push(e))
-	p.hasEntries()
+	p.scheduleSend()
 }
