@@ -20,7 +20,7 @@ import (
 // EncodeMessage returns the encoding of m, in parts that belong together. Large values of m are among them,
 // so they must not change.
 func EncodeMessage(m Message) [][]byte {
-	c := wire.Borrow(wire.Encoder(headBytes))
+	c := wire.Borrow(wire.Encoder(smallMessageBytes))
 	defer c.Return()
 	k := m.kind()
 	wire.Byte(c, &k)
@@ -28,8 +28,8 @@ func EncodeMessage(m Message) [][]byte {
 	return c.Parts()
 }
 
-// headBytes is what most messages without entries or values take at most.
-const headBytes = 64
+// smallMessageBytes is what most messages without entries or values take at most.
+const smallMessageBytes = 64
 
 // DecodeMessage reads a message that EncodeMessage has written, in one piece. The message's byte strings are
 // parts of b. The errors are wire.ErrMalformed.
@@ -100,7 +100,7 @@ func codeHealth(c *wire.Coder, latency *health.LatencyBucket, bits ...*bool) {
 	}
 }
 
-func codeRow(c *wire.Coder, p *partition.ID, t *partition.Term) {
+func codeHeader(c *wire.Coder, p *partition.ID, t *partition.Term) {
 	wire.Number(c, p)
 	wire.Number(c, t)
 }

@@ -109,7 +109,7 @@ func TestEveryMessageSurvivesTheWire(t *testing.T) {
 			t.Errorf("%T: got %+v, %v, want %+v", m, got, err, m)
 		}
 	}
-	for k := kindHeartbeat; k < kinds; k++ {
+	for k := kindHeartbeat; k < kindEnd; k++ {
 		if !seen[k] {
 			t.Errorf("kind %d is not tried", k)
 		}

@@ -24,18 +24,18 @@ const (
 )
 
 // wait registers a call that waits for an entry that is not committed.
-func (p *primary) wait(w waiter) { p.waiting = append(p.waiting, w) }
+func (p *primary) wait(w waiter) { p.waiters = append(p.waiters, w) }
 
-// failWaiting answers all clients that wait for an entry that is not committed. Their outcome is unknown.
-func (p *primary) failWaiting() {
-	for _, w := range p.waiting {
+// failWaiters answers all clients that wait for an entry that is not committed. Their outcome is unknown.
+func (p *primary) failWaiters() {
+	for _, w := range p.waiters {
 		err := partition.ErrUnknown
 		if w.kind != waitWrite {
 			err = ErrRetry
 		}
-		p.node.out.answer(Response{Ticket: w.ticket, Err: err})
+		p.node.out.respond(Response{Ticket: w.ticket, Err: err})
 	}
-	p.waiting = nil
+	p.waiters = nil
 }
 
 // advanceCommit commits the entries that all copies in required have, and answers the clients that waited for
@@ -65,61 +65,61 @@ func (p *primary) advanceCommit() {
 			p.node.out.ready.Committed = append(p.node.out.ready.Committed, CommittedEntry{p.id, e})
 		}
 	}
-	p.waiting = slices.DeleteFunc(p.waiting, func(w waiter) bool {
+	p.waiters = slices.DeleteFunc(p.waiters, func(w waiter) bool {
 		if w.seq > upto {
 			return false
 		}
-		p.answerCommitted(p.window.at(w.seq), w)
+		p.respondCommitted(p.window.at(w.seq), w)
 		return true
 	})
 	p.shrinkWindow()
 }
 
-// answerCommitted answers a client that waited for an entry.
-func (p *primary) answerCommitted(e *partition.Entry, w waiter) {
-	a := Response{Ticket: w.ticket}
+// respondCommitted answers a client that waited for an entry.
+func (p *primary) respondCommitted(e *partition.Entry, w waiter) {
+	resp := Response{Ticket: w.ticket}
 	switch {
 	case w.kind != waitWrite && !p.hasLeases(): // its answer is a read
-		a.Err = ErrRetry
+		resp.Err = ErrRetry
 	case w.kind == waitRead:
-		a.Record = e.State()
+		resp.Record = e.State()
 	case w.kind == waitUnchanged:
-		a.Outcome = w.outcome
-		a.Outcome.Commit = p.log.Commit
+		resp.Outcome = w.outcome
+		resp.Outcome.Commit = p.log.Commit
 	case p.row.IsShort(): // the in-sync set has become smaller meanwhile
-		a.Err = partition.ErrUnknown
+		resp.Err = partition.ErrUnknown
 	default:
-		a.Outcome = outcomeOf(&e.LogRecord, p.log.Commit)
+		resp.Outcome = outcomeOf(&e.LogRecord, p.log.Commit)
 	}
-	p.node.out.answer(a)
+	p.node.out.respond(resp)
 }
 
-// noteAfter is the time without writes after which a partition's copies store that everything is committed.
-const noteAfter = time.Second
+// persistCommitInterval is the time without writes after which a partition's copies store that everything is committed.
+const persistCommitInterval = time.Second
 
-// noteCommits makes all copies store the commit sequence of a partition that gets no more writes. Otherwise
-// they learn it with the next entry, which may come days later. After a crash mustStay must know it.
+// persistCommits makes all copies store the commit sequence of a partition that gets no more writes. Otherwise
+// they learn it with the next entry, which may come days later. After a crash holdForRescue must know it.
 //
 // It does so for all partitions together, every second, because each time costs an fsync on each node, for
 // which writes must wait.
-func (n *Node) noteCommits() {
-	if n.now.Sub(n.noted) < noteAfter {
+func (n *Node) persistCommits() {
+	if n.now.Sub(n.commitsPersistedAt) < persistCommitInterval {
 		return
 	}
-	n.noted = n.now
+	n.commitsPersistedAt = n.now
 	for _, r := range n.replicas {
 		if r != nil && r.primary != nil {
-			r.primary.noteCommit()
+			r.primary.persistCommit()
 		}
 	}
 }
 
-func (p *primary) noteCommit() {
+func (p *primary) persistCommit() {
 	last := p.log.Last
-	if p.unnoted == 0 || p.phase != serving || p.log.Commit < last.Seq || p.node.now.Sub(p.unnoted) < noteAfter {
+	if p.commitDirtyAt == 0 || p.phase != serving || p.log.Commit < last.Seq || p.node.now.Sub(p.commitDirtyAt) < persistCommitInterval {
 		return
 	}
-	p.unnoted, p.noted = 0, p.node.now
+	p.commitDirtyAt, p.commitPersistedAt = 0, p.node.now
 	p.write(Write{})
 	for _, pr := range p.required {
 		p.node.out.sendAppend(pr.id, partition.Small, Append{
@@ -128,9 +128,9 @@ func (p *primary) noteCommit() {
 	}
 }
 
-// noteAgain repeats what noteCommits has just sent. It may be lost, because a connection has broken.
-func (p *primary) noteAgain() {
-	if p.noted != 0 && p.node.now.Sub(p.noted) < 2*noteAfter {
-		p.unnoted = p.noted
+// retryPersistCommit repeats what persistCommits has just sent. It may be lost, because a connection has broken.
+func (p *primary) retryPersistCommit() {
+	if p.commitPersistedAt != 0 && p.node.now.Sub(p.commitPersistedAt) < 2*persistCommitInterval {
+		p.commitDirtyAt = p.commitPersistedAt
 	}
 }

@@ -55,7 +55,7 @@ func DefaultConfig(self partition.NodeID, inc partition.Incarnation) Config {
 		TakeoverStagger:      200 * time.Millisecond,
 		WindowBytes:          256 << 10,
 		MaxInflightBytes:     8 << 20,
-		LargeEntry:           largeEntry,
+		LargeEntry:           defaultLargeEntry,
 		LogRecords:           256,
 		LogRetention:         2 * time.Second,
 		ChangefeedRetention:  3 * time.Minute,
@@ -67,5 +67,5 @@ func DefaultConfig(self partition.NodeID, inc partition.Incarnation) Config {
 // newLogRecords is the least number of records with which a copy's log begins, if there are as many. A copy
 // that falls behind later needs no older ones. A write that is on its way when the new copy becomes primary
 // does not need them either, because its node knows the partition's commit sequence to within half as many
-// entries (tellCommits).
+// entries (broadcastCommits).
 func (c *Config) newLogRecords() partition.Seq { return partition.Seq(c.LogRecords / 8) }

@@ -17,8 +17,8 @@ func (n *Node) Damaged(id partition.ID) bool {
 		return false
 	}
 	r.damaged = true
-	if r.detached == 0 {
-		r.tellDamage()
+	if r.detachedAt == 0 {
+		r.announceDamage()
 	}
 	return true
 }
@@ -26,23 +26,23 @@ func (n *Node) Damaged(id partition.ID) bool {
 // isUnusable reports whether the copy can neither serve nor count as a full copy.
 func (r *localReplica) isUnusable() bool { return r.damaged || r.log.Missing != nil }
 
-// isUnfit reports whether this node must not be primary.
-func (r *localReplica) isUnfit() bool {
+// isUnfitToLead reports whether this node must not be primary.
+func (r *localReplica) isUnfitToLead() bool {
 	return r.log.Missing != nil || r.damaged && len(r.row.InSync) > 1
 }
 
-// tellDamage makes another copy take over from a damaged primary, or tells the primary that its backup is
+// announceDamage makes another copy take over from a damaged primary, or tells the primary that its backup is
 // damaged.
-func (r *localReplica) tellDamage() {
+func (r *localReplica) announceDamage() {
 	n := r.node
 	if r.primary != nil {
-		if r.primary.phase != steppedDown && r.isUnfit() {
+		if r.primary.phase != steppedDown && r.isUnfitToLead() {
 			r.primary.stepDown()
 		}
 		return
 	}
-	if r.damageTold == 0 || n.now.Sub(r.damageTold) >= n.cfg.ResendInterval {
-		r.damageTold = n.now
+	if r.damageAnnouncedAt == 0 || n.now.Sub(r.damageAnnouncedAt) >= n.cfg.ResendInterval {
+		r.damageAnnouncedAt = n.now
 		n.out.send(r.row.Primary, partition.Small, &Report{
 			Partition: r.id, Term: r.row.Term, Last: r.log.Last, NeedsSnapshot: true,
 		})

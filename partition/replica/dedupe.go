@@ -41,17 +41,17 @@ import (
 // dedupe remembers the operations of a primary's newest entries, as far back as the log goes.
 type dedupe struct {
 	from partition.Seq // entries up to here are not known
-	ops  []doneOp      // of the entries from+1, from+2, ...
+	ops  []executedOp  // of the entries from+1, from+2, ...
 	// highest has the highest counter in ops, or before. An operation with a higher one is new and needs no
 	// search.
 	highest map[origin]uint64
 	loading bool // the log is being read
 	// unchanged are the repeated attempts that were answered without an entry.
-	unchanged map[partition.OpID]answered
+	unchanged map[partition.OpID]unchangedAttempt
 }
 
-// doneOp is what dedupe keeps of an entry: 48 bytes.
-type doneOp struct {
+// executedOp is what dedupe keeps of an entry: 48 bytes.
+type executedOp struct {
 	id      partition.OpID
 	stamp   partition.Stamp
 	sum     int64
@@ -65,21 +65,21 @@ type origin struct {
 	incarnation partition.Incarnation
 }
 
-// answered is an attempt. No earlier attempt may be carried out after it.
-type answered struct {
+// unchangedAttempt is an attempt. No earlier attempt may be carried out after it.
+type unchangedAttempt struct {
 	attempt int
 	last    partition.Seq // newest entry at that time
 }
 
 // newDedupe returns a dedupe for a term whose first entry comes after last.
 func newDedupe(last partition.Seq) dedupe {
-	return dedupe{from: last, highest: make(map[origin]uint64), unchanged: make(map[partition.OpID]answered)}
+	return dedupe{from: last, highest: make(map[origin]uint64), unchanged: make(map[partition.OpID]unchangedAttempt)}
 }
 
-func (d *dedupe) remember(r *partition.LogRecord) doneOp {
+func (d *dedupe) remember(r *partition.LogRecord) executedOp {
 	o := origin{r.Op.Node, r.Op.Incarnation}
 	d.highest[o] = max(d.highest[o], r.Op.Counter)
-	return doneOp{id: r.Op, stamp: r.Stamp, sum: r.Sum, kind: r.Kind, existed: r.Existed}
+	return executedOp{id: r.Op, stamp: r.Stamp, sum: r.Sum, kind: r.Kind, existed: r.Existed}
 }
 
 // add adds the entry after the last one.
@@ -127,10 +127,10 @@ func (d *dedupe) verdict(op *partition.Op, logStart partition.Seq) verdict {
 	return isNew
 }
 
-// answeredUnchanged notes that an attempt was answered without an entry. last is the newest entry.
-func (d *dedupe) answeredUnchanged(op *partition.Op, last partition.Seq) {
+// recordUnchanged notes that an attempt was answered without an entry. last is the newest entry.
+func (d *dedupe) recordUnchanged(op *partition.Op, last partition.Seq) {
 	if op.Attempt > 1 { // there is no attempt before the first one
-		d.unchanged[op.ID] = answered{op.Attempt, last}
+		d.unchanged[op.ID] = unchangedAttempt{op.Attempt, last}
 	}
 }
 
@@ -144,7 +144,7 @@ func (d *dedupe) load(records []partition.LogRecord) {
 	if n == 0 || records[n-1].ID.Seq != d.from { // some between them were cut meanwhile
 		return
 	}
-	older := make([]doneOp, 0, n+len(d.ops))
+	older := make([]executedOp, 0, n+len(d.ops))
 	for i := range records[:n] {
 		done := d.remember(&records[i])
 		if Failpoint(forgetSums) {
@@ -161,7 +161,7 @@ func (d *dedupe) trim(upto partition.Seq) {
 	if upto > d.from {
 		rest := d.ops[upto-d.from:]
 		// The log is cut again when it has half as many records again.
-		d.ops = append(make([]doneOp, 0, len(rest)+len(rest)/2), rest...)
+		d.ops = append(make([]executedOp, 0, len(rest)+len(rest)/2), rest...)
 		d.from = upto
 	}
 	for id, a := range d.unchanged {
@@ -180,26 +180,26 @@ func outcomeOf(r *partition.LogRecord, commit partition.Seq) partition.Outcome {
 	return out
 }
 
-// tellCommits tells all peers the commit sequences of partitions that have committed 16 more entries since
+// broadcastCommits tells all peers the commit sequences of partitions that have committed 16 more entries since
 // the last time. That is half of the log of a new copy. If a peer may have missed a message, it tells those
 // of all partitions.
-func (n *Node) tellCommits() {
-	all, news := n.tellAll, max(n.cfg.newLogRecords()/2, 1)
-	n.tellAll = false
-	var far []Committed
+func (n *Node) broadcastCommits() {
+	all, threshold := n.broadcastAll, max(n.cfg.newLogRecords()/2, 1)
+	n.broadcastAll = false
+	var advanced []Committed
 	for _, r := range n.replicas {
 		if r == nil || r.primary == nil || r.primary.phase != serving {
 			continue
 		}
-		if p := r.primary; p.log.Commit-p.commitTold >= news || all && p.log.Commit > 0 {
-			p.commitTold = p.log.Commit
-			far = append(far, Committed{r.id, p.log.Commit})
+		if p := r.primary; p.log.Commit-p.broadcastCommit >= threshold || all && p.log.Commit > 0 {
+			p.broadcastCommit = p.log.Commit
+			advanced = append(advanced, Committed{r.id, p.log.Commit})
 		}
 	}
-	if len(far) == 0 {
+	if len(advanced) == 0 {
 		return
 	}
-	m := &Commits{Version: n.m.Version, Partitions: far}
+	m := &Commits{Version: n.m.Version, Partitions: advanced}
 	for i := range n.m.Peers {
 		if p := &n.m.Peers[i]; p.ID != n.cfg.Self && p.State != partition.Down {
 			n.out.send(p.ID, partition.Small, m)

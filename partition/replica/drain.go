@@ -24,14 +24,14 @@ import (
 func (n *Node) Withdraw(now health.Instant) {
 	n.setTime(now)
 	n.stopping = true
-	n.giveRolesUp()
+	n.shedRoles()
 }
 
 // Withdrawn reports whether the node can stop now, because a longer wait would not help any partition.
 func (n *Node) Withdrawn(now health.Instant) bool {
 	n.setTime(now)
 	return !n.up || !slices.ContainsFunc(n.replicas, func(r *localReplica) bool {
-		return r != nil && r.inSync() && !r.canStopWithout()
+		return r != nil && r.inSync() && !r.isDrained()
 	})
 }
 
@@ -41,15 +41,15 @@ func (n *Node) SetFull(full bool, now health.Instant) {
 	n.setTime(now)
 	if n.full != full {
 		n.full = full
-		n.giveRolesUp()
+		n.shedRoles()
 	}
 }
 
 // isDraining reports whether this node drains.
 func (n *Node) isDraining() bool { return n.stopping || n.full }
 
-// giveRolesUp tells the others, and makes the proposals that are needed.
-func (n *Node) giveRolesUp() {
+// shedRoles tells the others, and makes the proposals that are needed.
+func (n *Node) shedRoles() {
 	n.sendHeartbeats()
 	for _, r := range n.replicas {
 		if r != nil && r.primary != nil {
@@ -58,9 +58,9 @@ func (n *Node) giveRolesUp() {
 	}
 }
 
-// canStopWithout reports whether the node of an in-sync copy can stop now, because a longer wait would make
+// isDrained reports whether the node of an in-sync copy can stop now, because a longer wait would make
 // no difference to the partition.
-func (r *localReplica) canStopWithout() bool {
+func (r *localReplica) isDrained() bool {
 	if r.primary != nil {
 		return !slices.ContainsFunc(r.primary.others, (*progress).canLead)
 	}

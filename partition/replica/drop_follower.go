@@ -25,7 +25,7 @@ type DroppedReplica struct {
 
 // failure returns why the partition should go on without the replica; health.OK if it should wait for it.
 func (pr *progress) failure() health.Reason {
-	f := health.Follower{TermStart: pr.primary.began, AckedAt: pr.ackedAt, UnackedSince: pr.unackedSince, Transit: pr.transitTime()}
+	f := health.Follower{TermStart: pr.primary.termStart, AckedAt: pr.ackedAt, UnackedSince: pr.unackedSince, Transit: pr.transitTime()}
 	if pr.state != transferring { // a transfer has timeouts of its own
 		f.WaitingSince = pr.waitingSince
 	}

@@ -6,10 +6,10 @@ import (
 	"pipelinedht/partition"
 )
 
-// judge decides from the key's latest state what an operation does. It returns the entry that the operation
+// evaluate decides from the key's latest state what an operation does. It returns the entry that the operation
 // makes, or a zero entry and the outcome of an operation that changes nothing.
 // Carries all fields of partition.Record.
-func (p *primary) judge(op *partition.Op, seen *Seen, wall partition.Stamp) (partition.Entry, partition.Outcome) {
+func (p *primary) evaluate(op *partition.Op, seen *Seen, wall partition.Stamp) (partition.Entry, partition.Outcome) {
 	out := partition.Outcome{Existed: seen.live()}
 	if out.Existed {
 		out.Stamp = seen.Record.Stamp
@@ -17,7 +17,7 @@ func (p *primary) judge(op *partition.Op, seen *Seen, wall partition.Stamp) (par
 	e := partition.Entry{LogRecord: partition.LogRecord{
 		Op: op.ID, Key: op.Key, Existed: out.Existed, Stamp: max(wall, p.log.Stamp+1, p.node.m.Stamp+1),
 	}}
-	if Failpoint(giveClosed) {
+	if Failpoint(assignClosed) {
 		e.Stamp = max(wall, p.log.Stamp+1)
 	}
 	if op.TTL != 0 {
@@ -29,7 +29,7 @@ func (p *primary) judge(op *partition.Op, seen *Seen, wall partition.Stamp) (par
 	}
 	switch holds := op.Condition.Holds(out.Existed, seen.Record.Stamp); {
 	case op.Kind == partition.OpImport || op.Kind == partition.OpImportDelete || op.Kind == partition.OpRestore:
-		p.judgeImport(op, seen, &e, &out)
+		p.evaluateImport(op, seen, &e, &out)
 	case op.Kind == partition.OpExpire:
 		if out.Existed && seen.Record.Expires != 0 && seen.Record.Expires <= p.node.Time(p.node.now) {
 			// The end of a value does not count as a later write. If a node brings it into a cluster, it removes
@@ -41,7 +41,7 @@ func (p *primary) judge(op *partition.Op, seen *Seen, wall partition.Stamp) (par
 			e.Kind = removal
 		}
 	case op.Kind == partition.OpAdd:
-		judgeAdd(op, seen, holds, &e, &out)
+		evaluateAdd(op, seen, holds, &e, &out)
 	case !holds || op.Kind == partition.OpRenew && !out.Existed:
 		out.Failed = true
 	case op.Kind == partition.OpPut:
@@ -60,8 +60,8 @@ func (p *primary) judge(op *partition.Op, seen *Seen, wall partition.Stamp) (par
 	return e, out
 }
 
-// judgeImport judges an operation that brings a record with its old stamp.
-func (p *primary) judgeImport(op *partition.Op, seen *Seen, e *partition.Entry, out *partition.Outcome) {
+// evaluateImport judges an operation that brings a record with its old stamp.
+func (p *primary) evaluateImport(op *partition.Op, seen *Seen, e *partition.Entry, out *partition.Outcome) {
 	// A backup brings back values that were deleted since. If the delete left a tombstone, other nodes may
 	// still bring older values of the key. So the restored value is a new write, because with its old version
 	// it would lose to them.
@@ -83,9 +83,9 @@ func (p *primary) judgeImport(op *partition.Op, seen *Seen, e *partition.Entry, 
 	}
 }
 
-// judgeAdd judges an OpAdd. It reads the number also if the condition does not hold, because the client gets
+// evaluateAdd judges an OpAdd. It reads the number also if the condition does not hold, because the client gets
 // it in every case. The value keeps its end, and its fields, those of a later release included.
-func judgeAdd(op *partition.Op, seen *Seen, holds bool, e *partition.Entry, out *partition.Outcome) {
+func evaluateAdd(op *partition.Op, seen *Seen, holds bool, e *partition.Entry, out *partition.Outcome) {
 	value := partition.Content{}.Value()
 	if out.Existed {
 		value, e.Expires = seen.Record.Value, seen.Record.Expires

@@ -14,7 +14,7 @@ func TestARestoreOfAFewKeysLiftsNoVersions(t *testing.T) {
 	restore := func(ticket Ticket, ifAbsent bool, seen Seen) (partition.Entry, partition.Outcome) {
 		op := putOp(uint64(ticket))
 		op.Kind, op.Stamp, op.Value, op.Condition.IfAbsent = partition.OpRestore, 5000, []byte("v"), ifAbsent
-		return n.replicas[0].primary.judge(op, &seen, 1000)
+		return n.replicas[0].primary.evaluate(op, &seen, 1000)
 	}
 	old := Seen{Read: true, Found: true, Record: partition.Record{Stamp: 900}}
 	if e, _ := restore(1, true, Seen{Read: true}); e.Kind != partition.EntryPut || e.Stamp != 1000 || e.Import {
@@ -66,7 +66,7 @@ func TestAdd(t *testing.T) {
 	} {
 		op := putOp(1)
 		op.Kind, op.Add, op.Condition, op.TTL = partition.OpAdd, c.add, c.when, time.Hour
-		e, out := n.replicas[0].primary.judge(op, &c.seen, 1000)
+		e, out := n.replicas[0].primary.evaluate(op, &c.seen, 1000)
 		if c.value == "" {
 			c.want.Existed, c.want.Stamp = c.seen.live(), c.seen.Record.Stamp
 			if out != c.want || e.Kind != 0 {

@@ -42,18 +42,18 @@ func (r *localReplica) maybeTakeOver() {
 	// By then this node must know which others have failed together with the primary.
 	if n.now >= due.Add(-n.cfg.SuspectTimeout-n.cfg.HeartbeatInterval/2) {
 		r.heartbeatFollowers()
-		n.busy = n.now // to take over in time
+		n.busyAt = n.now // to take over in time
 	}
 	if r.takingOver || n.now < due || n.now < due.Add(time.Duration(r.takeoverRank())*n.cfg.TakeoverStagger) || !r.isTakeoverAllowed() {
 		return
 	}
 	r.takingOver = true
 	old.openTakeovers++
-	n.changes.add(&proposal{
+	n.proposals.add(&proposal{
 		change: partition.Change{
 			Partition: r.id, Epoch: r.row.Epoch, Primary: n.cfg.Self, InSync: without(r.row.InSync, old.id),
 		},
-		replica: r, from: old, urgent: true, made: n.now,
+		replica: r, oldPrimary: old, urgent: true, madeAt: n.now,
 		drops: []DroppedReplica{{Peer: old.id, WasPrimary: true, Reason: r.takeoverReason(old)}},
 	})
 }
@@ -72,9 +72,9 @@ func (r *localReplica) earliestTakeover(old *peer) health.Instant {
 	n := r.node
 	until := old.noTakeoverUntil
 	if old.grantedVersion < partition.Version(r.row.Term) {
-		until = r.termSeen.Add(n.cfg.TakeoverDelay)
+		until = r.termSeenAt.Add(n.cfg.TakeoverDelay)
 	}
-	until = max(until, n.started.Add(n.cfg.TakeoverDelay))
+	until = max(until, n.startedAt.Add(n.cfg.TakeoverDelay))
 	if Failpoint(takeOverEarly) {
 		until = until.Add(-n.cfg.TakeoverDelay / 2)
 	}

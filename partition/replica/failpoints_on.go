@@ -5,8 +5,8 @@ package replica
 import "fmt"
 
 var failpoints = []failpoint{
-	readWithoutCheck, readWithoutLease, ackAcrossTerms, forgetUnknown, growUncounted, grantBeforeUp, takeOverEarly, forgetCommitted, ownTime,
-	giveClosed, forgetSums,
+	readWithoutCheck, readWithoutLease, ackAcrossTerms, forgetUnknown, growUnrequired, grantBeforeUp, takeOverEarly, forgetCommitted, ownTime,
+	assignClosed, forgetSums,
 }
 
 // enabledFailpoint is the rule that is left out; empty: none. Tests set it before anything runs.

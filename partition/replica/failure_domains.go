@@ -90,12 +90,12 @@ func (p *primary) isStranded() bool {
 	if !p.isBlocked() {
 		return false
 	}
-	heard := p.node.heardOf(p.row.InSync)
-	return !p.keepsSpread(heard) && len(p.node.heardOf(p.spares(heard))) == 0
+	responding := p.node.responding(p.row.InSync)
+	return !p.keepsSpread(responding) && len(p.node.responding(p.spares(responding))) == 0
 }
 
-// heardOf returns those nodes that answer this one, itself included.
-func (n *Node) heardOf(ids []partition.NodeID) []partition.NodeID {
+// responding returns those nodes that answer this one, itself included.
+func (n *Node) responding(ids []partition.NodeID) []partition.NodeID {
 	return slices.DeleteFunc(slices.Clone(ids), func(id partition.NodeID) bool {
 		return id != n.cfg.Self && !n.peer(id).health.IsGranting(n.now)
 	})
@@ -107,7 +107,7 @@ func (r *localReplica) isTakeoverAllowed() bool {
 	n := r.node
 	set := without(r.row.InSync, r.row.Primary)
 	isShort := len(set) < r.row.MinInSync
-	if set = n.heardOf(set); n.m.IsSilent(r.row.Primary) || r.keepsSpread(set) {
+	if set = n.responding(set); n.m.IsSilent(r.row.Primary) || r.keepsSpread(set) {
 		return true
 	}
 	for id, at := range r.suspects {
@@ -122,10 +122,10 @@ func (r *localReplica) isTakeoverAllowed() bool {
 // suspectPrimary tells the followers that the primary has failed. They may need a second opinion.
 func (r *localReplica) suspectPrimary() {
 	n := r.node
-	if n.m.Level < partition.SpreadLevel || r.suspectSent != 0 && n.now.Sub(r.suspectSent) < n.cfg.ResendInterval {
+	if n.m.Level < partition.SpreadLevel || r.suspectSentAt != 0 && n.now.Sub(r.suspectSentAt) < n.cfg.ResendInterval {
 		return
 	}
-	r.suspectSent = n.now
+	r.suspectSentAt = n.now
 	for _, id := range without(r.row.InSync, r.row.Primary) {
 		n.out.send(id, partition.Control, &Suspect{Partition: r.id, Term: r.row.Term})
 	}
@@ -139,9 +139,9 @@ func (r *localReplica) onSuspect(from partition.NodeID) {
 	r.suspects[from] = r.node.now
 }
 
-// opinions is what a replica knows, in one term, when its partition waits for a second opinion.
-type opinions struct {
-	blockedSince health.Instant                      // since when it would drop a replica, and may not; 0: it would not
-	suspects     map[partition.NodeID]health.Instant // when each node last sent Suspect
-	suspectSent  health.Instant                      // when this node did
+// secondOpinions is what a replica knows, in one term, when its partition waits for a second opinion.
+type secondOpinions struct {
+	blockedSince  health.Instant                      // since when it would drop a replica, and may not; 0: it would not
+	suspects      map[partition.NodeID]health.Instant // when each node last sent Suspect
+	suspectSentAt health.Instant                      // when this node did
 }

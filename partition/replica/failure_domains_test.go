@@ -232,7 +232,7 @@ func TestAPrimaryWhoseOpenProposalHoldsWritesUpStepsDown(t *testing.T) {
 	w.untilWritten(t, 1, 2)
 	w.node(1).raftCutUntil = w.now + time.Hour
 	clear(w.cuts)
-	w.until(t, "proposed", func() bool { return w.node(1).core.replica(0).primary.proposed.names(3) })
+	w.until(t, "proposed", func() bool { return w.node(1).core.replica(0).primary.proposed.includes(3) })
 	w.cut(1, 3)
 	cut := w.now
 	w.untilWritten(t, 2, 3)

@@ -48,7 +48,7 @@ func (r *localReplica) ack() {
 // damaged copy is left out, because it will soon lose its entries.
 func (p *peer) resendAcks() {
 	for _, r := range p.node.replicas {
-		if r != nil && r.row.Primary == p.id && r.detached == 0 && !r.damaged {
+		if r != nil && r.row.Primary == p.id && r.detachedAt == 0 && !r.damaged {
 			r.ack()
 		}
 	}

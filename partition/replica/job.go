@@ -77,7 +77,7 @@ type JobResult struct {
 func (n *Node) JobDone(job Job, result JobResult, now health.Instant) {
 	n.setTime(now)
 	if job.Kind == JobRescue {
-		n.rescued(job.Partition)
+		n.onRescued(job.Partition)
 		return
 	}
 	r := n.replica(job.Partition)

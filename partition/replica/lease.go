@@ -70,7 +70,7 @@ func (n *Node) sendHeartbeats() {
 func (p *peer) sendHeartbeat() {
 	n := p.node
 	if overdue := p.health.OnHeartbeatSent(n.now); overdue {
-		n.busy = n.now // a lost message must be noticed in time
+		n.busyAt = n.now // a lost message must be noticed in time
 	}
 	p.heartbeatVersion = n.m.Version
 	n.out.send(p.id, partition.Control, p.newHeartbeat())

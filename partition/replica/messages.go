@@ -31,13 +31,13 @@ const (
 	kindDrop
 	kindCommits
 	kindSuspect // from partition.SpreadLevel on
-	kinds       // the number of kinds plus one
+	kindEnd     // the number of kinds plus one
 )
 
 // partitionMessage is a message about one partition. It has the term that its sender uses. A receiver whose row
 // has another term ignores it.
 type partitionMessage interface {
-	about() (partition.ID, partition.Term)
+	header() (partition.ID, partition.Term)
 }
 
 // Heartbeat asks the receiver for a Grant, four times a second.
@@ -97,7 +97,7 @@ type Query struct {
 }
 
 func (m *Query) code(c *wire.Coder) {
-	codeRow(c, &m.Partition, &m.Term)
+	codeHeader(c, &m.Partition, &m.Term)
 	wire.Number(c, &m.Number)
 	codePosition(c, &m.Log)
 }
@@ -121,7 +121,7 @@ type Report struct {
 }
 
 func (m *Report) code(c *wire.Coder) {
-	codeRow(c, &m.Partition, &m.Term)
+	codeHeader(c, &m.Partition, &m.Term)
 	wire.Number(c, &m.Number)
 	codeID(c, &m.Last)
 	wire.Number(c, &m.Commit)
@@ -141,7 +141,7 @@ type Fetch struct {
 }
 
 func (m *Fetch) code(c *wire.Coder) {
-	codeRow(c, &m.Partition, &m.Term)
+	codeHeader(c, &m.Partition, &m.Term)
 	codeID(c, &m.After)
 }
 
@@ -158,7 +158,7 @@ type Chunk struct {
 }
 
 func (m *Chunk) code(c *wire.Coder) {
-	codeRow(c, &m.Partition, &m.Term)
+	codeHeader(c, &m.Partition, &m.Term)
 	wire.Number(c, &m.Transfer)
 	wire.Number(c, &m.Index)
 	hasHead := m.Head != nil
@@ -196,7 +196,7 @@ type ChunkAck struct {
 }
 
 func (m *ChunkAck) code(c *wire.Coder) {
-	codeRow(c, &m.Partition, &m.Term)
+	codeHeader(c, &m.Partition, &m.Term)
 	wire.Number(c, &m.Transfer)
 	wire.Number(c, &m.Index)
 }
@@ -205,7 +205,7 @@ func (m *ChunkAck) code(c *wire.Coder) {
 type AppendBatch struct{ Appends []Append }
 
 // Append has entries of one partition with consecutive sequences. Without entries it says that everything is
-// committed, which the receiver stores: see Node.noteCommits.
+// committed, which the receiver stores: see Node.persistCommits.
 type Append struct {
 	Partition partition.ID
 	Term      partition.Term
@@ -218,7 +218,7 @@ func (m *AppendBatch) code(c *wire.Coder) {
 	wire.List(c, &m.Appends, 6)
 	for i := range m.Appends {
 		a := &m.Appends[i]
-		codeRow(c, &a.Partition, &a.Term)
+		codeHeader(c, &a.Partition, &a.Term)
 		codeID(c, &a.Prev)
 		wire.Number(c, &a.Commit)
 		wire.List(c, &a.Entries, 8)
@@ -243,7 +243,7 @@ func (m *AckBatch) code(c *wire.Coder) {
 	wire.List(c, &m.Acks, 4)
 	for i := range m.Acks {
 		a := &m.Acks[i]
-		codeRow(c, &a.Partition, &a.Term)
+		codeHeader(c, &a.Partition, &a.Term)
 		wire.Number(c, &a.Seq)
 		c.Flags(&a.Gap)
 	}
@@ -256,7 +256,7 @@ type StepDown struct {
 	Term      partition.Term
 }
 
-func (m *StepDown) code(c *wire.Coder) { codeRow(c, &m.Partition, &m.Term) }
+func (m *StepDown) code(c *wire.Coder) { codeHeader(c, &m.Partition, &m.Term) }
 
 // Suspect tells a follower that the primary of Term has failed: see isTakeoverAllowed. A learner sends it if it does
 // not hear the primary, or the primary does not hear it. A damaged primary sends it about itself.
@@ -265,7 +265,7 @@ type Suspect struct {
 	Term      partition.Term
 }
 
-func (m *Suspect) code(c *wire.Coder) { codeRow(c, &m.Partition, &m.Term) }
+func (m *Suspect) code(c *wire.Coder) { codeHeader(c, &m.Partition, &m.Term) }
 
 // Detached says that the sender holds a copy that has had no place in its map since that ring version. It
 // keeps the copy until the primary answers with Drop, because a change that takes the copy in might have been
@@ -277,7 +277,7 @@ type Detached struct {
 }
 
 func (m *Detached) code(c *wire.Coder) {
-	codeRow(c, &m.Partition, &m.Term)
+	codeHeader(c, &m.Partition, &m.Term)
 	wire.Number(c, &m.Since)
 }
 
@@ -290,7 +290,7 @@ type Drop struct {
 }
 
 func (m *Drop) code(c *wire.Coder) {
-	codeRow(c, &m.Partition, &m.Term)
+	codeHeader(c, &m.Partition, &m.Term)
 	wire.Number(c, &m.Since)
 	codePosition(c, &m.Log)
 }
@@ -334,14 +334,14 @@ func (*Drop) kind() kind        { return kindDrop }
 func (*Commits) kind() kind     { return kindCommits }
 func (*Suspect) kind() kind     { return kindSuspect }
 
-func (m *Query) about() (partition.ID, partition.Term)    { return m.Partition, m.Term }
-func (m *Report) about() (partition.ID, partition.Term)   { return m.Partition, m.Term }
-func (m *Fetch) about() (partition.ID, partition.Term)    { return m.Partition, m.Term }
-func (m *Chunk) about() (partition.ID, partition.Term)    { return m.Partition, m.Term }
-func (m *ChunkAck) about() (partition.ID, partition.Term) { return m.Partition, m.Term }
-func (m *Append) about() (partition.ID, partition.Term)   { return m.Partition, m.Term }
-func (m *Ack) about() (partition.ID, partition.Term)      { return m.Partition, m.Term }
-func (m *StepDown) about() (partition.ID, partition.Term) { return m.Partition, m.Term }
-func (m *Suspect) about() (partition.ID, partition.Term)  { return m.Partition, m.Term }
-func (m *Detached) about() (partition.ID, partition.Term) { return m.Partition, m.Term }
-func (m *Drop) about() (partition.ID, partition.Term)     { return m.Partition, m.Term }
+func (m *Query) header() (partition.ID, partition.Term)    { return m.Partition, m.Term }
+func (m *Report) header() (partition.ID, partition.Term)   { return m.Partition, m.Term }
+func (m *Fetch) header() (partition.ID, partition.Term)    { return m.Partition, m.Term }
+func (m *Chunk) header() (partition.ID, partition.Term)    { return m.Partition, m.Term }
+func (m *ChunkAck) header() (partition.ID, partition.Term) { return m.Partition, m.Term }
+func (m *Append) header() (partition.ID, partition.Term)   { return m.Partition, m.Term }
+func (m *Ack) header() (partition.ID, partition.Term)      { return m.Partition, m.Term }
+func (m *StepDown) header() (partition.ID, partition.Term) { return m.Partition, m.Term }
+func (m *Suspect) header() (partition.ID, partition.Term)  { return m.Partition, m.Term }
+func (m *Detached) header() (partition.ID, partition.Term) { return m.Partition, m.Term }
+func (m *Drop) header() (partition.ID, partition.Term)     { return m.Partition, m.Term }

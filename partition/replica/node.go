@@ -12,15 +12,15 @@ import (
 // Node is the protocol state of all copies of one node. Its methods pass each input on to the type that owns
 // the state. After each input the caller does the work that Ready returns.
 type Node struct {
-	cfg     Config
-	m       *partition.Map // nil before SetMap
-	now     health.Instant
-	started health.Instant
+	cfg       Config
+	m         *partition.Map // nil before SetMap
+	now       health.Instant
+	startedAt health.Instant
 	// cfgTimeAt is when the time of day was Config.Time.
 	cfgTimeAt health.Instant
-	// feedSeen is when the map's stamp was last raised for feeds, which happens every 15 s while there are
+	// changefeedSeenAt is when the map's stamp was last raised for feeds, which happens every 15 s while there are
 	// feeds; 0: never.
-	feedSeen health.Instant
+	changefeedSeenAt health.Instant
 
 	// up: the map shows this node's own start (PeerUp), at ring version upAt. Before that, the node may have
 	// forgotten a later map. So it grants, acknowledges, answers, proposes and deletes nothing.
@@ -32,43 +32,43 @@ type Node struct {
 	stopping   bool // see Withdraw
 	full       bool // see SetFull
 
-	replicas []*localReplica                     // by partition; nil if this node has none
-	found    map[partition.ID]partition.Position // in the store at the start, until the first map arrives
-	deleting map[partition.ID]int                // deletions of a partition's copy that are not stored yet
-	peers    map[partition.NodeID]*peer          // all that this node has ever heard of
+	replicas       []*localReplica                     // by partition; nil if this node has none
+	foundAtStart   map[partition.ID]partition.Position // in the store at the start, until the first map arrives
+	pendingDeletes map[partition.ID]int                // deletions of a partition's copy that are not stored yet
+	peers          map[partition.NodeID]*peer          // all that this node has ever heard of
 
 	health     *health.Monitor // the failure detectors
 	succession succession
 
-	out       output
+	out       outbox
 	unsent    []*primary // with entries to send
-	changes   changes
+	proposals proposalQueue
 	transfers transfers
 	// chunkBytes is the size of the chunks that this node has accepted and not stored yet.
 	chunkBytes int
 	rescues    rescues
 
-	nextHeartbeat health.Instant
-	busy          health.Instant // when there was last work other than beacons, or a silent peer; see isFullLearner
-	noted         health.Instant // when noteCommits ran last
-	tellAll       bool           // see tellCommits
+	nextHeartbeat      health.Instant
+	busyAt             health.Instant // when there was last work other than beacons, or a silent peer; see isFullLearner
+	commitsPersistedAt health.Instant // when persistCommits ran last
+	broadcastAll       bool           // see broadcastCommits
 }
 
 // New returns the state of a node that was started at now with these copies in its store. The node does
 // nothing before SetMap shows its PeerUp.
-func New(cfg Config, copies map[partition.ID]partition.Position, now health.Instant) *Node {
+func New(cfg Config, stored map[partition.ID]partition.Position, now health.Instant) *Node {
 	hadEntries := false
-	for _, r := range copies {
+	for _, r := range stored {
 		hadEntries = hadEntries || r.Last.Seq > 0
 	}
 	return &Node{
-		cfg: cfg, now: now, started: now, cfgTimeAt: now,
-		found: copies, hadEntries: hadEntries,
-		deleting:  make(map[partition.ID]int),
-		peers:     make(map[partition.NodeID]*peer),
-		out:       output{appends: make(map[line]*appendsTo), acks: make(map[partition.NodeID]*AckBatch)},
-		health:    health.NewMonitor(cfg.Self, cfg.Thresholds, now),
-		transfers: transfers{running: make(map[uint64]*transfer)},
+		cfg: cfg, now: now, startedAt: now, cfgTimeAt: now,
+		foundAtStart: stored, hadEntries: hadEntries,
+		pendingDeletes: make(map[partition.ID]int),
+		peers:          make(map[partition.NodeID]*peer),
+		out:            outbox{appends: make(map[destination]*openBatch), acks: make(map[partition.NodeID]*AckBatch)},
+		health:         health.NewMonitor(cfg.Self, cfg.Thresholds, now),
+		transfers:      transfers{running: make(map[uint64]*transfer)},
 	}
 }
 
@@ -86,7 +86,7 @@ func (n *Node) SetMap(m *partition.Map, now health.Instant) {
 	}
 	old := n.m
 	if old != nil && m.Stamp > old.Stamp && len(m.Peers) == len(old.Peers) { // else it rose for a new peer
-		n.feedSeen = now
+		n.changefeedSeenAt = now
 	}
 	n.m = m
 	if !n.up {
@@ -98,7 +98,7 @@ func (n *Node) SetMap(m *partition.Map, now health.Instant) {
 		n.replicas = make([]*localReplica, len(m.Table))
 	}
 	if old == nil || !slices.Equal(old.Peers, m.Peers) {
-		n.tellAll = true
+		n.broadcastAll = true
 		n.health.SetPeers(m)
 	}
 	for i := range m.Table {
@@ -109,7 +109,7 @@ func (n *Node) SetMap(m *partition.Map, now health.Instant) {
 			r.row = row
 		}
 	}
-	n.found = nil
+	n.foundAtStart = nil
 	n.sendHeartbeats()
 }
 
@@ -122,10 +122,10 @@ func sameRow(a, b *partition.Row) bool {
 // it has is older. For a copy that was found in the store, the term of its last entry tells.
 func (n *Node) setRow(id partition.ID, row *partition.Row) {
 	r := n.replicas[id]
-	log, inStore := n.found[id]
+	log, inStore := n.foundAtStart[id]
 	if r != nil && r.row.ResetAt != row.ResetAt || log.Last.Seq > 0 && log.Last.Term < partition.Term(row.ResetAt) {
 		if r != nil {
-			r.endPrimary()
+			r.endTerm()
 		}
 		n.deleteStored(id)
 		r, inStore = nil, false
@@ -135,7 +135,7 @@ func (n *Node) setRow(id partition.ID, row *partition.Row) {
 			log = partition.PositionAfter(partition.EntryID{})
 		}
 		r = newLocalReplica(n, id, log)
-		r.unstored = n.deleting[id]
+		r.unstored = n.pendingDeletes[id]
 	}
 	if n.replicas[id] = r; r != nil {
 		r.setRow(row)
@@ -196,7 +196,7 @@ func (n *Node) Receive(from partition.NodeID, inc partition.Incarnation, m Messa
 // before the map that begins this term, and is lost. That costs no time, because when the map arrives this
 // node sends a Report, or a Query, without being asked.
 func (n *Node) receive(from partition.NodeID, m partitionMessage) {
-	id, term := m.about()
+	id, term := m.header()
 	r := n.replica(id)
 	if r == nil {
 		return
@@ -219,7 +219,7 @@ func (n *Node) Refused(peer partition.NodeID, now health.Instant) {
 func (n *Node) Lost(peer partition.NodeID, now health.Instant) {
 	n.setTime(now)
 	if n.m.HasPeer(peer) {
-		n.tellAll = true
+		n.broadcastAll = true
 		n.peer(peer).probeReplicas(false)
 		n.peer(peer).resendAcks()
 	}
@@ -228,7 +228,7 @@ func (n *Node) Lost(peer partition.NodeID, now health.Instant) {
 // Tick tells the Node the time. Call it every 100 ms.
 func (n *Node) Tick(now health.Instant) {
 	n.setTime(now)
-	n.changes.ticked = true
+	n.proposals.ticked = true
 	if !n.up {
 		return
 	}
@@ -237,7 +237,7 @@ func (n *Node) Tick(now health.Instant) {
 		n.nextHeartbeat = now.Add(n.cfg.HeartbeatInterval)
 		n.sendHeartbeats()
 		n.probePaths()
-		n.tellCommits()
+		n.broadcastCommits()
 	}
 	if heartbeatDue || !n.isIdle() {
 		for _, r := range n.replicas {
@@ -247,10 +247,10 @@ func (n *Node) Tick(now health.Instant) {
 		}
 	}
 	n.transfers.startQueued(n.cfg.MaxTransfers) // one may have become urgent
-	n.noteCommits()
+	n.persistCommits()
 	switch changed := n.health.Evaluate(n.m, n.now); {
 	case changed && n.health.IsSlow():
-		n.giveRolesUp()
+		n.shedRoles()
 	case changed:
 		n.sendHeartbeats() // they say that it is fast again
 	}
@@ -262,16 +262,16 @@ const idleAfter = 2 * time.Second
 
 // isFullLearner reports whether it is enough to tick the copies with every beacon, not ten times a second. A node
 // may have a thousand copies, and without this their ticks took a fifth of the CPU of an unused cluster.
-func (n *Node) isIdle() bool { return n.now.Sub(n.busy) >= idleAfter }
+func (n *Node) isIdle() bool { return n.now.Sub(n.busyAt) >= idleAfter }
 
 // Ready returns the work that must be done at once, and forgets it.
 func (n *Node) Ready() Ready {
 	r := n.out.ready
 	n.out.ready = Ready{}
-	r.Changes = n.changes.take()
+	r.Changes = n.proposals.take()
 	r.Messages, r.Writes = len(n.unsent)+len(n.out.messages) > 0, len(n.out.writes) > 0
 	if r.Messages || r.Writes || len(r.Responses)+len(r.Jobs)+len(r.Changes) > 0 {
-		n.busy = n.now
+		n.busyAt = n.now
 	}
 	return r
 }
@@ -307,9 +307,9 @@ func (n *Node) Stored(writes []Write, now health.Instant) {
 			n.chunkBytes -= w.Chunk.size()
 		}
 		if w.Drop {
-			n.deleted(w.Partition)
+			n.onDeleted(w.Partition)
 		} else if n.replica(w.Partition) == w.replica {
-			w.replica.stored(w)
+			w.replica.onStored(w)
 		}
 	}
 }
@@ -339,16 +339,16 @@ func (n *Node) UnstoredChunkBytes() int { return n.chunkBytes }
 // shows it.
 func (n *Node) Resolved(now health.Instant) {
 	n.setTime(now)
-	done := n.changes.underWay
-	n.changes.underWay = nil
+	done := n.proposals.inflight
+	n.proposals.inflight = nil
 	for _, p := range done {
-		p.resolved(n)
+		p.onResolved(n)
 	}
 }
 
-// serving returns the partition's primary if it is this node and serves. term, unless 0, must be the present
+// servingPrimary returns the partition's primary if it is this node and serves. term, unless 0, must be the present
 // one. The errors are partition.ErrNotPrimary and ErrUnavailable.
-func (n *Node) serving(id partition.ID, term partition.Term) (*primary, error) {
+func (n *Node) servingPrimary(id partition.ID, term partition.Term) (*primary, error) {
 	r := n.replica(id)
 	switch {
 	case r == nil || r.primary == nil || term != 0 && term != r.row.Term:

@@ -3,38 +3,38 @@ package replica
 import "pipelinedht/partition"
 
 const (
-	// largeEntry is the default of Config.LargeEntry, and also its upper limit.
-	largeEntry = 128 << 10
-	// appendBytes is the size of the entries in an AppendBatch above which it accepts no more. The last one
-	// may be almost as large as largeEntry. So the message fits the Small lane, which takes 1 MiB.
-	appendBytes = 512 << 10
+	// defaultLargeEntry is the default of Config.LargeEntry, and also its upper limit.
+	defaultLargeEntry = 128 << 10
+	// maxAppendBytes is the size of the entries in an AppendBatch above which it accepts no more. The last one
+	// may be almost as large as defaultLargeEntry. So the message fits the Small lane, which takes 1 MiB.
+	maxAppendBytes = 512 << 10
 	// maxAcks limits an AckBatch, so that it fits the Control lane.
 	maxAcks = 4096
 )
 
-// output collects the work for the caller. It sends as few messages as possible to each node. If 500
+// outbox collects the work for the caller. It sends as few messages as possible to each node. If 500
 // partitions are written at the same time, each node gets one message, not 500.
-type output struct {
+type outbox struct {
 	ready    Ready
 	messages []Outbound
 	writes   []Write
-	appends  map[line]*appendsTo            // those in messages to which more entries can be added
+	appends  map[destination]*openBatch     // those in messages to which more entries can be added
 	acks     map[partition.NodeID]*AckBatch // the same
 }
 
-// line is one lane to one node.
-type line struct {
+// destination is one lane to one node.
+type destination struct {
 	to   partition.NodeID
 	lane partition.Lane
 }
 
-type appendsTo struct {
+type openBatch struct {
 	message *AppendBatch
 	bytes   int // of its entries
 }
 
 // takeMessages returns the messages that must be sent, and forgets them.
-func (o *output) takeMessages() []Outbound {
+func (o *outbox) takeMessages() []Outbound {
 	m := o.messages
 	o.messages = nil
 	clear(o.appends)
@@ -42,15 +42,15 @@ func (o *output) takeMessages() []Outbound {
 	return m
 }
 
-func (o *output) answer(a Response) { o.ready.Responses = append(o.ready.Responses, a) }
+func (o *outbox) respond(a Response) { o.ready.Responses = append(o.ready.Responses, a) }
 
-func (o *output) job(j Job) { o.ready.Jobs = append(o.ready.Jobs, j) }
+func (o *outbox) addJob(j Job) { o.ready.Jobs = append(o.ready.Jobs, j) }
 
-func (o *output) write(w Write) { o.writes = append(o.writes, w) }
+func (o *outbox) write(w Write) { o.writes = append(o.writes, w) }
 
 // send queues a message. Control messages are sent at once, the others together with the other messages for
 // that node.
-func (o *output) send(to partition.NodeID, lane partition.Lane, m Message) {
+func (o *outbox) send(to partition.NodeID, lane partition.Lane, m Message) {
 	if lane == partition.Control {
 		o.sendNow(to, lane, m)
 		return
@@ -59,16 +59,16 @@ func (o *output) send(to partition.NodeID, lane partition.Lane, m Message) {
 }
 
 // sendNow sends a message at once, whatever its lane.
-func (o *output) sendNow(to partition.NodeID, lane partition.Lane, m Message) {
+func (o *outbox) sendNow(to partition.NodeID, lane partition.Lane, m Message) {
 	o.ready.Control = append(o.ready.Control, Outbound{to, lane, m})
 }
 
 // sendAppend queues entries of the given size, together with entries of other partitions.
-func (o *output) sendAppend(to partition.NodeID, lane partition.Lane, a Append, bytes int) {
-	l := line{to, lane}
+func (o *outbox) sendAppend(to partition.NodeID, lane partition.Lane, a Append, bytes int) {
+	l := destination{to, lane}
 	open := o.appends[l]
-	if open == nil || open.bytes+bytes > appendBytes+largeEntry {
-		open = &appendsTo{message: &AppendBatch{}}
+	if open == nil || open.bytes+bytes > maxAppendBytes+defaultLargeEntry {
+		open = &openBatch{message: &AppendBatch{}}
 		o.appends[l] = open
 		o.send(to, lane, open.message)
 	}
@@ -78,14 +78,14 @@ func (o *output) sendAppend(to partition.NodeID, lane partition.Lane, a Append, 
 
 // sendLarge queues a message that travels alone on the Bulk lane. Messages that are queued later stay behind
 // it.
-func (o *output) sendLarge(to partition.NodeID, m *AppendBatch) {
-	delete(o.appends, line{to, partition.Bulk})
+func (o *outbox) sendLarge(to partition.NodeID, m *AppendBatch) {
+	delete(o.appends, destination{to, partition.Bulk})
 	o.send(to, partition.Bulk, m)
 }
 
 // sendAck queues an acknowledgement. Acknowledgements travel together, and on the Control lane, because they
 // are short, and clients wait for them.
-func (o *output) sendAck(to partition.NodeID, a Ack) {
+func (o *outbox) sendAck(to partition.NodeID, a Ack) {
 	open := o.acks[to]
 	if open == nil || len(open.Acks) >= maxAcks {
 		open = &AckBatch{}
@@ -97,7 +97,7 @@ func (o *output) sendAck(to partition.NodeID, a Ack) {
 
 // sendChunkAck queues the acknowledgement of a chunk behind the Acks that wait. Those are about the replica as it
 // was before the transfer. Behind the ChunkAck the primary would count them for entries that the transfer removed.
-func (o *output) sendChunkAck(to partition.NodeID, m *ChunkAck) {
+func (o *outbox) sendChunkAck(to partition.NodeID, m *ChunkAck) {
 	delete(o.acks, to)
 	o.messages = append(o.messages, Outbound{to, partition.Control, m})
 }

@@ -23,8 +23,8 @@ import (
 // acknowledges nothing of an older term. If it was primary, it does not serve any more.
 type primary struct {
 	*localReplica
-	phase phase
-	began health.Instant
+	phase     phase
+	termStart health.Instant
 	// dropAfter is the time when every promise has run out that this node had made when the term began.
 	// Before that, a silent in-sync copy may be the former primary, which still answers reads. So recovery
 	// must not continue without it.
@@ -39,17 +39,17 @@ type primary struct {
 	proposed *proposal // the change whose outcome is unknown; nil: none
 
 	window  window
-	waiting []waiter                 // clients' calls, in any order
+	waiters []waiter                 // clients' calls, in any order
 	pending map[string]partition.Seq // newest entry of each key, while it is not committed
 	dedupe  dedupe
 	unsent  bool // it is in Node.unsent
 	watched bool // see Node.Watch
 
-	fetchSent    health.Instant // when the last Fetch was sent
-	stepDownSent health.Instant // when the last StepDown was sent
-	commitTold   partition.Seq  // the last commit sequence that was sent to all peers
-	unnoted      health.Instant // when the last entry was made that noteCommits has not reported; 0: none
-	noted        health.Instant // when noteCommits last reported entries of this partition; 0: not yet
+	fetchSentAt       health.Instant // when the last Fetch was sent
+	stepDownSentAt    health.Instant // when the last StepDown was sent
+	broadcastCommit   partition.Seq  // the last commit sequence that was sent to all peers
+	commitDirtyAt     health.Instant // when the last entry was made that persistCommits has not reported; 0: none
+	commitPersistedAt health.Instant // when persistCommits last reported entries of this partition; 0: not yet
 }
 
 type phase uint8
@@ -60,21 +60,21 @@ const (
 	steppedDown // the term is given up, and this node neither reads nor writes in it again
 )
 
-// beginPrimary starts the term that the map gives this node.
-func (r *localReplica) beginPrimary() {
+// becomePrimary starts the term that the map gives this node.
+func (r *localReplica) becomePrimary() {
 	n := r.node
-	p := &primary{localReplica: r, began: n.now, dropAfter: n.now, pending: make(map[string]partition.Seq)}
+	p := &primary{localReplica: r, termStart: n.now, dropAfter: n.now, pending: make(map[string]partition.Seq)}
 	r.primary = p
 	for _, id := range without(r.row.InSync, n.cfg.Self) {
-		p.dropAfter = max(p.dropAfter, n.peer(id).noTakeoverUntil, n.started.Add(n.cfg.TakeoverDelay))
+		p.dropAfter = max(p.dropAfter, n.peer(id).noTakeoverUntil, n.startedAt.Add(n.cfg.TakeoverDelay))
 	}
 	p.updateProgress()
-	p.recover()
+	p.advanceRecovery()
 	p.reconfigure()
 }
 
-// endPrimary ends the term, if there is one.
-func (r *localReplica) endPrimary() {
+// endTerm ends the term, if there is one.
+func (r *localReplica) endTerm() {
 	p := r.primary
 	if p == nil {
 		return
@@ -83,7 +83,7 @@ func (r *localReplica) endPrimary() {
 	for _, pr := range p.others {
 		pr.stop()
 	}
-	p.failWaiting()
+	p.failWaiters()
 }
 
 // updateProgress updates others and required for the row and the proposed change.
@@ -109,7 +109,7 @@ func (p *primary) updateProgress() {
 		if pr.inSync() {
 			pr.promoting, pr.snapshots = false, 0
 		}
-		if pr.inSync() || pr.promoting || p.proposed.names(pr.id) {
+		if pr.inSync() || pr.promoting || p.proposed.includes(pr.id) {
 			p.required = append(p.required, pr)
 		}
 	}
@@ -152,13 +152,13 @@ func (p *primary) tick() {
 	for _, pr := range p.others {
 		pr.tick()
 	}
-	p.forDedupe.note(n.cfg.LogRetention, n.now, p.log.Last.Seq) // before the next transfer there may be no write
-	p.recover()
-	if p.proposed != nil && Failpoint(forgetUnknown) && n.now.Sub(p.proposed.made) > n.cfg.ResendInterval {
+	p.dedupeRetention.mark(n.cfg.LogRetention, n.now, p.log.Last.Seq) // before the next transfer there may be no write
+	p.advanceRecovery()
+	if p.proposed != nil && Failpoint(forgetUnknown) && n.now.Sub(p.proposed.madeAt) > n.cfg.ResendInterval {
 		p.proposed = nil
 		p.updateProgress()
 	}
-	if p.phase != steppedDown && p.isCutOff() || p.phase == steppedDown && n.now.Sub(p.stepDownSent) >= n.cfg.ResendInterval {
+	if p.phase != steppedDown && p.isCutOff() || p.phase == steppedDown && n.now.Sub(p.stepDownSentAt) >= n.cfg.ResendInterval {
 		p.stepDown()
 	}
 	p.reconfigure()
@@ -168,7 +168,7 @@ func (p *primary) tick() {
 // answer, or this node may not propose it. Perhaps another replica has better connections.
 func (p *primary) isCutOff() bool {
 	n := p.node
-	if p.proposed != nil && n.now.Sub(p.proposed.made) > n.cfg.TakeoverDelay {
+	if p.proposed != nil && n.now.Sub(p.proposed.madeAt) > n.cfg.TakeoverDelay {
 		// Any open proposal holds up the recovery, and the next proposal, which would drop a silent replica.
 		return p.proposed.forced || p.phase == recovering || slices.ContainsFunc(p.required, (*progress).hasFailed)
 	}
@@ -178,16 +178,16 @@ func (p *primary) isCutOff() bool {
 // stepDown gives up the term and says so, until another copy has taken over, or this one has a new term.
 func (p *primary) stepDown() {
 	if p.phase == serving {
-		p.failWaiting()
+		p.failWaiters()
 	}
-	p.phase, p.stepDownSent = steppedDown, p.node.now
+	p.phase, p.stepDownSentAt = steppedDown, p.node.now
 	for _, pr := range p.others {
 		// A learner that hears of it supports a take-over. One that this node hears has no reason to.
 		if pr.inSync() || !pr.health.IsGranting(p.node.now) {
 			p.node.out.send(pr.id, partition.Control, &StepDown{Partition: p.id, Term: p.row.Term})
 		}
 	}
-	if p.isUnfit() {
+	if p.isUnfitToLead() {
 		p.suspectPrimary()
 	}
 }

@@ -105,12 +105,12 @@ func (p *peer) probeReplicas(restarted bool) {
 		case restarted || pr.state != replicating || pr.acked < pr.sent:
 			pr.probe()
 		}
-		r.primary.noteAgain()
+		r.primary.retryPersistCommit()
 	}
 }
 
 // sendQuery asks the copy for its state. A learner is asked only when the primary has everything that was
-// ever committed (see mustStay), or cannot finish its recovery without the learner.
+// ever committed (see holdForRescue), or cannot finish its recovery without the learner.
 func (pr *progress) sendQuery() {
 	p := pr.primary
 	if p.phase == recovering && !pr.inSync() && !p.isBlocked() {
@@ -165,14 +165,14 @@ func (pr *progress) continueFrom(report *Report) {
 	if pr.primary.phase == serving || pr.isSpare() {
 		pr.catchUp()
 	}
-	pr.primary.recover()
+	pr.primary.advanceRecovery()
 }
 
 // isSpare reports whether the replica is a learner that catches up during the recovery of a blocked primary. It
 // gets the primary's log, which has every acknowledged write. Once a proposal names it, it must stay complete.
 func (pr *progress) isSpare() bool {
 	p := pr.primary
-	return p.phase == recovering && p.isBlocked() && !pr.inSync() && !p.proposed.names(pr.id)
+	return p.phase == recovering && p.isBlocked() && !pr.inSync() && !p.proposed.includes(pr.id)
 }
 
 // matchesPrimary reports whether the replica has reported the same log and data as the primary has.
@@ -188,7 +188,7 @@ func (pr *progress) catchUp() {
 	p := pr.primary
 	switch {
 	case pr.isFullLearner(): // nothing, for now
-	case pr.needsSnapshot && p.proposed.names(pr.id): // if it gets into the set, it is dropped first
+	case pr.needsSnapshot && p.proposed.includes(pr.id): // if it gets into the set, it is dropped first
 	case pr.needsSnapshot && p.durable < pr.resendUpTo:
 		// Its Acks from before the damage may still arrive. They are true again only if the transfer has those entries.
 	case pr.needsSnapshot:

@@ -16,7 +16,7 @@ import (
 // passes the term.
 func (n *Node) CheckRead(id partition.ID, term partition.Term, key []byte, now health.Instant) error {
 	n.setTime(now)
-	p, err := n.serving(id, term)
+	p, err := n.servingPrimary(id, term)
 	if err != nil {
 		return err
 	}
@@ -27,7 +27,7 @@ func (n *Node) CheckRead(id partition.ID, term partition.Term, key []byte, now h
 // with ErrRetry. AwaitRead returns ErrRetry if no write is open any more, and CheckRead's errors.
 func (n *Node) AwaitRead(t Ticket, id partition.ID, term partition.Term, key []byte, now health.Instant) error {
 	n.setTime(now)
-	p, err := n.serving(id, term)
+	p, err := n.servingPrimary(id, term)
 	if err != nil {
 		return err
 	}

@@ -32,65 +32,65 @@ import (
 
 // proposal is a change of one partition that this node has proposed, or will propose soon.
 type proposal struct {
-	change  partition.Change
-	replica *localReplica
-	from    *peer // a take-over: the old primary's node; nil: this node is the primary
+	change     partition.Change
+	replica    *localReplica
+	oldPrimary *peer // a take-over: the old primary's node; nil: this node is the primary
 	// urgent: clients wait for it, or a node that will stop soon. The other changes are proposed together,
 	// once a tick, because each change of the map costs every node some work.
 	urgent bool
 	forced bool // service cannot continue without it, because a copy that must acknowledge is silent
-	made   health.Instant
+	madeAt health.Instant
 	drops  []DroppedReplica // the replicas that it removes from the set because of their health
 }
 
-// names reports whether the proposed in-sync set has id.
-func (p *proposal) names(id partition.NodeID) bool {
+// includes reports whether the proposed in-sync set has id.
+func (p *proposal) includes(id partition.NodeID) bool {
 	return p != nil && slices.Contains(p.change.InSync, id)
 }
 
-// changes are the proposals of a node. Only one set of them waits for its outcome at a time.
-type changes struct {
-	waiting  []*proposal
-	underWay []*proposal // handed out, outcome unknown
+// proposalQueue are the proposals of a node. Only one set of them waits for its outcome at a time.
+type proposalQueue struct {
+	queued   []*proposal
+	inflight []*proposal // handed out, outcome unknown
 	urgent   bool        // one of the waiting proposals is urgent
 	ticked   bool        // it is time for the other proposals, too
 }
 
-func (cs *changes) add(p *proposal) {
-	cs.waiting = append(cs.waiting, p)
-	cs.urgent = cs.urgent || p.urgent
+func (q *proposalQueue) add(p *proposal) {
+	q.queued = append(q.queued, p)
+	q.urgent = q.urgent || p.urgent
 }
 
 // take returns the changes that must be proposed now.
-func (cs *changes) take() (list []partition.Change) {
-	now := cs.urgent || cs.ticked
-	cs.ticked = false
-	if !now || len(cs.underWay) > 0 || len(cs.waiting) == 0 {
+func (q *proposalQueue) take() (list []partition.Change) {
+	now := q.urgent || q.ticked
+	q.ticked = false
+	if !now || len(q.inflight) > 0 || len(q.queued) == 0 {
 		return nil
 	}
-	cs.underWay, cs.waiting, cs.urgent = cs.waiting, nil, false
-	for _, p := range cs.underWay {
+	q.inflight, q.queued, q.urgent = q.queued, nil, false
+	for _, p := range q.inflight {
 		list = append(list, p.change)
 	}
 	return list
 }
 
-// resolved continues when the outcome of a proposal is known and the map shows it.
-func (p *proposal) resolved(n *Node) {
+// onResolved continues when the outcome of a proposal is known and the map shows it.
+func (p *proposal) onResolved(n *Node) {
 	p.reportDrops(n)
-	if p.from != nil {
+	if p.oldPrimary != nil {
 		// The take-over may have failed, and another node may be primary by now. So only the present map
 		// counts.
-		assert(p.from.openTakeovers > 0, "no lease is granted while a takeover is open")
-		p.from.openTakeovers--
-		p.from.tookOverAt = max(p.from.tookOverAt, n.m.Version)
+		assert(p.oldPrimary.openTakeovers > 0, "no lease is granted while a takeover is open")
+		p.oldPrimary.openTakeovers--
+		p.oldPrimary.tookOverAt = max(p.oldPrimary.tookOverAt, n.m.Version)
 		p.replica.takingOver = false
 		return
 	}
 	if pri := p.replica.primary; pri != nil && pri.proposed == p {
 		pri.proposed = nil
 		pri.updateProgress()
-		pri.recover()
+		pri.advanceRecovery()
 		pri.reconfigure()
 	}
 }
@@ -100,10 +100,10 @@ func (p *primary) proposeChange(to partition.NodeID, inSync []partition.NodeID, 
 	p.assertInTerm()
 	assert(p.proposed == nil, "a primary has one open proposal at most")
 	pr.change.Partition, pr.change.Epoch, pr.change.Primary, pr.change.InSync = p.id, p.row.Epoch, to, inSync
-	pr.replica, pr.made = p.localReplica, p.node.now
+	pr.replica, pr.madeAt = p.localReplica, p.node.now
 	pr.urgent = pr.urgent || pr.forced || p.node.stopping || p.node.full || p.needsReplica()
 	p.proposed = &pr
-	p.node.changes.add(&pr)
+	p.node.proposals.add(&pr)
 	p.updateProgress()
 }
 
@@ -112,8 +112,8 @@ func (p *primary) reconfigure() {
 	switch {
 	case p.proposed != nil:
 	case p.row.Unclean:
-		p.confirm()
-	case p.isUnfit():
+		p.confirmUncleanElection()
+	case p.isUnfitToLead():
 	case p.phase == steppedDown:
 		// A stranded primary would only keep the followers from taking over.
 		if drops := p.droppable(); len(drops) > 0 || !p.isStranded() {
@@ -127,9 +127,9 @@ func (p *primary) reconfigure() {
 	}
 }
 
-// confirm answers an unclean election. The map does not know whether a former replica is still complete: a
+// confirmUncleanElection answers an unclean election. The map does not know whether a former replica is still complete: a
 // transfer may have begun to replace it. A damaged one declines, too, unless it is the last to be asked.
-func (p *primary) confirm() {
+func (p *primary) confirmUncleanElection() {
 	if p.unstored == 0 {
 		declines := p.log.Missing != nil || p.log.Last.Seq == 0 || p.damaged && len(p.row.Former) > 0
 		p.proposeChange(p.node.cfg.Self, p.row.InSync, proposal{change: partition.Change{NewTerm: true, Decline: declines}, urgent: true})
@@ -158,11 +158,11 @@ func (p *primary) grow() bool {
 		if !pr.promoting && p.log.Last.Seq-pr.acked <= maxLearnerLag && pr.isResponsive() {
 			pr.promoting, changed = true, true
 		}
-		if pr.promoting && (pr.acked >= p.log.Commit || Failpoint(growUncounted)) {
+		if pr.promoting && (pr.acked >= p.log.Commit || Failpoint(growUnrequired)) {
 			ids = append(ids, pr.id)
 		}
 	}
-	if changed && !Failpoint(growUncounted) {
+	if changed && !Failpoint(growUnrequired) {
 		p.updateProgress()
 	}
 	if len(ids) == 0 {
@@ -212,7 +212,7 @@ func (p *primary) successor() *progress {
 		pr := p.progress(id)
 		switch {
 		case pr == nil || pr.state != replicating || !pr.canLead() || !pr.hasLease(p.row.Term):
-		case !leaving && p.deposed.waits(n, id):
+		case !leaving && p.deposed.isBackingOff(n, id):
 		case stepsAside && pr.health.DiskLatency() == 0: // the first releases do not know that this node is slow, and would hand back
 			return nil
 		case !pr.health.IsSlow():

@@ -10,7 +10,7 @@ import (
 func TestChangesThatCanWaitAreProposedTogether(t *testing.T) {
 	n := served(inSync(1, 2))
 	propose := func(urgent bool) {
-		n.changes.add(&proposal{change: partition.Change{Primary: 1}, replica: n.replicas[0], urgent: urgent})
+		n.proposals.add(&proposal{change: partition.Change{Primary: 1}, replica: n.replicas[0], urgent: urgent})
 	}
 	expect := func(what string, want int) {
 		t.Helper()
@@ -18,7 +18,7 @@ func TestChangesThatCanWaitAreProposedTogether(t *testing.T) {
 			t.Errorf("%s: %d changes proposed, want %d", what, got, want)
 		}
 		if want > 0 {
-			n.changes.underWay = nil
+			n.proposals.inflight = nil
 		}
 	}
 	propose(false)

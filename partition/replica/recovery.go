@@ -6,12 +6,12 @@ import (
 	"pipelinedht/partition"
 )
 
-// recover continues recovery as far as possible now.
-func (p *primary) recover() {
+// advanceRecovery continues recovery as far as possible now.
+func (p *primary) advanceRecovery() {
 	if p.phase != recovering || p.unstored > 0 || p.proposed != nil || p.row.Unclean {
 		return
 	}
-	if p.isUnfit() {
+	if p.isUnfitToLead() {
 		p.stepDown()
 		return
 	}
@@ -39,28 +39,28 @@ func (p *primary) recover() {
 		}
 	}
 	if equal {
-		p.serve()
+		p.finishRecovery()
 	}
 }
 
 // fetch asks the copy with the longest log for the entries that are missing here.
 func (p *primary) fetch(pr *progress) {
 	n := p.node
-	if p.fetchSent == 0 || n.now.Sub(p.fetchSent) >= n.cfg.ResendInterval {
-		p.fetchSent = n.now
+	if p.fetchSentAt == 0 || n.now.Sub(p.fetchSentAt) >= n.cfg.ResendInterval {
+		p.fetchSentAt = n.now
 		pr.expectResponse() // without an answer for Config.AckTimeout the copy is dropped
 		n.out.send(pr.id, partition.Small, &Fetch{Partition: p.id, Term: p.row.Term, After: p.log.Last})
 	}
 }
 
-// serve ends recovery.
-func (p *primary) serve() {
+// finishRecovery ends recovery.
+func (p *primary) finishRecovery() {
 	p.assertInTerm()
 	assert(p.unstored == 0, "a primary has stored its log before it serves")
 	p.phase, p.blockedSince = serving, 0
 	if p.log.Commit < p.log.Last.Seq {
 		p.commitTo(p.log.Last.Seq)
-		p.unnoted = p.node.now
+		p.commitDirtyAt = p.node.now
 	}
 	p.window = window{base: p.log.Last}
 	p.dedupe = newDedupe(p.log.Last.Seq)
@@ -81,7 +81,7 @@ func (r *localReplica) onFetch(from partition.NodeID, m *Fetch) {
 		return
 	}
 	r.node.transfers.lastNumber++
-	r.node.out.job(Job{
+	r.node.out.addJob(Job{
 		Kind: JobTransfer, Partition: r.id, Term: m.Term, Transfer: r.node.transfers.lastNumber,
 		To: from, Whole: true, After: m.After,
 	})

@@ -14,26 +14,26 @@ import (
 // newer map gives the holder a place again. A Drop that arrives after that has no effect, because it repeats
 // the ring version of a detachment that is over.
 
-// askToDrop asks the primary whether the copy can be deleted.
-func (r *localReplica) askToDrop() {
+// requestDrop asks the primary whether the copy can be deleted.
+func (r *localReplica) requestDrop() {
 	n := r.node
 	if slices.Contains(r.row.Former, n.cfg.Self) || r.row.GivenUp == n.cfg.Self {
 		return // the partition may have to continue from this replica, or it has the only copy of some writes
 	}
-	if r.askedToDrop == 0 || n.now.Sub(r.askedToDrop) >= n.cfg.ResendInterval {
-		r.askedToDrop = n.now
-		n.out.send(r.row.Primary, partition.Small, &Detached{Partition: r.id, Term: r.row.Term, Since: r.detached})
+	if r.dropRequestedAt == 0 || n.now.Sub(r.dropRequestedAt) >= n.cfg.ResendInterval {
+		r.dropRequestedAt = n.now
+		n.out.send(r.row.Primary, partition.Small, &Detached{Partition: r.id, Term: r.row.Term, Since: r.detachedAt})
 	}
 }
 
 func (p *primary) onDetached(from partition.NodeID, m *Detached) {
-	if p.phase == serving && !p.row.HasCopy(from) && !p.proposed.names(from) && p.node.m.Version >= m.Since {
+	if p.phase == serving && !p.row.HasCopy(from) && !p.proposed.includes(from) && p.node.m.Version >= m.Since {
 		p.node.out.send(from, partition.Small, &Drop{Partition: p.id, Term: p.row.Term, Since: m.Since, Log: p.log.History()})
 	}
 }
 
 func (r *localReplica) onDrop(m *Drop) {
-	if r.detached != 0 && r.detached == m.Since && !r.mustStay(&m.Log) {
+	if r.detachedAt != 0 && r.detachedAt == m.Since && !r.holdForRescue(&m.Log) {
 		r.node.replicas[r.id] = nil
 		r.node.deleteStored(r.id)
 	}
@@ -42,14 +42,14 @@ func (r *localReplica) onDrop(m *Drop) {
 // deleteStored starts the deletion of a partition's stored copy. A new copy in its place reports its state
 // only after the deletion, because a crash before that would bring the old copy back.
 func (n *Node) deleteStored(id partition.ID) {
-	n.deleting[id]++
+	n.pendingDeletes[id]++
 	n.out.write(Write{Partition: id, Drop: true})
 }
 
-// deleted notes that a deletion is durable.
-func (n *Node) deleted(id partition.ID) {
-	if n.deleting[id]--; n.deleting[id] == 0 {
-		delete(n.deleting, id)
+// onDeleted notes that a deletion is durable.
+func (n *Node) onDeleted(id partition.ID) {
+	if n.pendingDeletes[id]--; n.pendingDeletes[id] == 0 {
+		delete(n.pendingDeletes, id)
 	}
 	if r := n.replica(id); r != nil && r.unstored > 0 {
 		r.writeDone()

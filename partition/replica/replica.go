@@ -20,26 +20,26 @@ type localReplica struct {
 	resets   int                // how often a transfer has emptied it; see stored
 
 	// What the log must not lose yet: see trim.
-	forDedupe retention
-	forFeeds  retention
+	dedupeRetention     retention
+	changefeedRetention retention
 
 	// damaged: a read of the copy failed, or it was incomplete when the node started. See Node.Damaged.
-	damaged    bool
-	damageTold health.Instant // when the primary was last told
+	damaged           bool
+	damageAnnouncedAt health.Instant // when the primary was last told
 
-	// detached is the ring version since which the map has no place for this copy; 0: it has one. A detached
+	// detachedAt is the ring version since which the map has no place for this copy; 0: it has one. A detached
 	// copy takes part in nothing.
-	detached    partition.Version
-	askedToDrop health.Instant
+	detachedAt      partition.Version
+	dropRequestedAt health.Instant
 
-	termSeen        health.Instant    // when this node first saw the row's term
-	rescuing        bool              // records that only this copy has are being written again: see mustStay
-	rescued         partition.EntryID // log.Last when that was done
+	termSeenAt      health.Instant    // when this node first saw the row's term
+	rescuing        bool              // records that only this copy has are being written again: see holdForRescue
+	rescuedUpTo     partition.EntryID // log.Last when that was done
 	steppedDownTerm partition.Term    // a term that its primary gave up
 	takingOver      bool              // this node's proposal to become primary is under way
 
 	deposed deposed
-	opinions
+	secondOpinions
 	receiver          // while it is not the primary
 	primary  *primary // nil unless the copy is primary
 }
@@ -47,7 +47,7 @@ type localReplica struct {
 func newLocalReplica(n *Node, id partition.ID, log partition.Position) *localReplica {
 	r := &localReplica{node: n, id: id, log: log, durable: log.Last.Seq}
 	r.damaged = log.Missing != nil && log.Missing.Everything
-	r.beginRetention()
+	r.resetRetention()
 	return r
 }
 
@@ -57,19 +57,19 @@ func (r *localReplica) setRow(row *partition.Row) {
 	r.row = row
 	switch {
 	case row.HasCopy(n.cfg.Self):
-		r.detached = 0
-	case r.detached == 0:
-		r.detached, r.askedToDrop = n.m.Version, 0
+		r.detachedAt = 0
+	case r.detachedAt == 0:
+		r.detachedAt, r.dropRequestedAt = n.m.Version, 0
 	}
 	if old != nil && !slices.Contains(row.InSync, old.Primary) {
-		r.deposed.note(n, old.Primary)
+		r.deposed.record(n, old.Primary)
 	}
 	newTerm := old == nil || old.Term != row.Term
 	if newTerm {
-		r.endPrimary()
-		r.receiver, r.opinions = receiver{}, opinions{}
-		r.termSeen = n.now
-		r.beginRetention()
+		r.endTerm()
+		r.receiver, r.secondOpinions = receiver{}, secondOpinions{}
+		r.termSeenAt = n.now
+		r.resetRetention()
 	}
 	switch {
 	case r.primary != nil:
@@ -79,8 +79,8 @@ func (r *localReplica) setRow(row *partition.Row) {
 		if old != nil {
 			r.recordTakeover(old.InSync)
 		}
-		r.beginPrimary()
-	case r.detached == 0 && (newTerm || !old.HasCopy(n.cfg.Self)):
+		r.becomePrimary()
+	case r.detachedAt == 0 && (newTerm || !old.HasCopy(n.cfg.Self)):
 		r.query = &Query{Partition: r.id, Term: row.Term} // so the primary need not ask
 		r.respondToQuery()
 	}
@@ -99,7 +99,7 @@ func (r *localReplica) receive(from partition.NodeID, m partitionMessage) {
 	if drop, ok := m.(*Drop); ok {
 		r.onDrop(drop)
 	}
-	if r.detached != 0 {
+	if r.detachedAt != 0 {
 		return
 	}
 	switch m := m.(type) {
@@ -126,15 +126,15 @@ func (r *localReplica) receive(from partition.NodeID, m partitionMessage) {
 
 // tick does what is due.
 func (r *localReplica) tick() {
-	if r.damaged && r.detached == 0 {
-		r.tellDamage()
+	if r.damaged && r.detachedAt == 0 {
+		r.announceDamage()
 	}
 	r.releaseCompacted()
 	switch {
 	case r.primary != nil:
 		r.primary.tick()
-	case r.detached != 0:
-		r.askToDrop()
+	case r.detachedAt != 0:
+		r.requestDrop()
 	default:
 		r.maybeTakeOver()
 	}
@@ -159,8 +159,8 @@ func (r *localReplica) write(w Write) {
 	r.node.out.write(w)
 }
 
-// stored continues work that has waited for a write.
-func (r *localReplica) stored(w *Write) {
+// onStored continues work that has waited for a write.
+func (r *localReplica) onStored(w *Write) {
 	if w.resets != r.resets { // the deletion behind it undoes it
 		r.writeDone()
 		return
@@ -185,7 +185,7 @@ func (r *localReplica) writeDone() {
 	}
 	r.respondToQuery()
 	if r.primary != nil {
-		r.primary.recover()
+		r.primary.advanceRecovery()
 	}
 }
 

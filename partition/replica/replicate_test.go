@@ -235,8 +235,8 @@ func TestLanesThatShareASlowLineAreNoFault(t *testing.T) {
 func TestEntriesOfManyPartitionsFitTheirLane(t *testing.T) {
 	const (
 		partitions = 4
-		value      = largeEntry - 200 // one that still goes by Small
-		smallBody  = 1 << 20          // transport's limit for a message there
+		value      = defaultLargeEntry - 200 // one that still goes by Small
+		smallBody  = 1 << 20                 // transport's limit for a message there
 	)
 	m := onePartition(1, 2)
 	m.Settings.Partitions = partitions

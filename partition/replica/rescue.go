@@ -28,18 +28,18 @@ import (
 
 // rescues describes the copies of a node that have entries which the cluster has lost.
 type rescues struct {
-	proof   health.Instant // when a copy last had committed entries that the cluster lacks; 0: never
-	running int            // jobs
+	provenAt health.Instant // when a copy last had committed entries that the cluster lacks; 0: never
+	running  int            // jobs
 }
 
-// proofHolds is how long entries count as lost because another copy has the proof. Without this limit,
+// rescueWindow is how long entries count as lost because another copy has the proof. Without this limit,
 // entries of an ordinary failover weeks later would be written again, too.
-const proofHolds = time.Minute
+const rescueWindow = time.Minute
 
-// mustStay reports whether the copy must stay unchanged for now, since it has entries that its primary lacks.
+// holdForRescue reports whether the copy must stay unchanged for now, since it has entries that its primary lacks.
 // It also starts their rescue, after which the copy may change. log is the log of the primary, which serves.
 // Entries of the present term do not count, because they may have been written after log was sent.
-func (r *localReplica) mustStay(log *partition.Position) bool {
+func (r *localReplica) holdForRescue(log *partition.Position) bool {
 	n := r.node
 	if r.inSync() || r.isUnusable() || r.log.Last.Term == r.row.Term || !log.Lacks(r.log.Last) ||
 		Failpoint(forgetCommitted) {
@@ -48,28 +48,28 @@ func (r *localReplica) mustStay(log *partition.Position) bool {
 	if r.log.Last.Term < partition.Term(r.row.RolledBackAt) {
 		return false // an operator has given these entries up, and they would undo deletes since then
 	}
-	if r.rescued == r.log.Last {
+	if r.rescuedUpTo == r.log.Last {
 		return n.rescues.running > 0 // all end together, so that the proof still exists after a crash
 	}
 	if committed, ok := r.log.IDAt(r.log.Commit); ok && log.Lacks(committed) {
-		n.rescues.proof = n.now
+		n.rescues.provenAt = n.now
 	}
-	if n.rescues.proof == 0 || n.now.Sub(n.rescues.proof) > proofHolds {
-		return n.now.Sub(r.termSeen) < n.cfg.TakeoverDelay
+	if n.rescues.provenAt == 0 || n.now.Sub(n.rescues.provenAt) > rescueWindow {
+		return n.now.Sub(r.termSeenAt) < n.cfg.TakeoverDelay
 	}
 	if !r.rescuing {
 		r.rescuing = true
 		n.rescues.running++
 		common, ok := r.log.Common(log)
-		n.out.job(Job{Kind: JobRescue, Partition: r.id, Term: r.row.Term, After: common, Reset: !ok})
+		n.out.addJob(Job{Kind: JobRescue, Partition: r.id, Term: r.row.Term, After: common, Reset: !ok})
 	}
 	return true
 }
 
-// rescued notes that all lost records of a copy are in the partition again.
-func (n *Node) rescued(id partition.ID) {
+// onRescued notes that all lost records of a copy are in the partition again.
+func (n *Node) onRescued(id partition.ID) {
 	n.rescues.running--
 	if r := n.replica(id); r != nil && r.rescuing { // otherwise it was given up meanwhile
-		r.rescuing, r.rescued = false, r.log.Last
+		r.rescuing, r.rescuedUpTo = false, r.log.Last
 	}
 }

@@ -14,7 +14,7 @@ import (
 // continue. So a log keeps the records of the largest of these:
 //
 //	the newest Config.LogRecords
-//	what is younger than Config.LogRetention     up to maxLog records
+//	what is younger than Config.LogRetention     up to maxLogRecords records
 //	what is younger than Config.ChangefeedRetention    only with feeds, up to the copy's share of Config.MaxChangefeedRecords
 //
 // A term begins with the present log. Entries that were written just before count as new.
@@ -34,15 +34,15 @@ const (
 	KeepPinned              // they are compacted in any case
 )
 
-// keep returns what must remain of the records that are trimmed now.
-func (r *localReplica) keep() Keep {
+// keepMode returns what must remain of the records that are trimmed now.
+func (r *localReplica) keepMode() Keep {
 	isAway := func(id partition.NodeID) bool { return !slices.Contains(r.row.InSync, id) }
 	switch {
 	case r.node.m.Level < partition.CapacityLevel || Failpoint(keepNothing):
 		return KeepNothing
 	case r.primary != nil && slices.ContainsFunc(r.primary.others, (*progress).isReceiving):
 		return KeepPinned
-	case r.node.full || r.detached != 0:
+	case r.node.full || r.detachedAt != 0:
 		return KeepNothing
 	case len(r.row.Former) > 0 || slices.ContainsFunc(r.row.Target, isAway): // a replaced node is in no target
 		return KeepBounded
@@ -52,7 +52,7 @@ func (r *localReplica) keep() Keep {
 
 // releaseCompacted drops the compacted part when no replica needs it. The next trim may be days away.
 func (r *localReplica) releaseCompacted() {
-	if r.log.Compacted.Entries > 0 && r.log.Missing == nil && r.keep() == KeepNothing {
+	if r.log.Compacted.Entries > 0 && r.log.Missing == nil && r.keepMode() == KeepNothing {
 		r.log.Trim(r.log.LogStart - 1)
 		r.write(Write{Trim: r.log.LogStart - 1})
 	}
@@ -61,38 +61,38 @@ func (r *localReplica) releaseCompacted() {
 // retention knows which records of a log are young. It keeps no time for each record. It only notes from time
 // to time where the log ends.
 type retention struct {
-	older, newer moment // newer is the last one noted, and older is old enough, or the beginning
+	older, newer logMark // newer is the last one noted, and older is old enough, or the beginning
 }
 
-// moment is where the log ended at some time.
-type moment struct {
+// logMark is where the log ended at some time.
+type logMark struct {
 	at   health.Instant
 	last partition.Seq
 }
 
-// maxLog limits a log that is written fast. The first chunk of a transfer has the whole log. With the longest
+// maxLogRecords limits a log that is written fast. The first chunk of a transfer has the whole log. With the longest
 // keys, 4 KiB, that is 32 MiB, which fits in a message.
-const maxLog = 8192
+const maxLogRecords = 8192
 
-func (r *retention) begin(log *partition.Position, now health.Instant) {
-	r.older, r.newer = moment{now, log.LogStart - 1}, moment{now, log.Last.Seq}
+func (r *retention) reset(log *partition.Position, now health.Instant) {
+	r.older, r.newer = logMark{now, log.LogStart - 1}, logMark{now, log.Last.Seq}
 }
 
-func (r *localReplica) beginRetention() {
-	r.forDedupe.begin(&r.log, r.node.now)
-	r.forFeeds.begin(&r.log, r.node.now)
+func (r *localReplica) resetRetention() {
+	r.dedupeRetention.reset(&r.log, r.node.now)
+	r.changefeedRetention.reset(&r.log, r.node.now)
 }
 
-// note notes last, where the log ends now, unless it has done so within the time keep.
-func (r *retention) note(keep time.Duration, now health.Instant, last partition.Seq) {
+// mark notes last, where the log ends now, unless it has done so within the time keep.
+func (r *retention) mark(keep time.Duration, now health.Instant, last partition.Seq) {
 	if now.Sub(r.newer.at) >= keep {
-		r.older, r.newer = r.newer, moment{now, last}
+		r.older, r.newer = r.newer, logMark{now, last}
 	}
 }
 
 // youngAfter returns a sequence up to which no record is younger than keep. last is where the log ends now.
 func (r *retention) youngAfter(keep time.Duration, now health.Instant, last partition.Seq) partition.Seq {
-	r.note(keep, now, last)
+	r.mark(keep, now, last)
 	return r.older.last
 }
 
@@ -100,15 +100,15 @@ func (r *retention) youngAfter(keep time.Duration, now health.Instant, last part
 // which it has cut; 0: it has not. It never cuts records that are not known to be committed, or not stored yet:
 // the store reads what it compacts.
 func (r *localReplica) trim() (partition.Seq, Keep) {
-	least := partition.Seq(r.node.cfg.LogRecords)
-	if r.log.Last.Seq+1-r.log.LogStart < least+least/2 || r.log.Missing != nil {
+	minRecords := partition.Seq(r.node.cfg.LogRecords)
+	if r.log.Last.Seq+1-r.log.LogStart < minRecords+minRecords/2 || r.log.Missing != nil {
 		return 0, KeepNothing
 	}
-	upto := min(r.trimPoint(least), r.durable)
-	if upto < r.log.LogStart+least/2 {
+	upto := min(r.trimPoint(minRecords), r.durable)
+	if upto < r.log.LogStart+minRecords/2 {
 		return 0, KeepNothing // a few records at a time are not worth the deletion
 	}
-	keep := r.keep()
+	keep := r.keepMode()
 	if keep == KeepNothing {
 		r.log.Trim(upto)
 	} else {
@@ -122,16 +122,16 @@ func (r *localReplica) trim() (partition.Seq, Keep) {
 
 // trimPoint returns the sequence up to which the log's records are not needed any more. The newest ones, at
 // least least of them, are always needed.
-func (r *localReplica) trimPoint(least partition.Seq) partition.Seq {
+func (r *localReplica) trimPoint(minRecords partition.Seq) partition.Seq {
 	cfg, now, last := &r.node.cfg, r.node.now, r.log.Last.Seq
-	upto := r.forDedupe.youngAfter(cfg.LogRetention, now, last)
-	if last+1-r.log.LogStart > maxLog {
-		upto = max(upto, last-maxLog/2)
+	upto := r.dedupeRetention.youngAfter(cfg.LogRetention, now, last)
+	if last+1-r.log.LogStart > maxLogRecords {
+		upto = max(upto, last-maxLogRecords/2)
 	}
-	upto = min(upto, r.log.Commit, last-min(last, least))
-	sent := r.forFeeds.youngAfter(cfg.ChangefeedRetention, now, last) // feeds have it, or start again
-	if hasFeeds := r.node.feedSeen != 0 && now.Sub(r.node.feedSeen) < cfg.ChangefeedRetention; hasFeeds {
-		share := partition.Seq(min(cfg.MaxChangefeedRecords/len(r.node.replicas), maxLog/2))
+	upto = min(upto, r.log.Commit, last-min(last, minRecords))
+	sent := r.changefeedRetention.youngAfter(cfg.ChangefeedRetention, now, last) // feeds have it, or start again
+	if hasChangefeeds := r.node.changefeedSeenAt != 0 && now.Sub(r.node.changefeedSeenAt) < cfg.ChangefeedRetention; hasChangefeeds {
+		share := partition.Seq(min(cfg.MaxChangefeedRecords/len(r.node.replicas), maxLogRecords/2))
 		upto = min(upto, max(sent, last-min(last, share)))
 	}
 	return upto

@@ -34,7 +34,7 @@ func TestALogReachesBackForFeeds(t *testing.T) {
 		f.n.cfg.MaxChangefeedRecords = c.records
 		f.write(1000, start)
 		f.write(1, start.Add(c.after/2))
-		f.n.feedSeen = start.Add(c.after).Add(-time.Minute)
+		f.n.changefeedSeenAt = start.Add(c.after).Add(-time.Minute)
 		if upto := f.write(1, start.Add(c.after)); upto != c.want {
 			t.Errorf("%d records, after %v: cut up to %d, want %d", c.records, c.after, upto, c.want)
 		}
@@ -49,7 +49,7 @@ func TestALogKeepsNoMoreThanATransferCanCarry(t *testing.T) {
 		t.Errorf("cut up to %d, want all kept so far", upto)
 	}
 	f.write(5000, start)
-	if log := &n.replicas[0].log; log.Last.Seq-log.LogStart >= maxLog {
-		t.Errorf("the log reaches from %d to %d, want at most %d records", log.LogStart, log.Last.Seq, maxLog)
+	if log := &n.replicas[0].log; log.Last.Seq-log.LogStart >= maxLogRecords {
+		t.Errorf("the log reaches from %d to %d, want at most %d records", log.LogStart, log.Last.Seq, maxLogRecords)
 	}
 }

@@ -77,7 +77,7 @@ func (w *world) checkNode(n *simNode) {
 		if p == nil || g.core == nil || now >= p.leaseUntil || p.leaseVersion == 0 {
 			continue
 		}
-		started := g.clock().Sub(g.core.started) < g.core.cfg.TakeoverDelay
+		started := g.clock().Sub(g.core.startedAt) < g.core.cfg.TakeoverDelay
 		if q := g.core.peers[n.id]; !started && (q == nil || g.clock() >= q.noTakeoverUntil) {
 			t.fail("invariant 5: node %d has a lease from node %d that no promise backs", n.id, g.id)
 		}
@@ -149,7 +149,7 @@ func (w *world) checkEnd() error {
 			if r := n.core.replica(partition.ID(id)); r.primary != nil && r.log.Commit != r.log.Last.Seq {
 				return fmt.Errorf("invariant 15: node %d, partition %d: nobody writes any more, and %d of %d is committed", nid, id, r.log.Commit, r.log.Last.Seq)
 			}
-			if len(n.core.changes.underWay)+len(n.core.changes.waiting) > 0 {
+			if len(n.core.proposals.inflight)+len(n.core.proposals.queued) > 0 {
 				return fmt.Errorf("invariant 15: node %d still has proposals open", nid)
 			}
 		}

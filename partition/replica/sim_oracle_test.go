@@ -165,7 +165,7 @@ func (w *world) observe() {
 			for seq := partition.Seq(len(t.w[r.id])) + 1; seq <= r.log.Commit; seq++ {
 				w.commitFact(n, r, seq)
 			}
-			if stamp := r.primary.closed(); stamp > t.closed[r.id].stamp {
+			if stamp := r.primary.closedTimestamp(); stamp > t.closed[r.id].stamp {
 				t.closed[r.id] = closing{r.log.Commit, stamp}
 			}
 		}

@@ -159,7 +159,7 @@ func (w *world) run(faultTime, calmTime time.Duration) error {
 		if err := w.runQuiet(); err != nil {
 			return err
 		}
-		proposes := func(n *simNode) bool { return len(n.core.changes.underWay)+len(n.core.changes.waiting) > 0 }
+		proposes := func(n *simNode) bool { return len(n.core.proposals.inflight)+len(n.core.proposals.queued) > 0 }
 		if w.authority.latest().Version == version && !slices.ContainsFunc(w.nodes, proposes) {
 			return w.checkEnd()
 		}

@@ -58,7 +58,7 @@ func TestAnotherNodesLargeRequestsAreNoFault(t *testing.T) {
 	for seed := range uint64(6) {
 		w := withSpareReplicas(t, 6001+2*seed)
 		for _, n := range w.nodes {
-			n.core.cfg.LargeEntry = largeEntry // a large write would wait behind the request, and lose a copy
+			n.core.cfg.LargeEntry = defaultLargeEntry // a large write would wait behind the request, and lose a copy
 		}
 		row := w.authority.latest().Table[0]
 		version := w.authority.latest().Version

@@ -34,12 +34,12 @@ func heirsOf(m *partition.Map) []partition.NodeID {
 	heirs := make([]partition.NodeID, len(m.Table))
 	inherited := make(map[[2]partition.NodeID]int)
 	for i := range m.Table {
-		target, least := m.Table[i].Target, 0.0
+		target, minLoad := m.Table[i].Target, 0.0
 		for _, id := range target[min(1, len(target)):] {
 			peer, _ := m.Peer(id)
 			load := float64(inherited[[2]partition.NodeID{target[0], id}]+1) / float64(peer.Shares())
-			if heirs[i] == 0 || load < least {
-				heirs[i], least = id, load
+			if heirs[i] == 0 || load < minLoad {
+				heirs[i], minLoad = id, load
 			}
 		}
 		if heirs[i] != 0 {
@@ -58,23 +58,23 @@ func (r *localReplica) candidates() []partition.NodeID {
 // again, it has a link that flaps, or that fails to one follower alone. Each round is a failover for the clients.
 // So it waits before it leads again, twice as long each time, up to Config.SlowCooldown. A restart ends that.
 type deposed struct {
-	id    partition.NodeID
-	inc   partition.Incarnation
-	pause time.Duration // 0 the first time
-	until health.Instant
+	id      partition.NodeID
+	inc     partition.Incarnation
+	backoff time.Duration // 0 the first time
+	until   health.Instant
 }
 
-func (d *deposed) note(n *Node, id partition.NodeID) {
+func (d *deposed) record(n *Node, id partition.NodeID) {
 	p, _ := n.m.Peer(id)
 	if d.id == id && d.inc == p.Incarnation && n.now.Sub(d.until) < n.cfg.SlowCooldown {
-		d.pause = min(2*max(d.pause, n.cfg.TakeoverDelay), n.cfg.SlowCooldown)
+		d.backoff = min(2*max(d.backoff, n.cfg.TakeoverDelay), n.cfg.SlowCooldown)
 	} else {
 		*d = deposed{id: id, inc: p.Incarnation}
 	}
-	d.until = n.now.Add(d.pause)
+	d.until = n.now.Add(d.backoff)
 }
 
-// waits reports whether the node must not get the partition back yet.
-func (d *deposed) waits(n *Node, id partition.NodeID) bool {
+// isBackingOff reports whether the node must not get the partition back yet.
+func (d *deposed) isBackingOff(n *Node, id partition.NodeID) bool {
 	return d.id == id && n.now < d.until && n.m.IsUpIn(id, d.inc)
 }

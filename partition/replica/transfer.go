@@ -135,7 +135,7 @@ func (t *transfer) start() {
 	p := t.to.primary
 	t.started, t.building, t.startSeq = true, true, p.durable
 	t.to.expectResponse()
-	p.node.out.job(Job{
+	p.node.out.addJob(Job{
 		Kind: JobTransfer, Partition: p.id, Term: p.row.Term, Transfer: t.number, To: t.to.id,
 		Reset: t.snapshot, Whole: t.singleChunk, After: t.after, Keys: t.keys, Urgent: t.isUrgent(),
 		Tail: p.trimPoint(p.node.cfg.newLogRecords()), Snapshots: t.to.snapshots,
@@ -163,7 +163,7 @@ func (pr *progress) dropTransfer() {
 	}
 	delete(n.transfers.running, t.number)
 	if t.total == 0 {
-		n.out.job(Job{Kind: JobCancel, Partition: pr.primary.id, Transfer: t.number})
+		n.out.addJob(Job{Kind: JobCancel, Partition: pr.primary.id, Transfer: t.number})
 	}
 }
 
@@ -213,7 +213,7 @@ func (t *transfer) buildNext() {
 	p := t.to.primary
 	if t.total == 0 && !t.building && len(t.unacked) < maxUnackedChunks && t.unackedBytes() < maxUnackedChunkBytes {
 		t.building = true
-		p.node.out.job(Job{
+		p.node.out.addJob(Job{
 			Kind: JobNextChunk, Partition: p.id, Term: p.row.Term, Transfer: t.number, To: t.to.id, Whole: t.singleChunk,
 			Urgent: t.isUrgent(),
 		})

@@ -35,7 +35,7 @@ func (r *localReplica) respondToQuery() {
 		return
 	}
 	r.query = nil
-	if r.primary != nil || q.Number > 0 && r.mustStay(&q.Log) { // the primary asks again
+	if r.primary != nil || q.Number > 0 && r.holdForRescue(&q.Log) { // the primary asks again
 		return
 	}
 	report := &Report{
@@ -53,7 +53,7 @@ func (r *localReplica) respondToQuery() {
 		r.node.out.send(r.row.Primary, partition.Small, report)
 		return
 	}
-	r.node.out.job(Job{
+	r.node.out.addJob(Job{
 		Kind: JobKeys, Partition: r.id, Term: r.row.Term, Transfer: q.Number, To: r.row.Primary, After: report.Common,
 	})
 }
@@ -144,7 +144,7 @@ func (r *localReplica) canAccept(m *Chunk) bool {
 	if r.inSync() {
 		return !h.Reset && m.Last && h.After == r.log.Last && h.Base() == h.After
 	}
-	if r.mustStay(&h.Position) {
+	if r.holdForRescue(&h.Position) {
 		return false
 	}
 	if h.Reset || r.log.Missing == nil && h.Base() == r.log.Last {
@@ -174,7 +174,7 @@ func (r *localReplica) beginTransfer(h *partition.TransferHead) {
 	}
 	r.log.Stamp = max(r.log.Stamp, h.Position.Stamp)
 	r.commitTo(min(h.Position.Commit, r.log.Last.Seq))
-	r.beginRetention()
+	r.resetRetention()
 }
 
 // reset starts the copy again, empty. Its content in the store is deleted first, because otherwise damaged
@@ -191,7 +191,7 @@ func (r *localReplica) reset(h *partition.TransferHead) {
 // restartLog empties the log, which continues with the records of the head.
 func (r *localReplica) restartLog(h *partition.TransferHead) {
 	r.log.Restart(h.After)
-	if h.After.Seq > 0 { // other nodes may have to know the entries before this term: see mustStay
+	if h.After.Seq > 0 { // other nodes may have to know the entries before this term: see holdForRescue
 		r.log.Terms[0].First = h.Position.TermAt(h.After.Seq).First
 	}
 }

@@ -115,7 +115,7 @@ const (
 // it. Without the change, values would live longer by the error of the time of day.
 func (n *Node) WallClockSet(t partition.Time, now health.Instant) (accepted bool) {
 	n.setTime(now)
-	if !n.clock.fromOwnWall || now.Sub(n.started) > wallStepWindow || t < n.clock.at(now).After(minWallStep) {
+	if !n.clock.fromOwnWall || now.Sub(n.startedAt) > wallStepWindow || t < n.clock.at(now).After(minWallStep) {
 		return false
 	}
 	n.clock.set(t, now)

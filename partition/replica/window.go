@@ -39,7 +39,7 @@ func (w *window) next(after partition.Seq, largeBytes int) (prev partition.Entry
 	}
 	rest := w.entries[after-w.base.Seq:]
 	n := 0
-	for n < len(rest) && bytes < appendBytes {
+	for n < len(rest) && bytes < maxAppendBytes {
 		size := rest[n].Size()
 		if size >= largeBytes && n > 0 {
 			break

@@ -30,7 +30,7 @@ func TestAWindowKeepsItsOrderAndFreesMemory(t *testing.T) {
 			w.drop(w.base.Seq + partition.Seq(rng.IntN(4)))
 		}
 		if after := w.base.Seq + partition.Seq(rng.IntN(len(w.entries)+1)); after < w.last() {
-			prev, entries, _ := w.next(after, largeEntry)
+			prev, entries, _ := w.next(after, defaultLargeEntry)
 			if prev.Seq != after {
 				t.Fatalf("entries after %d follow %v", after, prev)
 			}
@@ -52,12 +52,12 @@ func TestAWindowKeepsItsOrderAndFreesMemory(t *testing.T) {
 // A large entry travels alone, so that small ones do not wait behind it in one message.
 func TestALargeEntryTravelsAlone(t *testing.T) {
 	w := window{}
-	for seq, size := range []int{10, 10, largeEntry, 10} {
+	for seq, size := range []int{10, 10, defaultLargeEntry, 10} {
 		w.push(partition.Entry{LogRecord: partition.LogRecord{ID: partition.EntryID{Term: 1, Seq: partition.Seq(seq + 1)}}, Value: make([]byte, size)})
 	}
 	var got []int
 	for after := partition.Seq(0); after < w.last(); {
-		_, entries, _ := w.next(after, largeEntry)
+		_, entries, _ := w.next(after, defaultLargeEntry)
 		got = append(got, len(entries))
 		after += partition.Seq(len(entries))
 	}

@@ -39,7 +39,7 @@ func (n *Node) Propose(
 	if !n.up {
 		return false, out, partition.ErrNotPrimary
 	}
-	p, err := n.serving(partition.Of(op.Key, len(n.replicas)), op.Term)
+	p, err := n.servingPrimary(partition.Of(op.Key, len(n.replicas)), op.Term)
 	if err != nil {
 		return false, out, err
 	}
@@ -58,7 +58,7 @@ func (p *primary) propose(
 			p.wait(waiter{seq: seq, ticket: t, kind: waitWrite})
 			return true, out, nil
 		}
-		if len(p.row.InSync) < p.minInSync(op) { // as in answerCommitted
+		if len(p.row.InSync) < p.minInSync(op) { // as in respondCommitted
 			return false, out, partition.ErrUnknown
 		}
 		return false, done, nil
@@ -77,17 +77,17 @@ func (p *primary) propose(
 	case op.NeedsRecord() && (!seen.Read || seen.At < p.log.Commit): // a later commit may be of this key
 		return false, out, ErrNeedRecord
 	}
-	ended := seen.Record.Expires
+	oldExpiry := seen.Record.Expires
 	if !isPending && !op.NeedsRecord() {
 		seen = Seen{} // it may be old, which does not matter for Entry.Ended
 	}
 	if err := p.checkTime(op, &seen); err != nil {
 		return false, out, err
 	}
-	entry, unchanged := p.judge(op, &seen, wall)
+	entry, unchanged := p.evaluate(op, &seen, wall)
 	switch {
 	case entry.Kind != 0:
-		entry.Ended = ended
+		entry.Ended = oldExpiry
 		p.accept(entry, t)
 		return true, out, nil
 	case isPending: // the outcome depends on an entry that is not committed
@@ -95,7 +95,7 @@ func (p *primary) propose(
 	case !p.hasLeases(): // an outcome without an entry is a read
 		return false, out, errNoLease
 	}
-	p.dedupe.answeredUnchanged(op, p.log.Last.Seq)
+	p.dedupe.recordUnchanged(op, p.log.Last.Seq)
 	unchanged.Commit = p.log.Commit
 	return isPending, unchanged, nil
 }
@@ -107,14 +107,14 @@ func (p *primary) propose(
 // whose clock may be a little behind, could show the value again. An import tells no client that a value is
 // gone, so the later record wins, expired or not.
 func (p *primary) checkTime(op *partition.Op, seen *Seen) error {
-	ends := op.NeedsRecord() && !op.Imports() && seen.live() && seen.Record.Expires != 0
+	expires := op.NeedsRecord() && !op.Imports() && seen.live() && seen.Record.Expires != 0
 	now := p.node.Time(p.node.now)
 	switch {
-	case !ends && op.TTL == 0:
+	case !expires && op.TTL == 0:
 		return nil
 	case now == 0:
 		return errNoTime
-	case ends && now >= seen.Record.Expires && op.Kind != partition.OpExpire:
+	case expires && now >= seen.Record.Expires && op.Kind != partition.OpExpire:
 		return ErrExpired
 	}
 	return nil
@@ -145,7 +145,7 @@ func (p *primary) checkID(op *partition.Op) error {
 	case isUnknown:
 		if !p.dedupe.loading {
 			p.dedupe.loading = true
-			p.node.out.job(Job{Kind: JobLog, Partition: p.id, Term: p.row.Term})
+			p.node.out.addJob(Job{Kind: JobLog, Partition: p.id, Term: p.row.Term})
 		}
 		return fmt.Errorf("%w: partition %d reads its log", partition.ErrUnavailable, p.id)
 	}
@@ -160,23 +160,23 @@ func (p *primary) minInSync(op *partition.Op) int {
 	return p.row.MinInSync
 }
 
-// renewedOnFull is the largest value, in bytes, that is renewed on full disks. A renewal writes the value
+// maxRenewBytesWhenFull is the largest value, in bytes, that is renewed on full disks. A renewal writes the value
 // again, and the space of the old one becomes free only later.
-const renewedOnFull = 4 << 10
+const maxRenewBytesWhenFull = 4 << 10
 
 // checkReplicas returns an error if too few copies are in sync for a write, or too few of them have disk space
 // for a value. Locks and sessions are still renewed, because a full disk must not end them, and counters go on.
 func (p *primary) checkReplicas(op *partition.Op, seen *Seen) error {
-	inSync, least := len(p.row.InSync), p.minInSync(op)
-	if inSync < least {
+	inSync, minimum := len(p.row.InSync), p.minInSync(op)
+	if inSync < minimum {
 		return fmt.Errorf("%w: partition %d has %d of %d in-sync replicas that a write needs",
-			partition.ErrUnavailable, p.id, inSync, least)
+			partition.ErrUnavailable, p.id, inSync, minimum)
 	}
 	switch op.Kind {
 	case partition.OpDelete, partition.OpSweep, partition.OpExpire:
 		return nil
 	case partition.OpRenew:
-		if len(seen.Record.Value) <= renewedOnFull { // also true before the value was read
+		if len(seen.Record.Value) <= maxRenewBytesWhenFull { // also true before the value was read
 			return nil
 		}
 	case partition.OpAdd:
@@ -198,9 +198,9 @@ func (p *primary) checkReplicas(op *partition.Op, seen *Seen) error {
 	}
 	switch {
 	case len(full) == 0:
-	case inSync-len(full) < least:
+	case inSync-len(full) < minimum:
 		return fmt.Errorf("%w: partition %d has space in %d of its replicas, a write needs %d; give their nodes more space",
-			partition.ErrNoSpace, p.id, inSync-len(full), least)
+			partition.ErrNoSpace, p.id, inSync-len(full), minimum)
 	case !p.keepsZones(without(p.row.InSync, full...)):
 		return fmt.Errorf("%w: the replicas of partition %d have space in one zone, a write needs two; give their nodes more space",
 			partition.ErrNoSpace, p.id)
@@ -211,7 +211,7 @@ func (p *primary) checkReplicas(op *partition.Op, seen *Seen) error {
 // accept gives an entry its ID, stores it here and sends it to the other copies.
 func (p *primary) accept(e partition.Entry, t Ticket) {
 	e.ID = partition.EntryID{Term: p.row.Term, Seq: p.log.Last.Seq + 1}
-	p.unnoted = p.node.now
+	p.commitDirtyAt = p.node.now
 	p.pending[string(e.Key)] = e.ID.Seq
 	p.dedupe.add(&e.LogRecord)
 	p.wait(waiter{seq: e.ID.Seq, ticket: t, kind: waitWrite})
