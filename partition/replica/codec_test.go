@@ -18,10 +18,10 @@ import (
 	"pipelinedht/tests/golden"
 )
 
-// messages returns samples of every kind. Each field is set in one of them.
-func messages() []Message {
+// sampleMessages returns samples of every kind. Each field is set in one of them.
+func sampleMessages() []Message {
 	counted := partition.LogRecord{ID: partition.EntryID{Term: 7, Seq: 302}, Kind: partition.EntryPut, Sum: -42, Key: []byte("hits")}
-	return append(released(),
+	return append(releasedMessages(),
 		&AppendBatch{Appends: []Append{{Partition: 1, Term: 2, Entries: []partition.Entry{{LogRecord: counted, Value: []byte("-42")}}}}},
 		&Heartbeat{Version: 1, Sent: health.Instant(time.Hour), Slow: true, DiskLatency: 5},
 		&Heartbeat{Version: 1, Sent: health.Instant(time.Hour), BadPath: true, DiskLatency: 2},
@@ -35,8 +35,8 @@ func messages() []Message {
 	)
 }
 
-// released returns the samples without fields that the last release does not know.
-func released() []Message {
+// releasedMessages returns the samples without fields that the last release does not know.
+func releasedMessages() []Message {
 	record := partition.LogRecord{
 		ID: partition.EntryID{Term: 7, Seq: 300}, Kind: partition.EntryPut, Import: true, Existed: true,
 		Op: partition.OpID{Node: 1 << 63, Incarnation: 2, Counter: 3}, Stamp: 1795391202483783, Key: []byte("key\x00\xff"),
@@ -102,7 +102,7 @@ func released() []Message {
 
 func TestEveryMessageSurvivesTheWire(t *testing.T) {
 	seen := map[kind]bool{}
-	for _, m := range messages() {
+	for _, m := range sampleMessages() {
 		seen[m.kind()] = true
 		got, err := DecodeMessage(slices.Concat(EncodeMessage(m)...))
 		if err != nil || !reflect.DeepEqual(got, m) {
@@ -125,7 +125,7 @@ func TestTheLastReleaseIsUnderstood(t *testing.T) {
 		t.Fatal(err)
 	}
 	sent := strings.Split(strings.TrimSpace(string(text)), "\n")
-	samples := released()
+	samples := releasedMessages()
 	if len(sent) != len(samples) {
 		t.Fatalf("%d messages of the last release, %d of this one", len(sent), len(samples))
 	}
@@ -166,7 +166,7 @@ func TestLargeValuesAreNotCopied(t *testing.T) {
 }
 
 func TestAMessageCutShortIsRefused(t *testing.T) {
-	for _, m := range messages() {
+	for _, m := range sampleMessages() {
 		whole := slices.Concat(EncodeMessage(m)...)
 		for n := range whole {
 			if got, err := DecodeMessage(whole[:n]); !errors.Is(err, wire.ErrMalformed) {
@@ -177,7 +177,7 @@ func TestAMessageCutShortIsRefused(t *testing.T) {
 }
 
 func FuzzDecodeMessage(f *testing.F) {
-	for _, m := range messages() {
+	for _, m := range sampleMessages() {
 		f.Add(slices.Concat(EncodeMessage(m)...))
 	}
 	f.Fuzz(func(t *testing.T, b []byte) {

@@ -18,20 +18,20 @@ func storeUncommitted(t *testing.T, n *Node) {
 	}
 	n.Stored(n.Writes(start), start)
 	n.Messages()
-	if answers := n.Ready().Responses; len(answers) > 0 {
-		t.Fatalf("answered without the follower: %+v", answers)
+	if responses := n.Ready().Responses; len(responses) > 0 {
+		t.Fatalf("answered without the follower: %+v", responses)
 	}
 }
 
-// answerFor returns the answer that is ready for a ticket.
-func answerFor(t *testing.T, n *Node, ticket Ticket) Response {
+// responseFor returns the answer that is ready for a ticket.
+func responseFor(t *testing.T, n *Node, ticket Ticket) Response {
 	t.Helper()
-	answers := n.Ready().Responses
-	i := slices.IndexFunc(answers, func(a Response) bool { return a.Ticket == ticket })
+	responses := n.Ready().Responses
+	i := slices.IndexFunc(responses, func(resp Response) bool { return resp.Ticket == ticket })
 	if i < 0 {
-		t.Fatalf("no answer for ticket %d in %+v", ticket, answers)
+		t.Fatalf("no answer for ticket %d in %+v", ticket, responses)
 	}
-	return answers[i]
+	return responses[i]
 }
 
 func putIfAbsent(counter uint64) *partition.Op {
@@ -42,7 +42,7 @@ func putIfAbsent(counter uint64) *partition.Op {
 
 // A condition that fails writes nothing, so it is a read. Without a lease, a new primary may have deleted the key.
 func TestAFailedConditionNeedsALease(t *testing.T) {
-	n := served(inSync(1, 2))
+	n := newServingPrimary(inSync(1, 2))
 	seen, end := Seen{Read: true, Found: true, Record: partition.Record{Stamp: 5}}, start.Add(n.cfg.LeaseDuration)
 	if _, out, err := n.Propose(1, putIfAbsent(1), seen, end-1, 1000); err != nil || !out.Failed {
 		t.Errorf("while the lease runs: got %+v, %v, want that the condition fails", out, err)
@@ -63,14 +63,14 @@ func TestWhatHasWaitedForAnEntryNeedsALease(t *testing.T) {
 	} {
 		lease := DefaultConfig(1, 1).LeaseDuration
 		for after, want := range map[time.Duration]error{lease - 1: nil, lease: ErrRetry} {
-			n := served(inSync(1, 2))
+			n := newServingPrimary(inSync(1, 2))
 			storeUncommitted(t, n)
 			if !wait(n) {
 				t.Fatalf("%s does not wait for the entry", name)
 			}
 			n.Receive(2, 1, &AckBatch{Acks: []Ack{{Term: 10, Seq: 1}}}, start.Add(after))
-			if a := answerFor(t, n, 2); a.Err != want || want == nil && !a.Outcome.Failed && !a.Record.Found {
-				t.Errorf("%s, committed after %v: got %+v, want error %v", name, after, a, want)
+			if resp := responseFor(t, n, 2); resp.Err != want || want == nil && !resp.Outcome.Failed && !resp.Record.Found {
+				t.Errorf("%s, committed after %v: got %+v, want error %v", name, after, resp, want)
 			}
 		}
 	}
@@ -80,21 +80,21 @@ func TestWhatHasWaitedForAnEntryNeedsALease(t *testing.T) {
 func TestAWriteThatCommitsBelowTheMinimumIsUnknown(t *testing.T) {
 	m := inSync(1, 2)
 	m.Table[0].MinInSync = 2
-	n := served(m)
+	n := newServingPrimary(m)
 	storeUncommitted(t, n)
 	n.SetMap(nextMap(n, func(row *partition.Row) { row.InSync = row.InSync[:1] }), start)
-	if a := answerFor(t, n, 1); !errors.Is(a.Err, partition.ErrUnknown) {
-		t.Errorf("got %+v, want %v", a, partition.ErrUnknown)
+	if resp := responseFor(t, n, 1); !errors.Is(resp.Err, partition.ErrUnknown) {
+		t.Errorf("got %+v, want %v", resp, partition.ErrUnknown)
 	}
 }
 
 // The next primary commits the entry if it has got it.
 func TestAWriteThatWaitsAtTheEndOfATermIsUnknown(t *testing.T) {
-	n := served(inSync(1, 2))
+	n := newServingPrimary(inSync(1, 2))
 	storeUncommitted(t, n)
 	n.SetMap(nextMap(n, func(row *partition.Row) { row.Primary, row.Term = 2, 11 }), start)
-	if a := answerFor(t, n, 1); !errors.Is(a.Err, partition.ErrUnknown) {
-		t.Errorf("got %+v, want %v", a, partition.ErrUnknown)
+	if resp := responseFor(t, n, 1); !errors.Is(resp.Err, partition.ErrUnknown) {
+		t.Errorf("got %+v, want %v", resp, partition.ErrUnknown)
 	}
 }
 
@@ -106,8 +106,8 @@ func TestCommitsOfAllPartitionsAreNotedTogether(t *testing.T) {
 	for len(m.Table) < partitions {
 		m.Table = append(m.Table, m.Table[0])
 	}
-	n := served(m)
-	times, noted := 0, make(map[partition.ID]bool)
+	n := newServingPrimary(m)
+	times, persisted := 0, make(map[partition.ID]bool)
 	for tick := range 100 { // 10 s: one write every 100 ms, each in another partition
 		now := start.Add(time.Duration(tick) * 100 * time.Millisecond)
 		if tick < partitions {
@@ -123,25 +123,25 @@ func TestCommitsOfAllPartitionsAreNotedTogether(t *testing.T) {
 		n.Tick(now)
 		writes := n.Writes(0)
 		for _, w := range writes {
-			noted[w.Partition] = true
+			persisted[w.Partition] = true
 		}
 		times += min(len(writes), 1)
 		n.Stored(writes, now)
 	}
-	if len(noted) != partitions || times > 10 {
-		t.Errorf("in 10 s %d partitions were noted in %d ticks, want %d in 10 at most", len(noted), times, partitions)
+	if len(persisted) != partitions || times > 10 {
+		t.Errorf("in 10 s %d partitions were noted in %d ticks, want %d in 10 at most", len(persisted), times, partitions)
 	}
 }
 
 // The message that tells another copy of a commit may be lost with its connection.
 func TestACommitIsNotedAgainWhenAConnectionBreaks(t *testing.T) {
-	n := served(onePartition(1, 2))
+	n := newServingPrimary(onePartition(1, 2))
 	now := start
 	if accepted, _, err := n.Propose(1, putOp(1), Seen{}, now, 1000); !accepted {
 		t.Fatal(err)
 	}
 	n.Stored(n.Writes(0), now)
-	notes := func(ticks int) (count int) {
+	persists := func(ticks int) (count int) {
 		for range ticks {
 			now = now.Add(100 * time.Millisecond)
 			n.Tick(now)
@@ -151,14 +151,14 @@ func TestACommitIsNotedAgainWhenAConnectionBreaks(t *testing.T) {
 		}
 		return count
 	}
-	if got := notes(15); got != 1 {
+	if got := persists(15); got != 1 {
 		t.Fatalf("the commit was noted %d times, want once", got)
 	}
 	n.Lost(2, now)
-	if got := notes(15); got != 1 {
+	if got := persists(15); got != 1 {
 		t.Errorf("after the connection broke, the commit was noted %d times, want once", got)
 	}
-	if got := notes(50); got != 0 {
+	if got := persists(50); got != 0 {
 		t.Errorf("the commit was noted %d more times without a reason", got)
 	}
 }

@@ -10,7 +10,7 @@ import (
 )
 
 func TestADamagedPrimaryGivesItsTermUpToAnotherCopy(t *testing.T) {
-	n := served(inSync(1, 2))
+	n := newServingPrimary(inSync(1, 2))
 	if err := n.CheckRead(0, 10, []byte("k"), start); err != nil {
 		t.Fatal(err)
 	}
@@ -38,7 +38,7 @@ func TestADamagedPrimaryGivesItsTermUpToAnotherCopy(t *testing.T) {
 }
 
 func TestADamagedLastCopyServesWhatCanBeRead(t *testing.T) {
-	n := served(onePartition(1))
+	n := newServingPrimary(onePartition(1))
 	n.Damaged(0)
 	n.Tick(start.Add(time.Second))
 	if err := n.CheckRead(0, 10, []byte("k"), start.Add(time.Second)); err != nil {
@@ -49,7 +49,7 @@ func TestADamagedLastCopyServesWhatCanBeRead(t *testing.T) {
 // A proposal that was on its way when the damage was found may leave the damaged copy alone in the set.
 func TestADamagedCopyThatBecomesTheLastServesAgain(t *testing.T) {
 	m := inSync(1, 2)
-	n := served(m)
+	n := newServingPrimary(m)
 	n.Damaged(0)
 	alone := *m
 	alone.Version, alone.Table = 11, []partition.Row{m.Table[0]}
@@ -71,7 +71,7 @@ func TestADamagedCopyThatBecomesTheLastServesAgain(t *testing.T) {
 }
 
 func TestADamagedFollowerIsDroppedAndGivenTheWholeCopy(t *testing.T) {
-	n := served(inSync(1, 2))
+	n := newServingPrimary(inSync(1, 2))
 	n.Receive(2, 1, &Report{Term: 10, NeedsSnapshot: true}, start)
 	r := n.Ready()
 	if len(r.Changes) != 1 || len(r.Changes[0].InSync) != 1 || r.Changes[0].Primary != 1 {
@@ -117,7 +117,7 @@ func TestADamagedCopyIsDeletedBeforeItIsReplaced(t *testing.T) {
 
 // An Ack may also come late by a connection that has broken. So the transfer must have all that it may be about.
 func TestADamagedCopyIsReplacedWithAllThatItWasSent(t *testing.T) {
-	n := served(inSync(1, 2))
+	n := newServingPrimary(inSync(1, 2))
 	if accepted, _, err := n.Propose(1, putOp(1), Seen{}, start, 1000); !accepted {
 		t.Fatal(err)
 	}

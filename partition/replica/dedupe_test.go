@@ -11,7 +11,7 @@ import (
 )
 
 func TestAFirstAttemptWithAnOldIDIsRefusedAndThenMadeAnew(t *testing.T) {
-	n := afterOthers()
+	n := newSuccessorPrimary()
 	op := putOp(1)
 	op.MadeAfter = 149
 	accepted, out, err := n.Propose(1, op, Seen{}, start, 1000)
@@ -29,7 +29,7 @@ func TestAFirstAttemptWithAnOldIDIsRefusedAndThenMadeAnew(t *testing.T) {
 
 // A node far away learns of 1,000 entries late. Its write is still carried out, and only once.
 func TestANodeFarAwayGetsThroughToAPartitionThatIsWrittenFast(t *testing.T) {
-	n, now := served(onePartition(1)), start
+	n, now := newServingPrimary(onePartition(1)), start
 	f := filler{T: t, n: n}
 	f.write(1500, now)
 	op := putOp(1)
@@ -55,7 +55,7 @@ func TestANodeFarAwayGetsThroughToAPartitionThatIsWrittenFast(t *testing.T) {
 
 // A write that was lost with the last primary is sent again to the next one, after others have written there.
 func TestAWriteThatTheLastPrimaryCarriedOutIsKnown(t *testing.T) {
-	n, now := afterOthers(), start
+	n, now := newSuccessorPrimary(), start
 	f := filler{T: t, n: n}
 	repeated := func(counter uint64) *partition.Op {
 		op := putOp(counter)
@@ -88,7 +88,7 @@ func TestAWriteThatTheLastPrimaryCarriedOutIsKnown(t *testing.T) {
 }
 
 func TestALateAttemptIsNotCarriedOutAfterALaterOneWasAnswered(t *testing.T) {
-	n := served(onePartition(1))
+	n := newServingPrimary(onePartition(1))
 	op := putOp(1)
 	op.Kind, op.Attempt = partition.OpDelete, 2
 	if accepted, out, err := n.Propose(1, op, Seen{Read: true}, start, 1000); accepted || err != nil || out.Existed {
@@ -154,8 +154,8 @@ func TestOperationsAreFoundAsInATable(t *testing.T) {
 	}
 }
 
-// toldOf returns the commit sequences that a batch sends to other nodes, and the nodes that get them.
-func toldOf(n *Node) (to []partition.NodeID, last *Commits) {
+// commitsSent returns the commit sequences that a batch sends to other nodes, and the nodes that get them.
+func commitsSent(n *Node) (to []partition.NodeID, last *Commits) {
 	for _, m := range n.Messages() {
 		if c, ok := m.Message.(*Commits); ok {
 			to, last = append(to, m.To), c
@@ -168,7 +168,7 @@ func toldOf(n *Node) (to []partition.NodeID, last *Commits) {
 func TestAPrimaryTellsAllPeersHowFarItsPartitionsAre(t *testing.T) {
 	m := onePartition(1)
 	m.Peers = append(m.Peers, partition.Peer{ID: 4}, partition.Peer{ID: 5}, partition.Peer{ID: 6, State: partition.Down})
-	n, now := served(m), start
+	n, now := newServingPrimary(m), start
 	n.Tick(now)
 	f := filler{T: t, n: n}
 	for _, c := range []struct {
@@ -182,7 +182,7 @@ func TestAPrimaryTellsAllPeersHowFarItsPartitionsAre(t *testing.T) {
 		}
 		now = now.Add(n.cfg.HeartbeatInterval)
 		n.Tick(now)
-		to, got := toldOf(n)
+		to, got := commitsSent(n)
 		if c.want == 0 {
 			if got != nil {
 				t.Errorf("%d entries: told %+v, want nothing", f.written, got)
@@ -201,7 +201,7 @@ func TestAPrimaryTellsAllPeersHowFarItsPartitionsAre(t *testing.T) {
 func TestNobodyIsToldOfWhatIsNotCommitted(t *testing.T) {
 	m := onePartition(1)
 	m.Peers = append(m.Peers, partition.Peer{ID: 4})
-	n, now := served(m), start
+	n, now := newServingPrimary(m), start
 	for counter := range uint64(100) {
 		if accepted, _, err := n.Propose(Ticket(counter), putOp(counter+1), Seen{}, now, 1000); !accepted {
 			t.Fatal(err)
@@ -210,13 +210,13 @@ func TestNobodyIsToldOfWhatIsNotCommitted(t *testing.T) {
 	writes := n.Writes(0)
 	now = now.Add(n.cfg.HeartbeatInterval)
 	n.Tick(now)
-	if _, got := toldOf(n); got != nil {
+	if _, got := commitsSent(n); got != nil {
 		t.Errorf("before it is stored: told %+v, want nothing", got)
 	}
 	n.Stored(writes, now)
 	now = now.Add(n.cfg.HeartbeatInterval)
 	n.Tick(now)
-	if _, got := toldOf(n); got == nil || got.Partitions[0].Seq != 100 {
+	if _, got := commitsSent(n); got == nil || got.Partitions[0].Seq != 100 {
 		t.Errorf("then: told %+v, want all 100", got)
 	}
 }
@@ -227,7 +227,7 @@ func TestANewCopysLogReachesBackToWhatAllHaveHeardOf(t *testing.T) {
 	for _, pause := range []int{1, 2, 5, 20} { // ticks between two entries
 		m := onePartition(1)
 		m.Peers = append(m.Peers, partition.Peer{ID: 4})
-		n, now, heard := served(m), start, partition.Seq(0)
+		n, now, heard := newServingPrimary(m), start, partition.Seq(0)
 		f := filler{T: t, n: n}
 		for i := range 4000 {
 			now = now.Add(tick)
@@ -235,8 +235,8 @@ func TestANewCopysLogReachesBackToWhatAllHaveHeardOf(t *testing.T) {
 				f.write(1, now)
 			}
 			n.Tick(now)
-			if _, told := toldOf(n); told != nil {
-				heard = told.Partitions[0].Seq
+			if _, got := commitsSent(n); got != nil {
+				heard = got.Partitions[0].Seq
 			}
 			if after := n.replicas[0].trimPoint(n.cfg.newLogRecords()); after > heard {
 				t.Fatalf("an entry every %v: after %d a new copy's log begins behind %d, others know of %d", time.Duration(pause)*tick, f.written, after, heard)

@@ -10,7 +10,7 @@ import (
 )
 
 func TestAFullPrimaryHandsOver(t *testing.T) {
-	n := served(inSync(1, 2))
+	n := newServingPrimary(inSync(1, 2))
 	n.SetFull(true, start)
 	r := n.Ready()
 	if len(r.Changes) != 1 || r.Changes[0].Primary != 2 || len(r.Changes[0].InSync) != 2 {
@@ -26,7 +26,7 @@ func TestAFullFollowerIsDroppedAsFarAsTheMinimumAllows(t *testing.T) {
 	for minimum, want := range map[int][]partition.NodeID{2: {1, 3}, 3: nil} {
 		m := inSync(1, 2, 3)
 		m.Table[0].MinInSync = minimum
-		n := served(m)
+		n := newServingPrimary(m)
 		n.Receive(2, 1, &LeaseGrant{Version: 10, Sent: start, MinVersion: 9, Full: true}, start)
 		n.Tick(start.Add(50 * time.Millisecond))
 		r := n.Ready()
@@ -45,12 +45,12 @@ func TestAFullFollowerIsDroppedAsFarAsTheMinimumAllows(t *testing.T) {
 
 func TestANodeThatStopsHandsEverythingOver(t *testing.T) {
 	for seed := range uint64(20) {
-		w := peaceful(1000 + seed)
+		w := faultFreeWorld(1000 + seed)
 		for _, n := range w.nodes {
-			w.until(t, "settled", w.settled)
+			w.waitUntil(t, "settled", w.settled)
 			n.input(n.core.Withdraw)
-			w.until(t, "withdrawn", func() bool { return n.core.Withdrawn(n.clock()) })
-			m := w.authority.latest()
+			w.waitUntil(t, "withdrawn", func() bool { return n.core.Withdrawn(n.clock()) })
+			m := w.raft.latest()
 			for i := range m.Table {
 				row := &m.Table[i]
 				if slices.Contains(row.InSync, n.id) {
@@ -63,19 +63,19 @@ func TestANodeThatStopsHandsEverythingOver(t *testing.T) {
 			}
 			n.crash()
 		}
-		w.until(t, "settled", w.settled)
+		w.waitUntil(t, "settled", w.settled)
 	}
 }
 
 func TestNodesThatStopTogetherDoNotWaitForEachOther(t *testing.T) {
 	for seed := range uint64(20) {
-		w := peaceful(2000 + seed)
-		w.until(t, "settled", w.settled)
+		w := faultFreeWorld(2000 + seed)
+		w.waitUntil(t, "settled", w.settled)
 		for _, n := range w.nodes {
 			n.input(n.core.Withdraw)
 		}
 		begun := w.now
-		w.until(t, "withdrawn", func() bool {
+		w.waitUntil(t, "withdrawn", func() bool {
 			return !slices.ContainsFunc(w.nodes, func(n *simNode) bool { return !n.core.Withdrawn(n.clock()) })
 		})
 		if took := w.now - begun; took > 2*DefaultConfig(1, 1).HeartbeatInterval {
@@ -85,20 +85,20 @@ func TestNodesThatStopTogetherDoNotWaitForEachOther(t *testing.T) {
 }
 
 func TestANodeThatStopsStaysWhereTheMinimumNeedsIt(t *testing.T) {
-	w := peaceful(3000)
+	w := faultFreeWorld(3000)
 	for seed := w.seed; len(w.nodes) > simReplicas; seed++ {
-		w = peaceful(seed) // one where every node has every copy
+		w = faultFreeWorld(seed) // one where every node has every copy
 	}
-	w.until(t, "settled", w.settled)
+	w.waitUntil(t, "settled", w.settled)
 	first, second := w.nodes[0], w.nodes[1]
 	first.dead = true
 	first.crash()
-	w.until(t, "without the first", func() bool {
-		return !slices.ContainsFunc(w.authority.latest().Table, func(row partition.Row) bool { return slices.Contains(row.InSync, first.id) })
+	w.waitUntil(t, "without the first", func() bool {
+		return !slices.ContainsFunc(w.raft.latest().Table, func(row partition.Row) bool { return slices.Contains(row.InSync, first.id) })
 	})
 	second.input(second.core.Withdraw)
-	w.until(t, "withdrawn", func() bool { return second.core.Withdrawn(second.clock()) })
-	for i, row := range w.authority.latest().Table {
+	w.waitUntil(t, "withdrawn", func() bool { return second.core.Withdrawn(second.clock()) })
+	for i, row := range w.raft.latest().Table {
 		if row.Primary != w.nodes[2].id || len(row.InSync) != row.MinInSync {
 			t.Errorf("partition %d: got %+v, want primary %d and the minimum in sync", i, row, w.nodes[2].id)
 		}

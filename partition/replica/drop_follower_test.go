@@ -11,10 +11,10 @@ import (
 
 // Node 3 did not answer one beacon, long ago. That does not make it lost when this node becomes primary.
 func TestACopyThatWasAskedLongAgoIsNotLost(t *testing.T) {
-	n := lastInLine()
+	n := newLastFollower()
 	n.peer(3).sendHeartbeat()
 	n.Ready() // and is lost
-	if _, at := play(n, true, start.Add(time.Hour), start.Add(20*time.Second)); at != 0 {
+	if _, at := runUntilProposal(n, true, start.Add(time.Hour), start.Add(20*time.Second)); at != 0 {
 		t.Fatalf("proposed something at %v, beside a primary that lives", at)
 	}
 	given := inSync(1, 2, 3)
@@ -28,9 +28,9 @@ func TestACopyThatWasAskedLongAgoIsNotLost(t *testing.T) {
 }
 
 func TestAPrimaryDropsASilentCopyInTime(t *testing.T) {
-	n := served(inSync(1, 2))
+	n := newServingPrimary(inSync(1, 2))
 	lastHeartbeat := start.Add(20 * time.Second)
-	change, at := play(n, false, lastHeartbeat, start.Add(time.Minute))
+	change, at := runUntilProposal(n, false, lastHeartbeat, start.Add(time.Minute))
 	if due := lastHeartbeat.Add(n.cfg.SuspectTimeout); len(change.InSync) != 1 || at <= due || at > due.Add(tick) {
 		t.Errorf("proposed %+v at %v, want the set without the copy in (%v, %v]", change, at, due, due.Add(tick))
 	}
@@ -85,8 +85,8 @@ func TestNobodyIsDroppedAfterAPauseOfThePrimary(t *testing.T) {
 // into the set. Otherwise it would come and go as fast as Raft can change the map.
 func TestACopyThatIsGoneIsNotLetBackForItsLastGrants(t *testing.T) {
 	for seed := range uint64(20) {
-		w := peaceful(4000 + seed)
-		w.until(t, "settled", w.settled)
+		w := faultFreeWorld(4000 + seed)
+		w.waitUntil(t, "settled", w.settled)
 		victim := w.nodes[0]
 		victim.dead = true
 		victim.crash()
@@ -98,7 +98,7 @@ func TestACopyThatIsGoneIsNotLetBackForItsLastGrants(t *testing.T) {
 			if err := w.runUntil(w.now + 10*time.Millisecond); err != nil {
 				t.Fatal(err)
 			}
-			for p, row := range w.authority.latest().Table {
+			for p, row := range w.raft.latest().Table {
 				in := slices.Contains(row.InSync, victim.id)
 				if in && dropped[partition.ID(p)] {
 					t.Fatalf("seed %d: partition %d: node %d is in sync again, though it is dead: %+v", w.seed, p, victim.id, row)

@@ -10,7 +10,7 @@ import (
 // The node that accepted a restore may have a clock that is ahead of the primary's. The restore must not lift
 // the versions of other keys more than a put does, unless the client may write all of these keys.
 func TestARestoreOfAFewKeysLiftsNoVersions(t *testing.T) {
-	n := served(onePartition(1))
+	n := newServingPrimary(onePartition(1))
 	restore := func(ticket Ticket, ifAbsent bool, seen Seen) (partition.Entry, partition.Outcome) {
 		op := putOp(uint64(ticket))
 		op.Kind, op.Stamp, op.Value, op.Condition.IfAbsent = partition.OpRestore, 5000, []byte("v"), ifAbsent
@@ -29,7 +29,7 @@ func TestARestoreOfAFewKeysLiftsNoVersions(t *testing.T) {
 }
 
 func TestAdd(t *testing.T) {
-	n := served(onePartition(1))
+	n := newServingPrimary(onePartition(1))
 	n.clock.known = true
 	value := func(text string) []byte {
 		return partition.Content{Bytes: []byte(text), MediaType: "text/plain"}.Value()

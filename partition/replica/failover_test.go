@@ -9,8 +9,8 @@ import (
 	"pipelinedht/partition/health"
 )
 
-// lastInLine returns node 1 with a copy of its only partition. Node 2 is the primary, and node 3 may take over before 1.
-func lastInLine() *Node {
+// newLastFollower returns node 1 with a copy of its only partition. Node 2 is the primary, and node 3 may take over before 1.
+func newLastFollower() *Node {
 	m := inSync(1, 2, 3)
 	m.Table[0].Primary, m.Table[0].Target = 2, []partition.NodeID{2, 3, 1}
 	n := New(DefaultConfig(1, 1), nil, start)
@@ -18,9 +18,9 @@ func lastInLine() *Node {
 	return n
 }
 
-// play lets time pass for node 1, until end. Until silent the others answer its beacons, and node 2 sends its
+// runUntilProposal lets time pass for node 1, until end. Until silent the others answer its beacons, and node 2 sends its
 // own if it is the primary. play returns the first proposal of node 1, and its time.
-func play(n *Node, isPrimary bool, silent, end health.Instant) (change partition.Change, at health.Instant) {
+func runUntilProposal(n *Node, isPrimary bool, silent, end health.Instant) (change partition.Change, at health.Instant) {
 	for now := n.now; now < end; now = now.Add(tick) {
 		alive := now <= silent
 		if isPrimary && alive && now.Sub(start)%n.cfg.HeartbeatInterval == 0 {
@@ -45,9 +45,9 @@ func play(n *Node, isPrimary bool, silent, end health.Instant) (change partition
 // knows at once that it is silent.
 func TestACopyThatWentWithThePrimaryIsNotWaitedFor(t *testing.T) {
 	for _, idle := range []time.Duration{2 * time.Second, 20 * time.Second} {
-		n := lastInLine()
+		n := newLastFollower()
 		lastHeartbeat := start.Add(idle)
-		change, at := play(n, true, lastHeartbeat, start.Add(time.Minute))
+		change, at := runUntilProposal(n, true, lastHeartbeat, start.Add(time.Minute))
 		if due := lastHeartbeat.Add(n.cfg.TakeoverDelay); change.Primary != 1 || at < due || at >= due.Add(tick) {
 			t.Fatalf("after %v: proposed %+v at %v, want itself as primary in [%v, %v)", idle, change, at, due, due.Add(tick))
 		}
@@ -68,7 +68,7 @@ func TestABackupTakesOverWhenItsPromiseIsOver(t *testing.T) {
 	m.Table[0].Primary = 2
 	n.SetMap(m, start)
 	lastHeartbeat := start.Add(20 * time.Second)
-	change, at := play(n, true, lastHeartbeat, start.Add(time.Minute))
+	change, at := runUntilProposal(n, true, lastHeartbeat, start.Add(time.Minute))
 	if due := lastHeartbeat.Add(n.cfg.TakeoverDelay); change.Primary != 1 || at < due || at >= due.Add(tick) {
 		t.Errorf("proposed %+v at %v, want itself as primary in [%v, %v)", change, at, due, due.Add(tick))
 	}

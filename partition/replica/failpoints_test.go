@@ -8,9 +8,9 @@ import (
 	"testing"
 )
 
-// plantedSeed is the first seed for planted faults. It is fixed, because from a random one a rare fault is
+// failpointSeed is the first seed for planted faults. It is fixed, because from a random one a rare fault is
 // sometimes missed, which says nothing about the code.
-func plantedSeed() uint64 { return cmp.Or(*simSeed, 1) }
+func failpointSeed() uint64 { return cmp.Or(*simSeed, 1) }
 
 // TestBrokenRulesAreCaught leaves out one rule of the protocol at a time. The simulation must notice.
 func TestBrokenRulesAreCaught(t *testing.T) {
@@ -22,16 +22,16 @@ func TestBrokenRulesAreCaught(t *testing.T) {
 				t.Logf("caught by a history played by hand: %v", err)
 				return
 			}
-			const most = 2000 // most are caught within 100
-			first := plantedSeed()
-			for i := range uint64(most) {
+			const maxHistories = 2000 // most are caught within 100
+			first := failpointSeed()
+			for i := range uint64(maxHistories) {
 				w := newWorld(first + i)
 				if err := w.run(2*simFaults, simCalm); err != nil {
 					t.Logf("caught by history %d (seed %d): %v", i, w.seed, err)
 					return
 				}
 			}
-			t.Errorf("not caught in %d histories, from seed %d", most, first)
+			t.Errorf("not caught in %d histories, from seed %d", maxHistories, first)
 		})
 	}
 }
@@ -40,28 +40,28 @@ func TestBrokenRulesAreCaught(t *testing.T) {
 func TestBrokenRulesAreCaughtByACatchUp(t *testing.T) {
 	enabledFailpoint = keepNothing
 	defer func() { enabledFailpoint = "" }()
-	const most = 200 // it is caught within 5
-	first := plantedSeed()
-	for i := range uint64(most) {
+	const maxHistories = 200 // it is caught within 5
+	first := failpointSeed()
+	for i := range uint64(maxHistories) {
 		if _, err := playCatchUp(first + i); err != nil {
 			t.Logf("caught by history %d (seed %d): %v", i, first+i, err)
 			return
 		}
 	}
-	t.Errorf("not caught in %d histories, from seed %d", most, first)
+	t.Errorf("not caught in %d histories, from seed %d", maxHistories, first)
 }
 
 // A node that drops its peers on its own word loses no write, but takes partitions with it when it dies.
 func TestBrokenRulesAreCaughtByAMinority(t *testing.T) {
 	enabledFailpoint = dropAnyone
 	defer func() { enabledFailpoint = "" }()
-	const most = 2000 // it is caught within 10
-	first := plantedSeed()
-	for i := range uint64(most) {
+	const maxHistories = 2000 // it is caught within 10
+	first := failpointSeed()
+	for i := range uint64(maxHistories) {
 		if _, err := newMinority(first + i).play(); err != nil {
 			t.Logf("caught by history %d (seed %d): %v", i, first+i, err)
 			return
 		}
 	}
-	t.Errorf("not caught in %d histories, from seed %d", most, first)
+	t.Errorf("not caught in %d histories, from seed %d", maxHistories, first)
 }

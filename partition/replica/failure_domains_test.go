@@ -10,15 +10,15 @@ import (
 	"pipelinedht/partition/health"
 )
 
-// spreadWorld is a settled cluster without faults. All its partitions have the first nodes as their target. zones
+// zonedWorld is a settled cluster without faults. All its partitions have the first nodes as their target. zones
 // has a letter for each node, or dashes for a cluster without zones.
-func spreadWorld(t *testing.T, zones string, replicas int) *world {
+func zonedWorld(t *testing.T, zones string, replicas int) *world {
 	t.Helper()
-	w := peaceful(1)
+	w := faultFreeWorld(1)
 	for len(w.nodes) != len(zones) {
-		w = peaceful(w.seed + 2) // odd seeds have the normal time-outs
+		w = faultFreeWorld(w.seed + 2) // odd seeds have the normal time-outs
 	}
-	m := w.authority.latest()
+	m := w.raft.latest()
 	m.Level = partition.SpreadLevel
 	var ids []partition.NodeID
 	for i := range m.Peers {
@@ -30,8 +30,8 @@ func spreadWorld(t *testing.T, zones string, replicas int) *world {
 		row := &m.Table[i]
 		row.Primary, row.InSync, row.Target, row.MinInSync = 1, ids[:replicas], ids[:replicas], replicas-1
 	}
-	w.until(t, "settled", w.settled)
-	w.let(t, time.Second)
+	w.waitUntil(t, "settled", w.settled)
+	w.runFor(t, time.Second)
 	return w
 }
 
@@ -42,18 +42,18 @@ func (w *world) cut(a partition.NodeID, others ...partition.NodeID) {
 	}
 }
 
-// untilWritten waits until partition 0 takes a write with that in-sync set.
-func (w *world) untilWritten(t *testing.T, set ...partition.NodeID) {
+// waitForWrite waits until partition 0 takes a write with that in-sync set.
+func (w *world) waitForWrite(t *testing.T, set ...partition.NodeID) {
 	t.Helper()
-	w.until(t, "in sync as wanted", func() bool { return slices.Equal(w.authority.latest().Table[0].InSync, set) })
+	w.waitUntil(t, "in sync as wanted", func() bool { return slices.Equal(w.raft.latest().Table[0].InSync, set) })
 	since := w.now
-	w.until(t, "written", func() bool { return w.truth.lastWrite[0] > since })
+	w.waitUntil(t, "written", func() bool { return w.oracle.lastWrite[0] > since })
 }
 
-// neverNarrower fails if any map so far has fewer replicas in sync.
-func (w *world) neverNarrower(t *testing.T, replicas int) {
+// expectMinInSync fails if any map so far has fewer replicas in sync.
+func (w *world) expectMinInSync(t *testing.T, replicas int) {
 	t.Helper()
-	for _, m := range w.authority.maps {
+	for _, m := range w.raft.maps {
 		if row := m.Table[0]; len(row.InSync) < replicas {
 			t.Fatalf("ring version %d has %+v, want at least %d in sync", m.Version, row, replicas)
 		}
@@ -61,66 +61,66 @@ func (w *world) neverNarrower(t *testing.T, replicas int) {
 }
 
 func TestAPrimaryThatHearsNobodyDropsNobody(t *testing.T) {
-	w := spreadWorld(t, "abc", 3)
+	w := zonedWorld(t, "abc", 3)
 	w.cut(1, 2, 3)
-	w.untilWritten(t, 2, 3)
-	w.neverNarrower(t, 2)
+	w.waitForWrite(t, 2, 3)
+	w.expectMinInSync(t, 2)
 }
 
 // Its heartbeats arrive, so the followers' promises never run out.
 func TestAPrimaryThatOnlySendsIsReplaced(t *testing.T) {
-	w := spreadWorld(t, "abc", 3)
+	w := zonedWorld(t, "abc", 3)
 	w.cuts[[2]partition.NodeID{2, 1}], w.cuts[[2]partition.NodeID{3, 1}] = true, true
-	w.untilWritten(t, 2, 3)
-	w.neverNarrower(t, 2)
+	w.waitForWrite(t, 2, 3)
+	w.expectMinInSync(t, 2)
 }
 
 func TestABlockedPrimaryRepairsBeforeItDrops(t *testing.T) {
 	for _, recovers := range []bool{false, true} {
-		w := spreadWorld(t, "abc", 3)
+		w := zonedWorld(t, "abc", 3)
 		w.cut(1, 3)
-		w.untilWritten(t, 1, 2)
+		w.waitForWrite(t, 1, 2)
 		clear(w.cuts)
 		w.cut(1, 2)
 		if recovers { // a new term, in which node 2 never reports
 			w.node(1).crash()
 			w.node(1).start()
 		}
-		w.untilWritten(t, 1, 3)
-		w.neverNarrower(t, 2)
+		w.waitForWrite(t, 1, 3)
+		w.expectMinInSync(t, 2)
 	}
 }
 
 // The primary has dropped one follower, and then loses the other one, too.
 func TestALearnerSecondsATakeOver(t *testing.T) {
 	for _, oneWay := range []bool{false, true} {
-		w := spreadWorld(t, "abc", 3)
+		w := zonedWorld(t, "abc", 3)
 		w.cut(1, 3)
-		w.untilWritten(t, 1, 2)
+		w.waitForWrite(t, 1, 2)
 		w.cut(1, 2)
 		if oneWay {
 			delete(w.cuts, [2]partition.NodeID{1, 2})
 			delete(w.cuts, [2]partition.NodeID{1, 3})
 		}
-		w.untilWritten(t, 2, 3)
+		w.waitForWrite(t, 2, 3)
 	}
 }
 
 func TestADamagedPrimaryIsReplacedByItsOnlyFollower(t *testing.T) {
-	w := spreadWorld(t, "abc", 2)
+	w := zonedWorld(t, "abc", 2)
 	w.restore.node = nil
 	if !w.damageReplica(w.node(1), 0) {
 		t.Fatal("the replica was not damaged")
 	}
 	w.node(1).unreadable(0)
-	w.untilWritten(t, 2)
+	w.waitForWrite(t, 2)
 }
 
 func TestOfTwoReplicasWithoutZonesTheConnectedOneGoesOn(t *testing.T) {
 	for cutOff, stays := range map[partition.NodeID]partition.NodeID{1: 2, 2: 1} {
-		w := spreadWorld(t, "---", 2)
+		w := zonedWorld(t, "---", 2)
 		w.cut(cutOff, stays, 3)
-		w.untilWritten(t, stays)
+		w.waitForWrite(t, stays)
 	}
 }
 
@@ -133,14 +133,14 @@ func TestWritesNeedTwoZonesUntilOneIsDown(t *testing.T) {
 		"full":     func(w *world, n *simNode) { n.input(func(now health.Instant) { n.core.SetFull(true, now) }) },
 	} {
 		t.Run(name, func(t *testing.T) {
-			w := spreadWorld(t, "aab", 3)
+			w := zonedWorld(t, "aab", 3)
 			lone := w.node(3)
 			fail(w, lone)
-			w.let(t, 25*time.Second)
-			w.neverNarrower(t, 3)
+			w.runFor(t, 25*time.Second)
+			w.expectMinInSync(t, 3)
 			lone.dead = true
 			lone.crash()
-			w.untilWritten(t, 1, 2)
+			w.waitForWrite(t, 1, 2)
 		})
 	}
 }
@@ -149,7 +149,7 @@ func TestAValueNeedsSpaceInTwoZones(t *testing.T) {
 	m := inSync(1, 2, 3)
 	m.Level, m.Table[0].MinInSync = partition.SpreadLevel, 2
 	m.Peers[0].Zone, m.Peers[1].Zone, m.Peers[2].Zone = "a", "a", "b"
-	n := served(m)
+	n := newServingPrimary(m)
 	n.Receive(3, 1, &LeaseGrant{Version: 10, Sent: start, MinVersion: 9, Full: true}, start)
 	if _, _, err := n.Propose(1, putOp(1), Seen{}, start, 1000); !errors.Is(err, partition.ErrNoSpace) {
 		t.Errorf("a put while the only replica in zone b is full: %v, want ErrNoSpace", err)
@@ -158,84 +158,84 @@ func TestAValueNeedsSpaceInTwoZones(t *testing.T) {
 
 // place gives all partitions a new target, as a join or a replaced node does.
 func (w *world) place(target ...partition.NodeID) {
-	m := w.authority.next()
+	m := w.raft.next()
 	for i := range m.Table {
 		m.Table[i].Target = target
 	}
-	w.authority.maps = append(w.authority.maps, m)
+	w.raft.maps = append(w.raft.maps, m)
 }
 
-// mostlyWritten fails unless partition 0 takes writes in nine of ten seconds, once the fault is noticed.
-func (w *world) mostlyWritten(t *testing.T) {
+// expectMostlyWritable fails unless partition 0 takes writes in nine of ten seconds, once the fault is noticed.
+func (w *world) expectMostlyWritable(t *testing.T) {
 	t.Helper()
 	const seconds = 40
-	w.let(t, 30*time.Second)
+	w.runFor(t, 30*time.Second)
 	written := 0
 	for range seconds {
 		since := w.now
-		if w.let(t, time.Second); w.truth.lastWrite[0] > since {
+		if w.runFor(t, time.Second); w.oracle.lastWrite[0] > since {
 			written++
 		}
 	}
 	if written < seconds*9/10 {
-		t.Errorf("writes in %d of %d seconds: %+v", written, seconds, w.authority.latest().Table[0])
+		t.Errorf("writes in %d of %d seconds: %+v", written, seconds, w.raft.latest().Table[0])
 	}
 }
 
 func TestAReplicaThatMovesToADeadNodeStays(t *testing.T) {
 	for zones, target := range map[string][]partition.NodeID{"aabb": {1, 2, 4}, "----": {1, 4}} {
-		w := spreadWorld(t, zones, len(target))
+		w := zonedWorld(t, zones, len(target))
 		w.node(4).dead = true
 		w.node(4).crash()
 		w.place(target...)
-		w.let(t, 10*time.Second)
-		w.neverNarrower(t, len(target))
+		w.runFor(t, 10*time.Second)
+		w.expectMinInSync(t, len(target))
 	}
 }
 
 // Node 1 still reaches node 4 in its own zone. That does not show that the other zones are to blame.
 func TestAZoneWithAWrongMTUGivesItsPartitionsAway(t *testing.T) {
 	for _, bothWays := range []bool{true, false} {
-		w := spreadWorld(t, "abcab", 3)
+		w := zonedWorld(t, "abcab", 3)
 		for _, a := range []partition.NodeID{1, 4} {
 			for _, b := range []partition.NodeID{2, 3, 5} {
-				w.narrow[[2]partition.NodeID{a, b}], w.narrow[[2]partition.NodeID{b, a}] = true, bothWays
+				w.blackholed[[2]partition.NodeID{a, b}], w.blackholed[[2]partition.NodeID{b, a}] = true, bothWays
 			}
 		}
-		w.mostlyWritten(t)
+		w.expectMostlyWritable(t)
 	}
 }
 
 // Node 1 should lead, and cannot: it does not reach node 3, which is alone in its zone.
 func TestAPrimaryThatIsDeposedAgainAndAgainWaits(t *testing.T) {
-	w := spreadWorld(t, "aab", 3)
+	w := zonedWorld(t, "aab", 3)
 	for _, n := range w.nodes {
 		n.core.cfg.SlowCooldown = time.Minute
 	}
 	w.cut(1, 3)
-	w.mostlyWritten(t)
+	w.expectMostlyWritable(t)
 }
 
 func TestAPrimaryThatIsDownIsReplacedByAFollowerThatHearsNoOther(t *testing.T) {
-	w := spreadWorld(t, "abcab", 3)
+	w := zonedWorld(t, "abcab", 3)
 	w.cut(2, 3)
 	w.node(1).dead = true
 	w.node(1).crash()
 	w.place(2, 3, 4)
-	w.mostlyWritten(t)
+	w.expectMostlyWritable(t)
 }
 
 // The primary has proposed to take node 3 back, and then loses both Raft and node 3. Node 2 still hears it.
 func TestAPrimaryWhoseOpenProposalHoldsWritesUpStepsDown(t *testing.T) {
-	w := spreadWorld(t, "abc", 3)
+	w := zonedWorld(t, "abc", 3)
 	w.cut(1, 3)
-	w.untilWritten(t, 1, 2)
+	w.waitForWrite(t, 1, 2)
 	w.node(1).raftCutUntil = w.now + time.Hour
 	clear(w.cuts)
-	w.until(t, "proposed", func() bool { return w.node(1).core.replica(0).primary.proposed.includes(3) })
+	w.waitUntil(t, "proposed", func() bool { return w.node(1).core.replica(0).primary.proposed.includes(3) })
 	w.cut(1, 3)
 	cut := w.now
-	w.untilWritten(t, 2, 3)
+	w.waitForWrite(t, 2, 3)
 	if took := w.now - cut; took > servedWithin {
 		t.Errorf("written after %v of simulated time, want within %v", took, servedWithin)
 	}

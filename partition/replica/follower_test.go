@@ -6,9 +6,9 @@ import (
 	"pipelinedht/partition"
 )
 
-// acknowledged stores a node's writes, says that a connection to node 1 broke, and returns the highest
+// highestAck stores a node's writes, says that a connection to node 1 broke, and returns the highest
 // sequence that the node acknowledges meanwhile.
-func acknowledged(n *Node) (highest partition.Seq) {
+func highestAck(n *Node) (highest partition.Seq) {
 	n.Stored(n.Writes(start), start)
 	n.Lost(1, start)
 	for _, out := range n.Messages() {
@@ -32,7 +32,7 @@ func TestEntriesOfAnEarlierTermAreNotAcknowledged(t *testing.T) {
 	m = inSync(1, 2)
 	m.Version, m.Table[0].Epoch, m.Table[0].Term = 11, 11, 11
 	n.SetMap(m, start)
-	if got := acknowledged(n); got != 0 || n.Applied(0) != 1 {
+	if got := highestAck(n); got != 0 || n.Applied(0) != 1 {
 		t.Errorf("%d entries are stored, and %d acknowledged; want 1 and 0", n.Applied(0), got)
 	}
 }
@@ -42,12 +42,12 @@ func TestACopyThatWasReplacedDoesNotRepeatOldAcknowledgements(t *testing.T) {
 	n.SetMap(m, start)
 	entry := partition.Entry{LogRecord: partition.LogRecord{ID: partition.EntryID{Term: 10, Seq: 1}}}
 	n.Receive(1, 1, &AppendBatch{[]Append{{Term: 10, Entries: []partition.Entry{entry}}}}, start)
-	if got := acknowledged(n); got != 1 {
+	if got := highestAck(n); got != 1 {
 		t.Fatalf("%d entries are acknowledged, want 1", got)
 	}
 	empty := &partition.TransferHead{Reset: true, Position: partition.PositionAfter(partition.EntryID{})}
 	n.Receive(1, 1, &Chunk{Term: 10, Transfer: 1, Last: true, Head: empty}, start)
-	if got := acknowledged(n); got != 0 {
+	if got := highestAck(n); got != 0 {
 		t.Errorf("the empty copy acknowledges %d entries", got)
 	}
 }

@@ -32,8 +32,8 @@ func inSync(target ...partition.NodeID) *partition.Map {
 	return m
 }
 
-// served returns node 1 as primary of its only partition. It serves, with the leases of the others.
-func served(m *partition.Map) *Node {
+// newServingPrimary returns node 1 as primary of its only partition. It serves, with the leases of the others.
+func newServingPrimary(m *partition.Map) *Node {
 	n := New(DefaultConfig(1, 1), nil, start)
 	n.SetMap(m, start)
 	for _, id := range m.Table[0].InSync[1:] {
@@ -76,8 +76,8 @@ func (f *filler) write(entries int, now health.Instant) (trimmed partition.Seq) 
 	return trimmed
 }
 
-// afterOthers returns a node that became primary after others. Its log has their entries from 151 to 400.
-func afterOthers() *Node {
+// newSuccessorPrimary returns a node that became primary after others. Its log has their entries from 151 to 400.
+func newSuccessorPrimary() *Node {
 	had := partition.Position{
 		Last: partition.EntryID{Term: 5, Seq: 400}, LogStart: 151,
 		Terms: []partition.TermStart{{Term: 5, First: 1}}, Commit: 400,

@@ -9,7 +9,7 @@ import (
 
 // Another copy may be primary by then.
 func TestNobodyReadsAfterALeaseIsOver(t *testing.T) {
-	n := served(inSync(1, 2))
+	n := newServingPrimary(inSync(1, 2))
 	end := start.Add(n.cfg.LeaseDuration)
 	if err := n.CheckRead(0, 10, []byte("k"), end-1); err != nil {
 		t.Errorf("while the lease runs: %v", err)
@@ -21,7 +21,7 @@ func TestNobodyReadsAfterALeaseIsOver(t *testing.T) {
 
 // A lease covers terms up to the version that its beacon names. Two maps can come at the same moment.
 func TestAPrimarysBeaconTellsOfItsLatestMap(t *testing.T) {
-	n := served(inSync(1, 2))
+	n := newServingPrimary(inSync(1, 2))
 	n.Ready()
 	for range 2 {
 		m := *n.m
@@ -29,14 +29,14 @@ func TestAPrimarysBeaconTellsOfItsLatestMap(t *testing.T) {
 		n.SetMap(&m, n.now)
 	}
 	n.Messages()
-	told := n.m.Version - 2
+	got := n.m.Version - 2
 	for _, out := range n.Ready().Control {
 		if b, ok := out.Message.(*Heartbeat); ok {
-			told = b.Version
+			got = b.Version
 		}
 	}
-	if told != n.m.Version {
-		t.Errorf("the last beacon tells of version %d, want %d", told, n.m.Version)
+	if got != n.m.Version {
+		t.Errorf("the last beacon tells of version %d, want %d", got, n.m.Version)
 	}
 }
 
@@ -55,7 +55,7 @@ func TestAGrantForAnEarlierProcessIsNoLease(t *testing.T) {
 
 // The follower's promise runs from the arrival of the heartbeat, however long the grant travels.
 func TestALateGrantDoesNotMakeALeaseLonger(t *testing.T) {
-	n := served(inSync(1, 2))
+	n := newServingPrimary(inSync(1, 2))
 	sent := start.Add(n.cfg.HeartbeatInterval)
 	end := sent.Add(n.cfg.LeaseDuration)
 	n.Receive(2, 1, &LeaseGrant{Version: 10, Sent: sent, MinVersion: 9}, end.Add(-time.Millisecond))
@@ -69,7 +69,7 @@ func TestALateGrantDoesNotMakeALeaseLonger(t *testing.T) {
 
 // The follower's promise covers only the terms that the heartbeat could know.
 func TestALeaseOfAnEarlierTermAllowsNoRead(t *testing.T) {
-	n := served(inSync(1, 2))
+	n := newServingPrimary(inSync(1, 2))
 	n.SetMap(nextMap(n, func(row *partition.Row) { row.Term = 11 }), start)
 	n.Receive(2, 1, &Report{Term: 11}, start)
 	if err := n.CheckRead(0, 11, []byte("k"), start); err != errNoLease {

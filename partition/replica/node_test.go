@@ -14,10 +14,10 @@ import (
 // A cluster without clients comes to rest. If its nodes still did something then, they would do it for ever.
 func TestNodesWithoutWorkAreIdle(t *testing.T) {
 	for seed := range uint64(10) {
-		w := peaceful(5000 + seed)
+		w := faultFreeWorld(5000 + seed)
 		w.quiet = true
-		w.until(t, "settled", w.settled)
-		w.until(t, "idle", func() bool {
+		w.waitUntil(t, "settled", w.settled)
+		w.waitUntil(t, "idle", func() bool {
 			return !slices.ContainsFunc(w.nodes, func(n *simNode) bool { return !n.core.isIdle() })
 		})
 		for end := w.now + time.Minute; w.now < end; {
@@ -67,7 +67,7 @@ func TestAnAcknowledgementOfAnotherTermCountsForNothing(t *testing.T) {
 
 // A peer that lies could fill the memory with messages for terms that never come.
 func TestNothingIsKeptForTermsToCome(t *testing.T) {
-	n := served(inSync(1, 2))
+	n := newServingPrimary(inSync(1, 2))
 	var sent []weak.Pointer[AppendBatch]
 	for term := partition.Term(11); term < 100; term++ {
 		m := &AppendBatch{Appends: []Append{{Term: term, Entries: make([]partition.Entry, 100)}}}

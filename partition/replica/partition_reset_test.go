@@ -7,7 +7,7 @@ import (
 )
 
 // steppedDownTerm returns the map after m in which the partition's data were given up at version v, with an empty copy on node at.
-func givenUp(m *partition.Map, v partition.Version, at partition.NodeID) *partition.Map {
+func resetMap(m *partition.Map, v partition.Version, at partition.NodeID) *partition.Map {
 	next := *m
 	next.Version = v
 	row := m.Table[0]
@@ -17,16 +17,16 @@ func givenUp(m *partition.Map, v partition.Version, at partition.NodeID) *partit
 	return &next
 }
 
-// before returns the position of a copy that was written to in term 5.
-func before() partition.Position {
+// oldPosition returns the position of a copy that was written to in term 5.
+func oldPosition() partition.Position {
 	return partition.Position{
 		Last: partition.EntryID{Term: 5, Seq: 50}, LogStart: 1, Commit: 50,
 		Terms: []partition.TermStart{{Term: 5, First: 1}},
 	}
 }
 
-// expectVoid checks that the node deletes its copy, and then serves an empty one.
-func expectVoid(t *testing.T, n *Node, v partition.Term) {
+// expectEmptied checks that the node deletes its copy, and then serves an empty one.
+func expectEmptied(t *testing.T, n *Node, v partition.Term) {
 	t.Helper()
 	writes := n.Writes(0)
 	if len(writes) != 1 || !writes[0].Drop {
@@ -46,9 +46,9 @@ func expectVoid(t *testing.T, n *Node, v partition.Term) {
 }
 
 func TestACopyIsDeletedWhenItsPartitionBeginsAnew(t *testing.T) {
-	incomplete := before()
+	incomplete := oldPosition()
 	incomplete.Missing = &partition.Missing{Everything: true}
-	for name, had := range map[string]partition.Position{"a complete one": before(), "an incomplete one": incomplete} {
+	for name, had := range map[string]partition.Position{"a complete one": oldPosition(), "an incomplete one": incomplete} {
 		t.Run(name, func(t *testing.T) {
 			n := New(DefaultConfig(2, 1), map[partition.ID]partition.Position{0: had}, start)
 			m := onePartition(1, 2)
@@ -56,16 +56,16 @@ func TestACopyIsDeletedWhenItsPartitionBeginsAnew(t *testing.T) {
 			if writes := n.Writes(0); len(writes) > 0 {
 				t.Fatalf("writes before: %+v", writes)
 			}
-			n.SetMap(givenUp(m, 20, 2), start)
-			expectVoid(t, n, 20)
+			n.SetMap(resetMap(m, 20, 2), start)
+			expectEmptied(t, n, 20)
 		})
 	}
 }
 
 func TestACopyThatWasAwayWhenItsPartitionBeganAnewIsDeleted(t *testing.T) {
-	n := New(DefaultConfig(2, 1), map[partition.ID]partition.Position{0: before()}, start)
-	n.SetMap(givenUp(onePartition(1, 2), 20, 2), start)
-	expectVoid(t, n, 20)
+	n := New(DefaultConfig(2, 1), map[partition.ID]partition.Position{0: oldPosition()}, start)
+	n.SetMap(resetMap(onePartition(1, 2), 20, 2), start)
+	expectEmptied(t, n, 20)
 }
 
 func TestACopyFromAfterItsPartitionBeganAnewIsKept(t *testing.T) {
@@ -73,7 +73,7 @@ func TestACopyFromAfterItsPartitionBeganAnewIsKept(t *testing.T) {
 		Last: partition.EntryID{Term: 20, Seq: 3}, LogStart: 1, Terms: []partition.TermStart{{Term: 20, First: 1}},
 	}
 	n := New(DefaultConfig(2, 1), map[partition.ID]partition.Position{0: since}, start)
-	n.SetMap(givenUp(onePartition(1, 2), 20, 2), start)
+	n.SetMap(resetMap(onePartition(1, 2), 20, 2), start)
 	if writes := n.Writes(0); len(writes) > 0 {
 		t.Fatalf("writes: %+v", writes)
 	}
@@ -83,11 +83,11 @@ func TestACopyFromAfterItsPartitionBeganAnewIsKept(t *testing.T) {
 }
 
 func TestACopyWithoutAPlaceIsDeletedWhenItsPartitionBeginsAnew(t *testing.T) {
-	n := New(DefaultConfig(3, 1), map[partition.ID]partition.Position{0: before()}, start)
+	n := New(DefaultConfig(3, 1), map[partition.ID]partition.Position{0: oldPosition()}, start)
 	m := onePartition(1, 2)
 	m.Peers = append(m.Peers, partition.Peer{ID: 3, Incarnation: 1, UpAt: 9})
 	n.SetMap(m, start)
-	n.SetMap(givenUp(m, 20, 2), start)
+	n.SetMap(resetMap(m, 20, 2), start)
 	if writes := n.Writes(0); len(writes) != 1 || !writes[0].Drop || n.replicas[0] != nil {
 		t.Fatalf("writes: %+v, want a Drop", writes)
 	}

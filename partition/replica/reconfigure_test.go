@@ -8,7 +8,7 @@ import (
 
 // Urgent changes are proposed at once, and the others with them, or with the next tick.
 func TestChangesThatCanWaitAreProposedTogether(t *testing.T) {
-	n := served(inSync(1, 2))
+	n := newServingPrimary(inSync(1, 2))
 	propose := func(urgent bool) {
 		n.proposals.add(&proposal{change: partition.Change{Primary: 1}, replica: n.replicas[0], urgent: urgent})
 	}
@@ -57,7 +57,7 @@ func TestNoCompleteReplicaIsGivenUpForOneThatIsDown(t *testing.T) {
 		m := inSync(1, 2, 3, 4, 5)
 		m.Table[0].InSync, m.Table[0].Target = []partition.NodeID{1, 2, 3, 4}, []partition.NodeID{1, 2, 5}
 		m.Peers[2].State, m.Peers[4].State = state, partition.Down
-		n := served(m)
+		n := newServingPrimary(m)
 		n.Tick(start.Add(tick))
 		if got := n.Ready().Changes; len(got) != want {
 			t.Errorf("node 3 is %v: proposed %+v, want %d changes", state, got, want)

@@ -9,7 +9,7 @@ import (
 
 // Raft may still commit the proposal. Then a replica would be in sync that has been deleted.
 func TestAReplicaIsNotDeletedWhileAProposalNamesIt(t *testing.T) {
-	n := served(onePartition(1, 2))
+	n := newServingPrimary(onePartition(1, 2))
 	for _, out := range n.Messages() {
 		if q, ok := out.Message.(*Query); ok {
 			n.Receive(2, 1, &Report{Term: 10, Number: q.Number}, start)

@@ -19,7 +19,7 @@ type pair struct {
 	now               health.Instant
 	// rates are the bytes a second that the lanes to the backup carry; 0: any number.
 	rates   [partition.Lanes]int
-	queues  [partition.Lanes][]travelling
+	queues  [partition.Lanes][]inTransit
 	lose    func(*Append) bool // nil: the network loses nothing
 	muted   bool               // the messages of the backup are lost
 	written int
@@ -27,7 +27,7 @@ type pair struct {
 	sent    int // entries that the primary has sent, repeated ones included
 }
 
-type travelling struct {
+type inTransit struct {
 	message Message
 	arrives health.Instant
 }
@@ -40,7 +40,7 @@ func newPair(t *testing.T, partitions int) *pair {
 	p := &pair{T: t, primary: New(DefaultConfig(1, 1), nil, start), follower: New(DefaultConfig(2, 1), nil, start), now: start}
 	p.primary.SetMap(m, start)
 	p.follower.SetMap(m, start)
-	p.let(time.Second)
+	p.runFor(time.Second)
 	return p
 }
 
@@ -54,11 +54,11 @@ func (p *pair) put(bytes int) {
 		p.Fatal(err)
 	}
 	p.open++
-	p.work(p.primary, p.carry)
+	p.work(p.primary, p.transmit)
 }
 
-// let lets time pass, in steps of a millisecond.
-func (p *pair) let(d time.Duration) {
+// runFor lets time pass, in steps of a millisecond.
+func (p *pair) runFor(d time.Duration) {
 	p.Helper()
 	for end := p.now.Add(d); p.now < end; p.now = p.now.Add(time.Millisecond) {
 		if time.Duration(p.now)%(100*time.Millisecond) == 0 {
@@ -76,7 +76,7 @@ func (p *pair) let(d time.Duration) {
 				p.primary.Receive(2, 1, out.Message, p.now)
 			}
 		})
-		p.work(p.primary, p.carry)
+		p.work(p.primary, p.transmit)
 	}
 }
 
@@ -94,8 +94,8 @@ func (p *pair) work(n *Node, send func(Outbound)) {
 	}
 }
 
-// carry puts a message of the primary on its lane.
-func (p *pair) carry(out Outbound) {
+// transmit puts a message of the primary on its lane.
+func (p *pair) transmit(out Outbound) {
 	arrives, queue := p.now, p.queues[out.Lane]
 	if len(queue) > 0 {
 		arrives = max(arrives, queue[len(queue)-1].arrives)
@@ -113,7 +113,7 @@ func (p *pair) carry(out Outbound) {
 			}
 		}
 	}
-	p.queues[out.Lane] = append(queue, travelling{out.Message, arrives})
+	p.queues[out.Lane] = append(queue, inTransit{out.Message, arrives})
 }
 
 // A backup refuses an entry that has overtaken the one before it. The primary counted such entries as under
@@ -125,9 +125,9 @@ func TestEntriesOfAllSizesKeepTheirOrder(t *testing.T) {
 			p.rates[slow] = 50 << 20
 			for range 400 {
 				p.put([]int{100, 100, 100_000, 512 << 10}[rng.IntN(4)])
-				p.let(time.Duration(rng.IntN(7)) * time.Millisecond)
+				p.runFor(time.Duration(rng.IntN(7)) * time.Millisecond)
 			}
-			p.let(time.Second)
+			p.runFor(time.Second)
 			if p.open != 0 || p.sent != p.written {
 				t.Errorf("%d of %d writes have no answer, and %d entries were sent", p.open, p.written, p.sent)
 			}
@@ -142,7 +142,7 @@ func TestAQueueOnASlowLineIsNoFault(t *testing.T) {
 	for range 16 {
 		p.put(512 << 10)
 	}
-	p.let(9 * time.Second)
+	p.runFor(9 * time.Second)
 	if p.open != 0 || p.sent != p.written {
 		t.Errorf("%d of %d writes have no answer, and %d entries were sent", p.open, p.written, p.sent)
 	}
@@ -154,7 +154,7 @@ func TestAnEntryThatTheBackupLacksIsSentAgainAtOnce(t *testing.T) {
 	p.lose = func(*Append) bool { return p.sent == 1 }
 	p.put(100)
 	p.put(100)
-	if p.let(10 * time.Millisecond); p.open != 0 {
+	if p.runFor(10 * time.Millisecond); p.open != 0 {
 		t.Errorf("%d writes have no answer", p.open)
 	}
 }
@@ -167,7 +167,7 @@ func TestLostEntriesGetASecondChance(t *testing.T) {
 		p.put(512 << 10)
 	}
 	p.lose = nil
-	if p.let(20 * time.Second); p.open != 0 {
+	if p.runFor(20 * time.Second); p.open != 0 {
 		t.Errorf("%d writes have no answer", p.open)
 	}
 }
@@ -179,7 +179,7 @@ func TestLaterValuesDoNotDelayALostEntry(t *testing.T) {
 	p.lose = func(*Append) bool { return p.sent == 1 }
 	p.put(100)
 	p.put(16 << 20)
-	if p.let(time.Second); p.open != 0 {
+	if p.runFor(time.Second); p.open != 0 {
 		t.Errorf("%d writes have no answer", p.open)
 	}
 }
@@ -196,7 +196,7 @@ func TestOneLossRepeatsEntriesOnce(t *testing.T) {
 		if isReported {
 			p.primary.Lost(2, p.now)
 		}
-		if p.let(10 * time.Second); p.open != 0 || p.sent != 2*p.written {
+		if p.runFor(10 * time.Second); p.open != 0 || p.sent != 2*p.written {
 			t.Errorf("Lost is called: %t; %d of %d writes have no answer, and %d entries were sent", isReported, p.open, p.written, p.sent)
 		}
 	}
@@ -209,10 +209,10 @@ func TestLostAcknowledgementsAreSentAgain(t *testing.T) {
 	for range 16 {
 		p.put(512 << 10)
 	}
-	p.let(200 * time.Millisecond)
+	p.runFor(200 * time.Millisecond)
 	p.muted = false
 	p.follower.Lost(1, p.now)
-	if p.let(10 * time.Millisecond); p.open != 0 || p.sent != p.written {
+	if p.runFor(10 * time.Millisecond); p.open != 0 || p.sent != p.written {
 		t.Errorf("%d of %d writes have no answer, and %d entries were sent", p.open, p.written, p.sent)
 	}
 }
@@ -225,7 +225,7 @@ func TestLanesThatShareASlowLineAreNoFault(t *testing.T) {
 		p.put(100_000)
 	}
 	p.put(16 << 20)
-	if p.let(25 * time.Second); p.sent != p.written {
+	if p.runFor(25 * time.Second); p.sent != p.written {
 		t.Errorf("%d entries were sent for %d writes", p.sent, p.written)
 	}
 }

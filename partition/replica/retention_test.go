@@ -9,7 +9,7 @@ import (
 
 // A log keeps the newest 256 records, and everything of the last 2 s.
 func TestALogKeepsWhatIsYoung(t *testing.T) {
-	f := filler{T: t, n: afterOthers()}
+	f := filler{T: t, n: newSuccessorPrimary()}
 	if upto := f.write(1000, start); upto != 0 {
 		t.Errorf("at first: cut up to %d, want all kept", upto)
 	}
@@ -30,7 +30,7 @@ func TestALogReachesBackForFeeds(t *testing.T) {
 		{1 << 20, time.Hour, 1402 - 256},
 		{600, time.Minute, 1402 - 600},
 	} {
-		f := filler{T: t, n: afterOthers()}
+		f := filler{T: t, n: newSuccessorPrimary()}
 		f.n.cfg.MaxChangefeedRecords = c.records
 		f.write(1000, start)
 		f.write(1, start.Add(c.after/2))
@@ -43,7 +43,7 @@ func TestALogReachesBackForFeeds(t *testing.T) {
 
 // The first chunk of a transfer has the whole log, so the log must have a limit.
 func TestALogKeepsNoMoreThanATransferCanCarry(t *testing.T) {
-	n := afterOthers()
+	n := newSuccessorPrimary()
 	f := filler{T: t, n: n}
 	if upto := f.write(7900, start); upto != 0 {
 		t.Errorf("cut up to %d, want all kept so far", upto)

@@ -16,9 +16,9 @@ import (
 // One node is away and returns, or a partition moves. The cluster must settle, with no snapshot for a node that was
 // away and one for a new replica. In half of the histories faults hit the transfers, which may cost more snapshots.
 func playCatchUp(seed uint64) (*world, error) {
-	w := peaceful(seed)
-	w.authority.latest().Level = partition.CapacityLevel
-	w.chunkTime, w.mostCompacted = time.Duration(100+w.rng.IntN(900))*time.Millisecond, math.MaxInt
+	w := faultFreeWorld(seed)
+	w.raft.latest().Level = partition.CapacityLevel
+	w.chunkTime, w.maxCompacted = time.Duration(100+w.rng.IntN(900))*time.Millisecond, math.MaxInt
 	for _, n := range w.nodes {
 		n.core.cfg.WindowBytes, n.core.cfg.SlowTimeout = 30, time.Hour
 	}
@@ -26,15 +26,15 @@ func playCatchUp(seed uint64) (*world, error) {
 	if err := w.settleWhileWritten(); err != nil {
 		return w, err
 	}
-	before := w.authority.latest()
-	clear(w.truth.snapshots)
+	before := w.raft.latest()
+	clear(w.oracle.snapshots)
 	for range 8 {
 		c := &simClient{w: w, id: len(w.clients), only: []partition.ID{0}}
 		w.clients = append(w.clients, c)
 		c.next()
 	}
 	if w.rng.IntN(2) == 0 {
-		w.authority.moveTargets(w)
+		w.raft.moveTargets(w)
 	} else {
 		n := w.nodes[w.rng.IntN(len(w.nodes))]
 		n.dead = true
@@ -54,7 +54,7 @@ func playCatchUp(seed uint64) (*world, error) {
 	if err := w.settleWhileWritten(); err != nil || isDisturbed {
 		return w, err
 	}
-	for to, count := range w.truth.snapshots {
+	for to, count := range w.oracle.snapshots {
 		if count > 1 || slices.Contains(before.Table[to.partition].InSync, to.node) {
 			return w, fmt.Errorf("node %d has got %d snapshots of partition %d, which was on %v",
 				to.node, count, to.partition, before.Table[to.partition].InSync)
@@ -65,7 +65,7 @@ func playCatchUp(seed uint64) (*world, error) {
 
 // disturbTransfers waits for a replica to be incomplete, a few times. Then it crashes a node or breaks the connections.
 func (w *world) disturbTransfers() error {
-	isIncomplete := func(n *simNode) bool { return n.disk[0] != nil && n.disk[0].mark != nil }
+	isIncomplete := func(n *simNode) bool { return n.disk[0] != nil && n.disk[0].missing != nil }
 	for end, faults := w.now+5*time.Second, 3; w.now < end && faults > 0; {
 		if err := w.runUntil(w.now + time.Duration(w.rng.IntN(300))*time.Millisecond); err != nil {
 			return err
@@ -84,11 +84,11 @@ func (w *world) disturbTransfers() error {
 
 // settleWhileWritten runs until the cluster is settled, and each partition has had entries since the call.
 func (w *world) settleWhileWritten() error {
-	for began := w.now; w.now < began+30*time.Second; {
+	for begin := w.now; w.now < begin+30*time.Second; {
 		if err := w.runUntil(w.now + 100*time.Millisecond); err != nil {
 			return err
 		}
-		if w.settled() && slices.Min(w.truth.lastWrite[:]) > began {
+		if w.settled() && slices.Min(w.oracle.lastWrite[:]) > begin {
 			return nil
 		}
 	}
@@ -108,29 +108,29 @@ func TestASnapshotGoesOnAfterAHiccup(t *testing.T) {
 			w.after(time.Second, func() { n.lag = 0 })
 		},
 		"acknowledgements are lost": func(w *world, n *simNode) {
-			pair := [2]partition.NodeID{n.id, w.authority.latest().Table[0].Primary}
+			pair := [2]partition.NodeID{n.id, w.raft.latest().Table[0].Primary}
 			w.cuts[pair] = true
 			w.after(600*time.Millisecond, func() { delete(w.cuts, pair) })
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			w := peaceful(1)
-			w.until(t, "all keys are written", func() bool {
-				return w.settled() && len(w.truth.w[0]) > 50 && len(w.node(w.authority.latest().Table[0].Primary).disk[0].data) == simKeys
+			w := faultFreeWorld(1)
+			w.waitUntil(t, "all keys are written", func() bool {
+				return w.settled() && len(w.oracle.history[0]) > 50 && len(w.node(w.raft.latest().Table[0].Primary).disk[0].data) == simKeys
 			})
 			w.chunkTime, w.quiet = 300*time.Millisecond, true
-			row := w.authority.latest().Table[0]
+			row := w.raft.latest().Table[0]
 			receiver := w.node(row.Target[2])
-			clear(w.truth.snapshots)
+			clear(w.oracle.snapshots)
 			w.damageReplica(receiver, 0)
 			receiver.input(func(health.Instant) { receiver.core.Damaged(0) })
-			w.until(t, "the snapshot is under way", func() bool {
+			w.waitUntil(t, "the snapshot is under way", func() bool {
 				tr := w.node(row.Primary).core.replica(0).primary.progress(receiver.id).transfer
 				return tr != nil && tr.isInProgress()
 			})
 			hiccup(w, receiver)
-			w.until(t, "settled", w.settled)
-			if got := w.truth.snapshots[snapshotTo{receiver.id, 0}]; got != 1 {
+			w.waitUntil(t, "settled", w.settled)
+			if got := w.oracle.snapshots[snapshotTo{receiver.id, 0}]; got != 1 {
 				t.Errorf("%d snapshots, want 1", got)
 			}
 		})

@@ -26,10 +26,10 @@ type simCall struct {
 	op        partition.Op
 	read      bool
 	partition partition.ID
-	began     time.Duration
+	start     time.Duration
 	deadline  time.Duration
 	ambiguous bool
-	over      bool
+	done      bool
 	ids       []partition.OpID // all IDs with which it was ever sent
 	// version of the map that the latest attempt used. The node that repeats an operation does not go back to
 	// an older map.
@@ -52,11 +52,11 @@ func (c *simClient) next() {
 	if c.only != nil {
 		id = c.only[int(id)%len(c.only)]
 	}
-	key := w.truth.keys[id][w.rng.IntN(simKeys)]
+	key := w.oracle.keys[id][w.rng.IntN(simKeys)]
 	if w.restore.done {
-		key = w.truth.keys[id][0] // otherwise every key soon has a later value, and none is missing
+		key = w.oracle.keys[id][0] // otherwise every key soon has a later value, and none is missing
 	}
-	call := &simCall{client: c, partition: id, began: w.now, deadline: w.now + 4*time.Second}
+	call := &simCall{client: c, partition: id, start: w.now, deadline: w.now + 4*time.Second}
 	call.op = partition.Op{Key: []byte(key), Kind: partition.OpPut}
 	switch w.rng.IntN(12) {
 	case 10:
@@ -115,27 +115,27 @@ func (k *simCall) newID(committed partition.Seq) {
 	k.client.w.nextOp++
 	k.op.ID = partition.OpID{Node: partition.NodeID(1000 + k.client.id), Incarnation: 1, Counter: k.client.w.nextOp}
 	if k.op.Kind == partition.OpImport || k.op.Kind == partition.OpImportDelete {
-		k.op.ID.Node = k.client.w.authority.latest().Peers[0].ID // which only peers may bring
+		k.op.ID.Node = k.client.w.raft.latest().Peers[0].ID // which only peers may bring
 	}
 	k.op.Attempt, k.op.MadeAfter = 0, committed
 	if k.op.TTL != 0 {
-		k.client.w.truth.lives[k.op.ID] = life{k.began, k.op.TTL}
+		k.client.w.oracle.lifetimes[k.op.ID] = lifetime{k.start, k.op.TTL}
 	}
 	if k.op.Kind == partition.OpAdd {
-		k.client.w.truth.by[k.op.ID] = k.op.Add.By
+		k.client.w.oracle.addends[k.op.ID] = k.op.Add.By
 	}
-	k.client.w.truth.keepsEnd[k.op.ID] = k.op.KeepEnd || k.op.Kind == partition.OpAdd
+	k.client.w.oracle.keepsExpiry[k.op.ID] = k.op.KeepEnd || k.op.Kind == partition.OpAdd
 	k.ids = append(k.ids, k.op.ID)
 }
 
 // attempt sends the operation to the node that some node considers the primary.
 func (k *simCall) attempt() {
 	w := k.client.w
-	if k.over {
+	if k.done {
 		return
 	}
 	if w.now >= k.deadline {
-		w.overdue++
+		w.timedOut++
 		k.giveUp()
 		return
 	}
@@ -150,14 +150,14 @@ func (k *simCall) attempt() {
 	k.op.Attempt++
 	op := k.op
 	op.Term = row.Term
-	answered := false
+	responded := false
 	done := func(out partition.Outcome, rec partition.KeyState, err error) {
-		if !answered {
-			answered = true
+		if !responded {
+			responded = true
 			if err == nil && !k.read {
-				w.truth.checkMinInSync(to, &op)
+				w.oracle.checkMinInSync(to, &op)
 			}
-			k.end(out, rec, err, op.ID)
+			k.onResponse(out, rec, err, op.ID)
 		}
 	}
 	delay := time.Duration(20+w.rng.IntN(2000)) * time.Microsecond
@@ -165,7 +165,7 @@ func (k *simCall) attempt() {
 		delay += time.Duration(w.rng.IntN(2500)) * time.Millisecond
 	}
 	w.after(delay, func() {
-		lost := len(op.Value) >= simLarge && !k.read && w.narrow[[2]partition.NodeID{via.id, to.id}]
+		lost := len(op.Value) >= simLarge && !k.read && w.blackholed[[2]partition.NodeID{via.id, to.id}]
 		if to.core == nil || lost {
 			return // the connection breaks: the time-out below
 		}
@@ -178,36 +178,36 @@ func (k *simCall) attempt() {
 		})
 	})
 	w.after(time.Duration(300+w.rng.IntN(500))*time.Millisecond, func() {
-		if !answered {
-			answered = true
-			k.end(partition.Outcome{}, partition.KeyState{}, partition.ErrUnknown, op.ID)
+		if !responded {
+			responded = true
+			k.onResponse(partition.Outcome{}, partition.KeyState{}, partition.ErrUnknown, op.ID)
 		}
 	})
 }
 
-// end takes one attempt's answer.
-func (k *simCall) end(out partition.Outcome, rec partition.KeyState, err error, id partition.OpID) {
+// onResponse takes one attempt's answer.
+func (k *simCall) onResponse(out partition.Outcome, rec partition.KeyState, err error, id partition.OpID) {
 	w := k.client.w
-	if k.over || id != k.op.ID {
+	if k.done || id != k.op.ID {
 		return
 	}
 	switch {
 	case err == nil:
-		k.over = true
+		k.done = true
 		if w.restore.done {
-			w.restore.wrote(&k.op, out)
-			k.rest()
+			w.restore.recordWrite(&k.op, out)
+			k.scheduleNext()
 			return
 		}
 		w.observe()
 		if k.read {
-			w.truth.checkRead(w, k, rec.Found && !rec.Tombstone, rec.Stamp)
+			w.oracle.checkRead(w, k, rec.Found && !rec.Tombstone, rec.Stamp)
 			k.client.seen[string(k.op.Key)] = rec.Stamp
 		} else {
 			k.client.committed[k.partition] = max(k.client.committed[k.partition], out.Commit)
-			w.truth.checkWrite(w, k, out)
+			w.oracle.checkWrite(w, k, out)
 		}
-		k.rest()
+		k.scheduleNext()
 		return
 	case errors.Is(err, partition.ErrUnknown):
 		k.ambiguous = true
@@ -222,16 +222,16 @@ func (k *simCall) end(out partition.Outcome, rec partition.KeyState, err error, 
 }
 
 func (k *simCall) giveUp() {
-	k.over = true
+	k.done = true
 	if !k.ambiguous && !k.read {
 		for _, id := range k.ids {
-			k.client.w.truth.never[id] = true
+			k.client.w.oracle.never[id] = true
 		}
 	}
-	k.rest()
+	k.scheduleNext()
 }
 
-func (k *simCall) rest() {
+func (k *simCall) scheduleNext() {
 	k.client.w.after(time.Duration(k.client.w.rng.IntN(60))*time.Millisecond, k.client.next)
 }
 
@@ -307,19 +307,19 @@ func (n *simNode) get(id partition.ID, term partition.Term, key []byte, done fun
 		n.whenAwake(func() {
 			err := n.core.CheckRead(id, term, key, n.clock())
 			if errors.Is(err, ErrPending) {
-				t := n.ticket(func(out partition.Outcome, rec partition.KeyState, err error) { n.answer(id, rec, err, done) })
+				t := n.ticket(func(out partition.Outcome, rec partition.KeyState, err error) { n.finishRead(id, rec, err, done) })
 				if err = n.core.AwaitRead(t, id, term, key, n.clock()); err == nil {
 					return
 				}
 				delete(n.waiting, t)
 			}
-			n.answer(id, state, err, done)
+			n.finishRead(id, state, err, done)
 		})
 	})
 }
 
-// answer ends a read, unless the value that was found has expired.
-func (n *simNode) answer(id partition.ID, state partition.KeyState, err error, done func(partition.Outcome, partition.KeyState, error)) {
+// finishRead ends a read, unless the value that was found has expired.
+func (n *simNode) finishRead(id partition.ID, state partition.KeyState, err error, done func(partition.Outcome, partition.KeyState, error)) {
 	if err == nil && state.Expires != 0 {
 		now := n.core.Time(n.clock())
 		if now == 0 {

@@ -12,12 +12,12 @@ import (
 
 // diskReplica is a copy in the store.
 type diskReplica struct {
-	base   partition.EntryID // of the record before the first
-	log    []partition.LogRecord
-	data   map[string]partition.Record
-	mark   *partition.Missing
-	stamp  partition.Stamp
-	commit partition.Seq
+	base    partition.EntryID // of the record before the first
+	log     []partition.LogRecord
+	data    map[string]partition.Record
+	missing *partition.Missing
+	stamp   partition.Stamp
+	commit  partition.Seq
 	// compacted are the records before log of which a store has only the keys, and floor is the entry before them.
 	compacted []partition.LogRecord
 	floor     partition.EntryID
@@ -40,7 +40,7 @@ func (d *diskReplica) last() partition.EntryID {
 
 func (d *diskReplica) position() partition.Position {
 	pos := partition.Position{
-		Last: d.last(), LogStart: d.base.Seq + 1, Stamp: d.stamp, Commit: d.commit, Missing: d.mark,
+		Last: d.last(), LogStart: d.base.Seq + 1, Stamp: d.stamp, Commit: d.commit, Missing: d.missing,
 	}
 	first := d.base
 	if pos.Compacted.Entries = partition.Seq(len(d.compacted)); len(d.compacted) > 0 {
@@ -89,7 +89,7 @@ func (d *diskReplica) begin(h *partition.TransferHead) {
 	for len(d.log) > 0 && d.log[len(d.log)-1].ID.Seq > h.After.Seq {
 		d.log = d.log[:len(d.log)-1]
 	}
-	if h.After != d.last() && (h.Since.Seq > 0 || d.mark != nil) {
+	if h.After != d.last() && (h.Since.Seq > 0 || d.missing != nil) {
 		d.base, d.log, d.compacted, d.commit = h.After, nil, nil, min(d.commit, h.After.Seq)
 	}
 	if h.After != d.last() || len(h.Records) > 0 && h.Records[0].ID.Seq != h.After.Seq+1 {
@@ -100,11 +100,11 @@ func (d *diskReplica) begin(h *partition.TransferHead) {
 }
 
 // trim applies the Trim of a write. most bounds the compacted part.
-func (d *diskReplica) trim(w *Write, most int) {
+func (d *diskReplica) trim(w *Write, limit int) {
 	if w.Trim == 0 {
 		return
 	}
-	keeps := w.Keep == KeepPinned || w.Keep == KeepBounded && len(d.compacted) <= most
+	keeps := w.Keep == KeepPinned || w.Keep == KeepBounded && len(d.compacted) <= limit
 	if !keeps || len(d.compacted) == 0 {
 		d.compacted, d.floor = nil, d.base
 	}
@@ -129,9 +129,9 @@ func (n *simNode) commit(ws []Write) {
 		}
 		for _, e := range wr.Entries {
 			if e.ID.Seq != d.last().Seq+1 {
-				n.w.truth.fail("node %d stores %v of partition %d after %v", n.id, e.ID, wr.Partition, d.last())
+				n.w.oracle.fail("node %d stores %v of partition %d after %v", n.id, e.ID, wr.Partition, d.last())
 			}
-			n.w.truth.chain(wr.Partition, d.last(), e)
+			n.w.oracle.recordStored(wr.Partition, d.last(), e)
 			d.append(&e)
 		}
 		if ch := wr.Chunk; ch != nil {
@@ -141,11 +141,11 @@ func (n *simNode) commit(ws []Write) {
 			for _, s := range ch.Values {
 				d.put(s)
 			}
-			d.mark = wr.Missing
+			d.missing = wr.Missing
 		}
 		d.commit = max(d.commit, wr.Commit)
-		d.trim(&wr, n.w.mostCompacted)
-		if wr.Chunk != nil && d.mark == nil && !d.damaged {
+		d.trim(&wr, n.w.maxCompacted)
+		if wr.Chunk != nil && d.missing == nil && !d.damaged {
 			n.w.checkReplay(n, wr.Partition, d)
 		}
 	}
@@ -158,8 +158,8 @@ type simView struct {
 	next   int
 }
 
-// do carries out a job.
-func (n *simNode) do(job Job) {
+// runJob carries out a job.
+func (n *simNode) runJob(job Job) {
 	var r JobResult
 	switch d := n.disk[job.Partition]; job.Kind {
 	case JobTransfer, JobNextChunk:
@@ -169,7 +169,7 @@ func (n *simNode) do(job Job) {
 		return
 	case JobRescue:
 		if !n.w.restore.done {
-			n.w.truth.fail("node %d says that the primary of partition %d lacks committed entries: it has %+v", n.id, job.Partition, d.position())
+			n.w.oracle.fail("node %d says that the primary of partition %d lacks committed entries: it has %+v", n.id, job.Partition, d.position())
 		}
 		n.rescue(job)
 		return
@@ -209,7 +209,7 @@ func (n *simNode) build(job Job) (*Chunk, error) {
 		v = &simView{d: d.clone()}
 		v.read(job, head)
 		n.views[job.Transfer], m.Head = v, head
-		n.w.truth.noteTransfer(job, head)
+		n.w.oracle.recordTransfer(job, head)
 	}
 	if v == nil {
 		return nil, errors.New("no such transfer")

@@ -23,24 +23,24 @@ func (w *world) disturb() {
 		return
 	}
 	if w.rng.IntN(4) == 0 {
-		w.pause()
+		w.pauseClients()
 	}
 	w.after(time.Duration(float64(w.faulty.disturb)*(0.3+w.rng.ExpFloat64())), w.disturb)
 	n := w.nodes[w.rng.IntN(len(w.nodes))]
 	switch w.rng.IntN(21) {
 	case 19, 20:
-		w.authority.callDown(n)
+		w.raft.markDown(n)
 	case 18:
-		w.narrowPath(n)
+		w.blackholePath(n)
 	case 16, 17:
 		d := time.Duration(w.rng.IntN(5000)) * time.Millisecond
 		n.lag = time.Duration(50+w.rng.IntN(1500)) * time.Millisecond
 		w.logf("the disk of node %d takes %v longer for %v", n.id, n.lag, d)
 		w.after(d, func() { n.lag = 0 })
 	case 15:
-		w.authority.closeStamp(partition.Stamp(time.Duration(n.clock()) / time.Microsecond))
+		w.raft.closeStamp(partition.Stamp(time.Duration(n.clock()) / time.Microsecond))
 	case 14:
-		w.fill(n)
+		w.fillDisk(n)
 	case 13:
 		w.damageRunning(n)
 	case 10, 11:
@@ -70,11 +70,11 @@ func (w *world) disturb() {
 		n.raftCutUntil = w.now + d
 	case 6:
 		w.logf("raft halts")
-		w.authority.haltedUntil = w.now + time.Duration(w.rng.IntN(2500))*time.Millisecond
+		w.raft.haltedUntil = w.now + time.Duration(w.rng.IntN(2500))*time.Millisecond
 	case 7:
-		w.authority.moveTargets(w)
+		w.raft.moveTargets(w)
 	case 8:
-		w.authority.toggleImport()
+		w.raft.toggleImport()
 	case 9:
 		if n.core != nil {
 			peer := w.nodes[w.rng.IntN(len(w.nodes))].id
@@ -83,8 +83,8 @@ func (w *world) disturb() {
 	}
 }
 
-// fill makes a node's disk nearly full for a while.
-func (w *world) fill(n *simNode) {
+// fillDisk makes a node's disk nearly full for a while.
+func (w *world) fillDisk(n *simNode) {
 	if n.core == nil {
 		return
 	}
@@ -98,9 +98,9 @@ func (w *world) fill(n *simNode) {
 	})
 }
 
-// pause keeps clients from new operations for a while. If the protocol leaves something open then, the next
+// pauseClients keeps clients from new operations for a while. If the protocol leaves something open then, the next
 // write does not close it, and the test finds it.
-func (w *world) pause() {
+func (w *world) pauseClients() {
 	w.quietUntil = w.now + time.Duration(w.rng.IntN(3000))*time.Millisecond
 }
 
@@ -116,16 +116,16 @@ func (w *world) isolate(n *simNode) {
 	}
 }
 
-// narrowPath makes large messages to a node get lost for a while, or the ones from it, or both.
-func (w *world) narrowPath(n *simNode) {
+// blackholePath makes large messages to a node get lost for a while, or the ones from it, or both.
+func (w *world) blackholePath(n *simNode) {
 	d, which := time.Duration(w.rng.IntN(6000))*time.Millisecond, w.rng.IntN(3)
 	w.logf("large messages of node %d are lost for %v, case %d", n.id, d, which)
 	for _, m := range w.nodes {
 		to, from := [2]partition.NodeID{m.id, n.id}, [2]partition.NodeID{n.id, m.id}
-		w.narrow[to], w.narrow[from] = which != 1, which != 0
+		w.blackholed[to], w.blackholed[from] = which != 1, which != 0
 		w.after(d, func() {
-			delete(w.narrow, to)
-			delete(w.narrow, from)
+			delete(w.blackholed, to)
+			delete(w.blackholed, from)
 		})
 	}
 }
@@ -134,7 +134,7 @@ func (w *world) narrowPath(n *simNode) {
 // is damaged, or if an open change could make this copy the only one.
 func (w *world) damageReplica(n *simNode, id partition.ID) bool {
 	d := n.disk[id]
-	row := &w.authority.latest().Table[id]
+	row := &w.raft.latest().Table[id]
 	if w.restore.node != nil || d == nil || d.damaged || !slices.ContainsFunc(row.InSync, func(o partition.NodeID) bool { return o != n.id }) {
 		return false
 	}
@@ -162,7 +162,7 @@ func (w *world) damageAtStart(n *simNode) {
 	}
 	for _, d := range n.disk {
 		if d.damaged {
-			d.mark = &partition.Missing{Everything: true}
+			d.missing = &partition.Missing{Everything: true}
 		}
 	}
 }
@@ -170,7 +170,7 @@ func (w *world) damageAtStart(n *simNode) {
 // damageRunning damages a copy of a running node, and tells it.
 func (w *world) damageRunning(n *simNode) {
 	if id := partition.ID(w.rng.IntN(simPartitions)); n.core != nil && w.damageReplica(n, id) {
-		w.truth.damaged++
+		w.oracle.damaged++
 		n.input(func(now health.Instant) { n.core.Damaged(id) })
 	}
 }

@@ -8,18 +8,18 @@ import (
 	"pipelinedht/partition"
 )
 
-// peaceful is a world without faults and without zones.
-func peaceful(seed uint64) *world {
+// faultFreeWorld is a world without faults and without zones.
+func faultFreeWorld(seed uint64) *world {
 	w := newWorld(seed)
 	w.faulty, w.calm, w.chunkTime = faults{}, true, 0
 	for i := range w.nodes {
-		w.authority.latest().Peers[i].Zone = ""
+		w.raft.latest().Peers[i].Zone = ""
 	}
 	return w
 }
 
-// until lets time pass until done returns true, a minute at most.
-func (w *world) until(t *testing.T, what string, done func() bool) {
+// waitUntil lets time pass until done returns true, a minute at most.
+func (w *world) waitUntil(t *testing.T, what string, done func() bool) {
 	t.Helper()
 	for end := w.now + time.Minute; !done(); {
 		if err := w.runUntil(w.now + 10*time.Millisecond); err != nil {
@@ -34,7 +34,7 @@ func (w *world) until(t *testing.T, what string, done func() bool) {
 
 // settled reports whether all nodes have the latest map, and every partition is settled and served.
 func (w *world) settled() bool {
-	m := w.authority.latest()
+	m := w.raft.latest()
 	for _, n := range w.nodes {
 		if n.core == nil || n.core.m == nil || n.core.m.Version != m.Version || !n.core.up {
 			return false
@@ -50,7 +50,7 @@ func (w *world) settled() bool {
 
 // rolesOf returns how many partitions a node leads, and of how many it has a copy in sync.
 func rolesOf(w *world, id partition.NodeID) (leads, inSync int) {
-	for _, row := range w.authority.latest().Table {
+	for _, row := range w.raft.latest().Table {
 		if row.Primary == id {
 			leads++
 		}
@@ -63,16 +63,16 @@ func rolesOf(w *world, id partition.NodeID) (leads, inSync int) {
 
 // withSpareReplicas is a settled world in which each partition can do without one copy.
 func withSpareReplicas(t *testing.T, seed uint64) *world {
-	w := peaceful(seed)
-	for i := range w.authority.latest().Table {
-		w.authority.latest().Table[i].MinInSync = simReplicas - 1
+	w := faultFreeWorld(seed)
+	for i := range w.raft.latest().Table {
+		w.raft.latest().Table[i].MinInSync = simReplicas - 1
 	}
-	w.until(t, "settled", w.settled)
+	w.waitUntil(t, "settled", w.settled)
 	return w
 }
 
-// let lets time pass.
-func (w *world) let(t *testing.T, d time.Duration) {
+// runFor lets time pass.
+func (w *world) runFor(t *testing.T, d time.Duration) {
 	t.Helper()
 	if err := w.runUntil(w.now + d); err != nil {
 		t.Fatal(err)

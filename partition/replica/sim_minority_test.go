@@ -30,8 +30,8 @@ const (
 )
 
 func newMinority(seed uint64) *minority {
-	m := &minority{world: peaceful(seed)}
-	first := m.authority.latest() // no node has seen it yet
+	m := &minority{world: faultFreeWorld(seed)}
+	first := m.raft.latest() // no node has seen it yet
 	first.Level = partition.SpreadLevel
 	if m.rng.IntN(2) == 0 {
 		for i := range first.Peers {
@@ -69,8 +69,8 @@ func newMinority(seed uint64) *minority {
 }
 
 func (m *minority) sameDomain(a, b partition.NodeID) bool {
-	pa, _ := m.authority.latest().Peer(a)
-	pb, _ := m.authority.latest().Peer(b)
+	pa, _ := m.raft.latest().Peer(a)
+	pb, _ := m.raft.latest().Peer(b)
 	return a == b || pa.Zone != "" && pa.Zone == pb.Zone
 }
 
@@ -84,8 +84,8 @@ func (m *minority) disturb() {
 		d = time.Duration(m.rng.IntN(12000)) * time.Millisecond
 	}
 	m.after(max(d+time.Duration(m.rng.IntN(1000)-300)*time.Millisecond, 0), m.disturb)
-	if m.rng.IntN(4) == 0 && m.now > m.authority.haltedUntil+5*time.Second { // it had Raft's leader
-		m.authority.haltedUntil = m.now + time.Duration(800+m.rng.IntN(800))*time.Millisecond
+	if m.rng.IntN(4) == 0 && m.now > m.raft.haltedUntil+5*time.Second { // it had Raft's leader
+		m.raft.haltedUntil = m.now + time.Duration(800+m.rng.IntN(800))*time.Millisecond
 	}
 	kind, holds := m.rng.IntN(8), m.rng.IntN(2) == 0
 	cutsRaft := m.wholeLinks || m.rng.IntN(2) == 0
@@ -147,11 +147,11 @@ func (m *minority) play() (longest time.Duration, err error) {
 			return longest, err
 		}
 		oldest = m.now
-		for id, row := range m.authority.latest().Table {
+		for id, row := range m.raft.latest().Table {
 			if !slices.ContainsFunc(m.outside, func(n *simNode) bool { return slices.Contains(row.InSync, n.id) }) {
 				return longest, fmt.Errorf("only the minority is in sync for partition %d: %+v", id, row)
 			}
-			oldest = min(oldest, m.truth.lastRead[id], m.truth.lastWrite[id])
+			oldest = min(oldest, m.oracle.lastRead[id], m.oracle.lastWrite[id])
 			if longest = max(longest, m.now-oldest); longest > servedWithin {
 				return longest, fmt.Errorf("the majority has not served partition %d since %v: %+v", id, oldest, row)
 			}

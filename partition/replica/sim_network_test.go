@@ -9,7 +9,7 @@ import (
 )
 
 // line is a connection between two nodes.
-type simLine struct {
+type simConn struct {
 	from, to partition.NodeID
 	lane     partition.Lane
 }
@@ -26,11 +26,11 @@ func (w *world) breakConnections() {
 
 // jams reports whether a message is lost on a narrow path. What is sent after it on the same connection waits
 // for it, and is lost when the connection breaks.
-func (w *world) jams(from *simNode, line simLine, size int) bool {
+func (w *world) jams(from *simNode, line simConn, size int) bool {
 	if w.now < w.jammed[line] {
 		return true
 	}
-	if size < simLarge || !w.narrow[[2]partition.NodeID{line.from, line.to}] {
+	if size < simLarge || !w.blackholed[[2]partition.NodeID{line.from, line.to}] {
 		return false
 	}
 	w.jammed[line] = w.now + simBreak
@@ -46,16 +46,16 @@ func (w *world) jams(from *simNode, line simLine, size int) bool {
 // transmit sends a message. One about several partitions is sometimes sent in pieces, so that faults hit them one by one.
 func (w *world) transmit(from *simNode, out Outbound) {
 	if w.calm || w.rng.IntN(3) > 0 {
-		w.carry(from, out)
+		w.deliver(from, out)
 		return
 	}
-	for _, m := range pieces(out.Message) {
-		w.carry(from, Outbound{out.To, out.Lane, m})
+	for _, m := range splitBatch(out.Message) {
+		w.deliver(from, Outbound{out.To, out.Lane, m})
 	}
 }
 
-// pieces takes a message about several partitions apart.
-func pieces(m Message) (single []Message) {
+// splitBatch takes a message about several partitions apart.
+func splitBatch(m Message) (single []Message) {
 	switch m := m.(type) {
 	case *AppendBatch:
 		for _, a := range m.Appends {
@@ -71,13 +71,13 @@ func pieces(m Message) (single []Message) {
 	return single
 }
 
-// carry delivers a message later, or loses it.
-func (w *world) carry(from *simNode, out Outbound) {
+// deliver delivers a message later, or loses it.
+func (w *world) deliver(from *simNode, out Outbound) {
 	to := w.node(out.To)
 	inc, life, before := from.inc, to.life, w.broken
 	wire := slices.Concat(EncodeMessage(out.Message)...)
 	if w.cuts[[2]partition.NodeID{from.id, out.To}] || !w.calm && w.rng.Float64() < w.faulty.drop ||
-		w.jams(from, simLine{from.id, out.To, out.Lane}, len(wire)) {
+		w.jams(from, simConn{from.id, out.To, out.Lane}, len(wire)) {
 		return
 	}
 	delay := time.Duration(50+w.rng.IntN(3000)) * time.Microsecond
@@ -85,12 +85,12 @@ func (w *world) carry(from *simNode, out Outbound) {
 		delay += time.Duration(w.rng.IntN(2000)) * time.Millisecond
 	}
 	if w.calm { // a connection keeps order
-		line := simLine{from.id, out.To, out.Lane}
-		arrives := max(w.now+delay, w.lines[line]+1, w.held[[2]partition.NodeID{from.id, out.To}])
+		line := simConn{from.id, out.To, out.Lane}
+		arrives := max(w.now+delay, w.lastArrival[line]+1, w.held[[2]partition.NodeID{from.id, out.To}])
 		if w.rate > 0 {
-			arrives = max(w.now, w.lines[line]) + delay + time.Duration(len(wire))*time.Second/time.Duration(w.rate)
+			arrives = max(w.now, w.lastArrival[line]) + delay + time.Duration(len(wire))*time.Second/time.Duration(w.rate)
 		}
-		w.lines[line], delay = arrives, arrives-w.now
+		w.lastArrival[line], delay = arrives, arrives-w.now
 	}
 	deliver := func() {
 		if to.life != life || w.broken != before {
@@ -98,10 +98,10 @@ func (w *world) carry(from *simNode, out Outbound) {
 		}
 		m, err := DecodeMessage(slices.Clone(wire))
 		if err != nil {
-			w.truth.fail("message %T did not survive the wire: %v", out.Message, err)
+			w.oracle.fail("message %T did not survive the wire: %v", out.Message, err)
 			return
 		}
-		if w.released[from.id] || w.released[to.id] {
+		if w.oldRelease[from.id] || w.oldRelease[to.id] {
 			switch m := m.(type) {
 			case *Heartbeat:
 				m.Slow, m.BadPath, m.DiskLatency = false, false, 0

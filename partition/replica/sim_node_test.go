@@ -32,10 +32,10 @@ type simNode struct {
 	stoppedAt    time.Duration // when its clock stopped; 0: it runs
 	raftCutUntil time.Duration
 	mapIndex     int // into authority.maps
-	learning     bool
+	polling      bool
 	hearsNoMaps  bool          // although its proposals reach Raft
-	heard        time.Duration // when Raft's leader last heard it
-	calledDown   bool          // Raft's leader says that it is down, whatever it hears
+	lastContact  time.Duration // when Raft's leader last heard it
+	markedDown   bool          // Raft's leader says that it is down, whatever it hears
 	storing      bool
 	sending      bool
 	hasWrites    bool
@@ -88,14 +88,14 @@ func (n *simNode) start() {
 	n.core = New(n.config(), positions, n.clock())
 	n.views = map[uint64]*simView{}
 	n.waiting = map[Ticket]func(Response){}
-	n.sending, n.storing, n.learning, n.hasWrites = false, false, false, false
+	n.sending, n.storing, n.polling, n.hasWrites = false, false, false, false
 	n.mapIndex = n.w.rng.IntN(n.mapIndex + 1) // Raft may replay from a snapshot
 	life := n.life
 	n.w.after(0, func() { n.tick(life) })
 	n.w.after(0, func() { n.expireAll(life) })
 	n.w.after(0, func() { n.probeStore(life) })
 	n.proposeUp(life)
-	n.learn()
+	n.pollMaps()
 }
 
 // pause stops the process for a while. In a virtual machine that is paused the clock stands still, too. When it
@@ -124,7 +124,7 @@ func (n *simNode) proposeUp(life int) {
 		if n.life != life || n.core == nil {
 			return
 		}
-		if !n.w.authority.reaches(n) || !n.w.authority.peerUp(n.id, n.inc) {
+		if !n.w.raft.reaches(n) || !n.w.raft.peerUp(n.id, n.inc) {
 			n.proposeUp(life)
 		}
 	})
@@ -149,13 +149,13 @@ func (n *simNode) crash() {
 }
 
 // stop withdraws the node, and ends it when it has withdrawn, or after patience.
-func (n *simNode) stop(patience time.Duration) {
+func (n *simNode) stop(timeout time.Duration) {
 	if n.core == nil {
 		return
 	}
 	n.w.logf("node %d is to stop", n.id)
 	n.input(n.core.Withdraw)
-	life, until := n.life, n.w.now+patience
+	life, until := n.life, n.w.now+timeout
 	var look func()
 	look = func() {
 		switch {
@@ -236,10 +236,10 @@ func (n *simNode) input(step func(now health.Instant)) {
 		return
 	}
 	step(n.clock())
-	n.output()
+	n.handleReady()
 }
 
-func (n *simNode) output() {
+func (n *simNode) handleReady() {
 	w, life := n.w, n.life
 	r := n.core.Ready()
 	n.hasWrites = r.Writes
@@ -247,7 +247,7 @@ func (n *simNode) output() {
 		n.send()
 	}
 	if !n.core.up && len(r.Control)+len(r.Responses)+len(r.Changes) > 0 {
-		w.truth.fail("invariant 10: node %d spoke before it was up: %+v", n.id, r)
+		w.oracle.fail("invariant 10: node %d spoke before it was up: %+v", n.id, r)
 	}
 	for _, out := range r.Control {
 		w.transmit(n, out)
@@ -265,7 +265,7 @@ func (n *simNode) output() {
 		}
 		w.after(wait, func() {
 			if n.life == life {
-				n.whenAwake(func() { n.do(job) })
+				n.whenAwake(func() { n.runJob(job) })
 			}
 		})
 	}
@@ -340,17 +340,17 @@ func (n *simNode) proposeChanges(life int, changes []partition.Change, applied b
 		if n.life != life {
 			// The node has crashed. Its proposal may still arrive, unless that could make a damaged copy the only one.
 			if !applied && w.rng.IntN(2) == 0 && !n.damaged() {
-				w.authority.change(n.id, n.incAt(life), changes)
+				w.raft.change(n.id, n.incAt(life), changes)
 			}
 			return
 		}
-		if !w.authority.reaches(n) || !w.calm && w.rng.Float64() < w.faulty.lost {
+		if !w.raft.reaches(n) || !w.calm && w.rng.Float64() < w.faulty.lost {
 			again := time.Duration(w.rng.IntN(1000)) * time.Millisecond
 			w.after(again, func() { n.proposeChanges(life, changes, applied) })
 			return
 		}
-		w.authority.change(n.id, n.inc, changes)
-		at := len(w.authority.maps) - 1
+		w.raft.change(n.id, n.inc, changes)
+		at := len(w.raft.maps) - 1
 		n.resolveAt(life, at)
 	})
 }
@@ -381,13 +381,13 @@ func (n *simNode) resolveAt(life, index int) {
 	})
 }
 
-// learn brings newer maps to the node, in their order, sometimes several at once.
-func (n *simNode) learn() {
+// pollMaps brings newer maps to the node, in their order, sometimes several at once.
+func (n *simNode) pollMaps() {
 	w := n.w
-	if n.learning || n.core == nil {
+	if n.polling || n.core == nil {
 		return
 	}
-	n.learning = true
+	n.polling = true
 	life := n.life
 	delay := time.Duration(1+w.rng.IntN(20)) * time.Millisecond
 	if !w.calm && w.rng.IntN(10) == 0 {
@@ -398,15 +398,15 @@ func (n *simNode) learn() {
 			return
 		}
 		n.whenAwake(func() {
-			latest := len(w.authority.maps) - 1
-			n.learning, w.idle = false, n.mapIndex == latest && n.core.m != nil
+			latest := len(w.raft.maps) - 1
+			n.polling, w.idle = false, n.mapIndex == latest && n.core.m != nil
 			if !w.idle {
-				if w.authority.reaches(n) && !n.hearsNoMaps {
+				if w.raft.reaches(n) && !n.hearsNoMaps {
 					n.mapIndex = min(latest, n.mapIndex+1+w.rng.IntN(3))
-					n.input(func(now health.Instant) { n.core.SetMap(w.authority.maps[n.mapIndex], now) })
+					n.input(func(now health.Instant) { n.core.SetMap(w.raft.maps[n.mapIndex], now) })
 				}
 			}
-			n.learn()
+			n.pollMaps()
 		})
 	})
 }

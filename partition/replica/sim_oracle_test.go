@@ -9,34 +9,34 @@ import (
 	"pipelinedht/partition"
 )
 
-// truth is what the test knows of the whole cluster: the committed history W of each partition, and every
+// oracle is what the test knows of the whole cluster: the committed history W of each partition, and every
 // entry that was ever stored. The invariants have their numbers from the design.
-type truth struct {
-	err      error
-	keys     [simPartitions][]string
-	w        [simPartitions][]fact
-	entries  map[partition.ID]map[partition.EntryID]link
-	ops      map[partition.OpID]partition.EntryID
-	never    map[partition.OpID]bool
-	lives    map[partition.OpID]life       // of the values that have an end
-	by       map[partition.OpID]int64      // what adds add
-	keepsEnd map[partition.OpID]bool       // values end as the ones before them
-	expired  int                           // values
-	served   [simPartitions]partition.Term // the latest term that was served
-	closed   [simPartitions]closing
+type oracle struct {
+	err         error
+	keys        [simPartitions][]string
+	history     [simPartitions][]committedEntry
+	entries     map[partition.ID]map[partition.EntryID]link
+	ops         map[partition.OpID]partition.EntryID
+	never       map[partition.OpID]bool
+	lifetimes   map[partition.OpID]lifetime   // of the values that have an end
+	addends     map[partition.OpID]int64      // what adds add
+	keepsExpiry map[partition.OpID]bool       // values end as the ones before them
+	expired     int                           // values
+	served      [simPartitions]partition.Term // the latest term that was served
+	closed      [simPartitions]closedTimestamp
 	// lastRead and lastWrite are when a client last got an answer that needs leases, and one that needs an entry.
 	lastRead, lastWrite [simPartitions]time.Duration
 
-	reads    int
-	writes   int
-	commits  int
-	adds     int // among commits
-	refused  int // adds
-	transfer int
-	damaged  int // copies found damaged by a running node
-	// skipping counts the deltas that were read from a compacted log, and snapshots the snapshots by receiver.
-	skipping  int
-	snapshots map[snapshotTo]int
+	reads      int
+	writes     int
+	commits    int
+	adds       int // among commits
+	failedAdds int // adds
+	transfers  int
+	damaged    int // copies found damaged by a running node
+	// compactedDeltas counts the deltas that were read from a compacted log, and snapshots the snapshots by receiver.
+	compactedDeltas int
+	snapshots       map[snapshotTo]int
 }
 
 type snapshotTo struct {
@@ -44,28 +44,28 @@ type snapshotTo struct {
 	partition partition.ID
 }
 
-func (t *truth) noteTransfer(job Job, h *partition.TransferHead) {
+func (t *oracle) recordTransfer(job Job, h *partition.TransferHead) {
 	if h.Reset {
 		t.snapshots[snapshotTo{job.To, job.Partition}]++
 	} else if h.Since.Seq > 0 {
-		t.skipping++
+		t.compactedDeltas++
 	}
 }
 
-// fact is an entry of W with the time when it was first committed.
-type fact struct {
+// committedEntry is an entry of W with the time when it was first committed.
+type committedEntry struct {
 	link
 	at time.Duration
 }
 
-// closing is the primary's last promise about later stamps.
-type closing struct {
+// closedTimestamp is the primary's last promise about later stamps.
+type closedTimestamp struct {
 	after partition.Seq   // all entries after it...
 	stamp partition.Stamp // ...have stamps above this one, or are imports
 }
 
-// life says how long a value should live from the call of its write.
-type life struct{ began, ttl time.Duration }
+// lifetime says how long a value should live from the call of its write.
+type lifetime struct{ start, ttl time.Duration }
 
 // link is an entry with the ID of the one before it.
 type link struct {
@@ -73,14 +73,14 @@ type link struct {
 	entry partition.Entry
 }
 
-func newTruth() *truth {
-	t := &truth{
-		entries:  map[partition.ID]map[partition.EntryID]link{},
-		ops:      map[partition.OpID]partition.EntryID{},
-		never:    map[partition.OpID]bool{},
-		lives:    map[partition.OpID]life{},
-		by:       map[partition.OpID]int64{},
-		keepsEnd: map[partition.OpID]bool{},
+func newOracle() *oracle {
+	t := &oracle{
+		entries:     map[partition.ID]map[partition.EntryID]link{},
+		ops:         map[partition.OpID]partition.EntryID{},
+		never:       map[partition.OpID]bool{},
+		lifetimes:   map[partition.OpID]lifetime{},
+		addends:     map[partition.OpID]int64{},
+		keepsExpiry: map[partition.OpID]bool{},
 
 		snapshots: map[snapshotTo]int{},
 	}
@@ -104,14 +104,14 @@ func newTruth() *truth {
 	return t
 }
 
-func (t *truth) fail(format string, args ...any) {
+func (t *oracle) fail(format string, args ...any) {
 	if t.err == nil {
 		t.err = fmt.Errorf(format, args...)
 	}
 }
 
-// chain notes an entry that a store accepts. Invariant 6: equal IDs mean equal entries, after equal ones.
-func (t *truth) chain(id partition.ID, prev partition.EntryID, e partition.Entry) {
+// recordStored notes an entry that a store accepts. Invariant 6: equal IDs mean equal entries, after equal ones.
+func (t *oracle) recordStored(id partition.ID, prev partition.EntryID, e partition.Entry) {
 	known, ok := t.entries[id][e.ID]
 	if !ok {
 		t.entries[id][e.ID] = link{prev, e}
@@ -124,7 +124,7 @@ func (t *truth) chain(id partition.ID, prev partition.EntryID, e partition.Entry
 }
 
 // replay returns the data after an entry.
-func (t *truth) replay(id partition.ID, at partition.EntryID) (map[string]partition.Record, bool) {
+func (t *oracle) replay(id partition.ID, at partition.EntryID) (map[string]partition.Record, bool) {
 	var list []partition.Entry
 	for at.Seq > 0 {
 		l, ok := t.entries[id][at]
@@ -149,7 +149,7 @@ func sameData(a, b map[string]partition.Record) bool {
 
 // observe adds the entries to W that primaries have committed since the last call.
 func (w *world) observe() {
-	t := w.truth
+	t := w.oracle
 	for _, n := range w.nodes {
 		if n.core == nil {
 			continue
@@ -162,19 +162,19 @@ func (w *world) observe() {
 				t.served[r.id] = r.row.Term
 				w.checkRecovered(n, r)
 			}
-			for seq := partition.Seq(len(t.w[r.id])) + 1; seq <= r.log.Commit; seq++ {
-				w.commitFact(n, r, seq)
+			for seq := partition.Seq(len(t.history[r.id])) + 1; seq <= r.log.Commit; seq++ {
+				w.recordCommit(n, r, seq)
 			}
 			if stamp := r.primary.closedTimestamp(); stamp > t.closed[r.id].stamp {
-				t.closed[r.id] = closing{r.log.Commit, stamp}
+				t.closed[r.id] = closedTimestamp{r.log.Commit, stamp}
 			}
 		}
 	}
 }
 
-// commitFact adds one entry to W. Invariants 3 and 11.
-func (w *world) commitFact(n *simNode, r *localReplica, seq partition.Seq) {
-	t := w.truth
+// recordCommit adds one entry to W. Invariants 3 and 11.
+func (w *world) recordCommit(n *simNode, r *localReplica, seq partition.Seq) {
+	t := w.oracle
 	at, ok := n.disk[r.id].idAt(seq)
 	l, known := t.entries[r.id][at]
 	if !ok || !known {
@@ -197,20 +197,20 @@ func (w *world) commitFact(n *simNode, r *localReplica, seq partition.Seq) {
 		if op.Node == expirer {
 			t.checkExpired(w, r.id, &l.entry)
 		}
-		if t.keepsEnd[op] {
-			t.checkKept(r.id, &l.entry)
+		if t.keepsExpiry[op] {
+			t.checkKeptExpiry(r.id, &l.entry)
 		}
 	}
 	if e := &l.entry; !e.Import && e.Stamp <= t.closed[r.id].stamp {
 		t.fail("closed stamps: entry %v of partition %d has stamp %d, after a primary had closed %+v", at, r.id, e.Stamp, t.closed[r.id])
 	}
-	t.w[r.id] = append(t.w[r.id], fact{l, w.now})
+	t.history[r.id] = append(t.history[r.id], committedEntry{l, w.now})
 	t.commits++
 }
 
-// checkKept: a value that keeps its end has the one of the key's last entry. An add makes the sum of
+// checkKeptExpiry: a value that keeps its end has the one of the key's last entry. An add makes the sum of
 // that entry's number and its step. So no add is lost or done twice.
-func (t *truth) checkKept(id partition.ID, e *partition.Entry) {
+func (t *oracle) checkKeptExpiry(id partition.ID, e *partition.Entry) {
 	number := func(s partition.KeyState) int64 {
 		if !s.Found || s.Tombstone {
 			return 0
@@ -223,19 +223,19 @@ func (t *truth) checkKept(id partition.ID, e *partition.Entry) {
 		return n
 	}
 	var before partition.KeyState
-	if f, ok := t.lastFact(id, e.Key); ok {
+	if f, ok := t.lastCommitted(id, e.Key); ok {
 		before = f.entry.State()
 		if before.Found && !before.Tombstone {
-			delete(t.lives, e.Op)
-			if l, ends := t.lives[f.entry.Op]; ends {
-				t.lives[e.Op] = l
+			delete(t.lifetimes, e.Op)
+			if l, ends := t.lifetimes[f.entry.Op]; ends {
+				t.lifetimes[e.Op] = l
 			}
 			if e.Expires != before.Expires {
 				t.fail("%s has the end %d, and must keep that of %+v", e.Key, e.Expires, before)
 			}
 		}
 	}
-	by, isAdd := t.by[e.Op]
+	by, isAdd := t.addends[e.Op]
 	if !isAdd {
 		return
 	}
@@ -253,45 +253,45 @@ const (
 	simLate  = 5 * time.Second // a message about the time may take as long as any other
 )
 
-// lastFact returns the newest fact about a key.
-func (t *truth) lastFact(id partition.ID, key []byte) (last fact, ok bool) {
-	for _, f := range slices.Backward(t.w[id]) {
+// lastCommitted returns the newest fact about a key.
+func (t *oracle) lastCommitted(id partition.ID, key []byte) (last committedEntry, ok bool) {
+	for _, f := range slices.Backward(t.history[id]) {
 		if string(f.entry.Key) == string(key) {
 			return f, true
 		}
 	}
-	return fact{}, false
+	return committedEntry{}, false
 }
 
 // checkExpired: no value is removed as expired before its time.
-func (t *truth) checkExpired(w *world, id partition.ID, e *partition.Entry) {
+func (t *oracle) checkExpired(w *world, id partition.ID, e *partition.Entry) {
 	t.expired++
-	f, ok := t.lastFact(id, e.Key)
-	l, ends := t.lives[f.entry.Op]
+	f, ok := t.lastCommitted(id, e.Key)
+	l, ends := t.lifetimes[f.entry.Op]
 	switch {
 	case !ok || !ends:
 		t.fail("the value of %s has expired, but had no end: %+v", e.Key, f.entry)
-	case float64(w.now-l.began) < float64(l.ttl)*(1-simDrift)-float64(simLag):
-		t.fail("the value of %s, written at %v for %v, has expired at %v", e.Key, l.began, l.ttl, w.now)
+	case float64(w.now-l.start) < float64(l.ttl)*(1-simDrift)-float64(simLag):
+		t.fail("the value of %s, written at %v for %v, has expired at %v", e.Key, l.start, l.ttl, w.now)
 	}
 }
 
 // checkRead judges the answer to a read: invariant 14.
-func (t *truth) checkRead(w *world, k *simCall, found bool, stamp partition.Stamp) {
+func (t *oracle) checkRead(w *world, k *simCall, found bool, stamp partition.Stamp) {
 	t.reads++
 	t.lastRead[k.partition] = w.now
-	if f, ok := t.lastFact(k.partition, k.op.Key); ok && found && f.entry.Stamp == stamp {
-		l, ends := t.lives[f.entry.Op]
-		if ends && float64(k.began-f.at) > float64(l.ttl)*(1+simDrift)+float64(simLate) {
-			t.fail("a call at %v on %s was told the value of %v, which was to live for %v", k.began, k.op.Key, f.at, l.ttl)
+	if f, ok := t.lastCommitted(k.partition, k.op.Key); ok && found && f.entry.Stamp == stamp {
+		l, ends := t.lifetimes[f.entry.Op]
+		if ends && float64(k.start-f.at) > float64(l.ttl)*(1+simDrift)+float64(simLate) {
+			t.fail("a call at %v on %s was told the value of %v, which was to live for %v", k.start, k.op.Key, f.at, l.ttl)
 		}
 	}
 	state, since := partition.KeyState{}, time.Duration(0)
 	matches := func(until time.Duration) bool {
 		alive := state.Found && !state.Tombstone
-		return until >= k.began && since <= w.now && alive == found && (!found || state.Stamp == stamp)
+		return until >= k.start && since <= w.now && alive == found && (!found || state.Stamp == stamp)
 	}
-	for _, f := range t.w[k.partition] {
+	for _, f := range t.history[k.partition] {
 		if string(f.entry.Key) != string(k.op.Key) {
 			continue
 		}
@@ -302,14 +302,14 @@ func (t *truth) checkRead(w *world, k *simCall, found bool, stamp partition.Stam
 	}
 	if !matches(w.now) {
 		t.fail("invariant 14: a call from %v to %v on %s was told found=%v stamp=%d; the last record is found=%v stamp=%d since %v",
-			k.began, w.now, k.op.Key, found, stamp, state.Found, state.Stamp, since)
+			k.start, w.now, k.op.Key, found, stamp, state.Found, state.Stamp, since)
 	}
 }
 
 // checkMinInSync: a write whose client has an answer is in the least number of copies. Invariant 3. An answer
 // for which no client waits does not count. It may say that a condition did not hold, while a later attempt
 // has written.
-func (t *truth) checkMinInSync(n *simNode, op *partition.Op) {
+func (t *oracle) checkMinInSync(n *simNode, op *partition.Op) {
 	at, written := t.ops[op.ID]
 	row := n.core.m.Table[partition.Of(op.Key, simPartitions)]
 	if written && (op.Kind == partition.OpPut || op.Kind == partition.OpDelete) && len(row.InSync) < row.MinInSync {
@@ -318,17 +318,17 @@ func (t *truth) checkMinInSync(n *simNode, op *partition.Op) {
 }
 
 // checkWrite judges a write's outcome.
-func (t *truth) checkWrite(w *world, k *simCall, out partition.Outcome) {
+func (t *oracle) checkWrite(w *world, k *simCall, out partition.Outcome) {
 	t.writes++
 	for _, id := range k.ids {
 		at, ok := t.ops[id]
 		if !ok {
 			continue
 		}
-		f := t.w[k.partition][at.Seq-1]
+		f := t.history[k.partition][at.Seq-1]
 		t.lastWrite[k.partition] = w.now
-		if f.at < k.began || f.entry.Kind == partition.EntryPut && out.Stamp != f.entry.Stamp || out.Failed || out.Sum != f.entry.Sum {
-			t.fail("operation %v is %v, committed at %v, called at %v, but was answered %+v", id, at, f.at, k.began, out)
+		if f.at < k.start || f.entry.Kind == partition.EntryPut && out.Stamp != f.entry.Stamp || out.Failed || out.Sum != f.entry.Sum {
+			t.fail("operation %v is %v, committed at %v, called at %v, but was answered %+v", id, at, f.at, k.start, out)
 		}
 		return
 	}
@@ -349,15 +349,15 @@ func (t *truth) checkWrite(w *world, k *simCall, out partition.Outcome) {
 }
 
 // checkFailedAdd: the client of an add that changed nothing learns the number of the record that it has found.
-func (t *truth) checkFailedAdd(k *simCall, out partition.Outcome) {
-	t.refused++
+func (t *oracle) checkFailedAdd(k *simCall, out partition.Outcome) {
+	t.failedAdds++
 	if !out.Existed {
 		if out.Sum != 0 || out.NoNumber {
 			t.fail("an add to the missing %s was answered %+v", k.op.Key, out)
 		}
 		return
 	}
-	for _, f := range slices.Backward(t.w[k.partition]) {
+	for _, f := range slices.Backward(t.history[k.partition]) {
 		if s := f.entry.State(); string(f.entry.Key) == string(k.op.Key) && s.Found && !s.Tombstone && s.Stamp == out.Stamp {
 			c, _ := partition.ContentOf(s.Value)
 			if n, err := c.Number(); n != out.Sum || out.NoNumber != (err != nil) {

@@ -8,8 +8,8 @@ import (
 	"pipelinedht/partition"
 )
 
-// authority stands for Raft and the rules of package fsm. It has all versions of the map, and changes it.
-type authority struct {
+// simRaft stands for Raft and the rules of package fsm. It has all versions of the map, and changes it.
+type simRaft struct {
 	rng         *rand.Rand
 	maps        []*partition.Map
 	haltedUntil time.Duration
@@ -18,7 +18,7 @@ type authority struct {
 
 var simZones = []string{"a", "b", "c"}
 
-func newAuthority(rng *rand.Rand, ids []partition.NodeID) *authority {
+func newSimRaft(rng *rand.Rand, ids []partition.NodeID) *simRaft {
 	m := &partition.Map{
 		Cluster: 1, Version: 1,
 		Settings: partition.Settings{Partitions: simPartitions, Replicas: simReplicas},
@@ -40,25 +40,25 @@ func newAuthority(rng *rand.Rand, ids []partition.NodeID) *authority {
 			MinInSync: 1 + rng.IntN(2),
 		})
 	}
-	return &authority{rng: rng, maps: []*partition.Map{m}}
+	return &simRaft{rng: rng, maps: []*partition.Map{m}}
 }
 
-func (a *authority) latest() *partition.Map { return a.maps[len(a.maps)-1] }
+func (a *simRaft) latest() *partition.Map { return a.maps[len(a.maps)-1] }
 
 // reaches reports whether a node is connected to Raft's majority.
-func (a *authority) reaches(n *simNode) bool {
+func (a *simRaft) reaches(n *simNode) bool {
 	return n.w.now >= a.haltedUntil && n.w.now >= n.raftCutUntil
 }
 
 // next returns a copy of the latest map, one version on.
-func (a *authority) next() *partition.Map {
+func (a *simRaft) next() *partition.Map {
 	m := *a.latest()
 	m.Version++
 	m.Peers, m.Table = slices.Clone(m.Peers), slices.Clone(m.Table)
 	return &m
 }
 
-func (a *authority) peerUp(id partition.NodeID, inc partition.Incarnation) bool {
+func (a *simRaft) peerUp(id partition.NodeID, inc partition.Incarnation) bool {
 	m := a.next()
 	i := slices.IndexFunc(m.Peers, func(p partition.Peer) bool { return p.ID == id })
 	if m.Peers[i].Incarnation >= inc {
@@ -75,7 +75,7 @@ func (a *authority) peerUp(id partition.NodeID, inc partition.Incarnation) bool 
 }
 
 // change applies ChangeCopies: each partition succeeds or fails alone.
-func (a *authority) change(id partition.NodeID, inc partition.Incarnation, changes []partition.Change) {
+func (a *simRaft) change(id partition.NodeID, inc partition.Incarnation, changes []partition.Change) {
 	m := a.next()
 	if p, _ := m.Peer(id); p.Incarnation != inc {
 		return
@@ -106,39 +106,39 @@ func (a *authority) change(id partition.NodeID, inc partition.Incarnation, chang
 	}
 }
 
-// callDown makes the map say for a while that a node is down, whether that is true or not. The node may not hear
+// markDown makes the map say for a while that a node is down, whether that is true or not. The node may not hear
 // of it.
-func (a *authority) callDown(n *simNode) {
+func (a *simRaft) markDown(n *simNode) {
 	d := time.Duration(a.rng.IntN(5000)) * time.Millisecond
 	a.w.logf("node %d is down for the map for %v", n.id, d)
 	a.setState(n.id, partition.Down)
-	n.calledDown, n.hearsNoMaps = true, a.rng.IntN(2) == 0
+	n.markedDown, n.hearsNoMaps = true, a.rng.IntN(2) == 0
 	a.w.after(d, func() {
-		n.calledDown, n.hearsNoMaps = false, false
+		n.markedDown, n.hearsNoMaps = false, false
 		a.setState(n.id, partition.Active)
 	})
 }
 
 // detectFailures does what Raft's leader does: it notes in the map which nodes it has not heard for a second or
 // more, and which ones are back.
-func (a *authority) detectFailures() {
+func (a *simRaft) detectFailures() {
 	w := a.w
 	w.after(250*time.Millisecond, a.detectFailures)
 	for _, n := range w.nodes {
 		switch {
 		case w.now < a.haltedUntil: // a new leader begins to count anew
-			n.heard = w.now
+			n.lastContact = w.now
 		case n.core != nil && w.now >= n.pausedUntil && a.reaches(n):
-			if n.heard = w.now; !n.calledDown {
+			if n.lastContact = w.now; !n.markedDown {
 				a.setState(n.id, partition.Active)
 			}
-		case w.now-n.heard > time.Second:
+		case w.now-n.lastContact > time.Second:
 			a.setState(n.id, partition.Down)
 		}
 	}
 }
 
-func (a *authority) setState(id partition.NodeID, state partition.PeerState) {
+func (a *simRaft) setState(id partition.NodeID, state partition.PeerState) {
 	if i := slices.IndexFunc(a.latest().Peers, func(p partition.Peer) bool { return p.ID == id }); a.latest().Peers[i].State != state {
 		m := a.next()
 		m.Peers[i].State = state
@@ -148,21 +148,21 @@ func (a *authority) setState(id partition.NodeID, state partition.PeerState) {
 }
 
 // toggleImport begins or ends an import of a peer. Meanwhile deletes leave tombstones.
-func (a *authority) toggleImport() {
+func (a *simRaft) toggleImport() {
 	m := a.next()
 	m.Peers[0].Importing = !m.Peers[0].Importing
 	a.maps = append(a.maps, m)
 }
 
 // closeStamp closes the stamps up to one.
-func (a *authority) closeStamp(s partition.Stamp) {
+func (a *simRaft) closeStamp(s partition.Stamp) {
 	m := a.next()
 	m.Stamp = max(m.Stamp, s)
 	a.maps = append(a.maps, m)
 }
 
 // moveTargets gives one partition a new target, as joins and leaves do.
-func (a *authority) moveTargets(w *world) {
+func (a *simRaft) moveTargets(w *world) {
 	m := a.next()
 	row := &m.Table[a.rng.IntN(len(m.Table))]
 	var ids []partition.NodeID

@@ -16,10 +16,10 @@ import (
 // a copy on another disk proves that an entry was committed, the entry must exist in the end. So must all
 // later writes.
 type restore struct {
-	node  *simNode                      // nil: no disk is put back in this history
-	disk  map[partition.ID]*diskReplica // of the node, as it was
-	done  bool                          // from here on
-	stamp map[string]partition.Stamp    // the least version that a key must have in the end
+	node     *simNode                      // nil: no disk is put back in this history
+	disk     map[partition.ID]*diskReplica // of the node, as it was
+	done     bool                          // from here on
+	minStamp map[string]partition.Stamp    // the least version that a key must have in the end
 }
 
 // plan puts back the disk of some node towards the end of the faults.
@@ -36,10 +36,10 @@ func (r *restore) plan(w *world) {
 			r.disk[id] = d.clone()
 		}
 	})
-	w.after(copied+time.Duration(w.rng.Int64N(int64(simFaults-copied)))+1, func() { r.putBack(w) })
+	w.after(copied+time.Duration(w.rng.Int64N(int64(simFaults-copied)))+1, func() { r.rollBack(w) })
 }
 
-func (r *restore) putBack(w *world) {
+func (r *restore) rollBack(w *world) {
 	if r.disk == nil {
 		return
 	}
@@ -47,34 +47,34 @@ func (r *restore) putBack(w *world) {
 		n.crash()
 	}
 	w.logf("the disk of node %d is put back", r.node.id)
-	r.node.disk, r.done, r.stamp = r.disk, true, make(map[string]partition.Stamp)
-	for i, row := range w.authority.latest().Table {
+	r.node.disk, r.done, r.minStamp = r.disk, true, make(map[string]partition.Stamp)
+	for i, row := range w.raft.latest().Table {
 		id, proven := partition.ID(i), 0
 		for _, n := range row.InSync {
 			if d := w.node(n).disk[id]; d != nil && n != r.node.id {
 				proven = max(proven, int(d.commit))
 			}
 		}
-		for _, f := range w.truth.w[id][:min(proven, len(w.truth.w[id]))] {
-			r.stamp[string(f.entry.Key)] = f.entry.Stamp
+		for _, f := range w.oracle.history[id][:min(proven, len(w.oracle.history[id]))] {
+			r.minStamp[string(f.entry.Key)] = f.entry.Stamp
 		}
 	}
 	r.node.start()
 }
 
-// wrote notes a write whose client knows that it is stored.
-func (r *restore) wrote(op *partition.Op, out partition.Outcome) {
+// recordWrite notes a write whose client knows that it is stored.
+func (r *restore) recordWrite(op *partition.Op, out partition.Outcome) {
 	if op.Kind == partition.OpPut && !out.Failed {
-		r.stamp[string(op.Key)] = max(r.stamp[string(op.Key)], out.Stamp)
+		r.minStamp[string(op.Key)] = max(r.minStamp[string(op.Key)], out.Stamp)
 	}
 }
 
 // check judges the final state of a copy.
 func (r *restore) check(w *world, id partition.ID, d *diskReplica) error {
-	for _, key := range w.truth.keys[id] {
-		if least := r.stamp[key]; least > 0 && d.data[key].Stamp < least {
+	for _, key := range w.oracle.keys[id] {
+		if want := r.minStamp[key]; want > 0 && d.data[key].Stamp < want {
 			return fmt.Errorf("the disk of node %d was put back: key %s has %+v in the end, it had %d before",
-				r.node.id, key, d.data[key], least)
+				r.node.id, key, d.data[key], want)
 		}
 	}
 	return nil
@@ -104,7 +104,7 @@ func (n *simNode) rescue(job Job) {
 			n.input(func(now health.Instant) { n.core.JobDone(job, JobResult{}, now) })
 			return
 		}
-		rec, row := d.data[keys[0]], n.w.authority.latest().Table[job.Partition]
+		rec, row := d.data[keys[0]], n.w.raft.latest().Table[job.Partition]
 		n.w.nextOp++
 		op := partition.Op{
 			ID:   partition.OpID{Node: n.id, Incarnation: n.inc, Counter: n.w.nextOp},
@@ -114,12 +114,12 @@ func (n *simNode) rescue(job Job) {
 		if rec.Tombstone {
 			op.Kind = partition.OpImportDelete
 		}
-		answered := false
-		answer := func(out partition.Outcome, _ partition.KeyState, err error) {
-			if answered {
+		responded := false
+		respond := func(out partition.Outcome, _ partition.KeyState, err error) {
+			if responded {
 				return
 			}
-			answered = true
+			responded = true
 			if err == nil {
 				keys = keys[1:]
 			} else if errors.Is(err, partition.ErrOldID) {
@@ -128,9 +128,9 @@ func (n *simNode) rescue(job Job) {
 			n.w.after(time.Duration(n.w.rng.IntN(10))*time.Millisecond, next)
 		}
 		if to := n.w.node(row.Primary); to.core != nil {
-			to.whenAwake(func() { to.propose(op, Seen{}, answer) })
+			to.whenAwake(func() { to.propose(op, Seen{}, respond) })
 		}
-		n.w.after(500*time.Millisecond, func() { answer(partition.Outcome{}, partition.KeyState{}, partition.ErrUnknown) })
+		n.w.after(500*time.Millisecond, func() { respond(partition.Outcome{}, partition.KeyState{}, partition.ErrUnknown) })
 	}
 	next()
 }

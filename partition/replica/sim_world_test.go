@@ -22,30 +22,30 @@ type world struct {
 	events eventQueue
 	seq    int
 
-	nodes      []*simNode
-	authority  *authority
-	calm       bool // faults are over
-	quiet      bool // clients begin no more operations
-	quietUntil time.Duration
-	broken     int // counts breakConnections: messages sent before are lost
-	cuts       map[[2]partition.NodeID]bool
-	held       map[[2]partition.NodeID]time.Duration // messages arrive only after that time
-	narrow     map[[2]partition.NodeID]bool          // loses large messages, as with a wrong MTU
-	released   map[partition.NodeID]bool             // nodes of the last release, which know nothing of slow nodes
-	rate       int                                   // bytes that a connection carries in a second; 0: any number
-	jammed     map[simLine]time.Duration             // a message was lost, and nothing more arrives before the connection breaks
-	lines      map[simLine]time.Duration             // when the last message on it arrives
-	faulty     faults
-	restore    restore
+	nodes       []*simNode
+	raft        *simRaft
+	calm        bool // faults are over
+	quiet       bool // clients begin no more operations
+	quietUntil  time.Duration
+	broken      int // counts breakConnections: messages sent before are lost
+	cuts        map[[2]partition.NodeID]bool
+	held        map[[2]partition.NodeID]time.Duration // messages arrive only after that time
+	blackholed  map[[2]partition.NodeID]bool          // loses large messages, as with a wrong MTU
+	oldRelease  map[partition.NodeID]bool             // nodes of the last release, which know nothing of slow nodes
+	rate        int                                   // bytes that a connection carries in a second; 0: any number
+	jammed      map[simConn]time.Duration             // a message was lost, and nothing more arrives before the connection breaks
+	lastArrival map[simConn]time.Duration             // when the last message on it arrives
+	faulty      faults
+	restore     restore
 
-	chunkTime     time.Duration // that a chunk waits before it is read, unless it is urgent
-	mostCompacted int           // entries in the compacted part of a log, unless it is pinned
-	windowBytes   int           // Config.WindowBytes
+	chunkTime    time.Duration // that a chunk waits before it is read, unless it is urgent
+	maxCompacted int           // entries in the compacted part of a log, unless it is pinned
+	windowBytes  int           // Config.WindowBytes
 
-	truth    *truth
+	oracle   *oracle
 	clients  []*simClient
 	nextOp   uint64
-	overdue  int // operations without an answer in time
+	timedOut int // operations without an answer in time
 	trace    []string
 	steps    int
 	idle     bool          // the last event has changed nothing, so there is nothing to check
@@ -64,12 +64,12 @@ const (
 func newWorld(seed uint64) *world {
 	rng := rand.New(rand.NewPCG(seed, 0x9e3779b97f4a7c15))
 	w := &world{
-		rng: rng, seed: seed, cuts: map[[2]partition.NodeID]bool{}, narrow: map[[2]partition.NodeID]bool{},
+		rng: rng, seed: seed, cuts: map[[2]partition.NodeID]bool{}, blackholed: map[[2]partition.NodeID]bool{},
 		held:   map[[2]partition.NodeID]time.Duration{},
-		jammed: map[simLine]time.Duration{}, lines: map[simLine]time.Duration{}, truth: newTruth(),
+		jammed: map[simConn]time.Duration{}, lastArrival: map[simConn]time.Duration{}, oracle: newOracle(),
 	}
 	w.chunkTime = []time.Duration{0, 0, 0, 30 * time.Millisecond, 200 * time.Millisecond}[seed%5]
-	w.mostCompacted = []int{20, 200, math.MaxInt}[seed/5%3]
+	w.maxCompacted = []int{20, 200, math.MaxInt}[seed/5%3]
 	w.windowBytes = []int{600, 600, 30}[seed/15%3]
 	if rng.Float64() < 0.8 {
 		w.faulty = faults{
@@ -84,8 +84,8 @@ func newWorld(seed uint64) *world {
 	for i := range ids {
 		ids[i] = partition.NodeID(i + 1)
 	}
-	w.authority = newAuthority(rng, ids)
-	w.authority.w = w
+	w.raft = newSimRaft(rng, ids)
+	w.raft.w = w
 	for _, id := range ids {
 		n := &simNode{w: w, id: id, disk: map[partition.ID]*diskReplica{}}
 		n.offset = time.Duration(rng.IntN(3600)) * time.Second
@@ -104,7 +104,7 @@ func newWorld(seed uint64) *world {
 		w.after(time.Duration(rng.IntN(500))*time.Millisecond, c.next)
 	}
 	w.after(w.faulty.disturb, w.disturb)
-	w.after(0, w.authority.detectFailures)
+	w.after(0, w.raft.detectFailures)
 	return w
 }
 
@@ -130,10 +130,10 @@ func (w *world) run(faultTime, calmTime time.Duration) error {
 	}
 	w.calm = true
 	clear(w.cuts)
-	clear(w.narrow)
+	clear(w.blackholed)
 	for _, n := range w.nodes {
-		w.authority.setState(n.id, partition.Active)
-		n.hearsNoMaps, n.lag, n.calledDown = false, 0, false
+		w.raft.setState(n.id, partition.Active)
+		n.hearsNoMaps, n.lag, n.markedDown = false, 0, false
 		if n.core != nil && n.core.stopping {
 			n.crash()
 		}
@@ -148,24 +148,24 @@ func (w *world) run(faultTime, calmTime time.Duration) error {
 	// the map changes once more, as it does for a node that is found slow.
 	end := faultTime + calmTime
 	for w.now < end-3*simQuiet {
-		before, version := w.now, w.authority.latest().Version
+		before, version := w.now, w.raft.latest().Version
 		if err := w.runUntil(w.now + time.Second); err != nil {
 			return err
 		}
-		isWritten := slices.Min(w.truth.lastWrite[:]) > before
-		if w.now < max(w.lastLate, faultTime+simQuiet) || !isWritten || !w.settled() || w.authority.latest().Version != version {
+		isWritten := slices.Min(w.oracle.lastWrite[:]) > before
+		if w.now < max(w.lastLate, faultTime+simQuiet) || !isWritten || !w.settled() || w.raft.latest().Version != version {
 			continue
 		}
 		if err := w.runQuiet(); err != nil {
 			return err
 		}
 		proposes := func(n *simNode) bool { return len(n.core.proposals.inflight)+len(n.core.proposals.queued) > 0 }
-		if w.authority.latest().Version == version && !slices.ContainsFunc(w.nodes, proposes) {
+		if w.raft.latest().Version == version && !slices.ContainsFunc(w.nodes, proposes) {
 			return w.checkEnd()
 		}
 		w.quiet = false
 		for _, c := range w.clients {
-			if c.call == nil || c.call.over {
+			if c.call == nil || c.call.done {
 				c.next()
 			}
 		}
@@ -193,11 +193,11 @@ func (w *world) runUntil(t time.Duration) error {
 		w.idle = false
 		w.step(e.fn)
 		w.steps++
-		if w.truth.err == nil && !w.restore.done && !w.idle {
+		if w.oracle.err == nil && !w.restore.done && !w.idle {
 			w.check()
 		}
-		if w.truth.err != nil {
-			return w.truth.err
+		if w.oracle.err != nil {
+			return w.oracle.err
 		}
 	}
 	w.now = t
@@ -208,7 +208,7 @@ func (w *world) runUntil(t time.Duration) error {
 func (w *world) step(fn func()) {
 	defer func() {
 		if r := recover(); r != nil {
-			w.truth.fail("panic: %v\n%s", r, debug.Stack())
+			w.oracle.fail("panic: %v\n%s", r, debug.Stack())
 		}
 	}()
 	fn()

@@ -13,16 +13,16 @@ import (
 func TestASlowNodeIsLeftOutUntilItIsFastAgain(t *testing.T) {
 	for seed := range uint64(10) {
 		w := withSpareReplicas(t, 3001+2*seed) // odd: the times are the ones of Normal, except for SlowCooldown
-		slow := w.node(w.authority.latest().Table[0].Primary)
+		slow := w.node(w.raft.latest().Table[0].Primary)
 		slow.lag = 700 * time.Millisecond
-		w.until(t, "left out", func() bool { leads, inSync := rolesOf(w, slow.id); return leads+inSync == 0 })
-		version := w.authority.latest().Version
-		w.let(t, time.Minute) // 20 times SlowCooldown
-		if now := w.authority.latest().Version; now != version {
+		w.waitUntil(t, "left out", func() bool { leads, inSync := rolesOf(w, slow.id); return leads+inSync == 0 })
+		version := w.raft.latest().Version
+		w.runFor(t, time.Minute) // 20 times SlowCooldown
+		if now := w.raft.latest().Version; now != version {
 			t.Errorf("seed %d: the map has changed from version %d to %d while the disk was slow", w.seed, version, now)
 		}
 		slow.lag = 0
-		w.until(t, "settled again", w.settled)
+		w.waitUntil(t, "settled again", w.settled)
 	}
 }
 
@@ -30,23 +30,23 @@ func TestASlowNodeIsLeftOutUntilItIsFastAgain(t *testing.T) {
 func TestASlowDiskIsFoundWithoutWrites(t *testing.T) {
 	w := withSpareReplicas(t, 3001)
 	w.quiet = true
-	w.let(t, 5*time.Second)
-	slow := w.node(w.authority.latest().Table[0].Primary)
+	w.runFor(t, 5*time.Second)
+	slow := w.node(w.raft.latest().Table[0].Primary)
 	slow.lag = 700 * time.Millisecond
-	w.until(t, "left out", func() bool { leads, inSync := rolesOf(w, slow.id); return leads+inSync == 0 })
+	w.waitUntil(t, "left out", func() bool { leads, inSync := rolesOf(w, slow.id); return leads+inSync == 0 })
 }
 
 // If all copies are slow, the reason is the load.
 func TestCopiesThatAreAllSlowStay(t *testing.T) {
 	for seed := range uint64(10) {
-		w := peaceful(4001 + 2*seed)
-		w.until(t, "settled", w.settled)
-		before := w.authority.latest().Version
+		w := faultFreeWorld(4001 + 2*seed)
+		w.waitUntil(t, "settled", w.settled)
+		before := w.raft.latest().Version
 		for _, n := range w.nodes {
 			n.lag = 400 * time.Millisecond
 		}
-		w.let(t, time.Minute)
-		if now := w.authority.latest(); now.Version != before {
+		w.runFor(t, time.Minute)
+		if now := w.raft.latest(); now.Version != before {
 			t.Errorf("seed %d: got ring version %d, want %d as before: %+v", w.seed, now.Version, before, now.Table)
 		}
 	}
@@ -55,15 +55,15 @@ func TestCopiesThatAreAllSlowStay(t *testing.T) {
 // A slow copy is better than none.
 func TestASlowNodeIsUsedWhereCopiesAreMissing(t *testing.T) {
 	w := withSpareReplicas(t, 3001)
-	row := w.authority.latest().Table[0]
+	row := w.raft.latest().Table[0]
 	slow, dead := w.node(row.Target[1]), w.node(row.Target[2])
 	slow.lag = 700 * time.Millisecond
-	w.until(t, "left out", func() bool { return !slices.Contains(w.authority.latest().Table[0].InSync, slow.id) })
+	w.waitUntil(t, "left out", func() bool { return !slices.Contains(w.raft.latest().Table[0].InSync, slow.id) })
 	dead.dead = true
 	dead.crash()
-	w.until(t, "used again", func() bool { return slices.Contains(w.authority.latest().Table[0].InSync, slow.id) })
-	w.let(t, time.Minute)
-	if now := w.authority.latest().Table[0]; now.IsShort() {
+	w.waitUntil(t, "used again", func() bool { return slices.Contains(w.raft.latest().Table[0].InSync, slow.id) })
+	w.runFor(t, time.Minute)
+	if now := w.raft.latest().Table[0]; now.IsShort() {
 		t.Errorf("one copy is dead and one is slow: %+v", now)
 	}
 }
@@ -71,22 +71,22 @@ func TestASlowNodeIsUsedWhereCopiesAreMissing(t *testing.T) {
 // A store needs longer for its first batches after a start. Then a quiet node measures its disk every 5 s only, and a
 // node that gets copies does not measure it at all. The first batches must not count for so long.
 func TestAFewSlowBatchesDoNotMakeANodeSlow(t *testing.T) {
-	for _, getsCopies := range []bool{false, true} {
+	for _, getsChunks := range []bool{false, true} {
 		w := withSpareReplicas(t, 3001)
 		w.quiet = true
-		w.let(t, 5*time.Second)
+		w.runFor(t, 5*time.Second)
 		n := w.nodes[0].core
 		for range 3 {
 			n.StoreProbed(300*time.Millisecond, n.now)
 		}
 		for range 300 {
-			if getsCopies {
+			if getsChunks {
 				n.health.OnWritesStarted(1, n.now)
 				n.health.OnStored(health.Batch{Writes: 1, HasChunk: true}, n.now)
 			}
-			w.let(t, 100*time.Millisecond)
+			w.runFor(t, 100*time.Millisecond)
 			if n.health.IsSlow() {
-				t.Fatalf("gets copies %v: after three slow batches the node counts as slow", getsCopies)
+				t.Fatalf("gets copies %v: after three slow batches the node counts as slow", getsChunks)
 			}
 		}
 	}
@@ -97,18 +97,18 @@ func TestAFewSlowBatchesDoNotMakeANodeSlow(t *testing.T) {
 func TestASlowNodeAndTheLastReleaseDoNotPassRolesToAndFro(t *testing.T) {
 	for seed := range uint64(6) {
 		w := withSpareReplicas(t, 3001+2*seed)
-		slow := w.node(w.authority.latest().Table[0].Target[0])
-		w.released = map[partition.NodeID]bool{}
+		slow := w.node(w.raft.latest().Table[0].Target[0])
+		w.oldRelease = map[partition.NodeID]bool{}
 		for _, n := range w.nodes[:len(w.nodes):len(w.nodes)] {
-			if n != slow && len(w.released) < len(w.nodes)-2 { // one more node is new, too, and has a fast disk
-				w.released[n.id] = true
+			if n != slow && len(w.oldRelease) < len(w.nodes)-2 { // one more node is new, too, and has a fast disk
+				w.oldRelease[n.id] = true
 			}
 		}
 		slow.lag = 700 * time.Millisecond
-		w.until(t, "slow", slow.core.health.IsSlow)
-		version := w.authority.latest().Version
-		w.let(t, 20*time.Second)
-		if now := w.authority.latest().Version; now > version+10 {
+		w.waitUntil(t, "slow", slow.core.health.IsSlow)
+		version := w.raft.latest().Version
+		w.runFor(t, 20*time.Second)
+		if now := w.raft.latest().Version; now > version+10 {
 			t.Errorf("seed %d: in 20 s the map went from version %d to %d", w.seed, version, now)
 		}
 	}
@@ -145,16 +145,16 @@ func TestADiskThatGetsCopiesIsNotSlow(t *testing.T) {
 // An operation of a client comes between two ticks. What has passed since the last tick is not the disk's time.
 func TestAnOperationBetweenTicksDoesNotMakeTheDiskSlow(t *testing.T) {
 	w := withSpareReplicas(t, 3001)
-	row := w.authority.latest().Table[0]
+	row := w.raft.latest().Table[0]
 	n := w.node(row.Primary).core
 	w.quiet = true
-	w.let(t, 5*time.Second)
+	w.runFor(t, 5*time.Second)
 	for i := range uint64(5) {
 		tick := n.now.Add(time.Second)
 		n.Tick(tick)
 		n.Stored(n.Writes(tick), tick)
 		began := tick.Add(60 * time.Millisecond)
-		op := partition.Op{Key: []byte(w.truth.keys[0][0]), Kind: partition.OpPut, Term: row.Term}
+		op := partition.Op{Key: []byte(w.oracle.keys[0][0]), Kind: partition.OpPut, Term: row.Term}
 		op.ID = partition.OpID{Node: 77, Incarnation: 1, Counter: i + 1}
 		op.MadeAfter = n.replicas[0].log.Commit
 		if accepted, _, err := n.Propose(Ticket(1000+i), &op, Seen{}, 0, 1); !accepted { // as package host does it
@@ -169,17 +169,17 @@ func TestAnOperationBetweenTicksDoesNotMakeTheDiskSlow(t *testing.T) {
 
 // One of three nodes leaves, and another one is slow. The third one must not be the only one with the data.
 func TestALeaveBesideASlowNodeLeavesTwoCopies(t *testing.T) {
-	judged := 0
+	checked := 0
 	for seed := range uint64(20) {
 		w := withSpareReplicas(t, 3001+2*seed)
 		if len(w.nodes) > 3 {
 			continue
 		}
-		judged++
-		slow, leaver := w.node(w.authority.latest().Table[0].Target[1]), w.node(w.authority.latest().Table[0].Target[2])
+		checked++
+		slow, leaver := w.node(w.raft.latest().Table[0].Target[1]), w.node(w.raft.latest().Table[0].Target[2])
 		slow.lag = 700 * time.Millisecond
-		w.until(t, "left out", func() bool { leads, inSync := rolesOf(w, slow.id); return leads+inSync == 0 })
-		m := w.authority.next()
+		w.waitUntil(t, "left out", func() bool { leads, inSync := rolesOf(w, slow.id); return leads+inSync == 0 })
+		m := w.raft.next()
 		for i := range m.Peers {
 			if m.Peers[i].ID == leaver.id {
 				m.Peers[i].State = partition.Leaving
@@ -188,46 +188,46 @@ func TestALeaveBesideASlowNodeLeavesTwoCopies(t *testing.T) {
 		for i := range m.Table {
 			m.Table[i].Target, m.Table[i].MinInSync = without(m.Table[i].Target, leaver.id), 1
 		}
-		w.authority.maps = append(w.authority.maps, m)
+		w.raft.maps = append(w.raft.maps, m)
 		alone := 0
 		for range 3000 {
 			if err := w.runUntil(w.now + 10*time.Millisecond); err != nil {
 				t.Fatal(err)
 			}
-			if row := w.authority.latest().Table[0]; len(row.InSync) < 2 {
+			if row := w.raft.latest().Table[0]; len(row.InSync) < 2 {
 				alone++
 			}
 		}
-		row := w.authority.latest().Table[0]
+		row := w.raft.latest().Table[0]
 		t.Logf("seed %d: one copy for %d ms; at the end in sync %v, leaver %v", w.seed, alone*10, row.InSync, slices.Contains(row.InSync, leaver.id))
 		if alone > 0 {
 			t.Errorf("seed %d: only one copy was in sync for %d ms", w.seed, alone*10)
 		}
 	}
-	if judged == 0 {
+	if checked == 0 {
 		t.Error("no seed has made a cluster of three")
 	}
 }
 
 // With two copies, a slow one is the only one that is left when the other node's disk fails.
 func TestTheSecondOfTwoCopiesStaysInSync(t *testing.T) {
-	w := peaceful(3001)
-	for i := range w.authority.latest().Table {
-		row := &w.authority.latest().Table[i]
+	w := faultFreeWorld(3001)
+	for i := range w.raft.latest().Table {
+		row := &w.raft.latest().Table[i]
 		row.Target, row.MinInSync = row.Target[:2:2], 1
 		row.InSync = slices.Clone(row.Target)
 		slices.Sort(row.InSync)
 	}
-	w.until(t, "settled", w.settled)
-	row := w.authority.latest().Table[0]
+	w.waitUntil(t, "settled", w.settled)
+	row := w.raft.latest().Table[0]
 	first, second := w.node(row.Target[0]), w.node(row.Target[1])
 	second.lag = 150 * time.Millisecond
-	w.let(t, 20*time.Second)
-	t.Logf("in sync %v", w.authority.latest().Table[0].InSync)
+	w.runFor(t, 20*time.Second)
+	t.Logf("in sync %v", w.raft.latest().Table[0].InSync)
 	first.dead = true
 	first.crash()
-	w.let(t, 20*time.Second)
-	if now := w.authority.latest().Table[0]; now.Primary == first.id {
+	w.runFor(t, 20*time.Second)
+	if now := w.raft.latest().Table[0]; now.Primary == first.id {
 		t.Errorf("the partition is lost, although node %d has a copy: %+v", second.id, now)
 	}
 }

@@ -17,37 +17,37 @@ func TestAValueThatTakesLongIsNoFault(t *testing.T) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			w := withSpareReplicas(t, 6001+2*seed)
 			w.quiet = true
-			w.let(t, 5*time.Second)
+			w.runFor(t, 5*time.Second)
 			w.rate = 15 << 10
 			for _, n := range w.nodes {
 				n.core.cfg.MinNetworkRate = w.rate / 2
 			}
-			w.let(t, 10*time.Second)
-			m := w.authority.latest()
+			w.runFor(t, 10*time.Second)
+			m := w.raft.latest()
 			version := m.Version
 			c := &simClient{w: w, id: 9, seen: map[string]partition.Stamp{}}
-			call := &simCall{client: c, partition: 0, began: w.now, deadline: w.now + time.Minute}
-			call.op = partition.Op{Key: []byte(w.truth.keys[0][0]), Kind: partition.OpPut, Value: make([]byte, 200<<10)}
+			call := &simCall{client: c, partition: 0, start: w.now, deadline: w.now + time.Minute}
+			call.op = partition.Op{Key: []byte(w.oracle.keys[0][0]), Kind: partition.OpPut, Value: make([]byte, 200<<10)}
 			call.newID(0)
 			call.attempt()
-			began := w.now
-			for w.now < began+2*time.Minute {
-				w.let(t, 500*time.Millisecond)
+			begin := w.now
+			for w.now < begin+2*time.Minute {
+				w.runFor(t, 500*time.Millisecond)
 				for _, n := range w.nodes {
 					if s := n.core.DegradedNodes()[n.id]; s != health.OK {
-						t.Fatalf("%v: node %d says of itself that it is slow: %v", w.now-began, n.id, s)
+						t.Fatalf("%v: node %d says of itself that it is slow: %v", w.now-begin, n.id, s)
 					}
 				}
-				if now := w.authority.latest(); now.Version != version {
-					t.Errorf("%v: map %d: %+v", w.now-began, now.Version, now.Table)
+				if now := w.raft.latest(); now.Version != version {
+					t.Errorf("%v: map %d: %+v", w.now-begin, now.Version, now.Table)
 					version = now.Version
 				}
-				if call.over && w.now > began+40*time.Second {
+				if call.done && w.now > begin+40*time.Second {
 					break
 				}
 			}
-			if !call.over {
-				t.Errorf("the write is not over after %v", w.now-began)
+			if !call.done {
+				t.Errorf("the write is not over after %v", w.now-begin)
 			}
 		})
 	}
@@ -60,19 +60,19 @@ func TestAnotherNodesLargeRequestsAreNoFault(t *testing.T) {
 		for _, n := range w.nodes {
 			n.core.cfg.LargeEntry = defaultLargeEntry // a large write would wait behind the request, and lose a copy
 		}
-		row := w.authority.latest().Table[0]
-		version := w.authority.latest().Version
-		w.lines[simLine{row.Primary, row.Target[1], partition.Bulk}] = w.now + 14*time.Second // 16 MiB at 10 Mbit/s
+		row := w.raft.latest().Table[0]
+		version := w.raft.latest().Version
+		w.lastArrival[simConn{row.Primary, row.Target[1], partition.Bulk}] = w.now + 14*time.Second // 16 MiB at 10 Mbit/s
 		end := w.now + 30*time.Second
 		for w.now < end {
-			w.let(t, 100*time.Millisecond)
+			w.runFor(t, 100*time.Millisecond)
 			for _, n := range w.nodes {
 				if n.core.health.IsSlow() {
 					t.Fatalf("seed %d: node %d says after %v that it takes writes badly", w.seed, n.id, w.now-end+30*time.Second)
 				}
 			}
 		}
-		if now := w.authority.latest(); now.Version != version {
+		if now := w.raft.latest(); now.Version != version {
 			t.Errorf("seed %d: the map went from version %d to %d: %+v", w.seed, version, now.Version, now.Table)
 		}
 	}
@@ -87,33 +87,33 @@ func TestALargeValueMovesOverASlowLine(t *testing.T) {
 			continue
 		}
 		w.quiet = true
-		w.let(t, 5*time.Second)
+		w.runFor(t, 5*time.Second)
 		c := &simClient{w: w, id: 9, seen: map[string]partition.Stamp{}}
-		call := &simCall{client: c, partition: 0, began: w.now, deadline: w.now + time.Minute}
-		call.op = partition.Op{Key: []byte(w.truth.keys[0][0]), Kind: partition.OpPut, Value: make([]byte, 200<<10)}
+		call := &simCall{client: c, partition: 0, start: w.now, deadline: w.now + time.Minute}
+		call.op = partition.Op{Key: []byte(w.oracle.keys[0][0]), Kind: partition.OpPut, Value: make([]byte, 200<<10)}
 		call.newID(0)
 		call.attempt()
-		w.let(t, 5*time.Second)
+		w.runFor(t, 5*time.Second)
 		w.rate = 15 << 10
 		for _, n := range w.nodes {
 			n.core.cfg.MinNetworkRate = w.rate / 2
 		}
-		w.let(t, 5*time.Second)
-		w.authority.moveTargets(w)
-		began, version, slow := w.now, w.authority.latest().Version, 0
-		for w.now < began+2*time.Minute && !w.settled() {
-			w.let(t, 100*time.Millisecond)
+		w.runFor(t, 5*time.Second)
+		w.raft.moveTargets(w)
+		begin, version, slow := w.now, w.raft.latest().Version, 0
+		for w.now < begin+2*time.Minute && !w.settled() {
+			w.runFor(t, 100*time.Millisecond)
 			for _, n := range w.nodes {
 				if n.core.health.IsSlow() {
 					slow++
 				}
 			}
 		}
-		t.Logf("seed %d: over %v, settled %v after %v, map %d to %d, slow for %d", w.seed, call.over, w.settled(), w.now-began, version, w.authority.latest().Version, slow)
+		t.Logf("seed %d: over %v, settled %v after %v, map %d to %d, slow for %d", w.seed, call.done, w.settled(), w.now-begin, version, w.raft.latest().Version, slow)
 		if !w.settled() {
 			t.Error("not settled")
 		}
-		longest = max(longest, w.now-began)
+		longest = max(longest, w.now-begin)
 	}
 	if longest < 10*time.Second {
 		t.Errorf("no seed has moved the large value: the longest move took %v", longest)
@@ -124,13 +124,13 @@ func TestALargeValueMovesOverASlowLine(t *testing.T) {
 func TestABackupThatWaitsForRaftIsNotSlow(t *testing.T) {
 	for seed := range uint64(40) {
 		w := withSpareReplicas(t, 7001+2*seed)
-		row := w.authority.latest().Table[0]
+		row := w.raft.latest().Table[0]
 		old := w.node(row.Primary)
-		w.authority.haltedUntil = w.now + 10*time.Second
+		w.raft.haltedUntil = w.now + 10*time.Second
 		old.pause(2500*time.Millisecond, false)
 		seen := []partition.NodeID{}
 		for range 300 {
-			w.let(t, 100*time.Millisecond)
+			w.runFor(t, 100*time.Millisecond)
 			for _, n := range w.nodes {
 				if n.core.health.IsSlow() && !slices.Contains(seen, n.id) {
 					seen = append(seen, n.id)
@@ -147,26 +147,26 @@ func TestANodeThatIsDownLeadsNothing(t *testing.T) {
 	for _, knows := range []bool{true, false} {
 		for seed := range uint64(6) {
 			w := withSpareReplicas(t, 3001+2*seed)
-			down := w.authority.latest().Table[0].Primary
-			w.authority.setState(down, partition.Down)
-			w.node(down).calledDown, w.node(down).hearsNoMaps = true, !knows
-			w.until(t, "taken over", func() bool { leads, _ := rolesOf(w, down); return leads == 0 })
-			for _, row := range w.authority.latest().Table {
+			down := w.raft.latest().Table[0].Primary
+			w.raft.setState(down, partition.Down)
+			w.node(down).markedDown, w.node(down).hearsNoMaps = true, !knows
+			w.waitUntil(t, "taken over", func() bool { leads, _ := rolesOf(w, down); return leads == 0 })
+			for _, row := range w.raft.latest().Table {
 				if row.IsShort() {
 					t.Errorf("seed %d: node %d is down, and has dropped the others: %+v", w.seed, down, row)
 				}
 			}
-			w.let(t, 20*time.Second)
+			w.runFor(t, 20*time.Second)
 			if leads, _ := rolesOf(w, down); leads > 0 {
 				t.Errorf("seed %d: node %d is down, and leads %d partitions", w.seed, down, leads)
 			}
-			another := w.node(w.authority.latest().Table[0].Primary).core
+			another := w.node(w.raft.latest().Table[0].Primary).core
 			if got := another.DegradedNodes()[down]; got != health.SlowNetwork {
 				t.Errorf("seed %d: node %d is down, but its beacons arrive: status has %q", w.seed, down, got)
 			}
 			w.node(down).hearsNoMaps = false
-			w.authority.setState(down, partition.Active)
-			w.until(t, "settled again", w.settled)
+			w.raft.setState(down, partition.Active)
+			w.waitUntil(t, "settled again", w.settled)
 			if got := another.DegradedNodes(); len(got) > 0 {
 				t.Errorf("seed %d: all nodes work again, but status has %v", w.seed, got)
 			}
@@ -179,20 +179,20 @@ func TestANodeThatIsDownLeadsNothing(t *testing.T) {
 func TestABadPathBetweenTwoNodesIsNotNeeded(t *testing.T) {
 	for seed := range uint64(10) {
 		w := withSpareReplicas(t, 5001+2*seed)
-		row := w.authority.latest().Table[0]
+		row := w.raft.latest().Table[0]
 		a, b := row.Target[0], row.Target[1]
-		w.narrow[[2]partition.NodeID{a, b}], w.narrow[[2]partition.NodeID{b, a}] = true, true
-		w.let(t, 20*time.Second)
-		version, failed := w.authority.latest().Version, w.overdue
-		w.let(t, time.Minute)
+		w.blackholed[[2]partition.NodeID{a, b}], w.blackholed[[2]partition.NodeID{b, a}] = true, true
+		w.runFor(t, 20*time.Second)
+		version, failed := w.raft.latest().Version, w.timedOut
+		w.runFor(t, time.Minute)
 		leadsA, _ := rolesOf(w, a)
 		leadsB, _ := rolesOf(w, b)
-		if now := w.authority.latest().Version; leadsA+leadsB > 0 || w.overdue > failed || now != version {
+		if now := w.raft.latest().Version; leadsA+leadsB > 0 || w.timedOut > failed || now != version {
 			t.Errorf("seed %d: the nodes lead %d and %d partitions; in a minute %d operations failed, and the map went from version %d to %d",
-				w.seed, leadsA, leadsB, w.overdue-failed, version, now)
+				w.seed, leadsA, leadsB, w.timedOut-failed, version, now)
 		}
-		clear(w.narrow)
-		w.until(t, "settled again", w.settled)
+		clear(w.blackholed)
+		w.waitUntil(t, "settled again", w.settled)
 	}
 }
 
@@ -202,25 +202,25 @@ func TestABadPathBetweenTwoNodesIsNotNeeded(t *testing.T) {
 func TestASilentNetworkIsNotAGoodOne(t *testing.T) {
 	for seed := range uint64(10) {
 		w := withSpareReplicas(t, 5001+2*seed)
-		bad := w.node(w.authority.latest().Table[0].Primary)
+		bad := w.node(w.raft.latest().Table[0].Primary)
 		paths := func(set map[[2]partition.NodeID]bool) {
 			for _, n := range w.nodes {
 				set[[2]partition.NodeID{n.id, bad.id}], set[[2]partition.NodeID{bad.id, n.id}] = true, true
 			}
 		}
-		paths(w.narrow)
-		w.until(t, "slow", bad.core.health.IsSlow)
+		paths(w.blackholed)
+		w.waitUntil(t, "slow", bad.core.health.IsSlow)
 		paths(w.cuts)
 		for range 200 {
-			w.let(t, 100*time.Millisecond)
+			w.runFor(t, 100*time.Millisecond)
 			if !bad.core.health.IsSlow() {
 				t.Fatalf("seed %d: the node hears nobody, and says that its network is good", w.seed)
 			}
 		}
 		clear(w.cuts)
-		w.let(t, time.Second)
-		clear(w.narrow)
-		w.until(t, "settled again", w.settled)
+		w.runFor(t, time.Second)
+		clear(w.blackholed)
+		w.waitUntil(t, "settled again", w.settled)
 		if times := bad.core.health.SlowEpisodes(); times > 1 {
 			t.Errorf("seed %d: the network was bad once, but the node counted as slow %d times", w.seed, times)
 		}
@@ -231,34 +231,34 @@ func TestASilentNetworkIsNotAGoodOne(t *testing.T) {
 // seconds at most.
 func TestANodeThatDataDoNotReachStopsNoWrites(t *testing.T) {
 	paths := map[string]func(w *world, bad, other partition.NodeID){
-		"to the node":   func(w *world, bad, other partition.NodeID) { w.narrow[[2]partition.NodeID{other, bad}] = true },
-		"from the node": func(w *world, bad, other partition.NodeID) { w.narrow[[2]partition.NodeID{bad, other}] = true },
+		"to the node":   func(w *world, bad, other partition.NodeID) { w.blackholed[[2]partition.NodeID{other, bad}] = true },
+		"from the node": func(w *world, bad, other partition.NodeID) { w.blackholed[[2]partition.NodeID{bad, other}] = true },
 		"both ways": func(w *world, bad, other partition.NodeID) {
-			w.narrow[[2]partition.NodeID{other, bad}], w.narrow[[2]partition.NodeID{bad, other}] = true, true
+			w.blackholed[[2]partition.NodeID{other, bad}], w.blackholed[[2]partition.NodeID{bad, other}] = true, true
 		},
 	}
-	for name, narrow := range paths {
+	for name, blackhole := range paths {
 		t.Run(name, func(t *testing.T) {
 			for seed := range uint64(10) {
 				w := withSpareReplicas(t, 5001+2*seed)
-				bad := w.authority.latest().Table[0].Primary
+				bad := w.raft.latest().Table[0].Primary
 				for _, n := range w.nodes {
 					if n.id != bad {
-						narrow(w, bad, n.id)
+						blackhole(w, bad, n.id)
 					}
 				}
-				w.let(t, 20*time.Second)
+				w.runFor(t, 20*time.Second)
 				if leads, inSync := rolesOf(w, bad); leads+inSync > 0 {
 					t.Errorf("seed %d: after 20 s the node still leads %d partitions and is in %d in-sync sets", w.seed, leads, inSync)
 				}
-				version, failed, written := w.authority.latest().Version, w.overdue, w.truth.writes
-				w.let(t, time.Minute)
-				if now := w.authority.latest().Version; now != version || w.overdue > failed+3 || w.truth.writes < written+100 {
+				version, failed, written := w.raft.latest().Version, w.timedOut, w.oracle.writes
+				w.runFor(t, time.Minute)
+				if now := w.raft.latest().Version; now != version || w.timedOut > failed+3 || w.oracle.writes < written+100 {
 					t.Errorf("seed %d: in a minute %d operations failed, %d writes were answered, and the map went from version %d to %d",
-						w.seed, w.overdue-failed, w.truth.writes-written, version, now)
+						w.seed, w.timedOut-failed, w.oracle.writes-written, version, now)
 				}
-				clear(w.narrow)
-				w.until(t, "settled again", w.settled)
+				clear(w.blackholed)
+				w.waitUntil(t, "settled again", w.settled)
 			}
 		})
 	}

@@ -16,8 +16,8 @@ func ledByNode1(partitions int, level partition.Level) *partition.Map {
 	return m
 }
 
-// takenOver returns the partitions that a node proposes first to take over from node 1, and when it does.
-func takenOver(self partition.NodeID, m *partition.Map) (ids []partition.ID, at health.Instant) {
+// firstTakeovers returns the partitions that a node proposes first to take over from node 1, and when it does.
+func firstTakeovers(self partition.NodeID, m *partition.Map) (ids []partition.ID, at health.Instant) {
 	n := New(DefaultConfig(self, 1), nil, start)
 	n.SetMap(m, start)
 	for at = start; len(ids) == 0 && at < start.Add(time.Minute); at = at.Add(tick) {
@@ -39,8 +39,8 @@ func TestSurvivorsShareTheDeadNodesPrimariesByWeight(t *testing.T) {
 	for weight, want := range map[int]int{1: 30, 2: 40} {
 		m := ledByNode1(60, partition.CapacityLevel)
 		m.Peers[0].State, m.Peers[1].Weight = partition.Down, weight
-		second, secondAt := takenOver(2, m)
-		third, thirdAt := takenOver(3, m)
+		second, secondAt := firstTakeovers(2, m)
+		third, thirdAt := firstTakeovers(3, m)
 		all := slices.Compact(slices.Sorted(slices.Values(slices.Concat(second, third))))
 		if len(second) != want || len(third) != 60-want || len(all) != 60 || secondAt != thirdAt {
 			t.Errorf("node 2, of weight %d, takes %d partitions at %v, node 3 %d at %v, together %d; want %d and %d at once",
@@ -50,7 +50,7 @@ func TestSurvivorsShareTheDeadNodesPrimariesByWeight(t *testing.T) {
 }
 
 func TestBesideAnOlderReleaseTheTargetsOrderHolds(t *testing.T) {
-	if ids, _ := takenOver(2, ledByNode1(60, partition.CapacityLevel-1)); len(ids) != 60 {
+	if ids, _ := firstTakeovers(2, ledByNode1(60, partition.CapacityLevel-1)); len(ids) != 60 {
 		t.Errorf("the second of the target takes %d of 60 partitions", len(ids))
 	}
 }

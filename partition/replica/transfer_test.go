@@ -11,10 +11,10 @@ import (
 )
 
 func TestAFullLearnerIsFedNothingUntilItHasSpace(t *testing.T) {
-	n := served(onePartition(1, 2))
+	n := newServingPrimary(onePartition(1, 2))
 	n.Receive(2, 1, &LeaseGrant{Version: 10, Sent: start, MinVersion: 9, Full: true}, start)
 	n.Receive(2, 1, &Report{Term: 10, Number: 1}, start)
-	begun := func(from, to health.Instant) bool {
+	sendsAnything := func(from, to health.Instant) bool {
 		for now := from; now < to; now = now.Add(50 * time.Millisecond) {
 			n.Tick(now)
 			messages := n.Messages()
@@ -26,11 +26,11 @@ func TestAFullLearnerIsFedNothingUntilItHasSpace(t *testing.T) {
 	}
 	n.Messages()
 	n.Ready()
-	if begun(start, start.Add(5*time.Second)) {
+	if sendsAnything(start, start.Add(5*time.Second)) {
 		t.Error("the full learner is fed or grown")
 	}
 	n.Receive(2, 1, &LeaseGrant{Version: 10, Sent: start, MinVersion: 9}, start.Add(5*time.Second))
-	if !begun(start.Add(5*time.Second), start.Add(10*time.Second)) {
+	if !sendsAnything(start.Add(5*time.Second), start.Add(10*time.Second)) {
 		t.Error("a learner with space again is left alone")
 	}
 }
@@ -83,8 +83,8 @@ func TestACopyThatWritesWaitForIsMadeFirst(t *testing.T) {
 	}
 }
 
-// transfersBegun returns the transfers that the node has begun since the last call.
-func transfersBegun(n *Node) []Job {
+// transfersStarted returns the transfers that the node has begun since the last call.
+func transfersStarted(n *Node) []Job {
 	return slices.DeleteFunc(n.Ready().Jobs, func(job Job) bool { return job.Kind != JobTransfer })
 }
 
@@ -93,12 +93,12 @@ func TestAQueuedTransferBeginsWhenWritesComeToWaitForIt(t *testing.T) {
 	for id := range partition.ID(7) {
 		n.Receive(2, 1, &Report{Partition: id, Term: 10, Number: n.replicas[id].primary.progress(2).queryNumber, NeedsSnapshot: true}, start)
 	}
-	if jobs := transfersBegun(n); len(jobs) != n.cfg.MaxTransfers {
+	if jobs := transfersStarted(n); len(jobs) != n.cfg.MaxTransfers {
 		t.Fatalf("began %+v", jobs)
 	}
 	m.Table[5].MinInSync = 2
 	n.Tick(start.Add(tick))
-	if jobs := transfersBegun(n); len(jobs) != 1 || jobs[0].Partition != 5 || !jobs[0].Urgent {
+	if jobs := transfersStarted(n); len(jobs) != 1 || jobs[0].Partition != 5 || !jobs[0].Urgent {
 		t.Errorf("began %+v, want an urgent transfer of partition 5", jobs)
 	}
 }
@@ -110,7 +110,7 @@ func TestDuringAnUpgradeARepeatedSnapshotIsNotSlowed(t *testing.T) {
 		var urgent []bool
 		for pr := n.replicas[0].primary.progress(2); len(urgent) < len(want); pr.probe() {
 			n.Receive(2, 1, &Report{Term: 10, Number: pr.queryNumber, NeedsSnapshot: true}, start)
-			n.JobDone(transfersBegun(n)[0], JobResult{Chunk: &Chunk{Head: &partition.TransferHead{Reset: true}}}, start)
+			n.JobDone(transfersStarted(n)[0], JobResult{Chunk: &Chunk{Head: &partition.TransferHead{Reset: true}}}, start)
 			urgent = append(urgent, n.Ready().Jobs[0].Urgent)
 		}
 		if !slices.Equal(urgent, want) {

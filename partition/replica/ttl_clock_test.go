@@ -13,11 +13,11 @@ import (
 // node 2 first, and the clock of node 1 a second later.
 func TestClocksThatAreSetOneAfterTheOther(t *testing.T) {
 	const off = 2 * time.Hour
-	right := func(now health.Instant) partition.Time {
+	trueTime := func(now health.Instant) partition.Time {
 		return partition.Time(time.Duration(now.Add(1_000_000*time.Second)) / time.Microsecond)
 	}
 	cfg := DefaultConfig(1, 1)
-	cfg.Time = right(start.Add(-off))
+	cfg.Time = trueTime(start.Add(-off))
 	stored := partition.Position{
 		Last: partition.EntryID{Term: 9, Seq: 1}, Commit: 1, LogStart: 1, Terms: []partition.TermStart{{Term: 9, First: 1}},
 	}
@@ -30,20 +30,20 @@ func TestClocksThatAreSetOneAfterTheOther(t *testing.T) {
 	}
 	saved, wrong := time.Duration(0), off
 	saveTime := func() { // as package host does it
-		timeOfDay := right(now.Add(-wrong))
-		ahead := time.Duration(int64(n.Time(now))-int64(timeOfDay)) * time.Microsecond
-		if (ahead-saved).Abs() > 100*time.Millisecond && !n.WallClockSet(timeOfDay.After(saved), now) {
+		wall := trueTime(now.Add(-wrong))
+		ahead := time.Duration(int64(n.Time(now))-int64(wall)) * time.Microsecond
+		if (ahead-saved).Abs() > 100*time.Millisecond && !n.WallClockSet(wall.After(saved), now) {
 			saved = ahead
 		}
 	}
 	saveTime()
 	now = now.Add(time.Second)
-	n.Receive(2, 1, &Heartbeat{Version: 10, Sent: now, Time: right(now)}, now)
+	n.Receive(2, 1, &Heartbeat{Version: 10, Sent: now, Time: trueTime(now)}, now)
 	saveTime()
 	now = now.Add(time.Second)
 	wrong = 0
 	saveTime()
-	if ahead := right(now).Until(n.Time(now)); ahead > time.Minute {
+	if ahead := trueTime(now).Until(n.Time(now)); ahead > time.Minute {
 		t.Errorf("the cluster's time is %v ahead: all values that should live for less are gone", ahead)
 	}
 }
@@ -55,7 +55,7 @@ func TestAClockThatHasStoodStillIsNotTrusted(t *testing.T) {
 	n := New(DefaultConfig(1, 1), nil, start)
 	n.SetMap(inSync(1, 2), start)
 	n.clock.set(partition.Time(time.Duration(start)/time.Microsecond), start)
-	right := func(now health.Instant) partition.Time {
+	trueTime := func(now health.Instant) partition.Time {
 		return partition.Time(time.Duration(now.Add(paused)) / time.Microsecond)
 	}
 	n.LoseLeases(0, start)
@@ -65,9 +65,9 @@ func TestAClockThatHasStoodStillIsNotTrusted(t *testing.T) {
 	}
 	now := start.Add(tick)
 	n.Tick(now)
-	n.Receive(2, 1, &LeaseGrant{Version: 10, Sent: now, Time: right(now)}, now)
-	if got := n.Time(now); got != right(now) {
-		t.Errorf("got the time %d, want %d, which the other node has told", got, right(now))
+	n.Receive(2, 1, &LeaseGrant{Version: 10, Sent: now, Time: trueTime(now)}, now)
+	if got := n.Time(now); got != trueTime(now) {
+		t.Errorf("got the time %d, want %d, which the other node has told", got, trueTime(now))
 	}
 }
 
@@ -75,20 +75,20 @@ func TestAClockThatHasStoodStillIsNotTrusted(t *testing.T) {
 // the same peer settles that. Otherwise all values would live longer for as long as the node runs.
 func TestASlowReplyLengthensTTLsOnlyUntilAPromptOne(t *testing.T) {
 	const delay, ttl = 3 * time.Second, 10 * time.Second
-	right := func(now health.Instant) partition.Time {
+	trueTime := func(now health.Instant) partition.Time {
 		return partition.Time(time.Duration(now.Add(time.Hour)) / time.Microsecond)
 	}
 	n := New(DefaultConfig(1, 1), nil, start)
 	n.SetMap(inSync(1, 2, 3), start)
 	now := start.Add(delay)
-	late := func() time.Duration { return right(now).Until(n.clock.expiry(ttl, now)) - ttl }
-	n.Receive(2, 1, &LeaseGrant{Version: 10, Sent: start, Time: right(start)}, now)
-	n.Receive(3, 1, &LeaseGrant{Version: 10, Sent: now, Time: right(start)}, now)                // it is behind, too
-	n.Receive(2, 1, &LeaseGrant{Version: 10, Sent: now.Add(time.Hour), Time: right(start)}, now) // for an earlier process
+	late := func() time.Duration { return trueTime(now).Until(n.clock.expiry(ttl, now)) - ttl }
+	n.Receive(2, 1, &LeaseGrant{Version: 10, Sent: start, Time: trueTime(start)}, now)
+	n.Receive(3, 1, &LeaseGrant{Version: 10, Sent: now, Time: trueTime(start)}, now)                // it is behind, too
+	n.Receive(2, 1, &LeaseGrant{Version: 10, Sent: now.Add(time.Hour), Time: trueTime(start)}, now) // for an earlier process
 	if late() < 0 {
 		t.Errorf("a value would expire %v early", -late())
 	}
-	n.Receive(2, 1, &LeaseGrant{Version: 10, Sent: now, Time: right(now)}, now)
+	n.Receive(2, 1, &LeaseGrant{Version: 10, Sent: now, Time: trueTime(now)}, now)
 	if late() < 0 || late() > ttl/1000 {
 		t.Errorf("a value would expire %v late", late())
 	}

@@ -60,7 +60,7 @@ func TestAnImportDoesNotWaitForTheRemovalOfAnExpiredValue(t *testing.T) {
 }
 
 func TestCountersGoOnWhileDisksAreFull(t *testing.T) {
-	n := served(onePartition(1))
+	n := newServingPrimary(onePartition(1))
 	n.SetFull(true, start)
 	old := Seen{Read: true, Found: true, Record: partition.Record{Stamp: 1, Value: []byte("5\x00")}}
 	for i, c := range []struct {
@@ -76,7 +76,7 @@ func TestCountersGoOnWhileDisksAreFull(t *testing.T) {
 }
 
 func TestAFullNodeThatIsAloneTakesDeletesAndNoValues(t *testing.T) {
-	n := served(onePartition(1))
+	n := newServingPrimary(onePartition(1))
 	if accepted, _, err := n.Propose(1, putOp(1), Seen{}, start, 1000); !accepted {
 		t.Fatal(err)
 	}
