@@ -100,7 +100,7 @@ func releasedMessages() []Message {
 	}
 }
 
-func TestEveryMessageSurvivesTheWire(t *testing.T) {
+func TestMessageRoundTrip(t *testing.T) {
 	seen := map[kind]bool{}
 	for _, m := range sampleMessages() {
 		seen[m.kind()] = true
@@ -116,10 +116,10 @@ func TestEveryMessageSurvivesTheWire(t *testing.T) {
 	}
 }
 
-// TestTheLastReleaseIsUnderstood compares the messages with those of the last release, which are in
+// TestMessageEncodingMatchesLastRelease compares the messages with those of the last release, which are in
 // testdata/release.txt, one a line and in the same order. Nodes of both releases work together while a cluster
 // is upgraded.
-func TestTheLastReleaseIsUnderstood(t *testing.T) {
+func TestMessageEncodingMatchesLastRelease(t *testing.T) {
 	text, err := os.ReadFile("testdata/release.txt")
 	if err != nil {
 		t.Fatal(err)
@@ -144,8 +144,8 @@ func TestTheLastReleaseIsUnderstood(t *testing.T) {
 	}
 }
 
-// TestLargeValuesAreNotCopied checks that a message is sent from where its large values are, and arrives whole.
-func TestLargeValuesAreNotCopied(t *testing.T) {
+// TestEncodeMessageDoesNotCopyLargeValues checks that a message is sent from where its large values are, and arrives whole.
+func TestEncodeMessageDoesNotCopyLargeValues(t *testing.T) {
 	large := bytes.Repeat([]byte("large"), wire.MaxCopied)
 	state := func(key string, value []byte) partition.KeyState {
 		return partition.KeyState{Key: []byte(key), Found: true, Record: partition.Record{Stamp: 1, Value: value}}
@@ -165,7 +165,7 @@ func TestLargeValuesAreNotCopied(t *testing.T) {
 	}
 }
 
-func TestAMessageCutShortIsRefused(t *testing.T) {
+func TestDecodeMessageRejectsTruncatedInput(t *testing.T) {
 	for _, m := range sampleMessages() {
 		whole := slices.Concat(EncodeMessage(m)...)
 		for n := range whole {

@@ -41,7 +41,7 @@ func putIfAbsent(counter uint64) *partition.Op {
 }
 
 // A condition that fails writes nothing, so it is a read. Without a lease, a new primary may have deleted the key.
-func TestAFailedConditionNeedsALease(t *testing.T) {
+func TestFailedConditionNeedsLease(t *testing.T) {
 	n := newServingPrimary(inSync(1, 2))
 	seen, end := Seen{Read: true, Found: true, Record: partition.Record{Stamp: 5}}, start.Add(n.cfg.LeaseDuration)
 	if _, out, err := n.Propose(1, putIfAbsent(1), seen, end-1, 1000); err != nil || !out.Failed {
@@ -53,7 +53,7 @@ func TestAFailedConditionNeedsALease(t *testing.T) {
 }
 
 // The acknowledgement that commits an entry may have been sent before the follower took over, so it is no lease.
-func TestWhatHasWaitedForAnEntryNeedsALease(t *testing.T) {
+func TestReadAfterPendingWriteNeedsLease(t *testing.T) {
 	for name, wait := range map[string]func(n *Node) bool{
 		"a failed condition": func(n *Node) bool {
 			accepted, _, _ := n.Propose(2, putIfAbsent(2), Seen{}, start, 1000)
@@ -77,7 +77,7 @@ func TestWhatHasWaitedForAnEntryNeedsALease(t *testing.T) {
 }
 
 // The entry is on one disk, so it is not safe. But it is committed, so it has not failed either.
-func TestAWriteThatCommitsBelowTheMinimumIsUnknown(t *testing.T) {
+func TestCommitBelowMinInSyncHasUnknownOutcome(t *testing.T) {
 	m := inSync(1, 2)
 	m.Table[0].MinInSync = 2
 	n := newServingPrimary(m)
@@ -89,7 +89,7 @@ func TestAWriteThatCommitsBelowTheMinimumIsUnknown(t *testing.T) {
 }
 
 // The next primary commits the entry if it has got it.
-func TestAWriteThatWaitsAtTheEndOfATermIsUnknown(t *testing.T) {
+func TestPendingWriteAtTermEndHasUnknownOutcome(t *testing.T) {
 	n := newServingPrimary(inSync(1, 2))
 	storeUncommitted(t, n)
 	n.SetMap(nextMap(n, func(row *partition.Row) { row.Primary, row.Term = 2, 11 }), start)
@@ -99,7 +99,7 @@ func TestAWriteThatWaitsAtTheEndOfATermIsUnknown(t *testing.T) {
 }
 
 // Each note costs an fsync on each node, for which clients wait.
-func TestCommitsOfAllPartitionsAreNotedTogether(t *testing.T) {
+func TestPersistCommitsBatchesPartitions(t *testing.T) {
 	const partitions = 64
 	m := onePartition(1)
 	m.Settings.Partitions = partitions
@@ -134,7 +134,7 @@ func TestCommitsOfAllPartitionsAreNotedTogether(t *testing.T) {
 }
 
 // The message that tells another copy of a commit may be lost with its connection.
-func TestACommitIsNotedAgainWhenAConnectionBreaks(t *testing.T) {
+func TestPersistCommitIsRetriedAfterMessageLoss(t *testing.T) {
 	n := newServingPrimary(onePartition(1, 2))
 	now := start
 	if accepted, _, err := n.Propose(1, putOp(1), Seen{}, now, 1000); !accepted {

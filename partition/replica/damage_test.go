@@ -9,7 +9,7 @@ import (
 	"pipelinedht/partition/health"
 )
 
-func TestADamagedPrimaryGivesItsTermUpToAnotherCopy(t *testing.T) {
+func TestDamagedPrimaryStepsDown(t *testing.T) {
 	n := newServingPrimary(inSync(1, 2))
 	if err := n.CheckRead(0, 10, []byte("k"), start); err != nil {
 		t.Fatal(err)
@@ -37,7 +37,7 @@ func TestADamagedPrimaryGivesItsTermUpToAnotherCopy(t *testing.T) {
 	}
 }
 
-func TestADamagedLastCopyServesWhatCanBeRead(t *testing.T) {
+func TestDamagedLastReplicaKeepsServing(t *testing.T) {
 	n := newServingPrimary(onePartition(1))
 	n.Damaged(0)
 	n.Tick(start.Add(time.Second))
@@ -47,7 +47,7 @@ func TestADamagedLastCopyServesWhatCanBeRead(t *testing.T) {
 }
 
 // A proposal that was on its way when the damage was found may leave the damaged copy alone in the set.
-func TestADamagedCopyThatBecomesTheLastServesAgain(t *testing.T) {
+func TestDamagedReplicaServesAgainWhenLeftAlone(t *testing.T) {
 	m := inSync(1, 2)
 	n := newServingPrimary(m)
 	n.Damaged(0)
@@ -70,7 +70,7 @@ func TestADamagedCopyThatBecomesTheLastServesAgain(t *testing.T) {
 	}
 }
 
-func TestADamagedFollowerIsDroppedAndGivenTheWholeCopy(t *testing.T) {
+func TestDamagedFollowerIsDroppedAndGetsSnapshot(t *testing.T) {
 	n := newServingPrimary(inSync(1, 2))
 	n.Receive(2, 1, &Report{Term: 10, NeedsSnapshot: true}, start)
 	r := n.Ready()
@@ -90,7 +90,7 @@ func TestADamagedFollowerIsDroppedAndGivenTheWholeCopy(t *testing.T) {
 	t.Error("no transfer of the whole copy was begun")
 }
 
-func TestADamagedCopyIsDeletedBeforeItIsReplaced(t *testing.T) {
+func TestDamagedReplicaIsDeletedBeforeSnapshot(t *testing.T) {
 	terms := []partition.TermStart{{Term: 5, First: 1}}
 	had := partition.Position{Last: partition.EntryID{Term: 5, Seq: 50}, LogStart: 1, Terms: terms}
 	n := New(DefaultConfig(2, 1), map[partition.ID]partition.Position{0: had}, start)
@@ -116,7 +116,7 @@ func TestADamagedCopyIsDeletedBeforeItIsReplaced(t *testing.T) {
 }
 
 // An Ack may also come late by a connection that has broken. So the transfer must have all that it may be about.
-func TestADamagedCopyIsReplacedWithAllThatItWasSent(t *testing.T) {
+func TestDamagedReplicaSnapshotCoversAllSentEntries(t *testing.T) {
 	n := newServingPrimary(inSync(1, 2))
 	if accepted, _, err := n.Propose(1, putOp(1), Seen{}, start, 1000); !accepted {
 		t.Fatal(err)
@@ -142,7 +142,7 @@ func TestADamagedCopyIsReplacedWithAllThatItWasSent(t *testing.T) {
 	}
 }
 
-func TestADamagedLastCopyIsNotServedAsAnEmptyOne(t *testing.T) {
+func TestDamagedLastReplicaIsNotServedAsEmpty(t *testing.T) {
 	damaged := partition.Position{LogStart: 1, Missing: &partition.Missing{Everything: true}}
 	n := New(DefaultConfig(1, 1), map[partition.ID]partition.Position{0: damaged}, start)
 	n.SetMap(onePartition(1), start)

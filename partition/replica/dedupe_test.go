@@ -10,7 +10,7 @@ import (
 	"pipelinedht/partition"
 )
 
-func TestAFirstAttemptWithAnOldIDIsRefusedAndThenMadeAnew(t *testing.T) {
+func TestDedupeRejectsOldIDAndAcceptsNewOne(t *testing.T) {
 	n := newSuccessorPrimary()
 	op := putOp(1)
 	op.MadeAfter = 149
@@ -28,7 +28,7 @@ func TestAFirstAttemptWithAnOldIDIsRefusedAndThenMadeAnew(t *testing.T) {
 }
 
 // A node far away learns of 1,000 entries late. Its write is still carried out, and only once.
-func TestANodeFarAwayGetsThroughToAPartitionThatIsWrittenFast(t *testing.T) {
+func TestDedupeAcceptsLaggingNodeOnHotPartition(t *testing.T) {
 	n, now := newServingPrimary(onePartition(1)), start
 	f := filler{T: t, n: n}
 	f.write(1500, now)
@@ -54,7 +54,7 @@ func TestANodeFarAwayGetsThroughToAPartitionThatIsWrittenFast(t *testing.T) {
 }
 
 // A write that was lost with the last primary is sent again to the next one, after others have written there.
-func TestAWriteThatTheLastPrimaryCarriedOutIsKnown(t *testing.T) {
+func TestDedupeFindsWriteOfPreviousPrimary(t *testing.T) {
 	n, now := newSuccessorPrimary(), start
 	f := filler{T: t, n: n}
 	repeated := func(counter uint64) *partition.Op {
@@ -87,7 +87,7 @@ func TestAWriteThatTheLastPrimaryCarriedOutIsKnown(t *testing.T) {
 	}
 }
 
-func TestALateAttemptIsNotCarriedOutAfterALaterOneWasAnswered(t *testing.T) {
+func TestDedupeRejectsAttemptOvertakenByRetry(t *testing.T) {
 	n := newServingPrimary(onePartition(1))
 	op := putOp(1)
 	op.Kind, op.Attempt = partition.OpDelete, 2
@@ -103,8 +103,8 @@ func TestALateAttemptIsNotCarriedOutAfterALaterOneWasAnswered(t *testing.T) {
 	}
 }
 
-// TestOperationsAreFoundAsInATable plays operations of several nodes, in and out of their order, against a map.
-func TestOperationsAreFoundAsInATable(t *testing.T) {
+// TestDedupeMatchesMapModel plays operations of several nodes, in and out of their order, against a map.
+func TestDedupeMatchesMapModel(t *testing.T) {
 	for seed := range uint64(20) {
 		rng := rand.New(rand.NewPCG(seed, 1))
 		first := partition.Seq(200 + rng.IntN(1000))
@@ -165,7 +165,7 @@ func commitsSent(n *Node) (to []partition.NodeID, last *Commits) {
 }
 
 // Peers without a copy get them, too, because clients may write through these peers.
-func TestAPrimaryTellsAllPeersHowFarItsPartitionsAre(t *testing.T) {
+func TestCommitBroadcastReachesAllPeers(t *testing.T) {
 	m := onePartition(1)
 	m.Peers = append(m.Peers, partition.Peer{ID: 4}, partition.Peer{ID: 5}, partition.Peer{ID: 6, State: partition.Down})
 	n, now := newServingPrimary(m), start
@@ -198,7 +198,7 @@ func TestAPrimaryTellsAllPeersHowFarItsPartitionsAre(t *testing.T) {
 
 // An entry that is not committed may be lost with the primary. The write that was made after it may then get
 // its sequence.
-func TestNobodyIsToldOfWhatIsNotCommitted(t *testing.T) {
+func TestCommitBroadcastOmitsUncommittedEntries(t *testing.T) {
 	m := onePartition(1)
 	m.Peers = append(m.Peers, partition.Peer{ID: 4})
 	n, now := newServingPrimary(m), start
@@ -223,7 +223,7 @@ func TestNobodyIsToldOfWhatIsNotCommitted(t *testing.T) {
 
 // A write that is on its way when a new copy becomes primary is sent again there. That copy must know that
 // the write is new.
-func TestANewCopysLogReachesBackToWhatAllHaveHeardOf(t *testing.T) {
+func TestNewReplicaLogReachesBackToBroadcastCommit(t *testing.T) {
 	for _, pause := range []int{1, 2, 5, 20} { // ticks between two entries
 		m := onePartition(1)
 		m.Peers = append(m.Peers, partition.Peer{ID: 4})

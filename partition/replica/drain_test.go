@@ -9,7 +9,7 @@ import (
 	"pipelinedht/partition"
 )
 
-func TestAFullPrimaryHandsOver(t *testing.T) {
+func TestDrainFullPrimaryHandsOver(t *testing.T) {
 	n := newServingPrimary(inSync(1, 2))
 	n.SetFull(true, start)
 	r := n.Ready()
@@ -22,7 +22,7 @@ func TestAFullPrimaryHandsOver(t *testing.T) {
 	}
 }
 
-func TestAFullFollowerIsDroppedAsFarAsTheMinimumAllows(t *testing.T) {
+func TestDrainFullFollowerIsDroppedDownToMinInSync(t *testing.T) {
 	for minimum, want := range map[int][]partition.NodeID{2: {1, 3}, 3: nil} {
 		m := inSync(1, 2, 3)
 		m.Table[0].MinInSync = minimum
@@ -43,7 +43,7 @@ func TestAFullFollowerIsDroppedAsFarAsTheMinimumAllows(t *testing.T) {
 	}
 }
 
-func TestANodeThatStopsHandsEverythingOver(t *testing.T) {
+func TestDrainHandsEverythingOver(t *testing.T) {
 	for seed := range uint64(20) {
 		w := faultFreeWorld(1000 + seed)
 		for _, n := range w.nodes {
@@ -67,7 +67,7 @@ func TestANodeThatStopsHandsEverythingOver(t *testing.T) {
 	}
 }
 
-func TestNodesThatStopTogetherDoNotWaitForEachOther(t *testing.T) {
+func TestDrainOfAllNodesDoesNotDeadlock(t *testing.T) {
 	for seed := range uint64(20) {
 		w := faultFreeWorld(2000 + seed)
 		w.waitUntil(t, "settled", w.settled)
@@ -84,7 +84,7 @@ func TestNodesThatStopTogetherDoNotWaitForEachOther(t *testing.T) {
 	}
 }
 
-func TestANodeThatStopsStaysWhereTheMinimumNeedsIt(t *testing.T) {
+func TestDrainKeepsMinInSync(t *testing.T) {
 	w := faultFreeWorld(3000)
 	for seed := w.seed; len(w.nodes) > simReplicas; seed++ {
 		w = faultFreeWorld(seed) // one where every node has every copy

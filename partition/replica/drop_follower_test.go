@@ -10,7 +10,7 @@ import (
 )
 
 // Node 3 did not answer one beacon, long ago. That does not make it lost when this node becomes primary.
-func TestACopyThatWasAskedLongAgoIsNotLost(t *testing.T) {
+func TestFollowerIsNotDroppedForOldMissedHeartbeat(t *testing.T) {
 	n := newLastFollower()
 	n.peer(3).sendHeartbeat()
 	n.Ready() // and is lost
@@ -27,7 +27,7 @@ func TestACopyThatWasAskedLongAgoIsNotLost(t *testing.T) {
 	}
 }
 
-func TestAPrimaryDropsASilentCopyInTime(t *testing.T) {
+func TestFollowerIsDroppedAfterSuspectTimeout(t *testing.T) {
 	n := newServingPrimary(inSync(1, 2))
 	lastHeartbeat := start.Add(20 * time.Second)
 	change, at := runUntilProposal(n, false, lastHeartbeat, start.Add(time.Minute))
@@ -38,7 +38,7 @@ func TestAPrimaryDropsASilentCopyInTime(t *testing.T) {
 
 // When a primary's process continues after a pause, the other copies get time to answer, whatever the first
 // input is.
-func TestNobodyIsDroppedAfterAPauseOfThePrimary(t *testing.T) {
+func TestFollowerIsNotDroppedAfterPrimaryPause(t *testing.T) {
 	const pause = 1300 * time.Millisecond // more than Silence, less than Promise
 	inputs := map[string]func(n *Node, now health.Instant){
 		"a tick":            func(*Node, health.Instant) {},
@@ -83,7 +83,7 @@ func TestNobodyIsDroppedAfterAPauseOfThePrimary(t *testing.T) {
 
 // A copy whose process is gone is dropped while its last grants are still valid. They must not bring it back
 // into the set. Otherwise it would come and go as fast as Raft can change the map.
-func TestACopyThatIsGoneIsNotLetBackForItsLastGrants(t *testing.T) {
+func TestDroppedFollowerDoesNotRejoinOnItsLastGrants(t *testing.T) {
 	for seed := range uint64(20) {
 		w := faultFreeWorld(4000 + seed)
 		w.waitUntil(t, "settled", w.settled)

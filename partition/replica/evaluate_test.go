@@ -9,7 +9,7 @@ import (
 
 // The node that accepted a restore may have a clock that is ahead of the primary's. The restore must not lift
 // the versions of other keys more than a put does, unless the client may write all of these keys.
-func TestARestoreOfAFewKeysLiftsNoVersions(t *testing.T) {
+func TestPartialRestoreDoesNotRaiseTimestamps(t *testing.T) {
 	n := newServingPrimary(onePartition(1))
 	restore := func(ticket Ticket, ifAbsent bool, seen Seen) (partition.Entry, partition.Outcome) {
 		op := putOp(uint64(ticket))
@@ -28,7 +28,7 @@ func TestARestoreOfAFewKeysLiftsNoVersions(t *testing.T) {
 	}
 }
 
-func TestAdd(t *testing.T) {
+func TestEvaluateAdd(t *testing.T) {
 	n := newServingPrimary(onePartition(1))
 	n.clock.known = true
 	value := func(text string) []byte {

@@ -43,7 +43,7 @@ func runUntilProposal(n *Node, isPrimary bool, silent, end health.Instant) (chan
 
 // The copy that may take over first is gone, too. The next one does not wait for it, and the new primary
 // knows at once that it is silent.
-func TestACopyThatWentWithThePrimaryIsNotWaitedFor(t *testing.T) {
+func TestTakeoverSkipsFollowerThatFailedWithPrimary(t *testing.T) {
 	for _, idle := range []time.Duration{2 * time.Second, 20 * time.Second} {
 		n := newLastFollower()
 		lastHeartbeat := start.Add(idle)
@@ -62,7 +62,7 @@ func TestACopyThatWentWithThePrimaryIsNotWaitedFor(t *testing.T) {
 	}
 }
 
-func TestABackupTakesOverWhenItsPromiseIsOver(t *testing.T) {
+func TestTakeoverBeginsAfterTakeoverDelay(t *testing.T) {
 	n := New(DefaultConfig(1, 1), nil, start)
 	m := inSync(1, 2)
 	m.Table[0].Primary = 2

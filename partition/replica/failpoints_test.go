@@ -37,7 +37,7 @@ func TestBrokenRulesAreCaught(t *testing.T) {
 }
 
 // A log that is trimmed while a replica is away loses no write, but the replica needs snapshot after snapshot.
-func TestBrokenRulesAreCaughtByACatchUp(t *testing.T) {
+func TestBrokenRulesAreCaughtByCatchUp(t *testing.T) {
 	enabledFailpoint = keepNothing
 	defer func() { enabledFailpoint = "" }()
 	const maxHistories = 200 // it is caught within 5
@@ -52,7 +52,7 @@ func TestBrokenRulesAreCaughtByACatchUp(t *testing.T) {
 }
 
 // A node that drops its peers on its own word loses no write, but takes partitions with it when it dies.
-func TestBrokenRulesAreCaughtByAMinority(t *testing.T) {
+func TestBrokenRulesAreCaughtByMinority(t *testing.T) {
 	enabledFailpoint = dropAnyone
 	defer func() { enabledFailpoint = "" }()
 	const maxHistories = 2000 // it is caught within 10

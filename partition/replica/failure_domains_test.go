@@ -60,7 +60,7 @@ func (w *world) expectMinInSync(t *testing.T, replicas int) {
 	}
 }
 
-func TestAPrimaryThatHearsNobodyDropsNobody(t *testing.T) {
+func TestIsolatedPrimaryDropsNobody(t *testing.T) {
 	w := zonedWorld(t, "abc", 3)
 	w.cut(1, 2, 3)
 	w.waitForWrite(t, 2, 3)
@@ -68,14 +68,14 @@ func TestAPrimaryThatHearsNobodyDropsNobody(t *testing.T) {
 }
 
 // Its heartbeats arrive, so the followers' promises never run out.
-func TestAPrimaryThatOnlySendsIsReplaced(t *testing.T) {
+func TestPrimaryThatOnlySendsIsReplaced(t *testing.T) {
 	w := zonedWorld(t, "abc", 3)
 	w.cuts[[2]partition.NodeID{2, 1}], w.cuts[[2]partition.NodeID{3, 1}] = true, true
 	w.waitForWrite(t, 2, 3)
 	w.expectMinInSync(t, 2)
 }
 
-func TestABlockedPrimaryRepairsBeforeItDrops(t *testing.T) {
+func TestBlockedPrimaryRepairsBeforeItDrops(t *testing.T) {
 	for _, recovers := range []bool{false, true} {
 		w := zonedWorld(t, "abc", 3)
 		w.cut(1, 3)
@@ -92,7 +92,7 @@ func TestABlockedPrimaryRepairsBeforeItDrops(t *testing.T) {
 }
 
 // The primary has dropped one follower, and then loses the other one, too.
-func TestALearnerSecondsATakeOver(t *testing.T) {
+func TestLearnerSecondsTakeover(t *testing.T) {
 	for _, oneWay := range []bool{false, true} {
 		w := zonedWorld(t, "abc", 3)
 		w.cut(1, 3)
@@ -106,7 +106,7 @@ func TestALearnerSecondsATakeOver(t *testing.T) {
 	}
 }
 
-func TestADamagedPrimaryIsReplacedByItsOnlyFollower(t *testing.T) {
+func TestDamagedPrimaryIsReplacedByOnlyFollower(t *testing.T) {
 	w := zonedWorld(t, "abc", 2)
 	w.restore.node = nil
 	if !w.damageReplica(w.node(1), 0) {
@@ -116,7 +116,7 @@ func TestADamagedPrimaryIsReplacedByItsOnlyFollower(t *testing.T) {
 	w.waitForWrite(t, 2)
 }
 
-func TestOfTwoReplicasWithoutZonesTheConnectedOneGoesOn(t *testing.T) {
+func TestTieOfTwoReplicasGoesToConnectedOne(t *testing.T) {
 	for cutOff, stays := range map[partition.NodeID]partition.NodeID{1: 2, 2: 1} {
 		w := zonedWorld(t, "---", 2)
 		w.cut(cutOff, stays, 3)
@@ -145,7 +145,7 @@ func TestWritesNeedTwoZonesUntilOneIsDown(t *testing.T) {
 	}
 }
 
-func TestAValueNeedsSpaceInTwoZones(t *testing.T) {
+func TestPutNeedsSpaceInTwoZones(t *testing.T) {
 	m := inSync(1, 2, 3)
 	m.Level, m.Table[0].MinInSync = partition.SpreadLevel, 2
 	m.Peers[0].Zone, m.Peers[1].Zone, m.Peers[2].Zone = "a", "a", "b"
@@ -182,7 +182,7 @@ func (w *world) expectMostlyWritable(t *testing.T) {
 	}
 }
 
-func TestAReplicaThatMovesToADeadNodeStays(t *testing.T) {
+func TestMoveToDeadNodeKeepsOldReplica(t *testing.T) {
 	for zones, target := range map[string][]partition.NodeID{"aabb": {1, 2, 4}, "----": {1, 4}} {
 		w := zonedWorld(t, zones, len(target))
 		w.node(4).dead = true
@@ -194,7 +194,7 @@ func TestAReplicaThatMovesToADeadNodeStays(t *testing.T) {
 }
 
 // Node 1 still reaches node 4 in its own zone. That does not show that the other zones are to blame.
-func TestAZoneWithAWrongMTUGivesItsPartitionsAway(t *testing.T) {
+func TestBlackholedZoneHandsOverItsPartitions(t *testing.T) {
 	for _, bothWays := range []bool{true, false} {
 		w := zonedWorld(t, "abcab", 3)
 		for _, a := range []partition.NodeID{1, 4} {
@@ -207,7 +207,7 @@ func TestAZoneWithAWrongMTUGivesItsPartitionsAway(t *testing.T) {
 }
 
 // Node 1 should lead, and cannot: it does not reach node 3, which is alone in its zone.
-func TestAPrimaryThatIsDeposedAgainAndAgainWaits(t *testing.T) {
+func TestDeposedPrimaryBacksOff(t *testing.T) {
 	w := zonedWorld(t, "aab", 3)
 	for _, n := range w.nodes {
 		n.core.cfg.SlowCooldown = time.Minute
@@ -216,7 +216,7 @@ func TestAPrimaryThatIsDeposedAgainAndAgainWaits(t *testing.T) {
 	w.expectMostlyWritable(t)
 }
 
-func TestAPrimaryThatIsDownIsReplacedByAFollowerThatHearsNoOther(t *testing.T) {
+func TestDownPrimaryIsReplacedByIsolatedFollower(t *testing.T) {
 	w := zonedWorld(t, "abcab", 3)
 	w.cut(2, 3)
 	w.node(1).dead = true
@@ -226,7 +226,7 @@ func TestAPrimaryThatIsDownIsReplacedByAFollowerThatHearsNoOther(t *testing.T) {
 }
 
 // The primary has proposed to take node 3 back, and then loses both Raft and node 3. Node 2 still hears it.
-func TestAPrimaryWhoseOpenProposalHoldsWritesUpStepsDown(t *testing.T) {
+func TestPrimaryStepsDownWhenOpenProposalBlocksWrites(t *testing.T) {
 	w := zonedWorld(t, "abc", 3)
 	w.cut(1, 3)
 	w.waitForWrite(t, 1, 2)

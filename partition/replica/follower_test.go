@@ -23,7 +23,7 @@ func highestAck(n *Node) (highest partition.Seq) {
 
 // The new primary may give the same sequences to other entries. It would take a late acknowledgement for
 // theirs.
-func TestEntriesOfAnEarlierTermAreNotAcknowledged(t *testing.T) {
+func TestFollowerDoesNotAckEntriesOfEarlierTerm(t *testing.T) {
 	n, m := New(DefaultConfig(2, 1), nil, start), inSync(1, 2, 3)
 	m.Table[0].Primary = 3
 	n.SetMap(m, start)
@@ -37,7 +37,7 @@ func TestEntriesOfAnEarlierTermAreNotAcknowledged(t *testing.T) {
 	}
 }
 
-func TestACopyThatWasReplacedDoesNotRepeatOldAcknowledgements(t *testing.T) {
+func TestFollowerDoesNotResendOldAcksAfterSnapshot(t *testing.T) {
 	n, m := New(DefaultConfig(2, 1), nil, start), onePartition(1, 2)
 	n.SetMap(m, start)
 	entry := partition.Entry{LogRecord: partition.LogRecord{ID: partition.EntryID{Term: 10, Seq: 1}}}

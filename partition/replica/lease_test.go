@@ -8,7 +8,7 @@ import (
 )
 
 // Another copy may be primary by then.
-func TestNobodyReadsAfterALeaseIsOver(t *testing.T) {
+func TestLeaseExpiryStopsReads(t *testing.T) {
 	n := newServingPrimary(inSync(1, 2))
 	end := start.Add(n.cfg.LeaseDuration)
 	if err := n.CheckRead(0, 10, []byte("k"), end-1); err != nil {
@@ -20,7 +20,7 @@ func TestNobodyReadsAfterALeaseIsOver(t *testing.T) {
 }
 
 // A lease covers terms up to the version that its beacon names. Two maps can come at the same moment.
-func TestAPrimarysBeaconTellsOfItsLatestMap(t *testing.T) {
+func TestHeartbeatCarriesLatestRingVersion(t *testing.T) {
 	n := newServingPrimary(inSync(1, 2))
 	n.Ready()
 	for range 2 {
@@ -42,7 +42,7 @@ func TestAPrimarysBeaconTellsOfItsLatestMap(t *testing.T) {
 
 // A grant may answer a beacon of the process before this one. The clock may have stood still since then, or
 // have begun again with the machine. So the time in the grant says nothing about the promise.
-func TestAGrantForAnEarlierProcessIsNoLease(t *testing.T) {
+func TestLeaseGrantForEarlierIncarnationIsIgnored(t *testing.T) {
 	n := New(DefaultConfig(1, 1), nil, start)
 	n.LoseLeases(0, start)
 	n.SetMap(inSync(1, 2), start)
@@ -54,7 +54,7 @@ func TestAGrantForAnEarlierProcessIsNoLease(t *testing.T) {
 }
 
 // The follower's promise runs from the arrival of the heartbeat, however long the grant travels.
-func TestALateGrantDoesNotMakeALeaseLonger(t *testing.T) {
+func TestLeaseIsNotExtendedByLateGrant(t *testing.T) {
 	n := newServingPrimary(inSync(1, 2))
 	sent := start.Add(n.cfg.HeartbeatInterval)
 	end := sent.Add(n.cfg.LeaseDuration)
@@ -68,7 +68,7 @@ func TestALateGrantDoesNotMakeALeaseLonger(t *testing.T) {
 }
 
 // The follower's promise covers only the terms that the heartbeat could know.
-func TestALeaseOfAnEarlierTermAllowsNoRead(t *testing.T) {
+func TestLeaseOfEarlierTermAllowsNoRead(t *testing.T) {
 	n := newServingPrimary(inSync(1, 2))
 	n.SetMap(nextMap(n, func(row *partition.Row) { row.Term = 11 }), start)
 	n.Receive(2, 1, &Report{Term: 11}, start)
@@ -82,7 +82,7 @@ func TestALeaseOfAnEarlierTermAllowsNoRead(t *testing.T) {
 }
 
 // Raft may commit the proposal at any moment. Then the old primary would read with a lease of the new one.
-func TestAFollowerGrantsNothingWhileItProposesToTakeOver(t *testing.T) {
+func TestLeaseIsNotGrantedDuringTakeover(t *testing.T) {
 	n, now := New(DefaultConfig(2, 1), nil, start), start
 	n.SetMap(inSync(1, 2), now)
 	grants := func() bool {

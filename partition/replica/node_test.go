@@ -12,7 +12,7 @@ import (
 )
 
 // A cluster without clients comes to rest. If its nodes still did something then, they would do it for ever.
-func TestNodesWithoutWorkAreIdle(t *testing.T) {
+func TestIdleClusterStaysIdle(t *testing.T) {
 	for seed := range uint64(10) {
 		w := faultFreeWorld(5000 + seed)
 		w.quiet = true
@@ -59,14 +59,14 @@ func staleAck() error {
 	return nil
 }
 
-func TestAnAcknowledgementOfAnotherTermCountsForNothing(t *testing.T) {
+func TestAckOfAnotherTermIsIgnored(t *testing.T) {
 	if err := staleAck(); err != nil {
 		t.Error(err)
 	}
 }
 
 // A peer that lies could fill the memory with messages for terms that never come.
-func TestNothingIsKeptForTermsToCome(t *testing.T) {
+func TestMessagesOfFutureTermsAreNotRetained(t *testing.T) {
 	n := newServingPrimary(inSync(1, 2))
 	var sent []weak.Pointer[AppendBatch]
 	for term := partition.Term(11); term < 100; term++ {

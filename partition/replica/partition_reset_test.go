@@ -45,7 +45,7 @@ func expectEmptied(t *testing.T, n *Node, v partition.Term) {
 	}
 }
 
-func TestACopyIsDeletedWhenItsPartitionBeginsAnew(t *testing.T) {
+func TestPartitionResetDeletesReplica(t *testing.T) {
 	incomplete := oldPosition()
 	incomplete.Missing = &partition.Missing{Everything: true}
 	for name, had := range map[string]partition.Position{"a complete one": oldPosition(), "an incomplete one": incomplete} {
@@ -62,13 +62,13 @@ func TestACopyIsDeletedWhenItsPartitionBeginsAnew(t *testing.T) {
 	}
 }
 
-func TestACopyThatWasAwayWhenItsPartitionBeganAnewIsDeleted(t *testing.T) {
+func TestPartitionResetDeletesReplicaThatWasOffline(t *testing.T) {
 	n := New(DefaultConfig(2, 1), map[partition.ID]partition.Position{0: oldPosition()}, start)
 	n.SetMap(resetMap(onePartition(1, 2), 20, 2), start)
 	expectEmptied(t, n, 20)
 }
 
-func TestACopyFromAfterItsPartitionBeganAnewIsKept(t *testing.T) {
+func TestPartitionResetKeepsNewerReplica(t *testing.T) {
 	since := partition.Position{
 		Last: partition.EntryID{Term: 20, Seq: 3}, LogStart: 1, Terms: []partition.TermStart{{Term: 20, First: 1}},
 	}
@@ -82,7 +82,7 @@ func TestACopyFromAfterItsPartitionBeganAnewIsKept(t *testing.T) {
 	}
 }
 
-func TestACopyWithoutAPlaceIsDeletedWhenItsPartitionBeginsAnew(t *testing.T) {
+func TestPartitionResetDeletesDetachedReplica(t *testing.T) {
 	n := New(DefaultConfig(3, 1), map[partition.ID]partition.Position{0: oldPosition()}, start)
 	m := onePartition(1, 2)
 	m.Peers = append(m.Peers, partition.Peer{ID: 3, Incarnation: 1, UpAt: 9})

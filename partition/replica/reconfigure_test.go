@@ -7,7 +7,7 @@ import (
 )
 
 // Urgent changes are proposed at once, and the others with them, or with the next tick.
-func TestChangesThatCanWaitAreProposedTogether(t *testing.T) {
+func TestProposalsAreBatchedUnlessUrgent(t *testing.T) {
 	n := newServingPrimary(inSync(1, 2))
 	propose := func(urgent bool) {
 		n.proposals.add(&proposal{change: partition.Change{Primary: 1}, replica: n.replicas[0], urgent: urgent})
@@ -31,7 +31,7 @@ func TestChangesThatCanWaitAreProposedTogether(t *testing.T) {
 	expect("one is urgent", 2)
 }
 
-func TestAnUncleanPrimaryServesNothingAndSaysWhetherItsReplicaIsComplete(t *testing.T) {
+func TestUncleanElectionIsConfirmedOnlyByCompleteReplica(t *testing.T) {
 	complete := partition.Position{Last: partition.EntryID{Term: 5, Seq: 50}, LogStart: 1, Terms: []partition.TermStart{{Term: 5, First: 1}}}
 	incomplete := complete
 	incomplete.Missing = &partition.Missing{After: 20}
@@ -52,7 +52,7 @@ func TestAnUncleanPrimaryServesNothingAndSaysWhetherItsReplicaIsComplete(t *test
 }
 
 // The replication factor has fallen from five to three while node 5 is down.
-func TestNoCompleteReplicaIsGivenUpForOneThatIsDown(t *testing.T) {
+func TestShrinkWaitsForTargetThatIsDown(t *testing.T) {
 	for state, want := range map[partition.PeerState]int{partition.Active: 0, partition.Leaving: 1} {
 		m := inSync(1, 2, 3, 4, 5)
 		m.Table[0].InSync, m.Table[0].Target = []partition.NodeID{1, 2, 3, 4}, []partition.NodeID{1, 2, 5}

@@ -8,7 +8,7 @@ import (
 )
 
 // Raft may still commit the proposal. Then a replica would be in sync that has been deleted.
-func TestAReplicaIsNotDeletedWhileAProposalNamesIt(t *testing.T) {
+func TestRemovalWaitsForProposalThatIncludesReplica(t *testing.T) {
 	n := newServingPrimary(onePartition(1, 2))
 	for _, out := range n.Messages() {
 		if q, ok := out.Message.(*Query); ok {
@@ -34,7 +34,7 @@ func TestAReplicaIsNotDeletedWhileAProposalNamesIt(t *testing.T) {
 	}
 }
 
-func TestACopyBegunAnewSaysNothingBeforeTheOldOneIsDeleted(t *testing.T) {
+func TestRecreatedReplicaReportsOnlyAfterDeletionIsDurable(t *testing.T) {
 	had := partition.Position{Last: partition.EntryID{Term: 5, Seq: 50}, LogStart: 1, Terms: []partition.TermStart{{Term: 5, First: 1}}}
 	n := New(DefaultConfig(2, 1), map[partition.ID]partition.Position{0: had}, start)
 	without := onePartition(1, 2)
@@ -61,7 +61,7 @@ func TestACopyBegunAnewSaysNothingBeforeTheOldOneIsDeleted(t *testing.T) {
 	}
 }
 
-func TestAFormerReplicaIsNotDeleted(t *testing.T) {
+func TestRemovalKeepsFormerReplica(t *testing.T) {
 	for _, former := range [][]partition.NodeID{nil, {3}} {
 		m := inSync(1, 2, 3)
 		m.Table[0].InSync, m.Table[0].Target, m.Table[0].Former = []partition.NodeID{1}, []partition.NodeID{1, 2}, former

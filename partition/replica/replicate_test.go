@@ -118,7 +118,7 @@ func (p *pair) transmit(out Outbound) {
 
 // A backup refuses an entry that has overtaken the one before it. The primary counted such entries as under
 // way. With 8 MiB of them it sent the node nothing for 16 s, and then dropped its copies.
-func TestEntriesOfAllSizesKeepTheirOrder(t *testing.T) {
+func TestReplicationKeepsOrderAcrossLanes(t *testing.T) {
 	for _, slow := range []partition.Lane{partition.Small, partition.Bulk} {
 		t.Run(slow.String(), func(t *testing.T) {
 			p, rng := newPair(t, 4), rand.New(rand.NewPCG(1, 2))
@@ -136,7 +136,7 @@ func TestEntriesOfAllSizesKeepTheirOrder(t *testing.T) {
 }
 
 // The last entry of a queue is not late because the queue before it has become short.
-func TestAQueueOnASlowLineIsNoFault(t *testing.T) {
+func TestReplicationToleratesQueueOnSlowLink(t *testing.T) {
 	p := newPair(t, 64)
 	p.rates[partition.Bulk] = 2 * p.primary.cfg.MinNetworkRate
 	for range 16 {
@@ -149,7 +149,7 @@ func TestAQueueOnASlowLineIsNoFault(t *testing.T) {
 }
 
 // The backup says that it lacks an entry as soon as the next one arrives.
-func TestAnEntryThatTheBackupLacksIsSentAgainAtOnce(t *testing.T) {
+func TestResendFollowsGapAtOnce(t *testing.T) {
 	p := newPair(t, 1)
 	p.lose = func(*Append) bool { return p.sent == 1 }
 	p.put(100)
@@ -160,7 +160,7 @@ func TestAnEntryThatTheBackupLacksIsSentAgainAtOnce(t *testing.T) {
 }
 
 // A copy is not dropped for lost entries before they were sent again.
-func TestLostEntriesGetASecondChance(t *testing.T) {
+func TestResendComesBeforeFollowerIsDropped(t *testing.T) {
 	p := newPair(t, 64)
 	p.lose = func(*Append) bool { return true }
 	for range 16 {
@@ -173,7 +173,7 @@ func TestLostEntriesGetASecondChance(t *testing.T) {
 }
 
 // Large values that were sent after an entry are no reason to wait longer for it.
-func TestLaterValuesDoNotDelayALostEntry(t *testing.T) {
+func TestResendIsNotDelayedByLaterValues(t *testing.T) {
 	p := newPair(t, 1024)
 	p.rates[partition.Bulk] = 50 << 20
 	p.lose = func(*Append) bool { return p.sent == 1 }
@@ -185,7 +185,7 @@ func TestLaterValuesDoNotDelayALostEntry(t *testing.T) {
 }
 
 // On a slow line the messages behind a lost one arrive over many seconds, and the backup refuses each.
-func TestOneLossRepeatsEntriesOnce(t *testing.T) {
+func TestResendHappensOncePerLoss(t *testing.T) {
 	for _, isReported := range []bool{false, true} {
 		p := newPair(t, 1)
 		p.rates[partition.Bulk] = 1 << 20
@@ -203,7 +203,7 @@ func TestOneLossRepeatsEntriesOnce(t *testing.T) {
 }
 
 // If a dial of the backup fails, only the backup knows that its acknowledgements are lost.
-func TestLostAcknowledgementsAreSentAgain(t *testing.T) {
+func TestLostAcksAreResent(t *testing.T) {
 	p := newPair(t, 64)
 	p.muted = true
 	for range 16 {
@@ -218,7 +218,7 @@ func TestLostAcknowledgementsAreSentAgain(t *testing.T) {
 }
 
 // Both lanes share one slow line. So a value that is sent later still takes time from earlier entries.
-func TestLanesThatShareASlowLineAreNoFault(t *testing.T) {
+func TestReplicationToleratesLanesSharingSlowLink(t *testing.T) {
 	p := newPair(t, 256)
 	p.rates[partition.Small], p.rates[partition.Bulk] = 300<<10, 300<<10
 	for range 60 {
@@ -232,7 +232,7 @@ func TestLanesThatShareASlowLineAreNoFault(t *testing.T) {
 
 // A message that is too large for its lane would be lost, and all writes of the node would wait until it is
 // sent again.
-func TestEntriesOfManyPartitionsFitTheirLane(t *testing.T) {
+func TestAppendBatchFitsItsLane(t *testing.T) {
 	const (
 		partitions = 4
 		value      = defaultLargeEntry - 200 // one that still goes by Small
@@ -277,7 +277,7 @@ func TestEntriesOfManyPartitionsFitTheirLane(t *testing.T) {
 }
 
 // A lost node gets the missing entries when it sends something again.
-func TestEntriesAreNotRepeatedToALostNode(t *testing.T) {
+func TestResendSkipsSuspectPeer(t *testing.T) {
 	m := onePartition(1, 2)
 	m.Settings.Partitions = 1
 	m.Table[0].InSync = m.Table[0].Target

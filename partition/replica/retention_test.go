@@ -8,7 +8,7 @@ import (
 )
 
 // A log keeps the newest 256 records, and everything of the last 2 s.
-func TestALogKeepsWhatIsYoung(t *testing.T) {
+func TestRetentionKeepsRecentRecords(t *testing.T) {
 	f := filler{T: t, n: newSuccessorPrimary()}
 	if upto := f.write(1000, start); upto != 0 {
 		t.Errorf("at first: cut up to %d, want all kept", upto)
@@ -20,7 +20,7 @@ func TestALogKeepsWhatIsYoung(t *testing.T) {
 }
 
 // For feeds a log keeps the last minutes, as long as all logs of the node together have room.
-func TestALogReachesBackForFeeds(t *testing.T) {
+func TestRetentionKeepsRecordsForChangefeeds(t *testing.T) {
 	for _, c := range []struct {
 		records int
 		after   time.Duration
@@ -42,7 +42,7 @@ func TestALogReachesBackForFeeds(t *testing.T) {
 }
 
 // The first chunk of a transfer has the whole log, so the log must have a limit.
-func TestALogKeepsNoMoreThanATransferCanCarry(t *testing.T) {
+func TestRetentionIsLimitedToWhatFitsOneChunk(t *testing.T) {
 	n := newSuccessorPrimary()
 	f := filler{T: t, n: n}
 	if upto := f.write(7900, start); upto != 0 {

@@ -100,7 +100,7 @@ func TestEveryHistoryCatchesUpWhileClientsWrite(t *testing.T) {
 }
 
 // A snapshot of hundreds of megabytes must not begin again because of a hiccup.
-func TestASnapshotGoesOnAfterAHiccup(t *testing.T) {
+func TestSnapshotResumesAfterHiccup(t *testing.T) {
 	for name, hiccup := range map[string]func(w *world, receiver *simNode){
 		"connections break": func(w *world, _ *simNode) { w.breakConnections() },
 		"its disk stalls": func(w *world, n *simNode) {

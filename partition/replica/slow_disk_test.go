@@ -10,7 +10,7 @@ import (
 )
 
 // A node with a slow disk leads nothing and is in no in-sync set, for as long as its disk is slow.
-func TestASlowNodeIsLeftOutUntilItIsFastAgain(t *testing.T) {
+func TestSlowDiskIsExcludedUntilItRecovers(t *testing.T) {
 	for seed := range uint64(10) {
 		w := withSpareReplicas(t, 3001+2*seed) // odd: the times are the ones of Normal, except for SlowCooldown
 		slow := w.node(w.raft.latest().Table[0].Primary)
@@ -27,7 +27,7 @@ func TestASlowNodeIsLeftOutUntilItIsFastAgain(t *testing.T) {
 }
 
 // With few clients a disk is slow, too.
-func TestASlowDiskIsFoundWithoutWrites(t *testing.T) {
+func TestSlowDiskIsDetectedWithoutWrites(t *testing.T) {
 	w := withSpareReplicas(t, 3001)
 	w.quiet = true
 	w.runFor(t, 5*time.Second)
@@ -37,7 +37,7 @@ func TestASlowDiskIsFoundWithoutWrites(t *testing.T) {
 }
 
 // If all copies are slow, the reason is the load.
-func TestCopiesThatAreAllSlowStay(t *testing.T) {
+func TestSlowDisksOnAllNodesDropNobody(t *testing.T) {
 	for seed := range uint64(10) {
 		w := faultFreeWorld(4001 + 2*seed)
 		w.waitUntil(t, "settled", w.settled)
@@ -53,7 +53,7 @@ func TestCopiesThatAreAllSlowStay(t *testing.T) {
 }
 
 // A slow copy is better than none.
-func TestASlowNodeIsUsedWhereCopiesAreMissing(t *testing.T) {
+func TestSlowNodeRejoinsWhenReplicasAreMissing(t *testing.T) {
 	w := withSpareReplicas(t, 3001)
 	row := w.raft.latest().Table[0]
 	slow, dead := w.node(row.Target[1]), w.node(row.Target[2])
@@ -70,7 +70,7 @@ func TestASlowNodeIsUsedWhereCopiesAreMissing(t *testing.T) {
 
 // A store needs longer for its first batches after a start. Then a quiet node measures its disk every 5 s only, and a
 // node that gets copies does not measure it at all. The first batches must not count for so long.
-func TestAFewSlowBatchesDoNotMakeANodeSlow(t *testing.T) {
+func TestSlowDiskIsNotReportedForFewSlowBatches(t *testing.T) {
 	for _, getsChunks := range []bool{false, true} {
 		w := withSpareReplicas(t, 3001)
 		w.quiet = true
@@ -94,7 +94,7 @@ func TestAFewSlowBatchesDoNotMakeANodeSlow(t *testing.T) {
 
 // During a rolling restart, nodes of the last release know nothing of slow nodes. A partition must not go back and
 // forth between a slow node and one of them.
-func TestASlowNodeAndTheLastReleaseDoNotPassRolesToAndFro(t *testing.T) {
+func TestSlowNodeDoesNotFlapWithOldRelease(t *testing.T) {
 	for seed := range uint64(6) {
 		w := withSpareReplicas(t, 3001+2*seed)
 		slow := w.node(w.raft.latest().Table[0].Target[0])
@@ -115,7 +115,7 @@ func TestASlowNodeAndTheLastReleaseDoNotPassRolesToAndFro(t *testing.T) {
 }
 
 // A disk that stores 125 MB/s needs 130 ms for a value of 16 MiB. Nodes without such values need 2 ms for a batch.
-func TestADiskWithLargeValuesIsNotSlow(t *testing.T) {
+func TestDiskLatencyIgnoresLargeBatches(t *testing.T) {
 	m, now := health.NewMonitor(1, health.DefaultThresholds(), start), start
 	batch := batchOf([]Write{{Entries: []partition.Entry{{Value: make([]byte, 16<<20)}}}})
 	for range 5 {
@@ -129,7 +129,7 @@ func TestADiskWithLargeValuesIsNotSlow(t *testing.T) {
 }
 
 // While a node receives transfers, the probe of its disk waits behind them, too.
-func TestADiskThatGetsCopiesIsNotSlow(t *testing.T) {
+func TestDiskLatencyIgnoresProbesDuringTransfer(t *testing.T) {
 	m, now := health.NewMonitor(1, health.DefaultThresholds(), start), start
 	for range 5 {
 		m.OnWritesStarted(1, now)
@@ -143,7 +143,7 @@ func TestADiskThatGetsCopiesIsNotSlow(t *testing.T) {
 }
 
 // An operation of a client comes between two ticks. What has passed since the last tick is not the disk's time.
-func TestAnOperationBetweenTicksDoesNotMakeTheDiskSlow(t *testing.T) {
+func TestDiskLatencyExcludesTimeSinceLastTick(t *testing.T) {
 	w := withSpareReplicas(t, 3001)
 	row := w.raft.latest().Table[0]
 	n := w.node(row.Primary).core
@@ -168,7 +168,7 @@ func TestAnOperationBetweenTicksDoesNotMakeTheDiskSlow(t *testing.T) {
 }
 
 // One of three nodes leaves, and another one is slow. The third one must not be the only one with the data.
-func TestALeaveBesideASlowNodeLeavesTwoCopies(t *testing.T) {
+func TestLeaveBesideSlowNodeKeepsTwoReplicas(t *testing.T) {
 	checked := 0
 	for seed := range uint64(20) {
 		w := withSpareReplicas(t, 3001+2*seed)
@@ -210,7 +210,7 @@ func TestALeaveBesideASlowNodeLeavesTwoCopies(t *testing.T) {
 }
 
 // With two copies, a slow one is the only one that is left when the other node's disk fails.
-func TestTheSecondOfTwoCopiesStaysInSync(t *testing.T) {
+func TestSlowSecondOfTwoReplicasStaysInSync(t *testing.T) {
 	w := faultFreeWorld(3001)
 	for i := range w.raft.latest().Table {
 		row := &w.raft.latest().Table[i]

@@ -12,7 +12,7 @@ import (
 
 // One value that takes 13 s on an ordinary slow line (16 MiB over 10 Mbit/s) is no fault of any node. Here it is
 // 200 KiB at 15 KiB/s.
-func TestAValueThatTakesLongIsNoFault(t *testing.T) {
+func TestSlowNetworkIsNotReportedForLargeValue(t *testing.T) {
 	for seed := range uint64(6) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			w := withSpareReplicas(t, 6001+2*seed)
@@ -54,7 +54,7 @@ func TestAValueThatTakesLongIsNoFault(t *testing.T) {
 }
 
 // Forwarded writes and answers travel on the Bulk lane, too. The copies' protocol does not see them.
-func TestAnotherNodesLargeRequestsAreNoFault(t *testing.T) {
+func TestSlowNetworkIsNotReportedForLargeForwardedRequests(t *testing.T) {
 	for seed := range uint64(6) {
 		w := withSpareReplicas(t, 6001+2*seed)
 		for _, n := range w.nodes {
@@ -79,7 +79,7 @@ func TestAnotherNodesLargeRequestsAreNoFault(t *testing.T) {
 }
 
 // A partition with a value of 16 MiB moves over a line of 10 Mbit/s.
-func TestALargeValueMovesOverASlowLine(t *testing.T) {
+func TestLargeValueMovesOverSlowLink(t *testing.T) {
 	var longest time.Duration // of the moves
 	for seed := range uint64(12) {
 		w := withSpareReplicas(t, 6001+2*seed)
@@ -121,7 +121,7 @@ func TestALargeValueMovesOverASlowLine(t *testing.T) {
 }
 
 // Raft does not answer for 10 s while a backup wants to take over. Meanwhile it grants nothing.
-func TestABackupThatWaitsForRaftIsNotSlow(t *testing.T) {
+func TestSlowNetworkIsNotReportedWhileTakeoverWaitsForRaft(t *testing.T) {
 	for seed := range uint64(40) {
 		w := withSpareReplicas(t, 7001+2*seed)
 		row := w.raft.latest().Table[0]
@@ -143,7 +143,7 @@ func TestABackupThatWaitsForRaftIsNotSlow(t *testing.T) {
 
 // Raft's leader does not hear a node, and many requests do not reach it. But its beacons arrive. The others must
 // take its partitions over. The node often does not hear that it is down.
-func TestANodeThatIsDownLeadsNothing(t *testing.T) {
+func TestDownNodeLosesItsPrimaries(t *testing.T) {
 	for _, knows := range []bool{true, false} {
 		for seed := range uint64(6) {
 			w := withSpareReplicas(t, 3001+2*seed)
@@ -176,7 +176,7 @@ func TestANodeThatIsDownLeadsNothing(t *testing.T) {
 
 // Only the path between two nodes loses large messages. Each of them blames the other one, so both count as slow and
 // lead nothing. That is right: a request from one of them to the other one would need the path.
-func TestABadPathBetweenTwoNodesIsNotNeeded(t *testing.T) {
+func TestBlackholeBetweenTwoNodesIsAvoided(t *testing.T) {
 	for seed := range uint64(10) {
 		w := withSpareReplicas(t, 5001+2*seed)
 		row := w.raft.latest().Table[0]
@@ -199,7 +199,7 @@ func TestABadPathBetweenTwoNodesIsNotNeeded(t *testing.T) {
 // The path to a node loses large messages, then all of them, and then it is mended. While the node hears nobody, it
 // does not know whether its network is good. If it thought so, it would count as slow for a second time when it hears
 // the others again, and would have to wait.
-func TestASilentNetworkIsNotAGoodOne(t *testing.T) {
+func TestSlowNetworkDoesNotRecoverWhileIsolated(t *testing.T) {
 	for seed := range uint64(10) {
 		w := withSpareReplicas(t, 5001+2*seed)
 		bad := w.node(w.raft.latest().Table[0].Primary)
@@ -229,7 +229,7 @@ func TestASilentNetworkIsNotAGoodOne(t *testing.T) {
 
 // A path with a wrong MTU lets beacons through and loses data. Clients of the other nodes notice it for a few
 // seconds at most.
-func TestANodeThatDataDoNotReachStopsNoWrites(t *testing.T) {
+func TestBlackholedNodeDoesNotBlockWrites(t *testing.T) {
 	paths := map[string]func(w *world, bad, other partition.NodeID){
 		"to the node":   func(w *world, bad, other partition.NodeID) { w.blackholed[[2]partition.NodeID{other, bad}] = true },
 		"from the node": func(w *world, bad, other partition.NodeID) { w.blackholed[[2]partition.NodeID{bad, other}] = true },

@@ -8,7 +8,7 @@ import (
 
 // Entry 2 waits for a follower's disk when a transfer puts the follower back to entry 1. The primary sends entry 2
 // again once it has the ChunkAck. It would take an older Ack of that entry for the answer.
-func TestNoAckOfAReplacedCopyFollowsTheTransfer(t *testing.T) {
+func TestStaleAckNeverFollowsChunkAck(t *testing.T) {
 	entry := func(seq partition.Seq) partition.Entry {
 		return partition.Entry{LogRecord: partition.LogRecord{ID: partition.EntryID{Term: 10, Seq: seq}, Kind: partition.EntryPut, Key: []byte("k")}}
 	}
@@ -44,7 +44,7 @@ func TestNoAckOfAReplacedCopyFollowsTheTransfer(t *testing.T) {
 	}
 }
 
-func TestATransferOfWhatIsMissingDoesNotCompleteAnEmptyCopy(t *testing.T) {
+func TestDeltaDoesNotCompleteInterruptedSnapshot(t *testing.T) {
 	terms := []partition.TermStart{{Term: 5, First: 1}}
 	had := partition.Position{Last: partition.EntryID{Term: 5, Seq: 40}, LogStart: 1, Terms: terms}
 	n := New(DefaultConfig(2, 1), map[partition.ID]partition.Position{0: had}, start)
@@ -70,7 +70,7 @@ func TestATransferOfWhatIsMissingDoesNotCompleteAnEmptyCopy(t *testing.T) {
 // Node 3 was away while the disk of the primary went back to entry 100. The later entries that node 3 has are
 // written again when it returns. So the next primary, whose log is short, must know that term 10 began with
 // entry 101.
-func TestANewCopyKnowsWhatItsPrimaryLacked(t *testing.T) {
+func TestSnapshotKeepsTermStartForRescue(t *testing.T) {
 	lost := partition.EntryID{Term: 7, Seq: 110}
 	from := partition.Position{
 		Last: partition.EntryID{Term: 10, Seq: 200}, LogStart: 50, Commit: 200,
@@ -85,7 +85,7 @@ func TestANewCopyKnowsWhatItsPrimaryLacked(t *testing.T) {
 	}
 }
 
-func TestChunksCountAsUnstoredUntilTheyAreDurable(t *testing.T) {
+func TestUnstoredChunkBytes(t *testing.T) {
 	n := New(DefaultConfig(2, 1), nil, start)
 	n.SetMap(onePartition(1, 2), start)
 	values := []partition.KeyState{{Key: []byte("k"), Found: true, Record: partition.Record{Value: make([]byte, 999)}}}

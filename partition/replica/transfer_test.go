@@ -10,7 +10,7 @@ import (
 	"pipelinedht/partition/health"
 )
 
-func TestAFullLearnerIsFedNothingUntilItHasSpace(t *testing.T) {
+func TestFullLearnerGetsNothingUntilItHasSpace(t *testing.T) {
 	n := newServingPrimary(onePartition(1, 2))
 	n.Receive(2, 1, &LeaseGrant{Version: 10, Sent: start, MinVersion: 9, Full: true}, start)
 	n.Receive(2, 1, &Report{Term: 10, Number: 1}, start)
@@ -48,7 +48,7 @@ func withEmptyLearner(partitions int) (*Node, *partition.Map) {
 }
 
 // A new copy does not need entries that are older than 2 s and not among the last 32.
-func TestANewCopyGetsAShortLog(t *testing.T) {
+func TestSnapshotCarriesShortLog(t *testing.T) {
 	n, _ := withEmptyLearner(1)
 	f := filler{T: t, n: n}
 	f.write(200, start)
@@ -63,7 +63,7 @@ func TestANewCopyGetsAShortLog(t *testing.T) {
 	}
 }
 
-func TestACopyThatWritesWaitForIsMadeFirst(t *testing.T) {
+func TestUrgentTransferSkipsQueue(t *testing.T) {
 	n, m := withEmptyLearner(7)
 	m.Table[6].MinInSync = 2
 	for id := range partition.ID(7) {
@@ -88,7 +88,7 @@ func transfersStarted(n *Node) []Job {
 	return slices.DeleteFunc(n.Ready().Jobs, func(job Job) bool { return job.Kind != JobTransfer })
 }
 
-func TestAQueuedTransferBeginsWhenWritesComeToWaitForIt(t *testing.T) {
+func TestQueuedTransferStartsWhenItBecomesUrgent(t *testing.T) {
 	n, m := withEmptyLearner(7)
 	for id := range partition.ID(7) {
 		n.Receive(2, 1, &Report{Partition: id, Term: 10, Number: n.replicas[id].primary.progress(2).queryNumber, NeedsSnapshot: true}, start)
@@ -103,7 +103,7 @@ func TestAQueuedTransferBeginsWhenWritesComeToWaitForIt(t *testing.T) {
 	}
 }
 
-func TestDuringAnUpgradeARepeatedSnapshotIsNotSlowed(t *testing.T) {
+func TestRepeatedSnapshotIsUrgentDuringUpgrade(t *testing.T) {
 	for level, want := range map[partition.Level][]bool{3: {false, true}, partition.CapacityLevel: {false, false}} {
 		n, m := withEmptyLearner(1)
 		m.Level = level

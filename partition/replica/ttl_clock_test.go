@@ -11,7 +11,7 @@ import (
 
 // All nodes were off for two hours. They start with clocks that go on where they stopped. NTP sets the clock of
 // node 2 first, and the clock of node 1 a second later.
-func TestClocksThatAreSetOneAfterTheOther(t *testing.T) {
+func TestTTLClockStepsOnceWhenWallClocksAreSetInTurn(t *testing.T) {
 	const off = 2 * time.Hour
 	trueTime := func(now health.Instant) partition.Time {
 		return partition.Time(time.Duration(now.Add(1_000_000*time.Second)) / time.Microsecond)
@@ -50,7 +50,7 @@ func TestClocksThatAreSetOneAfterTheOther(t *testing.T) {
 
 // A virtual machine was paused for an hour. If the node gave a value a time to live before it has heard the others,
 // the value would end an hour early.
-func TestAClockThatHasStoodStillIsNotTrusted(t *testing.T) {
+func TestTTLClockIsNotTrustedAfterClockStall(t *testing.T) {
 	const paused = time.Hour
 	n := New(DefaultConfig(1, 1), nil, start)
 	n.SetMap(inSync(1, 2), start)
@@ -73,7 +73,7 @@ func TestAClockThatHasStoodStillIsNotTrusted(t *testing.T) {
 
 // The first reply with the time took long, so the time may still jump ahead by as much. A prompt reply from
 // the same peer settles that. Otherwise all values would live longer for as long as the node runs.
-func TestASlowReplyLengthensTTLsOnlyUntilAPromptOne(t *testing.T) {
+func TestTTLClockUncertaintyShrinksWithFastResponse(t *testing.T) {
 	const delay, ttl = 3 * time.Second, 10 * time.Second
 	trueTime := func(now health.Instant) partition.Time {
 		return partition.Time(time.Duration(now.Add(time.Hour)) / time.Microsecond)
@@ -112,7 +112,7 @@ func jumpedClock() error {
 	return nil
 }
 
-func TestANodeThatStartsAsksForTheTime(t *testing.T) {
+func TestTTLClockIsRequestedFromPeersAtStart(t *testing.T) {
 	if err := jumpedClock(); err != nil {
 		t.Error(err)
 	}

@@ -8,9 +8,9 @@ import (
 	"pipelinedht/partition"
 )
 
-// TestAWindowKeepsItsOrderAndFreesMemory pushes and drops entries at random. Entries that the window has
+// TestWindowKeepsOrderAndFreesMemory pushes and drops entries at random. Entries that the window has
 // returned must not change. Only a limited part of the dropped entries may stay in memory.
-func TestAWindowKeepsItsOrderAndFreesMemory(t *testing.T) {
+func TestWindowKeepsOrderAndFreesMemory(t *testing.T) {
 	rng := rand.New(rand.NewPCG(1, 2))
 	w := window{base: partition.EntryID{Term: 1, Seq: 100}}
 	type sent struct {
@@ -50,7 +50,7 @@ func TestAWindowKeepsItsOrderAndFreesMemory(t *testing.T) {
 }
 
 // A large entry travels alone, so that small ones do not wait behind it in one message.
-func TestALargeEntryTravelsAlone(t *testing.T) {
+func TestWindowSendsLargeEntryAlone(t *testing.T) {
 	w := window{}
 	for seq, size := range []int{10, 10, defaultLargeEntry, 10} {
 		w.push(partition.Entry{LogRecord: partition.LogRecord{ID: partition.EntryID{Term: 1, Seq: partition.Seq(seq + 1)}}, Value: make([]byte, size)})

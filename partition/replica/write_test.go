@@ -7,7 +7,7 @@ import (
 	"pipelinedht/partition"
 )
 
-func TestAnImportIsRefusedByAPrimaryThatDoesNotKnowTheJoiner(t *testing.T) {
+func TestImportIsRejectedByPrimaryWithOlderMap(t *testing.T) {
 	n := New(DefaultConfig(1, 1), nil, start)
 	m := onePartition(1)
 	m.Peers = append(m.Peers, partition.Peer{ID: 7, Incarnation: 1, UpAt: 10, Importing: true})
@@ -27,7 +27,7 @@ func TestAnImportIsRefusedByAPrimaryThatDoesNotKnowTheJoiner(t *testing.T) {
 }
 
 // A node that was removed in the middle of its import continues the import until it learns of its removal.
-func TestAnImportOfANodeThatWasRemovedIsRefused(t *testing.T) {
+func TestImportFromRemovedNodeIsRejected(t *testing.T) {
 	n := New(DefaultConfig(1, 1), nil, start)
 	n.SetMap(onePartition(1), start) // in which nobody is importing: deletes leave no tombstones
 	for _, kind := range []partition.OpKind{partition.OpImport, partition.OpImportDelete} {
@@ -43,7 +43,7 @@ func TestAnImportOfANodeThatWasRemovedIsRefused(t *testing.T) {
 
 // A rescue writes lost records of a partition again while only one copy is in sync, fewer than a removal
 // needs. If the import waited for more copies, neither would ever happen.
-func TestAnImportDoesNotWaitForTheRemovalOfAnExpiredValue(t *testing.T) {
+func TestImportDoesNotWaitForExpiry(t *testing.T) {
 	n := New(DefaultConfig(1, 1), nil, start)
 	m := onePartition(1, 7)
 	m.Table[0].MinInSync = 2
@@ -59,7 +59,7 @@ func TestAnImportDoesNotWaitForTheRemovalOfAnExpiredValue(t *testing.T) {
 	}
 }
 
-func TestCountersGoOnWhileDisksAreFull(t *testing.T) {
+func TestFullDiskStillUpdatesCounters(t *testing.T) {
 	n := newServingPrimary(onePartition(1))
 	n.SetFull(true, start)
 	old := Seen{Read: true, Found: true, Record: partition.Record{Stamp: 1, Value: []byte("5\x00")}}
@@ -75,7 +75,7 @@ func TestCountersGoOnWhileDisksAreFull(t *testing.T) {
 	}
 }
 
-func TestAFullNodeThatIsAloneTakesDeletesAndNoValues(t *testing.T) {
+func TestFullDiskAcceptsDeletesButNoPuts(t *testing.T) {
 	n := newServingPrimary(onePartition(1))
 	if accepted, _, err := n.Propose(1, putOp(1), Seen{}, start, 1000); !accepted {
 		t.Fatal(err)
