@@ -7,27 +7,26 @@ import (
 	"github.com/cockroachdb/pebble/v2/bloom"
 )
 
-// A table's Bloom filter saves a Get two reads of 4 KiB. But it is one block for the whole table, up to
-// hundreds of KiB, so it pays only while it stays cached. With 100 GB of values of 100 bytes the filters above
-// the last level take 150 MB. So levels get filters from the top down, as far as these fit a share of the
-// cache. Pebble takes its options once, and the store grows. So the choice is made for each table.
+// A table's Bloom filter saves a Get two reads of 4 KiB. But it is a single block of up to hundreds of KiB, so it pays
+// only while it stays cached. With 100 GB of 100-byte values, the filters above the last level take 150 MB. So levels
+// get filters from the top down, as long as these fit in 1/filterCacheDivisor of the block cache. Pebble's options are
+// fixed at the start while the store grows, so the choice is made each time a table is written.
 const (
 	bloomFilter        = bloom.FilterPolicy(bloomBitsPerKey)
 	bloomBitsPerKey    = 10
 	filterCacheDivisor = 3
 )
 
-// numLevels is the number of Pebble's levels.
 const numLevels = len(pebble.Options{}.Levels)
 
-// filterBudget says how many keys may have a filter.
+// filterBudget limits the number of keys in Bloom filters.
 type filterBudget struct {
 	maxKeys int64
-	// cumulativeEntries is how many entries each level has together with those above it. The inventory sets it.
+	// cumulativeEntries counts the entries in each level and all levels above it. The inventory updates it.
 	cumulativeEntries [numLevels]atomic.Int64
 }
 
-// configure gives filters to all levels but the last one, whose filters Get does not use.
+// configure sets the filter policy of all levels. The last one gets no filters, because Get does not use them there.
 func (b *filterBudget) configure(p *pebble.Options) {
 	b.maxKeys = (p.CacheSize - residentMemTables*int64(p.MemTableSize)) / filterCacheDivisor * 8 / bloomBitsPerKey
 	p.Filters = map[string]pebble.FilterPolicy{bloomFilter.Name(): bloomFilter} // for tables of earlier releases
@@ -37,14 +36,14 @@ func (b *filterBudget) configure(p *pebble.Options) {
 	p.Levels[numLevels-1].FilterPolicy = pebble.NoFilterPolicy
 }
 
-// optionalFilter is a Bloom filter, or else noFilter. Earlier releases do not know its name, and read such a
-// table without a filter.
+// optionalFilter is a pebble.FilterPolicy that writes a Bloom filter if it fits the budget, and noFilter otherwise.
+// Earlier releases do not know its name, so they read such a table without a filter.
 type optionalFilter struct {
 	budget *filterBudget
 	level  int
 }
 
-// noFilter lets every key pass. Any Bloom filter is longer.
+// noFilter matches every key. It cannot be mistaken for a Bloom filter, which is always longer.
 const noFilter = "\x00"
 
 func (optionalFilter) Name() string { return "pipelinedht.OptionalBloomFilter" }

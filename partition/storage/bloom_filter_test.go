@@ -2,7 +2,7 @@ package storage_test
 
 import "testing"
 
-// Each of two tables above the last level has a filter of 25 kB, if it has one.
+// The test writes two tables above the last level. Each has a filter of 25 kB, if the budget allows it.
 func TestBloomFiltersAreLimitedByCacheSize(t *testing.T) {
 	const keys, gets = 20_000, 200
 	write := func(cache int64) *measuredStore {

@@ -9,49 +9,48 @@ import (
 )
 
 const (
-	// memTableBytes is how much is written before a flush makes a table of it. It is less if Options.Memory
-	// is smaller, and on a disk below 3 GiB. There a compaction of level 0 may need twelve times as much
-	// space, and has to find it in the node's reserve, an eighth of such a disk.
+	// memTableBytes is the size of a memtable. It is smaller if Options.Memory is, and on a disk below 3 GiB. A
+	// compaction of L0 may need the space of twelve memtables, which must fit in the node's disk reserve, an eighth of
+	// such a disk.
 	memTableBytes         = 16 << 20
 	minMemTableBytes      = 1 << 20
 	memTableMemoryDivisor = 6
 	memTableDiskDivisor   = 192
-	// baseLevelMemTables is how many memtables the level below level 0 holds.
+	// baseLevelMemTables is the size of the base level, into which L0 is compacted, in memtables.
 	baseLevelMemTables = 4
-	// maxMemTables is how many memtables of that size may wait for their flush. Beyond that, commits wait.
+	// maxMemTables is how many memtables may wait for a flush before writes stall.
 	maxMemTables = 4
-	// residentMemTables is how many there are most of the time: Pebble keeps a flushed one for reuse.
+	// residentMemTables is how many memtables usually exist: the active one, and a flushed one that Pebble reuses.
 	residentMemTables = 2
-	// l0CompactionThreshold says when compactions of level 0 begin. Pebble counts each sublevel twice, so they begin at
-	// half as many, which is 4. With more sublevels a read has to check more filters. With fewer, compactions
-	// rewrite what the next flush overwrites. With Pebble's own number PUTs on disk are 7 % slower.
+	// l0CompactionThreshold starts compactions of L0 at 4 sublevels, because Pebble counts each sublevel twice. With
+	// more sublevels a read has to check more filters. With fewer, compactions rewrite data that the next flush
+	// overwrites. With Pebble's default, PUTs on disk are 7 % slower.
 	l0CompactionThreshold = 8
-	// l0StopWritesThreshold is how many sublevels may wait for compaction. Beyond that, commits wait.
+	// l0StopWritesThreshold is how many sublevels may wait for compaction before writes stall.
 	l0StopWritesThreshold = 24
 
-	// defaultDiskMemory and defaultOpenFiles are the defaults of Options.Memory and Options.OpenFiles.
+	// The defaults of Options.Memory and Options.OpenFiles.
 	defaultDiskMemory = memTableMemoryDivisor * memTableBytes
 	defaultOpenFiles  = 512
 
-	// In a store much larger than its cache, a Get reads one data block and one index block, whole, and so
-	// does each seek of a scan. So both are small. Only the top level of a table's index has to stay cached.
+	// In a store much larger than its cache, each Get and each seek reads a whole data block and a whole index block.
+	// So both are small. Only the top level of a table's index has to stay cached.
 	dataBlockBytes  = 4 << 10
 	indexBlockBytes = 4 << 10
 
-	// Tables double in size from level to level, up to maxTableBytes. A compaction takes in up to 25 tables,
-	// and needs as much free space until it ends. With tableDiskDivisor that is a twentieth of the disk.
+	// The target size of a table doubles from level to level, up to maxTableBytes. A compaction reads up to 25 tables,
+	// and needs as much free space until it ends. tableDiskDivisor limits that to a twentieth of the disk.
 	minTableBytes    = 2 << 20
 	maxTableBytes    = 64 << 20
 	tableDiskDivisor = 512
 )
 
-// pebbleFormat is the format of Pebble's files. It is not FormatNewest, because then a release with a newer
-// Pebble would change the files at its first start, and users could not go back to the release before. So
-// raise it one release later.
+// pebbleFormat is pinned. With FormatNewest, a release with a newer Pebble would upgrade the files at its first start,
+// and users could not downgrade. So raise it only one release after upgrading Pebble.
 const pebbleFormat = pebble.FormatValueSeparation
 
-// pebbleOptions suit up to some hundred GB on a few cores. Blocks are compressed with Snappy. One that hardly
-// shrinks is stored as it is, and costs nothing to decompress.
+// pebbleOptions tunes Pebble for up to a few hundred GB on a few cores. Blocks are compressed with Snappy. Pebble stores
+// a block uncompressed if it hardly shrinks, so incompressible values cost nothing to decompress.
 func pebbleOptions(o Options, f *failure) *pebble.Options {
 	memory := cmp.Or(o.Memory, defaultDiskMemory)
 	memTable, largestTable := min(memTableBytes, memory/memTableMemoryDivisor), int64(maxTableBytes)
@@ -66,7 +65,7 @@ func pebbleOptions(o Options, f *failure) *pebble.Options {
 		FS:                          failStopFS{o.FS, f},
 		FormatMajorVersion:          pebbleFormat,
 		Logger:                      f,
-		CacheSize:                   memory, // Pebble takes the memtables out of it
+		CacheSize:                   memory, // Pebble reserves the memtables from the cache
 		MemTableSize:                uint64(memTable),
 		LBaseMaxBytes:               baseLevelMemTables * memTable,
 		MemTableStopWritesThreshold: maxMemTables,
@@ -82,8 +81,8 @@ func pebbleOptions(o Options, f *failure) *pebble.Options {
 	for i := range p.Levels {
 		p.TargetFileSizes[i] = min(minTableBytes<<i, largestTable)
 		p.Levels[i].BlockSize, p.Levels[i].IndexBlockSize = dataBlockBytes, indexBlockBytes
-		// A block ends before a large value, however little it has. Otherwise a list of keys would read the value
-		// that follows the last data record of each replica.
+		// End a block before a large value, even if the block is almost empty. Otherwise a listing of keys would read the
+		// value that follows the last data record of each replica.
 		p.Levels[i].BlockSizeThreshold = 1
 		p.Levels[i].Compression = func() *sstable.CompressionProfile { return sstable.SnappyCompression }
 	}

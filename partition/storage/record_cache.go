@@ -8,58 +8,57 @@ import (
 	"github.com/cespare/xxhash/v2"
 )
 
-// recordCache holds records that were read lately, in front of Pebble. A search of Pebble's memtables and
-// tables takes 3 us more, a sixth of the CPU of a whole GET. The cache stores keys and values as Pebble has
-// them, without knowing what they mean.
+// recordCache caches recently read small records in front of Pebble, and saves the search of its memtables and tables.
+// Without it, a GET of a 100-byte value on disk costs 1.2 times the CPU, and 1.6 times with Zipfian keys. It stores keys
+// and values as Pebble has them, without decoding them.
 //
-// It is an array of sets of four records, and the hash of a key says which set is the key's. So its memory is
-// bounded (16 MiB), and the garbage collector sees one object.
+// The cache is 4-way set-associative: the hash of a key selects a set, whose records are replaced round-robin. So its
+// size is fixed (16 MiB), and the garbage collector sees a single object.
 //
-// A reader must never get what a finished commit has replaced. The danger:
+// A reader must never get a value that a finished commit has replaced. The race to prevent:
 //
 //	reader                      committer
 //	reads "old" from Pebble
-//	                            writes "new" to Pebble, answers
+//	                            writes "new" to Pebble, invalidates the key, acknowledges
 //	puts "old" into the cache
 //
-// So each set counts the commits that changed one of its keys. A reader looks into the set before it asks
-// Pebble. It puts the record there only if no such commit has come since.
+// So each set counts the commits that have changed one of its keys. A reader takes that count at its cache miss, before
+// it reads from Pebble, and fills the cache only if the count is still the same.
 type recordCache struct {
-	// sets is made by the first get, so a store that is only written to has none. A commit before that has
-	// nothing to remove from the cache, because its writes are in Pebble already.
+	// sets is allocated by the first get, so a store that is never read does not pay for it. An earlier commit has
+	// nothing to invalidate, because its writes are already in Pebble.
 	sets atomic.Pointer[[1 << cacheSetBits]cacheSet]
 }
 
 const (
 	cacheSetBits         = 14  // 16,384 sets
-	maxCachedRecordBytes = 246 // of a key with its value; larger records are not kept
+	maxCachedRecordBytes = 246 // key and value together; larger records are not cached
 )
 
 type cacheSet struct {
 	mu      sync.Mutex // guards the following
 	commits uint64
-	next    int // index of the record to be replaced next
+	next    int // index of the next record to evict
 	records [4]cachedRecord
 }
 
 type cachedRecord struct {
 	hash     uint64 // of the key
-	keyLen   uint8  // length; 0: there is no record
-	valueLen uint8  // length
+	keyLen   uint8  // 0 if the entry is empty
+	valueLen uint8
 	bytes    [maxCachedRecordBytes]byte
 }
 
-// cacheMiss is a look into a set that did not have the record.
+// cacheMiss remembers a set's commit count at a miss, so that put can detect a commit since then.
 type cacheMiss struct {
 	set           *cacheSet
 	hash, commits uint64
 }
 
-// cacheSetIndex returns the index of a set.
 func cacheSetIndex(hash uint64) int { return int(hash >> (64 - cacheSetBits)) }
 
-// get returns the value of key, valid until closer is closed. If the cache does not have it, closer is nil,
-// and miss is for put.
+// get returns the value of key, which is valid until closer is closed. On a miss closer is nil, and the caller passes
+// what it reads from Pebble to miss.put.
 func (c *recordCache) get(key []byte) (val []byte, closer io.Closer, miss cacheMiss) {
 	sets := c.sets.Load()
 	for sets == nil {
@@ -81,7 +80,7 @@ func (c *recordCache) get(key []byte) (val []byte, closer io.Closer, miss cacheM
 	return nil, nil, cacheMiss{set, hash, set.commits}
 }
 
-// put stores what was read after the miss, if it is small.
+// put caches the value that was read after the miss, unless it is too large or may be stale.
 func (m cacheMiss) put(key, val []byte) {
 	if len(key)+len(val) > maxCachedRecordBytes {
 		return
@@ -97,7 +96,7 @@ func (m cacheMiss) put(key, val []byte) {
 	copy(r.bytes[copy(r.bytes[:], key):], val)
 }
 
-// invalidate removes the keys that a commit has changed, given by their hashes.
+// invalidate evicts the keys that a commit has changed, given by their hashes. Call it after the write to Pebble.
 func (c *recordCache) invalidate(changed []uint64) {
 	sets := c.sets.Load()
 	if sets == nil {
@@ -116,12 +115,12 @@ func (c *recordCache) invalidate(changed []uint64) {
 	}
 }
 
-// cachedValue is the copy of a value that a reader got.
+// cachedValue is a pooled buffer with a reader's copy of a value. The entry itself may be overwritten at any time.
 type cachedValue struct{ bytes [maxCachedRecordBytes]byte }
 
 var cachedValuePool = sync.Pool{New: func() any { return new(cachedValue) }}
 
-// Close gives the copy back.
+// Close returns the buffer to the pool.
 func (v *cachedValue) Close() error {
 	cachedValuePool.Put(v)
 	return nil

@@ -11,11 +11,10 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// counterClients is how many clients raise one counter.
+// counterClients is the number of clients that increment one counter concurrently.
 const counterClients = 20
 
-// measureAdd compares an add with what clients without it do: read, change, and write if nobody else has
-// written meanwhile.
+// measureAdd compares the atomic add with its alternative, a compare-and-swap loop of GET and conditional PUT.
 func measureAdd(b *bench) {
 	for _, storage := range []string{"in memory", "fsynced"} {
 		start := harness.Cluster
@@ -29,19 +28,18 @@ func measureAdd(b *bench) {
 			add, loop := b.incrementRate(nodes, "/db/added", incrementByAdd), b.incrementRate(nodes, "/db/changed", incrementByCAS)
 			adds, loops, ratios = append(adds, add), append(loops, loop), append(ratios, add/loop)
 		}
-		b.printf("\n%d clients raise one counter, three copies, %s\n", counterClients, storage)
+		b.printf("\n%d clients increment one counter, three replicas, %s\n", counterClients, storage)
 		b.printf("%-24s %8.0f /s\n%-24s %8.0f /s %6.1f times as fast\n", "GET and PUT with If-Match", median(loops), "POST ?add=1", median(adds), median(ratios))
 	}
 }
 
-// incrementRate returns how many times a second clients can raise a counter. It checks that none of their steps is
-// lost.
+// incrementRate returns the increments per second of a contended counter. It fails if an increment is lost.
 func (b *bench) incrementRate(nodes []*harness.Node, path string, increment func(c *harness.Client, path string) error) float64 {
 	b.Helper()
 	number := func() int {
 		resp, err := nodes[0].Do("GET", path, nil)
 		b.must(err)
-		n, _ := strconv.Atoi(resp.Body) // 0 before the first step
+		n, _ := strconv.Atoi(resp.Body) // 0 if the key does not exist yet
 		return n
 	}
 	before, deadline := number(), time.Now().Add(b.roundTime)
@@ -57,7 +55,7 @@ func (b *bench) incrementRate(nodes []*harness.Node, path string, increment func
 	}
 	wg.Wait()
 	if after := number(); after != before+int(done.Load()) {
-		b.Fatalf("%s: %d steps from %d led to %d", path, done.Load(), before, after)
+		b.Fatalf("%s: %d increments from %d led to %d", path, done.Load(), before, after)
 	}
 	return float64(done.Load()) / b.roundTime.Seconds()
 }
@@ -77,7 +75,7 @@ func incrementByCAS(c *harness.Client, path string) error {
 		if tag := resp.Header.Get("ETag"); tag != "" {
 			condition = []string{"If-Match", tag}
 		}
-		n, _ := strconv.Atoi(resp.Body) // 0 before the first step
+		n, _ := strconv.Atoi(resp.Body) // 0 if the key does not exist yet
 		_, err = c.Do("PUT", path, strconv.AppendInt(nil, int64(n+1), 10), condition...)
 		var statusErr *harness.StatusError
 		if !errors.As(err, &statusErr) || statusErr.Status != http.StatusPreconditionFailed {

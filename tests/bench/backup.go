@@ -7,10 +7,10 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// backupValueBytes is the size of the values that measureBackup saves. With 100,000 keys that makes 100 MB.
+// backupValueBytes makes a backup of 100 MB from the default of 100,000 keys.
 const backupValueBytes = 1000
 
-// measureBackup backs a cluster up and restores it, beside clients with a light load.
+// measureBackup times a backup and a restore, and their impact on clients with a light load.
 func measureBackup(b *bench) {
 	b.valueBytes = backupValueBytes
 	nodes := b.startPreloaded(false)
@@ -34,7 +34,7 @@ func measureBackup(b *bench) {
 	baseline.samples = append(baseline.samples, b.sampleDuring(clients, func() error { <-time.After(5 * b.roundTime); return nil }))
 	saving.samples = append(saving.samples, b.sampleDuring(clients, run("backup")))
 	restoring.samples = append(restoring.samples, b.sampleDuring(clients, run("restore", "--overwrite")))
-	b.printf("\nthree nodes, three copies, in memory: %.0f MB saved in %.1f s and restored in %.1f s; memory %.0f MB before and %.0f MB after\n",
+	b.printf("\nthree nodes, three replicas, in memory: %.0f MB saved in %.1f s and restored in %.1f s; memory %.0f MB before and %.0f MB after\n",
 		float64(b.keys*backupValueBytes)/1e6, took[0].Seconds(), took[1].Seconds(), float64(full)/1e6, float64(b.residentBytes(all))/1e6)
 	b.reportImpact(baseline, saving, restoring)
 }

@@ -14,11 +14,11 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// bareCommand makes this program the server to compare with.
+// bareCommand is the subcommand that runs this program as the bare server.
 const bareCommand = "bare"
 
-// startBare starts a server that has what every server here needs, net/http and a route with a key, and
-// nothing behind it. What is put is forgotten, or, if durable, appended to a file and fsynced.
+// startBare starts the bare server: net/http and one route, with no store behind it. It is the baseline that shows
+// what this machine allows. It discards the values of PUTs or, if durable, appends them to a file and fsyncs it.
 func (b *bench) startBare(durable bool) server {
 	b.Helper()
 	self, err := os.Executable()
@@ -30,12 +30,12 @@ func (b *bench) startBare(durable bool) server {
 	return b.startServer(func(port string) []string { return append(args, "-port", port) })
 }
 
-// serveBare is the bare server. It ends when it is killed.
+// serveBare runs the bare server until it is killed.
 func serveBare(args []string) error {
 	flags := flag.NewFlagSet(bareCommand, flag.ContinueOnError)
 	port := flags.String("port", "", "to listen on")
-	valueBytes := flags.Int("value", 100, "bytes of the value that answers every GET")
-	dir := flags.String("dir", "", "where to log what is put; none: it is forgotten")
+	valueBytes := flags.Int("value", 100, "bytes of the value that every GET returns")
+	dir := flags.String("dir", "", "where to log the values of PUTs; none: they are discarded")
 	if err := flags.Parse(args); err != nil {
 		return err
 	}
@@ -70,8 +70,8 @@ func bareRoutes(value []byte, store func([]byte) error) http.Handler {
 	return router
 }
 
-// groupLog is the least that a durable write takes: an append to one file, and an fsync that all share who
-// wait.
+// groupLog is a log with group commit. It does the minimum for a durable write: an append to one file, and an fsync
+// that all waiting writers share.
 type groupLog struct {
 	file  *os.File
 	queue chan logEntry

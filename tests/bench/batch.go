@@ -8,7 +8,7 @@ import (
 	"pipelinedht/cmd/dht/loadgen"
 )
 
-// batchSize is how many operations clients send at once, in batches or by pipelining.
+// batchSize is the number of operations in a batch or a pipeline.
 const batchSize = 100
 
 // measureBatch compares single requests with batches, through all nodes.
@@ -16,14 +16,14 @@ func measureBatch(b *bench) {
 	for _, storage := range []string{"in memory", "fsynced"} {
 		nodes := b.startPreloaded(storage == "fsynced")
 		put, get := b.putGetRows(nodes)
-		b.report("three copies, "+storage, put, b.batchedRow(put, batchProtocol{}, put), get, b.batchedRow(get, batchProtocol{}, get))
+		b.report("three replicas, "+storage, put, b.batchedRow(put, batchProtocol{}, put), get, b.batchedRow(get, batchProtocol{}, get))
 	}
 }
 
-// batchedRow returns a line with the load of another one, but with requests that have many operations each.
-// It has an eighth of the connections: who sends batches needs few.
+// batchedRow returns a row with the load of single, but with batchSize operations per request. It uses an eighth of
+// the connections, because a client that batches needs few.
 func (b *bench) batchedRow(single *row, protocol loadgen.Protocol, baselines ...*row) *row {
-	how := "together"
+	how := "batched"
 	if _, ok := protocol.(pipelinedProtocol); ok {
 		how = "pipelined"
 	}
@@ -37,14 +37,14 @@ func (b *bench) batchedRow(single *row, protocol loadgen.Protocol, baselines ...
 	return r
 }
 
-// keyBatches gives many random keys, one behind the other, for each that is asked for.
+// keyBatches concatenates batchSize keys: the requested one, and then random ones.
 type keyBatches struct{ loadgen.Keys }
 
 // Append implements loadgen.Keys.
-func (k keyBatches) Append(to []byte, number int) []byte {
+func (k keyBatches) Append(dst []byte, number int) []byte {
 	for range batchSize {
-		to = k.Keys.Append(to, number)
+		dst = k.Keys.Append(dst, number)
 		number = rand.IntN(k.Count())
 	}
-	return to
+	return dst
 }

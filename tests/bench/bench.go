@@ -11,7 +11,7 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// bench is one part under way. Nodes and directories that it makes are gone when the part ends.
+// bench is the context of one running part. Its nodes and directories are removed when the part ends.
 type bench struct {
 	harness.T
 	settings
@@ -34,8 +34,8 @@ func (b *bench) must(err error) {
 	harness.Must(b, errors.Join(b.ctx.Err(), err))
 }
 
-// scope calls f with a bench whose processes and directories are gone when f ends. It reports whether f
-// succeeded. If f fails, b is marked as failed and goes on.
+// scope is like testing.T.Run: it calls f with a bench of its own, whose cleanups run when f ends, and reports whether
+// f succeeded. If f fails, b is marked as failed and continues.
 func (b *bench) scope(name string, f func(*bench)) bool {
 	if b.ctx.Err() != nil {
 		return false
@@ -49,7 +49,7 @@ func (b *bench) scope(name string, f func(*bench)) bool {
 	return !t.Failed() && b.ctx.Err() == nil
 }
 
-// dataDir returns a new directory. Unlike one with logs, it is removed after a failure too: it may be large.
+// dataDir returns a new temporary directory. Unlike harness.Dir it is removed after a failure too, as it may be large.
 func (b *bench) dataDir(purpose string) string {
 	b.Helper()
 	dir, err := os.MkdirTemp("", "dht-bench-"+purpose+"-")

@@ -9,7 +9,7 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// TestMain makes the test binary the bare server, too, like the command.
+// TestMain lets the test binary run as the bare server, as main does.
 func TestMain(m *testing.M) {
 	if len(os.Args) > 1 && os.Args[1] == bareCommand {
 		exitOn(serveBare(os.Args[2:]))
@@ -19,9 +19,9 @@ func TestMain(m *testing.M) {
 
 func TestPartsPrintTheirTables(t *testing.T) {
 	patterns := map[string][]string{
-		"requests": {`GET through another node +\d+ .* GET at the primary  \d.* bare`, `PUT, three copies, fsynced +\d+ .* bare PUT, fsynced`},
+		"requests": {`GET through another node +\d+ .* GET at the primary  \d.* bare`, `PUT, three replicas, fsynced +\d+ .* bare PUT, fsynced`},
 		"mixed":    {`PUT of 256 KiB beside small ones +[1-9]`, `small PUT beside ones of 256 KiB +[1-9]`},
-		"secured":  {`GET with a token, by TLS +[1-9]\d+ .* GET\n`, `PUT with a secret +[1-9]\d+ .* PUT\n`},
+		"secured":  {`GET with a token, over TLS +[1-9]\d+ .* GET\n`, `PUT with a secret +[1-9]\d+ .* PUT\n`},
 		"client":   {`GET with all addresses +[1-9].* GET at the primary  \d.* GET with one address`, `PUT at all primaries +[1-9]`},
 		"add":      {`GET and PUT with If-Match +[1-9]`, `POST \?add=1 +[1-9]\d* /s +[1-9].* times`},
 		"list":     {`the first page of 1,000 keys +\d`, `all keys with values +\d`},
@@ -29,9 +29,9 @@ func TestPartsPrintTheirTables(t *testing.T) {
 		"join":     {`a fourth node joins +\d.* s`, `during the leave +[1-9]`},
 		"failover": {`kill -9 +\d`, `SIGTERM +\d`},
 		"wait":     {`waiting for one key +\d`, `until all have the value +\d`, `next owner +\d`},
-		"feed":     {`until the client is told of them +[1-9]`, `events meanwhile +[1-9]`, `client that comes back +[1-9]`},
-		"quiet":    {`PUT beside 2 feeds without news +[1-9].* PUT without feeds`, `2 feeds without news, 4 nodes +-?\d`},
-		"expiry":   {`while the keys end +[1-9]`, `[1-9]\d* keys were read after their time: 0 were there`, `memory: \d+ MB`},
+		"feed":     {`until the event arrives +[1-9]`, `events meanwhile +[1-9]`, `client that resumes +[1-9]`},
+		"quiet":    {`PUT beside 2 quiet watches +[1-9].* PUT without watches`, `2 quiet watches, 4 nodes +-?\d`},
+		"expiry":   {`while the keys expire +[1-9]`, `[1-9]\d* keys were read after their expiry: 0 were found`, `memory: \d+ MB`},
 		"builds":   {`GET at the primary +[1-9].*  \d\.\d\d, \d`, `a join, for each key +[1-9]`},
 		"idle":     {`peer5 +\d+\.\d\d % of a core`},
 		"growth":   {`\| 3 \| \d+\.\d % \| .* MB \| [1-9]`},

@@ -7,8 +7,8 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// pairsPerStart is how many pairs of runs use the same processes. Two processes of one program differ by
-// several per cent for as long as they run. More runs do not even that out, but new processes do.
+// pairsPerStart is how many pairs of runs use the same processes. Two processes of one program differ by several
+// percent for their whole lifetime. More runs do not average that out, but restarts do.
 const pairsPerStart = 2
 
 // buildCosts are the rows of measureBuilds. Each returns microseconds of CPU time.
@@ -23,12 +23,11 @@ var buildCosts = []struct {
 	{"a join, for each key", (*build).joinCPU},
 }
 
-// measureBuilds shows whether a change has made anything slower. It compares the CPU time of this build with
-// the CPU time of the program that -other names. Without -other it compares this build with itself, which
-// shows how large a difference must be to count.
+// measureBuilds detects performance regressions: it compares the CPU time of this build with that of -other. Without
+// -other it compares this build with itself, which shows the noise.
 func measureBuilds(b *bench) {
 	programs := [2]string{"", b.otherProgram}
-	costs := make([][2][]float64, len(buildCosts)) // by row, build and pair
+	costs := make([][2][]float64, len(buildCosts)) // by metric, build and pair
 	// inTurn calls f for both builds. Each is first in half of the turns, because the machine's speed drifts.
 	inTurn := func(turn int, f func(i int)) {
 		f(turn % 2)
@@ -45,7 +44,7 @@ func measureBuilds(b *bench) {
 		builds[0].stop()
 		builds[1].stop()
 	}
-	b.printf("\n%-44s%9s%9s  this / other: median, quartiles of %d pairs\n", "CPU us, three copies", "this", "other", b.pairs)
+	b.printf("\n%-44s%9s%9s  this / other: median, quartiles of %d pairs\n", "CPU us, three replicas", "this", "other", b.pairs)
 	for metric, c := range buildCosts {
 		this, other := costs[metric][0], costs[metric][1]
 		var ratios []float64
@@ -65,10 +64,10 @@ type build struct {
 	joiner           *harness.Node
 }
 
-// All requests are for keys of primaryNode. Neither of these two nodes is Raft's first leader.
+// All requests are for keys whose primary is primaryNode. Neither node is the initial Raft leader, which is node 0.
 const primaryNode, otherNode = 1, 2
 
-// startBuild starts the nodes of one program, and fills them. "" is the program under test.
+// startBuild starts and preloads the nodes of one program. "" is the program under test.
 func (b *bench) startBuild(program string) *build {
 	b.Helper()
 	start := func(number int, durable bool) *harness.Node {

@@ -46,10 +46,10 @@ func (s *byteSize) Set(text string) error {
 	return errors.New("give a size such as 30kB, 500MB or 2.7GB")
 }
 
-// per returns the ratio of two amounts.
+// per returns the ratio of two sizes.
 func (s byteSize) per(other byteSize) float64 { return float64(s) / float64(other) }
 
-// byteSizes are separated by commas.
+// byteSizes is a comma-separated list of sizes.
 type byteSizes []byteSize
 
 // String implements flag.Value.

@@ -12,21 +12,21 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// measureClient shows what a client saves if it asks each key's primary itself. It does so with two clients.
-// The load generator of dht bench costs little, so it shows what the nodes save. The Go client shares the cores
-// with the nodes, and takes more of them than they do.
+// measureClient shows what client-side routing saves, where each request goes straight to its key's primary. It uses
+// two clients. The load generator of dht bench is cheap, so it shows what the nodes save. The Go client shares the
+// cores with the nodes, and uses more CPU than they do.
 func measureClient(b *bench) {
 	for _, c := range []struct {
 		title, method string
 		durable       bool
-	}{{"three copies, in memory", "GET", false}, {"three copies, fsynced", "PUT", true}} {
+	}{{"three replicas, in memory", "GET", false}, {"three replicas, fsynced", "PUT", true}} {
 		nodes := b.startPreloaded(c.durable)
 		b.reportGenerator("dht bench, "+c.title, c.method, nodes)
 		b.reportGoClient("the Go client, "+c.title, c.method, nodes)
 	}
 }
 
-// reportGenerator compares requests that go to any node with the ones of dht bench --all-nodes.
+// reportGenerator compares requests to any node with routed ones, as dht bench --all-nodes sends them.
 func (b *bench) reportGenerator(title, method string, nodes []*harness.Node) {
 	all, reads := servers(nodes...), 0.0
 	if method == "GET" {
@@ -41,9 +41,9 @@ func (b *bench) reportGenerator(title, method string, nodes []*harness.Node) {
 	b.report(title, one, anyNode, routed)
 }
 
-// reportGoClient compares three ways to reach a cluster with the Go client. With the addresses of all nodes,
-// the client asks each key's primary. With one address, it asks that node, which is the primary of a third of
-// the keys. The best case is a program that happens to ask its node only for keys of which it is the primary.
+// reportGoClient compares three ways to use the Go client. With all addresses, it routes each request to the key's
+// primary. With one address, it sends everything to that node, which is the primary for a third of the keys. The best
+// case is a client with one address that uses only that node's keys.
 func (b *bench) reportGoClient(title, method string, nodes []*harness.Node) {
 	var addresses []string
 	var anyKeys, ownKeys []goClient
@@ -63,14 +63,13 @@ func (b *bench) reportGoClient(title, method string, nodes []*harness.Node) {
 	b.report(title, best, one, with(" with all addresses", routed, best, one))
 }
 
-// goClient is a program with the Go client, and the keys that it uses.
+// goClient is a client with the keys that it uses.
 type goClient struct {
 	*client.Client
 	keys loadgen.Keys
 }
 
-// runGoClients runs all programs at the same time. Together they have as many requests under way as other
-// loads have connections.
+// runGoClients runs a closed loop over all clients, with as many requests in flight as other loads have connections.
 func (b *bench) runGoClients(ctx context.Context, clients []goClient, reads bool, duration time.Duration) (*loadgen.Result, error) {
 	var wg sync.WaitGroup
 	start := time.Now()

@@ -15,10 +15,10 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// numberedKeys are the keys that fill a cluster for requests.
+// numberedKeys returns the keys that startPreloaded writes.
 func (b *bench) numberedKeys() loadgen.Keys { return loadgen.Numbered("key-", b.keys) }
 
-// nodeFlags returns the flags that every node gets, behind some others.
+// nodeFlags returns others, followed by the flags that every node gets.
 func (b *bench) nodeFlags(others ...string) []string {
 	return append(others, "--log-level", "warn", "--partitions", strconv.Itoa(b.partitions))
 }
@@ -36,7 +36,7 @@ func (b *bench) startPreloaded(durable bool, args ...string) []*harness.Node {
 	return nodes
 }
 
-// keysServedBy returns the keys that a node is primary for.
+// keysServedBy returns the keys whose primary is n.
 func (b *bench) keysServedBy(n *harness.Node) loadgen.Keys {
 	b.Helper()
 	keys, err := n.Keys()
@@ -44,7 +44,7 @@ func (b *bench) keysServedBy(n *harness.Node) loadgen.Keys {
 	return loadgen.Listed(keys)
 }
 
-// preload puts all keys through all servers, in batches.
+// preload writes all keys in batches, spread over the servers.
 func (b *bench) preload(keys loadgen.Keys, dst ...server) {
 	b.Helper()
 	b.forEachBatch(keys.Count(), func(batch, from, end int) error {
@@ -52,13 +52,13 @@ func (b *bench) preload(keys loadgen.Keys, dst ...server) {
 	})
 }
 
-// forEachBatch puts so many keys together, or fewer if their values are large.
+// The limits of a batch in forEachBatch.
 const (
 	preloadBatchKeys  = 1000
 	preloadBatchBytes = 4 << 20
 )
 
-// forEachBatch calls f with the number of each batch of so many keys, and its bounds. Eight run at a time.
+// forEachBatch splits count keys into batches, and calls f with each one's index and range [from, end), eight at a time.
 func (b *bench) forEachBatch(count int, f func(batch, from, end int) error) {
 	b.Helper()
 	group, ctx := errgroup.WithContext(b.ctx)
@@ -70,7 +70,7 @@ func (b *bench) forEachBatch(count int, f func(batch, from, end int) error) {
 	b.must(group.Wait())
 }
 
-// putBatch puts the keys of one batch, which live for ttl; 0: for ever.
+// putBatch writes the keys in [from, end) with one request. With a ttl of 0 they do not expire.
 func (b *bench) putBatch(dst server, keys loadgen.Keys, from, end int, ttl time.Duration) error {
 	value := base64.RawStdEncoding.EncodeToString(loadgen.RandomValue(b.valueBytes))[:b.valueBytes]
 	var lines bytes.Buffer
@@ -84,14 +84,14 @@ func (b *bench) putBatch(dst server, keys loadgen.Keys, from, end int, ttl time.
 	return b.postBatch(dst, lines.Bytes())
 }
 
-// postBatch sends the lines of a batch. It is an error if one of them fails.
+// postBatch sends a batch in NDJSON. It returns an error if any of its operations fails.
 func (b *bench) postBatch(dst server, lines []byte) error {
 	request, err := http.NewRequestWithContext(b.ctx, "POST", "http://"+dst.address+"/db", bytes.NewReader(lines))
 	if err != nil {
 		return err
 	}
 	request.Header.Set("Content-Type", "application/x-ndjson")
-	request.Header.Set("Prefer", "return=minimal") // only lines that failed are answered
+	request.Header.Set("Prefer", "return=minimal") // the response lists only the failed operations
 	resp, err := http.DefaultClient.Do(request)
 	if err != nil {
 		return err

@@ -7,8 +7,8 @@ import (
 	"pipelinedht/cmd/dht/loadgen"
 )
 
-// measureExpiry writes many keys that end within a minute. It prints what clients notice of that, who use
-// other keys, and whether the memory comes back. And it reads keys whose time is over: none may be there.
+// measureExpiry writes many keys that all expire within -expire-within. It prints the impact on clients of other keys,
+// whether the memory is released, and how many reads returned an expired key, which should be none.
 func measureExpiry(b *bench) {
 	nodes := b.startPreloaded(false)
 	all := servers(nodes...)
@@ -18,27 +18,27 @@ func measureExpiry(b *bench) {
 	before := b.residentBytes(all)
 
 	start := time.Now()
-	b.preload(b.numberedKeys(), all...) // shows how fast keys are written here
+	b.preload(b.numberedKeys(), all...) // calibrates the write rate
 	perKey := time.Since(start) / time.Duration(b.keys)
-	// The first keys end when all are written.
+	// The first keys should expire only after the last ones are written.
 	start = time.Now()
 	firstExpiry := start.Add(time.Duration(b.expireKeys) * perKey * 5 / 4)
 	keys := loadgen.Numbered("session-", b.expireKeys)
-	expiries := make([]time.Time, (b.expireKeys+preloadBatchKeys-1)/preloadBatchKeys) // of each batch
+	expiries := make([]time.Time, (b.expireKeys+preloadBatchKeys-1)/preloadBatchKeys) // by batch
 	b.forEachBatch(b.expireKeys, func(batch, from, end int) error {
 		ttl := time.Until(firstExpiry.Add(b.expireWithin * time.Duration(batch) / time.Duration(len(expiries)))).Truncate(time.Second)
 		ttl = max(ttl, time.Second)
 		err := b.putBatch(all[batch%3], keys, from, end, ttl)
-		expiries[batch] = time.Now().Add(ttl + ttl/1000) // ends are rounded up by so much
+		expiries[batch] = time.Now().Add(ttl + ttl/1000) // the server rounds an expiry up by at most a thousandth of the TTL
 		return err
 	})
-	b.printf("\nthree nodes, three copies, in memory: %d keys that end within %v, written in %.0f s\n",
+	b.printf("\nthree nodes, three replicas, in memory: %d keys that expire within %v, written in %.0f s\n",
 		b.expireKeys, b.expireWithin, time.Since(start).Seconds())
 	full := b.residentBytes(all)
 	<-time.After(time.Until(firstExpiry))
 
 	read, stale := 0, 0
-	expiring := &row{name: "while the keys end"}
+	expiring := &row{name: "while the keys expire"}
 	expiring.samples = append(expiring.samples, b.sampleDuring(clients, func() error {
 		for time.Since(firstExpiry) < b.expireWithin {
 			time.Sleep(time.Millisecond)
@@ -58,8 +58,8 @@ func measureExpiry(b *bench) {
 		return nil
 	}))
 	b.reportImpact(baseline, expiring)
-	b.printf("%d keys were read after their time: %d were there\n", read, stale)
+	b.printf("%d keys were read after their expiry: %d were found\n", read, stale)
 	<-time.After(b.idleTime)
-	b.printf("memory: %.0f MB before, %.0f MB with the keys, %.0f MB %v after their end\n",
+	b.printf("memory: %.0f MB before, %.0f MB with the keys, %.0f MB %v after their expiry\n",
 		float64(before)/1e6, float64(full)/1e6, float64(b.residentBytes(all))/1e6, b.idleTime)
 }

@@ -8,12 +8,12 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// measureFailover kills one node of three after the other, and stops them by SIGTERM. Meanwhile each
-// partition that the node was primary for is written through the others, until that works.
+// measureFailover measures how long writes are unavailable when one node of three is killed, or stopped by SIGTERM.
+// The nodes take turns as the victim.
 func measureFailover(b *bench) {
 	nodes := harness.DurableCluster(b, 3, b.nodeFlags()...)
 	keys := harness.KeyOfEachPartition(len(harness.AwaitSettled(b, nodes).Table))
-	b.printf("\nthree nodes, three copies, fsynced: time until all partitions of a lost node are served\n")
+	b.printf("\nthree nodes, three replicas, fsynced: time until all partitions of a lost node are served\n")
 	b.printf("%-44s%9s%9s%9s\n", "", "p50 s", "p99 s", "max s")
 	for _, loss := range []struct {
 		name string
@@ -32,8 +32,8 @@ func measureFailover(b *bench) {
 	}
 }
 
-// failover ends a node and returns how long it took until each of its partitions took a write through another
-// node. Then it has the node back.
+// failover stops victim, and returns the time until each partition that it was primary for has accepted a write through
+// another node. Then it restarts victim.
 func (b *bench) failover(nodes []*harness.Node, victim *harness.Node, keys []string, stop func(*harness.Node)) time.Duration {
 	b.Helper()
 	others, ring := harness.Without(nodes, victim), harness.AwaitSettled(b, nodes)

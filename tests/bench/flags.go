@@ -10,11 +10,11 @@ import (
 	"pipelinedht/cmd/dht/loadgen"
 )
 
-// settings are what the flags choose.
+// settings holds the flags. parseFlags describes each one.
 type settings struct {
 	only         []string
 	rounds       int
-	roundTime    time.Duration // of one round of one line
+	roundTime    time.Duration // of one row
 	connections  int
 	keys         int
 	listKeys     int
@@ -25,12 +25,12 @@ type settings struct {
 	waiters      int
 	watches      int
 	watchNodes   int
-	maxNodes     int // number of nodes in growth
+	maxNodes     int // for the part growth
 	partitions   int
 	expireKeys   int
 	expireWithin time.Duration
-	otherProgram string // program that builds compares with
-	pairs        int    // of runs there
+	otherProgram string // a build to compare with
+	pairs        int    // of runs, for the part builds
 }
 
 func parseFlags(args []string) (settings, error) {
@@ -41,22 +41,22 @@ func parseFlags(args []string) (settings, error) {
 	}
 	flags := flag.NewFlagSet("bench", flag.ContinueOnError)
 	only := flags.String("only", strings.Join(names[:len(names)-2], ","), "parts to run, separated by commas; there are also builds and peers")
-	flags.IntVar(&s.rounds, "rounds", 3, "rounds of each line; its figures are their medians")
-	flags.DurationVar(&s.roundTime, "time", time.Second, "length of one round of one line")
-	flags.IntVar(&s.connections, "connections", 64, "connections, each with one request under way")
+	flags.IntVar(&s.rounds, "rounds", 3, "rounds of each row; its figures are their medians")
+	flags.DurationVar(&s.roundTime, "time", time.Second, "length of one round of one row")
+	flags.IntVar(&s.connections, "connections", 64, "connections, each with one request in flight")
 	flags.IntVar(&s.keys, "keys", 100_000, "keys in a cluster for requests")
 	flags.IntVar(&s.listKeys, "list-keys", 1_000_000, "keys in a cluster for list")
 	flags.IntVar(&s.joinKeys, "join-keys", 300_000, "keys in a cluster for join")
 	flags.IntVar(&s.valueBytes, "value", 100, "bytes of a value, at least 8")
 	flags.IntVar(&s.failovers, "failovers", 3, "times that a node is killed, and as many that one is stopped")
-	flags.DurationVar(&s.idleTime, "idle", 10*time.Second, "how long idle nodes are watched")
+	flags.DurationVar(&s.idleTime, "idle", 10*time.Second, "how long idle nodes are measured")
 	flags.IntVar(&s.waiters, "waiting", 10_000, "clients that wait for a key")
-	flags.IntVar(&s.watches, "feeds", 500, "feeds without news")
-	flags.IntVar(&s.watchNodes, "feed-nodes", 20, "nodes of the larger cluster with such feeds")
+	flags.IntVar(&s.watches, "feeds", 500, "quiet watches")
+	flags.IntVar(&s.watchNodes, "feed-nodes", 20, "nodes of the larger cluster with quiet watches")
 	flags.IntVar(&s.maxNodes, "nodes", 40, "nodes up to which a cluster grows, at least 3")
 	flags.IntVar(&s.partitions, "partitions", 1024, "partitions of every cluster")
 	flags.IntVar(&s.expireKeys, "expire-keys", 300_000, "keys with a time to live")
-	flags.DurationVar(&s.expireWithin, "expire-within", 20*time.Second, "time in which all of them end")
+	flags.DurationVar(&s.expireWithin, "expire-within", 20*time.Second, "time in which all of them expire")
 	flags.StringVar(&s.otherProgram, "other", "", "program that builds compares this one with; none: with itself")
 	flags.IntVar(&s.pairs, "pairs", 20, "pairs of runs in builds")
 	if err := flags.Parse(args); err != nil {

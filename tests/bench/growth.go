@@ -11,11 +11,11 @@ import (
 // growthSizes are the numbers of nodes at which measureGrowth measures.
 var growthSizes = []int{3, 10, 20, 40}
 
-// measureGrowth lets a cluster in memory grow, and prints what each size costs, as a table in Markdown. The
-// nodes have no keys. They are more than the machine has cores, so CPU time says more than time.
+// measureGrowth grows an empty in-memory cluster, and prints the overhead at each size as a Markdown table. There are
+// more nodes than cores, so CPU time says more than elapsed time.
 func measureGrowth(b *bench) {
-	b.printf("\n%d partitions, three copies, no keys; CPU is in %% of a core, or the time of all nodes\n\n", b.partitions)
-	b.printf("| nodes | CPU of an idle node | of Raft's leader | memory | open files | a join | its CPU time | a status for a console | a feed without news |\n")
+	b.printf("\n%d partitions, three replicas, no keys; CPU is in %% of a core, or the time of all nodes\n\n", b.partitions)
+	b.printf("| nodes | CPU of an idle node | of Raft's leader | memory | open files | a join | its CPU time | a status for a console | a quiet watch |\n")
 	b.printf("| --- | --- | --- | --- | --- | --- | --- | --- | --- |\n")
 	var nodes []*harness.Node
 	for _, size := range growthSizes {
@@ -34,12 +34,12 @@ func measureGrowth(b *bench) {
 	}
 }
 
-// printGrowthRow prints one row of the table. The last of the joins have led to this size.
+// printGrowthRow measures the cluster at its current size. joins has the cost of each join since the previous row.
 func (b *bench) printGrowthRow(nodes []*harness.Node, joins []cpuUsage) {
 	b.Helper()
 	harness.AwaitSettled(b, nodes)
 	observe := func() cpuUsage {
-		<-time.After(b.idleTime / 4) // until what went before has no more consequences
+		<-time.After(b.idleTime / 4) // let earlier work die down
 		return b.cpuDuring(nodes, func() { <-time.After(b.idleTime) })
 	}
 	idle := observe()
@@ -55,7 +55,7 @@ func (b *bench) printGrowthRow(nodes []*harness.Node, joins []cpuUsage) {
 		seconds, cpu = append(seconds, j.seconds), append(cpu, j.aboveIdle(idle))
 	}
 
-	// Each node has an open console. A single one would cost less than the noise of idle nodes.
+	// Poll every node as an open console does. The cost of a single console would be lost in the noise.
 	const pollInterval = 2 * time.Second
 	requests := 0
 	status := b.cpuDuring(nodes, func() {
@@ -76,7 +76,7 @@ func (b *bench) printGrowthRow(nodes []*harness.Node, joins []cpuUsage) {
 		1000*status.aboveIdle(idle)/float64(requests), formatWatchCost(100*watched.aboveIdle(idle)/watched.seconds/float64(b.watches)))
 }
 
-// formatWatchCost formats a percentage. Below a hundredth it is less than the noise of idle nodes, and may be negative.
+// formatWatchCost formats a percentage. Below 0.01 it is within the noise of idle nodes, and may be negative.
 func formatWatchCost(percent float64) string {
 	if percent < 0.01 {
 		return "below 0.01 %"

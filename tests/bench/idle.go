@@ -6,11 +6,11 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// measureIdle prints what nodes cost that get no requests.
+// measureIdle prints the CPU and memory usage of idle nodes.
 func measureIdle(b *bench) {
 	nodes := harness.Cluster(b, 5, b.nodeFlags()...)
 	harness.AwaitSettled(b, nodes)
-	<-time.After(b.idleTime / 2) // until the last join has no more consequences
+	<-time.After(b.idleTime / 2) // let the work of the last join die down
 	before := make([]time.Duration, len(nodes))
 	for i, n := range nodes {
 		before[i] = b.cpuTime(servers(n))

@@ -14,7 +14,7 @@ func (b *bench) lightLoad(keys loadgen.Keys, targets ...server) loadgen.Load {
 	return l
 }
 
-// reportImpact prints what clients with a light load noticed of something. rest is when nothing went on.
+// reportImpact prints the rate and latency of clients during background operations, relative to a baseline without any.
 func (b *bench) reportImpact(baseline *row, others ...*row) {
 	b.Helper()
 	b.printf("%-44s%12s%9s%9s%9s  p99, rate / those at rest\n", "clients with a light load", "requests/s", "p50 ms", "p99 ms", "errors")
@@ -24,7 +24,7 @@ func (b *bench) reportImpact(baseline *row, others ...*row) {
 	}
 }
 
-// sampleDuring returns what clients notice while something goes on.
+// sampleDuring runs the clients for as long as do runs.
 func (b *bench) sampleDuring(clients loadgen.Load, do func() error) sample {
 	b.Helper()
 	ctx, stop := context.WithCancel(b.ctx)
@@ -40,8 +40,8 @@ func (b *bench) sampleDuring(clients loadgen.Load, do func() error) sample {
 	}()
 	err := do()
 	stop()
-	o := <-done
+	out := <-done
 	b.must(err)
-	b.must(o.error)
-	return sample{Result: o.Result, opsPerRequest: 1}
+	b.must(out.error)
+	return sample{Result: out.Result, opsPerRequest: 1}
 }

@@ -7,16 +7,16 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// measureJoin fills three nodes, which shows the memory of a key, and has a fourth one join and leave: first
-// alone, then beside clients with a light load, half of it GETs.
+// measureJoin preloads three nodes, which shows the memory per key. Then a fourth node joins and leaves: first while
+// the cluster is idle, then under a light load.
 func measureJoin(b *bench) {
 	nodes := harness.Cluster(b, 3, b.nodeFlags()...)
 	all, keys := servers(nodes...), loadgen.Numbered("key-", b.joinKeys)
 	empty, start := b.residentBytes(all), time.Now()
 	b.preload(keys, all...)
 	took, full := time.Since(start).Seconds(), b.residentBytes(all)
-	b.printf("\nthree nodes, three copies, in memory: %d keys put in %.2f s, %.0f keys/s\n", b.joinKeys, took, float64(b.joinKeys)/took)
-	b.printf("memory: %.0f MB, %.0f bytes for each copy of a key (empty: %.0f MB)\n",
+	b.printf("\nthree nodes, three replicas, in memory: %d keys put in %.2f s, %.0f keys/s\n", b.joinKeys, took, float64(b.joinKeys)/took)
+	b.printf("memory: %.0f MB, %.0f bytes for each replica of a key (empty: %.0f MB)\n",
 		float64(full)/1e6, float64(full-empty)/float64(3*b.joinKeys), float64(empty)/1e6)
 
 	fourth := harness.Start(b, "peer4", b.nodeFlags()...)

@@ -8,8 +8,7 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// measureList fills three nodes and reads pages of their keys, the first one and one in the middle, and then
-// all keys.
+// measureList times listings on three nodes: the first page, a page in the middle, and all keys.
 func measureList(b *bench) {
 	nodes := harness.Cluster(b, 3, b.nodeFlags()...)
 	all := servers(nodes...)
@@ -28,7 +27,7 @@ func measureList(b *bench) {
 		var lines int
 		for deadline := time.Now().Add(b.roundTime); len(took) < b.rounds || time.Now().Before(deadline); {
 			before, start := b.cpuTime(all), time.Now()
-			// CPU time is counted in hundredths of a second, so a sample has many pages.
+			// One page can be too short to measure, so a sample averages many.
 			pages := 0
 			for ; pages == 0 || time.Since(start) < b.roundTime/time.Duration(b.rounds); pages++ {
 				resp, err := nodes[0].Do("GET", "/db?"+list.query, nil)

@@ -15,7 +15,7 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// measureLongPoll prints what clients cost that wait for a key, and how soon all of them hear of it.
+// measureLongPoll prints the cost of many long polls on one key, and how soon a write has woken them all.
 func measureLongPoll(b *bench) {
 	nodes := harness.Cluster(b, 3, b.nodeFlags()...)
 	harness.AwaitSettled(b, nodes)
@@ -62,7 +62,7 @@ func measureLongPoll(b *bench) {
 	b.measureLockHandoff(nodes)
 }
 
-// measureLockHandoff prints how soon the next client gets a lock that is not renewed.
+// measureLockHandoff prints the delay from the expiry of a lock until a waiting client has acquired it.
 func (b *bench) measureLockHandoff(nodes []*harness.Node) {
 	b.Helper()
 	const ttl, locks = 2 * time.Second, 300
@@ -85,9 +85,9 @@ func (b *bench) measureLockHandoff(nodes []*harness.Node) {
 			delays.Add(time.Since(acquired) - ttl)
 			return err
 		})
-		time.Sleep(ttl / locks) // so that they end one after the other
+		time.Sleep(ttl / locks) // stagger the expiries
 	}
 	b.must(group.Wait())
-	b.printf("%-24s %8.0f ms, 99 %% within %.0f ms\n", "from the end of a lock to its next owner",
+	b.printf("%-24s %8.0f ms, 99 %% within %.0f ms\n", "from the expiry of a lock to its next owner",
 		delays.Quantile(0.50).Seconds()*1000, delays.Quantile(0.99).Seconds()*1000)
 }

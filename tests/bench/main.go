@@ -1,21 +1,20 @@
-// Command bench measures the built binary on this machine and prints tables. It asserts nothing: whether a
-// figure is good is for its reader to say.
+// Command bench measures the dht binary on this machine and prints tables. It has no thresholds: a part fails on
+// errors or wrong data, never for being slow.
 //
 //	go run ./tests/bench [-only requests,join] [-rounds 3] [-time 1s] [-connections 64] [-value 100]
 //
-// It starts real clusters on loopback. Clients send one request after another on each connection, for random
-// keys. Clients and servers share the cores, whose speed drifts; so the lines of a table take turns in short
-// rounds, and the ratio of two lines is the median of their ratios within each round. Ratios hold from one
-// machine to the next much better than figures.
+// It starts real clusters on loopback, and runs closed-loop clients with random keys. Clients and servers share the
+// cores, whose speed drifts. So the rows of a table take turns in short rounds, and the ratio of two rows is the
+// median of their per-round ratios (table.go). Ratios carry over to other machines much better than absolute figures.
 //
 // Without -only all parts run, except builds and peers. The part builds compares this build with another one.
 // The part peers compares it with etcd, NATS and Redis, which make bench-peers installs.
 //
 //	go run ./tests/bench size [-only ycsb,operator] [-data 2.7GB] ...
 //
-// With size it measures nodes that have far more data than memory. That has its own parts and flags: see size.go.
+// The subcommand size measures nodes with far more data than memory. It has its own parts and flags: see size.go.
 //
-// Data directories are in TMPDIR: it must be on a real disk for fsync to mean something.
+// Data directories are in TMPDIR, which must be on a real disk for fsync to be meaningful.
 package main
 
 import (
@@ -55,7 +54,7 @@ func main() {
 	}
 }
 
-// run returns when all processes have ended and their data is removed, also after a failure or a signal.
+// run returns once all processes have exited and their data is removed, even after a failure or a signal.
 func run(args []string) error {
 	s, measure, err := parseCommand(args)
 	if err != nil {
@@ -63,7 +62,7 @@ func run(args []string) error {
 	}
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM, syscall.SIGHUP)
 	defer stop()
-	signal.Notify(make(chan os.Signal, 1), syscall.SIGPIPE) // Ctrl-C also ends a program that reads the output
+	signal.Notify(make(chan os.Signal, 1), syscall.SIGPIPE) // Ctrl-C also kills a reader of our output; survive that to clean up
 	dir, err := os.MkdirTemp("", "dht-bench-")
 	if err != nil {
 		return err
@@ -84,7 +83,7 @@ func run(args []string) error {
 	return nil
 }
 
-// parseCommand returns the settings and the measurement that a command line asks for.
+// parseCommand returns the settings, and a function that runs the selected parts.
 func parseCommand(args []string) (settings, func(*bench), error) {
 	if len(args) > 0 && args[0] == sizeCommand {
 		s, ss, err := parseSizeFlags(args[1:])
@@ -107,9 +106,9 @@ func exitOn(err error) {
 	}
 }
 
-// printMachine says on what the figures are taken, and how busy it is.
+// printMachine prints the hardware, its load average and the main settings.
 func printMachine(w io.Writer, s settings) {
-	loadAvg, _ := os.ReadFile("/proc/loadavg") // elsewhere than on Linux it stays empty
+	loadAvg, _ := os.ReadFile("/proc/loadavg") // empty except on Linux
 	model, _ := exec.Command("sh", "-c", "grep -m1 'model name' /proc/cpuinfo | cut -d: -f2").Output()
 	fmt.Fprintf(w, "%d cores,%s, %s %s/%s, load %.4s before\n", runtime.NumCPU(), strings.TrimRight(string(model), "\n"),
 		runtime.Version(), runtime.GOOS, runtime.GOARCH, loadAvg)

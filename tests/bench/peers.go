@@ -16,9 +16,9 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// measurePeers compares the table with what people would use instead: as many copies, as durable, with as
-// many connections, at the same time. The others keep their defaults where a title does not say something
-// else.
+// measurePeers compares PipelineDHT with etcd, NATS and Redis. In this package a "peer" is such a system, not a node.
+// Both sides have the same replication, durability and number of connections, and take turns in the same rounds. The
+// peers keep their defaults unless a table's title says otherwise.
 func measurePeers(b *bench) {
 	for _, peer := range []struct {
 		program string
@@ -42,14 +42,14 @@ func (b *bench) reportPeerVersion(program string) bool {
 	return true
 }
 
-// measureEtcd compares with the JSON gateway of etcd. Every write is on all three disks in the end: on a
-// majority before etcd answers, and on all before we do.
+// measureEtcd compares with etcd's JSON gateway. Every write eventually reaches all three disks. etcd responds once a
+// quorum has it, PipelineDHT once all replicas have it.
 func measureEtcd(b *bench) {
 	etcd := b.startEtcd()
 	b.preloadPeer(etcdProtocol{}, b.numberedKeys(), etcd...)
 	nodes := b.startPreloaded(true)
 	put, get := b.putGetRows(nodes)
-	b.compare("three members, three copies, fsynced", "etcd", etcdProtocol{}, etcd, put, get)
+	b.compare("three members, three replicas, fsynced", "etcd", etcdProtocol{}, etcd, put, get)
 
 	const allKeys = `{"create_request":{"key":"AA==","range_end":"AA=="}}`
 	ours := b.startWatcher("GET", watchURL(nodes[0], "now"), "")
@@ -94,14 +94,13 @@ func (b *bench) startEtcd(flags ...string) []server {
 	return etcd
 }
 
-// measureNATS compares with a bucket of NATS, which is a stream that keeps the last message of each subject:
-// three replicas, and every write fsynced on a majority before the answer. Any replica answers a GET, also
-// one that is behind.
+// measureNATS compares with a NATS key-value bucket of three replicas. A write is fsynced on a quorum before the
+// response. Any replica serves a GET, so reads may be stale.
 func measureNATS(b *bench) {
 	members := b.startNATS()
 	b.preloadPeer(natsProtocol{}, b.numberedKeys(), members...)
 	put, get := b.putGetRows(b.startPreloaded(true))
-	b.compare("three servers, three copies, fsynced", "NATS", natsProtocol{}, members, put, get)
+	b.compare("three servers, three replicas, fsynced", "NATS", natsProtocol{}, members, put, get)
 }
 
 // startNATS starts three servers with the bucket.
@@ -146,11 +145,11 @@ func createBucket(address string) error {
 			return nil
 		}
 	}
-	return fmt.Errorf("no answer: %w", lines.Err())
+	return fmt.Errorf("no response: %w", lines.Err())
 }
 
-// measureRedis compares with three Redis servers that do not know each other, each with a third of the
-// clients: one copy of each key, in memory; and then with one that fsyncs before it answers.
+// measureRedis compares with three independent in-memory Redis servers, each with a third of the clients and no
+// replication. Then it compares with a single server that fsyncs before it responds.
 func measureRedis(b *bench) {
 	start := func(args ...string) server {
 		dir := harness.Dir(b, "redis")
@@ -164,7 +163,7 @@ func measureRedis(b *bench) {
 	}
 	nodes := b.startPreloaded(false, "--replicas", "1")
 	put, get := b.putGetRows(nodes)
-	sets, gets := b.compare("three servers, one copy, in memory", "Redis", redisProtocol{}, memory, put, get)
+	sets, gets := b.compare("three servers, one replica, in memory", "Redis", redisProtocol{}, memory, put, get)
 	b.compareBatched(sets, gets, nodes)
 
 	disk := []server{start("--appendonly", "yes", "--appendfsync", "always", "--auto-aof-rewrite-percentage", "0")}
@@ -172,13 +171,12 @@ func measureRedis(b *bench) {
 	node := harness.StartDurable(b, "alone", b.nodeFlags()...)
 	b.preload(b.numberedKeys(), servers(node)...)
 	put, get = b.putGetRows([]*harness.Node{node})
-	sets, gets = b.compare("one server, one copy, fsynced", "Redis", redisProtocol{}, disk, put, get)
+	sets, gets = b.compare("one server, one replica, fsynced", "Redis", redisProtocol{}, disk, put, get)
 	b.compareBatched(sets, gets, []*harness.Node{node})
 }
 
-// compareBatched compares the same load of Redis, with pipelines, with ours, in batches: of any keys, and of
-// keys of which the node that is asked is the primary. Clients of Redis Cluster, too, know the server of each
-// key.
+// compareBatched compares Redis pipelines with our batches: first with arbitrary keys, then with batches that go to
+// their keys' primary. The second is fair too, because Redis Cluster clients also route by key.
 func (b *bench) compareBatched(sets, gets *row, nodes []*harness.Node) {
 	b.Helper()
 	put, get := b.putGetRows(nodes)
@@ -195,8 +193,7 @@ func (b *bench) compareBatched(sets, gets *row, nodes []*harness.Node) {
 	b.report("the same, with pipelines and batches", rows...)
 }
 
-// compare prints the lines of others and ours, and the ratios of our rates to theirs. It returns the lines of
-// the others.
+// compare prints a table of a peer's rows and ours, with the ratios of our rates to theirs. It returns the peer's rows.
 func (b *bench) compare(title, name string, protocol loadgen.Protocol, theirs []server, put, get *row) (puts, gets *row) {
 	b.Helper()
 	with := func(what string, reads float64) *row {
@@ -210,7 +207,7 @@ func (b *bench) compare(title, name string, protocol loadgen.Protocol, theirs []
 	return puts, gets
 }
 
-// preloadPeer puts all keys through all servers of another kind.
+// preloadPeer writes all keys to a peer's servers, in its protocol.
 func (b *bench) preloadPeer(protocol loadgen.Protocol, keys loadgen.Keys, dst ...server) {
 	b.Helper()
 	l := b.load(keys, 0, dst...)

@@ -11,7 +11,7 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// server is a process whose costs are measured.
+// server is a process whose CPU time and memory are measured.
 type server struct {
 	address string // host:port
 	pid     int
@@ -41,7 +41,7 @@ func (b *bench) startServer(argv func(port string) []string) server {
 	return server{address, p.PID()}
 }
 
-// startProcess starts a program that ends with the part.
+// startProcess starts a program that is killed when the scope ends.
 func (b *bench) startProcess(argv ...string) *harness.Process {
 	b.Helper()
 	log, err := os.Create(filepath.Join(harness.Dir(b, "log"), "log"))

@@ -6,14 +6,14 @@ import (
 	"pipelinedht/cmd/dht/loadgen"
 )
 
-// template is a request whose key and value are overwritten in place.
+// template is an encoded request whose key and value are overwritten in place, so that sending it allocates nothing.
 type template struct {
 	bytes       []byte
 	keyOffset   int
-	valueOffset int // 0: it has no value
+	valueOffset int // 0 if there is no value
 }
 
-// templateEncoder writes requests in a dialect with plain keys and values.
+// templateEncoder encodes the requests of a protocol that sends keys and values as raw bytes.
 type templateEncoder struct{ get, put template }
 
 // Request implements loadgen.Codec.

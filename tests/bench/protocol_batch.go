@@ -13,7 +13,7 @@ import (
 	"pipelinedht/cmd/dht/loadgen"
 )
 
-// batchProtocol has clients put or get several keys with one POST /db.
+// batchProtocol puts or gets batchSize keys with one POST /db. Its keys come from keyBatches.
 type batchProtocol struct{}
 
 // NewCodec implements loadgen.Protocol.
@@ -32,10 +32,10 @@ type batchCodec struct {
 	body     bytes.Buffer
 }
 
-// batchTemplate is a request in which keys and values are overwritten in place.
+// batchTemplate is a template whose body has batchSize lines of equal length.
 type batchTemplate struct {
-	template      // the places are counted in the first line
-	lineBytes int // length of each
+	template  // the offsets are those of the first line
+	lineBytes int
 }
 
 func (p *batchTemplate) prepare(op, before, after string, valueAt int) {
@@ -65,7 +65,7 @@ func (c *batchCodec) Request(op loadgen.Op, keys []byte, nonce uint64) []byte {
 	return r.bytes
 }
 
-// Response implements loadgen.Codec. Like those to a pipeline, each answer is looked at.
+// Response implements loadgen.Codec. It checks the status of every operation, as pipelinedCodec does.
 func (c *batchCodec) Response(r *bufio.Reader) (int, error) {
 	c.body.Reset()
 	status, err := loadgen.ReadBody(r, &c.body)
@@ -75,7 +75,7 @@ func (c *batchCodec) Response(r *bufio.Reader) (int, error) {
 	return status, err
 }
 
-// pipelinedProtocol has clients send requests for several keys before they read the answers.
+// pipelinedProtocol sends batchSize requests of another protocol before it reads their responses.
 type pipelinedProtocol struct{ loadgen.Protocol }
 
 // NewCodec implements loadgen.Protocol.

@@ -9,8 +9,8 @@ import (
 	"pipelinedht/cmd/dht/loadgen"
 )
 
-// etcdProtocol is etcd's HTTP/JSON gateway: put, and linearizable range of one key. Keys and values travel in
-// base64. The range of a missing key succeeds and is empty.
+// etcdProtocol is etcd's HTTP/JSON gateway: a put, and a linearizable range of one key. Keys and values are in base64.
+// The range of a missing key succeeds with an empty result.
 type etcdProtocol struct{}
 
 // NewCodec implements loadgen.Protocol.
@@ -39,7 +39,7 @@ func (c *etcdCodec) Request(op loadgen.Op, key []byte, nonce uint64) []byte {
 	if op == loadgen.Put {
 		r = &c.put
 		binary.LittleEndian.PutUint64(c.value, nonce)
-		const nonceLen = 9 // bytes: whole groups of base64, with the stamp in them
+		const nonceLen = 9 // the nonce, rounded up to whole base64 groups of three bytes
 		base64.StdEncoding.Encode(r.bytes[r.valueOffset:], c.value[:min(nonceLen, len(c.value))])
 	}
 	base64.StdEncoding.Encode(r.bytes[r.keyOffset:], key)

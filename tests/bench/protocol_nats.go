@@ -11,10 +11,10 @@ import (
 	"pipelinedht/cmd/dht/loadgen"
 )
 
-// natsBucket is the bucket of NATS that is measured: a stream that keeps the last message of each subject.
+// natsBucket names the key-value bucket. A bucket is a stream that keeps the last message of each subject.
 const natsBucket = "bench"
 
-// natsProtocol is the text protocol of NATS, and the messages by which its clients put and get the keys of a bucket.
+// natsProtocol is the NATS text protocol, with the messages that its key-value clients send for a put and a get.
 type natsProtocol struct{}
 
 // NewCodec implements loadgen.Protocol.
@@ -36,7 +36,7 @@ func (natsProtocol) NewCodec(keyBytes, valueBytes int) loadgen.Codec {
 
 type natsCodec struct {
 	templateEncoder
-	handshake []byte // goes before the first request
+	handshake []byte // sent before the first request
 }
 
 // Request implements loadgen.Codec.
@@ -48,11 +48,10 @@ func (c *natsCodec) Request(op loadgen.Op, key []byte, nonce uint64) []byte {
 	return request
 }
 
-// Response implements loadgen.Codec. It passes over all lines but messages: INFO at the start, and now and then
-// a PING.
+// Response implements loadgen.Codec. It skips INFO and PING lines, and reads one message:
 //
-//	MSG subject id length    and so many bytes. The answer to a PUT is JSON: the number of the new message, or an error
-//	HMSG subject id headers length    the same with headers before the bytes: a GET, or a status if there is no value
+//	MSG subject id length           for a put; the payload is JSON, with the message's sequence number or an error
+//	HMSG subject id headers length  for a get; headers precede the value, and have a status if there is no value
 func (c *natsCodec) Response(r *bufio.Reader) (int, error) {
 	for {
 		line, err := r.ReadSlice('\n')
@@ -65,7 +64,7 @@ func (c *natsCodec) Response(r *bufio.Reader) (int, error) {
 		line = bytes.TrimSuffix(line, []byte("\r\n"))
 		length, err := strconv.Atoi(string(line[bytes.LastIndexByte(line, ' ')+1:]))
 		if err != nil {
-			return loadgen.NoResponse, fmt.Errorf("%q is no message", line)
+			return loadgen.NoResponse, fmt.Errorf("%q is not a message", line)
 		}
 		const statusPrefix, errorPrefix = "NATS/1.0 404", `{"error":`
 		head, err := r.Peek(min(length, len(statusPrefix)))

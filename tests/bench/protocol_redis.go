@@ -10,7 +10,7 @@ import (
 	"pipelinedht/cmd/dht/loadgen"
 )
 
-// redisProtocol is the protocol of Redis: GET and SET.
+// redisProtocol is RESP, the Redis protocol, with the commands GET and SET.
 type redisProtocol struct{}
 
 // NewCodec implements loadgen.Protocol.
@@ -30,8 +30,7 @@ func (redisProtocol) NewCodec(keyBytes, valueBytes int) loadgen.Codec {
 
 type redisCodec struct{ templateEncoder }
 
-// Response implements loadgen.Codec. Answers are +status, -error, or $length and that many bytes; length -1: no
-// such key.
+// Response implements loadgen.Codec. A reply is +status, -error, or $length and that many bytes. $-1 is a missing key.
 func (c *redisCodec) Response(r *bufio.Reader) (int, error) {
 	line, err := r.ReadSlice('\n')
 	if err != nil {
@@ -39,7 +38,7 @@ func (c *redisCodec) Response(r *bufio.Reader) (int, error) {
 	}
 	line = bytes.TrimSuffix(line, []byte("\r\n"))
 	if len(line) == 0 {
-		return loadgen.NoResponse, fmt.Errorf("an empty line is no answer")
+		return loadgen.NoResponse, fmt.Errorf("an empty line is not a reply")
 	}
 	switch line[0] {
 	case '+':
@@ -49,7 +48,7 @@ func (c *redisCodec) Response(r *bufio.Reader) (int, error) {
 	case '$':
 		length, err := strconv.Atoi(string(line[1:]))
 		if err != nil || length < -1 {
-			return loadgen.NoResponse, fmt.Errorf("%q is no length", line)
+			return loadgen.NoResponse, fmt.Errorf("%q is not a length", line)
 		}
 		if length == -1 {
 			return http.StatusNotFound, nil
@@ -57,5 +56,5 @@ func (c *redisCodec) Response(r *bufio.Reader) (int, error) {
 		_, err = r.Discard(length + len("\r\n"))
 		return loadgen.StatusOK, err
 	}
-	return loadgen.NoResponse, fmt.Errorf("%q is no answer", line)
+	return loadgen.NoResponse, fmt.Errorf("%q is not a reply", line)
 }

@@ -14,10 +14,10 @@ import (
 	"pipelinedht/cmd/dht/loadgen"
 )
 
-// testNonce is "abcdefgh" in a value.
+// testNonce is "abcdefgh" in little-endian order.
 const testNonce = 0x6867666564636261
 
-// encodeRequest returns the second request of a speaker, which overwrites the first.
+// encodeRequest returns a codec's second request, to check that it overwrites the first.
 func encodeRequest(p loadgen.Protocol, op loadgen.Op, key string, valueBytes int) string {
 	codec := p.NewCodec(len(key), valueBytes)
 	codec.Request(op, []byte(strings.Repeat("x", len(key))), 1)
@@ -47,7 +47,7 @@ func TestRedisCodec(t *testing.T) {
 
 func TestEtcdCodecEncodesBase64(t *testing.T) {
 	t.Parallel()
-	for _, valueBytes := range []int{8, 9, 10, 100} { // whole groups of base64, and others
+	for _, valueBytes := range []int{8, 9, 10, 100} { // with and without base64 padding
 		for op, path := range map[loadgen.Op]string{loadgen.Get: "/v3/kv/range", loadgen.Put: "/v3/kv/put"} {
 			req, err := http.ReadRequest(bufio.NewReader(strings.NewReader(encodeRequest(etcdProtocol{}, op, "key-7", valueBytes))))
 			if err != nil {
@@ -62,7 +62,7 @@ func TestEtcdCodecEncodesBase64(t *testing.T) {
 				t.Errorf("%v: got %s of %q, %v", op, req.URL.Path, sent.Key, err)
 			}
 			if op == loadgen.Put && (len(sent.Value) != valueBytes || !strings.HasPrefix(string(sent.Value), "abcdefgh")) {
-				t.Errorf("put: got the value %q, want %d bytes that begin with the stamp", sent.Value, valueBytes)
+				t.Errorf("put: got the value %q, want %d bytes that begin with the nonce", sent.Value, valueBytes)
 			}
 		}
 	}

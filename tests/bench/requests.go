@@ -11,40 +11,40 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// measureRequests compares GET and PUT at a key's primary and through another node with the bare server, and
-// numbers of copies and kinds of storage with each other. There are three nodes in every cluster.
+// measureRequests measures GET and PUT in clusters of three nodes, against the bare server: at the primary and
+// forwarded, with one replica and with three, in memory and fsynced.
 func measureRequests(b *bench) {
 	bare, logging := []server{b.startBare(false)}, []server{b.startBare(true)}
 	memory, disk := b.startPreloaded(false), b.startPreloaded(true)
 	one, oneOnDisk := b.startPreloaded(false, "--replicas", "1"), b.startPreloaded(true, "--replicas", "1")
-	// A line asks one node for the keys that another one, or itself, is primary for.
+	// at returns a row that sends requests for the keys of primary to target.
 	at := func(name string, reads float64, target, primary *harness.Node, all []*harness.Node, baselines ...*row) *row {
 		return &row{name: name, load: b.load(b.keysServedBy(primary), reads, servers(target)...), servers: servers(all...), baselines: baselines}
 	}
 	gets := &row{name: "bare GET", load: b.load(b.numberedKeys(), 1, bare...), servers: bare}
 	local := at("GET at the primary", 1, memory[1], memory[1], memory, gets)
-	b.report("three copies, in memory", gets, local,
+	b.report("three replicas, in memory", gets, local,
 		at("GET through another node", 1, memory[2], memory[1], memory, local, gets))
 
 	puts := &row{name: "bare PUT", load: b.load(b.numberedKeys(), 0, bare...), servers: bare}
 	synced := &row{name: "bare PUT, fsynced", load: b.load(b.numberedKeys(), 0, logging...), servers: logging, baselines: []*row{puts}}
-	memory1 := at("PUT, one copy, in memory", 0, one[1], one[1], one, puts)
-	disk1 := at("PUT, one copy, fsynced", 0, oneOnDisk[1], oneOnDisk[1], oneOnDisk, memory1, synced)
+	memory1 := at("PUT, one replica, in memory", 0, one[1], one[1], one, puts)
+	disk1 := at("PUT, one replica, fsynced", 0, oneOnDisk[1], oneOnDisk[1], oneOnDisk, memory1, synced)
 	b.report("at the primary", puts, synced, memory1,
-		at("PUT, three copies, in memory", 0, memory[1], memory[1], memory, memory1),
+		at("PUT, three replicas, in memory", 0, memory[1], memory[1], memory, memory1),
 		disk1,
-		at("PUT, three copies, fsynced", 0, disk[1], disk[1], disk, disk1, synced))
+		at("PUT, three replicas, fsynced", 0, disk[1], disk[1], disk, disk1, synced))
 }
 
-// measureLarge does the same with values of 1 MiB, on fewer connections.
+// measureLarge is measureRequests with values of 1 MiB, on fewer connections.
 func measureLarge(b *bench) {
 	b.valueBytes, b.keys, b.connections = 1<<20, 64, min(b.connections, 16)
 	b.printf("\n%d connections, values of 1 MiB\n", b.connections)
 	measureRequests(b)
 }
 
-// measureMixed puts small and large values into the same keys at the same time. The two sizes travel between
-// the nodes on different connections, and each partition has to keep their order.
+// measureMixed writes small and large values to the same keys concurrently. The two sizes are replicated over different
+// connections, yet each partition has to keep them in order.
 func measureMixed(b *bench) {
 	b.keys, b.connections = 64, min(b.connections, 32)
 	nodes := servers(b.startPreloaded(false)...)
@@ -59,7 +59,7 @@ func measureMixed(b *bench) {
 		}
 	}
 	alone := &row{name: "PUT of 256 KiB", load: large, servers: nodes}
-	b.report("64 keys, three copies, in memory", alone,
+	b.report("64 keys, three replicas, in memory", alone,
 		&row{name: "PUT of 256 KiB beside small ones", run: beside(large, small), servers: nodes, baselines: []*row{alone}},
 		&row{name: "small PUT beside ones of 256 KiB", run: beside(small, large), servers: nodes, baselines: []*row{alone}})
 }

@@ -9,10 +9,10 @@ import (
 	"sync/atomic"
 )
 
-// runner is the harness.T of this command. As in a test, Fatalf ends the goroutine and the cleanups run.
+// runner implements harness.T outside a test. As in a test, Fatalf exits the goroutine and the cleanups still run.
 type runner struct {
 	name     string
-	ctx      context.Context // what goes wrong after an interrupt is its consequence, and no failure
+	ctx      context.Context // canceled by an interrupt; errors after that are ignored
 	failed   atomic.Bool
 	cleanups []func()
 }
@@ -36,7 +36,7 @@ func (r *runner) Fatalf(format string, args ...any) {
 	runtime.Goexit()
 }
 
-// run calls f, and then the cleanups, the last one first.
+// run calls f, and then the cleanups in reverse order. Each gets its own goroutine, because it may call Fatalf.
 func (r *runner) run(f func()) {
 	var wg sync.WaitGroup
 	wg.Go(f)

@@ -9,8 +9,8 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// measureSecured compares requests with a token and by TLS with plain ones, to a node that stands alone, and
-// then what a secret costs between nodes.
+// measureSecured measures the overhead of tokens and TLS on a standalone node, and then that of a cluster secret
+// between nodes.
 func measureSecured(b *bench) {
 	ca := harness.NewCA(b)
 	ca.Issue("node", time.Hour)
@@ -29,14 +29,14 @@ func measureSecured(b *bench) {
 	at := func(name string, reads float64, targets []server, baselines ...*row) *row {
 		r := &row{name: name, load: b.load(b.numberedKeys(), reads, targets...), servers: targets, baselines: baselines}
 		r.load.Protocol = loadgen.HTTP{Token: token}
-		if strings.HasSuffix(name, "by TLS") {
+		if strings.HasSuffix(name, "over TLS") {
 			r.load.TLS = ca.TLS("")
 		}
 		return r
 	}
 	get, put := at("GET", 1, plain), at("PUT", 0, plain)
-	b.report("one node, in memory", get, at("GET with a token", 1, tokens, get), at("GET with a token, by TLS", 1, secured, get),
-		put, at("PUT with a token", 0, tokens, put), at("PUT with a token, by TLS", 0, secured, put))
+	b.report("one node, in memory", get, at("GET with a token", 1, tokens, get), at("GET with a token, over TLS", 1, secured, get),
+		put, at("PUT with a token", 0, tokens, put), at("PUT with a token, over TLS", 0, secured, put))
 
 	b.must(os.WriteFile(ca.File("secret"), []byte("a secret of the bench"), 0o600))
 	noSecret, withSecret := b.startPreloaded(false), b.startPreloaded(false, "--secret-file", ca.File("secret"))
@@ -44,6 +44,6 @@ func measureSecured(b *bench) {
 		return &row{name: name, load: b.load(b.keysServedBy(nodes[1]), reads, servers(nodes[2])...), servers: servers(nodes...), baselines: baselines}
 	}
 	get, put = between("GET", 1, noSecret), between("PUT", 0, noSecret)
-	b.report("through another node, three copies, in memory", get, between("GET with a secret", 1, withSecret, get),
+	b.report("forwarded, three replicas, in memory", get, between("GET with a secret", 1, withSecret, get),
 		put, between("PUT with a secret", 0, withSecret, put))
 }

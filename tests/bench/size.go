@@ -11,10 +11,10 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// sizeCommand selects the benchmark at size. Its nodes are on disk, and have a memory limit far below their data.
+// sizeCommand is the subcommand for large datasets. Its nodes are on disk, with a memory limit far below their data.
 const sizeCommand = "size"
 
-// sizeBench is one part of the benchmark at size under way.
+// sizeBench is the context of one running part of the size benchmark.
 type sizeBench struct {
 	*bench
 	sizeSettings
@@ -24,10 +24,10 @@ type sizeBench struct {
 type sizePart struct {
 	name      string
 	run       func(*sizeBench)
-	diskBytes func(sizeSettings) byteSize // on the disk at one time, in all replicas
+	diskBytes func(sizeSettings) byteSize // peak, for all replicas together
 }
 
-// sizeStages are the parts in their order. The parts of a stage share their nodes, so data is loaded once.
+// sizeStages lists the parts in the order in which they run. The parts of a stage share fixtures, which are loaded once.
 var sizeStages = []struct {
 	name  string
 	parts []sizePart
@@ -62,7 +62,7 @@ func (ss sizeSettings) pebbleBytes(data byteSize) byteSize {
 	return 0
 }
 
-// measure runs the chosen parts. After one has failed, the others still run.
+// measure runs the selected parts. It continues after a part has failed.
 func (ss sizeSettings) measure(b *bench) {
 	var disk unix.Statfs_t
 	b.must(unix.Statfs(os.TempDir(), &disk))
@@ -87,12 +87,12 @@ func (ss sizeSettings) measure(b *bench) {
 	}
 }
 
-// checkDisk returns an error if one of the chosen parts needs more than is free.
+// checkDisk returns an error if a selected part needs more disk space than is free.
 func (ss sizeSettings) checkDisk(only []string, free byteSize) error {
 	var errs []error
 	for _, stage := range sizeStages {
 		for _, p := range stage.parts {
-			// A quarter more is for keys and compactions, and the rest for logs and the nodes' reserve.
+			// The extra quarter is for keys and compactions, the gigabyte for logs and the nodes' disk reserve.
 			if need := p.diskBytes(ss)*5/4 + gigabyte; slices.Contains(only, p.name) && need > free {
 				errs = append(errs, fmt.Errorf("%s needs %v of disk, and %s has %v free: give smaller sizes (-h), another TMPDIR, or leave it out with -only",
 					p.name, need, os.TempDir(), free))
@@ -102,7 +102,7 @@ func (ss sizeSettings) checkDisk(only []string, free byteSize) error {
 	return errors.Join(errs...)
 }
 
-// scope is bench.scope.
+// scope is bench.scope for a sizeBench.
 func (s *sizeBench) scope(name string, f func(*sizeBench)) {
 	s.bench.scope(name, func(b *bench) { f(&sizeBench{b, s.sizeSettings, s.fixtures}) })
 }

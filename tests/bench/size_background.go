@@ -4,15 +4,15 @@ import (
 	"time"
 )
 
-// measureBackupRate compares a backup beside clients with one of an idle cluster. The backup goes to a pipe.
+// measureBackupRate compares the rate of a backup under load with that of an idle cluster. The backup goes to a pipe.
 func measureBackupRate(s *sizeBench) {
 	s.compareWithIdle("backup", func(f fixture) func() {
 		return func() { s.runDHT(f.program, f.nodes[0], "backup", "-") }
 	})
 }
 
-// measureRebuildRate does the same for an empty node that takes the place of a dead one. The time runs from its
-// start until the cluster has settled.
+// measureRebuildRate does the same for an empty node that replaces a dead one. It measures from the node's start until
+// the cluster has settled.
 func measureRebuildRate(s *sizeBench) {
 	s.compareWithIdle("rebuild", func(f fixture) func() {
 		victim := f.nodes[2]
@@ -24,8 +24,8 @@ func measureRebuildRate(s *sizeBench) {
 	})
 }
 
-// compareWithIdle times some work on three idle nodes, and then beside 100 GETs a second at the first two.
-// prepare does what is not timed, and returns the work.
+// compareWithIdle times background work on three idle nodes, and then under 100 GETs a second to the first two. prepare
+// does the untimed setup, and returns the work.
 func (s *sizeBench) compareWithIdle(name string, prepare func(fixture) (work func())) {
 	s.Helper()
 	timed := func(f fixture, work func()) (megabytesPerSecond float64) {

@@ -12,7 +12,7 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// bulkValueBytes is the size of the values in measureBulk. They are small, so that the cost of a key shows.
+// bulkValueBytes is small, so that the cost per key dominates.
 const bulkValueBytes = 100
 
 // measureBulk compares the CPU time of restore and del -r with that of an import, on single nodes. Import and

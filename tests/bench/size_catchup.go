@@ -14,8 +14,8 @@ import (
 
 const catchUpPartitions = 4
 
-// measureCatchUp counts the bytes that other nodes send to a replica that returns, and to a new one, while
-// writes go on. It counts them on the wire, so they include new writes, heartbeats and Raft.
+// measureCatchUp counts the bytes that are sent to a returning replica and to a new one, while writes continue. It
+// counts on the wire, so the figures include new writes, heartbeats and Raft.
 func measureCatchUp(s *sizeBench) {
 	nodes := s.startCluster(2, harness.Spec{}, catchUpPartitions)
 	returning, toReturning := s.startBehindRelay("peer3")
@@ -27,7 +27,7 @@ func measureCatchUp(s *sizeBench) {
 	t := s.startTraffic(d, nodes[0])
 
 	s.printf("\n%-44s%9s%9s%9s  sent / needed\n", fmt.Sprintf("partitions of %v, %d writes/s", s.partitionData, s.writeRate+s.addRate), "s", "sent", "needed")
-	// The row comes even if the replica never catches up, since it shows how much was sent in vain.
+	// measure prints its row even if the replica never catches up, to show how much was sent in vain.
 	measure := func(name string, received *atomic.Int64, trigger func(), needed func() byteSize) float64 {
 		start := time.Now()
 		received.Store(0)
@@ -66,7 +66,7 @@ func measureCatchUp(s *sizeBench) {
 	s.checkFailures("join", t.takeStats())
 }
 
-// startBehindRelay starts a node that other nodes reach through a relay, and returns the count of what they send.
+// startBehindRelay starts a node that advertises a TCP relay. It also returns a counter of the bytes sent to the node.
 func (s *sizeBench) startBehindRelay(name string) (*harness.Node, *atomic.Int64) {
 	s.Helper()
 	listener, err := net.Listen("tcp", fmt.Sprint("localhost:", harness.FreePort(s)))
@@ -88,7 +88,7 @@ func (s *sizeBench) startBehindRelay(name string) (*harness.Node, *atomic.Int64)
 	return n, received
 }
 
-// relay connects from with an address, until one side closes or ctx ends.
+// relay forwards a connection to address in both directions, until one side closes or ctx is done.
 func relay(ctx context.Context, from net.Conn, address string, received *atomic.Int64) {
 	defer from.Close()
 	defer context.AfterFunc(ctx, func() { from.Close() })()

@@ -14,14 +14,14 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// command returns a command of a program for the node at. It is killed when ctx ends.
+// command returns a dht command that talks to the node at. The program "" is the one under test.
 func command(ctx context.Context, program string, at *harness.Node, args ...string) *exec.Cmd {
 	cmd := exec.CommandContext(ctx, cmp.Or(program, harness.Program()), append(args, "--addr", at.Address())...)
 	cmd.Env = slices.DeleteFunc(os.Environ(), func(v string) bool { return strings.HasPrefix(v, "DHT_") })
 	return cmd
 }
 
-// commandResult is what a command has printed and cost.
+// commandResult is the size of a command's output, and its CPU time.
 type commandResult struct {
 	printed byteSize
 	cpu     time.Duration
@@ -42,7 +42,7 @@ func (s *sizeBench) runDHT(program string, at *harness.Node, args ...string) com
 	return commandResult{byteSize(printed.Load()), cmd.ProcessState.UserTime() + cmd.ProcessState.SystemTime()}
 }
 
-// countingWriter is a writer that only counts.
+// countingWriter counts bytes and discards them.
 type countingWriter struct{ bytes *atomic.Int64 }
 
 func (c countingWriter) Write(p []byte) (int, error) {

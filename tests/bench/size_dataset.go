@@ -15,15 +15,15 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// dataset is numbered keys with values that do not compress. A value follows from its key and a version, so it
-// can be checked without being kept.
+// dataset is a set of numbered keys with incompressible values. A value is derived from its key and a version, so it can
+// be verified without being stored.
 type dataset struct {
 	loadgen.Keys
 	prefix     string
 	valueBytes int
 }
 
-// newDataset returns as many values as make up size, and at least one.
+// newDataset returns a dataset whose values add up to size. It has at least one key.
 func newDataset(prefix string, size, value byteSize) dataset {
 	return dataset{loadgen.Numbered(prefix, int(max(size/value, 1))), prefix, int(value)}
 }
@@ -36,20 +36,20 @@ func (d dataset) recordBytes() byteSize { return byteSize(len(d.key(0)) + d.valu
 // size returns the bytes of all values.
 func (d dataset) size() byteSize { return byteSize(d.Count()) * byteSize(d.valueBytes) }
 
-// value fills to with a value. The loaded one has version 0.
-func (d dataset) value(to []byte, number int, version uint64) []byte {
+// value returns a key's value at a version, reusing the buffer dst. loadDataset writes version 0.
+func (d dataset) value(dst []byte, number int, version uint64) []byte {
 	var seed [32]byte
 	binary.LittleEndian.PutUint64(seed[:], uint64(number))
 	binary.LittleEndian.PutUint64(seed[8:], version)
 	copy(seed[16:], d.prefix)
-	to = slices.Grow(to[:0], d.valueBytes)[:d.valueBytes]
+	dst = slices.Grow(dst[:0], d.valueBytes)[:d.valueBytes]
 	var random rand.ChaCha8
 	random.Seed(seed)
-	_, _ = random.Read(to) // never fails
-	return to
+	_, _ = random.Read(dst) // never fails
+	return dst
 }
 
-// appendBatch appends the lines of a batch that puts these keys.
+// appendBatch appends the NDJSON body of a batch that puts these keys.
 func (d dataset) appendBatch(lines []byte, numbers []int) []byte {
 	var value []byte
 	lines = slices.Grow(lines, len(numbers)*(int(d.recordBytes())*4/3+32))
@@ -63,13 +63,13 @@ func (d dataset) appendBatch(lines []byte, numbers []int) []byte {
 
 // inLoadOrder yields the partition and the number of each key.
 //
-// An LSM tree rewrites keys that arrive in random order many times, which would take most of the run. Keys in
-// the order of the store are cheap, but leave levels that do not overlap, and a read would check only one. So
-// there are three passes in the store's order, with 90 %, 9 % and 1 % of the keys. That resembles the levels after
-// random writes: each spans all keys, and has a tenth of the next.
+// An LSM tree rewrites keys many times if they arrive in random order, which would take most of the run. Keys in the
+// store's order are cheap to load, but leave levels that do not overlap, so a read would check only one level. Hence
+// three passes in the store's order, with 90 %, 9 % and 1 % of the keys. The result resembles a tree after random
+// writes: each level spans all keys, and is a tenth the size of the next.
 func (d dataset) inLoadOrder(partitions int) iter.Seq2[int, int] {
 	return func(yield func(partition, number int) bool) {
-		for _, pass := range [][2]int{{10, 100}, {1, 10}, {0, 1}} { // of each hundred keys
+		for _, pass := range [][2]int{{10, 100}, {1, 10}, {0, 1}} { // ranges of number % 100
 			numbers := make([][]int, partitions)
 			for number := range d.Count() {
 				if at := number % 100; at >= pass[0] && at < pass[1] {
@@ -116,7 +116,7 @@ func (s *sizeBench) loadDataset(d dataset, nodes ...*harness.Node) {
 		group.Go(func() error {
 			lines := d.appendBatch(nil, numbers)
 			err := s.postBatch(all[to], lines)
-			for attempt := 1; err != nil && attempt < maxAttempts && ctx.Err() == nil; attempt++ { // a node under such a load may push back
+			for attempt := 1; err != nil && attempt < maxAttempts && ctx.Err() == nil; attempt++ { // retry on backpressure
 				retries.Add(1)
 				time.Sleep(time.Second)
 				err = s.postBatch(all[to], lines)
@@ -140,6 +140,6 @@ func (s *sizeBench) loadDataset(d dataset, nodes ...*harness.Node) {
 	}
 	s.must(group.Wait())
 	s.awaitCompacted(all...)
-	s.printf("\nloaded %v in values of %v into %v: %.0f s, %.0f s of CPU, %v written and sent, %d batches repeated\n", d.size(), byteSize(d.valueBytes),
+	s.printf("\nloaded %v in values of %v into %v: %.0f s, %.0f s of CPU, %v written and sent, %d batches retried\n", d.size(), byteSize(d.valueBytes),
 		harness.Names(nodes), time.Since(start).Seconds(), (s.cpuTime(all) - cpu).Seconds(), s.procBytes(all, "io", "wchar")-written, retries.Load())
 }

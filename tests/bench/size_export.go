@@ -1,14 +1,13 @@
 package main
 
-// measureExport compares the bytes that a node reads for an export with those that the export prints. Reads are
-// all that the node asks of the system, so the page cache hides none. The values are binary, so they are printed
-// in base64.
+// measureExport measures the read amplification of an export: the bytes that the node reads, over those printed. It
+// counts reads at the system call, so the page cache hides none. The values are binary, so they are printed in base64.
 func measureExport(s *sizeBench) {
 	for _, value := range []byteSize{100, kilobyte, 30 * kilobyte, megabyte} {
 		s.scope(value.String(), func(s *sizeBench) {
 			n, size := s.startNode("peer1", "", s.partitions), s.exportData
 			if value < kilobyte {
-				size /= 4 // so many keys take long to load
+				size /= 4 // the full number of keys would take too long to load
 			}
 			d := newDataset("key-", size, value)
 			s.loadDataset(d, n)

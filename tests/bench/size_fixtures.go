@@ -11,20 +11,20 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// fixture is a cluster with a dataset.
+// fixture is a cluster with a loaded dataset.
 type fixture struct {
 	nodes   []*harness.Node
 	program string
 	data    dataset
 }
 
-// fixtureCache has the clusters of a stage. They are loaded when a part first asks for them.
+// fixtureCache has the fixtures of a stage. Each is loaded on first use, and lives as long as owner.
 type fixtureCache struct {
 	owner    *sizeBench
 	clusters []fixture
 }
 
-// fixture returns the stage's cluster of so many nodes of a program, with so much data in values of 1 kB.
+// fixture returns a cluster of count nodes that run program, with size bytes of data in values of 1 kB.
 func (s *sizeBench) fixture(count int, program string, size byteSize) fixture {
 	s.Helper()
 	data := newDataset("key-", size-size%byteSize(batchSize*s.valueBytes), byteSize(s.valueBytes)) // peers are loaded in whole batches
@@ -46,11 +46,11 @@ func (s *sizeBench) fixture(count int, program string, size byteSize) fixture {
 	return f
 }
 
-// keptDir has the clusters that -keep leaves for the next run.
+// keptDir returns the directory in which -keep leaves clusters for the next run.
 func keptDir() string { return filepath.Join(os.TempDir(), "dht-bench-kept") }
 
-// startKept starts a cluster that an earlier run has loaded, or loads one for later runs. A file with the nodes'
-// ports says that the load was completed.
+// startKept starts a cluster that an earlier run has loaded, or loads one for later runs. The file with the nodes' ports
+// is written last, and marks the load as complete.
 func (s *sizeBench) startKept(count int, program string, d dataset) (nodes []*harness.Node) {
 	s.Helper()
 	name := fmt.Sprintf("%d-nodes-%d-keys-%d-partitions", count, d.Count(), s.partitions)
@@ -92,7 +92,7 @@ func (s *sizeBench) startKept(count int, program string, d dataset) (nodes []*ha
 // builds returns the programs to measure: the one under test, and the other one if there is one.
 func (s *sizeBench) builds() []string { return slices.Compact([]string{"", s.otherProgram}) }
 
-// buildPrefix tells the rows of the other build from those of this one.
+// buildPrefix returns the prefix that marks the rows of the other build.
 func buildPrefix(program string) string {
 	if program == "" {
 		return ""

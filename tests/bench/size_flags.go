@@ -11,7 +11,7 @@ import (
 	"time"
 )
 
-// sizeSettings are the flags that only the benchmark at size has. An amount of data counts each value once, without keys.
+// sizeSettings holds the flags that only the size benchmark has. Data sizes exclude keys and replication.
 type sizeSettings struct {
 	memoryMiB          int
 	singleData         byteSizes
@@ -49,17 +49,17 @@ func parseSizeFlags(args []string) (settings, sizeSettings, error) {
 	flags := flag.NewFlagSet("bench size", flag.ContinueOnError)
 	only := flags.String("only", strings.Join(names, ","), "parts to run, separated by commas")
 	flags.StringVar(&s.otherProgram, "other", "", "`program` or commit of an earlier release: upgrade starts from it; get, backup, rebuild and bulk measure their denominators with it, too")
-	flags.IntVar(&s.rounds, "rounds", 3, "rounds of each line; its figures are their medians")
-	flags.DurationVar(&s.roundTime, "time", 2*time.Second, "length of one round of one line")
-	flags.IntVar(&s.connections, "connections", 64, "connections, each with one request under way")
+	flags.IntVar(&s.rounds, "rounds", 3, "rounds of each row; its figures are their medians")
+	flags.DurationVar(&s.roundTime, "time", 2*time.Second, "length of one round of one row")
+	flags.IntVar(&s.connections, "connections", 64, "connections, each with one request in flight")
 	flags.IntVar(&s.partitions, "partitions", 1024, "partitions of a cluster, except in catchup and operator")
-	flags.DurationVar(&s.idleTime, "idle", 10*time.Second, "how long clients are watched at rest")
+	flags.DurationVar(&s.idleTime, "idle", 10*time.Second, "how long clients are measured at rest")
 	flags.IntVar(&ss.memoryMiB, "memory", 256, "memory limit of each node, in `MiB`")
 	flags.Var(&ss.singleData, "single-data", "`sizes` of the single nodes in get, the smallest first; single uses the largest")
 	flags.Var(&ss.data, "data", "`size` of the data on each of three nodes in backup, ycsb, etcd, nats and rebuild")
 	flags.BoolVar(&ss.pebble, "pebble", true, "compare single and ycsb with bare Pebble, which gets the same data")
 	flags.BoolVar(&ss.keep, "keep", false, "leave the nodes of -single-data and -data in TMPDIR/dht-bench-kept, and reuse those that are there")
-	flags.Var(&ss.partitionData, "partition-data", "least `size` of a partition in catchup and operator")
+	flags.Var(&ss.partitionData, "partition-data", "minimum `size` of a partition in catchup and operator")
 	flags.Var(&ss.exportData, "export-data", "`size` of each export")
 	flags.IntVar(&ss.bulkKeys, "bulk-keys", 300_000, "keys that bulk imports, restores and deletes")
 	flags.Var(&ss.spaceData, "space-data", "`size` of the data of which space deletes 90 %")
@@ -93,7 +93,7 @@ func parseSizeFlags(args []string) (settings, sizeSettings, error) {
 	case min(slices.Min(ss.singleData), ss.data, ss.exportData, ss.spaceData, ss.operatorData, ss.upgradeData) < megabyte || ss.partitionData < 10*kilobyte:
 		return s, ss, errors.New("give at least 1MB of data, and 10kB for a partition")
 	case ss.operatorValueSize > min(ss.operatorData, ss.upgradeData)/10:
-		return s, ss, errors.New("-operator-value: -operator-data and -upgrade-data must have room for ten values")
+		return s, ss, errors.New("-operator-value: -operator-data and -upgrade-data must each hold ten values")
 	}
 	return s, ss, nil
 }

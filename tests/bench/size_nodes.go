@@ -12,8 +12,8 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// newNode returns a node on disk with the memory limit, which has not run yet. Its data goes with the scope,
-// unless the spec names a directory.
+// newNode returns a durable node with the memory limit, without starting it. Its data is removed when the scope ends,
+// unless spec names a directory.
 func (s *sizeBench) newNode(spec harness.Spec, partitions int) *harness.Node {
 	s.Helper()
 	if spec.Dir == "" {
@@ -22,12 +22,12 @@ func (s *sizeBench) newNode(spec harness.Spec, partitions int) *harness.Node {
 	}
 	spec.Durable = true
 	spec.Env = []string{fmt.Sprintf("GOMEMLIMIT=%dMiB", s.memoryMiB)}
-	// With 404, a GET of a key that was never loaded counts as refused.
+	// With --missing 404, a GET of a key that was never loaded counts as a failure.
 	spec.Args = []string{"--partitions", strconv.Itoa(partitions), "--missing", "404"}
 	return harness.NewNode(s, spec)
 }
 
-// startNode starts a node that stands alone. The program "" is the one under test.
+// startNode starts a standalone node. The program "" is the one under test.
 func (s *sizeBench) startNode(name, program string, partitions int) *harness.Node {
 	s.Helper()
 	n := s.newNode(harness.Spec{Name: name, Program: program}, partitions)
@@ -50,7 +50,7 @@ func (s *sizeBench) startCluster(count int, spec harness.Spec, partitions int) [
 	return nodes
 }
 
-// sleep ends the part at once if the run is interrupted.
+// sleep is time.Sleep, but aborts the part if the run is interrupted.
 func (s *sizeBench) sleep(d time.Duration) {
 	s.Helper()
 	select {
@@ -60,7 +60,7 @@ func (s *sizeBench) sleep(d time.Duration) {
 	}
 }
 
-// await polls until try succeeds, the timeout is over or the run is interrupted.
+// await polls until try succeeds, the timeout passes or the run is interrupted.
 func (s *sizeBench) await(what string, try func() error) error {
 	err := harness.PollEvery(s.roundTime/8, s.timeout, func() error {
 		if err := s.ctx.Err(); err != nil {
@@ -74,12 +74,12 @@ func (s *sizeBench) await(what string, try func() error) error {
 	return nil
 }
 
-// awaitSettled waits until every replica of these nodes is in sync and in its place.
+// awaitSettled waits until every replica is in sync and on its target node.
 func (s *sizeBench) awaitSettled(nodes []*harness.Node) error {
 	return s.await("the cluster has settled", func() error {
 		for _, n := range nodes {
 			if !n.Running() {
-				return harness.Permanent(fmt.Errorf("%s has ended", n.Name))
+				return harness.Permanent(fmt.Errorf("%s has exited", n.Name))
 			}
 		}
 		_, err := harness.Settled(nodes)
@@ -87,7 +87,7 @@ func (s *sizeBench) awaitSettled(nodes []*harness.Node) error {
 	})
 }
 
-// kill ends a node like kill -9, deletes its data, and waits until the survivor's map has it as down.
+// kill kills victim with SIGKILL, deletes its data, and waits until the survivor's map marks it as down.
 func (s *sizeBench) kill(victim, survivor *harness.Node) {
 	s.Helper()
 	victim.Kill()
@@ -101,7 +101,7 @@ func (s *sizeBench) kill(victim, survivor *harness.Node) {
 	}))
 }
 
-// awaitCompacted waits until the servers have all but stopped writing, so that no line pays for what came before it.
+// awaitCompacted waits until the servers have almost stopped writing, so that no row pays for earlier compactions.
 func (s *sizeBench) awaitCompacted(all ...server) {
 	s.Helper()
 	s.must(s.await("compactions have ended", func() error {
@@ -131,7 +131,7 @@ func (s *sizeBench) procBytes(all []server, file, field string) (total byteSize)
 	return total
 }
 
-// printPeakMemory prints the highest resident memory of each node since its start.
+// printPeakMemory prints each node's peak resident memory since its start.
 func (s *sizeBench) printPeakMemory(nodes ...*harness.Node) {
 	s.Helper()
 	limit := byteSize(s.memoryMiB) << 20
@@ -143,8 +143,8 @@ func (s *sizeBench) printPeakMemory(nodes ...*harness.Node) {
 	}
 }
 
-// warmPageCache reads the nodes' files, the first node's last. Some virtual machines drop the pages of idle files,
-// and a line would then measure the device.
+// warmPageCache reads the nodes' tables, those of the first node last. Some virtual machines evict the pages of idle
+// files, and a row would then measure the device.
 func (s *sizeBench) warmPageCache(nodes ...*harness.Node) {
 	s.Helper()
 	for _, n := range slices.Backward(nodes) {

@@ -13,15 +13,15 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// scenario is a cluster that is operated by the dht commands, under traffic and dht verify. Unlike the
-// measurements it judges: it fails if a request fails, or if data is wrong.
+// scenario runs dht commands on a cluster, under traffic and dht verify. Unlike the measurements it is also a test: it
+// fails if a request fails, or if data is wrong.
 type scenario struct {
 	*sizeBench
 	nodes        []*harness.Node
 	traffic      *traffic
 	stopVerify   func()
-	sentByExited byteSize // in transfers, by processes that have ended
-	backupBytes  byteSize // written to backups, and read from them
+	sentByExited byteSize // transfer bytes of exited processes, whose metrics are gone
+	backupBytes  byteSize // written to and read from backup files
 }
 
 // runOperator takes four nodes through what an operator does in a year.
@@ -103,7 +103,7 @@ func featureLevels(n *harness.Node) (inUse, release int, err error) {
 	return ring.Level, release, err
 }
 
-// startScenario starts the traffic and dht verify, and prints the head of the table of steps.
+// startScenario starts the traffic and dht verify, and prints the header of the table of steps.
 func (s *sizeBench) startScenario(title string, nodes []*harness.Node, d dataset) *scenario {
 	s.Helper()
 	sc := &scenario{sizeBench: s, nodes: nodes, traffic: s.startTraffic(d, nodes...), stopVerify: s.startVerify(nodes[0])}
@@ -112,8 +112,8 @@ func (s *sizeBench) startScenario(title string, nodes []*harness.Node, d dataset
 	return sc
 }
 
-// startVerify starts dht verify. end interrupts it, prints its verdict, and fails the part if it has found something.
-func (s *sizeBench) startVerify(at *harness.Node) (end func()) {
+// startVerify starts dht verify. stop interrupts it, prints its verdict, and fails the part if it found a violation.
+func (s *sizeBench) startVerify(at *harness.Node) (stop func()) {
 	s.Helper()
 	ctx, kill := context.WithCancel(s.ctx)
 	var stdout, stderr bytes.Buffer
@@ -121,7 +121,7 @@ func (s *sizeBench) startVerify(at *harness.Node) (end func()) {
 	cmd.Stdout, cmd.Stderr = &stdout, &stderr
 	s.Cleanup(func() {
 		kill()
-		_ = cmd.Wait() // end has reported the outcome, or the part has failed before
+		_ = cmd.Wait() // stop has reported the outcome, or the part has failed before
 	})
 	s.must(cmd.Start())
 	return func() {
@@ -131,12 +131,12 @@ func (s *sizeBench) startVerify(at *harness.Node) (end func()) {
 			s.Errorf("dht verify: %v\n%s%s", err, &stdout, &stderr)
 			return
 		}
-		s.printf("dht verify, which also asks nodes that are down: %s", &stdout)
+		s.printf("dht verify, which also sends requests to nodes that are down: %s", &stdout)
 	}
 }
 
-// step does something, waits until the cluster has settled, and prints a row. Moved are the keys and values of
-// transfers, and the bytes of backup files.
+// step calls do, waits until the cluster has settled, and prints a row. The column "moved" counts the keys and values
+// of transfers, and the bytes of backup files.
 func (sc *scenario) step(name string, do func()) {
 	sc.Helper()
 	start, before := time.Now(), sc.movedBytes()
@@ -164,8 +164,8 @@ func (sc *scenario) sentBytes(n *harness.Node) byteSize {
 	return byteSize(sent)
 }
 
-// rollingRestart restarts one node after the other with the program under test. Like an operator, it goes on to
-// the next node as soon as dht ready says so.
+// rollingRestart restarts the nodes one by one with the program under test. Like an operator, it proceeds as soon as
+// dht ready succeeds.
 func (sc *scenario) rollingRestart(name string) {
 	sc.step(fmt.Sprintf("rolling %s of %d nodes", name, len(sc.nodes)), func() {
 		for _, n := range sc.nodes {

@@ -17,7 +17,7 @@ type barePebble struct {
 	data dataset
 }
 
-// quietLogger is a logger for Pebble that leaves out its progress.
+// quietLogger drops Pebble's informational messages.
 type quietLogger struct{ pebble.Logger }
 
 func (quietLogger) Infof(string, ...any) {}
@@ -52,8 +52,8 @@ func (s *sizeBench) startPebble(d dataset) *barePebble {
 	return &barePebble{db, d}
 }
 
-// pebbleRow returns a workload on bare Pebble. Writes are fsynced. Its CPU time and memory are those of this
-// whole process.
+// pebbleRow returns a row that runs w on bare Pebble, with fsync. Its CPU time and memory are those of this whole
+// process.
 func (s *sizeBench) pebbleRow(w workload, p *barePebble) *row {
 	run := s.workloadRunner(w, p.data, s.connections, func(_ context.Context, _ int, key string, value []byte) error {
 		switch {
@@ -71,7 +71,7 @@ func (s *sizeBench) pebbleRow(w workload, p *barePebble) *row {
 	return &row{name: "bare Pebble", run: run, servers: []server{{pid: os.Getpid()}}}
 }
 
-// scan reads so many records after a key.
+// scan reads up to the given number of records after key.
 func (p *barePebble) scan(key string, records int) error {
 	it, err := p.NewIter(&pebble.IterOptions{LowerBound: []byte(key + "\x00")})
 	if err != nil {

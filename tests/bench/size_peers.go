@@ -63,23 +63,23 @@ func measureNATSAtSize(s *sizeBench) {
 	})
 }
 
-// consecutiveKeys gives the keys in groups for a pipeline, each key once.
+// consecutiveKeys groups the keys into pipelines of batchSize, so that each key occurs once.
 type consecutiveKeys struct{ loadgen.Keys }
 
 // Count implements loadgen.Keys.
 func (k consecutiveKeys) Count() int { return k.Keys.Count() / batchSize }
 
 // Append implements loadgen.Keys.
-func (k consecutiveKeys) Append(to []byte, group int) []byte {
+func (k consecutiveKeys) Append(dst []byte, group int) []byte {
 	for i := range batchSize {
-		to = k.Keys.Append(to, group*batchSize+i)
+		dst = k.Keys.Append(dst, group*batchSize+i)
 	}
-	return to
+	return dst
 }
 
-// compareAtSize fills a peer, and compares the workloads A, B and C. E is left out: NATS has no scans. The peer
-// has no memory limit, and its clients ask any member. Ours ask any node, and then each key's primary, as the Go
-// client does. In that line each node has its own popular keys.
+// compareAtSize fills a peer, and compares the workloads A, B and C. E is omitted, because NATS has no scans. The peer
+// has no memory limit, and its clients send to any member. Ours get two rows: to any node, and routed to each key's
+// primary as the Go client does. In the routed row each node has its own hot keys.
 func (s *sizeBench) compareAtSize(name string, protocol loadgen.Protocol, theirs []server, f fixture, fill func()) {
 	s.Helper()
 	start := time.Now()
@@ -101,14 +101,14 @@ func (s *sizeBench) compareAtSize(name string, protocol loadgen.Protocol, theirs
 	}
 }
 
-// keySubset is some of the keys.
+// keySubset is the keys of all that have the given numbers.
 type keySubset struct {
 	all     loadgen.Keys
 	numbers []int
 }
 
-func (k keySubset) Count() int                          { return len(k.numbers) }
-func (k keySubset) Append(to []byte, number int) []byte { return k.all.Append(to, k.numbers[number]) }
+func (k keySubset) Count() int                           { return len(k.numbers) }
+func (k keySubset) Append(dst []byte, number int) []byte { return k.all.Append(dst, k.numbers[number]) }
 
 // keysByPrimary returns the keys that each node is primary for.
 func (s *sizeBench) keysByPrimary(f fixture) []keySubset {

@@ -7,11 +7,11 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// targetSpaceAmp is the ratio of disk in use to live data at which measureSpace stops waiting.
+// targetSpaceAmp is the space amplification (disk in use over live data) at which measureSpace stops waiting.
 const targetSpaceAmp = 2
 
-// measureSpace deletes 90 % of the bytes on two single nodes, and watches their disks. One loses nine of ten
-// keys. The other one loses a few large values, and keeps its many small ones.
+// measureSpace deletes 90 % of the bytes on two standalone nodes, and measures how soon the disk space is reclaimed. One
+// node loses nine keys in ten. The other loses a few large values, and keeps its many small ones.
 func measureSpace(s *sizeBench) {
 	type watched struct {
 		node    *harness.Node

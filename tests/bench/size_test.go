@@ -13,7 +13,7 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// newTinyBench returns a bench with the smallest sizes, and what it prints.
+// newTinyBench returns a bench with the smallest sizes, and the buffer that it prints to.
 func newTinyBench(t *testing.T, args ...string) (*sizeBench, *bytes.Buffer) {
 	t.Helper()
 	s, ss, err := parseSizeFlags(append(strings.Fields("-rounds 1 -time 50ms -idle 200ms -connections 3 -partitions 8 -single-data 1MB,2MB -data 1MB "+
@@ -24,7 +24,7 @@ func newTinyBench(t *testing.T, args ...string) (*sizeBench, *bytes.Buffer) {
 	return &sizeBench{bench: &bench{T: t, settings: s, ctx: t.Context(), out: out}, sizeSettings: ss}, out
 }
 
-// The peers are left out, since they need not be installed.
+// The parts etcd and nats are omitted, because those programs need not be installed.
 func TestSizePartsPrintTheirTables(t *testing.T) {
 	if testing.Short() {
 		t.Skip("starts many nodes")

@@ -24,41 +24,41 @@ const (
 	writers, adders = 8, 4
 )
 
-// traffic is skewed writes and a hot counter at fixed rates, through the Go client. It keeps what was
-// acknowledged, so that the cluster can be checked against it.
+// traffic writes Zipfian keys and increments a hot counter at fixed rates, through the Go client. It records what was
+// acknowledged, so that checkData can verify the cluster.
 type traffic struct {
 	data   dataset
 	keys   []keyState // by number
 	client *client.Client
-	stop   func() // returns when no request is under way
+	stop   func() // returns once no request is in flight
 
 	clientsMu     sync.RWMutex // each request holds it for reading
 	counterClient *client.Client
 
 	ackedAdds, unknownAdds atomic.Int64
 	versions               atomic.Uint64
-	killedPort             atomic.Int64 // requests may fail there; 0: nowhere
+	killedPort             atomic.Int64 // failures at this port are expected; 0 if there is none
 
 	mu    sync.Mutex
 	stats trafficStats
 }
 
-// keyState is what one key may have. Its writes take turns.
+// keyState has the versions that a key may hold. Its mutex serializes the key's writes.
 type keyState struct {
 	sync.Mutex
-	acked   uint64   // version
+	acked   uint64   // the last acknowledged version
 	unknown []uint64 // versions of writes with an unknown outcome
 }
 
-// trafficStats is what clients have noticed since the last call of take.
+// trafficStats is what the clients have observed since the last takeStats.
 type trafficStats struct {
 	latencies      loadgen.Histogram
 	written        map[int]bool // numbers of the keys
 	failedAtKilled int          // requests that failed at the killed node
-	failures       []error      // of all others
+	failures       []error      // all other failures
 }
 
-// startTraffic starts the clients, with the addresses of these nodes. They stop with the scope, or before by stop.
+// startTraffic starts the clients, with the addresses of nodes. They run until stop is called or the scope ends.
 func (s *sizeBench) startTraffic(d dataset, nodes ...*harness.Node) *traffic {
 	var others []string
 	for _, n := range nodes[1:] {
@@ -133,7 +133,7 @@ func (t *traffic) add(ctx context.Context) {
 	}
 }
 
-// request counts one request. A failure belongs to the node that the client was last connected to.
+// request calls send and records the outcome. A failure is attributed to the node that the client last connected to.
 func (t *traffic) request(ctx context.Context, send func(context.Context) error) error {
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
@@ -155,8 +155,8 @@ func (t *traffic) request(ctx context.Context, send func(context.Context) error)
 	return err
 }
 
-// beforeKill excuses failures at the victim. It also has all further adds go through a survivor, since one that is
-// under way at the victim would have an unknown outcome, and the counter could not be checked exactly.
+// beforeKill makes failures at the victim expected. It also sends all further adds through the survivor: an add in flight
+// at the victim would have an unknown outcome, and the counter could not be checked exactly.
 func (t *traffic) beforeKill(victim, survivor *harness.Node) {
 	t.clientsMu.Lock()
 	defer t.clientsMu.Unlock()
@@ -164,9 +164,8 @@ func (t *traffic) beforeKill(victim, survivor *harness.Node) {
 	t.killedPort.Store(int64(victim.Port))
 }
 
-// routeThrough has all requests go through one node, until the function that it returns is called. So a load
-// balancer withdraws a node before it stops. Otherwise a write could meet the node closing an idle connection, and
-// HTTP leaves the outcome of that unknown.
+// routeThrough sends all requests through n until undo is called, as a load balancer takes a node out of rotation before
+// it stops. Otherwise a write could race with the node closing an idle connection, and HTTP leaves that outcome unknown.
 func (t *traffic) routeThrough(n *harness.Node) (undo func()) {
 	swap := func(writes, adds *client.Client) (*client.Client, *client.Client) {
 		t.clientsMu.Lock()
@@ -183,23 +182,23 @@ func (t *traffic) routeThrough(n *harness.Node) (undo func()) {
 	}
 }
 
-// takeStats returns the period that has ended, and begins the next one.
+// takeStats returns the statistics, and resets them.
 func (t *traffic) takeStats() trafficStats {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	ended := t.stats
+	stats := t.stats
 	t.stats = trafficStats{written: make(map[int]bool)}
-	return ended
+	return stats
 }
 
 // checkFailures fails the part if a request has failed anywhere but at the killed node.
-func (s *sizeBench) checkFailures(during string, p trafficStats) {
-	if len(p.failures) > 0 {
-		s.Errorf("%s: %d requests FAILED, first:\n%v", during, len(p.failures), errors.Join(p.failures[:min(len(p.failures), 3)]...))
+func (s *sizeBench) checkFailures(during string, stats trafficStats) {
+	if len(stats.failures) > 0 {
+		s.Errorf("%s: %d requests FAILED, first:\n%v", during, len(stats.failures), errors.Join(stats.failures[:min(len(stats.failures), 3)]...))
 	}
 }
 
-// checkData stops the traffic, and reads the counter and every key. The clients have not written the dataset cold.
+// checkData stops the traffic, and verifies the counter and every key. cold are datasets that the traffic did not write.
 func (s *sizeBench) checkData(t *traffic, cold ...dataset) {
 	s.Helper()
 	t.stop()
@@ -218,7 +217,7 @@ func (s *sizeBench) checkData(t *traffic, cold ...dataset) {
 	s.printf("all %d keys have their last acknowledged value\n", keys)
 }
 
-// checkKeys ends the part unless each key has one of the versions that it may have. It returns their number.
+// checkKeys aborts the part unless each key holds one of its allowed versions. It returns the number of keys.
 func (s *sizeBench) checkKeys(c *client.Client, d dataset, versions func(number int) []uint64) int {
 	s.Helper()
 	s.forEachBatch(d.Count(), func(_, from, end int) error {

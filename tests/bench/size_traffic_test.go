@@ -23,7 +23,7 @@ func TestTrafficCheckDetectsFaults(t *testing.T) {
 		{"a request fails", func(clients *traffic) error {
 			clients.killedPort.Store(int64(n.Port + 1))
 			_ = clients.request(t.Context(), func(ctx context.Context) error {
-				_, _, err := clients.client.Add(ctx, d.key(0), 1, client.AddOptions{}) // the value is no number
+				_, _, err := clients.client.Add(ctx, d.key(0), 1, client.AddOptions{}) // fails: the value is not a number
 				return err
 			})
 			return nil

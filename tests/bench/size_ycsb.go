@@ -15,10 +15,10 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// workload is one of the Yahoo! Cloud Serving Benchmark, with a distribution of its keys.
+// workload is a workload of the Yahoo! Cloud Serving Benchmark (YCSB), with a key distribution.
 type workload struct {
 	name  string
-	reads float64 // share of the requests
+	reads float64 // fraction of the requests
 	scans bool    // reads are scans, and writes insert new keys
 	skew  float64
 }
@@ -26,7 +26,7 @@ type workload struct {
 // maxScanLength is the length of the longest scan. All lengths from 1 are equally likely.
 const maxScanLength = 100
 
-// workloads returns all of them. Those that write least come first.
+// workloads returns A, B, C and E, each with Zipfian and with uniform keys. Those that write least come first.
 func workloads() (all []workload) {
 	for _, w := range []workload{{name: "C", reads: 1}, {name: "B", reads: 0.95}, {name: "E", reads: 0.95, scans: true}, {name: "A", reads: 0.5}} {
 		all = append(all, workload{w.name + ", Zipfian", w.reads, w.scans, loadgen.YCSBSkew}, workload{w.name + ", uniform", w.reads, w.scans, 0})
@@ -34,9 +34,8 @@ func workloads() (all []workload) {
 	return all
 }
 
-// measureGet compares the CPU time of a uniform GET on single nodes with more and more data. A read from the device
-// costs as much CPU as the rest of a GET. So the files are read once beforehand, and the reads that still reach
-// the device are reported.
+// measureGet compares the CPU time of a uniform GET on standalone nodes of increasing size. A read from the device costs
+// as much CPU as the rest of a GET. So it warms the page cache first, and reports the reads that still reach the device.
 func measureGet(s *sizeBench) {
 	var rows []*row
 	var nodes []*harness.Node
@@ -66,7 +65,7 @@ func measureSingle(s *sizeBench) {
 	s.runWorkloads("one node", s.fixture(1, "", slices.Max(s.singleData)))
 }
 
-// measureYCSB runs the workloads on three nodes, each of which has all data. Clients ask any node.
+// measureYCSB runs the workloads on three nodes, each of which has all data. Requests go to any node.
 func measureYCSB(s *sizeBench) { s.runWorkloads("three nodes", s.fixture(3, "", s.data)) }
 
 func (s *sizeBench) runWorkloads(name string, f fixture) {
@@ -90,7 +89,7 @@ func (s *sizeBench) runWorkloads(name string, f fixture) {
 	s.printPeakMemory(f.nodes...)
 }
 
-// ycsbRow returns a workload through all nodes.
+// ycsbRow returns a row that runs w through all nodes.
 func (s *sizeBench) ycsbRow(name string, w workload, f fixture) *row {
 	all := servers(f.nodes...)
 	r := &row{name: name, load: s.ycsbLoad(w, randomValueProtocol{}, f.data, all), servers: all}
@@ -112,7 +111,7 @@ func (s *sizeBench) ycsbLoad(w workload, protocol loadgen.Protocol, keys loadgen
 	return l
 }
 
-// scan reads so many records after a key. A page may be short, so it follows the links.
+// scan reads up to the given number of records after key. A page may be short, so it follows the Link headers.
 func scan(ctx context.Context, n *harness.Node, key string, records int) error {
 	for after, more := key, true; more && records > 0; {
 		resp, err := n.DoContext(ctx, "GET", fmt.Sprintf("/db?values&limit=%d&after=%s", records, url.QueryEscape(after)), nil)
@@ -131,7 +130,8 @@ func scan(ctx context.Context, n *harness.Node, key string, records int) error {
 	return nil
 }
 
-// workloadRunner returns a run of a workload for what package load cannot send. The value is nil for a read.
+// workloadRunner returns a row.run for what loadgen cannot send: scans, and calls within this process. do executes one
+// operation; its value is nil for a read.
 func (s *sizeBench) workloadRunner(
 	w workload, d dataset, clients int, do func(ctx context.Context, client int, key string, value []byte) error,
 ) func(context.Context, time.Duration) (*loadgen.Result, error) {
@@ -165,16 +165,16 @@ func (s *sizeBench) workloadRunner(
 	}
 }
 
-// scrambledKeys spreads the popular keys over the whole range, as YCSB does. Otherwise they would share their blocks.
+// scrambledKeys spreads the hot keys over the whole range, as YCSB does. Otherwise they would share their blocks.
 type scrambledKeys struct{ loadgen.Keys }
 
 // Append implements loadgen.Keys.
 func (k scrambledKeys) Append(dst []byte, number int) []byte {
-	const prime = 2654435761 // above any count, so each key comes once
+	const prime = 2654435761 // larger than any count, so the mapping is a permutation
 	return k.Keys.Append(dst, number*prime%k.Count())
 }
 
-// randomValueProtocol is loadgen.HTTP with new random bytes in each value. Values that repeat would compress.
+// randomValueProtocol is loadgen.HTTP with fresh random bytes in each value, because repeated values would compress.
 type randomValueProtocol struct{}
 
 // NewCodec implements loadgen.Protocol.

@@ -9,35 +9,39 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// row is one row of a table: a load on some servers.
+// row is one row of a table: a load, the servers that handle it, and the samples so far.
 type row struct {
 	name          string
 	load          loadgen.Load
-	run           func(context.Context, time.Duration) (*loadgen.Result, error) // in place of loadgen.Run; nil: none
-	servers       []server                                                      // all that work for it
-	opsPerRequest int                                                           // operations in a request; 0: one
-	baselines     []*row                                                        // rows that its rate is compared with
-	samples       []sample                                                      // one a round
+	run           func(context.Context, time.Duration) (*loadgen.Result, error) // if set, replaces load.Run
+	servers       []server                                                      // all that do work for the load, not only its targets
+	opsPerRequest int                                                           // 0 means 1
+	baselines     []*row                                                        // the rows that its rate is compared with
+	samples       []sample                                                      // one per round
 }
 
-// sample is what came of one round.
+// sample is the result of one round.
 type sample struct {
 	*loadgen.Result
-	opsPerRequest int           // operations in a request
+	opsPerRequest int
 	cpu           time.Duration // of all servers
-	memory        int64         // of all servers, in bytes, afterwards
+	memory        int64         // resident bytes of all servers, after the round
 }
 
-// Figures of a sample.
+// rate is the metric of operations per second.
 func rate(s sample) float64 { return s.Rate() * float64(s.opsPerRequest) }
+
+// cpuPerOp is the metric of the servers' CPU time per operation, in microseconds.
 func cpuPerOp(s sample) float64 {
 	return float64(s.cpu.Microseconds()) / float64(max(s.Done(), 1)*s.opsPerRequest)
 }
+
+// latency returns the metric of a latency quantile, in milliseconds.
 func latency(q float64) func(sample) float64 {
 	return func(s sample) float64 { return s.Latencies().Quantile(q).Seconds() * 1000 }
 }
 
-// load returns load on targets with the same random keys, of which a share are reads.
+// load returns a load of random keys on the targets. reads is the fraction of GETs.
 func (b *bench) load(keys loadgen.Keys, reads float64, targets ...server) loadgen.Load {
 	l := loadgen.Load{Connections: b.connections, Reads: reads, ValueBytes: b.valueBytes}
 	for _, s := range targets {
@@ -46,7 +50,6 @@ func (b *bench) load(keys loadgen.Keys, reads float64, targets ...server) loadge
 	return l
 }
 
-// runRound makes one round of a line.
 func (b *bench) runRound(r *row, duration time.Duration) sample {
 	b.Helper()
 	before := b.cpuTime(r.servers)
@@ -60,8 +63,8 @@ func (b *bench) runRound(r *row, duration time.Duration) sample {
 	return sample{result, max(r.opsPerRequest, 1), b.cpuTime(r.servers) - before, b.residentBytes(r.servers)}
 }
 
-// report runs all lines and prints them as a table. The lines take turns, forwards and then backwards, so
-// that a machine that gets slower or faster treats all of them alike.
+// report runs the rows and prints them as a table. They take turns, alternately forwards and backwards, so that a drift
+// in the machine's speed affects all of them alike.
 func (b *bench) report(title string, rows ...*row) {
 	b.Helper()
 	for _, r := range rows {
@@ -88,7 +91,7 @@ func (b *bench) report(title string, rows ...*row) {
 	}
 }
 
-// median returns the median of a figure over the rounds.
+// median returns the median of a metric over the rounds.
 func (r *row) median(metric func(sample) float64) float64 {
 	values := make([]float64, len(r.samples))
 	for i, s := range r.samples {
@@ -97,7 +100,7 @@ func (r *row) median(metric func(sample) float64) float64 {
 	return median(values)
 }
 
-// ratio divides a figure by the same figure of another line, for each round, and returns the median.
+// ratio returns the median of the per-round ratios of a metric between r and other.
 func (r *row) ratio(metric func(sample) float64, other *row) float64 {
 	ratios := make([]float64, len(r.samples))
 	for i, s := range r.samples {
@@ -106,13 +109,13 @@ func (r *row) ratio(metric func(sample) float64, other *row) float64 {
 	return median(ratios)
 }
 
-// median returns the middle one of values; of two the upper.
+// median returns the middle value, or the upper of the two middle ones.
 func median(values []float64) float64 {
 	sorted := slices.Sorted(slices.Values(values))
 	return sorted[len(sorted)/2]
 }
 
-// putGetRows returns the lines of PUT and GET through all nodes of a cluster.
+// putGetRows returns the rows for PUT and GET through all nodes of a cluster.
 func (b *bench) putGetRows(nodes []*harness.Node) (put, get *row) {
 	all := servers(nodes...)
 	return &row{name: "PUT", load: b.load(b.numberedKeys(), 0, all...), servers: all},

@@ -17,7 +17,7 @@ import (
 func (b *bench) cpuTime(all []server) (total time.Duration) {
 	b.Helper()
 	for _, s := range all {
-		// This is the clock of clock_getcpuclockid(3). /proc has only hundredths of a second.
+		// The clock ID is the one that clock_getcpuclockid(3) computes. /proc has a resolution of only 10 ms.
 		var used unix.Timespec
 		b.must(unix.ClockGettime(^int32(s.pid)<<3|2, &used))
 		total += time.Duration(used.Nano())
@@ -25,7 +25,7 @@ func (b *bench) cpuTime(all []server) (total time.Duration) {
 	return total
 }
 
-// residentBytes returns the bytes of memory that the servers have in use.
+// residentBytes returns the servers' total resident memory.
 func (b *bench) residentBytes(all []server) (total int64) {
 	b.Helper()
 	for _, s := range all {
@@ -43,7 +43,7 @@ func (b *bench) readProc(s server, file string) string {
 	return string(text)
 }
 
-// diskInUse returns the size of the files in a directory, with those of a WAL apart.
+// diskInUse returns the size of the files below dir. The WAL is counted separately.
 func (b *bench) diskInUse(dir string) (files, wal byteSize) {
 	b.Helper()
 	b.must(filepath.Walk(dir, func(path string, info os.FileInfo, err error) error {
@@ -68,13 +68,13 @@ func (b *bench) openFiles(s server) float64 {
 	return float64(len(open))
 }
 
-// cpuUsage is what something has cost.
+// cpuUsage is the CPU time of some nodes over an interval.
 type cpuUsage struct {
 	seconds float64
 	cpu     []float64 // in seconds, by node
 }
 
-// cpuDuring returns what nodes use while f runs.
+// cpuDuring returns the CPU time that the nodes use while f runs.
 func (b *bench) cpuDuring(nodes []*harness.Node, f func()) cpuUsage {
 	b.Helper()
 	s := cpuUsage{cpu: make([]float64, len(nodes))}
@@ -98,15 +98,15 @@ func (s cpuUsage) total() (sum float64) {
 	return sum
 }
 
-// aboveIdle returns the CPU seconds of all nodes without what they use when they are idle.
+// aboveIdle returns the CPU seconds of all nodes, less what they would have used when idle.
 func (s cpuUsage) aboveIdle(idle cpuUsage) float64 {
 	return s.total() - idle.total()*s.seconds/idle.seconds
 }
 
-// idleCPU returns the CPU time of all nodes together, in percent of a core.
+// idleCPU returns the total CPU usage of the nodes over -idle, in percent of a core.
 func (b *bench) idleCPU(nodes []*harness.Node) float64 {
 	b.Helper()
-	<-time.After(b.idleTime / 4) // until what went before has no more consequences
+	<-time.After(b.idleTime / 4) // let earlier work die down
 	before := b.cpuTime(servers(nodes...))
 	<-time.After(b.idleTime)
 	return 100 * (b.cpuTime(servers(nodes...)) - before).Seconds() / b.idleTime.Seconds()

@@ -8,9 +8,8 @@ import (
 	"pipelinedht/tests/harness"
 )
 
-// measureQuietWatches prints what feeds cost that have nothing to tell, because no key with their prefix is
-// written. First it compares PUTs of other keys with PUTs in a cluster without feeds, then the CPU time of
-// idle clusters of different sizes.
+// measureQuietWatches prints the cost of watches that get no events, because no key with their prefix is written. It
+// compares PUTs of other keys with and without the watches, and then the CPU usage of idle clusters of two sizes.
 func measureQuietWatches(b *bench) {
 	alone, watched := b.startPreloaded(false), b.startPreloaded(false)
 	stop := b.openQuietWatches(watched)
@@ -18,12 +17,12 @@ func measureQuietWatches(b *bench) {
 		all := servers(nodes...)
 		return &row{name: name, load: b.load(b.numberedKeys(), 0, all...), servers: all, baselines: baselines}
 	}
-	without := puts("PUT without feeds", alone)
-	b.report("three nodes, three copies, in memory", without,
-		puts(fmt.Sprintf("PUT beside %d feeds without news", b.watches), watched, without))
+	without := puts("PUT without watches", alone)
+	b.report("three nodes, three replicas, in memory", without,
+		puts(fmt.Sprintf("PUT beside %d quiet watches", b.watches), watched, without))
 	stop()
 
-	b.printf("\n%-44s%12s%12s\n", "idle nodes, CPU in % of a core", "all feeds", "one feed")
+	b.printf("\n%-44s%12s%12s\n", "idle nodes, CPU in % of a core", "all watches", "one watch")
 	for _, count := range []int{3, b.watchNodes} {
 		nodes := harness.Cluster(b, count, b.nodeFlags()...)
 		harness.AwaitSettled(b, nodes)
@@ -35,14 +34,14 @@ func measureQuietWatches(b *bench) {
 			stop()
 		}
 		cost := median(costs)
-		b.printf("%-44s%12.1f%12.3f\n", fmt.Sprintf("%d feeds without news, %d nodes", b.watches, count), cost, cost/float64(b.watches))
+		b.printf("%-44s%12.1f%12.3f\n", fmt.Sprintf("%d quiet watches, %d nodes", b.watches, count), cost, cost/float64(b.watches))
 		for _, n := range slices.Backward(nodes) {
 			n.Kill()
 		}
 	}
 }
 
-// openQuietWatches opens feeds through all nodes, each of a prefix that no key has, until stop is called.
+// openQuietWatches opens watches on all nodes, each with a prefix that matches no key. stop closes them.
 func (b *bench) openQuietWatches(nodes []*harness.Node) (stop func()) {
 	b.Helper()
 	var open []*http.Response
